@@ -1,4 +1,4 @@
-# Everything here is a short name for a command that can be typed as well; .ci/run is what decides.
+# Shortcuts for common commands. The merge gate is .ci/run.
 
 GO ?= go
 
@@ -33,8 +33,8 @@ race: ## packages with goroutines under the race detector (needs gcc)
 fuzz: ## every fuzz target for a few seconds; FUZZ_SECONDS=600 for all of them together
 	.ci/run fuzz
 
-lint: ## gofmt, vet, staticcheck and the house rules
-	.ci/run gofmt vet staticcheck pins house-rules
+lint: ## gofmt, vet, staticcheck and the conventions
+	.ci/run gofmt vet staticcheck pins lint
 
 demo: ## a whole sale with a power cut in the middle, and a proof at the end
 	$(GO) run ./cmd/holdfast demo

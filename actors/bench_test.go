@@ -10,8 +10,7 @@ import (
 	"holdfast/stock"
 )
 
-// BenchmarkGateway measures what a request costs between the gateway and its answer, over a log of one voter in memory: refusals of a sold-out
-// SKU, which never reach the log, and orders, which do.
+// BenchmarkGateway measures orders and sold-out refusals over an in-memory log with one voter.
 func BenchmarkGateway(b *testing.B) {
 	for _, batch := range []int{1, 256} {
 		for _, what := range []string{"refusal", "order"} {
@@ -31,7 +30,7 @@ func BenchmarkGateway(b *testing.B) {
 func benchmarkGateway(b *testing.B, units int64, hot bool, batch int) {
 	n := start(b, func(c *ReplicaConfig) { c.Init.Settings.MaxOpenOrders = 1 << 40 })
 	defer n.shut()
-	n.system.logger = slog.New(slog.DiscardHandler)
+	n.gateway.cfg.Logger = slog.New(slog.DiscardHandler)
 	n.must(spec("shoe", units, hot))
 	var keys atomic.Int64
 	b.ReportAllocs()
@@ -54,4 +53,60 @@ func benchmarkGateway(b *testing.B, units int64, hot bool, batch int) {
 			}
 		}
 	})
+}
+
+// BenchmarkReplicaApply measures decode, apply and publish of one order on a follower.
+func BenchmarkReplicaApply(b *testing.B) {
+	const orders, entries = 256, 200
+	for _, skus := range []int{1, 1000} {
+		b.Run(fmt.Sprintf("orders=%d/skus=%d", orders, skus), func(b *testing.B) {
+			for b.Loop() {
+				b.StopTimer()
+				s := newGateway(Config{Logger: slog.New(slog.DiscardHandler)})
+				r := s.NewReplica(ReplicaConfig{Shard: 1, Log: &testLog{}, Init: stock.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()}})
+				log := benchLog(b, orders, entries, skus)
+				b.StartTimer()
+				for i, data := range log {
+					if err := r.Apply(uint64(i+1), 1, data); err != nil {
+						b.Fatal(err)
+					}
+				}
+				if _, _, err := r.Hash(b.Context()); err != nil {
+					b.Fatal(err)
+				}
+				b.StopTimer()
+				r.Close()
+				s.Close()
+				b.StartTimer()
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/(orders*entries), "ns/order")
+		})
+	}
+}
+
+func benchLog(b *testing.B, orders, entries, skus int) (log [][]byte) {
+	b.Helper()
+	w := stock.NewProposalWriter(1 << 20)
+	seal := func(commands ...stock.Command) {
+		w.Reset(stock.Header{Term: 1})
+		for _, c := range commands {
+			if err := w.Add(c); err != nil {
+				b.Fatal(err)
+			}
+		}
+		log = append(log, w.Seal(stock.Time(1000+len(log))))
+	}
+	seal(&stock.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()})
+	for i := range skus {
+		seal(spec(fmt.Sprint("sku", i), 1<<40, false))
+	}
+	for e := range entries {
+		commands := make([]stock.Command, orders)
+		for i := range commands {
+			n := e*orders + i
+			commands[i] = place(fmt.Sprint("sku", n%skus), fmt.Sprint("user", n), fmt.Sprint("key", n))
+		}
+		seal(commands...)
+	}
+	return log
 }

@@ -11,12 +11,12 @@ import (
 	"holdfast/stock"
 )
 
-// sink is storage as rule R26 has it: rows are written when their version is higher than what stands there.
+// sink models storage: a row overwrites older versions only (rule R26).
 type sink struct {
 	orders map[stock.OrderID]stock.Order
 	skus   map[uint32]stock.SKU
 	cursor uint64
-	// history keeps, for each cursor, the rows as they stood in the sink.
+	// history holds the sink's rows at each cursor.
 	history map[uint64]map[stock.OrderID]uint64
 }
 
@@ -26,7 +26,7 @@ func newSink() *sink {
 	}
 }
 
-// take asks for changes once and writes them. It reports whether there was anything new.
+// take fetches and writes changes once. It reports whether there were any.
 func (s *sink) take(t testing.TB, r *Replica, limit int) bool {
 	t.Helper()
 	c, err := r.Changes(context.Background(), s.cursor, limit)
@@ -56,8 +56,8 @@ func (s *sink) take(t testing.TB, r *Replica, limit int) bool {
 	return moved || len(c.Orders)+len(c.SKUs) > 0
 }
 
-// check fails unless the sink ends with exactly the rows of the log, and at every cursor on the way had every row up to it, but for those that
-// changed again afterwards: they come with their last change.
+// check requires the final rows to match the log. At each earlier cursor, only rows that changed
+// again later may be missing.
 func (s *sink) check(t testing.TB, l *testLog) {
 	t.Helper()
 	orders, skus := rows(l.replay(t, stock.NewBook(), 0))
@@ -100,7 +100,7 @@ func rows(b *stock.Book) (map[stock.OrderID]stock.Order, map[uint32]stock.SKU) {
 	return orders, skus
 }
 
-// Storage follows while orders flow, SKUs become hot and cold, and the journals overflow and are made again.
+// The sink stays complete during orders, promotions, demotions and journal overflows.
 func TestChangesMissNothing(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -114,7 +114,7 @@ func TestChangesMissNothing(t *testing.T) {
 		{"journals of one row", 20, 1, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			n := start(t, func(cfg *ReplicaConfig) { cfg.MaxJournalRows = c.journal })
+			n := start(t, func(cfg *ReplicaConfig) { cfg.maxJournalRows = c.journal })
 			defer n.close()
 			skus := []string{"a", "b", "c"}
 			for i, sku := range skus {
@@ -140,7 +140,7 @@ func TestChangesMissNothing(t *testing.T) {
 				}
 				s.take(t, n.replica, c.limit)
 				if c.durable {
-					n.replica.Flushed(s.cursor)
+					n.flushed(s.cursor)
 				}
 			}
 			n.settled()
@@ -148,10 +148,10 @@ func TestChangesMissNothing(t *testing.T) {
 				continue
 			}
 			if s.cursor != n.replica.Applied() {
-				t.Errorf("the cursor stands at %d of %d", s.cursor, n.replica.Applied())
+				t.Errorf("the cursor is at %d of %d", s.cursor, n.replica.Applied())
 			}
 			s.check(t, n.log)
-			// A sink that lost everything asks from the beginning.
+			// An empty sink starts from index 0.
 			again := newSink()
 			for again.take(t, n.replica, c.limit) {
 				continue
@@ -181,7 +181,6 @@ func (n *node) traffic(skus []string, w, count int) {
 	}
 }
 
-// A restored replica gives what the sink does not have yet, and no more is missing after it.
 func TestChangesAfterRestore(t *testing.T) {
 	n := start(t, nil)
 	defer n.close()
@@ -206,9 +205,9 @@ func TestChangesAfterRestore(t *testing.T) {
 	s.check(t, n.log)
 }
 
-// Who keeps no rows asks for none, and learns how far the actors have come; settled orders leave memory by that as by any sink's word.
+// With limit 0, Changes returns only the applied index, which still allows eviction.
 func TestChangesWithoutRows(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		n := start(t, nil)
 		defer n.close()
 		n.must(spec("shoe", 5, hot))

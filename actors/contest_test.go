@@ -13,22 +13,21 @@ import (
 	"holdfast/stock"
 )
 
-// contest is a raft group of three replicas in memory whose leaders change. A leader that was replaced learns so late; until then it goes on as before, answers to what it
-// sent in its term still arrive, and nothing that it proposes is committed.
+// contest is an in-memory group of three replicas. A deposed leader is notified late. Until then it
+// receives old acknowledgements, and its proposals never commit.
 type contest struct {
 	t       *testing.T
-	system  *System
 	dice    *rand.Rand // of the test's goroutine
 	members [3]*member
 
-	mu      sync.Mutex // guards what follows, and the members
+	mu      sync.Mutex // guards the fields below and the members
 	term    uint64
 	leader  *member
 	entries [][]byte
 	terms   []uint64
 }
 
-// member is one of them, as its actors see it.
+// member implements Log for one replica.
 type member struct {
 	g       *contest
 	replica *Replica
@@ -36,35 +35,31 @@ type member struct {
 	feed    chan struct{}
 	done    chan struct{}
 
-	believes uint64 // the term it takes itself for the leader of; 0 for none
+	believes uint64 // the term in which it acts as leader; 0 for none
 	cut      bool   // it gets no entries
 	closed   bool
 	given    int                    // entries it was given
-	mine     map[uint64]func(error) // what it proposed, by index, until it is given it
-	stuck    []func(error)          // what it proposed when it was leader no more
+	mine     map[uint64]func(error) // its undelivered proposals, by index
+	stuck    []func(error)          // its proposals after it was deposed
 	sent     uint64
 	answered map[uint64]uint64
 	news     chan struct{}
-	// lying: it takes itself for confirmed at all times.
+	// lying makes Confirmed always return true.
 	lying bool
 }
 
 var _ Log = (*member)(nil)
 
 func newContest(t *testing.T, seed uint64, lying bool) *contest {
-	g := &contest{t: t, dice: rand.New(rand.NewPCG(seed, 3)), system: Start(Config{Logger: slog.New(slog.DiscardHandler)})}
+	g := &contest{t: t, dice: rand.New(rand.NewPCG(seed, 3))}
 	for i := range g.members {
 		m := &member{
 			g: g, feed: make(chan struct{}, 1), done: make(chan struct{}), mine: make(map[uint64]func(error)), answered: make(map[uint64]uint64), news: make(chan struct{}), lying: lying,
 		}
-		var err error
-		m.replica, err = g.system.NewReplica(ReplicaConfig{
-			Shard: uint32(i + 1), Log: m, Init: stock.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()},
+		m.gateway = newGateway(Config{Logger: slog.New(slog.DiscardHandler)})
+		m.replica = m.gateway.NewReplica(ReplicaConfig{
+			Shard: 1, Log: m, Init: stock.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		m.gateway = g.system.NewGateway(m, nil)
 		g.members[i] = m
 		go m.run()
 	}
@@ -80,14 +75,14 @@ func (g *contest) close() {
 		m.poke()
 		<-m.done
 		m.replica.Close()
+		m.gateway.Close()
 	}
-	g.system.Close()
-	<-time.After(time.Second) // what is under way arrives
+	<-time.After(time.Second) // deliver the messages in flight
 }
 
-// elect makes a member leader of a new term. It knows at once; the one before is told by tell.
+// elect starts a new term without notifying the previous leader.
 func (g *contest) elect(m *member) {
-	g.tell(m)
+	g.notifyDeposed(m)
 	g.mu.Lock()
 	g.term++
 	if g.leader != nil && g.leader != m {
@@ -98,8 +93,8 @@ func (g *contest) elect(m *member) {
 	m.replica.Lead(m.believes)
 }
 
-// tell lets a member know that its term is over, and gives it the entries since.
-func (g *contest) tell(m *member) {
+// notifyDeposed notifies a deposed leader and delivers the entries that it missed.
+func (g *contest) notifyDeposed(m *member) {
 	g.mu.Lock()
 	was, stuck := m.believes, m.stuck
 	m.believes, m.stuck, m.cut = 0, nil, false
@@ -202,7 +197,7 @@ func (m *member) Heard() <-chan struct{} {
 
 func (m *member) Resign() {}
 
-// Prompt sends a heartbeat. It arrives in a millisecond; who is in the term then answers, and that answer may take long.
+// Prompt sends a heartbeat. It arrives after 1 ms; the acknowledgement may take much longer.
 func (m *member) Prompt() {
 	g := m.g
 	g.mu.Lock()
@@ -230,25 +225,14 @@ func (m *member) Prompt() {
 	})
 }
 
-// Locate returns the replica while it takes itself for open.
-func (m *member) Locate(stock.Partition) *Replica {
-	if m.replica.Term() == 0 {
-		return nil
-	}
-	return m.replica
-}
-
-func (m *member) Replicas() []*Replica { return []*Replica{m.replica} }
-
-// buyer asks one thing after the other, of any member, and knows what must be answered: one who asks alone sees one history. Everything that was
-// answered otherwise is wrong.
+// buyer is the only client and sends one request at a time, so it can predict every outcome.
 type buyer struct {
 	g     *contest
 	round int
 	// held is the order that has the only unit; nil while it is available.
 	held, last *stock.Order
 	wrong      []string
-	// asked counts what was asked of a leader that had been replaced, withdrawn what it then said it could not confirm.
+	// asked counts requests to deposed leaders; withdrawn counts their failed checks.
 	asked, withdrawn, refused, read int
 }
 
@@ -275,7 +259,7 @@ func (b *buyer) expect(what string, out stock.Outcome, ok bool) {
 	}
 }
 
-// act asks a member for something.
+// act sends one request to a member.
 func (b *buyer) act(m *member) {
 	b.round++
 	switch b.g.dice.IntN(5) {
@@ -332,7 +316,7 @@ func (b *buyer) cancel(m *member) {
 	}
 }
 
-// resolve asks the leader until it knows: nothing of the ones before is committed any more.
+// resolve queries the current leader until the outcome is known.
 func (b *buyer) resolve(q stock.Request) stock.Outcome {
 	for range 1000 {
 		b.g.mu.Lock()
@@ -343,11 +327,11 @@ func (b *buyer) resolve(q stock.Request) stock.Outcome {
 		}
 		<-time.After(time.Millisecond)
 	}
-	b.g.t.Fatal("nobody knows")
+	b.g.t.Fatal("unknown outcome")
 	return stock.Outcome{}
 }
 
-// changes moves leadership about, back and forth at times, while the buyer asks; who led before learns it late.
+// changes moves leadership at random, with late notifications.
 func (b *buyer) changes(rounds int) {
 	g := b.g
 	var late []*member
@@ -363,7 +347,7 @@ func (b *buyer) changes(rounds int) {
 		case 1:
 			for _, m := range late {
 				if m != g.leader {
-					g.tell(m)
+					g.notifyDeposed(m)
 				}
 			}
 			late = nil
@@ -378,7 +362,7 @@ func (b *buyer) changes(rounds int) {
 	}
 }
 
-// history lets a buyer ask a group whose leaders change, and returns what was told wrongly.
+// history runs one buyer under leader changes and returns the wrong outcomes.
 func history(t *testing.T, seed uint64, hot, lying bool) (b *buyer) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newContest(t, seed, lying)
@@ -395,10 +379,9 @@ func history(t *testing.T, seed uint64, hot, lying bool) (b *buyer) {
 	return b
 }
 
-// A leader that was replaced and does not know refuses nobody and reads nothing to anybody: what a lone buyer is told, by whomever, is always what
-// happened. Without the check it is not.
-func TestReplacedLeaderSaysNothing(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+// With leadership checks, a deposed leader returns no stale reply. Without them, it does.
+func TestDeposedLeaderReturnsNoStaleReply(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		var asked, withdrawn, refused, read, caught int
 		for i := range uint64(*seeds) {
 			b := history(t, *from+i, hot, false)

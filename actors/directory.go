@@ -1,9 +1,10 @@
-// Step 4 of an order: send to the PID. A hot SKU's actor if it has one, else the shard's.
-
 package actors
 
 import (
-	"sort"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 
@@ -12,78 +13,116 @@ import (
 	"holdfast/stock"
 )
 
-// listing is what is known of a SKU outside its actor.
-type listing struct {
-	number uint32
-	// pid is the hot SKU's actor; nil while the shard's actor owns it.
+// directoryEntry is the part of a SKU that any goroutine may read.
+type directoryEntry struct {
+	// pid is the hot SKU's actor, or nil while the shard actor owns the SKU.
 	pid       atomic.Pointer[actor.PID]
 	published atomic.Pointer[stock.Availability]
 }
 
-// directory lists the SKUs of a replica. Its actors write it, everybody reads it.
+// directory lists the SKUs of a replica. Only its actors write it.
 type directory struct {
-	shard    atomic.Pointer[actor.PID]
-	byName   sync.Map // string -> *listing
-	byNumber sync.Map // uint32 -> *listing
+	byName   sync.Map // string -> *directoryEntry
+	byNumber sync.Map // uint32 -> *directoryEntry
 }
 
-// add lists a SKU, or returns its listing.
-func (d *directory) add(name string, number uint32) *listing {
+// add returns the entry of a SKU and creates it if necessary.
+func (d *directory) add(name string, number uint32) *directoryEntry {
 	if l, ok := d.byName.Load(name); ok {
-		return l.(*listing)
+		return l.(*directoryEntry)
 	}
-	l := &listing{number: number}
+	l := &directoryEntry{}
 	d.byName.Store(name, l)
 	d.byNumber.Store(number, l)
 	return l
 }
 
-// clear forgets all SKUs, when the replica's state is replaced.
 func (d *directory) clear() {
 	d.byName.Clear()
 	d.byNumber.Clear()
 }
 
-func (d *directory) find(name string) *listing {
+func (d *directory) find(name string) *directoryEntry {
 	if l, ok := d.byName.Load(name); ok {
-		return l.(*listing)
+		return l.(*directoryEntry)
 	}
 	return nil
 }
 
-// target returns the actor that a request goes to. It may be a little out of date: actors pass on what is not theirs.
-func (d *directory) target(r stock.Request) *actor.PID {
-	var l any
-	var ok bool
-	switch r := r.(type) {
-	case *stock.Place:
-		l, ok = d.byName.Load(r.SKU)
-	case *stock.Confirm:
-		l, ok = d.byNumber.Load(r.Order.SKU)
-	case *stock.Cancel:
-		l, ok = d.byNumber.Load(r.Order.SKU)
-	case *stock.Return:
-		l, ok = d.byNumber.Load(r.Order.SKU)
-	case *stock.GetOrder:
-		l, ok = d.byNumber.Load(r.Order.SKU)
-	}
-	if ok {
-		if pid := l.(*listing).pid.Load(); pid != nil {
-			return pid
-		}
-	}
-	return d.shard.Load()
-}
-
-// names returns the names after a given one, in byte order, at most limit of them.
-func (d *directory) names(after string, limit int) []string {
-	var names []string
-	d.byName.Range(func(k, _ any) bool {
-		if name := k.(string); name > after {
+// names returns the SKU names above after, unsorted.
+func (d *directory) names(after string) (names []string) {
+	for key := range d.byName.Range {
+		if name := key.(string); name > after {
 			names = append(names, name)
 		}
-		return true
-	})
-	sort.Strings(names)
-	return names[:min(limit, len(names))]
+	}
+	return names
+}
+
+// List returns up to limit SKUs of the given shards with names above after, in byte order. It
+// returns ErrUnavailable unless this node leads all these shards throughout the call.
+func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit int) ([]stock.SKU, error) {
+	terms := make(map[*Replica]uint64, len(shards))
+	var names []string
+	for shard, r := range g.Replicas() {
+		if term := r.Term(); term != 0 && slices.Contains(shards, shard) {
+			terms[r] = term
+			names = append(names, r.directory.names(after)...)
+		}
+	}
+	if len(terms) != len(shards) {
+		return nil, fmt.Errorf("%w: this node leads %d of %d shards", ErrUnavailable, len(terms), len(shards))
+	}
+	slices.Sort(names)
+	skus := make([]stock.SKU, min(limit, len(names)))
+	var reqs []stock.Request
+	for _, name := range names[:len(skus)] {
+		reqs = append(reqs, &stock.GetSKU{SKU: name})
+	}
+	// Forces a leadership check even in a shard that lists nothing (rule R9).
+	for r := range terms {
+		reqs = append(reqs, &stock.GetSKU{SKU: g.impossibleName(r.shard)})
+	}
+	for i, out := range g.DoAll(ctx, reqs) {
+		switch {
+		case i < len(skus) && out.Code == stock.OK:
+			skus[i] = *out.SKU
+		case i < len(skus) || out.Code != stock.SKUNotFound:
+			return nil, fmt.Errorf("%w: %v", ErrUnavailable, out.Code)
+		}
+	}
+	for r, term := range terms {
+		if r.Term() != term {
+			return nil, fmt.Errorf("%w: shard %d has another leader", ErrUnavailable, r.shard)
+		}
+	}
+	return skus, nil
+}
+
+// impossibleName returns an invalid SKU name that routes to shard.
+func (g *Gateway) impossibleName(shard uint32) string {
+	for i := 0; ; i++ {
+		if name := "\x00" + strconv.Itoa(i); g.ShardOf(stock.PartitionOf(name)) == shard {
+			return name
+		}
+	}
+}
+
+// Availability returns the published snapshot of a SKU.
+func (r *Replica) Availability(sku string) (stock.Availability, bool) {
+	if l := r.directory.find(sku); l != nil {
+		if a := l.published.Load(); a != nil {
+			return *a, true
+		}
+	}
+	return stock.Availability{}, false
+}
+
+// Availability returns what a healthy local replica, leader or follower, last published for a SKU.
+func (g *Gateway) Availability(sku string) (stock.Availability, bool) {
+	r := g.Replica(g.ShardOf(stock.PartitionOf(sku)))
+	if r == nil || r.faulted.Load() || r.isClosed() {
+		return stock.Availability{}, false
+	}
+	return r.Availability(sku)
 }

@@ -11,7 +11,7 @@ import (
 	"holdfast/stock"
 )
 
-// Tests of time run in virtual time: what takes no waiting takes no time.
+// These tests run in virtual time.
 
 func holdSpec(sku string, units int64, ttl time.Duration, hot bool) *stock.Create {
 	c := spec(sku, units, hot)
@@ -21,7 +21,7 @@ func holdSpec(sku string, units int64, ttl time.Duration, hot bool) *stock.Creat
 
 const releaseLag = 50 * time.Millisecond
 
-// expired fails unless an order left within the promised time of its deadline, by log time and by the clock on the wall.
+// expired requires that an order expired in time, by both log time and wall clock.
 func (n *node) expired(o *stock.Order) {
 	n.t.Helper()
 	now := n.must(&stock.GetOrder{Order: o.ID}).Order
@@ -36,7 +36,7 @@ func (n *node) expired(o *stock.Order) {
 func (n *node) expiries() int { return n.log.count(n.t, isA[*stock.Expire]) }
 
 func TestIdleHoldIsReleasedAtItsDeadline(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -68,9 +68,9 @@ func advance(d time.Duration) {
 	synctest.Wait()
 }
 
-// Holds of many SKUs leave in time while a crowd keeps other SKUs, and their own, busy.
+// Holds expire in time while their own and other SKUs are under load.
 func TestLoadedHoldsAreReleasedAtTheirDeadlines(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -88,7 +88,8 @@ func TestLoadedHoldsAreReleasedAtTheirDeadlines(t *testing.T) {
 				wg.Go(func() {
 					for i := 0; time.Now().Before(over); i++ {
 						n.must(place("busy", fmt.Sprint(w), fmt.Sprint(w, "-", i)))
-						// A confirm of what is due, or an order that needs it, may come first; it must not lose the others.
+						// A confirm or an order may release some holds first. The others must still
+						// expire.
 						if i%50 == 0 {
 							n.do(&stock.Confirm{Order: orders[(w+i)%8].ID, PaymentID: "p"})
 						}
@@ -103,9 +104,9 @@ func TestLoadedHoldsAreReleasedAtTheirDeadlines(t *testing.T) {
 	})
 }
 
-// 50,000 holds fall due at one instant. They leave in batches, and others do not wait behind them.
+// 50,000 holds with one deadline expire in batches, without blocking other requests.
 func TestManyHoldsFallDueAtOnce(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			const holds = 50_000
 			n := start(t, nil)
@@ -165,9 +166,9 @@ func (n *node) largestRelease(bound int64) {
 	}
 }
 
-// An order that only due holds stand against is parked until they are released, and accepted then.
+// An order that only due holds block is parked until their release, and then accepted.
 func TestOrderWaitsForDueHolds(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -176,11 +177,11 @@ func TestOrderWaitsForDueHolds(t *testing.T) {
 				n.must(place("shoe", "early", fmt.Sprint("e", i)))
 			}
 			want(t, "before the deadline", n.do(place("shoe", "late", "l0")), stock.SoldOutPending)
-			// The release is slow: it is under way when the orders come.
+			// The release is still in flight when the orders arrive.
 			n.log.slow(20 * time.Millisecond)
 			advance(time.Second)
 			waiting := 0
-			n.desks(func(d *desk) { waiting += d.window.Parked() })
+			n.eachHandler(func(d *skuHandler) { waiting += d.admission.Parked() })
 			if waiting != 0 {
 				t.Fatalf("%d parked before anybody came", waiting)
 			}
@@ -189,9 +190,9 @@ func TestOrderWaitsForDueHolds(t *testing.T) {
 				answers[i] = n.begin(context.Background(), place("shoe", "late", fmt.Sprint("l", i)))
 			}
 			synctest.Wait()
-			n.desks(func(d *desk) { waiting += d.window.Parked() })
+			n.eachHandler(func(d *skuHandler) { waiting += d.admission.Parked() })
 			if waiting == 0 {
-				t.Error("vacuous: nobody was parked")
+				t.Error("vacuous: no order was parked")
 			}
 			accepted := 0
 			for _, answer := range answers {
@@ -209,9 +210,9 @@ func TestOrderWaitsForDueHolds(t *testing.T) {
 	})
 }
 
-// While a release is on its way no second one is proposed, however often the actor has a turn meanwhile.
-func TestReleaseUnderWayIsNotProposedAgain(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+// At most one Expire is in flight for a SKU.
+func TestExpiryInFlightIsNotProposedAgain(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -224,7 +225,7 @@ func TestReleaseUnderWayIsNotProposedAgain(t *testing.T) {
 				advance(time.Millisecond)
 			}
 			if waiting.Load() != 1 {
-				t.Fatalf("vacuous: %d proposals under way", waiting.Load())
+				t.Fatalf("vacuous: %d proposals in flight", waiting.Load())
 			}
 			release()
 			synctest.Wait()
@@ -236,10 +237,9 @@ func TestReleaseUnderWayIsNotProposedAgain(t *testing.T) {
 	})
 }
 
-// The release of due holds is lost; it is proposed again.
 func TestLostExpiryIsProposedAgain(t *testing.T) {
 	for _, lost := range []error{stock.ErrNotExecuted, stock.ErrUnknown} {
-		eachTemperature(t, func(t *testing.T, hot bool) {
+		forColdAndHot(t, func(t *testing.T, hot bool) {
 			synctest.Test(t, func(t *testing.T) {
 				n := start(t, nil)
 				defer n.close()
@@ -257,9 +257,9 @@ func TestLostExpiryIsProposedAgain(t *testing.T) {
 	}
 }
 
-// While raft refuses at once, the release is proposed now and then, not as fast as the machine can.
+// If Raft rejects an Expire at once, retries are paced.
 func TestRefusedExpiryDoesNotSpin(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -279,9 +279,9 @@ func TestRefusedExpiryDoesNotSpin(t *testing.T) {
 	})
 }
 
-// A hold that was settled before its deadline wakes nobody, and a shard with nothing due writes nothing.
-func TestSettledHoldsWakeNobody(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+// A hold that is settled before its deadline causes no log entry later.
+func TestSettledHoldsCauseNoExpiry(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -305,9 +305,9 @@ func TestSettledHoldsWakeNobody(t *testing.T) {
 	})
 }
 
-// A new term takes the deadlines over; the old one's alarms are off.
+// A new term sets its own alarms and cancels the old alarms.
 func TestDeadlinesOutliveTerms(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -326,7 +326,7 @@ func TestDeadlinesOutliveTerms(t *testing.T) {
 				t.Fatalf("%v since %v, opened at %v", now.State, now.UpdatedAt.Std(), opened)
 			}
 			second := n.must(place("shoe", "a", "2")).Order
-			// From leader to leader within one turn of the actors.
+			// Change terms within one message batch.
 			for term := uint64(4); term < 10; term++ {
 				n.elect(term, term%2 == 0)
 			}

@@ -13,23 +13,22 @@ import (
 	"holdfast/stock"
 )
 
-// Rule R17: an actor that panics takes its replica down; it never goes on with an empty state.
+// Rule R17: a panic stops the replica. No actor restarts with an empty state.
 
 // poisonLedger hands the SKU's ledger a command it cannot apply, on its own actor.
 func (n *node) poisonLedger(sku string) {
-	number := n.replica.directory.find(sku).number
-	m := &mark{done: make(chan struct{}), replica: n.replica, book: func(*stock.Book) {}, ledger: func(*stock.Ledger, uint64) {}}
-	m.desk = func(d *desk) {
-		if d.ledger.Number() == number {
-			d.ledger.Apply(stock.Position{}, &stock.Open{})
+	m := &visitor{done: make(chan struct{})}
+	m.handler = func(d *skuHandler) {
+		if d.ledger.Name() == sku {
+			d.ledger.Apply(stock.Position{}, &stock.OpenTerm{})
 		}
 	}
 	m.holders.Store(1)
-	n.replica.system.Root.Send(n.replica.directory.shard.Load(), m)
+	n.replica.send(m)
 }
 
 func TestPanicTakesTheReplicaDown(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			n.must(spec("shoe", 5, hot))
@@ -45,7 +44,7 @@ func TestPanicTakesTheReplicaDown(t *testing.T) {
 			if !errors.Is(f.err, ErrPanic) || !strings.Contains(f.err.Error(), "stock.Open") {
 				t.Errorf("fault %v", f.err)
 			}
-			// A hot SKU's actor names the entry it applied itself, not the one its shard has come to.
+			// A hot SKU's actor reports its own last entry, not the shard actor's.
 			if want := applied; hot && f.index != want {
 				t.Errorf("fault at entry %d, want %d", f.index, want)
 			} else if !hot && f.index != want+1 {
@@ -74,18 +73,15 @@ func TestPanicTakesTheReplicaDown(t *testing.T) {
 	})
 }
 
-// rebuild gives a new replica the same log and holds it against a plain replay.
+// rebuild applies the log to a new replica and compares it with a plain replay.
 func (n *node) rebuild() {
 	n.t.Helper()
-	old := n.system
-	n.system = Start(Config{})
-	defer n.system.Close()
+	old := n.gateway
+	n.gateway = newGateway(Config{})
+	defer n.gateway.Close()
 	cfg := n.cfg
 	cfg.Log = &testLog{}
-	r, err := n.system.NewReplica(cfg)
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	r := n.gateway.NewReplica(cfg)
 	defer r.Close()
 	for i, data := range n.log.entries {
 		if err := r.Apply(uint64(i+1), n.log.terms[i], data); err != nil {
@@ -99,14 +95,14 @@ func (n *node) rebuild() {
 	if plain := n.log.replay(n.t, stock.NewBook(), 0); plain.Hash() != hash {
 		n.t.Errorf("rebuilt with hash %x, want %x", hash, plain.Hash())
 	}
-	n.system = old
+	n.gateway = old
 }
 
-// An actor that panics with a crowd in its mailbox answers nobody wrongly, and Close answers everybody, long before their deadlines.
-func TestCloseAnswersEverybody(t *testing.T) {
+// After a panic with a full mailbox, Close finishes every request correctly and promptly.
+func TestCloseFinishesAllRequests(t *testing.T) {
 	for _, panics := range []bool{false, true} {
 		t.Run(fmt.Sprintf("panics=%v", panics), func(t *testing.T) {
-			eachTemperature(t, func(t *testing.T, hot bool) {
+			forColdAndHot(t, func(t *testing.T, hot bool) {
 				synctest.Test(t, func(t *testing.T) {
 					n := start(t, nil)
 					n.must(spec("shoe", 3, hot))
@@ -139,7 +135,7 @@ func TestCloseAnswersEverybody(t *testing.T) {
 					if _, err := n.replica.Snapshot(); !errors.Is(err, ErrClosed) {
 						t.Errorf("Snapshot after Close: %v", err)
 					}
-					// What raft says afterwards, and what it still applies, comes to nobody.
+					// Later calls from Raft have no effect.
 					release()
 					n.shut()
 				})
@@ -148,7 +144,7 @@ func TestCloseAnswersEverybody(t *testing.T) {
 	}
 }
 
-// Entries that this binary does not know stop the shard and are named (rule R1).
+// An unknown entry stops the shard, and the error names its index (rule R1).
 func TestUnknownEntryIsNamed(t *testing.T) {
 	n := start(t, nil)
 	defer n.close()
@@ -174,7 +170,7 @@ func TestUnknownEntryIsNamed(t *testing.T) {
 }
 
 func flipped(t *testing.T) []byte {
-	data := sealed(t, stock.Header{Term: 1}, &stock.Open{Term: 1})
+	data := sealed(t, stock.Header{Term: 1}, &stock.OpenTerm{Term: 1})
 	data[len(data)-1] ^= 1
 	return data
 }
@@ -191,8 +187,8 @@ func sealed(t *testing.T, h stock.Header, cmds ...stock.Command) []byte {
 	return bytes.Clone(w.Seal(h.Clock))
 }
 
-// A clock that does not agree with the log opens nothing, and says so once.
-func TestWrongClockDoesNotOpen(t *testing.T) {
+// A clock that does not match the log opens no term and is reported once.
+func TestWrongClockOpensNoTerm(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		off    time.Duration
@@ -228,8 +224,8 @@ func TestWrongClockDoesNotOpen(t *testing.T) {
 	}
 }
 
-// A shard that nobody used for longer than a node may be down was not down: whoever leads it next opens.
-func TestIdleIsNotDown(t *testing.T) {
+// A shard that was idle for longer than MaxDowntime still opens under the next leader.
+func TestIdleTimeIsNotDowntime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, func(c *ReplicaConfig) { c.MaxDowntime = time.Hour })
 		n.must(spec("shoe", 1, true))
@@ -256,11 +252,8 @@ func restart(t *testing.T, from *node, now func() time.Time, accept bool) *node 
 	n.log.entries, n.log.terms, n.log.term = from.log.entries, from.log.terms, from.log.term+1
 	n.cfg.Log, n.cfg.AcceptClock = n.log, accept
 	n.cfg.OnFault = func(index uint64, err error) { n.faults <- fault{index, err} }
-	n.system = Start(Config{Now: now})
-	var err error
-	if n.replica, err = n.system.NewReplica(n.cfg); err != nil {
-		t.Fatal(err)
-	}
+	n.gateway = newGateway(Config{Now: now})
+	n.replica = n.gateway.NewReplica(n.cfg)
 	n.log.replica = n.replica
 	for i, data := range n.log.entries {
 		if err := n.replica.Apply(uint64(i+1), n.log.terms[i], data); err != nil {
@@ -268,7 +261,6 @@ func restart(t *testing.T, from *node, now func() time.Time, accept bool) *node 
 		}
 	}
 	go n.log.run()
-	n.gateway = n.system.NewGateway(n, nil)
 	n.replica.Lead(n.log.term)
 	return n
 }

@@ -10,7 +10,8 @@ import (
 	"holdfast/stock"
 )
 
-// Settled orders leave memory at a flush mark, when they are in storage and past retention (rule R27).
+// Settled orders leave memory at a flush mark, when they are in storage and past retention (rule
+// R27).
 
 func shortRetention(c *ReplicaConfig) { c.Init.Settings.RetentionMS = 10_000 }
 
@@ -35,7 +36,7 @@ func TestFlushMarkEvicts(t *testing.T) {
 		if n.marks() != 0 {
 			t.Fatal("a mark, though nothing is in storage")
 		}
-		n.replica.Flushed(n.replica.Applied())
+		n.flushed(n.replica.Applied())
 		advance(2500 * time.Millisecond)
 		if got := n.marks(); got < 1 || got > 2 {
 			t.Errorf("%d marks in two seconds for what one evicts", got)
@@ -51,7 +52,7 @@ func TestFlushMarkEvicts(t *testing.T) {
 		n.sameAsReplay()
 		// With nothing left to evict, nothing is written.
 		before := n.log.length()
-		n.replica.Flushed(n.replica.Applied())
+		n.flushed(n.replica.Applied())
 		advance(5 * time.Minute)
 		if after := n.log.length(); after != before {
 			t.Errorf("%d entries while idle", after-before)
@@ -59,11 +60,11 @@ func TestFlushMarkEvicts(t *testing.T) {
 	})
 }
 
-// Where other sinks must have the rows, too, nothing leaves memory before a leader has heard of them in its own term (rule R27).
+// Eviction requires FlushedEverywhere in the current term (rule R27).
 func TestFlushMarkWaitsForAllSinks(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
-			n := start(t, func(c *ReplicaConfig) { shortRetention(c); c.Sinks = true })
+			n := start(t, shortRetention)
 			defer n.close()
 			n.must(spec("shoe", 100, hot))
 			cancelled := func(key string) stock.OrderID {
@@ -72,10 +73,10 @@ func TestFlushMarkWaitsForAllSinks(t *testing.T) {
 				return id
 			}
 			first := cancelled("1")
-			n.replica.Flushed(n.replica.Applied())
+			n.gateway.Slot(1).Flushed(n.replica.Applied())
 			advance(time.Minute)
 			if n.marks() != 0 {
-				t.Fatal("a mark, though nobody asked the others")
+				t.Fatal("a mark before the other sinks reported")
 			}
 			n.replica.FlushedEverywhere(1, n.replica.Applied())
 			advance(3 * time.Second)
@@ -100,7 +101,7 @@ func TestFlushMarkWaitsForAllSinks(t *testing.T) {
 }
 
 func TestFlushMarksAreRare(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, func(c *ReplicaConfig) {
 				shortRetention(c)
@@ -111,7 +112,7 @@ func TestFlushMarksAreRare(t *testing.T) {
 			for i := range 60 {
 				n.must(&stock.Cancel{Order: n.must(place("shoe", "u", fmt.Sprint(i))).Order.ID})
 			}
-			n.replica.Flushed(n.replica.Applied())
+			n.flushed(n.replica.Applied())
 			advance(11 * time.Second)
 			before := n.marks()
 			for range 20 {
@@ -136,8 +137,8 @@ func TestFlushMarksAreRare(t *testing.T) {
 	})
 }
 
-// However many SKUs, with and without an actor of their own, have something to evict: one mark for those without, and none twice in a second.
-func TestOneFlushMarkForAll(t *testing.T) {
+// All cold SKUs share one flush mark, and no SKU gets two marks within a second.
+func TestColdSKUsShareOneFlushMark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, shortRetention)
 		defer n.close()
@@ -146,7 +147,7 @@ func TestOneFlushMarkForAll(t *testing.T) {
 			n.must(spec(sku, 10, i%2 == 0))
 			n.must(&stock.Cancel{Order: n.must(place(sku, "u", "1")).Order.ID})
 		}
-		n.replica.Flushed(n.replica.Applied())
+		n.flushed(n.replica.Applied())
 		advance(15 * time.Second)
 		if n.marks() != 4 {
 			t.Errorf("%d marks for three hot SKUs and all the others", n.marks())
@@ -155,8 +156,8 @@ func TestOneFlushMarkForAll(t *testing.T) {
 	})
 }
 
-// Ten thousand SKUs have something to evict at once: the mark comes in pieces that are bounded in SKUs and orders, and soon all are through.
-func TestFlushMarkComesInPieces(t *testing.T) {
+// Evicting from 10,000 SKUs uses spans that are bounded in SKUs and orders.
+func TestLargeFlushMarkIsSplit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const skus, orders = 10_000, 4
 		n := start(t, shortRetention)
@@ -179,7 +180,7 @@ func TestFlushMarkComesInPieces(t *testing.T) {
 			n.gateway.DoAll(context.Background(), cancels)
 		}
 		n.settled() // answers leave a little before their entry counts as applied
-		n.replica.Flushed(n.replica.Applied())
+		n.flushed(n.replica.Applied())
 		advance(14 * time.Second)
 		seen, pieces := 0, 0
 		n.log.each(t, func(_ uint64, _ stock.Header, c stock.Command, _ bool) {
@@ -195,7 +196,7 @@ func TestFlushMarkComesInPieces(t *testing.T) {
 			t.Errorf("%d pieces over %d of %d SKUs", pieces, seen, skus)
 		}
 		left := 0
-		if err := n.replica.visit(context.Background(), &mark{
+		if err := n.replica.visit(context.Background(), &visitor{
 			book:   func(b *stock.Book) { b.Each(func(l *stock.Ledger) { left += len(l.Orders()) }) },
 			ledger: func(l *stock.Ledger, _ uint64) { left += len(l.Orders()) },
 		}); err != nil || left != 0 {
@@ -205,16 +206,16 @@ func TestFlushMarkComesInPieces(t *testing.T) {
 	})
 }
 
-// A mark that is lost, and one of a term that ended, are proposed again.
+// A lost flush mark is proposed again.
 func TestLostFlushMarkIsProposedAgain(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, shortRetention)
 			defer n.close()
 			n.must(spec("shoe", 1000, hot))
 			id := n.must(place("shoe", "u", "1")).Order.ID
 			n.must(&stock.Cancel{Order: id})
-			n.replica.Flushed(n.replica.Applied())
+			n.flushed(n.replica.Applied())
 			left := n.log.lose(2, stock.ErrNotExecuted)
 			advance(15 * time.Second)
 			if left.Load() > 0 {

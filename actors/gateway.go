@@ -1,12 +1,11 @@
-// Step 2 of an order: Place(ctx, order). An admission token or "overloaded"; never a full mailbox.
+// Step 3 of an order: any node may call DoAll, but only a leader with open admission proceeds.
+// launch takes an admission token and queues the order for its SKU's actor (step 4). The caller
+// blocks in requestGroup.wait until step 11, a refusal or the deadline.
 
 package actors
 
 import (
 	"context"
-	"fmt"
-	"slices"
-	"sort"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -16,103 +15,31 @@ import (
 	"holdfast/stock"
 )
 
-// Router finds the replica that answers for a partition.
-type Router interface {
-	// Locate returns the replica on this node that leads the partition's shard; nil when there is none.
-	Locate(p stock.Partition) *Replica
-	// Replicas returns all replicas on this node, in the order of their shards.
-	Replicas() []*Replica
-}
-
-// Gateway takes requests from the front door to the actors and brings the answers back.
-type Gateway struct {
-	router   Router
-	full     func() string
-	draining atomic.Bool
-	keys     atomic.Uint64
-	prefix   string
-	metrics  *metrics
-}
-
-// NewGateway returns the gateway of a node. While full names a bound (of the disk, say), commands
-// but changes of SKUs are refused as overloaded by that bound; nil means that nothing is ever full.
-func (s *System) NewGateway(router Router, full func() string) *Gateway {
-	if full == nil {
-		full = func() string { return "" }
-	}
-	return &Gateway{router: router, full: full, prefix: "node-" + strconv.FormatUint(s.incarnation, 36) + "-", metrics: s.metrics}
-}
-
-// Drain refuses everything from now on.
-func (g *Gateway) Drain() { g.draining.Store(true) }
-
-// Do answers one request.
+// Do executes one request.
 func (g *Gateway) Do(ctx context.Context, req stock.Request) stock.Outcome {
 	return g.DoAll(ctx, []stock.Request{req})[0]
 }
 
-// DoAll answers each request by itself. Requests for one replica wait as a group, with one wake.
+// DoAll executes independent requests and returns their outcomes in the same order. The outcome is
+// NoLeader if this node does not lead the shard of a request.
 func (g *Gateway) DoAll(ctx context.Context, reqs []stock.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(reqs))
-	if len(reqs) == 0 {
-		return outs
-	}
-	if g.draining.Load() {
+	if len(reqs) == 0 || g.draining.Load() {
 		for i := range outs {
 			outs[i].Code = stock.Draining
 		}
 		return outs
 	}
-	if bound := g.full(); bound != "" && !changesSKU(reqs[0]) {
-		g.whileFull(ctx, bound, reqs, outs)
-		return outs
+	logFull := g.cfg.LogFull != nil && g.cfg.LogFull() && !changesSKU(reqs[0])
+	if r := g.commonLeader(reqs); r != nil && !logFull {
+		g.launch(ctx, r, reqs).wait(ctx, outs)
+	} else {
+		g.scatter(ctx, reqs, outs, logFull)
 	}
-	g.route(ctx, reqs, outs)
 	return outs
 }
 
-// whileFull refuses the commands of a call, each by itself, and answers its queries.
-func (g *Gateway) whileFull(ctx context.Context, bound string, reqs []stock.Request, outs []stock.Outcome) {
-	var queries []stock.Request
-	var places []int
-	for i, req := range reqs {
-		if _, command := req.(stock.Command); !command {
-			queries, places = append(queries, req), append(places, i)
-			continue
-		}
-		outs[i] = stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: bound}}
-		g.metrics.overload(outs[i], 1)
-	}
-	if len(queries) == 0 {
-		return
-	}
-	answers := make([]stock.Outcome, len(queries))
-	g.route(ctx, queries, answers)
-	for k, i := range places {
-		outs[i] = answers[k]
-	}
-}
-
-// route sends requests to the replicas that lead their shards.
-func (g *Gateway) route(ctx context.Context, reqs []stock.Request, outs []stock.Outcome) {
-	first := g.router.Locate(reqs[0].Partition())
-	for i := 1; i < len(reqs); i++ {
-		if !sameSKU(reqs[i-1], reqs[i]) && g.router.Locate(reqs[i].Partition()) != first {
-			g.scatter(ctx, reqs, outs)
-			return
-		}
-	}
-	if first != nil {
-		g.launch(ctx, first, reqs).land(ctx, outs)
-		return
-	}
-	for i := range outs {
-		outs[i].Code = stock.NoLeader
-	}
-}
-
-// sameSKU reports whether two requests, or commands, are orders of one SKU, and so go the same way. No is no answer: orders of one SKU mostly come
-// together, and this is cheaper than to look up each of them.
+// sameSKU reports whether a and b are orders for the same SKU. It saves a lookup in batches.
 func sameSKU(a, b any) bool {
 	p, ok := a.(*stock.Place)
 	if !ok {
@@ -122,57 +49,66 @@ func sameSKU(a, b any) bool {
 	return ok && p.SKU == q.SKU
 }
 
-// scatter sends a batch to its replicas and gathers the answers in the order of the requests.
-func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stock.Outcome) {
+// scatter splits reqs by replica and gathers the outcomes. If the log is full, only queries run.
+func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stock.Outcome, logFull bool) {
 	type share struct {
-		group  *group
-		places []int
-		reqs   []stock.Request
+		group   *requestGroup
+		indexes []int
+		reqs    []stock.Request
 	}
 	shares := make(map[*Replica]*share)
 	for i, req := range reqs {
-		r := g.router.Locate(req.Partition())
+		if logFull && isCommand(req) {
+			outs[i] = overloaded(boundLog)
+			g.metrics.overloaded[boundLog].Inc()
+			continue
+		}
+		r := g.leader(req.Partition())
 		if r == nil {
 			outs[i].Code = stock.NoLeader
 			continue
 		}
-		if shares[r] == nil {
-			shares[r] = &share{}
+		s := shares[r]
+		if s == nil {
+			s = &share{}
+			shares[r] = s
 		}
-		shares[r].places = append(shares[r].places, i)
-		shares[r].reqs = append(shares[r].reqs, req)
+		s.indexes, s.reqs = append(s.indexes, i), append(s.reqs, req)
 	}
 	for r, s := range shares {
 		s.group = g.launch(ctx, r, s.reqs)
 	}
 	for _, s := range shares {
-		part := make([]stock.Outcome, len(s.places))
-		s.group.land(ctx, part)
-		for k, i := range s.places {
+		part := make([]stock.Outcome, len(s.indexes))
+		s.group.wait(ctx, part)
+		for k, i := range s.indexes {
 			outs[i] = part[k]
 		}
 	}
 }
 
-// launch hands requests to the actors, as far as the replica's tokens go.
-func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []stock.Request) *group {
-	n := r.acquire(len(reqs), r.limit(reqs[0]))
+// launch sends as many requests to the actors as the replica has admission tokens for.
+func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []stock.Request) *requestGroup {
+	n := r.acquire(len(reqs), reqs[0])
 	if over := len(reqs) - n; over > 0 {
 		g.metrics.overloaded[boundPending].Add(float64(over))
 	}
-	deadline := r.deadline(ctx)
-	for _, req := range reqs[:n] {
-		g.stamp(req, deadline)
+	var deadline stock.Time // in log time
+	if d, ok := ctx.Deadline(); ok {
+		deadline = r.clock.now().Add(time.Until(d).Milliseconds() + 1)
 	}
-	sent := newGroup(r, reqs[:n])
+	for _, req := range reqs[:n] {
+		g.setDeadlineAndKey(req, deadline)
+	}
+	sent := newRequestGroup(r, reqs[:n])
 	r.dispatch(sent.requests)
 	return sent
 }
 
-// dispatch sends requests to the actors of their SKUs, those for one actor as one message, in their order.
+// dispatch sends the requests in order, with one message for each actor.
 func (r *Replica) dispatch(requests []pending) {
 	if len(requests) == 1 {
-		r.system.Root.Send(r.directory.target(requests[0].flight.Req), &requests[0])
+		r.system.Root.Send(r.target(requests[0].flight.Req), &requests[0])
 		return
 	}
 	bundles := make(map[*actor.PID]*bundle, 1)
@@ -180,10 +116,10 @@ func (r *Replica) dispatch(requests []pending) {
 	for i := range requests {
 		p := &requests[i]
 		if i == 0 || !sameSKU(requests[i-1].flight.Req, p.flight.Req) {
-			pid := r.directory.target(p.flight.Req)
+			pid := r.target(p.flight.Req)
 			if b = bundles[pid]; b == nil {
 				b = &bundle{}
-				if len(bundles) == 0 { // mostly the only one
+				if len(bundles) == 0 { // Most batches have one target.
 					b.requests = make([]*pending, 0, len(requests))
 				}
 				bundles[pid] = b
@@ -196,30 +132,10 @@ func (r *Replica) dispatch(requests []pending) {
 	}
 }
 
-// land waits for the answers.
-func (g *group) land(ctx context.Context, outs []stock.Outcome) {
-	n := len(g.requests)
-	if n > 0 {
-		g.wait(ctx, outs[:n])
-	}
-	for i := range outs[n:] {
-		outs[n+i] = stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: boundPending}}
-	}
-}
-
-// operatorTokens is how many changes of SKUs a replica takes while it refuses all else.
+// operatorTokens is the number of extra admission tokens for changes of a SKU.
 const operatorTokens = 64
 
-// limit returns how many admission tokens may be in use once the first of some requests has one.
-func (r *Replica) limit(first stock.Request) int64 {
-	if changesSKU(first) {
-		return int64(r.cfg.MaxTokens) + operatorTokens
-	}
-	return int64(r.cfg.MaxTokens)
-}
-
-// changesSKU reports whether a request is an operator's change of a SKU, such as a freeze. These
-// come alone, and have room when a crowd has used up a bound.
+// changesSKU reports whether r is an operator's change, which must succeed even under overload.
 func changesSKU(r stock.Request) bool {
 	switch r.(type) {
 	case *stock.Update, *stock.Adjust, *stock.Freeze:
@@ -228,8 +144,12 @@ func changesSKU(r stock.Request) bool {
 	return false
 }
 
-// acquire takes up to n admission tokens while fewer than limit are in use.
-func (r *Replica) acquire(n int, limit int64) int {
+// acquire takes up to n admission tokens for a batch that starts with first.
+func (r *Replica) acquire(n int, first stock.Request) int {
+	limit := int64(r.cfg.MaxTokens)
+	if changesSKU(first) {
+		limit += operatorTokens
+	}
 	for {
 		used := r.tokens.Load()
 		free := min(int64(n), limit-used)
@@ -242,18 +162,8 @@ func (r *Replica) acquire(n int, limit int64) int {
 	}
 }
 
-// deadline returns the caller's deadline by the leader's clock, zero for none.
-func (r *Replica) deadline(ctx context.Context) stock.Time {
-	d, ok := ctx.Deadline()
-	if !ok {
-		return 0
-	}
-	return r.clock.now().Add(time.Until(d).Milliseconds() + 1)
-}
-
-// stamp gives a command its deadline, and a key when its caller has none to give (rule R5). What the first node of a forwarded command gave it stays:
-// all its copies are one command (rule R4).
-func (g *Gateway) stamp(req stock.Request, deadline stock.Time) {
+// setDeadlineAndKey fills in missing values only, so all copies of a command stay equal (R4, R5).
+func (g *Gateway) setDeadlineAndKey(req stock.Request, deadline stock.Time) {
 	c, ok := req.(stock.Command)
 	if !ok {
 		return
@@ -267,112 +177,179 @@ func (g *Gateway) stamp(req stock.Request, deadline stock.Time) {
 	}
 }
 
-// SKUs returns up to limit SKUs whose names come after the given one, in byte order, and whether there are more.
-func (g *Gateway) SKUs(ctx context.Context, after string, limit int) (skus []stock.SKU, more bool, err error) {
-	names, err := g.names(after, limit+1)
-	if err != nil {
-		return nil, false, err
-	}
-	if more = len(names) > limit; more {
-		names = names[:limit]
-	}
-	reqs := make([]stock.Request, len(names))
-	for i, name := range names {
-		reqs[i] = &stock.GetSKU{SKU: name}
-	}
-	for _, out := range g.DoAll(ctx, reqs) {
-		if out.Code != stock.OK {
-			return nil, false, ErrUnavailable
+// commonLeader returns the local leader for reqs if they all have the same leader, or nil.
+func (g *Gateway) commonLeader(reqs []stock.Request) *Replica {
+	first := g.leader(reqs[0].Partition())
+	for i := 1; i < len(reqs); i++ {
+		if !sameSKU(reqs[i-1], reqs[i]) && g.leader(reqs[i].Partition()) != first {
+			return nil
 		}
-		skus = append(skus, *out.SKU)
 	}
-	return skus, more, nil
+	return first
 }
 
-// names lists nothing rather than too little: a shard that has not opened has not applied all of its log.
-func (g *Gateway) names(after string, limit int) (names []string, err error) {
-	for _, r := range g.router.Replicas() {
-		if r.Term() == 0 {
-			return nil, fmt.Errorf("%w: shard %d has not opened", ErrUnavailable, r.shard)
-		}
-		names = append(names, r.directory.names(after, limit)...)
-	}
-	sort.Strings(names)
-	return names[:min(limit, len(names))], nil
+func isCommand(r stock.Request) bool {
+	_, ok := r.(stock.Command)
+	return ok
 }
 
-// Leads reports whether a partition's shard is led here, with admission open.
-func (g *Gateway) Leads(p stock.Partition) bool { return g.router.Locate(p) != nil }
-
-// Clock returns the clock of the replica here that leads a partition's shard; false when none does.
-func (g *Gateway) Clock(p stock.Partition) (stock.Time, bool) {
-	if r := g.router.Locate(p); r != nil {
-		return r.clock.now(), true
-	}
-	return 0, false
+func overloaded(bound string) stock.Outcome {
+	return stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: bound}}
 }
 
-// List returns up to limit SKUs of some shards whose names come after the given one, in byte order. It returns ErrUnavailable unless each of the
-// shards is led here from before the names are read until after they are known to be all: a SKU that cannot exist is asked for in each, and that
-// there is none rests on the same check as any refusal.
-func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit int) ([]stock.SKU, error) {
-	terms := make(map[*Replica]uint64, len(shards))
-	var names []string
-	for _, r := range g.router.Replicas() {
-		if term := r.Term(); term != 0 && slices.Contains(shards, r.shard) {
-			terms[r] = term
-			names = append(names, r.directory.names(after, limit)...)
+// target returns the actor for a request. If the result is stale, that actor forwards the request.
+func (r *Replica) target(req stock.Request) *actor.PID {
+	d := &r.directory
+	var l any
+	var ok bool
+	switch req := req.(type) {
+	case *stock.Place:
+		l, ok = d.byName.Load(req.SKU)
+	case *stock.Confirm:
+		l, ok = d.byNumber.Load(req.Order.SKU)
+	case *stock.Cancel:
+		l, ok = d.byNumber.Load(req.Order.SKU)
+	case *stock.Return:
+		l, ok = d.byNumber.Load(req.Order.SKU)
+	case *stock.GetOrder:
+		l, ok = d.byNumber.Load(req.Order.SKU)
+	}
+	if ok {
+		if pid := l.(*directoryEntry).pid.Load(); pid != nil {
+			return pid
 		}
 	}
-	if len(terms) != len(shards) {
-		return nil, fmt.Errorf("%w: %d of %d shards are led here", ErrUnavailable, len(terms), len(shards))
-	}
-	sort.Strings(names)
-	names = names[:min(limit, len(names))]
-	reqs := make([]stock.Request, 0, len(names)+len(terms))
-	for _, name := range names {
-		reqs = append(reqs, &stock.GetSKU{SKU: name})
-	}
-	for r := range terms {
-		reqs = append(reqs, &stock.GetSKU{SKU: nameless(r.cfg.Init.Partitions)})
-	}
-	outs := g.DoAll(ctx, reqs)
-	for r, term := range terms {
-		if r.Term() != term {
-			return nil, fmt.Errorf("%w: shard %d has another leader", ErrUnavailable, r.shard)
-		}
-	}
-	return listed(outs, len(names))
+	return r.shardPID
 }
 
-// listed takes the SKUs out of the answers to a listing, of which the first n are about names that exist.
-func listed(outs []stock.Outcome, n int) ([]stock.SKU, error) {
-	skus := make([]stock.SKU, n)
-	for i, out := range outs {
-		switch {
-		case i < n && out.Code == stock.OK:
-			skus[i] = *out.SKU
-		case i < n || out.Code != stock.SKUNotFound:
-			return nil, fmt.Errorf("%w: %v", ErrUnavailable, out.Code)
-		}
-	}
-	return skus, nil
+// requestGroup holds the requests of one call to one replica. They share one wake-up.
+type requestGroup struct {
+	replica  *Replica
+	requests []pending
+	left     atomic.Int64
+	done     chan struct{}
+	// only saves an allocation for a single request.
+	only [1]pending
 }
 
-// nameless returns a name in one of a shard's partitions that no SKU can have.
-func nameless(partitions []stock.Partition) string {
-	for i := uint64(0); ; i++ {
-		name := "\x00" + strconv.FormatUint(i, 36)
-		if len(partitions) == 0 || slices.Contains(partitions, stock.PartitionOf(name)) {
-			return name
-		}
+func newRequestGroup(r *Replica, reqs []stock.Request) *requestGroup {
+	g := &requestGroup{replica: r, done: make(chan struct{})}
+	g.requests = g.only[:]
+	if len(reqs) != 1 {
+		g.requests = make([]pending, len(reqs))
+	}
+	for i, req := range reqs {
+		p := &g.requests[i]
+		p.group, p.flight.Req, p.flight.Owner = g, req, p
+	}
+	g.left.Store(int64(len(reqs)))
+	return g
+}
+
+// wait fills outs when all requests have an outcome, ctx ends or the replica closes. Elements of
+// outs beyond the group belong to requests that got no admission token.
+func (g *requestGroup) wait(ctx context.Context, outs []stock.Outcome) {
+	for i := len(g.requests); i < len(outs); i++ {
+		outs[i] = overloaded(boundPending)
+	}
+	if len(g.requests) == 0 {
+		return
+	}
+	early := stock.OutcomeUnknown
+	select {
+	case <-g.done:
+	case <-ctx.Done():
+		early = stock.DeadlineExceeded
+	case <-g.replica.closed:
+		early = stock.NoLeader
+	}
+	for i := range g.requests {
+		outs[i] = g.requests[i].outcome(early)
 	}
 }
 
-// Pending returns how many requests are in the actors' hands.
-func (g *Gateway) Pending() (n int64) {
-	for _, r := range g.router.Replicas() {
-		n += r.tokens.Load()
+// A request moves from waiting through proposed to answered, unless its caller abandons it first.
+const (
+	waiting int32 = iota
+	proposed
+	answered
+	abandoned
+)
+
+// pending is a request with a waiting caller. Its last holder must call finish exactly once.
+type pending struct {
+	flight stock.Flight
+	group  *requestGroup
+	status atomic.Int32
+	// out is written before status becomes answered.
+	out stock.Outcome
+}
+
+// outcome returns the reply, or abandons the request. An abandoned request that was not proposed
+// never will be, and gets the code early.
+func (p *pending) outcome(early stock.Code) stock.Outcome {
+	for {
+		switch s := p.status.Load(); s {
+		case answered:
+			return p.out
+		case waiting:
+			if p.status.CompareAndSwap(s, abandoned) {
+				return stock.Outcome{Code: early}
+			}
+		default:
+			if s == abandoned || p.status.CompareAndSwap(s, abandoned) {
+				return stock.Outcome{Code: stock.OutcomeUnknown}
+			}
+		}
 	}
-	return n
+}
+
+func (p *pending) abandoned() bool { return p.status.Load() == abandoned }
+
+// markProposed must precede the proposal. After it, a timeout means "unknown" and no longer "not
+// executed". It returns false if the caller has already left.
+func (p *pending) markProposed() bool {
+	return p.status.CompareAndSwap(waiting, proposed) || p.status.Load() == proposed
+}
+
+// finish replies and releases the admission token.
+func (p *pending) finish(out stock.Outcome) {
+	p.setOutcome(out)
+	p.group.answered(1)
+}
+
+func (p *pending) setOutcome(out stock.Outcome) {
+	p.out = out
+	for s := p.status.Load(); s != abandoned && !p.status.CompareAndSwap(s, answered); s = p.status.Load() {
+	}
+}
+
+// answered releases n admission tokens and wakes the caller after the last request.
+func (g *requestGroup) answered(n int64) {
+	g.replica.tokens.Add(-n)
+	if g.left.Add(-n) == 0 {
+		close(g.done)
+	}
+}
+
+// batchCompletion finishes many requests with one atomic update per group. Call end afterwards.
+type batchCompletion struct {
+	group *requestGroup
+	n     int64
+}
+
+func (b *batchCompletion) finish(p *pending, out stock.Outcome) {
+	if b.group != p.group {
+		b.end()
+		b.group = p.group
+	}
+	p.setOutcome(out)
+	b.n++
+}
+
+func (b *batchCompletion) end() {
+	if b.n > 0 {
+		b.group.answered(b.n)
+	}
+	b.group, b.n = nil, 0
 }

@@ -2,8 +2,11 @@ package actors
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -11,39 +14,37 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
 
-// pair routes partitions to two nodes, odd and even; some partitions have no leader.
+// pair is a gateway over two shards, for even and odd partitions.
 type pair struct {
-	nodes [2]*node
-	gone  map[stock.Partition]bool
+	nodes   [2]*node
+	gateway *Gateway
 }
-
-func (p *pair) Locate(at stock.Partition) *Replica {
-	if p.gone[at] {
-		return nil
-	}
-	return p.nodes[at%2].replica
-}
-
-func (p *pair) Replicas() []*Replica { return []*Replica{p.nodes[0].replica, p.nodes[1].replica} }
 
 func startPair(t *testing.T, change func(*ReplicaConfig)) (*pair, *Gateway) {
-	p := &pair{gone: make(map[stock.Partition]bool)}
+	table := make([]uint32, stock.Partitions)
+	for i := range table {
+		table[i] = uint32(i%2 + 1)
+	}
+	p := &pair{gateway: NewGateway(Config{Partitions: table})}
 	for i := range p.nodes {
 		p.nodes[i] = start(t, change)
+		p.gateway.slots[i+1].replica.Store(p.nodes[i].replica)
 	}
-	return p, p.nodes[0].system.NewGateway(p, nil)
+	return p, p.gateway
 }
 
 func (p *pair) close() {
+	defer p.gateway.Close()
 	for _, n := range p.nodes {
 		n.close()
 	}
 }
 
-// Answers to a batch come in the order of its requests, whichever replica decides, and one that fails leaves the others alone.
+// Outcomes keep request order across replicas, and a failed request does not affect the others.
 func TestBatchIsAnsweredInItsOrder(t *testing.T) {
 	p, g := startPair(t, nil)
 	defer p.close()
@@ -58,7 +59,7 @@ func TestBatchIsAnsweredInItsOrder(t *testing.T) {
 		}
 	}
 	gone := stock.PartitionOf("sku7")
-	p.gone[gone] = true
+	g.cfg.Partitions[gone] = 3 // a shard without a local replica
 	for round := range 20 {
 		reqs = nil
 		for i := range 200 {
@@ -83,25 +84,13 @@ func TestBatchIsAnsweredInItsOrder(t *testing.T) {
 	if g.Pending() != 0 {
 		t.Errorf("%d tokens are out", g.Pending())
 	}
-	names := []string{}
-	for after := ""; ; {
-		skus, more, err := g.SKUs(ctx, after, 7)
-		if err != nil {
-			break // the partition without a leader: a listing is complete or not given
-		}
-		for _, s := range skus {
-			names = append(names, s.SKU)
-		}
-		if after = names[len(names)-1]; !more {
-			t.Errorf("a listing of %d SKUs leaves out the shard without a leader", len(names))
-			break
-		}
+	if skus, err := g.List(ctx, []uint32{1, 2, 3}, "", 100); !errors.Is(err, ErrUnavailable) {
+		t.Errorf("a listing of %d SKUs omits the shard without a leader: %v", len(skus), err)
 	}
 }
 
-// The same key twice in one batch takes one unit and gets one answer.
 func TestSameKeyTwiceInABatch(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		n := start(t, nil)
 		defer n.close()
 		n.must(spec("shoe", 5, hot))
@@ -119,7 +108,7 @@ func TestSameKeyTwiceInABatch(t *testing.T) {
 	})
 }
 
-// Tokens bound what a replica holds. A batch beyond them is taken in part; the rest is refused at once, and tokens come back.
+// A batch that exceeds the tokens is admitted in part. The rest is rejected at once.
 func TestTokensBoundRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, g := startPair(t, func(c *ReplicaConfig) { c.MaxTokens = 10 })
@@ -173,24 +162,23 @@ func TestTokensBoundRequests(t *testing.T) {
 	})
 }
 
-// While a bound of the node is reached commands are refused and queries answered; while it drains nothing is.
+// A full log rejects commands but serves queries. Draining rejects both.
 func TestFullAndDraining(t *testing.T) {
 	n := start(t, nil)
 	defer n.close()
 	n.must(spec("shoe", 5, false))
-	bound := ""
-	g := n.system.NewGateway(n, func() string { return bound })
+	g := n.gateway
 	ctx := context.Background()
 	want(t, "not full", g.Do(ctx, place("shoe", "a", "1")), stock.OK)
-	bound = "disk"
+	g.cfg.LogFull = func() bool { return true }
 	out := g.Do(ctx, place("shoe", "a", "2"))
 	want(t, "full", out, stock.Overloaded)
-	if out.Detail.Bound != "disk" {
+	if out.Detail.Bound != "wal-soft-bytes" {
 		t.Errorf("bound %q", out.Detail.Bound)
 	}
 	want(t, "a query while full", g.Do(ctx, &stock.GetSKU{SKU: "shoe"}), stock.OK)
 	want(t, "a change of a SKU while full", g.Do(ctx, &stock.Freeze{SKU: "shoe"}), stock.OK)
-	// Of a batch each request is judged by itself, whichever comes first.
+	// Each request of a batch is handled independently.
 	query := &stock.GetOutcome{SKU: "shoe", Key: "1"}
 	for _, reqs := range [][]stock.Request{
 		{query, place("shoe", "a", "2"), query, place("shoe", "a", "3")}, {place("shoe", "a", "2"), query, place("shoe", "a", "3")},
@@ -208,14 +196,15 @@ func TestFullAndDraining(t *testing.T) {
 	if outs := g.DoAll(ctx, nil); len(outs) != 0 {
 		t.Errorf("%v", outs)
 	}
+	g.draining.Store(false)
 	for _, key := range []string{"2", "3"} {
 		want(t, "the key", n.do(&stock.GetOutcome{SKU: "shoe", Key: key}), stock.OutcomeNotSeen)
 	}
 }
 
-// Who reads availability after his answer sees it (rule R12).
+// A caller that reads availability after its reply sees its own change (rule R12).
 func TestAvailabilityIsPublishedBeforeTheAnswer(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		n := start(t, nil)
 		defer n.close()
 		n.must(spec("shoe", 1_000_000, hot))
@@ -248,7 +237,7 @@ func TestAvailabilityIsPublishedBeforeTheAnswer(t *testing.T) {
 	})
 }
 
-// spy is a counter that looks around whenever it counts.
+// spy is a counter that calls look at each increment.
 type spy struct {
 	prometheus.Counter
 	look func()
@@ -256,15 +245,15 @@ type spy struct {
 
 func (s spy) Inc() { s.look() }
 
-// The count of answers moves just before each answer leaves: the units it took are published by then, also of the first order of a batch.
+// The counter moves just before each reply, so the spy sees what is published at that moment.
 func TestAvailabilityIsPublishedBeforeAnyAnswerOfABatch(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		n := start(t, nil)
 		defer n.close()
 		n.must(spec("shoe", 100, hot))
 		n.settled()
 		answers := int64(0)
-		n.system.metrics.outcomes[1][stock.OK] = spy{look: func() {
+		n.gateway.metrics.outcomes[1][stock.OK] = spy{look: func() {
 			answers++
 			if a := n.available("shoe"); a.Held < answers {
 				t.Errorf("answer %d leaves, %d units are published as held", answers, a.Held)
@@ -281,15 +270,190 @@ func TestAvailabilityIsPublishedBeforeAnyAnswerOfABatch(t *testing.T) {
 	})
 }
 
-// One start of a process never makes the same key as another.
-func TestNodeMadeKeysDiffer(t *testing.T) {
+func TestGeneratedKeysDifferBetweenStarts(t *testing.T) {
 	var prefixes []string
 	for range 3 {
-		s := Start(Config{Logger: slog.New(slog.DiscardHandler)})
-		prefixes = append(prefixes, s.NewGateway(&pair{}, nil).prefix)
+		s := newGateway(Config{Logger: slog.New(slog.DiscardHandler)})
+		prefixes = append(prefixes, s.prefix)
 		s.Close()
 	}
 	if prefixes[0] == prefixes[1] || prefixes[1] == prefixes[2] {
 		t.Errorf("%v", prefixes)
 	}
+}
+
+// The gateway keeps a key and deadline that the forwarding node has set.
+func TestForwardedCommandsKeepKeyAndDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, nil)
+		defer n.close()
+		n.must(spec("shoe", 10, false))
+		now, leads := n.gateway.Clock(stock.PartitionOf("shoe"))
+		if !leads || !n.gateway.Leads(stock.PartitionOf("shoe")) {
+			t.Fatal("it does not lead")
+		}
+		first := &stock.Freeze{Meta: stock.Meta{Key: "made-there", Deadline: now.Add(77_000)}, SKU: "shoe", Frozen: true}
+		want(t, "freeze", n.within(time.Second, first), stock.OK)
+		late := &stock.Freeze{Meta: stock.Meta{Key: "late", Deadline: now}, SKU: "shoe"}
+		want(t, "late", n.within(time.Second, late), stock.DeadlineExceeded)
+		if first.Key != "made-there" || first.Deadline != now.Add(77_000) || late.Deadline != now {
+			t.Errorf("%+v and %+v", first.Meta, late.Meta)
+		}
+	})
+}
+
+func TestListIsCompleteOrNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, nil)
+		defer n.close()
+		list := func(shards []uint32, after string) (string, error) {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			skus, err := n.gateway.List(ctx, shards, after, 2)
+			names := ""
+			for _, k := range skus {
+				names += k.SKU + " "
+			}
+			return names, err
+		}
+		if names, err := list([]uint32{1}, ""); names != "" || err != nil {
+			t.Errorf("of nothing: %q, %v", names, err)
+		}
+		for i := range 3 {
+			n.must(spec(fmt.Sprintf("shoe-%d", i), 10, i == 1))
+		}
+		for after, want := range map[string]string{"": "shoe-0 shoe-1 ", "shoe-0": "shoe-1 shoe-2 ", "shoe-2": ""} {
+			if names, err := list([]uint32{1}, after); names != want || err != nil {
+				t.Errorf("after %q: %q, %v, want %q", after, names, err, want)
+			}
+		}
+		if _, err := list([]uint32{1, 2}, ""); !errors.Is(err, ErrUnavailable) {
+			t.Errorf("with a shard that is not here: %v", err)
+		}
+		if names, err := list(nil, ""); names != "" || err != nil {
+			t.Errorf("of no shards: %q, %v", names, err)
+		}
+		n.replica.Follow(1)
+		n.eventually("the replica closes", func() bool { return n.replica.Term() == 0 })
+		if _, err := list([]uint32{1}, ""); !errors.Is(err, ErrUnavailable) {
+			t.Errorf("without a leader: %v", err)
+		}
+		if _, leads := n.gateway.Clock(0); leads || n.gateway.Leads(0) {
+			t.Error("it leads")
+		}
+	})
+}
+
+func TestImpossibleNameIsInvalidAndInShard(t *testing.T) {
+	for p := range stock.Partition(stock.Partitions) {
+		g := Gateway{cfg: Config{Partitions: make([]uint32, stock.Partitions)}}
+		g.cfg.Partitions[p] = 1
+		name := g.impossibleName(1)
+		if stock.PartitionOf(name) != p || stock.CheckSKU(name) == "" || len(name) > stock.MaxNameBytes {
+			t.Fatalf("%q in partition %d", name, p)
+		}
+	}
+}
+
+// A hot SKU's part keeps log order and never overwrites the entry, whose memory it shares.
+func TestPartsOfAnEntryShareItsMemory(t *testing.T) {
+	dice := rand.New(rand.NewPCG(1, 2))
+	shared := 0
+	for range 2000 {
+		s := &shardActor{}
+		e := &entry{items: make([]item, 1+dice.IntN(12))}
+		for i := range e.items {
+			e.items[i].cmd = &stock.Expire{}
+		}
+		was := slices.Clone(e.items)
+		hot := []*hotSKU{{number: 1}, {number: 2}}
+		want := make([][]item, len(hot))
+		for i := range e.items {
+			switch k := dice.IntN(6); {
+			case k == 0: // a command for another SKU
+			case k == 1: // a broadcast
+				for h := range hot {
+					p := s.skuEntry(hot[h], stock.Position{}, e)
+					p.items, p.next = append(p.items, e.items[i]), 0
+					want[h] = append(want[h], e.items[i])
+				}
+			default:
+				h := k % len(hot)
+				s.fill(hot[h], stock.Position{}, e, i)
+				want[h] = append(want[h], e.items[i])
+			}
+		}
+		for h := range hot {
+			if hot[h].filling == nil {
+				continue
+			}
+			if got := hot[h].filling.items; !slices.Equal(got, want[h]) {
+				t.Fatalf("%v, want %v", got, want[h])
+			}
+			if hot[h].filling.next != 0 {
+				shared++
+			}
+		}
+		if !slices.Equal(e.items, was) {
+			t.Fatal("the entry was written to")
+		}
+	}
+	if shared == 0 {
+		t.Error("vacuous: everything was copied")
+	}
+}
+
+// An abandoned batch releases each token once and never reports an executed request as not
+// executed.
+func TestAbandonedBatchesReleaseTokensOnce(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
+		n := start(t, nil)
+		defer n.close()
+		n.must(spec("shoe", 40, hot))
+		release, _ := n.log.hold()
+		batches := make(chan []stock.Outcome)
+		for b := range 8 {
+			go func() {
+				var reqs []stock.Request
+				for i := range 30 {
+					// a third of the keys comes twice
+					p := place("shoe", "u", string(rune('a'+b))+string(rune('a'+i%20)))
+					reqs = append(reqs, p)
+				}
+				batches <- n.sendAndAbandon(b%2 == 0, reqs)
+			}()
+		}
+		var first [][]stock.Outcome
+		for range 4 {
+			first = append(first, <-batches) // of the callers that leave
+		}
+		release()
+		for range 4 {
+			first = append(first, <-batches)
+		}
+		n.settled()
+		accepted := 0
+		for _, outs := range first {
+			for _, out := range outs {
+				if out.Code == stock.OK && !out.Replayed {
+					accepted++
+				}
+			}
+		}
+		if a := n.available("shoe"); int64(accepted) > a.Held || a.Held != 40 {
+			t.Errorf("%d accepted, %+v", accepted, a)
+		}
+		n.sameAsReplay()
+	})
+}
+
+// sendAndAbandon sends a batch that its caller may abandon early.
+func (n *node) sendAndAbandon(soon bool, reqs []stock.Request) []stock.Outcome {
+	after := waittest.Patience
+	if soon {
+		after = 20 * time.Millisecond
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), after)
+	defer cancel()
+	return n.gateway.DoAll(ctx, reqs)
 }

@@ -3,6 +3,7 @@ package actors
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,15 +15,15 @@ import (
 	"holdfast/stock"
 )
 
-// testLog is a raft group in memory, of one voter unless it has peers: it commits in order, on one goroutine, and keeps everything for replay.
+// testLog is an in-memory Raft group. It commits in order and keeps all entries for replay.
 type testLog struct {
 	peers *peers
 	queue chan proposalInFlight
 	done  chan struct{}
-	fate  atomic.Pointer[fate]
+	hook  atomic.Pointer[commitHook]
 
 	commits sync.Mutex // held while an entry is appended and handed over, before mu
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	replica *Replica
 	term    uint64
 	leads   bool
@@ -31,17 +32,18 @@ type testLog struct {
 	terms   []uint64
 }
 
-// fate is asked before each commit: an error is what the proposer is told, and commit says whether it commits all the same. It may wait.
-type fate func(data []byte) (commit bool, err error)
+// commitHook runs before each commit and may block. The proposer receives err even if commit is
+// true.
+type commitHook func(data []byte) (commit bool, err error)
 
-func (l *testLog) decide(f fate) { l.fate.Store(&f) }
+func (l *testLog) decide(f commitHook) { l.hook.Store(&f) }
 
 // slow makes every commit take a while.
 func (l *testLog) slow(d time.Duration) {
 	l.decide(func([]byte) (bool, error) { <-time.After(d); return true, nil })
 }
 
-// lose drops the next proposals, as far as count goes; the proposer is told err.
+// lose drops the next count proposals and reports err for them.
 func (l *testLog) lose(count int64, err error) (left *atomic.Int64) {
 	left = new(atomic.Int64)
 	left.Store(count)
@@ -54,7 +56,7 @@ func (l *testLog) lose(count int64, err error) (left *atomic.Int64) {
 	return left
 }
 
-// hold stops commits until release is called; waiting returns how many proposals have come to it.
+// hold blocks commits until release is called. waiting counts the blocked proposals.
 func (l *testLog) hold() (release func(), waiting *atomic.Int64) {
 	gate := make(chan struct{})
 	waiting = new(atomic.Int64)
@@ -95,7 +97,7 @@ func (l *testLog) run() {
 	defer close(l.done)
 	for p := range l.queue {
 		commit, err := true, error(nil)
-		if f := l.fate.Load(); f != nil {
+		if f := l.hook.Load(); f != nil {
 			commit, err = (*f)(p.data)
 		}
 		if commit {
@@ -139,7 +141,7 @@ func (l *testLog) close() {
 	<-l.done
 }
 
-// each visits the commands of the log in order; void tells those that count for nothing.
+// each visits the commands of the log in order. void marks commands admitted in another term.
 func (l *testLog) each(t testing.TB, visit func(index uint64, h stock.Header, c stock.Command, void bool)) {
 	t.Helper()
 	l.mu.Lock()
@@ -159,7 +161,7 @@ func (l *testLog) each(t testing.TB, visit func(index uint64, h stock.Header, c 
 	}
 }
 
-// count returns how many commands of the log, void ones left out, are chosen.
+// count returns the number of chosen commands that are not void.
 func (l *testLog) count(t testing.TB, chosen func(stock.Command) bool) (n int) {
 	t.Helper()
 	l.each(t, func(_ uint64, _ stock.Header, c stock.Command, void bool) {
@@ -208,10 +210,9 @@ func (l *testLog) replayTo(t testing.TB, b *stock.Book, after, upTo uint64) *sto
 	return b
 }
 
-// node is one replica that leads, and a gateway before it.
+// node is a gateway with one leading replica.
 type node struct {
 	t       testing.TB
-	system  *System
 	log     *testLog
 	replica *Replica
 	gateway *Gateway
@@ -223,15 +224,6 @@ type fault struct {
 	index uint64
 	err   error
 }
-
-func (n *node) Locate(stock.Partition) *Replica {
-	if n.replica.Term() == 0 {
-		return nil
-	}
-	return n.replica
-}
-
-func (n *node) Replicas() []*Replica { return []*Replica{n.replica} }
 
 func allPartitions() []stock.Partition {
 	ps := make([]stock.Partition, stock.Partitions)
@@ -246,16 +238,16 @@ func start(t testing.TB, change func(*ReplicaConfig)) *node {
 	return launch(t, change, nil)
 }
 
-// startLosing starts a node whose very first proposals meet a fate.
-func startLosing(t testing.TB, f fate) *node {
+// startLosing starts a node with a commit hook already in place.
+func startLosing(t testing.TB, f commitHook) *node {
 	t.Helper()
 	return launch(t, nil, f)
 }
 
-func launch(t testing.TB, change func(*ReplicaConfig), f fate) *node {
+func launch(t testing.TB, change func(*ReplicaConfig), f commitHook) *node {
 	t.Helper()
 	n := &node{t: t, faults: make(chan fault, 16)}
-	n.system = Start(Config{Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	n.gateway = newGateway(Config{Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 	n.log = newTestLog()
 	if f != nil {
 		n.log.decide(f)
@@ -267,19 +259,15 @@ func launch(t testing.TB, change func(*ReplicaConfig), f fate) *node {
 	if change != nil {
 		change(&n.cfg)
 	}
-	var err error
-	if n.replica, err = n.system.NewReplica(n.cfg); err != nil {
-		t.Fatal(err)
-	}
+	n.replica = n.gateway.NewReplica(n.cfg)
 	n.log.replica = n.replica
 	go n.log.run()
-	n.gateway = n.system.NewGateway(n, nil)
 	n.replica.Lead(1)
 	n.eventually("the replica opens", func() bool { return n.replica.Term() == 1 })
 	return n
 }
 
-// close ends the node. Whatever a test did, nothing is left in the actors' hands and nobody failed.
+// close stops the node and requires that no request is pending and no fault occurred.
 func (n *node) close() {
 	n.t.Helper()
 	n.settled()
@@ -291,25 +279,24 @@ func (n *node) close() {
 	}
 }
 
-// settled waits until no request is in the actors' hands, and holds the windows against rule R11.
+// settled waits until no request is pending, parked or in flight (rule R11).
 func (n *node) settled() {
 	n.t.Helper()
 	n.eventually("all tokens come back", func() bool { return n.gateway.Pending() == 0 && n.replica.Backlog() == 0 })
-	n.eventually("all windows are empty", n.idle)
+	n.eventually("nothing is in flight", n.idle)
 }
 
-// idle reports whether no window holds anything.
 func (n *node) idle() bool {
 	idle := true
-	n.desks(func(d *desk) { idle = idle && d.window.Idle() && len(d.answers) == 0 })
+	n.eachHandler(func(d *skuHandler) { idle = idle && d.admission.Idle() && len(d.replies) == 0 })
 	return idle
 }
 
-// desks visits every desk, on the goroutine of its actor, one at a time.
-func (n *node) desks(visit func(*desk)) {
+// eachHandler visits the SKU handlers one at a time, on their actors.
+func (n *node) eachHandler(visit func(*skuHandler)) {
 	n.t.Helper()
 	var one sync.Mutex
-	m := &mark{book: func(*stock.Book) {}, ledger: func(*stock.Ledger, uint64) {}, desk: func(d *desk) {
+	m := &visitor{handler: func(d *skuHandler) {
 		one.Lock()
 		defer one.Unlock()
 		visit(d)
@@ -322,11 +309,12 @@ func (n *node) desks(visit func(*desk)) {
 func (n *node) shut() {
 	n.log.close()
 	n.replica.Close()
-	n.system.Close()
-	<-time.After(2 * time.Millisecond) // what the library counts dead letters with lives a little longer
+	n.gateway.Close()
+	// wait for the library's dead-letter throttle
+	<-time.After(2 * time.Millisecond)
 }
 
-// elect makes the node leader of a term; the signal that the terms before are over may get lost.
+// elect makes the node leader of a term. Without signal, the call of Follow is lost.
 func (n *node) elect(term uint64, signal bool) {
 	was := n.log.term
 	n.log.enter(term, true)
@@ -387,7 +375,7 @@ func (n *node) setHot(sku string, hot bool) {
 	n.must(&stock.Update{SKU: sku, Patch: stock.Patch{Hot: &hot}})
 }
 
-// sameAsReplay holds the whole state against a plain replay of the log.
+// sameAsReplay compares the state with a plain replay of the log.
 func (n *node) sameAsReplay() {
 	n.t.Helper()
 	got, index, err := n.replica.Hash(context.Background())
@@ -414,10 +402,22 @@ func want(t testing.TB, what string, out stock.Outcome, code stock.Code) {
 	}
 }
 
-// eachTemperature runs a test for a cold SKU, and for one with an actor of its own.
-func eachTemperature(t *testing.T, test func(t *testing.T, hot bool)) {
+// forColdAndHot runs a test for a cold SKU, and for one with an actor of its own.
+func forColdAndHot(t *testing.T, test func(t *testing.T, hot bool)) {
 	t.Run("cold", func(t *testing.T) { test(t, false) })
 	t.Run("hot", func(t *testing.T) { test(t, true) })
 }
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// newGateway returns a gateway with a single shard.
+func newGateway(cfg Config) *Gateway {
+	cfg.Partitions = slices.Repeat([]uint32{1}, stock.Partitions)
+	return NewGateway(cfg)
+}
+
+// flushed reports that the only sink has all rows up to index.
+func (n *node) flushed(index uint64) {
+	n.gateway.Slot(1).Flushed(index)
+	n.replica.FlushedEverywhere(n.replica.Term(), index)
+}

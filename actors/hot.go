@@ -1,91 +1,221 @@
 package actors
 
 import (
+	"slices"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
+
+	"holdfast/stock"
 )
 
-// lingering is about how long the actor of a SKU that is hot no more goes on passing requests to the shard's actor after the last one came.
-const lingering = time.Second
-
-// hotActor is the actor of one hot SKU: a mailbox, a ledger and a window of its own.
-type hotActor struct {
-	r     *Replica
-	shard *actor.PID
-	box   *mailbox
-	// desk is nil once it was given back.
-	desk  *desk
-	tray  tray
-	alarm alarmClock
-	// lingerer rings after the desk was given back; asked says that a request came since it was set.
-	lingerer *time.Timer
-	asked    bool
+// hotSKU is the shard actor's handle for a SKU with its own actor. A SKU changes actors at a log
+// position (rule R16). On promotion, the handler moves to the new actor before its PID is
+// published. On demotion, the shard actor buffers the SKU's messages until the handler is back.
+type hotSKU struct {
+	number   uint32
+	pid      *actor.PID
+	dirEntry *directoryEntry
+	// filling collects the SKU's commands of the current entry.
+	filling *skuEntry
+	// handoffPending is set during a demotion. Messages then wait in buffered and requests.
+	handoffPending bool
+	buffered       []any
+	requests       []*pending
 }
 
-// Receive takes turns and the actor system's own messages.
+func (h *hotSKU) send(ctx actor.Context, msg any) {
+	if h.handoffPending {
+		h.buffered = append(h.buffered, msg)
+		return
+	}
+	ctx.Send(h.pid, msg)
+}
+
+func (h *hotSKU) flush(ctx actor.Context) {
+	if h.filling != nil {
+		h.send(ctx, h.filling)
+		h.filling = nil
+	}
+}
+
+func (h *hotSKU) forward(ctx actor.Context, p *pending) {
+	if h.handoffPending {
+		h.requests = append(h.requests, p)
+		return
+	}
+	ctx.Send(h.pid, p)
+}
+
+// promote moves a SKU to its own actor.
+func (s *shardActor) promote(ctx actor.Context, handler *skuHandler) {
+	number := handler.ledger.Number()
+	s.book.Detach(number)
+	delete(s.handlers, number)
+	s.touched = slices.DeleteFunc(s.touched, func(o *skuHandler) bool { return o == handler })
+	handler.touched = false
+	child := &hotActor{r: s.r, handler: handler, box: newMailbox(undeliverable)}
+	handler.output = &child.output
+	pid := ctx.SpawnPrefix(s.r.props(child, child.box), "sku-")
+	h := &hotSKU{number: number, pid: pid, dirEntry: handler.dirEntry}
+	s.hot[number] = h
+	ctx.Send(pid, &wake{})
+	handler.dirEntry.pid.Store(pid)
+	s.r.metrics.hot.Inc()
+	s.r.metrics.promotions.Inc()
+}
+
+// demote requests the ledger back from a hot SKU's actor.
+func (s *shardActor) demote(ctx actor.Context, h *hotSKU) {
+	h.dirEntry.pid.Store(nil)
+	ctx.Send(h.pid, &demotion{h})
+	h.handoffPending = true
+}
+
+// attachLedger completes a demotion and processes the buffered messages.
+func (s *shardActor) attachLedger(ctx actor.Context, m *returnedLedger) {
+	handler, h, number := m.handler, m.of, m.handler.ledger.Number()
+	if s.hot[number] != h {
+		undeliverable(m) // A restore replaced the state during the demotion.
+		return
+	}
+	delete(s.hot, number)
+	s.r.metrics.hot.Dec()
+	s.r.metrics.demotions.Inc()
+	handler.output = &s.output
+	handler.expiring = false
+	for _, msg := range h.buffered {
+		handler.handle(msg, s.box)
+	}
+	s.book.Attach(handler.ledger)
+	s.handlers[number] = handler
+	if handler.ledger.Hot() {
+		s.promote(ctx, handler)
+	}
+	clock := s.r.clock.now()
+	for _, p := range h.requests {
+		s.request(ctx, p, clock)
+	}
+}
+
+// restore replaces the whole state.
+func (s *shardActor) restore(ctx actor.Context, m *restored) {
+	for _, h := range s.hot {
+		ctx.Stop(h.pid)
+		s.r.metrics.hot.Dec()
+	}
+	s.abandonAll()
+	s.r.directory.clear()
+	s.book = m.book
+	s.index = m.book.Index()
+	// Assume that the state has changed since the last hash mark.
+	s.hashes.worked, s.hashes.marked = s.index, 0
+	s.r.hashes.forget()
+	s.publishSettings()
+	s.handlers, s.hot = make(map[uint32]*skuHandler), make(map[uint32]*hotSKU)
+	var hot []*skuHandler
+	s.book.Each(func(l *stock.Ledger) {
+		dirEntry := s.r.directory.add(l.Name(), l.Number())
+		handler := newSKUHandler(s.r, l, dirEntry, 0, &s.output)
+		handler.publish()
+		if l.Hot() {
+			hot = append(hot, handler)
+		}
+	})
+	for _, handler := range hot {
+		s.promote(ctx, handler)
+	}
+	close(m.done)
+}
+
+// abandonAll finishes all requests that wait in this actor.
+func (s *shardActor) abandonAll() {
+	for _, handler := range s.handlers {
+		handler.close()
+	}
+	for _, h := range s.hot {
+		for _, p := range h.requests {
+			p.finish(stock.Outcome{Code: stock.NoLeader})
+		}
+		for _, msg := range h.buffered {
+			undeliverable(msg)
+		}
+	}
+	s.output.abandon()
+}
+
+// cooldownPeriod is the idle time after which a demoted actor stops forwarding requests and exits.
+const cooldownPeriod = time.Second
+
+// hotActor runs the handler of one hot SKU, in parallel with the rest of its shard.
+type hotActor struct {
+	r   *Replica
+	box *mailbox
+	// handler is nil after demotion.
+	handler *skuHandler
+	output  outputBuffer
+	alarm   alarmClock
+	// cooldown starts at demotion. gotRequest restarts it.
+	cooldown   *time.Timer
+	gotRequest bool
+}
+
+// Receive implements actor.Actor.
 func (h *hotActor) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
-	case *turn:
-		h.turn(ctx, m)
+	case *messageBatch:
+		h.handleBatch(ctx, m)
 	case *actor.Stopping:
 		h.alarm.stop()
-		if h.lingerer != nil {
-			h.lingerer.Stop()
+		if h.cooldown != nil {
+			h.cooldown.Stop()
 		}
 	case *actor.Stopped:
-		h.r.abandon(h.box)
-		if h.desk != nil {
-			h.desk.close()
+		undeliverableAll(h.box.close())
+		if h.handler != nil {
+			h.handler.close()
 		}
-		h.tray.abandon()
+		h.output.abandon()
 	}
 }
 
-func (h *hotActor) turn(ctx actor.Context, t *turn) {
-	for _, msg := range t.committed {
-		h.committed(ctx, msg)
+func (h *hotActor) handleBatch(ctx actor.Context, b *messageBatch) {
+	for _, msg := range b.priority {
+		h.handlePriority(ctx, msg)
 	}
-	clock := h.r.clock.now() // once a turn: everything in it has come before
-	if h.desk == nil {
-		for _, p := range t.requests {
-			h.asked = true
-			ctx.Send(h.shard, p)
+	clock := h.r.clock.now() // Read after all requests of the batch have arrived.
+	if h.handler == nil {
+		for _, p := range b.requests {
+			h.gotRequest = true
+			h.r.send(p)
 		}
 	} else {
-		h.desk.admitAll(t.requests, clock)
-		at, ok := h.desk.expire()
-		h.alarm.set(h.r.clock, at, ok, h.box)
+		h.handler.admitAll(b.requests, clock)
+		at, ok := h.handler.expire()
+		h.alarm.set(&h.r.clock, at, ok, h.box)
 	}
-	h.r.handOn(&h.tray)
+	h.r.flushOutput(&h.output)
 }
 
-func (h *hotActor) committed(ctx actor.Context, msg any) {
+func (h *hotActor) handlePriority(ctx actor.Context, msg any) {
 	switch m := msg.(type) {
 	case *wake:
-		h.alarm.stop() // the end of the turn sets it again
-	case *giveBack:
-		d := h.desk
-		h.desk = nil
+		h.alarm.stop() // handleBatch sets it again.
+	case *demotion:
+		handler := h.handler
+		h.handler = nil
 		h.alarm.stop()
-		h.r.handOn(&h.tray)
-		ctx.Send(h.shard, &handBack{d, m.of})
-		h.lingerer = time.AfterFunc(lingering, func() { h.box.PostUserMessage(&linger{}) })
-	case *sweep:
-		if h.desk.ledger.Evictable(h.r.clock.now(), m.flushed) {
-			ctx.Send(h.shard, &evictable{h.desk.ledger.Number()})
-		}
-	case *linger:
-		if h.asked {
-			h.asked = false
-			h.lingerer.Reset(lingering)
+		h.r.flushOutput(&h.output)
+		h.r.send(&returnedLedger{handler, m.of})
+		h.cooldown = time.AfterFunc(cooldownPeriod, func() { h.box.PostUserMessage(&cooldownTick{}) })
+	case *cooldownTick:
+		if h.gotRequest {
+			h.gotRequest = false
+			h.cooldown.Reset(cooldownPeriod)
 			return
 		}
 		ctx.Stop(ctx.Self())
-	case *portion:
-		h.box.applying = m.at.Index
-		h.desk.handle(m)
 	default:
-		h.desk.handle(msg)
+		h.handler.handle(msg, h.box)
 	}
 }

@@ -10,42 +10,41 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
-// turnRequests bounds the requests of one turn, so that what is committed never waits behind a crowd.
-const turnRequests = 1024
+// maxBatchRequests limits a message batch, so that committed entries never wait long.
+const maxBatchRequests = 1024
 
-// turn is what an actor receives: everything committed so far, and then some requests (rule R15). It is valid during Receive only.
-type turn struct {
-	committed []any
-	requests  []*pending
+// messageBatch is valid during one Receive. The actor handles priority first (rule R15).
+type messageBatch struct {
+	priority []any // committed entries, control messages, and commands for the proposer
+	requests []*pending
 }
 
-// mailbox has two lanes: committed entries, marks and control before requests. It swaps a slice and calls Receive once for many messages. It
-// is unbounded by itself: admission tokens bound the requests, the apply backlog bounds the entries.
+// mailbox has one queue for requests and a priority queue for all other messages. It has no
+// limit of its own: admission tokens bound the requests, and ApplyBacklog bounds the entries.
 type mailbox struct {
-	mu        sync.Mutex // guards the lanes, closed and suspended; held for an append or a swap only
+	// guards the queues, closed and suspended
+	mu        sync.Mutex
 	system    []any
-	committed []any
+	priority  []any
 	requests  []*pending
 	closed    bool
 	suspended bool
 
 	running atomic.Bool
 
-	// applying is the entry that the actor applied last, to name it when the actor panics. The running turn sets it.
+	// applying is the actor's current entry, for panic reports. Only the actor writes it.
 	applying uint64
 
 	invoker    actor.MessageInvoker
 	dispatcher actor.Dispatcher
-	spare      turn
-	// lost takes the messages that come after the actor stopped.
+	spare      messageBatch
+	// lost receives the messages that arrive after close.
 	lost func(message any)
 }
 
-var _ actor.Mailbox = (*mailbox)(nil)
-
 func newMailbox(lost func(any)) *mailbox { return &mailbox{lost: lost} }
 
-// PostUserMessage puts a message into its lane.
+// PostUserMessage implements actor.Mailbox.
 func (m *mailbox) PostUserMessage(message any) {
 	m.mu.Lock()
 	if m.closed {
@@ -59,13 +58,13 @@ func (m *mailbox) PostUserMessage(message any) {
 	case *bundle:
 		m.requests = append(m.requests, msg.requests...)
 	default:
-		m.committed = append(m.committed, message)
+		m.priority = append(m.priority, message)
 	}
 	m.mu.Unlock()
 	m.schedule()
 }
 
-// PostSystemMessage puts a message of the actor system before all others.
+// PostSystemMessage queues a message ahead of all user messages.
 func (m *mailbox) PostSystemMessage(message any) {
 	m.mu.Lock()
 	m.system = append(m.system, message)
@@ -73,26 +72,24 @@ func (m *mailbox) PostSystemMessage(message any) {
 	m.schedule()
 }
 
-// RegisterHandlers tells the mailbox whom to call, and where to run.
+// RegisterHandlers implements actor.Mailbox.
 func (m *mailbox) RegisterHandlers(invoker actor.MessageInvoker, dispatcher actor.Dispatcher) {
 	m.invoker, m.dispatcher = invoker, dispatcher
 }
 
-// Start is called once, before the first message.
+// Start implements actor.Mailbox.
 func (m *mailbox) Start() {}
 
-// UserMessageCount returns how many messages wait.
+// UserMessageCount implements actor.Mailbox.
 func (m *mailbox) UserMessageCount() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return len(m.committed) + len(m.requests)
+	priority, requests := m.depth()
+	return priority + requests
 }
 
-// depth returns how many messages wait in each lane.
-func (m *mailbox) depth() (committed, requests int) {
+func (m *mailbox) depth() (priority, requests int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return len(m.committed), len(m.requests)
+	return len(m.priority), len(m.requests)
 }
 
 func (m *mailbox) schedule() {
@@ -111,14 +108,14 @@ func (m *mailbox) process() {
 	}
 }
 
-// more reports whether something came after the last look, unless the actor is suspended and can only take system messages.
+// more reports whether a message is deliverable. A suspended actor takes system messages only.
 func (m *mailbox) more() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return len(m.system) > 0 || (!m.suspended && len(m.committed)+len(m.requests) > 0)
+	return len(m.system) > 0 || (!m.suspended && len(m.priority)+len(m.requests) > 0)
 }
 
-// run takes turns until nothing is left.
+// run delivers messages until the queues are empty.
 func (m *mailbox) run() {
 	var current any
 	defer func() {
@@ -126,86 +123,127 @@ func (m *mailbox) run() {
 			m.invoker.EscalateFailure(&panicked{r, debug.Stack(), m.applying}, current)
 		}
 	}()
-	for {
-		if msg, ok := m.nextSystem(); ok {
-			current = msg
-			m.invokeSystem(msg)
-			continue
+	for current = m.take(); current != nil; current = m.take() {
+		if _, user := current.(*messageBatch); user {
+			m.invoker.InvokeUserMessage(current)
+			runtime.Gosched()
+		} else {
+			m.invoker.InvokeSystemMessage(current)
 		}
-		t := m.take()
-		if t == nil {
-			return
-		}
-		current = t
-		m.invoker.InvokeUserMessage(t)
-		runtime.Gosched()
 	}
 }
 
-func (m *mailbox) invokeSystem(msg any) {
-	switch msg.(type) {
-	case *actor.SuspendMailbox:
-		m.setSuspended(true)
-	case *actor.ResumeMailbox:
-		m.setSuspended(false)
-	default:
-		m.invoker.InvokeSystemMessage(msg)
-	}
-}
-
-func (m *mailbox) setSuspended(v bool) {
-	m.mu.Lock()
-	m.suspended = v
-	m.mu.Unlock()
-}
-
-func (m *mailbox) nextSystem() (any, bool) {
+// take returns the next system message, the next message batch, or nil. A batch reuses the slices
+// of the previous batch.
+func (m *mailbox) take() any {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.system) == 0 {
-		return nil, false
+	for len(m.system) > 0 {
+		msg := m.system[0]
+		m.system = m.system[1:]
+		switch msg.(type) {
+		case *actor.SuspendMailbox:
+			m.suspended = true
+		case *actor.ResumeMailbox:
+			m.suspended = false
+		default:
+			return msg
+		}
 	}
-	msg := m.system[0]
-	m.system = m.system[1:]
-	return msg, true
-}
-
-// take swaps the lanes for the slices of the turn before.
-func (m *mailbox) take() *turn {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.suspended || len(m.committed)+len(m.requests) == 0 {
+	if m.suspended || len(m.priority)+len(m.requests) == 0 {
 		return nil
 	}
-	clear(m.spare.committed)
+	clear(m.spare.priority)
 	clear(m.spare.requests)
-	m.spare.committed, m.committed = m.committed, m.spare.committed[:0]
-	if len(m.requests) <= turnRequests {
+	m.spare.priority, m.priority = m.priority, m.spare.priority[:0]
+	if len(m.requests) <= maxBatchRequests {
 		m.spare.requests, m.requests = m.requests, m.spare.requests[:0]
 	} else {
-		m.spare.requests = append(m.spare.requests[:0], m.requests[:turnRequests]...)
-		m.requests = m.requests[turnRequests:]
+		m.spare.requests = append(m.spare.requests[:0], m.requests[:maxBatchRequests]...)
+		m.requests = m.requests[maxBatchRequests:]
 	}
 	return &m.spare
 }
 
-// close refuses further messages and returns those that were never received.
-func (m *mailbox) close() (committed []any, requests []*pending) {
+// close rejects further messages and returns the undelivered messages.
+func (m *mailbox) close() (priority []any, requests []*pending) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.closed = true
-	committed, requests = m.committed, m.requests
-	m.committed, m.requests = nil, nil
-	return committed, requests
+	priority, requests = m.priority, m.requests
+	m.priority, m.requests = nil, nil
+	return priority, requests
 }
 
-// panicked is the reason of a failure with the stack it happened on.
+// panicked describes a panic and the entry that the actor was applying.
 type panicked struct {
 	reason any
 	stack  []byte
-	// index is the entry that the actor applied last.
-	index uint64
+	index  uint64
 }
 
 // String returns the reason and the stack.
 func (p *panicked) String() string { return fmt.Sprintf("%v\n%s", p.reason, p.stack) }
+
+const maxIdleWorkers = 256
+
+// workers is a goroutine pool for mailboxes. Reuse avoids growing a new stack at each wake-up.
+type workers struct {
+	wg sync.WaitGroup
+
+	mu sync.Mutex // guards the fields below
+	// idle is a stack. Invariant: len(idle) <= maxIdleWorkers
+	idle   []chan func()
+	closed bool
+}
+
+// Schedule implements actor.Dispatcher.
+func (w *workers) Schedule(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if last := len(w.idle) - 1; last >= 0 {
+		w.idle[last] <- f // capacity 1
+		w.idle = w.idle[:last]
+		return
+	}
+	if w.closed {
+		go f()
+		return
+	}
+	w.wg.Go(func() { w.work(f) })
+}
+
+// Throughput implements actor.Dispatcher. mailbox ignores it.
+func (w *workers) Throughput() int { return 1 }
+
+func (w *workers) work(f func()) {
+	for next := make(chan func(), 1); f != nil; f = <-next {
+		f()
+		if !w.park(next) {
+			return
+		}
+	}
+}
+
+// park adds a worker to the idle stack. If it returns false, the worker exits.
+func (w *workers) park(next chan func()) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.closed || len(w.idle) == maxIdleWorkers {
+		return false
+	}
+	w.idle = append(w.idle, next)
+	return true
+}
+
+// close stops the workers and waits. Functions scheduled later still run.
+func (w *workers) close() {
+	w.mu.Lock()
+	w.closed = true
+	for _, next := range w.idle {
+		close(next)
+	}
+	w.idle = nil
+	w.mu.Unlock()
+	w.wg.Wait()
+}

@@ -13,11 +13,11 @@ import (
 	"holdfast/stock"
 )
 
-// recorder is an actor whose turns a test looks at.
+// recorder is an actor that records its message batches.
 type recorder struct {
 	box     *mailbox
-	entered atomic.Int64 // turns that are running
-	onTurn  func(*turn)
+	entered atomic.Int64 // batches in progress
+	onTurn  func(*messageBatch)
 }
 
 func (r *recorder) InvokeSystemMessage(any) {}
@@ -27,26 +27,26 @@ func (r *recorder) InvokeUserMessage(m any) {
 		panic("two turns at once")
 	}
 	defer r.entered.Add(-1)
-	r.onTurn(m.(*turn))
+	r.onTurn(m.(*messageBatch))
 }
 
 func (r *recorder) EscalateFailure(reason, _ any) { panic(reason) }
 
-func record(onTurn func(*turn), lost func(any)) *recorder {
+func record(onTurn func(*messageBatch), lost func(any)) *recorder {
 	r := &recorder{box: newMailbox(lost), onTurn: onTurn}
 	r.box.RegisterHandlers(r, actor.NewDefaultDispatcher(1))
 	return r
 }
 
-func TestCommittedGoBeforeRequests(t *testing.T) {
+func TestCommittedEntriesPrecedeRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
 		var order []string
-		r := record(func(turn *turn) {
-			if len(turn.requests) > turnRequests {
-				t.Errorf("%d requests in a turn", len(turn.requests))
+		r := record(func(turn *messageBatch) {
+			if len(turn.requests) > maxBatchRequests {
+				t.Errorf("%d requests in a batch", len(turn.requests))
 			}
-			for _, m := range turn.committed {
+			for _, m := range turn.priority {
 				order = append(order, m.(string))
 			}
 			order = append(order, fmt.Sprint(len(turn.requests)))
@@ -54,14 +54,14 @@ func TestCommittedGoBeforeRequests(t *testing.T) {
 		}, nil)
 		r.box.PostUserMessage("first")
 		synctest.Wait()
-		for range 2*turnRequests + 1 {
+		for range 2*maxBatchRequests + 1 {
 			r.box.PostUserMessage(&pending{})
 		}
 		r.box.PostUserMessage("behind the crowd")
 		gate <- struct{}{}
 		synctest.Wait()
 		r.box.PostUserMessage("in the crowd")
-		if n := r.box.UserMessageCount(); n != turnRequests+2 {
+		if n := r.box.UserMessageCount(); n != maxBatchRequests+2 {
 			t.Errorf("%d messages wait", n)
 		}
 		close(gate)
@@ -73,14 +73,14 @@ func TestCommittedGoBeforeRequests(t *testing.T) {
 	})
 }
 
-// Many goroutines post at once. Each message arrives once, those of one goroutine in their order, and none lies there unseen.
+// With concurrent senders, each message arrives exactly once and in its sender's order.
 func TestNoWakeIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const posters, messages = 16, 2000
 		next := make([]int, posters)
 		requests := 0
-		r := record(func(turn *turn) {
-			for _, m := range turn.committed {
+		r := record(func(turn *messageBatch) {
+			for _, m := range turn.priority {
 				at := m.([2]int)
 				if next[at[0]] != at[1] {
 					t.Errorf("goroutine %d: message %d where %d belongs", at[0], at[1], next[at[0]])
@@ -117,7 +117,7 @@ func TestNoWakeIsLost(t *testing.T) {
 func TestSuspendedMailboxTakesSystemMessagesOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		came := 0
-		r := record(func(turn *turn) { came += len(turn.committed) }, nil)
+		r := record(func(turn *messageBatch) { came += len(turn.priority) }, nil)
 		r.box.PostSystemMessage(&actor.SuspendMailbox{})
 		r.box.PostUserMessage("kept")
 		synctest.Wait()
@@ -132,11 +132,11 @@ func TestSuspendedMailboxTakesSystemMessagesOnly(t *testing.T) {
 	})
 }
 
-// A closed mailbox hands back what it held, and what comes later goes to whoever answers for it: nothing twice, nothing never.
+// Each message is delivered, returned by close or passed to lost, exactly once.
 func TestClosedMailboxLosesNothing(t *testing.T) {
 	const posters, messages = 8, 500
 	var lost, came atomic.Int64
-	r := record(func(turn *turn) { came.Add(int64(len(turn.committed) + len(turn.requests))) }, func(any) { lost.Add(1) })
+	r := record(func(turn *messageBatch) { came.Add(int64(len(turn.priority) + len(turn.requests))) }, func(any) { lost.Add(1) })
 	var wg sync.WaitGroup
 	for range posters {
 		wg.Go(func() {
@@ -155,16 +155,17 @@ func TestClosedMailboxLosesNothing(t *testing.T) {
 	if lost.Load() == 0 {
 		t.Error("vacuous: nothing came after the close")
 	}
-	// The turn that ran during the close may still be counting.
+	// A batch that ran during close may still be counting.
 	n := &node{t: t}
 	n.eventually("every message is accounted for", func() bool {
 		return came.Load()+lost.Load()+int64(len(committed)+len(requests)) == posters*messages+1
 	})
 }
 
-// A snapshot and the acknowledgement of an order in the log do not wait behind 50,000 requests (rule R15).
-func TestMarkDoesNotWaitBehindACrowd(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+// A snapshot and the acknowledgement of an order in the log do not wait behind 50,000 requests
+// (rule R15).
+func TestVisitorOvertakesQueuedRequests(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		n := start(t, nil)
 		defer n.close()
 		n.must(spec("shoe", 10, hot))
@@ -177,12 +178,12 @@ func TestMarkDoesNotWaitBehindACrowd(t *testing.T) {
 		answers := make(chan []stock.Outcome, 1)
 		go func() { answers <- n.gateway.DoAll(context.Background(), reqs) }()
 		n.eventually("the crowd is there", func() bool { return n.gateway.Pending() == crowd })
-		// The mark is sent when the crowd is in the mailboxes already.
+		// The requests are already queued when the visitor is sent.
 		waited := make(chan int64, 10)
-		m := &mark{done: make(chan struct{}), replica: n.replica, book: func(*stock.Book) {}, ledger: func(*stock.Ledger, uint64) {}}
-		m.desk = func(*desk) { waited <- n.gateway.Pending() }
+		m := &visitor{done: make(chan struct{})}
+		m.handler = func(*skuHandler) { waited <- n.gateway.Pending() }
 		m.holders.Store(1)
-		n.replica.system.Root.Send(n.replica.directory.shard.Load(), m)
+		n.replica.system.Root.Send(n.replica.target(place("shoe", "u", "k")), m)
 		resume()
 		if left := <-waited; left < crowd*3/4 {
 			t.Errorf("the mark came when %d of %d requests were left", left, crowd)
@@ -195,27 +196,27 @@ func TestMarkDoesNotWaitBehindACrowd(t *testing.T) {
 	})
 }
 
-// stallAll makes the shard's actor and those of its hot SKUs stay in one message each.
+// stallAll blocks the shard actor and all hot SKU actors.
 func (n *node) stallAll() (resume func()) {
 	gate := make(chan struct{})
 	var in sync.WaitGroup
-	n.desks(func(*desk) {}) // a SKU is answered for just before its actor is published
+	n.eachHandler(func(*skuHandler) {}) // the reply to Create precedes the publication of the PID
 	hot := 0
 	n.replica.directory.byNumber.Range(func(_, l any) bool {
-		if l.(*listing).pid.Load() != nil {
+		if l.(*directoryEntry).pid.Load() != nil {
 			hot++
 		}
 		return true
 	})
 	in.Add(1 + hot)
-	m := &mark{done: make(chan struct{}), replica: n.replica, ledger: func(*stock.Ledger, uint64) {
+	m := &visitor{done: make(chan struct{}), ledger: func(*stock.Ledger, uint64) {
 		in.Done()
 		<-gate
 	}}
-	// The hot ones are stalled by the mark; the shard's own by a second one, which carries nothing to them that matters.
+	// This visitor blocks the hot SKUs. A second visitor blocks the shard actor.
 	m.book = func(*stock.Book) {}
 	m.holders.Store(1)
-	n.replica.system.Root.Send(n.replica.directory.shard.Load(), m)
+	n.replica.send(m)
 	shard := n.stall()
 	in.Done()
 	in.Wait()

@@ -6,15 +6,15 @@ import (
 	"holdfast/stock"
 )
 
-// item is a command and, on the leader that proposed it, who waits for it.
+// item is a command. p is its waiting request, on the replica that proposed it.
 type item struct {
 	cmd stock.Command
 	p   *pending
-	// term is the one it was admitted in, and the only one it may be proposed in (rule R14).
+	// term is the term of admission. The item must not be proposed in another term (rule R14).
 	term uint64
 }
 
-// entry is one committed entry of the log on its way through the actors.
+// entry is a committed log entry.
 type entry struct {
 	index, term uint64
 	header      stock.Header
@@ -22,108 +22,65 @@ type entry struct {
 	// holders counts the actors that have not applied their part yet.
 	holders atomic.Int64
 	replica *Replica
-	// torn: a part of it will never be applied, because its actor is gone.
-	torn atomic.Bool
+	// incomplete is set if an actor stopped before it applied its part.
+	incomplete atomic.Bool
+	applied    bool // guarded by progress.mu
 }
 
-// release is called by each holder when its part is applied.
+// release is called by each holder after it has applied its part.
 func (e *entry) release() {
 	if e.holders.Add(-1) > 0 {
 		return
 	}
 	<-e.replica.progress.slots
-	if !e.torn.Load() {
-		e.replica.progress.complete(e.index)
+	if !e.incomplete.Load() {
+		e.replica.progress.complete(e)
 	}
 }
 
-// tear is called instead of release by a holder that will not apply its part: the entry waits in actors no more, but does not count as applied.
-func (e *entry) tear() {
-	e.torn.Store(true)
+// abort releases the entry without counting it as applied.
+func (e *entry) abort() {
+	e.incomplete.Store(true)
 	e.release()
 }
 
-// portion is what an entry holds for one SKU.
-type portion struct {
+// skuEntry is one hot SKU's part of an entry.
+type skuEntry struct {
 	at    stock.Position
 	entry *entry
 	items []item
-	// next: items are the entry's own before that place; 0: they were copied.
+	// If next > 0, items aliases entry.items and ends at that index.
 	next int
 }
 
-// opened says that the opening entry of a term is applied: admission opens (rule R14).
-type opened struct{ term uint64 }
+// Control messages. They share the priority queue, so they are ordered with log entries.
+type (
+	elected      struct{ term uint64 }  // to the proposer: propose the opening entry
+	reopen       struct{ term uint64 }  // to the proposer: the opening entry was lost
+	submit       struct{ items []item } // to the proposer: admitted commands
+	clocksAgreed struct{ term uint64 }  // to the shard actor: the term passed the gate
+	termOpened   struct{ term uint64 }  // to hot SKUs: open admission
+	termClosed   struct{ term uint64 }  // to all: terms up to term have ended
+	sweep        struct{}               // to hot SKUs: look for orders to evict
+	wake         struct{}               // from an alarmClock
+	cooldownTick struct{}               // to a demoted actor
+)
 
-// agreed says that the clocks agree, so that a term may open.
-type agreed struct{ term uint64 }
-
-// reopen asks the proposer for another opening entry.
-type reopen struct{ term uint64 }
-
-// closing says that terms up to this one are over: everything admitted in them goes back where it came from.
-type closing struct{ term uint64 }
-
-// leading says that raft leads in a term.
-type leading struct{ term uint64 }
-
-// failed brings back what will not be answered by apply: it was not executed, or nobody knows.
+// failed returns commands that were not executed or whose outcome is unknown.
 type failed struct {
-	items   []item
-	out     stock.Outcome
-	replica *Replica
+	items []item
+	out   stock.Outcome
 }
 
-// mark visits every ledger at one place of the log.
-type mark struct {
-	book   func(*stock.Book)
-	ledger func(l *stock.Ledger, applied uint64)
-	// desk, when set, visits the desks as well.
-	desk func(*desk)
-	// applied is the last entry before the mark.
-	applied uint64
-	// holders counts the actors that have not been visited yet; the last one calls then when the visit is complete, or closes done when there is one.
-	holders atomic.Int64
-	then    func()
-	done    chan struct{}
-	replica *Replica
-	// torn: one of the actors was gone, so the visit is not complete.
-	torn atomic.Bool
-}
+// demotion is the last committed message that a hot SKU's actor receives (rule R16).
+type demotion struct{ of *hotSKU }
 
-func (m *mark) release() {
-	if m.holders.Add(-1) != 0 {
-		return
-	}
-	if m.then != nil && !m.torn.Load() {
-		m.then()
-	}
-	if m.done != nil {
-		close(m.done)
-	}
-}
-
-// wake says that a hold has fallen due, or that it is time to look for orders that may leave memory.
-type wake struct{}
-
-// sweep asks whether a flush mark would let orders leave memory.
-type sweep struct{ flushed uint64 }
-
-// evictable answers a sweep.
-type evictable struct{ number uint32 }
-
-// giveBack asks a hot SKU's actor for its ledger; it is the last committed message it gets (rule R16).
-type giveBack struct{ of *hotSKU }
-
-// handBack returns a ledger with all that goes with it.
-type handBack struct {
-	desk *desk
-	// of is whom the ledger was asked from: a ledger of a state that was replaced meanwhile is not taken back.
+// returnedLedger is the reply to demotion.
+type returnedLedger struct {
+	handler *skuHandler
+	// of lets the shard actor discard a ledger from before a restore.
 	of *hotSKU
 }
-
-// linger tells the actor of a SKU that is hot no more to look whether anything still comes for it.
-type linger struct{}
 
 // restored replaces the whole state of a replica.
 type restored struct {
@@ -131,19 +88,56 @@ type restored struct {
 	done chan struct{}
 }
 
-// submit hands admitted commands to the proposer.
-type submit struct{ items []item }
-
-// resolved says what raft said of a proposal; nil means committed.
+// resolved carries Raft's result for a proposal. A nil err means committed.
 type resolved struct {
 	sequence uint64
 	err      error
 }
 
-// IgnoreDeadLetterLogging keeps messages that name buyers out of the actor system's log.
-func (*pending) IgnoreDeadLetterLogging()  {}
-func (*bundle) IgnoreDeadLetterLogging()   {}
-func (*entry) IgnoreDeadLetterLogging()    {}
-func (*portion) IgnoreDeadLetterLogging()  {}
-func (*failed) IgnoreDeadLetterLogging()   {}
-func (*handBack) IgnoreDeadLetterLogging() {}
+// IgnoreDeadLetterLogging keeps user data out of the actor library's log.
+func (*pending) IgnoreDeadLetterLogging()        {}
+func (*bundle) IgnoreDeadLetterLogging()         {}
+func (*entry) IgnoreDeadLetterLogging()          {}
+func (*skuEntry) IgnoreDeadLetterLogging()       {}
+func (*failed) IgnoreDeadLetterLogging()         {}
+func (*returnedLedger) IgnoreDeadLetterLogging() {}
+
+// bundle is several requests for one actor.
+type bundle struct{ requests []*pending }
+
+func undeliverableAll(priority []any, requests []*pending) {
+	for _, p := range requests {
+		undeliverable(p)
+	}
+	for _, msg := range priority {
+		undeliverable(msg)
+	}
+}
+
+// undeliverable finishes the requests in a message whose actor has stopped (rule R16).
+func undeliverable(msg any) {
+	switch m := msg.(type) {
+	case *pending:
+		m.group.replica.metrics.lost.Inc()
+		m.finish(stock.Outcome{Code: stock.NoLeader})
+	case *bundle:
+		for _, p := range m.requests {
+			undeliverable(p)
+		}
+	case *submit:
+		finishItems(m.items, stock.Outcome{Code: stock.NoLeader})
+	case *failed:
+		finishItems(m.items, m.out)
+	case *entry:
+		finishItems(m.items, stock.Outcome{Code: stock.OutcomeUnknown})
+		m.abort()
+	case *skuEntry:
+		finishItems(m.items, stock.Outcome{Code: stock.OutcomeUnknown})
+		m.entry.abort()
+	case *visitor:
+		m.incomplete.Store(true)
+		m.release()
+	case *returnedLedger:
+		m.handler.close()
+	}
+}

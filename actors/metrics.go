@@ -2,43 +2,30 @@ package actors
 
 import (
 	"strconv"
-	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/stock"
 )
 
-// metrics are all metrics of the package.
+// metrics holds resolved counters, so the hot path looks up no label and every series exists from
+// the start.
 type metrics struct {
-	outcomes   [2][256]prometheus.Counter // by how they were found, and code
+	outcomes   [2][256]prometheus.Counter // by source (admission, apply) and code
 	orders     [endOfEvents]prometheus.Counter
-	lag        prometheus.Histogram
+	checks     [endOfResults]prometheus.Counter
 	overloaded map[string]prometheus.Counter // by bound
 
-	commit, entryCommands, entryBytes prometheus.Histogram
-	full, voided, applyWaits          prometheus.Counter
-
-	parked, hot, broken    prometheus.Gauge
-	promotions, demotions  prometheus.Counter
-	unconfirmed            prometheus.Gauge
-	checks                 [endOfResults]prometheus.Counter
-	checkSeconds           prometheus.Histogram
-	fast, clocks           prometheus.Counter
-	faults, lost           prometheus.Counter
-	hashMarks              prometheus.Counter
-	disagreements          prometheus.Counter
-	mu                     sync.Mutex // guards replicas
-	replicas               map[uint32]*Replica
-	pending, queued, boxed *prometheus.Desc
-	backlog, applied, term *prometheus.Desc
-	clockAhead, identified *prometheus.Desc
+	parked, hot, broken, unconfirmed                     prometheus.Gauge
+	promotions, demotions, full, voided, applyWaits      prometheus.Counter
+	fast, clocks, faults, lost, hashMarks, disagreements prometheus.Counter
+	commit, entryCommands, entryBytes, checkSeconds, lag prometheus.Histogram
 }
 
-var _ prometheus.Collector = (*metrics)(nil)
+const metricPrefix = "holdfast_actors_"
 
-// event is something that happens to an order.
+// event is a state change of an order.
 type event int
 
 const (
@@ -52,118 +39,88 @@ const (
 
 var eventNames = [endOfEvents]string{"accepted", "confirmed", "cancelled", "expired", "returned"}
 
-// The bounds that a request can run into here, by the names of their flags or settings; anything else counts as other.
+// Bounds are named after their flags or settings.
 const (
 	boundPending = "max-pending"
+	boundLog     = "wal-soft-bytes"
+	boundMemory  = "memory-limit"
 	otherBound   = "other"
 )
 
-var boundNames = []string{boundPending, "max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku", "wal-soft-bytes", boundMemory, otherBound}
-
-func newMetrics(reg prometheus.Registerer) *metrics {
-	m := &metrics{
-		parked:      gauge("parked_orders", "Orders that wait for claims in flight or for due holds."),
-		hot:         gauge("hot_skus", "SKUs with an actor of their own."),
-		broken:      gauge("broken_skus", "SKUs frozen because an invariant did not hold."),
-		promotions:  counter("promotions_total", "SKUs that got an actor of their own."),
-		demotions:   counter("demotions_total", "SKUs whose ledger came back from an actor of its own."),
-		unconfirmed: gauge("unconfirmed_requests", "Answers that wait for a leadership check; their requests count as pending (max-pending)."),
-		checkSeconds: histogram("check_seconds", "How long a leadership check took, shared by all that waited for it.",
-			prometheus.ExponentialBuckets(50e-6, 2, 16)),
-		fast: counter("fast_refusals_total", "Refusals of orders that left without a leadership check (refusals)."),
-		clocks: counter("clock_disagreements_total",
-			"Times that a term was not opened because this machine's clock does not agree with the other voters' or with log time."),
-		faults: counter("replica_faults_total",
-			"Replicas that could not go on: a panic, an entry that cannot be applied, a clock that does not agree."),
-		hashMarks:     counter("hash_marks_total", "Hash marks that a replica applied."),
-		disagreements: counter("hash_disagreements_total", "Hash marks by which replicas had to stop because they were not identical."),
-		lost:          counter("lost_messages_total", "Requests answered because their actor was gone."),
-		full:          counter("full_proposals_total", "Entries that were sent as long as an entry may be, with more waiting."),
-		voided:        counter("voided_entries_total", "Entries dropped because they were admitted in another term than the log's."),
-		applyWaits:    counter("apply_waits_total", "Times that raft had to wait because as many entries as allowed waited in actors (apply-backlog)."),
-		commit: histogram("commit_seconds", "Time from proposing an entry until raft had it committed: the log's write and fsync, and the quorum.",
-			prometheus.ExponentialBuckets(100e-6, 2, 17)),
-		lag: histogram("release_lag_seconds", "How long after its deadline the oldest hold of each release was released, by the leader's clock.",
-			[]float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 60}),
-		entryCommands: histogram("proposal_commands", "Commands of one proposed entry.", prometheus.ExponentialBuckets(1, 2, 14)),
-		entryBytes:    histogram("proposal_bytes", "Bytes of one proposed entry.", prometheus.ExponentialBuckets(128, 4, 7)),
-		replicas:      make(map[uint32]*Replica),
-		pending:       desc("pending_requests", "Requests in the actors' hands (max-pending).", "shard"),
-		queued:        desc("proposer_queue_commands", "Admitted commands that wait for a slot to be proposed in.", "shard"),
-		boxed:         desc("mailbox_messages", "Messages in the mailbox of the shard's actor, by lane.", "shard", "lane"),
-		backlog:       desc("apply_backlog_entries", "Committed entries that wait in actors (apply-backlog).", "shard"),
-		applied:       desc("applied_index", "Last log index that all actors have applied.", "shard"),
-		term:          desc("open_term", "Raft term that admission is open for, 0 while it is closed.", "shard"),
-		clockAhead:    desc("clock_ahead_seconds", "How far log time is ahead of this machine's clock, while admission is open (max-clock-skew).", "shard"),
-		identified:    desc("hash_index", "Log index of the newest hash mark that this replica noted its state at, 0 for none.", "shard"),
-	}
-	vectors := m.label()
-	if reg != nil {
-		reg.MustRegister(vectors...)
-		reg.MustRegister(m.parked, m.hot, m.broken, m.promotions, m.demotions, m.faults, m.lost, m.hashMarks, m.disagreements, m.full, m.voided,
-			m.applyWaits, m.unconfirmed, m.checkSeconds, m.fast, m.clocks,
-			m.commit, m.lag, m.entryCommands, m.entryBytes, m)
-	}
-	return m
+var boundNames = []string{
+	boundPending, boundLog, boundMemory, otherBound,
+	"max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku",
 }
 
-// label makes the counters with labels, every value of which is there from the start: a counter is found without a search, and an alert sees
-// the first time it moves.
-func (m *metrics) label() []prometheus.Collector {
-	outcomes := counters("outcomes_total", "Answers by code, from the applied state (admission) or from the log (apply).", "from", "code")
-	for i, from := range [...]string{"admission", "apply"} {
+func newMetrics(reg prometheus.Registerer) *metrics {
+	f := promauto.With(reg)
+	gauge := func(name, help string) prometheus.Gauge {
+		return f.NewGauge(prometheus.GaugeOpts{Name: metricPrefix + name, Help: help})
+	}
+	counters := func(name, help string, labels ...string) *prometheus.CounterVec {
+		return f.NewCounterVec(prometheus.CounterOpts{Name: metricPrefix + name, Help: help}, labels)
+	}
+	counter := func(name, help string) prometheus.Counter { return counters(name, help).WithLabelValues() }
+	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
+		return f.NewHistogram(prometheus.HistogramOpts{Name: metricPrefix + name, Help: help, Buckets: buckets})
+	}
+	exponential := prometheus.ExponentialBuckets
+	m := &metrics{
+		parked:        gauge("parked_orders", "Orders waiting for in-flight claims or for due holds to expire."),
+		hot:           gauge("hot_skus", "SKUs with their own actor."),
+		broken:        gauge("broken_skus", "SKUs frozen because of a violated invariant."),
+		unconfirmed:   gauge("unconfirmed_requests", "Replies waiting for a leadership check (max-pending)."),
+		promotions:    counter("promotions_total", "SKUs moved to their own actor."),
+		demotions:     counter("demotions_total", "SKUs moved back to the shard actor."),
+		full:          counter("full_proposals_total", "Proposals that reached the size limit."),
+		voided:        counter("voided_entries_total", "Entries dropped because they were admitted in another term."),
+		applyWaits:    counter("apply_waits_total", "Times Raft waited for a full apply backlog (apply-backlog)."),
+		fast:          counter("fast_refusals_total", "Orders refused without a leadership check (refusals)."),
+		clocks:        counter("clock_disagreements_total", "Failed clock checks that kept a term from opening."),
+		faults:        counter("replica_faults_total", "Replicas stopped by a panic, a bad state or a wrong clock."),
+		lost:          counter("lost_messages_total", "Requests rejected because their actor had stopped."),
+		hashMarks:     counter("hash_marks_total", "Hash marks applied."),
+		disagreements: counter("hash_disagreements_total", "Hash marks that found diverged replicas."),
+		commit:        histogram("commit_seconds", "Time from proposal to commit.", exponential(100e-6, 2, 17)),
+		entryCommands: histogram("proposal_commands", "Commands per proposal.", exponential(1, 2, 14)),
+		entryBytes:    histogram("proposal_bytes", "Bytes per proposal.", exponential(128, 4, 7)),
+		checkSeconds:  histogram("check_seconds", "Duration of a leadership check.", exponential(50e-6, 2, 16)),
+		lag: histogram("release_lag_seconds", "Time from the deadline of the oldest due hold to its release.",
+			[]float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 60}),
+		overloaded: make(map[string]prometheus.Counter),
+	}
+	outcomes := counters("outcomes_total", "Outcomes by source (admission or apply) and code.", "from", "code")
+	for i, from := range []string{"admission", "apply"} {
 		for c := stock.OK; c <= stock.Internal; c++ {
 			m.outcomes[i][c] = outcomes.WithLabelValues(from, c.String())
 		}
 	}
-	orders := counters("orders_total", "Orders of all SKUs that this node, leading, accepted, or changed to another state.", "event")
+	orders := counters("orders_total", "Order state changes applied by this node as leader.", "event")
 	for e, name := range eventNames {
 		m.orders[e] = orders.WithLabelValues(name)
 	}
-	overloaded := counters("overloaded_total", "Requests refused as overloaded, by the bound that was reached.", "bound")
-	m.overloaded = make(map[string]prometheus.Counter, len(boundNames))
+	rejected := counters("overloaded_total", "Requests rejected as overloaded, by bound.", "bound")
 	for _, name := range boundNames {
-		m.overloaded[name] = overloaded.WithLabelValues(name)
+		m.overloaded[name] = rejected.WithLabelValues(name)
 	}
-	checks := counters("checks_total", "Leadership checks by how they ended.", "result")
-	for how, name := range resultNames {
-		m.checks[how] = checks.WithLabelValues(name)
+	checks := counters("checks_total", "Leadership checks by result.", "result")
+	for i, name := range resultNames {
+		m.checks[i] = checks.WithLabelValues(name)
 	}
-	return []prometheus.Collector{outcomes, orders, overloaded, checks}
-}
-
-func gauge(name, help string) prometheus.Gauge {
-	return prometheus.NewGauge(prometheus.GaugeOpts{Name: "holdfast_actors_" + name, Help: help})
-}
-
-func counter(name, help string) prometheus.Counter {
-	return prometheus.NewCounter(prometheus.CounterOpts{Name: "holdfast_actors_" + name, Help: help})
-}
-
-func counters(name, help string, labels ...string) *prometheus.CounterVec {
-	return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "holdfast_actors_" + name, Help: help}, labels)
-}
-
-func histogram(name, help string, buckets []float64) prometheus.Histogram {
-	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: "holdfast_actors_" + name, Help: help, Buckets: buckets})
-}
-
-func desc(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc("holdfast_actors_"+name, help, labels, nil)
+	return m
 }
 
 func (m *metrics) refused(out stock.Outcome) {
 	m.outcomes[0][out.Code].Inc()
-	m.overload(out, 1)
+	m.overload(out)
 }
 
 func (m *metrics) answered(out stock.Outcome) {
 	m.outcomes[1][out.Code].Inc()
-	m.overload(out, 1)
+	m.overload(out)
 }
 
-// overload counts n requests that ran into a bound, if that is what an outcome says.
-func (m *metrics) overload(out stock.Outcome, n int) {
+func (m *metrics) overload(out stock.Outcome) {
 	if out.Code != stock.Overloaded {
 		return
 	}
@@ -171,86 +128,79 @@ func (m *metrics) overload(out stock.Outcome, n int) {
 	if out.Detail != nil && m.overloaded[out.Detail.Bound] != nil {
 		c = m.overloaded[out.Detail.Bound]
 	}
-	c.Add(float64(n))
+	c.Inc()
 }
 
-// moved counts what an entry did to orders, on the leader.
-func (m *metrics) moved(o stock.Moves, now stock.Time) {
-	for e, n := range [endOfEvents]int64{o.Accepted, o.Confirmed, o.Cancelled, o.Expired, o.Returned} {
-		if n > 0 {
-			m.orders[e].Add(float64(n))
-		}
-	}
-	if o.Expired > 0 {
-		m.lag.Observe(float64(max(0, now-o.FirstDue)) / 1000)
-	}
-}
-
-// count counts what the commands of an entry did to orders. Only the leader counts, and only what it decided itself: not what it replays.
-func (r *Replica) count(o stock.Moves, term, index uint64) {
+// count records the order state changes of an entry. Metrics count them on the leader only, so a
+// replay does not count them again.
+func (r *Replica) count(o stock.Transitions, term, index uint64) {
 	if o.Expired > 0 {
 		r.expired(index)
 	}
-	if term != 0 && o != (stock.Moves{}) {
-		r.metrics.moved(o, r.clock.now())
+	if term == 0 {
+		return
+	}
+	for e, n := range [endOfEvents]int64{o.Accepted, o.Confirmed, o.Cancelled, o.Expired, o.Returned} {
+		if n > 0 {
+			r.metrics.orders[e].Add(float64(n))
+		}
+	}
+	if o.Expired > 0 {
+		r.metrics.lag.Observe(float64(max(0, r.clock.now()-o.FirstDue)) / 1000)
 	}
 }
 
-func (m *metrics) proposed(commands, bytes int) {
-	m.entryCommands.Observe(float64(commands))
-	m.entryBytes.Observe(float64(bytes))
+// replicaCollector reads the gauges of the open replicas at scrape time.
+type replicaCollector struct{ g *Gateway }
+
+func shardDesc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc(metricPrefix+name, help, append([]string{"shard"}, labels...), nil)
 }
 
-func (m *metrics) committed(since time.Time) { m.commit.Observe(time.Since(since).Seconds()) }
-
-func (m *metrics) watch(r *Replica) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.replicas[r.shard] = r
-}
-
-func (m *metrics) forget(r *Replica) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.replicas[r.shard] == r {
-		delete(m.replicas, r.shard)
-	}
-}
+var (
+	descPending = shardDesc("pending_requests", "Requests that hold an admission token (max-pending).")
+	descQueued  = shardDesc("proposer_queue_commands", "Admitted commands waiting to be proposed.")
+	descMailbox = shardDesc("mailbox_messages", "Messages in the shard actor's mailbox, by queue.", "lane")
+	descBacklog = shardDesc("apply_backlog_entries", "Committed entries waiting to be applied (apply-backlog).")
+	descApplied = shardDesc("applied_index", "Last log index that all actors have applied.")
+	descTerm    = shardDesc("open_term", "Raft term for which admission is open; 0 while closed.")
+	descClock   = shardDesc("clock_ahead_seconds", "Log time minus wall clock, on the leader (max-clock-skew).")
+	descHash    = shardDesc("hash_index", "Log index of the newest recorded state hash; 0 for none.")
+)
 
 // Describe implements prometheus.Collector.
-func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{m.pending, m.queued, m.boxed, m.backlog, m.applied, m.term, m.clockAhead, m.identified} {
+func (replicaCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{
+		descPending, descQueued, descMailbox, descBacklog, descApplied, descTerm, descClock, descHash,
+	} {
 		ch <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (m *metrics) Collect(ch chan<- prometheus.Metric) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for shard, r := range m.replicas {
-		id := strconv.FormatUint(uint64(shard), 10)
-		value := func(d *prometheus.Desc, v float64, labels ...string) {
-			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, append([]string{id}, labels...)...)
+func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
+	for shard, r := range c.g.Replicas() {
+		if r.isClosed() {
+			continue
+		}
+		gauge := func(d *prometheus.Desc, v float64, labels ...string) {
+			labels = append([]string{strconv.Itoa(int(shard))}, labels...)
+			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 		}
 		committed, requests := r.shardBox.depth()
-		value(m.pending, float64(r.tokens.Load()))
-		value(m.queued, float64(r.proposer.waiting.Load()))
-		value(m.boxed, float64(committed), "committed")
-		value(m.boxed, float64(requests), "requests")
-		value(m.backlog, float64(r.Backlog()))
-		value(m.applied, float64(r.Applied()))
-		value(m.term, float64(r.Term()))
-		value(m.clockAhead, r.clockAhead().Seconds())
-		index, _ := r.Identity()
-		value(m.identified, float64(index))
+		hashIndex, _ := r.MarkedHash()
+		var aheadMS stock.Time
+		if r.Term() != 0 {
+			aheadMS = r.clock.now() - stock.TimeOf(r.clock.wall())
+		}
+		gauge(descPending, float64(r.tokens.Load()))
+		gauge(descQueued, float64(r.proposer.waiting.Load()))
+		gauge(descMailbox, float64(committed), "committed")
+		gauge(descMailbox, float64(requests), "requests")
+		gauge(descBacklog, float64(r.Backlog()))
+		gauge(descApplied, float64(r.Applied()))
+		gauge(descTerm, float64(r.Term()))
+		gauge(descClock, float64(aheadMS)/1000)
+		gauge(descHash, float64(hashIndex))
 	}
-}
-
-// clockAhead returns how far log time is ahead of the wall clock, 0 while admission is closed.
-func (r *Replica) clockAhead() time.Duration {
-	if r.Term() == 0 {
-		return 0
-	}
-	return time.Duration(r.clock.now()-stock.TimeOf(r.clock.wall())) * time.Millisecond
 }

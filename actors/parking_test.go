@@ -20,7 +20,7 @@ func (n *node) inOrder(ctx context.Context, reqs ...stock.Request) (answers []<-
 }
 
 func (n *node) parked() (parked int) {
-	n.desks(func(d *desk) { parked += d.window.Parked() })
+	n.eachHandler(func(d *skuHandler) { parked += d.admission.Parked() })
 	return parked
 }
 
@@ -30,7 +30,7 @@ func decidedYet(t *testing.T, answer <-chan stock.Outcome) bool {
 	return len(answer) > 0
 }
 
-// The last unit is claimed by an order that the log has not decided: whoever comes next is told nothing until it has.
+// While an undecided order claims the last unit, the next order waits for that decision.
 func TestTailIsParkedNotRefused(t *testing.T) {
 	for _, fate := range []struct {
 		name string
@@ -39,10 +39,10 @@ func TestTailIsParkedNotRefused(t *testing.T) {
 	}{
 		{"the claim is accepted", nil, stock.SoldOutPending},
 		{"the claim was not executed", stock.ErrNotExecuted, stock.OK},
-		{"nobody knows of the claim", stock.ErrUnknown, stock.OK},
+		{"unknown outcome", stock.ErrUnknown, stock.OK},
 	} {
 		t.Run(fate.name, func(t *testing.T) {
-			eachTemperature(t, func(t *testing.T, hot bool) {
+			forColdAndHot(t, func(t *testing.T, hot bool) {
 				synctest.Test(t, func(t *testing.T) {
 					n := start(t, nil)
 					defer n.close()
@@ -73,9 +73,9 @@ func fateOf(lost bool, err error) error {
 	return nil
 }
 
-// Parked orders are decided in the order they came; a large one in front is not overtaken by small ones that would fit.
+// Small orders do not overtake a parked large order.
 func TestLargeOrderIsNotStarved(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -105,9 +105,9 @@ func TestLargeOrderIsNotStarved(t *testing.T) {
 	})
 }
 
-// The claim before a large order is lost, so the large one gets its units before the small ones that came later.
+// After a lost claim, the parked large order gets its units before later small orders.
 func TestParkedAreDecidedFirstInFirstOut(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -131,8 +131,8 @@ func TestParkedAreDecidedFirstInFirstOut(t *testing.T) {
 	})
 }
 
-func TestParkedAreBounded(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+func TestParkedOrdersAreBounded(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, func(c *ReplicaConfig) { c.MaxParked = 5 })
 			defer n.close()
@@ -167,9 +167,9 @@ func TestParkedAreBounded(t *testing.T) {
 	})
 }
 
-// A parked order whose caller left is skipped, and those that joined it with the same key are not lost.
-func TestParkedWhoseCallerLeftAreSkipped(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+// An abandoned parked order is skipped, but its duplicates are not lost.
+func TestAbandonedParkedOrdersAreSkipped(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -206,7 +206,7 @@ func TestParkedWhoseCallerLeftAreSkipped(t *testing.T) {
 	})
 }
 
-// What became of a key is not told while it is in flight (rule R10); that it was used with two bodies is, at once.
+// A lookup waits for a key in flight (rule R10). Reuse with another body is refused at once.
 func TestKeyInFlight(t *testing.T) {
 	for _, fate := range []struct {
 		name string
@@ -217,7 +217,7 @@ func TestKeyInFlight(t *testing.T) {
 		{"the first was not executed", stock.ErrNotExecuted, stock.OutcomeNotSeen},
 	} {
 		t.Run(fate.name, func(t *testing.T) {
-			eachTemperature(t, func(t *testing.T, hot bool) {
+			forColdAndHot(t, func(t *testing.T, hot bool) {
 				synctest.Test(t, func(t *testing.T) {
 					n := start(t, nil)
 					defer n.close()
@@ -248,7 +248,7 @@ func TestKeyInFlight(t *testing.T) {
 }
 
 // Confirms of open orders and adjustments that take units count in flight like orders (rule R11).
-func TestWhatTakesUnitsCountsInFlight(t *testing.T) {
+func TestConfirmsAndAdjustmentsCountInFlight(t *testing.T) {
 	for _, hot := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
@@ -273,9 +273,8 @@ func TestWhatTakesUnitsCountsInFlight(t *testing.T) {
 	}
 }
 
-// A limit is not judged by what is in flight.
-func TestLimitInFlightDecidesNothing(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+func TestOrdersInFlightCauseNoLimitRefusal(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -284,7 +283,7 @@ func TestLimitInFlightDecidesNothing(t *testing.T) {
 			n.must(limited)
 			left := n.log.lose(1, stock.ErrNotExecuted)
 			gate := make(chan struct{})
-			lose := *n.log.fate.Load()
+			lose := *n.log.hook.Load()
 			n.log.decide(func(b []byte) (bool, error) { <-gate; return lose(b) })
 			answers := n.inOrder(context.Background(), place("shoe", "a", "1"), place("shoe", "a", "2"), place("shoe", "a", "3"))
 			if decidedYet(t, answers[2]) {
@@ -306,7 +305,7 @@ func TestLimitInFlightDecidesNothing(t *testing.T) {
 	})
 }
 
-// Parked orders do not wait for ever when their deadline passes, and give their tokens back.
+// Parked orders time out and release their tokens.
 func TestParkedUntilTheirDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, nil)
@@ -318,14 +317,14 @@ func TestParkedUntilTheirDeadline(t *testing.T) {
 		release()
 		n.settled()
 		if n.log.count(t, keyed("2")) != 0 {
-			t.Error("in the log, though its caller was told that nothing happened")
+			t.Error("in the log, though its caller got a timeout")
 		}
 	})
 }
 
-// Refusals that must be remembered are bounded: the bound is named and counted, and passes when the first of them is over.
+// The bound is named and counted, and lifts when the oldest refusal expires.
 func TestRememberedRefusalsAreBounded(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, func(c *ReplicaConfig) { c.MaxRemembered = 8 })
 			defer n.close()
@@ -339,7 +338,7 @@ func TestRememberedRefusalsAreBounded(t *testing.T) {
 					t.Fatalf("%+v", out.Detail)
 				}
 			}
-			counted, _ := reading(t, n.system.metrics.overloaded["max-remembered"])
+			counted, _ := reading(t, n.gateway.metrics.overloaded["max-remembered"])
 			if refusals[stock.SoldOut] == 0 || refusals[stock.SoldOut] > 8 || refusals[stock.Overloaded] != 20-refusals[stock.SoldOut] ||
 				int(counted) != refusals[stock.Overloaded] {
 				t.Errorf("%v, %v counted", refusals, counted)
@@ -349,6 +348,103 @@ func TestRememberedRefusalsAreBounded(t *testing.T) {
 			p.Retry = true
 			want(t, "when the first is over", n.do(p), stock.SoldOut)
 			n.sameAsReplay()
+		})
+	})
+}
+
+// Near the memory limit, new records are refused. Known keys and commands that free units succeed.
+func TestMemoryPressureRefusesNewRecords(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
+		synctest.Test(t, func(t *testing.T) {
+			n := start(t, nil)
+			defer n.close()
+			n.must(spec("shoe", 3, hot))
+			n.must(spec("gone", 1, hot))
+			n.must(place("gone", "a", "last"))
+			fence := func(key string) *stock.Fence { return &stock.Fence{Meta: stock.Meta{Key: key}, SKU: "shoe"} }
+			var orders []stock.OrderID
+			for _, key := range []string{"paid", "given up", "open"} {
+				orders = append(orders, n.must(place("shoe", "a", key)).Order.ID)
+			}
+			want(t, "a fence", n.do(fence("f1")), stock.OutcomeFenced)
+			refused := func(what string, r stock.Request) {
+				t.Helper()
+				out := n.do(r)
+				want(t, what, out, stock.Overloaded)
+				if out.Detail.Bound != "memory-limit" {
+					t.Errorf("%s: bound %s", what, out.Detail.Bound)
+				}
+			}
+
+			n.replica.SetMemoryPressure(HighPressure)
+			want(t, "a payment", n.do(&stock.Confirm{Order: orders[0], PaymentID: "p"}), stock.OK)
+			want(t, "a cancellation", n.do(&stock.Cancel{Order: orders[1]}), stock.OK)
+			refused("a new order", place("shoe", "b", "new"))
+			refused("a new order sent again", &stock.Place{Meta: stock.Meta{Key: "new", Retry: true}, SKU: "shoe", User: "b", Qty: 1})
+			refused("a new fence", fence("f2"))
+			want(t, "a known order", n.do(place("shoe", "a", "open")), stock.OK)
+			want(t, "a known fence", n.do(fence("f1")), stock.OutcomeFenced)
+			want(t, "a sold out SKU", n.do(place("gone", "b", "none")), stock.SoldOutPending)
+			want(t, "a return", n.do(&stock.Return{Meta: stock.Meta{Key: "r1"}, Order: orders[0], Qty: 1, Restock: true}), stock.OK)
+			want(t, "an operator's change", n.do(&stock.Freeze{SKU: "gone", Frozen: true}), stock.OK)
+			want(t, "a new SKU", n.do(spec("hat", 1, hot)), stock.OK)
+			want(t, "a read", n.do(&stock.GetSKU{SKU: "shoe"}), stock.OK)
+
+			n.replica.SetMemoryPressure(CriticalPressure)
+			refused("a new SKU at the limit", spec("cap", 1, hot))
+			refused("a return at the limit", &stock.Return{Meta: stock.Meta{Key: "r2"}, Order: orders[0], Qty: 1})
+			want(t, "a cancellation at the limit", n.do(&stock.Cancel{Order: orders[2]}), stock.OK)
+			want(t, "a change at the limit", n.do(&stock.Freeze{SKU: "gone"}), stock.OK)
+
+			n.replica.SetMemoryPressure(NoPressure)
+			want(t, "the refused order, with room again", n.do(place("shoe", "b", "new")), stock.OK)
+		})
+	})
+}
+
+// An order parked before the pressure rose is refused, together with its duplicates.
+func TestMemoryPressureRefusesParkedOrders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, nil)
+		defer n.close()
+		n.must(spec("shoe", 1, false))
+		gate := make(chan struct{})
+		n.log.decide(func([]byte) (bool, error) {
+			<-gate
+			return false, stock.ErrNotExecuted
+		})
+		answers := n.inOrder(context.Background(), place("shoe", "a", "first"), place("shoe", "b", "parked"), place("shoe", "b", "parked"))
+		n.replica.SetMemoryPressure(HighPressure)
+		close(gate)
+		want(t, "the claim that was lost", <-answers[0], stock.NoLeader)
+		want(t, "the parked order", <-answers[1], stock.Overloaded)
+		want(t, "its copy", <-answers[2], stock.Overloaded)
+	})
+}
+
+// One caller cannot fill the memory of all: while memory is short, a caller has at most ten records
+// without stock for each unit of a SKU's stock.
+func TestRaisedMemoryPressureLimitsEachCaller(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
+		synctest.Test(t, func(t *testing.T) {
+			n := start(t, nil)
+			defer n.close()
+			n.must(spec("shoe", 1, hot))
+			fence := func(caller string, i int) stock.Request {
+				return &stock.Fence{Meta: stock.Meta{Caller: caller, Key: fmt.Sprint(i)}, SKU: "shoe"}
+			}
+			for i := range 10 {
+				want(t, "a fence", n.do(fence("partner", i)), stock.OutcomeFenced)
+			}
+			n.replica.SetMemoryPressure(RaisedPressure)
+			out := n.do(fence("partner", 10))
+			want(t, "one fence too many", out, stock.Overloaded)
+			if out.Detail.Bound != "max-records-per-caller" {
+				t.Errorf("bound %s", out.Detail.Bound)
+			}
+			want(t, "a fence of another caller", n.do(fence("shop", 0)), stock.OutcomeFenced)
+			n.replica.SetMemoryPressure(NoPressure)
+			want(t, "a fence, with room again", n.do(fence("partner", 10)), stock.OutcomeFenced)
 		})
 	})
 }

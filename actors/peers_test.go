@@ -1,17 +1,15 @@
 package actors
 
-import (
-	"sync"
-)
+import "sync"
 
-// peers are the other voters of a testLog. They answer what they are asked by the test, or at once.
+// peers are the other voters of a testLog. They acknowledge at once unless they are silent.
 type peers struct {
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	sent uint64
 	// answered is the highest number that a majority answered, by term.
 	answered map[uint64]uint64
 	news     chan struct{}
-	// silent: only answer answers.
+	// silent peers acknowledge only through the method answer.
 	silent            bool
 	prompts, resigned int
 	// resign is called, when set, by Resign.
@@ -27,7 +25,7 @@ func withPeers(p *peers) func(*ReplicaConfig) {
 	return func(c *ReplicaConfig) { c.Log.(*testLog).peers = p }
 }
 
-// send has a heartbeat sent that nobody has answered yet, and returns its number.
+// send simulates an unacknowledged heartbeat and returns its number.
 func (p *peers) send() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -35,7 +33,7 @@ func (p *peers) send() uint64 {
 	return p.sent
 }
 
-// answer says that a majority answered what was sent with that number in that term.
+// answer simulates a majority's acknowledgement of a message in a term.
 func (p *peers) answer(number, term uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -44,7 +42,6 @@ func (p *peers) answer(number, term uint64) {
 	p.news = make(chan struct{})
 }
 
-// last returns the number of what was sent last.
 func (p *peers) last() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -63,7 +60,7 @@ func (p *peers) resignations() int {
 	return p.resigned
 }
 
-// mute has them answer nothing by themselves, or everything.
+// mute turns automatic acknowledgements off or on.
 func (p *peers) mute(silent bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,10 +1,12 @@
-// Step 6 of an order: collect. A batch goes at once while none is on its way, and beside another when it is no smaller than that one; commits clock
-// the batches, there is no timer.
+// Step 5 of an order: the order is admitted. propose encodes the waiting commands of the current
+// term as an entry, retains their callers for step 9, and calls Group.Propose (step 6). There is no
+// timer: commands accumulate while earlier entries wait for their commit.
 
 package actors
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,53 +17,55 @@ import (
 	"holdfast/stock"
 )
 
-// Log is where a shard's proposals go.
+// Log is the Raft group of a shard, a *raftgroup.Group. No method blocks.
 type Log interface {
-	// Propose appends a proposal; it does not wait. done is called once: nil when it is committed (its outcome comes from apply),
-	// stock.ErrNotExecuted when it is known not to be in the log, anything else when nobody knows.
+	// Propose appends an entry and calls done once: with nil after the commit, with
+	// stock.ErrNotExecuted if the entry is not in the log, or with another error if that is
+	// unknown.
 	Propose(data []byte, done func(error))
-	// Leads reports whether raft still leads in a term.
+	// Leads reports whether this replica is still the leader of term.
 	Leads(term uint64) bool
-	// Sent returns a mark: every append and heartbeat that is sent later has a higher number (rule R9).
+	// Sent returns the current value of the counter that numbers appends and heartbeats. Every
+	// later message has a higher number (rule R9).
 	Sent() (mark uint64)
-	// Confirmed reports whether a majority of the voters, this replica counted if it is one, answered in the term something with a number above the
-	// mark. So a replica is a majority by itself when it is confirmed above every mark.
+	// Confirmed reports whether a majority of voters acknowledged a message above mark in term. For
+	// a sole voter this is true for every mark.
 	Confirmed(mark, term uint64) bool
-	// Heard returns a channel that is closed when the next answer has been counted.
+	// Heard returns a channel that is closed at the next acknowledgement.
 	Heard() <-chan struct{}
-	// Prompt has heartbeats sent now; it does not wait.
+	// Prompt sends heartbeats now.
 	Prompt()
-	// Resign has leadership given to another voter, if there is one; it does not wait.
+	// Resign transfers leadership to another voter, if there is one.
 	Resign()
 }
 
-// proposer makes entries out of the commands that a shard's actors admit. At most MaxOutstanding entries are on their way at once.
+// proposer turns admitted commands into log entries. Invariant: inFlight <= maxOutstanding
 type proposer struct {
 	r    *Replica
 	box  *mailbox
-	term uint64 // of what may be proposed; 0 while closed
+	term uint64 // 0 while closed
 
 	queue []item
-	// waiting is the length of queue after the last turn, for metrics.
+	// waiting publishes len(queue) for metrics.
 	waiting  atomic.Int64
 	sequence uint64
 	writer   *stock.ProposalWriter
 	inFlight int
-	// before is how many commands the last entry of the term holds.
-	before int
-	retry  *time.Timer // of an opening entry that was lost
+	// lastSize is the number of commands in the term's latest proposal.
+	lastSize int
+	retry    *time.Timer // for a lost opening entry
 }
 
-// batch is a proposal on its way.
+// batch is a proposal in flight.
 type batch struct {
 	sequence, term uint64
 	checksum       uint32
 	items          []item
 }
 
-// retained keeps the batches on their way, so that the leader applies its own without decoding them (rule R1).
+// retained holds the batches in flight. The caller that takes a batch must finish its requests.
 type retained struct {
-	mu      sync.Mutex // guards batches; taken once an entry
+	mu      sync.Mutex
 	batches map[uint64]*batch
 }
 
@@ -71,7 +75,7 @@ func (r *retained) put(b *batch) {
 	r.batches[b.sequence] = b
 }
 
-// take removes a batch; nil when it is not there any more.
+// take removes and returns a batch, or nil.
 func (r *retained) take(sequence uint64) *batch {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -80,21 +84,18 @@ func (r *retained) take(sequence uint64) *batch {
 	return b
 }
 
-func (r *retained) all() (batches []*batch) {
+func (r *retained) all() []*batch {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, b := range r.batches {
-		batches = append(batches, b)
-	}
-	clear(r.batches)
-	return batches
+	defer clear(r.batches)
+	return slices.Collect(maps.Values(r.batches))
 }
 
-// Receive takes turns and the actor system's own messages.
+// Receive implements actor.Actor.
 func (p *proposer) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
-	case *turn:
-		for _, msg := range m.committed {
+	case *messageBatch:
+		for _, msg := range m.priority {
 			p.handle(msg)
 		}
 		p.propose()
@@ -103,7 +104,7 @@ func (p *proposer) Receive(ctx actor.Context) {
 		if p.retry != nil {
 			p.retry.Stop()
 		}
-		p.r.abandon(p.box)
+		undeliverableAll(p.box.close())
 		finishItems(p.queue, stock.Outcome{Code: stock.NoLeader})
 	}
 }
@@ -112,13 +113,13 @@ func (p *proposer) handle(msg any) {
 	switch m := msg.(type) {
 	case *submit:
 		p.collect(m.items)
-	case *leading:
+	case *elected:
 		p.lead(m.term)
 	case *reopen:
 		if m.term == p.term && p.r.log.Leads(p.term) {
-			p.queue = append(p.queue, item{cmd: &stock.Open{Term: p.term}, term: p.term})
+			p.queue = append(p.queue, item{cmd: &stock.OpenTerm{Term: p.term}, term: p.term})
 		}
-	case *closing:
+	case *termClosed:
 		if m.term >= p.term {
 			p.close()
 		}
@@ -127,7 +128,7 @@ func (p *proposer) handle(msg any) {
 	}
 }
 
-// collect takes what was admitted in the term that is open, and gives the rest back.
+// collect queues the items of the current term and rejects the rest.
 func (p *proposer) collect(items []item) {
 	var late []item
 	p.queue = slices.Grow(p.queue, len(items))
@@ -141,76 +142,80 @@ func (p *proposer) collect(items []item) {
 	p.r.fail(late, stock.Outcome{Code: stock.NoLeader})
 }
 
-// lead proposes the opening entry of a term. Its clock is zero: log time stays where it is until the actors have seen every entry before it.
+// lead proposes the opening entry of a term. That entry has clock 0: log time must not advance
+// before the actors have applied the older entries and checked the clock.
 func (p *proposer) lead(term uint64) {
 	if term <= p.term {
 		return
 	}
 	if p.term != 0 {
-		// The signal that it is over was late or lost; what the actors admit in it would only come back.
-		p.r.system.Root.Send(p.r.directory.shard.Load(), &closing{p.term})
+		// Follow was late or lost for the previous term.
+		p.r.send(&termClosed{p.term})
 	}
 	p.close()
 	p.term = term
-	p.queue = append(p.queue, item{cmd: &stock.Open{Term: term}, term: term})
+	p.queue = append(p.queue, item{cmd: &stock.OpenTerm{Term: term}, term: term})
 }
 
 func (p *proposer) close() {
-	p.term, p.before = 0, 0
+	p.term, p.lastSize = 0, 0
 	p.r.fail(p.queue, stock.Outcome{Code: stock.NoLeader})
 	p.queue = nil
 }
 
-// propose fills entries while there is something to say and a slot to say it in.
 func (p *proposer) propose() {
-	for p.inFlight < p.r.cfg.MaxOutstanding && p.worthwhile() && p.term != 0 {
+	for p.inFlight < p.r.cfg.maxOutstanding && p.shouldPropose() && p.term != 0 {
 		b, data := p.fill()
 		if b == nil {
 			continue
 		}
 		p.inFlight++
-		p.before = len(b.items)
+		p.lastSize = len(b.items)
 		p.r.retained.put(b)
-		p.r.metrics.proposed(len(b.items), len(data))
+		p.r.metrics.entryCommands.Observe(float64(len(b.items)))
+		p.r.metrics.entryBytes.Observe(float64(len(data)))
 		began := time.Now()
 		p.r.log.Propose(data, func(err error) {
 			if err == nil {
-				p.r.metrics.committed(began)
+				p.r.metrics.commit.Observe(time.Since(began).Seconds())
 			}
 			p.box.PostUserMessage(&resolved{b.sequence, err})
 		})
 	}
 }
 
-// ampleItems is how many commands are worth an entry of their own whatever is on its way.
-const ampleItems = 256
+// largeBatch commands always justify their own entry.
+const largeBatch = 256
 
-// worthwhile reports whether what waits may travel now. An entry costs each replica the same work and fsync whether it holds one order or a hundred. So
-// one joins another that is on its way only when it is no smaller. Else a crowd of single orders, each of which finds a free slot, keeps the disks and
-// processors busy with entries of a few, and everyone waits longer. Few orders on a slow disk lose nothing: one may always join one.
-func (p *proposer) worthwhile() bool {
-	return len(p.queue) > 0 && (p.inFlight == 0 || len(p.queue) >= min(p.before, ampleItems))
+// shouldPropose allows a second entry in flight only if it is no smaller than the first. Each entry
+// costs every replica an fsync regardless of size, so many small entries would raise latency.
+func (p *proposer) shouldPropose() bool {
+	return len(p.queue) > 0 && (p.inFlight == 0 || len(p.queue) >= min(p.lastSize, largeBatch))
 }
 
-// usualItems is about how many orders the longest entry of the usual length holds.
-const usualItems = 4096
+// typicalMaxItems is about the number of orders in a full entry.
+const typicalMaxItems = 4096
 
-// fill encodes what fits into one entry. A request whose caller has left stays out of the log.
+// fill encodes one entry. It skips abandoned requests and puts OpenTerm in an entry by itself.
 func (p *proposer) fill() (*batch, []byte) {
 	p.sequence++
 	p.r.issued.Store(p.sequence)
 	h := stock.Header{Term: p.term, Incarnation: p.r.incarnation, Sequence: p.sequence}
 	p.writer.Reset(h)
-	b := &batch{sequence: p.sequence, term: p.term, items: make([]item, 0, min(len(p.queue), usualItems))}
+	limit := len(p.queue)
+	if p.r.cfg.Unbatched {
+		limit = 1
+	}
+	b := &batch{sequence: p.sequence, term: p.term, items: make([]item, 0, min(limit, typicalMaxItems))}
 	var left []item
 	opening := false
 	for len(p.queue) > 0 {
 		it := p.queue[0]
-		if _, opening = it.cmd.(*stock.Open); opening && len(b.items) > 0 {
+		if _, opening = it.cmd.(*stock.OpenTerm); opening && len(b.items) > 0 {
 			opening = false
 			break
 		}
-		if it.p != nil && !it.p.propose() {
+		if it.p != nil && !it.p.markProposed() {
 			left = append(left, it)
 			p.queue = p.queue[1:]
 			continue
@@ -225,7 +230,7 @@ func (p *proposer) fill() (*batch, []byte) {
 		}
 		b.items = append(b.items, it)
 		p.queue = p.queue[1:]
-		if opening {
+		if opening || len(b.items) == limit {
 			break
 		}
 	}
@@ -242,13 +247,14 @@ func (p *proposer) fill() (*batch, []byte) {
 	return b, data
 }
 
-// refuse answers a command that cannot be encoded: a bug in front of it, and nothing entered the log.
+// refuse rejects a command that cannot be encoded, which indicates a validation bug.
 func (p *proposer) refuse(it item, err error) {
-	p.r.logger.Error("a command cannot be encoded", "kind", it.cmd.Kind(), "error", err)
+	p.r.logger.Error("cannot encode a command", "kind", it.cmd.Kind(), "error", err)
 	p.r.fail([]item{it}, stock.Outcome{Code: stock.Internal})
 }
 
-// resolved frees the slot of a proposal. What the actors have been handed is answered by apply; for the rest callers are told what is known.
+// resolved frees the slot of a proposal. If Apply has not taken the batch, the proposal failed, and
+// its requests get NoLeader (not executed) or OutcomeUnknown.
 func (p *proposer) resolved(m *resolved) {
 	p.inFlight--
 	b := p.r.retained.take(m.sequence)
@@ -263,14 +269,13 @@ func (p *proposer) resolved(m *resolved) {
 	p.openAgain(b)
 }
 
-// reopenAfter is how long a leader waits before it proposes its opening entry again.
 const reopenAfter = 20 * time.Millisecond
 
-// openAgain sees to it that a leader whose opening was lost, or the command that says what the shard is, does not stay closed for its whole
-// term: raft names a term once.
+// openAgain retries a lost OpenTerm or Init. Otherwise admission would stay closed for the whole
+// term.
 func (p *proposer) openAgain(b *batch) {
 	switch b.items[0].cmd.(type) {
-	case *stock.Open, *stock.Init:
+	case *stock.OpenTerm, *stock.Init:
 		if p.retry != nil {
 			p.retry.Stop()
 		}
@@ -279,7 +284,7 @@ func (p *proposer) openAgain(b *batch) {
 }
 
 func finishItems(items []item, out stock.Outcome) {
-	var all tally
+	var all batchCompletion
 	for i := range items {
 		if p := items[i].p; p != nil {
 			all.finish(p, out)

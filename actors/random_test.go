@@ -18,8 +18,9 @@ var (
 	from  = flag.Uint64("from", 1, "seed of the first random mix")
 )
 
-// Random commands from concurrent callers, over a log that is slow, drops proposals and changes its leader: in the end every acceptance is in
-// the log, no refused key is, and the state is that of a plain replay.
+// Random commands from concurrent callers, over a log that is slow, drops proposals and changes its
+// leader: in the end every acceptance is in the log, no refused key is, and the state is that of a
+// plain replay.
 func TestRandomMixes(t *testing.T) {
 	for i := range uint64(*seeds) {
 		seed := *from + i
@@ -35,10 +36,10 @@ func randomMix(t *testing.T, seed uint64) {
 	n := start(t, func(c *ReplicaConfig) {
 		c.MaxParked = 1 + dice.IntN(30)
 		c.MaxTokens = 5 + dice.IntN(60)
-		c.MaxOutstanding = 1 + dice.IntN(3)
-		c.MaxProposalBytes = 4096 << dice.IntN(4)
+		c.maxOutstanding = 1 + dice.IntN(3)
+		c.maxProposalBytes = 4096 << dice.IntN(4)
 		c.ApplyBacklog = 1 + dice.IntN(8)
-		c.MaxJournalRows = 1 + dice.IntN(500)
+		c.maxJournalRows = 1 + dice.IntN(500)
 		c.Init.Settings.ExpiryBatch = int64(1 + dice.IntN(5))
 		c.Init.Settings.MaxOpenOrders = int64(10 + dice.IntN(100))
 		c.Init.Settings.RetentionMS = 600_000
@@ -82,7 +83,7 @@ func randomMix(t *testing.T, seed uint64) {
 	wg.Wait()
 	n.log.decide(func([]byte) (bool, error) { return true, nil })
 	n.settled()
-	advance(time.Second) // until no hold is left that could fall due while the test looks
+	advance(time.Second) // until no hold can expire during the checks
 	a.check(n)
 	n.sameAsReplay()
 	for s.take(t, n.replica, 40) {
@@ -94,7 +95,7 @@ func randomMix(t *testing.T, seed uint64) {
 	}
 }
 
-// chaos makes commits slow, and some proposals end otherwise.
+// chaos delays commits and fails some proposals.
 func (n *node) chaos(seed uint64) {
 	dice := rand.New(rand.NewPCG(seed, 2)) // used by the log's goroutine only
 	n.log.decide(func([]byte) (bool, error) {
@@ -149,7 +150,7 @@ func (c *caller) act() {
 	<-time.After(time.Duration(c.dice.IntN(2000)) * time.Microsecond)
 }
 
-// key is now and then one that another caller uses too.
+// key sometimes returns a key that another caller also uses.
 func (c *caller) key() string { return fmt.Sprint(c.w/(1+c.dice.IntN(3)), "-", c.i-c.dice.IntN(3)) }
 
 func (c *caller) place(ctx context.Context, sku string) {
@@ -176,5 +177,78 @@ func (c *caller) settle(ctx context.Context, id stock.OrderID) {
 		c.n.gateway.Do(ctx, &stock.Return{Meta: stock.Meta{Key: key}, Order: id, Qty: int64(c.dice.IntN(2)), Restock: c.dice.IntN(2) == 0})
 	default:
 		c.n.gateway.Do(ctx, &stock.Confirm{Order: id, PaymentID: fmt.Sprint("p", c.dice.IntN(2))})
+	}
+}
+
+// audit records the callers' outcomes and compares them with the log.
+type audit struct {
+	mu       sync.Mutex // guards outcomes
+	outcomes map[string][]stock.Outcome
+	codes    map[stock.Code]int
+}
+
+func newAudit() *audit {
+	return &audit{outcomes: make(map[string][]stock.Outcome), codes: make(map[stock.Code]int)}
+}
+
+func (a *audit) note(p *stock.Place, out stock.Outcome) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	key := p.SKU + " " + p.Key
+	a.outcomes[key] = append(a.outcomes[key], out)
+	a.codes[out.Code]++
+}
+
+// judged counts accepted and sold-out orders. Both require an open term.
+func (a *audit) judged() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.codes[stock.OK] + a.codes[stock.SoldOut]
+}
+
+// check replays the log. Accepted orders must be in it unchanged, refused keys must not, and the
+// counters must match the orders.
+func (a *audit) check(n *node) {
+	n.t.Helper()
+	placed := make(map[string]stock.Order)
+	units := make(map[string]int64)
+	book := n.log.replay(n.t, stock.NewBook(), 0)
+	book.Each(func(l *stock.Ledger) {
+		for _, o := range l.Orders() {
+			placed[o.SKU+" "+o.Key] = o
+			if o.State == stock.StateHeld || o.State == stock.StateConfirmed {
+				units[o.SKU] += o.Qty - o.ReturnedQty
+			}
+		}
+	})
+	for key, outs := range a.outcomes {
+		o, there := placed[key]
+		known := false
+		for _, out := range outs {
+			switch {
+			case out.Code == stock.OK:
+				known = true
+				if !there || o.ID != out.Order.ID {
+					n.t.Errorf("%s was accepted as %v, the log has %v", key, out.Order.ID, o.ID)
+				}
+			case out.Code == stock.OutcomeUnknown:
+				known = true
+			}
+		}
+		if there && !known {
+			n.t.Errorf("%s is in the log, got %v", key, outs)
+		}
+	}
+	book.Each(func(l *stock.Ledger) {
+		v := l.View()
+		if v.Held+v.Sold != units[v.SKU] || v.Available+v.Held+v.Sold != v.Stock || v.Available < 0 {
+			n.t.Errorf("%s: %+v, %d units in orders", v.SKU, v, units[v.SKU])
+		}
+		if at := n.available(v.SKU); at.Available != v.Available || at.Held != v.Held || at.Sold != v.Sold {
+			n.t.Errorf("%s is published as %+v, the log has %+v", v.SKU, at, v)
+		}
+	})
+	if a.codes[stock.OK] == 0 {
+		n.t.Errorf("vacuous: %v", a.codes)
 	}
 }

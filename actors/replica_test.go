@@ -5,10 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"holdfast/stock"
 )
@@ -43,24 +44,6 @@ func TestConcurrentOrdersSellExactly(t *testing.T) {
 	}
 }
 
-// A bound on entries that the shard's first command does not fit in would keep it shut for ever: it is refused at once, with the reason.
-func TestTooSmallProposalsAreRefusedAtTheStart(t *testing.T) {
-	s := Start(Config{Logger: slog.New(slog.DiscardHandler)})
-	defer s.Close()
-	for bytes, why := range map[int]string{100: "at least 2048", 2048: "1024 partitions of shard 7"} {
-		cfg := ReplicaConfig{Shard: 7, MaxProposalBytes: bytes, Init: stock.Init{Partitions: allPartitions(), Settings: stock.DefaultSettings()}}
-		if _, err := s.NewReplica(cfg); !errors.Is(err, ErrProposalBytes) || !strings.Contains(err.Error(), why) {
-			t.Errorf("%d bytes: %v", bytes, err)
-		}
-	}
-	longest := place(strings.Repeat("s", stock.MaxNameBytes), strings.Repeat("u", stock.MaxNameBytes), strings.Repeat("k", stock.MaxKeyBytes))
-	longest.Caller, longest.ClientRef = strings.Repeat("c", stock.MaxNameBytes), strings.Repeat("r", stock.MaxNameBytes)
-	longest.Qty, longest.Deadline = stock.MaxStock, 1<<60
-	if err := stock.NewProposalWriter(leastProposalBytes).Add(longest); err != nil {
-		t.Error(err)
-	}
-}
-
 func TestOneKeyTakesOneUnit(t *testing.T) {
 	n := start(t, nil)
 	defer n.close()
@@ -88,8 +71,7 @@ func TestOneKeyTakesOneUnit(t *testing.T) {
 	}
 }
 
-// Everything that goes through the actors, with the SKU promoted and demoted every few commands and snapshots in between, leaves the state that
-// the plain domain has after the same log.
+// With frequent handoffs and snapshots, the state still equals a plain replay of the log.
 func TestPromotionChangesNothing(t *testing.T) {
 	n := start(t, nil)
 	defer n.close()
@@ -173,4 +155,213 @@ func TestSnapshotUnderLoad(t *testing.T) {
 			t.Errorf("snapshot %d and the log after it give another state", i)
 		}
 	}
+}
+
+// The leader skips decoding only if its retained batch matches the committed entry (rule R1).
+func TestOwnBatchIsRecognized(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		// change alters the retained batch or the entry.
+		change  func(h *stock.Header, b *batch)
+		own     bool
+		unknown bool
+	}{
+		{"the same", func(*stock.Header, *batch) {}, true, false},
+		{"another incarnation", func(h *stock.Header, _ *batch) { h.Incarnation++ }, false, false},
+		{"another sequence", func(h *stock.Header, _ *batch) { h.Sequence++ }, false, false},
+		{"another checksum", func(_ *stock.Header, b *batch) { b.checksum++ }, false, true},
+		{"another term", func(_ *stock.Header, b *batch) { b.term++ }, false, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			n := start(t, nil)
+			defer n.close()
+			n.must(spec("shoe", 5, false))
+			r := n.replica
+			h := stock.Header{Term: 1, Incarnation: r.incarnation, Sequence: 1000}
+			b := &batch{sequence: 1000, term: 1}
+			c.change(&h, b)
+			data := sealed(t, h, place("shoe", "u", "k"))
+			_, checksum, err := stock.PeekHeader(data)
+			if err != nil {
+				t.Fatal(err)
+			}
+			b.checksum += checksum
+			r.acquire(1, nil)
+			mine := place("shoe", "u", "k")
+			g := newRequestGroup(r, []stock.Request{mine})
+			p := &g.requests[0]
+			p.markProposed()
+			b.items = []item{{cmd: mine, p: p, term: 1}}
+			r.retained.put(b)
+			e := &entry{index: 1, term: 1, replica: r}
+			if err := r.decode(e, data); err != nil {
+				t.Fatal(err)
+			}
+			if len(e.items) != 1 || e.header.Incarnation != h.Incarnation || e.header.Sequence != h.Sequence {
+				t.Fatalf("%+v", e)
+			}
+			if own := e.items[0].cmd == stock.Command(mine); own != c.own {
+				t.Errorf("undecoded: %v", own)
+			}
+			if got := e.items[0].cmd.(*stock.Place); got.Key != "k" || got.User != "u" || got.SKU != "shoe" || got.Qty != 1 {
+				t.Errorf("%+v", got)
+			}
+			if c.unknown {
+				<-g.done
+				want(t, "the waiting request", p.out, stock.OutcomeUnknown)
+				return
+			}
+			p.finish(stock.Outcome{Code: stock.OK})
+			r.retained.take(1000)
+		})
+	}
+}
+
+// Ping blocks while any actor hangs, including a hot SKU's actor.
+func TestPing(t *testing.T) {
+	for _, stuck := range []string{"none", "shard", "hot"} {
+		t.Run(stuck, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := start(t, nil)
+				defer n.close()
+				n.must(spec("shoe", 5, false))
+				n.must(spec("hot", 5, true))
+				n.settled()
+				gate, visited := make(chan struct{}), make(chan error, 1)
+				hang := func(who string) {
+					if who == stuck {
+						<-gate
+					}
+				}
+				go func() {
+					visited <- n.replica.visit(t.Context(), &visitor{
+						book: func(*stock.Book) { hang("shard") }, ledger: func(*stock.Ledger, uint64) { hang("hot") },
+					})
+				}()
+				synctest.Wait()
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				if err := n.replica.Ping(ctx); (err == nil) != (stuck == "none") || err != nil && !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("%v", err)
+				}
+				close(gate)
+				if err := errors.Join(<-visited, n.replica.Ping(t.Context())); err != nil {
+					t.Errorf("it works again: %v", err)
+				}
+			})
+		})
+	}
+}
+
+func TestCheckClock(t *testing.T) {
+	const last = stock.Time(1_800_000_000_000)
+	at := time.UnixMilli(int64(last))
+	for _, row := range []struct {
+		off time.Duration
+		ok  bool
+	}{{0, true}, {-400 * time.Millisecond, true}, {-501 * time.Millisecond, false}, {time.Hour, true}, {time.Hour + time.Millisecond, false}} {
+		err := CheckClock(at.Add(row.off), last, 500*time.Millisecond, time.Hour)
+		if (err == nil) != row.ok || err != nil && !errors.Is(err, ErrClock) {
+			t.Errorf("%v: %v", row.off, err)
+		}
+	}
+	// The message names both possible reasons and what to do about each.
+	for off, reasons := range map[time.Duration][]string{
+		8 * 24 * time.Hour: {"192h0m0s after", "the node was off for that long: start it once with --accept-clock", "this clock is ahead: set it"},
+		-time.Hour:         {"1h0m0s before", "this clock is behind: set it", "it was ahead when the entry was written: wait until that time"},
+	} {
+		err := CheckClock(at.Add(off), last, time.Second, 7*24*time.Hour)
+		for _, reason := range reasons {
+			if err == nil || !strings.Contains(err.Error(), reason) {
+				t.Errorf("%v: %v lacks %q", off, err, reason)
+			}
+		}
+	}
+	if err := CheckClock(at, 0, 0, 0); err != nil {
+		t.Errorf("a log without time: %v", err)
+	}
+}
+
+// A new leader has 10,000 unapplied entries, mostly for one slow hot SKU. Replies reflect all of
+// them, and other SKUs do not wait (rules R14, R15).
+func TestLeadsWhileItsActorsAreFarBehind(t *testing.T) {
+	const behind = 10_000
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, func(c *ReplicaConfig) { c.ApplyBacklog = behind + 64 })
+		defer n.close()
+		slow := spec("slow", behind, true)
+		slow.Spec.LimitPerUser = 1
+		n.must(slow)
+		n.must(spec("hat", 2, false))
+		n.depose(2)
+		ledger, shard := n.stallHot("slow"), n.stall()
+		n.commits(2, func(i int) stock.Command {
+			switch {
+			case i == behind-1:
+				return spec("late", 1, false)
+			case i%100 == 99:
+				return place("hat", "other", "other")
+			}
+			return place("slow", fmt.Sprint("user-", i), fmt.Sprint("key-", i))
+		}, behind)
+		n.elect(3, true)
+		synctest.Wait()
+		want(t, "an order, while nothing was read", n.do(place("slow", "new", "new")), stock.NoLeader)
+		shard()
+		n.eventually("the shard's actor has read all", func() bool { return n.replica.Term() == 3 })
+
+		ctx := context.Background()
+		again := place("slow", fmt.Sprint("user-", behind-2), fmt.Sprint("key-", behind-2))
+		again.Retry = true
+		a := n.inOrder(ctx, again, place("slow", "user-1", "a second one"), &stock.GetOutcome{SKU: "slow", Key: again.Key}, &stock.GetSKU{SKU: "slow"})
+		for i := range a {
+			if decidedYet(t, a[i]) {
+				t.Errorf("question %d was answered by a ledger that lacks most of the log: %+v", i, <-a[i])
+			}
+		}
+		want(t, "another SKU", n.do(place("hat", "x", "x")), stock.OK)
+		want(t, "a SKU of the last entry", n.do(place("late", "x", "x")), stock.OK)
+		want(t, "an unknown SKU", n.do(place("shoe", "x", "x")), stock.SKUNotFound)
+
+		ledger()
+		if out := <-a[0]; out.Code != stock.OK || !out.Replayed || out.Order.User != again.User {
+			t.Errorf("an order that was acknowledged, again: %+v", out)
+		}
+		want(t, "an order beyond the limit", <-a[1], stock.LimitExceeded)
+		want(t, "the outcome of the first", <-a[2], stock.OK)
+		sold := int64(behind - behind/100)
+		if k := (<-a[3]).SKU; k == nil || k.Held != sold || k.Available != behind-sold {
+			t.Errorf("%+v, want %d held", k, sold)
+		}
+		n.settled()
+		n.sameAsReplay()
+	})
+}
+
+// commits appends one entry per command, as another leader would.
+func (n *node) commits(term uint64, command func(i int) stock.Command, count int) {
+	n.t.Helper()
+	w := stock.NewProposalWriter(stock.MaxProposalBytes)
+	for i := range count {
+		w.Reset(stock.Header{Term: term, Incarnation: 99, Sequence: uint64(i + 1)})
+		if err := w.Add(command(i)); err != nil {
+			n.t.Fatal(err)
+		}
+		if err := n.log.commit(w.Seal(n.replica.clock.now())); err != nil {
+			n.t.Fatal(err)
+		}
+	}
+}
+
+// stallHot blocks a hot SKU's actor until the returned function is called.
+func (n *node) stallHot(sku string) (resume func()) {
+	gate, in := make(chan struct{}), make(chan struct{})
+	m := &visitor{done: make(chan struct{}), ledger: func(*stock.Ledger, uint64) {
+		close(in)
+		<-gate
+	}}
+	m.holders.Store(1)
+	n.replica.system.Root.Send(n.replica.directory.find(sku).pid.Load(), m)
+	<-in
+	return func() { close(gate) }
 }

@@ -13,8 +13,6 @@ import (
 	"holdfast/stock"
 )
 
-// A replica's state is replaced while its actors are busy with the old one.
-
 func (n *node) snapshot() []byte {
 	n.t.Helper()
 	cut, err := n.replica.Snapshot()
@@ -35,10 +33,9 @@ func (n *node) restore(snapshot []byte) {
 	}
 }
 
-// The state is replaced after a term closed, while raft has not said yet what became of its proposals, and while a ledger is on its way back
-// to the shard's actor.
-func TestRestoreUnderWhatIsUnderWay(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+// A restore arrives while proposals are unresolved and a demotion is pending.
+func TestRestoreWithRequestsInFlight(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -66,9 +63,9 @@ func TestRestoreUnderWhatIsUnderWay(t *testing.T) {
 	})
 }
 
-// A hot SKU is asked for its ledger, and the state is replaced before it comes: it is not taken back, whatever the SKU is in the new state.
+// A ledger that returns after a restore is discarded.
 func TestLedgerOfAReplacedStateIsNotTakenBack(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -79,7 +76,8 @@ func TestLedgerOfAReplacedStateIsNotTakenBack(t *testing.T) {
 			n.must(place("shoe", "old", "1"))
 			n.depose(2)
 			n.settled()
-			// The shard's actor finds the demotion, a stop and the new state in its mailbox; the ledger comes behind them, during the stop.
+			// The mailbox holds the demotion, a blocking visitor and the restore. The ledger
+			// arrives last.
 			resume, gate := n.stall(), make(chan struct{})
 			cold := false
 			e := &entry{index: 100, term: 2, header: stock.Header{Term: 2}, replica: n.replica}
@@ -89,9 +87,9 @@ func TestLedgerOfAReplacedStateIsNotTakenBack(t *testing.T) {
 			}
 			e.holders.Store(1)
 			n.replica.progress.slots <- struct{}{}
-			shard := n.replica.directory.shard.Load()
+			shard := n.replica.shardPID
 			n.replica.system.Root.Send(shard, e)
-			m := &mark{done: make(chan struct{}), replica: n.replica, ledger: func(*stock.Ledger, uint64) {}, book: func(*stock.Book) { <-gate }}
+			m := &visitor{done: make(chan struct{}), book: func(*stock.Book) { <-gate }}
 			m.holders.Store(1)
 			n.replica.system.Root.Send(shard, m)
 			restored := make(chan error, 1)
@@ -121,7 +119,7 @@ func TestLedgerOfAReplacedStateIsNotTakenBack(t *testing.T) {
 	})
 }
 
-// Entries that wait in the actor of a hot SKU when the state is replaced free their places in the backlog.
+// A restore frees the backlog slots of entries that wait in hot SKU actors.
 func TestRestoreFreesTheBacklog(t *testing.T) {
 	n := start(t, func(c *ReplicaConfig) { c.ApplyBacklog = 4 })
 	defer n.close()
@@ -130,12 +128,12 @@ func TestRestoreFreesTheBacklog(t *testing.T) {
 	var visits atomic.Int64
 	for round := range 5 {
 		gate, in := make(chan struct{}), make(chan struct{})
-		m := &mark{done: make(chan struct{}), replica: n.replica, book: func(*stock.Book) {}, ledger: func(*stock.Ledger, uint64) {
+		m := &visitor{done: make(chan struct{}), ledger: func(*stock.Ledger, uint64) {
 			close(in)
 			<-gate
 		}}
 		m.holders.Store(1)
-		n.replica.system.Root.Send(n.replica.directory.shard.Load(), m)
+		n.replica.send(m)
 		<-in
 		for i := range 3 {
 			key := fmt.Sprint(round, "-", i)
@@ -144,14 +142,14 @@ func TestRestoreFreesTheBacklog(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// A visit that is under way ends, and says that it is not complete.
+		// A running visit ends as incomplete.
 		visited := make(chan error, 1)
 		go func() {
-			visited <- n.replica.visit(context.Background(), &mark{
-				book: func(*stock.Book) { visits.Add(1) }, ledger: func(*stock.Ledger, uint64) {},
+			visited <- n.replica.visit(context.Background(), &visitor{
+				book: func(*stock.Book) { visits.Add(1) },
 			})
 		}()
-		n.eventually("the visit is on its way", func() bool { return visits.Load() == int64(round+1) })
+		n.eventually("the visit is in flight", func() bool { return visits.Load() == int64(round+1) })
 		n.restore(snapshot)
 		close(gate)
 		if err := <-visited; err != nil && !errors.Is(err, ErrReplaced) {
@@ -164,9 +162,9 @@ func TestRestoreFreesTheBacklog(t *testing.T) {
 	}
 }
 
-// A restored replica releases what is due, sells what is there and knows the keys it knew.
+// A restored replica expires holds, sells, and remembers its keys.
 func TestRestoredReplicaServes(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()

@@ -1,222 +1,217 @@
+// Step 9 of an order: the entry is committed. Replica.Apply links it to the waiting callers and
+// queues it for applyEntry. A cold SKU's command reaches Ledger.Apply (step 10) through Book.Apply.
+// A hot SKU's command goes through that SKU's mailbox and skuHandler.apply. Step 11 follows in the
+// same actor.
+
 package actors
 
 import (
+	"fmt"
+
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
 )
 
-// maxIdleDesks bounds the desks that are kept for cold SKUs with nothing going on.
-const maxIdleDesks = 65536
+// maxIdleHandlers limits the cached handlers of idle cold SKUs.
+const maxIdleHandlers = 65536
 
-// shardActor owns the rows of its shard's cold SKUs. It receives the committed entries in log order, applies its own part and passes the rest
-// to the actors of hot SKUs. Leader and follower run the same code.
+// shardActor owns the cold SKUs of a shard. It receives committed entries in log order and passes
+// the commands for hot SKUs to their actors.
 type shardActor struct {
 	r    *Replica
 	box  *mailbox
 	book *stock.Book
 
-	desks map[uint32]*desk   // cold SKUs with something going on
-	hot   map[uint32]*hotSKU // SKUs whose ledger is away
-	// touched are the desks to settle at the end of an entry, filled the hot SKUs with a part of it.
-	touched []*desk
+	handlers map[uint32]*skuHandler // active cold SKUs, by number
+	hot      map[uint32]*hotSKU     // SKUs with their own actor
+	// touched and filled are the cold and hot SKUs that the current entry affects.
+	touched []*skuHandler
 	filled  []*hotSKU
 
-	marker     marker
-	settings   stock.Settings // those that the replica tells of
-	stopping   bool
-	term       uint64 // that admission is open for; 0 while closed
-	opening    uint64 // term that waits for the shard to be initialized
-	unagreed   uint64 // term that waits for the clocks to agree
-	lastClosed uint64
-	index      uint64
-	tray       tray
-	alarm      alarmClock
-	recallAt   stock.Time // when lost releases of due holds are proposed again; 0: none was lost
-	sweeper    alarmClock
-	sweepFrom  uint32
-	hotSweepAt stock.Time
-	spawned    int
+	hashes         hashTracker
+	stopping       bool
+	term           uint64 // for which admission is open; 0 while closed
+	opening        uint64 // term that waits for the shard to be initialized
+	awaitingClocks uint64 // term that waits for the clocks to agree
+	lastClosed     uint64
+	index          uint64
+	output         outputBuffer
+	alarm          alarmClock
+	retryExpiryAt  stock.Time // when to retry lost Expire commands; 0 for none
+	sweeper        alarmClock
+	sweepFrom      uint32
+	hotSweepAt     stock.Time
 }
 
-// Receive takes turns and the actor system's own messages.
+// Receive implements actor.Actor.
 func (s *shardActor) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
-	case *turn:
-		s.turn(ctx, m)
+	case *messageBatch:
+		s.handleBatch(ctx, m)
 	case *actor.Stopping:
 		s.stopping = true
 		s.alarm.stop()
 		s.sweeper.stop()
 	case *actor.Stopped:
-		s.r.abandon(s.box)
+		undeliverableAll(s.box.close())
 		s.abandonAll()
 		s.r.metrics.hot.Sub(float64(len(s.hot)))
 	}
 }
 
-func (s *shardActor) turn(ctx actor.Context, t *turn) {
-	// While its children stop it takes nothing: a child that it made now would never be stopped.
+func (s *shardActor) handleBatch(ctx actor.Context, b *messageBatch) {
+	// A child spawned while the actor stops would never be stopped.
 	if s.stopping {
-		s.r.loseAll(t.committed, t.requests)
+		undeliverableAll(b.priority, b.requests)
 		return
 	}
-	for _, msg := range t.committed {
-		s.committed(ctx, msg)
+	for _, msg := range b.priority {
+		s.handlePriority(ctx, msg)
 	}
-	clock := s.r.clock.now() // once a turn: everything in it has come before
-	for _, p := range t.requests {
+	clock := s.r.clock.now() // Read after all requests of the batch have arrived.
+	for _, p := range b.requests {
 		s.request(ctx, p, clock)
 	}
 	s.expire()
-	s.r.handOn(&s.tray)
+	s.r.flushOutput(&s.output)
 }
 
-func (s *shardActor) committed(ctx actor.Context, msg any) {
+func (s *shardActor) handlePriority(ctx actor.Context, msg any) {
 	switch m := msg.(type) {
 	case *entry:
-		if s.marker.condemned {
-			s.r.lost(m)
+		if s.hashes.diverged {
+			undeliverable(m)
 			return
 		}
-		s.entry(ctx, m)
-	case *mark:
-		s.mark(ctx, m)
+		s.applyEntry(ctx, m)
+	case *visitor:
+		s.visit(ctx, m)
 	case *failed:
 		s.failed(ctx, m)
-	case *closing:
+	case *termClosed:
 		s.close(ctx, m)
-	case *handBack:
-		s.handBack(ctx, m)
-	case *agreed:
-		if s.unagreed == m.term {
+	case *returnedLedger:
+		s.attachLedger(ctx, m)
+	case *clocksAgreed:
+		if s.awaitingClocks == m.term {
 			s.open(ctx, m.term)
 		}
 	case *restored:
 		s.restore(ctx, m)
-	case *evictable:
-		s.proposeFlushSpan(m.number)
 	case *wake:
 		s.alarm.stop() // expire sets it again
 		s.sweep(ctx)
 	}
 }
 
-// request admits what is the shard's own and passes the rest on.
+// request admits a request for a cold or unknown SKU, or passes it to the hot SKU's actor.
 func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 	owner := s.book.Owner(p.flight.Req)
+	create, isCreate := p.flight.Req.(*stock.Create)
 	switch {
-	case owner.Away():
+	case owner.Detached():
 		s.hot[owner.Number].forward(ctx, p)
 	case owner.Number != 0:
-		d := s.desk(owner)
-		d.admit(p, clock)
-		s.dropIdle(d)
+		handler := s.handler(owner)
+		handler.admit(p, clock)
+		s.dropIdle(handler)
 	case s.term == 0:
 		p.finish(stock.Outcome{Code: stock.NoLeader})
-	case ownedByShard(p.flight.Req) && s.r.noMemoryFor(p.flight.Req):
-		s.tray.answer(p, memoryFull(), s.term)
-	case ownedByShard(p.flight.Req):
-		s.tray.items = append(s.tray.items, item{cmd: p.flight.Req.(stock.Command), p: p, term: s.term})
+	case !isCreate:
+		s.output.reply(p, s.book.NotFound(p.flight.Req), s.term)
+	case s.r.noMemoryFor(create):
+		s.output.reply(p, overloaded(boundMemory), s.term)
 	default:
-		s.tray.answer(p, s.book.NotFound(p.flight.Req), s.term)
+		s.output.propose(create, p, s.term)
 	}
 }
 
-// ownedByShard tells the commands that are for the shard itself, or for a SKU that is to be made.
-func ownedByShard(r stock.Request) bool {
-	_, create := r.(*stock.Create)
-	return create
-}
-
-// desk returns the desk of a cold SKU.
-func (s *shardActor) desk(o stock.Owner) *desk {
-	d := s.desks[o.Number]
-	if d == nil {
-		d = newDesk(s.r, o.Ledger, s.r.directory.add(o.Ledger.Name(), o.Number), s.term, &s.tray)
-		s.desks[o.Number] = d
+// handler returns the handler of a cold SKU and creates it if necessary.
+func (s *shardActor) handler(o stock.Owner) *skuHandler {
+	handler := s.handlers[o.Number]
+	if handler == nil {
+		handler = newSKUHandler(s.r, o.Ledger, s.r.directory.add(o.Ledger.Name(), o.Number), s.term, &s.output)
+		s.handlers[o.Number] = handler
 	}
-	return d
+	return handler
 }
 
-func (s *shardActor) touch(d *desk) {
-	if !d.touched {
-		d.touched = true
-		s.touched = append(s.touched, d)
+func (s *shardActor) touch(handler *skuHandler) {
+	if !handler.touched {
+		handler.touched = true
+		s.touched = append(s.touched, handler)
 	}
 }
 
-// settleTouched ends the work of one entry on the shard's own SKUs.
-func (s *shardActor) settleTouched() {
-	for i, d := range s.touched {
-		s.touched[i], d.touched = nil, false
-		d.settle()
-		s.dropIdle(d)
+func (s *shardActor) replyTouched() {
+	for i, handler := range s.touched {
+		s.touched[i], handler.touched = nil, false
+		handler.publishAndReply()
+		s.dropIdle(handler)
 	}
 	s.touched = s.touched[:0]
 }
 
-// dropIdle forgets a desk with nothing going on when there are many.
-func (s *shardActor) dropIdle(d *desk) {
-	if len(s.desks) > maxIdleDesks && d.window.Idle() {
-		delete(s.desks, d.ledger.Number())
+func (s *shardActor) dropIdle(handler *skuHandler) {
+	if len(s.handlers) > maxIdleHandlers && handler.admission.Idle() {
+		delete(s.handlers, handler.ledger.Number())
 	}
 }
 
-// entry applies one entry of the log. Its parts for hot SKUs go to their actors when the shard's own are done.
-func (s *shardActor) entry(ctx actor.Context, e *entry) {
+// applyEntry applies the commands for cold SKUs, replies, and then sends the hot SKUs their parts.
+func (s *shardActor) applyEntry(ctx actor.Context, e *entry) {
 	s.index, s.box.applying = e.index, e.index
 	s.r.applying.Store(e.index)
 	if s.term != 0 && e.term > s.term {
-		// Another leads, or this replica again: the signal that the term is over was late or lost.
-		s.r.proposer.box.PostUserMessage(&closing{e.term - 1})
-		s.close(ctx, &closing{e.term - 1})
+		// A newer term exists, so Follow was late or lost.
+		s.r.proposer.box.PostUserMessage(&termClosed{e.term - 1})
+		s.close(ctx, &termClosed{e.term - 1})
 	}
 	if e.term != e.header.Term {
-		s.void(ctx, e)
+		s.dropEntry(ctx, e)
 		return
 	}
 	at := s.book.Begin(e.header, e.index)
-	s.marker.note(e)
-	var before *hotSKU // that the command before went to
+	s.hashes.note(e)
+	var before *hotSKU // target of the previous command
 	for i := range e.items {
 		if before != nil && sameSKU(e.items[i-1].cmd, e.items[i].cmd) {
 			s.fill(before, at, e, i)
 			continue
 		}
-		if before = s.command(ctx, at, e, i); s.marker.condemned {
+		if before = s.applyCommand(ctx, at, e, i); s.hashes.diverged {
 			finishItems(e.items[i+1:], stock.Outcome{Code: stock.OutcomeUnknown})
 			break
 		}
 	}
-	s.r.count(s.book.TakeMoves(), s.term, e.index)
-	s.tellSettings()
-	s.settleTouched()
+	s.r.count(s.book.TakeTransitions(), s.term, e.index)
+	s.publishSettings()
+	s.replyTouched()
 	for _, h := range s.filled {
 		h.flush(ctx)
 	}
 	s.filled = s.filled[:0]
-	if s.marker.marked == e.index && !s.marker.condemned {
-		s.noteIdentity(ctx, e.index)
+	if s.hashes.marked == e.index && !s.hashes.diverged {
+		s.recordHash(ctx, e.index)
 	}
 	e.release()
 }
 
-// void drops a proposal that was admitted in another term than its entry's: everything in it was answered when that term closed, and every
-// replica drops it alike (rule R14).
-func (s *shardActor) void(ctx actor.Context, e *entry) {
+// dropEntry skips an entry that was admitted in another term. All replicas do the same (rule R14).
+func (s *shardActor) dropEntry(ctx actor.Context, e *entry) {
 	s.r.metrics.voided.Inc()
 	if len(e.items) > 0 {
-		s.failed(ctx, &failed{items: e.items, out: stock.Outcome{Code: stock.NoLeader}, replica: s.r})
+		s.failed(ctx, &failed{items: e.items, out: stock.Outcome{Code: stock.NoLeader}})
 	}
 	e.release()
 }
 
-// command applies a command of an entry, or adds it to its hot SKU's part, which it returns then.
-func (s *shardActor) command(ctx actor.Context, at stock.Position, e *entry, i int) *hotSKU {
+// applyCommand applies command i, or adds it to a hot SKU's part and returns that SKU.
+func (s *shardActor) applyCommand(ctx actor.Context, at stock.Position, e *entry, i int) *hotSKU {
 	it := e.items[i]
 	switch c := it.cmd.(type) {
-	case *stock.Open:
+	case *stock.OpenTerm:
 		s.book.Apply(at, c)
 		s.open(ctx, c.Term)
 		return nil
@@ -226,71 +221,72 @@ func (s *shardActor) command(ctx actor.Context, at stock.Position, e *entry, i i
 		return nil
 	case *stock.HashMark:
 		s.book.Apply(at, c)
-		s.hashMark(ctx, e, c)
+		s.applyHashMark(ctx, e, c)
 		return nil
 	}
-	if stock.Broadcast(it.cmd) {
+	if stock.IsBroadcast(it.cmd) {
 		s.broadcast(at, e, it)
 		return nil
 	}
 	owner := s.book.Owner(it.cmd)
-	if owner.Away() {
-		s.away(ctx, at, e, i, s.hot[owner.Number])
+	if owner.Detached() {
+		s.routeToHot(ctx, at, e, i, s.hot[owner.Number])
 		return s.hot[owner.Number]
 	}
 	var out stock.Outcome
 	if it.p == nil {
-		out = s.book.ApplyUnheard(at, it.cmd)
+		out = s.book.ApplyNoReply(at, it.cmd)
 	} else {
 		out = s.book.Apply(at, it.cmd)
 	}
 	if owner = s.book.Owner(it.cmd); owner.Number == 0 {
-		s.answer(it, out)
+		s.reply(it, out)
 		return nil
 	}
-	d := s.desk(owner)
-	d.note(it, out)
-	s.touch(d)
-	if d.ledger.Hot() {
-		d.settle()
-		s.promote(ctx, d)
+	handler := s.handler(owner)
+	handler.addReply(it, out)
+	s.touch(handler)
+	if handler.ledger.Hot() {
+		handler.publishAndReply()
+		s.promote(ctx, handler)
 	}
 	return nil
 }
 
-// answer finishes a request that no SKU answers.
-func (s *shardActor) answer(it item, out stock.Outcome) {
+// reply finishes a request that has no SKU handler.
+func (s *shardActor) reply(it item, out stock.Outcome) {
 	if it.p != nil {
 		s.r.metrics.answered(out)
 		it.p.finish(out)
 	}
 }
 
-// broadcast applies a command to every ledger that it reaches, wherever that is.
+// broadcast applies a command to all affected ledgers, cold and hot.
 func (s *shardActor) broadcast(at stock.Position, e *entry, it item) {
-	if s.book.Everyone(at, it.cmd) {
+	if s.book.WillBroadcast(at, it.cmd) {
 		for _, h := range s.hot {
 			if stock.Reaches(it.cmd, h.number) {
-				p := s.portion(h, at, e)
+				p := s.skuEntry(h, at, e)
 				p.items, p.next = append(p.items, item{cmd: it.cmd}), 0
 			}
 		}
 	}
-	s.answer(it, s.book.Apply(at, it.cmd))
+	s.reply(it, s.book.Apply(at, it.cmd))
 }
 
-// away adds a command to its hot SKU's part of the entry. One that makes the SKU cold demotes it first: it is applied after the ledger came back.
-func (s *shardActor) away(ctx actor.Context, at stock.Position, e *entry, i int, h *hotSKU) {
-	if u, ok := e.items[i].cmd.(*stock.Update); ok && u.Patch.Hot != nil && !*u.Patch.Hot && !h.limbo {
+// routeToHot adds a command to a hot SKU's part. A command that makes the SKU cold demotes it first
+// and is applied after the ledger has returned.
+func (s *shardActor) routeToHot(ctx actor.Context, at stock.Position, e *entry, i int, h *hotSKU) {
+	if u, ok := e.items[i].cmd.(*stock.Update); ok && u.Patch.Hot != nil && !*u.Patch.Hot && !h.handoffPending {
 		h.flush(ctx)
 		s.demote(ctx, h)
 	}
 	s.fill(h, at, e, i)
 }
 
-// fill adds a command to its hot SKU's part of the entry. What stands together there is not copied.
+// fill adds command i to a hot SKU's part. It does not copy consecutive commands.
 func (s *shardActor) fill(h *hotSKU, at stock.Position, e *entry, i int) {
-	p := s.portion(h, at, e)
+	p := s.skuEntry(h, at, e)
 	switch n := len(p.items); {
 	case n == 0:
 		p.items, p.next = e.items[i:i+1:i+1], i+1
@@ -301,24 +297,24 @@ func (s *shardActor) fill(h *hotSKU, at stock.Position, e *entry, i int) {
 	}
 }
 
-// portion returns a hot SKU's part of the entry, which it begins when there is none.
-func (s *shardActor) portion(h *hotSKU, at stock.Position, e *entry) *portion {
+func (s *shardActor) skuEntry(h *hotSKU, at stock.Position, e *entry) *skuEntry {
 	if h.filling == nil {
 		e.holders.Add(1)
-		h.filling = &portion{at: at, entry: e}
+		h.filling = &skuEntry{at: at, entry: e}
 		s.filled = append(s.filled, h)
 	}
 	return h.filling
 }
 
-// mark visits the shard's ledgers and sends the mark on to the hot ones.
-func (s *shardActor) mark(ctx actor.Context, m *mark) {
+func (s *shardActor) visit(ctx actor.Context, m *visitor) {
 	m.applied = s.index
 	m.holders.Add(int64(len(s.hot)))
-	m.book(s.book)
-	if m.desk != nil {
-		for _, d := range s.desks {
-			m.desk(d)
+	if m.book != nil {
+		m.book(s.book)
+	}
+	if m.handler != nil {
+		for _, handler := range s.handlers {
+			m.handler(handler)
 		}
 	}
 	for _, h := range s.hot {
@@ -327,31 +323,82 @@ func (s *shardActor) mark(ctx actor.Context, m *mark) {
 	m.release()
 }
 
-// failed takes back what will not be answered by apply.
+// failed routes failed commands to their SKU handlers, which release the claims and reply.
 func (s *shardActor) failed(ctx actor.Context, m *failed) {
 	byHot := make(map[*hotSKU][]item)
 	expiries := false
 	for _, it := range m.items {
 		owner := s.book.Owner(it.cmd)
 		switch {
-		case owner.Away():
+		case owner.Detached():
 			h := s.hot[owner.Number]
 			byHot[h] = append(byHot[h], it)
 		case owner.Number != 0:
-			d := s.desk(owner)
-			d.note(it, m.out)
-			s.touch(d)
+			handler := s.handler(owner)
+			handler.addReply(it, m.out)
+			s.touch(handler)
 			_, expiry := it.cmd.(*stock.Expire)
 			expiries = expiries || expiry
 		default:
-			s.answer(it, m.out)
+			s.reply(it, m.out)
 		}
 	}
-	s.settleTouched()
+	s.replyTouched()
 	for h, items := range byHot {
-		h.send(ctx, &failed{items: items, out: m.out, replica: s.r})
+		h.send(ctx, &failed{items: items, out: m.out})
 	}
 	if expiries {
-		s.recallAt = s.r.clock.now().Add(expiryRetryMS)
+		s.retryExpiryAt = s.r.clock.now().Add(expiryRetryMS)
 	}
+}
+
+// Apply queues a committed entry for the actors (rule R13). The caller passes entries one at a
+// time, in log order. data is nil for Raft's internal entries.
+func (r *Replica) Apply(index, term uint64, data []byte) error {
+	e := &entry{index: index, term: term, replica: r, header: stock.Header{Term: term}}
+	e.holders.Store(1)
+	if data != nil {
+		if err := r.decode(e, data); err != nil {
+			return fmt.Errorf("actors: entry %d of shard %d: %w", index, r.shard, err)
+		}
+	}
+	if e.header.Incarnation == r.incarnation && e.header.Term == term {
+		r.checker.committed(term, e.header.Sequence)
+	}
+	if !r.takeSlot() {
+		finishItems(e.items, stock.Outcome{Code: stock.OutcomeUnknown})
+		return ErrClosed
+	}
+	r.progress.mu.Lock()
+	r.progress.queued = append(r.progress.queued, e)
+	r.progress.mu.Unlock()
+	r.send(e)
+	return nil
+}
+
+// decode fills e with the commands of an entry. If incarnation, sequence and checksum match a
+// retained batch, it uses that batch, whose items link to the waiting requests (rule R1).
+func (r *Replica) decode(e *entry, data []byte) error {
+	h, checksum, err := stock.PeekHeader(data)
+	if err != nil {
+		return err
+	}
+	if h.Incarnation == r.incarnation {
+		if b := r.retained.take(h.Sequence); b != nil {
+			if b.checksum == checksum && b.term == h.Term {
+				e.header, e.items = h, b.items
+				return nil
+			}
+			r.fail(b.items, stock.Outcome{Code: stock.OutcomeUnknown})
+		}
+	}
+	p, err := stock.DecodeProposal(data)
+	if err != nil {
+		return err
+	}
+	e.header, e.items = p.Header, make([]item, len(p.Commands))
+	for i, c := range p.Commands {
+		e.items[i].cmd = c
+	}
+	return nil
 }

@@ -1,256 +1,341 @@
-// Step 5 of an order: admit. Refusals leave here, without a log entry.
+// Step 4 of an order: the order has a token, and the actor has applied the entries that were queued
+// before it. admit parks it, refuses it or adds it to the outputBuffer. After each message batch,
+// flushOutput sends that buffer to the proposer (step 5).
+//
+// Step 11 of an order: the entry is committed, and the ledger has decided. publishAndReply
+// publishes availability and wakes the caller in step 3.
 
 package actors
 
 import "holdfast/stock"
 
-// desk serves one SKU, whichever actor it is with: it admits, applies, publishes and answers. One goroutine at a time uses it.
-type desk struct {
-	r       *Replica
-	ledger  *stock.Ledger
-	window  stock.Window
-	listing *listing
-	// term is the one that admission is open for; 0 while closed.
+// skuHandler admits, applies and replies for one SKU. One actor owns it at a time.
+type skuHandler struct {
+	r         *Replica
+	ledger    *stock.Ledger
+	admission stock.Admission
+	dirEntry  *directoryEntry
+	// term is the term for which admission is open, or 0.
 	term uint64
-	// expiring: an Expire is on its way. One that was lost is not proposed again before retryAt.
+	// expiring is set while an Expire is in flight. A lost Expire is proposed again at retryAt.
 	expiring bool
 	retryAt  stock.Time
-	answers  []answer
-	touched  bool // it is on its actor's list of desks to settle
-	// tray takes what goes on at the end of the turn; it is the actor's that has the desk.
-	tray *tray
+	replies  []reply
+	touched  bool // listed in shardActor.touched
+	// output belongs to the owning actor.
+	output *outputBuffer
 }
 
-type answer struct {
+type reply struct {
 	p   *pending
 	out stock.Outcome
 }
 
-func newDesk(r *Replica, l *stock.Ledger, listing *listing, term uint64, t *tray) *desk {
-	d := &desk{r: r, ledger: l, listing: listing, term: term, tray: t}
-	d.window.MaxParked, d.window.MaxRemembered, d.window.MaxRecords = r.cfg.MaxParked, r.cfg.MaxRemembered, r.cfg.MaxRecords
-	return d
+func newSKUHandler(r *Replica, l *stock.Ledger, dirEntry *directoryEntry, term uint64, t *outputBuffer) *skuHandler {
+	h := &skuHandler{r: r, ledger: l, dirEntry: dirEntry, term: term, output: t}
+	h.admission.MaxParked = r.cfg.MaxParked
+	h.admission.MaxRemembered = r.cfg.MaxRemembered
+	h.admission.MaxRecords = r.cfg.MaxRecords
+	return h
 }
 
-// admitAll admits the requests of a turn.
-func (d *desk) admitAll(requests []*pending, clock stock.Time) {
-	var ahead stock.Ahead
+func (h *skuHandler) admitAll(requests []*pending, clock stock.Time) {
+	var prefetcher stock.Prefetcher
 	for i, p := range requests {
-		if i%stock.AheadOrders == 0 {
-			for _, next := range requests[i:min(i+stock.AheadOrders, len(requests))] {
-				ahead.Add(d.ledger, &d.window, next.flight.Req)
+		if i%stock.PrefetchOrders == 0 {
+			for _, next := range requests[i:min(i+stock.PrefetchOrders, len(requests))] {
+				prefetcher.Add(h.ledger, &h.admission, next.flight.Req)
 			}
-			ahead.Fetch()
+			prefetcher.Fetch()
 		}
-		d.admit(p, clock)
+		h.admit(p, clock)
 	}
 }
 
-// admit decides what becomes of a request, by the clock as it was read after the request had come.
-func (d *desk) admit(p *pending, clock stock.Time) {
+// admit proposes, parks or refuses a request. clock must be read after the request arrived.
+func (h *skuHandler) admit(p *pending, clock stock.Time) {
 	switch {
-	case p.gone():
+	case p.abandoned():
 		p.finish(stock.Outcome{Code: stock.DeadlineExceeded})
 		return
-	case d.term == 0:
+	case h.term == 0:
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 		return
 	}
-	d.window.MemoryShort = MemoryPressure(d.r.pressure.Load()) >= RaisedPressure
-	action, out := d.window.Admit(d.ledger, clock, &p.flight)
-	d.decided(&p.flight, action, out)
+	h.admission.MemoryShort = MemoryPressure(h.r.pressure.Load()) >= RaisedPressure
+	action, out := h.admission.Admit(h.ledger, clock, &p.flight)
+	h.dispatch(&p.flight, action, out)
 }
 
-func (d *desk) decided(f *stock.Flight, action stock.Action, out stock.Outcome) {
+func (h *skuHandler) dispatch(f *stock.Flight, action stock.Action, out stock.Outcome) {
 	p := f.Owner.(*pending)
 	switch action {
-	case stock.Answer:
-		d.tray.answer(p, out, d.term)
+	case stock.Reply:
+		h.output.reply(p, out, h.term)
 	case stock.Propose:
-		if d.r.noMemoryFor(f.Req) {
-			d.refuse(f, memoryFull())
+		if h.r.noMemoryFor(f.Req) {
+			joined, out := h.admission.Finish(f), overloaded(boundMemory)
+			h.output.reply(p, out, h.term)
+			h.replyToDuplicates(joined, out)
 			return
 		}
-		d.tray.items = append(d.tray.items, item{cmd: f.Req.(stock.Command), p: p, term: d.term})
+		h.output.propose(f.Req.(stock.Command), p, h.term)
 	case stock.Park:
-		d.r.metrics.parked.Inc()
+		h.r.metrics.parked.Inc()
 	case stock.Join:
-		// The one it waits with may be in the log already, so this caller cannot be told "not executed" either when it leaves.
+		// The original may be in the log, so this duplicate must not time out as "not executed".
 		if _, order := f.Req.(*stock.Place); order {
-			p.propose()
+			p.markProposed()
 		}
 	}
 }
 
-// handle takes a message of the committed lane.
-func (d *desk) handle(msg any) {
+// handle processes a message for a hot SKU. box belongs to the calling actor.
+func (h *skuHandler) handle(msg any, box *mailbox) {
 	switch m := msg.(type) {
-	case *portion:
-		d.apply(m)
+	case *skuEntry:
+		box.applying = m.at.Index
+		h.apply(m)
 		m.entry.release()
 	case *failed:
-		d.failed(m)
-	case *mark:
-		m.ledger(d.ledger, m.applied)
-		if m.desk != nil {
-			m.desk(d)
+		h.failed(m)
+	case *visitor:
+		if m.ledger != nil {
+			m.ledger(h.ledger, m.applied)
+		}
+		if m.handler != nil {
+			m.handler(h)
 		}
 		m.release()
-	case *opened:
-		d.open(m.term)
-	case *closing:
-		d.close()
+	case *sweep:
+		if to, n := h.r.evictTo(), h.ledger.Number(); h.term != 0 && h.ledger.Evictable(h.r.clock.now(), to) {
+			h.output.propose(&stock.FlushSpan{Index: to, First: n, Last: n}, nil, h.term)
+		}
+	case *termOpened:
+		h.open(m.term)
+	case *termClosed:
+		h.close()
 	}
 }
 
-// apply takes the SKU's part of an entry and answers those who wait for it.
-func (d *desk) apply(m *portion) {
-	var ahead stock.Ahead
+// apply executes a hot SKU's commands of one entry and replies.
+func (h *skuHandler) apply(m *skuEntry) {
+	var prefetcher stock.Prefetcher
 	for i, it := range m.items {
-		if i%stock.AheadOrders == 0 {
-			d.prepare(&ahead, m.items[i:min(i+stock.AheadOrders, len(m.items))])
+		if i%stock.PrefetchOrders == 0 {
+			h.prefetch(&prefetcher, m.items[i:min(i+stock.PrefetchOrders, len(m.items))])
 		}
 		if it.p == nil {
-			d.ledger.ApplyUnheard(m.at, it.cmd)
-			d.note(it, stock.Outcome{})
+			h.ledger.ApplyNoReply(m.at, it.cmd)
+			h.addReply(it, stock.Outcome{})
 			continue
 		}
-		d.note(it, d.ledger.Apply(m.at, it.cmd))
+		h.addReply(it, h.ledger.Apply(m.at, it.cmd))
 	}
-	d.ledger.Expect(0)
-	d.r.count(d.ledger.TakeMoves(), d.term, m.at.Index)
-	d.settle()
+	h.ledger.Preallocate(0)
+	h.r.count(h.ledger.TakeTransitions(), h.term, m.at.Index)
+	h.publishAndReply()
 }
 
-// prepare brings near what the next commands of an entry will need, and makes room for what they will answer.
-func (d *desk) prepare(ahead *stock.Ahead, items []item) {
+// prefetch warms the CPU cache for the next commands and preallocates their replies.
+func (h *skuHandler) prefetch(prefetcher *stock.Prefetcher, items []item) {
 	answers := 0
 	for _, it := range items {
-		ahead.Add(d.ledger, &d.window, it.cmd)
+		prefetcher.Add(h.ledger, &h.admission, it.cmd)
 		if _, order := it.cmd.(*stock.Place); order && it.p != nil {
 			answers++
 		}
 	}
-	ahead.Fetch()
-	d.ledger.Expect(answers)
+	prefetcher.Fetch()
+	h.ledger.Preallocate(answers)
 }
 
-// note keeps the outcome of a command until everything of its entry is applied.
-func (d *desk) note(it item, out stock.Outcome) {
+// addReply buffers an outcome until publishAndReply.
+func (h *skuHandler) addReply(it item, out stock.Outcome) {
 	if _, ok := it.cmd.(*stock.Expire); ok {
-		d.expiring = false
+		h.expiring = false
 	}
 	if it.p != nil {
-		d.answers = append(d.answers, answer{it.p, out})
+		h.replies = append(h.replies, reply{it.p, out})
 	}
 }
 
-// settle publishes the SKU, then answers (rule R12), then decides again about the parked.
-func (d *desk) settle() {
-	d.publish()
-	var all tally
-	for i := range d.answers {
-		a := &d.answers[i]
-		joined := d.window.Settle(&a.p.flight)
-		d.r.metrics.answered(a.out)
+// publishAndReply publishes availability, then replies (rule R12), then retries parked requests.
+func (h *skuHandler) publishAndReply() {
+	h.publish()
+	var all batchCompletion
+	for i := range h.replies {
+		a := &h.replies[i]
+		joined := h.admission.Finish(&a.p.flight)
+		h.r.metrics.answered(a.out)
 		all.finish(a.p, a.out)
 		if len(joined) > 0 {
-			d.share(joined, a.out)
+			h.replyToDuplicates(joined, a.out)
 		}
 	}
 	all.end()
-	clear(d.answers)
-	d.answers = d.answers[:0]
-	d.reconsider()
+	clear(h.replies)
+	h.replies = h.replies[:0]
+	h.retryParked()
 }
 
-func (d *desk) publish() {
-	a := d.ledger.Availability()
-	d.listing.published.Store(&a)
-	if d.ledger.Broken() {
-		d.r.alarm(d.ledger.Number())
+func (h *skuHandler) publish() {
+	a := h.ledger.Availability()
+	h.dirEntry.published.Store(&a)
+	if h.ledger.Broken() {
+		h.r.reportBroken(h.ledger.Number())
 	}
 }
 
-// share gives the answer to those that waited with the same key.
-func (d *desk) share(joined []*stock.Flight, out stock.Outcome) {
+// replyToDuplicates handles requests that waited for another request with the same key.
+func (h *skuHandler) replyToDuplicates(joined []*stock.Flight, out stock.Outcome) {
 	for _, f := range joined {
 		p := f.Owner.(*pending)
 		c, place := f.Req.(*stock.Place)
 		switch {
 		case !place, out.Code == stock.DeadlineExceeded:
-			d.admit(p, d.r.clock.now())
-		// A copy may still be under way: it is refused only through the log (rule R4).
+			h.admit(p, h.r.clock.now())
+		// Another copy may be in flight, so only the log may refuse this request (rule R4).
 		case c.Retry && !out.Code.Executed():
-			d.admit(p, d.r.clock.now())
-		// An acceptance stays true whoever leads.
+			h.admit(p, h.r.clock.now())
+		// An acceptance stays valid under any leader.
 		case out.Code == stock.OK:
 			same := out
 			same.Replayed = true
 			p.finish(same)
-		// A refusal held at its place in the log, which may be before this copy came.
+		// The refusal may be older than this duplicate, so it needs a leadership check.
 		default:
-			d.tray.answer(p, out, d.term)
+			h.output.reply(p, out, h.term)
 		}
 	}
 }
 
-func (d *desk) reconsider() {
-	d.window.Reconsider(d.ledger, d.r.clock.now(), d.gone, func(f *stock.Flight, action stock.Action, out stock.Outcome) {
-		d.r.metrics.parked.Dec()
+func (h *skuHandler) retryParked() {
+	now := h.r.clock.now()
+	h.admission.Reconsider(h.ledger, now, h.abandoned, func(f *stock.Flight, action stock.Action, out stock.Outcome) {
+		h.r.metrics.parked.Dec()
 		if action == 0 {
-			action, out = stock.Answer, stock.Outcome{Code: stock.DeadlineExceeded}
+			action, out = stock.Reply, stock.Outcome{Code: stock.DeadlineExceeded}
 		}
-		if action != stock.Answer {
-			d.decided(f, action, out)
+		if action != stock.Reply {
+			h.dispatch(f, action, out)
 			return
 		}
-		joined := d.window.Settle(f)
-		d.decided(f, action, out)
-		d.share(joined, out)
+		joined := h.admission.Finish(f)
+		h.dispatch(f, action, out)
+		h.replyToDuplicates(joined, out)
 	})
 }
 
-func (d *desk) gone(f *stock.Flight) bool { return f.Owner.(*pending).gone() }
+func (h *skuHandler) abandoned(f *stock.Flight) bool { return f.Owner.(*pending).abandoned() }
 
-// failed answers commands that apply will not answer.
-func (d *desk) failed(m *failed) {
+func (h *skuHandler) failed(m *failed) {
 	for _, it := range m.items {
 		if _, ok := it.cmd.(*stock.Expire); ok {
-			d.retryAt = d.r.clock.now().Add(expiryRetryMS)
+			h.retryAt = h.r.clock.now().Add(expiryRetryMS)
 		}
-		d.note(it, m.out)
+		h.addReply(it, m.out)
 	}
-	d.settle()
+	h.publishAndReply()
 }
 
-func (d *desk) open(term uint64) {
-	d.term, d.expiring, d.retryAt = term, false, 0
-	d.publish()
+func (h *skuHandler) open(term uint64) {
+	h.term, h.expiring, h.retryAt = term, false, 0
+	h.publish()
 }
 
-// close ends the admission: what is parked was not executed; what was proposed is answered by the proposer (rules R11, R14).
-func (d *desk) close() {
-	d.term = 0
-	for _, f := range d.window.Clear() {
-		d.r.metrics.parked.Dec()
+// close rejects the parked requests. The proposer resolves proposed requests (rules R11, R14).
+func (h *skuHandler) close() {
+	h.term = 0
+	for _, f := range h.admission.Clear() {
+		h.r.metrics.parked.Dec()
 		p := f.Owner.(*pending)
-		joined := d.window.Settle(f)
+		joined := h.admission.Finish(f)
 		p.finish(stock.Outcome{Code: stock.NoLeader})
-		d.share(joined, stock.Outcome{Code: stock.NoLeader})
+		h.replyToDuplicates(joined, stock.Outcome{Code: stock.NoLeader})
 	}
 }
 
-// expire proposes the release of due holds (rule R3) and returns when the next ones fall due; ok is false when there is nothing to wake for.
-func (d *desk) expire() (at stock.Time, ok bool) {
-	at, ok = d.ledger.NextDue()
-	if !ok || d.term == 0 || d.expiring {
+// expire proposes the release of due holds (rule R3) and returns the next wake-up time, if any.
+func (h *skuHandler) expire() (at stock.Time, ok bool) {
+	at, ok = h.ledger.NextDue()
+	if !ok || h.term == 0 || h.expiring {
 		return 0, false
 	}
-	if at = max(at, d.retryAt); at > d.r.clock.now() {
+	if at = max(at, h.retryAt); at > h.r.clock.now() {
 		return at, true
 	}
-	d.expiring = true
-	d.tray.items = append(d.tray.items, item{cmd: &stock.Expire{SKU: d.ledger.Name()}, term: d.term})
+	h.expiring = true
+	h.output.propose(&stock.Expire{SKU: h.ledger.Name()}, nil, h.term)
 	return 0, false
+}
+
+// MemoryPressure is how near the voters of a shard are to their memory limits.
+type MemoryPressure int32
+
+const (
+	// NoPressure admits every command.
+	NoPressure MemoryPressure = iota
+	// RaisedPressure limits each caller's records that take no stock, such as fences, so that one
+	// caller cannot cause HighPressure (stock.Admission.MemoryShort).
+	RaisedPressure
+	// HighPressure refuses new orders and fences.
+	HighPressure
+	// CriticalPressure also refuses returns and new SKUs. No other command adds a record.
+	CriticalPressure
+)
+
+// SetMemoryPressure selects the commands that the replica refuses at admission.
+func (r *Replica) SetMemoryPressure(p MemoryPressure) { r.pressure.Store(int32(p)) }
+
+// noMemoryFor reports whether a request would add a record that the voters have no memory for.
+func (r *Replica) noMemoryFor(req stock.Request) bool {
+	p := MemoryPressure(r.pressure.Load())
+	if p < HighPressure {
+		return false
+	}
+	switch req.(type) {
+	case *stock.Place, *stock.Fence:
+		return true
+	case *stock.Return, *stock.Create:
+		return p >= CriticalPressure
+	}
+	return false
+}
+
+// outputBuffer collects an actor's commands and replies during one message batch.
+type outputBuffer struct {
+	items       []item
+	unconfirmed []unconfirmedReply
+}
+
+// propose buffers a command. p is nil if no caller waits for it.
+func (b *outputBuffer) propose(cmd stock.Command, p *pending, term uint64) {
+	b.items = append(b.items, item{cmd, p, term})
+}
+
+// flushOutput submits the commands first, so that their entry can serve as the leadership check.
+func (r *Replica) flushOutput(b *outputBuffer) {
+	b.items = r.submit(b.items)
+	if len(b.unconfirmed) > 0 {
+		r.confirm(b.unconfirmed)
+		clear(b.unconfirmed)
+		b.unconfirmed = b.unconfirmed[:0]
+	}
+}
+
+// submit passes ownership of items to the proposer and returns a new buffer.
+func (r *Replica) submit(items []item) []item {
+	if len(items) == 0 {
+		return items
+	}
+	r.proposer.box.PostUserMessage(&submit{items})
+	return make([]item, 0, min(len(items), maxBatchRequests))
+}
+
+// abandon rejects the buffered requests of a stopped actor.
+func (b *outputBuffer) abandon() {
+	finishItems(b.items, stock.Outcome{Code: stock.NoLeader})
+	rejectUnconfirmed(b.unconfirmed)
+	b.items, b.unconfirmed = nil, nil
 }

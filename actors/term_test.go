@@ -11,12 +11,12 @@ import (
 	"holdfast/stock"
 )
 
-// Rule R14: what a term admitted goes back where it came from when the term is over.
+// Rule R14: when a term ends, all requests that it admitted are resolved.
 
 func TestTermCloses(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
-			n := start(t, func(c *ReplicaConfig) { c.MaxOutstanding = 1 })
+			n := start(t, func(c *ReplicaConfig) { c.maxOutstanding = 1 })
 			defer n.close()
 			n.must(spec("shoe", 2, hot))
 			release, _ := n.log.hold()
@@ -32,7 +32,7 @@ func TestTermCloses(t *testing.T) {
 				t.Error("what is in the log was answered before the log said anything")
 			}
 			want(t, "new orders", n.do(place("shoe", "d", "new")), stock.NoLeader)
-			// The entry is of the term it was admitted in: it counts.
+			// The entry commits in its term of admission, so it takes effect.
 			release()
 			want(t, "proposed", <-a[0], stock.OK)
 			if out := <-a[3]; out.Code != stock.OK || !out.Replayed {
@@ -52,9 +52,10 @@ func TestTermCloses(t *testing.T) {
 	})
 }
 
-// A batch that a term admitted and that commits in an entry of another term changes nothing, here or on replay.
+// A batch that a term admitted and that commits in an entry of another term changes nothing, here
+// or on replay.
 func TestBatchOfAnotherTermIsVoid(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -93,13 +94,10 @@ func TestBatchOfAnotherTermIsVoid(t *testing.T) {
 // follower is another replica that was given the same log.
 func (n *node) follower() *node {
 	n.t.Helper()
-	f := &node{t: n.t, system: n.system, log: n.log, faults: n.faults}
+	f := &node{t: n.t, gateway: n.gateway, log: n.log, faults: n.faults}
 	cfg := n.cfg
 	cfg.Log = &testLog{}
-	var err error
-	if f.replica, err = n.system.NewReplica(cfg); err != nil {
-		n.t.Fatal(err)
-	}
+	f.replica = n.gateway.startReplica(cfg)
 	defer f.replica.Close()
 	n.log.mu.Lock()
 	defer n.log.mu.Unlock()
@@ -118,12 +116,11 @@ func (n *node) follower() *node {
 	return f
 }
 
-// Leadership goes A -> B -> A while the actors are busy with one message; the signal that the first term is over is late, or lost. Nothing that
-// the first term admitted is proposed in the last.
+// Leadership moves A -> B -> A during one message. No command of the first term is proposed later.
 func TestTermsChangeWithinOneMessage(t *testing.T) {
 	for _, signal := range []bool{true, false} {
 		t.Run(fmt.Sprintf("signal=%v", signal), func(t *testing.T) {
-			eachTemperature(t, func(t *testing.T, hot bool) {
+			forColdAndHot(t, func(t *testing.T, hot bool) {
 				synctest.Test(t, func(t *testing.T) {
 					n := start(t, nil)
 					defer n.close()
@@ -153,11 +150,11 @@ func TestTermsChangeWithinOneMessage(t *testing.T) {
 	}
 }
 
-// An order that one term parked is let through by an entry of that term, in the very turn in which the term ends and the next one opens: it is
-// not proposed in a term that did not admit it.
-func TestAdmittedInATermThatEndsInTheSameTurn(t *testing.T) {
+// An order is unparked in the message batch in which its term ends. The next term must not propose
+// it.
+func TestTermEndsInTheBatchThatAdmits(t *testing.T) {
 	for _, signal := range []bool{true, false} {
-		eachTemperature(t, func(t *testing.T, hot bool) {
+		forColdAndHot(t, func(t *testing.T, hot bool) {
 			synctest.Test(t, func(t *testing.T) {
 				n := start(t, nil)
 				defer n.close()
@@ -187,20 +184,21 @@ func TestAdmittedInATermThatEndsInTheSameTurn(t *testing.T) {
 	}
 }
 
-// stall makes the shard's actor stay in one message until the returned function is called.
+// stall blocks the shard actor until the returned function is called.
 func (n *node) stall() (resume func()) {
 	gate, in := make(chan struct{}), make(chan struct{})
-	m := &mark{done: make(chan struct{}), replica: n.replica, ledger: func(*stock.Ledger, uint64) {}, book: func(*stock.Book) {
+	m := &visitor{done: make(chan struct{}), book: func(*stock.Book) {
 		close(in)
 		<-gate
 	}}
 	m.holders.Store(1)
-	n.replica.system.Root.Send(n.replica.directory.shard.Load(), m)
+	n.replica.send(m)
 	<-in
 	return func() { close(gate) }
 }
 
-// termsOfCommands fails when an order is in the log twice, or in an entry of a term that opened after it was sent.
+// termsOfCommands fails when an order is in the log twice, or in an entry of a term that opened
+// after it was sent.
 func (n *node) termsOfCommands() {
 	n.t.Helper()
 	seen := make(map[string]uint64)
@@ -219,16 +217,16 @@ func (n *node) termsOfCommands() {
 	})
 }
 
-// Another replica's entries say that the term is over, even when no signal does.
+// An entry of a higher term closes admission even without a call of Follow.
 func TestEntryOfAnotherTermClosesAdmission(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		n := start(t, nil)
 		defer n.close()
 		n.must(spec("shoe", 2, hot))
 		n.log.enter(2, false)
 		w := stock.NewProposalWriter(stock.MaxProposalBytes)
 		w.Reset(stock.Header{Term: 2, Incarnation: 99, Sequence: 1})
-		if err := w.Add(&stock.Open{Term: 2}); err != nil {
+		if err := w.Add(&stock.OpenTerm{Term: 2}); err != nil {
 			t.Fatal(err)
 		}
 		if err := n.log.commit(w.Seal(0)); err != nil {
@@ -238,15 +236,14 @@ func TestEntryOfAnotherTermClosesAdmission(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		out := []stock.Outcome{{}}
-		n.gateway.launch(ctx, n.replica, []stock.Request{place("shoe", "a", "1")}).land(ctx, out)
+		n.gateway.launch(ctx, n.replica, []stock.Request{place("shoe", "a", "1")}).wait(ctx, out)
 		want(t, "an order that was routed before", out[0], stock.NoLeader)
 	})
 }
 
-// Raft leads in a later term, and the signal that the earlier one is over was lost: what the earlier one parked goes back at once, and does not
-// wait for the entry that opens the later one.
+// If Follow is lost, Lead rejects the old term's parked orders without waiting for a commit.
 func TestLeadingAgainClosesTheTermBefore(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -271,7 +268,7 @@ func TestLeadingAgainClosesTheTermBefore(t *testing.T) {
 
 // Admission opens when the opening entry is applied, not when it is proposed or committed.
 func TestAdmissionOpensWithTheOpeningEntry(t *testing.T) {
-	eachTemperature(t, func(t *testing.T, hot bool) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, nil)
 			defer n.close()
@@ -299,8 +296,7 @@ func TestAdmissionOpensWithTheOpeningEntry(t *testing.T) {
 	})
 }
 
-// The opening entry of a leader, or the first command of a shard, is lost: the leader stays leader, and opens all the same. Raft names a term
-// only once.
+// Raft signals a term only once, so the leader must retry a lost Open or Init.
 func TestLostOpeningIsProposedAgain(t *testing.T) {
 	for _, lost := range []error{stock.ErrNotExecuted, stock.ErrUnknown} {
 		for drops := int64(1); drops <= 3; drops++ {
@@ -332,7 +328,6 @@ func TestLostOpeningIsProposedAgain(t *testing.T) {
 	})
 }
 
-// Signals may be late or doubled, and old ones change nothing.
 func TestOldSignalsChangeNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, nil)
@@ -359,8 +354,7 @@ func TestOldSignalsChangeNothing(t *testing.T) {
 	})
 }
 
-// Terms change all the time under a crowd, with and without signals. Every token comes back, every window is empty at the end, and what was
-// answered is what the log says.
+// Under load and constant term changes, all tokens return and all outcomes match the log.
 func TestTermsChangeUnderLoad(t *testing.T) {
 	n := start(t, nil)
 	defer n.close()
@@ -389,7 +383,7 @@ func TestTermsChangeUnderLoad(t *testing.T) {
 		} else {
 			n.elect(term, term%3 != 0)
 		}
-		// Every other term that leads lasts until it has judged an order, however busy the machine is; the rest end while they open.
+		// Every second term lasts until it has decided an order. The others end while they open.
 		if n.log.leads && term%2 == 0 {
 			judged := a.judged()
 			n.eventually(fmt.Sprint("an order is judged in term ", term), func() bool { return a.judged() > judged })

@@ -1,130 +1,167 @@
 package api
 
 import (
+	"cmp"
 	"net/http"
+	"runtime"
 	"slices"
 	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/stock"
 )
 
-// usualAnswerBytes is what the answer to one order of a batch has, more or less; only room is made by it.
-const usualAnswerBytes = 320
+// typicalResultBytes is the estimated response size per order, used to preallocate.
+const typicalResultBytes = 320
 
-// placeBatch answers POST /v1/orders:batch. A body of another shape is the call's fault; a value out of range is that order's own, and the
-// others go on.
-func (x *exchange) placeBatch() *problem {
-	retry, p := idempotencyRetry(x.r.Header)
+// placeBatch places independent orders. A structural error fails the whole request. A value that is
+// out of range fails only its order.
+func (req *request) placeBatch() *problem {
+	cfg := &req.server.cfg
+	retry, p := req.isRetry()
 	if p != nil {
 		return p
 	}
-	body, p := x.body(x.s.cfg.MaxBatchBytes, false)
+	if p := req.readBody(cfg.MaxBatchBytes, requiredBody); p != nil {
+		return p
+	}
+	queued := time.Now()
+	if !req.server.batches.wait(req.r.Context().Done(), min(cfg.MaxBatchWait, req.timeout/2)) {
+		return overloaded(boundBatchWait)
+	}
+	req.timeout -= time.Since(queued)
+	items, p := decodeBatch(req.in, cfg.MaxBatchItems)
 	if p != nil {
 		return p
 	}
-	if p := x.stand(); p != nil {
-		return p
+	if !req.reserve(int64(len(items)) * maxProblemBytes) {
+		return overloaded(boundMemory)
 	}
-	items, p := decodeBatch(body, x.s.cfg.MaxBatchItems)
-	if p != nil {
-		return p
-	}
-	if !x.claim(int64(len(items)) * maxProblemBytes) {
-		return &problem{code: stock.Overloaded, detail: &stock.Detail{Bound: boundMemory}}
-	}
-	x.items = len(items)
-	outcomes := x.askAll(placements(items, x.caller(), retry))
-	x.timing()
-	x.out = append(slices.Grow(x.out, len(items)*usualAnswerBytes), `{"results":[`...)
-	next := 0
+	req.items = len(items)
+	orders := make([]stock.Request, 0, len(items))
 	for i := range items {
-		if i > 0 {
-			x.out = append(x.out, ',')
+		if o := &items[i]; o.invalid == nil {
+			o.Caller, o.Retry = req.caller.Name, retry
+			orders = append(orders, &o.Place)
 		}
-		if items[i].bad != nil {
-			x.appendItemProblem(items[i].bad)
-			continue
-		}
-		x.appendItem(&outcomes[next])
-		next++
 	}
-	x.out = append(x.out, `]}`...)
-	x.json(http.StatusOK)
-	return nil
+	return req.writeBatch(items, req.doAll(orders))
 }
 
-// placements returns a command for each order that is in order.
-func placements(items []orderBody, caller string, retry bool) []stock.Request {
-	places := make([]stock.Place, 0, len(items))
-	requests := make([]stock.Request, 0, len(items))
-	for i := range items {
-		o := &items[i]
-		if o.bad != nil {
-			continue
-		}
-		places = append(places, stock.Place{
-			Meta: stock.Meta{Caller: caller, Key: o.key, Retry: retry},
-			SKU:  o.sku, User: o.user, Qty: o.qty, ClientRef: o.clientRef,
-		})
-		requests = append(requests, &places[len(places)-1])
-	}
-	return requests
-}
-
-// askAll gives the requests to the core. An outcome that does not come back is a fault of the core's, and nobody knows what it was.
-func (x *exchange) askAll(requests []stock.Request) []stock.Outcome {
-	ctx, cancel := x.deadline()
+func (req *request) doAll(orders []stock.Request) (outcomes []stock.Outcome) {
+	s := req.server
+	ctx, cancel := req.context()
 	defer cancel()
-	x.s.line.enter(len(requests))
-	defer x.s.line.leave(len(requests))
-	x.asked = x.s.cfg.Now()
-	var outcomes []stock.Outcome
-	if len(requests) > 0 {
-		outcomes = x.s.cfg.Core.DoAll(ctx, requests)
+	s.batches.enter(len(orders))
+	defer s.batches.leave(len(orders))
+	req.coreStart = s.cfg.Now()
+	if len(orders) > 0 {
+		outcomes = s.cfg.Core.DoAll(ctx, orders)
 	}
-	x.answered = x.s.cfg.Now()
-	for len(outcomes) < len(requests) {
-		outcomes = append(outcomes, stock.Outcome{Code: stock.Internal})
-	}
+	req.coreEnd = s.cfg.Now()
 	return outcomes
 }
 
-func (x *exchange) appendItem(out *stock.Outcome) {
-	p := refusal(out)
-	if p == nil && out.Order == nil {
-		p = &problem{code: stock.Internal}
-	}
-	if p != nil {
-		x.appendItemProblem(p)
-		return
-	}
-	x.out = append(x.out, `{"status":201,`...)
-	if out.Replayed {
-		x.out = append(x.out, `"replayed":true,`...)
-	}
-	x.out = append(x.out, `"order":`...)
-	x.out = appendOrder(x.out, out.Order)
-	x.out = append(x.out, '}')
-}
-
-func (x *exchange) appendItemProblem(p *problem) {
-	x.s.metrics.problem(p)
-	if p.unconfirmed {
-		x.w.Header()["Holdfast-Refusal"] = valueUnconfirmed
-	}
-	status := rowOf(p.code).status
-	switch status {
-	case http.StatusInternalServerError, http.StatusGatewayTimeout:
-		x.unknown++
-	case http.StatusServiceUnavailable:
-		x.failed++
-		if p.detail != nil {
-			x.bound = p.detail.Bound
+// writeBatch sends one result per item. outcomes has one entry per valid item.
+func (req *request) writeBatch(items []orderBody, outcomes []stock.Outcome) *problem {
+	req.setServerTiming()
+	b := append(slices.Grow(req.out, len(items)*typicalResultBytes), `{"results":[`...)
+	for i := range items {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		switch {
+		case items[i].invalid != nil:
+			b = req.appendItemProblem(b, items[i].invalid)
+		case len(outcomes) == 0: // a bug in the Core
+			b = req.appendItemProblem(b, &problem{code: stock.Internal})
+		default:
+			b = req.appendItem(b, &outcomes[0])
+			outcomes = outcomes[1:]
 		}
 	}
-	x.out = append(x.out, `{"status":`...)
-	x.out = strconv.AppendInt(x.out, int64(status), 10)
-	x.out = append(x.out, `,"problem":`...)
-	x.out = appendProblem(x.out, p, x.id)
-	x.out = append(x.out, '}')
+	return req.writeJSON(http.StatusOK, append(b, `]}`...))
+}
+
+func (req *request) appendItem(b []byte, out *stock.Outcome) []byte {
+	if p := outcomeProblem(out, out.Order != nil); p != nil {
+		return req.appendItemProblem(b, p)
+	}
+	b = append(b, `{"status":201`...)
+	if out.Replayed {
+		b = append(b, `,"replayed":true`...)
+	}
+	return append(appendOrder(fieldName(b, "order"), out.Order), '}')
+}
+
+func (req *request) appendItemProblem(b []byte, p *problem) []byte {
+	req.server.metrics.countProblem(p)
+	if p.unconfirmed {
+		req.w.Header()["Holdfast-Refusal"] = valueUnconfirmed
+	}
+	status := problemTypeOf(p.code).status
+	switch status {
+	case http.StatusInternalServerError, http.StatusGatewayTimeout:
+		req.unknown++
+	case http.StatusServiceUnavailable:
+		req.failed++
+		req.bound = cmp.Or(p.details().Bound, req.bound)
+	}
+	b = strconv.AppendInt(append(b, `{"status":`...), int64(status), 10)
+	return append(appendProblem(fieldName(b, "problem"), p, req.id), '}')
+}
+
+// batchQueue delays the decoding of batches while many orders are in flight. Decoding and rejecting
+// a batch costs a quarter as much as executing it, and rejected clients retry immediately. Without
+// the queue, an overloaded node would spend most of its time on rejections.
+type batchQueue struct {
+	threshold int64
+	inFlight  atomic.Int64 // orders, not batches
+	queued    prometheus.Gauge
+	// finished admits the oldest waiting batch each time a batch completes.
+	finished chan struct{}
+	// idle admits one batch at a time when the CPU has no other work. Otherwise the orders of one
+	// stalled shard would block the batches for all shards.
+	idle chan struct{}
+}
+
+func newBatchQueue(threshold int, queued prometheus.Gauge) *batchQueue {
+	return &batchQueue{
+		threshold: int64(threshold), queued: queued,
+		finished: make(chan struct{}), idle: make(chan struct{}, 1),
+	}
+}
+
+// wait blocks until a batch may be decoded. It returns false on cancellation or timeout.
+func (q *batchQueue) wait(cancelled <-chan struct{}, timeout time.Duration) bool {
+	if q.inFlight.Load() <= q.threshold {
+		return true
+	}
+	q.queued.Inc()
+	defer q.queued.Dec()
+	select {
+	case <-q.finished:
+		return true
+	case q.idle <- struct{}{}:
+		runtime.Gosched() // returns after the other runnable goroutines have run
+		<-q.idle
+		return true
+	case <-time.After(timeout):
+	case <-cancelled:
+	}
+	return false
+}
+
+func (q *batchQueue) enter(orders int) { q.inFlight.Add(int64(orders)) }
+
+func (q *batchQueue) leave(orders int) {
+	if q.inFlight.Add(-int64(orders)) <= q.threshold {
+		select {
+		case q.finished <- struct{}{}:
+		default:
+		}
+	}
 }

@@ -1,20 +1,25 @@
 package api
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/stock"
 )
 
-// Each item is decided by itself, in order; a value out of range is that item's own fault.
-func TestBatch(t *testing.T) {
-	s := newShop(t)
+// Items are executed independently and in order. An invalid value fails only its item.
+func TestBatchItemsAreIndependent(t *testing.T) {
+	s := newFixture(t)
 	s.sku("shoe", `{"stock":2}`)
-	first := s.public(placing, `{"sku":"shoe","user":"ann"}`, "Idempotency-Key: k0")
-	a := s.public(batching, `{"orders":[
+	first := s.public(postOrder, `{"sku":"shoe","user":"ann"}`, "Idempotency-Key: k0")
+	a := s.public(postBatch, `{"orders":[
 		{"key":"k0","sku":"shoe","user":"ann"},
 		{"key":"k1","sku":"shoe","user":"bob","qty":0},
 		{"key":"k2","sku":"shoe","user":"bob","client_ref":"r"},
@@ -69,13 +74,13 @@ func TestBatch(t *testing.T) {
 }
 
 func TestLargestBatch(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	s.sku("shoe", `{"stock":100}`)
 	items := make([]string, DefaultMaxBatchItems)
 	for i := range items {
 		items[i] = fmt.Sprintf(`{"key":"k%d","sku":"shoe","user":"u%d"}`, i, i)
 	}
-	a := s.public(batching, `{"orders":[`+strings.Join(items, ",")+`]}`)
+	a := s.public(postBatch, `{"orders":[`+strings.Join(items, ",")+`]}`, "Request-Timeout-Ms: 60000")
 	s.want(a, 200, "")
 	if got := strings.Count(a.body, `"status":201`); got != 100 {
 		t.Errorf("%d accepted", got)
@@ -85,25 +90,24 @@ func TestLargestBatch(t *testing.T) {
 	}
 }
 
-// A core that loses answers is a fault of ours: every item without one is internal, never accepted, never silently missing.
-func TestBatchWithoutAnswers(t *testing.T) {
-	s := newShop(t, func(c *Config) { c.Core = forgetful{c.Core} })
-	a := s.public(batching, `{"orders":[{"key":"a","sku":"s","user":"u"},{"key":"b","sku":"s","user":"u"}]}`)
+func TestMissingBatchOutcomesAreInternalErrors(t *testing.T) {
+	s := newFixture(t, func(c *Config) { c.Core = brokenCore{c.Core} })
+	a := s.public(postBatch, `{"orders":[{"key":"a","sku":"s","user":"u"},{"key":"b","sku":"s","user":"u"}]}`)
 	if a.status != 200 || strings.Count(a.body, `"code":"internal"`) != 2 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 }
 
-// The mark of a call that may have a copy under way reaches every command with a caller's key.
+// Idempotency-Retry reaches every command that has a client key.
 func TestIdempotencyRetry(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	s.sku("shoe", `{"stock":5}`)
 	for _, value := range []string{"true", "false", ""} {
 		var got []*stock.Meta
-		s.core.Before = watch(&got)
+		s.core.Before = recordMeta(&got)
 		headers := []string{"Idempotency-Key: k" + value, "Idempotency-Retry: " + value}
-		id := s.public(placing, `{"sku":"shoe","user":"u"}`, headers...).json(t)["id"].(string)
-		s.public(batching, `{"orders":[{"key":"b","sku":"shoe","user":"u"}]}`, headers...)
+		id := s.public(postOrder, `{"sku":"shoe","user":"u"}`, headers...).json(t)["id"].(string)
+		s.public(postBatch, `{"orders":[{"key":"b","sku":"shoe","user":"u"}]}`, headers...)
 		s.public("POST /v1/orders/"+id+"/return", "{}", headers...)
 		s.admin("POST /v1/skus/shoe/adjustments", `{"delta":1,"reason":""}`, headers...)
 		if len(got) != 4 {
@@ -115,4 +119,96 @@ func TestIdempotencyRetry(t *testing.T) {
 			}
 		}
 	}
+}
+
+// fullQueue returns a queue above its threshold whose CPU is never idle.
+func fullQueue() *batchQueue {
+	l := newBatchQueue(9, prometheus.NewGauge(prometheus.GaugeOpts{}))
+	l.enter(5)
+	l.enter(5)
+	l.idle <- struct{}{}
+	return l
+}
+
+func TestBatchQueueAdmitsOrTimesOut(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(l *batchQueue, cancel func())
+		in        bool
+		after     time.Duration
+	}{
+		"a batch completes":         {func(l *batchQueue, _ func()) { l.leave(5) }, true, time.Second},
+		"cancelled":                 {func(_ *batchQueue, cancel func()) { cancel() }, false, time.Second},
+		"idle CPU":                  {func(l *batchQueue, _ func()) { <-l.idle }, true, time.Second},
+		"timeout":                   {func(*batchQueue, func()) {}, false, time.Minute},
+		"still above the threshold": {func(l *batchQueue, _ func()) { l.enter(5); l.leave(5) }, false, time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l, began := fullQueue(), time.Now()
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				time.AfterFunc(time.Second, func() { c.meanwhile(l, cancel) })
+				if in := l.wait(ctx.Done(), time.Minute); in != c.in || time.Since(began) != c.after {
+					t.Errorf("%v after %v, want %v after %v", in, time.Since(began), c.in, c.after)
+				}
+			})
+		})
+	}
+}
+
+func TestBatchQueueIsFIFO(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := fullQueue()
+		var in []int
+		for i := range 3 {
+			go func() {
+				if l.wait(nil, time.Hour) {
+					l.enter(5)
+					in = append(in, i)
+				}
+			}()
+			synctest.Wait()
+		}
+		for want := 1; want <= 3; want++ {
+			l.leave(5)
+			synctest.Wait()
+			if len(in) != want || in[want-1] != want-1 {
+				t.Fatalf("%v are in after %d left", in, want)
+			}
+		}
+	})
+}
+
+func TestStalledShardBlocksNoBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, func(c *Config) { c.BatchQueueThreshold = 1; c.MaxBatchWait = time.Hour })
+		s.sku("shoe", `{"stock":2}`)
+		s.server.batches.enter(1000)
+		s.want(s.public(postBatch, `{"orders":[{"key":"k","sku":"shoe","user":"ann"}]}`, "Request-Timeout-Ms: 2000"), 200, "")
+		if got := s.server.batches.inFlight.Load(); got != 1000 {
+			t.Errorf("%d orders are in flight afterwards", got)
+		}
+	})
+}
+
+// A batch waits for at most half of its timeout. The Core gets the remaining time.
+func TestQueueTimeCountsAgainstTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t, func(c *Config) { c.BatchQueueThreshold = 1; c.MaxBatchWait = time.Hour })
+		s.server.batches = fullQueue()
+		began := time.Now()
+		const batch = `{"orders":[{"key":"k","sku":"shoe","user":"ann"}]}`
+		m := s.want(s.public(postBatch, batch, "Request-Timeout-Ms: 3000"), 503, "overloaded")
+		if m["bound"] != "max-batch-wait" || time.Since(began) != 1500*time.Millisecond || s.core.Calls() != 0 {
+			t.Errorf("%v after %v", m, time.Since(began))
+		}
+		time.AfterFunc(time.Second, func() { s.server.batches.leave(5) })
+		s.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
+			if deadline, _ := ctx.Deadline(); time.Until(deadline) != 2*time.Second {
+				t.Errorf("the core has %v", time.Until(deadline))
+			}
+			return stock.Outcome{Code: stock.NoLeader}
+		}
+		s.want(s.public(postBatch, batch, "Request-Timeout-Ms: 3000"), 200, "")
+	})
 }

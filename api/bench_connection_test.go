@@ -15,28 +15,30 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/http1"
 	"holdfast/stock"
 )
 
-// BenchmarkConnection is one order over a TCP connection of its own caller, core apart: through http1, and through net/http alone. The caller costs
-// both the same, two system calls.
+// BenchmarkConnection compares http1 and net/http for one order over TCP, excluding the Core.
 func BenchmarkConnection(b *testing.B) {
-	for _, door := range []string{"http1", "net-http"} {
+	for _, stack := range []string{"http1", "net-http"} {
 		for _, callers := range []int{1, 64} {
-			b.Run(fmt.Sprintf("door=%s/callers=%d", door, callers), func(b *testing.B) {
-				s := newShop(b)
-				s.core.Before = answering(stock.Outcome{Code: stock.SoldOut})
-				std := s.server.newHTTPServer(s.server.public)
+			b.Run(fmt.Sprintf("stack=%s/callers=%d", stack, callers), func(b *testing.B) {
+				s := newFixture(b)
+				s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SoldOut})
+				own := s.server.newHTTPServer(s.server.public, publicName)
+				std := &http.Server{
+					Handler: own.Handler, ConnState: own.ConnState, ConnContext: own.ConnContext,
+					ReadHeaderTimeout: own.ReadHeaderTimeout, WriteTimeout: own.WriteTimeout, IdleTimeout: own.IdleTimeout,
+				}
 				var server interface {
 					Serve(l net.Listener) error
 					Shutdown(ctx context.Context) error
 				} = std
-				if door == "http1" {
-					server = http1.New(std)
+				if stack == "http1" {
+					server = own
 				}
 				public := listening(b)
-				l := newBoundedListener(public, DefaultMaxConns, boundConns, s.server.metrics.listeners[publicName], s.server.cfg.Logger)
+				l := s.server.newListener(public, publicName, DefaultMaxConns, boundConns)
 				served := make(chan error, 1)
 				go func() { served <- server.Serve(l) }()
 				benchmarkConnections(b, public.Addr().String(), callers)
@@ -95,7 +97,6 @@ func benchmarkConnections(b *testing.B, addr string, callers int) {
 	b.ReportMetric(float64((processorTime(b)-worked).Nanoseconds())/1000/float64(b.N), "cpu-us/order")
 }
 
-// processorTime returns what this process has taken of all processors.
 func processorTime(b *testing.B) time.Duration {
 	var used syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {

@@ -1,48 +1,286 @@
 package api
 
 import (
+	"bufio"
 	"context"
 	"io"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
 
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
+	"holdfast/stock"
 )
 
-// Cluster answers for the cluster as a whole, on any of its nodes. A call that is not done is a refusal; it names the way out. The context's deadline
-// is the caller's, and when it ends first the refusal is topology.DeadlineExceeded if nothing happened and topology.OutcomeUnknown otherwise. Caller
-// is the name of the API key that asks.
+// Cluster executes cluster operations from any node. membership.Manager documents the methods.
+// meta.RefusalOf classifies their errors.
 type Cluster interface {
-	ClusterView
-	ClusterMembers
-	ClusterUpkeep
+	Overview(ctx context.Context) (meta.Overview, error)
+	Shards(ctx context.Context) ([]meta.ShardStatus, error)
+	AddNode(ctx context.Context, n meta.NewNode, dryRun bool) (meta.PlanResult, error)
+	RemoveNode(ctx context.Context, node string, dryRun bool) (meta.PlanResult, error)
+	Balance(ctx context.Context, dryRun bool) (meta.PlanResult, error)
+	Rebuild(ctx context.Context, shard uint32, node string, dryRun bool) (meta.PlanResult, error)
+	Abort(ctx context.Context, caller, change string) (meta.ChangeStatus, error)
+	Transfer(ctx context.Context, shard uint32, to string) (meta.Leadership, error)
+	Snapshot(ctx context.Context, shard uint32) (meta.SnapshotResult, error)
+	ChangeSettings(ctx context.Context, patch meta.SettingsPatch) (meta.Settings, error)
 }
 
-// ClusterView shows the cluster. Both calls are answered from what the node knows, which may be some hundred milliseconds old.
-type ClusterView interface {
-	Overview(ctx context.Context) (topology.Overview, topology.Refusal)
-	// Shards returns the data shards by id.
-	Shards(ctx context.Context) ([]topology.Shard, topology.Refusal)
+const (
+	// minRetentionMS exceeds MaxTimeout plus the clock skew, so that no attempt of a request can
+	// outlive the record of its outcome (R5).
+	minRetentionMS   = 61_000
+	maxRefusalBytes  = 400
+	backupChunkBytes = 64 << 10
+)
+
+func clusterRoutes() []*route {
+	return []*route{
+		newRoute(query, "GET /v1/cluster", (*request).getCluster),
+		newRoute(query, "GET /v1/cluster/shards", (*request).getShards),
+		newRoute(command, "PATCH /v1/cluster/settings", (*request).updateSettings),
+		newRoute(command, "POST /v1/cluster/nodes", (*request).addNode),
+		newRoute(command, "DELETE /v1/cluster/nodes/{node}", (*request).removeNode),
+		newRoute(command, "POST /v1/cluster/balance", (*request).balance),
+		newRoute(command, "DELETE /v1/cluster/changes/{change}", (*request).abortChange),
+		newRoute(command, "POST /v1/cluster/shards/{shard}/transfer", (*request).transferShard),
+		newRoute(command, "POST /v1/cluster/shards/{shard}/snapshot", (*request).snapshotShard),
+		newRoute(command, "POST /v1/cluster/shards/{shard}/rebuild", (*request).rebuildReplica),
+		newRoute(command, "POST /v1/backup", (*request).backup),
+	}
 }
 
-// ClusterMembers changes who has which replica. A dry run only plans. A plan without steps begins no change.
-type ClusterMembers interface {
-	AddNode(ctx context.Context, caller string, n topology.NewNode, dryRun bool) (topology.Plan, topology.Refusal)
-	RemoveNode(ctx context.Context, caller, node string, dryRun bool) (topology.Plan, topology.Refusal)
-	Balance(ctx context.Context, caller string, dryRun bool) (topology.Plan, topology.Refusal)
-	// Rebuild replaces the replica of a shard on a node by a new one, which is filled by the others.
-	Rebuild(ctx context.Context, caller string, shard uint32, node string, dryRun bool) (topology.Plan, topology.Refusal)
-	// Abort ends a change where it is and returns it as it then stands.
-	Abort(ctx context.Context, caller, change string) (topology.Change, topology.Refusal)
+func (req *request) getCluster() *problem {
+	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return c.Overview(ctx) })
 }
 
-// ClusterUpkeep is what is done to shards and settings, and reading all of it.
-type ClusterUpkeep interface {
-	// Transfer hands the leadership of a shard to a node, "" for the one that suits best, and returns when that leads.
-	Transfer(ctx context.Context, caller string, shard uint32, to string) (topology.Leadership, topology.Refusal)
-	// Snapshot takes one on the shard's leader, durably, and returns when it is taken.
-	Snapshot(ctx context.Context, caller string, shard uint32) (topology.Snapshot, topology.Refusal)
-	// ChangeSettings returns when every shard has the settings, and returns them all.
-	ChangeSettings(ctx context.Context, caller string, patch topology.SettingsPatch) (topology.Settings, topology.Refusal)
-	// Backup returns a consistent backup of all shards as a tar, its manifest first. It is made while it is read, and ends with the context; a backup
-	// that cannot be finished ends with an error instead of io.EOF. The caller closes it.
-	Backup(ctx context.Context, caller string) (io.ReadCloser, topology.Refusal)
+func (req *request) getShards() *problem {
+	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) {
+		shards, err := c.Shards(ctx)
+		return meta.ShardList{Shards: shards}, err
+	})
+}
+
+func (req *request) updateSettings() *problem {
+	var patch meta.SettingsPatch
+	if p := req.decode(requiredBody,
+		field{name: "retention_ms", dst: &patch.RetentionMS, min: minRetentionMS, max: stock.MaxRetentionMS},
+		field{name: "max_open_orders_per_sku", dst: &patch.MaxOpenOrders, min: 1, max: stock.MaxStock},
+		field{name: "max_nodes", dst: &patch.MaxNodes, min: 1, max: meta.MaxNodesLimit},
+	); p != nil {
+		return p
+	}
+	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return c.ChangeSettings(ctx, patch) })
+}
+
+func (req *request) addNode() *problem {
+	var n meta.NewNode
+	if p := req.decode(requiredBody,
+		field{name: "id", dst: &n.ID, min: 1, max: meta.MaxNodeIDBytes, required: true},
+		field{name: "peer", dst: &n.Peer, min: 1, max: meta.MaxAddressBytes, required: true},
+	); p != nil {
+		return p
+	}
+	return req.doPlan(func(ctx context.Context, c Cluster, dry bool) (any, error) { return c.AddNode(ctx, n, dry) })
+}
+
+func (req *request) removeNode() *problem {
+	id := req.params[0]
+	if stock.CheckText(id, 1, meta.MaxNodeIDBytes) != "" {
+		return &problem{code: nodeNotFound}
+	}
+	return req.doPlan(func(ctx context.Context, c Cluster, dry bool) (any, error) { return c.RemoveNode(ctx, id, dry) })
+}
+
+func (req *request) balance() *problem {
+	if p := req.decode(optionalBody); p != nil {
+		return p
+	}
+	return req.doPlan(func(ctx context.Context, c Cluster, dry bool) (any, error) { return c.Balance(ctx, dry) })
+}
+
+func (req *request) abortChange() *problem {
+	id := req.params[0]
+	if stock.CheckText(id, 1, meta.MaxNodeIDBytes) != "" {
+		return &problem{code: changeNotFound}
+	}
+	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return c.Abort(ctx, req.caller.Name, id) })
+}
+
+func (req *request) rebuildReplica() *problem {
+	var node string
+	shard, p := req.decodeForShard(requiredBody,
+		field{name: "node", dst: &node, min: 1, max: meta.MaxNodeIDBytes, required: true})
+	if p != nil {
+		return p
+	}
+	return req.doPlan(func(ctx context.Context, c Cluster, dry bool) (any, error) {
+		return c.Rebuild(ctx, shard, node, dry)
+	})
+}
+
+func (req *request) transferShard() *problem {
+	var to string
+	shard, p := req.decodeForShard(optionalBody, field{name: "to", dst: &to, min: 1, max: meta.MaxNodeIDBytes})
+	if p != nil {
+		return p
+	}
+	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return c.Transfer(ctx, shard, to) })
+}
+
+func (req *request) snapshotShard() *problem {
+	shard, p := req.decodeForShard(optionalBody)
+	if p != nil {
+		return p
+	}
+	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return c.Snapshot(ctx, shard) })
+}
+
+// decodeForShard decodes the body and returns the shard number from the path.
+func (req *request) decodeForShard(rule bodyRule, fields ...field) (uint32, *problem) {
+	p := req.decode(rule, fields...)
+	shard, err := strconv.ParseUint(req.params[0], 10, 32)
+	if p == nil && (err != nil || strconv.FormatUint(shard, 10) != req.params[0]) {
+		p = &problem{code: shardNotFound}
+	}
+	return uint32(shard), p
+}
+
+// doPlan runs an operation that supports dry_run. It rejects all other query parameters, so that a
+// misspelled dry_run cannot start a real change.
+func (req *request) doPlan(op func(ctx context.Context, c Cluster, dryRun bool) (any, error)) *problem {
+	params, err := url.ParseQuery(req.r.URL.RawQuery)
+	if err != nil {
+		return invalid("query", "is malformed")
+	}
+	for name := range params {
+		if name != "dry_run" {
+			return invalid(name, "is unknown; the only parameter is dry_run")
+		}
+	}
+	dryRun, p := boolParam("dry_run", params["dry_run"])
+	if p != nil {
+		return p
+	}
+	req.audited = req.audited && !dryRun
+	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return op(ctx, c, dryRun) })
+}
+
+// doCluster runs op and sends its result. The status is 202 if op started a membership change.
+func (req *request) doCluster(op func(context.Context, Cluster) (any, error)) *problem {
+	if p := req.auditIntent(""); p != nil {
+		return p
+	}
+	ctx, cancel := req.context()
+	defer cancel()
+	req.coreStart = req.server.cfg.Now()
+	result, err := op(ctx, req.server.cfg.Cluster)
+	req.coreEnd = req.server.cfg.Now()
+	if err != nil {
+		return clusterProblem(err)
+	}
+	if plan, ok := result.(meta.PlanResult); ok && plan.Change != "" {
+		return req.writeValue(http.StatusAccepted, plan)
+	}
+	return req.writeValue(http.StatusOK, result)
+}
+
+// clusterCodes maps the refusals that are not conflicts.
+var clusterCodes = map[meta.Code]stock.Code{
+	meta.UnknownNode: nodeNotFound, meta.UnknownShard: shardNotFound, meta.UnknownChange: changeNotFound,
+	meta.InvalidValue: stock.InvalidValue, meta.Overloaded: stock.Overloaded, meta.NoLeader: stock.NoLeader,
+	meta.Draining: stock.Draining, meta.DeadlineExceeded: stock.DeadlineExceeded, meta.OutcomeUnknown: stock.OutcomeUnknown,
+}
+
+func clusterProblem(err error) *problem {
+	r := meta.RefusalOf(err)
+	code := knownCode(clusterCodes[r.Code])
+	switch {
+	case slices.Contains(meta.Conflicts(), r.Code):
+		return &problem{code: stock.InvalidState, cluster: r}
+	case problemTypeOf(code).status == http.StatusNotFound:
+		return &problem{code: code, cluster: r}
+	}
+	return &problem{code: code, detail: &stock.Detail{Field: r.Field, Reason: r.Reason, Bound: r.Bound}}
+}
+
+// refusalDetail formats a refusal's text and hint as sentences.
+func refusalDetail(r *meta.Refusal) string {
+	var sentences []string
+	for _, text := range []string{r.Text, r.Hint} {
+		if _, size := utf8.DecodeRuneInString(text); size > 0 {
+			sentences = append(sentences, strings.ToUpper(text[:size])+strings.TrimSuffix(text[size:], ".")+".")
+		}
+	}
+	return truncate(strings.Join(sentences, " "), maxRefusalBytes)
+}
+
+// backup streams a backup. The client's timeout applies only until the first byte. Only one backup
+// runs at a time, because each reads the whole state.
+func (req *request) backup() *problem {
+	s := req.server
+	if p := req.decode(optionalBody); p != nil {
+		return p
+	}
+	if !s.backingUp.CompareAndSwap(false, true) {
+		return overloaded(boundBackup)
+	}
+	defer s.backingUp.Store(false)
+	if p := req.auditIntent(""); p != nil {
+		return p
+	}
+	ctx, cancel := context.WithCancel(req.r.Context())
+	defer cancel()
+	defer context.AfterFunc(s.serving, cancel)()
+	timeout := time.AfterFunc(req.timeout, cancel)
+	defer timeout.Stop()
+	req.coreStart = s.cfg.Now()
+	archive, err := s.cfg.Backup(ctx)
+	req.coreEnd = s.cfg.Now()
+	if err != nil {
+		return clusterProblem(err)
+	}
+	defer archive.Close()
+	buffered := bufio.NewReader(archive)
+	switch _, err := buffered.Peek(1); {
+	case !timeout.Stop():
+		return &problem{code: stock.DeadlineExceeded}
+	case s.draining.Load():
+		return &problem{code: stock.Draining}
+	case err != nil:
+		req.log(slog.LevelError, "cannot start backup", slog.Any("error", err))
+		return &problem{code: stock.Internal}
+	}
+	req.w.Header().Set("Content-Type", "application/x-tar")
+	req.auditResult(http.StatusOK)
+	req.writeHeader(http.StatusOK)
+	if err := req.stream(buffered); err != nil {
+		req.aborted = true
+		req.log(slog.LevelWarn, "backup aborted", slog.Any("error", err), slog.Int("sent_bytes", req.sent))
+	}
+	return nil
+}
+
+// stream copies src to the response. Each chunk has a write deadline, the whole response has none.
+func (req *request) stream(src io.Reader) error {
+	req.longRunning = true
+	for chunk := make([]byte, backupChunkBytes); ; {
+		n, readErr := src.Read(chunk)
+		// Write reports any error
+		_ = http.NewResponseController(req.w).SetWriteDeadline(time.Now().Add(writeTimeout))
+		n, err := req.w.Write(chunk[:n])
+		req.sent += n
+		if err != nil || readErr == io.EOF {
+			return err
+		}
+		if readErr != nil {
+			return readErr
+		}
+	}
 }

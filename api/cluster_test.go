@@ -15,13 +15,14 @@ import (
 	"time"
 
 	"holdfast/api/audit"
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
+	"holdfast/stock"
 )
 
-// Each code that a cluster may refuse with becomes a problem of its own, with the cluster's words and the way out.
+// Each cluster refusal maps to a problem that keeps its text and hint.
 func TestClusterRefusals(t *testing.T) {
-	s := newShop(t)
-	refused := func(r topology.Refusal) map[string]any {
+	s := newFixture(t)
+	refused := func(r meta.Refusal) map[string]any {
 		t.Helper()
 		s.cluster.Refuse = r
 		a := s.admin("POST /v1/cluster/balance", "")
@@ -30,40 +31,40 @@ func TestClusterRefusals(t *testing.T) {
 		}
 		return a.json(t)
 	}
-	for _, state := range topology.States {
+	for _, state := range meta.Conflicts() {
 		for _, retryable := range []bool{false, true} {
-			m := refused(topology.Refusal{Code: state, Text: "node n3 is in the way", WayOut: "move it.", Retryable: retryable})
-			if m["code"] != "invalid_state" || m["status"] != 409.0 || m["state"] != string(state) || m["retryable"] != retryable ||
+			m := refused(meta.Refusal{Code: state, Text: "node n3 is in the way", Hint: "move it.", Retryable: retryable})
+			if m["code"] != "invalid_state" || m["status"] != 409.0 || m["state"] != state.String() || m["retryable"] != retryable ||
 				m["detail"] != "Node n3 is in the way. Move it." {
 				t.Errorf("%s: %v", state, m)
 			}
 		}
 	}
-	for code, want := range map[topology.Code]string{
-		topology.Overloaded: "overloaded", topology.NoLeader: "no_leader", topology.Draining: "draining", topology.DeadlineExceeded: "deadline_exceeded",
-		topology.OutcomeUnknown: "outcome_unknown", topology.Internal: "internal", "made_up": "internal",
+	for code, want := range map[meta.Code]string{
+		meta.Overloaded: "overloaded", meta.NoLeader: "no_leader", meta.Draining: "draining", meta.DeadlineExceeded: "deadline_exceeded",
+		meta.OutcomeUnknown: "outcome_unknown", meta.Internal: "internal", 200: "internal",
 	} {
-		m := refused(topology.Refusal{Code: code, Text: "x", Bound: "backup"})
+		m := refused(meta.Refusal{Code: code, Text: "x", Bound: "backup"})
 		if m["code"] != want || want == "overloaded" && m["bound"] != "backup" {
 			t.Errorf("%s: %v", code, m)
 		}
 	}
-	m := refused(topology.Refusal{Code: topology.InvalidValue, Field: "peer", Reason: "must be host:port"})
+	m := refused(meta.Refusal{Code: meta.InvalidValue, Detail: meta.Detail{Field: "peer", Reason: "must be host:port"}})
 	if m["code"] != "invalid_value" || m["field"] != "peer" || m["reason"] != "must be host:port" {
 		t.Errorf("%v", m)
 	}
-	long := refused(topology.Refusal{Code: topology.QuorumLoss, Text: strings.Repeat(`"\`, 500), WayOut: "x"})
+	long := refused(meta.Refusal{Code: meta.QuorumLoss, Text: strings.Repeat(`"\`, 500), Hint: "x"})
 	if !strings.HasSuffix(long["detail"].(string), "...") || long["state"] != "quorum_loss" {
 		t.Errorf("%v", long)
 	}
-	if m := refused(topology.Refusal{Code: topology.LastVoter}); m["detail"] == "" {
-		t.Errorf("no words: %v", m)
+	if m := refused(meta.Refusal{Code: meta.LastVoter}); m["detail"] == "" {
+		t.Errorf("empty detail: %v", m)
 	}
 }
 
-// What names a node, a shard or a change that is not there has a code and the way out; and so has what could not be one.
+// Unknown and malformed IDs both get 404.
 func TestClusterNotFound(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	for call, want := range map[string]string{
 		"DELETE /v1/cluster/nodes/n9": "node_not_found", "DELETE /v1/cluster/nodes/a%00": "node_not_found",
 		"DELETE /v1/cluster/nodes/" + long(65): "node_not_found", "POST /v1/cluster/shards/9/snapshot": "shard_not_found",
@@ -75,7 +76,7 @@ func TestClusterNotFound(t *testing.T) {
 		s.want(s.admin(call, ""), 404, want)
 	}
 	s.want(s.admin("POST /v1/cluster/shards/1/transfer", `{"to":"n9"}`), 404, "node_not_found")
-	if m := s.want(s.admin("DELETE /v1/cluster/nodes/n9", ""), 404, "node_not_found"); !strings.Contains(m["detail"].(string), "There is no node n9. Look at") {
+	if m := s.want(s.admin("DELETE /v1/cluster/nodes/n9", ""), 404, "node_not_found"); !strings.Contains(m["detail"].(string), "There is no node n9. List the") {
 		t.Errorf("%v", m)
 	}
 	if calls := s.cluster.Calls(); len(calls) != 0 {
@@ -83,11 +84,11 @@ func TestClusterNotFound(t *testing.T) {
 	}
 }
 
-// Every change of the cluster is two lines of the audit log, with the key's name; a dry run and a look are none.
-func TestClusterAudit(t *testing.T) {
+// Each cluster command has two audit records. Dry runs and reads have none.
+func TestClusterCommandsAreAudited(t *testing.T) {
 	log := filepath.Join(t.TempDir(), "audit.log")
-	s := newShop(t, withAudit(t, log), withKeys(t, entryOf("ops", "admin", "desk")))
-	s.key = "desk"
+	s := newFixture(t, withAudit(t, log), withKeys(t, entryOf("ops", "admin", "ops-key")))
+	s.key = "ops-key"
 	for _, row := range []struct {
 		call, body string
 		status     int
@@ -128,9 +129,9 @@ func TestClusterAudit(t *testing.T) {
 	}
 }
 
-// A dry run plans and does nothing; so does a plan without steps. A change is seen until it has ended.
-func TestClusterPlans(t *testing.T) {
-	s := newShop(t)
+// Neither a dry run nor an empty plan starts a change. A change is listed until it ends.
+func TestOnlyRealPlansStartChanges(t *testing.T) {
+	s := newFixture(t)
 	for _, call := range []string{"POST /v1/cluster/balance?dry_run=true", "DELETE /v1/cluster/nodes/n3?dry_run=true"} {
 		if m := s.want(s.admin(call, ""), 200, ""); len(m["plan"].([]any)) == 0 || m["change"] != nil {
 			t.Errorf("%s: %v", call, m)
@@ -156,25 +157,9 @@ func TestClusterPlans(t *testing.T) {
 	}
 }
 
-// A node without a cluster has no such calls, and its document says nothing of them.
-func TestNoCluster(t *testing.T) {
-	s := newShop(t, func(c *Config) { c.Cluster = nil })
-	for _, call := range []string{"GET /v1/cluster", "POST /v1/backup", "POST /v1/cluster/balance"} {
-		s.want(s.admin(call, ""), 404, "route_not_found")
-	}
-	if text := string(s.server.admin.contract().json); strings.Contains(text, "/v1/cluster") || strings.Contains(text, "node_not_found") {
-		t.Error("the document speaks of a cluster")
-	}
-	public := newShop(t)
-	if strings.Contains(string(public.server.public.contract().json), "/v1/cluster") {
-		t.Error("so does the public one")
-	}
-	public.want(public.public("GET /v1/cluster", ""), 404, "route_not_found")
-}
-
-// A backup comes whole, over a real connection; one that breaks off in the middle is an error to whoever reads it, and no end.
+// If a backup fails part-way, the client gets a read error instead of EOF.
 func TestBackupStream(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	s.cluster.Archive = bytes.Repeat([]byte("0123456789abcdef"), 20_000)
 	server := httptest.NewServer(s.server.Admin())
 	defer server.Close()
@@ -206,13 +191,12 @@ func TestBackupStream(t *testing.T) {
 	}
 }
 
-// awaited is a cluster whose backup begins when it is told to, and goes on until its context ends.
-type awaited struct {
-	Cluster
+// blockingBackup starts a backup when begin is closed and blocks until the context ends.
+type blockingBackup struct {
 	begin chan struct{}
 }
 
-func (a awaited) Backup(ctx context.Context, _ string) (io.ReadCloser, topology.Refusal) {
+func (a blockingBackup) Backup(ctx context.Context) (io.ReadCloser, error) {
 	select {
 	case <-a.begin:
 	case <-ctx.Done():
@@ -222,15 +206,15 @@ func (a awaited) Backup(ctx context.Context, _ string) (io.ReadCloser, topology.
 	go func() {
 		_, _ = write.Write([]byte("begun"))
 	}()
-	return read, topology.Refusal{}
+	return read, nil
 }
 
-// A backup that does not begin in time is refused, and one at a time is made; a drain ends the one that is under way.
+// A backup must start within the timeout. Only one runs at a time, and Drain aborts it.
 func TestBackupIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop(t)
-		slow := awaited{Cluster: s.cluster, begin: make(chan struct{})}
-		s.server.cfg.Cluster = slow
+		s := newFixture(t)
+		slow := blockingBackup{begin: make(chan struct{})}
+		s.server.cfg.Backup = slow.Backup
 		s.want(s.admin("POST /v1/backup", "", "Request-Timeout-Ms: 500"), 503, "deadline_exceeded")
 		close(slow.begin)
 		broken := make(chan any)
@@ -242,7 +226,7 @@ func TestBackupIsBounded(t *testing.T) {
 		if m := s.want(s.admin("POST /v1/backup", ""), 503, "overloaded"); m["bound"] != "backup" {
 			t.Errorf("%v", m)
 		}
-		<-time.After(10 * time.Minute) // of the bubble's time: a backup that began has no deadline
+		<-time.After(10 * time.Minute) // a running backup has no deadline
 		synctest.Wait()
 		s.server.Drain()
 		if got := <-broken; got != http.ErrAbortHandler {
@@ -251,4 +235,13 @@ func TestBackupIsBounded(t *testing.T) {
 		s.want(s.admin("POST /v1/backup", ""), 503, "draining")
 		synctest.Wait()
 	})
+}
+
+// KeyReused is internal, because nodes generate the keys of cluster commands.
+func TestEveryClusterRefusalHasProblemCode(t *testing.T) {
+	for code := meta.NotCreated; code < meta.Internal; code++ {
+		if p := clusterProblem(&meta.Refusal{Code: code}); (p.code == stock.Internal) != (code == meta.KeyReused) {
+			t.Errorf("%v is reported as %v", code, p.code)
+		}
+	}
 }

@@ -1,140 +1,185 @@
 package api
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"fmt"
+	"io"
 	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/api/access"
 	"holdfast/api/audit"
+	"holdfast/stock"
 )
 
+// Configuration errors.
 var (
-	// ErrConfig is returned by New when Core or Health is missing or a bound is negative.
-	ErrConfig = errors.New("api: configuration")
-	// ErrNotLoopback is returned when others could reach a listener that keys and TLS do not both protect.
+	ErrConfig      = errors.New("api: invalid configuration")
 	ErrNotLoopback = errors.New("api: address is not loopback")
-	// ErrAddress is returned when an address is not host:port.
-	ErrAddress = errors.New("api: malformed address")
+	ErrAddress     = errors.New("api: malformed address")
 )
 
-// Build says which build is running.
-type Build struct {
-	Version, Commit, Go string
+// Core executes requests. A node uses *forward.Forwarder; tests use *apitest.Core.
+type Core interface {
+	// Do executes one command or query. If ctx ends first, the outcome is DeadlineExceeded when
+	// nothing entered the log, and OutcomeUnknown otherwise. Do sets Meta.Deadline, and Meta.Key if
+	// it is empty (R4, R5).
+	Do(ctx context.Context, r stock.Request) stock.Outcome
+	// DoAll executes independent requests and returns their outcomes in the same order.
+	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
+	// Availability returns the local replica's view of a SKU, if there is one. It does not block.
+	Availability(sku string) (stock.Availability, bool)
+	// RemoteAvailability queries other nodes. The code is OK, SKUNotFound or NoLeader.
+	RemoteAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code)
+	// SKUs returns up to limit SKUs after the given name, in byte order.
+	SKUs(ctx context.Context, after string, limit int) (skus []stock.SKU, more bool, err error)
+	// Locate returns a SKU's shard and the ID of its leader, or "" if it has no leader.
+	Locate(sku string) (shard uint32, leader string)
 }
 
-// Config is what a Server needs. Zero bounds take their defaults.
-type Config struct {
-	Core   Core
-	Health Health
-	// Cluster answers for the cluster; nil: there are no such calls.
-	Cluster Cluster
-	// Registry takes this package's metrics and is what /metrics shows; nil: one of the server's own.
-	Registry *prometheus.Registry
-	Build    Build
-	// Logger takes what is wrong with the server, and the requests that RequestLog wants, but never what a caller sent; nil: nothing is logged.
-	Logger *slog.Logger
+// Build identifies the running binary.
+type Build struct {
+	Version string `json:"version"`
+	Commit  string `json:"commit"`
+	Go      string `json:"go"`
+}
 
-	// MaxBodyBytes bounds a body (413 body_too_large), MaxBatchBytes that of a batch, MaxBatchItems its orders (413 batch_too_large).
+// Config configures a Server. Zero limits select the defaults.
+type Config struct {
+	Core Core
+	// Cluster serves /v1/cluster.
+	Cluster Cluster
+	// Backup streams a tar of all shards. An incomplete stream ends with an error, not io.EOF.
+	Backup func(ctx context.Context) (io.ReadCloser, error)
+	// Ready returns the node's readiness checks.
+	Ready func() []Check
+	Build Build
+
+	// MaxBodyBytes and MaxBatchBytes limit one request body.
 	MaxBodyBytes, MaxBatchBytes int64
 	MaxBatchItems               int
-	// MaxBodyMemoryBytes bounds the bodies of all requests under way together, and the answers to batches at 1 KiB an order (503 overloaded,
-	// max-body-memory).
+	// MaxBodyMemoryBytes limits the total size of the bodies and batch responses in flight.
 	MaxBodyMemoryBytes int64
-	// CrowdedOrders is how many orders of batches may be under way before further batches stand in line, MaxBatchWait how long one does
-	// (503 overloaded, max-batch-wait).
-	CrowdedOrders int
-	MaxBatchWait  time.Duration
-	// BodyTimeout bounds the arrival of a body (408 body_timeout), HeaderTimeout that of a head.
-	BodyTimeout, HeaderTimeout time.Duration
-	// DefaultTimeout is the deadline of a request that does not ask for one with Request-Timeout-Ms.
-	DefaultTimeout time.Duration
-	// IdleTimeout is how long a connection may wait for its next request.
-	IdleTimeout time.Duration
-	// MaxConns and MaxAdminConns bound the connections of each listener; one more is answered 503 overloaded and closed.
+	// While more than BatchQueueThreshold batched orders are in flight, a new batch waits for at
+	// most MaxBatchWait.
+	BatchQueueThreshold int
+	MaxBatchWait        time.Duration
+	// BodyTimeout limits the time to receive a request body.
+	BodyTimeout             time.Duration
 	MaxConns, MaxAdminConns int
 
-	// RequestLog says which requests Logger is told about.
-	RequestLog RequestLog
-	// Tracer takes every request that was answered; nil: nobody does.
-	Tracer Tracer
-
-	// Now is the wall clock; nil: time.Now.
-	Now func() time.Time
-	// Keys says who may call; a key's name is part of every idempotency key's scope. Nil: everybody may, and all are anonymous.
+	// Keys enables authentication. If it is nil, all callers are anonymous administrators.
 	Keys *access.Keys
-	// Certificate makes both listeners speak TLS; nil: neither does.
+	// Certificate enables TLS on both listeners.
 	Certificate *access.Certificate
-	// Audit takes what is asked on the admin listener, and who was turned away from either; nil: nothing is kept. Whoever opened it closes it, after
-	// Shutdown.
+	// Audit enables the audit log. The caller closes it after Shutdown.
 	Audit *audit.Log
+
+	// Registry receives the server's metrics and is served at /metrics. Each server needs its own.
+	Registry   *prometheus.Registry
+	Logger     *slog.Logger
+	RequestLog RequestLog
+	Tracer     Tracer
+	// Now is the clock for timestamps, Retry-After and metrics. Deadlines use the real clock.
+	Now func() time.Time
 }
 
-// The defaults of Config, and the bounds that are not configured.
+// Defaults for Config.
 const (
-	DefaultMaxBodyBytes       = 64 << 10
-	DefaultMaxBatchBytes      = 8 << 20
-	DefaultMaxBatchItems      = 8192
-	DefaultMaxBodyMemoryBytes = 256 << 20
-	DefaultCrowdedOrders      = 32 << 10
-	DefaultMaxBatchWait       = time.Second
-	DefaultBodyTimeout        = 5 * time.Second
-	DefaultHeaderTimeout      = 5 * time.Second
-	DefaultTimeout            = 5 * time.Second
-	DefaultIdleTimeout        = 2 * time.Minute
-	DefaultMaxConns           = 10_000
-	DefaultMaxAdminConns      = 256
+	DefaultMaxBodyBytes        = 64 << 10
+	DefaultMaxBatchBytes       = 8 << 20
+	DefaultMaxBatchItems       = 8192
+	DefaultMaxBodyMemoryBytes  = 256 << 20
+	DefaultBatchQueueThreshold = 32 << 10
+	DefaultMaxBatchWait        = time.Second
+	DefaultBodyTimeout         = 5 * time.Second
+	DefaultMaxConns            = 10_000
+	DefaultMaxAdminConns       = 256
+)
 
-	// MaxHeaderBytes bounds a request's head; net/http allows 4 KiB on top and answers 431.
-	MaxHeaderBytes = 16 << 10
-	// MaxTimeout is the longest deadline a request may ask for.
-	MaxTimeout = 60 * time.Second
-	// The names of the bounds that a request can run into, which are those of their flags.
+// Default and maximum of the Request-Timeout-Ms header.
+const (
+	DefaultTimeout = 5 * time.Second
+	MaxTimeout     = 60 * time.Second
+)
+
+const (
+	maxHeaderBytes = 20 << 10
+	headerTimeout  = 5 * time.Second // includes the TLS handshake
+	writeTimeout   = 15 * time.Second
+	idleTimeout    = 2 * time.Minute
+	// discardTimeout limits how long the server reads a body that it does not need.
+	discardTimeout = time.Second
+)
+
+// Values of "bound" in an overloaded problem. Most are flag names.
+const (
 	boundMemory     = "max-body-memory"
 	boundBatchWait  = "max-batch-wait"
 	boundConns      = "max-conns"
 	boundAdminConns = "max-admin-conns"
 	boundAudit      = "audit-log"
 	boundBackup     = "backup"
-
-	// answerTimeout is how long a caller may take to read its answer.
-	answerTimeout = 15 * time.Second
 )
 
-func (c Config) withDefaults() (Config, error) {
-	if c.Core == nil || c.Health == nil {
-		return c, errors.Join(ErrConfig, errors.New("core and health are required"))
-	}
-	ok := fill(&c.MaxBodyBytes, DefaultMaxBodyBytes) && fill(&c.MaxBatchBytes, DefaultMaxBatchBytes) &&
-		fill(&c.MaxBatchItems, DefaultMaxBatchItems) && fill(&c.MaxBodyMemoryBytes, DefaultMaxBodyMemoryBytes) &&
-		fill(&c.CrowdedOrders, DefaultCrowdedOrders) && fill(&c.MaxBatchWait, DefaultMaxBatchWait) &&
-		fill(&c.BodyTimeout, DefaultBodyTimeout) && fill(&c.HeaderTimeout, DefaultHeaderTimeout) &&
-		fill(&c.DefaultTimeout, DefaultTimeout) && fill(&c.IdleTimeout, DefaultIdleTimeout) &&
-		fill(&c.MaxConns, DefaultMaxConns) && fill(&c.MaxAdminConns, DefaultMaxAdminConns)
-	if !ok {
-		return c, errors.Join(ErrConfig, errors.New("a bound is negative"))
-	}
-	if !c.RequestLog.withDefaults() {
-		return c, errors.Join(ErrConfig, errors.New("RequestLog is not one"))
-	}
-	if c.Registry == nil {
-		c.Registry = prometheus.NewRegistry()
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+func (c *Config) setDefaults() error {
+	c.Registry = cmp.Or(c.Registry, prometheus.NewRegistry())
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.RequestLog.Mode = cmp.Or(c.RequestLog.Mode, LogErrors)
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	return c, nil
+	switch {
+	case c.Core == nil || c.Ready == nil:
+		return fmt.Errorf("%w: Core and Ready are required", ErrConfig)
+	case !slices.Contains([]string{LogOff, LogErrors, LogAll}, c.RequestLog.Mode):
+		return fmt.Errorf("%w: unknown request log mode %q", ErrConfig, c.RequestLog.Mode)
+	case c.RequestLog.PerSecond > MaxLogPerSecond:
+		return fmt.Errorf("%w: request log rate exceeds %d", ErrConfig, MaxLogPerSecond)
+	}
+	return errors.Join(
+		setLimit(&c.MaxBodyBytes, DefaultMaxBodyBytes),
+		setLimit(&c.MaxBatchBytes, DefaultMaxBatchBytes),
+		setLimit(&c.MaxBatchItems, DefaultMaxBatchItems),
+		setLimit(&c.MaxBodyMemoryBytes, DefaultMaxBodyMemoryBytes),
+		setLimit(&c.BatchQueueThreshold, DefaultBatchQueueThreshold),
+		setLimit(&c.MaxBatchWait, DefaultMaxBatchWait),
+		setLimit(&c.BodyTimeout, DefaultBodyTimeout),
+		setLimit(&c.MaxConns, DefaultMaxConns),
+		setLimit(&c.MaxAdminConns, DefaultMaxAdminConns),
+		setLimit(&c.RequestLog.PerSecond, DefaultLogPerSecond),
+		setLimit(&c.RequestLog.Slow, DefaultSlowRequest),
+	)
 }
 
-// fill puts the default in place of zero; false for a negative bound.
-func fill[T int | int64 | time.Duration](v *T, byDefault T) bool {
-	if *v == 0 {
-		*v = byDefault
+func setLimit[T int | int64 | time.Duration](limit *T, fallback T) error {
+	if *limit < 0 {
+		return fmt.Errorf("%w: negative limit %v", ErrConfig, *limit)
 	}
-	return *v > 0
+	*limit = cmp.Or(*limit, fallback)
+	return nil
+}
+
+// CheckListenAddr validates a listen address. Unless allowRemote is set, the host must be a
+// loopback address or localhost. Errors wrap ErrAddress or ErrNotLoopback.
+func CheckListenAddr(addr string, allowRemote bool) error {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return fmt.Errorf("%w %q: %w", ErrAddress, addr, err)
+	}
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+		return fmt.Errorf("%w %q: port must be 0 to 65535", ErrAddress, addr)
+	}
+	if ip, _ := netip.ParseAddr(host); allowRemote || host == "localhost" || ip.Unmap().IsLoopback() {
+		return nil
+	}
+	return fmt.Errorf("%w: %q requires both TLS and API keys", ErrNotLoopback, addr)
 }

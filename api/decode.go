@@ -1,213 +1,234 @@
 package api
 
 import (
-	"strconv"
+	"bytes"
+	"cmp"
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
 	"time"
 
 	"holdfast/stock"
 )
 
-// orderBody is one order as it was asked for.
+// orderBody is a decoded order. Orders are the hot path, so they have their own decoder. All other
+// bodies use request.decode.
 type orderBody struct {
-	key, sku, user, clientRef string
-	qty                       int64
-	// bad is the first value out of range: the order's own fault, while a body of another shape is the whole call's.
-	bad *problem
+	stock.Place
+	// invalid reports the first value that is out of range. In a batch it fails only this order.
+	invalid *problem
 }
 
-// decodeOrder reads the body of POST /v1/orders.
-func decodeOrder(b []byte, o *orderBody) *problem {
-	s, p := newScanner(b)
+var (
+	orderFields     = []string{"sku", "user", "qty", "client_ref"}
+	batchItemFields = append(slices.Clone(orderFields), "key")
+)
+
+func decodeOrder(body []byte, o *orderBody) *problem {
+	s, p := newScanner(body)
 	if p != nil {
 		return p
 	}
-	if p := o.scan(&s, orderShape); p != nil {
+	if p := o.scan(&s, orderFields); p != nil {
 		return p
 	}
-	if p := s.end(); p != nil {
-		return p
-	}
-	return o.bad
+	return cmp.Or(s.end(), o.invalid)
 }
 
-// scan reads one order object. Its problem is a wrong shape; a value out of range goes to o.bad. The cases are the members' places in both shapes.
-func (o *orderBody) scan(s *scanner, sh *shape) *problem {
-	o.qty = 1
-	seen, p := s.object(sh.names, func(i int) (p *problem) {
-		switch m := &sh.members[i]; i {
-		case 0:
-			o.sku, p = m.text(s)
-		case 1:
-			o.user, p = m.text(s)
-		case 2:
+// scan reads one order. It returns structural errors and stores range errors in o.invalid.
+func (o *orderBody) scan(s *scanner, names []string) *problem {
+	o.Qty = 1
+	seen, p := s.object(names, func(i int) (p *problem) {
+		switch name := names[i]; name {
+		case "sku":
+			o.SKU, p = s.text(name)
+		case "user":
+			o.User, p = s.text(name)
+		case "qty":
 			var fits bool
-			if o.qty, fits, p = s.integer(m.name); p == nil && (!fits || !m.admits(o.qty)) {
-				o.bad = invalid(m.name, m.bounds)
+			if o.Qty, fits, p = s.integer(name); !fits || o.Qty < 1 {
+				o.invalid = outOfRange(name, 1, math.MaxInt64)
 			}
-		case 3:
-			o.clientRef, p = m.text(s)
-		case 4:
-			o.key, p = m.text(s)
+		case "client_ref":
+			o.ClientRef, p = s.text(name)
+		case "key":
+			o.Key, p = s.text(name)
 		}
 		return p
 	})
-	if p == nil {
-		p = sh.missing(seen)
-	}
 	if p != nil {
 		return p
 	}
-	if sh == batchItemShape {
-		o.check(&sh.members[4], codeOfKey, o.key)
+	for i, name := range names {
+		if !seen.has(i) && (name == "sku" || name == "user" || name == "key") {
+			return fieldProblem(missingField, name, "")
+		}
+		if name == "key" && o.invalid == nil {
+			o.invalid = checkKey(name, o.Key)
+		}
 	}
-	o.check(&sh.members[0], stock.InvalidValue, o.sku)
-	o.check(&sh.members[1], stock.InvalidValue, o.user)
-	o.check(&sh.members[3], stock.InvalidValue, o.clientRef)
+	o.invalid = cmp.Or(o.invalid,
+		invalidIf("sku", stock.CheckSKU(o.SKU)),
+		invalidIf("user", stock.CheckText(o.User, 1, stock.MaxNameBytes)),
+		invalidIf("client_ref", stock.CheckText(o.ClientRef, 0, stock.MaxClientRefBytes)))
 	return nil
 }
 
-func (o *orderBody) check(m *member, code stock.Code, text string) {
-	if o.bad != nil {
-		return
-	}
-	if reason := m.refuses(text); reason != "" {
-		o.bad = fieldProblem(code, m.name, reason)
-	}
-}
-
-// shortOrderBytes is what an order in a batch has at least, as a rule; only room is made by it.
-const shortOrderBytes = 64
-
-// decodeBatch reads the body of POST /v1/orders:batch.
-func decodeBatch(b []byte, maxItems int) ([]orderBody, *problem) {
-	s, p := newScanner(b)
+func decodeBatch(body []byte, maxItems int) ([]orderBody, *problem) {
+	s, p := newScanner(body)
 	if p != nil {
 		return nil, p
 	}
-	items := make([]orderBody, 0, min(maxItems, len(b)/shortOrderBytes+1))
-	seen, p := s.object(batchShape.names, func(int) *problem {
+	const minItemBytes = len(`{"key":"","sku":"","user":""}`)
+	items := make([]orderBody, 0, min(maxItems, len(body)/minItemBytes, bytes.Count(body, []byte("{"))))
+	seen, p := s.object([]string{"orders"}, func(int) *problem {
 		return s.array("orders", func() *problem {
-			if len(items) == maxItems {
+			i := len(items)
+			if i == maxItems {
 				return &problem{code: batchTooLarge, detail: &stock.Detail{Limit: int64(maxItems)}}
 			}
 			items = append(items, orderBody{})
-			p := items[len(items)-1].scan(&s, batchItemShape)
+			p := items[i].scan(&s, batchItemFields)
 			if p != nil {
-				p = within("orders["+strconv.Itoa(len(items)-1)+"]", p)
+				path := fmt.Sprintf("orders[%d]", i)
+				if p.detail.Field != "" {
+					path += "." + p.detail.Field
+				}
+				p.detail.Field = path
 			}
 			return p
 		})
 	})
-	if p == nil {
-		p = s.end()
+	switch p = cmp.Or(p, s.end()); {
+	case p != nil:
+		return nil, p
+	case !seen.has(0):
+		return nil, fieldProblem(missingField, "orders", "")
+	case len(items) == 0:
+		return nil, invalid("orders", "must not be empty")
 	}
-	if p == nil {
-		p = batchShape.missing(seen)
-	}
-	if p == nil && len(items) == 0 {
-		p = invalid("orders", "must not be empty")
-	}
-	return items, p
+	return items, nil
 }
 
-// decodeConfirm reads the body of confirm.
-func decodeConfirm(b []byte) (paymentID string, p *problem) {
-	p = decodeObject(b, confirmShape, func(s *scanner, m *member) (p *problem) {
-		paymentID, p = m.text(s)
+// field binds a member of a JSON object to a variable.
+type field struct {
+	name string
+	// dst points to the variable; its type selects the JSON type. A pointer to a pointer is a field
+	// of a merge patch. A nil dst marks a field that cannot be changed.
+	dst any
+	// min and max bound an integer, or the length of a string in bytes.
+	min, max          int64
+	required, nonzero bool
+}
+
+// decode reads the request body, which must be one object with only the given fields.
+func (req *request) decode(rule bodyRule, fields ...field) *problem {
+	if p := req.readBody(req.server.cfg.MaxBodyBytes, rule); p != nil {
 		return p
-	})
-	if p == nil {
-		p = confirmShape.members[0].checked(paymentID)
 	}
-	return paymentID, p
-}
-
-// decodeCancel reads the body of cancel.
-func decodeCancel(b []byte) (reason string, p *problem) {
-	p = decodeObject(b, cancelShape, func(s *scanner, m *member) (p *problem) {
-		reason, p = m.text(s)
-		return p
-	})
-	if p == nil {
-		p = cancelShape.members[0].checked(reason)
-	}
-	return reason, p
-}
-
-// decodeReturn reads the body of return. Qty 0 means all that is left.
-func decodeReturn(b []byte) (qty int64, restock bool, p *problem) {
-	restock = true
-	p = decodeObject(b, returnShape, func(s *scanner, m *member) (p *problem) {
-		switch m.name {
-		case "qty":
-			qty, p = m.integer(s)
-		case "restock":
-			restock, p = s.boolean(m.name)
-		}
-		return p
-	})
-	return qty, restock, p
-}
-
-// decodeNothing reads a body that holds no member.
-func decodeNothing(b []byte) *problem {
-	return decodeObject(b, nothingShape, func(*scanner, *member) *problem { return nil })
-}
-
-const maxInt64 = 1<<63 - 1
-
-// decodeObject reads a body that is one object of a shape; value reads the value of a member.
-func decodeObject(b []byte, sh *shape, value func(s *scanner, m *member) *problem) *problem {
-	s, p := newScanner(b)
+	s, p := newScanner(req.in)
 	if p != nil {
 		return p
 	}
-	seen, p := s.object(sh.names, func(i int) *problem { return value(&s, &sh.members[i]) })
-	if p == nil {
-		p = s.end()
+	names := make([]string, 0, 16)
+	for _, f := range fields {
+		names = append(names, f.name)
 	}
-	if p == nil {
-		p = sh.missing(seen)
+	seen, p := s.object(names, func(i int) *problem { return fields[i].scan(&s) })
+	if p = cmp.Or(p, s.end()); p != nil {
+		return p
+	}
+	for i, f := range fields {
+		if f.required && !seen.has(i) {
+			return fieldProblem(missingField, f.name, "")
+		}
+		if text, ok := f.dst.(*string); ok && seen.has(i) && p == nil {
+			p = invalidIf(f.name, stock.CheckText(*text, int(f.min), int(f.max)))
+		}
 	}
 	return p
 }
 
-// moment reads a time: RFC 3339, any offset, at most milliseconds, after 1970 because zero means
-// none, and before the year 10000 in UTC, which RFC 3339 cannot write.
-func moment(s *scanner, field string) (stock.Time, *problem) {
-	text, p := s.text(field)
-	if p != nil {
-		return 0, p
+// scan reads the field's value. In a patch, null clears a time and leaves other fields unchanged.
+func (f *field) scan(s *scanner) (p *problem) {
+	switch dst := f.dst.(type) {
+	case *string:
+		*dst, p = s.text(f.name)
+	case *int64:
+		*dst, p = f.scanInt(s)
+	case *bool:
+		*dst, p = s.boolean(f.name)
+	case *stock.Time:
+		*dst, p = f.scanTime(s)
+	case *stock.Mode:
+		*dst, p = f.scanMode(s)
+	case **stock.Time:
+		*dst = new(stock.Time)
+		**dst, p = f.scanTime(s)
+	case **int64:
+		if !s.literal("null") {
+			*dst = new(int64)
+			**dst, p = f.scanInt(s)
+		}
+	case **bool:
+		if !s.literal("null") {
+			*dst = new(bool)
+			**dst, p = s.boolean(f.name)
+		}
+	case nil:
+		p = invalid(f.name, "cannot be changed")
+	default:
+		panic("api: unsupported type of field " + f.name)
 	}
-	t, ok := parseTime(text)
-	if !ok {
-		return 0, invalid(field, "must be an RFC 3339 time with at most milliseconds, after 1970 and before the year 10000 in UTC")
-	}
-	return t, nil
+	return p
 }
 
+func (f *field) scanInt(s *scanner) (int64, *problem) {
+	n, fits, p := s.integer(f.name)
+	switch {
+	case p != nil:
+	case !fits || n < f.min || n > f.max:
+		p = outOfRange(f.name, f.min, f.max)
+	case n == 0 && f.nonzero:
+		p = invalid(f.name, "must not be 0")
+	}
+	return n, p
+}
+
+func outOfRange(field string, low, high int64) *problem {
+	return invalid(field, fmt.Sprintf("must be %d to %d", low, high))
+}
+
+func (f *field) scanMode(s *scanner) (stock.Mode, *problem) {
+	text, p := s.text(f.name)
+	mode, ok := stock.ParseMode(text)
+	if p == nil && !ok {
+		p = invalid(f.name, "must be hold, on_order or on_payment")
+	}
+	return mode, p
+}
+
+// scanTime returns the zero time for null.
+func (f *field) scanTime(s *scanner) (stock.Time, *problem) {
+	if s.literal("null") {
+		return 0, nil
+	}
+	text, p := s.text(f.name)
+	t, ok := parseTime(text)
+	if p == nil && !ok {
+		p = invalid(f.name, "must be an RFC 3339 time with at most 3 decimals, after 1970 and before the year 10000 in UTC")
+	}
+	return t, p
+}
+
+// timeSyntax is stricter than time.Parse, which accepts decimal commas and offsets such as +24:60.
+var timeSyntax = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?(Z|[+-]([01]\d|2[0-3]):[0-5]\d)$`)
+
+// parseTime rejects the Unix epoch because a zero stock.Time means "not set".
 func parseTime(text string) (stock.Time, bool) {
-	const seconds = len("2006-01-02T15:04:05")
-	if len(text) <= seconds || text[10] != 'T' {
-		return 0, false
-	}
-	rest := text[seconds:]
-	if rest[0] == '.' {
-		digits := 1
-		for digits < len(rest) && rest[digits]-'0' <= 9 {
-			digits++
-		}
-		if digits < 2 || digits > 4 {
-			return 0, false
-		}
-		rest = rest[digits:]
-	}
-	// Package time lets an offset end with :60, and take 24 hours; it also takes a fraction after a comma, and one digit for the hour.
-	if rest != "Z" && (len(rest) != len("+00:00") || rest[0] != '+' && rest[0] != '-' || rest[1:] > "23:59" || rest[4:] > "59") {
-		return 0, false
-	}
 	t, err := time.Parse(time.RFC3339, text)
-	if err != nil || t.UnixMilli() <= 0 || stock.TimeOf(t) > stock.MaxTime {
+	if err != nil || !timeSyntax.MatchString(text) || t.UnixMilli() <= 0 || stock.TimeOf(t) > stock.MaxTime {
 		return 0, false
 	}
 	return stock.TimeOf(t), true

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"bytes"
+	"encoding/json"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -8,67 +10,97 @@ import (
 	"holdfast/stock"
 )
 
-// appendOrder appends an order as the API shows it. The same order gives the same bytes, so a replay repeats the first answer exactly.
+// appendOrder is deterministic, so a replayed response is byte-identical to the first response.
 func appendOrder(b []byte, o *stock.Order) []byte {
 	b = append(b, `{"id":"`...)
-	b = append(b, o.ID.String()...)
-	b = append(b, `","sku":`...)
-	b = appendString(b, o.SKU)
-	b = textMember(b, "user", o.User)
-	b = intMember(b, "qty", o.Qty)
-	b = append(b, `,"state":"`...)
-	b = append(b, o.State.String()...)
-	b = append(b, `","mode":"`...)
-	b = append(b, o.Mode.String()...)
-	b = append(b, '"')
+	b = append(append(b, o.ID.String()...), '"')
+	b = stringField(b, "sku", o.SKU)
+	b = stringField(b, "user", o.User)
+	b = intField(b, "qty", o.Qty)
+	b = constField(b, "state", o.State.String())
+	b = constField(b, "mode", o.Mode.String())
 	if o.ClientRef != "" {
-		b = textMember(b, "client_ref", o.ClientRef)
+		b = stringField(b, "client_ref", o.ClientRef)
 	}
 	if o.PaymentID != "" {
-		b = textMember(b, "payment_id", o.PaymentID)
+		b = stringField(b, "payment_id", o.PaymentID)
 	}
-	b = timeMember(b, "expires_at", o.ExpiresAt)
+	b = timeField(b, "expires_at", o.ExpiresAt)
 	if o.ReturnedQty != 0 {
-		b = intMember(b, "returned_qty", o.ReturnedQty)
+		b = intField(b, "returned_qty", o.ReturnedQty)
 	}
-	b = appendTime(memberName(b, "created_at"), o.CreatedAt)
-	b = appendTime(memberName(b, "updated_at"), o.UpdatedAt)
-	b = append(b, `,"as_of_index":`...)
-	b = strconv.AppendUint(b, o.Version, 10)
+	b = appendTime(fieldName(b, "created_at"), o.CreatedAt)
+	b = appendTime(fieldName(b, "updated_at"), o.UpdatedAt)
+	b = strconv.AppendUint(fieldName(b, "as_of_index"), o.Version, 10)
 	return append(b, '}')
 }
 
-// appendSKU appends a SKU as operators see it. A time that is not set is null.
-func appendSKU(b []byte, k *stock.SKU, shard uint32, leader string) []byte {
-	b = append(b, `{"sku":`...)
-	b = appendString(b, k.SKU)
-	b = intMember(b, "stock", k.Stock)
-	b = intMember(b, "available", k.Available)
-	b = intMember(b, "held", k.Held)
-	b = intMember(b, "sold", k.Sold)
-	b = textMember(b, "mode", k.Mode.String())
-	b = intMember(b, "hold_ttl_ms", k.HoldTTLMS)
-	b = intMember(b, "limit_per_user", k.LimitPerUser)
-	b = intMember(b, "max_qty", k.MaxQty)
-	b = appendTimeOrNull(memberName(b, "opens_at"), k.OpensAt)
-	b = appendTimeOrNull(memberName(b, "closes_at"), k.ClosesAt)
-	b = strconv.AppendBool(memberName(b, "frozen"), k.Frozen || k.Broken)
-	b = strconv.AppendBool(memberName(b, "hot"), k.Hot)
-	b = intMember(b, "shard", int64(shard))
-	b = textMember(b, "leader", leader)
-	b = strconv.AppendUint(memberName(b, "as_of_index"), k.Version, 10)
+func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
+	shard, leader := req.server.cfg.Core.Locate(k.SKU)
+	b = appendString(append(b, `{"sku":`...), k.SKU)
+	b = intField(b, "stock", k.Stock)
+	b = intField(b, "available", k.Available)
+	b = intField(b, "held", k.Held)
+	b = intField(b, "sold", k.Sold)
+	b = constField(b, "mode", k.Mode.String())
+	b = intField(b, "hold_ttl_ms", k.HoldTTLMS)
+	b = intField(b, "limit_per_user", k.LimitPerUser)
+	b = intField(b, "max_qty", k.MaxQty)
+	b = nullableTimeField(b, "opens_at", k.OpensAt)
+	b = nullableTimeField(b, "closes_at", k.ClosesAt)
+	b = strconv.AppendBool(fieldName(b, "frozen"), k.Frozen || k.Broken)
+	b = strconv.AppendBool(fieldName(b, "hot"), k.Hot)
+	b = intField(b, "shard", int64(shard))
+	b = stringField(b, "leader", leader)
+	b = strconv.AppendUint(fieldName(b, "as_of_index"), k.Version, 10)
 	return append(b, '}')
 }
 
-func appendTimeOrNull(b []byte, t stock.Time) []byte {
+// beginAvailability leaves the object open for server_time.
+func beginAvailability(b []byte, a *stock.Availability, now stock.Time) []byte {
+	b = appendString(append(b, `{"sku":`...), a.SKU)
+	b = constField(b, "state", a.State(now))
+	b = intField(b, "available", a.Available)
+	b = intField(b, "held", a.Held)
+	b = intField(b, "sold", a.Sold)
+	b = timeField(b, "opens_at", a.OpensAt)
+	b = timeField(b, "closes_at", a.ClosesAt)
+	return strconv.AppendUint(fieldName(b, "as_of_index"), a.Index, 10)
+}
+
+// fieldName starts with a comma, so it cannot write the first field of an object.
+func fieldName(b []byte, name string) []byte {
+	return append(append(append(b, ',', '"'), name...), '"', ':')
+}
+
+func stringField(b []byte, name, value string) []byte { return appendString(fieldName(b, name), value) }
+
+// constField appends a string that needs no escaping.
+func constField(b []byte, name, value string) []byte {
+	return append(append(append(fieldName(b, name), '"'), value...), '"')
+}
+
+func intField(b []byte, name string, n int64) []byte {
+	return strconv.AppendInt(fieldName(b, name), n, 10)
+}
+
+// timeField omits the field if t is not set.
+func timeField(b []byte, name string, t stock.Time) []byte {
 	if t == 0 {
-		return append(b, "null"...)
+		return b
 	}
-	return appendTime(b, t)
+	return appendTime(fieldName(b, name), t)
 }
 
-// appendTime appends a time as RFC 3339 in UTC with exactly three decimals, in quotes. The standard layout has a fast path that one with
-// decimals has not (BenchmarkAppendTime), so these are put in afterwards.
+func nullableTimeField(b []byte, name string, t stock.Time) []byte {
+	if t == 0 {
+		return append(fieldName(b, name), "null"...)
+	}
+	return timeField(b, name, t)
+}
+
+// appendTime appends a quoted UTC time with three decimals. It adds the decimals by hand because
+// package time has a fast path only for the standard layout (BenchmarkAppendTime).
 func appendTime(b []byte, t stock.Time) []byte {
 	std := t.Std()
 	b = std.AppendFormat(append(b, '"'), time.RFC3339)
@@ -76,43 +108,59 @@ func appendTime(b []byte, t stock.Time) []byte {
 	return append(b[:len(b)-1], '.', '0'+byte(ms/100), '0'+byte(ms/10%10), '0'+byte(ms%10), 'Z', '"')
 }
 
-const hexDigits = "0123456789abcdef"
-
-// appendString appends a JSON string. Only what JSON requires is escaped; bytes that are not UTF-8 become U+FFFD.
+// appendString appends a JSON string with minimal escaping. Invalid UTF-8 becomes U+FFFD.
 func appendString(b []byte, s string) []byte {
-	b = append(b, '"')
-	start := 0
-	for i := 0; i < len(s); {
-		c := s[i]
-		if c >= 0x20 && c != '"' && c != '\\' && c < utf8.RuneSelf {
-			i++
-			continue
-		}
-		if c >= utf8.RuneSelf {
-			r, size := utf8.DecodeRuneInString(s[i:])
-			if r != utf8.RuneError || size > 1 {
-				i += size
-				continue
-			}
-			b = append(append(b, s[start:i]...), "\uFFFD"...)
-		} else {
-			b = append(b, s[start:i]...)
-			b = appendEscaped(b, c)
-		}
-		i++
-		start = i
+	plain := 0
+	for plain < len(s) && s[plain] >= ' ' && s[plain] < utf8.RuneSelf && s[plain] != '"' && s[plain] != '\\' {
+		plain++
 	}
-	return append(append(b, s[start:]...), '"')
+	b = append(append(b, '"'), s[:plain]...)
+	for _, r := range s[plain:] {
+		b = appendRune(b, r)
+	}
+	return append(b, '"')
 }
 
-func appendEscaped(b []byte, c byte) []byte {
-	if c == '"' || c == '\\' {
-		return append(b, '\\', c)
+func appendRune(b []byte, r rune) []byte {
+	const hexDigits = "0123456789abcdef"
+	switch {
+	case r == '"' || r == '\\':
+		return append(b, '\\', byte(r))
+	case r < ' ':
+		return append(b, '\\', 'u', '0', '0', hexDigits[r>>4], hexDigits[r&0xF])
 	}
-	return append(b, '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xF])
+	return utf8.AppendRune(b, r)
 }
 
-// appendMS appends a duration as milliseconds with three decimals, as Server-Timing wants it.
-func appendMS(b []byte, d time.Duration) []byte {
-	return strconv.AppendFloat(b, float64(d.Microseconds())/1000, 'f', 3, 64)
+// truncate cuts s to at most n bytes after JSON escaping, and marks a cut with "...".
+func truncate(s string, n int) string {
+	var buf [len(`\u0000`)]byte
+	for i, r := range s {
+		if n -= len(appendRune(buf[:0], r)); n < 0 {
+			return s[:i] + "..."
+		}
+	}
+	return s
+}
+
+func appendArray[T any](b []byte, items []T, appendItem func([]byte, *T) []byte) []byte {
+	b = append(b, '[')
+	for i := range items {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b = appendItem(b, &items[i])
+	}
+	return append(b, ']')
+}
+
+// appendValue encodes v with encoding/json. It panics if v has no JSON encoding.
+func appendValue(b []byte, v any) []byte {
+	buf := bytes.NewBuffer(b)
+	encoder := json.NewEncoder(buf)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(v); err != nil {
+		panic(err)
+	}
+	return bytes.TrimSuffix(buf.Bytes(), []byte("\n"))
 }

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// naiveRoute finds the route of a target by the words of docs/api.md: split at the slashes, decode each part, compare with each pattern.
-func naiveRoute(rt *router, method, target string) (pattern string, args []string, code string) {
+// referenceRoute is a simple, independent implementation of router.find.
+func referenceRoute(rt *router, method, target string) (pattern string, args []string, code string) {
 	path, _, _ := strings.Cut(target, "?")
 	var parts []string
 	clean := strings.HasPrefix(path, "/")
@@ -32,12 +32,10 @@ func naiveRoute(rt *router, method, target string) (pattern string, args []strin
 		method = http.MethodGet
 	}
 	known := false
-	for _, routes := range rt.bySegments {
-		for _, r := range routes {
-			args, matches := naiveMatch(r.pattern, parts)
-			if known = known || matches; matches && r.method == method {
-				return strings.Join(r.pattern, "/"), args, ""
-			}
+	for _, r := range rt.routes {
+		args, matches := referenceMatch(r.pattern, parts)
+		if known = known || matches; matches && r.method == method {
+			return strings.Join(r.pattern, "/"), args, ""
 		}
 	}
 	switch {
@@ -49,7 +47,7 @@ func naiveRoute(rt *router, method, target string) (pattern string, args []strin
 	return "", nil, "route_not_found"
 }
 
-func naiveMatch(pattern, parts []string) (args []string, ok bool) {
+func referenceMatch(pattern, parts []string) (args []string, ok bool) {
 	if len(pattern) != len(parts) {
 		return nil, false
 	}
@@ -68,7 +66,7 @@ func naiveMatch(pattern, parts []string) (args []string, ok bool) {
 	return args, true
 }
 
-// FuzzPath: the router finds what the words find, with the same names, or the same problem.
+// The router and the reference agree on the route, the parameters and the problem.
 func FuzzPath(f *testing.F) {
 	for _, c := range pathCases() {
 		method, target, _ := strings.Cut(c.call, " ")
@@ -77,11 +75,11 @@ func FuzzPath(f *testing.F) {
 	for _, target := range []string{"/v1/skus/a%2Fb/availability", "/v1/skus/a/outcomes/%25", "/v1/orders:batch", "/v1/orders%3Abatch", "/livez?x=/..", "/v1/skus/%"} {
 		f.Add("GET", target, false)
 	}
-	s := newShop(f)
+	s := newFixture(f)
 	f.Fuzz(func(t *testing.T, method, target string, admin bool) {
 		u, err := url.ParseRequestURI(target)
 		if err != nil || u.Host != "" || u.Scheme != "" || !strings.HasPrefix(target, "/") || strings.HasPrefix(target, "//") {
-			return // net/http refuses it, or it is a proxy's
+			return // invalid or absolute-form target
 		}
 		rt := s.server.public
 		if admin {
@@ -89,13 +87,13 @@ func FuzzPath(f *testing.F) {
 		}
 		var args [2]string
 		found, p := rt.find(&http.Request{Method: method, URL: u}, &args)
-		pattern, names, code := naiveRoute(rt, method, target)
+		pattern, names, code := referenceRoute(rt, method, target)
 		if (found == nil) != (pattern == "" && code != "") {
-			t.Fatalf("%s %q: %+v %s, want %q %s", method, target, found, said(p), pattern, code)
+			t.Fatalf("%s %q: %+v %s, want %q %s", method, target, found, problemText(p), pattern, code)
 		}
 		if found == nil {
-			if rowOf(p.code).name != code {
-				t.Fatalf("%s %q: %s, want %s", method, target, said(p), code)
+			if problemTypeOf(p.code).name != code {
+				t.Fatalf("%s %q: %s, want %s", method, target, problemText(p), code)
 			}
 			return
 		}
@@ -105,21 +103,20 @@ func FuzzPath(f *testing.F) {
 	})
 }
 
-// seenRequest is a request as it reached the handler, and how often the core was asked for it.
+// seenRequest records a request and its number of Core calls.
 type seenRequest struct {
 	method string
 	calls  int64
 }
 
-// watching notes what reaches a handler. One connection's requests come one after the other.
-type watching struct {
+type recordingHandler struct {
 	http.Handler
-	shop *shop
+	shop *fixture
 	mu   sync.Mutex // guards seen
 	seen []seenRequest
 }
 
-func (h *watching) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (h *recordingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	before := h.shop.core.Calls()
 	h.Handler.ServeHTTP(w, r)
 	h.mu.Lock()
@@ -127,15 +124,15 @@ func (h *watching) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.seen = append(h.seen, seenRequest{r.Method, h.shop.core.Calls() - before})
 }
 
-// exchangeRaw sends bytes over one connection and returns all that comes back before the server hangs up.
-func exchangeRaw(t *testing.T, text []byte) (seen []seenRequest, reply []byte, took time.Duration) {
+// sendRaw sends text and returns all output until the server closes the connection.
+func sendRaw(t *testing.T, text []byte) (seen []seenRequest, reply []byte, took time.Duration) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":1000}`)
-		h := &watching{Handler: w.server.servers[0].Handler, shop: w.shop}
-		w.server.servers[0].Handler = h
+		h := &recordingHandler{Handler: w.server.public.httpServer.Handler, shop: w.fixture}
+		w.server.public.httpServer.Handler = h
 		c := w.publicAt.dial(t)
 		began := time.Now()
-		go func() { _, _ = c.Write(text) }() // the server may hang up before it has read all
+		go func() { _, _ = c.Write(text) }() // the server may close first
 		reply, _ = io.ReadAll(c)
 		took = time.Since(began)
 		c.Close()
@@ -151,7 +148,7 @@ var (
 	aTransfer = regexp.MustCompile(`(?im)^transfer-encoding:`)
 )
 
-// twoFramings reports whether the first head in the text says twice where its body ends: two lengths that differ, or a length beside an encoding.
+// twoFramings reports whether the first head has conflicting lengths, or a length and an encoding.
 func twoFramings(text []byte) bool {
 	end := headEnd.FindIndex(text)
 	if end == nil {
@@ -167,8 +164,8 @@ func twoFramings(text []byte) bool {
 	return len(lengths) > 0 && aTransfer.Match(head)
 }
 
-// FuzzRequestHead: any bytes on a connection are answered in whole answers, or it is closed, in time. One request asks the core once at most, and
-// never when it says twice where its body ends.
+// Any input gets complete responses or a timely close. A command reaches the Core at most once, and
+// never with ambiguous framing.
 func FuzzRequestHead(f *testing.F) {
 	for _, text := range rawCases() {
 		if len(text) < 4096 {
@@ -185,33 +182,32 @@ func FuzzRequestHead(f *testing.F) {
 		if len(text) > 64<<10 {
 			return
 		}
-		seen, reply, took := exchangeRaw(t, text)
-		// Each request has a request line, and a line has its version.
+		seen, reply, took := sendRaw(t, text)
 		if lines := bytes.Count(text, []byte("HTTP/")); len(seen) > lines {
 			t.Errorf("%d requests from %d request lines: %q", len(seen), lines, text)
 		}
 		var calls int64
 		for _, r := range seen {
-			// Availability is looked at, and its shard.
+			// Availability may need a local and a remote lookup.
 			most := int64(1)
 			if r.method != http.MethodPost {
 				most = 2
 			}
 			if calls += r.calls; r.calls > most && !bytes.Contains(text, []byte("batch")) {
-				t.Errorf("one %s asked the core %d times: %q", r.method, r.calls, text)
+				t.Errorf("one %s called the Core %d times: %q", r.method, r.calls, text)
 			}
 		}
 		if calls > 0 && twoFramings(text) {
-			t.Errorf("the core was asked by a request with two framings: %q", text)
+			t.Errorf("the Core was called by a request with two framings: %q", text)
 		}
-		if most := DefaultHeaderTimeout + DefaultIdleTimeout + DefaultBodyTimeout*time.Duration(1+len(seen)); took > most {
+		if most := headerTimeout + idleTimeout + DefaultBodyTimeout*time.Duration(1+len(seen)); took > most {
 			t.Errorf("after %v: %q", took, text)
 		}
 		wellFormed(t, text, reply, seen)
 	})
 }
 
-// wellFormed reads the answers one by one: each is whole, and a problem is one.
+// wellFormed checks that every response is complete and every problem is valid.
 func wellFormed(t *testing.T, text, reply []byte, seen []seenRequest) {
 	t.Helper()
 	from := bufio.NewReader(bytes.NewReader(reply))
@@ -248,8 +244,7 @@ func wellFormed(t *testing.T, text, reply []byte, seen []seenRequest) {
 	}
 }
 
-// The oracle of FuzzRequestHead against heads that say twice, and heads that do not.
-func TestTwoFramings(t *testing.T) {
+func TestTwoFramingsDetectsAmbiguity(t *testing.T) {
 	for text, want := range map[string]bool{
 		rawOrder("k"): false, rawCases()["two-lengths"]: true, rawCases()["chunked-and-a-length"]: true, rawCases()["malformed-chunks"]: false,
 		"POST / HTTP/1.1\ncontent-length: 1\nCONTENT-LENGTH:1\n\n": false, "POST / HTTP/1.1\nContent-Length: 1": false,
@@ -260,15 +255,14 @@ func TestTwoFramings(t *testing.T) {
 	}
 }
 
-// FuzzRequestHead would notice a core that is asked twice, and answers that are cut.
-func TestRequestCheckerNotices(t *testing.T) {
-	seen, reply, _ := exchangeRaw(t, []byte(rawOrder("k1")+rawOrder("k2")))
+func TestRequestCheckerDetectsTruncation(t *testing.T) {
+	seen, reply, _ := sendRaw(t, []byte(rawOrder("k1")+rawOrder("k2")))
 	if len(seen) != 2 || seen[0].calls != 1 || seen[1].calls != 1 || bytes.Count(reply, []byte("HTTP/1.1 201 ")) != 2 {
 		t.Fatalf("%+v %s", seen, reply)
 	}
 	probe := &testing.T{}
 	wellFormed(probe, nil, reply[:len(reply)-1], seen)
 	if !probe.Failed() {
-		t.Error("an answer that is cut passes")
+		t.Error("a truncated response was not detected")
 	}
 }

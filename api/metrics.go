@@ -1,156 +1,128 @@
 package api
 
 import (
+	"cmp"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/stock"
 )
 
-// metrics are all this package counts.
+// metrics creates all known label values at startup, so that alerts see the first increment.
 type metrics struct {
-	requests    *prometheus.CounterVec
-	seconds     *prometheus.HistogramVec
-	inFlight    prometheus.Gauge
-	problems    [endOfCodes]prometheus.Counter
-	waiting     prometheus.Gauge
-	received    prometheus.Counter
-	sent        prometheus.Counter
-	panics      prometheus.Counter
-	suppressed  prometheus.Counter
-	listeners   map[string]*listenerMetrics
-	draining    prometheus.Gauge
-	reloads     *prometheus.CounterVec
-	certificate prometheus.Gauge
-	problemsVec *prometheus.CounterVec
-	// overloaded counts answers of that code by the bound they name.
-	overloaded map[string]prometheus.Counter
+	requests, reloads                             *prometheus.CounterVec
+	seconds                                       *prometheus.HistogramVec
+	received, sent, panics, suppressed            prometheus.Counter
+	inFlight, queuedBatches, draining, certExpiry prometheus.Gauge
+	problems                                      [numCodes]prometheus.Counter
+	overloaded                                    map[string]prometheus.Counter // by bound
+	listeners                                     map[string]*listenerMetrics
 }
 
-// listenerMetrics count the connections of one listener.
 type listenerMetrics struct {
-	open      prometheus.Gauge
-	refused   prometheus.Counter
-	malformed prometheus.Counter
-	// handshakes counts those of TLS that failed.
-	handshakes prometheus.Counter
-	// failed counts connections that could not be accepted; slow, idle, unread and evicted those that the server ended.
-	failed                      prometheus.Counter
-	slow, idle, unread, evicted prometheus.Counter
+	open                                                  prometheus.Gauge
+	refused, malformed, handshakeFailures, acceptFailures prometheus.Counter
+	// Connections closed by the server, by reason.
+	slowHead, idle, unread, evicted prometheus.Counter
 }
 
-// latencyBuckets reach from a refusal in memory to the longest deadline.
-var latencyBuckets = []float64{.00005, .0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60}
+var latencyBuckets = []float64{
+	.00005, .0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60,
+}
 
-// overloadBounds are the bounds that an answer may name, by their flags or settings; anything else counts as otherBound.
+// overloadBounds are the values of the "bound" label.
 var overloadBounds = []string{
-	"max-pending", "max-parked", "max-remembered", "max-records-per-caller", "max-forwarded", "max-forwarded-bytes", "max-leaderless",
-	"max_open_orders_per_sku", "wal-soft-bytes", "memory-limit", boundMemory, boundBatchWait, boundAudit, boundBackup, otherBound,
+	"max-pending", "max-parked", "max-remembered", "max-records-per-caller", "max-forwarded", "max-forwarded-bytes",
+	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit",
+	boundMemory, boundBatchWait, boundAudit, boundBackup, "other",
 }
 
-const otherBound = "other"
+// metricFactory creates and registers metrics.
+type metricFactory struct{ promauto.Factory }
 
-func named(name, help string) prometheus.Opts {
-	return prometheus.Opts{Namespace: "holdfast", Subsystem: "api", Name: name, Help: help}
+func (f metricFactory) counters(name, help string, labels ...string) *prometheus.CounterVec {
+	return f.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 }
 
-func counter(name, help string) prometheus.Counter {
-	return prometheus.NewCounter(prometheus.CounterOpts(named(name, help)))
+func (f metricFactory) counter(name, help string) prometheus.Counter {
+	return f.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 }
 
-func counters(name, help string, labels ...string) *prometheus.CounterVec {
-	return prometheus.NewCounterVec(prometheus.CounterOpts(named(name, help)), labels)
+func (f metricFactory) gauge(name, help string) prometheus.Gauge {
+	return f.NewGauge(prometheus.GaugeOpts{Name: name, Help: help})
 }
 
-func gauge(name, help string) prometheus.Gauge {
-	return prometheus.NewGauge(prometheus.GaugeOpts(named(name, help)))
-}
-
-// newMetrics registers the metrics; bodyMemory tells how much the bodies under way take.
-func newMetrics(reg prometheus.Registerer, bodyMemory func() float64) (*metrics, error) {
+func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64) *metrics {
+	reg = prometheus.WrapRegistererWithPrefix("holdfast_api_", reg)
+	f := metricFactory{promauto.With(reg)}
 	m := &metrics{
-		requests: counters("requests_total", "Requests answered, by route pattern (none: no such route) and status.", "route", "status"),
-		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{Namespace: "holdfast", Subsystem: "api", Name: "request_seconds",
-			Help: "Time from a request's head to its answer, by route pattern.", Buckets: latencyBuckets}, []string{"route"}),
-		problemsVec: counters("problems_total", "Answers that were no acceptance, orders of a batch included, by problem code.", "code"),
-		inFlight:    gauge("in_flight", "Requests being answered."),
-		waiting:     gauge("waiting_batches", "Batches that wait because half of max-pending is under way (max-batch-wait)."),
-		received:    counter("received_bytes_total", "Bytes of bodies read."),
-		sent:        counter("sent_bytes_total", "Bytes of answers written, heads apart."),
-		panics:      counter("panics_total", "Requests that ran into a fault of the server and were answered internal."),
-		suppressed:  counter("log_suppressed_total", "Records about requests that were not written because there were too many (log-requests-rate)."),
-		draining:    gauge("draining", "1 while new commands are refused because the node is going down."),
-		reloads: counters("reloads_total",
-			"Files read again, by what (keys, certificate, audit) and result (ok, failed: the old one stays).", "what", "result"),
-		certificate: gauge("certificate_not_after_timestamp_seconds", "When the certificate in force ends, in Unix time; 0 without TLS."),
+		requests: f.counters("requests_total", "Completed requests by route (none if unmatched) and status.",
+			"route", "status"),
+		reloads: f.counters("reloads_total", "Reloads of keys, certificate and audit log, by result.", "what", "result"),
+		seconds: f.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "request_seconds", Help: "Time from request headers to response, by route.", Buckets: latencyBuckets,
+		}, []string{"route"}),
+		received:      f.counter("received_bytes_total", "Request body bytes read."),
+		sent:          f.counter("sent_bytes_total", "Response body bytes written."),
+		panics:        f.counter("panics_total", "Requests whose handler panicked."),
+		suppressed:    f.counter("log_suppressed_total", "Request log records dropped (log-requests-rate)."),
+		inFlight:      f.gauge("in_flight", "Requests in flight."),
+		queuedBatches: f.gauge("waiting_batches", "Batches queued because half of max-pending is in use (max-batch-wait)."),
+		draining:      f.gauge("draining", "1 while the node is shutting down and rejects new commands."),
+		certExpiry:    f.gauge("certificate_not_after_timestamp_seconds", "Expiry of the TLS certificate; 0 without TLS."),
+		overloaded:    map[string]prometheus.Counter{},
+		listeners:     map[string]*listenerMetrics{},
 	}
-	memory := prometheus.NewGaugeFunc(prometheus.GaugeOpts(named("body_memory_bytes", "Bytes held for bodies and batch answers (max-body-memory).")),
-		bodyMemory)
-	collectors := append(m.label(), m.requests, m.seconds, m.problemsVec, m.inFlight, m.waiting, m.received, m.sent, m.panics, m.suppressed, m.draining, memory,
-		m.reloads, m.certificate)
-	for _, c := range collectors {
-		if err := reg.Register(c); err != nil {
-			return nil, err
-		}
+	f.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "body_memory_bytes", Help: "Memory reserved for request bodies and batch responses (max-body-memory).",
+	}, func() float64 { return float64(bodyMemory.Load()) })
+	problems := f.counters("problems_total", "Error responses and failed batch items, by problem code.", "code")
+	for code := range numCodes {
+		m.problems[code] = problems.WithLabelValues(problemTypeOf(code).name)
 	}
-	return m, nil
-}
-
-// label makes the children of the vectors whose labels are known, so that an alert sees the first time one moves, and returns those vectors that
-// are not kept.
-func (m *metrics) label() []prometheus.Collector {
-	for code := range m.problems {
-		if row := &problems[code]; row.status != 0 {
-			m.problems[code] = m.problemsVec.WithLabelValues(row.name)
-		}
+	overloads := f.counters("overloaded_total", "Requests and batch items rejected as overloaded, by limit.", "bound")
+	for _, bound := range overloadBounds {
+		m.overloaded[bound] = overloads.WithLabelValues(bound)
 	}
 	for _, what := range []string{"keys", "certificate", "audit"} {
 		m.reloads.WithLabelValues(what, "ok")
 		m.reloads.WithLabelValues(what, "failed")
 	}
-	overloaded := counters("overloaded_total", "Answers overloaded, orders of a batch included, by the bound that was reached.", "bound")
-	m.overloaded = make(map[string]prometheus.Counter, len(overloadBounds))
-	for _, bound := range overloadBounds {
-		m.overloaded[bound] = overloaded.WithLabelValues(bound)
-	}
-	open := prometheus.NewGaugeVec(prometheus.GaugeOpts(named("connections", "Open connections, by listener.")), []string{"listener"})
-	refused := counters("connections_refused_total", "Connections beyond the bound, answered overloaded and closed, by listener.", "listener")
-	malformed := counters("malformed_heads_total",
-		"Requests whose head could not be read or was too long, answered in plain text, by listener.", "listener")
-	handshakes := counters("tls_handshake_failures_total", "TLS handshakes that failed or took too long, by listener.", "listener")
-	failed := counters("accept_failures_total",
-		"Failures to accept a connection, as when the process has no file descriptor left, by listener.", "listener")
-	ended := counters("connections_ended_total", "Connections that the server ended, by listener and reason (slow_head, idle, unread: the caller "+
-		"did not take its answer, evicted: it waited longest when another needed its place).", "listener", "reason")
-	m.listeners = make(map[string]*listenerMetrics)
 	for _, name := range []string{publicName, adminName} {
-		m.listeners[name] = &listenerMetrics{open.WithLabelValues(name), refused.WithLabelValues(name), malformed.WithLabelValues(name),
-			handshakes.WithLabelValues(name), failed.WithLabelValues(name), ended.WithLabelValues(name, "slow_head"),
-			ended.WithLabelValues(name, "idle"), ended.WithLabelValues(name, "unread"), ended.WithLabelValues(name, "evicted")}
+		m.listeners[name] = newListenerMetrics(prometheus.WrapRegistererWith(prometheus.Labels{"listener": name}, reg))
 	}
-	return []prometheus.Collector{overloaded, open, refused, malformed, handshakes, failed, ended}
+	return m
 }
 
-// problem counts an answer that is one.
-func (m *metrics) problem(p *problem) {
-	code := p.code
-	if int(code) >= len(m.problems) || m.problems[code] == nil {
-		code = stock.Internal
+func newListenerMetrics(reg prometheus.Registerer) *listenerMetrics {
+	f := metricFactory{promauto.With(reg)}
+	ended := f.counters("connections_ended_total",
+		"Connections closed by the server, by reason: slow_head, idle, unread (response not read) or evicted.", "reason")
+	return &listenerMetrics{
+		open:              f.gauge("connections", "Open connections."),
+		refused:           f.counter("connections_refused_total", "Connections rejected at the connection limit."),
+		malformed:         f.counter("malformed_heads_total", "Requests rejected as malformed HTTP."),
+		handshakeFailures: f.counter("tls_handshake_failures_total", "TLS handshakes that failed or timed out."),
+		acceptFailures:    f.counter("accept_failures_total", "Accept errors, such as running out of file descriptors."),
+		slowHead:          ended.WithLabelValues("slow_head"),
+		idle:              ended.WithLabelValues("idle"),
+		unread:            ended.WithLabelValues("unread"),
+		evicted:           ended.WithLabelValues("evicted"),
 	}
-	m.problems[code].Inc()
-	if code != stock.Overloaded {
-		return
-	}
-	c := m.overloaded[otherBound]
-	if p.detail != nil && m.overloaded[p.detail.Bound] != nil {
-		c = m.overloaded[p.detail.Bound]
-	}
-	c.Inc()
 }
 
-// routeMetrics are one route's, looked up once: finding a labelled counter costs more than counting.
+func (m *metrics) countProblem(p *problem) {
+	m.problems[knownCode(p.code)].Inc()
+	if p.code == stock.Overloaded {
+		cmp.Or(m.overloaded[p.details().Bound], m.overloaded["other"]).Inc()
+	}
+}
+
+// routeMetrics caches the metrics of one route, because a label lookup costs more than the update.
 type routeMetrics struct {
 	name     string
 	seconds  prometheus.Observer
@@ -162,14 +134,12 @@ func (m *metrics) route(name string) *routeMetrics {
 	return &routeMetrics{name: name, seconds: m.seconds.WithLabelValues(name), requests: m.requests}
 }
 
-func (r *routeMetrics) answered(status int, seconds float64) {
-	slot := &r.byStatus[status]
-	c := slot.Load()
-	if c == nil {
-		made := r.requests.WithLabelValues(r.name, strconv.Itoa(status))
-		c = &made
-		slot.Store(c)
+func (r *routeMetrics) observe(status int, elapsed time.Duration) {
+	counter := r.byStatus[status].Load()
+	if counter == nil {
+		counter = new(r.requests.WithLabelValues(r.name, strconv.Itoa(status)))
+		r.byStatus[status].Store(counter)
 	}
-	(*c).Inc()
-	r.seconds.Observe(seconds)
+	(*counter).Inc()
+	r.seconds.Observe(elapsed.Seconds())
 }

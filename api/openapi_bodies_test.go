@@ -1,216 +1,182 @@
 package api
 
 import (
+	"bytes"
+	"cmp"
+	"context"
 	"encoding/json"
-	"math/big"
-	"strconv"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/getkin/kin-openapi/openapi3"
 	"pgregory.net/rapid"
+
+	"holdfast/cluster/meta"
+	"holdfast/stock"
 )
 
-// decoders are what takes each body.
-var decoders = map[string]func(b []byte) *problem{
-	"PlaceOrder": func(b []byte) *problem { return decodeOrder(b, new(orderBody)) },
-	"BatchItem": func(b []byte) *problem {
-		items, p := decodeBatch([]byte(`{"orders":[`+string(b)+`]}`), 1)
-		if p == nil {
-			p = items[0].bad
+// decodeBody passes body to the named route without executing it. It returns the decoded command,
+// if the route has one, or the decoding problem.
+func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p *problem) {
+	if name == postBatch {
+		items, p := decodeBatch(body, DefaultMaxBatchItems)
+		for _, item := range items {
+			p = cmp.Or(p, item.invalid)
 		}
-		return p
-	},
-	"PlaceBatch": func(b []byte) *problem {
-		items, p := decodeBatch(b, DefaultMaxBatchItems)
-		for i := range items {
-			if p == nil {
-				p = items[i].bad
-			}
-		}
-		return p
-	},
-	"ConfirmOrder":   func(b []byte) *problem { _, p := decodeConfirm(b); return p },
-	"CancelOrder":    func(b []byte) *problem { _, p := decodeCancel(b); return p },
-	"ReturnOrder":    func(b []byte) *problem { _, _, p := decodeReturn(b); return p },
-	"Nothing":        decodeNothing,
-	"CreateSku":      func(b []byte) *problem { _, p := decodeCreate(b, "x"); return p },
-	"UpdateSku":      func(b []byte) *problem { _, p := decodeUpdate(b); return p },
-	"AdjustSku":      func(b []byte) *problem { _, _, p := decodeAdjust(b); return p },
-	"AddNode":        func(b []byte) *problem { _, p := decodeAddNode(b); return p },
-	"TransferShard":  func(b []byte) *problem { _, p := decodeOneText(b, transferShape); return p },
-	"RebuildReplica": func(b []byte) *problem { _, p := decodeOneText(b, rebuildShape); return p },
-	"UpdateSettings": func(b []byte) *problem { _, p := decodeSettings(b); return p },
+		return nil, p
+	}
+	s.cluster.Refuse = meta.Refusal{Code: meta.NoLeader}
+	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
+		decoded = r
+		return stock.Outcome{Code: stock.NoLeader}
+	}
+	call := strings.NewReplacer("{id}", someID, "{sku}", "cup", "{key}", "k", "{shard}", "1").Replace(name)
+	method, target, _ := strings.Cut(call, " ")
+	r := httptest.NewRequest(method, target, bytes.NewReader(body))
+	r.Header = http.Header{"Content-Type": contentJSON, "Idempotency-Key": {"k"}}
+	rt, _ := s.routerFor(call)
+	req := rt.newRequest(httptest.NewRecorder(), r)
+	defer req.finish()
+	if p = rt.dispatch(req); p.code == stock.NoLeader || p.code == nodeNotFound {
+		return decoded, nil
+	}
+	return nil, p
 }
 
-// beyond are the reasons that no schema can state: that a member stands twice, how a number or a text is written, which of two times is first, and
-// that a time lies after 1970 and before the year 10000.
-func beyond(p *problem) bool {
-	if p.code == duplicateField {
-		return true
-	}
-	if p.detail == nil {
-		return false
-	}
-	switch p.detail.Reason {
-	case "must be a plain integer", "must be after opens_at", "is not valid UTF-8":
-		return true
-	}
-	return strings.Contains(p.detail.Reason, "after 1970")
-}
-
-// disagree says where decoder and document differ about a body.
-func disagree(j *judge, name, body string) string {
-	p := decoders[name]([]byte(body))
-	err := j.validJSON("#/components/schemas/"+name, body)
+// compareDecoder returns an error if the decoder and the document disagree about body.
+func (s *fixture) compareDecoder(c *contract, name, body string) error {
+	_, p := s.decodeBody(name, []byte(body))
+	err := c.validate(c.ops[name].body().Schema.Value, body)
 	switch {
 	case p == nil && err != nil:
-		return "the decoder takes what the document refuses: " + err.Error()
-	case p != nil && err == nil && !beyond(p):
-		return "the document allows what the decoder refuses with " + rowOf(p.code).name
+		return fmt.Errorf("%s %.200s: only the document rejects it: %w", name, body, err)
+	case p != nil && err == nil && !beyondSchema.MatchString(p.details().Reason):
+		return fmt.Errorf("%s %.200s: only the decoder rejects it: %s", name, body, problemText(p))
 	}
-	return ""
+	return nil
 }
 
-// Decoder and document agree about bodies: the right ones, and each kind of wrong one.
-func TestBodiesAgree(t *testing.T) {
-	j := judgeOf(t, newShop(t).server.admin)
-	for name := range decoders {
-		if bodyNamed(name) == nil {
-			t.Errorf("%s is no body", name)
-		}
+// beyondSchema matches the rules that JSON Schema cannot express.
+var beyondSchema = regexp.MustCompile("plain integer|after opens_at|after 1970")
+
+func operationsWithBody(t *testing.T) []operation {
+	return slices.DeleteFunc(servedOperations(t), func(op operation) bool { return op.body() == nil })
+}
+
+// Every field is tried with each of its edge values.
+func TestDecodersMatchSchemas(t *testing.T) {
+	s := newFixture(t)
+	const item = `{"key":"a","sku":"s","user":"u"}`
+	special := map[string][]string{
+		"placeBatch": {`{"orders":[` + strings.Repeat(item+",", DefaultMaxBatchItems) + item + `]}`},
+		"updateSku":  {`{"stock":5}`, `{"mode":"hold"}`, `{"sku":"x"}`},
 	}
-	for _, sh := range shapes {
-		right := rightBodies[sh.name]
-		if sh == batchItemShape {
-			right = `{"key":"b","sku":"shoe","user":"bob"}`
+	for _, op := range operationsWithBody(t) {
+		if _, p := s.decodeBody(op.name(), []byte(op.validBody())); p != nil {
+			t.Errorf("%s: %s", op.name(), problemText(p))
 		}
-		for _, body := range []string{right, `{}`, `[]`, `null`, `7`, `"x"`, `{"nonesuch":1}`, strings.Replace(right, "{", `{"SKU":"x",`, 1)} {
-			if text := disagree(j, sh.name, strings.Replace(body, ",}", "}", 1)); text != "" {
-				t.Errorf("%s %s: %s", sh.name, body, text)
+		for _, body := range append(variants(op.body().Schema.Value, op.validBody()), special[op.OperationID]...) {
+			if err := s.compareDecoder(spec(), op.name(), body); err != nil {
+				t.Error(err)
 			}
 		}
-		if p := decoders[sh.name]([]byte(right)); p != nil {
-			t.Errorf("%s %s: %v", sh.name, right, rowOf(p.code).name)
-		}
-	}
-	for _, row := range [][2]string{
-		{"PlaceBatch", `{"orders":[]}`}, {"PlaceBatch", `{"orders":{}}`}, {"PlaceBatch", `{"orders":[7]}`},
-		{"PlaceBatch", `{"orders":[{"key":"a","sku":"s","user":"u"},{"key":"a b","sku":"s","user":"u"}]}`},
-		{"PlaceBatch", `{"orders":[` + strings.Repeat(`{"key":"a","sku":"s","user":"u"},`, 8192) + `{"key":"a","sku":"s","user":"u"}]}`},
-		{"UpdateSku", `{"stock":5}`}, {"UpdateSku", `{"mode":"hold"}`}, {"UpdateSku", `{"sku":"x"}`},
-		{"CreateSku", `{"stock":1,"opens_at":"2026-01-02T00:00:00Z","closes_at":"2026-01-01T00:00:00Z"}`},
-	} {
-		if text := disagree(j, row[0], row[1]); text != "" {
-			t.Errorf("%s %.200s: %s", row[0], row[1], text)
-		}
 	}
 }
 
-// A document that says something else about a member is found: each of its limits moved by one.
-func TestBodiesDisagree(t *testing.T) {
-	for name, row := range map[string]struct{ shape, from, to, body string }{
-		"a longer text":  {"ConfirmOrder", `"x-max-bytes":128`, `"x-max-bytes":129`, `{"payment_id":"` + strings.Repeat("ä", 64) + `x"}`},
-		"a shorter text": {"CancelOrder", `"x-max-bytes":256`, `"x-max-bytes":255`, `{"reason":"` + long(256) + `"}`},
-		"a larger sum":   {"CreateSku", `"maximum":9007199254740991`, `"maximum":9007199254740992`, `{"stock":9007199254740992}`},
-		"another mode":   {"CreateSku", `"on_payment"`, `"on_credit"`, `{"stock":1,"mode":"on_payment"}`},
-		"not required":   {"AdjustSku", `"required":["delta","reason"]`, `"required":["delta"]`, `{"delta":1}`},
-		"another name":   {"ReturnOrder", `"restock"`, `"put_back"`, `{"restock":true}`},
-		"open":           {"Nothing", `"additionalProperties":false`, `"additionalProperties":true`, `{"x":1}`},
-	} {
-		s := newShop(t)
-		text := strings.ReplaceAll(string(s.server.admin.contract().json), row.from, row.to)
-		if right := judgeOf(t, s.server.admin); disagree(right, row.shape, row.body) != "" {
-			t.Errorf("%s: they disagree already", name)
-		}
-		if disagree(newJudge(t, []byte(text)), row.shape, row.body) == "" {
-			t.Errorf("%s: not found", name)
-		}
-	}
-}
-
-// Decoder and document agree about whatever one can think of.
-func TestBodiesAgreeAtRandom(t *testing.T) {
-	j := judgeOf(t, newShop(t).server.admin)
-	accepted, refused := 0, 0
+func TestDecodersMatchSchemasForRandomBodies(t *testing.T) {
+	s, ops := newFixture(t), operationsWithBody(t)
 	rapid.Check(t, func(t *rapid.T) {
-		sh := shapes[rapid.IntRange(0, len(shapes)-1).Draw(t, "shape")]
-		body := drawBody(t, sh)
-		if text := disagree(j, sh.name, body); text != "" {
-			t.Fatalf("%s %s: %s", sh.name, body, text)
+		op := ops[rapid.IntRange(0, len(ops)-1).Draw(t, "operation")]
+		body, fields := op.validBody(), op.body().Schema.Value.Properties
+		for _, name := range slices.Sorted(maps.Keys(fields)) {
+			if rapid.Bool().Draw(t, "change") {
+				body = withField(body, name, rapid.SampledFrom(edgeValues(fields[name].Value)).Draw(t, name))
+			}
 		}
-		if decoders[sh.name]([]byte(body)) == nil {
-			accepted++
-		} else {
-			refused++
+		if err := s.compareDecoder(spec(), op.name(), body); err != nil {
+			t.Fatal(err)
 		}
 	})
-	if accepted < 10 || refused < 10 {
-		t.Errorf("%d bodies were accepted and %d refused", accepted, refused)
-	}
 }
 
-func drawBody(t *rapid.T, sh *shape) string {
-	var members []string
-	for i := range sh.members {
-		m := &sh.members[i]
-		if m.fixed || !m.required && rapid.Bool().Draw(t, "absent") || m.required && rapid.IntRange(0, 19).Draw(t, "forgotten") == 0 {
-			continue
+func TestWrongSchemaIsDetected(t *testing.T) {
+	s := newFixture(t)
+	for _, c := range []struct{ route, from, to string }{
+		{"POST /v1/orders/{id}/confirm", "x-max-bytes: 128", "x-max-bytes: 129"},
+		{"POST /v1/orders/{id}/cancel", "x-max-bytes: 256", "x-max-bytes: 255"},
+		{"POST /v1/orders/{id}/return", "restock", "put_back"},
+		{"PUT /v1/skus/{sku}", "9007199254740991", "9007199254740992"},
+		{"PUT /v1/skus/{sku}", "on_payment", "on_credit"},
+		{"POST /v1/skus/{sku}/adjustments", "[delta, reason]", "[delta]"},
+		{"POST /v1/backup", "additionalProperties: false", "additionalProperties: true"},
+	} {
+		wrong := loadContract(bytes.ReplaceAll(openAPISource, []byte(c.from), []byte(c.to)))
+		op := wrong.ops[c.route]
+		differs := func(body string) bool { return s.compareDecoder(wrong, c.route, body) != nil }
+		if !slices.ContainsFunc(variants(op.body().Schema.Value, op.validBody()), differs) {
+			t.Errorf("%s: %q was not detected", c.route, c.to)
 		}
-		members = append(members, strconv.Quote(m.name)+":"+drawValue(t, m))
 	}
-	if rapid.IntRange(0, 19).Draw(t, "unknown") == 0 {
-		members = append(members, `"nonesuch":1`)
-	}
-	return "{" + strings.Join(rapid.Permutation(members).Draw(t, "order"), ",") + "}"
 }
 
-func drawValue(t *rapid.T, m *member) string {
-	if rapid.IntRange(0, 9).Draw(t, "kind") == 0 {
-		return rapid.SampledFrom([]string{"null", `"x"`, "7", "true", "[]", "{}", "1.5", "1.0", "1e2", "-0"}).Draw(t, "value")
-	}
-	switch m.kind {
-	case anInteger:
-		return rapid.OneOf(rapid.Just("1"), rapid.Map(rapid.Int64(), func(n int64) string { return strconv.FormatInt(n, 10) }),
-			rapid.SampledFrom([]string{"0", "-1", near(m.low, -1), near(m.low, 0), near(m.high, 0), near(m.high, 1)})).Draw(t, "integer")
-	case aBoolean:
-		return rapid.SampledFrom([]string{"true", "false"}).Draw(t, "boolean")
-	case aMode:
-		return rapid.SampledFrom([]string{`"hold"`, `"on_order"`, `"on_payment"`, `"Hold"`, `""`}).Draw(t, "mode")
-	case aMoment:
-		return quoted(rapid.SampledFrom([]string{"2026-11-11T12:00:00Z", "2026-11-11T12:00:00.5+08:00", "2026-11-12T00:00:00.123Z", "2026-11-11t12:00:00Z",
-			"2026-11-11T12:00:00.1234Z", "2026-02-30T12:00:00Z", "1969-01-01T00:00:00Z", "2026-11-11 12:00:00Z", "2026-11-11T12:00:00", "", "now",
-			"2026-11-11T24:00:00Z", "2026-11-11T12:00:00+24:00", "2026-11-11T12:00:00-10:60", "2026-11-11T12:00:00,5Z",
-			"2026-11-11T12:00:00,1234Z"}).Draw(t, "moment"))
-	case aList:
-		n := rapid.IntRange(0, 3).Draw(t, "items")
-		items := make([]string, n)
-		for i := range items {
-			items[i] = drawBody(t, batchItemShape)
+// variants returns bodies that differ from a valid body in at most one field, and non-objects.
+func variants(schema *openapi3.Schema, valid string) []string {
+	bodies := []string{valid, `{}`, `[]`, `null`, `7`, `"x"`, withField(valid, "SKU", `"x"`)}
+	for _, name := range slices.Sorted(maps.Keys(schema.Properties)) {
+		for _, value := range edgeValues(schema.Properties[name].Value) {
+			bodies = append(bodies, withField(valid, name, value))
 		}
-		return "[" + strings.Join(items, ",") + "]"
 	}
-	return quoted(drawText(t, m))
+	return bodies
 }
 
-// drawText draws a text that is right, or of a length near the bounds, in letters of one to four bytes and others that no text may have.
-func drawText(t *rapid.T, m *member) string {
-	if rapid.Bool().Draw(t, "plain") {
-		return rapid.StringMatching(`[a-z/%. ]{1,8}`).Draw(t, "text")
-	}
-	letter := rapid.SampledFrom([]string{"x", "é", "€", "😀", "\x00", "\x1f", "\x7f", "\u0085", "\u00a0", ".", " ", "~", "!"}).Draw(t, "letter")
-	n := rapid.SampledFrom([]int{0, 1, 2, int(m.high)/len(letter) - 1, int(m.high) / len(letter), int(m.high)/len(letter) + 1}).Draw(t, "letters")
-	return strings.Repeat(letter, n)
-}
-
-func quoted(s string) string {
-	b, err := json.Marshal(s)
-	if err != nil {
+// withField sets a field of a JSON object. An empty value removes the field.
+func withField(object, name, value string) string {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal([]byte(object), &fields); err != nil {
 		panic(err)
 	}
-	return string(b)
+	if fields[name] = json.RawMessage(value); value == "" {
+		delete(fields, name)
+	}
+	return string(appendValue(nil, fields))
 }
 
-// near is a number and a bit, beyond int64 too.
-func near(n, more int64) string {
-	return new(big.Int).Add(big.NewInt(n), big.NewInt(more)).String()
+// edgeValues returns values of every JSON type, and values on both sides of the schema's limits.
+func edgeValues(schema *openapi3.Schema) []string {
+	values := []string{"", "null", "true", "[]", "{}", "7", "0", "-0", "-1", "1.5", "1.0", "1e2", `""`, `"x"`, `".."`, `"Hold"`}
+	for _, value := range schema.Enum {
+		values = append(values, quoted(value.(string)))
+	}
+	for _, limit := range []*float64{schema.Min, schema.Max} {
+		for delta := int64(-1); limit != nil && delta <= 1; delta++ {
+			values = append(values, fmt.Sprint(int64(*limit)+delta))
+		}
+	}
+	if schema.MaxLength != nil {
+		for _, c := range []string{"x", "é", "€", "😀", "\x00", "\x1f", "\x7f", "\u0085", "\u00a0", ".", " ", "~", "!"} {
+			longest := c + long(int(*schema.MaxLength)-len(c))
+			values = append(values, quoted(c), quoted(longest), quoted(longest+"x"))
+		}
+	}
+	if schema.Format == "date-time" {
+		for _, rest := range []string{
+			"T12:00:00Z", "T12:00:00.5+08:00", "T00:00:00.123Z", "t12:00:00Z", "T12:00:00.1234Z", " 12:00:00Z",
+			"T12:00:00", "T24:00:00Z", "T12:00:00+24:00", "T12:00:00-10:60", "T12:00:00,5Z",
+		} {
+			values = append(values, quoted("2026-11-11"+rest))
+		}
+	}
+	if schema.Items != nil {
+		for _, item := range variants(schema.Items.Value, validBodies["BatchItem"]) {
+			values = append(values, "["+item+"]")
+		}
+	}
+	return values
 }

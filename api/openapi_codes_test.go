@@ -8,51 +8,50 @@ import (
 	"net/http/httptest"
 	"os"
 	"runtime/pprof"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
 	"holdfast/internal/racetest"
 	"holdfast/stock"
 )
 
-// attempt is a request that is about to be made: right as it stands, and then made wrong.
+// attempt is a valid request that a provoker modifies to cause a specific problem.
 type attempt struct {
-	s      *shop
-	v      served
+	s      *fixture
+	op     operation
 	path   string
 	body   string
 	header http.Header
-	// change is the last thing that is done to the request.
+	// change modifies the request just before it is sent.
 	change func(*http.Request)
-	// write stands between the answer and its recorder.
+	// write wraps the response recorder.
 	write func(http.ResponseWriter) http.ResponseWriter
 }
 
-// rightBodies are bodies that calls accept.
-var rightBodies = map[string]string{
+var validBodies = map[string]string{
 	"PlaceOrder": `{"sku":"shoe","user":"bob"}`, "PlaceBatch": `{"orders":[{"key":"b","sku":"shoe","user":"bob"}]}`, "ConfirmOrder": `{"payment_id":"p"}`,
-	"CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`, "Nothing": `{}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
+	"CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
+	"BatchItem": `{"key":"b","sku":"shoe","user":"bob"}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
 	"AdjustSku": `{"delta":1,"reason":"r"}`, "AddNode": `{"id":"n4","peer":"a:1"}`, "TransferShard": `{"to":"n2"}`, "RebuildReplica": `{"node":"n2"}`,
 	"UpdateSettings": `{"max_nodes":9}`,
 }
 
-// newAttempt builds a right request for a call, on a shop with a SKU and an order.
-func newAttempt(t *testing.T, v served) *attempt {
+// newAttempt returns a valid request for a new fixture with one SKU and one order.
+func newAttempt(t *testing.T, op operation) *attempt {
 	t.Helper()
-	a := &attempt{s: newShop(t), v: v, header: http.Header{}}
+	a := &attempt{s: newFixture(t), op: op, header: http.Header{}}
 	a.s.sku("shoe", `{"stock":9,"max_qty":5,"limit_per_user":5,"hold_ttl_ms":1000}`)
 	a.order("shoe", "first")
-	if v.call.id == "abortChange" {
+	if op.OperationID == "abortChange" {
 		a.s.want(a.s.admin("POST /v1/cluster/balance", ""), 202, "")
 	}
-	if v.call.body != nil {
-		a.body = rightBodies[v.call.body.name]
+	if op.body() != nil {
+		a.body = op.validBody()
 		a.header.Set("Content-Type", "application/json")
 	}
-	if v.call.keyed {
+	if op.needsKey() {
 		a.header.Set("Idempotency-Key", "new")
 	}
 	return a
@@ -62,21 +61,20 @@ func newAttempt(t *testing.T, v served) *attempt {
 func (a *attempt) order(sku, key string) string {
 	id := a.s.place(key, `{"sku":"`+sku+`","user":"ann"}`)
 	a.path = strings.NewReplacer("{id}", id, "{sku}", sku, "{key}", key, "{profile}", "cmdline", "{node}", "n3", "{shard}", "1", "{change}", "c1").
-		Replace(a.v.route.path())
+		Replace(a.op.path)
 	return id
 }
 
 func (a *attempt) router() *router {
-	if a.v.admin {
+	if a.op.admin {
 		return a.s.server.admin
 	}
 	return a.s.server.public
 }
 
-// make makes the request.
-func (a *attempt) make(t *testing.T) answer {
+func (a *attempt) send(t *testing.T) response {
 	t.Helper()
-	r := httptest.NewRequest(a.v.route.method, a.path, strings.NewReader(a.body))
+	r := httptest.NewRequest(a.op.method, a.path, strings.NewReader(a.body))
 	r.Header = a.header
 	if a.change != nil {
 		a.change(r)
@@ -87,62 +85,66 @@ func (a *attempt) make(t *testing.T) answer {
 		w = a.write(w)
 	}
 	a.router().ServeHTTP(w, r)
-	return answer{seen.Code, seen.Result().Header, seen.Body.String()}
+	return response{seen.Code, seen.Result().Header, seen.Body.String()}
 }
 
-// profiles asks for another profile, when the attempt is for one.
-func (a *attempt) profiles(name string) bool {
-	if a.v.call.id != "getProfile" {
+// useProfile selects a profile if the operation is getProfile.
+func (a *attempt) useProfile(name string) bool {
+	if a.op.OperationID != "getProfile" {
 		return false
 	}
 	a.path = "/debug/pprof/" + name
 	return true
 }
 
-// inject makes the core answer with a code, and the cluster too.
+// inject makes the Core and the Cluster fail with code.
 func (a *attempt) inject(code stock.Code) {
-	a.s.core.Before = answering(stock.Outcome{Code: code})
-	a.s.cluster.Refuse = topology.Refusal{Code: topology.Code(rowOf(code).name)}
+	a.s.core.Before = fixedOutcome(stock.Outcome{Code: code})
+	for c := meta.OK; c <= meta.Internal; c++ {
+		if c.String() == problemTypeOf(code).name {
+			a.s.cluster.Refuse = meta.Refusal{Code: c}
+		}
+	}
 }
 
-// faulty fails at the second look at its header, where a route begins to answer; a fault of ours could be there.
-type faulty struct {
+// panickingWriter panics at the second call of Header, which occurs inside the handler.
+type panickingWriter struct {
 	http.ResponseWriter
 	looks int
 }
 
-func (f *faulty) Header() http.Header {
+func (f *panickingWriter) Header() http.Header {
 	if f.looks++; f.looks == 2 {
 		panic("a bug")
 	}
 	return f.ResponseWriter.Header()
 }
 
-type slow struct{}
+type timedOutBody struct{}
 
-func (slow) Read([]byte) (int, error) { return 0, os.ErrDeadlineExceeded }
+func (timedOutBody) Read([]byte) (int, error) { return 0, os.ErrDeadlineExceeded }
 
-// provokers make an attempt earn a code, whatever the call.
+// provokers cause each problem code, for any operation that documents the code.
 var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	stock.InvalidValue: func(_ *testing.T, a *attempt) { a.header.Set("Request-Timeout-Ms", "0") },
 	stock.Internal: func(_ *testing.T, a *attempt) {
-		a.write = func(w http.ResponseWriter) http.ResponseWriter { return &faulty{ResponseWriter: w} }
+		a.write = func(w http.ResponseWriter) http.ResponseWriter { return &panickingWriter{ResponseWriter: w} }
 	},
 	unauthenticated: func(t *testing.T, a *attempt) { withKeys(t, entryOf("shop", "admin", "one"))(&a.s.server.cfg) },
 	forbidden: func(t *testing.T, a *attempt) {
-		if a.v.admin {
+		if a.op.admin {
 			withKeys(t, entryOf("shop", "order", "one"))(&a.s.server.cfg)
 			a.header.Set("Authorization", "Bearer one")
 			return
 		}
-		if a.v.route.method == http.MethodGet {
+		if a.op.method == http.MethodGet {
 			a.s.server.public.loopback.Store(true)
 			a.change = func(r *http.Request) { r.Host = "shop.example" }
 		}
 		a.header.Set("Origin", "http://shop.example")
 	},
 	badPath: func(_ *testing.T, a *attempt) {
-		a.path = a.v.route.path()
+		a.path = a.op.path
 		a.path = a.path[:strings.Index(a.path, "{")] + ".." + a.path[strings.Index(a.path, "}")+1:]
 	},
 	malformedJSON:  func(_ *testing.T, a *attempt) { a.body = "{" },
@@ -150,45 +152,45 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	duplicateField: func(_ *testing.T, a *attempt) { a.body = a.body[:len(a.body)-1] + "," + a.body[1:] },
 	missingField:   func(_ *testing.T, a *attempt) { a.body = "{}" },
 	bodyTimeout: func(_ *testing.T, a *attempt) {
-		a.change = func(r *http.Request) { r.Body = io.NopCloser(slow{}) }
+		a.change = func(r *http.Request) { r.Body = io.NopCloser(timedOutBody{}) }
 	},
 	bodyTooLarge: func(_ *testing.T, a *attempt) {
 		a.change = func(r *http.Request) { r.ContentLength = DefaultMaxBatchBytes + 1 }
 	},
 	unsupportedMediaType: func(_ *testing.T, a *attempt) { a.header.Set("Content-Type", "text/plain") },
 	keyMissing:           func(_ *testing.T, a *attempt) { a.header.Del("Idempotency-Key") },
-	codeOfKey: func(_ *testing.T, a *attempt) {
+	keyInvalid: func(_ *testing.T, a *attempt) {
 		a.header.Set("Idempotency-Key", "a b")
 		a.path = strings.Replace(a.path, "/outcomes/first", "/outcomes/a%20b", 1)
 	},
 	stock.Draining: func(_ *testing.T, a *attempt) {
-		a.profiles("goroutine?seconds=60")
+		a.useProfile("goroutine?seconds=60")
 		a.s.server.Drain()
 		a.inject(stock.Draining)
 	},
 	stock.Overloaded: func(t *testing.T, a *attempt) {
 		a.inject(stock.Overloaded)
-		if a.profiles("profile") {
+		if a.useProfile("profile") {
 			if err := pprof.StartCPUProfile(io.Discard); err != nil {
 				t.Fatal(err)
 			}
 			t.Cleanup(pprof.StopCPUProfile)
 		}
-		if !a.v.call.asks {
+		if !a.op.callsCoreDo() {
 			a.s.server.bodyMemory.Store(DefaultMaxBodyMemoryBytes)
 		}
 	},
 	stock.NoLeader: func(_ *testing.T, a *attempt) {
 		a.inject(stock.NoLeader)
 		a.s.health.checks = []Check{{Name: "shard 1"}}
-		if !a.v.call.asks {
-			a.s.server.cfg.Core = listless{leaderless{a.s.core}, stock.ErrNotExecuted}
+		if !a.op.callsCoreDo() {
+			a.s.server.cfg.Core = unlistableCore{leaderlessCore{a.s.core}, stock.ErrNotExecuted}
 		}
 	},
 	stock.DeadlineExceeded: func(_ *testing.T, a *attempt) {
-		a.profiles("goroutine?seconds=60")
+		a.useProfile("goroutine?seconds=60")
 		a.inject(stock.DeadlineExceeded)
-		if !a.v.call.asks {
+		if !a.op.callsCoreDo() {
 			ctx, cancel := context.WithCancel(context.Background())
 			cancel()
 			a.change = func(r *http.Request) { *r = *r.WithContext(ctx) }
@@ -200,14 +202,14 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.path = strings.Replace(a.path, "/shoe", "/cup", 1)
 		a.body = strings.Replace(a.body, "shoe", "cup", 1)
 	},
-	stock.OrderNotFound:  func(_ *testing.T, a *attempt) { a.path = strings.Replace(a.v.route.path(), "{id}", "no-id", 1) },
+	stock.OrderNotFound:  func(_ *testing.T, a *attempt) { a.path = strings.Replace(a.op.path, "{id}", "no-id", 1) },
 	stock.OutcomeNotSeen: func(_ *testing.T, a *attempt) { a.path = strings.Replace(a.path, "first", "second", 1) },
 	stock.Frozen:         func(t *testing.T, a *attempt) { freezeFor(t, a) },
 	stock.IdempotencyKeyReused: func(t *testing.T, a *attempt) {
-		if a.v.call.id == "returnOrder" {
+		if a.op.OperationID == "returnOrder" {
 			a.confirm("p")
 		}
-		if first := a.make(t); first.status >= 300 {
+		if first := a.send(t); first.status >= 300 {
 			t.Fatalf("%d %s", first.status, first.body)
 		}
 		a.body = strings.NewReplacer("bob", "eve", `"qty":1`, `"qty":2`, `"delta":1`, `"delta":2`).Replace(a.body)
@@ -225,20 +227,20 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.body = `{"sku":"shoe","user":"bob","qty":6}`
 	},
 	stock.LimitExceeded: func(_ *testing.T, a *attempt) { a.body = `{"sku":"shoe","user":"ann","qty":5}` },
-	stock.SoldOut:       func(_ *testing.T, a *attempt) { a.scarce(0, 0) },
+	stock.SoldOut:       func(_ *testing.T, a *attempt) { a.limitStock(0, 0) },
 	stock.SoldOutPending: func(_ *testing.T, a *attempt) {
-		a.scarce(0, 1)
+		a.limitStock(0, 1)
 	},
-	stock.InsufficientStock: func(_ *testing.T, a *attempt) { a.scarce(1, 0) },
+	stock.InsufficientStock: func(_ *testing.T, a *attempt) { a.limitStock(1, 0) },
 	stock.OrderExpired:      func(_ *testing.T, a *attempt) { a.s.clock.advance(time.Minute) },
 	stock.InvalidState: func(_ *testing.T, a *attempt) {
-		switch a.v.call.id {
+		switch a.op.OperationID {
 		case "cancelOrder":
 			a.confirm("p")
 		case "confirmOrder":
 			a.s.public("POST "+strings.Replace(a.path, "/confirm", "/cancel", 1), "")
 		}
-		a.s.cluster.Refuse = topology.Refusal{Code: topology.LastVoter, Text: "that is the last voter of shard 1", WayOut: "add a node"}
+		a.s.cluster.Refuse = meta.Refusal{Code: meta.LastVoter, Text: "that is the last voter of shard 1", Hint: "add a node"}
 	},
 	stock.DuplicatePayment: func(_ *testing.T, a *attempt) { a.confirm("another") },
 	stock.SKUExists:        func(*testing.T, *attempt) {},
@@ -251,13 +253,12 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	routeNotFound:  func(_ *testing.T, a *attempt) { a.path = "/debug/pprof/nonesuch" },
 }
 
-// listless is a core that cannot list.
-type listless struct {
+type unlistableCore struct {
 	Core
 	err error
 }
 
-func (l listless) SKUs(ctx context.Context, _ string, _ int) ([]stock.SKU, bool, error) {
+func (l unlistableCore) SKUs(ctx context.Context, _ string, _ int) ([]stock.SKU, bool, error) {
 	return nil, false, errors.Join(l.err, ctx.Err())
 }
 
@@ -267,9 +268,9 @@ func (a *attempt) confirm(payment string) {
 	a.s.want(a.s.public("POST "+order+"/confirm", `{"payment_id":"`+payment+`"}`), 200, "")
 }
 
-// scarce leaves so many units available and held, and points the attempt at an order of more than those.
-func (a *attempt) scarce(available, held int) {
-	switch a.v.call.id {
+// limitStock makes the attempt need more units than are available.
+func (a *attempt) limitStock(available, held int) {
+	switch a.op.OperationID {
 	case "adjustSku":
 		a.body = `{"delta":-9,"reason":"r"}`
 		return
@@ -277,10 +278,10 @@ func (a *attempt) scarce(available, held int) {
 		a.s.sku("rare", `{"stock":`+string(rune('0'+available+held))+`,"max_qty":2}`)
 		a.body = `{"sku":"rare","user":"bob","qty":2}`
 	default:
-		// An open order takes nothing, so the stock can go before its payment.
+		// An open order holds no stock, so the stock can run out before payment.
 		a.s.sku("rare", `{"stock":2,"max_qty":2,"mode":"on_payment"}`)
 		id := a.s.place("rare", `{"sku":"rare","user":"bob","qty":2}`)
-		a.path = strings.Replace(a.v.route.path(), "{id}", id, 1)
+		a.path = strings.Replace(a.op.path, "{id}", id, 1)
 		a.s.want(a.s.admin("POST /v1/skus/rare/adjustments", `{"delta":-`+string(rune('0'+2-available))+`,"reason":"r"}`, "Idempotency-Key: a"), 200, "")
 	}
 	if held > 0 {
@@ -288,10 +289,10 @@ func (a *attempt) scarce(available, held int) {
 	}
 }
 
-// freezeFor freezes what the call needs. Where only a broken SKU refuses, which no call can make, the core's word is only passed on.
+// freezeFor freezes the SKU. Some operations fail only on a broken SKU, so their code is injected.
 func freezeFor(t *testing.T, a *attempt) {
 	t.Helper()
-	switch a.v.call.id {
+	switch a.op.OperationID {
 	case "placeOrder":
 	case "confirmOrder":
 		a.s.sku("later", `{"stock":2,"mode":"on_payment"}`)
@@ -304,85 +305,48 @@ func freezeFor(t *testing.T, a *attempt) {
 	a.s.want(a.s.admin("POST /v1/skus/shoe/freeze", ""), 200, "")
 }
 
-// allServed are the calls of both listeners, each under the rules of its own.
-func allServed(t *testing.T) []served {
-	t.Helper()
-	s := newShop(t)
-	public, err := servedBy(s.server.public, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	admin, err := servedBy(s.server.admin, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return slices.Concat(public, admin)
-}
-
-// Every code that the document has for a call is earned by a request, and comes as the document says. That no other code leaves is held by every test
-// of this package (hold).
+// Every documented code can be provoked. checkContract ensures that no other code is returned.
 func TestEveryDocumentedCode(t *testing.T) {
-	racetest.Skip(t, "one call after the other, each of which other tests make, too")
-	earned, ran, all := map[string]bool{}, 0, 0
-	for _, v := range allServed(t) {
-		for _, code := range refusedWith(v) {
-			all++
-			name := rowOf(code).name
-			listener := publicName
-			if v.admin {
-				listener = adminName
-			}
-			t.Run(listener+" "+v.route.name()+"/"+name, func(t *testing.T) {
-				ran++
-				provoke := provokers[code]
-				if provoke == nil {
-					t.Fatal("nobody knows how to earn it")
+	racetest.Skip(t, "sequential requests")
+	documented := map[stock.Code]bool{methodNotAllowed: true}
+	for _, op := range servedOperations(t) {
+		for _, code := range op.codes() {
+			documented[code] = true
+			kind := problemTypeOf(code)
+			t.Run(op.label()+"/"+kind.name, func(t *testing.T) {
+				a := newAttempt(t, op)
+				provokers[code](t, a)
+				got := a.send(t)
+				a.s.want(got, kind.status, kind.name)
+				if err := spec().checkResponse(op.name(), got); err != nil {
+					t.Error(err)
 				}
-				a := newAttempt(t, v)
-				j := judgeOf(t, a.router())
-				provoke(t, a)
-				got := a.make(t)
-				if m := got.json(t); m["code"] != name || got.status != rowOf(code).status {
-					t.Fatalf("%d %s", got.status, got.body)
-				}
-				for _, found := range j.wrong(v.route.name(), false, got) {
-					t.Error(found)
-				}
-				earned[name] = true
 			})
 		}
 	}
-	if ran < all {
-		return // somebody asked for a part
-	}
-	for code := range problems {
-		row := &problems[code]
-		if row.status != 0 && !earned[row.name] && stock.Code(code) != methodNotAllowed {
-			t.Errorf("no call is refused with %s", row.name)
+	for code := range numCodes {
+		if !documented[knownCode(code)] {
+			t.Errorf("no operation documents %s", problemTypeOf(code).name)
 		}
-	}
-	if all < 300 {
-		t.Errorf("only %d codes are documented", all)
 	}
 }
 
-// An attempt that nobody made wrong succeeds, also with a chunked body: what is earned above is
-// earned by what was made wrong.
-func TestAttemptsAreRight(t *testing.T) {
-	for _, v := range allServed(t) {
+// This shows that the provokers, and not the attempts themselves, cause the problems.
+func TestUnmodifiedAttemptsSucceed(t *testing.T) {
+	for _, op := range servedOperations(t) {
 		for _, length := range []string{"with its length", "in chunks"} {
-			a := newAttempt(t, v)
-			switch v.call.id {
+			a := newAttempt(t, op)
+			switch op.OperationID {
 			case "returnOrder":
 				a.confirm("p")
 			case "createSku":
 				a.path = "/v1/skus/cup"
 			}
-			if length == "in chunks" && v.call.body != nil {
+			if length == "in chunks" && op.body() != nil {
 				a.change = func(r *http.Request) { r.ContentLength = -1 }
 			}
-			if got := a.make(t); got.status >= 300 {
-				t.Errorf("%s, a body %s: %d %s", v.route.name(), length, got.status, got.body)
+			if got := a.send(t); got.status >= 300 {
+				t.Errorf("%s, a body %s: %d %s", op.name(), length, got.status, got.body)
 			}
 		}
 	}

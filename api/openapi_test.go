@@ -1,124 +1,74 @@
 package api
 
 import (
+	"cmp"
 	"compress/gzip"
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
+	"maps"
+	"net/http/httptest"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
-	"github.com/santhosh-tekuri/jsonschema/v6"
+	"github.com/getkin/kin-openapi/openapi3"
 
-	"holdfast/api/topology"
-	"holdfast/stock"
+	"holdfast/cluster/meta"
 )
 
-// operations lists the calls of a document as "METHOD /path", with their operation and where each goes.
-func operations(t *testing.T, j *judge) (ops map[string]map[string]any, elsewhere map[string]bool) {
-	t.Helper()
-	ops, elsewhere = map[string]map[string]any{}, map[string]bool{}
-	for path, item := range lookUp(j.doc, "#/paths") {
-		item := item.(map[string]any)
-		for _, method := range []string{"get", "put", "post", "patch", "delete", "head", "options", "trace"} {
-			if op, ok := item[method].(map[string]any); ok {
-				call := strings.ToUpper(method) + " " + path
-				ops[call], elsewhere[call] = op, item["servers"] != nil
-			}
-		}
-	}
-	return ops, elsewhere
-}
-
-// Each route that a listener serves is in its document and none besides; those for everybody need no key there, all others need one where there
-// are keys.
 func TestEveryRouteIsDocumented(t *testing.T) {
-	for _, keys := range []bool{false, true} {
-		s := newShop(t)
-		if keys {
-			s = newShop(t, withKeys(t, entryOf("shop", "admin", "one")))
-		}
-		names := func(rt *router) map[string]*route {
-			all := map[string]*route{}
-			for _, routes := range rt.bySegments {
-				for _, r := range routes {
-					if !calls[r.name()].page {
-						all[r.name()] = r
-					}
-				}
-			}
-			return all
-		}
-		public, admin := names(s.server.public), names(s.server.admin)
+	for security, s := range map[string]*fixture{
+		"[map[] map[apiKey:[]]]": newFixture(t),
+		"[map[apiKey:[]]]":       newFixture(t, withKeys(t, entryOf("shop", "admin", "one"))),
+	} {
 		for _, rt := range []*router{s.server.public, s.server.admin} {
-			j := judgeOf(t, rt)
-			ops, elsewhere := operations(t, j)
-			served := names(rt)
-			if got := fmt.Sprint(j.doc["security"]); got != fmt.Sprintf("[%smap[apiKey:[]]]", map[bool]string{false: "map[] "}[keys]) {
-				t.Errorf("security %s", got)
+			doc := loadContract(rt.openAPI().json)
+			if got := fmt.Sprint(doc.Security); got != security {
+				t.Errorf("security is %s, want %s", got, security)
 			}
-			for call, op := range ops {
-				r := served[call]
-				if rt.admin && r == nil {
-					r = public[call]
-				}
-				if r == nil || elsewhere[call] != (served[call] == nil) {
-					t.Errorf("admin %v: %s is documented; elsewhere: %v", rt.admin, call, elsewhere[call])
-					continue
-				}
-				security, own := op["security"].([]any)
-				if own != r.open || len(security) != 0 {
-					t.Errorf("%s: security %v", call, op["security"])
-				}
+			routes := map[string]*route{}
+			for _, r := range slices.Concat(s.server.public.routes, rt.routes) {
+				routes[r.name] = r
 			}
-			for call := range served {
-				if ops[call] == nil {
-					t.Errorf("admin %v: %s is not documented", rt.admin, call)
-				}
+			delete(routes, pprofIndex)
+			if got, want := slices.Sorted(maps.Keys(doc.ops)), slices.Sorted(maps.Keys(routes)); !slices.Equal(got, want) {
+				t.Fatalf("documented: %q\nserved: %q", got, want)
 			}
-			if want := map[bool]int{false: len(public), true: len(public) + len(admin) - 4}[rt.admin]; len(ops) != want || want < 13 {
-				t.Errorf("%d calls, want %d", len(ops), want)
+			for name, op := range doc.ops {
+				if open := op.Security != nil && len(*op.Security) == 0; open != (routes[name].kind == probe) {
+					t.Errorf("%s: wrong security", name)
+				}
+				if local := len(doc.Paths.Value(op.path).Servers) == 0; local != slices.Contains(rt.routes, routes[name]) {
+					t.Errorf("%s: wrong servers", name)
+				}
 			}
 		}
-		for call, c := range calls {
-			if public[call] == nil && admin[call] == nil && !c.page {
-				t.Errorf("%s is described and not served", call)
-			}
-		}
-	}
-}
-
-// A route of which nothing is said does not start.
-func TestUndescribedRoute(t *testing.T) {
-	s := newShop(t)
-	rt := newRouter(s.server, false, []route{at(http.MethodGet, "/v2/orders", (*exchange).order)})
-	if _, err := servedBy(rt, nil); err == nil || !strings.Contains(err.Error(), "GET /v2/orders") {
-		t.Errorf("%v", err)
 	}
 }
 
 func TestContractIsServed(t *testing.T) {
-	s := newShop(t, withKeys(t, entryOf("shop", "order", "one"), entryOf("ops", "admin", "two")))
+	s := newFixture(t, withKeys(t, entryOf("shop", "order", "one"), entryOf("ops", "admin", "two")))
 	s.want(s.public("GET /openapi.json", ""), 401, "unauthenticated")
 	s.key = "one"
 	s.want(s.admin("GET /openapi.json", ""), 403, "forbidden")
 	public := s.public("GET /openapi.json", "")
 	s.key = "two"
 	admin := s.admin("GET /openapi.json", "")
-	for _, a := range []answer{public, admin} {
+	for _, a := range []response{public, admin} {
 		m := s.want(a, 200, "")
 		if m["openapi"] != "3.1.0" || m["info"].(map[string]any)["version"] != "1.2.3" || a.header.Get("Cache-Control") != "no-cache" {
 			t.Errorf("%.200s %v", a.body, a.header)
 		}
 		if strings.Contains(a.body, `"$ref":"http`) || strings.Contains(a.body, "//cdn") {
-			t.Error("the document needs another")
+			t.Error("the document has external references")
 		}
 	}
 	if public.body == admin.body || public.header.Get("Etag") == admin.header.Get("Etag") {
 		t.Error("the listeners have one document")
 	}
-	for _, hidden := range []string{"/v1/skus/{sku}/freeze", "/metrics", "CreateSku", `"skus"`} {
+	for _, hidden := range []string{"/v1/skus/{sku}/freeze", "/metrics", "CreateSku", `"skus"`, "/v1/cluster"} {
 		if strings.Contains(public.body, hidden) || !strings.Contains(admin.body, hidden) {
 			t.Errorf("%s: in the public document, or not in the admin's", hidden)
 		}
@@ -131,180 +81,25 @@ func TestContractIsServed(t *testing.T) {
 		t.Errorf("HEAD: %d %v", a.status, a.header)
 	}
 	s.server.Drain()
-	// It was not copied for an answer, so nobody may have written into it.
+	// The document must never become a pooled response buffer.
 	for range 20 {
 		s.want(s.public("GET /v1/skus/none/availability", ""), 404, "sku_not_found")
 		if again := s.admin("GET /openapi.json", ""); again.body != admin.body {
 			t.Fatal("the document changed")
 		}
 	}
-	other := newShop(t, withKeys(t, entryOf("ops", "admin", "two")))
+	other := newFixture(t, withKeys(t, entryOf("ops", "admin", "two")))
 	other.key = "two"
 	if a := other.admin("GET /openapi.json", ""); a.body != admin.body {
 		t.Error("another server of the build has another document")
 	}
 }
 
-// cover notes which members of which schemas a value has, and which it lacks.
-func (j *judge) cover(place string, value any, seen map[string]int) {
-	schema := lookUp(j.doc, place)
-	if ref, ok := schema["$ref"].(string); ok {
-		j.cover(ref, value, seen)
-		return
-	}
-	choices, _ := schema["oneOf"].([]any)
-	for _, choice := range choices {
-		if ref := choice.(map[string]any)["$ref"].(string); j.valid(ref, value) == nil {
-			j.cover(ref, value, seen)
-		}
-	}
-	if items, ok := value.([]any); ok && schema["items"] != nil {
-		for _, item := range items {
-			j.cover(place+"/items", item, seen)
-		}
-	}
-	object, ok := value.(map[string]any)
-	if !ok {
-		return
-	}
-	properties, _ := schema["properties"].(map[string]any)
-	for name := range properties {
-		there := "without"
-		if member, ok := object[name]; ok {
-			there = "with"
-			j.cover(place+"/properties/"+escaped(name), member, seen)
-		}
-		seen[place+" "+there+" "+name]++
-	}
-}
-
-// Every member that an answer is said to have is in some answer, and every one that is said to be optional is missing from some: the document promises
-// neither too much nor too little.
-func TestEveryMemberIsSeen(t *testing.T) {
-	s := newShop(t)
-	j := judgeOf(t, s.server.admin)
-	seen := map[string]int{}
-	note := func(call string, a answer) {
-		method, path, _ := strings.Cut(call, " ")
-		media, _, _ := strings.Cut(a.header.Get("Content-Type"), ";")
-		_, place := j.at("#/paths", path, strings.ToLower(method), "responses", fmt.Sprint(a.status))
-		value, err := jsonschema.UnmarshalJSON(strings.NewReader(a.body))
-		if err != nil {
-			t.Fatalf("%s: %v", call, err)
-		}
-		j.cover(place+"/content/"+escaped(media)+"/schema", value, seen)
-	}
-	for _, row := range story() {
-		method, template, _ := strings.Cut(row.call, " ")
-		sent, _ := j.at("#/paths", template, strings.ToLower(method), "requestBody", "content", "application/json")
-		do := s.public
-		if rt, _ := s.server.public.find(mustRequest(t, method, row.path), new([2]string)); rt == nil {
-			do = s.admin
-		}
-		a := do(method+" "+row.path, exampleIn(t, sent), row.headers...)
-		if strings.HasPrefix(a.header.Get("Content-Type"), "application/json") {
-			note(row.call, a)
-		}
-	}
-	s.sku("timed", `{"stock":1,"mode":"on_order","opens_at":"2020-01-01T00:00:00Z","closes_at":"2030-01-01T00:00:00Z"}`)
-	note("POST /v1/orders", s.public(placing, `{"sku":"timed","user":"ann"}`, "Idempotency-Key: t"))
-	note("GET /v1/skus/{sku}/availability", s.public("GET /v1/skus/timed/availability", ""))
-	note("POST /v1/orders:batch", s.public(batching, `{"orders":[{"key":"t","sku":"timed","user":"ann"}]}`))
-	note("GET /v1/skus/{sku}/outcomes/{key}", s.public("GET /v1/skus/sneaker/outcomes/cart-10", ""))
-	note("GET /v1/skus", s.admin("GET /v1/skus?limit=1", ""))
-	s.health.checks = []Check{{Name: "a", OK: true}, {Name: "b", Detail: "d", Advisory: true}}
-	note("GET /readyz", s.admin("GET /readyz?verbose", ""))
-	for i := range 60 {
-		s.health.checks = append(s.health.checks, Check{Name: fmt.Sprint("shard ", i)})
-		if i%59 == 0 {
-			note("GET /readyz", s.admin("GET /readyz?verbose", ""))
-		}
-	}
-	s.troubled()
-	note("GET /v1/cluster", s.admin("GET /v1/cluster", ""))
-	note("GET /v1/cluster", s.admin("GET /v1/cluster", ""))
-	note("GET /v1/cluster/shards", s.admin("GET /v1/cluster/shards", ""))
-	j.missed(t, seen)
-}
-
-// troubled gives the shop's cluster what only a cluster in trouble has: a change under way with a step that failed, a change that was completed, a
-// node that nobody heard of late, a replica that is down, a sink that is being filled.
-func (s *shop) troubled() {
-	s.cluster.Change(func(o *topology.Overview, shards []topology.Shard) {
-		o.Ended = append(o.Ended, topology.Change{ID: "c8", Kind: topology.KindBalance, State: topology.Completed, BeganAt: s.clock.moment(), EndedAt: s.clock.moment()})
-		o.Changes = []topology.Change{{ID: "c9", Kind: topology.KindRebuild, Node: "n3", Shard: 2, State: topology.Running, BeganAt: s.clock.moment(),
-			StepsTotal: 2, Steps: []topology.Step{{Step: "a", State: topology.StepOpen}, {Step: "b", State: topology.StepFailed, Reason: "no answer"}}}}
-		o.Nodes[2].State, o.Nodes[2].ClockOffsetMS = topology.Unreachable, nil
-		o.Nodes[2].MemoryUsedBytes, o.Nodes[2].MemoryLimitBytes = 0, 0
-		o.Nodes[1].Duplicate = "another process of the node runs"
-		shards[1].Replicas[2].Down, shards[1].Flush[2].Seeding = "its node does not answer", true
-	})
-}
-
-// missed says which members of the answers' schemas were not seen, or never missing although they may be.
-func (j *judge) missed(t *testing.T, seen map[string]int) {
-	t.Helper()
-	for name, schema := range lookUp(j.doc, "#/components/schemas") {
-		members, _ := schema.(map[string]any)["properties"].(map[string]any)
-		if strings.HasSuffix(name, "Problem") || bodyNamed(name) != nil {
-			continue
-		}
-		required, _ := json.Marshal(schema.(map[string]any)["required"])
-		for member := range members {
-			place := "#/components/schemas/" + name
-			if seen[place+" with "+member] == 0 {
-				t.Errorf("%s: no answer has %s", name, member)
-			}
-			if optional := !strings.Contains(string(required), `"`+member+`"`); optional && seen[place+" without "+member] == 0 {
-				t.Errorf("%s: %s is never missing", name, member)
-			}
-		}
-	}
-}
-
-// bodyNamed returns the body of a request by its name.
-func bodyNamed(name string) *shape {
-	for _, sh := range shapes {
-		if sh.name == name {
-			return sh
-		}
-	}
-	return nil
-}
-
-// A problem's members are those that members.go writes: all of them for a full detail, and no others.
-func TestProblemMembers(t *testing.T) {
-	for code := range problems {
-		row := &problems[code]
-		if row.status == 0 {
-			continue
-		}
-		schema := problemSchema(stock.Code(code))
-		var example map[string]any
-		if err := json.Unmarshal(schema.Examples[0], &example); err != nil {
-			t.Fatal(err)
-		}
-		for name := range schema.Properties {
-			if _, ok := example[name]; !ok {
-				t.Errorf("%s: %s is documented and not written", row.name, name)
-			}
-		}
-		for name := range example {
-			if schema.Properties[name] == nil {
-				t.Errorf("%s: %s is written and not documented", row.name, name)
-			}
-		}
-	}
-}
-
-// The document leaves compressed for callers that take gzip, and as it is for all others; the page
-// of metrics does too.
 func TestContractIsCompressed(t *testing.T) {
-	s := newShop(t)
-	get := func(path, accepts string) answer {
+	s := newFixture(t)
+	get := func(path, accepts string) response {
 		t.Helper()
-		// The judge of answers reads JSON, which a compressed one is not.
-		return ask(t, http.HandlerFunc(s.server.admin.ServeHTTP), "GET "+path, "", "Accept-Encoding: "+accepts)
+		return serveRequest(t, s.server.admin, "GET "+path, "", "Accept-Encoding: "+accepts)
 	}
 	plain := get("/openapi.json", "")
 	if plain.header.Get("Content-Encoding") != "" || plain.header.Get("Vary") != "Accept-Encoding" || !json.Valid([]byte(plain.body)) {
@@ -338,4 +133,214 @@ func TestAcceptsGzip(t *testing.T) {
 	if !acceptsGzip([]string{"br", "gzip"}) || acceptsGzip(nil) {
 		t.Error("two headers, or none")
 	}
+}
+
+func TestOpenAPIDocumentsAreValid(t *testing.T) {
+	s := newFixture(t).server
+	components := map[string]string{}
+	for name, text := range map[string][]byte{
+		"source": openAPISource, publicName: s.public.openAPI().json, adminName: s.admin.openAPI().json,
+	} {
+		doc, err := openapi3.NewLoader().LoadFromData(text)
+		if err == nil {
+			err = doc.Validate(t.Context())
+		}
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		components[name] = string(appendValue(nil, doc.Components))
+	}
+	if components["source"] != components[adminName] {
+		t.Error("openapi.yaml has unused components")
+	}
+}
+
+// servedOperations returns the operations of both listeners.
+func servedOperations(t *testing.T) (ops []operation) {
+	s := newFixture(t).server
+	for _, rt := range []*router{s.public, s.admin} {
+		for _, r := range rt.routes {
+			if op, ok := spec().ops[r.name]; ok {
+				op.admin = rt.admin
+				ops = append(ops, op)
+			}
+		}
+	}
+	return ops
+}
+
+// routerFor returns the listener and the route name for a call such as "GET /v1/skus/shoe".
+func (s *fixture) routerFor(call string) (*router, string) {
+	method, target, _ := strings.Cut(call, " ")
+	r := httptest.NewRequest(method, target, nil)
+	if name := routeName(s.server.public, r); name != "" && target != "/readyz?verbose" {
+		return s.server.public, name
+	}
+	return s.server.admin, routeName(s.server.admin, r)
+}
+
+// exchange is one request of the scenario with its response.
+type exchange struct {
+	call string
+	op   operation
+	response
+}
+
+// media returns the documented content of the response, or nil.
+func (e exchange) media() *openapi3.MediaType {
+	documented := cmp.Or(e.op.Responses.Status(e.status), e.op.Responses.Default())
+	return documented.Value.Content.Get(e.header.Get("Content-Type"))
+}
+
+// exampleCalls are sent in this order with the example bodies of openapi.yaml. A header may follow
+// after a comma.
+const exampleCalls = `PUT /v1/skus/sneaker
+PUT /v1/skus/sneaker
+GET /v1/skus/sneaker
+GET /v1/skus?limit=100&cursor=
+POST /v1/orders, Idempotency-Key: cart-7
+POST /v1/orders, Idempotency-Key: cart-7
+GET /v1/orders/000nuB3kQb1
+GET /v1/skus/sneaker/outcomes/cart-7
+GET /v1/skus/sneaker/availability
+GET /v1/skus/sneaker/availability, If-None-Match: *
+POST /v1/orders/000nuB3kQb1/confirm
+POST /v1/orders/000nuB3kQb1/return, Idempotency-Key: back-1
+POST /v1/orders:batch, X-Request-Id: 01a200df-81e4-74f8-bd9f-114a0df800e2
+POST /v1/orders/000nuB3kQb2/cancel
+POST /v1/skus/sneaker/outcomes/cart-10/fence
+PATCH /v1/skus/sneaker
+POST /v1/skus/sneaker/adjustments, Idempotency-Key: found-1
+POST /v1/skus/sneaker/freeze
+POST /v1/skus/sneaker/unfreeze
+GET /v1/cluster
+GET /v1/cluster/shards
+PATCH /v1/cluster/settings
+POST /v1/cluster/nodes?dry_run=true
+POST /v1/cluster/nodes
+DELETE /v1/cluster/changes/c1
+DELETE /v1/cluster/nodes/n3?dry_run=true
+DELETE /v1/cluster/nodes/n3
+DELETE /v1/cluster/changes/c2
+POST /v1/cluster/balance?dry_run=true
+POST /v1/cluster/balance
+DELETE /v1/cluster/changes/c3
+POST /v1/cluster/shards/1/rebuild?dry_run=true
+POST /v1/cluster/shards/1/rebuild
+POST /v1/cluster/shards/1/transfer
+POST /v1/cluster/shards/1/snapshot
+POST /v1/backup
+GET /livez
+GET /readyz
+GET /version
+GET /openapi.json
+GET /openapi.json, If-None-Match: *
+GET /metrics
+GET /debug/pprof/heap?debug=1`
+
+// runScenario sends the examples, then further requests that exercise the optional fields.
+func runScenario(t *testing.T) (all []exchange) {
+	s := newFixture(t)
+	do := func(call, body string, headers ...string) {
+		rt, name := s.routerFor(call)
+		op := spec().ops[name]
+		if media := op.body(); body == "" && media != nil && media.Example != nil {
+			body = string(appendValue(nil, media.Example))
+		}
+		all = append(all, exchange{call, op, serveRequest(t, rt, call, body, headers...)})
+	}
+	for line := range strings.SplitSeq(exampleCalls, "\n") {
+		parts := strings.Split(line, ", ")
+		do(parts[0], "", parts[1:]...)
+	}
+	do("PUT /v1/skus/timed",
+		`{"stock":1,"mode":"on_order","opens_at":"2020-01-01T00:00:00Z","closes_at":"2030-01-01T00:00:00Z"}`)
+	do(postOrder, `{"sku":"timed","user":"ann"}`, "Idempotency-Key: t")
+	do("GET /v1/skus/timed/availability", "")
+	do(postBatch, `{"orders":[{"key":"t","sku":"timed","user":"ann"}]}`)
+	do("GET /v1/skus/sneaker/outcomes/cart-10", "")
+	do("GET /v1/skus?limit=1", "")
+	s.health.checks = []Check{{Name: "a", OK: true}, {Name: "b", Detail: "d", Advisory: true}}
+	do("GET /readyz?verbose", "")
+	s.health.checks = append(s.health.checks, Check{Name: "shard 0"})
+	do("GET /readyz?verbose", "")
+	s.degradeCluster()
+	do("GET /v1/cluster", "")
+	do("GET /v1/cluster", "")
+	do("GET /v1/cluster/shards", "")
+	return all
+}
+
+// Every documented success occurs in the scenario, and its first occurrence equals its example.
+func TestExamplesMatchResponses(t *testing.T) {
+	all := runScenario(t)
+	for name, op := range spec().ops {
+		for status := range op.Responses.Map() {
+			i := slices.IndexFunc(all, func(e exchange) bool { return e.op == op && fmt.Sprint(e.status) == status })
+			switch {
+			case status == "default":
+			case i < 0:
+				t.Errorf("%s never returns %s", name, status)
+			case all[i].media() == nil || all[i].media().Example == nil:
+			case !reflect.DeepEqual(all[i].media().Example, all[i].json(t)):
+				t.Errorf("%s: the example differs from the response %s", name, all[i].body)
+			}
+		}
+	}
+}
+
+// Each documented field is present in some response, and each optional field is absent in some.
+func TestEveryDocumentedFieldOccurs(t *testing.T) {
+	type occurrence struct {
+		schema  *openapi3.Schema
+		field   string
+		present bool
+	}
+	seen := map[occurrence]bool{}
+	var visit func(*openapi3.Schema, any)
+	visit = func(schema *openapi3.Schema, value any) {
+		switch value := value.(type) {
+		case []any:
+			for _, item := range value {
+				visit(schema.Items.Value, item)
+			}
+		case jsonObject:
+			for name, property := range schema.Properties {
+				child, present := value[name]
+				seen[occurrence{schema, name, present}] = true
+				visit(property.Value, child)
+			}
+		}
+	}
+	for _, e := range runScenario(t) {
+		if media := e.media(); media != nil && media.Schema != nil {
+			visit(media.Schema.Value, e.json(t))
+		}
+	}
+	for name, schema := range spec().Components.Schemas {
+		if name == "Problem" || validBodies[name] != "" {
+			continue // see TestCodeTable and TestDecodersMatchSchemas
+		}
+		for field := range schema.Value.Properties {
+			if !seen[occurrence{schema.Value, field, true}] {
+				t.Errorf("%s.%s is never present", name, field)
+			}
+			if !seen[occurrence{schema.Value, field, false}] && !slices.Contains(schema.Value.Required, field) {
+				t.Errorf("%s.%s is optional but never absent", name, field)
+			}
+		}
+	}
+}
+
+// degradeCluster sets the optional status fields that a healthy cluster does not have.
+func (s *fixture) degradeCluster() {
+	s.cluster.Change(func(o *meta.Overview, shards []meta.ShardStatus) {
+		o.Ended = append(o.Ended, meta.ChangeStatus{ID: "c8", Kind: meta.Balancing, State: meta.Completed, BeganAt: s.clock.timestamp(), EndedAt: s.clock.timestamp()})
+		o.Changes = []meta.ChangeStatus{{ID: "c9", Kind: meta.Rebuilding, Node: "n3", Shard: 2, State: meta.Running, BeganAt: s.clock.timestamp(),
+			StepsTotal: 2, Steps: []meta.StepStatus{{Step: "a", State: meta.StepOpen}, {Step: "b", State: meta.StepFailed, Reason: "no answer"}}}}
+		o.Nodes[2].State, o.Nodes[2].ClockOffsetMS = meta.StatusUnreachable, nil
+		o.Nodes[2].MemoryUsedBytes, o.Nodes[2].MemoryLimitBytes = 0, 0
+		o.Nodes[1].Duplicate = "another process of the node runs"
+		shards[1].Replicas[2].Down, shards[1].Flush[2].Seeding = "its node does not answer", true
+	})
 }

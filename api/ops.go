@@ -1,182 +1,203 @@
 package api
 
 import (
+	"cmp"
+	"context"
 	"net/http"
 	"net/http/pprof"
 	"slices"
 	"strconv"
+	"strings"
 
 	"holdfast/stock"
 )
 
-// probeRoutes are on both listeners, for everybody, and stay up while the node drains.
-func probeRoutes() []route {
-	return []route{
-		probe("/livez", (*exchange).live),
-		probe("/readyz", (*exchange).ready),
-		probe("/version", (*exchange).version),
+// commonRoutes are served on both listeners.
+func commonRoutes() []*route {
+	return []*route{
+		newRoute(probe, "GET /livez", (*request).getLive),
+		newRoute(probe, "GET /readyz", (*request).getReady),
+		newRoute(probe, "GET /version", (*request).getVersion),
+		newRoute(query, "GET /openapi.json", (*request).getOpenAPI),
 	}
 }
 
-func operationRoutes(metrics http.Handler) []route {
-	return []route{
-		at(http.MethodGet, "/metrics", func(x *exchange) *problem { return x.hand(metrics) }),
-		at(http.MethodGet, "/debug/pprof/", func(x *exchange) *problem { return x.hand(http.HandlerFunc(pprof.Index)) }),
-		at(http.MethodGet, "/debug/pprof/{profile}", (*exchange).profile),
+func diagnosticRoutes(scrape http.Handler) []*route {
+	return []*route{
+		newRoute(query, "GET /metrics", delegateTo(scrape.ServeHTTP)),
+		newRoute(query, "GET /debug/pprof/", delegateTo(pprof.Index)),
+		newRoute(query, "GET /debug/pprof/{profile}", (*request).getProfile),
 	}
 }
 
-// live answers GET /livez: the process runs and answers.
-func (x *exchange) live() *problem {
-	x.out = append(x.out, `{"live":true}`...)
-	x.json(http.StatusOK)
-	return nil
+func (req *request) getLive() *problem {
+	return req.writeJSON(http.StatusOK, append(req.out, `{"live":true}`...))
 }
 
-// version answers GET /version.
-func (x *exchange) version() *problem {
-	build := &x.s.cfg.Build
-	x.out = append(x.out, `{"version":`...)
-	x.out = appendString(x.out, build.Version)
-	x.out = textMember(x.out, "commit", build.Commit)
-	x.out = textMember(x.out, "go", build.Go)
-	x.out = append(x.out, '}')
-	x.json(http.StatusOK)
-	return nil
+func (req *request) getVersion() *problem { return req.writeValue(http.StatusOK, req.server.cfg.Build) }
+
+// Check is the result of one readiness check.
+type Check struct {
+	Name, Detail string
+	OK           bool
+	// Advisory checks are reported but do not affect readiness.
+	Advisory bool
 }
 
-const (
-	// maxReadyBytes bounds the lines of readiness of a node that is ready, maxDetailBytes what was found of one: a database says in its last words
-	// why it does not answer.
-	maxReadyBytes, maxDetailBytes = 1 << 20, 512
-)
+func (c Check) passes() bool { return c.OK || c.Advisory }
 
-// ready answers GET /readyz, with every check when verbose. A node that is not ready answers with a problem that names what fails. What was found is
-// only for who may administer the node: it holds names of machines, and sentences of a database's.
-func (x *exchange) ready() *problem {
-	checks := x.s.cfg.Health.Ready()
-	if !x.administers() {
-		checks = withoutDetails(checks)
-	}
-	named := func(c Check) bool { return c.Name == "draining" }
-	if x.s.draining.Load() && !slices.ContainsFunc(checks, named) {
-		checks = append([]Check{{Name: "draining"}}, checks...)
-	}
-	fails := func(c Check) bool { return !c.OK && !c.Advisory }
-	verbose := x.r.URL.Query().Has("verbose")
-	if !slices.ContainsFunc(checks, fails) {
-		x.out = append(x.out, `{"ready":true`...)
-		if verbose {
-			x.out, _ = appendChecks(append(x.out, ','), checks, maxReadyBytes, maxDetailBytes)
+func (c Check) fails() bool { return !c.passes() }
+
+func (req *request) getReady() *problem {
+	checks := slices.Clone(req.server.cfg.Ready())
+	if !req.router.admin || req.checkAccess() != nil {
+		// Details contain host names and database errors, so only administrators see them.
+		for i := range checks {
+			checks[i].Detail = ""
 		}
-		x.out = append(x.out, '}')
-		x.json(http.StatusOK)
+	}
+	code := stock.NoLeader
+	if req.server.draining.Load() {
+		code = stock.Draining
+		if !slices.ContainsFunc(checks, func(c Check) bool { return c.Name == "draining" }) {
+			checks = slices.Insert(checks, 0, Check{Name: "draining"})
+		}
+	}
+	verbose := req.r.URL.Query().Has("verbose")
+	if shown := slices.DeleteFunc(slices.Clone(checks), Check.passes); len(shown) > 0 {
+		if verbose {
+			shown = append(shown, slices.DeleteFunc(checks, Check.fails)...)
+		}
+		req.writeNotReady(&problem{code: code}, shown)
 		return nil
 	}
-	if !verbose {
-		checks = slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return !fails(c) })
+	b := append(req.out, `{"ready":true`...)
+	if verbose {
+		const maxBytes, maxDetailBytes = 1 << 20, 512
+		b = appendChecks(b, checks, maxBytes, maxDetailBytes)
 	}
-	x.notReady(checks, fails)
-	return nil
+	return req.writeJSON(http.StatusOK, append(b, '}'))
 }
 
-// administers reports whether the request came to the admin listener, from somebody who may call there. Nobody needs that to ask a probe.
-func (x *exchange) administers() bool { return x.rt.admin && x.admit(x.rt) == nil }
-
-func withoutDetails(checks []Check) []Check {
-	bare := slices.Clone(checks)
-	for i := range bare {
-		bare[i].Detail = ""
-	}
-	return bare
+func (req *request) writeNotReady(p *problem, checks []Check) {
+	const trailerBytes = 40 // room for checks_omitted
+	req.server.metrics.countProblem(p)
+	b := append(beginProblem(req.out, p, req.id), `,"ready":false`...)
+	b = appendChecks(b, checks, maxProblemBytes-trailerBytes, maxReasonBytes)
+	req.w.Header().Set("Retry-After", "1")
+	req.write(http.StatusServiceUnavailable, contentProblem, append(b, '}'))
 }
 
-// notReady writes the problem, the failing checks first and as many as fit.
-func (x *exchange) notReady(checks []Check, fails func(Check) bool) {
-	p := &problem{code: stock.NoLeader}
-	if x.s.draining.Load() {
-		p.code = stock.Draining
-	}
-	checks = slices.Clone(checks)
-	slices.SortStableFunc(checks, func(a, b Check) int {
-		switch fa, fb := fails(a), fails(b); {
-		case fa == fb:
-			return 0
-		case fa:
-			return -1
-		}
-		return 1
-	})
-	x.s.metrics.problem(p)
-	b := appendProblemOpen(x.out[:0], p, x.id, true)
-	b = append(b, `,"ready":false,`...)
-	b, shown := appendChecks(b, checks, maxProblemBytes-40, 2*maxFieldBytes)
-	if shown < len(checks) {
-		b = intMember(b, "checks_omitted", int64(len(checks)-shown))
-	}
-	x.out = append(b, '}')
-	h := x.w.Header()
-	h["Content-Type"] = contentProblem
-	h["Retry-After"] = []string{"1"}
-	x.write(http.StatusServiceUnavailable)
-}
-
-// appendChecks appends the lines of readiness while the answer stays within maxBytes, and returns how many.
-func appendChecks(b []byte, checks []Check, maxBytes, maxDetail int) (_ []byte, shown int) {
-	b = append(b, `"checks":[`...)
+// appendChecks appends as many checks as fit into maxBytes, and the number of omitted checks.
+func appendChecks(b []byte, checks []Check, maxBytes, maxDetailBytes int) []byte {
+	b = append(b, `,"checks":[`...)
 	for i, c := range checks {
-		before := len(b)
+		start := len(b)
 		if i > 0 {
 			b = append(b, ',')
 		}
-		b = append(b, `{"name":`...)
-		b = appendString(b, clip(c.Name, maxFieldBytes))
-		b = strconv.AppendBool(memberName(b, "ok"), c.OK)
+		b = appendString(append(b, `{"name":`...), truncate(c.Name, maxFieldBytes))
+		b = strconv.AppendBool(fieldName(b, "ok"), c.OK)
 		if c.Advisory {
 			b = append(b, `,"advisory":true`...)
 		}
 		if c.Detail != "" {
-			b = textMember(b, "detail", clip(c.Detail, maxDetail))
+			b = stringField(b, "detail", truncate(c.Detail, maxDetailBytes))
 		}
 		if b = append(b, '}'); len(b) > maxBytes {
-			return append(b[:before], ']'), i
+			return intField(append(b[:start], ']'), "checks_omitted", int64(len(checks)-i))
 		}
 	}
-	return append(b, ']'), len(checks)
+	return append(b, ']')
 }
 
-// hand lets a handler that is not ours answer.
-func (x *exchange) hand(h http.Handler) *problem {
-	x.handed = true
-	w := &countingWriter{ResponseWriter: x.w, x: x}
-	h.ServeHTTP(w, x.r)
-	if x.status == 0 {
-		x.status = http.StatusOK
+var specialProfiles = map[string]http.HandlerFunc{
+	"cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
+}
+
+// getProfile serves a pprof profile and converts pprof's plain-text errors to problems.
+func (req *request) getProfile() *problem {
+	ctx, cancel := context.WithCancel(req.r.Context())
+	defer cancel()
+	defer context.AfterFunc(req.server.serving, cancel)()
+	// pprof would silently replace an invalid duration with its default.
+	if text := req.r.URL.Query().Get("seconds"); text != "" {
+		if seconds, err := strconv.ParseFloat(text, 64); err != nil || !(seconds > 0) {
+			return invalid("seconds", "must be a positive number")
+		}
 	}
-	return nil
+	name := req.params[0]
+	serve := specialProfiles[name]
+	if serve == nil {
+		serve = pprof.Handler(name).ServeHTTP
+	}
+	w := &delegateWriter{ResponseWriter: req.w, req: req, captureErrors: true}
+	if w.serve(serve, req.r.WithContext(ctx)); w.errorStatus == 0 {
+		return nil
+	}
+	for _, header := range []string{"X-Go-Pprof", "X-Content-Type-Options", "Content-Disposition"} {
+		w.Header().Del(header)
+	}
+	switch {
+	case w.errorStatus == http.StatusBadRequest:
+		return invalid("seconds", strings.TrimSpace(w.errorText.String()))
+	case w.errorStatus == http.StatusNotFound:
+		return &problem{code: routeNotFound}
+	case ctx.Err() != nil && req.server.draining.Load():
+		return &problem{code: stock.Draining}
+	case ctx.Err() != nil:
+		return &problem{code: stock.DeadlineExceeded}
+	case name == "profile" || name == "trace": // the runtime allows one at a time
+		return overloaded(name)
+	}
+	return &problem{code: stock.Internal}
 }
 
-// countingWriter notes the status and the bytes of an answer.
-type countingWriter struct {
+func delegateTo(h http.HandlerFunc) handler {
+	return func(req *request) *problem {
+		w := &delegateWriter{ResponseWriter: req.w, req: req}
+		w.serve(h, req.r)
+		return nil
+	}
+}
+
+// delegateWriter records the status and size of a response that a library handler writes.
+type delegateWriter struct {
 	http.ResponseWriter
-	x *exchange
+	req *request
+	// captureErrors stores a 4xx or 5xx response instead of sending it.
+	captureErrors bool
+	errorStatus   int
+	errorText     strings.Builder
 }
 
-func (w *countingWriter) WriteHeader(status int) {
-	if w.x.status == 0 {
-		w.x.status = status
+func (w *delegateWriter) serve(h http.HandlerFunc, r *http.Request) {
+	w.req.longRunning = true
+	h(w, r)
+	if w.req.status == 0 && w.errorStatus == 0 {
+		w.req.status = http.StatusOK
 	}
-	w.ResponseWriter.WriteHeader(status)
 }
 
-func (w *countingWriter) Write(b []byte) (int, error) {
-	if w.x.status == 0 {
-		w.x.status = http.StatusOK
+func (w *delegateWriter) WriteHeader(status int) {
+	switch {
+	case w.req.status != 0:
+	case w.captureErrors && status >= http.StatusBadRequest:
+		w.errorStatus = status
+	default:
+		w.req.writeHeader(status)
 	}
+}
+
+func (w *delegateWriter) Write(b []byte) (int, error) {
+	if w.errorStatus != 0 {
+		return w.errorText.Write(b)
+	}
+	w.req.status = cmp.Or(w.req.status, http.StatusOK)
 	n, err := w.ResponseWriter.Write(b)
-	w.x.sent += n
+	w.req.sent += n
 	return n, err
 }
 
-// Unwrap lets http.ResponseController reach the connection.
-func (w *countingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+// Unwrap supports http.ResponseController.
+func (w *delegateWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -5,9 +5,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
+	"math"
+	"net/http/httptest"
 	"os"
+	"regexp"
 	"runtime/pprof"
 	"strings"
 	"testing"
@@ -20,7 +24,7 @@ import (
 )
 
 func TestAvailability(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	s.sku("shoe", `{"stock":2,"hold_ttl_ms":1000,"closes_at":"2026-11-11T12:01:00Z"}`)
 	const call = "GET /v1/skus/shoe/availability"
 	first := s.public(call, "")
@@ -55,28 +59,29 @@ func TestAvailability(t *testing.T) {
 	}
 }
 
-// leaderless is a core whose shards have no leader, and nothing published here or anywhere.
-type leaderless struct{ Core }
+type leaderlessCore struct{ Core }
 
-func (leaderless) Availability(string) (stock.Availability, bool) { return stock.Availability{}, false }
-func (leaderless) Nearest(context.Context, string) (stock.Availability, stock.Code) {
+func (leaderlessCore) Availability(string) (stock.Availability, bool) {
+	return stock.Availability{}, false
+}
+func (leaderlessCore) RemoteAvailability(context.Context, string) (stock.Availability, stock.Code) {
 	return stock.Availability{}, stock.NoLeader
 }
 
-// Without a leader nobody knows that a SKU does not exist.
+// Only a leader can confirm that a SKU does not exist.
 func TestAvailabilityWithoutLeader(t *testing.T) {
-	s := newShop(t, func(c *Config) { c.Core = leaderless{c.Core} })
+	s := newFixture(t, func(c *Config) { c.Core = leaderlessCore{c.Core} })
 	s.want(s.public("GET /v1/skus/shoe/availability", ""), 503, "no_leader")
 }
 
-// distant is a core with nothing published here.
-type distant struct{ Core }
+type remoteOnlyCore struct{ Core }
 
-func (distant) Availability(string) (stock.Availability, bool) { return stock.Availability{}, false }
+func (remoteOnlyCore) Availability(string) (stock.Availability, bool) {
+	return stock.Availability{}, false
+}
 
-// A SKU is not missing because nothing of it is published here.
-func TestAvailabilityFromElsewhere(t *testing.T) {
-	s := newShop(t, func(c *Config) { c.Core = distant{c.Core} })
+func TestAvailabilityFallsBackToOtherNodes(t *testing.T) {
+	s := newFixture(t, func(c *Config) { c.Core = remoteOnlyCore{c.Core} })
 	s.sku("shoe", `{"stock":2}`)
 	if a := s.public("GET /v1/skus/shoe/availability", ""); a.status != 200 || !strings.Contains(a.body, `"available":2`) {
 		t.Errorf("%d: %s", a.status, a.body)
@@ -85,7 +90,7 @@ func TestAvailabilityFromElsewhere(t *testing.T) {
 }
 
 func TestReadiness(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	if a := s.public("GET /readyz", ""); a.body != `{"ready":true}` {
 		t.Errorf("%s", a.body)
 	}
@@ -96,7 +101,7 @@ func TestReadiness(t *testing.T) {
 	if a.status != 200 || a.body != want {
 		t.Errorf("%d %s", a.status, a.body)
 	}
-	// What a database says is there to its end.
+	// A database error is not truncated, because its cause comes last.
 	s.health.checks[0].Detail = long(400) + ": connection refused"
 	if a := s.admin("GET /readyz?verbose", ""); a.status != 200 || !strings.Contains(a.body, `: connection refused"`) {
 		t.Errorf("%d %s", a.status, a.body)
@@ -124,8 +129,8 @@ func TestReadiness(t *testing.T) {
 }
 
 func TestOperations(t *testing.T) {
-	s := newShop(t)
-	for _, do := range []func(string, string, ...string) answer{s.public, s.admin} {
+	s := newFixture(t)
+	for _, do := range []func(string, string, ...string) response{s.public, s.admin} {
 		if a := do("GET /livez", ""); a.status != 200 || a.body != `{"live":true}` {
 			t.Errorf("livez: %d %s", a.status, a.body)
 		}
@@ -158,7 +163,7 @@ func TestOperations(t *testing.T) {
 }
 
 func TestRequestID(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	if a := s.public("GET /livez", "", "X-Request-Id: my-id:7"); a.header.Get("X-Request-Id") != "my-id:7" {
 		t.Errorf("%v", a.header)
 	}
@@ -174,8 +179,8 @@ func TestRequestID(t *testing.T) {
 	}
 }
 
-func TestDeadlines(t *testing.T) {
-	s := newShop(t)
+func TestTimeoutHeaderSetsDeadline(t *testing.T) {
+	s := newFixture(t)
 	s.sku("shoe", `{"stock":5}`)
 	for header, want := range map[string]time.Duration{"": DefaultTimeout, "1": time.Millisecond, "60000": time.Minute} {
 		var deadline time.Time
@@ -198,18 +203,21 @@ func TestDeadlines(t *testing.T) {
 	}
 }
 
-func TestListingFails(t *testing.T) {
-	for _, row := range []struct {
-		err, ended error
-		code       stock.Code
+func TestListErrorsMapToProblems(t *testing.T) {
+	for _, c := range []struct {
+		err     error
+		timeout time.Duration
+		want    stock.Code
 	}{
-		{errLost, nil, stock.Internal},
-		{stock.ErrNotExecuted, nil, stock.NoLeader},
-		{errLost, context.DeadlineExceeded, stock.DeadlineExceeded},
+		{errLost, time.Hour, stock.Internal},
+		{stock.ErrNotExecuted, time.Hour, stock.NoLeader},
+		{errLost, 0, stock.DeadlineExceeded},
 	} {
-		x := &exchange{s: newShop(t).server}
-		if p := x.listProblem(row.err, row.ended); p.code != row.code {
-			t.Errorf("%v, %v: %v", row.err, row.ended, p.code)
+		s := newFixture(t, func(cfg *Config) { cfg.Core = unlistableCore{cfg.Core, c.err} })
+		req := s.server.admin.newRequest(httptest.NewRecorder(), httptest.NewRequest("GET", "/v1/skus", nil))
+		req.timeout = c.timeout
+		if p := req.listSKUs(); p.code != c.want {
+			t.Errorf("%+v: %v", c, p.code)
 		}
 	}
 }
@@ -231,11 +239,11 @@ func TestCheckListenAddr(t *testing.T) {
 	}
 }
 
-func TestConfig(t *testing.T) {
-	good := newShop(t).server.cfg
+func TestConfigValidationAndDefaults(t *testing.T) {
+	good := newFixture(t).server.cfg
 	for name, change := range map[string]func(*Config){
 		"no core":          func(c *Config) { c.Core = nil },
-		"no health":        func(c *Config) { c.Health = nil },
+		"no health":        func(c *Config) { c.Ready = nil },
 		"a negative bound": func(c *Config) { c.MaxBatchItems = -1 },
 		"a negative time":  func(c *Config) { c.BodyTimeout = -1 },
 	} {
@@ -246,63 +254,57 @@ func TestConfig(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, err := New(good); err == nil {
-		t.Error("two servers share a registry")
-	}
-	s, err := New(Config{Core: good.Core, Health: good.Health})
+	s, err := New(Config{Core: good.Core, Ready: good.Ready})
 	if err != nil || s.cfg.Now == nil || s.cfg.MaxBodyBytes != 65536 || s.cfg.MaxBatchBytes != 8388608 || s.cfg.MaxBatchItems != 8192 {
 		t.Errorf("defaults: %+v %v", s.cfg, err)
 	}
 }
 
-// Every code of the domain has a row, every row is complete, and each has its heading in the reference.
+// Every error code has a problem type, and docs/api.md lists its status, fields and retryability.
 func TestCodeTable(t *testing.T) {
 	page, err := os.ReadFile("../docs/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	names := map[string]bool{}
-	for code := range problems {
-		row := &problems[code]
-		acceptance := stock.Code(code) == 0 || stock.Code(code).Executed()
-		if acceptance != (row.status == 0) {
-			t.Errorf("code %d: %+v", code, row)
+	full := &stock.Detail{Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1}
+	fieldNames := regexp.MustCompile(`,"(\w+)":`)
+	for code := range numCodes {
+		kind, p := problemTypes[code], &problem{code: code, detail: full}
+		if code == 0 || code.Executed() {
+			if kind.status != 0 {
+				t.Errorf("success code %d has a problem type", code)
+			}
 			continue
 		}
-		if acceptance {
-			continue
+		if kind.title == "" || kind.status < 400 || codeNamed(kind.name) != code || code <= stock.Internal && kind.name != code.String() {
+			t.Errorf("code %d: %+v", code, kind)
 		}
-		if stock.Code(code) <= stock.Internal && row.name != stock.Code(code).String() {
-			t.Errorf("%v is called %s", stock.Code(code), row.name)
+		if err := spec().validate(spec().Components.Schemas["Problem"].Value, problemText(p)); err != nil {
+			t.Errorf("%s: %v", kind.name, err)
 		}
-		if row.title == "" || names[row.name] || row.status < 400 {
-			t.Errorf("row %+v", row)
+		var fields []string
+		for _, match := range fieldNames.FindAllSubmatch(appendProblemFields(nil, p), -1) {
+			fields = append(fields, "`"+string(match[1])+"`")
 		}
-		names[row.name] = true
-		if !strings.Contains(string(page), "\n### "+row.name+"\n") {
-			t.Errorf("docs/api.md has no heading for %s", row.name)
-		}
-		if row.retryable != (row.status >= 500 || strings.Contains(retryable, row.name+" ")) {
-			t.Errorf("%s: retryable %v", row.name, row.retryable)
+		retryable := map[bool]string{true: "*"}[p.retryable()]
+		row := fmt.Sprintf("\n| %d%s | `%s` | %s |", kind.status, retryable, kind.name, strings.Join(fields, ", "))
+		if !strings.Contains(string(page), row) {
+			t.Errorf("docs/api.md lacks the row %s", row)
 		}
 	}
 }
 
-// retryable are the 4xx codes that say so.
-const retryable = "not_started body_timeout sold_out_pending insufficient_stock frozen "
-
-// No problem is longer than its bound, whatever its members hold.
-func TestProblemSize(t *testing.T) {
+func TestProblemSizeIsBounded(t *testing.T) {
 	worst := strings.Repeat(`"\`, 64)
-	for code := range problems {
+	for code := range problemTypes {
 		p := &problem{code: stock.Code(code), detail: &stock.Detail{
-			OpensAt: 1, ClosesAt: 1, MaxQty: maxInt64, Limit: maxInt64, Used: maxInt64, Available: maxInt64, Held: maxInt64, NextReleaseAt: 1,
-			ExpiredAt: 1, State: stock.StateConfirmed, Returnable: maxInt64, FirstPaymentID: worst,
+			OpensAt: 1, ClosesAt: 1, MaxQty: math.MaxInt64, Limit: math.MaxInt64, Used: math.MaxInt64, Available: math.MaxInt64, Held: math.MaxInt64, NextReleaseAt: 1,
+			ExpiredAt: 1, State: stock.StateConfirmed, Returnable: math.MaxInt64, FirstPaymentID: worst,
 			Differs: []string{"stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"},
 			Field:   long(200) + worst, Reason: worst + long(2000), Bound: worst,
 		}}
 		if b := appendProblem(nil, p, worst); len(b) > maxProblemBytes {
-			t.Errorf("%s: %d bytes", rowOf(p.code).name, len(b))
+			t.Errorf("%s: %d bytes", problemTypeOf(p.code).name, len(b))
 		}
 	}
 	huge := &problem{code: stock.SKUExists, detail: &stock.Detail{Differs: []string{long(2000)}}}
@@ -311,21 +313,21 @@ func TestProblemSize(t *testing.T) {
 	}
 }
 
-// Nor whatever stands in them: each text by the thousand, in every place that a caller, a database or a bug could fill. What is cut is said to be.
+// The size limit also holds for text that grows when escaped.
 func TestProblemSizeOfAnyText(t *testing.T) {
 	texts := []string{"", "x", `"`, `\`, "/", "<", "\x00", "\x1f", "\n", "\x7f", "\u0085", "\u2028", "ü", "€", "🛒", "\xff", "\xe2\x82", "\ufffd", "a\x01", "€\"\x02"}
 	for _, text := range texts {
 		for _, times := range []int{1, 20, 21, 22, 42, 63, 64, 65, 127, 128, 129, 2000} {
 			s := strings.Repeat(text, times)
-			for code := range problems {
+			for code := range problemTypes {
 				p := &problem{code: stock.Code(code), detail: &stock.Detail{Field: s, Reason: s, Bound: s, FirstPaymentID: s, Differs: []string{s, s}}}
 				b := appendProblem(nil, p, strings.Repeat(`"`, maxRequestIDBytes))
 				if len(b) > maxProblemBytes || !json.Valid(b) {
-					t.Fatalf("%s of %d times %q: %d bytes: %s", rowOf(p.code).name, times, text, len(b), b)
+					t.Fatalf("%s of %d times %q: %d bytes: %s", problemTypeOf(p.code).name, times, text, len(b), b)
 				}
 			}
 			for _, n := range []int{maxFieldBytes, 2 * maxFieldBytes} {
-				got, whole := clip(s, n), appendString(nil, s)
+				got, whole := truncate(s, n), appendString(nil, s)
 				if kept := strings.TrimSuffix(got, "..."); len(appendString(nil, kept)) > n+2 || !strings.HasPrefix(s, kept) {
 					t.Fatalf("%d times %q cut to %d: %q", times, text, n, got)
 				}
@@ -337,10 +339,9 @@ func TestProblemSizeOfAnyText(t *testing.T) {
 	}
 }
 
-// A profile that was asked to last for long ends with what it has when the node goes down.
-func TestProfileEndsWithTheNode(t *testing.T) {
-	s := newShop(t)
-	ended := make(chan answer, 1)
+func TestDrainStopsProfile(t *testing.T) {
+	s := newFixture(t)
+	ended := make(chan response, 1)
 	go func() { ended <- s.admin("GET /debug/pprof/profile?seconds=70", "") }()
 	waittest.Until(t, "the profile begins", func() bool { return s.counter("in_flight") > 0 })
 	s.server.Drain()
@@ -349,17 +350,17 @@ func TestProfileEndsWithTheNode(t *testing.T) {
 	}
 }
 
-// What Go's handlers refuse is a problem like any other; a difference of two profiles that a drain cuts short is answered as such, and is no fault.
-func TestProfilesRefused(t *testing.T) {
+// A delta profile that Drain interrupts gets 503, not 500.
+func TestProfileErrorsAreProblems(t *testing.T) {
 	var text bytes.Buffer
-	s := newShop(t, func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&text, nil)) })
+	s := newFixture(t, func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&text, nil)) })
 	for query, reason := range map[string]string{
 		"profile?seconds=0": "positive", "profile?seconds=x": "positive", "trace?seconds=-1": "positive", "trace?seconds=NaN": "positive", "heap?seconds=x": "positive",
 		"heap?seconds=0.5": "positive integer", "threadcreate?seconds=1&debug=1": "incompatible", "symbol?seconds=nonsense": "positive",
 	} {
 		a := s.admin("GET /debug/pprof/"+query, "")
 		m := s.want(a, 400, "invalid_value")
-		if told, _ := m["reason"].(string); m["field"] != "seconds" || !strings.Contains(told, reason) || a.header.Get("X-Go-Pprof") != "" {
+		if logged, _ := m["reason"].(string); m["field"] != "seconds" || !strings.Contains(logged, reason) || a.header.Get("X-Go-Pprof") != "" {
 			t.Errorf("%s: %s %v", query, a.body, a.header)
 		}
 	}
@@ -372,7 +373,7 @@ func TestProfilesRefused(t *testing.T) {
 	if m := s.want(a, 503, "overloaded"); m["bound"] != "profile" || a.header.Get("Content-Disposition") != "" || a.header.Get("Retry-After") != "1" {
 		t.Errorf("%s %v", a.body, a.header)
 	}
-	ended := make(chan answer, 1)
+	ended := make(chan response, 1)
 	go func() { ended <- s.admin("GET /debug/pprof/heap?seconds=70", "") }()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()

@@ -1,172 +1,192 @@
-// Step 1 of an order: POST /v1/orders. The head names the key, the deadline and the length; the body is decoded strictly by hand; what is not
-// exactly an order is refused here and the core never sees it. Step 2 is actors/gateway.go, behind Core.
+// Step 1 of an order: the router has authorized the caller. placeOrder validates the body and calls
+// Forwarder.Do (step 2) as Core.Do. That call blocks until the outcome or the deadline. writeOrder
+// then sends the response.
 
 package api
 
 import (
+	"math"
 	"net/http"
 
+	"holdfast/api/access"
 	"holdfast/stock"
 )
 
-func orderRoutes() []route {
-	return []route{
-		command(http.MethodPost, "/v1/orders", (*exchange).place),
-		command(http.MethodPost, "/v1/orders:batch", (*exchange).placeBatch),
-		at(http.MethodGet, "/v1/orders/{id}", (*exchange).order),
-		command(http.MethodPost, "/v1/orders/{id}/confirm", (*exchange).confirm),
-		command(http.MethodPost, "/v1/orders/{id}/cancel", (*exchange).cancel),
-		command(http.MethodPost, "/v1/orders/{id}/return", (*exchange).giveBack),
-		at(http.MethodGet, "/v1/skus/{sku}/outcomes/{key}", (*exchange).outcome),
-		command(http.MethodPost, "/v1/skus/{sku}/outcomes/{key}/fence", (*exchange).fence),
-		at(http.MethodGet, "/v1/skus/{sku}/availability", (*exchange).availability),
+func orderRoutes() []*route {
+	return []*route{
+		newRoute(command, "POST /v1/orders", (*request).placeOrder),
+		newRoute(command, "POST /v1/orders:batch", (*request).placeBatch),
+		newRoute(query, "GET /v1/orders/{id}", (*request).getOrder),
+		newRoute(command, "POST /v1/orders/{id}/confirm", (*request).confirmOrder),
+		newRoute(command, "POST /v1/orders/{id}/cancel", (*request).cancelOrder),
+		newRoute(command, "POST /v1/orders/{id}/return", (*request).returnOrder),
+		newRoute(query, "GET /v1/skus/{sku}/outcomes/{key}", withSKU((*request).getOutcome)),
+		newRoute(command, "POST /v1/skus/{sku}/outcomes/{key}/fence", withSKU((*request).fenceKey)),
+		newRoute(query, "GET /v1/skus/{sku}/availability", withSKU((*request).getAvailability)),
 	}
 }
 
-// place answers POST /v1/orders.
-func (x *exchange) place() *problem {
-	meta, p := x.keyed()
-	if p != nil {
+func (req *request) placeOrder() *problem {
+	o := &orderBody{Place: stock.Place{Meta: req.commandMeta()}}
+	if p := req.readIdempotencyHeaders(&o.Meta); p != nil {
 		return p
 	}
-	body, p := x.body(x.s.cfg.MaxBodyBytes, false)
-	if p != nil {
+	if p := req.readBody(req.server.cfg.MaxBodyBytes, requiredBody); p != nil {
 		return p
 	}
-	var o orderBody
-	if p := decodeOrder(body, &o); p != nil {
+	if p := decodeOrder(req.in, o); p != nil {
 		return p
 	}
-	out := x.ask(&stock.Place{Meta: meta, SKU: o.sku, User: o.user, Qty: o.qty, ClientRef: o.clientRef})
+	out := req.do(&o.Place)
 	if out.Code == stock.OK && out.Order != nil {
-		x.w.Header()["Location"] = []string{"/v1/orders/" + out.Order.ID.String()}
+		req.w.Header()["Location"] = []string{"/v1/orders/" + out.Order.ID.String()}
+		req.markReplay(&out)
 	}
-	return x.answerOrder(http.StatusCreated, &out)
+	return req.writeOrder(http.StatusCreated, &out)
 }
 
-// order answers GET /v1/orders/{id}.
-func (x *exchange) order() *problem {
-	id, p := x.orderID()
-	if p != nil {
-		return p
+// do sends r to the Core and waits for the outcome, at most until the client's timeout.
+func (req *request) do(r stock.Request) stock.Outcome {
+	ctx, cancel := req.context()
+	defer cancel()
+	req.coreStart = req.server.cfg.Now()
+	out := req.server.cfg.Core.Do(ctx, r)
+	req.coreEnd = req.server.cfg.Now()
+	return out
+}
+
+// commandMeta names the caller, which scopes idempotency keys and owns new orders.
+func (req *request) commandMeta() stock.Meta { return stock.Meta{Caller: req.caller.Name} }
+
+func (req *request) getOrder() *problem {
+	id, ok := stock.ParseOrderID(req.params[0])
+	if !ok {
+		return &problem{code: stock.OrderNotFound}
 	}
-	out := x.ask(&stock.GetOrder{Order: id})
-	if out.Order != nil && !x.admin() && out.Order.Caller != x.caller() {
+	out := req.do(&stock.GetOrder{Order: id})
+	if out.Order != nil && !req.isAdmin() && out.Order.Caller != req.caller.Name {
 		out = stock.Outcome{Code: stock.OrderNotFound}
 	}
-	return x.answerOrder(http.StatusOK, &out)
+	return req.writeOrder(http.StatusOK, &out)
 }
 
-// confirm answers POST /v1/orders/{id}/confirm.
-func (x *exchange) confirm() *problem {
-	body, p := x.body(x.s.cfg.MaxBodyBytes, false)
-	if p != nil {
+func (req *request) confirmOrder() *problem {
+	c := &stock.Confirm{Meta: req.commandMeta()}
+	payment := field{name: "payment_id", dst: &c.PaymentID, min: 1, max: stock.MaxNameBytes, required: true}
+	if p := req.decode(requiredBody, payment); p != nil {
 		return p
 	}
-	paymentID, p := decodeConfirm(body)
-	if p != nil {
-		return p
-	}
-	id, p := x.orderID()
-	if p != nil {
-		return p
-	}
-	out, p := x.changeOrder(id, body, &stock.Confirm{Meta: x.unkeyed(), Order: id, PaymentID: paymentID})
-	if p != nil {
-		return p
-	}
-	return x.answerOrder(http.StatusOK, &out)
+	return req.changeOrder(c, &c.Meta, &c.Order)
 }
 
-// cancel answers POST /v1/orders/{id}/cancel.
-func (x *exchange) cancel() *problem {
-	body, p := x.body(x.s.cfg.MaxBodyBytes, true)
-	if p != nil {
+func (req *request) cancelOrder() *problem {
+	c := &stock.Cancel{Meta: req.commandMeta()}
+	if p := req.decode(optionalBody, field{name: "reason", dst: &c.Reason, max: stock.MaxReasonBytes}); p != nil {
 		return p
 	}
-	reason, p := decodeCancel(body)
-	if p != nil {
-		return p
-	}
-	id, p := x.orderID()
-	if p != nil {
-		return p
-	}
-	out, p := x.changeOrder(id, body, &stock.Cancel{Meta: x.unkeyed(), Order: id, Reason: reason})
-	if p != nil {
-		return p
-	}
-	return x.answerOrder(http.StatusOK, &out)
+	return req.changeOrder(c, &c.Meta, &c.Order)
 }
 
-// giveBack answers POST /v1/orders/{id}/return.
-func (x *exchange) giveBack() *problem {
-	meta, p := x.keyed()
-	if p != nil {
+func (req *request) returnOrder() *problem {
+	c := &stock.Return{Meta: req.commandMeta(), Restock: true}
+	if p := req.readIdempotencyHeaders(&c.Meta); p != nil {
 		return p
 	}
-	body, p := x.body(x.s.cfg.MaxBodyBytes, false)
-	if p != nil {
+	if p := req.decode(requiredBody,
+		field{name: "qty", dst: &c.Qty, min: 1, max: math.MaxInt64},
+		field{name: "restock", dst: &c.Restock},
+	); p != nil {
 		return p
 	}
-	qty, restock, p := decodeReturn(body)
-	if p != nil {
-		return p
-	}
-	id, p := x.orderID()
-	if p != nil {
-		return p
-	}
-	out, p := x.changeOrder(id, body, &stock.Return{Meta: meta, Order: id, Qty: qty, Restock: restock})
-	if p != nil {
-		return p
-	}
-	x.markReplay(&out)
-	return x.answerOrder(http.StatusOK, &out)
+	return req.changeOrder(c, &c.Meta, &c.Order)
 }
 
-// keyed returns the meta of a command whose key is the caller's.
-func (x *exchange) keyed() (stock.Meta, *problem) {
-	key, p := idempotencyKey(x.r.Header)
-	if p != nil {
-		return stock.Meta{}, p
+// changeOrder completes and executes a command for the order in the path. m and id point into c.
+func (req *request) changeOrder(c stock.Request, m *stock.Meta, id *stock.OrderID) *problem {
+	var ok bool
+	if *id, ok = stock.ParseOrderID(req.params[0]); !ok {
+		return &problem{code: stock.OrderNotFound}
 	}
-	retry, p := idempotencyRetry(x.r.Header)
-	return stock.Meta{Caller: x.caller(), Key: key, Retry: retry}, p
+	m.Admin = req.isAdmin()
+	if req.caller.Role == access.RoleAdmin && req.server.cfg.Audit != nil {
+		// A change to another owner's order is audited. Owners never change, so there is no race.
+		found := req.do(&stock.GetOrder{Order: *id})
+		req.timeout -= req.coreEnd.Sub(req.coreStart)
+		if found.Code != stock.OK || found.Order == nil {
+			return req.writeOrder(http.StatusOK, &found)
+		}
+		req.audited = found.Order.Caller != req.caller.Name
+		if p := req.auditIntent(found.Order.SKU); p != nil {
+			return p
+		}
+	}
+	hasClientKey := m.Key != ""
+	out := req.do(c)
+	if hasClientKey {
+		req.markReplay(&out)
+	}
+	return req.writeOrder(http.StatusOK, &out)
 }
 
-// unkeyed returns the meta of a command to which the core gives a key (rule R5).
-func (x *exchange) unkeyed() stock.Meta { return stock.Meta{Caller: x.caller()} }
-
-// orderID returns the order that the path names. What cannot be an id names no order.
-func (x *exchange) orderID() (stock.OrderID, *problem) {
-	id, ok := stock.ParseOrderID(x.args[0])
-	if !ok {
-		return id, &problem{code: stock.OrderNotFound}
-	}
-	return id, nil
-}
-
-// answerOrder answers with the outcome's order. An acceptance without one is a fault of the core's.
-func (x *exchange) answerOrder(status int, out *stock.Outcome) *problem {
-	x.timing()
-	if p := refusal(out); p != nil {
-		return p
-	}
-	if out.Order == nil {
-		return &problem{code: stock.Internal}
-	}
-	if status == http.StatusCreated {
-		x.markReplay(out)
-	}
-	x.out = appendOrder(x.out, out.Order)
-	x.json(status)
-	return nil
-}
-
-// markReplay tells the caller that the answer was given before.
-func (x *exchange) markReplay(out *stock.Outcome) {
+func (req *request) markReplay(out *stock.Outcome) {
 	if out.Replayed && out.Code == stock.OK {
-		x.w.Header()["Idempotent-Replayed"] = valueTrue
+		req.w.Header()["Idempotent-Replayed"] = valueTrue
 	}
+}
+
+func (req *request) writeOrder(status int, out *stock.Outcome) *problem {
+	req.setServerTiming()
+	if p := outcomeProblem(out, out.Order != nil); p != nil {
+		return p
+	}
+	return req.writeJSON(status, appendOrder(req.out, out.Order))
+}
+
+func (req *request) getOutcome(sku string) *problem {
+	key := req.params[1]
+	if p := checkKey("key", key); p != nil {
+		return p
+	}
+	return req.writeKeyOutcome(req.do(&stock.GetOutcome{SKU: sku, Caller: req.caller.Name, Key: key}))
+}
+
+func (req *request) fenceKey(sku string) *problem {
+	c := &stock.Fence{Meta: stock.Meta{Caller: req.caller.Name, Key: req.params[1]}, SKU: sku}
+	if p := checkKey("key", c.Key); p != nil {
+		return p
+	}
+	if p := req.decode(optionalBody); p != nil {
+		return p
+	}
+	return req.writeKeyOutcome(req.do(c))
+}
+
+func (req *request) writeKeyOutcome(out stock.Outcome) *problem {
+	if out.Code == stock.OutcomeFenced {
+		return req.writeJSON(http.StatusOK, append(req.out, `{"outcome":"fenced"}`...))
+	}
+	if p := outcomeProblem(&out, out.Order != nil); p != nil {
+		return p
+	}
+	b := appendOrder(append(req.out, `{"outcome":"accepted","order":`...), out.Order)
+	return req.writeJSON(http.StatusOK, append(b, '}'))
+}
+
+func (req *request) getAvailability(sku string) *problem {
+	a, ok := req.server.cfg.Core.Availability(sku)
+	if !ok {
+		ctx, cancel := req.context()
+		defer cancel()
+		var code stock.Code
+		if a, code = req.server.cfg.Core.RemoteAvailability(ctx, sku); code != stock.OK {
+			return &problem{code: code}
+		}
+	}
+	now := stock.TimeOf(req.server.cfg.Now())
+	req.out = beginAvailability(req.out, &a, now)
+	req.w.Header()["Cache-Control"] = cacheOneSecond
+	if req.notModified(weakETag(req.out)) { // the ETag excludes server_time
+		return nil
+	}
+	return req.writeJSON(http.StatusOK, append(timeField(req.out, "server_time", now), '}'))
 }

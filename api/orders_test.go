@@ -13,8 +13,8 @@ import (
 	"holdfast/stock"
 )
 
-func TestOrderLife(t *testing.T) {
-	s := newShop(t)
+func TestOrderLifecycle(t *testing.T) {
+	s := newFixture(t)
 	s.sku("shoe", `{"stock":10,"max_qty":5}`)
 	a := s.public("POST /v1/orders", `{"sku":"shoe","user":"ann","qty":2,"client_ref":"basket 7"}`, "Idempotency-Key: k1")
 	m := s.want(a, 201, "")
@@ -47,10 +47,10 @@ func TestOrderLife(t *testing.T) {
 	if m["state"] != "confirmed" {
 		t.Errorf("cancel of a sold order: %v", m)
 	}
-	s.returns(id)
+	s.checkReturns(id)
 }
 
-func (s *shop) returns(id string) {
+func (s *fixture) checkReturns(id string) {
 	s.t.Helper()
 	a := s.public("POST /v1/orders/"+id+"/return", `{"qty":1,"restock":false}`, "Idempotency-Key: r1")
 	if m := s.want(a, 200, ""); m["returned_qty"] != 1.0 || m["state"] != "confirmed" {
@@ -74,9 +74,9 @@ func (s *shop) returns(id string) {
 	}
 }
 
-// 100 clicks with one key take one unit and get the same bytes; the order's later life does not change them.
-func TestReplay(t *testing.T) {
-	s := newShop(t)
+// Every replay is byte-identical, even after the order and the SKU have changed.
+func TestReplayIsByteIdentical(t *testing.T) {
+	s := newFixture(t)
 	s.sku("shoe", `{"stock":10}`)
 	const body = `{"sku":"shoe","user":"ann"}`
 	first := s.public("POST /v1/orders", body, "Idempotency-Key: k")
@@ -103,10 +103,10 @@ func TestReplay(t *testing.T) {
 }
 
 // Each refusal has its status, code and members.
-func TestRefusals(t *testing.T) {
-	s := newShop(t)
+func TestRefusalsCarryDetails(t *testing.T) {
+	s := newFixture(t)
 	const order = `{"sku":"%","user":"ann"}`
-	place := func(sku, key string) answer {
+	place := func(sku, key string) response {
 		return s.public("POST /v1/orders", strings.Replace(order, "%", sku, 1), "Idempotency-Key: "+key)
 	}
 	s.sku("later", `{"stock":1,"opens_at":"2026-11-11T12:00:02.500Z"}`)
@@ -155,7 +155,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestOutcomesAndFence(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	s.sku("red%2Fblue", `{"stock":2}`)
 	const path = "/v1/skus/red%2Fblue/outcomes/"
 	first := s.public("POST /v1/orders", `{"sku":"red/blue","user":"ann"}`, "Idempotency-Key: a/b%")
@@ -179,9 +179,9 @@ func TestOutcomesAndFence(t *testing.T) {
 	s.want(s.public("GET /v1/skus/unknown/outcomes/k", ""), 404, "sku_not_found")
 }
 
-// A refusal that rests on no leadership check says so, by itself and in a batch; others and acceptances do not.
+// Only refusals that skipped the leadership check carry Holdfast-Refusal.
 func TestUnconfirmedRefusals(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	s.sku("shoe", `{"stock":5}`)
 	fast := false
 	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
@@ -190,35 +190,34 @@ func TestUnconfirmedRefusals(t *testing.T) {
 		}
 		return stock.Outcome{}
 	}
-	marked := func(a answer) bool { return a.header.Get("Holdfast-Refusal") == "unconfirmed" }
+	marked := func(a response) bool { return a.header.Get("Holdfast-Refusal") == "unconfirmed" }
 	for _, fast = range []bool{true, false} {
-		a := s.public(placing, `{"sku":"shoe","user":"bob"}`, "Idempotency-Key: b")
+		a := s.public(postOrder, `{"sku":"shoe","user":"bob"}`, "Idempotency-Key: b")
 		if s.want(a, 409, "sold_out"); marked(a) != fast {
 			t.Errorf("a refusal, fast %v: %v", fast, a.header)
 		}
-		if a := s.public(batching, `{"orders":[{"key":"a","sku":"shoe","user":"ann"},{"key":"b","sku":"shoe","user":"bob"}]}`); a.status != 200 || marked(a) != fast {
+		if a := s.public(postBatch, `{"orders":[{"key":"a","sku":"shoe","user":"ann"},{"key":"b","sku":"shoe","user":"bob"}]}`); a.status != 200 || marked(a) != fast {
 			t.Errorf("a batch with one, fast %v: %d %v", fast, a.status, a.header)
 		}
-		if a := s.public(batching, `{"orders":[{"key":"a","sku":"shoe","user":"ann"}]}`); a.status != 200 || marked(a) {
+		if a := s.public(postBatch, `{"orders":[{"key":"a","sku":"shoe","user":"ann"}]}`); a.status != 200 || marked(a) {
 			t.Errorf("a batch without: %d %v", a.status, a.header)
 		}
-		if a := s.public(placing, `{"sku":"shoe","user":"ann"}`, "Idempotency-Key: a"); a.status != 201 || marked(a) {
+		if a := s.public(postOrder, `{"sku":"shoe","user":"ann"}`, "Idempotency-Key: a"); a.status != 201 || marked(a) {
 			t.Errorf("an acceptance: %d %v", a.status, a.header)
 		}
 	}
 }
 
-// An order key reaches the orders of its name only, and cannot tell those of others from orders
-// that do not exist. Admin keys reach all.
+// To an order key, other owners' orders look nonexistent. Admin keys can access all orders.
 func TestOrdersBelongToAKeyName(t *testing.T) {
 	log := filepath.Join(t.TempDir(), "audit.log")
-	s := newShop(t, withAudit(t, log), withKeys(t, entryOf("shop", "order", "till"), entryOf("shop", "order", "web"),
-		entryOf("partner", "order", "thief"), entryOf("ops", "admin", "desk")))
-	s.key = "desk"
+	s := newFixture(t, withAudit(t, log), withKeys(t, entryOf("shop", "order", "shop-key"), entryOf("shop", "order", "web"),
+		entryOf("partner", "order", "thief"), entryOf("ops", "admin", "ops-key")))
+	s.key = "ops-key"
 	s.sku("shoe", `{"stock":10}`)
-	s.key = "till"
+	s.key = "shop-key"
 	ours := s.place("k1", `{"sku":"shoe","user":"ann"}`)
-	s.key = "desk"
+	s.key = "ops-key"
 	theirs := s.place("k1", `{"sku":"shoe","user":"ann"}`)
 	missing := theirs[:len(theirs)-1] + "9"
 	calls := []struct{ call, body string }{
@@ -228,14 +227,14 @@ func TestOrdersBelongToAKeyName(t *testing.T) {
 	s.key = "thief"
 	before := s.core.Hash()
 	for _, c := range calls {
-		ask := func(id string) answer {
+		ask := func(id string) response {
 			return s.public(fmt.Sprintf(c.call, id), c.body, "Idempotency-Key: k1", "X-Request-Id: same")
 		}
 		none := ask(missing)
 		s.want(none, 404, "order_not_found")
 		for _, id := range []string{ours, theirs} {
 			if got := ask(id); !reflect.DeepEqual(got, none) {
-				t.Errorf("%s tells an order of another key from none:\n%+v\n%+v", c.call, got, none)
+				t.Errorf("%s reveals another owner's order:\n%+v\n%+v", c.call, got, none)
 			}
 		}
 	}
@@ -246,7 +245,7 @@ func TestOrdersBelongToAKeyName(t *testing.T) {
 	asked := len(auditLines(t, log))
 	s.key = "web"
 	s.want(s.public("GET /v1/orders/"+ours, ""), 200, "")
-	s.key = "desk"
+	s.key = "ops-key"
 	s.want(s.public("GET /v1/orders/"+ours, ""), 200, "")
 	s.want(s.public("POST /v1/orders/"+theirs+"/confirm", `{"payment_id":"p"}`), 200, "")
 	if lines := auditLines(t, log); len(lines) != asked {
@@ -266,9 +265,8 @@ func TestOrdersBelongToAKeyName(t *testing.T) {
 	}
 }
 
-// Without --api-keys every caller reaches every order, also orders that were placed with a key.
 func TestWithoutKeysAllCallersReachAllOrders(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	s.sku("shoe", `{"stock":10}`)
 	out := s.core.Do(t.Context(), &stock.Place{Meta: stock.Meta{Caller: "shop", Key: "k"}, SKU: "shoe", User: "ann", Qty: 1})
 	id := out.Order.ID.String()

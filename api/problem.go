@@ -1,80 +1,258 @@
 package api
 
 import (
+	"cmp"
+	"net/http"
 	"strconv"
 
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
 
-// maxProblemBytes bounds a problem body.
-const maxProblemBytes = 1024
+// Codes of problems that this package detects. They continue the stock codes, so that one table
+// covers both.
+const (
+	malformedJSON = stock.Internal + 1 + iota
+	duplicateField
+	unknownField
+	missingField
+	keyInvalid
+	keyMissing
+	badPath
+	routeNotFound
+	methodNotAllowed
+	bodyTimeout
+	bodyTooLarge
+	batchTooLarge
+	unsupportedMediaType
+	unauthenticated
+	forbidden
+	nodeNotFound
+	shardNotFound
+	changeNotFound
+	numCodes
+)
 
-// problem is an answer that is not an acceptance.
+const (
+	// typeURN prefixes the "type" of a problem. Unlike a URL, a URN needs no server behind it.
+	typeURN         = "urn:holdfast:problem:"
+	maxProblemBytes = 1024
+	// Limits for variable text inside a problem.
+	maxFieldBytes  = 64
+	maxReasonBytes = 128
+)
+
+// problemType is the HTTP representation of a code. Its strings must not need JSON escaping.
+type problemType struct {
+	status      int
+	name, title string
+	detail      string // if empty, Detail.Reason is used
+}
+
+var problemTypes = [numCodes]problemType{
+	malformedJSON:      {400, "malformed_json", "Malformed JSON", ""},
+	duplicateField:     {400, "duplicate_field", "Duplicate field", "A field occurs more than once."},
+	unknownField:       {400, "unknown_field", "Unknown field", "The field is not supported. Names are case-sensitive."},
+	missingField:       {400, "missing_field", "Missing field", "A required field is missing."},
+	stock.InvalidValue: {400, "invalid_value", "Invalid value", "A value has the wrong type or is out of range."},
+	badPath:            {400, "bad_path", "Bad path", "The path has an empty, . or .. segment."},
+
+	keyMissing: {400, "idempotency_key_missing", "Idempotency key missing", "The Idempotency-Key header is required."},
+	keyInvalid: {400, "idempotency_key_invalid", "Idempotency key invalid",
+		"Send exactly one idempotency key of 1 to 255 visible ASCII characters."},
+
+	unauthenticated:  {401, "unauthenticated", "Unauthenticated", "Send a valid API key as Authorization: Bearer."},
+	forbidden:        {403, "forbidden", "Forbidden", ""},
+	stock.NotStarted: {403, "not_started", "The sale has not started", "The sale opens later."},
+	stock.Ended:      {403, "ended", "The sale has ended", "The sale is over."},
+
+	routeNotFound:       {404, "route_not_found", "Route not found", "This listener does not serve this path."},
+	stock.SKUNotFound:   {404, "sku_not_found", "SKU not found", "The SKU does not exist."},
+	stock.OrderNotFound: {404, "order_not_found", "Order not found", "The order does not exist."},
+	nodeNotFound:        {404, "node_not_found", "Node not found", "The node is not a member of the cluster."},
+	shardNotFound:       {404, "shard_not_found", "Shard not found", "The shard or replica does not exist."},
+	changeNotFound:      {404, "change_not_found", "Change not found", "The change is unknown or no longer recorded."},
+	stock.OutcomeNotSeen: {404, "outcome_not_seen", "No outcome for this key",
+		"No order or fence is recorded for this key. An order may still be in flight; fence the key to prevent it."},
+
+	methodNotAllowed:     {405, "method_not_allowed", "Method not allowed", "Use a method from the Allow header."},
+	bodyTimeout:          {408, "body_timeout", "Body timeout", "The body did not arrive in time. Nothing was executed."},
+	bodyTooLarge:         {413, "body_too_large", "Body too large", "The body exceeds the size limit."},
+	batchTooLarge:        {413, "batch_too_large", "Batch too large", "The batch has too many orders."},
+	unsupportedMediaType: {415, "unsupported_media_type", "Unsupported media type", "The body must be application/json."},
+
+	stock.SoldOut:           {409, "sold_out", "Sold out", "Every unit is sold."},
+	stock.SoldOutPending:    {409, "sold_out_pending", "Sold out for now", "No units are available, but holds may expire."},
+	stock.InsufficientStock: {409, "insufficient_stock", "Not enough stock", "Fewer units are available than requested."},
+	stock.LimitExceeded:     {409, "limit_exceeded", "Limit per user exceeded", "The order would exceed the user's limit."},
+	stock.Fenced:            {409, "fenced", "Key fenced", "The key is fenced and cannot be used for an order."},
+	stock.OrderExpired:      {409, "order_expired", "Order expired", "The order expired before it was paid."},
+	stock.InvalidState:      {409, "invalid_state", "Invalid state", "The current state does not allow this operation."},
+	stock.DuplicatePayment:  {409, "duplicate_payment", "Already paid", "The order was paid with another payment."},
+	stock.SKUExists: {409, "sku_exists", "SKU exists",
+		"A SKU with this name already exists with different settings."},
+
+	stock.IdempotencyKeyReused: {422, "idempotency_key_reused", "Idempotency key reused",
+		"The key was already used with a different request body."},
+	stock.QtyAboveMax: {422, "qty_above_max", "Quantity above the maximum", "The quantity exceeds the maximum per order."},
+	stock.Frozen:      {423, "frozen", "Frozen", "The SKU is frozen."},
+
+	stock.Internal:         {500, "internal", "Internal error", "The outcome is unknown. Retry with the same key."},
+	stock.Overloaded:       {503, "overloaded", "Overloaded", "A limit was reached. Nothing was executed."},
+	stock.NoLeader:         {503, "no_leader", "No leader", "No leader is available. Nothing was executed."},
+	stock.Draining:         {503, "draining", "Draining", "This node is shutting down. Nothing was executed."},
+	stock.DeadlineExceeded: {503, "deadline_exceeded", "Deadline exceeded", "The request timed out. Nothing was executed."},
+	stock.OutcomeUnknown: {504, "outcome_unknown", "Outcome unknown",
+		"The request may have been executed. Retry with the same key."},
+}
+
+// knownCode maps a code without a problem type, which is a bug, to stock.Internal.
+func knownCode(code stock.Code) stock.Code {
+	if code >= numCodes || problemTypes[code].status == 0 {
+		return stock.Internal
+	}
+	return code
+}
+
+func problemTypeOf(code stock.Code) *problemType { return &problemTypes[knownCode(code)] }
+
+// problem is an error response (RFC 9457).
 type problem struct {
-	code   stock.Code
-	detail *stock.Detail
-	// cluster is what a cluster refused, in its own words; nil for everything else.
-	cluster *topology.Refusal
-	// allow is the Allow header of a 405.
-	allow string
-	// unconfirmed: whoever refuses led when it last heard of the others (--refusals fast).
+	code    stock.Code
+	detail  *stock.Detail // may be nil
+	cluster *meta.Refusal // if set, supplies detail, state and retryable
+	allow   string        // Allow header of a 405
+	// unconfirmed marks a refusal that skipped the leadership check (--refusals fast).
 	unconfirmed bool
-	// closes: the rest of the request was not read, so the connection ends with the answer.
-	closes bool
+	// closeConn closes the connection after the response, usually because the body is unread.
+	closeConn bool
+}
+
+func fieldProblem(code stock.Code, field, reason string) *problem {
+	return &problem{code: code, detail: &stock.Detail{Field: field, Reason: reason}}
+}
+
+func malformed(reason string) *problem { return fieldProblem(malformedJSON, "", reason) }
+
+func invalid(field, reason string) *problem { return fieldProblem(stock.InvalidValue, field, reason) }
+
+// invalidIf converts the result of a stock.Check function. It returns nil if reason is empty.
+func invalidIf(field, reason string) *problem {
+	if reason == "" {
+		return nil
+	}
+	return invalid(field, reason)
+}
+
+func overloaded(bound string) *problem {
+	return &problem{code: stock.Overloaded, detail: &stock.Detail{Bound: bound}}
+}
+
+// outcomeProblem returns nil for a success. A success without its result is a bug in the Core.
+func outcomeProblem(out *stock.Outcome, hasResult bool) *problem {
+	switch {
+	case !out.Code.Executed():
+		return &problem{code: out.Code, detail: out.Detail, unconfirmed: out.Unconfirmed}
+	case !hasResult:
+		return &problem{code: stock.Internal}
+	}
+	return nil
+}
+
+func (p *problem) closing() *problem {
+	p.closeConn = true
+	return p
 }
 
 var noDetail stock.Detail
 
-// appendProblem appends the problem as JSON: the members of RFC 9457, then ours.
+func (p *problem) details() *stock.Detail { return cmp.Or(p.detail, &noDetail) }
+
+// retryable reports whether the unchanged request may succeed later.
+func (p *problem) retryable() bool {
+	switch p.code {
+	case stock.NotStarted, stock.SoldOutPending, stock.InsufficientStock, stock.Frozen, bodyTimeout:
+		return true
+	case stock.InvalidState:
+		return p.cluster != nil && p.cluster.Retryable
+	}
+	return problemTypeOf(p.code).status >= http.StatusInternalServerError
+}
+
+// appendProblem appends p as JSON. It drops the code-specific fields if they exceed the size limit.
 func appendProblem(b []byte, p *problem, requestID string) []byte {
 	start := len(b)
-	b = appendProblemOpen(b, p, requestID, true)
-	if len(b)-start >= maxProblemBytes {
-		b = appendProblemOpen(b[:start], p, requestID, false)
+	b = beginProblem(b, p, requestID)
+	if full := appendProblemFields(b, p); len(full)-start < maxProblemBytes {
+		b = full
 	}
 	return append(b, '}')
 }
 
-// appendProblemOpen leaves the object open for more members.
-func appendProblemOpen(b []byte, p *problem, requestID string, members bool) []byte {
-	row, d := rowOf(p.code), p.detail
-	if d == nil {
-		d = &noDetail
-	}
-	b = append(b, `{"type":"`...)
-	b = append(b, typeURN...)
-	b = append(b, row.name...)
-	b = append(b, `","title":"`...)
-	b = append(b, row.title...)
-	b = append(b, `","status":`...)
-	b = strconv.AppendInt(b, int64(row.status), 10)
-	detail, retryable := row.detail, row.retryable
+// beginProblem appends the fields that all problems have and leaves the object open.
+func beginProblem(b []byte, p *problem, requestID string) []byte {
+	kind := problemTypeOf(p.code)
+	b = append(b, `{"type":"`+typeURN...)
+	b = append(append(b, kind.name...), '"')
+	b = constField(b, "title", kind.title)
+	b = intField(b, "status", int64(kind.status))
 	switch {
 	case p.cluster != nil:
-		detail, retryable = clusterWords(p)
-	case detail == "":
-		detail = clip(d.Reason, 2*maxFieldBytes)
+		b = stringField(b, "detail", cmp.Or(refusalDetail(p.cluster), kind.detail))
+	case kind.detail == "":
+		b = stringField(b, "detail", truncate(p.details().Reason, maxReasonBytes))
+	default:
+		b = constField(b, "detail", kind.detail)
 	}
-	b = textMember(b, "detail", detail)
-	b = append(b, `,"code":"`...)
-	b = append(b, row.name...)
-	b = append(b, `","retryable":`...)
-	b = strconv.AppendBool(b, retryable)
-	b = textMember(b, "request_id", requestID)
-	if row.members != nil && members {
-		b = row.members(b, d)
-	}
-	if p.cluster != nil && p.code == stock.InvalidState {
-		b = textMember(b, "state", string(p.cluster.Code))
-	}
-	return b
+	b = constField(b, "code", kind.name)
+	b = strconv.AppendBool(fieldName(b, "retryable"), p.retryable())
+	return stringField(b, "request_id", requestID)
 }
 
-// refusal turns an outcome that is no acceptance into its problem; nil for an acceptance.
-func refusal(out *stock.Outcome) *problem {
-	if out.Code.Executed() {
-		return nil
+// appendProblemFields appends the fields that are specific to p's code.
+func appendProblemFields(b []byte, p *problem) []byte {
+	switch d := p.details(); p.code {
+	case duplicateField, unknownField, missingField:
+		return stringField(b, "field", truncate(d.Field, maxFieldBytes))
+	case stock.InvalidValue, keyInvalid:
+		if d.Field != "" {
+			b = stringField(b, "field", truncate(d.Field, maxFieldBytes))
+		}
+		return stringField(b, "reason", truncate(d.Reason, maxReasonBytes))
+	case stock.NotStarted:
+		return timeField(b, "opens_at", d.OpensAt)
+	case stock.Ended:
+		return timeField(b, "closes_at", d.ClosesAt)
+	case stock.OrderExpired:
+		return timeField(b, "expired_at", d.ExpiredAt)
+	case bodyTooLarge:
+		return intField(b, "limit_bytes", d.Limit)
+	case batchTooLarge:
+		return intField(b, "limit", d.Limit)
+	case stock.LimitExceeded:
+		return intField(intField(b, "limit", d.Limit), "used", d.Used)
+	case stock.DuplicatePayment:
+		return stringField(b, "first_payment_id", d.FirstPaymentID)
+	case stock.SKUExists, stock.IdempotencyKeyReused:
+		return appendValue(fieldName(b, "differs"), append([]string{}, d.Differs...))
+	case stock.SoldOutPending:
+		return timeField(intField(b, "held", d.Held), "next_release_at", d.NextReleaseAt)
+	case stock.InsufficientStock:
+		return intField(b, "available", d.Available)
+	case stock.QtyAboveMax:
+		return intField(b, "max_qty", d.MaxQty)
+	case stock.Overloaded:
+		return stringField(b, "bound", truncate(d.Bound, maxFieldBytes))
+	case stock.InvalidState:
+		if p.cluster != nil {
+			return stringField(b, "state", p.cluster.Code.String())
+		}
+		if d.State != 0 {
+			b = constField(b, "state", d.State.String())
+		}
+		if d.Returnable > 0 {
+			b = intField(b, "returnable", d.Returnable)
+		}
 	}
-	return &problem{code: out.Code, detail: out.Detail, unconfirmed: out.Unconfirmed}
+	return b
 }

@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"encoding/json"
+	"math"
 	"math/big"
 	"regexp"
 	"slices"
@@ -13,30 +14,28 @@ import (
 	"holdfast/stock"
 )
 
-// naive reads bodies by the words of docs/api.md and nothing of the scanner's: the grammar by regular expressions, strings by encoding/json,
-// numbers by math/big. It is slow and short. It stops at the first thing that is wrong, reading from left to right; values of texts are judged when all
-// is read.
-type naive struct{ rest []byte }
+// refParser is a slow reference parser that shares no code with the scanner. It stops at the first
+// error from left to right. Strings are validated after the whole body is parsed.
+type refParser struct{ rest []byte }
 
-// verdict is what is wrong with a body; nil: nothing.
-type verdict struct{ code, field string }
+type refError struct{ code, field string }
 
 var (
 	refSpace   = regexp.MustCompile(`^[ \t\r\n]*`)
 	refString  = regexp.MustCompile(`^"(?:[^"\\\x00-\x1f]|\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4}))*"`)
 	refInteger = regexp.MustCompile(`^-?(?:0|[1-9][0-9]*)`)
 	refLiteral = regexp.MustCompile(`^(?:null|true|false)`)
-	refTime    = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,3})?(?:Z|[+-]\d\d:\d\d)$`)
+	refTime    = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,3})?(?:Z|[+-](?:[01]\d|2[0-3]):[0-5]\d)$`)
 	refPair    = regexp.MustCompile(`\\u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2}`)
 	refLone    = regexp.MustCompile(`^(?:[^\\]|\\[^u]|\\u[^dD]|\\u[dD][0-7])*\\u[dD][89a-fA-F]`)
 )
 
-func refMalformed() *verdict { return &verdict{"malformed_json", ""} }
+func refMalformed() *refError { return &refError{"malformed_json", ""} }
 
-func refInvalid(field string) *verdict { return &verdict{"invalid_value", field} }
+func refInvalid(field string) *refError { return &refError{"invalid_value", field} }
 
-// space steps over space and returns the next byte, 0 at the end.
-func (r *naive) space() byte {
+// space skips whitespace and returns the next byte, or 0 at the end.
+func (r *refParser) space() byte {
 	r.rest = r.rest[len(refSpace.Find(r.rest)):]
 	if len(r.rest) == 0 {
 		return 0
@@ -44,8 +43,7 @@ func (r *naive) space() byte {
 	return r.rest[0]
 }
 
-// take steps over a byte when it comes next, behind any space.
-func (r *naive) take(c byte) bool {
+func (r *refParser) take(c byte) bool {
 	if r.space() != c || len(r.rest) == 0 {
 		return false
 	}
@@ -53,18 +51,17 @@ func (r *naive) take(c byte) bool {
 	return true
 }
 
-// otherwise judges a value that is not of its member's type: what begins like a value of another type is one.
-func (r *naive) otherwise(field string) *verdict {
+func (r *refParser) typeError(field string) *refError {
 	if len(r.rest) > 0 && bytes.IndexByte([]byte(`"{[-0123456789`), r.rest[0]) >= 0 || refLiteral.Match(r.rest) {
 		return refInvalid(field)
 	}
 	return refMalformed()
 }
 
-// text reads a string. One with half of a surrogate pair becomes something that is not UTF-8.
-func (r *naive) text(field string) (string, *verdict) {
+// text returns invalid UTF-8 for a lone surrogate.
+func (r *refParser) text(field string) (string, *refError) {
 	if r.space() != '"' {
-		return "", r.otherwise(field)
+		return "", r.typeError(field)
 	}
 	found := refString.Find(r.rest)
 	if found == nil {
@@ -81,17 +78,17 @@ func (r *naive) text(field string) (string, *verdict) {
 	return s, nil
 }
 
-// escapedApart takes out escaped backslashes, so that what follows one is not taken for an escape.
+// escapedApart masks escaped backslashes, so that they cannot start another escape.
 func escapedApart(b []byte) []byte { return bytes.ReplaceAll(b, []byte(`\\`), []byte("__")) }
 
-func (r *naive) integer(field string) (*big.Int, *verdict) {
+func (r *refParser) integer(field string) (*big.Int, *refError) {
 	c := r.space()
 	found := refInteger.Find(r.rest)
 	switch {
 	case found == nil && c == '-':
 		return nil, refMalformed()
 	case found == nil:
-		return nil, r.otherwise(field)
+		return nil, r.typeError(field)
 	}
 	r.rest = r.rest[len(found):]
 	if len(r.rest) > 0 {
@@ -106,7 +103,7 @@ func (r *naive) integer(field string) (*big.Int, *verdict) {
 	return n, nil
 }
 
-func (r *naive) within(field string, low, high int64) (int64, *verdict) {
+func (r *refParser) intInRange(field string, low, high int64) (int64, *refError) {
 	n, v := r.integer(field)
 	if v == nil && (n.Cmp(big.NewInt(low)) < 0 || n.Cmp(big.NewInt(high)) > 0) {
 		v = refInvalid(field)
@@ -117,7 +114,7 @@ func (r *naive) within(field string, low, high int64) (int64, *verdict) {
 	return n.Int64(), nil
 }
 
-func (r *naive) boolean(field string) (bool, *verdict) {
+func (r *refParser) boolean(field string) (bool, *refError) {
 	r.space()
 	for _, word := range []string{"true", "false"} {
 		if bytes.HasPrefix(r.rest, []byte(word)) {
@@ -125,10 +122,10 @@ func (r *naive) boolean(field string) (bool, *verdict) {
 			return word == "true", nil
 		}
 	}
-	return false, r.otherwise(field)
+	return false, r.typeError(field)
 }
 
-func (r *naive) null() bool {
+func (r *refParser) null() bool {
 	r.space()
 	if !bytes.HasPrefix(r.rest, []byte("null")) {
 		return false
@@ -137,7 +134,7 @@ func (r *naive) null() bool {
 	return true
 }
 
-func (r *naive) moment(field string) (stock.Time, *verdict) {
+func (r *refParser) timestamp(field string) (stock.Time, *refError) {
 	if r.null() {
 		return 0, nil
 	}
@@ -152,10 +149,9 @@ func (r *naive) moment(field string) (stock.Time, *verdict) {
 	return stock.Time(t.UnixMilli()), nil
 }
 
-// object reads an object that may have members of these names; read reads the value of one. An unknown name is refused before what follows it.
-func (r *naive) object(names []string, read func(name string) *verdict) (map[string]bool, *verdict) {
+func (r *refParser) object(names []string, read func(name string) *refError) (map[string]bool, *refError) {
 	if r.space() != '{' {
-		return nil, r.otherwise("")
+		return nil, r.typeError("")
 	}
 	r.rest = r.rest[1:]
 	seen := map[string]bool{}
@@ -171,11 +167,11 @@ func (r *naive) object(names []string, read func(name string) *verdict) (map[str
 		case v != nil:
 			return nil, v
 		case !slices.Contains(names, name):
-			return nil, &verdict{"unknown_field", name}
+			return nil, &refError{"unknown_field", name}
 		case !r.take(':'):
 			return nil, refMalformed()
 		case seen[name]:
-			return nil, &verdict{"duplicate_field", name}
+			return nil, &refError{"duplicate_field", name}
 		}
 		seen[name] = true
 		if v := read(name); v != nil {
@@ -190,15 +186,15 @@ func (r *naive) object(names []string, read func(name string) *verdict) (map[str
 	}
 }
 
-// whole reads a body that is one object of these members and nothing else. within is asked first once the object is read, late when nothing follows.
-func whole(b []byte, names []string, read func(r *naive, name string) *verdict, within, late func(seen map[string]bool) *verdict) *verdict {
+// refBody parses one object. It calls within before the check for trailing data, and late after it.
+func refBody(b []byte, names []string, read func(r *refParser, name string) *refError, within, late func(seen map[string]bool) *refError) *refError {
 	if len(b) == 0 || bytes.HasPrefix(b, []byte("\xEF\xBB\xBF")) || !utf8.Valid(b) {
 		return refMalformed()
 	}
-	r := &naive{b}
-	seen, v := r.object(names, func(name string) *verdict { return read(r, name) })
+	r := &refParser{b}
+	seen, v := r.object(names, func(name string) *refError { return read(r, name) })
 	if v != nil && *v == *refInvalid("") {
-		return refMalformed() // the body is something else altogether
+		return refMalformed() // not an object
 	}
 	if v == nil {
 		v = within(seen)
@@ -214,18 +210,16 @@ func whole(b []byte, names []string, read func(r *naive, name string) *verdict, 
 	return v
 }
 
-// nothing has nothing to say about an object.
-func nothing(map[string]bool) *verdict { return nil }
+func noCheck(map[string]bool) *refError { return nil }
 
-// refText judges a text by the rules of docs/api.md.
-func refText(field, s string, low, high int) *verdict {
+func refText(field, s string, low, high int) *refError {
 	if len(s) < low || len(s) > high || !utf8.ValidString(s) || regexp.MustCompile(`[\x00-\x1f\x7f-\x{9f}]`).MatchString(s) {
 		return refInvalid(field)
 	}
 	return nil
 }
 
-func refName(field, s string) *verdict {
+func refName(field, s string) *refError {
 	if s == "." || s == ".." {
 		return refInvalid(field)
 	}
@@ -238,17 +232,17 @@ func refKey(s string) bool { return refKeyForm.MatchString(s) && s != "." && s !
 
 var refOrderNames = []string{"sku", "user", "qty", "client_ref", "key"}
 
-// order reads a member of an order; bad is what is wrong with its qty.
-func (r *naive) order(o *orderBody, name string, bad **verdict) (v *verdict) {
+// order parses one field of an order. It stores a range error of qty in bad.
+func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refError) {
 	switch name {
 	case "sku":
-		o.sku, v = r.text(name)
+		o.SKU, v = r.text(name)
 	case "user":
-		o.user, v = r.text(name)
+		o.User, v = r.text(name)
 	case "client_ref":
-		o.clientRef, v = r.text(name)
+		o.ClientRef, v = r.text(name)
 	case "key":
-		o.key, v = r.text(name)
+		o.Key, v = r.text(name)
 	case "qty":
 		n, v := r.integer(name)
 		switch {
@@ -257,22 +251,22 @@ func (r *naive) order(o *orderBody, name string, bad **verdict) (v *verdict) {
 		case n.Sign() <= 0 || !n.IsInt64():
 			*bad = refInvalid(name)
 		default:
-			o.qty = n.Int64()
+			o.Qty = n.Int64()
 		}
 	}
 	return v
 }
 
-func lacking(seen map[string]bool, names ...string) *verdict {
+func refMissing(seen map[string]bool, names ...string) *refError {
 	for _, name := range names {
 		if !seen[name] {
-			return &verdict{"missing_field", name}
+			return &refError{"missing_field", name}
 		}
 	}
 	return nil
 }
 
-func first(verdicts ...*verdict) *verdict {
+func first(verdicts ...*refError) *refError {
 	for _, v := range verdicts {
 		if v != nil {
 			return v
@@ -281,28 +275,27 @@ func first(verdicts ...*verdict) *verdict {
 	return nil
 }
 
-func lateOrder(o *orderBody, bad *verdict, withKey bool) *verdict {
-	if bad == nil && withKey && !refKey(o.key) {
-		bad = &verdict{"idempotency_key_invalid", "key"}
+func lateOrder(o *orderBody, bad *refError, withKey bool) *refError {
+	if bad == nil && withKey && !refKey(o.Key) {
+		bad = &refError{"idempotency_key_invalid", "key"}
 	}
-	return first(bad, refName("sku", o.sku), refText("user", o.user, 1, 128), refText("client_ref", o.clientRef, 0, 128))
+	return first(bad, refName("sku", o.SKU), refText("user", o.User, 1, 128), refText("client_ref", o.ClientRef, 0, 128))
 }
 
-// refOrder reads the body of POST /v1/orders.
-func refOrder(b []byte) (o orderBody, v *verdict) {
-	o.qty = 1
-	var bad *verdict
-	v = whole(b, refOrderNames[:4], func(r *naive, name string) *verdict { return r.order(&o, name, &bad) },
-		func(seen map[string]bool) *verdict { return lacking(seen, "sku", "user") },
-		func(map[string]bool) *verdict { return lateOrder(&o, bad, false) })
+func refOrder(b []byte) (o orderBody, v *refError) {
+	o.Qty = 1
+	var bad *refError
+	v = refBody(b, refOrderNames[:4], func(r *refParser, name string) *refError { return r.order(&o, name, &bad) },
+		func(seen map[string]bool) *refError { return refMissing(seen, "sku", "user") },
+		func(map[string]bool) *refError { return lateOrder(&o, bad, false) })
 	return o, v
 }
 
-// refBatch reads the body of a batch: what is wrong with its shape, else what is wrong with each order.
-func refBatch(b []byte, most int) (items []orderBody, bads []*verdict, v *verdict) {
-	v = whole(b, []string{"orders"}, func(r *naive, _ string) *verdict {
+// refBatch returns either a structural error or the range error of each item.
+func refBatch(b []byte, most int) (items []orderBody, bads []*refError, v *refError) {
+	v = refBody(b, []string{"orders"}, func(r *refParser, _ string) *refError {
 		if r.space() != '[' {
-			return r.otherwise("orders")
+			return r.typeError("orders")
 		}
 		r.rest = r.rest[1:]
 		if r.take(']') {
@@ -310,11 +303,11 @@ func refBatch(b []byte, most int) (items []orderBody, bads []*verdict, v *verdic
 		}
 		for {
 			if len(items) == most {
-				return &verdict{"batch_too_large", ""}
+				return &refError{"batch_too_large", ""}
 			}
 			o, bad, v := r.item()
 			if v != nil {
-				return inside(len(items), v)
+				return refInItem(len(items), v)
 			}
 			items, bads = append(items, o), append(bads, bad)
 			if r.take(']') {
@@ -324,8 +317,8 @@ func refBatch(b []byte, most int) (items []orderBody, bads []*verdict, v *verdic
 				return refMalformed()
 			}
 		}
-	}, nothing, func(seen map[string]bool) *verdict {
-		if v := lacking(seen, "orders"); v != nil || len(items) > 0 {
+	}, noCheck, func(seen map[string]bool) *refError {
+		if v := refMissing(seen, "orders"); v != nil || len(items) > 0 {
 			return v
 		}
 		return refInvalid("orders")
@@ -333,17 +326,16 @@ func refBatch(b []byte, most int) (items []orderBody, bads []*verdict, v *verdic
 	return items, bads, v
 }
 
-// item reads one order of a batch.
-func (r *naive) item() (o orderBody, bad, v *verdict) {
-	o.qty = 1
-	seen, v := r.object(refOrderNames, func(name string) *verdict { return r.order(&o, name, &bad) })
+func (r *refParser) item() (o orderBody, bad, v *refError) {
+	o.Qty = 1
+	seen, v := r.object(refOrderNames, func(name string) *refError { return r.order(&o, name, &bad) })
 	if v == nil {
-		v = lacking(seen, "sku", "user", "key")
+		v = refMissing(seen, "sku", "user", "key")
 	}
 	return o, lateOrder(&o, bad, true), v
 }
 
-func inside(i int, v *verdict) *verdict {
+func refInItem(i int, v *refError) *refError {
 	field := "orders[" + strconv.Itoa(i) + "]"
 	switch {
 	case v.code == "malformed_json":
@@ -351,47 +343,47 @@ func inside(i int, v *verdict) *verdict {
 	case v.field != "":
 		field += "." + v.field
 	}
-	return &verdict{v.code, field}
+	return &refError{v.code, field}
 }
 
-// refOther reads the bodies of the other calls, and returns what they say as the decoder of each does.
-func refOther(call string, b []byte) (said any, v *verdict) {
+// refOther is the reference for decodeOther.
+func refOther(call string, b []byte) (value any, v *refError) {
 	switch call {
 	case "confirm":
 		var id string
-		v = whole(b, []string{"payment_id"}, func(r *naive, name string) (v *verdict) { id, v = r.text(name); return v }, nothing,
-			func(seen map[string]bool) *verdict {
-				return first(lacking(seen, "payment_id"), refText("payment_id", id, 1, 128))
+		v = refBody(b, []string{"payment_id"}, func(r *refParser, name string) (v *refError) { id, v = r.text(name); return v }, noCheck,
+			func(seen map[string]bool) *refError {
+				return first(refMissing(seen, "payment_id"), refText("payment_id", id, 1, 128))
 			})
 		return id, v
 	case "cancel":
 		var reason string
-		v = whole(b, []string{"reason"}, func(r *naive, name string) (v *verdict) { reason, v = r.text(name); return v }, nothing,
-			func(map[string]bool) *verdict { return refText("reason", reason, 0, 256) })
+		v = refBody(b, []string{"reason"}, func(r *refParser, name string) (v *refError) { reason, v = r.text(name); return v }, noCheck,
+			func(map[string]bool) *refError { return refText("reason", reason, 0, 256) })
 		return reason, v
 	case "return":
-		back := givenBack{restock: true}
-		v = whole(b, []string{"qty", "restock"}, func(r *naive, name string) (v *verdict) {
+		back := returnBody{restock: true}
+		v = refBody(b, []string{"qty", "restock"}, func(r *refParser, name string) (v *refError) {
 			if name == "qty" {
-				back.qty, v = r.within(name, 1, maxInt64)
+				back.qty, v = r.intInRange(name, 1, math.MaxInt64)
 			} else {
 				back.restock, v = r.boolean(name)
 			}
 			return v
-		}, nothing, nothing)
+		}, noCheck, noCheck)
 		return back, v
 	case "adjust":
 		var a adjustment
 		const most = 1<<53 - 1
-		v = whole(b, []string{"delta", "reason"}, func(r *naive, name string) (v *verdict) {
+		v = refBody(b, []string{"delta", "reason"}, func(r *refParser, name string) (v *refError) {
 			if name == "reason" {
 				a.reason, v = r.text(name)
-			} else if a.delta, v = r.within(name, -most, most); v == nil && a.delta == 0 {
+			} else if a.delta, v = r.intInRange(name, -most, most); v == nil && a.delta == 0 {
 				v = refInvalid(name)
 			}
 			return v
-		}, nothing, func(seen map[string]bool) *verdict {
-			return first(lacking(seen, "delta", "reason"), refText("reason", a.reason, 0, 256))
+		}, noCheck, func(seen map[string]bool) *refError {
+			return first(refMissing(seen, "delta", "reason"), refText("reason", a.reason, 0, 256))
 		})
 		return a, v
 	case "create":
@@ -399,10 +391,10 @@ func refOther(call string, b []byte) (said any, v *verdict) {
 	case "patch":
 		return refPatch(b)
 	}
-	return nil, whole(b, nil, nil, nothing, nothing)
+	return nil, refBody(b, nil, nil, noCheck, noCheck)
 }
 
-type givenBack struct {
+type returnBody struct {
 	qty     int64
 	restock bool
 }
@@ -412,18 +404,17 @@ type adjustment struct {
 	reason string
 }
 
-// refBounds are the ranges of docs/api.md for the numbers of a SKU.
 var refBounds = map[string][2]int64{
 	"stock": {0, 1<<53 - 1}, "hold_ttl_ms": {1, 31536000000}, "limit_per_user": {0, 1<<53 - 1}, "max_qty": {1, 1<<53 - 1},
 }
 
 var refModes = map[string]stock.Mode{"hold": stock.ModeHold, "on_order": stock.ModeOnOrder, "on_payment": stock.ModeOnPayment}
 
-func refCreate(b []byte) (spec stock.Spec, v *verdict) {
+func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	spec = stock.Spec{SKU: "cup", Mode: stock.ModeHold, HoldTTLMS: 600000, MaxQty: 1}
 	numbers := map[string]*int64{"stock": &spec.Stock, "hold_ttl_ms": &spec.HoldTTLMS, "limit_per_user": &spec.LimitPerUser, "max_qty": &spec.MaxQty}
 	names := []string{"stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
-	v = whole(b, names, func(r *naive, name string) (v *verdict) {
+	v = refBody(b, names, func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "mode":
 			var text string
@@ -432,34 +423,34 @@ func refCreate(b []byte) (spec stock.Spec, v *verdict) {
 			}
 			spec.Mode = refModes[text]
 		case "opens_at":
-			spec.OpensAt, v = r.moment(name)
+			spec.OpensAt, v = r.timestamp(name)
 		case "closes_at":
-			spec.ClosesAt, v = r.moment(name)
+			spec.ClosesAt, v = r.timestamp(name)
 		case "hot":
 			spec.Hot, v = r.boolean(name)
 		default:
-			*numbers[name], v = r.within(name, refBounds[name][0], refBounds[name][1])
+			*numbers[name], v = r.intInRange(name, refBounds[name][0], refBounds[name][1])
 		}
 		return v
-	}, nothing, func(seen map[string]bool) *verdict {
-		return first(lacking(seen, "stock"), refOrderOfTimes(spec.OpensAt, spec.ClosesAt))
+	}, noCheck, func(seen map[string]bool) *refError {
+		return first(refMissing(seen, "stock"), refOrderOfTimes(spec.OpensAt, spec.ClosesAt))
 	})
 	return spec, v
 }
 
-func refOrderOfTimes(opens, closes stock.Time) *verdict {
+func refOrderOfTimes(opens, closes stock.Time) *refError {
 	if opens != 0 && closes != 0 && opens >= closes {
 		return refInvalid("closes_at")
 	}
 	return nil
 }
 
-func refPatch(b []byte) (patch stock.Patch, v *verdict) {
+func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	numbers := map[string]**int64{"hold_ttl_ms": &patch.HoldTTLMS, "limit_per_user": &patch.LimitPerUser, "max_qty": &patch.MaxQty}
 	names := []string{"hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "sku"}
-	v = whole(b, names, func(r *naive, name string) *verdict {
+	v = refBody(b, names, func(r *refParser, name string) *refError {
 		if name == "opens_at" || name == "closes_at" {
-			at, v := r.moment(name)
+			at, v := r.timestamp(name)
 			if name == "opens_at" {
 				patch.OpensAt = &at
 			} else {
@@ -476,12 +467,12 @@ func refPatch(b []byte) (patch stock.Patch, v *verdict) {
 			patch.Hot = &hot
 			return v
 		default:
-			n, v := r.within(name, refBounds[name][0], refBounds[name][1])
+			n, v := r.intInRange(name, refBounds[name][0], refBounds[name][1])
 			*to = &n
 			return v
 		}
 		return nil
-	}, nothing, func(map[string]bool) *verdict {
+	}, noCheck, func(map[string]bool) *refError {
 		if patch.OpensAt == nil || patch.ClosesAt == nil {
 			return nil
 		}

@@ -2,165 +2,197 @@ package api
 
 import (
 	"context"
+	"encoding/binary"
+	"encoding/hex"
 	"log/slog"
+	"math/rand/v2"
 	"net/http"
-	"sync"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"holdfast/api/lograte"
 	"holdfast/stock"
 )
 
-// RequestLog says which requests are logged. An answer of 500 or 504, and a slow request, are logged in any case.
+// RequestLog selects the requests to log. Slow requests and unknown outcomes are always logged.
 type RequestLog struct {
-	// Which is LogOff, LogErrors or LogAll; "" stands for LogErrors.
-	Which string
-	// PerSecond bounds the records of a second, and as many again about 500, 504 and slow requests, so that these are not lost in a flood of others.
-	// What is beyond is counted: the next record has the number, and a metric.
+	// Mode is LogOff, LogErrors (the default) or LogAll.
+	Mode string
+	// PerSecond limits the rate of records.
 	PerSecond int
-	// Slow is the time from head to answer from which a request is slow.
+	// Slow is the duration from which a request counts as slow.
 	Slow time.Duration
 }
 
-// The values of RequestLog.Which.
+// Modes, defaults and limits for RequestLog.
 const (
-	LogOff = "off"
-	// LogErrors logs every 5xx, and no refusal.
-	LogErrors = "errors"
+	LogOff    = "off"
+	LogErrors = "errors" // every 5xx
 	LogAll    = "all"
-)
 
-// The defaults of RequestLog.
-const (
 	DefaultLogPerSecond = 100
 	DefaultSlowRequest  = time.Second
+	MaxLogPerSecond     = 1_000_000
 )
 
-// MaxLogPerSecond is the most that RequestLog.PerSecond can be.
-const MaxLogPerSecond = 1_000_000
-
-func (c *RequestLog) withDefaults() bool {
-	if c.Which == "" {
-		c.Which = LogErrors
-	}
-	known := c.Which == LogOff || c.Which == LogErrors || c.Which == LogAll
-	return known && c.PerSecond <= MaxLogPerSecond && fill(&c.PerSecond, DefaultLogPerSecond) && fill(&c.Slow, DefaultSlowRequest)
-}
-
-// requestLog writes the records about requests.
-type requestLog struct {
+type requestLogger struct {
 	RequestLog
-	to *slog.Logger
-	// grave bounds what is logged in any case, other the rest.
-	grave, other pace
+	// Severe records have their own limit, so that a flood of routine records cannot hide them.
+	severe, routine *lograte.Limiter
+	suppressed      prometheus.Counter
 }
 
-func newRequestLog(cfg *Config, suppressed prometheus.Counter) *requestLog {
-	bucket := func() pace {
-		return pace{perSecond: cfg.RequestLog.PerSecond, tokens: cfg.RequestLog.PerSecond, filled: cfg.Now(), counted: suppressed}
+func newRequestLogger(cfg *Config, suppressed prometheus.Counter) *requestLogger {
+	n := cfg.RequestLog.PerSecond
+	interval := time.Second / time.Duration(n)
+	return &requestLogger{cfg.RequestLog, lograte.New(n, interval), lograte.New(n, interval), suppressed}
+}
+
+func (l *requestLogger) allow(limiter *lograte.Limiter, now time.Time) (suppressed int64, ok bool) {
+	if suppressed, ok = limiter.Allow(now); !ok {
+		l.suppressed.Inc()
 	}
-	return &requestLog{RequestLog: cfg.RequestLog, to: cfg.Logger, grave: bucket(), other: bucket()}
+	return suppressed, ok
 }
 
-// pace is a bucket of tokens, one for each record, full at the start and filled again at an even rate.
-type pace struct {
-	perSecond int
-	counted   prometheus.Counter
-
-	mu         sync.Mutex // guards what follows
-	tokens     int
-	filled     time.Time
-	suppressed int64
-}
-
-// take takes a token, if there is one, and returns how many times there was none before.
-func (p *pace) take(now time.Time) (suppressed int64, ok bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	each := time.Second / time.Duration(p.perSecond)
-	if n := now.Sub(p.filled) / each; n > 0 {
-		p.tokens = int(min(int64(p.tokens)+int64(n), int64(p.perSecond)))
-		p.filled = p.filled.Add(n * each)
-	}
-	if p.tokens == 0 {
-		p.suppressed++
-		p.counted.Inc()
-		return 0, false
-	}
-	p.tokens--
-	suppressed, p.suppressed = p.suppressed, 0
-	return suppressed, true
-}
-
-// answered logs a request that was answered, when it is one to be logged.
-func (l *requestLog) answered(x *exchange, end time.Time) {
-	took := end.Sub(x.start)
-	slow := took >= l.Slow && !x.handed
-	level, bucket := slog.LevelInfo, &l.other
+// log writes the record of a completed request, if the mode and the rate limit allow it.
+func (l *requestLogger) log(req *request, end time.Time) {
+	slow := end.Sub(req.start) >= l.Slow && !req.longRunning
+	level, limiter := slog.LevelInfo, l.routine
 	switch {
-	case x.status == http.StatusInternalServerError:
-		level, bucket = slog.LevelError, &l.grave
-	case x.status == http.StatusGatewayTimeout || x.unknown > 0 || slow:
-		level, bucket = slog.LevelWarn, &l.grave
-	case l.Which == LogOff:
-		return
-	case x.status >= 500 || x.failed > 0:
+	case req.status == http.StatusInternalServerError:
+		level, limiter = slog.LevelError, l.severe
+	case req.status == http.StatusGatewayTimeout || req.unknown > 0 || slow:
+		level, limiter = slog.LevelWarn, l.severe
+	case (req.status >= 500 || req.failed > 0) && l.Mode != LogOff:
 		level = slog.LevelWarn
-	case l.Which != LogAll:
+	case l.Mode != LogAll:
 		return
 	}
-	if !l.to.Enabled(context.Background(), level) {
+	if !req.server.cfg.Logger.Enabled(context.Background(), level) {
 		return
 	}
-	suppressed, ok := bucket.take(end)
+	suppressed, ok := l.allow(limiter, end)
 	if !ok {
 		return
 	}
-	attrs := append(x.names(), slog.Int("status", x.status))
-	if x.code != "" {
-		attrs = append(attrs, slog.String("code", x.code))
+	attrs := []slog.Attr{slog.Int("status", req.status)}
+	addIf := func(cond bool, more ...slog.Attr) {
+		if cond {
+			attrs = append(attrs, more...)
+		}
 	}
-	attrs = x.figures(append(attrs, slog.Float64("took_ms", inMS(took))))
-	if slow {
-		attrs = append(attrs, slog.Bool("slow", true))
-	}
-	if suppressed > 0 {
-		attrs = append(attrs, slog.Int64("suppressed", suppressed))
-	}
-	l.to.LogAttrs(context.Background(), level, "request", attrs...)
+	addIf(req.code != "", slog.String("code", req.code))
+	attrs = append(attrs, slog.Float64("took_ms", millis(req.start, end)))
+	addIf(req.bound != "", slog.String("bound", req.bound))
+	addIf(req.code == stock.Internal.String(), slog.Int("outcome", int(req.outcome)))
+	addIf(!req.coreEnd.IsZero(), slog.Float64("admit_ms", millis(req.start, req.coreStart)),
+		slog.Float64("commit_ms", millis(req.coreStart, req.coreEnd)))
+	addIf(req.items > 0, slog.Int("items", req.items), slog.Int("items_failed", req.failed),
+		slog.Int("items_unknown", req.unknown))
+	addIf(slow, slog.Bool("slow", true))
+	addIf(suppressed > 0, slog.Int64("suppressed", suppressed))
+	req.log(level, "request", attrs...)
 }
 
-// figures appends what there is to tell of some requests only.
-func (x *exchange) figures(attrs []slog.Attr) []slog.Attr {
-	if x.bound != "" {
-		attrs = append(attrs, slog.String("bound", x.bound))
-	}
-	if x.code == problems[stock.Internal].name {
-		attrs = append(attrs, slog.Int("outcome", int(x.cause)))
-	}
-	if !x.answered.IsZero() {
-		attrs = append(attrs, slog.Float64("admit_ms", inMS(x.asked.Sub(x.start))), slog.Float64("commit_ms", inMS(x.answered.Sub(x.asked))))
-	}
-	if x.items > 0 {
-		attrs = append(attrs, slog.Int("items", x.items), slog.Int("items_failed", x.failed), slog.Int("items_unknown", x.unknown))
-	}
-	return attrs
+// log writes a record with the request's IDs. It omits the path, which contains SKUs and keys.
+func (req *request) log(level slog.Level, msg string, attrs ...slog.Attr) {
+	t := req.traceContext()
+	req.server.cfg.Logger.LogAttrs(context.Background(), level, msg, append([]slog.Attr{
+		slog.String("request_id", req.id),
+		slog.String("trace_id", hex.EncodeToString(t.TraceID[:])),
+		slog.String("span_id", hex.EncodeToString(t.SpanID[:])),
+		slog.String("caller", req.caller.Name),
+		slog.String("route", req.route.name),
+	}, attrs...)...)
 }
 
-func inMS(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
-
-// names are what every record about a request begins with. The path is not among them, nor anything else that says what was bought, by whom, or with
-// which key: only names that are ours, and the id that the caller gave the request for this purpose.
-func (x *exchange) names() []slog.Attr {
-	t := x.traced()
-	return append(make([]slog.Attr, 0, 16), slog.String("request_id", x.id), slog.String("trace_id", t.traceID()), slog.String("span_id", t.spanID()),
-		slog.String("caller", x.who.Name), slog.String("route", x.counted.name))
+// Tracer receives every completed request. Record must not block. Package tracing, which imports
+// this package, implements it.
+type Tracer interface {
+	Record(Span)
 }
 
-// note logs something else about the request.
-func (x *exchange) note(level slog.Level, msg string, attrs ...slog.Attr) {
-	if to := x.s.cfg.Logger; to.Enabled(context.Background(), level) {
-		to.LogAttrs(context.Background(), level, msg, append(x.names(), attrs...)...)
+// Span describes a completed request.
+type Span struct {
+	TraceContext
+	RequestID string
+	Caller    string // name of the API key
+	Method    string // a standard HTTP method, or "_OTHER"
+	Route     string // path pattern; empty if no route matched
+	Status    int
+	Code      string // problem code; empty on success
+	// CoreStart and CoreEnd are zero if the request did not reach the Core.
+	Start, CoreStart, CoreEnd, End time.Time
+}
+
+var standardMethods = []string{"GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"}
+
+func (req *request) span(end time.Time) Span {
+	s := Span{
+		TraceContext: *req.traceContext(), RequestID: req.id, Caller: req.caller.Name,
+		Method: req.r.Method, Status: req.status, Code: req.code,
+		Start: req.start, CoreStart: req.coreStart, CoreEnd: req.coreEnd, End: end,
 	}
+	if !slices.Contains(standardMethods, s.Method) {
+		s.Method = "_OTHER"
+	}
+	_, s.Route, _ = strings.Cut(req.route.name, " ")
+	return s
+}
+
+// TraceContext identifies a request within a trace (W3C Trace Context).
+type TraceContext struct {
+	TraceID  [16]byte
+	SpanID   [8]byte
+	ParentID [8]byte // zero if the trace starts here
+	// Sampled and TraceState come from the client.
+	Sampled    bool
+	TraceState string
+}
+
+// traceContext is lazy because most requests are neither logged nor traced.
+func (req *request) traceContext() *TraceContext {
+	if req.trace.SpanID == [8]byte{} {
+		req.trace = newTraceContext(req.r.Header)
+	}
+	return &req.trace
+}
+
+// newTraceContext continues the client's trace. Without a valid traceparent it starts a new trace.
+func newTraceContext(h http.Header) TraceContext {
+	t, ok := parseTraceparent(h["Traceparent"])
+	if ok {
+		t.TraceState = strings.Join(h["Tracestate"], ",")
+	} else {
+		t = TraceContext{}
+		binary.BigEndian.PutUint64(t.TraceID[:8], max(1, rand.Uint64())) // IDs must not be zero
+		binary.BigEndian.PutUint64(t.TraceID[8:], rand.Uint64())
+	}
+	binary.BigEndian.PutUint64(t.SpanID[:], max(1, rand.Uint64()))
+	return t
+}
+
+// parseTraceparent parses "version-trace-parent-flags". Versions after 00 may have more fields.
+func parseTraceparent(values []string) (t TraceContext, ok bool) {
+	if len(values) != 1 {
+		return t, false
+	}
+	var version, flags [1]byte
+	rest, more := values[0], false
+	for _, dst := range [][]byte{version[:], t.TraceID[:], t.ParentID[:], flags[:]} {
+		var digits string
+		digits, rest, more = strings.Cut(rest, "-")
+		if len(digits) != 2*len(dst) || strings.ContainsAny(digits, "ABCDEF") {
+			return t, false
+		}
+		if _, err := hex.Decode(dst, []byte(digits)); err != nil {
+			return t, false
+		}
+	}
+	t.Sampled = flags[0]&1 != 0
+	return t, version[0] != 0xff && (version[0] != 0 || !more) && t.TraceID != [16]byte{} && t.ParentID != [8]byte{}
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -39,8 +40,8 @@ func TestWhichRequestsAreLogged(t *testing.T) {
 		for which, level := range map[string]string{LogOff: c.off, LogErrors: c.byErrors, "": c.byErrors, LogAll: c.whole} {
 			t.Run(name+"/log="+which, func(t *testing.T) {
 				var j logtest.Journal
-				s := newShop(t, logging(&j, RequestLog{Which: which}))
-				s.core.Before = answering(c.out)
+				s := newFixture(t, logging(&j, RequestLog{Mode: which}))
+				s.core.Before = fixedOutcome(c.out)
 				a := s.public("POST /v1/orders", anOrder, "Idempotency-Key: k", "X-Request-Id: r-1", "Traceparent: "+someHeader)
 				got := j.Records(t, "request")
 				if level == "" {
@@ -65,11 +66,11 @@ func TestWhichRequestsAreLogged(t *testing.T) {
 	}
 }
 
-// A flood is cut to the bound, the next record says how many are missing, and what is grave is not lost in it.
-func TestFloodOfRecords(t *testing.T) {
+// The next record reports the suppressed count. Severe records have their own limit.
+func TestRequestLogIsRateLimited(t *testing.T) {
 	var j logtest.Journal
-	s := newShop(t, logging(&j, RequestLog{PerSecond: 5}))
-	s.core.Before = answering(stock.Outcome{Code: stock.Overloaded})
+	s := newFixture(t, logging(&j, RequestLog{PerSecond: 5}))
+	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.Overloaded})
 	order := func() { s.public("POST /v1/orders", anOrder, "Idempotency-Key: k") }
 	for range 100 {
 		order()
@@ -77,7 +78,7 @@ func TestFloodOfRecords(t *testing.T) {
 	if n := len(j.Records(t, "request")); n != 5 || s.counter("log_suppressed_total") != 95 {
 		t.Fatalf("%d records, %v suppressed", n, s.counter("log_suppressed_total"))
 	}
-	s.core.Before = answering(stock.Outcome{Code: stock.OutcomeUnknown})
+	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.OutcomeUnknown})
 	for range 100 {
 		order()
 	}
@@ -96,9 +97,9 @@ func TestFloodOfRecords(t *testing.T) {
 	}
 }
 
-func TestSlowRequest(t *testing.T) {
+func TestSlowRequestsAreLogged(t *testing.T) {
 	var j logtest.Journal
-	s := newShop(t, logging(&j, RequestLog{Which: LogOff, Slow: 2 * time.Second}))
+	s := newFixture(t, logging(&j, RequestLog{Mode: LogOff, Slow: 2 * time.Second}))
 	takes := 1999 * time.Millisecond
 	s.core.Before = func(context.Context, stock.Request) stock.Outcome {
 		s.clock.advance(takes)
@@ -116,18 +117,17 @@ func TestSlowRequest(t *testing.T) {
 		got[0]["took_ms"] != 2000.0 {
 		t.Fatalf("%v", got)
 	}
-	// A profile takes as long as it was asked to.
+	// Delegated handlers never count as slow.
 	s.server.cfg.Now = func() time.Time { s.clock.advance(3 * time.Second); return s.clock.Now() }
 	s.admin("GET /metrics", "")
 	if len(j.Records(t, "request")) != 1 {
-		t.Error("what takes its own time is called slow")
+		t.Error("a delegated handler was logged as slow")
 	}
 }
 
-// An order among others is 200, and unknown all the same.
-func TestBatchInTheLog(t *testing.T) {
+func TestFailedBatchItemsAreLogged(t *testing.T) {
 	var j logtest.Journal
-	s := newShop(t, logging(&j, RequestLog{}))
+	s := newFixture(t, logging(&j, RequestLog{}))
 	const batch = `{"orders":[{"key":"a","sku":"shoe","user":"ann"},{"key":"b","sku":"shoe","user":"bob"},{"key":"c","sku":"shoe","user":"cy"}]}`
 	codes := []stock.Code{stock.OutcomeUnknown, stock.Overloaded, stock.SoldOut}
 	s.core.Before = func(context.Context, stock.Request) stock.Outcome {
@@ -143,10 +143,9 @@ func TestBatchInTheLog(t *testing.T) {
 	}
 }
 
-// What a panic says may hold what a caller sent.
-func TestPanicInTheLog(t *testing.T) {
+func TestPanicLogOmitsPanicText(t *testing.T) {
 	var j logtest.Journal
-	s := newShop(t, logging(&j, RequestLog{PerSecond: 3}))
+	s := newFixture(t, logging(&j, RequestLog{PerSecond: 3}))
 	faults := []any{"marker", errors.New("marker"), fmt.Sprint("mar", "ker")}
 	s.core.Before = func(context.Context, stock.Request) stock.Outcome {
 		if len(faults) == 0 {
@@ -163,8 +162,8 @@ func TestPanicInTheLog(t *testing.T) {
 	if strings.Contains(j.String(), "marker") {
 		t.Errorf("%s", j.String())
 	}
-	got := j.Records(t, "panic while answering")
-	if len(got) != 4 || !strings.Contains(got[3]["fault"].(string), "index out of range") || !strings.Contains(got[0]["stack"].(string), "exchange") {
+	got := j.Records(t, "handler panicked")
+	if len(got) != 4 || !strings.Contains(got[3]["fault"].(string), "index out of range") || !strings.Contains(got[0]["stack"].(string), "placeOrder") {
 		t.Errorf("%v", got)
 	}
 	if got := j.Records(t, "request"); len(got) != 4 || got[0]["level"] != "ERROR" || got[0]["code"] != "internal" {
@@ -172,11 +171,10 @@ func TestPanicInTheLog(t *testing.T) {
 	}
 }
 
-// A record is one line, whatever a caller puts where its names come from.
 func TestNothingIsInjectedIntoTheLog(t *testing.T) {
 	for _, format := range []string{"text", "json"} {
 		var j logtest.Journal
-		s := newShop(t, logging(&j, RequestLog{Which: LogAll}), func(c *Config) {
+		s := newFixture(t, logging(&j, RequestLog{Mode: LogAll}), func(c *Config) {
 			if format == "text" {
 				c.Logger = slog.New(slog.NewTextHandler(&j, &slog.HandlerOptions{Level: slog.LevelDebug}))
 			}
@@ -188,7 +186,7 @@ func TestNothingIsInjectedIntoTheLog(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.Header[header] = []string{forged}
-			s.server.Public().ServeHTTP(&sink{header: http.Header{}}, r)
+			s.server.Public().ServeHTTP(&discardWriter{header: http.Header{}}, r)
 		}
 		for _, target := range []string{"/v1/skus/a%0D%0Amarker/availability", "/%0Amarker", "/v1/orders/marker%0d%0a?q=%0amarker", "/readyz?marker"} {
 			s.public("GET "+target, "")
@@ -204,10 +202,10 @@ func TestNothingIsInjectedIntoTheLog(t *testing.T) {
 	}
 }
 
-// A request id of visible characters is taken as it is; quotes and braces among them end no field.
+// Quotes and braces in a request ID cannot break the log format.
 func TestRequestIDOfOddCharacters(t *testing.T) {
 	var j logtest.Journal
-	s := newShop(t, logging(&j, RequestLog{Which: LogAll}))
+	s := newFixture(t, logging(&j, RequestLog{Mode: LogAll}))
 	const id = `a"},{"msg":"b=c'\\<>`
 	s.public("GET /livez", "", "X-Request-Id: "+id)
 	if got := j.Records(t, "request"); len(got) != 1 || got[0]["request_id"] != id {
@@ -216,32 +214,30 @@ func TestRequestIDOfOddCharacters(t *testing.T) {
 }
 
 func TestRequestLogConfig(t *testing.T) {
-	for _, bad := range []RequestLog{{Which: "some"}, {PerSecond: -1}, {PerSecond: MaxLogPerSecond + 1}, {Slow: -1}} {
-		s := newShop(t)
-		_, err := New(Config{Core: s.core, Health: s.health, RequestLog: bad})
+	for _, bad := range []RequestLog{{Mode: "some"}, {PerSecond: -1}, {PerSecond: MaxLogPerSecond + 1}, {Slow: -1}} {
+		s := newFixture(t)
+		_, err := New(Config{Core: s.core, Ready: s.health.Ready, RequestLog: bad})
 		if !errors.Is(err, ErrConfig) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}
 }
 
-// spans keeps what a tracer is given.
 type spans struct {
 	mu  sync.Mutex
 	all []Span
 }
 
-func (s *spans) Answered(one Span) {
+func (s *spans) Record(one Span) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.all = append(s.all, one)
 }
 
-// The tracer and the log name a request alike.
-func TestTracerIsTold(t *testing.T) {
+func TestSpansAndLogShareIDs(t *testing.T) {
 	var j logtest.Journal
 	var got spans
-	s := newShop(t, logging(&j, RequestLog{Which: LogAll}), func(c *Config) { c.Tracer = &got })
+	s := newFixture(t, logging(&j, RequestLog{Mode: LogAll}), func(c *Config) { c.Tracer = &got })
 	s.sku("shoe", `{"stock":1}`)
 	s.public("POST /v1/orders", anOrder, "Idempotency-Key: k", "Traceparent: "+someHeader, "Tracestate: vendor=1")
 	s.public("POST /v1/orders", `{"sku":"shoe","user":"bob"}`, "Idempotency-Key: k2")
@@ -251,8 +247,7 @@ func TestTracerIsTold(t *testing.T) {
 	}
 	records := j.Records(t, "request")
 	for i, one := range got.all {
-		trace := traceContext{trace: one.TraceID, span: one.SpanID}
-		if records[i]["trace_id"] != trace.traceID() || records[i]["span_id"] != trace.spanID() || records[i]["request_id"] != one.RequestID {
+		if records[i]["trace_id"] != hex.EncodeToString(one.TraceID[:]) || records[i]["span_id"] != hex.EncodeToString(one.SpanID[:]) || records[i]["request_id"] != one.RequestID {
 			t.Errorf("log %v, span %+v", records[i], one)
 		}
 		if one.Start.IsZero() || one.End.Before(one.Start) {
@@ -261,51 +256,50 @@ func TestTracerIsTold(t *testing.T) {
 	}
 	order, refused, odd := got.all[1], got.all[2], got.all[3]
 	if order.Route != "/v1/orders" || order.Method != "POST" || order.Status != 201 || order.Code != "" || !order.Sampled ||
-		order.TraceState != "vendor=1" || order.ParentID == [8]byte{} || order.Answered.IsZero() {
+		order.TraceState != "vendor=1" || order.ParentID == [8]byte{} || order.CoreEnd.IsZero() {
 		t.Errorf("%+v", order)
 	}
 	if refused.Status != 409 || refused.Code != "sold_out_pending" || refused.Sampled || refused.ParentID != [8]byte{} {
 		t.Errorf("%+v", refused)
 	}
-	if odd.Method != "_OTHER" || odd.Route != "" || odd.Status != 405 || !odd.Answered.IsZero() {
+	if odd.Method != "_OTHER" || odd.Route != "" || odd.Status != 405 || !odd.CoreEnd.IsZero() {
 		t.Errorf("%+v", odd)
 	}
 }
 
-// What was found is for who may administer the node; others learn which check it is.
-func TestReadinessKeepsDetails(t *testing.T) {
+func TestReadinessDetailsAreAdminOnly(t *testing.T) {
 	findings := []Check{{Name: "storage", Detail: `FATAL: role "marker" of 10.0.0.7`, Advisory: true}, {Name: "shard 1", Detail: "marker", OK: true}}
 	const bare = `{"ready":true,"checks":[{"name":"storage","ok":false,"advisory":true},{"name":"shard 1","ok":true}]}`
-	check := func(t *testing.T, a answer, detailed bool) {
+	check := func(t *testing.T, a response, detailed bool) {
 		t.Helper()
 		if a.status != 200 || strings.Contains(a.body, "marker") != detailed || !detailed && a.body != bare {
 			t.Errorf("%d %s", a.status, a.body)
 		}
 	}
 	t.Run("without keys", func(t *testing.T) {
-		s := newShop(t)
+		s := newFixture(t)
 		s.health.checks = findings
 		check(t, s.public("GET /readyz?verbose", ""), false)
 		check(t, s.admin("GET /readyz?verbose", ""), true)
 	})
 	t.Run("with keys", func(t *testing.T) {
 		const order, admin = "hf_of-a-shop", "hf_of-an-operator"
-		s := newShop(t, withKeys(t, entryOf("shop", "order", order), entryOf("ops", "admin", admin)))
+		s := newFixture(t, withKeys(t, entryOf("shop", "order", order), entryOf("ops", "admin", admin)))
 		s.health.checks = findings
 		for _, c := range []struct {
 			key         string
 			admin, want bool
 		}{{"", false, false}, {admin, false, false}, {"", true, false}, {order, true, false}, {"hf_wrong", true, false}, {admin, true, true}} {
 			s.key = c.key
-			asks := s.public
+			send := s.public
 			if c.admin {
-				asks = s.admin
+				send = s.admin
 			}
-			check(t, asks("GET /readyz?verbose", ""), c.want)
+			check(t, send("GET /readyz?verbose", ""), c.want)
 		}
 	})
 	t.Run("not ready", func(t *testing.T) {
-		s := newShop(t)
+		s := newFixture(t)
 		s.health.checks = append(slices.Clone(findings), Check{Name: "shard 2", Detail: "marker"})
 		for _, target := range []string{"GET /readyz", "GET /readyz?verbose"} {
 			if a := s.public(target, ""); a.status != 503 || strings.Contains(a.body, "marker") || !strings.Contains(a.body, "shard 2") {
@@ -320,4 +314,95 @@ func TestReadinessKeepsDetails(t *testing.T) {
 			t.Errorf("%s", a.body)
 		}
 	})
+}
+
+const (
+	someTrace  = "4bf92f3577b34da6a3ce929d0e0e4736"
+	someParent = "00f067aa0ba902b7"
+	someHeader = "00-" + someTrace + "-" + someParent + "-01"
+)
+
+func TestTraceparent(t *testing.T) {
+	zeros := strings.Repeat("0", 32)
+	for name, c := range map[string]struct {
+		values  []string
+		ok      bool
+		sampled bool
+	}{
+		"sampled":                             {[]string{someHeader}, true, true},
+		"not sampled":                         {[]string{"00-" + someTrace + "-" + someParent + "-00"}, true, false},
+		"unknown flags":                       {[]string{"00-" + someTrace + "-" + someParent + "-fe"}, true, false},
+		"unknown flags and sampled":           {[]string{"00-" + someTrace + "-" + someParent + "-ff"}, true, true},
+		"later version, same length":          {[]string{"01-" + someTrace + "-" + someParent + "-01"}, true, true},
+		"later version, more after a dash":    {[]string{"cc-" + someTrace + "-" + someParent + "-01-what-the-future-holds"}, true, true},
+		"later version, only the dash":        {[]string{"01-" + someTrace + "-" + someParent + "-01-"}, true, true},
+		"later version, more without a dash":  {[]string{"01-" + someTrace + "-" + someParent + "-01.more"}, false, false},
+		"version 00 with more":                {[]string{someHeader + "-more"}, false, false},
+		"version ff":                          {[]string{"ff-" + someTrace + "-" + someParent + "-01"}, false, false},
+		"version that is none":                {[]string{"0x-" + someTrace + "-" + someParent + "-01"}, false, false},
+		"upper case version":                  {[]string{"0A-" + someTrace + "-" + someParent + "-01"}, false, false},
+		"upper case trace":                    {[]string{"00-" + strings.ToUpper(someTrace) + "-" + someParent + "-01"}, false, false},
+		"upper case parent":                   {[]string{"00-" + someTrace + "-" + strings.ToUpper(someParent) + "-01"}, false, false},
+		"upper case flags":                    {[]string{"00-" + someTrace + "-" + someParent + "-0A"}, false, false},
+		"trace of zeros":                      {[]string{"00-" + zeros + "-" + someParent + "-01"}, false, false},
+		"parent of zeros":                     {[]string{"00-" + someTrace + "-" + zeros[:16] + "-01"}, false, false},
+		"a letter that is no digit":           {[]string{"00-" + someTrace[:31] + "g-" + someParent + "-01"}, false, false},
+		"short trace":                         {[]string{"00-" + someTrace[:31] + "-" + someParent + "-01"}, false, false},
+		"short trace made up for by a parent": {[]string{"00-" + someTrace[:31] + "-0" + someParent + "-01"}, false, false},
+		"short flags":                         {[]string{someHeader[:len(someHeader)-1]}, false, false},
+		"no dashes":                           {[]string{strings.ReplaceAll(someHeader, "-", "_")}, false, false},
+		"spaces around":                       {[]string{" " + someHeader + " "}, false, false},
+		"line end":                            {[]string{someHeader[:len(someHeader)-2] + "\r\n"}, false, false},
+		"two in one":                          {[]string{someHeader + "," + someHeader}, false, false},
+		"empty":                               {[]string{""}, false, false},
+		"two headers":                         {[]string{someHeader, someHeader}, false, false},
+		"none":                                {nil, false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got, ok := parseTraceparent(c.values)
+			if ok != c.ok {
+				t.Fatalf("taken: %v", ok)
+			}
+			if ok && (hex.EncodeToString(got.TraceID[:]) != someTrace || hex.EncodeToString(got.ParentID[:]) != someParent || got.Sampled != c.sampled) {
+				t.Errorf("%+v", got)
+			}
+			h := http.Header{"Tracestate": {"vendor=1", "other=2"}}
+			if c.values != nil {
+				h["Traceparent"] = c.values
+			}
+			switch full := newTraceContext(h); {
+			case full.SpanID == [8]byte{} || full.TraceID == [16]byte{}:
+				t.Errorf("an id of zeros: %+v", full)
+			case c.ok && (hex.EncodeToString(full.TraceID[:]) != someTrace || full.TraceState != "vendor=1,other=2" || full.SpanID == full.ParentID):
+				t.Errorf("not continued: %+v", full)
+			case !c.ok && (hex.EncodeToString(full.TraceID[:]) == someTrace || full.TraceState != "" || full.ParentID != [8]byte{} || full.Sampled):
+				t.Errorf("continued: %+v", full)
+			}
+		})
+	}
+}
+
+// Every accepted header round-trips.
+func FuzzTraceparent(f *testing.F) {
+	for _, s := range []string{someHeader, "01-" + someTrace + "-" + someParent + "-01-x", "", "00-", strings.Repeat("-", 55)} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, s string) {
+		got, ok := parseTraceparent([]string{s})
+		if !ok {
+			return
+		}
+		again := s[:3] + hex.EncodeToString(got.TraceID[:]) + "-" + hex.EncodeToString(got.ParentID[:]) + s[len(someHeader)-len("-01"):]
+		if again != s || strings.ToLower(s[:len(someHeader)]) != s[:len(someHeader)] {
+			t.Errorf("%q was read as %q", s, again)
+		}
+	})
+}
+
+func TestTraceContextAllocatesNothing(t *testing.T) {
+	for name, h := range map[string]http.Header{"absent": {}, "present": {"Traceparent": {someHeader}}} {
+		if n := testing.AllocsPerRun(100, func() { _ = newTraceContext(h) }); n != 0 {
+			t.Errorf("%s: %v allocations", name, n)
+		}
+	}
 }

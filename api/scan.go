@@ -3,56 +3,59 @@ package api
 import (
 	"bytes"
 	"fmt"
-	"math"
+	"strconv"
+	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
-
-	"holdfast/stock"
 )
 
-// scanner reads one JSON text strictly. encoding/json is too kind for bodies that spend money: it takes duplicate keys, another case, null for
-// a number, invalid UTF-8, and its errors repeat the input. It is also ten times slower. What scanner accepts, encoding/json accepts with the
-// same values (FuzzOrderBody).
+// scanner is a strict JSON parser. encoding/json is slower and too lenient for orders: it accepts
+// duplicate names, wrong case, null for numbers and invalid UTF-8, and its errors quote the input.
+// FuzzOrderBody compares the scanner with a reference parser.
 type scanner struct {
 	b []byte
-	i int
+	i int // offset of the next byte
 }
 
-// newScanner returns a scanner at the start of a body, which must be UTF-8 without a byte order mark.
-func newScanner(b []byte) (scanner, *problem) {
+func newScanner(body []byte) (scanner, *problem) {
 	switch {
-	case len(b) == 0:
+	case len(body) == 0:
 		return scanner{}, malformed("the body is empty")
-	case len(b) >= 3 && b[0] == 0xEF && b[1] == 0xBB && b[2] == 0xBF:
+	case bytes.HasPrefix(body, []byte("\uFEFF")):
 		return scanner{}, malformed("the body starts with a byte order mark")
-	case !utf8.Valid(b):
+	case !utf8.Valid(body):
 		return scanner{}, malformed("the body is not UTF-8")
 	}
-	return scanner{b: b}, nil
+	s := scanner{b: body}
+	if s.skipSpace(); s.peek() != '{' {
+		return s, malformed("the body must be a JSON object")
+	}
+	return s, nil
 }
 
-// end checks that nothing follows but space.
+// end checks that only whitespace remains.
 func (s *scanner) end() *problem {
-	if s.space(); s.i < len(s.b) {
-		return s.unexpected("after the body's end")
+	if s.skipSpace(); s.i < len(s.b) {
+		return s.syntaxError("after the object")
 	}
 	return nil
 }
 
-// fields is a set of the names of one object, by their position in its list of names.
-type fields uint32
+// fieldSet is a set of indexes into a list of field names.
+type fieldSet uint32
 
-func (f fields) has(i int) bool { return f&(1<<i) != 0 }
+func (f fieldSet) has(i int) bool { return f&(1<<i) != 0 }
 
-// object reads an object whose members may only have the given names, each at most once, in any order; value reads the member of a name.
-func (s *scanner) object(names []string, value func(i int) *problem) (seen fields, p *problem) {
-	if p := s.open('{', "must be an object"); p != nil {
-		return 0, p
+// object reads an object in which each of the given names occurs at most once. It calls value with
+// the name's index to read each value.
+func (s *scanner) object(names []string, value func(i int) *problem) (seen fieldSet, p *problem) {
+	if !s.token('{') {
+		return 0, s.typeError("", "must be an object")
 	}
-	if s.space(); s.next('}') {
-		return 0, nil
-	}
-	for {
+	for !s.token('}') {
+		if seen != 0 && !s.token(',') {
+			return seen, s.syntaxError("after a value")
+		}
 		i, p := s.name(names)
 		if p != nil {
 			return seen, p
@@ -64,309 +67,198 @@ func (s *scanner) object(names []string, value func(i int) *problem) (seen field
 		if p := value(i); p != nil {
 			return seen, p
 		}
-		s.space()
-		if s.next('}') {
-			return seen, nil
-		}
-		if !s.next(',') {
-			return seen, s.unexpected("after a member")
-		}
-		s.space()
 	}
+	return seen, nil
 }
 
-// name reads a member's name and its colon, and returns the name's position.
+// name reads a field name and its colon, and returns the name's index.
 func (s *scanner) name(names []string) (int, *problem) {
-	if s.i >= len(s.b) || s.b[s.i] != '"' {
-		return 0, s.unexpected("where a member's name should be")
+	if !s.token('"') {
+		return 0, s.syntaxError("instead of a field name")
 	}
-	text, p := s.quoted()
+	text, p := s.restOfString()
 	if p != nil {
 		return 0, p
 	}
 	for i, name := range names {
 		if string(text) == name {
-			if s.space(); !s.next(':') {
-				return 0, s.unexpected("after a member's name")
+			if !s.token(':') {
+				return 0, s.syntaxError("after a field name")
 			}
-			s.space()
+			s.skipSpace()
 			return i, nil
 		}
 	}
 	return 0, fieldProblem(unknownField, string(text), "")
 }
 
-// array reads an array; item reads each element.
-func (s *scanner) array(field string, item func() *problem) *problem {
-	if p := s.open('[', "must be an array"); p != nil {
-		return within(field, p)
+// array reads an array and calls element to read each element.
+func (s *scanner) array(field string, element func() *problem) *problem {
+	if !s.token('[') {
+		return s.typeError(field, "must be an array")
 	}
-	if s.space(); s.next(']') {
-		return nil
-	}
-	for {
-		if p := item(); p != nil {
+	for first := true; !s.token(']'); first = false {
+		if !first && !s.token(',') {
+			return s.syntaxError("after an element")
+		}
+		if p := element(); p != nil {
 			return p
 		}
-		s.space()
-		if s.next(']') {
-			return nil
-		}
-		if !s.next(',') {
-			return s.unexpected("after an element")
-		}
-		s.space()
 	}
+	return nil
 }
 
-// text reads a string. A lone surrogate becomes bytes that are not valid UTF-8, for the check of the field to refuse.
+// text reads a string. A lone surrogate yields invalid UTF-8, which field validation rejects.
 func (s *scanner) text(field string) (string, *problem) {
-	if s.i >= len(s.b) || s.b[s.i] != '"' {
-		return "", s.wrongType(field, "must be a string")
+	if !s.token('"') {
+		return "", s.typeError(field, "must be a string")
 	}
-	b, p := s.quoted()
+	b, p := s.restOfString()
 	return string(b), p
 }
 
-// integer reads a plain integer: no fraction, no exponent. fits is false, and n means nothing, when it is beyond int64.
+// integer reads a number without fraction or exponent. fits is false if it overflows int64.
 func (s *scanner) integer(field string) (n int64, fits bool, p *problem) {
 	start := s.i
-	negative := s.next('-')
+	negative := s.literal("-")
 	digits := s.i
-	fits = true
-	for ; s.i < len(s.b) && s.b[s.i]-'0' <= 9; s.i++ {
-		d := int64(s.b[s.i] - '0')
-		if n < (math.MinInt64+d)/10 {
-			fits = false
-			continue
-		}
-		n = n*10 - d // counted downwards: the smallest int64 has no positive counterpart
-	}
-	switch {
-	case s.i == digits && negative:
-		return 0, false, s.unexpected("in a number")
-	case s.i == digits:
-		s.i = start
-		return 0, false, s.wrongType(field, "must be an integer")
-	case s.b[digits] == '0' && s.i > digits+1:
-		s.i = digits + 1
-		return 0, false, s.unexpected("after a leading zero")
-	case s.i < len(s.b) && (s.b[s.i] == '.' || s.b[s.i]|0x20 == 'e'):
-		return 0, false, invalid(field, "must be a plain integer")
-	}
-	if !negative {
-		if n == math.MinInt64 {
-			return math.MaxInt64, false, nil
-		}
-		n = -n
-	}
-	return n, fits, nil
-}
-
-// boolean reads true or false.
-func (s *scanner) boolean(field string) (bool, *problem) {
-	switch {
-	case s.word("true"):
-		return true, nil
-	case s.word("false"):
-		return false, nil
-	}
-	return false, s.wrongType(field, "must be true or false")
-}
-
-// null reads null when it stands here.
-func (s *scanner) null() bool { return s.word("null") }
-
-// quoted reads a string that starts here. The result points into the body unless there was something to unescape.
-func (s *scanner) quoted() ([]byte, *problem) {
-	s.i++
-	start := s.i
-	for s.i < len(s.b) {
-		switch c := s.b[s.i]; {
-		case c == '"':
-			s.i++
-			return s.b[start : s.i-1], nil
-		case c == '\\':
-			return s.unescape(start)
-		case c < 0x20:
-			return nil, s.unexpected("in a string")
-		}
+	for s.peek()-'0' <= 9 {
 		s.i++
 	}
-	return nil, s.unexpected("in a string")
+	switch c := s.peek(); {
+	case s.i == digits && negative:
+		return 0, false, s.syntaxError("in a number")
+	case s.i == digits:
+		return 0, false, s.typeError(field, "must be an integer")
+	case s.b[digits] == '0' && s.i > digits+1:
+		s.i = digits + 1
+		return 0, false, s.syntaxError("after a leading zero")
+	case c == '.' || c == 'e' || c == 'E':
+		return 0, false, invalid(field, "must be a plain integer")
+	case s.i-digits > len("9223372036854775807"):
+		return 0, false, nil
+	}
+	n, err := strconv.ParseInt(string(s.b[start:s.i]), 10, 64)
+	return n, err == nil, nil
 }
 
-// unescape reads the rest of a string from its first backslash on.
-func (s *scanner) unescape(start int) ([]byte, *problem) {
-	out := append(make([]byte, 0, s.i-start+16), s.b[start:s.i]...)
-	for s.i < len(s.b) {
-		c := s.b[s.i]
+func (s *scanner) boolean(field string) (bool, *problem) {
+	switch {
+	case s.literal("true"):
+		return true, nil
+	case s.literal("false"):
+		return false, nil
+	}
+	return false, s.typeError(field, "must be true or false")
+}
+
+// restOfString reads a string after its opening quote. Without escapes the result aliases the body.
+func (s *scanner) restOfString() ([]byte, *problem) {
+	var unescaped []byte
+	for {
+		rest, n := s.b[s.i:], 0
+		for n < len(rest) && rest[n] >= ' ' && rest[n] != '"' && rest[n] != '\\' {
+			n++
+		}
+		s.i += n
 		switch {
-		case c == '"':
-			s.i++
-			return out, nil
-		case c < 0x20:
-			return nil, s.unexpected("in a string")
-		case c != '\\':
-			out = append(out, c)
-			s.i++
-		default:
-			var ok bool
-			if out, ok = s.escape(out); !ok {
-				return nil, s.unexpected("in an escape")
+		case s.literal(`"`):
+			if unescaped == nil {
+				return rest[:n], nil
 			}
+			return append(unescaped, rest[:n]...), nil
+		case s.peek() != '\\':
+			return nil, s.syntaxError("in a string")
+		}
+		var ok bool
+		if unescaped, ok = s.appendEscape(append(unescaped, rest[:n]...)); !ok {
+			return nil, s.syntaxError("in an escape sequence")
 		}
 	}
-	return nil, s.unexpected("in a string")
 }
 
-// escape reads one escape sequence, or two that make a surrogate pair.
-func (s *scanner) escape(out []byte) ([]byte, bool) {
-	if s.i++; s.i >= len(s.b) {
-		return nil, false
-	}
-	c := s.b[s.i]
-	if c == 'u' {
-		return s.unicode(out)
-	}
-	s.i++
-	switch c {
-	case '"', '\\', '/':
-		return append(out, c), true
-	case 'b':
-		return append(out, '\b'), true
-	case 'f':
-		return append(out, '\f'), true
-	case 'n':
-		return append(out, '\n'), true
-	case 'r':
-		return append(out, '\r'), true
-	case 't':
-		return append(out, '\t'), true
-	}
-	s.i--
-	return nil, false
-}
-
-func (s *scanner) unicode(out []byte) ([]byte, bool) {
-	r, ok := s.hex4(s.i + 1)
+// appendEscape decodes one escape sequence or surrogate pair.
+func (s *scanner) appendEscape(out []byte) ([]byte, bool) {
+	r, ok := s.unicodeEscape()
 	if !ok {
-		return nil, false
+		s.i++
+		i := strings.IndexByte(`"\/bfnrt`, s.peek())
+		if i < 0 {
+			return nil, false
+		}
+		s.i++
+		return append(out, "\"\\/\b\f\n\r\t"[i]), true
 	}
-	s.i += 5
-	if !utf16.IsSurrogate(r) {
-		return utf8.AppendRune(out, r), true
-	}
-	if s.i+1 < len(s.b) && s.b[s.i] == '\\' && s.b[s.i+1] == 'u' {
-		low, ok := s.hex4(s.i + 2)
-		if pair := utf16.DecodeRune(r, low); ok && pair != utf8.RuneError {
-			s.i += 6
-			return utf8.AppendRune(out, pair), true
+	if utf16.IsSurrogate(r) {
+		low, _ := s.unicodeEscape()
+		if r = utf16.DecodeRune(r, low); r == utf8.RuneError {
+			return append(out, 0xFF), true // invalid UTF-8; see text
 		}
 	}
-	return append(out, 0xE0|byte(r>>12), 0x80|byte(r>>6&0x3F), 0x80|byte(r&0x3F)), true
+	return utf8.AppendRune(out, r), true
 }
 
-func (s *scanner) hex4(at int) (r rune, ok bool) {
-	if at+4 > len(s.b) {
-		return 0, false
-	}
-	for _, c := range s.b[at : at+4] {
-		switch lower := c | 0x20; {
-		case c-'0' <= 9:
-			r = r<<4 | rune(c-'0')
-		case lower-'a' <= 5:
-			r = r<<4 | rune(lower-'a'+10)
-		default:
-			return 0, false
+// unicodeEscape consumes \uXXXX if it comes next.
+func (s *scanner) unicodeEscape() (rune, bool) {
+	const size = len(`\uXXXX`)
+	if rest := s.b[s.i:]; len(rest) >= size && string(rest[:2]) == `\u` {
+		if r, err := strconv.ParseUint(string(rest[2:size]), 16, 16); err == nil {
+			s.i += size
+			return rune(r), true
 		}
 	}
-	return r, true
+	return 0, false
 }
 
-func (s *scanner) space() {
-	for s.i < len(s.b) {
-		switch s.b[s.i] {
-		case ' ', '\t', '\n', '\r':
-			s.i++
-		default:
+// peek returns the next byte, or 0 at the end of the body.
+func (s *scanner) peek() byte {
+	if s.i < len(s.b) {
+		return s.b[s.i]
+	}
+	return 0
+}
+
+func (s *scanner) skipSpace() {
+	for ; s.i < len(s.b); s.i++ {
+		if c := s.b[s.i]; c != ' ' && c != '\t' && c != '\n' && c != '\r' {
 			return
 		}
 	}
 }
 
-// next steps over c when it stands here.
-func (s *scanner) next(c byte) bool {
-	if s.i < len(s.b) && s.b[s.i] == c {
-		s.i++
-		return true
+// token skips whitespace and consumes c if it comes next.
+func (s *scanner) token(c byte) bool {
+	if s.skipSpace(); s.peek() != c {
+		return false
 	}
-	return false
+	s.i++
+	return true
 }
 
-// open steps into an object or array. A body that is something else altogether is malformed; a member that is, has the wrong type.
-func (s *scanner) open(c byte, reason string) *problem {
-	if s.space(); s.next(c) {
-		return nil
+// literal consumes text if it comes next.
+func (s *scanner) literal(text string) bool {
+	if len(s.b)-s.i < len(text) || string(s.b[s.i:s.i+len(text)]) != text {
+		return false
 	}
-	top := len(bytes.TrimLeft(s.b[:s.i], " \t\r\n")) == 0
-	p := s.wrongType("", reason)
-	if top && p.code == stock.InvalidValue {
-		return malformed("the body " + reason)
-	}
-	return p
+	s.i += len(text)
+	return true
 }
 
-func (s *scanner) word(w string) bool {
-	if len(s.b)-s.i >= len(w) && string(s.b[s.i:s.i+len(w)]) == w {
-		s.i += len(w)
-		return true
+// typeError reports a value of the wrong type, or a syntax error if no value comes next.
+func (s *scanner) typeError(field, reason string) *problem {
+	switch {
+	case s.literal("null"):
+		return invalid(field, "must not be null")
+	case strings.IndexByte(`"{[-0123456789`, s.peek()) >= 0, s.literal("true"), s.literal("false"):
+		return invalid(field, reason)
 	}
-	return false
+	return s.syntaxError("instead of a value")
 }
 
-// wrongType is the problem of a value that stands here and is not of the field's type, or of something that is no value at all.
-func (s *scanner) wrongType(field, reason string) *problem {
-	if s.i < len(s.b) {
-		switch c := s.b[s.i]; {
-		case c == '"', c == '{', c == '[', c == '-', c-'0' <= 9:
-			return invalid(field, reason)
-		case s.word("null"):
-			return invalid(field, "must not be null")
-		case s.word("true"), s.word("false"):
-			return invalid(field, reason)
-		}
-	}
-	return s.unexpected("where a value should be")
-}
-
-// unexpected names the place of a fault, never the text.
-func (s *scanner) unexpected(where string) *problem {
+// syntaxError reports the offset but never quotes the input.
+func (s *scanner) syntaxError(where string) *problem {
 	if s.i >= len(s.b) {
-		return malformed("the body ends " + where)
+		return malformed("unexpected end of body " + where)
 	}
-	return malformed(fmt.Sprintf("unexpected byte at offset %d, %s", s.i, where))
-}
-
-func malformed(reason string) *problem {
-	return &problem{code: malformedJSON, detail: &stock.Detail{Reason: reason}}
-}
-
-func invalid(field, reason string) *problem { return fieldProblem(stock.InvalidValue, field, reason) }
-
-func fieldProblem(code stock.Code, field, reason string) *problem {
-	return &problem{code: code, detail: &stock.Detail{Field: field, Reason: reason}}
-}
-
-// within puts the name of the enclosing member before a problem's field.
-func within(outer string, p *problem) *problem {
-	if p == nil || p.detail == nil || p.code == malformedJSON {
-		return p
-	}
-	if p.detail.Field == "" {
-		p.detail.Field = outer
-	} else {
-		p.detail.Field = outer + "." + p.detail.Field
-	}
-	return p
+	return malformed(fmt.Sprintf("unexpected byte at offset %d %s", s.i, where))
 }

@@ -1,12 +1,26 @@
+// Package api serves Holdfast's HTTP API: orders on the public listener, SKUs and operations on the
+// admin listener. The contract is openapi.yaml; docs/api.md explains it.
+//
+// Start reading at router.ServeHTTP. It finds the route, authorizes the caller and calls a handler
+// such as request.placeOrder. A handler decodes the input, calls the Core and encodes the outcome.
+// To fail a request, the handler returns a *problem and ServeHTTP writes it.
+//
+// Invariants:
+//
+//   - 2xx means executed. 4xx and 503 mean not executed. 500 and 504 mean the outcome is unknown.
+//   - Malformed input never reaches the Core, and every rejection is counted in a metric.
+//   - Headers, bodies, total body memory, connections and waiting times are all bounded.
+//   - Logs and spans never contain SKUs, users, keys or request bodies.
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -15,96 +29,57 @@ import (
 	"holdfast/api/http1"
 )
 
-// The names of the listeners in metrics.
+// Values of the "listener" metric label.
 const (
 	publicName = "public"
 	adminName  = "admin"
 )
 
-// Server answers HTTP on two listeners. Its life: New, Serve (blocks), Drain, Shutdown.
+// Server serves the public and the admin listener.
 type Server struct {
-	cfg     Config
-	metrics *metrics
-	public  *router
-	admin   *router
-	// requests is told of every answer.
-	requests *requestLog
-	// servers are the settings of the public and the admin listener, and doors what serves them.
-	servers [2]*http.Server
-	doors   [2]*http1.Server
-	// bodyMemory is what the bodies of requests under way take, and the answers to batches: the sum of their claims.
+	cfg           Config
+	metrics       *metrics
+	public, admin *router
+	requestLog    *requestLogger
+	batches       *batchQueue
+	// bodyMemory is the sum of request.reserved over all requests in flight.
 	bodyMemory atomic.Int64
-	// line is where batches wait while many orders are under way.
-	line     *line
-	draining atomic.Bool
-	// backingUp: a backup is under way.
-	backingUp atomic.Bool
-	// serving ends with Drain.
-	serving context.Context
-	endIt   context.CancelFunc
+	backingUp  atomic.Bool
+	draining   atomic.Bool
+	// serving is cancelled by Drain to stop backups and profiles.
+	serving     context.Context
+	stopServing context.CancelFunc
 }
 
-// New returns a server that listens nowhere yet. The error wraps ErrConfig, or is the registry's.
+// New returns a server that is ready to Serve. Errors wrap ErrConfig.
 func New(cfg Config) (*Server, error) {
-	cfg, err := cfg.withDefaults()
-	if err != nil {
+	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
 	s := &Server{cfg: cfg}
-	s.serving, s.endIt = context.WithCancel(context.Background())
-	if s.metrics, err = newMetrics(cfg.Registry, func() float64 { return float64(s.bodyMemory.Load()) }); err != nil {
-		return nil, fmt.Errorf("api: register metrics: %w", err)
-	}
-	s.line = newLine(cfg.CrowdedOrders, s.metrics.waiting)
-	s.requests = newRequestLog(&cfg, s.metrics.suppressed)
-	metricsHandler := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
-	s.public = newRouter(s, false, orderRoutes(), probeRoutes(), contractRoute(false))
-	s.admin = newRouter(s, true, skuRoutes(), s.clusterRoutes(), probeRoutes(), operationRoutes(metricsHandler), contractRoute(true))
-	if err := s.describe(); err != nil {
-		return nil, err
-	}
-	for i, handler := range []http.Handler{s.public, s.admin} {
-		s.servers[i] = s.newHTTPServer(handler)
-		s.doors[i] = http1.New(s.servers[i])
-	}
-	s.describeAccess()
+	s.serving, s.stopServing = context.WithCancel(context.Background())
+	s.metrics = newMetrics(cfg.Registry, &s.bodyMemory)
+	s.batches = newBatchQueue(cfg.BatchQueueThreshold, s.metrics.queuedBatches)
+	s.requestLog = newRequestLogger(&cfg, s.metrics.suppressed)
+	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
+	s.public = s.newRouter(publicName, slices.Concat(orderRoutes(), commonRoutes()))
+	s.admin = s.newRouter(adminName, slices.Concat(skuRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape)))
+	s.logCredentials()
 	return s, nil
 }
 
-// newHTTPServer sets every limit that net/http leaves open. There is no ReadTimeout: bodies have a
-// deadline of their own (exchange.readUntil).
-func (s *Server) newHTTPServer(handler http.Handler) *http.Server {
-	protocols := new(http.Protocols)
-	protocols.SetHTTP1(true)
-	return &http.Server{
-		Handler:                      handler,
-		ReadHeaderTimeout:            s.cfg.HeaderTimeout,
-		WriteTimeout:                 s.cfg.BodyTimeout + MaxTimeout + answerTimeout,
-		IdleTimeout:                  s.cfg.IdleTimeout,
-		MaxHeaderBytes:               MaxHeaderBytes,
-		Protocols:                    protocols,
-		ConnState:                    connState,
-		ConnContext:                  withConn,
-		DisableGeneralOptionsHandler: true,
-		ErrorLog:                     slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
+func (s *Server) newHTTPServer(handler http.Handler, listener string) *http1.Server {
+	return &http1.Server{
+		Handler:           handler,
+		ReadHeaderTimeout: headerTimeout,
+		WriteTimeout:      s.cfg.BodyTimeout + MaxTimeout + writeTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeadBytes:      maxHeaderBytes,
+		ConnState:         connState,
+		ConnContext:       withConn,
+		OnReject:          s.metrics.listeners[listener].malformed.Inc,
+		Logger:            s.cfg.Logger,
 	}
-}
-
-// connState tells a connection what its server says of it.
-func connState(c net.Conn, state http.ConnState) {
-	if handed, ok := c.(interface{ NetConn() net.Conn }); ok {
-		c = handed.NetConn()
-	}
-	if bounded, ok := c.(*boundedConn); ok {
-		bounded.turn(state)
-	}
-}
-
-// connKey is the key of a request's connection in its context.
-type connKey struct{}
-
-func withConn(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, c)
 }
 
 // Public returns the handler of the public listener.
@@ -113,66 +88,93 @@ func (s *Server) Public() http.Handler { return s.public }
 // Admin returns the handler of the admin listener.
 func (s *Server) Admin() http.Handler { return s.admin }
 
-// Serve answers on both listeners and closes them. It returns nil after Shutdown, and otherwise when one of them fails, having shut the other.
+// Serve serves and then closes both listeners. It returns nil after Shutdown. If one listener
+// fails, Serve closes the other and returns the error.
 func (s *Server) Serve(public, admin net.Listener) error {
-	listeners := []*boundedListener{
-		newBoundedListener(public, s.cfg.MaxConns, boundConns, s.metrics.listeners[publicName], s.cfg.Logger),
-		newBoundedListener(admin, s.cfg.MaxAdminConns, boundAdminConns, s.metrics.listeners[adminName], s.cfg.Logger),
+	listeners := map[*router]*boundedListener{
+		s.public: s.newListener(public, publicName, s.cfg.MaxConns, boundConns),
+		s.admin:  s.newListener(admin, adminName, s.cfg.MaxAdminConns, boundAdminConns),
 	}
-	if s.cfg.Certificate != nil {
-		for _, l := range listeners {
-			l.tls, l.patience = s.cfg.Certificate.ServerConfig(), s.cfg.HeaderTimeout
-		}
-	}
-	s.public.loopback.Store(loopback(public.Addr()))
-	s.admin.loopback.Store(loopback(admin.Addr()))
-	errs := make([]error, len(listeners))
+	return s.onBothListeners("serve", func(rt *router) error {
+		rt.loopback.Store(isLoopback(listeners[rt].Addr()))
+		return rt.httpServer.Serve(listeners[rt])
+	})
+}
+
+// Drain fails the readiness probe, rejects new commands with 503 draining, and stops backups and
+// profiles. Reads and commands in flight continue.
+func (s *Server) Drain() {
+	s.draining.Store(true)
+	s.stopServing()
+	s.metrics.draining.Set(1)
+}
+
+// Shutdown drains, closes the listeners and waits for requests in flight. If ctx ends first,
+// Shutdown closes their connections and returns the context's error.
+func (s *Server) Shutdown(ctx context.Context) error {
+	s.Drain()
+	return s.onBothListeners("shutdown", func(rt *router) error { return rt.httpServer.Shutdown(ctx) })
+}
+
+// onBothListeners runs f concurrently for both listeners. If f fails, all connections are closed.
+func (s *Server) onBothListeners(op string, f func(*router) error) error {
+	var errs [2]error
 	var wg sync.WaitGroup
-	for i, l := range listeners {
+	for i, rt := range []*router{s.public, s.admin} {
 		wg.Go(func() {
-			errs[i] = s.doors[i].Serve(l)
-			if !errors.Is(errs[i], http.ErrServerClosed) {
-				s.close()
+			if err := f(rt); err != nil && !errors.Is(err, http.ErrServerClosed) {
+				errs[i] = fmt.Errorf("api: %s: %w", op, err)
+				s.public.httpServer.Close()
+				s.admin.httpServer.Close()
 			}
 		})
 	}
 	wg.Wait()
-	for _, err := range errs {
-		if !errors.Is(err, http.ErrServerClosed) {
-			return fmt.Errorf("api: serve: %w", err)
+	return cmp.Or(errs[:]...)
+}
+
+// Reload rereads the API keys and the certificate and reopens the audit log. If a file is invalid,
+// its previous version stays in use. New keys also apply to open connections.
+func (s *Server) Reload() (errs error) {
+	record := func(what string, err error) {
+		result := "ok"
+		if err != nil {
+			result = "failed"
+			s.cfg.Logger.Error("reload failed; keeping the previous version", "what", what, "error", err)
+			errs = errors.Join(errs, fmt.Errorf("api: reload: %w", err))
+		}
+		s.metrics.reloads.WithLabelValues(what, result).Inc()
+	}
+	if s.cfg.Keys != nil {
+		record("keys", s.cfg.Keys.Reload())
+	}
+	if s.cfg.Certificate != nil {
+		record("certificate", s.cfg.Certificate.Reload())
+	}
+	if s.cfg.Audit != nil {
+		record("audit", s.cfg.Audit.Reopen())
+	}
+	s.logCredentials()
+	return errs
+}
+
+func (s *Server) logCredentials() {
+	log := s.cfg.Logger
+	if keys := s.cfg.Keys; keys != nil {
+		log.Info("loaded API keys", "file", keys.Path(), "keys", keys.Len())
+		if keys.Exposed() {
+			log.Warn("API key file is accessible to other users; chmod 0600 it", "file", keys.Path())
 		}
 	}
-	return nil
-}
-
-// Drain makes the node unready and refuses new commands with 503 draining. Reads, and what is under way, go on; a profile ends with what it has.
-func (s *Server) Drain() {
-	s.draining.Store(true)
-	s.endIt()
-	s.metrics.draining.Set(1)
-}
-
-// Shutdown drains, closes the listeners and waits for the requests under way; when the context ends first it cuts them off and returns the
-// context's error.
-func (s *Server) Shutdown(ctx context.Context) error {
-	s.Drain()
-	errs := make([]error, len(s.doors))
-	var wg sync.WaitGroup
-	for i, d := range s.doors {
-		wg.Go(func() { errs[i] = d.Shutdown(ctx) })
-	}
-	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		s.close()
-		return fmt.Errorf("api: shutdown: %w", err)
-	}
-	return nil
-}
-
-func (s *Server) close() {
-	for _, d := range s.doors {
-		if err := d.Close(); err != nil {
-			s.cfg.Logger.Debug("close a server", "error", err)
+	if cert := s.cfg.Certificate; cert != nil {
+		expiry := cert.NotAfter().UTC()
+		s.metrics.certExpiry.Set(float64(expiry.Unix()))
+		log.Info("loaded TLS certificate", "file", cert.Path(), "not_after", expiry)
+		if cert.Exposed() {
+			log.Warn("TLS private key is accessible to other users; chmod 0600 it", "certificate", cert.Path())
+		}
+		if s.cfg.Now().After(expiry) {
+			log.Warn("TLS certificate has expired; clients will reject it", "file", cert.Path(), "not_after", expiry)
 		}
 	}
 }

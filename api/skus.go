@@ -1,203 +1,159 @@
 package api
 
 import (
+	"cmp"
 	"encoding/base64"
 	"errors"
+	"log/slog"
 	"net/http"
 	"net/url"
-	"strconv"
 
 	"holdfast/stock"
 )
 
-func skuRoutes() []route {
-	return []route{
-		command(http.MethodPut, "/v1/skus/{sku}", (*exchange).createSKU),
-		command(http.MethodPatch, "/v1/skus/{sku}", (*exchange).updateSKU),
-		at(http.MethodGet, "/v1/skus/{sku}", (*exchange).getSKU),
-		at(http.MethodGet, "/v1/skus", (*exchange).listSKUs),
-		command(http.MethodPost, "/v1/skus/{sku}/adjustments", (*exchange).adjustSKU),
-		command(http.MethodPost, "/v1/skus/{sku}/freeze", func(x *exchange) *problem { return x.freezeSKU(true) }),
-		command(http.MethodPost, "/v1/skus/{sku}/unfreeze", func(x *exchange) *problem { return x.freezeSKU(false) }),
+// Page sizes of GET /v1/skus.
+const (
+	defaultPageSize = 100
+	maxPageSize     = 1000
+)
+
+func skuRoutes() []*route {
+	return []*route{
+		newRoute(command, "PUT /v1/skus/{sku}", withSKU((*request).createSKU)),
+		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)),
+		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)),
+		newRoute(query, "GET /v1/skus", (*request).listSKUs),
+		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU),
+		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)),
+		newRoute(command, "POST /v1/skus/{sku}/unfreeze", setFrozen(false)),
 	}
 }
 
-// createSKU answers PUT /v1/skus/{sku}: 201 when it was made, 200 when it was there and made alike.
-func (x *exchange) createSKU() *problem {
-	sku, body, p := x.skuAndBody(false)
-	if p != nil {
+func (req *request) createSKU(sku string) *problem {
+	spec := stock.Spec{SKU: sku, Mode: stock.ModeHold, HoldTTLMS: stock.DefaultHoldTTLMS, MaxQty: 1}
+	if p := req.decode(requiredBody,
+		field{name: "stock", dst: &spec.Stock, max: stock.MaxStock, required: true},
+		field{name: "mode", dst: &spec.Mode},
+		field{name: "hold_ttl_ms", dst: &spec.HoldTTLMS, min: 1, max: stock.MaxHoldTTLMS},
+		field{name: "limit_per_user", dst: &spec.LimitPerUser, max: stock.MaxStock},
+		field{name: "max_qty", dst: &spec.MaxQty, min: 1, max: stock.MaxStock},
+		field{name: "opens_at", dst: &spec.OpensAt},
+		field{name: "closes_at", dst: &spec.ClosesAt},
+		field{name: "hot", dst: &spec.Hot},
+	); p != nil {
 		return p
 	}
-	spec, p := decodeCreate(body, sku)
-	if p != nil {
+	if p := invalidIf(spec.Check()); p != nil {
 		return p
 	}
-	out, p := x.change(sku, body, &stock.Create{Meta: x.unkeyed(), Spec: spec})
-	if p != nil {
-		return p
-	}
-	if out.Replayed {
-		return x.answerSKU(http.StatusOK, &out)
-	}
-	return x.answerSKU(http.StatusCreated, &out)
+	return req.doSKU(sku, &stock.Create{Meta: req.commandMeta(), Spec: spec})
 }
 
-// updateSKU answers PATCH /v1/skus/{sku}.
-func (x *exchange) updateSKU() *problem {
-	sku, body, p := x.skuAndBody(false)
-	if p != nil {
+func (req *request) updateSKU(sku string) *problem {
+	var patch stock.Patch
+	if p := req.decode(requiredBody,
+		field{name: "hold_ttl_ms", dst: &patch.HoldTTLMS, min: 1, max: stock.MaxHoldTTLMS},
+		field{name: "limit_per_user", dst: &patch.LimitPerUser, max: stock.MaxStock},
+		field{name: "max_qty", dst: &patch.MaxQty, min: 1, max: stock.MaxStock},
+		field{name: "opens_at", dst: &patch.OpensAt},
+		field{name: "closes_at", dst: &patch.ClosesAt},
+		field{name: "hot", dst: &patch.Hot},
+		field{name: "stock"}, field{name: "mode"}, field{name: "sku"},
+	); p != nil {
 		return p
 	}
-	patch, p := decodeUpdate(body)
-	if p != nil {
-		return p
+	// If the patch has only one of the times, the ledger compares it with the stored time.
+	if opens, closes := patch.OpensAt, patch.ClosesAt; opens != nil && closes != nil && *closes != 0 && *opens >= *closes {
+		return invalid("closes_at", "must be after opens_at")
 	}
-	out, p := x.change(sku, body, &stock.Update{Meta: x.unkeyed(), SKU: sku, Patch: patch})
-	if p != nil {
-		return p
-	}
-	return x.answerSKU(http.StatusOK, &out)
+	return req.doSKU(sku, &stock.Update{Meta: req.commandMeta(), SKU: sku, Patch: patch})
 }
 
-// adjustSKU answers POST /v1/skus/{sku}/adjustments.
-func (x *exchange) adjustSKU() *problem {
-	meta, p := x.keyed()
-	if p != nil {
+func (req *request) adjustSKU() *problem {
+	c := &stock.Adjust{Meta: req.commandMeta(), SKU: req.params[0]}
+	if p := cmp.Or(req.readIdempotencyHeaders(&c.Meta), invalidIf("sku", stock.CheckSKU(c.SKU))); p != nil {
 		return p
 	}
-	sku, body, p := x.skuAndBody(false)
-	if p != nil {
+	if p := req.decode(requiredBody,
+		field{name: "delta", dst: &c.Delta, min: -stock.MaxStock, max: stock.MaxStock, nonzero: true, required: true},
+		field{name: "reason", dst: &c.Reason, max: stock.MaxReasonBytes, required: true},
+	); p != nil {
 		return p
 	}
-	delta, reason, p := decodeAdjust(body)
-	if p != nil {
-		return p
-	}
-	out, p := x.change(sku, body, &stock.Adjust{Meta: meta, SKU: sku, Delta: delta, Reason: reason})
-	if p != nil {
-		return p
-	}
-	x.markReplay(&out)
-	return x.answerSKU(http.StatusOK, &out)
+	return req.doSKU(c.SKU, c)
 }
 
-// freezeSKU answers POST /v1/skus/{sku}/freeze and /unfreeze.
-func (x *exchange) freezeSKU(frozen bool) *problem {
-	sku, body, p := x.skuAndBody(true)
-	if p != nil {
-		return p
-	}
-	if p := decodeNothing(body); p != nil {
-		return p
-	}
-	out, p := x.change(sku, body, &stock.Freeze{Meta: x.unkeyed(), SKU: sku, Frozen: frozen})
-	if p != nil {
-		return p
-	}
-	return x.answerSKU(http.StatusOK, &out)
-}
-
-// getSKU answers GET /v1/skus/{sku}.
-func (x *exchange) getSKU() *problem {
-	sku, p := x.sku()
-	if p != nil {
-		return p
-	}
-	out := x.ask(&stock.GetSKU{SKU: sku})
-	return x.answerSKU(http.StatusOK, &out)
-}
-
-// listSKUs answers GET /v1/skus. The cursor is the last name shown, encoded so that nobody builds one.
-func (x *exchange) listSKUs() *problem {
-	after, limit, p := pageOf(x.r.URL.RawQuery)
-	if p != nil {
-		return p
-	}
-	ctx, cancel := x.deadline()
-	defer cancel()
-	skus, more, err := x.s.cfg.Core.SKUs(ctx, after, limit)
-	if err != nil {
-		return x.listProblem(err, ctx.Err())
-	}
-	x.out = append(x.out, `{"skus":[`...)
-	for i := range skus {
-		if i > 0 {
-			x.out = append(x.out, ',')
+func setFrozen(frozen bool) handler {
+	return withSKU(func(req *request, sku string) *problem {
+		if p := req.decode(optionalBody); p != nil {
+			return p
 		}
-		x.appendSKU(&skus[i])
-	}
-	x.out = append(x.out, ']')
-	if more && len(skus) > 0 {
-		x.out = textMember(x.out, "next_cursor", base64.RawURLEncoding.EncodeToString([]byte(skus[len(skus)-1].SKU)))
-	}
-	x.out = append(x.out, '}')
-	x.json(http.StatusOK)
-	return nil
+		return req.doSKU(sku, &stock.Freeze{Meta: req.commandMeta(), SKU: sku, Frozen: frozen})
+	})
 }
 
-// listProblem turns a failed listing, which changes nothing, into its problem.
-func (x *exchange) listProblem(err, ended error) *problem {
+func (req *request) getSKU(sku string) *problem { return req.doSKU(sku, &stock.GetSKU{SKU: sku}) }
+
+// doSKU executes r and responds with the SKU.
+func (req *request) doSKU(sku string, r stock.Request) *problem {
+	if p := req.auditIntent(sku); p != nil {
+		return p
+	}
+	out := req.do(r)
+	if p := outcomeProblem(&out, out.SKU != nil); p != nil {
+		return p
+	}
+	status := http.StatusOK
+	switch r.(type) {
+	case *stock.Create:
+		if !out.Replayed {
+			status = http.StatusCreated
+		}
+	case *stock.Adjust:
+		req.markReplay(&out)
+	}
+	return req.writeJSON(status, req.appendSKU(req.out, out.SKU))
+}
+
+// listSKUs returns one page. The cursor is the last SKU name, encoded to keep it opaque.
+func (req *request) listSKUs() *problem {
+	after, limit, p := parsePageQuery(req.r.URL.RawQuery)
+	if p != nil {
+		return p
+	}
+	ctx, cancel := req.context()
+	defer cancel()
+	skus, more, err := req.server.cfg.Core.SKUs(ctx, after, limit)
 	switch {
-	case ended != nil:
+	case err != nil && ctx.Err() != nil:
 		return &problem{code: stock.DeadlineExceeded}
 	case errors.Is(err, stock.ErrNotExecuted):
 		return &problem{code: stock.NoLeader}
+	case err != nil:
+		req.log(slog.LevelError, "cannot list SKUs", slog.Any("error", err))
+		return &problem{code: stock.Internal}
 	}
-	x.s.cfg.Logger.Error("list SKUs", "request_id", x.id, "error", err)
-	return &problem{code: stock.Internal}
+	b := appendArray(append(req.out, `{"skus":`...), skus, req.appendSKU)
+	if more && len(skus) > 0 {
+		b = stringField(b, "next_cursor", base64.RawURLEncoding.EncodeToString([]byte(skus[len(skus)-1].SKU)))
+	}
+	return req.writeJSON(http.StatusOK, append(b, '}'))
 }
 
-// The SKUs on a page of the list.
-const (
-	defaultPage = 100
-	maxPage     = 1000
-)
-
-func pageOf(rawQuery string) (after string, limit int, p *problem) {
-	query, err := url.ParseQuery(rawQuery)
+func parsePageQuery(rawQuery string) (after string, limit int, p *problem) {
+	params, err := url.ParseQuery(rawQuery)
 	if err != nil {
 		return "", 0, invalid("query", "is malformed")
 	}
-	limit = defaultPage
-	if values, ok := query["limit"]; ok {
-		n, err := strconv.ParseUint(values[0], 10, 16)
-		if err != nil || n < 1 || n > maxPage || len(values) > 1 {
-			return "", 0, invalid("limit", "must be 1 to 1000, once")
-		}
-		limit = int(n)
+	limit = defaultPageSize
+	if params.Has("limit") {
+		limit, p = intParam("limit", params["limit"], maxPageSize)
 	}
-	if cursor := query.Get("cursor"); cursor != "" {
+	if cursor := params.Get("cursor"); cursor != "" && p == nil {
 		name, err := base64.RawURLEncoding.DecodeString(cursor)
-		if err != nil || len(query["cursor"]) > 1 || stock.CheckSKU(string(name)) != "" {
-			return "", 0, invalid("cursor", "is not one that was given out")
+		if after = string(name); err != nil || len(params["cursor"]) > 1 || stock.CheckSKU(after) != "" {
+			p = invalid("cursor", "must be the next_cursor of a previous page")
 		}
-		after = string(name)
 	}
-	return after, limit, nil
-}
-
-func (x *exchange) skuAndBody(empty bool) (sku string, body []byte, p *problem) {
-	if sku, p = x.sku(); p != nil {
-		return "", nil, p
-	}
-	body, p = x.body(x.s.cfg.MaxBodyBytes, empty)
-	return sku, body, p
-}
-
-// answerSKU answers with the outcome's SKU.
-func (x *exchange) answerSKU(status int, out *stock.Outcome) *problem {
-	if p := refusal(out); p != nil {
-		return p
-	}
-	if out.SKU == nil {
-		return &problem{code: stock.Internal}
-	}
-	x.appendSKU(out.SKU)
-	x.json(status)
-	return nil
-}
-
-func (x *exchange) appendSKU(k *stock.SKU) {
-	shard, leader := x.s.cfg.Core.Locate(k.SKU)
-	x.out = appendSKU(x.out, k, shard, leader)
+	return after, limit, p
 }

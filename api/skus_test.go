@@ -12,19 +12,18 @@ import (
 
 var errLost = errors.New("lost")
 
-// forgetful is a core that answers less than it is asked.
-type forgetful struct{ Core }
+// brokenCore omits results.
+type brokenCore struct{ Core }
 
-func (forgetful) Do(context.Context, stock.Request) stock.Outcome {
+func (brokenCore) Do(context.Context, stock.Request) stock.Outcome {
 	return stock.Outcome{Code: stock.OK}
 }
-func (forgetful) DoAll(context.Context, []stock.Request) []stock.Outcome { return nil }
-func (forgetful) SKUs(context.Context, string, int) ([]stock.SKU, bool, error) {
+func (brokenCore) DoAll(context.Context, []stock.Request) []stock.Outcome { return nil }
+func (brokenCore) SKUs(context.Context, string, int) ([]stock.SKU, bool, error) {
 	return nil, false, errLost
 }
 
-// watch notes what every command carries.
-func watch(metas *[]*stock.Meta) func(context.Context, stock.Request) stock.Outcome {
+func recordMeta(metas *[]*stock.Meta) func(context.Context, stock.Request) stock.Outcome {
 	return func(_ context.Context, r stock.Request) stock.Outcome {
 		if c, ok := r.(stock.Command); ok {
 			*metas = append(*metas, c.Head())
@@ -34,7 +33,7 @@ func watch(metas *[]*stock.Meta) func(context.Context, stock.Request) stock.Outc
 }
 
 func TestSKUAdministration(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	a := s.admin("PUT /v1/skus/shoe", `{"stock":10,"opens_at":null,"closes_at":"2026-11-12T00:00:00+01:00"}`)
 	want := `{"sku":"shoe","stock":10,"available":10,"held":0,"sold":0,"mode":"hold","hold_ttl_ms":600000,"limit_per_user":0,"max_qty":1,` +
 		`"opens_at":null,"closes_at":"2026-11-11T23:00:00.000Z","frozen":false,"hot":false,"shard":1,"leader":"n1","as_of_index":2}`
@@ -63,10 +62,10 @@ func TestSKUAdministration(t *testing.T) {
 	if m["field"] != "closes_at" {
 		t.Errorf("closes before it opens: %v", m)
 	}
-	s.adjustments()
+	s.checkAdjustments()
 }
 
-func (s *shop) adjustments() {
+func (s *fixture) checkAdjustments() {
 	s.t.Helper()
 	const adjust = "POST /v1/skus/shoe/adjustments"
 	first := s.admin(adjust, `{"delta":-4,"reason":"broken in transit"}`, "Idempotency-Key: a1")
@@ -89,9 +88,9 @@ func (s *shop) adjustments() {
 	}
 }
 
-// Names that need an escape go through paths, bodies and pages unharmed.
-func TestPages(t *testing.T) {
-	s := newShop(t)
+// Names that need escaping survive paths, bodies and cursors.
+func TestSKUPaginationPreservesNames(t *testing.T) {
+	s := newFixture(t)
 	names := []string{"%20", "%25", "%2F%2F", "%22x%5C", "a", "a%20b", "b+c", "%C3%A9", "...", "A", "%E2%80%8B", long(128)}
 	for _, name := range names {
 		s.sku(name, `{"stock":1}`)
@@ -114,36 +113,36 @@ func TestPages(t *testing.T) {
 	if strings.Join(seen, "|") != strings.Join(want, "|") || pages != 3 {
 		t.Errorf("%d pages: %q", pages, seen)
 	}
-	if a := newShop(t).admin("GET /v1/skus", ""); a.body != `{"skus":[]}` {
+	if a := newFixture(t).admin("GET /v1/skus", ""); a.body != `{"skus":[]}` {
 		t.Errorf("no SKU: %s", a.body)
 	}
 }
 
-// What the core must not do is answered internal, and counted.
-func TestBrokenCore(t *testing.T) {
-	s := newShop(t, func(c *Config) { c.Core = forgetful{c.Core} })
-	s.want(s.public(placing, `{"sku":"s","user":"u"}`, "Idempotency-Key: k"), 500, "internal")
+// Bugs in the Core yield 500 and are counted.
+func TestCoreBugsAreInternalErrors(t *testing.T) {
+	s := newFixture(t, func(c *Config) { c.Core = brokenCore{c.Core} })
+	s.want(s.public(postOrder, `{"sku":"s","user":"u"}`, "Idempotency-Key: k"), 500, "internal")
 	s.want(s.public("GET /v1/skus/s/outcomes/k", ""), 500, "internal")
 	s.want(s.admin("GET /v1/skus/s", ""), 500, "internal")
 	s.want(s.admin("GET /v1/skus", ""), 500, "internal")
-	s = newShop(t)
-	for _, code := range []stock.Code{200, endOfCodes} {
+	s = newFixture(t)
+	for _, code := range []stock.Code{200, numCodes} {
 		s.core.Before = func(context.Context, stock.Request) stock.Outcome { return stock.Outcome{Code: code} }
-		s.want(s.public(placing, `{"sku":"s","user":"u"}`, "Idempotency-Key: k"), 500, "internal")
+		s.want(s.public(postOrder, `{"sku":"s","user":"u"}`, "Idempotency-Key: k"), 500, "internal")
 	}
 	s.core.Before = func(context.Context, stock.Request) stock.Outcome { panic("a bug") }
-	s.want(s.public(placing, `{"sku":"s","user":"u"}`, "Idempotency-Key: k"), 500, "internal")
+	s.want(s.public(postOrder, `{"sku":"s","user":"u"}`, "Idempotency-Key: k"), 500, "internal")
 	if s.counter("panics_total") != 1 || s.counter("problems_total", "code", "internal") != 3 || s.counter("in_flight") != 0 {
-		t.Error("the counters do not say so")
+		t.Error("wrong metric values")
 	}
 }
 
-// Commands carry the caller's key in the caller's scope; those that have none carry none, and none carries a deadline: both are the core's.
-func TestKeysAndCallers(t *testing.T) {
-	s := newShop(t, withKeys(t, entryOf("shop", "admin", "one"), entryOf("other", "admin", "two")))
+// Commands carry the caller and the client's key. The Core sets deadlines and missing keys.
+func TestCommandsCarryCallerAndKey(t *testing.T) {
+	s := newFixture(t, withKeys(t, entryOf("shop", "admin", "one"), entryOf("other", "admin", "two")))
 	s.key = "one"
 	var metas []*stock.Meta
-	s.core.Before = watch(&metas)
+	s.core.Before = recordMeta(&metas)
 	s.sku("shoe", `{"stock":5}`)
 	id := s.place("k", `{"sku":"shoe","user":"u"}`)
 	s.key = "two"

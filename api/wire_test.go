@@ -19,7 +19,7 @@ import (
 	"holdfast/stock"
 )
 
-// pipes is a listener in memory, for tests in virtual time.
+// pipes is an in-memory listener.
 type pipes struct {
 	conns chan net.Conn
 	done  chan struct{}
@@ -56,26 +56,25 @@ func (l *pipes) dial(t *testing.T) net.Conn {
 	}
 }
 
-// wire is a shop that serves on listeners in memory.
+// wire is a fixture that serves on in-memory listeners.
 type wire struct {
-	*shop
+	*fixture
 	publicAt, adminAt *pipes
 	served            chan error
-	// replied is when the last reply was there.
-	replied time.Time
+	replied           time.Time
 }
 
-// onWire runs a test in virtual time against a serving shop, and shuts it down.
+// onWire runs test in virtual time and then shuts the server down.
 func onWire(t *testing.T, test func(w *wire), change ...func(*Config)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop(t, append([]func(*Config){func(c *Config) {
+		s := newFixture(t, append([]func(*Config){func(c *Config) {
 			c.Now = time.Now
 			c.Core = apitest.NewCore(func() stock.Time { return stock.TimeOf(time.Now()) })
 		}}, change...)...)
 		if core, ok := s.server.cfg.Core.(*apitest.Core); ok {
 			s.core = core
 		}
-		w := &wire{shop: s, publicAt: newPipes(), adminAt: newPipes(), served: make(chan error, 1)}
+		w := &wire{fixture: s, publicAt: newPipes(), adminAt: newPipes(), served: make(chan error, 1)}
 		go func() { w.served <- s.server.Serve(w.publicAt, w.adminAt) }()
 		synctest.Wait()
 		test(w)
@@ -90,7 +89,7 @@ func onWire(t *testing.T, test func(w *wire), change ...func(*Config)) {
 	})
 }
 
-// send writes raw bytes and goes on writing parts, each after a pause; the reply is read at the same time.
+// send writes parts with a pause between them, and reads the response concurrently.
 func (w *wire) send(t *testing.T, pause time.Duration, parts ...string) (*http.Response, string) {
 	t.Helper()
 	c := w.publicAt.dial(t)
@@ -101,7 +100,7 @@ func (w *wire) send(t *testing.T, pause time.Duration, parts ...string) (*http.R
 			if i > 0 {
 				<-time.After(pause)
 			}
-			// The server may hang up before it has read all: that is what some tests are about.
+			// The server may close first.
 			if _, err := io.WriteString(c, part); err != nil {
 				return
 			}
@@ -142,8 +141,7 @@ func chunkedOrder(key string) string {
 		strings.Replace(orderHead, "Key: k", "Key: "+key, 1), orderText[:4], len(orderText)-4, orderText[4:])
 }
 
-// alive places an order over a connection of its own.
-func (w *wire) alive(t *testing.T) {
+func (w *wire) expectHealthy(t *testing.T) {
 	t.Helper()
 	if a := w.admin("PUT /v1/skus/shoe", `{"stock":5}`); a.status > 201 {
 		t.Fatalf("create: %s", a.body)
@@ -153,8 +151,8 @@ func (w *wire) alive(t *testing.T) {
 	}
 }
 
-// A body that comes too slowly is answered 408 at the body's deadline, whatever the route; the connection ends with it.
-func TestSlowBody(t *testing.T) {
+// A slow body never delays the response beyond the body timeout.
+func TestSlowBodyTimesOut(t *testing.T) {
 	for _, row := range []struct {
 		name, head string
 		status     int
@@ -178,31 +176,29 @@ func TestSlowBody(t *testing.T) {
 					t.Errorf("took %v", took)
 				}
 				if w.core.Calls() != 0 {
-					t.Error("the core was asked")
+					t.Error("the Core was called")
 				}
-				w.alive(t)
+				w.expectHealthy(t)
 			})
 		})
 	}
 }
 
-// A body that nobody reads keeps a connection no longer than a moment: a stranger's, a probe's, that of no route.
-func TestUnwantedBody(t *testing.T) {
+func TestUnneededBodyTimesOutEarly(t *testing.T) {
 	for name, head := range map[string]string{
-		"a stranger's": orderHead, "a probe's": "GET /livez HTTP/1.1\r\nHost: h\r\n", "of no route": "POST /v1/nothing HTTP/1.1\r\nHost: h\r\n",
+		"unauthenticated": orderHead, "probe": "GET /livez HTTP/1.1\r\nHost: h\r\n", "unknown route": "POST /v1/nothing HTTP/1.1\r\nHost: h\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
 			onWire(t, func(w *wire) {
 				c := w.publicAt.dial(t)
 				go io.WriteString(c, head+"Content-Length: 100\r\n\r\n{")
-				ends(t, c, lingerTimeout)
+				expectClose(t, c, discardTimeout)
 			}, withKeys(t, entryOf("shop", "order", "a key")))
 		})
 	}
 }
 
-// Bodies that are announced and do not come take no memory from those that do.
-func TestAnnouncedBodies(t *testing.T) {
+func TestContentLengthReservesNoMemory(t *testing.T) {
 	const batch, memory = 1 << 20, 2 << 20
 	onWire(t, func(w *wire) {
 		for range 4 {
@@ -211,8 +207,7 @@ func TestAnnouncedBodies(t *testing.T) {
 			go io.WriteString(c, "POST /v1/orders:batch HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: 1048576\r\n\r\n{")
 		}
 		synctest.Wait()
-		w.alive(t)
-		// What has come counts.
+		w.expectHealthy(t)
 		a := w.public("POST /v1/orders:batch", `{"orders":[`+strings.Repeat(" ", batch-13)+`]}`)
 		if a.status != 400 || w.counter("body_memory_bytes") > batch {
 			t.Errorf("%d %s, %v bytes are held", a.status, a.body, w.counter("body_memory_bytes"))
@@ -220,8 +215,7 @@ func TestAnnouncedBodies(t *testing.T) {
 	}, func(c *Config) { c.MaxBatchBytes, c.MaxBodyMemoryBytes = batch, memory })
 }
 
-// The deadline of the body ends with the body: a request may wait for its outcome far longer.
-func TestWaitsLongerThanTheBodyMay(t *testing.T) {
+func TestBodyTimeoutDoesNotLimitExecution(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.admin("PUT /v1/skus/shoe", `{"stock":5}`)
 		w.core.Before = func(ctx context.Context, r stock.Request) stock.Outcome {
@@ -236,7 +230,7 @@ func TestWaitsLongerThanTheBodyMay(t *testing.T) {
 		if r, body := w.send(t, 0, text); r.StatusCode != 201 {
 			t.Errorf("%d %s", r.StatusCode, body)
 		}
-		// By default it would have been five seconds.
+		// Without the header, the default timeout applies.
 		began := time.Now()
 		r, body := w.send(t, 0, rawOrder("k2"))
 		if r.StatusCode != 504 || !strings.Contains(body, "outcome_unknown") || time.Since(began) != DefaultTimeout {
@@ -245,8 +239,7 @@ func TestWaitsLongerThanTheBodyMay(t *testing.T) {
 	})
 }
 
-// serverEnd is the server's end of a connection whose caller stops sending when stop is closed:
-// reads then return why.
+// serverEnd is the server's side of a connection. After stop is closed, reads fail with why.
 type serverEnd struct {
 	net.Conn
 	stop chan struct{}
@@ -268,8 +261,7 @@ func (e *serverEnd) Read(b []byte) (int, error) {
 	}
 }
 
-// stopped sends a request on a new connection, and stops sending when the core has the request. The
-// connection can still be read.
+// stopped sends a request. The returned function makes the server's reads fail with why.
 func (w *wire) stopped(t *testing.T, request string, why error) (_ net.Conn, stop func()) {
 	near, far := net.Pipe()
 	end := &serverEnd{Conn: far, stop: make(chan struct{}), why: why}
@@ -286,8 +278,7 @@ func (w *wire) stopped(t *testing.T, request string, why error) (_ net.Conn, sto
 	}
 }
 
-// A caller that resets its connection ends its request's context.
-func TestCallerGone(t *testing.T) {
+func TestResetCancelsRequest(t *testing.T) {
 	onWire(t, func(w *wire) {
 		gone := make(chan error, 1)
 		w.core.Before = func(ctx context.Context, r stock.Request) stock.Outcome {
@@ -304,7 +295,7 @@ func TestCallerGone(t *testing.T) {
 	})
 }
 
-// A caller that closes its sending side behind a request gets the answer, however long that takes.
+// A client that half-closes after its request still gets the response.
 func TestHalfClosedConnection(t *testing.T) {
 	const batch = `{"orders":[{"key":"b","sku":"shoe","user":"ann"}]}`
 	for name, call := range map[string]struct {
@@ -340,8 +331,7 @@ func TestHalfClosedConnection(t *testing.T) {
 	}
 }
 
-// A chunked order is an order like any other, on a connection with others. A head with two lengths
-// is refused behind it, too.
+// Chunked and plain orders can share a connection. Ambiguous framing is still rejected.
 func TestChunkedOrders(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":5}`)
@@ -363,7 +353,7 @@ func TestChunkedOrders(t *testing.T) {
 	})
 }
 
-// Connections are used again, also after a refusal; each answer on them belongs to its request.
+// A connection is reused after a refusal and after HEAD.
 func TestKeepAlive(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.admin("PUT /v1/skus/shoe", `{"stock":2}`)
@@ -398,16 +388,15 @@ func TestConnectionBound(t *testing.T) {
 			t.Errorf("%v", r.Header)
 		}
 		if w.counter("connections", "listener", "public") != 2 || w.counter("connections_refused_total", "listener", "public") != 1 {
-			t.Error("the metrics do not say so")
+			t.Error("wrong metric values")
 		}
 		first.Close()
 		synctest.Wait()
-		w.alive(t)
+		w.expectHealthy(t)
 		second.Close()
 	}, func(c *Config) { c.MaxConns = 2 })
 }
 
-// Bodies of all requests together are bounded, and the memory is given back.
 func TestBodyMemoryBound(t *testing.T) {
 	onWire(t, func(w *wire) {
 		slow := w.publicAt.dial(t)
@@ -423,7 +412,7 @@ func TestBodyMemoryBound(t *testing.T) {
 			t.Errorf("%d %s", r.StatusCode, body)
 		}
 		batch := `{"orders":[` + strings.Repeat(`{"key":"k","sku":"s","user":"u"},`, 9) + `{"key":"k","sku":"s","user":"u"}]}`
-		if m := w.want(w.public(batching, batch), 503, "overloaded"); m["bound"] != "max-body-memory" || w.core.Calls() != 0 {
+		if m := w.want(w.public(postBatch, batch), 503, "overloaded"); m["bound"] != "max-body-memory" || w.core.Calls() != 0 {
 			t.Errorf("a batch whose answer has no room: %v", m)
 		}
 		if got := w.counter("overloaded_total", "bound", "max-body-memory"); got != 2 {
@@ -434,12 +423,12 @@ func TestBodyMemoryBound(t *testing.T) {
 		if got := w.counter("body_memory_bytes"); got != 0 {
 			t.Errorf("%v bytes are still held", got)
 		}
-		w.alive(t)
+		w.expectHealthy(t)
 	}, func(c *Config) { c.MaxBodyMemoryBytes = 70_000 })
 }
 
-// Drain refuses new commands and fails readiness; what was admitted is answered before Shutdown returns.
-func TestDrain(t *testing.T) {
+// Drain rejects new commands and fails readiness. Shutdown waits for the commands in flight.
+func TestDrainFinishesCommandsInFlight(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.admin("PUT /v1/skus/shoe", `{"stock":5}`)
 		admitted, release := make(chan struct{}), make(chan struct{})
@@ -458,18 +447,18 @@ func TestDrain(t *testing.T) {
 		<-admitted
 		w.want(w.public("GET /readyz", ""), 200, "")
 		w.server.Drain()
-		a := w.public(placing, orderText, "Idempotency-Key: k2")
+		a := w.public(postOrder, orderText, "Idempotency-Key: k2")
 		w.want(a, 503, "draining")
 		if a.header.Get("Retry-After") != "1" || a.header.Get("Connection") != "close" {
 			t.Errorf("%v", a.header)
 		}
-		for _, call := range []string{batching, "POST /v1/orders/x/cancel", "POST /v1/skus/shoe/outcomes/k/fence"} {
+		for _, call := range []string{postBatch, "POST /v1/orders/x/cancel", "POST /v1/skus/shoe/outcomes/k/fence"} {
 			w.want(w.public(call, "{}"), 503, "draining")
 		}
 		w.want(w.admin("PUT /v1/skus/cup", `{"stock":1}`), 503, "draining")
 		w.want(w.public("GET /readyz", ""), 503, "draining")
 		w.want(w.public("GET /livez", ""), 200, "")
-		// What is still answered ends its connection too: it would be closed under the next request.
+		// Reads also close their connection, so that the next request cannot race with Shutdown.
 		if a = w.public("GET /v1/skus/shoe/availability", ""); a.status != 200 || a.header.Get("Connection") != "close" {
 			t.Errorf("%d %v", a.status, a.header)
 		}
@@ -491,15 +480,15 @@ func TestDrain(t *testing.T) {
 	})
 }
 
-// A request that never ends does not hold Shutdown beyond its context, and neither leaks.
+// Shutdown aborts a stuck request when its context ends.
 func TestShutdownDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop(t, func(c *Config) { c.Now = time.Now })
+		s := newFixture(t, func(c *Config) { c.Now = time.Now })
 		s.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {
 			<-ctx.Done()
 			return stock.Outcome{Code: stock.OutcomeUnknown}
 		}
-		w := &wire{shop: s, publicAt: newPipes(), adminAt: newPipes(), served: make(chan error, 1)}
+		w := &wire{fixture: s, publicAt: newPipes(), adminAt: newPipes(), served: make(chan error, 1)}
 		go func() { w.served <- s.server.Serve(w.publicAt, w.adminAt) }()
 		c := w.publicAt.dial(t)
 		if _, err := io.WriteString(c, strings.Replace(rawOrder("k"), "\r\n\r\n", "\r\nRequest-Timeout-Ms: 60000\r\n\r\n", 1)); err != nil {
@@ -518,7 +507,6 @@ func TestShutdownDeadline(t *testing.T) {
 	})
 }
 
-// failing is a listener that breaks.
 type failing struct{ *pipes }
 
 var errBroken = errors.New("broken")
@@ -526,7 +514,7 @@ var errBroken = errors.New("broken")
 func (failing) Accept() (net.Conn, error) { return nil, errBroken }
 
 func TestServeEndsWhenAListenerFails(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	if err := s.server.Serve(newPipes(), failing{newPipes()}); !errors.Is(err, errBroken) {
 		t.Errorf("serve: %v", err)
 	}

@@ -1,215 +1,354 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	"holdfast/bench/load"
-	"holdfast/bench/result"
-	"holdfast/bench/rival/program"
-	"holdfast/storage"
+	"holdfast/bench/sale"
+	"holdfast/bench/target"
 )
 
-// ErrCompare is returned for a comparison that cannot be meant.
-var ErrCompare = errors.New("bench: bad comparison")
-
-// Defaults of a comparison.
+// Names of the contestants in results.
 const (
-	DefaultCompareRounds   = 5
-	DefaultCompareDuration = 5 * time.Second
-	DefaultCompareWarmup   = 2 * time.Second
-	// DefaultCompareSink is none: rivals keep their orders in one place, too.
-	DefaultCompareSink = "none"
+	holdfastHTTP         = "holdfast-http"
+	holdfast3            = "holdfast-3"
+	holdfast1            = "holdfast-1"
+	raft3                = "raft-3"
+	raft1                = "raft-1"
+	postgresOneStatement = "postgres-one-statement"
 )
 
-// CompareConfig says what is compared, and for how long.
+// CompareParts lists the valid values of CompareConfig.Parts.
+var CompareParts = []string{"P1", "P2", "P3", "P4"}
+
+// newMatches returns all workloads with their contestants and goals.
+func newMatches() []Match {
+	return []Match{{
+		Part: "P1", Name: "http-one", Work: "one order per request, one hot SKU",
+		Scenario: hot, Batch: 1, Clients: 64, ours: holdfastHTTP,
+		Ratios: []Ratio{{To: kindRedis, Goal: 1}, {To: kindPostgres, Goal: 30}, {To: postgresOneStatement}},
+	}, {
+		Part: "P2", Name: "http-batch-100", Work: "100 orders per request, one hot SKU",
+		Scenario: hot, Batch: 100, Clients: 16, ours: holdfastHTTP, Ratios: []Ratio{{To: kindRedis, Goal: 4}},
+	}, {
+		Part: "P2", Name: "http-batch-1000", Work: "1000 orders per request, one hot SKU",
+		Scenario: hot, Batch: 1000, Clients: 16, ours: holdfastHTTP, Ratios: []Ratio{{To: kindRedis, Goal: 4}},
+	}, {
+		Part: "P3", Name: "in-process-3", Work: "by function call, one hot SKU, 3 nodes",
+		Scenario: hot, Batch: 1000, Clients: 16, ours: holdfast3, Goal: 500_000, Ratios: []Ratio{{To: raft3}},
+	}, {
+		Part: "P3", Name: "in-process-1", Work: "by function call, one hot SKU, 1 node",
+		Scenario: hot, Batch: 1000, Clients: 16, ours: holdfast1, Goal: 1_000_000, Ratios: []Ratio{{To: raft1}},
+	}, {
+		Part: "P4", Name: "soldout-in-process", Work: "refusals (sold out) by function call, 3 nodes",
+		Scenario: soldout, Batch: 1000, Clients: 16, ours: holdfast3, Goal: 1_500_000, Ratios: []Ratio{{To: kindRedis}},
+	}, {
+		Part: "P4", Name: "soldout-http", Work: "refusals (sold out), one order per request",
+		Scenario: soldout, Batch: 1, Clients: 64, ours: holdfastHTTP, Ratios: []Ratio{{To: kindRedis}},
+	}}
+}
+
+// CompareConfig describes a comparison. Its fields correspond to the flags of bench compare.
 type CompareConfig struct {
-	// Parts are those of CompareParts; none: all.
-	Parts []string
-	// Rounds is how often each contestant is measured; 0: DefaultCompareRounds.
-	Rounds int
-	// Warmup and Duration are each run's; 0: the defaults.
-	Warmup, Duration time.Duration
-	// Clients replaces the callers of every match; 0: each has its own.
-	Clients int
-	Seed    uint64
-	// Sink is the storage behind ours: none (the default: no rival has one), sqlite or postgres://...
-	Sink string
-	// Dir is where nodes and started servers keep their files; "": where temporary ones are. All share a disk, and its fsync.
-	Dir string
-	// Redis and Postgres are addresses of servers to be used instead of such that are started.
-	Redis, Postgres string
-	// Version is what ours says it is.
-	Version string
-	// Tell is told of each run when it has ended; nil: nobody is.
-	Tell func(text string)
-
-	// measure is replaced in tests.
-	measure func(ctx context.Context, t trial) (*Result, error)
+	Parts            []string // empty means all
+	Rounds           int
+	Warmup, Duration time.Duration // of each run
+	Clients          int           // 0 means the default of each match
+	Seed             uint64
+	Sink             string // of the Holdfast contestants
+	Dir              string
+	Redis, Postgres  string // URLs of running servers; empty starts a server for each run
+	Version          string
+	Progress         *Progress // optional
 }
 
-// trial is one run of one contestant.
-type trial struct {
-	work
-	contestant       string
-	open             opener
-	warmup, duration time.Duration
-	seed             uint64
-	dir              string
+// Comparison is the result of Compare.
+type Comparison struct {
+	Loop      string          `json:"loop"`
+	Client    string          `json:"client"` // where the clients run
+	Rounds    int             `json:"rounds"`
+	WarmupS   float64         `json:"warmup_s"`
+	DurationS float64         `json:"duration_s"`
+	Seed      uint64          `json:"seed"`
+	Sink      string          `json:"sink"`
+	Fsync     Fsync           `json:"fsync_ms"` // medians over all runs
+	Machine   Machine         `json:"machine"`
+	Commit    string          `json:"commit"`
+	Matches   []Match         `json:"matches"`
+	Skipped   []Skipped       `json:"skipped"`
+	Audit     sale.Violations `json:"audit"` // sums over all runs
+	Findings  []string        `json:"findings,omitempty"`
+
+	runs []*Result
 }
 
-func (cfg CompareConfig) withDefaults() CompareConfig {
-	if cfg.Rounds == 0 {
-		cfg.Rounds = DefaultCompareRounds
-	}
-	if cfg.Warmup == 0 {
-		cfg.Warmup = DefaultCompareWarmup
-	}
-	if cfg.Duration == 0 {
-		cfg.Duration = DefaultCompareDuration
-	}
-	if cfg.Sink == "" {
-		cfg.Sink = DefaultCompareSink
-	}
-	if cfg.Tell == nil {
-		cfg.Tell = func(string) {}
-	}
-	if cfg.measure == nil {
-		cfg.measure = measure
-	}
-	return cfg
+// Match is one workload with the results of all contestants.
+type Match struct {
+	Part        string       `json:"part"`
+	Name        string       `json:"name"`
+	Work        string       `json:"work"`
+	Scenario    string       `json:"scenario"`
+	Batch       int          `json:"batch"`
+	Clients     int          `json:"clients"`
+	Figure      string       `json:"figure"`      // the rates count accepted or refused orders
+	Contestants []Contestant `json:"contestants"` // Holdfast first
+	Ratios      []Ratio      `json:"ratios"`
+	Goal        float64      `json:"target_per_s"` // for Holdfast's median rate; 0 means none
+	Met         bool         `json:"met"`
+
+	ours string
 }
 
-// Check returns the error for which Compare would refuse cfg.
-func (cfg CompareConfig) Check() error {
-	for _, part := range cfg.Parts {
-		if !slices.Contains(CompareParts(), part) {
-			return fmt.Errorf("%w: there is no part %q; there are %s", ErrCompare, part, strings.Join(CompareParts(), ", "))
-		}
-	}
-	if cfg.Rounds < 0 || cfg.Clients < 0 || cfg.Duration < 0 || cfg.Warmup < 0 {
-		return fmt.Errorf("%w: rounds, clients, duration and warm-up are not below zero", ErrCompare)
-	}
-	if cfg.Sink != "" {
-		if err := storage.CheckSink(cfg.Sink); err != nil {
-			return fmt.Errorf("%w: --sink: %w", ErrCompare, err)
-		}
-	}
-	return nil
+// Contestant is one system's results in a match.
+type Contestant struct {
+	Name    string       `json:"name"`
+	About   target.About `json:"about"`
+	PerS    []float64    `json:"per_s"` // by round
+	Rate    Spread       `json:"rate"`
+	P50MS   float64      `json:"p50_ms"` // medians over the rounds
+	P99MS   float64      `json:"p99_ms"`
+	Errors  int64        `json:"errors"` // sums over the rounds
+	Unknown int64        `json:"unknown"`
 }
 
-// comparer is a comparison under way.
-type comparer struct {
-	cfg     CompareConfig
-	openers map[string]opener
-	out     *Comparison
-	// p50 and p99 are the probes of all runs.
-	p50, p99 []float64
+// Ratio is Holdfast's rate divided by another contestant's rate in the same round.
+type Ratio struct {
+	To string `json:"to"`
+	Spread
+	Goal float64 `json:"target"` // for the median; 0 means none
+	Met  bool    `json:"met"`
 }
 
-// Compare measures ours and theirs in turn. A contestant whose program is missing is skipped and said so; any other failure ends the comparison. A run that
-// fails its audit does not: Comparison.Broken says so at the end.
+// Spread is a median and a range.
+type Spread struct {
+	Median float64 `json:"median"`
+	Least  float64 `json:"least"`
+	Most   float64 `json:"most"`
+}
+
+// Skipped is a contestant whose server is not installed.
+type Skipped struct {
+	Name string `json:"name"`
+	Why  string `json:"why"`
+}
+
+// Compare measures the contestants of each match in turn. A failed audit does not end the
+// comparison; Comparison.Audit reports it.
 func Compare(ctx context.Context, cfg CompareConfig) (*Comparison, error) {
-	if err := cfg.Check(); err != nil {
+	return compare(&cfg, func(_ string, run Config) (*Result, error) {
+		r, err := Run(ctx, run)
+		return r, cmp.Or(err, context.Cause(ctx))
+	})
+}
+
+type runFunc func(contestant string, cfg Config) (*Result, error)
+
+func compare(cfg *CompareConfig, run runFunc) (*Comparison, error) {
+	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	cfg = cfg.withDefaults()
-	c := &comparer{cfg: cfg, openers: cfg.openers(), out: &Comparison{
-		Loop: load.Closed, Client: "one process has the callers, and of ours the nodes; servers of theirs are processes of their own on the same machine",
-		Rounds: cfg.Rounds, WarmupS: cfg.Warmup.Seconds(), DurationS: cfg.Duration.Seconds(), Seed: cfg.Seed, Sink: redacted(cfg.Sink),
-		Matches: []Match{}, Skipped: []Skipped{},
-	}}
-	for _, w := range matches {
-		if len(cfg.Parts) > 0 && !slices.Contains(cfg.Parts, w.part) {
+	c := &Comparison{
+		Loop: load.Closed, Client: "clients and Holdfast nodes share one process; other servers run on the same machine",
+		Rounds: cfg.Rounds, WarmupS: cfg.Warmup.Seconds(), DurationS: cfg.Duration.Seconds(),
+		Seed: cfg.Seed, Sink: redact(cfg.Sink), Skipped: []Skipped{},
+	}
+	for _, m := range newMatches() {
+		if len(cfg.Parts) > 0 && !slices.Contains(cfg.Parts, m.Part) {
 			continue
 		}
-		if cfg.Clients > 0 {
-			w.clients = cfg.Clients
+		m.Clients = cmp.Or(cfg.Clients, m.Clients)
+		m.Figure = cmp.Or(when(m.Scenario == soldout, "refused"), "accepted")
+		if err := c.runMatch(cfg, &m, run); err != nil {
+			return nil, fmt.Errorf("%s, %s: %w", m.Part, m.Work, err)
 		}
-		m, err := c.match(ctx, w)
-		if err != nil {
-			return nil, fmt.Errorf("%s, %s: %w", w.part, w.text, err)
-		}
-		c.out.Matches = append(c.out.Matches, m)
+		c.Matches = append(c.Matches, m)
 	}
-	c.out.Fsync = result.Fsync{P50: median(c.p50), P99: median(c.p99)}
-	return c.out, nil
+	var p50, p99 []float64
+	for _, r := range c.runs {
+		p50, p99 = append(p50, r.Fsync.P50), append(p99, r.Fsync.P99)
+	}
+	c.Fsync = Fsync{P50: spreadOf(p50).Median, P99: spreadOf(p99).Median}
+	return c, nil
 }
 
-// match measures the contestants of one work, every other round in the opposite order: who comes second finds the disk and the caches as the first
-// left them.
-func (c *comparer) match(ctx context.Context, w work) (Match, error) {
-	m := Match{Part: w.part, Name: w.name, Work: w.text, Scenario: w.scenario, Batch: w.batch, Clients: w.clients, Figure: string(w.figure)}
-	for _, name := range w.contestants() {
-		m.Contestants = append(m.Contestants, Contestant{Name: name})
-	}
-	for round := range c.cfg.Rounds {
-		order := slices.Clone(w.contestants())
-		if round%2 == 1 {
-			slices.Reverse(order)
+func (cfg *CompareConfig) check() error {
+	for _, part := range cfg.Parts {
+		if !slices.Contains(CompareParts, part) {
+			return invalidf("--parts must be among %s, not %q", strings.Join(CompareParts, ", "), part)
 		}
+	}
+	if cfg.Rounds < 1 {
+		return invalidf("--rounds must be at least 1")
+	}
+	run := cfg.runConfig(&Match{Scenario: hot, Batch: 1, Clients: cmp.Or(cfg.Clients, 1)}, holdfast3, 0)
+	return run.Check()
+}
+
+func (cfg *CompareConfig) runConfig(m *Match, contestant string, round int) Config {
+	run := DefaultConfig()
+	run.Scenario, run.Batch, run.Clients = m.Scenario, m.Batch, m.Clients
+	run.Warmup, run.Duration, run.Seed = cfg.Warmup, cfg.Duration, cfg.Seed+uint64(round)
+	run.Sink, run.AdoptSink, run.Dir, run.Version = cfg.Sink, true, cfg.Dir, cfg.Version
+	switch contestant {
+	case holdfastHTTP:
+		run.ViaHTTP = true
+	case holdfast1:
+		run.Nodes = 1
+	case raft3:
+		run.Target = kindRaft
+	case raft1:
+		run.Target, run.Nodes = kindRaft, 1
+	case kindRedis:
+		run.Target = cmp.Or(cfg.Redis, kindRedis)
+	case kindPostgres, postgresOneStatement:
+		run.Target, run.OneStatement = cmp.Or(cfg.Postgres, kindPostgres), contestant == postgresOneStatement
+	}
+	return run
+}
+
+// runMatch reverses the order after each round, because every run inherits the state of the disk
+// and the caches from the previous run.
+func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
+	order, runs := []string{m.ours}, make(map[string][]*Result)
+	for _, ratio := range m.Ratios {
+		order = append(order, ratio.To)
+	}
+	for round := range cfg.Rounds {
 		for _, name := range order {
-			at := slices.IndexFunc(m.Contestants, func(k Contestant) bool { return k.Name == name })
-			if at < 0 {
-				continue // skipped in an earlier round
-			}
-			err := c.run(ctx, w, round, &m.Contestants[at])
-			if missing, ok := errors.AsType[*program.MissingError](err); ok && name != w.ours {
-				c.skip(name, missing)
-				m.Contestants = slices.Delete(m.Contestants, at, at+1)
+			if c.skipped(name) {
 				continue
 			}
-			if err != nil {
-				return m, fmt.Errorf("%s, round %d: %w", name, round+1, err)
+			r, err := run(name, cfg.runConfig(m, name, round))
+			if missing, ok := errors.AsType[*target.MissingError](err); ok && name != m.ours {
+				c.Skipped = append(c.Skipped, Skipped{name, missing.Error()})
+				cfg.Progress.Printf("skipping %s: %v", name, missing)
+				continue
+			} else if err != nil {
+				return fmt.Errorf("%s, round %d: %w", name, round+1, err)
 			}
+			runs[name] = append(runs[name], r)
+			c.addRun(name, r)
+			rate, _ := m.measured(r)
+			cfg.Progress.Printf("%s round %d of %d: %s, %s: %.0f %s/s, audit %s",
+				m.Part, round+1, cfg.Rounds, m.Work, name, rate, m.Figure, passOrFail(r.Audit.Passed()))
 		}
+		slices.Reverse(order)
 	}
-	m.conclude(w)
-	return m, nil
-}
-
-func (c *comparer) skip(name string, why *program.MissingError) {
-	if slices.ContainsFunc(c.out.Skipped, func(s Skipped) bool { return s.Name == name }) {
-		return
-	}
-	c.out.Skipped = append(c.out.Skipped, Skipped{Name: name, Why: why.Error()})
-	c.cfg.Tell(fmt.Sprintf("%s is skipped: %v", name, why))
-}
-
-// run measures one contestant once.
-func (c *comparer) run(ctx context.Context, w work, round int, k *Contestant) error {
-	r, err := c.cfg.measure(ctx, trial{
-		work: w, contestant: k.Name, open: c.openers[k.Name], warmup: c.cfg.Warmup, duration: c.cfg.Duration, seed: c.cfg.Seed + uint64(round),
-		dir: c.cfg.Dir,
-	})
-	if err != nil {
-		return err
-	}
-	k.add(r, w.figure)
-	c.p50, c.p99 = append(c.p50, r.Fsync.P50), append(c.p99, r.Fsync.P99)
-	c.out.Machine, c.out.Commit = r.Machine, r.Commit
-	c.audited(k.Name, &r.Audit, r.Findings)
-	c.cfg.Tell(fmt.Sprintf("%s round %d of %d: %s, %s: %.0f %s/s, audit %s", w.part, round+1, c.cfg.Rounds, w.text, k.Name, k.PerS[len(k.PerS)-1], w.figure,
-		passed(r.Audit.Passed())))
+	m.Ratios = slices.DeleteFunc(m.Ratios, func(r Ratio) bool { return c.skipped(r.To) })
+	m.summarize(runs)
 	return nil
 }
 
-func (c *comparer) audited(name string, a *result.Audit, findings []string) {
-	sum := &c.out.Audit
-	sum.Oversold, sum.Undersold, sum.Lost = sum.Oversold+a.Oversold, sum.Undersold+a.Undersold, sum.Lost+a.Lost
-	sum.Duplicated, sum.LimitBroken = sum.Duplicated+a.Duplicated, sum.LimitBroken+a.LimitBroken
-	for _, text := range findings {
-		c.out.Findings = append(c.out.Findings, name+": "+text)
+func (c *Comparison) skipped(name string) bool {
+	return slices.ContainsFunc(c.Skipped, func(s Skipped) bool { return s.Name == name })
+}
+
+func (c *Comparison) addRun(name string, r *Result) {
+	c.runs, c.Machine, c.Commit = append(c.runs, r), r.Machine, r.Commit
+	c.Audit.Oversold += r.Audit.Oversold
+	c.Audit.Undersold += r.Audit.Undersold
+	c.Audit.Lost += r.Audit.Lost
+	c.Audit.Duplicated += r.Audit.Duplicated
+	c.Audit.LimitBroken += r.Audit.LimitBroken
+	for _, text := range r.Findings {
+		c.Findings = append(c.Findings, name+": "+text)
 	}
 }
 
-func passed(ok bool) string {
-	if ok {
-		return "passed"
+// measured returns the rate and latency that the match compares.
+func (m *Match) measured(r *Result) (float64, load.Percentiles) {
+	if m.Scenario == soldout {
+		return r.RefusedPerS, r.RefusedLatency
 	}
-	return "FAILED"
+	return r.AcceptedPerS, r.Latency
+}
+
+func (m *Match) summarize(runs map[string][]*Result) {
+	ours := m.addContestant(m.ours, runs[m.ours])
+	m.Met = m.Goal > 0 && ours.Rate.Median >= m.Goal
+	for i := range m.Ratios {
+		ratio := &m.Ratios[i]
+		var byRound []float64
+		for round, rate := range m.addContestant(ratio.To, runs[ratio.To]).PerS {
+			if rate > 0 {
+				byRound = append(byRound, ours.PerS[round]/rate)
+			}
+		}
+		ratio.Spread = spreadOf(byRound)
+		ratio.Met = ratio.Goal > 0 && ratio.Median >= ratio.Goal
+	}
+}
+
+func (m *Match) addContestant(name string, runs []*Result) Contestant {
+	c := Contestant{Name: name, About: runs[0].About}
+	var p50, p99 []float64
+	for _, r := range runs {
+		rate, latency := m.measured(r)
+		c.PerS, p50, p99 = append(c.PerS, rate), append(p50, latency.P50), append(p99, latency.P99)
+		c.Errors += r.Errors
+		c.Unknown += r.Unknown
+	}
+	c.Rate, c.P50MS, c.P99MS = spreadOf(c.PerS), spreadOf(p50).Median, spreadOf(p99).Median
+	m.Contestants = append(m.Contestants, c)
+	return c
+}
+
+func spreadOf(values []float64) Spread {
+	sorted, n := slices.Sorted(slices.Values(values)), len(values)
+	if n == 0 {
+		return Spread{}
+	}
+	return Spread{Median: (sorted[(n-1)/2] + sorted[n/2]) / 2, Least: sorted[0], Most: sorted[n-1]}
+}
+
+func (s Spread) text() string {
+	return fmt.Sprintf("%s (%s to %s)", formatNumber(s.Median), formatNumber(s.Least), formatNumber(s.Most))
+}
+
+// Text formats the comparison as tables.
+func (c *Comparison) Text() string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "%s.\nFsync of 4 KiB: p50 %s, p99 %s. Closed loop; %s.\n",
+		formatMachine(c.Machine, c.Commit), formatMS(c.Fsync.P50), formatMS(c.Fsync.P99), c.Client)
+	fmt.Fprintf(w, "Medians and ranges of %s of %gs after %gs of warm-up. Holdfast's sink: %s.\n",
+		plural(c.Rounds, "round"), c.DurationS, c.WarmupS, c.Sink)
+	for _, m := range c.Matches {
+		fmt.Fprintf(w, "\n%s: %s, %d clients; %s orders/s\n\n", m.Part, m.Work, m.Clients, m.Figure)
+		fmt.Fprintln(w, "\tORDERS/S\tP50 / P99 PER CALL\tFAILED OR UNKNOWN\tREPLICAS\tDURABILITY\tVERSION")
+		for _, k := range m.Contestants {
+			fmt.Fprintf(w, "%s\t%s\t%s / %s\t%d\t%d\t%s\t%s\n", k.Name, k.Rate.text(), formatMS(k.P50MS),
+				formatMS(k.P99MS), k.Errors+k.Unknown, k.About.Replicas, k.About.Durability, k.About.Version)
+		}
+		fmt.Fprintln(w, "\n\tMEDIAN\tGOAL")
+		for _, r := range m.Ratios {
+			fmt.Fprintf(w, "ratio to %s\t%s\t%s\n", r.To, r.text(), formatGoal(r.Goal, r.Met))
+		}
+		if m.Goal > 0 {
+			fmt.Fprintf(w, "orders/s\t%s\t%s\n", m.Contestants[0].Rate.text(), formatGoal(m.Goal, m.Met))
+		}
+	}
+	for _, s := range c.Skipped {
+		fmt.Fprintf(w, "\nSkipped: %s: %s.\n", s.Name, s.Why)
+	}
+	fmt.Fprintf(w, "\nAudit of all runs: %v.\n", c.Audit)
+	for _, text := range c.Findings {
+		fmt.Fprintln(w, text)
+	}
+	_ = w.Flush() // writes to memory
+	return b.String()
+}
+
+func formatGoal(goal float64, met bool) string {
+	if goal == 0 {
+		return "none"
+	}
+	return ">= " + formatNumber(goal) + ", " + cmp.Or(when(met, "met"), "missed")
 }

@@ -2,119 +2,194 @@ package bench
 
 import (
 	"context"
-	"crypto/x509"
+	"fmt"
+	"math"
+	"net/url"
+	"slices"
+	"strings"
 	"time"
 
 	"holdfast/bench/load"
-	"holdfast/bench/sale"
+	"holdfast/bench/target"
+	"holdfast/storage"
 )
 
-// Targets that have names; others are addresses.
+// Kinds of targets.
 const (
-	InProcess = "in-process"
+	InProcess    = "in-process"
+	kindRaft     = "raft" // in-process nodes that write one Raft entry per order
+	kindHTTP     = "http"
+	kindRedis    = "redis"
+	kindPostgres = "postgres"
 )
 
-// Scenarios, by their names.
-const (
-	Hot       = "hot"
-	Soldout   = "soldout"
-	Zipf      = "zipf"
-	Lifecycle = "lifecycle"
-	Flash     = "flash"
-	Failover  = "failover"
-)
-
-// Scenarios are all there are, in the order in which they are explained.
-var Scenarios = []string{Hot, Soldout, Zipf, Lifecycle, Flash, Failover}
-
-// MaxBatch is how many orders one call may carry, as the interface has it.
-const MaxBatch = 8192
-
-// DefaultAuditTime bounds what comes after the load: what a scenario has still to do, and the audit.
-const DefaultAuditTime = 10 * time.Minute
-
-// rushTime is how long the crowd of a flash sale takes to arrive when it arrives at a rate.
-const rushTime = time.Second
-
-// Config says what is measured and how. DefaultConfig has what it is when nobody says otherwise.
+// Config describes a run. Its fields correspond to the flags of holdfast bench.
 type Config struct {
-	// Target is in-process, or the addresses of a cluster's public listeners with commas between them, or a rival's URL. AdminAddr is the admin listener
-	// of a cluster that is measured by address.
-	Target, AdminAddr string
-	// Scenario is one of Scenarios.
+	// Target is in-process, raft, redis, postgres, the URL of a Redis or PostgreSQL server, or the
+	// comma-separated URLs of a cluster's public listeners.
+	Target string
+	target.Options
+
 	Scenario string
-	// Nodes and Shards are of an in-process cluster: 1 or 3 nodes; 0 shards: as many as a cluster has by default.
-	Nodes, Shards int
-	// Rate is in orders a second; 0: a closed loop of Clients callers.
-	Rate    float64
-	Clients int
-	// MaxOutstanding bounds the calls under way in an open loop; 0: load.DefaultOutstanding.
-	MaxOutstanding int
-	// Batch is how many orders a call carries.
-	Batch            int
-	Duration, Warmup time.Duration
-	// SKUs is how many there are, 0: as many as the scenario wants. Skew is the exponent of their popularity.
-	SKUs int
-	Skew float64
-	Seed uint64
-	// Sink is what an in-process cluster stores into. Storage is where an http target stores, to be audited, too; "": it is not.
-	Sink, Storage string
-	// AdoptSink takes over a PostgreSQL database that another cluster wrote, such as that of an earlier run.
-	AdoptSink bool
-	// FsyncDelay is added to every flush of an in-process cluster's logs.
-	FsyncDelay time.Duration
-	// Preload is how many orders are stored before the warm-up, PayloadBytes how long an order's user and key are together; 0: the scenario's own.
-	Preload      int64
-	PayloadBytes int
-	// Dir is where an in-process cluster has its files, in a directory of its own that is removed in the end; "": the system's directory for such.
-	Dir string
-	// Version is what an in-process cluster says it is.
-	Version string
-	// APIKey and RootCAs are for http targets.
-	APIKey  string
-	RootCAs *x509.CertPool
-	// Thresholds are limits that the result must keep.
+	SKUs     int     // 0 means the scenario's default
+	Skew     float64 // Zipf exponent
+	Seed     uint64
+
+	Rate             float64 // orders per second; 0 selects a closed loop
+	Clients          int     // concurrent calls in a closed loop
+	MaxOutstanding   int     // limit of concurrent calls in an open loop
+	Batch            int     // orders per call
+	Warmup, Duration time.Duration
+
 	Thresholds []Threshold
-	// AuditTime bounds what comes after the load; 0: DefaultAuditTime.
-	AuditTime time.Duration
-
-	// Open opens the target; nil: Target says which.
-	Open func(ctx context.Context) (sale.Target, error)
-	// Scene makes the scenario; nil: Scenario says which.
-	Scene func(ctx context.Context, t sale.Target) (Scene, error)
-	// OnPhase is told what a run does next, in words; OnInterval of each interval when it is over. Both may be nil.
-	OnPhase    func(phase string)
-	OnInterval func(load.Interval)
-
-	// probeTime is how long the disk is probed; 0: probe.DefaultTime.
-	probeTime time.Duration
+	Progress   *Progress // optional
 }
 
-// DefaultConfig returns what a run is when nobody says otherwise.
+// DefaultConfig returns the defaults of the flags.
 func DefaultConfig() Config {
 	return Config{
-		Target: InProcess, Scenario: Hot, Nodes: 3, Clients: 64, MaxOutstanding: load.DefaultOutstanding, Batch: 1, Duration: 10 * time.Second,
-		Warmup: 2 * time.Second, Skew: 1.1, Seed: 1, Sink: "sqlite", AuditTime: DefaultAuditTime,
+		Target: InProcess, Options: target.Options{Nodes: 3, Sink: "sqlite"},
+		Scenario: hot, Skew: 1.1, Seed: 1,
+		Clients: 64, MaxOutstanding: 1024, Batch: 1, Warmup: 2 * time.Second, Duration: 10 * time.Second,
 	}
 }
 
-// load is the part of a configuration that the loops are made of.
-func (c *Config) load() load.Config {
-	l := load.Config{
-		Rate: c.Rate, Batch: c.Batch, Clients: c.Clients, MaxOutstanding: c.MaxOutstanding, Warmup: c.Warmup, Duration: c.Duration, Seed: c.Seed,
-		OnInterval: c.OnInterval,
+// Check returns an ErrConfig that names the first invalid flag.
+func (c *Config) Check() error {
+	if err := c.checkTarget(); err != nil {
+		return err
+	}
+	const maxRate = 1e12
+	switch kind := c.kind(); {
+	case !slices.Contains(Scenarios, c.Scenario):
+		return invalidf("--scenario must be one of %s, not %q", strings.Join(Scenarios, ", "), c.Scenario)
+	case c.Nodes != 1 && c.Nodes != 3:
+		return invalidf("--nodes must be 1 or 3")
+	case !(c.Rate >= 0 && c.Rate <= maxRate):
+		return invalidf("--rate must be between 0 (closed loop) and %g orders per second", maxRate)
+	case c.Clients < 1:
+		return invalidf("--clients must be at least 1")
+	case c.MaxOutstanding < 1:
+		return invalidf("--max-outstanding must be at least 1")
+	case c.Batch < 1 || c.Batch > target.MaxBatch:
+		return invalidf("--batch must be between 1 and %d", target.MaxBatch)
+	case c.Duration <= 0:
+		return invalidf("--duration must be positive")
+	case c.Warmup < 0:
+		return invalidf("--warmup must not be negative")
+	case c.SKUs < 0:
+		return invalidf("--skus must not be negative")
+	case c.Shards < 0:
+		return invalidf("--shards must not be negative")
+	case c.FsyncDelay < 0:
+		return invalidf("--fsync-delay must not be negative")
+	case !(c.Skew >= 0) || math.IsInf(c.Skew, 0):
+		return invalidf("--skew must be finite and not negative")
+	case c.Scenario == failover && kind != InProcess:
+		return invalidf("--scenario failover needs --target in-process")
+	case c.Scenario == failover && c.Nodes != 3:
+		return invalidf("--scenario failover needs --nodes 3")
+	case c.Scenario == lifecycle && (kind == kindRedis || kind == kindPostgres):
+		return invalidf("--scenario lifecycle needs payments, which the %s target does not support", kind)
+	}
+	return nil
+}
+
+func (c *Config) checkTarget() error {
+	kind := c.kind()
+	for addr := range strings.SplitSeq(c.Target, ",") {
+		if _, err := target.ParseListener(addr); err != nil && kind == kindHTTP {
+			return invalidf("--target: %v", err)
+		}
 	}
 	switch {
-	case c.Scenario == Flash && c.Rate > 0:
-		l.Rush = min(rushTime, c.Duration)
-	case c.Scenario == Flash:
+	case kind == "":
+		return invalidf("--target must be in-process, http://A[,http://B...], redis://... or postgres://..., not %q",
+			redact(c.Target))
+	case kind == kindHTTP && c.AdminAddr == "":
+		return invalidf("--admin-addr is missing; bench creates its SKUs through the admin listener")
+	case kind != kindHTTP && c.AdminAddr != "":
+		return invalidf("--admin-addr is for http targets")
+	case kind != kindHTTP && c.Storage != "":
+		return invalidf("--storage is for http targets; the --sink of an in-process target is always audited")
+	case kind != InProcess && c.FsyncDelay > 0:
+		return invalidf("--fsync-delay is for --target in-process")
+	}
+	if err := storage.CheckSink(c.Sink); err != nil && kind == InProcess {
+		return invalidf("--sink: %v", err)
+	}
+	if err := storage.CheckSink(c.Storage); err != nil && strings.Contains(c.Storage, "://") {
+		return invalidf("--storage: %v", err)
+	}
+	return nil
+}
+
+// configError matches ErrConfig without adding a prefix to the message.
+type configError struct{ error }
+
+// Unwrap returns ErrConfig.
+func (configError) Unwrap() error { return ErrConfig }
+
+func invalidf(format string, args ...any) error { return configError{fmt.Errorf(format, args...)} }
+
+// kind returns "" for an unsupported target.
+func (c *Config) kind() string {
+	switch c.Target {
+	case InProcess, kindRaft, kindRedis, kindPostgres:
+		return c.Target
+	}
+	switch strings.SplitAfter(c.Target, "://")[0] {
+	case "http://", "https://":
+		return kindHTTP
+	case "redis://", "rediss://":
+		return kindRedis
+	case "postgres://", "postgresql://":
+		return kindPostgres
+	}
+	return ""
+}
+
+func (c *Config) open(ctx context.Context) (target.Target, error) {
+	opts, serverURL := c.Options, c.Target
+	opts.Connections = c.load().Clients
+	if c.Target == c.kind() {
+		serverURL = "" // start a server
+	}
+	switch c.kind() {
+	case kindHTTP:
+		return target.OpenHTTP(ctx, strings.Split(c.Target, ","), opts)
+	case kindRedis:
+		return target.OpenRedis(ctx, serverURL, opts)
+	case kindPostgres:
+		return target.OpenPostgres(ctx, serverURL, opts)
+	case kindRaft:
+		opts.Unbatched, opts.Sink = true, "none"
+	}
+	return target.OpenInProcess(ctx, opts)
+}
+
+func (c *Config) load() load.Config {
+	l := load.Config{Rate: c.Rate, Batch: c.Batch, Clients: c.Clients, Warmup: c.Warmup, Duration: c.Duration, Seed: c.Seed}
+	if c.Rate > 0 {
+		l.Clients = c.MaxOutstanding
+	}
+	if c.Scenario == flash && c.Rate > 0 {
+		l.Burst = min(time.Second, c.Duration)
+	} else if c.Scenario == flash {
 		l.Warmup = 0 // a warm-up would sell the stock
 	}
+	l.OnInterval = func(i load.Interval) { c.Progress.interval(i, l.Warmup+l.Duration) }
 	return l
 }
 
-func (c *Config) phase(text string) {
-	if c.OnPhase != nil {
-		c.OnPhase(text)
+// redact removes the password from a URL.
+func redact(text string) string {
+	u, err := url.Parse(text)
+	switch {
+	case err == nil && !strings.HasPrefix(u.Scheme, "postgres"):
+		return u.Redacted()
+	case err == nil || strings.Contains(text, "@"):
+		return storage.RedactSink(text)
 	}
+	return text
 }

@@ -1,105 +1,170 @@
+// Package bench implements holdfast bench. [Run] measures one sale:
+//
+//  1. It probes the disk and the load generator, because every rate depends on both.
+//  2. It opens a target (package target) and creates the scenario's SKUs.
+//  3. It generates load (package load) and logs every reply, including the warm-up.
+//  4. It audits the target against the log (package sale).
+//
+// A run that fails its audit is an error, however fast it was. [Compare] repeats runs for Holdfast,
+// Redis and PostgreSQL and reports ratios.
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
 	"time"
 
-	"holdfast/bench/audit"
 	"holdfast/bench/load"
-	"holdfast/bench/probe"
-	"holdfast/bench/sale"
+	"holdfast/bench/target"
+	"holdfast/wal"
 )
 
-// Run measures once. When its context ends while orders are asked for, it begins no more, audits what was done, and returns the result as interrupted;
-// before that it returns the context's error. What the audit or a threshold found wrong is in the result: Verdict makes an error of it.
-func Run(ctx context.Context, cfg Config) (*Result, error) {
+// Errors that determine the exit code of the command.
+var (
+	ErrConfig    = errors.New("invalid configuration")
+	ErrAudit     = errors.New("audit failed")
+	ErrThreshold = errors.New("threshold missed")
+)
+
+var errNothingMeasured = errors.New("interrupted during the warm-up; nothing was measured")
+
+const auditTimeout = 10 * time.Minute
+
+// Run measures one sale. If ctx ends during the load, Run still audits the sale and marks the
+// result as interrupted. Result.Err reports a failed audit or a missed threshold.
+func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 	if err := cfg.Check(); err != nil {
 		return nil, err
 	}
-	if cfg.MaxOutstanding == 0 {
-		cfg.MaxOutstanding = load.DefaultOutstanding
-	}
-	if cfg.AuditTime == 0 {
-		cfg.AuditTime = DefaultAuditTime
-	}
-	if cfg.probeTime == 0 {
-		cfg.probeTime = probe.DefaultTime
-	}
-	k := &conditions{started: time.Now(), machine: probe.ThisMachine(), commit: probe.Commit()}
-	dir, err := os.MkdirTemp(cfg.Dir, "holdfast-bench-*")
+	r := newResult(&cfg)
+	r.Started, r.Machine = time.Now().UTC().Truncate(time.Millisecond), thisMachine()
+	build, _ := debug.ReadBuildInfo()
+	r.Commit = commitOf(build)
+
+	cfg.Progress.Printf("probing the disk and the generator")
+	fsyncs, err := probeDisk(ctx, cfg.Dir)
 	if err != nil {
-		return nil, fmt.Errorf("bench: a directory for the files: %w", err)
+		return nil, fmt.Errorf("probe the disk: %w", err)
 	}
-	r, err := run(ctx, &cfg, k, dir)
-	if gone := os.RemoveAll(dir); gone != nil {
-		err = errors.Join(err, fmt.Errorf("bench: remove the files: %w", gone))
+	r.addProbes(fsyncs, load.Ceiling(cfg.load()))
+
+	cfg.Progress.Printf("opening %s", r.Target)
+	t, err := cfg.open(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", r.Target, err)
 	}
-	return r, err
+	err = measure(ctx, &cfg, t, r)
+	cfg.Progress.Printf("closing")
+	return r, errors.Join(err, t.Close())
 }
 
-// run measures in a directory.
-func run(ctx context.Context, cfg *Config, k *conditions, dir string) (r *Result, err error) {
-	cfg.phase("probing the disk and the generator")
-	if k.fsync, err = probe.Disk(ctx, dir, cfg.probeTime); err != nil {
-		return nil, err
+// measure runs the scenario against an open target and fills in the result.
+func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error {
+	w := newWorkload(cfg, t)
+	r.addTarget(t.About(), len(w.skus))
+	cfg.Progress.Printf("preparing %s", cfg.Scenario)
+	if err := w.createSKUs(ctx); err != nil {
+		return fmt.Errorf("create SKUs: %w", err)
 	}
-	k.ceiling = load.Ceiling(cfg.load())
-	cfg.phase("opening " + cfg.shownTarget())
-	t, err := cfg.open(ctx, dir)
-	if err != nil {
-		return nil, fmt.Errorf("bench: open %s: %w", cfg.shownTarget(), err)
-	}
-	defer func() {
-		cfg.phase("closing")
-		err = errors.Join(err, t.Close())
-	}()
-	k.about = t.About()
-	s, err := cfg.scene(ctx, t)
-	if err != nil {
-		return nil, err
-	}
-	cfg.phase("preparing " + s.Name())
-	if err := s.Prepare(ctx, t); err != nil {
-		return nil, fmt.Errorf("bench: prepare %s: %w", s.Name(), err)
-	}
-	k.skus = len(s.SKUs())
-	r = newResult(cfg, k)
-	if err := play(ctx, cfg, s, t, r); err != nil {
-		return nil, err
-	}
-	return r, nil
-}
 
-// play asks, and audits what was answered. From here on an interruption ends the asking only.
-func play(ctx context.Context, cfg *Config, s Scene, t sale.Target, r *Result) error {
-	cfg.phase("asking")
-	m, err := load.Run(ctx, cfg.load(), s.Call())
-	if err != nil {
-		return err
-	}
-	cfg.phase("auditing")
-	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), cfg.AuditTime)
+	cfg.Progress.Printf("running, %s", r.loopText())
+	s := w.scenario()
+	r.addLoad(load.Run(ctx, cfg.load(), s.call))
+
+	cfg.Progress.Printf("auditing")
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 	defer cancel()
-	if err := s.Finish(after); err != nil {
-		return fmt.Errorf("bench: finish %s: %w", s.Name(), err)
+	if err := s.finish(ctx, r); err != nil {
+		return fmt.Errorf("finish %s: %w", cfg.Scenario, err)
 	}
-	addLoad(r, m)
-	if o, ok := s.(outages); ok {
-		r.Gaps = o.Gaps()
+	verdict, err := target.Audit(ctx, t, w.log, w.skus)
+	switch {
+	case err != nil:
+		return fmt.Errorf("audit incomplete: %w", err)
+	case verdict.Contradictions > 0:
+		return fmt.Errorf("%w: %w", ErrAudit, verdict.Err())
+	case r.Interrupted && r.DurationS == 0 && verdict.Violations.Passed():
+		return errNothingMeasured
 	}
-	f, err := audit.Check(after, s.Ledger(), t)
-	if err != nil {
-		return fmt.Errorf("bench: the audit could not be finished, so there is no result: %w", err)
-	}
-	addAudit(r, &f)
-	if m.Window <= 0 && !f.Broken() {
-		return fmt.Errorf("%w: the run was interrupted in its warm-up; the audit of it is sound", ErrNothingMeasured)
-	}
-	for _, limit := range cfg.Thresholds {
-		r.Thresholds = append(r.Thresholds, limit.Hold(r))
+	r.addVerdict(&verdict)
+	for _, threshold := range cfg.Thresholds {
+		r.Thresholds = append(r.Thresholds, threshold.evaluate(r))
 	}
 	return nil
+}
+
+// probeDisk returns the sorted durations of durable 4 KiB writes. Like the log, it writes into a
+// file that already has its final size.
+func probeDisk(ctx context.Context, parent string) (durations []time.Duration, err error) {
+	const blockBytes, blocks, maxSamples, maxTime = 4096, 1024, 2000, 500 * time.Millisecond
+	dir, err := os.MkdirTemp(parent, "holdfast-probe-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	f, err := wal.OS{}.Open(filepath.Join(dir, "probe"), wal.Create)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	write := func(data []byte, block int) error {
+		_, err := f.WriteAt(data, int64(block*blockBytes))
+		return cmp.Or(err, f.Sync(), ctx.Err())
+	}
+
+	data := make([]byte, blocks*blockBytes)
+	err = write(data, 0)
+	for total := time.Duration(0); err == nil && total < maxTime && len(durations) < maxSamples; {
+		data[0]++ // defeats deduplication
+		start := time.Now()
+		err = write(data[:blockBytes], len(durations)%blocks)
+		durations = append(durations, time.Since(start))
+		total += time.Since(start)
+	}
+	slices.Sort(durations)
+	return durations, err
+}
+
+func thisMachine() Machine {
+	// Both files exist only on Linux.
+	cpuinfo, _ := os.ReadFile("/proc/cpuinfo")
+	release, _ := os.ReadFile("/proc/sys/kernel/osrelease")
+	return Machine{
+		CPU:   cpuName(string(cpuinfo)),
+		Cores: runtime.GOMAXPROCS(0),
+		OS:    strings.TrimSpace(runtime.GOOS + " " + string(release)),
+		Go:    runtime.Version(),
+	}
+}
+
+func cpuName(cpuinfo string) string {
+	for line := range strings.Lines(cpuinfo) {
+		if key, value, _ := strings.Cut(line, ":"); strings.TrimSpace(key) == "model name" {
+			return strings.TrimSpace(value)
+		}
+	}
+	return "unknown"
+}
+
+// commitOf returns "unknown" under go run and go test, which record no revision.
+func commitOf(build *debug.BuildInfo) string {
+	settings := make(map[string]string)
+	if build != nil {
+		for _, s := range build.Settings {
+			settings[s.Key] = s.Value
+		}
+	}
+	commit := settings["vcs.revision"]
+	if commit != "" && settings["vcs.modified"] == "true" {
+		commit += "-dirty"
+	}
+	return cmp.Or(commit, "unknown")
 }

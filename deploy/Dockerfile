@@ -5,12 +5,12 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-# What /version and holdfast_build_info say; the repository itself is not copied.
+# Reported by /version and holdfast_build_info.
 ARG COMMIT=
 RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -X holdfast/cmd/holdfast/cli.commit=$COMMIT" -o /out/holdfast ./cmd/holdfast \
  && install -d -o 65532 -g 65532 -m 0750 /out/data
 
-# Nothing but the binary, the roots of trust and a directory that its user owns.
+# The image contains only the binary, CA certificates and the data directory.
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/holdfast /holdfast
@@ -19,9 +19,9 @@ USER 65532:65532
 VOLUME /var/lib/holdfast
 ENV HOLDFAST_DATA_DIR=/var/lib/holdfast
 EXPOSE 8080 8081 8082
-# SIGTERM drains; "docker stop" must wait for as long as --drain-timeout and a little more.
+# SIGTERM drains the node. The timeout of "docker stop" must exceed --drain-timeout.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/holdfast"]
 CMD ["serve"]
-# An admin call: it is answered only when every shard has opened. This is for a node with the defaults; compose.yaml has one for TLS and keys.
+# Succeeds once every shard is open. compose.yaml has a variant for TLS and API keys.
 HEALTHCHECK --interval=5s --timeout=3s --start-period=60s --retries=3 CMD ["/holdfast", "sku", "list", "--limit", "1"]

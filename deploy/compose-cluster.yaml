@@ -1,10 +1,10 @@
-# Three nodes of Holdfast, each with its own SQLite, and Prometheus and Grafana beside them: a cluster to try, on one machine. For good each node belongs
-# on a machine of its own. Run deploy/secrets.sh first: no key and no certificate is made up here.
+# A trial cluster on one machine: three nodes with SQLite, Prometheus and Grafana. In production,
+# run each node on a separate machine.
 #
 #   deploy/secrets.sh && COMMIT=$(git rev-parse HEAD) docker compose -f deploy/compose-cluster.yaml up -d --build --wait
 #
-# Every port is bound to this machine only: n1 is at 8080 and 8081, n2 at 8180 and 8181, n3 at 8280 and 8281. docs/operating-cluster.md says what to do
-# with them.
+# Ports are bound to loopback: n1 8080 and 8081, n2 8180 and 8181, n3 8280 and 8281. See
+# docs/operating-cluster.md.
 name: holdfast-cluster
 
 x-node: &node
@@ -14,13 +14,14 @@ x-node: &node
     args:
       COMMIT: ${COMMIT:-}
   image: holdfast:0.1.0
-  # As long as --drain-timeout, and a little more.
+  # Must exceed --drain-timeout.
   stop_grace_period: 30s
-  # Exit codes 2 and 4 do not get better by starting again; 3 does, when the other nodes have come up.
+  # A restart fixes exit code 3 once the other nodes are up, but not codes 2 and 4.
   restart: on-failure:5
   networks: [front, peers, watch]
   healthcheck:
-    # Answered only when every shard has a leader. No node waits for another's health: after a stop of all they need each other to get there.
+    # Succeeds once every shard has a leader. That takes a quorum, so nodes must not wait for each
+    # other's health.
     test:
       - CMD
       - /holdfast
@@ -47,7 +48,7 @@ x-settings: &settings
   HOLDFAST_HTTP: 0.0.0.0:8080
   HOLDFAST_ADMIN: 0.0.0.0:8081
   HOLDFAST_PEER: 0.0.0.0:8082
-  # All nodes, for each of them.
+  # The same list on every node.
   HOLDFAST_JOIN: n1:8082,n2:8082,n3:8082
   HOLDFAST_API_KEYS: /run/secrets/keys.yaml
   HOLDFAST_TLS_CERT: /run/secrets/cert.pem
@@ -155,7 +156,7 @@ services:
       resources:
         limits: {cpus: "1", memory: 512MiB, pids: 256}
 
-# front reaches the ports of this machine; the nodes, and those who watch them, talk where nobody else does.
+# Only front is reachable from the host.
 networks:
   front: {}
   peers: {internal: true}
@@ -168,7 +169,7 @@ volumes:
   prometheus-data: {}
   grafana-data: {}
 
-# Files that deploy/secrets.sh makes. The authority's own key, ca.key, is given to nobody.
+# Created by deploy/secrets.sh. No container gets the CA key.
 secrets:
   keys.yaml: {file: ./secrets/keys.yaml}
   cert.pem: {file: ./secrets/cert.pem}

@@ -1,8 +1,8 @@
-# Holdfast with PostgreSQL behind it, Prometheus and Grafana beside it. Run deploy/secrets.sh first: no password is made up here.
+# One node with PostgreSQL, Prometheus and Grafana.
 #
 #   deploy/secrets.sh && COMMIT=$(git rev-parse HEAD) docker compose -f deploy/compose.yaml up -d --build --wait
 #
-# Every port is bound to this machine only. docs/monitoring.md walks through it.
+# Ports are bound to loopback. See docs/monitoring.md.
 name: holdfast
 
 services:
@@ -13,9 +13,9 @@ services:
       args:
         COMMIT: ${COMMIT:-}
     image: holdfast:0.1.0
-    # As long as --drain-timeout, and a little more.
+    # Must exceed --drain-timeout.
     stop_grace_period: 30s
-    # Exit codes 2 and 4 do not get better by starting again.
+    # A restart does not fix exit codes 2 and 4.
     restart: on-failure:5
     environment:
       HOLDFAST_HTTP: 0.0.0.0:8080
@@ -140,7 +140,7 @@ services:
       resources:
         limits: {cpus: "1", memory: 512MiB, pids: 256}
 
-# front reaches the ports of this machine; the database and the watchers talk where nobody else does.
+# Only front is reachable from the host.
 networks:
   front: {}
   store: {internal: true}
@@ -152,7 +152,7 @@ volumes:
   prometheus-data: {}
   grafana-data: {}
 
-# Files that deploy/secrets.sh makes. They are mounted under their names in /run/secrets and never copied into an image or a variable.
+# Created by deploy/secrets.sh and mounted in /run/secrets.
 secrets:
   keys.yaml: {file: ./secrets/keys.yaml}
   cert.pem: {file: ./secrets/cert.pem}

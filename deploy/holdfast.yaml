@@ -1,182 +1,182 @@
-# Settings of 'holdfast serve --config FILE'. As it stands this file changes nothing: every key is commented out and shows its default.
-# A flag beats its environment variable, which beats this file. 'holdfast config check --config FILE' says whether a node would take it.
+# Settings of 'holdfast serve --config FILE'. Every key is commented out and shows its default.
+# Flags and environment variables override this file. Validate it with 'holdfast config check'.
 
 # name of this node
 #node-id: n1
 
-# directory of the log, the snapshots and the database
+# directory for the log, snapshots and SQLite database
 #data-dir: holdfast-data
 
-# address of the public listener; port 0 takes a free one
+# public listen address; port 0 picks a free port
 #http: 127.0.0.1:8080
 
-# address of the admin listener
+# admin listen address
 #admin: 127.0.0.1:8081
 
-# address for other nodes
+# listen address for other nodes
 #peer: 127.0.0.1:8082
 
-# where orders are flushed to: sqlite, none or postgres://USER@HOST:PORT/DATABASE
+# order database: sqlite, none or postgres://USER@HOST:PORT/DATABASE
 #sink: sqlite
 
-# YAML file of the API keys that may call; read again on SIGHUP
+# YAML file of API key hashes; reloaded on SIGHUP
 #api-keys: ''
 
-# PEM file of the certificate of both listeners; read again on SIGHUP
+# PEM certificate for the public and admin listeners; reloaded on SIGHUP
 #tls-cert: ''
 
-# PEM file of its private key
+# PEM private key for --tls-cert
 #tls-key: ''
 
-# text or json
+# log format: text or json
 #log-format: text
 
-# start although the clock does not agree with the log's time
+# start even if the clock disagrees with log time
 #accept-clock: false
 
-# take over a database that another cluster wrote
+# take over a database written by another cluster
 #adopt-sink: false
 
-# where others reach the admin listener (default: where it is bound)
+# advertised admin address (default: --admin)
 #advertise-admin: ''
 
-# where others reach the public listener (default: where it is bound)
+# advertised public address (default: --http)
 #advertise-http: ''
 
-# where other nodes reach this one (default: where --peer is bound)
+# advertised peer address (default: --peer)
 #advertise-peer: ''
 
-# committed log entries that may wait to be applied, a shard
+# maximum committed but unapplied entries per shard
 #apply-backlog: 64
 
-# bytes of one file of the audit log
+# size at which the audit log rotates
 #audit-file-bytes: 16777216
 
-# files of the audit log, the current one counted
+# number of audit log files, including the current file
 #audit-files: 10
 
-# file of the audit log (default: audit.log in the data directory)
+# audit log file (default: audit.log in the data directory)
 #audit-log: ''
 
-# how long a request's body may take to arrive
+# time limit for reading a request body
 #body-timeout: 5s
 
-# time in which an existing cluster can contact an empty node before that creates another
+# time an empty node waits for an existing cluster before creating a new one
 #bootstrap-wait: 5s
 
-# a write or fsync that takes longer ends the node
+# write or fsync duration at which the node exits
 #disk-stall-exit: 3s
 
-# how long an orderly end may take
+# time limit for a graceful shutdown
 #drain-timeout: 20s
 
-# changed orders that may wait for storage before a metric says so
+# number of unflushed orders reported as a backlog
 #flush-backlog: 1000000
 
-# how often the replicas of a shard compare their states while there is work
+# interval at which active replicas compare state hashes
 #hash-every: 10s
 
-# allow listeners that others can reach without both TLS and API keys, or peer certificates
+# allow non-loopback listeners without TLS and authentication
 #insecure: false
 
-# peer addresses of all nodes of the cluster, with commas; the same for each node
+# comma-separated peer addresses of all nodes; identical on every node
 #join: ''
 
-# time for an empty node to join a cluster or to create one with the others
+# time limit for joining or creating a cluster
 #join-timeout: 1m0s
 
-# file of the secret that all nodes share, in place of peer certificates; read again on SIGHUP
+# shared secret that replaces peer certificates; reloaded on SIGHUP
 #join-token-file: ''
 
-# debug, info, warn or error
+# log level: debug, info, warn or error
 #log-level: info
 
-# which requests are logged: off, errors (5xx) or all; 500, 504 and slow ones always are
+# requests to log besides 500, 504 and slow ones: off, errors or all
 #log-requests: errors
 
-# records about requests a second; what is beyond is counted
+# maximum request log records per second
 #log-requests-rate: 100
 
-# connections of the admin listener
+# maximum admin connections
 #max-admin-conns: 256
 
-# bytes of a batch of orders
+# maximum size of a batch request body
 #max-batch-bytes: 8388608
 
-# how long a batch may wait while half of max-pending is under way
+# time a batch may wait while --max-pending is half used
 #max-batch-wait: 1s
 
-# bytes of a request
+# maximum size of a request body
 #max-body-bytes: 65536
 
-# bytes of all requests and answers under way together
+# maximum bytes of all bodies in flight
 #max-body-memory: 268435456
 
-# how far the clock may be behind the log's time at the start, and a leader's from those of a majority of nodes
+# maximum clock lag behind log time at startup, and skew between a leader and a majority
 #max-clock-skew: 500ms
 
-# connections of the public listener
+# maximum public connections
 #max-conns: 10000
 
-# how far the clock may be ahead of the log's time at the start
+# maximum clock lead over log time at startup
 #max-downtime: 168h0m0s
 
-# requests that may wait for the answer of one other node
+# maximum forwarded requests in flight per peer
 #max-forwarded: 65536
 
-# bytes of these
+# maximum forwarded bytes in flight per peer
 #max-forwarded-bytes: 67108864
 
-# requests that may wait for a shard to have a leader
+# maximum requests waiting for a leader
 #max-leaderless: 65536
 
-# orders that may wait for units under way, a SKU
+# maximum orders per SKU waiting for units in flight
 #max-parked: 65536
 
-# requests that may wait for their answer, a shard
+# maximum pending requests per shard
 #max-pending: 65536
 
-# records without stock (unpaid, ended and returned orders, fences) of a key name, a SKU; 10 more for each unit of its stock
+# maximum fences and orders holding no stock, per API key name and SKU; plus 10 per unit of stock
 #max-records-per-caller: 1000000
 
-# refusals of retried requests remembered until their deadlines, a SKU
+# maximum remembered refusals of retries per SKU
 #max-remembered: 65536
 
-# bytes of memory; at 90 % no new orders are admitted (default: GOMEMLIMIT, else 4/5 of the control group's or machine's memory)
+# memory limit in bytes; new orders are rejected at 90% (default: GOMEMLIMIT, else 80% of available memory)
 #memory-limit: 0
 
-# PEM file of the authorities that other nodes' certificates must be signed by
+# PEM CA certificates for verifying peers
 #peer-ca: ''
 
-# PEM file of this node's certificate for other nodes; read again on SIGHUP
+# PEM certificate for peer connections; reloaded on SIGHUP
 #peer-cert: ''
 
-# PEM file of its private key
+# PEM private key for --peer-cert
 #peer-key: ''
 
-# strict: a refusal rests on a leadership check; fast: it does not, and says so in a header
+# strict (confirm leadership before refusing) or fast (skip the check)
 #refusals: strict
 
-# how long an acceptance is remembered; counts when a cluster is created, then holdfast cluster set changes it
+# initial retention of settled orders and their keys; change it with 'cluster set'
 #retention: 24h0m0s
 
-# number of shards; counts when a cluster is created, and is for good
+# number of shards; fixed when the cluster is created
 #shards: 4
 
-# a request that takes longer is logged as a warning
+# duration above which a request is logged as slow
 #slow-request: 1s
 
-# age at which a snapshot is taken again when there was work
+# maximum snapshot age of a shard with new entries
 #snapshot-age: 10m0s
 
-# bytes of log after which a shard takes a snapshot
+# log growth after which a shard takes a snapshot
 #snapshot-bytes: 268435456
 
-# bytes of log at which the node leaves, with a reason
+# log size at which the node shuts down
 #wal-hard-bytes: 10737418240
 
-# bytes of a segment of the log
+# size of a log segment
 #wal-segment-bytes: 67108864
 
-# bytes of log above which nothing new is admitted
+# log size above which new commands are rejected
 #wal-soft-bytes: 8589934592

@@ -1,8 +1,8 @@
-# Three nodes of Holdfast on Kubernetes 1.30 or newer. docs/operating-kubernetes.md makes the Secrets and runs it.
+# Three nodes on Kubernetes 1.30 or newer. Create the Secrets first: docs/operating-kubernetes.md.
 #
 #   kubectl apply -f deploy/kubernetes.yaml
 
-# What buyers' requests go to. It has the ready nodes only.
+# Routes client requests to ready nodes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,8 +13,8 @@ spec:
   ports:
     - {name: http, port: 8080, targetPort: http}
 ---
-# The names by which the nodes reach each other: holdfast-0.holdfast-peer and so on. Nodes need each other to become
-# ready, so the names exist before that.
+# Peer names such as holdfast-0.holdfast-peer. Readiness takes a quorum, so the names must resolve
+# before it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -28,7 +28,7 @@ spec:
     - {name: peer, port: 8082, targetPort: peer}
     - {name: admin, port: 8081, targetPort: admin}
 ---
-# A shard sells while two of its three replicas answer, so one node at a time may be stopped.
+# A shard needs two of its three replicas.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -38,8 +38,8 @@ spec:
   selector:
     matchLabels: {app: holdfast}
 ---
-# What differs between the nodes: the id, and the certificate for it. A pod keeps its name for ever, but a cluster takes a
-# node id once. A node that lost its volume gets a new id here.
+# Node id and certificate of each pod. Ids cannot be reused: assign a new id to a pod that lost its
+# volume.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -104,7 +104,7 @@ spec:
             - --advertise-admin=$(POD_NAME).holdfast-peer:8081
             - --advertise-peer=$(POD_NAME).holdfast-peer:8082
             - --join=holdfast-0.holdfast-peer:8082,holdfast-1.holdfast-peer:8082,holdfast-2.holdfast-peer:8082
-            # The first volumes and images may take this long.
+            # Allows for volume provisioning and image pulls.
             - --join-timeout=10m
             - --peer-ca=/run/holdfast-peer/ca.crt
             - --tls-cert=/run/holdfast/tls.crt
@@ -123,7 +123,7 @@ spec:
             - {name: http, containerPort: 8080}
             - {name: admin, containerPort: 8081}
             - {name: peer, containerPort: 8082}
-          # The admin listener has connections of its own: a crowd of buyers does not fail a probe.
+          # The admin listener has a separate connection limit, so load does not fail probes.
           startupProbe:
             httpGet: {path: /livez, port: admin, scheme: HTTPS}
             periodSeconds: 5
@@ -140,9 +140,9 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           lifecycle:
-            # Time for the Service to leave this node out before it refuses requests.
+            # Lets the Service remove this endpoint before the node drains.
             preStop: {sleep: {seconds: 5}}
-          # No limit of processor time: a leader that is throttled loses its leadership.
+          # No CPU limit: a throttled leader loses leadership.
           resources:
             requests: {cpu: "2", memory: 2Gi}
             limits: {memory: 2Gi}

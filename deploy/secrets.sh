@@ -1,8 +1,8 @@
 #!/bin/sh
-# Makes what deploy/compose.yaml and compose-cluster.yaml keep secret, in deploy/secrets: keys, certificates, passwords. Nothing that is there
-# already is made again; what was taken away is. HOLDFAST names the program when it is not in PATH.
+# Creates missing keys, certificates and passwords in deploy/secrets for the compose files. Set
+# HOLDFAST if the binary is not in PATH.
 #
-# The files can be read by every user because those of the containers are not this one; the directory can be entered by this one only.
+# The files are world-readable because containers run as other users. The directory is private.
 set -eu
 program=${HOLDFAST:-holdfast}
 for needed in openssl "$program"; do
@@ -19,7 +19,7 @@ mkdir -p secrets
 chmod 700 secrets
 cd secrets
 
-# quiet runs a command whose chatter matters only when it fails.
+# quiet prints a command's output only if it fails.
 quiet() {
 	"$@" 2>messages || {
 		cat messages >&2

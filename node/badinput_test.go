@@ -18,7 +18,7 @@ import (
 	"holdfast/internal/waittest"
 )
 
-// store is a node with a SKU for each state that refuses something, and the orders that are refused something.
+// store is a node with one SKU or order for each kind of refusal.
 type store struct {
 	*Node
 	t      testing.TB
@@ -69,17 +69,17 @@ func openStore(t *testing.T) *store {
 // state is the hash of all shards' states and the length of their logs.
 func (s *store) state(t *testing.T) (hash, length uint64) {
 	t.Helper()
-	for _, shard := range s.shards {
-		h, _, err := shard.replica.Load().Hash(t.Context())
+	for id, r := range s.gateway.Replicas() {
+		h, _, err := r.Hash(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		hash, length = hash*31+h, length+shard.group.Load().CommitIndex()
+		hash, length = hash*31+h, length+s.groups.Group(id).CommitIndex()
 	}
 	return hash, length
 }
 
-// ask sends a call with a body and a key, to the listener that has it.
+// ask sends a request to the public or admin listener.
 func (s *store) ask(t *testing.T, call, body, key string) (int, map[string]any) {
 	t.Helper()
 	method, path, _ := strings.Cut(call, " ")
@@ -110,7 +110,7 @@ func (s *store) ask(t *testing.T, call, body, key string) (int, map[string]any) 
 	return res.StatusCode, m
 }
 
-// counted sums the samples of a metric of this node whose text holds part.
+// counted sums the samples of a metric whose text contains part.
 func (n *Node) counted(t *testing.T, name, part string) float64 {
 	t.Helper()
 	families, err := n.registry.Gather()
@@ -131,7 +131,8 @@ func (n *Node) counted(t *testing.T, name, part string) float64 {
 	return sum
 }
 
-// Bad requests that only the state can refuse: nothing changes, neither the state's hash nor the log's length.
+// Bad requests that only the state can refuse: nothing changes, neither the state's hash nor the
+// log's length.
 func TestBadInputOfState(t *testing.T) {
 	s := openStore(t)
 	defer drain(t, s.Node)
@@ -164,24 +165,23 @@ func TestBadInputOfState(t *testing.T) {
 		{"return-held", "POST /v1/orders/{open}/return", "{}", "r"},
 		{"return-too-much", "POST /v1/orders/{paid}/return", `{"qty":9223372036854775807}`, "r"},
 		{"availability-unknown", "GET /v1/skus/shoes/availability", "", ""},
-		{"desk-sku-unknown", "GET admin:/v1/skus/shoes", "", ""},
-		{"desk-patch-unknown", "PATCH admin:/v1/skus/shoes", "{}", ""},
-		{"desk-freeze-unknown", "POST admin:/v1/skus/shoes/freeze", "{}", ""},
-		{"desk-adjust-unknown", "POST admin:/v1/skus/shoes/adjustments", `{"delta":1,"reason":"r"}`, "a"},
-		{"desk-adjust-below-zero", "POST admin:/v1/skus/few/adjustments", `{"delta":-2,"reason":"r"}`, "a"},
-		{"desk-adjust-beyond-all", "POST admin:/v1/skus/full/adjustments", `{"delta":1,"reason":"r"}`, "a"},
-		{"desk-created-otherwise", "PUT admin:/v1/skus/shoe", `{"stock":1001,"max_qty":2}`, ""},
-		{"desk-opens-after-it-closes", "PATCH admin:/v1/skus/late", `{"opens_at":"2999-01-01T00:00:00Z"}`, ""},
+		{"admin-sku-unknown", "GET admin:/v1/skus/shoes", "", ""},
+		{"admin-patch-unknown", "PATCH admin:/v1/skus/shoes", "{}", ""},
+		{"admin-freeze-unknown", "POST admin:/v1/skus/shoes/freeze", "{}", ""},
+		{"admin-adjust-unknown", "POST admin:/v1/skus/shoes/adjustments", `{"delta":1,"reason":"r"}`, "a"},
+		{"admin-adjust-below-zero", "POST admin:/v1/skus/few/adjustments", `{"delta":-2,"reason":"r"}`, "a"},
+		{"admin-adjust-beyond-all", "POST admin:/v1/skus/full/adjustments", `{"delta":1,"reason":"r"}`, "a"},
+		{"admin-created-otherwise", "PUT admin:/v1/skus/shoe", `{"stock":1001,"max_qty":2}`, ""},
+		{"admin-opens-after-it-closes", "PATCH admin:/v1/skus/late", `{"opens_at":"2999-01-01T00:00:00Z"}`, ""},
 	} {
 		cases = append(cases, badinputtest.Case{ID: c.id, Do: func(t *testing.T, r badinputtest.Row) { s.refuses(t, r, c.call, c.body, c.key) }})
 	}
 	badinputtest.Run(t, "node state", cases)
 }
 
-// throughTheLog are the rows that are decided in apply, since what they ask for has no bearing on buyers in a hurry. Each costs an entry, and
-// changes nothing that anybody can read.
-var throughTheLog = []string{"return-held", "return-too-much", "desk-adjust-below-zero", "desk-adjust-beyond-all", "desk-created-otherwise",
-	"desk-opens-after-it-closes"}
+// throughTheLog lists the cases that apply decides. Each costs one entry and has no visible effect.
+var throughTheLog = []string{"return-held", "return-too-much", "admin-adjust-below-zero", "admin-adjust-beyond-all", "admin-created-otherwise",
+	"admin-opens-after-it-closes"}
 
 // view is what callers can read of the state, without the position in the log.
 func (s *store) view(t *testing.T) (all string) {
@@ -203,18 +203,18 @@ func (s *store) view(t *testing.T) (all string) {
 
 func (s *store) refuses(t *testing.T, r badinputtest.Row, call, body, key string) {
 	part := "" // of all requests
-	if r.Counted == "api_problems_total" {
+	if r.Metric == "api_problems_total" {
 		part = `"` + r.Code() + `"`
 	}
 	view := s.view(t)
 	hash, length := s.state(t)
-	counted := s.counted(t, r.Counted, part)
+	counted := s.counted(t, r.Metric, part)
 	status, m := s.ask(t, call, body, key)
 	if code, _ := m["code"].(string); status != r.Status || code != r.Code() {
 		t.Errorf("%d %v, want %d %s", status, m, r.Status, r.Code())
 	}
-	if field, _ := m["field"].(string); field != r.Names() {
-		t.Errorf("it names %q, want %q", field, r.Names())
+	if field, _ := m["field"].(string); field != r.Subject() {
+		t.Errorf("it names %q, want %q", field, r.Subject())
 	}
 	if h, l := s.state(t); slices.Contains(throughTheLog, r.ID) {
 		if l != length+1 {
@@ -223,8 +223,8 @@ func (s *store) refuses(t *testing.T, r badinputtest.Row, call, body, key string
 	} else if h != hash || l != length {
 		t.Errorf("the state's hash went from %x to %x, the log's length from %d to %d", hash, h, length, l)
 	}
-	if s.counted(t, r.Counted, part) != counted+1 {
-		t.Errorf("%s did not move by one", r.Counted)
+	if s.counted(t, r.Metric, part) != counted+1 {
+		t.Errorf("%s did not move by one", r.Metric)
 	}
 	if after := s.view(t); after != view {
 		t.Errorf("it changed\n%s\n%s", view, after)
@@ -234,7 +234,7 @@ func (s *store) refuses(t *testing.T, r badinputtest.Row, call, body, key string
 	}
 }
 
-// What does not speak the peer protocol is dropped, is counted, and costs nobody an order.
+// Invalid input on the peer port is dropped and counted, and does not affect orders.
 func TestBadInputOnThePeerPort(t *testing.T) {
 	s := openStore(t)
 	defer drain(t, s.Node)
@@ -250,8 +250,8 @@ func TestBadInputOnThePeerPort(t *testing.T) {
 
 func (s *store) drops(t *testing.T, r badinputtest.Row, text string) {
 	hash, length := s.state(t)
-	part := `"` + r.Says[0] + `"`
-	counted := s.counted(t, r.Counted, part)
+	part := `"` + r.Want[0] + `"`
+	counted := s.counted(t, r.Metric, part)
 	c, err := net.DialTimeout("tcp", s.Addrs().Peer, time.Second)
 	if err != nil {
 		t.Fatal(err)
@@ -268,7 +268,7 @@ func (s *store) drops(t *testing.T, r badinputtest.Row, text string) {
 	if b, err := io.ReadAll(c); len(b) > 0 || err != nil && !strings.Contains(err.Error(), "reset") {
 		t.Errorf("an answer %q, %v", b, err)
 	}
-	waittest.Until(t, fmt.Sprint("counted as ", r.Says[0]), func() bool { return s.counted(t, r.Counted, part) == counted+1 })
+	waittest.Until(t, fmt.Sprint("counted as ", r.Want[0]), func() bool { return s.counted(t, r.Metric, part) == counted+1 })
 	if h, l := s.state(t); h != hash || l != length {
 		t.Error("the state or the log changed")
 	}

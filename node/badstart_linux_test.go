@@ -22,13 +22,13 @@ import (
 	"holdfast/wal"
 )
 
-// damaged is a data directory that somebody did something to.
+// damaged is a data directory that a test corrupts.
 type damaged struct {
 	t   *testing.T
 	cfg Config
 }
 
-// newDamaged returns the directory of a node that sold something and was stopped, in segments as small as they may be.
+// newDamaged returns the directory of a stopped node with several minimal log segments.
 func newDamaged(t *testing.T) *damaged {
 	t.Helper()
 	return soldIn(t, filepath.Join(t.TempDir(), "data"))
@@ -56,7 +56,7 @@ func soldIn(t *testing.T, dir string) *damaged {
 	return d
 }
 
-// prepare starts the node and ends it until its log has a segment in reserve, which else the next start would make.
+// prepare restarts the node until a spare segment exists, so the next start creates no file.
 func (d *damaged) prepare() {
 	d.t.Helper()
 	for range 20 {
@@ -68,7 +68,8 @@ func (d *damaged) prepare() {
 	d.t.Fatal("no end of a node's life leaves a segment in reserve")
 }
 
-// change flips a bit of a file, which is named from the data directory, negative offsets counting from its end.
+// change flips a bit of a file, which is named from the data directory, negative offsets counting
+// from its end.
 func (d *damaged) change(name string, at int64) {
 	d.t.Helper()
 	path := filepath.Join(d.cfg.DataDir, name)
@@ -114,7 +115,7 @@ func (d *damaged) used() []wal.SegmentReport {
 	return slices.DeleteFunc(report.Segments, func(s wal.SegmentReport) bool { return s.Batches == 0 })
 }
 
-// files lists all there is, with its length, to see that a refused start changed nothing.
+// files lists all files with their sizes.
 func (d *damaged) files() (list string) {
 	d.t.Helper()
 	err := filepath.WalkDir(d.cfg.DataDir, func(path string, e fs.DirEntry, err error) error {
@@ -149,7 +150,8 @@ func identityText(format int, node string) string {
 	return fmt.Sprintf(`{"format":%d,"node_id":"%s","cluster_id":"00112233445566778899aabbccddeeff","shards":4}`, format, node)
 }
 
-// What is wrong on disk is refused before anything serves, with its exit code, the place and the way out; a torn tail is cut, and said.
+// Damage on disk fails the start with an exit code, a location and advice. A torn tail is
+// truncated.
 func TestBadInputOnDisk(t *testing.T) {
 	racetest.Skip(t, "nodes that refuse to start, and do not get far")
 	t.Parallel()
@@ -213,7 +215,7 @@ func (d *damaged) writeFile() {
 	}
 }
 
-// refused starts the node, which must say what the row says and leave everything as it is.
+// refused requires that the start fails with the row's message and changes no file.
 func (d *damaged) refused(r badinputtest.Row) {
 	d.t.Helper()
 	before := d.files()
@@ -224,7 +226,7 @@ func (d *damaged) refused(r badinputtest.Row) {
 	if ExitCode(err) != r.Exit {
 		d.t.Errorf("exit code %d: %v", ExitCode(err), err)
 	}
-	for _, said := range r.Says {
+	for _, said := range r.Want {
 		if !strings.Contains(err.Error(), said) {
 			d.t.Errorf("it does not say %q: %v", said, err)
 		}
@@ -234,8 +236,7 @@ func (d *damaged) refused(r badinputtest.Row) {
 	}
 }
 
-// unprepared leaves out of a list the segments that the log made ready meanwhile, beside whatever else the start looked at: new ones with nothing in
-// them. One that holds something is a change.
+// unprepared removes newly preallocated, empty segments from a file list.
 func (d *damaged) unprepared(after, before string) string {
 	d.t.Helper()
 	used := d.used()
@@ -254,7 +255,7 @@ func inUse(t *testing.T, r badinputtest.Row) {
 	n := open(t, cfg)
 	defer drain(t, n)
 	_, err := Open(context.Background(), cfg)
-	if ExitCode(err) != r.Exit || !strings.Contains(err.Error(), r.Says[0]) {
+	if ExitCode(err) != r.Exit || !strings.Contains(err.Error(), r.Want[0]) {
 		t.Errorf("exit code %d: %v", ExitCode(err), err)
 	}
 	if _, err := n.client(t).CreateSKU(t.Context(), client.SKUSpec{SKU: "shoe", Stock: 1}); err != nil {
@@ -280,7 +281,7 @@ func (l *lines) holds(part string) bool {
 	return strings.Contains(l.text.String(), part)
 }
 
-// tornTail: the last batch was never whole, as after a power cut. The node cuts it, says where, and sells on.
+// tornTail simulates a power cut during the last write. The node truncates, logs it and continues.
 func tornTail(t *testing.T, r badinputtest.Row) {
 	d := newDamaged(t)
 	used := d.used()
@@ -297,10 +298,10 @@ func tornTail(t *testing.T, r badinputtest.Row) {
 	d.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	n := open(t, d.cfg)
 	defer drain(t, n)
-	if !log.holds(r.Says[0]) || !log.holds(last.Name) {
+	if !log.holds(r.Want[0]) || !log.holds(last.Name) {
 		t.Error("the log does not say so")
 	}
-	if len(crowd(t, n.client(t), "shoe", "b", 50)) != 50 {
+	if len(placeConcurrently(t, n.client(t), "shoe", "b", 50)) != 50 {
 		t.Error("not all were accepted afterwards")
 	}
 }
@@ -308,8 +309,8 @@ func tornTail(t *testing.T, r badinputtest.Row) {
 func snapshotFlipped(t *testing.T) *damaged {
 	d := newDamaged(t)
 	n := open(t, d.cfg)
-	shard, _ := n.cluster.Locate("shoe")
-	if _, _, err := n.cluster.Shard(shard).Snapshot(t.Context()); err != nil {
+	shard := n.ShardOf("shoe")
+	if _, _, err := n.groups.Group(shard).Snapshot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	drain(t, n)
@@ -326,7 +327,7 @@ func snapshotFlipped(t *testing.T) *damaged {
 	return d
 }
 
-// readOnly is a directory of a file system that was mounted read-only after a sale: root may write into any other.
+// readOnly uses a read-only mount, because permissions do not stop root.
 func readOnly(t *testing.T) *damaged {
 	disk := t.TempDir()
 	programtest.Disk(t, disk, "size=64m")

@@ -3,90 +3,171 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"slices"
+	"sync"
 	"time"
+
+	"holdfast/actors"
+	"holdfast/api/tracing"
+	"holdfast/cluster/raftgroup"
+	"holdfast/storage"
+	"holdfast/wal"
 )
 
-// Drain ends the intake, waits until what was admitted is answered, flushes storage and closes the node. What ctx cuts short is answered as
-// unknown, or flushed after the next start.
+var (
+	// ErrConfig means that the configuration is invalid.
+	ErrConfig = errors.New("node: configuration")
+	// ErrDataDir means that the data directory is unusable: foreign, too new, unwritable or in use.
+	ErrDataDir = errors.New("node: data directory")
+	// ErrDuplicate means that the data directory is a copy of a running node's, or outdated.
+	ErrDuplicate = errors.New("node: the data directory is a copy")
+	// ErrJoin means that the join timeout passed.
+	ErrJoin = errors.New("node: cannot join or create a cluster")
+	// ErrListen means that an address cannot be bound.
+	ErrListen = errors.New("node: cannot listen")
+)
+
+func configError(format string, args ...any) error {
+	return fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, args...))
+}
+
+func dirError(dir, format string, args ...any) error {
+	return fmt.Errorf("%w %s: %w", ErrDataDir, dir, fmt.Errorf(format, args...))
+}
+
+// The exit codes of holdfast serve; see docs/operating.md.
+const (
+	exitUnusable = 1 + iota
+	exitConfig
+	exitNoCluster
+	exitCorrupt
+)
+
+// ExitCode returns the process exit code for an error from Open, Drain or Fatal.
+func ExitCode(err error) int {
+	is := func(targets ...error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+	}
+	switch {
+	case err == nil:
+		return 0
+	case is(ErrDataDir, ErrDuplicate, ErrListen, wal.ErrNewerFormat, wal.ErrOtherCluster, wal.ErrLocked,
+		raftgroup.ErrSnapshotVersion, raftgroup.ErrSnapshotForeign, actors.ErrClock):
+		return exitUnusable
+	case is(wal.ErrFailed, wal.ErrCorrupt, wal.ErrStalled, wal.ErrHardBound, actors.ErrPanic,
+		raftgroup.ErrSnapshotCorrupt, raftgroup.ErrLogGap, raftgroup.ErrStateLost, raftgroup.ErrEntryFailed):
+		return exitCorrupt
+	case is(ErrConfig, raftgroup.ErrConfig, wal.ErrConfig, tracing.ErrConfig):
+		return exitConfig
+	case is(ErrJoin):
+		return exitNoCluster
+	}
+	return exitUnusable
+}
+
+// Fatal delivers an error that the node cannot survive, such as a disk failure. The receiver must
+// close the node and exit.
+func (n *Node) Fatal() <-chan error { return n.fatal }
+
+func (n *Node) fail(err error) {
+	select {
+	case n.fatal <- err:
+	default:
+	}
+}
+
+const (
+	// drainGrace lets requests that are just arriving get "not executed" instead of a reset.
+	drainGrace = 200 * time.Millisecond
+	// externalGrace limits the wait for a failing database and for the trace collector.
+	externalGrace = 2 * time.Second
+)
+
+// Drain rejects new requests, transfers leadership, waits for admitted requests, flushes storage
+// and closes the node. If ctx ends first, open requests get an unknown outcome, and the next start
+// flushes the remaining rows.
 func (n *Node) Drain(ctx context.Context) error {
 	n.draining.Store(true)
 	n.server.Drain()
 	n.forwarder.Drain()
-	n.handOver(ctx)
+	n.transferLeadership(ctx)
 	n.gateway.Drain()
-	n.awaitAnswers(ctx)
-	n.awaitCallers(ctx)
-	return errors.Join(n.closeDoor(ctx), n.close(ctx))
-}
-
-// closeDoor ends the connections, in half of the time that is left: everybody who was admitted has an outcome by now, and a caller that does not read
-// it, or has connected and says nothing, must not take storage its time.
-func (n *Node) closeDoor(ctx context.Context) error {
-	if deadline, bounded := ctx.Deadline(); bounded {
-		half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
-		defer cancel()
-		ctx = half
+	for n.gateway.Pending() > 0 && ctx.Err() == nil {
+		sleep(ctx, pollInterval)
 	}
-	return n.server.Shutdown(ctx)
+	sleep(ctx, drainGrace)
+	half, cancel := withShare(ctx, 2) // Slow clients must leave time for the flush.
+	defer cancel()
+	return errors.Join(n.server.Shutdown(half), n.close(ctx))
 }
 
-func (n *Node) awaitAnswers(ctx context.Context) {
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for n.gateway.Pending() > 0 {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+// transferLeadership hands over the meta group last, because the other nodes route by it.
+func (n *Node) transferLeadership(ctx context.Context) {
+	ctx, cancel := withShare(ctx, 4)
+	defer cancel()
+	transfer := func(group *raftgroup.Group) {
+		if config, _ := group.Configuration(); len(config.Voters()) < 2 || !group.Leads(group.Term()) {
 			return
 		}
-	}
-}
-
-// drainGrace is how long a node that drains goes on saying so before its listeners close: a request that is just arriving is told "not executed"
-// instead of losing its connection without a word.
-const drainGrace = 200 * time.Millisecond
-
-func (n *Node) awaitCallers(ctx context.Context) {
-	grace := time.NewTimer(drainGrace)
-	defer grace.Stop()
-	select {
-	case <-grace.C:
-	case <-ctx.Done():
-	}
-}
-
-// deadSinkGrace is how long a node that drains waits for a sink that does not answer: it may come back, but it does not hold the node, and what is
-// not flushed is flushed after the next start.
-const deadSinkGrace = 2 * time.Second
-
-// flush writes what storage lacks and closes it.
-func (n *Node) flush(ctx context.Context) error {
-	for _, s := range n.flusher.Status() {
-		if s.Failing {
-			short, cancel := context.WithTimeout(ctx, deadSinkGrace)
-			defer cancel()
-			ctx = short
-			break
+		if err := group.Transfer(ctx, ""); err != nil {
+			n.cfg.Logger.Warn("leadership transfer failed; an election will follow", "shard", group.ID(), "error", err)
 		}
 	}
-	return n.flusher.Close(ctx)
+	var wg sync.WaitGroup
+	for _, group := range n.groups.Groups() {
+		wg.Go(func() { transfer(group) })
+	}
+	wg.Wait()
+	if group := n.groups.Group(metaGroup); group != nil {
+		transfer(group)
+	}
 }
 
-// closeTimeout is how long Close waits for storage and connections.
-const closeTimeout = time.Second
+// withShare limits ctx to 1/divisor of its remaining time.
+func withShare(ctx context.Context, divisor time.Duration) (context.Context, context.CancelFunc) {
+	if deadline, bounded := ctx.Deadline(); bounded {
+		return context.WithTimeout(ctx, time.Until(deadline)/divisor)
+	}
+	return context.WithCancel(ctx)
+}
 
-// Close closes the node without waiting for requests. It may be called after a failed Open and more than once.
+// sleep returns false if ctx ends before d has passed.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Close closes the node and waits at most a second for connections and storage. It is idempotent.
 func (n *Node) Close() error {
-	n.draining.Store(true)
-	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	return n.close(ctx)
 }
 
-// close closes top-down what is open.
+// Kill approximates kill -9 within a process: it transfers no leadership and flushes nothing.
+// Unlike a real kill, it closes files and briefly waits for proposals in flight.
+func (n *Node) Kill() error {
+	n.draining.Store(true)
+	err := errors.Join(n.groups.Close(), n.port.Close())
+	cancelled, cancel := context.WithCancel(context.Background())
+	cancel()
+	closeErr := n.close(cancelled)
+	if !errors.Is(closeErr, context.Canceled) && !errors.Is(closeErr, storage.ErrNotFlushed) {
+		err = errors.Join(err, closeErr)
+	}
+	return err
+}
+
+// close closes the open components from the top down.
 func (n *Node) close(ctx context.Context) error {
-	n.closing.Do(func() {
+	n.draining.Store(true)
+	n.closeOnce.Do(func() {
 		var errs []error
 		if n.server != nil {
 			errs = append(errs, n.server.Shutdown(ctx), <-n.served)
@@ -95,39 +176,53 @@ func (n *Node) close(ctx context.Context) error {
 			errs = append(errs, n.audit.Close())
 		}
 		for _, l := range []net.Listener{n.listeners.http, n.listeners.admin, n.listeners.peer} {
-			if l != nil { // nobody took it over
+			if l != nil {
 				errs = append(errs, l.Close())
 			}
 		}
 		if n.backups != nil {
 			n.backups.Close()
 		}
-		if n.upkeep != nil {
-			n.upkeep.close()
-		}
-		if n.processes != nil {
-			n.processes.close()
-		}
-		if n.control != nil {
-			n.control.Close()
+		n.cancel()
+		n.wg.Wait()
+		if n.members != nil {
+			n.members.Close()
 		}
 		if n.forwarder != nil {
 			n.forwarder.Close()
 		}
-		if n.flusher != nil {
-			errs = append(errs, n.flush(ctx))
+		if n.flusher != nil { // It reads the last rows from the replicas, so they close later.
+			errs = append(errs, n.closeStorage(ctx))
 		}
-		if n.cluster != nil {
-			errs = append(errs, n.cluster.Close())
+		if n.groups != nil {
+			errs = append(errs, n.groups.Close())
 		}
-		if n.system != nil {
-			n.system.Close()
+		if n.port != nil {
+			errs = append(errs, n.port.Close())
+		}
+		if n.gateway != nil {
+			n.gateway.Close()
 		}
 		if n.log != nil {
 			errs = append(errs, n.log.Close())
 		}
-		n.closeTracing(ctx)
+		if n.tracing != nil {
+			ctx, cancel := context.WithTimeout(ctx, externalGrace)
+			defer cancel()
+			if err := n.tracing.Close(ctx); err != nil {
+				n.cfg.Logger.Warn("the last spans were lost", "error", err)
+			}
+		}
 		n.closeErr = errors.Join(errs...)
 	})
 	return n.closeErr
+}
+
+func (n *Node) closeStorage(ctx context.Context) error {
+	if slices.ContainsFunc(n.flusher.Status(), func(s storage.Status) bool { return s.Failing }) {
+		short, cancel := context.WithTimeout(ctx, externalGrace)
+		defer cancel()
+		ctx = short
+	}
+	return n.flusher.Close(ctx)
 }

@@ -1,229 +1,341 @@
 package node
 
 import (
-	"fmt"
+	"cmp"
+	"context"
+	"errors"
 	"log/slog"
-	"math"
+	"net"
 	"os"
-	"path/filepath"
+	"reflect"
+	"strconv"
+	"strings"
 	"time"
 
 	"holdfast/api"
+	"holdfast/api/access"
 	"holdfast/api/tracing"
-	"holdfast/cluster"
-	"holdfast/cluster/placement"
+	"holdfast/cluster/forward"
+	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
+	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
 	"holdfast/storage"
 	"holdfast/wal"
 )
 
-// Config says what a node is and within which bounds it works. Zero values take the defaults of DefaultConfig.
+// Config configures a node. Most fields match a flag of holdfast serve; see docs/configuration.md.
+// Zero values take the defaults of DefaultConfig, except BootstrapWait.
 type Config struct {
-	// NodeID names the node; DataDir is its directory, made when missing.
 	NodeID, DataDir string
-	// HTTP, Admin and Peer are the addresses to listen on; port 0 takes a free one.
+	// HTTP, Admin and Peer are listen addresses. Port 0 selects a free port.
 	HTTP, Admin, Peer string
-	// AdvertiseHTTP, AdvertiseAdmin and AdvertisePeer are where others reach the listeners; "": where they are bound.
+	// The advertised addresses default to the bound addresses.
 	AdvertiseHTTP, AdvertiseAdmin, AdvertisePeer string
-	// Join holds the peer addresses of the cluster's nodes, the same for each of them. A node with
-	// an empty data directory joins the cluster that one of them belongs to. If all are empty, one
-	// of them creates the cluster. JoinTimeout bounds the time for either.
+
+	// Join lists peer addresses. A node with an empty data directory joins their cluster. If all
+	// listed nodes are empty, one of them creates the cluster.
 	Join        []string
 	JoinTimeout time.Duration
-	// BootstrapWait is how long an empty node waits for members of an existing cluster to connect
-	// before it creates another one. Zero: it does not.
+	// BootstrapWait is how long an empty node waits for an existing cluster before it creates one.
 	BootstrapWait time.Duration
-	// Access says who may call. Insecure allows listeners that others can reach although keys and TLS do not both guard them.
-	Access   Access
+
+	Access Access
+	// Insecure allows non-loopback listeners without TLS and authentication.
 	Insecure bool
 
-	// Shards and Retention count only when the cluster is created.
+	// Shards and Retention apply only when the cluster is created.
 	Shards    int
 	Retention time.Duration
-	// Sink is "sqlite", "none" or a postgres:// URL; see storage.Config. storage.RedactSink makes it fit to be shown.
-	Sink string
-	// AdoptSink takes over a sink that another cluster wrote.
-	AdoptSink bool
-	// Refusals is "strict": a refusal rests on a leadership check (rule R9); or "fast": it does not, and says so. With one voter it always does.
-	Refusals string
 
-	// AcceptClock starts although the machine's clock is more than MaxClockSkew behind the log's time or MaxDowntime ahead of it.
-	AcceptClock               bool
-	MaxClockSkew, MaxDowntime time.Duration
+	Sink         string // "sqlite", "none" or a postgres:// URL, which may contain a password
+	AdoptSink    bool   // take over a sink that another cluster wrote
+	FlushBacklog int64  // unflushed orders above which the node reports a backlog
+	Refusals     string // "strict", or "fast" to skip the leadership check (rule R9)
 
-	// HashEvery is how often the replicas of a shard compare their states while there is work (rule R24).
-	HashEvery time.Duration
+	// See actors.ReplicaConfig.
+	MaxPending, MaxParked, MaxRemembered, MaxRecords, ApplyBacklog int
+	MaxClockSkew, MaxDowntime, HashEvery                           time.Duration
+	AcceptClock, Unbatched                                         bool
 
-	// MaxPending bounds the requests of a shard in the actors' hands, MaxParked the parked orders of a SKU, MaxRemembered what a SKU remembers of
-	// retried requests until their deadlines, ApplyBacklog the committed entries of a shard that wait in actors.
-	MaxPending, MaxParked, MaxRemembered, ApplyBacklog int
-	// MaxRecords bounds what a caller has in a SKU without stock: see stock.Window.
-	MaxRecords int
-	// MaxForwarded and MaxForwardedBytes bound what waits for an answer of one other node, MaxLeaderless the requests that wait for a leader.
+	// See forward.Config.
 	MaxForwarded, MaxLeaderless int
 	MaxForwardedBytes           int64
-	// The bounds of the front door; see api.Config.
+
+	// See api.Config.
 	MaxBodyBytes, MaxBatchBytes, MaxBodyMemoryBytes int64
 	MaxConns, MaxAdminConns                         int
 	BodyTimeout, MaxBatchWait                       time.Duration
-	// SnapshotBytes and SnapshotAge: a shard's snapshot is made when its log has grown by so much, or is so old and there is something new.
-	SnapshotBytes int64
-	SnapshotAge   time.Duration
-	// WALSegmentBytes is the length of a log segment; above WALSoftBytes of log no command is admitted, at WALHardBytes the node leaves.
-	WALSegmentBytes, WALSoftBytes, WALHardBytes int64
-	// MemoryLimit is how many bytes the process may use; 0 is no limit. Near it the leaders of the
-	// node's shards admit no new records. The caller of Open sets the limit of the Go runtime.
-	MemoryLimit int64
-	// DiskStallExit: a write or fsync that takes longer ends the node.
-	DiskStallExit time.Duration
-	// LogFS is the file system under the log; nil is the operating system's. A benchmark makes it slower.
-	LogFS wal.FS
-	// World is the rest of the machine, where a simulation takes its place.
-	World World
-	// FlushBacklog is how many changed orders may wait for storage before readyz's detail and a metric say so; selling goes on.
-	FlushBacklog int64
+	RequestLog                                      api.RequestLog
+	Build                                           api.Build
 
-	Logger *slog.Logger
-	// DroppedLogLines returns how many lines the output of Logger has lost; nil: none.
-	DroppedLogLines func() uint64
-	// RequestLog says which requests Logger is told about.
-	RequestLog api.RequestLog
-	// Tracing exports requests as the OTEL_ variables of the environment say; see tracing.Wanted.
-	Tracing bool
-	// Opening, when set, is told what Open is about to do, and what it waits for, in words; it must return soon.
-	Opening func(step string)
-	// Build is what /version shows.
-	Build api.Build
+	// See raftgroup.Config and wal.Config.
+	SnapshotBytes, WALSegmentBytes, WALSoftBytes, WALHardBytes int64
+	SnapshotAge, DiskStallExit                                 time.Duration
+	LogFS                                                      wal.FS
+
+	// MemoryLimit is in bytes; 0 means no limit. The caller sets the Go runtime's limit itself.
+	MemoryLimit int64
+
+	Logger          *slog.Logger
+	DroppedLogLines func() uint64     // lines that Logger could not write
+	Tracing         bool              // export spans as configured by the OTEL_ variables
+	Opening         func(step string) // receives the progress of Open; must not block
+	World           World
+}
+
+// Access holds the paths of a node's credentials and audit log. All are optional.
+type Access struct {
+	APIKeys         string // without it, requests are not authenticated
+	TLSCert, TLSKey string
+	// Nodes authenticate each other with either these three files or JoinToken.
+	PeerCert, PeerKey, PeerCA string
+	JoinToken                 string
+
+	AuditLog       string // default: audit.log in the data directory
+	AuditFileBytes int64
+	AuditFiles     int
+}
+
+// World lets a simulation replace the machine. Zero fields select the real implementation. The
+// small files in the data directory are always real.
+type World struct {
+	Listen        func(address string) (net.Listener, error)
+	Dial          func(ctx context.Context, address string, timeout time.Duration) (net.Conn, error)
+	Now           func() time.Time
+	MemoryUsed    func() int64
+	SnapshotFS    wal.FS
+	LogCacheBytes int64
+	// Database replaces the sink. Config.Sink still determines whether it is shared.
+	Database storage.Sink
+	// Entries returns a hook that observes or corrupts the committed entries of one replica.
+	Entries func(shard uint32, number uint64) func(raftgroup.Entry) raftgroup.Entry
+	// PresenceTimeout limits each call of the check for duplicate processes.
+	PresenceTimeout time.Duration
+	// Level lowers the supported feature level, to simulate an older binary.
+	Level uint16
 }
 
 // DefaultConfig returns the defaults of holdfast serve.
 func DefaultConfig() Config {
 	return Config{
 		NodeID: "n1", DataDir: "holdfast-data", HTTP: "127.0.0.1:8080", Admin: "127.0.0.1:8081", Peer: "127.0.0.1:8082",
-		Shards: 4, Retention: 24 * time.Hour, Sink: "sqlite", Refusals: "strict", JoinTimeout: time.Minute, BootstrapWait: 5 * time.Second,
+		JoinTimeout: time.Minute, BootstrapWait: 5 * time.Second,
+		Shards: 4, Retention: 24 * time.Hour, Sink: "sqlite", FlushBacklog: 1_000_000, Refusals: "strict",
+		MaxPending: 65536, MaxParked: stock.DefaultMaxParked, MaxRemembered: stock.DefaultMaxRemembered,
+		MaxRecords: stock.DefaultMaxRecords, ApplyBacklog: 64,
 		MaxClockSkew: 500 * time.Millisecond, MaxDowntime: 7 * 24 * time.Hour, HashEvery: 10 * time.Second,
-		MaxPending: 65536, MaxParked: stock.DefaultMaxParked, MaxRemembered: stock.DefaultMaxRemembered, ApplyBacklog: 64,
-		MaxRecords:   stock.DefaultMaxRecords,
 		MaxForwarded: 65536, MaxForwardedBytes: 64 << 20, MaxLeaderless: 65536,
-		MaxBodyBytes: api.DefaultMaxBodyBytes, MaxBatchBytes: api.DefaultMaxBatchBytes, MaxBodyMemoryBytes: api.DefaultMaxBodyMemoryBytes,
-		MaxConns: api.DefaultMaxConns, MaxAdminConns: api.DefaultMaxAdminConns, BodyTimeout: api.DefaultBodyTimeout,
-		MaxBatchWait:  api.DefaultMaxBatchWait,
+		MaxBodyBytes: api.DefaultMaxBodyBytes, MaxBatchBytes: api.DefaultMaxBatchBytes,
+		MaxBodyMemoryBytes: api.DefaultMaxBodyMemoryBytes, BodyTimeout: api.DefaultBodyTimeout,
+		MaxConns: api.DefaultMaxConns, MaxAdminConns: api.DefaultMaxAdminConns, MaxBatchWait: api.DefaultMaxBatchWait,
 		SnapshotBytes: 256 << 20, SnapshotAge: 10 * time.Minute,
 		WALSegmentBytes: 64 << 20, WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30, DiskStallExit: 3 * time.Second,
-		FlushBacklog: 1_000_000, Logger: slog.New(slog.DiscardHandler),
+		Logger: slog.New(slog.DiscardHandler),
 	}
 }
 
-// withDefaults fills in what is not set.
 func (c Config) withDefaults() Config {
-	d := DefaultConfig()
-	for _, f := range []struct{ v, to *string }{
-		{&c.NodeID, &d.NodeID}, {&c.DataDir, &d.DataDir}, {&c.HTTP, &d.HTTP}, {&c.Admin, &d.Admin}, {&c.Peer, &d.Peer},
-		{&c.Sink, &d.Sink}, {&c.Refusals, &d.Refusals},
-	} {
-		fill(f.v, *f.to)
+	defaults := DefaultConfig()
+	defaults.BootstrapWait = 0
+	defaults.Opening = func(string) {}
+	defaults.DroppedLogLines = func() uint64 { return 0 }
+	fillZeroFields(&c, defaults)
+	fillZeroFields(&c.World, World{
+		Now: time.Now, MemoryUsed: usedMemory, Level: stock.Level, PresenceTimeout: time.Second,
+		Listen: func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
+	})
+	if c.MemoryLimit > 0 { // Bodies get an eighth, but at least one batch and its response.
+		c.MaxBodyMemoryBytes = min(c.MaxBodyMemoryBytes, max(c.MemoryLimit/8, 2*c.MaxBatchBytes))
 	}
-	for _, f := range []struct{ v, to *time.Duration }{
-		{&c.Retention, &d.Retention}, {&c.JoinTimeout, &d.JoinTimeout}, {&c.MaxClockSkew, &d.MaxClockSkew}, {&c.MaxDowntime, &d.MaxDowntime},
-		{&c.HashEvery, &d.HashEvery}, {&c.BodyTimeout, &d.BodyTimeout}, {&c.MaxBatchWait, &d.MaxBatchWait},
-		{&c.SnapshotAge, &d.SnapshotAge}, {&c.DiskStallExit, &d.DiskStallExit},
-	} {
-		fill(f.v, *f.to)
-	}
-	for _, f := range []struct{ v, to *int }{
-		{&c.Shards, &d.Shards}, {&c.MaxPending, &d.MaxPending}, {&c.MaxParked, &d.MaxParked}, {&c.MaxRemembered, &d.MaxRemembered},
-		{&c.MaxRecords, &d.MaxRecords},
-		{&c.ApplyBacklog, &d.ApplyBacklog}, {&c.MaxForwarded, &d.MaxForwarded}, {&c.MaxLeaderless, &d.MaxLeaderless},
-		{&c.MaxConns, &d.MaxConns}, {&c.MaxAdminConns, &d.MaxAdminConns},
-	} {
-		fill(f.v, *f.to)
-	}
-	for _, f := range []struct{ v, to *int64 }{
-		{&c.MaxForwardedBytes, &d.MaxForwardedBytes}, {&c.MaxBodyBytes, &d.MaxBodyBytes}, {&c.MaxBatchBytes, &d.MaxBatchBytes},
-		{&c.MaxBodyMemoryBytes, &d.MaxBodyMemoryBytes}, {&c.SnapshotBytes, &d.SnapshotBytes}, {&c.WALSegmentBytes, &d.WALSegmentBytes},
-		{&c.WALSoftBytes, &d.WALSoftBytes}, {&c.WALHardBytes, &d.WALHardBytes}, {&c.FlushBacklog, &d.FlushBacklog},
-	} {
-		fill(f.v, *f.to)
-	}
-	if c.Logger == nil {
-		c.Logger = d.Logger
-	}
-	c.MaxBodyMemoryBytes = min(c.MaxBodyMemoryBytes, c.bodyShare())
 	return c
 }
 
-// bodyShare returns how much of the memory limit bodies and answers may take beside the records: an
-// eighth, and never less than one batch with its answer needs.
-func (c *Config) bodyShare() int64 {
-	if c.MemoryLimit <= 0 {
-		return math.MaxInt64
-	}
-	return max(c.MemoryLimit/8, 2*c.MaxBatchBytes)
-}
-
-func fill[T comparable](v *T, to T) {
-	var zero T
-	if *v == zero {
-		*v = to
+func fillZeroFields[T any](target *T, defaults T) {
+	to, from := reflect.ValueOf(target).Elem(), reflect.ValueOf(defaults)
+	for i := range to.NumField() {
+		if to.Field(i).IsZero() {
+			to.Field(i).Set(from.Field(i))
+		}
 	}
 }
 
-// Check returns the error for which Open would refuse c before it touches anything. The files of keys and certificate are read for it, nothing else.
+func (c *Config) logConfig() wal.Config {
+	return wal.Config{
+		Dir: walDir(c.DataDir), SegmentBytes: c.WALSegmentBytes, SoftBytes: c.WALSoftBytes, HardBytes: c.WALHardBytes,
+		StallExit: c.DiskStallExit, FS: c.LogFS, CacheBytes: c.World.LogCacheBytes, Logger: c.Logger,
+	}
+}
+
+// Check validates c as Open does. It reads the credential files and writes nothing.
 func (c Config) Check() error {
 	c = c.withDefaults()
 	if err := c.check(); err != nil {
 		return err
 	}
-	return (&Node{cfg: c}).openAccess()
+	return (&Node{cfg: c}).loadCredentials()
 }
 
-// logConfig is what of the configuration is the log's.
-func (c *Config) logConfig() wal.Config {
-	return wal.Config{
-		Dir: filepath.Join(c.DataDir, "wal"), SegmentBytes: c.WALSegmentBytes, SoftBytes: c.WALSoftBytes, HardBytes: c.WALHardBytes,
-		StallExit: c.DiskStallExit, FS: c.LogFS, CacheBytes: c.World.LogCacheBytes, Logger: c.Logger,
-	}
-}
-
-// minRetention is above the longest deadline of a request and what clocks may differ by: no copy of a request outlives the memory of what became
-// of it (rule R5).
+// minRetention exceeds the longest deadline plus clock skew, so an outcome is remembered for as
+// long as a copy of its request can execute (rule R5).
 const minRetention = time.Minute + time.Second
 
-// check refuses what cannot work before anything is touched.
 func (c *Config) check() error {
 	switch {
 	case c.Refusals != "strict" && c.Refusals != "fast":
-		return fmt.Errorf("%w: --refusals %q: must be strict or fast", ErrConfig, c.Refusals)
+		return configError("--refusals %q: must be strict or fast", c.Refusals)
 	case c.JoinTimeout < 0 || c.BootstrapWait < 0:
-		return fmt.Errorf("%w: --join-timeout %v and --bootstrap-wait %v: must not be negative", ErrConfig, c.JoinTimeout, c.BootstrapWait)
-	case c.Retention < 0 || c.MaxPending < 0 || c.MaxParked < 0 || c.MaxRemembered < 0 || c.MaxRecords < 0 || c.ApplyBacklog < 0 || c.Shards < 0 ||
-		c.MaxForwarded < 0 || c.MaxForwardedBytes < 0 || c.MaxLeaderless < 0 || c.MemoryLimit < 0:
-		return fmt.Errorf("%w: a bound is negative", ErrConfig)
+		return configError("--join-timeout %v and --bootstrap-wait %v: must not be negative",
+			c.JoinTimeout, c.BootstrapWait)
+	case min(c.MaxPending, c.MaxParked, c.MaxRemembered, c.MaxRecords, c.ApplyBacklog, c.Shards) < 0,
+		min(c.MaxForwarded, c.MaxLeaderless) < 0, c.MemoryLimit < 0, c.MaxClockSkew < 0, c.Retention < 0:
+		return configError("a bound is negative")
+	case c.MaxForwardedBytes < forward.MaxRequestBytes:
+		return configError("--max-forwarded-bytes %d: at least %d", c.MaxForwardedBytes, forward.MaxRequestBytes)
 	case c.Retention < minRetention || c.Retention.Milliseconds() > stock.MaxRetentionMS:
-		return fmt.Errorf("%w: --retention %v: must be %v to %d hours; a copy of a request may be under way for a minute, and a key that is forgotten "+
-			"before takes stock again", ErrConfig, c.Retention, minRetention, stock.MaxRetentionMS/3_600_000)
-	case c.Shards > placement.MaxShards:
-		return fmt.Errorf("%w: --shards %d: at most %d", ErrConfig, c.Shards, placement.MaxShards)
+		return configError("--retention %v: must be %v to %d hours; a retry may arrive a minute late, "+
+			"and a forgotten key takes stock again", c.Retention, minRetention, stock.MaxRetentionMS/3_600_000)
+	case c.Shards > meta.MaxShards:
+		return configError("--shards %d: at most %d", c.Shards, meta.MaxShards)
 	}
-	if err := cluster.CheckNodeID(c.NodeID); err != nil {
-		return fmt.Errorf("--node-id: %w", err)
-	}
-	if err := c.checkReached(); err != nil {
-		return err
-	}
-	if err := c.logConfig().Check(); err != nil {
-		return err
+	if err := peer.CheckNodeID(c.NodeID); err != nil {
+		return configError("--node-id: %w", err)
 	}
 	if c.Tracing {
 		if err := tracing.Check(os.Getenv); err != nil {
-			return fmt.Errorf("%w: %w", ErrConfig, err)
+			return configError("%w", err)
 		}
 	}
 	if err := storage.CheckSink(c.Sink); err != nil {
-		return fmt.Errorf("%w: %w", ErrConfig, err)
+		return configError("%w", err)
 	}
-	if err := c.Access.check(c); err != nil {
-		return err
+	return cmp.Or(c.checkJoin(), c.logConfig().Check(), c.Access.check(), c.checkListeners())
+}
+
+func (c *Config) checkJoin() error {
+	for _, address := range c.Join {
+		if err := checkDialable("--join", address); err != nil {
+			return err
+		}
 	}
-	return c.checkApart()
+	switch {
+	case len(c.Join) == 0:
+	case c.AdvertisePeer == "" && wildcard(c.Peer):
+		return configError("--peer %s listens on every address, but other nodes need one: give --advertise-peer", c.Peer)
+	case c.Access.rejectsPeers():
+		return configError("--join: %w", errPeerAuth)
+	}
+	return nil
+}
+
+// checkListeners rejects unprotected public listeners, port conflicts and bad advertised addresses.
+func (c *Config) checkListeners() error {
+	protected := c.Access.TLSCert != "" && c.Access.APIKeys != ""
+	listeners := []struct {
+		flag, addr, advertised string
+		protected              bool
+	}{
+		{"http", c.HTTP, c.AdvertiseHTTP, protected},
+		{"admin", c.Admin, c.AdvertiseAdmin, protected},
+		{"peer", c.Peer, c.AdvertisePeer, c.Access.authenticatesPeers()},
+	}
+	for i, l := range listeners {
+		if err := checkDialable("--advertise-"+l.flag, l.advertised); l.advertised != "" && err != nil {
+			return err
+		}
+		switch err := api.CheckListenAddr(l.addr, l.protected || c.Insecure); {
+		case l.flag == "peer" && errors.Is(err, api.ErrNotLoopback):
+			return configError("--peer %s is reachable from the network and needs either --peer-cert, --peer-key "+
+				"and --peer-ca, or --join-token-file: %w", l.addr, api.ErrNotLoopback)
+		case err != nil:
+			return configError("--%s: %w", l.flag, err)
+		}
+		for _, other := range listeners[:i] {
+			if conflict(other.addr, l.addr) {
+				return configError("--%s %s and --%s %s use the same port", other.flag, other.addr, l.flag, l.addr)
+			}
+		}
+	}
+	return nil
+}
+
+func conflict(a, b string) bool {
+	hostA, portA, _ := net.SplitHostPort(a)
+	hostB, portB, _ := net.SplitHostPort(b)
+	return portA == portB && !ephemeral(a) && (hostA == hostB || wildcard(a) || wildcard(b))
+}
+
+func ephemeral(address string) bool { return strings.HasSuffix(address, ":0") }
+
+func wildcard(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	return err == nil && (host == "" || net.ParseIP(host).IsUnspecified())
+}
+
+// checkDialable validates an address that other nodes store and connect to.
+func checkDialable(name, address string) error {
+	const maxAddressBytes = 255
+	host, port, err := net.SplitHostPort(address)
+	switch number, portErr := strconv.ParseUint(port, 10, 16); {
+	case err != nil || host == "" || len(address) > maxAddressBytes:
+		return configError("%s %q: must be host:port", name, address)
+	case portErr != nil || number == 0:
+		return configError("%s %q: must end in a port, 1 to 65535", name, address)
+	case strings.ContainsFunc(address, func(r rune) bool { return r <= ' ' || r > '~' }):
+		return configError("%s %q: must be printable ASCII", name, address)
+	case wildcard(address):
+		return configError("%s %q: must name one host, not every address", name, address)
+	}
+	return nil
+}
+
+var errPeerAuth = errors.New("with --api-keys, nodes must authenticate each other: start every node with --peer-cert, " +
+	"--peer-key and --peer-ca (from 'holdfast cluster certs'), or with --join-token-file (from 'holdfast keys token')")
+
+func (a *Access) authenticatesPeers() bool { return a.PeerCert != "" || a.JoinToken != "" }
+
+// rejectsPeers reports whether an unauthenticated peer could bypass the API keys.
+func (a *Access) rejectsPeers() bool { return a.APIKeys != "" && !a.authenticatesPeers() }
+
+func (a *Access) check() error {
+	switch peerCert := a.PeerCert != ""; {
+	case (a.TLSCert == "") != (a.TLSKey == ""):
+		return configError("--tls-cert and --tls-key must be set together")
+	case peerCert != (a.PeerKey != "") || peerCert != (a.PeerCA != ""):
+		return configError("--peer-cert, --peer-key and --peer-ca must be set together; " +
+			"'holdfast cluster certs' creates them")
+	case peerCert && a.JoinToken != "":
+		return configError("--join-token-file cannot be combined with --peer-cert, --peer-key and --peer-ca")
+	case a.AuditFileBytes < 0 || a.AuditFiles < 0 || a.AuditFiles == 1:
+		return configError("the audit log needs at least 2 files")
+	}
+	return nil
+}
+
+// Identity loads the peer certificate or derives it from the join token. It is nil without either.
+func (a *Access) Identity(node string) (*peer.Identity, error) {
+	switch {
+	case a.JoinToken != "":
+		return peer.IdentityFromToken(node, a.JoinToken)
+	case a.PeerCert != "":
+		return peer.LoadIdentity(node, a.PeerCert, a.PeerKey, a.PeerCA)
+	}
+	return nil, nil
+}
+
+func (n *Node) loadCredentials() (err error) {
+	a := &n.cfg.Access
+	if a.APIKeys != "" {
+		n.keys, err = access.LoadKeys(a.APIKeys)
+	}
+	if err == nil && a.TLSCert != "" {
+		n.certificate, err = access.LoadCertificate(a.TLSCert, a.TLSKey)
+	}
+	if err == nil {
+		n.peerCert, err = a.Identity(n.cfg.NodeID)
+	}
+	if err != nil {
+		return configError("%w", err)
+	}
+	return nil
 }

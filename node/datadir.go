@@ -1,114 +1,382 @@
 package node
 
 import (
+	"cmp"
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"holdfast/cluster/meta"
+	"holdfast/wal"
 )
 
-// claim opens the data directory: an empty one becomes this node's, and another node's or a newer one is refused before anything is written.
-func claim(cfg *Config) (identity, error) {
-	id, err := readIdentity(cfg.DataDir)
-	if errors.Is(err, fs.ErrNotExist) {
-		id, err = create(cfg)
-	} else if err == nil {
-		err = id.check(cfg)
+const (
+	// dirFormat is the version of the data directory. Format 1 supported a single node only.
+	dirFormat = 2
+
+	identityFile = "node.json"
+	manifestFile = "replicas.json"
+	// tableFile caches the cluster's table as a hint for the next start. The meta group's log is
+	// authoritative.
+	tableFile = "cluster.table"
+)
+
+func walDir(dataDir string) string      { return filepath.Join(dataDir, "wal") }
+func snapshotDir(dataDir string) string { return filepath.Join(dataDir, "snapshots") }
+
+// Identity is the content of node.json. It names the owner of a data directory.
+type Identity struct {
+	Format int    `json:"format"`
+	NodeID string `json:"node_id"`
+	// ClusterID is in hex. It is empty until the node has joined or created a cluster.
+	ClusterID string `json:"cluster_id"`
+	// KnownTo names a cluster member that connected while the directory was empty. That indicates a
+	// lost disk, so the node never creates a cluster from this directory.
+	KnownTo string `json:"known_to,omitempty"`
+	Shards  int    `json:"shards"`
+	// Incarnation is random, in hex. It distinguishes directories with the same node id.
+	Incarnation string `json:"incarnation,omitempty"`
+	// Founder is set on the node that created the cluster and bootstrapped its Raft groups.
+	Founder bool `json:"founder,omitempty"`
+	// Epoch increases with each restore. Origin is set on the founder of a restored cluster.
+	Epoch  uint16 `json:"epoch,omitempty"`
+	Origin origin `json:"restored,omitzero"`
+	// Seeds are peer addresses from the join or from SetAddresses.
+	Seeds []string `json:"seeds,omitempty"`
+}
+
+// origin describes the backup from which a cluster was restored.
+type origin struct {
+	Ancestors     []string          `json:"ancestors"` // cluster ids, newest first
+	Indexes       map[uint32]uint64 `json:"indexes"`   // last log index, by shard
+	RetentionMS   int64             `json:"retention_ms"`
+	MaxOpenOrders int64             `json:"max_open_orders_per_sku"`
+	MaxNodes      int64             `json:"max_nodes"`
+}
+
+func newIdentity(node string) Identity {
+	return Identity{Format: dirFormat, NodeID: node, Incarnation: randomHex(8)}
+}
+
+func randomHex(bytes int) string {
+	b := make([]byte, bytes)
+	_, _ = rand.Read(b) // never fails
+	return hex.EncodeToString(b)
+}
+
+// found makes the node the founder of a new cluster.
+func (id *Identity) found(shards int) {
+	id.ClusterID, id.Shards, id.Founder = randomHex(16), shards, true
+}
+
+func (id *Identity) joining() bool { return id.ClusterID == "" && id.Format > 1 }
+
+func (id *Identity) clusterID() (cluster [16]byte) {
+	raw, _ := hex.DecodeString(id.ClusterID) // checked by valid
+	copy(cluster[:], raw)
+	return cluster
+}
+
+// incarnation returns 0 for a malformed value.
+func (id *Identity) incarnation() uint64 {
+	if number, err := strconv.ParseUint(id.Incarnation, 16, 64); err == nil && len(id.Incarnation) == 16 {
+		return number
 	}
-	if err == nil {
-		err = probe(cfg.DataDir)
+	return 0
+}
+
+func (id *Identity) valid() bool {
+	if id.Format < 1 || id.Format > 1 && id.incarnation() == 0 {
+		return false
 	}
-	if err == nil && id.Format < dirFormat {
-		err = id.upgrade(cfg.DataDir)
+	if id.joining() {
+		return id.Shards == 0
 	}
-	if err == nil && !id.joining() && id.Shards != cfg.Shards {
-		cfg.Logger.Info("the number of shards was fixed when the cluster was created", "shards", id.Shards, "ignored", cfg.Shards)
+	raw, err := hex.DecodeString(id.ClusterID)
+	return err == nil && len(raw) == 16 && id.Shards >= 1
+}
+
+// check returns an error if the configured node must not start from this directory.
+func (id *Identity) check(cfg *Config) error {
+	switch dir := cfg.DataDir; {
+	case id.Format > dirFormat:
+		return id.newerFormat(dir)
+	case id.NodeID != cfg.NodeID && id.joining():
+		return dirError(dir, "node %q created it and never joined a cluster: delete the directory to start node %q",
+			id.NodeID, cfg.NodeID)
+	case id.NodeID != cfg.NodeID:
+		return dirError(dir, "it belongs to node %q: start with --node-id %[1]s, or choose an empty --data-dir", id.NodeID)
+	case !id.valid():
+		return dirError(dir, "node.json is damaged: restore it from a backup")
+	case id.joining() && len(cfg.Join) == 0 && id.KnownTo != "":
+		return id.lostDisk(dir)
+	case id.joining() && len(cfg.Join) == 0:
+		return dirError(dir, "its node has not finished joining a cluster: start it with --join, "+
+			"or empty the directory to create a new cluster")
 	}
+	return nil
+}
+
+func (id *Identity) newerFormat(dir string) error {
+	return dirError(dir, "it has format %d and this build supports up to %d: use a newer build", id.Format, dirFormat)
+}
+
+func (id *Identity) lostDisk(dir string) error {
+	return fmt.Errorf("%w %s was empty, and %s connected to this node: if the disk of node %s was lost, run "+
+		"'holdfast cluster remove %[4]s' on another node, then start this node with an empty directory, "+
+		"a new --node-id and --join; otherwise correct --data-dir", ErrDataDir, dir, id.KnownTo, id.NodeID)
+}
+
+func readIdentity(dir string) (id Identity, err error) {
+	err = readJSON(dir, identityFile, &id)
 	return id, err
 }
 
-// create prepares an empty directory. That of a node with --join gets its identity now, so that
-// requests to join after a crash are those of the same node. Any other stays empty until the
-// cluster is created.
-func create(cfg *Config) (id identity, err error) {
-	if err := os.MkdirAll(cfg.DataDir, 0o750); err != nil {
-		return id, fmt.Errorf("%w: %w", ErrDataDir, err)
-	}
-	if err := unclaimed(cfg.DataDir); err != nil {
+func (id *Identity) write(dir string) error { return writeJSON(dir, identityFile, id) }
+
+// CheckDataDir returns the owner of the data directory and the error with which Open would reject
+// it. It writes nothing. The Identity is zero for a missing or empty directory.
+func CheckDataDir(cfg Config) (Identity, error) {
+	cfg = cfg.withDefaults()
+	switch id, err := readIdentity(cfg.DataDir); {
+	case errors.Is(err, fs.ErrNotExist):
+		return id, checkUnclaimed(cfg.DataDir)
+	case err != nil:
 		return id, err
+	default:
+		return id, cmp.Or(id.check(&cfg), checkLogExists(cfg.DataDir))
 	}
-	if id, err = newIdentity(cfg.NodeID); err != nil || len(cfg.Join) == 0 {
-		return id, err
-	}
-	return id, id.write(cfg.DataDir)
 }
 
-// unclaimed refuses a directory without node.json that holds anything.
-func unclaimed(dir string) error {
+func (n *Node) openDataDir() (err error) {
+	dir := n.cfg.DataDir
+	if n.id, err = CheckDataDir(n.cfg); err != nil {
+		return err
+	}
+	if err := ensureWritable(dir); err != nil {
+		return err
+	}
+	if n.id.Shards != 0 && n.id.Shards != n.cfg.Shards {
+		n.cfg.Logger.Info("the number of shards was fixed when the cluster was created",
+			"shards", n.id.Shards, "ignored", n.cfg.Shards)
+	}
+	switch n.id.Format {
+	case 0:
+		// A joining node stores its incarnation first, so that it is the same node after a crash.
+		if n.id = newIdentity(n.cfg.NodeID); len(n.cfg.Join) > 0 {
+			return n.id.write(dir)
+		}
+	case 1:
+		n.id.Format, n.id.Founder, n.id.Incarnation = dirFormat, true, randomHex(8)
+		return n.id.write(dir)
+	}
+	return nil
+}
+
+// strayFile returns the name of a file in dir, or "" if dir is missing or empty. It ignores the
+// leftovers of an interrupted first start.
+func strayFile(dir string) (string, error) {
 	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrDataDir, err)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("%w: %w", ErrDataDir, err)
 	}
 	for _, e := range entries {
-		if e.Name() != "node.json.tmp" && e.Name() != "lost+found" {
-			return fmt.Errorf("%w %s: it has no node.json and is not empty (%s): choose an empty directory with --data-dir; if its node.json was "+
-				"lost, 'holdfast cluster backup FILE --from %s' makes a backup of it", ErrDataDir, dir, e.Name(), dir)
+		if !slices.Contains([]string{"lost+found", identityFile + ".tmp", ".probe", ".probe.tmp"}, e.Name()) {
+			return e.Name(), nil
+		}
+	}
+	return "", nil
+}
+
+func checkUnclaimed(dir string) error {
+	name, err := strayFile(dir)
+	if name != "" {
+		return dirError(dir, "it has no node.json and is not empty (%s): choose an empty directory with --data-dir; "+
+			"if its node.json was lost, 'holdfast cluster backup FILE --from %s' makes a backup of it", name, dir)
+	}
+	return err
+}
+
+// checkLogExists rejects a directory that has lost its log, because the node would sell every unit
+// again. The first segment is durable before snapshots and database exist, so an interrupted first
+// start passes.
+func checkLogExists(dir string) error {
+	entries, err := os.ReadDir(walDir(dir))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w: %w", ErrDataDir, err)
+	}
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") }) {
+		return nil
+	}
+	for _, name := range []string{"snapshots", "orders.db"} {
+		switch _, err := os.Stat(filepath.Join(dir, name)); {
+		case err == nil:
+			return fmt.Errorf("node: data directory %s has %s and no log: wal/ was deleted, or its disk is not mounted; "+
+				"nothing was changed: restore wal/, restore the directory from a copy, or back up its snapshots: "+
+				"'holdfast cluster backup FILE --from %s --partial': %w", dir, name, dir, wal.ErrCorrupt)
+		case !errors.Is(err, fs.ErrNotExist):
+			return fmt.Errorf("%w: %w", ErrDataDir, err)
 		}
 	}
 	return nil
 }
 
-// probe finds out, before anything serves, whether the directory can be written.
-func probe(dir string) error {
-	path := filepath.Join(dir, ".probe")
-	err := writeDurably(path, make([]byte, 4096))
-	if err == nil {
-		err = os.Remove(path)
+// ensureWritable creates dir if necessary and writes a test file.
+func ensureWritable(dir string) error {
+	if err := os.MkdirAll(dir, 0o750); err != nil {
+		return fmt.Errorf("%w: %w", ErrDataDir, err)
 	}
-	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("%w %s cannot be written: give it to the user that runs the node, or choose another with --data-dir: %w", ErrDataDir, dir, err)
+	path := filepath.Join(dir, ".probe")
+	err := cmp.Or(writeDurably(path, make([]byte, 4096)), os.Remove(path))
+	advice := "free some space, mount it writable"
+	if err == nil {
+		return nil
+	} else if errors.Is(err, fs.ErrPermission) {
+		advice = "make the node's user its owner"
+	}
+	return fmt.Errorf("%w %s cannot be written: %s or choose another with --data-dir: %w", ErrDataDir, dir, advice, err)
+}
+
+// SetAddresses stores the current peer addresses of a cluster in a stopped node's data directory.
+func SetAddresses(dir string, addresses []string) error {
+	for _, address := range addresses {
+		if err := checkDialable("address", address); err != nil {
+			return err
+		}
+	}
+	id, err := readIdentity(dir)
+	if err != nil {
+		return err
+	}
+	if !id.valid() || id.Format != dirFormat || id.joining() {
+		return dirError(dir, "it does not belong to a cluster member")
+	}
+	lock, err := wal.OS{}.Lock(filepath.Join(walDir(dir), "LOCK"))
+	if errors.Is(err, wal.ErrLocked) {
+		return dirError(dir, "its node is running: stop it first: %w", err)
+	} else if err == nil {
+		defer func() { _ = lock.Close() }()
+	}
+	id.Seeds = addresses
+	return id.write(dir)
+}
+
+// replicaManifest lists the replica number of each local group. It is written before a replica is
+// created and after a replica is removed, so it always covers the data on disk.
+type replicaManifest struct {
+	Format   int               `json:"format"`
+	Replicas map[uint32]uint64 `json:"replicas"` // replaced under mu, never modified
+
+	dir string
+	mu  sync.Mutex
+}
+
+// readManifest reads the manifest. Without the file, a founder has replica 1 of every group.
+func readManifest(dir string, id *Identity) (*replicaManifest, error) {
+	m := &replicaManifest{dir: dir, Replicas: make(map[uint32]uint64)}
+	switch err := readJSON(dir, manifestFile, m); {
+	case errors.Is(err, fs.ErrNotExist):
+		for shard := 0; id.Founder && shard <= id.Shards; shard++ {
+			m.Replicas[uint32(shard)] = 1
+		}
+	case err != nil:
+		return nil, err
+	case m.Format > 1:
+		return nil, dirError(dir, "%s has format %d: use a newer build", manifestFile, m.Format)
+	}
+	for shard, number := range m.Replicas {
+		if uint64(shard) > uint64(id.Shards) || number == 0 {
+			return nil, dirError(dir, "%s is damaged at shard %d: restore it from a backup", manifestFile, shard)
+		}
+	}
+	return m, nil
+}
+
+func (m *replicaManifest) all() map[uint32]uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return maps.Clone(m.Replicas)
+}
+
+// set durably records the replica number of a shard. Number 0 removes the entry.
+func (m *replicaManifest) set(shard uint32, number uint64) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.Replicas[shard] == number {
+		return nil
+	}
+	next := maps.Collect(maps.All(m.Replicas))
+	if next[shard] = number; number == 0 {
+		delete(next, shard)
+	}
+	if err := writeJSON(m.dir, manifestFile, &replicaManifest{Format: 1, Replicas: next}); err != nil {
+		return err
+	}
+	m.Replicas = next
+	return nil
+}
+
+// readTable returns the cached table, or nil if it is missing or unusable.
+func (n *Node) readTable() *meta.Table {
+	path, table := filepath.Join(n.cfg.DataDir, tableFile), new(meta.Table)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err = cmp.Or(err, meta.DecodeMessage(b, table)); err == nil && table.ID != n.id.clusterID() {
+		err = errors.New("it belongs to another cluster")
 	}
 	if err != nil {
-		return fmt.Errorf("%w %s cannot be written: free some space, mount it writable or choose another with --data-dir: %w", ErrDataDir, dir, err)
+		n.cfg.Logger.Warn("ignoring the cached cluster table", "file", path, "error", err)
+		return nil
+	}
+	return table
+}
+
+func readJSON(dir, name string, v any) error {
+	b, err := os.ReadFile(filepath.Join(dir, name))
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrDataDir, err)
+	}
+	if err := json.Unmarshal(b, v); err != nil {
+		return dirError(dir, "%s is damaged: restore it from a backup: %w", name, err)
 	}
 	return nil
 }
 
-// writeDurably replaces a file by way of another one, synced with its directory.
+func writeJSON(dir, name string, v any) error {
+	b, err := json.MarshalIndent(v, "", "  ")
+	if err == nil {
+		err = writeDurably(filepath.Join(dir, name), append(b, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrDataDir, err)
+	}
+	return nil
+}
+
+// writeDurably replaces a file atomically and syncs the file and its directory.
 func writeDurably(path string, content []byte) error {
-	tmp := path + ".tmp"
-	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := os.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(content)
-	if err == nil {
-		err = f.Sync()
-	}
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	if err == nil {
-		err = os.Rename(tmp, path)
+	if err = cmp.Or(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
-		return errors.Join(err, removeIfThere(tmp))
+		return errors.Join(err, os.Remove(f.Name()))
 	}
-	return syncDir(filepath.Dir(path))
-}
-
-func removeIfThere(path string) error {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return wal.OS{}.SyncDir(filepath.Dir(path))
 }

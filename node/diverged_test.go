@@ -9,23 +9,23 @@ import (
 	"time"
 
 	"holdfast/api/client"
-	"holdfast/api/topology"
-	"holdfast/cluster"
+	"holdfast/cluster/meta"
+	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
 )
 
-// oddOne is the replica that applies something else than the others.
-type oddOne struct {
-	mu     sync.Mutex // guards what follows
+// corrupter selects the replica whose entries are corrupted.
+type corrupter struct {
+	mu     sync.Mutex // guards the fields below
 	node   string
 	shard  uint32
-	number uint64 // its raft id's: the replica that takes its place is sound
+	number uint64 // its replica number; the replacement is not corrupted
 }
 
 // flip changes the client's reference in orders of the user "odd".
-func (o *oddOne) flip(node string) func(uint32, uint64) func(cluster.Entry) cluster.Entry {
-	return func(shard uint32, number uint64) func(cluster.Entry) cluster.Entry {
-		return func(entry cluster.Entry) cluster.Entry {
+func (o *corrupter) flip(node string) func(uint32, uint64) func(raftgroup.Entry) raftgroup.Entry {
+	return func(shard uint32, number uint64) func(raftgroup.Entry) raftgroup.Entry {
+		return func(entry raftgroup.Entry) raftgroup.Entry {
 			o.mu.Lock()
 			hit := o.node == node && o.shard == shard && (o.number == 0 || o.number == number)
 			o.mu.Unlock()
@@ -37,7 +37,7 @@ func (o *oddOne) flip(node string) func(uint32, uint64) func(cluster.Entry) clus
 	}
 }
 
-func (o *oddOne) changed(p stock.Proposal, number uint64, entry []byte) []byte {
+func (o *corrupter) changed(p stock.Proposal, number uint64, entry []byte) []byte {
 	w, odd := stock.NewProposalWriter(stock.MaxProposalBytes), false
 	w.Reset(p.Header)
 	for _, c := range p.Commands {
@@ -57,8 +57,7 @@ func (o *oddOne) changed(p stock.Proposal, number uint64, entry []byte) []byte {
 	return w.Seal(p.Clock)
 }
 
-// A replica whose state is not that of the others stops, be it the leader or a follower; its node says so while it stays ready and others serve, and
-// rebuilding the replica from its peers makes all well.
+// A diverged leader or follower stops. Its node reports that and stays ready. A rebuild repairs it.
 func TestADivergedReplicaIsRebuilt(t *testing.T) {
 	t.Parallel()
 	for _, leader := range []bool{false, true} {
@@ -70,15 +69,15 @@ func TestADivergedReplicaIsRebuilt(t *testing.T) {
 }
 
 func diverge(t *testing.T, leader bool) {
-	odd := &oddOne{}
+	odd := &corrupter{}
 	f := fleetOf(t, 3, func(c *Config) { c.HashEvery, c.World.Entries = 200*time.Millisecond, odd.flip(c.NodeID) })
 	c := f.buyers(2, 4, true, "n1", "n2", "n3")
-	c.more(20)
+	c.awaitOrders(20)
 	victim, shard := f.pick(t, leader)
 	odd.mu.Lock()
 	odd.node, odd.shard = victim, shard
 	odd.mu.Unlock()
-	// Whoever asks a leader that is wrong may be told that nobody knows: what it proposed is not what it was given.
+	// A corrupted leader does not recognize its own proposal, so the outcome may be unknown.
 	_, _ = f.client("n1").PlaceOrder(t.Context(), "odd", client.NewOrder{SKU: "sku-0", User: "odd"})
 	awaitFor(t, func() string { return victim + " is found out" }, func() bool {
 		r := f.replica(victim, shard)
@@ -90,8 +89,8 @@ func diverge(t *testing.T, leader bool) {
 			said = check.Detail
 		}
 	}
-	if !strings.Contains(said, "not that of the other replicas") {
-		t.Errorf("readyz says of the replica: %q", said)
+	if !strings.Contains(said, "differs from the other replicas") {
+		t.Errorf("readyz reports of the replica: %q", said)
 	}
 	for _, n := range f.running() {
 		awaitFor(t, func() string { return n.cfg.NodeID + " is ready" }, func() bool {
@@ -103,26 +102,26 @@ func diverge(t *testing.T, leader bool) {
 			return true
 		})
 	}
-	c.more(50)
-	plan, err := f.client("n1").Rebuild(t.Context(), shard, victim, false)
+	c.awaitOrders(50)
+	plan, err := f.begin("n1", meta.Goal{Kind: meta.Rebuilding, Node: victim, Shard: shard})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if done := f.changed("n1", plan.Change); done.State != topology.Completed {
+	if done := f.changed("n1", plan.Change); done.State != meta.Completed {
 		t.Fatalf("%+v", done)
 	}
 	f.settle()
-	c.more(50)
+	c.awaitOrders(50)
 	awaitFor(t, func() string { return "the replicas are alike" }, func() bool { return f.alike(shard) })
 	for _, check := range f.node(victim).Ready() {
 		if strings.HasPrefix(check.Name, "replica of shard") {
 			t.Errorf("after the rebuild: %+v", check)
 		}
 	}
-	c.stay(1) // the odd order
+	c.stopAndCheckWith(1) // the corrupted order
 }
 
-// pick returns the shard of sku-0 and a node that leads it, or one that follows.
+// pick returns the shard of sku-0 and its leader or one of its followers.
 func (f *fleet) pick(t *testing.T, leader bool) (node string, shard uint32) {
 	sku, err := f.client("n1").SKU(t.Context(), "sku-0")
 	if err != nil {
@@ -137,7 +136,7 @@ func (f *fleet) pick(t *testing.T, leader bool) (node string, shard uint32) {
 }
 
 // replica returns a replica as the first node shows it, nil for none.
-func (f *fleet) replica(node string, shard uint32) *topology.Replica {
+func (f *fleet) replica(node string, shard uint32) *meta.ReplicaStatus {
 	all, err := f.client("n1").Shards(context.Background())
 	if err != nil {
 		return nil

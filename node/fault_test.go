@@ -11,12 +11,11 @@ import (
 
 	"holdfast/api/client"
 	"holdfast/internal/waittest"
-	"holdfast/stock"
 	"holdfast/storage"
 	"holdfast/wal"
 )
 
-// An entry that this build does not know stops its shard, which names it and never skips it; the other shards go on (rules R1, R17).
+// An unknown entry stops its shard and is never skipped. Other shards continue (rules R1, R17).
 func TestUnknownEntryKeepsTheShardDown(t *testing.T) {
 	t.Parallel()
 	n := open(t, config(t.TempDir()))
@@ -29,13 +28,15 @@ func TestUnknownEntryKeepsTheShardDown(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	n.cluster.Shard(1).Propose([]byte("not a proposal of this format, nor of any other"), func(error) {})
-	waittest.Until(t, "shard 1 stays down and says why", func() bool {
-		check := n.shardCheck(n.shards[0])
+	n.groups.Group(1).Propose([]byte("not a proposal of this format, nor of any other"), func(error) {})
+	waittest.Until(t, "shard 1 stays down and reports why", func() bool {
+		check := n.shardCheck(1)
 		return !check.OK && strings.Contains(check.Detail, "the same entry failed twice")
 	})
 	// On a slow machine the client may give up before the answer arrives.
 	waittest.Until(t, "an order of the shard that is down is refused", func() bool {
+		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
 		_, err := c.PlaceOrder(ctx, "k1", client.NewOrder{SKU: bad, User: "u"})
 		if err == nil {
 			t.Fatal("an order of the shard that is down was accepted")
@@ -50,7 +51,7 @@ func TestUnknownEntryKeepsTheShardDown(t *testing.T) {
 func skuOfShard(t testing.TB, n *Node, shard uint32) string {
 	t.Helper()
 	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "o", "p", "q", "r", "s", "u", "v"} {
-		if n.cluster.ShardOf(stock.PartitionOf(name)).ID() == shard {
+		if n.ShardOf(name) == shard {
 			return name
 		}
 	}
@@ -58,7 +59,7 @@ func skuOfShard(t testing.TB, n *Node, shard uint32) string {
 	return ""
 }
 
-// A replica that leaves its group comes back from snapshot and log with the same state, and nobody hangs meanwhile.
+// A failed replica is rebuilt from snapshot and log with the same state.
 func TestReplicaIsRebuilt(t *testing.T) {
 	n := open(t, config(t.TempDir()))
 	defer drain(t, n)
@@ -68,31 +69,31 @@ func TestReplicaIsRebuilt(t *testing.T) {
 	if _, err := c.CreateSKU(ctx, client.SKUSpec{SKU: sku, Stock: 1000, Hot: true}); err != nil {
 		t.Fatal(err)
 	}
-	if len(crowd(t, c, sku, "a", 100)) != 100 {
+	if len(placeConcurrently(t, c, sku, "a", 100)) != 100 {
 		t.Fatal("not all were accepted")
 	}
-	if _, _, err := n.cluster.Shard(3).Snapshot(ctx); err != nil {
+	if _, _, err := n.groups.Group(3).Snapshot(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if len(crowd(t, c, sku, "b", 100)) != 100 {
+	if len(placeConcurrently(t, c, sku, "b", 100)) != 100 {
 		t.Fatal("not all were accepted")
 	}
-	old := n.shards[2].replica.Load()
-	n.cluster.Shard(3).Fail(0, errors.New("for the test"))
+	old := n.Replica(3)
+	n.groups.Group(3).Fail(0, errors.New("for the test"))
 	waittest.Until(t, "another replica opens", func() bool {
-		r := n.shards[2].replica.Load()
+		r := n.Replica(3)
 		return r != old && r.Term() != 0
 	})
 	sum, err := c.SKU(ctx, sku)
 	if err != nil || sum.Held != 200 {
 		t.Errorf("%+v %v", sum, err)
 	}
-	if len(crowd(t, c, sku, "c", 100)) != 100 {
+	if len(placeConcurrently(t, c, sku, "c", 100)) != 100 {
 		t.Error("not all were accepted after the rebuild")
 	}
 }
 
-// A clock that is behind the log's time is refused before anything is sold, unless it is accepted.
+// A clock too far from log time fails the start unless AcceptClock is set.
 func TestRefusesAWrongClock(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -121,7 +122,7 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// A database that does not answer does not hold a node that drains; what is left is flushed after the next start.
+// An unreachable database does not block the drain. The next start flushes the remaining rows.
 func TestDeadSinkDoesNotHoldTheDrain(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -132,13 +133,13 @@ func TestDeadSinkDoesNotHoldTheDrain(t *testing.T) {
 	if _, err := c.CreateSKU(context.Background(), client.SKUSpec{SKU: "shoe", Stock: 100}); err != nil {
 		t.Fatal(err)
 	}
-	if len(crowd(t, c, "shoe", "a", 50)) != 50 {
+	if len(placeConcurrently(t, c, "shoe", "a", 50)) != 50 {
 		t.Fatal("not all were accepted")
 	}
-	waittest.Until(t, "storage says that it fails", func() bool { return n.flusher.Status()[0].Failing })
+	waittest.Until(t, "storage reports that it fails", func() bool { return n.flusher.Status()[0].Failing })
 	ctx := waittest.Context(t)
 	if err := n.Drain(ctx); !errors.Is(err, storage.ErrNotFlushed) {
-		t.Errorf("the drain says %v", err)
+		t.Errorf("the drain returned %v", err)
 	}
 	if ctx.Err() != nil {
 		t.Error("the drain took the whole of its time")
@@ -172,7 +173,7 @@ type deadlineOnly struct {
 func (d deadlineOnly) Deadline() (time.Time, bool) { return d.at, true }
 
 // Silent connections use up half of the drain's time. The rest remains for storage.
-func TestSilentCallersLeaveStorageItsTime(t *testing.T) {
+func TestIdleConnectionsLeaveTimeForFlush(t *testing.T) {
 	t.Parallel()
 	n := open(t, config(t.TempDir()))
 	if _, err := n.client(t).CreateSKU(context.Background(), client.SKUSpec{SKU: "shoe", Stock: 1}); err != nil {
@@ -186,6 +187,6 @@ func TestSilentCallersLeaveStorageItsTime(t *testing.T) {
 	waittest.Until(t, "the connection is there", func() bool { return publicConnections(t, n) > 0 })
 	ctx := deadlineOnly{waittest.Context(t), time.Now().Add(time.Second)}
 	if err := n.Drain(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, storage.ErrNotFlushed) {
-		t.Errorf("the drain says %v", err)
+		t.Errorf("the drain returned %v", err)
 	}
 }

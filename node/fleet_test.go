@@ -13,7 +13,8 @@ import (
 	"time"
 
 	"holdfast/api/client"
-	"holdfast/api/topology"
+	"holdfast/cluster/membership"
+	"holdfast/cluster/meta"
 	"holdfast/internal/logtest"
 	"holdfast/internal/waittest"
 )
@@ -25,12 +26,12 @@ type fleet struct {
 	change func(*Config) // of each node's configuration; may be nil
 	logger *slog.Logger
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	configs map[string]Config
-	nodes   map[string]*Node // those that run
+	nodes   map[string]*Node // running nodes
 }
 
-// fleetOf opens that many nodes, n1 and so on, and waits until nothing of the cluster moves.
+// fleetOf opens nodes n1, n2 and so on, and waits until the cluster is stable.
 func fleetOf(t testing.TB, nodes int, change func(*Config)) *fleet {
 	t.Helper()
 	f := &fleet{t: t, dir: t.TempDir(), change: change, logger: logtest.Shown(t), configs: make(map[string]Config), nodes: make(map[string]*Node)}
@@ -47,7 +48,7 @@ func (f *fleet) close() {
 	var wg sync.WaitGroup
 	for _, n := range f.running() {
 		wg.Go(func() {
-			if err := n.Close(); err != nil {
+			if err := n.closePatiently(); err != nil {
 				f.t.Error(err)
 			}
 		})
@@ -65,7 +66,6 @@ func (f *fleet) running() (nodes []*Node) {
 	return nodes
 }
 
-// node returns one that runs.
 func (f *fleet) node(id string) *Node {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -84,6 +84,8 @@ func (f *fleet) config(id string) Config {
 	if !known {
 		c = config(f.dir + "/" + id)
 		c.NodeID, c.Join, c.Logger = id, join, f.logger.With("node", id)
+		addrs := freeAddrs(f.t, 3)
+		c.HTTP, c.Admin, c.Peer, c.BootstrapWait = addrs[0], addrs[1], addrs[2], 0
 		if f.change != nil {
 			f.change(&c)
 		}
@@ -91,12 +93,11 @@ func (f *fleet) config(id string) Config {
 	return c
 }
 
-// start opens a node: a new one joins, one that ran goes on with its directory and addresses.
+// start opens a new node, or restarts a node with its old directory and addresses.
 func (f *fleet) start(id string) *Node {
 	f.t.Helper()
 	c := f.config(id)
 	n := open(f.t, c)
-	c.HTTP, c.Admin, c.Peer = n.Addrs().HTTP, n.Addrs().Admin, n.Addrs().Peer
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.configs[id], f.nodes[id] = c, n
@@ -107,7 +108,7 @@ func (f *fleet) start(id string) *Node {
 func (f *fleet) stop(id string) { f.end(id, func(n *Node) { drain(f.t, n) }) }
 func (f *fleet) kill(id string) {
 	f.end(id, func(n *Node) {
-		if err := n.Close(); err != nil {
+		if err := n.closePatiently(); err != nil {
 			f.t.Error(err)
 		}
 	})
@@ -122,11 +123,10 @@ func (f *fleet) end(id string, how func(*Node)) {
 	delete(f.nodes, id)
 }
 
-// client talks to a node.
 func (f *fleet) client(id string) *client.Client { return f.node(id).client(f.t) }
 
-// settle waits until no change is under way, every node that runs knows the newest table, and every shard's group is as that table says, with a leader
-// that all know.
+// settle waits until no change is running and all running nodes have the newest table, groups that
+// match it, and a leader for each shard.
 func (f *fleet) settle() {
 	f.t.Helper()
 	why := ""
@@ -136,31 +136,43 @@ func (f *fleet) settle() {
 	})
 }
 
-// unsettled says what still moves, "" for nothing.
+// unsettled returns why the cluster is not stable yet, or "".
 func (f *fleet) unsettled() string {
 	running := f.running()
 	var version uint64
 	for _, n := range running {
-		version = max(version, n.control.Cluster().Version)
+		version = max(version, n.members.Table().Version)
 	}
 	for _, n := range running {
-		table := n.control.Cluster()
+		table := n.members.Table()
 		switch {
 		case table.Version != version:
-			return fmt.Sprintf("%s knows table %d of %d", n.cfg.NodeID, table.Version, version)
-		case table.UnderWay() != nil:
-			return fmt.Sprintf("change %v", table.UnderWay().ID)
+			return fmt.Sprintf("%s has table %d of %d", n.cfg.NodeID, table.Version, version)
+		case table.ActiveChange() != nil:
+			return fmt.Sprintf("change %v", table.ActiveChange().ID)
 		case len(table.Joining()) > 0:
 			return fmt.Sprintf("%v is joining", table.Joining())
 		case len(table.Nodes) < len(running):
 			return "nodes are missing"
 		}
-		for _, s := range n.control.Shards() {
-			if s.Leader == "" {
-				return fmt.Sprintf("%s knows no leader of shard %d", n.cfg.NodeID, s.ID)
+		reports := make(map[string]*membership.ReplicaReport)
+		for _, s := range table.Shards {
+			if s.On(n.cfg.NodeID) == nil && n.groups.Group(s.ID) != nil {
+				return fmt.Sprintf("%s has not deleted its replica of shard %d", n.cfg.NodeID, s.ID)
 			}
-			for _, m := range s.Members {
-				if r := table.Shard(s.ID).On(m.Node); r == nil || r.Number != m.Number || r.Role != m.Role || f.node(m.Node) != nil && !m.Seen {
+			clear(reports)
+			for _, node := range n.members.Nodes() {
+				if node.Reachable {
+					reports[node.Node] = node.Replica(s.ID)
+				}
+			}
+			leader, _, _ := n.members.Leader(s.ID)
+			if reports[leader] == nil || reports[leader].Leader != leader {
+				return fmt.Sprintf("%s has no leader for shard %d", n.cfg.NodeID, s.ID)
+			}
+			for _, m := range reports[leader].Members {
+				seen := reports[m.Node] != nil && reports[m.Node].Number == m.Number
+				if s.RoleOf(m.Node, m.Number) != m.Role || f.node(m.Node) != nil && !seen {
 					return fmt.Sprintf("shard %d: %+v", s.ID, m)
 				}
 			}
@@ -180,10 +192,10 @@ func awaitFor(t testing.TB, what func() string, ok func() bool) {
 	})
 }
 
-// changed waits until a change has ended, and wants it completed.
-func (f *fleet) changed(via, change string) topology.Change {
+// changed waits until a change has ended and returns it.
+func (f *fleet) changed(via, change string) meta.ChangeStatus {
 	f.t.Helper()
-	var last topology.Change
+	var last meta.ChangeStatus
 	awaitFor(f.t, func() string { return fmt.Sprintf("change %s ends: %+v", change, last) }, func() bool {
 		o, err := f.client(via).Cluster(context.Background())
 		if err != nil {
@@ -194,32 +206,88 @@ func (f *fleet) changed(via, change string) topology.Change {
 				last = c
 			}
 		}
-		return last.State != topology.Running && last.State != ""
+		return last.State != meta.Running && last.State != 0
 	})
 	return last
+}
+
+// transfer moves the leadership of a shard. On a busy machine an attempt can time out or lose the
+// election, so it retries.
+func (f *fleet) transfer(via string, shard uint32, to string) {
+	f.t.Helper()
+	c := f.client(via)
+	waittest.UntilNil(f.t, "leadership moves to "+to, func() error {
+		led, err := c.Transfer(f.t.Context(), shard, to)
+		if err == nil && led.Leader != to {
+			return fmt.Errorf("%s leads shard %d", led.Leader, shard)
+		}
+		return err
+	})
+}
+
+// acrossElections repeats an admin call while it fails in a way that an election can cause.
+func acrossElections[T any](t testing.TB, call func() (T, error)) (result T, err error) {
+	t.Helper()
+	waittest.UntilNil(t, "an admin call has a definite outcome", func() error {
+		result, err = call()
+		if p, ok := errors.AsType[*client.Problem](err); ok &&
+			(p.Code == "no_leader" || p.Code == "outcome_unknown" || p.State == "shard_unseen") {
+			return err
+		}
+		return nil
+	})
+	return result, err
+}
+
+// begin requests a change across elections. If an attempt with an unknown outcome took effect,
+// begin returns the change of that attempt.
+func (f *fleet) begin(via string, goal meta.Goal) (meta.PlanResult, error) {
+	f.t.Helper()
+	c, ctx, members := f.client(via), f.t.Context(), f.node(via).members
+	first, inDoubt := members.Table().NextChange, false
+	return acrossElections(f.t, func() (plan meta.PlanResult, err error) {
+		switch goal.Kind {
+		case meta.RemovingNode:
+			plan, err = c.RemoveNode(ctx, goal.Node, false)
+		case meta.Rebuilding:
+			plan, err = c.Rebuild(ctx, goal.Shard, goal.Node, false)
+		default:
+			f.t.Fatalf("unsupported goal %+v", goal)
+		}
+		if err == nil {
+			return plan, nil
+		}
+		inDoubt = inDoubt || client.IsUnknown(err)
+		for _, change := range members.Table().Changes {
+			if inDoubt && change.ID >= first && change.Goal == goal {
+				return meta.PlanResult{Change: change.ID.String()}, nil
+			}
+		}
+		return plan, err
+	})
 }
 
 // remove takes a node out of the cluster through another, and waits for it.
 func (f *fleet) remove(via, id string) {
 	f.t.Helper()
-	plan, err := f.client(via).RemoveNode(context.Background(), id, false)
+	plan, err := f.begin(via, meta.Goal{Kind: meta.RemovingNode, Node: id})
 	if err != nil {
 		f.t.Fatalf("remove %s: %v", id, err)
 	}
-	if c := f.changed(via, plan.Change); c.State != topology.Completed {
+	if c := f.changed(via, plan.Change); c.State != meta.Completed {
 		f.t.Fatalf("remove %s: %+v", id, c)
 	}
 }
 
-// patrons place orders of one unit through nodes until it is stopped, and keeps a ledger.
-type patrons struct {
+// buyers place orders in the background and record the outcomes.
+type buyers struct {
 	f        *fleet
 	skus     []string
-	doors    []string // nodes, running or not
-	resends  bool     // what was not executed is sent again with its key, through any node
+	nodes    []string // nodes, running or not
+	resends  bool     // retry failed orders with the same key, through any node
 	stopped  chan struct{}
 	wg       sync.WaitGroup
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	accepted map[string]string
 	failed   []error
 	again    map[string]int // why orders were sent again
@@ -227,14 +295,14 @@ type patrons struct {
 	clients  map[string]*client.Client // by address
 }
 
-// buyers starts a crowd of that many that place through these nodes. SKUs are made first, a few for each shard.
-func (f *fleet) buyers(n, skus int, resends bool, doors ...string) *patrons {
+// buyers creates SKUs and starts n buyers that order through the given nodes.
+func (f *fleet) buyers(n, skus int, resends bool, nodes ...string) *buyers {
 	f.t.Helper()
-	c := &patrons{f: f, doors: doors, resends: resends, stopped: make(chan struct{}), accepted: make(map[string]string), again: make(map[string]int),
+	c := &buyers{f: f, nodes: nodes, resends: resends, stopped: make(chan struct{}), accepted: make(map[string]string), again: make(map[string]int),
 		clients: make(map[string]*client.Client)}
 	for i := range skus {
 		sku := fmt.Sprintf("sku-%d", i)
-		if _, err := f.client(doors[0]).CreateSKU(context.Background(), client.SKUSpec{SKU: sku, Stock: 1_000_000}); err != nil {
+		if _, err := f.client(nodes[0]).CreateSKU(context.Background(), client.SKUSpec{SKU: sku, Stock: 1_000_000}); err != nil {
 			f.t.Fatal(err)
 		}
 		c.skus = append(c.skus, sku)
@@ -245,7 +313,7 @@ func (f *fleet) buyers(n, skus int, resends bool, doors ...string) *patrons {
 	return c
 }
 
-func (c *patrons) buy(me int) {
+func (c *buyers) buy(me int) {
 	random := rand.New(rand.NewPCG(1, uint64(me)))
 	pace := time.NewTicker(2 * time.Millisecond)
 	defer pace.Stop()
@@ -259,18 +327,18 @@ func (c *patrons) buy(me int) {
 	}
 }
 
-// order places one, until its outcome is known if the crowd resends.
-func (c *patrons) order(random *rand.Rand, key, sku string) {
+// order places one order and retries it if resends is set.
+func (c *buyers) order(random *rand.Rand, key, sku string) {
 	began := time.Now()
 	for {
-		o, err := c.door(random).PlaceOrder(context.Background(), key, client.NewOrder{SKU: sku, User: key})
+		o, err := c.randomClient(random).PlaceOrder(context.Background(), key, client.NewOrder{SKU: sku, User: key})
 		c.mu.Lock()
 		switch {
 		case err == nil:
 			c.accepted[o.ID] = sku
 			c.slowest = max(c.slowest, time.Since(began))
 		case c.resends && !client.IsRefused(err) && time.Since(began) < waittest.Patience:
-			c.again[why(err)]++
+			c.again[retryReason(err)]++
 			c.mu.Unlock()
 			<-time.After(5 * time.Millisecond)
 			continue
@@ -282,8 +350,8 @@ func (c *patrons) order(random *rand.Rand, key, sku string) {
 	}
 }
 
-// why says in a word why an order is sent again. A connection that was idle may close in the moment that an order is written to it.
-func why(err error) string {
+// retryReason classifies the reason for a retry.
+func retryReason(err error) string {
 	switch {
 	case client.CodeOf(err) != "":
 		return client.CodeOf(err)
@@ -293,16 +361,16 @@ func why(err error) string {
 	return "unreachable"
 }
 
-// door returns a client of any of the nodes.
-func (c *patrons) door(random *rand.Rand) *client.Client {
-	id := c.doors[random.IntN(len(c.doors))]
+// randomClient returns a client of any of the nodes.
+func (c *buyers) randomClient(random *rand.Rand) *client.Client {
+	id := c.nodes[random.IntN(len(c.nodes))]
 	c.f.mu.Lock()
 	cfg := c.f.configs[id]
 	c.f.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.clients[cfg.HTTP] == nil {
-		one, err := client.New(client.Config{Addr: cfg.HTTP, AdminAddr: cfg.Admin})
+		one, err := client.New(client.Config{Addr: cfg.HTTP, AdminAddr: cfg.Admin, Timeout: requestTimeout})
 		if err != nil {
 			panic(err)
 		}
@@ -312,14 +380,14 @@ func (c *patrons) door(random *rand.Rand) *client.Client {
 }
 
 // count returns how many orders were accepted so far.
-func (c *patrons) count() int {
+func (c *buyers) count() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.accepted)
 }
 
-// more waits until that many more orders were accepted.
-func (c *patrons) more(orders int) {
+// awaitOrders waits until that many more orders were accepted.
+func (c *buyers) awaitOrders(orders int) {
 	c.f.t.Helper()
 	from := c.count()
 	awaitFor(c.f.t, func() string { return fmt.Sprintf("%d orders more than %d", orders, from) }, func() bool {
@@ -327,17 +395,18 @@ func (c *patrons) more(orders int) {
 	})
 }
 
-func (c *patrons) errors() []error {
+func (c *buyers) errors() []error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.failed
 }
 
-// leave stops the crowd and wants every order accepted, exactly those held, and each readable through any of the doors.
-func (c *patrons) leave() { c.f.t.Helper(); c.stay(0) }
+// stopAndCheck stops the buyers. It requires that all orders succeeded and that the counters match
+// them.
+func (c *buyers) stopAndCheck() { c.f.t.Helper(); c.stopAndCheckWith(0) }
 
-// stay is leave where others have ordered, too: of the first SKU, and no more than that.
-func (c *patrons) stay(others int64) {
+// stopAndCheckWith is like stopAndCheck, but allows for a number of orders from other clients.
+func (c *buyers) stopAndCheckWith(others int64) {
 	t := c.f.t
 	t.Helper()
 	close(c.stopped)
@@ -350,9 +419,9 @@ func (c *patrons) stay(others int64) {
 		held[sku]++
 	}
 	for i, sku := range c.skus {
-		a, err := c.f.client(c.doors[i%len(c.doors)]).SKU(context.Background(), sku)
+		a, err := c.f.client(c.nodes[i%len(c.nodes)]).SKU(context.Background(), sku)
 		if err != nil || a.Held < held[sku] || a.Held > held[sku]+others || a.Available+a.Held != 1_000_000 {
-			t.Errorf("%s: %d orders were accepted, and the cluster says %+v %v", sku, held[sku], a, err)
+			t.Errorf("%s: %d orders were accepted, and the cluster has %+v %v", sku, held[sku], a, err)
 		}
 	}
 	for _, one := range c.clients {

@@ -1,119 +1,121 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"math"
+	"os"
+	"runtime/debug"
+	"runtime/metrics"
 	"strings"
+	"time"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/actors"
 	"holdfast/api"
+	"holdfast/cluster/membership"
 )
 
-var _ api.Health = (*Node)(nil)
-
-// Ready says what stands between the node and its work.
+// Ready returns the readiness checks. Advisory checks do not make the node unready.
 func (n *Node) Ready() []api.Check {
-	checks := []api.Check{{Name: "draining", OK: !n.draining.Load(), Detail: "intake is open"}}
+	checks := []api.Check{{Name: "draining", OK: true, Detail: "accepting requests"}, n.memberCheck()}
 	if n.draining.Load() {
-		checks[0].Detail = "the node is going down"
+		checks[0].OK, checks[0].Detail = false, "the node is shutting down"
 	}
-	checks = append(checks, n.memberCheck(), n.othersCheck())
-	for _, s := range n.shards {
-		checks = append(checks, n.shardCheck(s), n.replicaCheck(s))
+	if peers, ok := n.peersCheck(); ok {
+		checks = append(checks, peers)
 	}
-	checks = slices.DeleteFunc(checks, func(c api.Check) bool { return c.Name == "" })
+	for id := uint32(1); id <= uint32(n.id.Shards); id++ {
+		checks = append(checks, n.shardCheck(id))
+		if fault := n.fault(id); fault != "" {
+			checks = append(checks, api.Check{Name: fmt.Sprint("replica of shard ", id), Advisory: true, Detail: fault})
+		}
+	}
 	checks = append(checks, n.storageCheck())
-	if c := n.gapCheck(); !c.OK {
-		checks = append(checks, c)
+	if gaps := n.gapCheck(); !gaps.OK {
+		checks = append(checks, gaps)
 	}
 	return append(checks, n.diskCheck(), n.memoryCheck())
 }
 
-// memberCheck: a node is ready when it is a member of a cluster and knows its routes.
+// notReady describes the first failed mandatory check, or returns "".
+func (n *Node) notReady() string {
+	for _, c := range n.Ready() {
+		if !c.OK && !c.Advisory {
+			return c.Name + ": " + c.Detail
+		}
+	}
+	return ""
+}
+
 func (n *Node) memberCheck() api.Check {
-	c := api.Check{Name: "cluster"}
-	table := n.control.Cluster()
-	member := table.Node(n.cfg.NodeID)
-	switch {
-	case !table.Created():
-		c.Detail = "the cluster's table is not known yet"
-	case n.control.Removed():
-		c.Detail = "this node was removed from the cluster: end it; its id and its data directory are not used again"
+	c, table := api.Check{Name: "cluster"}, n.members.Table()
+	switch member := table.Node(n.cfg.NodeID); {
+	case n.members.Removed():
+		c.Detail = "this node was removed from the cluster: stop it; its id and data directory cannot be reused"
+	case member == nil:
+		c.Detail = "waiting for the cluster's table"
 	default:
 		c.OK, c.Detail = true, fmt.Sprintf("%v of %d, table %d", member.State, len(table.Nodes), table.Version)
 	}
 	return c
 }
 
-// othersCheck names the nodes that do not answer. That alone is no reason to take nothing: others lead what they led.
-func (n *Node) othersCheck() api.Check {
-	c := api.Check{Name: "other nodes", OK: true, Advisory: true}
-	answer, silent := 0, []string{}
-	for _, s := range n.control.Nodes() {
-		switch {
-		case s.Node == n.cfg.NodeID:
-		case s.Reachable:
-			answer++
-		default:
-			silent = append(silent, s.Node+" at "+s.Peer)
+// peersCheck returns false if there are no other nodes.
+func (n *Node) peersCheck() (api.Check, bool) {
+	var others int
+	var down []string
+	for _, s := range n.members.Nodes() {
+		if s.Node == n.cfg.NodeID {
+			continue
+		}
+		if others++; !s.Reachable {
+			down = append(down, s.Node+" at "+s.Peer)
 		}
 	}
-	switch {
-	case len(silent) > 0:
-		c.OK, c.Detail = false, "no answer from "+strings.Join(silent, ", ")
-	case answer > 0:
-		c.Detail = fmt.Sprintf("all %d answer", answer)
-	default:
-		return api.Check{}
+	c := api.Check{Name: "other nodes", OK: down == nil, Advisory: true, Detail: fmt.Sprintf("all %d reachable", others)}
+	if !c.OK {
+		c.Detail = "no answer from " + strings.Join(down, ", ")
 	}
-	return c
+	return c, others > 0
 }
 
-// shardCheck: a shard is ready when this node knows a leader that it can reach; the one here leads when the actors of its replica have opened a term:
-// what raft has queued does not count (rule R13).
-func (n *Node) shardCheck(s *shard) api.Check {
-	c := api.Check{Name: fmt.Sprintf("shard %d", s.id)}
-	leader, address, term := n.control.Leader(s.id)
-	r := s.replica.Load()
-	switch {
+// shardCheck requires a reachable leader. A local leader must have opened admission (rule R13).
+func (n *Node) shardCheck(id uint32) api.Check {
+	c := api.Check{Name: fmt.Sprint("shard ", id), Detail: "no leader is ready"}
+	leader, address, term := n.members.Leader(id)
+	switch r := n.gateway.Replica(id); {
 	case leader == n.cfg.NodeID && r != nil && r.Term() != 0:
 		c.OK, c.Detail = true, fmt.Sprintf("open in term %d, applied %d", r.Term(), r.Applied())
-	case leader == "" || leader == n.cfg.NodeID:
-		c.Detail = "no leader has opened"
+	case leader == n.cfg.NodeID || leader == "":
 		if r != nil {
-			c.Detail = fmt.Sprintf("no leader has opened, applied %d", r.Applied())
-		}
-		if group := s.group.Load(); group != nil && group.Fault() != nil {
-			c.Detail = group.Fault().Error()
+			c.Detail = cmp.Or(n.fault(id), fmt.Sprintf("%s, applied %d", c.Detail, r.Applied()))
 		}
 	case !n.reaches(leader):
-		c.Detail = fmt.Sprintf("%s leads and does not answer at %s", leader, address)
+		c.Detail = fmt.Sprintf("leader %s is unreachable at %s", leader, address)
 	default:
 		c.OK, c.Detail = true, fmt.Sprintf("%s leads in term %d", leader, term)
 	}
 	return c
 }
 
-// replicaCheck tells of a replica here that is out of its group while others serve the shard.
-func (n *Node) replicaCheck(s *shard) api.Check {
-	group := s.group.Load()
-	if group == nil || group.Fault() == nil {
-		return api.Check{}
-	}
-	return api.Check{Name: fmt.Sprintf("replica of shard %d", s.id), Advisory: true, Detail: group.Fault().Error()}
-}
-
-// reaches reports whether another node answered lately.
-func (n *Node) reaches(node string) bool {
-	for _, s := range n.control.Nodes() {
-		if s.Node == node {
-			return s.Reachable
+// fault describes why the local replica of a shard is down, or returns "".
+func (n *Node) fault(id uint32) string {
+	if group := n.groups.Group(id); group != nil {
+		if err := group.Fault(); err != nil {
+			return err.Error()
 		}
 	}
-	return false
+	return ""
 }
+
+func (n *Node) reaches(node string) bool { return n.nodeReports()[node].Reachable }
 
 func (n *Node) storageCheck() api.Check {
 	c := api.Check{Name: "storage", OK: true, Advisory: true, Detail: "flushed"}
@@ -128,46 +130,150 @@ func (n *Node) storageCheck() api.Check {
 	return c
 }
 
-// gapCheck says what storage lacked since the start; it is OK when that was nothing.
+// gapCheck reports rows that the sink was found to lack since the node started.
 func (n *Node) gapCheck() api.Check {
-	c := api.Check{Name: "storage history", OK: true, Advisory: true}
-	var parts []string
+	var gaps []string
 	for _, st := range n.flusher.Status() {
 		if st.Gap.Found() {
-			c.OK, parts = false, append(parts, fmt.Sprintf("shard %d: %v", st.Shard, st.Gap))
+			gaps = append(gaps, fmt.Sprintf("shard %d: %v", st.Shard, st.Gap))
 		}
 	}
-	c.Detail = strings.Join(parts, "; ")
-	return c
+	return api.Check{Name: "storage history", OK: gaps == nil, Advisory: true, Detail: strings.Join(gaps, "; ")}
 }
 
 func (n *Node) diskCheck() api.Check {
-	c := api.Check{Name: "log", OK: true, Advisory: true, Detail: fmt.Sprintf("%d bytes", n.log.DiskBytes())}
-	if n.log.OverSoftBound() {
-		c.OK, c.Detail = false, fmt.Sprintf("%d bytes, above wal-soft-bytes: no command is admitted", n.log.DiskBytes())
+	c := api.Check{Name: "log", OK: !n.log.OverSoftBound(), Advisory: true, Detail: fmt.Sprint(n.log.DiskBytes(), " bytes")}
+	if !c.OK {
+		c.Detail += ", above wal-soft-bytes: commands are rejected"
 	}
 	return c
 }
 
 func (n *Node) memoryCheck() api.Check {
 	m := n.memory()
-	c := api.Check{Name: "memory", OK: true, Advisory: true, Detail: fmt.Sprintf("%d bytes, no limit", m.Used)}
-	if m.Limit > 0 {
-		c.Detail = fmt.Sprintf("%d bytes of %d", m.Used, m.Limit)
-	}
-	if pressureOf(m) != actors.NoPressure {
+	c := api.Check{Name: "memory", OK: true, Advisory: true, Detail: fmt.Sprintf("%d bytes of %d", m.Used, m.Limit)}
+	switch pressure := pressureOf(m); {
+	case m.Limit <= 0:
+		c.Detail = fmt.Sprintf("%d bytes, no limit", m.Used)
+	case pressure == actors.RaisedPressure:
+		c.OK, c.Detail = false, c.Detail+": records per caller are limited"
+	case pressure > actors.RaisedPressure:
 		c.OK, c.Detail = false, c.Detail+": no new orders are admitted"
 	}
 	return c
 }
 
-// Pulse returns when the actors of every shard have answered, or why one did not before ctx ended. A replica that is down because of a fault, or is
-// being built again, hangs in nothing: readyz tells of it, and a process that was started again would meet the same fault.
+// Pulse pings all actors, for the watchdog. It ignores failed replicas, because a restart of the
+// process would hit the same fault.
 func (n *Node) Pulse(ctx context.Context) error {
-	for _, r := range n.Replicas() {
+	for shard, r := range n.gateway.Replicas() {
 		if err := r.Ping(ctx); err != nil && !errors.Is(err, actors.ErrClosed) && !errors.Is(err, actors.ErrReplaced) {
-			return fmt.Errorf("node: the actors of shard %d do not answer: %w", r.Shard(), err)
+			return fmt.Errorf("node: the actors of shard %d do not respond: %w", shard, err)
 		}
 	}
 	return nil
+}
+
+// MemoryLimit returns the node's memory limit in bytes (0 for none) and its source. That is wanted,
+// else GOMEMLIMIT, else 80% of the control group or machine; the rest is for page cache, sockets
+// and threads. A lower "ulimit -d" overrides all of them.
+func MemoryLimit(wanted int64) (limit int64, source string) {
+	limit, source = math.MaxInt64, "no limit is known"
+	lower := func(to int64, from string) {
+		if to > 0 && to < limit {
+			limit, source = to, from
+		}
+	}
+	switch {
+	case wanted > 0:
+		limit, source = wanted, "--memory-limit"
+	case os.Getenv("GOMEMLIMIT") != "":
+		limit, source = debug.SetMemoryLimit(-1), "GOMEMLIMIT"
+	default:
+		machine, _ := memlimit.FromSystem() // 0 if unknown
+		group, _ := memlimit.FromCgroup()
+		lower(int64(machine/5*4), "the machine's memory")
+		lower(int64(group/5*4), "the control group")
+	}
+	if lower(dataLimit(), "ulimit -d"); limit == math.MaxInt64 {
+		limit = 0
+	}
+	return limit, source
+}
+
+// usedMemory returns the live heap after the last collection, plus the runtime's overhead.
+func usedMemory() (used int64) {
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	for _, class := range []string{
+		"heap/stacks", "os-stacks", "metadata/mcache/inuse", "metadata/mspan/inuse", "metadata/other",
+		"profiling/buckets", "other",
+	} {
+		samples = append(samples, metrics.Sample{Name: "/memory/classes/" + class + ":bytes"})
+	}
+	metrics.Read(samples)
+	for _, s := range samples {
+		used += int64(s.Value.Uint64())
+	}
+	return used
+}
+
+func (n *Node) memory() membership.Memory {
+	return membership.Memory{Used: n.cfg.World.MemoryUsed(), Limit: n.cfg.MemoryLimit}
+}
+
+func pressureOf(m membership.Memory) actors.MemoryPressure {
+	switch percent := m.Limit / 100; {
+	case m.Limit <= 0 || m.Used < 80*percent:
+		return actors.NoPressure
+	case m.Used < 90*percent:
+		return actors.RaisedPressure
+	case m.Used < 95*percent:
+		return actors.HighPressure
+	}
+	return actors.CriticalPressure
+}
+
+// registerMetrics registers the metrics of the process and the configured limits.
+func (n *Node) registerMetrics() {
+	c, f := &n.cfg, promauto.With(n.registry)
+	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	f.NewGauge(prometheus.GaugeOpts{
+		Name: "holdfast_build_info", Help: "Always 1; the labels identify the build.",
+		ConstLabels: prometheus.Labels{"version": c.Build.Version, "commit": c.Build.Commit, "goversion": c.Build.Go},
+	}).Set(1)
+	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "holdfast_ready", Help: "1 while /readyz returns 200."}, func() float64 {
+		if n.notReady() != "" {
+			return 0
+		}
+		return 1
+	})
+	f.NewCounterFunc(prometheus.CounterOpts{
+		Name: "holdfast_log_lines_dropped_total", Help: "Log lines that could not be written to standard error.",
+	}, func() float64 { return float64(c.DroppedLogLines()) })
+	f.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "holdfast_memory_used_bytes", Help: "Memory in use after the last garbage collection (memory-limit).",
+	}, func() float64 { return float64(c.World.MemoryUsed()) })
+	registerLimits(f, "items", 1, map[string]int{
+		"max-pending": c.MaxPending, "max-parked": c.MaxParked, "max-remembered": c.MaxRemembered,
+		"max-records-per-caller": c.MaxRecords, "apply-backlog": c.ApplyBacklog, "flush-backlog": int(c.FlushBacklog),
+		"max-conns": c.MaxConns, "max-admin-conns": c.MaxAdminConns,
+		"max-forwarded": c.MaxForwarded, "max-leaderless": c.MaxLeaderless,
+	})
+	registerLimits(f, "bytes", 1, map[string]int64{
+		"max-body-bytes": c.MaxBodyBytes, "max-batch-bytes": c.MaxBatchBytes, "max-body-memory": c.MaxBodyMemoryBytes,
+		"max-forwarded-bytes": c.MaxForwardedBytes, "snapshot-bytes": c.SnapshotBytes, "memory-limit": c.MemoryLimit,
+		"wal-segment-bytes": c.WALSegmentBytes, "wal-soft-bytes": c.WALSoftBytes, "wal-hard-bytes": c.WALHardBytes,
+	})
+	registerLimits(f, "seconds", time.Second, map[string]time.Duration{
+		"body-timeout": c.BodyTimeout, "max-batch-wait": c.MaxBatchWait,
+		"snapshot-age": c.SnapshotAge, "disk-stall-exit": c.DiskStallExit, "max-clock-skew": c.MaxClockSkew,
+	})
+}
+
+func registerLimits[T int | ~int64](f promauto.Factory, name string, unit T, byFlag map[string]T) {
+	opts := prometheus.GaugeOpts{Name: "holdfast_limit_" + name, Help: "Configured limits in " + name + ", by flag."}
+	gauges := f.NewGaugeVec(opts, []string{"bound"})
+	for flag, limit := range byFlag {
+		gauges.WithLabelValues(flag).Set(float64(limit) / float64(unit))
+	}
 }

@@ -19,37 +19,36 @@ var (
 	historySeed = flag.Uint64("historyseed", 0, "seed of TestHistoriesAreLinearizable; 0: a fresh one")
 )
 
-// unrest disturbs the shards of some SKUs: leadership is handed over, and replicas, of leaders and followers, leave their groups and are rebuilt.
-type unrest struct {
+// faultInjector transfers leadership and fails replicas at random.
+type faultInjector struct {
 	t                 *testing.T
 	nodes             []*Node
 	dice              *rand.Rand
 	transfers, faults int
 }
 
-func (u *unrest) disturb(ctx context.Context, sku string) {
-	shard, leader := core{n: u.nodes[0]}.Locate(sku)
+func (u *faultInjector) disturb(ctx context.Context, sku string) {
+	shard, leader := u.nodes[0].forwarder.Locate(sku)
 	switch u.dice.IntN(3) {
 	case 0:
-		_, refused := topologist{u.nodes[u.dice.IntN(3)]}.Transfer(ctx, "", shard, "")
-		if !refused.Refused() {
+		_, refused := u.nodes[u.dice.IntN(3)].members.Transfer(ctx, shard, "")
+		if refused == nil {
 			u.transfers++
 		}
 	case 1:
 		for _, n := range u.nodes {
 			if n.cfg.NodeID == leader {
-				n.cluster.Shard(shard).Fail(0, errors.New("the leader's, for the test"))
+				n.groups.Group(shard).Fail(0, errors.New("the leader's, for the test"))
 				u.faults++
 			}
 		}
 	default:
-		u.nodes[u.dice.IntN(3)].cluster.Shard(shard).Fail(0, errors.New("for the test"))
+		u.nodes[u.dice.IntN(3)].groups.Group(shard).Fail(0, errors.New("for the test"))
 		u.faults++
 	}
 }
 
-// Whatever callers of three nodes see while leadership moves and replicas fail, one order of their calls explains all of it: nothing oversold or lost, no
-// read, refusal or outcome that was out of date, no key that counted twice.
+// The clients' history stays linearizable while leadership moves and replicas fail.
 func TestHistoriesAreLinearizable(t *testing.T) {
 	t.Parallel()
 	seed := *historySeed
@@ -72,7 +71,7 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 	for _, n := range nodes {
 		c := n.client(t)
 		defer c.Close()
-		traders.Clients = append(traders.Clients, r.Client(c), r.Client(c.Retrying(client.Policy{AttemptTimeout: time.Second})))
+		traders.Clients = append(traders.Clients, r.Client(c), r.Client(c.Retrying(client.RetryPolicy{AttemptTimeout: time.Second})))
 	}
 	for _, s := range specs {
 		spec := client.SKUSpec{SKU: s.SKU, Stock: s.Stock, Mode: s.Mode, LimitPerUser: s.LimitPerUser, HoldTTLMS: time.Hour.Milliseconds()}
@@ -80,7 +79,7 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	u := &unrest{t: t, nodes: nodes, dice: rand.New(rand.NewPCG(seed, 9))}
+	u := &faultInjector{t: t, nodes: nodes, dice: rand.New(rand.NewPCG(seed, 9))}
 	ctx, cancel := context.WithTimeout(t.Context(), *historyTime)
 	defer cancel()
 	trading, stopTrading := context.WithCancel(t.Context())
@@ -99,18 +98,21 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 		case <-ctx.Done():
 		}
 	}
-	waittest.Until(t, "there is something to judge", func() bool {
+	waittest.Until(t, "a leader was disturbed", func() bool {
+		if u.transfers+u.faults == 0 {
+			u.disturb(waittest.Context(t), specs[0].SKU)
+		}
+		return u.transfers+u.faults > 0
+	})
+	waittest.Until(t, "the history has 100 calls", func() bool {
 		calls, _ := traders.Refused()
 		return calls >= 100
 	})
 	stopTrading()
 	<-over
 	settled(t, nodes[0])
-	r.Resolve(waittest.Context(t), t, r.Client(nodes[0].client(t).Retrying(client.Policy{})), specs...)
+	r.Resolve(waittest.Context(t), t, r.Client(nodes[0].client(t).Retrying(client.RetryPolicy{})), specs...)
 	r.Check(t, waittest.Patience, specs...)
-	if u.transfers+u.faults == 0 {
-		t.Error("no leader was disturbed")
-	}
 	calls, codes := traders.Refused()
 	t.Logf("%d transfers, %d replicas failed; of %d calls %s", u.transfers, u.faults, calls, fmt.Sprint(codes))
 }

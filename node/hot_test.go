@@ -26,7 +26,7 @@ var (
 	laps  = flag.Int("laps", 1, "how often quiet and disturbed phases take turns where tests compare latencies; 5 or more for figures")
 )
 
-// market is a crowd of callers over HTTP, each of which sends its next order after the answer to the one before, and what they were told.
+// market runs closed-loop HTTP clients and records their outcomes.
 type market struct {
 	t     *testing.T
 	c     *client.Client
@@ -35,12 +35,12 @@ type market struct {
 	quit  chan struct{}
 	work  sync.WaitGroup
 
-	mu    sync.Mutex // guards what follows
-	told  map[string]*bought
-	codes map[string]int
+	mu       sync.Mutex // guards the fields below
+	accepted map[string]*bought
+	codes    map[string]int
 }
 
-// bought is an accepted order as its caller was told of it.
+// bought is an accepted order as the client saw it.
 type bought struct {
 	key, sku, id, state string
 	index               uint64
@@ -48,7 +48,7 @@ type bought struct {
 }
 
 func openMarket(t *testing.T, c *client.Client) *market {
-	return &market{t: t, c: c, watch: newStopwatch(), begun: time.Now(), quit: make(chan struct{}), told: make(map[string]*bought), codes: make(map[string]int)}
+	return &market{t: t, c: c, watch: newStopwatch(), begun: time.Now(), quit: make(chan struct{}), accepted: make(map[string]*bought), codes: make(map[string]int)}
 }
 
 // caller lets one more caller trade until the market closes. SKUs are taken in turn.
@@ -74,7 +74,7 @@ func (m *market) caller(name string, trade func(cl *bought, i int), skus ...stri
 	})
 }
 
-// place sends an order once; nil when it was refused, for a reason that has nothing to do with where its SKU is.
+// place sends an order once. It returns nil for a business refusal.
 func (m *market) place(key, sku, user string) *bought {
 	sent, stop := time.Since(m.begun), m.watch.start()
 	p, err := m.c.PlaceOrder(context.Background(), key, client.NewOrder{SKU: sku, User: user})
@@ -86,14 +86,14 @@ func (m *market) place(key, sku, user string) *bought {
 		m.refused(key, err, "sold_out", "sold_out_pending", "insufficient_stock", "limit_exceeded")
 		return nil
 	}
-	if before := m.told[key]; before != nil {
+	if before := m.accepted[key]; before != nil {
 		if before.id != p.ID || !p.Replayed {
 			m.t.Errorf("key %s has orders %s and %s, replayed %v", key, before.id, p.ID, p.Replayed)
 		}
 		return before
 	}
 	cl := &bought{key: key, sku: sku, id: p.ID, state: p.State, index: p.AsOfIndex, sent: sent, answered: answered}
-	m.told[key] = cl
+	m.accepted[key] = cl
 	return cl
 }
 
@@ -116,7 +116,8 @@ func (m *market) settle(cl *bought, o client.Order, err error) {
 	cl.state = o.State
 }
 
-// trade confirms, cancels, returns and repeats; what it leaves alone expires if its SKU is one of short holds.
+// trade confirms, cancels, returns and repeats; what it leaves alone expires if its SKU is one of
+// short holds.
 func (m *market) trade(cl *bought, i int) {
 	ctx := context.Background()
 	switch i % 8 {
@@ -140,22 +141,22 @@ func (m *market) close() {
 	m.work.Wait()
 }
 
-// inOrder fails when an order stands in the log before one that was answered before it was sent.
+// inOrder requires that log order respects real-time order.
 func (m *market) inOrder() {
 	m.t.Helper()
 	bySKU := make(map[string][]*bought)
-	for _, cl := range m.told {
+	for _, cl := range m.accepted {
 		bySKU[cl.sku] = append(bySKU[cl.sku], cl)
 	}
 	for sku, orders := range bySKU {
 		if first, second := overtaken(orders); first != nil {
-			m.t.Fatalf("%s: order %s was answered before %s was sent, and stands after it in the log, at %d and %d",
+			m.t.Fatalf("%s: order %s was answered before %s was sent, and comes after it in the log, at %d and %d",
 				sku, first.key, second.key, first.index, second.index)
 		}
 	}
 }
 
-// overtaken returns an order, and one that was sent after its answer and stands before it in the log; nil when there are none.
+// overtaken returns two orders whose log order contradicts real-time order, or nil.
 func overtaken(orders []*bought) (first, second *bought) {
 	slices.SortFunc(orders, func(a, b *bought) int { return cmp.Compare(b.index, a.index) })
 	first = orders[0] // the one answered first among those at or after an index
@@ -170,7 +171,7 @@ func overtaken(orders []*bought) (first, second *bought) {
 	return nil, nil
 }
 
-func TestOvertaken(t *testing.T) {
+func TestReorderedOrdersAreDetected(t *testing.T) {
 	at := func(index uint64, sent, answered time.Duration) *bought {
 		return &bought{index: index, sent: sent, answered: answered}
 	}
@@ -200,9 +201,8 @@ func (m *market) move(sku string, times int) {
 	}
 }
 
-// Orders flow at full speed over HTTP while four of their SKUs get and lose actors of their own, several at once. Nothing is lost, doubled,
-// refused or overtaken for it; holds fall due, limits hold, parked orders are decided; the state is what a plain replay of the log makes, and what
-// the oracle says it should be.
+// Four SKUs are promoted and demoted under full load. No order is lost, duplicated or reordered,
+// and the state matches both a plain replay and the oracle.
 func TestHotAndColdUnderLoad(t *testing.T) {
 	dir := t.TempDir()
 	n := open(t, config(dir))
@@ -230,6 +230,11 @@ func TestHotAndColdUnderLoad(t *testing.T) {
 	}
 	moving.Wait()
 	took := time.Since(began)
+	waittest.Until(t, "the load has covered all refusals", func() bool {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return len(m.accepted) >= *moves && m.codes["sold_out_pending"]+m.codes["sold_out"] > 0 && m.codes["limit_exceeded"] > 0
+	})
 	m.close()
 	waittest.Until(t, "the last holds are released", func() bool {
 		hat, err := c.Availability(t.Context(), "hat")
@@ -237,12 +242,12 @@ func TestHotAndColdUnderLoad(t *testing.T) {
 		return err == nil && err2 == nil && hat.Held+shy.Held == 0
 	})
 	l := recorded(t, n, dir)
-	t.Logf("%d moves in %v beside %d accepted orders; refusals %v", *moves, took, len(m.told), m.codes)
+	t.Logf("%d moves in %v beside %d accepted orders; refusals %v", *moves, took, len(m.accepted), m.codes)
 	m.inOrder()
 	m.audit(l)
 	m.stored(dir, l)
-	if len(m.told) < *moves || m.codes["sold_out_pending"]+m.codes["sold_out"] == 0 || m.codes["limit_exceeded"] == 0 || l.expired == 0 {
-		t.Errorf("vacuous: %d orders, %v, %d expired", len(m.told), m.codes, l.expired)
+	if len(m.accepted) < *moves || m.codes["sold_out_pending"]+m.codes["sold_out"] == 0 || m.codes["limit_exceeded"] == 0 || l.expired == 0 {
+		t.Errorf("vacuous: %d orders, %v, %d expired", len(m.accepted), m.codes, l.expired)
 	}
 }
 
@@ -253,20 +258,20 @@ type replayed struct {
 	expired int
 }
 
-// oracleOrders is how many commands of a SKU the oracle is asked about: it looks at every order for every command.
+// oracleOrders limits the commands per SKU for the oracle, which takes quadratic time.
 const oracleOrders = 3000
 
-// recorded drains a node and replays its log; every shard's state must be the one that its actors had.
+// recorded drains a node, replays its log and compares the result with the actors' state.
 func recorded(t *testing.T, n *Node, dir string) *replayed {
 	t.Helper()
 	type state struct{ hash, index uint64 }
 	states := make(map[uint32]state)
-	for _, s := range n.shards {
-		hash, index, err := s.replica.Load().Hash(t.Context())
+	for id, r := range n.gateway.Replicas() {
+		hash, index, err := r.Hash(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		states[s.id] = state{hash, index}
+		states[id] = state{hash, index}
 	}
 	drain(t, n)
 	r := &replayed{orders: make(map[string]stock.Order), skus: make(map[string]stock.SKU)}
@@ -310,7 +315,7 @@ func recorded(t *testing.T, n *Node, dir string) *replayed {
 	return r
 }
 
-// take adds a SKU's orders up and holds them against its counters.
+// take compares the sum of a SKU's orders with its counters.
 func (r *replayed) take(t *testing.T, l *stock.Ledger) {
 	var held, sold int64
 	for _, o := range l.Orders() {
@@ -334,32 +339,32 @@ func (r *replayed) take(t *testing.T, l *stock.Ledger) {
 	}
 }
 
-// audit holds what callers were told against the log: each acknowledged order is there once, no other is, and none has another state.
+// audit requires that the log has exactly the acknowledged orders, in their acknowledged states.
 func (m *market) audit(r *replayed) {
 	m.t.Helper()
-	if len(r.orders) != len(m.told) {
-		m.t.Errorf("%d orders in the log, %d acknowledged", len(r.orders), len(m.told))
+	if len(r.orders) != len(m.accepted) {
+		m.t.Errorf("%d orders in the log, %d acknowledged", len(r.orders), len(m.accepted))
 	}
 	counters := make(map[string][]stock.Order)
-	for key, cl := range m.told {
+	for key, cl := range m.accepted {
 		o, ok := r.orders[key]
 		state := o.State.String()
 		if !ok || o.ID.String() != cl.id || o.SKU != cl.sku || state != cl.state && !(state == "expired" && cl.state == "held") {
-			m.t.Fatalf("the caller was told %+v, the log says %+v", *cl, o)
+			m.t.Fatalf("the client saw %+v, the log has %+v", *cl, o)
 		}
 		counters[cl.sku] = append(counters[cl.sku], o)
 	}
 	for sku, orders := range counters {
 		slices.SortFunc(orders, func(a, b stock.Order) int { return cmp.Compare(a.ID.Counter, b.ID.Counter) })
 		for i, o := range orders {
-			if at := m.told[o.Key].index; o.ID.Counter != uint64(i+1) || i > 0 && at < m.told[orders[i-1].Key].index {
+			if at := m.accepted[o.Key].index; o.ID.Counter != uint64(i+1) || i > 0 && at < m.accepted[orders[i-1].Key].index {
 				m.t.Fatalf("%s: order %d of the SKU is %s, made at %d", sku, i+1, o.ID, at)
 			}
 		}
 	}
 }
 
-// stored holds every row of storage, and the SKUs' counters, against the log.
+// stored compares all stored rows and counters with the log.
 func (m *market) stored(dir string, r *replayed) {
 	m.t.Helper()
 	rows, err := storage.ReadOrders(m.t.Context(), filepath.Join(dir, "orders.db"))
@@ -383,7 +388,7 @@ func (m *market) stored(dir string, r *replayed) {
 	}
 }
 
-// A hundred callers change one SKU at once, to and fro and to what it is already, while it is sold; a SKU that is not there is not found.
+// A hundred callers promote and demote one SKU concurrently during a sale.
 func TestHundredCallersMoveOneSKU(t *testing.T) {
 	dir := t.TempDir()
 	n := open(t, config(dir))
@@ -418,7 +423,7 @@ func TestHundredCallersMoveOneSKU(t *testing.T) {
 	m.stored(dir, l)
 }
 
-// Orders flow at full speed while, in turn, nothing happens and a SKU of theirs changes places every few milliseconds. The times are printed.
+// This test prints the latency with and without frequent handoffs.
 func TestLatencyWhileSKUsMove(t *testing.T) {
 	longtest.Skip(t, "measures latencies; TestHotAndColdUnderLoad has the same moves")
 	dir := t.TempDir()

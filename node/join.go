@@ -1,167 +1,189 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
+	"net/http"
 	"slices"
 	"sync/atomic"
 	"time"
 
-	"holdfast/cluster"
-	"holdfast/cluster/control"
+	"holdfast/api/audit"
+	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
-	"holdfast/cluster/placement"
+	"holdfast/cluster/peer"
+	"holdfast/stock"
 )
 
-// join makes a node with an empty data directory a member of a cluster: of the one that a node of
-// its --join list belongs to, or of a new one. See control.Join. The incarnation of a node with a
-// list was written before, so a request after a crash is one of the same node.
+// join makes a node with an empty data directory join a cluster or create one; see membership.Join.
 func (n *Node) join(ctx context.Context) error {
 	if !n.id.joining() {
 		return nil
 	}
-	wait := n.bootstrapWait()
-	if wait == 0 && len(n.cfg.Join) == 0 {
-		return n.create()
-	}
-	b := &bootstrap{node: n, wait: wait, began: time.Now()}
-	if member := n.id.KnownTo; member != "" {
-		b.member.Store(&member)
-	}
-	port, err := cluster.ServeBootstrap(cluster.BootstrapConfig{
-		NodeID: n.cfg.NodeID, Identity: n.identity, Listener: n.listeners.peer, Logger: n.cfg.Logger, OnMember: b.contacted,
-		Answer: func(context.Context, string, []byte) ([]byte, error) {
-			empty := b.self()
-			return meta.EncodeMessage(&empty)
-		},
-	})
-	if err != nil {
-		return err
+	wait := n.cfg.BootstrapWait
+	if ephemeral(n.cfg.Peer) { // No existing cluster can have this address.
+		wait = 0
 	}
 	if len(n.cfg.Join) == 0 {
-		n.cfg.Logger.Info("empty data directory: creating a cluster unless a member of an existing one connects", "wait", wait.String())
+		if wait == 0 {
+			return n.createCluster()
+		}
+		n.cfg.Logger.Info("empty data directory: creating a cluster unless a member of an existing one connects",
+			"wait", wait.String())
 	}
-	welcome, err := control.Join(ctx, control.JoinConfig{
-		NodeID: n.cfg.NodeID, Incarnation: n.id.incarnation(), Addresses: n.advertised(), Binary: n.binary(), Self: b.self,
-		Ask: func(ctx context.Context, address string, body []byte) ([]byte, error) {
-			return cluster.AskToJoin(ctx, cluster.JoinConfig{NodeID: n.cfg.NodeID, Identity: n.identity, Dial: n.cfg.World.Dial, Logger: n.cfg.Logger}, address, body)
-		},
-		Timeout: n.cfg.JoinTimeout + wait, Logger: n.cfg.Logger,
-	})
-	if closeErr := port.Close(); closeErr != nil {
-		return closeErr
-	}
+	table, knownTo, err := n.discover(ctx, wait)
 	switch {
-	case errors.Is(err, control.ErrCreate):
-		return n.create()
-	case errors.Is(err, control.ErrNobodyToJoin):
-		return fmt.Errorf("%w within %v: %w", ErrJoin, n.cfg.JoinTimeout+wait, control.Plain(err))
-	case errors.Is(err, control.ErrMemberKnown):
-		n.id.KnownTo = b.self().Member
+	case errors.Is(err, membership.ErrCreate):
+		return n.createCluster()
+	case errors.Is(err, membership.ErrJoinTimeout):
+		return fmt.Errorf("%w within %v: %w", ErrJoin, n.cfg.JoinTimeout+wait, membership.Plain(err))
+	case errors.Is(err, membership.ErrMemberKnown):
+		n.id.KnownTo = knownTo
 		return errors.Join(n.id.lostDisk(n.cfg.DataDir), n.id.write(n.cfg.DataDir))
 	case err != nil:
-		return fmt.Errorf("%w %s: %w", ErrDataDir, n.cfg.DataDir, control.Plain(err))
+		return dirError(n.cfg.DataDir, "%w", membership.Plain(err))
 	}
-	n.id.take(welcome)
-	n.table = welcome.Table
-	n.cfg.Logger.Info("joined a cluster: its replicas follow", "cluster", n.id.ClusterID, "nodes", len(welcome.Table.Nodes), "shards", welcome.Shards)
+	n.joined = table
+	n.id.ClusterID, n.id.Shards, n.id.Epoch = fmt.Sprintf("%x", table.ID), len(table.Shards)-1, table.Epoch
+	n.id.Seeds, n.id.KnownTo = nil, ""
+	for _, member := range table.Nodes {
+		if member.ID != n.id.NodeID {
+			n.id.Seeds = append(n.id.Seeds, member.Peer)
+		}
+	}
+	n.cfg.Logger.Info("joined a cluster", "cluster", n.id.ClusterID, "nodes", len(table.Nodes), "shards", n.id.Shards)
 	return n.id.write(n.cfg.DataDir)
 }
 
-// create makes this node the first one of a new cluster. Other nodes learn of the cluster only
-// after its identity is on disk.
-func (n *Node) create() error {
-	if len(n.cfg.Join) == 0 {
-		if err := unclaimed(n.cfg.DataDir); err != nil { // by another process, during the wait
+// discover runs the join protocol on a temporary peer port. knownTo names the first cluster member
+// that connected to this node.
+func (n *Node) discover(ctx context.Context, wait time.Duration) (table *meta.Table, knownTo string, err error) {
+	var member atomic.Value
+	member.Store(n.id.KnownTo)
+	began := time.Now()
+	request := meta.AddNode{
+		Node: n.cfg.NodeID, Incarnation: n.id.incarnation(), Addresses: n.advertised(), Binary: n.binary(),
+	}
+	self := func() membership.EmptyNode {
+		return membership.EmptyNode{
+			Node: request.Node, Incarnation: request.Incarnation, Member: member.Load().(string),
+			Join: slices.Compact(slices.Sorted(slices.Values(n.cfg.Join))), Waited: time.Since(began) >= wait,
+		}
+	}
+	client := peer.Config{NodeID: n.cfg.NodeID, Identity: n.peerCert, Dial: n.cfg.World.Dial, Logger: n.cfg.Logger}
+	server := client
+	server.Listener = n.listeners.peer
+	server.OnJoin = func(context.Context, string, []byte) ([]byte, error) { return meta.EncodeMessage(new(self())) }
+	server.OnMember = func(node string, cluster [16]byte) {
+		member.CompareAndSwap("", fmt.Sprintf("node %s of cluster %x", node, cluster))
+	}
+	port, err := peer.OpenBootstrap(server)
+	if err != nil {
+		return nil, "", err
+	}
+	table, err = membership.Join(ctx, membership.JoinConfig{
+		Request: request, Self: self, Timeout: n.cfg.JoinTimeout + wait, Logger: n.cfg.Logger,
+		Send: func(ctx context.Context, address string, body []byte) ([]byte, error) {
+			return peer.Join(ctx, client, address, body)
+		},
+	})
+	return table, self().Member, cmp.Or(port.Close(), err)
+}
+
+// createCluster writes the new cluster's id to disk before any other node can see it.
+func (n *Node) createCluster() error {
+	if len(n.cfg.Join) == 0 { // Another process may have claimed the directory during the wait.
+		if err := checkUnclaimed(n.cfg.DataDir); err != nil {
 			return err
 		}
 	}
-	if err := n.id.found(n.cfg.Shards); err != nil {
-		return err
-	}
+	n.id.found(n.cfg.Shards)
+	n.created = true
 	n.cfg.Logger.Info("created a cluster", "cluster", n.id.ClusterID, "shards", n.id.Shards)
 	return n.id.write(n.cfg.DataDir)
 }
 
-// bootstrap is a node that belongs to no cluster yet.
-type bootstrap struct {
-	node   *Node
-	wait   time.Duration
-	began  time.Time
-	member atomic.Pointer[string] // a member of an existing cluster that connected; nil for none
-}
-
-// contacted notes a connection of a member of a cluster.
-func (b *bootstrap) contacted(node string, id [16]byte) {
-	member := fmt.Sprintf("node %s of cluster %x", node, id)
-	b.member.CompareAndSwap(nil, &member)
-}
-
-// self describes this node to others like it.
-func (b *bootstrap) self() control.EmptyNode {
-	e := control.EmptyNode{
-		Node: b.node.cfg.NodeID, Incarnation: b.node.id.incarnation(), Join: slices.Compact(slices.Sorted(slices.Values(b.node.cfg.Join))),
-		Waited: time.Since(b.began) >= b.wait,
-	}
-	if member := b.member.Load(); member != nil {
-		e.Member = *member
-	}
-	return e
-}
-
-// bootstrapWait returns how long an empty node waits for members of an existing cluster before it
-// creates another one. A port that the kernel chose a moment ago is unknown to them.
-func (n *Node) bootstrapWait() time.Duration {
-	if _, port, err := net.SplitHostPort(n.cfg.Peer); err == nil && port == "0" {
-		return 0
-	}
-	return n.cfg.BootstrapWait
-}
-
-// take makes the identity that of a member.
-func (id *identity) take(w control.Welcome) {
-	id.ClusterID, id.Shards, id.Epoch = fmt.Sprintf("%x", w.ClusterID), w.Shards, w.Epoch
-	id.Seeds, id.KnownTo = nil, ""
-	for i := range w.Table.Nodes {
-		if member := &w.Table.Nodes[i]; member.ID != id.NodeID {
-			id.Seeds = append(id.Seeds, member.Peer)
-		}
-	}
-}
-
-// advertised are the addresses under which others reach this node.
-func (n *Node) advertised() meta.Addresses {
-	pick := func(told, bound string) string {
-		if told != "" {
-			return told
-		}
-		return bound
-	}
-	return meta.Addresses{
-		Peer: pick(n.cfg.AdvertisePeer, n.addrs.Peer), HTTP: pick(n.cfg.AdvertiseHTTP, n.addrs.HTTP),
-		Admin: pick(n.cfg.AdvertiseAdmin, n.addrs.Admin),
-	}
-}
-
-// binary is what this process runs: its version and the highest level of the rules that it knows.
-func (n *Node) binary() meta.Binary {
-	return meta.Binary{Version: n.cfg.Build.Version, Level: n.cfg.World.level()}
-}
-
-// creation is the command that begins the cluster, nil for a node that joined one.
-func (n *Node) creation() *meta.Create {
+// createCommand returns the first command of the meta group, or nil unless this node is the
+// founder.
+func (n *Node) createCommand() *meta.Create {
 	if !n.id.Founder {
 		return nil
 	}
 	settings := meta.DefaultSettings()
 	settings.RetentionMS = n.cfg.Retention.Milliseconds()
-	if o := n.id.Origin; o != nil {
+	if o := n.id.Origin; len(o.Ancestors) > 0 {
 		settings = meta.Settings{RetentionMS: o.RetentionMS, MaxOpenOrders: o.MaxOpenOrders, MaxNodes: o.MaxNodes}
 	}
 	return &meta.Create{
-		ClusterID: n.id.clusterID(), Epoch: n.id.Epoch, Level: n.cfg.World.level(), Node: n.cfg.NodeID, Incarnation: n.id.incarnation(),
-		Addresses: n.advertised(), Binary: n.binary(), Shards: uint32(n.id.Shards), Partitions: placement.Partitions(n.id.Shards), Settings: settings,
+		ClusterID: n.id.clusterID(), Epoch: n.id.Epoch, Level: n.cfg.World.Level, Settings: settings,
+		Node: n.cfg.NodeID, Incarnation: n.id.incarnation(), Addresses: n.advertised(), Binary: n.binary(),
+		Shards: uint32(n.id.Shards), Partitions: meta.Partitions(n.id.Shards),
 	}
+}
+
+func (n *Node) advertised() meta.Addresses {
+	return meta.Addresses{
+		Peer:  cmp.Or(n.cfg.AdvertisePeer, n.addrs.Peer),
+		HTTP:  cmp.Or(n.cfg.AdvertiseHTTP, n.addrs.HTTP),
+		Admin: cmp.Or(n.cfg.AdvertiseAdmin, n.addrs.Admin),
+	}
+}
+
+func (n *Node) binary() meta.Binary {
+	return meta.Binary{Version: n.cfg.Build.Version, Level: n.cfg.World.Level}
+}
+
+// admits decides whether a peer may open Raft and request streams to this node.
+func (n *Node) admits(ctx context.Context, node string) error {
+	if n.cfg.Access.rejectsPeers() {
+		return peer.ErrUnauthenticated
+	}
+	return n.members.Admits(ctx, node)
+}
+
+// serveJoin rejects unauthenticated nodes and writes joins to the audit log.
+func (n *Node) serveJoin(ctx context.Context, node string, body []byte) ([]byte, error) {
+	change, _ := json.Marshal(map[string]string{"node": node}) // cannot fail
+	record := audit.Record{
+		Time: time.Now(), Event: audit.Asked, Remote: peer.JoinerAddress(ctx), Call: "JOIN", Route: "JOIN", Change: change,
+	}
+	switch table := n.members.Table(); {
+	case n.cfg.Access.rejectsPeers():
+		record.Status, record.Code = http.StatusForbidden, "unproven"
+		n.audit.Refuse(record)
+		return nil, fmt.Errorf("%w: %w", stock.ErrNotExecuted, errPeerAuth)
+	case slices.Contains(table.Retired, node):
+		record.Status, record.Code = http.StatusConflict, meta.NodeRemoved.String()
+		n.audit.Refuse(record) // Rate-limited, so a removed node cannot flood the audit log.
+		return n.members.ServeJoin(ctx, node, body)
+	case table.Node(node) != nil: // A member repeats its request.
+		return n.members.ServeJoin(ctx, node, body)
+	}
+	if err := n.audit.Write(record); err != nil {
+		return nil, fmt.Errorf("%w: the audit log cannot be written: %w", stock.ErrNotExecuted, err)
+	}
+	response, err := n.members.ServeJoin(ctx, node, body)
+	record.Time, record.Event = time.Now(), audit.Answered
+	record.Status, record.Code = joinStatus(response, err)
+	_ = n.audit.Write(record) // Write logs and counts its failures.
+	return response, err
+}
+
+func joinStatus(response []byte, err error) (status int, code string) {
+	var out meta.Outcome
+	if err == nil {
+		out, err = membership.JoinOutcome(response)
+	}
+	switch {
+	case errors.Is(err, stock.ErrNotExecuted):
+		return http.StatusServiceUnavailable, "not_executed"
+	case err != nil:
+		return http.StatusGatewayTimeout, "outcome_unknown"
+	case out.Code != meta.OK:
+		return http.StatusConflict, out.Code.String()
+	}
+	return http.StatusOK, ""
 }

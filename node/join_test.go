@@ -1,32 +1,47 @@
 package node
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"math/rand/v2"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
+	"holdfast/cluster/raftgroup"
 	"holdfast/internal/waittest"
+	"holdfast/stock"
 	"holdfast/wal"
 )
 
-// freeAddrs returns addresses that were free a moment ago.
-func freeAddrs(t *testing.T, count int) []string {
+// freeAddrs reserves loopback addresses for the test. The ports are below the ephemeral range, so
+// no other socket takes them during a restart. A UDP socket marks each port for other test
+// processes.
+func freeAddrs(t testing.TB, count int) (addrs []string) {
 	t.Helper()
-	addrs := make([]string, count)
-	for i := range addrs {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
+	for try := 0; len(addrs) < count; try++ {
+		if try == 10_000 {
+			t.Fatal("no free port")
 		}
-		defer func() { _ = l.Close() }()
-		addrs[i] = l.Addr().String()
+		addr := fmt.Sprint("127.0.0.1:", 12000+rand.IntN(20000))
+		reservation, err := net.ListenPacket("udp", addr)
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { _ = reservation.Close() })
+		if l, err := net.Listen("tcp", addr); err == nil && l.Close() == nil {
+			addrs = append(addrs, addr)
+		}
 	}
 	return addrs
 }
@@ -76,7 +91,6 @@ func TestJoinListMayNameTheNodeItself(t *testing.T) {
 	}
 }
 
-// Three nodes that are started with the same list form one cluster.
 func TestSameListFormsOneCluster(t *testing.T) {
 	t.Parallel()
 	addrs := freeAddrs(t, 3)
@@ -93,10 +107,8 @@ func TestSameListFormsOneCluster(t *testing.T) {
 	drainAll(t, nodes)
 }
 
-// A node that created a cluster and lost its disk does not create another one while the others
-// live, with --join and without. The error explains how to replace the node. A supervisor that
-// starts the node again after it was removed, when no member connects any more, does not make it
-// create one either.
+// A founder that lost its disk creates no second cluster, with or without --join, even after its
+// removal. The error explains how to replace the node.
 func TestLostDiskCreatesNoCluster(t *testing.T) {
 	t.Parallel()
 	f := fleetOf(t, 3, func(c *Config) { c.Shards = 1 })
@@ -115,7 +127,8 @@ func TestLostDiskCreatesNoCluster(t *testing.T) {
 		return err
 	}
 	for i := range joins {
-		if err := start(i, time.Hour); err != nil && !strings.Contains(err.Error(), "holdfast cluster remove n1") { // The members' connections end the start.
+		// The members' connections end the start.
+		if err := start(i, time.Hour); err != nil && !strings.Contains(err.Error(), "holdfast cluster remove n1") {
 			t.Errorf("--join %v: %v", joins[i], err)
 		}
 	}
@@ -158,18 +171,127 @@ func TestAllNodesMove(t *testing.T) {
 	nodes := openAll(t, configs)
 	for i, n := range nodes {
 		waittest.Until(t, ids[i]+" has all new addresses", func() bool {
-			table := n.control.Cluster()
+			table := n.members.Table()
 			return !slices.ContainsFunc(table.Nodes, func(m meta.Node) bool { return m.Peer != peers[m.ID] })
 		})
 	}
 	drainAll(t, nodes)
 }
 
-// A node that the cluster refused leaves its identity in the directory. The error for another id must not lead back to the refused one.
+// A rejected node leaves node.json behind. The error must not advise reusing its id.
 func TestDirectoryOfRefusedNodeIsToBeDeleted(t *testing.T) {
-	id := identity{Format: dirFormat, NodeID: "n3", Incarnation: "0000000000000001"}
+	id := Identity{Format: dirFormat, NodeID: "n3", Incarnation: "0000000000000001"}
 	err := id.check(&Config{NodeID: "n4", DataDir: "data", Join: []string{"n1:1"}})
 	if !errors.Is(err, ErrDataDir) || !strings.Contains(err.Error(), "delete the directory") {
 		t.Error(err)
+	}
+}
+
+// With API keys, a node joins only with a certificate or token, and the audit log has each attempt.
+func TestJoinWithAPIKeysRequiresPeerAuth(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	file := func(name, text string) string {
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	c := config(filepath.Join(dir, "n1"))
+	c.Access.APIKeys = file("keys.yaml", "- {name: ops, role: admin, sha256: "+strings.Repeat("0a", 32)+"}\n")
+	ask := func(n *Node) error {
+		_, err := peer.Join(t.Context(), peer.Config{NodeID: "evil"}, n.Addrs().Peer, nil)
+		return err
+	}
+	audited := func(what string) {
+		t.Helper()
+		if text, err := os.ReadFile(filepath.Join(c.DataDir, "audit.log")); err != nil || !strings.Contains(string(text), what) {
+			t.Errorf("the audit log lacks %s: %v\n%s", what, err, text)
+		}
+	}
+	n := open(t, c)
+	err := ask(n)
+	if !errors.Is(err, peer.ErrRejected) || !strings.Contains(err.Error(), "--peer-cert") || !strings.Contains(err.Error(), "--join-token-file") {
+		t.Errorf("without a token: %v", err)
+	}
+	audited(`"call":"JOIN","change":{"node":"evil"},"status":403`)
+	drain(t, n)
+
+	c.Access.JoinToken = file("join.token", peer.NewToken())
+	n = open(t, c)
+	defer func() { drain(t, n) }()
+	if err := ask(n); !errors.Is(err, peer.ErrNotSent) {
+		t.Errorf("a process without the token: %v", err)
+	}
+	second := config(filepath.Join(dir, "n2"))
+	second.NodeID, second.Join, second.Access.APIKeys = "n2", []string{n.Addrs().Peer}, c.Access.APIKeys
+	if err := second.Check(); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "--join-token-file") {
+		t.Errorf("a node that could not join starts: %v", err)
+	}
+	second.Access.JoinToken = c.Access.JoinToken
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	other, err := Open(ctx, second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	drain(t, other)
+	audited(`"call":"JOIN","change":{"node":"n2"},"status":200`)
+}
+
+// Each attempt of a removed node to join again counts as a refused call, whose lines are limited.
+func TestRemovedNodeCannotFillTheAuditLog(t *testing.T) {
+	t.Parallel()
+	f := fleetOf(t, 2, func(c *Config) { c.Shards = 1 })
+	f.remove("n1", "n2")
+	f.stop("n2")
+	n := f.node("n1")
+	for range 150 {
+		if _, err := peer.Join(t.Context(), peer.Config{NodeID: "n2"}, n.Addrs().Peer, nil); err == nil {
+			t.Fatal("a removed node joined")
+		}
+	}
+	text, err := os.ReadFile(filepath.Join(n.cfg.DataDir, "audit.log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if lines := strings.Count(string(text), `"status":409,"code":"node_removed"`); lines == 0 || lines > 110 {
+		t.Errorf("%d lines for 150 attempts", lines)
+	}
+}
+
+// A founder may crash before it initializes its shards, and restart with a newer binary.
+func TestRestartedFounderTakesFeatureLevelFromTable(t *testing.T) {
+	for _, restarted := range []bool{false, true} {
+		cfg := config(t.TempDir())
+		cfg.Shards = 1
+		if restarted {
+			id := newIdentity(cfg.NodeID)
+			id.found(cfg.Shards)
+			if err := id.write(cfg.DataDir); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var raised, withInit atomic.Bool
+		cfg.World.Entries = func(uint32, uint64) func(raftgroup.Entry) raftgroup.Entry {
+			return func(e raftgroup.Entry) raftgroup.Entry {
+				if p, err := stock.DecodeProposal(e.Data); err == nil {
+					for _, c := range p.Commands {
+						if c.Kind() == stock.KindRaiseLevel && !raised.Load() {
+							withInit.Store(p.Commands[0].Kind() == stock.KindInit)
+							raised.Store(true)
+						}
+					}
+				}
+				return e
+			}
+		}
+		n := open(t, cfg)
+		waittest.Until(t, "the shard raises its feature level", raised.Load)
+		drain(t, n)
+		if withInit.Load() == restarted {
+			t.Errorf("restarted=%v: level raised together with Init: %v", restarted, withInit.Load())
+		}
 	}
 }

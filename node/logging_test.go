@@ -22,13 +22,13 @@ const (
 	aKey   = "hf_0123456789012345678901234567890123456789012"
 )
 
-// teller makes calls with a marker in every place that takes something of the caller's.
-type teller struct {
+// markerClient sends requests with a marker in every client-controlled field.
+type markerClient struct {
 	t *testing.T
 	n *Node
 }
 
-func (c *teller) ask(call, body string, headers ...string) (status int, answer string) {
+func (c *markerClient) ask(call, body string, headers ...string) (status int, answer string) {
 	c.t.Helper()
 	method, path, _ := strings.Cut(call, " ")
 	addr := c.n.Addrs().HTTP
@@ -69,8 +69,8 @@ func keyHash(key string) string {
 
 var orderID = regexp.MustCompile(`"id":"([0-9A-Za-z]+)"`)
 
-// sweep makes every call, in order and out of order, and returns the ids of the orders.
-func (c *teller) sweep() (ids []string) {
+// sweep calls every endpoint with valid and invalid input and returns the order ids.
+func (c *markerClient) sweep() (ids []string) {
 	c.t.Helper()
 	const order = `{"sku":"marker-sku","user":"marker-user","client_ref":"marker-ref"}`
 	c.ask("PUT admin/v1/skus/marker-sku", `{"stock":5,"hot":true}`)
@@ -92,7 +92,7 @@ func (c *teller) sweep() (ids []string) {
 		{"GET admin/v1/skus?cursor=marker", ""}, {"GET admin/v1/skus/marker-sku", ""}, {"PATCH admin/v1/skus/marker-sku", `{"hot":false,"max_qty":2}`},
 		{"POST admin/v1/skus/marker-sku/adjustments", `{"delta":1,"reason":"marker"}`}, {"POST admin/v1/skus/marker-sku/freeze", ""},
 		{"POST admin/v1/skus/marker-sku/unfreeze", ""}, {"GET admin/metrics", ""}, {"GET /readyz?marker", ""},
-		// What is wrong with a request is not repeated either.
+		// Invalid input must not be logged either.
 		{"POST /v1/orders", `{"sku":"marker-sku","marker":1}`}, {"POST /v1/orders", `marker`}, {"POST /v1/orders", `{"sku":7,"user":"marker"}`},
 		{"GET /v1/marker/marker", ""}, {"DELETE /v1/orders/marker", ""}, {"MARKER /v1/orders/marker", ""}, {"GET /v1/skus/marker%0Ax/availability", ""},
 		{"PUT admin/v1/skus/marker-x", `{"stock":-1,"mode":"marker"}`}, {"POST /v1/orders/marker/confirm", `{"payment_id":"marker"}`},
@@ -104,13 +104,13 @@ func (c *teller) sweep() (ids []string) {
 	return ids
 }
 
-// Nothing that a caller sent is in the log at its most talkative, and every line of it is a record; requests carry their names.
-func TestNothingOfACallerIsLogged(t *testing.T) {
+// Even the debug log contains no client data. Every line is JSON, and requests have ids.
+func TestClientDataIsNotLogged(t *testing.T) {
 	var log logtest.Journal
 	dir := t.TempDir()
 	cfg := config(filepath.Join(dir, "node"))
 	cfg.Logger = slog.New(slog.NewJSONHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	cfg.RequestLog = api.RequestLog{Which: api.LogAll, PerSecond: 1000, Slow: 1}
+	cfg.RequestLog = api.RequestLog{Mode: api.LogAll, PerSecond: 1000, Slow: 1}
 	hash := keyHash("of another")
 	keys := filepath.Join(dir, "keys.yaml")
 	if err := os.WriteFile(keys, []byte("- {name: ops, role: admin, sha256: "+keyHash(aKey)+"}\n- {name: old, role: order, sha256: "+hash+"}\n"), 0o600); err != nil {
@@ -118,7 +118,7 @@ func TestNothingOfACallerIsLogged(t *testing.T) {
 	}
 	cfg.Access.APIKeys = keys
 	n := open(t, cfg)
-	c := &teller{t, n}
+	c := &markerClient{t, n}
 	ids := c.sweep()
 	if err := n.Reload(); err != nil {
 		t.Error(err)

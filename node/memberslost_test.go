@@ -8,10 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"holdfast/api/client"
-	"holdfast/api/topology"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
 )
@@ -26,7 +24,6 @@ func (f *fleet) unreachable(via, id string) {
 func (f *fleet) fails(id string, change func(*Config)) error {
 	f.t.Helper()
 	c := f.config(id)
-	c.JoinTimeout = 20 * time.Second
 	if change != nil {
 		change(&c)
 	}
@@ -38,28 +35,27 @@ func (f *fleet) fails(id string, change func(*Config)) error {
 	return err
 }
 
-// A node whose disk is gone is not let in under its name; a new one takes its place, the dead one is removed, and its name is never used again. Nobody's
-// order fails for it.
+// A node that lost its disk cannot rejoin under its id. A new node replaces it, and no order fails.
 func TestADeadNodeIsReplaced(t *testing.T) {
 	t.Parallel()
 	f := fleetOf(t, 3, nil)
 	c := f.buyers(3, 8, false, "n1", "n2")
-	c.more(50)
+	c.awaitOrders(50)
 	f.kill("n3")
 	if err := os.RemoveAll(f.dir + "/n3"); err != nil {
 		t.Fatal(err)
 	}
-	c.more(50)
+	c.awaitOrders(50)
 	f.unreachable("n1", "n3")
 	if err := f.fails("n3", nil); !strings.Contains(err.Error(), "n3") || ExitCode(err) != 1 {
 		t.Errorf("an empty disk under a known name: exit code %d, %v", ExitCode(err), err)
 	}
 	f.start("n4")
 	f.settle()
-	// Nothing needs a vote of the dead node any more, and it may go although it does not answer.
+	// No quorum depends on the dead node any more, so it can be removed.
 	f.remove("n4", "n3")
 	f.settle()
-	c.more(50)
+	c.awaitOrders(50)
 	f.even(4)
 	if err := os.RemoveAll(f.dir + "/n3"); err != nil {
 		t.Fatal(err)
@@ -67,14 +63,14 @@ func TestADeadNodeIsReplaced(t *testing.T) {
 	if err := f.fails("n3", nil); !strings.Contains(err.Error(), "removed") || ExitCode(err) != 1 {
 		t.Errorf("a name that was removed: exit code %d, %v", ExitCode(err), err)
 	}
-	c.leave()
+	c.stopAndCheck()
 }
 
-// comesBackRemoved starts a node that was removed while it was down. It hears of that before it is ready, or soon after; either way its front door says so,
-// and its replicas go.
+// comesBackRemoved starts a node that was removed while it was down. The node must report that in
+// /readyz and delete its replicas.
 func (f *fleet) comesBackRemoved(id string) {
 	f.t.Helper()
-	version := f.node("n2").control.Cluster().Version
+	version := f.node("n2").members.Table().Version
 	ctx, giveUp := context.WithCancel(context.Background())
 	defer giveUp()
 	c, done := f.config(id), make(chan struct{})
@@ -87,13 +83,13 @@ func (f *fleet) comesBackRemoved(id string) {
 			f.t.Error(err)
 		}
 	}()
-	door, err := client.New(client.Config{AdminAddr: "http://" + c.Admin})
+	admin, err := client.New(client.Config{AdminAddr: "http://" + c.Admin})
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	defer door.Close()
-	waittest.Until(f.t, "it says that it was removed", func() bool {
-		r, err := door.Ready(ctx)
+	defer admin.Close()
+	waittest.Until(f.t, "it reports that it was removed", func() bool {
+		r, err := admin.Ready(ctx)
 		return err == nil && !r.Ready && slices.ContainsFunc(r.Checks, func(c client.Check) bool {
 			return c.Name == "cluster" && !c.OK && strings.Contains(c.Detail, "removed from the cluster")
 		})
@@ -103,17 +99,17 @@ func (f *fleet) comesBackRemoved(id string) {
 		if err != nil {
 			f.t.Fatal(err)
 		}
-		h, err := readHeld(c.DataDir, &identity)
+		h, err := readManifest(c.DataDir, &identity)
 		return err == nil && len(h.all()) == 0
 	})
 	giveUp()
 	<-done
-	if now := f.node("n2").control.Cluster(); now.Version != version || now.Node(id) != nil {
+	if now := f.node("n2").members.Table(); now.Version != version || now.Node(id) != nil {
 		f.t.Errorf("the table went from %d to %d", version, now.Version)
 	}
 }
 
-// A node that was removed while it was down learns that when it comes back, says so and leaves the others alone.
+// A node that was removed while it was down does not disturb the cluster when it returns.
 func TestANodeRemovedWhileItWasDownComesBack(t *testing.T) {
 	t.Parallel()
 	f := fleetOf(t, 4, nil)
@@ -124,11 +120,11 @@ func TestANodeRemovedWhileItWasDownComesBack(t *testing.T) {
 	f.comesBackRemoved("n4")
 }
 
-// Without a majority no change is begun; the last voter stays; each refusal names the way out.
+// The cluster rejects changes that would lose a quorum or the last voter.
 func TestAClusterKeepsItsQuorum(t *testing.T) {
 	t.Parallel()
 	f := fleetOf(t, 1, nil)
-	_, err := f.client("n1").RemoveNode(t.Context(), "n1", false)
+	_, err := f.begin("n1", meta.Goal{Kind: meta.RemovingNode, Node: "n1"})
 	refused(t, "the last node", err, http.StatusConflict, "invalid_state", "last_voter", "Add a node")
 	f.start("n2")
 	f.start("n3")
@@ -136,16 +132,16 @@ func TestAClusterKeepsItsQuorum(t *testing.T) {
 	f.kill("n3")
 	f.unreachable("n1", "n3")
 	f.unreachable("n2", "n3")
-	_, err = f.client("n1").RemoveNode(t.Context(), "n2", false)
+	_, err = f.begin("n1", meta.Goal{Kind: meta.RemovingNode, Node: "n2"})
 	refused(t, "one of two that answer", err, http.StatusConflict, "invalid_state", "quorum_loss", "")
 	t.Log(err)
-	_, err = f.client("n2").Rebuild(t.Context(), 1, "n3", false)
+	_, err = f.begin("n2", meta.Goal{Kind: meta.Rebuilding, Node: "n3", Shard: 1})
 	refused(t, "rebuild at a node that does not answer", err, http.StatusConflict, "invalid_state", "unreachable", "")
 	f.start("n3")
 	f.settle()
 }
 
-// A node that has a cluster of its own stays in it, whomever its command line names.
+// A cluster member ignores a --join list that names another cluster.
 func TestANodeOfAnotherClusterStaysThere(t *testing.T) {
 	t.Parallel()
 	f := fleetOf(t, 1, nil)
@@ -156,48 +152,55 @@ func TestANodeOfAnotherClusterStaysThere(t *testing.T) {
 	c.Join = []string{f.node("n1").Addrs().Peer}
 	n := open(t, c)
 	defer drain(t, n)
-	if n.Addrs() != addrs || n.id.ClusterID == f.node("n1").id.ClusterID || len(f.node("n1").control.Cluster().Nodes) != 1 {
+	if n.Addrs() != addrs || n.id.ClusterID == f.node("n1").id.ClusterID || len(f.node("n1").members.Table().Nodes) != 1 {
 		t.Errorf("%+v", n.id)
 	}
-	// Its peer port lets nobody of the other cluster in.
-	_, err := f.client("n1").AddNode(t.Context(), topology.NewNode{ID: "x1", Peer: addrs.Peer}, false)
+	// Its peer port rejects the other cluster.
+	_, err := f.client("n1").AddNode(t.Context(), meta.NewNode{ID: "x1", Peer: addrs.Peer}, false)
 	refused(t, "another cluster's node", err, http.StatusNotFound, "node_not_found", "", "--join")
 }
 
-// Whoever leads the meta group may be removed like any other, also in the middle of other work.
+// The meta leader can be removed under load.
 func TestTheLeaderOfTheMetaGroupIsRemoved(t *testing.T) {
 	t.Parallel()
 	f := fleetOf(t, 4, nil)
-	leader, _, _ := f.node("n1").control.Leader(metaGroup)
+	metaLeader := func(via string) (id string) {
+		waittest.Until(t, "the meta group has a leader", func() bool {
+			id, _, _ = f.node(via).members.Leader(metaGroup)
+			return id != ""
+		})
+		return id
+	}
+	leader := metaLeader("n1")
 	via := "n1"
 	if leader == via {
 		via = "n2"
 	}
 	c := f.buyers(3, 8, false, via)
-	c.more(20)
+	c.awaitOrders(20)
 	f.remove(via, leader)
 	f.stop(leader)
 	f.settle()
-	c.more(20)
-	if next, _, _ := f.node(via).control.Leader(metaGroup); next == leader || next == "" {
+	c.awaitOrders(20)
+	if next := metaLeader(via); next == leader {
 		t.Errorf("%q leads the meta group after %s was removed", next, leader)
 	}
 	f.even(4)
-	c.leave()
+	c.stopAndCheck()
 }
 
-// A change that waits for a node is aborted: what was moved stays moved, the node that was to leave stays, and the next change goes its way.
+// An aborted change keeps its completed steps, the leaving node stays, and the next change works.
 func TestAChangeIsAborted(t *testing.T) {
 	t.Parallel()
 	f := fleetOf(t, 4, nil)
-	var plan topology.Plan
+	var plan meta.PlanResult
 	var err error
 	for range 10 {
-		f.kill("n4") // so lately that the plan still counts on it
-		if plan, err = f.client("n1").RemoveNode(t.Context(), "n2", false); err == nil {
+		f.kill("n4") // recently enough that the plan still uses it
+		if plan, err = f.begin("n1", meta.Goal{Kind: meta.RemovingNode, Node: "n2"}); err == nil {
 			break
 		}
-		f.start("n4") // it was missed already: the machine is busy
+		f.start("n4") // on a busy machine it was already marked unreachable
 		f.settle()
 	}
 	if err != nil {
@@ -205,14 +208,18 @@ func TestAChangeIsAborted(t *testing.T) {
 	}
 	_, err = f.client("n1").Balance(t.Context(), false)
 	refused(t, "a second change", err, http.StatusConflict, "invalid_state", "change_under_way", plan.Change)
-	stopped, err := f.client("n3").AbortChange(t.Context(), plan.Change)
-	if err != nil || stopped.State != topology.Aborted || stopped.ID != plan.Change || stopped.Reason == "" {
+	abort := func(via string) (meta.ChangeStatus, error) {
+		c := f.client(via)
+		return acrossElections(t, func() (meta.ChangeStatus, error) { return c.AbortChange(t.Context(), plan.Change) })
+	}
+	stopped, err := abort("n3")
+	if err != nil || stopped.State != meta.Aborted || stopped.ID != plan.Change || stopped.Reason == "" {
 		t.Fatalf("%+v %v", stopped, err)
 	}
-	if again, err := f.client("n1").AbortChange(t.Context(), plan.Change); err != nil || again.State != topology.Aborted {
+	if again, err := abort("n1"); err != nil || again.State != meta.Aborted {
 		t.Errorf("aborted again: %+v %v", again, err)
 	}
-	if n := f.node("n1").control.Cluster().Node("n2"); n == nil || n.State == meta.Leaving {
+	if n := f.node("n1").members.Table().Node("n2"); n == nil || n.State == meta.Leaving {
 		t.Errorf("%+v", n)
 	}
 	f.start("n4")

@@ -8,13 +8,12 @@ import (
 	"testing"
 
 	"holdfast/actors"
-	"holdfast/cluster/control"
+	"holdfast/cluster/membership"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
 
-// The leaders refuse new orders while any voter is near its memory limit, and take them again when
-// it is not. One that does not answer does not count.
+// Leaders refuse new orders while a reachable voter is near its memory limit.
 func TestNoNewOrdersWhileAVoterIsShortOfMemory(t *testing.T) {
 	t.Parallel()
 	var used atomic.Int64
@@ -58,14 +57,13 @@ func TestMemoryPressure(t *testing.T) {
 		{800, 1000, actors.RaisedPressure}, {899, 1000, actors.RaisedPressure}, {900, 1000, actors.HighPressure},
 		{949, 1000, actors.HighPressure}, {950, 1000, actors.CriticalPressure}, {math.MaxInt64, math.MaxInt64, actors.CriticalPressure},
 	} {
-		if got := pressureOf(control.Memory{Used: row.used, Limit: row.limit}); got != row.want {
+		if got := pressureOf(membership.Memory{Used: row.used, Limit: row.limit}); got != row.want {
 			t.Errorf("%d of %d: %v, want %v", row.used, row.limit, got, row.want)
 		}
 	}
 }
 
-// What is kept counts, and garbage does not.
-func TestUsedMemoryIsWhatIsKept(t *testing.T) {
+func TestUsedMemoryExcludesGarbage(t *testing.T) {
 	const size = 256 << 20
 	kept := make([]byte, size)
 	runtime.GC()
@@ -92,7 +90,7 @@ func TestMemoryLimit(t *testing.T) {
 	}
 }
 
-// Callers who send many large bodies at once cannot use the memory that the records left.
+// Large request bodies cannot use up the memory that records need.
 func TestBodiesTakeAShareOfTheMemoryLimit(t *testing.T) {
 	for _, row := range []struct{ limit, wanted, want int64 }{
 		{0, 0, 256 << 20}, {8 << 30, 0, 256 << 20}, {400 << 20, 0, 50 << 20}, {400 << 20, 20 << 20, 20 << 20}, {1 << 20, 0, 16 << 20},

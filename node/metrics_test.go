@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"context"
+	"flag"
 	"fmt"
 	"net/http"
 	"os"
@@ -20,8 +21,8 @@ import (
 
 var described = regexp.MustCompile(`^Desc\{fqName: "([^"]*)", help: "(.*)", constLabels: \{(.*)\}, variableLabels: \{(.*)\}\}$`)
 
-// shown are the labels of all metrics that a registry has, those included that have not moved yet.
-func shown(t *testing.T, reg *prometheus.Registry) map[string][]string {
+// metricLabels returns the labels of all registered metrics, including metrics without samples.
+func metricLabels(t *testing.T, reg *prometheus.Registry) map[string][]string {
 	t.Helper()
 	descs, metrics := make(chan *prometheus.Desc), make(map[string][]string)
 	go func() {
@@ -44,20 +45,13 @@ func shown(t *testing.T, reg *prometheus.Registry) map[string][]string {
 	return metrics
 }
 
-// A running node shows what docs/monitoring.md says and nothing else, by name, type and labels; and what it shows keeps Prometheus' conventions.
+// A node's metrics match docs/monitoring.md and follow the Prometheus conventions.
 func TestMetricsAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../docs/monitoring.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	table, err := monitoring.Read(string(page))
-	if err != nil {
-		t.Fatal(err)
-	}
+	table := documentedMetrics(t)
 	n := open(t, config(t.TempDir()))
 	defer drain(t, n)
 	sellOne(t, n.client(t))
-	has := shown(t, n.registry)
+	has := metricLabels(t, n.registry)
 	for name, labels := range has {
 		row, ok := table[name]
 		ours := strings.HasPrefix(name, "holdfast_")
@@ -65,7 +59,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 			t.Errorf("%s (%s) is not in docs/monitoring.md", name, strings.Join(labels, ", "))
 		}
 		if slices.Sort(labels); ok && !slices.Equal(labels, slices.Sorted(slices.Values(row.Labels))) {
-			t.Errorf("%s has labels %q, docs/monitoring.md line %d says %q", name, labels, row.Line, row.Labels)
+			t.Errorf("%s has labels %q, docs/monitoring.md line %d has %q", name, labels, row.Line, row.Labels)
 		}
 		for _, label := range labels {
 			if ours && !slices.Contains(monitoring.AllowedLabels, label) {
@@ -74,7 +68,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 		}
 	}
 	for name, row := range table {
-		// Prometheus itself makes this one.
+		// Prometheus generates "up" itself.
 		if _, ok := has[name]; !ok && name != "up" {
 			t.Errorf("docs/monitoring.md line %d: no node shows %s", row.Line, name)
 		}
@@ -84,7 +78,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	promtoolLint(t, n)
 }
 
-// sellOne moves what an order moves.
+// sellOne places one accepted and one refused order.
 func sellOne(t *testing.T, c *client.Client) {
 	t.Helper()
 	if _, err := c.CreateSKU(context.Background(), client.SKUSpec{SKU: "shoe", Stock: 1}); err != nil {
@@ -107,7 +101,7 @@ func typesAreDocumented(t *testing.T, reg *prometheus.Registry, table monitoring
 	for _, f := range families {
 		typed := strings.ToLower(f.GetType().String())
 		if row, ok := table[f.GetName()]; ok && row.Type != typed {
-			t.Errorf("%s is a %s, docs/monitoring.md line %d says %s", f.GetName(), typed, row.Line, row.Type)
+			t.Errorf("%s is a %s, docs/monitoring.md line %d has %s", f.GetName(), typed, row.Line, row.Type)
 		}
 		if ours := strings.HasPrefix(f.GetName(), "holdfast_"); ours && strings.HasSuffix(f.GetName(), "_total") != (typed == "counter") {
 			t.Errorf("%s is a %s", f.GetName(), typed)
@@ -115,10 +109,10 @@ func typesAreDocumented(t *testing.T, reg *prometheus.Registry, table monitoring
 	}
 }
 
-// limitsAreFlags holds the limits that are shown against the flags that set bounds: each has one.
+// limitsAreFlags requires a limit metric for each limit flag.
 func limitsAreFlags(t *testing.T, reg *prometheus.Registry) {
 	t.Helper()
-	source, err := os.ReadFile("../cmd/holdfast/cli/bounds.go")
+	source, err := os.ReadFile("../cmd/holdfast/cli/flags.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +139,7 @@ func limitsAreFlags(t *testing.T, reg *prometheus.Registry) {
 	}
 }
 
-// promtoolLint has Prometheus' own program judge what a node shows.
+// promtoolLint runs "promtool check metrics" on a node's metrics.
 func promtoolLint(t *testing.T, n *Node) {
 	t.Helper()
 	program, err := exec.LookPath("promtool")
@@ -167,4 +161,58 @@ func promtoolLint(t *testing.T, n *Node) {
 	if err := cmd.Run(); err != nil {
 		t.Errorf("promtool check metrics: %v\n%s", err, &said)
 	}
+}
+
+var updateGolden = flag.Bool("update", false, "rewrite testdata/metrics.golden")
+
+// Dashboards and alerts depend on the name, type and labels of each metric.
+func TestMetricsMatchGoldenFile(t *testing.T) {
+	const golden = "testdata/metrics.golden"
+	n := open(t, config(t.TempDir()))
+	defer drain(t, n)
+	sellOne(t, n.client(t))
+
+	// A vector without series exposes no type, so types come from the page, which is checked first.
+	table := documentedMetrics(t)
+	typesAreDocumented(t, n.registry, table)
+	var got []string
+	for name, labels := range metricLabels(t, n.registry) {
+		if strings.HasPrefix(name, "holdfast_") {
+			slices.Sort(labels)
+			got = append(got, fmt.Sprintf("%s %s {%s}\n", name, table[name].Type, strings.Join(labels, ",")))
+		}
+	}
+	slices.Sort(got)
+	if *updateGolden {
+		if err := os.WriteFile(golden, []byte(strings.Join(got, "")), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	content, err := os.ReadFile(golden)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(content)) {
+		if i := slices.Index(got, line); i >= 0 {
+			got = slices.Delete(got, i, i+1)
+		} else {
+			t.Errorf("metric is missing or has changed: %s", line)
+		}
+	}
+	if len(got) > 0 {
+		t.Errorf("metrics not in %s (run with -update):\n%s", golden, strings.Join(got, ""))
+	}
+}
+
+func documentedMetrics(t *testing.T) monitoring.Catalogue {
+	t.Helper()
+	page, err := os.ReadFile("../docs/monitoring.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	table, err := monitoring.Read(string(page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return table
 }

@@ -1,13 +1,25 @@
+// Package node opens the components of one Holdfast node, connects them, and closes them again.
+// No request passes through this package.
+//
+// Start reading at [Open], which lists the startup steps from the data directory up to the HTTP
+// server. [Node.Drain] shuts down from the top. While the node runs, [maintainer.run] passes the
+// status of other nodes to the local replicas and to storage.
+//
+// The log's file lock ensures that only one process uses a data directory.
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,300 +29,369 @@ import (
 	"holdfast/api/access"
 	"holdfast/api/audit"
 	"holdfast/api/tracing"
-	"holdfast/cluster"
 	"holdfast/cluster/backup"
-	"holdfast/cluster/control"
 	"holdfast/cluster/forward"
+	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
-	"holdfast/cluster/peercert"
+	"holdfast/cluster/peer"
+	"holdfast/cluster/raftgroup"
+	"holdfast/stock"
 	"holdfast/storage"
 	"holdfast/wal"
 )
 
-// Node is one node that serves.
+// Node is a running node.
 type Node struct {
 	cfg      Config
-	id       identity
-	held     *held
+	id       Identity
+	addrs    Addrs
+	manifest *replicaManifest
+	joined   *meta.Table // the table received by joining during this start, or nil
+	created  bool        // this process created the cluster
 	registry *prometheus.Registry
-	// table is what the cluster was when this node joined it, or when it ran last; nil for not known. control knows what it is.
-	table *meta.Cluster
 
-	listeners struct{ http, admin, peer net.Listener }
-	addrs     Addrs
-	log       *wal.Log
-	system    *actors.System
-	gateway   *actors.Gateway
-	forwarder *forward.Forwarder
-	cluster   *cluster.Cluster
-	control   *control.Control
-	shards    []*shard // by id, from 1, also those of which nothing is here
-	flusher   *storage.Flusher
-	upkeep    *upkeep
-	processes *processes
-	backups   *backup.Backups
-	// met is closed when this node follows its cluster.
-	met chan struct{}
-	// keys and certificate are nil without; both are read again by the server.
+	// Each credential is nil unless it is configured.
 	keys        *access.Keys
 	certificate *access.Certificate
-	// identity is this node's certificate for others; nil without.
-	identity *peercert.Identity
-	audit    *audit.Log
-	tracing  *tracing.Exporter // nil when nobody wants spans
-	server   *api.Server
-	served   chan error
+	peerCert    *peer.Identity
 
-	draining atomic.Bool
-	fatal    chan error
-	closing  sync.Once
-	closeErr error
+	// The components, in order of opening. A listener becomes nil when a component takes it over.
+	listeners  struct{ http, admin, peer net.Listener }
+	log        *wal.Log
+	duplicates *duplicateDetector
+	gateway    *actors.Gateway
+	members    *membership.Manager
+	port       *peer.Port
+	groups     *raftgroup.Host
+	flusher    *storage.Flusher
+	audit      *audit.Log
+	forwarder  *forward.Forwarder
+	backups    *backup.Backups
+	tracing    *tracing.Exporter
+	server     *api.Server
+
+	started chan struct{}   // closed when members has started
+	served  chan error      // the result of server.Serve
+	ctx     context.Context // of the background tasks in wg
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+
+	draining  atomic.Bool
+	fatal     chan error
+	closeOnce sync.Once
+	closeErr  error
 }
 
-// Addrs are the addresses really bound.
+// Addrs are the bound addresses of a node.
 type Addrs struct{ HTTP, Admin, Peer string }
 
-// Open opens a node bottom-up and returns when it is ready: recovered, every shard led and open. A node that hears first that it was removed from its
-// cluster is never ready: Open waits until ctx ends, and the front door says why. What was opened is closed again on an error; ExitCode tells what kind it
-// is.
+// Open starts a node and returns when it has recovered and every shard has a leader. A node that
+// was removed from its cluster may never become ready; Open then waits for ctx. After an error
+// nothing stays open, and ExitCode classifies the error.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, registry: newRegistry(), fatal: make(chan error, 1), served: make(chan error, 1), met: make(chan struct{})}
+	n := &Node{
+		cfg: cfg, registry: prometheus.NewRegistry(),
+		started: make(chan struct{}), served: make(chan error, 1), fatal: make(chan error, 1),
+	}
+	n.ctx, n.cancel = context.WithCancel(context.Background())
 	for _, step := range []struct {
 		name string
-		open func() error
+		run  func() error
 	}{
-		{"reading keys and certificate", n.openAccess}, {"opening the data directory", n.openDir}, {"taking the ports", n.listen},
+		{"reading keys and certificate", n.loadCredentials}, // first, so a bad file changes nothing
+		{"opening the data directory", n.openDataDir},
+		{"binding the ports", n.listen},
+		// the log needs the cluster id
 		{"joining the cluster", func() error { return n.join(ctx) }},
-		{"recovering the log", n.openLog}, {"restoring the shards", n.openShards},
-		{"looking for other processes of this node", func() error { return n.processes.start() }}, {"opening storage", n.openStorage},
-		{"opening the audit log", n.openAudit}, {"meeting the other nodes", n.openCluster}, {"registering the metrics", n.observe},
-		{"starting to export spans", n.openTracing}, {"opening the front door", n.openAPI},
+		{"recovering the log", n.openLog},
+		{"restoring the shards", n.openShards},
+		{"checking for duplicate processes", func() error { return n.duplicates.checkAtStart() }},
+		{"opening storage", n.openStorage},
+		{"opening the audit log", n.openAudit}, // before the peer port accepts joins
+		{"connecting to the other nodes", n.startCluster},
+		{"starting the HTTP server", n.startAPI},
+		{"waiting for readiness", func() error { return n.awaitReady(ctx) }},
 	} {
-		n.opening(step.name)
-		if err := step.open(); err != nil {
-			return nil, errors.Join(n.noRoom(err), n.Close())
+		n.cfg.Opening(step.name)
+		if err := step.run(); err != nil {
+			return nil, errors.Join(n.explainFullDisk(err), n.Close())
 		}
 	}
-	if err := n.awaitReady(ctx); err != nil {
-		return nil, errors.Join(n.noRoom(err), n.Close())
+	if retention := time.Duration(n.members.Table().Settings.RetentionMS) * time.Millisecond; retention != cfg.Retention {
+		cfg.Logger.Info("retention is a setting of the cluster; change it with 'holdfast cluster set --retention'",
+			"retention", retention, "ignored", cfg.Retention)
 	}
-	n.tellRetention()
 	return n, nil
 }
 
-// tellRetention says when --retention is not what counts: whoever changes it in a file of settings would wait for it for ever.
-func (n *Node) tellRetention() {
-	table := n.control.Cluster()
-	if kept := time.Duration(table.Settings.RetentionMS) * time.Millisecond; table.Created() && kept != n.cfg.Retention {
-		n.cfg.Logger.Info("the retention is a setting of the cluster: 'holdfast cluster set --retention' changes it", "retention", kept,
-			"ignored", n.cfg.Retention)
+// explainFullDisk classifies a full disk at startup as ErrDataDir. Nothing was served yet, so a
+// restart is safe, unlike after a failed write at run time.
+func (n *Node) explainFullDisk(err error) error {
+	select {
+	case cause := <-n.fatal: // A step may only have seen the result of the log's failure.
+		err = errors.Join(err, cause)
+	default:
 	}
-}
-
-func (n *Node) opening(step string) {
-	if n.cfg.Opening != nil {
-		n.cfg.Opening(step)
+	if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, ErrDataDir) {
+		return err
 	}
-}
-
-func (n *Node) openDir() (err error) {
-	n.id, err = claim(&n.cfg)
-	return err
+	return fmt.Errorf("%w %s is full: free some space, choose another with --data-dir, "+
+		"or set a smaller --wal-segment-bytes (a node starts with two segments): %w", ErrDataDir, n.cfg.DataDir, err)
 }
 
 func (n *Node) listen() error {
 	for _, l := range []struct {
 		flag, addr string
-		to         *net.Listener
+		listener   *net.Listener
+		bound      *string
 	}{
-		{"http", n.cfg.HTTP, &n.listeners.http}, {"admin", n.cfg.Admin, &n.listeners.admin}, {"peer", n.cfg.Peer, &n.listeners.peer},
+		{"http", n.cfg.HTTP, &n.listeners.http, &n.addrs.HTTP},
+		{"admin", n.cfg.Admin, &n.listeners.admin, &n.addrs.Admin},
+		{"peer", n.cfg.Peer, &n.listeners.peer, &n.addrs.Peer},
 	} {
-		ln, err := n.cfg.World.listen(l.addr)
+		listener, err := n.cfg.World.Listen(l.addr)
 		if err != nil {
 			return fmt.Errorf("%w on --%s %s: %w", ErrListen, l.flag, l.addr, err)
 		}
-		*l.to = ln
-	}
-	n.addrs = Addrs{
-		HTTP: n.listeners.http.Addr().String(), Admin: n.listeners.admin.Addr().String(), Peer: n.listeners.peer.Addr().String(),
-	}
-	return errors.Join(n.hushed(n.cfg.HTTP, n.listeners.http), n.hushed(n.cfg.Admin, n.listeners.admin))
-}
-
-// hushed has a listener refuse connections until the node answers. A port that the kernel chose is not kept by it meanwhile, and nobody knows it yet.
-func (n *Node) hushed(addr string, l net.Listener) error {
-	if _, port, err := net.SplitHostPort(addr); err != nil || port == "0" {
-		return nil
-	}
-	return hush(l)
-}
-
-func (n *Node) openLog() (err error) {
-	if err := lostLog(n.cfg.DataDir); err != nil {
-		return err
-	}
-	cfg := n.cfg.logConfig()
-	cfg.ClusterID, cfg.OnFatal, cfg.Observer = n.id.clusterID(), n.fail, newLogMetrics(n.registry)
-	n.log, err = wal.Open(cfg)
-	return n.advise(err)
-}
-
-// advise adds the way out to an error of the log that has one.
-func (n *Node) advise(err error) error {
-	dir := n.cfg.DataDir
-	switch {
-	case errors.Is(err, wal.ErrLocked):
-		return fmt.Errorf("%w %s: another process serves from it: stop that one, or choose another with --data-dir: %w", ErrDataDir, dir, err)
-	case errors.Is(err, wal.ErrOtherCluster):
-		return fmt.Errorf("%w %s: its log and its node.json are not of one cluster: put back the one that was replaced: %w", ErrDataDir, dir, err)
-	case errors.Is(err, wal.ErrCorrupt):
-		return fmt.Errorf("node: the log is damaged and nothing was changed: 'holdfast wal verify %s' shows where; restore the directory from a copy "+
-			"that it calls sound, or make a backup of what is before the damage: 'holdfast cluster backup FILE --from %s --partial': %w", dir, dir, err)
-	}
-	return err
-}
-
-// fail ends the node: whoever runs it reads Fatal.
-func (n *Node) fail(err error) {
-	select {
-	case n.fatal <- err:
-	default:
-	}
-}
-
-func (n *Node) openStorage() (err error) {
-	var shards []storage.Shard
-	for _, s := range n.shards {
-		if s.group.Load() != nil {
-			shards = append(shards, n.flushedShard(s))
+		*l.listener, *l.bound = listener, listener.Addr().String()
+		if l.flag != "peer" && !ephemeral(l.addr) { // A pause would release an ephemeral port.
+			if err := pauseAccept(listener); err != nil {
+				return err
+			}
 		}
 	}
-	n.flusher, err = storage.Open(storage.Config{
-		Sink: n.cfg.Sink, Path: filepath.Join(n.cfg.DataDir, "orders.db"), ClusterID: n.id.ClusterID, AdoptSink: n.cfg.AdoptSink,
-		Epoch: n.id.Epoch, Ancestors: n.id.ancestors(), Database: n.cfg.World.Database,
-		Shards: shards, Term: n.flushTerm, BacklogOrders: n.cfg.FlushBacklog,
-		Registerer: n.registry, Logger: n.cfg.Logger, Now: n.cfg.World.Now,
-	})
-	if errors.Is(err, storage.ErrForeignFile) && n.cfg.Sink == "sqlite" {
-		err = fmt.Errorf("node: nothing was changed: bring back orders.db of %s from a copy; or move it away, and the next start fills a new one "+
-			"with what is in memory: %w", n.cfg.DataDir, err)
-	}
-	return err
-}
-
-// flushTerm returns the raft term in which this node writes a shard's rows: any for a database of its own, one that it leads in for a shared one.
-func (n *Node) flushTerm(id uint32) uint64 {
-	group := n.shards[id-1].group.Load()
-	if group == nil {
-		return 0
-	}
-	term := group.Term()
-	if storage.SharedSink(n.cfg.Sink) && !group.Leads(term) {
-		return 0
-	}
-	return term
-}
-
-// openCluster begins to follow and to serve the cluster.
-func (n *Node) openCluster() (err error) {
-	n.gateway = n.system.NewGateway(n, func() string {
-		if n.log.OverSoftBound() {
-			return "wal-soft-bytes"
-		}
-		return ""
-	})
-	n.forwarder, err = forward.New(forward.Config{
-		Local: n.gateway, Routes: routes{n.control, n.cluster}, Peers: n.cluster.Peers(), Incarnation: n.id.incarnation(),
-		Now: n.cfg.World.Now, MaxClockSkew: n.cfg.MaxClockSkew, Logger: n.cfg.Logger, Registerer: n.registry, Bounds: forward.Bounds{
-			MaxForwarded: n.cfg.MaxForwarded, MaxForwardedBytes: n.cfg.MaxForwardedBytes, MaxLeaderless: n.cfg.MaxLeaderless,
-		},
-	})
-	if err != nil {
-		return err
-	}
-	for kind, h := range n.forwarder.Handlers() {
-		n.cluster.Peers().Handle(kind, h)
-	}
-	n.cluster.Peers().Handle(cluster.KindSinkRows, rows{n})
-	n.backups, err = backup.New(backup.Config{
-		NodeID: n.cfg.NodeID, Version: n.cfg.Build.Version, Ancestors: n.id.ancestors(), View: n.control, Groups: backup.Of(n.cluster),
-		Peers: n.cluster.Peers(), Logger: n.cfg.Logger, Registerer: n.registry,
-	})
-	if err != nil {
-		return err
-	}
-	n.cluster.Peers().Handle(cluster.KindSnapshot, n.backups.Handler())
-	n.cluster.Peers().Handle(cluster.KindAvailability, nearby{n})
-	n.cluster.Peers().Handle(cluster.KindProcess, n.processes)
-	n.control.Start(joinGuard{control.Of(n.cluster), n})
-	close(n.met)
-	n.upkeep = startUpkeep(n)
-	n.processes.wg.Go(n.processes.run)
 	return nil
 }
 
-func (n *Node) openAPI() (err error) {
-	n.server, err = api.New(api.Config{
-		Core: core{n.forwarder, n}, Cluster: topologist{n}, Health: n, Registry: n.registry, Build: n.cfg.Build, Logger: n.cfg.Logger,
-		MaxBodyBytes: n.cfg.MaxBodyBytes, MaxBatchBytes: n.cfg.MaxBatchBytes, MaxBodyMemoryBytes: n.cfg.MaxBodyMemoryBytes,
-		CrowdedOrders: max(1, n.cfg.MaxPending/2), MaxBatchWait: n.cfg.MaxBatchWait,
-		BodyTimeout: n.cfg.BodyTimeout, MaxConns: n.cfg.MaxConns, MaxAdminConns: n.cfg.MaxAdminConns,
-		Keys: n.keys, Certificate: n.certificate, Audit: n.audit, RequestLog: n.cfg.RequestLog, Tracer: n.tracer(),
-	})
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrConfig, err)
+func (n *Node) openLog() (err error) {
+	dir := n.cfg.DataDir
+	cfg := n.cfg.logConfig()
+	cfg.ClusterID, cfg.OnFatal, cfg.Registerer = n.id.clusterID(), n.fail, n.registry
+	switch n.log, err = wal.Open(cfg); {
+	case errors.Is(err, wal.ErrLocked):
+		return dirError(dir, "another process serves from it: stop that process, or change --data-dir: %w", err)
+	case errors.Is(err, wal.ErrOtherCluster):
+		return dirError(dir, "its log and node.json belong to different clusters: restore the original files: %w", err)
+	case errors.Is(err, wal.ErrCorrupt):
+		return fmt.Errorf("node: the log is damaged and nothing was changed: 'holdfast wal verify %s' shows where; "+
+			"restore the directory from an intact copy, or back up the entries before the damage: "+
+			"'holdfast cluster backup FILE --from %s --partial': %w", dir, dir, err)
 	}
-	public, admin := n.listeners.http, n.listeners.admin
-	if err := errors.Join(speak(public), speak(admin)); err != nil {
+	return err
+}
+
+// openShards opens the replicas in the manifest. That needs no contact with other nodes.
+func (n *Node) openShards() (err error) {
+	c := &n.cfg
+	if n.manifest, err = readManifest(c.DataDir, &n.id); err != nil {
 		return err
 	}
-	n.listeners.http, n.listeners.admin = nil, nil // the server closes them
+	if n.duplicates, err = newDuplicateDetector(n); err != nil {
+		return err
+	}
+	n.gateway = actors.NewGateway(actors.Config{
+		Partitions: meta.Partitions(n.id.Shards), LogFull: n.log.OverSoftBound,
+		Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
+	})
+	n.members = membership.New(membership.Config{
+		NodeID: c.NodeID, Incarnation: n.id.incarnation(), ClusterID: n.id.clusterID(),
+		Addresses: n.advertised(), Binary: n.binary(), Seeds: slices.Concat(c.Join, n.id.Seeds),
+		Create: n.createCommand(), Table: cmp.Or(n.joined, n.readTable()),
+		Replicas: n, Report: n.report, Memory: n.memory, Duplicate: n.duplicates.recentRejection,
+		MaxClockSkew: c.MaxClockSkew, Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
+	})
+	n.port, err = peer.Open(peer.Config{
+		NodeID: c.NodeID, ClusterID: n.id.clusterID(), Shards: n.id.Shards, Identity: n.peerCert, Admits: n.admits,
+		Listener: n.listeners.peer, Advertise: n.advertised().Peer, Dial: c.World.Dial,
+		Logger: c.Logger, Registerer: n.registry,
+	})
+	n.listeners.peer = nil // peer.Open owns it, even after an error.
+	if err != nil {
+		return err
+	}
+	n.groups, err = raftgroup.Open(raftgroup.Config{
+		Shards: n.id.Shards, Replicas: n.manifest.all(), Bootstrap: n.id.Founder, NewMachine: n.newMachine,
+		Port: n.port, AddressOf: n.members.AddressOf, Entries: c.World.Entries, Logger: c.Logger, Registerer: n.registry,
+		Dir: snapshotDir(c.DataDir), FS: c.World.SnapshotFS, SnapshotAge: c.SnapshotAge, SnapshotBytes: c.SnapshotBytes,
+		Log:      func(id uint32) raftgroup.Log { return n.log.Group(id) },
+		OnLeader: func(uint32) { n.members.LeaderMoved() },
+		OnFault:  func(id uint32, err error) { c.Logger.Error("replica left its Raft group", "shard", id, "error", err) },
+	})
+	for id := range n.manifest.all() {
+		if err == nil && n.groups.Group(id) == nil { // A crash interrupted its removal.
+			err = n.manifest.set(id, 0)
+		}
+	}
+	return err
+}
+
+func (n *Node) openStorage() (err error) {
+	c := &n.cfg
+	var shards []storage.ShardConfig
+	for _, group := range n.groups.Groups() {
+		shards = append(shards, n.storageConfig(group.ID()))
+	}
+	n.flusher, err = storage.Open(storage.Config{
+		Sink: c.Sink, Path: filepath.Join(c.DataDir, "orders.db"), AdoptSink: c.AdoptSink, Database: c.World.Database,
+		ClusterID: n.id.ClusterID, Epoch: n.id.Epoch, Ancestors: n.id.Origin.Ancestors,
+		Shards: shards, Term: n.flushTerm, BacklogOrders: c.FlushBacklog,
+		Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
+	})
+	if errors.Is(err, storage.ErrForeignFile) && c.Sink == "sqlite" {
+		return fmt.Errorf("node: nothing was changed: restore orders.db in %s from a copy, "+
+			"or move it away so that the next start fills a new database from memory: %w", c.DataDir, err)
+	}
+	return err
+}
+
+func (n *Node) openAudit() (err error) {
+	a := &n.cfg.Access
+	n.audit, err = audit.Open(audit.Config{
+		Path:      cmp.Or(a.AuditLog, filepath.Join(n.cfg.DataDir, "audit.log")),
+		FileBytes: a.AuditFileBytes, Files: a.AuditFiles, Logger: n.cfg.Logger, Registerer: n.registry,
+	})
+	if err != nil {
+		return fmt.Errorf("node: the audit log cannot be written: free some space, or change --audit-log: %w", err)
+	}
+	return nil
+}
+
+// startCluster serves requests from other nodes and starts the background tasks.
+func (n *Node) startCluster() error {
+	c := &n.cfg
+	n.forwarder = forward.New(forward.Config{
+		NodeID: c.NodeID, Gateway: n.gateway, Routes: n.members, Peers: n.port,
+		MaxForwarded: c.MaxForwarded, MaxForwardedBytes: c.MaxForwardedBytes, MaxLeaderless: c.MaxLeaderless,
+		MaxClockSkew: c.MaxClockSkew, Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
+	})
+	n.backups = backup.New(backup.Config{
+		NodeID: c.NodeID, Version: c.Build.Version, Ancestors: n.id.Origin.Ancestors,
+		Table: n.members.Table, Leader: n.members.Leader, OpenSnapshot: n.groups.SnapshotLeader, Call: n.port.Call,
+		Logger: c.Logger, Registerer: n.registry,
+	})
+	for kind, handler := range n.forwarder.Handlers() {
+		n.port.Handle(kind, handler)
+	}
+	n.port.Handle(peer.KindSnapshot, n.backups.ServePeer)
+	n.port.Handle(peer.KindSinkRows, n.serveRows)
+	n.port.Handle(peer.KindProcess, n.duplicates.serve)
+	n.members.Start(n.groups, n.id.Shards)
+	n.port.ServeJoin(n.serveJoin)
+	close(n.started)
+	n.wg.Go((&maintainer{Node: n, shards: make([]sinkState, n.id.Shards+1)}).run)
+	n.wg.Go(n.duplicates.run)
+	return nil
+}
+
+func (n *Node) startAPI() (err error) {
+	c := &n.cfg
+	n.registerMetrics()
+	var tracer api.Tracer
+	if c.Tracing {
+		n.tracing, err = tracing.Open(tracing.Config{
+			NodeID: c.NodeID, Version: c.Build.Version, Secure: n.certificate != nil,
+			Logger: c.Logger, Registerer: n.registry,
+		})
+		if err != nil {
+			return err
+		}
+		tracer = n.tracing
+	}
+	n.server, err = api.New(api.Config{
+		Core: n.forwarder, Cluster: n.members, Backup: n.streamBackup, Ready: n.Ready,
+		Keys: n.keys, Certificate: n.certificate, Audit: n.audit,
+		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,
+		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,
+		BatchQueueThreshold: max(1, c.MaxPending/2), MaxBatchWait: c.MaxBatchWait,
+		Build: c.Build, Logger: c.Logger, RequestLog: c.RequestLog, Registry: n.registry, Tracer: tracer,
+	})
+	if err != nil {
+		return configError("%w", err)
+	}
+	public, admin := n.listeners.http, n.listeners.admin
+	if err := errors.Join(resumeAccept(public), resumeAccept(admin)); err != nil {
+		n.served <- nil // close reads it.
+		return err
+	}
+	n.listeners.http, n.listeners.admin = nil, nil
 	go func() { n.served <- n.server.Serve(public, admin) }()
 	return nil
 }
 
-// awaitReady waits until the actors of every shard have opened, which they do once all of the log is applied, and the log has its next segment.
+const pollInterval = 2 * time.Millisecond
+
 func (n *Node) awaitReady(ctx context.Context) error {
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	told := waitLog{logger: n.cfg.Logger}
+	log := waitLog{logger: n.cfg.Logger}
 	for {
-		waiting := ""
-		for _, c := range n.Ready() {
-			if !c.OK && !c.Advisory {
-				waiting = c.Name + ": " + c.Detail
-				break
-			}
-		}
-		if waiting == "" && !n.hasSpare() {
-			waiting = "log: the segment after this one is being made"
-		}
-		if waiting == "" {
+		reason := n.notReady()
+		if reason == "" && n.hasSpareSegment() {
 			return nil
 		}
-		n.opening("waiting for " + waiting)
-		told.note(time.Now(), waiting)
-		for _, s := range n.shards {
-			if group := s.group.Load(); group != nil && errors.Is(group.Fault(), cluster.ErrEntryFailed) {
-				return group.Fault()
+		reason = cmp.Or(reason, "log: preallocating the next segment")
+		n.cfg.Opening("waiting for " + reason)
+		log.note(time.Now(), reason)
+		for _, group := range n.groups.Groups() {
+			if err := group.Fault(); errors.Is(err, raftgroup.ErrEntryFailed) {
+				return err
 			}
 		}
 		select {
-		case <-tick.C:
+		case <-time.After(pollInterval):
 		case err := <-n.fatal:
 			return err
 		case <-ctx.Done():
-			return fmt.Errorf("node: not ready, %s: %w", waiting, ctx.Err())
+			return fmt.Errorf("node: not ready, %s: %w", reason, ctx.Err())
 		}
 	}
 }
 
-// Addrs returns the addresses really bound.
+// hasSpareSegment reports whether the log's next segment exists or would exceed the hard limit.
+// Waiting for it makes a nearly full disk fail the start instead of the first orders.
+func (n *Node) hasSpareSegment() bool {
+	space := n.log.Space()
+	return space.Prepared > 0 || space.UsedBytes+n.cfg.WALSegmentBytes > n.cfg.WALHardBytes
+}
+
+// waitLog logs the reason for a slow start after 3 seconds, and then every 15 seconds.
+type waitLog struct {
+	logger *slog.Logger
+	next   time.Time
+}
+
+func (w *waitLog) note(now time.Time, reason string) {
+	if w.next.IsZero() {
+		w.next = now.Add(3 * time.Second)
+	} else if !now.Before(w.next) {
+		w.next = now.Add(15 * time.Second)
+		w.logger.Warn("not ready yet", "waits_for", reason)
+	}
+}
+
+// Addrs returns the bound addresses.
 func (n *Node) Addrs() Addrs { return n.addrs }
 
-// Fatal yields an error when the node cannot go on: the disk failed or stalled. Close it then and end the process.
-func (n *Node) Fatal() <-chan error { return n.fatal }
+// Reload rereads the API keys and certificates. An invalid file leaves its old content in effect.
+func (n *Node) Reload() error { return errors.Join(n.server.Reload(), n.port.ReloadIdentity()) }
+
+// Gateway gives in-process callers access to the shards that this node leads.
+func (n *Node) Gateway() *actors.Gateway { return n.gateway }
+
+// ShardOf returns the shard that owns a SKU.
+func (n *Node) ShardOf(sku string) uint32 { return n.gateway.ShardOf(stock.PartitionOf(sku)) }
+
+// Replica returns the local replica of a shard, or nil.
+func (n *Node) Replica(shard uint32) *actors.Replica { return n.gateway.Replica(shard) }
+
+// Inside exposes components to simulations. They are valid until the node closes.
+type Inside struct {
+	Forwarder *forward.Forwarder
+	Cluster   *raftgroup.Host
+	Control   *membership.Manager
+}
+
+// Inside returns the node's components.
+func (n *Node) Inside() Inside { return Inside{n.forwarder, n.groups, n.members} }

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"holdfast/api/client"
-	"holdfast/cluster"
 	"holdfast/cluster/backup"
+	"holdfast/cluster/raftgroup"
 	"holdfast/internal/waittest"
 	"holdfast/wal"
 )
@@ -27,7 +27,6 @@ func offline(t *testing.T, partial bool, dirs ...string) ([]byte, []backup.Sourc
 	return archive.Bytes(), from
 }
 
-// copied returns a copy of a data directory.
 func copied(t *testing.T, dir string) string {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "copy")
@@ -49,7 +48,7 @@ func TestOneDiskOfThreeIsRestored(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.waitFor(100)
-	for _, shard := range nodes[2].cluster.Shards() {
+	for _, shard := range nodes[2].groups.Groups() {
 		if _, _, err := shard.Snapshot(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -67,7 +66,7 @@ func TestOneDiskOfThreeIsRestored(t *testing.T) {
 	var dirs []string
 	for _, n := range nodes {
 		dirs = append(dirs, n.cfg.DataDir)
-		if err := n.Close(); err != nil {
+		if err := n.closePatiently(); err != nil {
 			t.Error(err)
 		}
 	}
@@ -107,7 +106,7 @@ func sold(t *testing.T) (cfg Config, skus map[uint32]string, orders map[string]s
 		}
 		skus[sku.Shard] = name
 	}
-	if err := n.Close(); err != nil {
+	if err := n.closePatiently(); err != nil {
 		t.Error(err)
 	}
 	return cfg, skus, orders
@@ -140,8 +139,8 @@ func overwrite(t *testing.T, path string, at int64, b []byte) {
 	}
 }
 
-// The directory of a single node is enough, without its node.json and with a torn tail. A damaged
-// log gives what stands before the damage, if that is accepted.
+// An offline backup tolerates a missing node.json and a torn tail. With partial, a damaged log
+// yields the entries before the damage.
 func TestBackupOfADamagedDirectory(t *testing.T) {
 	t.Parallel()
 	cfg, _, orders := sold(t)
@@ -186,9 +185,7 @@ func TestBackupOfADamagedDirectory(t *testing.T) {
 	}
 }
 
-// A shard without a replica is named. It begins empty if that is accepted; with the directory of
-// another node it is there. The newest replica of each shard is used, in whatever order the
-// directories are given.
+// A missing shard is an error, or empty with partial. The newest replica of each shard is used.
 func TestBackupOfSeveralDirectories(t *testing.T) {
 	t.Parallel()
 	cfg, skus, orders := sold(t)
@@ -197,13 +194,13 @@ func TestBackupOfSeveralDirectories(t *testing.T) {
 	n := open(t, cfg)
 	for key := range maps.Clone(orders) {
 		key += "-later"
-		o, err := again(n.client(t), key)
+		o, err := placeByKey(n.client(t), key)
 		if err != nil {
 			t.Fatal(err)
 		}
 		orders[key] = o.ID
 	}
-	if err := n.Close(); err != nil {
+	if err := n.closePatiently(); err != nil {
 		t.Error(err)
 	}
 	less := copied(t, cfg.DataDir)
@@ -243,7 +240,7 @@ func TestBackupOfSeveralDirectories(t *testing.T) {
 }
 
 // removeState removes the log and the snapshots of a replica.
-func removeState(t *testing.T, id *identity, dir string, shard uint32) {
+func removeState(t *testing.T, id *Identity, dir string, shard uint32) {
 	t.Helper()
 	log, err := wal.Open(wal.Config{Dir: filepath.Join(dir, "wal"), ClusterID: id.clusterID(), SegmentBytes: 4 << 20})
 	if err != nil {
@@ -274,17 +271,17 @@ func TestBackupOfADirectoryIsRefused(t *testing.T) {
 	for name, row := range map[string]struct {
 		dirs []string
 		want error
-		says string
+		text string
 	}{
-		"a running node":                {[]string{running.cfg.DataDir}, wal.ErrLocked, "stop that one first"},
+		"a running node":                {[]string{running.cfg.DataDir}, wal.ErrLocked, "stop that process first"},
 		"an empty directory":            {[]string{t.TempDir()}, ErrDataDir, "no log and no snapshots"},
 		"no directory":                  {[]string{filepath.Join(t.TempDir(), "none")}, ErrDataDir, "no log and no snapshots"},
 		"a node before its first start": {[]string{unstarted.DataDir}, backup.ErrNoCluster, "first start"},
 		"two clusters":                  {[]string{other.cfg.DataDir, third.cfg.DataDir}, backup.ErrUnsound, third.id.ClusterID},
-		"a replica without a state":     {[]string{stateless}, backup.ErrIncomplete, cluster.ErrStateLost.Error()},
+		"a replica without a state":     {[]string{stateless}, backup.ErrIncomplete, raftgroup.ErrStateLost.Error()},
 	} {
 		_, err := BackupOffline(t.Context(), new(bytes.Buffer), row.dirs, false, "")
-		if !errors.Is(err, row.want) || !strings.Contains(err.Error(), row.says) {
+		if !errors.Is(err, row.want) || !strings.Contains(err.Error(), row.text) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -25,10 +25,9 @@ var (
 	benchSnapshot = flag.Bool("bench-snapshot", false, "the leader takes a snapshot when half of the orders of BenchmarkOrders are placed")
 )
 
-// BenchmarkOrders is one order, or one refusal, of a hot SKU: from a function call at the gateway of its leader to the answer, with the log, the
-// fsyncs and the replicas of as many nodes, in one process, over loopback and real files. Each order has a user and a key of its own, is stored,
-// counts against a limit and waits for its payment. The loop is closed, each caller sends its next batch after the answer to the one before; with
-// -bench-rate it is open, and the time of a call counts from the moment that the schedule gave it.
+// BenchmarkOrders measures an order or refusal for a hot SKU, from the leader's gateway to the
+// reply, with real files and loopback replication. The load is closed-loop. With -bench-rate it is
+// open-loop, and latency counts from the scheduled send time.
 func BenchmarkOrders(b *testing.B) {
 	for _, nodes := range []int{1, 3} {
 		b.Run(fmt.Sprintf("nodes=%d", nodes), func(b *testing.B) {
@@ -50,11 +49,11 @@ func BenchmarkOrders(b *testing.B) {
 	}
 }
 
-// benchSales makes the SKU of every benchmark another one.
+// benchSales gives each benchmark its own SKU.
 var benchSales atomic.Int64
 
-// rush is a crowd before one SKU.
-type rush struct {
+// benchLoad is the load on one SKU.
+type benchLoad struct {
 	sku    string
 	leader *Node
 	want   stock.Code
@@ -73,7 +72,7 @@ type calls struct{ begun, took []time.Duration }
 
 func benchmarkOrders(b *testing.B, f *fleet, units int64, callers, batch int) {
 	sku := fmt.Sprintf("shoe-%d", benchSales.Add(1))
-	r := &rush{sku: sku, leader: f.leads(sku), want: stock.OK, batch: batch, orders: int64(b.N), calls: make([]calls, callers)}
+	r := &benchLoad{sku: sku, leader: f.leads(sku), want: stock.OK, batch: batch, orders: int64(b.N), calls: make([]calls, callers)}
 	if units == 0 {
 		r.want = stock.SoldOut
 	}
@@ -104,8 +103,7 @@ func benchmarkOrders(b *testing.B, f *fleet, units int64, callers, batch int) {
 	}
 }
 
-// processorTime returns what this process has taken of all processors, callers and nodes alike: on a machine that others use it tells more than the
-// time that went by.
+// processorTime returns the CPU time of the process, which is less noisy than wall time.
 func processorTime(b *testing.B) time.Duration {
 	var used syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
@@ -115,7 +113,7 @@ func processorTime(b *testing.B) time.Duration {
 }
 
 // caller places batches until all orders are placed.
-func (r *rush) caller(ctx context.Context, b *testing.B, i int) {
+func (r *benchLoad) caller(ctx context.Context, b *testing.B, i int) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	mine := &r.calls[i]
@@ -138,7 +136,8 @@ func (r *rush) caller(ctx context.Context, b *testing.B, i int) {
 		outs := r.leader.gateway.DoAll(ctx, reqs)
 		if slices.ContainsFunc(outs, func(out stock.Outcome) bool { return out.Code == stock.NoLeader || out.Code == stock.OutcomeUnknown }) {
 			r.resent.Add(1)
-			outs = r.leader.forwarder.DoAll(ctx, reqs) // leadership moved: so it does on a machine with too much to do
+			// leadership moved
+			outs = r.leader.forwarder.DoAll(ctx, reqs)
 		}
 		mine.begun, mine.took = append(mine.begun, begun), append(mine.took, time.Since(r.began)-begun)
 		for _, out := range outs {
@@ -150,18 +149,18 @@ func (r *rush) caller(ctx context.Context, b *testing.B, i int) {
 	}
 }
 
-func (r *rush) snapshot(b *testing.B) {
+func (r *benchLoad) snapshot(b *testing.B) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	r.taken[0] = time.Now()
-	if _, _, err := r.leader.shardOf(stock.PartitionOf(r.sku)).group.Load().Snapshot(ctx); err != nil {
+	if _, _, err := r.leader.groups.Group(r.leader.ShardOf(r.sku)).Snapshot(ctx); err != nil {
 		b.Error(err)
 	}
 	r.taken[1] = time.Now()
 }
 
-// report tells how long calls took, those that were begun while a snapshot was made by themselves.
-func (r *rush) report(b *testing.B) {
+// report reports latencies, separately for calls that started during a snapshot.
+func (r *benchLoad) report(b *testing.B) {
 	var quiet, busy []time.Duration
 	from, to := r.taken[0].Sub(r.began), r.taken[1].Sub(r.began)
 	for _, c := range r.calls {
@@ -184,7 +183,7 @@ func (r *rush) report(b *testing.B) {
 	}
 }
 
-// batchOf returns the orders of a batch, each of a user and with a key that nobody had before.
+// batchOf returns orders with unique users and keys.
 func batchOf(sku string, number int64, n int) []stock.Request {
 	const width = 16
 	names := make([]byte, 0, n*width)
@@ -204,9 +203,9 @@ func batchOf(sku string, number int64, n int) []stock.Request {
 // leads returns the node that leads the shard of a SKU, once there is one.
 func (f *fleet) leads(sku string) (leader *Node) {
 	f.t.Helper()
-	awaitFor(f.t, func() string { return "somebody leads the shard of " + sku }, func() bool {
+	awaitFor(f.t, func() string { return "a node leads the shard of " + sku }, func() bool {
 		for _, n := range f.running() {
-			if n.Locate(stock.PartitionOf(sku)) != nil {
+			if n.gateway.Leads(stock.PartitionOf(sku)) {
 				leader = n
 			}
 		}

@@ -9,7 +9,8 @@ import (
 	"holdfast/storage/pgtest"
 )
 
-// The disk under PostgreSQL's tables is full while orders come in, and is made larger after a while. No order fails or waits for it.
+// The disk under PostgreSQL's tables is full while orders come in, and is made larger after a
+// while. No order fails or waits for it.
 func TestPostgresDiskFullUnderLoad(t *testing.T) {
 	longtest.Skip(t, "phases of a real PostgreSQL; package storage has the same faults without a node")
 	server := pgtest.Start(t)
@@ -31,7 +32,7 @@ func TestPostgresDiskFullUnderLoad(t *testing.T) {
 		return false
 	}
 	s.during(t, n, "filling", func() {
-		// Something else fills the disk, however few orders there are, or many. On a full disk it fails, as it is to.
+		// Ballast fills the disk. Its errors are expected.
 		more := pgtest.Connect(t, sink+"&default_tablespace=small")
 		waittest.Until(t, "the disk is full", func() bool {
 			_, _ = more.Exec(t.Context(), "create table if not exists ballast (x text)")

@@ -22,14 +22,14 @@ var (
 	cutFor   = flag.Duration("cut", time.Second, "how long the network to PostgreSQL is cut in tests")
 )
 
-// shop places orders at a steady rate, confirms some and cancels some, and notes what it was told and how long that took.
+// shop places, confirms and cancels orders at a steady rate, and records states and latencies.
 type shop struct {
 	client *client.Client
 	watch  *stopwatch
 	quit   chan struct{}
 	work   sync.WaitGroup
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	states map[string]string
 }
 
@@ -67,10 +67,10 @@ func (s *shop) sell(t *testing.T, sku string) {
 		switch i % 3 {
 		case 1:
 			o, err := s.client.Confirm(context.Background(), placed.ID, "pay-"+key)
-			state = told(t, o, err)
+			state = stateOf(t, o, err)
 		case 2:
 			o, err := s.client.Cancel(context.Background(), placed.ID, "")
-			state = told(t, o, err)
+			state = stateOf(t, o, err)
 		}
 		s.mu.Lock()
 		s.states[placed.ID] = state
@@ -78,7 +78,7 @@ func (s *shop) sell(t *testing.T, sku string) {
 	}
 }
 
-func told(t *testing.T, o client.Order, err error) string {
+func stateOf(t *testing.T, o client.Order, err error) string {
 	if err != nil {
 		t.Error(err)
 	}
@@ -117,8 +117,8 @@ func awaitFlushed(t *testing.T, n *Node) {
 
 func (n *Node) lagging() bool { return strings.Contains(storageDetail(n), "postgres://") }
 
-// PostgreSQL is away when the node starts, is killed again and again while orders come in over HTTP, has its tables locked by somebody and its network
-// cut. No order fails or waits for it; in the end it has exactly what the callers were told.
+// PostgreSQL is down at startup, then killed, locked and partitioned under load. No order fails,
+// and in the end it holds exactly the acknowledged orders.
 func TestPostgresSinkUnderLoad(t *testing.T) {
 	longtest.Skip(t, "phases of a real PostgreSQL; package storage has the same faults without a node")
 	server := pgtest.Start(t)
@@ -129,7 +129,7 @@ func TestPostgresSinkUnderLoad(t *testing.T) {
 	cfg.Sink = pgtest.At(network.Addr(), "postgres", pgtest.Password, "postgres", "search_path", schema)
 	n := open(t, cfg)
 	s := openShop(t, n.client(t), 8)
-	waittest.Until(t, "the node says that it cannot flush", n.lagging)
+	waittest.Until(t, "the node reports that it cannot flush", n.lagging)
 	server.Start(t)
 	for range 1 + *laps {
 		s.during(t, n, "killed", func() {
@@ -169,15 +169,14 @@ func (s *shop) finish(t *testing.T, n *Node, sink string) {
 	t.Helper()
 	s.close(t)
 	var applied []uint64
-	for _, shard := range n.shards {
-		applied = append(applied, shard.replica.Load().Applied())
+	for _, r := range n.gateway.Replicas() {
+		applied = append(applied, r.Applied())
 	}
 	drain(t, n)
 	s.compare(t, sink, applied)
 }
 
-// compare checks that storage has exactly the orders that callers were told of, in the states they were told, counters that are their sums, and
-// cursors at the end of the log.
+// compare checks the stored orders, counters and cursors against the clients' outcomes and the log.
 func (s *shop) compare(t *testing.T, sink string, applied []uint64) {
 	t.Helper()
 	rows, err := storage.ReadOrders(t.Context(), sink)
@@ -187,7 +186,7 @@ func (s *shop) compare(t *testing.T, sink string, applied []uint64) {
 	held, sold := make(map[string]int64), make(map[string]int64)
 	for _, row := range rows {
 		if s.states[row.ID] != row.State {
-			t.Fatalf("order %s is stored as %s, the caller was told %q", row.ID, row.State, s.states[row.ID])
+			t.Fatalf("order %s is stored as %s, the client saw %q", row.ID, row.State, s.states[row.ID])
 		}
 		switch row.State {
 		case "held":
@@ -227,7 +226,7 @@ func storageDetail(n *Node) string {
 	return ""
 }
 
-// pass lets a phase last.
+// pass waits for one phase.
 func pass(t *testing.T) {
 	t.Helper()
 	last(t, *phaseFor)

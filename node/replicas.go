@@ -3,209 +3,179 @@ package node
 import (
 	"context"
 	"errors"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"holdfast/actors"
-	"holdfast/cluster"
-	"holdfast/cluster/control"
+	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
-	"holdfast/cluster/placement"
+	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
 	"holdfast/storage"
 )
 
-// metaGroup is the id of the group in which the cluster keeps what it knows of itself.
+// metaGroup is the id of the Raft group that stores the cluster's table.
 const metaGroup = 0
 
-var _ control.Replicas = (*Node)(nil)
-
-// openShards opens the replicas that the data directory holds.
-func (n *Node) openShards() (err error) {
-	if n.held, err = readHeld(n.cfg.DataDir, &n.id); err != nil {
-		return err
-	}
-	if n.processes, err = newProcesses(n); err != nil {
-		return err
-	}
-	n.system = actors.Start(actors.Config{Logger: n.cfg.Logger, Registerer: n.registry, Now: n.cfg.World.Now})
-	for id := range n.id.Shards {
-		n.shards = append(n.shards, &shard{id: uint32(id + 1), node: n.cfg.NodeID, restored: n.id.restored(uint32(id + 1))})
-	}
-	if n.table == nil {
-		n.table = n.readTable()
-	}
-	n.control, err = control.New(control.Config{
-		NodeID: n.cfg.NodeID, Incarnation: n.id.incarnation(), ClusterID: n.id.clusterID(), Addresses: n.advertised(), Binary: n.binary(),
-		Create: n.creation(), Table: n.table, Seeds: slices.Concat(n.cfg.Join, n.id.Seeds), Replicas: n, Report: n.report, Memory: n.memory,
-		Now: n.cfg.World.Now, Logger: n.cfg.Logger, Registerer: n.registry, Timing: control.Timing{MaxClockSkew: n.cfg.MaxClockSkew},
-	})
-	if err != nil {
-		return err
-	}
-	peer := n.listeners.peer
-	n.listeners.peer = nil // the cluster closes it, also when it fails
-	n.cluster, err = cluster.Open(cluster.Config{
-		NodeID: n.cfg.NodeID, ClusterID: n.id.clusterID(), Dir: filepath.Join(n.cfg.DataDir, "snapshots"), Shards: n.id.Shards,
-		Replicas: n.held.all(), Bootstrap: n.id.Founder, Listener: peer, Advertise: n.advertised().Peer, AddressOf: n.control.AddressOf,
-		Admits:   n.admits,
-		Identity: n.identity, Dial: n.cfg.World.Dial, FS: n.cfg.World.SnapshotFS,
-		Groups:     func(id uint32) cluster.GroupLog { return n.log.Group(id) },
-		NewMachine: n.newMachine, OnFault: n.shardFault, OnLeader: func(uint32) { n.control.LeaderMoved() },
-		Logger: n.cfg.Logger, Registerer: n.registry,
-		Timing: cluster.Timing{SnapshotAge: n.cfg.SnapshotAge}, Bounds: cluster.Bounds{SnapshotBytes: n.cfg.SnapshotBytes},
-	})
-	if err != nil {
-		return err
-	}
-	return n.attachHeld()
-}
-
-// attachHeld joins the shards that are here to their groups. A replica that was being removed when the process ended is gone now.
-func (n *Node) attachHeld() error {
-	for id := range n.held.all() {
-		group := n.cluster.Shard(id)
-		if group == nil {
-			if err := n.held.drop(id); err != nil {
-				return err
-			}
-			continue
-		}
-		if id != metaGroup {
-			n.shards[id-1].group.Store(group)
-		}
-	}
-	return nil
-}
-
-// OpenReplica opens a new replica, empty, that waits to be added to its group.
+// OpenReplica opens an empty replica, which waits to be added to its group.
 func (n *Node) OpenReplica(id uint32, number uint64) error {
-	if err := n.held.put(id, number); err != nil {
+	if err := n.manifest.set(id, number); err != nil {
 		return err
 	}
-	group, err := n.cluster.OpenReplica(id, number)
-	if err != nil || id == metaGroup {
+	if _, err := n.groups.OpenReplica(id, number); err != nil || id == metaGroup {
 		return err
 	}
-	s := n.shards[id-1]
-	s.group.Store(group)
-	return n.flusher.AddShard(n.flushedShard(s))
+	return n.flusher.AddShard(n.storageConfig(id))
 }
 
-// removeTimeout is how long storage may take to let go of a shard.
-const removeTimeout = 5 * time.Second
-
-// RemoveReplica closes a replica and removes its log, term, vote and snapshots. Its rows stay in storage.
+// RemoveReplica closes a replica and deletes its Raft state. Its rows stay in storage.
 func (n *Node) RemoveReplica(id uint32) error {
-	if id != metaGroup {
-		ctx, cancel := context.WithTimeout(context.Background(), removeTimeout)
-		defer cancel()
-		if err := n.flusher.RemoveShard(ctx, id); err != nil && !errors.Is(err, storage.ErrNoShard) {
-			return err
-		}
-	}
-	if err := n.cluster.RemoveReplica(id); err != nil {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	if err := n.flusher.RemoveShard(ctx, id); err != nil && !errors.Is(err, storage.ErrNoShard) {
 		return err
 	}
-	if id != metaGroup {
-		n.shards[id-1].detach()
+	if err := n.groups.RemoveReplica(id); err != nil {
+		return err
 	}
-	return n.held.drop(id)
+	n.gateway.Slot(id).Clear()
+	return n.manifest.set(id, 0)
 }
 
-// newMachine makes the state machine of a replica; it is called again after a fault.
-func (n *Node) newMachine(group *cluster.Shard) (cluster.Machine, error) {
-	if group.ID() == metaGroup {
-		return n.control.Machine(), nil
+// newMachine creates the state machine of a Raft group, at its start and again after each fault.
+// The group and the replica then call each other directly.
+func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
+	c, id := &n.cfg, group.ID()
+	if id == metaGroup {
+		return n.members.Machine(), nil
 	}
-	settings := stock.DefaultSettings()
-	settings.RetentionMS = n.cfg.Retention.Milliseconds()
-	id := group.ID()
-	r, err := n.system.NewReplica(actors.ReplicaConfig{
-		Shard: id, Log: raftLog{group}, Init: stock.Init{Epoch: n.id.Epoch, Partitions: n.partitions(id), Settings: settings},
-		MaxTokens: n.cfg.MaxPending, MaxParked: n.cfg.MaxParked, MaxRemembered: n.cfg.MaxRemembered, MaxRecords: n.cfg.MaxRecords, ApplyBacklog: n.cfg.ApplyBacklog,
-		MaxClockSkew: n.cfg.MaxClockSkew, MaxDowntime: n.cfg.MaxDowntime, AcceptClock: n.cfg.AcceptClock,
-		ClocksAgree:  func(ctx context.Context) error { return n.clocksAgree(ctx, group) },
-		FastRefusals: n.cfg.Refusals == "fast", HashEvery: n.cfg.HashEvery, Sinks: true,
-		ID: meta.RaftID(n.cfg.NodeID, group.Number()), Members: func() []string { return membersOf(group) },
-		Settings: n.settings, FirstLevel: n.cfg.World.level(), Level: func() uint16 { return n.control.Cluster().Level },
-		OnFault: func(index uint64, err error) { n.replicaFault(group, index, err) },
-	})
-	if err != nil {
-		return nil, err
-	}
-	n.shards[id-1].replica.Store(r)
-	m := machine{Replica: r}
-	if n.cfg.World.Entries != nil {
-		m.pass = n.cfg.World.Entries(id, group.Number())
-	}
-	return m, nil
+	first := stock.Init{Epoch: n.id.Epoch, Partitions: n.partitions(id), Settings: stock.DefaultSettings()}
+	first.Settings.RetentionMS = c.Retention.Milliseconds()
+	return n.gateway.NewReplica(actors.ReplicaConfig{
+		Shard: id, ID: meta.RaftID(c.NodeID, group.Number()), Log: group, Init: first, FirstLevel: n.firstLevel(),
+		MaxTokens: c.MaxPending, MaxParked: c.MaxParked, MaxRemembered: c.MaxRemembered, MaxRecords: c.MaxRecords,
+		ApplyBacklog: c.ApplyBacklog, FastRefusals: c.Refusals == "fast", HashEvery: c.HashEvery, Unbatched: c.Unbatched,
+		MaxClockSkew: c.MaxClockSkew, MaxDowntime: c.MaxDowntime, AcceptClock: c.AcceptClock,
+		ClocksAgree: func(ctx context.Context) error { return n.clocksAgree(ctx, group) },
+		Settings:    n.shardSettings,
+		Level:       func() uint16 { return n.members.Table().Level },
+		HasRemoteLeader: func() bool {
+			leader := group.Leader()
+			return leader != "" && leader != c.NodeID
+		},
+		Members: func() (ids []string) {
+			config, _ := group.Configuration()
+			for _, m := range config.Members {
+				ids = append(ids, meta.RaftID(m.Node, m.Number))
+			}
+			return ids
+		},
+		OnFault: func(index uint64, err error) {
+			// Only a sole voter reports it; a rebuild cannot help.
+			if errors.Is(err, actors.ErrClock) {
+				n.fail(err)
+			} else {
+				group.Fail(index, err)
+			}
+		},
+	}), nil
 }
 
-// clocksAgree compares this machine's clock with those of the shard's other voters (rule R2).
-func (n *Node) clocksAgree(ctx context.Context, group *cluster.Shard) error {
-	members, known := group.Group()
-	others := known && slices.ContainsFunc(members.Members, func(m meta.GroupMember) bool { return m.Role == meta.Voter && m.Node != n.cfg.NodeID })
-	if known && !others {
+// firstLevel returns the feature level for a shard that is not initialized yet, or 0 if unknown.
+// Only the process that created the cluster may use its binary's level. After a restart, the binary
+// may be newer than other members, whose replicas would stop at its level (rule R1).
+func (n *Node) firstLevel() uint16 {
+	if n.created {
+		return n.cfg.World.Level
+	}
+	return n.members.Table().Level
+}
+
+// clocksAgree compares the local clock with the other voters of a group (rule R2).
+func (n *Node) clocksAgree(ctx context.Context, group *raftgroup.Group) error {
+	if config, _ := group.Configuration(); slices.Equal(config.Voters(), []string{n.cfg.NodeID}) {
 		return nil
 	}
 	select {
-	case <-n.met:
-		return n.control.ClocksAgree(ctx, group.ID(), n.cfg.MaxClockSkew)
+	case <-n.started:
+		return n.members.ClocksAgree(ctx, group.ID(), n.cfg.MaxClockSkew)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// settings returns the shard's settings as the cluster's table wants them.
-func (n *Node) settings(now stock.Settings) (want stock.Settings, version uint64) {
-	table := n.control.Cluster()
+func (n *Node) shardSettings(s stock.Settings) (want stock.Settings, version uint64) {
+	table := n.members.Table()
 	if !table.Created() {
-		return now, 0
+		return s, 0
 	}
-	now.RetentionMS, now.MaxOpenOrders = table.Settings.RetentionMS, table.Settings.MaxOpenOrders
-	return now, max(1, table.Version)
+	s.RetentionMS, s.MaxOpenOrders = table.Settings.RetentionMS, table.Settings.MaxOpenOrders
+	return s, max(1, table.Version)
 }
 
-// membersOf returns the raft ids of a group's members.
-func membersOf(group *cluster.Shard) []string {
-	g, ok := group.Group()
-	if !ok {
-		return nil
-	}
-	ids := make([]string, len(g.Members))
-	for i, m := range g.Members {
-		ids[i] = meta.RaftID(m.Node, m.Number)
-	}
-	return ids
-}
-
-// replicaFault takes a replica out of its group. A clock that does not agree with the log ends the node where it is the only voter: nobody else can
-// lead.
-func (n *Node) replicaFault(group *cluster.Shard, index uint64, err error) {
-	if errors.Is(err, actors.ErrClock) {
-		n.fail(err)
-		return
-	}
-	group.Fail(index, err)
-}
-
-// partitions returns those of a shard. They are written into the first entry of its log and never change.
 func (n *Node) partitions(id uint32) (owned []stock.Partition) {
-	for p, owner := range placement.Partitions(n.id.Shards) {
-		if owner == id {
-			owned = append(owned, stock.Partition(p))
+	for p := range stock.Partition(stock.Partitions) {
+		if n.gateway.ShardOf(p) == id {
+			owned = append(owned, p)
 		}
 	}
 	return owned
 }
 
-func (n *Node) shardFault(id uint32, err error) {
-	n.cfg.Logger.Error("a replica is out of its group", "shard", id, "error", err)
+func (n *Node) storageConfig(id uint32) storage.ShardConfig {
+	return storage.ShardConfig{
+		ID: id, Source: n.gateway.Slot(id), Partitions: n.partitions(id), Restored: n.id.Origin.Indexes[id],
+	}
 }
 
-// flushedShard is a shard as storage sees it.
-func (n *Node) flushedShard(s *shard) storage.Shard {
-	return storage.Shard{ID: s.id, Source: s, Partitions: n.partitions(s.id)}
+// flushTerm returns the term in which this node may write a shard's rows, or 0. Only the leader
+// writes to a shared database.
+func (n *Node) flushTerm(id uint32) uint64 {
+	if group := n.groups.Group(id); group != nil {
+		if term := group.Term(); !storage.SharedSink(n.cfg.Sink) || group.Leads(term) {
+			return term
+		}
+	}
+	return 0
+}
+
+func (n *Node) flushStatus() map[uint32]storage.Status {
+	byShard := make(map[uint32]storage.Status)
+	for _, st := range n.flusher.Status() {
+		byShard[st.Shard] = st
+	}
+	return byShard
+}
+
+// report returns the progress of the local replicas for the status exchange between nodes.
+func (n *Node) report() (all []membership.ReplicaProgress) {
+	flushing := n.flushStatus()
+	sink := n.cfg.Sink
+	if storage.SharedSink(sink) {
+		sink = "postgres"
+	}
+	for id, r := range n.gateway.Replicas() {
+		group, settings := n.groups.Group(id), r.Settings()
+		if group == nil {
+			continue
+		}
+		p := membership.ReplicaProgress{
+			Shard: id, Applied: r.Applied(), Sink: sink,
+			RetentionMS: settings.RetentionMS, MaxOpenOrders: settings.MaxOpenOrders,
+		}
+		p.HashIndex, p.Hash = r.MarkedHash()
+		if st, ok := flushing[id]; ok {
+			p.Flushed, p.LagOrders, p.LagMS, p.Seeding = st.Index, st.LagOrders, st.LagMS, !st.Complete
+			if st.Remote { // The leader reports on a shared sink.
+				p.Sink, p.Seeding = "", false
+			}
+		}
+		if err := group.Fault(); errors.Is(err, actors.ErrDiverged) || errors.Is(err, actors.ErrDamaged) {
+			p.Down = "diverged: " + err.Error()
+		} else if err != nil {
+			p.Down = err.Error()
+		}
+		all = append(all, p)
+	}
+	return all
 }

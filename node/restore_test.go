@@ -12,14 +12,15 @@ import (
 	"testing"
 
 	"holdfast/api/client"
-	"holdfast/cluster"
 	"holdfast/cluster/backup"
+	"holdfast/cluster/peer"
+	"holdfast/cluster/raftgroup"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 	"holdfast/storage"
 )
 
-// sale is a crowd that buys while something else happens.
+// sale places orders in the background.
 type sale struct {
 	t     *testing.T
 	skus  []string
@@ -56,7 +57,7 @@ func (s *sale) buy(c *client.Client, buyer int) {
 		default:
 		}
 		key := fmt.Sprintf("%s/%d-%d", s.skus[i%len(s.skus)], buyer, i)
-		if o, err := again(c, key); err == nil {
+		if o, err := placeByKey(c, key); err == nil {
 			s.mu.Lock()
 			s.orders[key] = o.ID
 			s.mu.Unlock()
@@ -64,14 +65,13 @@ func (s *sale) buy(c *client.Client, buyer int) {
 	}
 }
 
-// again places the order of a key, or asks for it again.
-func again(c *client.Client, key string) (client.Order, error) {
+// placeByKey places or replays the order of a key.
+func placeByKey(c *client.Client, key string) (client.Order, error) {
 	sku, _, _ := strings.Cut(key, "/")
 	o, err := c.PlaceOrder(context.Background(), key, client.NewOrder{SKU: sku, User: "u-" + key})
 	return o.Order, err
 }
 
-// acknowledged returns what was acknowledged so far.
 func (s *sale) acknowledged() map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,7 +82,6 @@ func (s *sale) acknowledged() map[string]string {
 	return all
 }
 
-// waitFor waits until there are so many.
 func (s *sale) waitFor(orders int) {
 	waittest.Until(s.t, fmt.Sprint(orders, " orders"), func() bool { return len(s.acknowledged()) >= orders })
 }
@@ -113,9 +112,8 @@ func restored(t *testing.T, archive []byte) (Config, Restored) {
 	return cfg, r
 }
 
-// A backup that was made in the middle of a sale, restored: everything acknowledged before it is there under its key and id, nothing is counted twice, and
-// what is sold from there on has ids that the lost part of the sale did not have. The database of the old cluster is taken over only when told so, and
-// then says what was lost.
+// A backup taken during a sale contains all earlier orders, and new order ids never repeat lost
+// ids. The old database needs AdoptSink, which marks the lost rows.
 func TestASaleIsRestored(t *testing.T) {
 	t.Parallel()
 	cfg := config(t.TempDir())
@@ -132,7 +130,7 @@ func TestASaleIsRestored(t *testing.T) {
 	}
 
 	n := open(t, newCfg)
-	if _, err := old.cluster.Peers().Call(t.Context(), "r1", n.Addrs().Peer, cluster.Request{Kind: cluster.KindStatus}); !errors.Is(err, stock.ErrNotExecuted) {
+	if _, err := old.port.Call(t.Context(), "r1", n.Addrs().Peer, peer.Request{Kind: peer.KindStatus}); !errors.Is(err, stock.ErrNotExecuted) {
 		t.Errorf("a node of the old cluster asks: %v", err)
 	}
 	drain(t, old)
@@ -146,7 +144,7 @@ func TestASaleIsRestored(t *testing.T) {
 	adopts(t, newCfg, filepath.Join(cfg.DataDir, "orders.db"), len(all)-len(kept))
 }
 
-// keptOf holds a restored node against what the old cluster acknowledged, and returns the orders that it has.
+// keptOf compares a restored node with the acknowledged orders and returns the surviving orders.
 func keptOf(t *testing.T, n *Node, before, all map[string]string) map[string]bool {
 	t.Helper()
 	c, kept, ids := n.client(t), make(map[string]bool), make(map[string]bool)
@@ -172,12 +170,12 @@ func keptOf(t *testing.T, n *Node, before, all map[string]string) map[string]boo
 		if asked++; asked > enough {
 			break
 		}
-		if o, err := again(c, key); err != nil || o.ID != id {
+		if o, err := placeByKey(c, key); err != nil || o.ID != id {
 			t.Fatalf("%s again: %+v, %v; it was %s", key, o, err, id)
 		}
 	}
 	for i := range 24 {
-		if o, err := again(c, fmt.Sprintf("sku-%d/new-%s-%d", i%8, n.Addrs().HTTP, i)); err != nil || ids[o.ID] {
+		if o, err := placeByKey(c, fmt.Sprintf("sku-%d/new-%s-%d", i%8, n.Addrs().HTTP, i)); err != nil || ids[o.ID] {
 			t.Fatalf("a new order: %+v, %v", o, err)
 		}
 	}
@@ -219,7 +217,8 @@ func adopts(t *testing.T, cfg Config, orders string, lost int) {
 	}
 }
 
-// A backup of three nodes, of which each leads some shards, taken through one of them while the crowd buys through all.
+// A backup of three nodes, of which each leads some shards, taken through one of them while the
+// crowd buys through all.
 func TestThreeNodesAreBackedUp(t *testing.T) {
 	t.Parallel()
 	nodes := three(t)
@@ -238,7 +237,7 @@ func TestThreeNodesAreBackedUp(t *testing.T) {
 	keptOf(t, n, before, all)
 }
 
-// What cannot be restored leaves the directory as it is, and says why.
+// A failed restore leaves the directory unchanged.
 func TestARestoreIsRefused(t *testing.T) {
 	n := open(t, config(t.TempDir()))
 	archive := backedUp(t, n)
@@ -257,7 +256,7 @@ func TestARestoreIsRefused(t *testing.T) {
 		"a directory that is in use": {archive, func(c *Config) { c.DataDir = full }, ErrDataDir},
 		"half a backup":              {archive[:len(archive)/2], func(*Config) {}, backup.ErrDamaged},
 		"a bit":                      {flipped, func(*Config) {}, backup.ErrDamaged},
-		"a node without a name":      {archive, func(c *Config) { c.NodeID = "n#1" }, cluster.ErrConfig},
+		"a node without a name":      {archive, func(c *Config) { c.NodeID = "n#1" }, raftgroup.ErrConfig},
 	} {
 		cfg := config(t.TempDir())
 		row.change(&cfg)
@@ -270,7 +269,7 @@ func TestARestoreIsRefused(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, entries, err)
 		}
 	}
-	if cfg := config(t.TempDir()).withDefaults(); !errors.Is(cfg.hasRoom(1<<62), ErrDataDir) {
+	if cfg := config(t.TempDir()).withDefaults(); !errors.Is(cfg.checkFreeSpace(1<<62), ErrDataDir) {
 		t.Error("a backup that no disk has room for")
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -280,7 +279,7 @@ func TestARestoreIsRefused(t *testing.T) {
 	}
 }
 
-// A restored cluster is one like any other: nodes join it and learn its epoch, and what it backs up can be restored again, in the next one.
+// Nodes can join a restored cluster, and its backup restores into the next epoch.
 func TestARestoredClusterGrows(t *testing.T) {
 	t.Parallel()
 	n := open(t, config(t.TempDir()))
@@ -295,11 +294,11 @@ func TestARestoredClusterGrows(t *testing.T) {
 	cfg = config(filepath.Join(t.TempDir(), "joined"))
 	cfg.NodeID, cfg.Join = "r2", []string{r1.Addrs().Peer}
 	r2 := open(t, cfg)
-	if r2.id.Epoch != first.Epoch || r2.id.ClusterID != first.ClusterID || r2.id.Origin != nil {
+	if r2.id.Epoch != first.Epoch || r2.id.ClusterID != first.ClusterID || r2.id.Origin.Ancestors != nil {
 		t.Errorf("joined as %+v", r2.id)
 	}
 	waittest.Until(t, "r2 has its replicas", func() bool {
-		shards, _ := topologist{r2}.Shards(t.Context())
+		shards, _ := r2.members.Shards(t.Context())
 		for _, shard := range shards {
 			if len(shard.Replicas) != 2 || shard.Leader == "" {
 				return false

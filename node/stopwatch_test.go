@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// stopwatch keeps how long orders took, phase by phase; phases come in turn, again and again.
+// stopwatch records order latencies by phase. Phases may repeat.
 type stopwatch struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	now   lap
 	count map[string]int
 	laps  map[lap][]time.Duration
 }
 
-// lap is one time that a phase lasted.
+// lap is one occurrence of a phase.
 type lap struct {
 	phase string
 	round int
@@ -33,14 +33,14 @@ func (w *stopwatch) enter(phase string) {
 	w.now = lap{phase, w.count[phase]}
 }
 
-// measured reports whether an order of the phase that is on has ended.
+// measured reports whether an order of the current phase has completed.
 func (w *stopwatch) measured() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.laps[w.now]) > 0
 }
 
-// start returns a function that notes the time since, for the phase that is on at its beginning.
+// start begins a measurement in the current phase.
 func (w *stopwatch) start() (stop func()) {
 	w.mu.Lock()
 	at, began := w.now, time.Now()
@@ -53,8 +53,7 @@ func (w *stopwatch) start() (stop func()) {
 	}
 }
 
-// report prints the median over a phase's laps of their p50 and p99, and how that compares with the quiet phase. These are figures and no verdict:
-// caller, node and database share a machine with whatever else runs on it.
+// report prints the median p50 and p99 of each phase. It asserts no latency, as machines are noisy.
 func (w *stopwatch) report(t *testing.T, quiet string) {
 	t.Helper()
 	w.mu.Lock()

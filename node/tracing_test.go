@@ -37,7 +37,7 @@ func stacks() string {
 	return string(buf[:runtime.Stack(buf, true)])
 }
 
-// The actor library has an OpenTelemetry of its own in it; both work in one process, the metrics are sound, and the last spans leave with the drain.
+// Tracing works beside the actor library's OpenTelemetry, and the drain exports the last spans.
 func TestSpansBesideTheActorLibrary(t *testing.T) {
 	var exports, bytes atomic.Int64
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -66,8 +66,8 @@ func TestSpansBesideTheActorLibrary(t *testing.T) {
 	}
 }
 
-// Without an endpoint nothing of the exporter is there, whatever else the environment says.
-func TestNoSpansUnasked(t *testing.T) {
+// Without Config.Tracing no exporter runs, regardless of the environment.
+func TestTracingIsOffByDefault(t *testing.T) {
 	called := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s %s", r.Method, r.URL) }))
 	defer called.Close()
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", called.URL)
@@ -76,15 +76,15 @@ func TestNoSpansUnasked(t *testing.T) {
 	if s := stacks(); strings.Contains(s, "go.opentelemetry.io") || strings.Contains(s, "google.golang.org/grpc") {
 		t.Errorf("%s", s)
 	}
-	if n.tracer() != nil {
+	if n.tracing != nil {
 		t.Error("a tracer")
 	}
-	if err := n.Close(); err != nil {
+	if err := n.closePatiently(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// A collector that hangs, or is not there, changes no answer, and holds the end only so long.
+// A hanging or missing collector affects no request and delays the drain only briefly.
 func TestDeadCollector(t *testing.T) {
 	hang := make(chan struct{})
 	deaf := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

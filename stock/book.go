@@ -2,8 +2,9 @@ package stock
 
 import "fmt"
 
-// Book is the state of a shard: which partitions it owns, its settings, its log time and the ledgers of its SKUs. A ledger may be away, with an
-// actor of its own; the commands for it are then the actor's to apply, in the same order. Not safe for concurrent use.
+// Book is the state of a shard: partitions, settings, log time and one Ledger per SKU. The ledger
+// of a hot SKU is detached: its own actor applies its commands, in log order. A Book is not safe
+// for concurrent use.
 type Book struct {
 	level      uint16
 	epoch      uint16
@@ -13,35 +14,37 @@ type Book struct {
 	now        Time
 	index      uint64
 	flushed    uint64
-	memory     memory
+	outcomes   outcomeCache
 
-	slots   []*slot // by SKU number - 1
-	byName  map[string]*slot
-	due     schedule // of cold SKUs: (earliest deadline, SKU number); some entries are out of date
+	slots  []*slot // by SKU number - 1
+	byName map[string]*slot
+	// (earliest deadline, SKU number); may hold stale entries
+	due     deadlineQueue
 	journal *Journal
 
-	// sum is that of hashed over all slots; it is brought up to date for those in changed when somebody asks (rule R24).
-	sum     uint64
-	changed []*slot
+	// sum == the sum of cachedHash over all slots. Hash refreshes the dirty slots (R24).
+	sum   uint64
+	dirty []*slot
 }
 
-// slot is a SKU's place in its shard.
 type slot struct {
-	name   string
 	number uint32
-	// changed: the ledger may have another hash than hashed, and the slot is in Book.changed.
-	changed bool
-	ledger  *Ledger // nil while it is away
-	dueAt   Time    // what stands in Book.due for it; 0: nothing
-	hashed  uint64  // the ledger's hash as it was last asked for; 0 while it is away
+	// dirty is set while the slot is in Book.dirty.
+	dirty      bool
+	ledger     *Ledger // nil while detached
+	dueAt      Time    // time of the slot's current entry in Book.due, or 0
+	cachedHash uint64  // 0 while detached
 }
 
 // NewBook returns the state of a shard before the first entry of its log.
 func NewBook() *Book {
-	return &Book{level: firstLevel, settings: DefaultSettings(), byName: make(map[string]*slot), journal: NewJournal(0, 0)}
+	return &Book{
+		level: firstLevel, settings: DefaultSettings(), byName: make(map[string]*slot),
+		journal: &Journal{max: DefaultJournalRows},
+	}
 }
 
-// Begin starts the commands of a proposal: log time moves to the proposal's clock, never back (rule R2).
+// Begin starts a log entry. Log time advances to the proposal's clock and never goes back (R2).
 func (b *Book) Begin(h Header, index uint64) Position {
 	b.now, b.index = max(b.now, h.Clock), index
 	return Position{Index: index, Now: b.now}
@@ -50,7 +53,7 @@ func (b *Book) Begin(h Header, index uint64) Position {
 // Now returns log time.
 func (b *Book) Now() Time { return b.now }
 
-// Index returns the index of the last entry that was begun.
+// Index returns the log index of the last Begin.
 func (b *Book) Index() uint64 { return b.index }
 
 // Flushed returns the index of the last flush mark.
@@ -59,74 +62,74 @@ func (b *Book) Flushed() uint64 { return b.flushed }
 // Settings returns the shard's settings.
 func (b *Book) Settings() Settings { return b.settings }
 
-// Owns reports whether a partition is the shard's.
+// Owns reports whether the partition belongs to the shard.
 func (b *Book) Owns(p Partition) bool { return b.owned[p%Partitions] }
 
 // Initialized reports whether the log's first command has been applied.
 func (b *Book) Initialized() bool { return len(b.partitions) > 0 }
 
-// Owner is where a request is to be answered.
+// Owner identifies the ledger that handles a request.
 type Owner struct {
-	// Ledger owns the SKU; nil when it is away or when there is no such SKU.
+	// Ledger is nil if the SKU is detached or does not exist.
 	Ledger *Ledger
-	// Number is the SKU's; 0 when there is no such SKU.
+	// Number is the SKU number, or 0 if the SKU does not exist.
 	Number uint32
 }
 
-// Away reports whether the SKU's ledger is with an actor of its own.
-func (o Owner) Away() bool { return o.Ledger == nil && o.Number != 0 }
+// Detached reports whether a hot SKU actor owns the ledger.
+func (o Owner) Detached() bool { return o.Ledger == nil && o.Number != 0 }
 
-// Owner finds the SKU that a command or query is about.
+// Owner looks up the SKU of a command or query.
 func (b *Book) Owner(r any) Owner {
 	switch r := r.(type) {
 	case *Place:
-		return b.named(r.SKU)
+		return b.ownerOfSKU(r.SKU)
 	case *Confirm:
-		return b.numbered(r.Order)
+		return b.ownerOfOrder(r.Order)
 	case *Cancel:
-		return b.numbered(r.Order)
+		return b.ownerOfOrder(r.Order)
 	case *Return:
-		return b.numbered(r.Order)
+		return b.ownerOfOrder(r.Order)
 	case *GetOrder:
-		return b.numbered(r.Order)
+		return b.ownerOfOrder(r.Order)
 	case *Fence:
-		return b.named(r.SKU)
+		return b.ownerOfSKU(r.SKU)
 	case *Expire:
-		return b.named(r.SKU)
+		return b.ownerOfSKU(r.SKU)
 	case *Create:
-		return b.named(r.Spec.SKU)
+		return b.ownerOfSKU(r.Spec.SKU)
 	case *Update:
-		return b.named(r.SKU)
+		return b.ownerOfSKU(r.SKU)
 	case *Adjust:
-		return b.named(r.SKU)
+		return b.ownerOfSKU(r.SKU)
 	case *Freeze:
-		return b.named(r.SKU)
+		return b.ownerOfSKU(r.SKU)
 	case *GetOutcome:
-		return b.named(r.SKU)
+		return b.ownerOfSKU(r.SKU)
 	case *GetSKU:
-		return b.named(r.SKU)
+		return b.ownerOfSKU(r.SKU)
 	}
 	return Owner{}
 }
 
-func (b *Book) named(sku string) Owner {
+func (b *Book) ownerOfSKU(sku string) Owner {
 	if s := b.byName[sku]; s != nil {
 		return Owner{Ledger: s.ledger, Number: s.number}
 	}
 	return Owner{}
 }
 
-func (b *Book) numbered(id OrderID) Owner {
+func (b *Book) ownerOfOrder(id OrderID) Owner {
 	if id.SKU == 0 || int(id.SKU) > len(b.slots) || !b.Owns(id.Partition) {
 		return Owner{}
 	}
 	return Owner{Ledger: b.slots[id.SKU-1].ledger, Number: id.SKU}
 }
 
-// NotFound is the outcome of a request without an Owner: its SKU or order does not exist, or its partition is another shard's.
+// NotFound returns the refusal for a request that has no Owner.
 func (b *Book) NotFound(r any) Outcome {
 	if q, ok := r.(Request); ok && !b.Owns(q.Partition()) {
-		return refuseWith(InvalidValue, Detail{Field: "sku", Reason: "wrong shard"})
+		return invalid("sku", "wrong shard")
 	}
 	switch r.(type) {
 	case *Confirm, *Cancel, *Return, *GetOrder:
@@ -135,31 +138,33 @@ func (b *Book) NotFound(r any) Outcome {
 	return refuse(SKUNotFound)
 }
 
-// Apply takes one command in log order. A command for a ledger that is away must not come here; one for all of them is also the away ones' to
-// apply.
+// Apply applies the next command of the log. It panics if the command's ledger is detached. The
+// caller passes broadcast commands to detached ledgers; see WillBroadcast.
 func (b *Book) Apply(at Position, c Command) Outcome {
 	switch c := c.(type) {
 	case *Init:
 		return b.init(c)
-	case *Open:
-		return Outcome{Code: OK}
 	case *SetSettings:
-		return b.set(at, c)
+		return b.setSettings(at, c)
+	case *OpenTerm, *HashMark:
 	case *FlushMark:
 		b.flushed = max(b.flushed, c.Index)
-		b.everyone(at, c)
-		return Outcome{Code: OK}
 	case *FlushSpan:
 		b.flushed = max(b.flushed, c.Index)
-		b.everyone(at, c)
-		return Outcome{Code: OK}
 	case *RaiseLevel:
-		return b.raise(at, c)
+		b.level = max(b.level, c.Level)
 	case *RaiseEpoch:
-		return b.raiseEpoch(at, c)
-	case *HashMark:
-		return Outcome{Code: OK}
+		b.epoch = max(b.epoch, c.Epoch)
+	default:
+		return b.applyToSKU(at, c, false)
 	}
+	if IsBroadcast(c) {
+		b.broadcast(at, c)
+	}
+	return Outcome{Code: OK}
+}
+
+func (b *Book) applyToSKU(at Position, c Command, noReply bool) Outcome {
 	o := b.Owner(c)
 	if create, ok := c.(*Create); ok && o.Number == 0 {
 		return b.create(at, create)
@@ -168,33 +173,27 @@ func (b *Book) Apply(at Position, c Command) Outcome {
 	case o.Number == 0:
 		return b.NotFound(c)
 	case o.Ledger == nil:
-		panic(fmt.Sprintf("stock: %T for a ledger that is away", c))
+		panic(fmt.Sprintf("stock: %T for a detached ledger", c))
 	}
 	s := b.slots[o.Number-1]
-	b.change(s)
+	b.markDirty(s)
+	o.Ledger.noReply = noReply
 	out := o.Ledger.Apply(at, c)
+	o.Ledger.noReply = false
 	b.reschedule(s)
 	return out
 }
 
-// ApplyUnheard is Apply of a command that nobody here waits for; see Ledger.ApplyUnheard. What it returns shows no order that was placed.
-func (b *Book) ApplyUnheard(at Position, c Command) Outcome {
-	order, ok := c.(*Place)
-	if !ok {
-		return b.Apply(at, c)
+// ApplyNoReply is like Apply, but omits Outcome.Order for a new order.
+func (b *Book) ApplyNoReply(at Position, c Command) Outcome {
+	if _, ok := c.(*Place); ok {
+		return b.applyToSKU(at, c, true)
 	}
-	l := b.named(order.SKU).Ledger
-	if l == nil {
-		return b.Apply(at, c)
-	}
-	l.unheard = true
-	out := b.Apply(at, c)
-	l.unheard = false
-	return out
+	return b.Apply(at, c)
 }
 
-// Broadcast reports whether a command is applied by every ledger of the shard, or by every one that it Reaches.
-func Broadcast(c Command) bool {
+// IsBroadcast reports whether a command addresses many ledgers; see Reaches.
+func IsBroadcast(c Command) bool {
 	switch c := c.(type) {
 	case *SetSettings, *FlushMark, *FlushSpan, *RaiseEpoch:
 		return true
@@ -204,7 +203,7 @@ func Broadcast(c Command) bool {
 	return false
 }
 
-// init says what the shard is, once: a leader that opens twice before its first Init is applied proposes another one.
+// init ignores a second Init, which a leader may propose before the first is applied.
 func (b *Book) init(c *Init) Outcome {
 	if b.Initialized() {
 		return Outcome{Code: OK}
@@ -213,11 +212,11 @@ func (b *Book) init(c *Init) Outcome {
 		return out
 	}
 	b.epoch, b.settings = c.Epoch, c.Settings
-	b.own(c.Partitions)
+	b.setPartitions(c.Partitions)
 	return Outcome{Code: OK}
 }
 
-func (b *Book) own(partitions []Partition) {
+func (b *Book) setPartitions(partitions []Partition) {
 	b.partitions = partitions
 	b.owned = [Partitions]bool{}
 	for _, p := range partitions {
@@ -225,35 +224,32 @@ func (b *Book) own(partitions []Partition) {
 	}
 }
 
-// set replaces the settings. The shard's memory is touched here alone: what it holds may not depend on which ledgers are away.
-func (b *Book) set(at Position, c *SetSettings) Outcome {
-	b.memory.forget(at.Now)
-	if out := b.standing(at, c); out.Code != 0 {
+// setSettings is the only writer of b.outcomes, which must not depend on which ledgers are
+// detached.
+func (b *Book) setSettings(at Position, c *SetSettings) Outcome {
+	b.outcomes.expire(at.Now)
+	if out := b.checkSettings(at, c); out.Code != 0 {
 		return out
 	}
 	b.settings = c.Settings
-	b.everyone(at, c)
+	b.broadcast(at, c)
 	out := Outcome{Code: OK}
-	b.memory.remember(settingsKey(c), c.Deadline, at.Now, out)
+	b.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
 	return out
 }
 
-// standing returns what stands against a change of settings: it was made before, comes late, or is out of range; a zero outcome means nothing.
-func (b *Book) standing(at Position, c *SetSettings) Outcome {
-	if out, ok := b.memory.recall(settingsKey(c), at.Now); ok {
+// checkSettings returns the outcome of a duplicate, late or invalid command, or else zero.
+func (b *Book) checkSettings(at Position, c *SetSettings) Outcome {
+	if out, ok := b.outcomes.get(adminKey(&c.Meta), at.Now); ok {
 		return out
 	}
-	if c.Deadline != 0 && at.Now >= c.Deadline {
+	if c.late(at.Now) {
 		return refuse(DeadlineExceeded)
 	}
 	return c.Settings.refusal()
 }
 
-func settingsKey(c *SetSettings) memoryKey {
-	return memoryKey{Space: spaceAdmin, Caller: c.Caller, Key: c.Key}
-}
-
-func (b *Book) everyone(at Position, c Command) {
+func (b *Book) broadcast(at Position, c Command) {
 	slots := b.slots
 	if span, ok := c.(*FlushSpan); ok {
 		last := min(int(span.Last), len(slots))
@@ -261,7 +257,7 @@ func (b *Book) everyone(at Position, c Command) {
 	}
 	for _, s := range slots {
 		if s.ledger != nil {
-			b.change(s)
+			b.markDirty(s)
 			s.ledger.Apply(at, c)
 		}
 	}
@@ -271,50 +267,51 @@ func (b *Book) create(at Position, c *Create) Outcome {
 	switch {
 	case !b.Owns(PartitionOf(c.Spec.SKU)):
 		return b.NotFound(c)
-	case c.Deadline != 0 && at.Now >= c.Deadline:
+	case c.late(at.Now):
 		return refuse(DeadlineExceeded)
 	}
 	if field, reason := c.Spec.Check(); field != "" {
-		return refuseWith(InvalidValue, Detail{Field: field, Reason: reason})
+		return invalid(field, reason)
 	}
 	l := newLedger(c.Spec, uint32(len(b.slots)+1), b.epoch, b.settings, b.journal)
 	l.level, l.now, l.index = b.level, at.Now, at.Index
 	l.touch()
+	b.slots = append(b.slots, nil)
 	b.insert(l)
 	out := Outcome{Code: OK, SKU: l.View()}
-	l.memory.remember(memoryKey{Space: spaceAdmin, Caller: c.Caller, Key: c.Key}, c.Deadline, at.Now, out)
+	l.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
 	return out
 }
 
 func (b *Book) insert(l *Ledger) {
-	s := &slot{name: l.spec.SKU, number: l.number, ledger: l}
-	b.slots = append(b.slots, s)
-	b.byName[s.name] = s
-	b.change(s)
+	s := &slot{number: l.number, ledger: l}
+	b.slots[l.number-1], b.byName[l.spec.SKU] = s, s
+	b.markDirty(s)
+	b.reschedule(s)
 }
 
-// Detach gives a ledger away to an actor of its own, with a journal of its own.
+// Detach hands a ledger to a hot SKU actor and gives it a separate journal.
 func (b *Book) Detach(number uint32) *Ledger {
 	s := b.slots[number-1]
 	l := s.ledger
 	s.ledger, s.dueAt = nil, 0
-	b.sum -= s.hashed
-	s.hashed = 0
-	l.journal = b.journal.part(number, l.rows.len(), b.index)
+	b.sum -= s.cachedHash
+	s.cachedHash = 0
+	l.journal = b.journal.fork(number, l.rows.len(), b.index)
 	return l
 }
 
-// Attach takes a ledger back.
+// Attach reverses Detach.
 func (b *Book) Attach(l *Ledger) {
 	s := b.slots[l.number-1]
 	s.ledger = l
 	b.journal.merge(l.journal)
 	l.journal = b.journal
-	b.change(s)
+	b.markDirty(s)
 	b.reschedule(s)
 }
 
-// Each visits the ledgers that are not away, by number.
+// Each visits the attached ledgers in order of SKU number.
 func (b *Book) Each(visit func(*Ledger)) {
 	for _, s := range b.slots {
 		if s.ledger != nil {
@@ -323,14 +320,40 @@ func (b *Book) Each(visit func(*Ledger)) {
 	}
 }
 
-// Changes returns what changed in the ledgers that are not away; see Journal.Changes.
-func (b *Book) Changes(s Span) Changes {
-	s.Applied = b.index
-	return b.journal.Changes(s, func(n uint32) *Ledger { return b.slots[n-1].ledger }, b.Each)
+// Reaches reports whether a broadcast command applies to the SKU number.
+func Reaches(c Command, number uint32) bool {
+	span, ok := c.(*FlushSpan)
+	return !ok || span.First <= number && number <= span.Last
 }
 
-// Changes returns what changed in a ledger that has a journal of its own; Span.Applied is the last entry of the shard's log it has seen.
-func (l *Ledger) Changes(s Span) Changes {
-	return l.journal.Changes(s,
-		func(uint32) *Ledger { return l }, func(visit func(*Ledger)) { visit(l) })
+// WillBroadcast reports whether detached ledgers must apply the command too. That excludes a
+// SetSettings that will not take effect. Call it before Apply.
+func (b *Book) WillBroadcast(at Position, c Command) bool {
+	set, ok := c.(*SetSettings)
+	if !ok {
+		return IsBroadcast(c)
+	}
+	return b.checkSettings(at, set).Code == 0
 }
+
+// Epoch returns the epoch of new order IDs.
+func (b *Book) Epoch() uint16 { return b.epoch }
+
+// Partitions returns the shard's fixed partitions. The caller must not modify the slice.
+func (b *Book) Partitions() []Partition { return b.partitions }
+
+// A feature level is a version of the apply rules, including the state hash (R1). RaiseLevel
+// switches a shard at one log index, once every replica supports the new level. A level is never
+// lowered and its behavior never changes.
+const (
+	firstLevel = 1
+	// LevelHashMarks makes replicas compare state hashes (R24).
+	LevelHashMarks = 2
+	// LevelRefusals remembers refusals of retried confirms, returns and adjustments (R4).
+	LevelRefusals = 3
+	// Level is the highest feature level that this binary supports.
+	Level = LevelRefusals
+)
+
+// Level returns the shard's current feature level.
+func (b *Book) Level() uint16 { return b.level }

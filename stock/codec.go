@@ -4,195 +4,435 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"hash/crc32"
+	"math"
+	"math/bits"
+
+	"github.com/vmihailenco/msgpack/v5"
 )
 
-// A proposal on the wire is a frame around one valid msgpack array, version 1:
+// Codec encodes or decodes canonical msgpack. Each method takes a pointer: an encoder appends the
+// value and never writes through the pointer, a decoder stores the next value there. So one list of
+// calls describes a type in both directions; fields.go has the lists of this package.
 //
-//	byte  0        1        5        9   10       19       28            37         46         51
-//	      +--------+--------+--------+---+--------+--------+-------------+----------+----------+---------+
-//	      | 01     | length | crc    |95 | cf     | d3     | cf          | cf       | dd       | command |
-//	      | version| uint32 | uint32 |   | term   | clock  | incarnation | sequence | count    | ...     |
-//	      +--------+--------+--------+---+--------+--------+-------------+----------+----------+---------+
-//	                                 |<------------- payload: length bytes, CRC32C crc ------------------>|
+// Every value has exactly one encoding, the shortest, and a decoder rejects all others. Both
+// directions enforce the same limits, so an entry that no replica could read never enters the log.
 //
-// Numbers are big-endian. The four numbers of the header are 64 bits wide and the count 32, so that their places are fixed: the writer fills
-// in clock and count when it seals, a leader finds its own batch again without decoding it. Everything else is in its shortest form.
-//
-//	order command  [kind, caller, key, deadline, retry, fields...]   place    sku, user, qty, client_ref
-//	                                                                 confirm  order, payment_id
-//	                                                                 cancel   order, reason
-//	                                                                 return   order, qty, restock
-//	                                                                 fence    sku
-//	expire         [kind, sku]
-//	other commands [kind, body]                                      body: the command's fields as an array, by msgpack/v5
-//	order          [epoch, partition, sku number, counter]
-//
-// There is one encoding of a proposal: what decodes encodes to the same bytes again. A field more or less is another version or kind.
-const (
-	proposalVersion = 1
+// The first error is sticky, and a decoder then returns zero values. Call End before using a
+// result.
+type Codec struct {
+	decoding bool
+	// out is the output of an encoder. A decoder keeps the byte slices that it returns here.
+	out []byte
+	// in[off:] is unread. Decoded strings share its memory, so clone a string before keeping it.
+	in  string
+	off int
+	err error
 
-	lengthAt     = 1
-	checksumAt   = 5
-	payloadAt    = 9
-	termAt       = 11 // behind the codes 95 and cf
-	clockAt      = 20
-	incarnAt     = 29
-	sequenceAt   = 38
-	countAt      = 47
-	commandsAt   = 51
-	headerFields = 5
-)
-
-// MaxProposalBytes is the default bound of one proposal: raft suffers from entries over twice as long.
-const MaxProposalBytes = 256 << 10
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// ProposalWriter collects commands into one proposal, encoding each as it comes. It is for one goroutine and keeps its buffer, so that adding
-// an order command does not allocate.
-type ProposalWriter struct {
-	maxBytes int
-	buf      []byte
-	count    int
+	slabs commandSlabs
 }
 
-// NewProposalWriter returns an empty writer of proposals of at most maxBytes bytes; 0 means MaxProposalBytes. A bound below a few KiB may
-// refuse some commands even when they come first.
-func NewProposalWriter(maxBytes int) *ProposalWriter {
-	if maxBytes <= 0 {
-		maxBytes = MaxProposalBytes
-	}
-	w := &ProposalWriter{maxBytes: maxBytes}
-	w.Reset(Header{})
-	return w
+// NewEncoder returns a Codec that appends to b.
+func NewEncoder(b []byte) *Codec { return &Codec{out: b} }
+
+// NewDecoder returns a Codec that reads a copy of message.
+func NewDecoder(message []byte) *Codec { return &Codec{decoding: true, in: string(message)} }
+
+// Decoding reports whether c is a decoder.
+func (c *Codec) Decoding() bool { return c.decoding }
+
+// Bytes returns the output of an encoder. It includes values that exceeded their limits.
+func (c *Codec) Bytes() []byte { return c.out }
+
+// Err returns the first error, which wraps ErrMalformed or ErrUnknownCommand.
+func (c *Codec) Err() error { return c.err }
+
+// End is like Err, but unread input is an error too.
+func (c *Codec) End() error {
+	c.Check(c.off == len(c.in), "trailing data")
+	return c.err
 }
 
-// Reset drops what was added and begins a proposal; its clock is set by Seal.
-func (w *ProposalWriter) Reset(h Header) {
-	b := append(w.buf[:0], proposalVersion, 0, 0, 0, 0, 0, 0, 0, 0)
-	b = appendArrayHeader(b, headerFields)
-	b = appendFixedUint64(b, h.Term)
-	b = appendFixedInt64(b, int64(h.Clock))
-	b = appendFixedUint64(b, h.Incarnation)
-	b = appendFixedUint64(b, h.Sequence)
-	w.buf, w.count = appendFixedArrayHeader(b, 0), 0
+// Check records the problem as ErrMalformed unless ok is true.
+func (c *Codec) Check(ok bool, problem string) {
+	if !ok {
+		c.fail(problem)
+	}
 }
 
-// Add appends a command. It returns ErrTooLarge when the proposal would pass its bound, ErrMalformed when a field is beyond what
-// DecodeProposal accepts, ErrUnknownCommand for a type that is not of this package; then nothing of the command stays.
-func (w *ProposalWriter) Add(c Command) error {
-	at := len(w.buf)
-	b, err := appendCommand(w.buf, c)
-	if err == nil && len(b) > w.maxBytes {
-		err = fmt.Errorf("%w: %d bytes and %d more, of %d", ErrTooLarge, at, len(b)-at, w.maxBytes)
+func (c *Codec) fail(problem string) {
+	if c.err != nil {
+		return
 	}
-	if err != nil {
-		w.buf = b[:at]
-		return err
+	at := len(c.out)
+	if c.decoding {
+		at = c.off
 	}
-	w.buf = b
-	w.count++
-	return nil
+	c.stop(fmt.Errorf("%w: %s at byte %d", ErrMalformed, problem, at))
 }
 
-// Len returns the length in bytes of the proposal as it would be sealed now.
-func (w *ProposalWriter) Len() int { return len(w.buf) }
-
-// Count returns how many commands were added.
-func (w *ProposalWriter) Count() int { return w.count }
-
-// Seal returns the proposal with its clock, count and checksum filled in, and empties the writer, which needs a Reset before its next
-// proposal. The bytes belong to the caller: raft keeps an entry as long as it likes. They are a copy of exact length; to hand over the
-// writer's own buffer would cost a new one of guessed size each time, kept by raft with all its unused capacity.
-func (w *ProposalWriter) Seal(clock Time) []byte {
-	binary.BigEndian.PutUint64(w.buf[clockAt:], uint64(clock))
-	binary.BigEndian.PutUint32(w.buf[countAt:], uint32(w.count))
-	payload := w.buf[payloadAt:]
-	binary.BigEndian.PutUint32(w.buf[lengthAt:], uint32(len(payload)))
-	binary.BigEndian.PutUint32(w.buf[checksumAt:], crc32.Checksum(payload, castagnoli))
-	sealed := bytes.Clone(w.buf)
-	w.Reset(Header{})
-	return sealed
+// stop keeps the first error and discards the input, so that every later read fails.
+func (c *Codec) stop(err error) {
+	if c.err == nil {
+		c.err = err
+	}
+	c.in, c.off = "", 0
 }
 
-// PeekHeader returns the header and the checksum that a proposal carries. It looks at version and length only: the numbers mean something
-// when they are equal to those of a proposal that this process sealed (rule R1), and are no more than a claim otherwise.
-func PeekHeader(data []byte) (h Header, checksum uint32, err error) {
-	if err := checkFrame(data); err != nil {
-		return Header{}, 0, err
-	}
-	h = Header{
-		Term:        binary.BigEndian.Uint64(data[termAt:]),
-		Clock:       Time(binary.BigEndian.Uint64(data[clockAt:])),
-		Incarnation: binary.BigEndian.Uint64(data[incarnAt:]),
-		Sequence:    binary.BigEndian.Uint64(data[sequenceAt:]),
-	}
-	return h, binary.BigEndian.Uint32(data[checksumAt:]), nil
-}
+// Array codes the header of an array of exactly n elements.
+func (c *Codec) Array(n int) { c.Check(c.Len(n, n) == n, "wrong array length") }
 
-// DecodeProposal returns the proposal that a ProposalWriter sealed as data, byte for byte. It returns ErrUnknownCommand for a version or a
-// kind of command that this binary does not know, and ErrMalformed for whatever else is not exactly what the writer writes. Nothing of the
-// result aliases data, but the strings of its order commands share one copy of the payload: who keeps one beyond the apply clones it.
-func DecodeProposal(data []byte) (Proposal, error) {
-	if err := checkFrame(data); err != nil {
-		return Proposal{}, err
+// Len codes the header of an array of at most limit elements and returns the length. A decoder
+// ignores n, and never returns more than the number of unread bytes.
+func (c *Codec) Len(n, limit int) int {
+	if !c.decoding {
+		c.Check(n <= limit, "array too long")
+		c.putArrayHeader(n)
+		return n
 	}
-	want := binary.BigEndian.Uint32(data[checksumAt:])
-	if sum := crc32.Checksum(data[payloadAt:], castagnoli); sum != want {
-		return Proposal{}, fmt.Errorf("%w: checksum %08x, not %08x", ErrMalformed, sum, want)
-	}
-	var d commandDecoder
-	d.r.s = string(data[payloadAt:])
-	d.r.array(headerFields)
-	p := Proposal{Header: Header{Term: d.r.fixedUint64(), Clock: Time(d.r.fixedInt64())}}
-	p.Incarnation, p.Sequence = d.r.fixedUint64(), d.r.fixedUint64()
-	p.Commands = d.commands(d.r.fixedArrayHeader())
-	if err := d.r.end(); err != nil {
-		return Proposal{}, err
-	}
-	return p, nil
-}
-
-func checkFrame(data []byte) error {
-	switch {
-	case len(data) == 0:
-		return fmt.Errorf("%w: no bytes", ErrMalformed)
-	case data[0] != proposalVersion:
-		return fmt.Errorf("%w: version %d, not %d", ErrUnknownCommand, data[0], proposalVersion)
-	case len(data) < commandsAt:
-		return fmt.Errorf("%w: %d bytes, fewer than the header's %d", ErrMalformed, len(data), commandsAt)
-	}
-	if n := binary.BigEndian.Uint32(data[lengthAt:]); uint64(n) != uint64(len(data)-payloadAt) {
-		return fmt.Errorf("%w: payload of %d bytes, not %d", ErrMalformed, len(data)-payloadAt, n)
-	}
-	return nil
-}
-
-// appendCommand appends a command's element; on an error the first len(b) bytes of what it returns are b.
-func appendCommand(b []byte, c Command) ([]byte, error) {
-	fits := true
-	switch c := c.(type) {
-	case *Place:
-		b, fits = appendPlace(b, c)
-	case *Confirm:
-		b, fits = appendConfirm(b, c)
-	case *Cancel:
-		b, fits = appendCancel(b, c)
-	case *Return:
-		b, fits = appendReturn(b, c)
-	case *Fence:
-		b, fits = appendFence(b, c)
-	case *Expire:
-		b, fits = appendExpire(b, c)
-	case *Init, *Open, *Create, *Update, *Adjust, *Freeze, *SetSettings, *FlushMark, *FlushSpan, *RaiseLevel, *HashMark,
-		*RaiseEpoch:
-		return appendAdmin(b, c)
+	var length uint64
+	switch code := c.next(); {
+	case code&0xf0 == mpFixArray:
+		length = uint64(code & 0x0f)
+	case code == mpArray16:
+		length = c.wide(2, 1<<4)
+	case code == mpArray32:
+		length = c.wide(4, 1<<16)
 	default:
-		return b, fmt.Errorf("%w: %T", ErrUnknownCommand, c)
+		c.fail("expected an array")
 	}
-	if !fits {
-		return b, fmt.Errorf("%w: %T with a field beyond its bound", ErrMalformed, c)
+	if length > uint64(min(limit, len(c.in)-c.off)) {
+		c.fail("array too long")
+		return 0
 	}
-	return b, nil
+	return int(length)
+}
+
+// Slice codes the length of a list and returns the list, whose elements the caller codes next. A
+// decoder allocates the list; an empty list stays nil.
+func Slice[T any](c *Codec, list *[]T, limit int) []T {
+	if n := c.Len(len(*list), limit); c.decoding && n > 0 {
+		*list = make([]T, n)
+	}
+	return *list
+}
+
+// Uint codes a non-negative integer of at most limit.
+func Uint[T ~uint8 | ~uint16 | ~uint32 | ~uint64 | ~int](c *Codec, v *T, limit T) {
+	if c.decoding {
+		*v = T(c.readUint(c.next(), uint64(limit)))
+		return
+	}
+	c.Check(uint64(*v) <= uint64(limit), "integer out of range")
+	if n := uint64(*v); n < 1<<7 {
+		c.out = append(c.out, byte(n))
+	} else {
+		c.putWide(mpUint8, n, bits.Len64(n))
+	}
+}
+
+// Const codes an integer that must equal want, such as a format version.
+func (c *Codec) Const(want uint64) {
+	got := want
+	Uint(c, &got, math.MaxUint64)
+	c.Check(got == want, "wrong version or kind")
+}
+
+// Int codes a signed integer.
+func (c *Codec) Int(v *int64) {
+	if !c.decoding {
+		switch n := *v; {
+		case n >= -32 && n < 1<<7:
+			c.out = append(c.out, byte(n))
+		case n >= 0:
+			c.putWide(mpUint8, uint64(n), bits.Len64(uint64(n)))
+		default:
+			c.putWide(mpInt8, uint64(n), bits.Len64(uint64(^n))+1)
+		}
+		return
+	}
+	switch code := c.next(); {
+	case int8(code) >= -32:
+		*v = int64(int8(code))
+	case code == mpUint64: // the fast path for timestamps
+		*v = int64(c.wide(8, 1<<32))
+		c.Check(*v >= 0, "integer out of range")
+	case code >= mpInt8 && code <= mpInt64:
+		*v = c.readNegative(1 << (code - mpInt8))
+	default:
+		*v = int64(c.readUint(code, math.MaxInt64))
+	}
+}
+
+// Time codes a log time.
+func (c *Codec) Time(v *Time) { c.Int((*int64)(v)) }
+
+// Text codes a string of at most limit bytes.
+func (c *Codec) Text(v *string, limit int) {
+	if !c.decoding {
+		c.Check(len(*v) <= limit, "string too long")
+		c.putStringHeader(len(*v))
+		c.out = append(c.out, *v...)
+		return
+	}
+	var length uint64
+	switch code := c.next(); {
+	case code&0xe0 == mpFixString:
+		length = uint64(code & 0x1f)
+	case code == mpString8:
+		length = c.wide(1, 1<<5)
+	case code == mpString16:
+		length = c.wide(2, 1<<8)
+	case code == mpString32:
+		length = c.wide(4, 1<<16)
+	default:
+		c.fail("expected a string")
+	}
+	if length > uint64(min(limit, len(c.in)-c.off)) {
+		c.fail("string too long")
+		length = 0
+	}
+	*v = c.in[c.off : c.off+int(length)]
+	c.off += int(length)
+}
+
+// textBytes is Text for a byte slice. A decoded slice is valid until c.out is reset.
+func (c *Codec) textBytes(v *[]byte, limit int) {
+	if !c.decoding {
+		c.Check(len(*v) <= limit, "string too long")
+		c.putStringHeader(len(*v))
+		c.out = append(c.out, *v...)
+		return
+	}
+	var s string
+	c.Text(&s, limit)
+	c.out, *v = appendCopy(c.out, s)
+}
+
+// Bool codes a boolean.
+func (c *Codec) Bool(v *bool) {
+	switch {
+	case c.decoding:
+		code := c.next()
+		c.Check(code == mpTrue || code == mpFalse, "expected a boolean")
+		*v = code == mpTrue
+	case *v:
+		c.out = append(c.out, mpTrue)
+	default:
+		c.out = append(c.out, mpFalse)
+	}
+}
+
+// Nil codes the absence of a value and reports whether the value is absent. If it is not, the
+// caller codes the value next. A decoder ignores the argument.
+func (c *Codec) Nil(absent bool) bool {
+	if c.decoding {
+		if absent = c.off < len(c.in) && c.in[c.off] == mpNil; absent {
+			c.off++
+		}
+	} else if absent {
+		c.out = append(c.out, mpNil)
+	}
+	return absent
+}
+
+// present is the opposite of Nil for a pointer. A decoder allocates the value.
+func present[T any](c *Codec, p **T) bool {
+	if c.Nil(*p == nil) || c.decoding && c.err != nil {
+		return false
+	}
+	if c.decoding {
+		*p = new(T)
+	}
+	return true
+}
+
+// next reads a format code. At the end of the input it returns a code that matches no type.
+func (c *Codec) next() byte {
+	if c.off >= len(c.in) {
+		return mpUnused
+	}
+	c.off++
+	return c.in[c.off-1]
+}
+
+// wide reads a big-endian integer. A value below least has a shorter encoding and is rejected.
+func (c *Codec) wide(width int, least uint64) uint64 {
+	if width > len(c.in)-c.off {
+		c.fail("truncated integer")
+		return 0
+	}
+	var n uint64
+	switch b := []byte(c.in[c.off : c.off+width]); width {
+	case 1:
+		n = uint64(b[0])
+	case 2:
+		n = uint64(binary.BigEndian.Uint16(b))
+	case 4:
+		n = uint64(binary.BigEndian.Uint32(b))
+	default:
+		n = binary.BigEndian.Uint64(b)
+	}
+	if n < least {
+		c.fail("non-canonical integer")
+		return 0
+	}
+	c.off += width
+	return n
+}
+
+func (c *Codec) readUint(code byte, limit uint64) (n uint64) {
+	switch {
+	case code < 1<<7:
+		n = uint64(code)
+	case code >= mpUint8 && code <= mpUint64:
+		width := 1 << (code - mpUint8)
+		n = c.wide(width, max(1<<7, uint64(1)<<(4*width)))
+	default:
+		c.fail("expected an integer")
+	}
+	if n > limit {
+		c.fail("integer out of range")
+		return 0
+	}
+	return n
+}
+
+func (c *Codec) readNegative(width int) int64 {
+	unused := 64 - 8*width
+	n := int64(c.wide(width, 0)<<unused) >> unused
+	if n >= min(-32, int64(-1)<<(4*width-1)) {
+		c.fail("non-canonical integer")
+		return 0
+	}
+	return n
+}
+
+// The msgpack format codes in use. Only the cluster ID in membership messages is binary.
+const (
+	mpFixArray  = 0x90
+	mpFixString = 0xa0
+	mpNil       = 0xc0
+	mpUnused    = 0xc1
+	mpFalse     = 0xc2
+	mpTrue      = 0xc3
+	mpBinary8   = 0xc4
+	mpUint8     = 0xcc
+	mpUint64    = 0xcf
+	mpInt8      = 0xd0
+	mpInt64     = 0xd3
+	mpString8   = 0xd9
+	mpString16  = 0xda
+	mpString32  = 0xdb
+	mpArray16   = 0xdc
+	mpArray32   = 0xdd
+)
+
+func (c *Codec) putArrayHeader(n int) {
+	if n < 16 {
+		c.out = append(c.out, mpFixArray|byte(n))
+	} else { // arrays have no 8-bit format
+		c.putWide(mpArray16-1, uint64(n), max(16, bits.Len(uint(n))))
+	}
+}
+
+func (c *Codec) putStringHeader(n int) {
+	switch {
+	case n < 32:
+		c.out = append(c.out, mpFixString|byte(n))
+	case n < 1<<8:
+		c.out = append(c.out, mpString8, byte(n))
+	case n < 1<<16:
+		c.out = append(c.out, mpString16, byte(n>>8), byte(n))
+	default:
+		c.out = append(c.out, mpString32, byte(n>>24), byte(n>>16), byte(n>>8), byte(n))
+	}
+}
+
+// putWide writes the shortest format that holds size bits. The codes of a type's 8-, 16-, 32- and
+// 64-bit formats are consecutive, starting at code8.
+func (c *Codec) putWide(code8 byte, n uint64, size int) {
+	switch {
+	case size <= 8:
+		c.out = append(c.out, code8, byte(n))
+	case size <= 16:
+		c.out = append(c.out, code8+1, byte(n>>8), byte(n))
+	case size <= 32:
+		c.out = binary.BigEndian.AppendUint32(append(c.out, code8+2), uint32(n))
+	default:
+		c.out = binary.BigEndian.AppendUint64(append(c.out, code8+3), n)
+	}
+}
+
+// marshal encodes v by reflection, with structs as arrays and integers in their shortest form.
+func marshal(v any) []byte {
+	var buf bytes.Buffer
+	enc := msgpack.GetEncoder()
+	defer msgpack.PutEncoder(enc)
+	enc.Reset(&buf)
+	enc.UseArrayEncodedStructs(true)
+	enc.UseCompactInts(true)
+	if err := enc.Encode(v); err != nil {
+		panic(fmt.Sprintf("stock: encode %T: %v", v, err)) // only for an unsupported field type
+	}
+	return buf.Bytes()
+}
+
+// reflected codes a struct with the msgpack library. The library trusts declared lengths, so the
+// input is scanned first. It also accepts non-canonical input (nil for zero, -1 for a large
+// unsigned number), so the result must encode to the same bytes again.
+func (c *Codec) reflected(v any) {
+	if !c.decoding {
+		c.out = append(c.out, marshal(v)...)
+		return
+	}
+	const maxDepth = 16
+	start := c.off
+	if c.skip(maxDepth); c.err != nil {
+		return
+	}
+	body := []byte(c.in[start:c.off])
+	if err := msgpack.Unmarshal(body, v); err != nil {
+		c.fail(fmt.Sprintf("%T: %v", v, err))
+	} else if !bytes.Equal(marshal(v), body) {
+		c.fail(fmt.Sprintf("non-canonical %T", v))
+	}
+}
+
+// ScanWire returns ErrMalformed unless message is exactly one msgpack value that is safe to pass to
+// the msgpack library: all declared lengths fit the input, arrays nest at most maxDepth deep, and
+// there are no maps, floats or extensions. Non-canonical encodings pass.
+func ScanWire(message []byte, maxDepth int) error {
+	c := NewDecoder(message)
+	c.skip(maxDepth)
+	return c.End()
+}
+
+// skip reads past one value without allocating; see ScanWire.
+func (c *Codec) skip(maxDepth int) {
+	var size, elements uint64
+	switch code := c.next(); {
+	case int8(code) >= -32, code == mpNil, code == mpFalse, code == mpTrue:
+	case code&0xf0 == mpFixArray:
+		elements = uint64(code & 0x0f)
+	case code == mpArray16, code == mpArray32:
+		elements = c.wide(2<<(code-mpArray16), 0)
+	case code >= mpUint8 && code <= mpInt64:
+		size = 1 << (code & 3)
+	case code&0xe0 == mpFixString:
+		size = uint64(code & 0x1f)
+	case code >= mpString8 && code <= mpString32:
+		size = c.wide(1<<(code-mpString8), 0)
+	case code == mpBinary8:
+		size = c.wide(1, 0)
+	default:
+		c.fail("missing or unsupported value")
+	}
+	c.Check(size+elements <= uint64(len(c.in)-c.off), "length exceeds the input")
+	c.Check(elements == 0 || maxDepth > 0, "arrays nested too deeply")
+	if c.err == nil {
+		c.off += int(size)
+	}
+	for ; elements > 0 && c.err == nil; elements-- {
+		c.skip(maxDepth - 1)
+	}
 }

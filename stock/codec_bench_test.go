@@ -9,7 +9,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// libraryPlace is Place as msgpack/v5 sees it by reflection: the rival of the encoding by hand.
+// libraryPlace is Place for the reflection-based msgpack library, for comparison.
 type libraryPlace struct {
 	Kind     uint8
 	Caller   string
@@ -23,10 +23,9 @@ type libraryPlace struct {
 }
 
 const (
-	benchKey  = "7f9c24e8-3b12-4fef-91e0-5b6d6f8a2c11"
-	benchUser = "user-123456"
-	benchSKU  = "sneaker-42"
-	// benchOrders is how many orders stand in one proposal of the benchmarks.
+	benchKey    = "7f9c24e8-3b12-4fef-91e0-5b6d6f8a2c11"
+	benchUser   = "user-123456"
+	benchSKU    = "sneaker-42"
 	benchOrders = 1000
 )
 
@@ -45,7 +44,7 @@ func benchProposal(b *testing.B, orders int) []byte {
 	return w.Seal(1)
 }
 
-// perOrder reports what a proposal of so many orders costs for one of them.
+// perOrder reports time and size per order.
 func perOrder(b *testing.B, orders, bytes int) {
 	n := float64(b.N) * float64(orders)
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/n, "ns/order")

@@ -2,293 +2,315 @@ package stock
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
-	"hash/crc32"
-	"reflect"
-	"runtime"
+	"math"
 	"strings"
 	"testing"
 
+	"github.com/vmihailenco/msgpack/v5"
 	"pgregory.net/rapid"
 )
 
-// sealed returns the proposal as a writer seals it.
-func sealed(t testing.TB, p Proposal) []byte {
+// uintEdges are the numbers around every change of width.
+var uintEdges = []uint64{
+	0, 1, 31, 32, 127, 128, 255, 256, math.MaxUint16, math.MaxUint16 + 1, math.MaxUint32, math.MaxUint32 + 1,
+	math.MaxInt64, math.MaxInt64 + 1, math.MaxUint64,
+}
+
+var intEdges = []int64{
+	-1, -32, -33, math.MinInt8, math.MinInt8 - 1, math.MinInt16, math.MinInt16 - 1, math.MinInt32, math.MinInt32 - 1, math.MinInt64,
+}
+
+// libraryBytes returns what msgpack/v5 in compact form writes.
+func libraryBytes(t testing.TB, write func(e *msgpack.Encoder) error) []byte {
 	t.Helper()
-	w := NewProposalWriter(16 << 20)
-	w.Reset(Header{Term: p.Term, Incarnation: p.Incarnation, Sequence: p.Sequence})
-	for _, c := range p.Commands {
-		if err := w.Add(c); err != nil {
-			t.Fatalf("add %+v: %v", c, err)
+	var buf bytes.Buffer
+	e := msgpack.NewEncoder(&buf)
+	e.UseCompactInts(true)
+	if err := write(e); err != nil {
+		t.Fatal(err)
+	}
+	return buf.Bytes()
+}
+
+func mustBytes(t testing.TB, what any, got, want []byte) {
+	t.Helper()
+	if bytes.Equal(got, want) {
+		return
+	}
+	at := 0
+	for at < min(len(got), len(want)) && got[at] == want[at] {
+		at++
+	}
+	from := max(0, at-8)
+	t.Fatalf("%v: %d bytes, want %d; they differ at %d: % x, want % x", what, len(got), len(want), at,
+		got[from:min(len(got), at+24)], want[from:min(len(want), at+24)])
+}
+
+// roundTrip checks that code encodes v as the library does, and decodes it again.
+func roundTrip[T comparable](t *testing.T, v T, code func(*Codec, *T)) []byte {
+	t.Helper()
+	enc := NewEncoder(nil)
+	code(enc, &v)
+	mustBytes(t, v, enc.Bytes(), marshal(v))
+	var got T
+	dec := NewDecoder(enc.Bytes())
+	if code(dec, &got); got != v || enc.End() != nil || dec.End() != nil {
+		t.Fatalf("decoded %v, want %v; errors %v, %v", got, v, enc.End(), dec.End())
+	}
+	return enc.Bytes()
+}
+
+func TestIntegersMatchLibrary(t *testing.T) {
+	for _, n := range uintEdges {
+		roundTrip(t, n, func(c *Codec, v *uint64) { Uint(c, v, math.MaxUint64) })
+		roundTrip(t, int64(n), (*Codec).Int)
+	}
+	for _, n := range intEdges {
+		roundTrip(t, n, (*Codec).Int)
+	}
+}
+
+func TestStringsAndArraysMatchLibrary(t *testing.T) {
+	for _, n := range []int{0, 1, 15, 16, 31, 32, 255, 256, math.MaxUint16, math.MaxUint16 + 1} {
+		s := strings.Repeat("x", n)
+		text := roundTrip(t, s, func(c *Codec, v *string) { c.Text(v, n) })
+		array := appendArrayHeader(nil, n)
+		mustBytes(t, n, array, libraryBytes(t, func(e *msgpack.Encoder) error { return e.EncodeArrayLen(n) }))
+		array = append(array, s...)
+		if c := NewDecoder(array); c.Len(0, n) != n || c.in[c.off:] != s {
+			t.Fatalf("array of %d: %v", n, c.err)
+		}
+		if n == 0 {
+			continue
+		}
+		if c := NewDecoder(array[:len(array)-1]); c.Len(0, n) != 0 || c.err == nil {
+			t.Fatalf("an array of %d passed with one byte too few", n)
+		}
+		c := NewDecoder(text)
+		if c.Text(&s, n-1); s != "" || c.err == nil {
+			t.Fatalf("a string of %d passed a limit of %d", n, n-1)
 		}
 	}
-	if w.Count() != len(p.Commands) {
-		t.Fatalf("count %d, want %d", w.Count(), len(p.Commands))
+}
+
+func TestOrderIDEncoding(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) { roundTrip(t, drawOrderID(rt), (*Codec).orderID) })
+}
+
+func drawOrderID(t *rapid.T) OrderID {
+	return OrderID{
+		Epoch:     rapid.Uint16().Draw(t, "epoch"),
+		Partition: Partition(rapid.Uint16Range(0, Partitions-1).Draw(t, "partition")),
+		SKU:       rapid.Uint32().Draw(t, "sku number"),
+		Counter:   rapid.Uint64().Draw(t, "counter"),
 	}
-	length := w.Len()
-	data := w.Seal(p.Clock)
-	if len(data) != length {
-		t.Fatalf("sealed %d bytes, Len said %d", len(data), length)
+}
+
+// values has a field of every type that a Codec supports.
+type values struct {
+	length       int
+	u64          uint64
+	u32          uint32
+	i64          int64
+	text         string
+	flag, absent bool
+	id           OrderID
+}
+
+var valueTypes = []string{"array", "uint64", "int64", "string", "bool", "nil", "order id", "uint32", "array of 2"}
+
+func (v *values) code(c *Codec, typ string) {
+	switch typ {
+	case "array":
+		v.length = c.Len(v.length, math.MaxInt)
+	case "uint64":
+		Uint(c, &v.u64, math.MaxUint64)
+	case "int64":
+		c.Int(&v.i64)
+	case "string":
+		c.Text(&v.text, 1<<20)
+	case "bool":
+		c.Bool(&v.flag)
+	case "nil":
+		v.absent = c.Nil(v.absent)
+	case "order id":
+		c.orderID(&v.id)
+	case "uint32":
+		Uint(c, &v.u32, math.MaxUint32)
+	case "array of 2":
+		c.Array(2)
 	}
-	return data
 }
 
-// framed returns a frame around a payload with a length and checksum that are right.
-func framed(payload []byte) []byte {
-	b := binary.BigEndian.AppendUint32([]byte{proposalVersion}, uint32(len(payload)))
-	return append(binary.BigEndian.AppendUint32(b, crc32.Checksum(payload, castagnoli)), payload...)
+func TestDecoderRejectsNonCanonicalInput(t *testing.T) {
+	for _, c := range []struct{ name, reader, in string }{
+		{"nothing", "uint64", ""}, {"nothing", "int64", ""}, {"nothing", "string", ""}, {"nothing", "bool", ""}, {"nothing", "array", ""},
+		{"minus one", "uint64", "\xff"}, {"minus one of 8 bits", "uint64", "\xd0\xff"}, {"signed 1", "uint64", "\xd0\x01"},
+		{"minus one", "uint32", "\xff"}, {"2^32", "uint32", "\xcf\x00\x00\x00\x01\x00\x00\x00\x00"},
+		{"2^63", "int64", "\xcf\x80\x00\x00\x00\x00\x00\x00\x00"},
+		{"127 in 8 bits", "uint64", "\xcc\x7f"}, {"255 in 16 bits", "uint64", "\xcd\x00\xff"},
+		{"65535 in 32 bits", "uint64", "\xce\x00\x00\xff\xff"}, {"2^32-1 in 64 bits", "uint64", "\xcf\x00\x00\x00\x00\xff\xff\xff\xff"},
+		{"positive in signed form", "int64", "\xd1\x01\x00"}, {"-32 in 8 bits", "int64", "\xd0\xe0"},
+		{"-128 in 16 bits", "int64", "\xd1\xff\x80"}, {"-32768 in 32 bits", "int64", "\xd2\xff\xff\x80\x00"},
+		{"-2^31 in 64 bits", "int64", "\xd3\xff\xff\xff\xff\x80\x00\x00\x00"},
+		{"cut number", "uint64", "\xcd\x01"}, {"cut number", "int64", "\xd3\x80\x00"}, {"float", "int64", "\xca\x00\x00\x00\x00"},
+		{"nil", "uint64", "\xc0"}, {"nil", "string", "\xc0"}, {"nil", "bool", "\xc0"}, {"nil", "array", "\xc0"},
+		{"31 bytes in the 8-bit form", "string", "\xd9\x1f" + strings.Repeat("x", 31)}, {"binary", "string", "\xc4\x01x"},
+		{"255 bytes in the 16-bit form", "string", "\xda\x00\xff" + strings.Repeat("x", 255)},
+		{"cut string", "string", "\xa2x"}, {"bomb", "string", "\xdb\xff\xff\xff\xff"}, {"bomb", "array", "\xdd\xff\xff\xff\xff"},
+		{"15 in the 16-bit form", "array", "\xdc\x00\x0f" + strings.Repeat("\x00", 15)}, {"map", "array", "\x80"},
+		{"too short", "array of 2", "\x91\x00"}, {"too long", "array of 2", "\x93\x00\x00\x00"},
+		{"number for a truth value", "bool", "\x01"}, {"byte follows", "bool", "\xc2\x00"},
+		{"partition 1024", "order id", "\x94\x00\xcd\x04\x00\x00\x01"}, {"epoch 65536", "order id", "\x94\xce\x00\x01\x00\x00\x00\x00\x01"},
+	} {
+		t.Run(c.reader+"/"+c.name, func(t *testing.T) {
+			r := NewDecoder([]byte(c.in))
+			new(values).code(r, c.reader)
+			err := r.End()
+			if !errors.Is(err, ErrMalformed) {
+				t.Fatalf("% x: error %v, want ErrMalformed", c.in, err)
+			}
+			var after values
+			for _, typ := range valueTypes {
+				after.code(r, typ)
+			}
+			if after != (values{}) {
+				t.Fatal("a read after an error returned something")
+			}
+			if r.End() != err {
+				t.Fatalf("the first error %v became %v", err, r.err)
+			}
+		})
+	}
 }
 
-// framedCommands returns a proposal of elements that are given as bytes.
-func framedCommands(count int, elements string) []byte {
-	w := NewProposalWriter(0)
-	payload := bytes.Clone(w.buf[payloadAt:])
-	binary.BigEndian.PutUint32(payload[countAt-payloadAt:], uint32(count))
-	return framed(append(payload, elements...))
+// FuzzReader decodes random types from random bytes. Accepted input must encode to the same bytes.
+func FuzzReader(f *testing.F) {
+	f.Add([]byte("\x94\x00\xcd\x03\xff\x00\x01\xa3abc\xc3\xc0"), []byte{0, 1, 1, 1, 1, 3, 4, 5})
+	f.Add([]byte("\xdd\xff\xff\xff\xff"), []byte{0})
+	f.Fuzz(func(t *testing.T, in, types []byte) {
+		dec, enc := NewDecoder(in), NewEncoder(nil)
+		for _, b := range types {
+			var v values
+			typ := valueTypes[int(b)%len(valueTypes)]
+			if v.code(dec, typ); dec.err != nil {
+				return
+			}
+			v.code(enc, typ)
+		}
+		mustBytes(t, "decoded and encoded", enc.out, in[:dec.off])
+	})
 }
 
-func TestProposalRoundTrip(t *testing.T) {
+func TestScanAccepts(t *testing.T) {
+	for _, c := range []struct{ name, value string }{
+		{"small number", "\x05"}, {"small negative number", "\xff"}, {"nil", "\xc0"}, {"false", "\xc2"}, {"true", "\xc3"},
+		{"uint8", "\xcc\x01"}, {"uint64", "\xcf\x00\x00\x00\x00\x00\x00\x00\x01"}, {"int8", "\xd0\x01"}, {"int64", "\xd3" + strings.Repeat("\x01", 8)},
+		{"no text", "\xa0"}, {"text", "\xa3abc"}, {"text of 8 bits", "\xd9\x03abc"}, {"text of 16 bits", "\xda\x00\x03abc"},
+		{"text of 32 bits", "\xdb\x00\x00\x00\x03abc"}, {"binary", "\xc4\x01x"}, {"no elements", "\x90"}, {"two elements", "\x92\x01\xa1x"},
+		{"two elements in 16 bits", "\xdc\x00\x02\x01\x02"}, {"two elements in 32 bits", "\xdd\x00\x00\x00\x02\x01\x02"},
+		{"after an empty array", "\x93\x90\x90\x01"}, {"arrays side by side", "\x92\x92\x01\x02\x91\x91\x03"},
+		{"as deep as may be", strings.Repeat("\x91", 16) + "\x05"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			for _, more := range []string{"", "\x05", "\xdd\xff"} {
+				if n, err := scanValue(c.value+more, 16); err != nil || n != len(c.value) {
+					t.Fatalf("% x and % x: %d, %v, want %d", c.value, more, n, err, len(c.value))
+				}
+			}
+			for cut := range len(c.value) {
+				if _, err := scanValue(c.value[:cut], 16); !errors.Is(err, ErrMalformed) {
+					t.Fatalf("% x passed: %v", c.value[:cut], err)
+				}
+			}
+		})
+	}
+}
+
+func TestScanRefuses(t *testing.T) {
+	for _, c := range []struct{ name, value string }{
+		{"nothing", ""}, {"array of 2 GiB in 5 bytes", "\xdd\x7f\xff\xff\xff"}, {"array of 4 GiB in 5 bytes", "\xdd\xff\xff\xff\xff"},
+		{"text of 4 GiB in 5 bytes", "\xdb\xff\xff\xff\xff"}, {"array one longer than its input", "\x93\x01\x01"},
+		{"text one longer than its input", "\xa4abc"}, {"map bomb", "\xdf\xff\xff\xff\xff"}, {"binary bomb", "\xc6\xff\xff\xff\xff"},
+		{"extension bomb", "\xc9\xff\xff\xff\xff\x01"}, {"map", "\x81\xa1a\x01"}, {"map of 16 bits", "\xde\x00\x00"}, {"binary of 16 bits", "\xc5\x00\x01x"},
+		{"extension", "\xd4\x01x"}, {"float", "\xca\x00\x00\x00\x00"}, {"double", "\xcb" + strings.Repeat("\x00", 8)}, {"unused code", "\xc1"},
+		{"one too deep", strings.Repeat("\x91", 17) + "\x05"}, {"a million deep", strings.Repeat("\x91", 1_000_000) + "\x05"},
+		{"deep in its last element", "\x93\x01\x02" + strings.Repeat("\x91", 16) + "\x05"},
+		{"lengths that fit one by one only", "\x92\x95\x01\x02\x03\x04\x05\x95\x01\x02\x03\x04"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			if n, err := scanValue(c.value, 16); !errors.Is(err, ErrMalformed) {
+				t.Fatalf("%d, %v, want ErrMalformed", n, err)
+			}
+		})
+	}
+}
+
+func TestScanDoesNotAllocate(t *testing.T) {
+	value := strings.Repeat("\x91", 16) + "\xa3abc"
+	if allocs := testing.AllocsPerRun(100, func() { _, _ = scanValue(value, 16) }); allocs != 0 {
+		t.Fatalf("%v allocations", allocs)
+	}
+}
+
+// A tree of numbers and texts within the depth is scanned to its end.
+func TestScanAcceptsLibraryOutput(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		want := Proposal{Header: drawHeader(rt)}
-		for range rapid.IntRange(0, 40).Draw(rt, "commands") {
-			want.Commands = append(want.Commands, drawCommand(rt))
-		}
-		data := sealed(t, want)
-		in := bytes.Clone(data)
-		got, err := DecodeProposal(in)
-		if err != nil {
-			rt.Fatal(err)
-		}
-		clear(in) // nothing of the result may alias the input
-		if !reflect.DeepEqual(got, want) {
-			rt.Fatalf("got %+v\nwant %+v", got, want)
-		}
-		h, sum, err := PeekHeader(data)
-		if err != nil || h != want.Header || sum != crc32.Checksum(data[payloadAt:], castagnoli) {
-			rt.Fatalf("peeked %+v %08x %v, want %+v", h, sum, err, want.Header)
+		value := drawTree(rt, 16)
+		b := libraryBytes(t, func(e *msgpack.Encoder) error { return e.Encode(value) })
+		if n, err := scanValue(string(b)+"\x05", 16); err != nil || n != len(b) {
+			rt.Fatalf("%v: %d, %v, want %d", value, n, err, len(b))
 		}
 	})
 }
 
-func TestProposalOfManyCommands(t *testing.T) {
-	var want Proposal
-	for i := range 5000 { // beyond one slab of each kind and the short forms of an array
-		want.Commands = append(want.Commands, &Place{SKU: "s", Qty: int64(i)}, &Fence{SKU: "s"}, &Expire{SKU: "s"}, &Open{Term: uint64(i)})
-	}
-	got, err := DecodeProposal(sealed(t, want))
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Fatalf("%d commands, %v, or other ones", len(got.Commands), err)
-	}
-}
-
-func TestAddLeavesNothingOfWhatItRefuses(t *testing.T) {
-	good := &Place{Meta: Meta{Key: "k1"}, SKU: "sku", User: "u", Qty: 1}
-	long := strings.Repeat("x", 257)
-	for _, c := range []struct {
-		name string
-		cmd  Command
-		want error
-	}{
-		{"no room", &Place{SKU: strings.Repeat("x", MaxNameBytes)}, ErrTooLarge},
-		{"no room for an administrative one", &Create{Spec: Spec{SKU: strings.Repeat("x", MaxNameBytes)}}, ErrTooLarge},
-		{"caller", &Fence{Meta: Meta{Caller: long}}, ErrMalformed}, {"key", &Fence{Meta: Meta{Key: long}}, ErrMalformed},
-		{"sku of a place", &Place{SKU: long}, ErrMalformed}, {"user", &Place{User: long}, ErrMalformed},
-		{"client_ref", &Place{ClientRef: long}, ErrMalformed}, {"payment_id", &Confirm{PaymentID: long}, ErrMalformed},
-		{"reason of a cancel", &Cancel{Reason: long}, ErrMalformed}, {"sku of a fence", &Fence{SKU: long}, ErrMalformed},
-		{"sku of an expire", &Expire{SKU: long}, ErrMalformed},
-		{"partition of a confirm", &Confirm{Order: OrderID{Partition: Partitions}}, ErrMalformed},
-		{"partition of a cancel", &Cancel{Order: OrderID{Partition: Partitions}}, ErrMalformed},
-		{"partition of a return", &Return{Order: OrderID{Partition: Partitions}}, ErrMalformed},
-		{"caller of a create", &Create{Meta: Meta{Caller: long}}, ErrMalformed}, {"sku of a create", &Create{Spec: Spec{SKU: long}}, ErrMalformed},
-		{"sku of an update", &Update{SKU: long}, ErrMalformed}, {"sku of an adjustment", &Adjust{SKU: long}, ErrMalformed},
-		{"reason of an adjustment", &Adjust{Reason: long}, ErrMalformed}, {"sku of a freeze", &Freeze{SKU: long}, ErrMalformed},
-		{"key of settings", &SetSettings{Meta: Meta{Key: long}}, ErrMalformed},
-		{"a partition too high", &Init{Partitions: []Partition{0, Partitions}}, ErrMalformed},
-		{"too many partitions", &Init{Partitions: make([]Partition, Partitions+1)}, ErrMalformed},
-		{"a foreign type", foreign{}, ErrUnknownCommand}, {"nothing", nil, ErrUnknownCommand},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			w := NewProposalWriter(128)
-			if err := w.Add(good); err != nil {
-				t.Fatal(err)
-			}
-			length := w.Len()
-			if err := w.Add(c.cmd); !errors.Is(err, c.want) {
-				t.Fatalf("error %v, want %v", err, c.want)
-			}
-			if w.Len() != length || w.Count() != 1 {
-				t.Fatalf("%d bytes, %d commands after a refusal; want %d and 1", w.Len(), w.Count(), length)
-			}
-			if p, err := DecodeProposal(w.Seal(7)); err != nil || len(p.Commands) != 1 || !reflect.DeepEqual(p.Commands[0], Command(good)) {
-				t.Fatalf("%+v, %v", p, err)
-			}
-		})
-	}
-}
-
-type foreign struct{}
-
-func (foreign) Kind() Kind  { return KindPlace }
-func (foreign) Head() *Meta { return nil }
-
-func TestWriterStopsAtItsBound(t *testing.T) {
-	w := NewProposalWriter(0)
-	c := &Place{Meta: Meta{Key: strings.Repeat("k", MaxKeyBytes)}, SKU: "sku", User: "user", Qty: 1}
-	var err error
-	for err == nil {
-		err = w.Add(c)
-	}
-	if !errors.Is(err, ErrTooLarge) || w.Len() > MaxProposalBytes || w.Len() < MaxProposalBytes-400 {
-		t.Fatalf("%d bytes, %v", w.Len(), err)
-	}
-	exact := NewProposalWriter(w.Len())
-	for range w.Count() {
-		if err := exact.Add(c); err != nil {
-			t.Fatalf("refused within the bound: %v", err)
+func drawTree(t *rapid.T, depth int) any {
+	switch kind := rapid.IntRange(0, 9).Draw(t, "kind"); {
+	case kind < 3 && depth > 0:
+		list := []any{}
+		for range rapid.IntRange(0, 4).Draw(t, "elements") {
+			list = append(list, drawTree(t, depth-1))
 		}
+		return list
+	case kind < 6:
+		return rapid.Int64().Draw(t, "number")
+	case kind < 8:
+		return rapid.String().Draw(t, "text")
 	}
-	if err := exact.Add(&Expire{}); !errors.Is(err, ErrTooLarge) {
-		t.Fatalf("error %v beyond the bound", err)
-	}
+	return rapid.Bool().Draw(t, "truth")
 }
 
-func TestSealedBytesStayAsTheyAre(t *testing.T) {
-	w := NewProposalWriter(0)
-	var all, copies [][]byte
-	for i := range 10 {
-		w.Reset(Header{Term: 1, Sequence: uint64(i)})
-		for j := range i {
-			if err := w.Add(&Expire{SKU: strings.Repeat("x", i+j)}); err != nil {
-				t.Fatal(err)
-			}
+// FuzzScan checks that the library decodes every scanned value fully, with bounded allocation.
+func FuzzScan(f *testing.F) {
+	f.Add([]byte("\x93\x01\xa3abc\x92\xc0\xc3"))
+	f.Add([]byte("\xdd\x7f\xff\xff\xff"))
+	f.Add([]byte(strings.Repeat("\x91", 40) + "\x05"))
+	f.Fuzz(func(t *testing.T, in []byte) {
+		n, err := scanValue(string(in), 16)
+		if err != nil {
+			return
 		}
-		data := w.Seal(Time(i))
-		all, copies = append(all, data), append(copies, bytes.Clone(data))
-		if w.Count() != 0 || w.Len() != commandsAt {
-			t.Fatalf("%d commands, %d bytes after sealing", w.Count(), w.Len())
+		d := msgpack.NewDecoder(bytes.NewReader(in))
+		spent := allocated(func() { _, err = d.DecodeInterface() })
+		if left := d.Buffered().(*bytes.Reader).Len(); err != nil || len(in)-left != n {
+			t.Fatalf("scanned %d of % x, the library %d: %v", n, in, len(in)-left, err)
 		}
-	}
-	for i := range all {
-		mustBytes(t, i, all[i], copies[i])
-	}
-	if h, _, err := PeekHeader(w.Seal(3)); err != nil || h != (Header{Clock: 3}) {
-		t.Fatalf("sealed without a Reset: %+v, %v", h, err)
-	}
-}
-
-func TestAddDoesNotAllocate(t *testing.T) {
-	id := OrderID{Epoch: 1, Partition: 1023, SKU: 70000, Counter: 1 << 40}
-	meta := Meta{Caller: "shop", Key: "0123456789abcdef", Deadline: 1 << 40}
-	w := NewProposalWriter(0)
-	for _, c := range []Command{
-		&Place{Meta: meta, SKU: "sku", User: "user", Qty: 2, ClientRef: "r"}, &Confirm{Meta: meta, Order: id, PaymentID: "p"},
-		&Cancel{Meta: meta, Order: id, Reason: "late"}, &Return{Meta: meta, Order: id, Qty: 1}, &Fence{Meta: meta, SKU: "sku"}, &Expire{SKU: "sku"},
-	} {
-		allocs := testing.AllocsPerRun(100, func() {
-			w.Reset(Header{})
-			if err := w.Add(c); err != nil {
-				t.Fatal(err)
-			}
-		})
-		if allocs != 0 {
-			t.Errorf("%T: %v allocations", c, allocs)
+		if limit := allocationBound(in); spent > limit {
+			t.Fatalf("%d bytes allocated for %d, bound %d", spent, n, limit)
 		}
-	}
+	})
 }
 
-func TestDecodeRefuses(t *testing.T) {
-	good := sealed(t, Proposal{Header: Header{Term: 3, Clock: 5}, Commands: []Command{&Expire{SKU: "sku"}, &Open{Term: 3}}})
-	change := func(at int, b byte) []byte { d := bytes.Clone(good); d[at] = b; return d }
-	reframed := func(at int, b byte) []byte { return framed(change(at, b)[payloadAt:]) }
-	const place = "\x99\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\x01\xa0"
-	if _, err := DecodeProposal(framedCommands(1, place)); err != nil {
-		t.Fatalf("the model of the bad ones: %v", err)
-	}
-	for _, c := range []struct {
-		name string
-		data []byte
-		want error
-	}{
-		{"nothing", nil, ErrMalformed}, {"the version alone", good[:1], ErrMalformed}, {"a byte short", good[:len(good)-1], ErrMalformed},
-		{"a byte more", append(bytes.Clone(good), 0), ErrMalformed}, {"version 0", change(0, 0), ErrUnknownCommand},
-		{"version 2", change(0, 2), ErrUnknownCommand}, {"length", change(lengthAt+3, 1), ErrMalformed},
-		{"checksum", change(checksumAt, good[checksumAt]^1), ErrMalformed}, {"a bit of the payload", change(60, good[60]^1), ErrMalformed},
-		{"six fields in the header", reframed(payloadAt, 0x96), ErrMalformed}, {"a signed term", reframed(termAt-1, mpInt64), ErrMalformed},
-		{"an unsigned clock", reframed(clockAt-1, mpUint64), ErrMalformed}, {"count too low", reframed(countAt+3, 1), ErrMalformed},
-		{"count too high", reframed(countAt+3, 3), ErrMalformed}, {"count of 2^32-1", framedCommands(-1, place), ErrMalformed},
-		{"kind 0", framedCommands(1, "\x92\x00\xa0"), ErrUnknownCommand}, {"kind 7", framedCommands(1, "\x92\x07\xa0"), ErrUnknownCommand},
-		{"kind 28", framedCommands(1, "\x92\x1c\xa0"), ErrUnknownCommand}, {"kind 257", framedCommands(1, "\x92\xcd\x01\x01\xa0"), ErrUnknownCommand},
-		{"an epoch beyond its bound", framedCommands(1, "\x92\x1b\x91\xcd\x80\x00"), ErrMalformed},
-		{"a level to come", framedCommands(1, "\x92\x19\x91\x04"), ErrUnknownCommand},
-		{"reports out of order", framedCommands(1, "\x92\x1a\x92\x00\x92\x92\xa1b\x00\x92\xa1a\x00"), ErrMalformed},
-		{"a replica's report twice", framedCommands(1, "\x92\x1a\x92\x00\x92\x92\xa1a\x00\x92\xa1a\x01"), ErrMalformed},
-		{"kind 262", framedCommands(1, "\x92\xcd\x01\x06\xa0"), ErrUnknownCommand},
-		{"kind 273, which is 17 in 8 bits", framedCommands(1, "\x92\xcd\x01\x11\x91\x05"), ErrUnknownCommand},
-		{"kind -1", framedCommands(1, "\x92\xff\xa0"), ErrMalformed}, {"a command that is a number", framedCommands(1, "\x01\x01\x01"), ErrMalformed},
-		{"a map", framedCommands(1, "\x81\x06\xa0"), ErrMalformed}, {"no kind", framedCommands(1, "\x90\x90\x90"), ErrMalformed},
-		{"a field less", framedCommands(1, "\x98\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\x01"), ErrMalformed},
-		{"a field more", framedCommands(1, "\x9a"+place[1:]+"\xc0"), ErrMalformed},
-		{"a field less declared", framedCommands(1, "\x98"+place[1:]), ErrMalformed},
-		{"a field more declared", framedCommands(1, "\x9a"+place[1:]), ErrMalformed},
-		{"an element more declared, of an administrative command", framedCommands(1, "\x93\x11\x91\x05"), ErrMalformed},
-		{"a byte between", framedCommands(1, place+"\xc0"), ErrMalformed},
-		{"qty in a long form", framedCommands(1, "\x99\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xcc\x01\xa0"), ErrMalformed},
-		{"qty of nil", framedCommands(1, "\x99\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xc0\xa0"), ErrMalformed},
-		{"a name of 129", framedCommands(1, "\x92\x06\xd9\x81"+strings.Repeat("x", 129)), ErrMalformed},
-		{"partition 1024", framedCommands(1, "\x97\x02\xa0\xa0\x00\xc2\x94\x00\xcd\x04\x00\x00\x01\xa0"), ErrMalformed},
-		{"SKU number -1", framedCommands(1, "\x97\x02\xa0\xa0\x00\xc2\x94\x00\x00\xff\x01\xa0"), ErrMalformed},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			if p, err := DecodeProposal(c.data); !errors.Is(err, c.want) {
-				t.Fatalf("%+v, %v, want %v", p, err, c.want)
-			}
-		})
-	}
+// scanValue returns the length of the first value in s.
+func scanValue(s string, maxDepth int) (int, error) {
+	c := Codec{decoding: true, in: s}
+	c.skip(maxDepth)
+	return c.off, c.err
 }
 
-// The library's hazards, each in the body of an administrative command.
-func TestDecodeRefusesWhatTheLibraryTakes(t *testing.T) {
-	const open = "\x92\x11" // [17, body]
-	for _, c := range []struct{ name, elements string }{
-		{"-1 into uint64", open + "\x91\xff"}, {"signed form", open + "\x91\xd0\x05"}, {"long form", open + "\x91\xcc\x05"},
-		{"nil for a number", open + "\x91\xc0"}, {"nil for the body", open + "\xc0"}, {"an empty body", open + "\x90"},
-		{"a map for the body", open + "\x81\xa4Term\x05"}, {"a key twice", open + "\x82\xa4Term\x05\xa4Term\x06"},
-		{"a field more", open + "\x92\x05\x05"}, {"a float", open + "\x91\xcb\x40\x14\x00\x00\x00\x00\x00\x00"},
-		{"a body and another", open + "\x91\x05\x91\x05"}, {"no body", "\x91\x11"}, {"two bodies", "\x93\x11\x91\x05\x91\x05"},
-		{"a 2 GiB array", "\x92\x10\x93\x01\xdd\x7f\xff\xff\xff"}, {"a 4 GiB string", "\x92\x15\x97\xdb\xff\xff\xff\xff"},
-		{"a partition above 16 bits", "\x92\x10\x93\x01\x91\xce\x00\x01\x00\x00\x94\x01\x01\x01\x01"},
-		{"a partition above 1023", "\x92\x10\x93\x01\x91\xcd\x04\x00\x94\x01\x01\x01\x01"},
-		{"a negative partition", "\x92\x10\x93\x01\x91\xff\x94\x01\x01\x01\x01"},
-		{"1025 partitions", "\x92\x10\x93\x01\xdc\x04\x01" + strings.Repeat("\x01", 1025) + "\x94\x01\x01\x01\x01"},
-		{"a number for a string", "\x92\x15\x97\x01\xa0\x00\xc2\xa0\xc3\xc3"},
-		{"deep nesting", open + strings.Repeat("\x91", 200_000) + "\x05"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			data := framedCommands(1, c.elements)
-			var err error
-			spent := allocated(func() { _, err = DecodeProposal(data) })
-			if !errors.Is(err, ErrMalformed) {
-				t.Fatalf("error %v, want ErrMalformed", err)
-			}
-			if limit := allocationBound(data); spent > limit {
-				t.Fatalf("%d bytes allocated for %d, bound %d", spent, len(data), limit)
-			}
-		})
-	}
-	if _, err := DecodeProposal(framedCommands(1, open+"\x91\x05")); err != nil {
-		t.Fatalf("the model of the bad ones: %v", err)
-	}
+func appendArrayHeader(b []byte, n int) []byte {
+	c := NewEncoder(b)
+	c.Array(n)
+	return c.Bytes()
 }
-
-// allocated returns how many bytes f allocates, and whatever else runs meanwhile.
-func allocated(f func()) uint64 {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	f()
-	runtime.ReadMemStats(&after)
-	return after.TotalAlloc - before.TotalAlloc
-}
-
-// allocationBound is what decoding may allocate: the shortest commands grow most, an administrative one of 4 bytes to a few hundred.
-func allocationBound(data []byte) uint64 { return 128*uint64(len(data)) + 128<<10 }

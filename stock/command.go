@@ -1,9 +1,9 @@
 package stock
 
-// Kind numbers the commands in the log. A number is never used again for something else.
+// Kind identifies a command type in the log. Numbers are never reused.
 type Kind uint8
 
-// The order commands, encoded by hand, and the administrative ones, encoded by msgpack/v5.
+// Order commands come first, then administrative commands.
 const (
 	KindPlace Kind = iota + 1
 	KindConfirm
@@ -13,7 +13,7 @@ const (
 	KindExpire
 
 	KindInit Kind = iota + 10
-	KindOpen
+	KindOpenTerm
 	KindCreate
 	KindUpdate
 	KindAdjust
@@ -24,33 +24,45 @@ const (
 	KindRaiseLevel
 	KindHashMark
 	KindRaiseEpoch
+
+	// Queries travel between nodes but never enter the log.
+	kindGetOrder   Kind = 101
+	kindGetOutcome Kind = 102
+	kindGetSKU     Kind = 103
 )
 
-// Command is one change that travels through the log. Apply decides about it from the state and the command alone (rule R1).
+// Position is where in the log a command is applied.
+type Position struct {
+	Index uint64
+	// Now is log time: max(the proposal's clock, the previous log time).
+	Now Time
+}
+
+// Command is one change in the log. Its outcome depends only on the state and the command (R1).
 type Command interface {
 	Kind() Kind
-	// Head returns what every keyed command carries; nil for the commands a leader makes by itself.
+	// Head returns the client's metadata, or nil for an internal command.
 	Head() *Meta
 }
 
-// Request is what the gateway takes: a command or a query, and the partition that must answer it.
+// Request is a client's command or query. It is routed by partition.
 type Request interface {
 	Partition() Partition
 }
 
-// Meta is what every keyed command carries.
+// Meta is the metadata of every client command.
 type Meta struct {
-	// Caller is the name of the API key that asked, "" for anonymous. It is part of the key's scope.
+	// Caller is the API key name, or "" without authentication. It scopes Key.
 	Caller string
-	// Key is the idempotency key: the caller's for orders, returns and adjustments, else one made by the first node (rule R5).
+	// Key is the idempotency key. Clients choose it for orders, returns and adjustments; otherwise
+	// the receiving node generates it (R5).
 	Key string
-	// Deadline is when nobody waits any more. Apply refuses the command from then on; zero means none.
+	// Deadline is the log time from which Apply refuses the command. Zero means none.
 	Deadline Time
-	// Retry marks a command of which an earlier copy may be under way. Its refusal goes through the log and is remembered until
-	// Deadline, so that no copy can take effect after it (rule R4).
+	// Retry marks a command that may have a duplicate in flight. Its refusal goes through the log
+	// and is remembered until Deadline, so the duplicate cannot succeed later (R4).
 	Retry bool
-	// Admin: the caller may change orders of every owner. Admission reads it; the log does not
-	// contain it.
+	// Admin allows changing the orders of other callers. Only admission reads it.
 	Admin bool `msgpack:"-"`
 }
 
@@ -73,14 +85,15 @@ type Confirm struct {
 	PaymentID string
 }
 
-// Cancel gives up an order before its payment. The reason stays in the log.
+// Cancel cancels an unpaid order. Reason is stored only in the log.
 type Cancel struct {
 	Meta
 	Order  OrderID
 	Reason string
 }
 
-// Return takes units of a sold order back. Qty 0 means all that is left; without Restock the units leave the stock.
+// Return refunds units of a sold order; Qty 0 means all remaining units. With Restock the units
+// become available again, otherwise they leave the stock.
 type Return struct {
 	Meta
 	Order   OrderID
@@ -88,43 +101,43 @@ type Return struct {
 	Restock bool
 }
 
-// Fence takes the key's place (Meta.Caller, SKU, Meta.Key) unless an order holds it: a later order with that key is refused for good.
+// Fence blocks an unused idempotency key, so that a delayed order with that key is refused.
 type Fence struct {
 	Meta
 	SKU string
 }
 
-// Expire releases the due holds of a SKU, at most Settings.ExpiryBatch of them. Leaders propose it; nobody waits for it.
+// Expire releases up to Settings.ExpiryBatch due holds of a SKU. The leader proposes it.
 type Expire struct {
 	SKU string
 }
 
-// Init is the first command of a shard's log: what the shard is.
+// Init is the first command in a shard's log.
 type Init struct {
 	Epoch      uint16
 	Partitions []Partition
 	Settings   Settings
 }
 
-// Open is proposed by a new leader; once applied, the leader of that term may admit orders (rule R14).
-type Open struct {
+// OpenTerm starts a term. The leader admits orders only after applying it (R14).
+type OpenTerm struct {
 	Term uint64
 }
 
-// Create makes a SKU.
+// Create creates a SKU.
 type Create struct {
 	Meta
 	Spec Spec
 }
 
-// Update changes what later orders of a SKU are accepted under.
+// Update changes a SKU's spec. Existing orders are not affected (R7).
 type Update struct {
 	Meta
 	SKU   string
 	Patch Patch
 }
 
-// Adjust adds Delta units to a SKU's stock, or takes them from what is available.
+// Adjust adds Delta units to a SKU's stock. A negative Delta removes only available units.
 type Adjust struct {
 	Meta
 	SKU    string
@@ -145,13 +158,13 @@ type SetSettings struct {
 	Settings Settings
 }
 
-// FlushMark says that every change up to Index is durable in all sinks that must have it (rule R27): settled orders at or below it may
-// leave memory once past retention.
+// FlushMark records that storage has every change up to Index. Settled orders up to Index are
+// evicted from memory once past retention (R27).
 type FlushMark struct {
 	Index uint64
 }
 
-// FlushSpan is a FlushMark for the SKUs with the numbers First to Last alone, so that no apply looks at all SKUs of a shard.
+// FlushSpan is a FlushMark for SKU numbers First to Last, which bounds the work of one apply.
 type FlushSpan struct {
 	Index       uint64
 	First, Last uint32
@@ -165,7 +178,7 @@ func (*Return) Kind() Kind      { return KindReturn }
 func (*Fence) Kind() Kind       { return KindFence }
 func (*Expire) Kind() Kind      { return KindExpire }
 func (*Init) Kind() Kind        { return KindInit }
-func (*Open) Kind() Kind        { return KindOpen }
+func (*OpenTerm) Kind() Kind    { return KindOpenTerm }
 func (*Create) Kind() Kind      { return KindCreate }
 func (*Update) Kind() Kind      { return KindUpdate }
 func (*Adjust) Kind() Kind      { return KindAdjust }
@@ -173,15 +186,21 @@ func (*Freeze) Kind() Kind      { return KindFreeze }
 func (*SetSettings) Kind() Kind { return KindSettings }
 func (*FlushMark) Kind() Kind   { return KindFlushMark }
 func (*FlushSpan) Kind() Kind   { return KindFlushSpan }
+func (*RaiseEpoch) Kind() Kind  { return KindRaiseEpoch }
+func (*HashMark) Kind() Kind    { return KindHashMark }
+func (*RaiseLevel) Kind() Kind  { return KindRaiseLevel }
 
-// Head returns nil: leaders make these commands, and nobody waits for them.
-func (*Expire) Head() *Meta    { return nil }
-func (*Init) Head() *Meta      { return nil }
-func (*Open) Head() *Meta      { return nil }
-func (*FlushMark) Head() *Meta { return nil }
-func (*FlushSpan) Head() *Meta { return nil }
+// Head returns nil for internal commands.
+func (*Expire) Head() *Meta     { return nil }
+func (*Init) Head() *Meta       { return nil }
+func (*OpenTerm) Head() *Meta   { return nil }
+func (*FlushMark) Head() *Meta  { return nil }
+func (*FlushSpan) Head() *Meta  { return nil }
+func (*RaiseEpoch) Head() *Meta { return nil }
+func (*HashMark) Head() *Meta   { return nil }
+func (*RaiseLevel) Head() *Meta { return nil }
 
-// Partition returns the partition whose shard decides about the command.
+// Partition returns the partition of the command's SKU.
 func (c *Place) Partition() Partition   { return PartitionOf(c.SKU) }
 func (c *Confirm) Partition() Partition { return c.Order.Partition }
 func (c *Cancel) Partition() Partition  { return c.Order.Partition }
@@ -191,3 +210,43 @@ func (c *Create) Partition() Partition  { return PartitionOf(c.Spec.SKU) }
 func (c *Update) Partition() Partition  { return PartitionOf(c.SKU) }
 func (c *Adjust) Partition() Partition  { return PartitionOf(c.SKU) }
 func (c *Freeze) Partition() Partition  { return PartitionOf(c.SKU) }
+
+func (m *Meta) late(now Time) bool { return m.Deadline != 0 && now >= m.Deadline }
+
+// RaiseLevel raises the shard's feature level. A binary that does not support the level fails to
+// decode the command and stops its replica.
+type RaiseLevel struct {
+	Level uint16
+}
+
+// MaxEpoch is the highest epoch.
+const MaxEpoch = 1<<15 - 1
+
+// RaiseEpoch raises the epoch of new order IDs, so that they differ from IDs issued after a backup
+// was taken (R6). A restore writes it as the first entry after the snapshot. It needs no level:
+// only a binary that supports it can create such a log.
+type RaiseEpoch struct {
+	Epoch uint16
+}
+
+// GetOrder reads an order.
+type GetOrder struct {
+	Order OrderID
+}
+
+// GetOutcome reads the outcome of an idempotency key. It waits while the key is undecided.
+type GetOutcome struct {
+	SKU    string
+	Caller string
+	Key    string
+}
+
+// GetSKU reads a SKU.
+type GetSKU struct {
+	SKU string
+}
+
+// Partition returns the partition of the query's SKU.
+func (q *GetOrder) Partition() Partition   { return q.Order.Partition }
+func (q *GetOutcome) Partition() Partition { return PartitionOf(q.SKU) }
+func (q *GetSKU) Partition() Partition     { return PartitionOf(q.SKU) }

@@ -1,44 +1,26 @@
-// Package stock is the domain: what it means to sell limited stock exactly. It is a pure state machine: no clock, no I/O, no goroutine, no
-// randomness, and no map order in any result. The same commands at the same places of a log give the same outcomes and the same state on every
-// replica and after every restart (rules R1 to R8 of docs/protocol.md).
+// Package stock is the deterministic state machine that sells limited stock. It has no clock, I/O,
+// goroutines or randomness, and no result depends on map order. So the same log produces the same
+// outcomes and state on every replica. R1 to R27 refer to the rules in docs/protocol.md.
 //
-// It promises, per SKU and after every command: stock = available + held + sold, none of them negative; one idempotency key takes stock at most
-// once; a user's limit is not exceeded; order states only move forward. A ledger that breaks the first promise is frozen.
+// A [Book] is the state of a shard and holds one [Ledger] per SKU. An order passes through the
+// package three times:
 //
-// It assumes that commands are applied in log order by one goroutine per ledger, and that whoever builds a command has checked its texts and
-// numbers with the functions of limits.go.
+//  1. On the leader, [Admission.Admit] refuses it, parks it or reserves stock for it.
+//  2. [ProposalWriter] encodes it into a Raft entry.
+//  3. After the commit, [Ledger.Apply] decides it on every replica. Start reading at place.go,
+//     where stock is checked and deducted.
 //
-// The vocabulary that every package speaks:
+// Later, [Book.Changes] feeds changed rows to storage and [Book.Cut] takes snapshots.
 //
-//	kind.go code.go time.go partition.go orderid.go  modes, states, outcome codes, log time, names of orders
-//	spec.go command.go query.go                      what a SKU is, and what can be asked of it
-//	outcome.go                                       answers: orders, SKUs, availability, changes
-//	proposal.go limits.go errors.go                  one log entry, bounds of what callers name, errors
+// After every command, for every SKU:
 //
-// The state:
+//   - stock == available + held + sold, and none is negative. A violation marks the SKU broken.
+//   - An idempotency key has deducted stock at most once.
+//   - No accepted order exceeded its user's limit.
+//   - Order states have only moved forward.
 //
-//	ledger.go      one SKU; step 10 of an order
-//	place.go       orders, keys, fences
-//	settle.go      confirm, cancel, return
-//	expiry.go      due holds, orders that leave memory
-//	administer.go  creation, update, freeze, adjustment
-//	read.go        queries
-//	table.go row.go rows.go packed.go pages.go people.go   how a ledger keeps its orders, users and returns
-//	index.go agenda.go schedule.go memory.go idle.go   how it finds them by key and by time, what it remembers, what it does without
-//	book.go due.go everyone.go  a shard: its SKUs, settings and log time
-//	journal.go notes.go  what changed since, for storage; moves.go counts it, for metrics
-//	window.go underway.go  admission on the leader, before the log
-//	share.go       bounds of one caller, checked by admission
-//	ahead.go       what the next orders will need, brought near
-//	hash.go digest.go   hashes of the state, kept up with each change, by which replicas are held against each other
-//	refused.go     refusals of what may have another copy under way
-//	hashmark.go level.go   the command that does that, and levels of the rules
-//	epoch.go       the first command after a restore
-//
-// Its forms outside memory:
-//
-//	codec.go codec_order.go codec_admin.go           proposals
-//	wire.go wire_request.go wire_outcome.go          what nodes tell each other: requests and outcomes
-//	msgpack.go msgpack_reader.go scan.go             msgpack: what is written by hand, what is checked before the library reads
-//	cut.go snapshot.go snapshot_rows.go restore.go restore_rows.go   consistent cuts, canonical snapshots
+// Callers validate client input first ([CheckText], [CheckKey], [Spec.Check]), and apply each
+// ledger's commands in log order from one goroutine. Inside the package, a check returns a zero
+// Outcome or Code if it passes. Refusals can be remembered and hashed, so even the wording of a
+// Detail.Reason is replicated state.
 package stock

@@ -2,8 +2,8 @@ package stock
 
 import "github.com/cespare/xxhash/v2"
 
-// nextDue returns the earliest deadline of a waiting order.
-func (l *Ledger) nextDue() (Time, bool) {
+// NextDue returns the earliest payment deadline, at which the leader must propose an Expire.
+func (l *Ledger) NextDue() (Time, bool) {
 	for {
 		e, ok := l.due.first()
 		if !ok || l.stillDue(e) {
@@ -13,12 +13,8 @@ func (l *Ledger) nextDue() (Time, bool) {
 	}
 }
 
-// NextDue returns when the next hold falls due, for the leader to propose an Expire; ok is false when nothing waits.
-func (l *Ledger) NextDue() (at Time, ok bool) { return l.nextDue() }
-
-// releaseOne releases the first due order, if any is due.
 func (l *Ledger) releaseOne() bool {
-	at, ok := l.nextDue()
+	at, ok := l.NextDue()
 	if !ok || at > l.now {
 		return false
 	}
@@ -31,11 +27,12 @@ func (l *Ledger) releaseOne() bool {
 func (l *Ledger) expireOrder(counter uint64) {
 	r := l.find(counter)
 	l.edit(counter, &r)
-	l.settle(&r, StateExpired, r.expires)
+	l.release(&r, StateExpired, r.expires)
+	l.journal.transitions.expire(r.expires)
 	l.save(counter, &r)
 }
 
-// expire releases a batch of due holds (rule R3).
+// expire releases a batch of due holds (R3).
 func (l *Ledger) expire() Outcome {
 	if l.broken {
 		return refuse(Frozen)
@@ -45,8 +42,8 @@ func (l *Ledger) expire() Outcome {
 	return Outcome{Code: OK}
 }
 
-// evict drops settled orders that are in storage up to a log index and past retention, in the order of their last change (rule R27). Counters and
-// the units of users stay.
+// evict drops settled orders that are flushed and past retention, oldest change first (R27). The
+// SKU's counters and the users' totals stay.
 func (l *Ledger) evict(flushed uint64) Outcome {
 	if l.broken {
 		return refuse(Frozen)
@@ -63,7 +60,7 @@ func (l *Ledger) evict(flushed uint64) Outcome {
 	return Outcome{Code: OK}
 }
 
-// nextEvictable returns the settled order that leaves memory next, when it may at now.
+// nextEvictable returns the oldest settled order if it can be evicted.
 func (l *Ledger) nextEvictable(now Time, flushed uint64) (counter uint64, ok bool) {
 	if l.spec.ClosesAt != 0 && now < l.spec.ClosesAt {
 		return 0, false
@@ -83,13 +80,13 @@ func (l *Ledger) nextEvictable(now Time, flushed uint64) (counter uint64, ok boo
 	}
 }
 
-// Evictable reports whether a FlushMark of an index would let an order or an adjustment leave memory at now.
+// Evictable reports whether a FlushMark would evict an order or an adjustment.
 func (l *Ledger) Evictable(now Time, flushed uint64) bool {
 	if l.broken {
 		return false
 	}
 	_, ok := l.nextEvictable(now, flushed)
-	return ok || l.adjustOver(now)
+	return ok || l.adjustExpired(now)
 }
 
 // drop removes a row, its key and the keys of its returns.
@@ -102,10 +99,103 @@ func (l *Ledger) drop(counter uint64) {
 		rt := l.returns.at(i)
 		next = rt.previous
 		l.hash -= rt.hash(i)
-		l.uses[rt.caller].idle--
+		l.uses[rt.caller].records--
 		delete(l.returnKeys, scopedKey{rt.caller, rt.key})
 		l.returns.drop(i)
 	}
 	delete(l.lastReturn, counter)
 	l.rows.drop(counter - 1)
+}
+
+func (l *Ledger) compactQueues() {
+	l.due.compact(l.waiting, l.stillDue)
+	l.settled.compact(int64(l.rows.live())-l.waiting, l.stillSettled)
+}
+
+func (l *Ledger) stillDue(e queueEntry) bool { return l.rows.state(e.counter - 1).pending() }
+
+func (l *Ledger) stillSettled(e queueEntry) bool {
+	r := l.find(e.counter)
+	return r.state != 0 && r.updated == e.at
+}
+
+// reschedule queues the earliest payment deadline of an attached ledger.
+func (b *Book) reschedule(s *slot) {
+	if s.ledger == nil {
+		return
+	}
+	at, ok := s.ledger.NextDue()
+	if !ok || (s.dueAt != 0 && s.dueAt <= at) {
+		return
+	}
+	s.dueAt = at
+	b.due.push(queueEntry{at, uint64(s.number)})
+}
+
+// NextDue returns the earliest payment deadline in the attached ledgers.
+func (b *Book) NextDue() (Time, bool) {
+	for e, ok := b.due.first(); ok; e, ok = b.due.first() {
+		s := b.slots[e.counter-1]
+		if s.ledger == nil || s.dueAt != e.at {
+			b.due.pop()
+			continue
+		}
+		if at, ok := s.ledger.NextDue(); ok && at == e.at {
+			return at, true
+		}
+		// The order was settled in the meantime.
+		s.dueAt = 0
+		b.due.pop()
+		b.reschedule(s)
+	}
+	return 0, false
+}
+
+// TakeDue returns the ledgers with due holds. A ledger is returned again only after its next
+// command or after ResetDue.
+func (b *Book) TakeDue(clock Time) (due []*Ledger) {
+	for {
+		at, ok := b.NextDue()
+		if !ok || at > clock {
+			return due
+		}
+		e, _ := b.due.first()
+		s := b.slots[e.counter-1]
+		b.due.pop()
+		s.dueAt = 0
+		due = append(due, s.ledger)
+	}
+}
+
+// ResetDue requeues every ledger, after a lost proposal or at the start of a term.
+func (b *Book) ResetDue() {
+	b.due = deadlineQueue{}
+	for _, s := range b.slots {
+		s.dueAt = 0
+		b.reschedule(s)
+	}
+}
+
+// evictOrders is a soft limit on the orders that one FlushSpan evicts.
+const evictOrders = 8192
+
+// Evictable scans up to limit ledgers after SKU number start. It returns the span of ledgers with
+// evictable orders, or nil, and the start of the next scan, which wraps to 0.
+func (b *Book) Evictable(now Time, flushed uint64, start uint32, limit int) (span *FlushSpan, next uint32) {
+	n, orders := uint32(len(b.slots)), int64(0)
+	for i := start; i < n; i++ {
+		if int(i-start) == limit || orders >= evictOrders {
+			return span, i
+		}
+		l := b.slots[i].ledger
+		if l == nil || !l.Evictable(now, flushed) {
+			continue
+		}
+		if span == nil {
+			span = &FlushSpan{Index: flushed, First: i + 1}
+		}
+		span.Last = i + 1
+		orders += min(int64(l.settled.len()), l.settings.EvictBatch)
+	}
+	return span, 0
 }

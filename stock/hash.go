@@ -1,157 +1,275 @@
 package stock
 
-import "fmt"
+import "github.com/cespare/xxhash/v2"
 
-// A shard's hash is a sum: of a hash of its own settings and memory, and one of each SKU. A SKU's covers its counters and settings and three parts
-// that are kept up with each change (rule R24): the sum over its orders, users and returns, and chains over what it remembers and over its
-// adjustments. What is derived from these, the lookup tables and the schedules of deadlines, is in no hash: when it is wrong, it shows in what it
-// leads to.
+// A shard's hash is the hash of its head plus the sum of its ledgers' hashes (R24). Every change
+// updates the hashes of tables and lists incrementally, and every snapshot recomputes them. Indexes
+// and queues are derived data and are not hashed. Changing a hash requires a new feature level.
 
-// Hash returns the hash of the shard's state without the ledgers that are away; the sum with theirs is the hash of the whole state. It rests on
-// what was kept up with the changes, and costs a look at each SKU that changed since it was last asked for.
+// Hash returns the incremental hash of the shard; add the hashes of detached ledgers to it. The
+// cost is proportional to the number of SKUs changed since the last call.
 func (b *Book) Hash() uint64 {
-	for i, s := range b.changed {
-		b.changed[i], s.changed = nil, false
+	for i, s := range b.dirty {
+		b.dirty[i], s.dirty = nil, false
 		if s.ledger == nil {
 			continue
 		}
 		h := s.ledger.Hash()
-		b.sum += h - s.hashed
-		s.hashed = h
+		b.sum += h - s.cachedHash
+		s.cachedHash = h
 	}
-	b.changed = b.changed[:0]
-	head := b.facts()
-	return head.hash(uint64(len(b.memory.list)), b.memory.hash) + b.sum
+	b.dirty = b.dirty[:0]
+	head := b.scalars()
+	return head.hash(uint64(len(b.outcomes.list)), b.outcomes.hash) + b.sum
 }
 
-// change notes that a ledger is about to change.
-func (b *Book) change(s *slot) {
-	if !s.changed {
-		s.changed = true
-		b.changed = append(b.changed, s)
+func (b *Book) markDirty(s *slot) {
+	if !s.dirty {
+		s.dirty = true
+		b.dirty = append(b.dirty, s)
 	}
 }
 
-// Hash returns the hash of the ledger's state, from what was kept up with its changes.
+// Hash returns the incremental hash of the ledger.
 func (l *Ledger) Hash() uint64 {
-	head := l.facts()
-	return head.hash(lists{l.level >= LevelRefusals, l.callers, uint64(len(l.adjusts)), l.adjustsHash, uint64(len(l.memory.list)), l.memory.hash})
+	head := l.scalars()
+	return head.hash(l.callers, l.listHashes())
 }
 
-// lists are what a ledger's head lacks: whether it follows LevelRefusals, and the parts whose hashes are kept up, with their lengths. Callers are
-// few. A lower level is the shard's alone: ledgers are not told of it.
-type lists struct {
-	refusals bool
-	callers  []string
-	adjusts  uint64
-	adjusted chain
-	memory   uint64
-	recalled chain
+// listHashes holds the inputs of a ledger's hash that are not in its head.
+type listHashes struct {
+	// refusals is set from LevelRefusals on. Lower levels are not broadcast to ledgers.
+	refusals                bool
+	adjusts, memory         int
+	adjustsHash, memoryHash chain
 }
 
-func (h *ledgerHead) hash(of lists) uint64 {
+func (l *Ledger) listHashes() listHashes {
+	return listHashes{l.level >= LevelRefusals, len(l.adjusts), len(l.outcomes.list), l.adjustsHash, l.outcomes.hash}
+}
+
+func (h *ledgerHead) hash(callers []string, of listHashes) uint64 {
 	var d digest
-	d.word(uint64(h.Number) | uint64(h.Epoch)<<32)
-	h.Spec.digest(&d)
-	h.Creation.digest(&d)
-	h.Settings.digest(&d)
-	d.flag(h.Frozen)
-	d.flag(h.Broken)
-	d.flag(of.refusals)
-	for _, n := range [...]int64{h.Available, h.Held, h.Sold, int64(h.Now), h.Waiting} {
-		d.word(uint64(n))
-	}
-	for _, n := range [...]uint64{
-		h.Index, h.Version, h.Rows, h.Users, h.Returns, h.Tables, of.adjusts, uint64(of.adjusted), of.memory, uint64(of.recalled),
-	} {
-		d.word(n)
-	}
-	d.word(uint64(len(of.callers)))
-	for _, name := range of.callers {
-		d.text(name)
-	}
+	d.words(uint64(h.Number) | uint64(h.Epoch)<<32)
+	d.spec(&h.Spec)
+	d.spec(&h.Creation)
+	d.settings(&h.Settings)
+	d.words(bit(h.Frozen), bit(h.Broken), bit(of.refusals))
+	d.ints(h.Available, h.Held, h.Sold, int64(h.Now), h.Waiting)
+	d.words(h.Index, h.Version, h.Rows, h.Users, h.Returns, h.Tables)
+	d.words(uint64(of.adjusts), uint64(of.adjustsHash), uint64(of.memory), uint64(of.memoryHash))
+	d.words(uint64(len(callers)))
+	d.texts(callers...)
 	return uint64(d)
 }
 
-func (h *bookHead) hash(memory uint64, recalled chain) uint64 {
+func (h *bookHead) hash(outcomes uint64, outcomesHash chain) uint64 {
 	var d digest
-	d.word(uint64(h.Level) | uint64(h.Epoch)<<16)
-	d.word(uint64(len(h.Partitions)))
+	d.words(uint64(h.Level)|uint64(h.Epoch)<<16, uint64(len(h.Partitions)))
 	for _, p := range h.Partitions {
-		d.word(uint64(p))
+		d.words(uint64(p))
 	}
-	h.Settings.digest(&d)
-	for _, n := range [...]uint64{uint64(h.Now), h.Index, h.Flushed, h.Ledgers, memory, uint64(recalled)} {
-		d.word(n)
-	}
+	d.settings(&h.Settings)
+	d.words(uint64(h.Now), h.Index, h.Flushed, h.Ledgers, outcomes, uint64(outcomesHash))
 	return uint64(d)
 }
 
-// Hash returns the hash of the whole cut, made from scratch: equal states have equal hashes.
+// Hash recomputes the hash of the whole shard.
 func (c *Cut) Hash() uint64 {
-	h := c.own()
+	h := c.headHash()
 	for _, l := range c.ledgers {
 		h += l.hash()
 	}
 	return h
 }
 
-// own makes the hash of the shard's own part from scratch.
-func (c *Cut) own() uint64 { return c.head.hash(uint64(len(c.head.Memory)), chainOf(c.head.Memory)) }
+func (c *Cut) headHash() uint64 {
+	return c.head.hash(uint64(len(c.head.Memory)), chainOf(c.head.Memory))
+}
 
-// hash makes the ledger's hash from scratch.
+// hash recomputes the ledger's hash.
 func (l *LedgerCut) hash() uint64 {
 	h := l.head
-	h.Tables = l.tables()
-	return h.hash(lists{l.refusals, h.Callers, uint64(len(h.Adjusts)), chainOf(h.Adjusts), uint64(len(h.Memory)), chainOf(h.Memory)})
+	h.Tables = l.tablesHash()
+	return h.hash(h.Callers,
+		listHashes{l.lists.refusals, len(h.Adjusts), len(h.Memory), chainOf(h.Adjusts), chainOf(h.Memory)})
 }
 
-// kept returns the ledger's hash as it was kept up with its changes.
-func (l *LedgerCut) kept() uint64 {
-	h := &l.head
-	return h.hash(lists{l.refusals, h.Callers, uint64(len(h.Adjusts)), l.adjusts, uint64(len(h.Memory)), l.memory})
-}
-
-// tables makes the hash of the rows, users and returns from scratch.
-func (l *LedgerCut) tables() (sum uint64) {
-	for i, r := range resting(l.rows.all(), l.rest) {
+func (l *LedgerCut) tablesHash() (sum uint64) {
+	for i, r := range yielding(l.rows.all(), l.yield) {
 		sum += r.hash(i + 1)
 	}
-	for i, a := range resting(l.users.all(), l.rest) {
-		p := l.users.of(a)
+	for i, a := range yielding(l.users.all(), l.yield) {
+		p := l.users.resolve(a)
 		sum += p.hash(i)
 	}
-	for i, r := range resting(l.returns.all(), l.rest) {
+	for i, r := range yielding(l.returns.all(), l.yield) {
 		sum += r.hash(i)
 	}
 	return sum
 }
 
-// audit holds the hashes of a cut, made from scratch part by part as it is written, against those that were kept up.
-type audit struct {
-	sum, kept uint64
-	err       error
-}
+// digest is a multiply-and-fold hash. It detects divergence but is not cryptographic.
+type digest uint64
 
-// ledger looks at a ledger of the cut.
-func (a *audit) ledger(l *LedgerCut) {
-	h, kept := l.hash(), l.kept()
-	a.sum += h
-	if l.away {
-		a.kept += kept
-	}
-	if (h != kept || !l.away && kept != l.summed) && a.err == nil {
-		a.err = fmt.Errorf("%w: SKU number %d has another hash than was kept up with its changes", ErrCorrupt, l.head.Number)
+func (d *digest) words(values ...uint64) {
+	for _, v := range values {
+		*d = digest(mix(uint64(*d), v))
 	}
 }
 
-// end looks at what is left, and tells whoever wants to know.
-func (a *audit) end(c *Cut) error {
-	if a.sum+c.own() != a.kept+c.kept && a.err == nil {
-		a.err = fmt.Errorf("%w: the shard has another hash than was kept up with its changes", ErrCorrupt)
+func (d *digest) ints(values ...int64) {
+	for _, v := range values {
+		d.words(uint64(v))
 	}
-	if a.err != nil && c.OnCorrupt != nil {
-		c.OnCorrupt(a.err)
+}
+
+func (d *digest) texts(values ...string) {
+	for _, s := range values {
+		d.words(xxhash.Sum64String(s))
 	}
-	return a.err
+}
+
+func mix(h, v uint64) uint64 {
+	h = (h ^ v) * 0x9E3779B97F4A7C15
+	return h ^ h>>29
+}
+
+func mixBytes(h uint64, b []byte) uint64 { return mix(h, xxhash.Sum64(b)) }
+
+// chain is a rolling hash of a queue of n elements: the sum of hash(i) * chainBase^(n-1-i).
+type chain uint64
+
+const chainBase = 0x9E3779B97F4A7C15
+
+func (c *chain) push(hash uint64) { *c = *c*chainBase + chain(hash) }
+
+// shift removes the first of n elements.
+func (c *chain) shift(hash uint64, n int) { *c -= chain(hash * power(n-1)) }
+
+// power returns chainBase^n.
+func power(n int) uint64 {
+	p, square := uint64(1), uint64(chainBase)
+	for ; n > 0; n >>= 1 {
+		if n&1 == 1 {
+			p *= square
+		}
+		square *= square
+	}
+	return p
+}
+
+func chainOf[T interface{ hash() uint64 }](list []T) (c chain) {
+	for _, e := range list {
+		c.push(e.hash())
+	}
+	return c
+}
+
+func (d *digest) spec(s *Spec) {
+	d.texts(s.SKU)
+	d.ints(s.Stock, int64(s.Mode), s.HoldTTLMS, s.LimitPerUser, s.MaxQty, int64(s.OpensAt), int64(s.ClosesAt))
+	d.words(bit(s.Hot))
+}
+
+func (d *digest) settings(s *Settings) {
+	d.ints(s.RetentionMS, s.MaxOpenOrders, s.ExpiryBatch, s.EvictBatch)
+}
+
+func (d *digest) sku(s *SKU) {
+	d.spec(&s.Spec)
+	d.ints(s.Available, s.Held, s.Sold)
+	d.words(uint64(s.Number), bit(s.Frozen), bit(s.Broken), s.Version)
+}
+
+func (d *digest) detail(x *Detail) {
+	d.ints(int64(x.OpensAt), int64(x.ClosesAt), x.MaxQty, x.Limit, x.Used, x.Available, x.Held)
+	d.ints(int64(x.NextReleaseAt), int64(x.ExpiredAt), int64(x.State), x.Returnable)
+	d.texts(x.FirstPaymentID, x.Field, x.Reason, x.Bound)
+	d.words(uint64(len(x.Differs)))
+	d.texts(x.Differs...)
+}
+
+func (d *digest) outcome(o *Outcome) {
+	d.words(uint64(o.Code), bit(o.Replayed))
+	if d.words(bit(o.Order != nil)); o.Order != nil {
+		d.words(xxhash.Sum64(marshal(o.Order))) // slow, but no remembered outcome has an order
+	}
+	if d.words(bit(o.SKU != nil)); o.SKU != nil {
+		d.sku(o.SKU)
+	}
+	if d.words(bit(o.Detail != nil)); o.Detail != nil {
+		d.detail(o.Detail)
+	}
+}
+
+func (r *remembered) hash() uint64 {
+	var d digest
+	d.words(uint64(r.Key.Space))
+	d.texts(r.Key.Caller)
+	d.words(r.Key.Counter)
+	d.texts(r.Key.Key)
+	d.words(uint64(r.Until))
+	d.outcome(&r.Outcome)
+	return uint64(d)
+}
+
+func (a *adjustment) hash() uint64 {
+	var d digest
+	d.texts(a.Caller, a.Key)
+	d.ints(a.Delta)
+	d.texts(a.Reason)
+	d.words(uint64(a.At))
+	d.sku(&a.SKU)
+	return uint64(d)
+}
+
+const (
+	// MaxHashReports bounds the reports of one hash mark.
+	MaxHashReports = 9
+	// MaxReplicaBytes bounds the name of a replica in a report.
+	MaxReplicaBytes = 160
+)
+
+// HashMark makes every replica record its state hash after this entry, and carries the hashes
+// reported for an earlier mark (R24). It does not change the state.
+type HashMark struct {
+	// Index is the log index of the earlier mark, or 0.
+	Index uint64
+	// Reports is sorted by Replica, without duplicates.
+	Reports []HashReport
+}
+
+// HashReport is a replica's state hash at a mark.
+type HashReport struct {
+	// Replica is the Raft server ID.
+	Replica string
+	Hash    uint64
+}
+
+// Diverged returns the replicas that must stop because their hash is not shared by a majority of
+// the reports. Without a majority, that is every replica that reported.
+func (c *HashMark) Diverged() (replicas []string) {
+	votes := make(map[uint64]int)
+	for _, r := range c.Reports {
+		votes[r.Hash]++
+	}
+	for _, r := range c.Reports {
+		if 2*votes[r.Hash] <= len(c.Reports) {
+			replicas = append(replicas, r.Replica)
+		}
+	}
+	return replicas
+}
+
+func (c *HashMark) valid() bool {
+	if len(c.Reports) > MaxHashReports {
+		return false
+	}
+	for i, r := range c.Reports {
+		if r.Replica == "" || len(r.Replica) > MaxReplicaBytes || (i > 0 && r.Replica <= c.Reports[i-1].Replica) {
+			return false
+		}
+	}
+	return true
 }

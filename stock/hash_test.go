@@ -41,7 +41,7 @@ func flips(v reflect.Value, name string, changed func(name string)) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			// What no snapshot holds is no part of the state.
+			// Fields outside the snapshot are not state.
 			if f := v.Type().Field(i); f.Tag.Get("msgpack") != "-" {
 				flips(v.Field(i), name+"."+f.Name, changed)
 			}
@@ -79,17 +79,17 @@ func flips(v reflect.Value, name string, changed func(name string)) {
 	}
 }
 
-// Whatever field of a state is another one, the hash is: fields are found by reflection, so that a new one is not forgotten.
+// Changing any field changes the hash. Reflection finds the fields, so new fields are covered.
 func TestHashCoversEveryField(t *testing.T) {
 	ofLedger := func(c *LedgerCut) func() uint64 { return c.hash }
-	cut, head, told, adjust := &LedgerCut{}, &Cut{}, &remembered{}, &adjusted{}
+	cut, head, reported, adjust := &LedgerCut{}, &Cut{}, &remembered{}, &adjustment{}
 	for name, c := range map[string]struct {
 		of   any
 		hash func() uint64
 	}{
 		"SKU":        {&cut.head, ofLedger(cut)},
-		"shard":      {&head.head, head.own},
-		"remembered": {told, told.hash},
+		"shard":      {&head.head, head.headHash},
+		"remembered": {reported, reported.hash},
 		"adjusted":   {adjust, adjust.hash},
 	} {
 		v := reflect.ValueOf(c.of).Elem()
@@ -118,13 +118,13 @@ func TestHashCoversEveryRow(t *testing.T) {
 		change(&r)
 		return r.hash(1)
 	}
-	user := func(change func(*person)) uint64 {
-		p := person{name: []byte("u"), used: 4}
+	user := func(change func(*userRow)) uint64 {
+		p := userRow{name: []byte("u"), used: 4}
 		change(&p)
 		return p.hash(1)
 	}
-	back := func(change func(*returned)) uint64 {
-		r := returned{key: "k", qty: 3, counter: 2, state: StateReturned}
+	back := func(change func(*returnRecord)) uint64 {
+		r := returnRecord{key: "k", qty: 3, counter: 2, state: StateReturned}
 		change(&r)
 		return r.hash(1)
 	}
@@ -135,19 +135,19 @@ func TestHashCoversEveryRow(t *testing.T) {
 		func(r *row) { r.firstVersion++ }, func(r *row) { r.version++ }, func(r *row) { r.user++ }, func(r *row) { r.caller++ },
 		func(r *row) { r.epoch++ }, func(r *row) { r.state = StateExpired },
 	}
-	users := []func(*person){func(*person) {}, func(p *person) { p.name = []byte("v") }, func(p *person) { p.used++ }}
-	returns := []func(*returned){
-		func(*returned) {}, func(r *returned) { r.key = "l" }, func(r *returned) { r.caller++ }, func(r *returned) { r.restock = true },
-		func(r *returned) { r.paid = true }, func(r *returned) { r.state = StateConfirmed }, func(r *returned) { r.qty++ },
-		func(r *returned) { r.counter++ }, func(r *returned) { r.previous++ }, func(r *returned) { r.total++ }, func(r *returned) { r.at++ },
-		func(r *returned) { r.version++ },
+	users := []func(*userRow){func(*userRow) {}, func(p *userRow) { p.name = []byte("v") }, func(p *userRow) { p.used++ }}
+	returns := []func(*returnRecord){
+		func(*returnRecord) {}, func(r *returnRecord) { r.key = "l" }, func(r *returnRecord) { r.caller++ }, func(r *returnRecord) { r.restock = true },
+		func(r *returnRecord) { r.paid = true }, func(r *returnRecord) { r.state = StateConfirmed }, func(r *returnRecord) { r.qty++ },
+		func(r *returnRecord) { r.counter++ }, func(r *returnRecord) { r.previous++ }, func(r *returnRecord) { r.total++ }, func(r *returnRecord) { r.at++ },
+		func(r *returnRecord) { r.version++ },
 	}
 	distinct(t, "row", rows, order, reflect.TypeFor[row]().NumField()+2)
-	distinct(t, "user", users, user, reflect.TypeFor[person]().NumField()+1)
-	distinct(t, "return", returns, back, reflect.TypeFor[returned]().NumField()+1)
+	distinct(t, "user", users, user, reflect.TypeFor[userRow]().NumField()+1)
+	distinct(t, "return", returns, back, reflect.TypeFor[returnRecord]().NumField()+1)
 }
 
-// distinct fails unless every change makes another hash and there is one for each field.
+// distinct requires one change per field and a different hash for each change.
 func distinct[T any](t *testing.T, what string, changes []func(*T), hash func(func(*T)) uint64, fields int) {
 	t.Helper()
 	if len(changes) != fields {
@@ -162,9 +162,9 @@ func distinct[T any](t *testing.T, what string, changes []func(*T), hash func(fu
 	}
 }
 
-// A chain is the same whatever was in front of the list before, and another one when two elements change places.
+// A chain ignores removed elements and depends on the order of the others.
 func TestChain(t *testing.T) {
-	dice := rand.New(rand.NewPCG(1, 2))
+	rng := rand.New(rand.NewPCG(1, 2))
 	var c chain
 	var list []uint64
 	again := func(list []uint64) (c chain) {
@@ -174,16 +174,16 @@ func TestChain(t *testing.T) {
 		return c
 	}
 	for i := range 2000 {
-		if len(list) > 0 && dice.IntN(3) == 0 {
+		if len(list) > 0 && rng.IntN(3) == 0 {
 			c.shift(list[0], len(list))
 			list = list[1:]
 		} else {
-			h := dice.Uint64()
+			h := rng.Uint64()
 			c.push(h)
 			list = append(list, h)
 		}
 		if c != again(list) {
-			t.Fatalf("step %d: another hash than from scratch", i)
+			t.Fatalf("step %d: a different hash than from scratch", i)
 		}
 	}
 	other := slices.Clone(list)
@@ -193,7 +193,7 @@ func TestChain(t *testing.T) {
 	}
 }
 
-// A bit that changes behind the ledger's back is found by the next snapshot, wherever it is; and what is found names the SKU and tells who asked.
+// The next snapshot detects a flipped bit anywhere, names the SKU and calls OnCorrupt.
 func TestSnapshotNoticesDamage(t *testing.T) {
 	for name, damage := range map[string]func(*Book){
 		"an order":               func(b *Book) { b.slots[1].ledger.damage(291, func(r *row) { r.qty ^= 8 }) },
@@ -202,13 +202,13 @@ func TestSnapshotNoticesDamage(t *testing.T) {
 		"a return":               func(b *Book) { b.slots[1].ledger.returns.mut(0).total ^= 1 },
 		"the hash itself":        func(b *Book) { b.slots[0].ledger.hash ^= 1 },
 		"a limit":                func(b *Book) { b.slots[0].ledger.spec.LimitPerUser ^= 1 },
-		"a remembered refusal":   func(b *Book) { b.slots[0].ledger.memory.list[0].Until ^= 1 },
+		"a remembered refusal":   func(b *Book) { b.slots[0].ledger.outcomes.list[0].Until ^= 1 },
 		"an adjustment":          func(b *Book) { b.slots[0].ledger.adjusts[0].Delta ^= 1 },
 		"a caller":               func(b *Book) { b.slots[0].ledger.callers[0] = "shoq" },
 		"a SKU's settings":       func(b *Book) { b.slots[2].ledger.settings.RetentionMS ^= 1 },
-		"the shard's memory":     func(b *Book) { b.memory.list[0].Outcome.Code ^= 1 },
+		"the shard's memory":     func(b *Book) { b.outcomes.list[0].Outcome.Code ^= 1 },
 		"the sum over all SKUs":  func(b *Book) { b.sum ^= 1 },
-		"what a SKU adds to it":  func(b *Book) { b.slots[2].hashed ^= 1 },
+		"what a SKU adds to it":  func(b *Book) { b.slots[2].cachedHash ^= 1 },
 		"a SKU's last change":    func(b *Book) { b.slots[2].ledger.version ^= 1 },
 		"whether it is frozen":   func(b *Book) { b.slots[2].ledger.frozen = false },
 		"the creation of an SKU": func(b *Book) { b.slots[2].ledger.keepCreation(); b.slots[2].ledger.creation.Stock ^= 4 },
@@ -221,27 +221,27 @@ func TestSnapshotNoticesDamage(t *testing.T) {
 			apply(&Return{Meta: Meta{Key: "late"}, Order: OrderID{Epoch: 3, Partition: PartitionOf("cup"), SKU: 2, Counter: 301}, Qty: 1})
 			cut := b.Cut()
 			if cut.Hash() != b.Hash() {
-				t.Fatal("the hash from scratch is another one")
+				t.Fatal("the hash from scratch differs")
 			}
 			damage(b)
-			var told error
+			var reported error
 			cut = b.Cut()
-			cut.OnCorrupt = func(err error) { told = err }
-			if _, err := cut.WriteTo(&bytes.Buffer{}); !errors.Is(err, ErrCorrupt) || told != err {
-				t.Errorf("written: %v, told %v", err, told)
+			cut.OnCorrupt = func(err error) { reported = err }
+			if _, err := cut.WriteTo(&bytes.Buffer{}); !errors.Is(err, ErrCorrupt) || reported != err {
+				t.Errorf("written: %v, reported %v", err, reported)
 			}
 		})
 	}
 }
 
-// damage changes a row behind the ledger's back.
+// damage changes a row without updating the hash.
 func (l *Ledger) damage(counter uint64, change func(*row)) {
 	r := l.find(counter)
 	change(&r)
 	l.rows.store(counter-1, &r)
 }
 
-// A damaged ledger that goes on working makes another hash than its undamaged twin, from its next command on.
+// After its next command, a corrupt ledger's hash differs from that of an intact copy.
 func TestDamageShowsInTheHash(t *testing.T) {
 	for name, damage := range map[string]func(*Ledger){
 		"a counter": func(l *Ledger) { l.available ^= 2; l.held ^= 2 },
@@ -276,7 +276,7 @@ func TestVerdict(t *testing.T) {
 		hashes []uint64
 		odd    []string
 	}{
-		"nobody":                     {nil, nil},
+		"no replicas":                {nil, nil},
 		"one alone":                  {[]uint64{1}, nil},
 		"two alike":                  {[]uint64{1, 1}, nil},
 		"two that differ":            {[]uint64{1, 2}, []string{"r0", "r1"}},
@@ -292,7 +292,7 @@ func TestVerdict(t *testing.T) {
 		for i, h := range c.hashes {
 			m.Reports = append(m.Reports, HashReport{fmt.Sprint("r", i), h})
 		}
-		if odd := m.Odd(); !slices.Equal(odd, c.odd) {
+		if odd := m.Diverged(); !slices.Equal(odd, c.odd) {
 			t.Errorf("%s: %v, want %v", name, odd, c.odd)
 		}
 	}
@@ -321,7 +321,7 @@ func TestLevel(t *testing.T) {
 		t.Error("the level that a SKU follows has no part in its hash")
 	}
 	b.slots[0].ledger.level = b.level
-	b.Hash() // so that nothing is left to look at
+	b.Hash() // clears the dirty list
 	was := *b
 	apply(0, &HashMark{Index: 1, Reports: []HashReport{{"a", 1}, {"b", 2}}})
 	was.index = b.index
@@ -329,6 +329,13 @@ func TestLevel(t *testing.T) {
 		t.Error("a hash mark changed the state")
 	}
 	if err := NewProposalWriter(0).Add(&RaiseLevel{Level: Level + 1}); !errors.Is(err, ErrUnknownCommand) {
-		t.Errorf("a level that nobody knows was proposed: %v", err)
+		t.Errorf("an unsupported level was proposed: %v", err)
+	}
+}
+
+// Replicas of different versions compare this hash, so it may change only with a new level.
+func TestGoldenStateHash(t *testing.T) {
+	if got := everyState(t, 300).Hash(); got != 0x4625da4b0d12513e {
+		t.Errorf("state hash changed to %#x", got)
 	}
 }

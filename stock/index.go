@@ -3,50 +3,49 @@ package stock
 import (
 	"math/bits"
 	"slices"
+
+	"github.com/cespare/xxhash/v2"
 )
 
-// index finds places by the hash of what stands there. It holds 32 bits of each hash and the place, nothing of what it finds, so the collector has
-// nothing to look at; who asks compares what stands at the places that seek names. Nothing depends on the order of its slots.
+// index maps 32-bit hashes to row positions. It stores no keys, so the garbage collector does not
+// scan it and the caller must compare the rows that seek finds.
 //
-// It is extendible hashing (Fagin et al., 1979) over small tables of open addressing: a table that is full grows by a part of itself up to
-// indexSlots, and is then split in two. So no add moves more than about a thousand entries, whatever the size of the whole, unless somebody chose the
-// keys by their hashes: a table whose split would need a directory too large for its entries doubles instead.
+// It uses extendible hashing (Fagin et al., 1979) over small open-addressing tables. A table grows
+// to indexSlots and then splits, so an insert moves at most about a thousand entries. If
+// adversarial keys would blow up the directory, the table doubles instead.
 type index struct {
 	only indexTable
-	// tables stand by the first depth bits of the hash; one that was split less often than others stands several times. nil: there is only one.
+	// tables is the directory, indexed by the top depth bits of a hash; nil until only splits.
 	tables []*indexTable
 	depth  uint8
 	n      int
 }
 
-// indexTable is buckets of as many slots as a line of the processor's cache has, filled from the front; what finds its bucket full goes to the next.
-// A look for what is not there, as most are, mostly reads a single line, and no branch of it is a surprise. A slot is hash << 32 | place; 0 is an
-// empty one.
+// indexTable consists of buckets of one cache line, filled from the front. A full bucket spills
+// into the next, so most misses read one line. A slot is hash<<32 | position, or 0 if empty.
 type indexTable struct {
 	slots []uint64
 	n     int
-	depth uint8 // how many first bits the hashes of the table have in common
+	depth uint8 // number of top bits that all its hashes share
 }
 
 const (
-	// bucketSlots is how many slots a bucket has.
 	bucketSlots = 8
-	// indexSlots is how large a table grows before it is split.
+	// indexSlots is the size at which a table splits.
 	indexSlots = 1024
 	// indexDepth bounds the directory.
 	indexDepth = 24
-	// indexSparse is how many entries there are at least for each place of a directory that is doubled. With fair hashes there are hundreds; with
-	// ones chosen by somebody who knows the hash every few hundred entries would double it.
+	// indexSparse is the minimum number of entries per directory slot after a doubling. Random
+	// hashes have hundreds; without a minimum, adversarial keys could exhaust memory.
 	indexSparse = 64
 )
 
-// indexSizes are the sizes of a table, all of them whole buckets: small ones double; large ones grow by less, in steps that the allocator has size classes for.
+// indexSizes are whole buckets that match the allocator's size classes.
 var indexSizes = [...]int{8, 16, 32, 64, 128, 256, 512, 608, 672, 768, 848, indexSlots}
 
-// crowded reports whether a table of a size must grow before it holds n.
-func crowded(n, size int) bool { return n*16 > size*13 }
+func mustGrow(n, size int) bool { return n*16 > size*13 }
 
-// sizeFor returns the size of a table that holds n and has room for some more.
+// sizeFor returns a table size that n entries fill to at most 75%.
 func sizeFor(n int) int {
 	for _, size := range indexSizes {
 		if n*4 <= size*3 {
@@ -59,8 +58,6 @@ func sizeFor(n int) int {
 	}
 	return size
 }
-
-func (x *index) len() int { return x.n }
 
 // reserve makes room for n entries in an empty index.
 func (x *index) reserve(n int) {
@@ -86,22 +83,21 @@ func (x *index) table(hash uint32) *indexTable {
 	return x.tables[hash>>(32-x.depth)]
 }
 
-// add notes a place under a hash; the place is not 0, and does not stand there yet.
-func (x *index) add(hash, place uint32) {
+// add inserts a position, which must be new and not 0.
+func (x *index) add(hash, pos uint32) {
 	t := x.table(hash)
-	for crowded(t.n+1, len(t.slots)) {
-		x.widen(t, hash)
+	for mustGrow(t.n+1, len(t.slots)) {
+		x.grow(t, hash)
 		t = x.table(hash)
 	}
-	t.put(uint64(hash)<<32 | uint64(place))
+	t.put(uint64(hash)<<32 | uint64(pos))
 	t.n++
 	x.n++
 }
 
-// remove takes a place out from under a hash.
-func (x *index) remove(hash, place uint32) {
+func (x *index) remove(hash, pos uint32) {
 	t := x.table(hash)
-	if !t.take(uint64(hash)<<32 | uint64(place)) {
+	if !t.remove(uint64(hash)<<32 | uint64(pos)) {
 		return
 	}
 	t.n--
@@ -111,7 +107,6 @@ func (x *index) remove(hash, place uint32) {
 	}
 }
 
-// seek begins a look at the places under a hash.
 func (x *index) seek(hash uint32) probe {
 	t := x.table(hash)
 	if t.n == 0 {
@@ -120,15 +115,15 @@ func (x *index) seek(hash uint32) probe {
 	return probe{table: t, at: t.home(hash), hash: hash}
 }
 
-// probe goes over the places under one hash. It is over when the index changes.
+// probe iterates over the positions with one hash. Changing the index invalidates it.
 type probe struct {
 	table *indexTable
-	at    int // of the bucket
-	seen  int // how many of its slots were looked at
+	at    int // first slot of the current bucket
+	seen  int // slots examined in that bucket
 	hash  uint32
 }
 
-// next returns the next place, 0 after the last.
+// next returns the next position, or 0 at the end.
 func (p *probe) next() uint32 {
 	for p.table != nil {
 		b := p.table.bucket(p.at)
@@ -142,25 +137,23 @@ func (p *probe) next() uint32 {
 		if b[bucketSlots-1] == 0 {
 			break
 		}
-		p.at, p.seen = p.table.behind(p.at), 0
+		p.at, p.seen = p.table.nextBucket(p.at), 0
 	}
 	return 0
 }
 
-// bucket returns the bucket that begins at a slot.
 func (t *indexTable) bucket(at int) *[bucketSlots]uint64 { return (*[bucketSlots]uint64)(t.slots[at:]) }
 
-// behind returns where the next bucket begins.
-func (t *indexTable) behind(at int) int {
+func (t *indexTable) nextBucket(at int) int {
 	if at += bucketSlots; at == len(t.slots) {
 		return 0
 	}
 	return at
 }
 
-// home is where the bucket of a hash begins. It goes by the bits behind those that the table has in common, so that entries stand nearly
-// in the order of their hashes: a table that grows or is split is read and written from one end to the other. One that could not be split has many
-// hashes that begin alike, and goes by their last bits first.
+// home returns the first slot of a hash's bucket. It uses the bits after the shared prefix, so
+// resizing and splitting access memory sequentially. An oversized table has many similar prefixes
+// and uses the low bits instead.
 func (t *indexTable) home(hash uint32) int {
 	if len(t.slots) > indexSlots {
 		return int(uint64(bits.RotateLeft32(hash, 16))*uint64(len(t.slots)/bucketSlots)>>32) * bucketSlots
@@ -171,14 +164,14 @@ func (t *indexTable) home(hash uint32) int {
 func (t *indexTable) put(s uint64) {
 	at := t.home(uint32(s >> 32))
 	for t.slots[at+bucketSlots-1] != 0 {
-		at = t.behind(at)
+		at = t.nextBucket(at)
 	}
 	b := t.bucket(at)
-	b[taken(b)] = s
+	b[usedSlots(b)] = s
 }
 
-// taken returns how many slots of a bucket are not empty, without a branch that nobody can predict.
-func taken(b *[bucketSlots]uint64) (n int) {
+// usedSlots has no early exit, to avoid an unpredictable branch.
+func usedSlots(b *[bucketSlots]uint64) (n int) {
 	for _, s := range b {
 		if s != 0 {
 			n++
@@ -187,15 +180,15 @@ func taken(b *[bucketSlots]uint64) (n int) {
 	return n
 }
 
-// take empties a slot; false when the entry is not there.
-func (t *indexTable) take(s uint64) bool {
+// remove reports whether the entry was present.
+func (t *indexTable) remove(s uint64) bool {
 	if len(t.slots) == 0 {
 		return false
 	}
-	for at := t.home(uint32(s >> 32)); ; at = t.behind(at) {
+	for at := t.home(uint32(s >> 32)); ; at = t.nextBucket(at) {
 		b := t.bucket(at)
 		if i := slices.Index(b[:], s); i >= 0 {
-			t.empty(at, i)
+			t.removeAt(at, i)
 			return true
 		}
 		if b[bucketSlots-1] == 0 {
@@ -204,17 +197,16 @@ func (t *indexTable) take(s uint64) bool {
 	}
 }
 
-// empty takes an entry out of a bucket. When that was full, others may have gone to the next ones: the first that would not be found any more comes
-// back, and leaves a gap of its own.
-func (t *indexTable) empty(at, i int) {
+// removeAt clears a slot. If the bucket was full, a spilled entry moves back to stay reachable.
+func (t *indexTable) removeAt(at, i int) {
 	for {
 		b := t.bucket(at)
-		last := taken(b) - 1
+		last := usedSlots(b) - 1
 		b[i], b[last] = b[last], 0
 		if last < bucketSlots-1 {
 			return
 		}
-		from, k := t.strayed(at)
+		from, k := t.findDisplaced(at)
 		if k < 0 {
 			return
 		}
@@ -223,10 +215,10 @@ func (t *indexTable) empty(at, i int) {
 	}
 }
 
-// strayed returns the first entry behind a bucket that found this one full; i is -1 when there is none.
-func (t *indexTable) strayed(at int) (from, i int) {
+// findDisplaced returns the first entry that spilled past the bucket, or i == -1.
+func (t *indexTable) findDisplaced(at int) (from, i int) {
 	size := len(t.slots)
-	for from = t.behind(at); ; from = t.behind(from) {
+	for from = t.nextBucket(at); ; from = t.nextBucket(from) {
 		b := t.bucket(from)
 		for i, s := range b {
 			if s == 0 {
@@ -249,26 +241,15 @@ func (t *indexTable) resize(size int) {
 	}
 }
 
-// widen makes room in a table: it grows, or is split when it is large and its hashes differ in the next bit.
-func (x *index) widen(t *indexTable, hash uint32) {
-	size := len(t.slots)
-	if size >= indexSlots {
-		if x.split(t, hash) {
-			return
-		}
+func (x *index) grow(t *indexTable, hash uint32) {
+	if size := len(t.slots); size < indexSlots {
+		t.resize(indexSizes[slices.Index(indexSizes[:], size)+1])
+	} else if !x.split(t, hash) {
 		t.resize(2 * size)
-		return
-	}
-	for _, s := range indexSizes {
-		if s > size {
-			t.resize(s)
-			return
-		}
 	}
 }
 
-// split deals a table's entries out to two by the next bit of their hashes. It does nothing when all have the same, for two tables would be as full
-// as the one is, and when the directory would become too large for what it leads to.
+// split divides t by the next hash bit, unless one half would be empty or the directory too large.
 func (x *index) split(t *indexTable, hash uint32) bool {
 	if t.depth >= indexDepth || t.depth == x.depth && x.n < indexSparse<<(x.depth+1) {
 		return false
@@ -289,12 +270,12 @@ func (x *index) split(t *indexTable, hash uint32) bool {
 			halves[s>>bit&1].put(s)
 		}
 	}
-	x.direct(t, hash, halves)
+	x.replaceTable(t, hash, halves)
 	return true
 }
 
-// direct puts the halves of a table into its places of the directory.
-func (x *index) direct(t *indexTable, hash uint32, halves [2]*indexTable) {
+// replaceTable points t's directory slots to its halves.
+func (x *index) replaceTable(t *indexTable, hash uint32, halves [2]*indexTable) {
 	if x.tables == nil {
 		x.tables = []*indexTable{t}
 	}
@@ -312,4 +293,147 @@ func (x *index) direct(t *indexTable, hash uint32, halves [2]*indexTable) {
 		x.tables[first+i] = halves[i*2/span]
 	}
 	x.only = indexTable{}
+}
+
+// probeTable is a linear-probing multimap keyed by hash. Admission adds and removes two entries per
+// order, which costs several times more with a Go map.
+type probeTable[T any] struct {
+	slots []probeSlot[T]
+	n     int
+}
+
+type probeSlot[T any] struct {
+	hash  uint64 // 0 if empty
+	value T
+}
+
+const minProbeSlots = 8
+
+// textHash never returns 0.
+func textHash(s string) uint64 { return xxhash.Sum64String(s) | 1 }
+
+func (t *probeTable[T]) home(hash uint64) int {
+	at, _ := bits.Mul64(hash, uint64(len(t.slots)))
+	return int(at)
+}
+
+// first returns the first slot with the hash, or -1.
+func (t *probeTable[T]) first(hash uint64) int {
+	if t.n == 0 {
+		return -1
+	}
+	return t.scan(t.home(hash), hash)
+}
+
+// next returns the following slot with the hash, or -1.
+func (t *probeTable[T]) next(at int, hash uint64) int { return t.scan(t.after(at), hash) }
+
+func (t *probeTable[T]) scan(at int, hash uint64) int {
+	for t.slots[at].hash != hash {
+		if t.slots[at].hash == 0 {
+			return -1
+		}
+		at = t.after(at)
+	}
+	return at
+}
+
+func (t *probeTable[T]) after(at int) int {
+	if at++; at == len(t.slots) {
+		return 0
+	}
+	return at
+}
+
+func (t *probeTable[T]) add(hash uint64, value T) {
+	if 4*(t.n+1) > 3*len(t.slots) {
+		old := t.slots
+		t.slots = make([]probeSlot[T], max(minProbeSlots, 2*len(old)))
+		for _, s := range old {
+			if s.hash != 0 {
+				t.put(s)
+			}
+		}
+	}
+	t.put(probeSlot[T]{hash, value})
+	t.n++
+}
+
+func (t *probeTable[T]) put(s probeSlot[T]) {
+	at := t.home(s.hash)
+	for t.slots[at].hash != 0 {
+		at = t.after(at)
+	}
+	t.slots[at] = s
+}
+
+// remove clears a slot and shifts later entries back to keep them reachable.
+func (t *probeTable[T]) remove(at int) {
+	size := len(t.slots)
+	for i := t.after(at); t.slots[i].hash != 0; i = t.after(i) {
+		// The entry stays if its home slot is between the gap and i.
+		if home := t.home(t.slots[i].hash); (i-home+size)%size >= (i-at+size)%size {
+			t.slots[at], at = t.slots[i], i
+		}
+	}
+	t.slots[at] = probeSlot[T]{}
+	t.n--
+}
+
+// PrefetchOrders is the capacity of a Prefetcher, sized for the L1 cache.
+const PrefetchOrders = 64
+
+// Prefetcher loads the hash table slots of upcoming orders together, so that their cache misses
+// overlap (group prefetching, Chen et al., 2004). It only reads and affects no outcome.
+type Prefetcher struct {
+	slots [4 * PrefetchOrders]*uint64
+	n     int
+}
+
+// Add queues the slots of an order. It ignores other requests, and orders beyond the capacity.
+func (p *Prefetcher) Add(l *Ledger, a *Admission, r any) {
+	c, ok := r.(*Place)
+	if !ok || p.n > len(p.slots)-4 {
+		return
+	}
+	caller, _ := l.findCaller(c.Caller)
+	key, user := xxhash.Sum64String(c.Key), xxhash.Sum64String(c.User)
+	p.add(l.keys.homeSlot(keyHash(caller, key)))
+	p.add(l.names.homeSlot(nameHash(user)))
+	p.add(a.keys.homeSlot(key))
+	p.add(a.users.homeSlot(user))
+}
+
+func (p *Prefetcher) add(slot *uint64) {
+	if slot != nil {
+		p.slots[p.n] = slot
+		p.n++
+	}
+}
+
+// Fetch loads and clears the queued slots. The result only keeps the loads from being elided.
+//
+//go:noinline
+func (p *Prefetcher) Fetch() (seen uint64) {
+	for _, slot := range p.slots[:p.n] {
+		seen ^= *slot
+	}
+	p.n = 0
+	return seen
+}
+
+// homeSlot returns the first slot that a lookup reads, or nil if the table is empty.
+func (x *index) homeSlot(hash uint32) *uint64 {
+	t := x.table(hash)
+	if len(t.slots) == 0 {
+		return nil
+	}
+	return &t.slots[t.home(hash)]
+}
+
+func (t *probeTable[T]) homeSlot(hash uint64) *uint64 {
+	if t.n == 0 {
+		return nil
+	}
+	return &t.slots[t.home(hash)].hash
 }

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Hashes for the tests of an index: a good one and ones that collide, in all bits or in those that some part of the index goes by.
+// A uniform hash, and hashes that collide in all bits or in the bits that the index uses.
 var testHashes = map[string]func(uint32) uint32{
 	"good": func(v uint32) uint32 {
 		return uint32(xxhash.Sum64([]byte{byte(v), byte(v >> 8), byte(v >> 16), byte(v >> 24)}))
@@ -48,7 +48,7 @@ func (m *indexModel) add(n int) {
 	}
 }
 
-// remove takes out places that are there, and one that is not.
+// remove deletes existing positions and one missing position.
 func (m *indexModel) remove(from uint32, n int) {
 	for place := from; place < from+uint32(n); place++ {
 		h := m.hash(place)
@@ -61,8 +61,8 @@ func (m *indexModel) remove(from uint32, n int) {
 }
 
 func (m *indexModel) check() {
-	if m.got.len() != m.n {
-		m.t.Fatalf("%d entries, want %d", m.got.len(), m.n)
+	if m.got.n != m.n {
+		m.t.Fatalf("%d entries, want %d", m.got.n, m.n)
 	}
 	for h, want := range m.want {
 		var got []uint32
@@ -75,7 +75,7 @@ func (m *indexModel) check() {
 		}
 		slices.Sort(got)
 		if !slices.Equal(got, slices.Sorted(maps.Keys(want))) {
-			m.t.Fatalf("under %#x stand %d places, want %d", h, len(got), len(want))
+			m.t.Fatalf("hash %#x has %d positions, want %d", h, len(got), len(want))
 		}
 	}
 }
@@ -85,7 +85,7 @@ func TestIndexAgainstAMap(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			most := 20_000
 			if name != "good" {
-				most = 2500 // of which many look at each other
+				most = 2500 // collisions cost quadratic time
 			}
 			rapid.Check(t, func(t *rapid.T) {
 				m := &indexModel{t: t, hash: hash, want: make(map[uint32]map[uint32]bool)}
@@ -104,8 +104,7 @@ func TestIndexAgainstAMap(t *testing.T) {
 	}
 }
 
-// No table of an index with fair hashes is larger than it may be, its directory is no larger than it must be, and what is taken out again leaves
-// no room behind.
+// With uniform hashes, tables and directory stay small, and removal releases memory.
 func TestIndexKeepsItsTablesSmall(t *testing.T) {
 	var x index
 	const n = 200_000
@@ -127,7 +126,7 @@ func TestIndexKeepsItsTablesSmall(t *testing.T) {
 		}
 	}
 	for _, table := range x.tables {
-		if len(table.slots) > indexSlots || crowded(table.n, len(table.slots)) {
+		if len(table.slots) > indexSlots || mustGrow(table.n, len(table.slots)) {
 			t.Fatalf("%d entries in a table of %d", table.n, len(table.slots))
 		}
 	}
@@ -137,12 +136,12 @@ func TestIndexKeepsItsTablesSmall(t *testing.T) {
 	for i := range uint32(n) {
 		x.remove(hash(i+1), i+1)
 	}
-	if s := slots(); x.len() != 0 || s > indexSizes[0]*len(x.tables) {
-		t.Errorf("%d entries and %d slots are left", x.len(), s)
+	if s := slots(); x.n != 0 || s > indexSizes[0]*len(x.tables) {
+		t.Errorf("%d entries and %d slots are left", x.n, s)
 	}
 }
 
-// Keys whose hashes are alike are told apart, by callers too, also when one of them leaves memory and after a restore.
+// Colliding keys stay distinct per caller, also after eviction and restore.
 func TestKeysThatCollide(t *testing.T) {
 	b, apply := shard(t)
 	settings := DefaultSettings()
@@ -165,7 +164,7 @@ func TestKeysThatCollide(t *testing.T) {
 	place := func(b *Book, a asked) Outcome {
 		return b.Apply(b.Begin(Header{Clock: 2}, b.Index()+1), &Place{Meta: Meta{Caller: a.caller, Key: a.key}, SKU: "shoe", User: a.key, Qty: 1})
 	}
-	place(b, asked{"", "first"}) // so that the callers have the numbers meant
+	place(b, asked{"", "first"}) // fixes the caller numbers
 	place(b, asked{"shop", "first"})
 	check := func(b *Book, a asked, replayed bool) Outcome {
 		t.Helper()
@@ -187,7 +186,7 @@ func TestKeysThatCollide(t *testing.T) {
 	}
 }
 
-// Hashes of which each next 416 have one more first bit in common would double the directory with every few hundred entries.
+// Every 416 hashes share one more leading bit, which would double the directory each time.
 func TestIndexDirectoryIsNoLargerThanItsEntries(t *testing.T) {
 	var x index
 	const levels = 20
@@ -212,7 +211,7 @@ func TestIndexDirectoryIsNoLargerThanItsEntries(t *testing.T) {
 	}
 }
 
-// Users whose hashes are alike have limits of their own, after a restore too.
+// Colliding users keep separate limits, also after a restore.
 func TestUsersThatCollide(t *testing.T) {
 	b, apply := shard(t)
 	c := create("shoe", 1000)

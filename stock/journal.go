@@ -6,68 +6,53 @@ import (
 	"sort"
 )
 
-// DefaultJournalRows bounds a journal: 16 bytes each.
+// DefaultJournalRows is the default limit of journal entries, 16 bytes each.
 const DefaultJournalRows = 4 << 20
 
-// Journal notes which rows changed at which log index, so that storage can be fed in order of change without looking at every row. It is not
-// part of the state: it may forget, and is then made again from the rows themselves.
+// Journal records which rows changed at which log index, so that a flush need not scan all rows. It
+// is not replicated state: when full it resets, and is later rebuilt from the rows.
 type Journal struct {
-	notes notes
-	// from: every change above this index is noted, or stands in the rows.
-	from  uint64
-	max   int
-	moves Moves
-	// losses counts how often the notes were forgotten.
-	losses int
-	// A journal that went away with a ledger knows when that was: up to which index, and at how many losses of the journal it came from.
-	leftAt     uint64
-	leftLosses int
+	changes changeList
+	// The journal is complete for log indexes above from.
+	from        uint64
+	max         int
+	transitions Transitions
+	resets      int
+	// In a detached ledger's journal: the log index and the parent's resets at the fork.
+	forkIndex  uint64
+	forkResets int
 }
 
-// NewJournal returns a journal that knows of changes above the index from on, and holds at most max notes (0: DefaultJournalRows).
-func NewJournal(from uint64, max int) *Journal {
-	if max <= 0 {
-		max = DefaultJournalRows
+// SetJournalLimit limits the entries of the shard's journal and of journals forked from it.
+func (b *Book) SetJournalLimit(max int) { b.journal.max = max }
+
+// record adds an entry. Counter 0 means the SKU itself.
+func (j *Journal) record(index uint64, number uint32, counter uint64) {
+	if j.changes.n >= j.max {
+		j.reset(index)
 	}
-	return &Journal{from: from, max: max}
+	j.changes.push(changeRef{index, uint32(counter), number})
 }
 
-// BoundJournal sets how many notes the journal of the shard, and that of each ledger that gets one of its own, may hold.
-func (b *Book) BoundJournal(max int) { b.journal.max = max }
-
-// Len returns the number of notes.
-func (j *Journal) Len() int { return j.notes.n }
-
-// note is called with counter 0 when the SKU itself changed. When full, the journal forgets everything: Changes will look at the rows.
-func (j *Journal) note(index uint64, number uint32, counter uint64) {
-	if j == nil {
-		return
-	}
-	if j.Len() >= j.max {
-		j.forget(index)
-	}
-	j.notes.push(noted{index, uint32(counter), number})
+func (j *Journal) reset(upTo uint64) {
+	j.changes, j.from = changeList{}, upTo
+	j.resets++
 }
 
-func (j *Journal) forget(upTo uint64) {
-	j.notes, j.from = notes{}, upTo
-	j.losses++
-}
-
-// Span says which changes are asked for.
+// Span selects changed rows.
 type Span struct {
-	// Since: rows that changed above this index are asked for.
+	// Since is the exclusive lower bound of the log index.
 	Since uint64
-	// Limit is about how many.
+	// Limit is a soft limit on the number of rows.
 	Limit int
-	// Durable: nobody will ask for rows at or below this index again, unless what was durable is lost.
+	// Durable is the index up to which storage has all rows, so the journal can be trimmed.
 	Durable uint64
-	// Applied is the index up to which the ledgers have applied.
+	// Applied is the index of the last applied entry.
 	Applied uint64
 }
 
-// Changes returns rows that changed in a span, and up to which index none is missing but those that have changed again since: a row is given
-// with its last change. ledgers returns a ledger by its number, nil for one that lives elsewhere; all visits every ledger.
+// Changes returns the current version of the rows that changed in a span. The function ledgers
+// looks up a SKU number and returns nil if it is detached; all visits every ledger.
 func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*Ledger))) Changes {
 	if s.Since < j.from {
 		j.rebuild(s.Since, all)
@@ -76,8 +61,8 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 	out := Changes{UpTo: max(s.Applied, s.Since)}
 	touched := make(map[uint32]*Ledger)
 	last := uint64(0)
-	for i := j.notes.search(func(n noted) bool { return n.index > s.Since }); i < j.notes.n; i++ {
-		n := j.notes.at(i)
+	for i := j.changes.search(func(n changeRef) bool { return n.index > s.Since }); i < j.changes.n; i++ {
+		n := j.changes.at(i)
 		if len(out.Orders)+len(touched) >= s.Limit && n.index != last {
 			out.UpTo = n.index - 1
 			break
@@ -88,7 +73,7 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 			continue
 		}
 		touched[n.number] = l
-		// A row that changed again later has a later note of its own.
+		// A row that changed again has a later entry.
 		if r := l.find(uint64(n.counter)); r.state != 0 && r.version == n.index {
 			out.Orders = append(out.Orders, *l.view(uint64(n.counter), &r))
 		}
@@ -96,73 +81,186 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 	for _, l := range touched {
 		out.SKUs = append(out.SKUs, *l.View())
 	}
-	if len(out.SKUs) > 1 { // mostly it is asked of one SKU, and every few milliseconds
-		sort.Slice(out.SKUs, func(a, b int) bool { return out.SKUs[a].Number < out.SKUs[b].Number })
-	}
+	slices.SortFunc(out.SKUs, func(a, b SKU) int { return cmp.Compare(a.Number, b.Number) })
 	return out
 }
 
-// trim forgets what is durable. What was only asked for is kept: it may be asked for again.
+// trim drops only durable entries, because a failed flush requests the others again.
 func (j *Journal) trim(durable uint64) {
-	j.notes.shift(j.notes.search(func(n noted) bool { return n.index > durable }))
+	j.changes.shift(j.changes.search(func(n changeRef) bool { return n.index > durable }))
 	j.from = max(j.from, durable)
 }
 
-// rebuild makes the notes again from the rows that changed above an index.
 func (j *Journal) rebuild(since uint64, all func(func(*Ledger))) {
-	j.forget(since)
-	var found []noted
+	j.reset(since)
+	var found []changeRef
 	all(func(l *Ledger) {
 		if l.version > since {
-			found = append(found, noted{l.version, 0, l.number})
+			found = append(found, changeRef{l.version, 0, l.number})
 		}
 		for i, r := range l.rows.all() {
 			if r.version > since && r.state != stateFence {
-				found = append(found, noted{r.version, uint32(i + 1), l.number})
+				found = append(found, changeRef{r.version, uint32(i + 1), l.number})
 			}
 		}
 	})
-	j.notes.add(sorted(found))
+	j.changes.add(sortChanges(found))
 }
 
-// part returns a journal for a ledger that goes away at an index, with the notes of its rows. When it has fewer rows than there are notes to look
-// through, the journal is left to be made again from them.
-func (j *Journal) part(number uint32, rows, index uint64) *Journal {
-	o := &Journal{from: index, max: j.max, leftAt: index, leftLosses: j.losses}
-	if uint64(j.Len()) > rows {
+// fork returns the journal for a ledger that is detached at index. If scanning the ledger's rows is
+// cheaper than scanning this journal, the fork starts empty and is rebuilt on demand.
+func (j *Journal) fork(number uint32, rows, index uint64) *Journal {
+	o := &Journal{from: index, max: j.max, forkIndex: index, forkResets: j.resets}
+	if uint64(j.changes.n) > rows {
 		return o
 	}
 	o.from = j.from
-	for i := range j.notes.n {
-		if n := j.notes.at(i); n.number == number {
-			o.notes.push(n)
+	for i := range j.changes.n {
+		if n := j.changes.at(i); n.number == number {
+			o.changes.push(n)
 		}
 	}
 	return o
 }
 
-// merge takes over the notes of a ledger that comes back. Those from before the entry it went away in are still here, unless this journal was made
-// again meanwhile. The cost is that of what was noted since.
+// merge adds the entries of a fork. Entries from before the fork are still present unless j was
+// reset, so the cost is normally proportional to the entries added since.
 func (j *Journal) merge(o *Journal) {
 	from := 0
-	if o.leftLosses == j.losses {
-		from = o.notes.search(func(n noted) bool { return n.index >= o.leftAt })
+	if o.forkResets == j.resets {
+		from = o.changes.search(func(n changeRef) bool { return n.index >= o.forkIndex })
 	}
-	back := o.notes.take(from)
-	if o.leftLosses != j.losses || o.losses > 0 {
+	back := o.changes.take(from)
+	if o.forkResets != j.resets || o.resets > 0 {
 		j.from = max(j.from, o.from)
 	}
 	if len(back) == 0 {
 		return
 	}
-	tail := j.notes.take(j.notes.search(func(n noted) bool { return n.index >= back[0].index }))
-	j.notes.add(sorted(append(tail, back...)))
+	tail := j.changes.take(j.changes.search(func(n changeRef) bool { return n.index >= back[0].index }))
+	j.changes.add(sortChanges(append(tail, back...)))
 }
 
-// sorted puts notes into the order of change, each once.
-func sorted(notes []noted) []noted {
-	slices.SortFunc(notes, func(a, b noted) int {
+func sortChanges(refs []changeRef) []changeRef {
+	slices.SortFunc(refs, func(a, b changeRef) int {
 		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.number, b.number), cmp.Compare(a.counter, b.counter))
 	})
-	return slices.Compact(notes)
+	return slices.Compact(refs)
+}
+
+// Changes are the rows of a shard that changed after an index, for storage.
+type Changes struct {
+	// UpTo guarantees that every row last changed in (Since, UpTo] is included. Rows may be newer.
+	UpTo   uint64
+	Orders []Order
+	SKUs   []SKU
+}
+
+// Changes returns the changed rows of the attached ledgers.
+func (b *Book) Changes(s Span) Changes {
+	s.Applied = b.index
+	return b.journal.Changes(s, func(n uint32) *Ledger { return b.slots[n-1].ledger }, b.Each)
+}
+
+// Changes returns the changed rows of a detached ledger. The caller sets s.Applied.
+func (l *Ledger) Changes(s Span) Changes {
+	return l.journal.Changes(s,
+		func(uint32) *Ledger { return l }, func(visit func(*Ledger)) { visit(l) })
+}
+
+// changeList is a chunked queue, so growing it copies no entries.
+type changeList struct {
+	chunks [][]changeRef // all but the last are full
+	head   int           // entries removed from the first chunk
+	n      int
+}
+
+type changeRef struct {
+	index   uint64
+	counter uint32
+	number  uint32
+}
+
+// The first chunk grows gradually to this size, because most journals are small.
+const changeChunkSize = 4096
+
+func (s *changeList) at(i int) changeRef {
+	i += s.head
+	return s.chunks[i/changeChunkSize][i%changeChunkSize]
+}
+
+func (s *changeList) push(n changeRef) {
+	k := len(s.chunks) - 1
+	switch {
+	case k < 0:
+		s.chunks, k = append(s.chunks, nil), 0
+	case len(s.chunks[k]) == changeChunkSize:
+		s.chunks, k = append(s.chunks, make([]changeRef, 0, changeChunkSize)), k+1
+	}
+	s.chunks[k] = append(s.chunks[k], n)
+	s.n++
+}
+
+// search is sort.Search over the entries.
+func (s *changeList) search(is func(changeRef) bool) int {
+	return sort.Search(s.n, func(i int) bool { return is(s.at(i)) })
+}
+
+func (s *changeList) shift(k int) {
+	s.n -= k
+	for s.head += k; s.head >= changeChunkSize; s.head -= changeChunkSize {
+		s.chunks[0] = nil
+		s.chunks = s.chunks[1:]
+	}
+	if s.n == 0 && len(s.chunks) > 0 {
+		s.chunks[0], s.head = s.chunks[0][:0], 0
+	}
+}
+
+// take removes and returns the entries from a position on.
+func (s *changeList) take(from int) []changeRef {
+	tail := make([]changeRef, 0, s.n-from)
+	for i := from; i < s.n; i++ {
+		tail = append(tail, s.at(i))
+	}
+	end := s.head + from
+	s.n = from
+	keep := (end + changeChunkSize - 1) / changeChunkSize
+	clear(s.chunks[keep:])
+	if s.chunks = s.chunks[:keep]; keep > 0 {
+		s.chunks[keep-1] = s.chunks[keep-1][:end-(keep-1)*changeChunkSize]
+	}
+	return tail
+}
+
+func (s *changeList) add(more []changeRef) {
+	for _, n := range more {
+		s.push(n)
+	}
+}
+
+// Transitions counts order state changes for metrics. It is not replicated state.
+type Transitions struct {
+	// Returned includes partial returns.
+	Accepted, Confirmed, Cancelled, Expired, Returned int64
+	// FirstDue is the earliest deadline of the expired orders, or 0.
+	FirstDue Time
+}
+
+// TakeTransitions returns and resets the counts of the attached ledgers.
+func (b *Book) TakeTransitions() Transitions { return b.journal.transitions.take() }
+
+// TakeTransitions returns and resets the counts of a detached ledger.
+func (l *Ledger) TakeTransitions() Transitions { return l.journal.transitions.take() }
+
+func (t *Transitions) take() (old Transitions) {
+	old, *t = *t, Transitions{}
+	return old
+}
+
+func (t *Transitions) expire(due Time) {
+	t.Expired++
+	if t.FirstDue == 0 || due < t.FirstDue {
+		t.FirstDue = due
+	}
 }

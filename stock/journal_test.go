@@ -3,12 +3,14 @@ package stock
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
+
+	"pgregory.net/rapid"
 )
 
-// Storage looks ahead to measure its lag before what it has read is durable. Looking must not make the journal forget: 13 entries once never
-// reached the sink that way.
-func TestJournalKeepsWhatIsNotDurable(t *testing.T) {
+// Storage reads ahead to measure its lag. That must not trim changes that are not yet durable.
+func TestJournalKeepsUnflushedChanges(t *testing.T) {
 	b, apply := shard(t)
 	apply(1, create("shoe", 1000))
 	for i := range 100 {
@@ -16,47 +18,46 @@ func TestJournalKeepsWhatIsNotDurable(t *testing.T) {
 	}
 	ahead := b.Changes(Span{Since: 50, Limit: 10})
 	if again := b.Changes(Span{Since: 0, Limit: 1000}); len(again.Orders) != 100 {
-		t.Fatalf("after a look ahead to %d, %d of 100 orders are told", ahead.UpTo, len(again.Orders))
+		t.Fatalf("after a look ahead to %d, %d of 100 orders are reported", ahead.UpTo, len(again.Orders))
 	}
-	// What is durable may be forgotten, and is told again when it is asked for all the same.
+	// Trimmed changes are rebuilt if storage requests them again.
 	b.Changes(Span{Since: 60, Limit: 10, Durable: 60})
-	if n := b.journal.Len(); n > 60 {
-		t.Errorf("%d notes are kept of 42 that are not durable", n)
+	if n := b.journal.changes.n; n > 60 {
+		t.Errorf("%d entries are kept of 42 that are not durable", n)
 	}
 	if again := b.Changes(Span{Since: 0, Limit: 1000}); len(again.Orders) != 100 {
-		t.Fatalf("after the sink went back, %d of 100 orders are told", len(again.Orders))
+		t.Fatalf("after the sink went back, %d of 100 orders are reported", len(again.Orders))
 	}
 }
 
-// A full journal forgets everything and is made again from the rows.
 func TestJournalOverflow(t *testing.T) {
 	b, apply := shard(t)
 	b.journal.max = 10
 	apply(1, create("shoe", 1000))
 	for i := range 100 {
 		apply(2, order("shoe", "u", fmt.Sprint("k", i), 1))
-		if b.journal.Len() > 10 {
-			t.Fatalf("%d notes of at most 10", b.journal.Len())
+		if b.journal.changes.n > 10 {
+			t.Fatalf("%d entries of at most 10", b.journal.changes.n)
 		}
 	}
-	told := make(map[uint64]bool)
+	reported := make(map[uint64]bool)
 	since := uint64(0)
 	for range 100 {
 		c := b.Changes(Span{Since: since, Limit: 7, Durable: since})
 		for _, o := range c.Orders {
-			told[o.ID.Counter] = true
+			reported[o.ID.Counter] = true
 		}
 		if since = c.UpTo; since == b.index {
 			break
 		}
 	}
-	if len(told) != 100 || since != b.index {
-		t.Fatalf("%d of 100 orders are told, up to %d of %d", len(told), since, b.index)
+	if len(reported) != 100 || since != b.index {
+		t.Fatalf("%d of 100 orders are reported, up to %d of %d", len(reported), since, b.index)
 	}
 }
 
-// A row that changes twice in one entry is told once: a sink that upserts a page in one statement would refuse it twice.
-func TestJournalTellsARowOnce(t *testing.T) {
+// A row changed twice in one entry appears once, because a bulk upsert rejects duplicates.
+func TestJournalReportsRowOnce(t *testing.T) {
 	b, apply := shard(t)
 	apply(1, create("shoe", 1000))
 	id := apply(2, order("shoe", "u", "k", 10)).Order.ID
@@ -73,8 +74,8 @@ func TestJournalTellsARowOnce(t *testing.T) {
 	}
 }
 
-// A ledger that went away and came back tells each row once, also one that was noted before it went.
-func TestJournalOfALedgerThatCameBack(t *testing.T) {
+// After Detach and Attach, each row appears once, including rows changed before Detach.
+func TestJournalAfterReattach(t *testing.T) {
 	b, apply := shard(t)
 	apply(1, create("shoe", 1000))
 	for i := range 20 {
@@ -82,21 +83,21 @@ func TestJournalOfALedgerThatCameBack(t *testing.T) {
 	}
 	l := b.Detach(1)
 	if c := l.Changes(Span{Limit: 1000, Applied: b.index}); len(c.Orders) != 20 {
-		t.Fatalf("away, %d of 20 orders are told", len(c.Orders))
+		t.Fatalf("detached, %d of 20 orders are reported", len(c.Orders))
 	}
 	b.Attach(l)
 	c := b.Changes(Span{Limit: 1000})
-	told := make(map[uint64]int)
+	reported := make(map[uint64]int)
 	for _, o := range c.Orders {
-		told[o.ID.Counter]++
+		reported[o.ID.Counter]++
 	}
-	if len(told) != 20 || len(c.Orders) != 20 {
-		t.Fatalf("back, %d rows of %d orders", len(c.Orders), len(told))
+	if len(reported) != 20 || len(c.Orders) != 20 {
+		t.Fatalf("back, %d rows of %d orders", len(c.Orders), len(reported))
 	}
 }
 
-// A ledger goes and comes back again and again: neither its own journal nor the shard's is made again from the rows for it.
-func TestMovesDoNotLookAtEveryRow(t *testing.T) {
+// Repeated Detach and Attach rebuilds neither journal.
+func TestDetachDoesNotRebuildJournal(t *testing.T) {
 	b, apply := shard(t)
 	apply(1, create("shoe", 100_000))
 	for i := range 5000 {
@@ -104,7 +105,7 @@ func TestMovesDoNotLookAtEveryRow(t *testing.T) {
 	}
 	flushed := b.index
 	b.Changes(Span{Since: flushed, Limit: 1, Durable: flushed})
-	losses := b.journal.losses
+	losses := b.journal.resets
 	for i := range 50 {
 		apply(3, order("shoe", "u", fmt.Sprint("cold", i), 1))
 		l := b.Detach(1)
@@ -113,36 +114,36 @@ func TestMovesDoNotLookAtEveryRow(t *testing.T) {
 		if i%2 == 0 {
 			c := l.Changes(Span{Since: flushed, Limit: 1000, Durable: flushed, Applied: b.index})
 			if len(c.Orders) != 2*i+2 {
-				t.Fatalf("away for the %dth time, %d orders are told", i, len(c.Orders))
+				t.Fatalf("detached for the %dth time, %d orders are reported", i, len(c.Orders))
 			}
 		}
-		if l.journal.losses > 0 {
-			t.Fatal("the journal of a ledger that went away was made again")
+		if l.journal.resets > 0 {
+			t.Fatal("the journal of a ledger was rebuilt after Detach")
 		}
 		b.Attach(l)
 		if c := b.Changes(Span{Since: flushed, Limit: 1000, Durable: flushed}); len(c.Orders) != 2*i+2 {
-			t.Fatalf("back for the %dth time, %d orders are told", i, len(c.Orders))
+			t.Fatalf("back for the %dth time, %d orders are reported", i, len(c.Orders))
 		}
 	}
-	if b.journal.losses != losses {
+	if b.journal.resets != losses {
 		t.Error("the shard's journal was made again")
 	}
 }
 
-// Two ledgers come and go at random, journals overflow, the sink takes pages and now and then goes back: in the end it has every row as it is.
+// Despite random detaching, journal overflow and rewinds, the sink ends up with every row.
 func TestJournalsMissNothing(t *testing.T) {
 	for seed := range uint64(200) {
-		dice := rand.New(rand.NewPCG(seed, 3))
+		rng := rand.New(rand.NewPCG(seed, 3))
 		b, apply := shard(t)
-		b.journal.max = 5 + dice.IntN(60)
+		b.journal.max = 5 + rng.IntN(60)
 		apply(1, create("shoe", 100_000))
 		apply(1, create("hat", 100_000))
-		away := make(map[uint32]*Ledger)
+		detached := make(map[uint32]*Ledger)
 		stored := make(map[OrderID]Order)
 		cursor, durable, flushed, ids := uint64(0), uint64(0), b.index, []OrderID(nil)
 		flush := func(limit int) {
 			c := b.Changes(Span{Since: cursor, Limit: limit, Durable: durable})
-			for _, l := range away {
+			for _, l := range detached {
 				part := l.Changes(Span{Since: cursor, Limit: limit, Durable: durable, Applied: b.index})
 				c.UpTo, c.Orders = min(c.UpTo, part.UpTo), append(c.Orders, part.Orders...)
 			}
@@ -155,32 +156,33 @@ func TestJournalsMissNothing(t *testing.T) {
 		}
 		do := func(c Command) Outcome {
 			at := Position{Index: b.index, Now: 5}
-			if b.index == flushed || dice.IntN(3) == 0 { // several commands an entry, and storage looks between entries only
+			// storage reads only between entries
+			if b.index == flushed || rng.IntN(3) == 0 {
 				at = b.Begin(Header{Clock: 5}, b.index+1)
 			}
-			if o := b.Owner(c); o.Away() {
-				return away[o.Number].Apply(at, c)
+			if o := b.Owner(c); o.Detached() {
+				return detached[o.Number].Apply(at, c)
 			}
 			return b.Apply(at, c)
 		}
 		for i := range 150 {
-			switch number := uint32(1 + dice.IntN(2)); dice.IntN(8) {
+			switch number := uint32(1 + rng.IntN(2)); rng.IntN(8) {
 			case 0:
-				if l := away[number]; l != nil {
-					delete(away, number)
+				if l := detached[number]; l != nil {
+					delete(detached, number)
 					b.Attach(l)
 				} else {
-					away[number] = b.Detach(number)
+					detached[number] = b.Detach(number)
 				}
 			case 1:
-				flush(1 + dice.IntN(20))
+				flush(1 + rng.IntN(20))
 			case 2:
-				if durable = cursor; dice.IntN(10) == 0 {
+				if durable = cursor; rng.IntN(10) == 0 {
 					cursor, durable = cursor/2, cursor/2
 				}
 			case 3:
 				if len(ids) > 0 {
-					do(&Cancel{Meta: Meta{Key: fmt.Sprint("c", i)}, Order: ids[dice.IntN(len(ids))]})
+					do(&Cancel{Meta: Meta{Key: fmt.Sprint("c", i)}, Order: ids[rng.IntN(len(ids))]})
 				}
 			default:
 				ids = append(ids, do(order([]string{"shoe", "hat"}[number-1], "u", fmt.Sprint("k", i), 1)).Order.ID)
@@ -189,7 +191,7 @@ func TestJournalsMissNothing(t *testing.T) {
 		for range 200 {
 			flush(7)
 		}
-		for _, l := range away {
+		for _, l := range detached {
 			b.Attach(l)
 		}
 		sameRows(t, seed, b, stored)
@@ -207,7 +209,7 @@ func sameRows(t *testing.T, seed uint64, b *Book, stored map[OrderID]Order) {
 	})
 }
 
-// A SKU with many orders, all in storage, goes away and comes back, and storage asks both times.
+// BenchmarkMove detaches and attaches a large flushed SKU and reads its changes each time.
 func BenchmarkMove(b *testing.B) {
 	for _, orders := range []int{1_000, 1_000_000} {
 		b.Run(fmt.Sprint("orders=", orders), func(b *testing.B) {
@@ -227,5 +229,105 @@ func BenchmarkMove(b *testing.B) {
 				book.Changes(Span{Since: flushed, Limit: 10, Durable: flushed})
 			}
 		})
+	}
+}
+
+func (s *changeList) all() (all []changeRef) {
+	for i := range s.n {
+		all = append(all, s.at(i))
+	}
+	return all
+}
+
+func TestChangeListMatchesSlice(t *testing.T) {
+	size := rapid.SampledFrom([]int{1, 2, changeChunkSize - 1, changeChunkSize, changeChunkSize + 1, 2*changeChunkSize + 5})
+	rapid.Check(t, func(t *rapid.T) {
+		var got changeList
+		var want []changeRef
+		next := uint64(0)
+		for range rapid.IntRange(1, 20).Draw(t, "steps") {
+			n := size.Draw(t, "entries")
+			switch rapid.IntRange(0, 4).Draw(t, "what") {
+			case 0, 1:
+				for range n {
+					next++
+					got.push(changeRef{next, uint32(next), 1})
+					want = append(want, changeRef{next, uint32(next), 1})
+				}
+			case 2, 3:
+				n = min(n, len(want))
+				got.shift(n)
+				want = want[n:]
+			case 4:
+				n = min(n, len(want))
+				if tail := got.take(n); !slices.Equal(tail, want[n:]) {
+					t.Fatalf("%d entries were taken from %d on, want %d", len(tail), n, len(want)-n)
+				}
+				want = slices.Clone(want[:n])
+			}
+			if !slices.Equal(got.all(), want) {
+				t.Fatalf("%d entries, want %d", got.n, len(want))
+			}
+			from := next / 2
+			i := slices.IndexFunc(want, func(n changeRef) bool { return n.index > from })
+			if i < 0 {
+				i = len(want)
+			}
+			if at := got.search(func(n changeRef) bool { return n.index > from }); at != i {
+				t.Fatalf("found at %d, want %d", at, i)
+			}
+			if most := (got.head+got.n)/changeChunkSize + 1; len(got.chunks) > most {
+				t.Fatalf("%d entries in %d chunks", got.n, len(got.chunks))
+			}
+		}
+	})
+}
+
+// Each transition counts once. Refusals and replays do not count.
+func TestTransitionsCountOnce(t *testing.T) {
+	b, apply := shard(t)
+	apply(1, create("shoe", 10))
+	var ids []OrderID
+	for _, key := range []string{"a", "b", "c", "d"} {
+		ids = append(ids, apply(10, order("shoe", "u", key, 1)).Order.ID)
+	}
+	apply(11, order("shoe", "u", "a", 1))
+	if got, want := b.TakeTransitions(), (Transitions{Accepted: 4}); got != want {
+		t.Errorf("after four orders and a replay: %+v", got)
+	}
+	for range 2 {
+		apply(12, &Confirm{Order: ids[0], PaymentID: "p"})
+		apply(12, &Cancel{Order: ids[1]})
+	}
+	apply(13, &Return{Meta: Meta{Key: "r"}, Order: ids[0], Restock: true})
+	if got, want := b.TakeTransitions(), (Transitions{Confirmed: 1, Cancelled: 1, Returned: 1}); got != want {
+		t.Errorf("after each settlement twice: %+v", got)
+	}
+	first, _ := b.slots[0].ledger.due.first()
+	due := first.at
+	apply(due+5, &Expire{SKU: "shoe"})
+	if got, want := b.TakeTransitions(), (Transitions{Expired: 2, FirstDue: due}); got != want {
+		t.Errorf("after the deadline %v: %+v", due, got)
+	}
+	if got := b.TakeTransitions(); got != (Transitions{}) {
+		t.Errorf("taken twice: %+v", got)
+	}
+}
+
+// A detached ledger counts separately, and Attach does not merge its counts.
+func TestTransitionsOfDetachedLedger(t *testing.T) {
+	b, apply := shard(t)
+	apply(1, create("shoe", 10))
+	l := b.Detach(1)
+	l.Apply(Position{Index: 5, Now: 5}, order("shoe", "u", "a", 1))
+	if got := b.TakeTransitions(); got != (Transitions{}) {
+		t.Errorf("the shard's: %+v", got)
+	}
+	if got := l.TakeTransitions(); got != (Transitions{Accepted: 1}) {
+		t.Errorf("the ledger's: %+v", got)
+	}
+	b.Attach(l)
+	if got := b.TakeTransitions(); got != (Transitions{}) {
+		t.Errorf("after it came back: %+v", got)
 	}
 }

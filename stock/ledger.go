@@ -1,5 +1,3 @@
-// Step 10 of an order: Apply(now, command). The same command, in the same place of the log, has the same outcome on every replica.
-
 package stock
 
 import (
@@ -7,37 +5,36 @@ import (
 	"strings"
 )
 
-// Ledger owns the stock of one SKU: its counters, its orders and the keys they were placed under. It is a function of the commands addressed to
-// it and of nothing else (rules R1, R3). It is not safe for concurrent use: one actor owns it.
+// Ledger holds the counters, orders and idempotency keys of one SKU. Its state depends only on the
+// commands addressed to it (R1, R3). One actor owns it; it is not safe for concurrent use.
 type Ledger struct {
 	// Invariant: spec.Stock == available + held + sold, and none of them is negative.
 	spec                  Spec
 	available, held, sold int64
-	// creation is the spec the SKU was created with, to tell a repeated creation from another one; nil while it is spec.
+	// creation is the original spec, for recognizing a repeated Create; nil while it equals spec.
 	creation *Spec
 	settings Settings
-	// level is the shard's: what it brings counts from the same place of the log for every ledger.
-	level uint16
+	level    uint16
 
 	number    uint32
 	epoch     uint16
 	partition Partition
 	frozen    bool
-	// unheard: nobody waits for the outcome of the command that is being applied.
-	unheard bool
+	// noReply is set during ApplyNoReply.
+	noReply bool
 	broken  bool
 
-	// now and index are those of the last command; version is the index of the last change.
+	// now and index belong to the last command; version is the index of the last change.
 	now            Time
 	index, version uint64
 	// Invariant: waiting is the number of open and held orders.
 	waiting int64
 
-	// tables is noTables until there is something to put into one.
+	// tables is noTables while the ledger is idle.
 	*tables
-	memory memory
+	outcomes outcomeCache
 
-	// hash is the sum of the hashes of all rows, users and returns, kept up with each change (rule R24).
+	// hash is the incremental sum of the hashes of all rows, users and returns (R24).
 	hash    uint64
 	journal *Journal
 }
@@ -62,95 +59,184 @@ func (l *Ledger) Name() string { return l.spec.SKU }
 // Number returns the SKU's number in its shard.
 func (l *Ledger) Number() uint32 { return l.number }
 
-// Hot reports whether the SKU is to have an actor of its own.
+// Hot reports whether the spec requests a dedicated actor.
 func (l *Ledger) Hot() bool { return l.spec.Hot }
 
-// Broken reports whether an invariant did not hold; the SKU is then frozen for good.
+// Broken reports whether an invariant was violated, which freezes the SKU permanently.
 func (l *Ledger) Broken() bool { return l.broken }
 
-// Apply takes one command addressed to the SKU, in log order, and returns its outcome.
-func (l *Ledger) Apply(at Position, c Command) Outcome {
-	l.now, l.index = at.Now, at.Index
-	l.memory.forget(at.Now)
-	if l.idle() {
-		if Broadcast(c) {
-			return l.pass(c)
-		}
-		l.wake()
-	}
-	l.buf = l.buf[:0]
-	out := l.once(c)
-	l.check()
-	l.tidy()
-	return out
-}
-
-// ApplyUnheard is Apply of a command that nobody here waits for, as on a follower: it does the same to the state, and shows nobody the order that it
-// placed.
-func (l *Ledger) ApplyUnheard(at Position, c Command) {
-	l.unheard = true
-	l.Apply(at, c)
-	l.unheard = false
-}
-
-func (l *Ledger) apply(c Command) Outcome {
-	switch c := c.(type) {
-	case *Place:
-		return l.place(c)
-	case *Confirm:
-		return l.confirm(c)
-	case *Cancel:
-		return l.cancel(c)
-	case *Return:
-		return l.takeBack(c)
-	case *Fence:
-		return l.fence(c)
-	case *Expire:
-		return l.expire()
-	case *Create, *Update, *Freeze:
-		return l.administer(c)
-	case *Adjust:
-		return l.adjust(c)
-	case *SetSettings:
-		l.settings = c.Settings
-		return Outcome{Code: OK}
-	case *RaiseLevel:
-		l.level = max(l.level, c.Level)
-		return Outcome{Code: OK}
-	case *RaiseEpoch:
-		l.epoch = max(l.epoch, c.Epoch)
-		return Outcome{Code: OK}
-	case *FlushMark:
-		return l.evict(c.Index)
-	case *FlushSpan:
-		return l.evict(c.Index)
-	}
-	panic(fmt.Sprintf("stock: %T does not belong to a ledger", c))
-}
-
-// check holds the invariants after every command. A ledger that breaks one refuses every mutation from then on (rule R8).
-func (l *Ledger) check() {
-	if !l.broken && !l.sound() {
-		l.broken = true
-		l.touch()
-	}
-}
-
-// sound reports whether the invariants hold. No sum of counters that are each at most the stock overflows.
-func (l *Ledger) sound() bool {
-	stock := l.spec.Stock
-	return min(l.available, l.held, l.sold, l.waiting) >= 0 && max(stock, l.available, l.held, l.sold) <= MaxStock &&
-		stock == l.available+l.held+l.sold
-}
-
-// touch notes that the SKU itself changed: a counter moved, or what later orders are accepted under.
+// touch records a change of the SKU itself for storage.
 func (l *Ledger) touch() {
 	l.version = l.index
-	l.journal.note(l.index, l.number, 0)
+	l.journal.record(l.index, l.number, 0)
 }
 
-func (l *Ledger) late(m *Meta) bool { return m.Deadline != 0 && l.now >= m.Deadline }
+// tables holds a ledger's rows. It is allocated lazily, because many SKUs are never used.
+type tables struct {
+	rows    rows
+	users   userTable
+	returns pages[returnRecord]
+	adjusts []*adjustment
+	callers []string
 
-func refuse(c Code) Outcome { return Outcome{Code: c} }
+	adjustsHash chain
 
-func refuseWith(c Code, d Detail) Outcome { return Outcome{Code: c, Detail: &d} }
+	// The remaining fields are derived from the tables above.
+	keys       index                // (caller, key) -> counter
+	names      index                // user name -> user number + 1
+	returnKeys map[scopedKey]uint64 // (caller, key) -> position in returns
+	lastReturn map[uint64]uint64    // counter -> position in returns + 1
+	adjustAt   map[outcomeKey]*adjustment
+	callerAt   map[string]uint32 // nil up to fewCallers
+	uses       []callerUse       // by caller
+	// due sorts pending orders by deadline, and settled sorts the other rows by last change. Both
+	// may hold stale entries: stale <= valid + compactSlack, approximately.
+	due, settled deadlineQueue
+	// buf is scratch space for one command.
+	buf []byte
+	// orderSlab is set by Preallocate.
+	orderSlab []Order
+}
+
+// noTables is shared by all idle ledgers and must stay zero. Call allocTables before writing.
+var noTables = new(tables)
+
+func (l *Ledger) idle() bool { return l.tables == noTables }
+
+func (l *Ledger) allocTables() {
+	if l.idle() {
+		l.tables = new(tables)
+	}
+}
+
+func (l *Ledger) releaseEmptyTables() {
+	if l.rows.len() == 0 && l.users.len() == 0 && l.returns.len() == 0 && len(l.adjusts) == 0 && len(l.callers) == 0 {
+		l.tables = noTables
+	}
+}
+
+// created returns the spec that the SKU was created with.
+func (l *Ledger) created() *Spec {
+	if l.creation == nil {
+		return &l.spec
+	}
+	return l.creation
+}
+
+// keepCreation must be called before changing the spec.
+func (l *Ledger) keepCreation() {
+	if l.creation == nil {
+		l.creation = new(l.spec)
+	}
+}
+
+// Read answers a query from the applied state.
+func (l *Ledger) Read(q Request) Outcome {
+	switch q := q.(type) {
+	case *GetOrder:
+		if r := l.order(q.Order); r.state != 0 {
+			return Outcome{Code: OK, Order: l.view(q.Order.Counter, &r)}
+		}
+		return refuse(OrderNotFound)
+	case *GetOutcome:
+		out, _ := l.outcome(q.Caller, q.Key)
+		return out
+	case *GetSKU:
+		return Outcome{Code: OK, SKU: l.View()}
+	}
+	panic(fmt.Sprintf("stock: %T is not a query", q))
+}
+
+// Live returns how many orders and fences are in memory.
+func (l *Ledger) Live() uint64 { return l.rows.live() }
+
+// Orders returns every order in memory, by counter.
+func (l *Ledger) Orders() []Order {
+	var orders []Order
+	for i, r := range l.rows.all() {
+		if r.state != stateFence {
+			orders = append(orders, *l.view(i+1, r))
+		}
+	}
+	return orders
+}
+
+func (l *Ledger) view(counter uint64, r *row) *Order {
+	o := l.viewAsPlaced(counter, r)
+	o.PaymentID, o.ReturnedQty, o.State = string(r.paymentID), r.returned, r.state
+	o.ConfirmedAt, o.UpdatedAt, o.Version = r.confirmed, r.updated, r.version
+	switch r.state {
+	case StateCancelled:
+		o.CancelledAt = r.ended
+	case StateExpired:
+		o.ExpiredAt = r.ended
+	case StateReturned:
+		o.ReturnedAt = r.ended
+	}
+	return o
+}
+
+// viewAsPlaced returns the order as the original reply showed it.
+func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
+	o := l.baseView(counter, r)
+	// Allocate the three strings together.
+	at := len(l.buf)
+	l.buf = append(append(append(l.buf, l.users.get(uint64(r.user)).name...), r.key...), r.clientRef...)
+	all := string(l.buf[at:])
+	l.buf = l.buf[:at]
+	ref := len(all) - len(r.clientRef)
+	key := ref - len(r.key)
+	o.User, o.Key, o.ClientRef = all[:key], all[key:ref], all[ref:]
+	return o
+}
+
+// baseView is viewAsPlaced without User, Key and ClientRef.
+func (l *Ledger) baseView(counter uint64, r *row) *Order {
+	o := l.newOrder()
+	*o = Order{
+		ID:  OrderID{Epoch: r.epoch, Partition: l.partition, SKU: l.number, Counter: counter},
+		SKU: l.spec.SKU, Caller: l.callers[r.caller], Qty: r.qty, State: l.initialState(), Mode: l.spec.Mode,
+		CreatedAt: r.created, ExpiresAt: r.expires, UpdatedAt: r.created, Version: r.firstVersion,
+	}
+	if o.State == StateConfirmed {
+		o.ConfirmedAt = r.created
+	}
+	return o
+}
+
+// Preallocate allocates the Order values of the next n outcomes together, so keeping one retains
+// all. Zero releases the unused values.
+func (l *Ledger) Preallocate(n int) {
+	switch {
+	case n > 0:
+		l.allocTables()
+		l.orderSlab = make([]Order, n)
+	case len(l.orderSlab) > 0:
+		l.orderSlab = nil
+	}
+}
+
+func (l *Ledger) newOrder() *Order {
+	if len(l.orderSlab) == 0 {
+		return new(Order)
+	}
+	o := &l.orderSlab[0]
+	l.orderSlab = l.orderSlab[1:]
+	return o
+}
+
+// View returns the current state of the SKU.
+func (l *Ledger) View() *SKU {
+	return &SKU{
+		Spec: l.spec, Number: l.number, Available: l.available, Held: l.held, Sold: l.sold,
+		Frozen: l.frozen || l.broken, Broken: l.broken, Version: l.version,
+	}
+}
+
+// Availability returns the public part of View.
+func (l *Ledger) Availability() Availability {
+	return Availability{
+		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: l.available, Held: l.held, Sold: l.sold,
+		OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Index: l.version,
+	}
+}

@@ -3,10 +3,14 @@ package stock
 import (
 	"bytes"
 	"fmt"
+	"math"
+	"reflect"
 	"testing"
+	"unsafe"
 )
 
-// shard returns a book that owns every partition and a function that applies commands to it, one entry each.
+// shard returns a book that owns every partition and a function that applies commands to it, one
+// entry each.
 func shard(t testing.TB) (*Book, func(now Time, c Command) Outcome) {
 	t.Helper()
 	b := NewBook()
@@ -31,7 +35,7 @@ func order(sku, user, key string, qty int64) *Place {
 	return &Place{Meta: Meta{Key: key}, SKU: sku, User: user, Qty: qty}
 }
 
-// A public demo of the field sells one too many because of a comparison with >=; others refuse the very first buyer.
+// Guards against off-by-one errors at the first and the last unit.
 func TestSellsExactlyN(t *testing.T) {
 	for _, n := range []int64{1, 2, 10, 100_000} {
 		t.Run(fmt.Sprintf("stock=%d", n), func(t *testing.T) {
@@ -56,7 +60,7 @@ func TestSellsExactlyN(t *testing.T) {
 	}
 }
 
-// The full recomputation of the hash at every cut equals the one kept up with each change; a restored state goes on alike.
+// The recomputed hash equals the incremental hash, and a restored state behaves the same.
 func TestSnapshotThenLogEqualsLog(t *testing.T) {
 	commands := func(i int) (Time, Command) {
 		id := OrderID{Partition: PartitionOf("shoe"), SKU: 1, Counter: uint64(i/3 + 1)}
@@ -84,7 +88,7 @@ func TestSnapshotThenLogEqualsLog(t *testing.T) {
 		want := apply(now, c)
 		for _, restored := range copies {
 			if got := restored.Apply(restored.Begin(Header{Clock: now}, b.index), c); got.Code != want.Code {
-				t.Fatalf("step %d: restored says %v, want %v", i, got.Code, want.Code)
+				t.Fatalf("step %d: restored returns %v, want %v", i, got.Code, want.Code)
 			}
 		}
 		if i%40 == 0 {
@@ -93,10 +97,10 @@ func TestSnapshotThenLogEqualsLog(t *testing.T) {
 	}
 	for i, c := range copies {
 		if c.Hash() != b.Hash() {
-			t.Errorf("copy %d has another hash", i)
+			t.Errorf("copy %d has a different hash", i)
 		}
 		if !bytes.Equal(snapshot(t, c), snapshot(t, b)) {
-			t.Errorf("copy %d has another snapshot", i)
+			t.Errorf("copy %d has a different snapshot", i)
 		}
 	}
 }
@@ -117,12 +121,12 @@ func restored(t testing.TB, b *Book) *Book {
 		t.Fatal(err)
 	}
 	if r.Hash() != b.Hash() {
-		t.Fatal("restored state has another hash")
+		t.Fatal("restored state has a different hash")
 	}
 	return r
 }
 
-// A broken invariant freezes the SKU for good and nothing else.
+// A broken invariant permanently freezes only that SKU.
 func TestBrokenInvariantFreezes(t *testing.T) {
 	b, apply := shard(t)
 	apply(1, create("shoe", 5))
@@ -156,5 +160,347 @@ func TestSnapshotRefusesDamage(t *testing.T) {
 		if _, err := ReadSnapshot(bytes.NewReader(whole[:i])); err == nil {
 			t.Fatalf("the first %d of %d bytes were read", i, len(whole))
 		}
+	}
+}
+
+// A SKU with inconsistent counters refuses all changes, but serves reads and replays (R8).
+func TestBrokenSKURefusesChanges(t *testing.T) {
+	b, apply := shard(t)
+	settings := DefaultSettings()
+	settings.RetentionMS = 10
+	apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: settings})
+	apply(1, create("tea", 9))
+	id := func(n uint64) OrderID { return OrderID{Partition: PartitionOf("tea"), SKU: 1, Counter: n} }
+	for i := range 4 {
+		apply(2, order("tea", "u", fmt.Sprint("k", i), 1))
+	}
+	apply(3, &Confirm{Meta: Meta{Key: "c"}, Order: id(1), PaymentID: "p"})
+	apply(3, &Return{Meta: Meta{Key: "r"}, Order: id(1)})
+	apply(3, &Confirm{Meta: Meta{Key: "c"}, Order: id(2), PaymentID: "p"})
+	apply(3, &Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: 1})
+	l := b.slots[0].ledger
+	l.held--
+	apply(4, &Expire{SKU: "tea"})
+	if !l.Broken() || !l.View().Frozen || !l.Availability().Frozen {
+		t.Fatal("not broken")
+	}
+	was, state := *l.View(), l.Orders()
+	known := map[string]struct {
+		c    Command
+		want Code
+	}{
+		"place of a known key":            {order("tea", "u", "k0", 1), OK},
+		"other body under a key":          {order("tea", "u", "k0", 2), IdempotencyKeyReused},
+		"confirm of a paid order":         {&Confirm{Order: id(2), PaymentID: "p"}, OK},
+		"confirm with another one":        {&Confirm{Order: id(2), PaymentID: "q"}, DuplicatePayment},
+		"cancel of a sold order":          {&Cancel{Order: id(2)}, InvalidState},
+		"return that was made":            {&Return{Meta: Meta{Key: "r"}, Order: id(1)}, OK},
+		"adjustment that was made":        {&Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: 1}, OK},
+		"fence of a taken key":            {&Fence{Meta: Meta{Key: "k0"}, SKU: "tea"}, OK},
+		"creation as it was":              {create("tea", 9), OK},
+		"order of another SKU":            {&Cancel{Order: OrderID{SKU: 7, Counter: 1}}, OrderNotFound},
+		"place of a new key":              {order("tea", "u", "new", 1), Frozen},
+		"confirm of a hold":               {&Confirm{Order: id(3), PaymentID: "p"}, Frozen},
+		"cancel of a hold":                {&Cancel{Order: id(3)}, Frozen},
+		"return":                          {&Return{Meta: Meta{Key: "r2"}, Order: id(2)}, Frozen},
+		"adjustment":                      {&Adjust{Meta: Meta{Key: "a2"}, SKU: "tea", Delta: 1}, Frozen},
+		"update":                          {&Update{Meta: Meta{Key: "u"}, SKU: "tea"}, Frozen},
+		"unfreeze":                        {&Freeze{Meta: Meta{Key: "f"}, SKU: "tea"}, Frozen},
+		"fence":                           {&Fence{Meta: Meta{Key: "new"}, SKU: "tea"}, Frozen},
+		"expiry":                          {&Expire{SKU: "tea"}, Frozen},
+		"flush mark, past retention":      {&FlushMark{Index: 100}, OK},
+		"flush span, past retention":      {&FlushSpan{Index: 100, First: 1, Last: 9}, OK},
+		"a new place, for one's workload": {&Place{Meta: Meta{Key: "retry", Retry: true, Deadline: 1e6}, SKU: "tea", User: "u", Qty: 1}, Frozen},
+	}
+	for name, k := range known {
+		if out := apply(5000, k.c); out.Code != k.want {
+			t.Errorf("%s: %v, want %v", name, out.Code, k.want)
+		}
+	}
+	if now := *l.View(); now != was || len(l.adjusts) != 1 || l.Evictable(5000, 100) {
+		t.Errorf("it moved from %+v to %+v", was, now)
+	}
+	for i, o := range l.Orders() {
+		if o != state[i] {
+			t.Errorf("order %d moved to %+v", i, o)
+		}
+	}
+	for _, q := range []Request{&GetOrder{Order: id(3)}, &GetOutcome{SKU: "tea", Key: "k0"}, &GetSKU{SKU: "tea"}} {
+		if out := l.Read(q); out.Code != OK {
+			t.Errorf("%T: %v", q, out.Code)
+		}
+	}
+	if again := restored(t, b); !bytes.Equal(snapshot(t, again), snapshot(t, b)) || !again.slots[0].ledger.Broken() {
+		t.Error("restored, it differs")
+	}
+}
+
+// No counter overflows, whatever the quantities (R8).
+func TestCountersAtTheirBounds(t *testing.T) {
+	b, apply := shard(t)
+	c := create("tea", MaxStock)
+	c.Spec.Mode, c.Spec.MaxQty = ModeOnPayment, MaxStock
+	apply(1, c)
+	accepted := 0
+	for i := range 1100 { // 2^53 units each: 1024 of them would be one more than an int64 holds
+		switch out := apply(2, order("tea", "u", fmt.Sprint("k", i), MaxStock)); out.Code {
+		case OK:
+			accepted++
+		case InvalidValue:
+			if out.Detail.Field != "qty" {
+				t.Fatalf("field %q", out.Detail.Field)
+			}
+		default:
+			t.Fatalf("order %d: %v", i, out.Code)
+		}
+	}
+	if accepted != 1024 {
+		t.Errorf("%d orders of 2^53-1 units are open for one user", accepted)
+	}
+	limit := int64(MaxStock)
+	apply(3, &Update{Meta: Meta{Key: "u"}, SKU: "tea", Patch: Patch{LimitPerUser: &limit}})
+	for name, c := range map[string]struct {
+		c    Command
+		want Code
+	}{
+		"one more, with a limit":    {order("tea", "u", "x", 1), LimitExceeded},
+		"above every order":         {order("tea", "v", "x", math.MaxInt64), QtyAboveMax},
+		"nothing":                   {order("tea", "v", "x", 0), InvalidValue},
+		"less than nothing":         {order("tea", "v", "x", math.MinInt64), InvalidValue},
+		"one unit more than all":    {&Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: 1}, InvalidValue},
+		"all units that can be":     {&Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: math.MaxInt64}, InvalidValue},
+		"all units and more, minus": {&Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: math.MinInt64}, InsufficientStock},
+	} {
+		if out := apply(4, c.c); out.Code != c.want {
+			t.Errorf("%s: %v, want %v", name, out.Code, c.want)
+		}
+	}
+	if l := b.slots[0].ledger; l.Broken() || l.available != MaxStock {
+		t.Errorf("%+v", l.View())
+	}
+	// Reservations must not overflow either, or they would look like free stock.
+	w, l := &Admission{}, b.slots[0].ledger
+	for i := range 3 {
+		f := &Flight{Req: &Place{Meta: Meta{Key: fmt.Sprint("f", i), Retry: true}, SKU: "tea", User: "w", Qty: math.MaxInt64}}
+		if action, _ := w.Admit(l, 4, f); action != Propose || w.reservedBy(textHash("w"), "w") != math.MaxInt64 {
+			t.Errorf("flight %d: %v, claims %d", i, action, w.reservedBy(textHash("w"), "w"))
+		}
+	}
+	if action, out := w.Admit(l, 4, &Flight{Req: order("tea", "w", "g", 1)}); action != Park {
+		t.Errorf("%v %v", action, out.Code)
+	}
+}
+
+func TestTimeSaturates(t *testing.T) {
+	for _, c := range []struct {
+		t    Time
+		d    int64
+		want Time
+	}{
+		{5, 7, 12}, {5, -7, -2}, {5, 0, 5}, {math.MaxInt64, 0, math.MaxInt64}, {math.MaxInt64, 1, math.MaxInt64},
+		{math.MaxInt64 - 1, math.MaxInt64, math.MaxInt64}, {-5, math.MinInt64, -math.MaxInt64}, {math.MinInt64, -1, -math.MaxInt64},
+	} {
+		if got := c.t.Add(c.d); got != c.want {
+			t.Errorf("%d + %d = %d, want %d", c.t, c.d, got, c.want)
+		}
+	}
+	// At the maximum time, the hold never expires.
+	b, apply := shard(t)
+	apply(math.MaxInt64-1, create("tea", 2))
+	out := apply(math.MaxInt64, order("tea", "u", "k", 1))
+	if out.Code != OK || out.Order.ExpiresAt != math.MaxInt64 {
+		t.Errorf("%v, %+v", out.Code, out.Order)
+	}
+	apply(math.MaxInt64, &FlushMark{Index: 9})
+	if b.slots[0].ledger.Broken() {
+		t.Error("broken")
+	}
+}
+
+// Invalid settings are refused with the field name. A second Init is ignored.
+func TestSettingsCheck(t *testing.T) {
+	good := DefaultSettings()
+	for _, c := range []struct {
+		field string
+		value *int64
+		max   int64
+	}{
+		{"retention_ms", &good.RetentionMS, MaxRetentionMS}, {"max_open_orders_per_sku", &good.MaxOpenOrders, MaxStock},
+		{"expiry_batch", &good.ExpiryBatch, MaxBatch}, {"evict_batch", &good.EvictBatch, MaxBatch},
+	} {
+		b, apply := shard(t)
+		was := *c.value
+		for _, v := range []int64{math.MinInt64, -1, 0, c.max + 1, math.MaxInt64} {
+			*c.value = v
+			out := apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: good})
+			if out.Code != InvalidValue || out.Detail.Field != c.field || b.settings != DefaultSettings() {
+				t.Errorf("%s %d: %v", c.field, v, out)
+			}
+			if out := NewBook().Apply(Position{Index: 1}, &Init{Partitions: []Partition{1}, Settings: good}); out.Code != InvalidValue {
+				t.Errorf("Init with %s %d: %v", c.field, v, out)
+			}
+		}
+		for _, v := range []int64{1, c.max} {
+			*c.value = v
+			if out := apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: good}); out.Code != OK || b.settings != good {
+				t.Errorf("%s %d: %v", c.field, v, out)
+			}
+		}
+		*c.value = was
+		if apply(1, &Init{Epoch: 9, Partitions: []Partition{1}, Settings: good}); b.epoch != 0 || !b.Owns(2) {
+			t.Error("a second Init was obeyed")
+		}
+	}
+}
+
+// A SKU that has used all counters refuses new orders, but still serves existing orders (R8).
+func TestExhaustedCountersRefuseOrders(t *testing.T) {
+	b, apply := shard(t)
+	apply(1, create("tea", 9))
+	kept := apply(2, order("tea", "ann", "k", 1)).Order
+	l := b.slots[0].ledger
+	l.rows.n = MaxOrders
+	before := l.Hash()
+	for name, c := range map[string]Command{
+		"order": order("tea", "ben", "l", 1), "fence": &Fence{Meta: Meta{Key: "m"}, SKU: "tea"},
+	} {
+		if out := l.Apply(Position{Index: l.index, Now: l.now}, c); out.Code != InvalidValue || out.Detail == nil || out.Detail.Field != "sku" {
+			t.Errorf("%s: %+v", name, out)
+		}
+	}
+	if action, out := new(Admission).Admit(l, 2, &Flight{Req: order("tea", "ben", "l", 1)}); action != Reply || out.Code != InvalidValue {
+		t.Errorf("admitted: %v %+v", action, out)
+	}
+	if l.Hash() != before || l.rows.len() != MaxOrders {
+		t.Error("the state changed")
+	}
+	l.returns.n = MaxOrders
+	if out := apply(3, &Confirm{Order: kept.ID, PaymentID: "p"}); out.Code != OK {
+		t.Errorf("a confirm: %+v", out)
+	}
+	if out := apply(3, &Return{Meta: Meta{Key: "r"}, Order: kept.ID, Qty: 1}); out.Code != InvalidValue || l.sold != 1 {
+		t.Errorf("a return: %+v", out)
+	}
+	if out := apply(3, order("tea", "ann", "k", 1)); !out.Replayed {
+		t.Errorf("again: %+v", out)
+	}
+}
+
+// A leader with a slow or zero clock cannot revive an expired hold (R2).
+func TestLogTimeNeverGoesBack(t *testing.T) {
+	b, apply := shard(t)
+	apply(10, create("shoe", 1))
+	placed := apply(10, order("shoe", "ada", "k", 1))
+	if placed.Code != OK {
+		t.Fatal(placed)
+	}
+	apply(placed.Order.ExpiresAt, &OpenTerm{Term: 2})
+	for _, clock := range []Time{0, 10, placed.Order.ExpiresAt - 1} {
+		paid := apply(clock, &Confirm{Meta: Meta{Key: "late"}, Order: placed.Order.ID, PaymentID: "p"})
+		if paid.Code != OrderExpired || b.Now() != placed.Order.ExpiresAt {
+			t.Errorf("with the clock at %d a payment after the deadline gets %v, and log time is %d", clock, paid.Code, b.Now())
+		}
+	}
+}
+
+// No read or broadcast writes to noTables, and an idle SKU stays idle across a restore.
+func TestIdleSKUsNeverWriteSharedTables(t *testing.T) {
+	b, apply := shard(t)
+	for i := range 3 {
+		apply(1, create(fmt.Sprint("sku-", i), 5))
+	}
+	l, id := b.slots[0].ledger, OrderID{Partition: PartitionOf("sku-0"), SKU: 1, Counter: 1}
+	var w Admission
+	for i, ask := range []func(){
+		func() { apply(2, &SetSettings{Meta: Meta{Key: "s"}, Settings: DefaultSettings()}) },
+		func() { apply(3, &FlushMark{Index: b.Index()}) },
+		func() { apply(3, &FlushSpan{Index: b.Index(), First: 1, Last: 2}) },
+		func() { apply(4, &RaiseLevel{Level: Level}); apply(4, &RaiseEpoch{Epoch: 3}) },
+		func() {
+			l.Read(&GetOrder{Order: id})
+			l.Read(&GetOutcome{SKU: "sku-0", Key: "k"})
+			l.Read(&GetSKU{SKU: "sku-0"})
+		},
+		func() {
+			w.Admit(l, 5, &Flight{Req: order("sku-0", "u", "k", 1)})
+			w.Admit(l, 5, &Flight{Req: order("sku-0", "u", "l", 9)})
+		},
+		func() {
+			w.Admit(l, 5, &Flight{Req: &Confirm{Order: id}})
+			w.Admit(l, 5, &Flight{Req: &Fence{SKU: "sku-0"}})
+		},
+		func() { b.NextDue(); b.TakeDue(9); b.ResetDue(); b.Evictable(9, 9, 0, 10); b.Hash() },
+		func() { b.Changes(Span{Limit: 10}); l.Orders(); l.Live(); l.View(); l.Availability() },
+		func() { b.Attach(b.Detach(1)) },
+	} {
+		ask()
+		again := restored(t, b)
+		if !l.idle() || !again.slots[0].ledger.idle() || !reflect.DeepEqual(*noTables, tables{}) {
+			t.Fatalf("%d: the SKU is idle: %v, restored: %v; what idle ones share is %+v", i, l.idle(), again.slots[0].ledger.idle(), *noTables)
+		}
+	}
+	before, hash := snapshot(t, b), b.Hash()
+	for range 2 { // cut once while idle and once while active
+		cut := b.Cut()
+		apply(6, order("sku-0", "u", "k", 1))
+		if l.idle() || b.slots[1].ledger.idle() != true || len(l.Orders()) != 1 || b.slots[1].ledger.Live() != 0 {
+			t.Fatal("an order is with another SKU, or with none")
+		}
+		var buf bytes.Buffer
+		if _, err := cut.WriteTo(&buf); err != nil || cut.Hash() != hash || !bytes.Equal(buf.Bytes(), before) {
+			t.Fatalf("the cut changed with the SKU, %v", err)
+		}
+		before, hash = snapshot(t, b), b.Hash()
+	}
+	if n := unsafe.Sizeof(Ledger{}); n > 288 {
+		t.Errorf("a ledger takes %d bytes", n)
+	}
+}
+
+func TestCreationSpecSurvivesChanges(t *testing.T) {
+	for name, change := range map[string]func(apply func(Time, Command) Outcome){
+		"limit": func(apply func(Time, Command) Outcome) {
+			apply(2, &Update{Meta: Meta{Key: "u"}, SKU: "tea", Patch: Patch{LimitPerUser: new(int64)}})
+		},
+		"stock": func(apply func(Time, Command) Outcome) { apply(2, &Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: 3}) },
+		"return": func(apply func(Time, Command) Outcome) {
+			id := apply(2, order("tea", "u", "k", 1)).Order.ID
+			apply(2, &Confirm{Order: id, PaymentID: "p"})
+			apply(2, &Return{Meta: Meta{Key: "r"}, Order: id})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b, apply := shard(t)
+			c := create("tea", 9)
+			c.Spec.LimitPerUser = 4
+			apply(1, c)
+			change(apply)
+			for _, b := range []*Book{b, restored(t, b)} {
+				l := b.slots[0].ledger
+				if l.spec == c.Spec || *l.created() != c.Spec {
+					t.Errorf("created as %+v and now %+v", *l.created(), l.spec)
+				}
+			}
+			again := *c
+			again.Meta.Key = "again"
+			if out := apply(3, &again); out.Code != OK || !out.Replayed {
+				t.Errorf("the same creation again: %+v", out)
+			}
+		})
+	}
+}
+
+// A restored ledger must not keep the snapshot's head reachable.
+func TestRestoreCopiesCreationSpec(t *testing.T) {
+	b, apply := shard(t)
+	apply(1, create("tea", 9))
+	apply(2, &Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: 3})
+	h := b.slots[0].ledger.head()
+	l := newLedger(h.Spec, h.Number, h.Epoch, h.Settings, nil)
+	if err := l.restore(&h); err != nil {
+		t.Fatal(err)
+	}
+	if l.created() == &h.Creation || *l.created() != h.Creation || l.created().Stock != 9 {
+		t.Errorf("the creation is %+v, part of a head: %v", *l.created(), l.created() == &h.Creation)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,16 +18,16 @@ import (
 )
 
 var (
-	sequences = flag.Int("sequences", 0, "random sequences to hold against the oracle; 0: 10,000, or 100,000 with LONG_TESTS=1")
+	sequences = flag.Int("sequences", 0, "random sequences to compare with the oracle; 0: 10,000, or 100,000 with LONG_TESTS=1")
 	from      = flag.Uint64("from", 1, "seed of the first random sequence")
 )
 
-// TestOracle holds the domain against the naive oracle on random sequences: every outcome, and in the end every order and every SKU.
+// TestOracle compares every outcome and the final state with the oracle, on random sequences.
 func TestOracle(t *testing.T) {
 	n := cmp.Or(*sequences, longtest.Or(100_000, 10_000))
 	every := 25
 	if n == 1 {
-		every = 1 // a single sequence is looked at closely
+		every = 1 // check a single sequence after every step
 	}
 	var next, steps, accepted atomic.Uint64
 	var wg sync.WaitGroup
@@ -38,7 +39,7 @@ func TestOracle(t *testing.T) {
 					return
 				}
 				seed := *from + i
-				diff, ok, count := against(stocktest.Random(seed, 50), seed%16 == 0, every)
+				diff, ok, count := compareWithOracle(stocktest.Random(seed, 50), seed%16 == 0, every)
 				if diff != "" {
 					t.Errorf("seed %d: %s\nrun it alone: go test ./stock -run TestOracle -args -sequences 1 -from %d", seed, diff, seed)
 				}
@@ -54,18 +55,27 @@ func TestOracle(t *testing.T) {
 	}
 }
 
+// A fixed, fast subset of TestOracle for the mutants, whose test runs have a timeout.
+func TestFirstSeedsMatchOracle(t *testing.T) {
+	for seed := range uint64(2000) {
+		if diff, _, _ := compareWithOracle(stocktest.Random(seed, 50), false, 25); diff != "" {
+			t.Fatalf("seed %d: %s", seed, diff)
+		}
+	}
+}
+
 func TestOracleRapid(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		if diff, _, _ := against(stocktest.Sequence(60).Draw(t, "steps"), true, 1); diff != "" {
+		if diff, _, _ := compareWithOracle(stocktest.Sequence(60).Draw(t, "steps"), true, 1); diff != "" {
 			t.Fatal(diff)
 		}
 	})
 }
 
-// against plays a sequence on the domain and the oracle. With cuts, the domain is written to a snapshot and read back now and then, and every
-// copy must answer alike and end with the same hash; a copy made later checks the hash of an earlier place. The hash that is kept up with the
-// changes is held against one from scratch after each step when they are looked at one by one, and with cuts now and then.
-func against(steps []stocktest.Step, cuts bool, step int) (diff string, accepted, count uint64) {
+// compareWithOracle applies a sequence to a Book and to the oracle. With cuts, it also restores
+// copies from snapshots, which must produce the same outcomes and hash. It compares the incremental
+// hash with a recomputed hash at cuts, or after each step when checking step by step.
+func compareWithOracle(steps []stocktest.Step, cuts bool, step int) (diff string, accepted, count uint64) {
 	o, books := stocktest.NewOracle(), []*stock.Book{stock.NewBook()}
 	for i, s := range steps {
 		want, meaningful := o.Apply(s.At, s.Command)
@@ -100,7 +110,7 @@ func against(steps []stocktest.Step, cuts bool, step int) (diff string, accepted
 	}
 	for k, b := range books[1:] {
 		if b.Hash() != books[0].Hash() {
-			return fmt.Sprintf("copy %d has another hash at the end", k+1), accepted, uint64(len(steps))
+			return fmt.Sprintf("copy %d has a different hash at the end", k+1), accepted, uint64(len(steps))
 		}
 	}
 	return compareState(o, books[0]), accepted, uint64(len(steps))
@@ -127,4 +137,125 @@ func compareState(o *stocktest.Oracle, b *stock.Book) string {
 		diff = stocktest.CompareOrders(o.Orders(), got)
 	}
 	return diff
+}
+
+// replica applies a log like a shard's actors, with some ledgers detached.
+type replica struct {
+	book     *stock.Book
+	detached map[uint32]*stock.Ledger
+	r        *rand.Rand
+}
+
+// apply routes a command to the book, a detached ledger, or all of them.
+func (p *replica) apply(h stock.Header, index uint64, c stock.Command) stock.Outcome {
+	at := p.book.Begin(h, index)
+	if stock.IsBroadcast(c) {
+		everyone := p.book.WillBroadcast(at, c)
+		out := p.book.Apply(at, c)
+		for _, l := range p.detached {
+			if everyone && stock.Reaches(c, l.Number()) {
+				l.Apply(at, c)
+			}
+		}
+		return out
+	}
+	if o := p.book.Owner(c); o.Detached() {
+		return p.detached[o.Number].Apply(at, c)
+	}
+	return p.book.Apply(at, c)
+}
+
+// move occasionally detaches or attaches a ledger.
+func (p *replica) move() {
+	for n, l := range p.detached {
+		if p.r.IntN(4) == 0 {
+			p.book.Attach(l)
+			delete(p.detached, n)
+		}
+	}
+	p.book.Each(func(l *stock.Ledger) {
+		if p.r.IntN(4) == 0 {
+			p.detached[l.Number()] = nil
+		}
+	})
+	for n, l := range p.detached {
+		if l == nil {
+			p.detached[n] = p.book.Detach(n)
+		}
+	}
+}
+
+// look makes the read-only calls of a leader, which must not change the state.
+func (p *replica) look(at stock.Position) {
+	p.book.NextDue()
+	p.book.TakeDue(at.Now)
+	p.book.Evictable(at.Now, at.Index, uint32(p.r.IntN(4)), 4)
+	p.book.Changes(stock.Span{Since: at.Index / 2, Limit: 3, Durable: at.Index / 3})
+	for _, l := range p.detached {
+		l.NextDue()
+		l.Evictable(at.Now, at.Index)
+		l.Changes(stock.Span{Since: at.Index / 2, Limit: 3, Applied: at.Index})
+	}
+}
+
+func (p *replica) snapshot(t testing.TB) ([]byte, uint64) {
+	cut, hash := p.book.Cut(), p.book.Hash()
+	for _, l := range p.detached {
+		cut.Add(l.Cut())
+		hash += l.Hash()
+	}
+	var buf bytes.Buffer
+	if _, err := cut.WriteTo(&buf); err != nil {
+		t.Fatal(err)
+	}
+	return buf.Bytes(), hash
+}
+
+// Detaching, reading and restoring change no outcome, hash or snapshot byte (R1, R3).
+func TestPlacementChangesNothing(t *testing.T) {
+	n := uint64(max(*sequences/400, 1))
+	if testing.Short() {
+		n = min(n, 300)
+	}
+	moved := 0
+	for seed := range n {
+		steps := stocktest.Random(seed, 80)
+		r := rand.New(rand.NewPCG(seed, 1))
+		plain := &replica{book: stock.NewBook()}
+		other := &replica{book: stock.NewBook(), detached: make(map[uint32]*stock.Ledger), r: r}
+		for i, s := range steps {
+			h := stock.Header{Clock: s.At.Now}
+			want, got := plain.apply(h, s.At.Index, s.Command), other.apply(h, s.At.Index, s.Command)
+			if d := stocktest.Compare(want, got); d != "" {
+				t.Fatalf("seed %d, step %d, %v: %s", seed, i, s, d)
+			}
+			switch r.IntN(5) {
+			case 0:
+				other.move()
+			case 1:
+				other.look(s.At)
+			case 2:
+				wantBytes, wantHash := plain.snapshot(t)
+				gotBytes, gotHash := other.snapshot(t)
+				if wantHash != gotHash || !bytes.Equal(wantBytes, gotBytes) {
+					t.Fatalf("seed %d, step %d, %v: a different state with %d ledgers detached", seed, i, s, len(other.detached))
+				}
+				moved += len(other.detached)
+				if r.IntN(4) == 0 {
+					other = restart(t, gotBytes, r)
+				}
+			}
+		}
+	}
+	if moved < int(n) {
+		t.Errorf("vacuous: %d ledgers were detached when states were compared", moved)
+	}
+}
+
+func restart(t testing.TB, snapshot []byte, r *rand.Rand) *replica {
+	book, err := stock.ReadSnapshot(bytes.NewReader(snapshot))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &replica{book: book, detached: make(map[uint32]*stock.Ledger), r: r}
 }

@@ -1,23 +1,24 @@
 package stock
 
-// Outcome is the answer to a request. A refusal is a value, not an error.
+import "errors"
+
+// Outcome is the result of a request. A refusal is a value, not an error. Order and SKU are set if
+// the request created, changed or read one.
 type Outcome struct {
 	Code Code
-	// Replayed: the answer was given before; Order and SKU show it as first given. The creation of a SKU that was created alike is Replayed
-	// too, and shows the SKU as it stands.
+	// Replayed marks the reply to a duplicate. It shows the original Order or SKU, except that a
+	// repeated Create shows the current SKU.
 	Replayed bool
-	// Order is the order that was placed, changed or asked for; nil otherwise.
-	Order *Order
-	// SKU is the SKU that was created, changed or asked for; nil otherwise.
-	SKU *SKU
-	// Detail explains a refusal; nil when the code says it all.
+	Order    *Order
+	SKU      *SKU
+	// Detail is set for the refusals whose Code mentions it.
 	Detail *Detail
-	// Unconfirmed: a refusal by a replica that led when it last heard of the others; one that leads by now may have decided otherwise.
-	// What apply decides never is, so no snapshot holds it.
+	// Unconfirmed marks a refusal sent without a leadership check; a newer leader might have
+	// decided differently. Apply never sets it.
 	Unconfirmed bool `msgpack:"-"`
 }
 
-// Detail holds the members of a refusal; which are set is said at the codes.
+// Detail explains a refusal. Each Code documents the fields it sets.
 type Detail struct {
 	OpensAt, ClosesAt Time
 	MaxQty            int64
@@ -34,75 +35,119 @@ type Detail struct {
 	Bound             string
 }
 
-// Order is a buyer's claim as callers and storage see it. A zero time means it has not happened.
-type Order struct {
-	ID          OrderID
-	SKU         string
-	User        string
-	Caller      string
-	Key         string
-	ClientRef   string
-	PaymentID   string
-	Qty         int64
-	ReturnedQty int64
-	State       State
-	Mode        Mode
-
-	CreatedAt, ConfirmedAt, CancelledAt, ExpiredAt, ReturnedAt Time
-	// ExpiresAt is the deadline of an order that waits, or waited, for its payment; zero under ModeOnOrder.
-	ExpiresAt Time
-	UpdatedAt Time
-	// Version is the log index that changed the order last.
-	Version uint64
+func invalid(field, reason string) Outcome {
+	return refuseWith(InvalidValue, Detail{Field: field, Reason: reason})
 }
 
-// SKU is a SKU as operators and storage see it.
-// Invariant: Stock == Available + Held + Sold.
-type SKU struct {
-	Spec
-	Number    uint32
-	Available int64
-	Held      int64
-	Sold      int64
-	Frozen    bool
-	// Broken: an invariant did not hold; every mutation is refused.
-	Broken bool
-	// Version is the log index that changed the SKU last.
-	Version uint64
+type comparison struct {
+	field string
+	equal bool
 }
 
-// Availability is what a buyer may know of a SKU without asking its actor.
-type Availability struct {
-	SKU                   string
-	Frozen                bool
-	Available, Held, Sold int64
-	OpensAt, ClosesAt     Time
-	// Index is the log index that changed the SKU last.
-	Index uint64
-}
-
-// State returns the first that applies at now: frozen, ended, upcoming, open, sold_out_pending, sold_out.
-func (a Availability) State(now Time) string {
-	switch {
-	case a.Frozen:
-		return "frozen"
-	case a.ClosesAt != 0 && now >= a.ClosesAt:
-		return "ended"
-	case a.OpensAt != 0 && now < a.OpensAt:
-		return "upcoming"
-	case a.Available > 0:
-		return "open"
-	case a.Held > 0:
-		return "sold_out_pending"
+// differing builds Detail.Differs. It returns nil if all fields are equal.
+func differing(all ...comparison) (fields []string) {
+	for _, c := range all {
+		if !c.equal {
+			fields = append(fields, c.field)
+		}
 	}
-	return "sold_out"
+	return fields
 }
 
-// Changes are the rows of a shard that changed after an index, for storage.
-type Changes struct {
-	// UpTo: no row whose last change lies in (since, UpTo] is missing. One that changed again above UpTo comes with that change; rows may be
-	// newer than UpTo.
-	UpTo   uint64
-	Orders []Order
-	SKUs   []SKU
+func refuse(c Code) Outcome { return Outcome{Code: c} }
+
+func refuseWith(c Code, d Detail) Outcome { return Outcome{Code: c, Detail: &d} }
+
+// Code classifies an outcome. The numbers are serialized.
+type Code uint8
+
+const (
+	// OK means success.
+	OK Code = iota + 1
+	// OutcomeFenced is the reply to a Fence, or to a GetOutcome for a fenced key.
+	OutcomeFenced
+
+	// SKUNotFound, OrderNotFound, OutcomeNotSeen: the SKU, order or key does not exist.
+	SKUNotFound
+	OrderNotFound
+	OutcomeNotSeen
+
+	// IdempotencyKeyReused: the key belongs to a request with another body (Detail.Differs).
+	IdempotencyKeyReused
+	// Fenced: the key was fenced before the order arrived.
+	Fenced
+	// Frozen: the SKU is stopped, by an operator or by a broken invariant.
+	Frozen
+	// NotStarted: before Detail.OpensAt.
+	NotStarted
+	// Ended: from Detail.ClosesAt on.
+	Ended
+	// QtyAboveMax: more than Detail.MaxQty units in one order.
+	QtyAboveMax
+	// LimitExceeded: the user would exceed Detail.Limit units and has used Detail.Used.
+	LimitExceeded
+	// SoldOut: nothing available and nothing held.
+	SoldOut
+	// SoldOutPending: nothing available; Detail.Held units may expire from Detail.NextReleaseAt.
+	SoldOutPending
+	// InsufficientStock: Detail.Available units, fewer than asked for.
+	InsufficientStock
+	// OrderExpired: the order's deadline passed at Detail.ExpiredAt.
+	OrderExpired
+	// InvalidState: not allowed in Detail.State, or a return of more than Detail.Returnable.
+	InvalidState
+	// DuplicatePayment: the order was paid with Detail.FirstPaymentID.
+	DuplicatePayment
+	// SKUExists: a SKU with this name exists with different settings (Detail.Differs).
+	SKUExists
+	// InvalidValue: Detail.Field is invalid for Detail.Reason.
+	InvalidValue
+
+	// Overloaded: a bound was reached (Detail.Bound); not executed.
+	Overloaded
+	// NoLeader: the shard has no leader; not executed.
+	NoLeader
+	// Draining: the node is shutting down; not executed.
+	Draining
+	// DeadlineExceeded: the deadline passed; not executed.
+	DeadlineExceeded
+	// OutcomeUnknown: possibly executed; retry with the same key.
+	OutcomeUnknown
+	// Internal is a bug; treat the outcome as unknown.
+	Internal
+)
+
+var codeNames = [...]string{
+	OK: "ok", OutcomeFenced: "outcome_fenced",
+	SKUNotFound: "sku_not_found", OrderNotFound: "order_not_found", OutcomeNotSeen: "outcome_not_seen",
+	IdempotencyKeyReused: "idempotency_key_reused", Fenced: "fenced", Frozen: "frozen",
+	NotStarted: "not_started", Ended: "ended",
+	QtyAboveMax: "qty_above_max", LimitExceeded: "limit_exceeded", SoldOut: "sold_out", SoldOutPending: "sold_out_pending",
+	InsufficientStock: "insufficient_stock", OrderExpired: "order_expired", InvalidState: "invalid_state",
+	DuplicatePayment: "duplicate_payment", SKUExists: "sku_exists", InvalidValue: "invalid_value",
+	Overloaded: "overloaded", NoLeader: "no_leader", Draining: "draining", DeadlineExceeded: "deadline_exceeded",
+	OutcomeUnknown: "outcome_unknown", Internal: "internal",
 }
+
+// String returns the code's name in the API.
+func (c Code) String() string { return nameOf(codeNames[:], int(c), "Code") }
+
+// Executed reports whether the request succeeded, now or as an earlier duplicate.
+func (c Code) Executed() bool { return c == OK || c == OutcomeFenced }
+
+var (
+	// ErrNotExecuted means that a proposal definitely did not enter the log.
+	ErrNotExecuted = errors.New("stock: not executed")
+	// ErrUnknown means that a proposal may or may not have entered the log.
+	ErrUnknown = errors.New("stock: outcome unknown")
+	// ErrUnknownCommand means that this binary does not support a command or format version.
+	ErrUnknownCommand = errors.New("stock: unknown command or version")
+	// ErrMalformed means that an entry, message or snapshot is invalid.
+	ErrMalformed = errors.New("stock: malformed")
+	// ErrCorrupt means that the state in memory does not match its incremental hash (R24).
+	ErrCorrupt = errors.New("stock: state in memory is corrupt")
+	// ErrDiverged means that replicas have different states at the same log index (R24).
+	ErrDiverged = errors.New("stock: state differs from the other replicas")
+	// ErrTooLarge means that a proposal has no room for another command.
+	ErrTooLarge = errors.New("stock: proposal is full")
+)

@@ -3,29 +3,99 @@ package stock
 import (
 	"encoding/binary"
 	"math/bits"
+	"slices"
 )
 
-// packedRow begins with the bytes of a row in memory. They never leave it: a snapshot has a form of its own.
+// stateFence marks a row that only blocks a fenced key.
+const stateFence = StateReturned + 1
+
+// row is an unpacked order or fence, stored at position counter-1. State 0 means no row.
+type row struct {
+	key, clientRef, paymentID []byte
+	qty, returned             int64
+
+	created, confirmed, ended, expires, updated Time
+
+	firstVersion, version uint64
+	user, caller          uint32
+	epoch                 uint16
+	state                 State
+}
+
+func (r *row) pending() bool { return r.state.pending() }
+
+func (s State) pending() bool { return s == StateOpen || s == StateHeld }
+
+func (r *row) settled() bool { return r.state >= StateConfirmed }
+
+func (r *row) returnable() int64 { return r.qty - r.returned }
+
+// returnRecord is an accepted Return, kept so that a retry gets the same outcome.
+type returnRecord struct {
+	key      string
+	caller   uint32
+	restock  bool
+	paid     bool
+	state    State
+	qty      int64 // as requested; 0 means all remaining units
+	counter  uint64
+	previous uint64 // position + 1 of the order's previous return
+	total    int64  // the order's returned units, including this return
+	at       Time
+	version  uint64
+}
+
+func (r *row) hash(counter uint64) uint64 {
+	if r.state == 0 {
+		return 0
+	}
+	h := mix(counter, uint64(r.state)|uint64(r.epoch)<<8|uint64(r.user)<<32)
+	h = mixBytes(h, r.key)
+	if len(r.clientRef) > 0 {
+		h = mixBytes(mix(h, 1), r.clientRef)
+	}
+	if len(r.paymentID) > 0 {
+		h = mixBytes(mix(h, 2), r.paymentID)
+	}
+	h = mix(mix(h, uint64(r.qty)), uint64(r.returned))
+	h = mix(mix(mix(h, uint64(r.created)), uint64(r.confirmed)), uint64(r.ended))
+	h = mix(mix(h, uint64(r.expires)), uint64(r.updated))
+	return mix(mix(mix(h, r.firstVersion), r.version), uint64(r.caller))
+}
+
+func (p *userRow) hash(i uint64) uint64 { return mixBytes(mix(i, uint64(p.used)), p.name) }
+
+func (r *returnRecord) hash(i uint64) uint64 {
+	if r.counter == 0 {
+		return 0
+	}
+	d := digest(i)
+	d.words(uint64(r.state) | bit(r.restock)<<8 | bit(r.paid)<<9 | uint64(r.caller)<<32)
+	d.texts(r.key)
+	d.words(uint64(r.qty), r.counter, r.previous, uint64(r.total), uint64(r.at), r.version)
+	return uint64(d)
+}
+
+// packedRow starts with the in-memory encoding of a row. It is never persisted, so it can change
+// freely. Fields in brackets are present only if their bit in the head is set.
 //
-//	head   uint16, little endian: state, and which of the members in brackets are there
-//	size   uvarint: how many bytes follow
-//	key    text; [caller] uvarint; user uvarint
+//	head             uint16, little-endian
+//	size             uvarint: number of bytes that follow
+//	key              text: uvarint length, then bytes
+//	[caller] user    uvarints
 //	[ref] [payment]  texts
-//	[qty, else 1] [returned]
-//	created          from the page's
-//	[expires]        from created and the page's time to live
-//	[confirmed]      from created
-//	[ended]          from expires
-//	[updated, else the later of created, confirmed and ended]  from that
-//	first version    from the page's
-//	[version]        from the first
-//	[epoch, else the page's] uvarint
-//
-// A text is its length as a uvarint and its bytes; a number without a form is a signed varint, its difference where one is named. Differences wrap, so
-// every value has a form.
+//	[qty] [returned] varints; the defaults are 1 and 0
+//	created          delta (a wrapping varint) from rowBase.created
+//	[expires]        delta from created + rowBase.ttl
+//	[confirmed]      delta from created
+//	[ended]          delta from expires
+//	[updated]        delta from lastChange
+//	first version    delta from rowBase.version
+//	[version]        delta from the first version
+//	[epoch]          uvarint; the default is rowBase.epoch
 type packedRow []byte
 
-// rowBase is what the numbers of a page's rows are near to.
+// rowBase holds the reference values for the deltas in a page.
 type rowBase struct {
 	created Time
 	ttl     Time
@@ -41,7 +111,7 @@ func baseOf(r *row) rowBase {
 	return base
 }
 
-// The bits of a head.
+// The bits of the head: the state, then one presence bit per optional field.
 const (
 	packedState  = 1<<3 - 1
 	packedCaller = 1 << (iota + 2)
@@ -57,7 +127,7 @@ const (
 	packedEpoch
 )
 
-// lastChange is what the time of an order's last change most often is.
+// lastChange predicts r.updated.
 func (r *row) lastChange() Time { return max(r.created, r.confirmed, r.ended) }
 
 func (r *row) packedHead(base *rowBase) (head uint16) {
@@ -66,9 +136,10 @@ func (r *row) packedHead(base *rowBase) (head uint16) {
 		there bool
 		bit   uint16
 	}{
-		{r.caller != 0, packedCaller}, {len(r.clientRef) > 0, packedRef}, {len(r.paymentID) > 0, packedPayment}, {r.qty != 1, packedQty},
-		{r.returned != 0, packedReturned}, {r.expires != 0, packedExpires}, {r.confirmed != 0, packedConfirmed}, {r.ended != 0, packedEnded},
-		{r.updated != r.lastChange(), packedUpdated}, {r.version != r.firstVersion, packedVersion}, {r.epoch != base.epoch, packedEpoch},
+		{r.caller != 0, packedCaller}, {len(r.clientRef) > 0, packedRef}, {len(r.paymentID) > 0, packedPayment},
+		{r.qty != 1, packedQty}, {r.returned != 0, packedReturned}, {r.expires != 0, packedExpires},
+		{r.confirmed != 0, packedConfirmed}, {r.ended != 0, packedEnded}, {r.updated != r.lastChange(), packedUpdated},
+		{r.version != r.firstVersion, packedVersion}, {r.epoch != base.epoch, packedEpoch},
 	} {
 		if m.there {
 			head |= m.bit
@@ -77,7 +148,6 @@ func (r *row) packedHead(base *rowBase) (head uint16) {
 	return head
 }
 
-// appendPacked appends the form of a row.
 func appendPacked(b []byte, base *rowBase, r *row) []byte {
 	from := len(b)
 	head := r.packedHead(base)
@@ -97,7 +167,8 @@ func appendPacked(b []byte, base *rowBase, r *row) []byte {
 		bit uint16
 		v   int64
 	}{
-		{packedQty, r.qty}, {packedReturned, r.returned}, {0, int64(r.created - base.created)}, {packedExpires, int64(r.expires - r.created - base.ttl)},
+		{packedQty, r.qty}, {packedReturned, r.returned}, {0, int64(r.created - base.created)},
+		{packedExpires, int64(r.expires - r.created - base.ttl)},
 		{packedConfirmed, int64(r.confirmed - r.created)}, {packedEnded, int64(r.ended - r.expires)},
 		{packedUpdated, int64(r.updated - r.lastChange())}, {0, int64(r.firstVersion - base.version)},
 		{packedVersion, int64(r.version - r.firstVersion)},
@@ -109,18 +180,15 @@ func appendPacked(b []byte, base *rowBase, r *row) []byte {
 	if head&packedEpoch != 0 {
 		b = binary.AppendUvarint(b, uint64(r.epoch))
 	}
-	return sized(b, from)
+	return patchSize(b, from)
 }
 
-// sized fills in the size of the form that begins at from; it has one byte there, and is moved when it needs more.
-func sized(b []byte, from int) []byte {
+// patchSize fills in the size of the row at b[from:], widening the one-byte field if necessary.
+func patchSize(b []byte, from int) []byte {
 	size := uint64(len(b) - from - 3)
-	extra := max(0, (bits.Len64(size)+6)/7-1)
-	for range extra {
-		b = append(b, 0)
-	}
-	if extra > 0 {
-		copy(b[from+3+extra:], b[from+3:len(b)-extra])
+	if size >= 1<<7 {
+		var padding [binary.MaxVarintLen64]byte
+		b = slices.Insert(b, from+3, padding[:(bits.Len64(size)-1)/7]...)
 	}
 	binary.PutUvarint(b[from+2:], size)
 	return b
@@ -132,32 +200,29 @@ func appendPackedText(b []byte, s []byte) []byte {
 
 func (b packedRow) state() State { return State(b[0] & packedState) }
 
-// size returns how many bytes the row has.
 func (b packedRow) size() int {
-	n, at := unvarint(b, 2)
+	n, at := uvarintAt(b, 2)
 	return at + int(n)
 }
 
-// key returns the row's key.
 func (b packedRow) key() []byte {
-	_, at := unvarint(b, 2)
-	n, at := unvarint(b, at)
+	_, at := uvarintAt(b, 2)
+	n, at := uvarintAt(b, at)
 	return b[at : at+int(n)]
 }
 
-// caller returns the row's caller.
 func (b packedRow) caller() uint32 {
 	if b[0]&packedCaller == 0 {
 		return 0
 	}
-	_, at := unvarint(b, 2)
-	n, at := unvarint(b, at)
-	v, _ := unvarint(b, at+int(n))
+	_, at := uvarintAt(b, 2)
+	n, at := uvarintAt(b, at)
+	v, _ := uvarintAt(b, at+int(n))
 	return uint32(v)
 }
 
-// unvarint reads a number and returns where it ends.
-func unvarint(b []byte, at int) (uint64, int) {
+// uvarintAt returns the value at b[at:] and the offset after it.
+func uvarintAt(b []byte, at int) (uint64, int) {
 	if v := b[at]; v < 1<<7 {
 		return uint64(v), at + 1
 	}
@@ -165,7 +230,6 @@ func unvarint(b []byte, at int) (uint64, int) {
 	return v, at + n
 }
 
-// unpacker reads the members of a row, one behind another.
 type unpacker struct {
 	b    []byte
 	at   int
@@ -173,7 +237,7 @@ type unpacker struct {
 }
 
 func (u *unpacker) uvarint() (v uint64) {
-	v, u.at = unvarint(u.b, u.at)
+	v, u.at = uvarintAt(u.b, u.at)
 	return v
 }
 
@@ -183,7 +247,7 @@ func (u *unpacker) text() []byte {
 	return u.b[u.at-n : u.at : u.at]
 }
 
-// varint reads a member that is there when the head has a bit, or always for 0.
+// varint reads an optional field, or a mandatory field if bit is 0.
 func (u *unpacker) varint(bit uint16) int64 {
 	if bit != 0 && u.head&bit == 0 {
 		return 0
@@ -192,7 +256,7 @@ func (u *unpacker) varint(bit uint16) int64 {
 	return int64(v>>1) ^ -int64(v&1)
 }
 
-// unpack reads a row into r, which is zero.
+// unpack decodes into r, which must be zero.
 func (b packedRow) unpack(base *rowBase, r *row) {
 	u := unpacker{b: b, at: 2, head: uint16(b[0]) | uint16(b[1])<<8}
 	u.uvarint()
@@ -213,7 +277,11 @@ func (b packedRow) unpack(base *rowBase, r *row) {
 		r.qty = u.varint(0)
 	}
 	r.returned = u.varint(packedReturned)
-	u.times(base, r)
+	r.created = base.created + Time(u.varint(0))
+	r.expires = u.time(packedExpires, r.created+base.ttl)
+	r.confirmed = u.time(packedConfirmed, r.created)
+	r.ended = u.time(packedEnded, r.expires)
+	r.updated = r.lastChange() + Time(u.varint(packedUpdated))
 	r.firstVersion = base.version + uint64(u.varint(0))
 	r.version = r.firstVersion + uint64(u.varint(packedVersion))
 	r.epoch = base.epoch
@@ -222,19 +290,10 @@ func (b packedRow) unpack(base *rowBase, r *row) {
 	}
 }
 
-func (u *unpacker) times(base *rowBase, r *row) {
-	r.created = base.created + Time(u.varint(0))
-	for _, t := range [...]struct {
-		bit  uint16
-		to   *Time
-		from Time
-	}{{packedExpires, &r.expires, r.created + base.ttl}, {packedConfirmed, &r.confirmed, r.created}} {
-		if u.head&t.bit != 0 {
-			*t.to = t.from + Time(u.varint(0))
-		}
+// time reads an optional time that is stored as an offset from another time.
+func (u *unpacker) time(bit uint16, from Time) Time {
+	if u.head&bit == 0 {
+		return 0
 	}
-	if u.head&packedEnded != 0 {
-		r.ended = r.expires + Time(u.varint(0))
-	}
-	r.updated = r.lastChange() + Time(u.varint(packedUpdated))
+	return from + Time(u.varint(0))
 }

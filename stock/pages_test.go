@@ -13,7 +13,7 @@ import (
 // cell is a row for the tests of pages; zero means dropped.
 type cell struct{ v int }
 
-// plain is what pages should be: a slice, copied whole for each cut.
+// plain is the reference model of pages: a slice that each cut copies.
 type plain []cell
 
 func (want plain) differs(got *pages[cell]) string {
@@ -40,12 +40,12 @@ func (want plain) differs(got *pages[cell]) string {
 		}
 	}
 	if seen != live || got.live() != live {
-		return fmt.Sprintf("%d rows visited, %d said to be live, want %d", seen, got.live(), live)
+		return fmt.Sprintf("%d rows visited, %d reported as live, want %d", seen, got.live(), live)
 	}
 	return ""
 }
 
-// pagesModel runs random operations on pages and on a plain slice; cuts are read by goroutines of their own while the owner goes on.
+// pagesModel runs random operations on pages and on a slice, and reads cuts concurrently.
 type pagesModel struct {
 	t    *rapid.T
 	got  pages[cell]
@@ -87,7 +87,7 @@ func (m *pagesModel) write() {
 	}
 }
 
-// drop drops a run of rows, so that whole pages go.
+// drop drops consecutive rows, to free whole pages.
 func (m *pagesModel) drop(n int) {
 	i, ok := m.live()
 	for ; ok && n > 0 && i < uint64(len(m.want)); i, n = i+1, n-1 {
@@ -109,12 +109,13 @@ func (m *pagesModel) cut() {
 	})
 }
 
-// rewrite makes the table again from its live rows, as a restore does.
+// rewrite rebuilds the table as a restore does.
 func (m *pagesModel) rewrite() {
 	var again pages[cell]
 	for i, r := range m.got.all() {
 		if r.v != 0 {
-			again.restore(i, *r)
+			again.extend(i)
+			again.push(*r)
 		}
 	}
 	again.extend(m.got.len())
@@ -154,7 +155,7 @@ func TestPagesAgainstASlice(t *testing.T) {
 	})
 }
 
-// A page is copied once per cut at most, and not at all before it is written (rule R23).
+// A page is copied once per cut at most, and not at all before it is written (R23).
 func TestPagesAreCopiedOnce(t *testing.T) {
 	const rows = 4*pageRows + 7
 	for range 3 {
@@ -188,7 +189,7 @@ func TestPagesAreCopiedOnce(t *testing.T) {
 	}
 }
 
-// A SKU with a few orders takes the memory of a few rows: there are many of them.
+// A SKU with few orders must not allocate a full page.
 func TestFirstPageGrows(t *testing.T) {
 	var p pages[row]
 	for i := range 3 * pageRows {
@@ -202,8 +203,8 @@ func TestFirstPageGrows(t *testing.T) {
 	}
 }
 
-// Several cuts of a shard are written by goroutines of their own while it goes on; each is the state at its place (run it with -race).
-func TestCutsAreWrittenBesideApply(t *testing.T) {
+// Cuts written concurrently with Apply show the state at their index. Run with -race.
+func TestCutsAreWrittenDuringApply(t *testing.T) {
 	b, apply := shard(t)
 	settings := DefaultSettings()
 	settings.RetentionMS, settings.EvictBatch = 50, 100
@@ -244,6 +245,15 @@ func sameCut(t *testing.T, cut *Cut, want []byte, hash uint64) {
 	}
 	r, err := ReadSnapshot(&buf)
 	if err != nil || r.Hash() != hash || cut.Hash() != hash {
-		t.Errorf("a cut has another hash, %v", err)
+		t.Errorf("a cut has a different hash, %v", err)
 	}
+}
+
+func (p *pages[T]) live() (n uint64) {
+	for _, pg := range p.pages {
+		if pg != nil {
+			n += uint64(pg.live)
+		}
+	}
+	return n
 }

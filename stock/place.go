@@ -1,23 +1,34 @@
+// Step 10 of an order: the order is committed, and the SKU's earlier commands are applied.
+// Ledger.Apply calls place, which decides the order and takes the stock. Every replica computes the
+// same outcome. The actor replies with it in step 11.
+
 package stock
 
-// place decides about an order, in the API's order of precedence.
+import (
+	"fmt"
+	"math"
+)
+
+// place accepts or refuses an order. Stock cannot go negative: accept runs only after
+// checkStockAndLimits has found enough available units, and one goroutine applies all commands of
+// the SKU. The order of the checks is the API's precedence of refusals.
 func (l *Ledger) place(c *Place) Outcome {
-	if out, known := l.known(c); known {
+	if out, known := l.replayOrder(c); known {
 		return out
 	}
-	if out, refused := l.memory.recall(refusalKey(&c.Meta), l.now); refused {
+	if out, refused := l.outcomes.get(refusalKey(&c.Meta), l.now); refused {
 		if c.Retry {
-			l.memory.extend(refusalKey(&c.Meta), c.Deadline)
+			l.outcomes.extend(refusalKey(&c.Meta), c.Deadline)
 		}
 		return out
 	}
-	if l.late(&c.Meta) {
+	if c.late(l.now) {
 		return refuse(DeadlineExceeded)
 	}
-	out := l.forbidden(c, l.now)
+	out := l.checkSale(c, l.now)
 	if out.Code == 0 {
 		user, known := l.userAt(c.User)
-		if out = l.makeRoom(c, user, known); out.Code == 0 {
+		if out = l.checkStockAndLimits(c, user, known); out.Code == 0 {
 			if !known {
 				user = l.newUser(c.User)
 			}
@@ -25,18 +36,18 @@ func (l *Ledger) place(c *Place) Outcome {
 		}
 	}
 	if c.Retry {
-		l.memory.remember(refusalKey(&c.Meta), c.Deadline, l.now, out)
+		l.outcomes.remember(refusalKey(&c.Meta), c.Deadline, l.now, out)
 	}
 	return out
 }
 
-func refusalKey(m *Meta) memoryKey {
-	return memoryKey{Space: spaceRefusals, Caller: m.Caller, Key: m.Key}
+func refusalKey(m *Meta) outcomeKey {
+	return outcomeKey{Space: spaceRefusals, Caller: m.Caller, Key: m.Key}
 }
 
-// known answers for a key that an order or a fence holds: the stored answer again, or that the key belongs to something else.
-func (l *Ledger) known(c *Place) (Outcome, bool) {
-	counter, ok := l.keyed(c.Caller, c.Key)
+// replayOrder returns the outcome for a key that an order or a fence already uses.
+func (l *Ledger) replayOrder(c *Place) (Outcome, bool) {
+	counter, ok := l.counterByKey(c.Caller, c.Key)
 	if !ok {
 		return Outcome{}, false
 	}
@@ -44,31 +55,25 @@ func (l *Ledger) known(c *Place) (Outcome, bool) {
 	if r.state == stateFence {
 		return refuse(Fenced), true
 	}
-	if d := differs(c, string(l.users.person(uint64(r.user)).name), r.qty, string(r.clientRef)); d != nil {
+	if d := differs(c, string(l.users.get(uint64(r.user)).name), r.qty, string(r.clientRef)); d != nil {
 		return refuseWith(IdempotencyKeyReused, Detail{Differs: d}), true
 	}
-	return Outcome{Code: OK, Replayed: true, Order: l.first(counter, &r)}, true
+	return Outcome{Code: OK, Replayed: true, Order: l.viewAsPlaced(counter, &r)}, true
 }
 
-// differs names the fields of a second request under a key that are not those of the first.
-func differs(c *Place, user string, qty int64, clientRef string) (fields []string) {
-	if c.User != user {
-		fields = append(fields, "user")
-	}
-	if c.Qty != qty {
-		fields = append(fields, "qty")
-	}
-	if c.ClientRef != clientRef {
-		fields = append(fields, "client_ref")
-	}
-	return fields
+// differs lists the fields in which c differs from the first order with its key.
+func differs(c *Place, user string, qty int64, clientRef string) []string {
+	return differing(
+		comparison{"user", c.User == user},
+		comparison{"qty", c.Qty == qty},
+		comparison{"client_ref", c.ClientRef == clientRef})
 }
 
-// forbidden refuses what neither stock nor limits decide; a zero outcome means nothing stands against it.
-func (l *Ledger) forbidden(c *Place, now Time) Outcome {
+// checkSale checks the rules that depend on neither stock nor the user's other orders.
+func (l *Ledger) checkSale(c *Place, now Time) Outcome {
 	switch {
 	case c.Qty < 1:
-		return refuseWith(InvalidValue, Detail{Field: "qty", Reason: "must be at least 1"})
+		return invalid("qty", "must be at least 1")
 	case l.frozen || l.broken:
 		return refuse(Frozen)
 	case l.spec.OpensAt != 0 && now < l.spec.OpensAt:
@@ -81,15 +86,15 @@ func (l *Ledger) forbidden(c *Place, now Time) Outcome {
 	return Outcome{}
 }
 
-// inFlight is what commands that are proposed but not applied may take.
+// inFlight is the capacity reserved by proposed commands that are not yet applied.
 type inFlight struct {
 	units     int64
 	userUnits int64
 	waiting   int64
 }
 
-// blocked says what stands between an order and its acceptance when its user has used some units and f is in flight; 0 means nothing.
-func (l *Ledger) blocked(c *Place, used int64, f inFlight) Code {
+// checkCapacity checks the open-order limit, the user's limit and the stock.
+func (l *Ledger) checkCapacity(c *Place, used int64, f inFlight) Code {
 	left := l.spec.LimitPerUser - used
 	switch {
 	case l.spec.Mode != ModeOnOrder && l.waiting+f.waiting >= l.settings.MaxOpenOrders:
@@ -97,24 +102,26 @@ func (l *Ledger) blocked(c *Place, used int64, f inFlight) Code {
 	case l.spec.LimitPerUser > 0 && (left < f.userUnits || c.Qty > left-f.userUnits):
 		return LimitExceeded
 	}
-	if code := l.short(c.Qty, f.units); code != 0 {
+	if code := l.checkStock(c.Qty, f.units); code != 0 {
 		return code
 	}
-	if c.Qty > maxInt64-used-f.userUnits || l.full() {
+	if c.Qty > math.MaxInt64-used-f.userUnits || l.full() {
 		return InvalidValue
 	}
 	return 0
 }
 
-// full reports whether the SKU has had as many orders and fences as places, and what is derived from them, can number (rule R8).
+// full reports whether the SKU has run out of order counters (R8).
 func (l *Ledger) full() bool { return l.rows.len() >= MaxOrders }
 
+// refuseFull reports that the SKU has reached MaxOrders. The text is hashed with remembered
+// refusals, so rewording it requires a new feature level.
 func refuseFull() Outcome {
-	return refuseWith(InvalidValue, Detail{Field: "sku", Reason: "has had as many orders as one can have"})
+	return invalid("sku", "has had as many orders as one can have")
 }
 
-// short says how the stock falls short of qty units when some are in flight; 0 means it does not.
-func (l *Ledger) short(qty, inFlight int64) Code {
+// checkStock returns 0 if qty units are available besides those in flight.
+func (l *Ledger) checkStock(qty, inFlight int64) Code {
 	switch {
 	case l.available-inFlight >= qty:
 		return 0
@@ -126,15 +133,15 @@ func (l *Ledger) short(qty, inFlight int64) Code {
 	return SoldOut
 }
 
-// makeRoom releases due holds while they stand between the order and its acceptance (rule R3); a zero outcome means there is room. The user is known if
-// there was an order before.
-func (l *Ledger) makeRoom(c *Place, user uint32, known bool) Outcome {
+// checkStockAndLimits refuses an order that exceeds the stock or a limit. Before it refuses, it
+// releases due holds until the order fits (R3). The user number is valid only if known is true.
+func (l *Ledger) checkStockAndLimits(c *Place, user uint32, known bool) Outcome {
 	for released := int64(0); ; released++ {
 		used := int64(0)
 		if known {
 			used = l.users.at(uint64(user)).used
 		}
-		code := l.blocked(c, used, inFlight{})
+		code := l.checkCapacity(c, used, inFlight{})
 		if code == 0 {
 			return Outcome{}
 		}
@@ -144,7 +151,7 @@ func (l *Ledger) makeRoom(c *Place, user uint32, known bool) Outcome {
 	}
 }
 
-// explain gives a refusal its members, from the applied state.
+// explain adds the details to a refusal.
 func (l *Ledger) explain(code Code, user string) Outcome {
 	switch code {
 	case Overloaded:
@@ -159,17 +166,17 @@ func (l *Ledger) explain(code Code, user string) Outcome {
 	case InsufficientStock:
 		return refuseWith(code, Detail{Available: l.available})
 	case SoldOutPending:
-		at, _ := l.nextDue()
+		at, _ := l.NextDue()
 		return refuseWith(code, Detail{Held: l.held, NextReleaseAt: at})
 	}
 	return refuse(code)
 }
 
-// accept takes the units.
+// accept deducts the stock and stores the order.
 func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	r := row{
-		key: l.hold(c.Key), clientRef: l.hold(c.ClientRef), qty: c.Qty, created: l.now, firstVersion: l.index,
-		user: user, caller: l.callerNumber(c.Caller), epoch: l.epoch, state: l.initial(),
+		key: l.scratch(c.Key), clientRef: l.scratch(c.ClientRef), qty: c.Qty, created: l.now, firstVersion: l.index,
+		user: user, caller: l.internCaller(c.Caller), epoch: l.epoch, state: l.initialState(),
 	}
 	switch r.state {
 	case StateHeld:
@@ -183,45 +190,48 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	if r.state != StateOpen {
 		l.version = l.index
 	}
-	if r.waits() {
+	if r.pending() {
 		r.expires = l.now.Add(l.spec.HoldTTLMS)
 		l.waiting++
 	}
-	l.use(r.user, c.Qty)
-	l.journal.accepted()
+	l.addUsed(r.user, c.Qty)
+	l.journal.transitions.Accepted++
 	counter := l.add(&r)
-	if r.waits() {
-		l.due.push(scheduled{r.expires, counter})
+	if r.pending() {
+		l.due.push(queueEntry{r.expires, counter})
 	}
-	if l.unheard {
+	if l.noReply {
 		return Outcome{Code: OK}
 	}
-	o := l.placed(counter, &r)
+	o := l.baseView(counter, &r)
 	o.User, o.Key, o.ClientRef = c.User, c.Key, c.ClientRef
 	return Outcome{Code: OK, Order: o}
 }
 
-// fence takes a key's place unless an order holds it.
+// fence blocks a key, or returns the order that already uses it.
 func (l *Ledger) fence(c *Fence) Outcome {
 	if out, known := l.outcome(c.Caller, c.Key); known {
 		out.Replayed = out.Code == OK
 		return out
 	}
 	switch {
-	case l.late(&c.Meta):
+	case c.late(l.now):
 		return refuse(DeadlineExceeded)
 	case l.broken:
 		return refuse(Frozen)
 	case l.full():
 		return refuseFull()
 	}
-	l.add(&row{key: l.hold(c.Key), created: l.now, firstVersion: l.index, caller: l.callerNumber(c.Caller), epoch: l.epoch, state: stateFence})
+	l.add(&row{
+		key: l.scratch(c.Key), created: l.now, firstVersion: l.index,
+		caller: l.internCaller(c.Caller), epoch: l.epoch, state: stateFence,
+	})
 	return Outcome{Code: OutcomeFenced}
 }
 
-// outcome says what became of a key, as first given.
+// outcome returns the original outcome of a key.
 func (l *Ledger) outcome(caller, key string) (Outcome, bool) {
-	counter, ok := l.keyed(caller, key)
+	counter, ok := l.counterByKey(caller, key)
 	if !ok {
 		return refuse(OutcomeNotSeen), false
 	}
@@ -229,5 +239,108 @@ func (l *Ledger) outcome(caller, key string) (Outcome, bool) {
 	if r.state == stateFence {
 		return Outcome{Code: OutcomeFenced}, true
 	}
-	return Outcome{Code: OK, Order: l.first(counter, &r)}, true
+	return Outcome{Code: OK, Order: l.viewAsPlaced(counter, &r)}, true
+}
+
+func (l *Ledger) initialState() State {
+	switch l.spec.Mode {
+	case ModeOnOrder:
+		return StateConfirmed
+	case ModeOnPayment:
+		return StateOpen
+	}
+	return StateHeld
+}
+
+// Apply applies the SKU's next command in log order.
+func (l *Ledger) Apply(at Position, c Command) Outcome {
+	l.now, l.index = at.Now, at.Index
+	l.outcomes.expire(at.Now)
+	if !l.idle() {
+		l.buf = l.buf[:0]
+	} else if !IsBroadcast(c) {
+		l.allocTables()
+	}
+	out := l.applyOnce(c)
+	l.checkInvariants()
+	l.compactQueues()
+	return out
+}
+
+// ApplyNoReply is like Apply, but saves building the outcome of a new order, as on a follower.
+func (l *Ledger) ApplyNoReply(at Position, c Command) {
+	l.noReply = true
+	l.Apply(at, c)
+	l.noReply = false
+}
+
+// applyOnce applies a command unless a retry of it was refused. That refusal is repeated until the
+// deadline, so no duplicate succeeds afterwards (R4). place and administer do this themselves.
+func (l *Ledger) applyOnce(c Command) Outcome {
+	m := l.retryMeta(c)
+	if m == nil {
+		return l.apply(c)
+	}
+	key := outcomeKey{Space: spaceRetries, Caller: m.Caller, Counter: uint64(c.Kind()), Key: m.Key}
+	if out, refused := l.outcomes.get(key, l.now); refused {
+		if m.Retry {
+			l.outcomes.extend(key, m.Deadline)
+		}
+		return out
+	}
+	out := l.apply(c)
+	if m.Retry && !out.Code.Executed() && out.Code != DeadlineExceeded {
+		l.outcomes.remember(key, m.Deadline, l.now, out)
+	}
+	return out
+}
+
+func (l *Ledger) apply(c Command) Outcome {
+	switch c := c.(type) {
+	case *Place:
+		return l.place(c)
+	case *Confirm:
+		return l.confirm(c)
+	case *Cancel:
+		return l.cancel(c)
+	case *Return:
+		return l.applyReturn(c)
+	case *Fence:
+		return l.fence(c)
+	case *Expire:
+		return l.expire()
+	case *Create, *Update, *Freeze:
+		return l.administer(c)
+	case *Adjust:
+		return l.adjust(c)
+	case *SetSettings:
+		l.settings = c.Settings
+		return Outcome{Code: OK}
+	case *RaiseLevel:
+		l.level = max(l.level, c.Level)
+		return Outcome{Code: OK}
+	case *RaiseEpoch:
+		l.epoch = max(l.epoch, c.Epoch)
+		return Outcome{Code: OK}
+	case *FlushMark:
+		return l.evict(c.Index)
+	case *FlushSpan:
+		return l.evict(c.Index)
+	}
+	panic(fmt.Sprintf("stock: %T does not belong to a ledger", c))
+}
+
+// checkInvariants runs after every command. A broken ledger refuses all further changes (R8).
+func (l *Ledger) checkInvariants() {
+	if !l.broken && !l.balanced() {
+		l.broken = true
+		l.touch()
+	}
+}
+
+// balanced checks the counters. The MaxStock bound rules out overflow in the sum.
+func (l *Ledger) balanced() bool {
+	stock := l.spec.Stock
+	return min(l.available, l.held, l.sold, l.waiting) >= 0 && max(stock, l.available, l.held, l.sold) <= MaxStock &&
+		stock == l.available+l.held+l.sold
 }

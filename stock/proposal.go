@@ -1,14 +1,11 @@
 package stock
 
-// Header is what a proposal says of itself.
-type Header struct {
-	// Term is the raft term it was admitted in. Apply drops a proposal whose entry has another term (rule R14).
-	Term uint64
-	// Clock is the leader's clock when it proposed (rule R2).
-	Clock Time
-	// Incarnation is drawn by each start of a process, Sequence counts its proposals: with the checksum they tell a leader its own batch.
-	Incarnation, Sequence uint64
-}
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+)
 
 // Proposal is one Raft entry: a batch of commands and the leader's clock reading.
 type Proposal struct {
@@ -16,10 +13,160 @@ type Proposal struct {
 	Commands []Command
 }
 
-// Position is where in the log a command is applied.
-type Position struct {
-	// Index is the entry's log index.
-	Index uint64
-	// Now is log time: max(the proposal's clock, the last log time).
-	Now Time
+// Header is the metadata of a proposal.
+type Header struct {
+	// Term is the Raft term of admission. Apply drops the proposal if the entry's term differs
+	// (R14).
+	Term uint64
+	// Clock is the leader's clock when it proposed (R2).
+	Clock Time
+	// Incarnation is random per process start, and Sequence counts the proposals of the process.
+	// Together with the checksum they let a leader recognize its own batch.
+	Incarnation, Sequence uint64
+}
+
+// An encoded proposal is a frame around one msgpack array. Numbers are big-endian.
+//
+//	0         1        5        9    10     19      28            37         46      51
+//	+---------+--------+--------+----+------+-------+-------------+----------+-------+----------+
+//	| 01      | length | CRC32C | 95 | cf   | d3    | cf          | cf       | dd    | commands |
+//	| version | uint32 | uint32 |    | term | clock | incarnation | sequence | count | ...      |
+//	+---------+--------+--------+----+------+-------+-------------+----------+-------+----------+
+//	                            |<---------- payload, covered by length and checksum ---------->|
+//
+// The header has a fixed width, so Seal can fill it in and PeekHeader can read it without decoding
+// the commands.
+const (
+	proposalVersion = 1
+
+	lengthAt      = 1
+	checksumAt    = 5
+	payloadAt     = 9
+	termAt        = 11
+	clockAt       = 20
+	incarnationAt = 29
+	sequenceAt    = 38
+	countAt       = 47
+	commandsAt    = 51
+)
+
+// MaxProposalBytes is the default size limit of a proposal: half of what the Raft library advises.
+const MaxProposalBytes = 256 << 10
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func appendHeader(b []byte, h Header, count uint32) []byte {
+	b = append(b, mpFixArray|5)
+	b = binary.BigEndian.AppendUint64(append(b, mpUint64), h.Term)
+	b = binary.BigEndian.AppendUint64(append(b, mpInt64), uint64(h.Clock))
+	b = binary.BigEndian.AppendUint64(append(b, mpUint64), h.Incarnation)
+	b = binary.BigEndian.AppendUint64(append(b, mpUint64), h.Sequence)
+	return binary.BigEndian.AppendUint32(append(b, mpArray32), count)
+}
+
+// ProposalWriter encodes commands into a proposal. It reuses its buffer, so adding an order command
+// does not allocate. It is not safe for concurrent use.
+type ProposalWriter struct {
+	maxBytes int
+	enc      Codec
+	count    int
+}
+
+// NewProposalWriter returns a writer of proposals of at most maxBytes; 0 means MaxProposalBytes.
+// With a limit below a few KiB, some commands do not fit even an empty proposal.
+func NewProposalWriter(maxBytes int) *ProposalWriter {
+	w := &ProposalWriter{maxBytes: orDefault(maxBytes, MaxProposalBytes)}
+	w.Reset(Header{})
+	return w
+}
+
+// Reset discards the added commands and starts a new proposal. Seal sets the clock.
+func (w *ProposalWriter) Reset(h Header) {
+	frame := [payloadAt]byte{proposalVersion}
+	w.enc.out, w.count = appendHeader(append(w.enc.out[:0], frame[:]...), h, 0), 0
+}
+
+// Add appends a command, or leaves the proposal unchanged and returns an error: ErrTooLarge if the
+// proposal is full, ErrMalformed if a field exceeds its limit, or ErrUnknownCommand.
+func (w *ProposalWriter) Add(cmd Command) error {
+	c, before := &w.enc, w.Len()
+	if c.message(cmd); w.Len() > w.maxBytes {
+		c.stop(fmt.Errorf("%w: %d bytes, limit %d", ErrTooLarge, w.Len(), w.maxBytes))
+	}
+	if err := c.err; err != nil {
+		c.out, c.err = c.out[:before], nil
+		return err
+	}
+	w.count++
+	return nil
+}
+
+// Len returns the current size of the proposal in bytes.
+func (w *ProposalWriter) Len() int { return len(w.enc.out) }
+
+// Count returns the number of added commands.
+func (w *ProposalWriter) Count() int { return w.count }
+
+// Seal returns the finished proposal and empties the writer; call Reset before reusing it. The
+// result is an exact-size copy, because Raft would retain the spare capacity of the buffer.
+func (w *ProposalWriter) Seal(clock Time) []byte {
+	binary.BigEndian.PutUint64(w.enc.out[clockAt:], uint64(clock))
+	binary.BigEndian.PutUint32(w.enc.out[countAt:], uint32(w.count))
+	payload := w.enc.out[payloadAt:]
+	binary.BigEndian.PutUint32(w.enc.out[lengthAt:], uint32(len(payload)))
+	binary.BigEndian.PutUint32(w.enc.out[checksumAt:], crc32.Checksum(payload, castagnoli))
+	sealed := bytes.Clone(w.enc.out)
+	w.Reset(Header{})
+	return sealed
+}
+
+// PeekHeader returns the header and checksum of a proposal. It verifies only version and length, so
+// trust the result only if it matches a proposal that this process sealed (R1).
+func PeekHeader(data []byte) (h Header, checksum uint32, err error) {
+	switch {
+	case len(data) > 0 && data[0] != proposalVersion:
+		return h, 0, fmt.Errorf("%w: version %d, want %d", ErrUnknownCommand, data[0], proposalVersion)
+	case len(data) < commandsAt:
+		return h, 0, fmt.Errorf("%w: truncated header of %d bytes", ErrMalformed, len(data))
+	}
+	if n := binary.BigEndian.Uint32(data[lengthAt:]); uint64(n) != uint64(len(data)-payloadAt) {
+		return h, 0, fmt.Errorf("%w: payload of %d bytes, want %d", ErrMalformed, len(data)-payloadAt, n)
+	}
+	h = Header{
+		Term:        binary.BigEndian.Uint64(data[termAt:]),
+		Clock:       Time(binary.BigEndian.Uint64(data[clockAt:])),
+		Incarnation: binary.BigEndian.Uint64(data[incarnationAt:]),
+		Sequence:    binary.BigEndian.Uint64(data[sequenceAt:]),
+	}
+	return h, binary.BigEndian.Uint32(data[checksumAt:]), nil
+}
+
+// DecodeProposal decodes the output of Seal. It returns ErrUnknownCommand for an unsupported
+// version or command kind, and ErrMalformed for any other input. The result does not alias data,
+// but its strings share one copy of it: clone a string to keep it beyond the apply.
+func DecodeProposal(data []byte) (Proposal, error) {
+	h, want, err := PeekHeader(data)
+	if err != nil {
+		return Proposal{}, err
+	}
+	if sum := crc32.Checksum(data[payloadAt:], castagnoli); sum != want {
+		return Proposal{}, fmt.Errorf("%w: checksum %08x, want %08x", ErrMalformed, sum, want)
+	}
+	count := binary.BigEndian.Uint32(data[countAt:])
+	canonical := appendHeader(make([]byte, 0, commandsAt), h, count)
+	if !bytes.Equal(data[payloadAt:commandsAt], canonical) || count > uint32(len(data)-commandsAt) {
+		return Proposal{}, fmt.Errorf("%w: invalid proposal header", ErrMalformed)
+	}
+	p, c := Proposal{Header: h}, NewDecoder(data[commandsAt:])
+	if count > 0 {
+		p.Commands = make([]Command, count)
+	}
+	for i := 0; i < len(p.Commands) && c.err == nil; i++ {
+		p.Commands[i], _ = c.peekMessage(len(p.Commands) - i).(Command) // message rejects nil
+		c.message(p.Commands[i])
+	}
+	if err := c.End(); err != nil {
+		return Proposal{}, err
+	}
+	return p, nil
 }

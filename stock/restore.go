@@ -2,100 +2,70 @@ package stock
 
 import (
 	"bufio"
-	"bytes"
 	"fmt"
 	"io"
+	"math"
 
-	"github.com/vmihailenco/msgpack/v5"
+	"github.com/cespare/xxhash/v2"
 )
 
-const maxScanDepth = 16
-
-// marshal encodes a head by msgpack/v5: arrays and shortest integers, so equal values are equal bytes.
-func marshal(v any) []byte {
-	var buf bytes.Buffer
-	enc := msgpack.NewEncoder(&buf)
-	enc.UseArrayEncodedStructs(true)
-	enc.UseCompactInts(true)
-	if err := enc.Encode(v); err != nil {
-		// A head holds numbers, texts and lists of them; the encoder refuses none of these.
-		panic(fmt.Sprintf("stock: encode %T: %v", v, err))
-	}
-	return buf.Bytes()
-}
-
-// unmarshal decodes what marshal wrote and nothing else, after every declared length has been checked against the input: the library takes
-// longer forms, missing values and other shapes without a word.
-func unmarshal(b []byte, v any) error {
-	if err := ScanWire(b, maxScanDepth); err != nil {
-		return err
-	}
-	if err := msgpack.Unmarshal(b, v); err != nil {
-		return fmt.Errorf("%w: %T: %w", ErrMalformed, v, err)
-	}
-	if !bytes.Equal(marshal(v), b) {
-		return fmt.Errorf("%w: %T that is not in its one form", ErrMalformed, v)
-	}
-	return nil
-}
-
-// ReadSnapshot returns the shard's state that a Cut wrote. It takes canonical snapshots of consistent states and nothing else: whatever it
-// accepts is written back to the same bytes. Anything else is ErrMalformed, a level or frame it does not know ErrUnknownCommand.
+// ReadSnapshot restores the state that Cut.WriteTo wrote. It accepts only canonical snapshots of
+// consistent states. It returns ErrUnknownCommand for an unsupported level or frame kind, and
+// ErrMalformed for any other invalid input.
 func ReadSnapshot(r io.Reader) (*Book, error) {
 	f := &frameReader{r: bufio.NewReaderSize(r, 1<<16)}
-	head, err := f.bookHead()
-	if err != nil {
+	var head bookHead
+	if err := f.value(frameBook, &head); err != nil {
 		return nil, err
 	}
 	b := NewBook()
-	b.level, b.epoch, b.settings, b.now, b.index, b.flushed = head.Level, head.Epoch, head.Settings, head.Now, head.Index, head.Flushed
-	b.own(head.Partitions)
-	if field, reason := b.settings.Check(); field != "" || !partitionsFit(head.Partitions) {
-		return nil, fmt.Errorf("%w: snapshot of a shard with impossible settings or partitions: %s %s", ErrMalformed, field, reason)
+	b.level, b.epoch, b.settings = head.Level, head.Epoch, head.Settings
+	b.now, b.index, b.flushed = head.Now, head.Index, head.Flushed
+	b.setPartitions(head.Partitions)
+	if field, reason := b.settings.Check(); field != "" || !validPartitions(head.Partitions) {
+		return nil, fmt.Errorf("%w: invalid shard settings or partitions: %s %s", ErrMalformed, field, reason)
 	}
-	if err := b.memory.restore(head.Memory); err != nil {
+	if err := b.outcomes.restore(head.Memory); err != nil {
 		return nil, err
 	}
-	b.journal = NewJournal(head.Index, 0)
+	b.journal.from = head.Index
 	if err := b.readLedgers(f, head.Ledgers); err != nil {
 		return nil, err
 	}
-	if err := f.empty(frameEnd); err != nil {
+	if err := f.value(frameEnd, nil); err != nil {
 		return nil, err
 	}
 	if _, err := f.r.ReadByte(); err != io.EOF {
-		return nil, fmt.Errorf("%w: something follows the end of the snapshot", ErrMalformed)
+		return nil, fmt.Errorf("%w: trailing data after the snapshot", ErrMalformed)
 	}
 	return b, nil
 }
 
-// bookHead reads the first frame. Its level comes first, in every version of the format.
-func (f *frameReader) bookHead() (head bookHead, err error) {
+// value reads a frame that frameWriter.value wrote.
+func (f *frameReader) value(want byte, v any) error {
 	kind, payload, err := f.next()
 	if err != nil {
-		return head, err
+		return err
 	}
-	if kind != frameBook {
-		return head, fmt.Errorf("%w: snapshot begins with frame %d", ErrMalformed, kind)
+	if kind != want {
+		return fmt.Errorf("%w: snapshot frame %d, want %d", ErrMalformed, kind, want)
 	}
-	r := &mpReader{s: string(payload)}
-	r.arrayHeader()
-	if n := r.uint64(); r.err == nil && (n < firstLevel || n > Level) {
-		return head, fmt.Errorf("%w: snapshot of level %d", ErrUnknownCommand, n)
+	c := NewDecoder(payload)
+	if kind == frameBook {
+		// The level is the first field in every version of the format.
+		peek := *c
+		peek.Len(0, math.MaxInt)
+		if n := peek.readUint(peek.next(), math.MaxUint64); peek.err == nil && (n < firstLevel || n > Level) {
+			return fmt.Errorf("%w: snapshot of level %d", ErrUnknownCommand, n)
+		}
 	}
-	return head, unmarshal(payload, &head)
+	if v != nil {
+		c.reflected(v)
+	}
+	return c.End()
 }
 
-// empty reads a frame that says nothing but its kind.
-func (f *frameReader) empty(kind byte) error {
-	k, payload, err := f.next()
-	if err == nil && (k != kind || len(payload) != 0) {
-		err = fmt.Errorf("%w: snapshot frame %d of %d bytes where an empty %d belongs", ErrMalformed, k, len(payload), kind)
-	}
-	return err
-}
-
-// readLedgers reads n ledgers, which stand in the order of their names and bear the numbers 1 to n.
+// readLedgers reads n ledgers, which must be sorted by name and numbered 1 to n.
 func (b *Book) readLedgers(f *frameReader, n uint64) error {
 	var ledgers []*Ledger
 	for range n {
@@ -114,75 +84,60 @@ func (b *Book) readLedgers(f *frameReader, n uint64) error {
 		case l.number == 0 || uint64(l.number) > n || b.slots[l.number-1] != nil:
 			return fmt.Errorf("%w: SKU number %d of %d", ErrMalformed, l.number, n)
 		case !b.Owns(l.partition) || l.settings != b.settings || l.now > b.now || l.index > b.index:
-			return fmt.Errorf("%w: SKU number %d does not belong to this state of the shard", ErrMalformed, l.number)
+			return fmt.Errorf("%w: SKU number %d is inconsistent with its shard", ErrMalformed, l.number)
 		}
 		l.level, l.journal = b.level, b.journal
-		s := &slot{name: l.spec.SKU, number: l.number, ledger: l}
-		b.slots[l.number-1], b.byName[s.name] = s, s
-		b.change(s)
-		b.reschedule(s)
+		b.insert(l)
 	}
 	return nil
 }
 
 func readLedger(f *frameReader) (*Ledger, error) {
-	kind, payload, err := f.next()
-	if err != nil {
-		return nil, err
-	}
-	if kind != frameLedger {
-		return nil, fmt.Errorf("%w: snapshot frame %d where a SKU belongs", ErrMalformed, kind)
-	}
 	var h ledgerHead
-	if err := unmarshal(payload, &h); err != nil {
+	if err := f.value(frameLedger, &h); err != nil {
 		return nil, err
 	}
 	l := newLedger(h.Spec, h.Number, h.Epoch, h.Settings, nil)
-	if err := l.restore(&h); err != nil {
+	err := l.restore(&h)
+	if err == nil {
+		err = l.readTables(f, &h)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("SKU number %d: %w", h.Number, err)
 	}
-	if err := l.readTables(f); err != nil {
-		return nil, fmt.Errorf("SKU number %d: %w", h.Number, err)
-	}
-	if err := l.finish(&h); err != nil {
-		return nil, fmt.Errorf("SKU number %d: %w", h.Number, err)
-	}
-	l.rest()
+	l.releaseEmptyTables()
 	return l, nil
 }
 
-// restore takes what the head says.
 func (l *Ledger) restore(h *ledgerHead) error {
 	l.available, l.held, l.sold = h.Available, h.Held, h.Sold
 	if h.Creation != h.Spec {
-		// A place of its own: one in the head would keep the head's lists in memory.
-		first := h.Creation
-		l.creation = &first
+		l.creation = new(h.Creation) // a copy, so that the head can be collected
 	}
-	l.wake()
+	l.allocTables()
 	l.frozen, l.broken, l.now, l.index, l.version, l.waiting = h.Frozen, h.Broken, h.Now, h.Index, h.Version, h.Waiting
 	if field, reason := h.Spec.Check(); field != "" && !h.Broken {
 		return fmt.Errorf("%w: %s %s", ErrMalformed, field, reason)
 	}
 	if h.Creation.SKU != h.Spec.SKU || h.Creation.Mode != h.Spec.Mode || h.Version > h.Index {
-		return fmt.Errorf("%w: head contradicts itself", ErrMalformed)
+		return fmt.Errorf("%w: inconsistent ledger head", ErrMalformed)
 	}
 	for i, name := range h.Callers {
-		if l.callerNumber(name) != uint32(i) {
-			return fmt.Errorf("%w: two callers of one name", ErrMalformed)
+		if l.internCaller(name) != uint32(i) {
+			return fmt.Errorf("%w: duplicate caller", ErrMalformed)
 		}
 	}
 	for i, a := range h.Adjusts {
 		if a == nil || l.adjustAt[adjustKey(a.Caller, a.Key)] != nil || (i > 0 && a.At < h.Adjusts[i-1].At) {
-			return fmt.Errorf("%w: adjustment %d", ErrMalformed, i)
+			return fmt.Errorf("%w: invalid adjustment %d", ErrMalformed, i)
 		}
-		l.keepAdjust(a)
+		l.addAdjustment(a)
 	}
-	return l.memory.restore(h.Memory)
+	return l.outcomes.restore(h.Memory)
 }
 
-// readTables reads the chunks of a SKU's tables up to its end: users, rows, returns; every chunk of a table but the last is full.
-func (l *Ledger) readTables(f *frameReader) error {
+// readTables reads users, rows and returns. Only the last chunk of a table may be partial.
+func (l *Ledger) readTables(f *frameReader, h *ledgerHead) error {
 	order := [...]byte{frameUsers, frameRows, frameReturns, frameLedgerEnd}
 	table, last := 0, chunkRows
 	for {
@@ -198,7 +153,7 @@ func (l *Ledger) readTables(f *frameReader) error {
 		case table == len(order) || (table == was && last != chunkRows):
 			return fmt.Errorf("%w: snapshot frame %d out of order", ErrMalformed, kind)
 		case kind == frameLedgerEnd && len(payload) == 0:
-			return nil
+			return l.finishRestore(h)
 		}
 		if last, err = l.readChunk(kind, payload); err != nil {
 			return err
@@ -206,33 +161,183 @@ func (l *Ledger) readTables(f *frameReader) error {
 	}
 }
 
-// readChunk reads rows of a table and returns how many.
 func (l *Ledger) readChunk(kind byte, payload []byte) (rows int, err error) {
-	r := &mpReader{s: string(payload)}
-	n := r.fixedArrayHeader()
-	if rows = n / 2; rows < 1 || rows > chunkRows || n%2 != 0 {
-		r.fail("number of rows")
-	}
-	buf := make([]byte, 0, MaxKeyBytes+MaxClientRefBytes+MaxNameBytes)
-	for range rows {
-		i := r.uint64()
-		if i >= MaxOrders {
-			r.fail("place")
-		}
-		switch kind {
-		case frameRows:
-			row := readRow(r, buf)
-			l.restoreRow(r, i, &row)
+	c := NewDecoder(payload)
+	c.Check(c.next() == mpArray32, "expected an array")
+	n := c.wide(4, 0)
+	c.Check(n > 0 && n <= 2*chunkRows && n%2 == 0, "invalid row count")
+	for ; c.err == nil && rows < int(n/2); rows++ {
+		c.out = c.out[:0]
+		switch i := c.readUint(c.next(), MaxOrders-1); kind {
 		case frameUsers:
-			name, used := readPerson(r)
-			l.restoreUser(r, i, name, used)
+			l.restoreUser(c, i)
+		case frameRows:
+			l.restoreRow(c, i)
 		case frameReturns:
-			rt := readReturned(r)
-			l.restoreReturn(r, i, &rt)
-		}
-		if r.err != nil {
-			break
+			l.restoreReturn(c, i)
+		default:
+			c.fail("unexpected rows")
 		}
 	}
-	return rows, r.end()
+	return rows, c.End()
+}
+
+func (l *Ledger) restoreUser(c *Codec, i uint64) {
+	var u userRow
+	c.user(&u)
+	if c.Check(i == l.users.len(), "users not sorted"); c.err == nil {
+		l.users.push(userSlot{l.users.names.add(u.name), u.used})
+	}
+}
+
+func (l *Ledger) restoreRow(c *Codec, i uint64) {
+	var r row
+	c.row(&r)
+	c.Check(i >= l.rows.len(), "orders not sorted")
+	if c.Check(l.validRow(&r), "invalid order"); c.err == nil {
+		l.rows.extend(i)
+		l.rows.push(&r)
+	}
+}
+
+func (l *Ledger) validRow(r *row) bool {
+	if int(r.caller) >= len(l.callers) || r.version > l.index || r.firstVersion > r.version ||
+		r.updated > l.now || r.created > r.updated {
+		return false
+	}
+	if r.created < 0 || r.pending() && r.expires < r.created {
+		return false
+	}
+	if r.state == stateFence {
+		return r.qty == 0 && r.returned == 0 && r.user == 0 && len(r.clientRef) == 0 && len(r.paymentID) == 0
+	}
+	if uint64(r.user) >= l.users.len() || r.qty < 1 || r.qty > MaxStock || r.returned < 0 || r.returned > r.qty {
+		return false
+	}
+	switch r.state {
+	case StateOpen, StateHeld:
+		return r.state == l.initialState() && r.returned == 0
+	case StateCancelled, StateExpired:
+		return l.spec.Mode != ModeOnOrder && r.returned == 0
+	case StateConfirmed:
+		return r.returnable() > 0
+	case StateReturned:
+		return r.returnable() == 0
+	}
+	return false
+}
+
+func (l *Ledger) restoreReturn(c *Codec, i uint64) {
+	var rt returnRecord
+	c.returnRecord(&rt)
+	c.Check(i >= l.returns.len(), "returns not sorted")
+	if c.Check(l.validReturn(&rt), "invalid return"); c.err == nil {
+		l.returns.extend(i)
+		l.returns.push(rt)
+		l.indexReturn(i, &rt)
+	}
+}
+
+func (l *Ledger) validReturn(rt *returnRecord) bool {
+	row := l.find(rt.counter)
+	if row.state == 0 || row.returned < rt.total || int(rt.caller) >= len(l.callers) ||
+		rt.previous != l.lastReturn[rt.counter] {
+		return false
+	}
+	_, twice := l.returnKeys[scopedKey{rt.caller, rt.key}]
+	return !twice && (rt.state == StateConfirmed || rt.state == StateReturned)
+}
+
+// finishRestore rebuilds the indexes and queues, and checks the tables against the head. A checksum
+// proves only that the bytes are unchanged.
+func (l *Ledger) finishRestore(h *ledgerHead) error {
+	if h.Rows < l.rows.len() || h.Users != l.users.len() || h.Returns < l.returns.len() ||
+		h.Rows > MaxOrders || h.Returns > MaxOrders {
+		return fmt.Errorf("%w: row count mismatch", ErrMalformed)
+	}
+	l.rows.extend(h.Rows)
+	l.returns.extend(h.Returns)
+	l.hash = (&LedgerCut{rows: l.rows, users: l.users, returns: l.returns}).tablesHash()
+	if l.hash != h.Tables {
+		return fmt.Errorf("%w: table hash mismatch", ErrMalformed)
+	}
+	if !l.indexUsers() {
+		return fmt.Errorf("%w: duplicate user", ErrMalformed)
+	}
+	sums, err := l.indexRows()
+	if err != nil {
+		return err
+	}
+	if !l.broken && !sums.agree(l) {
+		return fmt.Errorf("%w: orders do not match the counters", ErrMalformed)
+	}
+	return nil
+}
+
+// rowSums holds the counters recomputed from the orders in memory.
+type rowSums struct {
+	held, sold, waiting int64
+	used                []int64 // by user
+}
+
+// indexUsers returns false if a name occurs twice.
+func (l *Ledger) indexUsers() (ok bool) {
+	l.names.reserve(int(l.users.len()))
+	for i, a := range l.users.all() {
+		name := l.users.resolve(a).name
+		hash := nameHash(xxhash.Sum64(name))
+		if _, duplicate := l.findUser(hash, name); duplicate {
+			return false
+		}
+		l.names.add(hash, uint32(i+1))
+	}
+	return true
+}
+
+func (l *Ledger) indexRows() (rowSums, error) {
+	sums := rowSums{used: make([]int64, l.users.len())}
+	l.keys.reserve(int(l.rows.live()))
+	for i, r := range l.rows.all() {
+		hash := keyHash(r.caller, xxhash.Sum64(r.key))
+		if _, duplicate := l.findKey(hash, r.caller, r.key); duplicate {
+			return sums, fmt.Errorf("%w: duplicate idempotency key", ErrMalformed)
+		}
+		l.keys.add(hash, uint32(i+1))
+		if r.pending() {
+			l.due.push(queueEntry{r.expires, i + 1})
+		} else {
+			l.settled.push(queueEntry{r.updated, i + 1})
+		}
+		sums.add(r)
+		l.countRow(r, 1)
+	}
+	return sums, nil
+}
+
+func (s *rowSums) add(r *row) {
+	switch r.state {
+	case StateHeld:
+		s.held += r.qty
+		s.waiting++
+	case StateOpen:
+		s.waiting++
+	case StateConfirmed:
+		s.sold += r.returnable()
+	default:
+		return
+	}
+	s.used[r.user] += r.returnable()
+}
+
+// agree compares the sums with l. Its sold and used units may be higher, because of eviction.
+func (s *rowSums) agree(l *Ledger) bool {
+	if s.held != l.held || s.waiting != l.waiting || s.sold > l.sold || s.sold < 0 || !l.balanced() {
+		return false
+	}
+	for i, p := range l.users.all() {
+		if p.used < s.used[i] || s.used[i] < 0 {
+			return false
+		}
+	}
+	return true
 }

@@ -1,42 +1,41 @@
 package stock
 
 import (
+	"encoding/binary"
 	"iter"
 	"slices"
 )
 
-// rows is the table of a SKU's orders and fences, packed: each row is a run of bytes, most numbers as differences to others (packed.go). A page is
-// the rows of pageRows places: where each begins, and the bytes of all. Bytes are only ever appended: a row that changes is written again behind the
-// others, and when there is no room left, what still counts goes into a new array. So a row that was loaded and a cut keep what they saw without a
-// copy; the page's list of beginnings is copied before the first write after a cut (rule R23). The owner and the reader of a cut may be
-// different goroutines.
+// rows is the table of a SKU's orders and fences, stored as packedRow in pages.
+//
+// A page's bytes are append-only: a changed row is appended again, and a full array is compacted
+// into a new one. So loaded rows and cuts stay valid without copying the bytes. Only the offsets
+// are copied on the first write after a cut, which another goroutine may be reading (R23).
 type rows struct {
 	pages []*rowPage
 	n     uint64
 	alive uint64
-	cuts  uint64 // number of cuts so far; pages stamped with less may be shared with one
-	buf   []byte // of the row that is being stored
+	cuts  uint64 // number of cuts; a page with a lower stamp may be shared
+	buf   []byte // scratch space for write
 }
 
 type rowPage struct {
-	at   []uint32 // where each row begins in data, plus one; 0 where none is
+	at   []uint32 // offset + 1 of each row in data; 0 if dropped
 	data []byte
 	base rowBase
 	cut  uint64
-	// used is how many bytes of data are rows that count; live is how many these are, and waits how many of them wait.
-	used, live, waits int32
+	// used counts the bytes of current rows, live the rows, and pending the unpaid orders.
+	used, live, pending int32
 }
 
-// minRowBytes is the least room of a page.
 const minRowBytes = 48
 
-// len returns the number of rows ever appended; dropped ones count.
+// len includes dropped rows.
 func (p *rows) len() uint64 { return p.n }
 
-// live returns the number of rows that were not dropped.
 func (p *rows) live() uint64 { return p.alive }
 
-// packed returns the bytes of row i and its page; nil when it was dropped or never was.
+// packed returns row i and its page, or nil if there is no such row.
 func (p *rows) packed(i uint64) (packedRow, *rowPage) {
 	if i >= p.n {
 		return nil, nil
@@ -50,7 +49,7 @@ func (p *rows) packed(i uint64) (packedRow, *rowPage) {
 
 func (pg *rowPage) packed(k uint64) packedRow { return packedRow(pg.data[pg.at[k]-1:]) }
 
-// state returns the state of row i, 0 when none is there.
+// state returns 0 if there is no such row.
 func (p *rows) state(i uint64) State {
 	if b, _ := p.packed(i); b != nil {
 		return b.state()
@@ -58,7 +57,7 @@ func (p *rows) state(i uint64) State {
 	return 0
 }
 
-// load returns row i; its state is 0 when none is there. Its texts are the table's: they stay as they are, and are not to be written.
+// load returns row i, or a zero row. The byte slices alias the table and are immutable.
 func (p *rows) load(i uint64) (r row) {
 	if b, pg := p.packed(i); b != nil {
 		b.unpack(&pg.base, &r)
@@ -66,39 +65,49 @@ func (p *rows) load(i uint64) (r row) {
 	return r
 }
 
-// store writes row i again, which must be there.
+// store replaces the existing row i.
 func (p *rows) store(i uint64, r *row) {
-	pg, k := p.own(i/pageRows), i%pageRows
-	was := pg.packed(k)
-	waited := was.state().waits()
-	if waited {
-		pg.waits--
-	}
-	pg.used -= int32(was.size())
-	pg.at[k] = 0
+	pg, k := p.writable(i/pageRows), i%pageRows
+	waited := pg.erase(k)
 	p.write(pg, k, r)
-	// Few rows of the page change any more.
-	if waited && pg.waits == 0 && len(pg.at) == pageRows && pg.spare() > int(pg.used)/32 {
+	// A full page without pending orders rarely changes again, so trim it.
+	if waited && pg.pending == 0 && len(pg.at) == pageRows && pg.spare() > int(pg.used)/32 {
 		pg.rewrite(0)
 	}
 }
 
-// push appends a row and returns its place.
+// erase removes row k from the page and reports whether the order was awaiting payment.
+func (pg *rowPage) erase(k uint64) (waited bool) {
+	old := pg.packed(k)
+	if waited = old.state().pending(); waited {
+		pg.pending--
+	}
+	pg.used -= int32(old.size())
+	pg.at[k] = 0
+	return waited
+}
+
 func (p *rows) push(r *row) uint64 {
 	i := p.n
 	if i%pageRows == 0 {
-		p.pages = append(p.pages, p.newPage(len(p.pages), r))
+		p.pages = append(p.pages, p.newPage())
 	}
-	p.add(p.own(i/pageRows), r)
+	pg := p.writable(i / pageRows)
+	if pg.live == 0 {
+		pg.base = baseOf(r)
+	}
+	pg.at = append(pg.at, 0)
+	p.write(pg, i%pageRows, r)
+	pg.live++
+	p.alive++
 	p.n++
 	return i
 }
 
-// newPage returns an empty page for rows near to r. The first page of a table grows, for most SKUs have a few orders; a later one begins with the
-// room that the one before it took.
-func (p *rows) newPage(k int, r *row) *rowPage {
-	pg := &rowPage{cut: p.cuts, base: baseOf(r)}
-	if k > 0 {
+// newPage sizes a page like its predecessor. The first page starts empty, as most SKUs are small.
+func (p *rows) newPage() *rowPage {
+	pg := &rowPage{cut: p.cuts}
+	if k := len(p.pages); k > 0 {
 		pg.at = make([]uint32, 0, pageRows)
 		if last := p.pages[k-1]; last != nil {
 			pg.data = make([]byte, 0, int(last.used)+int(last.used)/16)
@@ -107,15 +116,6 @@ func (p *rows) newPage(k int, r *row) *rowPage {
 	return pg
 }
 
-// add puts a row behind those of a page.
-func (p *rows) add(pg *rowPage, r *row) {
-	pg.at = append(pg.at, 0)
-	pg.live++
-	p.alive++
-	p.write(pg, uint64(len(pg.at)-1), r)
-}
-
-// write appends the bytes of a row to its page.
 func (p *rows) write(pg *rowPage, k uint64, r *row) {
 	p.buf = appendPacked(p.buf[:0], &pg.base, r)
 	if len(pg.data)+len(p.buf) > cap(pg.data) {
@@ -124,15 +124,14 @@ func (p *rows) write(pg *rowPage, k uint64, r *row) {
 	pg.at[k] = uint32(len(pg.data)) + 1
 	pg.data = append(pg.data, p.buf...)
 	pg.used += int32(len(p.buf))
-	if r.state.waits() {
-		pg.waits++
+	if r.state.pending() {
+		pg.pending++
 	}
 }
 
-// spare is how many bytes are taken by what is no row.
 func (pg *rowPage) spare() int { return cap(pg.data) - int(pg.used) }
 
-// rewrite puts the rows that count into an array of their own, with room for more bytes.
+// rewrite compacts the page into a new array with room for more bytes.
 func (pg *rowPage) rewrite(more int) {
 	data := slices.Grow([]byte(nil), max(int(pg.used)+more, minRowBytes))
 	for k, at := range pg.at {
@@ -146,8 +145,8 @@ func (pg *rowPage) rewrite(more int) {
 	pg.data = data
 }
 
-// own returns a page for writing.
-func (p *rows) own(k uint64) *rowPage {
+// writable copies the page if a cut may share it.
+func (p *rows) writable(k uint64) *rowPage {
 	pg := p.pages[k]
 	if pg.cut != p.cuts {
 		own := *pg
@@ -159,15 +158,10 @@ func (p *rows) own(k uint64) *rowPage {
 	return pg
 }
 
-// drop forgets row i for good; a full page without a row leaves memory.
+// drop deletes row i, and frees a full page once all its rows are dropped.
 func (p *rows) drop(i uint64) {
-	pg, k := p.own(i/pageRows), i%pageRows
-	was := pg.packed(k)
-	if was.state().waits() {
-		pg.waits--
-	}
-	pg.used -= int32(was.size())
-	pg.at[k] = 0
+	pg, k := p.writable(i/pageRows), i%pageRows
+	pg.erase(k)
 	pg.live--
 	p.alive--
 	switch full := (i/pageRows+1)*pageRows <= p.n; {
@@ -178,14 +172,13 @@ func (p *rows) drop(i uint64) {
 	}
 }
 
-// cut returns the rows as they are now.
 func (p *rows) cut() rows {
 	view := rows{pages: slices.Clone(p.pages), n: p.n, alive: p.alive}
 	p.cuts++
 	return view
 }
 
-// all visits the rows that are there, in their order. The row is the visitor's until the next.
+// all visits the live rows in order. It reuses the row between iterations.
 func (p *rows) all() iter.Seq2[uint64, *row] {
 	return func(yield func(uint64, *row) bool) {
 		var r row
@@ -207,47 +200,191 @@ func (p *rows) all() iter.Seq2[uint64, *row] {
 	}
 }
 
-// restore puts a row back at place i, leaving dropped places before it. Places come in ascending order.
-func (p *rows) restore(i uint64, r *row) {
-	p.extend(i)
-	k := i / pageRows
-	if k == uint64(len(p.pages)) {
-		p.pages = append(p.pages, nil)
-	}
-	if p.pages[k] == nil {
-		p.pages[k] = p.newPage(int(k), r)
-	}
-	pg := p.pages[k]
-	if pg.live == 0 {
-		pg.base = baseOf(r)
-	}
-	pg.fill(i % pageRows)
-	p.add(pg, r)
-	p.n = i + 1
-}
-
-// extend makes every place below n exist, dropped where nothing was restored.
+// extend appends dropped rows until the table has n rows. Only a restore uses it.
 func (p *rows) extend(n uint64) {
-	// The last page may have been left before its end.
-	if k := p.n / pageRows; p.n%pageRows != 0 && p.pages[k] != nil {
-		p.pages[k].fill(min(pageRows, n-k*pageRows))
-	}
-	for uint64(len(p.pages))*pageRows < n {
-		p.pages = append(p.pages, nil)
-	}
-	// It takes the next rows, so it must be there even when all of its rows were dropped.
-	if k := n / pageRows; n%pageRows != 0 {
-		if p.pages[k] == nil {
-			p.pages[k] = p.newPage(int(k), &row{})
+	for p.n < n {
+		k := p.n / pageRows
+		gap := min(n, (k+1)*pageRows) - p.n
+		if gap == pageRows {
+			p.pages = append(p.pages, nil)
+		} else {
+			if p.n%pageRows == 0 {
+				p.pages = append(p.pages, p.newPage())
+			}
+			p.pages[k].at = append(p.pages[k].at, make([]uint32, gap)...)
 		}
-		p.pages[k].fill(n % pageRows)
+		p.n += gap
 	}
-	p.n = max(p.n, n)
 }
 
-// fill makes the first n places of a page exist, as dropped ones where nothing stands.
-func (pg *rowPage) fill(n uint64) {
-	if short := int(n) - len(pg.at); short > 0 {
-		pg.at = append(pg.at, make([]uint32, short)...)
+const pageRows = 256
+
+// pages is a copy-on-write table. Another goroutine can read a cut without locks while the owner
+// keeps writing. A page is copied at most once per cut, before its first write (R23).
+type pages[T any] struct {
+	pages []*page[T]
+	n     uint64
+	cuts  uint64 // number of cuts; a page with a lower stamp may be shared
+}
+
+type page[T any] struct {
+	rows []T
+	live int
+	cut  uint64
+}
+
+// newPage preallocates all pages except the first, because most SKUs have few rows.
+func (p *pages[T]) newPage() *page[T] {
+	size := pageRows
+	if len(p.pages) == 0 {
+		size = 0
+	}
+	return &page[T]{rows: make([]T, 0, size), cut: p.cuts}
+}
+
+// len includes dropped rows.
+func (p *pages[T]) len() uint64 { return p.n }
+
+// at returns row i for reading, nil when its page was dropped.
+func (p *pages[T]) at(i uint64) *T {
+	if i >= p.n {
+		return nil
+	}
+	if pg := p.pages[i/pageRows]; pg != nil {
+		return &pg.rows[i%pageRows]
+	}
+	return nil
+}
+
+// mut returns row i for writing; the row must not have been dropped with its page.
+func (p *pages[T]) mut(i uint64) *T { return &p.writable(i / pageRows).rows[i%pageRows] }
+
+func (p *pages[T]) writable(k uint64) *page[T] {
+	pg := p.pages[k]
+	if pg.cut != p.cuts {
+		rows := make([]T, len(pg.rows), cap(pg.rows))
+		copy(rows, pg.rows)
+		pg = &page[T]{rows: rows, live: pg.live, cut: p.cuts}
+		p.pages[k] = pg
+	}
+	return pg
+}
+
+func (p *pages[T]) push(row T) uint64 {
+	i := p.n
+	if i%pageRows == 0 {
+		p.pages = append(p.pages, p.newPage())
+	}
+	pg := p.writable(i / pageRows)
+	pg.rows = append(pg.rows, row)
+	pg.live++
+	p.n++
+	return i
+}
+
+// drop clears row i, and frees a full page once all its rows are dropped.
+func (p *pages[T]) drop(i uint64) {
+	pg := p.writable(i / pageRows)
+	var zero T
+	pg.rows[i%pageRows] = zero
+	pg.live--
+	if pg.live == 0 && (i/pageRows+1)*pageRows <= p.n {
+		p.pages[i/pageRows] = nil
 	}
 }
+
+func (p *pages[T]) cut() pages[T] {
+	view := pages[T]{pages: slices.Clone(p.pages), n: p.n}
+	p.cuts++
+	return view
+}
+
+// all visits the rows in order. Dropped rows are skipped or zero.
+func (p *pages[T]) all() iter.Seq2[uint64, *T] {
+	return func(yield func(uint64, *T) bool) {
+		for k, pg := range p.pages {
+			if pg == nil {
+				continue
+			}
+			first := uint64(k) * pageRows
+			for i := range pg.rows {
+				if !yield(first+uint64(i), &pg.rows[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// extend appends dropped rows until the table has n rows. Only a restore uses it.
+func (p *pages[T]) extend(n uint64) {
+	for p.n < n {
+		k := p.n / pageRows
+		gap := min(n, (k+1)*pageRows) - p.n
+		if gap == pageRows {
+			p.pages = append(p.pages, nil)
+		} else {
+			if p.n%pageRows == 0 {
+				p.pages = append(p.pages, p.newPage())
+			}
+			p.pages[k].rows = append(p.pages[k].rows, make([]T, gap)...)
+		}
+		p.n += gap
+	}
+}
+
+// userTable holds a SKU's users by number. Users are never evicted.
+type userTable struct {
+	pages[userSlot]
+	names stringArena
+}
+
+// userSlot is the pointer-free form of a userRow.
+type userSlot struct {
+	name uint64 // position in userTable.names
+	used int64
+}
+
+type userRow struct {
+	name []byte
+	// used counts the units in open, held and confirmed orders, minus returned units.
+	used int64
+}
+
+// get returns user i. The name is immutable.
+func (p *userTable) get(i uint64) userRow { return p.resolve(p.at(i)) }
+
+func (p *userTable) resolve(a *userSlot) userRow { return userRow{p.names.at(a.name), a.used} }
+
+func (p *userTable) cut() userTable { return userTable{p.pages.cut(), p.names.cut()} }
+
+// stringArena is an append-only store of length-prefixed strings in pointer-free chunks.
+type stringArena struct {
+	chunks [][]byte
+}
+
+// arenaChunkBytes exceeds the longest string. The first chunk grows gradually to this size.
+const arenaChunkBytes = 1 << 15
+
+// add returns the position of the stored string.
+func (t *stringArena) add(s []byte) uint64 {
+	k := len(t.chunks) - 1
+	need := len(s) + binary.MaxVarintLen16
+	if k < 0 || len(t.chunks[k])+need > arenaChunkBytes {
+		k++
+		t.chunks = append(t.chunks, nil)
+		if k > 0 {
+			t.chunks[k] = make([]byte, 0, arenaChunkBytes)
+		}
+	}
+	at := len(t.chunks[k])
+	t.chunks[k] = append(binary.AppendUvarint(t.chunks[k], uint64(len(s))), s...)
+	return uint64(k)<<32 | uint64(at)
+}
+
+func (t *stringArena) at(place uint64) []byte {
+	n, at := uvarintAt(t.chunks[place>>32], int(uint32(place)))
+	return t.chunks[place>>32][at : at+int(n) : at+int(n)]
+}
+
+func (t *stringArena) cut() stringArena { return stringArena{append([][]byte(nil), t.chunks...)} }

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// drawRow draws any row that a table may be given, sensible or not: what is packed must be the same again.
+// drawRow draws arbitrary field values, because packing must be lossless for all of them.
 func drawRow(t *rapid.T) row {
 	number := rapid.OneOf(rapid.SampledFrom([]int64{0, 1, -1, 63, 64, -64, -65, 600_000, math.MaxInt64, math.MinInt64}), rapid.Int64())
 	text := func(most int) []byte {
@@ -55,7 +55,7 @@ func samePacked(t *rapid.T) {
 		t.Fatalf("%+v is read as %+v", r, got)
 	}
 	if packed.size() != len(b)-len(prefix) || packed.state() != r.state || string(packed.key()) != string(r.key) || packed.caller() != r.caller {
-		t.Fatalf("%d bytes are said to be %d, in state %v, of %q and %d", len(b)-len(prefix), packed.size(), packed.state(), packed.key(), packed.caller())
+		t.Fatalf("%d bytes are reported as %d, in state %v, of %q and %d", len(b)-len(prefix), packed.size(), packed.state(), packed.key(), packed.caller())
 	}
 }
 
@@ -63,7 +63,6 @@ func TestPackedRow(t *testing.T) { rapid.Check(t, samePacked) }
 
 func FuzzPackedRow(f *testing.F) { f.Fuzz(rapid.MakeFuzz(samePacked)) }
 
-// A row of the usual kind takes few bytes.
 func TestPackedRowsAreSmall(t *testing.T) {
 	const now, index = 1_700_000_000_000, 5_000_000
 	base := rowBase{created: now, ttl: DefaultHoldTTLMS, version: index}
@@ -91,7 +90,7 @@ func TestPackedRowsAreSmall(t *testing.T) {
 	}
 }
 
-// rowsModel runs random operations on a table and on a map; cuts are read by goroutines of their own while the owner goes on.
+// rowsModel runs random operations on a table and on a map, and reads cuts concurrently.
 type rowsModel struct {
 	t    *rapid.T
 	got  rows
@@ -103,7 +102,6 @@ type rowsModel struct {
 	errs chan string
 }
 
-// fresh returns a row like no other.
 func (m *rowsModel) fresh() row {
 	m.next++
 	n := m.next
@@ -147,7 +145,6 @@ func (m *rowsModel) push(n int) {
 	}
 }
 
-// some calls what for a run of rows that are there.
 func (m *rowsModel) some(n int, what func(i uint64)) {
 	if m.n == 0 {
 		return
@@ -160,7 +157,7 @@ func (m *rowsModel) some(n int, what func(i uint64)) {
 	}
 }
 
-// write changes rows; what was loaded before stays as it was.
+// write changes a row and checks that an earlier load is unaffected.
 func (m *rowsModel) write(i uint64) {
 	was, want, r := m.got.load(i), m.want[i], m.fresh()
 	m.got.store(i, &r)
@@ -186,11 +183,12 @@ func (m *rowsModel) cut() {
 	})
 }
 
-// rewrite makes the table again from its rows, as a restore does.
+// rewrite rebuilds the table as a restore does.
 func (m *rowsModel) rewrite() {
 	var again rows
 	for i, r := range m.got.all() {
-		again.restore(i, r)
+		again.extend(i)
+		again.push(r)
 	}
 	again.extend(m.got.len())
 	m.got = again
@@ -230,7 +228,7 @@ func TestRowsAgainstAMap(t *testing.T) {
 	})
 }
 
-// Pages hold little but what counts: when they have been filled, when each row has been written again and again, when all have settled.
+// Pages waste little space after filling, after repeated updates, and after settling.
 func TestRowsAreCompact(t *testing.T) {
 	var p rows
 	const n = 20 * pageRows

@@ -2,18 +2,136 @@ package stock
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
 	"io"
 	"iter"
+	"slices"
 )
 
-// A snapshot is a stream of frames, in SKU order and canonical: equal states are equal bytes.
+// Cut is an immutable, copy-on-write view of a shard's state at one log index (R23).
+type Cut struct {
+	// OnCorrupt, if set, is called when WriteTo fails with ErrCorrupt.
+	OnCorrupt func(err error)
+	// Yield, if set, is called by WriteTo several times per millisecond, to leave CPU for orders.
+	Yield func()
+
+	head    bookHead
+	ledgers []*LedgerCut
+	// incremental is Book.Hash at the time of the cut.
+	incremental uint64
+}
+
+// LedgerCut is one SKU's part of a cut.
+type LedgerCut struct {
+	head  ledgerHead
+	lists listHashes
+	// cachedHash is the ledger's term in Cut.incremental, unless the ledger is detached.
+	detached   bool
+	cachedHash uint64
+
+	rows    rows
+	users   userTable
+	returns pages[returnRecord]
+
+	yield func()
+}
+
+// bookHead is a shard's state without its ledgers.
+type bookHead struct {
+	Level      uint16
+	Epoch      uint16
+	Partitions []Partition
+	Settings   Settings
+	Now        Time
+	Index      uint64
+	Flushed    uint64
+	Memory     []*remembered
+	Ledgers    uint64
+}
+
+// ledgerHead is a ledger's state without its tables.
+type ledgerHead struct {
+	Spec                  Spec
+	Creation              Spec
+	Settings              Settings
+	Available, Held, Sold int64
+	Number                uint32
+	Epoch                 uint16
+	Frozen, Broken        bool
+	Now                   Time
+	Index, Version        uint64
+	Waiting               int64
+	Callers               []string
+	Adjusts               []*adjustment
+	Memory                []*remembered
+	// Rows, Users and Returns are the table lengths, including evicted rows.
+	Rows, Users, Returns uint64
+	// Tables is the sum of the hashes of all rows, users and returns.
+	Tables uint64
+}
+
+// Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
+func (b *Book) Cut() *Cut {
+	c := &Cut{head: b.scalars(), incremental: b.Hash()}
+	c.head.Memory = slices.Clone(b.outcomes.list)
+	for _, s := range b.slots {
+		if s.ledger != nil {
+			part := s.ledger.Cut()
+			part.cachedHash = s.cachedHash
+			c.ledgers = append(c.ledgers, part)
+		}
+	}
+	return c
+}
+
+// Add includes a detached ledger.
+func (c *Cut) Add(l *LedgerCut) {
+	l.detached = true
+	c.ledgers = append(c.ledgers, l)
+}
+
+func (b *Book) scalars() bookHead {
+	return bookHead{
+		Level: b.level, Epoch: b.epoch, Partitions: b.partitions, Settings: b.settings,
+		Now: b.now, Index: b.index, Flushed: b.flushed,
+		Ledgers: uint64(len(b.slots)),
+	}
+}
+
+// Cut captures the ledger's state.
+func (l *Ledger) Cut() *LedgerCut {
+	c := &LedgerCut{head: l.head(), lists: l.listHashes()}
+	if !l.idle() {
+		c.rows, c.users, c.returns = l.rows.cut(), l.users.cut(), l.returns.cut()
+	}
+	return c
+}
+
+func (l *Ledger) head() ledgerHead {
+	h := l.scalars()
+	h.Callers, h.Adjusts, h.Memory = slices.Clone(l.callers), slices.Clone(l.adjusts), slices.Clone(l.outcomes.list)
+	return h
+}
+
+// scalars returns the head without its lists.
+func (l *Ledger) scalars() ledgerHead {
+	return ledgerHead{
+		Spec: l.spec, Creation: *l.created(), Settings: l.settings, Available: l.available, Held: l.held, Sold: l.sold,
+		Number: l.number, Epoch: l.epoch, Frozen: l.frozen, Broken: l.broken,
+		Now: l.now, Index: l.index, Version: l.version,
+		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.len(), Tables: l.hash,
+	}
+}
+
+// A snapshot is a canonical stream of frames, sorted by SKU name: equal states give equal bytes.
 //
-//	frame    = length uint32 | crc32c uint32 | payload      (little endian; the checksum covers the payload)
-//	snapshot = book head, { ledger head, { table chunk }, end of ledger }, end of snapshot
-//	payload  = one msgpack array: [kind, ...]
+//	snapshot = book head, { ledger head, { chunk }, end of ledger }, end of snapshot
+//	frame    = length uint32 | CRC32C of the payload uint32 | payload    (little-endian)
+//	payload  = kind byte | msgpack value
+//	chunk    = [position, row, position, row, ...]
 const (
 	frameBook byte = iota + 1
 	frameLedger
@@ -31,112 +149,131 @@ const (
 	chunkRows     = 256
 )
 
-// WriteTo writes the cut in canonical form. It does not touch the ledgers, which may go on meanwhile. It makes all hashes from scratch: when one is
-// not what was kept up with the changes, the snapshot is left unfinished and the error is ErrCorrupt.
+// WriteTo writes the snapshot, while the ledgers may keep applying commands. It recomputes all
+// hashes. On a mismatch it leaves the snapshot incomplete and returns ErrCorrupt.
 func (c *Cut) WriteTo(w io.Writer) (int64, error) {
-	c.sort()
+	slices.SortFunc(c.ledgers, func(a, b *LedgerCut) int { return cmp.Compare(a.head.Spec.SKU, b.head.Spec.SKU) })
+	c.head.Ledgers = uint64(len(c.ledgers))
 	f := &frameWriter{w: bufio.NewWriterSize(w, 1<<16)}
 	f.value(frameBook, &c.head)
-	var a audit
-	for i, l := range c.ledgers {
-		if l.rest = c.Rest; l.rest != nil && i%restLedgers == restLedgers-1 {
-			l.rest()
+	if err := c.writeLedgers(f); err != nil {
+		if c.OnCorrupt != nil {
+			c.OnCorrupt(err)
 		}
-		if a.ledger(l); a.err != nil {
-			break
-		}
-		f.value(frameLedger, &l.head)
-		writeTable(f, frameUsers, resting(l.users.all(), l.rest), func(b []byte, a *account) []byte {
-			p := l.users.of(a)
-			return appendPerson(b, &p)
-		})
-		writeTable(f, frameRows, resting(l.rows.all(), l.rest), appendRow)
-		writeTable(f, frameReturns, resting(l.returns.all(), l.rest), appendReturned)
-		f.value(frameLedgerEnd, nil)
-	}
-	if err := a.end(c); err != nil {
-		return f.n, err
+		return f.written, err
 	}
 	f.value(frameEnd, nil)
-	if f.err == nil {
-		f.err = f.w.Flush()
+	if f.c.err != nil {
+		return f.written, f.c.err
 	}
-	return f.n, f.err
+	return f.written, f.w.Flush()
+}
+
+// writeLedgers returns an error if a recomputed hash differs from the incremental hash.
+func (c *Cut) writeLedgers(f *frameWriter) error {
+	sum := c.headHash()
+	for i, l := range c.ledgers {
+		if l.yield = c.Yield; l.yield != nil && i%yieldLedgers == yieldLedgers-1 {
+			l.yield()
+		}
+		hash := l.hash()
+		if hash != l.head.hash(l.head.Callers, l.lists) || !l.detached && hash != l.cachedHash {
+			return fmt.Errorf("%w: hash mismatch in SKU number %d", ErrCorrupt, l.head.Number)
+		}
+		if !l.detached {
+			sum += hash
+		}
+		f.value(frameLedger, &l.head)
+		f.tables(l)
+		f.value(frameLedgerEnd, nil)
+	}
+	if sum != c.incremental {
+		return fmt.Errorf("%w: hash mismatch in the shard", ErrCorrupt)
+	}
+	return nil
 }
 
 type frameWriter struct {
-	w   *bufio.Writer
-	buf []byte
-	n   int64
-	err error
+	w *bufio.Writer
+	// c holds the payload of the current frame, and the first error.
+	c       Codec
+	rows    int // in the current chunk
+	written int64
 }
 
-// value writes a frame of one value encoded by msgpack/v5; nil stands for an empty one.
+// value writes a frame with one struct, or an empty frame if v is nil.
 func (f *frameWriter) value(kind byte, v any) {
-	f.buf = append(f.buf[:0], kind)
+	f.c.out = append(f.c.out[:0], kind)
 	if v != nil {
-		f.buf = append(f.buf, marshal(v)...)
+		f.c.reflected(v)
 	}
 	f.flush()
 }
 
 func (f *frameWriter) flush() {
-	if f.err != nil {
+	if f.c.err != nil {
 		return
 	}
-	var head [frameHeadBytes]byte
-	binary.LittleEndian.PutUint32(head[:], uint32(len(f.buf)))
-	binary.LittleEndian.PutUint32(head[4:], crc32.Checksum(f.buf, castagnoli))
-	for _, b := range [][]byte{head[:], f.buf} {
-		n, err := f.w.Write(b)
-		f.n += int64(n)
-		if err != nil {
-			f.err = fmt.Errorf("stock: write snapshot: %w", err)
-			return
-		}
+	frame := binary.LittleEndian.AppendUint32(f.w.AvailableBuffer(), uint32(len(f.c.out)))
+	frame = binary.LittleEndian.AppendUint32(frame, crc32.Checksum(f.c.out, castagnoli))
+	head, _ := f.w.Write(frame) // the next Write returns the same error
+	body, err := f.w.Write(f.c.out)
+	f.written += int64(head + body)
+	if err != nil {
+		f.c.stop(fmt.Errorf("stock: write snapshot: %w", err))
 	}
 }
 
-// writeTable writes the rows that are there, in chunks of [place, row, place, row, ...].
-func writeTable[T any](f *frameWriter, kind byte, all iter.Seq2[uint64, *T], add func([]byte, *T) []byte) {
-	rows := 0
-	body := f.buf[:0]
-	emit := func() {
-		if rows > 0 {
-			f.buf = body
-			binary.BigEndian.PutUint32(f.buf[2:], uint32(2*rows))
-			f.flush()
-		}
-		rows = 0
+func (f *frameWriter) tables(l *LedgerCut) {
+	for i, a := range yielding(l.users.all(), l.yield) {
+		u := l.users.resolve(a)
+		f.beginRow(frameUsers, i)
+		f.c.user(&u)
 	}
-	for i, r := range all {
-		if rows == 0 {
-			body = appendFixedArrayHeader(append(f.buf[:0], kind), 0)
-		}
-		n := len(body)
-		mark := appendUint(body, i)
-		if full := add(mark, r); len(full) > len(mark) {
-			body = full
-			rows++
-		} else {
-			body = body[:n]
-		}
-		if rows == chunkRows {
-			emit()
+	f.endChunk()
+	for i, r := range yielding(l.rows.all(), l.yield) {
+		f.beginRow(frameRows, i)
+		f.c.row(r)
+	}
+	f.endChunk()
+	for i, r := range yielding(l.returns.all(), l.yield) {
+		if r.counter != 0 {
+			f.beginRow(frameReturns, i)
+			f.c.returnRecord(r)
 		}
 	}
-	emit()
+	f.endChunk()
 }
 
-// restEvery is how many rows are written at a stretch, restLedgers how many ledgers.
+// beginRow writes the position of the next row, in a new chunk if necessary.
+func (f *frameWriter) beginRow(kind byte, i uint64) {
+	if f.rows == chunkRows {
+		f.endChunk()
+	}
+	if f.rows == 0 {
+		f.c.out = append(f.c.out[:0], kind, mpArray32, 0, 0, 0, 0)
+	}
+	f.rows++
+	Uint(&f.c, &i, MaxOrders-1)
+}
+
+func (f *frameWriter) endChunk() {
+	if f.rows > 0 {
+		binary.BigEndian.PutUint32(f.c.out[2:], uint32(2*f.rows))
+		f.flush()
+		f.rows = 0
+	}
+}
+
+// The work between two calls of Cut.Yield.
 const (
-	restEvery   = 2048
-	restLedgers = 128
+	yieldRows    = 2048
+	yieldLedgers = 128
 )
 
-// resting returns the rows of all, with a rest after every so many; nil is none.
-func resting[T any](all iter.Seq2[uint64, *T], rest func()) iter.Seq2[uint64, *T] {
-	if rest == nil {
+// yielding calls pause, if not nil, after every yieldRows rows.
+func yielding[T any](all iter.Seq2[uint64, *T], pause func()) iter.Seq2[uint64, *T] {
+	if pause == nil {
 		return all
 	}
 	return func(yield func(uint64, *T) bool) {
@@ -145,8 +282,8 @@ func resting[T any](all iter.Seq2[uint64, *T], rest func()) iter.Seq2[uint64, *T
 			if !yield(i, r) {
 				return
 			}
-			if n++; n%restEvery == 0 {
-				rest()
+			if n++; n%yieldRows == 0 {
+				pause()
 			}
 		}
 	}
@@ -161,7 +298,7 @@ type frameReader struct {
 func (f *frameReader) next() (byte, []byte, error) {
 	var head [frameHeadBytes]byte
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {
-		return 0, nil, fmt.Errorf("%w: snapshot ends early: %w", ErrMalformed, err)
+		return 0, nil, fmt.Errorf("%w: truncated snapshot: %w", ErrMalformed, err)
 	}
 	n := binary.LittleEndian.Uint32(head[:])
 	if n == 0 || n > maxFrameBytes {
@@ -172,7 +309,7 @@ func (f *frameReader) next() (byte, []byte, error) {
 	}
 	f.buf = f.buf[:n]
 	if _, err := io.ReadFull(f.r, f.buf); err != nil {
-		return 0, nil, fmt.Errorf("%w: snapshot ends early: %w", ErrMalformed, err)
+		return 0, nil, fmt.Errorf("%w: truncated snapshot: %w", ErrMalformed, err)
 	}
 	if crc32.Checksum(f.buf, castagnoli) != binary.LittleEndian.Uint32(head[4:]) {
 		return 0, nil, fmt.Errorf("%w: snapshot frame with a wrong checksum", ErrMalformed)

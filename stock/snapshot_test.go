@@ -5,17 +5,21 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"holdfast/internal/longtest"
 )
 
-// everyState returns a shard in which each field and every kind of row of a snapshot is filled, and more orders of one SKU.
+// everyState returns a shard that uses every snapshot field and row kind, plus more orders.
 func everyState(t testing.TB, more int) *Book {
 	t.Helper()
 	b := NewBook()
@@ -69,7 +73,7 @@ func everyState(t testing.TB, more int) *Book {
 	return b
 }
 
-// Every version of the snapshot format that was ever written stays readable: one golden file each.
+// Every snapshot format version must stay readable.
 func TestGoldenSnapshot(t *testing.T) {
 	path := filepath.Join("testdata", "snapshot_v1.hex")
 	now := snapshot(t, everyState(t, 300))
@@ -105,7 +109,7 @@ func frames(b []byte) (payloads [][]byte) {
 	return payloads
 }
 
-// join makes a snapshot of payloads, with lengths and checksums that fit them.
+// join frames the payloads with valid lengths and checksums.
 func join(payloads [][]byte) []byte {
 	var out []byte
 	for _, p := range payloads {
@@ -116,7 +120,7 @@ func join(payloads [][]byte) []byte {
 	return out
 }
 
-// sameOrRefused fails when a snapshot is read that would not be written alike. What was read must also bear use.
+// sameOrRefused requires an accepted snapshot to be canonical and its state to be usable.
 func sameOrRefused(t *testing.T, b []byte) (read bool) {
 	t.Helper()
 	book, err := ReadSnapshot(bytes.NewReader(b))
@@ -138,17 +142,17 @@ func sameOrRefused(t *testing.T, b []byte) (read bool) {
 			apply(&Confirm{Meta: Meta{Key: "z"}, Order: id, PaymentID: "z"})
 			apply(&Return{Meta: Meta{Key: "i", Caller: "shop"}, Order: id, Restock: true})
 		}
-		apply(&Place{Meta: Meta{Key: "zz"}, SKU: s.name, User: "zoë", Qty: 1})
-		apply(&Expire{SKU: s.name})
+		apply(&Place{Meta: Meta{Key: "zz"}, SKU: s.ledger.Name(), User: "zoë", Qty: 1})
+		apply(&Expire{SKU: s.ledger.Name()})
 	}
 	apply(&FlushMark{Index: index})
 	snapshot(t, book)
 	return true
 }
 
-// With checksums that fit, each damaged byte is refused or gives a state that is written with that very byte. A hash of the tables keeps every
-// change of a row out; what is left are fields of the heads.
-func TestSnapshotWithChecksumsThatFit(t *testing.T) {
+// With repaired checksums, a corrupt byte is rejected or round-trips. The table hash catches all
+// changes to rows, so only head fields can pass.
+func TestCorruptSnapshotWithValidChecksums(t *testing.T) {
 	payloads := frames(snapshot(t, everyState(t, 300)))
 	read, refused := 0, 0
 	for k := range payloads {
@@ -216,7 +220,7 @@ func TestSnapshotOfAnotherVersion(t *testing.T) {
 	}
 }
 
-// A ledger whose rows were changed behind its back writes no snapshot.
+// A ledger with corrupt rows writes no snapshot.
 func TestSnapshotNoticesChangedRows(t *testing.T) {
 	b := everyState(t, 300)
 	b.slots[1].ledger.damage(291, func(r *row) { r.qty++ })
@@ -225,7 +229,7 @@ func TestSnapshotNoticesChangedRows(t *testing.T) {
 	}
 }
 
-// FuzzReadSnapshot corrects the checksums of what it is given, so that it comes to what lies behind them.
+// FuzzReadSnapshot repairs the checksums, to reach the validation behind them.
 func FuzzReadSnapshot(f *testing.F) {
 	whole := snapshot(f, everyState(f, 3))
 	f.Add(whole)
@@ -239,8 +243,8 @@ func FuzzReadSnapshot(f *testing.F) {
 	})
 }
 
-// Log time begins at zero, and a hold ends behind its beginning: deadlines are sorted as differences, which would not fit otherwise.
-func TestOrdersThatEndBeforeTheyBeganAreNone(t *testing.T) {
+// The deadline queue stores time differences, which negative times could overflow.
+func TestRestoreRejectsImpossibleTimes(t *testing.T) {
 	b, apply := shard(t)
 	apply(1, create("tea", 9))
 	apply(2, order("tea", "ann", "k", 1))
@@ -254,8 +258,90 @@ func TestOrdersThatEndBeforeTheyBeganAreNone(t *testing.T) {
 	} {
 		r := r
 		change(&r)
-		if l.plausible(&r) != (name == "as it is") {
-			t.Errorf("an order that %s: plausible is %v", name, l.plausible(&r))
+		if l.validRow(&r) != (name == "as it is") {
+			t.Errorf("an order that %s: plausible is %v", name, l.validRow(&r))
+		}
+	}
+}
+
+// workload runs bursts of random commands on a SKU of many pages, and evicts most orders.
+type workload struct {
+	r    *rand.Rand
+	now  Time
+	next int
+	ids  []OrderID
+}
+
+func (f *workload) command(index uint64) Command {
+	f.now += Time(f.r.IntN(3))
+	pick := func() OrderID { return f.ids[max(0, len(f.ids)-1-f.r.IntN(600))] }
+	meta := Meta{Key: fmt.Sprint("x", f.r.IntN(2*f.next+1))}
+	switch n := f.r.IntN(20); {
+	case n < 9 || len(f.ids) == 0:
+		f.next++
+		user := fmt.Sprint("u", f.r.IntN(f.next))
+		head := Meta{Caller: []string{"", "shop"}[n%2], Key: fmt.Sprint("k", f.next-f.r.IntN(3))}
+		return &Place{Meta: head, SKU: "shoe", User: user, Qty: int64(1 + n%3), ClientRef: user[:n%2]}
+	case n < 12:
+		return &Confirm{Order: pick(), PaymentID: fmt.Sprint("pay-", f.r.IntN(9))}
+	case n < 14:
+		return &Cancel{Order: pick()}
+	case n < 16:
+		return &Return{Meta: meta, Order: pick(), Qty: int64(n % 2), Restock: true}
+	case n < 17:
+		return &Fence{Meta: meta, SKU: "shoe"}
+	case n < 18:
+		return &Expire{SKU: "shoe"}
+	case n < 19 && f.next%4 == 0:
+		return &Update{Meta: meta, SKU: "shoe", Patch: Patch{HoldTTLMS: new(int64(1 + f.r.IntN(2000)))}}
+	}
+	return &FlushMark{Index: index - uint64(f.r.IntN(100))}
+}
+
+// Restores and concurrent cuts change no outcome, hash, snapshot or next deadline.
+func TestRestoredShardMatchesOriginal(t *testing.T) {
+	for seed := range uint64(3) {
+		lived, apply := shard(t)
+		apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: Settings{RetentionMS: 300, MaxOpenOrders: 1e6, ExpiryBatch: 7, EvictBatch: 40}})
+		apply(1, create("shoe", 1e6))
+		other := restored(t, lived)
+		f := &workload{r: rand.New(rand.NewPCG(seed, 7)), now: 1}
+		var wg sync.WaitGroup
+		for step := range 12_000 {
+			index := lived.Index() + 1
+			c := f.command(index)
+			h := Header{Clock: f.now}
+			out, again := lived.Apply(lived.Begin(h, index), c), other.ApplyNoReply(other.Begin(h, index), c)
+			if p, ok := c.(*Place); ok && out.Code == OK && !out.Replayed {
+				f.ids = append(f.ids, out.Order.ID)
+				if again = other.Owner(p).Ledger.Read(&GetOrder{Order: out.Order.ID}); again.Order.Key != p.Key || again.Order.User != p.User {
+					t.Fatalf("seed %d, step %d: %+v became %+v", seed, step, p, again.Order)
+				}
+			} else if !bytes.Equal(marshal(out), marshal(again)) {
+				t.Fatalf("seed %d, step %d, %+v: %+v, restored %+v", seed, step, c, out, again)
+			}
+			at, ok := lived.NextDue()
+			if due, waits := other.NextDue(); at != due || ok != waits || lived.Hash() != other.Hash() {
+				t.Fatalf("seed %d, step %d, %+v: a different state", seed, step, c)
+			}
+			if step%400 != 399 {
+				continue
+			}
+			cut, want := lived.Cut(), snapshot(t, lived)
+			wg.Go(func() {
+				var buf bytes.Buffer
+				if _, err := cut.WriteTo(&buf); err != nil || !slices.Equal(buf.Bytes(), want) {
+					t.Errorf("seed %d, step %d: the cut changed while it was written, %v", seed, step, err)
+				}
+			})
+			if other = restored(t, other); !bytes.Equal(snapshot(t, other), want) {
+				t.Fatalf("seed %d, step %d: a different snapshot", seed, step)
+			}
+		}
+		wg.Wait()
+		l := lived.slots[0].ledger
+		if l.rows.len() < 10*pageRows || l.Live()*2 > l.rows.len() || l.rows.pages[0] != nil {
+			t.Errorf("vacuous: %d orders, %d in memory", l.rows.len(), l.Live())
 		}
 	}
 }

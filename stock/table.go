@@ -2,25 +2,26 @@ package stock
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
 )
 
-// add gives a new row the next counter. Counters start at 1.
+// add stores a new row and returns its counter. Counters start at 1.
 func (l *Ledger) add(r *row) uint64 {
 	counter := l.rows.len() + 1
-	noted := l.stamp(r)
+	journaled := l.setVersion(r)
 	l.rows.push(r)
 	l.keys.add(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
-	l.follow(counter, r, noted)
+	l.afterStore(counter, r, journaled)
 	return counter
 }
 
-// find returns the row of a counter; its state is 0 when it never was, or has left memory.
+// find returns a zero row if the counter is unused or evicted.
 func (l *Ledger) find(counter uint64) row { return l.rows.load(counter - 1) }
 
-// order returns the row that an id names; its state is 0 when there is none.
+// order returns a zero row if the ID matches no order in memory.
 func (l *Ledger) order(id OrderID) row {
 	if id.SKU != l.number || id.Partition != l.partition {
 		return row{}
@@ -38,36 +39,34 @@ func (l *Ledger) edit(counter uint64, r *row) {
 	l.countRow(r, -1)
 }
 
-// save stamps and stores a changed row.
 func (l *Ledger) save(counter uint64, r *row) {
-	noted := l.stamp(r)
+	journaled := l.setVersion(r)
 	l.rows.store(counter-1, r)
-	l.follow(counter, r, noted)
+	l.afterStore(counter, r, journaled)
 }
 
-// stamp puts the place in the log on a row. It reports whether an earlier command of the same entry did.
-func (l *Ledger) stamp(r *row) (noted bool) {
-	noted = r.version == l.index
+// setVersion reports whether an earlier command of the same log entry already changed the row.
+func (l *Ledger) setVersion(r *row) (journaled bool) {
+	journaled = r.version == l.index
 	r.updated, r.version = l.now, l.index
-	return noted
+	return journaled
 }
 
-// follow keeps the hash and the agendas up with a row that was stored and notes it for storage.
-func (l *Ledger) follow(counter uint64, r *row, noted bool) {
+// afterStore updates the hash, the caller's counters, the eviction queue and the journal.
+func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 	l.hash += r.hash(counter)
 	l.countRow(r, 1)
 	if r.settled() {
-		l.settled.push(scheduled{l.now, counter})
+		l.settled.push(queueEntry{l.now, counter})
 	}
-	if r.state != stateFence && !noted {
-		l.journal.note(l.index, l.number, counter)
+	if r.state != stateFence && !journaled {
+		l.journal.record(l.index, l.number, counter)
 	}
 }
 
-// use changes the units a user has by delta.
-func (l *Ledger) use(user uint32, delta int64) {
+func (l *Ledger) addUsed(user uint32, delta int64) {
 	a := l.users.mut(uint64(user))
-	p := l.users.of(a)
+	p := l.users.resolve(a)
 	l.hash -= p.hash(uint64(user))
 	p.used += delta
 	a.used = p.used
@@ -81,47 +80,32 @@ func (l *Ledger) used(user string) int64 {
 	return 0
 }
 
-// userAt returns the number of a user.
 func (l *Ledger) userAt(name string) (uint32, bool) {
-	for p := l.names.seek(nameHash(xxhash.Sum64String(name))); ; {
-		i := p.next()
-		if i == 0 {
-			return 0, false
-		}
-		if u := l.users.person(uint64(i - 1)); string(u.name) == name {
-			return i - 1, true
-		}
-	}
+	return l.findUser(nameHash(xxhash.Sum64String(name)), []byte(name))
 }
 
-// newUser gives a user that userAt does not know the next number.
 func (l *Ledger) newUser(name string) uint32 {
-	i := uint32(l.users.add(name))
+	i := uint32(l.users.push(userSlot{name: l.users.names.add([]byte(name))}))
 	l.names.add(nameHash(xxhash.Sum64String(name)), i+1)
-	p := l.users.person(uint64(i))
+	p := l.users.get(uint64(i))
 	l.hash += p.hash(uint64(i))
 	return i
 }
 
-// fewCallers is how many callers are looked through one by one.
+// fewCallers is the longest list of callers that is searched linearly.
 const fewCallers = 8
 
-// callerNo returns the number of a caller.
-func (l *Ledger) callerNo(name string) (uint32, bool) {
+func (l *Ledger) findCaller(name string) (uint32, bool) {
 	if l.callerAt != nil {
 		i, ok := l.callerAt[name]
 		return i, ok
 	}
-	for i, c := range l.callers {
-		if c == name {
-			return uint32(i), true
-		}
-	}
-	return 0, false
+	i := slices.Index(l.callers, name)
+	return uint32(max(i, 0)), i >= 0
 }
 
-func (l *Ledger) callerNumber(name string) uint32 {
-	i, ok := l.callerNo(name)
+func (l *Ledger) internCaller(name string) uint32 {
+	i, ok := l.findCaller(name)
 	if ok {
 		return i
 	}
@@ -139,153 +123,53 @@ func (l *Ledger) callerNumber(name string) uint32 {
 	return i
 }
 
-// indexSeed sets the hashes of the lookup tables apart from those of the state. It is the same on every replica, though nothing depends on it.
+// indexSeed decorrelates index hashes from state hashes. No outcome depends on it.
 const indexSeed = 0x2545F4914F6CDD1D
 
-// keyHash makes the hash under which the key of a caller stands from that of its text.
 func keyHash(caller uint32, key uint64) uint32 {
 	return uint32(mix(key^indexSeed, uint64(caller)) >> 32)
 }
 
-// nameHash does the same for a user.
 func nameHash(name uint64) uint32 { return uint32(mix(name, indexSeed) >> 32) }
 
-// keyed returns the counter of the order or fence that holds a key.
-func (l *Ledger) keyed(caller, key string) (uint64, bool) {
-	i, ok := l.callerNo(caller)
+// counterByKey finds the order or fence that uses a key.
+func (l *Ledger) counterByKey(caller, key string) (uint64, bool) {
+	i, ok := l.findCaller(caller)
 	if !ok {
 		return 0, false
 	}
-	return l.keyAt(i, key)
+	return l.findKey(keyHash(i, xxhash.Sum64String(key)), i, []byte(key))
 }
 
-func (l *Ledger) keyAt(caller uint32, key string) (uint64, bool) {
-	for p := l.keys.seek(keyHash(caller, xxhash.Sum64String(key))); ; {
-		counter := p.next()
-		if counter == 0 {
-			return 0, false
+func (l *Ledger) findUser(hash uint32, name []byte) (uint32, bool) {
+	p := l.names.seek(hash)
+	for i := p.next(); i != 0; i = p.next() {
+		if bytes.Equal(l.users.get(uint64(i-1)).name, name) {
+			return i - 1, true
 		}
-		if b, _ := l.rows.packed(uint64(counter) - 1); string(b.key()) == key && b.caller() == caller {
+	}
+	return 0, false
+}
+
+func (l *Ledger) findKey(hash, caller uint32, key []byte) (uint64, bool) {
+	p := l.keys.seek(hash)
+	for counter := p.next(); counter != 0; counter = p.next() {
+		if b, _ := l.rows.packed(uint64(counter) - 1); bytes.Equal(b.key(), key) && b.caller() == caller {
 			return uint64(counter), true
 		}
 	}
+	return 0, false
 }
 
-// addKey makes the key of a row known; ok is false when it was.
-func (l *Ledger) addKey(r *row, counter uint64) (ok bool) {
-	hash := keyHash(r.caller, xxhash.Sum64(r.key))
-	for p := l.keys.seek(hash); ; {
-		other := p.next()
-		if other == 0 {
-			l.keys.add(hash, uint32(counter))
-			return true
-		}
-		if b, _ := l.rows.packed(uint64(other) - 1); bytes.Equal(b.key(), r.key) && b.caller() == r.caller {
-			return false
-		}
-	}
+// scratch returns s as bytes that are valid until the next command.
+func (l *Ledger) scratch(s string) (b []byte) {
+	l.buf, b = appendCopy(l.buf, s)
+	return b
 }
 
-// settle ends the waiting of a row that is being edited.
-func (l *Ledger) settle(r *row, s State, ended Time) {
-	if r.state == StateHeld {
-		l.held -= r.qty
-		l.available += r.qty
-		l.version = l.index
-	}
-	r.state, r.ended = s, ended
-	l.journal.settled(s, r.expires)
-	l.waiting--
-	l.use(r.user, -r.qty)
-}
-
-// view returns an order as it stands.
-func (l *Ledger) view(counter uint64, r *row) *Order {
-	o := l.first(counter, r)
-	o.PaymentID, o.ReturnedQty, o.State = string(r.paymentID), r.returned, r.state
-	o.ConfirmedAt, o.UpdatedAt, o.Version = r.confirmed, r.updated, r.version
-	switch r.state {
-	case StateCancelled:
-		o.CancelledAt = r.ended
-	case StateExpired:
-		o.ExpiredAt = r.ended
-	case StateReturned:
-		o.ReturnedAt = r.ended
-	}
-	return o
-}
-
-// first returns an order as it was first given.
-func (l *Ledger) first(counter uint64, r *row) *Order {
-	o := l.placed(counter, r)
-	// One string for all texts, made behind what the buffer holds.
-	at := len(l.buf)
-	l.buf = append(append(append(l.buf, l.users.person(uint64(r.user)).name...), r.key...), r.clientRef...)
-	all := string(l.buf[at:])
-	l.buf = l.buf[:at]
-	ref := len(all) - len(r.clientRef)
-	key := ref - len(r.key)
-	o.User, o.Key, o.ClientRef = all[:key], all[key:ref], all[ref:]
-	return o
-}
-
-// placed returns an order as it was first given, without its texts.
-func (l *Ledger) placed(counter uint64, r *row) *Order {
-	o := l.newOrder()
-	*o = Order{
-		ID:  OrderID{Epoch: r.epoch, Partition: l.partition, SKU: l.number, Counter: counter},
-		SKU: l.spec.SKU, Caller: l.callers[r.caller], Qty: r.qty, State: l.initial(), Mode: l.spec.Mode,
-		CreatedAt: r.created, ExpiresAt: r.expires, UpdatedAt: r.created, Version: r.firstVersion,
-	}
-	if o.State == StateConfirmed {
-		o.ConfirmedAt = r.created
-	}
-	return o
-}
-
-// Expect makes room for the orders that the next n commands will show, in one piece; 0 gives back what is left. Who keeps one of them keeps all.
-func (l *Ledger) Expect(n int) {
-	switch {
-	case n > 0:
-		l.wake()
-		l.shown = make([]Order, n)
-	case len(l.shown) > 0:
-		l.shown = nil
-	}
-}
-
-func (l *Ledger) newOrder() *Order {
-	if len(l.shown) == 0 {
-		return new(Order)
-	}
-	o := &l.shown[0]
-	l.shown = l.shown[1:]
-	return o
-}
-
-// initial is the state of a new order under the SKU's mode.
-func (l *Ledger) initial() State {
-	switch l.spec.Mode {
-	case ModeOnOrder:
-		return StateConfirmed
-	case ModeOnPayment:
-		return StateOpen
-	}
-	return StateHeld
-}
-
-// View returns the SKU as it stands.
-func (l *Ledger) View() *SKU {
-	return &SKU{
-		Spec: l.spec, Number: l.number, Available: l.available, Held: l.held, Sold: l.sold,
-		Frozen: l.frozen || l.broken, Broken: l.broken, Version: l.version,
-	}
-}
-
-// Availability returns what buyers may know.
-func (l *Ledger) Availability() Availability {
-	return Availability{
-		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: l.available, Held: l.held, Sold: l.sold,
-		OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Index: l.version,
-	}
+// appendCopy appends s to buf and also returns the appended part.
+func appendCopy(buf []byte, s string) (grown, text []byte) {
+	at := len(buf)
+	buf = append(buf, s...)
+	return buf, buf[at:len(buf):len(buf)]
 }

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// The files testdata/*.txt read as the specification: commands at the margin, what becomes of them indented below. They are replayed on a new
-// shard each; -update writes the outcomes anew, to be read before they are committed.
+// The transcripts in testdata are an executable specification: commands, each followed by its
+// indented outcome. -update rewrites the outcomes; review them before committing.
 func TestTranscripts(t *testing.T) {
 	paths, err := filepath.Glob(filepath.Join("testdata", "*.txt"))
 	if err != nil || len(paths) < 8 {
@@ -39,7 +39,7 @@ func TestTranscripts(t *testing.T) {
 	}
 }
 
-// script is a shard and the place of its log.
+// script is a shard and its log position.
 type script struct {
 	t     *testing.T
 	book  *Book
@@ -67,7 +67,7 @@ func replay(t *testing.T, text string) string {
 	return out.String()
 }
 
-// run runs one line: a verb, names by their place, then name=value in any order.
+// run executes one line: a verb, positional arguments, then name=value pairs.
 func (s *script) run(words []string) []string {
 	a := arguments{s: s, named: map[string]string{}}
 	for _, w := range words[1:] {
@@ -95,7 +95,6 @@ func (s *script) run(words []string) []string {
 	return append(answers, s.released(before)...)
 }
 
-// arguments are the words of a line.
 type arguments struct {
 	s     *script
 	words []string
@@ -117,7 +116,7 @@ func (a *arguments) number(text string) int64 {
 	return n
 }
 
-// value returns a named number, or what it is when not named.
+// value returns a named number or its default.
 func (a *arguments) value(name string, otherwise int64) int64 {
 	if text, ok := a.named[name]; ok {
 		return a.number(text)
@@ -149,7 +148,7 @@ func (a *arguments) meta(key string) Meta {
 	return Meta{Caller: a.named["caller"], Key: key, Deadline: Time(a.value("deadline", 0)), Retry: a.value("retry", 0) == 1}
 }
 
-// nodeKey is a key as the first node makes it: a new one for each line that names none.
+// nodeKey returns the line's key, or generates one as a node would.
 func (a *arguments) nodeKey() string {
 	if key, ok := a.named["key"]; ok {
 		return key
@@ -215,7 +214,7 @@ func (s *script) counters(sku string) string {
 	return fmt.Sprintf("%s: stock %d = available %d + held %d + sold %d", sku, k.Stock, k.Available, k.Held, k.Sold)
 }
 
-// answer writes an outcome: its code, what it is about, and the members of a refusal.
+// answer formats an outcome.
 func (s *script) answer(out Outcome) []string {
 	line := out.Code.String()
 	if out.Replayed {
@@ -239,7 +238,7 @@ func (s *script) answer(out Outcome) []string {
 		line += fmt.Sprintf(": available %d, held %d, sold %d", k.Available, k.Held, k.Sold)
 	}
 	if d := out.Detail; d != nil {
-		line += ", " + members(*d)
+		line += ", " + detailFields(*d)
 	}
 	return []string{line}
 }
@@ -253,8 +252,8 @@ func number(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-// members writes the members of a refusal that are set.
-func members(d Detail) string {
+// detailFields formats the fields of d that are set.
+func detailFields(d Detail) string {
 	var set []string
 	for _, f := range []struct{ name, text string }{
 		{"opens_at", number(int64(d.OpensAt))}, {"closes_at", number(int64(d.ClosesAt))}, {"max_qty", number(d.MaxQty)},
@@ -273,7 +272,6 @@ func members(d Detail) string {
 	return strings.Join(set, ", ")
 }
 
-// states returns the state of every order in memory.
 func (s *script) states() map[OrderID]Order {
 	states := make(map[OrderID]Order)
 	s.book.Each(func(l *Ledger) {
@@ -284,7 +282,7 @@ func (s *script) states() map[OrderID]Order {
 	return states
 }
 
-// released tells which orders expired or left memory by a command, in the order of their numbers.
+// released lists the orders that a command expired or evicted.
 func (s *script) released(before map[OrderID]Order) (lines []string) {
 	after := s.states()
 	s.book.Each(func(l *Ledger) {

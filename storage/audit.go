@@ -1,15 +1,21 @@
 package storage
 
 import (
+	"cmp"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"iter"
+	"os"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 )
 
-// OrderRow is an order as the sink has it. State is the API's name.
+// Audit reads a consistent snapshot of a sink, even while nodes write to it.
+type Audit struct{ db dialect }
+
+// OrderRow is a stored order.
 type OrderRow struct {
 	ID, SKU, User, State, Key string
 	Qty, ReturnedQty          int64
@@ -22,164 +28,234 @@ type Total struct {
 	Orders, Units, ReturnedUnits int64
 }
 
-// SKURow is a SKU's counters as the sink has them.
+// SKURow holds the stored counters of a SKU.
 type SKURow struct {
 	SKU                          string
 	Stock, Available, Held, Sold int64
 	Version                      int64
 }
 
-// Audit reads a sink from outside, through a read-only connection of its own, at any time: while it is written, or when nothing runs.
-type Audit struct {
-	db   *sql.DB
-	conn *sql.Conn
-}
-
-// auditBusy is how long an audit waits for a lock, which readers of a file in WAL mode meet only while it is recovered or closed.
-const auditBusy = 5 * time.Second
-
-// OpenAudit begins one read transaction on a SQLite file or on the database of a postgres:// URL: everything that is read until Close is from the
-// same moment.
-func OpenAudit(ctx context.Context, sink string) (*Audit, error) {
+// beginRead starts a read-only transaction on a SQLite path or a postgres:// URL.
+func beginRead(ctx context.Context, sink, sqliteMode string) (db dialect, err error) {
+	begin := "begin"
 	if isPostgres(sink) {
-		return openPostgresAudit(ctx, sink)
+		begin = "begin isolation level repeatable read read only"
+		var server *pgx.ConnConfig
+		if server, err = parsePostgres(sink); err == nil {
+			db, err = connectPostgres(ctx, server, "holdfast audit")
+		}
+	} else {
+		var file *sqliteFile
+		if file, err = newSQLiteFile(sink); err == nil {
+			db, err = file.connect(ctx, sqliteMode, 5*time.Second)
+		}
 	}
-	db, abs, err := openSQLite(sink, "ro", auditBusy)
 	if err != nil {
 		return nil, err
 	}
-	a := &Audit{db: db}
-	if err := a.begin(ctx, "begin", a.inspectSQLite); err != nil {
-		return nil, errors.Join(fmt.Errorf("storage: read %s: %w", abs, classify(err)), a.Close())
+	if err := db.exec(ctx, begin); err != nil {
+		return nil, errors.Join(db.wrap("read", err), db.Close())
 	}
-	return a, nil
+	return db, nil
 }
 
-// begin reads something at once: the moment of a transaction is fixed at its first read.
-func (a *Audit) begin(ctx context.Context, statement string, inspect func(context.Context) (empty bool, err error)) (err error) {
-	if a.conn, err = a.db.Conn(ctx); err != nil {
-		return err
+// OpenAudit takes a snapshot of a SQLite path or a postgres:// URL.
+func OpenAudit(ctx context.Context, sink string) (*Audit, error) {
+	db, err := beginRead(ctx, sink, readOnly)
+	if err != nil {
+		return nil, err
 	}
-	if _, err := a.conn.ExecContext(ctx, statement); err != nil {
-		return err
+	schema, err := db.schemaVersion(ctx) // the first read fixes the snapshot
+	if err == nil && schema == 0 {
+		err = fmt.Errorf("%w: it is empty", ErrForeignFile)
 	}
-	if empty, err := inspect(ctx); err != nil || !empty {
-		return err
+	if err != nil {
+		return nil, errors.Join(db.wrap("read", err), db.Close())
 	}
-	return fmt.Errorf("%w: it is empty", ErrForeignFile)
+	return &Audit{db}, nil
 }
 
-func (a *Audit) inspectSQLite(ctx context.Context) (empty bool, err error) {
-	var id, schema, objects int64
-	row := a.conn.QueryRowContext(ctx, "select (select * from pragma_application_id), (select * from pragma_user_version), count(*) from sqlite_schema")
-	if err := row.Scan(&id, &schema, &objects); err != nil {
-		return false, err
-	}
-	return judge(id, schema, objects)
-}
+// Close releases the snapshot.
+func (a *Audit) Close() error { return a.db.Close() }
 
-// Close ends the transaction.
-func (a *Audit) Close() error {
-	if a.conn == nil {
-		return a.db.Close()
-	}
-	return errors.Join(a.conn.Close(), a.db.Close())
-}
-
-// Orders yields every order by id. After an error it yields nothing more.
+// Orders yields all orders, sorted by id.
 func (a *Audit) Orders(ctx context.Context) iter.Seq2[OrderRow, error] {
-	const query = "select id, sku, user_id, state, idem_key, qty, returned_qty, version from orders order by id"
-	return rowsOf(ctx, a.conn, query, func(r *OrderRow) []any {
+	return scanRows(ctx, a.db, func(r *OrderRow) []any {
 		return []any{&r.ID, &r.SKU, &r.User, &r.State, &r.Key, &r.Qty, &r.ReturnedQty, &r.Version}
-	})
+	}, "select id, sku, user_id, state, idem_key, qty, returned_qty, version from {schema}.orders order by id")
 }
 
 // Totals yields the sums by SKU and state.
 func (a *Audit) Totals(ctx context.Context) iter.Seq2[Total, error] {
-	const query = "select sku, state, count(*), cast(sum(qty) as bigint), cast(sum(returned_qty) as bigint) from orders " +
-		"group by sku, state order by sku, state"
-	return rowsOf(ctx, a.conn, query, func(r *Total) []any {
+	return scanRows(ctx, a.db, func(r *Total) []any {
 		return []any{&r.SKU, &r.State, &r.Orders, &r.Units, &r.ReturnedUnits}
-	})
+	}, `select sku, state, count(*), cast(sum(qty) as bigint), cast(sum(returned_qty) as bigint)
+		from {schema}.orders group by sku, state order by sku, state`)
 }
 
-// SKUs yields every SKU by name.
+// SKUs yields all SKUs, sorted by name.
 func (a *Audit) SKUs(ctx context.Context) iter.Seq2[SKURow, error] {
-	const query = "select sku, stock, available, held, sold, version from skus order by sku"
-	return rowsOf(ctx, a.conn, query, func(r *SKURow) []any {
+	return scanRows(ctx, a.db, func(r *SKURow) []any {
 		return []any{&r.SKU, &r.Stock, &r.Available, &r.Held, &r.Sold, &r.Version}
-	})
+	}, "select sku, stock, available, held, sold, version from {schema}.skus order by sku")
 }
 
-// Indexes returns the log index up to which the sink has everything, by shard.
+// Indexes returns the flushed log index of each shard.
 func (a *Audit) Indexes(ctx context.Context) (map[uint32]uint64, error) {
 	type cursor struct {
 		shard uint32
-		at    int64
+		at    version
 	}
+	fields := func(c *cursor) []any { return []any{&c.shard, &c.at} }
+	cursors, err := collect(scanRows(ctx, a.db, fields, "select shard, log_index from {schema}.cursor"))
 	indexes := make(map[uint32]uint64)
-	rows := rowsOf(ctx, a.conn, "select shard, log_index from cursor", func(c *cursor) []any { return []any{&c.shard, &c.at} })
-	for c, err := range rows {
-		if err != nil {
-			return nil, err
-		}
-		indexes[c.shard] = version(c.at).index()
+	for _, c := range cursors {
+		indexes[c.shard] = c.at.index()
 	}
-	return indexes, nil
+	return indexes, a.db.wrap("read", err)
 }
 
-// ReadOrders returns every order of a sink, by id, as of one moment.
+// ReadOrders collects Audit.Orders.
 func ReadOrders(ctx context.Context, sink string) ([]OrderRow, error) {
-	return read(ctx, sink, (*Audit).Orders)
+	return readAll(ctx, sink, (*Audit).Orders)
 }
 
-// ReadTotals returns the sums of a sink by SKU and state, as of one moment.
+// ReadTotals collects Audit.Totals.
 func ReadTotals(ctx context.Context, sink string) ([]Total, error) {
-	return read(ctx, sink, (*Audit).Totals)
+	return readAll(ctx, sink, (*Audit).Totals)
 }
 
-// ReadSKUs returns the SKUs of a sink, by name, as of one moment.
+// ReadSKUs collects Audit.SKUs.
 func ReadSKUs(ctx context.Context, sink string) ([]SKURow, error) {
-	return read(ctx, sink, (*Audit).SKUs)
+	return readAll(ctx, sink, (*Audit).SKUs)
 }
 
-func read[T any](ctx context.Context, sink string, rows func(*Audit, context.Context) iter.Seq2[T, error]) (all []T, err error) {
+func readAll[T any](ctx context.Context, sink string, rows func(*Audit, context.Context) iter.Seq2[T, error]) ([]T, error) {
 	a, err := OpenAudit(ctx, sink)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, a.Close()) }()
-	for row, err := range rows(a, ctx) {
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, row)
-	}
-	return all, nil
+	all, err := collect(rows(a, ctx))
+	return all, errors.Join(a.db.wrap("read", err), a.Close())
 }
 
-// rowsOf yields the rows of a query, or one error at the end.
-func rowsOf[T any](ctx context.Context, conn *sql.Conn, query string, into func(*T) []any) iter.Seq2[T, error] {
-	return func(yield func(T, error) bool) {
-		var zero T
-		rows, err := conn.QueryContext(ctx, query)
-		if err != nil {
-			yield(zero, fmt.Errorf("storage: audit: %w", err))
-			return
+// SinkReport describes a sink for holdfast doctor.
+type SinkReport struct {
+	Where         string // path or URL, without secrets
+	SchemaVersion int    // 0 if the tables do not exist yet
+	OtherCluster  string // id of another cluster that wrote the tables, or ""
+	Unread        bool   // SQLite: a leftover -wal file holds changes that the probe did not read
+
+	// PostgreSQL only.
+	Server, Role, Schema                     string
+	SynchronousCommit, Fsync, FullPageWrites string
+	ReadOnly                                 bool
+	Missing                                  []string      // grant statements that the role needs
+	RoundTrip                                time.Duration // minimum of several measurements
+	// Connections left for the server, the role and the database. -1 means unlimited.
+	Free, UnderLimit, UnderDatabaseLimit int
+}
+
+// ProbeSQLite inspects a SQLite sink without creating or changing any file. inUse must be true if a
+// node has the file open. It returns the errors of Open, or fs.ErrNotExist.
+func ProbeSQLite(ctx context.Context, path, clusterID string, inUse bool) (SinkReport, error) {
+	r, mode := SinkReport{Where: path}, readOnly
+	if _, err := os.Stat(path); err != nil {
+		return r, fmt.Errorf("storage: %w", err)
+	}
+	if !inUse {
+		wal, err := os.Stat(path + "-wal")
+		mode, r.Unread = immutable, err == nil && wal.Size() > 0
+	}
+	db, err := beginRead(ctx, path, mode)
+	if err != nil {
+		return r, err
+	}
+	if r.SchemaVersion, err = db.schemaVersion(ctx); r.SchemaVersion > 0 {
+		r.OtherCluster, err = otherCluster(ctx, db, clusterID)
+	}
+	return r, errors.Join(db.wrap("inspect", err), db.Close())
+}
+
+// ProbeSink inspects a PostgreSQL sink without writing. clusterID is "" for a new cluster.
+func ProbeSink(ctx context.Context, sink, clusterID string) (r SinkReport, err error) {
+	server, err := parsePostgres(sink)
+	if err != nil {
+		return r, err
+	}
+	db, err := connectPostgres(ctx, server, "holdfast doctor")
+	if err != nil {
+		return r, err
+	}
+	r.Where = db.location
+	if err = r.probeServer(ctx, db); err == nil {
+		err = r.probeTables(ctx, db, clusterID)
+	}
+	return r, errors.Join(db.wrap("inspect", err), db.Close())
+}
+
+func (r *SinkReport) probeServer(ctx context.Context, db *postgresConn) error {
+	for i := range 5 {
+		start := time.Now()
+		if err := db.exec(ctx, "select 1"); err != nil {
+			return err
 		}
-		defer func() { _ = rows.Close() }()
-		for rows.Next() {
-			var row T
-			if err := rows.Scan(into(&row)...); err != nil {
-				yield(zero, fmt.Errorf("storage: audit: %w", err))
-				return
-			}
-			if !yield(row, nil) {
-				return
-			}
-		}
-		if err := rows.Err(); err != nil {
-			yield(zero, fmt.Errorf("storage: audit: %w", err))
+		if took := time.Since(start); i == 0 || took < r.RoundTrip {
+			r.RoundTrip = took
 		}
 	}
+	// pg_stat_activity hides the details of other roles' sessions, so they are counted by database.
+	const query = `select current_setting('server_version'), current_user, coalesce(current_schema(), ''),
+		current_setting('synchronous_commit'), current_setting('fsync'), current_setting('full_page_writes'),
+		pg_is_in_recovery() or current_setting('default_transaction_read_only') = 'on',
+		current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+			- coalesce(current_setting('reserved_connections', true)::int, 0)
+			- (select coalesce(sum(numbackends), 0)::int from pg_stat_database),
+		(select case when rolconnlimit < 0 then -1
+			else greatest(0, rolconnlimit - (select count(*)::int from pg_stat_activity where usename = current_user)) end
+			from pg_roles where rolname = current_user),
+		(select case when d.datconnlimit < 0 then -1 else greatest(0, d.datconnlimit - s.numbackends) end
+			from pg_database d join pg_stat_database s on s.datid = d.oid where d.datname = current_database())`
+	return db.queryRow(ctx, query).Scan(&r.Server, &r.Role, &r.Schema, &r.SynchronousCommit, &r.Fsync, &r.FullPageWrites,
+		&r.ReadOnly, &r.Free, &r.UnderLimit, &r.UnderDatabaseLimit)
+}
+
+func (r *SinkReport) probeTables(ctx context.Context, db *postgresConn, clusterID string) (err error) {
+	r.SchemaVersion, err = db.schemaVersion(ctx)
+	unreadable := hasSQLState(err, insufficientPrivilege)
+	if err != nil && !unreadable {
+		return err
+	}
+	type grant struct{ privilege, kind, name, on string }
+	database := cmp.Or(db.native.Config().Database, r.Role)
+	grants := []grant{{"temporary", "database", database, "database " + pgx.Identifier{database}.Sanitize()}}
+	onTable := func(name string, privileges ...string) {
+		for _, privilege := range privileges {
+			grants = append(grants, grant{privilege, "table", db.schema + "." + name, db.schema + "." + name})
+		}
+	}
+	switch {
+	case unreadable:
+		onTable("holdfast_schema", "select")
+	case r.SchemaVersion == 0:
+		grants = append(grants, grant{"create", "schema", r.Schema, "schema " + db.schema})
+	default:
+		for _, t := range []*table{orderTable, skuTable, cursorTable} {
+			onTable(t.name, "select", "insert", "update")
+		}
+	}
+	for _, g := range grants {
+		var granted bool
+		err = db.queryRow(ctx, "select has_"+g.kind+"_privilege($1::text, $2::text)", g.name, g.privilege).Scan(&granted)
+		if err != nil {
+			return err
+		}
+		if !granted {
+			r.Missing = append(r.Missing, "grant "+g.privilege+" on "+g.on+" to "+pgx.Identifier{r.Role}.Sanitize())
+		}
+	}
+	if r.SchemaVersion > 0 && len(r.Missing) == 0 {
+		r.OtherCluster, err = otherCluster(ctx, db, clusterID)
+	}
+	return err
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,9 +10,10 @@ import (
 
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/storage/pgtest"
 )
 
-// An audit sees one moment of a file that is being written: sums and rows agree, whatever is committed in between.
+// Totals and rows of one audit agree, whatever is committed meanwhile.
 func TestAuditReadsWhileItIsWritten(t *testing.T) {
 	overSinks(t, func(t *testing.T, sink string) {
 		m := newModel(20, 1)
@@ -35,7 +37,7 @@ func TestAuditReadsWhileItIsWritten(t *testing.T) {
 	})
 }
 
-// auditOnce checks that totals and rows are of one moment, not before the last one.
+// auditOnce checks that the snapshot is consistent and has at least last orders.
 func auditOnce(t *testing.T, a *Audit, last int) int {
 	t.Helper()
 	orders, units := 0, int64(0)
@@ -58,7 +60,6 @@ func auditOnce(t *testing.T, a *Audit, last int) int {
 	return n
 }
 
-// requireAudit checks what the one-call readers return, with nobody writing.
 func requireAudit(t *testing.T, sink string, m *model) {
 	t.Helper()
 	rows, err := ReadOrders(t.Context(), sink)
@@ -99,7 +100,6 @@ func requireAudit(t *testing.T, sink string, m *model) {
 	}
 }
 
-// Nothing an audit does makes or changes a file.
 func TestAuditNeedsTheFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "missing.db")
 	if _, err := ReadOrders(t.Context(), path); err == nil {
@@ -116,7 +116,7 @@ func TestAuditNeedsTheFile(t *testing.T) {
 	}
 }
 
-// The tables are an interface: other programs query them.
+// The schema is a public interface.
 func TestSchema(t *testing.T) {
 	path, m := dbPath(t), newModel(21, 1)
 	mustClose(t, mustOpen(t, config(path, m)))
@@ -168,16 +168,14 @@ func TestRowsOfStoppedSKUsAndRestoredOrders(t *testing.T) {
 	}
 }
 
-// What a source is told to be flushed must survive a power cut.
 func TestCommitsAreSynced(t *testing.T) {
 	s, _ := session(t, config(dbPath(t), newModel(23, 1)))
 	var level int
-	if err := s.(*sqliteSession).conn.QueryRowContext(t.Context(), "pragma synchronous").Scan(&level); err != nil || level != 2 {
+	if err := s.(*sqlSession).db.queryRow(t.Context(), "pragma synchronous").Scan(&level); err != nil || level != 2 {
 		t.Errorf("synchronous is %d (%v), want 2, which is full", level, err)
 	}
 }
 
-// A database that an earlier build made gets the column, and its rows stay.
 func TestOwnersAreAddedToTablesOfAnEarlierBuild(t *testing.T) {
 	for name, tc := range map[string]struct {
 		sink   string
@@ -207,5 +205,92 @@ func TestOwnersAreAddedToTablesOfAnEarlierBuild(t *testing.T) {
 				t.Error("no order has an owner")
 			}
 		})
+	}
+}
+
+func TestProbeSink(t *testing.T) {
+	server := pgtest.Shared(t)
+	name, admin := server.Schema(t)
+	r, err := ProbeSink(t.Context(), admin, "")
+	if err != nil || r.SchemaVersion != 0 || r.Schema != name || len(r.Missing) > 0 || r.ReadOnly || r.OtherCluster != "" {
+		t.Fatalf("an empty schema: %+v, %v", r, err)
+	}
+	if r.RoundTrip <= 0 || r.Server == "" || r.Role == "" || r.SynchronousCommit == "" || r.Fsync == "" || r.FullPageWrites == "" || r.Free < 1 {
+		t.Errorf("%+v", r)
+	}
+	if rows := pgtest.Rows(t, admin, "select relname::text from pg_class where relnamespace = current_schema()::regnamespace"); len(rows) > 0 {
+		t.Errorf("it made %v", rows)
+	}
+	cfg := config(admin, newModel(6, 1))
+	mustClose(t, mustOpen(t, cfg))
+	r, err = ProbeSink(t.Context(), admin, cfg.ClusterID)
+	if err != nil || r.SchemaVersion != postgresSchema || r.OtherCluster != "" || len(r.Missing) > 0 {
+		t.Errorf("its own tables: %+v, %v", r, err)
+	}
+	if r, err = ProbeSink(t.Context(), admin, "another"); err != nil || r.OtherCluster != cfg.ClusterID {
+		t.Errorf("another cluster's tables: %+v, %v", r, err)
+	}
+	run(t, admin, "insert into holdfast_schema (version) values (99)")
+	if _, err = ProbeSink(t.Context(), admin, cfg.ClusterID); !errors.Is(err, ErrNewerSchema) {
+		t.Errorf("a newer build's: %v", err)
+	}
+	run(t, admin, "drop table holdfast_schema")
+	if _, err = ProbeSink(t.Context(), admin, cfg.ClusterID); !errors.Is(err, ErrForeignFile) {
+		t.Errorf("another program's: %v", err)
+	}
+}
+
+func TestProbeNamesMissingGrants(t *testing.T) {
+	server := pgtest.Shared(t)
+	name, admin := server.Schema(t)
+	cfg := config(admin, newModel(6, 1))
+	mustClose(t, mustOpen(t, cfg))
+	run(t, admin, "create role probed login password 'probed-pw' connection limit 10")
+	sink := pgtest.At(server.Addr(), "probed", "probed-pw", "postgres", "search_path", name, "synchronous_commit", "off")
+	if _, err := ProbeSink(t.Context(), sink, cfg.ClusterID); err == nil || !strings.Contains(err.Error(), "usage") {
+		t.Errorf("no usage: %v", err)
+	}
+	run(t, admin, "grant usage on schema "+name+" to probed")
+	for range 3 { // sessions whose details are hidden from this role
+		pgtest.Connect(t, admin)
+	}
+	most := pgtest.Rows(t, admin, "select current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int")[0][0].(int32)
+	if r, err := ProbeSink(t.Context(), sink, cfg.ClusterID); err != nil || r.Free > int(most)-4 {
+		t.Errorf("%d of %d connections left, with three open beside the probe's: %v", r.Free, most, err)
+	}
+	run(t, admin, "alter database postgres connection limit 50")
+	if r, err := ProbeSink(t.Context(), sink, cfg.ClusterID); err != nil || r.UnderDatabaseLimit < 0 || r.UnderDatabaseLimit > 46 {
+		t.Errorf("%d connections left of 50 with four open: %v", r.UnderDatabaseLimit, err)
+	}
+	run(t, admin, "alter database postgres connection limit -1")
+	var granted []string
+	for range 20 {
+		r, err := ProbeSink(t.Context(), sink, cfg.ClusterID)
+		// Sessions of earlier probes may still be closing.
+		if err != nil || r.UnderLimit > 9 || r.UnderLimit < 1 || r.SynchronousCommit != "off" {
+			t.Fatalf("%+v, %v", r, err)
+		}
+		if len(r.Missing) == 0 {
+			break
+		}
+		granted = append(granted, r.Missing...)
+		run(t, admin, r.Missing...)
+	}
+	if len(granted) != 10 || !slices.Contains(granted, `grant update on "`+name+`".cursor to "probed"`) {
+		t.Errorf("%q", granted)
+	}
+	m := newModel(6, 1)
+	m.change(10)
+	run(t, admin, "delete from orders", "delete from skus", "delete from cursor")
+	mustClose(t, mustOpen(t, config(sink, m)))
+	requireSame(t, admin, m)
+	run(t, admin, "drop owned by probed", "drop role probed")
+}
+
+func TestProbeErrorsHoldNoSecret(t *testing.T) {
+	for _, sink := range []string{"postgres://seller:s3cret@127.0.0.1:1/shop", "postgres://seller:s3cret@127.0.0.1:1/shop?connect_timeout=s3cret", "postgres://a:s3cret#@b/c"} {
+		if _, err := ProbeSink(t.Context(), sink, ""); err == nil || strings.Contains(err.Error(), "s3cret") {
+			t.Errorf("%v", err)
+		}
 	}
 }

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,8 +10,7 @@ import (
 	"holdfast/storage/pgtest"
 )
 
-// BenchmarkWrite measures transactions of the SQLite sink on a real file, and of the PostgreSQL sink on a server of its own that syncs: rows it has
-// not seen, and rows it has in an older version.
+// BenchmarkWrite measures durable inserts and updates in both dialects.
 func BenchmarkWrite(b *testing.B) {
 	b.Run("sink=sqlite", func(b *testing.B) {
 		benchmarkWrites(b, func(b *testing.B) string { return filepath.Join(b.TempDir(), "orders.db") })
@@ -67,7 +65,7 @@ func benchmarkWrite(b *testing.B, target string, n int, skus uint64, fresh bool)
 		}
 	}
 	b.ReportMetric(float64(b.N*n)/b.Elapsed().Seconds(), "rows/s")
-	if err := errors.Join(s.Close(), sink.Close()); err != nil {
+	if err := s.Close(); err != nil {
 		b.Fatal(err)
 	}
 	if fresh {
@@ -75,7 +73,6 @@ func benchmarkWrite(b *testing.B, target string, n int, skus uint64, fresh bool)
 	}
 }
 
-// size returns how many bytes a sink's orders take, nearly the whole of a file.
 func size(b *testing.B, sink string) int64 {
 	if isPostgres(sink) {
 		return pgtest.Rows(b, sink, "select pg_total_relation_size('orders')")[0][0].(int64)
@@ -94,4 +91,73 @@ func benchmarkOrder(number, skus uint64) stock.Order {
 		State: stock.StateHeld, Mode: stock.ModeHold,
 		CreatedAt: 1_700_000_000_000, UpdatedAt: 1_700_000_000_000, ExpiresAt: 1_700_000_600_000,
 	}
+}
+
+// BenchmarkSeed reads, encodes, decodes and writes 50,000 orders.
+func BenchmarkSeed(b *testing.B) {
+	const orders = 50_000
+	m := newModel(1, 1)
+	m.skus = nil
+	for i := range uint64(orders) {
+		o := benchmarkOrder(i, 1)
+		m.gone, m.index = append(m.gone, &o), max(m.index, o.Version)
+	}
+	partitions := []stock.Partition{m.gone[0].ID.Partition}
+	place := func() *sqlSink {
+		c := config(filepath.Join(b.TempDir(), "orders.db"), m)
+		c, err := c.withDefaults()
+		if err != nil {
+			b.Fatal(err)
+		}
+		s, err := newSQLSink(&c)
+		if err != nil {
+			b.Fatal(err)
+		}
+		return s
+	}
+	from := place()
+	source, _, err := from.Connect(b.Context(), 1)
+	if err != nil {
+		b.Fatal(err)
+	}
+	batch := Batch{Term: 1, Changes: stock.Changes{UpTo: m.index}}
+	for _, o := range m.gone {
+		batch.Orders = append(batch.Orders, *o)
+	}
+	if err := source.Write(b.Context(), batch); err != nil {
+		b.Fatal(err)
+	}
+	for b.Loop() {
+		to := place()
+		target, _, err := to.Connect(b.Context(), 1)
+		if err != nil {
+			b.Fatal(err)
+		}
+		s := target.(*sqlSession)
+		if err := s.addMissing(b.Context(), Span{0, m.index}); err != nil {
+			b.Fatal(err)
+		}
+		for more := true; more; {
+			seed, err := s.readSeedState(b.Context())
+			if err != nil {
+				b.Fatal(err)
+			}
+			p, err := source.(*sqlSession).readPage(b.Context(), partitions, seed.after, MaxPageRows)
+			if err == nil {
+				p, err = DecodePage(EncodePage(p))
+			}
+			if err == nil {
+				err = s.writePage(b.Context(), &p, seed)
+			}
+			if err != nil {
+				b.Fatal(err)
+			}
+			more = p.Next != ""
+		}
+		if err := target.Close(); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric(float64(orders*b.N)/b.Elapsed().Seconds(), "rows/s")
+	_ = source.Close()
 }

@@ -1,279 +1,319 @@
+// Package storage copies changed orders and SKUs to a SQL database in the background. Orders are
+// acknowledged by the log and never wait for this package.
+//
+// A Flusher runs one loop per shard (start reading at shardFlusher). The loop reads the rows that
+// changed after the shard's cursor from a Source. It writes the rows and the new cursor to a Sink
+// in one transaction (sqlSession.Write). The SQL sink has two dialects: a SQLite file per node, or
+// one PostgreSQL database that each shard's leader writes.
+//
+// Invariants (R26, R27):
+//   - The sink contains every change at or below its cursor, except for a reported Gap.
+//   - A row is only replaced by a higher version, so any batch can be repeated.
+//   - A lower term, another cluster or a build with an older schema cannot write to the sink.
+//   - Errors, status, metrics and log messages never contain a database password.
+//
+// DESIGN.md explains how each failure is handled.
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"holdfast/stock"
 )
 
-// Flusher takes the changes of a node's shards to its sink until it is closed. Shards come and go while it runs.
+// Config configures a Flusher. Zero values select the defaults.
+type Config struct {
+	Sink string // "sqlite" (default), "none" or a postgres:// URL
+	Path string // of the SQLite file; its directory must exist
+	// Database replaces the named sink in simulations. Sink still determines whether it is shared.
+	Database Sink
+
+	ClusterID string
+	Epoch     uint16 // incremented by every restore; at most 32767
+	// AdoptSink permits taking over a sink that another cluster wrote.
+	AdoptSink bool
+	// Ancestors are the ids of the clusters from whose backups this cluster descends.
+	Ancestors []string
+
+	Shards []ShardConfig
+	// Term returns a shard's current Raft term. For a shared sink it must return 0 unless this node
+	// is the leader. It is called concurrently.
+	Term func(shard uint32) uint64
+	// BacklogOrders is the lag at which Status reports ErrBacklog. Default 1,000,000.
+	BacklogOrders int64
+
+	Registerer prometheus.Registerer
+	Logger     *slog.Logger
+	Now        func() time.Time // only used to measure lag
+
+	// Only tests change these.
+	batchRows          int           // approximate rows per transaction
+	pollInterval       time.Duration // pause after a batch that was not full
+	idleInterval       time.Duration // longest pause of an idle shard
+	retryMin, retryMax time.Duration
+	backlogAge         time.Duration // like BacklogOrders, for the age of the oldest change
+	lockTimeout        time.Duration
+	statementTimeout   time.Duration // PostgreSQL only; also bounds a whole transaction
+	openTimeout        time.Duration // how long Open waits for the first contact with the sink
+	closeGrace         time.Duration // how long Close waits for cancelled shards
+}
+
+// ShardConfig describes a shard to flush.
+type ShardConfig struct {
+	ID         uint32
+	Source     Source
+	Partitions []stock.Partition // identify the shard's rows for seeding and after a restore
+	// Restored is the last index of the backup that the cluster was restored from, or 0.
+	Restored uint64
+}
+
+func (c Config) withDefaults() (Config, error) {
+	c.Sink = cmp.Or(c.Sink, "sqlite")
+	c.BacklogOrders = cmp.Or(c.BacklogOrders, 1_000_000)
+	c.Registerer = cmp.Or[prometheus.Registerer](c.Registerer, prometheus.NewRegistry())
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.batchRows = cmp.Or(c.batchRows, 4096)
+	c.pollInterval = cmp.Or(c.pollInterval, 50*time.Millisecond)
+	c.idleInterval = cmp.Or(c.idleInterval, 500*time.Millisecond)
+	c.retryMin = cmp.Or(c.retryMin, 50*time.Millisecond)
+	c.retryMax = cmp.Or(c.retryMax, 2*time.Second)
+	c.backlogAge = cmp.Or(c.backlogAge, time.Minute)
+	c.lockTimeout = cmp.Or(c.lockTimeout, 250*time.Millisecond)
+	c.statementTimeout = cmp.Or(c.statementTimeout, 30*time.Second)
+	c.openTimeout = cmp.Or(c.openTimeout, 2*time.Second)
+	c.closeGrace = cmp.Or(c.closeGrace, c.lockTimeout+time.Second)
+	if c.Now == nil {
+		c.Now = time.Now
+	}
+	seen := make(map[uint32]bool)
+	for _, s := range c.Shards {
+		if s.Source == nil || seen[s.ID] {
+			return c, fmt.Errorf("%w: shard %d has no source or is listed twice", ErrConfig, s.ID)
+		}
+		seen[s.ID] = true
+	}
+	switch {
+	case c.Epoch > maxEpoch:
+		return c, fmt.Errorf("%w: epoch %d is above %d", ErrConfig, c.Epoch, maxEpoch)
+	case c.Term == nil:
+		return c, fmt.Errorf("%w: Term is missing", ErrConfig)
+	case c.BacklogOrders < 1:
+		return c, fmt.Errorf("%w: BacklogOrders must be positive", ErrConfig)
+	}
+	return c, nil
+}
+
+// Flusher writes the changes of a node's shards to the node's sink.
 type Flusher struct {
-	cfg      Config
-	sink     Sink
-	metrics  *metrics
-	records  *records
-	draining chan struct{}
-	ctx      context.Context // of all shards
+	cfg     Config
+	sink    Sink
+	metrics *metrics
+	events  *eventLog
+
+	ctx      context.Context // parent of the shards' contexts
 	cancel   context.CancelFunc
-	done     chan struct{} // closed when all shards have ended after Close began
+	running  sync.WaitGroup // shard loops, and calls of Rows and Seed
+	draining chan struct{}  // closed, under mu, when Close begins
 
-	mu     sync.Mutex // guards what follows
-	shards []*shardFlusher
-	closed bool
-	// readers counts the calls of Rows and Seed, which use the sink beside the shards.
-	readers sync.WaitGroup
+	mu     sync.Mutex
+	shards []*shardFlusher // includes removed shards until their loops have ended
 
-	closing  sync.Once
-	closeErr error
+	closeOnce sync.Once
+	closeErr  error
 }
 
-// Status is where a shard's flushing stands.
-type Status struct {
-	Shard uint32
-	// Sink is the sink's name.
-	Sink string
-	// Index is the log index up to which the sink has everything, as this node knows.
-	Index uint64
-	// Counts: the sink is known to have all rows that ever left memory, and everything up to Index. It is false until the sink was compared with the
-	// log, while it Lacks rows, and while another node flushes the shard.
-	Counts bool
-	// Lacks are the log entries in which rows that are missing changed last: they had left memory, and have to come from a peer (Seed).
-	Lacks Span
-	// Elsewhere: the sink is shared and another node flushes the shard.
-	Elsewhere bool
-	// LagOrders is about how many changed orders wait, counted up to the configured bound; LagMS is how long the oldest change has waited.
-	LagOrders, LagMS int64
-	// Err is why the last attempt failed, joined with ErrBacklog while more waits than the bounds; nil when all is well.
-	Err error
-	// Failing: the last attempt failed.
-	Failing bool
-	// Gap is what the sink lacked when a session began, the last time that it lacked anything since the start.
-	Gap Gap
-
-	// For the metrics: whether there is a session, and how many attempts failed since the last that did not.
-	connected bool
-	inARow    int
-}
-
-// Open begins to flush. It returns an error when the sink must not be written (ErrForeignFile, ErrNewerSchema, ErrOtherCluster) or the
-// configuration cannot work (ErrConfig, ErrUnknownSink); a sink that cannot be reached is no error, it is tried again.
-func Open(c Config) (*Flusher, error) {
-	cfg, err := c.withDefaults()
-	if err != nil {
+// Open starts flushing. It fails if the configuration is invalid or the sink must not be written
+// (ErrForeignFile, ErrNewerSchema, ErrOtherCluster). An unreachable sink is retried instead.
+func Open(c Config) (_ *Flusher, err error) {
+	f := &Flusher{draining: make(chan struct{})}
+	if f.cfg, err = c.withDefaults(); err != nil {
 		return nil, err
 	}
-	sink, err := newSink(&cfg)
-	if err != nil {
+	if f.sink, err = newSink(&f.cfg); err != nil {
 		return nil, err
 	}
-	return open(cfg, sink)
-}
-
-func open(cfg Config, sink Sink) (*Flusher, error) {
-	f := &Flusher{cfg: cfg, sink: sink, draining: make(chan struct{}), done: make(chan struct{})}
+	f.metrics = newMetrics(f.Status)
+	f.events = newEventLog(f.cfg.Logger, f.sink.Name(), len(c.Shards))
+	if err := f.cfg.Registerer.Register(f.metrics); err != nil {
+		return nil, fmt.Errorf("storage: metrics: %w", err)
+	}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
-	f.metrics, f.records = newMetrics(f.Status), newRecords(cfg.Logger, sink.Name(), len(cfg.Shards))
-	if err := f.metrics.register(cfg.Registerer); err != nil {
-		f.cancel()
-		return nil, errors.Join(err, sink.Close())
+	f.mu.Lock()
+	for _, s := range c.Shards {
+		f.startLocked(s)
 	}
-	firsts := make([]<-chan error, len(cfg.Shards))
-	for i, s := range cfg.Shards {
-		shard := newShardFlusher(&f.cfg, s, sink, f.metrics, f.records, f.draining)
-		f.shards, firsts[i] = append(f.shards, shard), shard.first
-		shard.start(f.ctx)
-	}
-	if err := f.refused(firsts); err != nil {
+	f.mu.Unlock()
+	if err := f.awaitFirstContact(); permanent(err) {
 		f.cancel()
-		_ = f.Close(f.ctx) // nothing was flushed, and err says why
+		_ = f.Close(f.ctx) // err is the cause
 		return nil, err
 	}
 	return f, nil
 }
 
-// refused waits a while for the first attempt of each shard and returns an error that no further attempt will mend.
-func (f *Flusher) refused(firsts []<-chan error) error {
-	timeout := time.NewTimer(f.cfg.OpenTimeout)
-	defer timeout.Stop()
-	if len(firsts) == 0 {
-		ctx, cancel := context.WithTimeout(f.ctx, f.cfg.OpenTimeout)
-		defer cancel()
-		if err := f.sink.Look(ctx); permanent(err) {
-			return err
-		}
+// awaitFirstContact waits briefly to find out whether the sink rejects this cluster.
+func (f *Flusher) awaitFirstContact() error {
+	ctx, cancel := context.WithTimeout(f.ctx, f.cfg.openTimeout)
+	defer cancel()
+	if len(f.shards) == 0 {
+		return f.sink.Verify(ctx)
 	}
-	for _, first := range firsts {
+	for _, s := range f.shards {
 		select {
-		case err := <-first:
+		case err := <-s.firstContact:
 			if permanent(err) {
 				return err
 			}
-		case <-timeout.C:
+		case <-ctx.Done():
 			return nil
 		}
 	}
 	return nil
 }
 
-// AddShard begins to flush a shard, from where the sink's cursor is. It returns at once: whatever is wrong with the sink is in Status. It returns
-// ErrConfig for a shard without a source, ErrShardKnown for one that is flushed already or whose removal has not ended, and ErrClosed after Close.
-func (f *Flusher) AddShard(s Shard) error {
-	if s.Source == nil {
-		return fmt.Errorf("%w: shard %d has no source", ErrConfig, s.ID)
+func (f *Flusher) startLocked(c ShardConfig) {
+	s := &shardFlusher{
+		ShardConfig: c, cfg: &f.cfg, sink: f.sink, metrics: f.metrics, events: f.events, draining: f.draining,
+		firstContact: make(chan error, 1), done: make(chan struct{}),
+		backlog: backlog{mergeBelow: int64(f.cfg.batchRows)},
+		status:  Status{Shard: c.ID, Sink: f.sink.Name()},
 	}
+	s.ctx, s.cancel = context.WithCancel(f.ctx)
+	f.shards = append(f.shards, s)
+	f.running.Go(func() {
+		defer close(s.done)
+		defer s.cancel()
+		s.exitErr = s.run(s.ctx)
+	})
+}
+
+// AddShard starts flushing a shard from the sink's cursor. Sink errors appear in Status.
+func (f *Flusher) AddShard(c ShardConfig) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.closed {
+	f.pruneLocked()
+	switch {
+	case c.Source == nil:
+		return fmt.Errorf("%w: shard %d has no source", ErrConfig, c.ID)
+	case isClosed(f.draining):
 		return ErrClosed
+	case f.findLocked(c.ID) != nil:
+		return fmt.Errorf("%w: %d", ErrShardExists, c.ID)
 	}
-	f.forgetLocked()
-	if f.findLocked(s.ID) != nil {
-		return fmt.Errorf("%w: %d", ErrShardKnown, s.ID)
-	}
-	shard := newShardFlusher(&f.cfg, s, f.sink, f.metrics, f.records, f.draining)
-	f.shards = append(f.shards, shard)
-	f.records.expect(len(f.shards))
-	shard.start(f.ctx)
+	f.events.setShardCount(len(f.shards) + 1)
+	f.startLocked(c)
 	return nil
 }
 
-// RemoveShard stops flushing a shard and returns when nothing of it is left; a transaction that is under way is given up, the other shards go on.
-// When ctx ends first it returns ctx's error: the shard is not in Status any more and ends when its disk answers; until then its id is taken, and
-// RemoveShard may be called again to go on waiting. It returns ErrNoShard for one that is not flushed.
+// RemoveShard aborts a shard's transaction and waits for its loop to end. If ctx ends first, the
+// shard disappears from Status, but its id stays in use until the loop has ended.
 func (f *Flusher) RemoveShard(ctx context.Context, id uint32) error {
 	f.mu.Lock()
-	shard := f.findLocked(id)
-	if shard == nil {
-		f.mu.Unlock()
+	s := f.findLocked(id)
+	f.mu.Unlock()
+	if s == nil {
 		return fmt.Errorf("%w: %d", ErrNoShard, id)
 	}
-	shard.removed = true
-	f.mu.Unlock()
-	shard.cancel()
+	s.removed.Store(true)
+	s.cancel()
 	select {
-	case <-shard.ended:
+	case <-s.done:
 	case <-ctx.Done():
-		return fmt.Errorf("storage: shard %d has not ended: %w", id, ctx.Err())
+		return fmt.Errorf("storage: shard %d has not stopped: %w", id, ctx.Err())
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.forgetLocked()
+	f.pruneLocked()
 	return nil
 }
 
 func (f *Flusher) findLocked(id uint32) *shardFlusher {
-	for _, shard := range f.shards {
-		if shard.shard.ID == id {
-			return shard
+	for _, s := range f.shards {
+		if s.ID == id {
+			return s
 		}
 	}
 	return nil
 }
 
-// forgetLocked lets go of removed shards that have ended.
-func (f *Flusher) forgetLocked() {
+// pruneLocked drops removed shards whose loops have ended.
+func (f *Flusher) pruneLocked() {
 	f.shards = slices.DeleteFunc(f.shards, func(s *shardFlusher) bool {
-		if !s.removed {
-			return false
+		ended := s.removed.Load() && isClosed(s.done)
+		if ended {
+			f.events.forget(s.ID)
 		}
-		select {
-		case <-s.ended:
-			f.records.forget(s.shard.ID)
-			return true
-		default:
-			return false
-		}
+		return ended
 	})
-	f.records.expect(len(f.shards))
+	f.events.setShardCount(len(f.shards))
 }
 
-// present returns the shards that were not removed.
-func (f *Flusher) present() []*shardFlusher {
+// Status returns the shards' states in the order they were added. It never waits for the sink.
+func (f *Flusher) Status() (all []Status) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(f.shards), func(s *shardFlusher) bool { return s.removed })
-}
-
-// Kick has idle shards looked at now rather than at the end of their interval. It never blocks.
-func (f *Flusher) Kick() {
-	for _, shard := range f.present() {
-		select {
-		case shard.kick <- struct{}{}:
-		default:
+	for _, s := range f.shards {
+		if !s.removed.Load() {
+			all = append(all, s.currentStatus())
 		}
 	}
+	return all
 }
 
-// Status returns where each shard stands, in the order of Config.Shards and then as they were added. It never waits for a sink.
-func (f *Flusher) Status() []Status {
-	shards := f.present()
-	status := make([]Status, len(shards))
-	for i, shard := range shards {
-		status[i] = shard.now()
-	}
-	return status
-}
-
-// Close flushes what the sources still have and stops. The sources must answer until it returns, and should have no new changes any more.
-// When ctx ends first it returns ErrNotFlushed, joined with the reasons; what is left is flushed after the next start. A second call returns
-// what the first did.
+// Close flushes the remaining changes and stops. The sources must stay readable until it returns.
+// If ctx ends first, Close returns ErrNotFlushed, and the next start flushes the rest.
 func (f *Flusher) Close(ctx context.Context) error {
-	f.closing.Do(func() {
-		f.mu.Lock()
-		f.closed = true
-		shards := f.shards
-		f.mu.Unlock()
-		close(f.draining)
-		go f.await(shards)
-		f.closeErr = f.stop(ctx, shards)
+	f.closeOnce.Do(func() {
+		defer f.cfg.Registerer.Unregister(f.metrics)
+		defer f.cancel()
+		if err := f.drain(ctx); err != nil {
+			f.closeErr = fmt.Errorf("%w: %w", ErrNotFlushed, err)
+		}
 	})
 	return f.closeErr
 }
 
-// await closes done when every shard has ended.
-func (f *Flusher) await(shards []*shardFlusher) {
-	for _, shard := range shards {
-		<-shard.ended
-	}
-	f.readers.Wait()
-	f.records.close()
-	close(f.done)
-}
-
-func (f *Flusher) stop(ctx context.Context, shards []*shardFlusher) error {
-	defer f.metrics.unregister(f.cfg.Registerer)
-	defer f.cancel()
+func (f *Flusher) drain(ctx context.Context) (err error) {
+	f.mu.Lock()
+	close(f.draining)
+	shards := slices.Clone(f.shards)
+	f.mu.Unlock()
+	done := make(chan struct{})
+	go func() {
+		f.running.Wait()
+		f.events.close()
+		close(done)
+	}()
 	select {
-	case <-f.done:
+	case <-done:
 	case <-ctx.Done():
 		f.cancel()
-		if !f.wait() {
-			return fmt.Errorf("%w: the disk does not answer; its goroutines end when it does", ErrNotFlushed)
-		}
 	}
-	var left []error
-	for _, shard := range shards {
-		left = append(left, shard.left)
+	select {
+	case <-done:
+	case <-time.After(f.cfg.closeGrace):
+		return errors.New("disk is not responding") // a blocked system call cannot be cancelled
 	}
-	err := errors.Join(left...)
-	if err != nil {
-		err = fmt.Errorf("%w: %w", ErrNotFlushed, err)
+	for _, s := range shards {
+		err = errors.Join(err, s.exitErr)
 	}
-	return errors.Join(err, f.sink.Close())
+	return err
 }
 
-// wait gives the shards the time that one attempt on a locked file and one transaction take. Only a system call that the disk never answers
-// lasts longer, and nothing can end that.
-func (f *Flusher) wait() bool {
-	timeout := time.NewTimer(f.cfg.BusyTimeout + time.Second)
-	defer timeout.Stop()
+func isClosed(c <-chan struct{}) bool {
 	select {
-	case <-f.done:
+	case <-c:
 		return true
-	case <-timeout.C:
+	default:
 		return false
 	}
 }

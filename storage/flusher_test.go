@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// memory is a sink in memory that can fail or hang; it notes when it was tried.
+// memory is a sink that can fail or hang.
 type memory struct {
 	mu       sync.Mutex
 	index    uint64
@@ -22,7 +22,7 @@ type memory struct {
 	writes   []time.Time
 	rows     int
 	fail     error
-	refuse   error // of Connect
+	refuse   error // returned by Connect
 	hang     bool
 }
 
@@ -42,7 +42,7 @@ func (m *memory) Connect(context.Context, uint32) (Session, uint64, error) {
 	return m, m.index, nil
 }
 
-func (m *memory) Look(context.Context) error { return nil }
+func (m *memory) Verify(context.Context) error { return nil }
 
 func (m *memory) Write(ctx context.Context, b Batch) error {
 	m.mu.Lock()
@@ -87,7 +87,7 @@ func (m *memory) written() int {
 	return m.rows
 }
 
-// tries returns when each transaction was tried.
+// tries returns the time of each write attempt.
 func (m *memory) tries() []time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -100,12 +100,12 @@ func (m *memory) connected() int {
 	return m.connects
 }
 
-// inBubble opens a flusher with default pacing on a sink in memory, in virtual time.
+// inBubble runs test in virtual time, with default intervals and a memory sink.
 func inBubble(t *testing.T, change func(*Config), test func(t *testing.T, f *Flusher, m *model, sink *memory)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		m, sink := newModel(1, 1), &memory{}
-		c := Config{Shards: []Shard{{ID: 1, Source: m}}, Term: func(uint32) uint64 { return 1 }}
+		c := Config{Shards: []ShardConfig{{ID: 1, Source: m}}, Term: func(uint32) uint64 { return 1 }}
 		if change != nil {
 			change(&c)
 		}
@@ -126,7 +126,6 @@ func inBubble(t *testing.T, change func(*Config), test func(t *testing.T, f *Flu
 	})
 }
 
-// settle lets d pass and everything that is due in it happen.
 func settle(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()
@@ -166,7 +165,7 @@ func TestBackoffGrowsAndEnds(t *testing.T) {
 	})
 }
 
-func TestIdleShardsAreLeftAloneUntilKicked(t *testing.T) {
+func TestPollingRateIsBounded(t *testing.T) {
 	var reads atomic.Int64
 	inBubble(t, func(c *Config) {
 		c.Shards[0].Source = spy{c.Shards[0].Source.(*model), func(uint64) { reads.Add(1) }}
@@ -178,25 +177,23 @@ func TestIdleShardsAreLeftAloneUntilKicked(t *testing.T) {
 			t.Errorf("an idle shard was looked at %d times in 10 s, want 20", n)
 		}
 		m.change(1)
-		f.Kick()
-		settle(51 * time.Millisecond)
+		settle(500 * time.Millisecond)
 		if sink.at() != m.at() {
-			t.Error("not flushed one poll interval after a kick")
+			t.Error("not flushed after one idle interval")
 		}
 		tries := len(sink.tries())
 		for range 1000 {
 			m.change(1)
-			f.Kick()
 			settle(time.Millisecond)
 		}
 		if n := len(sink.tries()) - tries; n > 21 {
-			t.Errorf("%d transactions in a second of 1,000 kicks, want 20", n)
+			t.Errorf("%d transactions in a second with 1,000 changes, want 20", n)
 		}
 	})
 }
 
-func TestAShardBehindDoesNotPause(t *testing.T) {
-	inBubble(t, func(c *Config) { c.BatchRows = 10 }, func(t *testing.T, _ *Flusher, m *model, sink *memory) {
+func TestFullBatchesDoNotPause(t *testing.T) {
+	inBubble(t, func(c *Config) { c.batchRows = 10 }, func(t *testing.T, _ *Flusher, m *model, sink *memory) {
 		settle(time.Second)
 		m.change(500)
 		settle(500 * time.Millisecond)
@@ -222,7 +219,7 @@ func TestBacklogBounds(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			registry := prometheus.NewRegistry()
 			inBubble(t, func(c *Config) {
-				c.BacklogOrders, c.BacklogAge, c.Registerer, c.BatchRows = tc.orders, tc.age, registry, 16
+				c.BacklogOrders, c.backlogAge, c.Registerer, c.batchRows = tc.orders, tc.age, registry, 16
 			}, func(t *testing.T, f *Flusher, m *model, sink *memory) {
 				sink.set(errDisk)
 				m.changeAt(time.Now(), 300)
@@ -234,7 +231,7 @@ func TestBacklogBounds(t *testing.T) {
 				if s.LagOrders < min(tc.orders, int64(len(m.orders))) {
 					t.Errorf("%d orders counted of %d", s.LagOrders, len(m.orders))
 				}
-				if have := gather(t, registry)["holdfast_storage_backlog_full"]; have != float64(flag(tc.full)) {
+				if have := gather(t, registry)["holdfast_storage_backlog_full"]; have != float64(boolToInt(tc.full)) {
 					t.Errorf("backlog_full is %v, want %t", have, tc.full)
 				}
 				sink.set(nil)
@@ -253,7 +250,7 @@ func TestBacklogBounds(t *testing.T) {
 func TestMetricsCount(t *testing.T) {
 	registry := prometheus.NewPedanticRegistry()
 	inBubble(t, func(c *Config) { c.Registerer = registry }, func(t *testing.T, _ *Flusher, m *model, sink *memory) {
-		settle(time.Second) // the SKUs
+		settle(time.Second) // flushes the SKUs
 		m.change(10)
 		settle(time.Second)
 		sink.set(errDisk)
@@ -275,7 +272,7 @@ func TestMetricsCount(t *testing.T) {
 	})
 }
 
-// gather returns what a registry shows, summed over labels: values of gauges and counters, observations of histograms.
+// gather returns the metrics summed over labels. A histogram appears as its count.
 func gather(t *testing.T, registry *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	families, err := registry.Gather()
@@ -291,8 +288,7 @@ func gather(t *testing.T, registry *prometheus.Registry) map[string]float64 {
 	return values
 }
 
-// A source that fails (its shard restarts, say) is asked again like a sink.
-func TestAFailingSourceIsAskedAgain(t *testing.T) {
+func TestFailingSourceIsRetried(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, f *Flusher, m *model, sink *memory) {
 		gone := errors.New("shard restarts")
 		m.breakWith(gone)
@@ -310,7 +306,7 @@ func TestAFailingSourceIsAskedAgain(t *testing.T) {
 }
 
 func TestCloseFlushesWhatIsLeft(t *testing.T) {
-	inBubble(t, func(c *Config) { c.BatchRows = 7 }, func(t *testing.T, f *Flusher, m *model, sink *memory) {
+	inBubble(t, func(c *Config) { c.batchRows = 7 }, func(t *testing.T, f *Flusher, m *model, sink *memory) {
 		settle(time.Second)
 		m.change(200)
 		began := time.Now()
@@ -318,7 +314,7 @@ func TestCloseFlushesWhatIsLeft(t *testing.T) {
 		if sink.at() != m.at() || time.Since(began) > 0 {
 			t.Errorf("closed at %d of %d after %v", sink.at(), m.at(), time.Since(began))
 		}
-		mustClose(t, f) // once more: the same answer
+		mustClose(t, f) // idempotent
 	})
 }
 
@@ -326,7 +322,7 @@ func TestCloseEndsWithItsContext(t *testing.T) {
 	for _, hang := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			m, sink := newModel(1, 1), &memory{fail: errDisk, hang: hang}
-			c, err := Config{Shards: []Shard{{ID: 1, Source: m}}, Term: func(uint32) uint64 { return 1 }}.withDefaults()
+			c, err := Config{Shards: []ShardConfig{{ID: 1, Source: m}}, Term: func(uint32) uint64 { return 1 }}.withDefaults()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -349,11 +345,10 @@ func TestCloseEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// A write that the kernel never finishes does not keep the process from going down.
-func TestCloseLeavesAStuckDiskBehind(t *testing.T) {
+func TestCloseDoesNotWaitForStuckDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, sink := newModel(1, 1), &stuck{release: make(chan struct{})}
-		c, err := Config{Shards: []Shard{{ID: 1, Source: m}}, Term: func(uint32) uint64 { return 1 }}.withDefaults()
+		c, err := Config{Shards: []ShardConfig{{ID: 1, Source: m}}, Term: func(uint32) uint64 { return 1 }}.withDefaults()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -371,7 +366,7 @@ func TestCloseLeavesAStuckDiskBehind(t *testing.T) {
 			t.Errorf("close: %v, want ErrNotFlushed", err)
 		}
 		close(sink.release)
-		<-f.done
+		f.running.Wait()
 	})
 }
 
@@ -400,10 +395,7 @@ func TestConfigIsChecked(t *testing.T) {
 		{"epoch", func(c *Config) { c.Epoch = 1 << 15 }, ErrConfig},
 		{"shard twice", func(c *Config) { c.Shards = append(c.Shards, c.Shards[0]) }, ErrConfig},
 		{"no source", func(c *Config) { c.Shards[0].Source = nil }, ErrConfig},
-		{"negative batch", func(c *Config) { c.BatchRows = -1 }, ErrConfig},
-		{"retry bounds", func(c *Config) { c.RetryMax = c.RetryMin - 1 }, ErrConfig},
-		{"negative age", func(c *Config) { c.BacklogAge = -1 }, ErrConfig},
-		{"statement timeout", func(c *Config) { c.StatementTimeout = 1 }, ErrConfig},
+		{"negative backlog", func(c *Config) { c.BacklogOrders = -1 }, ErrConfig},
 		{"postgres mode", func(c *Config) { c.Sink = "postgres://host/db?sslmode=perhaps" }, ErrConfig},
 		{"postgres cluster", func(c *Config) { c.Sink, c.ClusterID = "postgres://host/db", "" }, ErrConfig},
 		{"unknown", func(c *Config) { c.Sink = "paper" }, ErrUnknownSink},
@@ -428,7 +420,7 @@ func TestNoneCountsAsFlushed(t *testing.T) {
 	c.Sink, c.ClusterID, c.Logger = "none", "", slog.New(slog.DiscardHandler)
 	mustClose(t, mustOpen(t, c))
 	if m.lastFlushed() != m.at() {
-		t.Errorf("told %d, want %d", m.lastFlushed(), m.at())
+		t.Errorf("reported %d, want %d", m.lastFlushed(), m.at())
 	}
 }
 

@@ -1,7 +1,7 @@
 package storage
 
 import (
-	cmdflag "flag"
+	"flag"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -12,10 +12,10 @@ import (
 	"holdfast/storage/pgtest"
 )
 
-var handovers = cmdflag.Int("handovers", 8, "how often leadership goes to the other node in tests of a shared database")
+var handovers = flag.Int("handovers", 8, "how often leadership goes to the other node in tests of a shared database")
 
-// neverBack makes a database note each update that takes a row to an older version, or a cursor to an earlier place or an older term.
-var neverBack = []string{
+// regressionTriggers record every update that lowers a version, cursor or term.
+var regressionTriggers = []string{
 	"create table backwards (what text, was bigint, became bigint)",
 	`create function note_row() returns trigger language plpgsql as $$ begin
 		if new.version < old.version then insert into backwards values (tg_table_name, old.version, new.version); end if;
@@ -29,15 +29,14 @@ var neverBack = []string{
 	"create trigger cursor_back before update on cursor for each row execute function note_cursor()",
 }
 
-// gate holds up one transaction of a node at a step until it is let go.
+// gate suspends one transaction at a step.
 type gate struct {
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex
 	at   step
 	held chan struct{} // closed when a transaction waits
-	open chan struct{} // closed to let it go; nil: nobody is held up
+	open chan struct{} // closed to resume it; nil while disarmed
 }
 
-// arm has the next transaction that comes to a step wait.
 func (g *gate) arm(at step) (held <-chan struct{}, let func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -46,7 +45,7 @@ func (g *gate) arm(at step) (held <-chan struct{}, let func()) {
 	return g.held, sync.OnceFunc(func() { close(open) })
 }
 
-func (g *gate) pass(now step, _ Session) error {
+func (g *gate) pass(now step, _ *sqlSession) error {
 	g.mu.Lock()
 	open := g.open
 	if open == nil || now != g.at {
@@ -60,36 +59,36 @@ func (g *gate) pass(now step, _ Session) error {
 	return nil
 }
 
-// Leadership goes back and forth between two nodes that flush one shard into one PostgreSQL. Each time a transaction of the old leader, which does
-// not know, is held up somewhere and committed last. Nothing is lost, nothing is there twice, and no row, cursor or term ever goes back.
-func TestLeadershipGoesBackAndForthOverASharedDatabase(t *testing.T) {
+// At each leader change, a transaction of the old leader is suspended and finishes last. No row,
+// cursor or term may move backwards.
+func TestLeaderChangesNeverRegressSharedSink(t *testing.T) {
 	sink := schemaURL(t)
 	m := newModel(60, 1)
-	mustClose(t, mustOpen(t, config(sink, newModel(60, 1)))) // makes the tables
-	run(t, sink, neverBack...)
+	mustClose(t, mustOpen(t, config(sink, newModel(60, 1)))) // creates the tables
+	run(t, sink, regressionTriggers...)
 	rng := rand.New(rand.NewPCG(60, 60))
 	var terms [2]fakeTerm
 	var gates [2]gate
 	var nodes [2]*Flusher
 	for i := range nodes {
 		c := config(sink, m)
-		c.Term, c.BatchRows = terms[i].get, 9+4*i
+		c.Term, c.batchRows = terms[i].get, 9+4*i
 		nodes[i] = openProbed(t, c, gates[i].pass)
 	}
 	terms[0].set(1)
-	stop := stream(nodes[0], m)
+	stop := stream(m)
 	late := 0
 	for n := range *handovers {
 		old, next, term := n%2, (n+1)%2, uint64(n+2)
 		held, let := gates[old].arm(step(rng.IntN(int(stepCommitted))))
 		<-held
-		if rng.IntN(2) == 0 { // else the old leader believes in its term until its late transaction is over
+		// otherwise the old leader is unaware of the change
+		if rng.IntN(2) == 0 {
 			terms[old].set(0)
 		}
 		before := nodes[next].Status()[0].Index
 		terms[next].set(term)
-		nodes[next].Kick()
-		wrote := func() bool { return nodes[next].Status()[0].Index > before && !nodes[next].Status()[0].Elsewhere }
+		wrote := func() bool { return nodes[next].Status()[0].Index > before && !nodes[next].Status()[0].Remote }
 		if gates[old].at <= stepBegun {
 			waittest.Until(t, "the new leader has written", wrote)
 			late++
@@ -110,7 +109,7 @@ func TestLeadershipGoesBackAndForthOverASharedDatabase(t *testing.T) {
 	}
 }
 
-// A late transaction of an older term, begun where the cursor still is, fails by the guard on the term alone.
+// The cursor has not moved, so only the term can reject this transaction.
 func TestALateTransactionFailsByItsTerm(t *testing.T) {
 	sink, m := schemaURL(t), newModel(61, 1)
 	m.change(20)
@@ -119,7 +118,7 @@ func TestALateTransactionFailsByItsTerm(t *testing.T) {
 		t.Fatal(err)
 	}
 	old, _ := session(t, config(sink, m))
-	run(t, sink, "update cursor set term = 8") // the new leader was here, and had no rows to write
+	run(t, sink, "update cursor set term = 8") // a new leader without rows to write
 	if err := old.Write(t.Context(), Batch{Term: 7, Changes: batch}); reason(err) != "stale_term" {
 		t.Errorf("late transaction: %v", err)
 	}
@@ -128,28 +127,27 @@ func TestALateTransactionFailsByItsTerm(t *testing.T) {
 	}
 }
 
-// Who loses the term in the middle of a transaction gives it up before it commits, whichever row it is at, and is no failure for long.
-func TestATransactionIsGivenUpWithItsTerm(t *testing.T) {
+func TestTransactionAbortsWhenTermEnds(t *testing.T) {
 	sink, m := schemaURL(t), newModel(62, 1)
-	for at := stepTaken; at < stepCursor; at++ {
+	for at := stepLocked; at < stepCursor; at++ {
 		m.change(20)
 		var term fakeTerm
 		var over atomic.Int64
 		term.set(1)
 		c := config(sink, m)
 		c.Term = term.get
-		f := openProbed(t, c, func(now step, _ Session) error {
+		f := openProbed(t, c, func(now step, _ *sqlSession) error {
 			if now == at && over.Add(1) == 1 {
 				term.set(0)
 			}
 			return nil
 		})
-		waittest.Until(t, "left to the other node", func() bool { return f.Status()[0].Elsewhere })
+		waittest.Until(t, "left to the other node", func() bool { return f.Status()[0].Remote })
 		if cursor := pgtest.Rows(t, sink, "select log_index from cursor"); !slices.Equal(cursorsOf(cursor), []int64{0}) {
 			t.Errorf("step %d: cursor at %v after the term was over", at, cursor)
 		}
 		if s := f.Status()[0]; s.Err != nil || m.lastFlushed() != 0 {
-			t.Errorf("step %d: status %+v, told %d", at, s, m.lastFlushed())
+			t.Errorf("step %d: status %+v, reported %d", at, s, m.lastFlushed())
 		}
 		abandon(f)
 	}

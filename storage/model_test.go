@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"fmt"
 	"math/rand/v2"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -17,7 +18,7 @@ import (
 	"holdfast/storage/pgtest"
 )
 
-// model is a shard in memory: the source that tests flush from, and what the sink must come to hold.
+// model is an in-memory shard: the Source, and the expected content of the sink.
 type model struct {
 	mu      sync.Mutex
 	rng     *rand.Rand
@@ -26,13 +27,15 @@ type model struct {
 	index   uint64
 	clock   stock.Time
 	orders  []*stock.Order
-	gone    []*stock.Order // left memory
+	gone    []*stock.Order // evicted
 	skus    []*stock.SKU
 	flushed []uint64
 	broken  error
-	history History
+	history history
 	reading bool
 }
+
+type history struct{ Mark, Index, Restored uint64 }
 
 var _ Source = (*model)(nil)
 
@@ -46,7 +49,6 @@ func newModel(seed uint64, shard uint32) *model {
 	return m
 }
 
-// Changes implements Source: whole log indexes in order, until about limit rows are found.
 func (m *model) Changes(ctx context.Context, since uint64, limit int) (stock.Changes, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -89,28 +91,25 @@ func (m *model) Changes(ctx context.Context, since uint64, limit int) (stock.Cha
 	return ch, nil
 }
 
-// Flushed implements Source.
 func (m *model) Flushed(index uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.flushed = append(m.flushed, index)
 }
 
-// History implements Source: a log that was never read before, unless the test says otherwise.
-func (m *model) History(context.Context) (History, bool, error) {
+func (m *model) History(context.Context) (mark, index uint64, known bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.history, !m.reading, m.broken
+	return m.history.Mark, m.history.Index, !m.reading, m.broken
 }
 
-// FlushMark implements Source.
 func (m *model) FlushMark(context.Context) (uint64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.history.Mark, m.broken
 }
 
-// evict applies a flush mark: settled orders that changed last at or below it leave memory. It returns how many have left so far.
+// evict applies a flush mark and returns the total number of evicted orders.
 func (m *model) evict(mark uint64) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -125,7 +124,7 @@ func (m *model) evict(mark uint64) int {
 	return len(m.gone)
 }
 
-// partitions returns those of the model's SKUs, and some that have none.
+// partitions includes some partitions without SKUs.
 func (m *model) partitions() []stock.Partition {
 	partitions := []stock.Partition{m.shard * 7, m.shard*7 + 1, stock.Partitions - 1 - m.shard, stock.PartitionOf(fmt.Sprintf("late-%d", m.shard))}
 	for _, s := range m.skus {
@@ -149,13 +148,23 @@ func (m *model) lastFlushed() uint64 {
 	return m.flushed[len(m.flushed)-1]
 }
 
+// maxFlushed ignores a late report of a deposed leader.
+func (m *model) maxFlushed() (index uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, reported := range m.flushed {
+		index = max(index, reported)
+	}
+	return index
+}
+
 func (m *model) at() uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.index
 }
 
-// change makes n log entries, each of some new orders and some that move on.
+// change simulates n log entries that place and update orders.
 func (m *model) change(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -172,7 +181,6 @@ func (m *model) change(n int) {
 	}
 }
 
-// changeAt lets n log entries happen at a given time.
 func (m *model) changeAt(now time.Time, n int) {
 	m.mu.Lock()
 	m.clock = stock.TimeOf(now)
@@ -215,7 +223,7 @@ func (m *model) advance(o *stock.Order) {
 	}
 }
 
-// rows returns every row the sink must hold, as the text of its columns; written out by hand, so as not to trust orderRow and skuRow.
+// rows formats the expected rows, independently of orderRow and skuRow.
 func rows(models ...*model) []string {
 	var all []string
 	null := func(t stock.Time) any {
@@ -254,7 +262,7 @@ const (
 		from skus`
 )
 
-// stored returns the rows of a sink in the shape of rows, read by another connection.
+// stored reads the sink's rows in the format of rows.
 func stored(t testing.TB, sink string) []string {
 	t.Helper()
 	all := slices.Concat(dump(t, sink, "order ", selectOrders), dump(t, sink, "sku ", selectSKUs))
@@ -297,10 +305,11 @@ func dump(t testing.TB, sink, prefix, query string) (all []string) {
 	return all
 }
 
-// other opens a connection of another program.
+// other opens an independent connection.
 func other(t testing.TB, path string) *sql.DB {
 	t.Helper()
-	db, _, err := openSQLite(path, "rw", 5*time.Second)
+	dsn := url.URL{Scheme: "file", Path: path, RawQuery: "mode=rw&_pragma=busy_timeout(60000)"}
+	db, err := sql.Open("sqlite", dsn.String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -335,30 +344,29 @@ func requireSame(t testing.TB, sink string, models ...*model) {
 	}
 }
 
-// overSinks runs a test on a sink of each kind: a file that is not there yet, a schema that is empty.
+// overSinks runs test on an empty sink of each dialect.
 func overSinks(t *testing.T, test func(t *testing.T, sink string)) {
 	t.Run("sqlite", func(t *testing.T) { test(t, dbPath(t)) })
 	t.Run("postgres", func(t *testing.T) { test(t, schemaURL(t)) })
 }
 
-// schemaURL returns the URL of an empty schema on the server that all tests share.
 func schemaURL(t testing.TB) string {
 	_, sink := pgtest.Shared(t).Schema(t)
 	return sink
 }
 
-// config returns the configuration of a flusher on a file or a PostgreSQL URL, quick enough for tests.
+// config uses short intervals. sink is a path or a PostgreSQL URL.
 func config(sink string, models ...*model) Config {
 	c := Config{
 		Path: sink, ClusterID: "cluster-a", Term: func(uint32) uint64 { return 1 },
-		PollInterval: time.Millisecond, IdleInterval: 5 * time.Millisecond, RetryMin: time.Millisecond, RetryMax: 20 * time.Millisecond,
-		BusyTimeout: 20 * time.Millisecond, BatchRows: 64,
+		pollInterval: time.Millisecond, idleInterval: 5 * time.Millisecond, retryMin: time.Millisecond, retryMax: 20 * time.Millisecond,
+		lockTimeout: 20 * time.Millisecond, batchRows: 64, openTimeout: waittest.Patience, closeGrace: waittest.Patience,
 	}
 	if isPostgres(sink) {
-		c.Sink, c.Path, c.BusyTimeout = sink, "", 100*time.Millisecond
+		c.Sink, c.Path, c.lockTimeout = sink, "", 100*time.Millisecond
 	}
 	for i, m := range models {
-		c.Shards = append(c.Shards, Shard{ID: uint32(i + 1), Source: m, Partitions: m.partitions()})
+		c.Shards = append(c.Shards, ShardConfig{ID: uint32(i + 1), Source: m, Partitions: m.partitions(), Restored: m.history.Restored})
 	}
 	return c
 }
@@ -382,9 +390,9 @@ func mustClose(t testing.TB, f *Flusher) {
 	}
 }
 
-// abandon closes a flusher without giving it time for what is left.
+// abandon closes a flusher without draining it.
 func abandon(f *Flusher) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = f.Close(ctx) // that it says what is left is tested by itself
+	_ = f.Close(ctx)
 }

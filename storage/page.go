@@ -2,91 +2,145 @@ package storage
 
 import (
 	"fmt"
+	"math"
 	"slices"
 
 	"holdfast/stock"
 )
 
+// Limits of a page and of its encoding.
 const (
-	// MaxPageRows bounds the rows of a page.
-	MaxPageRows = 1024
-	// MaxPageBytes bounds a page in its wire form. The longest row is below 1 KiB.
-	MaxPageBytes = 3 << 20
-	// maxRowText bounds a text of a row; the longest is an idempotency key.
-	maxRowText = stock.MaxKeyBytes
+	MaxPageRows  = 1024
+	maxPageBytes = 3 << 20
+	maxRowText   = stock.MaxKeyBytes
 )
 
-// Page is a stretch of the rows of one shard, in the order of their keys, as a peer's SQLite file had them at one moment.
+// Page is a consistent read of consecutive rows of one shard, sent to a peer for seeding.
 type Page struct {
-	Shard uint32
-	// Epoch is the cluster's, Index the log index up to which the file had everything, Lacks what it lacked itself.
-	Epoch uint16
-	Index uint64
-	Lacks Span
-	// Next is where the next page begins; "" after the last one.
-	Next string
+	Shard   uint32
+	Epoch   uint16
+	Index   uint64 // the sender's cursor
+	Missing Span   // the sender's own gap
+	Next    string // key of the next page, or "" after the last page
 
 	orders, skus []row
 }
 
-// row holds the values of a table's columns, in their order: string, int64, or nil.
-type row []any
-
-// Rows returns how many rows there are.
+// Rows returns the number of rows.
 func (p *Page) Rows() int { return len(p.orders) + len(p.skus) }
 
-// check returns ErrBadPage unless every value is one that the tables can hold and every row belongs to one of the partitions.
+// tables iterates over the page's rows by table.
+func (p *Page) tables(yield func(*table, []row) bool) {
+	if yield(orderTable, p.orders) {
+		yield(skuTable, p.skus)
+	}
+}
+
+// check validates versions and keys. If partitions is nil, it accepts any partition. Column types
+// need no check: rows come from DecodePage or from a strict table.
 func (p *Page) check(partitions []stock.Partition) error {
 	if p.Rows() > MaxPageRows {
 		return fmt.Errorf("%w: %d rows", ErrBadPage, p.Rows())
 	}
-	for _, part := range []struct {
-		table *table
-		rows  []row
-	}{{&orderTable, p.orders}, {&skuTable, p.skus}} {
-		for _, r := range part.rows {
-			if err := part.table.check(r, p.Epoch); err != nil {
-				return err
+	for t, rows := range p.tables {
+		for _, r := range rows {
+			if v, ok := r[len(r)-1].(int64); !ok || v < 0 || version(v).epoch() > p.Epoch {
+				return fmt.Errorf("%w: row %q of %s has version %d", ErrBadPage, r.key(), t.name, v)
 			}
-			if owner, ok := part.table.partition(r); !ok || partitions != nil && !slices.Contains(partitions, owner) {
-				return fmt.Errorf("%w: the row %v of %s is not one of the shard's", ErrBadPage, r[0], part.table.name)
+			if partition, ok := t.partition(r); !ok || partitions != nil && !slices.Contains(partitions, partition) {
+				return fmt.Errorf("%w: row %q of %s does not belong to the shard", ErrBadPage, r.key(), t.name)
 			}
 		}
 	}
 	return nil
 }
 
-// check returns why a row is none of this table.
-func (t *table) check(r row, epoch uint16) error {
-	if len(r) != len(t.columns) {
-		return fmt.Errorf("%w: a row of %s has %d columns", ErrBadPage, t.name, len(r))
-	}
-	for i, c := range t.columns {
-		fits := false
-		switch v := r[i].(type) {
-		case string:
-			fits = (c.kind == text || c.kind == maybeText) && len(v) <= maxRowText
-		case int64:
-			fits = c.kind == integer || c.kind == maybe
-		case nil:
-			fits = c.kind == maybe || c.kind == maybeText
-		}
-		if !fits {
-			return fmt.Errorf("%w: %s of a row of %s cannot be %T", ErrBadPage, c.name, t.name, r[i])
-		}
-	}
-	if v := version(r[len(r)-1].(int64)); v < 0 || v.epoch() > epoch {
-		return fmt.Errorf("%w: a row of %s has the version %d", ErrBadPage, t.name, v)
-	}
-	return nil
+func (r row) key() string {
+	key, _ := r[0].(string)
+	return key
 }
 
-// partition returns which partition a row of orders or SKUs belongs to.
-func (t *table) partition(r row) (p stock.Partition, ok bool) {
-	key := r[0].(string)
-	if t == &skuTable {
-		return stock.PartitionOf(key), stock.CheckSKU(key) == ""
+// partition returns the partition of an order or SKU, and whether its key is valid.
+func (t *table) partition(r row) (stock.Partition, bool) {
+	if t == skuTable {
+		return stock.PartitionOf(r.key()), stock.CheckSKU(r.key()) == ""
 	}
-	id, ok := stock.ParseOrderID(key)
+	id, ok := stock.ParseOrderID(r.key())
 	return id.Partition, ok
+}
+
+// A page is encoded as a MessagePack array. Each row is an array of its table's columns.
+//
+//	[version, shard, epoch, index, missing from, missing to, next, [order, ...], [SKU, ...]]
+const (
+	pageVersion = 2
+	pageFields  = 9
+)
+
+// EncodePage returns the canonical encoding of a page.
+func EncodePage(p Page) []byte {
+	c := stock.NewEncoder(make([]byte, 0, 64+256*p.Rows()))
+	p.fields(c)
+	return c.Bytes() // DecodePage rejects values beyond their limits
+}
+
+// DecodePage returns ErrBadPage unless b is the canonical encoding of a valid page. It does not
+// retain b.
+func DecodePage(b []byte) (p Page, err error) {
+	if len(b) > maxPageBytes {
+		return Page{}, fmt.Errorf("%w: %d bytes", ErrBadPage, len(b))
+	}
+	c := stock.NewDecoder(b)
+	p.fields(c)
+	if err := c.End(); err != nil {
+		return Page{}, fmt.Errorf("%w: %w", ErrBadPage, err)
+	}
+	return p, p.check(nil)
+}
+
+// fields encodes or decodes the page.
+func (p *Page) fields(c *stock.Codec) {
+	c.Array(pageFields)
+	c.Const(pageVersion)
+	stock.Uint(c, &p.Shard, math.MaxUint32)
+	stock.Uint(c, &p.Epoch, maxEpoch)
+	stock.Uint(c, &p.Index, maxIndex)
+	stock.Uint(c, &p.Missing.From, maxIndex)
+	stock.Uint(c, &p.Missing.To, maxIndex)
+	c.Text(&p.Next, len(skuKey)+maxRowText)
+	orderTable.codeRows(c, &p.orders)
+	skuTable.codeRows(c, &p.skus)
+}
+
+func (t *table) codeRows(c *stock.Codec, rows *[]row) {
+	for i := range stock.Slice(c, rows, MaxPageRows) {
+		values := stock.Slice(c, (*[]any)(&(*rows)[i]), len(t.columns))
+		if c.Check(len(values) == len(t.columns), "wrong number of columns"); c.Err() != nil {
+			return
+		}
+		for k := range values {
+			t.columns[k].code(c, &values[k])
+		}
+	}
+}
+
+// code encodes a value according to its type, or decodes it according to the column's kind.
+func (col *column) code(c *stock.Codec, v *any) {
+	s, isText := (*v).(string)
+	n, isInt := (*v).(int64)
+	if c.Decoding() {
+		isText = col.kind == text || col.kind == nullText
+	}
+	switch {
+	case c.Nil(!isText && !isInt):
+		c.Check(col.kind == nullInteger || col.kind == nullText, "unexpected nil")
+	case isText:
+		if c.Text(&s, maxRowText); c.Decoding() {
+			*v = s
+		}
+	default:
+		if c.Int(&n); c.Decoding() {
+			*v = n
+		}
+	}
 }

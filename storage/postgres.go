@@ -1,202 +1,221 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/stdlib"
 )
 
-// postgresSink is a PostgreSQL database that all nodes share. Every session has a connection of its own and writes only rows of its shard, so
-// sessions do not wait for each other.
-type postgresSink struct {
-	cfg       *pgx.ConnConfig
-	where     string // for errors and logs
-	clusterID string
-	epoch     uint16
-	adopt     bool
-	ancestors []string
-	busy      time.Duration
-	statement time.Duration
-	// probe, when set, is called between the steps of a transaction and may fail them.
-	probe func(at step, s Session) error
+const postgresSchema = 1
+
+// SQLSTATE codes.
+const (
+	undefinedTable        = "42P01"
+	undefinedColumn       = "42703"
+	insufficientPrivilege = "42501"
+	diskFull              = "53100"
+	lockNotAvailable      = "55P03"
+)
+
+func hasSQLState(err error, codes ...string) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && slices.Contains(codes, e.Code)
 }
 
-var _ Sink = (*postgresSink)(nil)
-
-func newPostgres(c *Config) (*postgresSink, error) {
-	if c.ClusterID == "" {
-		return nil, fmt.Errorf("%w: ClusterID is missing", ErrConfig)
-	}
-	cfg, err := parsePostgres(c.Sink)
-	if err != nil {
-		return nil, err
-	}
-	if cfg.ConnectTimeout == 0 {
-		cfg.ConnectTimeout = c.ConnectTimeout
-	}
-	return &postgresSink{
-		cfg: cfg, where: whereOf(cfg), clusterID: c.ClusterID, epoch: c.Epoch, adopt: c.AdoptSink, ancestors: c.Ancestors,
-		busy: c.BusyTimeout, statement: c.StatementTimeout,
-	}, nil
+// postgresConn is the PostgreSQL dialect.
+type postgresConn struct {
+	sqlConn
+	native *pgx.Conn // the connection below sqlConn, for COPY
+	// closeSockets ends the background cleanup of a failed connection, which can take pgx 15
+	// seconds.
+	closeSockets context.CancelFunc
 }
 
-// whereOf says which database it is, made from its parts and not from the URL.
-func whereOf(cfg *pgx.ConnConfig) string {
-	return "postgres://" + net.JoinHostPort(cfg.Host, strconv.Itoa(int(cfg.Port))) + "/" + cfg.Database
+func connectPostgres(ctx context.Context, server *pgx.ConnConfig, application string) (_ *postgresConn, err error) {
+	sockets, closeSockets := context.WithCancel(context.Background())
+	c := &postgresConn{closeSockets: closeSockets}
+	c.location = "postgres://" + net.JoinHostPort(server.Host, strconv.Itoa(int(server.Port))) + "/" + server.Database
+	cfg := server.Copy()
+	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], application)
+	cfg.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(sockets, cancel)()
+		socket, err := server.DialFunc(ctx, network, addr)
+		if err == nil {
+			context.AfterFunc(sockets, func() { _ = socket.Close() })
+		}
+		return socket, err
+	}
+	c.pool = stdlib.OpenDB(*cfg, stdlib.OptionAfterConnect(func(_ context.Context, native *pgx.Conn) error {
+		c.native = native
+		return nil
+	}))
+	if c.conn, err = c.pool.Conn(ctx); err != nil {
+		closeSockets()
+		return nil, errors.Join(c.wrap("connect to", err), c.pool.Close())
+	}
+	return c, nil
 }
 
-func (s *postgresSink) Name() string { return "postgres" }
-
-func (s *postgresSink) Close() error { return nil }
-
-// Connect implements Sink.
-func (s *postgresSink) Connect(ctx context.Context, shard uint32) (Session, uint64, error) {
-	session, err := s.dial(ctx, shard)
-	if err != nil {
-		return nil, 0, err
+// schemaVersion also selects the schema: the first existing schema of the search path.
+func (c *postgresConn) schemaVersion(ctx context.Context) (int, error) {
+	const query = `select coalesce(current_schema(), ''), current_setting('search_path'),
+			count(*) filter (where relname = 'holdfast_schema') > 0,
+			count(*) filter (where relname in ('orders', 'skus', 'cursor'))
+		from pg_class where relnamespace = (select oid from pg_namespace where nspname = current_schema())`
+	var name, searchPath string
+	var versioned bool
+	var tables, schema int
+	if err := c.queryRow(ctx, query).Scan(&name, &searchPath, &versioned, &tables); err != nil {
+		return 0, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.statement)
-	defer cancel()
-	if err := session.open(ctx); err != nil {
-		return nil, 0, errors.Join(fmt.Errorf("storage: open %s: %w", s.where, oneLine(err)), session.Close())
+	c.schema = pgx.Identifier{name}.Sanitize()
+	switch {
+	case name == "":
+		return 0, fmt.Errorf("no schema of the search_path %q exists, or the role lacks the usage privilege", searchPath)
+	case !versioned && tables == 0:
+		return 0, nil
+	case !versioned:
+		return 0, fmt.Errorf("%w: schema %q already uses %d of the names orders, skus and cursor; "+
+			"select another schema with ?search_path=", ErrForeignFile, name, tables)
 	}
-	return session, session.since(), nil
+	err := c.queryRow(ctx, "select coalesce(max(version), 0)::bigint from {schema}.holdfast_schema").Scan(&schema)
+	switch {
+	case hasSQLState(err, undefinedColumn):
+		return 0, fmt.Errorf("%w: %w", ErrForeignFile, err)
+	case err != nil:
+		return 0, err
+	case schema > postgresSchema:
+		return 0, fmt.Errorf("%w: schema %d, supported up to %d", ErrNewerSchema, schema, postgresSchema)
+	case schema < 1 || tables != 3:
+		return 0, fmt.Errorf("%w: schema %q has version %d and %d of the tables orders, skus and cursor",
+			ErrForeignFile, name, schema, tables)
+	}
+	return schema, nil
 }
 
-// Look implements Sink.
-func (s *postgresSink) Look(ctx context.Context) error {
-	session, err := s.dial(ctx, 0)
-	if err != nil {
+func (c *postgresConn) setUp(ctx context.Context, cfg *Config, claim func() error) error {
+	if err := c.configure(ctx, cfg); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.statement)
-	defer cancel()
-	err = session.transaction(ctx, func(tx pgx.Tx) error {
-		if empty, err := session.inspect(ctx, tx); err != nil || empty {
+	return c.transaction(ctx, func() error {
+		if err := c.lockSchema(ctx); err != nil {
+			return fmt.Errorf("wait for another session: %w", err)
+		}
+		if err := c.migrate(ctx); err != nil {
 			return err
 		}
-		_, err := session.other(ctx, tx)
-		return err
+		if err := claim(); err != nil {
+			return err
+		}
+		return c.exec(ctx, `create temporary table holdfast_orders (like {schema}.orders) on commit delete rows;
+			create temporary table holdfast_skus (like {schema}.skus) on commit delete rows`)
 	})
-	if err = errors.Join(err, session.Close()); err != nil {
-		return fmt.Errorf("storage: look at %s: %w", s.where, oneLine(err))
-	}
-	return nil
 }
 
-// dial connects to the server for a shard, 0 for none.
-func (s *postgresSink) dial(ctx context.Context, shard uint32) (*postgresSession, error) {
-	line := newLine(s.cfg.DialFunc)
-	cfg := s.cfg.Copy()
-	cfg.DialFunc = line.dial
-	if cfg.RuntimeParams["application_name"] == "" {
-		cfg.RuntimeParams["application_name"] = fmt.Sprintf("holdfast shard %d", shard)
+func milliseconds(d time.Duration) string { return strconv.FormatInt(max(1, d.Milliseconds()), 10) }
+
+func (c *postgresConn) configure(ctx context.Context, cfg *Config) error {
+	if encoding := c.native.PgConn().ParameterStatus("server_encoding"); encoding != "UTF8" {
+		return fmt.Errorf("the database has the encoding %s; SKU and user names require UTF8", encoding)
 	}
-	conn, err := pgx.ConnectConfig(ctx, cfg)
-	if err != nil {
-		line.close()
-		return nil, fmt.Errorf("storage: connect to %s: %w", s.where, oneLine(err))
-	}
-	return &postgresSession{sink: s, conn: conn, line: line, shard: shard}, nil
-}
-
-// settings are what a session asks of the server unless the URL sets it. A statement or a transaction that this process left behind ends by
-// itself and gives its locks back, and so does a connection whose other end is gone.
-func (s *postgresSink) settings() map[string]string {
-	ms := func(d time.Duration) string { return strconv.FormatInt(max(1, d.Milliseconds()), 10) }
-	settings := map[string]string{
-		"lock_timeout": ms(s.busy), "statement_timeout": ms(s.statement), "idle_in_transaction_session_timeout": ms(s.statement),
-		"tcp_keepalives_idle": "60", "tcp_keepalives_interval": "10", "tcp_keepalives_count": "3", "client_encoding": "UTF8",
-	}
-	maps.DeleteFunc(settings, func(name, _ string) bool { _, set := s.cfg.RuntimeParams[name]; return set })
-	return settings
-}
-
-// line is the network of one session. The library lets go of a connection that failed in the background, for up to 15 seconds; a session that is
-// closed takes its line away, so that nothing of it is left.
-type line struct {
-	via pgconn.DialFunc
-	up  context.Context
-	cut context.CancelFunc
-
-	mu    sync.Mutex // guards conns
-	conns []net.Conn
-}
-
-func newLine(via pgconn.DialFunc) *line {
-	l := &line{via: via}
-	l.up, l.cut = context.WithCancel(context.Background())
-	return l
-}
-
-func (l *line) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(l.up, cancel)()
-	conn, err := l.via(ctx, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.up.Err() != nil {
-		return nil, errors.Join(net.ErrClosed, conn.Close())
-	}
-	l.conns = append(l.conns, conn)
-	return conn, nil
-}
-
-func (l *line) close() {
-	l.cut()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, conn := range l.conns {
-		_ = conn.Close() // most are closed already
-	}
-	l.conns = nil
-}
-
-// folded is an error of several lines shown as one, for logs. What is there twice, such as an attempt with TLS and one without, is shown once.
-type folded struct{ error }
-
-func (f folded) Error() string {
-	var lines []string
-	for line := range strings.Lines(f.error.Error()) {
-		if line = strings.Join(strings.Fields(line), " "); line != "" && !slices.Contains(lines, line) {
-			lines = append(lines, line)
+	// Flushed orders may be evicted from memory, so a commit must be durable.
+	script := "select set_config('synchronous_commit', 'local', false) where current_setting('synchronous_commit') = 'off'"
+	fromURL := c.native.Config().RuntimeParams
+	// The timeouts make the server release the locks of a dead client.
+	for name, value := range map[string]string{
+		"lock_timeout":                        milliseconds(cfg.lockTimeout),
+		"statement_timeout":                   milliseconds(cfg.statementTimeout),
+		"idle_in_transaction_session_timeout": milliseconds(cfg.statementTimeout),
+		"tcp_keepalives_idle":                 "60",
+		"tcp_keepalives_interval":             "10",
+		"tcp_keepalives_count":                "3",
+		"client_encoding":                     "UTF8",
+	} {
+		if _, set := fromURL[name]; !set {
+			script += fmt.Sprintf("; set %s = '%s'", name, value)
 		}
 	}
-	return connecting.ReplaceAllString(strings.Join(lines, " "), "")
+	return c.exec(ctx, script)
 }
 
-// connecting is what the library says before why it could not connect; ours says already where.
-var connecting = regexp.MustCompile("^failed to connect to `[^`]*`: ")
-
-func (f folded) Unwrap() error { return f.error }
-
-// oneLine folds an error and names those of PostgreSQL that mean something to us.
-func oneLine(err error) error {
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok && (e.Code == undefinedTable || e.Code == undefinedColumn) && !errors.Is(err, ErrForeignFile) {
-		return fmt.Errorf("%w: %w", ErrSinkGone, folded{err})
+// lockSchema serializes setUp across all nodes. Creating the tables can be slow, so lock_timeout
+// does not apply to this wait.
+func (c *postgresConn) lockSchema(ctx context.Context) error {
+	var timeout string
+	if err := c.queryRow(ctx, "show lock_timeout").Scan(&timeout); err != nil {
+		return err
 	}
-	return folded{err}
+	return c.exec(ctx, fmt.Sprintf(`set local lock_timeout = 0;
+		select pg_advisory_xact_lock(%d, hashtext(current_schema()));
+		set local lock_timeout = '%s'`, applicationID, timeout))
 }
 
-// SQLSTATE codes with a meaning of their own here.
-const (
-	undefinedTable   = "42P01"
-	undefinedColumn  = "42703"
-	diskFull         = "53100"
-	lockNotAvailable = "55P03"
-)
+// migrate creates or upgrades the tables. A new nullable column does not change the schema version,
+// because older nodes keep writing during a rolling upgrade.
+func (c *postgresConn) migrate(ctx context.Context) error {
+	schema, err := c.schemaVersion(ctx)
+	if err != nil {
+		return err
+	}
+	if schema == 0 {
+		return c.exec(ctx, strings.Join([]string{
+			orderTable.createSQL("bigint"), skuTable.createSQL("bigint"), cursorTable.createSQL("bigint"),
+			"create table {schema}.holdfast_schema (version bigint primary key)",
+			fmt.Sprintf("insert into {schema}.holdfast_schema (version) values (%d)", postgresSchema),
+		}, "; "))
+	}
+	// "add column if not exists" would always require ownership of the table.
+	const query = "select exists (select from pg_attribute where attrelid = to_regclass($1) and attname = 'owner')"
+	var upgraded bool
+	if err := c.queryRow(ctx, query, c.schema+".orders").Scan(&upgraded); err != nil || upgraded {
+		return err
+	}
+	return c.exec(ctx, addOwnerColumn)
+}
+
+// transaction uses read committed, whatever the server's default: an update that waited for the
+// cursor's row lock must evaluate the term again.
+func (c *postgresConn) transaction(ctx context.Context, do func() error) error {
+	return c.runTransaction(ctx, "begin isolation level read committed read write", do)
+}
+
+// upsert copies the rows to a temporary table and merges them from there. Merging in key order
+// prevents deadlocks.
+func (c *postgresConn) upsert(ctx context.Context, t *table, n int, rowAt func(int) ([]any, error)) error {
+	if n == 0 {
+		return nil
+	}
+	staging, key := pgx.Identifier{"pg_temp", "holdfast_" + t.name}, t.columns[0].name
+	if _, err := c.native.CopyFrom(ctx, staging, t.names(), pgx.CopyFromSlice(n, rowAt)); err != nil {
+		return fmt.Errorf("copy: %w", err)
+	}
+	return c.exec(ctx, t.upsertSQL(fmt.Sprintf("select distinct on (%s) %s from %s order by %s, version desc",
+		key, t.columnList(), staging.Sanitize(), key)))
+}
+
+// reusableAfter keeps the connection after a clean rollback for a lock or a full disk. Reconnecting
+// would not help, and each authentication costs milliseconds of CPU.
+func (c *postgresConn) reusableAfter(err error) bool {
+	return hasSQLState(err, diskFull, lockNotAvailable) && !c.native.IsClosed() && c.native.PgConn().TxStatus() == 'I'
+}
+
+// Close gives pgx a moment to cancel a running statement, then closes the sockets.
+func (c *postgresConn) Close() error {
+	defer c.closeSockets()
+	defer time.AfterFunc(250*time.Millisecond, c.closeSockets).Stop()
+	err := c.sqlConn.Close()
+	<-c.native.PgConn().CleanupDone()
+	return err
+}

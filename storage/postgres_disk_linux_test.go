@@ -9,7 +9,6 @@ import (
 	"holdfast/storage/pgtest"
 )
 
-// The disk under the tables is full: a tablespace on a file system of 4 MiB, which is made larger then.
 func TestPostgresDiskFull(t *testing.T) {
 	longtest.Skip(t, "fills the disk of a real server")
 	server := pgtest.Shared(t)
@@ -20,11 +19,13 @@ func TestPostgresDiskFull(t *testing.T) {
 	defer run(t, sink, "drop schema "+name+" cascade", "drop tablespace small")
 	m := newModel(40, 1)
 	c := config(sink+"&default_tablespace=small", m)
-	c.BatchRows = 512
+	c.batchRows = 512
 	f := mustOpen(t, c)
+	wasFull := false // a retry can succeed in the space of a rolled-back transaction
 	full := func() bool {
 		err := f.Status()[0].Err
-		return err != nil && strings.Contains(err.Error(), "No space left on device")
+		wasFull = wasFull || err != nil && strings.Contains(err.Error(), "No space left on device")
+		return wasFull
 	}
 	for range 50 {
 		m.change(1000)

@@ -3,7 +3,7 @@ package storage
 import (
 	"bytes"
 	"context"
-	cmdflag "flag"
+	"flag"
 	"fmt"
 	"runtime"
 	"slices"
@@ -17,10 +17,11 @@ import (
 	"holdfast/storage/pgtest"
 )
 
-var cutFor = cmdflag.Duration("cut", time.Second, "how long the network to PostgreSQL is cut in tests")
+var cutFor = flag.Duration("cut", time.Second, "how long the network to PostgreSQL is cut in tests")
 
-// stream changes a model all the time until it is stopped.
-func stream(f *Flusher, models ...*model) (stop func()) {
+// stream changes the models until stop is called. It bounds the backlog, so a slow flusher can
+// catch up.
+func stream(models ...*model) (stop func()) {
 	quit, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -28,9 +29,10 @@ func stream(f *Flusher, models ...*model) (stop func()) {
 		defer tick.Stop()
 		for {
 			for _, m := range models {
-				m.change(2)
+				if m.at() < m.maxFlushed()+200 {
+					m.change(2)
+				}
 			}
-			f.Kick()
 			select {
 			case <-tick.C:
 			case <-quit:
@@ -44,14 +46,14 @@ func stream(f *Flusher, models ...*model) (stop func()) {
 	}
 }
 
-// passes waits until a flusher has taken n more log entries of a model to the sink.
-func passes(t *testing.T, m *model, n uint64) {
+// awaitProgress waits until n more log entries are flushed.
+func awaitProgress(t *testing.T, m *model, n uint64) {
 	t.Helper()
 	from := m.lastFlushed()
 	waittest.Until(t, "flushed on", func() bool { return m.lastFlushed() >= from+n })
 }
 
-// requireNoGap checks, at any time, that a sink has what its cursors stand for: every order that has not changed since, and none from later.
+// requireNoGap checks that the sink has every change up to its cursors, and no later change.
 func requireNoGap(t *testing.T, sink string, models ...*model) {
 	t.Helper()
 	a, err := OpenAudit(t.Context(), sink)
@@ -83,11 +85,10 @@ func requireNoGap(t *testing.T, sink string, models ...*model) {
 		m.mu.Unlock()
 	}
 	if len(have) > 0 {
-		t.Errorf("%d orders are stored that nobody placed", len(have))
+		t.Errorf("%d orders are stored that were never placed", len(have))
 	}
 }
 
-// finish stops a stream, closes the flusher in order and compares every row.
 func finish(t *testing.T, sink string, f *Flusher, stop func(), models ...*model) {
 	t.Helper()
 	stop()
@@ -98,34 +99,32 @@ func finish(t *testing.T, sink string, f *Flusher, stop func(), models ...*model
 	requireSame(t, sink, models...)
 }
 
-// The server is killed five times while orders stream in, and then stopped for a while.
 func TestPostgresKilledUnderAStream(t *testing.T) {
-	longtest.Skip(t, "faults of a real server, again and again; TestPostgresStatementsCancelled and TestPostgresNetworkCut are shorter")
+	longtest.Skip(t, "repeated faults of a real server")
 	server := pgtest.Start(t)
 	_, sink := server.Schema(t)
 	models := []*model{newModel(30, 1), newModel(31, 2)}
 	f := mustOpen(t, config(sink, models...))
-	stop := stream(f, models...)
+	stop := stream(models...)
 	for range 5 {
-		passes(t, models[0], 50)
+		awaitProgress(t, models[0], 50)
 		server.Kill(t)
 		waittest.Until(t, "noticed", func() bool { return f.Status()[0].Err != nil })
 		server.Start(t)
 		requireNoGap(t, sink, models...)
 	}
-	passes(t, models[1], 50)
+	awaitProgress(t, models[1], 50)
 	server.Stop(t)
-	down, at := time.Now(), models[0].at()
-	waittest.Until(t, "a while passes", func() bool { return time.Since(down) > time.Second && models[0].at() > at+200 })
+	models[0].change(200)
+	waittest.Until(t, "the lag grows", func() bool { s := f.Status()[0]; return s.Failing && s.LagMS > 1000 })
 	if s := f.Status()[0]; s.Err == nil || s.LagOrders == 0 || s.LagMS == 0 {
 		t.Errorf("status %+v while the server is down", s)
 	}
 	server.Start(t)
-	passes(t, models[0], 200)
+	awaitProgress(t, models[0], 200)
 	finish(t, sink, f, stop, models...)
 }
 
-// Statements are cancelled and sessions ended, as an administrator may, again and again.
 func TestPostgresStatementsCancelled(t *testing.T) {
 	server := pgtest.Shared(t)
 	_, sink := server.Schema(t)
@@ -136,7 +135,7 @@ func TestPostgresStatementsCancelled(t *testing.T) {
 			m := newModel(32, 1)
 			c := config(sink+"&application_name=victim", m)
 			f := mustOpen(t, c)
-			stop := stream(f, m)
+			stop := stream(m)
 			hits := 0
 			waittest.Until(t, "20 statements are hit", func() bool {
 				query := "with victim as materialized (select pid from pg_stat_activity where application_name = 'victim' and state <> 'idle') " +
@@ -153,24 +152,23 @@ func TestPostgresStatementsCancelled(t *testing.T) {
 	}
 }
 
-// The network is cut for a while: nothing comes back, nothing fails by itself. What was on its way is delivered when it is back, a commit of a
-// session that was given up long ago among it, unless the server gave up first.
+// The proxy delays all traffic, so the commit of an abandoned session can arrive late.
 func TestPostgresNetworkCut(t *testing.T) {
 	for _, patient := range []bool{false, true} {
 		t.Run(fmt.Sprintf("server-waits=%t", patient), func(t *testing.T) {
 			server := pgtest.Shared(t)
 			name, direct := server.Schema(t)
 			p := pgtest.NewProxy(t, server.Addr())
-			params := []string{"search_path", name, "application_name", "cut"}
+			params := []string{"search_path", name, "application_name", "cut", "connect_timeout", "2"}
 			if patient {
 				params = append(params, "statement_timeout", "0", "idle_in_transaction_session_timeout", "0")
 			}
 			models := []*model{newModel(33, 1), newModel(34, 2)}
 			c := config(pgtest.At(p.Addr(), "postgres", pgtest.Password, "postgres", params...), models...)
-			c.ConnectTimeout, c.StatementTimeout = 400*time.Millisecond, 400*time.Millisecond
+			c.statementTimeout = time.Second
 			f := mustOpen(t, c)
-			stop := stream(f, models...)
-			passes(t, models[0], 50)
+			stop := stream(models...)
+			awaitProgress(t, models[0], 50)
 			p.Cut()
 			began := time.Now()
 			waittest.Until(t, "noticed", func() bool { return f.Status()[0].Err != nil && f.Status()[0].LagMS > 100 })
@@ -184,18 +182,17 @@ func TestPostgresNetworkCut(t *testing.T) {
 	}
 }
 
-// Connections are reset again and again while orders stream in.
 func TestPostgresConnectionsReset(t *testing.T) {
-	longtest.Skip(t, "faults of a real server, again and again; TestPostgresStatementsCancelled and TestPostgresNetworkCut are shorter")
+	longtest.Skip(t, "repeated faults of a real server")
 	server := pgtest.Shared(t)
 	name, direct := server.Schema(t)
 	p := pgtest.NewProxy(t, server.Addr())
 	models := []*model{newModel(35, 1), newModel(36, 2)}
 	f := mustOpen(t, config(pgtest.At(p.Addr(), "postgres", pgtest.Password, "postgres", "search_path", name), models...))
-	stop := stream(f, models...)
+	stop := stream(models...)
 	cuts := 0
 	for range 20 {
-		passes(t, models[0], 10)
+		awaitProgress(t, models[0], 10)
 		cuts += p.Reset()
 	}
 	if cuts < 20 {
@@ -204,37 +201,35 @@ func TestPostgresConnectionsReset(t *testing.T) {
 	finish(t, direct, f, stop, models...)
 }
 
-// A flusher whose server does not answer any more ends when it is told to, and leaves nothing behind.
-func TestCloseLeavesASilentServerBehind(t *testing.T) {
+func TestCloseDoesNotWaitForSilentServer(t *testing.T) {
 	server := pgtest.Shared(t)
 	name, _ := server.Schema(t)
 	p := pgtest.NewProxy(t, server.Addr())
 	m := newModel(37, 1)
 	c := config(pgtest.At(p.Addr(), "postgres", pgtest.Password, "postgres", "search_path", name), m)
-	c.ConnectTimeout, c.StatementTimeout = time.Hour, time.Hour // Only Close ends a statement.
-	c.BusyTimeout = waittest.Patience
+	c.Sink += "&connect_timeout=3600"
+	c.statementTimeout = time.Hour // Only Close ends a statement.
+	c.lockTimeout = waittest.Patience
 	f := mustOpen(t, c)
 	m.change(50)
 	waittest.Until(t, "flushed", func() bool { return m.lastFlushed() == m.at() })
 	p.Cut()
 	defer p.Restore()
 	m.change(50)
-	f.Kick()
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	if err := f.Close(ctx); err == nil || strings.Contains(err.Error(), "disk does not answer") {
+	if err := f.Close(ctx); err == nil || strings.Contains(err.Error(), "disk is not responding") {
 		t.Errorf("closed: %v", err)
 	}
-	// The library closes a connection in a goroutine of its own, which may be on its last line.
+	// A cleanup goroutine of pgx may still be exiting.
 	waittest.Until(t, "nothing of a session is left", func() bool {
 		stacks := make([]byte, 1<<20)
 		return !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("pgconn"))
 	})
 }
 
-// Two nodes flush one shard into one database, the terms going up on one and then on the other, through a network that ends connections.
 func TestTwoLeadersOverAShakyNetwork(t *testing.T) {
-	longtest.Skip(t, "faults of a real server, again and again; TestPostgresStatementsCancelled and TestPostgresNetworkCut are shorter")
+	longtest.Skip(t, "repeated faults of a real server")
 	server := pgtest.Shared(t)
 	name, direct := server.Schema(t)
 	p := pgtest.NewProxy(t, server.Addr())
@@ -243,25 +238,25 @@ func TestTwoLeadersOverAShakyNetwork(t *testing.T) {
 	var nodes [2]*Flusher
 	for i := range nodes {
 		c := config(pgtest.At(p.Addr(), "postgres", pgtest.Password, "postgres", "search_path", name), m)
-		c.Term, c.BatchRows = terms[i].get, 5+2*i
+		c.Term, c.batchRows = terms[i].get, 5+2*i
 		terms[i].set(uint64(1 + i))
 		nodes[i] = mustOpen(t, c)
 	}
-	stop := stream(nodes[0], m)
+	stop := stream(m)
 	for term := uint64(3); term < 13; term++ {
-		passes(t, m, 20)
+		awaitProgress(t, m, 20)
 		terms[term%2].set(term)
 		p.Reset()
 	}
 	stop()
-	terms[0].set(0) // the other one knows by now
+	terms[0].set(0)
+	terms[1].set(13) // the other node may have written in term 12
 	waittest.Until(t, "flushed to the end", func() bool { return nodes[1].Status()[0].Index == m.at() })
 	abandon(nodes[0])
 	mustClose(t, nodes[1])
 	requireSame(t, direct, m)
 }
 
-// fakeTerm is the term a node believes in.
 type fakeTerm struct{ now atomic.Uint64 }
 
 func (f *fakeTerm) get(uint32) uint64 { return f.now.Load() }

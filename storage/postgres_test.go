@@ -20,7 +20,7 @@ import (
 	"holdfast/storage/pgtest"
 )
 
-// The tables are an interface: other programs query them.
+// The schema is a public interface.
 func TestPostgresSchema(t *testing.T) {
 	name, sink := pgtest.Shared(t).Schema(t)
 	m := newModel(21, 1)
@@ -83,8 +83,7 @@ func TestForeignSchemasAreLeftAlone(t *testing.T) {
 	}
 }
 
-// What else is in the schema is none of our business.
-func TestOtherTablesMayBeThere(t *testing.T) {
+func TestUnrelatedTablesAreIgnored(t *testing.T) {
 	sink, m := schemaURL(t), newModel(3, 1)
 	run(t, sink, "create table customers (id text)")
 	m.change(50)
@@ -92,7 +91,6 @@ func TestOtherTablesMayBeThere(t *testing.T) {
 	requireSame(t, sink, m)
 }
 
-// A name on the search path behind ours, or in a session's temporary schema, is not taken for our table.
 func TestOnlyTheFirstSchemaOfThePathIsWritten(t *testing.T) {
 	server := pgtest.Shared(t)
 	other, theirs := server.Schema(t)
@@ -119,7 +117,7 @@ func TestAnEncodingThatCannotHoldNamesIsRefused(t *testing.T) {
 	}
 }
 
-// leastPrivileges are the grants of docs/storage.md for a role that does not own the tables.
+// leastPrivileges returns the grants listed in docs/storage.md.
 func leastPrivileges(schema, role string) []string {
 	return []string{
 		"grant usage on schema " + schema + " to " + role,
@@ -128,7 +126,6 @@ func leastPrivileges(schema, role string) []string {
 	}
 }
 
-// A role that owns nothing waits for its grants, says what is missing, and then needs no more than these.
 func TestLeastPrivileges(t *testing.T) {
 	server := pgtest.Shared(t)
 	name, admin := server.Schema(t)
@@ -148,13 +145,13 @@ func TestLeastPrivileges(t *testing.T) {
 	run(t, admin, "drop owned by flusher", "drop role flusher")
 }
 
-// A role that may create in its schema needs nobody else.
 func TestARoleWithASchemaOfItsOwn(t *testing.T) {
 	server := pgtest.Shared(t)
 	run(t, server.URL("postgres"), "create role seller login password 'p/w?#@'", "create schema authorization seller")
 	m := newModel(7, 1)
 	m.change(100)
-	sink := pgtest.At(server.Addr(), "seller", "p/w?#@", "postgres") // "$user" is on the search path of every server
+	// relies on "$user" in the search path
+	sink := pgtest.At(server.Addr(), "seller", "p/w?#@", "postgres")
 	mustClose(t, mustOpen(t, config(sink, m)))
 	requireSame(t, sink, m)
 	requireAudit(t, sink, m)
@@ -232,19 +229,17 @@ func TestDroppedTablesAreNoticedAndRefilled(t *testing.T) {
 	}
 }
 
-// A database that somebody put back to an earlier state is noticed while nothing is written, and gets what it lacks.
-func TestAnEarlierStateIsNoticedAndMended(t *testing.T) {
+func TestRolledBackDatabaseIsRefilled(t *testing.T) {
 	sink, m := schemaURL(t), newModel(12, 1)
 	f := mustOpen(t, config(sink, m))
 	m.change(50)
 	waittest.Until(t, "flushed", func() bool { return m.lastFlushed() == m.at() })
 	run(t, sink, "begin", "delete from orders where version > 30", "delete from skus where version > 30", "update cursor set log_index = 30", "commit")
-	waittest.Until(t, "mended", func() bool { return len(stored(t, sink)) == len(rows(m)) })
+	waittest.Until(t, "refilled", func() bool { return len(stored(t, sink)) == len(rows(m)) })
 	requireSame(t, sink, m)
 	mustClose(t, f)
 }
 
-// A lock that another program keeps holds up the flush of what it locks, and nothing else.
 func TestALockedTableBlocksOnlyTheFlush(t *testing.T) {
 	for _, table := range []string{"orders", "skus", "cursor", "holdfast_schema"} {
 		t.Run(table, func(t *testing.T) {
@@ -258,7 +253,7 @@ func TestALockedTableBlocksOnlyTheFlush(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if table == "holdfast_schema" { // read at connect only
+			if table == "holdfast_schema" { // only read when connecting
 				cutAll(t, sink)
 			}
 			m.change(50)
@@ -276,8 +271,7 @@ func TestALockedTableBlocksOnlyTheFlush(t *testing.T) {
 	}
 }
 
-// A session whose transaction wanted a lock goes on where it stood; one of another term does not.
-func TestASessionOutlivesALock(t *testing.T) {
+func TestSessionIsReusedAfterLockTimeout(t *testing.T) {
 	sink, m := schemaURL(t), newModel(11, 1)
 	m.change(20)
 	changes, err := m.Changes(t.Context(), 0, 1000)
@@ -291,8 +285,8 @@ func TestASessionOutlivesALock(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := s.Write(t.Context(), Batch{Term: 2, Changes: changes}); err == nil || !s.(enduring).goesOn() {
-		t.Fatalf("beside a lock: %v, goes on: %v", err, s.(enduring).goesOn())
+	if err := s.Write(t.Context(), Batch{Term: 2, Changes: changes}); err == nil || !s.(*sqlSession).db.reusableAfter(err) {
+		t.Fatalf("beside a lock: %v, reusable: %v", err, s.(*sqlSession).db.reusableAfter(err))
 	}
 	if _, err := locker.Exec(t.Context(), "rollback"); err != nil {
 		t.Fatal(err)
@@ -301,47 +295,54 @@ func TestASessionOutlivesALock(t *testing.T) {
 		t.Fatalf("after it: %v", err)
 	}
 	requireSame(t, sink, m)
-	if err := s.Write(t.Context(), Batch{Term: 1, Changes: changes}); !errors.Is(err, ErrStaleTerm) || s.(enduring).goesOn() {
-		t.Errorf("of an old term: %v, goes on: %v", err, s.(enduring).goesOn())
+	if err := s.Write(t.Context(), Batch{Term: 1, Changes: changes}); !errors.Is(err, ErrStaleTerm) || s.(*sqlSession).db.reusableAfter(err) {
+		t.Errorf("of an old term: %v, reusable: %v", err, s.(*sqlSession).db.reusableAfter(err))
 	}
 }
 
-// cutAll ends all of our connections to the server.
+func TestCancelledWriteReportsItsCause(t *testing.T) {
+	s, _ := session(t, config(schemaURL(t), newModel(28, 1)))
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := s.Write(ctx, Batch{Term: 1}); reason(err) != "stopped" {
+		t.Errorf("write: %v, want a cancellation", err)
+	}
+}
+
 func cutAll(t *testing.T, sink string) {
 	run(t, sink, "select pg_terminate_backend(pid) from pg_stat_activity where application_name like 'holdfast shard %'")
 }
 
-// What a source is told to be flushed must survive the server's crash; how many servers must have it is the server's to say.
+// Only synchronous_commit = off is overridden.
 func TestPostgresCommitsAreSynced(t *testing.T) {
 	for set, want := range map[string]string{"off": "local", "local": "local", "on": "on", "remote_apply": "remote_apply"} {
 		s, _ := session(t, config(schemaURL(t)+"&synchronous_commit="+set, newModel(23, 1)))
 		var level string
-		if err := s.(*postgresSession).conn.QueryRow(t.Context(), "show synchronous_commit").Scan(&level); err != nil || level != want {
+		if err := s.(*sqlSession).db.queryRow(t.Context(), "show synchronous_commit").Scan(&level); err != nil || level != want {
 			t.Errorf("synchronous_commit=%s is %s (%v), want %s", set, level, err, want)
 		}
 	}
 }
 
-func TestTheServerIsToldWhenToGiveUp(t *testing.T) {
+func TestSessionSetsServerTimeouts(t *testing.T) {
 	c := config(schemaURL(t)+"&statement_timeout=7s", newModel(24, 1))
-	c.StatementTimeout, c.BusyTimeout = 9*time.Second, 300*time.Millisecond
+	c.statementTimeout, c.lockTimeout = 9*time.Second, 300*time.Millisecond
 	s, _ := session(t, c)
 	for name, want := range map[string]string{
 		"statement_timeout": "7s", "lock_timeout": "300ms", "idle_in_transaction_session_timeout": "9s", "tcp_keepalives_idle": "60",
 	} {
 		var have string
-		if err := s.(*postgresSession).conn.QueryRow(t.Context(), "show "+name).Scan(&have); err != nil || have != want {
+		if err := s.(*sqlSession).db.queryRow(t.Context(), "show "+name).Scan(&have); err != nil || have != want {
 			t.Errorf("%s is %s (%v), want %s", name, have, err, want)
 		}
 	}
 }
 
-// Shards have rows of their own. Even if they had not, two that write the same rows in contrary orders would not deadlock, because every upsert
-// takes its rows in the order of their keys.
+// Shards never share rows. Even if they did, upserting in key order would prevent deadlocks.
 func TestUpsertsDoNotDeadlock(t *testing.T) {
 	sink := schemaURL(t)
 	c := config(sink, newModel(25, 1))
-	c.BusyTimeout = 10 * time.Second
+	c.lockTimeout, c.statementTimeout = waittest.Patience, waittest.Patience
 	c, err := c.withDefaults()
 	if err != nil {
 		t.Fatal(err)
@@ -383,7 +384,6 @@ func TestUpsertsDoNotDeadlock(t *testing.T) {
 	}
 }
 
-// A shard that another node leads is left alone: no session, no rows, no lag. It is taken up from the cursor when it is led here.
 func TestOnlyTheLeaderWritesASharedSink(t *testing.T) {
 	sink, m := schemaURL(t)+"&application_name=follower", newModel(26, 1)
 	var term atomic.Uint64
@@ -399,11 +399,9 @@ func TestOnlyTheLeaderWritesASharedSink(t *testing.T) {
 		t.Errorf("status %+v of a shard led elsewhere", s)
 	}
 	term.Store(5)
-	f.Kick()
 	waittest.Until(t, "flushed by the leader", func() bool { return m.lastFlushed() == m.at() && f.Status()[0].Index == m.at() })
 	requireSame(t, sink, m)
 	term.Store(0)
-	f.Kick()
 	waittest.Until(t, "left alone again", func() bool { return sessions() == 0 })
 	m.change(50)
 	mustClose(t, f)
@@ -412,7 +410,6 @@ func TestOnlyTheLeaderWritesASharedSink(t *testing.T) {
 	}
 }
 
-// Rows that cannot be written are an error that stays, with the rows in memory; nothing is skipped.
 func TestARowTheServerRefusesIsNotSkipped(t *testing.T) {
 	sink, m := schemaURL(t), newModel(27, 1)
 	m.change(20)
@@ -436,15 +433,15 @@ func TestARowTheServerRefusesIsNotSkipped(t *testing.T) {
 	}
 }
 
-// While one session makes the tables the others wait for it, however short their patience with locks is.
-func TestSessionsWaitForTheOneThatMakesTheTables(t *testing.T) {
+// The lock timeout must not apply while another session creates the tables.
+func TestSessionsWaitForTableCreation(t *testing.T) {
 	sink := schemaURL(t)
 	c, err := config(sink, newModel(31, 1)).withDefaults()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.BusyTimeout = time.Millisecond
-	place, err := newPostgres(&c)
+	c.lockTimeout = time.Millisecond
+	place, err := newSQLSink(&c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -458,9 +455,13 @@ func TestSessionsWaitForTheOneThatMakesTheTables(t *testing.T) {
 	for shard := range uint32(4) {
 		go func() {
 			s, _, err := place.Connect(context.WithoutCancel(t.Context()), shard+1)
+			// Other locks can time out: a commit may release the advisory lock first.
+			for hasSQLState(err, lockNotAvailable) && !strings.Contains(err.Error(), "wait for another session") {
+				s, _, err = place.Connect(context.WithoutCancel(t.Context()), shard+1)
+			}
 			if err == nil {
 				var patience string
-				err = s.(*postgresSession).conn.QueryRow(context.WithoutCancel(t.Context()), "show lock_timeout").Scan(&patience)
+				err = s.(*sqlSession).db.queryRow(context.WithoutCancel(t.Context()), "show lock_timeout").Scan(&patience)
 				if err == nil && patience != "1ms" {
 					err = fmt.Errorf("lock_timeout is %s afterwards", patience)
 				}
@@ -469,7 +470,7 @@ func TestSessionsWaitForTheOneThatMakesTheTables(t *testing.T) {
 			outcomes <- err
 		}()
 	}
-	// The server's count is of all schemas, and this is the only one with a lock that is waited for.
+	// No other test waits for an advisory lock.
 	const waiting = "select 1 from pg_stat_activity where application_name like 'holdfast shard %' and wait_event = 'advisory'"
 	waittest.Until(t, "all wait", func() bool {
 		return len(pgtest.Rows(t, sink, waiting)) >= 4 || len(outcomes) > 0

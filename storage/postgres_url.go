@@ -1,51 +1,54 @@
 package storage
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 )
 
-// hidden stands for what must not be shown.
+// hidden replaces a secret.
 const hidden = "xxxxx"
 
-// shownParams are the parameters of a URL whose values RedactSink shows; any other may be a secret of some way to authenticate.
+// shownParams are the URL parameters that are safe to display. Any other may be a secret.
 var shownParams = map[string]bool{
-	"application_name": true, "connect_timeout": true, "search_path": true, "sslmode": true, "sslrootcert": true, "target_session_attrs": true,
+	"application_name": true, "connect_timeout": true, "search_path": true,
+	"sslmode": true, "sslrootcert": true, "target_session_attrs": true,
 }
 
 func isPostgres(sink string) bool {
 	return strings.HasPrefix(sink, "postgres://") || strings.HasPrefix(sink, "postgresql://")
 }
 
-// parsePostgres reads the URL the way PostgreSQL's own programs do, with the same environment and password file. Its errors are ErrConfig and
-// hold nothing of the URL that could be a password.
+// parsePostgres parses a URL like libpq, including its environment variables and password file.
 func parsePostgres(sink string) (*pgx.ConnConfig, error) {
 	if _, err := splitURL(sink); err != nil {
 		return nil, err
 	}
 	cfg, err := pgx.ParseConfig(sink)
 	if err != nil {
-		// The library hides the passwords that it finds, in the text alone: so the text is all that is kept of it.
+		// Do not wrap err: it contains the URL.
 		return nil, fmt.Errorf("%w: the URL of the PostgreSQL sink: %s", ErrConfig, hideSecrets(sink, err.Error()))
 	}
+	cfg.ConnectTimeout = cmp.Or(cfg.ConnectTimeout, 5*time.Second)
 	return cfg, nil
 }
 
-// sinkURL is a PostgreSQL URL in parts. net/url does not read all of them: one may name several hosts with a port each.
+// sinkURL is a parsed PostgreSQL URL. net/url cannot parse a list of hosts with ports.
 type sinkURL struct {
 	scheme, user, hosts, path string
 	password                  *string // as written
 	params                    url.Values
 }
 
-// splitURL refuses a URL in which an end of the password cannot be told: then nothing of it may be shown.
+// splitURL rejects a URL in which the end of the password is ambiguous.
 func splitURL(sink string) (u sinkURL, err error) {
-	unreadable := fmt.Errorf("%w: the URL of the PostgreSQL sink cannot be read: special characters of a password or name are written as %%XX, "+
-		"and better than in the URL a password stands in a password file (PGPASSFILE)", ErrConfig)
+	unreadable := fmt.Errorf("%w: cannot parse the URL of the PostgreSQL sink: escape special characters as %%XX, "+
+		"or move the password to a password file (PGPASSFILE)", ErrConfig)
 	var rest, query string
 	u.scheme, rest, _ = strings.Cut(sink, "://")
 	rest, query, _ = strings.Cut(rest, "?")
@@ -64,8 +67,9 @@ func splitURL(sink string) (u sinkURL, err error) {
 		u.user = user
 	}
 	for host := range strings.SplitSeq(hosts, ",") {
-		// What is no port behind a colon is a password that lost its host.
-		if i := strings.LastIndexByte(host, ':'); i >= 0 && strings.Trim(host[i+1:], "0123456789") != "" && !strings.HasSuffix(host, "]") {
+		// A non-numeric port is probably a password without a host.
+		i := strings.LastIndexByte(host, ':')
+		if i >= 0 && strings.Trim(host[i+1:], "0123456789") != "" && !strings.HasSuffix(host, "]") {
 			return sinkURL{}, unreadable
 		}
 	}
@@ -78,7 +82,7 @@ func splitURL(sink string) (u sinkURL, err error) {
 	return u, nil
 }
 
-// RedactSink returns a sink's name as it may be shown: a URL without its passwords.
+// RedactSink returns a value of Config.Sink with its secrets hidden.
 func RedactSink(sink string) string {
 	if !isPostgres(sink) {
 		if strings.ContainsAny(sink, ":@=") {
@@ -109,8 +113,7 @@ func RedactSink(sink string) string {
 	return shown
 }
 
-// Redacted reports whether a sink's name is what RedactSink makes of one with a secret: the secret is not in it, and what stands for it opens
-// nothing.
+// Redacted reports whether RedactSink has removed a secret from sink, which makes it unusable.
 func Redacted(sink string) bool {
 	if !isPostgres(sink) {
 		return sink == hidden
@@ -130,7 +133,7 @@ func Redacted(sink string) bool {
 	return false
 }
 
-// hideSecrets takes the secrets of a URL, decoded or not, out of a text.
+// hideSecrets removes the URL's secrets, escaped or not, from text.
 func hideSecrets(sink, text string) string {
 	u, err := splitURL(sink)
 	if err != nil {

@@ -1,9 +1,23 @@
 package storage
 
 import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
 	"errors"
+	"math/big"
+	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"holdfast/internal/waittest"
+	"holdfast/storage/pgtest"
 )
 
 func TestURLsAreCheckedAndShownWithoutSecrets(t *testing.T) {
@@ -28,7 +42,7 @@ func TestURLsAreCheckedAndShownWithoutSecrets(t *testing.T) {
 			t.Errorf("%s is shown as %s, want %s", tc.sink, shown, tc.shown)
 		}
 		if Redacted(tc.sink) || Redacted(tc.shown) != strings.Contains(tc.shown, hidden) {
-			t.Errorf("%s or %s is not told from the other", tc.sink, tc.shown)
+			t.Errorf("%s or %s is not reported from the other", tc.sink, tc.shown)
 		}
 	}
 	for _, tc := range []struct {
@@ -59,7 +73,7 @@ func TestURLsAreCheckedAndShownWithoutSecrets(t *testing.T) {
 			t.Errorf("%s is shown as %s", tc.sink, shown)
 		}
 		if shown := RedactSink(tc.sink); Redacted(tc.sink) || Redacted(shown) != strings.Contains(shown, hidden) {
-			t.Errorf("%s or %s is not told from the other", tc.sink, shown)
+			t.Errorf("%s or %s is not reported from the other", tc.sink, shown)
 		}
 		for ; err != nil; err = errors.Unwrap(err) {
 			if strings.Contains(err.Error(), secret) {
@@ -69,10 +83,82 @@ func TestURLsAreCheckedAndShownWithoutSecrets(t *testing.T) {
 	}
 }
 
-// An error of several lines is one, and says nothing twice.
-func TestErrorsAreFolded(t *testing.T) {
-	err := folded{errors.New("failed to connect to `user=h database=shop`:\n\t127.0.0.1:5432: refused\n\t127.0.0.1:5432: refused\n\t[::1]:5432:  refused\n")}
+func TestErrorsFitOneLine(t *testing.T) {
+	err := oneLineError{errors.New("failed to connect to `user=h database=shop`:\n\t127.0.0.1:5432: refused\n\t127.0.0.1:5432: refused\n\t[::1]:5432:  refused\n")}
 	if got, want := err.Error(), "127.0.0.1:5432: refused [::1]:5432: refused"; got != want {
 		t.Errorf("%q", got)
 	}
+}
+
+func TestSSLModeIsHonoured(t *testing.T) {
+	server := pgtest.Start(t)
+	cert, key := certificate(t)
+	other, _ := certificate(t)
+	ours, theirs := filepath.Join(t.TempDir(), "ours.pem"), filepath.Join(t.TempDir(), "theirs.pem")
+	for path, content := range map[string][]byte{ours: cert, theirs: other} {
+		if err := os.WriteFile(path, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	admin := server.URL("postgres")
+	run(t, admin, "alter system set ssl_cert_file = '"+server.WriteFile(t, "server.crt", cert)+"'",
+		"alter system set ssl_key_file = '"+server.WriteFile(t, "server.key", key)+"'", "alter system set ssl = on", "select pg_reload_conf()")
+	waittest.Until(t, "TLS is on", func() bool {
+		return strings.Contains(strings.Join(dump(t, admin, "", "show ssl"), ""), "on")
+	})
+	for _, tc := range []struct {
+		name   string
+		params []string
+		tls    string
+		fails  string
+	}{
+		{"none", []string{"sslmode", "disable"}, "[false]", ""},
+		{"any", []string{"sslmode", "require"}, "[true]", ""},
+		{"preferred", []string{"sslmode", "prefer"}, "[true]", ""},
+		{"verified", []string{"sslmode", "verify-full", "sslrootcert", ours}, "[true]", ""},
+		{"stranger", []string{"sslmode", "verify-full", "sslrootcert", theirs}, "", "certificate"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			name, _ := server.Schema(t)
+			m := newModel(50, 1)
+			m.change(20)
+			f := mustOpen(t, config(server.URL("postgres", append(tc.params, "search_path", name, "application_name", tc.name)...), m))
+			defer abandon(f)
+			if tc.fails != "" {
+				waittest.Until(t, "refused", func() bool { return f.Status()[0].Err != nil })
+				if err := f.Status()[0].Err; !strings.Contains(err.Error(), tc.fails) {
+					t.Errorf("status: %v, want %q", err, tc.fails)
+				}
+				return
+			}
+			waittest.Until(t, "flushed", func() bool { return m.lastFlushed() == m.at() })
+			query := "select ssl from pg_stat_ssl join pg_stat_activity using (pid) where application_name = '" + tc.name + "'"
+			if have := strings.Join(dump(t, admin, "", query), ""); have != tc.tls {
+				t.Errorf("TLS is %s, want %s", have, tc.tls)
+			}
+		})
+	}
+}
+
+// certificate returns a self-signed certificate for 127.0.0.1 and its key.
+func certificate(t *testing.T) (cert, key []byte) {
+	t.Helper()
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: "database"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
+		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, &private.PublicKey, private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pkcs8, err := x509.MarshalPKCS8PrivateKey(private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})
 }

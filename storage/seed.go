@@ -1,132 +1,248 @@
 package storage
 
 import (
+	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
+
+	"holdfast/stock"
 )
 
-// A database of a node's own lacks what left memory before the node had its replica, or while the flush marks did not wait for it (rule R27).
-// Nothing in the log brings that back: it comes from a peer's database, page by page in the order of the keys, beside the flushing.
-//
-//	what is missing is noted in the file -> a page from a peer, whose file has what is missing -> rows, by version, and how far that is -> again
-//	                                                                       after the last page: nothing is missing, the shard counts
-//
-// Everything that did not leave memory is flushed from there meanwhile, so a row that a page brings is either final or older than the one that
-// flushing brings, and versions decide.
+// Seeding copies evicted rows, which the log cannot provide, from a peer's SQLite file (R27).
+// Flushing continues meanwhile. Versions keep a page from overwriting a newer row.
 
-// Rows returns a page of the rows of a shard that is flushed here, behind a key: "" for the first page, Page.Next for the next. It is what a peer's
-// Seed asks for. limit is about how many rows, at most MaxPageRows. It returns ErrNoShard for a shard that is not flushed here, ErrNotLocal for a
-// sink that is no file of this node's, and ErrSinkGone while the file has nothing of the shard.
-func (f *Flusher) Rows(ctx context.Context, shard uint32, after string, limit int) (Page, error) {
-	flushed, sink, done, err := f.beside(shard)
+// Seed fetches the rows that Status reports as Missing. fetch calls Rows on a peer, and may use a
+// different peer each time. Progress is stored in the file, so the next call resumes after an error
+// or a restart. Seed does nothing unless the sink is SQLite.
+func (f *Flusher) Seed(
+	ctx context.Context, shard uint32, fetch func(ctx context.Context, after string, limit int) (Page, error),
+) error {
+	if _, local := f.localSink(); !local {
+		return nil
+	}
+	return f.withFile(ctx, shard, func(flusher *shardFlusher, s *sqlSession) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(flusher.ctx, cancel)()
+		for ctx.Err() == nil {
+			reported := flusher.currentStatus().Missing
+			seed, err := s.readSeedState(ctx)
+			if err = cmp.Or(err, s.Check(ctx)); err != nil {
+				return err
+			}
+			if !seed.missing.Any() {
+				flusher.clearMissing(reported)
+				return nil
+			}
+			p, err := fetch(ctx, seed.after, MaxPageRows)
+			if err != nil {
+				return fmt.Errorf("storage: seed shard %d: %w", shard, err)
+			}
+			if err := flusher.checkPage(&p, seed); err != nil {
+				return err
+			}
+			if err := s.writePage(ctx, &p, seed); err != nil {
+				return err
+			}
+			f.metrics.seeded.Add(float64(p.Rows()))
+		}
+		return ctx.Err()
+	})
+}
+
+// Rows returns up to limit rows of a shard for a peer's Seed. after is "" for the first page, and
+// the previous Page.Next otherwise.
+func (f *Flusher) Rows(ctx context.Context, shard uint32, after string, limit int) (p Page, err error) {
+	err = f.withFile(ctx, shard, func(flusher *shardFlusher, s *sqlSession) error {
+		return s.db.wrap("read", s.file.runTransaction(ctx, "begin", func() (err error) {
+			p, err = s.readPage(ctx, flusher.Partitions, after, min(max(limit, 1), MaxPageRows))
+			return err
+		}))
+	})
+	return p, err
+}
+
+func (f *Flusher) localSink() (*sqlSink, bool) {
+	sink, ok := f.sink.(*sqlSink)
+	return sink, ok && sink.file != nil
+}
+
+// withFile calls do with an additional session on the shard's SQLite file. Close waits for it.
+func (f *Flusher) withFile(ctx context.Context, shard uint32, do func(*shardFlusher, *sqlSession) error) (err error) {
+	sink, local := f.localSink()
+	f.mu.Lock()
+	flusher := f.findLocked(shard)
+	switch {
+	case isClosed(f.draining):
+		err = ErrClosed
+	case flusher == nil || flusher.removed.Load():
+		err = fmt.Errorf("%w: %d", ErrNoShard, shard)
+	case !local:
+		err = fmt.Errorf("%w: %s", ErrNotLocal, f.sink.Name())
+	default:
+		f.running.Add(1)
+		defer f.running.Done()
+	}
+	f.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	s, err := sink.open(ctx, shard, func(s *sqlSession, ctx context.Context) error {
+		if schema, err := s.db.schemaVersion(ctx); schema != sqliteSchema {
+			return errors.Join(ErrSinkGone, err)
+		}
+		return errors.Join(s.file.configure(ctx), s.file.checkFiles())
+	})
+	if err != nil {
+		return err
+	}
+	return errors.Join(do(flusher, s), s.Close())
+}
+
+// clearMissing clears Status.Missing, unless the flush loop has found a new gap meanwhile.
+func (f *shardFlusher) clearMissing(seeded Span) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.status.Missing == seeded {
+		f.status.Missing = Span{}
+	}
+}
+
+func (f *shardFlusher) checkPage(p *Page, seed seedState) error {
+	switch {
+	case p.Shard != f.ID || p.Epoch != f.cfg.Epoch:
+		return fmt.Errorf("%w: it belongs to shard %d in epoch %d", ErrBadPage, p.Shard, p.Epoch)
+	case p.Next != "" && p.Next <= seed.after:
+		return fmt.Errorf("%w: next key %q is not after %q", ErrBadPage, p.Next, seed.after)
+	case p.Index < seed.missing.To || p.Missing.overlaps(seed.missing):
+		return fmt.Errorf("%w: shard %d needs %+v; the peer is at index %d and lacks %+v",
+			ErrPeerIncomplete, p.Shard, seed.missing, p.Index, p.Missing)
+	}
+	return p.check(f.Partitions)
+}
+
+// seedState is a shard's row in the seed table. Without a row, nothing is missing.
+type seedState struct {
+	missing Span
+	after   string // Next of the last written page
+}
+
+func (s *sqlSession) readSeedState(ctx context.Context) (seed seedState, err error) {
+	const query = "select lacks_from, lacks_to, at from seed where shard = $1"
+	err = s.db.queryRow(ctx, query, s.shard).Scan(&seed.missing.From, &seed.missing.To, &seed.after)
+	if errors.Is(err, sql.ErrNoRows) {
+		return seed, nil
+	}
+	return seed, err
+}
+
+// addMissing extends the missing span. If the span grows, seeding restarts at the first page,
+// because the pages written so far may predate the new gap.
+func (s *sqlSession) addMissing(ctx context.Context, span Span) error {
+	return s.db.wrap("record a gap in", s.db.transaction(ctx, func() error {
+		seed, err := s.readSeedState(ctx)
+		if err != nil {
+			return err
+		}
+		if seed.missing.Any() {
+			span = Span{min(span.From, seed.missing.From), max(span.To, seed.missing.To)}
+		}
+		if s.missing = span; span == seed.missing {
+			return nil
+		}
+		const replace = "replace into seed (shard, lacks_from, lacks_to, at) values ($1, $2, $3, '')"
+		return s.db.exec(ctx, replace, s.shard, span.From, span.To)
+	}))
+}
+
+// writePage stores a page and the progress, unless the seed state changed during the fetch.
+func (s *sqlSession) writePage(ctx context.Context, p *Page, seed seedState) error {
+	err := s.db.transaction(ctx, func() error {
+		if now, err := s.readSeedState(ctx); err != nil || now != seed {
+			return err
+		}
+		for t, rows := range p.tables {
+			if err := s.db.upsert(ctx, t, len(rows), func(i int) ([]any, error) { return rows[i], nil }); err != nil {
+				return err
+			}
+		}
+		if p.Next == "" {
+			return s.db.exec(ctx, "delete from seed where shard = $1", s.shard)
+		}
+		return s.db.exec(ctx, "update seed set at = $1 where shard = $2", p.Next, s.shard)
+	})
+	return s.db.wrap("seed", err)
+}
+
+// Page.Next is one of these prefixes, followed by the primary key of the last row read.
+const (
+	orderKey = "o"
+	skuKey   = "s"
+)
+
+func (s *sqlSession) readPage(ctx context.Context, partitions []stock.Partition, after string, limit int) (Page, error) {
+	cursor, err := s.readCursor(ctx)
+	if err != nil || cursor.epoch() != s.cfg.Epoch {
+		return Page{}, cmp.Or(err, errNoCursor)
+	}
+	seed, err := s.readSeedState(ctx)
 	if err != nil {
 		return Page{}, err
 	}
-	defer done()
-	p, err := sink.rows(ctx, flushed.shard, after, min(max(limit, 1), MaxPageRows))
-	if err != nil {
-		return Page{}, fmt.Errorf("storage: rows of shard %d in %s: %w", shard, sink.path, classify(err))
+	p := Page{Shard: s.shard, Epoch: s.cfg.Epoch, Index: cursor.index(), Missing: seed.missing}
+	if key, ok := strings.CutPrefix(after, skuKey); ok {
+		err = s.readSKUs(ctx, &p, partitions, key, limit)
+	} else {
+		err = s.readOrders(ctx, &p, partitions, strings.TrimPrefix(after, orderKey), limit)
 	}
-	return p, nil
+	return p, cmp.Or(err, p.check(partitions))
 }
 
-// Seed fills a shard's database with what Status says it Lacks, and returns nil when nothing is missing any more; then the shard counts. from asks a
-// peer for the page behind a key, as the peer's Rows returns it; it may ask another peer each time. How far it got is kept in the database: after
-// any error, a restart among them, the next Seed goes on there. A page of a peer that lacks the same, or is not as far, is refused with
-// ErrPeerLacks, what is no page with ErrBadPage. For a sink that is not a file of this node's there is nothing to do. While the
-// sink was not compared with the log yet, nothing is known to be missing: Status.Counts says when all is there.
-func (f *Flusher) Seed(ctx context.Context, shard uint32, from func(ctx context.Context, after string, limit int) (Page, error)) (err error) {
-	flushed, sink, done, err := f.beside(shard)
-	if err != nil {
-		if errors.Is(err, ErrNotLocal) {
-			err = nil
+func (s *sqlSession) readOrders(ctx context.Context, p *Page, partitions []stock.Partition, after string, limit int) error {
+	for _, r := range idRanges(partitions, s.cfg.Epoch) {
+		if r.to <= after {
+			continue
 		}
-		return err
-	}
-	defer done()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(flushed.ctx, cancel)()
-	session, err := sink.seedSession(ctx, shard)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, session.Close()) }()
-	for {
-		more, err := flushed.seedPage(ctx, session, from)
-		if err != nil || !more {
+		// r.from is shorter than any id, so an exclusive bound skips no row.
+		const where = "id > $1 and id < $2 order by id limit $3"
+		rows, err := s.selectRows(ctx, orderTable, where, max(after, r.from), r.to, limit-len(p.orders))
+		if err != nil {
 			return err
 		}
+		if p.orders = append(p.orders, rows...); len(p.orders) == limit {
+			p.Next = orderKey + p.orders[limit-1].key()
+			return nil
+		}
 	}
+	p.Next = skuKey
+	return nil
 }
 
-// seedPage takes one page further; more is false when nothing is missing.
-func (f *shardFlusher) seedPage(
-	ctx context.Context, session *sqliteSession, from func(ctx context.Context, after string, limit int) (Page, error),
-) (more bool, err error) {
-	seed, err := session.seed(ctx)
-	if err != nil || !seed.lacks.Any() {
-		return false, err
+// readSKUs scans the SKUs of all shards, because a SKU's partition is a hash of its name.
+func (s *sqlSession) readSKUs(ctx context.Context, p *Page, partitions []stock.Partition, after string, limit int) error {
+	rows, err := s.selectRows(ctx, skuTable, "sku > $1 order by sku limit $2", after, limit)
+	if len(rows) == limit {
+		p.Next = skuKey + rows[limit-1].key()
 	}
-	p, err := from(ctx, seed.at, MaxPageRows)
-	if err != nil {
-		return false, fmt.Errorf("storage: seed shard %d: %w", f.shard.ID, err)
-	}
-	if err := f.accepts(&p, seed); err != nil {
-		return false, err
-	}
-	moved, err := session.writePage(ctx, &p, seed)
-	if err != nil || moved {
-		return moved, err
-	}
-	f.metrics.seeded.Add(float64(p.Rows()))
-	if p.Next != "" {
-		return true, nil
-	}
-	f.publishSeeded(seed.lacks)
-	return true, nil // more may have gone missing meanwhile
+	p.skus = slices.DeleteFunc(rows, func(r row) bool {
+		partition, ok := skuTable.partition(r)
+		return !ok || !slices.Contains(partitions, partition)
+	})
+	return err
 }
 
-// accepts returns why a page must not be written.
-func (f *shardFlusher) accepts(p *Page, seed seedState) error {
-	switch {
-	case p.Shard != f.shard.ID || p.Epoch != f.cfg.Epoch:
-		return fmt.Errorf("%w: it is of shard %d in epoch %d", ErrBadPage, p.Shard, p.Epoch)
-	case p.Next != "" && p.Next <= seed.at:
-		return fmt.Errorf("%w: behind %q comes %q", ErrBadPage, seed.at, p.Next)
-	case p.Index < seed.lacks.To:
-		return fmt.Errorf("%w: it has shard %d up to %d, rows up to %d are missing here", ErrPeerLacks, p.Shard, p.Index, seed.lacks.To)
-	case p.Lacks.overlaps(seed.lacks):
-		return fmt.Errorf("%w: of shard %d (%d, %d] there, (%d, %d] here",
-			ErrPeerLacks, p.Shard, p.Lacks.From, p.Lacks.To, seed.lacks.From, seed.lacks.To)
+func (s *sqlSession) selectRows(ctx context.Context, t *table, where string, args ...any) ([]row, error) {
+	targets := make([]any, len(t.columns))
+	fields := func(r *row) []any {
+		*r = make(row, len(targets))
+		for i := range targets {
+			targets[i] = &(*r)[i]
+		}
+		return targets
 	}
-	return p.check(f.shard.Partitions)
-}
-
-// publishSeeded lets the status say that what was missing is there, unless more has gone missing meanwhile.
-func (f *shardFlusher) publishSeeded(lacked Span) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.status.Lacks == lacked {
-		f.status.Lacks = Span{}
-	}
-}
-
-// beside returns a shard and the file it is flushed to, for use beside the flushing; done gives it back, which Close waits for.
-func (f *Flusher) beside(shard uint32) (*shardFlusher, *sqliteSink, func(), error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	flushed := f.findLocked(shard)
-	sink, local := f.sink.(*sqliteSink)
-	switch {
-	case f.closed:
-		return nil, nil, nil, ErrClosed
-	case flushed == nil || flushed.removed:
-		return nil, nil, nil, fmt.Errorf("%w: %d", ErrNoShard, shard)
-	case !local:
-		return nil, nil, nil, fmt.Errorf("%w: %s", ErrNotLocal, f.sink.Name())
-	}
-	f.readers.Add(1)
-	return flushed, sink, f.readers.Done, nil
+	return collect(scanRows(ctx, s.db, fields, "select "+t.columnList()+" from "+t.name+" where "+where, args...))
 }

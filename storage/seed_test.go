@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -12,8 +13,8 @@ import (
 	"holdfast/internal/waittest"
 )
 
-// asks returns pages of a peer's flusher as they travel, at most so many rows at a time.
-func asks(t *testing.T, peer *Flusher, most int) func(context.Context, string, int) (Page, error) {
+// fetchFrom fetches pages of limited size from a peer, through the wire encoding.
+func fetchFrom(t *testing.T, peer *Flusher, most int) func(context.Context, string, int) (Page, error) {
 	return func(ctx context.Context, after string, limit int) (Page, error) {
 		p, err := peer.Rows(ctx, 1, after, min(limit, most))
 		if err != nil {
@@ -28,7 +29,7 @@ func asks(t *testing.T, peer *Flusher, most int) func(context.Context, string, i
 	}
 }
 
-// evicted returns a flusher, its file and its model, of which settled orders have left memory.
+// evicted returns a flushed shard whose settled orders are evicted.
 func evicted(t *testing.T, seed uint64) (*Flusher, string, *model) {
 	t.Helper()
 	path, m := dbPath(t), newModel(seed, 1)
@@ -46,20 +47,19 @@ func flushedAll(t *testing.T, f *Flusher, m *model) {
 	waittest.Until(t, "flushed", func() bool { s := f.Status()[0]; return s.Index == m.at() && s.Err == nil })
 }
 
-// A node that is new to a shard lacks what has left memory, says so, and gets it from a peer while orders change, are flushed and leave memory, while
-// pages fail to come, and over restarts in between. Then its file is the peer's.
+// Seeding converges despite concurrent changes, evictions, lost pages and restarts.
 func TestANewReplicaIsSeededFromAPeer(t *testing.T) {
 	peer, theirs, m := evicted(t, 70)
 	ours, rng := dbPath(t), rand.New(rand.NewPCG(70, 1))
 	f := mustOpen(t, config(ours, m))
 	flushedAll(t, f, m)
-	if s := f.Status()[0]; s.Counts || s.Lacks != (Span{0, m.history.Mark}) || !peer.Status()[0].Counts {
+	if s := f.Status()[0]; s.Complete || s.Missing != (Span{0, m.history.Mark}) || !peer.Status()[0].Complete {
 		t.Fatalf("status %+v of a new replica, %+v of its peer", s, peer.Status()[0])
 	}
 	pages, restarts := 0, 0
 	var last string
-	for !f.Status()[0].Counts {
-		from := asks(t, peer, 25)
+	for !f.Status()[0].Complete {
+		from := fetchFrom(t, peer, 25)
 		err := f.Seed(t.Context(), 1, func(ctx context.Context, after string, limit int) (Page, error) {
 			if after < last {
 				t.Errorf("asked for what is behind %q after %q", after, last)
@@ -70,7 +70,7 @@ func TestANewReplicaIsSeededFromAPeer(t *testing.T) {
 			m.evict(least)
 			switch pages++; rng.IntN(5) {
 			case 0:
-				return Page{}, errors.New("peer away")
+				return Page{}, errors.New("peer down")
 			case 1:
 				_, err := from(ctx, after, limit)
 				return Page{}, errors.Join(err, errors.New("answer lost"))
@@ -80,7 +80,7 @@ func TestANewReplicaIsSeededFromAPeer(t *testing.T) {
 		if err != nil && rng.IntN(2) == 0 {
 			abandon(f)
 			f = mustOpen(t, config(ours, m))
-			waittest.Until(t, "connected", func() bool { return f.Status()[0].Lacks.Any() })
+			waittest.Until(t, "connected", func() bool { return f.Status()[0].Missing.Any() })
 			restarts++
 		}
 	}
@@ -91,13 +91,12 @@ func TestANewReplicaIsSeededFromAPeer(t *testing.T) {
 	mustClose(t, peer)
 	requireSame(t, theirs, m)
 	requireSame(t, ours, m)
-	// That nothing is missing is remembered.
+	// Completion survives a restart.
 	f = mustOpen(t, config(ours, m))
-	waittest.Until(t, "counts", func() bool { return f.Status()[0].Counts })
+	waittest.Until(t, "complete", func() bool { return f.Status()[0].Complete })
 	mustClose(t, f)
 }
 
-// sinksOf returns what nodes say of their sinks for the first shard.
 func sinksOf(nodes ...*Flusher) (sinks []SinkIndex) {
 	for _, n := range nodes {
 		sinks = append(sinks, SinkIndex{Index: n.Status()[0].Index, Known: true})
@@ -105,23 +104,22 @@ func sinksOf(nodes ...*Flusher) (sinks []SinkIndex) {
 	return sinks
 }
 
-// A node whose database was away so long that the marks did not wait for it learns that from its own log, before its cursor goes on, even when it is
-// killed right then; it is seeded, and counts again.
-func TestAReplicaThatWasPassedIsSeededBeforeItCounts(t *testing.T) {
+// A late replica detects its gap from its own log, even across a restart.
+func TestLateReplicaIsIncompleteUntilSeeded(t *testing.T) {
 	for _, killed := range []bool{false, true} {
 		t.Run(fmt.Sprintf("killed=%t", killed), func(t *testing.T) {
 			path, m := dbPath(t), newModel(71, 1)
 			m.change(100)
 			peer := mustOpen(t, config(dbPath(t), m))
 			var broken atomic.Bool
-			f := openProbed(t, config(path, m), func(step, Session) error {
+			f := openProbed(t, config(path, m), func(step, *sqlSession) error {
 				if broken.Load() {
 					return errDisk
 				}
 				return nil
 			})
 			flushedAll(t, f, m)
-			waittest.Until(t, "counts", func() bool { return f.Status()[0].Counts })
+			waittest.Until(t, "complete", func() bool { return f.Status()[0].Complete })
 			broken.Store(true)
 			at := m.at()
 			m.change(200)
@@ -137,11 +135,11 @@ func TestAReplicaThatWasPassedIsSeededBeforeItCounts(t *testing.T) {
 			}
 			broken.Store(false)
 			flushedAll(t, f, m)
-			// What was read before the mark came may be written after it.
-			if s := f.Status()[0]; s.Counts || s.Lacks.From < at || s.Lacks.To != mark || !s.Lacks.Any() || !s.Gap.Missing() {
+			// A batch read before the mark may be written after it.
+			if s := f.Status()[0]; s.Complete || s.Missing.From < at || s.Missing.To != mark || !s.Missing.Any() || !s.Gap.Missing() {
 				t.Fatalf("status %+v, the mark is at %d and the cursor was at %d", s, mark, at)
 			}
-			if err := f.Seed(t.Context(), 1, asks(t, peer, 100)); err != nil || !f.Status()[0].Counts {
+			if err := f.Seed(t.Context(), 1, fetchFrom(t, peer, 100)); err != nil || !f.Status()[0].Complete {
 				t.Fatalf("seeded: %v, %+v", err, f.Status()[0])
 			}
 			mustClose(t, f)
@@ -151,8 +149,7 @@ func TestAReplicaThatWasPassedIsSeededBeforeItCounts(t *testing.T) {
 	}
 }
 
-// What goes missing while a node is seeded has it begin anew: pages that are there may be older.
-func TestSeedingBeginsAnewWhenMoreIsMissing(t *testing.T) {
+func TestSeedingRestartsWhenGapGrows(t *testing.T) {
 	peer, _, m := evicted(t, 72)
 	mark := m.at()
 	m.change(20)
@@ -160,19 +157,19 @@ func TestSeedingBeginsAnewWhenMoreIsMissing(t *testing.T) {
 	ours := dbPath(t)
 	f := mustOpen(t, config(ours, m))
 	flushedAll(t, f, m)
-	s, err := f.sink.(*sqliteSink).seedSession(t.Context(), 1)
+	s, _, err := f.sink.Connect(t.Context(), 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var firsts int
-	from := asks(t, peer, 25)
+	from := fetchFrom(t, peer, 25)
 	if err := f.Seed(t.Context(), 1, func(ctx context.Context, after string, limit int) (Page, error) {
 		if after == "" {
 			firsts++
 		}
 		p, err := from(ctx, after, limit)
 		if after != "" && firsts == 1 {
-			if err := s.note(ctx, Span{mark, mark + 10}); err != nil {
+			if err := s.(*sqlSession).addMissing(ctx, Span{mark, mark + 10}); err != nil {
 				t.Error(err)
 			}
 		}
@@ -191,18 +188,17 @@ func TestSeedingBeginsAnewWhenMoreIsMissing(t *testing.T) {
 	requireSame(t, ours, m)
 }
 
-// A page never takes a row back: it may be older than what was flushed meanwhile.
 func TestAPageNeverWritesOverANewerRow(t *testing.T) {
 	peer, _, m := evicted(t, 73)
 	ours := dbPath(t)
 	old := make(map[string]Page)
-	from := asks(t, peer, 25)
+	from := fetchFrom(t, peer, 25)
 	for after, more := "", true; more; {
 		p, err := from(t.Context(), after, 25)
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.Index = 1 << 40 // as if the peer had it all
+		p.Index = 1 << 40 // makes the stale page acceptable
 		old[after], after, more = p, p.Next, p.Next != ""
 	}
 	m.change(300)
@@ -216,7 +212,7 @@ func TestAPageNeverWritesOverANewerRow(t *testing.T) {
 	requireSame(t, ours, m)
 }
 
-func TestPagesThatAreRefused(t *testing.T) {
+func TestSeedRejectsUnsuitablePages(t *testing.T) {
 	peer, _, m := evicted(t, 74)
 	defer mustClose(t, peer)
 	f := mustOpen(t, config(dbPath(t), m))
@@ -228,7 +224,7 @@ func TestPagesThatAreRefused(t *testing.T) {
 	}
 	foreign := slices.Clone(good.orders[0])
 	foreign[0] = "00000000001"
-	lacks := f.Status()[0].Lacks
+	lacks := f.Status()[0].Missing
 	for _, tc := range []struct {
 		name   string
 		change func(*Page)
@@ -236,28 +232,27 @@ func TestPagesThatAreRefused(t *testing.T) {
 	}{
 		{"another shard", func(p *Page) { p.Shard = 2 }, ErrBadPage},
 		{"another epoch", func(p *Page) { p.Epoch = 1 }, ErrBadPage},
-		{"not as far", func(p *Page) { p.Index = lacks.To - 1 }, ErrPeerLacks},
-		{"lacks the same", func(p *Page) { p.Lacks = Span{lacks.To - 1, lacks.To} }, ErrPeerLacks},
+		{"not as far", func(p *Page) { p.Index = lacks.To - 1 }, ErrPeerIncomplete},
+		{"lacks the same", func(p *Page) { p.Missing = Span{lacks.To - 1, lacks.To} }, ErrPeerIncomplete},
 		{"a row of another partition", func(p *Page) { p.orders = []row{foreign} }, ErrBadPage},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			p := good
 			tc.change(&p)
 			err := f.Seed(t.Context(), 1, func(context.Context, string, int) (Page, error) { return p, nil })
-			if !errors.Is(err, tc.want) || f.Status()[0].Counts {
+			if !errors.Is(err, tc.want) || f.Status()[0].Complete {
 				t.Errorf("%v, want %v; %+v", err, tc.want, f.Status()[0])
 			}
 		})
 	}
-	// Two nodes that lack different entries can seed each other.
+	// Nodes with disjoint gaps can seed each other.
 	other := good
-	other.Lacks = Span{lacks.To, lacks.To + 100}
-	if err := f.shards[0].accepts(&other, seedState{lacks: lacks}); err != nil {
+	other.Missing = Span{lacks.To, lacks.To + 100}
+	if err := f.shards[0].checkPage(&other, seedState{missing: lacks}); err != nil {
 		t.Errorf("a peer that lacks something else: %v", err)
 	}
 }
 
-// Pages hold the rows of one shard's partitions, all of them, each once, in the order of the keys.
 func TestPagesHoldTheRowsOfOneShard(t *testing.T) {
 	path, one, two := dbPath(t), newModel(75, 1), newModel(76, 2)
 	f := mustOpen(t, config(path, one, two))
@@ -278,7 +273,7 @@ func TestPagesHoldTheRowsOfOneShard(t *testing.T) {
 				for _, r := range p.skus {
 					keys = append(keys, skuKey+r[0].(string))
 				}
-				if p.Rows() > limit || p.Index != m.at() || p.Lacks.Any() {
+				if p.Rows() > limit || p.Index != m.at() || p.Missing.Any() {
 					t.Errorf("a page of %d rows at %d", p.Rows(), p.Index)
 				}
 				after, more = p.Next, p.Next != ""
@@ -294,7 +289,6 @@ func TestPagesHoldTheRowsOfOneShard(t *testing.T) {
 	}
 }
 
-// Seeding ends with its shard, and Close waits for it.
 func TestSeedingEndsWithItsShard(t *testing.T) {
 	peer, _, m := evicted(t, 77)
 	defer mustClose(t, peer)
@@ -322,11 +316,10 @@ func TestSeedingEndsWithItsShard(t *testing.T) {
 	}
 }
 
-// A shared database needs no seeding, and a file of an earlier build gets its table.
-func TestWhatNeedsNoSeeding(t *testing.T) {
+func TestSharedAndUpgradedSinksNeedNoSeeding(t *testing.T) {
 	sink, m := schemaURL(t), newModel(78, 1)
 	f := mustOpen(t, config(sink, m))
-	waittest.Until(t, "counts", func() bool { return f.Status()[0].Counts })
+	waittest.Until(t, "complete", func() bool { return f.Status()[0].Complete })
 	if err := f.Seed(t.Context(), 1, nil); err != nil {
 		t.Error(err)
 	}
@@ -340,7 +333,7 @@ func TestWhatNeedsNoSeeding(t *testing.T) {
 	run(t, path, "drop table seed", "alter table orders drop column owner", "pragma user_version = 1")
 	m.change(20)
 	f = mustOpen(t, config(path, m))
-	waittest.Until(t, "counts", func() bool { return f.Status()[0].Counts })
+	waittest.Until(t, "complete", func() bool { return f.Status()[0].Complete })
 	if err := f.Seed(t.Context(), 1, nil); err != nil {
 		t.Error(err)
 	}
@@ -348,8 +341,8 @@ func TestWhatNeedsNoSeeding(t *testing.T) {
 	requireSame(t, path, m)
 }
 
-// A mark that goes by a session that lives on, as when the replica is given a snapshot, is seen before the cursor goes on.
-func TestAMarkThatGoesByALiveSessionIsSeen(t *testing.T) {
+// This happens when a replica installs a snapshot.
+func TestGapIsDetectedDuringSession(t *testing.T) {
 	m, path := newModel(79, 1), dbPath(t)
 	var hold atomic.Bool
 	asked, let := make(chan struct{}), make(chan struct{})
@@ -363,7 +356,7 @@ func TestAMarkThatGoesByALiveSessionIsSeen(t *testing.T) {
 	f := mustOpen(t, c)
 	m.change(100)
 	flushedAll(t, f, m)
-	waittest.Until(t, "counts", func() bool { return f.Status()[0].Counts })
+	waittest.Until(t, "complete", func() bool { return f.Status()[0].Complete })
 	at := m.at()
 	hold.Store(true)
 	<-asked
@@ -371,15 +364,35 @@ func TestAMarkThatGoesByALiveSessionIsSeen(t *testing.T) {
 	m.evict(m.at())
 	close(let)
 	flushedAll(t, f, m)
-	if s := f.Status()[0]; s.Counts || s.Lacks != (Span{at, m.at()}) {
+	if s := f.Status()[0]; s.Complete || s.Missing != (Span{at, m.at()}) {
 		t.Errorf("status %+v, the cursor was at %d and the mark is at %d", s, at, m.at())
 	}
-	connects := f.Status()[0].inARow
+	connects := f.Status()[0].failures
 	mustClose(t, f)
 	f = mustOpen(t, config(path, m))
-	waittest.Until(t, "it is remembered", func() bool { return f.Status()[0].Lacks == (Span{at, m.at()}) })
+	waittest.Until(t, "it is remembered", func() bool { return f.Status()[0].Missing == (Span{at, m.at()}) })
 	mustClose(t, f)
 	if connects > 0 {
 		t.Errorf("%d failures: the session did not live on", connects)
 	}
+}
+
+// Recording a gap fails in an unlinked file. The flusher must reconnect instead of retrying there.
+func TestGapInDeletedFileReconnects(t *testing.T) {
+	path, m := dbPath(t), newModel(84, 1)
+	m.change(100)
+	m.evict(m.at())
+	m.reading = true
+	f := mustOpen(t, config(path, m))
+	if err := errors.Join(os.Remove(path), os.Remove(path+"-wal"), os.Remove(path+"-shm")); err != nil {
+		t.Fatal(err)
+	}
+	m.mu.Lock()
+	m.reading = false
+	m.mu.Unlock()
+	flushedAll(t, f, m)
+	if s := f.Status()[0]; s.Missing != (Span{0, m.at()}) {
+		t.Errorf("status %+v", s)
+	}
+	mustClose(t, f)
 }

@@ -2,79 +2,116 @@ package storage
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"holdfast/stock"
 )
 
-// Sink is a database that holds the rows of shards. It is used by the goroutines of several shards at once.
-type Sink interface {
-	// Name is what the API calls the sink.
-	Name() string
-	// Connect opens a session for one shard and returns the log index up to which the sink has everything, read from the sink at that moment.
-	// ErrForeignFile, ErrNewerSchema and ErrOtherCluster say that it must not be written; anything else may pass.
-	Connect(ctx context.Context, shard uint32) (s Session, index uint64, err error)
-	// Look returns why the sink must not be written, as Connect would, and writes nothing.
-	Look(ctx context.Context) error
-	// Close lets go of what the sessions shared. All sessions are closed by then.
-	Close() error
+// Errors of Open.
+var (
+	ErrConfig       = errors.New("storage: invalid configuration")
+	ErrUnknownSink  = errors.New("storage: unknown sink")
+	ErrForeignFile  = errors.New("storage: not a Holdfast database")
+	ErrNewerSchema  = errors.New("storage: the sink has a newer schema than this build supports")
+	ErrOtherCluster = errors.New("storage: the sink belongs to another cluster")
+)
+
+// Errors in Status.Err. The flusher retries after each of them.
+var (
+	ErrStaleTerm   = errors.New("storage: a later term flushes this shard")
+	ErrTermOver    = errors.New("storage: this node no longer leads the shard")
+	ErrCursorMoved = errors.New("storage: the sink's cursor moved")
+	ErrSinkGone    = errors.New("storage: the sink's file or tables are gone")
+	ErrBacklog     = errors.New("storage: flush backlog exceeds its limit")
+)
+
+// Errors of the Flusher's methods.
+var (
+	ErrShardExists    = errors.New("storage: shard already added")
+	ErrNoShard        = errors.New("storage: this node does not flush the shard")
+	ErrBadPage        = errors.New("storage: invalid page of rows")
+	ErrPeerIncomplete = errors.New("storage: the peer does not have the missing rows")
+	ErrNotLocal       = errors.New("storage: the sink is not a local file")
+	ErrClosed         = errors.New("storage: closed")
+	ErrNotFlushed     = errors.New("storage: closed before everything was flushed")
+)
+
+// permanent reports whether err needs a decision by the operator.
+func permanent(err error) bool {
+	return errors.Is(err, ErrForeignFile) || errors.Is(err, ErrNewerSchema) || errors.Is(err, ErrOtherCluster)
 }
 
-// Session is a shard's connection to a sink, used by one goroutine. After any error it is closed and another one opened, because only the sink
-// knows whether a transaction that failed at its end took effect.
+// Source provides the changes of one shard.
+type Source interface {
+	// Changes returns about limit rows that changed after the log index since. They are complete up
+	// to UpTo, and UpTo >= since. With limit 0 it returns only UpTo.
+	Changes(ctx context.Context, since uint64, limit int) (stock.Changes, error)
+	// Flushed reports that all changes up to index are durable in the sink.
+	Flushed(index uint64)
+	// FlushMark returns the newest applied flush mark (R27). Every order that has been evicted from
+	// memory last changed at or below it.
+	FlushMark(ctx context.Context) (uint64, error)
+	// History returns the flush mark and the log index as of the end of log replay. During replay
+	// known is false, and flushing waits.
+	History(ctx context.Context) (mark, index uint64, known bool, err error)
+}
+
+// Sink is a database for the rows of several shards. It must be safe for concurrent use.
+type Sink interface {
+	// Name identifies the kind of sink in the API and in metrics.
+	Name() string
+	// Connect opens a session and reads the shard's cursor from the database.
+	Connect(ctx context.Context, shard uint32) (s Session, index uint64, err error)
+	// Verify makes the ownership and schema checks of Connect without writing.
+	Verify(ctx context.Context) error
+}
+
+// Session is one shard's connection to a sink. After an error the flusher reconnects, because only
+// the stored cursor shows whether a failed commit took effect.
 type Session interface {
-	// Write makes a batch and the cursor durable in one transaction: all of it or nothing. It gives up with ErrStaleTerm when a later term wrote
-	// the cursor, with ErrCursorMoved when the cursor is not at b.Since, and with ErrTermOver when b.Held says no.
+	// Write stores the rows and the cursor atomically and durably. It returns ErrStaleTerm if a
+	// later term wrote the cursor, and ErrCursorMoved if the cursor is not at b.Since.
 	Write(ctx context.Context, b Batch) error
-	// Check returns why the next Write would fail, or could not be found again by a reader: ErrSinkGone. Called while there is nothing to write.
+	// Check detects a deleted or replaced database while the shard is idle.
 	Check(ctx context.Context) error
 	Close() error
 }
 
-// enduring is a session that knows whether it can be used after a Write that failed. Others cannot.
-type enduring interface{ goesOn() bool }
-
-// Batch is what one transaction writes.
+// Batch is the content of one transaction. It moves the cursor from Since to UpTo.
 type Batch struct {
-	// Term is the raft term it is written in.
-	Term uint64
-	// Since is the cursor the batch begins after; Changes.UpTo is where the cursor goes.
+	Term  uint64
 	Since uint64
 	stock.Changes
-	// Lost are rows to be marked in the same transaction, after the others are written.
-	Lost Lost
-	// Held is asked within the transaction, before the cursor moves, whether the term is still this node's; nil: it is. It saves work and locks, and
-	// guards nothing: what it says may be outdated when the commit arrives.
-	Held func() bool
+	// StillLeader, if set, lets Write abort early with ErrTermOver. It only saves work: the term in
+	// the cursor row is the actual guard.
+	StillLeader func() bool
+
+	// lostAfter is ShardConfig.Restored in the batch that passes this index, else 0. See markLost.
+	lostAfter  uint64
+	partitions []stock.Partition
 }
 
-// held returns ErrTermOver once the batch's term is over here.
-func (b *Batch) held() error {
-	if b.Held == nil || b.Held() {
+func (b *Batch) checkLeader() error {
+	if b.StillLeader == nil || b.StillLeader() {
 		return nil
 	}
-	return fmt.Errorf("%w: it was term %d", ErrTermOver, b.Term)
+	return fmt.Errorf("%w: term %d has ended", ErrTermOver, b.Term)
 }
 
-// newSink returns the sink that the configuration names.
 func newSink(c *Config) (Sink, error) {
 	switch {
 	case c.Database != nil:
 		return c.Database, nil
-	case c.Sink == "sqlite":
-		return newSQLite(c)
 	case c.Sink == "none":
-		return none{}, nil
-	case isPostgres(c.Sink):
-		return newPostgres(c)
+		return discardSink{}, nil
+	case c.Sink == "sqlite" || isPostgres(c.Sink):
+		return newSQLSink(c)
 	}
-	return nil, fmt.Errorf("%w: %s", ErrUnknownSink, sinksThereAre)
+	return nil, CheckSink(c.Sink)
 }
 
-const sinksThereAre = "there are sqlite, none and postgres://USER@HOST:PORT/DATABASE"
-
-// CheckSink returns ErrUnknownSink or ErrConfig when Open would refuse a sink for its name alone. Nothing is connected to, and no part of a
-// PostgreSQL URL that could hold a password is in the error.
+// CheckSink validates a value of Config.Sink without connecting.
 func CheckSink(sink string) error {
 	switch {
 	case sink == "sqlite", sink == "none":
@@ -83,8 +120,18 @@ func CheckSink(sink string) error {
 		_, err := parsePostgres(sink)
 		return err
 	}
-	return fmt.Errorf("%w: %s", ErrUnknownSink, sinksThereAre)
+	return fmt.Errorf("%w: use sqlite, none or postgres://USER@HOST:PORT/DATABASE", ErrUnknownSink)
 }
 
-// SharedSink reports whether a sink is one database for all nodes, which only the leader of a shard writes to.
+// SharedSink reports whether all nodes use the same database. Only leaders write to a shared sink.
 func SharedSink(sink string) bool { return isPostgres(sink) }
+
+// discardSink stores nothing. Its cursor still advances, so settled orders can be evicted.
+type discardSink struct{}
+
+func (discardSink) Name() string                                               { return "none" }
+func (d discardSink) Connect(context.Context, uint32) (Session, uint64, error) { return d, 0, nil }
+func (discardSink) Verify(context.Context) error                               { return nil }
+func (discardSink) Write(context.Context, Batch) error                         { return nil }
+func (discardSink) Check(context.Context) error                                { return nil }
+func (discardSink) Close() error                                               { return nil }

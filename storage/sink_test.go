@@ -17,8 +17,6 @@ import (
 	"holdfast/stock"
 )
 
-// What every sink must do, run over each kind.
-
 func TestFlushesToExactlyTheRowsOfItsShards(t *testing.T) {
 	overSinks(t, func(t *testing.T, sink string) {
 		models := []*model{newModel(1, 1), newModel(2, 2), newModel(3, 3), newModel(4, 4)}
@@ -27,7 +25,6 @@ func TestFlushesToExactlyTheRowsOfItsShards(t *testing.T) {
 			for _, m := range models {
 				m.change(50)
 			}
-			f.Kick()
 		}
 		waittest.Until(t, "all shards flushed", func() bool {
 			return !slices.ContainsFunc(models, func(m *model) bool { return m.lastFlushed() < m.at() })
@@ -46,7 +43,6 @@ func TestFlushesToExactlyTheRowsOfItsShards(t *testing.T) {
 	})
 }
 
-// sinkName is what Status calls it.
 func sinkName(sink string) string {
 	if isPostgres(sink) {
 		return "postgres"
@@ -54,7 +50,6 @@ func sinkName(sink string) string {
 	return "sqlite"
 }
 
-// Whatever stream of changes, batch sizes, restarts and abandonments: the sink ends with the rows of the model.
 func TestRandomStreamsConverge(t *testing.T) {
 	fresh := map[string]func(rt *rapid.T) string{
 		"postgres": func(*rapid.T) string { return schemaURL(t) },
@@ -67,16 +62,15 @@ func TestRandomStreamsConverge(t *testing.T) {
 		},
 	}
 	rapid.Check(t, func(rt *rapid.T) {
-		// A stream in PostgreSQL takes as long as ten in SQLite, most of it connecting.
+		// PostgreSQL runs are ten times slower.
 		kind := rapid.SampledFrom(strings.Fields("postgres sqlite sqlite sqlite sqlite sqlite sqlite sqlite")).Draw(rt, "kind")
 		sink, m := fresh[kind](rt), newModel(rapid.Uint64().Draw(rt, "seed"), 1)
 		for range rapid.IntRange(1, 4).Draw(rt, "lives") {
 			c := config(sink, m)
-			c.BatchRows = rapid.IntRange(1, 40).Draw(rt, "batch")
+			c.batchRows = rapid.IntRange(1, 40).Draw(rt, "batch")
 			f := mustOpen(t, c)
 			for range rapid.IntRange(0, 3).Draw(rt, "bursts") {
 				m.change(rapid.IntRange(1, 30).Draw(rt, "entries"))
-				f.Kick()
 			}
 			if rapid.Bool().Draw(rt, "abandoned") {
 				abandon(f)
@@ -90,11 +84,10 @@ func TestRandomStreamsConverge(t *testing.T) {
 	})
 }
 
-// A transaction that fails at any of its steps is repeated with the same result, whether the connection lives on or is cut.
 func TestFailureBetweenAnyTwoSteps(t *testing.T) {
 	overSinks(t, func(t *testing.T, sink string) {
 		for cut := range 2 {
-			for at := range steps {
+			for at := range stepCommitted + 1 {
 				t.Run(fmt.Sprintf("step=%d/cut=%t", at, cut == 1), func(t *testing.T) { failBetween(t, sink, at, cut == 1) })
 			}
 		}
@@ -110,7 +103,7 @@ func failBetween(t *testing.T, sink string, at step, cut bool) {
 	m := newModel(uint64(at), 1)
 	m.change(100)
 	var fired atomic.Int64
-	f := openProbed(t, config(sink, m), func(now step, s Session) error {
+	f := openProbed(t, config(sink, m), func(now step, s *sqlSession) error {
 		if now != at || fired.Add(1) > 3 {
 			return nil
 		}
@@ -129,19 +122,22 @@ func failBetween(t *testing.T, sink string, at step, cut bool) {
 }
 
 // cutOff ends a session's connection without a rollback.
-func cutOff(t *testing.T, s Session) {
-	switch s := s.(type) {
-	case *sqliteSession:
-		if err := s.Close(); err != nil {
-			t.Error(err)
-		}
-	case *postgresSession:
-		s.line.close()
+func cutOff(t *testing.T, s *sqlSession) {
+	if pg, ok := s.db.(*postgresConn); ok {
+		_ = pg.native.PgConn().Conn().Close()
+	} else if err := s.Close(); err != nil {
+		t.Error(err)
 	}
 }
 
+// open opens a flusher on the given sink.
+func open(c Config, sink Sink) (*Flusher, error) {
+	c.Database = sink
+	return Open(c)
+}
+
 // openProbed opens a flusher whose transactions call probe between their steps.
-func openProbed(t *testing.T, c Config, probe func(step, Session) error) *Flusher {
+func openProbed(t *testing.T, c Config, probe func(step, *sqlSession) error) *Flusher {
 	t.Helper()
 	c, err := c.withDefaults()
 	if err != nil {
@@ -151,12 +147,7 @@ func openProbed(t *testing.T, c Config, probe func(step, Session) error) *Flushe
 	if err != nil {
 		t.Fatal(err)
 	}
-	switch sink := sink.(type) {
-	case *sqliteSink:
-		sink.probe = probe
-	case *postgresSink:
-		sink.probe = probe
-	}
+	sink.(*sqlSink).hook = probe
 	f, err := open(c, sink)
 	if err != nil {
 		t.Fatal(err)
@@ -224,7 +215,7 @@ func TestStaleTermAndMovedCursorGiveUp(t *testing.T) {
 	})
 }
 
-// Two flushers of one shard, as when a leader does not know yet that it was replaced: the older term gives up, and the rows are right.
+// A deposed leader keeps flushing until the new term fences it.
 func TestTwoFlushersRace(t *testing.T) {
 	overSinks(t, func(t *testing.T, sink string) {
 		m := newModel(9, 1)
@@ -234,7 +225,7 @@ func TestTwoFlushersRace(t *testing.T) {
 		c1, c2 := config(sink, m), config(sink, m)
 		c1.Term = func(uint32) uint64 { return oldTerm.Load() }
 		c2.Term = func(uint32) uint64 { return newTerm.Load() }
-		c1.BatchRows, c2.BatchRows = 5, 7
+		c1.batchRows, c2.batchRows = 5, 7
 		older, newer := mustOpen(t, c1), mustOpen(t, c2)
 		m.change(100)
 		waittest.Until(t, "both in one term", func() bool { return older.Status()[0].Index == m.at() && newer.Status()[0].Index == m.at() })
@@ -289,12 +280,12 @@ func TestAnotherClusterIsRefusedUntilAdopted(t *testing.T) {
 	})
 }
 
-func TestEpochs(t *testing.T) {
+func TestNewEpochRewritesAllRows(t *testing.T) {
 	overSinks(t, func(t *testing.T, sink string) {
 		m := newModel(16, 1)
 		m.change(100)
 		mustClose(t, mustOpen(t, config(sink, m)))
-		m.epoch = 2 // of versions: restored, and written again in full
+		m.epoch = 2 // all rows are rewritten with this epoch
 		c := config(sink, m)
 		c.Epoch = 2
 		m.change(5)
@@ -306,7 +297,6 @@ func TestEpochs(t *testing.T) {
 	})
 }
 
-// A restart goes on from the sink's cursor; the source is told at once what the sink has.
 func TestRestartResumesFromTheCursor(t *testing.T) {
 	overSinks(t, func(t *testing.T, sink string) {
 		m := newModel(17, 1)
@@ -321,7 +311,7 @@ func TestRestartResumesFromTheCursor(t *testing.T) {
 		c.Shards[0].Source = spy{m, func(since uint64) { least.Store(min(least.Load(), since)) }}
 		mustClose(t, mustOpen(t, c))
 		if least.Load() != at || m.flushed[0] != at {
-			t.Errorf("read from %d, told %d first, want %d", least.Load(), m.flushed[0], at)
+			t.Errorf("read from %d, reported %d first, want %d", least.Load(), m.flushed[0], at)
 		}
 		requireSame(t, sink, m)
 	})
@@ -352,7 +342,7 @@ func requireWholeBatches(t *testing.T, path string, m *model) {
 		have++
 	}
 	if want != have || want == 0 || want == len(m.orders) {
-		t.Fatalf("%d orders stored, the cursor at %d stands for %d of %d", have, indexes[1], want, len(m.orders))
+		t.Fatalf("%d orders stored, the cursor at %d covers %d of %d", have, indexes[1], want, len(m.orders))
 	}
 }
 
@@ -372,7 +362,7 @@ func session(t *testing.T, c Config) (Session, uint64) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := errors.Join(s.Close(), sink.Close()); err != nil {
+		if err := s.Close(); err != nil {
 			t.Error(err)
 		}
 	})

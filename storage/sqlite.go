@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,148 +16,195 @@ import (
 	sqlite3 "modernc.org/sqlite/lib"
 )
 
-// sqliteSink is a node's own SQLite file. Every session has a connection of its own, so that a failure of one shard leaves the others alone;
-// the sessions of this process take turns at writing, because SQLite admits one writer and lets the others poll.
-type sqliteSink struct {
-	path      string
-	clusterID string
-	epoch     uint16
-	adopt     bool
-	ancestors []string
-	db        *sql.DB
-	// turn holds one token: whoever has it may begin a write transaction.
-	turn chan struct{}
-	// closing is held while a connection closes. SQLite takes the write-ahead file in when the last one goes; of two that go at the same moment
-	// each would take the other for one that stays.
+const (
+	applicationID = 0x484f4c44 // "HOLD"
+	sqliteSchema  = 3
+)
+
+// Modes of sqliteFile.connect.
+const (
+	readWrite = "mode=rwc"
+	readOnly  = "mode=ro"
+	immutable = "mode=ro&immutable=1" // does not create the -shm file, and ignores the -wal file
+)
+
+// sqliteFile coordinates this process's connections to one file.
+type sqliteFile struct {
+	path string // absolute
+	// writer is a cancellable mutex. SQLite permits one writer and would make the others poll.
+	writer chan struct{}
+	// closing serializes Close. The last connection checkpoints and deletes the -wal file, but of
+	// two concurrent calls neither would be the last.
 	closing sync.Mutex
-	// pragmas are run on each new connection after ours.
-	pragmas []string
-	// probe, when set, is called between the steps of a transaction and may fail them.
-	probe func(at step, s Session) error
 }
 
-var _ Sink = (*sqliteSink)(nil)
-
-func newSQLite(c *Config) (*sqliteSink, error) {
-	if c.ClusterID == "" {
-		return nil, fmt.Errorf("%w: ClusterID is missing", ErrConfig)
-	}
-	db, path, err := openSQLite(c.Path, "rwc", c.BusyTimeout)
-	if err != nil {
-		return nil, err
-	}
-	return &sqliteSink{
-		path: path, clusterID: c.ClusterID, epoch: c.Epoch, adopt: c.AdoptSink, ancestors: c.Ancestors, db: db, turn: make(chan struct{}, 1),
-	}, nil
-}
-
-// immutable is the mode of a file that nobody has open: it is only read, and nothing is made beside it.
-const immutable = "immutable"
-
-// openSQLite returns a handle that keeps no idle connections, and the absolute path. The file is not touched yet.
-func openSQLite(path, mode string, busy time.Duration) (*sql.DB, string, error) {
+func newSQLiteFile(path string) (*sqliteFile, error) {
 	if path == "" {
-		return nil, "", fmt.Errorf("%w: the path of the SQLite file is missing", ErrConfig)
+		return nil, fmt.Errorf("%w: the path of the SQLite file is missing", ErrConfig)
 	}
-	abs, err := filepath.Abs(path)
-	if err != nil {
-		return nil, "", fmt.Errorf("storage: path of the SQLite file: %w", err)
-	}
-	query := url.Values{"mode": {mode}, "_pragma": {fmt.Sprintf("busy_timeout(%d)", busy.Milliseconds())}}
-	if mode == immutable {
-		query.Set("mode", "ro")
-		query.Set("immutable", "1")
-	}
-	dsn := url.URL{Scheme: "file", Path: filepath.ToSlash(abs), RawQuery: query.Encode()}
-	db, err := sql.Open("sqlite", dsn.String())
-	if err != nil {
-		return nil, "", fmt.Errorf("storage: open %s: %w", abs, err)
-	}
-	db.SetMaxIdleConns(-1)
-	return db, abs, nil
+	path, err := filepath.Abs(path)
+	return &sqliteFile{path: path, writer: make(chan struct{}, 1)}, err
 }
 
-func (s *sqliteSink) Name() string { return "sqlite" }
-
-// Connect implements Sink.
-func (s *sqliteSink) Connect(ctx context.Context, shard uint32) (Session, uint64, error) {
-	if err := s.take(ctx); err != nil {
-		return nil, 0, err
-	}
-	defer s.release()
-	conn, err := s.db.Conn(ctx)
-	if err != nil {
-		return nil, 0, fmt.Errorf("storage: open %s: %w", s.path, classify(err))
-	}
-	session := &sqliteSession{sink: s, conn: conn, shard: shard}
-	if err := session.open(ctx); err != nil {
-		return nil, 0, errors.Join(fmt.Errorf("storage: open %s: %w", s.path, classify(err)), session.Close())
-	}
-	return session, session.since(), nil
-}
-
-// Look implements Sink.
-func (s *sqliteSink) Look(ctx context.Context) error {
-	if err := s.take(ctx); err != nil {
-		return err
-	}
-	defer s.release()
-	conn, err := s.db.Conn(ctx)
-	if err != nil {
-		return fmt.Errorf("storage: open %s: %w", s.path, classify(err))
-	}
-	session := &sqliteSession{sink: s, conn: conn}
-	empty, err := session.inspect(ctx)
-	if err == nil && !empty {
-		err = session.ours(ctx)
-	}
-	if err = errors.Join(err, session.Close()); err != nil {
-		return fmt.Errorf("storage: open %s: %w", s.path, classify(err))
-	}
-	return nil
-}
-
-func (s *sqliteSink) take(ctx context.Context) error {
+func (f *sqliteFile) asWriter(ctx context.Context, do func() error) error {
 	select {
-	case s.turn <- struct{}{}:
-		return nil
+	case f.writer <- struct{}{}:
+		defer func() { <-f.writer }()
+		return do()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (s *sqliteSink) release() { <-s.turn }
-
-func (s *sqliteSink) Close() error { return s.db.Close() }
-
-// files says which files a session writes: SQLite goes on writing to a file that has lost its name, where nobody would ever read it.
-type files struct{ db, wal os.FileInfo }
-
-func statFiles(path string) (f files, err error) {
-	if f.db, err = os.Stat(path); err == nil {
-		f.wal, err = os.Stat(path + "-wal")
-	}
-	if err != nil {
-		return files{}, fmt.Errorf("%w: %w", ErrSinkGone, err)
-	}
-	return f, nil
+// sqliteConn is the SQLite dialect.
+type sqliteConn struct {
+	sqlConn
+	file    *sqliteFile
+	upserts map[*table]*sql.Stmt
+	opened  [2]os.FileInfo // the database and its -wal file; see checkFiles
 }
 
-func (f files) check(path string) error {
-	now, err := statFiles(path)
+func (f *sqliteFile) connect(ctx context.Context, mode string, lockTimeout time.Duration) (_ *sqliteConn, err error) {
+	c := &sqliteConn{
+		// The driver starts a goroutine per cancellable statement, which is too slow for writes.
+		sqlConn: sqlConn{location: f.path, schema: "main", uninterruptible: mode == readWrite},
+		file:    f, upserts: map[*table]*sql.Stmt{},
+	}
+	query := fmt.Sprintf("%s&_pragma=busy_timeout(%d)", mode, lockTimeout.Milliseconds())
+	dsn := url.URL{Scheme: "file", Path: filepath.ToSlash(f.path), RawQuery: query}
+	if c.pool, err = sql.Open("sqlite", dsn.String()); err != nil {
+		return nil, c.wrap("open", err)
+	}
+	if c.conn, err = c.pool.Conn(ctx); err != nil {
+		return nil, errors.Join(c.wrap("open", err), c.pool.Close())
+	}
+	return c, nil
+}
+
+func (c *sqliteConn) schemaVersion(ctx context.Context) (int, error) {
+	const query = "select (select * from pragma_application_id), (select * from pragma_user_version), count(*) " +
+		"from sqlite_schema"
+	var id, schema, objects int
+	switch err := c.queryRow(ctx, query).Scan(&id, &schema, &objects); {
+	case err != nil, id == 0 && schema == 0 && objects == 0:
+		return 0, err
+	case id == applicationID && schema > sqliteSchema:
+		return 0, fmt.Errorf("%w: schema %d, supported up to %d", ErrNewerSchema, schema, sqliteSchema)
+	case id != applicationID || schema < 1 || objects == 0:
+		return 0, fmt.Errorf("%w (application id %#x, schema %d, %d tables and indexes)", ErrForeignFile, id, schema, objects)
+	}
+	return schema, nil
+}
+
+func (c *sqliteConn) setUp(ctx context.Context, _ *Config, claim func() error) error {
+	err := c.file.asWriter(ctx, func() error {
+		if _, err := c.schemaVersion(ctx); err != nil {
+			return err // configure would modify a foreign file
+		}
+		return c.configure(ctx)
+	})
 	if err != nil {
 		return err
 	}
-	if !os.SameFile(f.db, now.db) || !os.SameFile(f.wal, now.wal) {
-		return fmt.Errorf("%w: %s was replaced", ErrSinkGone, path)
+	return c.transaction(ctx, func() error {
+		if err := c.migrate(ctx); err != nil {
+			return err
+		}
+		return claim()
+	})
+}
+
+func (c *sqliteConn) configure(ctx context.Context) error {
+	var mode string
+	if err := c.queryRow(ctx, "pragma journal_mode = wal").Scan(&mode); err != nil {
+		return err
+	}
+	if mode != "wal" {
+		return errors.New("the file system does not support SQLite's WAL mode")
+	}
+	// A batch with 1,000 SKUs touches 1,000 leaf pages. A cache of 8 MiB holds them, and infrequent
+	// checkpoints write each of them less often.
+	return c.exec(ctx, `pragma synchronous = full; pragma trusted_schema = off;
+		pragma cache_size = -8192; pragma wal_autocheckpoint = 8000; pragma journal_size_limit = 67108864`)
+}
+
+// migrate creates the tables or upgrades them from an earlier schema.
+func (c *sqliteConn) migrate(ctx context.Context) error {
+	schema, err := c.schemaVersion(ctx)
+	if err != nil || schema == sqliteSchema {
+		return err
+	}
+	// Clustering by primary key writes 50% faster than a rowid with a separate index.
+	create := func(t *table) string { return t.createSQL("integer") + " strict, without rowid" }
+	script := [sqliteSchema][]string{
+		0: {create(orderTable), create(skuTable), create(cursorTable), create(seedTable)},
+		1: {create(seedTable), addOwnerColumn},
+		2: {addOwnerColumn},
+	}[schema]
+	return c.exec(ctx, fmt.Sprintf("%s; pragma application_id = %d; pragma user_version = %d",
+		strings.Join(script, "; "), applicationID, sqliteSchema))
+}
+
+func (c *sqliteConn) transaction(ctx context.Context, do func() error) error {
+	if err := c.file.asWriter(ctx, func() error { return c.runTransaction(ctx, "begin immediate", do) }); err != nil {
+		return err
+	}
+	return c.checkFiles()
+}
+
+// checkFiles returns ErrSinkGone if the files were deleted or replaced since the first call.
+// SQLite would keep committing to an unlinked file.
+func (c *sqliteConn) checkFiles() error {
+	for i, path := range []string{c.file.path, c.file.path + "-wal"} {
+		info, err := os.Stat(path)
+		if err != nil {
+			return fmt.Errorf("%w: %w", ErrSinkGone, err)
+		}
+		if c.opened[i] != nil && !os.SameFile(c.opened[i], info) {
+			return fmt.Errorf("%w: %s was replaced", ErrSinkGone, path)
+		}
+		c.opened[i] = info
 	}
 	return nil
 }
 
-// classify names the errors of SQLite that mean something to us.
-func classify(err error) error {
-	if e, ok := errors.AsType[*sqlite.Error](err); ok && e.Code()&0xff == sqlite3.SQLITE_NOTADB {
-		return fmt.Errorf("%w: %w", ErrForeignFile, err)
+// upsert runs a prepared statement per row.
+func (c *sqliteConn) upsert(ctx context.Context, t *table, n int, rowAt func(int) ([]any, error)) (err error) {
+	stmt, stmtCtx := c.upserts[t], c.context(ctx)
+	if stmt == nil {
+		values := "values (?" + strings.Repeat(", ?", len(t.columns)-1) + ")"
+		if stmt, err = c.conn.PrepareContext(stmtCtx, c.qualify(t.upsertSQL(values))); err != nil {
+			return err
+		}
+		c.upserts[t] = stmt
 	}
-	return err
+	for i := range n {
+		if i%256 == 0 && ctx.Err() != nil {
+			return ctx.Err()
+		}
+		values, err := rowAt(i)
+		if err != nil {
+			return err
+		}
+		if _, err := stmt.ExecContext(stmtCtx, values...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *sqliteConn) reusableAfter(error) bool { return false }
+
+func (c *sqliteConn) Close() (err error) {
+	for _, stmt := range c.upserts {
+		err = errors.Join(err, stmt.Close())
+	}
+	c.file.closing.Lock()
+	defer c.file.closing.Unlock()
+	return errors.Join(err, c.sqlConn.Close())
+}
+
+func isNotSQLite(err error) bool {
+	e, ok := errors.AsType[*sqlite.Error](err)
+	return ok && e.Code()&0xff == sqlite3.SQLITE_NOTADB
 }

@@ -14,10 +14,9 @@ import (
 	"holdfast/internal/waittest"
 )
 
-// The files as they stand in the middle of a transaction are what a killed process leaves: a flusher that opens them goes on to the same rows,
-// and before it does they hold whole batches only.
+// A copy of the files taken during a transaction is what a killed process leaves.
 func TestKilledBetweenAnyTwoSteps(t *testing.T) {
-	for s := range steps {
+	for s := range stepCommitted + 1 {
 		t.Run(fmt.Sprintf("step=%d", s), func(t *testing.T) {
 			path, left, m := dbPath(t), dbPath(t), newModel(uint64(s), 1)
 			m.change(300)
@@ -25,12 +24,12 @@ func TestKilledBetweenAnyTwoSteps(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			sink, err := newSQLite(&c)
+			sink, err := newSQLSink(&c)
 			if err != nil {
 				t.Fatal(err)
 			}
 			var seen int
-			sink.probe = func(at step, _ Session) error {
+			sink.hook = func(at step, _ *sqlSession) error {
 				if at == s {
 					if seen++; seen == 4 {
 						copyFiles(t, path, left)
@@ -109,7 +108,8 @@ func TestDeletedDirectoryIsNoticedAndRefilled(t *testing.T) {
 			f := mustOpen(t, config(path, m))
 			m.change(50)
 			waittest.Until(t, "flushed", func() bool { return m.lastFlushed() == m.at() })
-			if err := os.RemoveAll(dir); err != nil {
+			// Rename first: during a plain RemoveAll the flusher could recreate its file.
+			if err := errors.Join(os.Rename(dir, dir+".old"), os.RemoveAll(dir+".old")); err != nil {
 				t.Fatal(err)
 			}
 			if !idle {
@@ -127,8 +127,7 @@ func TestDeletedDirectoryIsNoticedAndRefilled(t *testing.T) {
 	}
 }
 
-// A commit into a file that lost its name does not count.
-func TestACommitNobodyCouldReadIsAnError(t *testing.T) {
+func TestCommitToUnlinkedFileFails(t *testing.T) {
 	for _, suffix := range []string{"", "-wal"} {
 		path, m := dbPath(t), newModel(22, 1)
 		s, _ := session(t, config(path, m))
@@ -151,11 +150,11 @@ func TestFullDiskRecovers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sink, err := newSQLite(&c)
+	sink, err := newSQLSink(&c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	sink.pragmas = []string{"pragma max_page_count = 12"}
+	sink.hook = func(_ step, s *sqlSession) error { return s.db.exec(t.Context(), "pragma max_page_count = 12") }
 	f, err := open(c, sink)
 	if err != nil {
 		t.Fatal(err)
@@ -219,7 +218,7 @@ func makeDB(t *testing.T, path, statement string) {
 	run(t, path, statement)
 }
 
-func TestAnEmptyFileIsTaken(t *testing.T) {
+func TestEmptyFileIsInitialized(t *testing.T) {
 	path, m := dbPath(t), newModel(13, 1)
 	if err := os.WriteFile(path, nil, 0o644); err != nil {
 		t.Fatal(err)
@@ -228,7 +227,7 @@ func TestAnEmptyFileIsTaken(t *testing.T) {
 	requireSame(t, path, m)
 }
 
-func TestOpenGoesOnWithoutItsDirectory(t *testing.T) {
+func TestMissingDirectoryIsRetried(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "later")
 	path, m := filepath.Join(dir, "orders.db"), newModel(18, 1)
 	m.change(10)
@@ -251,15 +250,14 @@ func TestPathsWithSpecialCharacters(t *testing.T) {
 	}
 }
 
-// However many sessions end at the same moment, the last one leaves no write-ahead file behind.
-func TestSessionsThatCloseTogetherTakeTheLogIn(t *testing.T) {
+func TestConcurrentCloseRemovesWALFile(t *testing.T) {
 	for range 20 {
 		path := dbPath(t)
 		c, err := config(path, newModel(1, 1)).withDefaults()
 		if err != nil {
 			t.Fatal(err)
 		}
-		sink, err := newSQLite(&c)
+		sink, err := newSQLSink(&c)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -278,9 +276,6 @@ func TestSessionsThatCloseTogetherTakeTheLogIn(t *testing.T) {
 			})
 		}
 		closing.Wait()
-		if err := sink.Close(); err != nil {
-			t.Fatal(err)
-		}
 		if _, err := os.Stat(path + "-wal"); !errors.Is(err, fs.ErrNotExist) {
 			t.Fatalf("orders.db-wal: %v", err)
 		}

@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"path/filepath"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -13,105 +12,136 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"github.com/hashicorp/raft"
+
+	"holdfast/internal/waittest"
+	"holdfast/wal"
 )
 
 var recoveryMiB = flag.Int("recovery-mib", 16, "length of the log that BenchmarkRecovery opens, in MiB")
 
-// job is one cell of the tables: what is done, by how many groups at once, with entries of what length, how many a call.
-type job struct {
-	bench         string
-	groups        int
-	entry, batch  int
-	run           func(*testing.B, rival, job)
-	withoutMemory bool // a store that keeps nothing has nothing to do
+// job describes a workload: concurrent groups, bytes per entry and entries per call.
+type job struct{ groups, entry, batch int }
+
+func (j job) run(b *testing.B, benchmark func(*testing.B, job)) {
+	b.Run(fmt.Sprintf("groups=%d/entry=%d/batch=%d", j.groups, j.entry, j.batch), func(b *testing.B) { benchmark(b, j) })
 }
 
-// name is as benchstat reads it, without the rival.
-func (j job) name() string {
-	return fmt.Sprintf("groups=%d/entry=%s/batch=%d", j.groups, bytesName(j.entry), j.batch)
-}
+var entrySizes = []int{256, 4 << 10, 64 << 10}
 
-func bytesName(n int) string {
-	if n >= 1<<10 {
-		return fmt.Sprintf("%dKiB", n>>10)
+// smokeRun reports whether each benchmark runs only once. Such runs use small sizes.
+func smokeRun() bool { return flag.Lookup("test.benchtime").Value.String() == "1x" }
+
+func openOnDisk(b *testing.B, c wal.Config) *wal.Log {
+	b.Helper()
+	c.ClusterID, c.Logger, c.StallExit, c.OnFatal = cluster, quiet, time.Minute, func(err error) { panic(err) }
+	if c.SegmentBytes == 0 && smokeRun() {
+		c.SegmentBytes = 1 << 20
 	}
-	return fmt.Sprintf("%dB", n)
+	l, err := wal.Open(c)
+	must(b, err)
+	return l
 }
 
-// jobs are all cells, in the order of the tables.
-func jobs() []job {
-	var all []job
+// openWarm opens a new log and waits until its next segment is prepared.
+func openWarm(b *testing.B, c wal.Config) *wal.Log {
+	b.Helper()
+	c.Dir = b.TempDir()
+	l := openOnDisk(b, c)
+	b.Cleanup(func() { must(b, l.Close()) })
+	waittest.Until(b, "a segment is prepared", func() bool { return l.Space().Prepared > 0 })
+	return l
+}
+
+// BenchmarkAppend appends to several groups concurrently. One operation is one call of the first
+// group; appends/s and the latencies cover all groups.
+func BenchmarkAppend(b *testing.B) {
 	for _, batch := range []int{1, 64} {
-		for _, entry := range []int{256, 4 << 10, 64 << 10} {
+		for _, entry := range entrySizes {
 			for _, groups := range []int{1, 4, 8, 32} {
-				if !brief() || groups*entry*batch <= 8<<20 {
-					all = append(all, job{bench: "Append", groups: groups, entry: entry, batch: batch, run: benchmarkAppend})
+				if !smokeRun() || groups*entry*batch <= 8<<20 {
+					job{groups, entry, batch}.run(b, benchmarkAppend)
 				}
 			}
 		}
 	}
-	for _, entry := range []int{256, 4 << 10, 64 << 10} {
-		all = append(all, job{bench: "Tail", groups: 1, entry: entry, batch: 1, run: benchmarkTail},
-			job{bench: "Middle", groups: 1, entry: entry, batch: 1, run: benchmarkMiddle})
+}
+
+func benchmarkAppend(b *testing.B, j job) {
+	l := openWarm(b, wal.Config{})
+	var all []*appender
+	for id := range j.groups {
+		all = append(all, newAppender(l.Group(uint32(id)), j))
 	}
-	for _, entry := range []int{4 << 10, 64 << 10} {
-		all = append(all, job{bench: "Recovery", groups: 4, entry: entry, batch: 64, run: benchmarkRecovery, withoutMemory: true})
-	}
+	appendAll(b, all, j)
+}
+
+// BenchmarkReclaim appends and deletes prefixes while an idle group pins the oldest segment.
+func BenchmarkReclaim(b *testing.B) {
 	for _, batch := range []int{1, 64} {
-		all = append(all, job{bench: "Reclaim", groups: 8, entry: 4 << 10, batch: batch, run: benchmarkReclaim})
-	}
-	return all
-}
-
-func (j job) rivals() []rival {
-	switch {
-	case j.withoutMemory:
-		return rivals[:2]
-	case j.bench == "Append":
-		return append(rivals[:len(rivals):len(rivals)], floors...)
-	}
-	return rivals
-}
-
-func runJobs(b *testing.B, bench string) {
-	for _, j := range jobs() {
-		for _, r := range j.rivals() {
-			if j.bench == bench {
-				b.Run("rival="+r.name+"/"+j.name(), func(b *testing.B) { j.run(b, r, j) })
+		job{8, 4 << 10, batch}.run(b, func(b *testing.B, j job) {
+			l := openWarm(b, wal.Config{SegmentBytes: 4 << 20})
+			must(b, newAppender(l.Group(uint32(j.groups-1)), job{entry: j.entry, batch: 64}).call())
+			var all []*appender
+			for id := range j.groups - 1 {
+				a := newAppender(l.Group(uint32(id)), j)
+				a.keep = 256
+				all = append(all, a)
 			}
-		}
+			appendAll(b, all, j)
+			space := l.Space()
+			b.ReportMetric(float64(space.Rewritten)/float64(max(1, space.Appended)), "rewritten/appended")
+		})
 	}
 }
-
-// BenchmarkAppend stores entries in each of some groups at once and waits for each call. One operation is one call of the
-// first group; appends/s and the times of a call are those of all.
-func BenchmarkAppend(b *testing.B) { runJobs(b, "Append") }
 
 // BenchmarkTail reads one of the last 64 entries.
-func BenchmarkTail(b *testing.B) { runJobs(b, "Tail") }
+func BenchmarkTail(b *testing.B) {
+	for _, entry := range entrySizes {
+		job{1, entry, 1}.run(b, func(b *testing.B, j job) {
+			l := openWarm(b, wal.Config{})
+			last := fill(b, l, j, 4<<20)
+			readEntries(b, l.Group(0), j, func(r *rand.Rand) uint64 { return last - r.Uint64N(min(64, last)) })
+		})
+	}
+}
 
-// BenchmarkMiddle reads an entry from the older half of a log that is longer than the cache, in segments that are full.
-func BenchmarkMiddle(b *testing.B) { runJobs(b, "Middle") }
+// BenchmarkMiddle reads uncached entries from sealed segments.
+func BenchmarkMiddle(b *testing.B) {
+	for _, entry := range entrySizes {
+		job{1, entry, 1}.run(b, func(b *testing.B, j job) {
+			l := openWarm(b, wal.Config{SegmentBytes: 2 << 20, CacheBytes: 1 << 20})
+			last := fill(b, l, j, 8<<20)
+			readEntries(b, l.Group(0), j, func(r *rand.Rand) uint64 { return 1 + r.Uint64N(last/2) })
+		})
+	}
+}
 
-// BenchmarkRecovery opens a log from the page cache. Ours reads all of it and checks every byte; raft-wal trusts its full
-// segments and reads the last one.
-func BenchmarkRecovery(b *testing.B) { runJobs(b, "Recovery") }
+// BenchmarkRecovery opens a log that is in the page cache. Recovery verifies every byte.
+func BenchmarkRecovery(b *testing.B) {
+	for _, entry := range entrySizes[1:] {
+		job{4, entry, 64}.run(b, func(b *testing.B, j job) {
+			c, bytes := wal.Config{Dir: b.TempDir()}, *recoveryMiB<<20
+			l := openOnDisk(b, c)
+			fill(b, l, j, bytes/j.groups)
+			must(b, l.Close())
+			b.SetBytes(int64(bytes))
+			for b.Loop() {
+				must(b, openOnDisk(b, c).Close())
+			}
+		})
+	}
+}
 
-// BenchmarkReclaim is BenchmarkAppend while each group removes its prefix again and again, and one group that stands
-// still has entries in the oldest segment.
-func BenchmarkReclaim(b *testing.B) { runJobs(b, "Reclaim") }
-
-// keptBytes is how much all groups together append before they remove their prefixes; few groups a part of it.
+// keptBytes bounds the total log size of all groups.
 const keptBytes = 512 << 20
 
-// appender is one group that appends.
 type appender struct {
 	store raft.LogStore
 	logs  []*raft.Log
 	times *hdrhistogram.Histogram // nanoseconds of each call
 	calls int
 	first uint64 // oldest entry
-	keep  uint64 // entries that may be there before the prefix is removed, all but some
+	keep  uint64 // entries after which the prefix is deleted
 }
 
 func newAppender(store raft.LogStore, j job) *appender {
@@ -122,7 +152,6 @@ func newAppender(store raft.LogStore, j job) *appender {
 	return a
 }
 
-// payload is bytes that no two sectors have in common.
 func payload(n int) []byte {
 	r, b := rand.New(rand.NewPCG(1, uint64(n))), make([]byte, n)
 	for i := range b {
@@ -150,36 +179,6 @@ func (a *appender) call() error {
 		return a.store.DeleteRange(low, a.first-1)
 	}
 	return nil
-}
-
-func benchmarkAppend(b *testing.B, r rival, j job) {
-	if r.open == nil {
-		benchmarkFloor(b, r, j)
-		return
-	}
-	s := mustOpen(b, r, tuning{groups: j.groups})
-	var all []*appender
-	for _, store := range s.logs {
-		all = append(all, newAppender(store, j))
-	}
-	appendAll(b, all, j)
-}
-
-func benchmarkReclaim(b *testing.B, r rival, j job) {
-	s := mustOpen(b, r, tuning{groups: j.groups, segmentBytes: 4 << 20})
-	still := newAppender(s.logs[j.groups-1], job{entry: j.entry, batch: 64})
-	must(b, still.call())
-	var all []*appender
-	for _, store := range s.logs[:j.groups-1] {
-		a := newAppender(store, j)
-		a.keep = 256
-		all = append(all, a)
-	}
-	appendAll(b, all, j)
-	if s.log != nil {
-		space := s.log.Space()
-		b.ReportMetric(float64(space.Rewritten)/float64(max(1, space.Appended)), "rewritten/appended")
-	}
 }
 
 // appendAll measures the appends of all groups. This goroutine is the first of them.
@@ -226,10 +225,9 @@ func appendAll(b *testing.B, all []*appender, j job) {
 	b.ReportMetric(float64(after.Mallocs-before.Mallocs)/entries, "allocs/entry")
 }
 
-// warmUp is how many calls each group makes before it counts. Where the bandwidth of the disk is what counts, each log runs
-// until prefixes have gone and what they took on the disk is free again.
+// warmUp returns the number of unmeasured calls. Large batches run until segments are recycled.
 func warmUp(j job) int {
-	if brief() {
+	if smokeRun() {
 		return 0
 	}
 	round := j.groups * j.entry * j.batch
@@ -244,11 +242,11 @@ func reportTimes(b *testing.B, h *hdrhistogram.Histogram) {
 	b.ReportMetric(float64(h.ValueAtQuantile(99))/1e3, "p99-µs")
 }
 
-// fill appends so many bytes of entries to each group.
-func fill(b *testing.B, s *stores, j job, bytes int) (entries uint64) {
+// fill appends about bytes of entries to each group.
+func fill(b *testing.B, l *wal.Log, j job, bytes int) (entries uint64) {
 	b.Helper()
-	for _, store := range s.logs {
-		a := newAppender(store, job{entry: j.entry, batch: min(1024, (1<<20)/j.entry)})
+	for id := range j.groups {
+		a := newAppender(l.Group(uint32(id)), job{entry: j.entry, batch: min(1024, (1<<20)/j.entry)})
 		a.keep = ^uint64(0)
 		for a.logs[0].Index*uint64(j.entry) <= uint64(bytes) {
 			must(b, a.call())
@@ -256,18 +254,6 @@ func fill(b *testing.B, s *stores, j job, bytes int) (entries uint64) {
 		entries = a.logs[0].Index - 1
 	}
 	return entries
-}
-
-func benchmarkTail(b *testing.B, r rival, j job) {
-	s := mustOpen(b, r, tuning{groups: 1})
-	last := fill(b, s, j, 4<<20)
-	readEntries(b, s.logs[0], j, func(r *rand.Rand) uint64 { return last - r.Uint64N(min(64, last)) })
-}
-
-func benchmarkMiddle(b *testing.B, r rival, j job) {
-	s := mustOpen(b, r, tuning{groups: 1, segmentBytes: 2 << 20, cacheBytes: 1 << 20})
-	last := fill(b, s, j, 8<<20)
-	readEntries(b, s.logs[0], j, func(r *rand.Rand) uint64 { return 1 + r.Uint64N(last/2) })
 }
 
 func readEntries(b *testing.B, store raft.LogStore, j job, which func(*rand.Rand) uint64) {
@@ -288,21 +274,4 @@ func readEntries(b *testing.B, store raft.LogStore, j job, which func(*rand.Rand
 	b.ReportMetric(float64(reads)/took, "reads/s")
 	b.ReportMetric(float64(reads*j.entry)/took/1e6, "MB/s")
 	reportTimes(b, times)
-}
-
-func benchmarkRecovery(b *testing.B, r rival, j job) {
-	dir, how := filepath.Join(b.TempDir(), "log"), tuning{groups: j.groups}
-	s, err := r.open(dir, how)
-	must(b, err)
-	bytes := *recoveryMiB << 20
-	fill(b, s, j, bytes/j.groups)
-	must(b, s.close())
-	opened, begin := 0, time.Now()
-	for b.Loop() {
-		s, err := r.open(dir, how)
-		must(b, err)
-		must(b, s.close())
-		opened++
-	}
-	b.ReportMetric(float64(opened)*float64(bytes)/float64(1<<30)/time.Since(begin).Seconds(), "GiB/s")
 }

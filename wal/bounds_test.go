@@ -2,6 +2,10 @@ package wal_test
 
 import (
 	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"holdfast/wal"
@@ -27,8 +31,8 @@ func TestSoftBound(t *testing.T) {
 	}
 }
 
-// TestSoftBoundHasTwoSides goes over the soft bound and a segment below it, where it still is over, and then further.
-func TestSoftBoundHasTwoSides(t *testing.T) {
+// The log stays over the soft bound until usage is an eighth below it.
+func TestSoftBoundHasHysteresis(t *testing.T) {
 	cfg := small(waltest.NewFS())
 	cfg.SoftBytes = 9 * cfg.SegmentBytes
 	l := open(t, cfg)
@@ -52,8 +56,8 @@ func TestSoftBoundHasTwoSides(t *testing.T) {
 	}
 }
 
-// TestHardBound fills the log. Entries end it with a reason before the bound; the space that is left takes terms, votes
-// and truncations, now and after the next start, and a truncation makes room again.
+// Entries fail the log one segment before the hard bound. Terms, votes and truncations still fit
+// after a restart.
 func TestHardBound(t *testing.T) {
 	fs := waltest.NewFS()
 	cfg := small(fs)
@@ -77,7 +81,7 @@ func TestHardBound(t *testing.T) {
 	last := i - 1
 
 	l = open(t, cfg)
-	for term := uint64(1); term <= 100; term++ { // more than the active segment has left
+	for term := uint64(1); term <= 100; term++ { // overflows the active segment
 		must(t, l.Group(2).SetUint64([]byte("CurrentTerm"), term))
 		if n := l.DiskBytes(); n > cfg.HardBytes {
 			t.Fatalf("%d bytes on disk", n)
@@ -91,11 +95,10 @@ func TestHardBound(t *testing.T) {
 	closeLog(t, l)
 }
 
-func TestDiskBytesAndObserver(t *testing.T) {
+func TestDiskBytesMatchesFiles(t *testing.T) {
 	fs := waltest.NewFS()
 	cfg := small(fs)
-	seen := new(recorder)
-	cfg.Observer = seen
+	metrics := observe(t, &cfg)
 	l := open(t, cfg)
 	must(t, l.Group(1).StoreLogs(entries(1, 1, 100, 0, 500)))
 	closeLog(t, l)
@@ -103,13 +106,13 @@ func TestDiskBytesAndObserver(t *testing.T) {
 	for _, name := range segmentsOf(fs) {
 		onDisk += int64(len(fs.ReadFile(name)))
 	}
-	if l.DiskBytes() != onDisk || seen.bytes != onDisk || seen.segments != len(segmentsOf(fs)) {
-		t.Errorf("DiskBytes %d, observed %d in %d segments, on disk %d in %d", l.DiskBytes(), seen.bytes, seen.segments, onDisk, len(segmentsOf(fs)))
+	bytes, files := int64(metrics()["disk_bytes"]), int(metrics()["segments"])
+	if l.DiskBytes() != onDisk || bytes != onDisk || files != len(segmentsOf(fs)) {
+		t.Errorf("DiskBytes %d, observed %d in %d segments, on disk %d in %d", l.DiskBytes(), bytes, files, onDisk, len(segmentsOf(fs)))
 	}
 }
 
-// TestSegmentsOfAnotherLengthAreNotUsedAgain makes segments shorter and lets the long ones die.
-func TestSegmentsOfAnotherLengthAreNotUsedAgain(t *testing.T) {
+func TestSegmentsOfAnotherSizeAreNotRecycled(t *testing.T) {
 	fs := waltest.NewFS()
 	cfg := small(fs)
 	cfg.SegmentBytes = 32 << 10
@@ -131,7 +134,6 @@ func TestSegmentsOfAnotherLengthAreNotUsedAgain(t *testing.T) {
 	closeLog(t, l)
 }
 
-// TestSegmentBytesMayChange opens one log with segments of different lengths in turn.
 func TestSegmentBytesMayChange(t *testing.T) {
 	fs := waltest.NewFS()
 	next := uint64(1)
@@ -144,4 +146,109 @@ func TestSegmentBytesMayChange(t *testing.T) {
 		want(t, l.Group(1), entries(1, 1, next-1, 0, 700))
 		closeLog(t, l)
 	}
+}
+
+// These entry sizes waste much of each segment, so compaction frees nothing. The log must fail
+// instead of compacting forever.
+func TestUselessCompactionFailsAtHardBound(t *testing.T) {
+	endless := errors.New("rewriting does not end")
+	for _, size := range []int{3800, 4200, 6200, 7900} {
+		for segments := range int64(8) {
+			t.Run(fmt.Sprintf("entry=%d/segments=%d", size, segments+3), func(t *testing.T) {
+				fs := waltest.NewFS()
+				cfg := small(fs)
+				cfg.DeadBytes, cfg.HardBytes = 1<<40, (segments+3)*cfg.SegmentBytes
+				fatal := make(chan error, 1)
+				cfg.OnFatal = func(err error) { fatal <- err }
+				l := open(t, cfg)
+				var ops atomic.Int64
+				fs.SetHook(func(waltest.Op) error {
+					if ops.Add(1) > 10_000 {
+						return endless
+					}
+					return nil
+				})
+				stored := uint64(0)
+				var err error
+				for ; err == nil; stored++ {
+					err = l.Group(1).StoreLog(entry(1, stored+1, 0, size))
+				}
+				stored--
+				if !errors.Is(err, wal.ErrHardBound) || !errors.Is(<-fatal, wal.ErrHardBound) {
+					t.Errorf("after %d entries: %v, want the hard bound", stored, err)
+				}
+				_ = l.Close()
+				fs.SetHook(nil)
+				cfg.OnFatal = nil
+				l = open(t, cfg)
+				want(t, l.Group(1), entries(1, 1, stored, 0, size))
+				must(t, l.Group(1).SetUint64([]byte("CurrentTerm"), 3))
+				closeLog(t, l)
+			})
+		}
+	}
+}
+
+// A crash can interrupt compaction into the reserved segment. Votes must still fit afterwards.
+func TestVotesFitAfterACrashAtTheHardBound(t *testing.T) {
+	for _, size := range []int{500, 1900, 4200} {
+		for _, segments := range []int64{3, 4, 6} {
+			t.Run(fmt.Sprintf("entry=%d/segments=%d", size, segments), func(t *testing.T) {
+				fs := waltest.NewFS()
+				cfg := crashConfig(fs)
+				cfg.DeadBytes, cfg.HardBytes = 1<<40, segments*cfg.SegmentBytes
+				cfg.OnFatal = func(error) {}
+				l := open(t, cfg)
+				must(t, l.Group(2).StoreLogs(entries(2, 1, 12, 0, 300)))
+				var mu sync.Mutex
+				var forks []*waltest.FS
+				ops := 0
+				fs.SetHook(func(op waltest.Op) error {
+					mu.Lock()
+					defer mu.Unlock()
+					if ops++; op.Changes() && ops%5 == 0 && len(forks) < 400 {
+						forks = append(forks, fs.Crash(rand.New(rand.NewPCG(uint64(ops), 3))))
+					}
+					return nil
+				})
+				g := l.Group(1)
+				for i := uint64(1); i < 400; i++ {
+					if err := g.StoreLog(entry(1, i, 0, size)); err != nil {
+						break // the log is really full
+					}
+					if i%5 == 4 {
+						must(t, g.DeleteRange(1, i-1))
+					}
+				}
+				_ = l.Close()
+				full := 0
+				for at, fork := range forks {
+					cfg.FS = fork
+					if voteOften(t, at, cfg) == cfg.HardBytes {
+						full++
+					}
+				}
+				if full == 0 && segments == 3 {
+					t.Error("vacuous: the reserved segment was never in use")
+				}
+				t.Logf("%d crashes, %d with the reserved segment in use", len(forks), full)
+			})
+		}
+	}
+}
+
+// voteOften runs 20 elections and returns the usage right after Open.
+func voteOften(t *testing.T, at int, cfg wal.Config) (used int64) {
+	t.Helper()
+	l := open(t, cfg)
+	used = l.Space().UsedBytes
+	for term := range uint64(20) {
+		for _, key := range []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"} {
+			if err := l.Group(3).SetUint64([]byte(key), term); err != nil {
+				t.Fatalf("crash %d: %s of election %d: %v", at, key, term, err)
+			}
+		}
+	}
+	closeLog(t, l)
+	return used
 }

@@ -1,26 +1,37 @@
+// Step 7 of an order: Raft has assigned the entry an index. Group.StoreLogs adds it to the open
+// batch and blocks until Log.write has fsynced that batch, which all shards share. Raft commits the
+// entry (step 8) after StoreLogs has returned on a majority of voters.
+
 package wal
 
 import (
 	"fmt"
 	"runtime"
+	"sync"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
-// The committer. One batch at a time:
+// commitLoop implements group commit. There are two batches. Callers add frames to the open batch
+// and wait, while the committer processes the other batch:
 //
-//	1  take the batch that was filled; callers go on filling the other one
-//	2  seal the active segment and begin the next one when the batch does not fit
-//	3  give the frames their sequence and checksum, append the commit mark
-//	4  one write, one fsync
-//	5  make the frames visible: cache, indexes, keys
-//	6  wake all who waited for it
+//  1. take swaps the batches.
+//  2. makeFit rotates to the next segment if necessary.
+//  3. write adds sequence numbers and checksums, then calls write and fsync once.
+//  4. apply makes the frames visible to readers.
+//  5. publish wakes the callers.
 //
-// Step 3 of a batch comes after step 4 of the one before it, so a sound frame of a batch proves that every earlier batch
-// was durable; recovery tells torn tails from corruption by that. The alternative, several writes under way, would let
-// a disk that reorders them leave holes that look like damage.
+// No timer is involved. A lone call is written at once, and under load a batch contains everything
+// that arrived during the previous fsync.
+//
+// Invariant: batch n+1 is written only after the fsync of batch n has returned. A valid frame
+// therefore proves that all earlier batches were durable, which lets recovery distinguish a torn
+// tail from corruption. Overlapping writes would use the disk's queue better, but a crash could
+// then leave holes that look like corruption.
 func (l *Log) commitLoop() {
 	defer l.drain()
-	if err := l.resume(); err != nil {
+	if err := l.resumeReclaim(); err != nil {
 		l.fail(err)
 		return
 	}
@@ -46,9 +57,9 @@ const (
 	yieldAgain = 256 // batches
 )
 
-// yielder lets those who were just woken append before the next batch is taken: else the first of them has an fsync for
-// itself, for which all the others wait, again and again. Where the processors are busy with something else yielding
-// takes long; then it is left out for some batches.
+// yielder lets the woken callers append again before the next batch is taken. Otherwise the fastest
+// caller gets an fsync to itself while the others wait. On busy processors a yield is slow, so it
+// is then skipped for a while.
 type yielder struct{ pause int }
 
 func (y *yielder) yield(b *batch) {
@@ -62,51 +73,51 @@ func (y *yielder) yield(b *batch) {
 	}
 }
 
-// drain lets the housekeeper and the rewriter go.
+// drain stops the allocator and the compactor.
 func (l *Log) drain() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.drained = true
-	l.chores.Broadcast()
-	l.moving.Broadcast()
+	l.allocatorWork.Broadcast()
+	l.compactorWork.Broadcast()
 }
 
-// take waits for frames and swaps the batches. It returns nil when the log ends.
+// take waits for work and swaps the two batches. It returns nil when the log stops.
 func (l *Log) take() *batch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for len(l.fill.buf) == 0 && (l.offer == nil || l.blocked) && !l.closing && l.err() == nil {
-		l.filled.Wait()
+	for len(l.open.buf) == 0 && (l.chunk == nil || l.chunkDeferred) && !l.closing && l.err() == nil {
+		l.committerWork.Wait()
 	}
-	if l.err() != nil || len(l.fill.buf) == 0 && l.closing {
+	if l.err() != nil || len(l.open.buf) == 0 && l.closing {
 		return nil
 	}
-	b := l.fill
-	l.fill, l.spare = l.spare, nil
-	l.fill.reset(b.ticket + 1)
-	l.room.Broadcast()
+	b := l.open
+	l.open, l.spare = l.spare, nil
+	l.open.reset(b.ticket + 1)
+	l.batchRoom.Broadcast()
 	return b
 }
 
 func (l *Log) commit(b *batch) error {
-	if len(b.buf) > 0 { // else there is only an offer, which looks for a place itself
+	if len(b.buf) > 0 { // otherwise only a chunk is waiting
 		if err := l.makeFit(b); err != nil {
 			return err
 		}
 	}
-	if err := l.takeOffer(b, false); err != nil || len(b.buf) == 0 {
-		return err // nothing but an offer, of which nothing is left
+	if err := l.takeChunk(b, false); err != nil || len(b.buf) == 0 {
+		return err
 	}
 	return l.commitFrames(b)
 }
 
-// makeFit begins the next segment when b does not fit the active one, within the bounds.
+// makeFit rotates and compacts as needed until b fits the active segment.
 func (l *Log) makeFit(b *batch) error {
 	fits := func() bool { return l.active.fits(len(b.buf) + endFrameBytes) }
 	entries := b.entries > 0
 	for {
 		if entries {
-			if err := l.relieve(0); err != nil {
+			if err := l.reclaim(0); err != nil {
 				return err
 			}
 		}
@@ -117,11 +128,11 @@ func (l *Log) makeFit(b *batch) error {
 			return err
 		}
 		if entries {
-			if err := l.relieve(l.cfg.SegmentBytes); err != nil {
+			if err := l.reclaim(l.cfg.SegmentBytes); err != nil {
 				return err
 			}
 		}
-		if fits() { // rewriting began a segment
+		if fits() { // compaction has rotated
 			continue
 		}
 		if err := l.rotate(entries); err != nil {
@@ -130,59 +141,49 @@ func (l *Log) makeFit(b *batch) error {
 	}
 }
 
-// commitFrames makes a batch that fits durable and then visible.
+// commitFrames makes a batch durable, then visible. The batch must fit the active segment.
 func (l *Log) commitFrames(b *batch) (err error) {
-	moved := len(b.buf) - b.moved
-	var stats BatchStats
-	if b.buf, stats, err = l.write(b.buf, roleAppend); err != nil {
+	relocated := len(b.buf) - b.moved
+	if b.buf, err = l.write(b.buf, roleAppend); err != nil {
 		return err
 	}
-	if l.err() != nil {
-		return nil // failed while the disk hung: those who waited have been told so
+	if l.err() == nil { // the watchdog may have failed the log during the fsync
+		l.account(b, relocated, l.apply(b))
 	}
-	stats.Groups, stats.Moved = b.groups, moved
-	stats.live = l.apply(b)
-	l.cfg.Observer.ObserveBatch(stats)
-	l.tally(b, stats)
 	return nil
 }
 
-// write makes frames a batch and makes it durable.
-func (l *Log) write(frames []byte, role uint8) ([]byte, BatchStats, error) {
-	seg := l.active
+// write adds sequence numbers, checksums and the end frame to a batch. It appends the batch to the
+// active segment, calls fsync and returns the written frames.
+func (l *Log) write(frames []byte, role uint8) ([]byte, error) {
 	if err := l.err(); err != nil {
-		return frames, BatchStats{}, err
+		return nil, err
 	}
-	buf := finishBatch(frames, l.nextBatch, seg.seed, role)
-	assert(seg.end+int64(len(buf)) <= seg.size, "a batch does not fit its segment")
-	stats := BatchStats{Bytes: len(buf), Frames: int(le.Uint32(buf[len(buf)-endPayloadBytes:]))}
-	whole := padded(buf, seg.end, seg.size)
-	buf = whole[:len(buf)]
-	start := time.Now()
-	l.watch.begin("write")
-	err := writeFull(seg.file, whole, seg.end)
-	l.watch.end()
-	if err != nil {
-		return buf, stats, fmt.Errorf("write to segment %s at offset %d: %w", seg.name, seg.end, err)
+	seg := l.active
+	frames = finishBatch(frames, l.nextBatch, seg.seed, role)
+	assert(seg.end+int64(len(frames)) <= seg.size, "a batch does not fit its segment")
+	buf, start := padded(frames, seg.end, seg.size), time.Now()
+	if err := l.watch.do("write", func() error { return writeFull(seg.file, buf, seg.end) }); err != nil {
+		return nil, fmt.Errorf("write to segment %s at offset %d: %w", seg.name, seg.end, err)
 	}
-	if failed := l.err(); failed != nil {
-		return buf, stats, failed // the write hung until the log had failed: nothing more is done to the file
+	if err := l.err(); err != nil {
+		return nil, err // the write stalled; do not touch the file again
 	}
-	stats.Write = time.Since(start)
-	l.watch.begin("fsync")
-	err = seg.file.Sync()
-	l.watch.end()
-	if err != nil {
-		return buf, stats, fmt.Errorf("fsync of segment %s: %w", seg.name, err)
+	writeTime := time.Since(start)
+	if err := l.watch.do("fsync", seg.file.Sync); err != nil {
+		return nil, fmt.Errorf("fsync of segment %s: %w", seg.name, err)
 	}
-	stats.Sync = time.Since(start) - stats.Write
+	if role == roleAppend {
+		l.metrics.fsync.Observe((time.Since(start) - writeTime).Seconds())
+		l.metrics.write.Observe(writeTime.Seconds())
+	}
 	l.nextBatch++
-	seg.end += int64(len(buf))
-	return buf, stats, nil
+	seg.end += int64(len(frames))
+	return buf[:len(frames)], nil
 }
 
-// apply makes the frames of the batch that was just written visible and returns the length of the new entries. Entries
-// that were rewritten are old: the cache keeps what it had of them, and its place for newer ones.
+// apply updates the cache and the indexes, and returns the size of the new entries. Relocated
+// entries are old, so they are not cached again.
 func (l *Log) apply(b *batch) (live int) {
 	buf := b.buf
 	pos := l.cache.put(buf[:b.moved])
@@ -201,14 +202,14 @@ func (l *Log) apply(b *batch) (live int) {
 		left := g.state.index.bytesSince(0)
 		g.mu.Unlock()
 		assert(err == nil, "a frame of a batch just written contradicts its group")
-		l.pass.died += max(0, was-left)
+		l.pass.deleted += max(0, was-left)
 		live += max(0, int(left-was))
 		at += f.bytes
 	}
 	return live
 }
 
-// publish wakes those who waited for b and gives it back to be filled. It returns false when the log has failed.
+// publish wakes the callers of b and releases b for reuse. It returns false if the log has failed.
 func (l *Log) publish(b *batch) bool {
 	l.mu.Lock()
 	l.spare = b
@@ -221,4 +222,165 @@ func (l *Log) publish(b *batch) bool {
 	l.wait.Unlock()
 	b.written.Broadcast()
 	return !failed
+}
+
+// batch is a buffer of frames that share one write and one fsync.
+type batch struct {
+	ticket  uint64 // increases by one per batch
+	buf     []byte // frames, without sequence and checksum
+	groups  int    // number of distinct groups
+	entries int
+	ranges  int
+	moved   int       // offset of the relocated entries, which come last
+	written sync.Cond // on Log.wait (shared): the batch is durable
+}
+
+func (b *batch) reset(ticket uint64) {
+	b.ticket, b.buf = ticket, b.buf[:0]
+	b.groups, b.entries, b.ranges, b.moved = 0, 0, 0, 0
+}
+
+// beginLocked returns the open batch once it has room for n bytes.
+func (l *Log) beginLocked(n int) (*batch, error) {
+	for {
+		if err := l.writableLocked(); err != nil {
+			return nil, err
+		}
+		b := l.open
+		if len(b.buf) == 0 || len(b.buf)+n <= l.cfg.maxBatch() {
+			return b, nil
+		}
+		l.batchRoom.Wait()
+	}
+}
+
+func (b *batch) join(g *Group) {
+	if g.inBatch != b.ticket {
+		g.inBatch = b.ticket
+		b.groups++
+	}
+}
+
+func (l *Log) writableLocked() error {
+	if err := l.err(); err != nil {
+		return err
+	}
+	if l.closing {
+		return ErrClosed
+	}
+	return nil
+}
+
+// pending identifies the batch that a call waits for. The zero value needs no waiting.
+type pending struct {
+	batch  *batch
+	ticket uint64
+}
+
+func (b *batch) pending() pending { return pending{b, b.ticket} }
+
+// await wakes the committer and waits until the batch is durable and visible. It does not take mu,
+// so all callers of a batch resume in parallel.
+func (l *Log) await(p pending, err error) error {
+	if err != nil || p.batch == nil {
+		return err
+	}
+	l.committerWork.Signal()
+	l.wait.RLock()
+	defer l.wait.RUnlock()
+	for l.durable.Load() < p.ticket {
+		if err := l.err(); err != nil {
+			return err
+		}
+		p.batch.written.Wait()
+	}
+	return nil
+}
+
+// reserveLocked reserves n more bytes in future checkpoints. n may be negative.
+func (l *Log) reserveLocked(n int) error {
+	if n > 0 && l.reserved+n > l.cfg.maxCheckpoint() {
+		return fmt.Errorf("%w: a checkpoint needs %d bytes, the limit is %d", ErrTooLarge, l.reserved+n, l.cfg.maxCheckpoint())
+	}
+	l.reserved += n
+	return nil
+}
+
+// StoreLog appends one entry.
+func (g *Group) StoreLog(log *raft.Log) error { return g.StoreLogs([]*raft.Log{log}) }
+
+// StoreLogs appends consecutive entries and returns once they are durable. A crash during the call
+// can leave any prefix of them.
+func (g *Group) StoreLogs(logs []*raft.Log) error {
+	if len(logs) == 0 {
+		return g.log.err()
+	}
+	return g.log.await(g.store(logs))
+}
+
+// store adds the entries to one or more batches and returns the last batch.
+func (g *Group) store(logs []*raft.Log) (pending, error) {
+	l := g.log
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.writableLocked(); err != nil {
+		return pending{}, err
+	}
+	if err := g.admitLocked(logs); err != nil {
+		return pending{}, err
+	}
+	for {
+		b, err := l.beginLocked(frameBytes(entryPayloadBytes(logs[0])))
+		if err != nil {
+			return pending{}, err
+		}
+		if err := g.followsLocked(logs[0].Index); err != nil {
+			return pending{}, err // a concurrent call changed the group
+		}
+		if logs = g.fillLocked(b, logs); len(logs) == 0 {
+			return b.pending(), nil
+		}
+		l.committerWork.Signal()
+	}
+}
+
+// admitLocked validates all entries, so that a rejected call writes nothing.
+func (g *Group) admitLocked(logs []*raft.Log) error {
+	if err := g.followsLocked(logs[0].Index); err != nil {
+		return err
+	}
+	for i, log := range logs {
+		if log.Index == 0 || log.Index == ^uint64(0) || log.Index != logs[0].Index+uint64(i) {
+			return fmt.Errorf("%w: entry %d of group %d at position %d of the call", ErrOutOfOrder, log.Index, g.id, i)
+		}
+		if n := frameBytes(entryPayloadBytes(log)); n > g.log.cfg.maxBatch() {
+			return fmt.Errorf("%w: entry %d of group %d needs %d bytes, the limit is %d",
+				ErrTooLarge, log.Index, g.id, n, g.log.cfg.maxBatch())
+		}
+	}
+	return g.reserveLocked()
+}
+
+func (g *Group) followsLocked(index uint64) error {
+	if g.last != 0 && index != g.last+1 {
+		return fmt.Errorf("%w: entry %d of group %d after entry %d", ErrOutOfOrder, index, g.id, g.last)
+	}
+	return nil
+}
+
+// fillLocked adds as many entries as fit, at least one, and returns the rest.
+func (g *Group) fillLocked(b *batch, logs []*raft.Log) []*raft.Log {
+	b.join(g)
+	for n, log := range logs {
+		if n > 0 && len(b.buf)+frameBytes(entryPayloadBytes(log)) > g.log.cfg.maxBatch() {
+			return logs[n:]
+		}
+		b.buf = addEntry(b.buf, g.id, log)
+		b.entries++
+		if g.last == 0 {
+			g.first = log.Index
+		}
+		g.last = log.Index
+	}
+	return nil
 }

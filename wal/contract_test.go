@@ -14,11 +14,11 @@ import (
 	"holdfast/wal/waltest"
 )
 
-// calls makes every kind of call, each on a goroutine of its own, and collects what they say.
+// calls runs calls concurrently and collects their errors.
 type calls struct {
 	l *wal.Log
 
-	mu   sync.Mutex // guards errs
+	mu   sync.Mutex
 	errs []error
 }
 
@@ -42,18 +42,16 @@ func (c *calls) begin(f func() error) {
 	}()
 }
 
-// said waits until nothing moves any more.
-func (c *calls) said() error {
+// errors waits until all goroutines are blocked and returns the errors so far.
+func (c *calls) errors() error {
 	synctest.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return errors.Join(c.errs...)
 }
 
-// TestNobodySeesAFailureBeforeOnFatal lets an operation fail, or hang, while every kind of call waits or comes. None of
-// them returns an error before OnFatal has returned: raft panics over some, and a process that wants to end with a reason
-// must get to do so first.
-func TestNobodySeesAFailureBeforeOnFatal(t *testing.T) {
+// Raft panics on some store errors, so OnFatal must be able to end the process first.
+func TestOnFatalRunsBeforeCallsFail(t *testing.T) {
 	tests := []struct {
 		name string
 		at   waltest.OpKind
@@ -68,11 +66,11 @@ func TestNobodySeesAFailureBeforeOnFatal(t *testing.T) {
 
 func failWithCallers(t *testing.T, at waltest.OpKind, hang bool) {
 	fs := waltest.NewFS()
-	cfg := small(fs)
+	cfg := watched(fs)
 	cfg.CacheBytes = -1
-	decided, hung, told := make(chan struct{}), make(chan struct{}), make(chan error, 2)
+	decided, hung, reported := make(chan struct{}), make(chan struct{}), make(chan error, 2)
 	cfg.OnFatal = func(err error) {
-		told <- err
+		reported <- err
 		<-decided
 	}
 	l := open(t, cfg)
@@ -90,17 +88,17 @@ func failWithCallers(t *testing.T, at waltest.OpKind, hang bool) {
 	c := &calls{l: l}
 	c.begin(func() error { return l.Group(1).StoreLog(entry(1, 4, 0, 100)) })
 	c.begin(c.kinds()["get"])
-	if err := <-told; !errors.Is(err, wal.ErrFailed) || errors.Is(err, wal.ErrStalled) != hang {
-		t.Errorf("OnFatal was told %v", err)
+	if err := <-reported; !errors.Is(err, wal.ErrFailed) || errors.Is(err, wal.ErrStalled) != hang {
+		t.Errorf("OnFatal got %v", err)
 	}
 	for _, f := range c.kinds() {
 		c.begin(f)
 	}
-	if err := c.said(); err != nil {
+	if err := c.errors(); err != nil {
 		t.Errorf("before OnFatal returned: %v", err)
 	}
 	close(decided)
-	if err := c.said(); !errors.Is(err, wal.ErrFailed) {
+	if err := c.errors(); !errors.Is(err, wal.ErrFailed) {
 		t.Errorf("after OnFatal returned: %v", err)
 	}
 	for name, f := range c.kinds() {
@@ -109,19 +107,18 @@ func failWithCallers(t *testing.T, at waltest.OpKind, hang bool) {
 		}
 	}
 	close(hung)
-	if err := l.Close(); !errors.Is(err, wal.ErrFailed) || len(told) != 0 {
-		t.Errorf("Close: %v; OnFatal was told %d times more", err, len(told))
+	if err := l.Close(); !errors.Is(err, wal.ErrFailed) || len(reported) != 0 {
+		t.Errorf("Close: %v; %d more calls of OnFatal", err, len(reported))
 	}
 }
 
-// TestAHangingReadEndsTheLog hangs what a reader waits for, several at once: raft would wait with it for ever.
 func TestAHangingReadEndsTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := waltest.NewFS()
-		cfg := small(fs)
+		cfg := watched(fs)
 		cfg.CacheBytes = -1
-		told, hung := make(chan error, 2), make(chan struct{})
-		cfg.OnFatal = func(err error) { told <- err }
+		reported, hung := make(chan error, 2), make(chan struct{})
+		cfg.OnFatal = func(err error) { reported <- err }
 		l := open(t, cfg)
 		must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 100)))
 		fs.SetHook(func(op waltest.Op) error {
@@ -135,25 +132,24 @@ func TestAHangingReadEndsTheLog(t *testing.T) {
 		for range 3 {
 			c.begin(c.kinds()["get"])
 		}
-		if err := <-told; !errors.Is(err, wal.ErrStalled) || time.Since(start) != 3*time.Second {
-			t.Errorf("OnFatal was told %v after %v", err, time.Since(start))
+		if err := <-reported; !errors.Is(err, wal.ErrStalled) || time.Since(start) != 3*time.Second {
+			t.Errorf("OnFatal got %v after %v", err, time.Since(start))
 		}
 		if err := l.Group(1).StoreLog(entry(1, 4, 0, 100)); !errors.Is(err, wal.ErrStalled) {
 			t.Errorf("StoreLog: %v", err)
 		}
 		close(hung)
-		if err := l.Close(); !errors.Is(err, wal.ErrStalled) || len(told) != 0 {
-			t.Errorf("Close: %v; OnFatal was told %d times more", err, len(told))
+		if err := l.Close(); !errors.Is(err, wal.ErrStalled) || len(reported) != 0 {
+			t.Errorf("Close: %v; %d more calls of OnFatal", err, len(reported))
 		}
-		if err := c.said(); err != nil {
+		if err := c.errors(); err != nil {
 			t.Errorf("what was read in the end: %v", err)
 		}
 	})
 }
 
-// TestRemovingWhatIsBeingRemovedWaits removes twice what is there: the second caller finds nothing left to do, but is told
-// so only when the first one's removal is durable.
-func TestRemovingWhatIsBeingRemovedWaits(t *testing.T) {
+// A second deletion of the same range has nothing to write, but must wait for the first.
+func TestRepeatedDeletionWaitsForDurability(t *testing.T) {
 	remove := map[string]func(*wal.Group) error{
 		"drop": (*wal.Group).Drop,
 		"all":  func(g *wal.Group) error { return g.DeleteRange(1, 3) },
@@ -165,7 +161,7 @@ func TestRemovingWhatIsBeingRemovedWaits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fs := waltest.NewFS()
-				cfg := small(fs)
+				cfg := watched(fs)
 				cfg.StallWarn, cfg.StallExit = time.Hour, time.Hour
 				l := open(t, cfg)
 				must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 100)))
@@ -182,7 +178,7 @@ func TestRemovingWhatIsBeingRemovedWaits(t *testing.T) {
 				}
 				synctest.Wait()
 				if len(done) > 0 {
-					t.Errorf("%d callers were told before anything was durable", len(done))
+					t.Errorf("%d calls returned before anything was durable", len(done))
 				}
 				close(hung)
 				for range 3 {

@@ -29,14 +29,14 @@ var (
 
 func seedCount() int { return cmp.Or(*seeds, longtest.Or(6, 3)) }
 
-// model is what one group must hold: the naive way.
+// model is the expected content of one group.
 type model struct {
 	first uint64
-	logs  []uint64 // digests of the entries
+	logs  []uint64 // entry digests
 	keys  map[string]string
 }
 
-// crashConfig makes everything happen soon: rewriting too. Nobody may find the disk slow while forks are checked.
+// crashConfig triggers compaction early and disables the watchdog.
 func crashConfig(fs wal.FS) wal.Config {
 	c := small(fs)
 	c.DeadBytes, c.StallWarn, c.StallExit = 8<<10, time.Hour, time.Hour
@@ -51,7 +51,6 @@ func (m *model) clone() *model {
 
 func (m *model) last() uint64 { return m.first + uint64(len(m.logs)) - 1 }
 
-// digest stands for every field of an entry.
 func digest(l *raft.Log) uint64 {
 	h := crc64.New(crc64.MakeTable(crc64.ECMA))
 	_ = binary.Write(h, binary.LittleEndian, []uint64{l.Index, l.Term, uint64(l.Type), uint64(l.AppendedAt.UnixNano()), uint64(len(l.Data))})
@@ -60,7 +59,7 @@ func digest(l *raft.Log) uint64 {
 	return h.Sum64()
 }
 
-// String is the state in full: two states are the same when their strings are.
+// String is equal exactly for equal states.
 func (m *model) String() string {
 	var b strings.Builder
 	if len(m.logs) > 0 {
@@ -75,7 +74,6 @@ func (m *model) String() string {
 	return b.String()
 }
 
-// modelOf reads a group of a log.
 func modelOf(g *wal.Group) (*model, error) {
 	m := newModel()
 	var err error
@@ -105,11 +103,11 @@ const firstSegment = dir + "/0000000000000001.wal"
 
 var keyNames = []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"}
 
-// history is every state a group may be found in, in order, and how far that has been acknowledged.
+// history lists all states that a group has passed through.
 type history struct {
 	mu     sync.Mutex
 	states []string
-	acked  int // position of the state that was acknowledged last
+	acked  int // position of the last acknowledged state
 }
 
 func (h *history) try(s ...string) {
@@ -124,7 +122,6 @@ func (h *history) ack() {
 	h.acked = len(h.states) - 1
 }
 
-// between are the states from one that was acknowledged to before the last one tried.
 func (h *history) between(acked, tried int) []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -137,7 +134,7 @@ func (h *history) bounds() (acked, tried int) {
 	return h.acked, len(h.states)
 }
 
-// worker drives one group, which nobody else does.
+// worker is the only writer of one group.
 type worker struct {
 	id      uint32
 	g       *wal.Group
@@ -147,7 +144,7 @@ type worker struct {
 	version int
 }
 
-// step does one random operation and notes it before and after.
+// step runs a random operation and records its attempt and acknowledgement.
 func (w *worker) step() error {
 	next := w.m.clone()
 	var states []string
@@ -198,7 +195,7 @@ func (w *worker) step() error {
 	return nil
 }
 
-// fork is what a crash left, with what it must hold.
+// fork is a crashed disk with the range of permitted states for each group.
 type fork struct {
 	fs           *waltest.FS
 	acked, tried [groups]int
@@ -218,13 +215,12 @@ type round struct {
 	workers [groups]*worker
 	forks   int
 	torn    int
-	shown   int         // forks that crashed again right after Open
-	changed map[int]int // forks found in the acknowledged state (0) or so many states beyond it
+	shown   int         // forks crashed again right after Open
+	changed map[int]int // forks by distance from the acknowledged state
 }
 
-// TestCrash plays a random workload on several groups and cuts the power at random operations of the file system, with
-// random loss. Each time everything acknowledged must be there and nothing that was not tried. Then it goes on from one
-// of the crashed disks, several times.
+// TestCrash cuts the power at random points of a random workload. Every acknowledged write must
+// survive, and nothing unwritten may appear. Each generation continues on a crashed disk.
 func TestCrash(t *testing.T) {
 	total, torn, beyond := 0, 0, 0
 	for s := range uint64(seedCount()) {
@@ -255,10 +251,10 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// generation runs the workload on fs, checks all forks taken meanwhile, and returns one of them to go on with.
+// generation runs the workload, checks all forks and returns one fork to continue with.
 func (x *round) generation(fs *waltest.FS) *waltest.FS {
 	var forks []fork
-	var mu sync.Mutex // guards forks and x.r: the hook runs on the committer and the housekeeper
+	var mu sync.Mutex // guards forks and x.r
 	off := false
 	fs.SetHook(func(op waltest.Op) error {
 		mu.Lock()
@@ -317,7 +313,6 @@ func (x *round) fork(fs *waltest.FS, op waltest.Op) fork {
 	return f
 }
 
-// check recovers a copy of what the crash left.
 func (x *round) check(f *fork) {
 	copied := f.fs.Kill()
 	r, err := wal.Verify(copied, dir)
@@ -349,7 +344,7 @@ func (x *round) check(f *fork) {
 	}
 }
 
-// checkShown cuts the power once more right after Open: what it showed to raft must not vanish, acknowledged or not.
+// checkShown verifies that the state returned by Open survives another crash.
 func (x *round) checkShown(f *fork, again *waltest.FS, found map[uint32]string) {
 	x.shown++
 	l, err := wal.Open(crashConfig(again))
@@ -365,7 +360,7 @@ func (x *round) checkShown(f *fork, again *waltest.FS, found map[uint32]string) 
 	}
 }
 
-// find returns which of the states group i may be in it is in, or -1.
+// find returns the position of the group's state in its history, or -1 if it is not permitted.
 func (x *round) find(f fork, i int, g *wal.Group) (int, string) {
 	m, err := modelOf(g)
 	if err != nil {
@@ -380,15 +375,15 @@ func (x *round) find(f fork, i int, g *wal.Group) (int, string) {
 	return at + f.acked[i], s
 }
 
-// rewind makes what a group may be found in after the crash what it may be found in while the log is opened again: a
-// second crash before Open returned may still take what the first one left.
+// rewind keeps all states permitted after f, because a crash during Open can still lose
+// unacknowledged writes.
 func (x *round) rewind(f fork) {
 	for i, w := range x.workers {
 		w.h = &history{states: w.h.between(f.acked[i], f.tried[i])}
 	}
 }
 
-// adopt goes on from what Open found, as raft does: it counts as acknowledged from now on.
+// adopt treats the recovered state as acknowledged, as Raft does.
 func (x *round) adopt(w *worker, l *wal.Log) {
 	w.g = l.Group(w.id)
 	m, err := modelOf(w.g)
@@ -400,7 +395,6 @@ func (x *round) adopt(w *worker, l *wal.Log) {
 	w.h.ack()
 }
 
-// TestCrashCheckerFindsLoss takes away what was acknowledged and expects the checker to see it.
 func TestCrashCheckerFindsLoss(t *testing.T) {
 	fs := waltest.NewFS()
 	l := open(t, small(fs))
@@ -421,7 +415,7 @@ func TestCrashCheckerFindsLoss(t *testing.T) {
 	}
 	must(t, l.Group(1).StoreLog(entry(1, w.m.first+uint64(len(w.m.logs)), 99, 10)))
 	if at, _ := x.find(f, 0, l.Group(1)); at >= 0 {
-		t.Error("an entry nobody tried to write is not found")
+		t.Error("an entry that was never written is not found")
 	}
 	must(t, l.Group(1).Drop())
 	if at, _ := x.find(f, 0, l.Group(1)); at >= 0 {
@@ -430,8 +424,8 @@ func TestCrashCheckerFindsLoss(t *testing.T) {
 	closeLog(t, l)
 }
 
-// TestKillThenPowerCut is scenario 13 of the design: a killed process leaves a batch in the page cache, the next one
-// accepts it and appends, then the power is cut. What the first had in the cache must not vanish from the middle.
+// A killed process leaves an unsynced batch in the page cache. Once the next process has accepted
+// the batch, it must survive a power failure.
 func TestKillThenPowerCut(t *testing.T) {
 	for s := range uint64(50) {
 		r := rand.New(rand.NewPCG(s, 3))
@@ -451,7 +445,8 @@ func TestKillThenPowerCut(t *testing.T) {
 
 		l = open(t, small(killed))
 		want(t, l.Group(1), entries(1, 1, 6, 0, 700))
-		shown := killed.Crash(r) // before anything else is written: raft has already seen the entries
+		// Raft has seen the entries, and nothing new is written yet
+		shown := killed.Crash(r)
 		must(t, l.Group(1).StoreLogs(entries(1, 7, 7, 0, 700)))
 		cut := killed.Crash(r)
 		closeLog(t, l)
@@ -464,7 +459,6 @@ func TestKillThenPowerCut(t *testing.T) {
 	}
 }
 
-// TestCrashWhileRecovering cuts the power again and again while a torn tail is being cut.
 func TestCrashWhileRecovering(t *testing.T) {
 	for s := range uint64(100) {
 		r := rand.New(rand.NewPCG(s, 4))
@@ -492,7 +486,7 @@ func TestCrashWhileRecovering(t *testing.T) {
 	}
 }
 
-// crashAt opens fs and crashes it at the nth change; fs itself stays as it is.
+// crashAt opens a copy of fs and crashes it at the nth change.
 func crashAt(fs *waltest.FS, r *rand.Rand, n int) *waltest.FS {
 	fs = fs.Kill()
 	power := errors.New("no power")
@@ -509,7 +503,7 @@ func crashAt(fs *waltest.FS, r *rand.Rand, n int) *waltest.FS {
 	})
 	l, err := wal.Open(small(fs))
 	if err == nil {
-		_ = l.Close() // the power may go at any time
+		_ = l.Close() // may fail because of the crash
 	}
 	if cut == nil {
 		cut = fs.Crash(r)

@@ -20,7 +20,7 @@ import (
 
 var allBits = flag.Bool("allbits", false, "flip every bit of the log and cut its files at every byte, not at one in some")
 
-// sample is a log of a few segments with everything in it: two rotations, truncations, a drop, keys, two groups.
+// sample returns a log with two groups, two rotations, truncations, a drop and keys.
 func sample(t testing.TB) *waltest.FS {
 	t.Helper()
 	fs := waltest.NewFS()
@@ -43,13 +43,13 @@ func sample(t testing.TB) *waltest.FS {
 	return fs
 }
 
-// awaitSpare waits until the segment after the one in use has been prepared, which happens beside the appends.
+// awaitSpare waits until the allocator has created this many segments.
 func awaitSpare(t testing.TB, fs *waltest.FS, segments int) {
 	t.Helper()
 	waittest.Until(t, fmt.Sprintf("%d segments", segments), func() bool { return len(segmentsOf(fs)) >= segments })
 }
 
-// contents opens a log and returns all of it as text, or the error of Open.
+// contents opens a log and formats its whole state.
 func contents(fs *waltest.FS) (string, error) {
 	l, err := wal.Open(small(fs))
 	if err != nil {
@@ -66,19 +66,18 @@ func contents(fs *waltest.FS) (string, error) {
 	return b.String(), l.Close()
 }
 
-// segmentsOf are the paths of the segments, in order.
 func segmentsOf(fs *waltest.FS) []string {
 	return slices.DeleteFunc(fs.Names(), func(n string) bool { return filepath.Ext(n) != ".wal" })
 }
 
-// changed is fs with one file replaced.
+// changed returns a copy of fs with one file replaced.
 func changed(fs *waltest.FS, name string, content []byte) *waltest.FS {
 	fs = fs.Clone()
 	fs.WriteFile(name, content)
 	return fs
 }
 
-// TestEveryTruncationIsRefused cuts each file at many places, with -allbits at every one.
+// With -allbits, every length is tested.
 func TestEveryTruncationIsRefused(t *testing.T) {
 	for name, fs := range samples(t) {
 		t.Run(name, func(t *testing.T) { everyTruncationIsRefused(t, fs) })
@@ -107,7 +106,7 @@ func everyTruncationIsRefused(t *testing.T, fs *waltest.FS) {
 	t.Logf("%d truncations refused", count)
 }
 
-// TestSingleBitFlips flips single bits anywhere in the log: it is recovered exactly, or refused; never is anything lost.
+// After any single bit flip, the log is either recovered exactly or rejected.
 func TestSingleBitFlips(t *testing.T) {
 	for name, fs := range samples(t) {
 		t.Run(name, func(t *testing.T) { singleBitFlips(t, fs) })
@@ -118,7 +117,8 @@ func singleBitFlips(t *testing.T, fs *waltest.FS) {
 	whole, err := contents(fs.Clone())
 	must(t, err)
 	exact, refused, total := 0, 0, 0
-	closely, oneIn := longtest.Or(100, 10), longtest.Or(151, 1511) // primes: every bit of a byte has its turn
+	// primes, to reach every bit position
+	closely, oneIn := longtest.Or(100, 10), longtest.Or(151, 1511)
 	for _, name := range segmentsOf(fs) {
 		content := fs.ReadFile(name)
 		for bit := range len(content) * 8 {
@@ -166,7 +166,7 @@ func missingSegments(t *testing.T, fs *waltest.FS) {
 		cut := fs.Clone()
 		must(t, cut.Remove(name))
 		text, err := contents(cut)
-		if i == len(names)-1 { // prepared in advance, never begun
+		if i == len(names)-1 { // the unused segment
 			whole, wholeErr := contents(fs.Clone())
 			if err != nil || wholeErr != nil || text != whole {
 				t.Errorf("without the unused segment: %v, %v", err, wholeErr)
@@ -180,7 +180,7 @@ func missingSegments(t *testing.T, fs *waltest.FS) {
 		}
 		named := name
 		if i == 0 {
-			named = names[1] // the oldest that is there
+			named = names[1] // the oldest remaining segment
 		}
 		if damage.Segment != filepath.Base(named) {
 			t.Errorf("without %s: %v", name, err)
@@ -188,7 +188,6 @@ func missingSegments(t *testing.T, fs *waltest.FS) {
 	}
 }
 
-// TestDamageBeforeTheEndIsRefused destroys whole stretches that are followed by later batches.
 func TestDamageBeforeTheEndIsRefused(t *testing.T) {
 	for name, fs := range samples(t) {
 		t.Run(name, func(t *testing.T) { damageBeforeTheEndIsRefused(t, fs) })
@@ -220,7 +219,7 @@ func damageBeforeTheEndIsRefused(t *testing.T, fs *waltest.FS) {
 	}
 }
 
-func TestTornTailIsCutWithItsPlace(t *testing.T) {
+func TestTornTailIsLocatedAndTruncated(t *testing.T) {
 	fs := waltest.NewFS()
 	l := open(t, small(fs))
 	must(t, l.Group(1).StoreLogs(entries(1, 1, 5, 0, 100)))
@@ -235,7 +234,7 @@ func TestTornTailIsCutWithItsPlace(t *testing.T) {
 	content := fs.ReadFile(firstSegment)
 	for _, torn := range []struct {
 		name     string
-		from, to int64 // bytes that were lost
+		from, to int64 // lost bytes
 	}{{"the end", end + 500, 16 << 10}, {"the beginning", end, end + 512}, {"the middle", end + 300, end + 812}, {"all but the end", end, end + 1300}} {
 		bad := slices.Clone(content)
 		clear(bad[torn.from:torn.to])
@@ -307,7 +306,7 @@ func TestLocked(t *testing.T) {
 	}
 }
 
-// TestDamageWhileRunning is a bit that rots after the log was opened: the read fails the log, raft never sees it.
+// Bit rot after Open fails the log instead of reaching Raft.
 func TestDamageWhileRunning(t *testing.T) {
 	fs := waltest.NewFS()
 	cfg := small(fs)
@@ -331,14 +330,12 @@ func TestDamageWhileRunning(t *testing.T) {
 	}
 }
 
-// TestDamageFromTheEnd overwrites the end of the log, from any place in its last batches on, with garbage, with zeros and
-// with sectors of both: what is left is what stood before, never less without a message, or the log is refused.
+// Overwriting the end of the log yields an earlier state with a warning, or a corruption error.
 func TestDamageFromTheEnd(t *testing.T) {
 	t.Run("fresh", func(t *testing.T) { damageFromTheEnd(t, waltest.NewFS()) })
 	t.Run("recycled", func(t *testing.T) { damageFromTheEnd(t, recycledSample(t)) })
 }
 
-// activeOf is the segment that takes the next batch of a log that nobody has open.
 func activeOf(t *testing.T, fs *waltest.FS) wal.SegmentReport {
 	t.Helper()
 	r, err := wal.Verify(fs, dir)
@@ -346,7 +343,7 @@ func activeOf(t *testing.T, fs *waltest.FS) wal.SegmentReport {
 	return r.Segments[slices.IndexFunc(r.Segments, func(s wal.SegmentReport) bool { return !s.Sealed })]
 }
 
-// makeRoom appends to a log until half of the active segment is free.
+// makeRoom appends until half of the active segment is free.
 func makeRoom(t *testing.T, fs *waltest.FS) {
 	t.Helper()
 	for i := uint64(1); len(segmentsOf(fs)) > 0 && activeOf(t, fs).UsedBytes > 7<<10; i++ {

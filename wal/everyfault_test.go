@@ -22,7 +22,6 @@ import (
 	"holdfast/wal/waltest"
 )
 
-// faultsOf are the ways an operation can fail.
 func faultsOf(kind waltest.OpKind) []error {
 	switch kind {
 	case waltest.OpWrite:
@@ -33,24 +32,24 @@ func faultsOf(kind waltest.OpKind) []error {
 	return []error{syscall.EIO, syscall.ENOSPC}
 }
 
-// faultRun is one run of a workload in which one operation fails.
+// faultRun is a workload in which one operation fails.
 type faultRun struct {
 	t  *testing.T
 	fs *waltest.FS
-	at int // the operation that fails
-	// only, when set, counts what is done on files of this kind alone.
+	at int // number of the failing operation
+	// only restricts the counting to one opClass.
 	only string
-	// turn counts the faults of each kind of operation on each kind of file over all runs, so that each is met in each of its ways.
+	// turn counts the faults per class across runs, to cycle through faultsOf.
 	turn map[string]int
-	// ways is in how many ways each kind that was met can fail.
+	// ways is len(faultsOf) for each class seen.
 	ways map[string]int
 
-	mu     sync.Mutex // guards all below
+	mu     sync.Mutex
 	ops    int
 	failed *waltest.Op
 	err    error
-	bad    []string // operations on the failed file afterwards
-	seen   bool     // a caller has been told
+	bad    []string // later operations on the failed file
+	seen   bool     // a caller has seen the error
 	off    bool
 }
 
@@ -61,29 +60,27 @@ func (r *faultRun) hook(op waltest.Op) error {
 		return nil
 	}
 	if r.failed != nil {
-		// A read fails beside the committer, which goes on until the caller of that read is told.
+		// After a failed read, the committer continues until the reader has failed the log.
 		if (r.failed.Kind != waltest.OpRead || r.seen) && op.Name == r.failed.Name && (op.Kind == waltest.OpSync || op.Kind == waltest.OpWrite || op.Kind == waltest.OpSyncDir) {
 			r.bad = append(r.bad, fmt.Sprintf("%+v", op))
 		}
 		return nil
 	}
-	r.ways[what(op)] = len(faultsOf(op.Kind))
-	if r.only != "" && what(op) != r.only {
+	r.ways[opClass(op)] = len(faultsOf(op.Kind))
+	if r.only != "" && opClass(op) != r.only {
 		return nil
 	}
 	if r.ops++; r.ops <= r.at {
 		return nil
 	}
 	faults := faultsOf(op.Kind)
-	r.failed, r.err = &op, faults[r.turn[what(op)]%len(faults)]
-	r.turn[what(op)]++
+	r.failed, r.err = &op, faults[r.turn[opClass(op)]%len(faults)]
+	r.turn[opClass(op)]++
 	return r.err
 }
 
-// what is the kind of an operation, and of its file.
-func what(op waltest.Op) string { return fmt.Sprint(op.Kind, filepath.Ext(op.Name)) }
+func opClass(op waltest.Op) string { return fmt.Sprint(op.Kind, filepath.Ext(op.Name)) }
 
-// cause is what the log must say.
 func (r *faultRun) cause() error {
 	if errors.Is(r.err, waltest.ErrShort) {
 		return io.ErrShortWrite
@@ -91,11 +88,9 @@ func (r *faultRun) cause() error {
 	return r.err
 }
 
-// TestEveryFault lets every single operation on the disk fail, in turn, of a workload that does all there is: appends,
-// reads, rotation, preparation, recycling, removal, rewriting. Each time the log ends at once with the reason, tells it
-// once, refuses everybody from then on, and does not touch the file again, above all with no second fsync: from the
-// failure on, and after a failed read, which comes beside the committer, from when its caller knows. The next start finds
-// what was acknowledged.
+// TestEveryFault fails each disk operation of a workload in turn. The log must report the cause
+// once, reject all later calls and never touch the file again. A restart must find all acknowledged
+// writes.
 func TestEveryFault(t *testing.T) {
 	racetest.Skip(t, "TestFaultsThroughTheKernel has the same faults beside more callers")
 	counts, turn := map[string]int{}, map[string]int{}
@@ -110,7 +105,7 @@ func TestEveryFault(t *testing.T) {
 	}
 	for at := 0; fails(at, ""); at++ {
 	}
-	for only, n := range ways { // some come once in a run, and not always as the same operation
+	for only, n := range ways { // rare operations need extra runs
 		for turn[only] < n && fails(0, only) {
 		}
 	}
@@ -139,7 +134,7 @@ func containsAll(s string, words []string) bool {
 	return true
 }
 
-// run reports whether there was an operation to fail.
+// run reports whether an operation failed.
 func (r *faultRun) run(counts map[string]int) bool {
 	t := r.t
 	cfg := crashConfig(r.fs)
@@ -166,12 +161,12 @@ func (r *faultRun) run(counts map[string]int) bool {
 		return false
 	}
 	counts[r.name()]++
-	var told error
+	var reported error
 	select {
-	case told = <-fatal:
-	default: // Close has returned, so nobody will be told any more
+	case reported = <-fatal:
+	default: // OnFatal cannot run after Close
 	}
-	for _, err := range []error{told, closed, l.Group(1).StoreLog(entry(1, 1, 0, 1)), l.Group(2).GetLog(1, new(raft.Log)), l.Group(2).Set([]byte("k"), nil)} {
+	for _, err := range []error{reported, closed, l.Group(1).StoreLog(entry(1, 1, 0, 1)), l.Group(2).GetLog(1, new(raft.Log)), l.Group(2).Set([]byte("k"), nil)} {
 		if !errors.Is(err, wal.ErrFailed) || !errors.Is(err, r.cause()) {
 			t.Errorf("error %v, want %v", err, r.cause())
 		}
@@ -181,7 +176,7 @@ func (r *faultRun) run(counts map[string]int) bool {
 	}
 	late := 0
 	if failed.Kind == waltest.OpRead {
-		late = 1 // the committer's operation that was on its way
+		late = 1 // one operation of the committer may be in flight
 	}
 	if len(fatal) > 0 || len(r.bad) > late {
 		t.Errorf("OnFatal %d times too often; after the failure: %v", len(fatal), r.bad)
@@ -190,7 +185,6 @@ func (r *faultRun) run(counts map[string]int) bool {
 	return true
 }
 
-// work does 150 steps, or until the log fails, and reads now and then.
 func (r *faultRun) work(l *wal.Log, w *worker) error {
 	for n := range 150 {
 		if err := w.step(); err != nil {
@@ -217,7 +211,6 @@ func (r *faultRun) name() string {
 	return fmt.Sprintf("%s %s %v", kind, ext, r.err)
 }
 
-// checkState opens what is left, on a disk that works again.
 func (r *faultRun) checkState(w *worker) {
 	l := open(r.t, crashConfig(r.fs))
 	defer closeLog(r.t, l)
@@ -230,17 +223,17 @@ func (r *faultRun) checkState(w *worker) {
 	}
 }
 
-// TestStallWhilePreparing hangs the housekeeper while appends need what it prepares: it ends the log after three seconds, in virtual time.
+// A stalled allocator fails the log once appends wait for it.
 func TestStallWhilePreparing(t *testing.T) {
 	for _, kind := range []waltest.OpKind{waltest.OpWrite, waltest.OpSync, waltest.OpRename, waltest.OpSyncDir} {
 		synctest.Test(t, func(t *testing.T) {
 			fs := waltest.NewFS()
-			cfg := small(fs)
+			cfg := watched(fs)
 			fatal := make(chan error, 1)
 			cfg.OnFatal = func(err error) { fatal <- err }
 			l := open(t, cfg)
 			synctest.Wait()
-			var mu sync.Mutex // guards hung and after
+			var mu sync.Mutex
 			hung, after := "", 0
 			fs.SetHook(func(op waltest.Op) error {
 				mu.Lock()
@@ -273,13 +266,12 @@ func TestStallWhilePreparing(t *testing.T) {
 	}
 }
 
-// TestStallNobodyWaitsFor hangs the housekeeper while there is room for appends: they go on, however long it takes. A log that is closed meanwhile waits
-// for it, and no longer than for anything else.
-func TestStallNobodyWaitsFor(t *testing.T) {
+// A stalled allocator is tolerated while the active segment has room, but not during Close.
+func TestBackgroundStallIsTolerated(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			fs := waltest.NewFS()
-			cfg := small(fs)
+			cfg := watched(fs)
 			var log bytes.Buffer
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			fatal := make(chan error, 1)
@@ -298,7 +290,7 @@ func TestStallNobodyWaitsFor(t *testing.T) {
 			}
 			synctest.Wait()
 			if !strings.Contains(log.String(), "the log's disk is slow") || len(fatal) > 0 {
-				t.Errorf("%d failures, and the log says %s", len(fatal), &log)
+				t.Errorf("%d failures log: %s", len(fatal), &log)
 			}
 			if closes {
 				time.AfterFunc(time.Minute, func() { close(hung) })
@@ -319,8 +311,7 @@ func TestStallNobodyWaitsFor(t *testing.T) {
 	}
 }
 
-// TestProgress reads a log from a disk that takes its time, in virtual time.
-func TestProgress(t *testing.T) {
+func TestSlowRecoveryLogsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := waltest.NewFS()
 		l := open(t, small(fs))
@@ -333,18 +324,19 @@ func TestProgress(t *testing.T) {
 			}
 			return nil
 		})
-		var told []wal.Progress
+		var log bytes.Buffer
 		cfg := small(fs)
-		seen := new(recorder)
-		cfg.Observer = seen
-		cfg.OnProgress = func(p wal.Progress) { told = append(told, p) }
+		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		metrics := observe(t, &cfg)
 		l = open(t, cfg)
 		defer closeLog(t, l)
-		if len(told) != segments/3 || told[0].Segments != 3 || told[0].OfSegments != segments || told[0].Elapsed != 1200*time.Millisecond || told[0].Bytes != 3*16<<10 {
-			t.Errorf("%d segments: %+v", segments, told)
+		first := fmt.Sprintf("segments=3 of=%d bytes=%d elapsed=1.2s", segments, 3*16<<10)
+		if strings.Count(log.String(), "reading the log") != segments/3 || !strings.Contains(log.String(), first) {
+			t.Errorf("%d segments: %s", segments, &log)
 		}
-		if p := seen.recovery; p.Segments != segments || p.Elapsed != time.Duration(segments)*400*time.Millisecond {
-			t.Errorf("recovery %+v", p)
+		took := time.Duration(segments) * 400 * time.Millisecond
+		if m := metrics(); m["recovery_bytes"] != float64(segments*16<<10) || m["recovery_seconds"] != took.Seconds() {
+			t.Errorf("metrics: %v", m)
 		}
 		fs.SetHook(nil)
 	})

@@ -11,7 +11,7 @@ func WithSalt(c Config, salt uint64) Config {
 	return c
 }
 
-// SetVersion makes a segment's header one of that format version, with the right checksums.
+// SetVersion changes a header's version and updates its checksums.
 func SetVersion(page []byte, version uint32) {
 	le.PutUint32(page[8:], version)
 	if n := headerLength(version, int64(len(page))); version > 1 && n <= len(page) {
@@ -20,7 +20,7 @@ func SetVersion(page []byte, version uint32) {
 	le.PutUint32(page[headerCRC:], crc32.Checksum(page[:headerCRC], castagnoli))
 }
 
-// AddBatch appends to a segment's bytes a batch of one frame, sound as a batch whatever the frame says.
+// AddBatch appends a batch with one arbitrary frame and valid checksums.
 func AddBatch(content []byte, kind, role uint8, group uint32, payload []byte) {
 	seed := crc32.Checksum(content[:headerCRC], castagnoli)
 	end, seq := headerBytes, uint64(1)
@@ -39,7 +39,7 @@ func AddBatch(content []byte, kind, role uint8, group uint32, payload []byte) {
 // PageEnd rounds up to whole pages.
 var PageEnd = pageEnd
 
-// ToVersion1 makes of a segment whose file was used for the first time what the first format version would have written.
+// ToVersion1 converts a segment that is not recycled to format version 1.
 func ToVersion1(content []byte) []byte {
 	old := bytes.Clone(content)
 	h, err := decodeHeader(old, "", le.Uint64(old[32:]), int64(len(old)))
@@ -52,9 +52,25 @@ func ToVersion1(content []byte) []byte {
 	h.encode(old)
 	for at := headerBytes; ; {
 		f, ok := frameAt(old, at)
-		if !ok || !f.sound(old, seed) {
+		if !ok || !f.checksumOK(old, seed) {
 			return old
 		}
 		at += finishFrame(old[at:], f.batch, h.seed)
 	}
 }
+
+// Groups returns the sorted ids of the groups that have entries or keys.
+func (l *Log) Groups() []uint32 {
+	var ids []uint32
+	for _, g := range l.sortedGroups() {
+		g.mu.RLock()
+		if !g.state.empty() {
+			ids = append(ids, g.id)
+		}
+		g.mu.RUnlock()
+	}
+	return ids
+}
+
+// ID returns the group's number.
+func (g *Group) ID() uint32 { return g.id }

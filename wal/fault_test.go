@@ -3,7 +3,9 @@ package wal_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,8 +20,7 @@ import (
 	"holdfast/wal/waltest"
 )
 
-// TestFailStop makes one operation fail and expects: one call of OnFatal, every waiting and later call refused with the
-// cause, and no operation on the disk after the failed one by the committer.
+// After a failure, OnFatal runs once, all calls return the cause and the committer stops.
 func TestFailStop(t *testing.T) {
 	tests := []struct {
 		name string
@@ -115,7 +116,7 @@ func TestOpenOnAFailingDisk(t *testing.T) {
 				return nil
 			})
 			cfg := small(fs)
-			cfg.OnFatal = func(error) {} // after Open the housekeeper may be the one that meets it
+			cfg.OnFatal = func(error) {} // the allocator may hit the fault after Open
 			l, err := wal.Open(cfg)
 			if err == nil {
 				_ = l.Close()
@@ -130,13 +131,12 @@ func TestOpenOnAFailingDisk(t *testing.T) {
 	}
 }
 
-// TestStall hangs one operation, in virtual time.
 func TestStall(t *testing.T) {
 	for _, kind := range []waltest.OpKind{waltest.OpWrite, waltest.OpSync} {
 		synctest.Test(t, func(t *testing.T) {
 			fs := waltest.NewFS()
 			var log bytes.Buffer
-			cfg := small(fs)
+			cfg := watched(fs)
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			fatal := make(chan error, 1)
 			cfg.OnFatal = func(err error) { fatal <- err }
@@ -189,13 +189,12 @@ func TestStall(t *testing.T) {
 	}
 }
 
-// TestGroupCommit holds one fsync up, lets many groups come, and expects them to share the next one.
+// All groups that arrive during one fsync share the next fsync.
 func TestGroupCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := waltest.NewFS()
 		cfg := small(fs)
-		seen := new(recorder)
-		cfg.Observer = seen
+		metrics := observe(t, &cfg)
 		l := open(t, cfg)
 		defer closeLog(t, l)
 		fs.SetHook(func(op waltest.Op) error {
@@ -226,54 +225,13 @@ func TestGroupCommit(t *testing.T) {
 		if d := time.Since(start); d != 2*time.Millisecond {
 			t.Errorf("two fsyncs took %v", d)
 		}
-		if n := len(seen.batches); n != 2 || seen.batches[1].Groups != 20 || seen.batches[1].Frames != 40 || seen.batches[1].Sync != time.Millisecond {
-			t.Errorf("%d batches: %+v", n, seen.batches)
+		if m := metrics(); m["batch_groups"] != 2 || m["batch_groups_sum"] != 1+20 || m["fsync_seconds_sum"] != 0.002 {
+			t.Errorf("metrics: %v", m)
 		}
 	})
 }
 
-type recorder struct {
-	mu       sync.Mutex // guards all
-	batches  []wal.BatchStats
-	segments int
-	bytes    int64
-	events   [3]int // by wal.SegmentEvent
-	space    wal.Space
-	recovery wal.Progress
-}
-
-func (r *recorder) ObserveBatch(b wal.BatchStats) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.batches = append(r.batches, b)
-}
-
-func (r *recorder) ObserveSegments(n int, bytes int64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.segments, r.bytes = n, bytes
-}
-
-func (r *recorder) ObserveSegment(e wal.SegmentEvent) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.events[e]++
-}
-
-func (r *recorder) ObserveSpace(s wal.Space) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.space = s
-}
-
-func (r *recorder) ObserveRecovery(p wal.Progress) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.recovery = p
-}
-
-// TestCloseWritesWhatWaits closes while callers wait; what they were told must be true.
-func TestCloseWritesWhatWaits(t *testing.T) {
+func TestCloseCommitsPendingWrites(t *testing.T) {
 	for range 20 {
 		fs := waltest.NewFS()
 		l := open(t, small(fs))
@@ -310,4 +268,83 @@ func TestCloseWritesWhatWaits(t *testing.T) {
 		}
 		closeLog(t, l)
 	}
+}
+
+func readBack(t *testing.T, l *wal.Log) string {
+	t.Helper()
+	all := ""
+	for _, id := range l.Groups() {
+		g := l.Group(id)
+		first, _ := g.FirstIndex()
+		last, _ := g.LastIndex()
+		term, _ := g.GetUint64([]byte("CurrentTerm"))
+		all += fmt.Sprintf("group %d term %d:", id, term)
+		for i := first; i <= last && i > 0; i++ {
+			var e raft.Log
+			must(t, g.GetLog(i, &e))
+			all += fmt.Sprintf(" %d/%x", e.Index, digest(&e))
+		}
+		all += "\n"
+	}
+	return all
+}
+
+// After a failed fsync, Linux keeps the pages readable but never writes them. The state that the
+// next process recovers must still survive a power failure.
+func TestRecoveryIsDurableAfterFailedFsync(t *testing.T) {
+	failures := 0
+	for at := int64(1); ; at++ {
+		fs := waltest.NewFS()
+		cfg := crashConfig(fs)
+		cfg.OnFatal = func(error) {}
+		l := open(t, cfg)
+		var syncs atomic.Int64
+		fs.SetHook(func(op waltest.Op) error {
+			if op.Kind == waltest.OpSync && syncs.Add(1) == at {
+				return waltest.ErrForgotten
+			}
+			return nil
+		})
+		err := rotatingWorkload(l)
+		_ = l.Close()
+		if syncs.Load() < at {
+			must(t, err)
+			break
+		}
+		failures++
+		killed := fs.Kill()
+		cfg.FS = killed
+		l = open(t, cfg)
+		want := readBack(t, l)
+		for seed := range uint64(12) {
+			cfg.FS = killed.Crash(rand.New(rand.NewPCG(seed, uint64(at))))
+			again := open(t, cfg)
+			if got := readBack(t, again); got != want {
+				t.Fatalf("fsync %d failed; the next start had\n%safter a power cut there is\n%s", at, want, got)
+			}
+			closeLog(t, again)
+		}
+		closeLog(t, l)
+	}
+	if failures < 50 {
+		t.Errorf("vacuous: %d failures", failures)
+	}
+}
+
+func rotatingWorkload(l *wal.Log) error {
+	for i := range uint64(40) {
+		id := uint32(i % 2)
+		if err := l.Group(id).StoreLogs(entries(id, i/2*2+1, i/2*2+2, 0, 700)); err != nil {
+			return err
+		}
+		if err := l.Group(id).SetUint64([]byte("CurrentTerm"), i); err != nil {
+			return err
+		}
+		if i%8 == 7 {
+			if err := l.Group(id).DeleteRange(1, i-3); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

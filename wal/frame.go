@@ -1,59 +1,57 @@
 package wal
 
 import (
+	"errors"
 	"fmt"
 	"hash/crc32"
+	"maps"
+	"math"
 	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
 )
 
-// A frame, all numbers little endian, the payload followed by zeros up to a multiple of 8:
-//
-//	 0     4        8        16      20     21    22       24
-//	+-----+--------+--------+-------+------+-----+--------+-----------+------+
-//	| crc | length | batch  | group | kind | sub |   0    | payload   | 0..7 |
-//	+-----+--------+--------+-------+------+-----+--------+-----------+------+
-//
-// crc is CRC32C of everything after it, starting from the segment's seed; length is that of the payload alone.
-// A batch is its frames, all with the batch's sequence, and an end frame that counts them.
+// Layout of a frame. FORMAT.md has the diagrams of frames and payloads.
 const (
 	frameHeaderBytes = 24
 	frameAlign       = 8
-	endPayloadBytes  = 16 // number of frames 4, their length 4, endMark 8
+	endPayloadBytes  = 16 // frame count 4, frame bytes 4, endMark 8
 	endFrameBytes    = frameHeaderBytes + endPayloadBytes
 )
 
-// endMark ends every batch. Each of its bytes has several bits set: when the end of a write is lost, never mind how
-// little of it, more than one bit is missing, and the tail is not mistaken for a flipped bit.
+// endMark ends every batch. Each byte has several bits set, so losing the end of a write never
+// looks like a single flipped bit.
 const endMark = "|COMMIT|"
 
-// Kinds of frames.
+// Frame kinds.
 const (
-	kindEntry      = 1 // an entry after the last one of its group; sub is raft's type
-	kindMoved      = 2 // an entry written once more, further on, so that an old segment can go
-	kindRange      = 3 // the group's live entries are now first..last; sub says why
-	kindKey        = 4 // a key of the stable store and its value
-	kindCheckpoint = 5 // everything but the entries of one group
-	kindEnd        = 6 // commit mark; sub is the role of the batch
+	kindEntry      = 1 // sub is the raft.LogType
+	kindMoved      = 2 // an entry relocated by compaction
+	kindRange      = 3 // the group's new first and last index; sub is the reason
+	kindKey        = 4 // a key and value of the stable store
+	kindCheckpoint = 5 // the range and all keys of a group
+	kindEnd        = 6 // ends a batch; sub is the batch's role
 )
 
-// Why a range frame was written. Recovery treats them alike; inspection shows them.
+// Reasons for a range frame. Only Inspect uses them.
 const (
 	rangePrefix = 1
 	rangeSuffix = 2
 	rangeDrop   = 3
 )
 
-// Roles of a batch.
+// Batch roles.
 const (
 	roleAppend     = 0
 	roleCheckpoint = 1 // first batch of a segment
-	roleSeal       = 2 // last batch of a segment: the next segment exists and goes on
+	roleSeal       = 2 // last batch of a segment; the next segment exists
 )
 
-// frame is one decoded frame; payload aliases the buffer it was read from.
+// frame is a decoded frame. payload aliases the source buffer.
 type frame struct {
 	offset  int
-	bytes   int // with header and padding
+	bytes   int // including header and padding
 	kind    uint8
 	sub     uint8
 	group   uint32
@@ -61,12 +59,11 @@ type frame struct {
 	payload []byte
 }
 
-// frameBytes is the length on disk of a frame with that payload.
 func frameBytes(payload int) int {
 	return (frameHeaderBytes + payload + frameAlign - 1) &^ (frameAlign - 1)
 }
 
-// addFrame grows buf by one frame and returns it with the payload to fill in. Batch and crc are set by finishBatch.
+// addFrame appends a frame and returns its payload for the caller to fill.
 func addFrame(buf []byte, kind, sub uint8, group uint32, length int) (grown, payload []byte) {
 	start, total := len(buf), frameBytes(length)
 	buf = slices.Grow(buf, total)[:start+total]
@@ -79,7 +76,7 @@ func addFrame(buf []byte, kind, sub uint8, group uint32, length int) (grown, pay
 	return buf, f[frameHeaderBytes : frameHeaderBytes+length]
 }
 
-// finishBatch gives all frames of buf their sequence and checksum and appends the end frame.
+// finishBatch sets the sequence and checksum of every frame and appends the end frame.
 func finishBatch(buf []byte, seq uint64, seed uint32, role uint8) []byte {
 	frames, size := 0, len(buf)
 	for at := 0; at < size; frames++ {
@@ -100,14 +97,17 @@ func finishFrame(f []byte, seq uint64, seed uint32) int {
 	return total
 }
 
-// frameAt reads the frame at offset without looking at its checksum. ok is false when no frame can be there.
+// frameAt parses the frame at offset without verifying its checksum.
 func frameAt(buf []byte, offset int) (f frame, ok bool) {
 	if offset < 0 || len(buf)-offset < frameHeaderBytes {
 		return frame{}, false
 	}
 	h := buf[offset : offset+frameHeaderBytes]
 	length := int(le.Uint32(h[4:]))
-	f = frame{offset: offset, bytes: frameBytes(length), kind: h[20], sub: h[21], group: le.Uint32(h[16:]), batch: le.Uint64(h[8:])}
+	f = frame{
+		offset: offset, bytes: frameBytes(length),
+		kind: h[20], sub: h[21], group: le.Uint32(h[16:]), batch: le.Uint64(h[8:]),
+	}
 	if f.bytes > len(buf)-offset || f.kind < kindEntry || f.kind > kindEnd || h[22] != 0 || h[23] != 0 {
 		return f, false
 	}
@@ -115,27 +115,26 @@ func frameAt(buf []byte, offset int) (f frame, ok bool) {
 	return f, true
 }
 
-// sound reports whether the frame's checksum matches.
-func (f frame) sound(buf []byte, seed uint32) bool {
+func (f frame) checksumOK(buf []byte, seed uint32) bool {
 	return crc32.Update(seed, castagnoli, buf[f.offset+4:f.offset+f.bytes]) == le.Uint32(buf[f.offset:])
 }
 
-// batchSpan is one whole batch that was read and checked.
+// batchSpan locates a valid batch.
 type batchSpan struct {
 	start, end int
 	seq        uint64
-	frames     int // without the end frame
+	frames     int // excluding the end frame
 	role       uint8
 }
 
-// badBatch says which frame of a batch is not as it should be.
+// badBatch holds the offsets of an invalid batch and of its first invalid frame.
 type badBatch struct {
-	start  int // of the batch
-	frame  int // offset of the bad frame
+	start  int
+	frame  int
 	reason string
 }
 
-// readBatch checks the batch that starts at start and must have sequence seq, or any when seq is 0.
+// readBatch validates the batch at start. If seq is 0, any sequence is accepted.
 func readBatch(buf []byte, start int, seed uint32, seq uint64) (batchSpan, *badBatch) {
 	b := batchSpan{start: start, seq: seq}
 	for at := start; ; b.frames++ {
@@ -144,26 +143,183 @@ func readBatch(buf []byte, start int, seed uint32, seq uint64) (batchSpan, *badB
 		}
 		f, ok := frameAt(buf, at)
 		if !ok {
-			return bad("no frame can be read")
+			return bad("invalid frame header")
 		}
-		if !f.sound(buf, seed) {
+		if !f.checksumOK(buf, seed) {
 			return bad("the frame's checksum does not match")
 		}
 		if b.seq == 0 {
 			b.seq = f.batch
 		}
 		if f.batch != b.seq {
-			return bad("a frame of batch %d stands where batch %d is due", f.batch, b.seq)
+			return bad("found a frame of batch %d, expected batch %d", f.batch, b.seq)
 		}
 		if f.kind != kindEnd {
 			at += f.bytes
 			continue
 		}
 		p := f.payload
-		if len(p) != endPayloadBytes || int(le.Uint32(p)) != b.frames || int64(le.Uint32(p[4:])) != int64(at-start) || string(p[8:]) != endMark {
-			return bad("the batch's end frame does not count what is there")
+		if len(p) != endPayloadBytes || int(le.Uint32(p)) != b.frames ||
+			int64(le.Uint32(p[4:])) != int64(at-start) || string(p[8:]) != endMark {
+			return bad("the end frame does not match the batch")
 		}
 		b.role, b.end = f.sub, at+f.bytes
 		return b, nil
 	}
+}
+
+// entryFixedBytes is the size of an entry's payload without data and extensions.
+const entryFixedBytes = 32
+
+var errEntry = errors.New("the payload is not an entry")
+
+func entryPayloadBytes(l *raft.Log) int { return entryFixedBytes + len(l.Data) + len(l.Extensions) }
+
+func addEntry(buf []byte, group uint32, l *raft.Log) []byte {
+	buf, p := addFrame(buf, kindEntry, uint8(l.Type), group, entryPayloadBytes(l))
+	le.PutUint64(p, l.Index)
+	le.PutUint64(p[8:], l.Term)
+	le.PutUint64(p[16:], uint64(l.AppendedAt.Unix()))
+	le.PutUint32(p[24:], uint32(l.AppendedAt.Nanosecond()))
+	le.PutUint32(p[28:], uint32(len(l.Extensions)))
+	n := copy(p[entryFixedBytes:], l.Data)
+	copy(p[entryFixedBytes+n:], l.Extensions)
+	return buf
+}
+
+// entryIndex validates an entry's payload and returns its index.
+func entryIndex(p []byte) (uint64, error) {
+	if len(p) < entryFixedBytes || int64(le.Uint32(p[28:])) > int64(len(p)-entryFixedBytes) {
+		return 0, errEntry
+	}
+	index := le.Uint64(p)
+	if index == 0 || index == ^uint64(0) {
+		return 0, errEntry
+	}
+	return index, nil
+}
+
+// decodeEntry fills l, which then aliases the frame's payload.
+func decodeEntry(f frame, l *raft.Log) error {
+	p := f.payload
+	if _, err := entryIndex(p); err != nil {
+		return err
+	}
+	end := len(p) - int(le.Uint32(p[28:]))
+	*l = raft.Log{
+		Index:      le.Uint64(p),
+		Term:       le.Uint64(p[8:]),
+		Type:       raft.LogType(f.sub),
+		AppendedAt: time.Unix(int64(le.Uint64(p[16:])), int64(le.Uint32(p[24:]))).UTC(),
+	}
+	if end > entryFixedBytes {
+		l.Data = p[entryFixedBytes:end:end]
+	}
+	if end < len(p) {
+		l.Extensions = p[end:len(p):len(p)]
+	}
+	return nil
+}
+
+// Sizes of the other payloads, without keys and values.
+const (
+	rangeBytes           = 16
+	keyFixedBytes        = 8
+	checkpointFixedBytes = 24
+)
+
+var (
+	errRange      = errors.New("the payload is not a range of entries")
+	errKey        = errors.New("the payload is not a key and its value")
+	errCheckpoint = errors.New("the payload is not a checkpoint")
+)
+
+func addRange(buf []byte, group uint32, reason uint8, first, last uint64) []byte {
+	buf, p := addFrame(buf, kindRange, reason, group, rangeBytes)
+	le.PutUint64(p, first)
+	le.PutUint64(p[8:], last)
+	return buf
+}
+
+func decodeRange(p []byte) (first, last uint64, err error) {
+	if len(p) != rangeBytes {
+		return 0, 0, errRange
+	}
+	first, last = le.Uint64(p), le.Uint64(p[8:])
+	if first > last || first == 0 && last != 0 || last == math.MaxUint64 {
+		return 0, 0, errRange
+	}
+	return first, last, nil
+}
+
+func keyBytes(key string, value int) int { return keyFixedBytes + len(key) + value }
+
+func addKey(buf []byte, group uint32, key string, value []byte) []byte {
+	buf, p := addFrame(buf, kindKey, 0, group, keyBytes(key, len(value)))
+	putKey(p, key, value)
+	return buf
+}
+
+func putKey(p []byte, key string, value []byte) int {
+	le.PutUint16(p, uint16(len(key)))
+	le.PutUint16(p[2:], 0)
+	le.PutUint32(p[4:], uint32(len(value)))
+	n := keyFixedBytes + copy(p[keyFixedBytes:], key)
+	return n + copy(p[n:], value)
+}
+
+// takeKey decodes the key and value at the start of p. value aliases p.
+func takeKey(p []byte) (key string, value, rest []byte, err error) {
+	if len(p) < keyFixedBytes || le.Uint16(p[2:]) != 0 {
+		return "", nil, nil, errKey
+	}
+	k, v := int(le.Uint16(p)), int64(le.Uint32(p[4:]))
+	p = p[keyFixedBytes:]
+	if k == 0 || int64(k)+v > int64(len(p)) {
+		return "", nil, nil, errKey
+	}
+	return string(p[:k]), p[k : k+int(v)], p[k+int(v):], nil
+}
+
+func addCheckpoint(buf []byte, group uint32, s *groupState) []byte {
+	size := checkpointFixedBytes
+	for key, value := range s.keys {
+		size += keyBytes(key, len(value))
+	}
+	buf, p := addFrame(buf, kindCheckpoint, 0, group, size)
+	le.PutUint64(p, s.index.first)
+	le.PutUint64(p[8:], s.index.last)
+	le.PutUint32(p[16:], uint32(len(s.keys)))
+	le.PutUint32(p[20:], 0)
+	p = p[checkpointFixedBytes:]
+	for _, key := range slices.Sorted(maps.Keys(s.keys)) {
+		p = p[putKey(p, key, s.keys[key]):]
+	}
+	return buf
+}
+
+func decodeCheckpoint(p []byte) (*groupState, error) {
+	if len(p) < checkpointFixedBytes || le.Uint32(p[20:]) != 0 {
+		return nil, errCheckpoint
+	}
+	first, last, err := decodeRange(p[:rangeBytes])
+	if err != nil {
+		return nil, err
+	}
+	s := newGroupState()
+	s.index.expect(first, last)
+	count := int(le.Uint32(p[16:]))
+	p = p[checkpointFixedBytes:]
+	for range count {
+		key, value, rest, err := takeKey(p)
+		if err != nil {
+			return nil, err
+		}
+		s.keys[key] = slices.Clone(value)
+		p = rest
+	}
+	if len(p) != 0 || len(s.keys) != count {
+		return nil, errCheckpoint
+	}
+	return s, nil
 }

@@ -1,40 +1,37 @@
 package wal
 
-import "io"
-
-// OpenMode says how FS.Open opens a file.
-type OpenMode int
-
-const (
-	// ReadOnly opens an existing file for ReadAt.
-	ReadOnly OpenMode = iota
-	// ReadWrite opens an existing file for ReadAt and WriteAt.
-	ReadWrite
-	// Create makes an empty file for ReadAt and WriteAt, or empties the one that is there.
-	Create
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 )
 
-// Directory is what the log needs of directories. Names are paths in the manner of path/filepath.
-type Directory interface {
-	// MkdirAll creates dir and its parents, durably.
+// OpenMode is the mode of FS.Open.
+type OpenMode int
+
+// Modes of FS.Open.
+const (
+	ReadOnly OpenMode = iota
+	ReadWrite
+	Create // read and write; truncates an existing file
+)
+
+// FS is the file system of a log: OS, or waltest.FS in tests.
+type FS interface {
+	// MkdirAll durably creates dir and its parents.
 	MkdirAll(dir string) error
-	// List returns the base names of the files in dir, in any order.
+	// List returns the base names of the files in dir.
 	List(dir string) ([]string, error)
-	// Rename gives a file another name in the same directory, atomically.
+	Open(name string, mode OpenMode) (File, error)
+	// Rename atomically renames a file within its directory.
 	Rename(from, to string) error
-	// Remove deletes a file.
 	Remove(name string) error
 	// SyncDir makes creations, renames and removals in dir durable.
 	SyncDir(dir string) error
-}
-
-// FS is the file system under the log. The real one is OS; waltest has one in memory on which crashes can be played.
-type FS interface {
-	Directory
-	// Open opens or creates a file. A missing file is fs.ErrNotExist in the sense of errors.Is.
-	Open(name string, mode OpenMode) (File, error)
-	// Lock takes the exclusive lock of that name, creating its file, until the returned closer is closed.
-	// It returns ErrLocked at once when another holds it.
+	// Lock creates and exclusively locks a file, or returns ErrLocked.
 	Lock(name string) (io.Closer, error)
 }
 
@@ -42,12 +39,105 @@ type FS interface {
 type File interface {
 	io.ReaderAt
 	io.WriterAt
-	// Size returns the length in bytes.
 	Size() (int64, error)
-	// Allocate gives an empty file a length: it reads as zeros, and writing to it needs no more room. A file system that
-	// cannot do so returns errors.ErrUnsupported, in the sense of errors.Is, and changes nothing.
+	// Allocate reserves size zeroed bytes for an empty file, or returns errors.ErrUnsupported.
 	Allocate(size int64) error
-	// Sync makes the content and the length durable. After an error nothing is known about the file.
+	// Sync makes content and size durable. After an error the state of the file is unknown.
 	Sync() error
 	Close() error
+}
+
+// OS is the operating system's file system.
+type OS struct{}
+
+// MkdirAll implements FS.
+func (o OS) MkdirAll(dir string) error {
+	var missing []string
+	for d := filepath.Clean(dir); ; d = filepath.Dir(d) {
+		if _, err := os.Stat(d); err == nil || d == filepath.Dir(d) {
+			break
+		}
+		missing = append(missing, d)
+	}
+	if err := os.MkdirAll(dir, 0o750); err != nil {
+		return err
+	}
+	for _, d := range missing {
+		if err := o.SyncDir(filepath.Dir(d)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// List implements FS.
+func (OS) List(dir string) ([]string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	names := make([]string, len(entries))
+	for i, e := range entries {
+		names[i] = e.Name()
+	}
+	return names, nil
+}
+
+// Rename implements FS.
+func (OS) Rename(from, to string) error { return os.Rename(from, to) }
+
+// Remove implements FS.
+func (OS) Remove(name string) error { return os.Remove(name) }
+
+// SyncDir implements FS.
+func (OS) SyncDir(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(d.Sync(), d.Close())
+}
+
+// Open implements FS. It accepts only regular files, because opening a pipe would block.
+func (OS) Open(name string, mode OpenMode) (File, error) {
+	if st, err := os.Stat(name); err == nil && !st.Mode().IsRegular() {
+		return nil, fmt.Errorf("open %s: %w: not a regular file but %v", name, errors.ErrUnsupported, st.Mode().Type())
+	}
+	flags := os.O_RDONLY
+	switch mode {
+	case ReadWrite:
+		flags = os.O_RDWR
+	case Create:
+		flags = os.O_RDWR | os.O_CREATE | os.O_TRUNC
+	}
+	f, err := os.OpenFile(name, flags, 0o640)
+	if err != nil {
+		return nil, err
+	}
+	return osFile{f}, nil
+}
+
+// Lock implements FS with an advisory lock, which the kernel releases when the process exits.
+func (OS) Lock(name string) (io.Closer, error) { return openLocked(name, os.O_RDWR|os.O_CREATE) }
+
+// openLocked takes a shared lock for os.O_RDONLY, and an exclusive lock otherwise.
+func openLocked(name string, flags int) (io.Closer, error) {
+	f, err := os.OpenFile(name, flags, 0o640)
+	if err != nil {
+		return nil, err
+	}
+	if err := lockFile(f, flags == os.O_RDONLY); err != nil {
+		return nil, errors.Join(fmt.Errorf("lock %s: %w", name, err), f.Close())
+	}
+	return f, nil
+}
+
+type osFile struct{ *os.File }
+
+func (f osFile) Size() (int64, error) {
+	st, err := f.Stat()
+	if err != nil {
+		return 0, err
+	}
+	return st.Size(), nil
 }

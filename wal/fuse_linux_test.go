@@ -13,25 +13,25 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/waittest"
 	"holdfast/wal"
 	"holdfast/wal/fusetest"
 )
 
-// kernelFault is one fault that reaches the log through the kernel.
 type kernelFault struct {
 	name string
-	// from is how many matching operations pass before the fault; those after it fail likewise when lasting is set.
+	// from matching operations succeed first. With lasting, all later operations fail too.
 	from    int32
 	lasting bool
 	matches func(fusetest.Op) bool
-	answer  fusetest.Answer
-	// next is the answer to the operations after the fault, if it is another one: to the rest of a short write.
-	next *fusetest.Answer
-	// stall is how long the operation hangs.
-	stall time.Duration
-	// cause must be what the log gives as the reason, and say what was being done. nil: the log goes on.
-	cause error
-	says  string
+	fault   fusetest.Fault
+	// next applies to the operations after the fault, such as the rest of a short write.
+	next *fusetest.Fault
+	// stall blocks the operation until the log has warned or, with a cause, failed.
+	stall bool
+	// cause is the expected failure, or nil if the log must survive.
+	cause   error
+	message string
 }
 
 func onSegment(kind fusetest.Kind) func(fusetest.Op) bool {
@@ -48,34 +48,45 @@ func only(kind fusetest.Kind) func(fusetest.Op) bool {
 
 const (
 	kernelStallWarn = 100 * time.Millisecond
-	kernelStallExit = 600 * time.Millisecond
+	kernelStallExit = 3 * time.Second
 )
 
-// A write that fails does so for good: the kernel may have split it, and tells of a part that failed only as of a short write.
+// Write faults are lasting because the kernel reports a failed part of a split write as a short
+// write.
 var kernelFaults = []kernelFault{
-	{name: "fsync fails", from: 150, matches: onSegment(fusetest.Sync), answer: fusetest.Answer{Errno: syscall.EIO}, cause: syscall.EIO, says: "fsync of segment"},
-	{name: "first fsync fails", matches: onSegment(fusetest.Sync), answer: fusetest.Answer{Errno: syscall.EIO}, cause: syscall.EIO, says: "fsync of segment"},
-	{name: "write fails", from: 150, lasting: true, matches: onSegment(fusetest.Write), answer: fusetest.Answer{Errno: syscall.EIO}, cause: syscall.EIO, says: "write to segment"},
-	{name: "disk full", from: 150, lasting: true, matches: only(fusetest.Write), answer: fusetest.Answer{Errno: syscall.ENOSPC}, cause: syscall.ENOSPC, says: "segment"},
-	{name: "disk full in the middle of a write", from: 150, matches: onSegment(fusetest.Write), answer: fusetest.Answer{Short: 24},
-		next: &fusetest.Answer{Errno: syscall.ENOSPC}, cause: syscall.ENOSPC, says: "write to segment"},
-	{name: "write fails in the middle", from: 150, matches: onSegment(fusetest.Write), answer: fusetest.Answer{Short: 32},
-		next: &fusetest.Answer{Errno: syscall.EIO}, cause: syscall.EIO, says: "write to segment"},
-	{name: "short write", from: 150, matches: onSegment(fusetest.Write), answer: fusetest.Answer{Short: 24}},
-	{name: "disk full while a segment is prepared", from: 2, matches: onPrepared(fusetest.Write), answer: fusetest.Answer{Errno: syscall.ENOSPC}, cause: syscall.ENOSPC, says: "prepare segment"},
-	{name: "fsync fails while a segment is prepared", from: 2, matches: onPrepared(fusetest.Sync), answer: fusetest.Answer{Errno: syscall.EIO}, cause: syscall.EIO, says: "prepare segment"},
-	{name: "a segment gets no name", from: 3, matches: onSegment(fusetest.Rename), answer: fusetest.Answer{Errno: syscall.EIO}, cause: syscall.EIO, says: "segment"},
-	{name: "fsync of the directory fails", from: 8, matches: only(fusetest.SyncDir), answer: fusetest.Answer{Errno: syscall.EIO}, cause: syscall.EIO, says: "segment"},
+	{name: "fsync fails", from: 150, matches: onSegment(fusetest.Sync),
+		fault: fusetest.Fault{Errno: syscall.EIO}, cause: syscall.EIO, message: "fsync of segment"},
+	{name: "first fsync fails", matches: onSegment(fusetest.Sync),
+		fault: fusetest.Fault{Errno: syscall.EIO}, cause: syscall.EIO, message: "fsync of segment"},
+	{name: "write fails", from: 150, lasting: true, matches: onSegment(fusetest.Write),
+		fault: fusetest.Fault{Errno: syscall.EIO}, cause: syscall.EIO, message: "write to segment"},
+	{name: "disk full", from: 150, lasting: true, matches: only(fusetest.Write),
+		fault: fusetest.Fault{Errno: syscall.ENOSPC}, cause: syscall.ENOSPC, message: "segment"},
+	{name: "disk full in the middle of a write", from: 150, matches: onSegment(fusetest.Write),
+		fault: fusetest.Fault{Short: 24},
+		next:  &fusetest.Fault{Errno: syscall.ENOSPC}, cause: syscall.ENOSPC, message: "write to segment"},
+	{name: "write fails in the middle", from: 150, matches: onSegment(fusetest.Write),
+		fault: fusetest.Fault{Short: 32},
+		next:  &fusetest.Fault{Errno: syscall.EIO}, cause: syscall.EIO, message: "write to segment"},
+	{name: "short write", from: 150, matches: onSegment(fusetest.Write),
+		fault: fusetest.Fault{Short: 24}},
+	{name: "disk full while a segment is prepared", from: 2, matches: onPrepared(fusetest.Write),
+		fault: fusetest.Fault{Errno: syscall.ENOSPC}, cause: syscall.ENOSPC, message: "prepare segment"},
+	{name: "fsync fails while a segment is prepared", from: 2, matches: onPrepared(fusetest.Sync),
+		fault: fusetest.Fault{Errno: syscall.EIO}, cause: syscall.EIO, message: "prepare segment"},
+	{name: "a segment gets no name", from: 3, matches: onSegment(fusetest.Rename),
+		fault: fusetest.Fault{Errno: syscall.EIO}, cause: syscall.EIO, message: "segment"},
+	{name: "fsync of the directory fails", from: 8, matches: only(fusetest.SyncDir),
+		fault: fusetest.Fault{Errno: syscall.EIO}, cause: syscall.EIO, message: "segment"},
 	{name: "read-only", from: 150, lasting: true, matches: func(op fusetest.Op) bool { return op.Kind != fusetest.Sync && op.Kind != fusetest.SyncDir },
-		answer: fusetest.Answer{Errno: syscall.EROFS}, cause: syscall.EROFS, says: "read-only file system"},
-	{name: "fsync stalls", from: 150, matches: onSegment(fusetest.Sync), stall: 2 * kernelStallExit, cause: wal.ErrStalled, says: "fsync takes over 600ms"},
-	{name: "write stalls", from: 150, matches: onSegment(fusetest.Write), stall: 2 * kernelStallExit, cause: wal.ErrStalled, says: "write takes over 600ms"},
-	{name: "fsync is slow", from: 150, matches: onSegment(fusetest.Sync), stall: kernelStallWarn * 2},
+		fault: fusetest.Fault{Errno: syscall.EROFS}, cause: syscall.EROFS, message: "read-only file system"},
+	{name: "fsync stalls", from: 150, matches: onSegment(fusetest.Sync), stall: true, cause: wal.ErrStalled, message: "fsync takes over 3s"},
+	{name: "write stalls", from: 150, matches: onSegment(fusetest.Write), stall: true, cause: wal.ErrStalled, message: "write takes over 3s"},
+	{name: "fsync is slow", from: 150, matches: onSegment(fusetest.Sync), stall: true},
 }
 
-// TestFaultsThroughTheKernel lets the mixed workload meet one fault on a real mounted file system: the log fails for good
-// with a reason that names it, never calls fsync again on that file, and holds all that was acknowledged when the fault
-// is gone and it is opened again.
+// On a mounted file system, each fault must fail the log with its cause and without another fsync.
+// All acknowledged writes must survive.
 func TestFaultsThroughTheKernel(t *testing.T) {
 	for _, f := range kernelFaults {
 		t.Run(f.name, func(t *testing.T) {
@@ -83,33 +94,33 @@ func TestFaultsThroughTheKernel(t *testing.T) {
 			dir := filepath.Join(mounted.Dir(), "wal")
 			m := &kernelRound{kernelFault: f, t: t}
 			l, fatals := m.open(dir)
+			m.group = l.Group(0)
 			mounted.SetHook(m.hook)
 			all := make([]played, mixedGroups)
 			play(l, all, 1, 0, 600)
-			m.judge(l, all, fatals)
+			m.checkErrors(l, all, fatals)
 			mounted.SetHook(nil)
 			m.reopen(dir, all)
 		})
 	}
 }
 
-// kernelRound is one fault being played.
 type kernelRound struct {
 	kernelFault
-	t    *testing.T
-	log  lockedBuffer
-	seen atomic.Int32
+	t     *testing.T
+	log   lockedBuffer
+	group *wal.Group
+	seen  atomic.Int32
 
-	mu     sync.Mutex // guards what follows
-	failed string     // file that was hit
-	after  int        // fsyncs of it afterwards
+	mu     sync.Mutex
+	failed string // name of the affected file
+	after  int    // its later fsyncs
 }
 
-// open opens a log whose disk will be found slow soon, and counts what OnFatal is told.
 func (m *kernelRound) open(dir string) (*wal.Log, chan error) {
 	cfg, fatals := mixedConfig(dir), make(chan error, 10)
-	cfg.StallWarn, cfg.StallExit = kernelStallWarn, 20*time.Second // only a fault that stalls may be one, however busy the machine is
-	if m.stall > kernelStallExit {
+	cfg.StallWarn, cfg.StallExit = kernelStallWarn, time.Hour
+	if m.stall && m.cause != nil && m.seen.Load() == 0 {
 		cfg.StallExit = kernelStallExit
 	}
 	cfg.OnFatal = func(err error) { fatals <- err }
@@ -117,37 +128,47 @@ func (m *kernelRound) open(dir string) (*wal.Log, chan error) {
 	return open(m.t, cfg), fatals
 }
 
-func (m *kernelRound) hook(op fusetest.Op) fusetest.Answer {
+func (m *kernelRound) releaseStall(until chan struct{}) {
+	defer close(until)
+	waittest.Until(m.t, "the log notices the stall", func() bool {
+		if m.cause == nil {
+			return strings.Contains(m.log.text(), "disk is slow")
+		}
+		_, err := m.group.LastIndex()
+		return err != nil
+	})
+}
+
+func (m *kernelRound) hook(op fusetest.Op) fusetest.Fault {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.failed == op.Name && op.Kind == fusetest.Sync {
 		m.after++
 	}
 	if !m.matches(op) {
-		return fusetest.Answer{}
+		return fusetest.Fault{}
 	}
 	switch n := m.seen.Add(1) - 1; {
 	case n < m.from:
-		return fusetest.Answer{}
+		return fusetest.Fault{}
 	case n == m.from:
 		m.failed = op.Name
-		a := m.answer
-		if m.stall > 0 {
+		a := m.fault
+		if m.stall {
 			until := make(chan struct{})
-			time.AfterFunc(m.stall, func() { close(until) })
+			go m.releaseStall(until)
 			a.Until = until
 		}
 		return a
 	case m.next != nil:
 		return *m.next
 	case m.lasting:
-		return m.answer
+		return m.fault
 	}
-	return fusetest.Answer{}
+	return fusetest.Fault{}
 }
 
-// judge looks at what the groups and OnFatal were told.
-func (m *kernelRound) judge(l *wal.Log, all []played, fatals chan error) {
+func (m *kernelRound) checkErrors(l *wal.Log, all []played, fatals chan error) {
 	t := m.t
 	t.Helper()
 	acked := 0
@@ -156,22 +177,22 @@ func (m *kernelRound) judge(l *wal.Log, all []played, fatals chan error) {
 		if m.cause == nil && p.err != nil {
 			t.Errorf("group %d: %v", id, p.err)
 		}
-		if m.cause != nil && (!errors.Is(p.err, wal.ErrFailed) || !errors.Is(p.err, m.cause) || !strings.Contains(p.err.Error(), m.says)) {
-			t.Errorf("group %d: %v; want %v with %q", id, p.err, m.cause, m.says)
+		if m.cause != nil && (!errors.Is(p.err, wal.ErrFailed) || !errors.Is(p.err, m.cause) || !strings.Contains(p.err.Error(), m.message)) {
+			t.Errorf("group %d: %v; want %v with %q", id, p.err, m.cause, m.message)
 		}
 	}
 	closed := l.Close()
 	close(fatals)
-	var told []error
+	var reported []error
 	for err := range fatals {
-		told = append(told, err)
+		reported = append(reported, err)
 	}
 	if m.cause == nil {
-		if len(told) > 0 || closed != nil {
-			t.Errorf("OnFatal: %v; Close: %v", told, closed)
+		if len(reported) > 0 || closed != nil {
+			t.Errorf("OnFatal: %v; Close: %v", reported, closed)
 		}
-	} else if len(told) != 1 || !errors.Is(told[0], m.cause) || !errors.Is(closed, m.cause) {
-		t.Errorf("OnFatal: %v; Close: %v; want %v once", told, closed, m.cause)
+	} else if len(reported) != 1 || !errors.Is(reported[0], m.cause) || !errors.Is(closed, m.cause) {
+		t.Errorf("OnFatal: %v; Close: %v; want %v once", reported, closed, m.cause)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -181,12 +202,11 @@ func (m *kernelRound) judge(l *wal.Log, all []played, fatals chan error) {
 	if m.cause != nil && m.after > 0 {
 		t.Errorf("%d fsyncs of %s after the failure", m.after, m.failed)
 	}
-	if m.stall > 0 && !strings.Contains(m.log.text(), "the log's disk is slow") {
-		t.Errorf("nobody was warned: %s", m.log.text())
+	if m.stall && !strings.Contains(m.log.text(), "the log's disk is slow") {
+		t.Errorf("no warning: %s", m.log.text())
 	}
 }
 
-// reopen expects everything acknowledged, and a log that works.
 func (m *kernelRound) reopen(dir string, all []played) {
 	for version := range uint32(2) {
 		l, fatals := m.open(dir)
@@ -204,9 +224,8 @@ func (m *kernelRound) reopen(dir string, all []played) {
 	}
 }
 
-// lockedBuffer takes what several goroutines write.
 type lockedBuffer struct {
-	mu sync.Mutex // guards b
+	mu sync.Mutex
 	b  bytes.Buffer
 }
 
@@ -222,7 +241,6 @@ func (b *lockedBuffer) text() string {
 	return b.b.String()
 }
 
-// TestOpenOnAReadOnlyDisk expects Open to say why, and to change nothing.
 func TestOpenOnAReadOnlyDisk(t *testing.T) {
 	mounted := fusetest.Mount(t)
 	dir := filepath.Join(mounted.Dir(), "wal")
@@ -231,7 +249,7 @@ func TestOpenOnAReadOnlyDisk(t *testing.T) {
 	closeLog(t, l)
 	before, err := os.ReadFile(filepath.Join(dir, "0000000000000001.wal"))
 	must(t, err)
-	mounted.SetHook(func(fusetest.Op) fusetest.Answer { return fusetest.Answer{Errno: syscall.EROFS} })
+	mounted.SetHook(func(fusetest.Op) fusetest.Fault { return fusetest.Fault{Errno: syscall.EROFS} })
 	if l, err := wal.Open(mixedConfig(dir)); !errors.Is(err, syscall.EROFS) {
 		t.Errorf("Open: %v, %v", l, err)
 	}
@@ -244,4 +262,19 @@ func TestOpenOnAReadOnlyDisk(t *testing.T) {
 	l = open(t, mixedConfig(dir))
 	want(t, l.Group(1), entries(1, 1, 3, 0, 50))
 	closeLog(t, l)
+}
+
+func TestNamedPipeIsRejected(t *testing.T) {
+	dir := t.TempDir()
+	if err := syscall.Mkfifo(filepath.Join(dir, filepath.Base(firstSegment)), 0o600); err != nil {
+		t.Skip("no pipes here:", err)
+	}
+	if _, err := wal.Verify(nil, dir); err == nil || !strings.Contains(err.Error(), "not a regular file") {
+		t.Errorf("Verify: %v", err)
+	}
+	cfg := small(nil)
+	cfg.Dir = dir
+	if _, err := wal.Open(cfg); err == nil || !strings.Contains(err.Error(), "not a regular file") {
+		t.Errorf("Open: %v", err)
+	}
 }

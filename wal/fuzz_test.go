@@ -11,9 +11,8 @@ import (
 	"holdfast/wal/waltest"
 )
 
-// FuzzOpen opens a directory with arbitrary bytes as its only segment: no panic, bounded memory, and either a log that
-// works or an error that says what is wrong. With fix, the header is made one of either version with the right checksums. Coverage varies with the
-// goroutines of the log, so run it with -fuzzminimizetime=10x, or most of the time goes into minimizing.
+// Arbitrary bytes as a segment yield a working log or a known error. fix repairs the header's
+// checksums. Use -fuzzminimizetime=10x, because coverage varies with scheduling.
 func FuzzOpen(f *testing.F) {
 	if content, err := os.ReadFile(golden); err == nil {
 		f.Add(content, false)
@@ -55,15 +54,15 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// FuzzFrames puts arbitrary bytes behind the header of a sound segment, each run through with a right checksum, so that
-// the payloads are reached.
+// FuzzFrames adds valid checksums, so that the input reaches the payload decoders.
 func FuzzFrames(f *testing.F) {
 	f.Add([]byte{1, 0, 2, 3}, uint32(1), uint8(1), uint8(0))
 	f.Add(make([]byte, 32), uint32(1), uint8(1), uint8(0))
 	f.Add(make([]byte, 16), uint32(9), uint8(3), uint8(1))
 	f.Add([]byte("\x01\x00\x00\x00\x01\x00\x00\x00kv"), uint32(0), uint8(4), uint8(0))
 	f.Add(make([]byte, 24), uint32(7), uint8(5), uint8(1))
-	f.Add(append([]byte{2, 0, 0, 0, 0, 0, 0, 0}, make([]byte, 24)...), uint32(1), uint8(2), uint8(0)) // a moved entry
+	// a moved entry
+	f.Add(append([]byte{2, 0, 0, 0, 0, 0, 0, 0}, make([]byte, 24)...), uint32(1), uint8(2), uint8(0))
 	f.Fuzz(func(t *testing.T, payload []byte, group uint32, kind, role uint8) {
 		if len(payload) > 4<<10 {
 			return

@@ -1,37 +1,38 @@
 package wal
 
-import "fmt"
+import (
+	"fmt"
+	"sync"
+)
 
-// extent says where one entry is.
+// extent locates the frame of an entry.
 type extent struct {
 	seg    *segment
-	offset uint32 // of the frame in the segment
-	bytes  uint32 // of the frame
-	pos    uint64 // in the cache's stream; 0: never was there
-	sum    uint64 // bytes of the group's frames up to and with this one, from some beginning
+	offset uint32
+	bytes  uint32
+	pos    uint64 // position in the cache, or 0
+	sum    uint64 // running total of the group's frame sizes
 }
 
-// index knows where the live entries of one group are.
+// index locates the live entries of one group. It is empty if first == last == 0. Otherwise
+// 0 < first <= base and base+len(extents) == last+1.
 //
-// Invariant: first == last == 0, or 0 < first <= last.
-// Invariant: base + len(extents) == last + 1, unless empty.
-// Invariant, after recovery: first == base, unless empty. While segments are replayed, the entries first..base-1 lay in
-// segments that are gone, because something further on removes them or moved them.
+// first < base only during replay: the entries [first, base) were in deleted segments, and later
+// frames must delete or relocate them.
 type index struct {
 	first, last uint64
-	base        uint64            // index of extents[0]
-	extents     []extent          // of base..last
-	moved       map[uint64]extent // while replaying: entries below base that were written once more
+	base        uint64 // index of extents[0]
+	extents     []extent
+	moved       map[uint64]extent // relocated entries below base
 }
 
 func (x *index) empty() bool { return x.last == 0 }
 
-// expect sets a range of which no place is known.
+// expect sets a range whose locations are not known yet.
 func (x *index) expect(first, last uint64) {
 	x.first, x.last, x.base = first, last, last+1
 }
 
-// add appends the place of entry i, which must follow the last one, or may be any when there is none.
 func (x *index) add(i uint64, e extent) error {
 	if !x.empty() && i != x.last+1 {
 		return fmt.Errorf("entry %d does not follow entry %d", i, x.last)
@@ -49,7 +50,6 @@ func (x *index) add(i uint64, e extent) error {
 	return nil
 }
 
-// move changes the place of live entry i.
 func (x *index) move(i uint64, e extent) error {
 	if x.empty() || i < x.first || i > x.last {
 		return fmt.Errorf("moved entry %d is not among the live entries %d to %d", i, x.first, x.last)
@@ -67,12 +67,12 @@ func (x *index) move(i uint64, e extent) error {
 	}
 	old := &x.extents[i-x.base]
 	old.seg.live -= int64(old.bytes)
-	e.sum, e.pos = old.sum, old.pos // a moved frame is as long as the one it replaces, and its payload is the same
+	e.sum, e.pos = old.sum, old.pos // size and payload are unchanged
 	*old = e
 	return nil
 }
 
-// keep removes all entries outside first..last, or all when both are 0.
+// keep deletes all entries outside [first, last].
 func (x *index) keep(first, last uint64) error {
 	if last == 0 {
 		x.release(x.extents)
@@ -104,11 +104,11 @@ func (x *index) keep(first, last uint64) error {
 	return nil
 }
 
-// keptExtents is how long an array of extents is kept, however little of it is left.
+// keptExtents is the capacity up to which shift always reuses an array.
 const keptExtents = 64 << 10
 
-// shift drops the first n extents. When little is left it is copied to the front, so that appends go on in the same array
-// and make no garbage; a long array of which hardly anything is left is given up.
+// shift drops the first n extents. It moves a short remainder to the front, so that appends do not
+// allocate, and releases a large array that is mostly empty.
 func shift(all []extent, n int) []extent {
 	left := all[n:]
 	if len(left) > n {
@@ -127,8 +127,8 @@ func (x *index) release(gone []extent) {
 	clear(gone)
 }
 
-// releaseMoved forgets the moved entries outside first..last, which are to be what is live. Only a replay has any. It
-// looks at what goes or at what is there, whichever is less: a log may remove its prefix one by one.
+// releaseMoved drops the relocated entries outside [first, last]. It iterates over the map or over
+// the deleted range, whichever is smaller, so many small deletions do not take quadratic time.
 func (x *index) releaseMoved(first, last uint64) {
 	if len(x.moved) == 0 {
 		return
@@ -155,7 +155,7 @@ func (x *index) releaseMoved(first, last uint64) {
 	}
 }
 
-// complete ends the replay: every live entry must have been seen. It returns the first that was not, or 0.
+// complete ends the replay. It returns the first live entry that was not found, or 0.
 func (x *index) complete() uint64 {
 	if x.empty() || x.first == x.base {
 		x.moved = nil
@@ -171,8 +171,7 @@ func (x *index) complete() uint64 {
 	all := make([]extent, 0, len(x.moved)+len(x.extents))
 	sum := uint64(0)
 	for i := x.first; i < x.base; i++ {
-		e := x.moved[i]
-		all = append(all, e)
+		all = append(all, x.moved[i])
 	}
 	all = append(all, x.extents...)
 	for i := range all {
@@ -183,7 +182,6 @@ func (x *index) complete() uint64 {
 	return 0
 }
 
-// at returns the place of live entry i.
 func (x *index) at(i uint64) (extent, bool) {
 	if x.empty() || i < x.first || i > x.last {
 		return extent{}, false
@@ -191,7 +189,6 @@ func (x *index) at(i uint64) (extent, bool) {
 	return x.extents[i-x.base], true
 }
 
-// bytesSince is the length of the frames of all live entries above i.
 func (x *index) bytesSince(i uint64) int64 {
 	if x.empty() || i >= x.last {
 		return 0
@@ -203,8 +200,7 @@ func (x *index) bytesSince(i uint64) int64 {
 	return int64(end - x.extents[i-x.base].sum)
 }
 
-// groupState is everything the log knows about one group. Recovery builds it and the committer goes on with it, frame by
-// frame, through the same code.
+// groupState is the result of applying a group's frames. Recovery and the committer share it.
 type groupState struct {
 	index index
 	keys  map[string][]byte
@@ -212,10 +208,9 @@ type groupState struct {
 
 func newGroupState() *groupState { return &groupState{keys: make(map[string][]byte)} }
 
-// bare reports whether there is nothing to remember.
-func (s *groupState) bare() bool { return s.index.empty() && len(s.keys) == 0 }
+func (s *groupState) empty() bool { return s.index.empty() && len(s.keys) == 0 }
 
-// apply takes one frame of an append batch, found at e.
+// apply applies the frame located at e.
 func (s *groupState) apply(f frame, e extent) error {
 	switch f.kind {
 	case kindEntry, kindMoved:
@@ -241,5 +236,69 @@ func (s *groupState) apply(f frame, e extent) error {
 		s.keys[key] = append([]byte(nil), value...)
 		return nil
 	}
-	return fmt.Errorf("a frame of kind %d has no place in this batch", f.kind)
+	return fmt.Errorf("unexpected frame of kind %d", f.kind)
+}
+
+// dropMissing keeps only the entries after the last missing entry.
+func (x *index) dropMissing() {
+	switch {
+	case x.complete() == 0:
+	case len(x.extents) == 0:
+		*x = index{}
+	default:
+		x.first, x.moved = x.base, nil
+	}
+}
+
+// checkpointBytes returns an upper bound on the size of the group's checkpoint frame.
+func (s *groupState) checkpointBytes() int {
+	n := frameBytes(checkpointFixedBytes)
+	for key, value := range s.keys {
+		n += frameBytes(keyBytes(key, len(value)))
+	}
+	return n
+}
+
+// cache is a ring buffer of the most recently written bytes. A position is an offset in the stream
+// of all bytes ever put.
+type cache struct {
+	mu   sync.RWMutex
+	ring []byte
+	// The ring holds the positions [end-len(ring), end), position p at p % len(ring).
+	// end > len(ring), so position 0 is never cached.
+	end uint64
+}
+
+func newCache(size int64) *cache {
+	return &cache{ring: make([]byte, size), end: uint64(size) + 1}
+}
+
+// put appends b and returns its position.
+func (c *cache) put(b []byte) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	pos := c.end
+	c.end += uint64(len(b))
+	if len(c.ring) == 0 {
+		return pos
+	}
+	if skip := len(b) - len(c.ring); skip > 0 {
+		b = b[skip:]
+	}
+	at := int((c.end - uint64(len(b))) % uint64(len(c.ring)))
+	n := copy(c.ring[at:], b)
+	copy(c.ring, b[n:])
+	return pos
+}
+
+// read fills p from position pos and reports whether the bytes were still cached.
+func (c *cache) read(pos uint64, p []byte) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if len(c.ring) == 0 || pos < c.end-uint64(len(c.ring)) || pos+uint64(len(p)) > c.end {
+		return false
+	}
+	n := copy(p, c.ring[pos%uint64(len(c.ring)):])
+	copy(p[n:], c.ring)
+	return true
 }

@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -24,14 +23,15 @@ var (
 	killSeed = flag.Uint64("killseed", 0, "seed of TestKill; 0: a fresh one")
 )
 
-// writerEnv makes TestWriterProcess the writer: seed, generation and directory.
+// writerEnv passes seed, generation and directory to TestWriterProcess.
 const writerEnv = "HOLDFAST_WAL_WRITER"
 
-// A line of the pipe between the writer and the one who kills it: what it is about to do, or has been told is durable.
+// Messages from the writer to the parent process.
 const (
-	lineTry   = 't'
-	lineAck   = 'a'
-	lineEvent = 'e' // something was done to a segment: group is which, index the bytes rewritten so far
+	lineTry = 't'
+	lineAck = 'a'
+	// count is the recycled segments so far, index the relocated bytes
+	lineEvent = 'e'
 )
 
 const lineBytes = 24
@@ -51,7 +51,7 @@ func decodeLine(b []byte) (what byte, c mixedCall) {
 	return b[0], mixedCall{kind: callKind(b[1]), group: le.Uint32(b[4:]), index: le.Uint64(b[8:]), count: le.Uint32(b[16:]), version: le.Uint32(b[20:])}
 }
 
-// TestWriterProcess is the process that TestKill kills; by itself it does nothing. It writes until then.
+// TestWriterProcess is the child process of TestKill.
 func TestWriterProcess(t *testing.T) {
 	var seed, generation uint64
 	var dir string
@@ -60,7 +60,7 @@ func TestWriterProcess(t *testing.T) {
 	}
 	pipe := os.NewFile(3, "pipe")
 	cfg := mixedConfig(dir)
-	cfg.Observer = &teller{to: pipe}
+	metrics := observe(t, &cfg)
 	cfg.OnFatal = func(err error) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(4)
@@ -70,20 +70,22 @@ func TestWriterProcess(t *testing.T) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(4)
 	}
-	var all sync.WaitGroup
 	for id := range uint32(mixedGroups) {
-		all.Go(func() { writeUntilKilled(l.Group(id), seed, uint32(generation), pipe) })
+		go writeUntilKilled(l.Group(id), seed, uint32(generation), pipe)
 	}
-	all.Wait()
+	for range time.Tick(5 * time.Millisecond) {
+		m := metrics()
+		progress := mixedCall{count: uint32(m["segments_recycled_total"]), index: uint64(m["rewritten_bytes_total"])}
+		_, _ = pipe.Write(encodeLine(lineEvent, progress)) // writeUntilKilled handles a broken pipe
+	}
 }
 
-// writeUntilKilled never returns: its reader kills it, or is gone.
 func writeUntilKilled(g *wal.Group, seed uint64, generation uint32, pipe io.Writer) {
 	first, _ := g.FirstIndex()
 	last, _ := g.LastIndex()
-	h := holding{first: first}
+	h := groupContent{first: first}
 	if last > 0 {
-		h.versions = make([]uint32, last-first+1) // which they are matters to the reader alone
+		h.versions = make([]uint32, last-first+1) // only the parent needs the versions
 	}
 	m := newMixer(g.ID(), seed, h, generation<<16)
 	for {
@@ -97,104 +99,76 @@ func writeUntilKilled(g *wal.Group, seed uint64, generation uint32, pipe io.Writ
 			fmt.Fprintln(os.Stderr, "group", g.ID(), tried, err)
 			os.Exit(1)
 		}
-		m.holding = m.after(c, c.count)
+		m.groupContent = m.after(c, c.count)
 	}
 }
 
-// teller tells of segments.
-type teller struct {
-	to    io.Writer
-	space wal.Space
-	mu    sync.Mutex // guards space
-}
-
-func (o *teller) ObserveBatch(wal.BatchStats)  {}
-func (o *teller) ObserveSegments(int, int64)   {}
-func (o *teller) ObserveRecovery(wal.Progress) {}
-
-func (o *teller) ObserveSpace(s wal.Space) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.space = s
-}
-
-func (o *teller) ObserveSegment(e wal.SegmentEvent) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	_, _ = o.to.Write(encodeLine(lineEvent, mixedCall{group: uint32(e), index: uint64(o.space.Rewritten)})) // the next line fails too
-}
-
-// TestKill kills -9 a process that writes, at random moments, again and again on the same directory on the real file
-// system. Each time everything acknowledged is there bit for bit, nothing is there that was never written, and no term
-// or vote is older than what was acknowledged.
+// TestKill repeatedly sends SIGKILL to a writer on the real file system. Every acknowledged entry,
+// term and vote must survive, and nothing unwritten may appear.
 func TestKill(t *testing.T) {
 	seed, kills := *killSeed, cmp.Or(*kills, longtest.Or(40, 15))
 	if seed == 0 {
 		seed = rand.Uint64()
 	}
 	t.Logf("run it again: go test ./wal -run '^%s$' -args -kills %d -killseed %d", t.Name(), kills, seed)
-	k := &killer{t: t, dir: t.TempDir(), seed: seed, r: rand.New(rand.NewPCG(seed, 0)), events: make(map[wal.SegmentEvent]int)}
-	begin := time.Now()
-	for k.generation = 1; k.generation <= uint32(kills) && !t.Failed(); k.generation++ {
-		k.round()
+	k := &killer{t: t, dir: t.TempDir(), seed: seed, r: rand.New(rand.NewPCG(seed, 0))}
+	covered := func() bool { return k.acked > 0 && k.whole+k.part > 0 && k.undone > 0 && k.recycled && k.compacted }
+	// Coverage depends on scheduling, so continue until it is reached.
+	for int(k.generation) < kills || !covered() && k.generation < 500 {
+		k.generation++
+		if k.round(); t.Failed() {
+			return
+		}
 	}
-	t.Logf("%d kills in %.1f s: %d calls acknowledged; %d calls under way when killed, of them %d found done, %d in part, %d not done; %d torn tails; "+
-		"segments: %d made, %d used again, %d removed; %d bytes rewritten forward", kills, time.Since(begin).Seconds(), k.acked,
-		k.whole+k.part+k.undone, k.whole, k.part, k.undone, k.torn,
-		k.events[wal.SegmentPrepared], k.events[wal.SegmentRecycled], k.events[wal.SegmentRemoved], k.rewritten)
-	if k.acked == 0 || k.whole+k.part == 0 || k.undone == 0 {
-		t.Error("the kills hit nothing")
-	}
-	if kills >= 12 && (k.events[wal.SegmentRecycled] == 0 || k.rewritten == 0) {
-		t.Error("no segment was used again, or nothing rewritten forward")
+	t.Logf("%d kills, %d calls acknowledged, %d torn tails; interrupted calls: %d complete, %d partial, %d lost",
+		k.generation, k.acked, k.torn, k.whole, k.part, k.undone)
+	if !covered() {
+		t.Errorf("vacuous: recycled %t, compacted %t", k.recycled, k.compacted)
 	}
 }
 
-// killer is the parent's side.
 type killer struct {
 	t          *testing.T
 	dir        string
 	seed       uint64
 	r          *rand.Rand
 	generation uint32
-	groups     [mixedGroups]holding
-	pending    [mixedGroups]*mixedCall // tried, not acknowledged
+	groups     [mixedGroups]groupContent
+	pending    [mixedGroups]*mixedCall // attempted, not acknowledged
 
 	acked, whole, part, undone, torn int
-	events                           map[wal.SegmentEvent]int
-	rewritten                        uint64
+	recycled, compacted              bool
 }
 
-// round runs the writer, kills it and looks at what is there.
 func (k *killer) round() {
 	in, out, err := os.Pipe()
 	must(k.t, err)
 	defer func() { must(k.t, in.Close()) }()
-	said := new(strings.Builder)
+	stderr := new(strings.Builder)
 	cmd := exec.Command(os.Args[0], "-test.run", "^TestWriterProcess$")
 	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %d %s", writerEnv, k.r.Uint64(), k.generation, k.dir))
-	cmd.ExtraFiles, cmd.Stderr = []*os.File{out}, said
+	cmd.ExtraFiles, cmd.Stderr = []*os.File{out}, stderr
 	must(k.t, cmd.Start())
 	must(k.t, out.Close())
-	kill := func() { _ = cmd.Process.Kill() } // it may have gone by itself, which Wait tells
+	kill := func() { _ = cmd.Process.Kill() } // Wait detects an earlier exit
 	rescue := time.AfterFunc(time.Minute, kill)
 	defer rescue.Stop()
 	lines := 1 + k.r.IntN(1500)
-	if k.r.IntN(5) == 0 { // while the log is opened, or soon after
+	if k.r.IntN(5) == 0 { // during or soon after Open
 		early := time.AfterFunc(time.Duration(k.r.IntN(60))*time.Millisecond, kill)
 		defer early.Stop()
 	}
 	k.listen(in, lines, kill)
 	err = cmd.Wait()
 	if exit := new(exec.ExitError); !errors.As(err, &exit) || exit.ExitCode() != -1 {
-		k.t.Fatalf("generation %d: the writer ended by itself: %v: %s", k.generation, err, said)
+		k.t.Fatalf("generation %d: the writer ended by itself: %v: %s", k.generation, err, stderr)
 	}
 	k.examine()
 }
 
-// listen reads what the writer says, kills it after so many lines, and reads what it had said until then.
+// listen reads the writer's messages to the end, and kills it after the given number.
 func (k *killer) listen(in io.Reader, lines int, kill func()) {
-	b, rewritten := make([]byte, lineBytes), uint64(0)
+	b := make([]byte, lineBytes)
 	for n := 1; ; n++ {
 		if _, err := io.ReadFull(in, b); err != nil {
 			if err != io.EOF {
@@ -209,8 +183,8 @@ func (k *killer) listen(in io.Reader, lines int, kill func()) {
 			k.acked++
 			k.groups[c.group], k.pending[c.group] = k.groups[c.group].after(c, c.count), nil
 		case lineEvent:
-			k.events[wal.SegmentEvent(c.group)]++
-			k.rewritten, rewritten = k.rewritten+c.index-rewritten, c.index
+			k.recycled, k.compacted = k.recycled || c.count > 0, k.compacted || c.index > 0
+			n-- // only calls count
 		}
 		if n == lines {
 			kill()
@@ -218,8 +192,7 @@ func (k *killer) listen(in io.Reader, lines int, kill func()) {
 	}
 }
 
-// examine reads the log offline, opens it, and compares. What it finds of calls that were under way is what counts from
-// now on.
+// examine verifies the log and adopts the outcome of the interrupted calls.
 func (k *killer) examine() {
 	report, err := wal.Verify(wal.OS{}, k.dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -231,9 +204,9 @@ func (k *killer) examine() {
 	l := open(k.t, mixedConfig(k.dir))
 	defer closeLog(k.t, l)
 	for id := range k.groups {
-		found, states, told := settle(k.groups[id], k.pending[id], l.Group(uint32(id)))
+		found, states, reported := settle(k.groups[id], k.pending[id], l.Group(uint32(id)))
 		if found < 0 {
-			k.t.Errorf("generation %d: group %d: %s", k.generation, id, told)
+			k.t.Errorf("generation %d: group %d: %s", k.generation, id, reported)
 			continue
 		}
 		if k.pending[id] != nil {
@@ -254,9 +227,9 @@ func (k *killer) count(found, all int) {
 	}
 }
 
-// settle returns in which of the states that it may be in a group is, or -1 with what is wrong about each.
-func settle(h holding, pending *mixedCall, g *wal.Group) (found int, states []holding, told string) {
-	states = []holding{h}
+// settle returns which permitted state g is in, or -1 and the differences.
+func settle(h groupContent, pending *mixedCall, g *wal.Group) (found int, states []groupContent, reported string) {
+	states = []groupContent{h}
 	if pending != nil {
 		states = h.possible(*pending)
 	}
@@ -271,12 +244,11 @@ func settle(h holding, pending *mixedCall, g *wal.Group) (found int, states []ho
 	return -1, states, strings.Join(all, "; or: ")
 }
 
-// TestKillCheckerFindsLoss takes away, adds and changes what must be there, and expects the comparison to see it.
 func TestKillCheckerFindsLoss(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, mixedConfig(dir))
 	defer closeLog(t, l)
-	g, h := l.Group(1), holding{}
+	g, h := l.Group(1), groupContent{}
 	do := func(c mixedCall) {
 		t.Helper()
 		must(t, c.do(g))
@@ -291,14 +263,14 @@ func TestKillCheckerFindsLoss(t *testing.T) {
 			t.Error("not found:", what)
 		}
 	}
-	if _, _, told := settle(h, nil, g); told != "" {
-		t.Error(told)
+	if _, _, reported := settle(h, nil, g); reported != "" {
+		t.Error(reported)
 	}
 	next := mixedCall{kind: callAppend, group: 1, index: 15, count: 3, version: 2}
 	do(mixedCall{kind: callAppend, group: 1, index: 15, count: 2, version: 2})
-	finds("entries nobody tried to write")
-	if found, _, told := settle(h, &next, g); found != 2 {
-		t.Errorf("two of three entries of the call under way: %d, %s", found, told)
+	finds("entries that were never written")
+	if found, _, reported := settle(h, &next, g); found != 2 {
+		t.Errorf("two of three entries of the interrupted call: %d, %s", found, reported)
 	}
 	do(mixedCall{kind: callSuffix, group: 1, index: 14})
 	finds("a lost entry")
@@ -312,7 +284,7 @@ func TestKillCheckerFindsLoss(t *testing.T) {
 	do(mixedCall{kind: callVote, group: 1, version: 7})
 	finds("an older vote")
 	do(mixedCall{kind: callVote, group: 1, version: 8})
-	if _, _, told := settle(h, nil, g); told != "" {
-		t.Error(told)
+	if _, _, reported := settle(h, nil, g); reported != "" {
+		t.Error(reported)
 	}
 }

@@ -13,34 +13,30 @@ import (
 	"holdfast/wal"
 )
 
-// The mixed workload, for tests on a real file system: appends of several sizes, truncations of both ends, terms and votes
-// of several groups at once. A call is a few numbers from which all its bytes follow, so that another process can say
-// what must be there.
+// The mixed workload appends, truncates and votes in several groups. The bytes of a call derive
+// from a few numbers, so another process can verify them.
 
-// callKind says what a mixedCall does.
 type callKind uint8
 
 const (
 	callAppend callKind = iota
-	callPrefix          // removes the entries up to index
-	callSuffix          // removes the entries from index on
+	callPrefix          // deletes up to index
+	callSuffix          // deletes from index
 	callDrop
 	callTerm // stores version as the term
 	callVote // stores version as the vote
 )
 
-// mixedCall is one call on one group.
 type mixedCall struct {
 	kind    callKind
 	group   uint32
 	index   uint64
-	count   uint32 // entries appended
+	count   uint32 // entries to append
 	version uint32
 }
 
 var termKey, voteKey = []byte("CurrentTerm"), []byte("LastVoteCand")
 
-// mixedEntry is an entry of some bytes, some kilobytes or, one in sixty-four, as long as a quarter of a segment.
 func mixedEntry(group uint32, index uint64, version uint32) *raft.Log {
 	h := (index*0x9e3779b97f4a7c15 ^ uint64(version)*0xbf58476d1ce4e5b9) >> 20
 	size := int(h>>6) % 400
@@ -73,17 +69,17 @@ func (c mixedCall) do(g *wal.Group) error {
 	return g.Set(voteKey, fmt.Appendf(nil, "node %d", c.version))
 }
 
-// holding is what one group holds: its entries by version, and the versions of its term and vote, 0 for none.
-type holding struct {
+// groupContent describes a group by the versions of its entries, term and vote.
+type groupContent struct {
 	first      uint64
 	versions   []uint32
 	term, vote uint32
 }
 
-func (h holding) next() uint64 { return h.first + uint64(len(h.versions)) }
+func (h groupContent) next() uint64 { return h.first + uint64(len(h.versions)) }
 
-// after is the state when so many entries of a call are there, which counts only for appends.
-func (h holding) after(c mixedCall, entries uint32) holding {
+// after returns the state after c. Of an append, only the given number of entries is applied.
+func (h groupContent) after(c mixedCall, entries uint32) groupContent {
 	switch c.kind {
 	case callAppend:
 		if len(h.versions) == 0 {
@@ -104,10 +100,9 @@ func (h holding) after(c mixedCall, entries uint32) holding {
 	return h
 }
 
-// possible are the states a group may be in when the process died in the middle of c: a part of an append is there from
-// its first entry on.
-func (h holding) possible(c mixedCall) []holding {
-	states := []holding{h}
+// possible returns the permitted states after a crash during c.
+func (h groupContent) possible(c mixedCall) []groupContent {
+	states := []groupContent{h}
 	if c.kind != callAppend {
 		return append(states, h.after(c, 0))
 	}
@@ -117,8 +112,8 @@ func (h holding) possible(c mixedCall) []holding {
 	return states
 }
 
-// differs says in what g is not as h says, "" when in nothing.
-func (h holding) differs(g *wal.Group) string {
+// differs describes the first difference, or returns "".
+func (h groupContent) differs(g *wal.Group) string {
 	first, err := g.FirstIndex()
 	if err != nil {
 		return err.Error()
@@ -148,7 +143,7 @@ func (h holding) differs(g *wal.Group) string {
 	return ""
 }
 
-func (h holding) entryDiffers(g *wal.Group, index uint64, version uint32) string {
+func (h groupContent) entryDiffers(g *wal.Group, index uint64, version uint32) string {
 	var got raft.Log
 	if err := g.GetLog(index, &got); err != nil {
 		return fmt.Sprintf("entry %d: %v", index, err)
@@ -160,13 +155,11 @@ func (h holding) entryDiffers(g *wal.Group, index uint64, version uint32) string
 	return ""
 }
 
-// equal compares all that the log keeps, bit for bit.
 func equal(a, b *raft.Log) bool {
 	return a.Index == b.Index && a.Term == b.Term && a.Type == b.Type && a.AppendedAt.Equal(b.AppendedAt) &&
 		string(a.Data) == string(b.Data) && string(a.Extensions) == string(b.Extensions)
 }
 
-// value is that of a key, nil when there is none.
 func value(g *wal.Group, key []byte) []byte {
 	v, err := g.Get(key)
 	if err != nil {
@@ -192,28 +185,26 @@ func voteValue(version uint32) string {
 const (
 	mixedGroups  = 6
 	mixedSegment = 128 << 10
-	mixedLive    = 300 // entries a group has at most, and some
+	mixedLive    = 300 // approximate maximum of entries per group
 )
 
-// mixedConfig has small segments and rewrites early, so that a few thousand calls go through everything.
-// It allows the disk a minute: how quick it is, is not what is tested.
+// mixedConfig rotates and compacts within a few thousand calls.
 func mixedConfig(dir string) wal.Config {
 	return wal.Config{Dir: dir, ClusterID: cluster, SegmentBytes: mixedSegment, DeadBytes: mixedSegment, CacheBytes: 64 << 10, StallExit: time.Minute, Logger: quiet}
 }
 
-// mixer chooses calls for one group. Group 0 stands still for long, so that what it has is rewritten forward.
+// mixer chooses calls for one group. Group 0 rarely changes entries, which forces compaction.
 type mixer struct {
-	holding
+	groupContent
 	group   uint32
 	version uint32
 	r       *rand.Rand
 }
 
-func newMixer(group uint32, seed uint64, h holding, version uint32) *mixer {
-	return &mixer{holding: h, group: group, version: version, r: rand.New(rand.NewPCG(seed, uint64(group)))}
+func newMixer(group uint32, seed uint64, h groupContent, version uint32) *mixer {
+	return &mixer{groupContent: h, group: group, version: version, r: rand.New(rand.NewPCG(seed, uint64(group)))}
 }
 
-// choose returns the next call, with a version that no call of this group had before.
 func (m *mixer) choose() mixedCall {
 	m.version++
 	c := mixedCall{group: m.group, version: m.version, kind: callTerm + callKind(m.r.IntN(2))}
@@ -235,52 +226,51 @@ func (m *mixer) choose() mixedCall {
 			c.count += m.r.Uint32N(24)
 		}
 		if live == 0 {
-			c.index += m.r.Uint64N(1000) // an empty group may go on anywhere
+			c.index += m.r.Uint64N(1000) // an empty group accepts any index
 		}
 	}
 	return c
 }
 
-// played is what a group was told when it played on a log in this process.
+// played is the acknowledged state of one group.
 type played struct {
-	holding
-	pending *mixedCall // refused: nobody knows whether it is there
-	err     error      // the first refusal
+	groupContent
+	pending *mixedCall // failed, with unknown outcome
+	err     error
 	acked   int
 }
 
-// play makes so many calls on each group at once, or fewer when they are refused.
 func play(l *wal.Log, all []played, seed uint64, version uint32, calls int) {
 	var wait sync.WaitGroup
 	for id := range all {
 		wait.Go(func() {
 			p, g := &all[id], l.Group(uint32(id))
-			m := newMixer(g.ID(), seed, p.holding, version)
+			m := newMixer(g.ID(), seed, p.groupContent, version)
 			for range calls {
 				c := m.choose()
 				if p.err = c.do(g); p.err != nil {
 					p.pending = &c
 					break
 				}
-				m.holding = m.after(c, c.count)
+				m.groupContent = m.after(c, c.count)
 				p.acked++
 			}
-			p.holding = m.holding
+			p.groupContent = m.groupContent
 		})
 	}
 	wait.Wait()
 }
 
-// settleAll compares all groups of a log with what they were told, and goes on from what it found.
+// settleAll checks all groups and adopts their recovered states.
 func settleAll(t *testing.T, l *wal.Log, all []played) {
 	t.Helper()
 	for id := range all {
 		p := &all[id]
-		found, states, told := settle(p.holding, p.pending, l.Group(uint32(id)))
+		found, states, reported := settle(p.groupContent, p.pending, l.Group(uint32(id)))
 		if found < 0 {
-			t.Errorf("group %d: %s", id, told)
+			t.Errorf("group %d: %s", id, reported)
 			continue
 		}
-		p.holding, p.pending, p.err = states[found], nil, nil
+		p.groupContent, p.pending, p.err = states[found], nil, nil
 	}
 }

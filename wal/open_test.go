@@ -1,14 +1,20 @@
 package wal_test
 
 import (
+	"bytes"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
 	"holdfast/wal"
@@ -24,9 +30,16 @@ var (
 	cluster = [16]byte{'t', 'h', 'e', ' ', 'c', 'l', 'u', 's', 't', 'e', 'r'}
 )
 
-// small is the configuration of most tests: the smallest segments, so that everything happens soon.
+// small uses the smallest segments and tolerates a slow machine.
 func small(fs wal.FS) wal.Config {
-	return wal.Config{Dir: dir, FS: fs, ClusterID: cluster, SegmentBytes: 16 << 10, CacheBytes: 8 << 10, Logger: quiet}
+	return wal.Config{Dir: dir, FS: fs, ClusterID: cluster, SegmentBytes: 16 << 10, CacheBytes: 8 << 10, StallExit: time.Hour, Logger: quiet}
+}
+
+// watched is small with the default stall limit, for tests in virtual time.
+func watched(fs wal.FS) wal.Config {
+	c := small(fs)
+	c.StallExit = 0
+	return c
 }
 
 func open(t testing.TB, cfg wal.Config) *wal.Log {
@@ -55,7 +68,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// entry is a full entry whose content tells its group, index and version.
+// entry returns an entry whose content identifies its group, index and version.
 func entry(group uint32, index uint64, version, size int) *raft.Log {
 	l := &raft.Log{
 		Index: index, Term: 1 + uint64(version), Type: raft.LogType(index % 6),
@@ -141,7 +154,7 @@ func TestStoredEntriesSurvive(t *testing.T) {
 	for i := 0; i < len(a); i += 7 {
 		must(t, l.Group(1).StoreLogs(a[i:min(i+7, len(a))]))
 	}
-	must(t, l.Group(2).StoreLogs(b)) // more than one batch can hold
+	must(t, l.Group(2).StoreLogs(b)) // exceeds one batch
 	must(t, l.Group(3).SetUint64([]byte("term"), 42))
 	must(t, l.Group(3).Set([]byte("vote"), []byte("n1")))
 	check := func() {
@@ -208,7 +221,6 @@ func TestGetLogSharesNothing(t *testing.T) {
 	}
 }
 
-// assertEntry checks one entry of a log.
 func assertEntry(t testing.TB, l *wal.Log, e *raft.Log) {
 	t.Helper()
 	var got raft.Log
@@ -221,7 +233,7 @@ func assertEntry(t testing.TB, l *wal.Log, e *raft.Log) {
 	}
 }
 
-// readOrGone reads an entry of group 1 that may be removed meanwhile.
+// readOrGone reads an entry of group 1 that may be deleted concurrently.
 func readOrGone(t testing.TB, l *wal.Log, index uint64) {
 	t.Helper()
 	var got raft.Log
@@ -229,5 +241,167 @@ func readOrGone(t testing.TB, l *wal.Log, index uint64) {
 		t.Errorf("entry %d is %.40q", index, got.Data)
 	} else if err != nil && err != raft.ErrLogNotFound {
 		t.Errorf("entry %d: %v", index, err)
+	}
+}
+
+// The count includes the committer. AllocsPerRun rounds down, which hides the cost of rotations.
+func TestAppendsDoNotAllocate(t *testing.T) {
+	for _, batch := range []int{1, 64} {
+		l := open(t, wal.Config{Dir: t.TempDir(), ClusterID: cluster, SegmentBytes: 1 << 20, StallExit: time.Minute, Logger: quiet})
+		g, logs := l.Group(1), make([]*raft.Log, batch)
+		for i := range logs {
+			logs[i] = &raft.Log{Index: uint64(i + 1), Data: make([]byte, 256), AppendedAt: time.Unix(1, 0)}
+		}
+		allocs := testing.AllocsPerRun(400, func() {
+			must(t, g.StoreLogs(logs))
+			for _, e := range logs {
+				e.Index += uint64(batch)
+			}
+			if last := logs[0].Index; last%1024 < uint64(batch) {
+				must(t, g.DeleteRange(1, last-uint64(batch)-1))
+			}
+		})
+		if allocs > 0 {
+			t.Errorf("%v allocations for each call with %d entries", allocs, batch)
+		}
+		t.Logf("%v allocations for each call with %d entries", allocs, batch)
+		closeLog(t, l)
+	}
+}
+
+var update = flag.Bool("update", false, "write the golden file of the present format version again")
+
+const golden = "testdata/v2.wal"
+
+func goldenLogs() (one, two []*raft.Log) {
+	return append(entries(1, 3, 5, 0, 40), entries(1, 6, 7, 1, 40)...), entries(2, 900, 901, 0, 0)
+}
+
+func writeGolden(t *testing.T, fs *waltest.FS) {
+	t.Helper()
+	l := open(t, wal.WithSalt(small(fs), 0x0123456789abcdef))
+	a, b := l.Group(1), l.Group(2)
+	must(t, a.SetUint64([]byte("CurrentTerm"), 7))
+	must(t, a.Set([]byte("LastVoteCand"), []byte("node-1")))
+	must(t, a.StoreLogs(entries(1, 1, 9, 0, 40)))
+	must(t, a.DeleteRange(6, 9))
+	must(t, a.StoreLogs(entries(1, 6, 7, 1, 40)))
+	must(t, a.DeleteRange(1, 2))
+	must(t, b.StoreLogs(entries(2, 1, 2, 0, 0)))
+	must(t, b.Drop())
+	must(t, b.StoreLogs(entries(2, 900, 901, 0, 0)))
+	closeLog(t, l)
+}
+
+// A format change needs a new version and an additional golden file.
+func TestGolden(t *testing.T) {
+	fs := waltest.NewFS()
+	writeGolden(t, fs)
+	now := fs.ReadFile(firstSegment)
+	if *update {
+		must(t, os.MkdirAll(filepath.Dir(golden), 0o750))
+		must(t, os.WriteFile(golden, now, 0o640))
+	}
+	old, err := os.ReadFile(golden)
+	must(t, err)
+	if !bytes.Equal(old, now) {
+		t.Errorf("the bytes written differ from %s", golden)
+	}
+}
+
+// A log of any version can be read and appended to.
+func TestGoldenOfEveryVersion(t *testing.T) {
+	for _, name := range []string{"testdata/v1.wal", "testdata/v2.wal"} {
+		t.Run(filepath.Base(name), func(t *testing.T) {
+			old, err := os.ReadFile(name)
+			must(t, err)
+			fs := waltest.NewFS()
+			fs.WriteFile(firstSegment, old)
+			l := open(t, small(fs))
+			one, two := goldenLogs()
+			wantGolden(t, l, one, two)
+			one = append(one, entries(1, 8, 60, 0, 400)...)
+			must(t, l.Group(1).StoreLogs(one[5:]))
+			wantGolden(t, l, one, two)
+			closeLog(t, l)
+			l = open(t, small(fs))
+			defer closeLog(t, l)
+			wantGolden(t, l, one, two)
+			r, err := wal.Verify(fs, dir)
+			must(t, err)
+			if len(r.Segments) < 3 || r.TornTail != nil {
+				t.Errorf("%d segments, torn tail %+v", len(r.Segments), r.TornTail)
+			}
+		})
+	}
+}
+
+func wantGolden(t *testing.T, l *wal.Log, one, two []*raft.Log) {
+	t.Helper()
+	want(t, l.Group(1), one)
+	want(t, l.Group(2), two)
+	if n, err := l.Group(1).GetUint64([]byte("CurrentTerm")); n != 7 || err != nil {
+		t.Errorf("term %d, %v", n, err)
+	}
+	if v, err := l.Group(1).Get([]byte("LastVoteCand")); string(v) != "node-1" || err != nil {
+		t.Errorf("vote %q, %v", v, err)
+	}
+}
+
+// observe gives cfg a registry and returns a function that reads the metrics, without their prefix.
+// A histogram appears as its count and its _sum.
+func observe(t testing.TB, cfg *wal.Config) func() map[string]float64 {
+	reg := prometheus.NewRegistry()
+	cfg.Registerer = reg
+	return func() map[string]float64 {
+		families, err := reg.Gather()
+		must(t, err)
+		got := map[string]float64{}
+		for _, f := range families {
+			name, m := strings.TrimPrefix(f.GetName(), "holdfast_wal_"), f.GetMetric()[0]
+			got[name] = m.GetGauge().GetValue() + m.GetCounter().GetValue()
+			if h := m.GetHistogram(); h != nil {
+				got[name], got[name+"_sum"] = float64(h.GetSampleCount()), h.GetSampleSum()
+			}
+		}
+		return got
+	}
+}
+
+func TestMetricsMatchSpace(t *testing.T) {
+	var got map[string]float64
+	fs := waltest.NewFS()
+	cfg := small(fs)
+	cfg.DeadBytes = 2 * cfg.SegmentBytes
+	var s wal.Space
+	for range 2 {
+		metrics := observe(t, &cfg)
+		l := open(t, cfg)
+		must(t, l.Group(2).Drop())
+		must(t, l.Group(2).StoreLogs(entries(2, 1, 5, 0, 300)))
+		must(t, l.Group(1).Drop())
+		churn(t, l, 1, 600, func() {})
+		closeLog(t, l)
+		created := got["segments_prepared_total"] // the second run may only recycle
+		s, got = l.Space(), metrics()
+		got["segments_prepared_total"] += created
+	}
+	for name, want := range map[string]float64{
+		"used_bytes": float64(s.UsedBytes), "live_bytes": float64(s.LiveBytes), "dead_bytes": float64(s.DeadBytes), "reclaimable_bytes": float64(s.Reclaimable),
+	} {
+		if got[name] != want {
+			t.Errorf("%s is %v, want %v", name, got[name], want)
+		}
+	}
+	for _, name := range []string{
+		"fsync_seconds", "write_seconds", "batch_bytes", "batch_groups", "segments", "disk_bytes", "recovery_seconds", "recovery_bytes",
+		"appended_bytes_total", "rewritten_bytes_total", "segments_prepared_total", "segments_recycled_total",
+	} {
+		if got[name] <= 0 {
+			t.Errorf("%s is %v", name, got[name])
+		}
+	}
+	if _, ok := got["segments_removed_total"]; !ok || len(got) != 18+4 { // four histogram sums
+		t.Errorf("%d metrics: %v", len(got), got)
 	}
 }

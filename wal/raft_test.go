@@ -13,20 +13,17 @@ import (
 	"holdfast/wal/waltest"
 )
 
-// adder is a state machine: the number of commands and their sum.
+// adder is a state machine that counts and sums commands.
 type adder struct{ count, sum uint64 }
 
-// Apply implements raft.FSM.
 func (a *adder) Apply(l *raft.Log) any {
 	a.count++
 	a.sum += binary.LittleEndian.Uint64(l.Data)
 	return *a
 }
 
-// Snapshot implements raft.FSM.
 func (a *adder) Snapshot() (raft.FSMSnapshot, error) { s := *a; return &s, nil }
 
-// Persist implements raft.FSMSnapshot.
 func (a *adder) Persist(sink raft.SnapshotSink) error {
 	if err := binary.Write(sink, binary.LittleEndian, []uint64{a.count, a.sum}); err != nil {
 		return err
@@ -34,10 +31,8 @@ func (a *adder) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-// Release implements raft.FSMSnapshot.
 func (a *adder) Release() {}
 
-// Restore implements raft.FSM.
 func (a *adder) Restore(r io.ReadCloser) error {
 	var state [2]uint64
 	if err := binary.Read(r, binary.LittleEndian, &state); err != nil {
@@ -47,7 +42,6 @@ func (a *adder) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// member is one real raft node on one group of a log.
 type member struct {
 	raft *raft.Raft
 	fsm  *adder
@@ -69,7 +63,7 @@ func startRaft(t *testing.T, g *wal.Group, snapshots raft.SnapshotStore, bootstr
 	var err error
 	m.raft, err = raft.NewRaft(cfg, m.fsm, g, g, snapshots, transport)
 	must(t, err)
-	for !<-m.raft.LeaderCh() { // until it leads
+	for !<-m.raft.LeaderCh() {
 	}
 	return m
 }
@@ -90,7 +84,6 @@ func (m *member) stop(t *testing.T) {
 	must(t, m.raft.Shutdown().Error())
 }
 
-// TestRaft runs hashicorp/raft itself on the log: bootstrap, 10,000 entries, restarts with and without a snapshot.
 func TestRaft(t *testing.T) {
 	const n = 10_000
 	fs := waltest.NewFS()
@@ -139,7 +132,7 @@ func TestRaft(t *testing.T) {
 	closeLog(t, l)
 }
 
-// TestRaftRestore lets an operator's snapshot replace everything: raft removes the whole log and leaves a gap.
+// After a restore, Raft deletes the whole log and continues at a higher index.
 func TestRaftRestore(t *testing.T) {
 	fs := waltest.NewFS()
 	snapshots := raft.NewInmemSnapshotStore()

@@ -7,8 +7,7 @@ import (
 	"slices"
 )
 
-// recover takes the directory, reads what is in it and makes it fit to be appended to. Only when everything has been
-// read and found sound is anything changed.
+// recover locks and loads the directory. It writes only after the whole log has been validated.
 func (l *Log) recover() (err error) {
 	if err := l.cfg.FS.MkdirAll(l.cfg.Dir); err != nil {
 		return fmt.Errorf("wal: create %s: %w", l.cfg.Dir, err)
@@ -21,17 +20,18 @@ func (l *Log) recover() (err error) {
 			err = errors.Join(err, l.closeFiles())
 		}
 	}()
-	d, err := load(l.cfg.FS, l.cfg.Dir, ReadWrite, l.tellProgress)
+	d, err := load(l.cfg.FS, l.cfg.Dir, ReadWrite, l.cfg.Logger)
 	if err != nil {
 		return errors.Join(err, d.close())
 	}
-	l.cfg.Observer.ObserveRecovery(d.progress)
+	l.metrics.recoverySeconds.Set(d.elapsed.Seconds())
+	l.metrics.recoveryBytes.Set(float64(d.bytesRead))
 	l.segments = d.segments[:d.active+1]
-	l.unused = d.segments[d.active+1:]
-	if len(d.headers) > 0 && d.headers[0].cluster != l.cfg.ClusterID {
-		return fmt.Errorf("%w: %s belongs to cluster %x, not %x", ErrOtherCluster, l.cfg.Dir, d.headers[0].cluster, l.cfg.ClusterID)
+	l.prepared = d.segments[d.active+1:]
+	if len(d.segments) > 0 && d.cluster != l.cfg.ClusterID {
+		return fmt.Errorf("%w: %s belongs to cluster %x, not %x", ErrOtherCluster, l.cfg.Dir, d.cluster, l.cfg.ClusterID)
 	}
-	if err := l.clean(d); err != nil {
+	if err := l.repair(d); err != nil {
 		return fmt.Errorf("wal: recover %s: %w", l.cfg.Dir, err)
 	}
 	if err := l.adopt(d); err != nil {
@@ -40,38 +40,32 @@ func (l *Log) recover() (err error) {
 	return nil
 }
 
-// tellProgress says how far the reading of a long log is.
-func (l *Log) tellProgress(p Progress) {
-	l.cfg.Logger.Info("the log is being read", "dir", l.cfg.Dir, "segments", p.Segments, "of", p.OfSegments, "bytes", p.Bytes, "elapsed", p.Elapsed)
-	l.cfg.OnProgress(p)
-}
-
-// clean removes what a cut creation left, cuts the torn tail, and makes durable what was accepted: it may so far be only in
-// the page cache of a process that was killed or met an error, and raft will build on it.
-func (l *Log) clean(d *loaded) error {
+// repair deletes unusable spare files, truncates a torn tail and syncs the rest. The accepted data
+// may exist only in the page cache, and Raft is about to rely on it.
+func (l *Log) repair(d *loader) error {
 	for _, name := range d.leftover {
 		if err := l.cfg.FS.Remove(filepath.Join(l.cfg.Dir, name)); err != nil {
 			return err
 		}
 	}
-	other := func(seg *segment) bool { return seg.size != l.cfg.SegmentBytes }
-	for n := len(l.unused); n > maxPrepared || slices.ContainsFunc(l.unused, other); n = len(l.unused) {
-		seg := l.unused[n-1]
+	wrongSize := func(seg *segment) bool { return seg.size != l.cfg.SegmentBytes }
+	for n := len(l.prepared); n > maxPrepared || slices.ContainsFunc(l.prepared, wrongSize); n = len(l.prepared) {
+		seg := l.prepared[n-1]
 		if err := errors.Join(seg.close(), l.cfg.FS.Remove(filepath.Join(l.cfg.Dir, seg.name))); err != nil {
 			return err
 		}
 		if err := l.cfg.FS.SyncDir(l.cfg.Dir); err != nil {
 			return err
 		}
-		l.unused = l.unused[:n-1]
+		l.prepared = l.prepared[:n-1]
 	}
 	for at := max(0, d.active-1); at <= d.active; at++ {
 		seg, scan := d.segments[at], d.scans[at]
-		if err := l.cut(seg, scan); err != nil {
+		if err := l.truncateTail(seg, scan); err != nil {
 			return err
 		}
 		if at == d.active || d.scans[d.active].batches == 0 {
-			if err := repeat(seg, scan); err != nil {
+			if err := rewriteLastBatch(seg, scan); err != nil {
 				return err
 			}
 		}
@@ -82,53 +76,45 @@ func (l *Log) clean(d *loaded) error {
 	return l.cfg.FS.SyncDir(l.cfg.Dir)
 }
 
-// repeat writes the last whole batch of a segment once more, where it stands. Its fsync may have failed: then the kernel
-// has taken the pages for clean, what is read of them is not on the disk, and no fsync brings it there. All batches
-// before the last one of the log have been fsynced.
-func repeat(seg *segment, scan segmentScan) error {
+// rewriteLastBatch writes the last batch again in place. If its fsync failed, the kernel has marked
+// the pages clean: they are readable, but another fsync would not write them.
+func rewriteLastBatch(seg *segment, scan segmentScan) error {
 	if scan.batches == 0 {
 		return nil
 	}
 	buf := make([]byte, scan.end-scan.last)
-	if n, err := seg.file.ReadAt(buf, int64(scan.last)); n < len(buf) {
-		return fmt.Errorf("read segment %s at offset %d: %w", seg.name, scan.last, noEOF(err))
+	if err := seg.readAt(buf, int64(scan.last)); err != nil {
+		return err
 	}
 	if _, bad := readBatch(buf, 0, seg.seed, scan.lastBatch); bad != nil {
-		return &CorruptionError{Segment: seg.name, Offset: int64(scan.last + bad.frame), Reason: "the last batch has changed since it was read"}
+		return corruption(seg.name, scan.last+bad.frame, "the last batch changed during recovery")
 	}
 	return writeFull(seg.file, padded(buf, int64(scan.last), seg.size), int64(scan.last))
 }
 
-// cut overwrites a torn tail with zeros. dirty is behind the last byte of its page that is not zero, so whole pages are.
-func (l *Log) cut(seg *segment, scan segmentScan) error {
+// truncateTail overwrites a torn tail with zeros.
+func (l *Log) truncateTail(seg *segment, scan segmentScan) error {
 	if scan.dirty == 0 {
 		return nil
 	}
-	l.cfg.Logger.Warn("the log ends in a batch that was never acknowledged: it is cut", "dir", l.cfg.Dir,
+	l.cfg.Logger.Warn("truncating a torn batch that was never acknowledged", "dir", l.cfg.Dir,
 		"segment", seg.name, "offset", scan.end, "bytes", scan.dirty-scan.end,
 		"entries", describe(scan.torn))
-	for at := scan.end; at < scan.dirty; {
-		n := min(scan.dirty-at, len(zeros))
-		if err := writeFull(seg.file, zeros[:n], int64(at)); err != nil {
-			return err
-		}
-		at += n
-	}
-	return nil
+	return writeFull(seg.file, make([]byte, scan.dirty-scan.end), int64(scan.end))
 }
 
-// adopt goes on from what was read.
-func (l *Log) adopt(d *loaded) error {
+// adopt initializes the Log from the loaded state.
+func (l *Log) adopt(d *loader) error {
 	l.nextBatch = d.nextBatch
-	for _, seg := range d.segments[:len(l.segments)+len(l.unused)] {
-		l.count(1, seg.size)
+	for _, seg := range d.segments[:len(l.segments)+len(l.prepared)] {
+		l.countFiles(1, seg.size)
 	}
 	if len(l.segments) == 0 {
-		first, err := l.prepareSegment(chore{seq: 1})
+		first, err := l.prepareSegment(task{seq: 1})
 		if err != nil {
 			return err
 		}
-		if err := l.whitenAll(first); err != nil {
+		if err := l.zeroFillAll(first); err != nil {
 			return errors.Join(err, first.close())
 		}
 		l.segments = append(l.segments, first)
@@ -137,43 +123,27 @@ func (l *Log) adopt(d *loaded) error {
 		l.used += seg.size
 	}
 	l.peak = len(l.segments)
-	for _, seg := range l.unused {
-		seg.white = seg.size // mostly; it would be too long to find out
+	for _, seg := range l.prepared {
+		seg.zeroed = seg.size // assumed; this only affects speed
 	}
 	for id, s := range d.replay.groups {
-		l.groupLocked(id, s)
+		l.groups[id] = newGroup(l, id, s)
+		l.groups[id].inCheckpoint = true
 		l.reserved += s.checkpointBytes()
 	}
 	if l.reserved > l.cfg.maxCheckpoint() {
-		return fmt.Errorf("%w: the stable keys of all groups need %d bytes in each segment, segments of %d have room for %d", ErrConfig, l.reserved, l.cfg.SegmentBytes, l.cfg.maxCheckpoint())
+		return fmt.Errorf("%w: a checkpoint needs %d bytes, but segments of %d bytes allow %d",
+			ErrConfig, l.reserved, l.cfg.SegmentBytes, l.cfg.maxCheckpoint())
 	}
 	l.active = l.segments[len(l.segments)-1]
-	l.pass.died = l.spaceLocked().Reclaimable // who knows since when
+	l.pass.deleted = l.spaceLocked().Reclaimable // allows compaction right after a restart
 	if l.active.end == l.active.start {
 		return l.checkpoint()
 	}
-	l.buryLocked()
-	l.chooseVictimLocked()
-	l.space = l.spaceLocked()
+	l.updateSpaceLocked()
 	return nil
 }
 
-// checkpointBytes is at least the length of the group's frame in a checkpoint.
-func (s *groupState) checkpointBytes() int {
-	n := frameBytes(checkpointFixedBytes)
-	for key, value := range s.keys {
-		n += frameBytes(keyBytes(key, len(value)))
-	}
-	return n
-}
-
-// closeFiles closes whatever is open and gives up the lock.
 func (l *Log) closeFiles() error {
-	var errs []error
-	for _, list := range [][]*segment{l.dead, l.segments, l.unused} {
-		for _, seg := range list {
-			errs = append(errs, seg.close())
-		}
-	}
-	return errors.Join(append(errs, l.lock.Close())...)
+	return errors.Join(closeSegments(slices.Concat(l.dead, l.segments, l.prepared)), l.lock.Close())
 }

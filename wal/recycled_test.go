@@ -16,8 +16,7 @@ import (
 	"holdfast/wal/waltest"
 )
 
-// samples are logs with everything in them: of files used for the first time, of files that hold all kinds of frames of
-// earlier uses behind what they are used for now, and of the first format version.
+// samples returns logs of new files, of recycled files and of format version 1.
 func samples(t testing.TB) map[string]*waltest.FS {
 	t.Helper()
 	fresh := sample(t)
@@ -28,16 +27,14 @@ func samples(t testing.TB) map[string]*waltest.FS {
 	return map[string]*waltest.FS{"fresh": fresh, "recycled": recycledSample(t), "version 1": old}
 }
 
-// recycledSample is a log whose segments have all been used before.
 func recycledSample(t testing.TB) *waltest.FS {
 	t.Helper()
 	fs := waltest.NewFS()
-	seen := new(recorder)
 	cfg := crashConfig(fs)
-	cfg.Observer = seen
+	metrics := observe(t, &cfg)
 	l := open(t, cfg)
 	a, b := l.Group(1), l.Group(2)
-	must(t, l.Group(3).StoreLogs(entries(3, 1, 6, 0, 300))) // stands still, and so is moved
+	must(t, l.Group(3).StoreLogs(entries(3, 1, 6, 0, 300))) // idle, so it gets relocated
 	last := uint64(0)
 	use := func(rounds int, keep uint64) {
 		for i := range uint64(rounds) {
@@ -52,7 +49,7 @@ func recycledSample(t testing.TB) *waltest.FS {
 		}
 	}
 	use(100, 9)
-	use(14, 1000) // two segments more, with nothing dead
+	use(14, 1000) // two more segments without garbage
 	must(t, a.DeleteRange(last-2, last))
 	must(t, a.StoreLogs(entries(1, last-2, last+1, 1, 300)))
 	must(t, b.Drop())
@@ -60,8 +57,8 @@ func recycledSample(t testing.TB) *waltest.FS {
 	must(t, a.SetUint64([]byte("CurrentTerm"), 4))
 	awaitPreparedSegment(t, l)
 	closeLog(t, l)
-	if l.Space().Rewritten == 0 || seen.events[wal.SegmentRecycled] < 10 {
-		t.Fatalf("vacuous: %+v, %v", l.Space(), seen.events)
+	if l.Space().Rewritten == 0 || int(metrics()["segments_recycled_total"]) < 10 {
+		t.Fatalf("vacuous: %+v, %v", l.Space(), metrics())
 	}
 	r, err := wal.Verify(fs, dir)
 	must(t, err)
@@ -77,26 +74,24 @@ func recycledSample(t testing.TB) *waltest.FS {
 	return fs
 }
 
-// awaitPreparedSegment waits until dead segments have been made use of.
 func awaitPreparedSegment(t testing.TB, l *wal.Log) {
 	t.Helper()
 	waittest.Until(t, "a segment is prepared", func() bool { return l.Space().Prepared > 0 })
 }
 
-// recycling is a workload of one group on a log that is recycled, with what the group must and may hold.
+// recycling tracks the acknowledged and the attempted state of one group.
 type recycling struct {
 	t    *testing.T
 	fs   *waltest.FS
 	r    *rand.Rand
 	ways int
 
-	mu          sync.Mutex // guards all below: the hook runs on all goroutines of the log
+	mu          sync.Mutex
 	must, might string
 	points      map[waltest.OpKind]int
 	torn        int
 }
 
-// crash cuts the power before op, in many ways.
 func (x *recycling) crash(op waltest.Op) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -123,7 +118,6 @@ func (x *recycling) crash(op waltest.Op) error {
 	return nil
 }
 
-// step makes a call after which the group is as next says.
 func (x *recycling) step(next *model, call func() error) {
 	x.mu.Lock()
 	x.might = next.String()
@@ -134,8 +128,6 @@ func (x *recycling) step(next *model, call func() error) {
 	x.must = x.might
 }
 
-// TestEveryCrashWhileRecycling cuts the power before each operation by which a dead segment is made ready for use again,
-// and each by which batches go into it, in many ways.
 func TestEveryCrashWhileRecycling(t *testing.T) {
 	x := &recycling{t: t, fs: recycledSample(t), r: rand.New(rand.NewPCG(31, 31)), ways: 12, points: make(map[waltest.OpKind]int)}
 	l := open(t, crashConfig(x.fs))
@@ -164,13 +156,13 @@ func TestEveryCrashWhileRecycling(t *testing.T) {
 	}
 }
 
-// TestATornBatchOverAnEarlierUse loses sets of sectors of a batch that was written over what a recycled file held: all
-// of the batch is there or nothing, and whatever of it has reached the disk is found and said.
-func TestATornBatchOverAnEarlierUse(t *testing.T) {
+// A batch that loses any subset of its sectors is all or nothing, and every remnant is reported.
+func TestTornBatchInRecycledSegment(t *testing.T) {
 	fs := recycledSample(t)
 	var r wal.Report
 	at, last := -1, uint64(0)
-	for at < 0 || r.Segments[at].Bytes-r.Segments[at].UsedBytes < 3000 { // until the next batch fits
+	// until the next batch fits
+	for at < 0 || r.Segments[at].Bytes-r.Segments[at].UsedBytes < 3000 {
 		l := open(t, small(fs))
 		var err error
 		last, err = l.Group(1).LastIndex()
@@ -193,7 +185,7 @@ func TestATornBatchOverAnEarlierUse(t *testing.T) {
 	r, err = wal.Verify(fs, dir)
 	must(t, err)
 	var sectors []int
-	batch := 0 // those with bytes of the batch; the others have the zeros behind it
+	batch := 0 // sectors with bytes of the batch, not only padding
 	for s := 0; s < len(after); s += 512 {
 		if !bytes.Equal(before[s:s+512], after[s:s+512]) {
 			if int64(s) < r.Segments[at].UsedBytes {
@@ -230,19 +222,19 @@ func TestATornBatchOverAnEarlierUse(t *testing.T) {
 	t.Logf("%d subsets of %d sectors", len(sets), len(sectors))
 }
 
-// TestNewSegmentsAreWhitened expects zeros to be written over a new file before it is used, all of them before it has its name
-// where the file system cannot reserve room, and none while batches are large.
-func TestNewSegmentsAreWhitened(t *testing.T) {
+// New files are zero-filled, except during large batches. Without fallocate they are always filled
+// before they are named.
+func TestNewSegmentsAreZeroFilled(t *testing.T) {
 	const segment = 4 << 20
 	tests := []struct {
 		name    string
-		batch   int // of entries of 4 KiB
+		batch   int // entries of 4 KiB
 		without bool
 	}{{"small batches", 1, false}, {"large batches", 100, false}, {"no room to reserve", 100, true}}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			fs := waltest.NewFS()
-			var mu sync.Mutex // guards zeros and large
+			var mu sync.Mutex
 			zeros, large := map[string]int{}, false
 			fs.SetHook(func(op waltest.Op) error {
 				mu.Lock()
@@ -291,15 +283,14 @@ func TestNewSegmentsAreWhitened(t *testing.T) {
 	}
 }
 
-// TestEveryStaleByteCounts changes single bytes of what a recycled file holds behind the log: the log is complete all the
-// same, and says that somebody wrote there; in a segment that was never begun it is refused.
-func TestEveryStaleByteCounts(t *testing.T) {
+// A changed stale byte is a torn tail in the active segment, and corruption in any other segment.
+func TestChangedStaleBytesAreDetected(t *testing.T) {
 	fs := recycledSample(t)
 	whole, err := contents(fs.Clone())
 	must(t, err)
 	r, err := wal.Verify(fs, dir)
 	must(t, err)
-	said, refused := 0, 0
+	reported, refused := 0, 0
 	for _, s := range r.Segments {
 		name := dir + "/" + s.Name
 		content := fs.ReadFile(name)
@@ -318,11 +309,11 @@ func TestEveryStaleByteCounts(t *testing.T) {
 			if text, err := contents(left); err != nil || text != whole {
 				t.Fatalf("byte %d of %s: %v, or something was lost", at, s.Name, err)
 			}
-			said++
+			reported++
 		}
 	}
-	t.Logf("%d bytes changed behind the log, all said; %d in segments that were full or never begun, all refused", said, refused)
-	if said == 0 || refused == 0 {
+	t.Logf("%d bytes changed behind the log, all reported; %d in segments that were full or never begun, all refused", reported, refused)
+	if reported == 0 || refused == 0 {
 		t.Error("vacuous")
 	}
 }

@@ -15,15 +15,15 @@ import (
 	"holdfast/wal/waltest"
 )
 
-// sealing is a log at the moment in which its active segment is sealed.
+// sealing holds copies of a log around the write of a seal.
 type sealing struct {
-	name          string // path of the segment
-	at            int    // offset of the seal
+	name          string
+	at            int // offset of the seal
 	before, after *waltest.FS
-	next          *waltest.FS // when the next segment has been begun
+	next          *waltest.FS // after the next segment's first write
 }
 
-// overwritten is a log whose active segment was full of entries before, up to its last page, and has room for many now.
+// overwritten returns a log whose active segment is almost empty and full of stale entries.
 func overwritten(t *testing.T) *waltest.FS {
 	t.Helper()
 	fs := waltest.NewFS()
@@ -35,7 +35,7 @@ func overwritten(t *testing.T) *waltest.FS {
 			must(t, g.DeleteRange(n-3, n-3))
 		}
 		awaitPreparedSegment(t, l)
-		now := fs.Clone() // meanwhile segments are being prepared
+		now := fs.Clone() // the allocator is still running
 		active := activeOf(t, now)
 		last := now.ReadFile(dir + "/" + active.Name)[lastPage:]
 		if active.UsedBytes < 2*4096 && bytes.Count(last, []byte{0x5a}) > 2500 {
@@ -47,7 +47,7 @@ func overwritten(t *testing.T) *waltest.FS {
 	return nil
 }
 
-// sealAt fills the active segment of a log up to offset at and lets the next batch seal it.
+// sealAt fills the active segment up to offset at, then forces a rotation.
 func sealAt(t *testing.T, fs *waltest.FS, at int) sealing {
 	t.Helper()
 	s := sealing{at: at}
@@ -68,7 +68,7 @@ func sealAt(t *testing.T, fs *waltest.FS, at int) sealing {
 		closeLog(t, l)
 	}
 	l := open(t, small(fs))
-	var mu sync.Mutex // guards before and after in s
+	var mu sync.Mutex
 	fs.SetHook(func(op waltest.Op) error {
 		mu.Lock()
 		defer mu.Unlock()
@@ -94,15 +94,14 @@ func sealAt(t *testing.T, fs *waltest.FS, at int) sealing {
 }
 
 const (
-	batchBytes = 24 + 32 + 40 // of one entry without its data
+	batchBytes = 24 + 32 + 40 // one entry without data
 	sealBytes  = 40
-	lastPage   = 3 * 4096 // of a segment
+	lastPage   = 3 * 4096
 )
 
-// TestATornSealOverAnEarlierUse loses sets of sectors of a seal's write, which was the first one to its last page since
-// the file was used before: a seal that is whole counts, whatever came of the zeros behind it, and what stands there
-// instead is said and cut. Once the next segment has been begun the same is refused.
-func TestATornSealOverAnEarlierUse(t *testing.T) {
+// A complete seal counts even if its zero padding is torn. The same stale bytes are corruption once
+// the next segment has been written.
+func TestTornSealInRecycledSegment(t *testing.T) {
 	sets := rand.New(rand.NewPCG(33, 33))
 	for at := lastPage - sealBytes + 8; at <= lastPage; at += 8 {
 		s := sealAt(t, overwritten(t), at)
@@ -140,13 +139,12 @@ func TestATornSealOverAnEarlierUse(t *testing.T) {
 		}
 		content := slices.Clone(after)
 		copy(content[lastPage+512:], before[lastPage+512:])
-		wantWrittenBehind(t, s, changed(s.next, s.name, content))
+		wantDataAfterSeal(t, s, changed(s.next, s.name, content))
 	}
 }
 
-// TestWhatNoTornSealLeavesIsRefused writes behind a seal where its own write cannot have left anything: in a page that
-// was zero before, or into which an earlier batch had brought zeros.
-func TestWhatNoTornSealLeavesIsRefused(t *testing.T) {
+// Torn padding cannot explain data in a page that was already zero.
+func TestDataAfterSealIsCorruption(t *testing.T) {
 	for name, s := range map[string]sealing{
 		"a file used for the first time": sealAt(t, sample(t), lastPage),
 		"a page with an earlier batch":   sealAt(t, overwritten(t), lastPage+400),
@@ -157,13 +155,12 @@ func TestWhatNoTornSealLeavesIsRefused(t *testing.T) {
 			}
 			content := s.after.ReadFile(s.name)
 			copy(content[16000:], "two bits and more")
-			wantWrittenBehind(t, s, changed(s.after, s.name, content))
+			wantDataAfterSeal(t, s, changed(s.after, s.name, content))
 		})
 	}
 }
 
-// wantWrittenBehind expects the log to be refused because something stands behind the seal.
-func wantWrittenBehind(t *testing.T, s sealing, left *waltest.FS) {
+func wantDataAfterSeal(t *testing.T, s sealing, left *waltest.FS) {
 	t.Helper()
 	_, err := wal.Verify(left, dir)
 	damage := new(wal.CorruptionError)

@@ -15,25 +15,25 @@ import (
 	"holdfast/wal"
 )
 
-var stressFor = flag.Duration("stress", 2*time.Second, "how long TestStress goes on")
+var stressFor = flag.Duration("stress", 2*time.Second, "how long TestStress runs")
 
-// cut is a suffix that was removed, durably: what stands at first or behind it has been written later.
+// cut records a suffix deletion. Entries at or after first have at least this generation.
 type cut struct {
-	first uint64
-	life  uint64 // of entries written since
+	first      uint64
+	generation uint64
 }
 
-// stressed is a group with one goroutine that changes it and others that read it.
+// stressed is a group with one writer and concurrent readers.
 type stressed struct {
 	g    *wal.Group
-	cuts atomic.Pointer[[]cut] // the newest ones
-	low  atomic.Uint64         // the prefix before it was removed, durably
+	cuts atomic.Pointer[[]cut]
+	low  atomic.Uint64 // earlier entries are durably deleted
 
-	// Of the goroutine that changes it.
+	// Owned by the writer.
 	r           *rand.Rand
 	first, last uint64
-	life        uint64
-	lives       map[uint64]uint64 // of each entry there is
+	generation  uint64
+	generations map[uint64]uint64
 }
 
 func (s *stressed) entry(i uint64) *raft.Log {
@@ -43,9 +43,9 @@ func (s *stressed) entry(i uint64) *raft.Log {
 	}
 	data := make([]byte, n)
 	for at := range data {
-		data[at] = byte(s.life)
+		data[at] = byte(s.generation)
 	}
-	return &raft.Log{Index: i, Term: s.life, Data: data}
+	return &raft.Log{Index: i, Term: s.generation, Data: data}
 }
 
 func (s *stressed) append() error {
@@ -60,23 +60,22 @@ func (s *stressed) append() error {
 		s.first = logs[0].Index
 	}
 	for _, e := range logs {
-		s.last, s.lives[e.Index] = e.Index, e.Term
+		s.last, s.generations[e.Index] = e.Index, e.Term
 	}
 	return nil
 }
 
-// dropSuffix removes the entries from i on; those written afterwards have another life.
 func (s *stressed) dropSuffix(i uint64) error {
 	if err := s.g.DeleteRange(i, s.last); err != nil {
 		return err
 	}
-	s.life++
+	s.generation++
 	cuts := append([]cut{}, *s.cuts.Load()...)
-	cuts = append(cuts, cut{i, s.life})
+	cuts = append(cuts, cut{i, s.generation})
 	cuts = cuts[max(0, len(cuts)-100):]
 	s.cuts.Store(&cuts)
 	for ; s.last >= i; s.last-- {
-		delete(s.lives, s.last)
+		delete(s.generations, s.last)
 	}
 	return nil
 }
@@ -86,7 +85,7 @@ func (s *stressed) dropPrefix(to uint64) error {
 		return err
 	}
 	for ; s.first <= to; s.first++ {
-		delete(s.lives, s.first)
+		delete(s.generations, s.first)
 	}
 	s.low.Store(s.first)
 	return nil
@@ -97,7 +96,7 @@ func (s *stressed) step() error {
 	case s.first == 0 || n < 5 || s.r.IntN(3) > 0:
 		return s.append()
 	case s.r.IntN(8) == 0:
-		return s.g.SetUint64([]byte("CurrentTerm"), s.life)
+		return s.g.SetUint64([]byte("CurrentTerm"), s.generation)
 	case s.r.IntN(3) == 0:
 		return s.dropSuffix(s.first + 1 + s.r.Uint64N(n))
 	case n > 60:
@@ -106,7 +105,6 @@ func (s *stressed) step() error {
 	return s.append()
 }
 
-// read looks at one entry and says what is wrong with it.
 func (s *stressed) read(r *rand.Rand) error {
 	low, cuts := s.low.Load(), *s.cuts.Load()
 	last, err := s.g.LastIndex()
@@ -118,7 +116,7 @@ func (s *stressed) read(r *rand.Rand) error {
 		return err
 	}
 	if first > last+1 && first != 0 && last != 0 {
-		last = first // the prefix went between the two
+		last = first // a prefix was deleted between the two calls
 	}
 	i := first + r.Uint64N(max(1, last-min(last, first)+1))
 	var e raft.Log
@@ -132,19 +130,18 @@ func (s *stressed) read(r *rand.Rand) error {
 		return fmt.Errorf("entry %d instead of %d, the first is %d", e.Index, i, low)
 	}
 	for _, c := range cuts {
-		if i >= c.first && e.Term < c.life {
-			return fmt.Errorf("entry %d of life %d was removed: from %d on they have life %d", i, e.Term, c.first, c.life)
+		if i >= c.first && e.Term < c.generation {
+			return fmt.Errorf("entry %d of generation %d was removed: from %d on they have generation %d", i, e.Term, c.first, c.generation)
 		}
 	}
 	for _, b := range e.Data {
 		if b != byte(e.Term) {
-			return fmt.Errorf("entry %d of life %d holds bytes of another", i, e.Term)
+			return fmt.Errorf("entry %d of generation %d holds bytes of another", i, e.Term)
 		}
 	}
 	return nil
 }
 
-// check compares all that is there.
 func (s *stressed) check(t *testing.T) {
 	t.Helper()
 	first, _ := s.g.FirstIndex()
@@ -152,29 +149,28 @@ func (s *stressed) check(t *testing.T) {
 	if first != s.first || last != s.last {
 		t.Fatalf("group %d holds %d to %d, want %d to %d", s.g.ID(), first, last, s.first, s.last)
 	}
-	for i, life := range s.lives {
+	for i, generation := range s.generations {
 		var e raft.Log
 		must(t, s.g.GetLog(i, &e))
-		if e.Term != life || e.Index != i {
-			t.Fatalf("group %d: entry %d of life %d, want %d", s.g.ID(), i, e.Term, life)
+		if e.Term != generation || e.Index != i {
+			t.Fatalf("group %d: entry %d of generation %d, want %d", s.g.ID(), i, e.Term, generation)
 		}
 	}
 }
 
-// TestStress lets each of some groups be appended to, cut at both ends and read at once, while the log recycles, rewrites
-// and stops for the rewriter; again and again until it is closed in the middle of it, and opened anew. No read shows what
-// was removed before it began, or bytes of another entry.
+// TestStress appends, truncates and reads during recycling, compaction and Close. No read may
+// return a deleted entry or another entry's bytes.
 func TestStress(t *testing.T) {
 	cfg := wal.Config{Dir: t.TempDir(), SegmentBytes: 64 << 10, CacheBytes: 32 << 10, DeadBytes: 1, SoftBytes: 2 << 20, HardBytes: 3 << 20, StallExit: time.Minute}
 	cfg.OnFatal = func(err error) { t.Error(err) }
 	var groups []*stressed
 	for id := range uint64(6) {
-		s := &stressed{r: rand.New(rand.NewPCG(id, 5)), lives: map[uint64]uint64{}, life: 1}
+		s := &stressed{r: rand.New(rand.NewPCG(id, 5)), generations: map[uint64]uint64{}, generation: 1}
 		s.cuts.Store(&[]cut{})
 		groups = append(groups, s)
 	}
 	rewritten, reads := int64(0), atomic.Int64{}
-	// Some rounds more when the rewriter had nothing to do by chance.
+	// Continue until compaction has run.
 	for end, round := time.Now().Add(*stressFor), 0; round < 2 || time.Now().Before(end) || rewritten == 0 && round < 40; round++ {
 		l, err := wal.Open(cfg)
 		must(t, err)
@@ -186,7 +182,7 @@ func TestStress(t *testing.T) {
 		until := time.Now().Add(500 * time.Millisecond)
 		for id, s := range groups {
 			if id == round%len(groups) {
-				continue // stands still
+				continue // idle in this round
 			}
 			work.Go(func() {
 				for n := 0; time.Now().Before(until) && !t.Failed(); n++ {

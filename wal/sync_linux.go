@@ -5,29 +5,21 @@ import (
 	"syscall"
 )
 
-// allocate is fallocate.
-func allocate(f *os.File, size int64) error {
-	for {
-		err := syscall.Fallocate(int(f.Fd()), 0, 0, size)
-		if err == nil {
-			return nil
-		}
-		if err != syscall.EINTR {
-			return &os.PathError{Op: "fallocate", Path: f.Name(), Err: err}
-		}
-	}
+func (f osFile) Allocate(size int64) error {
+	return f.call("fallocate", func(fd int) error { return syscall.Fallocate(fd, 0, 0, size) })
 }
 
-// syncContent is fdatasync: the length is included, the times are not. An interrupted call has done nothing and is the
-// only one that may be made again.
-func syncContent(f *os.File) error {
+func (f osFile) Sync() error { return f.call("fdatasync", syscall.Fdatasync) }
+
+// call retries only on EINTR, which means that the system call had no effect.
+func (f osFile) call(op string, do func(fd int) error) error {
 	for {
-		err := syscall.Fdatasync(int(f.Fd()))
+		err := do(int(f.Fd()))
 		if err == nil {
 			return nil
 		}
 		if err != syscall.EINTR {
-			return &os.PathError{Op: "fdatasync", Path: f.Name(), Err: err}
+			return &os.PathError{Op: op, Path: f.Name(), Err: err}
 		}
 	}
 }

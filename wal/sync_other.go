@@ -2,11 +2,6 @@
 
 package wal
 
-import (
-	"errors"
-	"os"
-)
+import "errors"
 
-func allocate(*os.File, int64) error { return errors.ErrUnsupported }
-
-func syncContent(f *os.File) error { return f.Sync() }
+func (osFile) Allocate(int64) error { return errors.ErrUnsupported }

@@ -16,7 +16,7 @@ func TestDeleteRange(t *testing.T) {
 	tests := []struct {
 		name      string
 		low, high uint64
-		first     uint64 // expected, of 10..20; 0 is empty
+		first     uint64 // of 10..20; 0 means empty
 		last      uint64
 		err       error
 	}{
@@ -55,7 +55,7 @@ func TestDeleteRange(t *testing.T) {
 
 			next := tt.last + 1
 			if tt.first == 0 {
-				next = 500 // an empty log takes any index
+				next = 500 // an empty log accepts any index
 			}
 			left = append(left, entries(1, next, next+5, 1, 30)...)
 			must(t, l.Group(1).StoreLogs(left[len(left)-6:]))
@@ -72,7 +72,7 @@ func TestSuffixIsReplacedByWhatIsStoredAgain(t *testing.T) {
 	fs := waltest.NewFS()
 	l := open(t, small(fs))
 	g := l.Group(1)
-	must(t, g.StoreLogs(entries(1, 1, 60, 0, 200))) // over several segments
+	must(t, g.StoreLogs(entries(1, 1, 60, 0, 200))) // spans several segments
 	must(t, g.DeleteRange(31, 60))
 	must(t, g.StoreLogs(entries(1, 31, 50, 1, 200)))
 	must(t, g.DeleteRange(1, 20))
@@ -145,7 +145,7 @@ func TestRefusedBeforeAnythingIsWritten(t *testing.T) {
 	if !errors.Is(err, wal.ErrTooLarge) {
 		t.Errorf("keys that no checkpoint can hold: %v", err)
 	}
-	must(t, g.StoreLogs(entries(1, 4, 100, 0, 500))) // checkpoints full of keys
+	must(t, g.StoreLogs(entries(1, 4, 100, 0, 500))) // writes full checkpoints
 	want(t, g, append(entries(1, 1, 3, 0, 10), entries(1, 4, 100, 0, 500)...))
 }
 
@@ -158,7 +158,7 @@ func TestKeys(t *testing.T) {
 	must(t, g.Set([]byte("k"), bytes.Repeat([]byte("two"), 100)))
 	must(t, g.SetUint64([]byte("n"), 1<<63+5))
 	must(t, l.Group(2).Set([]byte("k"), []byte("other")))
-	must(t, g.StoreLogs(entries(1, 1, 100, 0, 500))) // rotate: keys now come from a checkpoint
+	must(t, g.StoreLogs(entries(1, 1, 100, 0, 500))) // moves the keys into a checkpoint
 	must(t, g.DeleteRange(1, 99))
 	for range 2 {
 		v, err := g.Get([]byte("k"))
@@ -185,7 +185,7 @@ func TestKeys(t *testing.T) {
 	closeLog(t, l)
 }
 
-func TestSegmentsGoWhenNothingLivesInThem(t *testing.T) {
+func TestDeadSegmentsAreReleased(t *testing.T) {
 	fs := waltest.NewFS()
 	l := open(t, small(fs))
 	g, still := l.Group(1), l.Group(2)
@@ -200,7 +200,7 @@ func TestSegmentsGoWhenNothingLivesInThem(t *testing.T) {
 	l = open(t, small(fs))
 	must(t, l.Group(1).StoreLog(entry(1, 401, 0, 10)))
 	if n, err := l.Group(2).GetUint64([]byte("term")); n != 3 || err != nil {
-		t.Errorf("the term of a group that stands still: %d, %v", n, err)
+		t.Errorf("the term of an idle group: %d, %v", n, err)
 	}
 	want(t, l.Group(1), append(entries(1, 396, 400, 0, 500), entry(1, 401, 0, 10)))
 	closeLog(t, l)
@@ -229,7 +229,8 @@ func TestBytesSince(t *testing.T) {
 	}
 	var logs []*raft.Log
 	for i := uint64(1); i <= 50; i++ {
-		logs = append(logs, &raft.Log{Index: i, Data: make([]byte, 100)}) // a frame of 56 + 100, padded to 160
+		// 56 + 100 bytes, padded to 160
+		logs = append(logs, &raft.Log{Index: i, Data: make([]byte, 100)})
 	}
 	must(t, g.StoreLogs(logs))
 	must(t, g.DeleteRange(1, 20))

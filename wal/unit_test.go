@@ -32,7 +32,7 @@ func TestFlippedBitIsFoundByItsSyndrome(t *testing.T) {
 	}
 }
 
-func TestBlame(t *testing.T) {
+func TestDiagnoseSeparatesTornFromCorrupt(t *testing.T) {
 	const seed = 77
 	two := func() []byte {
 		buf := finishBatch(addKey(addRange(nil, 1, rangePrefix, 3, 9), 2, "key", bytes.Repeat([]byte("value"), 300)), 5, seed, roleAppend)
@@ -71,8 +71,8 @@ func TestBlame(t *testing.T) {
 			if bad == nil {
 				t.Fatal("the batch is whole")
 			}
-			if reason, _ := (image{buf: buf, seed: seed}).blame(bad, 5); (reason != "") != tt.corrupt {
-				t.Errorf("blamed: %q", reason)
+			if reason, _ := (image{buf: buf, seed: seed}).diagnose(bad, 5); (reason != "") != tt.corrupt {
+				t.Errorf("diagnosis: %q", reason)
 			}
 			if !bytes.Equal(was, buf) {
 				t.Error("the bytes were changed")
@@ -81,12 +81,12 @@ func TestBlame(t *testing.T) {
 	}
 }
 
-// TestBlameGivesUp is a torn batch with a payload in which a frame seems to begin every eight bytes, each as long as the rest.
-func TestBlameGivesUp(t *testing.T) {
+// The payload imitates many overlapping frames, each as long as the rest of the segment.
+func TestDiagnoseBoundsItsWork(t *testing.T) {
 	const seed, size = 77, 4 << 20
 	buf := make([]byte, size)
 	for at := 4096; at < size; at += 8 {
-		le.PutUint64(buf[at:], 6|6<<32|1<<63) // as length, as batch, and as kind, wherever it is read
+		le.PutUint64(buf[at:], 6|6<<32|1<<63)
 	}
 	for at := 4096; at+24 < size; at += 24 {
 		le.PutUint32(buf[at+4:], uint32(size-at-64)&^7)
@@ -94,12 +94,11 @@ func TestBlameGivesUp(t *testing.T) {
 		le.PutUint64(buf[at+16:], 1|kindEntry<<32)
 	}
 	m := image{buf: buf, seed: seed}
-	if reason, _ := m.blame(&badBatch{start: 0, frame: 0, reason: "test"}, 5); !bytes.Contains([]byte(reason), []byte("more things")) {
-		t.Errorf("blamed: %q", reason)
+	if reason, _ := m.diagnose(&badBatch{start: 0, frame: 0, reason: "test"}, 5); !bytes.Contains([]byte(reason), []byte("too many apparent frames")) {
+		t.Errorf("diagnosis: %q", reason)
 	}
 }
 
-// TestALongIndexShrinks removes nearly all of a long log: the memory of its index goes.
 func TestALongIndexShrinks(t *testing.T) {
 	seg := &segment{name: "a"}
 	for _, drop := range []bool{false, true} {
@@ -227,7 +226,6 @@ func TestCache(t *testing.T) {
 	}
 }
 
-// TestIndexAgainstAMap plays random appends, truncations and moves against a plain map.
 func TestIndexAgainstAMap(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 3))
 	for range 300 {
@@ -297,8 +295,7 @@ func checkIndex(t *testing.T, x *index, model map[uint64]extent, segs []*segment
 	}
 }
 
-// TestReplayWithoutTheOldestSegments is a log whose first segments are gone, as after the reclaiming of moved entries:
-// what they held is removed or was written once more further on; else it is refused.
+// Entries of deleted segments must be deleted or relocated by later frames.
 func TestReplayWithoutTheOldestSegments(t *testing.T) {
 	moved := func(i uint64) []byte {
 		buf := addEntry(nil, 1, &raft.Log{Index: i})
@@ -337,8 +334,8 @@ func TestReplayWithoutTheOldestSegments(t *testing.T) {
 			buf = append(buf, finishBatch(frames, 41, 9, roleAppend)...)
 			r := newReplay()
 			_, err := scanSegment("x", image{buf: buf, seed: 9, start: headerBytes}, 0, r.visitor(&segment{name: "x"}))
-			if err == nil {
-				_, err = r.finish()
+			if err == nil && len(r.finish()) > 0 {
+				err = ErrCorrupt
 			}
 			if (err == nil) != tt.ok {
 				t.Fatalf("error %v", err)

@@ -1,86 +1,97 @@
+// Package wal is a node's write-ahead log. All Raft groups of the node append to one sequence of
+// segment files, so they share their fsyncs. A [Group] is one Raft group's view of the log.
+//
+// Start reading at Group.StoreLogs and commitLoop, which explains group commit. FORMAT.md describes
+// the files and recovery.
+//
+// Guarantees (R25):
+//   - A write is durable before its call returns and before any reader sees it.
+//   - Open truncates a torn tail. It reports all other damage as a [CorruptionError].
+//   - A failed or stalled disk operation is never retried. It stops the log; see Config.OnFatal.
+//   - Memory and disk usage are bounded, even if a group is idle.
+//
+// Assumptions:
+//   - A successful fsync makes the data and the file size durable.
+//   - Before the fsync, any sector of a write can be lost or torn, but other bytes do not change.
+//   - A rename is atomic, and durable once the directory is synced.
 package wal
 
 import (
 	"cmp"
-	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Log is the one write-ahead log of a node, shared by all its Raft groups.
+// Log is the write-ahead log of a node. It runs three goroutines: the committer writes batches
+// (commitLoop), the allocator prepares and deletes segments (allocateLoop), and the compactor
+// empties the oldest segment (compactLoop).
 //
-// Three goroutines work for it, all started by Open and waited for by Close: the committer (commit.go) writes batches,
-// the housekeeper (housekeep.go) prepares segments and removes dead ones, the rewriter (rewrite.go) reads the live
-// entries of the oldest segment when they pin too much.
-//
-// Locks, in this order: mu; then wait or a group's mu; then a segment's mu or the cache's.
+// Lock order: mu, then wait or Group.mu, then segment.mu or cache.mu.
 type Log struct {
-	cfg  Config
-	lock io.Closer
-	work sync.WaitGroup // committer, housekeeper and rewriter
+	cfg     Config
+	lock    io.Closer
+	cache   *cache
+	metrics *metrics
+	watch   watchdog
+	work    sync.WaitGroup
+	disk    atomic.Int64
 
-	// mu guards everything down to the next blank line, and of each group what it says there.
-	mu       sync.Mutex
+	mu       sync.Mutex // guards the fields up to wait
 	groups   map[uint32]*Group
 	batches  [2]batch
-	fill     *batch     // takes frames while the other one is written
-	spare    *batch     // nil while it is written
-	closing  bool       // Close was called: what waits is still written
-	drained  bool       // the committer is gone
-	starved  bool       // the committer waits for a segment
-	blocked  bool       // the offer needs a segment that the hard bound does not allow
-	victim   *segment   // the oldest segment while its live entries are rewritten forward
-	offer    *offer     // entries of the victim for the next batch
-	pace     int        // length of the last batch without rewritten entries
-	space    Space      // as of the last durable batch
-	segments []*segment // in use, by sequence; the last one is the active one
-	unused   []*segment // prepared, following them
-	dead     []*segment // to be removed, preceding them
-	used     int64      // length of segments together
-	over     bool       // what OverSoftBound said last
-	peak     int        // most segments in use at once, not long ago
-	reserved int        // length of the frames of a checkpoint of all groups, with what is waiting
+	open     *batch // accepts frames
+	spare    *batch // nil while the committer writes it
+	reserved int    // size of a checkpoint, including pending changes
+	closing  bool   // Close was called; pending batches are still written
+	drained  bool   // the committer has exited
 
-	// wait is held shared by all who wait for a batch, and for a moment alone when one is durable or the log ends.
-	wait    sync.RWMutex
-	durable atomic.Uint64 // ticket of the last durable batch
+	// The concatenation of dead, segments and prepared has consecutive sequence numbers.
+	dead     []*segment
+	segments []*segment // in use; the last segment is active
+	prepared []*segment
+	used     int64 // total size of segments
+	peak     int   // recent maximum of len(segments)
+	starved  bool  // the committer is waiting for a segment
+	overSoft bool  // last result of OverSoftBound
+	space    Space
 
-	filled  sync.Cond // on mu: fill has frames, or the log ends
-	room    sync.Cond // on mu: fill is empty again, or the log ends
-	chores  sync.Cond // on mu: there is something to prepare or remove, or the log ends
-	renewed sync.Cond // on mu: unused has a segment, or the log ends
-	moving  sync.Cond // on mu: there is a victim, its chunk was taken or it is gone, or the log ends
+	source         *segment // segments[0] while it is being compacted, else nil
+	chunk          *chunk   // waiting for the committer
+	chunkDeferred  bool
+	lastBatchBytes int // excluding relocated entries
 
-	failing atomic.Bool               // the log has failed, and OnFatal is told so
-	failed  chan struct{}             // closed when OnFatal has been told
-	stopped atomic.Pointer[stopCause] // why nothing works any more; nil while it does
-	disk    atomic.Int64              // length of all segment files
-	files   atomic.Int64              // their number
+	// All conditions are also signalled when the log stops.
+	committerWork, allocatorWork, compactorWork sync.Cond
+	batchRoom, segmentReady                     sync.Cond
 
-	// The committer's own.
+	wait    sync.RWMutex // shared in await, exclusive while durable changes
+	durable atomic.Uint64
+
+	failing atomic.Bool
+	failed  chan struct{}         // closed after OnFatal has returned
+	stopped atomic.Pointer[error] // returned by every call once set
+
+	// Owned by the committer.
 	active    *segment
-	nextBatch uint64
-	cache     *cache
-	pass      pass   // of rewriting, over the log
-	scratch   []byte // checkpoints and seals
-	relief    []byte // batches of rewritten entries alone
-	watch     *watchdog
+	nextBatch uint64 // sequence on disk; unlike tickets it counts seals and checkpoints
+	pass      pass
+	scratch   []byte
+	chunkBuf  []byte
 
-	white       []byte    // the housekeeper's: zeros to write, nil until they are needed
-	watchChores *watchdog // the housekeeper's
-	watchReads  *watchdog // the rewriter's
-	watchGets   watchdogs // the callers' of GetLog
+	zeroBuf []byte // owned by the allocator
 }
 
-// stopCause is why calls are refused.
-type stopCause struct{ err error }
-
-// Open recovers the log in cfg.Dir, creating it when there is none, and starts its goroutines.
-// Its errors are ErrConfig, ErrLocked, ErrOtherCluster, ErrNewerFormat, a *CorruptionError, or the file system's.
+// Open recovers or creates the log in cfg.Dir.
 func Open(cfg Config) (*Log, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -91,98 +102,50 @@ func Open(cfg Config) (*Log, error) {
 		return nil, err
 	}
 	l.work.Go(l.commitLoop)
-	l.work.Go(l.housekeepLoop)
-	l.work.Go(l.rewriteLoop)
+	l.work.Go(l.allocateLoop)
+	l.work.Go(l.compactLoop)
 	return l, nil
 }
 
 func newLog(cfg Config) *Log {
-	l := &Log{cfg: cfg, groups: make(map[uint32]*Group), cache: newCache(cfg.CacheBytes), failed: make(chan struct{})}
-	l.fill, l.spare = &l.batches[0], &l.batches[1]
-	l.fill.ticket = 1
+	l := &Log{
+		cfg: cfg, cache: newCache(cfg.CacheBytes), metrics: newMetrics(cfg.Registerer),
+		groups: make(map[uint32]*Group), failed: make(chan struct{}),
+	}
+	l.open, l.spare = &l.batches[0], &l.batches[1]
+	l.open.ticket = 1
 	for _, c := range l.conds() {
 		c.L = &l.mu
 	}
-	for i := range l.batches {
-		l.batches[i].written.L = l.wait.RLocker()
+	l.open.written.L, l.spare.written.L = l.wait.RLocker(), l.wait.RLocker()
+	l.watch = watchdog{
+		warn: cfg.StallWarn, exit: cfg.StallExit, blocking: l.waitingForAllocator,
+		onWarn: func(op string) {
+			cfg.Logger.Warn("the log's disk is slow", "dir", cfg.Dir, "operation", op, "over", cfg.StallWarn)
+		},
+		onExit: func(op string) { l.fail(fmt.Errorf("%w: %s takes over %v", ErrStalled, op, cfg.StallExit)) },
 	}
-	warn := func(op string, d time.Duration) {
-		l.cfg.Logger.Warn("the log's disk is slow", "dir", l.cfg.Dir, "operation", op, "over", d)
-	}
-	exit := func(op string, d time.Duration) {
-		l.fail(fmt.Errorf("%w: %s takes over %v", ErrStalled, op, d))
-	}
-	l.watch = newWatchdog(cfg.StallWarn, cfg.StallExit, warn, exit)
-	l.watchChores = newWatchdog(cfg.StallWarn, cfg.StallExit, warn, exit)
-	l.watchChores.waited = l.choresWaited
-	l.watchReads = newWatchdog(cfg.StallWarn, cfg.StallExit, warn, exit)
-	l.watchGets.one = func() *watchdog { return newWatchdog(cfg.StallWarn, cfg.StallExit, warn, exit) }
 	return l
 }
 
-// Group returns the log of one Raft group, the same pointer each time.
+// Group returns the store of a Raft group, creating it if necessary.
 func (l *Log) Group(id uint32) *Group {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.groupLocked(id, nil)
-}
-
-func (l *Log) groupLocked(id uint32, s *groupState) *Group {
-	g := l.groups[id]
-	if g == nil {
-		g = newGroup(l, id, s)
-		l.groups[id] = g
+	if l.groups[id] == nil {
+		l.groups[id] = newGroup(l, id, newGroupState())
 	}
-	return g
+	return l.groups[id]
 }
 
-// Groups returns, in order, the groups of which the log holds an entry or a stable key.
-func (l *Log) Groups() []uint32 {
-	var ids []uint32
-	for _, g := range l.sorted() {
-		g.mu.RLock()
-		if !g.state.bare() {
-			ids = append(ids, g.id)
-		}
-		g.mu.RUnlock()
-	}
-	return ids
-}
-
-func (l *Log) sorted() []*Group {
+func (l *Log) sortedGroups() []*Group {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	all := make([]*Group, 0, len(l.groups))
-	for _, g := range l.groups {
-		all = append(all, g)
-	}
-	slices.SortFunc(all, func(a, b *Group) int { return cmp.Compare(a.id, b.id) })
-	return all
+	return slices.SortedFunc(maps.Values(l.groups), func(a, b *Group) int { return cmp.Compare(a.id, b.id) })
 }
 
-// DiskBytes is the length of all segment files, those prepared in advance included.
-func (l *Log) DiskBytes() int64 { return l.disk.Load() }
-
-// OverSoftBound reports whether the segments in use are longer than Config.SoftBytes: leaders then admit nothing new,
-// and snapshots are due, after which old segments go. It stays true until an eighth of SoftBytes is free again, so that
-// leaders do not open and close with each segment.
-func (l *Log) OverSoftBound() bool {
-	if l.cfg.SoftBytes == 0 {
-		return false
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	switch {
-	case l.used > l.cfg.SoftBytes:
-		l.over = true
-	case l.used <= max(l.cfg.SegmentBytes, l.cfg.SoftBytes-l.cfg.SoftBytes/8):
-		l.over = false
-	}
-	return l.over
-}
-
-// Close writes what is waiting, stops the goroutines, closes the files and gives up the lock. Later calls get
-// ErrClosed. It returns the failure when the log has failed; after ErrStalled it waits until the disk answers.
+// Close commits pending writes and releases the directory. It returns the log's failure, if any.
+// After ErrStalled it blocks until the disk responds.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if l.closing {
@@ -194,21 +157,14 @@ func (l *Log) Close() error {
 	l.mu.Unlock()
 
 	l.work.Wait()
-	l.watch.wait()
-	l.watchChores.wait()
-	l.watchReads.wait()
-	l.watchGets.wait()
+	l.watch.close()
 	failure := l.err()
-	l.stopped.CompareAndSwap(nil, &stopCause{ErrClosed})
-	closed := l.closeFiles()
-	if failure != nil {
-		return failure // what closing a log that failed says adds nothing
-	}
-	return closed
+	l.stopped.CompareAndSwap(nil, &ErrClosed)
+	return cmp.Or(failure, l.closeFiles())
 }
 
-// fail ends the log for good. Only the first cause counts. OnFatal is told before anyone can see the failure: raft panics
-// over some errors of a log, and the process must get to end with a reason before that. Until then calls go on to wait.
+// fail stops the log permanently. Callers see the error only after OnFatal has returned: Raft
+// panics on some store errors, and the process should exit with the real cause first.
 func (l *Log) fail(cause error) {
 	if !l.failing.CompareAndSwap(false, true) {
 		<-l.failed
@@ -219,37 +175,151 @@ func (l *Log) fail(cause error) {
 		return // closed
 	}
 	err := fmt.Errorf("%w: %w", ErrFailed, cause)
-	l.cfg.Logger.Error("the log has failed: the process must end", "dir", l.cfg.Dir, "error", err)
+	l.cfg.Logger.Error("the log has failed; shutting down", "dir", l.cfg.Dir, "error", err)
 	l.cfg.OnFatal(err)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.stopped.CompareAndSwap(nil, &stopCause{err})
+	l.stopped.CompareAndSwap(nil, &err)
 	l.wakeLocked()
 }
 
-// err is why calls are refused, or nil.
 func (l *Log) err() error {
 	if s := l.stopped.Load(); s != nil {
-		return s.err
+		return *s
 	}
 	return nil
 }
 
-// wakeLocked lets everyone who waits look again whether the log ends.
+// wakeLocked wakes all waiters after the log has failed or begun to close.
 func (l *Log) wakeLocked() {
-	l.wait.Lock() // who has seen that nothing ends yet waits by now
+	l.wait.Lock() // excludes callers between their check of err and Wait
 	defer l.wait.Unlock()
 	for _, c := range l.conds() {
 		c.Broadcast()
 	}
 }
 
-func (l *Log) conds() [7]*sync.Cond {
-	return [...]*sync.Cond{&l.filled, &l.room, &l.chores, &l.renewed, &l.moving, &l.batches[0].written, &l.batches[1].written}
+func (l *Log) conds() []*sync.Cond {
+	return []*sync.Cond{
+		&l.committerWork, &l.allocatorWork, &l.compactorWork, &l.batchRoom, &l.segmentReady,
+		&l.batches[0].written, &l.batches[1].written,
+	}
 }
 
-func randomSalt() uint64 {
-	var b [8]byte
-	_, _ = rand.Read(b[:]) // never fails
-	return le.Uint64(b[:])
+const (
+	minSegmentBytes = 16 << 10
+	maxSegmentBytes = 1 << 30
+	maxBatchBytes   = 8 << 20
+
+	maxKeyBytes   = 255
+	maxValueBytes = 4096
+)
+
+// Config configures a Log. Zero values select the defaults.
+type Config struct {
+	// Dir must contain only the log. It is created if missing.
+	Dir string
+	// ClusterID is written into every segment. A log of another cluster is refused.
+	ClusterID [16]byte
+	// SegmentBytes is a multiple of 4096 from 16 KiB to 1 GiB. Default 64 MiB. It also limits the
+	// size of an entry; see maxBatch.
+	SegmentBytes int64
+	// CacheBytes is the memory for the newest entries. Default 32 MiB; negative disables the cache.
+	CacheBytes int64
+	// SoftBytes is the threshold of OverSoftBound. 0 means no limit.
+	SoftBytes int64
+	// HardBytes is the size at which the log fails with ErrHardBound. The last segment below it is
+	// reserved for terms, votes and truncations. 0 means no limit.
+	HardBytes int64
+	// DeadBytes is the amount of garbage tolerated before compaction. Default 4 segments.
+	DeadBytes int64
+	// A disk operation is logged after StallWarn (default 1 s) and fails the log after StallExit
+	// (default 3 s).
+	StallWarn, StallExit time.Duration
+	// OnFatal is called once when the log fails, before any method returns ErrFailed. It should end
+	// the process and must not call the log.
+	OnFatal func(error)
+
+	FS         FS           // default OS
+	Logger     *slog.Logger // default slog.Default()
+	Registerer prometheus.Registerer
+
+	salt func() uint64 // fixed by the golden tests
+}
+
+func (c Config) withDefaults() (Config, error) {
+	c.SegmentBytes = cmp.Or(c.SegmentBytes, 64<<20)
+	c.DeadBytes = cmp.Or(c.DeadBytes, 4*c.SegmentBytes)
+	c.CacheBytes = max(0, cmp.Or(c.CacheBytes, 32<<20))
+	c.StallWarn = cmp.Or(c.StallWarn, time.Second)
+	c.StallExit = cmp.Or(c.StallExit, 3*time.Second)
+	c.FS = cmp.Or[FS](c.FS, OS{})
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	if c.OnFatal == nil {
+		c.OnFatal = func(error) {}
+	}
+	if c.salt == nil {
+		c.salt = rand.Uint64 // seeded by the operating system
+	}
+	switch {
+	case c.Dir == "":
+		return c, fmt.Errorf("%w: no directory", ErrConfig)
+	case c.SegmentBytes < minSegmentBytes || c.SegmentBytes > maxSegmentBytes || c.SegmentBytes%pageBytes != 0:
+		return c, fmt.Errorf("%w: segments of %d bytes: want a multiple of %d from %d to %d",
+			ErrConfig, c.SegmentBytes, pageBytes, minSegmentBytes, maxSegmentBytes)
+	case c.HardBytes != 0 && c.HardBytes < 3*c.SegmentBytes:
+		return c, fmt.Errorf("%w: hard bound of %d bytes: want at least three segments of %d",
+			ErrConfig, c.HardBytes, c.SegmentBytes)
+	case c.HardBytes != 0 && c.SoftBytes > c.HardBytes:
+		return c, fmt.Errorf("%w: soft bound of %d bytes above the hard bound of %d", ErrConfig, c.SoftBytes, c.HardBytes)
+	}
+	return c, nil
+}
+
+// maxCheckpoint and maxBatch are chosen so that a checkpoint, a batch and a seal fit one segment.
+func (c Config) maxCheckpoint() int { return int(c.SegmentBytes/4) - endFrameBytes }
+
+func (c Config) maxBatch() int {
+	return min(maxBatchBytes, int(c.SegmentBytes/4*3)-headerLength(formatVersion, c.SegmentBytes)-2*endFrameBytes)
+}
+
+// Check validates c without accessing the disk.
+func (c Config) Check() error {
+	_, err := c.withDefaults()
+	return err
+}
+
+// Errors of Open.
+var (
+	ErrConfig       = errors.New("wal: bad configuration")
+	ErrLocked       = errors.New("wal: directory is in use")
+	ErrOtherCluster = errors.New("wal: log of another cluster")
+	ErrNewerFormat  = errors.New("wal: newer format")
+	ErrCorrupt      = errors.New("wal: corrupt")
+)
+
+// After a fatal error every call returns ErrFailed. It wraps the cause: an I/O error, ErrCorrupt,
+// ErrStalled or ErrHardBound.
+var (
+	ErrFailed    = errors.New("wal: failed")
+	ErrStalled   = errors.New("wal: disk stalled")
+	ErrHardBound = errors.New("wal: hard bound of the disk reached")
+)
+
+// Errors that reject a call without failing the log.
+var (
+	ErrClosed     = errors.New("wal: closed")
+	ErrTooLarge   = errors.New("wal: too large")
+	ErrOutOfOrder = errors.New("wal: entry out of order")
+	ErrMiddle     = errors.New("wal: range is in the middle of the log")
+)
+
+// Raft recognizes a missing key by this exact text.
+var errNotFound = errors.New("not found")
+
+// assert panics on a bug, never on a disk fault. Format arguments would allocate for every entry.
+func assert(ok bool, broken string) {
+	if !ok {
+		panic("wal: broken invariant: " + broken)
+	}
 }

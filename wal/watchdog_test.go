@@ -1,70 +1,59 @@
 package wal
 
 import (
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 )
 
-// A limit passes in its time when everything runs; each operation has its own.
-func TestWatchdogLimits(t *testing.T) {
+func newTestWatchdog() (*watchdog, chan string) {
+	events, start := make(chan string, 10), time.Now()
+	record := func(kind string) func(string) {
+		return func(op string) { events <- kind + " " + op + " " + time.Since(start).String() }
+	}
+	return &watchdog{
+		warn: time.Second, exit: 3 * time.Second, onWarn: record("warn"), onExit: record("exit"),
+		blocking: func() bool { return false },
+	}, events
+}
+
+func TestWatchdogTimesEachOperationSeparately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var mu sync.Mutex // guards said: the two limits pass on timers of their own
-		var said []string
-		begin := time.Now()
-		note := func(what string) func(string, time.Duration) {
-			return func(op string, _ time.Duration) {
-				mu.Lock()
-				defer mu.Unlock()
-				said = append(said, what+" "+op+" "+time.Since(begin).String())
-			}
-		}
-		w := newWatchdog(time.Second, 3*time.Second, note("warn"), note("exit"))
-		for range 5 { // none of these takes long enough, all of them together do
-			w.begin("write")
+		d, events := newTestWatchdog()
+		for range 10 {
+			w := d.begin("write", false)
 			<-time.After(900 * time.Millisecond)
-			w.end()
+			d.end(w)
 		}
-		begin = time.Now()
-		w.begin("fsync")
+		w := d.begin("fsync", false) // at 9 s
 		<-time.After(10 * time.Second)
-		w.end()
-		w.wait()
-		mu.Lock()
-		defer mu.Unlock()
-		if len(said) != 2 || said[0] != "warn fsync 1s" || said[1] != "exit fsync 3s" {
-			t.Errorf("%q", said)
+		d.end(w)
+		d.close()
+		if warn, exit := <-events, <-events; warn != "warn fsync 10s" || exit != "exit fsync 12s" || len(events) > 0 {
+			t.Errorf("%q, %q and %d more events", warn, exit, len(events))
 		}
 	})
 }
 
-// A timer that fires once, however late, because the process stood still, is one step; a callback that comes when its operation has ended is none.
-func TestWatchdogCountsNoPause(t *testing.T) {
-	told := 0
-	note := func(string, time.Duration) { told++ }
-	w := newWatchdog(time.Hour, time.Hour, note, note)
-	w.begin("fsync")
-	for n := 1; n < watchSteps; n++ {
-		if _, over := w.pass(1); over {
-			t.Fatalf("over after %d of %d steps", n, watchSteps)
+func TestWatchdogIgnoresProcessPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, events := newTestWatchdog()
+		ended := d.begin("fsync", false)
+		for range watchSteps - 1 { // each tick is an hour late
+			ended.timer.Reset(time.Hour)
+			<-time.After(time.Hour + time.Millisecond)
 		}
-	}
-	if op, over := w.pass(1); !over || op != "fsync" {
-		t.Fatalf("%q, %t after all steps", op, over)
-	}
-	w.armed.Done() // as the callback does
-	w.end()
-	w.begin("write")
-	w.timers[1].Stop() // as if it had fired, and its callback waited for the lock
-	w.end()
-	w.begin("write again")
-	if _, over := w.pass(1); over || w.left[1] != watchSteps {
-		t.Errorf("a callback of the operation before counts: %d steps left", w.left[1])
-	}
-	w.end()
-	w.wait()
-	if told != 0 {
-		t.Errorf("told %d times", told)
-	}
+		ended.timer.Stop() // as if its tick were waiting for the lock
+		d.end(ended)
+		w := d.begin("write", false)
+		before := w.elapsed
+		if d.tick(ended); w.elapsed != before {
+			t.Error("a tick of the previous operation was counted")
+		}
+		d.end(w)
+		d.close()
+		if len(events) > 0 {
+			t.Error(<-events)
+		}
+	})
 }

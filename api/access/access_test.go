@@ -35,8 +35,7 @@ func write(t testing.TB, text string) string {
 	return path
 }
 
-// A fresh key has 256 bits, and its entry lets it in with its name and role, and nothing else.
-func TestNewKeyAndItsEntry(t *testing.T) {
+func TestEntryAcceptsOnlyItsKey(t *testing.T) {
 	key, err := NewKey(bytes.NewReader(bytes.Repeat([]byte{0xAB}, 32)))
 	if err != nil || key != "hf_q6urq6urq6urq6urq6urq6urq6urq6urq6urq6urq6s" {
 		t.Fatalf("%q, %v", key, err)
@@ -69,7 +68,6 @@ func TestNewKeyAndItsEntry(t *testing.T) {
 	}
 }
 
-// Several keys may share a name, in any place of the file.
 func TestKeysShareAName(t *testing.T) {
 	keys, err := LoadKeys(write(t, line("shop", "order", "one")+line("ops", "admin", "two")+line("shop", "order", "three")))
 	if err != nil || keys.Len() != 3 {
@@ -85,38 +83,38 @@ func TestKeysShareAName(t *testing.T) {
 func TestBadKeysFiles(t *testing.T) {
 	good := line("shop", "order", "k")
 	for name, row := range map[string]struct{ text, want string }{
-		"empty":             {"", "line 1: there are no keys"},
-		"only a comment":    {"# later\n", "line 1: there are no keys"},
-		"an empty list":     {"[]", "line 1: there are no keys"},
+		"empty":             {"", "line 1: no keys"},
+		"only a comment":    {"# later\n", "line 1: no keys"},
+		"an empty list":     {"[]", "line 1: no keys"},
 		"null":              {"~", "line 1: must be a list"},
 		"a mapping":         {"keys:\n" + good, "line 1: must be a list"},
 		"a value":           {good + "- hf_secret\n", "line 2: must be {name, role, sha256}"},
-		"unknown member":    {good + strings.Replace(line("x", "admin", "y"), "}", ", hf_secret: 1}", 1), "line 2: the members are"},
-		"a plain key":       {good + "- {name: x, role: admin, key: hf_secret}", "line 2: the members are"},
+		"unknown member":    {good + strings.Replace(line("x", "admin", "y"), "}", ", hf_secret: 1}", 1), "line 2: unknown or duplicate field"},
+		"a plain key":       {good + "- {name: x, role: admin, key: hf_secret}", "line 2: unknown or duplicate field"},
 		"a key as its hash": {good + "- name: x\n  role: admin\n  sha256: hf_secret", "line 4: sha256 must be 64 hex digits"},
 		"short hash":        {strings.Replace(good, digest("k"), digest("k")[2:], 1), "line 1: sha256"},
 		"long hash":         {strings.Replace(good, digest("k"), digest("k")+"00", 1), "line 1: sha256"},
 		"no hex":            {strings.Replace(good, digest("k"), "zz"+digest("k")[2:], 1), "line 1: sha256"},
-		"unknown role":      {line("shop", "hf_secret", "k"), "line 1: access: a role is"},
-		"role in capitals":  {line("shop", "Admin", "k"), "line 1: access: a role is"},
-		"empty name":        {line(`""`, "order", "k"), "line 1: access: a name is"},
-		"odd name":          {line(`"a b"`, "order", "k"), "line 1: access: a name is"},
-		"long name":         {line(strings.Repeat("n", 65), "order", "k"), "line 1: access: a name is"},
+		"unknown role":      {line("shop", "hf_secret", "k"), "line 1: access: role must be"},
+		"role in capitals":  {line("shop", "Admin", "k"), "line 1: access: role must be"},
+		"empty name":        {line(`""`, "order", "k"), "line 1: access: name must be"},
+		"odd name":          {line(`"a b"`, "order", "k"), "line 1: access: name must be"},
+		"long name":         {line(strings.Repeat("n", 65), "order", "k"), "line 1: access: name must be"},
 		"no role":           {"- {name: shop, sha256: " + digest("k") + "}", "line 1: role is missing"},
 		"no hash":           {"- {name: shop, role: order}", "line 1: sha256 is missing"},
-		"twice a member":    {"- {name: shop, role: order, role: admin, sha256: " + digest("k") + "}", "line 1: "},
-		"twice a hash":      {good + "\n" + line("x", "admin", "k"), "line 3: the same sha256 stands in line 1"},
+		"duplicate member":  {"- {name: shop, role: order, role: admin, sha256: " + digest("k") + "}", "line 1: "},
+		"duplicate hash":    {good + "\n" + line("x", "admin", "k"), "line 3: same sha256 as line 1"},
 		"a list as a value": {"- {name: [shop], role: order, sha256: " + digest("k") + "}", "line 1: name must be a plain value"},
 		"an alias":          {"- &a {name: shop, role: order, sha256: " + digest("k") + "}\n- *a\n", "line 2: must be"},
-		"no YAML":           {good + "- {name: hf_secret\n", "this is not YAML"},
-		"two documents":     {good + "---\n" + good, "a second document"},
-		"too many":          {strings.Repeat(good, MaxKeys+1), "more than 1000 keys"},
+		"no YAML":           {good + "- {name: hf_secret\n", "invalid YAML"},
+		"two documents":     {good + "---\n" + good, "second document"},
+		"too many":          {strings.Repeat(good, maxKeys+1), "more than 1000 keys"},
 		"too long":          {good + strings.Repeat("#\n", maxFileBytes/2), "more than 1048576 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name == "too many" {
 				row.text = ""
-				for i := range MaxKeys + 1 {
+				for i := range maxKeys + 1 {
 					row.text += line("n", "order", fmt.Sprint(i))
 				}
 			}
@@ -125,7 +123,7 @@ func TestBadKeysFiles(t *testing.T) {
 				t.Errorf("%v", err)
 			}
 			if err != nil && strings.Contains(err.Error(), "hf_secret") {
-				t.Errorf("the error tells: %v", err)
+				t.Errorf("the error leaks the input: %v", err)
 			}
 		})
 	}
@@ -134,27 +132,27 @@ func TestBadKeysFiles(t *testing.T) {
 	}
 }
 
-// A file that went bad leaves the keys in force; a good one revokes what it lacks.
+// An invalid file keeps the old keys. A valid file revokes the keys that it omits.
 func TestReloadKeys(t *testing.T) {
 	path := write(t, line("shop", "order", "old"))
 	keys, err := LoadKeys(path)
 	if err != nil || keys.Exposed() {
 		t.Fatal(err, keys.Exposed())
 	}
-	knows := func(key string) bool { _, ok := keys.Identify([]string{"Bearer " + key}); return ok }
+	accepts := func(key string) bool { _, ok := keys.Identify([]string{"Bearer " + key}); return ok }
 	for _, bad := range []string{"", "- x", line("shop", "order", "new") + line("shop", "none", "x")} {
 		if err := os.WriteFile(path, []byte(bad), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := keys.Reload(); !errors.Is(err, ErrKeysFile) || !knows("old") || knows("new") {
+		if err := keys.Reload(); !errors.Is(err, ErrKeysFile) || !accepts("old") || accepts("new") {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
 	if err := os.WriteFile(path, []byte(line("shop", "order", "new")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(os.Chmod(path, 0o644), keys.Reload()); err != nil || knows("old") || !knows("new") || !keys.Exposed() {
-		t.Errorf("%v %v %v %v", err, knows("old"), knows("new"), keys.Exposed())
+	if err := errors.Join(os.Chmod(path, 0o644), keys.Reload()); err != nil || accepts("old") || !accepts("new") || !keys.Exposed() {
+		t.Errorf("%v %v %v %v", err, accepts("old"), accepts("new"), keys.Exposed())
 	}
 }
 
@@ -176,7 +174,7 @@ func TestBearer(t *testing.T) {
 	}
 }
 
-// Whatever the header is, it lets in exactly who presents a key.
+// Only a header with the exact key authenticates.
 func FuzzBearer(f *testing.F) {
 	const key = "hf_q6urq6urq6urq6urq6urq6urq6urq6urq6urq6urq6s"
 	entries, err := parseKeys([]byte(line("shop", "order", key)))
@@ -200,7 +198,7 @@ func FuzzBearer(f *testing.F) {
 	})
 }
 
-// A file is refused, with a line, or every one of its entries is whole.
+// Parsing either fails with a line number or returns only valid entries.
 func FuzzKeysFile(f *testing.F) {
 	for _, seed := range []string{"", "[]", line("shop", "order", "k"), "- name: x\n  role: admin\n  sha256: " + digest("y"), "- &a [*a]", "--- \n...\n---"} {
 		f.Add([]byte(seed))
@@ -213,7 +211,7 @@ func FuzzKeysFile(f *testing.F) {
 			}
 			return
 		}
-		if len(entries) == 0 || len(entries) > MaxKeys {
+		if len(entries) == 0 || len(entries) > maxKeys {
 			t.Fatalf("%d entries", len(entries))
 		}
 		seen := map[hash]bool{}
@@ -227,7 +225,7 @@ func FuzzKeysFile(f *testing.F) {
 }
 
 func BenchmarkIdentify(b *testing.B) {
-	for _, n := range []int{2, 100, MaxKeys} {
+	for _, n := range []int{2, 100, maxKeys} {
 		text := ""
 		for i := range n {
 			text += line("shop", "order", fmt.Sprint(i))
@@ -240,7 +238,7 @@ func BenchmarkIdentify(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if _, ok := identify(entries, "hf_q6urq6urq6urq6urq6urq6urq6urq6urq6urq6urq6s"); ok {
-					b.Fatal("a stranger")
+					b.Fatal("accepted an unknown key")
 				}
 			}
 		})

@@ -3,260 +3,267 @@ package apitest
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
-	"strconv"
+	"strings"
 	"sync"
+	"testing/iotest"
 
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
 )
 
-// Cluster is a cluster in memory: what it is asked for is planned by rote, and a change ends after it was looked at as often as it has steps. It is
-// the shape of api.Cluster.
+// Cluster is an in-memory api.Cluster with fixed plans. Each call of Overview completes one step.
 type Cluster struct {
-	// Refuse, when set, answers every call that changes something, and every other one too when its code is one that nobody could decide.
-	Refuse topology.Refusal
-	// Archive is what Backup gives out; nil: a tar of a manifest and one file. Broken: it ends in an error.
+	// Refuse, if its code is set, fails every operation. NoLeader and DeadlineExceeded also fail
+	// reads.
+	Refuse meta.Refusal
+	// Archive is the result of Backup. The default is a tar with a manifest and one file.
 	Archive []byte
-	Broken  bool
-	// Stalled: changes do not go on.
-	Stalled bool
+	// Broken makes a backup fail halfway. Stalled stops the progress of changes.
+	Broken, Stalled bool
 
-	mu       sync.Mutex // guards what follows
-	overview topology.Overview
-	shards   []topology.Shard
-	changes  int
-	number   int
+	mu       sync.Mutex // guards the fields below
+	overview meta.Overview
+	shards   []meta.ShardStatus
+	number   uint64 // of the next replica
 	calls    []string
-	now      func() topology.Moment
+	now      func() meta.Timestamp
 }
 
-// NewCluster returns three nodes with four shards, all well, under the time of a clock.
-func NewCluster(now func() topology.Moment) *Cluster {
-	c := &Cluster{now: now, number: 12}
-	c.overview = topology.Overview{
+// NewCluster returns a healthy cluster of three nodes and four shards.
+func NewCluster(now func() meta.Timestamp) *Cluster {
+	c := &Cluster{now: now, number: 13, overview: meta.Overview{
 		ClusterID: "8c2f6f0e5d1b4a7e9f3c2b1a0d4e5f60", Node: "n1", Epoch: 1, Level: 1,
-		Meta:     topology.Meta{Leader: "n1", Term: 3, Voters: []string{"n1", "n2", "n3"}},
-		Settings: topology.Settings{RetentionMS: 86400000, MaxOpenOrdersPerSKU: 10000000, MaxNodes: 7},
-	}
+		Meta:     meta.GroupStatus{Leader: "n1", Term: 3, Voters: []string{"n1", "n2", "n3"}},
+		Settings: meta.Settings{RetentionMS: 86400000, MaxOpenOrders: 10000000, MaxNodes: 7},
+	}}
 	for i, offset := range []int64{0, 2, -1} {
-		host := "10.0.0." + strconv.Itoa(i+1)
-		c.overview.Nodes = append(c.overview.Nodes, topology.Node{ID: "n" + strconv.Itoa(i+1), Peer: host + ":8082", HTTP: host + ":8080",
-			Admin: host + ":8081", State: topology.Alive, Version: "1.2.3", ClockOffsetMS: &offset,
-			MemoryUsedBytes: 300 << 20, MemoryLimitBytes: 1638 << 20})
+		host := fmt.Sprint("10.0.0.", i+1)
+		c.overview.Nodes = append(c.overview.Nodes, meta.NodeStatus{
+			ID: fmt.Sprint("n", i+1), Peer: host + ":8082", HTTP: host + ":8080", Admin: host + ":8081",
+			State: meta.StatusAlive, Version: "1.2.3", ClockOffsetMS: &offset,
+			MemoryUsedBytes: 300 << 20, MemoryLimitBytes: 1638 << 20,
+		})
 	}
 	for id := range uint32(4) {
-		s := topology.Shard{ID: id + 1, Leader: c.overview.Nodes[id%3].ID, Term: 5, CommitIndex: 120}
+		s := meta.ShardStatus{ID: id + 1, Leader: c.overview.Nodes[id%3].ID, Term: 5, CommitIndex: 120}
 		c.overview.Nodes[id%3].ShardsLed++
 		for _, n := range c.overview.Nodes {
-			s.Replicas = append(s.Replicas, topology.Replica{Node: n.ID, Role: topology.Voter, AppliedIndex: 120, HashIndex: 100,
-				StateHash: "0f1e2d3c4b5a6978"})
-			s.Flush = append(s.Flush, topology.Flush{Node: n.ID, Sink: "sqlite", Index: 120})
+			s.Replicas = append(s.Replicas, meta.ReplicaStatus{
+				Node: n.ID, Role: meta.Voter, AppliedIndex: 120, HashIndex: 100, StateHash: "0f1e2d3c4b5a6978",
+			})
+			s.Flush = append(s.Flush, meta.FlushStatus{Node: n.ID, Sink: "sqlite", Index: 120})
 		}
 		c.shards = append(c.shards, s)
 	}
 	return c
 }
 
-// Change lets a test make the cluster another one.
-func (c *Cluster) Change(change func(o *topology.Overview, shards []topology.Shard)) {
+// Change lets a test modify the cluster.
+func (c *Cluster) Change(change func(o *meta.Overview, shards []meta.ShardStatus)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change(&c.overview, c.shards)
 }
 
-// Calls returns what the cluster was asked to change, in order.
+// Calls returns the accepted operations in order.
 func (c *Cluster) Calls() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.calls)
 }
 
-// Overview returns the cluster; each look takes the change under way a step on.
-func (c *Cluster) Overview(ctx context.Context) (topology.Overview, topology.Refusal) {
+// operation describes a call. Only operations with a name are recorded.
+type operation struct {
+	name, node    string
+	shard         *uint32
+	reads, begins bool
+}
+
+// run calls do under the lock unless the operation is refused.
+func run[T any](ctx context.Context, c *Cluster, op operation, do func() T) (result T, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if r := c.undecided(ctx); r.Refused() {
-		return topology.Overview{}, r
+	switch code := c.Refuse.Code; {
+	case op.shard != nil && (*op.shard < 1 || int(*op.shard) > len(c.shards)):
+		return result, meta.Refusef(meta.UnknownShard, "there is no shard %d", *op.shard)
+	case op.node != "" && !slices.ContainsFunc(c.overview.Nodes, func(n meta.NodeStatus) bool { return n.ID == op.node }):
+		return result, meta.NewRefusal(meta.UnknownNode, meta.Detail{Node: op.node})
+	case ctx.Err() != nil:
+		return result, &meta.Refusal{Code: meta.DeadlineExceeded}
+	case code == meta.NoLeader, code == meta.DeadlineExceeded, code != 0 && !op.reads:
+		return result, new(c.Refuse)
+	case op.begins && len(c.overview.Changes) > 0:
+		return result, meta.NewRefusal(meta.ChangeInProgress, meta.Detail{Change: c.changeID()})
+	case op.name != "" && !op.begins:
+		c.calls = append(c.calls, op.name)
 	}
-	shown := c.overview
-	shown.Nodes, shown.Changes = slices.Clone(shown.Nodes), slices.Clone(shown.Changes)
-	for i := range shown.Changes {
-		shown.Changes[i].Steps = slices.Clone(shown.Changes[i].Steps)
-	}
-	if !c.Stalled {
-		c.step()
-	}
-	return shown, topology.Refusal{}
+	return do(), nil
+}
+
+// changeID returns the ID of the running or next change.
+func (c *Cluster) changeID() meta.ChangeID { return meta.ChangeID(len(c.overview.Ended) + 1) }
+
+// Overview returns the cluster and then advances the running change.
+func (c *Cluster) Overview(ctx context.Context) (meta.Overview, error) {
+	return run(ctx, c, operation{reads: true}, func() meta.Overview {
+		o := c.overview
+		o.Nodes, o.Changes = slices.Clone(o.Nodes), slices.Clone(o.Changes)
+		if len(o.Changes) == 0 || c.Stalled {
+			return o
+		}
+		if change := &c.overview.Changes[0]; change.StepsDone == change.StepsTotal {
+			c.end(meta.Completed, "")
+		} else {
+			change.Steps = slices.Clone(change.Steps)
+			change.Steps[change.StepsDone].State = meta.StepDone
+			change.StepsDone++
+		}
+		return o
+	})
+}
+
+func (c *Cluster) end(state meta.ChangeState, reason string) {
+	ended := c.overview.Changes[0]
+	ended.State, ended.Reason, ended.EndedAt, ended.Steps = state, reason, c.now(), nil
+	c.overview.Changes, c.overview.Ended = nil, append(c.overview.Ended, ended)
 }
 
 // Shards returns the shards.
-func (c *Cluster) Shards(ctx context.Context) ([]topology.Shard, topology.Refusal) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.Clone(c.shards), c.undecided(ctx)
+func (c *Cluster) Shards(ctx context.Context) ([]meta.ShardStatus, error) {
+	return run(ctx, c, operation{reads: true}, func() []meta.ShardStatus { return slices.Clone(c.shards) })
 }
 
-// AddNode plans a replica of shard 1 for the node.
-func (c *Cluster) AddNode(ctx context.Context, caller string, n topology.NewNode, dryRun bool) (topology.Plan, topology.Refusal) {
-	return c.plan(ctx, fmt.Sprintf("add %s %s", n.ID, n.Peer), topology.Change{Kind: topology.KindAdd, Node: n.ID}, dryRun, func() []string {
-		id := c.replica(n.ID)
-		return []string{"shard 1: add learner " + id, "shard 1: wait until " + id + " has caught up", "shard 1: promote " + id + " to voter",
-			"shard 1: remove n1#1"}
+// plans holds the steps of each kind of change.
+var plans = map[meta.ChangeKind][]string{
+	meta.AddingNode: {"SHARD add learner NEW", "SHARD wait until NEW has caught up", "SHARD promote NEW to voter",
+		"SHARD remove n1#1"},
+	meta.RemovingNode: {"SHARD demote NODE#9 to learner", "SHARD remove NODE#9", "forget node NODE"},
+	meta.Balancing:    {"SHARD hand leadership to n2#5"},
+	meta.Rebuilding: {"SHARD remove NODE#5", "SHARD add learner NEW", "SHARD wait until NEW has caught up",
+		"SHARD promote NEW to voter"},
+}
+
+func (c *Cluster) begin(ctx context.Context, op operation, goal meta.Goal, dryRun bool) (meta.PlanResult, error) {
+	op.begins = true
+	return run(ctx, c, op, func() (result meta.PlanResult) {
+		if goal.Kind == meta.Balancing && c.shards[0].Leader == "n2" {
+			return result
+		}
+		fill := strings.NewReplacer("SHARD", fmt.Sprintf("shard %d:", max(1, goal.Shard)),
+			"NODE", goal.Node, "NEW", meta.RaftID(goal.Node, c.number))
+		var steps []meta.StepStatus
+		for _, line := range plans[goal.Kind] {
+			result.Plan = append(result.Plan, fill.Replace(line))
+			steps = append(steps, meta.StepStatus{Step: fill.Replace(line), State: meta.StepOpen})
+		}
+		if dryRun {
+			return result
+		}
+		if goal.Kind == meta.AddingNode || goal.Kind == meta.Rebuilding {
+			c.number++
+		}
+		result.Change, c.calls = c.changeID().String(), append(c.calls, op.name)
+		c.overview.Changes = []meta.ChangeStatus{{
+			ID: result.Change, Kind: goal.Kind, Node: goal.Node, Shard: goal.Shard,
+			State: meta.Running, BeganAt: c.now(), StepsTotal: len(steps), Steps: steps,
+		}}
+		return result
 	})
 }
 
-// RemoveNode plans that its replica of shard 1 goes.
-func (c *Cluster) RemoveNode(ctx context.Context, caller, node string, dryRun bool) (topology.Plan, topology.Refusal) {
-	if c.unknown(node) {
-		return topology.Plan{}, unknownNode(node)
+// AddNode moves a replica of shard 1 to the node.
+func (c *Cluster) AddNode(ctx context.Context, n meta.NewNode, dryRun bool) (meta.PlanResult, error) {
+	op := operation{name: "add " + n.ID + " " + n.Peer}
+	return c.begin(ctx, op, meta.Goal{Kind: meta.AddingNode, Node: n.ID}, dryRun)
+}
+
+// RemoveNode removes the node's replica of shard 1.
+func (c *Cluster) RemoveNode(ctx context.Context, node string, dryRun bool) (meta.PlanResult, error) {
+	op := operation{name: "remove " + node, node: node}
+	return c.begin(ctx, op, meta.Goal{Kind: meta.RemovingNode, Node: node}, dryRun)
+}
+
+// Balance plans a transfer of shard 1 unless n2 leads it.
+func (c *Cluster) Balance(ctx context.Context, dryRun bool) (meta.PlanResult, error) {
+	return c.begin(ctx, operation{name: "balance"}, meta.Goal{Kind: meta.Balancing}, dryRun)
+}
+
+// Rebuild replaces a replica.
+func (c *Cluster) Rebuild(ctx context.Context, shard uint32, node string, dryRun bool) (meta.PlanResult, error) {
+	op := operation{name: fmt.Sprintf("rebuild %d %s", shard, node), node: node, shard: &shard}
+	return c.begin(ctx, op, meta.Goal{Kind: meta.Rebuilding, Node: node, Shard: shard}, dryRun)
+}
+
+// Abort ends the running change.
+func (c *Cluster) Abort(ctx context.Context, _, id string) (meta.ChangeStatus, error) {
+	matches := func(change meta.ChangeStatus) bool { return change.ID == id }
+	ended, err := run(ctx, c, operation{}, func() []meta.ChangeStatus {
+		if slices.ContainsFunc(c.overview.Changes, matches) {
+			c.end(meta.Aborted, "aborted by a caller")
+		}
+		return c.overview.Ended
+	})
+	if i := slices.IndexFunc(ended, matches); i >= 0 {
+		return ended[i], nil
 	}
-	return c.plan(ctx, "remove "+node, topology.Change{Kind: topology.KindRemove, Node: node}, dryRun, func() []string {
-		return []string{"shard 1: demote " + node + "#9 to learner", "shard 1: remove " + node + "#9", "forget node " + node}
+	return meta.ChangeStatus{}, cmp.Or[error](err, meta.Refusef(meta.UnknownChange, "there is no change %s", id))
+}
+
+// Transfer makes a node the leader, by default n3.
+func (c *Cluster) Transfer(ctx context.Context, shard uint32, to string) (meta.Leadership, error) {
+	to = cmp.Or(to, "n3")
+	op := operation{name: fmt.Sprintf("transfer %d %s", shard, to), node: to, shard: &shard}
+	return run(ctx, c, op, func() meta.Leadership {
+		s := &c.shards[shard-1]
+		s.Leader, s.Term = to, s.Term+1
+		return meta.Leadership{Shard: shard, Leader: to, Term: s.Term}
 	})
 }
 
-// Balance plans that n2 leads shard 1, unless it does.
-func (c *Cluster) Balance(ctx context.Context, caller string, dryRun bool) (topology.Plan, topology.Refusal) {
-	return c.plan(ctx, "balance", topology.Change{Kind: topology.KindBalance}, dryRun, func() []string {
-		if c.shards[0].Leader == "n2" {
-			return nil
-		}
-		return []string{"shard 1: hand leadership to n2#5"}
+// Snapshot reports a snapshot at the commit index.
+func (c *Cluster) Snapshot(ctx context.Context, shard uint32) (meta.SnapshotResult, error) {
+	return run(ctx, c, operation{name: fmt.Sprint("snapshot ", shard), shard: &shard}, func() meta.SnapshotResult {
+		return meta.SnapshotResult{Index: c.shards[shard-1].CommitIndex, Bytes: 4096}
 	})
 }
 
-// Rebuild plans a new replica.
-func (c *Cluster) Rebuild(ctx context.Context, caller string, shard uint32, node string, dryRun bool) (topology.Plan, topology.Refusal) {
-	if c.noShard(shard) {
-		return topology.Plan{}, unknownShard(shard)
-	}
-	if c.unknown(node) {
-		return topology.Plan{}, unknownNode(node)
-	}
-	change := topology.Change{Kind: topology.KindRebuild, Node: node, Shard: shard}
-	return c.plan(ctx, fmt.Sprintf("rebuild %d %s", shard, node), change, dryRun, func() []string {
-		id := c.replica(node)
-		group := fmt.Sprintf("shard %d: ", shard)
-		return []string{group + "remove " + node + "#5", group + "add learner " + id, group + "wait until " + id + " has caught up",
-			group + "promote " + id + " to voter"}
+// ChangeSettings applies the patch.
+func (c *Cluster) ChangeSettings(ctx context.Context, patch meta.SettingsPatch) (meta.Settings, error) {
+	return run(ctx, c, operation{name: "settings"}, func() meta.Settings {
+		c.overview.Settings = patch.Apply(c.overview.Settings)
+		return c.overview.Settings
 	})
 }
 
-// Abort ends the change.
-func (c *Cluster) Abort(ctx context.Context, caller, change string) (topology.Change, topology.Refusal) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r := c.refusal(ctx); r.Refused() {
-		return topology.Change{}, r
-	}
-	for i := range c.overview.Changes {
-		if c.overview.Changes[i].ID == change {
-			return c.end(i, topology.Aborted, "aborted by a caller"), topology.Refusal{}
+// Backup returns the archive.
+func (c *Cluster) Backup(ctx context.Context) (io.ReadCloser, error) {
+	return run(ctx, c, operation{name: "backup"}, func() io.ReadCloser {
+		archive, end := c.Archive, io.EOF
+		if archive == nil {
+			archive = Tar(map[string]string{"shard-1": "rows"})
 		}
-	}
-	for _, ended := range c.overview.Ended {
-		if ended.ID == change {
-			return ended, topology.Refusal{}
+		if c.Broken {
+			archive, end = archive[:len(archive)/2], io.ErrUnexpectedEOF
 		}
-	}
-	return topology.Change{}, topology.Refusal{Code: topology.UnknownChange, Text: "there is no change " + change,
-		WayOut: "look at the changes that holdfast cluster status prints"}
+		return io.NopCloser(io.MultiReader(bytes.NewReader(archive), iotest.ErrReader(end)))
+	})
 }
 
-// Transfer makes a node lead.
-func (c *Cluster) Transfer(ctx context.Context, caller string, shard uint32, to string) (topology.Leadership, topology.Refusal) {
-	if c.noShard(shard) {
-		return topology.Leadership{}, unknownShard(shard)
-	}
-	if to == "" {
-		to = "n3"
-	}
-	if c.unknown(to) {
-		return topology.Leadership{}, unknownNode(to)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r := c.refusal(ctx); r.Refused() {
-		return topology.Leadership{}, r
-	}
-	c.calls = append(c.calls, fmt.Sprintf("transfer %d %s", shard, to))
-	s := &c.shards[shard-1]
-	s.Leader, s.Term = to, s.Term+1
-	return topology.Leadership{Shard: shard, Leader: to, Term: s.Term}, topology.Refusal{}
-}
-
-// Snapshot says that it took one.
-func (c *Cluster) Snapshot(ctx context.Context, caller string, shard uint32) (topology.Snapshot, topology.Refusal) {
-	if c.noShard(shard) {
-		return topology.Snapshot{}, unknownShard(shard)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r := c.refusal(ctx); r.Refused() {
-		return topology.Snapshot{}, r
-	}
-	c.calls = append(c.calls, fmt.Sprintf("snapshot %d", shard))
-	return topology.Snapshot{Index: c.shards[shard-1].CommitIndex, Bytes: 4096}, topology.Refusal{}
-}
-
-// ChangeSettings changes those that are set.
-func (c *Cluster) ChangeSettings(ctx context.Context, caller string, p topology.SettingsPatch) (topology.Settings, topology.Refusal) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r := c.refusal(ctx); r.Refused() {
-		return topology.Settings{}, r
-	}
-	c.calls = append(c.calls, "settings")
-	s := &c.overview.Settings
-	for to, from := range map[*int64]*int64{&s.RetentionMS: p.RetentionMS, &s.MaxOpenOrdersPerSKU: p.MaxOpenOrdersPerSKU, &s.MaxNodes: p.MaxNodes} {
-		if from != nil {
-			*to = *from
-		}
-	}
-	return *s, topology.Refusal{}
-}
-
-// Backup gives out the archive.
-func (c *Cluster) Backup(ctx context.Context, caller string) (io.ReadCloser, topology.Refusal) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r := c.refusal(ctx); r.Refused() {
-		return nil, r
-	}
-	c.calls = append(c.calls, "backup")
-	archive := c.Archive
-	if archive == nil {
-		archive = Tar(map[string]string{"shard-1": "rows"})
-	}
-	if c.Broken {
-		return io.NopCloser(io.MultiReader(bytes.NewReader(archive[:len(archive)/2]), brokenReader{})), topology.Refusal{}
-	}
-	return io.NopCloser(bytes.NewReader(archive)), topology.Refusal{}
-}
-
-type brokenReader struct{}
-
-func (brokenReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
-
-// Tar returns a tar that begins with a manifest and holds these files in order of their names.
+// Tar returns an archive with a manifest followed by the files, sorted by name.
 func Tar(files map[string]string) []byte {
-	var out bytes.Buffer
+	var out bytes.Buffer // Writes to memory cannot fail.
 	w := tar.NewWriter(&out)
 	add := func(name, content string) {
-		// Writing into memory does not fail.
 		_ = w.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: int64(len(content))})
 		_, _ = io.WriteString(w, content)
 	}
 	add("manifest.json", `{"format":1}`)
-	names := make([]string, 0, len(files))
-	for name := range files {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(files)) {
 		add(name, files[name])
 	}
 	_ = w.Close()

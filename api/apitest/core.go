@@ -1,3 +1,4 @@
+// Package apitest provides in-memory implementations of api.Core and api.Cluster for tests.
 package apitest
 
 import (
@@ -10,9 +11,9 @@ import (
 	"holdfast/stock"
 )
 
-// Core decides every command at once, in one book that owns all partitions. It is the shape of api.Core.
+// Core implements api.Core. It applies commands immediately to one real stock.Book.
 type Core struct {
-	// Before, when set, sees each request first; an outcome with a code is the answer, and the book is not asked.
+	// Before, if set, runs first. If its outcome has a code, Do returns that outcome.
 	Before func(ctx context.Context, r stock.Request) stock.Outcome
 
 	mu    sync.Mutex // guards book and index
@@ -33,10 +34,10 @@ func NewCore(now func() stock.Time) *Core {
 	return c
 }
 
-// Calls returns how often the core was asked anything.
+// Calls returns the number of requests received.
 func (c *Core) Calls() int64 { return c.calls.Load() }
 
-// Do answers one request.
+// Do implements api.Core.
 func (c *Core) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	c.calls.Add(1)
 	if c.Before != nil {
@@ -49,20 +50,20 @@ func (c *Core) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	command, changes := r.(stock.Command)
+	command, isCommand := r.(stock.Command)
 	if ledger := c.book.Owner(r).Ledger; ledger != nil {
-		var alone stock.Window
-		action, out := alone.Admit(ledger, c.now(), &stock.Flight{Req: r})
+		var admission stock.Admission
+		action, out := admission.Admit(ledger, c.now(), &stock.Flight{Req: r})
 		switch {
-		case action != stock.Answer:
-		case !changes:
+		case action != stock.Reply:
+		case !isCommand:
 			return out
 		case out.Code == stock.OrderNotFound:
 			c.index++
 			return out
 		}
 	}
-	if changes {
+	if isCommand {
 		return c.apply(command)
 	}
 	if _, ok := r.(*stock.GetOrder); ok {
@@ -71,7 +72,7 @@ func (c *Core) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	return stock.Outcome{Code: stock.SKUNotFound}
 }
 
-// DoAll answers each request by itself, in order.
+// DoAll implements api.Core.
 func (c *Core) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
 	outcomes := make([]stock.Outcome, len(rs))
 	for i, r := range rs {
@@ -80,7 +81,7 @@ func (c *Core) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
 	return outcomes
 }
 
-// Availability returns what is published of a SKU.
+// Availability implements api.Core.
 func (c *Core) Availability(sku string) (stock.Availability, bool) {
 	c.calls.Add(1)
 	c.mu.Lock()
@@ -94,15 +95,15 @@ func (c *Core) Availability(sku string) (stock.Availability, bool) {
 		OpensAt: k.OpensAt, ClosesAt: k.ClosesAt, Index: k.Version}, true
 }
 
-// Nearest returns the same as Availability: there is nobody else.
-func (c *Core) Nearest(_ context.Context, sku string) (stock.Availability, stock.Code) {
+// RemoteAvailability implements api.Core.
+func (c *Core) RemoteAvailability(_ context.Context, sku string) (stock.Availability, stock.Code) {
 	if a, ok := c.Availability(sku); ok {
 		return a, stock.OK
 	}
 	return stock.Availability{}, stock.SKUNotFound
 }
 
-// SKUs returns a page of SKUs in byte order.
+// SKUs implements api.Core.
 func (c *Core) SKUs(ctx context.Context, after string, limit int) (skus []stock.SKU, more bool, err error) {
 	c.calls.Add(1)
 	if err := ctx.Err(); err != nil {
@@ -122,10 +123,10 @@ func (c *Core) SKUs(ctx context.Context, after string, limit int) (skus []stock.
 	return skus, false, nil
 }
 
-// Locate says shard 1 of node n1 for every SKU.
+// Locate returns shard 1 and node n1 for every SKU.
 func (c *Core) Locate(string) (shard uint32, leader string) { return 1, "n1" }
 
-// Hash returns the hash of the state, to see that nothing changed.
+// Hash returns the state hash.
 func (c *Core) Hash() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -139,7 +140,7 @@ func (c *Core) Index() uint64 {
 	return c.index
 }
 
-// apply is called with mu held, or before anybody else knows the core.
+// apply requires mu.
 func (c *Core) apply(command stock.Command) stock.Outcome {
 	c.index++
 	return c.book.Apply(c.book.Begin(stock.Header{Clock: c.now()}, c.index), command)

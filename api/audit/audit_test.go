@@ -36,7 +36,7 @@ func open(t testing.TB, cfg Config) *Log {
 	return l
 }
 
-// lines returns the lines of a file, each of which must be whole.
+// lines parses a log file and fails on an incomplete line.
 func lines(t testing.TB, path string) []Record {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -54,7 +54,7 @@ func lines(t testing.TB, path string) []Record {
 	return records
 }
 
-func TestALine(t *testing.T) {
+func TestRecordFormat(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	l := open(t, Config{Path: path})
 	err := l.Write(Record{Time: noon, Event: Asked, RequestID: "r1", KeyName: "ops", Remote: "127.0.0.1:9", Call: "PUT /v1/skus/shoe", SKU: "shoe",
@@ -77,7 +77,7 @@ func TestALine(t *testing.T) {
 	}
 }
 
-// Rotation keeps so many files of so many bytes; the youngest lines are all there, in order, none twice.
+// Rotation respects both limits and keeps the newest records exactly once.
 func TestRotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	l := open(t, Config{Path: path, FileBytes: 1000, Files: 3})
@@ -100,7 +100,7 @@ func TestRotation(t *testing.T) {
 		}
 		for _, r := range lines(t, name) {
 			if seen[r.RequestID] {
-				t.Errorf("%s stands twice", r.RequestID)
+				t.Errorf("%s is duplicated", r.RequestID)
 			}
 			seen[r.RequestID] = true
 		}
@@ -120,8 +120,7 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-// A line longer than a file has one of its own.
-func TestALineLongerThanAFile(t *testing.T) {
+func TestOversizedRecordGetsOwnFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	l := open(t, Config{Path: path, FileBytes: 10, Files: 2})
 	for i := range 3 {
@@ -134,7 +133,6 @@ func TestALineLongerThanAFile(t *testing.T) {
 	}
 }
 
-// What a crash left of a line does not spoil the next one.
 func TestContinuesAfterACrash(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	if err := os.WriteFile(path, []byte("{\"request_id\":\"old\"}\n{\"request_id\":\"to"), 0o600); err != nil {
@@ -150,15 +148,15 @@ func TestContinuesAfterACrash(t *testing.T) {
 	}
 }
 
-// A full disk fails each line until there is room again. The node's log has what the line was about, without the caller's words.
+// Writes fail until there is space again. The node's log reports each failure without client data.
 func TestFullDisk(t *testing.T) {
 	if _, err := os.Stat("/dev/full"); err != nil {
 		t.Skip("there is no /dev/full")
 	}
 	path := filepath.Join(t.TempDir(), "audit.log")
 	reg := prometheus.NewPedanticRegistry()
-	var told bytes.Buffer
-	l := open(t, Config{Path: path, Registerer: reg, Logger: slog.New(slog.NewTextHandler(&told, nil))})
+	var logged bytes.Buffer
+	l := open(t, Config{Path: path, Registerer: reg, Logger: slog.New(slog.NewTextHandler(&logged, nil))})
 	fill := func() {
 		full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 		if err != nil {
@@ -166,7 +164,7 @@ func TestFullDisk(t *testing.T) {
 		}
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if err := l.dropLocked(); err != nil {
+		if err := l.closeFileLocked(); err != nil {
 			t.Fatal(err)
 		}
 		l.file = full
@@ -182,12 +180,12 @@ func TestFullDisk(t *testing.T) {
 	fill()
 	l.Refuse(r)
 	for _, part := range []string{"request_id=r1", "key_name=ops", `route="PUT /v1/skus/{sku}"`, "status=201", "event=answered"} {
-		if strings.Count(told.String(), part) < 2 {
-			t.Errorf("no %s in %s", part, told.String())
+		if strings.Count(logged.String(), part) < 2 {
+			t.Errorf("no %s in %s", part, logged.String())
 		}
 	}
-	if text := told.String(); strings.Contains(text, "secret-shoe") || strings.Contains(text, "12345") {
-		t.Errorf("a caller's words in %s", text)
+	if text := logged.String(); strings.Contains(text, "secret-shoe") || strings.Contains(text, "12345") {
+		t.Errorf("client data in %s", text)
 	}
 	if err := l.Write(Record{Event: Asked, RequestID: "r", Route: "x"}); err != nil || len(lines(t, path)) != 1 {
 		t.Errorf("%v", err)
@@ -215,9 +213,8 @@ func count(t testing.TB, reg *prometheus.Registry, name string) float64 {
 	return 0
 }
 
-// Refusals are written so many at once and then one a minute; the next line tells how many were not. Who knocks at the public listener takes no line
-// from those that the admin listener turned away.
-func TestRefusalsArePaced(t *testing.T) {
+// Each listener has its own limit, and the next record reports the omitted denials.
+func TestDenialsAreRateLimited(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	now := noon
 	reg := prometheus.NewPedanticRegistry()
@@ -258,8 +255,8 @@ func TestRefusalsArePaced(t *testing.T) {
 	}
 }
 
-// Who knocks day and night, at both listeners and with the longest lines there are, does not push out what was changed this month.
-func TestKnockingPushesNothingOut(t *testing.T) {
+// A month of maximum-size denials on both listeners fits into the default files.
+func TestDenialsCannotDisplaceHistory(t *testing.T) {
 	longest, err := Record{KeyName: strings.Repeat("k", 64), RequestID: strings.Repeat("<", 128), Call: strings.Repeat("&", 576), Listener: Public}.line()
 	if err != nil {
 		t.Fatal(err)

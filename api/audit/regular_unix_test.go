@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// What is no regular file is refused at the start, when the log is looked for anew, which keeps the old file, and after a failure.
+// The file type is checked by Open, by Reopen and after a failed write.
 func TestRegularFilesOnly(t *testing.T) {
 	dir := t.TempDir()
 	pipe := filepath.Join(dir, "pipe")
@@ -47,10 +47,10 @@ func TestRegularFilesOnly(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	if err := l.Write(Record{Event: Asked, RequestID: "r2"}); err != nil || len(lines(t, kept)) != 2 {
-		t.Errorf("the old file is not in force: %v", err)
+		t.Errorf("the old file was not kept: %v", err)
 	}
 	l.mu.Lock()
-	err := l.dropLocked()
+	err := l.closeFileLocked()
 	l.mu.Unlock()
 	if err != nil {
 		t.Fatal(err)

@@ -1,112 +1,104 @@
+// Package client is the Go client of Holdfast's HTTP API.
+//
+// Every error has a defined meaning: IsNotExecuted or IsUnknown is true, and IsRefused identifies a
+// rejection by the server. A Client sends each request once. The client returned by Retrying
+// resends a request with the same idempotency key until the outcome is known.
 package client
 
 import (
+	"bytes"
+	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
-// Config says where the server is and how to talk to it.
-type Config struct {
-	// Addr is the public listener, as http://host:port, https://host:port or host:port, which is http. Orders and availability go there.
-	Addr string
-	// AdminAddr is the admin listener. It may be empty in a client that only places orders.
-	AdminAddr string
-	// HTTP sends the requests; nil: a client of its own with pooled keep-alive connections. It must not follow redirects or resend.
-	HTTP *http.Client
-	// MaxConns bounds the connections to each address; 0: DefaultMaxConns. Not used with HTTP.
-	MaxConns int
-	// APIKey is sent with each request; "": none. It never stands in an error.
-	APIKey string
-	// RootCAs vouch for an https server; nil: the system's. Not used with HTTP.
-	RootCAs *x509.CertPool
-	// Timeout bounds a call whose context has no deadline; 0: DefaultTimeout.
-	Timeout time.Duration
-	// Retry is the policy of PlaceOrderUntilKnown.
-	Retry Policy
-}
+// DefaultTimeout is the default for Config.Timeout.
+const DefaultTimeout = 10 * time.Second
 
-// The defaults of Config.
 const (
-	DefaultMaxConns = 256
-	DefaultTimeout  = 10 * time.Second
+	maxResponseBytes = 64 << 20 // well above the largest batch response
+	maxServerTimeout = time.Minute
 )
 
-// Client is a connection pool to one node. Its methods may be called concurrently.
-type Client struct {
-	public, admin string
-	// authorization is the header's value, "" without a key.
-	authorization string
-	http          *http.Client
-	own           *http.Transport
-	timeout       time.Duration
-	policy        Policy
-	retrying      bool
+// Config configures a Client.
+type Config struct {
+	// Addr and AdminAddr are the public and the admin listener, as a URL or as host:port for plain
+	// HTTP. An address that the caller does not use may be empty.
+	Addr, AdminAddr string
+	APIKey          string
+	// Timeout limits a call whose context has no deadline.
+	Timeout time.Duration
+	// MaxConns limits the connections per address. The default is 256.
+	MaxConns int
+	// RootCAs verify the server. The default is the system pool.
+	RootCAs *x509.CertPool
+	// HTTP, if set, replaces the built-in transport, MaxConns and RootCAs. It must not follow
+	// redirects or retry.
+	HTTP *http.Client
 }
 
-// New returns a client. It makes no connection yet. The error wraps ErrAddr.
+// Client is a connection pool to one node. It is safe for concurrent use.
+type Client struct {
+	public, admin endpoint
+	apiKey        string
+	timeout       time.Duration
+	http          *http.Client
+	transport     *http.Transport // nil with Config.HTTP
+	retry         *RetryPolicy    // nil sends each request once
+}
+
+// New returns a client without connecting. Errors wrap ErrAddr.
 func New(cfg Config) (*Client, error) {
-	c := &Client{http: cfg.HTTP, timeout: cfg.Timeout, policy: cfg.Retry.withDefaults()}
-	var err error
-	if c.public, err = baseURL(cfg.Addr); err != nil {
+	public, publicErr := parseEndpoint(cfg.Addr)
+	admin, adminErr := parseEndpoint(cfg.AdminAddr)
+	if err := cmp.Or(publicErr, adminErr); err != nil {
 		return nil, err
 	}
-	if c.admin, err = baseURL(cfg.AdminAddr); err != nil {
-		return nil, err
-	}
-	if cfg.APIKey != "" {
-		c.authorization = "Bearer " + cfg.APIKey
-	}
-	if c.timeout <= 0 {
-		c.timeout = DefaultTimeout
-	}
+	c := &Client{public: public, admin: admin, apiKey: cfg.APIKey, http: cfg.HTTP}
+	c.timeout = cmp.Or(max(0, cfg.Timeout), DefaultTimeout)
 	if c.http == nil {
-		c.own = newTransport(cfg.MaxConns, cfg.RootCAs)
-		c.http = &http.Client{Transport: c.own, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+		maxConns := cmp.Or(max(0, cfg.MaxConns), 256)
+		c.transport = &http.Transport{
+			DialContext:            (&net.Dialer{Timeout: 3 * time.Second}).DialContext,
+			MaxConnsPerHost:        maxConns,
+			MaxIdleConnsPerHost:    maxConns,
+			IdleConnTimeout:        30 * time.Second, // shorter than the server's
+			TLSHandshakeTimeout:    5 * time.Second,
+			TLSClientConfig:        &tls.Config{RootCAs: cfg.RootCAs, MinVersion: tls.VersionTLS12},
+			MaxResponseHeaderBytes: 64 << 10,
+			DisableCompression:     true,
+		}
+		noRedirects := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+		c.http = &http.Client{Transport: c.transport, CheckRedirect: noRedirects}
 	}
 	return c, nil
 }
 
-// Close closes the idle connections of a client that made its own. Calls under way are not disturbed.
+// Close closes the idle connections of the built-in transport.
 func (c *Client) Close() {
-	if c.own != nil {
-		c.own.CloseIdleConnections()
+	if c.transport != nil {
+		c.transport.CloseIdleConnections()
 	}
 }
 
-// Retrying returns a client on the same connections that sends a call again under the policy until its outcome is known or the context ends.
-func (c *Client) Retrying(p Policy) *Client {
-	again := *c
-	again.policy = p.withDefaults()
-	again.retrying = true
-	return &again
-}
+// endpoint is the base URL of a listener, or "".
+type endpoint string
 
-// newTransport keeps connections for less time than the server does, so that a request seldom meets one that is being closed.
-func newTransport(maxConns int, authorities *x509.CertPool) *http.Transport {
-	if maxConns <= 0 {
-		maxConns = DefaultMaxConns
-	}
-	dialer := &net.Dialer{Timeout: 3 * time.Second, KeepAlive: 15 * time.Second}
-	return &http.Transport{
-		DialContext:            dialer.DialContext,
-		MaxConnsPerHost:        maxConns,
-		MaxIdleConns:           2 * maxConns,
-		MaxIdleConnsPerHost:    maxConns,
-		IdleConnTimeout:        30 * time.Second,
-		TLSHandshakeTimeout:    5 * time.Second,
-		TLSClientConfig:        &tls.Config{RootCAs: authorities, MinVersion: tls.VersionTLS12},
-		MaxResponseHeaderBytes: 64 << 10,
-		DisableCompression:     true,
-	}
-}
-
-func baseURL(addr string) (string, error) {
+func parseEndpoint(addr string) (endpoint, error) {
 	if addr == "" {
 		return "", nil
 	}
@@ -114,8 +106,183 @@ func baseURL(addr string) (string, error) {
 		addr = "http://" + addr
 	}
 	u, err := url.Parse(addr)
-	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" ||
+		strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
 		return "", fmt.Errorf("%w: %q is not http://host:port", ErrAddr, addr)
 	}
-	return u.Scheme + "://" + u.Host, nil
+	return endpoint(u.Scheme + "://" + u.Host), nil
+}
+
+// call is one request with the state of its attempts.
+type call struct {
+	endpoint          endpoint
+	method, path, key string
+	body              any
+
+	attempts int
+	inDoubt  bool        // an earlier attempt may have been executed
+	header   http.Header // of the successful response
+}
+
+func (e endpoint) call(method, path string, body any) *call {
+	return &call{endpoint: e, method: method, path: path, body: body}
+}
+
+func (k *call) withKey(key string) *call {
+	k.key = key
+	return k
+}
+
+// do executes k and decodes the response.
+func do[T any](ctx context.Context, c *Client, k *call) (result T, err error) {
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.timeout)
+		defer cancel()
+	}
+	execute := c.attempt
+	if c.retry != nil {
+		execute = c.attemptUntilKnown
+	}
+	body, err := execute(ctx, k)
+	if err != nil {
+		return result, err
+	}
+	if err := json.Unmarshal(body, &result); err != nil {
+		return result, &NoResponseError{Sent: true, Err: fmt.Errorf("%w: %w", ErrNotHoldfast, err)}
+	}
+	return result, nil
+}
+
+// attempt sends k once and returns the response body. ctx must have a deadline.
+func (c *Client) attempt(ctx context.Context, k *call) ([]byte, error) {
+	k.attempts++
+	deadline, _ := ctx.Deadline()
+	resp, err := c.send(ctx, k, time.Until(deadline))
+	if err != nil {
+		return nil, err
+	}
+	k.header = resp.Header
+	return readAndClose(resp)
+}
+
+// send returns a 2xx response, whose body the caller must close, or an error.
+func (c *Client) send(ctx context.Context, k *call, timeout time.Duration) (*http.Response, error) {
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	req, err := c.newRequest(httptrace.WithClientTrace(ctx, trace), k, timeout)
+	if err != nil {
+		return nil, &NoResponseError{Err: err, permanent: true}
+	}
+	resp, err := c.http.Do(req)
+	if err != nil {
+		// A custom transport may not call GotConn. Then only a dial error proves nothing was sent.
+		return nil, &NoResponseError{Sent: (connected.Load() || c.transport == nil) && !IsUnreachable(err), Err: err}
+	}
+	if resp.StatusCode/100 != 2 {
+		return nil, readProblem(resp)
+	}
+	return resp, nil
+}
+
+func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration) (req *http.Request, err error) {
+	if k.endpoint == "" {
+		return nil, fmt.Errorf("%w: not configured for %s %s", ErrAddr, k.method, k.path)
+	}
+	var body []byte
+	if k.body != nil {
+		if body, err = json.Marshal(k.body); err != nil {
+			return nil, err
+		}
+	}
+	if req, err = http.NewRequestWithContext(ctx, k.method, string(k.endpoint)+k.path, bytes.NewReader(body)); err != nil {
+		return nil, err
+	}
+	if body != nil {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	if c.apiKey != "" {
+		req.Header.Set("Authorization", "Bearer "+c.apiKey)
+	}
+	if k.key != "" {
+		// The lower case hides the header from net/http, which would otherwise resend the request
+		// without Idempotency-Retry. That copy could be refused while the first still succeeds.
+		req.Header["idempotency-key"] = []string{k.key}
+	}
+	if k.inDoubt {
+		req.Header.Set("Idempotency-Retry", "true")
+	}
+	// Let the server time out first, because it can report whether the request was executed.
+	timeout = min(timeout-min(timeout/10, 100*time.Millisecond), maxServerTimeout)
+	req.Header.Set("Request-Timeout-Ms", strconv.FormatInt(max(1, timeout.Milliseconds()), 10))
+	return req, nil
+}
+
+func readAndClose(resp *http.Response) ([]byte, error) {
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
+	if err != nil {
+		return nil, &NoResponseError{Sent: true, Err: fmt.Errorf("read response: %w", err)}
+	}
+	return body, nil
+}
+
+// RetryPolicy controls retries after a 5xx status or a lost response.
+type RetryPolicy struct {
+	// Attempts limits the number of attempts. By default only the context limits them.
+	Attempts int
+	// AttemptTimeout limits each attempt. The default is 5s.
+	AttemptTimeout time.Duration
+	// The pause between attempts doubles from Backoff (default 20ms) to MaxBackoff (default 1s).
+	Backoff, MaxBackoff time.Duration
+	// Random returns jitter in [0, 1). The default is rand.Float64.
+	Random func() float64
+}
+
+// Retrying returns a client that shares c's connections and retries according to p.
+func (c *Client) Retrying(p RetryPolicy) *Client {
+	p.AttemptTimeout = cmp.Or(max(0, p.AttemptTimeout), 5*time.Second)
+	p.Backoff = cmp.Or(max(0, p.Backoff), 20*time.Millisecond)
+	p.MaxBackoff = cmp.Or(max(0, p.MaxBackoff), time.Second)
+	if p.Random == nil {
+		p.Random = rand.Float64
+	}
+	retrying := *c
+	retrying.retry = &p
+	return &retrying
+}
+
+// attemptUntilKnown retries k. Once an attempt may have been executed, only a response that took
+// the idempotency key into account resolves the doubt.
+func (c *Client) attemptUntilKnown(ctx context.Context, k *call) ([]byte, error) {
+	for {
+		attemptCtx, cancel := context.WithTimeout(ctx, c.retry.AttemptTimeout)
+		body, err := c.attempt(attemptCtx, k)
+		cancel()
+		if err == nil || isBusinessRefusal(err) {
+			return body, err
+		}
+		k.inDoubt = k.inDoubt || IsUnknown(err)
+		if isTransient(err) && k.attempts != c.retry.Attempts {
+			select {
+			case <-time.After(c.retry.pause(k.attempts, err)):
+				continue
+			case <-ctx.Done():
+			}
+		}
+		if k.inDoubt && !IsUnknown(err) {
+			err = &NoResponseError{Sent: true, Err: err}
+		}
+		return nil, err
+	}
+}
+
+// pause honors Retry-After up to MaxBackoff.
+func (p *RetryPolicy) pause(attempts int, err error) time.Duration {
+	limit := min(p.Backoff<<min(attempts-1, 20), p.MaxBackoff)
+	pause := limit/2 + time.Duration(p.Random()*float64(limit/2))
+	if problem, ok := errors.AsType[*Problem](err); ok {
+		pause = max(pause, problem.RetryAfter)
+	}
+	return min(pause, p.MaxBackoff)
 }

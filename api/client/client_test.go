@@ -23,7 +23,6 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// health is what /readyz looks at.
 type health struct{ checks []api.Check }
 
 func (h *health) Ready() []api.Check { return h.checks }
@@ -33,7 +32,7 @@ func serve(t *testing.T) (*client.Client, *apitest.Core, *health) {
 	t.Helper()
 	core := apitest.NewCore(func() stock.Time { return stock.TimeOf(time.Now()) })
 	h := &health{checks: []api.Check{{Name: "recovered", OK: true}}}
-	server, err := api.New(api.Config{Core: core, Health: h, Build: api.Build{Version: "1.2.3"}})
+	server, err := api.New(api.Config{Core: core, Ready: h.Ready, Build: api.Build{Version: "1.2.3"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,13 +184,12 @@ func TestSKUs(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	h.checks = append(h.checks, api.Check{Name: "shard 1", Detail: "no leader"})
-	// The public listener keeps what was found to itself.
+	// The public listener hides the details.
 	if r := ok[client.Readiness](t)(c.Ready(ctx)); r.Ready || len(r.Checks) != 2 || r.Checks[0] != (client.Check{Name: "shard 1"}) {
 		t.Errorf("%+v", r)
 	}
 }
 
-// A problem keeps its members.
 func TestProblem(t *testing.T) {
 	c, _, _ := serve(t)
 	ctx := t.Context()
@@ -231,17 +229,15 @@ func TestAddresses(t *testing.T) {
 	if !errors.Is(err, client.ErrAddr) || !client.IsNotExecuted(err) || client.IsUnknown(err) {
 		t.Errorf("without an address: %v", err)
 	}
-	l := listen(t)
-	l.Close()
-	c = ok[*client.Client](t)(client.New(client.Config{Addr: l.Addr().String()}))
+	c = ok[*client.Client](t)(client.New(client.Config{Addr: "127.0.0.1:1"}))
 	_, err = c.PlaceOrder(t.Context(), "k", client.NewOrder{})
 	if !strings.HasPrefix(err.Error(), "client: not sent: ") || !client.IsUnreachable(err) || !client.IsNotExecuted(err) ||
 		client.IsUnknown(err) || client.IsRefused(err) {
-		t.Errorf("nobody listens: %v", err)
+		t.Errorf("connection refused: %v", err)
 	}
 }
 
-// The request that net/http would send again by itself, unmarked, is sent once; only its caller may send it again.
+// net/http must not resend an order, because its copy would lack Idempotency-Retry.
 func TestNoSilentResend(t *testing.T) {
 	var orders atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -258,7 +254,7 @@ func TestNoSilentResend(t *testing.T) {
 	defer server.Close()
 	c := ok[*client.Client](t)(client.New(client.Config{Addr: server.URL}))
 	defer c.Close()
-	ok[client.Order](t)(c.Order(t.Context(), "x")) // the connection is used again: only then does net/http resend
+	ok[client.Order](t)(c.Order(t.Context(), "x")) // net/http resends only on a reused connection
 	_, err := c.PlaceOrder(t.Context(), "k", client.NewOrder{SKU: "s", User: "u"})
 	if !strings.HasPrefix(err.Error(), "client: outcome unknown: ") || orders.Load() != 1 || !client.IsUnknown(err) ||
 		client.IsNotExecuted(err) || client.IsRefused(err) {
@@ -266,7 +262,6 @@ func TestNoSilentResend(t *testing.T) {
 	}
 }
 
-// What a refusal says beyond its code is in its text, times in UTC with three decimals; a payment id is not.
 func TestProblemText(t *testing.T) {
 	at := time.Date(2030, 1, 31, 11, 0, 0, 0, time.FixedZone("", 3600))
 	for want, p := range map[string]client.Problem{
@@ -287,9 +282,12 @@ func TestProblemText(t *testing.T) {
 	}
 }
 
-// A listener with a certificate has not read a request without TLS: nothing happened, and the error says what to do.
-func TestListenerThatSpeaksTLS(t *testing.T) {
-	for text, sent := range map[string]bool{"400 Bad Request: this listener speaks TLS, use https": false, "400 Bad Request": true} {
+func TestPlainHTTPToTLSListenerIsNotExecuted(t *testing.T) {
+	for text, sent := range map[string]bool{
+		"400 Bad Request: this listener requires TLS, use https": false,
+		"400 Bad Request: this listener speaks TLS, use https":   false, // older nodes
+		"400 Bad Request": true,
+	} {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, text, http.StatusBadRequest) }))
 		c, err := client.New(client.Config{Addr: s.URL})
 		if err != nil {

@@ -9,16 +9,15 @@ import (
 
 	"holdfast/api"
 	"holdfast/api/apitest"
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
 
-// clustered returns a client of a server with a cluster.
 func clustered(t *testing.T) (*Client, *apitest.Cluster) {
 	t.Helper()
-	cluster := apitest.NewCluster(func() topology.Moment { return topology.Moment{Time: time.UnixMilli(1_800_000_000_000)} })
+	cluster := apitest.NewCluster(func() meta.Timestamp { return meta.Timestamp{Time: time.UnixMilli(1_800_000_000_000)} })
 	core := apitest.NewCore(func() stock.Time { return 1_800_000_000_000 })
-	server, err := api.New(api.Config{Core: core, Cluster: cluster, Health: well{}})
+	server, err := api.New(api.Config{Core: core, Cluster: cluster, Backup: cluster.Backup, Ready: func() []api.Check { return nil }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,11 +31,6 @@ func clustered(t *testing.T) (*Client, *apitest.Cluster) {
 	return c, cluster
 }
 
-type well struct{}
-
-func (well) Ready() []api.Check { return nil }
-
-// Every call on the cluster says what it is asked for and understands what comes back.
 func TestClusterCalls(t *testing.T) {
 	c, cluster := clustered(t)
 	ctx := t.Context()
@@ -48,10 +42,10 @@ func TestClusterCalls(t *testing.T) {
 		t.Errorf("%+v %v", shards, err)
 	}
 	retention := int64(3_600_000)
-	if s, err := c.UpdateSettings(ctx, topology.SettingsPatch{RetentionMS: &retention}); err != nil || s.RetentionMS != retention || s.MaxNodes != 7 {
+	if s, err := c.UpdateSettings(ctx, meta.SettingsPatch{RetentionMS: &retention}); err != nil || s.RetentionMS != retention || s.MaxNodes != 7 {
 		t.Errorf("%+v %v", s, err)
 	}
-	if led, err := c.Transfer(ctx, 2, "n3"); err != nil || led != (topology.Leadership{Shard: 2, Leader: "n3", Term: 6}) {
+	if led, err := c.Transfer(ctx, 2, "n3"); err != nil || led != (meta.Leadership{Shard: 2, Leader: "n3", Term: 6}) {
 		t.Errorf("%+v %v", led, err)
 	}
 	if led, err := c.Transfer(ctx, 1, ""); err != nil || led.Leader == "" {
@@ -60,13 +54,13 @@ func TestClusterCalls(t *testing.T) {
 	if taken, err := c.Snapshot(ctx, 2); err != nil || taken.Index != 120 {
 		t.Errorf("%+v %v", taken, err)
 	}
-	for _, begin := range []func(dryRun bool) (topology.Plan, error){
-		func(dry bool) (topology.Plan, error) {
-			return c.AddNode(ctx, topology.NewNode{ID: "n4", Peer: "a:1"}, dry)
+	for _, begin := range []func(dryRun bool) (meta.PlanResult, error){
+		func(dry bool) (meta.PlanResult, error) {
+			return c.AddNode(ctx, meta.NewNode{ID: "n4", Peer: "a:1"}, dry)
 		},
-		func(dry bool) (topology.Plan, error) { return c.RemoveNode(ctx, "n3", dry) },
-		func(dry bool) (topology.Plan, error) { return c.Balance(ctx, dry) },
-		func(dry bool) (topology.Plan, error) { return c.Rebuild(ctx, 3, "n2", dry) },
+		func(dry bool) (meta.PlanResult, error) { return c.RemoveNode(ctx, "n3", dry) },
+		func(dry bool) (meta.PlanResult, error) { return c.Balance(ctx, dry) },
+		func(dry bool) (meta.PlanResult, error) { return c.Rebuild(ctx, 3, "n2", dry) },
 	} {
 		dry, err := begin(true)
 		if err != nil || dry.Change != "" || len(dry.Plan) == 0 {
@@ -80,7 +74,7 @@ func TestClusterCalls(t *testing.T) {
 			t.Errorf("a second change: %v", err)
 		}
 		stopped, err := c.AbortChange(ctx, p.Change)
-		if err != nil || stopped.State != topology.Aborted || stopped.BeganAt.IsZero() || stopped.EndedAt.IsZero() {
+		if err != nil || stopped.State != meta.Aborted || stopped.BeganAt.IsZero() || stopped.EndedAt.IsZero() {
 			t.Errorf("%+v %v", stopped, err)
 		}
 	}
@@ -93,7 +87,7 @@ func TestClusterCalls(t *testing.T) {
 	}
 }
 
-// A backup comes whole or with an error, and never begins where it is refused.
+// An incomplete or refused backup returns an error.
 func TestBackup(t *testing.T) {
 	c, cluster := clustered(t)
 	cluster.Archive = bytes.Repeat([]byte("backup! "), 50_000)
@@ -105,22 +99,22 @@ func TestBackup(t *testing.T) {
 	if n, err := c.Backup(t.Context(), &bytes.Buffer{}); err == nil || n >= int64(len(cluster.Archive)) {
 		t.Errorf("a broken one: %d bytes: %v", n, err)
 	}
-	cluster.Refuse = topology.Refusal{Code: topology.NoLeader}
+	cluster.Refuse = meta.Refusal{Code: meta.NoLeader}
 	if n, err := c.Backup(t.Context(), &bytes.Buffer{}); n != 0 || CodeOf(err) != "no_leader" || !IsNotExecuted(err) {
 		t.Errorf("a refused one: %d bytes: %v", n, err)
 	}
-	nobody, err := New(Config{AdminAddr: "127.0.0.1:1"})
+	unreachable, err := New(Config{AdminAddr: "127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := nobody.Backup(t.Context(), &bytes.Buffer{}); !IsUnreachable(err) || !IsNotExecuted(err) {
-		t.Errorf("of nobody: %v", err)
+	if _, err := unreachable.Backup(t.Context(), &bytes.Buffer{}); !IsUnreachable(err) || !IsNotExecuted(err) {
+		t.Errorf("unreachable server: %v", err)
 	}
-	nowhere, err := New(Config{})
+	unconfigured, err := New(Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := nowhere.Backup(t.Context(), &bytes.Buffer{}); err == nil {
+	if _, err := unconfigured.Backup(t.Context(), &bytes.Buffer{}); err == nil {
 		t.Error("without an address")
 	}
 }

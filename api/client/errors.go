@@ -1,24 +1,26 @@
 package client
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 )
 
 var (
-	// ErrAddr is returned by New when an address is not an http or https URL with a host, and by a call whose listener has no address.
+	// ErrAddr reports an invalid or missing listener address.
 	ErrAddr = errors.New("client: address")
-	// ErrNotHoldfast is the cause of a NoAnswer whose reply was not Holdfast's JSON.
-	ErrNotHoldfast = errors.New("client: the reply is not one of Holdfast's")
+	// ErrNotHoldfast is the cause of a NoResponseError if the response was not Holdfast's JSON.
+	ErrNotHoldfast = errors.New("client: not a Holdfast response")
 )
 
-// Problem is an answer that is not an acceptance: a refusal, a fault in the request, or a server that could not decide. Members that the
-// code does not have are zero.
+// Problem is an error response. docs/api.md lists the optional fields of each code.
 type Problem struct {
 	Type      string `json:"type"`
 	Title     string `json:"title"`
@@ -28,10 +30,8 @@ type Problem struct {
 	Retryable bool   `json:"retryable"`
 	RequestID string `json:"request_id,omitempty"`
 
-	// Field and Reason say which value was wrong, and why.
-	Field  string `json:"field,omitempty"`
-	Reason string `json:"reason,omitempty"`
-	// Differs names the fields in which the request differs from the one remembered.
+	Field          string     `json:"field,omitempty"`
+	Reason         string     `json:"reason,omitempty"`
 	Differs        []string   `json:"differs,omitempty"`
 	OpensAt        *time.Time `json:"opens_at,omitempty"`
 	ClosesAt       *time.Time `json:"closes_at,omitempty"`
@@ -47,30 +47,25 @@ type Problem struct {
 	Returnable     int64      `json:"returnable,omitempty"`
 	FirstPaymentID string     `json:"first_payment_id,omitempty"`
 	Bound          string     `json:"bound,omitempty"`
-	// Checks are the lines of readiness, from Ready.
-	Checks []Check `json:"checks,omitempty"`
+	Checks         []Check    `json:"checks,omitempty"`
 
-	// RetryAfter is the header of that name, 0 when there was none.
+	// RetryAfter is the Retry-After header, or 0.
 	RetryAfter time.Duration `json:"-"`
 }
 
-// Error returns the code, the status, the detail and the members that say more, but no payment id.
+// Error describes the problem. It never includes a payment ID.
 func (p *Problem) Error() string {
-	text := p.Detail
-	if text == "" {
-		text = p.Title
-	}
-	if more := p.members(); more != "" {
+	text := cmp.Or(p.Detail, p.Title)
+	if more := p.extraFields(); more != "" {
 		text += " (" + more + ")"
 	}
 	return fmt.Sprintf("%s (%d): %s", p.Code, p.Status, text)
 }
 
-// members are those that the code has, in words.
-func (p *Problem) members() string {
+func (p *Problem) extraFields() string {
 	var all []string
-	add := func(there bool, name string, value any) {
-		if there {
+	add := func(present bool, name string, value any) {
+		if present {
 			all = append(all, fmt.Sprintf("%s %v", name, value))
 		}
 	}
@@ -102,16 +97,18 @@ func (p *Problem) members() string {
 	return strings.Join(all, "; ")
 }
 
-// NoAnswer is the error of a call that got no answer.
-type NoAnswer struct {
-	// Sent: the request may have reached the server, so it may have happened.
+// NoResponseError reports a request that got no usable response.
+type NoResponseError struct {
+	// Sent is true if the request may have reached the server.
 	Sent bool
-	// Err is why there was no answer; after several attempts, why the last had none.
+	// Err is the error of the last attempt.
 	Err error
+
+	permanent bool // the request could not be built
 }
 
-// Error says whether the request may have happened, and why there was no answer.
-func (e *NoAnswer) Error() string {
+// Error implements error.
+func (e *NoResponseError) Error() string {
 	if e.Sent {
 		return "client: outcome unknown: " + e.Err.Error()
 	}
@@ -119,29 +116,30 @@ func (e *NoAnswer) Error() string {
 }
 
 // Unwrap returns the cause.
-func (e *NoAnswer) Unwrap() error { return e.Err }
+func (e *NoResponseError) Unwrap() error { return e.Err }
 
-// IsRefused reports whether the server answered and decided against the request. Nothing was executed.
+// IsRefused reports whether the server rejected the request with a 4xx status.
 func IsRefused(err error) bool {
-	if _, ok := errors.AsType[*NoAnswer](err); ok {
+	if _, ok := errors.AsType[*NoResponseError](err); ok {
 		return false
 	}
 	p, ok := errors.AsType[*Problem](err)
 	return ok && p.Status >= 400 && p.Status < 500
 }
 
-// IsNotExecuted reports whether nothing happened and nothing will: a refusal, a 503, or a request that never left.
+// IsNotExecuted reports whether the request has no effect: it got 4xx or 503, or was never sent.
 func IsNotExecuted(err error) bool {
-	if e, ok := errors.AsType[*NoAnswer](err); ok {
+	if e, ok := errors.AsType[*NoResponseError](err); ok {
 		return !e.Sent
 	}
 	p, ok := errors.AsType[*Problem](err)
 	return ok && (p.Status < 500 || p.Status == http.StatusServiceUnavailable)
 }
 
-// IsUnknown reports whether the request may have happened. Asking again with the same key makes it definite.
+// IsUnknown reports whether the request may have been executed. A retry with the same key, or
+// Client.Fence, resolves the outcome.
 func IsUnknown(err error) bool {
-	if e, ok := errors.AsType[*NoAnswer](err); ok {
+	if e, ok := errors.AsType[*NoResponseError](err); ok {
 		return e.Sent
 	}
 	p, ok := errors.AsType[*Problem](err)
@@ -154,7 +152,7 @@ func IsUnreachable(err error) bool {
 	return ok && op.Op == "dial"
 }
 
-// CodeOf returns the problem code of an error, "" when it has none.
+// CodeOf returns the problem code of err, or "".
 func CodeOf(err error) string {
 	if p, ok := errors.AsType[*Problem](err); ok {
 		return p.Code
@@ -162,19 +160,43 @@ func CodeOf(err error) string {
 	return ""
 }
 
-// speaksTLS is what a listener of Holdfast's with a certificate says to a request without TLS, which it has not read.
-const speaksTLS = "this listener speaks TLS, use https"
+// useHTTPS ends a TLS listener's response to a plain HTTP request, which it did not execute.
+const useHTTPS = "TLS, use https"
 
-// problemOf reads a problem; what has no code is not Holdfast's and so no answer.
-func problemOf(status int, header http.Header, body []byte) error {
+// isBusinessRefusal reports whether a leader refused the request after checking its key.
+func isBusinessRefusal(err error) bool {
+	switch CodeOf(err) {
+	case "not_started", "ended", "frozen", "sku_not_found", "order_not_found", "outcome_not_seen":
+		return IsRefused(err)
+	}
+	p, ok := errors.AsType[*Problem](err)
+	return ok && (p.Status == http.StatusConflict || p.Status == http.StatusUnprocessableEntity)
+}
+
+// isTransient reports whether a retry may get a different result.
+func isTransient(err error) bool {
+	if e, ok := errors.AsType[*NoResponseError](err); ok {
+		return !e.permanent
+	}
+	p, ok := errors.AsType[*Problem](err)
+	return ok && p.Status >= 500
+}
+
+// readProblem converts an error response. A response without a problem code may come from a proxy,
+// so the outcome is unknown.
+func readProblem(resp *http.Response) error {
+	body, err := readAndClose(resp)
+	if err != nil {
+		return err
+	}
 	p := &Problem{}
 	if err := json.Unmarshal(body, p); err != nil || p.Code == "" {
-		if status == http.StatusBadRequest && strings.Contains(string(body), speaksTLS) {
-			return &NoAnswer{Err: fmt.Errorf("client: %s", speaksTLS)}
+		if resp.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte(useHTTPS)) {
+			return &NoResponseError{Err: errors.New("this listener requires " + useHTTPS)}
 		}
-		return &NoAnswer{Sent: true, Err: fmt.Errorf("%w: status %d", ErrNotHoldfast, status)}
+		return &NoResponseError{Sent: true, Err: fmt.Errorf("%w: status %d", ErrNotHoldfast, resp.StatusCode)}
 	}
-	p.Status = status
-	p.RetryAfter = retryAfter(header)
+	seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After"))
+	p.Status, p.RetryAfter = resp.StatusCode, time.Duration(max(0, seconds))*time.Second
 	return p
 }

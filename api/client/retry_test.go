@@ -15,18 +15,18 @@ import (
 	"holdfast/api/client"
 )
 
-// script answers one attempt after the other.
+// script is a transport that responds to each attempt with the next step.
 type script struct {
 	t     *testing.T
 	steps []step
-	// sent are the attempts as they came: whether they were marked, when, and how long the server was given.
+	// For each attempt: Idempotency-Retry, the start time and Request-Timeout-Ms.
 	marked  []bool
 	at      []time.Duration
 	timeout []string
 	began   time.Time
 }
 
-// step is an answer: a status with a problem code (or an order for 201), or an error of the connection.
+// step is a response or a transport error.
 type step struct {
 	status     int
 	code       string
@@ -80,20 +80,20 @@ func TestUntilKnown(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		steps []step
-		// marks are the attempts that say a copy may be under way.
+		// marks has "+" for each attempt with Idempotency-Retry and "-" for each attempt without.
 		marks string
 		code  string
-		// is what the error is: ok, refused, not executed, unknown.
+		// is holds the expected verdict.
 		is string
 	}{
 		{"at once", []step{fine}, "-", "", "ok"},
 		{"a refusal is final", []step{{status: 409, code: "sold_out"}}, "-", "sold_out", "refused"},
 		{"a fault in the request is final", []step{{status: 400, code: "invalid_value"}}, "-", "invalid_value", "refused"},
 		{"503 was not executed", []step{{status: 503, code: "overloaded"}, fine}, "--", "", "ok"},
-		{"nobody listens", []step{{err: notSent}, {err: notSent}, fine}, "---", "", "ok"},
-		{"a lost answer is a doubt", []step{{err: broken}, fine}, "-+", "", "ok"},
-		{"504 is a doubt", []step{{status: 504, code: "outcome_unknown"}, {status: 409, code: "sold_out"}}, "-+", "sold_out", "refused"},
-		{"500 is a doubt", []step{{status: 500, code: "internal"}, {status: 423, code: "frozen"}}, "-+", "frozen", "refused"},
+		{"connection refused", []step{{err: notSent}, {err: notSent}, fine}, "---", "", "ok"},
+		{"a lost answer marks the retry", []step{{err: broken}, fine}, "-+", "", "ok"},
+		{"504 marks the retry", []step{{status: 504, code: "outcome_unknown"}, {status: 409, code: "sold_out"}}, "-+", "sold_out", "refused"},
+		{"500 marks the retry", []step{{status: 500, code: "internal"}, {status: 423, code: "frozen"}}, "-+", "frozen", "refused"},
 		{"the doubt stays", []step{{err: broken}, {status: 503, code: "no_leader"}, {err: notSent}, fine}, "-+++", "", "ok"},
 		{"a refusal in doubt", []step{{err: broken}, {status: 403, code: "ended"}}, "-+", "ended", "refused"},
 		{"a refusal before the key was looked at", []step{{err: broken}, {status: 401, code: "unauthenticated"}}, "-+", "unauthenticated", "unknown"},
@@ -108,11 +108,11 @@ func TestUntilKnown(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &script{t: t, steps: row.steps, began: time.Now()}
-				c, err := client.New(client.Config{Addr: "http://h", HTTP: &http.Client{Transport: s}, Retry: client.Policy{Attempts: 4}})
+				c, err := client.New(client.Config{Addr: "http://h", HTTP: &http.Client{Transport: s}})
 				if err != nil {
 					t.Fatal(err)
 				}
-				p, err := c.PlaceOrderUntilKnown(t.Context(), "k", client.NewOrder{})
+				p, err := c.Retrying(client.RetryPolicy{Attempts: 4}).PlaceOrderUntilKnown(t.Context(), "k", client.NewOrder{})
 				if got := verdict(t, err); got != row.is || client.CodeOf(err) != row.code {
 					t.Errorf("%s: %v, want %s %s", got, err, row.is, row.code)
 				}
@@ -124,7 +124,7 @@ func TestUntilKnown(t *testing.T) {
 	}
 }
 
-// verdict names what the three questions say, which must not contradict each other.
+// verdict classifies err and checks that the Is functions are consistent.
 func verdict(t *testing.T, err error) string {
 	t.Helper()
 	if client.IsUnknown(err) && client.IsNotExecuted(err) || client.IsRefused(err) && !client.IsNotExecuted(err) {
@@ -155,8 +155,7 @@ func marks(marked []bool) string {
 	return b.String()
 }
 
-// A call that was not asked to repeat is sent once, whatever comes back.
-func TestOnce(t *testing.T) {
+func TestNoRetryByDefault(t *testing.T) {
 	for _, first := range []step{{status: 503, code: "overloaded"}, {status: 504, code: "outcome_unknown"}, {err: broken}, {err: notSent}} {
 		s := &script{t: t, steps: []step{first}}
 		c, err := client.New(client.Config{Addr: "http://h", HTTP: &http.Client{Transport: s}})
@@ -169,7 +168,7 @@ func TestOnce(t *testing.T) {
 	}
 }
 
-func TestPauses(t *testing.T) {
+func TestBackoffDoublesAndHonorsRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		busy := step{status: 503, code: "overloaded"}
 		s := &script{t: t, began: time.Now(), steps: []step{busy, busy, busy, {status: 503, code: "overloaded", retryAfter: 2},
@@ -180,7 +179,7 @@ func TestPauses(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		c = c.Retrying(client.Policy{Backoff: 100 * time.Millisecond, MaxBackoff: 3 * time.Second, AttemptTimeout: 4 * time.Second,
+		c = c.Retrying(client.RetryPolicy{Backoff: 100 * time.Millisecond, MaxBackoff: 3 * time.Second, AttemptTimeout: 4 * time.Second,
 			Random: func() float64 { return 0 }})
 		if _, err := c.PlaceOrder(ctx, "k", client.NewOrder{}); err != nil {
 			t.Fatal(err)
@@ -198,8 +197,7 @@ func TestPauses(t *testing.T) {
 	})
 }
 
-// The context ends the attempts, and the error still says what is known.
-func TestContextEnds(t *testing.T) {
+func TestContextDeadlineStopsRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{t: t, began: time.Now(), steps: []step{{hang: true}}}
 		c, err := client.New(client.Config{Addr: "http://h", HTTP: &http.Client{Transport: s}})

@@ -2,7 +2,7 @@ package client
 
 import "time"
 
-// NewOrder is what a buyer asks for. Qty 0 means 1.
+// NewOrder is an order to place. Qty defaults to 1.
 type NewOrder struct {
 	SKU       string `json:"sku"`
 	User      string `json:"user"`
@@ -10,7 +10,7 @@ type NewOrder struct {
 	ClientRef string `json:"client_ref,omitempty"`
 }
 
-// Order is a buyer's claim on a SKU. ExpiresAt is nil for an order that waits for nothing.
+// Order is the state of an order. ExpiresAt is nil in mode on_order.
 type Order struct {
 	ID          string     `json:"id"`
 	SKU         string     `json:"sku"`
@@ -24,19 +24,17 @@ type Order struct {
 	ReturnedQty int64      `json:"returned_qty,omitempty"`
 	CreatedAt   time.Time  `json:"created_at"`
 	UpdatedAt   time.Time  `json:"updated_at"`
-	// AsOfIndex is the log index that changed the order last.
+	// AsOfIndex is the log index of the last change.
 	AsOfIndex uint64 `json:"as_of_index"`
 }
 
 // Placed is an accepted order.
 type Placed struct {
 	Order
-	// Replayed: the key was known and Order is shown as first given.
-	Replayed bool
-	// RequestID is the server's name for the request that was answered.
+	// Replayed is true if the key was known. Order is then the order as originally placed.
+	Replayed  bool
 	RequestID string
-	// Attempts is how often the order was sent.
-	Attempts int
+	Attempts  int
 }
 
 // BatchItem is one order of a batch.
@@ -48,7 +46,7 @@ type BatchItem struct {
 	ClientRef string `json:"client_ref,omitempty"`
 }
 
-// BatchResult is the answer to one order of a batch: Order when it was accepted, else Problem.
+// BatchResult is the result of one batch item. It has either an Order or a Problem.
 type BatchResult struct {
 	Status   int      `json:"status"`
 	Order    *Order   `json:"order,omitempty"`
@@ -56,7 +54,7 @@ type BatchResult struct {
 	Problem  *Problem `json:"problem,omitempty"`
 }
 
-// Err returns the item's problem as an error, nil when it was accepted.
+// Err returns the problem, or nil if the order was accepted.
 func (r BatchResult) Err() error {
 	if r.Problem == nil {
 		return nil
@@ -64,14 +62,14 @@ func (r BatchResult) Err() error {
 	return r.Problem
 }
 
-// ReturnUnits says how many units of an order come back. Qty 0 means all that is left. Discard takes them out of the stock instead of
-// making them available again.
+// ReturnUnits describes a return. Qty 0 returns all remaining units. Discard removes the units from
+// the stock instead of putting them on sale again.
 type ReturnUnits struct {
 	Qty     int64
 	Discard bool
 }
 
-// Outcome is what became of an idempotency key: "accepted", with the order as first given, or "fenced".
+// Outcome is the state of an idempotency key. Order is the order as originally placed.
 type Outcome struct {
 	Outcome string `json:"outcome"`
 	Order   *Order `json:"order,omitempty"`
@@ -83,7 +81,7 @@ const (
 	Fenced   = "fenced"
 )
 
-// Availability is what a buyer may know of a SKU.
+// Availability is the public view of a SKU.
 type Availability struct {
 	SKU        string     `json:"sku"`
 	State      string     `json:"state"`
@@ -96,8 +94,7 @@ type Availability struct {
 	AsOfIndex  uint64     `json:"as_of_index"`
 }
 
-// SKUSpec is what a SKU is created with. A zero field other than SKU and Stock takes the server's default: mode hold, ten minutes, no limit
-// per user, one unit an order, no opening or closing time.
+// SKUSpec describes a new SKU. Zero fields other than SKU and Stock get the server's defaults.
 type SKUSpec struct {
 	SKU          string     `json:"-"`
 	Stock        int64      `json:"stock"`
@@ -110,7 +107,7 @@ type SKUSpec struct {
 	Hot          bool       `json:"hot,omitempty"`
 }
 
-// SKUPatch changes the fields that are set, for later orders. ClearOpensAt and ClearClosesAt take a time away.
+// SKUPatch changes the non-nil settings. ClearOpensAt and ClearClosesAt remove a time.
 type SKUPatch struct {
 	HoldTTLMS, LimitPerUser, MaxQty *int64
 	OpensAt, ClosesAt               *time.Time
@@ -118,7 +115,7 @@ type SKUPatch struct {
 	Hot                             *bool
 }
 
-// SKU is a SKU as operators see it. Invariant: Stock == Available + Held + Sold.
+// SKU is the administrative view of a SKU. Stock == Available + Held + Sold.
 type SKU struct {
 	SKU          string     `json:"sku"`
 	Stock        int64      `json:"stock"`
@@ -134,18 +131,18 @@ type SKU struct {
 	Frozen       bool       `json:"frozen"`
 	Hot          bool       `json:"hot"`
 	Shard        uint32     `json:"shard"`
-	// Leader is the id of the node that leads the shard, "" while there is none.
+	// Leader is a node ID, or "" if the shard has no leader.
 	Leader    string `json:"leader"`
 	AsOfIndex uint64 `json:"as_of_index"`
 }
 
-// SKUPage is one page of the SKUs, in byte order of their names. NextCursor is "" on the last.
+// SKUPage is one page of SKUs. NextCursor is empty on the last page.
 type SKUPage struct {
 	SKUs       []SKU  `json:"skus"`
 	NextCursor string `json:"next_cursor,omitempty"`
 }
 
-// Check is one line of readiness.
+// Check is the result of one readiness check.
 type Check struct {
 	Name     string `json:"name"`
 	OK       bool   `json:"ok"`
@@ -153,13 +150,13 @@ type Check struct {
 	Detail   string `json:"detail,omitempty"`
 }
 
-// Readiness says whether the node can serve, and by which checks.
+// Readiness is the response of /readyz.
 type Readiness struct {
 	Ready  bool    `json:"ready"`
 	Checks []Check `json:"checks"`
 }
 
-// Version says which build the server is.
+// Version identifies the server's build.
 type Version struct {
 	Version string `json:"version"`
 	Commit  string `json:"commit"`

@@ -1,25 +1,26 @@
 package http1
 
 import (
+	"bufio"
+	"bytes"
+	"errors"
 	"io"
 	"math"
+	"net/http/httputil"
+	"sync"
 	"time"
 )
 
-// unknownLength is what is left of a chunked body until its end was read.
+// unknownLength is the value of body.left until a chunked body ends.
 const unknownLength = math.MaxInt64
 
-// body reads the bytes of a request's body: first those that came with the head, then from the
-// connection.
+// body reads a request body, first from the buffer and then from the connection.
 type body struct {
-	c *conn
-	// left is how much was not read yet.
-	left int64
-	// until is when reads of the connection fail, as the handler wants it; the zero time for never.
-	until time.Time
+	c        *conn
+	left     int64
+	deadline time.Time
 }
 
-// Read implements io.Reader. When nothing is left, the connection is watched for a caller that hangs up.
 func (b *body) Read(p []byte) (n int, err error) {
 	if b.left == 0 {
 		return 0, io.EOF
@@ -38,21 +39,20 @@ func (b *body) Read(p []byte) (n int, err error) {
 		return n, err
 	}
 	if b.left -= int64(n); b.left == 0 {
-		c.watch()
+		c.startWatch()
 	}
 	return n, err
 }
 
-// receive reads from the connection. A caller that waits for 100 (Continue) gets it first.
 func (b *body) receive(p []byte) (int, error) {
 	c := b.c
-	if c.expects {
-		c.expects = false
+	if c.expectsContinue {
+		c.expectsContinue = false
 		if _, err := io.WriteString(c.Conn, "HTTP/1.1 100 Continue\r\n\r\n"); err != nil {
 			return 0, err
 		}
 	}
-	c.readUntil(b.until)
+	c.readUntil(b.deadline)
 	n, err := c.Read(p)
 	if err == io.EOF {
 		err = io.ErrUnexpectedEOF
@@ -60,25 +60,99 @@ func (b *body) receive(p []byte) (int, error) {
 	return n, err
 }
 
-// Close implements io.Closer. What is left is read after the answer.
 func (*body) Close() error { return nil }
 
-// maxUnwanted is how much of a body that the handler did not want is read, so that the connection can be used again.
-const maxUnwanted = 256 << 10
+// maxDiscardBytes is the most unread body that is discarded to keep a connection alive.
+const maxDiscardBytes = 256 << 10
 
-// drop reads what is left of the body, and reports whether it came. It takes no longer than the
-// handler would have waited for it.
-func (c *conn) drop() bool {
+// discardBody reads the rest of the body within the handler's deadline and reports success.
+func (c *conn) discardBody() bool {
 	b := &c.body
 	switch {
 	case b.left == 0:
 		return true
-	case b.left > maxUnwanted && b.left != unknownLength:
+	case b.left > maxDiscardBytes && b.left != unknownLength:
 		return false
 	}
-	if b.until.IsZero() {
-		b.until = time.Now().Add(lingerTimeout)
+	if b.deadline.IsZero() {
+		b.deadline = time.Now().Add(discardTimeout)
 	}
-	_, err := io.CopyN(io.Discard, c.request.Body, maxUnwanted+1)
+	_, err := io.CopyN(io.Discard, c.request.Body, maxDiscardBytes+1)
 	return err == io.EOF
+}
+
+const maxTrailerBytes = 4 << 10
+
+var errTrailer = errors.New("http1: malformed trailer")
+
+// chunked decodes a chunked body. It validates and discards the trailer.
+type chunked struct {
+	body *body
+	// from may read past the body. finish returns the excess to the connection.
+	from *bufio.Reader
+	data io.Reader
+	err  error
+}
+
+var chunkReaders = sync.Pool{New: func() any { return bufio.NewReader(nil) }}
+
+func newChunked(b *body) *chunked {
+	from := chunkReaders.Get().(*bufio.Reader)
+	from.Reset(b)
+	return &chunked{body: b, from: from, data: httputil.NewChunkedReader(from)}
+}
+
+func (b *chunked) Read(p []byte) (n int, err error) {
+	if b.err != nil {
+		return 0, b.err
+	}
+	n, b.err = b.data.Read(p)
+	if b.err == io.EOF {
+		b.err = b.readTrailer()
+	}
+	return n, b.err
+}
+
+func (*chunked) Close() error { return nil }
+
+// readTrailer returns io.EOF if the trailer is valid. A trailer must not contain framing headers.
+func (b *chunked) readTrailer() error {
+	for size := 0; ; {
+		line, err := b.from.ReadSlice('\n')
+		size += len(line)
+		switch {
+		case err != nil && !errors.Is(err, bufio.ErrBufferFull):
+			return err
+		case size > maxTrailerBytes || !bytes.HasSuffix(line, []byte("\r\n")):
+			return errTrailer
+		case len(line) > 2:
+			var f field
+			if reason := f.parse(string(line[:len(line)-2])); reason != "" || f.kind != fieldOther {
+				return errTrailer
+			}
+			continue
+		}
+		b.finish()
+		return io.EOF
+	}
+}
+
+func (b *chunked) finish() {
+	c := b.body.c
+	next, _ := b.from.Peek(b.from.Buffered()) // cannot fail
+	c.unread(next)
+	b.from.Reset(nil)
+	chunkReaders.Put(b.from)
+	b.body.left = 0
+	c.startWatch()
+}
+
+// unread inserts b before the buffered input.
+func (c *conn) unread(b []byte) {
+	if len(b) == 0 {
+		return
+	}
+	rest := c.buf[c.r:c.w]
+	buf := make([]byte, max(initialBufferBytes, len(b)+len(rest)))
+	c.r, c.w, c.buf = 0, copy(buf, b)+copy(buf[len(b):], rest), buf
 }

@@ -11,7 +11,7 @@ import (
 
 const chunkedHead = "POST /v1/orders HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
 
-// brokenChunks are chunked bodies that another reader could end elsewhere, or that have no end.
+// brokenChunks are chunked bodies that are ambiguous or never end.
 var brokenChunks = map[string]string{
 	"no size":                      "\r\nx\r\n0\r\n\r\n",
 	"a size that is no number":     "x\r\nx\r\n0\r\n\r\n",
@@ -35,7 +35,6 @@ var brokenChunks = map[string]string{
 	"a trailer line of 5 KB":       "0\r\nX-Sum: " + strings.Repeat("1", 5000) + "\r\n\r\n",
 }
 
-// After a chunked body that is malformed nothing more of the connection is read as a request.
 func TestBrokenChunksEndTheConnection(t *testing.T) {
 	for name, chunks := range brokenChunks {
 		t.Run(name, func(t *testing.T) {
@@ -47,11 +46,11 @@ func TestBrokenChunksEndTheConnection(t *testing.T) {
 				}
 				w.Header().Set("Content-Length", "0")
 			}
-			serving(t, handler, func(t *testing.T, _ *Server, l *pipes) {
+			withServer(t, handler, func(t *testing.T, _ *Server, l *pipes) {
 				c := l.dial(t)
-				c.say(chunkedHead + chunks + ping + ping)
-				c.hear(200, "")
-				c.ends(lingerTimeout)
+				c.send(chunkedHead + chunks + ping + ping)
+				c.expect(200, "")
+				c.expectClose(discardTimeout)
 			})
 			if requests != 1 {
 				t.Errorf("%d requests", requests)
@@ -60,52 +59,50 @@ func TestBrokenChunksEndTheConnection(t *testing.T) {
 	}
 }
 
-// Requests before, within and after a series of chunked ones are each answered, however the bytes
-// arrive; a head with two lengths is refused there, too.
+// Chunked and plain requests can be mixed and split arbitrarily. Ambiguous framing is still
+// rejected.
 func TestChunkedBodies(t *testing.T) {
 	long := strings.Repeat("y", 10_000)
-	text := sending("a") + chunkedHead + "1\r\nb\r\n2;x=1\r\ncd\r\n0\r\nX-Sum: 1\r\n\r\n" + chunkedHead + "0\r\n\r\n" + ping +
-		chunkedHead + "2710\r\n" + long + "\r\n0\r\n\r\n" + sending("e") +
+	text := postWithBody("a") + chunkedHead + "1\r\nb\r\n2;x=1\r\ncd\r\n0\r\nX-Sum: 1\r\n\r\n" + chunkedHead + "0\r\n\r\n" + ping +
+		chunkedHead + "2710\r\n" + long + "\r\n0\r\n\r\n" + postWithBody("e") +
 		strings.Replace(chunkedHead, "Host", "Content-Length: 5\r\nHost", 1) + "0\r\n\r\n" + ping
 	for _, size := range []int{1, 7, 100, len(text)} {
-		serving(t, echo, func(t *testing.T, _ *Server, l *pipes) {
+		withServer(t, echo, func(t *testing.T, _ *Server, l *pipes) {
 			c := l.dial(t)
 			go func() {
 				for rest := text; rest != ""; rest = rest[min(size, len(rest)):] {
 					if _, err := io.WriteString(c, rest[:min(size, len(rest))]); err != nil {
-						return // the server reads nothing after the refusal
+						return // the server stops reading after the rejection
 					}
 				}
 			}()
 			for _, want := range []string{"POST /v1/orders a", "POST /v1/orders bcd", "POST /v1/orders ", "GET /v1/ping ", "POST /v1/orders " + long, "POST /v1/orders e"} {
-				c.hear(200, want+" <nil>")
+				c.expect(200, want+" <nil>")
 			}
-			c.hear(400, "400 Bad Request: Content-Length stands beside Transfer-Encoding")
-			c.ends(lingerTimeout)
+			c.expect(400, "400 Bad Request: both Content-Length and Transfer-Encoding")
+			c.expectClose(discardTimeout)
 		})
 	}
 }
 
-// A chunked body that the handler does not want is read behind the answer, unless it is long or
-// does not come; then the connection ends.
-func TestUnwantedChunks(t *testing.T) {
+// If the unread body is too long or too slow, the connection closes instead.
+func TestUnreadChunkedBodyIsDiscarded(t *testing.T) {
 	handler := func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "0") }
-	serving(t, handler, func(t *testing.T, _ *Server, l *pipes) {
+	withServer(t, handler, func(t *testing.T, _ *Server, l *pipes) {
 		c := l.dial(t)
-		c.say(chunkedHead + "3\r\nabc\r\n0\r\n\r\n" + chunkedHead + "3\r\nab")
-		c.hear(200, "")
-		c.hear(200, "")
-		c.ends(2 * lingerTimeout)
+		c.send(chunkedHead + "3\r\nabc\r\n0\r\n\r\n" + chunkedHead + "3\r\nab")
+		c.expect(200, "")
+		c.expect(200, "")
+		c.expectClose(2 * discardTimeout)
 		c = l.dial(t)
-		c.say(chunkedHead + "fffffff\r\n" + strings.Repeat("x", 2*maxUnwanted))
-		c.hear(200, "")
-		c.ends(lingerTimeout)
+		c.send(chunkedHead + "fffffff\r\n" + strings.Repeat("x", 2*maxDiscardBytes))
+		c.expect(200, "")
+		c.expectClose(discardTimeout)
 	})
 }
 
-// A caller that waits for 100 (Continue) gets it when its body is wanted. Else the connection ends,
-// since nobody can know whether the body comes.
-func TestContinue(t *testing.T) {
+// If the handler does not read the body, the connection closes.
+func TestContinueIsSentWhenBodyIsRead(t *testing.T) {
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/refused" {
 			w.Header().Set("Content-Length", "0")
@@ -116,20 +113,20 @@ func TestContinue(t *testing.T) {
 	head := func(path string) string {
 		return "POST " + path + " HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\n"
 	}
-	serving(t, handler, func(t *testing.T, _ *Server, l *pipes) {
+	withServer(t, handler, func(t *testing.T, _ *Server, l *pipes) {
 		c := l.dial(t)
 		for _, way := range []struct{ length, body string }{{"Content-Length: 1", "x"}, {"Transfer-Encoding: chunked", "1\r\nx\r\n0\r\n\r\n"}} {
-			c.say(head("/v1/orders") + way.length + "\r\n\r\n")
-			c.hear(100, "")
-			c.say(way.body)
-			c.hear(200, "POST /v1/orders x <nil>")
-			c.say(head("/v1/orders") + way.length + "\r\n\r\n" + way.body) // it does not wait
-			c.hear(200, "POST /v1/orders x <nil>")
+			c.send(head("/v1/orders") + way.length + "\r\n\r\n")
+			c.expect(100, "")
+			c.send(way.body)
+			c.expect(200, "POST /v1/orders x <nil>")
+			c.send(head("/v1/orders") + way.length + "\r\n\r\n" + way.body) // without waiting
+			c.expect(200, "POST /v1/orders x <nil>")
 		}
-		c.say(head("/v1/refused") + "Content-Length: 1\r\n\r\n")
-		if r := c.hear(200, ""); !r.Close {
+		c.send(head("/v1/refused") + "Content-Length: 1\r\n\r\n")
+		if r := c.expect(200, ""); !r.Close {
 			t.Error("the answer has no Connection: close")
 		}
-		c.ends(time.Second)
+		c.expectClose(time.Second)
 	})
 }

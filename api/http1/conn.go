@@ -4,124 +4,108 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"runtime/debug"
+	"sync"
 	"sync/atomic"
 	"time"
 )
 
 const (
-	// firstBytes is how much of a connection is read at once; few heads are longer, and while it waits a connection holds no more.
-	firstBytes = 2 << 10
-	// slopBytes is what net/http reads of a head beyond its limit, so that a head which is too long here is too long there.
-	slopBytes = 4 << 10
-	// lingerTimeout is how long a caller may go on sending what nobody reads: it is to see the answer before the connection ends.
-	lingerTimeout = 500 * time.Millisecond
-	// idleSlack is how much sooner than wanted an idle connection may end, which saves a deadline for each request.
+	// initialBufferBytes fits most request heads. An idle connection holds no more.
+	initialBufferBytes = 2 << 10
+	// discardTimeout limits how long unneeded input is read.
+	discardTimeout = 500 * time.Millisecond
+	// idleSlack lets an idle connection close slightly early, which avoids setting a deadline for
+	// every request.
 	idleSlack = time.Second
 )
 
-// The phases of a connection. One that waits for another request may be ended by the server; one that is fresh has its first on the way, and one that
-// is busy ends itself, after its answer.
+// Connection phases. Shutdown closes only idle connections. New and busy connections close
+// themselves after their response.
 const (
-	fresh int32 = iota
-	waiting
-	busy
-	over
+	phaseNew int32 = iota
+	phaseIdle
+	phaseBusy
+	phaseClosed
 )
 
-// conn is one connection. All but phase belongs to its goroutine, which lends some of it to the watch.
+// conn is one connection. Its goroutine owns all fields except phase, and lends the read side to
+// the watcher.
 type conn struct {
 	net.Conn
 	server *Server
 	phase  atomic.Int32
-	// buf[r:w] was read and not used.
-	buf  []byte
-	r, w int
-	// until is the read deadline in force, by when the head that is waited for must be there.
-	until, by time.Time
-	head      head
-	body      body
-	// expects: the caller sends the body after 100 (Continue), which was not written yet.
-	expects bool
-	watcher watcher
-	// request is used for every request of the connection; its context ends with the caller.
+	// buf[r:w] is the buffered input.
+	buf                        []byte
+	r, w                       int
+	readDeadline, headDeadline time.Time
+	head                       head
+	body                       body
+	// expectsContinue is true while the client is waiting for 100 Continue.
+	expectsContinue bool
+	watcher         watcher
+	// request is reused for every request. cancel cancels its context.
 	request *http.Request
-	hangUp  context.CancelFunc
+	cancel  context.CancelFunc
 }
 
 func newConn(s *Server, raw net.Conn) *conn {
-	ctx := context.Background()
-	if s.std.ConnContext != nil {
-		ctx = s.std.ConnContext(ctx, raw)
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	c := &conn{Conn: raw, server: s, buf: make([]byte, firstBytes), hangUp: cancel}
-	c.head.forget()
+	ctx, cancel := context.WithCancel(s.ConnContext(context.Background(), raw))
+	c := &conn{Conn: raw, server: s, buf: make([]byte, initialBufferBytes), cancel: cancel}
+	c.head.reset()
 	c.request = (&http.Request{
 		URL: new(url.URL), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, RemoteAddr: raw.RemoteAddr().String(),
 	}).WithContext(ctx)
 	return c
 }
 
-// serve answers requests until one is for somebody else, or the last.
 func (c *conn) serve() {
-	defer c.hangUp()
-	c.tell(http.StateNew)
-	for phase := fresh; ; phase = waiting {
-		v, err := c.await(phase == waiting)
-		if err != nil || !c.phase.CompareAndSwap(phase, busy) {
+	defer c.cancel()
+	c.server.ConnState(c.Conn, http.StateNew)
+	for phase := phaseNew; ; phase = phaseIdle {
+		v, err := c.readHead(phase == phaseIdle)
+		if err != nil || !c.phase.CompareAndSwap(phase, phaseBusy) {
 			break
 		}
-		if v == foreign {
-			if c.handOver() {
-				return
-			}
+		c.server.ConnState(c.Conn, http.StateActive)
+		if v == rejected {
+			c.reject()
 			break
 		}
-		c.tell(http.StateActive)
-		if v == refused {
-			c.refuse()
+		if !c.respond() {
 			break
 		}
-		if !c.answer() {
-			break
-		}
-		c.tell(http.StateIdle)
-		if c.phase.Store(waiting); c.server.ending.Load() {
+		c.server.ConnState(c.Conn, http.StateIdle)
+		if c.phase.Store(phaseIdle); c.server.closing.Load() {
 			break
 		}
 	}
-	c.tell(http.StateClosed)
-	_ = c.Close() // who has gone needs no goodbye
+	c.server.ConnState(c.Conn, http.StateClosed)
+	_ = c.Close()
 }
 
-func (c *conn) tell(state http.ConnState) {
-	if hook := c.server.std.ConnState; hook != nil {
-		hook(c.Conn, state)
-	}
-}
-
-// await reads until a head is whole, or it is clear that it is for net/http.
-func (c *conn) await(again bool) (verdict, error) {
-	std := c.server.std
-	patience := std.ReadHeaderTimeout
-	if again {
-		patience = std.IdleTimeout
+// readHead reads until the head is complete or known to be invalid.
+func (c *conn) readHead(idle bool) (parseResult, error) {
+	timeout := c.server.ReadHeaderTimeout
+	if idle {
+		timeout = c.server.IdleTimeout
 		c.shrink()
 	}
-	c.by = time.Now().Add(patience)
-	for begun := !again; ; {
-		if again {
-			c.skipEmpty()
+	c.headDeadline = time.Now().Add(timeout)
+	for begun := !idle; ; {
+		if idle {
+			c.skipEmptyLines()
 		}
 		if unread := c.buf[c.r:c.w]; len(unread) > 0 {
-			n, v := c.head.read(unread)
-			if limit := std.MaxHeaderBytes + slopBytes; n > limit || v == incomplete && len(unread) >= limit {
-				n, v = 0, foreign // net/http says that it is too long
+			n, v := c.head.parse(unread)
+			if limit := c.server.MaxHeadBytes; n > limit || v == incomplete && len(unread) >= limit {
+				return c.head.reject(http.StatusRequestHeaderFieldsTooLarge, "headers too large"), nil
 			}
 			if v != incomplete {
 				c.r += n
@@ -129,7 +113,7 @@ func (c *conn) await(again bool) (verdict, error) {
 			}
 			if !begun {
 				begun = true
-				c.by = time.Now().Add(std.ReadHeaderTimeout)
+				c.headDeadline = time.Now().Add(c.server.ReadHeaderTimeout)
 			}
 		}
 		if err := c.fill(); err != nil {
@@ -138,27 +122,27 @@ func (c *conn) await(again bool) (verdict, error) {
 	}
 }
 
-// skipEmpty steps over the empty lines that old clients send after a body (RFC 9112, 2.2).
-func (c *conn) skipEmpty() {
+// skipEmptyLines skips the CRLF that old clients send after a body (RFC 9112, section 2.2).
+func (c *conn) skipEmptyLines() {
 	for bytes.HasPrefix(c.buf[c.r:c.w], []byte("\r\n")) {
 		c.r += 2
 	}
 }
 
-// fill reads more behind what was not used.
+// fill reads more input and grows the buffer if necessary.
 func (c *conn) fill() error {
 	if c.r == c.w {
 		c.r, c.w = 0, 0
 	}
 	if c.w == len(c.buf) {
-		room := c.buf
+		buf := c.buf
 		if c.r == 0 {
-			room = make([]byte, 2*len(c.buf))
+			buf = make([]byte, 2*len(c.buf))
 		}
-		c.r, c.w, c.buf = 0, copy(room, c.buf[c.r:c.w]), room
+		c.r, c.w, c.buf = 0, copy(buf, c.buf[c.r:c.w]), buf
 	}
-	if late := c.by.Sub(c.until); late < 0 || late > idleSlack {
-		c.readUntil(c.by)
+	if late := c.headDeadline.Sub(c.readDeadline); late < 0 || late > idleSlack {
+		c.readUntil(c.headDeadline)
 	}
 	n, err := c.Read(c.buf[c.w:])
 	c.w += n
@@ -168,30 +152,29 @@ func (c *conn) fill() error {
 	return err
 }
 
-// readUntil sets when reads fail, unless it is set already. On a connection that is closed the next read says so.
+// readUntil sets the read deadline if it has changed. The next read reports any error.
 func (c *conn) readUntil(t time.Time) {
-	if !t.Equal(c.until) {
-		c.until = t
+	if !t.Equal(c.readDeadline) {
+		c.readDeadline = t
 		_ = c.SetReadDeadline(t)
 	}
 }
 
-// shrink gives back what a long head took.
+// shrink releases the memory of a large head.
 func (c *conn) shrink() {
-	if len(c.buf) > firstBytes && c.w-c.r < firstBytes {
-		room := make([]byte, firstBytes)
-		c.r, c.w, c.buf = 0, copy(room, c.buf[c.r:c.w]), room
-		c.head.forget()
+	if len(c.buf) > initialBufferBytes && c.w-c.r < initialBufferBytes {
+		buf := make([]byte, initialBufferBytes)
+		c.r, c.w, c.buf = 0, copy(buf, c.buf[c.r:c.w]), buf
+		c.head.reset()
 	}
 }
 
-// begin makes the request of the head that was read, and its body.
-func (c *conn) begin() {
+func (c *conn) prepareRequest() {
 	r, h := c.request, &c.head
-	r.Method, r.RequestURI, r.Host, r.Header, r.Close = h.method, h.target, h.host, h.header, h.last
+	r.Method, r.RequestURI, r.Host, r.Header, r.Close = h.method, h.target, h.host, h.header, h.closeConn
 	*r.URL = h.url
 	r.ContentLength, r.Body = max(h.length, 0), http.NoBody
-	c.body, c.expects = body{c: c, left: r.ContentLength}, h.expects
+	c.body, c.expectsContinue = body{c: c, left: r.ContentLength}, h.expectsContinue
 	switch {
 	case h.chunked:
 		r.ContentLength, c.body.left = -1, unknownLength
@@ -199,63 +182,126 @@ func (c *conn) begin() {
 	case h.length > 0:
 		r.Body = &c.body
 	default:
-		c.watch()
+		c.startWatch()
 	}
 }
 
-// answer gives the request to the handler and writes its answer. It reports whether the connection
-// can be used again.
-func (c *conn) answer() (again bool) {
-	c.begin()
-	a := c.newAnswer()
-	if !c.call(a) {
-		c.lift()
+// respond runs the handler and reports whether the connection can be reused.
+func (c *conn) respond() (reuse bool) {
+	c.prepareRequest()
+	w := c.newResponse()
+	if !c.callHandler(w) {
+		c.stopWatch()
 		return false
 	}
-	again = a.finish() && c.drop()
-	c.lift()
-	if !again && (c.body.left > 0 || c.r < c.w) {
-		c.linger()
+	reuse = w.finish() && c.discardBody()
+	c.stopWatch()
+	if !reuse && (c.body.left > 0 || c.r < c.w) {
+		c.closeGracefully()
 	}
-	return again
+	return reuse
 }
 
-// call runs the handler. A fault in it ends the connection, so that nobody takes what there is of the answer for all of it.
-func (c *conn) call(a *answer) (done bool) {
+// callHandler returns false after a panic. The connection must then be closed, so that the
+// client cannot mistake a partial response for complete.
+func (c *conn) callHandler(w *response) (done bool) {
 	defer func() {
-		if done {
-			return
-		}
-		if fault := recover(); fault != http.ErrAbortHandler && c.server.std.ErrorLog != nil {
-			c.server.std.ErrorLog.Printf("http1: a handler panicked: %v\n%s", fault, debug.Stack())
+		if cause := recover(); cause != nil && cause != http.ErrAbortHandler {
+			c.server.Logger.Debug("HTTP handler panicked", "cause", cause, "stack", string(debug.Stack()))
 		}
 	}()
-	c.server.std.Handler.ServeHTTP(a, c.request)
+	c.server.Handler.ServeHTTP(w, c.request)
 	return true
 }
 
-// refuse answers a head that could be read otherwise, in net/http's own form.
-func (c *conn) refuse() {
-	status := "400 Bad Request"
-	if c.head.why == tooManyFields {
-		status = "431 Request Header Fields Too Large"
-	}
-	text := "HTTP/1.1 " + status + "\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n" + status + ": " + c.head.why
-	if _, err := io.WriteString(c.Conn, text); err == nil {
-		c.linger()
+// reject sends the error for an invalid head as plain text.
+func (c *conn) reject() {
+	c.server.OnReject()
+	status := fmt.Sprint(c.head.status, " ", http.StatusText(c.head.status))
+	const format = "HTTP/1.1 %s\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n%[1]s: %s"
+	if _, err := fmt.Fprintf(c.Conn, format, status, c.head.reason); err == nil {
+		c.closeGracefully()
 	}
 }
 
-// linger ends our side and reads for a moment what the caller still sends: else its system could drop the answer before it is read.
-func (c *conn) linger() {
-	if err := closeWrite(c.Conn); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+// closeGracefully half-closes and briefly discards input. Closing with unread input would reset the
+// connection, and the client could lose the response.
+func (c *conn) closeGracefully() {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		_ = half.CloseWrite() // if the connection is broken, the read below fails too
+	}
+	c.readUntil(time.Now().Add(discardTimeout))
+	_, _ = io.CopyN(io.Discard, c.Conn, maxDiscardBytes)
+}
+
+// watchAfter delays the watcher. Most requests finish sooner, and watching costs as much as serving
+// a request: a goroutine, a read and a deadline.
+const watchAfter = 20 * time.Millisecond
+
+// past is a deadline that makes reads fail immediately.
+var past = time.Unix(1, 0)
+
+// watcher reads the connection while the handler runs, and cancels the request if the read fails.
+// EOF does not cancel: the client may have half-closed and still be waiting for the response.
+type watcher struct {
+	timer *time.Timer
+	// active is owned by the connection's goroutine.
+	active bool
+	// done receives one value each time watch returns.
+	done chan struct{}
+
+	mu      sync.Mutex // guards stopped and the read deadline
+	stopped bool
+}
+
+// startWatch passes the read side to the watcher until stopWatch.
+func (c *conn) startWatch() {
+	w := &c.watcher
+	w.active = true
+	w.mu.Lock()
+	w.stopped = false
+	w.mu.Unlock()
+	if c.r == c.w {
+		c.r, c.w = 0, 0
+	}
+	if w.timer == nil {
+		w.done = make(chan struct{}, 1)
+		w.timer = time.AfterFunc(watchAfter, c.watch)
 		return
 	}
-	c.readUntil(time.Now().Add(lingerTimeout))
-	_, _ = io.CopyN(io.Discard, c.Conn, maxUnwanted)
+	w.timer.Reset(watchAfter)
 }
 
-// handOver gives the connection to net/http, with what was read of the request.
-func (c *conn) handOver() bool {
-	return c.server.handover.give(&handed{Conn: c.Conn, read: bytes.Clone(c.buf[c.r:c.w]), by: c.by})
+func (c *conn) stopWatch() {
+	w := &c.watcher
+	if !w.active {
+		return
+	}
+	w.active = false
+	if w.timer.Stop() {
+		return
+	}
+	w.mu.Lock()
+	w.stopped = true
+	c.readUntil(past)
+	w.mu.Unlock()
+	<-w.done
+}
+
+// watch keeps any bytes that it reads. They belong to the next request.
+func (c *conn) watch() {
+	w := &c.watcher
+	defer func() { w.done <- struct{}{} }()
+	w.mu.Lock()
+	if w.stopped || c.w == len(c.buf) {
+		w.mu.Unlock()
+		return
+	}
+	c.readUntil(time.Time{})
+	w.mu.Unlock()
+	n, err := c.Read(c.buf[c.w:])
+	c.w += n
+	if err != nil && err != io.EOF && !errors.Is(err, os.ErrDeadlineExceeded) {
+		c.cancel()
+	}
 }

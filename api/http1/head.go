@@ -3,206 +3,201 @@ package http1
 import (
 	"bytes"
 	"net/http"
+	"net/textproto"
 	"net/url"
+	"strconv"
 	"strings"
 )
 
-// verdict says what becomes of the request that a connection goes on with.
-type verdict uint8
+type parseResult uint8
 
 const (
-	// incomplete: its head is not whole yet.
-	incomplete verdict = iota
-	// taken: it is answered here.
-	taken
-	// foreign: net/http answers it: its request line or its expectation is one that net/http
-	// refuses.
-	foreign
-	// refused: others could read it otherwise, so it is answered 400 and nothing after it is read.
-	refused
+	incomplete parseResult = iota
+	accepted
+	rejected
 )
 
-// maxFields is how many lines a head may have.
-const maxFields = 128
+const (
+	maxFields    = 128
+	http2Preface = "PRI * HTTP/2.0"
+)
 
-// tooManyFields is the reason for which a head is refused with 431 instead of 400.
-const tooManyFields = "too many header lines"
-
-// head is the head of a request. The next one of the connection is read into the same: callers say nearly the same each time, so a line that did not
-// change is compared, and neither read nor copied again.
+// head holds a request line and its headers. It is reused for all requests of a connection. Clients
+// repeat most lines, so an unchanged line is neither parsed nor copied again.
 type head struct {
-	// line is the request line. method and target are parts of it, and url is what the target says.
 	line, method, target string
 	url                  url.URL
-	// old: the request is HTTP/1.0.
-	old bool
-	// fields are the lines that follow; those after the first count belong to an earlier head.
+	http10               bool
+	// fields[count:] are left over from earlier requests.
 	fields []*field
 	count  int
-	// header says what the fields say, but for Host. Its values are those of the fields themselves, so it changes with them; stale: it must be made anew.
+	// The values in header alias fields. If stale is set, header must be rebuilt.
 	header http.Header
 	stale  bool
-	// What the fields say of the connection and the body. length is -1 without Content-Length.
-	// expects: the caller waits for 100 (Continue).
-	host                   string
-	length                 int64
-	chunked, last, expects bool
-	// why is the reason of a refusal.
-	why string
+	// Derived from the fields. length is -1 without Content-Length.
+	host                                string
+	length                              int64
+	chunked, closeConn, expectsContinue bool
+	// status and reason describe a rejection.
+	status int
+	reason string
 }
 
-// read reads the head that b begins with. It returns its length when it is taken.
-func (h *head) read(b []byte) (int, verdict) {
-	line, n, v := h.cut(b)
-	if v == taken && (len(line) == 0 || string(line) != h.line) {
-		v = h.request(string(line))
+// parse parses the head at the start of b and returns its length if it is accepted.
+func (h *head) parse(b []byte) (int, parseResult) {
+	line, n, v := h.cutLine(b)
+	if v == accepted && (len(line) == 0 || string(line) != h.line) {
+		v = h.parseRequestLine(string(line))
 	}
-	if v != taken {
+	if v != accepted {
 		return 0, v
 	}
 	for i := 0; ; i++ {
-		line, size, v := h.cut(b[n:])
-		if v != taken {
+		line, size, v := h.cutLine(b[n:])
+		if v != accepted {
 			return 0, v
 		}
 		n += size
 		if len(line) == 0 {
-			if v := h.sum(i); v != taken {
+			if v := h.interpret(i); v != accepted {
 				return 0, v
 			}
-			return n, taken
+			return n, accepted
 		}
 		if i == maxFields {
-			h.why = tooManyFields
-			return 0, refused
+			return 0, h.reject(http.StatusRequestHeaderFieldsTooLarge, "too many header lines")
 		}
 		if i == len(h.fields) {
 			h.fields = append(h.fields, new(field))
 		}
 		if f := h.fields[i]; string(line) != f.line {
 			before := f.name
-			if h.why = f.read(string(line)); h.why != "" {
-				f.line = "" // it is not one to be read again without looking
-				return 0, refused
+			if reason := f.parse(string(line)); reason != "" {
+				f.line = "" // never reuse an invalid line
+				return 0, h.reject(http.StatusBadRequest, reason)
 			}
 			h.stale = h.stale || f.name != before
 		}
 	}
 }
 
-// cut returns the line that b begins with, and its length with its end, which is CR LF and nothing else.
-func (h *head) cut(b []byte) (line []byte, size int, _ verdict) {
+// cutLine returns the first line of b and its size including the mandatory CRLF.
+func (h *head) cutLine(b []byte) (line []byte, size int, _ parseResult) {
 	end := bytes.IndexByte(b, '\n')
 	switch {
 	case end < 0:
 		return nil, 0, incomplete
 	case end == 0 || b[end-1] != '\r':
-		h.why = "a line ends without CR"
-		return nil, 0, refused
+		return nil, 0, h.reject(http.StatusBadRequest, "line ends without CR")
 	}
-	return b[:end-1], end + 1, taken
+	return b[:end-1], end + 1, accepted
 }
 
-// request reads the request line. Everything that net/http refuses, and CONNECT, is for net/http.
-func (h *head) request(line string) verdict {
+func (h *head) parseRequestLine(line string) parseResult {
 	method, rest, _ := strings.Cut(line, " ")
 	target, protocol, _ := strings.Cut(rest, " ")
-	if len(protocol) == len("HTTP/1.1") && strings.HasPrefix(protocol, "HTTP/1.") && protocol[7] > '1' {
-		h.why = "only HTTP/1.1 and HTTP/1.0 are known" // net/http would answer it, and is not strict
-		return refused
+	major, minor, ok := http.ParseHTTPVersion(protocol)
+	u, err := parseTarget(method, target)
+	switch {
+	case !ok || !isToken(method) || err != nil:
+		return h.reject(http.StatusBadRequest, "malformed request line")
+	case line == http2Preface: // passed to the handler like HTTP/1.0, so the connection closes
+	case major != 1:
+		return h.reject(http.StatusHTTPVersionNotSupported, "unsupported protocol version")
+	case minor > 1:
+		return h.reject(http.StatusBadRequest, "only HTTP/1.1 and HTTP/1.0 are supported")
 	}
-	if !token(method) || method == http.MethodConnect || protocol != "HTTP/1.1" && protocol != "HTTP/1.0" {
-		return foreign
-	}
-	u := &url.URL{Path: target}
-	if !plain(target) {
-		var err error
-		if u, err = url.ParseRequestURI(target); err != nil {
-			return foreign
-		}
-	}
-	h.line, h.method, h.target, h.url, h.old = line, method, target, *u, protocol == "HTTP/1.0"
-	return taken
+	h.line, h.method, h.target, h.url, h.http10 = line, method, target, u, minor == 0
+	return accepted
 }
 
-// plain reports whether a target is a path that means itself: no host, no query, nothing to decode.
-func plain(target string) bool {
-	for i := range len(target) {
-		if c := target[i]; !alphanumeric(c) && strings.IndexByte("/:-._~", c) < 0 {
-			return false
-		}
+func parseTarget(method, target string) (url.URL, error) {
+	isPath := strings.HasPrefix(target, "/")
+	if isPath && isAlphanumericOr(target, "/:-._~") {
+		return url.URL{Path: target}, nil // fast path: nothing to decode
 	}
-	return target != "" && target[0] == '/'
+	if method == http.MethodConnect && !isPath {
+		target = "http://" + target
+	}
+	u, err := url.ParseRequestURI(target)
+	if err != nil {
+		return url.URL{}, err
+	}
+	return *u, nil
 }
 
-func alphanumeric(c byte) bool {
-	return 'a' <= c|0x20 && c|0x20 <= 'z' || '0' <= c && c <= '9'
+func (h *head) reject(status int, reason string) parseResult {
+	h.status, h.reason = status, reason
+	return rejected
 }
 
-// sum says what the first n fields say together.
-func (h *head) sum(n int) verdict {
+// interpret validates the first n fields together and derives the framing.
+func (h *head) interpret(n int) parseResult {
 	if h.stale || n != h.count {
-		h.index(n)
+		h.buildHeader(n)
 	}
-	h.host, h.length, h.chunked, h.last, h.expects = "", -1, false, h.old, false
-	hosts, encodings, beyond := 0, 0, false
+	h.host, h.length, h.chunked, h.expectsContinue = "", -1, false, false
+	h.closeConn = h.http10 || h.method == http.MethodConnect // tunnel data must not be parsed
+	hosts, encodings, badExpect := 0, 0, false
 	for _, f := range h.fields[:n] {
-		switch f.about {
-		case aHost:
+		switch f.kind {
+		case fieldHost:
 			h.host = f.value[0]
 			hosts++
-		case aLength:
+		case fieldLength:
 			if h.length >= 0 {
-				h.why = "Content-Length stands twice"
-				return refused
+				return h.reject(http.StatusBadRequest, "duplicate Content-Length")
 			}
 			h.length = f.length
-		case anEncoding:
-			h.chunked = strings.EqualFold(f.value[0], "chunked")
+		case fieldEncoding:
+			h.chunked = isKeyword(f.value[0], "chunked")
 			encodings++
-		case aClose:
-			h.last = true
-		case aContinue:
-			h.expects = !h.old
-		case notForUs:
-			beyond = true
+		case fieldClose:
+			h.closeConn = true
+		case fieldContinue:
+			h.expectsContinue = !h.http10
+		case fieldBadExpect:
+			badExpect = true
 		}
 	}
-	if h.why = h.conflict(hosts, encodings); h.why != "" {
-		return refused
+	if reason := h.ambiguity(hosts, encodings); reason != "" {
+		return h.reject(http.StatusBadRequest, reason)
 	}
-	if encodings > 0 && !h.chunked || beyond {
-		return foreign
+	if encodings > 0 && !h.chunked {
+		return h.reject(http.StatusNotImplemented, "unsupported transfer encoding")
+	}
+	if badExpect {
+		return h.reject(http.StatusExpectationFailed, "unsupported expectation")
 	}
 	if h.url.Host != "" {
-		h.host = h.url.Host // RFC 9112, 3.2.2
+		h.host = h.url.Host // RFC 9112, section 3.2.2
 	}
-	return taken
+	return accepted
 }
 
-// conflict returns why a head could be read in two ways, or "".
-func (h *head) conflict(hosts, encodings int) string {
+// ambiguity returns the reason why another parser could read the head differently, or "".
+func (h *head) ambiguity(hosts, encodings int) string {
 	switch {
-	case hosts > 1 || hosts == 0 && !h.old:
-		return "there must be one Host"
-	case !plainHost(h.host):
+	case hosts > 1 || hosts == 0 && !h.http10:
+		return "exactly one Host is required"
+	case !isAlphanumericOr(h.host, ".-_:[]%"):
 		return "Host is malformed"
 	case encodings > 0 && h.length >= 0:
-		return "Content-Length stands beside Transfer-Encoding"
+		return "both Content-Length and Transfer-Encoding"
 	case encodings > 1:
-		return "Transfer-Encoding stands twice"
-	case encodings > 0 && h.old:
+		return "duplicate Transfer-Encoding"
+	case encodings > 0 && h.http10:
 		return "HTTP/1.0 has no Transfer-Encoding"
 	}
 	return ""
 }
 
-// index makes the header of the first n fields. A name that stands twice has values that are not the fields' own, so the next header is made anew.
-func (h *head) index(n int) {
+// buildHeader rebuilds header. The values of a repeated name are copies, so they leave it stale.
+func (h *head) buildHeader(n int) {
 	clear(h.header)
 	h.count, h.stale = n, false
 	for _, f := range h.fields[:n] {
-		if f.about == aHost || f.about == anEncoding {
+		if f.kind == fieldHost || f.kind == fieldEncoding {
 			continue
 		}
 		if before, twice := h.header[f.name]; twice {
@@ -214,7 +209,91 @@ func (h *head) index(n int) {
 	}
 }
 
-// forget drops what was read, so that a connection that waits does not hold a long head.
-func (h *head) forget() {
+func (h *head) reset() {
 	*h = head{header: http.Header{}}
+}
+
+// fieldKind classifies the header fields that affect framing or the connection.
+type fieldKind uint8
+
+const (
+	fieldOther fieldKind = iota
+	fieldHost
+	fieldLength
+	fieldEncoding
+	fieldClose
+	fieldContinue
+	fieldBadExpect
+)
+
+// field is one header line.
+type field struct {
+	// line excludes the CRLF. name is in canonical form.
+	line, name string
+	value      [1]string
+	kind       fieldKind
+	length     int64
+}
+
+// parse returns the reason why line is invalid, or "".
+func (f *field) parse(line string) (reason string) {
+	name, value, found := strings.Cut(line, ":")
+	switch {
+	case line[0] == ' ' || line[0] == '\t':
+		return "folded header line"
+	case !found || !isToken(name):
+		return "malformed header name"
+	}
+	value = strings.Trim(value, " \t")
+	for i := range len(value) {
+		if c := value[i]; c < ' ' && c != '\t' || c == 0x7F {
+			return "control character in header"
+		}
+	}
+	*f = field{line: line, name: textproto.CanonicalMIMEHeaderKey(name), value: [1]string{value}}
+	switch f.name {
+	case "Host":
+		f.kind = fieldHost
+	case "Content-Length":
+		f.kind = fieldLength
+		n, err := strconv.ParseUint(value, 10, 63)
+		if err != nil {
+			return "invalid Content-Length"
+		}
+		f.length = int64(n)
+	case "Transfer-Encoding":
+		f.kind = fieldEncoding
+	case "Expect":
+		if f.kind = fieldBadExpect; isKeyword(value, "100-continue") {
+			f.kind = fieldContinue
+		}
+	case "Connection":
+		for option := range strings.SplitSeq(value, ",") {
+			if isKeyword(strings.Trim(option, " \t"), "close") {
+				f.kind = fieldClose
+			}
+		}
+	}
+	return ""
+}
+
+// isKeyword compares s with an ASCII keyword, ignoring case. The length check excludes Unicode case
+// folding, which other parsers do not apply: the Kelvin sign would match "k".
+func isKeyword(s, keyword string) bool {
+	return len(s) == len(keyword) && strings.EqualFold(s, keyword)
+}
+
+// isToken implements RFC 9110, section 5.6.2.
+func isToken(s string) bool { return s != "" && isAlphanumericOr(s, "!#$%&'*+-.^_`|~") }
+
+// isAlphanumericOr reports whether s has only ASCII letters, digits and bytes from extra.
+func isAlphanumericOr(s, extra string) bool {
+	for i := range len(s) {
+		c := s[i]
+		alphanumeric := 'a' <= c|0x20 && c|0x20 <= 'z' || '0' <= c && c <= '9'
+		if !alphanumeric && strings.IndexByte(extra, c) < 0 {
+			return false
+		}
+	}
+	return true
 }

@@ -1,8 +1,20 @@
+// Package http1 is a strict HTTP/1.1 and HTTP/1.0 server that costs less per request than net/http.
+// Start reading at conn.serve. A "head" is the request line plus the headers.
+//
+// To prevent request smuggling, the server accepts only requests that every RFC 9112 parser reads
+// the same way (FuzzHead). An ambiguous or unsupported head gets a plain-text error and closes the
+// connection. A malformed chunked body also closes the connection.
+//
+// A completely received request is always answered, even during shutdown or after a half-close.
+//
+// The handler must not modify the request, or use it or the ResponseWriter after returning.
+// The listener's connections must time out blocked writes themselves.
 package http1
 
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"net/http"
 	"sync"
@@ -10,141 +22,111 @@ import (
 	"time"
 )
 
-// Server stands before an http.Server, and lives as one does: Serve, then Shutdown or Close.
+// Server serves one listener. All exported fields are required. Fields that http.Server also has
+// have the same meaning.
 type Server struct {
-	std      *http.Server
-	date     date
-	handover *handover
-	// ending: no further request is read.
-	ending atomic.Bool
+	Handler                                      http.Handler
+	ReadHeaderTimeout, WriteTimeout, IdleTimeout time.Duration
+	MaxHeadBytes                                 int
+	ConnState                                    func(net.Conn, http.ConnState)
+	ConnContext                                  func(context.Context, net.Conn) context.Context
+	// OnReject is called for each request that is rejected before it reaches Handler.
+	OnReject func()
+	Logger   *slog.Logger
 
-	mu       sync.Mutex // guards what follows
+	date    dateCache
+	closing atomic.Bool
+
+	mu       sync.Mutex // guards the fields below
 	listener net.Listener
 	conns    map[*conn]struct{}
-	// emptied is closed when the last connection has gone, once the server ends.
-	emptied chan struct{}
+	// drained is created by the first stop and closed when no connections are left.
+	drained chan struct{}
 }
 
-// New returns a server that answers requests by std's handler. What it cannot read goes to std,
-// which answers and ends the connection. Std must have a ReadHeaderTimeout, an IdleTimeout and
-// MaxHeaderBytes, and must not serve other listeners.
-func New(std *http.Server) *Server {
-	std.SetKeepAlivesEnabled(false) // the next request is not for net/http, which overlooks a length beside chunks
-	return &Server{std: std, handover: newHandover(nil), conns: make(map[*conn]struct{}), emptied: make(chan struct{})}
-}
-
-// Serve answers on a listener and closes it. It returns http.ErrServerClosed after Shutdown or Close, else the listener's error.
+// Serve serves and then closes l. It returns http.ErrServerClosed after Shutdown or Close.
 func (s *Server) Serve(l net.Listener) error {
 	defer l.Close()
-	s.handover.addr = l.Addr()
-	if !s.listen(l) {
-		return http.ErrServerClosed
-	}
-	others := make(chan error, 1)
-	go func() { others <- s.std.Serve(s.handover) }()
-	err := s.accept(l)
-	_ = s.handover.Close()
-	<-others
-	return err
-}
-
-func (s *Server) listen(l net.Listener) bool {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.listener = l
-	return !s.ending.Load()
-}
-
-// The pauses after a connection that could not be accepted.
-const (
-	firstPause = 5 * time.Millisecond
-	maxPause   = time.Second
-)
-
-func (s *Server) accept(l net.Listener) error {
-	pause := firstPause
-	for {
-		raw, err := l.Accept()
-		if s.ending.Load() {
-			if err == nil {
-				_ = raw.Close()
-			}
-			return http.ErrServerClosed
-		}
-		if err == nil {
-			pause = firstPause
-			s.begin(raw)
-			continue
-		}
-		// The process may be out of file descriptors, and will have some again.
-		if passing, ok := errors.AsType[interface {
-			error
-			Temporary() bool
-		}](err); !ok || !passing.Temporary() {
+	s.listener, s.conns = l, map[*conn]struct{}{}
+	s.mu.Unlock()
+	for backoff := minBackoff; !s.closing.Load(); {
+		var cause interface{ Temporary() bool }
+		switch raw, err := l.Accept(); {
+		case err == nil:
+			backoff = minBackoff
+			s.startConn(raw)
+		case s.closing.Load():
+		case errors.As(err, &cause) && cause.Temporary(): // such as running out of file descriptors
+			<-time.After(backoff)
+			backoff = min(2*backoff, maxBackoff)
+		default:
 			return err
 		}
-		<-time.After(pause)
-		pause = min(2*pause, maxPause)
 	}
+	return http.ErrServerClosed
 }
 
-// begin serves a connection in a goroutine that ends with it.
-func (s *Server) begin(raw net.Conn) {
+// Backoff after a temporary accept error.
+const (
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = time.Second
+)
+
+func (s *Server) startConn(raw net.Conn) {
 	c := newConn(s, raw)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ending.Load() {
+	if s.closing.Load() {
 		_ = raw.Close()
 		return
 	}
 	s.conns[c] = struct{}{}
 	go func() {
-		defer s.gone(c)
+		defer s.removeConn(c)
 		c.serve()
 	}()
 }
 
-func (s *Server) gone(c *conn) {
+func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.conns, c); s.ending.Load() && len(s.conns) == 0 {
-		close(s.emptied)
+	if delete(s.conns, c); s.closing.Load() && len(s.conns) == 0 {
+		close(s.drained)
 	}
 }
 
-// end closes the listener and the connections that wait, or all of them.
-func (s *Server) end(all bool) {
+// stop closes the listener and either the idle connections or all connections.
+func (s *Server) stop(all bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.ending.Swap(true) && len(s.conns) == 0 {
-		close(s.emptied)
+	if !s.closing.Swap(true) {
+		s.drained = make(chan struct{})
+		if len(s.conns) == 0 {
+			close(s.drained)
+		}
 	}
 	if s.listener != nil {
 		_ = s.listener.Close()
 	}
 	for c := range s.conns {
-		if c.phase.CompareAndSwap(waiting, over) || all {
-			c.hangUp()
+		if c.phase.CompareAndSwap(phaseIdle, phaseClosed) || all {
+			c.cancel()
 			_ = c.Close()
 		}
 	}
 }
 
-// Shutdown closes the listener and waits until the requests under way are answered. When the context ends first it returns the context's error, and
-// Close ends the rest.
+// Shutdown closes the listener and waits until all requests in flight are answered or ctx ends.
 func (s *Server) Shutdown(ctx context.Context) error {
-	s.end(false)
-	err := s.std.Shutdown(ctx)
+	s.stop(false)
 	select {
-	case <-s.emptied:
-		return err
+	case <-s.drained:
+		return nil
 	case <-ctx.Done():
-		return errors.Join(err, ctx.Err())
+		return ctx.Err()
 	}
 }
 
-// Close ends all connections.
-func (s *Server) Close() error {
-	s.end(true)
-	return s.std.Close()
-}
+// Close closes the listener and all connections.
+func (s *Server) Close() { s.stop(true) }

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -22,7 +22,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// pipes is a listener in memory, for tests in virtual time. What comes on failures is an error of Accept.
+// pipes is an in-memory listener. Accept returns the errors sent to failures.
 type pipes struct {
 	conns    chan net.Conn
 	failures chan error
@@ -48,8 +48,7 @@ func (l *pipes) Close() error {
 
 func (*pipes) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "unix"} }
 
-// serverEnd is the server's end of a connection. Its reads return why once the caller has stopped
-// sending.
+// serverEnd is the server's side of a connection. Its reads fail with why after caller.stop.
 type serverEnd struct {
 	net.Conn
 	why atomic.Pointer[error]
@@ -71,7 +70,6 @@ func (e *serverEnd) SetReadDeadline(t time.Time) error {
 	return err
 }
 
-// caller is one end of a connection.
 type caller struct {
 	net.Conn
 	t    *testing.T
@@ -86,8 +84,7 @@ func (l *pipes) dial(t *testing.T) *caller {
 	return &caller{near, t, bufio.NewReader(near), end}
 }
 
-// stop ends what the caller sends: with io.EOF it closes its sending side, with ECONNRESET it
-// resets the connection. Answers still arrive.
+// stop simulates a half-close (io.EOF) or a reset (ECONNRESET). Responses still arrive.
 func (c *caller) stop(why error) {
 	c.far.why.Store(&why)
 	if err := c.far.SetReadDeadline(past); err != nil {
@@ -95,11 +92,10 @@ func (c *caller) stop(why error) {
 	}
 }
 
-// say writes while answers are read.
-func (c *caller) say(text string) { go func() { _, _ = io.WriteString(c, text) }() } // the server may hang up first
+// send writes in the background. It ignores errors because the server may close first.
+func (c *caller) send(text string) { go func() { _, _ = io.WriteString(c, text) }() }
 
-// hear reads an answer.
-func (c *caller) hear(status int, body string) *http.Response {
+func (c *caller) expect(status int, body string) *http.Response {
 	c.t.Helper()
 	r, err := http.ReadResponse(c.from, nil)
 	if err != nil {
@@ -112,8 +108,7 @@ func (c *caller) hear(status int, body string) *http.Response {
 	return r
 }
 
-// ends waits until the server hangs up.
-func (c *caller) ends(within time.Duration) {
+func (c *caller) expectClose(within time.Duration) {
 	c.t.Helper()
 	began := time.Now()
 	if rest, err := io.ReadAll(c.from); len(rest) > 0 || err != nil {
@@ -125,17 +120,19 @@ func (c *caller) ends(within time.Duration) {
 	_ = c.Close()
 }
 
-// The limits of the tests' server.
 const (
 	headTime = 5 * time.Second
 	idleTime = time.Minute
 )
 
-// serving runs a test in virtual time against a server, and shuts it down.
-func serving(t *testing.T, handler http.HandlerFunc, test func(t *testing.T, s *Server, l *pipes)) {
+// withServer runs test against a server in virtual time.
+func withServer(t *testing.T, handler http.HandlerFunc, test func(t *testing.T, s *Server, l *pipes)) {
 	synctest.Test(t, func(t *testing.T) {
-		std := &http.Server{Handler: handler, ReadHeaderTimeout: headTime, IdleTimeout: idleTime, MaxHeaderBytes: 8 << 10, ErrorLog: log.New(io.Discard, "", 0)}
-		s := New(std)
+		s := &Server{
+			Handler: handler, ReadHeaderTimeout: headTime, IdleTimeout: idleTime, MaxHeadBytes: 12 << 10,
+			ConnState: func(net.Conn, http.ConnState) {}, OnReject: func() {}, Logger: slog.New(slog.DiscardHandler),
+			ConnContext: func(ctx context.Context, _ net.Conn) context.Context { return ctx },
+		}
 		l := &pipes{conns: make(chan net.Conn), failures: make(chan error), done: make(chan struct{})}
 		served := make(chan error, 1)
 		go func() { served <- s.Serve(l) }()
@@ -149,7 +146,6 @@ func serving(t *testing.T, handler http.HandlerFunc, test func(t *testing.T, s *
 	})
 }
 
-// echo answers with the request.
 func echo(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	text := fmt.Sprintf("%s %s %s %v", r.Method, r.URL.Path, body, err)
@@ -157,56 +153,54 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, text)
 }
 
-func sending(body string) string {
+func postWithBody(body string) string {
 	return fmt.Sprintf("POST /v1/orders HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 }
 
-// What is sent at once is answered one by one, in order; a request for net/http takes the connection with it, and whatever comes after.
-func TestPipelined(t *testing.T) {
-	serving(t, echo, func(t *testing.T, _ *Server, l *pipes) {
+func TestPipelinedRequestsAreAnsweredInOrder(t *testing.T) {
+	withServer(t, echo, func(t *testing.T, _ *Server, l *pipes) {
 		c := l.dial(t)
-		long := strings.Repeat("x", 3*firstBytes)
-		c.say(sending("a") + ping + "\r\n" + sending(long) + sending("b") + "PUT /other HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nc" + sending("d"))
-		c.hear(200, "POST /v1/orders a <nil>")
-		c.hear(200, "GET /v1/ping  <nil>")
-		c.hear(200, "POST /v1/orders "+long+" <nil>")
-		if r := c.hear(200, "POST /v1/orders b <nil>"); r.Header.Get("Date") != time.Now().UTC().Format(http.TimeFormat) || r.Close {
+		long := strings.Repeat("x", 3*initialBufferBytes)
+		c.send(postWithBody("a") + ping + "\r\n" + postWithBody(long) + postWithBody("b") + "PUT /other HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nc" + postWithBody("d"))
+		c.expect(200, "POST /v1/orders a <nil>")
+		c.expect(200, "GET /v1/ping  <nil>")
+		c.expect(200, "POST /v1/orders "+long+" <nil>")
+		if r := c.expect(200, "POST /v1/orders b <nil>"); r.Header.Get("Date") != time.Now().UTC().Format(http.TimeFormat) || r.Close {
 			t.Errorf("%v", r.Header)
 		}
-		c.hear(200, "PUT /other c <nil>")
-		c.hear(200, "POST /v1/orders d <nil>")
+		c.expect(200, "PUT /other c <nil>")
+		c.expect(200, "POST /v1/orders d <nil>")
 		_ = c.Close()
 	})
 }
 
-// A head has its time once: a caller gains none by making net/http wait for the rest of it.
-func TestSlowHeads(t *testing.T) {
-	for name, begin := range map[string]string{"ours": "POST /v1/", "net/http's": "PUT / HTTP/1.1\r\n"} {
+func TestSlowHeadsTimeOut(t *testing.T) {
+	for name, begin := range map[string]string{"partial line": "POST /v1/", "complete line": "PUT / HTTP/1.1\r\n"} {
 		t.Run(name, func(t *testing.T) {
-			serving(t, echo, func(t *testing.T, _ *Server, l *pipes) {
+			withServer(t, echo, func(t *testing.T, _ *Server, l *pipes) {
 				c := l.dial(t)
 				<-time.After(headTime - time.Second)
-				c.say(begin)
-				c.ends(time.Second)
+				c.send(begin)
+				c.expectClose(time.Second)
 				c = l.dial(t)
-				c.say(ping)
-				c.hear(200, "GET /v1/ping  <nil>")
+				c.send(ping)
+				c.expect(200, "GET /v1/ping  <nil>")
 				<-time.After(idleTime / 2)
-				c.say(begin)
-				c.ends(headTime)
+				c.send(begin)
+				c.expectClose(headTime)
 				c = l.dial(t)
-				c.say(ping)
-				c.hear(200, "GET /v1/ping  <nil>")
-				c.ends(idleTime)
+				c.send(ping)
+				c.expect(200, "GET /v1/ping  <nil>")
+				c.expectClose(idleTime)
 			})
 		})
 	}
 }
 
-// long is more than an answer gathers.
-var long = strings.Repeat("y", 3*maxGathered)
+// long exceeds the response buffer.
+var long = strings.Repeat("y", 3*maxBuffered)
 
-// formsOf answers in the form that the path names.
+// formsOf returns a handler whose response framing depends on the path.
 func formsOf(t *testing.T) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -237,43 +231,42 @@ func formsOf(t *testing.T) http.HandlerFunc {
 	}
 }
 
-// The forms that an answer can have.
-func TestAnswers(t *testing.T) {
+func TestResponseFraming(t *testing.T) {
 	get := func(path string) string { return "GET /v1/" + path + " HTTP/1.1\r\nHost: h\r\n\r\n" }
-	serving(t, formsOf(t), func(t *testing.T, _ *Server, l *pipes) {
+	withServer(t, formsOf(t), func(t *testing.T, _ *Server, l *pipes) {
 		c := l.dial(t)
-		c.say(get("long") + get("nothing") + get("unchanged") + get("two-lines") + get("undeclared") +
+		c.send(get("long") + get("nothing") + get("unchanged") + get("two-lines") + get("undeclared") +
 			"HEAD /v1/long HTTP/1.1\r\nHost: h\r\n\r\n" + get("nothing") + "GET /v1/undeclared HTTP/1.0\r\n\r\n")
-		c.hear(200, long)
-		c.hear(200, "")
-		c.hear(304, "")
-		if r := c.hear(200, ""); r.Header.Get("X-More") != "" || r.Header.Get("X-Note") != "a  X-More: b" {
+		c.expect(200, long)
+		c.expect(200, "")
+		c.expect(304, "")
+		if r := c.expect(200, ""); r.Header.Get("X-More") != "" || r.Header.Get("X-Note") != "a  X-More: b" {
 			t.Errorf("%v", r.Header)
 		}
-		if r := c.hear(200, "in "+long); r.Close || r.ContentLength != -1 {
+		if r := c.expect(200, "in "+long); r.Close || r.ContentLength != -1 {
 			t.Errorf("%v", r.Header)
 		}
 		if r, err := http.ReadResponse(c.from, &http.Request{Method: http.MethodHead}); err != nil || r.ContentLength != int64(len(long)) {
 			t.Errorf("HEAD: %v %v", r, err)
 		}
-		c.hear(200, "")
-		if r := c.hear(200, "in "+long); !r.Close || len(r.TransferEncoding) > 0 {
+		c.expect(200, "")
+		if r := c.expect(200, "in "+long); !r.Close || len(r.TransferEncoding) > 0 {
 			t.Errorf("an answer to HTTP/1.0: %v", r.Header)
 		}
-		c.ends(0)
+		c.expectClose(0)
 		c = l.dial(t)
-		c.say(get("long"))
+		c.send(get("long"))
 		head, err := c.from.Peek(60)
 		if want := "HTTP/1.1 200 OK\r\nA-First: 1\r\nContent-Length: 49152\r\nX-Last: 2\r\n"; err != nil || !strings.HasPrefix(want, string(head)) {
 			t.Errorf("%q %v, want the headers by name", head, err)
 		}
 		_ = c.Close()
 		c = l.dial(t)
-		c.say(get("fault"))
-		c.ends(0)
+		c.send(get("fault"))
+		c.expectClose(0)
 		for _, path := range []string{"short", "broken-off"} {
 			c = l.dial(t)
-			c.say(get(path))
+			c.send(get(path))
 			if r, err := http.ReadResponse(c.from, nil); err != nil {
 				t.Error(err)
 			} else if _, err := io.ReadAll(r.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -284,33 +277,31 @@ func TestAnswers(t *testing.T) {
 	})
 }
 
-// A body that the handler does not want is read behind the answer, unless it is long or does not come; then the connection ends.
-func TestUnwantedBodies(t *testing.T) {
+// If the unread body is too long or too slow, the connection closes instead.
+func TestUnreadBodyIsDiscarded(t *testing.T) {
 	handler := func(w http.ResponseWriter, _ *http.Request) {
 		if err := http.NewResponseController(w).SetReadDeadline(time.Now().Add(time.Second)); err != nil {
 			t.Error(err)
 		}
 		w.Header().Set("Content-Length", "0")
 	}
-	serving(t, handler, func(t *testing.T, _ *Server, l *pipes) {
+	withServer(t, handler, func(t *testing.T, _ *Server, l *pipes) {
 		c := l.dial(t)
-		c.say(sending(strings.Repeat("x", 5000)) + sending("") + "POST /v1/x HTTP/1.1\r\nHost: h\r\nContent-Length: 10\r\n\r\nx")
-		c.hear(200, "")
-		c.hear(200, "")
-		c.hear(200, "")
-		c.ends(time.Second + lingerTimeout)
+		c.send(postWithBody(strings.Repeat("x", 5000)) + postWithBody("") + "POST /v1/x HTTP/1.1\r\nHost: h\r\nContent-Length: 10\r\n\r\nx")
+		c.expect(200, "")
+		c.expect(200, "")
+		c.expect(200, "")
+		c.expectClose(time.Second + discardTimeout)
 		c = l.dial(t)
-		c.say("POST /v1/x HTTP/1.1\r\nHost: h\r\nContent-Length: 1000000000\r\n\r\n")
-		c.hear(200, "")
-		c.ends(lingerTimeout)
+		c.send("POST /v1/x HTTP/1.1\r\nHost: h\r\nContent-Length: 1000000000\r\n\r\n")
+		c.expect(200, "")
+		c.expectClose(discardTimeout)
 	})
 }
 
-// A caller that resets the connection ends the context of its request. One that sends the next
-// request before its answer does not, and loses nothing; nor does one that closes its sending side:
-// all that it sent is answered.
-func TestHangUp(t *testing.T) {
-	var gone chan error // made where time is virtual
+// Pipelining and half-closing do not cancel a request, and every request is answered.
+func TestOnlyResetCancelsRequest(t *testing.T) {
+	var gone chan error // created inside the synctest bubble
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-r.Context().Done():
@@ -319,24 +310,24 @@ func TestHangUp(t *testing.T) {
 		}
 		echo(w, r)
 	}
-	serving(t, handler, func(t *testing.T, _ *Server, l *pipes) {
+	withServer(t, handler, func(t *testing.T, _ *Server, l *pipes) {
 		gone = make(chan error, 1)
 		c := l.dial(t)
-		c.say(ping)
+		c.send(ping)
 		<-time.After(2 * watchAfter)
-		c.say(sending("next") + ping)
-		c.hear(200, "GET /v1/ping  <nil>")
-		c.hear(200, "POST /v1/orders next <nil>")
-		c.hear(200, "GET /v1/ping  <nil>")
-		c.say(sending("last") + chunkedHead + "1\r\nx\r\n0\r\n\r\n" + "GET /v1/ping HTTP/1.0\r\n\r\n")
+		c.send(postWithBody("next") + ping)
+		c.expect(200, "GET /v1/ping  <nil>")
+		c.expect(200, "POST /v1/orders next <nil>")
+		c.expect(200, "GET /v1/ping  <nil>")
+		c.send(postWithBody("last") + chunkedHead + "1\r\nx\r\n0\r\n\r\n" + "GET /v1/ping HTTP/1.0\r\n\r\n")
 		synctest.Wait()
 		c.stop(io.EOF)
-		c.hear(200, "POST /v1/orders last <nil>")
-		c.hear(200, "POST /v1/orders x <nil>")
-		c.hear(200, "GET /v1/ping  <nil>")
-		c.ends(0)
+		c.expect(200, "POST /v1/orders last <nil>")
+		c.expect(200, "POST /v1/orders x <nil>")
+		c.expect(200, "GET /v1/ping  <nil>")
+		c.expectClose(0)
 		c = l.dial(t)
-		c.say(ping)
+		c.send(ping)
 		synctest.Wait()
 		c.stop(syscall.ECONNRESET)
 		if err := <-gone; !errors.Is(err, context.Canceled) {
@@ -346,83 +337,78 @@ func TestHangUp(t *testing.T) {
 	})
 }
 
-// Shutdown ends those who wait for nothing, answers the others, and leaves a caller that has just come the time to say something.
-func TestShutdown(t *testing.T) {
-	var release chan struct{} // made where time is virtual
+// Shutdown closes idle connections at once. Busy and new connections get one response.
+func TestShutdownFinishesRequestsInFlight(t *testing.T) {
+	var release chan struct{} // created inside the synctest bubble
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
 			<-release
 		}
 		echo(w, r)
 	}
-	serving(t, handler, func(t *testing.T, s *Server, l *pipes) {
+	withServer(t, handler, func(t *testing.T, s *Server, l *pipes) {
 		release = make(chan struct{})
 		idle, working, fresh := l.dial(t), l.dial(t), l.dial(t)
-		idle.say(ping)
-		idle.hear(200, "GET /v1/ping  <nil>")
-		working.say(sending("x"))
+		idle.send(ping)
+		idle.expect(200, "GET /v1/ping  <nil>")
+		working.send(postWithBody("x"))
 		synctest.Wait()
 		stopped := make(chan error, 1)
 		go func() { stopped <- s.Shutdown(context.Background()) }()
-		idle.ends(0)
-		fresh.say(ping)
-		if r := fresh.hear(200, "GET /v1/ping  <nil>"); !r.Close {
-			t.Error("the connection is said to stay")
+		idle.expectClose(0)
+		fresh.send(ping)
+		if r := fresh.expect(200, "GET /v1/ping  <nil>"); !r.Close {
+			t.Error("missing Connection: close")
 		}
-		fresh.ends(0)
+		fresh.expectClose(0)
 		select {
 		case err := <-stopped:
 			t.Errorf("before the last answer: %v", err)
 		default:
 		}
 		close(release)
-		working.hear(200, "POST /v1/orders x <nil>")
-		working.ends(0)
+		working.expect(200, "POST /v1/orders x <nil>")
+		working.expectClose(0)
 		if err := <-stopped; err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// What does not end in time is cut off by Close.
-func TestClose(t *testing.T) {
+func TestCloseAbortsRequestsInFlight(t *testing.T) {
 	handler := func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
-	serving(t, handler, func(t *testing.T, s *Server, l *pipes) {
+	withServer(t, handler, func(t *testing.T, s *Server, l *pipes) {
 		c := l.dial(t)
-		c.say(ping)
+		c.send(ping)
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := s.Shutdown(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("shutdown: %v", err)
 		}
-		if err := s.Close(); err != nil {
-			t.Error(err)
-		}
-		c.ends(0)
+		s.Close()
+		c.expectClose(0)
 	})
 }
 
-// passing is an error that goes by.
-type passing struct{ error }
+type temporaryError struct{ error }
 
-func (passing) Temporary() bool { return true }
+func (temporaryError) Temporary() bool { return true }
 
-// A process that has no descriptor left tries again; a listener that is broken ends the server.
-func TestAccept(t *testing.T) {
-	serving(t, echo, func(t *testing.T, _ *Server, l *pipes) {
+func TestOnlyTemporaryAcceptErrorsAreRetried(t *testing.T) {
+	withServer(t, echo, func(t *testing.T, _ *Server, l *pipes) {
 		for range 3 {
-			l.failures <- passing{errors.New("no descriptor")}
+			l.failures <- temporaryError{errors.New("no descriptor")}
 		}
 		c := l.dial(t)
-		c.say(ping)
-		c.hear(200, "GET /v1/ping  <nil>")
+		c.send(ping)
+		c.expect(200, "GET /v1/ping  <nil>")
 		_ = c.Close()
 	})
 	broken := errors.New("broken")
 	l := &pipes{failures: make(chan error, 1), done: make(chan struct{})}
 	l.failures <- broken
-	if err := New(&http.Server{}).Serve(l); !errors.Is(err, broken) {
+	if err := new(Server).Serve(l); !errors.Is(err, broken) {
 		t.Errorf("serve: %v", err)
 	}
 }

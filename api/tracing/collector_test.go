@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"go.opentelemetry.io/proto/otlp/common/v1"
+	commonpb "go.opentelemetry.io/proto/otlp/common/v1"
 	tracepb "go.opentelemetry.io/proto/otlp/trace/v1"
 	"go.uber.org/goleak"
 	"google.golang.org/protobuf/proto"
@@ -18,11 +18,11 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// collector takes spans as a real one does, or does not.
+// collector is a fake OTLP collector.
 type collector struct {
 	*httptest.Server
 	t testing.TB
-	// answer, when set, answers instead.
+	// answer, if set, replaces the normal handler.
 	answer http.HandlerFunc
 
 	mu       sync.Mutex
@@ -41,7 +41,7 @@ func newCollector(t testing.TB, answer http.HandlerFunc) *collector {
 	return c
 }
 
-// ServeHTTP answers an export. Its body has the form of TracesData, whose one member is that of the request.
+// ServeHTTP decodes the request as TracesData, which has the same wire format.
 func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	c.mu.Lock()
@@ -71,24 +71,23 @@ func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func text(v *v1.AnyValue) string {
+func text(v *commonpb.AnyValue) string {
 	switch v.Value.(type) {
-	case *v1.AnyValue_StringValue:
+	case *commonpb.AnyValue_StringValue:
 		return v.GetStringValue()
 	default:
 		return strings.TrimSpace(v.String())
 	}
 }
 
-func (c *collector) taken() []*tracepb.Span {
+func (c *collector) received() []*tracepb.Span {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.spans
 }
 
-// named returns the spans of one name below a parent ("" for any).
 func (c *collector) named(name string) (found []*tracepb.Span) {
-	for _, s := range c.taken() {
+	for _, s := range c.received() {
 		if s.Name == name {
 			found = append(found, s)
 		}
@@ -112,7 +111,7 @@ func id(s string) []byte {
 	return b
 }
 
-// metric returns the value of a metric of this package, by its result when it has one.
+// metric returns a tracing metric, optionally selected by its result label.
 func metric(t testing.TB, reg *prometheus.Registry, name, result string) float64 {
 	t.Helper()
 	families, err := reg.Gather()

@@ -1,99 +1,251 @@
+// Package tracing exports API requests as OpenTelemetry spans over OTLP/HTTP. The standard OTEL_
+// environment variables configure it.
+//
+// Spans are built after the response from recorded timestamps, then enter a bounded queue. A slow
+// or failing collector loses spans but never delays a request. A process can have only one Exporter
+// at a time, because the SDK's logger is global.
 package tracing
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
+	"net/url"
 	"os"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
+
+	"holdfast/api"
 )
 
-// ErrConfig is returned by Open when an OTEL_ variable cannot be meant.
+// ErrConfig reports an invalid OTEL_ variable.
 var ErrConfig = errors.New("tracing: configuration")
 
-// Config is what an Exporter needs beside the environment.
+// Config holds the settings that do not come from the environment. All fields are optional.
 type Config struct {
-	// NodeID and Version are attributes of the resource (service.instance.id, service.version); OTEL_RESOURCE_ATTRIBUTES comes before them.
+	// NodeID and Version are resource attributes. OTEL_RESOURCE_ATTRIBUTES overrides them.
 	NodeID, Version string
-	// Secure: requests come over TLS.
-	Secure bool
-	// Registerer takes this package's metrics; nil: none.
+	// Secure is true if the API uses TLS.
+	Secure     bool
 	Registerer prometheus.Registerer
-	// Logger takes what is wrong with the export; nil: nothing is logged.
-	Logger *slog.Logger
-	// Now is the clock of the log's pace; nil: time.Now.
-	Now func() time.Time
+	Logger     *slog.Logger
+	Now        func() time.Time
 }
 
-// Exporter exports requests. Its methods may be called concurrently.
+// Exporter implements api.Tracer. It is safe for concurrent use.
 type Exporter struct {
 	provider *sdktrace.TracerProvider
 	tracer   trace.Tracer
 	scheme   string
-	// giveUp ends what is being sent.
-	giveUp context.CancelFunc
+	abort    context.CancelFunc
 }
 
-// Open starts to export as the environment says. The error wraps ErrConfig, or is the registerer's or the library's.
+// Open starts an exporter, which the caller must close. Errors wrap ErrConfig.
 func Open(cfg Config) (*Exporter, error) {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	if err := checkEndpoints(os.Getenv); err != nil {
+	if err := Check(os.Getenv); err != nil {
 		return nil, err
 	}
-	m, err := newMetrics(cfg.Registerer)
-	if err != nil {
-		return nil, fmt.Errorf("tracing: register metrics: %w", err)
-	}
-	hear(cfg.Logger)
+	redirectSDKLog(cfg.Logger)
 	client, err := otlptracehttp.New(context.Background())
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	over, giveUp := context.WithCancel(context.Background())
-	size, options := batching(os.Getenv)
-	q := &queue{size: int64(size), metrics: m, losses: &losses{logger: cfg.Logger, now: cfg.Now}}
-	q.SpanProcessor = sdktrace.NewBatchSpanProcessor(&sender{SpanExporter: client, queue: q, over: over}, options...)
-	e := &Exporter{scheme: "http", giveUp: giveUp}
+	ctx, abort := context.WithCancel(context.Background())
+	e := &Exporter{scheme: "http", abort: abort}
 	if cfg.Secure {
 		e.scheme = "https"
 	}
-	e.provider = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(q), sdktrace.WithIDGenerator(ids{}), sdktrace.WithResource(describe(cfg)))
-	e.tracer = e.provider.Tracer("holdfast/api", trace.WithInstrumentationVersion(cfg.Version), trace.WithSchemaURL(semconv.SchemaURL))
+	e.provider = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(newQueue(ctx, cfg, client)),
+		sdktrace.WithIDGenerator(ids{}), sdktrace.WithResource(newResource(cfg)))
+	e.tracer = e.provider.Tracer("holdfast/api",
+		trace.WithInstrumentationVersion(cfg.Version), trace.WithSchemaURL(semconv.SchemaURL))
 	return e, nil
 }
 
-// describe says who sends the spans. What the environment says comes before what we know; what is wrong with it the provider finds too, and says.
-func describe(cfg Config) *resource.Resource {
+// newResource ignores errors in the environment because the provider reports them too.
+func newResource(cfg Config) *resource.Resource {
 	r, _ := resource.New(context.Background(), resource.WithTelemetrySDK(),
-		resource.WithAttributes(semconv.ServiceName("holdfast"), semconv.ServiceVersion(cfg.Version), semconv.ServiceInstanceID(cfg.NodeID)),
+		resource.WithAttributes(semconv.ServiceName("holdfast"), semconv.ServiceVersion(cfg.Version),
+			semconv.ServiceInstanceID(cfg.NodeID)),
 		resource.WithFromEnv())
 	return r
 }
 
-// Close sends what waits and ends, at the latest when the context does: what is left then is lost, and counted. The error is the context's or the
-// library's. When it returns, nothing of the Exporter runs any more; an idle connection of the library's is closed by itself later.
+// Close exports the queued spans and stops. If ctx ends first, the remaining spans count as failed.
 func (e *Exporter) Close(ctx context.Context) error {
-	done := make(chan error, 1)
-	go func() { done <- e.provider.Shutdown(context.Background()) }()
-	defer e.giveUp()
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
+	defer e.abort()
+	stop := context.AfterFunc(ctx, e.abort)
+	err := e.provider.Shutdown(context.Background())
+	if !stop() {
+		return errors.Join(fmt.Errorf("tracing: not all spans were sent: %w", ctx.Err()), err)
 	}
-	e.giveUp()
-	return errors.Join(fmt.Errorf("tracing: not all spans were sent: %w", ctx.Err()), <-done)
+	return err
+}
+
+// The SDK reads all other OTEL_ variables itself.
+const (
+	envEndpoint       = "OTEL_EXPORTER_OTLP_ENDPOINT"
+	envTracesEndpoint = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
+	envExporter       = "OTEL_TRACES_EXPORTER"
+	envDisabled       = "OTEL_SDK_DISABLED"
+	envQueue          = "OTEL_BSP_MAX_QUEUE_SIZE"
+	envBatch          = "OTEL_BSP_MAX_EXPORT_BATCH_SIZE"
+	envDelay          = "OTEL_BSP_SCHEDULE_DELAY"
+)
+
+// maxQueue caps OTEL_BSP_MAX_QUEUE_SIZE.
+const maxQueue = 1 << 20
+
+// Enabled reports whether the environment sets an OTLP endpoint and does not disable the export.
+func Enabled(env func(string) string) bool {
+	get := func(name string) string { return strings.TrimSpace(env(name)) }
+	return cmp.Or(get(envTracesEndpoint), get(envEndpoint)) != "" &&
+		cmp.Or(get(envExporter), "otlp") == "otlp" && !strings.EqualFold(get(envDisabled), "true")
+}
+
+// Check rejects an invalid endpoint, which the SDK would silently replace with its default. The
+// error wraps ErrConfig and omits the value, which may contain a password.
+func Check(env func(string) string) error {
+	for _, name := range []string{envTracesEndpoint, envEndpoint} {
+		value := strings.TrimSpace(env(name))
+		u, err := url.Parse(value)
+		if value != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
+			return fmt.Errorf("%w: %s is not http://HOST:PORT or https://HOST:PORT", ErrConfig, name)
+		}
+	}
+	return nil
+}
+
+// batching returns the queue size and the batch options. It replaces values below 1, which would
+// make the SDK panic or spin.
+func batching(env func(string) string) (size int, options []sdktrace.BatchSpanProcessorOption) {
+	size = min(positiveOr(env(envQueue), sdktrace.DefaultMaxQueueSize), maxQueue)
+	batch := min(positiveOr(env(envBatch), sdktrace.DefaultMaxExportBatchSize), size)
+	delay := positiveOr(env(envDelay), sdktrace.DefaultScheduleDelay)
+	return size, []sdktrace.BatchSpanProcessorOption{
+		sdktrace.WithMaxQueueSize(size), sdktrace.WithMaxExportBatchSize(batch),
+		sdktrace.WithBatchTimeout(time.Duration(delay) * time.Millisecond),
+	}
+}
+
+func positiveOr(s string, fallback int) int {
+	n, err := strconv.ParseInt(strings.TrimSpace(s), 10, 32)
+	if err != nil || n < 1 {
+		return fallback
+	}
+	return int(n)
+}
+
+// Attributes outside the semantic conventions.
+const (
+	codeKey      = attribute.Key("holdfast.code")
+	callerKey    = attribute.Key("holdfast.caller")
+	requestIDKey = attribute.Key("holdfast.request_id")
+)
+
+// Record creates the server span of a sampled request, with child spans for admit and commit. It
+// omits url.path, which contains SKUs, order IDs and keys.
+func (e *Exporter) Record(s api.Span) {
+	ctx := context.WithValue(context.Background(), requestKey{}, &s)
+	if s.ParentID != [8]byte{} {
+		ctx = trace.ContextWithRemoteSpanContext(ctx, parent(&s))
+	}
+	name := s.Method
+	if s.Method == "_OTHER" {
+		name = "HTTP"
+	}
+	if s.Route != "" {
+		name += " " + s.Route
+	}
+	_, server := e.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindServer), trace.WithTimestamp(s.Start))
+	if !server.IsRecording() {
+		return
+	}
+	server.SetAttributes(e.attributes(&s)...)
+	if s.Status >= 500 {
+		server.SetStatus(codes.Error, "")
+	}
+	if !s.CoreEnd.IsZero() {
+		childCtx := trace.ContextWithSpan(context.Background(), server)
+		e.childSpan(childCtx, "admit", s.Start, s.CoreStart)
+		e.childSpan(childCtx, "commit", s.CoreStart, s.CoreEnd)
+	}
+	server.End(trace.WithTimestamp(s.End))
+}
+
+func (e *Exporter) childSpan(ctx context.Context, name string, from, to time.Time) {
+	_, span := e.tracer.Start(ctx, name, trace.WithTimestamp(from))
+	span.End(trace.WithTimestamp(to))
+}
+
+func (e *Exporter) attributes(s *api.Span) []attribute.KeyValue {
+	attrs := []attribute.KeyValue{
+		semconv.HTTPRequestMethodKey.String(s.Method), semconv.HTTPResponseStatusCode(s.Status), semconv.URLScheme(e.scheme),
+		requestIDKey.String(s.RequestID),
+	}
+	if s.Route != "" {
+		attrs = append(attrs, semconv.HTTPRoute(s.Route))
+	}
+	if s.Caller != "" {
+		attrs = append(attrs, callerKey.String(s.Caller))
+	}
+	if s.Code != "" {
+		attrs = append(attrs, codeKey.String(s.Code))
+	}
+	if s.Status >= 500 {
+		attrs = append(attrs, semconv.ErrorTypeKey.String(cmp.Or(s.Code, strconv.Itoa(s.Status))))
+	}
+	return attrs
+}
+
+// parent returns the client's span context. It ignores an invalid tracestate.
+func parent(s *api.Span) trace.SpanContext {
+	cfg := trace.SpanContextConfig{TraceID: s.TraceID, SpanID: s.ParentID, Remote: true}
+	if s.Sampled {
+		cfg.TraceFlags = trace.FlagsSampled
+	}
+	if state, err := trace.ParseTraceState(s.TraceState); err == nil {
+		cfg.TraceState = state
+	}
+	return trace.NewSpanContext(cfg)
+}
+
+// requestKey is the context key of the *api.Span being recorded.
+type requestKey struct{}
+
+// ids gives a server span the IDs that the request log has already used.
+type ids struct{}
+
+// NewIDs is called only for root spans, which are always server spans.
+func (ids) NewIDs(ctx context.Context) (trace.TraceID, trace.SpanID) {
+	s := ctx.Value(requestKey{}).(*api.Span)
+	return s.TraceID, s.SpanID
+}
+
+func (ids) NewSpanID(ctx context.Context, _ trace.TraceID) (id trace.SpanID) {
+	if s, ok := ctx.Value(requestKey{}).(*api.Span); ok {
+		return s.SpanID
+	}
+	for !id.IsValid() {
+		binary.BigEndian.PutUint64(id[:], rand.Uint64())
+	}
+	return id
 }

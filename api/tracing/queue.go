@@ -3,107 +3,134 @@ package tracing
 import (
 	"context"
 	"log/slog"
-	"sync"
+	"os"
 	"sync/atomic"
 	"time"
 
+	"github.com/go-logr/logr"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"go.opentelemetry.io/otel"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+
+	"holdfast/api/lograte"
 )
 
-// queue stands before and behind the library's batching, which drops spans in silence: before it spans are counted in, and dropped when there are
-// already as many as the library's own queue holds; behind it they are counted out. So the library never finds its queue full.
+const (
+	lossInterval  = time.Minute // between log records about lost spans
+	maxErrorBytes = 300         // errors contain the collector's response
+)
+
+// queue wraps the SDK's batch processor, which drops spans silently when it is full. queue enforces
+// the same limit first, so that every lost span is counted.
 type queue struct {
 	sdktrace.SpanProcessor
-	// Invariant: waiting is what was counted in and not yet out, at most size.
-	waiting atomic.Int64
-	size    int64
-	metrics *metrics
-	losses  *losses
+	cfg                       Config
+	size                      int64
+	waiting                   atomic.Int64 // spans accepted and not yet exported
+	lossLog                   *lograte.Limiter
+	exported, dropped, failed prometheus.Counter
 }
 
-var _ sdktrace.SpanProcessor = (*queue)(nil)
+// newQueue returns a queue that exports to client. Cancelling ctx aborts the exports.
+func newQueue(ctx context.Context, cfg Config, client sdktrace.SpanExporter) *queue {
+	size, options := batching(os.Getenv)
+	metrics := promauto.With(cfg.Registerer)
+	spans := metrics.NewCounterVec(prometheus.CounterOpts{
+		Name: "holdfast_tracing_spans_total",
+		Help: "Spans by result: exported, dropped (queue full, OTEL_BSP_MAX_QUEUE_SIZE) or failed.",
+	}, []string{"result"}).WithLabelValues
+	q := &queue{
+		cfg: cfg, size: int64(size), lossLog: lograte.New(1, lossInterval),
+		exported: spans("exported"), dropped: spans("dropped"), failed: spans("failed"),
+	}
+	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "holdfast_tracing_queued_spans", Help: "Spans waiting for export."},
+		func() float64 { return float64(min(q.waiting.Load(), q.size)) })
+	q.SpanProcessor = sdktrace.NewBatchSpanProcessor(&sender{client, q, ctx}, options...)
+	return q
+}
 
-// OnEnd takes a span that ended.
 func (q *queue) OnEnd(s sdktrace.ReadOnlySpan) {
-	if !s.SpanContext().IsSampled() {
-		return
-	}
-	if q.waiting.Add(1) > q.size {
+	switch {
+	case !s.SpanContext().IsSampled():
+	case q.waiting.Add(1) > q.size:
 		q.waiting.Add(-1)
-		q.metrics.dropped.Inc()
-		q.losses.add(1, nil)
-		return
+		q.countLost(q.dropped, 1, "the queue is full")
+	default:
+		q.SpanProcessor.OnEnd(s)
 	}
-	q.metrics.queued.Inc()
-	q.SpanProcessor.OnEnd(s)
 }
 
-// sender is the exporter behind the batching.
+func (q *queue) countLost(counter prometheus.Counter, n int, reason string) {
+	counter.Add(float64(n))
+	q.lossLog.AddSuppressed(int64(n - 1)) // Allow accounts for the last span
+	if earlier, ok := q.lossLog.Allow(q.cfg.Now()); ok {
+		q.cfg.Logger.Warn("spans were lost; orders are not affected", "spans", earlier+1, "error", truncate(reason))
+	}
+}
+
+// sender counts the spans that leave the batch processor.
 type sender struct {
 	sdktrace.SpanExporter
-	queue *queue
-	// over ends when nobody waits for spans any more.
-	over context.Context
+	queue   *queue
+	running context.Context
 }
 
-var _ sdktrace.SpanExporter = (*sender)(nil)
-
-// ExportSpans sends a batch. A failure is counted and logged here and goes no further, since the library would write it to standard error.
+// ExportSpans returns no error, because the SDK would log it without a rate limit.
 func (s *sender) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(s.over, cancel)()
-	q, n := s.queue, len(spans)
-	err := s.SpanExporter.ExportSpans(ctx, spans)
-	q.waiting.Add(-int64(n))
-	q.metrics.queued.Sub(float64(n))
-	if err == nil {
-		q.metrics.exported.Add(float64(n))
-		return nil
+	defer context.AfterFunc(s.running, cancel)()
+	defer s.queue.waiting.Add(-int64(len(spans)))
+	if err := s.SpanExporter.ExportSpans(ctx, spans); err != nil {
+		s.queue.countLost(s.queue.failed, len(spans), err.Error())
+	} else {
+		s.queue.exported.Add(float64(len(spans)))
 	}
-	q.metrics.failed.Add(float64(n))
-	q.losses.add(n, err)
 	return nil
 }
 
-// lossInterval is how often lost spans are logged at most.
-const lossInterval = time.Minute
-
-// maxErrorBytes bounds what is repeated of an error: a collector's own words are in it.
-const maxErrorBytes = 300
-
-// losses logs that spans were lost, once an interval however many.
-type losses struct {
-	logger *slog.Logger
-	now    func() time.Time
-
-	mu    sync.Mutex // guards what follows
-	since int        // spans lost since the last record
-	last  time.Time
-}
-
-// add counts lost spans. err is why, nil when the queue was full.
-func (l *losses) add(n int, err error) {
-	l.mu.Lock()
-	l.since += n
-	now := l.now()
-	if !l.last.IsZero() && now.Sub(l.last) < lossInterval {
-		l.mu.Unlock()
-		return
-	}
-	lost := l.since
-	l.since, l.last = 0, now
-	l.mu.Unlock()
-	why := "the queue is full"
-	if err != nil {
-		why = clip(err.Error())
-	}
-	l.logger.Warn("spans were lost; orders are not affected", "spans", lost, "error", why)
-}
-
-func clip(s string) string {
+func truncate(s string) string {
 	if len(s) > maxErrorBytes {
 		return s[:maxErrorBytes] + "..."
 	}
 	return s
 }
+
+// sdkLogHandler forwards the SDK's warnings and errors. It drops all attributes except the error,
+// because they may contain secrets from OTEL_EXPORTER_OTLP_HEADERS.
+type sdkLogHandler struct{ to *slog.Logger }
+
+// redirectSDKLog replaces the SDK's process-wide logger, which writes to standard error.
+func redirectSDKLog(logger *slog.Logger) {
+	otel.SetLogger(logr.FromSlogHandler(sdkLogHandler{logger}))
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
+		logger.Warn("opentelemetry", "error", truncate(err.Error()))
+	}))
+}
+
+// sdkWarning is the level at which the SDK logs warnings.
+const sdkWarning = slog.LevelInfo - 1
+
+func (b sdkLogHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return level == sdkWarning && b.to.Enabled(ctx, slog.LevelWarn) || level >= slog.LevelError && b.to.Enabled(ctx, level)
+}
+
+func (b sdkLogHandler) Handle(ctx context.Context, r slog.Record) error {
+	level, reason := slog.LevelWarn, ""
+	if r.Level >= slog.LevelError {
+		level = slog.LevelError
+	}
+	r.Attrs(func(a slog.Attr) bool {
+		if a.Key == "err" {
+			reason = truncate(a.Value.String())
+		}
+		return true
+	})
+	b.to.LogAttrs(ctx, level, "opentelemetry: "+r.Message, slog.String("error", reason))
+	return nil
+}
+
+func (b sdkLogHandler) WithAttrs([]slog.Attr) slog.Handler { return b }
+
+func (b sdkLogHandler) WithGroup(string) slog.Handler { return b }

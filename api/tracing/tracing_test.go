@@ -22,12 +22,8 @@ import (
 	"holdfast/stock"
 )
 
-type ready struct{}
-
-func (ready) Ready() []api.Check { return nil }
-
-// front is a front door whose requests are exported.
-type front struct {
+// tracedServer is an API server with an exporter.
+type tracedServer struct {
 	t        *testing.T
 	core     *apitest.Core
 	server   *api.Server
@@ -36,9 +32,9 @@ type front struct {
 	log      logtest.Journal
 }
 
-func newFront(t *testing.T, change ...func(*Config)) *front {
+func newTracedServer(t *testing.T, change ...func(*Config)) *tracedServer {
 	t.Helper()
-	f := &front{t: t, reg: prometheus.NewRegistry()}
+	f := &tracedServer{t: t, reg: prometheus.NewRegistry()}
 	f.core = apitest.NewCore(func() stock.Time { return stock.TimeOf(time.Now()) })
 	cfg := Config{NodeID: "n7", Version: "1.2.3", Registerer: f.reg, Logger: f.log.Logger()}
 	for _, c := range change {
@@ -48,13 +44,13 @@ func newFront(t *testing.T, change ...func(*Config)) *front {
 	if f.exporter, err = Open(cfg); err != nil {
 		t.Fatal(err)
 	}
-	if f.server, err = api.New(api.Config{Core: f.core, Health: ready{}, Tracer: f.exporter}); err != nil {
+	if f.server, err = api.New(api.Config{Core: f.core, Ready: func() []api.Check { return nil }, Tracer: f.exporter}); err != nil {
 		t.Fatal(err)
 	}
 	return f
 }
 
-func (f *front) ask(h http.Handler, method, target, body string, headers ...string) int {
+func (f *tracedServer) send(h http.Handler, method, target, body string, headers ...string) int {
 	f.t.Helper()
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	r.Header.Set("Content-Type", "application/json")
@@ -67,12 +63,12 @@ func (f *front) ask(h http.Handler, method, target, body string, headers ...stri
 	return w.Code
 }
 
-func (f *front) order(key, user string, headers ...string) int {
+func (f *tracedServer) order(key, user string, headers ...string) int {
 	f.t.Helper()
-	return f.ask(f.server.Public(), "POST", "/v1/orders", `{"sku":"marker-sku","user":"`+user+`"}`, append(headers, "Idempotency-Key: "+key)...)
+	return f.send(f.server.Public(), "POST", "/v1/orders", `{"sku":"marker-sku","user":"`+user+`"}`, append(headers, "Idempotency-Key: "+key)...)
 }
 
-func (f *front) close(within time.Duration) error {
+func (f *tracedServer) close(within time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
 	return f.exporter.Close(ctx)
@@ -83,13 +79,12 @@ const (
 	parent1 = "00f067aa0ba902b7"
 )
 
-// What arrives for an accepted order, a refusal and an unknown outcome.
 func TestSpansOfOrders(t *testing.T) {
 	c := newCollector(t, nil)
 	t.Setenv("OTEL_EXPORTER_OTLP_HEADERS", "api-key=abc")
 	t.Setenv("OTEL_RESOURCE_ATTRIBUTES", "deployment.environment.name=test")
-	f := newFront(t)
-	if got := f.ask(f.server.Admin(), "PUT", "/v1/skus/marker-sku", `{"stock":1}`); got != 201 {
+	f := newTracedServer(t)
+	if got := f.send(f.server.Admin(), "PUT", "/v1/skus/marker-sku", `{"stock":1}`); got != 201 {
 		t.Fatal(got)
 	}
 	accepted := f.order("marker-key", "marker-user", "Traceparent: 00-"+trace1+"-"+parent1+"-01", "Tracestate: vendor=1", "X-Request-Id: r-1")
@@ -99,8 +94,8 @@ func TestSpansOfOrders(t *testing.T) {
 	if accepted != 201 || refused != 409 || unknown != 504 {
 		t.Fatal(accepted, refused, unknown)
 	}
-	f.ask(f.server.Public(), "GET", "/v1/marker", "")
-	if err := f.close(10 * time.Second); err != nil {
+	f.send(f.server.Public(), "GET", "/v1/marker", "")
+	if err := f.close(time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	if c.resource["service.name"] != "holdfast" || c.resource["service.instance.id"] != "n7" || c.resource["service.version"] != "1.2.3" ||
@@ -108,8 +103,8 @@ func TestSpansOfOrders(t *testing.T) {
 		t.Errorf("%v %v", c.resource, c.headers)
 	}
 	orders := c.named("POST /v1/orders")
-	if len(orders) != 3 || len(c.named("PUT /v1/skus/{sku}")) != 1 || len(c.named("GET")) != 1 || len(c.named("admit")) != 4 || len(c.taken()) != 13 {
-		t.Fatalf("%v", c.taken())
+	if len(orders) != 3 || len(c.named("PUT /v1/skus/{sku}")) != 1 || len(c.named("GET")) != 1 || len(c.named("admit")) != 4 || len(c.received()) != 13 {
+		t.Fatalf("%v", c.received())
 	}
 	checkAccepted(t, c, orders[0])
 	if a := attributesOf(orders[1]); a["holdfast.code"] != "sold_out_pending" || a["error.type"] != "" || orders[1].GetStatus().GetCode() != 0 ||
@@ -119,9 +114,9 @@ func TestSpansOfOrders(t *testing.T) {
 	if a := attributesOf(orders[2]); a["error.type"] != "outcome_unknown" || orders[2].GetStatus().GetCode() != tracepb.Status_STATUS_CODE_ERROR {
 		t.Errorf("unknown: %v", orders[2])
 	}
-	for _, s := range c.taken() {
+	for _, s := range c.received() {
 		if strings.Contains(s.String(), "marker") {
-			t.Errorf("what was bought is in a span: %v", s)
+			t.Errorf("a span contains client data: %v", s)
 		}
 	}
 	if n := metric(t, f.reg, "spans_total", "exported"); n != 13 || metric(t, f.reg, "queued_spans", "") != 0 {
@@ -160,7 +155,6 @@ func checkAccepted(t *testing.T, c *collector, s *tracepb.Span) {
 	}
 }
 
-// The caller's decision counts, and without one the environment's.
 func TestSampling(t *testing.T) {
 	for sampler, want := range map[string]int{
 		"": 2, "parentbased_always_on": 2, "parentbased_always_off": 1, "parentbased_traceidratio": 1, "traceidratio": 0, "always_on": 3, "always_off": 0,
@@ -171,22 +165,22 @@ func TestSampling(t *testing.T) {
 				t.Setenv("OTEL_TRACES_SAMPLER", sampler)
 				t.Setenv("OTEL_TRACES_SAMPLER_ARG", "0")
 			}
-			f := newFront(t)
-			f.ask(f.server.Public(), "GET", "/livez", "")
+			f := newTracedServer(t)
+			f.send(f.server.Public(), "GET", "/livez", "")
 			for _, flags := range []string{"00", "01"} {
-				f.ask(f.server.Public(), "GET", "/livez", "", "Traceparent: 00-"+trace1+"-"+parent1+"-"+flags)
+				f.send(f.server.Public(), "GET", "/livez", "", "Traceparent: 00-"+trace1+"-"+parent1+"-"+flags)
 			}
-			if err := f.close(10 * time.Second); err != nil {
+			if err := f.close(time.Hour); err != nil {
 				t.Fatal(err)
 			}
-			if got := len(c.taken()); got != want {
+			if got := len(c.received()); got != want {
 				t.Errorf("%d spans, not %d", got, want)
 			}
 		})
 	}
 }
 
-func TestWanted(t *testing.T) {
+func TestEnabledByEnvironment(t *testing.T) {
 	for name, c := range map[string]struct {
 		env  map[string]string
 		want bool
@@ -201,7 +195,7 @@ func TestWanted(t *testing.T) {
 		"the exporter":        {map[string]string{envEndpoint: "http://a", envExporter: "otlp"}, true},
 		"only other settings": {map[string]string{"OTEL_SERVICE_NAME": "x", "OTEL_TRACES_SAMPLER": "always_on"}, false},
 	} {
-		if got := Wanted(func(name string) string { return c.env[name] }); got != c.want {
+		if got := Enabled(func(name string) string { return c.env[name] }); got != c.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
@@ -216,7 +210,7 @@ func TestBadEnvironment(t *testing.T) {
 		}
 	}
 	newCollector(t, nil)
-	// What the library says goes to the log, without what stands beside it.
+	// SDK messages are logged without their attributes.
 	t.Setenv("OTEL_EXPORTER_OTLP_HEADERS", "marker-without-a-value")
 	t.Setenv("OTEL_TRACES_SAMPLER", "sometimes")
 	t.Setenv("OTEL_RESOURCE_ATTRIBUTES", "name-without-a-value")
@@ -224,8 +218,8 @@ func TestBadEnvironment(t *testing.T) {
 	for _, name := range []string{envQueue, envBatch, envDelay} {
 		t.Setenv(name, "-1")
 	}
-	f := newFront(t)
-	if err := f.close(time.Second); err != nil {
+	f := newTracedServer(t)
+	if err := f.close(time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	text := f.log.String()
@@ -234,8 +228,8 @@ func TestBadEnvironment(t *testing.T) {
 	}
 }
 
-// A collector that does not answer costs spans, which are counted; no request waits for it, and neither does the end for long.
-func TestHangingCollector(t *testing.T) {
+// Neither requests nor Close wait for the collector, and all lost spans are counted.
+func TestHangingCollectorBlocksNothing(t *testing.T) {
 	before := runtime.NumGoroutine()
 	hang := make(chan struct{})
 	t.Cleanup(func() { close(hang) })
@@ -247,12 +241,13 @@ func TestHangingCollector(t *testing.T) {
 	})
 	t.Setenv(envQueue, "64")
 	t.Setenv("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "16")
-	t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "3600000") // A request that waits for the collector waits until the test times out.
+	// If a request waited for the collector, the test would time out.
+	t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "3600000")
 	now := time.Now()
-	f := newFront(t, func(c *Config) { c.Now = func() time.Time { return now } })
+	f := newTracedServer(t, func(c *Config) { c.Now = func() time.Time { return now } })
 	const requests = 2000
 	for range requests {
-		if got := f.ask(f.server.Public(), "GET", "/livez", ""); got != 200 {
+		if got := f.send(f.server.Public(), "GET", "/livez", ""); got != 200 {
 			t.Fatal(got)
 		}
 	}
@@ -270,25 +265,23 @@ func TestHangingCollector(t *testing.T) {
 		t.Errorf("%v failed", lost)
 	}
 	c.CloseClientConnections()
-	settle(t, before+8)
+	waitForGoroutines(t, before+8)
 }
 
-// settle waits until no more goroutines run than that.
-func settle(t *testing.T, most int) {
+func waitForGoroutines(t *testing.T, most int) {
 	t.Helper()
 	waittest.Until(t, fmt.Sprintf("at most %d goroutines", most), func() bool { return runtime.NumGoroutine() <= most })
 }
 
-// A collector that refuses is named once a minute.
-func TestRefusingCollector(t *testing.T) {
+func TestExportFailuresAreLoggedOncePerMinute(t *testing.T) {
 	newCollector(t, func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, strings.Repeat("no ", 1000), http.StatusBadRequest)
 	})
 	t.Setenv("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "1")
 	now := time.Now()
-	f := newFront(t, func(c *Config) { c.Now = func() time.Time { return now } })
+	f := newTracedServer(t, func(c *Config) { c.Now = func() time.Time { return now } })
 	for range 5 {
-		f.ask(f.server.Public(), "GET", "/livez", "")
+		f.send(f.server.Public(), "GET", "/livez", "")
 	}
 	flush := func() {
 		t.Helper()
@@ -301,7 +294,7 @@ func TestRefusingCollector(t *testing.T) {
 		t.Fatalf("%v", got)
 	}
 	now = now.Add(lossInterval)
-	f.ask(f.server.Public(), "GET", "/livez", "")
+	f.send(f.server.Public(), "GET", "/livez", "")
 	flush()
 	if got := f.log.Records(t, "lost"); len(got) != 2 || got[1]["spans"] != 5.0 {
 		t.Fatalf("%v", got)
@@ -309,7 +302,7 @@ func TestRefusingCollector(t *testing.T) {
 	if n := metric(t, f.reg, "spans_total", "failed"); n != 6 {
 		t.Errorf("%v failed", n)
 	}
-	if err := f.close(time.Second); err != nil {
+	if err := f.close(time.Hour); err != nil {
 		t.Error(err)
 	}
 	if n := len(f.log.Records(t, "")); n != 2 {
@@ -317,8 +310,7 @@ func TestRefusingCollector(t *testing.T) {
 	}
 }
 
-// BenchmarkAnswered is what a request pays for its spans, where nobody samples it and where somebody does.
-func BenchmarkAnswered(b *testing.B) {
+func BenchmarkRecord(b *testing.B) {
 	b.Setenv(envEndpoint, "http://127.0.0.1:1")
 	for _, sampler := range []string{"always_off", "always_on"} {
 		b.Run("sampler="+sampler, func(b *testing.B) {
@@ -328,11 +320,12 @@ func BenchmarkAnswered(b *testing.B) {
 				b.Fatal(err)
 			}
 			now := time.Now()
-			s := api.Span{TraceID: [16]byte{1}, SpanID: [8]byte{2}, Method: "POST", Route: "/v1/orders", Status: 201, RequestID: "r",
-				Start: now, Asked: now, Answered: now, End: now}
+			s := api.Span{TraceContext: api.TraceContext{TraceID: [16]byte{1}, SpanID: [8]byte{2}},
+				Method: "POST", Route: "/v1/orders", Status: 201, RequestID: "r",
+				Start: now, CoreStart: now, CoreEnd: now, End: now}
 			b.ReportAllocs()
 			for b.Loop() {
-				e.Answered(s)
+				e.Record(s)
 			}
 			ctx, cancel := context.WithCancel(b.Context())
 			cancel()

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -17,8 +18,7 @@ import (
 
 var stride = flag.Int("stride", 61, "of how many bytes of an archive one is cut at, and one is changed")
 
-// A backup has every state as its leader's snapshot has it, wherever the leaders are, in an archive that any tar reads, and says what is in it.
-func TestABackupIsWhatTheShardsAre(t *testing.T) {
+func TestBackupContainsEveryLeadersSnapshot(t *testing.T) {
 	for _, nodes := range [][]string{{"a"}, {"a", "b"}, {"a", "b", "c"}} {
 		w := newWorld(t, nodes...)
 		b := w.archive()
@@ -63,7 +63,7 @@ func TestABackupIsWhatTheShardsAre(t *testing.T) {
 	}
 }
 
-// refused says of a file that is no whole backup that it is none, and not that it is another version, or unsound.
+// refused checks that Verify and Check return ErrDamaged.
 func refused(t *testing.T, what string, b []byte) {
 	t.Helper()
 	if c, err := Verify(bytes.NewReader(b)); !errors.Is(err, ErrDamaged) || c != nil {
@@ -74,7 +74,7 @@ func refused(t *testing.T, what string, b []byte) {
 	}
 }
 
-func TestEveryCutIsRefused(t *testing.T) {
+func TestTruncatedArchiveIsRejected(t *testing.T) {
 	b := newWorld(t, "a").archive()
 	for n := range b {
 		if edge := n % blockBytes; edge <= 1 || edge == blockBytes-1 || n%*stride == 0 || len(b)-n < 100 {
@@ -91,7 +91,7 @@ func TestEveryFlippedBitIsRefused(t *testing.T) {
 		}
 		flipped := bytes.Clone(b)
 		flipped[i] ^= 1 << (i / *stride % 8)
-		// A digit of the format in the manifest may become another one: then it is a newer format, or a state's.
+		// A flipped digit in the manifest can also look like a newer format or another cluster.
 		if c, err := Verify(bytes.NewReader(flipped)); c != nil || !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrFormat) && !errors.Is(err, ErrUnsound) {
 			t.Errorf("bit %d of byte %d: %v", i / *stride % 8, i, err)
 		}
@@ -101,7 +101,7 @@ func TestEveryFlippedBitIsRefused(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoBackupIsRefused(t *testing.T) {
+func TestForeignFilesAreRejected(t *testing.T) {
 	b := newWorld(t, "a").archive()
 	other := newWorld(t, "a").archive()
 	var foreign bytes.Buffer
@@ -129,16 +129,17 @@ type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
-// forge writes an archive whose checksums are right, whatever is in it.
+// forge writes an archive with valid checksums and arbitrary content.
 func forge(t *testing.T, m Manifest, states map[uint32][]byte, index, term uint64) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	w, err := newWriter(&b, &m)
+	var err error
+	w := newWriter(&b, &m)
 	for id := uint32(0); id <= testShards && err == nil; id++ {
 		err = w.file(File{Name: stateName(id), Index: index, Term: term, Bytes: int64(len(states[id]))}, bytes.NewReader(states[id]))
 	}
 	if err == nil {
-		err = w.end()
+		err = w.close()
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -146,8 +147,7 @@ func forge(t *testing.T, m Manifest, states map[uint32][]byte, index, term uint6
 	return b.Bytes()
 }
 
-// Files that are whole, but no backup of one cluster, are refused for what is wrong with them.
-func TestWhatDoesNotFitIsRefused(t *testing.T) {
+func TestInconsistentArchiveIsRejected(t *testing.T) {
 	w := newWorld(t, "a")
 	good, err := Verify(bytes.NewReader(w.archive()))
 	if err != nil {
@@ -189,15 +189,29 @@ func TestWhatDoesNotFitIsRefused(t *testing.T) {
 	}
 }
 
-// A SKU that a breach had frozen is in the backup as it is, and is pointed out.
-func TestABrokenSKUIsCounted(t *testing.T) {
-	if got := plus(1<<62, 1<<62); got != 1<<63-1 {
+func TestSumsSaturateAndNewerStatesAreRecognized(t *testing.T) {
+	if got := saturatingAdd(1<<62, 1<<62); got != 1<<63-1 {
 		t.Errorf("a sum beyond the highest: %d", got)
 	}
-	if got := plus(3, -4); got != 3 {
+	if got := saturatingAdd(3, -4); got != 3 {
 		t.Errorf("with a counter below zero: %d", got)
 	}
 	if !strings.Contains(undecodable(stock.ErrUnknownCommand).Error(), ErrFormat.Error()) {
-		t.Error("a state of a newer level is not told from a damaged one")
+		t.Error("a state of a newer level is reported as damaged")
+	}
+}
+
+// goldenArchive returns a backup of newWorld that an earlier build wrote. Never regenerate it.
+func goldenArchive(t *testing.T) []byte {
+	b, err := os.ReadFile("testdata/backup-v1.tar")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func TestArchiveMatchesGoldenFile(t *testing.T) {
+	if !bytes.Equal(newWorld(t, "a").archive(), goldenArchive(t)) {
+		t.Error("the archive format changed")
 	}
 }

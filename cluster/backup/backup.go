@@ -1,204 +1,252 @@
+// Package backup creates, verifies and restores backups of a whole cluster.
+//
+// Backups.Stream reads a fresh snapshot from the leader of each group and streams the snapshots as
+// a tar archive. The archive contains everything that was acknowledged before the call. Shards are
+// captured at different moments, which is safe because no order spans two shards. Offline builds
+// the same archive from the disks of stopped nodes.
+//
+// Verify rejects an archive in which any bit is changed or missing. Restore seeds a new cluster in
+// the next epoch, so that the ids of lost orders are never reused (R6).
 package backup
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	"maps"
 	"sync"
+	"time"
 
-	"holdfast/cluster"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
+	"holdfast/cluster/raftgroup"
 )
 
-// Backups makes backups on a node, and lets other nodes read what they need for theirs.
+var (
+	// ErrNoCluster reports that the node or the disks have no cluster table.
+	ErrNoCluster = errors.New("backup: the cluster is not known yet")
+	// ErrNoLeader reports that no leader of a group provided a snapshot in time.
+	ErrNoLeader = errors.New("backup: no leader provided a snapshot")
+	// ErrInterrupted reports that a snapshot transfer failed part-way.
+	ErrInterrupted = errors.New("backup: a snapshot transfer was interrupted")
+	// ErrBusy reports too many concurrent backups or snapshot reads.
+	ErrBusy = errors.New("backup: too many concurrent backups")
+	// ErrClosed is returned after Close.
+	ErrClosed = errors.New("backup: closed")
+)
+
+const (
+	maxStreams = 2 // concurrent backups on a node
+	maxReads   = 4 // open snapshots on a node; each holds a file and a chunk
+
+	snapshotTimeout = 2 * time.Minute  // for a leader to take a snapshot
+	retryTimeout    = 15 * time.Second // for finding a leader, or for one chunk
+	retryDelay      = 100 * time.Millisecond
+	idleTimeout     = time.Minute // until an abandoned read is closed
+)
+
+// Config configures Backups.
+type Config struct {
+	NodeID, Version string
+	// Ancestors are the hex ids of the clusters that this cluster was restored from, nearest first.
+	Ancestors []string
+
+	// Table and Leader are the methods of membership.Manager.
+	Table  func() *meta.Table
+	Leader func(group uint32) (node, address string, term uint64)
+	// OpenSnapshot is raftgroup.Host.SnapshotLeader, and Call is peer.Port.Call.
+	OpenSnapshot func(ctx context.Context, group uint32) (*raftgroup.SnapshotState, error)
+	Call         func(ctx context.Context, node, address string, r peer.Request) ([]byte, error)
+
+	Logger     *slog.Logger
+	Registerer prometheus.Registerer
+}
+
+// Backups streams backups from this node and serves its snapshots to other nodes.
 type Backups struct {
-	cfg     Config
-	metrics *metrics
-	reads   *reads
-	wg      sync.WaitGroup
-	ctx     context.Context // ends with Close
-	cancel  context.CancelFunc
+	cfg        Config
+	now        func() time.Time
+	chunkBytes int64
+	ctx        context.Context // canceled by Close while it holds mu
+	cancel     context.CancelFunc
+	wg         sync.WaitGroup // streams
 
-	mu      sync.Mutex // guards what follows
-	streams int
-	closed  bool
+	streamLimit, readLimit limiter
+	bytes, whole, failed   prometheus.Counter
+	lastSuccess            prometheus.Gauge
+
+	mu    sync.Mutex // guards reads
+	reads map[uint64]*snapshotRead
 }
 
-// New returns the backups of a node. Handler has to be served to other nodes.
-func New(cfg Config) (*Backups, error) {
-	cfg = cfg.withDefaults()
-	var random [8]byte
-	if _, err := rand.Read(random[:]); err != nil {
-		return nil, fmt.Errorf("backup: draw a number: %w", err)
+// New returns the backup service of a node. Register ServePeer for peer.KindSnapshot.
+func New(cfg Config) *Backups {
+	const prefix = "holdfast_backup_"
+	gauge := func(name, help string) prometheus.Gauge {
+		return promauto.With(cfg.Registerer).NewGauge(prometheus.GaugeOpts{Name: prefix + name, Help: help})
 	}
-	b := &Backups{cfg: cfg, metrics: newMetrics(cfg.Registerer)}
-	b.reads = &reads{cfg: &b.cfg, metrics: b.metrics, open: make(map[uint64]*read), last: binary.BigEndian.Uint64(random[:])}
+	counter := func(name, help string, labels ...string) func(values ...string) prometheus.Counter {
+		opts := prometheus.CounterOpts{Name: prefix + name, Help: help}
+		return promauto.With(cfg.Registerer).NewCounterVec(opts, labels).WithLabelValues
+	}
+	results := counter("streams_total", "Finished backups by result.", "result")
+	overloaded := counter("overloaded_total", "Backups and snapshot reads that were rejected at a limit.", "bound")
+	streams := gauge("streams", "Backups in progress on this node (backup-streams).")
+	reads := gauge("reads", "Local snapshots that are being read for backups (backup-reads).")
+
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	b := &Backups{
+		cfg: cfg, now: time.Now, chunkBytes: 1 << 20, reads: make(map[uint64]*snapshotRead),
+		whole: results("whole"), failed: results("broken_off"),
+		streamLimit: limiter{make(chan struct{}, maxStreams), streams, overloaded("backup-streams")},
+		readLimit:   limiter{make(chan struct{}, maxReads), reads, overloaded("backup-reads")},
+		bytes:       counter("bytes_total", "Bytes of backups sent to clients.")(),
+		lastSuccess: gauge("last_timestamp_seconds", "Time of the last complete backup, 0 for none since startup."),
+	}
 	b.ctx, b.cancel = context.WithCancel(context.Background())
-	return b, nil
+	return b
 }
 
-// Handler answers requests of cluster.KindSnapshot.
-func (b *Backups) Handler() cluster.RequestHandler { return b.reads }
-
-// Close ends the backups that are being made and all reads, and waits for them.
+// Close cancels all backups, waits for them, and closes all open snapshots.
 func (b *Backups) Close() {
 	b.mu.Lock()
-	b.closed = true
-	b.mu.Unlock()
 	b.cancel()
+	reads := maps.Clone(b.reads)
+	b.mu.Unlock()
 	b.wg.Wait()
-	b.reads.close()
+	for id := range reads {
+		b.closeRead(id)
+	}
 }
 
-// Stream makes a backup while it is read. It returns when the meta group's state has been found, with ErrNoCluster, ErrNoLeader, ErrBusy, ErrClosed
-// or the context's error when there is nothing to be read. An archive that cannot be finished ends with an error instead of io.EOF. The caller closes it; ctx
-// ends it, too.
-func (b *Backups) Stream(given context.Context) (io.ReadCloser, error) {
-	if err := b.enter(); err != nil {
+// limiter is a non-blocking semaphore with metrics.
+type limiter struct {
+	slots    chan struct{}
+	used     prometheus.Gauge
+	rejected prometheus.Counter
+}
+
+func (l *limiter) acquire() error {
+	select {
+	case l.slots <- struct{}{}:
+		l.used.Inc()
+		return nil
+	default:
+		l.rejected.Inc()
+		return fmt.Errorf("%w: the limit is %d", ErrBusy, cap(l.slots))
+	}
+}
+
+func (l *limiter) release() {
+	l.used.Dec()
+	<-l.slots
+}
+
+// Stream starts a backup and returns once it has a snapshot of the meta group. If the backup fails
+// later or ctx ends, Read returns an error instead of io.EOF. The caller closes the result.
+func (b *Backups) Stream(ctx context.Context) (io.ReadCloser, error) {
+	table := b.cfg.Table()
+	if !table.Created() {
+		return nil, ErrNoCluster
+	}
+	m := newManifest(table, b.cfg.Ancestors, b.cfg.NodeID, b.cfg.Version, b.now())
+	if err := m.check(); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(given)
-	stop := context.AfterFunc(b.ctx, cancel)
-	m, first, err := b.begin(ctx)
-	if err != nil {
-		stop()
-		cancel()
-		b.leave()
+	if err := b.addStream(); err != nil {
 		return nil, err
 	}
 	out, in := io.Pipe()
-	s := &stream{PipeReader: out, ctx: given, cancel: cancel, done: make(chan struct{})}
-	// The writer may wait in the pipe, where it looks at nothing else.
-	context.AfterFunc(ctx, func() { _ = in.CloseWithError(ctx.Err()) })
+	s := &stream{pipe: out, ctx: ctx, bytes: b.bytes, done: make(chan struct{})}
+	ctx, s.cancel = context.WithCancel(ctx)
+	stop := context.AfterFunc(b.ctx, s.cancel)
+	context.AfterFunc(ctx, func() { _ = in.CloseWithError(ctx.Err()) }) // unblocks the writer
+	finish := func() {
+		stop()
+		s.cancel()
+		b.streamLimit.release()
+		close(s.done)
+		b.wg.Done()
+	}
+	first, err := b.fetch(ctx, 0)
+	if err != nil {
+		finish()
+		return nil, err
+	}
 	go func() {
-		defer close(s.done)
-		defer b.leave()
-		defer cancel()
-		defer stop()
-		_ = in.CloseWithError(b.run(ctx, in, m, first))
+		defer finish()
+		err := b.writeArchive(ctx, in, m, first)
+		if err != nil {
+			err = cmp.Or(ctx.Err(), err)
+			b.failed.Inc()
+			b.cfg.Logger.Warn("backup failed", "error", err)
+		} else {
+			b.whole.Inc()
+			b.lastSuccess.Set(float64(b.now().Unix()))
+		}
+		_ = in.CloseWithError(err)
 	}()
 	return s, nil
 }
 
-// run makes the archive and returns how it ended; nil is its end.
-func (b *Backups) run(ctx context.Context, in io.Writer, m *Manifest, first *fetch) error {
-	err := b.write(ctx, in, m, first)
-	b.metrics.ended(err)
-	if err != nil {
-		b.cfg.Logger.Warn("a backup broke off", "error", err)
+func (b *Backups) addStream() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.ctx.Err() != nil {
+		return ErrClosed
+	}
+	if err := b.streamLimit.acquire(); err != nil {
 		return err
 	}
-	b.metrics.last.Set(float64(b.cfg.Now().Unix()))
+	b.wg.Add(1)
 	return nil
 }
 
-// stream is a backup that is being read.
+// writeArchive writes f, the snapshot of the meta group, and then fetches and writes each shard.
+func (b *Backups) writeArchive(ctx context.Context, to io.Writer, m *Manifest, f *fetcher) error {
+	w := newWriter(to, m)
+	for {
+		err := w.file(File{Name: stateName(f.group), Index: f.Index, Term: f.Term, Bytes: f.Bytes}, f)
+		f.close()
+		if err != nil {
+			return err
+		}
+		if f.group == uint32(m.Shards) {
+			return w.close()
+		}
+		if f, err = b.fetch(ctx, f.group+1); err != nil {
+			return err
+		}
+	}
+}
+
 type stream struct {
-	*io.PipeReader
+	pipe   *io.PipeReader
 	ctx    context.Context // the caller's
+	bytes  prometheus.Counter
 	cancel context.CancelFunc
 	done   chan struct{}
 }
 
-// Read reads on. Once the caller's context has ended there is no more, also where the writer has not heard of it yet.
+// Read fails as soon as the caller's context ends.
 func (s *stream) Read(p []byte) (int, error) {
 	if err := s.ctx.Err(); err != nil {
 		return 0, err
 	}
-	return s.PipeReader.Read(p)
+	n, err := s.pipe.Read(p)
+	s.bytes.Add(float64(n))
+	return n, err
 }
 
-// Close ends the backup and waits for it.
+// Close cancels the backup and waits for it.
 func (s *stream) Close() error {
 	s.cancel()
-	err := s.PipeReader.Close()
 	<-s.done
-	return err
-}
-
-func (b *Backups) enter() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	switch {
-	case b.closed:
-		return ErrClosed
-	case b.streams >= b.cfg.MaxStreams:
-		b.metrics.overload[boundStreams].Inc()
-		return fmt.Errorf("%w: %d backups", ErrBusy, b.streams)
-	}
-	b.streams++
-	b.wg.Add(1)
-	b.metrics.streams.Set(float64(b.streams))
-	return nil
-}
-
-func (b *Backups) leave() {
-	b.mu.Lock()
-	b.streams--
-	b.metrics.streams.Set(float64(b.streams))
-	b.mu.Unlock()
-	b.wg.Done()
-}
-
-// begin finds out what the backup is of, and the state of the meta group.
-func (b *Backups) begin(ctx context.Context) (*Manifest, *fetch, error) {
-	table := b.cfg.View.Cluster()
-	if !table.Created() {
-		return nil, nil, ErrNoCluster
-	}
-	m := &Manifest{
-		Format: formatVersion, ClusterID: fmt.Sprintf("%x", table.ID), Ancestors: append([]string{}, b.cfg.Ancestors...), Epoch: table.Epoch,
-		Level: table.Level, Shards: len(table.Shards) - 1, Node: b.cfg.NodeID, Version: b.cfg.Version, TakenAt: moment(b.cfg.Now()),
-	}
-	if err := m.check(); err != nil {
-		return nil, nil, err
-	}
-	f, err := b.open(ctx, 0)
-	return m, f, err
-}
-
-// write writes the archive, one group after the other.
-func (b *Backups) write(ctx context.Context, to io.Writer, m *Manifest, first *fetch) error {
-	w, err := newWriter(&counting{to, b.metrics}, m)
-	if err != nil {
-		first.close()
-		return err
-	}
-	if err := b.writeState(w, first); err != nil {
-		return err
-	}
-	for group := uint32(1); group <= uint32(m.Shards); group++ {
-		f, err := b.open(ctx, group)
-		if err != nil {
-			return err
-		}
-		if err := b.writeState(w, f); err != nil {
-			return err
-		}
-	}
-	return w.end()
-}
-
-func (b *Backups) writeState(w *writer, f *fetch) error {
-	defer f.close()
-	err := w.file(File{Name: stateName(f.group), Index: f.index, Term: f.term, Bytes: f.bytes}, f)
-	if errors.Is(err, io.ErrClosedPipe) && f.ctx.Err() != nil {
-		return f.ctx.Err()
-	}
-	return err
-}
-
-// counting counts what was handed out.
-type counting struct {
-	to      io.Writer
-	metrics *metrics
-}
-
-// Write writes to the reader of the backup.
-func (c *counting) Write(p []byte) (int, error) {
-	n, err := c.to.Write(p)
-	c.metrics.bytes.Add(float64(n))
-	return n, err
+	return s.pipe.Close()
 }

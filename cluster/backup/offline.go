@@ -10,83 +10,77 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/cluster"
-	"holdfast/cluster/control"
+	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
+	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
 )
 
-// Offline makes a backup from the disks of nodes that are down, for a cluster that lost the
-// majority of its disks.
+// ErrIncomplete reports that the disks lack all or part of a shard.
+var ErrIncomplete = errors.New("backup: the directories do not hold every shard")
+
+// Offline creates a backup from the disks of stopped nodes, for a cluster that lost its majority.
 //
-// Of each shard it takes the newest replica, compared as Raft compares logs, and applies the whole
-// log. The entries at the end may never have been committed. One disk cannot tell, and an
-// acknowledged order may be among them, so they are applied as well.
+// For each shard it replays the whole log of the most up-to-date replica. The last entries may be
+// uncommitted, but they may also hold acknowledged orders, so they are applied too.
 type Offline struct {
-	// Disks are the data directories. All belong to one cluster.
+	// Disks must belong to one cluster.
 	Disks []SourceDisk
-	// Partial accepts lost shards, damaged logs and states that differ from the states of other
-	// replicas. Without Partial they are ErrIncomplete.
+	// Partial accepts lost shards, damaged logs and diverged states instead of returning
+	// ErrIncomplete.
 	Partial bool
-	// Version is the version of this program. Ancestors are as in Config.
+	// Version and Ancestors are as in Config.
 	Version   string
 	Ancestors []string
 	Now       time.Time
 }
 
-// SourceDisk is the disk of a node that is down. Dir names it in errors and results.
+// SourceDisk is the disk of a stopped node. Dir names it in errors and results.
 type SourceDisk struct {
 	Dir string
-	*cluster.Disk
+	*raftgroup.Disk
 }
 
-// Source tells where the state of a shard in an offline backup comes from.
+// Source describes the origin of a shard's state in an offline backup.
 type Source struct {
 	Shard uint32
 	// Dir is the data directory, "" for a lost shard, which is empty in the backup.
 	Dir string
-	// Index and Term are those of the last entry. LastEntry is its log time, 0 for none.
+	// Index and Term identify the last entry. LastEntry is its log time.
 	Index, Term uint64
 	LastEntry   stock.Time
-	// Complete: the disks hold a majority of the shard's voters, so no acknowledged order is
-	// missing.
+	// Complete means that the disks hold a majority of voters, so no acknowledged order is missing.
 	Complete bool
-	// Problems are the errors of newer replicas that were not used, and of this one.
+	// Problems lists the errors of this replica and of skipped replicas.
 	Problems []error
 }
 
-// Write writes an archive in the format of Backups.Stream, and returns the source of each shard. It
-// returns ErrIncomplete, ErrNoCluster, or the error of a disk or of the writer.
+// Write writes an archive in the format of Backups.Stream and returns the source of each shard.
 func (o *Offline) Write(ctx context.Context, to io.Writer) ([]Source, error) {
 	root, err := o.replay(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
 	if root.state == nil {
-		return nil, errors.Join(append([]error{fmt.Errorf("%w: no directory has the meta group, which a node writes at its first start", ErrNoCluster)},
-			root.problems...)...)
+		err := fmt.Errorf("%w: no directory has the meta group, which a node writes at its first start", ErrNoCluster)
+		return nil, errors.Join(err, errors.Join(root.problems...))
 	}
 	state := root.state.(*metaReplay).State
-	table := state.Cluster()
+	table := state.Table()
 	if !table.Created() {
 		return nil, ErrNoCluster
 	}
 	for _, disk := range o.Disks {
-		if disk.ClusterID() != table.ID {
-			return nil, fmt.Errorf("%w: %s is of cluster %x, %s of %x", ErrUnsound, disk.Dir, disk.ClusterID(), root.disk.Dir, table.ID)
+		if disk.ClusterID != table.ID {
+			return nil, fmt.Errorf("%w: %s belongs to cluster %x, %s to %x",
+				ErrUnsound, disk.Dir, disk.ClusterID, root.disk.Dir, table.ID)
 		}
 	}
 	if err := o.check(table); err != nil {
 		return nil, err
 	}
-	w, err := newWriter(to, &Manifest{
-		Format: formatVersion, ClusterID: fmt.Sprintf("%x", table.ID), Ancestors: append([]string{}, o.Ancestors...), Epoch: table.Epoch,
-		Level: table.Level, Shards: len(table.Shards) - 1, Node: nodeOf(table, root.replica.Number), Version: o.Version, TakenAt: moment(o.Now),
-	})
-	if err != nil {
-		return nil, err
-	}
-	content := control.EncodeState(state, root.replica.Index, root.replica.Term)
+	w := newWriter(to, newManifest(table, o.Ancestors, nodeOf(table, root.replica.Number), o.Version, o.Now))
+	content := membership.EncodeState(state, root.replica.Index, root.replica.Term)
 	file := File{Name: stateName(0), Index: root.replica.Index, Term: root.replica.Term, Bytes: int64(len(content))}
 	if err := w.file(file, bytes.NewReader(content)); err != nil {
 		return nil, err
@@ -99,11 +93,11 @@ func (o *Offline) Write(ctx context.Context, to io.Writer) ([]Source, error) {
 		}
 		sources = append(sources, source)
 	}
-	return sources, w.end()
+	return sources, w.close()
 }
 
-// nodeOf returns the node with that replica of the meta group, "" when it was removed.
-func nodeOf(table *meta.Cluster, number uint64) string {
+// nodeOf returns the node of a meta group replica, or "" if the replica was removed.
+func nodeOf(table *meta.Table, number uint64) string {
 	for _, r := range table.Shards[0].Replicas {
 		if r.Number == number {
 			return r.Node
@@ -112,9 +106,8 @@ func nodeOf(table *meta.Cluster, number uint64) string {
 	return ""
 }
 
-// check returns ErrIncomplete with the names of all lost shards and damaged logs, before any shard
-// is replayed.
-func (o *Offline) check(table *meta.Cluster) error {
+// check reports lost shards and damaged logs before the slow replay starts.
+func (o *Offline) check(table *meta.Table) error {
 	if o.Partial {
 		return nil
 	}
@@ -123,11 +116,12 @@ func (o *Offline) check(table *meta.Cluster) error {
 		found, problems := o.candidates(group)
 		switch {
 		case len(found) == 0 && len(problems) == 0:
-			lost = append(lost, fmt.Sprintf("shard %d was on %s", group, strings.Join(table.Shards[group].Nodes(0), ", ")))
+			nodes := table.Shards[group].Nodes(meta.Voter, meta.Learner)
+			lost = append(lost, fmt.Sprintf("shard %d was on %s", group, strings.Join(nodes, ", ")))
 		case len(found) == 0:
 			lost = append(lost, fmt.Sprintf("shard %d: %v", group, errors.Join(problems...)))
-		case found[0].disk.Damage() != nil:
-			return fmt.Errorf("%w: %s: %w", ErrIncomplete, found[0].disk.Dir, found[0].disk.Damage())
+		case found[0].disk.Damage != nil:
+			return fmt.Errorf("%w: %s: %w", ErrIncomplete, found[0].disk.Dir, found[0].disk.Damage)
 		}
 	}
 	if len(lost) > 0 {
@@ -136,14 +130,12 @@ func (o *Offline) check(table *meta.Cluster) error {
 	return nil
 }
 
-// candidate is a replica from which a group can be restored.
 type candidate struct {
 	disk    *SourceDisk
-	replica *cluster.DiskReplica
+	replica *raftgroup.DiskReplica
 }
 
-// candidates returns the replicas of a group, those with a sound log first, and of these the newest
-// first. The errors are of replicas that cannot be used.
+// candidates returns the usable replicas of a group: intact logs first, then the most up to date.
 func (o *Offline) candidates(group uint32) (found []candidate, problems []error) {
 	for i := range o.Disks {
 		disk := &o.Disks[i]
@@ -151,12 +143,12 @@ func (o *Offline) candidates(group uint32) (found []candidate, problems []error)
 		switch {
 		case err == nil:
 			found = append(found, candidate{disk, r})
-		case !errors.Is(err, cluster.ErrNoReplica):
+		case !errors.Is(err, raftgroup.ErrNoReplica):
 			problems = append(problems, fmt.Errorf("%s: %w", disk.Dir, err))
 		}
 	}
 	slices.SortStableFunc(found, func(a, b candidate) int {
-		if damaged := a.disk.Damage() != nil; damaged != (b.disk.Damage() != nil) {
+		if damaged := a.disk.Damage != nil; damaged != (b.disk.Damage != nil) {
 			if damaged {
 				return 1
 			}
@@ -167,23 +159,19 @@ func (o *Offline) candidates(group uint32) (found []candidate, problems []error)
 	return found, problems
 }
 
-// replayed is the state of a group from a disk.
 type replayed struct {
 	candidate
-	// state is nil when no disk has one.
-	state groupState
-	// sound: nothing speaks against the state. complete: the disks hold a majority of the voters.
-	sound, complete bool
-	problems        []error
+	state            groupState
+	intact, complete bool
+	problems         []error
 }
 
-// replay applies the log of the first candidate that gives a sound state. When there is none, it
-// returns the first unsound state.
+// replay returns the first state without problems, else the first suspect state, else a nil state.
 func (o *Offline) replay(ctx context.Context, group uint32) (best replayed, err error) {
 	found, problems := o.candidates(group)
 	for i, c := range found {
 		state := newGroupState(group, c.replica.Number)
-		failed := c.replica.Replay(state.restore, func(e cluster.Entry) error {
+		failed := c.replica.Replay(state.restore, func(e raftgroup.Entry) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
@@ -192,7 +180,7 @@ func (o *Offline) replay(ctx context.Context, group uint32) (best replayed, err 
 		if ctx.Err() != nil {
 			return best, ctx.Err()
 		}
-		suspect := errors.Join(failed, c.disk.Damage(), state.suspect())
+		suspect := errors.Join(failed, c.disk.Damage, state.suspect())
 		if suspect == nil {
 			return replayed{c, state, true, i == 0 && majority(c.replica.Voters(), found), problems}, nil
 		}
@@ -205,25 +193,25 @@ func (o *Offline) replay(ctx context.Context, group uint32) (best replayed, err 
 	return best, nil
 }
 
-// majority reports whether the sound disks hold more than half of the voters. Every committed entry
-// is then in the newest of their logs.
+// majority reports whether the intact disks hold a majority of voters. If so, the most up-to-date
+// log among them has every committed entry.
 func majority(voters []uint64, found []candidate) bool {
 	held := make(map[uint64]bool)
 	for _, c := range found {
-		if c.disk.Damage() == nil && slices.Contains(voters, c.replica.Number) {
+		if c.disk.Damage == nil && slices.Contains(voters, c.replica.Number) {
 			held[c.replica.Number] = true
 		}
 	}
 	return 2*len(held) > len(voters)
 }
 
-// writeShard writes the state of a shard, an empty one for a lost shard.
-func (o *Offline) writeShard(ctx context.Context, w *writer, table *meta.Cluster, group uint32) (s Source, err error) {
+// writeShard writes the state of a shard, or an empty state if the shard is lost.
+func (o *Offline) writeShard(ctx context.Context, w *writer, table *meta.Table, group uint32) (s Source, err error) {
 	r, err := o.replay(ctx, group)
 	if err != nil {
 		return s, err
 	}
-	if !r.sound && !o.Partial {
+	if !r.intact && !o.Partial {
 		return s, fmt.Errorf("%w: shard %d: %w", ErrIncomplete, group, errors.Join(r.problems...))
 	}
 	s = Source{Shard: group, Index: 1, Term: 1, Complete: r.complete, Problems: r.problems}
@@ -233,19 +221,113 @@ func (o *Offline) writeShard(ctx context.Context, w *writer, table *meta.Cluster
 		s.Dir, s.Index, s.Term, s.LastEntry = r.disk.Dir, r.replica.Index, r.replica.Term, book.Now()
 	}
 	cut := book.Cut()
-	size, err := cut.WriteTo(io.Discard) // the header of the archive's file has the length
+	size, err := cut.WriteTo(io.Discard) // the tar header needs the size
 	if err != nil {
 		return s, fmt.Errorf("backup: shard %d: %w", group, err)
 	}
-	content, in := io.Pipe()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		_, err := cut.WriteTo(in)
-		_ = in.CloseWithError(err) // always nil
-	}()
-	err = w.file(File{Name: stateName(group), Index: s.Index, Term: s.Term, Bytes: size}, content)
-	_ = content.Close() // ends the goroutine after an error
-	<-done
-	return s, err
+	return s, w.file(File{Name: stateName(group), Index: s.Index, Term: s.Term, Bytes: size}, cut)
+}
+
+// groupState is a state machine for replaying a log.
+type groupState interface {
+	restore(from io.Reader) error
+	apply(e raftgroup.Entry) error
+	// suspect returns evidence that the state is wrong, or nil.
+	suspect() error
+}
+
+func newGroupState(group uint32, number uint64) groupState {
+	if group == 0 {
+		return &metaReplay{meta.New()}
+	}
+	return &shardReplay{shard: group, book: stock.NewBook(), number: number, hashes: make(map[uint64]uint64)}
+}
+
+type metaReplay struct{ *meta.State }
+
+func (s *metaReplay) restore(from io.Reader) (err error) {
+	s.State, _, _, err = membership.ReadState(from)
+	return err
+}
+
+func (s *metaReplay) apply(e raftgroup.Entry) error {
+	if e.Data == nil {
+		return nil
+	}
+	_, _, err := s.Apply(e.Data)
+	return err
+}
+
+func (*metaReplay) suspect() error { return nil }
+
+type shardReplay struct {
+	shard uint32
+	book  *stock.Book
+	// number identifies the replica on the disk.
+	number uint64
+	// hashes holds the state's hash at each replayed hash mark, by index.
+	hashes   map[uint64]uint64
+	diverged error
+}
+
+func (s *shardReplay) restore(from io.Reader) (err error) {
+	s.book, err = stock.ReadSnapshot(from)
+	return err
+}
+
+// apply drops a proposal whose term differs from its entry's term, as the actors do (R14).
+func (s *shardReplay) apply(e raftgroup.Entry) error {
+	if e.Data == nil {
+		return nil
+	}
+	p, err := stock.DecodeProposal(e.Data)
+	if err != nil || p.Term != e.Term {
+		return err
+	}
+	at, marked := s.book.Begin(p.Header, e.Index), false
+	for _, c := range p.Commands {
+		s.book.Apply(at, c)
+		if m, ok := c.(*stock.HashMark); ok {
+			marked = true
+			s.compare(m)
+		}
+	}
+	if marked {
+		s.hashes[e.Index] = s.book.Hash()
+	}
+	return nil
+}
+
+// compare checks the hash at an earlier mark against the replicas' reports (R24). A replica that
+// was stopped as diverged is usable if its replay matches the majority: only its memory was
+// corrupt.
+func (s *shardReplay) compare(m *stock.HashMark) {
+	diverged := m.Diverged()
+	if len(m.Reports) < 2 {
+		return
+	}
+	hash, known := s.hashes[m.Index]
+	agreed := slices.IndexFunc(m.Reports, func(r stock.HashReport) bool { return !slices.Contains(diverged, r.Replica) })
+	switch {
+	case known && agreed >= 0 && m.Reports[agreed].Hash == hash:
+	case known && agreed >= 0, !known && slices.ContainsFunc(diverged, s.isLocal):
+		s.diverged = fmt.Errorf("shard %d: %w at entry %d", s.shard, stock.ErrDiverged, m.Index)
+	case known:
+		s.diverged = fmt.Errorf("shard %d: %w at entry %d, and the replicas had no majority", s.shard, stock.ErrDiverged, m.Index)
+	}
+}
+
+func (s *shardReplay) isLocal(id string) bool {
+	_, number, ok := meta.ParseRaftID(id)
+	return ok && number == s.number
+}
+
+func (s *shardReplay) suspect() error { return s.diverged }
+
+func emptyShard(table *meta.Table, shard uint32) *stock.Book {
+	settings := stock.DefaultSettings()
+	settings.RetentionMS, settings.MaxOpenOrders = table.Settings.RetentionMS, table.Settings.MaxOpenOrders
+	book := stock.NewBook()
+	book.Apply(book.Begin(stock.Header{}, 1), &stock.Init{Epoch: table.Epoch, Partitions: table.Owned(shard), Settings: settings})
+	return book
 }

@@ -1,91 +1,154 @@
 package backup
 
 import (
-	"bufio"
-	"bytes"
+	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 
-	"holdfast/cluster"
+	"holdfast/cluster/membership"
+	"holdfast/cluster/meta"
+	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
 )
 
-// Target is the data directory of the first node of a new cluster.
-type Target struct {
-	NodeID string
-	// ClusterID is the new cluster's, drawn for it.
-	ClusterID [16]byte
-	// FS and Dir are where snapshots go; a nil FS is the operating system's. Log is the part of the node's log of a shard. All are empty.
-	FS  cluster.FS
-	Dir string
-	Log func(shard uint32) cluster.GroupLog
+var (
+	// ErrUnsound reports states that are intact but contradict each other or break an invariant.
+	ErrUnsound = errors.New("backup: the states in the archive are inconsistent")
+	// ErrChanged reports that Restore read a different archive than Verify.
+	ErrChanged = errors.New("backup: the archive has changed since it was verified")
+	// ErrEpochs reports that the backup already has the highest epoch.
+	ErrEpochs = errors.New("backup: the maximum epoch is reached")
+)
+
+// Contents summarizes a verified archive.
+type Contents struct {
+	Manifest
+	Files    []File // in archive order, without the checksums
+	Bytes    int64  // total size of Files
+	Settings meta.Settings
+	// Partitions maps each partition to its shard.
+	Partitions []uint32
+	Shards     []ShardSummary
 }
 
-// Restore writes the states of an archive that Verify has read as those with which the shards of a new cluster begin, durably. The first command that
-// each of them applies raises its epoch to NextEpoch (rule R6). The meta group begins empty: who is in the old cluster is not in the new one. The
-// archive is read again, from its beginning, and must be the same: else ErrChanged, ErrDamaged, or why it cannot be read. What an error leaves behind
-// is not to be opened.
-func Restore(from io.Reader, c *Contents, to *Target) error {
-	epoch, err := c.NextEpoch()
+// ShardSummary summarizes the state of a shard.
+type ShardSummary struct {
+	ID           uint32
+	Index, Term  uint64 // of the last entry in the state
+	Epoch, Level uint16
+	Clock        stock.Time // log time
+	// Orders counts the orders and fences in memory. Broken counts SKUs frozen by a broken
+	// invariant.
+	SKUs, Orders, Broken uint64
+	// These sums over all SKUs saturate instead of overflowing.
+	Available, Held, Sold int64
+}
+
+// Check verifies the checksums of an archive without decoding the states. It returns ErrDamaged,
+// ErrFormat or a read error.
+func Check(from io.Reader) (Manifest, []File, error) {
+	r, err := newReader(from)
 	if err != nil {
-		return err
+		return Manifest{}, nil, err
 	}
-	r, err := newReader(bufio.NewReaderSize(from, 1<<16))
+	files, err := r.readStates(func(uint32, io.Reader) error { return nil })
+	return r.manifest, files, err
+}
+
+// Verify is like Check but also decodes each state and checks its invariants, which may return
+// ErrUnsound. It holds one shard in memory at a time.
+func Verify(from io.Reader) (*Contents, error) {
+	r, err := newReader(from)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if a, err := encode(&r.manifest); err != nil {
-		return err
-	} else if b, err := encode(&c.Manifest); err != nil || !bytes.Equal(a, b) {
-		return ErrChanged
-	}
-	if err := r.state(0, func(io.Reader) error { return nil }); err != nil {
-		return err
-	}
-	for i := range c.Shards {
-		s := &c.Shards[i]
-		if err := r.state(s.ID, func(state io.Reader) error { return restoreShard(state, s, epoch, to) }); err != nil {
+	c := &Contents{Manifest: r.manifest}
+	var table *meta.Table
+	c.Files, err = r.readStates(func(group uint32, state io.Reader) (err error) {
+		if group == 0 {
+			table, err = c.verifyMeta(state)
 			return err
 		}
-		// Before the next one is written: a shard that is not the one that was verified must not look whole.
-		if seen := r.seen[len(r.seen)-1]; seen.SHA256 != c.Files[len(r.seen)-1].SHA256 {
-			return fmt.Errorf("%w: %s", ErrChanged, seen.Name)
+		return c.verifyShard(group, table.Owned(group), state)
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range c.Files {
+		c.Bytes += f.Bytes
+	}
+	for i, f := range c.Files[2:] { // after the manifest and the meta group
+		s := &c.Shards[i]
+		if f.Term == 0 || f.Index < s.Index {
+			return nil, fmt.Errorf("%w: %s is listed at index %d of term %d but holds entry %d",
+				ErrUnsound, f.Name, f.Index, f.Term, s.Index)
 		}
+		s.Index, s.Term = f.Index, f.Term
 	}
-	files, err := r.close()
-	if err == nil && !slices.Equal(files, c.Files) {
-		err = ErrChanged
+	return c, nil
+}
+
+func (c *Contents) verifyMeta(from io.Reader) (*meta.Table, error) {
+	state, _, _, err := membership.ReadState(from)
+	if err != nil {
+		return nil, undecodable(err)
 	}
+	table := state.Table()
+	if fmt.Sprintf("%x", table.ID) != c.ClusterID || table.Epoch != c.Epoch ||
+		len(table.Shards) != c.Manifest.Shards+1 || len(table.Partitions) != stock.Partitions {
+		return nil, fmt.Errorf("%w: cluster %x in epoch %d with %d groups and %d partitions does not match the manifest",
+			ErrUnsound, table.ID, table.Epoch, len(table.Shards), len(table.Partitions))
+	}
+	c.Settings, c.Partitions = table.Settings, table.Partitions
+	return table, nil
+}
+
+func (c *Contents) verifyShard(id uint32, owned []stock.Partition, from io.Reader) error {
+	book, err := stock.ReadSnapshot(from)
+	if err != nil {
+		return undecodable(err)
+	}
+	if !slices.Equal(book.Partitions(), owned) {
+		return fmt.Errorf("%w: the shard's partitions differ from the cluster table", ErrUnsound)
+	}
+	s := ShardSummary{ID: id, Index: book.Index(), Epoch: book.Epoch(), Level: book.Level(), Clock: book.Now()}
+	book.Each(func(l *stock.Ledger) {
+		v := l.View()
+		s.SKUs++
+		s.Orders += l.Live()
+		s.Available = saturatingAdd(s.Available, v.Available)
+		s.Held = saturatingAdd(s.Held, v.Held)
+		s.Sold = saturatingAdd(s.Sold, v.Sold)
+		if v.Broken {
+			s.Broken++
+		} else if min(v.Available, v.Held, v.Sold) < 0 || v.Spec.Stock-v.Available-v.Held != v.Sold {
+			err = fmt.Errorf("%w: SKU %q has stock %d but %d available, %d held and %d sold",
+				ErrUnsound, v.Spec.SKU, v.Spec.Stock, v.Available, v.Held, v.Sold)
+		}
+	})
+	c.Shards = append(c.Shards, s)
 	return err
 }
 
-func restoreShard(state io.Reader, s *Shard, epoch uint16, to *Target) error {
-	first, err := firstEntry(s, epoch)
-	if err != nil {
-		return err
+// undecodable distinguishes a state of a newer build from a damaged state.
+func undecodable(err error) error {
+	if errors.Is(err, stock.ErrUnknownCommand) || errors.Is(err, meta.ErrUnknownCommand) ||
+		errors.Is(err, meta.ErrUnknownLevel) {
+		return fmt.Errorf("%w: %w", ErrFormat, err)
 	}
-	return cluster.Found(&cluster.Founding{
-		NodeID: to.NodeID, ClusterID: to.ClusterID, FS: to.FS, Dir: to.Dir, Log: to.Log(s.ID),
-		Shard: s.ID, Index: s.Index, Term: s.Term, First: first,
-	}, state)
+	return damaged("%w", err)
 }
 
-// firstEntry returns the entry behind the restored state. Its clock is the state's, so that log time stands still.
-func firstEntry(s *Shard, epoch uint16) ([]byte, error) {
-	w := stock.NewProposalWriter(0)
-	w.Reset(stock.Header{Term: s.Term})
-	if err := w.Add(&stock.RaiseEpoch{Epoch: epoch}); err != nil {
-		return nil, fmt.Errorf("backup: the first entry of shard %d: %w", s.ID, err)
-	}
-	return w.Seal(s.Clock), nil
-}
+// saturatingAdd ignores a negative counter, which a broken SKU may have.
+func saturatingAdd(sum, counter int64) int64 { return sum + min(max(counter, 0), math.MaxInt64-sum) }
 
-// NextEpoch returns the epoch of a cluster that is restored from the archive: above all in it. ErrEpochs: there is none.
+// NextEpoch returns the epoch of a cluster that is restored from the archive, or ErrEpochs.
 func (c *Contents) NextEpoch() (uint16, error) {
 	highest := c.Epoch
-	for i := range c.Shards {
-		highest = max(highest, c.Shards[i].Epoch)
+	for _, s := range c.Shards {
+		highest = max(highest, s.Epoch)
 	}
 	if highest >= stock.MaxEpoch {
 		return 0, fmt.Errorf("%w above %d", ErrEpochs, highest)
@@ -93,8 +156,53 @@ func (c *Contents) NextEpoch() (uint16, error) {
 	return highest + 1, nil
 }
 
-// Lineage returns the ancestors of a cluster that is restored from the archive, the nearest first.
+// Lineage returns the ancestors of a cluster that is restored from the archive, nearest first.
 func (c *Contents) Lineage() []string {
 	all := append([]string{c.ClusterID}, c.Ancestors...)
 	return all[:min(len(all), maxAncestors)]
+}
+
+// Destination is the empty storage of the first node of a new cluster.
+type Destination struct {
+	NodeID    string
+	ClusterID [16]byte
+	// Dir and Log are as in raftgroup.Config.
+	Dir string
+	Log func(shard uint32) raftgroup.Log
+}
+
+// Restore rereads an archive that Verify summarized as c, and durably seeds each shard from it.
+// Each log starts with an entry that raises the epoch (R6). The meta group stays empty. After an
+// error, discard the destination.
+func Restore(from io.Reader, c *Contents, to *Destination) error {
+	epoch, err := c.NextEpoch()
+	if err != nil {
+		return err
+	}
+	r, err := newReader(from)
+	if err != nil {
+		return err
+	}
+	if r.files[0] != c.Files[0] {
+		return ErrChanged
+	}
+	files, err := r.readStates(func(group uint32, state io.Reader) error {
+		if group == 0 {
+			return nil
+		}
+		s, first := c.Shards[group-1], stock.NewProposalWriter(0)
+		first.Reset(stock.Header{Term: s.Term})
+		if err := first.Add(&stock.RaiseEpoch{Epoch: epoch}); err != nil {
+			return err
+		}
+		return raftgroup.Seed(&raftgroup.SeedConfig{
+			NodeID: to.NodeID, ClusterID: to.ClusterID, Dir: to.Dir, Log: to.Log(group),
+			// The first entry carries the state's own clock, so log time does not advance.
+			Shard: group, Index: s.Index, Term: s.Term, First: first.Seal(s.Clock),
+		}, state)
+	})
+	if err == nil && !slices.Equal(files, c.Files) {
+		return ErrChanged
+	}
+	return err
 }

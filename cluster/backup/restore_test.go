@@ -12,7 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"holdfast/cluster"
+	"holdfast/cluster/peer"
+	"holdfast/cluster/raftgroup"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
@@ -20,7 +21,7 @@ import (
 // memLog is a group's log in memory.
 type memLog struct{ *raft.InmemStore }
 
-var _ cluster.GroupLog = memLog{}
+var _ raftgroup.Log = memLog{}
 
 func (memLog) IsMonotonic() bool { return true }
 
@@ -32,61 +33,59 @@ func (l memLog) Drop() error {
 
 func (memLog) BytesSince(uint64) int64 { return 0 }
 
-// keeper is a shard's machine: a book that applies what comes.
-type keeper struct {
+// bookMachine applies entries to a stock.Book.
+type bookMachine struct {
 	mu   sync.Mutex
 	book *stock.Book
-	// first is the first command that was applied behind the restored state.
+	// first is the first command after the restored state.
 	first stock.Command
 	leads bool
 }
 
-var _ cluster.Machine = (*keeper)(nil)
+var _ raftgroup.Machine = (*bookMachine)(nil)
 
-func (k *keeper) Apply(entries []cluster.Entry) error {
+func (k *bookMachine) Apply(index, _ uint64, data []byte) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, e := range entries {
-		if e.Data == nil {
-			continue
+	if data == nil {
+		return nil
+	}
+	p, err := stock.DecodeProposal(data)
+	if err != nil {
+		return err
+	}
+	at := k.book.Begin(p.Header, index)
+	for _, c := range p.Commands {
+		if k.first == nil {
+			k.first = c
 		}
-		p, err := stock.DecodeProposal(e.Data)
-		if err != nil {
-			return err
-		}
-		at := k.book.Begin(p.Header, e.Index)
-		for _, c := range p.Commands {
-			if k.first == nil {
-				k.first = c
-			}
-			k.book.Apply(at, c)
-		}
+		k.book.Apply(at, c)
 	}
 	return nil
 }
 
-func (k *keeper) Snapshot() (cluster.Cut, error) { return nil, errors.New("none") }
+func (k *bookMachine) Snapshot() (io.WriterTo, error) { return nil, errors.New("none") }
 
-func (k *keeper) Restore(r io.Reader) (err error) {
+func (k *bookMachine) Restore(r io.Reader) (err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.book, err = stock.ReadSnapshot(r)
 	return err
 }
 
-func (k *keeper) Lead(uint64)   { k.mu.Lock(); k.leads = true; k.mu.Unlock() }
-func (k *keeper) Follow(uint64) {}
-func (k *keeper) Close()        {}
+func (k *bookMachine) Lead(uint64)   { k.mu.Lock(); k.leads = true; k.mu.Unlock() }
+func (k *bookMachine) Follow(uint64) {}
+func (k *bookMachine) Close()        {}
 
-func (k *keeper) ready() bool {
+func (k *bookMachine) ready() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.leads && k.first != nil
 }
 
-func target(dir string) (*Target, map[uint32]memLog) {
+func target(dir string) (*Destination, map[uint32]memLog) {
 	logs := make(map[uint32]memLog)
-	return &Target{NodeID: "n9", ClusterID: [16]byte{9}, Dir: dir, Log: func(shard uint32) cluster.GroupLog {
+	return &Destination{NodeID: "n9", ClusterID: [16]byte{9}, Dir: dir, Log: func(shard uint32) raftgroup.Log {
 		if _, ok := logs[shard]; !ok {
 			logs[shard] = memLog{raft.NewInmemStore()}
 		}
@@ -94,11 +93,10 @@ func target(dir string) (*Target, map[uint32]memLog) {
 	}}, logs
 }
 
-// A restored shard goes on where the backup ends: the same orders and keys, behind its index, and with the next epoch as its first command, so that the
-// order which takes the place of a lost one has another id.
-func TestARestoredShardGoesOn(t *testing.T) {
-	w := newWorld(t, "a")
-	b := w.archive()
+// The golden archive restores with its orders and keys. The next epoch gives a new order a
+// different id than the lost order in its place.
+func TestGoldenArchiveRestoresInNextEpoch(t *testing.T) {
+	b := goldenArchive(t)
 	c, err := Verify(bytes.NewReader(b))
 	if err != nil {
 		t.Fatal(err)
@@ -117,30 +115,35 @@ func TestARestoredShardGoesOn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	keepers := make(map[uint32]*keeper)
-	opened, err := cluster.Open(cluster.Config{
-		NodeID: to.NodeID, ClusterID: to.ClusterID, Dir: to.Dir, Shards: testShards, Replicas: map[uint32]uint64{1: 1, 2: 1}, Listener: listener,
-		Groups: func(id uint32) cluster.GroupLog { return logs[id] },
-		NewMachine: func(s *cluster.Shard) (cluster.Machine, error) {
-			keepers[s.ID()] = &keeper{book: stock.NewBook()}
-			return keepers[s.ID()], nil
+	machines := make(map[uint32]*bookMachine)
+	port, err := peer.Open(peer.Config{NodeID: to.NodeID, ClusterID: to.ClusterID, Listener: listener})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer port.Close()
+	opened, err := raftgroup.Open(raftgroup.Config{
+		Port: port, Dir: to.Dir, Shards: testShards, Replicas: map[uint32]uint64{1: 1, 2: 1},
+		Log: func(id uint32) raftgroup.Log { return logs[id] },
+		NewMachine: func(s *raftgroup.Group) (raftgroup.Machine, error) {
+			machines[s.ID()] = &bookMachine{book: stock.NewBook()}
+			return machines[s.ID()], nil
 		},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for id := uint32(1); id <= testShards; id++ {
-		waittest.Until(t, fmt.Sprintf("shard %d serves", id), keepers[id].ready)
+		waittest.Until(t, fmt.Sprintf("shard %d serves", id), machines[id].ready)
 	}
 	if err := opened.Close(); err != nil {
 		t.Error(err)
 	}
 	for id := uint32(1); id <= testShards; id++ {
-		goesOn(t, id, keepers[id])
+		checkRestored(t, id, machines[id])
 	}
 }
 
-func goesOn(t *testing.T, id uint32, k *keeper) {
+func checkRestored(t *testing.T, id uint32, k *bookMachine) {
 	first, raised := k.first.(*stock.RaiseEpoch)
 	if !raised || first.Epoch != 4 || k.book.Index() != 71+uint64(id) || k.book.Now() != 6_000 {
 		t.Errorf("shard %d begins with %+v at index %d, log time %d", id, k.first, k.book.Index(), k.book.Now())
@@ -160,8 +163,8 @@ func goesOn(t *testing.T, id uint32, k *keeper) {
 	}
 }
 
-// Between the two readings the file may have been replaced, cut or changed.
-func TestARestoreWantsWhatWasVerified(t *testing.T) {
+// The file may change between Verify and Restore.
+func TestRestoreRejectsChangedArchive(t *testing.T) {
 	w := newWorld(t, "a")
 	b := w.archive()
 	c, err := Verify(bytes.NewReader(b))
@@ -206,7 +209,7 @@ func TestARestoreIsRefused(t *testing.T) {
 	if err := os.WriteFile(dir+"/shard-2/1.snap", []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := Restore(bytes.NewReader(b), c, to); !errors.Is(err, cluster.ErrReplicaOther) {
+	if err := Restore(bytes.NewReader(b), c, to); !errors.Is(err, raftgroup.ErrReplicaOther) {
 		t.Errorf("over another replica: %v", err)
 	}
 	c.Shards[0].Epoch = stock.MaxEpoch

@@ -13,9 +13,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"holdfast/cluster"
 	"holdfast/cluster/meta"
-	"holdfast/cluster/placement"
+	"holdfast/cluster/peer"
+	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
 )
 
@@ -31,17 +31,17 @@ const (
 	testTerm   = 7
 )
 
-// world is a cluster as backups see it: nodes that lead groups, whose snapshots are the same wherever they are read.
+// world is a fake cluster whose leaders serve fixed snapshots.
 type world struct {
 	t      testing.TB
-	table  *meta.Cluster
+	table  *meta.Table
 	states map[uint32][]byte
 	index  map[uint32]uint64
 	nodes  map[string]*Backups
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	leaders map[uint32]string
-	// onCall, if any, is asked before a request reaches a node, and told the answer; what it returns goes back.
+	// onCall intercepts requests between nodes, if set.
 	onCall func(node string, q request, serve func() ([]byte, error)) ([]byte, error)
 	open   int // snapshots
 }
@@ -51,7 +51,7 @@ func newWorld(t testing.TB, nodes ...string) *world {
 		t: t, states: make(map[uint32][]byte), index: make(map[uint32]uint64), nodes: make(map[string]*Backups), leaders: make(map[uint32]string),
 	}
 	state := metaState(t, oldID, 3)
-	w.table = state.Cluster()
+	w.table = state.Table()
 	w.states[0], w.index[0] = metaSnapshot(state), 2
 	for id := uint32(1); id <= testShards; id++ {
 		w.states[id], w.index[id] = snapshotOf(t, bookOf(t, id, 3)), 70+uint64(id)
@@ -65,25 +65,18 @@ func newWorld(t testing.TB, nodes ...string) *world {
 	return w
 }
 
-func (w *world) add(name string, change ...func(*Config)) *Backups {
-	cfg := Config{
-		NodeID: name, Version: "1.2.3", Ancestors: []string{fmt.Sprintf("%032x", 9)}, View: w, Groups: groupsOf{w, name}, Peers: w,
-		Now: func() time.Time { return taken.Add(300 * time.Millisecond) }, Bounds: Bounds{ChunkBytes: 100},
-		Timing: Timing{OpenPatience: 5 * time.Second, ChunkTimeout: 5 * time.Second, RetryDelay: time.Millisecond},
-	}
-	for _, f := range change {
-		f(&cfg)
-	}
-	b, err := New(cfg)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+func (w *world) add(name string) {
+	b := New(Config{
+		NodeID: name, Version: "1.2.3", Ancestors: []string{fmt.Sprintf("%032x", 9)},
+		Table: w.Table, Leader: w.Leader, Call: w.Call,
+		OpenSnapshot: func(_ context.Context, id uint32) (*raftgroup.SnapshotState, error) { return w.snapshot(name, id) },
+	})
+	b.now, b.chunkBytes = func() time.Time { return taken.Add(300 * time.Millisecond) }, 100
 	w.nodes[name] = b
 	w.t.Cleanup(b.Close)
-	return b
 }
 
-func (w *world) Cluster() *meta.Cluster { return w.table }
+func (w *world) Table() *meta.Table { return w.table }
 
 func (w *world) Leader(group uint32) (node, address string, term uint64) {
 	w.mu.Lock()
@@ -97,16 +90,16 @@ func (w *world) lead(group uint32, node string) {
 	w.leaders[group] = node
 }
 
-func (w *world) Call(ctx context.Context, node, _ string, r cluster.Request) ([]byte, error) {
+func (w *world) Call(ctx context.Context, node, _ string, r peer.Request) ([]byte, error) {
 	b := w.nodes[node]
-	if b == nil || r.Kind != cluster.KindSnapshot {
-		return nil, fmt.Errorf("%w: nobody is there", stock.ErrNotExecuted)
+	if b == nil || r.Kind != peer.KindSnapshot {
+		return nil, fmt.Errorf("%w: unreachable", stock.ErrNotExecuted)
 	}
-	serve := func() ([]byte, error) { return b.Handler().ServePeer(ctx, r) }
+	serve := func() ([]byte, error) { return b.ServePeer(ctx, r) }
 	if w.onCall == nil {
 		return serve()
 	}
-	q, err := decodeRequest(r.Body)
+	q, err := decodeMessage[request](r.Body)
 	if err != nil {
 		return nil, err
 	}
@@ -118,43 +111,6 @@ func (w *world) opened(n int) int {
 	defer w.mu.Unlock()
 	w.open += n
 	return w.open
-}
-
-type groupsOf struct {
-	w    *world
-	node string
-}
-
-func (g groupsOf) Group(id uint32) Group {
-	if g.w.states[id] == nil {
-		return nil
-	}
-	return groupOf{g.w, g.node, id}
-}
-
-type groupOf struct {
-	w    *world
-	node string
-	id   uint32
-}
-
-func (g groupOf) Barrier(context.Context) error {
-	if leader, _, _ := g.w.Leader(g.id); leader != g.node {
-		return fmt.Errorf("%w: %w", stock.ErrNotExecuted, cluster.ErrNotLeader)
-	}
-	return nil
-}
-
-func (g groupOf) Snapshot(context.Context) (uint64, int64, error) {
-	return g.w.index[g.id], int64(len(g.w.states[g.id])), nil
-}
-
-func (g groupOf) OpenSnapshot() (*cluster.SnapshotState, error) {
-	g.w.opened(1)
-	state := g.w.states[g.id]
-	return &cluster.SnapshotState{
-		Index: g.w.index[g.id], Term: testTerm, Bytes: int64(len(state)), ReadCloser: &snapshotFile{bytes.NewReader(state), g.w},
-	}, nil
 }
 
 type snapshotFile struct {
@@ -169,9 +125,9 @@ func metaState(t testing.TB, id [16]byte, epoch uint16) *meta.State {
 	settings := meta.DefaultSettings()
 	settings.RetentionMS = 90_000_000
 	entry, err := meta.EncodeEntry(1_000, &meta.Create{
-		Keyed: meta.Keyed{Key: "k", Deadline: 2_000}, ClusterID: id, Epoch: epoch, Level: 1, Node: "n1", Incarnation: 5,
+		Header: meta.Header{Key: "k", Deadline: 2_000}, ClusterID: id, Epoch: epoch, Level: 1, Node: "n1", Incarnation: 5,
 		Addresses: meta.Addresses{Peer: "127.0.0.1:1", HTTP: "127.0.0.1:2", Admin: "127.0.0.1:3"}, Binary: meta.Binary{Level: 1, Version: "1.2.3"},
-		Shards: testShards, Partitions: placement.Partitions(testShards), Settings: settings,
+		Shards: testShards, Partitions: meta.Partitions(testShards), Settings: settings,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -189,7 +145,7 @@ func metaSnapshot(s *meta.State) []byte {
 }
 
 func owned(id uint32) (list []stock.Partition) {
-	for p, shard := range placement.Partitions(testShards) {
+	for p, shard := range meta.Partitions(testShards) {
 		if shard == id {
 			list = append(list, stock.Partition(p))
 		}
@@ -201,7 +157,7 @@ func owned(id uint32) (list []stock.Partition) {
 func skuOf(id uint32, n int) string {
 	for i := 0; ; i++ {
 		name := fmt.Sprintf("sku-%d-%d", n, i)
-		if placement.Partitions(testShards)[stock.PartitionOf(name)] == id {
+		if meta.Partitions(testShards)[stock.PartitionOf(name)] == id {
 			return name
 		}
 	}
@@ -221,14 +177,15 @@ func place(sku, key string, qty int64) *stock.Place {
 	return &stock.Place{Meta: stock.Meta{Key: key}, SKU: sku, User: "u-" + key, Qty: qty}
 }
 
-// bookOf is a shard's state with orders in it: 2 SKUs with 40 units in all, of which 3 are held and 1 is sold.
+// bookOf is a shard's state with orders in it: 2 SKUs with 40 units in all, of which 3 are held and
+// 1 is sold.
 func bookOf(t testing.TB, id uint32, epoch uint16) *stock.Book {
 	t.Helper()
 	book := stock.NewBook()
 	cup, pot := skuOf(id, 1), skuOf(id, 2)
 	spec := stock.Spec{SKU: cup, Stock: 30, Mode: stock.ModeHold, HoldTTLMS: 60_000, MaxQty: 5}
 	out := run(book, 1, 5_000,
-		&stock.Init{Epoch: epoch, Partitions: owned(id), Settings: stock.DefaultSettings()}, &stock.Open{Term: 1},
+		&stock.Init{Epoch: epoch, Partitions: owned(id), Settings: stock.DefaultSettings()}, &stock.OpenTerm{Term: 1},
 		&stock.Create{Meta: stock.Meta{Key: "c1"}, Spec: spec}, place(cup, "k1", 3))
 	spec.SKU, spec.Stock, spec.Mode = pot, 10, stock.ModeOnOrder
 	out = append(out, run(book, 5, 6_000, &stock.Create{Meta: stock.Meta{Key: "c2"}, Spec: spec}, place(pot, "k2", 1))...)
@@ -266,4 +223,18 @@ func (w *world) archive() []byte {
 		w.t.Fatal(err)
 	}
 	return b
+}
+
+func (w *world) snapshot(node string, id uint32) (*raftgroup.SnapshotState, error) {
+	state := w.states[id]
+	if state == nil {
+		return nil, raftgroup.ErrNoReplica
+	}
+	if leader, _, _ := w.Leader(id); leader != node {
+		return nil, raftgroup.ErrNotLeader
+	}
+	w.opened(1)
+	return &raftgroup.SnapshotState{
+		Index: w.index[id], Term: testTerm, Bytes: int64(len(state)), ReadCloser: &snapshotFile{bytes.NewReader(state), w},
+	}, nil
 }

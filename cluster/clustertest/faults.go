@@ -1,7 +1,10 @@
 package clustertest
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -10,257 +13,285 @@ import (
 	"holdfast/stock"
 )
 
-// fault is a kind of trouble. Do begins it, waits as long as it lasts, and ends it.
+// faultKinds maps each name to a function that starts the fault, waits, and ends it.
+var faultKinds = map[string]func(*fault){
+	"partition":          func(f *fault) { f.isolate(f.duration, true, true) },
+	"inbound-partition":  func(f *fault) { f.isolate(f.duration, true, false) },
+	"outbound-partition": func(f *fault) { f.isolate(f.duration, false, true) },
+	"flapping":           (*fault).flap,
+	"loss":               func(f *fault) { f.degrade(linkFaults{loss: 10 + f.rng.IntN(50)}) },
+	"delay":              func(f *fault) { f.degrade(linkFaults{jitter: millis(f.rng, 20, 320)}) },
+	"reordering":         func(f *fault) { f.degrade(linkFaults{jitter: millis(f.rng, 2, 10)}) },
+	"duplication":        (*fault).duplicate,
+	"late-replies":       (*fault).lateReplies,
+
+	"power-cut":    func(f *fault) { f.target.restart(true, f.duration) },
+	"kill":         func(f *fault) { f.target.restart(false, f.duration) },
+	"long-outage":  func(f *fault) { f.target.restart(true, 4*f.duration+5*time.Second) },
+	"restart-all":  (*fault).restartAll,
+	"pause":        (*fault).pause,
+	"disk-stall":   (*fault).stallDisk,
+	"sync-error":   (*fault).failSync,
+	"clock-ahead":  func(f *fault) { f.jumpClock(1) },
+	"clock-behind": func(f *fault) { f.jumpClock(-1) },
+
+	"transfer":      (*fault).transferLeadership,
+	"replica-fault": (*fault).failReplica,
+	"snapshot":      (*fault).snapshot,
+	"hot-toggle":    (*fault).toggleHot,
+
+	"slow-database":     (*fault).slowDatabase,
+	"dead-database":     (*fault).stopDatabase,
+	"database-rollback": (*fault).rollBackDatabase,
+}
+
+// membershipChange is counted with the faults, but does not excuse a late expiry.
+const membershipChange = "membership"
+
+// fault holds the parameters of one injected fault.
 type fault struct {
-	name string
-	do   func(w *world, t *trouble)
+	sim      *sim
+	target   *member
+	duration time.Duration
+	rng      *rand.Rand
 }
 
-// trouble is one fault as it happens.
-type trouble struct {
-	victim *member
-	long   time.Duration
-	dice   *rand.Rand
+// faultSpan records when a fault was active.
+type faultSpan struct {
+	kind     string
+	from, to time.Duration
 }
 
-// faults are all kinds. A run draws which of them it has, and how often.
-var faults = []fault{
-	{"partition", func(w *world, t *trouble) { w.isolate(t.victim, t.long, true, true) }},
-	{"deaf", func(w *world, t *trouble) { w.isolate(t.victim, t.long, true, false) }},
-	{"mute", func(w *world, t *trouble) { w.isolate(t.victim, t.long, false, true) }},
-	{"flapping", flap},
-	{"loss", func(w *world, t *trouble) { w.stand(t, weather{loss: 10 + t.dice.IntN(50)}) }},
-	{"delay", func(w *world, t *trouble) {
-		w.stand(t, weather{jitter: time.Duration(20+t.dice.IntN(300)) * time.Millisecond})
-	}},
-	{"reordering", func(w *world, t *trouble) {
-		w.stand(t, weather{jitter: time.Duration(2+t.dice.IntN(8)) * time.Millisecond})
-	}},
-	{"duplication", duplicate},
-	{"late-answers", dribbled},
-	{"power-cut", func(w *world, t *trouble) { w.restart(t.victim, true, t.long) }},
-	{"kill", func(w *world, t *trouble) { w.restart(t.victim, false, t.long) }},
-	{"away", func(w *world, t *trouble) { w.restart(t.victim, true, 4*t.long+5*time.Second) }},
-	{"restart-of-all", restartAll},
-	{"pause", pause},
-	{"disk-stall", stall},
-	{"sync-error", func(_ *world, t *trouble) { t.victim.failSync(); <-time.After(t.long) }},
-	{"clock-ahead", func(w *world, t *trouble) { w.setClock(t, 1) }},
-	{"clock-behind", func(w *world, t *trouble) { w.setClock(t, -1) }},
-	{"transfer", transfer},
-	{"replica-fault", replicaFault},
-	{"snapshot", snapshot},
-	{"move", move},
-	{"slow-database", func(w *world, t *trouble) {
-		w.database.slowed(time.Duration(t.dice.IntN(1000))*time.Millisecond, t.long)
-	}},
-	{"dead-database", func(w *world, t *trouble) { w.database.die(2 * t.long) }},
-	{"database-rolled-back", func(w *world, t *trouble) { w.database.rollBack(t.long) }},
-}
-
-// isolate lets what a node gets, or sends, stand still for a while; then it comes.
-func (w *world) isolate(m *member, long time.Duration, in, out bool) {
-	others := w.all()
-	for _, o := range others {
-		if in && o != m {
-			w.net.hold(o.id, m.id)
-		}
-		if out && o != m {
-			w.net.hold(m.id, o.id)
+// injectFaults draws a weighted subset of the fault kinds, and injects them for the given time.
+// Faults sometimes overlap, and they prefer the leader.
+func (s *sim) injectFaults(total time.Duration) {
+	rng := rand.New(rand.NewPCG(s.seed, 5))
+	var kinds []string
+	for _, kind := range slices.Sorted(maps.Keys(faultKinds)) {
+		if rng.IntN(4) > 0 {
+			kinds = append(kinds, slices.Repeat([]string{kind}, 1+rng.IntN(4))...)
 		}
 	}
-	<-time.After(long)
-	for _, o := range others {
-		w.net.release(o.id, m.id)
-		w.net.release(m.id, o.id)
+	var active sync.WaitGroup
+	for end := time.Now().Add(total); time.Now().Before(end); <-time.After(millis(rng, 0, 2500)) {
+		if rng.IntN(12) == 0 {
+			active.Wait()
+			<-time.After(6 * time.Second) // expiry lag is checked only without faults
+		}
+		kind, target, duration := pick(rng, kinds), pick(rng, s.all()), millis(rng, 50, 50+400<<rng.IntN(4))
+		if rng.IntN(2) == 0 {
+			target = cmp.Or(s.leader(), target)
+		}
+		if rng.IntN(5) == 0 {
+			active.Go(func() { s.inject(kind, target, duration) })
+		} else {
+			s.inject(kind, target, duration)
+		}
+	}
+	active.Wait()
+	// Every run must include a leader change, which the random faults do not guarantee.
+	if log := s.raft.log(); len(log) > 0 && log[0].term == log[len(log)-1].term {
+		s.inject("restart-all", s.all()[0], time.Second)
 	}
 }
 
-func flap(w *world, t *trouble) {
-	for range 3 + t.dice.IntN(8) {
-		w.isolate(t.victim, time.Duration(20+t.dice.IntN(400))*time.Millisecond, t.dice.IntN(3) > 0, t.dice.IntN(3) > 0)
-		<-time.After(time.Duration(10+t.dice.IntN(300)) * time.Millisecond)
+func (s *sim) inject(kind string, target *member, duration time.Duration) {
+	from := s.elapsed()
+	s.logf("fault: %s on %s for %v", kind, target.id, duration)
+	faultKinds[kind](&fault{s, target, duration, s.newRand()})
+	s.faults.add(faultSpan{kind, from, s.elapsed()})
+}
+
+// isolate delays all inbound or outbound traffic of the target until d has passed.
+func (f *fault) isolate(d time.Duration, in, out bool) {
+	n, id, members := f.sim.net, f.target.id, f.sim.all()
+	set := func(in, out, blocked bool) {
+		for _, m := range members {
+			if in && m != f.target {
+				n.blocked[link{m.id, id}] = blocked
+			}
+			if out && m != f.target {
+				n.blocked[link{id, m.id}] = blocked
+			}
+		}
+	}
+	n.update(func() { set(in, out, true) })
+	<-time.After(d)
+	n.update(func() { set(true, true, false) })
+}
+
+func (f *fault) flap() {
+	for range 3 + f.rng.IntN(8) {
+		f.isolate(millis(f.rng, 20, 420), f.rng.IntN(3) > 0, f.rng.IntN(3) > 0)
+		<-time.After(millis(f.rng, 10, 310))
 	}
 }
 
-// stand exposes a node to some weather.
-func (w *world) stand(t *trouble, in weather) {
-	w.net.expose(t.victim.id, in)
-	<-time.After(2 * t.long)
-	w.net.expose(t.victim.id, weather{})
+func (f *fault) degrade(faults linkFaults) {
+	f.sim.net.setFaults(f.target.id, faults)
+	<-time.After(2 * f.duration)
+	f.sim.net.setFaults(f.target.id, linkFaults{})
 }
 
-// duplicate breaks connections whose requests arrived and whose answers did not: whoever asked sends again.
-func duplicate(w *world, t *trouble) {
-	for range 1 + t.dice.IntN(4) {
-		w.isolate(t.victim, time.Duration(5+t.dice.IntN(60))*time.Millisecond, t.dice.IntN(2) == 0, false)
-		w.net.cut(t.victim.id, true)
-		<-time.After(time.Duration(t.dice.IntN(200)) * time.Millisecond)
+// duplicate breaks connections between a request and its reply, so the sender retries.
+func (f *fault) duplicate() {
+	for range 1 + f.rng.IntN(4) {
+		f.isolate(millis(f.rng, 5, 65), f.rng.IntN(2) == 0, false)
+		f.sim.net.disconnect(f.target.id, false)
+		<-time.After(millis(f.rng, 0, 200))
 	}
 }
 
-// dribbled lets a node's answers come one by one while nothing of it reaches the others any more: if it led, it takes itself for the leader for longer
-// than they do.
-func dribbled(w *world, t *trouble) {
-	w.net.expose(t.victim.id, weather{dribbles: true})
+// lateReplies trickles old replies to a node that can no longer send. A leader then keeps its lease
+// after the other nodes have replaced it.
+func (f *fault) lateReplies() {
+	f.sim.net.setFaults(f.target.id, linkFaults{trickle: true})
 	<-time.After(time.Second)
-	w.isolate(t.victim, t.long, false, true)
-	w.net.expose(t.victim.id, weather{})
+	f.isolate(f.duration, false, true)
+	f.sim.net.setFaults(f.target.id, linkFaults{})
 }
 
-// restart ends a node's process and begins another one after a while.
-func (w *world) restart(m *member, powerCut bool, away time.Duration) {
-	w.counts.crashes.Add(1)
-	m.end(powerCut)
-	<-time.After(away)
-	m.begin()
+func (m *member) restart(powerCut bool, downtime time.Duration) {
+	m.sim.crashes.Add(1)
+	m.kill(powerCut)
+	<-time.After(downtime)
+	m.start()
 }
 
-func restartAll(w *world, t *trouble) {
+func (f *fault) restartAll() {
 	var all sync.WaitGroup
-	for _, m := range w.all() {
-		powerCut, away := t.dice.IntN(2) == 0, time.Duration(t.dice.IntN(1000))*time.Millisecond
-		all.Go(func() { w.restart(m, powerCut, away) })
+	for _, m := range f.sim.all() {
+		powerCut, downtime := f.rng.IntN(2) == 0, millis(f.rng, 0, 1000)
+		all.Go(func() { m.restart(powerCut, downtime) })
 	}
 	all.Wait()
 }
 
-// pause lets a whole node stand still, as far as others see: its disk and its network. Its goroutines go on: nothing can stop them.
-func pause(w *world, t *trouble) {
-	resume := t.victim.stallDisk()
-	defer resume()
-	w.isolate(t.victim, t.long, true, true)
+// pause approximates SIGSTOP by blocking disk and network. Goroutines cannot be suspended.
+func (f *fault) pause() {
+	d := f.target.currentDisk()
+	d.stall()
+	f.isolate(f.duration, true, true)
+	d.resume()
 }
 
-// stall lets the disk alone stand still; beyond the bound of the log the process gives up.
-func stall(_ *world, t *trouble) {
-	resume := t.victim.stallDisk()
-	defer resume()
-	<-time.After(t.long * time.Duration(1+t.dice.IntN(2)))
+// stallDisk can exceed the log's stall timeout, which makes the process exit.
+func (f *fault) stallDisk() {
+	d := f.target.currentDisk()
+	d.stall()
+	<-time.After(f.duration << f.rng.IntN(2))
+	d.resume()
 }
 
-func (m *member) stallDisk() (resume func()) {
-	m.turning.Lock()
-	defer m.turning.Unlock()
-	m.disk.stall()
-	return m.disk.resume
+func (f *fault) failSync() {
+	f.target.currentDisk().failSync.Store(true)
+	<-time.After(f.duration)
 }
 
-func (m *member) failSync() {
-	m.turning.Lock()
-	defer m.turning.Unlock()
-	m.disk.fail()
+// jumpClock temporarily shifts the wall clock by between 200 ms and 11 weeks.
+func (f *fault) jumpClock(sign time.Duration) {
+	f.sim.clockFaulted.Store(true)
+	f.target.clock.Set(f.target.skew + sign*200*millis(f.rng, 1, 1+1<<f.rng.IntN(26)))
+	<-time.After(2 * f.duration)
+	f.target.clock.Set(f.target.skew)
 }
 
-// setClock sets the machine's clock, by a fifth of a second to half a year, and right again later.
-func (w *world) setClock(t *trouble, sign time.Duration) {
-	w.counts.clocks.Add(1)
-	t.victim.clock.Set(t.victim.wrong + sign*200*time.Millisecond*time.Duration(1+t.dice.Int64N(1<<t.dice.IntN(26))))
-	<-time.After(2 * t.long)
-	t.victim.clock.Set(t.victim.wrong)
-}
-
-func transfer(_ *world, t *trouble) {
-	if n := t.victim.serving(); n != nil {
-		ctx, cancel := within(t.long)
+func (f *fault) transferLeadership() {
+	if n := f.target.node(); n != nil {
+		ctx, cancel := within(f.duration)
 		defer cancel()
-		_, _ = n.Inside().Control.Transfer(ctx, theShard, "") // it may fail, among other faults
+		_, _ = n.Inside().Control.Transfer(ctx, dataShard, "") // other faults can make it fail
 	}
 }
 
-// replicaFault takes a replica out of its group; it is rebuilt from its snapshot and its log.
-func replicaFault(_ *world, t *trouble) {
-	if n := t.victim.serving(); n != nil {
-		if group := n.Inside().Cluster.Shard(theShard); group != nil {
-			group.Fail(0, errors.New("a fault of the simulation"))
-		}
+// failReplica makes the node rebuild its replica from snapshot and log.
+func (f *fault) failReplica() {
+	if g := f.target.group(dataShard); g != nil {
+		g.Fail(0, errors.New("injected fault"))
 	}
-	<-time.After(t.long)
+	<-time.After(f.duration)
 }
 
-func snapshot(_ *world, t *trouble) {
-	if n := t.victim.serving(); n != nil {
-		if group := n.Inside().Cluster.Shard(theShard); group != nil {
-			ctx, cancel := within(t.long)
-			defer cancel()
-			_, _, _ = group.Snapshot(ctx) // there may be nothing new
-		}
+func (f *fault) snapshot() {
+	if g := f.target.group(dataShard); g != nil {
+		ctx, cancel := within(f.duration)
+		defer cancel()
+		_, _, _ = g.Snapshot(ctx) // fails if nothing has changed
 	}
 }
 
-// move gives a SKU an actor of its own and takes it back, again and again, beside what buyers do.
-func move(w *world, t *trouble) {
-	goods := w.crowd.current()
-	g := goods[t.dice.IntN(len(goods))]
-	operator := w.crowd.buyer(1)
-	ctx, cancel := within(t.long)
+// toggleHot moves a SKU back and forth between the shard's actor and a dedicated actor.
+func (f *fault) toggleHot() {
+	sku, operator := pick(f.rng, f.sim.onSale(1)).SKU, f.sim.newClient(1)
+	ctx, cancel := within(f.duration)
 	defer cancel()
-	for i := 0; ctx.Err() == nil; i++ {
-		hot := i%2 == 0
-		operator.again(ctx, g, func(bool) stock.Request { return &stock.Update{SKU: g.SKU, Patch: stock.Patch{Hot: &hot}} })
-		<-time.After(time.Duration(t.dice.IntN(60)) * time.Millisecond)
+	for hot := true; ctx.Err() == nil; hot = !hot {
+		operator.retry(ctx, sku, func(stock.Meta) stock.Request {
+			return &stock.Update{SKU: sku, Patch: stock.Patch{Hot: new(hot)}}
+		})
+		<-time.After(millis(f.rng, 0, 60))
 	}
 }
 
-// mix is what a run has of the faults.
-type mix struct {
-	dice  *rand.Rand
-	kinds []int // in faults, each as often as it is likely
+func (f *fault) slowDatabase() {
+	f.sim.database.latency.Store(int64(millis(f.rng, 0, 1000)))
+	<-time.After(f.duration)
+	f.sim.database.latency.Store(0)
 }
 
-func newMix(dice *rand.Rand) *mix {
-	m := &mix{dice: dice}
-	for i := range faults {
-		if dice.IntN(4) == 0 {
-			continue
+func (f *fault) stopDatabase() {
+	f.sim.database.down.Store(true)
+	<-time.After(2 * f.duration)
+	f.sim.database.down.Store(false)
+}
+
+func (f *fault) rollBackDatabase() {
+	backup := f.sim.database.backup()
+	<-time.After(f.duration)
+	f.sim.database.restore(backup)
+}
+
+// replaceNodes repeatedly adds a node and removes an older node until ctx ends. It always finishes
+// the current replacement.
+func (s *sim) replaceNodes(ctx context.Context) {
+	const timeout = 5 * time.Minute
+	for rng := s.newRand(); sleep(ctx, millis(rng, 20_000, 60_000)); {
+		from, old, added := s.elapsed(), pick(rng, s.all()), s.addMember()
+		s.logf("replacing %s with %s", old.id, added.id)
+		added.start()
+		if !s.await(added.id+" has joined", timeout, func() bool { return s.joined(added) }) ||
+			!s.await(old.id+" is removed", timeout, func() bool { return s.tryRemove(old) }) {
+			return
 		}
-		for range 1 + dice.IntN(4) {
-			m.kinds = append(m.kinds, i)
+		old.retire()
+		s.mu.Lock()
+		s.members = slices.DeleteFunc(slices.Clone(s.members), func(m *member) bool { return m == old })
+		s.mu.Unlock()
+		s.faults.add(faultSpan{membershipChange, from, s.elapsed()})
+	}
+}
+
+func (s *sim) joined(m *member) bool {
+	t := s.table()
+	return t != nil && t.Node(m.id) != nil && len(t.Joining()) == 0 && t.ActiveChange() == nil
+}
+
+// tryRemove requests the removal unless a change is in progress, and reports whether it is done.
+func (s *sim) tryRemove(old *member) bool {
+	switch t := s.table(); {
+	case t == nil || t.ActiveChange() != nil:
+		return false
+	case t.Created() && t.Node(old.id) == nil:
+		return true
+	}
+	for _, m := range s.all() {
+		if n := m.node(); n != nil && m != old {
+			ctx, cancel := within(5 * time.Second)
+			// the table shows the result
+			_, _ = n.Inside().Control.RemoveNode(ctx, old.id, false)
+			cancel()
+			break
 		}
 	}
-	return m
-}
-
-// next draws a fault and whom it befalls: mostly the leader.
-func (m *mix) next(w *world) (fault, *trouble) {
-	members := w.all()
-	victim := members[m.dice.IntN(len(members))]
-	if l := w.leader(); l != nil && m.dice.IntN(2) == 0 {
-		victim = l
-	}
-	long := time.Duration(50+m.dice.IntN(400<<m.dice.IntN(4))) * time.Millisecond
-	return faults[m.kinds[m.dice.IntN(len(m.kinds))]], &trouble{victim: victim, long: long, dice: rand.New(rand.NewPCG(m.dice.Uint64(), 4))}
-}
-
-// spell is when something was wrong.
-type spell struct {
-	name     string
-	from, to time.Duration
-}
-
-// spells are all of a run.
-type spells struct {
-	mu  sync.Mutex // guards all
-	all []spell
-}
-
-func (s *spells) add(p spell) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.all = append(s.all, p)
-}
-
-// within reports whether something was wrong at any moment between two. A change of members alone is nothing wrong.
-func (s *spells) within(from, to time.Duration) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.all, func(p spell) bool { return p.name != membership && p.from <= to && p.to >= from })
-}
-
-// trouble lets a fault happen, from its beginning to its end.
-func (w *world) trouble(f fault, t *trouble) {
-	from := time.Since(w.begun)
-	w.journal.note("fault", f.name, "of", t.victim.id, "for", t.long)
-	f.do(w, t)
-	w.spells.add(spell{f.name, from, time.Since(w.begun)})
+	return false
 }

@@ -1,31 +1,26 @@
 package forward
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"math"
+	"time"
 
-	"holdfast/cluster/placement"
+	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
 	"holdfast/stock"
 )
 
-// The bodies of frames are msgpack arrays, version first. Requests, outcomes and the single values are in the forms of stock/wire.go: each has one,
-// so that what is read is written as the same bytes.
+// A frame is a MessagePack array in the canonical encoding of stock.Codec, version first:
 //
-//	requests        [1, shard, [request...]]
-//	answer          [1, verdict, leader, address, term, clock, [outcome...]]
-//	listing         [1, [shard...], after, limit]
-//	listing answer  [1, [outcome...]]                                          each with a SKU
+//	requests       [1, shard, [request...]]
+//	response       [1, verdict, leader, address, term, clock, [outcome...]]
+//	list request   [1, [shard...], after, limit]
+//	list response  [1, [outcome with a SKU...]]
 const frameVersion = 1
 
-// The elements of each array.
-const (
-	requestsFields = 3
-	answerFields   = 7
-	listingFields  = 4
-	listedFields   = 2
-)
-
-// Bounds of what a frame may hold, whatever the bounds of whoever wrote it.
+// The decoder enforces these limits regardless of the sender's configuration.
 const (
 	maxFrameItems    = 8192
 	maxNodeBytes     = 64
@@ -34,185 +29,213 @@ const (
 	requestsHeadroom = 16
 )
 
-// verdict says what an answer holds.
 type verdict uint8
 
 const (
-	// verdictAnswered: an outcome for each request.
-	verdictAnswered verdict = iota + 1
-	// verdictNoLeader: the node does not lead the shard and kept nothing.
-	verdictNoLeader
-	// verdictClock: a deadline does not fit the leader's clock; nothing was done.
-	verdictClock
+	verdictAnswered verdict = iota + 1 // one outcome for each request
+	verdictNoLeader                    // not the leader; nothing was executed
+	verdictClock                       // implausible deadline; nothing was executed
 )
 
-// route is where a shard's leader is, as far as somebody knows; node "" while there is none.
+// route is the leader of a shard. node is "" if no leader is known.
 type route struct {
 	node, address string
 	term          uint64
 }
 
-// requests is a frame with requests of one shard.
 type requests struct {
 	shard uint32
 	list  []stock.Request
 }
 
-// appendRequestsHead appends what comes before the encoded requests.
 func appendRequestsHead(b []byte, shard uint32, count int) []byte {
-	b = stock.AppendWireUint(stock.AppendWireArray(b, requestsFields), frameVersion)
-	return stock.AppendWireArray(stock.AppendWireUint(b, uint64(shard)), count)
+	c := stock.NewEncoder(b)
+	requestsHead(c, &shard)
+	c.Len(count, maxFrameItems)
+	return c.Bytes()
 }
 
-func readRequests(body []byte) (requests, error) {
-	r := stock.NewWireReader(body)
-	head(r, requestsFields)
-	q := requests{shard: uint32(r.Uint(math.MaxUint32))}
-	n := count(r, maxFrameItems)
-	if n > 0 {
-		q.list = make([]stock.Request, 0, n)
-	}
-	for left := n; left > 0; left-- {
-		one := r.Request(left)
-		if one == nil {
-			break
-		}
-		q.list = append(q.list, one)
-	}
-	return q, framed(r)
+func requestsHead(c *stock.Codec, shard *uint32) {
+	head(c, 3)
+	stock.Uint(c, shard, math.MaxUint32)
 }
 
-// answer is what a node says to a frame with requests.
-type answer struct {
-	verdict verdict
-	// leader is where the shard's leader is, as far as the answering node knows.
-	leader route
-	// clock is the answering leader's; zero when it does not lead.
-	clock    stock.Time
+func readRequests(body []byte) (q requests, err error) {
+	c := stock.NewDecoder(body)
+	requestsHead(c, &q.shard)
+	c.Requests(stock.Slice(c, &q.list, maxFrameItems))
+	return q, endFrame(c)
+}
+
+type response struct {
+	verdict  verdict
+	leader   route      // a hint for the sender
+	clock    stock.Time // zero unless the node is the leader
 	outcomes []stock.Outcome
 }
 
-func (a *answer) append(b []byte) ([]byte, error) {
-	b = stock.AppendWireUint(stock.AppendWireArray(b, answerFields), frameVersion)
-	b = stock.AppendWireUint(b, uint64(a.verdict))
-	b = stock.AppendWireText(stock.AppendWireText(b, a.leader.node), a.leader.address)
-	b = stock.AppendWireInt(stock.AppendWireUint(b, a.leader.term), int64(a.clock))
-	return appendOutcomes(b, a.outcomes)
+func (a *response) fields(c *stock.Codec) {
+	head(c, 7)
+	stock.Uint(c, &a.verdict, verdictClock)
+	c.Text(&a.leader.node, maxNodeBytes)
+	c.Text(&a.leader.address, maxAddressBytes)
+	stock.Uint(c, &a.leader.term, math.MaxUint64)
+	c.Time(&a.clock)
+	codeOutcomes(c, &a.outcomes, maxFrameItems)
 }
 
-func appendOutcomes(b []byte, outs []stock.Outcome) ([]byte, error) {
-	b = stock.AppendWireArray(b, len(outs))
-	for i := range outs {
-		var err error
-		if b, err = stock.AppendOutcome(b, &outs[i]); err != nil {
-			return nil, err
-		}
+func codeOutcomes(c *stock.Codec, outs *[]stock.Outcome, limit int) {
+	for i := range stock.Slice(c, outs, limit) {
+		c.Outcome(&(*outs)[i])
 	}
-	return b, nil
 }
 
-func readAnswer(body []byte) (answer, error) {
-	r := stock.NewWireReader(body)
-	head(r, answerFields)
-	a := answer{verdict: verdict(r.Uint(uint64(verdictClock)))}
-	if a.verdict == 0 {
-		r.Fail("no verdict")
-	}
-	a.leader = route{r.Text(maxNodeBytes), r.Text(maxAddressBytes), r.Uint(math.MaxUint64)}
-	a.clock = stock.Time(r.Int())
-	a.outcomes = readOutcomes(r, maxFrameItems)
-	return a, framed(r)
+func (a *response) append(b []byte) ([]byte, error) {
+	c := stock.NewEncoder(b)
+	a.fields(c)
+	return c.Bytes(), c.End()
 }
 
-func readOutcomes(r *stock.WireReader, limit int) (outs []stock.Outcome) {
-	n := count(r, limit)
-	if n > 0 {
-		outs = make([]stock.Outcome, n)
-	}
-	for i := range outs {
-		outs[i] = r.Outcome()
-	}
-	return outs
+func readResponse(body []byte) (a response, err error) {
+	c := stock.NewDecoder(body)
+	a.fields(c)
+	c.Check(a.verdict != 0, "missing verdict")
+	return a, endFrame(c)
 }
 
-// listing asks for the SKUs of some shards whose names come after one.
-type listing struct {
+type listRequest struct {
 	shards []uint32
 	after  string
 	limit  int
 }
 
-func (l *listing) append(b []byte) []byte {
-	b = stock.AppendWireUint(stock.AppendWireArray(b, listingFields), frameVersion)
-	b = stock.AppendWireArray(b, len(l.shards))
-	for _, s := range l.shards {
-		b = stock.AppendWireUint(b, uint64(s))
+func (l *listRequest) fields(c *stock.Codec) {
+	head(c, 4)
+	for i := range stock.Slice(c, &l.shards, meta.MaxShards) {
+		stock.Uint(c, &l.shards[i], math.MaxUint32)
 	}
-	return stock.AppendWireUint(stock.AppendWireText(b, l.after), uint64(l.limit))
+	c.Text(&l.after, stock.MaxNameBytes)
+	stock.Uint(c, &l.limit, maxListedSKUs)
 }
 
-func readListing(body []byte) (listing, error) {
-	r := stock.NewWireReader(body)
-	head(r, listingFields)
-	var l listing
-	for range count(r, placement.MaxShards) {
-		l.shards = append(l.shards, uint32(r.Uint(math.MaxUint32)))
-	}
-	l.after = r.Text(stock.MaxNameBytes)
-	l.limit = int(r.Uint(maxListedSKUs))
-	return l, framed(r)
+func (l *listRequest) append(b []byte) []byte {
+	c := stock.NewEncoder(b)
+	l.fields(c)
+	return c.Bytes()
 }
 
-func appendListed(b []byte, skus []stock.SKU) ([]byte, error) {
+func readListRequest(body []byte) (l listRequest, err error) {
+	c := stock.NewDecoder(body)
+	l.fields(c)
+	return l, endFrame(c)
+}
+
+func appendListResponse(b []byte, skus []stock.SKU) ([]byte, error) {
 	outs := make([]stock.Outcome, len(skus))
 	for i := range skus {
 		outs[i] = stock.Outcome{Code: stock.OK, SKU: &skus[i]}
 	}
-	b = stock.AppendWireUint(stock.AppendWireArray(b, listedFields), frameVersion)
-	return appendOutcomes(b, outs)
+	c := stock.NewEncoder(b)
+	head(c, 2)
+	codeOutcomes(c, &outs, maxListedSKUs)
+	return c.Bytes(), c.End()
 }
 
-func readListed(body []byte) ([]stock.SKU, error) {
-	r := stock.NewWireReader(body)
-	head(r, listedFields)
-	outs := readOutcomes(r, maxListedSKUs)
-	if err := framed(r); err != nil {
+func readListResponse(body []byte) ([]stock.SKU, error) {
+	var outs []stock.Outcome
+	c := stock.NewDecoder(body)
+	head(c, 2)
+	codeOutcomes(c, &outs, maxListedSKUs)
+	if err := endFrame(c); err != nil {
 		return nil, err
 	}
 	skus := make([]stock.SKU, len(outs))
 	for i, out := range outs {
 		if out.SKU == nil || out.Order != nil || out.Detail != nil || out.Replayed || out.Code != stock.OK {
-			return nil, fmt.Errorf("%w: a listing of something else than SKUs", ErrFrame)
+			return nil, fmt.Errorf("%w: list element is not a SKU", errFrame)
 		}
 		skus[i] = *out.SKU
 	}
 	return skus, nil
 }
 
-// head reads the array's length and the version.
-func head(r *stock.WireReader, fields int) {
-	if r.Array() != fields {
-		r.Fail("frame of another length")
-	}
-	if r.Uint(math.MaxUint64) != frameVersion {
-		r.Fail("frame of another version")
-	}
+// head encodes or checks the number of fields and the version.
+func head(c *stock.Codec, fields int) {
+	c.Array(fields)
+	c.Const(frameVersion)
 }
 
-// count reads the length of a list of at most limit elements; 0 for what is longer.
-func count(r *stock.WireReader, limit int) int {
-	n := r.Array()
-	if n > limit {
-		r.Fail("longer list than is written")
-		return 0
-	}
-	return n
-}
-
-// framed returns what was wrong with a frame.
-func framed(r *stock.WireReader) error {
-	if err := r.End(); err != nil {
-		return fmt.Errorf("%w: %w", ErrFrame, err)
+func endFrame(c *stock.Codec) error {
+	if err := c.End(); err != nil {
+		return fmt.Errorf("%w: %w", errFrame, err)
 	}
 	return nil
+}
+
+var errFrame = errors.New("forward: invalid frame")
+
+func rejected(err error) error { return fmt.Errorf("%w: %w", stock.ErrNotExecuted, err) }
+
+// Handlers returns the handlers for requests from other nodes. They never contact a third node.
+func (f *Forwarder) Handlers() map[peer.Kind]peer.Handler {
+	return map[peer.Kind]peer.Handler{
+		peer.KindRequests: f.serveRequests, peer.KindListing: f.serveList, peer.KindAvailability: f.serveAvailability,
+	}
+}
+
+func (f *Forwarder) serveRequests(ctx context.Context, r peer.Request) ([]byte, error) {
+	q, err := readRequests(r.Body)
+	if err == nil {
+		err = f.validate(&q, caller{r.Caller, r.Admin})
+	}
+	if err != nil {
+		f.metrics.served[0].Inc()
+		f.cfg.Logger.Warn("rejected an invalid frame from a peer", "node", r.From, "error", err)
+		return nil, rejected(err)
+	}
+	resp := f.execute(ctx, q.list)
+	resp.leader = f.route(q.shard)
+	f.metrics.served[resp.verdict].Add(float64(len(q.list)))
+	return resp.append(nil)
+}
+
+// validate checks each request against its frame. It also sets Meta.Admin, which is not encoded.
+func (f *Forwarder) validate(q *requests, by caller) error {
+	if len(q.list) == 0 {
+		return fmt.Errorf("%w: no requests", errFrame)
+	}
+	for _, r := range q.list {
+		switch c, isCommand := r.(stock.Command); {
+		case f.cfg.Gateway.ShardOf(r.Partition()) != q.shard:
+			return fmt.Errorf("%w: %T does not belong to shard %d", errFrame, r, q.shard)
+		case callerOf(r).name != by.name:
+			return fmt.Errorf("%w: %T from another caller", errFrame, r)
+		case isCommand && (c.Head().Key == "" || c.Head().Deadline == 0):
+			return fmt.Errorf("%w: %T without key or deadline", errFrame, r)
+		case isCommand:
+			c.Head().Admin = by.admin
+		}
+	}
+	return nil
+}
+
+// execute runs forwarded requests if this node is their leader and their deadlines are plausible.
+// An early deadline would cost the caller half of its time. A late deadline could outlive the
+// remembered refusal of another copy, and the refused order would then succeed.
+func (f *Forwarder) execute(ctx context.Context, rs []stock.Request) response {
+	clock, leads := f.cfg.Gateway.Clock(rs[0].Partition())
+	if !leads {
+		return response{verdict: verdictNoLeader}
+	}
+	if until, bounded := ctx.Deadline(); bounded {
+		left := time.Until(until)
+		earliest := clock.Add(left.Milliseconds() / 2)
+		latest := clock.Add((2*left + 3*f.cfg.MaxClockSkew).Milliseconds())
+		for _, r := range rs {
+			if c, ok := r.(stock.Command); ok && (c.Head().Deadline < earliest || c.Head().Deadline > latest) {
+				return response{verdict: verdictClock, clock: clock}
+			}
+		}
+	}
+	return response{verdict: verdictAnswered, clock: clock, outcomes: f.cfg.Gateway.DoAll(ctx, rs)}
 }

@@ -41,23 +41,23 @@ func must(t testing.TB) func([]byte, error) []byte {
 }
 
 // goldenFrames are one frame of each kind.
-func goldenFrames() (requests, answer, listing, []stock.SKU) {
+func goldenFrames() (requests, response, listRequest, []stock.SKU) {
 	m := stock.Meta{Caller: "shop", Key: "k-1", Deadline: 1_700_000_005_500, Retry: true}
 	id := stock.OrderID{Epoch: 1, Partition: 7, SKU: 3, Counter: 9}
 	sku := stock.SKU{Spec: stock.Spec{SKU: "shoe", Stock: 5, Mode: stock.ModeHold, HoldTTLMS: 1, MaxQty: 1}, Number: 3, Available: 5, Version: 17}
 	return requests{shard: 3, list: []stock.Request{
 			&stock.Place{Meta: m, SKU: "shoe", User: "zoë", Qty: 1}, &stock.Freeze{Meta: m, SKU: "shoe", Frozen: true},
 			&stock.GetOrder{Order: id}, &stock.GetOutcome{SKU: "shoe", Caller: "shop", Key: "k-1"},
-		}}, answer{
+		}}, response{
 			verdict: verdictAnswered, leader: route{"n2", "10.0.0.2:8082", 7}, clock: 1_700_000_000_123,
 			outcomes: []stock.Outcome{{Code: stock.OK, Replayed: true, SKU: &sku}, {Code: stock.SoldOut}},
-		}, listing{shards: []uint32{1, 300}, after: "shoe", limit: 101}, []stock.SKU{sku}
+		}, listRequest{shards: []uint32{1, 300}, after: "shoe", limit: 101}, []stock.SKU{sku}
 }
 
 func TestGoldenFrames(t *testing.T) {
 	q, a, l, skus := goldenFrames()
 	for name, now := range map[string][]byte{
-		"requests": q.encoded(t), "answer": must(t)(a.append(nil)), "listing": l.append(nil), "listed": must(t)(appendListed(nil, skus)),
+		"requests": q.encoded(t), "answer": must(t)(a.append(nil)), "listing": l.append(nil), "listed": must(t)(appendListResponse(nil, skus)),
 	} {
 		path := filepath.Join("testdata", name+"_v1.hex")
 		if *update {
@@ -79,13 +79,13 @@ func TestGoldenFrames(t *testing.T) {
 			back, err = readRequests(golden)
 			want = q
 		case "answer":
-			back, err = readAnswer(golden)
+			back, err = readResponse(golden)
 			want = a
 		case "listing":
-			back, err = readListing(golden)
+			back, err = readListRequest(golden)
 			want = l
 		default:
-			back, err = readListed(golden)
+			back, err = readListResponse(golden)
 			want = skus
 		}
 		if err != nil || !reflect.DeepEqual(back, want) {
@@ -103,30 +103,31 @@ func TestFramesThatAreRefused(t *testing.T) {
 		"nothing": nil, "cut": request[:len(request)-1], "longer": append(bytes.Clone(request), 0xc0), "another version": other,
 		"a map": {0x81, 1, 1}, "more requests than bytes": appendRequestsHead(nil, 1, 60_000), "another frame": said, "a listing": listed,
 	} {
-		if _, err := readRequests(b); !errors.Is(err, ErrFrame) {
+		if _, err := readRequests(b); !errors.Is(err, errFrame) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, err := readAnswer(request); !errors.Is(err, ErrFrame) {
+	if _, err := readResponse(request); !errors.Is(err, errFrame) {
 		t.Error(err)
 	}
 	a.verdict = 0
-	if _, err := readAnswer(must(t)(a.append(nil))); !errors.Is(err, ErrFrame) {
+	if _, err := readResponse(must(t)(a.append(nil))); !errors.Is(err, errFrame) {
 		t.Errorf("no verdict: %v", err)
 	}
 	l.limit = math.MaxInt32
-	if _, err := readListing(l.append(nil)); !errors.Is(err, ErrFrame) {
+	if _, err := readListRequest(l.append(nil)); !errors.Is(err, errFrame) {
 		t.Errorf("a long listing: %v", err)
 	}
 }
 
-// FuzzFrames reads arbitrary bytes as each kind of frame: no panic, and what is accepted is written as the same bytes.
+// FuzzFrames reads arbitrary bytes as each kind of frame: no panic, and what is accepted is written
+// as the same bytes.
 func FuzzFrames(f *testing.F) {
 	q, a, l, skus := goldenFrames()
 	f.Add(q.encoded(f))
 	f.Add(must(f)(a.append(nil)))
 	f.Add(l.append(nil))
-	f.Add(must(f)(appendListed(nil, skus)))
+	f.Add(must(f)(appendListResponse(nil, skus)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		same := func(what string, again []byte, err error) {
 			if err != nil || !bytes.Equal(again, b) {
@@ -135,18 +136,18 @@ func FuzzFrames(f *testing.F) {
 		}
 		if q, err := readRequests(b); err == nil {
 			same("requests", q.encoded(t), nil)
-		} else if !errors.Is(err, ErrFrame) {
+		} else if !errors.Is(err, errFrame) {
 			t.Fatal(err)
 		}
-		if a, err := readAnswer(b); err == nil {
+		if a, err := readResponse(b); err == nil {
 			again, err := a.append(nil)
 			same("answer", again, err)
 		}
-		if l, err := readListing(b); err == nil {
+		if l, err := readListRequest(b); err == nil {
 			same("listing", l.append(nil), nil)
 		}
-		if skus, err := readListed(b); err == nil {
-			again, err := appendListed(nil, skus)
+		if skus, err := readListResponse(b); err == nil {
+			again, err := appendListResponse(nil, skus)
 			same("listed", again, err)
 		}
 	})

@@ -7,282 +7,243 @@ import (
 	"sync"
 	"time"
 
-	"holdfast/cluster"
+	"holdfast/cluster/peer"
 	"holdfast/stock"
 )
 
-// parcel is what one call sends to another node in one attempt: encoded requests of one shard and one caller.
-type parcel struct {
+const (
+	maxFrameBytes = 512 << 10
+	// operatorRequests is the extra room for changes of a SKU, which must pass even under overload.
+	operatorRequests = 64
+	// maxReplyTime limits the part of a deadline that is reserved for the response.
+	maxReplyTime = 100 * time.Millisecond
+)
+
+// batch holds the encoded requests of one remote attempt.
+type batch struct {
 	body     []byte
 	count    int
 	deadline time.Time
 	attempt  uint16
-	// operator: it changes a SKU, and has room beside MaxForwarded.
-	operator bool
-	// landed takes what became of it, once. It is called with the outbox locked, and must not wait.
-	landed func(landing)
+	operator bool           // may use the room of operatorRequests
+	onDone   func(delivery) // called once, with outbox.mu held; must not block
 
-	// What follows is guarded by Outbox.mu.
-	over  bool   // landed was called
-	frame *frame // nil while it waits
+	// Guarded by outbox.mu.
+	node  string
+	done  bool
+	frame *frame // nil while queued
 }
 
-// landing is what became of an attempt.
-type landing struct {
-	fate   fate
-	answer answer
-	err    error
+// delivery is the result of an attempt. The response is zero unless status is responded.
+type delivery struct {
+	status deliveryStatus
+	response
 }
 
-// fate says what is known of a parcel whose outcomes did not come back.
-type fate uint8
+type deliveryStatus uint8
 
 const (
-	// fateAnswered: answer holds what the other node said.
-	fateAnswered fate = iota
-	// fateUntouched: nothing of it was executed, nor will be.
-	fateUntouched
-	// fateCut: the connection broke with the parcel under way. It may go to the same leader over another one (rule R18).
-	fateCut
-	// fateUnknown: it may have been executed, and the leader that had it may still have it.
-	fateUnknown
+	responded deliveryStatus = iota
+	notSent                  // never executed
+	// maybe executed; a new connection to the same leader is worth trying
+	connectionLost
+	noResponse // maybe executed; the leader may still hold the requests
 )
 
-// lane is the way to one node, for the requests of one caller for one shard: a shard that stands still holds up no other, and a frame has one
-// authenticated caller.
-type lane struct {
-	laneKey
-	queue  []*parcel
-	flying int
-}
-
-type laneKey struct {
+// queueKey separates shards, so that a stalled shard delays no other. It separates callers because
+// a frame has one authenticated caller.
+type queueKey struct {
 	node, address string
 	shard         uint32
-	caller        string
-	admin         bool
+	caller        caller
 }
 
-// frame is one request to another node, with the parcels that came together.
+// peerQueue exists while it has a sender goroutine. Invariant: 0 < senders <= maxFrames
+type peerQueue struct {
+	queueKey
+	batches []*batch
+	senders int
+}
+
+// frame is one call to another node.
 type frame struct {
-	parcels []*parcel
-	waiting int // parcels that somebody waits for
-	cancel  context.CancelFunc
+	batches  []*batch
+	requests int
+	waiting  int // batches that are not abandoned
+	cancel   context.CancelFunc
 }
 
-// load is what waits for an answer of one node.
+// load counts the queued and in-flight requests for one node.
 type load struct {
 	requests int
 	bytes    int64
 }
 
-// outbox sends parcels. One goes at once while fewer than MaxFrames frames of its lane are under way; what comes meanwhile is gathered and goes with
-// the next: answers clock the frames, and there is no timer.
+// outbox combines batches into frames. A batch leaves at once if its queue has fewer than maxFrames
+// frames in flight. Otherwise it joins the frame that follows the next response.
 type outbox struct {
 	f *Forwarder
 
-	mu    sync.Mutex // guards what follows
-	lanes map[laneKey]*lane
-	loads map[string]*load // by node
+	mu     sync.Mutex // acquired before Forwarder.mu
+	queues map[queueKey]*peerQueue
+	loads  map[string]load
 }
 
-// operatorRequests is how many changes of SKUs may wait for an answer of a node that all else
-// fills.
-const operatorRequests = 64
-
-// post takes a parcel, or returns the name of the bound that was reached.
-func (o *outbox) post(key laneKey, p *parcel) (bound string) {
-	cfg := &o.f.cfg
+// post queues a batch, or returns the name of the bound that it would exceed.
+func (o *outbox) post(key queueKey, b *batch) (bound string) {
+	limit := load{o.f.cfg.MaxForwarded, o.f.cfg.MaxForwardedBytes}
+	if b.operator {
+		limit.requests += operatorRequests
+		limit.bytes += operatorRequests * MaxRequestBytes
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	at := o.loads[key.node]
-	if at == nil {
-		at = &load{}
-		o.loads[key.node] = at
+	switch used := o.loads[key.node]; {
+	case used.requests+b.count > limit.requests:
+		return boundForwarded
+	case used.bytes+int64(len(b.body)) > limit.bytes:
+		return boundForwardedBytes
 	}
-	requests, bytes := cfg.MaxForwarded, cfg.MaxForwardedBytes
-	if p.operator {
-		requests, bytes = requests+operatorRequests, bytes+operatorRequests*leastFrameBytes
+	b.node = key.node
+	o.addLoadLocked(b.node, b.count, len(b.body))
+	q := o.queues[key]
+	if q == nil {
+		q = &peerQueue{queueKey: key}
 	}
-	switch {
-	case at.requests+p.count > requests:
-		bound = boundForwarded
-	case at.bytes+int64(len(p.body)) > bytes:
-		bound = boundForwardedBytes
-	}
-	if bound != "" {
-		o.forgetLocked(key.node)
-		return bound
-	}
-	o.weighLocked(key.node, p.count, int64(len(p.body)))
-	l := o.lanes[key]
-	if l == nil {
-		l = &lane{laneKey: key}
-		o.lanes[key] = l
-	}
-	l.queue = append(l.queue, p)
-	if l.flying < cfg.MaxFrames {
-		l.flying++
-		if !o.f.start(func() { o.fly(l) }) {
-			l.flying--
-			o.landLocked(key.node, p, landing{fate: fateUntouched, err: errClosed})
-			l.queue = l.queue[:len(l.queue)-1]
-			o.dropLocked(l)
+	if q.senders < o.f.cfg.maxFrames {
+		if !o.f.start(func() { o.sendLoop(q) }) {
+			o.finishLocked(b, delivery{status: notSent})
+			return ""
 		}
+		q.senders++
+		o.queues[key] = q
 	}
+	q.batches = append(q.batches, b)
 	return ""
 }
 
-var errClosed = errors.New("forward: closed")
-
-func (o *outbox) weighLocked(node string, requests int, bytes int64) {
-	at := o.loads[node]
-	at.requests += requests
-	at.bytes += bytes
-	o.f.metrics.forwarded.Add(float64(requests))
-	o.forgetLocked(node)
-}
-
-func (o *outbox) forgetLocked(node string) {
-	if *o.loads[node] == (load{}) {
+func (o *outbox) addLoadLocked(node string, requests, bytes int) {
+	used := o.loads[node]
+	o.loads[node] = load{used.requests + requests, used.bytes + int64(bytes)}
+	if used.requests+requests == 0 {
 		delete(o.loads, node)
 	}
+	o.f.metrics.forwarded.Add(float64(requests))
 }
 
-func (o *outbox) dropLocked(l *lane) {
-	if l.flying == 0 && len(l.queue) == 0 {
-		delete(o.lanes, l.laneKey)
+func (o *outbox) finishLocked(b *batch, d delivery) {
+	if !b.done {
+		b.done = true
+		o.addLoadLocked(b.node, -b.count, -len(b.body))
+		b.onDone(d)
 	}
 }
 
-// landLocked tells a parcel's fate, unless it was told before.
-func (o *outbox) landLocked(node string, p *parcel, l landing) {
-	if p.over {
-		return
-	}
-	p.over = true
-	o.weighLocked(node, -p.count, -int64(len(p.body)))
-	p.landed(l)
-}
-
-// abandon ends the wait for a parcel. One that has not left never will.
-func (o *outbox) abandon(key laneKey, p *parcel) {
+// abandon finishes a batch at once. A batch that is still queued will never be sent.
+func (o *outbox) abandon(b *batch) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if p.over {
-		return
+	switch {
+	case b.done:
+	case b.frame == nil:
+		o.finishLocked(b, delivery{status: notSent})
+	default:
+		if b.frame.waiting--; b.frame.waiting == 0 {
+			b.frame.cancel()
+		}
+		o.finishLocked(b, delivery{status: noResponse})
 	}
-	if p.frame == nil {
-		o.landLocked(key.node, p, landing{fate: fateUntouched, err: context.Canceled})
-		return
-	}
-	if p.frame.waiting--; p.frame.waiting == 0 {
-		p.frame.cancel()
-	}
-	o.landLocked(key.node, p, landing{fate: fateUnknown, err: context.Canceled})
 }
 
-// fly sends frames of a lane until nothing waits.
-func (o *outbox) fly(l *lane) {
+func (o *outbox) sendLoop(q *peerQueue) {
 	for {
-		ctx, fr, body, attempt := o.gather(l)
+		ctx, fr, body, attempt := o.gather(q)
 		if fr == nil {
 			return
 		}
-		o.f.metrics.frame(fr)
-		land := o.ask(ctx, l, cluster.Request{Kind: cluster.KindRequests, Caller: l.caller, Admin: l.admin, Attempt: attempt, Body: body})
+		o.f.metrics.frames.Inc()
+		o.f.metrics.frameRequests.Observe(float64(fr.requests))
+		d := o.call(ctx, q, fr.requests, peer.Request{
+			Kind: peer.KindRequests, Caller: q.caller.name, Admin: q.caller.admin, Attempt: attempt, Body: body,
+		})
 		fr.cancel()
-		o.deliver(l, fr, land)
+		o.deliver(fr, d)
 	}
 }
 
-// gather makes a frame of what waits; nil when nothing does, and then the lane has one flyer less. Parcels go together while their deadlines lie
-// near each other: a frame has one, the earliest.
-func (o *outbox) gather(l *lane) (ctx context.Context, fr *frame, body []byte, attempt uint16) {
-	cfg := &o.f.cfg
+// gather builds the next frame, or retires the sender and returns nil. A frame has the earliest
+// deadline of its batches, so it only combines deadlines within an eighth of the remaining time.
+func (o *outbox) gather(q *peerQueue) (ctx context.Context, fr *frame, body []byte, attempt uint16) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	fr = &frame{}
-	count, bytes := 0, 0
-	var first, base time.Time
-	var apart time.Duration
-	for len(l.queue) > 0 {
-		p := l.queue[0]
-		if !p.over {
-			if count == 0 {
-				first, base, apart = p.deadline, p.deadline, time.Until(p.deadline)/8
-			}
-			full := count+p.count > cfg.MaxFrameRequests || bytes+len(p.body) > cfg.MaxFrameBytes
-			if count > 0 && (full || p.deadline.Sub(base).Abs() > apart) {
-				break
-			}
-			if p.deadline.Before(first) {
-				first = p.deadline
-			}
-			p.frame = fr
-			fr.parcels = append(fr.parcels, p)
-			count, bytes, attempt = count+p.count, bytes+len(p.body), max(attempt, p.attempt)
+	var earliest time.Time
+	var tolerance time.Duration
+	bytes := 0
+	for ; len(q.batches) > 0; q.batches[0], q.batches = nil, q.batches[1:] {
+		b := q.batches[0]
+		if b.done {
+			continue
 		}
-		l.queue[0], l.queue = nil, l.queue[1:]
+		if fr == nil {
+			fr, earliest, tolerance = &frame{}, b.deadline, time.Until(b.deadline)/8
+		} else if fr.requests+b.count > o.f.cfg.maxFrameRequests || bytes+len(b.body) > maxFrameBytes ||
+			b.deadline.Sub(fr.batches[0].deadline).Abs() > tolerance {
+			break
+		}
+		if b.deadline.Before(earliest) {
+			earliest = b.deadline
+		}
+		b.frame, fr.batches = fr, append(fr.batches, b)
+		fr.requests += b.count
+		bytes, attempt = bytes+len(b.body), max(attempt, b.attempt)
 	}
-	if count == 0 {
-		l.flying--
-		o.dropLocked(l)
+	if fr == nil {
+		if q.senders--; q.senders == 0 {
+			delete(o.queues, q.queueKey)
+		}
 		return nil, nil, nil, 0
 	}
-	fr.waiting = len(fr.parcels)
-	body = appendRequestsHead(make([]byte, 0, bytes+requestsHeadroom), l.shard, count)
-	for _, p := range fr.parcels {
-		body = append(body, p.body...)
+	fr.waiting = len(fr.batches)
+	body = appendRequestsHead(make([]byte, 0, bytes+requestsHeadroom), q.shard, fr.requests)
+	for _, b := range fr.batches {
+		body = append(body, b.body...)
 	}
-	// The rest of the time is for the way back: what the leader did not propose in time it can still say.
-	left := time.Until(first)
-	ctx, fr.cancel = context.WithTimeout(o.f.ctx, left-min(left/8, maxWayBack))
+	// The leader times out first, so that its "not executed" still reaches the caller.
+	left := time.Until(earliest)
+	ctx, fr.cancel = context.WithTimeout(o.f.ctx, left-min(left/8, maxReplyTime))
 	return ctx, fr, body, attempt
 }
 
-// maxWayBack bounds the time that is kept for an answer's way back.
-const maxWayBack = 100 * time.Millisecond
-
-// ask sends a frame and says what became of it.
-func (o *outbox) ask(ctx context.Context, l *lane, r cluster.Request) landing {
-	body, err := o.f.cfg.Peers.Call(ctx, l.node, l.address, r)
-	if err == nil {
-		a, err := readAnswer(body)
-		if err != nil {
-			o.f.cfg.Logger.Error("an answer of another node cannot be read", "node", l.node, "shard", l.shard, "error", err)
-			return landing{fate: fateUnknown, err: err}
-		}
-		return landing{fate: fateAnswered, answer: a}
-	}
+func (o *outbox) call(ctx context.Context, q *peerQueue, count int, r peer.Request) delivery {
+	body, err := o.f.cfg.Peers.Call(ctx, q.node, q.address, r)
 	switch {
 	case errors.Is(err, stock.ErrNotExecuted):
-		return landing{fate: fateUntouched, err: err}
-	case errors.Is(err, cluster.ErrMaybeSent) && ctx.Err() == nil:
-		return landing{fate: fateCut, err: err}
+		return delivery{status: notSent}
+	case errors.Is(err, peer.ErrMaybeSent) && ctx.Err() == nil:
+		return delivery{status: connectionLost}
+	case err != nil:
+		return delivery{status: noResponse}
 	}
-	return landing{fate: fateUnknown, err: err}
+	resp, err := readResponse(body)
+	if err == nil && resp.verdict == verdictAnswered && len(resp.outcomes) != count {
+		err = fmt.Errorf("%w: %d outcomes for %d requests", errFrame, len(resp.outcomes), count)
+	}
+	if err != nil {
+		o.f.cfg.Logger.Error("invalid response from a peer", "node", q.node, "shard", q.shard, "error", err)
+		return delivery{status: noResponse}
+	}
+	return delivery{response: resp}
 }
 
-// deliver tells the parcels of a frame what became of it.
-func (o *outbox) deliver(l *lane, fr *frame, land landing) {
-	count := 0
-	for _, p := range fr.parcels {
-		count += p.count
-	}
-	if land.fate == fateAnswered && land.answer.verdict == verdictAnswered && len(land.answer.outcomes) != count {
-		err := fmt.Errorf("%w: %d outcomes for %d requests", ErrFrame, len(land.answer.outcomes), count)
-		o.f.cfg.Logger.Error("an answer of another node does not fit its requests", "node", l.node, "shard", l.shard, "error", err)
-		land = landing{fate: fateUnknown, err: err}
-	}
+// deliver splits the result of a frame among its batches.
+func (o *outbox) deliver(fr *frame, d delivery) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	outcomes := land.answer.outcomes
-	for _, p := range fr.parcels {
-		part := land
-		if len(outcomes) > 0 {
-			part.answer.outcomes, outcomes = outcomes[:p.count:p.count], outcomes[p.count:]
+	rest := d.outcomes
+	for _, b := range fr.batches {
+		if d.verdict == verdictAnswered {
+			d.outcomes, rest = rest[:b.count], rest[b.count:]
 		}
-		o.landLocked(l.node, p, part)
+		o.finishLocked(b, d)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -12,48 +13,46 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
-	"holdfast/cluster"
+	"holdfast/cluster/peer"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// loopback asks over real connections.
+// loopback calls peers over real connections.
 type loopback struct {
-	*cluster.Peers
+	*peer.Port
 	addresses map[string]string
 }
 
-func (l loopback) Call(ctx context.Context, name, _ string, r cluster.Request) ([]byte, error) {
-	return l.Peers.Call(ctx, name, l.addresses[name], r)
+func (l loopback) Call(ctx context.Context, name, _ string, r peer.Request) ([]byte, error) {
+	return l.Port.Call(ctx, name, l.addresses[name], r)
 }
 
-// overLoopback is a world of two nodes that speak to each other through real peer ports.
-func overLoopback(t testing.TB, change ...func(*Config)) (*world, map[string]*cluster.Cluster) {
+// overLoopback returns a world of two nodes with real peer ports.
+func overLoopback(t testing.TB, change ...func(*Config)) (*world, map[string]*peer.Port) {
 	t.Helper()
-	ports, addresses := make(map[string]*cluster.Cluster), make(map[string]string)
+	ports, addresses := make(map[string]*peer.Port), make(map[string]string)
 	for _, name := range []string{"n1", "n2"} {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
 		addresses[name] = listener.Addr().String()
-		ports[name], err = cluster.Open(cluster.Config{
-			NodeID: name, ClusterID: [16]byte{1}, Dir: t.TempDir(), Listener: listener,
-			Groups:     func(uint32) cluster.GroupLog { return nil },
-			NewMachine: func(*cluster.Shard) (cluster.Machine, error) { return nil, errors.New("no machine") },
+		ports[name], err = peer.Open(peer.Config{
+			NodeID: name, ClusterID: [16]byte{1}, Listener: listener,
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	w := newWorld(t, 1, 2, append(change, func(c *Config) {
-		c.Peers = loopback{ports[c.Local.(*node).name].Peers(), addresses}
+		c.Peers = loopback{ports[c.Gateway.(*node).name], addresses}
 	})...)
 	for name, n := range w.nodes {
 		for kind, h := range n.forward.Handlers() {
-			ports[name].Peers().Handle(kind, h)
+			ports[name].Handle(kind, h)
 		}
 	}
 	t.Cleanup(func() {
@@ -67,12 +66,11 @@ func overLoopback(t testing.TB, change ...func(*Config)) (*world, map[string]*cl
 	return w, ports
 }
 
-// Many callers at once, over one connection: every order is answered, and they travel together.
 func TestManyCallersOverLoopback(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	w, _ := overLoopback(t, func(c *Config) {
-		if c.Incarnation == 1 {
-			c.Registerer, c.MaxFrames = reg, 1
+		if c.NodeID == "n1" {
+			c.Registerer, c.maxFrames = reg, 1
 		}
 	})
 	const callers = 200
@@ -81,7 +79,7 @@ func TestManyCallersOverLoopback(t *testing.T) {
 	var wg sync.WaitGroup
 	outs := make([]stock.Outcome, callers)
 	for i := range callers {
-		wg.Go(func() { outs[i] = w.nodes["n1"].ask(time.Minute, order(fmt.Sprint(i), 1)) })
+		wg.Go(func() { outs[i] = w.nodes["n1"].do(time.Minute, order(fmt.Sprint(i), 1)) })
 	}
 	wg.Wait()
 	for i, out := range outs {
@@ -106,8 +104,7 @@ func TestManyCallersOverLoopback(t *testing.T) {
 	}
 }
 
-// What is not exactly a frame of this node's is refused, and nothing of it is executed.
-func TestFramesAreHeldAgainstTheirCaller(t *testing.T) {
+func TestInvalidFramesAreNotExecuted(t *testing.T) {
 	w, _ := overLoopback(t)
 	w.create("shoe", 5)
 	id := w.shardOfSKU("shoe")
@@ -117,8 +114,8 @@ func TestFramesAreHeldAgainstTheirCaller(t *testing.T) {
 	unkeyed, undated, query := *good, *good, &stock.GetOutcome{SKU: "shoe", Caller: "other", Key: "k"}
 	unkeyed.Key, undated.Deadline = "", 0
 	ctx := waittest.Context(t)
-	send := func(kind cluster.RequestKind, by string, body []byte) ([]byte, error) {
-		return w.nodes["n1"].forward.cfg.Peers.Call(ctx, "n2", "", cluster.Request{Kind: kind, Caller: by, Attempt: 1, Body: body})
+	send := func(kind peer.Kind, by string, body []byte) ([]byte, error) {
+		return w.nodes["n1"].forward.cfg.Peers.Call(ctx, "n2", "", peer.Request{Kind: kind, Caller: by, Attempt: 1, Body: body})
 	}
 	for name, row := range map[string]struct {
 		by string
@@ -128,11 +125,11 @@ func TestFramesAreHeldAgainstTheirCaller(t *testing.T) {
 		"another shard": {caller1, requests{3 - id, []stock.Request{good}}}, "no key": {caller1, requests{id, []stock.Request{&unkeyed}}},
 		"no deadline": {caller1, requests{id, []stock.Request{&undated}}}, "nothing": {caller1, requests{id, nil}},
 	} {
-		if _, err := send(cluster.KindRequests, row.by, row.q.encoded(t)); !errors.Is(err, stock.ErrNotExecuted) {
+		if _, err := send(peer.KindRequests, row.by, row.q.encoded(t)); !errors.Is(err, stock.ErrNotExecuted) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	for _, kind := range []cluster.RequestKind{cluster.KindRequests, cluster.KindListing} {
+	for _, kind := range []peer.Kind{peer.KindRequests, peer.KindListing} {
 		if _, err := send(kind, caller1, []byte("noise")); !errors.Is(err, stock.ErrNotExecuted) {
 			t.Error(err)
 		}
@@ -142,11 +139,11 @@ func TestFramesAreHeldAgainstTheirCaller(t *testing.T) {
 	}
 	w.lead(id, "n1")
 	q := requests{id, []stock.Request{good}}
-	body, err := send(cluster.KindRequests, caller1, q.encoded(t))
+	body, err := send(peer.KindRequests, caller1, q.encoded(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a, err := readAnswer(body); err != nil || a.verdict != verdictNoLeader || a.leader.node != "n1" || a.leader.term != 2 {
+	if a, err := readResponse(body); err != nil || a.verdict != verdictNoLeader || a.leader.node != "n1" || a.leader.term != 2 {
 		t.Errorf("%+v, %v", a, err)
 	}
 	if w.nodes["n1"].asked != 0 {
@@ -154,9 +151,8 @@ func TestFramesAreHeldAgainstTheirCaller(t *testing.T) {
 	}
 }
 
-// What an admin's command may do is not in its encoding: the frame says it, and a frame that does
-// not, as of an earlier build, gives no rights.
-func TestRightsTravelWithTheFrame(t *testing.T) {
+// Admin rights are not part of an encoded command. A frame without the flag grants none.
+func TestFrameCarriesAdminRights(t *testing.T) {
 	w, _ := overLoopback(t)
 	w.create("shoe", 5)
 	id := w.shardOfSKU("shoe")
@@ -182,8 +178,7 @@ func TestRightsTravelWithTheFrame(t *testing.T) {
 	}
 }
 
-// A leader's node that goes away in the middle: what was with it goes to the next leader and is answered once.
-func TestLeaderGoesAwayOverLoopback(t *testing.T) {
+func TestRequestsSurviveLeaderLossOverLoopback(t *testing.T) {
 	w, ports := overLoopback(t)
 	const callers = 50
 	w.create("shoe", callers)
@@ -192,7 +187,7 @@ func TestLeaderGoesAwayOverLoopback(t *testing.T) {
 	w.nodes["n2"].stop()
 	outs := make(chan stock.Outcome, callers)
 	for i := range callers {
-		go func() { outs <- w.nodes["n1"].ask(time.Minute, order(fmt.Sprint(i), 1)) }()
+		go func() { outs <- w.nodes["n1"].do(time.Minute, order(fmt.Sprint(i), 1)) }()
 	}
 	if err := ports["n2"].Close(); err != nil {
 		t.Fatal(err)
@@ -213,12 +208,12 @@ func (idle) Leads(stock.Partition) bool { return true }
 func (idle) Do(context.Context, stock.Request) stock.Outcome { return stock.Outcome{Code: stock.OK} }
 
 func (idle) DoAll(_ context.Context, rs []stock.Request) []stock.Outcome {
-	return repeated(len(rs), stock.Outcome{Code: stock.OK})
+	return slices.Repeat([]stock.Outcome{{Code: stock.OK}}, len(rs))
 }
 
-// All is led here: what a Forwarder adds to a call of the gateway, beside the gateway alone.
-func BenchmarkAllHere(b *testing.B) {
-	w := newWorld(b, 1, 1, func(c *Config) { c.Local = idle{c.Local.(*node)} })
+// BenchmarkLocalLeader measures the forwarder's overhead on the leader.
+func BenchmarkLocalLeader(b *testing.B) {
+	w := newWorld(b, 1, 1, func(c *Config) { c.Gateway = idle{c.Gateway.(*node)} })
 	defer w.close()
 	f := w.nodes["n1"].forward
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
@@ -231,7 +226,7 @@ func BenchmarkAllHere(b *testing.B) {
 		b.Run(fmt.Sprintf("via=gateway/requests=%d", n), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				f.cfg.Local.DoAll(ctx, rs)
+				f.cfg.Gateway.DoAll(ctx, rs)
 			}
 		})
 		b.Run(fmt.Sprintf("via=forwarder/requests=%d", n), func(b *testing.B) {
@@ -243,15 +238,14 @@ func BenchmarkAllHere(b *testing.B) {
 	}
 }
 
-// A call whose requests are all led here allocates no more than the gateway does.
-func TestAllHereAllocatesNothing(t *testing.T) {
-	w := newWorld(t, 1, 1, func(c *Config) { c.Local = idle{c.Local.(*node)} })
+func TestLocalLeaderAddsNoAllocation(t *testing.T) {
+	w := newWorld(t, 1, 1, func(c *Config) { c.Gateway = idle{c.Gateway.(*node)} })
 	defer w.close()
 	f := w.nodes["n1"].forward
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
 	rs := []stock.Request{order("a", 1), order("b", 1)}
-	alone := testing.AllocsPerRun(100, func() { f.cfg.Local.DoAll(ctx, rs) })
+	alone := testing.AllocsPerRun(100, func() { f.cfg.Gateway.DoAll(ctx, rs) })
 	if got := testing.AllocsPerRun(100, func() { f.DoAll(ctx, rs) }); got != alone {
 		t.Errorf("%v allocations, the gateway alone %v", got, alone)
 	}

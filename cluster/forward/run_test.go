@@ -17,7 +17,7 @@ var (
 	first = flag.Uint64("seed", 1, "the first of them")
 )
 
-// call is one call of a client, and what it was told.
+// call is one client call and its outcome.
 type call struct {
 	kind         stock.Kind
 	key          string
@@ -39,14 +39,14 @@ func (h *history) note(c call) {
 
 const caller1 = "shop"
 
-// notExecuted reports whether an answer promises that nothing happened because nobody took the request: the API's 503.
+// notExecuted reports whether the API returns 503 for an outcome.
 func notExecuted(c stock.Code) bool {
 	return c == stock.Overloaded || c == stock.NoLeader || c == stock.Draining || c == stock.DeadlineExceeded
 }
 
 func unknownCode(c stock.Code) bool { return c == stock.OutcomeUnknown || c == stock.Internal }
 
-// verdicts holds what clients were told against what the log did, and returns what does not fit.
+// verdicts compares the clients' outcomes with the log and returns the violations.
 func (h *history) verdicts(w *world) (wrong []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -65,9 +65,10 @@ func (h *history) verdicts(w *world) (wrong []string) {
 			allUntouched = allUntouched && notExecuted(c.out.Code)
 		}
 		switch {
-		// A copy may have been refused by the log before the last attempt found no leader: nothing was executed.
+		// A copy may have been refused by the log before the last attempt found no leader: nothing
+		// was executed.
 		case allUntouched && w.accepted[key] > 0:
-			complain("%s: told not executed (%v), and the log accepted it", key, last.out.Code)
+			complain("%s: got not executed (%v), and the log accepted it", key, last.out.Code)
 		case once && allRefused && len(did) > 0:
 			complain("%s: refused (%v), and it was executed", key, last.out.Code)
 		case once && !last.out.Code.Executed() && !unknownCode(last.out.Code) && !notExecuted(last.out.Code) && len(did) > 0:
@@ -75,10 +76,10 @@ func (h *history) verdicts(w *world) (wrong []string) {
 		case once && anyOK && len(did) == 0:
 			complain("%s: accepted, and nothing happened", key)
 		case len(calls) == 1 && last.out.Replayed:
-			complain("%s: sent once, and told that it was given before", key)
+			complain("%s: sent once, and reported as a replay", key)
 		case last.kind == stock.KindPlace && last.out.Code == stock.OK && len(calls) > 1 && len(did) == 1 && !last.out.Replayed &&
 			last.began.Sub(did[0].Std()) > 2500*time.Millisecond:
-			complain("%s: given before, and not told so", key)
+			complain("%s: replay not marked", key)
 		}
 	}
 	return wrong
@@ -101,14 +102,14 @@ func (c *client) run(calls int) {
 		if out.Code == stock.OK && out.Order != nil && r.(stock.Command).Kind() == stock.KindPlace {
 			c.orders = append(c.orders, out.Order.ID)
 		}
-		// Some go on under the same key: after an unknown outcome as our client does, and now and then without any need.
+		// Retry with the same key after an unknown outcome, and sometimes without a reason.
 		for range c.w.intN(3) {
 			retry := unknownCode(out.Code)
 			if !retry && c.w.intN(4) > 0 {
 				break
 			}
 			pass(c.w.between(0, 4*time.Second))
-			again := cloned(r)
+			again := clone(r)
 			again.(stock.Command).Head().Retry = retry
 			out = c.ask(again, key)
 		}
@@ -131,7 +132,7 @@ func (c *client) ask(r stock.Request, key string) stock.Outcome {
 
 func (c *client) sku() string { return fmt.Sprintf("sku-%d", c.w.intN(4)) }
 
-// draw returns a command under a key. Stock is short, comes back and is frozen, so that what is refused now may be accepted later.
+// draw returns a random command. Stock changes often, so a refused command may succeed later.
 func (c *client) draw(key string) stock.Request {
 	m := stock.Meta{Caller: caller1, Key: key}
 	sku := c.sku()
@@ -158,7 +159,7 @@ func (c *client) draw(key string) stock.Request {
 	return &stock.Place{Meta: m, SKU: sku, User: c.name, Qty: int64(1 + c.w.intN(2))}
 }
 
-// trouble changes leaders, stops nodes, takes them off the network, until told to stop.
+// trouble changes leaders, stalls nodes and disconnects them until it is stopped.
 func (w *world) trouble(stop <-chan struct{}) {
 	for {
 		select {
@@ -190,8 +191,8 @@ func (w *world) reach(n *node, up bool) {
 	n.down = !up
 }
 
-// live runs one world with a seed and returns what was wrong, and how often each answer was given.
-func live(t *testing.T, seed uint64, break_ func(*world)) (wrong []string, codes map[stock.Code]int) {
+// runWorld runs one seed and returns the violations and the count of each outcome.
+func runWorld(t *testing.T, seed uint64, break_ func(*world)) (wrong []string, codes map[stock.Code]int) {
 	t.Helper()
 	codes = make(map[stock.Code]int)
 	synctest.Test(t, func(t *testing.T) {
@@ -231,12 +232,12 @@ func live(t *testing.T, seed uint64, break_ func(*world)) (wrong []string, codes
 	return wrong, codes
 }
 
-// Random worlds: never two effects of one key, nothing executed that was told not to be, no refusal before an effect, nothing accepted and not done.
+// Under random faults, a key takes effect at most once and every outcome matches the log.
 func TestRandomWorlds(t *testing.T) {
 	seen := make(map[stock.Code]int)
 	for i := range uint64(*seeds) {
 		seed := *first + i
-		wrong, codes := live(t, seed, nil)
+		wrong, codes := runWorld(t, seed, nil)
 		for _, what := range wrong {
 			t.Errorf("seed %d: %s", seed, what)
 		}

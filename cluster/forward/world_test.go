@@ -3,35 +3,36 @@ package forward
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
-	"holdfast/cluster"
+	"holdfast/cluster/membership"
+	"holdfast/cluster/peer"
 	"holdfast/stock"
 )
 
-// worldShards is how many shards a world has; a partition belongs to one of them by its number.
 const worldShards = 2
 
-// world is a cluster in virtual time: nodes with clocks of their own, shards with a log and a state, leaders that change, connections that break,
-// nodes that stand still and act late. The state is the domain's own; everything between a Forwarder and it is made up here.
+// world models a cluster in virtual time, with skewed clocks, leader changes, broken connections
+// and stalled nodes. Only the Forwarder and the stock domain are real.
 type world struct {
 	t     testing.TB
 	nodes map[string]*node
 	names []string
 	wg    sync.WaitGroup
 
-	mu     sync.Mutex // guards what follows; never held while waiting
+	mu     sync.Mutex // guards the fields below; never held while waiting
 	rand   *rand.Rand
 	shards map[uint32]*shard
-	// effects holds what the log did under each key. entries counts the log entries of a key, and accepted those that were not refused.
+	// effects records state changes by key. entries and accepted count log entries by key.
 	effects           map[effect][]stock.Time
 	entries, accepted map[string]int
 	routes            chan struct{} // closed when a leader changes
-	// broken is asked for every request that reaches a leader: the ways in which a Forwarder or a leader could be wrong.
+	// broken may alter each request at the leader, to inject protocol bugs.
 	broken func(stock.Request) stock.Request
 	// cut is the share of calls whose answer is lost, per thousand.
 	cut int
@@ -43,7 +44,7 @@ type effect struct {
 	key    string
 }
 
-// shard is a log and its state, and who leads it: node "" for nobody.
+// shard is a log, its state and its leader ("" for none).
 type shard struct {
 	node     string
 	term     uint64
@@ -58,23 +59,17 @@ type proposal struct {
 	done chan stock.Outcome
 }
 
-// node is one node of a world; it is the Local, the Routes and the Peers of its Forwarder.
+// node is one node of a world; it is the Gateway, the Routes and the Peers of its Forwarder.
 type node struct {
 	w       *world
 	name    string
 	ahead   time.Duration // of its clock
 	forward *Forwarder
 	turn    map[uint32]chan struct{} // one command of a shard at a time
-	stopped chan struct{}            // open while the node stands still; guarded by world.mu
-	down    bool                     // nobody reaches it; guarded by world.mu
+	stopped chan struct{}            // open while the node is stalled; guarded by world.mu
+	down    bool                     // unreachable; guarded by world.mu
 	asked   int                      // frames served; guarded by world.mu
 }
-
-var (
-	_ Local  = (*node)(nil)
-	_ Routes = (*node)(nil)
-	_ Peers  = (*node)(nil)
-)
 
 func newWorld(t testing.TB, seed uint64, nodes int, change ...func(*Config)) *world {
 	t.Helper()
@@ -100,20 +95,20 @@ func newWorld(t testing.TB, seed uint64, nodes int, change ...func(*Config)) *wo
 		for id := range w.shards {
 			n.turn[id] = make(chan struct{}, 1)
 		}
-		cfg := Config{Local: n, Routes: n, Peers: n, Incarnation: uint64(i + 1), Now: n.now}
+		cfg := Config{
+			NodeID: n.name, Gateway: n, Routes: n, Peers: n, Now: n.now, Logger: slog.New(slog.DiscardHandler),
+			MaxForwarded: 65536, MaxForwardedBytes: 64 << 20, MaxLeaderless: 65536, MaxClockSkew: 500 * time.Millisecond,
+		}
 		for _, f := range change {
 			f(&cfg)
 		}
-		var err error
-		if n.forward, err = New(cfg); err != nil {
-			t.Fatal(err)
-		}
+		n.forward = New(cfg)
 		w.nodes[n.name], w.names = n, append(w.names, n.name)
 	}
 	return w
 }
 
-// close ends a world: whatever stands still moves on, so that what is late is late for good.
+// close resumes all nodes first, so that delayed requests still execute.
 func (w *world) close() {
 	for _, n := range w.nodes {
 		n.resume()
@@ -145,8 +140,8 @@ func (w *world) between(a, b time.Duration) time.Duration {
 
 func pass(d time.Duration) { <-time.After(d) }
 
-// lead makes a node the leader of a shard in a new term; "" leaves it without one. What the old leader had under way is carried over or dropped, and
-// the old leader knows only of some of it.
+// lead starts a new term with the named leader, or with none for "". Each proposal in flight
+// commits or is dropped at random.
 func (w *world) lead(id uint32, name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -190,7 +185,7 @@ func (n *node) now() time.Time { return time.Now().Add(n.ahead) }
 
 func (n *node) clockLocked(s *shard) stock.Time { return max(stock.TimeOf(n.now()), s.book.Now()) }
 
-// stop makes the node stand still until it is resumed.
+// stop stalls the node until resume.
 func (n *node) stop() {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
@@ -215,8 +210,8 @@ func (n *node) resume() {
 	}
 }
 
-// moves waits while the node stands still.
-func (n *node) moves() {
+// waitWhileStalled blocks while the node is stalled.
+func (n *node) waitWhileStalled() {
 	for {
 		n.w.mu.Lock()
 		stopped := n.stopped
@@ -228,8 +223,10 @@ func (n *node) moves() {
 	}
 }
 
-// Self, ShardOf, Leader and Changed are the node's Routes.
-func (n *node) Self() string                     { return n.name }
+func (n *node) Availability(string) (stock.Availability, bool) { return stock.Availability{}, false }
+
+func (n *node) Nodes() []membership.NodeReport   { return nil }
+func (n *node) AddressOf(name string) string     { return name }
 func (n *node) ShardOf(p stock.Partition) uint32 { return n.w.shardOf(p) }
 func (n *node) leads(s *shard) bool              { return s.node == n.name }
 func (n *node) Leads(p stock.Partition) bool     { _, ok := n.Clock(p); return ok }
@@ -252,7 +249,7 @@ func (n *node) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	return n.DoAll(ctx, []stock.Request{r})[0]
 }
 
-// DoAll is the node's gateway. A node that stood still does not look whether somebody still waits: it acts late.
+// DoAll models the gateway. After a stall it executes requests even if their callers have left.
 func (n *node) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(rs))
 	var wg sync.WaitGroup
@@ -263,7 +260,7 @@ func (n *node) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
 			select {
 			case outs[i] = <-answer:
 			case <-ctx.Done():
-				// The real gateway knows whether the request was proposed. This one does not stop it, so it may be late.
+				// Unlike the real gateway, the model cannot withdraw the request.
 				outs[i].Code = stock.OutcomeUnknown
 				if _, command := r.(stock.Command); !command {
 					outs[i].Code = stock.DeadlineExceeded
@@ -275,12 +272,12 @@ func (n *node) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
 	return outs
 }
 
-// decide admits one request, as stock.Window does with nothing in flight, and proposes what is admitted.
+// decide admits and proposes one request.
 func (n *node) decide(ctx context.Context, r stock.Request) stock.Outcome {
 	id := n.w.shardOf(r.Partition())
 	n.turn[id] <- struct{}{}
 	defer func() { <-n.turn[id] }()
-	n.moves()
+	n.waitWhileStalled()
 	s := n.w.shards[id]
 	n.w.mu.Lock()
 	if !n.leads(s) {
@@ -299,11 +296,11 @@ func (n *node) decide(ctx context.Context, r stock.Request) stock.Outcome {
 		}
 	}
 	owner := s.book.Owner(r)
-	out, action := s.book.NotFound(r), stock.Answer
+	out, action := s.book.NotFound(r), stock.Reply
 	if owner.Ledger != nil {
-		action, out = new(stock.Window).Admit(owner.Ledger, n.clockLocked(s), &stock.Flight{Req: r})
+		action, out = new(stock.Admission).Admit(owner.Ledger, n.clockLocked(s), &stock.Flight{Req: r})
 	}
-	if action == stock.Answer {
+	if action == stock.Reply {
 		n.w.mu.Unlock()
 		return out
 	}
@@ -317,7 +314,7 @@ func (n *node) decide(ctx context.Context, r stock.Request) stock.Outcome {
 // commit ends a proposal after a while, unless a change of leader did.
 func (w *world) commit(s *shard, p *proposal) {
 	pass(w.between(500*time.Microsecond, 4*time.Millisecond))
-	p.node.moves()
+	p.node.waitWhileStalled()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if _, open := s.inFlight[p]; !open {
@@ -327,7 +324,6 @@ func (w *world) commit(s *shard, p *proposal) {
 	p.done <- w.append(s, p.cmd, p.node.clockLocked(s))
 }
 
-// List answers what the node leads.
 func (n *node) List(_ context.Context, ids []uint32, after string, limit int) ([]stock.SKU, error) {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
@@ -335,7 +331,7 @@ func (n *node) List(_ context.Context, ids []uint32, after string, limit int) ([
 	for _, id := range ids {
 		s := n.w.shards[id]
 		if !n.leads(s) {
-			return nil, ErrUnavailable
+			return nil, stock.ErrNotExecuted
 		}
 		s.book.Each(func(l *stock.Ledger) {
 			if l.Name() > after {
@@ -352,15 +348,15 @@ func (n *node) List(_ context.Context, ids []uint32, after string, limit int) ([
 	return skus[:min(limit, len(skus))], nil
 }
 
-// Call is the network: a request is late, arrives at a node that stands still, or its answer is lost.
-func (n *node) Call(ctx context.Context, name, _ string, r cluster.Request) ([]byte, error) {
+// Call models the network, with delays and lost responses.
+func (n *node) Call(ctx context.Context, name, _ string, r peer.Request) ([]byte, error) {
 	w := n.w
 	to := w.nodes[name]
 	w.mu.Lock()
 	down := to == nil || to.down
 	w.mu.Unlock()
 	if down {
-		return nil, fmt.Errorf("%w: %w", stock.ErrNotExecuted, cluster.ErrNotSent)
+		return nil, fmt.Errorf("%w: %w", stock.ErrNotExecuted, peer.ErrNotSent)
 	}
 	until, _ := ctx.Deadline()
 	left := time.Until(until)
@@ -375,24 +371,24 @@ func (n *node) Call(ctx context.Context, name, _ string, r cluster.Request) ([]b
 	r.From = n.name
 	w.wg.Go(func() {
 		pass(w.between(200*time.Microsecond, 2*time.Millisecond))
-		to.moves()
+		to.waitWhileStalled()
 		served, cancel := context.WithTimeout(context.Background(), left)
 		defer cancel()
 		w.mu.Lock()
 		to.asked++
 		w.mu.Unlock()
-		body, err := to.forward.Handlers()[r.Kind].ServePeer(served, r)
+		body, err := to.forward.Handlers()[r.Kind](served, r)
 		pass(w.between(200*time.Microsecond, 2*time.Millisecond))
-		to.moves()
+		to.waitWhileStalled()
 		answered <- result{body, err}
 	})
 	select {
 	case a := <-answered:
 		return a.body, a.err
 	case <-broke:
-		return nil, fmt.Errorf("%w: %w: broken", stock.ErrUnknown, cluster.ErrMaybeSent)
+		return nil, fmt.Errorf("%w: %w: broken", stock.ErrUnknown, peer.ErrMaybeSent)
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: %w: %w", stock.ErrUnknown, cluster.ErrMaybeSent, ctx.Err())
+		return nil, fmt.Errorf("%w: %w: %w", stock.ErrUnknown, peer.ErrMaybeSent, ctx.Err())
 	}
 }
 
@@ -411,5 +407,4 @@ func (w *world) create(sku string, units int64) {
 	w.must(&stock.Create{Spec: stock.Spec{SKU: sku, Stock: units, Mode: stock.ModeHold, HoldTTLMS: stock.DefaultHoldTTLMS, MaxQty: 5}})
 }
 
-// shardOfSKU returns the shard of a SKU.
 func (w *world) shardOfSKU(sku string) uint32 { return w.shardOf(stock.PartitionOf(sku)) }

@@ -1,129 +1,275 @@
 package meta
 
 import (
+	"slices"
 	"strconv"
 
 	"holdfast/stock"
 )
 
-// ChangeKind says what a change is for.
-type ChangeKind uint8
-
 const (
-	// AddingNode gives a new node its replicas.
-	AddingNode ChangeKind = iota + 1
-	// RemovingNode takes a node's replicas away, then the node.
-	RemovingNode
-	// Balancing evens replicas and leaderships out.
-	Balancing
-	// Rebuilding replaces one replica on its node by a new one.
-	Rebuilding
+	maxSteps    = 8192
+	keptChanges = 16 // ended changes in the table
 )
 
-var changeNames = [...]string{AddingNode: "add", RemovingNode: "remove", Balancing: "balance", Rebuilding: "rebuild"}
+// ChangeKind is the purpose of a change.
+type ChangeKind uint8
 
-// String returns the kind's name in the API.
-func (k ChangeKind) String() string { return nameOf(changeNames[:], int(k), "ChangeKind") }
+// The kinds of changes.
+const (
+	AddingNode   ChangeKind = iota + 1 // assigns replicas to joining nodes
+	RemovingNode                       // moves the replicas off a node and deletes the node
+	Balancing                          // spreads replicas and leaders evenly
+	Rebuilding                         // replaces one replica by a new replica on the same node
+)
 
-// ChangeState says how a change stands.
+// ChangeState is the state of a change.
 type ChangeState uint8
 
+// The states of a change.
 const (
-	// Running is a change that somebody should drive. Who does is not recorded: two may, and neither is believed.
 	Running ChangeState = iota + 1
-	// Completed is a change whose replicas are where they should be.
 	Completed
-	// Aborted is a change that was stopped where it was.
 	Aborted
 )
 
-var changeStateNames = [...]string{Running: "running", Completed: "completed", Aborted: "aborted"}
+// ChangeID numbers the changes of a cluster, starting at 1.
+type ChangeID uint64
 
-// String returns the state's name in the API.
-func (s ChangeState) String() string { return nameOf(changeStateNames[:], int(s), "ChangeState") }
+// String returns the ID as the API shows it, such as "c7".
+func (id ChangeID) String() string { return "c" + strconv.FormatUint(uint64(id), 10) }
 
-// StepState says what is known of a step.
-type StepState uint8
-
-const (
-	// StepOpen is a step that nobody reported yet.
-	StepOpen StepState = iota + 1
-	// StepDone is final.
-	StepDone
-	// StepFailed was tried in vain. It is tried again, but for the last transfers, which are given up.
-	StepFailed
-)
-
-var stepStateNames = [...]string{StepOpen: "open", StepDone: "done", StepFailed: "failed"}
-
-// String returns the state's name in the API.
-func (s StepState) String() string { return nameOf(stepStateNames[:], int(s), "StepState") }
-
-// Change is a change of membership: under way, or one of the last that ended.
+// Change is a membership change. Its target is Table.Shards. The log records its beginning and its
+// end, but no progress: Remaining derives the progress from the Raft groups.
 type Change struct {
-	ID    ChangeID
-	Kind  ChangeKind
-	Node  string
-	Shard uint32
+	ID ChangeID
+	Goal
 	State ChangeState
-	// Reason says why it was aborted.
+	// Reason is set if the change was aborted.
 	Reason       string
 	Began, Ended stock.Time
-	// Steps is the plan as it was shown, and what was reported of it. What is still to do is not read from here but from the groups.
-	Steps []StepReport
-	// Before is where the replicas should have been when it began; nil when it ended.
-	Before []Shard
+	// Plan is for display only.
+	Plan []PlannedStep
+	// Before is the placement at the beginning of the change, and nil after its end.
+	Before []Placement
 }
 
-// StepReport is a step and what was reported of it.
-type StepReport struct {
+// Goal is a requested change.
+type Goal struct {
+	Kind ChangeKind
+	// Node is the node to add, to remove, or to rebuild a replica on.
+	Node string
+	// Shard is the shard of the replica to rebuild.
+	Shard uint32
+}
+
+// PlannedStep is a step of the plan with which a change began.
+type PlannedStep struct {
+	Step Step
+	// Result is StepOpen until the change ends.
+	Result StepState
+	// Reserved keeps snapshots of earlier builds readable (ADR 36).
+	Reserved string
+}
+
+// Begin starts a change. It carries the result of NewPlan, and apply only validates that result.
+// Builds can therefore plan differently without diverging (R1).
+type Begin struct {
+	Header
+	Goal
+	// Base is the version of the table that the plan was made for.
+	Base uint64
+	// Shards is the new placement. New replicas are numbered consecutively from Table.NextReplica.
+	Shards []Placement
+	Steps  []Step
+}
+
+func (c *Begin) apply(t *Table, now stock.Time) Outcome {
+	if running := t.ActiveChange(); running != nil {
+		return refuse(ChangeInProgress, Detail{Change: running.ID})
+	}
+	if c.Base != t.Version {
+		return Outcome{Code: StalePlan}
+	}
+	if out := t.checkGoal(c.Goal); out != accepted {
+		return out
+	}
+	next := t.NextReplica
+	out := t.checkPlacements(c.Shards, func(shard int, r Replica) Outcome {
+		switch {
+		case c.Kind == RemovingNode && r.Node == c.Node:
+			return refuse(NodeLeaving, Detail{Node: r.Node})
+		case r.Number == next:
+			next++
+		case t.Shards[shard].RoleOf(r.Node, r.Number) == 0:
+			return invalid("shards", "must number new replicas consecutively")
+		}
+		return accepted
+	})
+	if out != accepted {
+		return out
+	}
+
+	change := Change{ID: t.NextChange, Goal: c.Goal, State: Running, Began: now, Before: t.Shards}
+	for _, step := range c.Steps {
+		change.Plan = append(change.Plan, PlannedStep{Step: step, Result: StepOpen})
+	}
+	if c.Kind == RemovingNode {
+		t.Node(c.Node).State = Leaving
+	}
+	t.Shards, t.NextReplica = c.Shards, next
+	t.Changes = append(t.Changes, change)
+	t.NextChange++
+	return Outcome{Code: OK, Change: change.ID}
+}
+
+func (t *Table) checkGoal(g Goal) Outcome {
+	switch {
+	case g.Kind < AddingNode || g.Kind > Rebuilding:
+		return invalid("kind", "must be add, remove, balance or rebuild")
+	case g.Kind == Rebuilding && (t.Shard(g.Shard) == nil || t.Shard(g.Shard).On(g.Node) == nil):
+		return refuse(UnknownShard, Detail{Shard: g.Shard, Node: g.Node})
+	case g.Kind != Balancing && t.Node(g.Node) == nil:
+		return refuse(UnknownNode, Detail{Node: g.Node})
+	}
+	return accepted
+}
+
+// checkPlacements validates a replacement for t.Shards and calls check for each replica in order.
+func (t *Table) checkPlacements(shards []Placement, check func(shard int, r Replica) Outcome) Outcome {
+	if len(shards) != len(t.Shards) {
+		return invalid("shards", "must list every shard")
+	}
+	for id, p := range shards {
+		if p.ID != uint32(id) {
+			return invalid("shards", "must be sorted by ID")
+		}
+		for i, r := range p.Replicas {
+			switch {
+			case t.Node(r.Node) == nil:
+				return refuse(UnknownNode, Detail{Node: r.Node})
+			case i > 0 && p.Replicas[i-1].Node >= r.Node, r.Role != Voter && r.Role != Learner:
+				return invalid("shards", "must have one voter or learner per node, sorted by node")
+			}
+		}
+		if len(p.Nodes(Voter)) == 0 {
+			return refuse(LastVoter, Detail{Shard: p.ID})
+		}
+		for _, r := range p.Replicas {
+			if out := check(id, r); out != accepted {
+				return out
+			}
+		}
+	}
+	return accepted
+}
+
+// running returns the change with the given ID if it is running. Otherwise it returns nil and the
+// outcome of a command that would end the change in the given state.
+func (t *Table) running(id ChangeID, end ChangeState) (*Change, Outcome) {
+	c := t.Change(id)
+	switch {
+	case c == nil:
+		return nil, refuse(UnknownChange, Detail{Change: id})
+	case c.State == end:
+		return nil, Outcome{Code: OK, Replayed: true, Change: id}
+	case c.State != Running:
+		return nil, refuse(ChangeEnded, Detail{Change: id})
+	}
+	return c, Outcome{Code: OK, Change: id}
+}
+
+// Finish completes a change when the Raft groups match the table. It deletes a leaving node.
+type Finish struct {
+	Header
+	Change ChangeID
+}
+
+func (c *Finish) apply(t *Table, now stock.Time) Outcome {
+	change, out := t.running(c.Change, Completed)
+	if change == nil {
+		return out
+	}
+	if change.Kind == RemovingNode {
+		t.retire(change.Node)
+	}
+	t.end(change, Completed, now)
+	return out
+}
+
+func (t *Table) retire(id string) {
+	t.Nodes = slices.DeleteFunc(t.Nodes, func(n Node) bool { return n.ID == id })
+	t.Retired = append(t.Retired, id)
+	t.Retired = t.Retired[max(0, len(t.Retired)-maxRetired):]
+}
+
+// Abort ends a change early. NewAbort builds it.
+type Abort struct {
+	Header
+	Change ChangeID
+	Reason string
+	// Shards is the placement that the groups have reached.
+	Shards []Placement
+}
+
+func (c *Abort) apply(t *Table, now stock.Time) Outcome {
+	change, out := t.running(c.Change, Aborted)
+	if change == nil {
+		return out
+	}
+	checked := t.checkPlacements(c.Shards, func(shard int, r Replica) Outcome {
+		if change.Before[shard].RoleOf(r.Node, r.Number) == 0 && t.Shards[shard].RoleOf(r.Node, r.Number) == 0 {
+			return invalid("shards", "must contain only previous or planned replicas")
+		}
+		return accepted
+	})
+	if checked != accepted {
+		return checked
+	}
+	t.Shards, change.Reason = c.Shards, c.Reason
+	t.end(change, Aborted, now)
+	return out
+}
+
+func (t *Table) end(change *Change, state ChangeState, now stock.Time) {
+	for i, n := range t.Nodes {
+		if n.State == Leaving || t.Shards[0].On(n.ID) != nil {
+			t.Nodes[i].State = Active
+		}
+	}
+	for i, planned := range change.Plan {
+		if state == Completed || t.reflects(planned.Step) {
+			change.Plan[i].Result = StepDone
+		}
+	}
+	change.State, change.Ended, change.Before = state, now, nil
+	t.Changes = t.Changes[max(0, len(t.Changes)-keptChanges):]
+}
+
+// reflects reports whether the placement shows the effect of a step.
+func (t *Table) reflects(s Step) bool {
+	shard := t.Shard(s.Shard)
+	if shard == nil {
+		return false
+	}
+	switch shard.RoleOf(s.Node, s.Number) {
+	case Voter:
+		return s.Kind == AddLearner || s.Kind == CatchUp || s.Kind == Promote
+	case Learner:
+		return s.Kind == AddLearner || s.Kind == Demote
+	}
+	return s.Kind == Remove
+}
+
+// obsoleteReport is a progress report in the log of an earlier build. It has no effect (ADR 36).
+type obsoleteReport struct {
+	Header
+	Change ChangeID
 	Step   Step
 	State  StepState
 	Reason string
 }
 
-// ChangeID numbers the changes of a cluster from 1.
-type ChangeID uint64
-
-// String returns the id as the API shows it.
-func (id ChangeID) String() string { return "c" + strconv.FormatUint(uint64(id), 10) }
-
-// ParseChangeID returns the id that String printed; ok is false for any other text.
-func ParseChangeID(s string) (id ChangeID, ok bool) {
-	if len(s) < 2 || s[0] != 'c' {
-		return 0, false
-	}
-	n, err := strconv.ParseUint(s[1:], 10, 64)
-	if err != nil || n == 0 || ChangeID(n).String() != s {
-		return 0, false
-	}
-	return ChangeID(n), true
-}
-
-const (
-	// MaxSteps bounds the steps of a change.
-	MaxSteps = 8192
-	// keptChanges is how many ended changes are remembered.
-	keptChanges = 16
-)
-
-// Done returns how many steps of the plan were reported done.
-func (c *Change) Done() int {
-	n := 0
-	for i := range c.Steps {
-		if c.Steps[i].State == StepDone {
-			n++
-		}
-	}
-	return n
-}
-
-// report returns what was reported of a step, nil for nothing.
-func (c *Change) report(s Step) *StepReport {
-	for i := range c.Steps {
-		if c.Steps[i].Step == s {
-			return &c.Steps[i]
-		}
-	}
-	return nil
+func (c *obsoleteReport) apply(*Table, stock.Time) Outcome {
+	return Outcome{Code: OK, Replayed: true, Change: c.Change}
 }

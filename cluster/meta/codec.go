@@ -3,145 +3,190 @@ package meta
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
+	"reflect"
+	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
 
 	"holdfast/stock"
 )
 
-// An entry of the meta group's log, and its snapshot, are one frame around one msgpack array:
+// Log entries, snapshots and messages between nodes share one frame. Integers are big-endian.
 //
-//	+---------+--------+--------+------------------------------+
-//	| version | length | crc    | payload: length bytes        |   entry     [kind, clock, command]
-//	|    1    | uint32 | uint32 | CRC32C crc, structs as arrays|   snapshot  [log time, cluster, remembered outcomes]
-//	+---------+--------+--------+------------------------------+
+//	+---------+--------+--------+---------+
+//	| version | length | CRC32C | payload |   entry:    [[kind, clock], command]
+//	| 1 byte  | uint32 | uint32 | msgpack |   snapshot: [log time, table, remembered outcomes]
+//	+---------+--------+--------+---------+
 //
-// Numbers are big-endian. There is one encoding of a value: what decodes encodes to the same bytes again. A field more or less is another
-// version.
+// Structs are encoded as arrays, so adding or removing a field requires a new version.
 const (
-	entryVersion    = 1
-	snapshotVersion = 1
-	frameHeadBytes  = 9
-
-	// MaxEntryBytes bounds an entry; it is the bound of a proposal.
-	MaxEntryBytes = stock.MaxProposalBytes
-	// MaxSnapshotBytes bounds a snapshot: the tables at their bounds take a fraction of it.
+	frameVersion   = 1
+	frameHeadBytes = 9
+	maxDepth       = 8 // nesting of a payload; the deepest value has 6 levels
+	maxEntryBytes  = stock.MaxProposalBytes
+	// MaxSnapshotBytes limits snapshots and messages. The largest table needs a fraction of it.
 	MaxSnapshotBytes = 16 << 20
 )
 
-// maxDepth bounds the nesting of what is decoded; the deepest that is written is 6.
-const maxDepth = 8
+// Errors of encoding and decoding. In an entry or a snapshot they stop the replica (R1).
+var (
+	ErrUnknownCommand = errors.New("meta: unknown command or version")
+	ErrUnknownLevel   = errors.New("meta: unsupported feature level")
+	ErrMalformed      = errors.New("meta: malformed data")
+	ErrTooLarge       = errors.New("meta: value too large")
+)
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-type entryHead struct {
-	Kind  Kind
-	Clock stock.Time
+type logEntry struct {
+	Head struct {
+		Kind  uint8
+		Clock stock.Time
+	}
+	Command msgpack.RawMessage
 }
 
-// EncodeEntry returns the entry for a command, with the leader's clock (rule R2). It returns ErrTooLarge for one above MaxEntryBytes and
-// ErrMalformed for one that DecodeEntry would not accept.
+func kindOf(c Command) uint8 {
+	return uint8(slices.IndexFunc(commandKinds, func(k Command) bool { return reflect.TypeOf(k) == reflect.TypeOf(c) }))
+}
+
+// newCommand returns an empty command, or nil for an unknown kind.
+func newCommand(kind uint8) Command {
+	if kind == 0 || int(kind) >= len(commandKinds) {
+		return nil
+	}
+	return reflect.New(reflect.TypeOf(commandKinds[kind]).Elem()).Interface().(Command)
+}
+
+// EncodeEntry returns the log entry for a command and the leader's clock reading (R2).
 func EncodeEntry(clock stock.Time, c Command) ([]byte, error) {
-	if !fits(c) {
-		return nil, fmt.Errorf("%w: %T with a field beyond its bound", ErrMalformed, c)
+	if oversized(c) {
+		return nil, fmt.Errorf("%w: a field of %T exceeds its limit", ErrMalformed, c)
 	}
-	head, err := marshal(&entryHead{Kind: c.Kind(), Clock: clock})
-	if err != nil {
-		return nil, err
+	e := logEntry{Command: marshal(c)}
+	e.Head.Kind, e.Head.Clock = kindOf(c), clock
+	return encode(&e, maxEntryBytes)
+}
+
+// DecodeEntry accepts exactly the entries that EncodeEntry produces.
+func DecodeEntry(data []byte) (stock.Time, Command, error) {
+	var e logEntry
+	if err := decode(data, &e, maxEntryBytes); err != nil {
+		return 0, nil, err
 	}
-	body, err := marshal(c)
-	if err != nil {
-		return nil, err
+	c := newCommand(e.Head.Kind)
+	if c == nil {
+		return 0, nil, fmt.Errorf("%w: kind %d", ErrUnknownCommand, e.Head.Kind)
 	}
-	data := frame(entryVersion, append(append([]byte{0x92}, head...), body...))
-	if len(data) > MaxEntryBytes {
-		return nil, fmt.Errorf("%w: %d bytes of %d", ErrTooLarge, len(data), MaxEntryBytes)
+	if err := unmarshal(e.Command, c); err != nil {
+		return 0, nil, err
+	}
+	if oversized(c) {
+		return 0, nil, fmt.Errorf("%w: a field of %T exceeds its limit", ErrMalformed, c)
+	}
+	return e.Head.Clock, c, nil
+}
+
+// EncodeMessage encodes a struct that nodes exchange outside the log.
+func EncodeMessage(v any) ([]byte, error) { return encode(v, MaxSnapshotBytes) }
+
+// DecodeMessage accepts exactly the messages that EncodeMessage produces for the type of v.
+func DecodeMessage(data []byte, v any) error { return decode(data, v, MaxSnapshotBytes) }
+
+func encode(v any, limit int) ([]byte, error) {
+	data := frame(marshal(v))
+	if len(data) > limit {
+		return nil, fmt.Errorf("%w: %d bytes, limit %d", ErrTooLarge, len(data), limit)
 	}
 	return data, nil
 }
 
-// DecodeEntry returns what EncodeEntry put together, byte for byte. It returns ErrUnknownCommand for a version or kind that this binary does not
-// know, and ErrMalformed for whatever else EncodeEntry does not write.
-func DecodeEntry(data []byte) (clock stock.Time, c Command, err error) {
-	if len(data) > MaxEntryBytes {
-		return 0, nil, fmt.Errorf("%w: entry of %d bytes", ErrMalformed, len(data))
+func decode(data []byte, v any, limit int) error {
+	switch {
+	case len(data) == 0 || len(data) > limit:
+		return fmt.Errorf("%w: %d bytes, want 1 to %d", ErrMalformed, len(data), limit)
+	case data[0] != frameVersion:
+		return fmt.Errorf("%w: version %d, want %d", ErrUnknownCommand, data[0], frameVersion)
+	case len(data) < frameHeadBytes || !bytes.Equal(frame(data[frameHeadBytes:]), data):
+		return fmt.Errorf("%w: wrong length or checksum", ErrMalformed)
 	}
-	payload, err := unframe(entryVersion, data)
-	if err != nil {
-		return 0, nil, err
-	}
-	if err := scan(payload); err != nil {
-		return 0, nil, err
-	}
-	r := bytes.NewReader(payload)
-	d := msgpack.NewDecoder(r)
-	var head entryHead
-	if n, err := d.DecodeArrayLen(); err != nil || n != 2 {
-		return 0, nil, fmt.Errorf("%w: not an array of head and command", ErrMalformed)
-	}
-	if err := d.Decode(&head); err != nil {
-		return 0, nil, fmt.Errorf("%w: head: %w", ErrMalformed, err)
-	}
-	if c = newCommand(head.Kind); c == nil {
-		return 0, nil, fmt.Errorf("%w: kind %d", ErrUnknownCommand, head.Kind)
-	}
-	if err := d.Decode(c); err != nil {
-		return 0, nil, fmt.Errorf("%w: %T: %w", ErrMalformed, c, err)
-	}
-	// The library turns nil into zero, -1 into a large number and a long form into a short one without a word.
-	again, err := EncodeEntry(head.Clock, c)
-	if err != nil || !bytes.Equal(again, data) {
-		return 0, nil, fmt.Errorf("%w: %T that is not in its one form", ErrMalformed, c)
-	}
-	return head.Clock, c, nil
+	return unmarshal(data[frameHeadBytes:], v)
 }
 
-func frame(version byte, payload []byte) []byte {
-	b := make([]byte, 0, frameHeadBytes+len(payload))
-	b = binary.BigEndian.AppendUint32(append(b, version), uint32(len(payload)))
+func frame(payload []byte) []byte {
+	b := binary.BigEndian.AppendUint32([]byte{frameVersion}, uint32(len(payload)))
 	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(payload, castagnoli))
 	return append(b, payload...)
 }
 
-func unframe(version byte, data []byte) ([]byte, error) {
-	switch {
-	case len(data) == 0:
-		return nil, fmt.Errorf("%w: no bytes", ErrMalformed)
-	case data[0] != version:
-		return nil, fmt.Errorf("%w: version %d, not %d", ErrUnknownCommand, data[0], version)
-	case len(data) < frameHeadBytes:
-		return nil, fmt.Errorf("%w: %d bytes, fewer than a head's %d", ErrMalformed, len(data), frameHeadBytes)
+// marshal panics if msgpack does not support the type of v.
+func marshal(v any) []byte {
+	var buf bytes.Buffer
+	e := msgpack.NewEncoder(&buf)
+	e.UseCompactInts(true)
+	e.UseArrayEncodedStructs(true)
+	if err := e.Encode(v); err != nil {
+		panic(fmt.Sprintf("meta: encode %T: %v", v, err))
 	}
-	payload := data[frameHeadBytes:]
-	if n := binary.BigEndian.Uint32(data[1:]); uint64(n) != uint64(len(payload)) {
-		return nil, fmt.Errorf("%w: payload of %d bytes, not %d", ErrMalformed, len(payload), n)
-	}
-	if sum, want := crc32.Checksum(payload, castagnoli), binary.BigEndian.Uint32(data[5:]); sum != want {
-		return nil, fmt.Errorf("%w: checksum %08x, not %08x", ErrMalformed, sum, want)
-	}
-	return payload, nil
+	return buf.Bytes()
 }
 
-// scan returns ErrMalformed unless b is one value that the library may be let loose on: it trusts the lengths that it reads.
-func scan(b []byte) error {
-	if err := stock.ScanWire(b, maxDepth); err != nil {
+func unmarshal(payload []byte, v any) error {
+	// The library trusts the lengths that it reads, so they are checked first.
+	if err := stock.ScanWire(payload, maxDepth); err != nil {
 		return fmt.Errorf("%w: %w", ErrMalformed, err)
+	}
+	if err := msgpack.Unmarshal(payload, v); err != nil {
+		return fmt.Errorf("%w: %T: %w", ErrMalformed, v, err)
+	}
+	// The library silently converts nil, negative numbers and long encodings.
+	if !bytes.Equal(marshal(v), payload) {
+		return fmt.Errorf("%w: %T is not in canonical form", ErrMalformed, v)
 	}
 	return nil
 }
 
-// marshal encodes a value, structs as arrays and numbers in their shortest form.
-func marshal(v any) ([]byte, error) {
-	var buf bytes.Buffer
-	e := msgpack.GetEncoder()
-	defer msgpack.PutEncoder(e)
-	e.Reset(&buf)
-	e.UseCompactInts(true)
-	e.UseArrayEncodedStructs(true)
-	if err := e.Encode(v); err != nil {
-		return nil, fmt.Errorf("meta: encode %T: %w", v, err)
+// oversized reports whether a field of a command is too large to store. Apply checks the values.
+func oversized(c Command) bool {
+	if h := c.Head(); len(h.Caller) > stock.MaxNameBytes || len(h.Key) > stock.MaxKeyBytes {
+		return true
 	}
-	return buf.Bytes(), nil
+	switch c := c.(type) {
+	case *Create:
+		return oversizedNode(c.Node, c.Addresses, c.Binary) || len(c.Partitions) > stock.Partitions
+	case *AddNode:
+		return oversizedNode(c.Node, c.Addresses, c.Binary)
+	case *UpdateAddresses:
+		return oversizedNode(c.Node, c.Addresses, Binary{})
+	case *UpdateBinary:
+		return oversizedNode(c.Node, Addresses{}, c.Binary)
+	case *Begin:
+		return len(c.Node) > MaxNodeIDBytes || oversizedShards(c.Shards) || oversizedSteps(c.Steps)
+	case *obsoleteReport:
+		return len(c.Reason) > stock.MaxReasonBytes || oversizedSteps([]Step{c.Step})
+	case *Abort:
+		return len(c.Reason) > stock.MaxReasonBytes || oversizedShards(c.Shards)
+	}
+	return false
+}
+
+func oversizedNode(id string, a Addresses, b Binary) bool {
+	return len(id) > MaxNodeIDBytes || len(b.Version) > maxVersionBytes ||
+		max(len(a.Peer), len(a.HTTP), len(a.Admin)) > MaxAddressBytes
+}
+
+func oversizedShards(shards []Placement) bool {
+	return len(shards) > MaxShards+1 || slices.ContainsFunc(shards, func(p Placement) bool {
+		return len(p.Replicas) > MaxNodesLimit ||
+			slices.ContainsFunc(p.Replicas, func(r Replica) bool { return len(r.Node) > MaxNodeIDBytes })
+	})
+}
+
+func oversizedSteps(steps []Step) bool {
+	return len(steps) > maxSteps || slices.ContainsFunc(steps, func(s Step) bool {
+		return s.Kind < AddLearner || s.Kind > Forget || len(s.Node) > MaxNodeIDBytes
+	})
 }

@@ -6,17 +6,19 @@ import (
 	"encoding/hex"
 	"errors"
 	"flag"
+	"fmt"
 	"hash/crc32"
+	"io"
 	"os"
 	"path/filepath"
 	"reflect"
 	"runtime"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"pgregory.net/rapid"
 
-	"holdfast/cluster/placement"
 	"holdfast/stock"
 )
 
@@ -24,8 +26,8 @@ var update = flag.Bool("update", false, "rewrite the golden files of the present
 
 const startMS stock.Time = 1_700_000_000_000
 
-func keyed(key string) Keyed {
-	return Keyed{Caller: "ops", Key: key, Deadline: startMS + 60_000}
+func keyed(key string) Header {
+	return Header{Caller: "ops", Key: key, Deadline: startMS + 60_000}
 }
 
 // everyCommand holds every command, with each field filled.
@@ -34,30 +36,30 @@ func everyCommand() []Command {
 	at := Addresses{Peer: "10.0.0.1:8082", HTTP: "10.0.0.1:8080", Admin: "[fe80::1]:8081"}
 	binary := Binary{Version: "0.1.0", Level: 1}
 	ttl, open, nodes := int64(86_400_000), int64(1<<40), int64(9)
-	shards := []Shard{
+	shards := []Placement{
 		{ID: 0, Replicas: []Replica{{"n1", 1, Voter}, {"n2", 2, Learner}}},
 		{ID: 1, Replicas: []Replica{{"n1", 1, Voter}, {"n2", 1 << 40, Voter}}},
 	}
 	return []Command{
 		&Create{
-			Keyed: keyed("k-create"), ClusterID: id, Epoch: 1, Level: 1, Node: "n1", Incarnation: 1<<64 - 1, Addresses: at, Binary: binary,
-			Shards: 4, Partitions: placement.Partitions(4), Settings: DefaultSettings(),
+			Header: keyed("k-create"), ClusterID: id, Epoch: 1, Level: 1, Node: "n1", Incarnation: 1<<64 - 1, Addresses: at, Binary: binary,
+			Shards: 4, Partitions: Partitions(4), Settings: DefaultSettings(),
 		},
-		&AddNode{Keyed: keyed("k-add"), ClusterID: id, Node: "n2", Incarnation: 300, Addresses: Addresses{Peer: "b:1"}, Binary: binary},
-		&UpdateNode{Keyed: keyed("k-update"), Node: "n2", Incarnation: 300, Addresses: at},
-		&Adopt{Keyed: keyed("k-adopt"), Node: "n2", Incarnation: 300, Binary: Binary{Level: 65535}},
+		&AddNode{Header: keyed("k-add"), ClusterID: id, Node: "n2", Incarnation: 300, Addresses: Addresses{Peer: "b:1"}, Binary: binary},
+		&UpdateAddresses{Header: keyed("k-update"), Node: "n2", Incarnation: 300, Addresses: at},
+		&UpdateBinary{Header: keyed("k-adopt"), Node: "n2", Incarnation: 300, Binary: Binary{Level: 65535}},
 		&Begin{
-			Keyed: keyed("k-begin"), What: RemovingNode, Node: "n3", Base: 70_000, Shards: shards,
+			Header: keyed("k-begin"), Goal: Goal{Kind: RemovingNode, Node: "n3"}, Base: 70_000, Shards: shards,
 			Steps: []Step{{Transfer, 1, "n2", 1 << 40}, {Remove, 1, "n3", 129}, {Kind: Forget, Node: "n3"}},
 		},
-		&Begin{Keyed: keyed("k-rebuild"), What: Rebuilding, Node: "n3", Shard: 512, Base: 1},
-		&Report{Keyed: keyed("k-report"), Change: 7, Step: Step{Promote, 3, "n2", 5}, State: StepFailed, Reason: "no answer in 5 s"},
-		&Finish{Keyed: keyed("k-finish"), Change: 7},
-		&Abort{Keyed: keyed("k-abort"), Change: 8, Reason: "the node burnt down", Shards: shards},
-		&SetSettings{Keyed: keyed("k-set"), Patch: SettingsPatch{RetentionMS: &ttl, MaxOpenOrders: &open, MaxNodes: &nodes}},
-		&SetSettings{Keyed: keyed("k-none")},
-		&RaiseLevel{Keyed: keyed("k-level"), Level: 1},
-		&RaiseEpoch{Keyed: keyed("k-epoch"), Epoch: 65535},
+		&Begin{Header: keyed("k-rebuild"), Goal: Goal{Rebuilding, "n3", 512}, Base: 1},
+		&obsoleteReport{Header: keyed("k-report"), Change: 7, Step: Step{Promote, 3, "n2", 5}, State: StepFailed, Reason: "no answer in 5 s"},
+		&Finish{Header: keyed("k-finish"), Change: 7},
+		&Abort{Header: keyed("k-abort"), Change: 8, Reason: "the node burnt down", Shards: shards},
+		&SetSettings{Header: keyed("k-set"), Patch: SettingsPatch{RetentionMS: &ttl, MaxOpenOrders: &open, MaxNodes: &nodes}},
+		&SetSettings{Header: keyed("k-none")},
+		&RaiseLevel{Header: keyed("k-level"), Level: 1},
+		&RaiseEpoch{Header: keyed("k-epoch"), Epoch: 65535},
 	}
 }
 
@@ -76,7 +78,7 @@ func encoded(t fataler, clock stock.Time, c Command) []byte {
 	return data
 }
 
-// golden compares with a file of hexadecimal lines, one value a line.
+// golden compares values with a file that has one hexadecimal value per line.
 func golden(t *testing.T, name string, values ...[]byte) [][]byte {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -112,13 +114,13 @@ func golden(t *testing.T, name string, values ...[]byte) [][]byte {
 	return kept
 }
 
-// Every version of the format that was ever written stays readable: one golden file each.
+// Every format version must stay readable and has its own golden file.
 func TestGoldenEntries(t *testing.T) {
 	var values [][]byte
-	seen := map[Kind]bool{}
+	seen := map[uint8]bool{}
 	for _, c := range everyCommand() {
 		values = append(values, encoded(t, startMS, c))
-		seen[c.Kind()] = true
+		seen[kindOf(c)] = true
 	}
 	for i, data := range golden(t, "entries_v1.hex", values...) {
 		clock, c, err := DecodeEntry(data)
@@ -127,7 +129,7 @@ func TestGoldenEntries(t *testing.T) {
 		}
 	}
 	for k := range 256 {
-		if known := newCommand(Kind(k)) != nil; known != seen[Kind(k)] {
+		if known := newCommand(uint8(k)) != nil; known != seen[uint8(k)] {
 			t.Errorf("kind %d is known or in the golden file, not both", k)
 		}
 	}
@@ -137,9 +139,9 @@ func drawName(t *rapid.T, what string, most int) string {
 	return rapid.StringN(0, -1, most).Draw(t, what)
 }
 
-func drawShards(t *rapid.T) []Shard {
-	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Shard {
-		return Shard{ID: rapid.Uint32().Draw(t, "id"), Replicas: rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Replica {
+func drawShards(t *rapid.T) []Placement {
+	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Placement {
+		return Placement{ID: rapid.Uint32().Draw(t, "id"), Replicas: rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Replica {
 			return Replica{drawName(t, "node", MaxNodeIDBytes), rapid.Uint64().Draw(t, "number"), Role(rapid.Uint8().Draw(t, "role"))}
 		}), 0, 5).Draw(t, "replicas")}
 	}), 0, 5).Draw(t, "shards")
@@ -152,14 +154,14 @@ func drawStep(t *rapid.T) Step {
 	}
 }
 
-// drawCommand draws any command, whether it makes sense or not.
+// drawCommand draws a valid or invalid command.
 func drawCommand(t *rapid.T) Command {
-	c := newCommand(Kind(rapid.Uint8Range(1, uint8(KindRaiseEpoch)).Draw(t, "kind")))
-	*c.Head() = Keyed{
+	c := newCommand(rapid.Uint8Range(1, uint8(len(commandKinds)-1)).Draw(t, "kind"))
+	*c.Head() = Header{
 		drawName(t, "caller", stock.MaxNameBytes), drawName(t, "key", stock.MaxKeyBytes), stock.Time(rapid.Int64().Draw(t, "deadline")),
 	}
 	at := Addresses{drawName(t, "peer", MaxAddressBytes), drawName(t, "http", MaxAddressBytes), drawName(t, "admin", MaxAddressBytes)}
-	of := Binary{drawName(t, "version", MaxVersionBytes), rapid.Uint16().Draw(t, "level")}
+	of := Binary{drawName(t, "version", maxVersionBytes), rapid.Uint16().Draw(t, "level")}
 	node, born := drawName(t, "node", MaxNodeIDBytes), rapid.Uint64().Draw(t, "incarnation")
 	switch c := c.(type) {
 	case *Create:
@@ -168,14 +170,14 @@ func drawCommand(t *rapid.T) Command {
 		c.Partitions = rapid.SliceOfN(rapid.Uint32(), 0, 40).Draw(t, "partitions")
 	case *AddNode:
 		c.ClusterID, c.Node, c.Incarnation, c.Addresses, c.Binary = [16]byte{15: byte(born)}, node, born, at, of
-	case *UpdateNode:
+	case *UpdateAddresses:
 		c.Node, c.Incarnation, c.Addresses = node, born, at
-	case *Adopt:
+	case *UpdateBinary:
 		c.Node, c.Incarnation, c.Binary = node, born, of
 	case *Begin:
-		c.What, c.Node, c.Shard, c.Base, c.Shards = ChangeKind(born), node, uint32(born), born, drawShards(t)
+		c.Kind, c.Node, c.Shard, c.Base, c.Shards = ChangeKind(born), node, uint32(born), born, drawShards(t)
 		c.Steps = rapid.SliceOfN(rapid.Custom(drawStep), 0, 5).Draw(t, "steps")
-	case *Report:
+	case *obsoleteReport:
 		c.Change, c.Step, c.State, c.Reason = ChangeID(born), drawStep(t), StepState(born), drawName(t, "reason", stock.MaxReasonBytes)
 	case *Finish:
 		c.Change = ChangeID(born)
@@ -212,7 +214,7 @@ func TestEntriesRoundTrip(t *testing.T) {
 	})
 }
 
-func TestDecodeRefusesWhatIsNotWritten(t *testing.T) {
+func TestDecodeRejectsMalformedEntries(t *testing.T) {
 	good := encoded(t, startMS, everyCommand()[7])
 	payload := good[frameHeadBytes:]
 	for _, tc := range []struct {
@@ -226,17 +228,17 @@ func TestDecodeRefusesWhatIsNotWritten(t *testing.T) {
 		{"cut short", good[:len(good)-1], ErrMalformed},
 		{"a byte more", append(bytes.Clone(good), 0), ErrMalformed},
 		{"a flipped bit", append(bytes.Clone(good[:len(good)-1]), good[len(good)-1]^1), ErrMalformed},
-		{"an unknown kind", frame(1, append([]byte("\x92\x92\x63\x00"), payload[12:]...)), ErrUnknownCommand},
-		{"a map", frame(1, []byte("\x81\x01\x02")), ErrMalformed},
-		{"three elements", frame(1, []byte("\x93\x92\x08\x00\xc0\xc0")), ErrMalformed},
-		{"a command that is nil", frame(1, []byte("\x92\x92\x08\x00\xc0")), ErrMalformed},
-		{"a short array", frame(1, []byte("\x92\x92\x08\x00\x91\xa1k")), ErrMalformed},
-		{"two values", frame(1, append(bytes.Clone(payload), 0xc0)), ErrMalformed},
-		{"a long form", frame(1, bytes.Replace(payload, []byte("\x92\x07"), []byte("\x92\xcc\x07"), 1)), ErrMalformed},
-		{"a huge array", frame(1, []byte("\x92\x92\x05\x00\xdd\x7f\xff\xff\xff")), ErrMalformed},
-		{"an array longer than the input", frame(1, []byte("\x92\x92\x05\x00\xdc\xff\xff")), ErrMalformed},
-		{"deep nesting", frame(1, bytes.Repeat([]byte{0x91}, 5000)), ErrMalformed},
-		{"larger than an entry", make([]byte, MaxEntryBytes+1), ErrMalformed},
+		{"an unknown kind", frame(append([]byte("\x92\x92\x63\x00"), payload[12:]...)), ErrUnknownCommand},
+		{"a map", frame([]byte("\x81\x01\x02")), ErrMalformed},
+		{"three elements", frame([]byte("\x93\x92\x08\x00\xc0\xc0")), ErrMalformed},
+		{"a command that is nil", frame([]byte("\x92\x92\x08\x00\xc0")), ErrMalformed},
+		{"a short array", frame([]byte("\x92\x92\x08\x00\x91\xa1k")), ErrMalformed},
+		{"two values", frame(append(bytes.Clone(payload), 0xc0)), ErrMalformed},
+		{"a long form", frame(bytes.Replace(payload, []byte("\x92\x07"), []byte("\x92\xcc\x07"), 1)), ErrMalformed},
+		{"a huge array", frame([]byte("\x92\x92\x05\x00\xdd\x7f\xff\xff\xff")), ErrMalformed},
+		{"an array longer than the input", frame([]byte("\x92\x92\x05\x00\xdc\xff\xff")), ErrMalformed},
+		{"deep nesting", frame(bytes.Repeat([]byte{0x91}, 5000)), ErrMalformed},
+		{"larger than an entry", make([]byte, maxEntryBytes+1), ErrMalformed},
 	} {
 		if _, _, err := DecodeEntry(tc.data); !errors.Is(err, tc.want) {
 			t.Errorf("%s: %v, want %v", tc.name, err, tc.want)
@@ -244,25 +246,26 @@ func TestDecodeRefusesWhatIsNotWritten(t *testing.T) {
 	}
 }
 
-func TestEncodeRefusesWhatIsBeyondItsBound(t *testing.T) {
+func TestEncodeRejectsOversizedFields(t *testing.T) {
 	long := strings.Repeat("x", 300)
 	for _, c := range []Command{
-		&Finish{Keyed: Keyed{Key: long}},
+		&Finish{Header: Header{Key: long}},
 		&AddNode{Node: long},
-		&UpdateNode{Addresses: Addresses{Admin: long}},
-		&Adopt{Binary: Binary{Version: long}},
+		&UpdateAddresses{Addresses: Addresses{Admin: long}},
+		&UpdateBinary{Binary: Binary{Version: long}},
 		&Begin{Steps: []Step{{Kind: 99}}},
-		&Begin{Shards: []Shard{{Replicas: make([]Replica, MaxMaxNodes+1)}}},
-		&Begin{Shards: make([]Shard, placement.MaxShards+2)},
-		&Abort{Shards: []Shard{{Replicas: []Replica{{Node: long}}}}},
-		&Report{Reason: long, Step: Step{Kind: Remove}},
+		&Begin{Shards: []Placement{{Replicas: make([]Replica, MaxNodesLimit+1)}}},
+		&Begin{Shards: make([]Placement, MaxShards+2)},
+		&Abort{Shards: []Placement{{Replicas: []Replica{{Node: long}}}}},
+		&obsoleteReport{Reason: long, Step: Step{Kind: Remove}},
+		&obsoleteReport{Step: Step{Kind: 99}},
 		&Create{Partitions: make([]uint32, stock.Partitions+1)},
 	} {
 		if _, err := EncodeEntry(0, c); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%T: %v", c, err)
 		}
 	}
-	steps := make([]Step, MaxSteps)
+	steps := make([]Step, maxSteps)
 	for i := range steps {
 		steps[i] = Step{Kind: Forget, Node: long[:MaxNodeIDBytes]}
 	}
@@ -271,8 +274,7 @@ func TestEncodeRefusesWhatIsBeyondItsBound(t *testing.T) {
 	}
 }
 
-// FuzzDecodeEntry decodes arbitrary bytes, as they are and as a payload whose frame is right: no panic, no allocation out of proportion, and
-// what is accepted encodes to the same bytes.
+// Arbitrary bytes cause no panic and no excessive allocation. Accepted input is canonical.
 func FuzzDecodeEntry(f *testing.F) {
 	for _, c := range everyCommand() {
 		data := encoded(f, startMS, c)
@@ -280,7 +282,7 @@ func FuzzDecodeEntry(f *testing.F) {
 		f.Add(data[frameHeadBytes:])
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
-		for _, data := range [][]byte{in, frame(entryVersion, in)} {
+		for _, data := range [][]byte{in, frame(in)} {
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
 			clock, c, err := DecodeEntry(data)
@@ -300,7 +302,7 @@ func FuzzDecodeEntry(f *testing.F) {
 	})
 }
 
-// reframed returns a frame whose checksum and length are right.
+// reframed corrects the length and the checksum of a frame.
 func reframed(b []byte) []byte {
 	if len(b) < frameHeadBytes {
 		return b
@@ -309,4 +311,163 @@ func reframed(b []byte) []byte {
 	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-frameHeadBytes))
 	binary.BigEndian.PutUint32(b[5:], crc32.Checksum(b[frameHeadBytes:], castagnoli))
 	return b
+}
+
+func TestMessageRoundTripsAndDetectsDamage(t *testing.T) {
+	type letter struct {
+		Version uint64
+		Table   *Table
+	}
+	s := New()
+	create := &Create{
+		Header: Header{Key: "k", Deadline: startMS + 1}, ClusterID: [16]byte{7}, Epoch: 1, Level: 1, Node: "n1", Incarnation: 1,
+		Addresses: Addresses{Peer: "n1:1"}, Binary: Binary{Level: 1}, Shards: 1, Partitions: bytesOfOne(), Settings: DefaultSettings(),
+	}
+	if _, out, err := s.Apply(encodedFor(t, create)); err != nil || out.Code != OK {
+		t.Fatal(out, err)
+	}
+	for name, sent := range map[string]letter{"table": {Version: 1, Table: s.Table()}, "nothing": {}} {
+		data, err := EncodeMessage(&sent)
+		if err != nil {
+			t.Fatal(name, err)
+		}
+		var got letter
+		if err := DecodeMessage(data, &got); err != nil || !reflect.DeepEqual(got, sent) {
+			t.Errorf("%s: read %+v, %v", name, got, err)
+		}
+		for at := range data {
+			bad := bytes.Clone(data)
+			bad[at] ^= 0x10
+			if err := DecodeMessage(bad, new(letter)); !errors.Is(err, ErrMalformed) && !errors.Is(err, ErrUnknownCommand) {
+				t.Fatalf("%s with byte %d changed: %v", name, at, err)
+			}
+		}
+		if err := DecodeMessage(data[:len(data)-1], new(letter)); err == nil {
+			t.Errorf("%s cut short was read", name)
+		}
+	}
+}
+
+func bytesOfOne() []uint32 {
+	table := make([]uint32, 1024)
+	for i := range table {
+		table[i] = 1
+	}
+	return table
+}
+
+func encodedFor(t *testing.T, c Command) []byte {
+	t.Helper()
+	data, err := EncodeEntry(startMS, c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+// fullState returns a state with ended and running changes, a retired node and stored outcomes.
+func fullState(t *testing.T) *State {
+	w := newSteadyCluster(t, 2, 4)
+	w.change(Goal{Kind: RemovingNode, Node: "n2"})
+	w.send(joining("n5"))
+	w.syncView()
+	p, out := NewPlan(w.state.Table(), w.view, Goal{Kind: AddingNode, Node: "n5"})
+	if out.Code != OK {
+		t.Fatal(out.Err())
+	}
+	id := w.send(p).Change
+	w.send(&obsoleteReport{Change: id, Step: p.Steps[0], State: StepDone})
+	w.send(&obsoleteReport{Change: id, Step: p.Steps[1], State: StepFailed, Reason: "no answer"})
+	// The build that wrote the golden file stored both reports.
+	plan, memory := w.state.table.ActiveChange().Plan, w.state.memory[len(w.state.memory)-2:]
+	plan[0].Result, plan[1].Result, plan[1].Reserved = StepDone, StepFailed, "no answer"
+	memory[0].Outcome.Replayed, memory[1].Outcome.Replayed = false, false
+	w.send(joining("n2"))
+	return w.state
+}
+
+// Every format version must stay readable and has its own golden file.
+func TestGoldenSnapshot(t *testing.T) {
+	s := fullState(t)
+	kept := golden(t, "snapshot_v1.hex", s.Snapshot())
+	r, err := Restore(bytes.NewReader(kept[0]))
+	if err != nil || string(r.Snapshot()) != string(s.Snapshot()) || !bytes.Equal(r.Snapshot(), kept[0]) || r.Table().ActiveChange() == nil {
+		t.Fatalf("restored %+v, %v", r, err)
+	}
+}
+
+func TestRestoreRejectsDamagedSnapshot(t *testing.T) {
+	good := fullState(t).Snapshot()
+	for at := range good {
+		flipped := bytes.Clone(good)
+		flipped[at] ^= 1 << (at % 8)
+		if _, err := Restore(bytes.NewReader(flipped)); !errors.Is(err, ErrMalformed) && !errors.Is(err, ErrUnknownCommand) {
+			t.Fatalf("byte %d flipped: %v", at, err)
+		}
+		if _, err := Restore(bytes.NewReader(good[:at])); !errors.Is(err, ErrMalformed) {
+			t.Fatalf("cut at %d: %v", at, err)
+		}
+	}
+	if _, err := Restore(io.MultiReader(bytes.NewReader(good), bytes.NewReader([]byte{0}))); !errors.Is(err, ErrMalformed) {
+		t.Errorf("a byte more: %v", err)
+	}
+	if _, err := Restore(iotest.ErrReader(io.ErrUnexpectedEOF)); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("a reader that fails: %v", err)
+	}
+	if _, err := Restore(bytes.NewReader(make([]byte, MaxSnapshotBytes+1))); !errors.Is(err, ErrMalformed) {
+		t.Errorf("too long: %v", err)
+	}
+}
+
+// Arbitrary payloads cause no panic. Accepted input is canonical.
+func FuzzRestore(f *testing.F) {
+	s := New()
+	f.Add(s.Snapshot())
+	_, _, _ = s.Apply(encoded(f, startMS, everyCommand()[0]))
+	f.Add(s.Snapshot())
+	_, _, _ = s.Apply(encoded(f, startMS, everyCommand()[1]))
+	f.Add(s.Snapshot())
+	f.Fuzz(func(t *testing.T, in []byte) {
+		data := reframed(in)
+		s, err := Restore(bytes.NewReader(data))
+		if err == nil && !bytes.Equal(s.Snapshot(), data) {
+			t.Fatalf("%x is written as %x", data, s.Snapshot())
+		}
+	})
+}
+
+func TestTheLargestClusterFits(t *testing.T) {
+	w := newSteadyCluster(t, MaxShards, 6)
+	w.send(joining("n7"))
+	w.syncView()
+	p, out := NewPlan(w.state.Table(), w.view, Goal{Kind: AddingNode, Node: "n7"})
+	if out.Code != OK {
+		t.Fatal(out.Err())
+	}
+	p.Header = keyed("large")
+	data, err := EncodeEntry(startMS, p)
+	if err != nil || len(p.Steps) > maxSteps {
+		t.Fatalf("%d steps, %v", len(p.Steps), err)
+	}
+	if _, out, err := w.state.Apply(data); err != nil || out.Code != OK {
+		t.Fatalf("%+v, %v", out, err)
+	}
+	snapshot := w.state.Snapshot()
+	if r, err := Restore(bytes.NewReader(snapshot)); err != nil || string(r.Snapshot()) != string(w.state.Snapshot()) {
+		t.Fatalf("restore: %v", err)
+	}
+	t.Logf("%d steps, entry %d bytes, snapshot %d bytes", len(p.Steps), len(data), len(snapshot))
+}
+
+func BenchmarkNewPlan(b *testing.B) {
+	for _, n := range []struct{ nodes, shards int }{{3, 4}, {7, 64}} {
+		b.Run(fmt.Sprintf("nodes=%d/shards=%d", n.nodes, n.shards), func(b *testing.B) {
+			w := newSteadyCluster(&testing.T{}, n.shards, n.nodes)
+			for b.Loop() {
+				if _, out := NewPlan(w.state.Table(), w.view, Goal{Kind: RemovingNode, Node: "n2"}); out.Code != OK {
+					b.Fatal(out.Err())
+				}
+			}
+		})
+	}
 }

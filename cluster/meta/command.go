@@ -1,71 +1,90 @@
 package meta
 
-import "holdfast/stock"
+import (
+	"cmp"
+	"slices"
 
-// Kind numbers the commands in the log. A number is never used again for something else.
-type Kind uint8
-
-// The kinds of commands.
-const (
-	KindCreate Kind = iota + 1
-	KindAddNode
-	KindUpdateNode
-	KindAdopt
-	KindBegin
-	KindReport
-	KindFinish
-	KindAbort
-	KindSetSettings
-	KindRaiseLevel
-	KindRaiseEpoch
+	"holdfast/stock"
 )
 
-// Command is one change of the cluster that travels through the meta group's log.
+// Command is an entry of the meta group's log. The order of a command's fields is its encoding.
 type Command interface {
-	Kind() Kind
-	// Head returns what every command carries.
-	Head() *Keyed
+	Head() *Header
+	// apply either modifies the table or returns a refusal.
+	apply(t *Table, now stock.Time) Outcome
 }
 
-// Keyed is what every command carries.
-type Keyed struct {
-	// Caller is the name of the API key that asked, "" for a node. It is part of the key's scope.
+// commandKinds is indexed by the number that identifies a command type in the log.
+var commandKinds = []Command{
+	1: &Create{}, 2: &AddNode{}, 3: &UpdateAddresses{}, 4: &UpdateBinary{},
+	5: &Begin{}, 6: &obsoleteReport{}, 7: &Finish{}, 8: &Abort{},
+	9: &SetSettings{}, 10: &RaiseLevel{}, 11: &RaiseEpoch{},
+}
+
+// Header makes a command idempotent (R5).
+type Header struct {
+	// Caller is the scope of Key. It is empty for keys that nodes generate.
 	Caller string
-	// Key is made by the first node (rule R5), 1 to stock.MaxKeyBytes bytes. The outcome is remembered under it until Deadline.
-	Key string
-	// Deadline is when nobody waits any more, at most MaxDeadlineMS ahead of log time; the command is refused from then on.
+	Key    string
+	// Deadline is the log time at which the command expires and its outcome is forgotten.
 	Deadline stock.Time
 }
 
-// MaxDeadlineMS bounds how far ahead a deadline may be, so that what is remembered does not stay for good: an hour.
+// MaxDeadlineMS limits how far a deadline may be ahead of log time.
 const MaxDeadlineMS = 3_600_000
 
-// Head returns k.
-func (k *Keyed) Head() *Keyed { return k }
+// Head returns h.
+func (h *Header) Head() *Header { return h }
 
-// Create makes the cluster: the first command of the meta group's log. The first node has the replica with number 1 of every shard, which is
-// the one a bootstrap makes.
+// Create is the first command of the log. The first node gets replica number 1 of every shard.
 type Create struct {
-	Keyed
+	Header
 	ClusterID [16]byte
-	// Epoch is 0, or above that of the backup that the cluster is restored from (rule R6).
-	Epoch uint16
-	Level uint16
-
+	// Epoch is 0, or greater than the epoch of the restored backup (R6).
+	Epoch       uint16
+	Level       uint16
 	Node        string
 	Incarnation uint64
 	Addresses
 	Binary
-	// Shards is the number of data shards, ids 1 to Shards. Partitions is the shard of every partition. Both are for good (rule R22).
+	// Shards is the number of data shards. Their IDs are 1 to Shards.
 	Shards     uint32
 	Partitions []uint32
 	Settings   Settings
 }
 
-// AddNode makes a node known. It gets its replicas by a change.
+func (c *Create) apply(t *Table, _ stock.Time) Outcome {
+	node := Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Active}
+	switch {
+	case t.Created():
+		return Outcome{Code: AlreadyCreated}
+	case c.ClusterID == [16]byte{}:
+		return invalid("cluster_id", "must not be zero")
+	case c.Level == 0 || c.Level > c.Binary.Level:
+		return outOfRange("level", int64(c.Binary.Level))
+	case c.Shards < 1 || c.Shards > MaxShards:
+		return outOfRange("shards", MaxShards)
+	case len(c.Partitions) != stock.Partitions || slices.Min(c.Partitions) < 1 || slices.Max(c.Partitions) > c.Shards:
+		return invalid("partitions", "must map every partition to an existing shard")
+	case c.Settings.Check() != accepted:
+		return c.Settings.Check()
+	case node.check() != accepted:
+		return node.check()
+	}
+	*t = Table{
+		ID: c.ClusterID, Epoch: c.Epoch, Level: c.Level, Partitions: c.Partitions, Nodes: []Node{node},
+		NextReplica: 2, NextChange: 1, Settings: c.Settings,
+	}
+	for id := range c.Shards + 1 {
+		t.Shards = append(t.Shards, Placement{ID: id, Replicas: []Replica{{c.Node, 1, Voter}}})
+	}
+	return accepted
+}
+
+// AddNode registers a node. A later change of kind AddingNode assigns its replicas.
 type AddNode struct {
-	Keyed
-	// ClusterID is what the node's data directory says; zero for an empty one.
+	Header
+	// ClusterID is from the node's data directory, and zero for an empty directory.
 	ClusterID   [16]byte
 	Node        string
 	Incarnation uint64
@@ -73,114 +92,144 @@ type AddNode struct {
 	Binary
 }
 
-// UpdateNode says where a node is reached from now on.
-type UpdateNode struct {
-	Keyed
+func (c *AddNode) apply(t *Table, _ stock.Time) Outcome {
+	node := Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Joining}
+	switch known := t.identify(c.Node, c.Incarnation); {
+	case node.check() != accepted:
+		return node.check()
+	case c.ClusterID != [16]byte{} && c.ClusterID != t.ID:
+		return Outcome{Code: OtherCluster}
+	case known == accepted:
+		return Outcome{Code: OK, Replayed: true}
+	case known.Code != UnknownNode:
+		return known
+	case node.Level >= t.Level && int64(len(t.Nodes)) >= t.Settings.MaxNodes:
+		return refuse(TooManyNodes, Detail{Limit: t.Settings.MaxNodes})
+	}
+	return t.putNode(node)
+}
+
+// With returns a copy of the table with a node added, for a dry run.
+func (t *Table) With(c *AddNode) (*Table, Outcome) {
+	with := t.clone()
+	return with, c.apply(with, 0)
+}
+
+// identify accepts a node that is registered with the given data directory.
+func (t *Table) identify(id string, incarnation uint64) Outcome {
+	switch n := t.Node(id); {
+	case slices.Contains(t.Retired, id):
+		return refuse(NodeRemoved, Detail{Node: id})
+	case n == nil:
+		return refuse(UnknownNode, Detail{Node: id})
+	case n.Incarnation != incarnation:
+		return refuse(NodeExists, Detail{Node: id})
+	}
+	return accepted
+}
+
+// putNode validates a node, then inserts or replaces it.
+func (t *Table) putNode(n Node) Outcome {
+	if out := n.check(); out != accepted {
+		return out
+	}
+	if n.Level < t.Level {
+		return refuse(LevelTooLow, Detail{Node: n.ID, Limit: int64(n.Level)})
+	}
+	if other := find(t.Nodes, func(o *Node) bool { return o.ID != n.ID && o.Peer == n.Peer }); other != nil {
+		return refuse(DuplicateAddress, Detail{Node: other.ID})
+	}
+	if old := t.Node(n.ID); old != nil {
+		return assign(old, n)
+	}
+	t.Nodes = append(t.Nodes, n)
+	slices.SortFunc(t.Nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
+	return accepted
+}
+
+// assign sets a field. The outcome is a replay if the field already had the value.
+func assign[T comparable](field *T, value T) Outcome {
+	out := Outcome{Code: OK, Replayed: *field == value}
+	*field = value
+	return out
+}
+
+// UpdateAddresses records the new addresses of a node.
+type UpdateAddresses struct {
+	Header
 	Node        string
 	Incarnation uint64
 	Addresses
 }
 
-// Adopt says what a node runs from now on.
-type Adopt struct {
-	Keyed
+func (c *UpdateAddresses) apply(t *Table, _ stock.Time) Outcome {
+	if out := t.identify(c.Node, c.Incarnation); out != accepted {
+		return out
+	}
+	node := *t.Node(c.Node)
+	node.Addresses = c.Addresses
+	return t.putNode(node)
+}
+
+// UpdateBinary records the build that a node runs.
+type UpdateBinary struct {
+	Header
 	Node        string
 	Incarnation uint64
 	Binary
 }
 
-// Begin starts a change that was planned by NewPlan. It carries the plan's result, so that apply does not depend on how plans are made.
-type Begin struct {
-	Keyed
-	What  ChangeKind
-	Node  string
-	Shard uint32
-	// Base is the version of the cluster that was planned on; another one has come between when it differs.
-	Base uint64
-	// Shards is where all replicas should be. New ones are numbered on from Cluster.NextReplica.
-	Shards []Shard
-	Steps  []Step
+func (c *UpdateBinary) apply(t *Table, _ stock.Time) Outcome {
+	if out := t.identify(c.Node, c.Incarnation); out != accepted {
+		return out
+	}
+	node := *t.Node(c.Node)
+	node.Binary = c.Binary
+	return t.putNode(node)
 }
 
-// Report says what became of a step.
-type Report struct {
-	Keyed
-	Change ChangeID
-	Step   Step
-	State  StepState
-	Reason string
-}
-
-// Finish ends a change of which nothing remains to be done. A leaving node is forgotten, joining ones are members.
-type Finish struct {
-	Keyed
-	Change ChangeID
-}
-
-// Abort ends a change where it is: Shards is where the replicas should stay, each of them one from before the change or from its plan.
-type Abort struct {
-	Keyed
-	Change ChangeID
-	Reason string
-	Shards []Shard
-}
-
-// SetSettings changes settings.
+// SetSettings changes the cluster's settings.
 type SetSettings struct {
-	Keyed
+	Header
 	Patch SettingsPatch
 }
 
-// RaiseLevel switches features on that every member's binary knows.
+func (c *SetSettings) apply(t *Table, _ stock.Time) Outcome {
+	next := c.Patch.Apply(t.Settings)
+	if out := next.Check(); out != accepted {
+		return out
+	}
+	if nodes := int64(len(t.Nodes)); next.MaxNodes < nodes {
+		return refuse(TooManyNodes, Detail{Limit: nodes})
+	}
+	return assign(&t.Settings, next)
+}
+
+// RaiseLevel enables a feature level that every node supports.
 type RaiseLevel struct {
-	Keyed
+	Header
 	Level uint16
 }
 
-// RaiseEpoch is given by a restore.
+func (c *RaiseLevel) apply(t *Table, _ stock.Time) Outcome {
+	if c.Level < t.Level {
+		return invalid("level", "must not decrease")
+	}
+	if n := find(t.Nodes, func(n *Node) bool { return n.Level < c.Level }); n != nil {
+		return refuse(LevelTooLow, Detail{Node: n.ID, Limit: int64(n.Level)})
+	}
+	return assign(&t.Level, c.Level)
+}
+
+// RaiseEpoch raises the cluster's epoch (R6).
 type RaiseEpoch struct {
-	Keyed
+	Header
 	Epoch uint16
 }
 
-// Kind returns the command's number in the log.
-func (*Create) Kind() Kind      { return KindCreate }
-func (*AddNode) Kind() Kind     { return KindAddNode }
-func (*UpdateNode) Kind() Kind  { return KindUpdateNode }
-func (*Adopt) Kind() Kind       { return KindAdopt }
-func (*Begin) Kind() Kind       { return KindBegin }
-func (*Report) Kind() Kind      { return KindReport }
-func (*Finish) Kind() Kind      { return KindFinish }
-func (*Abort) Kind() Kind       { return KindAbort }
-func (*SetSettings) Kind() Kind { return KindSetSettings }
-func (*RaiseLevel) Kind() Kind  { return KindRaiseLevel }
-func (*RaiseEpoch) Kind() Kind  { return KindRaiseEpoch }
-
-// newCommand returns an empty command of a kind, nil for an unknown one.
-func newCommand(k Kind) Command {
-	switch k {
-	case KindCreate:
-		return new(Create)
-	case KindAddNode:
-		return new(AddNode)
-	case KindUpdateNode:
-		return new(UpdateNode)
-	case KindAdopt:
-		return new(Adopt)
-	case KindBegin:
-		return new(Begin)
-	case KindReport:
-		return new(Report)
-	case KindFinish:
-		return new(Finish)
-	case KindAbort:
-		return new(Abort)
-	case KindSetSettings:
-		return new(SetSettings)
-	case KindRaiseLevel:
-		return new(RaiseLevel)
-	case KindRaiseEpoch:
-		return new(RaiseEpoch)
+func (c *RaiseEpoch) apply(t *Table, _ stock.Time) Outcome {
+	if c.Epoch < t.Epoch {
+		return invalid("epoch", "must not decrease")
 	}
-	return nil
+	return assign(&t.Epoch, c.Epoch)
 }

@@ -4,11 +4,10 @@ import (
 	"reflect"
 	"sort"
 
-	"holdfast/cluster/placement"
 	"holdfast/stock"
 )
 
-// oracle is the state machine once more, as plainly as can be: maps, loops and no encoding.
+// oracle is a naive second implementation of the state machine.
 type oracle struct {
 	now         stock.Time
 	id          [16]byte
@@ -23,24 +22,24 @@ type oracle struct {
 	nextReplica uint64
 	changes     []Change
 	settings    Settings
-	told        map[[2]string]told
+	outcomes    map[[2]string]storedOutcome
 }
 
-type told struct {
+type storedOutcome struct {
 	command any
 	until   stock.Time
 	outcome Outcome
 }
 
 func newOracle() *oracle {
-	return &oracle{nodes: map[string]Node{}, nextReplica: 1, told: map[[2]string]told{}}
+	return &oracle{nodes: map[string]Node{}, nextReplica: 1, outcomes: map[[2]string]storedOutcome{}}
 }
 
 // bare returns a copy of a command without its head.
 func bare(c Command) any {
 	v := reflect.New(reflect.TypeOf(c).Elem())
 	v.Elem().Set(reflect.ValueOf(c).Elem())
-	*v.Interface().(Command).Head() = Keyed{}
+	*v.Interface().(Command).Head() = Header{}
 	return v.Interface()
 }
 
@@ -48,20 +47,20 @@ func (o *oracle) apply(clock stock.Time, c Command) Outcome {
 	if clock > o.now {
 		o.now = clock
 	}
-	for k, t := range o.told {
+	for k, t := range o.outcomes {
 		if t.until <= o.now {
-			delete(o.told, k)
+			delete(o.outcomes, k)
 		}
 	}
 	h := *c.Head()
 	name := [2]string{h.Caller, h.Key}
-	if t, ok := o.told[name]; ok {
+	if t, ok := o.outcomes[name]; ok {
 		if !reflect.DeepEqual(t.command, bare(c)) {
 			return Outcome{Code: KeyReused}
 		}
 		if h.Deadline > t.until && h.Deadline <= o.now+MaxDeadlineMS {
 			t.until = h.Deadline
-			o.told[name] = t
+			o.outcomes[name] = t
 		}
 		t.outcome.Replayed = true
 		return t.outcome
@@ -71,14 +70,14 @@ func (o *oracle) apply(clock stock.Time, c Command) Outcome {
 		return Outcome{Code: DeadlineExceeded}
 	case h.Deadline > o.now+MaxDeadlineMS, h.Key == "":
 		return Outcome{Code: InvalidValue}
-	case len(o.told) >= MaxRemembered:
+	case len(o.outcomes) >= maxRemembered:
 		return Outcome{Code: Overloaded}
 	}
 	out := o.decide(c)
-	if _, ok := c.(*Report); !ok && out.Code == OK && !out.Replayed {
+	if out.Code == OK && !out.Replayed {
 		o.version++
 	}
-	o.told[name] = told{bare(c), h.Deadline, out}
+	o.outcomes[name] = storedOutcome{bare(c), h.Deadline, out}
 	return out
 }
 
@@ -92,20 +91,20 @@ func (o *oracle) decide(c Command) Outcome {
 	switch c := c.(type) {
 	case *AddNode:
 		return o.add(c)
-	case *UpdateNode, *Adopt:
+	case *UpdateAddresses, *UpdateBinary:
 		return o.announce(c)
 	case *Begin:
 		return o.begin(c)
-	case *Report:
-		return o.report(c)
+	case *obsoleteReport:
+		return Outcome{Code: OK, Replayed: true, Change: c.Change}
 	case *Finish:
 		return o.finish(c)
 	case *Abort:
 		return o.abort(c)
 	case *SetSettings:
 		was := o.settings
-		next := c.Patch.Over(was)
-		if field, _ := next.Check(); field != "" {
+		next := c.Patch.Apply(was)
+		if next.Check().Code != OK {
 			return Outcome{Code: InvalidValue}
 		}
 		if int(next.MaxNodes) < len(o.nodes) {
@@ -139,11 +138,11 @@ func (o *oracle) create(c *Create) Outcome {
 	if o.id != [16]byte{} {
 		return Outcome{Code: AlreadyCreated}
 	}
-	if c.Shards == 0 || c.Shards > placement.MaxShards || c.ClusterID == [16]byte{} {
+	if c.Shards == 0 || c.Shards > MaxShards || c.ClusterID == [16]byte{} {
 		return Outcome{Code: InvalidValue}
 	}
 	o.id, o.epoch, o.level, o.settings, o.nextReplica, o.shardCount = c.ClusterID, c.Epoch, c.Level, c.Settings, 2, c.Shards
-	o.nodes[c.Node] = Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Member}
+	o.nodes[c.Node] = Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Active}
 	o.shards = map[uint32]map[string]Replica{}
 	for s := uint32(0); s <= c.Shards; s++ {
 		o.shards[s] = map[string]Replica{c.Node: {c.Node, 1, Voter}}
@@ -193,17 +192,17 @@ func (o *oracle) add(c *AddNode) Outcome {
 	return Outcome{Code: OK}
 }
 
-// announce is UpdateNode and Adopt.
+// announce is UpdateAddresses and UpdateBinary.
 func (o *oracle) announce(c Command) Outcome {
 	var id string
 	var born uint64
 	next := Node{}
-	if u, ok := c.(*UpdateNode); ok {
+	if u, ok := c.(*UpdateAddresses); ok {
 		id, born = u.Node, u.Incarnation
 		next = o.nodes[id]
 		next.Addresses = u.Addresses
 	} else {
-		a := c.(*Adopt)
+		a := c.(*UpdateBinary)
 		id, born = a.Node, a.Incarnation
 		next = o.nodes[id]
 		next.Binary = a.Binary
@@ -236,7 +235,7 @@ func (o *oracle) running() *Change {
 	return nil
 }
 
-func asMap(shards []Shard) map[uint32]map[string]Replica {
+func asMap(shards []Placement) map[uint32]map[string]Replica {
 	out := map[uint32]map[string]Replica{}
 	for _, s := range shards {
 		out[s.ID] = map[string]Replica{}
@@ -249,16 +248,19 @@ func asMap(shards []Shard) map[uint32]map[string]Replica {
 
 func (o *oracle) begin(c *Begin) Outcome {
 	if r := o.running(); r != nil {
-		return Outcome{Code: ChangeUnderWay}
+		return Outcome{Code: ChangeInProgress}
 	}
 	if c.Base != o.version {
 		return Outcome{Code: StalePlan}
 	}
-	if _, known := o.nodes[c.Node]; !known && (c.What == AddingNode || c.What == RemovingNode) {
+	if _, known := o.nodes[c.Node]; !known && (c.Kind == AddingNode || c.Kind == RemovingNode) {
 		return Outcome{Code: UnknownNode}
 	}
-	if _, on := o.shards[c.Shard][c.Node]; !on && c.What == Rebuilding {
+	if _, on := o.shards[c.Shard][c.Node]; !on && c.Kind == Rebuilding {
 		return Outcome{Code: UnknownShard}
+	}
+	if len(c.Shards) != int(o.shardCount)+1 {
+		return Outcome{Code: InvalidValue}
 	}
 	next := o.nextReplica
 	for i, s := range c.Shards {
@@ -266,7 +268,7 @@ func (o *oracle) begin(c *Begin) Outcome {
 			return Outcome{Code: code}
 		}
 		for _, r := range s.Replicas {
-			if c.What == RemovingNode && r.Node == c.Node {
+			if c.Kind == RemovingNode && r.Node == c.Node {
 				return Outcome{Code: NodeLeaving}
 			}
 			if was, ok := o.shards[s.ID][r.Node]; ok && was.Number == r.Number {
@@ -278,10 +280,7 @@ func (o *oracle) begin(c *Begin) Outcome {
 			next++
 		}
 	}
-	if len(c.Shards) != int(o.shardCount)+1 {
-		return Outcome{Code: InvalidValue}
-	}
-	if c.What == RemovingNode {
+	if c.Kind == RemovingNode {
 		n := o.nodes[c.Node]
 		n.State = Leaving
 		o.nodes[c.Node] = n
@@ -291,15 +290,15 @@ func (o *oracle) begin(c *Begin) Outcome {
 	if n := len(o.changes); n > 0 {
 		id = o.changes[n-1].ID + 1
 	}
-	ch := Change{ID: id, Kind: c.What, Node: c.Node, Shard: c.Shard, State: Running}
+	ch := Change{ID: id, Goal: c.Goal, State: Running}
 	for _, s := range c.Steps {
-		ch.Steps = append(ch.Steps, StepReport{s, StepOpen, ""})
+		ch.Plan = append(ch.Plan, PlannedStep{s, StepOpen, ""})
 	}
 	o.changes = append(o.changes, ch)
 	return Outcome{Code: OK, Change: id}
 }
 
-func (o *oracle) misplaced(s Shard, at int) Code {
+func (o *oracle) misplaced(s Placement, at int) Code {
 	if int(s.ID) != at || at > int(o.shardCount) {
 		return InvalidValue
 	}
@@ -314,7 +313,7 @@ func (o *oracle) misplaced(s Shard, at int) Code {
 			voters++
 		}
 	}
-	if !sort.StringsAreSorted(seen) || len(asMap([]Shard{s})[s.ID]) != len(seen) {
+	if !sort.StringsAreSorted(seen) || len(asMap([]Placement{s})[s.ID]) != len(seen) {
 		return InvalidValue
 	}
 	if voters == 0 {
@@ -325,7 +324,7 @@ func (o *oracle) misplaced(s Shard, at int) Code {
 
 func (o *oracle) find(id ChangeID, as ChangeState) (*Change, Outcome) {
 	for i := range o.changes {
-		// Only the last 16 that ended are known.
+		// Only the last ended changes are kept.
 		if c := &o.changes[i]; c.ID == id && (c.State == Running || len(o.changes)-i <= keptChanges) {
 			switch c.State {
 			case Running:
@@ -339,48 +338,27 @@ func (o *oracle) find(id ChangeID, as ChangeState) (*Change, Outcome) {
 	return nil, Outcome{Code: UnknownChange}
 }
 
-func (o *oracle) report(c *Report) Outcome {
-	ch, out := o.find(c.Change, 0)
-	if ch == nil {
-		return out
-	}
-	for i := range ch.Steps {
-		if at := &ch.Steps[i]; at.Step == c.Step {
-			next := StepReport{c.Step, c.State, c.Reason}
-			out.Replayed = at.State == StepDone || *at == next
-			if !out.Replayed {
-				*at = next
-			}
-			return out
-		}
-	}
-	ch.Steps = append(ch.Steps, StepReport{c.Step, c.State, c.Reason})
-	return out
-}
-
 func (o *oracle) finish(c *Finish) Outcome {
 	ch, out := o.find(c.Change, Completed)
 	if ch == nil {
 		return out
 	}
 	ch.State = Completed
-	for i := range ch.Steps {
-		if ch.Steps[i].State != StepFailed {
-			ch.Steps[i].State = StepDone
-		}
+	for i := range ch.Plan {
+		ch.Plan[i].Result = StepDone
 	}
 	if ch.Kind == RemovingNode {
 		delete(o.nodes, ch.Node)
 		o.retired = append(o.retired, ch.Node)
 	}
-	o.seat()
+	o.activate()
 	return out
 }
 
-func (o *oracle) seat() {
+func (o *oracle) activate() {
 	for id, n := range o.nodes {
 		if _, follows := o.shards[0][id]; follows && n.State == Joining {
-			n.State = Member
+			n.State = Active
 			o.nodes[id] = n
 		}
 	}
@@ -406,10 +384,21 @@ func (o *oracle) abort(c *Abort) Outcome {
 	}
 	o.shards = asMap(c.Shards)
 	if n, ok := o.nodes[ch.Node]; ok && n.State == Leaving {
-		n.State = Member
+		n.State = Active
 		o.nodes[ch.Node] = n
 	}
 	ch.State, ch.Reason = Aborted, c.Reason
-	o.seat()
+	for i, p := range ch.Plan {
+		r := o.shards[p.Step.Shard][p.Step.Node]
+		kept := r.Number == p.Step.Number
+		done := map[StepKind]bool{
+			AddLearner: kept, CatchUp: kept && r.Role == Voter, Promote: kept && r.Role == Voter,
+			Demote: kept && r.Role == Learner, Remove: !kept,
+		}
+		if done[p.Step.Kind] {
+			ch.Plan[i].Result = StepDone
+		}
+	}
+	o.activate()
 	return out
 }

@@ -1,170 +1,189 @@
 package meta
 
 import (
-	"encoding/json"
-	"fmt"
-	"strings"
+	"cmp"
+	"slices"
 )
 
-// Plan is how a change would be carried out, as it is shown before and recorded when it begins.
-type Plan struct {
-	Want Want
-	// Base is the version of the cluster that it was made for.
-	Base   uint64
-	Shards []Shard
-	Steps  []Step
-}
+const (
+	// ReplicationFactor is the number of replicas of a data shard, given enough nodes.
+	ReplicationFactor = 3
+	// MaxMetaVoters limits the voters of the meta group. The other nodes are learners.
+	MaxMetaVoters = 5
+)
 
-// NewPlan plans a change. It depends on its arguments alone. Refusals: ChangeUnderWay, UnknownNode, NodeLeaving, UnknownShard, LastVoter,
-// QuorumLoss (with the nodes that answer now), Unreachable, ShardUnseen. To plan for a node that is not added yet, use Cluster.With.
-func NewPlan(c *Cluster, v View, w Want) (Plan, Outcome) {
-	if out := c.mayBegin(&v, w); out.Code != OK {
-		return Plan{}, out
-	}
-	shards, out := c.target(&v, w)
-	if out.Code != OK {
-		return Plan{}, out
-	}
-	after := c.clone()
-	after.Shards = shards
-	after.Changes = append(after.Changes, Change{Kind: w.Kind, Node: w.Node, Shard: w.Shard, State: Running, Before: c.Shards})
-	left := Remaining(after, v)
-	if out := left.refusal(); out.Code != OK {
-		return Plan{}, out
-	}
-	plan := Plan{Want: w, Base: c.Version, Shards: shards}
-	for _, d := range left.Steps {
-		plan.Steps = append(plan.Steps, d.Step)
-	}
-	return plan, Outcome{Code: OK}
-}
-
-func (c *Cluster) mayBegin(v *View, w Want) Outcome {
-	running := c.UnderWay()
-	switch {
-	case !c.Created():
-		return refuse(NotCreated)
+// NewPlan computes the placement for a goal and returns the command that begins the change. It
+// simulates the steps and refuses a change that the reachable nodes cannot complete.
+func NewPlan(t *Table, v View, goal Goal) (*Begin, Outcome) {
+	switch running := t.ActiveChange(); {
+	case !t.Created():
+		return nil, Outcome{Code: NotCreated}
 	case running != nil:
-		return refuseWith(ChangeUnderWay, Detail{Change: running.ID})
-	case w.Kind < AddingNode || w.Kind > Rebuilding:
-		return invalid("kind", "must be a kind of change")
-	case w.Kind != Balancing && c.Node(w.Node) == nil:
-		return refuseWith(UnknownNode, Detail{Node: w.Node})
-	case (w.Kind == AddingNode || w.Kind == Rebuilding) && !v.reaches(w.Node):
-		return refuseWith(Unreachable, Detail{Node: w.Node})
+		return nil, refuse(ChangeInProgress, Detail{Change: running.ID})
+	case goal.Kind == Rebuilding && t.Node(goal.Node) == nil:
+		return nil, refuse(UnknownNode, Detail{Node: goal.Node})
+	case t.checkGoal(goal) != accepted:
+		return nil, t.checkGoal(goal)
+	case (goal.Kind == AddingNode || goal.Kind == Rebuilding) && !v.Reaches(goal.Node):
+		return nil, refuse(Unreachable, Detail{Node: goal.Node})
 	}
-	return Outcome{Code: OK}
+	shards, out := t.place(&v, goal)
+	if out != accepted {
+		return nil, out
+	}
+
+	after := *t
+	after.Shards = shards
+	after.Changes = []Change{{Goal: goal, State: Running, Before: t.Shards}}
+	work := Remaining(&after, v)
+	if len(work.Unseen) > 0 {
+		return nil, refuse(ShardUnseen, Detail{Shard: work.Unseen[0]})
+	}
+	if out := work.Obstacle(); out != accepted {
+		return nil, out
+	}
+	begin := &Begin{Goal: goal, Base: t.Version, Shards: shards}
+	for _, pending := range work.Steps {
+		begin.Steps = append(begin.Steps, pending.Step)
+	}
+	return begin, accepted
 }
 
-// refusal returns why a plan must not begin.
-func (r *Remains) refusal() Outcome {
-	if len(r.Unseen) > 0 {
-		return refuseWith(ShardUnseen, Detail{Shard: r.Unseen[0]})
+// place returns the placement after a change.
+func (t *Table) place(v *View, goal Goal) ([]Placement, Outcome) {
+	nodes := t.nodesAfter(v, goal)
+	if len(nodes) == 0 {
+		return nil, refuse(LastVoter, Detail{})
 	}
-	for _, d := range r.Steps {
-		switch d.Wait {
-		case AwaitVoter:
-			return refuseWith(LastVoter, Detail{Shard: d.Step.Shard})
-		case AwaitQuorum:
-			return refuseWith(QuorumLoss, Detail{Shard: d.Step.Shard})
-		case AwaitNode:
-			return refuseWith(Unreachable, Detail{Node: d.Step.Node})
+	shards := clonePlacements(t.Shards)
+	shards[0] = t.Shards[0].movedTo(v, nodes, MaxMetaVoters)
+	if goal.Kind == Rebuilding {
+		shards[goal.Shard].On(goal.Node).Number = 0
+	} else {
+		target := t.layoutOn(v, nodes)
+		for _, p := range t.Shards[1:] {
+			if len(target[p.ID]) == 0 { // Every node is unreachable.
+				return nil, refuse(Unreachable, Detail{Node: nodes[0]})
+			}
+			shards[p.ID] = p.movedTo(v, target[p.ID], ReplicationFactor)
 		}
 	}
-	return Outcome{Code: OK}
-}
 
-// With returns the cluster as it would be with a node added, for a plan that is only shown, or the refusal.
-func (c *Cluster) With(a *AddNode) (*Cluster, Outcome) {
-	s := State{cluster: *c.clone()}
-	out := s.addNode(a)
-	return &s.cluster, out
-}
-
-// Begin returns the command that starts the change.
-func (p *Plan) Begin(k Keyed) *Begin {
-	return &Begin{
-		Keyed: k, What: p.Want.Kind, Node: p.Want.Node, Shard: p.Want.Shard, Base: p.Base, Shards: some(p.Shards), Steps: some(p.Steps),
-	}
-}
-
-// Text returns the plan as lines.
-func (p *Plan) Text() string {
-	if len(p.Steps) == 0 {
-		return "nothing to do\n"
-	}
-	var b strings.Builder
-	for i, s := range p.Steps {
-		fmt.Fprintf(&b, "%3d  %v\n", i+1, s)
-	}
-	return b.String()
-}
-
-// Answer is what the API says about a plan: Change is "" when it was only shown.
-type Answer struct {
-	Plan   []Step `json:"plan"`
-	Change string `json:"change,omitempty"`
-}
-
-// Answer returns what the API says about the plan; id is 0 when it is only shown.
-func (p *Plan) Answer(id ChangeID) Answer {
-	a := Answer{Plan: append([]Step{}, p.Steps...)}
-	if id != 0 {
-		a.Change = id.String()
-	}
-	return a
-}
-
-// MarshalJSON returns {"step","shard","node","replica","text"}; shard and replica are absent from a step that is about a node only.
-func (s Step) MarshalJSON() ([]byte, error) {
-	shown := struct {
-		Step    string  `json:"step"`
-		Shard   *uint32 `json:"shard,omitempty"`
-		Node    string  `json:"node"`
-		Replica string  `json:"replica,omitempty"`
-		Text    string  `json:"text"`
-	}{Step: s.Kind.String(), Node: s.Node, Text: s.String()}
-	if s.Kind != Forget {
-		shown.Shard, shown.Replica = &s.Shard, RaftID(s.Node, s.Number)
-	}
-	b, err := json.Marshal(shown)
-	if err != nil {
-		return nil, fmt.Errorf("meta: encode step: %w", err)
-	}
-	return b, nil
-}
-
-// NewAbort returns the command that stops a change where its groups are: replicas that vote stay, learners stay where they are wanted as such,
-// and the meta group's all stay, because their nodes go on following it. It refuses while the view does not show every group.
-func NewAbort(c *Cluster, v View, k Keyed, id ChangeID, reason string) (*Abort, Outcome) {
-	change := c.Change(id)
-	switch {
-	case change == nil:
-		return nil, refuseWith(UnknownChange, Detail{Change: id})
-	case change.State != Running:
-		return nil, refuseWith(ChangeEnded, Detail{Change: id})
-	}
-	a := &Abort{Keyed: k, Change: id, Reason: reason}
-	for i := range c.Shards {
-		g := v.group(uint32(i))
-		if g == nil {
-			return nil, refuseWith(ShardUnseen, Detail{Shard: uint32(i)})
-		}
-		a.Shards = append(a.Shards, stopped(g, &change.Before[i], &c.Shards[i]))
-	}
-	return a, Outcome{Code: OK}
-}
-
-// stopped returns the shard as its group is, without learners that were on their way to a vote.
-func stopped(g *Group, before, wanted *Shard) Shard {
-	out := Shard{ID: g.Shard}
-	for _, m := range g.Members {
-		known := before.has(m.Node, m.Number) || wanted.has(m.Node, m.Number)
-		learns := func(s *Shard) bool { return s.has(m.Node, m.Number) && s.On(m.Node).Role == Learner }
-		if known && (m.Role == Voter || g.Shard == 0 || learns(before) || learns(wanted)) {
-			out.Replicas = append(out.Replicas, Replica{Node: m.Node, Number: m.Number, Role: m.Role})
+	next := t.NextReplica
+	for _, p := range shards {
+		for i := range p.Replicas {
+			if p.Replicas[i].Number == 0 {
+				p.Replicas[i].Number = next
+				next++
+			}
 		}
 	}
-	sortReplicas(out.Replicas)
+	return shards, accepted
+}
+
+func clonePlacements(shards []Placement) []Placement {
+	out := slices.Clone(shards)
+	for i := range out {
+		out[i].Replicas = slices.Clone(out[i].Replicas)
+	}
 	return out
+}
+
+// nodesAfter returns the nodes that have replicas after a change. Every change except a rebuild
+// includes all reachable joining nodes.
+func (t *Table) nodesAfter(v *View, goal Goal) []string {
+	var nodes []string
+	for _, n := range t.Nodes {
+		leaves := goal.Kind == RemovingNode && n.ID == goal.Node
+		waits := n.State == Joining && (goal.Kind == Rebuilding || !v.Reaches(n.ID))
+		if !leaves && !waits {
+			nodes = append(nodes, n.ID)
+		}
+	}
+	return nodes
+}
+
+func (t *Table) layout() layout {
+	current := make(layout)
+	for _, p := range t.Shards[1:] {
+		current[p.ID] = p.Nodes(Voter, Learner)
+	}
+	return current
+}
+
+// layoutOn spreads the data shards evenly over the nodes. If that would put a new replica on an
+// unreachable node, it only replaces the missing replicas.
+func (t *Table) layoutOn(v *View, nodes []string) layout {
+	current := t.layout()
+	even := spreadReplicas(current, nodes, ReplicationFactor)
+	for shard, targets := range even {
+		for _, node := range targets {
+			if !v.Reaches(node) && !slices.Contains(current[shard], node) {
+				return refill(current, nodes, v.reachableOf(nodes), ReplicationFactor)
+			}
+		}
+	}
+	return even
+}
+
+// movedTo returns the placement with one replica on each of the sorted nodes. New replicas have
+// number 0. Reachable voters keep their votes where possible.
+func (p *Placement) movedTo(v *View, nodes []string, maxVoters int) Placement {
+	current := p.Nodes(Voter)
+	count := VoterCount(len(nodes), maxVoters)
+	if len(nodes) == 2 && len(current) >= 2 {
+		count = 2 // A demotion would leave acknowledged orders on a single disk.
+	}
+	voters := pickNodes(p.ID, nodes, count,
+		v.reachableOf(current), v.reachableOf(p.Nodes(Learner)), v.Reachable, current)
+
+	out, group := Placement{ID: p.ID}, v.Group(p.ID)
+	for _, node := range nodes {
+		r := Replica{Node: node, Role: Learner}
+		if slices.Contains(voters, node) {
+			r.Role = Voter
+		}
+		if old := p.On(node); old != nil && (group == nil || group.RoleOf(node, old.Number) != 0) {
+			r.Number = old.Number
+		}
+		out.Replicas = append(out.Replicas, r)
+	}
+	return out
+}
+
+// VoterCount returns how many of a group's replicas should vote. The number is odd, because one
+// more voter would not tolerate more failures.
+func VoterCount(replicas, limit int) int {
+	n := min(replicas, limit)
+	if n > 0 && n%2 == 0 {
+		return n - 1
+	}
+	return n
+}
+
+// NewAbort returns the command that stops a change at the observed configurations. Learners that
+// were waiting for promotion are dropped, except in the meta group, which every node follows.
+func NewAbort(t *Table, v View, id ChangeID, reason string) (*Abort, Outcome) {
+	change, out := t.running(id, 0)
+	if change == nil {
+		return nil, out
+	}
+	abort := &Abort{Change: id, Reason: reason}
+	for _, desired := range t.Shards {
+		g := v.Group(desired.ID)
+		if g == nil {
+			return nil, refuse(ShardUnseen, Detail{Shard: desired.ID})
+		}
+		kept := Placement{ID: g.Shard}
+		for _, m := range g.Members {
+			before, after := change.Before[g.Shard].RoleOf(m.Node, m.Number), desired.RoleOf(m.Node, m.Number)
+			known := before != 0 || after != 0
+			if known && (m.Role == Voter || g.Shard == 0 || before == Learner || after == Learner) {
+				kept.Replicas = append(kept.Replicas, Replica{m.Node, m.Number, m.Role})
+			}
+		}
+		slices.SortFunc(kept.Replicas, func(a, b Replica) int { return cmp.Compare(a.Node, b.Node) })
+		abort.Shards = append(abort.Shards, kept)
+	}
+	return abort, accepted
 }

@@ -2,128 +2,150 @@ package meta
 
 import (
 	"fmt"
+	"io"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
 	"holdfast/stock"
 )
 
-// Level is the highest level of features that this program knows (rule R1): one number for the meta group and the shards.
-const Level = stock.Level
+// maxRemembered limits the stored outcomes. At the limit, commands are refused as Overloaded.
+const maxRemembered = 4096
 
-// State is the meta group's state machine: one goroutine applies entries to it in log order.
+// State is the state machine of the meta group. It is not safe for concurrent use.
 type State struct {
-	now     stock.Time
-	cluster Cluster
-	memory  []remembered
-	// shown is what Cluster handed out; nil when something changed since.
-	shown *Cluster
+	now    stock.Time
+	table  *Table // replaced, never modified
+	memory []remembered
 }
 
-// New returns the state before the first entry.
-func New() *State { return &State{cluster: Cluster{NextReplica: 1, NextChange: 1}} }
+// remembered is the outcome of a command, kept so that a late duplicate has no effect (R5).
+type remembered struct {
+	Caller, Key string
+	// Body is a hash of the command without its header.
+	Body    uint64
+	Until   stock.Time
+	Outcome Outcome
+}
 
-// Now returns log time.
+// New returns the state before the first log entry.
+func New() *State { return &State{table: &Table{NextReplica: 1, NextChange: 1}} }
+
+// Now returns the log time.
 func (s *State) Now() stock.Time { return s.now }
 
-// Cluster returns what is known of the cluster. It never changes: it may be handed to other goroutines.
-func (s *State) Cluster() *Cluster {
-	if s.shown == nil {
-		s.shown = s.cluster.clone()
-	}
-	return s.shown
-}
+// Table returns the current table. It is immutable, so other goroutines may read it.
+func (s *State) Table() *Table { return s.table }
 
-// Apply applies an entry of the log and returns the outcome of its command. An error is final: ErrUnknownCommand, ErrUnknownLevel or
-// ErrMalformed stop the replica, which never skips the entry (rule R1). The state is then as it was before.
-func (s *State) Apply(data []byte) (Command, Outcome, error) {
-	clock, c, err := DecodeEntry(data)
-	if err != nil {
-		return nil, Outcome{}, err
+// Apply applies a log entry. After an error the state is unchanged, and the replica must stop
+// instead of skipping the entry (R1).
+func (s *State) Apply(entry []byte) (Command, Outcome, error) {
+	clock, cmd, err := DecodeEntry(entry)
+	switch c := cmd.(type) {
+	case *Create:
+		err = checkLevel(c.Level)
+	case *RaiseLevel:
+		err = checkLevel(c.Level)
 	}
-	if level := levelOf(c); level > Level {
-		return nil, Outcome{}, fmt.Errorf("%w: level %d, this binary knows %d", ErrUnknownLevel, level, Level)
-	}
-	body, err := bodyHash(c)
 	if err != nil {
 		return nil, Outcome{}, err
 	}
 	s.now = max(s.now, clock)
-	s.forget()
-	h := c.Head()
-	out, decided := s.standing(h, body)
-	if !decided {
-		out = s.execute(c)
-		s.memory = append(s.memory, remembered{Caller: h.Caller, Key: h.Key, Body: body, Until: h.Deadline, Outcome: out})
-	}
-	return c, out, nil
+	s.memory = slices.DeleteFunc(s.memory, func(r remembered) bool { return r.Until <= s.now })
+	return cmd, s.executeOnce(cmd), nil
 }
 
-// levelOf returns the level that a command puts the cluster on, 0 for none.
-func levelOf(c Command) uint16 {
-	switch c := c.(type) {
-	case *Create:
-		return c.Level
-	case *RaiseLevel:
-		return c.Level
+func checkLevel(level uint16) error {
+	if level > stock.Level {
+		return fmt.Errorf("%w: level %d, this build supports %d", ErrUnknownLevel, level, stock.Level)
 	}
-	return 0
+	return nil
 }
 
-// bodyHash returns a hash over a command without its head.
-func bodyHash(c Command) (uint64, error) {
-	h := c.Head()
-	kept := *h
-	*h = Keyed{}
-	b, err := marshal(c)
-	*h = kept
-	if err != nil {
-		return 0, err
-	}
-	return xxhash.Sum64(append(b, byte(c.Kind()))), nil
+func (s *State) recall(h *Header) *remembered {
+	return find(s.memory, func(r *remembered) bool { return r.Key == h.Key && r.Caller == h.Caller })
 }
 
-// execute decides about a command, and shows what it changed.
-func (s *State) execute(c Command) Outcome {
-	if create, ok := c.(*Create); ok {
-		return s.accepted(s.create(create), true)
-	}
-	if !s.cluster.Created() {
-		return refuse(NotCreated)
-	}
-	switch c := c.(type) {
-	case *AddNode:
-		return s.accepted(s.addNode(c), true)
-	case *UpdateNode:
-		return s.accepted(s.updateNode(c), true)
-	case *Adopt:
-		return s.accepted(s.adopt(c), true)
-	case *Begin:
-		return s.accepted(s.begin(c), true)
-	case *Report:
-		return s.accepted(s.report(c), false)
-	case *Finish:
-		return s.accepted(s.finish(c), true)
-	case *Abort:
-		return s.accepted(s.abort(c), true)
-	case *SetSettings:
-		return s.accepted(s.setSettings(c), true)
-	case *RaiseLevel:
-		return s.accepted(s.raiseLevel(c), true)
-	case *RaiseEpoch:
-		return s.accepted(s.raiseEpoch(c), true)
-	}
-	panic(fmt.Sprintf("meta: %T is decoded but not executed", c))
-}
-
-// accepted raises the version for a command that changed something, and drops what was shown.
-func (s *State) accepted(out Outcome, counts bool) Outcome {
-	if out.Code != OK || out.Replayed {
+// executeOnce executes a command unless its key already has an outcome.
+func (s *State) executeOnce(c Command) Outcome {
+	h, body, latest := c.Head(), bodyHash(c), s.now.Add(MaxDeadlineMS)
+	switch r := s.recall(h); {
+	case r != nil && r.Body != body:
+		return Outcome{Code: KeyReused}
+	case r != nil:
+		if h.Deadline <= latest {
+			r.Until = max(r.Until, h.Deadline)
+		}
+		out := r.Outcome
+		out.Replayed = true
 		return out
+	case h.Deadline <= s.now:
+		return Outcome{Code: DeadlineExceeded}
+	case h.Deadline > latest:
+		return invalid("deadline", "must be at most an hour ahead")
+	case stock.CheckKey(h.Key) != "":
+		return invalid("key", stock.CheckKey(h.Key))
+	case len(s.memory) >= maxRemembered:
+		return refuse(Overloaded, Detail{Limit: maxRemembered})
 	}
-	if counts {
-		s.cluster.Version++
-	}
-	s.shown = nil
+	out := s.execute(c)
+	s.memory = append(s.memory, remembered{h.Caller, h.Key, body, h.Deadline, out})
 	return out
+}
+
+func (s *State) execute(c Command) Outcome {
+	if _, creates := c.(*Create); !creates && !s.table.Created() {
+		return Outcome{Code: NotCreated}
+	}
+	next := s.table.clone()
+	out := c.apply(next, s.now)
+	if out.Code == OK && !out.Replayed {
+		next.Version++
+		s.table = next
+	}
+	return out
+}
+
+func bodyHash(c Command) uint64 {
+	header := *c.Head()
+	*c.Head() = Header{}
+	body := marshal(c)
+	*c.Head() = header
+	return xxhash.Sum64(append(body, kindOf(c)))
+}
+
+// snapshot is the encoded form of a State.
+type snapshot struct {
+	Now    stock.Time
+	Table  Table
+	Memory []remembered
+}
+
+// Snapshot returns the state in canonical form: equal states have equal bytes.
+func (s *State) Snapshot() []byte {
+	image := snapshot{Now: s.now, Table: *s.table}
+	if len(s.memory) > 0 { // Empty and nil slices have different encodings.
+		image.Memory = s.memory
+	}
+	return frame(marshal(&image))
+}
+
+// Restore reads a snapshot to the end of r.
+func Restore(r io.Reader) (*State, error) {
+	data, err := io.ReadAll(io.LimitReader(r, MaxSnapshotBytes+1))
+	if err != nil {
+		return nil, fmt.Errorf("meta: read snapshot: %w", err)
+	}
+	var image snapshot
+	if err := DecodeMessage(data, &image); err != nil {
+		return nil, err
+	}
+	if image.Memory != nil && len(image.Memory) == 0 {
+		return nil, fmt.Errorf("%w: snapshot is not in canonical form", ErrMalformed)
+	}
+	if err := checkLevel(image.Table.Level); err != nil {
+		return nil, err
+	}
+	return &State{now: image.Now, table: &image.Table, memory: image.Memory}, nil
 }

@@ -7,26 +7,25 @@ import (
 
 	"pgregory.net/rapid"
 
-	"holdfast/cluster/placement"
 	"holdfast/stock"
 )
 
-// world is a cluster without raft: groups that do what raft does with a configuration, nodes that die, and drivers that see all of it late.
+// world models Raft configurations, crashing nodes and reconcilers with stale views.
 type world struct {
 	t      *rapid.T
 	state  *State
 	groups []*fakeGroup
 	up     map[string]bool
-	pulse  int // counts deaths, births, elections and commands
-	moved  int // counts changes of members
+	events int // counts crashes, restarts, elections and commands
+	moved  int // counts configuration changes
 	keys   int
 	steps  map[StepKind]int
-	lost   int // changes of members that raft refused, by prevIndex or for want of a leader
+	lost   int // counts steps that Raft rejected
 }
 
 // fakeGroup is one Raft group.
 type fakeGroup struct {
-	Group
+	Configuration
 	gone map[string]bool // raft ids that were removed
 }
 
@@ -39,11 +38,11 @@ func newWorld(t *rapid.T, shards int) *world {
 	w := &world{t: t, state: New(), up: map[string]bool{"n1": true}, steps: map[StepKind]int{}}
 	w.must(&Create{
 		ClusterID: [16]byte{7}, Epoch: 1, Level: 1, Node: "n1", Incarnation: 1, Addresses: Addresses{Peer: "n1:1"}, Binary: Binary{Level: 1},
-		Shards: uint32(shards), Partitions: placement.Partitions(shards), Settings: DefaultSettings(),
+		Shards: uint32(shards), Partitions: Partitions(shards), Settings: DefaultSettings(),
 	})
 	for i := range shards + 1 {
 		w.groups = append(w.groups, &fakeGroup{
-			Group: Group{Shard: uint32(i), Index: 1, Leader: "n1", Members: []GroupMember{{"n1", 1, Voter, true}}}, gone: map[string]bool{},
+			Configuration: Configuration{Shard: uint32(i), Index: 1, Leader: "n1", Members: []Member{{"n1", 1, Voter, true}}}, gone: map[string]bool{},
 		})
 	}
 	return w
@@ -51,13 +50,10 @@ func newWorld(t *rapid.T, shards int) *world {
 
 func (w *world) roll(n int) int { return rapid.IntRange(0, n-1).Draw(w.t, "roll") }
 
-// send applies a command, as any driver may at any time.
 func (w *world) send(c Command) Outcome {
 	w.keys++
-	*c.Head() = Keyed{Key: fmt.Sprintf("d%d", w.keys), Deadline: startMS + stock.Time(1000*w.keys) + 5000}
-	if _, report := c.(*Report); !report {
-		w.pulse++
-	}
+	*c.Head() = Header{Key: fmt.Sprintf("d%d", w.keys), Deadline: startMS + stock.Time(1000*w.keys) + 5000}
+	w.events++
 	_, out, err := w.state.Apply(encoded(w.t, startMS+stock.Time(1000*w.keys), c))
 	if err != nil {
 		w.t.Fatalf("%+v: %v", c, err)
@@ -68,12 +64,11 @@ func (w *world) send(c Command) Outcome {
 func (w *world) must(c Command) Outcome {
 	out := w.send(c)
 	if out.Code != OK {
-		w.t.Fatalf("%T: %s", c, out.Text())
+		w.t.Fatalf("%T: %v", c, out.Err())
 	}
 	return out
 }
 
-// view returns what a driver sees now.
 func (w *world) view() View {
 	v := View{}
 	for n, up := range w.up {
@@ -82,15 +77,15 @@ func (w *world) view() View {
 		}
 	}
 	for _, g := range w.groups {
-		if slices.ContainsFunc(g.Members, func(m GroupMember) bool { return w.up[m.Node] }) {
-			v.Groups = append(v.Groups, *g.Group.clone())
+		if slices.ContainsFunc(g.Members, func(m Member) bool { return w.up[m.Node] }) {
+			v.Groups = append(v.Groups, Configuration{g.Shard, g.Index, g.Leader, slices.Clone(g.Members)})
 		}
 	}
 	return v
 }
 
 // quorum reports whether a majority of a group's voters is up.
-func (w *world) quorum(g *Group) bool {
+func (w *world) quorum(g *Configuration) bool {
 	voters, up := 0, 0
 	for _, m := range g.Members {
 		if m.Role == Voter {
@@ -105,7 +100,7 @@ func (w *world) quorum(g *Group) bool {
 
 // elect gives a group a leader if it can have one.
 func (w *world) elect(g *fakeGroup) {
-	if g.Leader != "" && w.up[g.Leader] && g.on(g.Leader) != nil && g.on(g.Leader).Role == Voter && w.quorum(&g.Group) {
+	if g.Leader != "" && w.up[g.Leader] && g.On(g.Leader) != nil && g.On(g.Leader).Role == Voter && w.quorum(&g.Configuration) {
 		return
 	}
 	g.Leader = ""
@@ -115,37 +110,36 @@ func (w *world) elect(g *fakeGroup) {
 			can = append(can, m.Node)
 		}
 	}
-	if len(can) > 0 && w.quorum(&g.Group) {
+	if len(can) > 0 && w.quorum(&g.Configuration) {
 		g.Leader = can[w.roll(len(can))]
-		w.pulse++
+		w.events++
 	}
 }
 
-// do carries out a step as raft would.
-func (w *world) do(d Due, pulse, moved int) error {
-	fresh := pulse == w.pulse // what the driver saw is still so, but for members
+// do runs a step as Raft would.
+func (w *world) do(d PendingStep, pulse, moved int) error {
+	fresh := pulse == w.events // The view is current, except for the members.
 	g := w.groups[d.Step.Shard]
-	if g.Leader == "" || !w.up[g.Leader] || !w.quorum(&g.Group) {
+	if g.Leader == "" || !w.up[g.Leader] || !w.quorum(&g.Configuration) {
 		w.lost++
 		return errNoLeader
 	}
 	if d.Step.Kind == Transfer {
-		m := g.on(d.Step.Node)
+		m := g.On(d.Step.Node)
 		if m == nil || m.Number != d.Step.Number || m.Role != Voter || !w.up[m.Node] {
 			w.lost++
 			return errConflict
 		}
 		w.steps[Transfer]++
 		g.Leader = d.Step.Node
-		w.pulse++
+		w.events++
 		return nil
 	}
 	if d.Index != g.Index {
 		w.lost++
 		return errConflict
 	}
-	after := g.Group.clone()
-	after.carry(d.Step)
+	after := g.after(d.Step)
 	if !w.quorum(after) {
 		if fresh {
 			w.t.Fatalf("%v would leave %+v without a quorum, up %v", d.Step, after.Members, w.up)
@@ -159,80 +153,83 @@ func (w *world) do(d Due, pulse, moved int) error {
 	}
 	w.moved++
 	w.steps[d.Step.Kind]++
-	g.Group = *after
+	g.Configuration = *after
 	g.Index++
-	if m := g.on(g.Leader); m == nil || m.Role != Voter { // it led when this was carried out, and steps down
+	// A removed leader steps down.
+	if m := g.On(g.Leader); m == nil || m.Role != Voter {
 		g.Leader = ""
-		w.pulse++
+		w.events++
 	}
 	return nil
 }
 
-// check holds what must be true of every change of members.
-func (w *world) check(g *fakeGroup, s Step, after *Group, fresh bool) {
+// check verifies the invariants of a configuration change.
+func (w *world) check(g *fakeGroup, s Step, after *Configuration, fresh bool) {
 	id := RaftID(s.Node, s.Number)
-	was := slices.ContainsFunc(g.Members, func(m GroupMember) bool { return m.Node == s.Node && m.Number == s.Number })
+	was := slices.ContainsFunc(g.Members, func(m Member) bool { return m.Node == s.Node && m.Number == s.Number })
 	switch {
-	case !s.Kind.changesMembers():
+	case !slices.Contains([]StepKind{AddLearner, Promote, Demote, Remove}, s.Kind):
 		w.t.Fatalf("%v is not a change of members", s)
 	case s.Kind != AddLearner && !was:
 		w.t.Fatalf("%v, but the members are %+v", s, g.Members)
-	case s.Kind == AddLearner && g.on(s.Node) != nil:
+	case s.Kind == AddLearner && g.On(s.Node) != nil:
 		w.t.Fatalf("%v beside %+v", s, g.Members)
 	case s.Kind == AddLearner && g.gone[id]:
 		w.t.Fatalf("%v: that raft id was used before", s)
-	case s.Kind == AddLearner && s.Number >= w.state.cluster.NextReplica:
-		w.t.Fatalf("%v: nobody gave that number", s)
-	case fresh && s.Kind == Promote && !g.on(s.Node).CaughtUp:
+	case s.Kind == AddLearner && s.Number >= w.state.table.NextReplica:
+		w.t.Fatalf("%v: unassigned number", s)
+	case fresh && s.Kind == Promote && !g.On(s.Node).CaughtUp:
 		w.t.Fatalf("%v before it has caught up", s)
-	case fresh && (s.Kind == Remove || s.Kind == Demote) && g.Leader == s.Node && g.on(s.Node).Role == Voter && g.voters() > 1:
+	case fresh && (s.Kind == Remove || s.Kind == Demote) && g.Leader == s.Node && g.On(s.Node).Role == Voter && len(g.Voters()) > 1:
 		w.t.Fatalf("%v while it leads %+v", s, g.Members)
 	}
 	if s.Kind == Promote && fresh {
-		for _, r := range w.state.cluster.Shards[g.Shard].Replicas {
-			if m := g.on(r.Node); m != nil && r.Role == Voter && m.Role == Learner && !m.CaughtUp {
-				w.t.Fatalf("%v before %s has caught up, too", s, r.RaftID())
+		for _, r := range w.state.table.Shards[g.Shard].Replicas {
+			if m := g.On(r.Node); m != nil && r.Role == Voter && m.Role == Learner && !m.CaughtUp {
+				w.t.Fatalf("%v before %s has caught up, too", s, r.Node)
 			}
 		}
 	}
 	if s.Kind == Remove {
 		g.gone[id] = true
 	}
-	if after.voters() == 0 {
+	if len(after.Voters()) == 0 {
 		w.t.Fatalf("%v leaves no voter", s)
 	}
 }
 
-// checkMeta holds that a node follows the meta group for as long as it has a replica of another.
+// checkMeta verifies that every node with a data replica follows the meta group.
 func (w *world) checkMeta(g *fakeGroup, s Step) {
-	follows := w.groups[0].on(s.Node)
+	follows := w.groups[0].On(s.Node)
 	if s.Kind == AddLearner && g.Shard != 0 && (follows == nil || !follows.CaughtUp) {
 		w.t.Fatalf("%v, which does not follow the meta group: %+v", s, w.groups[0].Members)
 	}
-	wanted := w.state.cluster.Shards[0].On(s.Node) != nil
+	wanted := w.state.table.Shards[0].On(s.Node) != nil
 	for _, other := range w.groups[1:] {
-		stays := w.state.cluster.Shards[other.Shard].On(s.Node) != nil // and is Lost to the meta group, see Remains
-		if s.Kind == Remove && g.Shard == 0 && !wanted && !stays && other.on(s.Node) != nil {
+		// see Work.Repairs
+		stays := w.state.table.Shards[other.Shard].On(s.Node) != nil
+		if s.Kind == Remove && g.Shard == 0 && !wanted && !stays && other.On(s.Node) != nil {
 			w.t.Fatalf("%v, which has a replica of shard %d", s, other.Shard)
 		}
 	}
 }
 
-// driver is one of those who carry changes out. What it knows is as old as its last look.
-type driver struct {
-	cluster *Cluster
-	left    Remains
-	todo    []Due
-	pulse   int
+// reconciler acts on the state of its last observation.
+type reconciler struct {
+	cluster *Table
+	left    Work
+	todo    []PendingStep
+	events  int
 	moved   int
 }
 
-func (d *driver) look(w *world) {
+func (d *reconciler) observe(w *world) {
 	v := w.view()
 	if len(v.Groups) > 1 && w.roll(8) == 0 {
-		v.Groups = slices.Delete(v.Groups, 0, 1+w.roll(len(v.Groups)-1)) // some group's replicas did not answer
+		// unseen groups
+		v.Groups = slices.Delete(v.Groups, 0, 1+w.roll(len(v.Groups)-1))
 	}
-	d.cluster, d.pulse, d.moved = w.state.Cluster(), w.pulse, w.moved
+	d.cluster, d.events, d.moved = w.state.Table(), w.events, w.moved
 	d.left = Remaining(d.cluster, v)
 	d.todo = d.left.Next()
 	seen := map[uint32]bool{}
@@ -244,21 +241,16 @@ func (d *driver) look(w *world) {
 	}
 }
 
-// act does one thing, from what the driver saw when it looked.
-func (d *driver) act(w *world) {
+// act runs one action from the last observation.
+func (d *reconciler) act(w *world) {
 	if d.cluster == nil {
 		return
 	}
-	change := d.cluster.UnderWay()
+	change := d.cluster.ActiveChange()
 	if change != nil && d.left.Done() {
 		w.finish(change.ID)
-		*d = driver{}
+		*d = reconciler{}
 		return
-	}
-	if change != nil {
-		if settled := d.left.Settled(change); len(settled) > 0 && w.roll(3) == 0 {
-			w.send(&Report{Change: change.ID, Step: settled[0], State: StepDone})
-		}
 	}
 	if len(d.todo) == 0 {
 		return
@@ -268,36 +260,34 @@ func (d *driver) act(w *world) {
 	if due.Step.Kind == Forget {
 		return
 	}
-	if err := w.do(due, d.pulse, d.moved); err != nil && change != nil && w.roll(4) == 0 {
-		w.send(&Report{Change: change.ID, Step: due.Step, State: StepFailed, Reason: err.Error()})
-	}
+	_ = w.do(due, d.events, d.moved) // A stale step may fail.
 }
 
-// finish ends a change, and holds that it was time.
+// finish completes a change and checks that a removed node has no replica left.
 func (w *world) finish(id ChangeID) {
-	if c := w.state.cluster.UnderWay(); c != nil && c.ID == id && c.Kind == RemovingNode {
+	if c := w.state.table.ActiveChange(); c != nil && c.ID == id && c.Kind == RemovingNode {
 		for _, g := range w.groups {
-			if g.on(c.Node) != nil {
+			if g.On(c.Node) != nil {
 				w.t.Fatalf("%s is forgotten and has a replica of %d", c.Node, g.Shard)
 			}
 		}
 		defer delete(w.up, c.Node)
 	}
 	if out := w.send(&Finish{Change: id}); out.Code != OK && out.Code != ChangeEnded {
-		w.t.Fatalf("finish: %s", out.Text())
+		w.t.Fatalf("finish: %v", out.Err())
 	}
 }
 
-// disturb lets something happen that nobody asked for.
-func (w *world) disturb() {
+// injectFault injects a random event.
+func (w *world) injectFault() {
 	switch w.roll(6) {
 	case 0:
 		w.kill()
 	case 1:
-		for _, n := range w.state.cluster.Nodes {
+		for _, n := range w.state.table.Nodes {
 			if !w.up[n.ID] {
 				w.up[n.ID] = true
-				w.pulse++
+				w.events++
 				break
 			}
 		}
@@ -305,7 +295,7 @@ func (w *world) disturb() {
 		w.elect(w.groups[w.roll(len(w.groups))])
 	case 4:
 		g := w.groups[w.roll(len(w.groups))]
-		if w.quorum(&g.Group) { // an election for no reason
+		if w.quorum(&g.Configuration) { // a spurious election
 			g.Leader = ""
 			w.elect(g)
 		}
@@ -314,9 +304,9 @@ func (w *world) disturb() {
 	}
 }
 
-// kill kills a node while a majority of the nodes lives.
+// kill crashes a node unless that would leave no majority.
 func (w *world) kill() {
-	nodes := w.state.cluster.Nodes
+	nodes := w.state.table.Nodes
 	down := 0
 	for _, n := range nodes {
 		if !w.up[n.ID] {
@@ -331,9 +321,9 @@ func (w *world) kill() {
 		return
 	}
 	w.up[id] = false
-	w.pulse++
+	w.events++
 	for _, g := range w.groups {
-		if m := g.on(id); m != nil && m.Role == Learner {
+		if m := g.On(id); m != nil && m.Role == Learner {
 			m.CaughtUp = false
 		}
 		if g.Leader == id {
@@ -350,12 +340,12 @@ func (w *world) catchUp(g *fakeGroup) {
 	}
 }
 
-// heal lets every node live and every group have a leader and no laggards.
+// heal restarts all nodes, elects leaders and lets all replicas catch up.
 func (w *world) heal() {
-	for _, n := range w.state.cluster.Nodes {
+	for _, n := range w.state.table.Nodes {
 		w.up[n.ID] = true
 	}
-	w.pulse++
+	w.events++
 	for _, g := range w.groups {
 		w.elect(g)
 		w.catchUp(g)

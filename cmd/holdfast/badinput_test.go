@@ -12,15 +12,15 @@ import (
 	"holdfast/internal/badinputtest"
 )
 
-// badStart is a command line, an environment or a file that a node must not start with.
+// badStart is an invalid command line, environment or file.
 type badStart struct {
 	id   string
 	args []string
-	// variable is set for it, as NAME=value; file is what the file given.yaml in its directory holds.
+	// variable is NAME=value; file is the content of given.yaml.
 	variable, file string
 }
 
-// What is wrong with flags, environment and files ends a node before it touches its data directory, with the reason.
+// Invalid input is reported before the node touches its data directory.
 func TestBadInputOfTheCommandLine(t *testing.T) {
 	taken, err := net.Listen("tcp", anyPort)
 	if err != nil {
@@ -72,17 +72,17 @@ func (c badStart) refused(t *testing.T, r badinputtest.Row) {
 	if name, value, ok := strings.Cut(c.variable, "="); ok {
 		t.Setenv(name, value)
 	}
-	code, text := refused(t, append(serveArgs("data"), c.args...)...)
+	code, text := runFailing(t, append(serveArgs("data"), c.args...)...)
 	if code != r.Exit {
 		t.Errorf("exit code %d: %s", code, text)
 	}
-	for _, said := range r.Says {
-		if !strings.Contains(text, said) {
-			t.Errorf("it does not say %q: %s", said, text)
+	for _, want := range r.Want {
+		if !strings.Contains(text, want) {
+			t.Errorf("no %q in the error: %s", want, text)
 		}
 	}
 	if strings.Contains(text, "hf_secret") {
-		t.Errorf("it shows a key: %s", text)
+		t.Errorf("the error contains a key: %s", text)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "data", "wal")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the data directory was touched: %v", err)

@@ -15,39 +15,40 @@ import (
 	"holdfast/api"
 	"holdfast/api/apitest"
 	"holdfast/api/client"
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
 	"holdfast/node"
 	"holdfast/stock"
 )
 
-// trouble is what can be wrong with the cluster of a script.
-var trouble = map[string]func(c *apitest.Cluster, o *topology.Overview, shards []topology.Shard){
-	"dead": func(_ *apitest.Cluster, o *topology.Overview, shards []topology.Shard) {
-		o.Nodes[2].State, o.Nodes[2].ClockOffsetMS = topology.Unreachable, nil
+// trouble holds the faults that a script can inject.
+var trouble = map[string]func(c *apitest.Cluster, o *meta.Overview, shards []meta.ShardStatus){
+	"dead": func(_ *apitest.Cluster, o *meta.Overview, shards []meta.ShardStatus) {
+		o.Nodes[2].State, o.Nodes[2].ClockOffsetMS = meta.StatusUnreachable, nil
 		shards[0].Replicas[2].Down = "its node does not answer"
 	},
-	"stalled": func(c *apitest.Cluster, _ *topology.Overview, _ []topology.Shard) { c.Stalled = true },
-	"broken":  func(c *apitest.Cluster, _ *topology.Overview, _ []topology.Shard) { c.Broken = true },
-	"cut": func(c *apitest.Cluster, _ *topology.Overview, _ []topology.Shard) {
+	"stalled": func(c *apitest.Cluster, _ *meta.Overview, _ []meta.ShardStatus) { c.Stalled = true },
+	"broken":  func(c *apitest.Cluster, _ *meta.Overview, _ []meta.ShardStatus) { c.Broken = true },
+	"cut": func(c *apitest.Cluster, _ *meta.Overview, _ []meta.ShardStatus) {
 		c.Archive = c.Archive[:len(c.Archive)-512]
 	},
-	"odd": func(c *apitest.Cluster, _ *topology.Overview, _ []topology.Shard) {
+	"odd": func(c *apitest.Cluster, _ *meta.Overview, _ []meta.ShardStatus) {
 		c.Archive = c.Archive[1024:] // without its manifest
 	},
-	"last_voter": func(c *apitest.Cluster, _ *topology.Overview, _ []topology.Shard) {
-		c.Refuse = topology.Refusal{Code: topology.LastVoter, Text: "that is the last voter of shard 1",
-			WayOut: "add a node and wait for its change to end, then try again"}
+	"last_voter": func(c *apitest.Cluster, _ *meta.Overview, _ []meta.ShardStatus) {
+		c.Refuse = meta.Refusal{Code: meta.LastVoter, Text: "that is the last voter of shard 1",
+			Hint: "add a node and wait for its change to end, then try again"}
 	},
-	"leaderless": func(c *apitest.Cluster, _ *topology.Overview, _ []topology.Shard) { c.Refuse.Code = topology.NoLeader },
-	"unknown": func(c *apitest.Cluster, _ *topology.Overview, _ []topology.Shard) {
-		c.Refuse.Code = topology.OutcomeUnknown
+	"leaderless": func(c *apitest.Cluster, _ *meta.Overview, _ []meta.ShardStatus) { c.Refuse.Code = meta.NoLeader },
+	"unknown": func(c *apitest.Cluster, _ *meta.Overview, _ []meta.ShardStatus) {
+		c.Refuse.Code = meta.OutcomeUnknown
 	},
 }
 
-// fakecluster [TROUBLE...] starts a server with a cluster of three nodes, and points --admin-addr at it.
+// fakecluster [TROUBLE...] starts a server with a cluster of three nodes, and points --admin-addr
+// at it.
 func fakeCluster(ts *testscript.TestScript, _ bool, args []string) {
-	now := func() topology.Moment { return topology.Moment{Time: time.Now().Truncate(time.Millisecond)} }
+	now := func() meta.Timestamp { return meta.Timestamp{Time: time.Now().Truncate(time.Millisecond)} }
 	cluster := apitest.NewCluster(now)
 	whole, err := realArchive()
 	ts.Check(err)
@@ -57,10 +58,10 @@ func fakeCluster(ts *testscript.TestScript, _ bool, args []string) {
 		if change == nil {
 			ts.Fatalf("there is no trouble %q", name)
 		}
-		cluster.Change(func(o *topology.Overview, shards []topology.Shard) { change(cluster, o, shards) })
+		cluster.Change(func(o *meta.Overview, shards []meta.ShardStatus) { change(cluster, o, shards) })
 	}
 	core := apitest.NewCore(func() stock.Time { return stock.TimeOf(time.Now()) })
-	server, err := api.New(api.Config{Core: core, Cluster: cluster, Health: noHealth{}})
+	server, err := api.New(api.Config{Core: core, Cluster: cluster, Backup: cluster.Backup, Ready: func() []api.Check { return nil }})
 	ts.Check(err)
 	listening := httptest.NewServer(server.Admin())
 	ts.Defer(listening.Close)
@@ -68,7 +69,7 @@ func fakeCluster(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Value(runningKey{}).(*running).cluster = cluster
 }
 
-// realArchive is the backup of a node with two shards and one SKU, of which a unit is held.
+// realArchive is the backup of a node with two shards, one SKU and one held unit.
 var realArchive = sync.OnceValues(func() (archive []byte, err error) {
 	dir, err := os.MkdirTemp("", "holdfast-backup-*")
 	if err != nil {
@@ -84,7 +85,7 @@ var realArchive = sync.OnceValues(func() (archive []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, n.Close()) }()
+	defer func() { err = errors.Join(err, n.Drain(ctx)) }()
 	c, err := client.New(client.Config{Addr: "http://" + n.Addrs().HTTP, AdminAddr: "http://" + n.Addrs().Admin})
 	if err != nil {
 		return nil, err
@@ -100,18 +101,14 @@ var realArchive = sync.OnceValues(func() (archive []byte, err error) {
 	return out.Bytes(), err
 })
 
-type noHealth struct{}
-
-func (noHealth) Ready() []api.Check { return nil }
-
-// wasasked CALL... wants the cluster of the script to have been asked for exactly these changes.
+// wasasked CALL... checks the operations that the cluster has accepted.
 func wasAsked(ts *testscript.TestScript, _ bool, args []string) {
 	if got := ts.Value(runningKey{}).(*running).cluster.Calls(); !slices.Equal(got, args) {
 		ts.Fatalf("it was asked for %q", got)
 	}
 }
 
-// nothingin DIR wants a directory to be empty.
+// nothingin DIR checks that a directory is empty.
 func nothingIn(ts *testscript.TestScript, _ bool, args []string) {
 	left, err := os.ReadDir(ts.MkAbs(args[0]))
 	ts.Check(err)

@@ -48,7 +48,7 @@ var (
 	tryDatabase = regexp.MustCompile(`sqlite3 (\S+) `)
 )
 
-// On a terminal the demo shows one live line, serves on with the same orders, and takes everything away when interrupted.
+// On a terminal, the demo redraws its status line, keeps serving, and cleans up on Ctrl-C.
 func TestDemoOnATerminal(t *testing.T) {
 	longtest.Skip(t, "TestDemo is the same sale without colours")
 	ctx := waittest.Context(t)
@@ -64,7 +64,7 @@ func TestDemoOnATerminal(t *testing.T) {
 	}
 	text := readUntil(t, user, cmd, "Ctrl-C.")
 	url, database := tryURL.FindStringSubmatch(text), tryDatabase.FindStringSubmatch(text)
-	if url == nil || database == nil || !strings.Contains(text, "PASS: three independent counts agree") || !strings.Contains(text, "\r\x1b[K") {
+	if url == nil || database == nil || !strings.Contains(text, "PASS: nothing oversold") || !strings.Contains(text, "\r\x1b[K") {
 		t.Fatalf("it shows\n%s", text)
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url[1], strings.NewReader(`{"sku":"sneaker","user":"me"}`))
@@ -90,7 +90,7 @@ func TestDemoOnATerminal(t *testing.T) {
 	nothingLeft(t, dir)
 }
 
-// readUntil reads what a program shows until it shows some text.
+// readUntil returns the program's output once it contains want.
 func readUntil(t *testing.T, from *os.File, cmd *exec.Cmd, want string) string {
 	t.Helper()
 	var shown bytes.Buffer

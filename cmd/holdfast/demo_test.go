@@ -23,7 +23,7 @@ import (
 // demoCommand is a small demo whose files go to dir.
 func demoCommand(ctx context.Context, t *testing.T, dir string, args ...string) *exec.Cmd {
 	t.Helper()
-	args = append([]string{"demo", "--units", "60", "--buyers", "3000", "--callers", "16", "--hold-ttl", "500ms"}, args...)
+	args = append([]string{"demo", "--units", "60", "--buyers", "3000", "--callers", "16", "--hold-ttl", "1s"}, args...)
 	cmd := exec.CommandContext(ctx, program(t), args...)
 	cmd.Env = append(os.Environ(), "TMPDIR="+dir)
 	return cmd
@@ -47,30 +47,9 @@ func nothingLeft(t *testing.T, dir string) {
 	}
 }
 
-// demonstrated is what a demo prints as JSON.
-type demonstrated struct {
-	Pass   bool `json:"pass"`
-	Checks []struct {
-		Check string `json:"check"`
-	} `json:"checks"`
-	Nodes      int    `json:"nodes"`
-	AskedAgain int    `json:"asked_again"`
-	Unknown    int    `json:"unknown"`
-	LedBefore  string `json:"led_before"`
-	LedAfter   string `json:"led_after"`
-	GapMS      int    `json:"gap_ms"`
-	DownMS     int    `json:"down_ms"`
-	Tally      struct {
-		Buyers int `json:"buyers"`
-		Paid   int `json:"paid"`
-		Over   int `json:"over_limit"`
-		Clicks int `json:"double_clicks"`
-	} `json:"tally"`
-}
-
-// A small demo ends with a proof that passes, exit 0, and leaves nothing behind: on three nodes that lose their leader, and on one that loses its power.
+// A small demo passes on one node and on three, and leaves no files or processes.
 func TestDemo(t *testing.T) {
-	for nodes, rows := range map[int]int{1: 10, 3: 14} {
+	for nodes, rows := range map[int]int{1: 10, 3: 13} {
 		t.Run(fmt.Sprintf("nodes=%d", nodes), func(t *testing.T) {
 			if nodes > 1 {
 				longtest.Skip(t, "the same sale as holdfast demo, which is a step of .ci/run")
@@ -83,21 +62,21 @@ func TestDemo(t *testing.T) {
 			if err := cmd.Run(); err != nil {
 				t.Fatalf("%v\n%s\n%s", err, &log, &out)
 			}
-			var p demonstrated
+			var p demo.Result
 			if err := json.Unmarshal(out.Bytes(), &p); err != nil {
 				t.Fatalf("%v: %s", err, &out)
 			}
 			t.Logf("no order accepted for %d ms, one node gone for %d ms", p.GapMS, p.DownMS)
-			if !p.Pass || p.Nodes != nodes || len(p.Checks) != rows || p.AskedAgain == 0 || p.Unknown != 0 || p.GapMS == 0 || p.DownMS == 0 {
+			if !p.Pass || p.Nodes != nodes || len(p.Rows) != rows || p.Retried == 0 || p.Unknown != 0 || p.GapMS == 0 || p.DownMS == 0 {
 				t.Errorf("%+v", p)
 			}
-			if p.LedBefore == "" || (nodes > 1) != (p.LedAfter != "" && p.LedAfter != p.LedBefore) {
-				t.Errorf("led by %q and then by %q", p.LedBefore, p.LedAfter)
+			if p.Killed == "" || (nodes > 1) != (p.Successor != "" && p.Successor != p.Killed) {
+				t.Errorf("led by %q and then by %q", p.Killed, p.Successor)
 			}
-			if p.Tally.Buyers != 3000 || p.Tally.Paid != 60 || p.Tally.Over == 0 || p.Tally.Clicks == 0 {
-				t.Errorf("the crowd did not do its part: %+v", p.Tally)
+			if p.Counts.Buyers != 3000 || p.Counts.Paid != 60 || p.Counts.OverLimit == 0 || p.Counts.DoubleClicks == 0 {
+				t.Errorf("the crowd did not do its part: %+v", p.Counts)
 			}
-			if text := log.String(); strings.Contains(text, "\x1b") || strings.Contains(text, "\r") || !strings.Contains(text, "POWER CUT") {
+			if text := log.String(); strings.Contains(text, "\x1b") || strings.Contains(text, "\r") || !strings.Contains(text, "SIGKILL") {
 				t.Errorf("standard error is not plain lines: %q", text)
 			}
 			nothingLeft(t, dir)
@@ -105,8 +84,7 @@ func TestDemo(t *testing.T) {
 	}
 }
 
-// A demo that is told to end takes its nodes and its files with it.
-func TestDemoInterrupted(t *testing.T) {
+func TestInterruptedDemoCleansUp(t *testing.T) {
 	ctx := waittest.Context(t)
 	dir := t.TempDir()
 	cmd := demoCommand(ctx, t, dir, "--hold-ttl", "1m")
@@ -119,7 +97,7 @@ func TestDemoInterrupted(t *testing.T) {
 	}
 	interrupted := false
 	for lines := bufio.NewScanner(pipe); lines.Scan(); {
-		if !interrupted && strings.Contains(lines.Text(), "POWER CUT") {
+		if !interrupted && strings.Contains(lines.Text(), "SIGKILL") {
 			interrupted = true
 			if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 				t.Fatal(err)
@@ -133,18 +111,17 @@ func TestDemoInterrupted(t *testing.T) {
 	nothingLeft(t, dir)
 }
 
-// A node that does not start, or does not come back, ends the demo with its reason, its nodes and its files. The program of the nodes is a script that
-// fails from some start on.
+// The demo reports a node that cannot start or restart, and cleans up.
 func TestDemoWithANodeThatFails(t *testing.T) {
 	for name, test := range map[string]struct {
-		nodes, fails int // the start that fails, of all
-		says         string
+		nodes, fails int // starts fail from number fails on
+		want         string
 	}{
-		"the only one":            {1, 1, "start n1"},
-		"the first":               {3, 1, "start n1"},
-		"one that joins":          {3, 3, "start n"},
-		"one that was killed":     {3, 4, "start again after the power cut"},
-		"the only one, in a sale": {1, 2, "start again after the power cut"},
+		"the only one":                 {1, 1, "start n1"},
+		"all three":                    {3, 1, "start n"},
+		"the third":                    {3, 3, "start n"},
+		"the killed leader":            {3, 4, "after the kill: start n"},
+		"the only one, after the kill": {1, 2, "after the kill: start n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx := waittest.Context(t)
@@ -160,9 +137,9 @@ func TestDemoWithANodeThatFails(t *testing.T) {
 			var log bytes.Buffer
 			d, err := demo.Run(ctx, demo.Config{Program: script, Nodes: test.nodes, Units: 60, Buyers: 3000, Callers: 16, HoldTTL: 500 * time.Millisecond, Log: &log})
 			if err == nil {
-				t.Fatalf("the sale was held: %v\n%s", d.Close(), &log)
+				t.Fatalf("the demo succeeded: %v\n%s", d.Close(), &log)
 			}
-			if !strings.Contains(err.Error(), test.says) || !strings.Contains(err.Error(), "no more nodes") {
+			if !strings.Contains(err.Error(), test.want) || !strings.Contains(err.Error(), "no more nodes") {
 				t.Errorf("%v", err)
 			}
 			nothingLeft(t, dir)

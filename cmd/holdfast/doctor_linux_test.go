@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"errors"
+	"io"
 	"math/big"
 	"net"
 	"os"
@@ -16,18 +17,20 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"holdfast/cmd/holdfast/demo"
 	"holdfast/cmd/holdfast/doctor"
 	"holdfast/internal/programtest"
 	"holdfast/internal/waittest"
 	"holdfast/storage/pgtest"
 )
 
-// examined runs the doctor as a process and returns its exit code and findings by name.
-func examined(t *testing.T, args ...string) (code int, found map[string]doctor.Check) {
+// runDoctor runs the doctor as a process and returns its exit code and findings by name.
+func runDoctor(t *testing.T, args ...string) (code int, found map[string]doctor.Check) {
 	t.Helper()
 	all := append([]string{
 		"doctor", "-o", "json", "--disk-time", "100ms", "--max-conns", "100", "--http", anyPort, "--admin", anyPort, "--peer", anyPort}, args...)
@@ -72,14 +75,14 @@ func mounted(t *testing.T, options string) (dir string) {
 
 func TestDoctorOnASmallDisk(t *testing.T) {
 	dir := mounted(t, "size=16m,nr_inodes=50")
-	_, found := examined(t, "--data-dir", filepath.Join(dir, "data"))
+	_, found := runDoctor(t, "--data-dir", filepath.Join(dir, "data"))
 	expect(t, found["file system"], doctor.Fail, "tmpfs", "--data-dir")
 	expect(t, found["free space"], doctor.Fail, "16 MiB free", "--wal-segment-bytes 2097152")
 	expect(t, found["inodes"], doctor.Fail, "4", "")
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
 		t.Errorf("left behind: %v, %v", entries, err)
 	}
-	// The suggested length does start a node there.
+	// A node starts with the suggested segment size.
 	stop(t, launch(t, filepath.Join(dir, "data"), "--wal-segment-bytes", "2097152"))
 }
 
@@ -88,7 +91,7 @@ func TestDoctorOnAFullDisk(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "ballast"), make([]byte, 1<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, found := examined(t, "--data-dir", filepath.Join(dir, "data"))
+	_, found := runDoctor(t, "--data-dir", filepath.Join(dir, "data"))
 	expect(t, found["data directory"], doctor.Fail, "is full", "free some space")
 }
 
@@ -98,12 +101,11 @@ func TestDoctorOnAReadOnlyDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, path := range []string{dir, filepath.Join(dir, "data")} {
-		_, found := examined(t, "--data-dir", path)
+		_, found := runDoctor(t, "--data-dir", path)
 		expect(t, found["data directory"], doctor.Fail, "read-only", "sudo mount -o remount,rw "+dir)
 	}
 }
 
-// An expired certificate is named with its day, although nothing else of it is wrong.
 func TestDoctorOnAnExpiredCertificate(t *testing.T) {
 	dir := t.TempDir()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -124,8 +126,8 @@ func TestDoctorOnAnExpiredCertificate(t *testing.T) {
 		status   doctor.Status
 		measured string
 	}{
-		{-time.Hour, net.IPv4(127, 0, 0, 1), doctor.Fail, "ended on"}, {time.Hour, net.IPv4(127, 0, 0, 1), doctor.Warn, "in 0 days"},
-		{1000 * time.Hour, net.IPv4(127, 0, 0, 1), doctor.Pass, "for 127.0.0.1 until"}, {1000 * time.Hour, net.IPv4(10, 0, 0, 1), doctor.Warn, "is for 10.0.0.1"},
+		{-time.Hour, net.IPv4(127, 0, 0, 1), doctor.Fail, "expired on"}, {time.Hour, net.IPv4(127, 0, 0, 1), doctor.Warn, "expires on"},
+		{1000 * time.Hour, net.IPv4(127, 0, 0, 1), doctor.Pass, "valid until"}, {1000 * time.Hour, net.IPv4(10, 0, 0, 1), doctor.Warn, "valid for 10.0.0.1"},
 	} {
 		template := &x509.Certificate{
 			SerialNumber: big.NewInt(1), IPAddresses: []net.IP{row.ip}, NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: time.Now().Add(row.until)}
@@ -136,30 +138,30 @@ func TestDoctorOnAnExpiredCertificate(t *testing.T) {
 		if err := os.WriteFile(cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, found := examined(t, "--data-dir", filepath.Join(dir, "data"), "--tls-cert", cert, "--tls-key", keyFile)
+		_, found := runDoctor(t, "--data-dir", filepath.Join(dir, "data"), "--tls-cert", cert, "--tls-key", keyFile)
 		expect(t, found["certificate"], row.status, row.measured, "")
 		expect(t, found["settings"], doctor.Pass, "", "")
 	}
-	_, found := examined(t, "--data-dir", filepath.Join(dir, "data"), "--tls-cert", keyFile, "--tls-key", keyFile)
-	expect(t, found["certificate"], doctor.Fail, "", "openssl x509")
+	_, found := runDoctor(t, "--data-dir", filepath.Join(dir, "data"), "--tls-cert", keyFile, "--tls-key", keyFile)
+	expect(t, found["settings"], doctor.Fail, keyFile, "")
 }
 
-// A database that is there is looked at and left alone; one that is not is named without its password.
+// The doctor creates no tables and never prints the password.
 func TestDoctorOnPostgres(t *testing.T) {
 	server := pgtest.Start(t)
 	dir := filepath.Join(t.TempDir(), "data")
-	_, found := examined(t, "--data-dir", dir, "--sink", server.URL("postgres"))
-	expect(t, found["sink"], doctor.Pass, "tables to be made", "")
+	_, found := runDoctor(t, "--data-dir", dir, "--sink", server.URL("postgres"))
+	expect(t, found["sink"], doctor.Pass, "version 0", "")
 	if rows := pgtest.Rows(t, server.URL("postgres"), "select 1 from pg_tables where schemaname = 'public'"); len(rows) > 0 {
 		t.Errorf("it made %d tables", len(rows))
 	}
-	stop(t, launch(t, dir, "--sink", server.URL("postgres")))
-	_, found = examined(t, "--data-dir", dir, "--sink", server.URL("postgres"))
-	expect(t, found["sink"], doctor.Pass, "tables of version 1", "")
-	_, found = examined(t, "--data-dir", dir+"2", "--sink", server.URL("postgres"))
+	stop(t, launch(t, dir, "--sink", server.URL("postgres"), "--drain-timeout", "2m"))
+	_, found = runDoctor(t, "--data-dir", dir, "--sink", server.URL("postgres"))
+	expect(t, found["sink"], doctor.Pass, ", version 1", "")
+	_, found = runDoctor(t, "--data-dir", dir+"2", "--sink", server.URL("postgres"))
 	expect(t, found["sink"], doctor.Fail, "was written by cluster", "--adopt-sink")
-	code, found := examined(t, "--data-dir", dir, "--sink", "postgres://seller:s3cret@127.0.0.1:1/shop")
-	expect(t, found["sink"], doctor.Fail, "", "psql 'postgres://seller:xxxxx@127.0.0.1:1/shop'")
+	code, found := runDoctor(t, "--data-dir", dir, "--sink", "postgres://seller:s3cret@127.0.0.1:1/shop")
+	expect(t, found["sink"], doctor.Fail, "", "postgres://seller:xxxxx@127.0.0.1:1/shop")
 	if c := found["sink"]; code != 4 || strings.Contains(c.Measured+c.Fix, "s3cret") {
 		t.Errorf("exit code %d: %+v", code, c)
 	}
@@ -168,18 +170,33 @@ func TestDoctorOnPostgres(t *testing.T) {
 // Ctrl-C in the middle of the measurement leaves nothing behind.
 func TestDoctorInterrupted(t *testing.T) {
 	dir := t.TempDir()
-	cmd := exec.Command(program(t), "doctor", "--data-dir", filepath.Join(dir, "data"), "--disk-time", "1m", "--http", anyPort, "--admin", anyPort,
-		"--peer", anyPort, "--sink", "postgres://user@192.0.2.1:1/shop") // an address that does not answer
+	// This database never responds, so the doctor is still running if the test misses the
+	// measurement.
+	database, err := net.Listen("tcp", anyPort)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer database.Close()
+	var connected atomic.Bool
+	go func() {
+		if conn, err := database.Accept(); err == nil {
+			defer conn.Close()
+			connected.Store(true)
+			_, _ = io.Copy(io.Discard, conn)
+		}
+	}()
+	cmd := exec.Command(program(t), "doctor", "--data-dir", filepath.Join(dir, "data"), "--disk-time", "1m",
+		"--http", anyPort, "--admin", anyPort, "--peer", anyPort, "--sink", "postgres://user@"+database.Addr().String()+"/shop")
 	var errs bytes.Buffer
 	cmd.Stderr = &errs
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	waittest.Until(t, "it holds a file without a name in the directory", func() bool { return holdsFileIn(cmd.Process.Pid, dir) })
+	waittest.Until(t, "the doctor is running", func() bool { return connected.Load() || holdsFileIn(cmd.Process.Pid, dir) })
 	if err := cmd.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
-	err := cmd.Wait()
+	err = cmd.Wait()
 	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 1 || !strings.Contains(errs.String(), "interrupted") {
 		t.Errorf("%v: %s", err, &errs)
 	}
@@ -201,13 +218,16 @@ func holdsFileIn(pid int, dir string) bool {
 	return false
 }
 
-// The database of a node that serves is looked at beside it, and the node goes on with it.
 func TestDoctorBesideANodeOnSQLite(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	n := launch(t, dir)
-	_, found := examined(t, "--data-dir", dir)
-	expect(t, found["sink"], doctor.Pass, "sqlite, tables of version 3", "")
+	waittest.UntilNil(t, "the tables exist", func() error {
+		_, err := demo.ReadSink(t.Context(), filepath.Join(dir, "orders.db"))
+		return err
+	})
+	_, found := runDoctor(t, "--data-dir", dir)
+	expect(t, found["sink"], doctor.Pass, "sqlite, schema version 3", "")
 	stop(t, n)
-	_, found = examined(t, "--data-dir", dir)
-	expect(t, found["sink"], doctor.Pass, "sqlite, tables of version 3", "")
+	_, found = runDoctor(t, "--data-dir", dir)
+	expect(t, found["sink"], doctor.Pass, "sqlite, schema version 3", "")
 }

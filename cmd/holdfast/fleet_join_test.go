@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -12,53 +13,46 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 )
 
-var fleetJoins = flag.Int("fleetjoins", 3, "how often TestKilledWhileItJoins kills a node at a moment by chance")
+var fleetJoins = flag.Int("fleetjoins", 3, "how often TestKilledWhileItJoins kills a node at a random time")
 
-// A node is killed at several moments of its way into a cluster that sells, and started again with the same command line: it is a member
-// once, and whole.
+// A node is killed at several stages of joining and restarted with the same flags. It must end up
+// as one complete member.
 func TestKilledWhileItJoins(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
 	t.Parallel()
 	f := fleettest.Start(t, fleettest.Options{Nodes: 2})
-	skus := f.CreateSKUs(4, plentyOf)
-	load := f.Load(fleettest.LoadConfig{SKUs: skus, Timeout: patientFor})
-	awaitSales(f, skus, time.Now(), 50)
+	skus := f.CreateSKUs(4, ampleStock)
+	load := f.Load(fleettest.LoadConfig{SKUs: skus})
+	f.AwaitSales(skus, 50)
 	n := f.Add()
-	file := func(name string) string { return filepath.Join(n.DataDir(), name) }
+	file := func(name string) string { return filepath.Join(n.DataDir, name) }
 	for _, moment := range []struct {
 		name  string
 		holds func() bool
 	}{
-		{"it has drawn who it is", func() bool { return exists(file("node.json")) }},
-		{"it is a member", func() bool { return f.Node(0).Up() && isMember(t, f.Node(0), n.ID) }},
-		{"its first replica is noted", func() bool { return exists(file("replicas.json")) }},
+		{"it has an identity", func() bool { return exists(file("node.json")) }},
+		{"it is a member", func() bool { return isMember(t, f.Nodes[0], n.ID) }},
+		{"its first replica is recorded", func() bool { return exists(file("replicas.json")) }},
 		{"its first replica has a snapshot directory", func() bool { return exists(file("snapshots/shard-1")) }},
 	} {
-		began := time.Now()
-		ready := n.DieWhen(30*time.Second, moment.holds)
-		t.Logf("killed when %s, after %s, ready: %t", moment.name, time.Since(began).Round(time.Millisecond), ready)
-		if !moment.holds() {
-			t.Fatalf("%s: that moment never came\n%s", moment.name, n.Log())
-		}
+		n.StartAndKillWhen(moment.name, moment.holds)
 	}
 	for range *fleetJoins {
 		at := time.Now().Add(rand.N(1500 * time.Millisecond))
-		ready := n.DieWhen(30*time.Second, func() bool { return time.Now().After(at) })
-		t.Logf("killed by chance, ready: %t", ready)
+		n.StartAndKillWhen("a random delay passed", func() bool { return time.Now().After(at) })
 	}
 	n.Restart()
-	f.AwaitSettled(settleWithin)
-	awaitSales(f, skus, time.Now(), 20)
+	f.AwaitSettled()
+	f.AwaitSales(skus, 20)
 	load.Stop()
 	f.Audit()
-	checkAnswers(t, f)
-	t.Log(f.Ledger().Summary())
+	checkResponses(t, f)
 }
 
 func exists(path string) bool {
@@ -66,10 +60,10 @@ func exists(path string) bool {
 	return err == nil
 }
 
-func isMember(t *testing.T, asked *fleettest.Node, id string) bool {
+func isMember(t *testing.T, via *fleettest.Node, id string) bool {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	o, err := asked.Client.Cluster(ctx)
+	o, err := via.Client.Cluster(ctx)
 	for _, n := range o.Nodes {
 		if err == nil && n.ID == id {
 			return true
@@ -78,100 +72,111 @@ func isMember(t *testing.T, asked *fleettest.Node, id string) bool {
 	return false
 }
 
-// While a node joins three that sell, the one that drives the change, leader of the meta group, is killed, and the next one too if there is still
-// something to do: whoever leads then goes on.
-func TestDriverKilledWhileANodeJoins(t *testing.T) {
+// The meta leader, which drives the change, is killed up to twice while a node joins. Its successor
+// must finish the change.
+func TestMetaLeaderKilledWhileANodeJoins(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
 	t.Parallel()
 	f := fleettest.Start(t, fleettest.Options{})
-	f.AwaitSettled(settleWithin)
-	skus := f.CreateSKUs(4, plentyOf)
-	load := f.Load(fleettest.LoadConfig{SKUs: skus, Timeout: patientFor})
-	awaitSales(f, skus, time.Now(), 50)
+	skus := f.CreateSKUs(4, ampleStock)
+	load := f.Load(fleettest.LoadConfig{SKUs: skus})
+	f.AwaitSales(skus, 50)
 	killed := 0
-	for range 3 { // a change that was over before anybody looked is one more node
+	for range 3 { // adds another node if the change ended too quickly
 		n := f.Add()
-		joins := n.Begin()
+		joins := make(chan error, 1)
+		go func() { joins <- n.Start(waittest.Context(t)) }()
 		for driver := driverOf(t, f, n.ID); driver != nil && killed < 2; driver = driverOf(t, f, n.ID) {
 			driver.Kill()
 			killed++
-			awaitSales(f, skus, time.Now(), 10)
+			f.AwaitSales(skus, 10)
 			driver.Restart()
 		}
 		if err := <-joins; err != nil {
 			t.Fatal(err)
 		}
-		if f.AwaitSettled(settleWithin); killed > 0 {
+		if f.AwaitSettled(); killed > 0 {
 			break
 		}
 	}
 	load.Stop()
 	f.Audit()
-	checkAnswers(t, f)
+	checkResponses(t, f)
 	if killed == 0 {
-		t.Error("nobody was killed in the middle of a change")
+		t.Error("no leader was killed during a change")
 	}
-	t.Logf("%d drivers killed; %s", killed, f.Ledger().Summary())
+	t.Logf("%d drivers killed", killed)
 }
 
-// driverOf waits until the change that gives a node its replicas runs, and returns who leads the meta group then; nil when the change has ended.
+// driverOf waits for the change that adds a node and returns the meta leader. It returns nil if the
+// change has ended.
 func driverOf(t *testing.T, f *fleettest.Fleet, id string) (driver *fleettest.Node) {
-	about := func(c topology.Change) bool { return c.Node == id }
-	f.Await(settleWithin, "the change begins", func() string {
-		o, err := f.Node(0).Client.Cluster(t.Context())
+	about := func(c meta.ChangeStatus) bool { return c.Node == id }
+	f.Await("the change begins", func() error {
+		o, err := f.Nodes[0].Client.Cluster(t.Context())
 		driver = nil
-		switch leader := f.Named(o.Meta.Leader); {
+		switch leader := f.LiveNode(o.Meta.Leader); {
 		case err == nil && slices.ContainsFunc(o.Ended, about):
-			return ""
-		case err == nil && slices.ContainsFunc(o.Changes, about) && leader != nil && leader.Up():
+			return nil
+		case err == nil && slices.ContainsFunc(o.Changes, about) && leader != nil:
 			driver = leader
-			return ""
+			return nil
 		}
-		return fmt.Sprintf("%+v, %v", o, err)
+		return fmt.Errorf("%+v, %v", o, err)
 	})
 	return driver
 }
 
-// A node whose disk was lost is not let in under its old id: it may have acknowledged what it does not have any more. It is told what to
-// do, and doing that works.
+// A node that lost its disk may have acknowledged entries it no longer has, so its old ID is
+// rejected. The recovery steps in the error message must work.
 func TestLostDiskIsRefused(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
 	t.Parallel()
 	f := fleettest.Start(t, fleettest.Options{})
-	f.AwaitSettled(settleWithin)
-	skus := f.CreateSKUs(4, plentyOf)
-	load := f.Load(fleettest.LoadConfig{SKUs: skus, Timeout: patientFor})
-	awaitSales(f, skus, time.Now(), 20)
-	lost := f.Node(2)
+	skus := f.CreateSKUs(4, ampleStock)
+	load := f.Load(fleettest.LoadConfig{SKUs: skus})
+	f.AwaitSales(skus, 20)
+	lost := f.Nodes[2]
 	lost.Kill()
-	if err := os.RemoveAll(lost.DataDir()); err != nil {
+	if err := os.RemoveAll(lost.DataDir); err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	code, said := refused(t, lost.Args()...)
-	if code != 1 || !strings.Contains(said, "holdfast cluster remove "+lost.ID) {
-		t.Errorf("exit code %d: %s", code, said)
+	code, stderr := runFailing(t, lost.Args()...)
+	if code != 1 || !strings.Contains(stderr, "holdfast cluster remove "+lost.ID) {
+		t.Errorf("exit code %d: %s", code, stderr)
 	}
-	t.Logf("refused after %s: %s", time.Since(began).Round(time.Millisecond), said)
-	if code, again := refused(t, lost.Args()...); code != 1 {
+	t.Logf("refused after %s: %s", time.Since(began).Round(time.Millisecond), stderr)
+	if code, again := runFailing(t, lost.Args()...); code != 1 {
 		t.Errorf("a second time: exit code %d: %s", code, again)
 	}
-	ctx := waittest.Context(t)
-	if _, err := f.Node(0).Patient.RemoveNode(ctx, lost.ID, false); err != nil {
-		t.Fatal(err)
-	}
-	f.Await(settleWithin, "the lost node is forgotten", func() string {
-		o, err := f.Node(0).Client.Cluster(ctx)
-		if err != nil || len(o.Nodes) != 2 || len(o.Changes) > 0 {
-			return fmt.Sprintf("%+v, %v", o, err)
-		}
-		return ""
-	})
+	removeNode(t, f, f.Nodes[0], lost.ID)
 	f.Add().Restart()
-	f.AwaitSettled(settleWithin)
-	awaitSales(f, skus, time.Now(), 20)
+	f.AwaitSettled()
+	f.AwaitSales(skus, 20)
 	load.Stop()
 	f.Audit()
-	checkAnswers(t, f)
-	t.Log(f.Ledger().Summary())
+	checkResponses(t, f)
+}
+
+// removeNode removes a member and waits until the change has completed. It repeats the request,
+// which fails while the meta group has no leader.
+func removeNode(t *testing.T, f *fleettest.Fleet, via *fleettest.Node, id string) {
+	t.Helper()
+	requested := false
+	f.Await(id+" is removed", func() error {
+		var requestErr error
+		if !requested {
+			_, requestErr = via.Client.RemoveNode(t.Context(), id, false)
+			requested = requestErr == nil
+		}
+		o, err := via.Client.Cluster(t.Context())
+		completed := slices.ContainsFunc(o.Ended, func(c meta.ChangeStatus) bool {
+			return c.Node == id && c.Kind == meta.RemovingNode && c.State == meta.Completed
+		})
+		if !completed || len(o.Changes) > 0 || isMember(t, via, id) {
+			return fmt.Errorf("%+v, %v", o, errors.Join(requestErr, err))
+		}
+		return nil
+	})
 }

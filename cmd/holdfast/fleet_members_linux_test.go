@@ -1,16 +1,19 @@
 package main
 
 import (
-	"context"
+	"cmp"
 	"flag"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
+	"holdfast/internal/waittest"
 )
 
 var (
@@ -18,182 +21,143 @@ var (
 	idleWatch = flag.Duration("idle-watch", time.Second, "for how long TestFiveNodesSixteenShards measures idle nodes; 30s for acceptance")
 )
 
-// drainWithin is more than --drain-timeout.
-const drainWithin = 40 * time.Second
+// activePolling is how long nodes poll more often after a change.
+const activePolling = 6 * time.Second
 
-// restless is how long nodes look around more often after something happened.
-const restless = 6 * time.Second
-
-// Two processes join three and leave again while callers of the first three order: nobody is even told to try again.
-func TestProcessesComeAndGoUnderLoad(t *testing.T) {
+// Two nodes join and leave again. Clients of the first three nodes must not even see a 503.
+func TestNodesJoinAndLeaveWithoutErrors(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
 	f := fleettest.Start(t, fleettest.Options{})
-	f.AwaitSettled(settleWithin)
-	skus := f.CreateSKUs(4, plentyOf)
-	load := f.Load(fleettest.LoadConfig{SKUs: skus, Timeout: patientFor, Nodes: f.Nodes()[:3]})
-	awaitSales(f, skus, time.Now(), 20)
+	skus := f.CreateSKUs(4, ampleStock)
+	load := f.Load(fleettest.LoadConfig{SKUs: skus, Nodes: f.Nodes[:3]})
+	f.AwaitSales(skus, 20)
 	began := time.Now()
-	f.StartAll([]*fleettest.Node{f.Add(), f.Add()})
-	f.AwaitSettled(settleWithin)
+	f.StartAll(f.Add(), f.Add())
+	f.AwaitSettled()
 	grown := time.Since(began)
-	awaitSales(f, skus, time.Now(), 20)
-	even(t, f, false)
-	var left fleettest.Spread
-	for _, n := range f.Nodes()[3:] {
+	f.AwaitSales(skus, 20)
+	checkReplicasBalanced(t, f)
+	var left durations
+	for _, n := range f.Nodes[3:] {
 		began = time.Now()
-		removeNode(t, f, f.Node(1), n.ID)
+		removeNode(t, f, f.Nodes[1], n.ID)
 		left = append(left, time.Since(began))
-		n.Stop(drainWithin)
+		n.Stop()
 	}
-	f.AwaitSettled(settleWithin)
-	awaitSales(f, skus, time.Now(), 20)
+	f.AwaitSettled()
+	f.AwaitSales(skus, 20)
 	load.Stop()
 	f.Audit()
-	checkAnswers(t, f)
-	for a, n := range f.Ledger().Answers() {
+	checkResponses(t, f)
+	for a, n := range f.Stats.Responses() {
 		if a.Live && a.Status == http.StatusServiceUnavailable {
-			t.Errorf("callers were told %d times to try again: %+v", n, a)
+			t.Errorf("%d responses were 503: %+v", n, a)
 		}
 	}
-	t.Logf("five nodes after %v, one less after %s; %s", grown.Round(time.Millisecond), left, f.Ledger().Summary())
+	t.Logf("five nodes after %v, one less after %s", grown.Round(time.Millisecond), left)
 }
 
-// removeNode takes a node out of the cluster and waits for the change.
-func removeNode(t *testing.T, f *fleettest.Fleet, via *fleettest.Node, id string) {
-	t.Helper()
-	plan, err := via.Client.RemoveNode(t.Context(), id, false)
-	if err != nil {
-		t.Fatalf("remove %s: %v", id, err)
-	}
-	f.Await(settleWithin, "removing "+id+" ends", func() string {
-		o, err := via.Client.Cluster(context.Background())
-		if err != nil {
-			return err.Error()
-		}
-		for _, c := range o.Ended {
-			if c.ID == plan.Change && c.State == topology.Completed {
-				return ""
-			}
-		}
-		return fmt.Sprintf("%+v", o.Changes)
-	})
-}
-
-// Every node is stopped with SIGTERM and started again with the same command line, one after the other, while callers ask any node, also one that is on
-// its way down or not there: those who send what was not executed again, under the same key, all get their orders.
+// Clients also call nodes that are draining or down. Every order must succeed after retries with
+// the same key.
 func TestRollingRestartOfProcesses(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
 	f := fleettest.Start(t, fleettest.Options{})
-	f.AwaitSettled(settleWithin)
-	skus := f.CreateSKUs(4, plentyOf)
-	load := f.Load(fleettest.LoadConfig{SKUs: skus, Timeout: patientFor, Blind: true})
-	var drained, ready fleettest.Spread
+	skus := f.CreateSKUs(4, ampleStock)
+	load := f.Load(fleettest.LoadConfig{SKUs: skus, IncludeDown: true})
+	var drained, ready durations
 	for range *restarts {
-		for _, n := range f.Nodes() {
-			awaitSales(f, skus, time.Now(), 20)
-			drained = append(drained, n.Stop(drainWithin))
-			awaitSales(f, skus, time.Now(), 10)
+		for _, n := range f.Nodes {
+			f.AwaitSales(skus, 20)
+			drained = append(drained, n.Stop())
+			f.AwaitSales(skus, 10)
 			ready = append(ready, n.Restart())
 		}
 	}
-	f.AwaitSettled(settleWithin)
-	awaitSales(f, skus, time.Now(), 20)
+	f.AwaitSettled()
+	f.AwaitSales(skus, 20)
 	load.Stop()
-	// A connection that was idle may close in the moment that an order is written to it: that outcome is unknown, and Audit makes it definite.
-	unknown, _ := f.Ledger().Unknown()
 	f.Audit()
-	checkAnswers(t, f)
-	for a, n := range f.Ledger().Answers() {
+	checkResponses(t, f)
+	for a, n := range f.Stats.Responses() {
 		if a.Status == http.StatusGatewayTimeout {
-			t.Errorf("callers were told %d times that nobody knows: %+v", n, a)
+			t.Errorf("%d outcomes were unknown: %+v", n, a)
 		}
 	}
-	t.Logf("%d restarts: drained in %s, ready after %s; %d connections lost; %s", len(drained), drained, ready, unknown, f.Ledger().Summary())
+	t.Logf("%d restarts: drained in %s, ready after %s", len(drained), drained, ready)
 }
 
-// Five nodes share sixteen shards evenly, and after balancing leadership too. What they cost while nothing happens is printed.
+// Replicas and, after balancing, leaders must be spread evenly. The test also logs idle CPU use.
 func TestFiveNodesSixteenShards(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
 	f := fleettest.Start(t, fleettest.Options{Nodes: 5, Shards: 16})
-	f.AwaitSettled(settleWithin)
-	even(t, f, false)
-	crowdTogether(t, f)
-	plan, err := f.Node(3).Client.Balance(t.Context(), false)
-	if err != nil || len(plan.Plan) == 0 {
-		t.Fatalf("%+v %v", plan, err)
+	checkReplicasBalanced(t, f)
+	concentrateLeaders(t, f)
+	steps := 0
+	f.Await("leadership is balanced", func() error { // an election can undo a transfer
+		plan, err := f.Nodes[3].Client.Balance(t.Context(), false)
+		steps += len(plan.Plan)
+		f.AwaitSettled()
+		_, leaders := imbalance(f)
+		return cmp.Or(err, leaders)
+	})
+	if steps == 0 {
+		t.Error("balancing had no steps")
 	}
-	f.AwaitSettled(settleWithin)
-	f.Await(settleWithin, "leadership is even", func() string { return uneven(f, true) })
-	<-time.After(min(*idleWatch, restless))
+	<-time.After(min(*idleWatch, activePolling))
 	before := make([]float64, 5)
-	for i, n := range f.Nodes() {
+	for i, n := range f.Nodes {
 		before[i] = gauge(t, n.Process(), "process_cpu_seconds_total")
 	}
 	began := time.Now()
 	<-time.After(*idleWatch)
-	for i, n := range f.Nodes() {
+	for i, n := range f.Nodes {
 		used := gauge(t, n.Process(), "process_cpu_seconds_total") - before[i]
 		t.Logf("%s, idle, takes %.1f %% of a core", n.ID, 100*used/time.Since(began).Seconds())
 	}
-	t.Logf("balancing took %d steps", len(plan.Plan))
+	t.Logf("balancing took %d steps", steps)
 }
 
-// crowdTogether has two nodes lead all they can.
-func crowdTogether(t *testing.T, f *fleettest.Fleet) {
+// concentrateLeaders makes two nodes lead all shards that they replicate.
+func concentrateLeaders(t *testing.T, f *fleettest.Fleet) {
 	t.Helper()
-	shards, err := f.Shards()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, s := range shards {
-		for _, r := range s.Replicas {
-			if r.Node == "n1" || r.Node == "n2" {
-				if _, err := f.Node(2).Client.Transfer(t.Context(), s.ID, r.Node); err != nil {
-					t.Fatalf("shard %d to %s: %v", s.ID, r.Node, err)
-				}
-				break
-			}
+	for _, s := range f.Shards() {
+		if i := slices.IndexFunc(s.Replicas, func(r meta.ReplicaStatus) bool { return r.Node == "n1" || r.Node == "n2" }); i >= 0 {
+			f.Await("leadership is transferred", func() error {
+				_, err := f.Nodes[2].Client.Transfer(t.Context(), s.ID, s.Replicas[i].Node)
+				return err
+			})
 		}
 	}
-	f.Await(settleWithin, "leadership is uneven", func() string {
-		if uneven(f, true) == "" {
-			return "it is even"
-		}
-		return ""
+	waittest.Until(t, "leadership is unbalanced", func() bool {
+		_, leaders := imbalance(f)
+		return leaders != nil
 	})
 }
 
-func even(t *testing.T, f *fleettest.Fleet, leaders bool) {
+func checkReplicasBalanced(t *testing.T, f *fleettest.Fleet) {
 	t.Helper()
-	if text := uneven(f, leaders); text != "" {
-		t.Error(text)
+	if err, _ := imbalance(f); err != nil {
+		t.Error(err)
 	}
 }
 
-// uneven says of what some node has two more than another: replicas, or shards that it leads.
-func uneven(f *fleettest.Fleet, leaders bool) string {
-	shards, err := f.Shards()
-	if err != nil {
-		return err.Error()
-	}
-	replicas, led := make(map[string]int), make(map[string]int)
+// imbalance returns an error for each count that differs by more than one between two nodes.
+func imbalance(f *fleettest.Fleet) (replicas, leaders error) {
+	held, led := make(map[string]int), make(map[string]int)
 	for _, n := range f.Live() {
-		replicas[n.ID], led[n.ID] = 0, 0
+		held[n.ID], led[n.ID] = 0, 0
 	}
-	for _, s := range shards {
+	for _, s := range f.Shards() {
 		led[s.Leader]++
 		for _, r := range s.Replicas {
-			replicas[r.Node]++
+			held[r.Node]++
 		}
 	}
-	for what, count := range map[string]map[string]int{"replicas": replicas, "leaderships": led} {
-		least, most := 1<<30, 0
-		for _, n := range count {
-			least, most = min(least, n), max(most, n)
+	check := func(what string, byNode map[string]int) error {
+		if counts := slices.Collect(maps.Values(byNode)); slices.Max(counts)-slices.Min(counts) > 1 {
+			return fmt.Errorf("unbalanced %s: %v", what, byNode)
 		}
-		if most-least > 1 && (leaders || what == "replicas") {
-			return fmt.Sprintf("%s: %v", what, count)
-		}
+		return nil
 	}
-	return ""
+	return check("replicas", held), check("leaders", led)
 }

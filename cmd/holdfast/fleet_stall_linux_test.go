@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -13,117 +14,110 @@ import (
 	"holdfast/wal/fusetest"
 )
 
-// stallExit is longer than a busy disk takes.
+// stallExit is longer than an fsync on a busy machine.
 const stallExit = 10 * time.Second
 
-// The disk of a node that leads stops answering for good: the node ends itself with exit code 4, others lead, and on a disk that works
-// again it comes back.
+// A leader whose disk hangs must exit with code 4. Other nodes take over, and the node rejoins once
+// the disk works.
 func TestLeadersDiskStalls(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
 	t.Parallel()
 	disk := fusetest.Mount(t)
-	data := t.TempDir()
-	f := fleettest.Start(t, fleettest.Options{Args: []string{"--disk-stall-exit", stallExit.String()}, ReadOrders: ordersElsewhere, DirOf: func(i int) string {
-		if i == 0 {
-			return filepath.Join(disk.Dir(), "data")
-		}
-		return filepath.Join(data, string(rune('a'+i)))
-	}})
-	f.AwaitSettled(settleWithin)
-	skus := f.CreateSKUs(4, plentyOf)
-	lead(t, f, f.Node(0))
-	load := f.Load(fleettest.LoadConfig{SKUs: skus, Timeout: patientFor})
-	awaitSales(f, skus, time.Now(), 20)
-	node := f.Node(0)
-	sound := make(chan struct{})
-	mend := sync.OnceFunc(func() { close(sound) })
-	t.Cleanup(mend)
-	node.Lost()
-	disk.SetHook(func(op fusetest.Op) fusetest.Answer {
+	f := startOnFUSE(t, disk.Dir(), fleettest.Options{})
+	skus := f.CreateSKUs(4, ampleStock)
+	leadAllShards(t, f, f.Nodes[0])
+	load := f.Load(fleettest.LoadConfig{SKUs: skus})
+	f.AwaitSales(skus, 20)
+	node := f.Nodes[0]
+	released := make(chan struct{})
+	release := sync.OnceFunc(func() { close(released) })
+	t.Cleanup(release)
+	node.MarkDown()
+	disk.SetHook(func(op fusetest.Op) fusetest.Fault {
 		if op.Kind == fusetest.Sync && strings.HasSuffix(op.Name, ".wal") {
-			return fusetest.Answer{Until: sound}
+			return fusetest.Fault{Until: released}
 		}
-		return fusetest.Answer{}
+		return fusetest.Fault{}
 	})
 	stalled := time.Now()
-	f.Await(settleWithin, "the node says that it ends", func() string {
-		if strings.Contains(node.Log(), "holdfast: wal: failed: wal: disk stalled") {
-			return ""
-		}
-		return "it goes on"
+	waittest.Until(t, "the node reports the stall", func() bool {
+		return strings.Contains(node.Log(), "holdfast: wal: failed: wal: disk stalled")
 	})
 	ended := time.Since(stalled)
-	others := newcomers(f, skus)
-	awaitSales(f, skus, time.Now(), 20)
-	gap := longestGap(f, skus, stalled)
-	// The kernel lets nobody go who waits for the disk: until it answers the process is there, sockets and all, and says nothing.
-	mend()
+	// the first clients may all be stuck on the failed node
+	others := f.Load(fleettest.LoadConfig{SKUs: skus})
+	f.AwaitSales(skus, 20)
+	gap := f.Stats.LongestGap(skus, stalled)
+	// The kernel keeps the process and its sockets until the fsync returns.
+	release()
 	waittest.Receive(t, "the node exits", node.Process().Done())
 	if code := node.Process().ExitCode(); code != 4 {
 		t.Errorf("exit code %d", code)
 	}
 	disk.SetHook(nil)
 	node.Restart()
-	f.AwaitSettled(settleWithin)
+	f.AwaitSettled()
 	others.Stop()
 	load.Stop()
 	f.Audit()
-	checkAnswers(t, f)
-	t.Logf("it gave up after %s; no sale for %s; %s", ended.Round(time.Millisecond), gap.Round(time.Millisecond), f.Ledger().Summary())
+	checkResponses(t, f)
+	t.Logf("it gave up after %s; no sale for %s", ended.Round(time.Millisecond), gap)
 }
 
-// lead makes a node the leader of every shard.
-func lead(t *testing.T, f *fleettest.Fleet, n *fleettest.Node) {
-	t.Helper()
-	f.Await(settleWithin, n.ID+" leads everything", func() string {
-		shards, err := f.Shards()
-		if err != nil {
-			return err.Error()
-		}
-		wrong := ""
-		for _, s := range shards {
-			if s.Leader != n.ID {
-				wrong = "shard led by " + s.Leader
-				if _, err := n.Client.Transfer(t.Context(), s.ID, n.ID); err != nil {
-					wrong += ": " + err.Error()
-				}
-			}
-		}
-		return wrong
-	})
-}
-
-// A node that stood still in the middle of an fsync, for longer than one may take, does not take that for a stalled disk when it wakes.
-func TestStandingStillIsNoStall(t *testing.T) {
+// A node is paused during an fsync for longer than --disk-stall-exit.
+func TestPauseIsNotADiskStall(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
 	t.Parallel()
 	disk := fusetest.Mount(t)
-	f := fleettest.Start(t, fleettest.Options{Nodes: 1, Shards: 1, Args: []string{"--disk-stall-exit", stallExit.String()},
-		ReadOrders: ordersElsewhere, DirOf: func(int) string { return filepath.Join(disk.Dir(), "data") }})
-	skus, node := f.CreateSKUs(1, plentyOf), f.Node(0)
-	load := f.Load(fleettest.LoadConfig{SKUs: skus, Timeout: patientFor})
-	awaitSales(f, skus, time.Now(), 20)
-	syncing, sound := make(chan struct{}), make(chan struct{})
+	f := startOnFUSE(t, disk.Dir(), fleettest.Options{Nodes: 1, Shards: 1})
+	skus, node := f.CreateSKUs(1, ampleStock), f.Nodes[0]
+	load := f.Load(fleettest.LoadConfig{SKUs: skus})
+	f.AwaitSales(skus, 20)
+	syncing, released := make(chan struct{}), make(chan struct{})
 	begun := sync.OnceFunc(func() { close(syncing) })
-	mend := sync.OnceFunc(func() { close(sound) })
-	t.Cleanup(mend)
-	disk.SetHook(func(op fusetest.Op) fusetest.Answer {
+	release := sync.OnceFunc(func() { close(released) })
+	t.Cleanup(release)
+	disk.SetHook(func(op fusetest.Op) fusetest.Fault {
 		if op.Kind != fusetest.Sync || !strings.HasSuffix(op.Name, ".wal") {
-			return fusetest.Answer{}
+			return fusetest.Fault{}
 		}
 		begun()
-		return fusetest.Answer{Until: sound}
+		return fusetest.Fault{Until: released}
 	})
-	<-syncing
+	waittest.Receive(t, "an fsync starts", syncing)
 	node.Pause()
 	<-time.After(stallExit + 500*time.Millisecond)
 	disk.SetHook(nil)
-	mend()
+	release()
 	node.Resume()
-	awaitSales(f, skus, time.Now(), 20)
+	f.AwaitSales(skus, 20)
 	load.Stop()
 	f.Audit()
 	if strings.Contains(node.Log(), "disk stalled") {
-		t.Error("it took its own pause for the disk's")
+		t.Error("the node mistook its pause for a disk stall")
 	}
+}
+
+// startOnFUSE puts the first node's data directory on a file system that the test serves.
+func startOnFUSE(t *testing.T, mount string, opts fleettest.Options) *fleettest.Fleet {
+	opts.Args, opts.ReadOrders = []string{"--disk-stall-exit", stallExit.String()}, readOrdersInSubprocess
+	opts.Configure = func(n *fleettest.Node) {
+		if n.Index == 0 {
+			n.DataDir = filepath.Join(mount, "data")
+		}
+	}
+	return fleettest.Start(t, opts)
+}
+
+func leadAllShards(t *testing.T, f *fleettest.Fleet, n *fleettest.Node) {
+	t.Helper()
+	f.Await(n.ID+" leads all shards", func() (pending error) {
+		for _, s := range f.Shards() {
+			if s.Leader != n.ID {
+				_, err := n.Client.Transfer(t.Context(), s.ID, n.ID)
+				pending = fmt.Errorf("shard %d is led by %q; transfer error: %v", s.ID, s.Leader, err)
+			}
+		}
+		return pending
+	})
 }

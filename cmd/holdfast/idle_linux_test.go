@@ -21,6 +21,7 @@ import (
 	"holdfast/api/client"
 	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/longtest"
+	"holdfast/internal/waittest"
 )
 
 var (
@@ -31,19 +32,20 @@ var (
 const (
 	slowBodies = 100
 	buyers     = 8
-	// buyersPerSecond is little: it is the connections that are measured, not the disk.
+	// buyersPerSecond is low, so that the disk does not dominate.
 	buyersPerSecond = 200
-	// maxIdleBytes bounds the memory of the node per idle connection: two buffers of 4 KiB, a goroutine with its stack, and what belongs to them.
+	// maxIdleBytes per connection covers two 4 KiB buffers and a goroutine stack.
 	maxIdleBytes = 40 << 10
 )
 
-// Thousands of connections that do nothing and a hundred slow bodies leave the buyers alone: each is answered, nothing is executed twice, an idle
-// connection takes a bounded memory. How long buyers wait is printed and no verdict: all run on one machine.
+// Idle connections and slow bodies use bounded memory and do not make orders fail. Latency is only
+// logged, because the machine is shared.
 func TestIdleConnections(t *testing.T) {
-	longtest.Skip(t, "hundreds of connections for several seconds; TestIdlersGiveWay has the bound")
+	longtest.Skip(t, "hundreds of connections for several seconds; TestIdleConnectionsAreEvicted has the bound")
 	n := *idlers
 	needFiles(t, uint64(n)+400)
-	node := launch(t, filepath.Join(t.TempDir(), "node"), "--max-conns", strconv.Itoa(n+1000), "--sink", "none", "--log-level", "warn")
+	node := launch(t, filepath.Join(t.TempDir(), "node"), "--max-conns", strconv.Itoa(n+1000), "--sink", "none", "--log-level", "warn",
+		"--body-timeout", "5s")
 	if _, err := clientOf(t, node).CreateSKU(t.Context(), client.SKUSpec{SKU: "shoe", Stock: 1_000_000, Hot: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +57,10 @@ func TestIdleConnections(t *testing.T) {
 	defer closeIdle()
 	perConn := (gauge(t, node, "process_resident_memory_bytes") - before) / float64(n)
 	stopSlow := openSlow(t, node.Ready.HTTP)
-	beset := crowd.buy("beset")
+	waittest.Until(t, "a slow body times out", func() bool {
+		return gauge(t, node, `holdfast_api_problems_total{code="body_timeout"}`) > 0
+	})
+	loaded := crowd.buy("loaded")
 	stopSlow()
 	if open := gauge(t, node, `holdfast_api_connections{listener="public"}`); open < float64(n) {
 		t.Errorf("only %v connections are open", open)
@@ -63,14 +68,11 @@ func TestIdleConnections(t *testing.T) {
 	if perConn > maxIdleBytes {
 		t.Errorf("an idle connection takes %.0f bytes", perConn)
 	}
-	if gauge(t, node, `holdfast_api_problems_total{code="body_timeout"}`) == 0 {
-		t.Error("no slow body was ended")
-	}
 	closeIdle()
 	quietAgain := crowd.buy("after")
 	crowd.compare()
 	t.Logf("%d idle connections, %d slow bodies: %.1f KiB an idle connection; buyers' p50 %v, quiet %v and %v; p99 %v, quiet %v and %v", n, slowBodies,
-		perConn/1024, at(beset, 50), at(quiet, 50), at(quietAgain, 50), at(beset, 99), at(quiet, 99), at(quietAgain, 99))
+		perConn/1024, percentile(loaded, 50), percentile(quiet, 50), percentile(quietAgain, 50), percentile(loaded, 99), percentile(quiet, 99), percentile(quietAgain, 99))
 }
 
 // needFiles raises the limit of open files of this process and its children.
@@ -86,7 +88,7 @@ func needFiles(t *testing.T, n uint64) {
 	}
 }
 
-// crowd are buyers at a steady rate.
+// crowd places orders at a constant rate.
 type crowd struct {
 	t      *testing.T
 	node   *child.Node
@@ -124,7 +126,7 @@ func (c *crowd) buy(name string) []time.Duration {
 	return took
 }
 
-// compare checks that what is held is what was placed.
+// compare checks that the held units equal the placed orders.
 func (c *crowd) compare() {
 	c.t.Helper()
 	if s, err := c.client.SKU(c.t.Context(), "shoe"); err != nil || s.Held != int64(c.placed) {
@@ -132,8 +134,8 @@ func (c *crowd) compare() {
 	}
 }
 
-// at returns a percentile.
-func at(took []time.Duration, percent int) time.Duration {
+// percentile returns a percentile.
+func percentile(took []time.Duration, percent int) time.Duration {
 	sorted := slices.Sorted(slices.Values(took))
 	return sorted[(len(sorted)-1)*percent/100]
 }
@@ -159,7 +161,8 @@ func gauge(t *testing.T, n *child.Node, name string) float64 {
 	return 0
 }
 
-// dialFrom connects from the i-th of several loopback addresses: one of them has no more than 28,000 ports.
+// dialFrom connects from the i-th of several loopback addresses: one of them has no more than
+// 28,000 ports.
 func dialFrom(addr string, i int) (net.Conn, error) {
 	from := net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(2+i%8))}
 	dialer := net.Dialer{LocalAddr: &from, Timeout: 20 * time.Second}
@@ -201,7 +204,7 @@ func openIdle(t *testing.T, addr string, n int) (closeAll func()) {
 	}
 }
 
-// openSlow keeps bodies coming at a byte a second: whoever is hung up on comes again.
+// openSlow sends request bodies at one byte per second and reconnects when disconnected.
 func openSlow(t *testing.T, addr string) (stop func()) {
 	t.Helper()
 	quit := make(chan struct{})
@@ -212,7 +215,7 @@ func openSlow(t *testing.T, addr string) (stop func()) {
 			}
 		})
 	}
-	// The first are to be under way for as long as a body may take.
+	// Wait for one --body-timeout.
 	select {
 	case <-time.After(5500 * time.Millisecond):
 	case <-t.Context().Done():
@@ -223,7 +226,7 @@ func openSlow(t *testing.T, addr string) (stop func()) {
 	}
 }
 
-// slowBody sends one body until the node has enough of it, and reports whether to come again.
+// slowBody sends one body until the node disconnects, and reports whether to reconnect.
 func slowBody(addr string, i int, quit <-chan struct{}) bool {
 	c, err := dialFrom(addr, i)
 	if err != nil {
@@ -248,15 +251,14 @@ func slowBody(addr string, i int, quit <-chan struct{}) bool {
 	}
 }
 
-// Those who only wait do not lock out those who buy: with all places taken by idlers every buyer gets in, on a connection of its own.
-func TestIdlersGiveWay(t *testing.T) {
+func TestIdleConnectionsAreEvicted(t *testing.T) {
 	const places = 64
 	node := launch(t, filepath.Join(t.TempDir(), "node"), "--max-conns", strconv.Itoa(places), "--sink", "none")
 	if _, err := clientOf(t, node).CreateSKU(t.Context(), client.SKUSpec{SKU: "shoe", Stock: 1000}); err != nil {
 		t.Fatal(err)
 	}
 	defer openIdle(t, node.Ready.HTTP, places)()
-	<-time.After(1200 * time.Millisecond) // they have waited long enough to give way
+	<-time.After(2 * time.Second) // minimum idle time before eviction
 	for i := range places / 2 {
 		key := fmt.Sprint("k", i)
 		c := clientOf(t, node)
@@ -265,6 +267,6 @@ func TestIdlersGiveWay(t *testing.T) {
 		}
 	}
 	if got := gauge(t, node, `holdfast_api_connections_ended_total{listener="public",reason="evicted"}`); got < places/2 {
-		t.Errorf("%v idlers gave way", got)
+		t.Errorf("%v idle connections were evicted", got)
 	}
 }

@@ -1,25 +1,31 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"holdfast/api/client"
+	"holdfast/bench/sale"
 	"holdfast/cmd/holdfast/child"
 	"holdfast/cmd/holdfast/demo"
+	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/storage"
+	"holdfast/storage/pgtest"
 )
 
 var (
-	kills    = flag.Int("kills", 4, "how often TestKilledUnderLoad kills the node; 20 for acceptance")
-	killSeed = flag.Uint64("killseed", 0, "seed of TestKilledUnderLoad; 0: a fresh one")
+	kills         = flag.Int("kills", 4, "number of node kills in TestKilledUnderLoad; 20 for acceptance")
+	killSeed      = flag.Uint64("killseed", 0, "seed of TestKilledUnderLoad; 0 picks one")
+	databaseKills = flag.Int("pgkills", 1, "number of PostgreSQL kills in TestKilledWithPostgres; 5 for acceptance")
 )
 
 const (
@@ -29,357 +35,277 @@ const (
 	loadWorkers = 16
 )
 
-// Kill -9 under load, again and again, same command line each time: every acknowledged order is
-// there, none doubled; each unknown outcome becomes definite under its key; SQLite converges to
-// exactly the acknowledged orders; what is scarce is sold exactly.
+// After each SIGKILL under load, every unknown outcome can be resolved by its key, and SQLite
+// converges to exactly the acknowledged orders. The scarce SKU sells exactly its stock.
 func TestKilledUnderLoad(t *testing.T) {
-	s := newSiege(t, seedOf(t))
-	s.start()
-	s.createSKUs()
-	begin := time.Now()
-	for s.round = 1; s.round <= *kills; s.round++ {
-		s.load()
-		s.start()
-		s.resolve()
-		s.compareStored()
+	r := newKillRun(t, "")
+	for r.nextRound() {
+		r.loadAndKill(func() {})
+		r.start()
+		r.resolve()
+		r.awaitStored()
 	}
-	s.sellOut()
-	s.compareStored()
-	s.drain()
-	s.compareLog()
-	if s.unknownTotal == 0 {
-		t.Errorf("seed %d: no answer was ever lost: the kills hit nothing", s.seed)
-	}
-	t.Logf("seed %d: %d kills in %.1f s: %d orders acknowledged, %d outcomes unknown (%d had been accepted, %d were fenced, "+
-		"the others asked again), none lost, none doubled; "+
-		"slowest restart %d ms, slowest convergence of SQLite %d ms", s.seed, *kills, time.Since(begin).Seconds(), len(s.acks), s.unknownTotal,
-		s.unknownAccepted, s.unknownFenced, s.slowestStart.Milliseconds(), s.slowestFlush.Milliseconds())
+	r.finish()
 }
 
-func seedOf(t *testing.T) uint64 {
-	seed := *killSeed
-	if seed == 0 {
-		seed = rand.Uint64()
+// The same holds for PostgreSQL, which is killed too. The node starts and sells while it is down.
+func TestKilledWithPostgres(t *testing.T) {
+	longtest.Skip(t, wholeProcesses)
+	server := pgtest.Start(t)
+	_, sink := server.Schema(t)
+	r, killed := newKillRun(t, sink), 0
+	for r.nextRound() {
+		if r.round**databaseKills / *kills <= killed {
+			r.loadAndKill(func() {})
+			r.start()
+		} else {
+			killed++
+			r.loadAndKill(func() { server.Kill(t) })
+			r.start()
+			for range 20 {
+				if !r.order(waittest.Context(t)) {
+					t.Fatal("no order accepted while the database is down")
+				}
+			}
+			server.Start(t)
+		}
+		r.resolve()
+		r.awaitStored()
 	}
-	t.Logf("run it again: go test ./cmd/holdfast -run %s -args -kills %d -killseed %d", t.Name(), *kills, seed)
-	return seed
+	r.finish()
+	r.checkCursors()
+	if killed < *databaseKills {
+		t.Errorf("PostgreSQL was killed only %d times", killed)
+	}
 }
 
-// siege is a node that is killed again and again, and what its callers were told.
-type siege struct {
-	t     *testing.T
-	seed  uint64
-	dir   string
-	path  string
-	sink  string // what audits read
-	args  []string
-	node  *child.Node
-	once  *client.Client // sends once
-	until *client.Client // sends until the outcome is known
-	round int
-	// halfway, when set, is called in the middle of a round's load.
-	halfway func()
+// killRun is a node that is killed repeatedly, and the replies that its clients received.
+type killRun struct {
+	t              *testing.T
+	dir, sink      string
+	args           []string
+	node           *child.Node
+	once, retrying *client.Client
+	log            *sale.Log
+	round          int
+	lostReplies    int
+	scarceSold     atomic.Int64
 
-	mu      sync.Mutex // guards what follows
-	random  *rand.Rand
-	acks    map[string]ack // by key
-	unknown []attempt
-	next    int
-	sold    int // of what is scarce
-
-	unknownTotal, unknownAccepted, unknownFenced int
-	slowestStart, slowestFlush                   time.Duration
+	mu              sync.Mutex // guards the fields below
+	random          *rand.Rand
+	orders          int
+	unknownPayments []sale.Update
 }
 
-// ack is an order as its caller was told of it.
-type ack struct{ id, sku, user, state string }
-
-// attempt is a request without an answer; order is set when it was to confirm one.
-type attempt struct{ key, sku, user, order string }
-
-func newSiege(t *testing.T, seed uint64) *siege {
+// newKillRun starts a node that flushes to a PostgreSQL URL, or to SQLite if postgres is "".
+func newKillRun(t *testing.T, postgres string) *killRun {
+	seed := cmp.Or(*killSeed, rand.Uint64())
+	t.Logf("to repeat: go test ./cmd/holdfast -run %s -args -kills %d -killseed %d", t.Name(), *kills, seed)
 	addrs, err := child.FreeAddrs(3)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &siege{
-		t: t, seed: seed, dir: filepath.Join(t.TempDir(), "node"), path: program(t), random: rand.New(rand.NewPCG(seed, 1)),
-		acks: make(map[string]ack),
+	r := &killRun{t: t, dir: filepath.Join(t.TempDir(), "node"), log: sale.NewLog(1), random: rand.New(rand.NewPCG(seed, 1))}
+	r.sink = cmp.Or(postgres, filepath.Join(r.dir, "orders.db"))
+	r.args = []string{
+		"--http", addrs[0], "--admin", addrs[1], "--peer", addrs[2], "--sink", cmp.Or(postgres, "sqlite"),
+		"--log-level", "warn", "--snapshot-bytes", "16384", "--bootstrap-wait", "0s", "--drain-timeout", "2m",
 	}
-	s.sink = filepath.Join(s.dir, "orders.db")
-	s.args = []string{"serve", "--data-dir", s.dir, "--http", addrs[0], "--admin", addrs[1], "--peer", addrs[2], "--log-level", "warn",
-		"--snapshot-bytes", "16384", "--disk-stall-exit", "1m", "--bootstrap-wait", "0s"}
-	if s.once, err = client.New(client.Config{Addr: addrs[0], AdminAddr: addrs[1], MaxConns: 2 * loadWorkers}); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(s.once.Close)
-	s.until = s.once.Retrying(client.Policy{Backoff: 5 * time.Millisecond, MaxBackoff: 50 * time.Millisecond})
-	return s
-}
-
-// start runs the node with the same command line as ever.
-func (s *siege) start() {
-	s.t.Helper()
-	ctx := waittest.Context(s.t)
-	n, err := child.Start(ctx, s.path, s.args, nil)
-	if err != nil {
-		s.t.Fatalf("round %d: %v", s.round, err)
-	}
-	s.t.Cleanup(n.Kill)
-	s.node, s.slowestStart = n, max(s.slowestStart, n.Took)
-}
-
-func (s *siege) createSKUs() {
+	r.start()
+	r.once = clientOf(t, r.node)
+	r.retrying = r.once.Retrying(client.RetryPolicy{AttemptTimeout: time.Minute, MaxBackoff: 50 * time.Millisecond})
 	for _, spec := range []client.SKUSpec{
 		{SKU: plenty, Stock: 10_000_000, HoldTTLMS: 3_600_000, Hot: true},
 		{SKU: scarce, Stock: scarceStock, Mode: "on_order"},
 	} {
-		if _, err := s.until.CreateSKU(s.t.Context(), spec); err != nil {
-			s.t.Fatal(err)
+		if _, err := r.retrying.CreateSKU(t.Context(), spec); err != nil {
+			t.Fatal(err)
 		}
+		r.log.AddSKUs(sale.SKU{Name: spec.SKU, Stock: spec.Stock, Mode: spec.Mode})
 	}
+	return r
 }
 
-// load lets callers order until some number of orders was acknowledged, kills the node in the middle of it, and lets them find out.
-func (s *siege) load() {
-	enough, half := make(chan struct{}), make(chan struct{})
-	target := len(s.acks) + 50 + s.random.IntN(600)
-	middle := (len(s.acks) + target) / 2
-	ctx, stop := context.WithCancel(waittest.Context(s.t))
-	defer stop()
-	var callers sync.WaitGroup
-	reached, passed := sync.OnceFunc(func() { close(enough) }), sync.OnceFunc(func() { close(half) })
+func (r *killRun) start() { r.node = launch(r.t, r.dir, r.args...) }
+
+// nextRound adds rounds if no kill has hit a request yet.
+func (r *killRun) nextRound() bool {
+	r.round++
+	return r.round <= *kills || r.lostReplies == 0 && r.round <= *kills+10
+}
+
+// loadAndKill kills the node after a random number of orders. It calls halfway after half of them.
+func (r *killRun) loadAndKill(halfway func()) {
+	ctx := waittest.Context(r.t)
+	base, orders := r.log.Accepted(), 50+r.random.Int64N(600)
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	defer r.node.Kill()
 	for range loadWorkers {
-		callers.Go(func() {
-			for s.order(ctx) {
-				n := s.acknowledged()
-				if n >= middle {
-					passed()
-				}
-				if n >= target {
-					reached()
-				}
+		workers.Go(func() {
+			for r.order(ctx) {
 			}
 		})
 	}
-	if s.halfway != nil {
-		select {
-		case <-half:
-			s.halfway()
-		case <-ctx.Done():
-		}
-	}
-	select {
-	case <-enough:
-	case <-ctx.Done():
-		s.t.Errorf("round %d: fewer than %d orders", s.round, target)
-	}
-	if s.round == 2 {
-		s.awaitSnapshot(ctx)
-	}
-	s.node.Kill()
-	stopAt := time.AfterFunc(time.Second, stop) // callers end by themselves at the first lost or refused connection
-	callers.Wait()
-	stopAt.Stop()
-	s.unknownTotal += len(s.unknown)
-}
-
-// awaitSnapshot waits, under load, for a snapshot, so that later starts and the replay at the end begin with one.
-func (s *siege) awaitSnapshot(ctx context.Context) {
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		found, err := filepath.Glob(filepath.Join(s.dir, "snapshots", "shard-*", "*.snap"))
-		if err != nil || ctx.Err() != nil {
-			s.t.Fatalf("no snapshot: %v, %v", err, ctx.Err())
-		}
-		if len(found) > 0 {
-			return
-		}
-		<-tick.C
+	waittest.Until(r.t, "half of the orders", func() bool { return r.log.Accepted() >= base+orders/2 })
+	halfway()
+	waittest.Until(r.t, "all orders", func() bool { return r.log.Accepted() >= base+orders })
+	if r.round == 2 { // Later starts and the final replay must begin with a snapshot.
+		waittest.Until(r.t, "a snapshot", func() bool {
+			found, _ := filepath.Glob(filepath.Join(r.dir, "snapshots", "shard-*", "*.snap"))
+			return len(found) > 0
+		})
 	}
 }
 
-func (s *siege) acknowledged() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.acks)
-}
-
-// order places one order and confirms some; false when the node is gone.
-func (s *siege) order(ctx context.Context) bool {
-	s.mu.Lock()
-	s.next++
-	a := attempt{key: fmt.Sprintf("key-%d", s.next), sku: plenty, user: fmt.Sprintf("user-%d", s.next)}
-	confirm := s.random.IntN(3) == 0
-	if s.random.IntN(8) == 0 && s.sold < (s.round*scarceStock)/(*kills+1) {
-		a.sku, confirm = scarce, false
+// order places one order and pays for some. It returns false once the node is down.
+func (r *killRun) order(ctx context.Context) bool {
+	r.mu.Lock()
+	r.orders++
+	o := sale.Order{Key: fmt.Sprint("key-", r.orders), SKU: plenty, User: fmt.Sprint("user-", r.orders), Qty: 1}
+	pay := r.random.IntN(3) == 0
+	if r.random.IntN(8) == 0 && int(r.scarceSold.Load()) < min(r.round, *kills)*scarceStock/(*kills+1) {
+		o.SKU, pay = scarce, false
 	}
-	s.mu.Unlock()
-	p, err := s.once.PlaceOrder(ctx, a.key, client.NewOrder{SKU: a.sku, User: a.user})
-	if !s.noteOrder(a, p, err) {
+	r.mu.Unlock()
+	reply := r.place(ctx, r.once, o)
+	if reply.Status != sale.Accepted {
 		return false
 	}
-	if !confirm {
-		return true
-	}
-	a.order = p.ID
-	_, err = s.once.Confirm(ctx, p.ID, "pay-"+a.key)
-	return s.noteConfirm(a, err)
+	return !pay || r.pay(ctx, r.once, sale.Update{Order: o, ID: reply.ID, Step: sale.Pay, Payment: "pay-" + o.Key})
 }
 
-// noteOrder writes down what became of an order; false when the node is gone.
-func (s *siege) noteOrder(a attempt, p client.Placed, err error) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// statusOf fails the test on a refusal: the load never exceeds the stock.
+func (r *killRun) statusOf(err error) sale.Status {
 	switch {
 	case err == nil:
-		if before, ok := s.acks[a.key]; ok && before.id != p.ID {
-			s.t.Errorf("key %s has orders %s and %s", a.key, before.id, p.ID)
-		}
-		s.acks[a.key] = ack{id: p.ID, sku: a.sku, user: a.user, state: p.State}
-		if a.sku == scarce {
-			s.sold++
-		}
-		return true
+		return sale.Accepted
 	case client.IsUnknown(err):
-		s.unknown = append(s.unknown, a)
+		return sale.Unknown
 	case !client.IsNotExecuted(err) || client.IsRefused(err):
-		s.t.Errorf("round %d: order with key %s: %v", s.round, a.key, err)
+		r.t.Errorf("round %d: %v", r.round, err)
 	}
-	return false
+	return sale.Failed
 }
 
-func (s *siege) noteConfirm(a attempt, err error) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case err == nil:
-		known := s.acks[a.key]
-		known.state = "confirmed"
-		s.acks[a.key] = known
-		return true
-	case client.IsUnknown(err):
-		s.unknown = append(s.unknown, a)
-	case !client.IsNotExecuted(err) || client.IsRefused(err):
-		s.t.Errorf("round %d: payment of %s: %v", s.round, a.order, err)
-	}
-	return false
+func (r *killRun) place(ctx context.Context, c *client.Client, o sale.Order) sale.Reply {
+	p, err := c.PlaceOrder(ctx, o.Key, client.NewOrder{SKU: o.SKU, User: o.User})
+	reply := sale.Reply{Status: r.statusOf(err), ID: p.ID}
+	r.record(o, reply)
+	return reply
 }
 
-// resolve makes each unknown outcome definite: by asking again under the same key, or by fencing it.
-func (s *siege) resolve() {
-	ctx := waittest.Context(s.t)
-	pending := s.unknown
-	s.unknown = nil
-	for i, a := range pending {
-		switch {
-		case a.order != "":
-			_, err := s.until.Confirm(ctx, a.order, "pay-"+a.key)
-			s.noteConfirm(a, err)
-		case i%2 == 0:
-			s.fence(ctx, a)
+func (r *killRun) record(o sale.Order, reply sale.Reply) {
+	if r.log.Placed(o, reply) && o.SKU == scarce {
+		r.scarceSold.Add(1)
+	}
+}
+
+func (r *killRun) pay(ctx context.Context, c *client.Client, u sale.Update) bool {
+	_, err := c.Confirm(ctx, u.ID, u.Payment)
+	r.log.Updated(u, r.statusOf(err))
+	if client.IsUnknown(err) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.unknownPayments = append(r.unknownPayments, u)
+	}
+	return err == nil
+}
+
+// resolve retries half of the orders with an unknown outcome and fences the others.
+func (r *killRun) resolve() {
+	ctx := waittest.Context(r.t)
+	orders, payments := r.log.Unresolved(), r.unknownPayments
+	r.lostReplies += len(orders) + len(payments)
+	r.unknownPayments = nil
+	for _, u := range payments {
+		r.pay(ctx, r.retrying, u)
+	}
+	for i, o := range orders {
+		if i%2 == 1 {
+			r.place(ctx, r.retrying, o)
+			continue
+		}
+		switch outcome, err := r.retrying.Fence(ctx, o.SKU, o.Key); {
+		case err != nil:
+			r.t.Errorf("round %d: fence %s: %v", r.round, o.Key, err)
+		case outcome.Outcome == client.Accepted:
+			r.record(o, sale.Reply{Status: sale.Accepted, ID: outcome.Order.ID})
 		default:
-			p, err := s.until.PlaceOrder(ctx, a.key, client.NewOrder{SKU: a.sku, User: a.user})
-			if p.Replayed {
-				s.unknownAccepted++
-			}
-			s.noteOrder(a, p, err)
+			r.record(o, sale.Reply{Status: sale.Fenced})
+			r.expectRefusal(o, "fenced")
 		}
 	}
-	if len(s.unknown) > 0 {
-		s.t.Fatalf("round %d: %d outcomes are still unknown", s.round, len(s.unknown))
+	if n := len(r.log.Unresolved()) + len(r.unknownPayments); n > 0 {
+		r.t.Fatalf("round %d: %d outcomes are still unknown", r.round, n)
 	}
 }
 
-// fence makes sure that a key is accepted already or never will be.
-func (s *siege) fence(ctx context.Context, a attempt) {
-	o, err := s.until.Fence(ctx, a.sku, a.key)
-	switch {
-	case err != nil:
-		s.t.Errorf("round %d: fence %s: %v", s.round, a.key, err)
-	case o.Outcome == client.Accepted:
-		s.unknownAccepted++
-		s.noteOrder(a, client.Placed{Order: *o.Order}, nil)
-	default:
-		s.unknownFenced++
-		if _, err := s.once.PlaceOrder(ctx, a.key, client.NewOrder{SKU: a.sku, User: a.user}); client.CodeOf(err) != "fenced" {
-			s.t.Errorf("round %d: an order with the fenced key %s: %v", s.round, a.key, err)
-		}
+func (r *killRun) expectRefusal(o sale.Order, code string) {
+	if _, err := r.retrying.PlaceOrder(r.t.Context(), o.Key, client.NewOrder{SKU: o.SKU, User: o.User}); client.CodeOf(err) != code {
+		r.t.Errorf("round %d: key %s: %v, want %s", r.round, o.Key, err, code)
 	}
 }
 
-// sellOut sells what is left of what is scarce: together with all that was sold before it must be exactly the stock.
-func (s *siege) sellOut() {
-	for {
-		s.next++
-		a := attempt{key: fmt.Sprintf("key-%d", s.next), sku: scarce, user: fmt.Sprintf("user-%d", s.next)}
-		p, err := s.once.PlaceOrder(s.t.Context(), a.key, client.NewOrder{SKU: a.sku, User: a.user})
-		if client.CodeOf(err) == "sold_out" {
-			break
-		}
-		if !s.noteOrder(a, p, err) {
-			s.t.Fatalf("sell the rest: %v", err)
-		}
-	}
-	if s.sold != scarceStock {
-		s.t.Errorf("%d of %d scarce units were sold", s.sold, scarceStock)
-	}
+func (r *killRun) check(src sale.Source) error {
+	v, err := r.log.Check(src)
+	return cmp.Or(err, v.Err())
 }
 
-// compareStored waits until SQLite holds exactly the acknowledged orders.
-func (s *siege) compareStored() {
-	s.t.Helper()
-	begin := time.Now()
-	waittest.UntilNil(s.t, fmt.Sprintf("round %d: storage holds the %d acknowledged orders", s.round, len(s.acks)), func() error {
-		rows, err := storage.ReadOrders(s.t.Context(), s.sink)
-		if err != nil {
-			return err
+// awaitStored waits until the database has exactly the acknowledged orders and matching counters.
+func (r *killRun) awaitStored() {
+	waittest.UntilNil(r.t, fmt.Sprintf("round %d: the database converges", r.round), func() error {
+		src, err := demo.ReadSink(r.t.Context(), r.sink)
+		if err != nil || len(src.Counters) != 2 {
+			return fmt.Errorf("%d SKUs: %v", len(src.Counters), err)
 		}
-		return s.differs(rows)
+		return r.check(src)
 	})
-	s.slowestFlush = max(s.slowestFlush, time.Since(begin))
 }
 
-// differs returns the first difference between rows and acknowledgements, or nil.
-func (s *siege) differs(rows []storage.OrderRow) error {
-	if len(rows) != len(s.acks) {
-		return fmt.Errorf("%d rows", len(rows))
+// finish sells the rest of the scarce SKU, stops the node and checks its log.
+func (r *killRun) finish() {
+	for i := r.scarceSold.Load(); i < scarceStock; i++ {
+		r.place(r.t.Context(), r.retrying, sale.Order{Key: fmt.Sprint("rest-", i), SKU: scarce, User: "ada", Qty: 1})
 	}
-	for _, r := range rows {
-		if a, ok := s.acks[r.Key]; !ok || a != (ack{id: r.ID, sku: r.SKU, user: r.User, state: r.State}) {
-			return fmt.Errorf("key %s was acknowledged as %+v, the row is %+v", r.Key, a, r)
-		}
-	}
-	return nil
-}
-
-func (s *siege) drain() {
-	ctx := waittest.Context(s.t)
-	if code, err := s.node.Stop(ctx); code != 0 || err != nil {
-		s.t.Fatalf("drain: exit code %d, %v\n%s", code, err, s.node.Log())
-	}
-}
-
-// compareLog replays the log into an empty state: the same orders, never more held and sold than stock.
-func (s *siege) compareLog() {
-	total := 0
+	r.expectRefusal(sale.Order{Key: "one-more", SKU: scarce, User: "ada"}, "sold_out")
+	r.awaitStored()
+	stop(r.t, r.node)
 	for _, sku := range []string{plenty, scarce} {
-		r, err := demo.Replay(s.dir, sku)
+		replayed, err := demo.Replay(r.dir, sku)
 		if err != nil {
-			s.t.Fatal(err)
+			r.t.Fatal(err)
 		}
-		total += len(r.Orders)
-		for _, o := range r.Orders {
-			if a, ok := s.acks[o.Key]; !ok || a.id != o.ID.String() || a.state != o.State.String() {
-				s.t.Errorf("key %s was acknowledged as %+v; the log says %s, %s", o.Key, a, o.ID, o.State)
-			}
-		}
-		if len(r.Unsound) > 0 || r.Peak > r.SKU.Stock {
-			s.t.Errorf("%s: held and sold up to %d of %d; %q", sku, r.Peak, r.SKU.Stock, r.Unsound)
+		if err := r.check(replayed.Source("log")); err != nil || len(replayed.Violations) > 0 {
+			r.t.Errorf("%s: %v %q", sku, err, replayed.Violations)
 		}
 	}
-	if total != len(s.acks) {
-		s.t.Errorf("the log has %d orders, %d were acknowledged", total, len(s.acks))
+	if r.lostReplies == 0 {
+		r.t.Error("no kill hit a request")
+	}
+	r.t.Logf("%d kills, %d orders acknowledged, %d lost replies resolved", r.round-1, r.log.Accepted(), r.lostReplies)
+}
+
+// checkCursors checks that no row of a drained node is ahead of the flush cursors.
+func (r *killRun) checkCursors() {
+	r.t.Helper()
+	ctx := waittest.Context(r.t)
+	a, err := storage.OpenAudit(ctx, r.sink)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	defer func() { _ = a.Close() }()
+	cursors, err := a.Indexes(ctx)
+	if err != nil || len(cursors) != 4 {
+		r.t.Fatalf("%d cursors: %v", len(cursors), err)
+	}
+	furthest := uint64(0)
+	for _, index := range cursors {
+		furthest = max(furthest, index)
+	}
+	for row, err := range a.Orders(ctx) {
+		if err != nil || uint64(row.Version) > furthest {
+			r.t.Fatalf("%s: %v", fmt.Sprint(row), err)
+		}
 	}
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"io"
@@ -18,23 +17,35 @@ import (
 	"holdfast/internal/waittest"
 )
 
-// run is a node whose standard error is kept.
-type run struct {
+// loggedNode is a node whose standard error is kept.
+type loggedNode struct {
 	t     *testing.T
 	cmd   *exec.Cmd
-	log   bytes.Buffer
+	log   logFile
 	out   io.ReadCloser
 	ready struct{ HTTP, Admin, Peer string }
 }
 
-func startRun(t *testing.T, dir string, env []string, args ...string) *run {
+// logFile can be read while the node writes to it.
+type logFile struct{ *os.File }
+
+func (f logFile) String() string {
+	text, _ := os.ReadFile(f.Name())
+	return string(text)
+}
+
+func startLogged(t *testing.T, dir string, env []string, args ...string) *loggedNode {
 	t.Helper()
-	r := &run{t: t, cmd: exec.Command(program(t), serveArgs(dir, args...)...)}
+	r := &loggedNode{t: t, cmd: exec.Command(program(t), serveArgs(dir, args...)...)}
 	var err error
 	if r.out, err = r.cmd.StdoutPipe(); err != nil {
 		t.Fatal(err)
 	}
-	r.cmd.Stderr = &r.log
+	if r.log.File, err = os.Create(filepath.Join(t.TempDir(), "stderr")); err != nil {
+		t.Fatal(err)
+	}
+	defer r.log.Close()
+	r.cmd.Stderr = r.log.File
 	r.cmd.Env = append(r.cmd.Environ(), env...)
 	if err := r.cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -46,7 +57,7 @@ func startRun(t *testing.T, dir string, env []string, args ...string) *run {
 	return r
 }
 
-func (r *run) end(with syscall.Signal) {
+func (r *loggedNode) end(with syscall.Signal) {
 	r.t.Helper()
 	if err := r.cmd.Process.Signal(with); err != nil {
 		r.t.Fatal(err)
@@ -59,8 +70,8 @@ func (r *run) end(with syscall.Signal) {
 	}
 }
 
-// records holds every line to the form of a record and counts the messages that contain each of the words.
-func (r *run) records(words ...string) map[string]int {
+// records checks that every line is a log record, and counts the messages containing each word.
+func (r *loggedNode) records(words ...string) map[string]int {
 	r.t.Helper()
 	found := make(map[string]int)
 	for line := range strings.Lines(r.log.String()) {
@@ -77,8 +88,8 @@ func (r *run) records(words ...string) map[string]int {
 	return found
 }
 
-// garble writes to a port what no protocol is.
-func garble(t *testing.T, addr string) {
+// sendGarbage sends garbage to a port.
+func sendGarbage(t *testing.T, addr string) {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -91,13 +102,13 @@ func garble(t *testing.T, addr string) {
 	if err := c.SetReadDeadline(time.Now().Add(waittest.Patience)); err != nil {
 		t.Fatal(err)
 	}
-	// Whatever it answers; that it has done with us is all.
+	// Wait until the node closes the connection.
 	_, _ = io.Copy(io.Discard, c)
 }
 
-// Whatever happens to a node, standard error holds records and nothing else: those of the libraries below it too, of its start, of a start after a
-// kill, of its end, of garbage on its ports, of a collector that is not there and of OTEL_ variables that are wrong.
-func TestStandardErrorIsRecords(t *testing.T) {
+// Standard error contains only log records, even with library messages, crash recovery, garbage on
+// the ports and invalid OTEL_ variables.
+func TestStandardErrorContainsOnlyLogRecords(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
 	env := []string{
 		"OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:1", "OTEL_BSP_SCHEDULE_DELAY=1", "OTEL_TRACES_SAMPLER=sometimes",
@@ -105,7 +116,7 @@ func TestStandardErrorIsRecords(t *testing.T) {
 	}
 	flags := []string{"--log-format", "json", "--log-level", "debug", "--log-requests", "all", "--slow-request", "1ns"}
 	for _, with := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {
-		r := startRun(t, dir, env, flags...)
+		r := startLogged(t, dir, env, flags...)
 		for _, call := range []string{"http://" + r.ready.HTTP + "/v1/orders/marker", "http://" + r.ready.Admin + "/readyz?verbose"} {
 			resp, err := http.Get(call)
 			if err != nil {
@@ -114,8 +125,10 @@ func TestStandardErrorIsRecords(t *testing.T) {
 			_ = resp.Body.Close()
 		}
 		for _, addr := range []string{r.ready.HTTP, r.ready.Admin, r.ready.Peer} {
-			garble(t, addr)
+			sendGarbage(t, addr)
 		}
+		// Logging is asynchronous, and SIGKILL discards queued lines.
+		waittest.Until(t, "both requests are logged", func() bool { return strings.Count(r.log.String(), `"msg":"request"`) >= 2 })
 		r.end(with)
 		found := r.records("serving", "request", "opentelemetry", "raft", "draining", "drained")
 		if found["serving"] != 1 || found["request"] < 2 || found["opentelemetry"] < 3 || found["raft"] < 1 ||
@@ -123,30 +136,28 @@ func TestStandardErrorIsRecords(t *testing.T) {
 			t.Errorf("%v in\n%s", found, &r.log)
 		}
 		if strings.Contains(r.log.String(), "marker") {
-			t.Errorf("what a stranger or a variable said is in the log:\n%s", &r.log)
+			t.Errorf("untrusted input is in the log:\n%s", &r.log)
 		}
 	}
 }
 
-// Flags that are no way to log end it before anything is opened.
-func TestBadLogging(t *testing.T) {
+func TestInvalidLogFlagsAreRejected(t *testing.T) {
 	for _, args := range [][]string{
 		{"--log-requests", "some"}, {"--log-requests-rate", "0"}, {"--log-requests-rate", "1000001"}, {"--slow-request", "0s"},
 		{"--log-level", "loud"}, {"--log-format", "xml"},
 	} {
 		dir := filepath.Join(t.TempDir(), "node")
-		if code, text := refused(t, append(serveArgs(dir), args...)...); code != 2 || !strings.Contains(text, args[0]) {
+		if code, text := runFailing(t, append(serveArgs(dir), args...)...); code != 2 || !strings.Contains(text, args[0]) {
 			t.Errorf("%v: exit code %d: %s", args, code, text)
 		}
 	}
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "collector:4318")
-	if code, text := refused(t, serveArgs(filepath.Join(t.TempDir(), "node"))...); code != 2 || !strings.Contains(text, "OTEL_EXPORTER_OTLP_ENDPOINT") {
+	if code, text := runFailing(t, serveArgs(filepath.Join(t.TempDir(), "node"))...); code != 2 || !strings.Contains(text, "OTEL_EXPORTER_OTLP_ENDPOINT") {
 		t.Errorf("exit code %d: %s", code, text)
 	}
 }
 
-// A node serves although the reader of its log has gone, or never reads and the pipe is full.
-func TestLogReaderIsGone(t *testing.T) {
+func TestNodeServesWithoutALogReader(t *testing.T) {
 	for name, prepare := range map[string]func(t *testing.T, r, w *os.File){
 		"closed": func(t *testing.T, r, _ *os.File) { _ = r.Close() },
 		"full":   func(t *testing.T, _, w *os.File) { fillPipe(t, w) },
@@ -173,7 +184,8 @@ func TestLogReaderIsGone(t *testing.T) {
 				t.Fatal(err)
 			}
 			_ = out.Close()
-			if err := cmd.Process.Signal(syscall.SIGHUP); err != nil { // the node writes a line about it
+			// the node writes a line about it
+			if err := cmd.Process.Signal(syscall.SIGHUP); err != nil {
 				t.Fatal(err)
 			}
 			resp, err := http.Get("http://" + ready.Admin + "/readyz")
@@ -191,7 +203,7 @@ func TestLogReaderIsGone(t *testing.T) {
 	}
 }
 
-// fillPipe writes to a pipe until it takes nothing more.
+// fillPipe writes until the pipe's buffer is full.
 func fillPipe(t *testing.T, w *os.File) {
 	t.Helper()
 	conn, err := w.SyscallConn()

@@ -1,3 +1,5 @@
+// Command holdfast runs a Holdfast node and provides its client and admin tools. Package cli
+// implements the commands.
 package main
 
 import (

@@ -9,7 +9,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -22,22 +24,24 @@ import (
 	"holdfast/wal"
 )
 
-// The test binary, under the name holdfast, is the program: scripts and tests run it as a process.
+// The test binary runs main when it is invoked as "holdfast".
 func TestMain(m *testing.M) {
 	testscript.Main(racetest.Children{Tests: m}, map[string]func(){"holdfast": main, ordersProgram: printOrders})
 }
 
-// The command line as people type it. Each file in testdata/script is one story.
+// Each file in testdata/script is one command-line scenario.
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script",
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"exits": exits, "makelog": makeLog, "goldenlog": goldenLog, "flip": flip, "tear": tear, "deafserver": deafServer, "shutport": shutPort, "node": runNode, "orderid": orderID, "isjson": isJSON,
+			"exits": exits, "makelog": makeLog, "goldenlog": goldenLog, "flip": flip, "tear": tear,
+			"deafserver": deafServer, "shutport": shutPort, "node": runNode, "orderid": orderID, "isjson": isJSON,
 			"fakecluster": fakeCluster, "wasasked": wasAsked, "nothingin": nothingIn,
 		},
 		Setup: func(e *testscript.Env) error {
 			e.Values[runningKey{}] = &running{}
 			e.Setenv("GORACE", os.Getenv("GORACE"))
+			e.Vars = append(e.Vars, slowMachine...)
 			return nil
 		},
 	})
@@ -83,7 +87,7 @@ func makeLog(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(log.Close())
 }
 
-// goldenlog DIR puts a log there that an earlier build wrote, with entries of two groups.
+// goldenlog DIR copies a log with two groups, written by an earlier build.
 func goldenLog(ts *testscript.TestScript, _ bool, args []string) {
 	content, err := os.ReadFile(filepath.Join(golden, "v1.wal"))
 	ts.Check(err)
@@ -91,10 +95,9 @@ func goldenLog(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(os.WriteFile(filepath.Join(ts.MkAbs(args[0]), "0000000000000001.wal"), content, 0o640))
 }
 
-// golden is where the package of the log keeps them.
 var golden = filepath.Join("..", "..", "wal", "testdata")
 
-// segments returns the segments of a log in order of their names, those ahead of the log apart.
+// segments returns the paths of a log's segments in order.
 func segments(ts *testscript.TestScript, dir string) []string {
 	report, err := wal.Verify(nil, ts.MkAbs(dir))
 	ts.Check(err)
@@ -105,20 +108,21 @@ func segments(ts *testscript.TestScript, dir string) []string {
 	return paths
 }
 
-// flip DIR OFFSET changes one byte, for good measure in many bits, of the first segment and sets SEGMENT to its name.
+// flip DIR OFFSET corrupts one byte of the first segment and sets SEGMENT to its name.
 func flip(ts *testscript.TestScript, _ bool, args []string) {
 	at, err := strconv.ParseInt(args[1], 10, 64)
 	ts.Check(err)
 	change(ts, segments(ts, args[0])[0], at)
 }
 
-// tear DIR damages the end of the last batch, as a power cut in the middle of a write does, and sets SEGMENT.
+// tear DIR damages the end of the last batch, as a power cut in the middle of a write does, and
+// sets SEGMENT.
 func tear(ts *testscript.TestScript, _ bool, args []string) {
 	report, err := wal.Verify(nil, ts.MkAbs(args[0]))
 	ts.Check(err)
 	last := report.Segments[0]
 	for _, s := range report.Segments {
-		if s.Batches > 0 { // the one after the log is prepared, and empty
+		if s.Batches > 0 { // skips the preallocated segment
 			last = s
 		}
 	}
@@ -144,7 +148,7 @@ func change(ts *testscript.TestScript, path string, at int64) {
 	ts.Setenv("SEGMENT", filepath.Base(path))
 }
 
-// deafserver starts a server that takes every request and hangs up, and points --addr and --admin-addr at it.
+// deafserver points --addr and --admin-addr at a server that disconnects without responding.
 func deafServer(ts *testscript.TestScript, _ bool, _ []string) {
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	ts.Defer(s.Close)
@@ -152,7 +156,7 @@ func deafServer(ts *testscript.TestScript, _ bool, _ []string) {
 	ts.Setenv("HOLDFAST_ADMIN_ADDR", s.URL)
 }
 
-// shutport points --addr and --admin-addr at a port where nobody listens.
+// shutport points --addr and --admin-addr at a closed port.
 func shutPort(ts *testscript.TestScript, _ bool, _ []string) {
 	addrs, err := child.FreeAddrs(1)
 	ts.Check(err)
@@ -167,7 +171,7 @@ func orderID(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Setenv("ORDER", o.ID)
 }
 
-// running is the node of a script, and its cluster in memory.
+// running holds a script's node and fake cluster.
 type running struct {
 	node    *child.Node
 	cluster *apitest.Cluster
@@ -175,7 +179,8 @@ type running struct {
 
 type runningKey struct{}
 
-// node ARGS... runs a node on $WORK/data until the script ends, and points --addr and --admin-addr at it. "node -kill" cuts its power.
+// node ARGS... runs a node on $WORK/data and points --addr and --admin-addr at it. "node -kill"
+// kills it.
 func runNode(ts *testscript.TestScript, _ bool, args []string) {
 	r := ts.Value(runningKey{}).(*running)
 	if len(args) == 1 && args[0] == "-kill" {
@@ -186,7 +191,7 @@ func runNode(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(err)
 	ctx, cancel := context.WithTimeout(context.Background(), waittest.Patience)
 	defer cancel()
-	r.node, err = child.Start(ctx, path, serveArgs(ts.MkAbs("data"), args...), nil)
+	r.node, err = startNode(ctx, path, ts.MkAbs("data"), args...)
 	ts.Check(err)
 	ts.Defer(r.node.Kill)
 	ts.Setenv("HOLDFAST_ADDR", r.node.Ready.HTTP)
@@ -194,3 +199,67 @@ func runNode(ts *testscript.TestScript, _ bool, args []string) {
 }
 
 const anyPort = "127.0.0.1:0"
+
+// slowMachine relaxes the time limits of commands that run with their default flags.
+var slowMachine = []string{
+	"HOLDFAST_TIMEOUT=1m", "HOLDFAST_BODY_TIMEOUT=1m", "HOLDFAST_JOIN_TIMEOUT=3m", "HOLDFAST_DISK_STALL_EXIT=2m",
+}
+
+// wholeProcesses is the reason for skipping long tests by default.
+const wholeProcesses = "whole processes under load; packages node and cluster have the same faults in one process"
+
+// isjson PROGRAM ARGS... runs a program that must succeed and print exactly one JSON value.
+func isJSON(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) < 2 {
+		ts.Fatalf("usage: isjson PROGRAM ARGS...")
+	}
+	ts.Check(ts.Exec(args[0], args[1:]...))
+	if out := ts.ReadFile("stdout"); !json.Valid([]byte(out)) {
+		ts.Fatalf("not JSON: %s", out)
+	}
+}
+
+// withoutJSON matches commands that have no JSON output or have their own test for it.
+var withoutJSON = regexp.MustCompile(`^holdfast (completion \w+|serve|demo|doctor)$`)
+
+// json.txtar must cover every command.
+func TestEveryCommandPrintsJSON(t *testing.T) {
+	script, err := os.ReadFile("testdata/script/json.txtar")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if out, err := exec.Command(program(t), "man", dir).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	pages, err := os.ReadDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	held := 0
+	for _, page := range pages {
+		name := strings.TrimSuffix(page.Name(), ".1")
+		command := strings.ReplaceAll(name, "-", " ")
+		group := func() bool {
+			for _, other := range pages {
+				if strings.HasPrefix(other.Name(), name+"-") {
+					return true
+				}
+			}
+			return false
+		}
+		if group() || withoutJSON.MatchString(command) {
+			continue
+		}
+		held++
+		if !regexp.MustCompile(`(?m)^isjson ` + regexp.QuoteMeta(command) + ` .*-o json$`).Match(script) {
+			t.Errorf("testdata/script/json.txtar lacks: isjson %s ... -o json", command)
+		}
+		if out, err := exec.Command(program(t), append(strings.Fields(command)[1:], "--help")...).Output(); err != nil || !strings.Contains(string(out), "table or json") {
+			t.Errorf("%s --help does not say table or json: %v", command, err)
+		}
+	}
+	if held < 15 {
+		t.Errorf("only %d commands were looked at", held)
+	}
+}

@@ -9,28 +9,28 @@ import (
 	"sync"
 	"testing"
 
+	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/programtest"
 )
 
-// network is a set of network namespaces, one a node. Each has two links: one to a bridge that the test is on, too, so that callers always reach the
-// node, and one to a bridge for peers, which the test cuts. All of it is named after the test's process, and a letter, and goes with the test.
+// network has one network namespace per node. Each node has a link to the client bridge, which
+// always works, and a link to the peer bridge, which tests partition.
 type network struct {
 	t     *testing.T
 	ip    string // the program
-	name  string // of all that is made here begins with this
+	name  string // prefix of all namespaces and links
 	net   int    // third byte of the addresses
 	nodes int
 }
 
-// The networks for tests between devices (RFC 2544): callers and nodes in the first half, peers in the second. Nobody routes them.
+// Both networks are reserved for benchmarks (RFC 2544) and are not routed.
 const (
-	callersNet = "198.18"
+	clientsNet = "198.18"
 	peersNet   = "198.19"
-	// nowhere is a hardware address that nothing has.
-	nowhere = "02:00:00:00:fe:fe"
+	unusedMAC  = "02:00:00:00:fe:fe"
 )
 
-// networks numbers the networks of this process; held while one is made, because each looks for addresses that are free.
+// networks serializes the search for a free subnet.
 var networks struct {
 	sync.Mutex
 	made int
@@ -56,21 +56,21 @@ func newNetwork(t *testing.T, nodes int) *network {
 		w.do("link", "add", w.name+bridge, "type", "bridge")
 		w.do("link", "set", w.name+bridge, "up")
 	}
-	w.do("addr", "add", fmt.Sprintf("%s.%d.1/24", callersNet, w.net), "dev", w.name+"c")
+	w.do("addr", "add", fmt.Sprintf("%s.%d.1/24", clientsNet, w.net), "dev", w.name+"c")
 	for i := range nodes {
-		w.do("netns", "add", w.space(i))
+		w.do("netns", "add", w.namespace(i))
 		w.within(i, "link", "set", "lo", "up")
-		w.link(i, "c", callersNet)
+		w.link(i, "c", clientsNet)
 		w.link(i, "p", peersNet)
 	}
 	return w
 }
 
-// free returns a third byte under which this machine has no address.
+// free returns the third byte of an unused subnet.
 func (w *network) free() int {
 	taken := w.do("-o", "-4", "addr", "show")
 	for i := range 256 {
-		if n := (os.Getpid() + i) % 256; !strings.Contains(taken, fmt.Sprintf(" %s.%d.", callersNet, n)) {
+		if n := (os.Getpid() + i) % 256; !strings.Contains(taken, fmt.Sprintf(" %s.%d.", clientsNet, n)) {
 			return n
 		}
 	}
@@ -78,69 +78,58 @@ func (w *network) free() int {
 	return 0
 }
 
-// link gives a node a link to a bridge.
+// link connects a node to a bridge.
 func (w *network) link(i int, bridge, net string) {
 	w.t.Helper()
-	w.do("link", "add", w.port(i, bridge), "type", "veth", "peer", "name", bridge+"0", "netns", w.space(i))
+	w.do("link", "add", w.port(i, bridge), "type", "veth", "peer", "name", bridge+"0", "netns", w.namespace(i))
 	w.do("link", "set", w.port(i, bridge), "master", w.name+bridge, "up")
 	w.within(i, "addr", "add", fmt.Sprintf("%s.%d.%d/24", net, w.net, 10+i), "dev", bridge+"0")
 	w.within(i, "link", "set", bridge+"0", "up")
 }
 
-func (w *network) space(i int) string               { return fmt.Sprintf("%sn%d", w.name, i) }
+func (w *network) namespace(i int) string           { return fmt.Sprintf("%sn%d", w.name, i) }
 func (w *network) port(i int, bridge string) string { return fmt.Sprintf("%s%s%d", w.name, bridge, i) }
 func (w *network) peer(i int) string                { return fmt.Sprintf("%s.%d.%d", peersNet, w.net, 10+i) }
 
-// addrs are the public, admin and peer address of a node.
-func (w *network) addrs(i int) [3]string {
-	callers := fmt.Sprintf("%s.%d.%d", callersNet, w.net, 10+i)
-	return [3]string{callers + ":8080", callers + ":8081", w.peer(i) + ":8082"}
-}
-
-// prefix is what stands before the program of a node.
-func (w *network) prefix(i int) []string { return []string{w.ip, "netns", "exec", w.space(i)} }
-
-// apart puts some nodes on a bridge of their own: they hear one another, and none of the rest.
-func (w *network) apart(nodes ...int) {
+// isolate moves nodes to a separate bridge, where they reach only each other.
+func (w *network) isolate(nodes ...int) {
 	w.t.Helper()
 	for _, i := range nodes {
 		w.do("link", "set", w.port(i, "p"), "master", w.name+"q")
 	}
 }
 
-// deafen has what the others send to a node get lost: it sends, and hears nothing.
-func (w *network) deafen(i int) {
+func (w *network) dropInbound(i int) {
 	w.t.Helper()
 	for other := range w.nodes {
 		if other != i {
-			w.lose(other, i)
+			w.drop(other, i)
 		}
 	}
 }
 
-// silence has what a node sends to the others get lost: it hears, and is not heard.
-func (w *network) silence(i int) {
+func (w *network) dropOutbound(i int) {
 	w.t.Helper()
 	for other := range w.nodes {
 		if other != i {
-			w.lose(i, other)
+			w.drop(i, other)
 		}
 	}
 }
 
-// lose has what one node sends to another go to a hardware address that nobody has.
-func (w *network) lose(from, to int) {
+// drop discards the packets from one node to another.
+func (w *network) drop(from, to int) {
 	w.t.Helper()
-	w.within(from, "neigh", "replace", w.peer(to), "lladdr", nowhere, "dev", "p0", "nud", "permanent")
+	w.within(from, "neigh", "replace", w.peer(to), "lladdr", unusedMAC, "dev", "p0", "nud", "permanent")
 }
 
-// heal ends all cuts.
+// heal ends all partitions.
 func (w *network) heal() {
 	w.t.Helper()
 	for i := range w.nodes {
 		w.do("link", "set", w.port(i, "p"), "master", w.name+"p")
 		for _, line := range strings.Split(w.within(i, "neigh", "show", "dev", "p0"), "\n") {
-			if address, _, _ := strings.Cut(line, " "); strings.Contains(line, nowhere) {
+			if address, _, _ := strings.Cut(line, " "); strings.Contains(line, unusedMAC) {
 				w.within(i, "neigh", "del", address, "dev", "p0")
 			}
 		}
@@ -149,7 +138,7 @@ func (w *network) heal() {
 
 func (w *network) within(i int, args ...string) string {
 	w.t.Helper()
-	return w.do(append([]string{"-n", w.space(i)}, args...)...)
+	return w.do(append([]string{"-n", w.namespace(i)}, args...)...)
 }
 
 func (w *network) do(args ...string) string {
@@ -169,13 +158,13 @@ func (w *network) try(args ...string) (string, error) {
 	return out.String(), err
 }
 
-// remove takes away all that may have been made; a link goes with its end in a namespace, at the latest with that.
+// remove ignores errors, because the setup may have been incomplete.
 func (w *network) remove() {
 	for i := range w.nodes {
 		for _, bridge := range []string{"c", "p"} {
 			_, _ = w.try("link", "del", w.port(i, bridge))
 		}
-		_, _ = w.try("netns", "del", w.space(i))
+		_, _ = w.try("netns", "del", w.namespace(i))
 	}
 	for _, bridge := range []string{"c", "p", "q"} {
 		_, _ = w.try("link", "del", w.name+bridge)
@@ -183,6 +172,13 @@ func (w *network) remove() {
 	left, err := w.try("-o", "link", "show")
 	spaces, err2 := w.try("netns", "list")
 	if err != nil || err2 != nil || strings.Contains(left+spaces, w.name) {
-		w.t.Errorf("something is left of the network: %v %v\n%s%s", err, err2, left, spaces)
+		w.t.Errorf("the network was not fully removed: %v %v\n%s%s", err, err2, left, spaces)
 	}
+}
+
+// configure runs a node in its namespace.
+func (w *network) configure(n *fleettest.Node) {
+	host := fmt.Sprintf("%s.%d.%d", clientsNet, w.net, 10+n.Index)
+	n.Addrs = [3]string{host + ":8080", host + ":8081", w.peer(n.Index) + ":8082"}
+	n.Prefix = []string{w.ip, "netns", "exec", w.namespace(n.Index)}
 }

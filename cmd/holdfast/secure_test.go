@@ -30,26 +30,26 @@ import (
 	"holdfast/internal/waittest"
 )
 
-// guarded is a node with TLS and keys, on addresses that others could reach, and the files it reads.
-type guarded struct {
+// secureNode is a node with TLS and API keys that listens on all interfaces.
+type secureNode struct {
 	t *testing.T
 	*child.Node
 	dir, cert, secret, keys string
 	public, admin           string
-	// each key as its caller knows it
-	till, newTill, app, desk string
+	// API keys in plain text
+	shopKey, rotatedKey, app, adminKey string
 }
 
-func launchGuarded(t *testing.T) *guarded {
+func launchSecure(t *testing.T) *secureNode {
 	t.Helper()
 	dir := t.TempDir()
-	g := &guarded{t: t, dir: dir, cert: filepath.Join(dir, "cert.pem"), secret: filepath.Join(dir, "secret.pem"), keys: filepath.Join(dir, "keys.yaml")}
+	g := &secureNode{t: t, dir: dir, cert: filepath.Join(dir, "cert.pem"), secret: filepath.Join(dir, "secret.pem"), keys: filepath.Join(dir, "keys.yaml")}
 	g.certify(1)
 	var entries []string
 	for _, k := range []struct {
 		name, role string
 		key        *string
-	}{{"shop", "order", &g.till}, {"shop", "order", &g.newTill}, {"app", "order", &g.app}, {"ops", "admin", &g.desk}} {
+	}{{"shop", "order", &g.shopKey}, {"shop", "order", &g.rotatedKey}, {"app", "order", &g.app}, {"ops", "admin", &g.adminKey}} {
 		out, err := exec.Command(program(t), "keys", "new", "--name", k.name, "--role", k.role).Output()
 		key, entry, ok := strings.Cut(string(out), "\n")
 		if err != nil || !ok {
@@ -64,7 +64,7 @@ func launchGuarded(t *testing.T) *guarded {
 	return g
 }
 
-func (g *guarded) url(addr string) string {
+func (g *secureNode) url(addr string) string {
 	g.t.Helper()
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -73,15 +73,15 @@ func (g *guarded) url(addr string) string {
 	return "https://127.0.0.1:" + port
 }
 
-func (g *guarded) write(path, text string) {
+func (g *secureNode) write(path, text string) {
 	g.t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		g.t.Fatal(err)
 	}
 }
 
-// certify replaces the certificate by one of that serial number, which vouches for itself.
-func (g *guarded) certify(serial int64) {
+// certify writes a self-signed certificate with the given serial number.
+func (g *secureNode) certify(serial int64) {
 	g.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -101,8 +101,8 @@ func (g *guarded) certify(serial int64) {
 	g.write(g.secret, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})))
 }
 
-// reload sends SIGHUP and waits until the log says what came of it.
-func (g *guarded) reload(outcome string) {
+// reload sends SIGHUP and waits until outcome is logged.
+func (g *secureNode) reload(outcome string) {
 	g.t.Helper()
 	before := strings.Count(g.Log(), outcome)
 	if err := syscall.Kill(g.PID(), syscall.SIGHUP); err != nil {
@@ -116,7 +116,7 @@ func (g *guarded) reload(outcome string) {
 	})
 }
 
-func (g *guarded) authorities() *x509.CertPool {
+func (g *secureNode) authorities() *x509.CertPool {
 	g.t.Helper()
 	text, err := os.ReadFile(g.cert)
 	if err != nil {
@@ -128,9 +128,9 @@ func (g *guarded) authorities() *x509.CertPool {
 }
 
 // with returns a client that presents a key.
-func (g *guarded) with(key string) *client.Client {
+func (g *secureNode) with(key string) *client.Client {
 	g.t.Helper()
-	c, err := client.New(client.Config{Addr: g.public, AdminAddr: g.admin, APIKey: key, RootCAs: g.authorities()})
+	c, err := client.New(client.Config{Addr: g.public, AdminAddr: g.admin, APIKey: key, RootCAs: g.authorities(), Timeout: waittest.Patience})
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -139,7 +139,7 @@ func (g *guarded) with(key string) *client.Client {
 }
 
 // audited returns the lines of the audit log.
-func (g *guarded) audited() (lines []map[string]any) {
+func (g *secureNode) audited() (lines []map[string]any) {
 	g.t.Helper()
 	f, err := os.Open(filepath.Join(g.dir, "data", "audit.log"))
 	if err != nil {
@@ -156,12 +156,12 @@ func (g *guarded) audited() (lines []map[string]any) {
 	return lines
 }
 
-// An order travels over TLS with a key, on an address that others can reach. Without, with a wrong, a revoked and an order key on the admin
-// listener: 401, 401, 401, 403, each in the audit log, and so is an order with the revoked one; and no key is in any log.
-func TestGuardedNode(t *testing.T) {
-	g := launchGuarded(t)
+// Missing, wrong and revoked keys get 401, and an order key gets 403 on the admin listener. Each
+// rejection is audited, and no log contains a key.
+func TestNodeRejectsAndAuditsInvalidKeys(t *testing.T) {
+	g := launchSecure(t)
 	ctx := t.Context()
-	if _, err := g.with(g.desk).CreateSKU(ctx, client.SKUSpec{SKU: "sneaker", Stock: 10}); err != nil {
+	if _, err := g.with(g.adminKey).CreateSKU(ctx, client.SKUSpec{SKU: "sneaker", Stock: 10}); err != nil {
 		t.Fatal(err)
 	}
 	place := func(key string) client.Placed {
@@ -172,8 +172,8 @@ func TestGuardedNode(t *testing.T) {
 		}
 		return o
 	}
-	first := place(g.till)
-	if again := place(g.newTill); again.ID != first.ID || !again.Replayed {
+	first := place(g.shopKey)
+	if again := place(g.rotatedKey); again.ID != first.ID || !again.Replayed {
 		t.Errorf("two keys of one name: %+v", again)
 	}
 	if other := place(g.app); other.ID == first.ID || other.Replayed {
@@ -185,15 +185,15 @@ func TestGuardedNode(t *testing.T) {
 	}
 	entries := strings.SplitAfter(string(text), "\n")
 	g.write(g.keys, strings.Join(entries[1:], ""))
-	g.reload("read again")
+	g.reload("reload complete")
 	for _, row := range []struct {
 		key, code string
-	}{{"", "unauthenticated"}, {"hf_wrong", "unauthenticated"}, {g.till, "unauthenticated"}, {g.newTill, "forbidden"}} {
+	}{{"", "unauthenticated"}, {"hf_wrong", "unauthenticated"}, {g.shopKey, "unauthenticated"}, {g.rotatedKey, "forbidden"}} {
 		if _, err := g.with(row.key).SKU(ctx, "sneaker"); client.CodeOf(err) != row.code {
 			t.Errorf("%v, not %s", err, row.code)
 		}
 	}
-	if _, err := g.with(g.till).PlaceOrder(ctx, "cart-2", client.NewOrder{SKU: "sneaker", User: "ada"}); client.CodeOf(err) != "unauthenticated" {
+	if _, err := g.with(g.shopKey).PlaceOrder(ctx, "cart-2", client.NewOrder{SKU: "sneaker", User: "ada"}); client.CodeOf(err) != "unauthenticated" {
 		t.Errorf("a revoked key: %v", err)
 	}
 	lines := g.audited()
@@ -208,26 +208,26 @@ func TestGuardedNode(t *testing.T) {
 			t.Errorf("%v", line)
 		}
 	}
-	g.write(g.keys, "- {name: shop, role: order, sha256: "+g.till+"}")
-	g.reload("could not be read again")
-	if _, err := g.with(g.desk).SKU(ctx, "sneaker"); err != nil {
-		t.Errorf("a bad file took a key out of force: %v", err)
+	g.write(g.keys, "- {name: shop, role: order, sha256: "+g.shopKey+"}")
+	g.reload("reload failed")
+	if _, err := g.with(g.adminKey).SKU(ctx, "sneaker"); err != nil {
+		t.Errorf("an invalid file revoked a key: %v", err)
 	}
 	stop(t, g.Node)
 	audit, err := os.ReadFile(filepath.Join(g.dir, "data", "audit.log"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, key := range []string{g.till, g.newTill, g.app, g.desk} {
+	for _, key := range []string{g.shopKey, g.rotatedKey, g.app, g.adminKey} {
 		if strings.Contains(g.Log(), key) || bytes.Contains(audit, []byte(key)) {
-			t.Error("a log tells a key")
+			t.Error("a log contains a key")
 		}
 	}
 }
 
-// SIGHUP changes the certificate for new connections and leaves those that are there alone, in the middle of a request too.
-func TestCertificateIsReadAgain(t *testing.T) {
-	g := launchGuarded(t)
+// SIGHUP changes the certificate for new connections without disturbing a request in flight.
+func TestCertificateIsReloaded(t *testing.T) {
+	g := launchSecure(t)
 	var reused []bool
 	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { reused = append(reused, c.Reused) }}
 	get := func(h *http.Client, body io.Reader, length int64) (serial int64, status int) {
@@ -237,7 +237,8 @@ func TestCertificateIsReadAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.ContentLength = length
-		r.Header.Set("Authorization", "Bearer "+g.desk)
+		r.Header.Set("Request-Timeout-Ms", "60000")
+		r.Header.Set("Authorization", "Bearer "+g.adminKey)
 		r.Header.Set("Content-Type", "application/json")
 		resp, err := h.Do(r)
 		if err != nil {
@@ -264,7 +265,7 @@ func TestCertificateIsReadAgain(t *testing.T) {
 	go func() {
 		_, _ = io.WriteString(feed, spec[:4])
 		g.certify(2)
-		g.reload("read again")
+		g.reload("reload complete")
 		_, _ = io.WriteString(feed, spec[4:])
 		feed.Close()
 	}()
@@ -279,13 +280,13 @@ func TestCertificateIsReadAgain(t *testing.T) {
 	}
 }
 
-// The command line reaches a guarded node, with the key from a file or from the environment, and never from an argument.
+// Commands connect over TLS with a key from a file or the environment.
 func TestCommandsOverTLS(t *testing.T) {
-	g := launchGuarded(t)
-	desk, till := filepath.Join(g.dir, "desk.key"), "HOLDFAST_API_KEY="+g.till
-	g.write(desk, g.desk+"\n")
+	g := launchSecure(t)
+	adminKey, shopKey := filepath.Join(g.dir, "adminKey.key"), "HOLDFAST_API_KEY="+g.shopKey
+	g.write(adminKey, g.adminKey+"\n")
 	run := func(env string, args ...string) (string, int) {
-		cmd := exec.Command(program(t), append(args, "--ca", g.cert)...)
+		cmd := exec.Command(program(t), append(args, "--ca", g.cert, "--timeout", "1m")...)
 		cmd.Env = append(os.Environ(), env)
 		out, _ := cmd.CombinedOutput()
 		return string(out), cmd.ProcessState.ExitCode()
@@ -296,31 +297,31 @@ func TestCommandsOverTLS(t *testing.T) {
 		code int
 		want string
 	}{
-		{"", []string{"sku", "create", "shoe", "--stock", "5", "--admin-addr", g.admin, "--api-key-file", desk}, 0, "shoe"},
-		{till, []string{"order", "place", "shoe", "--user", "ada", "--addr", g.public}, 0, "held"},
-		{till, []string{"sku", "list", "--admin-addr", g.admin}, 1, "forbidden (403)"},
-		{till, []string{"sku", "list", "--admin-addr", g.admin, "--api-key-file", desk}, 0, "shoe"},
+		{"", []string{"sku", "create", "shoe", "--stock", "5", "--admin-addr", g.admin, "--api-key-file", adminKey}, 0, "shoe"},
+		{shopKey, []string{"order", "place", "shoe", "--user", "ada", "--addr", g.public}, 0, "held"},
+		{shopKey, []string{"sku", "list", "--admin-addr", g.admin}, 1, "forbidden (403)"},
+		{shopKey, []string{"sku", "list", "--admin-addr", g.admin, "--api-key-file", adminKey}, 0, "shoe"},
 		{"", []string{"sku", "list", "--admin-addr", g.admin}, 1, "unauthenticated (401)"},
-		{"", []string{"sku", "list", "--admin-addr", g.public, "--api-key-file", desk}, 1, "--admin-addr names it"},
-		{"", []string{"order", "get", "1", "--addr", g.admin, "--api-key-file", desk}, 1, "--addr names it"},
-		{"", []string{"sku", "list", "--admin-addr", g.admin, "--api-key-file", desk + ".none"}, 2, "--api-key-file"},
+		{"", []string{"sku", "list", "--admin-addr", g.public, "--api-key-file", adminKey}, 1, "Check --admin-addr"},
+		{"", []string{"order", "get", "1", "--addr", g.admin, "--api-key-file", adminKey}, 1, "Check --addr"},
+		{"", []string{"sku", "list", "--admin-addr", g.admin, "--api-key-file", adminKey + ".none"}, 2, "--api-key-file"},
 		{"", []string{"sku", "list", "--admin-addr", g.admin, "--api-key-file", g.keys}, 2, "one key and nothing else"},
 		{"", []string{"sku", "list", "--admin-addr", strings.Replace(g.admin, "https", "http", 1)}, 3, "use https"},
 	} {
 		out, code := run(row.env, row.args...)
-		if code != row.code || !strings.Contains(out, row.want) || strings.Contains(out, g.till) || strings.Contains(out, g.desk) {
+		if code != row.code || !strings.Contains(out, row.want) || strings.Contains(out, g.shopKey) || strings.Contains(out, g.adminKey) {
 			t.Errorf("%q: exit code %d\n%s", row.args, code, out)
 		}
 	}
-	// Nobody but the given authority is believed.
-	cmd := exec.Command(program(t), "sku", "list", "--admin-addr", g.admin, "--api-key-file", desk)
-	if out, err := cmd.CombinedOutput(); err == nil || cmd.ProcessState.ExitCode() != 3 || !strings.Contains(string(out), "--ca FILE names") {
+	// Without --ca the certificate is not trusted.
+	cmd := exec.Command(program(t), "sku", "list", "--admin-addr", g.admin, "--api-key-file", adminKey)
+	if out, err := cmd.CombinedOutput(); err == nil || cmd.ProcessState.ExitCode() != 3 || !strings.Contains(string(out), "with --ca FILE") {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
 
-// Addresses that others can reach need TLS and keys, both.
-func TestUnguardedAddresses(t *testing.T) {
+// Non-loopback addresses require both TLS and API keys.
+func TestNonLoopbackAddressesRequireTLSAndKeys(t *testing.T) {
 	dir := t.TempDir()
 	keys := filepath.Join(dir, "keys.yaml")
 	entry := "- {name: a, role: admin, sha256: " + strings.Repeat("0", 64) + "}\n"
@@ -333,7 +334,7 @@ func TestUnguardedAddresses(t *testing.T) {
 		{"--http", ":0", "--tls-cert", keys, "--tls-key", keys},
 	} {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			if code, text := refused(t, serveArgs(data, args...)...); code != 2 || !strings.Contains(text, "--insecure") {
+			if code, text := runFailing(t, serveArgs(data, args...)...); code != 2 || !strings.Contains(text, "--insecure") {
 				t.Errorf("%q: exit code %d: %s", args, code, text)
 			}
 			if _, err := os.Stat(data); !os.IsNotExist(err) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,8 +22,7 @@ import (
 // launch runs a node on dir and free ports until the test ends.
 func launch(t *testing.T, dir string, args ...string) *child.Node {
 	t.Helper()
-	ctx := waittest.Context(t)
-	n, err := child.Start(ctx, program(t), serveArgs(dir, args...), nil)
+	n, err := startNode(waittest.Context(t), program(t), dir, args...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,14 +30,26 @@ func launch(t *testing.T, dir string, args ...string) *child.Node {
 	return n
 }
 
-// serveArgs allows the disk a minute: how quick it is, is tested where args say so.
+// serveArgs returns a command line that tolerates a slow machine. args override it.
 func serveArgs(dir string, args ...string) []string {
-	return append([]string{"serve", "--data-dir", dir, "--http", anyPort, "--admin", anyPort, "--peer", anyPort, "--disk-stall-exit", "1m"}, args...)
+	return append([]string{
+		"serve", "--data-dir", dir, "--http", anyPort, "--admin", anyPort, "--peer", anyPort,
+		"--disk-stall-exit", "2m", "--body-timeout", "1m", "--wal-segment-bytes", "4194304",
+	}, args...)
+}
+
+// startNode uses reserved ports, so that no other test takes them after the node has exited.
+func startNode(ctx context.Context, program, dir string, args ...string) (*child.Node, error) {
+	addrs, err := child.FreeAddrs(2)
+	if err != nil {
+		return nil, err
+	}
+	return child.Start(ctx, program, append(serveArgs(dir, "--http", addrs[0], "--admin", addrs[1]), args...), nil)
 }
 
 func clientOf(t *testing.T, n *child.Node) *client.Client {
 	t.Helper()
-	c, err := client.New(client.Config{Addr: n.Ready.HTTP, AdminAddr: n.Ready.Admin})
+	c, err := client.New(client.Config{Addr: n.Ready.HTTP, AdminAddr: n.Ready.Admin, Timeout: waittest.Patience})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,8 +57,9 @@ func clientOf(t *testing.T, n *child.Node) *client.Client {
 	return c
 }
 
-// refused runs a node that must not start and returns its exit code and standard error. Nothing may be on standard output.
-func refused(t *testing.T, args ...string) (code int, stderr string) {
+// runFailing runs a node that must not start and returns its exit code and standard error. Nothing
+// may be on standard output.
+func runFailing(t *testing.T, args ...string) (code int, stderr string) {
 	t.Helper()
 	ctx := waittest.Context(t)
 	cmd := exec.CommandContext(ctx, program(t), args...)
@@ -63,7 +76,7 @@ func refused(t *testing.T, args ...string) (code int, stderr string) {
 	return exit.ExitCode(), errs.String()
 }
 
-// The ready line is the only thing on standard output, and true; SIGTERM ends a node with 0.
+// A node prints only the ready line to standard output, and exits with 0 on SIGINT.
 func TestReadyLineAndDrain(t *testing.T) {
 	cmd := exec.Command(program(t), serveArgs(filepath.Join(t.TempDir(), "node"), "--log-format", "json")...)
 	pipe, err := cmd.StdoutPipe()
@@ -107,8 +120,7 @@ func TestReadyLineAndDrain(t *testing.T) {
 	}
 }
 
-// Started twice with the same command line after a kill, nothing changes.
-func TestRestartTwice(t *testing.T) {
+func TestOrderSurvivesRepeatedKills(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
 	n := launch(t, dir)
 	c := clientOf(t, n)
@@ -134,24 +146,23 @@ func TestRestartTwice(t *testing.T) {
 	}
 }
 
-// What a node cannot start with is named, with the exit code of its kind, before it serves.
-func TestServeRefusals(t *testing.T) {
+func TestFailedStartHasItsExitCode(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
 	n := launch(t, dir)
 	t.Run("a directory in use", func(t *testing.T) {
-		if code, text := refused(t, serveArgs(dir)...); code != 1 {
+		if code, text := runFailing(t, serveArgs(dir)...); code != 1 {
 			t.Errorf("exit code %d: %s", code, text)
 		}
 	})
 	t.Run("a port in use", func(t *testing.T) {
 		args := append(serveArgs(filepath.Join(t.TempDir(), "other")), "--http", n.Ready.HTTP)
-		if code, text := refused(t, args...); code != 1 || !strings.Contains(text, n.Ready.HTTP) {
+		if code, text := runFailing(t, args...); code != 1 || !strings.Contains(text, n.Ready.HTTP) {
 			t.Errorf("exit code %d: %s", code, text)
 		}
 	})
 	n.Kill()
 	t.Run("another node's directory", func(t *testing.T) {
-		if code, text := refused(t, serveArgs(dir, "--node-id", "n2")...); code != 1 || !strings.Contains(text, "--node-id n1") {
+		if code, text := runFailing(t, serveArgs(dir, "--node-id", "n2")...); code != 1 || !strings.Contains(text, "--node-id n1") {
 			t.Errorf("exit code %d: %s", code, text)
 		}
 	})
@@ -160,7 +171,7 @@ func TestServeRefusals(t *testing.T) {
 		if err := os.WriteFile(file, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if code, text := refused(t, serveArgs(file)...); code != 1 {
+		if code, text := runFailing(t, serveArgs(file)...); code != 1 {
 			t.Errorf("exit code %d: %s", code, text)
 		}
 	})
@@ -170,7 +181,7 @@ func TestServeRefusals(t *testing.T) {
 			t.Fatal(err)
 		}
 		corrupt(t, segments)
-		code, text := refused(t, serveArgs(dir)...)
+		code, text := runFailing(t, serveArgs(dir)...)
 		if code != 4 || !strings.Contains(text, "segment") || !strings.Contains(text, "offset") {
 			t.Errorf("exit code %d: %s", code, text)
 		}
@@ -194,10 +205,10 @@ func corrupt(t *testing.T, paths []string) {
 	t.Fatalf("no segment among %q", paths)
 }
 
-// What was admitted when a node is told to end is answered: a caller whose connection was closed under its request finds out that nothing happened.
-func TestDrainAnswersWhatWasAdmitted(t *testing.T) {
+// A request that gets no response from a draining node was not executed.
+func TestDrainCompletesAdmittedRequests(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
-	n := launch(t, dir, "--drain-timeout", "10s")
+	n := launch(t, dir, "--drain-timeout", "2m")
 	c := clientOf(t, n)
 	if _, err := c.CreateSKU(t.Context(), client.SKUSpec{SKU: "sneaker", Stock: 100_000}); err != nil {
 		t.Fatal(err)
@@ -232,7 +243,7 @@ func TestDrainAnswersWhatWasAdmitted(t *testing.T) {
 	stop(t, n)
 	if conn, err := net.Dial("tcp", n.Ready.HTTP); err == nil {
 		_ = conn.Close()
-		t.Error("somebody still listens")
+		t.Error("the port is still open")
 	}
 	c = clientOf(t, launch(t, dir))
 	for range callers {

@@ -1,5 +1,5 @@
-# Alerts on what a Holdfast node shows. docs/monitoring.md has a section for each; alerts_test.yml makes each fire, and not fire.
-# severity page: somebody loses orders or soon will; ticket: it can wait until the morning.
+# Runbooks are in docs/monitoring.md, tests in alerts_test.yml. Severity page: sales are affected or
+# soon will be. Severity ticket: can wait for working hours.
 groups:
   - name: holdfast
     rules:
@@ -10,7 +10,7 @@ groups:
           severity: page
         annotations:
           summary: "Holdfast {{ $labels.instance }}: is not ready"
-          description: "It takes no orders, or Prometheus does not reach it, for a minute."
+          description: "The node has been unready or unreachable for a minute."
           runbook: docs/monitoring.md#holdfastnotready
       - alert: HoldfastNoLeader
         expr: sum by (job, shard) (holdfast_cluster_leads) == 0
@@ -19,7 +19,7 @@ groups:
           severity: page
         annotations:
           summary: "Holdfast: shard {{ $labels.shard }} has no leader"
-          description: "No node has led the shard for half a minute: its SKUs are not sold. Shard 0 is the meta group: sales go on, changes of the cluster wait."
+          description: "No node has led the shard for half a minute: its SKUs are not sold. Shard 0 is the meta group: only membership changes are blocked."
           runbook: docs/monitoring.md#holdfastnoleader
       - alert: HoldfastReplicaDown
         expr: holdfast_cluster_down == 1
@@ -27,8 +27,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "Holdfast {{ $labels.instance }}: shard {{ $labels.shard }} is out of its group here"
-          description: "The replica ran into a fault and has not come back for a minute."
+          summary: "Holdfast {{ $labels.instance }}: shard {{ $labels.shard }} replica is down"
+          description: "The replica failed and has been down for a minute."
           runbook: docs/monitoring.md#holdfastreplicadown
       - alert: HoldfastFsyncSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(holdfast_wal_fsync_seconds_bucket[5m]))) > 0.05
@@ -37,15 +37,15 @@ groups:
           severity: ticket
         annotations:
           summary: "Holdfast {{ $labels.instance }}: its disk is slow"
-          description: "One fsync of the log in a hundred takes longer than 50 ms. Every order waits for one."
+          description: "The p99 of fsync exceeds 50 ms, which delays orders."
           runbook: docs/monitoring.md#holdfastfsyncslow
       - alert: HoldfastDiskStalled
         expr: histogram_quantile(1, sum by (job, instance, le) (rate(holdfast_wal_fsync_seconds_bucket[10m]))) > 1
         labels:
           severity: page
         annotations:
-          summary: "Holdfast {{ $labels.instance }}: its disk stood still"
-          description: "A fsync of the log took about a second or longer within ten minutes. One that takes 3 s ends the process."
+          summary: "Holdfast {{ $labels.instance }}: disk stalled"
+          description: "An fsync took over a second in the last ten minutes. The node exits at disk-stall-exit."
           runbook: docs/monitoring.md#holdfastdiskstalled
       - alert: HoldfastLogNearlyFull
         expr: 'holdfast_wal_used_bytes > on (job, instance) 0.8 * holdfast_limit_bytes{bound="wal-soft-bytes"}'
@@ -71,7 +71,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Holdfast {{ $labels.instance }}: snapshots fail"
-          description: "More than one snapshot failed within an hour. Until one is taken the log cannot be cut."
+          description: "More than one snapshot failed within an hour. The log cannot be truncated."
           runbook: docs/monitoring.md#holdfastsnapshotfailing
       - alert: HoldfastFlushLag
         expr: max by (job, instance, sink) (holdfast_storage_lag_seconds) > 60
@@ -80,7 +80,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Holdfast {{ $labels.instance }}: {{ $labels.sink }} is behind"
-          description: "A change has waited for storage for more than a minute. Selling goes on; memory grows."
+          description: "A change has waited for storage for more than a minute. Sales continue; memory grows."
           runbook: docs/monitoring.md#holdfastflushlag
       - alert: HoldfastSinkFailing
         expr: max by (job, instance, sink) (holdfast_storage_failing) == 1
@@ -89,7 +89,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Holdfast {{ $labels.instance }}: {{ $labels.sink }} cannot be written"
-          description: "Every attempt to flush has failed for two minutes. Selling goes on; memory grows."
+          description: "Every attempt to flush has failed for two minutes. Sales continue; memory grows."
           runbook: docs/monitoring.md#holdfastsinkfailing
       - alert: HoldfastOverloaded
         expr: sum by (job, instance, bound) (rate(holdfast_api_overloaded_total[2m])) > 1
@@ -107,7 +107,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Holdfast {{ $labels.instance }}: holds are released late"
-          description: "One release in a hundred comes more than 100 ms after its deadline. The promise is 50 ms."
+          description: "The p99 of release lag exceeds 100 ms. The promise is 50 ms."
           runbook: docs/monitoring.md#holdfastreleaselag
       - alert: HoldfastUnknownOutcomes
         expr: 'sum by (job, instance) (increase(holdfast_api_problems_total{code="outcome_unknown"}[5m])) > 0'
@@ -115,7 +115,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Holdfast {{ $labels.instance }}: outcomes are unknown"
-          description: "Callers were told outcome_unknown within five minutes; they must ask again with the same key."
+          description: "Clients got outcome_unknown in the last five minutes; they must retry with the same key."
           runbook: docs/monitoring.md#holdfastunknownoutcomes
       - alert: HoldfastClockSkew
         expr: 'abs(holdfast_actors_clock_ahead_seconds) > on (job, instance) group_left 0.5 * holdfast_limit_seconds{bound="max-clock-skew"}'
@@ -139,15 +139,15 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Holdfast {{ $labels.instance }}: its certificate ends within two weeks"
-          description: "Callers refuse a certificate that has ended. A new one is taken over on SIGHUP."
+          summary: "Holdfast {{ $labels.instance }}: its certificate expires within two weeks"
+          description: "Clients reject an expired certificate. Replace it and send SIGHUP."
           runbook: docs/monitoring.md#holdfastcertificateexpiring
       - alert: HoldfastRestarting
         expr: 'changes(process_start_time_seconds{job="holdfast"}[15m]) > 2'
         labels:
           severity: page
         annotations:
-          summary: "Holdfast {{ $labels.instance }}: it starts again and again"
+          summary: "Holdfast {{ $labels.instance }}: restart loop"
           description: "The process started more than twice within 15 minutes."
           runbook: docs/monitoring.md#holdfastrestarting
       - alert: HoldfastPanic
@@ -155,8 +155,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "Holdfast {{ $labels.instance }}: it ran into a bug"
-          description: "A request or a replica ended in a fault of the server within 15 minutes."
+          summary: "Holdfast {{ $labels.instance }}: panic"
+          description: "A request or a replica failed with an internal error within 15 minutes."
           runbook: docs/monitoring.md#holdfastpanic
       - alert: HoldfastSKUBroken
         expr: holdfast_actors_broken_skus > 0
@@ -172,8 +172,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Holdfast: {{ $value }} nodes do not answer the others"
-          description: "A node of the cluster has not answered for two minutes. Others lead its shards; fewer nodes than before may fail."
+          summary: "Holdfast: {{ $value }} nodes are unreachable"
+          description: "A node of the cluster has not answered for two minutes. Fault tolerance is reduced."
           runbook: docs/monitoring.md#holdfastnodeunreachable
       - alert: HoldfastReplicaDiverged
         expr: 'sum by (job, instance) (increase(holdfast_actors_hash_disagreements_total[1h])) > 0'
@@ -181,7 +181,7 @@ groups:
           severity: page
         annotations:
           summary: "Holdfast {{ $labels.instance }}: a replica differs from the others"
-          description: "The hash of its state was not that of the majority at a hash mark. It has stopped serving and stays down until it is rebuilt."
+          description: "Its state hash differs from the majority. It has stopped serving and stays down until it is rebuilt."
           runbook: docs/monitoring.md#holdfastreplicadiverged
       - alert: HoldfastClocksDisagree
         expr: 'sum by (job, instance) (increase(holdfast_actors_clock_disagreements_total[5m])) > 0 or max by (job, instance) (abs(holdfast_control_clock_offset_seconds)) > on (job, instance) 0.5 * holdfast_limit_seconds{bound="max-clock-skew"}'
@@ -189,31 +189,31 @@ groups:
           severity: page
         annotations:
           summary: "Holdfast {{ $labels.instance }}: its clock and those of other nodes differ"
-          description: "Clocks of the cluster differ by more than half of max-clock-skew, or a leader gave its leadership away for that within five minutes."
+          description: "Clocks of the cluster differ by more than half of max-clock-skew, or a leader transferred leadership because of skew within five minutes."
           runbook: docs/monitoring.md#holdfastclocksdisagree
-      - alert: HoldfastMemberStandsStill
+      - alert: HoldfastReplicaStalled
         expr: 'max by (job, shard) (holdfast_cluster_standstill_members) > 0'
         for: 1m
         labels:
           severity: ticket
         annotations:
-          summary: "Holdfast: a replica of shard {{ $labels.shard }} stands still"
-          description: "It answers its leader and has taken nothing in for a minute: the shard has a copy fewer than it seems."
-          runbook: docs/monitoring.md#holdfastmemberstandsstill
+          summary: "Holdfast: a replica of shard {{ $labels.shard }} is stalled"
+          description: "The replica responds to heartbeats but has replicated nothing for a minute."
+          runbook: docs/monitoring.md#holdfastreplicastalled
       - alert: HoldfastChangeStuck
         expr: 'max by (job) (holdfast_control_change_steps_open) > 0 unless max by (job) (changes(holdfast_control_change_steps_open[10m])) > 0'
         for: 5m
         labels:
           severity: ticket
         annotations:
-          summary: "Holdfast: a change of the cluster does not go on"
-          description: "Replicas should move, and for a quarter of an hour no step was done."
+          summary: "Holdfast: membership change is stuck"
+          description: "No step has completed for 15 minutes."
           runbook: docs/monitoring.md#holdfastchangestuck
       - alert: HoldfastPeerCertificateExpiring
         expr: '(holdfast_cluster_peer_certificate_not_after_timestamp_seconds > 0) - time() < 14 * 86400'
         labels:
           severity: page
         annotations:
-          summary: "Holdfast {{ $labels.instance }}: its certificate for other nodes ends within two weeks"
-          description: "Other nodes turn away a node whose certificate has ended. A new one is taken over on SIGHUP."
+          summary: "Holdfast {{ $labels.instance }}: its peer certificate expires within two weeks"
+          description: "Peers reject an expired certificate. Replace it and send SIGHUP."
           runbook: docs/monitoring.md#holdfastpeercertificateexpiring

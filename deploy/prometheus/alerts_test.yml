@@ -1,4 +1,4 @@
-# promtool test rules alerts_test.yml: each alert fires once, and keeps quiet once.
+# promtool test rules alerts_test.yml: each alert fires once, and does not fire once.
 rule_files:
   - alerts.yml
 evaluation_interval: 30s
@@ -20,9 +20,9 @@ tests:
               instance: "n1"
             exp_annotations:
               summary: "Holdfast n1: is not ready"
-              description: "It takes no orders, or Prometheus does not reach it, for a minute."
+              description: "The node has been unready or unreachable for a minute."
               runbook: docs/monitoring.md#holdfastnotready
-  - name: HoldfastNotReady keeps quiet
+  - name: HoldfastNotReady does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_ready{job="holdfast", instance="n1"}'
@@ -48,9 +48,9 @@ tests:
               shard: "1"
             exp_annotations:
               summary: "Holdfast: shard 1 has no leader"
-              description: "No node has led the shard for half a minute: its SKUs are not sold. Shard 0 is the meta group: sales go on, changes of the cluster wait."
+              description: "No node has led the shard for half a minute: its SKUs are not sold. Shard 0 is the meta group: only membership changes are blocked."
               runbook: docs/monitoring.md#holdfastnoleader
-  - name: HoldfastNoLeader keeps quiet
+  - name: HoldfastNoLeader does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_cluster_leads{job="holdfast", instance="n1", shard="1"}'
@@ -76,10 +76,10 @@ tests:
               instance: "n1"
               shard: "2"
             exp_annotations:
-              summary: "Holdfast n1: shard 2 is out of its group here"
-              description: "The replica ran into a fault and has not come back for a minute."
+              summary: "Holdfast n1: shard 2 replica is down"
+              description: "The replica failed and has been down for a minute."
               runbook: docs/monitoring.md#holdfastreplicadown
-  - name: HoldfastReplicaDown keeps quiet
+  - name: HoldfastReplicaDown does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_cluster_down{job="holdfast", instance="n1", shard="2"}'
@@ -107,9 +107,9 @@ tests:
               instance: "n1"
             exp_annotations:
               summary: "Holdfast n1: its disk is slow"
-              description: "One fsync of the log in a hundred takes longer than 50 ms. Every order waits for one."
+              description: "The p99 of fsync exceeds 50 ms, which delays orders."
               runbook: docs/monitoring.md#holdfastfsyncslow
-  - name: HoldfastFsyncSlow keeps quiet
+  - name: HoldfastFsyncSlow does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_wal_fsync_seconds_bucket{job="holdfast", instance="n1", le="0.0256"}'
@@ -140,10 +140,10 @@ tests:
               job: "holdfast"
               instance: "n1"
             exp_annotations:
-              summary: "Holdfast n1: its disk stood still"
-              description: "A fsync of the log took about a second or longer within ten minutes. One that takes 3 s ends the process."
+              summary: "Holdfast n1: disk stalled"
+              description: "An fsync took over a second in the last ten minutes. The node exits at disk-stall-exit."
               runbook: docs/monitoring.md#holdfastdiskstalled
-  - name: HoldfastDiskStalled keeps quiet
+  - name: HoldfastDiskStalled does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_wal_fsync_seconds_bucket{job="holdfast", instance="n1", le="0.8192"}'
@@ -175,7 +175,7 @@ tests:
               summary: "Holdfast n1: its log is nearly full"
               description: "The log takes more than 80 % of wal-soft-bytes, above which nothing is admitted; at wal-hard-bytes the process ends."
               runbook: docs/monitoring.md#holdfastlognearlyfull
-  - name: HoldfastLogNearlyFull keeps quiet
+  - name: HoldfastLogNearlyFull does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_wal_used_bytes{job="holdfast", instance="n1"}'
@@ -205,7 +205,7 @@ tests:
               summary: "Holdfast n1: its memory is nearly full"
               description: "More than 80 % of memory-limit is in use. At 90 % the shards with a vote on this node admit no new orders."
               runbook: docs/monitoring.md#holdfastmemorynearlyfull
-  - name: HoldfastMemoryNearlyFull keeps quiet
+  - name: HoldfastMemoryNearlyFull does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_memory_used_bytes{job="holdfast", instance="n1"}'
@@ -216,7 +216,7 @@ tests:
       - alertname: HoldfastMemoryNearlyFull
         eval_time: 10m
         exp_alerts: []
-  - name: HoldfastMemoryNearlyFull keeps quiet without a limit
+  - name: HoldfastMemoryNearlyFull does not fire without a limit
     interval: 30s
     input_series:
       - series: 'holdfast_memory_used_bytes{job="holdfast", instance="n1"}'
@@ -242,9 +242,9 @@ tests:
               instance: "n1"
             exp_annotations:
               summary: "Holdfast n1: snapshots fail"
-              description: "More than one snapshot failed within an hour. Until one is taken the log cannot be cut."
+              description: "More than one snapshot failed within an hour. The log cannot be truncated."
               runbook: docs/monitoring.md#holdfastsnapshotfailing
-  - name: HoldfastSnapshotFailing keeps quiet
+  - name: HoldfastSnapshotFailing does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_cluster_snapshots_total{job="holdfast", instance="n1", shard="1", result="failed"}'
@@ -271,9 +271,9 @@ tests:
               sink: "postgres"
             exp_annotations:
               summary: "Holdfast n1: postgres is behind"
-              description: "A change has waited for storage for more than a minute. Selling goes on; memory grows."
+              description: "A change has waited for storage for more than a minute. Sales continue; memory grows."
               runbook: docs/monitoring.md#holdfastflushlag
-  - name: HoldfastFlushLag keeps quiet
+  - name: HoldfastFlushLag does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_storage_lag_seconds{job="holdfast", instance="n1", shard="1", sink="postgres"}'
@@ -298,9 +298,9 @@ tests:
               sink: "postgres"
             exp_annotations:
               summary: "Holdfast n1: postgres cannot be written"
-              description: "Every attempt to flush has failed for two minutes. Selling goes on; memory grows."
+              description: "Every attempt to flush has failed for two minutes. Sales continue; memory grows."
               runbook: docs/monitoring.md#holdfastsinkfailing
-  - name: HoldfastSinkFailing keeps quiet
+  - name: HoldfastSinkFailing does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_storage_failing{job="holdfast", instance="n1", shard="1", sink="postgres"}'
@@ -327,7 +327,7 @@ tests:
               summary: "Holdfast n1: requests run into max-pending"
               description: "More than one request a second has been refused as overloaded for two minutes."
               runbook: docs/monitoring.md#holdfastoverloaded
-  - name: HoldfastOverloaded keeps quiet
+  - name: HoldfastOverloaded does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_api_overloaded_total{job="holdfast", instance="n1", bound="max-pending"}'
@@ -355,9 +355,9 @@ tests:
               instance: "n1"
             exp_annotations:
               summary: "Holdfast n1: holds are released late"
-              description: "One release in a hundred comes more than 100 ms after its deadline. The promise is 50 ms."
+              description: "The p99 of release lag exceeds 100 ms. The promise is 50 ms."
               runbook: docs/monitoring.md#holdfastreleaselag
-  - name: HoldfastReleaseLag keeps quiet
+  - name: HoldfastReleaseLag does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_actors_release_lag_seconds_bucket{job="holdfast", instance="n1", le="0.05"}'
@@ -385,9 +385,9 @@ tests:
               instance: "n1"
             exp_annotations:
               summary: "Holdfast n1: outcomes are unknown"
-              description: "Callers were told outcome_unknown within five minutes; they must ask again with the same key."
+              description: "Clients got outcome_unknown in the last five minutes; they must retry with the same key."
               runbook: docs/monitoring.md#holdfastunknownoutcomes
-  - name: HoldfastUnknownOutcomes keeps quiet
+  - name: HoldfastUnknownOutcomes does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_api_problems_total{job="holdfast", instance="n1", code="outcome_unknown"}'
@@ -418,7 +418,7 @@ tests:
               summary: "Holdfast n1: its clock does not agree with the log"
               description: "Log time and the machine's clock differ by more than half of max-clock-skew. A restart may be refused."
               runbook: docs/monitoring.md#holdfastclockskew
-  - name: HoldfastClockSkew keeps quiet
+  - name: HoldfastClockSkew does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_actors_clock_ahead_seconds{job="holdfast", instance="n1", shard="1"}'
@@ -446,7 +446,7 @@ tests:
               summary: "Holdfast n1: the audit log cannot be written"
               description: "Administrative changes are refused until a line can be written again. Orders are not."
               runbook: docs/monitoring.md#holdfastauditlogfailing
-  - name: HoldfastAuditLogFailing keeps quiet
+  - name: HoldfastAuditLogFailing does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_audit_failures_total{job="holdfast", instance="n1"}'
@@ -469,10 +469,10 @@ tests:
               job: "holdfast"
               instance: "n1"
             exp_annotations:
-              summary: "Holdfast n1: its certificate ends within two weeks"
-              description: "Callers refuse a certificate that has ended. A new one is taken over on SIGHUP."
+              summary: "Holdfast n1: its certificate expires within two weeks"
+              description: "Clients reject an expired certificate. Replace it and send SIGHUP."
               runbook: docs/monitoring.md#holdfastcertificateexpiring
-  - name: HoldfastCertificateExpiring keeps quiet
+  - name: HoldfastCertificateExpiring does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_api_certificate_not_after_timestamp_seconds{job="holdfast", instance="n1"}'
@@ -497,10 +497,10 @@ tests:
               job: "holdfast"
               instance: "n1"
             exp_annotations:
-              summary: "Holdfast n1: it starts again and again"
+              summary: "Holdfast n1: restart loop"
               description: "The process started more than twice within 15 minutes."
               runbook: docs/monitoring.md#holdfastrestarting
-  - name: HoldfastRestarting keeps quiet
+  - name: HoldfastRestarting does not fire
     interval: 30s
     input_series:
       - series: 'process_start_time_seconds{job="holdfast", instance="n1"}'
@@ -525,10 +525,10 @@ tests:
               job: "holdfast"
               instance: "n1"
             exp_annotations:
-              summary: "Holdfast n1: it ran into a bug"
-              description: "A request or a replica ended in a fault of the server within 15 minutes."
+              summary: "Holdfast n1: panic"
+              description: "A request or a replica failed with an internal error within 15 minutes."
               runbook: docs/monitoring.md#holdfastpanic
-  - name: HoldfastPanic keeps quiet
+  - name: HoldfastPanic does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_api_panics_total{job="holdfast", instance="n1"}'
@@ -556,7 +556,7 @@ tests:
               summary: "Holdfast n1: a SKU is frozen: its counters do not add up"
               description: "An invariant of a SKU did not hold, and all changes of it are refused. Nothing more of it is sold."
               runbook: docs/monitoring.md#holdfastskubroken
-  - name: HoldfastSKUBroken keeps quiet
+  - name: HoldfastSKUBroken does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_actors_broken_skus{job="holdfast", instance="n1"}'
@@ -580,10 +580,10 @@ tests:
               severity: "ticket"
               job: "holdfast"
             exp_annotations:
-              summary: "Holdfast: 1 nodes do not answer the others"
-              description: "A node of the cluster has not answered for two minutes. Others lead its shards; fewer nodes than before may fail."
+              summary: "Holdfast: 1 nodes are unreachable"
+              description: "A node of the cluster has not answered for two minutes. Fault tolerance is reduced."
               runbook: docs/monitoring.md#holdfastnodeunreachable
-  - name: HoldfastNodeUnreachable keeps quiet
+  - name: HoldfastNodeUnreachable does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_control_nodes_unreachable{job="holdfast", instance="n1"}'
@@ -607,9 +607,9 @@ tests:
               instance: "n1"
             exp_annotations:
               summary: "Holdfast n1: a replica differs from the others"
-              description: "The hash of its state was not that of the majority at a hash mark. It has stopped serving and stays down until it is rebuilt."
+              description: "Its state hash differs from the majority. It has stopped serving and stays down until it is rebuilt."
               runbook: docs/monitoring.md#holdfastreplicadiverged
-  - name: HoldfastReplicaDiverged keeps quiet
+  - name: HoldfastReplicaDiverged does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_actors_hash_disagreements_total{job="holdfast", instance="n1"}'
@@ -641,7 +641,7 @@ tests:
               instance: "n1"
             exp_annotations:
               summary: "Holdfast n1: its clock and those of other nodes differ"
-              description: "Clocks of the cluster differ by more than half of max-clock-skew, or a leader gave its leadership away for that within five minutes."
+              description: "Clocks of the cluster differ by more than half of max-clock-skew, or a leader transferred leadership because of skew within five minutes."
               runbook: docs/monitoring.md#holdfastclocksdisagree
           - exp_labels:
               severity: "page"
@@ -649,9 +649,9 @@ tests:
               instance: "n2"
             exp_annotations:
               summary: "Holdfast n2: its clock and those of other nodes differ"
-              description: "Clocks of the cluster differ by more than half of max-clock-skew, or a leader gave its leadership away for that within five minutes."
+              description: "Clocks of the cluster differ by more than half of max-clock-skew, or a leader transferred leadership because of skew within five minutes."
               runbook: docs/monitoring.md#holdfastclocksdisagree
-  - name: HoldfastClocksDisagree keeps quiet
+  - name: HoldfastClocksDisagree does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_actors_clock_disagreements_total{job="holdfast", instance="n1"}'
@@ -664,7 +664,7 @@ tests:
       - alertname: HoldfastClocksDisagree
         eval_time: 10m
         exp_alerts: []
-  - name: HoldfastMemberStandsStill fires
+  - name: HoldfastReplicaStalled fires
     interval: 30s
     input_series:
       - series: 'holdfast_cluster_standstill_members{job="holdfast", instance="n1", shard="2"}'
@@ -672,7 +672,7 @@ tests:
       - series: 'holdfast_cluster_standstill_members{job="holdfast", instance="n2", shard="2"}'
         values: '0x40'
     alert_rule_test:
-      - alertname: HoldfastMemberStandsStill
+      - alertname: HoldfastReplicaStalled
         eval_time: 10m
         exp_alerts:
           - exp_labels:
@@ -680,16 +680,16 @@ tests:
               job: "holdfast"
               shard: "2"
             exp_annotations:
-              summary: "Holdfast: a replica of shard 2 stands still"
-              description: "It answers its leader and has taken nothing in for a minute: the shard has a copy fewer than it seems."
-              runbook: docs/monitoring.md#holdfastmemberstandsstill
-  - name: HoldfastMemberStandsStill keeps quiet
+              summary: "Holdfast: a replica of shard 2 is stalled"
+              description: "The replica responds to heartbeats but has replicated nothing for a minute."
+              runbook: docs/monitoring.md#holdfastreplicastalled
+  - name: HoldfastReplicaStalled does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_cluster_standstill_members{job="holdfast", instance="n1", shard="2"}'
         values: '0x19 1 0x20'
     alert_rule_test:
-      - alertname: HoldfastMemberStandsStill
+      - alertname: HoldfastReplicaStalled
         eval_time: 10m
         exp_alerts: []
   - name: HoldfastChangeStuck fires
@@ -707,10 +707,10 @@ tests:
               severity: "ticket"
               job: "holdfast"
             exp_annotations:
-              summary: "Holdfast: a change of the cluster does not go on"
-              description: "Replicas should move, and for a quarter of an hour no step was done."
+              summary: "Holdfast: membership change is stuck"
+              description: "No step has completed for 15 minutes."
               runbook: docs/monitoring.md#holdfastchangestuck
-  - name: HoldfastChangeStuck keeps quiet
+  - name: HoldfastChangeStuck does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_control_change_steps_open{job="holdfast", instance="n1"}'
@@ -733,10 +733,10 @@ tests:
               job: "holdfast"
               instance: "n1"
             exp_annotations:
-              summary: "Holdfast n1: its certificate for other nodes ends within two weeks"
-              description: "Other nodes turn away a node whose certificate has ended. A new one is taken over on SIGHUP."
+              summary: "Holdfast n1: its peer certificate expires within two weeks"
+              description: "Peers reject an expired certificate. Replace it and send SIGHUP."
               runbook: docs/monitoring.md#holdfastpeercertificateexpiring
-  - name: HoldfastPeerCertificateExpiring keeps quiet
+  - name: HoldfastPeerCertificateExpiring does not fire
     interval: 30s
     input_series:
       - series: 'holdfast_cluster_peer_certificate_not_after_timestamp_seconds{job="holdfast", instance="n1"}'

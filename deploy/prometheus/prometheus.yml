@@ -6,7 +6,7 @@ global:
 rule_files:
   - alerts.yml
 
-# Whom the alerts wake: an Alertmanager of yours.
+# Add your Alertmanager here.
 # alerting:
 #   alertmanagers:
 #     - static_configs:
@@ -15,7 +15,7 @@ rule_files:
 scrape_configs:
   - job_name: holdfast
     scheme: https
-    # A key of role admin; the name in the audit log is whose it is.
+    # An API key with the admin role.
     authorization:
       credentials_file: /run/secrets/prometheus.key
     tls_config:

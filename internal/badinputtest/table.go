@@ -1,9 +1,13 @@
+// Package badinputtest holds the table of bad inputs (cases.txt) and runs a test case for each row.
+//
+// The table records the expected reaction. The packages under test supply the inputs, each suite in
+// one call to Run.
 package badinputtest
 
 import (
+	_ "embed"
+	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -11,166 +15,120 @@ import (
 	"testing"
 )
 
-// Row is one kind of bad input and what comes of it.
+//go:embed cases.txt
+var table string
+
+var (
+	suites = []string{"api", "wire", "node state", "node peer", "node start", "command"}
+	quoted = regexp.MustCompile("`([^`]*)`")
+)
+
+// Row is the expected reaction to one kind of bad input.
 type Row struct {
-	// ID names the row and its case.
-	ID, Input string
-	// Status is the HTTP status, 0 when nothing is answered; Exit is the exit code of a process that does not start or go on, 0 when it does.
+	ID, Suite string
+	// Status is the HTTP status and Exit the process exit code. Each is 0 if it does not apply.
 	Status, Exit int
-	// Says holds the problem's code and what it names, or parts of a message.
-	Says []string
-	// Counted is the metric that counts it, "" when there is none because nobody serves.
-	Counted string
-	// Where says which test holds the row.
-	Where string
+	// Want holds the problem code and its subject, or fragments of a message.
+	Want []string
+	// Metric is the counter that must increase. It is empty if the node is not serving.
+	Metric string
 }
 
-// Code returns the problem's code, "" for an answer that is none.
-func (r Row) Code() string { return r.said(0) }
+// Code returns the expected problem code, or "".
+func (r Row) Code() string { return r.want(0) }
 
-// Names returns what the problem names: a field, a bound, or the methods of Allow.
-func (r Row) Names() string { return r.said(1) }
+// Subject returns the field, bound or allowed methods that the problem must name, or "".
+func (r Row) Subject() string { return r.want(1) }
 
-func (r Row) said(i int) string {
-	if i < len(r.Says) {
-		return r.Says[i]
+func (r Row) want(i int) string {
+	if i < len(r.Want) {
+		return r.Want[i]
 	}
 	return ""
 }
 
-// Case is the input of the row that has its id, and the check of what comes of it.
+// Case sends the input of the row with the same ID and checks the reaction.
 type Case struct {
 	ID string
 	Do func(t *testing.T, r Row)
 }
 
-// table is where the rows are, from the root of the repository.
-const table = "docs/bad-input.md"
-
-// Run runs the case of each row that is tested here. A row without a case and a case without a row fail.
-func Run(t *testing.T, where string, cases []Case) {
+// Run runs all rows of a suite. It fails if a row has no case or a case has no row.
+func Run(t *testing.T, suite string, cases []Case) {
 	t.Helper()
-	text, err := read()
+	rows, err := parse(table)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("cases.txt: %v", err)
 	}
-	rows, err := Parse(text)
-	if err != nil {
-		t.Fatalf("%s: %v", table, err)
+	rows = slices.DeleteFunc(rows, func(r Row) bool { return r.Suite != suite })
+	if len(rows) == 0 {
+		t.Errorf("suite %s has no rows", suite)
 	}
-	byID := map[string]Case{}
-	for _, c := range cases {
-		if _, twice := byID[c.ID]; twice {
-			t.Errorf("two cases are called %s", c.ID)
-		}
-		byID[c.ID] = c
-	}
-	ran := 0
+	cases = slices.Clone(cases)
 	for _, r := range rows {
-		if r.Where != where {
+		i := slices.IndexFunc(cases, func(c Case) bool { return c.ID == r.ID })
+		if i < 0 {
+			t.Errorf("row %s has no case in suite %s", r.ID, suite)
 			continue
 		}
-		c, ok := byID[r.ID]
-		if !ok {
-			t.Errorf("the row %s has no case in %s", r.ID, where)
-			continue
-		}
-		delete(byID, r.ID)
-		ran++
-		t.Run(r.ID, func(t *testing.T) { c.Do(t, r) })
+		do := cases[i].Do
+		cases = slices.Delete(cases, i, i+1)
+		t.Run(r.ID, func(t *testing.T) { do(t, r) })
 	}
-	for id := range byID {
-		t.Errorf("the case %s has no row that says %s", id, where)
-	}
-	if ran == 0 {
-		t.Errorf("no row is tested in %s", where)
+	for _, c := range cases {
+		t.Errorf("case %s is a duplicate or has no row in suite %s", c.ID, suite)
 	}
 }
 
-// read finds the table above the package whose test runs.
-func read() (string, error) {
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", err
-	}
-	for {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			b, err := os.ReadFile(filepath.Join(dir, table))
-			return string(b), err
-		}
-		parent := filepath.Dir(dir)
-		if parent == dir {
-			return "", fmt.Errorf("no go.mod above the test")
-		}
-		dir = parent
-	}
-}
-
-// head is the first line of every group of rows.
-const head = "| id | input | answer | code, or message | counted by | tested in |"
-
-var quoted = regexp.MustCompile("`([^`]*)`")
-
-// Parse returns the rows of the page in order. Other tables are not looked at.
-func Parse(text string) (rows []Row, err error) {
-	seen := map[string]bool{}
-	inside := false
+func parse(text string) (rows []Row, err error) {
+	suite := ""
 	for line := range strings.Lines(text) {
-		line = strings.TrimSpace(line)
-		switch {
-		case line == head:
-			inside = true
-			continue
-		case !strings.HasPrefix(line, "|"):
-			inside = false
-			continue
-		case !inside, strings.HasPrefix(line, "|---"):
-			continue
+		switch line = strings.TrimSpace(line); {
+		case line == "" || line[0] == '#':
+		case line[0] == '[':
+			suite = strings.Trim(line, "[]")
+		default:
+			r, err := parseRow(suite, line)
+			if err != nil {
+				return nil, fmt.Errorf("%w: %s", err, line)
+			}
+			if slices.ContainsFunc(rows, func(other Row) bool { return other.ID == r.ID }) {
+				return nil, fmt.Errorf("duplicate row %s", r.ID)
+			}
+			rows = append(rows, r)
 		}
-		r, err := parseRow(line)
-		if err != nil {
-			return nil, fmt.Errorf("%w: %s", err, line)
-		}
-		if seen[r.ID] {
-			return nil, fmt.Errorf("two rows are called %s", r.ID)
-		}
-		seen[r.ID] = true
-		rows = append(rows, r)
 	}
 	return rows, nil
 }
 
-func parseRow(line string) (r Row, err error) {
-	cells := strings.Split(strings.Trim(line, "|"), "|")
-	if len(cells) != 6 {
-		return r, fmt.Errorf("%d cells, not 6", len(cells))
+func parseRow(suite, line string) (Row, error) {
+	cells := strings.Split(line, "|")
+	if len(cells) != 5 {
+		return Row{}, fmt.Errorf("%d cells, want 5", len(cells))
 	}
-	for i := range cells {
-		cells[i] = strings.TrimSpace(cells[i])
+	r := Row{ID: strings.TrimSpace(cells[0]), Suite: suite, Metric: strings.TrimSpace(cells[3])}
+	for _, match := range quoted.FindAllStringSubmatch(cells[2], -1) {
+		r.Want = append(r.Want, match[1])
 	}
-	r = Row{ID: strings.Trim(cells[0], "`"), Input: cells[1], Where: cells[5], Counted: strings.Trim(cells[4], "`")}
-	for _, said := range quoted.FindAllStringSubmatch(cells[3], -1) {
-		r.Says = append(r.Says, said[1])
-	}
-	number, exits := strings.CutPrefix(cells[2], "exit ")
-	switch n, numberErr := strconv.Atoi(number); {
-	case cells[2] == "closed", cells[2] == "starts":
-	case numberErr != nil:
-		return r, fmt.Errorf("the answer is no status, exit code, closed or starts")
+	result, exits := strings.CutPrefix(strings.TrimSpace(cells[1]), "exit ")
+	switch n, err := strconv.Atoi(result); {
+	case result == "closed", result == "starts":
+	case err != nil:
+		return r, errors.New("result must be a status, an exit code, closed or starts")
 	case exits:
 		r.Exit = n
 	default:
 		r.Status = n
 	}
 	switch {
-	case r.ID == "" || r.Input == "":
-		return r, fmt.Errorf("no id or input")
-	case !slices.Contains([]string{"api", "wire", "node state", "node peer", "node start", "command"}, r.Where):
-		return r, fmt.Errorf("no test is called %q", r.Where)
-	case r.Counted == "" && r.Exit == 0 && cells[2] != "starts":
-		return r, fmt.Errorf("nothing counts it")
-	case len(r.Says) == 0 && r.Exit != 0:
-		return r, fmt.Errorf("it does not say why")
+	case r.ID == "":
+		return r, errors.New("missing id")
+	case !slices.Contains(suites, suite):
+		return r, fmt.Errorf("unknown suite %q", suite)
+	case r.Metric == "" && !exits && result != "starts":
+		return r, errors.New("missing metric")
+	case len(r.Want) == 0 && exits:
+		return r, errors.New("missing message")
 	}
 	return r, nil
 }

@@ -6,38 +6,34 @@ import (
 	"testing"
 )
 
-const aRow = "| `id` | a word | 400 | `code` `field` | `api_problems_total` | api |"
+const validRow = "[api]\nid | 400 | `code` `field` | api_problems_total | a word\n"
 
-func TestParse(t *testing.T) {
-	text := "| other | table |\n|---|---|\n| a | b |\n\n" + head + "\n|---|---|---|---|---|---|\n" + aRow + "\n" +
-		"| `log` | a flip | exit 4 | `wal verify` | | node start |\n\nThe end.\n| no | row |\n"
-	rows, err := Parse(text)
+func TestParseReadsRows(t *testing.T) {
+	rows, err := parse("# comment\n\n" + validRow + "[node start]\nlog | exit 4 | `wal verify` | |\n")
 	want := []Row{
-		{ID: "id", Input: "a word", Status: 400, Says: []string{"code", "field"}, Counted: "api_problems_total", Where: "api"},
-		{ID: "log", Input: "a flip", Exit: 4, Says: []string{"wal verify"}, Where: "node start"},
+		{ID: "id", Suite: "api", Status: 400, Want: []string{"code", "field"}, Metric: "api_problems_total"},
+		{ID: "log", Suite: "node start", Exit: 4, Want: []string{"wal verify"}},
 	}
 	if err != nil || !reflect.DeepEqual(rows, want) {
 		t.Fatalf("%+v %v", rows, err)
 	}
-	if rows[0].Code() != "code" || rows[0].Names() != "field" || rows[1].Names() != "" {
+	if rows[0].Code() != "code" || rows[0].Subject() != "field" || rows[1].Subject() != "" {
 		t.Errorf("%+v", rows)
 	}
 }
 
-func TestParseRefuses(t *testing.T) {
-	for name, row := range map[string]string{
-		"twice":        aRow + "\n" + aRow,
-		"a cell short": "| `id` | a word | 400 | `code` | api |",
-		"no answer":    strings.Replace(aRow, "400", "bad", 1),
-		"nobody":       strings.Replace(aRow, "| api |", "| nobody |", 1),
-		"uncounted":    strings.Replace(aRow, "`api_problems_total`", "", 1),
-		"no reason":    "| `id` | a word | exit 4 | | | node start |",
-		"no id":        strings.Replace(aRow, "`id`", " ", 1),
+func TestParseRejectsInvalidRows(t *testing.T) {
+	for name, text := range map[string]string{
+		"duplicate id":    validRow + validRow,
+		"missing cell":    strings.Replace(validRow, "| a word", "", 1),
+		"invalid result":  strings.Replace(validRow, "400", "bad", 1),
+		"unknown suite":   strings.Replace(validRow, "[api]", "[other]", 1),
+		"missing metric":  strings.Replace(validRow, "api_problems_total", "", 1),
+		"missing message": "[node start]\nid | exit 4 | | |",
+		"missing id":      strings.Replace(validRow, "id", "", 1),
 	} {
-		t.Run(name, func(t *testing.T) {
-			if rows, err := Parse(head + "\n|---|---|---|---|---|---|\n" + row); err == nil {
-				t.Errorf("%+v", rows)
-			}
-		})
+		if rows, err := parse(text); err == nil {
+			t.Errorf("%s: %+v", name, rows)
+		}
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A clock that is set shows another time, and what passed between two looks at it is what really passed.
-func TestClockThatIsSet(t *testing.T) {
+// Setting the clock changes wall time but not elapsed time.
+func TestSetChangesOnlyWallTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New()
 		for _, off := range []time.Duration{0, time.Second, -time.Hour, 150 * time.Millisecond, 365 * 24 * time.Hour} {

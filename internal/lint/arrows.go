@@ -10,80 +10,70 @@ import (
 // module is the path of our own module: every import below it is ours.
 const module = "holdfast"
 
-// layer is a package, with what lies below it, and what of ours it may import. The longest matching directory counts. Tests obey the same
-// arrows, except that they may also import what lies under internal. A package whose name ends in "test" serves tests: tests import it, and
-// packages like it, and nothing else does.
+// layer lists the packages of this module that a directory may import. The longest matching
+// directory applies. Tests may also import internal. Only tests may import packages whose name ends
+// in "test".
 type layer struct {
 	dir string
 	may []string
 }
 
-// layers go from the ground up. No import runs upwards, and the four above the ground do not import each other: node joins them through the
-// small interfaces they declare. The log speaks raft and bytes, not orders, so it does not even know the domain.
+// layers are listed bottom-up.
 var layers = []layer{
 	{"stock", []string{"stock"}},
 	{"wal", []string{"wal"}},
-	{"cluster/placement", []string{"stock", "cluster/placement"}},
-	{"cluster/meta", []string{"stock", "cluster/placement", "cluster/meta"}},
-	{"cluster/control", []string{"stock", "cluster"}},
-	{"cluster/backup", []string{"stock", "cluster"}},
+	{"cluster/meta", []string{"stock", "cluster/meta"}},
+	{"cluster/membership", []string{"stock", "cluster"}},
+	{"cluster/backup", []string{"stock", "wal", "cluster"}},
 	{"cluster/forward", []string{"stock", "cluster"}},
-	{"cluster/clustertest", []string{"stock", "wal", "cluster", "actors", "storage", "node", "internal/clocktest"}}, // whole nodes, simulated
+	{"cluster/clustertest", []string{"stock", "wal", "cluster", "actors", "storage", "node", "bench/sale", "internal/clocktest"}},
 	{"cluster", []string{"stock", "wal", "cluster"}},
 	{"actors", []string{"stock", "actors"}},
-	{"api/client", []string{"stock", "api"}},
-	{"api", []string{"stock", "api"}},
-	{"storage/pgtest", []string{"internal/programtest"}},
+	{"api/client", []string{"stock", "cluster/meta", "api"}},
+	{"api", []string{"stock", "cluster/meta", "api"}},
+	{"storage/pgtest", []string{"internal/programtest", "internal/waittest"}},
+	{"wal/fusetest", []string{"internal/programtest"}},
 	{"storage", []string{"stock", "storage"}},
 	{"node", []string{"stock", "wal", "cluster", "actors", "api", "storage", "node"}},
 	{"bench/load", nil},
-	{"bench/probe", nil},
-	{"bench/plot", nil},
-	{"bench/result", []string{"bench/sale"}},
-	{"bench/report", []string{"bench/sale", "bench/result", "bench/plot"}},
-	{"bench/sale", []string{"bench/sale"}},
-	{"bench/audit", []string{"bench/sale", "bench/audit"}},
+	{"bench/sale", []string{"stock"}},
 	{"bench", []string{"stock", "wal", "cluster", "actors", "api", "storage", "node", "bench"}},
 	{"cmd", []string{"stock", "wal", "cluster", "actors", "api", "storage", "node", "bench", "cmd"}},
 	{"internal", nil},
 }
 
-// containment says which packages may import something that is not ours. A directory stands for what lies below it too.
+// containment restricts an external import to some directories and their subdirectories.
 type containment struct {
-	// imported is an import path and what lies below it; the longest match counts.
+	// imported is a path prefix; the longest match applies.
 	imported string
-	// code may import it anywhere, tests only in their tests; everywhere stands for every package.
+	// code lists the directories that may import it; tests adds directories for test files.
 	code, tests []string
 }
 
 const everywhere = "."
 
-// Shorthands of the table: what stands on the ground, and everything but the domain, which has no use for a library that does something.
 var (
 	aboveCore = []string{"wal", "cluster", "actors", "api", "storage", "node", "bench", "cmd"}
 	serving   = []string{"api", "node", "bench", "cmd"}
 	anyTest   = []string{everywhere}
 )
 
-// contained lists every third party, and those parts of the standard library that have one place. What is not in the table may not be
-// imported at all: a new dependency enters here first.
+// contained lists all permitted third-party imports and the restricted standard packages.
 var contained = []containment{
 	{"net/http", serving, aboveCore},
-	{"database/sql", []string{"storage", "bench/rival"}, []string{"node", "bench", "cmd"}},
+	{"database/sql", []string{"storage"}, []string{"node", "bench", "cmd"}},
 	{"modernc.org/sqlite", []string{"storage"}, []string{"node", "bench", "cmd"}},
-	{"github.com/jackc/pgx/v5", []string{"storage", "bench/rival"}, nil},
+	{"github.com/jackc/pgx/v5", []string{"storage", "bench/target"}, nil},
 	{"github.com/asynkron/protoactor-go", []string{"actors"}, nil},
 	{"github.com/asynkron/protoactor-go/remote", nil, nil},
 	{"github.com/asynkron/protoactor-go/cluster", nil, nil},
 	{"github.com/asynkron/protoactor-go/persistence", nil, nil},
-	{"github.com/hashicorp/raft", []string{"cluster", "wal", "bench/rival"}, nil},
-	{"github.com/hashicorp/go-hclog", []string{"cluster", "wal", "bench/rival"}, nil},
-	{"github.com/redis/go-redis/v9", []string{"bench/rival"}, nil},
-	{"github.com/hashicorp/go-metrics", []string{"cluster", "node"}, nil},
+	{"github.com/hashicorp/raft", []string{"cluster", "wal"}, nil},
+	{"github.com/hashicorp/go-hclog", []string{"cluster", "wal"}, nil},
+	{"github.com/redis/go-redis/v9", []string{"bench/target"}, nil},
 	{"github.com/vmihailenco/msgpack/v5", []string{"stock", "cluster"}, []string{"stock", "cluster"}},
 	{"github.com/cespare/xxhash/v2", []string{everywhere}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"bench", "cmd"}, aboveCore},
-	{"github.com/failsafe-go/failsafe-go", []string{"api", "storage", "cluster"}, nil},
 	{"github.com/google/uuid", []string{"api", "cluster", "node", "cmd"}, aboveCore},
 	{"github.com/KimMachineGun/automemlimit", []string{"node", "cmd"}, nil},
 	{"github.com/prometheus/client_golang", aboveCore, nil},
@@ -96,10 +86,10 @@ var contained = []containment{
 	{"go.opentelemetry.io/proto/otlp", nil, []string{"api"}},
 	{"google.golang.org/protobuf", nil, []string{"api"}},
 	{"github.com/go-logr/logr", []string{"api"}, nil},
-	{"github.com/hashicorp/raft-wal", []string{"bench/rival"}, []string{"wal"}},
 	{"github.com/hanwen/go-fuse/v2", nil, []string{"wal"}},
-	{"github.com/santhosh-tekuri/jsonschema/v6", nil, []string{"api"}},
+	{"github.com/getkin/kin-openapi", nil, []string{"api"}},
 	{"golang.org/x/sys", []string{"wal", "storage", "node", "cmd"}, aboveCore},
+	{"golang.org/x/sync", aboveCore, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
 	{"go.uber.org/goleak", nil, anyTest},
 	{"pgregory.net/rapid", nil, anyTest},
@@ -107,7 +97,6 @@ var contained = []containment{
 	{"github.com/anishathalye/porcupine", nil, anyTest},
 }
 
-// checkArrows holds the table of layers.
 func checkArrows(t *Tree) []Finding {
 	var found []Finding
 	for _, f := range t.files {
@@ -136,7 +125,6 @@ func checkArrows(t *Tree) []Finding {
 	return found
 }
 
-// checkContained holds the table of third parties.
 func checkContained(t *Tree) []Finding {
 	var found []Finding
 	for _, f := range t.files {
@@ -191,8 +179,49 @@ func containmentOf(imported string) (containment, bool) {
 	return best, known
 }
 
-// servesTests reports whether a package is there for the tests of others.
+// servesTests reports whether dir is a test support package.
 func servesTests(dir string) bool { return strings.HasSuffix(dir, "test") }
 
 // within reports whether a path is dir or lies below it.
 func within(p, dir string) bool { return p == dir || strings.HasPrefix(p, dir+"/") }
+
+// Import groups, in order.
+const (
+	importStd = iota
+	importThird
+	importOurs
+)
+
+func importGroup(name string) int {
+	first, _, _ := strings.Cut(name, "/")
+	switch {
+	case first == module:
+		return importOurs
+	case strings.Contains(first, "."):
+		return importThird
+	}
+	return importStd
+}
+
+// checkImports requires imports in three groups with a blank line between: the standard library,
+// third parties, ours.
+func checkImports(t *Tree) []Finding {
+	var found []Finding
+	for _, f := range t.files {
+		var before *ast.ImportSpec
+		for _, spec := range f.ast.Imports {
+			if before != nil {
+				was, is := importGroup(importPath(before)), importGroup(importPath(spec))
+				adjacent := f.endLine(before)+1 == f.line(spec)
+				switch {
+				case is < was:
+					found = append(found, Finding{Path: f.path, Line: f.line(spec), Text: "import order is standard library, third parties, ours"})
+				case is > was && adjacent:
+					found = append(found, Finding{Path: f.path, Line: f.line(spec), Text: "no blank line before another group of imports"})
+				}
+			}
+			before = spec
+		}
+	}
+	return found
+}

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// sample is a small tree and what a rule must say about it.
+// sample is a small tree and the findings that a rule must report.
 type sample struct {
 	rule string
 	name string
@@ -21,10 +21,10 @@ type sample struct {
 
 func one(path, text string) map[string]string { return map[string]string{path: text} }
 
-// TestRules feeds every rule wrong samples, which it must find, and right ones, which it must leave alone.
+// Every rule needs a passing and a failing sample.
 func TestRules(t *testing.T) {
 	seen := map[string][2]int{}
-	for _, s := range slices.Concat(importSamples(), groupSamples(), shapeSamples(), bannedSamples(), pageSamples(), stepSamples()) {
+	for _, s := range slices.Concat(importSamples(), groupSamples(), shapeSamples(), bannedSamples(), pageSamples(), proseSamples()) {
 		counts := seen[s.rule]
 		if len(s.want) > 0 {
 			counts[0]++
@@ -74,7 +74,7 @@ func importSamples() []sample {
 	return []sample{
 		{"arrows", "the domain imports nothing of ours", one("stock/a.go", imports("stock", "holdfast/wal")),
 			[]string{"stock/a.go:4: stock may not import wal"}},
-		{"arrows", "the log knows no orders", one("wal/a.go", imports("wal", "holdfast/stock")), []string{"wal/a.go:4: import stock"}},
+		{"arrows", "the log imports no orders", one("wal/a.go", imports("wal", "holdfast/stock")), []string{"wal/a.go:4: import stock"}},
 		{"arrows", "neighbours", one("actors/a.go", imports("actors", "holdfast/stock", "holdfast/cluster")),
 			[]string{"actors/a.go:5: import cluster"}},
 		{"arrows", "neighbours in a test", one("api/a_test.go", imports("api_test", "holdfast/actors")), []string{"api/a_test.go:4: import actors"}},
@@ -84,11 +84,11 @@ func importSamples() []sample {
 		{"arrows", "internal outside tests",
 			one("node/a.go", imports("node", "holdfast/internal/poll")), []string{"node/a.go:4: import internal/poll"}},
 		{"arrows", "a test's package in the product", one("node/a.go", imports("node", "holdfast/wal/waltest")), []string{"node/a.go:4: serves tests"}},
-		{"arrows", "a package nobody planned", one("misc/a.go", "package misc\n"), []string{"misc/a.go:0: no place"}},
+		{"arrows", "an unlisted package", one("misc/a.go", "package misc\n"), []string{"misc/a.go:0: no place"}},
 		{"arrows", "a similar name is another package", one("stocks/a.go", "package stocks\n"), []string{"stocks/a.go:0: no place"}},
 		{"arrows", "as drawn", map[string]string{
 			"stock/a_test.go": imports("stock_test", "holdfast/stock", "holdfast/stock/oracle"), "wal/a.go": imports("wal", "holdfast/wal/memfs"),
-			"cluster/a.go": imports("cluster", "holdfast/stock", "holdfast/wal", "holdfast/cluster/placement"),
+			"cluster/a.go": imports("cluster", "holdfast/stock", "holdfast/wal", "holdfast/cluster/meta"),
 			"api/a.go":     imports("api", "holdfast/stock"), "api/client/a.go": imports("client", "holdfast/api"),
 			"node/a.go": imports("node", "holdfast/actors", "holdfast/api"), "cmd/holdfast/a.go": imports("main", "holdfast/node"),
 			"node/a_test.go": imports("node", "holdfast/internal/poll", "holdfast/wal/waltest"), "wal/waltest/a.go": imports("waltest", "holdfast/wal"),
@@ -118,7 +118,7 @@ func groupSamples() []sample {
 		return one("node/a.go", "package node\n\nimport (\n"+specs+")\n")
 	}
 	return []sample{
-		{"imports", "another order", file("\t_ \"holdfast/api\"\n\n\t_ \"fmt\"\n"), []string{"node/a.go:6: stand as"}},
+		{"imports", "another order", file("\t_ \"holdfast/api\"\n\n\t_ \"fmt\"\n"), []string{"node/a.go:6: import order"}},
 		{"imports", "one heap", file("\t_ \"fmt\"\n\t_ \"example.org/x\"\n\t_ \"holdfast/api\"\n"),
 			[]string{"node/a.go:5: no blank line", "node/a.go:6: no blank line"}},
 		{"imports", "three groups", file("\t_ \"fmt\"\n\t_ \"os\"\n\n\t_ \"example.org/x\"\n\n\t_ \"holdfast/api\"\n"), nil},
@@ -139,27 +139,9 @@ func shapeSamples() []sample {
 			"stock/c_test.go": "package stock\n" + strings.Repeat("\n", 700),
 		}, nil},
 
-		{"package-doc", "none", one("stock/a.go", "package stock\n"), []string{"stock:0: no doc.go"}},
-		{"package-doc", "cut off by a blank line",
-			one("stock/doc.go", "// Package stock is it.\n\npackage stock\n"), []string{"stock/doc.go:3: directly above"}},
-		{"package-doc", "another opening", one("stock/doc.go", "// The domain.\npackage stock\n"), []string{"stock/doc.go:1: Package stock"}},
-		{"package-doc", "a command",
-			one("cmd/holdfast/doc.go", "// Package main is it.\npackage main\n"), []string{"cmd/holdfast/doc.go:1: Command holdfast"}},
-		{"package-doc", "a second one", map[string]string{
-			"stock/doc.go": "// Package stock is it.\npackage stock\n", "stock/a.go": "// Step 10 of an order: apply.\npackage stock\n",
-		}, []string{"stock/a.go:1: touches the package clause"}},
-		{"package-doc", "as it should be", map[string]string{
-			"stock/doc.go": "// Package stock is it.\npackage stock\n", "stock/a.go": "// Step 10 of an order: apply.\n\npackage stock\n",
-			"cmd/holdfast/doc.go": "// Command holdfast is it.\npackage main\n", "tests/a_test.go": "package tests\n",
-		}, nil},
-
-		{"file-map", "incomplete, and out of date", map[string]string{
-			"stock/doc.go": "// Package stock: a.go, gone.go, sqlite*.go.\npackage stock\n", "stock/a.go": "package stock\n", "stock/b.go": "package stock\n",
-		}, []string{"stock/doc.go:1: gone.go", "stock/doc.go:1: sqlite*.go", "stock/doc.go:1: lacks b.go"}},
-		{"file-map", "complete, by pattern, across packages, or of one file", map[string]string{
-			"stock/doc.go": "// Package stock: a*.go; b.go, see api/a.go.\npackage stock\n", "stock/a1.go": "package stock\n", "stock/b.go": "package stock\n",
-			"stock/b_test.go": "package stock\n", "api/doc.go": "// Package api is it.\npackage api\n", "api/a.go": "package api\n",
-		}, nil},
+		{"package-doc", "none", one("stock/a.go", "package stock\n"), []string{"stock:0: 0 package comments"}},
+		{"package-doc", "wrong opening", one("stock/a.go", "// Step 10.\npackage stock\n"), []string{"stock/a.go:1: Package stock"}},
+		{"package-doc", "one", one("stock/a.go", "// Package stock sells.\npackage stock\n"), nil},
 
 		{"exported-doc", "functions, types, methods, values", one("stock/a.go",
 			"package stock\n\nfunc F() {}\n\ntype T struct{}\n\nfunc (t *T) M() {}\n\nfunc (T) N() {}\n\n"+
@@ -176,16 +158,6 @@ func shapeSamples() []sample {
 			"stock/b.go":      "package stock\n\n// M is one.\nfunc (A) M() {}\nfunc (B) M() {}\nfunc (C) M() {}\n",
 			"stock/a_test.go": "package stock\n\nfunc F() {}\n",
 		}, nil},
-
-		{"names", "types",
-			one("stock/a.go", "package stock\n\ntype OrderManager int\n\ntype httpUtil struct{}\n\ntype SKUInfo int\n\nfunc f() { type data int }\n"),
-			[]string{"stock/a.go:3: OrderManager", "stock/a.go:5: httpUtil", "stock/a.go:7: SKUInfo", "stock/a.go:9: data"}},
-		{"names", "files and packages", map[string]string{"stock/order_helpers.go": "package stock\n", "api/utils/a.go": "package utils\n"},
-			[]string{"api/utils/a.go:0: utils", "stock/order_helpers.go:0: helpers"}},
-		{"names", "an interface named after its kind",
-			one("stock/a.go", "package stock\n\ntype ILedger interface{}\n"), []string{"stock/a.go:3: ILedger"}},
-		{"names", "names of the field",
-			one("stock/metadata.go", "package stock\n\ntype Metadata int\n\ntype IO interface{}\n\ntype InFlight interface{}\n\ntype Implied int\n"), nil},
 	}
 }
 
@@ -266,52 +238,17 @@ func promises(change func(string) string) map[string]string {
 	return one(promisePage, change(page))
 }
 
-// way returns a page that lists the twelve steps, and code that has them.
-func way() map[string]string {
-	paths := []string{"api/orders.go", "actors/gateway.go", "cluster/route.go", "actors/directory.go", "actors/sku.go", "actors/proposer.go",
-		"cluster/shard.go", "wal/", "cluster/fsm.go", "stock/ledger.go", "actors/pending.go", "storage/"}
-	files := map[string]string{}
-	page := "# Architecture\n\n 1 not here api/none.go\n\n## The way of an order\n\n```\n"
-	for i, p := range paths {
-		page += fmt.Sprintf("%2d  POST /v1/orders  %s  what\n", i+1, p)
-		if strings.HasSuffix(p, "/") {
-			p += "any.go"
-		}
-		files[p] = fmt.Sprintf("// Step %d of an order: what.\n\npackage p\n", i+1)
-	}
-	files[wayPage] = page + "```\n\n## Next\n\n 3 more\n"
-	return files
-}
-
-func stepSamples() []sample {
-	with := func(change func(map[string]string)) map[string]string {
-		files := way()
-		change(files)
-		return files
-	}
+func proseSamples() []sample {
+	comment := func(text string) map[string]string { return one("wal/a.go", "package wal\n\n\t// "+text+"\n") }
 	return []sample{
-		{"steps", "none in the code",
-			with(func(m map[string]string) { delete(m, "stock/ledger.go") }), []string{"stock:0: step 10 of an order stands in 0"}},
-		{"steps", "two in the code", with(func(m map[string]string) { m["stock/b.go"] = "package p\n\n// Step 10 of an order: again.\n" }),
-			[]string{"stock:0: in 2 comments", "stock/b.go:3: names stock/ledger.go"}},
-		{"steps", "in another file than the page names", with(func(m map[string]string) {
-			m["actors/hot.go"] = m["actors/sku.go"]
-			delete(m, "actors/sku.go")
-		}), []string{"actors/hot.go:1: names actors/sku.go"}},
-		{"steps", "in another package", with(func(m map[string]string) {
-			m[wayPage] = strings.Replace(m[wayPage], "stock/ledger.go", "actors/ledger.go", 1)
-			m["actors/ledger.go"] = m["stock/ledger.go"]
-			delete(m, "stock/ledger.go")
-		}), []string{"docs/architecture.md:17: not in stock"}},
-		{"steps", "twice on the page", with(func(m map[string]string) {
-			m[wayPage] = strings.Replace(m[wayPage], "```\n\n## Next", "1 api/orders.go\n\n## Next", 1)
-		}), []string{"docs/architecture.md:0: step 1 is listed 2 times"}},
-		{"steps", "a thirteenth", with(func(m map[string]string) { m["api/x.go"] = "package p\n\n// Step 13 of an order: rest.\n" }),
-			[]string{"api/x.go:3: no step 13"}},
-		{"steps", "moved together with the page", with(func(m map[string]string) {
-			m[wayPage] = strings.Replace(m[wayPage], "actors/sku.go", "actors/hot.go", 1)
-			m["actors/hot.go"] = m["actors/sku.go"]
-			delete(m, "actors/sku.go")
-		}), nil},
+		{"comment-width", "101 columns", comment(strings.Repeat("x", 94)), []string{"wal/a.go:3: 101 columns"}},
+		{"comment-width", "100 columns", comment(strings.Repeat("µ", 93)), nil},
+		{"markers", "across comment lines", comment("It is under\n// way."), []string{"wal/a.go:3: under way"}},
+		{"markers", "in a page", one("docs/a.md", "\nNobody knows.\n"), []string{"docs/a.md:2: Nobody", "docs/a.md:2: knows"}},
+		{"markers", "part of a word", comment("The parser understands masks."), nil},
+		{"anchors", "missing", one("a.md", "# A\n[b](#b)"), []string{"a.md:2: #b"}},
+		{"anchors", "present", one("a.md", "# A, b\n[b](a.md#a-b)"), nil},
+		{"doc-words", "too many", one("docs/a.md", strings.Repeat("a ", maxDocWords+1)), []string{"docs:0: at most"}},
+		{"doc-words", "at the limit", one("docs/a.md", strings.Repeat("a ", maxDocWords)), nil},
 	}
 }

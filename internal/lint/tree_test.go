@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestTree holds the house rules over the repository itself.
+// TestTree applies all rules to this repository.
 func TestTree(t *testing.T) {
 	tree, err := Load(repositoryRoot(t))
 	if err != nil {
@@ -46,7 +46,7 @@ func repositoryRoot(t *testing.T) string {
 	}
 }
 
-func TestLoadSkipsWhatIsNotOurs(t *testing.T) {
+func TestLoadSkipsNonSourceFiles(t *testing.T) {
 	root := t.TempDir()
 	for name, text := range map[string]string{
 		"stock/ledger.go":           "package stock\n",

@@ -1,3 +1,4 @@
+// Package logtest captures log output for tests.
 package logtest
 
 import (
@@ -26,7 +27,7 @@ func (j *Journal) Write(b []byte) (int, error) {
 	return j.text.Write(b)
 }
 
-// Shown returns a logger whose last lines are shown if the test has failed when it cleans up what it registered before.
+// Shown returns a logger whose last lines are printed if the test fails.
 func Shown(t testing.TB) *slog.Logger {
 	const most = 200
 	var j Journal
@@ -51,7 +52,8 @@ func (j *Journal) Logger() *slog.Logger {
 	return slog.New(slog.NewJSONHandler(j, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// Records returns the records whose message contains a text, and fails the test when a line is not a record.
+// Records returns the records whose message contains a text, and fails the test when a line is not
+// a record.
 func (j *Journal) Records(t testing.TB, msg string) (found []map[string]any) {
 	t.Helper()
 	for line := range strings.Lines(j.String()) {

@@ -1,3 +1,5 @@
+// Package longtest keeps "go test ./..." short. Long tests run only with LONG_TESTS=1, which
+// .ci/run sets.
 package longtest
 
 import (
@@ -14,9 +16,8 @@ func Skip(t testing.TB, why string) {
 	}
 }
 
-// Or returns the first amount of work if LONG_TESTS=1 is set, else the second. It is called in
-// tests only: "go test" does not notice that a variable changed if it was read before the tests
-// began, and would print results of an earlier run.
+// Or returns long if LONG_TESTS=1 is set, otherwise short. Call it inside a test: the test cache
+// does not track variables read during initialization.
 func Or[T any](long, short T) T {
 	if enabled() {
 		return long

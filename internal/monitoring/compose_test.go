@@ -16,7 +16,7 @@ import (
 	"holdfast/internal/programtest"
 )
 
-// service is what the checks look at; a field that is not here is the compose file's own business.
+// service contains the fields that the tests check.
 type service struct {
 	Image       string
 	Build       any
@@ -42,7 +42,7 @@ func readComposition(text string) (c composition, err error) {
 	return c, yaml.Unmarshal([]byte(text), &c)
 }
 
-// check returns what is wrong with a composition; there says whether a file stands in deploy.
+// check returns the errors in a compose file. there reports whether a file exists in deploy.
 func (c *composition) check(there func(path string) bool) (wrong []string) {
 	for name, s := range c.Services {
 		for _, w := range slices.Concat(s.check(), c.references(&s, there)) {
@@ -126,7 +126,7 @@ func inDeploy(path string) bool {
 	return err == nil
 }
 
-func TestComposition(t *testing.T) {
+func TestComposeFile(t *testing.T) {
 	text := read(t, "deploy/compose.yaml")
 	c, err := readComposition(text)
 	if err != nil {
@@ -140,7 +140,7 @@ func TestComposition(t *testing.T) {
 			t.Errorf("no service %s", name)
 		}
 	}
-	// The check finds what is wrong in a wrong file.
+	// The check must detect injected mistakes.
 	for spoiled, want := range map[string]string{
 		strings.Replace(text, "postgres:17.6-bookworm", "postgres:latest", 1):                         "has no version",
 		strings.Replace(text, `"127.0.0.1:9090:9090"`, `"9090:9090"`, 1):                              "can be reached by others",
@@ -163,10 +163,9 @@ func TestComposition(t *testing.T) {
 	}
 }
 
-// The cluster's composition is as sound as that of one node. Its nodes know themselves by the names
-// under which the others reach them, have the same list of nodes, have certificates of their own,
-// and are asked by Prometheus.
-func TestCompositionOfACluster(t *testing.T) {
+// Each node advertises its service name, has the same join list and a separate certificate, and is
+// scraped by Prometheus.
+func TestClusterComposeFile(t *testing.T) {
 	c, err := readComposition(read(t, "deploy/compose-cluster.yaml"))
 	if err != nil {
 		t.Fatal(err)
@@ -199,8 +198,8 @@ func TestCompositionOfACluster(t *testing.T) {
 	}
 }
 
-// secrets.sh makes every secret that the composition names, in a directory that nobody else can enter, and makes none again.
-func TestSecretsAreMade(t *testing.T) {
+// secrets.sh creates all secrets in a private directory and keeps existing files.
+func TestSecretsScriptCreatesMissingFiles(t *testing.T) {
 	programtest.Find(t, "sh", "dash")
 	programtest.Find(t, "openssl", "openssl")
 	c, err := readComposition(read(t, "deploy/compose.yaml"))
@@ -213,7 +212,7 @@ func TestSecretsAreMade(t *testing.T) {
 	}
 	maps.Copy(c.Secrets, cluster.Secrets)
 	dir := t.TempDir()
-	// It stands for "holdfast keys new" and "holdfast cluster certs", whose own tests are elsewhere.
+	// A fake for "holdfast keys new" and "holdfast cluster certs".
 	const keys = `#!/bin/sh
 if [ "$1 $2" = 'cluster certs' ]; then
 	mkdir -p "$3" && echo an authority >>"$3/ca.key" && cp "$3/ca.key" "$3/ca.crt" && echo "$5" >"$3/node-$5.crt" && echo "$5" >"$3/node-$5.key"
@@ -256,7 +255,7 @@ fi
 	}
 }
 
-// A variable of the node stands for a flag; one that no flag has would end the node.
+// A variable without a matching flag would fail the node's start.
 func TestVariablesAreFlags(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join("..", "..", "cmd", "holdfast", "cli", "*.go"))
 	if err != nil || len(files) == 0 {
@@ -294,7 +293,8 @@ func TestVariablesAreFlags(t *testing.T) {
 	}
 }
 
-// Grafana finds the dashboard where the composition puts it, and its datasource by the service's name.
+// Grafana finds the dashboard where the composition puts it, and its datasource by the service's
+// name.
 func TestProvisioning(t *testing.T) {
 	compose := read(t, "deploy/compose.yaml")
 	for _, want := range []struct{ file, text string }{

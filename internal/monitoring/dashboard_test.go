@@ -41,7 +41,7 @@ const (
 
 func readDashboard(text string) (d dashboard, err error) { return d, json.Unmarshal([]byte(text), &d) }
 
-// check returns what is wrong with a dashboard: its shape, what Grafana would draw over each other, and what the table does not have.
+// check reports malformed or overlapping panels and undocumented metrics.
 func (d *dashboard) check(c Catalogue) (wrong []string) {
 	say := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
 	if d.UID != "holdfast" || d.SchemaVersion < 36 || d.Title == "" || len(d.Panels) == 0 {
@@ -107,7 +107,7 @@ func TestDashboard(t *testing.T) {
 	for _, w := range d.check(c) {
 		t.Error(w)
 	}
-	// The check finds what is wrong in a wrong file.
+	// The check must detect injected mistakes.
 	for spoiled, want := range map[string]string{
 		strings.Replace(text, "holdfast_wal_used_bytes", "holdfast_wal_usd_bytes", 1):    "no metric holdfast_wal_usd_bytes",
 		strings.Replace(text, `event=\"accepted\"`, `events=\"accepted\"`, 1):            "has no label events",

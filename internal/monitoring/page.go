@@ -1,31 +1,35 @@
+// Package monitoring parses the metric tables of docs/monitoring.md. Its tests check that the
+// alerts and the dashboard in deploy use only documented metrics and labels. A test in package node
+// compares the tables with a running node.
 package monitoring
 
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
 
-// ErrPage is returned when a page has no table of metrics, or one that cannot be read.
+// ErrPage reports a missing or malformed metric table.
 var ErrPage = errors.New("monitoring: no table of metrics")
 
 // Metric is one row of the table.
 type Metric struct {
-	// Name is the metric's; of a histogram without _bucket, _sum and _count.
+	// Name omits the suffixes _bucket, _sum and _count.
 	Name string
 	// Type is counter, gauge, histogram or summary.
-	Type   string
-	Labels []string
-	// Meaning and Advice are what the page says.
-	Meaning, Advice string
-	Line            int
+	Type    string
+	Labels  []string
+	Meaning string
+	Line    int
 }
 
 // Catalogue is the whole table by name.
 type Catalogue map[string]Metric
 
-// Read reads the tables of metrics out of a page: every row whose first cell is a name in backquotes and whose second is a type.
+// Read reads the tables of metrics out of a page: every row whose first cell is a name in
+// backquotes and whose second is a type.
 func Read(page string) (Catalogue, error) {
 	c := Catalogue{}
 	for i, line := range strings.Split(page, "\n") {
@@ -37,7 +41,7 @@ func Read(page string) (Catalogue, error) {
 			continue
 		}
 		if _, twice := c[m.Name]; twice {
-			return nil, fmt.Errorf("%w: line %d: %s stands there twice", ErrPage, i+1, m.Name)
+			return nil, fmt.Errorf("%w: line %d: %s is listed twice", ErrPage, i+1, m.Name)
 		}
 		m.Line = i + 1
 		c[m.Name] = m
@@ -58,15 +62,15 @@ func readRow(line string) (m Metric, is bool, err error) {
 	if len(cells) < 2 || !slices.Contains(types, strings.TrimSpace(cells[1])) {
 		return m, false, nil
 	}
-	if len(cells) != 5 {
-		return m, false, fmt.Errorf("%d cells, want name, type, labels, meaning, advice", len(cells))
+	if len(cells) != 4 {
+		return m, false, fmt.Errorf("%d cells, want name, type, labels, meaning", len(cells))
 	}
 	for i := range cells {
 		cells[i] = strings.TrimSpace(cells[i])
 	}
-	m = Metric{Name: strings.Trim(cells[0], "`"), Type: cells[1], Meaning: cells[3], Advice: cells[4]}
-	if m.Meaning == "" || m.Advice == "" {
-		return m, false, fmt.Errorf("%s has no meaning or no advice", m.Name)
+	m = Metric{Name: strings.Trim(cells[0], "`"), Type: cells[1], Meaning: cells[3]}
+	if m.Meaning == "" {
+		return m, false, fmt.Errorf("%s has no meaning", m.Name)
 	}
 	for label := range strings.FieldsSeq(cells[2]) {
 		if label != "-" {
@@ -76,7 +80,8 @@ func readRow(line string) (m Metric, is bool, err error) {
 	return m, true, nil
 }
 
-// Find returns the metric that a series belongs to: itself, or the histogram or summary that it is a part of.
+// Find returns the metric that a series belongs to: itself, or the histogram or summary that it is
+// a part of.
 func (c Catalogue) Find(series string) (m Metric, part string, ok bool) {
 	if m, ok = c[series]; ok {
 		return m, "", m.Type != "histogram" // a histogram has no series of its own name
@@ -88,4 +93,82 @@ func (c Catalogue) Find(series string) (m Metric, part string, ok bool) {
 		}
 	}
 	return m, "", false
+}
+
+// AllowedLabels are the permitted metric labels. All have bounded cardinality.
+var AllowedLabels = []string{
+	"bound", "code", "commit", "event", "from", "goversion", "lane", "listener", "outcome", "reason", "result", "route", "shard", "sink", "status",
+	"version", "what",
+}
+
+// scraped are the labels that Prometheus adds.
+var scraped = []string{"instance", "job"}
+
+var (
+	variable  = regexp.MustCompile(`\$__\w+`)
+	grouping  = regexp.MustCompile(`\b(?:by|without|on|ignoring|group_left|group_right)\s*\(([^)]*)\)`)
+	selector  = regexp.MustCompile(`([a-zA-Z_:][\w:]*)\s*\{([^}]*)\}`)
+	matcher   = regexp.MustCompile(`^(\w+)\s*(?:=~|!~|!=|=)\s*"(?:[^"\\]|\\.)*"$`)
+	text      = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	span      = regexp.MustCompile(`\[[^\]]*\]`)
+	literal   = regexp.MustCompile(`\b\d[\w.]*`)
+	name      = regexp.MustCompile(`[a-zA-Z_:][\w:]*\s*\(?`)
+	operators = []string{"and", "or", "unless", "offset", "bool", "inf", "nan", "by", "without", "on", "ignoring", "group_left", "group_right"}
+)
+
+// Check returns the undocumented metrics and labels in a PromQL expression.
+func (c Catalogue) Check(expr string) (wrong []string) {
+	expr = variable.ReplaceAllString(expr, "5m")
+	for _, g := range grouping.FindAllStringSubmatch(expr, -1) {
+		for label := range strings.SplitSeq(g[1], ",") {
+			if label = strings.TrimSpace(label); label != "" && label != "le" && !slices.Contains(slices.Concat(AllowedLabels, scraped), label) {
+				wrong = append(wrong, fmt.Sprintf("no metric has a label %s", label))
+			}
+		}
+	}
+	expr = grouping.ReplaceAllString(expr, "")
+	for _, s := range selector.FindAllStringSubmatch(expr, -1) {
+		wrong = append(wrong, c.checkMatchers(s[1], s[2])...)
+	}
+	expr = selector.ReplaceAllString(expr, "$1 ")
+	for _, noise := range []*regexp.Regexp{text, span, literal} {
+		expr = noise.ReplaceAllString(expr, " ")
+	}
+	for _, n := range name.FindAllString(expr, -1) {
+		n = strings.TrimSpace(n)
+		if strings.HasSuffix(n, "(") || slices.Contains(operators, strings.ToLower(n)) {
+			continue
+		}
+		if _, _, ok := c.Find(n); !ok {
+			wrong = append(wrong, fmt.Sprintf("no metric %s in the table", n))
+		}
+	}
+	return wrong
+}
+
+func (c Catalogue) checkMatchers(series, matchers string) (wrong []string) {
+	m, part, ok := c.Find(series)
+	if !ok {
+		return nil // Check reports the unknown metric
+	}
+	has := slices.Concat(m.Labels, scraped)
+	if part == "_bucket" {
+		has = append(has, "le")
+	}
+	if m.Type == "summary" {
+		has = append(has, "quantile")
+	}
+	for one := range strings.SplitSeq(matchers, ",") {
+		if one = strings.TrimSpace(one); one == "" {
+			continue
+		}
+		found := matcher.FindStringSubmatch(one)
+		switch {
+		case found == nil:
+			wrong = append(wrong, fmt.Sprintf("%s: %s is no matcher (a comma in a value is not understood)", series, one))
+		case !slices.Contains(has, found[1]):
+			wrong = append(wrong, fmt.Sprintf("%s has no label %s", series, found[1]))
+		}
+	}
+	return wrong
 }

@@ -30,11 +30,11 @@ func table(t testing.TB) Catalogue {
 	return c
 }
 
-func TestReadFindsWhatIsWrong(t *testing.T) {
-	const row = "| `a_total` | counter | shard sink | what | do |\n"
+func TestReadRejectsInvalidTables(t *testing.T) {
+	const row = "| `a_total` | counter | shard sink | what |\n"
 	for name, page := range map[string]string{
-		"no table": "# Monitoring\n", "twice": row + row, "no advice": "| `a_total` | counter | - | what |\n",
-		"an empty meaning": "| `a_total` | counter | - |  | do |\n",
+		"no table": "# Monitoring\n", "twice": row + row, "an extra cell": "| `a_total` | counter | - | what | more |\n",
+		"an empty meaning": "| `a_total` | counter | - |  |\n",
 	} {
 		if c, err := Read(page); !errors.Is(err, ErrPage) {
 			t.Errorf("%s: %v, %v", name, c, err)
@@ -55,7 +55,7 @@ var sample = Catalogue{
 	"d_s":     {Name: "d_s", Type: "summary"},
 }
 
-func TestCheckFindsWhatIsWrong(t *testing.T) {
+func TestCheckRejectsInvalidQueries(t *testing.T) {
 	for expr, want := range map[string]string{
 		`sum by (code) (rate(a_total{code=~"x|y", job="h"}[5m])) > 1e3`:                                          "",
 		`histogram_quantile(0.99, sum by (le) (rate(c_s_bucket{route="POST /v1/a", le="1"}[$__rate_interval])))`: "",
@@ -97,13 +97,13 @@ func TestBoundsAreDocumented(t *testing.T) {
 			}
 		}
 	}
-	flags := regexp.MustCompile(`Var\(&c\.\w+, "([a-z-]+)"`).FindAllStringSubmatch(read(t, "cmd/holdfast/cli/bounds.go"), -1)
+	flags := regexp.MustCompile(`Var\(&c\.\w+, "([a-z-]+)"`).FindAllStringSubmatch(read(t, "cmd/holdfast/cli/flags.go"), -1)
 	if len(flags) < 10 {
 		t.Fatalf("vacuous: %d flags", len(flags))
 	}
 	for _, flag := range flags {
 		if !documented[flag[1]] {
-			t.Errorf("docs/monitoring.md says nothing about the bound %s", flag[1])
+			t.Errorf("docs/monitoring.md does not list the bound %s", flag[1])
 		}
 	}
 }

@@ -43,7 +43,7 @@ func readRules(text string) ([]rule, error) {
 	return all, nil
 }
 
-// checkRules holds rules against the table and the page with their sections.
+// checkRules requires documented metrics and a runbook section for each rule.
 func checkRules(rules []rule, c Catalogue, page string) (wrong []string) {
 	sections := map[string]bool{}
 	for _, heading := range regexp.MustCompile(`(?m)^### (Holdfast\w+)$`).FindAllStringSubmatch(page, -1) {
@@ -80,7 +80,7 @@ func TestRules(t *testing.T) {
 	for _, w := range checkRules(rules, c, page) {
 		t.Error(w)
 	}
-	// The check finds what is wrong in a wrong file.
+	// The check must detect injected mistakes.
 	text := read(t, "deploy/prometheus/alerts.yml")
 	for spoiled, want := range map[string]string{
 		strings.Replace(text, "holdfast_ready ==", "holdfast_raedy ==", 1):                      "no metric holdfast_raedy",
@@ -100,7 +100,7 @@ func TestRules(t *testing.T) {
 	}
 }
 
-func TestPromtoolTakesTheRules(t *testing.T) {
+func TestPromtoolAcceptsTheRules(t *testing.T) {
 	for _, args := range [][]string{
 		{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}, {"check", "config", "--syntax-only", "prometheus.yml"},
 	} {
@@ -110,7 +110,7 @@ func TestPromtoolTakesTheRules(t *testing.T) {
 	}
 }
 
-// Each alert has a test that it fires, and one that it keeps quiet.
+// Each alert needs a firing and a non-firing test.
 func TestEachAlertIsTested(t *testing.T) {
 	var file struct {
 		Tests []struct {

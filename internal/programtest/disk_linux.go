@@ -7,16 +7,16 @@ import (
 	"testing"
 )
 
-// Disk mounts a file system in memory at dir, with options as mount(8) takes them for tmpfs ("size=4m"), until the test ends. Only root may mount: others
-// skip the test. Root that may not either, in a container say, skips it too, but fails it in CI.
+// Disk mounts a tmpfs with the given options ("size=4m") at dir until the test ends. It skips the
+// test for non-root users. If root cannot mount, it calls Missing.
 func Disk(t testing.TB, dir, options string) {
 	t.Helper()
 	err := syscall.Mount("tmpfs", dir, "tmpfs", 0, options)
 	if errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EACCES) {
 		if os.Geteuid() != 0 {
-			t.Skipf("skipped: a disk of one's own takes root: %v", err)
+			t.Skipf("skipped: mounting needs root: %v", err)
 		}
-		Missing(t, "this machine lets root mount nothing: "+err.Error())
+		Missing(t, "root cannot mount: "+err.Error())
 	}
 	if err != nil {
 		t.Fatal(err)

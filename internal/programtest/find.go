@@ -1,3 +1,5 @@
+// Package programtest provides external programs and small disks to tests. A missing program skips
+// the test, or fails it with CI=true.
 package programtest
 
 import (
@@ -6,7 +8,7 @@ import (
 	"testing"
 )
 
-// Find returns the path of a program, which is in a Debian package of that name. Where it is missing the test skips, in CI it fails.
+// Find returns the path of a program, or calls Missing with the name of its Debian package.
 func Find(t testing.TB, program, debian string) string {
 	t.Helper()
 	path, err := exec.LookPath(program)
@@ -16,7 +18,7 @@ func Find(t testing.TB, program, debian string) string {
 	return path
 }
 
-// Missing skips the test for something that is not there, or fails it in CI.
+// Missing skips the test, or fails it with CI=true.
 func Missing(t testing.TB, why string) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {

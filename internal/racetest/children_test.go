@@ -21,7 +21,7 @@ func TestARaceInAKilledProcess(t *testing.T) {
 		race()
 		end(t)
 	}
-	t.Setenv("GORACE", "") // and as it was, afterwards
+	t.Setenv("GORACE", "") // restored by the cleanup
 	for _, races := range []bool{false, true} {
 		code := racetest.Children{Tests: run(func() int {
 			if races {

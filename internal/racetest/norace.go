@@ -2,5 +2,5 @@
 
 package racetest
 
-// Detector says whether the race detector is on.
+// Detector reports whether the race detector is on.
 const Detector = false

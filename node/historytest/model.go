@@ -2,47 +2,45 @@ package historytest
 
 import (
 	"hash/maphash"
+	"slices"
 
 	"github.com/anishathalye/porcupine"
 )
 
-// Spec is what a SKU was created with.
+// Spec is the configuration of a SKU.
 type Spec struct {
 	SKU   string
 	Stock int64
-	// Mode is "hold", which "" stands for, or "on_order".
+	// Mode is "hold" (the default) or "on_order".
 	Mode         string
 	LimitPerUser int64
 }
 
-// rules are the model of one SKU.
+// rules is the sequential model of one SKU.
 type rules struct {
 	Spec
-	seed maphash.Seed
-	// keys and users are the heights of the trees of a state.
-	keys, users int
-	moves       moves
+	seed    maphash.Seed
+	changes changeIndexes
 }
 
-// step is a call as the model takes it.
+// step is a call with the facts derived from the whole history.
 type step struct {
 	*Op
-	// key and user are numbers; what names an order that no answer told of has a key of its own. Only orders that are placed have a user.
+	// key and user are numbers. An order ID that no result links to a key gets its own number.
 	key, user int
-	// id is the id that answers gave the key's order, "" when none did.
+	// id is the ID of the key's order, if any result showed it.
 	id string
-	// at is the log index at which it had its effect, if it had one; 0 when no answer tells.
+	// at is the log index of the call's effect, or 0 if unknown.
 	at uint64
-	// echo: an earlier call with this key got no answer, and a refusal of one of its copies may be told again.
-	echo bool
+	// retried is set if an earlier call with the key had no reply, so a refusal may be a replay.
+	retried bool
 }
 
-// model returns the rules in the library's words.
 func (r *rules) model() porcupine.Model {
 	return porcupine.Model{
-		Init: func() any { return state{counters: counters{available: r.Stock, blurred: true}} },
+		Init: func() any { return state{counters: counters{available: r.Stock, inexact: true}} },
 		Step: func(s, in, _ any) (bool, any) {
-			next, ok := r.take(s.(state), in.(*step))
+			next, ok := r.step(s.(state), in.(*step))
 			return ok, next
 		},
 		Equal: func(a, b any) bool { return a.(state).counters == b.(state).counters },
@@ -50,8 +48,8 @@ func (r *rules) model() porcupine.Model {
 	}
 }
 
-// take returns the state after a call, and whether its answer fits.
-func (r *rules) take(s state, p *step) (state, bool) {
+// step returns the state after a call, and whether the call's result is legal.
+func (r *rules) step(s state, p *step) (state, bool) {
 	switch p.Kind {
 	case Place:
 		return r.place(s, p)
@@ -62,27 +60,28 @@ func (r *rules) take(s state, p *step) (state, bool) {
 	case Fence:
 		return r.fence(s, p)
 	case ReadOrder:
-		return s, shows(s.orders.at(p.key, r.keys), &p.Answer)
+		return s, matchesOrder(s.orders.at(p.key), &p.Result)
 	case ReadOutcome:
-		return s, tells(s.orders.at(p.key, r.keys), &p.Answer)
+		return s, matchesOutcome(s.orders.at(p.key), &p.Result)
 	case ReadSKU:
-		a := &p.Answer
-		ok := a.Code == "" && a.Stock == r.Stock && a.Available == s.available && a.Held == s.held && a.Sold == s.sold && r.moves.read(&s, a.Version)
+		a := &p.Result
+		ok := a.Code == "" && a.Stock == r.Stock && a.Available == s.available && a.Held == s.held && a.Sold == s.sold &&
+			r.changes.read(&s, a.Version)
 		return s, ok
 	}
 	return s, false
 }
 
-// place claims units, or repeats what its key was told.
 func (r *rules) place(s state, p *step) (state, bool) {
-	a := &p.Answer
-	switch o := s.orders.at(p.key, r.keys); o.state {
+	a := &p.Result
+	switch o := s.orders.at(p.key); o.state {
 	case "":
 	case Fenced:
 		return s, a.unknown() || a.Code == "fenced"
 	default:
 		differs := o.user != p.user || o.qty != p.Qty
-		return s, a.unknown() || a.Code == "" && a.OrderID == o.id && !differs || a.Code == "idempotency_key_reused" && differs
+		return s, a.unknown() || a.Code == "" && a.OrderID == o.id && !differs ||
+			a.Code == "idempotency_key_reused" && differs
 	}
 	refusal := r.refusal(&s, p)
 	switch {
@@ -93,26 +92,26 @@ func (r *rules) place(s state, p *step) (state, bool) {
 			return s, false
 		}
 		return r.accept(s, p)
-	case p.echo:
+	case p.retried:
 		return s, true
 	}
 	return s, *a == refusal
 }
 
-// refusal returns what stands against an order; its code is "" for nothing.
-func (r *rules) refusal(s *state, p *step) Answer {
-	used := s.used.at(p.user, r.users)
+// refusal returns the expected refusal, or the zero value.
+func (r *rules) refusal(s *state, p *step) Result {
+	used := s.used.at(p.user)
 	switch {
 	case r.LimitPerUser > 0 && used+p.Qty > r.LimitPerUser:
-		return Answer{Code: "limit_exceeded", Used: used}
+		return Result{Code: "limit_exceeded", Used: used}
 	case s.available >= p.Qty:
-		return Answer{}
+		return Result{}
 	case s.available > 0:
-		return Answer{Code: "insufficient_stock", Available: s.available}
+		return Result{Code: "insufficient_stock", Available: s.available}
 	case s.held > 0:
-		return Answer{Code: "sold_out_pending", Held: s.held}
+		return Result{Code: "sold_out_pending", Held: s.held}
 	}
-	return Answer{Code: "sold_out"}
+	return Result{Code: "sold_out"}
 }
 
 func (r *rules) accept(s state, p *step) (state, bool) {
@@ -124,24 +123,208 @@ func (r *rules) accept(s state, p *step) (state, bool) {
 		s.held += p.Qty
 	}
 	s.available -= p.Qty
-	if p.Answer.Code == "" && (p.Answer.State != o.state || p.Answer.OrderID != o.id) {
+	if p.Result.Code == "" && (p.Result.State != o.state || p.Result.OrderID != o.id) {
 		return s, false
 	}
 	r.use(&s, p.user, p.Qty)
 	r.put(&s, p.key, o)
-	return s, r.moves.move(&s, p.at)
+	return r.changes.apply(s, p.at)
 }
 
-// put replaces an order.
 func (r *rules) put(s *state, key int, o order) {
-	s.sum -= placed{key, s.orders.at(key, r.keys)}.hash(r.seed)
-	s.sum += placed{key, o}.hash(r.seed)
-	s.orders = s.orders.with(key, r.keys, o)
+	type entry struct {
+		key   int
+		order order
+	}
+	s.sum += maphash.Comparable(r.seed, entry{key, o}) - maphash.Comparable(r.seed, entry{key, s.orders.at(key)})
+	s.orders = s.orders.with(key, o)
 }
 
-// use adds to what a user has of the limit.
 func (r *rules) use(s *state, user int, units int64) {
 	if r.LimitPerUser > 0 {
-		s.used = s.used.with(user, r.users, s.used.at(user, r.users)+units)
+		s.used = s.used.with(user, s.used.at(user)+units)
 	}
+}
+
+// confirm sells a held order, or adds the payment to an order sold in mode on_order.
+func (r *rules) confirm(s state, p *step) (state, bool) {
+	a, o := &p.Result, s.orders.at(p.key)
+	switch {
+	case o.state == "" || o.state == Fenced:
+		return s, a.unknown() || a.Code == "order_not_found"
+	case o.state == "cancelled":
+		return s, a.unknown() || a.Code == "invalid_state" && a.State == o.state
+	case o.payment == p.Payment && o.state == "confirmed":
+		return s, a.unknown() || matchesOrder(o, a)
+	case o.payment != "":
+		return s, a.unknown() || a.Code == "duplicate_payment"
+	}
+	held := o.state == "held"
+	o.state, o.payment, o.version = "confirmed", p.Payment, p.at
+	if !a.unknown() && !matchesOrder(o, a) {
+		return s, false
+	}
+	r.put(&s, p.key, o)
+	if !held {
+		return s, true
+	}
+	s.held -= o.qty
+	s.sold += o.qty
+	return r.changes.apply(s, p.at)
+}
+
+func (r *rules) cancel(s state, p *step) (state, bool) {
+	a, o := &p.Result, s.orders.at(p.key)
+	switch o.state {
+	case "", Fenced:
+		return s, a.unknown() || a.Code == "order_not_found"
+	case "cancelled":
+		return s, a.unknown() || matchesOrder(o, a)
+	case "confirmed":
+		return s, a.unknown() || a.Code == "invalid_state" && a.State == o.state
+	}
+	o.state, o.version = "cancelled", p.at
+	if !a.unknown() && !matchesOrder(o, a) {
+		return s, false
+	}
+	r.put(&s, p.key, o)
+	r.use(&s, o.user, -o.qty)
+	s.held -= o.qty
+	s.available += o.qty
+	return r.changes.apply(s, p.at)
+}
+
+func (r *rules) fence(s state, p *step) (state, bool) {
+	o := s.orders.at(p.key)
+	if o.state == "" {
+		o.state = Fenced
+		r.put(&s, p.key, o)
+	}
+	return s, p.Result.unknown() || matchesOutcome(o, &p.Result)
+}
+
+// matchesOrder reports whether a result shows the current state of an order.
+func matchesOrder(o order, a *Result) bool {
+	if o.state == "" || o.state == Fenced {
+		return a.Code == "order_not_found"
+	}
+	version := o.version == 0 || a.Version == 0 || o.version == a.Version
+	return a.Code == "" && a.OrderID == o.id && a.State == o.state && a.Payment == o.payment && version
+}
+
+// matchesOutcome reports whether a result shows the outcome of a key.
+func matchesOutcome(o order, a *Result) bool {
+	switch o.state {
+	case "":
+		return a.Code == "outcome_not_seen"
+	case Fenced:
+		return a.Code == "" && a.State == Fenced
+	}
+	return a.Code == "" && a.State != Fenced && a.OrderID == o.id
+}
+
+// changeIndexes lists, sorted, the observed log indexes at which the counters changed. They fix the
+// order of effects, which prunes the search and exposes wrong indexes.
+type changeIndexes []uint64
+
+func newChangeIndexes(all []evidence, holds bool) (m changeIndexes) {
+	for i := range all {
+		if v := all[i].placedAt; v > 0 {
+			m = append(m, v)
+		}
+		if v := all[i].settledAt; v > 0 && holds {
+			m = append(m, v)
+		}
+	}
+	slices.Sort(m)
+	return m
+}
+
+// upTo counts the changes at or below an index.
+func (m changeIndexes) upTo(index uint64) int {
+	n, _ := slices.BinarySearch(m, index+1)
+	return n
+}
+
+// apply applies a counter change at an index (0 if unknown). It fails if another must come first.
+func (m changeIndexes) apply(s state, index uint64) (state, bool) {
+	if s.inexact = index == 0; s.inexact {
+		return s, true
+	}
+	s.index = index
+	s.moved++
+	return s, m.upTo(index-1) < s.moved && s.moved <= m.upTo(index)
+}
+
+// read checks the index that a read of the counters returned.
+func (m changeIndexes) read(s *state, index uint64) bool {
+	switch {
+	case index == 0:
+		return true
+	case index < s.index || !s.inexact && index != s.index || s.moved != m.upTo(index):
+		return false
+	}
+	s.index, s.inexact = index, false
+	return true
+}
+
+// state is an immutable state of the model. available + held + sold == stock.
+type state struct {
+	counters
+	orders *trie[order] // by key number
+	used   *trie[int64] // units by user number; only with a limit
+}
+
+// counters is the comparable part of a state.
+type counters struct {
+	available, held, sold int64
+	// index is the log index of the last counter change; only a lower bound if inexact is set.
+	// moved counts the applied changes with a known index.
+	index   uint64
+	moved   int
+	inexact bool
+	// sum is a hash of all orders. Equal sums are assumed to mean equal orders.
+	sum uint64
+}
+
+// order is the state of a key. The zero value is an unused key.
+type order struct {
+	state, id, payment string
+	user               int
+	qty                int64
+	// version is the log index of the last change, or 0 if unknown.
+	version uint64
+}
+
+// Fenced is the state of a key that will never have an order.
+const Fenced = "fenced"
+
+const fanout = 16
+
+// trie is a persistent sparse array, keyed by the digits of the index. Nil is all zeros.
+type trie[T any] struct {
+	value    T
+	children [fanout]*trie[T]
+}
+
+func (t *trie[T]) at(i int) (zero T) {
+	for ; t != nil; t, i = t.children[i%fanout], i/fanout {
+		if i == 0 {
+			return t.value
+		}
+	}
+	return zero
+}
+
+func (t *trie[T]) with(i int, v T) *trie[T] {
+	var next trie[T]
+	if t != nil {
+		next = *t
+	}
+	if i == 0 {
+		next.value = v
+	} else {
+		next.children[i%fanout] = next.children[i%fanout].with(i/fanout, v)
+	}
+	return &next
 }

@@ -1,9 +1,12 @@
 package historytest
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -12,27 +15,27 @@ import (
 	"holdfast/api/client"
 )
 
-// Recorder notes the calls of all clients that it gave out. Its methods may be called concurrently.
+// Recorder collects the calls of its clients. It is safe for concurrent use.
 type Recorder struct {
-	begun time.Time
+	started time.Time
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	ops     []Op
 	skus    map[string]string // by order id
 	callers int
 }
 
-// NewRecorder returns a recorder without calls.
-func NewRecorder() *Recorder { return &Recorder{begun: time.Now(), skus: make(map[string]string)} }
+// NewRecorder starts a recording.
+func NewRecorder() *Recorder { return &Recorder{started: time.Now(), skus: make(map[string]string)} }
 
-// Client is a client whose calls are noted. They return what the client's calls return.
+// Client is an API client that records its calls.
 type Client struct {
 	c      *client.Client
 	r      *Recorder
 	caller int
 }
 
-// Client returns a client that sends through c. A call of a retrying client is one call, however often it was sent.
+// Client wraps c. A call and its automatic retries are recorded as one call.
 func (r *Recorder) Client(c *client.Client) *Client {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -44,8 +47,8 @@ func (r *Recorder) Client(c *client.Client) *Client {
 func (c *Client) PlaceOrder(ctx context.Context, key string, o client.NewOrder) (client.Placed, error) {
 	op := c.begin(Op{Kind: Place, SKU: o.SKU, Key: key, User: o.User, Qty: max(o.Qty, 1)})
 	p, err := c.c.PlaceOrder(ctx, key, o)
-	op.Answer = Shows(p.Order)
-	op.Answer.Replayed = p.Replayed && p.Attempts < 2 // else the client may have been told of its own first copy
+	op.Result = ResultOf(p.Order)
+	op.Result.Replayed = p.Replayed && p.Attempts < 2 // a retry may replay its own first attempt
 	c.end(op, err)
 	return p, err
 }
@@ -54,16 +57,16 @@ func (c *Client) PlaceOrder(ctx context.Context, key string, o client.NewOrder) 
 func (c *Client) Confirm(ctx context.Context, id, payment string) (client.Order, error) {
 	op := c.begin(Op{Kind: Confirm, OrderID: id, Payment: payment})
 	o, err := c.c.Confirm(ctx, id, payment)
-	op.Answer = Shows(o)
+	op.Result = ResultOf(o)
 	c.end(op, err)
 	return o, err
 }
 
-// Cancel gives an order up.
+// Cancel cancels an order.
 func (c *Client) Cancel(ctx context.Context, id string) (client.Order, error) {
 	op := c.begin(Op{Kind: Cancel, OrderID: id})
 	o, err := c.c.Cancel(ctx, id, "")
-	op.Answer = Shows(o)
+	op.Result = ResultOf(o)
 	c.end(op, err)
 	return o, err
 }
@@ -72,16 +75,7 @@ func (c *Client) Cancel(ctx context.Context, id string) (client.Order, error) {
 func (c *Client) Order(ctx context.Context, id string) (client.Order, error) {
 	op := c.begin(Op{Kind: ReadOrder, OrderID: id})
 	o, err := c.c.Order(ctx, id)
-	op.Answer = Shows(o)
-	c.end(op, err)
-	return o, err
-}
-
-// Outcome reads what became of a key.
-func (c *Client) Outcome(ctx context.Context, sku, key string) (client.Outcome, error) {
-	op := c.begin(Op{Kind: ReadOutcome, SKU: sku, Key: key})
-	o, err := c.c.Outcome(ctx, sku, key)
-	op.Answer = outcomeAnswer(o)
+	op.Result = ResultOf(o)
 	c.end(op, err)
 	return o, err
 }
@@ -90,7 +84,10 @@ func (c *Client) Outcome(ctx context.Context, sku, key string) (client.Outcome, 
 func (c *Client) Fence(ctx context.Context, sku, key string) (client.Outcome, error) {
 	op := c.begin(Op{Kind: Fence, SKU: sku, Key: key})
 	o, err := c.c.Fence(ctx, sku, key)
-	op.Answer = outcomeAnswer(o)
+	op.Result = Result{State: o.Outcome}
+	if o.Outcome != client.Fenced && o.Order != nil {
+		op.Result = ResultOf(*o.Order)
+	}
 	c.end(op, err)
 	return o, err
 }
@@ -99,21 +96,14 @@ func (c *Client) Fence(ctx context.Context, sku, key string) (client.Outcome, er
 func (c *Client) SKU(ctx context.Context, sku string) (client.SKU, error) {
 	op := c.begin(Op{Kind: ReadSKU, SKU: sku})
 	s, err := c.c.SKU(ctx, sku)
-	op.Answer = Answer{Stock: s.Stock, Available: s.Available, Held: s.Held, Sold: s.Sold, Version: s.AsOfIndex}
+	op.Result = Result{Stock: s.Stock, Available: s.Available, Held: s.Held, Sold: s.Sold, Version: s.AsOfIndex}
 	c.end(op, err)
 	return s, err
 }
 
-// Shows returns what an order tells its caller.
-func Shows(o client.Order) Answer {
-	return Answer{OrderID: o.ID, State: o.State, Payment: o.PaymentID, Version: o.AsOfIndex}
-}
-
-func outcomeAnswer(o client.Outcome) Answer {
-	if o.Outcome == client.Fenced || o.Order == nil {
-		return Answer{State: o.Outcome}
-	}
-	return Shows(*o.Order)
+// ResultOf converts an order in a reply.
+func ResultOf(o client.Order) Result {
+	return Result{OrderID: o.ID, State: o.State, Payment: o.PaymentID, Version: o.AsOfIndex}
 }
 
 func (c *Client) begin(o Op) Op {
@@ -126,30 +116,33 @@ func (c *Client) end(o Op, err error) {
 	c.r.Ended(o, err)
 }
 
-// At returns a moment as calls have it.
-func (r *Recorder) At(moment time.Time) int64 { return int64(moment.Sub(r.begun)) }
+// At converts a time for Op.Call and Op.Return.
+func (r *Recorder) At(moment time.Time) int64 { return int64(moment.Sub(r.started)) }
 
-// Ended notes a call that ended with an answer, or with an error of package client, which is its answer then. A call that was not executed, and a
-// read without an answer, is not noted.
+// Ended records a finished call. An error of package client replaces the call's result.
 func (r *Recorder) Ended(o Op, err error) {
 	if err != nil {
-		reads := o.Kind == ReadOrder || o.Kind == ReadOutcome || o.Kind == ReadSKU
-		problem, told := errors.AsType[*client.Problem](err)
+		problem, replied := errors.AsType[*client.Problem](err)
 		switch {
-		case client.IsUnknown(err) && !reads:
-			o.Return, o.Answer = Never, Answer{Code: Unknown}
-		case client.IsRefused(err) && told:
-			o.Answer = refusalAnswer(problem)
+		case client.IsUnknown(err) && !o.Kind.IsRead():
+			o.Return, o.Result = Never, Result{Code: Unknown}
+		case client.IsRefused(err) && replied:
+			o.Result = refusalResult(problem)
 		default:
 			return
 		}
 	}
-	r.note(o)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if o.SKU != "" && o.Result.OrderID != "" {
+		r.skus[o.Result.OrderID] = o.SKU
+	}
+	r.ops = append(r.ops, o)
 }
 
-// refusalAnswer keeps the members that the model speaks of.
-func refusalAnswer(p *client.Problem) Answer {
-	a := Answer{Code: p.Code, State: p.State}
+// refusalResult keeps only the details that the model checks.
+func refusalResult(p *client.Problem) Result {
+	a := Result{Code: p.Code, State: p.State}
 	switch p.Code {
 	case "insufficient_stock":
 		a.Available = p.Available
@@ -161,48 +154,169 @@ func refusalAnswer(p *client.Problem) Answer {
 	return a
 }
 
-func (r *Recorder) note(o Op) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if o.SKU != "" && o.Answer.OrderID != "" {
-		r.skus[o.Answer.OrderID] = o.SKU
-	}
-	r.ops = append(r.ops, o)
-}
-
-// Histories returns the calls of each SKU; "" stands for those whose order no answer told of.
-func (r *Recorder) Histories() map[string][]Op {
+// Check checks the history of every SKU, with a timeout for each. An empty history fails.
+func (r *Recorder) Check(t testing.TB, timeout time.Duration, specs ...Spec) {
+	t.Helper()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all := make(map[string][]Op)
 	for _, o := range r.ops {
-		if o.SKU == "" {
-			o.SKU = r.skus[o.order()]
-		}
+		o.SKU = cmp.Or(o.SKU, r.skus[cmp.Or(o.OrderID, o.Result.OrderID)])
 		all[o.SKU] = append(all[o.SKU], o)
 	}
-	return all
-}
-
-// Check judges the history of every SKU; within bounds the search for each. It fails the test for a SKU that has no calls.
-func (r *Recorder) Check(t testing.TB, within time.Duration, specs ...Spec) {
-	t.Helper()
-	all := r.Histories()
 	for _, spec := range specs {
 		ops := all[spec.SKU]
 		delete(all, spec.SKU)
 		if len(ops) == 0 {
 			t.Errorf("%s has no history", spec.SKU)
-			continue
-		}
-		began := time.Now()
-		if err := Check(spec, ops, within); err != nil {
+		} else if err := Check(spec, ops, timeout); err != nil {
 			t.Error(err)
-			continue
 		}
-		t.Logf("%s: %s, linearizable, found in %v", spec.SKU, tally(ops), time.Since(began).Round(time.Millisecond))
 	}
 	for _, sku := range slices.Sorted(maps.Keys(all)) {
-		t.Errorf("%d calls are of no SKU that is checked: of %q, such as %s", len(all[sku]), sku, &all[sku][0])
+		t.Errorf("%d calls belong to the unchecked SKU %q, such as %s", len(all[sku]), sku, &all[sku][0])
 	}
+}
+
+// Resolve reads the order or fences the key of every call without a reply, which keeps the search
+// short. It then reads all counters, and returns the number of resolved calls.
+func (r *Recorder) Resolve(ctx context.Context, t testing.TB, c *Client, specs ...Spec) int {
+	t.Helper()
+	r.mu.Lock()
+	unknown := slices.DeleteFunc(slices.Clone(r.ops), func(o Op) bool { return !o.Result.unknown() })
+	r.mu.Unlock()
+	var all sync.WaitGroup
+	for part := range slices.Chunk(unknown, len(unknown)/8+1) {
+		all.Go(func() {
+			for _, o := range part {
+				var err error
+				if o.OrderID != "" {
+					_, err = c.Order(ctx, o.OrderID)
+				} else {
+					_, err = c.Fence(ctx, o.SKU, o.Key)
+				}
+				if err != nil {
+					t.Errorf("resolve %s: %v", &o, err)
+				}
+			}
+		})
+	}
+	all.Wait()
+	for _, spec := range specs {
+		if _, err := c.SKU(ctx, spec.SKU); err != nil {
+			t.Errorf("%s at the end: %v", spec.SKU, err)
+		}
+	}
+	return len(unknown)
+}
+
+// Traders is a closed-loop workload that places, pays, cancels and reads orders.
+type Traders struct {
+	// Each call uses a random client and SKU.
+	Clients []*Client
+	Specs   []Spec
+	// Each of the Workers makes at most one call per Pace.
+	Workers int
+	Pace    time.Duration
+	// Patience is the timeout of a call.
+	Patience time.Duration
+	Seed     uint64
+	// Prefix makes the keys unique across runs.
+	Prefix string
+
+	mu      sync.Mutex // guards the fields below
+	calls   int
+	refused map[string]int
+}
+
+// Run sends calls until ctx ends, and waits for their replies.
+func (tr *Traders) Run(ctx context.Context) {
+	tr.mu.Lock()
+	tr.refused = make(map[string]int)
+	tr.mu.Unlock()
+	var all sync.WaitGroup
+	for w := range tr.Workers {
+		all.Go(func() {
+			t := &trader{tr: tr, name: fmt.Sprint(tr.Prefix, w), rng: rand.New(rand.NewPCG(tr.Seed, uint64(w)))}
+			tick := time.NewTicker(tr.Pace)
+			defer tick.Stop()
+			for i := 0; ctx.Err() == nil; i++ {
+				t.trade(i)
+				select {
+				case <-tick.C:
+				case <-ctx.Done():
+				}
+			}
+		})
+	}
+	all.Wait()
+}
+
+// trader is one worker.
+type trader struct {
+	tr   *Traders
+	name string
+	rng  *rand.Rand
+	open []client.Order
+}
+
+func (t *trader) trade(i int) {
+	ctx, cancel := context.WithTimeout(context.Background(), t.tr.Patience)
+	defer cancel()
+	c := t.tr.Clients[t.rng.IntN(len(t.tr.Clients))]
+	spec := t.tr.Specs[t.rng.IntN(len(t.tr.Specs))]
+	what := t.rng.IntN(100)
+	switch {
+	case what < 10:
+		_, err := c.SKU(ctx, spec.SKU)
+		t.tr.count(err)
+	case what < 55 || len(t.open) == 0:
+		key := fmt.Sprintf("%s-%d", t.name, i)
+		user := t.name
+		if spec.LimitPerUser == 0 {
+			user = key
+		}
+		p, err := c.PlaceOrder(ctx, key, client.NewOrder{SKU: spec.SKU, User: user})
+		t.tr.count(err)
+		if err == nil {
+			t.open = append(t.open, p.Order)
+		}
+	default:
+		t.settle(ctx, c, what)
+	}
+}
+
+// settle reads, pays or cancels an order. It sometimes keeps a settled order for another call.
+func (t *trader) settle(ctx context.Context, c *Client, what int) {
+	at := t.rng.IntN(len(t.open))
+	o := t.open[at]
+	var err error
+	switch {
+	case what < 65:
+		_, err = c.Order(ctx, o.ID)
+	case what < 73:
+		_, err = c.Confirm(ctx, o.ID, "pay-"+o.ID)
+	default:
+		_, err = c.Cancel(ctx, o.ID)
+	}
+	t.tr.count(err)
+	if what >= 65 && t.rng.IntN(3) > 0 {
+		t.open = append(t.open[:at], t.open[at+1:]...)
+	}
+}
+
+func (tr *Traders) count(err error) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.calls++
+	if err != nil {
+		tr.refused[cmp.Or(client.CodeOf(err), "no answer")]++
+	}
+}
+
+// Refused returns the number of calls, and the failed calls by code or under "no answer".
+func (tr *Traders) Refused() (calls int, codes map[string]int) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	return tr.calls, maps.Clone(tr.refused)
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func TestCreate(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 5))
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	spec := g.o.Counters("tea").Spec
 	want := stock.SKU{Spec: spec, Number: 1, Available: 5, Version: 2}
 	if d := stocktest.CompareSKUs(want, g.o.Counters("tea")); d != "" {
@@ -27,7 +27,7 @@ func TestCreate(t *testing.T) {
 	g.refused(g.do(&stock.Create{Spec: other}), stock.SKUExists, stock.Detail{Differs: []string{
 		"stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot",
 	}})
-	spec.MaxQty = 7 // as it is now, but not as it was asked for
+	spec.MaxQty = 7 // the current spec, not the original
 	g.refused(g.do(&stock.Create{Spec: spec}), stock.SKUExists, stock.Detail{Differs: []string{"max_qty"}})
 
 	other.SKU = "cup"
@@ -39,7 +39,7 @@ func TestCreate(t *testing.T) {
 }
 
 func TestUpdate(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 5))
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	id := g.buy("a", "u", 1)
 	got := g.do(&stock.Update{SKU: "tea", Patch: stock.Patch{
 		HoldTTLMS: new(int64(1)), LimitPerUser: new(int64(2)), MaxQty: new(int64(3)),
@@ -64,7 +64,7 @@ func TestUpdate(t *testing.T) {
 	g.code(g.do(&stock.Update{SKU: "cup"}), stock.SKUNotFound)
 }
 
-func TestNodeMadeKeysAreRememberedUntilTheirDeadline(t *testing.T) {
+func TestGeneratedKeysAreRememberedUntilDeadline(t *testing.T) {
 	meta := stock.Meta{Key: "node", Deadline: t0 + 10}
 	cup := tea(stock.ModeHold, 1)
 	cup.SKU = "cup"
@@ -72,29 +72,29 @@ func TestNodeMadeKeysAreRememberedUntilTheirDeadline(t *testing.T) {
 	settings.MaxOpenOrders = 0 // refuses every order that would wait
 	for name, tc := range map[string]struct {
 		c stock.Command
-		// undo takes back what c did.
+		// undo reverts c.
 		undo stock.Command
 		// done reports whether c is in effect.
-		done func(g *game) bool
+		done func(g *fixture) bool
 	}{
 		"freeze": {
 			&stock.Freeze{Meta: meta, SKU: "tea", Frozen: true}, &stock.Freeze{SKU: "tea"},
-			func(g *game) bool { return g.o.Counters("tea").Frozen },
+			func(g *fixture) bool { return g.o.Counters("tea").Frozen },
 		},
 		"update": {
 			&stock.Update{Meta: meta, SKU: "tea", Patch: stock.Patch{MaxQty: new(int64(1))}},
 			&stock.Update{SKU: "tea", Patch: stock.Patch{MaxQty: new(int64(2))}},
-			func(g *game) bool { return g.o.Counters("tea").MaxQty == 1 },
+			func(g *fixture) bool { return g.o.Counters("tea").MaxQty == 1 },
 		},
 		"settings": {
 			&stock.SetSettings{Meta: meta, Settings: settings}, &stock.SetSettings{Settings: stock.DefaultSettings()},
-			func(g *game) bool {
-				return g.o.Clone().Read(&stock.GetSKU{SKU: "tea"}).Code == stock.OK && overloaded(g)
+			func(g *fixture) bool {
+				return g.fork().Read(&stock.GetSKU{SKU: "tea"}).Code == stock.OK && overloaded(g)
 			},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			g := newGame(t, tea(stock.ModeHold, 5))
+			g := newFixture(t, tea(stock.ModeHold, 5))
 			first := g.do(tc.c)
 			g.code(first, stock.OK)
 			if !tc.done(g) {
@@ -116,7 +116,7 @@ func TestNodeMadeKeysAreRememberedUntilTheirDeadline(t *testing.T) {
 		})
 	}
 
-	g := newGame(t, tea(stock.ModeHold, 5))
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	first := g.do(&stock.Create{Meta: meta, Spec: cup})
 	g.code(g.do(&stock.Freeze{SKU: "cup", Frozen: true}), stock.OK)
 	g.same(g.do(&stock.Create{Meta: meta, Spec: cup}), first)
@@ -129,14 +129,14 @@ func TestNodeMadeKeysAreRememberedUntilTheirDeadline(t *testing.T) {
 	g.same(g.do(refusedUpdate), no)
 }
 
-// overloaded tries a Place on a copy of the game.
-func overloaded(g *game) bool {
-	got, _ := g.o.Clone().Apply(g.at, &stock.Place{Meta: stock.Meta{Key: "try"}, SKU: "tea", User: "u", Qty: 1})
+// overloaded tries a Place on a copy of the fixture.
+func overloaded(g *fixture) bool {
+	got, _ := g.fork().Apply(g.at, &stock.Place{Meta: stock.Meta{Key: "try"}, SKU: "tea", User: "u", Qty: 1})
 	return got.Code == stock.Overloaded
 }
 
 func TestAdjust(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 5))
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	adjust := func(key string, delta int64) stock.Outcome {
 		return g.do(&stock.Adjust{Meta: stock.Meta{Key: key}, SKU: "tea", Delta: delta, Reason: "count"})
 	}
@@ -165,8 +165,8 @@ func TestAdjust(t *testing.T) {
 	g.code(adjust("d", stock.MaxStock-3), stock.OK)
 }
 
-func TestAdjustReleasesWhatIsDueAndNoMore(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 3))
+func TestAdjustReleasesOnlyNeededHolds(t *testing.T) {
+	g := newFixture(t, tea(stock.ModeHold, 3))
 	a, b := g.buy("a", "u", 1), g.buy("b", "u", 1)
 	g.now(t0 + 1)
 	g.buy("c", "u", 1)
@@ -181,7 +181,7 @@ func TestAdjustReleasesWhatIsDueAndNoMore(t *testing.T) {
 	g.refused(minus("y", 2), stock.InsufficientStock, stock.Detail{Available: 1})
 	g.units(1, 1, 0)
 
-	open := newGame(t, tea(stock.ModeOnPayment, 1))
+	open := newFixture(t, tea(stock.ModeOnPayment, 1))
 	id := open.buy("a", "u", 1)
 	open.now(t0 + 50)
 	open.code(open.do(&stock.Adjust{SKU: "tea", Delta: -2}), stock.InsufficientStock)
@@ -190,8 +190,8 @@ func TestAdjustReleasesWhatIsDueAndNoMore(t *testing.T) {
 	}
 }
 
-func TestBrokenSKUStandsStill(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 5))
+func TestBrokenSKURefusesChanges(t *testing.T) {
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	sold, held := g.buy("a", "u", 1), g.buy("b", "u", 1)
 	g.code(g.confirm(sold, "p"), stock.OK)
 	g.o.Break("tea")
@@ -207,7 +207,7 @@ func TestBrokenSKUStandsStill(t *testing.T) {
 			t.Errorf("%T: %v", c, got.Code)
 		}
 	}
-	// What is known is answered all the same.
+	// Known keys are still replayed.
 	g.code(g.place("a", "u", 1), stock.OK)
 	g.code(g.confirm(sold, "p"), stock.OK)
 	g.refused(g.cancel(sold), stock.InvalidState, stock.Detail{State: stock.StateConfirmed})
@@ -245,14 +245,14 @@ func TestWrongShard(t *testing.T) {
 }
 
 func TestReads(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 5))
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	first := g.place("k", "u", 1)
 	g.code(g.confirm(first.Order.ID, "p"), stock.OK)
 	g.same(g.o.Read(&stock.GetOutcome{SKU: "tea", Key: "k"}), first)
 	g.code(g.o.Read(&stock.GetOutcome{SKU: "tea", Key: "k", Caller: "shop"}), stock.OutcomeNotSeen)
 	g.code(g.o.Read(&stock.GetOutcome{SKU: "cup", Key: "k"}), stock.SKUNotFound)
 	if o := g.order(first.Order.ID); o.State != stock.StateConfirmed {
-		t.Errorf("as it stands: %+v", o)
+		t.Errorf("current order: %+v", o)
 	}
 	row := g.o.Counters("tea")
 	g.same(g.o.Read(&stock.GetSKU{SKU: "tea"}), stock.Outcome{Code: stock.OK, SKU: &row})

@@ -28,7 +28,7 @@ func change(t *testing.T, v reflect.Value) {
 	}
 }
 
-// eachField calls visit with every settable field that v has, those inside other structs included, and puts the value back after it.
+// eachField changes each nested field of v in turn, calls visit and restores the field.
 func eachField(t *testing.T, v reflect.Value, visit func(name string)) int {
 	t.Helper()
 	n := 0

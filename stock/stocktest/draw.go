@@ -10,12 +10,12 @@ import (
 )
 
 var (
-	// skuNames are the SKUs that may be created, noSKU never is, farSKU lives in another shard.
+	// Sequences create skuNames. noSKU never exists, and farSKU belongs to another shard.
 	skuNames = []string{"tea", "cup", "jar"}
 	noSKU    = "none"
 	farSKU   = "far"
 
-	// home are all partitions but that of farSKU.
+	// home lists every partition except farSKU's.
 	home = func() []stock.Partition {
 		var ps []stock.Partition
 		for p := range stock.Partition(stock.Partitions) {
@@ -27,82 +27,82 @@ var (
 	}()
 )
 
-func oneOf[T any](w *writer, values ...T) T { return values[w.roll(len(values))] }
+func oneOf[T any](g *generator, values ...T) T { return values[g.roll(len(values))] }
 
-func (w *writer) numbered(prefix string, n int) string { return prefix + strconv.Itoa(n) }
+func (g *generator) numbered(prefix string, n int) string { return prefix + strconv.Itoa(n) }
 
-func (w *writer) init() stock.Command {
-	return &stock.Init{Epoch: uint16(1 + w.roll(2)), Partitions: home, Settings: w.settings()}
+func (g *generator) init() stock.Command {
+	return &stock.Init{Epoch: uint16(1 + g.roll(2)), Partitions: home, Settings: g.settings()}
 }
 
-func (w *writer) open() stock.Command { return &stock.Open{Term: uint64(1 + w.roll(3))} }
+func (g *generator) open() stock.Command { return &stock.OpenTerm{Term: uint64(1 + g.roll(3))} }
 
-func (w *writer) settings() stock.Settings {
+func (g *generator) settings() stock.Settings {
 	return stock.Settings{
-		RetentionMS:   oneOf[int64](w, 60, 1, 20, 200, 1000),
-		MaxOpenOrders: oneOf[int64](w, 1000, 1000, 1000, 1, 2, 4),
-		ExpiryBatch:   oneOf[int64](w, 1024, 1024, 1, 2),
-		EvictBatch:    oneOf[int64](w, 16384, 16384, 1, 2),
+		RetentionMS:   oneOf[int64](g, 60, 1, 20, 200, 1000),
+		MaxOpenOrders: oneOf[int64](g, 1000, 1000, 1000, 1, 2, 4),
+		ExpiryBatch:   oneOf[int64](g, 1024, 1024, 1, 2),
+		EvictBatch:    oneOf[int64](g, 16384, 16384, 1, 2),
 	}
 }
 
-// sku draws the name of a SKU that exists, rarely one that does not.
-func (w *writer) sku() string {
-	switch k := w.roll(50); {
+// sku draws a SKU name, which usually exists.
+func (g *generator) sku() string {
+	switch k := g.roll(50); {
 	case k == 48:
 		return noSKU
 	case k == 49:
 		return farSKU
-	case len(w.oracle.skus) == 0:
+	case len(g.oracle.skus) == 0:
 		return skuNames[0]
 	}
-	return oneOf(w, w.oracle.skus...).row.SKU
+	return oneOf(g, g.oracle.skus...).row.SKU
 }
 
-// meta draws the head of a command whose key the caller made; key spaces share names, so that mixing them up would show.
-func (w *writer) meta() stock.Meta {
-	m := stock.Meta{Key: w.numbered("n", len(w.steps)), Deadline: w.deadline(), Retry: w.roll(3) == 2}
-	if w.roll(2) == 1 {
-		m.Key = w.numbered("k", w.roll(4))
+// meta draws a client's key. Keys repeat across key spaces, to expose mix-ups.
+func (g *generator) meta() stock.Meta {
+	m := stock.Meta{Key: g.numbered("n", len(g.steps)), Deadline: g.deadline(), Retry: g.roll(3) == 2}
+	if g.roll(2) == 1 {
+		m.Key = g.numbered("k", g.roll(4))
 	}
-	if w.roll(4) == 3 {
+	if g.roll(4) == 3 {
 		m.Caller = "shop"
 	}
 	return m
 }
 
-// nodeMeta draws the head of a command whose key a node made: no two requests share one.
-func (w *writer) nodeMeta() stock.Meta {
-	return stock.Meta{Key: w.numbered("node-", len(w.steps)), Deadline: w.deadline()}
+// nodeMeta draws a unique key, as a node would generate it.
+func (g *generator) nodeMeta() stock.Meta {
+	return stock.Meta{Key: g.numbered("node-", len(g.steps)), Deadline: g.deadline()}
 }
 
-func (w *writer) deadline() stock.Time {
-	switch now := w.at.Now; w.roll(16) {
+func (g *generator) deadline() stock.Time {
+	switch now := g.at.Now; g.roll(16) {
 	case 12:
 		return 0
 	case 13:
-		return now - stock.Time(w.roll(2))
+		return now - stock.Time(g.roll(2))
 	case 14, 15:
-		return now + 1 + stock.Time(w.roll(40))
+		return now + 1 + stock.Time(g.roll(40))
 	default:
 		return now + 200
 	}
 }
 
-func (w *writer) place() stock.Command {
-	c := &stock.Place{Meta: w.meta(), SKU: w.sku(), User: w.numbered("u", w.roll(3))}
-	c.Qty = w.qty(w.oracle.Counters(c.SKU).Available)
-	if w.roll(5) == 4 {
+func (g *generator) place() stock.Command {
+	c := &stock.Place{Meta: g.meta(), SKU: g.sku(), User: g.numbered("u", g.roll(3))}
+	c.Qty = g.qty(g.oracle.Counters(c.SKU).Available)
+	if g.roll(5) == 4 {
 		c.ClientRef = "ref"
 	}
 	return c
 }
 
-// qty draws a quantity around one and around edge.
-func (w *writer) qty(edge int64) int64 {
-	switch w.roll(16) {
+// qty draws a quantity near 1 or near edge.
+func (g *generator) qty(edge int64) int64 {
+	switch g.roll(16) {
 	case 9, 10, 11:
-		return 1 + int64(w.roll(2))
+		return 1 + int64(g.roll(2))
 	case 12:
 		return max(1, edge)
 	case 13:
@@ -110,17 +110,16 @@ func (w *writer) qty(edge int64) int64 {
 	case 14:
 		return edge + 1
 	case 15:
-		return oneOf[int64](w, stock.MaxStock, stock.MaxStock-1, math.MaxInt64)
+		return oneOf[int64](g, stock.MaxStock, stock.MaxStock-1, math.MaxInt64)
 	}
 	return 1
 }
 
-// orders lists the orders that want something.
-func (w *writer) orders(wants func(*stock.Order) bool) []stock.OrderID {
+func (g *generator) orders(match func(*stock.Order) bool) []stock.OrderID {
 	var ids []stock.OrderID
-	for _, s := range w.oracle.skus {
+	for _, s := range g.oracle.skus {
 		for _, r := range s.rows {
-			if !r.fence && wants(&r.order) {
+			if !r.fence && match(&r.order) {
 				ids = append(ids, r.order.ID)
 			}
 		}
@@ -128,19 +127,19 @@ func (w *writer) orders(wants func(*stock.Order) bool) []stock.OrderID {
 	return ids
 }
 
-// order draws the id of an order, most often one that wants; rarely one that is gone, still to come, or of another place.
-func (w *writer) order(wants func(*stock.Order) bool) stock.OrderID {
-	if ids := w.orders(wants); len(ids) > 0 && w.roll(5) != 4 {
-		return oneOf(w, ids...)
+// order draws an order ID: usually of a matching order, sometimes evicted or invalid.
+func (g *generator) order(match func(*stock.Order) bool) stock.OrderID {
+	if ids := g.orders(match); len(ids) > 0 && g.roll(5) != 4 {
+		return oneOf(g, ids...)
 	}
-	if len(w.oracle.skus) == 0 {
+	if len(g.oracle.skus) == 0 {
 		return stock.OrderID{Epoch: 1, SKU: 1, Counter: 1}
 	}
-	s := oneOf(w, w.oracle.skus...)
+	s := oneOf(g, g.oracle.skus...)
 	id := stock.OrderID{
-		Epoch: w.oracle.epoch, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: 1 + uint64(w.roll(int(s.last)+1)),
+		Epoch: g.oracle.epoch, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: 1 + uint64(g.roll(int(s.last)+1)),
 	}
-	switch w.roll(20) {
+	switch g.roll(20) {
 	case 16:
 		id.Epoch++
 	case 17:
@@ -153,154 +152,153 @@ func (w *writer) order(wants func(*stock.Order) bool) stock.OrderID {
 	return id
 }
 
-func waits(o *stock.Order) bool { return !o.State.Settled() }
+func pending(o *stock.Order) bool { return !o.State.Settled() }
 
 func open(o *stock.Order) bool { return o.State == stock.StateOpen }
 
 func sold(o *stock.Order) bool { return o.State == stock.StateConfirmed }
 
-func (w *writer) confirm() stock.Command {
-	wants := waits
-	switch w.roll(4) {
+func (g *generator) confirm() stock.Command {
+	match := pending
+	switch g.roll(4) {
 	case 2:
-		wants = open
+		match = open
 	case 3:
-		wants = w.short
+		match = g.short
 	}
-	c := &stock.Confirm{Meta: w.nodeMeta(), Order: w.order(wants), PaymentID: w.numbered("p", w.roll(3))}
-	if refused := w.refused(c.Order); refused != nil && w.roll(3) != 0 {
-		c.PaymentID = oneOf(w, refused...)
+	c := &stock.Confirm{Meta: g.nodeMeta(), Order: g.order(match), PaymentID: g.numbered("p", g.roll(3))}
+	if refused := g.refused(c.Order); refused != nil && g.roll(3) != 0 {
+		c.PaymentID = oneOf(g, refused...)
 	}
 	return c
 }
 
-// short reports whether an open order was refused for want of stock, or would be.
-func (w *writer) short(o *stock.Order) bool {
-	return open(o) && (o.Qty > w.oracle.Counters(o.SKU).Available || w.refused(o.ID) != nil)
+// short reports whether an open order was or would be refused for lack of stock.
+func (g *generator) short(o *stock.Order) bool {
+	return open(o) && (o.Qty > g.oracle.Counters(o.SKU).Available || g.refused(o.ID) != nil)
 }
 
-// refused lists the payment ids of an order under which a refusal is remembered.
-func (w *writer) refused(id stock.OrderID) []string {
-	_, r, _ := w.oracle.findOrder(id)
+// refused lists the order's payment IDs with a remembered refusal.
+func (g *generator) refused(id stock.OrderID) []string {
+	_, r, _ := g.oracle.findOrder(id)
 	if r == nil {
 		return nil
 	}
 	return slices.Sorted(maps.Keys(r.refused))
 }
 
-func (w *writer) cancel() stock.Command {
-	return &stock.Cancel{Meta: w.nodeMeta(), Order: w.order(waits), Reason: oneOf(w, "", "changed my mind")}
+func (g *generator) cancel() stock.Command {
+	return &stock.Cancel{Meta: g.nodeMeta(), Order: g.order(pending), Reason: oneOf(g, "", "changed my mind")}
 }
 
-func (w *writer) giveBack() stock.Command {
-	c := &stock.Return{Meta: w.meta(), Order: w.order(sold), Restock: w.roll(3) != 2}
-	if w.roll(2) == 1 {
+func (g *generator) returnOrder() stock.Command {
+	c := &stock.Return{Meta: g.meta(), Order: g.order(sold), Restock: g.roll(3) != 2}
+	if g.roll(2) == 1 {
 		left := int64(0)
-		if o := w.oracle.Read(&stock.GetOrder{Order: c.Order}).Order; o != nil {
+		if o := g.oracle.Read(&stock.GetOrder{Order: c.Order}).Order; o != nil {
 			left = o.Qty - o.ReturnedQty
 		}
-		c.Qty = w.qty(left)
+		c.Qty = g.qty(left)
 	}
 	return c
 }
 
-func (w *writer) adjust() stock.Command {
-	c := &stock.Adjust{Meta: w.meta(), SKU: w.sku(), Reason: oneOf(w, "", "count")}
-	row := w.oracle.Counters(c.SKU)
-	switch w.roll(8) {
+func (g *generator) adjust() stock.Command {
+	c := &stock.Adjust{Meta: g.meta(), SKU: g.sku(), Reason: oneOf(g, "", "count")}
+	row := g.oracle.Counters(c.SKU)
+	switch g.roll(8) {
 	case 4, 5, 6:
-		c.Delta = -w.qty(row.Available)
+		c.Delta = -g.qty(row.Available)
 	case 7:
-		c.Delta = oneOf(w, stock.MaxStock-row.Stock+1, max(1, stock.MaxStock-row.Stock), math.MaxInt64, math.MinInt64)
+		c.Delta = oneOf(g, stock.MaxStock-row.Stock+1, max(1, stock.MaxStock-row.Stock), math.MaxInt64, math.MinInt64)
 	default:
-		c.Delta = 1 + int64(w.roll(4))
+		c.Delta = 1 + int64(g.roll(4))
 	}
 	return c
 }
 
-// squeeze takes away what an open order waits for, or brings it back.
-func (w *writer) squeeze() stock.Command {
-	ids := w.orders(w.short)
+// squeeze removes the stock that an open order needs, or adds it back.
+func (g *generator) squeeze() stock.Command {
+	ids := g.orders(g.short)
 	if len(ids) == 0 {
-		ids = w.orders(open)
+		ids = g.orders(open)
 	}
 	if len(ids) == 0 {
-		return w.adjust()
+		return g.adjust()
 	}
-	o := w.oracle.Read(&stock.GetOrder{Order: oneOf(w, ids...)}).Order
-	c := &stock.Adjust{Meta: w.nodeMeta(), SKU: o.SKU, Delta: o.Qty}
-	if available := w.oracle.Counters(o.SKU).Available; available >= o.Qty {
-		c.Delta = -oneOf(w, available, available-o.Qty+1)
+	o := g.oracle.Read(&stock.GetOrder{Order: oneOf(g, ids...)}).Order
+	c := &stock.Adjust{Meta: g.nodeMeta(), SKU: o.SKU, Delta: o.Qty}
+	if available := g.oracle.Counters(o.SKU).Available; available >= o.Qty {
+		c.Delta = -oneOf(g, available, available-o.Qty+1)
 	}
 	return c
 }
 
-// create draws a SKU that is not there yet, or one that is: as it was asked for, or otherwise.
-func (w *writer) create() stock.Command {
-	n := len(w.oracle.skus)
-	if n < len(skuNames) && (n == 0 || w.roll(2) == 0) {
-		return &stock.Create{Meta: w.nodeMeta(), Spec: w.spec(skuNames[n])}
+// create draws a new SKU, or an existing SKU with the same or a different spec.
+func (g *generator) create() stock.Command {
+	n := len(g.oracle.skus)
+	if n < len(skuNames) && (n == 0 || g.roll(2) == 0) {
+		return &stock.Create{Meta: g.nodeMeta(), Spec: g.spec(skuNames[n])}
 	}
-	spec := oneOf(w, w.oracle.skus...).asked
-	switch w.roll(6) {
+	spec := oneOf(g, g.oracle.skus...).creation
+	switch g.roll(6) {
 	case 3:
 		spec.Stock++
 	case 4:
 		spec.HoldTTLMS, spec.Hot = 77, !spec.Hot
 	case 5:
-		spec = w.spec(oneOf(w, spec.SKU, spec.SKU, spec.SKU, noSKU, farSKU))
+		spec = g.spec(oneOf(g, spec.SKU, spec.SKU, spec.SKU, noSKU, farSKU))
 		if spec.SKU == noSKU {
 			spec.SKU = skuNames[0]
 		}
 	}
-	return &stock.Create{Meta: w.nodeMeta(), Spec: spec}
+	return &stock.Create{Meta: g.nodeMeta(), Spec: spec}
 }
 
-func (w *writer) spec(name string) stock.Spec {
+func (g *generator) spec(name string) stock.Spec {
 	spec := stock.Spec{
 		SKU:          name,
-		Stock:        int64(w.roll(9)),
-		Mode:         stock.ModeHold + stock.Mode(w.roll(3)),
-		HoldTTLMS:    oneOf[int64](w, 30, 30, 100, 100, 10, 1, stock.MaxHoldTTLMS),
-		LimitPerUser: oneOf[int64](w, 0, 0, 0, 1, 2, 5, stock.MaxStock),
-		MaxQty:       oneOf[int64](w, 5, 5, 2, 1, stock.MaxStock, stock.MaxStock),
-		OpensAt:      w.opening(),
-		Hot:          w.roll(2) == 1,
+		Stock:        int64(g.roll(9)),
+		Mode:         stock.ModeHold + stock.Mode(g.roll(3)),
+		HoldTTLMS:    oneOf[int64](g, 30, 30, 100, 100, 10, 1, stock.MaxHoldTTLMS),
+		LimitPerUser: oneOf[int64](g, 0, 0, 0, 1, 2, 5, stock.MaxStock),
+		MaxQty:       oneOf[int64](g, 5, 5, 2, 1, stock.MaxStock, stock.MaxStock),
+		OpensAt:      g.opening(),
+		Hot:          g.roll(2) == 1,
 	}
-	if w.roll(6) == 5 {
-		spec.Stock = stock.MaxStock - int64(w.roll(2))
+	if g.roll(6) == 5 {
+		spec.Stock = stock.MaxStock - int64(g.roll(2))
 	}
-	if w.roll(8) == 7 {
-		spec.ClosesAt = max(w.at.Now, spec.OpensAt) + 1 + stock.Time(w.roll(60))
+	if g.roll(8) == 7 {
+		spec.ClosesAt = max(g.at.Now, spec.OpensAt) + 1 + stock.Time(g.roll(60))
 	}
 	return spec
 }
 
-// opening draws no opening, one gone by, or one to come.
-func (w *writer) opening() stock.Time {
-	if w.roll(5) != 4 {
+func (g *generator) opening() stock.Time {
+	if g.roll(5) != 4 {
 		return 0
 	}
-	return w.at.Now - 5 + stock.Time(w.roll(30))
+	return g.at.Now - 5 + stock.Time(g.roll(30))
 }
 
-func (w *writer) update() stock.Command {
-	c := &stock.Update{Meta: w.nodeMeta(), SKU: w.sku()}
+func (g *generator) update() stock.Command {
+	c := &stock.Update{Meta: g.nodeMeta(), SKU: g.sku()}
 	p := &c.Patch
-	switch w.roll(6) {
+	switch g.roll(6) {
 	case 0:
-		p.MaxQty = new(oneOf[int64](w, 5, 1, stock.MaxStock))
+		p.MaxQty = new(oneOf[int64](g, 5, 1, stock.MaxStock))
 	case 1:
-		p.LimitPerUser = new(oneOf[int64](w, 0, 1, 3))
+		p.LimitPerUser = new(oneOf[int64](g, 0, 1, 3))
 	case 2:
-		p.HoldTTLMS = new(1 + int64(w.roll(50)))
+		p.HoldTTLMS = new(1 + int64(g.roll(50)))
 	case 3:
-		p.OpensAt = new(w.opening())
-		p.Hot = new(w.roll(2) == 1)
+		p.OpensAt = new(g.opening())
+		p.Hot = new(g.roll(2) == 1)
 	case 4:
-		p.ClosesAt = new(oneOf(w, 0, 0, 0, w.at.Now+30, w.at.Now, w.at.Now-10))
+		p.ClosesAt = new(oneOf(g, 0, 0, 0, g.at.Now+30, g.at.Now, g.at.Now-10))
 	case 5:
-		p.OpensAt, p.ClosesAt = new(w.opening()), new(oneOf(w, 0, 0, w.at.Now+stock.Time(w.roll(40))))
+		p.OpensAt, p.ClosesAt = new(g.opening()), new(oneOf(g, 0, 0, g.at.Now+stock.Time(g.roll(40))))
 	}
 	return c
 }

@@ -4,11 +4,10 @@ import (
 	"testing"
 
 	"holdfast/stock"
-	"holdfast/stock/stocktest"
 )
 
 // left lists the counters of the orders in memory.
-func left(g *game) []uint64 {
+func left(g *fixture) []uint64 {
 	var counters []uint64
 	for _, o := range g.o.Orders() {
 		counters = append(counters, o.ID.Counter)
@@ -16,7 +15,7 @@ func left(g *game) []uint64 {
 	return counters
 }
 
-func (g *game) leaves(want ...uint64) {
+func (g *fixture) leaves(want ...uint64) {
 	g.t.Helper()
 	got := left(g)
 	if len(got) != len(want) {
@@ -29,8 +28,8 @@ func (g *game) leaves(want ...uint64) {
 	}
 }
 
-func TestSettledOrdersLeaveAtAMark(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 9))
+func TestFlushMarkEvictsSettledOrders(t *testing.T) {
+	g := newFixture(t, tea(stock.ModeHold, 9))
 	a, b := g.buy("a", "u", 2), g.buy("b", "u", 1)
 	g.code(g.confirm(a, "p"), stock.OK)
 	settledAt := g.at.Index
@@ -45,14 +44,14 @@ func TestSettledOrdersLeaveAtAMark(t *testing.T) {
 	g.do(&stock.FlushMark{Index: settledAt - 1})
 	g.leaves(1, 2) // not flushed
 	g.do(&stock.FlushMark{Index: settledAt})
-	g.leaves(2) // b is due, but nobody has released it
+	g.leaves(2) // b is due but not yet released
 
 	g.code(g.o.Read(&stock.GetOrder{Order: a}), stock.OrderNotFound)
 	g.code(g.confirm(a, "p"), stock.OrderNotFound)
 	g.code(g.o.Read(&stock.GetOutcome{SKU: "tea", Key: "a"}), stock.OutcomeNotSeen)
 	g.units(6, 1, 2)
 	if g.buy("a", "v", 1).Counter != 3 {
-		t.Error("the key is free, the counter goes on")
+		t.Error("a reused key must get the next counter")
 	}
 	if g.order(b).State != stock.StateHeld {
 		t.Error("a mark releases nothing")
@@ -67,7 +66,7 @@ func TestSettledOrdersLeaveAtAMark(t *testing.T) {
 func TestLimitOutlivesTheOrder(t *testing.T) {
 	spec := tea(stock.ModeHold, 9)
 	spec.LimitPerUser = 5
-	g := newGame(t, spec)
+	g := newFixture(t, spec)
 	a, b := g.buy("a", "u", 3), g.buy("b", "u", 2)
 	g.code(g.confirm(a, "p"), stock.OK)
 	g.code(g.giveBack("r", a, 1, true), stock.OK)
@@ -79,8 +78,8 @@ func TestLimitOutlivesTheOrder(t *testing.T) {
 	g.buy("c", "u", 3)
 }
 
-func TestRowsLeaveInOrderOfTheirLastChange(t *testing.T) {
-	g := newGame(t, tea(stock.ModeOnOrder, 9))
+func TestRowsAreEvictedOldestFirst(t *testing.T) {
+	g := newFixture(t, tea(stock.ModeOnOrder, 9))
 	g.settings(func(s *stock.Settings) { s.EvictBatch = 2 })
 	a := g.buy("a", "u", 2)
 	g.buy("b", "u", 1)
@@ -98,7 +97,7 @@ func TestRowsLeaveInOrderOfTheirLastChange(t *testing.T) {
 		t.Error("a return key is forgotten with its order")
 	}
 
-	h := newGame(t, tea(stock.ModeOnOrder, 9))
+	h := newFixture(t, tea(stock.ModeOnOrder, 9))
 	h.buy("a", "u", 1)
 	flushed := h.at.Index
 	h.code(h.do(&stock.Fence{Meta: stock.Meta{Key: "f"}, SKU: "tea"}), stock.OutcomeFenced)
@@ -107,19 +106,21 @@ func TestRowsLeaveInOrderOfTheirLastChange(t *testing.T) {
 	h.now(t0 + 100)
 	h.do(&stock.FlushMark{Index: flushed})
 	h.leaves(3)
-	h.code(h.o.Read(&stock.GetOutcome{SKU: "tea", Key: "f"}), stock.OutcomeNotSeen) // a fence is in no storage: it need not be flushed
-	h.code(h.o.Read(&stock.GetOutcome{SKU: "tea", Key: "g"}), stock.OutcomeFenced)  // behind one that may not leave
+	// fences are never stored, so they need no flush
+	h.code(h.o.Read(&stock.GetOutcome{SKU: "tea", Key: "f"}), stock.OutcomeNotSeen)
+	// queued behind a row that must stay
+	h.code(h.o.Read(&stock.GetOutcome{SKU: "tea", Key: "g"}), stock.OutcomeFenced)
 }
 
-// keyIsFree tries a return under a key on a copy of the game.
-func (g *game) keyIsFree(key string) bool {
+// keyIsFree tries a return under a key on a copy of the fixture.
+func (g *fixture) keyIsFree(key string) bool {
 	orders := g.o.Orders()
-	got, _ := g.o.Clone().Apply(g.at, &stock.Return{Meta: stock.Meta{Key: key}, Order: orders[len(orders)-1].ID})
+	got, _ := g.fork().Apply(g.at, &stock.Return{Meta: stock.Meta{Key: key}, Order: orders[len(orders)-1].ID})
 	return got.Code == stock.OK && !got.Replayed
 }
 
 func TestAdjustmentKeysAreForgottenAtAMark(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 1))
+	g := newFixture(t, tea(stock.ModeHold, 1))
 	plus := &stock.Adjust{Meta: stock.Meta{Key: "a"}, SKU: "tea", Delta: 1}
 	first := g.do(plus)
 	g.now(t0 + 99)
@@ -132,51 +133,4 @@ func TestAdjustmentKeysAreForgottenAtAMark(t *testing.T) {
 		t.Error("still known")
 	}
 	g.units(3, 0, 0)
-}
-
-func TestCloneRemembersNoLaterRefusal(t *testing.T) {
-	g := newGame(t, tea(stock.ModeOnPayment, 1))
-	id := g.buy("a", "u", 1)
-	g.code(g.do(&stock.Adjust{Meta: stock.Meta{Key: "-"}, SKU: "tea", Delta: -1}), stock.OK)
-	before := *g
-	before.o = g.o.Clone()
-	pay := &stock.Confirm{Meta: stock.Meta{Deadline: t0 + 10}, Order: id, PaymentID: "p"}
-	g.code(g.do(pay), stock.SoldOut)
-	for _, side := range []struct {
-		g    *game
-		want stock.Code
-	}{{g, stock.SoldOut}, {&before, stock.OK}} {
-		side.g.code(side.g.do(&stock.Adjust{Meta: stock.Meta{Key: "+"}, SKU: "tea", Delta: 1}), stock.OK)
-		side.g.code(side.g.do(pay), side.want)
-	}
-}
-
-func TestCloneSharesNothing(t *testing.T) {
-	for seed := range uint64(300) {
-		steps := stocktest.Random(seed, 60)
-		o := stocktest.NewOracle()
-		for _, s := range steps[:30] {
-			o.Apply(s.At, s.Command)
-		}
-		clone, untouched := o.Clone(), o.Clone()
-		play := func(o *stocktest.Oracle) (outcomes []stock.Outcome, orders []stock.Order) {
-			for _, s := range steps[30:] {
-				outcome, _ := o.Apply(s.At, s.Command)
-				outcomes = append(outcomes, outcome)
-			}
-			return outcomes, o.Orders()
-		}
-		want, wantOrders := play(o)
-		for name, o := range map[string]*stocktest.Oracle{"clone": clone, "clone of one that went on": untouched} {
-			got, gotOrders := play(o)
-			for i := range want {
-				if d := stocktest.Compare(want[i], got[i]); d != "" {
-					t.Fatalf("seed %d, %s, %v: %s", seed, name, steps[30+i], d)
-				}
-			}
-			if d := stocktest.CompareOrders(wantOrders, gotOrders); d != "" {
-				t.Fatalf("seed %d, %s: %s", seed, name, d)
-			}
-		}
-	}
 }

@@ -1,7 +1,17 @@
+// Package stocktest tests package stock against an independent implementation of its rules.
+//
+// [Oracle] implements R1 to R8, R22 and R27 with loops over plain slices. It has no indexes and
+// shares no logic with package stock. [Random] and [Sequence] generate commands that aim at edge
+// cases, and [Compare] reports the first difference between two outcomes.
+//
+// The oracle assumes commands that passed API validation, at positions that never go back.
 package stocktest
 
 import (
-	"maps"
+	"cmp"
+	"fmt"
+	"math"
+	"reflect"
 	"slices"
 
 	"holdfast/stock"
@@ -11,73 +21,62 @@ import (
 type Oracle struct {
 	epoch    uint16
 	level    uint16
-	owned    [stock.Partitions]bool
+	owned    []stock.Partition
 	settings stock.Settings
-	// skus are in order of their numbers: number n is at n-1.
+	// skus is indexed by SKU number - 1.
 	skus []*sku
-	// done remembers the outcomes of SetSettings by their node-made keys.
-	done map[scope]memory
+	done map[scope]remembered
 }
 
-// scope is what a key is unique in, within a SKU and a key space.
 type scope struct{ caller, key string }
 
 func scopeOf(m *stock.Meta) scope { return scope{m.Caller, m.Key} }
 
-// copyOf is what copies of one command have alike.
-type copyOf struct {
+type retryKey struct {
 	kind stock.Kind
 	scope
 }
 
-// memory is an outcome that is given again until a deadline; with a zero deadline it is not bound by time.
-type memory struct {
+// remembered is an outcome that is repeated until a deadline.
+type remembered struct {
 	outcome stock.Outcome
 	until   stock.Time
 }
 
-func remember(outcome stock.Outcome, until stock.Time) memory { return memory{fresh(outcome), until} }
+func remember(outcome stock.Outcome, until stock.Time) remembered {
+	return remembered{cloneOutcome(outcome), until}
+}
 
-func (m memory) holds(now stock.Time) bool { return m.until == 0 || now < m.until }
+func (m remembered) replay() stock.Outcome { return cloneOutcome(m.outcome) }
 
-func (m memory) again() stock.Outcome { return fresh(m.outcome) }
-
-// fresh returns a copy of an outcome that shares nothing with it.
-func fresh(outcome stock.Outcome) stock.Outcome {
-	outcome.Order, outcome.SKU = copied(outcome.Order), copied(outcome.SKU)
-	if outcome.Detail = copied(outcome.Detail); outcome.Detail != nil {
+// cloneOutcome returns a deep copy.
+func cloneOutcome(outcome stock.Outcome) stock.Outcome {
+	outcome.Order, outcome.SKU = clonePointer(outcome.Order), clonePointer(outcome.SKU)
+	if outcome.Detail = clonePointer(outcome.Detail); outcome.Detail != nil {
 		outcome.Detail.Differs = slices.Clone(outcome.Detail.Differs)
 	}
 	return outcome
 }
 
-func copied[T any](p *T) *T {
+func clonePointer[T any](p *T) *T {
 	if p == nil {
 		return nil
 	}
-	v := *p
-	return &v
+	return new(*p)
 }
 
 // NewOracle returns a shard before its Init: it owns no partition.
-func NewOracle() *Oracle { return &Oracle{done: map[scope]memory{}} }
+func NewOracle() *Oracle { return &Oracle{done: map[scope]remembered{}} }
 
-// Apply decides a command at a position of the log. The bool reports whether somebody waits for the outcome: false for the commands that
-// leaders make by themselves.
+// Apply applies a command. It returns false for an internal command, which has no outcome.
 func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool) {
 	switch c := c.(type) {
 	case *stock.Init:
-		o.init(c)
+		o.epoch, o.settings, o.owned = c.Epoch, c.Settings, c.Partitions
 	case *stock.FlushMark:
-		o.mark(at, c.Index, o.skus)
+		o.mark(at, c.Index, 0, math.MaxUint32)
 	case *stock.FlushSpan:
-		var within []*sku
-		for _, s := range o.skus {
-			if s.row.Number >= c.First && s.row.Number <= c.Last {
-				within = append(within, s)
-			}
-		}
-		o.mark(at, c.Index, within)
+		o.mark(at, c.Index, c.First, c.Last)
 	case *stock.Expire:
 		o.expire(at, c)
 	case *stock.RaiseLevel:
@@ -85,61 +84,87 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 	case *stock.RaiseEpoch:
 		o.epoch = max(o.epoch, c.Epoch)
 	case *stock.SetSettings:
-		return o.setSettings(at, c), true
-	case *stock.Place:
-		return o.place(at, c), true
-	case *stock.Fence:
-		return o.fence(at, c), true
-	case *stock.Confirm:
-		s, _, _ := o.findOrder(c.Order)
-		return o.copies(s, at, c, func() stock.Outcome { return o.confirm(at, c) }), true
-	case *stock.Cancel:
-		return o.cancel(at, c), true
-	case *stock.Return:
-		s, _, _ := o.findOrder(c.Order)
-		return o.copies(s, at, c, func() stock.Outcome { return o.giveBack(at, c) }), true
+		return once(o.done, at, &c.Meta, func() stock.Outcome {
+			o.settings = c.Settings
+			return stock.Outcome{Code: stock.OK}
+		}), true
 	case *stock.Create:
 		return o.create(at, c), true
-	case *stock.Update:
-		return o.update(at, c), true
-	case *stock.Adjust:
-		s, _ := o.find(c.SKU)
-		return o.copies(s, at, c, func() stock.Outcome { return o.adjust(at, c) }), true
-	case *stock.Freeze:
-		return o.freeze(at, c), true
+	case stock.Request:
+		return o.handle(at, c), true
 	}
 	return stock.Outcome{}, false
 }
 
-// copies decides a command unless a copy of it was refused while another one was under way: that refusal is given again until its deadline.
-func (o *Oracle) copies(s *sku, at stock.Position, c stock.Command, run func() stock.Outcome) stock.Outcome {
-	if s == nil || o.level < stock.LevelRefusals {
+// Read answers a query. A command gets Internal.
+func (o *Oracle) Read(q stock.Request) stock.Outcome {
+	if _, ok := q.(stock.Command); ok {
+		return refuse(stock.Internal)
+	}
+	return o.handle(stock.Position{}, q)
+}
+
+// handle runs a request for an existing SKU or order.
+func (o *Oracle) handle(at stock.Position, request stock.Request) stock.Outcome {
+	s, r, no := o.resolve(request)
+	if s == nil {
+		return no
+	}
+	switch c := request.(type) {
+	case *stock.Place:
+		return o.place(s, at, c)
+	case *stock.Fence:
+		return o.fence(s, at, c)
+	case *stock.Confirm:
+		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.confirm(r, at, c) })
+	case *stock.Cancel:
+		return s.cancel(r, at, c)
+	case *stock.Return:
+		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.applyReturn(r, at, c) })
+	case *stock.Adjust:
+		return o.unlessRefused(s, at, c, func() stock.Outcome { return o.adjust(s, at, c) })
+	case *stock.Update:
+		return s.update(at, c)
+	case *stock.Freeze:
+		return s.freeze(at, c)
+	case *stock.GetOrder:
+		return r.outcome()
+	case *stock.GetSKU:
+		return s.outcome()
+	case *stock.GetOutcome:
+		return s.keyOutcome(scope{c.Caller, c.Key})
+	}
+	return refuse(stock.Internal)
+}
+
+// resolve looks up the request's Order or SKU field.
+func (o *Oracle) resolve(request stock.Request) (*sku, *row, stock.Outcome) {
+	v := reflect.ValueOf(request).Elem()
+	if id := v.FieldByName("Order"); id.IsValid() {
+		return o.findOrder(id.Interface().(stock.OrderID))
+	}
+	s, no := o.find(v.FieldByName("SKU").String())
+	return s, nil, no
+}
+
+// unlessRefused runs a command, or repeats the refusal of its retry until the deadline (R4).
+func (o *Oracle) unlessRefused(s *sku, at stock.Position, c stock.Command, run func() stock.Outcome) stock.Outcome {
+	if c.Kind() != stock.KindPlace && o.level < stock.LevelRefusals {
 		return run()
 	}
 	m := c.Head()
-	key := copyOf{c.Kind(), scopeOf(m)}
-	if seen, ok := s.copies[key]; ok && seen.holds(at.Now) {
+	key := retryKey{c.Kind(), scopeOf(m)}
+	if seen, ok := s.refused[key]; ok && at.Now < seen.until {
 		if m.Retry && m.Deadline > seen.until {
-			s.copies[key] = remember(seen.outcome, m.Deadline)
+			s.refused[key] = remember(seen.outcome, m.Deadline)
 		}
-		return seen.again()
+		return seen.replay()
 	}
 	out := run()
-	if m.Retry && m.Deadline != 0 && !out.Code.Executed() && out.Code != stock.DeadlineExceeded {
-		if s.copies == nil {
-			s.copies = map[copyOf]memory{}
-		}
-		s.copies[key] = remember(out, m.Deadline)
+	if m.Retry && !out.Code.Executed() && out.Code != stock.DeadlineExceeded {
+		s.refused[key] = remember(out, m.Deadline)
 	}
 	return out
-}
-
-func (o *Oracle) init(c *stock.Init) {
-	o.epoch, o.settings = c.Epoch, c.Settings
-	o.owned = [stock.Partitions]bool{}
-	for _, p := range c.Partitions {
-		o.owned[p] = true
-	}
 }
 
 func (o *Oracle) expire(at stock.Position, c *stock.Expire) {
@@ -156,7 +181,7 @@ func (o *Oracle) expire(at stock.Position, c *stock.Expire) {
 
 // find returns the SKU of a name, or the refusal.
 func (o *Oracle) find(name string) (*sku, stock.Outcome) {
-	if !o.owned[stock.PartitionOf(name)] {
+	if !slices.Contains(o.owned, stock.PartitionOf(name)) {
 		return nil, wrongShard()
 	}
 	for _, s := range o.skus {
@@ -169,7 +194,7 @@ func (o *Oracle) find(name string) (*sku, stock.Outcome) {
 
 // findOrder returns an order that is in memory and its SKU, or the refusal.
 func (o *Oracle) findOrder(id stock.OrderID) (*sku, *row, stock.Outcome) {
-	if int(id.Partition) >= len(o.owned) || !o.owned[id.Partition] {
+	if !slices.Contains(o.owned, id.Partition) {
 		return nil, nil, wrongShard()
 	}
 	for _, s := range o.skus {
@@ -182,22 +207,11 @@ func (o *Oracle) findOrder(id stock.OrderID) (*sku, *row, stock.Outcome) {
 	return nil, nil, refuse(stock.OrderNotFound)
 }
 
-// Break freezes a SKU as a broken invariant does (rule R8).
+// Break freezes a SKU as a broken invariant does (R8).
 func (o *Oracle) Break(name string) {
 	if s, _ := o.find(name); s != nil {
 		s.row.Broken = true
 	}
-}
-
-// Clone returns a copy that shares nothing with o.
-func (o *Oracle) Clone() *Oracle {
-	clone := *o
-	clone.done = maps.Clone(o.done)
-	clone.skus = slices.Clone(o.skus)
-	for i, s := range clone.skus {
-		clone.skus[i] = s.clone()
-	}
-	return &clone
 }
 
 func refuse(code stock.Code) stock.Outcome { return stock.Outcome{Code: code} }
@@ -211,3 +225,111 @@ func wrongShard() stock.Outcome {
 }
 
 func late(m *stock.Meta, now stock.Time) bool { return m.Deadline != 0 && now >= m.Deadline }
+
+type field struct {
+	name string
+	same bool
+}
+
+func differing(fields ...field) (names []string) {
+	for _, f := range fields {
+		if !f.same {
+			names = append(names, f.name)
+		}
+	}
+	return names
+}
+
+func (s *sku) keyOutcome(key scope) stock.Outcome {
+	r := s.byKey(key)
+	switch {
+	case r == nil:
+		return refuse(stock.OutcomeNotSeen)
+	case r.fence:
+		return stock.Outcome{Code: stock.OutcomeFenced}
+	}
+	return stock.Outcome{Code: stock.OK, Order: new(r.first)}
+}
+
+// Counters returns a SKU, or the zero SKU if it does not exist.
+func (o *Oracle) Counters(name string) stock.SKU {
+	if s, _ := o.find(name); s != nil {
+		return s.row
+	}
+	return stock.SKU{}
+}
+
+// Orders returns the orders in memory, sorted by SKU number and counter.
+func (o *Oracle) Orders() []stock.Order {
+	var orders []stock.Order
+	for _, s := range o.skus {
+		for _, r := range s.rows {
+			if !r.fence {
+				orders = append(orders, r.order)
+			}
+		}
+	}
+	return orders
+}
+
+// Compare returns the first difference between two outcomes, or "". A nil Detail
+// equals a zero one.
+func Compare(want, got stock.Outcome) string {
+	if want.Code != got.Code {
+		return fmt.Sprintf("Code: want %v, got %v", want.Code, got.Code)
+	}
+	if want.Replayed != got.Replayed {
+		return fmt.Sprintf("Replayed: want %v, got %v", want.Replayed, got.Replayed)
+	}
+	var none stock.Detail
+	return cmp.Or(
+		comparePointers("Order", want.Order, got.Order),
+		comparePointers("SKU", want.SKU, got.SKU),
+		comparePointers("Detail", cmp.Or(want.Detail, &none), cmp.Or(got.Detail, &none)))
+}
+
+// CompareOrders returns the first difference between two lists of orders, or "".
+func CompareOrders(want, got []stock.Order) string {
+	for i := range min(len(want), len(got)) {
+		if want[i] != got[i] {
+			return firstField(fmt.Sprintf("order %d (%v)", i, want[i].ID), reflect.ValueOf(want[i]), reflect.ValueOf(got[i]))
+		}
+	}
+	switch {
+	case len(want) > len(got):
+		return fmt.Sprintf("order %d (%v): missing", len(got), want[len(got)].ID)
+	case len(want) < len(got):
+		return fmt.Sprintf("order %d (%v): unexpected", len(want), got[len(want)].ID)
+	}
+	return ""
+}
+
+// CompareSKUs returns the first difference between two SKUs, or "".
+func CompareSKUs(want, got stock.SKU) string { return comparePointers("SKU", &want, &got) }
+
+func comparePointers[T any](name string, want, got *T) string {
+	if reflect.DeepEqual(want, got) {
+		return ""
+	}
+	if want == nil || got == nil {
+		return fmt.Sprintf("%s: want %+v, got %+v", name, want, got)
+	}
+	return firstField(name, reflect.ValueOf(*want), reflect.ValueOf(*got))
+}
+
+// firstField names the first field in which two structs of one type differ, inside embedded structs
+// too.
+func firstField(name string, want, got reflect.Value) string {
+	for i := range want.NumField() {
+		field := want.Type().Field(i)
+		a, b := want.Field(i), got.Field(i)
+		switch {
+		case reflect.DeepEqual(a.Interface(), b.Interface()), a.Kind() == reflect.Slice && a.Len()+b.Len() == 0:
+			continue
+		case field.Anonymous:
+			return firstField(name, a, b)
+		}
+		return fmt.Sprintf("%s.%s: want %v, got %v", name, field.Name, a, b)
+	}
+	return ""
+}

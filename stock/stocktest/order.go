@@ -1,16 +1,128 @@
 package stocktest
 
-import "holdfast/stock"
+import (
+	"math"
 
-func (o *Oracle) confirm(at stock.Position, c *stock.Confirm) stock.Outcome {
-	s, r, no := o.findOrder(c.Order)
-	if r == nil {
-		return no
+	"holdfast/stock"
+)
+
+func (o *Oracle) place(s *sku, at stock.Position, c *stock.Place) stock.Outcome {
+	if r := s.byKey(scopeOf(&c.Meta)); r != nil {
+		return replay(r, c)
 	}
+	return o.unlessRefused(s, at, c, func() stock.Outcome {
+		if late(&c.Meta, at.Now) {
+			return refuse(stock.DeadlineExceeded)
+		}
+		if no, refused := o.refusal(s, at, c); refused {
+			return no
+		}
+		return s.accept(o.epoch, at, c)
+	})
+}
+
+func replay(r *row, c *stock.Place) stock.Outcome {
+	if r.fence {
+		return refuse(stock.Fenced)
+	}
+	differs := differing(
+		field{"user", c.User == r.order.User},
+		field{"qty", c.Qty == r.order.Qty},
+		field{"client_ref", c.ClientRef == r.order.ClientRef})
+	if differs != nil {
+		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: differs})
+	}
+	return replayOriginal(r)
+}
+
+func replayOriginal(r *row) stock.Outcome {
+	return stock.Outcome{Code: stock.OK, Replayed: true, Order: new(r.first)}
+}
+
+// refusal checks a Place in the API's order of precedence.
+func (o *Oracle) refusal(s *sku, at stock.Position, c *stock.Place) (no stock.Outcome, refused bool) {
+	spec := &s.row.Spec
+	switch {
+	case s.row.Frozen || s.row.Broken:
+		return refuse(stock.Frozen), true
+	case spec.OpensAt != 0 && at.Now < spec.OpensAt:
+		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: spec.OpensAt}), true
+	case spec.ClosesAt != 0 && at.Now >= spec.ClosesAt:
+		return refuseWith(stock.Ended, stock.Detail{ClosesAt: spec.ClosesAt}), true
+	case c.Qty > spec.MaxQty:
+		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: spec.MaxQty}), true
+	}
+	no, refused = o.blocked(s, c)
+	for n := int64(0); refused && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
+		no, refused = o.blocked(s, c)
+	}
+	return no, refused
+}
+
+// blocked runs the checks that releasing a due order can change.
+func (o *Oracle) blocked(s *sku, c *stock.Place) (no stock.Outcome, refused bool) {
+	limit, used := s.row.LimitPerUser, s.used(c.User)
+	switch {
+	case s.row.Mode != stock.ModeOnOrder && s.waiting() >= o.settings.MaxOpenOrders:
+		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_open_orders_per_sku"}), true
+	case limit > 0 && c.Qty > limit-used:
+		return refuseWith(stock.LimitExceeded, stock.Detail{Limit: limit, Used: used}), true
+	case s.row.Available < c.Qty:
+		return s.outOfStock(), true
+	case c.Qty > math.MaxInt64-used:
+		return overflow("qty"), true
+	}
+	return stock.Outcome{}, false
+}
+
+func overflow(field string) stock.Outcome {
+	return refuseWith(stock.InvalidValue, stock.Detail{Field: field, Reason: "overflows a counter"})
+}
+
+func (s *sku) accept(epoch uint16, at stock.Position, c *stock.Place) stock.Outcome {
+	order := stock.Order{
+		SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef, Qty: c.Qty,
+		Mode: s.row.Mode, CreatedAt: at.Now, UpdatedAt: at.Now, Version: at.Index,
+	}
+	switch order.Mode {
+	case stock.ModeHold:
+		order.State, order.ExpiresAt = stock.StateHeld, at.Now.Add(s.row.HoldTTLMS)
+		s.row.Available -= c.Qty
+		s.row.Held += c.Qty
+		s.touch(at)
+	case stock.ModeOnOrder:
+		order.State, order.ConfirmedAt = stock.StateConfirmed, at.Now
+		s.row.Available -= c.Qty
+		s.row.Sold += c.Qty
+		s.touch(at)
+	case stock.ModeOnPayment:
+		order.State, order.ExpiresAt = stock.StateOpen, at.Now.Add(s.row.HoldTTLMS)
+	}
+	return s.add(epoch, order, false).outcome()
+}
+
+func (o *Oracle) fence(s *sku, at stock.Position, c *stock.Fence) stock.Outcome {
+	if r := s.byKey(scopeOf(&c.Meta)); r != nil {
+		if r.fence {
+			return refuse(stock.OutcomeFenced)
+		}
+		return replayOriginal(r)
+	}
+	switch {
+	case late(&c.Meta, at.Now):
+		return refuse(stock.DeadlineExceeded)
+	case s.row.Broken:
+		return refuse(stock.Frozen)
+	}
+	s.add(o.epoch, stock.Order{Caller: c.Caller, Key: c.Key, UpdatedAt: at.Now, Version: at.Index}, true)
+	return stock.Outcome{Code: stock.OutcomeFenced}
+}
+
+func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome {
 	paid := r.order.State == stock.StateConfirmed || r.order.State == stock.StateReturned
 	switch {
 	case paid && r.order.PaymentID == c.PaymentID:
-		return r.answer()
+		return r.outcome()
 	case paid && r.order.PaymentID != "":
 		return refuseWith(stock.DuplicatePayment, stock.Detail{FirstPaymentID: r.order.PaymentID})
 	case r.order.State == stock.StateCancelled:
@@ -24,30 +136,28 @@ func (o *Oracle) confirm(at stock.Position, c *stock.Confirm) stock.Outcome {
 	case paid:
 		r.order.PaymentID = c.PaymentID
 		r.touch(at)
-		return r.answer()
+		return r.outcome()
 	case r.due(at.Now):
 		s.release(r, at)
-	}
-	switch r.order.State {
-	case stock.StateExpired:
 		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.order.ExpiredAt})
-	case stock.StateOpen:
+	case r.order.State == stock.StateOpen:
 		return s.payOpen(r, at, c)
 	}
 	s.row.Held -= r.order.Qty
 	return s.sell(r, at, c)
 }
 
-// payOpen takes stock for an open order, or refuses and remembers the refusal under the payment id (rule R7).
+// payOpen takes stock for an open order, or refuses and remembers the refusal under the payment id
+// (R7).
 func (s *sku) payOpen(r *row, at stock.Position, c *stock.Confirm) stock.Outcome {
 	if s.row.Frozen {
 		return refuse(stock.Frozen)
 	}
-	if m, ok := r.refused[c.PaymentID]; ok && m.holds(at.Now) {
-		return m.again()
+	if m, ok := r.refused[c.PaymentID]; ok && at.Now < m.until {
+		return m.replay()
 	}
 	if s.row.Available < r.order.Qty {
-		no := s.short()
+		no := s.outOfStock()
 		if c.Deadline != 0 {
 			r.refused[c.PaymentID] = remember(no, c.Deadline)
 		}
@@ -62,22 +172,18 @@ func (s *sku) sell(r *row, at stock.Position, c *stock.Confirm) stock.Outcome {
 	s.touch(at)
 	r.order.State, r.order.PaymentID, r.order.ConfirmedAt = stock.StateConfirmed, c.PaymentID, at.Now
 	r.touch(at)
-	return r.answer()
+	return r.outcome()
 }
 
 func invalidState(r *row, returnable int64) stock.Outcome {
 	return refuseWith(stock.InvalidState, stock.Detail{State: r.order.State, Returnable: returnable})
 }
 
-func (o *Oracle) cancel(at stock.Position, c *stock.Cancel) stock.Outcome {
-	s, r, no := o.findOrder(c.Order)
-	if r == nil {
-		return no
-	}
+func (s *sku) cancel(r *row, at stock.Position, c *stock.Cancel) stock.Outcome {
 	switch {
 	case r.order.State == stock.StateCancelled:
-		return r.answer()
-	case !r.waits():
+		return r.outcome()
+	case !r.pending():
 		return invalidState(r, 0)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
@@ -87,17 +193,13 @@ func (o *Oracle) cancel(at stock.Position, c *stock.Cancel) stock.Outcome {
 		s.release(r, at)
 		return invalidState(r, 0)
 	}
-	s.letGo(r, at)
+	s.freeUnits(r, at)
 	r.order.State, r.order.CancelledAt = stock.StateCancelled, at.Now
 	r.touch(at)
-	return r.answer()
+	return r.outcome()
 }
 
-func (o *Oracle) giveBack(at stock.Position, c *stock.Return) stock.Outcome {
-	s, r, no := o.findOrder(c.Order)
-	if r == nil {
-		return no
-	}
+func (s *sku) applyReturn(r *row, at stock.Position, c *stock.Return) stock.Outcome {
 	if known := s.returnByKey(scopeOf(&c.Meta)); known != nil {
 		return known.replay(c)
 	}
@@ -128,14 +230,14 @@ func (o *Oracle) giveBack(at stock.Position, c *stock.Return) stock.Outcome {
 		r.order.State, r.order.ReturnedAt = stock.StateReturned, at.Now
 	}
 	r.touch(at)
-	r.returns = append(r.returns, giveBack{*c, r.order})
-	return r.answer()
+	r.returns = append(r.returns, returnRecord{*c, r.order})
+	return r.outcome()
 }
 
-func (s *sku) returnByKey(k scope) *giveBack {
+func (s *sku) returnByKey(k scope) *returnRecord {
 	for _, r := range s.rows {
 		for i := range r.returns {
-			if scopeOf(&r.returns[i].ask.Meta) == k {
+			if scopeOf(&r.returns[i].command.Meta) == k {
 				return &r.returns[i]
 			}
 		}
@@ -143,20 +245,13 @@ func (s *sku) returnByKey(k scope) *giveBack {
 	return nil
 }
 
-func (g *giveBack) replay(c *stock.Return) stock.Outcome {
-	var differs []string
-	if c.Order != g.ask.Order {
-		differs = append(differs, "order")
-	}
-	if c.Qty != g.ask.Qty {
-		differs = append(differs, "qty")
-	}
-	if c.Restock != g.ask.Restock {
-		differs = append(differs, "restock")
-	}
+func (g *returnRecord) replay(c *stock.Return) stock.Outcome {
+	differs := differing(
+		field{"order", c.Order == g.command.Order},
+		field{"qty", c.Qty == g.command.Qty},
+		field{"restock", c.Restock == g.command.Restock})
 	if differs != nil {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: differs})
 	}
-	order := g.order
-	return stock.Outcome{Code: stock.OK, Replayed: true, Order: &order}
+	return stock.Outcome{Code: stock.OK, Replayed: true, Order: new(g.order)}
 }

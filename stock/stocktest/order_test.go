@@ -7,7 +7,7 @@ import (
 )
 
 func TestConfirmHeld(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 5))
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	id := g.buy("a", "u", 2)
 	g.freeze(true) // by an operator: does not stop a confirm
 	g.now(t0 + 49)
@@ -31,7 +31,7 @@ func TestConfirmHeld(t *testing.T) {
 func TestConfirmAtTheDeadlineExpires(t *testing.T) {
 	for _, mode := range []stock.Mode{stock.ModeHold, stock.ModeOnPayment} {
 		t.Run(mode.String(), func(t *testing.T) {
-			g := newGame(t, tea(mode, 5))
+			g := newFixture(t, tea(mode, 5))
 			id := g.buy("a", "u", 2)
 			g.now(t0 + 60)
 			g.refused(g.confirm(id, "p"), stock.OrderExpired, stock.Detail{ExpiredAt: t0 + 50})
@@ -47,7 +47,7 @@ func TestConfirmAtTheDeadlineExpires(t *testing.T) {
 }
 
 func TestConfirmRefusals(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 5))
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	id := g.buy("a", "u", 1)
 	g.code(g.cancel(id), stock.OK)
 	g.refused(g.confirm(id, "p"), stock.InvalidState, stock.Detail{State: stock.StateCancelled})
@@ -68,7 +68,7 @@ func TestConfirmRefusals(t *testing.T) {
 }
 
 func TestOnOrderRecordsItsPayment(t *testing.T) {
-	g := newGame(t, tea(stock.ModeOnOrder, 5))
+	g := newFixture(t, tea(stock.ModeOnOrder, 5))
 	id := g.buy("a", "u", 1)
 	skuVersion := g.o.Counters("tea").Version
 	g.now(t0 + 5)
@@ -92,7 +92,7 @@ func TestOnOrderRecordsItsPayment(t *testing.T) {
 }
 
 func TestConfirmOpenTakesStock(t *testing.T) {
-	g := newGame(t, tea(stock.ModeOnPayment, 3))
+	g := newFixture(t, tea(stock.ModeOnPayment, 3))
 	a, b, c := g.buy("a", "u", 2), g.buy("b", "u", 2), g.buy("c", "u", 1)
 	g.units(3, 0, 0)
 	g.freeze(true)
@@ -109,7 +109,7 @@ func TestConfirmOpenTakesStock(t *testing.T) {
 }
 
 func TestRefusedPaymentIsRemembered(t *testing.T) {
-	g := newGame(t, tea(stock.ModeOnPayment, 2))
+	g := newFixture(t, tea(stock.ModeOnPayment, 2))
 	a, b := g.buy("a", "u", 2), g.buy("b", "u", 2)
 	g.code(g.confirm(a, "p"), stock.OK)
 	pay := &stock.Confirm{Meta: stock.Meta{Deadline: t0 + 10}, Order: b, PaymentID: "p"}
@@ -128,7 +128,7 @@ func TestRefusedPaymentIsRemembered(t *testing.T) {
 func TestCancel(t *testing.T) {
 	for _, mode := range []stock.Mode{stock.ModeHold, stock.ModeOnPayment} {
 		t.Run(mode.String(), func(t *testing.T) {
-			g := newGame(t, tea(mode, 5))
+			g := newFixture(t, tea(mode, 5))
 			id, due := g.buy("a", "u", 2), g.buy("b", "u", 1)
 			g.freeze(true)
 			g.now(t0 + 49)
@@ -146,16 +146,16 @@ func TestCancel(t *testing.T) {
 			g.same(g.do(&stock.Cancel{Meta: stock.Meta{Deadline: t0}, Order: id}), got)
 		})
 	}
-	g := newGame(t, tea(stock.ModeOnOrder, 5))
+	g := newFixture(t, tea(stock.ModeOnOrder, 5))
 	g.refused(g.cancel(g.buy("a", "u", 1)), stock.InvalidState, stock.Detail{State: stock.StateConfirmed})
 }
 
 func TestReturn(t *testing.T) {
-	g := newGame(t, tea(stock.ModeOnOrder, 5))
+	g := newFixture(t, tea(stock.ModeOnOrder, 5))
 	id := g.buy("a", "u", 4)
 	g.freeze(true)
 	g.now(t0 + 5)
-	first := g.giveBack("a", id, 1, true) // the key of an order is another key
+	first := g.giveBack("a", id, 1, true) // orders and returns have separate key spaces
 	g.code(first, stock.OK)
 	if o := first.Order; o.State != stock.StateConfirmed || o.ReturnedQty != 1 || o.ReturnedAt != 0 || o.UpdatedAt != t0+5 || o.Version != g.at.Index {
 		t.Errorf("returned in part: %+v", o)
@@ -183,11 +183,12 @@ func TestReturn(t *testing.T) {
 }
 
 func TestReturnNeedsASale(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 5))
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	id := g.buy("a", "u", 1)
 	g.refused(g.giveBack("r", id, 0, true), stock.InvalidState, stock.Detail{State: stock.StateHeld})
 	g.now(t0 + 50)
-	g.refused(g.giveBack("r", id, 0, true), stock.InvalidState, stock.Detail{State: stock.StateHeld}) // due, not released yet
+	// due, not released yet
+	g.refused(g.giveBack("r", id, 0, true), stock.InvalidState, stock.Detail{State: stock.StateHeld})
 	g.do(&stock.Expire{SKU: "tea"})
 	g.refused(g.giveBack("r", id, 0, true), stock.InvalidState, stock.Detail{State: stock.StateExpired})
 }
@@ -195,7 +196,7 @@ func TestReturnNeedsASale(t *testing.T) {
 func TestExpire(t *testing.T) {
 	for _, mode := range []stock.Mode{stock.ModeHold, stock.ModeOnPayment} {
 		t.Run(mode.String(), func(t *testing.T) {
-			g := newGame(t, tea(mode, 9))
+			g := newFixture(t, tea(mode, 9))
 			g.settings(func(s *stock.Settings) { s.ExpiryBatch = 2 })
 			a := g.buy("a", "u", 1)
 			g.update(stock.Patch{HoldTTLMS: new(int64(10))})

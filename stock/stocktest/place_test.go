@@ -21,7 +21,7 @@ func TestPlaceTakesStockByMode(t *testing.T) {
 		{stock.ModeOnPayment, stock.StateOpen, 5, 0, 0, t0 + 50, 0, 2},
 	} {
 		t.Run(tc.mode.String(), func(t *testing.T) {
-			g := newGame(t, tea(tc.mode, 5))
+			g := newFixture(t, tea(tc.mode, 5))
 			got := g.do(&stock.Place{Meta: stock.Meta{Caller: "shop", Key: "k"}, SKU: "tea", User: "u", Qty: 2, ClientRef: "ref"})
 			g.same(got, stock.Outcome{Code: stock.OK, Order: &stock.Order{
 				ID:  stock.OrderID{Epoch: 3, Partition: stock.PartitionOf("tea"), SKU: 1, Counter: 1},
@@ -36,11 +36,11 @@ func TestPlaceTakesStockByMode(t *testing.T) {
 	}
 }
 
-// TestPlacePrecedence lets every refusal apply at once and takes the foremost away, one after the other.
+// All refusals apply at first; the test removes their causes in order of precedence.
 func TestPlacePrecedence(t *testing.T) {
 	spec := tea(stock.ModeHold, 3)
 	spec.LimitPerUser, spec.MaxQty = 2, 2
-	g := newGame(t, spec)
+	g := newFixture(t, spec)
 	g.settings(func(s *stock.Settings) { s.MaxOpenOrders = 1 })
 	g.buy("first", "u", 2)
 	g.freeze(true)
@@ -71,7 +71,7 @@ func TestPlacePrecedence(t *testing.T) {
 func TestSaleTimeIsHalfOpen(t *testing.T) {
 	spec := tea(stock.ModeHold, 9)
 	spec.OpensAt, spec.ClosesAt = t0+1, t0+2
-	g := newGame(t, spec)
+	g := newFixture(t, spec)
 	g.refused(g.place("a", "u", 1), stock.NotStarted, stock.Detail{OpensAt: t0 + 1})
 	g.now(t0 + 1)
 	g.buy("b", "u", 1)
@@ -79,8 +79,8 @@ func TestSaleTimeIsHalfOpen(t *testing.T) {
 	g.refused(g.place("c", "u", 1), stock.Ended, stock.Detail{ClosesAt: t0 + 2})
 }
 
-func TestWantOfStock(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 5))
+func TestOutOfStockRefusals(t *testing.T) {
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	g.buy("a", "u", 2)
 	g.now(t0 + 10)
 	second := g.buy("b", "u", 2)
@@ -94,14 +94,14 @@ func TestWantOfStock(t *testing.T) {
 	g.code(g.confirm(g.buy("g", "u", 2), "p"), stock.OK)
 	g.refused(g.place("h", "u", 1), stock.SoldOut, stock.Detail{})
 
-	open := newGame(t, tea(stock.ModeOnPayment, 1))
+	open := newFixture(t, tea(stock.ModeOnPayment, 1))
 	open.refused(open.place("a", "u", 2), stock.InsufficientStock, stock.Detail{Available: 1})
 	open.code(open.confirm(open.buy("b", "u", 1), "p"), stock.OK)
 	open.refused(open.place("c", "u", 1), stock.SoldOut, stock.Detail{})
 }
 
 func TestKnownKeyIsAnsweredFirst(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 1))
+	g := newFixture(t, tea(stock.ModeHold, 1))
 	first := g.place("k", "u", 1)
 	id := first.Order.ID
 	g.code(g.confirm(id, "p"), stock.OK)
@@ -119,7 +119,7 @@ func TestKnownKeyIsAnsweredFirst(t *testing.T) {
 }
 
 func TestRefusalOfARetryIsRemembered(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 1))
+	g := newFixture(t, tea(stock.ModeHold, 1))
 	id := g.buy("a", "u", 1)
 	retry := &stock.Place{Meta: stock.Meta{Key: "k", Deadline: t0 + 20, Retry: true}, SKU: "tea", User: "u", Qty: 1}
 	no := g.do(retry)
@@ -134,7 +134,7 @@ func TestRefusalOfARetryIsRemembered(t *testing.T) {
 	g.code(g.do(retry), stock.DeadlineExceeded)
 	g.buy("k", "u", 1)
 
-	other := newGame(t, tea(stock.ModeHold, 0))
+	other := newFixture(t, tea(stock.ModeHold, 0))
 	for _, c := range []*stock.Place{
 		{Meta: stock.Meta{Key: "no deadline", Retry: true}, SKU: "tea", User: "u", Qty: 1},
 		{Meta: stock.Meta{Key: "no retry", Deadline: t0 + 20}, SKU: "tea", User: "u", Qty: 1},
@@ -148,8 +148,8 @@ func TestRefusalOfARetryIsRemembered(t *testing.T) {
 	}
 }
 
-func TestPlaceReleasesWhatIsDueAndNoMore(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 4))
+func TestPlaceReleasesOnlyNeededHolds(t *testing.T) {
+	g := newFixture(t, tea(stock.ModeHold, 4))
 	a, b := g.buy("a", "u", 1), g.buy("b", "u", 1)
 	g.now(t0 + 1)
 	c := g.buy("c", "u", 1)
@@ -173,7 +173,7 @@ func TestPlaceReleasesForLimitAndBound(t *testing.T) {
 		t.Run(mode.String(), func(t *testing.T) {
 			spec := tea(mode, 9)
 			spec.LimitPerUser = 1
-			g := newGame(t, spec)
+			g := newFixture(t, spec)
 			first := g.buy("a", "u", 1)
 			g.refused(g.place("b", "u", 1), stock.LimitExceeded, stock.Detail{Limit: 1, Used: 1})
 			g.now(t0 + 50)
@@ -190,14 +190,14 @@ func TestPlaceReleasesForLimitAndBound(t *testing.T) {
 }
 
 func TestOnOrderHasNoBoundOnOpenOrders(t *testing.T) {
-	g := newGame(t, tea(stock.ModeOnOrder, 9))
+	g := newFixture(t, tea(stock.ModeOnOrder, 9))
 	g.settings(func(s *stock.Settings) { s.MaxOpenOrders = 0 })
 	g.buy("a", "u", 1)
 	g.buy("b", "u", 1)
 }
 
 func TestOnePlaceReleasesABatchAtMost(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 3))
+	g := newFixture(t, tea(stock.ModeHold, 3))
 	g.settings(func(s *stock.Settings) { s.ExpiryBatch = 2 })
 	g.buy("a", "u", 1)
 	g.buy("b", "u", 1)
@@ -210,7 +210,7 @@ func TestOnePlaceReleasesABatchAtMost(t *testing.T) {
 func TestLimitCountsWhatTheUserHolds(t *testing.T) {
 	spec := tea(stock.ModeHold, 9)
 	spec.LimitPerUser = 3
-	g := newGame(t, spec)
+	g := newFixture(t, spec)
 	a, b := g.buy("a", "u", 2), g.buy("b", "u", 1)
 	g.refused(g.place("c", "u", 1), stock.LimitExceeded, stock.Detail{Limit: 3, Used: 3})
 	g.buy("other user", "v", 3)
@@ -227,7 +227,7 @@ func TestLimitCountsWhatTheUserHolds(t *testing.T) {
 func TestUsedUnitsDoNotOverflow(t *testing.T) {
 	spec := tea(stock.ModeOnPayment, stock.MaxStock)
 	spec.MaxQty = stock.MaxStock
-	g := newGame(t, spec)
+	g := newFixture(t, spec)
 	for i := range 1024 {
 		g.buy(strconv.Itoa(i), "u", stock.MaxStock)
 	}
@@ -237,7 +237,7 @@ func TestUsedUnitsDoNotOverflow(t *testing.T) {
 }
 
 func TestFence(t *testing.T) {
-	g := newGame(t, tea(stock.ModeHold, 5))
+	g := newFixture(t, tea(stock.ModeHold, 5))
 	fence := func(key string) stock.Outcome { return g.do(&stock.Fence{Meta: stock.Meta{Key: key}, SKU: "tea"}) }
 	first := g.place("a", "u", 1)
 	g.code(g.cancel(first.Order.ID), stock.OK)

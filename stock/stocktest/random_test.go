@@ -1,6 +1,7 @@
 package stocktest_test
 
 import (
+	"bytes"
 	"fmt"
 	"reflect"
 	"slices"
@@ -65,7 +66,7 @@ func TestRandomDependsOnTheSeedAlone(t *testing.T) {
 	}
 }
 
-// reached counts what a run of sequences came to: kinds of commands with their codes, and turns that no code shows.
+// reached counts the command kinds, codes and special cases that the sequences covered.
 func reached(seeds uint64) map[string]int {
 	n := map[string]int{}
 	for seed := range seeds {
@@ -98,7 +99,7 @@ func reached(seeds uint64) map[string]int {
 	return n
 }
 
-// remembered reports whether a refusal for want of stock can only be an earlier one.
+// remembered reports whether an out-of-stock refusal must be a replay.
 func remembered(o *stocktest.Oracle, c stock.Command, out stock.Outcome) bool {
 	if out.Code != stock.SoldOut && out.Code != stock.SoldOutPending && out.Code != stock.InsufficientStock {
 		return false
@@ -113,7 +114,6 @@ func remembered(o *stocktest.Oracle, c stock.Command, out stock.Outcome) bool {
 	return false
 }
 
-// TestSequencesReachEveryRule fails when the sequences no longer come to what they are for.
 func TestSequencesReachEveryRule(t *testing.T) {
 	n := reached(4000)
 	for name, whats := range map[string]string{
@@ -152,11 +152,11 @@ func TestSequencesReachEveryRule(t *testing.T) {
 	}
 }
 
-func TestTimeStandsStillAndLeaps(t *testing.T) {
+func TestSequencesVaryTimeSteps(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		ps := stocktest.Positions(200).Draw(t, "positions")
-		for i, p := range ps[1:] {
-			if was := ps[i]; p.Index < was.Index || p.Now < was.Now || p.Index == was.Index && p.Now != was.Now {
+		steps := stocktest.Sequence(200).Draw(t, "steps")
+		for i, s := range steps[1:] {
+			if was, p := steps[i].At, s.At; p.Index < was.Index || p.Now < was.Now || p.Index == was.Index && p.Now != was.Now {
 				t.Fatalf("%+v after %+v", p, was)
 			}
 		}
@@ -180,6 +180,70 @@ func TestTimeStandsStillAndLeaps(t *testing.T) {
 		}
 	}
 	if min(entry, still, moved, leapt) < 100 {
-		t.Errorf("same entry %d, time stands %d, moves %d, leaps %d", entry, still, moved, leapt)
+		t.Errorf("same entry %d, same time %d, moves %d, leaps %d", entry, still, moved, leapt)
 	}
+}
+
+// ApplyNoReply and Apply produce the same state and the same changes for storage.
+func TestApplyNoReplyMatchesApplyOnSequences(t *testing.T) {
+	for seed := range uint64(300) {
+		heard, unheard := stock.NewBook(), stock.NewBook()
+		var since uint64
+		for i, s := range stocktest.Random(seed, 60) {
+			h := stock.Header{Clock: s.At.Now}
+			a := heard.Apply(heard.Begin(h, s.At.Index), s.Command)
+			b := unheard.ApplyNoReply(unheard.Begin(h, s.At.Index), s.Command)
+			if a.Code != b.Code || heard.Hash() != unheard.Hash() || !reflect.DeepEqual(heard.TakeTransitions(), unheard.TakeTransitions()) {
+				t.Fatalf("seed %d, step %d, %v: %v and %v", seed, i, s, a.Code, b.Code)
+			}
+			span := stock.Span{Since: since, Limit: 1000, Durable: since}
+			rows, others := heard.Changes(span), unheard.Changes(span)
+			if !reflect.DeepEqual(rows, others) {
+				t.Fatalf("seed %d, step %d, %v: rows differ:\n%+v\n%+v", seed, i, s, rows, others)
+			}
+			if i%7 == 0 {
+				since = rows.UpTo
+			}
+		}
+		var snapshots [2]bytes.Buffer
+		for i, b := range []*stock.Book{heard, unheard} {
+			if _, err := b.Cut().WriteTo(&snapshots[i]); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if !bytes.Equal(snapshots[0].Bytes(), snapshots[1].Bytes()) {
+			t.Fatalf("seed %d: the snapshots differ", seed)
+		}
+	}
+}
+
+// BenchmarkRandom generates sequences, which includes applying them to an oracle.
+func BenchmarkRandom(b *testing.B) {
+	for _, n := range []int{50, 200} {
+		b.Run(fmt.Sprintf("steps=%d", n), func(b *testing.B) {
+			seed := uint64(0)
+			for b.Loop() {
+				seed++
+				stocktest.Random(seed, n)
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*n), "ns/command")
+		})
+	}
+}
+
+// BenchmarkApply applies sequences of 50 commands.
+func BenchmarkApply(b *testing.B) {
+	sequences := make([][]stocktest.Step, 256)
+	for i := range sequences {
+		sequences[i] = stocktest.Random(uint64(i), 50)
+	}
+	i := 0
+	for b.Loop() {
+		o := stocktest.NewOracle()
+		for _, s := range sequences[i%len(sequences)] {
+			o.Apply(s.At, s.Command)
+		}
+		i++
+	}
+	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*50), "ns/command")
 }

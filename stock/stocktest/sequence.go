@@ -1,199 +1,259 @@
 package stocktest
 
 import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
 	"reflect"
 	"slices"
+
+	"pgregory.net/rapid"
 
 	"holdfast/stock"
 )
 
-// writer writes one sequence. It plays each command on an oracle of its own, so that it knows which orders there are, how many units
-// would be just enough, and at which moments something falls due.
-type writer struct {
-	dice
+// Step is a command and its log position.
+type Step struct {
+	At      stock.Position
+	Command stock.Command
+}
+
+// String returns the step in one line, for the log of a failed test.
+func (s Step) String() string {
+	name := fmt.Sprintf("%d@%d %T", s.At.Index, s.At.Now, s.Command)
+	if c, ok := s.Command.(*stock.Init); ok {
+		return fmt.Sprintf("%s epoch %d, %d partitions, %+v", name, c.Epoch, len(c.Partitions), c.Settings)
+	}
+	text, err := json.Marshal(s.Command)
+	if err != nil {
+		return fmt.Sprintf("%s %+v", name, s.Command)
+	}
+	return fmt.Sprintf("%s %s", name, text)
+}
+
+// Start is the log time at which sequences begin.
+const Start stock.Time = 1_000_000
+
+// Random returns n steps that depend on the seed alone; the first is Init.
+func Random(seed uint64, n int) []Step {
+	return generate(rand.New(rand.NewPCG(seed, 0x686f6c6466617374)).IntN, n)
+}
+
+// Sequence generates sequences of 1 to most steps, by the same rules as Random; the first step is
+// Init.
+func Sequence(most int) *rapid.Generator[[]Step] {
+	return rapid.Custom(func(t *rapid.T) []Step {
+		roll := func(n int) int { return rapid.IntRange(0, n-1).Draw(t, "roll") }
+		return generate(roll, rapid.IntRange(1, most).Draw(t, "steps"))
+	})
+}
+
+// next draws the following position: in the same entry, or at the same, a near or a distant time.
+func (g *generator) next(at stock.Position) stock.Position {
+	pace := g.roll(12)
+	if pace == 4 || pace == 5 {
+		return at // the same proposal
+	}
+	at.Index++
+	if g.roll(8) == 7 {
+		at.Index += 3 // skip Raft's internal entries
+	}
+	switch pace {
+	case 6, 7, 8, 9:
+		at.Now += 1 + stock.Time(g.roll(6))
+	case 10, 11:
+		at.Now = max(at.Now, g.moment())
+	}
+	return at
+}
+
+// generator generates one sequence. It applies each command to its own oracle, so that it can aim
+// at existing orders, exact quantities and deadlines.
+type generator struct {
+	// roll returns 0 to n-1. Zero picks the simplest choice, so failures shrink well.
+	roll   func(n int) int
 	oracle *Oracle
 	at     stock.Position
 	steps  []Step
-	// named are the steps with a keyed command, which may be sent again.
-	named []int
+	// keyed indexes the steps with a client command, which can be sent again.
+	keyed []int
 }
 
-// write returns n steps: Init, Open, a SKU or two, then whatever collides.
-func write(d dice, n int) []Step {
-	w := &writer{dice: d, oracle: NewOracle(), at: stock.Position{Index: 1, Now: Start}, steps: make([]Step, 0, n)}
-	opening := []func() stock.Command{w.init, w.open, w.create, w.create}
-	for len(w.steps) < n {
-		if k := len(w.steps); k < len(opening) {
-			w.emit(opening[k]())
+// generate returns n steps: Init, Open, two Creates, then random commands.
+func generate(roll func(int) int, n int) []Step {
+	g := &generator{roll: roll, oracle: NewOracle(), at: stock.Position{Index: 1, Now: Start}, steps: make([]Step, 0, n)}
+	opening := []func() stock.Command{g.init, g.open, g.create, g.create}
+	for len(g.steps) < n {
+		if k := len(g.steps); k < len(opening) {
+			g.emit(opening[k]())
 			continue
 		}
-		w.at = next(w, w.at, w.moment)
-		w.emit(w.any())
+		g.at = g.next(g.at)
+		g.emit(g.any())
 	}
-	return w.steps
+	return g.steps
 }
 
-func (w *writer) emit(c stock.Command) {
+func (g *generator) emit(c stock.Command) {
 	if c.Head() != nil {
-		w.named = append(w.named, len(w.steps))
+		g.keyed = append(g.keyed, len(g.steps))
 	}
-	w.steps = append(w.steps, Step{w.at, c})
-	w.oracle.Apply(w.at, c)
+	g.steps = append(g.steps, Step{g.at, c})
+	g.oracle.Apply(g.at, c)
 }
 
-// any draws a command; what sales are made of comes most often.
-func (w *writer) any() stock.Command {
-	if c := w.resume(); c != nil && w.roll(6) == 5 {
+// any draws a command, weighted toward order commands.
+func (g *generator) any() stock.Command {
+	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
 	}
-	switch k := w.roll(100); {
+	switch k := g.roll(100); {
 	case k < 32:
-		return w.place()
+		return g.place()
 	case k < 46:
-		return w.about(waits, w.confirm)
+		return g.about(pending, g.confirm)
 	case k < 51:
-		return w.about(waits, w.cancel)
+		return g.about(pending, g.cancel)
 	case k < 58:
-		return w.about(sold, w.giveBack)
+		return g.about(sold, g.returnOrder)
 	case k < 62:
-		return &stock.Fence{Meta: w.meta(), SKU: w.sku()}
+		return &stock.Fence{Meta: g.meta(), SKU: g.sku()}
 	case k < 66:
-		return &stock.Expire{SKU: w.sku()}
+		return &stock.Expire{SKU: g.sku()}
 	case k < 70:
-		return w.adjust()
+		return g.adjust()
 	case k < 73:
-		return w.about(open, w.squeeze)
+		return g.about(open, g.squeeze)
 	case k < 75:
-		return w.update()
+		return g.update()
 	case k < 77:
-		return &stock.Freeze{Meta: w.nodeMeta(), SKU: w.sku(), Frozen: w.roll(4) != 3}
+		return &stock.Freeze{Meta: g.nodeMeta(), SKU: g.sku(), Frozen: g.roll(4) != 3}
 	case k < 80:
-		return w.create()
+		return g.create()
 	case k < 82:
-		return &stock.SetSettings{Meta: w.nodeMeta(), Settings: w.settings()}
+		return &stock.SetSettings{Meta: g.nodeMeta(), Settings: g.settings()}
 	case k < 87:
-		index := w.at.Index - uint64(w.roll(2)*w.roll(int(w.at.Index)))
-		if first := uint32(w.roll(6)); first > 0 {
-			return &stock.FlushSpan{Index: index, First: first, Last: first + uint32(w.roll(4))}
+		index := g.at.Index - uint64(g.roll(2)*g.roll(int(g.at.Index)))
+		if first := uint32(g.roll(6)); first > 0 {
+			return &stock.FlushSpan{Index: index, First: first, Last: first + uint32(g.roll(4))}
 		}
 		return &stock.FlushMark{Index: index}
 	case k < 88:
-		return w.alone()
+		return g.internal()
 	}
-	return w.again()
+	return g.repeat()
 }
 
-// alone draws a command that leaders propose by themselves and that changes no SKU, or that a restore makes.
-func (w *writer) alone() stock.Command {
-	switch w.roll(4) {
+// internal draws an internal command.
+func (g *generator) internal() stock.Command {
+	switch g.roll(4) {
 	case 3:
-		return &stock.RaiseEpoch{Epoch: w.oracle.epoch + uint16(w.roll(2))}
+		return &stock.RaiseEpoch{Epoch: g.oracle.epoch + uint16(g.roll(2))}
 	case 1:
-		return &stock.RaiseLevel{Level: uint16(1 + w.roll(stock.Level))}
+		return &stock.RaiseLevel{Level: uint16(1 + g.roll(stock.Level))}
 	case 2:
-		return &stock.HashMark{Index: w.at.Index - 1, Reports: []stock.HashReport{{Replica: "a#1"}, {Replica: "b#1", Hash: 7}}}
+		return &stock.HashMark{Index: g.at.Index - 1, Reports: []stock.HashReport{{Replica: "a#1"}, {Replica: "b#1", Hash: 7}}}
 	}
-	return w.open()
+	return g.open()
 }
 
-// about draws a command about an order; while there is none that wants it, most often a Place.
-func (w *writer) about(wants func(*stock.Order) bool, draw func() stock.Command) stock.Command {
-	if len(w.orders(wants)) == 0 && w.roll(5) != 4 {
-		return w.place()
+// about calls draw, but usually places an order instead if no order matches.
+func (g *generator) about(match func(*stock.Order) bool, draw func() stock.Command) stock.Command {
+	if len(g.orders(match)) == 0 && g.roll(5) != 4 {
+		return g.place()
 	}
 	return draw()
 }
 
-// resume returns what opens the first SKU again that is frozen or closed, or nil.
-func (w *writer) resume() stock.Command {
-	for _, s := range w.oracle.skus {
+// resume returns a command that reopens a frozen or closed SKU, or nil.
+func (g *generator) resume() stock.Command {
+	for _, s := range g.oracle.skus {
 		switch row := &s.row; {
 		case row.Frozen:
-			return &stock.Freeze{Meta: w.nodeMeta(), SKU: row.SKU}
-		case row.ClosesAt != 0 && row.ClosesAt <= w.at.Now:
-			return &stock.Update{Meta: w.nodeMeta(), SKU: row.SKU, Patch: stock.Patch{ClosesAt: new(stock.Time(0))}}
+			return &stock.Freeze{Meta: g.nodeMeta(), SKU: row.SKU}
+		case row.ClosesAt != 0 && row.ClosesAt <= g.at.Now:
+			return &stock.Update{Meta: g.nodeMeta(), SKU: row.SKU, Patch: stock.Patch{ClosesAt: new(stock.Time(0))}}
 		}
 	}
 	return nil
 }
 
-// moment returns a time at which, or next to which, something falls due: a deadline, an opening, a closing, the end of retention.
-func (w *writer) moment() stock.Time {
+// moment draws a time within 1 ms of a deadline, opening, closing or end of retention.
+func (g *generator) moment() stock.Time {
 	var moments []stock.Time
 	note := func(t stock.Time) {
-		if t >= w.at.Now {
+		if t >= g.at.Now {
 			moments = append(moments, t)
 		}
 	}
-	for _, s := range w.oracle.skus {
+	for _, s := range g.oracle.skus {
 		note(s.row.OpensAt)
 		note(s.row.ClosesAt)
 		for _, r := range s.rows {
 			note(r.order.ExpiresAt)
-			note(r.order.UpdatedAt.Add(w.oracle.settings.RetentionMS))
+			note(r.order.UpdatedAt.Add(g.oracle.settings.RetentionMS))
 		}
 	}
-	for _, i := range w.named {
-		note(w.steps[i].Command.Head().Deadline)
+	for _, i := range g.keyed {
+		note(g.steps[i].Command.Head().Deadline)
 	}
 	if moments == nil {
-		return w.at.Now
+		return g.at.Now
 	}
 	slices.Sort(moments)
-	near := min(w.roll(len(moments)), w.roll(len(moments)))
-	return moments[near] + stock.Time([]int{0, -1, 1}[w.roll(3)])
+	near := min(g.roll(len(moments)), g.roll(len(moments)))
+	return moments[near] + stock.Time([]int{0, -1, 1}[g.roll(3)])
 }
 
-// again sends an earlier command once more: the same copy, one with a new deadline, or one whose body differs.
-func (w *writer) again() stock.Command {
-	if len(w.named) == 0 {
-		return w.place()
+// repeat repeats an earlier command: unchanged, with a new deadline, or with a different body.
+func (g *generator) repeat() stock.Command {
+	if len(g.keyed) == 0 {
+		return g.place()
 	}
-	i := len(w.named) - 1 - w.roll(min(len(w.named), 20))
-	c := clone(w.steps[w.named[i]].Command)
-	switch w.roll(4) {
+	i := len(g.keyed) - 1 - g.roll(min(len(g.keyed), 20))
+	c := clone(g.steps[g.keyed[i]].Command)
+	switch g.roll(4) {
 	case 2:
-		c.Head().Deadline, c.Head().Retry = w.deadline(), true
+		c.Head().Deadline, c.Head().Retry = g.deadline(), true
 	case 3:
-		w.alter(c)
+		g.alter(c)
 	}
 	return c
 }
 
-// alter changes one field of the body of a command whose key its caller made; keys made by nodes never come with another body.
-func (w *writer) alter(c stock.Command) {
+// alter changes one field that a client could change under the same key.
+func (g *generator) alter(c stock.Command) {
 	switch c := c.(type) {
 	case *stock.Place:
-		switch w.roll(4) {
+		switch g.roll(4) {
 		case 0:
-			c.Qty = w.qty(1)
+			c.Qty = g.qty(1)
 		case 1:
 			c.User = "u0"
 		case 2:
 			c.ClientRef += "x"
 		case 3:
-			c.SKU = w.sku()
+			c.SKU = g.sku()
 		}
 	case *stock.Confirm:
-		c.PaymentID = w.numbered("p", w.roll(3))
+		c.PaymentID = g.numbered("p", g.roll(3))
 	case *stock.Return:
-		switch w.roll(3) {
+		switch g.roll(3) {
 		case 0:
-			c.Qty = int64(w.roll(3))
+			c.Qty = int64(g.roll(3))
 		case 1:
 			c.Restock = !c.Restock
 		case 2:
-			c.Order = w.order(sold)
+			c.Order = g.order(sold)
 		}
 	case *stock.Adjust:
 		c.Delta++
-		if c.Delta == 0 || w.roll(2) == 1 {
+		if c.Delta == 0 || g.roll(2) == 1 {
 			c.Delta, c.Reason = 1, c.Reason+"x"
 		}
 	}
 }
 
-// clone returns a copy of a command of which every field may be set.
 func clone(c stock.Command) stock.Command {
 	v := reflect.New(reflect.TypeOf(c).Elem())
 	v.Elem().Set(reflect.ValueOf(c).Elem())

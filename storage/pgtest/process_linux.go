@@ -1,33 +1,27 @@
 package pgtest
 
 import (
-	"fmt"
 	"os"
-	"os/exec"
-	"strconv"
-	"strings"
 	"syscall"
+	"testing"
+
+	"holdfast/internal/programtest"
 )
 
-// attributes lets the process run as the owner and end when the thread that started it does, which start keeps for as long as it lives.
-func (o owner) attributes(cmd *exec.Cmd) {
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGQUIT}
-	if o.switched {
-		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: o.uid, Gid: o.gid}
+// processAttributes makes a process exit with the thread that started it.
+func (s *Server) processAttributes() *syscall.SysProcAttr {
+	attributes := &syscall.SysProcAttr{Pdeathsig: syscall.SIGQUIT}
+	if s.uid != os.Geteuid() {
+		attributes.Credential = &syscall.Credential{Uid: uint32(s.uid), Gid: uint32(s.gid)}
 	}
+	return attributes
 }
 
-// children returns the processes that a server has started. They are in sessions of their own, so killing its group would not reach them.
-func children(pid int) []int {
-	list, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
-	if err != nil {
-		return nil // without it they end by themselves when they see that the server is gone
-	}
-	var pids []int
-	for _, field := range strings.Fields(string(list)) {
-		if child, err := strconv.Atoi(field); err == nil {
-			pids = append(pids, child)
-		}
-	}
-	return pids
+// SmallDisk mounts 4 MiB for the server at dir. grow enlarges the disk to 64 MiB.
+func SmallDisk(t testing.TB, server *Server, dir string) (grow func()) {
+	t.Helper()
+	must(t, os.Mkdir(dir, 0o700))
+	programtest.Disk(t, dir, "size=4m")
+	must(t, os.Chown(dir, server.uid, server.gid))
+	return func() { must(t, syscall.Mount("tmpfs", dir, "tmpfs", syscall.MS_REMOUNT, "size=64m")) }
 }

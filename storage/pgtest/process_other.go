@@ -2,9 +2,6 @@
 
 package pgtest
 
-import "os/exec"
+import "syscall"
 
-func (owner) attributes(*exec.Cmd) {}
-
-// children is empty: they end by themselves when they see that the server is gone.
-func children(int) []int { return nil }
+func (*Server) processAttributes() *syscall.SysProcAttr { return nil }

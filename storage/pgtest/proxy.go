@@ -6,26 +6,23 @@ import (
 	"testing"
 )
 
-// Proxy stands between a sink and its server. It can hold back what is on its way, in both directions and for new connections too, as a network
-// that is cut does, and deliver it later; and it can end connections.
+// Proxy is a TCP proxy that can delay all traffic or reset its connections.
 type Proxy struct {
 	listener net.Listener
 	target   string
 	running  sync.WaitGroup
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex
 	conns map[net.Conn]bool
 	gate  chan struct{} // closed while bytes may pass
 	ended bool
 }
 
-// NewProxy starts a proxy before an address; it ends with the test.
+// NewProxy runs a proxy for target until the test ends.
 func NewProxy(t testing.TB, target string) *Proxy {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	p := &Proxy{listener: l, target: target, conns: make(map[net.Conn]bool), gate: make(chan struct{})}
 	close(p.gate)
 	p.running.Go(p.accept)
@@ -36,26 +33,26 @@ func NewProxy(t testing.TB, target string) *Proxy {
 // Addr is the address to connect to.
 func (p *Proxy) Addr() string { return p.listener.Addr().String() }
 
-// Cut holds everything back until Restore.
+// Cut delays data, new connections and disconnects until Restore.
 func (p *Proxy) Cut() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.gate = make(chan struct{})
 }
 
-// Restore delivers what was held back.
+// Restore delivers the delayed traffic.
 func (p *Proxy) Restore() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	close(p.gate)
 }
 
-// Reset ends all connections, with what is on its way in them, and returns how many there were.
+// Reset closes all connections and returns their number.
 func (p *Proxy) Reset() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for conn := range p.conns {
-		_ = conn.Close() // perhaps it has just ended
+		_ = conn.Close()
 	}
 	return len(p.conns) / 2
 }
@@ -71,44 +68,43 @@ func (p *Proxy) close() {
 
 func (p *Proxy) accept() {
 	for {
-		near, err := p.listener.Accept()
+		client, err := p.listener.Accept()
 		if err != nil {
 			return
 		}
-		p.running.Go(func() { p.connect(near) })
+		p.running.Go(func() { p.connect(client) })
 	}
 }
 
-func (p *Proxy) connect(near net.Conn) {
-	p.pass()
-	far, err := net.Dial("tcp", p.target)
+func (p *Proxy) connect(client net.Conn) {
+	p.awaitGate()
+	server, err := net.Dial("tcp", p.target)
 	if err != nil {
-		_ = near.Close()
+		_ = client.Close()
 		return
 	}
 	p.mu.Lock()
-	p.conns[near], p.conns[far] = true, true
+	p.conns[client], p.conns[server] = true, true
 	ended := p.ended
 	p.mu.Unlock()
 	if ended {
-		_, _ = near.Close(), far.Close()
+		_, _ = client.Close(), server.Close()
 	}
 	var both sync.WaitGroup
-	both.Go(func() { p.pipe(far, near) })
-	both.Go(func() { p.pipe(near, far) })
+	both.Go(func() { p.pipe(server, client) })
+	both.Go(func() { p.pipe(client, server) })
 	both.Wait()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.conns, near)
-	delete(p.conns, far)
+	delete(p.conns, client)
+	delete(p.conns, server)
 }
 
-// pipe copies until one end is closed, and then closes the other; that too waits for the gate.
 func (p *Proxy) pipe(to, from net.Conn) {
 	buf := make([]byte, 16<<10)
 	for {
 		n, err := from.Read(buf)
-		p.pass()
+		p.awaitGate()
 		if n > 0 {
 			if _, werr := to.Write(buf[:n]); werr != nil {
 				err = werr
@@ -121,7 +117,7 @@ func (p *Proxy) pipe(to, from net.Conn) {
 	}
 }
 
-func (p *Proxy) pass() {
+func (p *Proxy) awaitGate() {
 	p.mu.Lock()
 	gate := p.gate
 	p.mu.Unlock()

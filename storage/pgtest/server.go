@@ -1,255 +1,259 @@
+// Package pgtest runs real PostgreSQL servers for tests.
+//
+// It needs initdb and postgres in PATH or in /usr/lib/postgresql/*/bin. Without them a test is
+// skipped, or fails if CI=true. Under root the programs run as the user postgres.
 package pgtest
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"os/exec"
+	"os/user"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"holdfast/internal/programtest"
+	"holdfast/internal/waittest"
 )
 
-// Password is the superuser's. It is long and strange, so that a test may look for it where it must not be.
+// Password is the superuser's password. Tests search output for it.
 const Password = "pw-8e1f_never-shown_c07d"
 
-const (
-	superuser   = "postgres"
-	startWithin = 30 * time.Second
-)
-
-// Server is a PostgreSQL server of a test.
+// Server is a PostgreSQL server with its own directory and port.
 type Server struct {
-	dir  string
-	port int
-	programs
-	owner
-	settings []string
-	// process is nil while the server is down.
-	process *process
+	dir, port string
+	uid, gid  int
+	process   *os.Process
+	exited    chan struct{}
 }
 
-type process struct {
-	cmd  *exec.Cmd
-	done chan struct{} // closed when it has ended
-	err  error
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }
 
-// Start makes a database cluster and starts a server on it, which ends with the test. Settings are lines of postgresql.conf.
+// Start runs a new server until the test ends. settings are lines of postgresql.conf.
 func Start(t testing.TB, settings ...string) *Server {
 	t.Helper()
-	s := &Server{programs: find(t), owner: findOwner(t), settings: settings}
-	if err := s.create(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := s.remove(); err != nil {
-			t.Error(err)
-		}
-	})
-	if err := s.start(); err != nil {
-		t.Fatal(err)
-	}
+	s := new(Server)
+	t.Cleanup(s.remove)
+	s.create(t, settings...)
 	return s
 }
 
 var shared struct {
 	sync.Mutex
-	server *Server
+	server Server
 }
 
-// Shared returns one server for all tests of a package, whose TestMain calls StopShared. It does not sync to disk: tests that need that start one.
+// Shared returns a server without fsync for all tests of a package. TestMain must call StopShared.
 func Shared(t testing.TB) *Server {
 	t.Helper()
 	shared.Lock()
 	defer shared.Unlock()
-	if shared.server != nil {
-		return shared.server
+	if shared.server.process == nil {
+		shared.server.create(t, "fsync = off")
 	}
-	s := &Server{programs: find(t), owner: findOwner(t), settings: []string{"fsync = off"}}
-	if err := s.create(); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.start(); err != nil {
-		t.Fatal(errors.Join(err, s.remove()))
-	}
-	shared.server = s
-	return s
+	return &shared.server
 }
 
-// StopShared stops the server of Shared, if any test asked for it.
-func StopShared() error {
-	shared.Lock()
-	defer shared.Unlock()
-	if shared.server == nil {
-		return nil
+// StopShared removes the server of Shared.
+func StopShared() { shared.server.remove() }
+
+func (s *Server) create(t testing.TB, settings ...string) {
+	initdb := find(t, "initdb")
+	if s.uid, s.gid = os.Geteuid(), os.Getegid(); s.uid == 0 {
+		u, err := user.Lookup("postgres")
+		if err != nil {
+			programtest.Missing(t, fmt.Sprintf("PostgreSQL cannot run as root: %v", err))
+		}
+		_, err = fmt.Sscan(u.Uid+" "+u.Gid, &s.uid, &s.gid)
+		must(t, err)
 	}
-	s := shared.server
-	shared.server = nil
-	return s.remove()
+	var err error
+	s.dir, err = os.MkdirTemp("", "holdfast-postgres-") // another user cannot enter t.TempDir
+	must(t, errors.Join(err, os.Chown(s.dir, s.uid, s.gid)))
+	cmd := s.command(initdb, "--username", "postgres", "--pwfile", s.WriteFile(t, "password", []byte(Password)),
+		"--auth", "scram-sha-256", "--encoding", "UTF8", "--no-locale", "--no-sync")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("initdb: %v\n%s", err, out)
+	}
+	defaults := []string{
+		"listen_addresses = '127.0.0.1'", "unix_socket_directories = ''", "shared_buffers = '16MB'", "max_connections = 60",
+	}
+	s.WriteFile(t, "data/postgresql.auto.conf", []byte(strings.Join(append(defaults, settings...), "\n")))
+	s.Start(t)
 }
 
-// create makes the directory. It is not the test's own, which the owner could not enter.
-func (s *Server) create() (err error) {
-	if s.dir, err = os.MkdirTemp("", "holdfast-postgres-"); err != nil {
-		return err
-	}
-	if s.switched {
-		if err := os.Chown(s.dir, int(s.uid), int(s.gid)); err != nil {
-			return err
+// find searches PATH, then Debian's directories, newest version first.
+func find(t testing.TB, name string) string {
+	candidates, _ := filepath.Glob("/usr/lib/postgresql/*/bin/" + name) // the pattern is valid
+	for _, candidate := range slices.Backward(append(candidates, name)) {
+		if path, err := exec.LookPath(candidate); err == nil {
+			return path
 		}
 	}
-	password := filepath.Join(s.dir, "password")
-	if err := os.WriteFile(password, []byte(Password+"\n"), 0o644); err != nil {
-		return err
-	}
-	cmd := s.command(s.dir, s.initdb, "--pgdata", s.data(), "--username", superuser, "--pwfile", password, "--auth", "scram-sha-256",
-		"--encoding", "UTF8", "--no-locale", "--no-sync")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("initdb: %w\n%s", err, out)
-	}
-	lines := bytes.NewBufferString("listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nshared_buffers = '16MB'\nmax_connections = 60\n")
-	for _, line := range s.settings {
-		fmt.Fprintln(lines, line)
-	}
-	conf, err := os.OpenFile(filepath.Join(s.data(), "postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
-	_, err = lines.WriteTo(conf)
-	return errors.Join(err, conf.Close())
+	programtest.Missing(t, name+" is missing: install postgresql")
+	return ""
 }
 
-func (s *Server) data() string { return filepath.Join(s.dir, "data") }
+func (s *Server) command(path string, args ...string) *exec.Cmd {
+	cmd := exec.Command(path, args...)
+	cmd.Dir, cmd.SysProcAttr = s.dir, s.processAttributes()
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "PGDATA=" + s.Dir("data"), "LC_ALL=C", "TZ=UTC"}
+	return cmd
+}
 
-// Start starts the server again, on the same port, after Kill or Stop.
+// Start restarts the server on its port after Kill or Stop. It retries, because the port or the old
+// server's shared memory may still be in use.
 func (s *Server) Start(t testing.TB) {
 	t.Helper()
-	if err := s.start(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// start tries again until the server answers: after a kill the last process of the one before may still be going, and a free port may be taken.
-func (s *Server) start() error {
-	ctx, cancel := context.WithTimeout(context.Background(), startWithin)
-	defer cancel()
-	for fresh := s.port == 0; ; {
-		if fresh {
-			port, err := freePort()
-			if err != nil {
-				return err
-			}
-			s.port = port
-		}
-		err := s.launch()
-		if err == nil {
-			err = s.answers(ctx)
-		}
-		if err == nil {
-			return nil
-		}
-		if ctx.Err() != nil {
-			log, _ := os.ReadFile(s.logPath())
-			return fmt.Errorf("the server does not start: %w\n%s", err, log)
-		}
-	}
-}
-
-func freePort() (int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	return l.Addr().(*net.TCPAddr).Port, l.Close()
-}
-
-func (s *Server) logPath() string { return filepath.Join(s.dir, "log") }
-
-// launch starts the process, from a thread that lives as long as it.
-func (s *Server) launch() error {
-	log, err := os.OpenFile(s.logPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return err
-	}
-	p := &process{cmd: s.command(s.dir, s.postgres, "-D", s.data(), "-p", strconv.Itoa(s.port)), done: make(chan struct{})}
-	p.cmd.Stdout, p.cmd.Stderr = log, log
-	started := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		err := p.cmd.Start()
-		started <- err
-		if err == nil {
-			p.err = p.cmd.Wait()
-			close(p.done)
-		}
-	}()
-	if err := errors.Join(<-started, log.Close()); err != nil {
-		return err
-	}
-	s.process = p
-	return nil
-}
-
-// answers waits until a statement is answered or the process has ended.
-func (s *Server) answers(ctx context.Context) error {
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := s.try(ctx)
-		if err == nil {
+	anyPort := s.port == ""
+	s.launch(t, anyPort)
+	waittest.UntilNil(t, "PostgreSQL is ready", func() error {
+		// Connecting would not prove that the port belongs to this server.
+		log, _ := os.ReadFile(s.Dir("log"))
+		if strings.Contains(string(log), "ready to accept connections") {
 			return nil
 		}
 		select {
-		case <-s.process.done:
-			return errors.Join(err, s.process.err)
-		case <-tick.C:
+		case <-s.exited:
+			s.launch(t, anyPort)
+		case <-time.After(20 * time.Millisecond):
+		}
+		return errors.New(string(log))
+	})
+}
+
+func (s *Server) launch(t testing.TB, anyPort bool) {
+	if anyPort {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		must(t, err)
+		s.port = strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
+		must(t, l.Close())
+	}
+	log, err := os.Create(s.Dir("log"))
+	must(t, err)
+	cmd := s.command(find(t, "postgres"), "-p", s.port)
+	cmd.Stdout, cmd.Stderr = log, log
+	started, exited := make(chan error), make(chan struct{})
+	go func() {
+		runtime.LockOSThread() // see processAttributes
+		defer runtime.UnlockOSThread()
+		started <- cmd.Start()
+		_ = cmd.Wait() // the log has the details
+		close(exited)
+	}()
+	must(t, errors.Join(<-started, log.Close()))
+	s.process, s.exited = cmd.Process, exited
+}
+
+// Kill sends SIGKILL to all processes of the server.
+func (s *Server) Kill(testing.TB) {
+	// Each child has its own process group. Without /proc, the children exit by themselves.
+	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", s.process.Pid))
+	_ = s.process.Kill()
+	for child := range strings.FieldsSeq(string(children)) {
+		if pid, err := strconv.Atoi(child); err == nil {
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited
 		}
 	}
+	<-s.exited
 }
 
-// Kill ends every process of the server with SIGKILL, as the machine's out-of-memory killer would.
-func (s *Server) Kill(t testing.TB) {
+// Stop shuts the server down cleanly.
+func (s *Server) Stop(testing.TB) {
+	if s.process != nil {
+		_ = s.process.Signal(syscall.SIGINT) // it may have exited
+		<-s.exited
+	}
+}
+
+func (s *Server) remove() {
+	s.Stop(nil)
+	_ = os.RemoveAll(s.dir)
+}
+
+// Addr returns the server's address.
+func (s *Server) Addr() string { return "127.0.0.1:" + s.port }
+
+// Dir returns a path inside the server's directory.
+func (s *Server) Dir(name string) string { return filepath.Join(s.dir, name) }
+
+// WriteFile writes a file that only the server can read, and returns its path.
+func (s *Server) WriteFile(t testing.TB, name string, content []byte) string {
+	must(t, os.WriteFile(s.Dir(name), content, 0o600))
+	must(t, os.Chown(s.Dir(name), s.uid, s.gid))
+	return s.Dir(name)
+}
+
+// URL is At for this server's superuser.
+func (s *Server) URL(database string, params ...string) string {
+	return At(s.Addr(), "postgres", Password, database, params...)
+}
+
+// At builds a URL. params are pairs of name and value.
+func At(addr, role, password, database string, params ...string) string {
+	query := url.Values{"sslmode": {"disable"}}
+	for pair := range slices.Chunk(params, 2) {
+		query.Set(pair[0], pair[1])
+	}
+	return fmt.Sprintf("postgres://%s@%s/%s?%s", url.UserPassword(role, password), addr, database, query.Encode())
+}
+
+var schemas atomic.Int64
+
+// Schema creates an empty schema and returns its name and URL.
+func (s *Server) Schema(t testing.TB) (name, sink string) {
+	name = fmt.Sprintf("test_%d", schemas.Add(1))
+	Exec(t, s.URL("postgres"), "create schema "+name)
+	return name, s.URL("postgres", "search_path", name)
+}
+
+// Connect opens a connection until the test ends.
+func Connect(t testing.TB, sink string) *pgx.Conn {
 	t.Helper()
-	pid := s.process.cmd.Process.Pid
-	all := append([]int{pid}, children(pid)...)
-	for _, p := range all {
-		if err := syscall.Kill(p, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
-			t.Fatal(err)
+	conn, err := pgx.Connect(t.Context(), sink)
+	must(t, err)
+	t.Cleanup(func() { _ = conn.Close(context.Background()) })
+	return conn
+}
+
+// Exec runs statements on a new connection.
+func Exec(t testing.TB, sink string, statements ...string) {
+	t.Helper()
+	conn := Connect(t, sink)
+	for _, statement := range statements {
+		if _, err := conn.Exec(t.Context(), statement); err != nil {
+			t.Fatalf("%s: %v", statement, err)
 		}
 	}
-	<-s.process.done
-	s.process = nil
+	_ = conn.Close(t.Context())
 }
 
-// Stop shuts the server down: connections are ended, data are written.
-func (s *Server) Stop(t testing.TB) {
+// Rows returns the result of a query.
+func Rows(t testing.TB, sink, query string) [][]any {
 	t.Helper()
-	if err := s.stop(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func (s *Server) stop() error {
-	if s.process == nil {
-		return nil
-	}
-	if err := s.process.cmd.Process.Signal(syscall.SIGINT); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return err
-	}
-	<-s.process.done
-	s.process = nil
-	return nil
-}
-
-func (s *Server) remove() error {
-	return errors.Join(s.stop(), os.RemoveAll(s.dir))
+	conn := Connect(t, sink)
+	rows, _ := conn.Query(t.Context(), query) // CollectRows returns the error
+	all, err := pgx.CollectRows(rows, pgx.CollectableRow.Values)
+	must(t, err)
+	_ = conn.Close(t.Context())
+	return all
 }

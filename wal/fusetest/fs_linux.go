@@ -1,7 +1,13 @@
+// Package fusetest mounts a FUSE file system that injects disk faults through the kernel.
+//
+// It needs Linux and root; otherwise Mount skips the test. With CI=true the test fails instead,
+// unless the kernel has no FUSE support.
 package fusetest
 
 import (
+	"context"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -9,41 +15,40 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fs"
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"holdfast/internal/programtest"
 )
 
-// Kind is a kind of operation that a hook is asked about.
+// Kind is a kind of operation.
 type Kind int
 
-// Kinds of operations.
+// Operations that are passed to the hook.
 const (
-	Create  Kind = iota // of a file, or emptying one
-	Write               // to a file
-	Sync                // of a file, with or without its times
-	Rename              // Op.Name is the new name
-	Remove              // of a file
-	SyncDir             // of a directory
+	Create Kind = iota // includes truncation on open
+	Write
+	Sync
+	Rename // Op.Name is the new name
+	Remove
+	SyncDir
 )
 
-// Op is an operation that is about to be done.
+// Op describes an operation that is about to run.
 type Op struct {
 	Kind   Kind
-	Name   string // base name of the file or directory
-	Offset int64  // of a write
-	Bytes  int    // of a write
+	Name   string // base name
+	Offset int64
+	Bytes  int
 }
 
-// Answer says what becomes of an operation. The zero Answer lets it pass.
-type Answer struct {
-	// Errno refuses it.
-	Errno syscall.Errno
-	// Short lets only so many bytes of a write pass, when it is not 0; the kernel is told how many.
-	Short int
-	// Until makes it wait first, until the channel is closed; nil does not.
-	Until <-chan struct{}
+// Fault is a hook's decision. The zero value lets the operation succeed.
+type Fault struct {
+	Errno syscall.Errno   // fails the operation
+	Short int             // limits a write to this many bytes
+	Until <-chan struct{} // delays the operation until the channel is closed
 }
 
-// Hook is asked before each operation, from several goroutines at once.
-type Hook func(Op) Answer
+// Hook is called before each operation, concurrently.
+type Hook func(Op) Fault
 
 // FS is a mounted file system.
 type FS struct {
@@ -51,23 +56,16 @@ type FS struct {
 	hook atomic.Pointer[Hook]
 }
 
-// Dir is where it is mounted: an empty directory at first.
+// Dir returns the mount point.
 func (f *FS) Dir() string { return f.dir }
 
-// SetHook makes h the hook; nil lets everything pass.
-func (f *FS) SetHook(h Hook) {
-	if h == nil {
-		f.hook.Store(nil)
-		return
-	}
-	f.hook.Store(&h)
-}
+// SetHook installs a hook, or removes it if nil.
+func (f *FS) SetHook(h Hook) { f.hook.Store(&h) }
 
-// ask waits as long as the hook says.
-func (f *FS) ask(op Op) Answer {
+func (f *FS) inject(op Op) Fault {
 	h := f.hook.Load()
-	if h == nil {
-		return Answer{}
+	if h == nil || *h == nil {
+		return Fault{}
 	}
 	a := (*h)(op)
 	if a.Until != nil {
@@ -76,21 +74,26 @@ func (f *FS) ask(op Op) Answer {
 	return a
 }
 
-// Mount makes a file system for t, which unmounts it at its end. Files in it must be closed by then. The process of the test must not map any of them
-// into memory, as SQLite does: a page fault holds its goroutine where the collector waits for it, and nobody answers the fault any more.
+// Mount mounts an empty file system until the test ends. The test's own process must not mmap its
+// files, as SQLite does: a page fault can deadlock with the garbage collector.
 func Mount(t testing.TB) *FS {
 	t.Helper()
-	demand(t)
 	f := &FS{dir: t.TempDir()}
-	root, err := newRoot(t.TempDir(), f)
-	if err != nil {
+	backing := &fs.LoopbackRoot{Path: t.TempDir()}
+	var st syscall.Stat_t
+	if err := syscall.Stat(backing.Path, &st); err != nil {
 		t.Fatal(err)
 	}
+	root := &node{&fs.LoopbackNode{RootData: backing}, f}
+	backing.Dev, backing.RootNode = st.Dev, root
 	server, err := fs.Mount(f.dir, root, &fs.Options{MountOptions: fuse.MountOptions{
-		FsName: "faults", DirectMountStrict: true, MaxWrite: 1 << 20, DisableXAttrs: true,
+		FsName: "faults", DirectMountStrict: true, MaxWrite: 1 << 20, DisableXAttrs: true, DisableSplice: true,
 	}})
 	if err != nil {
-		refuse(t, "cannot mount: "+err.Error())
+		if known, err := os.ReadFile("/proc/filesystems"); err == nil && !strings.Contains(string(known), "fuse") {
+			t.Skip("skipped: this kernel has no FUSE support")
+		}
+		programtest.Missing(t, "cannot mount a FUSE file system: "+err.Error())
 	}
 	t.Cleanup(func() {
 		f.SetHook(nil)
@@ -103,24 +106,104 @@ func Mount(t testing.TB) *FS {
 	return f
 }
 
-// demand skips t where the kernel has no FUSE.
-func demand(t testing.TB) {
-	t.Helper()
-	if _, err := os.Stat("/dev/fuse"); err == nil {
-		return
-	}
-	known, err := os.ReadFile("/proc/filesystems")
-	if err == nil && !strings.Contains(string(known), "fuse") {
-		t.Skip("skipped: this kernel has no FUSE: there is no /dev/fuse, and /proc/filesystems does not name it")
-	}
-	refuse(t, "there is no /dev/fuse, though the kernel knows FUSE")
+// node wraps a file or directory of the backing file system.
+type node struct {
+	*fs.LoopbackNode
+	fs *FS
 }
 
-// refuse skips t for a reason that somebody could do something about; with CI=true that is a failure.
-func refuse(t testing.TB, reason string) {
-	t.Helper()
-	if os.Getenv("CI") == "true" {
-		t.Fatal(reason)
+func (n *node) WrapChild(_ context.Context, child fs.InodeEmbedder) fs.InodeEmbedder {
+	return &node{child.(*fs.LoopbackNode), n.fs}
+}
+
+func (n *node) base() string { return filepath.Base(n.Path(n.Root())) }
+
+func (n *node) Create(
+	ctx context.Context, name string, flags, mode uint32, out *fuse.EntryOut,
+) (*fs.Inode, fs.FileHandle, uint32, syscall.Errno) {
+	if a := n.fs.inject(Op{Kind: Create, Name: name}); a.Errno != 0 {
+		return nil, nil, 0, a.Errno
 	}
-	t.Skip("skipped: " + reason)
+	child, h, fuseFlags, errno := n.LoopbackNode.Create(ctx, name, flags, mode, out)
+	if errno != 0 {
+		return nil, nil, 0, errno
+	}
+	return child, &file{h.(*fs.LoopbackFile), child.Operations().(*node)}, fuseFlags, 0
+}
+
+func (n *node) Open(ctx context.Context, flags uint32) (fs.FileHandle, uint32, syscall.Errno) {
+	if flags&syscall.O_TRUNC != 0 {
+		if a := n.fs.inject(Op{Kind: Create, Name: n.base()}); a.Errno != 0 {
+			return nil, 0, a.Errno
+		}
+	}
+	h, fuseFlags, errno := n.LoopbackNode.Open(ctx, flags)
+	if errno != 0 {
+		return nil, 0, errno
+	}
+	return &file{h.(*fs.LoopbackFile), n}, fuseFlags, 0
+}
+
+func (n *node) Rename(ctx context.Context, name string, parent fs.InodeEmbedder, newName string, flags uint32) syscall.Errno {
+	if a := n.fs.inject(Op{Kind: Rename, Name: newName}); a.Errno != 0 {
+		return a.Errno
+	}
+	return n.LoopbackNode.Rename(ctx, name, parent.(*node).LoopbackNode, newName, flags)
+}
+
+func (n *node) Unlink(ctx context.Context, name string) syscall.Errno {
+	if a := n.fs.inject(Op{Kind: Remove, Name: name}); a.Errno != 0 {
+		return a.Errno
+	}
+	return n.LoopbackNode.Unlink(ctx, name)
+}
+
+func (n *node) OpendirHandle(ctx context.Context, flags uint32) (fs.FileHandle, uint32, syscall.Errno) {
+	h, fuseFlags, errno := n.LoopbackNode.OpendirHandle(ctx, flags)
+	if errno != 0 {
+		return nil, 0, errno
+	}
+	return &directory{h.(fs.FileReaddirenter), h.(fs.FileReleasedirer), n}, fuseFlags, 0
+}
+
+// file exposes only selected methods of the loopback file. Its passthrough and fallocate support
+// would bypass the hook.
+type file struct {
+	loopbackFile
+	node *node
+}
+
+type loopbackFile interface {
+	fs.FileReader
+	fs.FileWriter
+	fs.FileFlusher
+	fs.FileReleaser
+	fs.FileGetattrer
+	fs.FileSetattrer
+}
+
+func (f *file) Write(ctx context.Context, p []byte, offset int64) (uint32, syscall.Errno) {
+	a := f.node.fs.inject(Op{Kind: Write, Name: f.node.base(), Offset: offset, Bytes: len(p)})
+	if a.Errno != 0 {
+		return 0, a.Errno
+	}
+	if a.Short > 0 {
+		p = p[:min(a.Short, len(p))]
+	}
+	return f.loopbackFile.Write(ctx, p, offset)
+}
+
+// Fsync does not reach the backing disk, whose latency would cause stalls that no test injected.
+func (f *file) Fsync(context.Context, uint32) syscall.Errno {
+	return f.node.fs.inject(Op{Kind: Sync, Name: f.node.base()}).Errno
+}
+
+type directory struct {
+	fs.FileReaddirenter
+	fs.FileReleasedirer
+	node *node
+}
+
+func (d *directory) Fsyncdir(context.Context, uint32) syscall.Errno {
+	return d.node.fs.inject(Op{Kind: SyncDir, Name: d.node.base()}).Errno
 }

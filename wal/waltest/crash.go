@@ -10,23 +10,21 @@ import (
 
 const sectorBytes = 512
 
-// Crash forks the file system as it could look after the power was cut now; r decides. The fork has no hook, no locks
-// and nothing that is not durable.
+// Crash returns a copy of the file system after a power failure with random losses.
 func (s *FS) Crash(r *rand.Rand) *FS {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	names := maps.Clone(s.kept)
-	mood := r.IntN(3) // all names lost, all kept, or each by chance
-	for _, c := range s.undone {
-		if mood == 1 || mood == 2 && r.IntN(2) == 0 {
+	names := maps.Clone(s.synced)
+	policy := r.IntN(3) // unsynced name changes: lose all, keep all, or keep some
+	for _, c := range s.unsynced {
+		if policy == 1 || policy == 2 && r.IntN(2) == 0 {
 			c.do(names)
 		}
 	}
 	return fork(names, func(n *inode) []byte { return n.crash(r) })
 }
 
-// Kill forks the file system as it looks after the process was killed: everything written is there, and may still be
-// lost when the power is cut later.
+// Kill returns a copy of the file system after a process kill. Unsynced writes stay unsynced.
 func (s *FS) Kill() *FS {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -39,12 +37,12 @@ func (s *FS) Kill() *FS {
 		return c
 	}
 	f := NewFS()
-	f.names, f.kept = copied(s.names), copied(s.kept)
-	for _, c := range s.undone {
+	f.names, f.synced = copied(s.names), copied(s.synced)
+	for _, c := range s.unsynced {
 		if c.node != nil {
 			c.node = c.node.copyInto(copies)
 		}
-		f.undone = append(f.undone, c)
+		f.unsynced = append(f.unsynced, c)
 	}
 	return f
 }
@@ -58,7 +56,7 @@ func (n *inode) copyInto(copies map[*inode]*inode) *inode {
 	return c
 }
 
-// Clone forks the file system as it is read now, all of it durable.
+// Clone returns a copy in which everything is durable.
 func (s *FS) Clone() *FS {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,14 +65,14 @@ func (s *FS) Clone() *FS {
 
 func fork(names map[string]*inode, content func(*inode) []byte) *FS {
 	f := NewFS()
-	for _, name := range slices.Sorted(maps.Keys(names)) { // in order: the same seed must give the same fork
+	for _, name := range slices.Sorted(maps.Keys(names)) { // sorted, so that a seed is reproducible
 		f.WriteFile(name, content(names[name]))
 	}
 	return f
 }
 
-// crash returns what could be left of the file. A crash that took exactly one bit of what was written is drawn again:
-// nobody can tell it from a flipped bit, which the log must refuse, and does.
+// crash returns the file's content after a power failure. It never loses exactly one bit of a
+// write, because the log must treat that as corruption.
 func (n *inode) crash(r *rand.Rand) []byte {
 	for {
 		left := n.draw(r)
@@ -84,8 +82,7 @@ func (n *inode) crash(r *rand.Rand) []byte {
 	}
 }
 
-// lacksOneBit reports whether exactly one bit of the write differs in what is left of the file from what it is now. The
-// zeros at its end do not count: they follow a batch and are no part of it.
+// lacksOneBit reports whether left and now differ in exactly one bit of w, ignoring zero padding.
 func (w write) lacksOneBit(left, now []byte) bool {
 	lost := 0
 	for i := range bytes.TrimRight(w.bytes, "\x00") {
@@ -98,7 +95,7 @@ func (w write) lacksOneBit(left, now []byte) bool {
 	return lost == 1
 }
 
-// draw returns what could be left of the file, whatever that is.
+// draw keeps, tears or loses each unsynced sector at random.
 func (n *inode) draw(r *rand.Rand) []byte {
 	left := slices.Clone(n.synced)
 	switch r.IntN(4) {
@@ -121,7 +118,6 @@ func (n *inode) draw(r *rand.Rand) []byte {
 	return left
 }
 
-// sectors cuts a write at the sectors' bounds.
 func (w write) sectors() []write {
 	var all []write
 	for len(w.bytes) > 0 {

@@ -1,3 +1,8 @@
+// Package waltest provides an in-memory file system for crash tests.
+//
+// Writes are visible at once, but durable only after Sync; names only after SyncDir. [FS.Crash]
+// returns a copy in which any unsynced sector may be lost or torn, and any unsynced name change may
+// be undone. Renames are atomic. [FS.SetHook] injects faults.
 package waltest
 
 import (
@@ -13,12 +18,10 @@ import (
 	"holdfast/wal"
 )
 
-var _ wal.FS = (*FS)(nil)
-
-// OpKind names an operation of the file system.
+// OpKind is a kind of operation.
 type OpKind int
 
-// The operations a hook is told of.
+// Operations that are passed to the hook.
 const (
 	OpOpen OpKind = iota
 	OpWrite
@@ -31,37 +34,35 @@ const (
 	OpAllocate
 )
 
-// ErrShort, returned by a hook for a write, lets the first half of it through: the write then says so and returns no error.
+// ErrShort, returned by a hook, makes a write stop halfway without an error.
 var ErrShort = errors.New("waltest: short write")
 
-// ErrForgotten, returned by a hook for a sync, is the sync's error as on a kernel that then takes the pages for clean:
-// what was written is still read, no later sync brings it to the disk, and a crash may take it.
+// ErrForgotten, returned by a hook, makes a sync fail as on Linux: the pages stay readable, but no
+// later sync writes them.
 var ErrForgotten = errors.New("waltest: sync failed, written pages are forgotten")
 
-// Op is one operation, before it is done.
+// Op describes an operation that is about to run.
 type Op struct {
 	Kind   OpKind
-	Name   string // path of the file, or of the directory
-	Offset int64  // of a read or write
-	Bytes  int    // of a read, write or allocation
+	Name   string // path
+	Offset int64
+	Bytes  int
 }
 
-// Changes reports whether the operation can change what a crash leaves.
+// Changes reports whether the operation can affect the state after a crash.
 func (o Op) Changes() bool { return o.Kind != OpRead && o.Kind != OpLock }
 
-// FS is a file system in memory. Create it with NewFS.
+// FS is an in-memory wal.FS.
 type FS struct {
-	hookMu sync.RWMutex // guards hook; held by nobody who holds mu
-	hook   func(Op) error
-
-	mu     sync.Mutex // guards all below and the content of every inode
-	names  map[string]*inode
-	kept   map[string]*inode // names as they are for sure after a crash
-	undone []change          // changes of names that are not synced, in order
-	locks  map[string]bool
+	mu       sync.Mutex
+	hook     func(Op) error
+	names    map[string]*inode
+	synced   map[string]*inode // durable names
+	unsynced []change          // in order
+	locks    map[string]bool
 }
 
-// change is one change of names: to stands for node from now on, from for nothing. Either may be empty.
+// change unlinks from and links node as to. Either name may be empty.
 type change struct {
 	from, to string
 	node     *inode
@@ -69,97 +70,91 @@ type change struct {
 
 // NewFS returns an empty file system.
 func NewFS() *FS {
-	return &FS{names: make(map[string]*inode), kept: make(map[string]*inode), locks: make(map[string]bool)}
+	return &FS{names: make(map[string]*inode), synced: make(map[string]*inode), locks: make(map[string]bool)}
 }
 
-// SetHook lets f see every operation before it is done; an error of f is the operation's result, which then is not
-// done. f may block, fork the file system and read it. nil removes the hook.
+// SetHook installs a function that runs before each operation, or removes it if nil. An error from
+// the hook fails the operation. The hook may block, and may copy or read the file system.
 func (s *FS) SetHook(f func(Op) error) {
-	s.hookMu.Lock()
-	defer s.hookMu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.hook = f
 }
 
-func (s *FS) before(op Op) error {
-	s.hookMu.RLock()
+// run calls the hook, then do with mu held. do receives ErrShort or ErrForgotten as its fault.
+func (s *FS) run(op Op, do func(name string, fault error) error) (err error) {
+	op.Name = filepath.Clean(op.Name)
+	s.mu.Lock()
 	hook := s.hook
-	s.hookMu.RUnlock()
-	if hook == nil {
-		return nil
+	s.mu.Unlock()
+	if hook != nil {
+		err = hook(op)
 	}
-	return hook(op)
+	partial := op.Kind == OpWrite && errors.Is(err, ErrShort) || op.Kind == OpSync && errors.Is(err, ErrForgotten)
+	if err != nil && !partial {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return do(op.Name, err)
 }
 
-// MkdirAll implements wal.FS; directories need not exist here.
+// MkdirAll implements wal.FS. Directories are implicit.
 func (s *FS) MkdirAll(string) error { return nil }
 
 // List implements wal.FS.
 func (s *FS) List(dir string) ([]string, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	var names []string
-	for name := range s.names {
+	for _, name := range s.Names() {
 		if filepath.Dir(name) == filepath.Clean(dir) {
 			names = append(names, filepath.Base(name))
 		}
 	}
-	slices.Sort(names)
 	return names, nil
 }
 
 // Open implements wal.FS.
-func (s *FS) Open(name string, mode wal.OpenMode) (wal.File, error) {
-	name = filepath.Clean(name)
-	if err := s.before(Op{Kind: OpOpen, Name: name}); err != nil {
-		return nil, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	node := s.names[name]
-	switch {
-	case mode == wal.Create:
-		node = &inode{name: name}
-		s.changeLocked(change{to: name, node: node})
-	case node == nil:
-		return nil, fmt.Errorf("open %s: %w", name, iofs.ErrNotExist)
-	}
-	return &file{fs: s, node: node, writable: mode != wal.ReadOnly}, nil
+func (s *FS) Open(name string, mode wal.OpenMode) (f wal.File, err error) {
+	err = s.run(Op{Kind: OpOpen, Name: name}, func(name string, _ error) error {
+		if mode == wal.Create {
+			s.changeLocked(change{to: name, node: &inode{name: name}})
+		}
+		if s.names[name] == nil {
+			return fmt.Errorf("open %s: %w", name, iofs.ErrNotExist)
+		}
+		f = &file{fs: s, node: s.names[name], writable: mode != wal.ReadOnly}
+		return nil
+	})
+	return f, err
 }
 
 // Rename implements wal.FS.
 func (s *FS) Rename(from, to string) error {
-	from, to = filepath.Clean(from), filepath.Clean(to)
-	if err := s.before(Op{Kind: OpRename, Name: to}); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	node := s.names[from]
-	if node == nil {
-		return fmt.Errorf("rename %s: %w", from, iofs.ErrNotExist)
-	}
-	node.name = to
-	s.changeLocked(change{from: from, to: to, node: node})
-	return nil
+	from = filepath.Clean(from)
+	return s.run(Op{Kind: OpRename, Name: to}, func(to string, _ error) error {
+		node := s.names[from]
+		if node == nil {
+			return fmt.Errorf("rename %s: %w", from, iofs.ErrNotExist)
+		}
+		node.name = to
+		s.changeLocked(change{from: from, to: to, node: node})
+		return nil
+	})
 }
 
 // Remove implements wal.FS.
 func (s *FS) Remove(name string) error {
-	name = filepath.Clean(name)
-	if err := s.before(Op{Kind: OpRemove, Name: name}); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.names[name] == nil {
-		return fmt.Errorf("remove %s: %w", name, iofs.ErrNotExist)
-	}
-	s.changeLocked(change{from: name})
-	return nil
+	return s.run(Op{Kind: OpRemove, Name: name}, func(name string, _ error) error {
+		if s.names[name] == nil {
+			return fmt.Errorf("remove %s: %w", name, iofs.ErrNotExist)
+		}
+		s.changeLocked(change{from: name})
+		return nil
+	})
 }
 
 func (s *FS) changeLocked(c change) {
-	s.undone = append(s.undone, c)
+	s.unsynced = append(s.unsynced, c)
 	c.do(s.names)
 }
 
@@ -174,37 +169,28 @@ func (c change) do(names map[string]*inode) {
 
 // SyncDir implements wal.FS.
 func (s *FS) SyncDir(dir string) error {
-	dir = filepath.Clean(dir)
-	if err := s.before(Op{Kind: OpSyncDir, Name: dir}); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	in := func(c change) bool {
-		return c.to != "" && filepath.Dir(c.to) == dir || c.from != "" && filepath.Dir(c.from) == dir
-	}
-	for _, c := range s.undone {
-		if in(c) {
-			c.do(s.kept)
-		}
-	}
-	s.undone = slices.DeleteFunc(s.undone, in)
-	return nil
+	return s.run(Op{Kind: OpSyncDir, Name: dir}, func(dir string, _ error) error {
+		s.unsynced = slices.DeleteFunc(s.unsynced, func(c change) bool {
+			inDir := c.to != "" && filepath.Dir(c.to) == dir || c.from != "" && filepath.Dir(c.from) == dir
+			if inDir {
+				c.do(s.synced)
+			}
+			return inDir
+		})
+		return nil
+	})
 }
 
-// Lock implements wal.FS. A fork holds no locks.
-func (s *FS) Lock(name string) (io.Closer, error) {
-	name = filepath.Clean(name)
-	if err := s.before(Op{Kind: OpLock, Name: name}); err != nil {
-		return nil, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.locks[name] {
-		return nil, fmt.Errorf("lock %s: %w", name, wal.ErrLocked)
-	}
-	s.locks[name] = true
-	return &unlock{s, name}, nil
+// Lock implements wal.FS. Copies of the file system hold no locks.
+func (s *FS) Lock(name string) (lock io.Closer, err error) {
+	err = s.run(Op{Kind: OpLock, Name: name}, func(name string, _ error) error {
+		if s.locks[name] {
+			return fmt.Errorf("lock %s: %w", name, wal.ErrLocked)
+		}
+		s.locks[name], lock = true, &unlock{s, name}
+		return nil
+	})
+	return lock, err
 }
 
 type unlock struct {
@@ -212,7 +198,6 @@ type unlock struct {
 	name string
 }
 
-// Close implements io.Closer.
 func (u *unlock) Close() error {
 	u.fs.mu.Lock()
 	defer u.fs.mu.Unlock()
@@ -220,9 +205,136 @@ func (u *unlock) Close() error {
 	return nil
 }
 
-// Names returns the paths of all files, in order.
+// Names returns the sorted paths of all files.
 func (s *FS) Names() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Sorted(maps.Keys(s.names))
 }
+
+// inode is the content of a file, guarded by FS.mu.
+type inode struct {
+	name   string
+	now    []byte  // visible content
+	synced []byte  // durable content
+	writes []write // since the last sync
+}
+
+type write struct {
+	offset int64
+	bytes  []byte
+}
+
+func (w write) do(content []byte) []byte {
+	if grow := int(w.offset) + len(w.bytes) - len(content); grow > 0 {
+		content = append(content, make([]byte, grow)...)
+	}
+	copy(content[w.offset:], w.bytes)
+	return content
+}
+
+type file struct {
+	fs       *FS
+	node     *inode
+	writable bool
+	closed   bool // guarded by fs.mu
+}
+
+func (f *file) errLocked(op string) error {
+	if f.closed {
+		return fmt.Errorf("%s %s: %w", op, f.node.name, iofs.ErrClosed)
+	}
+	return nil
+}
+
+func (f *file) ReadAt(p []byte, offset int64) (n int, err error) {
+	err = f.run(Op{Kind: OpRead, Offset: offset, Bytes: len(p)}, func(error) error {
+		if n = copy(p, f.node.now[min(int(offset), len(f.node.now)):]); n < len(p) {
+			return io.EOF
+		}
+		return nil
+	})
+	return n, err
+}
+
+func (f *file) WriteAt(p []byte, offset int64) (n int, err error) {
+	err = f.run(Op{Kind: OpWrite, Offset: offset, Bytes: len(p)}, func(short error) error {
+		if !f.writable {
+			return fmt.Errorf("write %s: %w", f.node.name, iofs.ErrPermission)
+		}
+		if n = len(p); short != nil {
+			n /= 2
+		}
+		f.node.write(write{offset, slices.Clone(p[:n])})
+		return nil
+	})
+	return n, err
+}
+
+func (f *file) Allocate(size int64) error {
+	return f.run(Op{Kind: OpAllocate, Bytes: int(size)}, func(error) error {
+		f.node.write(write{offset: size})
+		return nil
+	})
+}
+
+func (f *file) Size() (int64, error) {
+	f.fs.mu.Lock()
+	defer f.fs.mu.Unlock()
+	return int64(len(f.node.now)), f.errLocked("size")
+}
+
+func (f *file) Sync() error {
+	return f.run(Op{Kind: OpSync}, func(forgotten error) error {
+		if forgotten == nil {
+			for _, w := range f.node.writes {
+				f.node.synced = w.do(f.node.synced)
+			}
+		}
+		f.node.writes = nil
+		return forgotten
+	})
+}
+
+func (f *file) Close() error {
+	f.fs.mu.Lock()
+	defer f.fs.mu.Unlock()
+	err := f.errLocked("close")
+	f.closed = true
+	return err
+}
+
+// ReadFile returns a copy of a file's content, or nil.
+func (s *FS) ReadFile(name string) []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	node := s.names[filepath.Clean(name)]
+	if node == nil {
+		return nil
+	}
+	return append([]byte{}, node.now...)
+}
+
+// WriteFile durably creates or replaces a file. It takes ownership of content.
+func (s *FS) WriteFile(name string, content []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	name = filepath.Clean(name)
+	node := &inode{name: name, now: content, synced: slices.Clone(content)}
+	s.names[name], s.synced[name] = node, node
+}
+
+// run is FS.run for an open file.
+func (f *file) run(op Op, do func(fault error) error) error {
+	f.fs.mu.Lock()
+	op.Name = f.node.name
+	f.fs.mu.Unlock()
+	return f.fs.run(op, func(_ string, fault error) error {
+		if err := f.errLocked("use"); err != nil {
+			return err
+		}
+		return do(fault)
+	})
+}
+
+func (n *inode) write(w write) { n.writes, n.now = append(n.writes, w), w.do(n.now) }

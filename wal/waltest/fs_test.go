@@ -27,7 +27,7 @@ func create(t *testing.T, fs *waltest.FS, name, content string) wal.File {
 	return f
 }
 
-// crashes counts what a file is found to hold over many crashes; "-" is no file.
+// crashes counts a file's contents over many crashes. "-" means that the file is missing.
 func crashes(fs *waltest.FS, name string) map[string]int {
 	found := make(map[string]int)
 	r := rand.New(rand.NewPCG(1, 1))
@@ -78,8 +78,8 @@ func TestCrash(t *testing.T) {
 	must(t, f.Close())
 }
 
-// TestNoCrashTakesExactlyOneBit tears a write whose bytes have one bit each, in front of zeros over older bytes.
-func TestNoCrashTakesExactlyOneBit(t *testing.T) {
+// Each written byte has one bit set, so a tear could lose exactly one bit.
+func TestCrashNeverLosesExactlyOneBit(t *testing.T) {
 	fs := waltest.NewFS()
 	f := create(t, fs, "/d/a", "\x00\x00\x00\x00old")
 	must(t, f.Sync())
@@ -114,7 +114,7 @@ func TestAllocatedRoomIsDurableAfterSync(t *testing.T) {
 	}
 }
 
-func TestKillKeepsWhatWasWrittenUntilThePowerGoes(t *testing.T) {
+func TestUnsyncedWritesSurviveKillUntilPowerCut(t *testing.T) {
 	fs := waltest.NewFS()
 	f := create(t, fs, "/d/a", "old")
 	must(t, f.Sync())
@@ -122,7 +122,7 @@ func TestKillKeepsWhatWasWrittenUntilThePowerGoes(t *testing.T) {
 	_, err := f.WriteAt([]byte("new"), 0)
 	must(t, err)
 	killed := fs.Kill()
-	must(t, f.Sync()) // of the original alone
+	must(t, f.Sync()) // affects only the original
 	if string(killed.ReadFile("/d/a")) != "new" {
 		t.Error("the killed process's write is gone")
 	}

@@ -1,119 +1,178 @@
+// Package child runs "holdfast serve" as a subprocess, so that the demo and tests can kill it with
+// SIGKILL. On Linux the subprocess never outlives its parent.
 package child
 
 import (
+	"bufio"
+	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
+	"net"
 	"os"
 	"os/exec"
 	"runtime"
+	"sync"
 	"syscall"
 	"time"
 )
 
 var (
-	// ErrNotReady is returned by Start when the process ended, or the context did, before the ready line.
+	// ErrNotReady means that the process exited, or the context ended, before the ready line.
 	ErrNotReady = errors.New("child: the node did not become ready")
-	// ErrStopTimeout is returned by Stop when the process had to be killed because it did not drain in time.
+	// ErrStopTimeout means that Stop had to kill the process.
 	ErrStopTimeout = errors.New("child: the node did not stop in time")
 )
 
-// waitDelay is how long a process that has ended may leave its standard error open to others.
-const waitDelay = time.Second
+// sysProcAttr is set on systems that can tie a process to its parent.
+var sysProcAttr *syscall.SysProcAttr
 
-// Node is a running node.
-type Node struct {
-	// Ready is what the node printed when it could serve.
-	Ready Ready
-	// Took is how long that was from its start.
-	Took time.Duration
-
-	process *os.Process
-	tail    *tail
-	done    chan struct{} // closed when the process has ended
-	code    int           // its exit code, -1 for a signal; set before done is closed
+// Ready is the line that a node prints once it serves, with the addresses it is bound to.
+type Ready struct {
+	Ready bool   `json:"ready"`
+	HTTP  string `json:"http"`
+	Admin string `json:"admin"`
+	Peer  string `json:"peer"`
 }
 
-// Start runs program with args and waits for its ready line. What the node writes to standard error goes to log as well, when that is not nil.
+// Node is a node process.
+type Node struct {
+	Ready Ready
+	Took  time.Duration // from start to ready line
+
+	cmd    *exec.Cmd
+	stderr tail
+	done   chan struct{}
+}
+
+// Start runs program and waits for its ready line. Standard error is copied to log unless log is
+// nil.
 func Start(ctx context.Context, program string, args []string, log io.Writer) (*Node, error) {
-	n := &Node{tail: newTail(log), done: make(chan struct{})}
-	out, in, err := os.Pipe()
+	stdout, w, err := os.Pipe()
 	if err != nil {
 		return nil, fmt.Errorf("child: %w", err)
 	}
-	cmd := exec.Command(program, args...)
-	cmd.Stdout, cmd.Stderr = in, n.tail
-	cmd.WaitDelay = waitDelay
-	tie(cmd)
-	begin, began := time.Now(), make(chan error, 1)
-	go n.run(cmd, in, began)
-	if err := <-began; err != nil {
-		return nil, errors.Join(fmt.Errorf("child: start %s: %w", program, err), out.Close())
+	defer stdout.Close() // A node prints nothing after the ready line.
+	n := &Node{cmd: exec.Command(program, args...), stderr: tail{copyTo: log}, done: make(chan struct{})}
+	n.cmd.Stdout, n.cmd.Stderr, n.cmd.SysProcAttr = w, &n.stderr, sysProcAttr
+	n.cmd.WaitDelay = 10 * time.Second // in case a grandchild keeps standard error open
+	begin, started := time.Now(), make(chan error)
+	go n.run(started)
+	if err := errors.Join(<-started, w.Close()); err != nil {
+		return nil, fmt.Errorf("child: start %s: %w", program, err)
 	}
-	lines := make(chan readyOr, 1)
-	go readReady(out, lines)
-	select {
-	case line := <-lines:
-		if err = line.err; err == nil {
-			n.Ready, n.Took = line.ready, time.Since(begin)
-			return n, nil
-		}
-	case <-ctx.Done():
-		err = ctx.Err()
+
+	defer context.AfterFunc(ctx, func() { _ = stdout.Close() })()
+	line, err := bufio.NewReader(stdout).ReadSlice('\n')
+	if err == nil && (json.Unmarshal(line, &n.Ready) != nil || !n.Ready.Ready) {
+		err = fmt.Errorf("unexpected output %q", line)
 	}
-	n.Kill()
-	return nil, fmt.Errorf("%w (exit code %d): %w\n%s", ErrNotReady, n.code, err, n.tail.text())
+	if err != nil {
+		n.Kill()
+		return nil, fmt.Errorf("%w (exit code %d): %w\n%s", ErrNotReady, n.ExitCode(), cmp.Or(ctx.Err(), err), n.Log())
+	}
+	n.Took = time.Since(begin)
+	return n, nil
 }
 
-// run starts the process and waits for it on one thread: on Linux the process dies with the thread that started it.
-func (n *Node) run(cmd *exec.Cmd, in *os.File, began chan<- error) {
+// run stays on one thread, because Linux sends Pdeathsig when the starting thread exits.
+func (n *Node) run(started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	err := cmd.Start()
-	_ = in.Close() // the child has its own copy
-	if err != nil {
-		began <- err
-		return
-	}
-	n.process = cmd.Process
-	began <- nil
-	// What Wait says is in the process state too.
-	_ = cmd.Wait()
-	n.code = cmd.ProcessState.ExitCode()
+	started <- n.cmd.Start()
+	_ = n.cmd.Wait() // The result is in ProcessState.
 	close(n.done)
 }
 
-// Done is closed when the process has ended.
+// Done is closed when the process has exited.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
-// ExitCode returns how a process ended that is done: its exit code, -1 when a signal ended it.
-func (n *Node) ExitCode() int { return n.code }
+// ExitCode returns the exit code, or -1 after a fatal signal. It is valid once Done is closed.
+func (n *Node) ExitCode() int { return n.cmd.ProcessState.ExitCode() }
 
-// PID returns the id of the process.
-func (n *Node) PID() int { return n.process.Pid }
+// PID returns the process ID.
+func (n *Node) PID() int { return n.cmd.Process.Pid }
 
-// Log returns the last of what the node wrote to standard error.
-func (n *Node) Log() string { return n.tail.text() }
+// Log returns the end of the node's standard error.
+func (n *Node) Log() string { return n.stderr.text() }
 
-// Kill ends the process at once and returns when it is gone. It may be called again.
+// Kill sends SIGKILL and waits for the exit. It is idempotent.
 func (n *Node) Kill() {
-	// Somebody who is gone already cannot be killed, which is as good.
-	_ = n.process.Kill()
+	_ = n.cmd.Process.Kill() // fails if the process has already exited
 	<-n.done
 }
 
-// Stop drains the node with SIGTERM and returns its exit code. When the context ends first the node is killed.
+// Stop sends SIGTERM and returns the exit code. If ctx ends first, it kills the process.
 func (n *Node) Stop(ctx context.Context) (int, error) {
-	if err := n.process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		n.Kill()
-		return n.code, fmt.Errorf("child: %w", err)
-	}
+	_ = n.cmd.Process.Signal(syscall.SIGTERM) // as in Kill
 	select {
 	case <-n.done:
-		return n.code, nil
+		return n.ExitCode(), nil
 	case <-ctx.Done():
 		n.Kill()
-		return n.code, ErrStopTimeout
+		return n.ExitCode(), ErrStopTimeout
 	}
+}
+
+const maxTailBytes = 32 << 10
+
+// tail keeps the last maxTailBytes written to it.
+type tail struct {
+	copyTo io.Writer // may be nil
+
+	mu   sync.Mutex // guards last
+	last []byte
+}
+
+// Write never fails, so that a broken log destination does not affect the node.
+func (t *tail) Write(p []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.last = append(t.last, p...)
+	t.last = t.last[max(0, len(t.last)-maxTailBytes):]
+	if t.copyTo != nil {
+		_, _ = t.copyTo.Write(p)
+	}
+	return len(p), nil
+}
+
+func (t *tail) text() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return string(bytes.TrimSpace(t.last))
+}
+
+// FreeAddrs picks ports below the ephemeral range (32768 and up on Linux). Otherwise an outgoing
+// connection could take the port of a node that is restarting.
+const (
+	firstPort = 12000
+	portCount = 20000
+)
+
+// reservations holds a UDP socket on every port that FreeAddrs returned, until the process exits.
+// That keeps other callers, in any process, off the port while its node is down.
+var reservations sync.Map
+
+// FreeAddrs returns n distinct loopback addresses with unused TCP ports.
+func FreeAddrs(n int) ([]string, error) {
+	var addrs []string
+	for try := 0; len(addrs) < n; try++ {
+		if try == portCount {
+			return nil, fmt.Errorf("child: cannot find %d free ports", n)
+		}
+		addr := fmt.Sprintf("127.0.0.1:%d", firstPort+rand.IntN(portCount))
+		reservation, err := net.ListenPacket("udp", addr)
+		if err != nil {
+			continue
+		}
+		reservations.Store(addr, reservation)
+		if l, err := net.Listen("tcp", addr); err == nil && l.Close() == nil {
+			addrs = append(addrs, addr)
+		}
+	}
+	return addrs, nil
 }

@@ -66,7 +66,7 @@ func TestStartFails(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if _, err := Start(ctx, "/bin/sh", []string{"-c", "exec sleep 60"}, nil); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a node that says nothing: %v", err)
+		t.Errorf("silent node: %v", err)
 	}
 }
 
@@ -96,13 +96,13 @@ func TestKillAndStop(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if _, err := n.Stop(ctx); !errors.Is(err, ErrStopTimeout) {
-		t.Errorf("deaf to SIGTERM: %v", err)
+		t.Errorf("ignores SIGTERM: %v", err)
 	}
 }
 
 func TestTailKeepsTheEnd(t *testing.T) {
-	n := newTail(nil)
-	for range 3000 {
+	n := new(tail)
+	for range 5000 {
 		if _, err := n.Write([]byte("0123456789\n")); err != nil {
 			t.Fatal(err)
 		}

@@ -4,168 +4,190 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"os/signal"
-	"slices"
+	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"holdfast/api/client"
 	"holdfast/bench"
-	"holdfast/bench/load"
-	"holdfast/bench/result"
 	"holdfast/cmd/holdfast/config"
 )
 
-// benchmark is what bench was told.
-type benchmark struct {
+// benchOptions holds the flags of holdfast bench.
+type benchOptions struct {
 	bench.Config
 	credentials
-	report, baseline string
-	thresholds       thresholdList
-	// before is the baseline, nil when there is none.
-	before *result.Result
+	reportPath, baselinePath string
+	thresholds               thresholdList
+	baseline                 *bench.Result
 }
 
 func (a *app) benchCommand() *cobra.Command {
-	b := &benchmark{Config: bench.DefaultConfig(), credentials: credentials{env: a.Env}}
+	b := &benchOptions{Config: bench.DefaultConfig(), credentials: credentials{env: a.Env}}
 	cmd := &cobra.Command{
-		Use: "bench", Short: "Measure a sale, and prove it", Args: exactly(),
+		Use: "bench", Short: "Measure a sale and audit the result", Args: exactly(),
 		Example: `  holdfast bench
-  holdfast bench --scenario soldout --batch 100 --rate 200000 --threshold 'p99<5ms' --report sale.html
-  holdfast bench --target http://10.0.0.1:8080,http://10.0.0.2:8080 --admin-addr http://10.0.0.1:8081 --rate 5000 --duration 1m`,
-		Long: "Measure a sale. With --rate the loop is open: orders come when a schedule says so, and latency counts from then, however long a call had to wait\n" +
-			"to be made. Without it the loop is closed: --clients callers wait for their answers and ask again, which finds out how much there is, and says\n" +
-			"little about latency. The disk is probed first; afterwards every answer is held against the target and its storage. Ctrl-C ends the asking,\n" +
-			"not the audit. Without --target, nodes are opened in this process, on free ports and temporary files.\n" +
-			"Exit code 98: the audit found units oversold, undersold, lost or duplicated, or a limit broken; 99: a threshold was missed.",
+  holdfast bench --scenario soldout --batch 100 --rate 200000 --threshold 'refused_p99<5ms' --report sale.html
+  holdfast bench --target http://10.0.0.1:8080,http://10.0.0.2:8080 --admin-addr http://10.0.0.1:8081 --rate 5000`,
+		Long: `Place orders, measure throughput and latency, and check every reply against the target
+and its storage. Without --target, the nodes run in this process on temporary files.
+
+With --rate, orders arrive on a schedule and latency counts from the scheduled start (open loop).
+Otherwise each client waits for its reply before it orders again (closed loop), which measures peak
+throughput but understates latency. Ctrl-C stops the load; the audit still runs.
+
+The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := a.checkMeasured(b); err != nil {
-				return err
+			if err := a.prepareBench(b); err != nil {
+				return benchError(err)
 			}
-			return a.measure(cmd.Context(), b)
+			return a.runBench(cmd.Context(), b)
 		},
 	}
-	b.flags(cmd)
+	f := cmd.Flags()
+	f.StringVar(&b.Target, "target", b.Target,
+		"system to measure: in-process, http://A[,http://B...], redis://... or postgres://...")
+	f.StringVar(&b.AdminAddr, "admin-addr", "",
+		"admin listener of an http target (default: "+defaultAdminAddr+" for "+defaultAddr+")")
+	f.StringVar(&b.Scenario, "scenario", b.Scenario, "workload: "+strings.Join(bench.Scenarios, ", "))
+	f.IntVar(&b.Nodes, "nodes", b.Nodes, "number of in-process nodes: 1 or 3")
+	f.IntVar(&b.Shards, "shards", 0, "number of in-process shards (default: the same as serve)")
+	f.Float64Var(&b.Rate, "rate", 0, "orders per second in an open loop; 0 selects a closed loop")
+	f.IntVar(&b.Clients, "clients", b.Clients, "number of clients in a closed loop")
+	f.IntVar(&b.MaxOutstanding, "max-outstanding", b.MaxOutstanding, "limit of calls in flight in an open loop")
+	f.IntVar(&b.Batch, "batch", b.Batch, "orders per call")
+	f.DurationVar(&b.Duration, "duration", b.Duration, "measured time")
+	f.DurationVar(&b.Warmup, "warmup", b.Warmup, "time under load before the measurement")
+	f.IntVar(&b.SKUs, "skus", 0, "number of SKUs (default: depends on the scenario)")
+	f.Float64Var(&b.Skew, "skew", b.Skew, "popularity exponent of the zipf scenario; 0 is uniform")
+	f.Uint64Var(&b.Seed, "seed", b.Seed, "random seed for arrivals and orders")
+	f.StringVar(&b.Sink, "sink", b.Sink, "sink of the in-process nodes: sqlite, none or postgres://USER@HOST:PORT/DATABASE")
+	f.BoolVar(&b.AdoptSink, "adopt-sink", false, "take over a database written by another cluster or an earlier run")
+	f.StringVar(&b.Storage, "storage", "", "sink of an http target to audit: a SQLite file or postgres://...")
+	f.DurationVar(&b.FsyncDelay, "fsync-delay", 0, "delay added to each log fsync of the in-process nodes")
+	f.StringVar(&b.Dir, "dir", "", "directory for temporary files (default: the system's)")
+	f.Var(&b.thresholds, "threshold", "limit on the result, such as p99<5ms or accepted_per_s>100000; repeatable")
+	f.StringVar(&b.reportPath, "report", "", "file for a self-contained HTML report")
+	f.StringVar(&b.baselinePath, "baseline", "", "file with an earlier result (-o json) to compare with")
+	f.StringVar(&b.keyFile, "api-key-file", "", "file with the API key (default: the value of "+keyVariable+")")
+	f.StringVar(&b.caFile, "ca", "", "PEM file with trusted CA certificates (default: the system's)")
 	cmd.AddCommand(a.benchCompareCommand())
 	return cmd
 }
 
-func (b *benchmark) flags(cmd *cobra.Command) {
-	f := cmd.Flags()
-	f.StringVar(&b.Target, "target", b.Target, "in-process, http://A[,http://B...], redis://... or postgres://...")
-	f.StringVar(&b.AdminAddr, "admin-addr", "", "admin listener of an http target (default: "+defaultAdminAddr+" when the target is "+defaultAddr+")")
-	f.StringVar(&b.Scenario, "scenario", b.Scenario, strings.Join(bench.Scenarios, ", "))
-	f.IntVar(&b.Nodes, "nodes", b.Nodes, "nodes of an in-process cluster: 1 or 3")
-	f.IntVar(&b.Shards, "shards", 0, "shards of an in-process cluster (default: as serve has)")
-	f.Float64Var(&b.Rate, "rate", 0, "orders a second, in an open loop; 0: a closed loop")
-	f.IntVar(&b.Clients, "clients", b.Clients, "callers of a closed loop")
-	f.IntVar(&b.MaxOutstanding, "max-outstanding", b.MaxOutstanding, "calls under way at most in an open loop; what comes then waits, and its wait counts")
-	f.IntVar(&b.Batch, "batch", b.Batch, "orders a call")
-	f.DurationVar(&b.Duration, "duration", b.Duration, "how long is measured")
-	f.DurationVar(&b.Warmup, "warmup", b.Warmup, "how long before that orders are asked for and audited, but not measured")
-	f.IntVar(&b.SKUs, "skus", 0, "how many SKUs are sold (default: as many as the scenario has)")
-	f.Float64Var(&b.Skew, "skew", b.Skew, "exponent of the SKUs' popularity in zipf; 0: all alike")
-	f.Uint64Var(&b.Seed, "seed", b.Seed, "when orders come, and who orders what")
-	f.StringVar(&b.Sink, "sink", b.Sink, "where an in-process cluster stores orders: sqlite, none or postgres://USER@HOST:PORT/DATABASE")
-	f.BoolVar(&b.AdoptSink, "adopt-sink", false, "take over a database that another cluster wrote, such as an earlier run's")
-	f.StringVar(&b.Storage, "storage", "", "where an http target stores orders, to be audited, too: a SQLite file or postgres://...")
-	f.DurationVar(&b.FsyncDelay, "fsync-delay", 0, "added to every flush of an in-process cluster's logs")
-	f.StringVar(&b.Dir, "dir", "", "directory for an in-process cluster's files, which are removed in the end (default: the system's for temporary files)")
-	f.Var(&b.thresholds, "threshold", "a limit that the result must keep, such as p99<5ms or accepted_per_s>100000; may be repeated")
-	f.StringVar(&b.report, "report", "", "write the result as a page into this file, which needs nothing else to be read")
-	f.StringVar(&b.baseline, "baseline", "", "an earlier result (-o json) to show the difference to")
-	f.StringVar(&b.keyFile, "api-key-file", "", "file that holds the API key (or the key itself in "+keyVariable+")")
-	f.StringVar(&b.caFile, "ca", "", "PEM file of the certificates that vouch for the server (default: the system's)")
-}
-
-// checkMeasured refuses what is wrong before anything is opened.
-func (a *app) checkMeasured(b *benchmark) error {
-	switch {
-	case b.AdminAddr == "" && usualTarget(b.Target):
+// prepareBench validates the flags, so that a long run cannot fail at its end because of a typo.
+// Environment variables that do not apply to the target are ignored: other commands share them.
+func (a *app) prepareBench(b *benchOptions) (err error) {
+	given := func(flag string) bool { return a.settings[flag].Origin.Kind == config.Flag }
+	if b.AdminAddr == "" && isDefaultListener(b.Target) {
 		b.AdminAddr = defaultAdminAddr
-	case !strings.HasPrefix(b.Target, "http") && a.settings["admin-addr"].Origin.Kind != config.Flag:
-		b.AdminAddr = "" // A variable is meant for other commands.
-	}
-	if b.MaxOutstanding < 1 {
-		return usagef("--max-outstanding must be at least 1")
+	} else if !strings.HasPrefix(b.Target, "http") && !given("admin-addr") {
+		b.AdminAddr = ""
 	}
 	for _, flag := range []string{"nodes", "shards", "sink", "adopt-sink", "dir"} {
-		// A variable may be meant for other commands, too.
-		if b.Target != bench.InProcess && a.settings[flag].Origin.Kind == config.Flag {
+		if b.Target != bench.InProcess && given(flag) {
 			return usagef("--%s is for --target %s", flag, bench.InProcess)
 		}
 	}
-	b.Config.Thresholds = nil
-	for _, text := range b.thresholds {
-		limit, err := bench.ParseThreshold(text)
-		if err != nil {
-			return exitWith(ExitUsage, err)
+	b.Thresholds = make([]bench.Threshold, len(b.thresholds))
+	for i, text := range b.thresholds {
+		if b.Thresholds[i], err = bench.ParseThreshold(text); err != nil {
+			return err
 		}
-		b.Config.Thresholds = append(b.Config.Thresholds, limit)
 	}
 	var c client.Config
 	if err := b.credentials.apply(&c); err != nil {
 		return err
 	}
 	b.APIKey, b.RootCAs, b.Version = c.APIKey, c.RootCAs, build().Version
-	if err := b.Check(); err != nil {
-		return exitWith(ExitUsage, err)
-	}
-	if b.baseline != "" {
-		before, err := result.Read(b.baseline)
-		if err != nil {
+	if b.baselinePath != "" {
+		if b.baseline, err = bench.ReadResult(b.baselinePath); err != nil {
 			return usagef("--baseline: %w", err)
 		}
-		b.before = &before
 	}
-	return nil
-}
-
-// usualTarget reports whether a target is one node at the address where nodes are when nobody says otherwise: so is its admin listener then.
-func usualTarget(target string) bool {
-	u, err := url.Parse(target)
-	return err == nil && u.Scheme == "http" && slices.Contains([]string{"127.0.0.1:8080", "localhost:8080"}, u.Host)
-}
-
-// measure runs, shows what was found, and gives it its exit code.
-func (a *app) measure(ctx context.Context, b *benchmark) error {
-	page, err := newPageFile(b.report)
-	if err != nil {
+	if err := b.writeReport(nil); err != nil {
 		return usagef("--report: %w", err)
 	}
-	defer page.discard()
+	return b.Check()
+}
+
+func isDefaultListener(target string) bool {
+	target = strings.TrimSuffix(target, "/")
+	return target == "http://127.0.0.1:8080" || target == "http://localhost:8080"
+}
+
+func (a *app) runBench(ctx context.Context, b *benchOptions) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	p := newMeter(a.Err, columns(a.Err), &b.Config)
-	b.OnPhase, b.OnInterval = p.phase, p.interval
-	interrupted := context.AfterFunc(ctx, func() {
-		p.say("interrupted: no more orders; what was asked is audited. Once more to end at once.")
+	b.Progress = bench.NewProgress(a.Err, columns(a.Err))
+	unwatch := context.AfterFunc(ctx, func() {
+		b.Progress.Printf("interrupted: stopping the load and auditing; interrupt again to exit immediately")
 		stop()
 	})
 	r, err := bench.Run(ctx, b.Config)
-	interrupted()
-	p.finish()
-	if err != nil {
-		return measureError(err)
+	unwatch()
+	if errors.Is(err, bench.ErrAudit) {
+		return benchError(err)
+	} else if err != nil {
+		return remoteError(err)
 	}
-	return a.judge(b, page, r)
+	return a.printBench(b, r)
 }
 
-// judge shows a result, writes its page, and says whether it is a good one.
-func (a *app) judge(b *benchmark, page *pageFile, r *result.Result) error {
-	if err := a.showMeasured(b, r); err != nil {
+func (a *app) printBench(b *benchOptions, r *bench.Result) error {
+	t := newTable("MEASURED", "")
+	t.rows = r.Summary()
+	if err := a.print(r, t); err != nil {
 		return err
 	}
-	if err := page.write(r, b.before); err != nil {
+	for _, text := range r.Findings {
+		a.note("audit: %s", text)
+	}
+	if r.Rate == 0 {
+		a.note("a closed loop understates latency; use --rate to measure it")
+	}
+	if b.baseline != nil && a.output == "table" {
+		fmt.Fprintf(a.Out, "\nagainst %s:\n%s", b.baselinePath, r.Diff(b.baseline))
+	}
+	if err := b.writeReport(r); err != nil {
 		return fmt.Errorf("--report: %w", err)
 	}
-	err := bench.Verdict(r)
+	return benchError(r.Err())
+}
+
+// writeReport replaces the report atomically. If r is nil, it only checks that this is possible.
+func (b *benchOptions) writeReport(r *bench.Result) error {
+	if b.reportPath == "" {
+		return nil
+	}
+	if stat, err := os.Stat(b.reportPath); err == nil && stat.IsDir() {
+		return fmt.Errorf("%s is a directory", b.reportPath)
+	}
+	f, err := os.CreateTemp(filepath.Dir(b.reportPath), ".holdfast-report-*")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(f.Name()) }() // fails after the rename
+	if r == nil {
+		return f.Close()
+	}
+	if err := errors.Join(r.WriteHTML(f, b.baseline), f.Chmod(0o644), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), b.reportPath)
+}
+
+// benchError attaches the exit code to an error of package bench.
+func benchError(err error) error {
 	switch {
-	case errors.Is(err, bench.ErrBroken):
+	case errors.Is(err, bench.ErrConfig):
+		return exitWith(ExitUsage, err)
+	case errors.Is(err, bench.ErrAudit):
 		return exitWith(ExitBroken, err)
 	case errors.Is(err, bench.ErrThreshold):
 		return exitWith(ExitThreshold, err)
@@ -173,28 +195,67 @@ func (a *app) judge(b *benchmark, page *pageFile, r *result.Result) error {
 	return err
 }
 
-// measureError gives what ended a run without a result its exit code.
-func measureError(err error) error {
-	switch {
-	case errors.Is(err, bench.ErrConfig), errors.Is(err, load.ErrConfig):
-		return exitWith(ExitUsage, err)
-	case errors.Is(err, bench.ErrBroken):
-		return exitWith(ExitBroken, err)
-	}
-	return remoteError(err)
-}
-
-// thresholdList is a flag that may be repeated. Its texts are read when all flags are known.
+// thresholdList is a repeatable flag that also accepts a comma-separated list.
 type thresholdList []string
 
-// Set adds a threshold, or several with commas between them: one variable holds them all.
+// Set implements pflag.Value.
 func (l *thresholdList) Set(text string) error {
 	*l = append(*l, strings.Split(text, ",")...)
 	return nil
 }
 
-// String puts them together again.
+// String implements pflag.Value.
 func (l *thresholdList) String() string { return strings.Join(*l, ",") }
 
-// Type is what help shows as the value.
+// Type implements pflag.Value.
 func (*thresholdList) Type() string { return "limit" }
+
+func (a *app) benchCompareCommand() *cobra.Command {
+	cfg := bench.CompareConfig{Version: build().Version}
+	cmd := &cobra.Command{
+		Use: "compare", Short: "Compare Holdfast with Redis and PostgreSQL", Args: exactly(),
+		Example: `  holdfast bench compare
+  holdfast bench compare --parts P1,P2 --rounds 9 --duration 20s -o json > compare.json`,
+		Long: `Measure several systems in turn under the same closed-loop load, and print ratios.
+
+  P1  single orders over HTTP, against Redis and PostgreSQL
+  P2  batches over HTTP, against pipelined Redis
+  P3  orders by function call, against Holdfast with one Raft entry per order
+  P4  refusals, against Redis
+
+The command starts temporary servers that sync before they reply, and skips servers that are not
+installed. Every run is audited. The exit code is 98 if any audit fails.`,
+		RunE: func(cmd *cobra.Command, _ []string) error { return benchError(a.runComparison(cmd.Context(), cfg)) },
+	}
+	f := cmd.Flags()
+	f.StringSliceVar(&cfg.Parts, "parts", nil, "parts to run: "+strings.Join(bench.CompareParts, ", ")+" (default: all)")
+	f.IntVar(&cfg.Rounds, "rounds", 5, "number of runs per system and workload")
+	f.DurationVar(&cfg.Duration, "duration", 5*time.Second, "measured time of each run")
+	f.DurationVar(&cfg.Warmup, "warmup", 2*time.Second, "time under load before each measurement")
+	f.IntVar(&cfg.Clients, "clients", 0, "number of clients (default: depends on the part)")
+	f.Uint64Var(&cfg.Seed, "seed", 1, "random seed for orders")
+	f.StringVar(&cfg.Sink, "sink", "none", "sink of the Holdfast nodes: none, sqlite or postgres://USER@HOST:PORT/DATABASE")
+	f.StringVar(&cfg.Dir, "dir", "", "directory for temporary files (default: the system's)")
+	f.StringVar(&cfg.Redis, "redis", "", "redis:// URL of a running server (default: start a server)")
+	f.StringVar(&cfg.Postgres, "postgres", "", "postgres:// URL of a running server (default: start a server)")
+	return cmd
+}
+
+func (a *app) runComparison(ctx context.Context, cfg bench.CompareConfig) error {
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	cfg.Progress = bench.NewProgress(a.Err, 0)
+	c, err := bench.Compare(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	if a.output == "json" {
+		err = a.print(c)
+	} else {
+		_, err = fmt.Fprint(a.Out, c.Text())
+	}
+	if err == nil && !c.Audit.Passed() {
+		return fmt.Errorf("%w: %v", bench.ErrAudit, c.Audit)
+	}
+	return err
+}

@@ -5,13 +5,14 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast/api/client"
-	"holdfast/cmd/holdfast/config"
 	"holdfast/cmd/holdfast/demo"
 )
 
@@ -22,19 +23,20 @@ func run(env []string, args ...string) (code int, out, errs string) {
 	return code, o.String(), e.String()
 }
 
-// A demo whose counts disagree is exit 98, in both forms, and says what is wrong.
-func TestBrokenPromiseIs98(t *testing.T) {
-	proof := func(pass bool) demo.Proof {
-		return demo.Proof{
-			Pass: pass, Rows: []demo.Row{{Check: "units sold", Told: "10", Log: "10", Stored: "9", Pass: pass}}, Faults: []string{"order x is lost"}[:b2i(!pass)],
+func TestFailedDemoExitsWith98(t *testing.T) {
+	result := func(pass bool) demo.Result {
+		r := demo.Result{Pass: pass, Rows: []demo.Row{{Check: "units sold", Pass: pass}}}
+		if !pass {
+			r.Findings = []string{"order x is lost"}
 		}
+		return r
 	}
 	for _, output := range []string{"table", "json"} {
 		for _, pass := range []bool{true, false} {
 			t.Run(fmt.Sprintf("output=%s/pass=%t", output, pass), func(t *testing.T) {
 				var out, errs bytes.Buffer
 				a := &app{Process: Process{Out: &out, Err: &errs}, output: output}
-				err := a.showDemo(&demo.Demo{Proof: proof(pass)})
+				err := a.printDemo(result(pass))
 				want := ExitOK
 				if !pass {
 					want = ExitBroken
@@ -53,13 +55,6 @@ func TestBrokenPromiseIs98(t *testing.T) {
 	}
 }
 
-func b2i(b bool) int {
-	if b {
-		return 1
-	}
-	return 0
-}
-
 func TestExitCodes(t *testing.T) {
 	refused := &client.Problem{Status: 409, Code: "sold_out"}
 	for name, test := range map[string]struct {
@@ -67,13 +62,13 @@ func TestExitCodes(t *testing.T) {
 		began bool
 		want  int
 	}{
-		"well":        {nil, true, ExitOK},
+		"success":     {nil, true, ExitOK},
 		"refused":     {remoteError(refused), true, ExitFailed},
-		"lost answer": {remoteError(&client.NoAnswer{Sent: true, Err: errors.New("EOF")}), true, ExitFailed},
+		"lost answer": {remoteError(&client.NoResponseError{Sent: true, Err: errors.New("EOF")}), true, ExitFailed},
 		"certificate": {
-			remoteError(&client.NoAnswer{Err: &tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}}), true, ExitUnreachable},
-		"speaks TLS":            {remoteError(&client.NoAnswer{Err: errors.New("this listener speaks TLS, use https")}), true, ExitUnreachable},
-		"interrupted":           {remoteError(&client.NoAnswer{Err: context.Canceled}), true, ExitFailed},
+			remoteError(&client.NoResponseError{Err: &tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}}), true, ExitUnreachable},
+		"speaks TLS":            {remoteError(&client.NoResponseError{Err: errors.New("this listener requires TLS, use https")}), true, ExitUnreachable},
+		"interrupted":           {remoteError(&client.NoResponseError{Err: context.Canceled}), true, ExitFailed},
 		"bad address":           {remoteError(fmt.Errorf("%w: x", client.ErrAddr)), true, ExitUsage},
 		"before it began":       {errors.New("unknown flag"), false, ExitUsage},
 		"usage":                 {fmt.Errorf("wrapped: %w", usagef("no")), true, ExitUsage},
@@ -86,23 +81,22 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// A flag beats its variable, which beats the default; a variable that is no flag's is refused, whatever the command.
-func TestEnvironment(t *testing.T) {
+func TestVariablesSetFlagsOrAreRejected(t *testing.T) {
 	for name, test := range map[string]struct {
 		env  []string
 		args []string
 		code int
-		want string // in what was printed
+		want string // substring of the output
 	}{
 		"default":               {nil, []string{"version"}, ExitOK, "VERSION"},
 		"variable":              {[]string{"HOLDFAST_OUTPUT=json"}, []string{"version"}, ExitOK, `"version"`},
 		"flag over variable":    {[]string{"HOLDFAST_OUTPUT=json"}, []string{"version", "-o", "table"}, ExitOK, "VERSION"},
 		"another command's":     {[]string{"HOLDFAST_NODE_ID=n7", "HOLDFAST_ADDR=x"}, []string{"version"}, ExitOK, "VERSION"},
 		"not ours":              {[]string{"HOLDFASTER=1", "PATH=/bin"}, []string{"version"}, ExitOK, "VERSION"},
-		"unknown":               {[]string{"HOLDFAST_NODEID=n7"}, []string{"version"}, ExitUsage, "HOLDFAST_NODEID: no command has a flag --nodeid"},
+		"unknown":               {[]string{"HOLDFAST_NODEID=n7"}, []string{"version"}, ExitUsage, "unknown environment variable HOLDFAST_NODEID; did you mean HOLDFAST_NODE_ID"},
 		"wrong case":            {[]string{"HOLDFAST_node_id=n7"}, []string{"version"}, ExitUsage, "HOLDFAST_node_id"},
 		"no help by variable":   {[]string{"HOLDFAST_HELP=true"}, []string{"version"}, ExitUsage, "HOLDFAST_HELP"},
-		"a value that is none":  {[]string{"HOLDFAST_SHARDS=many"}, []string{"serve"}, ExitUsage, `HOLDFAST_SHARDS: "many": a whole number is wanted`},
+		"invalid value":         {[]string{"HOLDFAST_SHARDS=many"}, []string{"serve"}, ExitUsage, `HOLDFAST_SHARDS: expected an integer, got "many"`},
 		"a value out of bounds": {[]string{"HOLDFAST_SHARDS=0"}, []string{"serve"}, ExitUsage, "--shards"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -114,25 +108,14 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
-// Every command, whatever its depth, has help that begins with an example of itself.
 func TestEveryHelpBeginsWithAnExample(t *testing.T) {
-	a := &app{Process: Process{Out: &bytes.Buffer{}, Err: &bytes.Buffer{}}}
-	var walk func(path []string)
-	walk = func(path []string) {
+	for _, path := range commands() {
 		code, out, errs := run(nil, append(path, "--help")...)
 		want := "Example:\n  " + strings.Join(append([]string{"holdfast"}, path...), " ")
 		if code != 0 || !strings.HasPrefix(out, want) || errs != "" {
 			t.Errorf("%q: exit code %d\n%s%s", path, code, out, errs)
 		}
-		cmd, _, err := a.root().Find(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, below := range cmd.Commands() {
-			walk(append(path[:len(path):len(path)], below.Name()))
-		}
 	}
-	walk(nil)
 }
 
 func TestShellWord(t *testing.T) {
@@ -143,8 +126,7 @@ func TestShellWord(t *testing.T) {
 	}
 }
 
-// Kubernetes sets variables for each Service of the namespace. Those of a Service named holdfast or
-// holdfast-* are no settings, and no setting has the name of one.
+// The variables that Kubernetes sets for a Service named holdfast* must not collide with settings.
 func TestServiceVariables(t *testing.T) {
 	var service []string
 	for _, name := range []string{"HOLDFAST", "HOLDFAST_PEER", "HOLDFAST_HTTP"} {
@@ -164,12 +146,31 @@ func TestServiceVariables(t *testing.T) {
 			t.Errorf("%s: exit code %d", misspelt, code)
 		}
 	}
-	a := &app{Process: Process{Out: &bytes.Buffer{}, Err: &bytes.Buffer{}}}
-	for name := range flagNames(a.root(), make(map[string]bool)) {
+	for _, name := range knownVariables(tree()) {
 		for _, value := range []string{"1", "tcp://1"} {
-			if entry := config.Variable(name) + "=" + value; serviceVariable.MatchString(entry) {
-				t.Errorf("--%s cannot be told from a variable of a Service: %s", name, entry)
+			if entry := name + "=" + value; serviceVariable.MatchString(entry) {
+				t.Errorf("%s looks like a Service variable", entry)
 			}
+		}
+	}
+}
+
+func TestJSONOutputMatchesTheAPI(t *testing.T) {
+	at := time.Date(2026, 11, 22, 5, 0, 16, 730_000_000, time.FixedZone("", 3600))
+	order := client.Order{ID: "1", SKU: "s", User: "u", Qty: 1, State: "held", Mode: "hold", ExpiresAt: &at, CreatedAt: at, UpdatedAt: at, AsOfIndex: 7}
+	for want, v := range map[string]any{
+		`{"key":"k","replayed":true,"id":"1","sku":"s","user":"u","qty":1,"state":"held","mode":"hold","as_of_index":7,` +
+			`"expires_at":"2026-11-22T04:00:16.730Z","created_at":"2026-11-22T04:00:16.730Z","updated_at":"2026-11-22T04:00:16.730Z"}`: placedJSON{
+			Key: "k", Replayed: true, orderJSON: newOrderJSON(order)},
+		`{"outcome":"fenced"}`: outcomeJSON{Outcome: "fenced"},
+		`{"skus":[{"sku":"s","stock":1,"available":0,"held":0,"sold":0,"mode":"","hold_ttl_ms":0,"limit_per_user":0,"max_qty":0,"frozen":false,` +
+			`"hot":false,"shard":0,"leader":"","as_of_index":0,"opens_at":"2026-11-22T04:00:16.730Z","closes_at":null}]}`: newSKUPageJSON(
+			client.SKUPage{SKUs: []client.SKU{{SKU: "s", Stock: 1, OpensAt: &at}}}),
+		`{"skus":[]}`: newSKUPageJSON(client.SKUPage{}),
+	} {
+		got, err := json.Marshal(v)
+		if err != nil || string(got) != want {
+			t.Errorf("%s, %v\nwant %s", got, err, want)
 		}
 	}
 }

@@ -2,166 +2,312 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"holdfast/api/client"
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
+	"holdfast/cmd/holdfast/config"
+	"holdfast/node"
 )
 
-// clusterTimeout is how long a call on the cluster may take: the longest that a server waits for.
+// clusterTimeout is the default --timeout of cluster commands. It is the server's maximum.
 const clusterTimeout = time.Minute
 
 func (a *app) clusterCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "cluster", Short: "See and change a cluster, and back it up", Example: "  holdfast cluster status",
-		Args: cobra.ArbitraryArgs, RunE: group,
-	}
 	r := &remote{credentials: credentials{env: a.Env}}
-	for _, below := range []*cobra.Command{
-		a.clusterStatusCommand(r), a.clusterNodesCommand(r), a.clusterShardsCommand(r), a.clusterCheckCommand(r), a.clusterAddCommand(r),
-		a.clusterRemoveCommand(r), a.clusterBalanceCommand(r), a.clusterRebuildCommand(r), a.clusterAbortCommand(r), a.clusterTransferCommand(r),
-		a.clusterSnapshotCommand(r), a.clusterSetCommand(r), a.clusterBackupCommand(r),
-	} {
-		r.admin(below)
-		below.PersistentFlags().Lookup("timeout").DefValue = clusterTimeout.String()
-		cmd.AddCommand(below)
+	cmd := groupCommand("cluster", "Inspect, change and back up a cluster", "  holdfast cluster status",
+		a.clusterStatusCommand(r), a.clusterNodesCommand(r), a.clusterShardsCommand(r), a.clusterCheckCommand(r),
+		a.clusterAddCommand(r), a.clusterRemoveCommand(r), a.clusterBalanceCommand(r), a.clusterRebuildCommand(r),
+		a.clusterAbortCommand(r), a.clusterTransferCommand(r), a.clusterSnapshotCommand(r), a.clusterSetCommand(r),
+		a.clusterBackupCommand(r))
+	for _, sub := range cmd.Commands() {
+		r.admin(sub)
+		sub.PersistentFlags().Lookup("timeout").DefValue = clusterTimeout.String()
 	}
 	r.timeout = clusterTimeout
 	cmd.AddCommand(a.clusterRestoreCommand(), a.clusterAddressesCommand(), a.certsCommand())
 	return cmd
 }
 
-// planned is what a command was told that makes a plan.
-type planned struct {
-	dryRun, noWait bool
-}
-
-func (p *planned) flags(cmd *cobra.Command) {
-	f := cmd.Flags()
-	f.BoolVar(&p.dryRun, "dry-run", false, "print the plan and change nothing")
-	f.BoolVar(&p.noWait, "no-wait", false, "return when the change has begun, and not when it has ended")
-}
-
-func (a *app) clusterAddCommand(r *remote) *cobra.Command {
-	p, n := &planned{}, topology.NewNode{}
-	cmd := &cobra.Command{
-		Use: "add NODE", Short: "Add a node and give it its replicas", Args: exactly("NODE"),
-		Example: `  holdfast cluster add n4 --peer 10.0.0.4:8082 --dry-run
-  holdfast cluster add n4 --peer 10.0.0.4:8082`,
-		Long: "Add a node and move replicas to it, and wait until they have. A node that is started with --join adds itself, and needs no such command.\n" +
-			"Progress is on standard error; Ctrl-C ends the waiting, not the change.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if n.Peer == "" {
-				return usagef("--peer is missing")
-			}
-			n.ID = args[0]
-			return a.carryOut(cmd.Context(), r, p, func(ctx context.Context, c *client.Client) (topology.Plan, error) {
-				return c.AddNode(ctx, n, p.dryRun)
-			})
-		},
-	}
-	p.flags(cmd)
-	cmd.Flags().StringVar(&n.Peer, "peer", "", "where other nodes reach it, host:port (needed)")
-	return cmd
-}
-
-func (a *app) clusterRemoveCommand(r *remote) *cobra.Command {
-	p := &planned{}
-	cmd := &cobra.Command{
-		Use: "remove NODE", Short: "Move a node's replicas elsewhere and forget it", Args: exactly("NODE"),
-		Example: `  holdfast cluster remove n2 --dry-run
-  holdfast cluster remove n2`,
-		Long: "Move a node's replicas elsewhere, forget it, and wait until that is done. It works for a node that is dead. The id is not used again: a new node\n" +
-			"in its place needs another. Progress is on standard error; Ctrl-C ends the waiting, not the change.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.carryOut(cmd.Context(), r, p, func(ctx context.Context, c *client.Client) (topology.Plan, error) {
-				return c.RemoveNode(ctx, args[0], p.dryRun)
-			})
-		},
-	}
-	p.flags(cmd)
-	return cmd
-}
-
-func (a *app) clusterBalanceCommand(r *remote) *cobra.Command {
-	p := &planned{}
-	cmd := &cobra.Command{
-		Use: "balance", Short: "Even out replicas and leaderships", Args: exactly(),
-		Example: `  holdfast cluster balance --dry-run
-  holdfast cluster balance`,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.carryOut(cmd.Context(), r, p, func(ctx context.Context, c *client.Client) (topology.Plan, error) {
-				return c.Balance(ctx, p.dryRun)
-			})
-		},
-	}
-	p.flags(cmd)
-	return cmd
-}
-
-func (a *app) clusterRebuildCommand(r *remote) *cobra.Command {
-	p, on := &planned{}, ""
-	cmd := &cobra.Command{
-		Use: "rebuild SHARD", Short: "Build a replica anew from the others", Args: exactly("SHARD"),
-		Example: "  holdfast cluster rebuild 2 --node n3",
-		Long:    "Replace a shard's replica on a node by a new one, which the others fill: for one that differs from them, or cannot start.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			shard, err := shardOf(args[0])
+func (a *app) clusterStatusCommand(r *remote) *cobra.Command {
+	return &cobra.Command{
+		Use: "status", Short: "Show the cluster, its settings and its changes", Args: exactly(),
+		Example: "  holdfast cluster status",
+		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
+			o, err := c.Cluster(ctx)
 			if err != nil {
 				return err
 			}
-			if on == "" {
-				return usagef("--node is missing")
-			}
-			return a.carryOut(cmd.Context(), r, p, func(ctx context.Context, c *client.Client) (topology.Plan, error) {
-				return c.Rebuild(ctx, shard, on, p.dryRun)
-			})
-		},
+			return a.print(o, statusTable(o))
+		}),
 	}
-	p.flags(cmd)
-	cmd.Flags().StringVar(&on, "node", "", "the node whose replica it is (needed)")
+}
+
+func statusTable(o meta.Overview) table {
+	nodes := fmt.Sprintf("%d, %d of them alive", len(o.Nodes), len(nodesIn(o, meta.StatusAlive)))
+	for _, state := range []string{meta.StatusUnreachable, meta.StatusLeaving} {
+		if n := len(nodesIn(o, state)); n > 0 {
+			nodes += fmt.Sprintf(", %d %s", n, state)
+		}
+	}
+	t := newTable("PROPERTY", "VALUE")
+	t.add("cluster", o.ClusterID)
+	t.add("reported by", o.Node)
+	t.add("nodes", nodes)
+	t.add("meta", fmt.Sprintf("leader %s, term %d, voters %s",
+		orDash(o.Meta.Leader), o.Meta.Term, strings.Join(o.Meta.Voters, " ")))
+	t.add("epoch", o.Epoch)
+	t.add("level", o.Level)
+	t.add("retention", fromMS(o.Settings.RetentionMS))
+	t.add("max open orders per SKU", o.Settings.MaxOpenOrders)
+	t.add("max nodes", o.Settings.MaxNodes)
+	for _, c := range o.Changes {
+		t.add("change", describeChange(c))
+		for _, s := range c.Steps {
+			t.add("step", describeStep(s))
+		}
+	}
+	if n := len(o.Ended); n > 0 {
+		t.add("last change", describeChange(o.Ended[n-1]))
+	}
+	return t
+}
+
+func fromMS(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
+
+func (a *app) clusterNodesCommand(r *remote) *cobra.Command {
+	return &cobra.Command{
+		Use: "nodes", Short: "List the nodes", Args: exactly(), Example: "  holdfast cluster nodes",
+		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
+			o, err := c.Cluster(ctx)
+			if err != nil {
+				return err
+			}
+			t := newTable("NODE", "STATE", "LEADS", "PEER", "HTTP", "ADMIN", "VERSION", "CLOCK")
+			for _, n := range o.Nodes {
+				clock := ""
+				if n.ClockOffsetMS != nil {
+					clock = fmt.Sprintf("%+dms", *n.ClockOffsetMS)
+				}
+				t.add(n.ID, n.State, n.ShardsLed, n.Peer, n.HTTP, n.Admin, n.Version, clock)
+			}
+			return a.print(jsonObject{"nodes": o.Nodes}, t)
+		}),
+	}
+}
+
+func (a *app) clusterShardsCommand(r *remote) *cobra.Command {
+	return &cobra.Command{
+		Use: "shards", Short: "List the shards and their replicas", Args: exactly(), Example: "  holdfast cluster shards",
+		Long: "List one replica per line. HASH is index@hash; replicas at the same index must have the same hash.",
+		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
+			shards, err := c.Shards(ctx)
+			if err != nil {
+				return err
+			}
+			t := newTable("SHARD", "NODE", "ROLE", "LEADS", "APPLIED", "TRAILING", "HASH", "STORED", "LAG", "DOWN")
+			for _, s := range shards {
+				for _, r := range s.Replicas {
+					stored, lag := flushCells(s, r.Node)
+					hash := fmt.Sprintf("%d@%s", r.HashIndex, orDash(r.StateHash))
+					t.add(s.ID, r.Node, r.Role, r.Node == s.Leader, r.AppliedIndex, r.Trailing, hash, stored, lag, r.Down)
+				}
+			}
+			return a.print(meta.ShardList{Shards: shards}, t)
+		}),
+	}
+}
+
+func flushCells(s meta.ShardStatus, node string) (stored, lag any) {
+	for _, f := range s.Flush {
+		switch {
+		case f.Node != node || f.Sink == "none":
+		case f.Seeding:
+			return "seeding", fromMS(f.LagMS)
+		default:
+			return f.Index, fromMS(f.LagMS)
+		}
+	}
+	return "", ""
+}
+
+// shardArg requires one argument and parses it into shard.
+func shardArg(shard *uint32) cobra.PositionalArgs {
+	return cobra.MatchAll(exactly("SHARD"), func(_ *cobra.Command, args []string) error {
+		n, err := strconv.ParseUint(args[0], 10, 32)
+		if err != nil {
+			return usagef("%q is not a shard number", args[0])
+		}
+		*shard = uint32(n)
+		return nil
+	})
+}
+
+func (a *app) clusterTransferCommand(r *remote) *cobra.Command {
+	var shard uint32
+	cmd := &cobra.Command{
+		Use: "transfer SHARD", Short: "Transfer the leadership of a shard", Args: shardArg(&shard),
+		Example: "  holdfast cluster transfer 2 --to n3\n  holdfast cluster transfer 2",
+	}
+	to := cmd.Flags().String("to", "", "new leader (default: the most up-to-date voter)")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
+		result, err := c.Transfer(ctx, shard, *to)
+		if err != nil {
+			return err
+		}
+		t := newTable("SHARD", "LEADER", "TERM")
+		t.add(result.Shard, result.Leader, result.Term)
+		return a.print(result, t)
+	})
 	return cmd
 }
 
-func (a *app) clusterAbortCommand(r *remote) *cobra.Command {
+func (a *app) clusterSnapshotCommand(r *remote) *cobra.Command {
+	var shard uint32
 	return &cobra.Command{
-		Use: "abort CHANGE", Short: "Stop a change where it is", Args: exactly("CHANGE"), Example: "  holdfast cluster abort c7",
-		Long: "Stop a change where it is: what was moved stays moved, what was about to move stays where it is. Its id is what 'holdfast cluster status' shows.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return r.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				change, err := c.AbortChange(ctx, args[0])
-				if err != nil {
-					return err
-				}
-				return a.print(change, changeTable(change))
-			})
+		Use: "snapshot SHARD", Short: "Take a snapshot of a shard on its leader", Args: shardArg(&shard),
+		Example: "  holdfast cluster snapshot 2",
+		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
+			result, err := c.Snapshot(ctx, shard)
+			if err != nil {
+				return err
+			}
+			t := newTable("INDEX", "BYTES")
+			t.add(result.Index, result.Bytes)
+			return a.print(result, t)
+		}),
+	}
+}
+
+func (a *app) clusterSetCommand(r *remote) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "set", Short: "Change the cluster's settings", Args: exactly(),
+		Example: `  holdfast cluster set --retention 48h
+  holdfast cluster set --max-open-orders-per-sku 1000000 --max-nodes 9`,
+		Long: `Change settings on all shards while the cluster serves. Only command-line flags have an effect,
+environment variables do not. 'holdfast cluster status' shows the current values.`,
+	}
+	retention := cmd.Flags().Duration("retention", 0, "time for which the idempotency key of a settled order is kept")
+	maxOpen := cmd.Flags().Int64("max-open-orders-per-sku", 0, "maximum number of open and held orders per SKU")
+	maxNodes := cmd.Flags().Int64("max-nodes", 0, "maximum number of nodes")
+	// Variables such as HOLDFAST_RETENTION are meant for a node on the same machine.
+	given := func(flag string, value *int64) *int64 {
+		if a.settings[flag].Origin.Kind != config.Flag {
+			return nil
+		}
+		return value
+	}
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
+		ms, err := milliseconds("retention", *retention)
+		patch := meta.SettingsPatch{
+			RetentionMS:   given("retention", &ms),
+			MaxOpenOrders: given("max-open-orders-per-sku", maxOpen),
+			MaxNodes:      given("max-nodes", maxNodes),
+		}
+		switch {
+		case err != nil && patch.RetentionMS != nil:
+			return err
+		case patch == meta.SettingsPatch{}:
+			return usagef("nothing to change: give at least one flag")
+		}
+		settings, err := c.UpdateSettings(ctx, patch)
+		if err != nil {
+			return err
+		}
+		t := newTable("RETENTION", "MAX OPEN ORDERS PER SKU", "MAX NODES")
+		t.add(fromMS(settings.RetentionMS), settings.MaxOpenOrders, settings.MaxNodes)
+		return a.print(settings, t)
+	})
+	return cmd
+}
+
+func (a *app) clusterAddressesCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "addresses ADDRESS...", Short: "Store new peer addresses in a stopped node's data directory",
+		Example: "  holdfast cluster addresses 10.1.0.1:8082 10.1.0.2:8082 10.1.0.3:8082 --data-dir /var/lib/holdfast",
+		Long: `Store the cluster's peer addresses in a data directory after all nodes have moved. The node contacts
+these addresses at its next start. New addresses in --join have the same effect.`,
+	}
+	dataDir := cmd.Flags().String("data-dir", "", "data directory of the node (required)")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		switch {
+		case len(args) == 0:
+			return usagef("ADDRESS is missing")
+		case *dataDir == "":
+			return usagef("--data-dir is missing")
+		}
+		if err := node.SetAddresses(*dataDir, args); err != nil {
+			return refused(err)
+		}
+		t := newTable("DATA DIRECTORY", "PEER ADDRESSES")
+		t.add(*dataDir, strings.Join(args, ", "))
+		return a.print(jsonObject{"data_dir": dataDir, "addresses": args}, t)
+	}
+	return cmd
+}
+
+func (a *app) certsCommand() *cobra.Command {
+	var request peer.CertRequest
+	cmd := &cobra.Command{
+		Use: "certs DIR", Short: "Create peer certificates", Args: exactly("DIR"),
+		Example: `  holdfast cluster certs certs --node n1 --node n2 --node n3
+  holdfast cluster certs certs --node n4 --days 90`,
+		Long: `Create a development CA in DIR unless it exists, and a certificate and key for each node. Files have
+mode 0600 and are never replaced; to renew a certificate, move its two files first.
+
+A node needs its own two files and ca.crt. Keep ca.key off the nodes. Any other CA works too if its
+certificates allow server and client use and have the URI SAN holdfast://node/ID.`,
+		RunE: func(_ *cobra.Command, args []string) error {
+			request.Dir = args[0]
+			return a.issueCerts(request)
 		},
 	}
+	cmd.Flags().StringSliceVar(&request.Nodes, "node", nil, "node id; repeatable (required)")
+	cmd.Flags().IntVar(&request.Days, "days", 365, "validity in days")
+	return cmd
 }
 
-// shardOf reads the number of a shard.
-func shardOf(text string) (uint32, error) {
-	n, err := strconv.ParseUint(text, 10, 32)
-	if err != nil {
-		return 0, usagef("%q is not the number of a shard", text)
+func (a *app) issueCerts(request peer.CertRequest) error {
+	if len(request.Nodes) == 0 {
+		return usagef("--node is missing")
 	}
-	return uint32(n), nil
-}
-
-// changeTable shows a change in a line.
-func changeTable(c topology.Change) table {
-	what := c.Node
-	if c.Shard != 0 {
-		what = fmt.Sprintf("shard %d on %s", c.Shard, c.Node)
+	for _, id := range request.Nodes {
+		if err := peer.CheckNodeID(id); err != nil {
+			return usagef("--node %q: %w", id, err)
+		}
 	}
-	took := "-"
-	if !c.EndedAt.IsZero() {
-		took = c.EndedAt.Sub(c.BeganAt.Time).Round(time.Millisecond).String()
+	if request.Days < 1 || request.Days > peer.MaxCertDays {
+		return usagef("--days must be 1 to %d", peer.MaxCertDays)
 	}
-	return table{head: []string{"CHANGE", "KIND", "OF", "STATE", "STEPS", "TOOK", "REASON"}, rows: [][]string{{c.ID, c.Kind, orDash(what), c.State,
-		fmt.Sprintf("%d of %d", c.StepsDone, c.StepsTotal), took, orDash(c.Reason)}}}
+	issued, err := peer.IssueCerts(request)
+	if errors.Is(err, peer.ErrCertExists) {
+		return fmt.Errorf("nothing was written: %w", err)
+	} else if err != nil {
+		return err
+	}
+	var nodes []jsonObject
+	t := newTable("NODE", "UNTIL", "START WITH")
+	for _, n := range issued.Nodes {
+		flags := []string{"--node-id", n.Node, "--peer-cert", n.Cert, "--peer-key", n.Key, "--peer-ca", issued.CA}
+		var words []string
+		for _, flag := range flags {
+			words = append(words, shellWord(flag))
+		}
+		until := n.NotAfter.UTC()
+		nodes = append(nodes, jsonObject{"node": n.Node, "cert": n.Cert, "key": n.Key, "not_after": until, "flags": flags})
+		t.add(n.Node, until.Format(time.DateOnly), strings.Join(words, " "))
+	}
+	authority := "Existing"
+	if issued.NewAuthority {
+		authority = "New"
+	}
+	a.note("%s CA: %s. Its key %s can sign for any node; keep it off the nodes.", authority, issued.CA, issued.CAKey)
+	return a.print(jsonObject{"ca": issued.CA, "ca_key": issued.CAKey, "new_authority": issued.NewAuthority, "nodes": nodes}, t)
 }

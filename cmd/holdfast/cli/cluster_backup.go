@@ -1,131 +1,249 @@
 package cli
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"strconv"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"holdfast/api/client"
 	"holdfast/cluster/backup"
+	"holdfast/cluster/peer"
+	"holdfast/node"
 )
 
-// errNotWhole is returned for a backup that is not one to its end.
-var errNotWhole = errors.New("the backup is not whole")
-
-// backedUp is the result of cluster backup.
-type backedUp struct {
-	File   string `json:"file"`
-	Bytes  int64  `json:"bytes"`
-	Files  int    `json:"files"`
-	SHA256 string `json:"sha256"`
-}
+var errBadBackup = errors.New("the backup failed verification")
 
 func (a *app) clusterBackupCommand(r *remote) *cobra.Command {
-	verify, partial, from := false, false, []string(nil)
 	cmd := &cobra.Command{
 		Use: "backup FILE", Short: "Back up all shards into a file", Args: exactly("FILE"),
 		Example: `  holdfast cluster backup holdfast-2026-11-11.tar
   holdfast cluster backup holdfast-2026-11-11.tar --verify
   holdfast cluster backup rescued.tar --from holdfast-data`,
-		Long: "Back up all shards while the cluster serves: everything that was acknowledged before. FILE is replaced when the backup is whole and on disk,\n" +
-			"and left as it is otherwise. With --verify nothing is backed up and no node is asked: FILE is read, every state in it decoded and held against\n" +
-			"its invariants, and shown. Exit code 4: FILE is damaged; 1: it cannot be read, or a newer version wrote it.\n\n" +
-			"With --from the backup is made from the data directories of nodes that are down: for a cluster that lost the majority of its disks. Nothing in\n" +
-			"the directories is changed. Of each shard the newest replica is used, with all entries of its log. The table shows the source of each shard.\n" +
-			"COMPLETE is yes if no acknowledged order can be missing. Exit code 4: a shard is missing or damaged; --partial accepts that.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			switch {
-			case args[0] == "":
-				return usagef("FILE is empty")
-			case verify && len(from) > 0:
-				return usagef("--verify reads FILE and --from writes it: choose one")
-			case partial && len(from) == 0:
-				return usagef("--partial needs --from")
-			case verify:
-				return a.verifyBackup(cmd.Context(), args[0])
-			case len(from) > 0:
-				return a.backUpOffline(cmd.Context(), args[0], from, partial)
-			}
-			made, err := backUp(args[0], func(to io.Writer) error {
-				return r.stream(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-					_, err := c.Backup(ctx, to)
-					return err
-				})
-			})
-			if err != nil {
-				return err
-			}
-			return a.print(made, table{head: []string{"FILE", "BYTES", "FILES", "SHA-256"},
-				rows: [][]string{{made.File, strconv.FormatInt(made.Bytes, 10), strconv.Itoa(made.Files), made.SHA256}}})
-		},
+		Long: `Back up all acknowledged orders while the cluster serves. FILE is replaced only after the backup is
+complete and on disk.
+
+--verify checks the checksums and invariants of an existing FILE, offline. The exit code is 4 if
+FILE is damaged, and 1 if it is unreadable or from a newer version.
+
+--from reads the data directories of stopped nodes without changing them, and uses the newest
+replica of each shard. COMPLETE is yes if no acknowledged order can be missing. The exit code is 4
+if a shard is missing or damaged, unless --partial is set.`,
 	}
-	f := cmd.Flags()
-	f.BoolVar(&verify, "verify", false, "read FILE, which is there, and say what is in it; back up nothing")
-	f.StringSliceVar(&from, "from", nil, "data directory of a node that is down; may be given several times")
-	f.BoolVar(&partial, "partial", false, "with --from: accept missing shards, which are then empty, and damaged ones")
+	verify := cmd.Flags().Bool("verify", false, "verify an existing FILE instead of writing it")
+	from := cmd.Flags().StringSlice("from", nil, "data directory of a stopped node; repeatable")
+	partial := cmd.Flags().Bool("partial", false, "with --from: accept damaged shards, and write missing shards as empty")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case args[0] == "":
+			return usagef("FILE is empty")
+		case *verify && len(*from) > 0:
+			return usagef("--verify reads FILE and --from writes it: choose one")
+		case *partial && len(*from) == 0:
+			return usagef("--partial needs --from")
+		case *verify:
+			return a.verifyBackup(args[0])
+		case len(*from) > 0:
+			return a.backUpOffline(cmd.Context(), args[0], *from, *partial)
+		}
+		result, err := writeBackup(args[0], func(w io.Writer) error {
+			return r.stream(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				_, err := c.Backup(ctx, w)
+				return err
+			})
+		})
+		if err != nil {
+			return err
+		}
+		t := newTable("FILE", "BYTES", "FILES", "SHA-256")
+		t.add(result["file"], result["bytes"], result["files"], result["sha256"])
+		return a.print(result, t)
+	}
 	return cmd
 }
 
-// backUp writes a backup beside the file and puts it in its place when it is whole, so that a
-// failed backup does not replace an earlier one.
-func backUp(path string, write func(to io.Writer) error) (made backedUp, err error) {
+// writeBackup writes and verifies a temporary file, so that a failure preserves an earlier backup.
+func writeBackup(path string, write func(io.Writer) error) (jsonObject, error) {
 	f, err := os.CreateTemp(filepath.Dir(path), ".holdfast-backup-*")
 	if err != nil {
-		return made, fmt.Errorf("make a file beside %s: %w", path, err)
+		return nil, fmt.Errorf("create a temporary file for %s: %w", path, err)
 	}
-	defer func() {
-		// Once it has its name, what is left to close or to remove is nothing.
-		_ = f.Close()
-		_ = os.Remove(f.Name())
-	}()
+	defer os.Remove(f.Name())
+	defer f.Close()
+
 	hash := sha256.New()
-	if err := write(io.MultiWriter(f, hash)); err != nil {
-		return made, err
+	w := bufio.NewWriterSize(io.MultiWriter(f, hash), 1<<16)
+	if err := cmp.Or(write(w), w.Flush(), f.Sync()); err != nil {
+		return nil, err
 	}
-	made.File, made.SHA256 = path, hex.EncodeToString(hash.Sum(nil))
-	if made.Bytes, err = f.Seek(0, io.SeekCurrent); err != nil {
-		return made, fmt.Errorf("length of the backup: %w", err)
+	size, err := f.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return nil, err
 	}
-	if made.Files, err = readArchive(f); err != nil {
-		return made, err
-	}
-	if err := f.Sync(); err != nil {
-		return made, fmt.Errorf("sync the backup: %w", err)
+	files, err := checkArchive(io.NewSectionReader(f, 0, size))
+	if err != nil {
+		return nil, err
 	}
 	if err := os.Rename(f.Name(), path); err != nil {
-		return made, fmt.Errorf("put the backup in its place: %w", err)
+		return nil, err
 	}
-	return made, syncDir(filepath.Dir(path))
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	return jsonObject{"file": path, "bytes": size, "files": files, "sha256": fmt.Sprintf("%x", hash.Sum(nil))}, dir.Sync()
 }
 
-// readArchive reads a backup again from the disk's side, to its end, holds it against its checksums, and returns how many files it has.
-func readArchive(f io.ReadSeeker) (files int, err error) {
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return 0, fmt.Errorf("read the backup again: %w", err)
-	}
-	_, all, err := backup.Check(f)
+// checkArchive verifies the checksums and returns the number of files, including the checksum file.
+func checkArchive(r io.Reader) (int, error) {
+	_, files, err := backup.Check(r)
 	if err != nil {
-		return 0, exitOfArchive(fmt.Errorf("%w: %w", errNotWhole, err))
+		return 0, archiveError(fmt.Errorf("%w: %w", errBadBackup, err))
 	}
-	return len(all) + 1, nil // and the checksums
+	return len(files) + 1, nil
 }
 
-// syncDir makes a new name in a directory last.
-func syncDir(path string) error {
-	dir, err := os.Open(path)
+func archiveError(err error) error {
+	if errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrUnsound) || errors.Is(err, backup.ErrChanged) {
+		return exitWith(ExitCorrupt, err)
+	}
+	return exitWith(ExitFailed, err)
+}
+
+func (a *app) backUpOffline(ctx context.Context, path string, dirs []string, partial bool) error {
+	var sources []backup.Source
+	result, err := writeBackup(path, func(w io.Writer) (err error) {
+		sources, err = node.BackupOffline(ctx, w, dirs, partial, build().Version)
+		return err
+	})
+	if errors.Is(err, backup.ErrIncomplete) {
+		return exitWith(ExitCorrupt,
+			fmt.Errorf("%w. Add the directories of other nodes with --from, or accept the loss with --partial", err))
+	} else if err != nil {
+		return err
+	}
+
+	var shards []jsonObject
+	var notes []string
+	verdict := path + " has every acknowledged order."
+	t := newTable("SHARD", "FROM", "INDEX", "TERM", "LAST ENTRY", "COMPLETE")
+	for _, s := range sources {
+		var last *time.Time
+		if s.LastEntry > 0 {
+			last = new(s.LastEntry.Std())
+		}
+		problems := []string{}
+		for _, err := range s.Problems {
+			problems = append(problems, err.Error())
+			if !slices.Contains(notes, err.Error()) { // A damaged log affects every shard.
+				notes = append(notes, err.Error())
+			}
+		}
+		if s.Dir == "" {
+			notes = append(notes, fmt.Sprintf("Shard %d is missing: its SKUs and orders are lost.", s.Shard))
+		}
+		if !s.Complete {
+			verdict = "Where COMPLETE is no, orders that other nodes acknowledged after the last entry may be missing, " +
+				"and orders that were never acknowledged may be there."
+		}
+		t.add(s.Shard, s.Dir, s.Index, s.Term, last, s.Complete)
+		shards = append(shards, jsonObject{
+			"id": s.Shard, "from": s.Dir, "index": s.Index, "term": s.Term,
+			"last_entry_at": last, "complete": s.Complete, "problems": problems,
+		})
+	}
+	result["shards"] = shards
+	err = a.print(result, t)
+	a.note("%s", strings.Join(append(notes, verdict), "\n"))
+	a.note("Restore it: holdfast cluster restore %s --data-dir DIR --node-id NODE", path)
+	return err
+}
+
+func (a *app) verifyBackup(path string) error {
+	f, err := os.Open(path)
 	if err != nil {
-		return fmt.Errorf("sync the directory: %w", err)
+		return err
 	}
-	if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
-		return fmt.Errorf("sync the directory: %w", err)
+	defer f.Close()
+	c, err := backup.Verify(f)
+	if err != nil {
+		return archiveError(fmt.Errorf("%s: %w", path, err))
 	}
-	return nil
+	err = a.print(describeBackup(path, c))
+	a.note("Intact. Cluster %s, epoch %d, backed up by node %s at %s.", c.ClusterID, c.Epoch, c.Node, showTime(&c.TakenAt))
+	return err
+}
+
+func describeBackup(path string, c *backup.Contents) (jsonObject, table) {
+	var shards []jsonObject
+	t := newTable("SHARD", "INDEX", "TERM", "SKUS", "ORDERS", "AVAILABLE", "HELD", "SOLD", "BROKEN")
+	for _, s := range c.Shards {
+		t.add(s.ID, s.Index, s.Term, s.SKUs, s.Orders, s.Available, s.Held, s.Sold, s.Broken)
+		shards = append(shards, jsonObject{
+			"id": s.ID, "index": s.Index, "term": s.Term, "skus": s.SKUs, "orders": s.Orders,
+			"available": s.Available, "held": s.Held, "sold": s.Sold, "broken": s.Broken,
+		})
+	}
+	return jsonObject{
+		"file": path, "cluster_id": c.ClusterID, "ancestors": c.Ancestors, "epoch": c.Epoch, "node": c.Node,
+		"version": c.Version, "taken_at": c.TakenAt, "state_bytes": c.Bytes, "shards": shards,
+	}, t
+}
+
+func (a *app) clusterRestoreCommand() *cobra.Command {
+	cfg := node.DefaultConfig()
+	cmd := &cobra.Command{
+		Use: "restore FILE", Short: "Create a new cluster from a backup, offline", Args: exactly("FILE"),
+		Example: "  holdfast cluster restore holdfast-2026-11-11.tar --data-dir /var/lib/holdfast --node-id n1",
+		Long: `Verify FILE and write the data directory of a new cluster's first node. Start that node with
+'holdfast serve' and let other nodes join it. Orders placed after the backup are lost.
+
+The new cluster has a new id. It rejects the old nodes, and it uses the old database only with
+--adopt-sink. The exit code is 4 if FILE is damaged, and 1 if FILE or the directory is unusable.`,
+		RunE: func(cmd *cobra.Command, args []string) error { return a.restore(cmd.Context(), args[0], cfg) },
+	}
+	cmd.Flags().StringVar(&cfg.DataDir, "data-dir", "", "empty or missing data directory for the first node (required)")
+	cmd.Flags().StringVar(&cfg.NodeID, "node-id", "", "id of the first node (required)")
+	return cmd
+}
+
+func (a *app) restore(ctx context.Context, path string, cfg node.Config) error {
+	switch err := peer.CheckNodeID(cfg.NodeID); {
+	case path == "":
+		return usagef("FILE is empty")
+	case cfg.DataDir == "":
+		return usagef("--data-dir is missing")
+	case cfg.NodeID == "":
+		return usagef("--node-id is missing")
+	case err != nil:
+		return usagef("--node-id %q: %w", cfg.NodeID, err)
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	cfg.DataDir = filepath.Clean(cfg.DataDir)
+	r, err := node.Restore(ctx, f, cfg)
+	if err != nil {
+		return archiveError(fmt.Errorf("%s: %w", path, err))
+	}
+	from, t := describeBackup(path, r.Contents)
+	err = a.print(jsonObject{
+		"data_dir": cfg.DataDir, "node_id": cfg.NodeID, "cluster_id": r.ClusterID, "epoch": r.Epoch, "from": from,
+	}, t)
+	a.note("Restored into %s: cluster %s, epoch %d. Start it: holdfast serve --data-dir %s --node-id %s",
+		cfg.DataDir, r.ClusterID, r.Epoch, cfg.DataDir, cfg.NodeID)
+	return err
 }

@@ -1,35 +1,31 @@
 package cli
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"holdfast/api/client"
-	"holdfast/api/topology"
+	"holdfast/cluster/meta"
 )
 
-// tolerance is what a cluster may be off by and still be well.
+const (
+	stuckChangeAge = 30 * time.Minute
+	// fullMemoryPercent is the memory use at which a node stops admitting orders.
+	fullMemoryPercent = 90
+)
+
 type tolerance struct {
 	flushLag, clockSkew time.Duration
-	// now is when the cluster was looked at.
-	now time.Time
+	now                 time.Time
 }
 
-// stuckAfter is how long a change may run before somebody should look at it.
-const stuckAfter = 30 * time.Minute
-
-// checked is what cluster check prints as JSON.
-type checked struct {
-	Healthy bool      `json:"healthy"`
-	Checks  []finding `json:"checks"`
-}
-
-// finding is a line of a check.
+// finding is the result of one check.
 type finding struct {
 	Check  string `json:"check"`
 	Pass   bool   `json:"pass"`
@@ -37,88 +33,215 @@ type finding struct {
 }
 
 func (a *app) clusterCheckCommand(r *remote) *cobra.Command {
-	var within tolerance
+	var limits tolerance
 	cmd := &cobra.Command{
-		Use: "check", Short: "Say whether the cluster is as it should be", Args: exactly(), Example: "  holdfast cluster check",
-		Long: "Say whether the cluster is as it should be, a line for each thing that was looked at, PASS or FAIL. Exit code 4 when one fails, 3 when no node\n" +
-			"can be reached. It changes nothing. While replicas move some lines fail that pass afterwards.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if within.flushLag < 0 || within.clockSkew < 0 {
-				return usagef("--max-flush-lag and --max-clock-skew must not be negative")
-			}
-			var o topology.Overview
-			var shards []topology.Shard
-			err := r.call(cmd.Context(), func(ctx context.Context, c *client.Client) (err error) {
-				if o, err = c.Cluster(ctx); err == nil {
-					shards, err = c.Shards(ctx)
-				}
-				return err
-			})
-			if err != nil {
-				return err
-			}
-			within.now = time.Now()
-			return a.showCheck(checkCluster(o, shards, within))
-		},
+		Use: "check", Short: "Check the health of the cluster", Args: exactly(), Example: "  holdfast cluster check",
+		Long: `Print PASS or FAIL for each health check. The exit code is 4 if a check fails and 3 if the node is
+unreachable. Some checks fail temporarily while replicas move.`,
 	}
-	f := cmd.Flags()
-	f.DurationVar(&within.flushLag, "max-flush-lag", time.Minute, "how far storage may be behind")
-	f.DurationVar(&within.clockSkew, "max-clock-skew", 500*time.Millisecond, "how far the clocks of two nodes may be apart")
+	cmd.Flags().DurationVar(&limits.flushLag, "max-flush-lag", time.Minute, "maximum lag of storage")
+	cmd.Flags().DurationVar(&limits.clockSkew, "max-clock-skew", 500*time.Millisecond, "maximum clock difference between nodes")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
+		if limits.flushLag < 0 || limits.clockSkew < 0 {
+			return usagef("--max-flush-lag and --max-clock-skew must not be negative")
+		}
+		o, err := c.Cluster(ctx)
+		if err != nil {
+			return err
+		}
+		shards, err := c.Shards(ctx)
+		if err != nil {
+			return err
+		}
+		limits.now = time.Now()
+		return a.printFindings(checkCluster(o, shards, limits))
+	})
 	return cmd
 }
 
-// errUnhealthy is the end of a check that failed; the lines that failed stand behind it.
-var errUnhealthy = errors.New("the cluster is not as it should be")
-
-func (a *app) showCheck(found []finding) error {
-	result := checked{Healthy: true, Checks: found}
-	t := table{head: []string{"CHECK", "VERDICT", "DETAIL"}}
+func (a *app) printFindings(findings []finding) error {
+	t := newTable("CHECK", "VERDICT", "DETAIL")
 	var failed []string
-	for _, f := range found {
+	for _, f := range findings {
 		verdict := "PASS"
 		if !f.Pass {
-			result.Healthy, verdict, failed = false, "FAIL", append(failed, f.Check)
+			verdict, failed = "FAIL", append(failed, f.Check)
 		}
-		t.rows = append(t.rows, []string{f.Check, verdict, orDash(f.Detail)})
+		t.add(f.Check, verdict, f.Detail)
 	}
-	if err := a.print(result, t); err != nil {
+	if err := a.print(jsonObject{"healthy": failed == nil, "checks": findings}, t); err != nil || failed == nil {
 		return err
 	}
-	if !result.Healthy {
-		return exitWith(ExitCorrupt, fmt.Errorf("%w: %s", errUnhealthy, strings.Join(failed, ", ")))
-	}
-	return nil
+	return exitWith(ExitCorrupt, fmt.Errorf("failed checks: %s", strings.Join(failed, ", ")))
 }
 
-// checkCluster looks at everything, in the order in which one would repair it.
-func checkCluster(o topology.Overview, shards []topology.Shard, within tolerance) []finding {
+// violations collects the reasons why one check fails.
+type violations []string
+
+func (v *violations) addIf(condition bool, format string, args ...any) {
+	if condition {
+		*v = append(*v, fmt.Sprintf(format, args...))
+	}
+}
+
+// finding lists the first violations. Without violations, the format describes the healthy state.
+func (v violations) finding(check, format string, args ...any) finding {
+	const shown = 5
+	if len(v) == 0 {
+		return finding{Check: check, Pass: true, Detail: fmt.Sprintf(format, args...)}
+	}
+	if len(v) > shown {
+		v = append(v[:shown:shown], fmt.Sprintf("and %d more", len(v)-shown))
+	}
+	return finding{Check: check, Detail: strings.Join(v, "; ")}
+}
+
+// checkCluster returns the findings in the order in which an operator should repair them.
+func checkCluster(o meta.Overview, shards []meta.ShardStatus, limits tolerance) []finding {
+	return slices.Concat(checkNodes(o, limits.clockSkew), checkGroups(o, shards), checkReplicas(shards),
+		checkBalance(o, shards), checkProgress(o, shards, limits))
+}
+
+// nodesIn returns the IDs of the nodes that are in one of the states.
+func nodesIn(o meta.Overview, states ...string) (ids []string) {
+	for _, n := range o.Nodes {
+		if slices.Contains(states, n.State) {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
+func checkNodes(o meta.Overview, maxSkew time.Duration) []finding {
+	var nodes, versions, clocks, memory violations
+	var version string
+	var offsets []int64
+	nodes.addIf(len(o.Nodes) == 0, "there are no nodes")
+	for _, n := range o.Nodes {
+		nodes.addIf(n.Duplicate != "", "a second process of %s was refused: %s", n.ID, n.Duplicate)
+		if n.State == meta.StatusUnreachable {
+			nodes = append(nodes, n.ID+" is unreachable: start it, or run 'holdfast cluster remove "+n.ID+"'")
+			continue
+		}
+		version = cmp.Or(version, n.Version)
+		versions.addIf(n.Version != version, "%s runs %s instead of %s", n.ID, orDash(n.Version), version)
+		clocks.addIf(n.ClockOffsetMS == nil, "%s was not measured recently", n.ID)
+		if n.ClockOffsetMS != nil {
+			offsets = append(offsets, *n.ClockOffsetMS)
+		}
+		if n.MemoryLimitBytes > 0 {
+			used := n.MemoryUsedBytes * 100 / n.MemoryLimitBytes
+			memory.addIf(used >= fullMemoryPercent, "%s uses %d %% of its limit: its shards admit no new orders", n.ID, used)
+		}
+	}
+	var skewMS int64
+	if len(offsets) > 0 {
+		skewMS = slices.Max(offsets) - slices.Min(offsets)
+	}
+	clocks.addIf(fromMS(skewMS) > maxSkew, "%v apart, more than %v", fromMS(skewMS), maxSkew)
 	return []finding{
-		checkNodes(o), checkVersions(o), checkClocks(o, within.clockSkew), checkMemory(o), checkMeta(o), checkLeaders(o, shards), checkVoters(o, shards),
-		checkServing(shards), checkHashes(shards), checkEvenness(o, shards), checkLeaderships(o, shards), checkFlush(shards, within.flushLag),
-		checkChanges(o, within.now),
+		nodes.finding("nodes answer", "all %d", len(o.Nodes)),
+		versions.finding("versions are equal", "%s", orDash(version)),
+		clocks.finding("clocks agree", "%d ms apart at most", skewMS),
+		memory.finding("memory is left", "all nodes use less than %d %%", fullMemoryPercent),
 	}
 }
 
-// judged is a finding that passes when nothing is wrong, and then says what is well.
-func judged(check string, wrong []string, well string, args ...any) finding {
-	if len(wrong) == 0 {
-		return finding{Check: check, Pass: true, Detail: fmt.Sprintf(well, args...)}
+func checkGroups(o meta.Overview, shards []meta.ShardStatus) []finding {
+	var group, leaders, voters violations
+	staying := len(nodesIn(o, meta.StatusAlive, meta.StatusUnreachable))
+	wantMeta, want := meta.VoterCount(staying, meta.MaxMetaVoters), meta.VoterCount(staying, meta.ReplicationFactor)
+	group.addIf(o.Meta.Leader == "", "it has no leader")
+	group.addIf(len(o.Meta.Voters) < wantMeta, "it has %d voters, not %d", len(o.Meta.Voters), wantMeta)
+	leaders.addIf(len(shards) == 0, "there are no shards")
+	for _, s := range shards {
+		reachable := slices.Contains(nodesIn(o, meta.StatusAlive, meta.StatusLeaving), s.Leader)
+		leaders.addIf(s.Leader == "", "shard %d has none", s.ID)
+		leaders.addIf(s.Leader != "" && !reachable, "%s, which leads shard %d, is unreachable", s.Leader, s.ID)
+		voting := slices.DeleteFunc(slices.Clone(s.Replicas), func(r meta.ReplicaStatus) bool { return r.Role != meta.Voter })
+		voters.addIf(len(voting) < want, "shard %d has %d, not %d", s.ID, len(voting), want)
 	}
-	return finding{Check: check, Detail: shortly(wrong)}
+	return []finding{
+		group.finding("meta group", "leader %s, %d voters", o.Meta.Leader, len(o.Meta.Voters)),
+		leaders.finding("shards have a leader", "all %d", len(shards)),
+		voters.finding("shards have their voters", "%d each", want),
+	}
 }
 
-// shortly names the first few of many things.
-func shortly(wrong []string) string {
-	const few = 5
-	text := ""
-	for i, w := range wrong {
-		if i == few {
-			return text + fmt.Sprintf("; and %d more", len(wrong)-few)
+func checkReplicas(shards []meta.ShardStatus) []finding {
+	var causes, serving, hashes violations
+	down := make(map[string][]string) // shards by node and cause
+	compared := 0
+	for _, s := range shards {
+		for i, r := range s.Replicas {
+			if cause := r.Node + ": " + r.Down; r.Down != "" {
+				causes.addIf(down[cause] == nil, "%s", cause)
+				down[cause] = append(down[cause], fmt.Sprint(s.ID))
+			}
+			first := slices.IndexFunc(s.Replicas, func(o meta.ReplicaStatus) bool { return o.HashIndex == r.HashIndex })
+			if other := s.Replicas[first]; first != i && r.HashIndex != 0 {
+				compared++
+				hashes.addIf(other.StateHash != r.StateHash, "shard %d at index %d: %s on %s, %s on %s",
+					s.ID, r.HashIndex, other.StateHash, other.Node, r.StateHash, r.Node)
+			}
 		}
-		if i > 0 {
-			text += "; "
-		}
-		text += w
 	}
-	return text
+	for _, cause := range causes {
+		serving.addIf(len(down[cause]) == 1, "shard %s on %s", down[cause][0], cause)
+		serving.addIf(len(down[cause]) > 1, "shards %s on %s", strings.Join(down[cause], " "), cause)
+	}
+	return []finding{
+		serving.finding("replicas serve", "all"),
+		hashes.finding("replicas are identical", "%d hashes compared", compared),
+	}
+}
+
+func checkBalance(o meta.Overview, shards []meta.ShardStatus) []finding {
+	replicas, leaders := make(map[string]int), make(map[string]int)
+	for _, s := range shards {
+		leaders[s.Leader]++
+		for _, r := range s.Replicas {
+			replicas[r.Node]++
+		}
+	}
+	return []finding{
+		checkEven("replicas are even", nodesIn(o, meta.StatusAlive, meta.StatusUnreachable), replicas),
+		checkEven("leaderships are even", nodesIn(o, meta.StatusAlive), leaders),
+	}
+}
+
+func checkEven(check string, nodes []string, load map[string]int) finding {
+	var least, most string
+	if byLoad := func(a, b string) int { return load[a] - load[b] }; len(nodes) > 0 {
+		least, most = slices.MinFunc(nodes, byLoad), slices.MaxFunc(nodes, byLoad)
+	}
+	var v violations
+	v.addIf(load[most]-load[least] > 1, "%s has %d and %s has %d: run 'holdfast cluster balance'",
+		least, load[least], most, load[most])
+	return v.finding(check, "%d to %d per node", load[least], load[most])
+}
+
+func checkProgress(o meta.Overview, shards []meta.ShardStatus, limits tolerance) []finding {
+	var storage, changes violations
+	var maxLag time.Duration
+	for _, s := range shards {
+		for _, f := range s.Flush {
+			lag := fromMS(f.LagMS)
+			maxLag = max(maxLag, lag)
+			storage.addIf(lag > limits.flushLag, "shard %d on %s: %d orders, %v", s.ID, f.Node, f.LagOrders, lag)
+		}
+	}
+	running := "none is running"
+	for _, c := range o.Changes {
+		running = describeChange(c)
+		for _, s := range c.Steps {
+			changes.addIf(s.State == meta.StepFailed, "%s: %s: %s", c.ID, s.Step, orDash(s.Reason))
+		}
+		age := limits.now.Sub(c.BeganAt.Time)
+		changes.addIf(age > stuckChangeAge, "%s has been running for %v", c.ID, age.Round(time.Minute))
+	}
+	return []finding{
+		storage.finding("storage keeps up", "%v behind at most", maxLag),
+		changes.finding("no change is stuck", "%s", running),
+	}
 }

@@ -19,7 +19,7 @@ import (
 	"holdfast/cmd/holdfast/config"
 )
 
-// tree returns the commands as a run of the program has them.
+// tree returns a new root command.
 func tree() *cobra.Command {
 	return (&app{Process: Process{Out: io.Discard, Err: io.Discard}}).root()
 }
@@ -37,7 +37,7 @@ func find(t testing.TB, path ...string) *cobra.Command {
 // serveSettings returns the settings of serve in order of their names.
 func serveSettings(t testing.TB) []*pflag.Flag {
 	var all []*pflag.Flag
-	settingsOf(find(t, "serve")).VisitAll(func(f *pflag.Flag) { all = append(all, f) })
+	newNodeOptions().flags.VisitAll(func(f *pflag.Flag) { all = append(all, f) })
 	if len(all) < 30 {
 		t.Fatalf("only %d settings", len(all))
 	}
@@ -53,14 +53,14 @@ func writeFile(t testing.TB, text string) string {
 	return path
 }
 
-// shown runs config show and returns what it says of each setting.
-func shown(t testing.TB, env []string, args ...string) map[string]shownSetting {
+// shown returns the parsed output of config show --origin.
+func shown(t testing.TB, env []string, args ...string) map[string]settingJSON {
 	t.Helper()
 	code, out, errs := run(env, append([]string{"config", "show", "--origin", "-o", "json"}, args...)...)
 	if code != ExitOK || errs != "" {
 		t.Fatalf("exit code %d: %s", code, errs)
 	}
-	var settings map[string]shownSetting
+	var settings map[string]settingJSON
 	d := json.NewDecoder(strings.NewReader(out))
 	d.UseNumber()
 	if err := d.Decode(&settings); err != nil {
@@ -69,7 +69,7 @@ func shown(t testing.TB, env []string, args ...string) map[string]shownSetting {
 	return settings
 }
 
-// another returns a value that differs from a flag's default, with the number n in it where there is room.
+// another returns the n-th non-default value for a flag, as text and as JSON value.
 func another(t testing.TB, f *pflag.Flag, n int) (text string, value any) {
 	switch f.Value.Type() {
 	case "bool":
@@ -89,19 +89,18 @@ func another(t testing.TB, f *pflag.Flag, n int) (text string, value any) {
 	return "", nil
 }
 
-// Every setting of serve is taken from the file, from its variable and from its flag, each beating the one before, and config show says so. Serve and
-// config check have exactly the flags that config show has.
-func TestEverySettingInEveryWay(t *testing.T) {
-	names := func(path ...string) (names []string) {
-		settingsOf(find(t, path...)).VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
-		return names
-	}
-	if want := names("serve"); !slices.Equal(names("config", "show"), want) || !slices.Equal(names("config", "check"), want) {
-		t.Fatal("the commands have not the same settings")
+func TestEverySettingFollowsPrecedence(t *testing.T) {
+	for _, path := range [][]string{{"serve"}, {"doctor"}, {"config", "check"}} {
+		cmd := find(t, path...)
+		for _, f := range serveSettings(t) {
+			if cmd.Flag(f.Name) == nil {
+				t.Errorf("%q lacks --%s", path, f.Name)
+			}
+		}
 	}
 	find(t, "serve").LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if f.Annotations[settingMark] == nil && !slices.Contains([]string{configFlag, "help", "output"}, f.Name) {
-			t.Errorf("--%s of serve is no setting", f.Name)
+		if newNodeOptions().flags.Lookup(f.Name) == nil && !slices.Contains([]string{configFlag, "help", "output"}, f.Name) {
+			t.Errorf("--%s of serve is not a setting", f.Name)
 		}
 	})
 	for _, f := range serveSettings(t) {
@@ -138,8 +137,7 @@ func TestEverySettingInEveryWay(t *testing.T) {
 	}
 }
 
-// What config show prints without origins is a file of settings that says the same.
-func TestShownSettingsAreAFile(t *testing.T) {
+func TestConfigShowOutputIsAValidFile(t *testing.T) {
 	_, first, _ := run(nil, "config", "show", "-o", "json", "--shards", "8", "--http", "[::1]:8080", "--insecure", "--drain-timeout", "1m")
 	code, second, errs := run(nil, "config", "show", "-o", "json", "--config", writeFile(t, first))
 	if code != ExitOK || first != second || !strings.Contains(first, `"http": "[::1]:8080"`) || !strings.Contains(first, `"shards": 8`) {
@@ -147,7 +145,6 @@ func TestShownSettingsAreAFile(t *testing.T) {
 	}
 }
 
-// No password is shown, wherever the URL stands.
 func TestPasswordsAreNotShown(t *testing.T) {
 	const url = "postgres://app:s3cret@db/orders"
 	for name, run := range map[string]func() (int, string, string){
@@ -172,22 +169,21 @@ func TestPasswordsAreNotShown(t *testing.T) {
 	}
 }
 
-// What config show writes in place of a password is said not to be one, and is none: no node starts with it.
-func TestShownPasswordsAreNotTaken(t *testing.T) {
+func TestRedactedPasswordsAreRejected(t *testing.T) {
 	for _, test := range []struct{ sink, shown string }{
 		{"postgres://app:s3cret@db/orders", "postgres://app:xxxxx@db/orders"},
 		{"postgresql://app@db/orders?password=s3cret", "postgresql://app@db/orders?password=xxxxx"},
 		{"postgres://app:s3cret@x@db", "postgres://xxxxx"},
 	} {
 		code, file, errs := run(nil, "config", "show", "-o", "json", "--sink", test.sink)
-		if code != ExitOK || !strings.Contains(file, test.shown) || !strings.Contains(errs, "warning: a password is not shown") || !strings.Contains(errs, "sink") {
+		if code != ExitOK || !strings.Contains(file, test.shown) || !strings.Contains(errs, "the password in sink is redacted") {
 			t.Errorf("exit code %d: %s%s", code, file, errs)
 		}
 		path := writeFile(t, file)
 		env := []string{"HOLDFAST_DATA_DIR=" + filepath.Join(t.TempDir(), "node")}
 		for _, command := range [][]string{{"config", "check"}, {"serve"}} {
 			code, _, errs := run(env, append(command, "--config", path)...)
-			if code != ExitUsage || !strings.Contains(errs, "--sink: a mark stands where a password should") || !strings.Contains(errs, test.shown) {
+			if code != ExitUsage || !strings.Contains(errs, "--sink has a redacted password") || !strings.Contains(errs, test.shown) {
 				t.Errorf("%v: exit code %d: %s", command, code, errs)
 			}
 		}
@@ -200,14 +196,13 @@ func TestShownPasswordsAreNotTaken(t *testing.T) {
 			t.Errorf("%s: exit code %d: %s", sink, code, errs)
 		}
 	}
-	// A table is for people.
+	// A table cannot be used as a file, so it needs no warning.
 	if code, _, errs := run(nil, "config", "show", "--sink", "postgres://app:s3cret@db/orders"); code != ExitOK || errs != "" {
 		t.Errorf("exit code %d: %s", code, errs)
 	}
 }
 
-// Serve and config check refuse the same, in the same words.
-func TestCheckSaysWhatServeSays(t *testing.T) {
+func TestConfigCheckAndServeReportTheSameErrors(t *testing.T) {
 	for _, settings := range []string{
 		"shards: 0", "shards: 100000", "shards: many", "node-id: ''", "node-id: a b", "nod-id: n1", "stock: 5", "config: x", "output: json", "retention: 0s",
 		"refusals: maybe", "join: nowhere", "join-timeout: 0s", "advertise-peer: 0.0.0.0:8082", "sink: mysql", "sink: postgres://app:s3cret@db:port/x", "http: :8080", "http: nonsense", "peer: 0.0.0.0:1", "max-conns: -1",
@@ -221,14 +216,14 @@ func TestCheckSaysWhatServeSays(t *testing.T) {
 			env := []string{"HOLDFAST_DATA_DIR=" + dir}
 			checkCode, checkOut, checked := run(env, "config", "check", "--config", file)
 			if checkCode == ExitOK {
-				t.Fatal("config check takes it, and serve would run")
+				t.Fatal("config check accepted it")
 			}
 			code, out, served := run(env, "serve", "--config", file)
 			if code != ExitUsage || checkCode != ExitUsage || out+checkOut != "" {
 				t.Errorf("exit codes %d and %d; standard output %q", code, checkCode, out+checkOut)
 			}
-			if told, again := firstLine(served), firstLine(checked); told != again || strings.Contains(strings.ReplaceAll(told, file, ""), "s3cret") {
-				t.Errorf("serve: %s\ncheck: %s", told, again)
+			if fromServe, fromCheck := firstLine(served), firstLine(checked); fromServe != fromCheck || strings.Contains(strings.ReplaceAll(fromServe, file, ""), "s3cret") {
+				t.Errorf("serve: %s\ncheck: %s", fromServe, fromCheck)
 			}
 			if _, err := os.Stat(dir); err == nil {
 				t.Error("the data directory was made")
@@ -243,13 +238,12 @@ func TestCheckSaysWhatServeSays(t *testing.T) {
 
 func firstLine(s string) string { line, _, _ := strings.Cut(s, "\n"); return line }
 
-// A file is for the commands that have --config; for all others its variable is a flag's like any other, and no file is read.
 func TestOtherCommandsReadNoFile(t *testing.T) {
 	env := []string{"HOLDFAST_CONFIG=/there/is/none.yaml"}
 	if code, _, errs := run(env, "version"); code != ExitOK {
 		t.Errorf("version: exit code %d: %s", code, errs)
 	}
-	if code, _, errs := run(env, "config", "show"); code != ExitUsage || !strings.Contains(errs, "/there/is/none.yaml: it cannot be opened") {
+	if code, _, errs := run(env, "config", "show"); code != ExitUsage || !strings.Contains(errs, "/there/is/none.yaml: no such file") {
 		t.Errorf("config show: exit code %d: %s", code, errs)
 	}
 	if code, _, _ := run(env, "config", "show", "--config", ""); code != ExitOK {
@@ -260,8 +254,8 @@ func TestOtherCommandsReadNoFile(t *testing.T) {
 	}
 }
 
-// FuzzConfig: any file is refused with exit code 2 and a line that names it, or is a set of settings that config show prints as a file with the same
-// meaning. Parsing costs memory in proportion to the file.
+// Any file is either rejected with exit code 2 and its name, or survives a round trip through
+// config show.
 func FuzzConfig(f *testing.F) {
 	for _, text := range []string{
 		"", "# none\n", "node-id: n7\nshards: 8\n", "{\"http\": \"[::1]:80\", \"insecure\": true}", "a: &a [*a]\n", "sink: postgres://a:b@c/d\n", "---\n---\n",
@@ -289,7 +283,7 @@ func FuzzConfig(f *testing.F) {
 			t.Fatalf("exit code %d: %s%s", code, out, errs)
 		}
 		if bytes.Contains(text, []byte("@")) || strings.Contains(out, "xxxxx") {
-			return // a password may be hidden, and what is hidden does not come back
+			return // redacted passwords do not round-trip
 		}
 		code, second, errs := show(again, []byte(out))
 		var back map[string]any

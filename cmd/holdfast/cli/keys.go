@@ -5,65 +5,56 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 
 	"github.com/spf13/cobra"
 
 	"holdfast/api/access"
-	"holdfast/cluster/peercert"
+	"holdfast/cluster/peer"
 )
 
 func (a *app) keysCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "keys", Short: "Make API keys and join tokens", Example: "  holdfast keys new --name shop --role order",
-		Args: cobra.ArbitraryArgs, RunE: group,
-	}
-	cmd.AddCommand(a.newKeyCommand(), a.joinTokenCommand())
-	return cmd
+	return groupCommand("keys", "Generate API keys and join tokens", "  holdfast keys new --name shop --role order",
+		a.newKeyCommand(), a.joinTokenCommand())
 }
 
 func (a *app) joinTokenCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "token FILE", Short: "Make the secret by which nodes trust each other", Args: exactly("FILE"),
+		Use: "token FILE", Short: "Generate a join token", Args: exactly("FILE"),
 		Example: "  holdfast keys token join.token",
-		Long: "Write a join token of 256 bits into a new file that only you can read. Start every node with a copy of it as --join-token-file: only nodes\n" +
-			"that have it can join the cluster or speak to its members. A process that has it can claim any node id; certificates\n" +
-			"('holdfast cluster certs') distinguish nodes.",
+		Long: `Write a 256-bit join token to a new file with mode 0600. Nodes authenticate each other with it.
+Any holder of the token can claim any node ID; 'holdfast cluster certs' creates per-node identities.`,
 		RunE: func(_ *cobra.Command, args []string) error {
-			if err := writeKey(args[0], peercert.NewToken()); err != nil {
+			if err := writeSecret(args[0], peer.NewToken()); err != nil {
 				return err
 			}
 			a.note("Start every node with --join-token-file and a copy of this file.")
-			return a.print(struct {
-				File string `json:"file"`
-			}{args[0]}, table{head: []string{"FILE"}, rows: [][]string{{args[0]}}})
+			t := newTable("FILE")
+			t.add(args[0])
+			return a.print(map[string]string{"file": args[0]}, t)
 		},
 	}
 }
 
 func (a *app) newKeyCommand() *cobra.Command {
-	var name, role, file string
 	cmd := &cobra.Command{
-		Use: "new", Short: "Make a key and its entry in the file of keys", Args: exactly(),
+		Use: "new", Short: "Generate an API key", Args: exactly(),
 		Example: `  holdfast keys new --name shop --role order
   holdfast keys new --name ops --role admin --key-file ops.key >> keys.yaml`,
-		Long: "Make a key of 256 bits. It is printed once and kept nowhere; the entry holds its SHA-256 and goes into the file of --api-keys. With\n" +
-			"--key-file the key goes into a new file that only you can read, and the entry alone is printed. Several entries may share a name: that\n" +
-			"is how a key is changed without a gap, for the name is the scope of idempotency keys.",
-		RunE: func(*cobra.Command, []string) error { return a.newKey(name, role, file) },
+		Long: `Print a new 256-bit API key and its entry for the --api-keys file. The entry holds only a hash.
+To rotate a key, add a second one with the same name: idempotency keys are scoped to the name.`,
 	}
-	f := cmd.Flags()
-	f.StringVar(&name, "name", "", "whose key it is: 1 to 64 of A-Z a-z 0-9 . _ - (needed)")
-	f.StringVar(&role, "role", "", "order: the public listener; admin: both (needed)")
-	f.StringVar(&file, "key-file", "", "write the key into this new file (mode 0600) and do not print it")
+	name := cmd.Flags().String("name", "", "caller name: 1 to 64 characters from A-Z a-z 0-9 . _ - (required)")
+	role := cmd.Flags().String("role", "", "order (public listener) or admin (both listeners) (required)")
+	file := cmd.Flags().String("key-file", "", "new file (mode 0600) to write the key to instead of printing it")
+	cmd.RunE = func(*cobra.Command, []string) error { return a.newKey(*name, *role, *file) }
 	return cmd
 }
 
 func (a *app) newKey(name, roleName, file string) error {
 	role, err := access.ParseRole(roleName)
 	if err != nil {
-		return usagef("--role is order or admin, not %q", roleName)
+		return usagef("--role must be order or admin, not %q", roleName)
 	}
 	key, err := access.NewKey(rand.Reader)
 	if err != nil {
@@ -73,45 +64,30 @@ func (a *app) newKey(name, roleName, file string) error {
 	if err != nil {
 		return usagef("--name %q: %w", name, err)
 	}
+	text, where := key+"\n"+entry, "This is the only time the key is shown."
 	if file != "" {
-		if err := writeKey(file, key); err != nil {
+		if err := writeSecret(file, key); err != nil {
 			return err
 		}
-		a.note("The key is in %s, and nowhere else. Add the entry to the file of --api-keys and send the node SIGHUP.", file)
-		key = ""
-	} else {
-		a.note("This is the only time the key is shown. Add the entry to the file of --api-keys and send the node SIGHUP.")
+		key, text, where = "", entry, "Wrote the key to "+file+"."
 	}
-	return a.showKey(key, entry)
-}
-
-// writeKey never replaces a file: somebody may still use the key in it.
-func writeKey(path, key string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s exists and is never replaced: choose another file", path)
-	}
-	if err != nil {
-		return fmt.Errorf("write the key: %w", err)
-	}
-	_, err = f.WriteString(key + "\n")
-	if err := errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("write the key: %w", err)
-	}
-	return nil
-}
-
-// showKey prints the key, unless it went into a file, and the entry as it stands in the file of keys.
-func (a *app) showKey(key, entry string) error {
+	a.note("%s Add the entry to the --api-keys file and send the node SIGHUP.", where)
 	if a.output == "json" {
 		return json.NewEncoder(a.Out).Encode(struct {
 			Key   string `json:"key,omitempty"`
 			Entry string `json:"entry"`
 		}{key, entry})
 	}
-	if key != "" {
-		fmt.Fprintln(a.Out, key)
-	}
-	_, err := fmt.Fprintln(a.Out, entry)
+	_, err = fmt.Fprintln(a.Out, text)
 	return err
+}
+
+// writeSecret never overwrites a file, because the old secret may still be in use.
+func writeSecret(path, secret string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(secret + "\n")
+	return errors.Join(err, f.Close())
 }

@@ -15,7 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// object is what the test looks at in an object of deploy/kubernetes.yaml.
+// object has the fields of deploy/kubernetes.yaml that the tests check.
 type object struct {
 	Kind     string
 	Metadata struct{ Name string }
@@ -69,7 +69,8 @@ func kubernetesObjects(t *testing.T) map[string]object {
 		} else if err != nil {
 			t.Fatal(err)
 		}
-		encoded, err := json.Marshal(document) // its decoder takes names in camelCase
+		// encoding/json matches field names case-insensitively
+		encoded, err := json.Marshal(document)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,9 +126,7 @@ func readFile(t *testing.T, elements ...string) []byte {
 	return text
 }
 
-// The program takes the flags, variables and files that each pod of deploy/kubernetes.yaml gets,
-// and every pod is in the list of nodes that create the cluster, under the address that it
-// advertises.
+// Each pod's flags, variables and files are valid, and its advertised address is in --join.
 func TestKubernetesManifest(t *testing.T) {
 	objects, root := kubernetesObjects(t), t.TempDir()
 	set := objects["StatefulSet holdfast"].Spec

@@ -2,177 +2,164 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"net"
 	"os"
+	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"holdfast/cmd/holdfast/sdnotify"
 )
 
 const (
-	// recoveryTick is how often a node that opens says how far it is, and recoveryGrace the time it asks for each time: a manager that hears nothing
-	// for so long may give it up.
-	recoveryTick  = time.Second
-	recoveryGrace = 30 * time.Second
-	// recoveryWork is the processor time within a tick that counts as work. A recovery reads and checks the log, which costs far more; the runtime of
-	// a process that waits for a disk that does not answer costs less.
-	recoveryWork = 2 * time.Millisecond
-	// drainMargin is what an orderly end may take beyond --drain-timeout: the connections, the log, the process.
+	// A starting node extends systemd's timeout by startGrace after each startTick in which it used
+	// startCPU. Log recovery uses far more CPU; waiting for a hung disk uses less.
+	startTick  = time.Second
+	startGrace = 30 * time.Second
+	startCPU   = 2 * time.Millisecond
+	// drainMargin is the time to close connections and files after --drain-timeout.
 	drainMargin = 10 * time.Second
+	// notifyTimeout keeps a stuck service manager from blocking the node.
+	notifyTimeout = time.Second
 )
 
-// unit is the node as its service manager sees it (docs/operating.md). Without a manager it does nothing. What cannot be told is logged once and
-// changes nothing.
-type unit struct {
-	// send takes a message; nil: there is no manager.
-	send     func(lines ...string) error
+// notifier reports the node's state to systemd; see sd_notify(3). Failures are logged once and
+// otherwise ignored.
+type notifier struct {
+	send     func(lines ...string) error // nil without NOTIFY_SOCKET
 	logger   *slog.Logger
-	watchdog time.Duration
-	// work returns the processor time that this process has used.
-	work func() time.Duration
+	watchdog time.Duration // 0 if disabled
+	cpuTime  func() time.Duration
 
-	silent sync.Once
-	tasks  sync.WaitGroup
-	stop   context.CancelFunc
-
-	mu   sync.Mutex // guards step
-	step string
+	step     atomic.Pointer[string] // startup step that is not reported yet
+	warnOnce sync.Once
+	stopLoop func() // stops the goroutine of repeat and waits for it
 }
 
-// newUnit reads from the environment whom to tell. A variable that makes no sense is logged, and nobody is told.
-func newUnit(env []string, logger *slog.Logger) *unit {
-	u := &unit{logger: logger, work: processorTime, stop: func() {}}
-	socket, err := sdnotify.Open(env)
+func newNotifier(env []string, logger *slog.Logger) *notifier {
+	n := &notifier{logger: logger, cpuTime: processCPUTime, stopLoop: func() {}}
+	if socket := getenv(env, "NOTIFY_SOCKET"); socket != "" {
+		n.send = func(lines ...string) error { return sendDatagram(socket, strings.Join(lines, "\n")) }
+	}
+	usec, pid := getenv(env, "WATCHDOG_USEC"), getenv(env, "WATCHDOG_PID")
+	if usec != "" && (pid == "" || pid == strconv.Itoa(os.Getpid())) {
+		if d, err := time.ParseDuration(usec + "us"); err == nil && d > 0 {
+			n.watchdog = d
+		} else {
+			n.warn(fmt.Errorf("invalid WATCHDOG_USEC %q", usec))
+		}
+	}
+	return n
+}
+
+// sendDatagram connects for each message, because a restarted systemd has a new socket.
+func sendDatagram(socket, message string) error {
+	conn, err := net.Dial("unixgram", socket)
 	if err != nil {
-		u.complain(err)
+		return err
 	}
-	if socket != nil {
-		u.send = socket.Send
+	defer conn.Close()
+	if err := conn.SetWriteDeadline(time.Now().Add(notifyTimeout)); err != nil {
+		return err
 	}
-	if u.watchdog, err = sdnotify.Watchdog(env, os.Getpid()); err != nil {
-		u.complain(err)
-	}
-	return u
+	_, err = conn.Write([]byte(message))
+	return err
 }
 
-func (u *unit) complain(err error) {
-	u.silent.Do(func() { u.logger.Warn("the service manager is not told how the node is", "error", err) })
+func (n *notifier) warn(err error) {
+	n.warnOnce.Do(func() { n.logger.Warn("cannot notify the service manager", "error", err) })
 }
 
-func (u *unit) tell(lines ...string) {
-	if u.send == nil {
+func (n *notifier) notify(lines ...string) {
+	if n.send == nil {
 		return
 	}
-	if err := u.send(lines...); err != nil {
-		u.complain(err)
+	if err := n.send(lines...); err != nil {
+		n.warn(err)
 	}
 }
 
-// begin runs a task until end.
-func (u *unit) begin(task func(context.Context)) {
-	u.end()
-	if u.send == nil {
+func statusLine(text string) string { return "STATUS=" + strings.Join(strings.Fields(text), " ") }
+
+func extendLine(d time.Duration) string { return fmt.Sprint("EXTEND_TIMEOUT_USEC=", d.Microseconds()) }
+
+// repeat calls f in a goroutine, immediately and then at every interval, until stopLoop.
+func (n *notifier) repeat(interval time.Duration, f func(context.Context)) {
+	if n.send == nil {
 		return
 	}
-	ctx, stop := context.WithCancel(context.Background())
-	u.stop = stop
-	u.tasks.Go(func() { task(ctx) })
-}
-
-// end ends the task and waits for it.
-func (u *unit) end() {
-	u.stop()
-	u.tasks.Wait()
-}
-
-// opening takes the step that the node is about to do; it is told to the manager at the next tick.
-func (u *unit) opening(step string) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.step = step
-}
-
-// recovering tells the manager what the node is doing until it is ready, and asks for more time as long as it really does something.
-func (u *unit) recovering() {
-	u.begin(func(ctx context.Context) {
-		tick := time.NewTicker(recoveryTick)
-		defer tick.Stop()
-		told, used := "", u.work()
-		for {
+	ctx, cancel := context.WithCancel(context.Background())
+	var loop sync.WaitGroup
+	loop.Go(func() {
+		for tick := time.Tick(interval); ctx.Err() == nil; {
+			f(ctx)
 			select {
-			case <-tick.C:
+			case <-tick:
 			case <-ctx.Done():
-				return
 			}
-			u.mu.Lock()
-			step := u.step
-			u.mu.Unlock()
-			if step != told {
-				u.tell(sdnotify.Status(step))
-				told = step
-			}
-			now := u.work()
-			if now-used >= recoveryWork {
-				u.tell(sdnotify.Extend(recoveryGrace))
-			}
-			used = now
+		}
+	})
+	n.stopLoop = func() {
+		cancel()
+		loop.Wait()
+	}
+}
+
+func (n *notifier) setStep(step string) { n.step.Store(&step) }
+
+// starting reports startup steps and extends the start timeout while the node makes progress.
+func (n *notifier) starting() {
+	used := n.cpuTime()
+	n.repeat(startTick, func(context.Context) {
+		if step := n.step.Swap(nil); step != nil {
+			n.notify(statusLine(*step))
+		}
+		before := used
+		if used = n.cpuTime(); used-before >= startCPU {
+			n.notify(extendLine(startGrace))
 		}
 	})
 }
 
-// ready says that the node serves. From now on the watchdog hears of it as long as pulse returns nil in time; a node that hangs stays silent.
-func (u *unit) ready(status string, pulse func(context.Context) error) {
-	u.end()
-	u.tell(sdnotify.Ready, sdnotify.Status(status))
-	if u.watchdog > 0 {
-		u.begin(func(ctx context.Context) { u.watch(ctx, pulse) })
+// ready reports readiness and then pings the watchdog whenever healthy succeeds in time.
+func (n *notifier) ready(status string, healthy func(context.Context) error) {
+	n.stopLoop()
+	n.notify("READY=1", statusLine(status))
+	if n.watchdog == 0 {
+		return
 	}
+	interval := max(n.watchdog/3, time.Millisecond)
+	n.repeat(interval, func(ctx context.Context) {
+		limited, cancel := context.WithTimeout(ctx, interval)
+		defer cancel()
+		if err := healthy(limited); err == nil {
+			n.notify("WATCHDOG=1")
+		} else if ctx.Err() == nil {
+			n.logger.Error("health check failed; skipping watchdog ping", "error", err)
+		}
+	})
 }
 
-func (u *unit) watch(ctx context.Context, pulse func(context.Context) error) {
-	tick := time.NewTicker(max(u.watchdog/3, time.Millisecond))
-	defer tick.Stop()
-	for {
-		within, cancel := context.WithTimeout(ctx, u.watchdog/3)
-		err := pulse(within)
-		cancel()
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			u.logger.Error("the watchdog is not told that the node is in order", "error", err)
-		default:
-			u.tell(sdnotify.Alive)
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// reload runs a reload between the two messages that frame it.
-func (u *unit) reload(run func() error, status string) error {
-	u.tell(append(sdnotify.Reloading(), sdnotify.Status("reading keys and certificate again"))...)
+func (n *notifier) reload(run func() error, status string) error {
+	now := fmt.Sprint("MONOTONIC_USEC=", monotonicClock().Microseconds())
+	n.notify("RELOADING=1", now, statusLine("reloading keys and certificates"))
 	err := run()
 	if err != nil {
-		status += "; the last reload failed, what was in force still is: " + err.Error()
+		status += "; reload failed, previous files remain in use: " + err.Error()
 	}
-	u.tell(sdnotify.Ready, sdnotify.Status(status))
+	n.notify("READY=1", statusLine(status))
 	return err
 }
 
-// draining says that the node is going down, and how long that may take.
-func (u *unit) draining(atMost time.Duration) {
-	u.tell(sdnotify.Stopping, sdnotify.Status("draining"), sdnotify.Extend(atMost+drainMargin))
+func (n *notifier) draining(timeout time.Duration) {
+	n.notify("STOPPING=1", statusLine("draining"), extendLine(timeout+drainMargin))
 }
 
-// over says why the node ends; nil: as it was told to.
-func (u *unit) over(err error) {
-	u.end()
+func (n *notifier) exiting(err error) {
+	n.stopLoop()
 	if err != nil {
-		u.tell(sdnotify.Stopping, sdnotify.Status(err.Error()))
+		n.notify("STOPPING=1", statusLine(err.Error()))
 	}
 }

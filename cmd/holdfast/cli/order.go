@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -11,125 +10,184 @@ import (
 
 func (a *app) orderCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
-	cmd := &cobra.Command{
-		Use:     "order",
-		Short:   "Place orders, and see to them",
-		Example: "  holdfast order place sneaker --user ada",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    group,
-	}
+	cmd := groupCommand("order", "Place and manage orders", "  holdfast order place sneaker --user ada",
+		a.placeCommand(r), a.confirmCommand(r), a.cancelCommand(r), a.returnCommand(r))
+	cmd.AddCommand(&cobra.Command{
+		Use: "get ID", Short: "Show an order", Args: exactly("ID"),
+		Example: "  holdfast order get 00000G8jPW1",
+		RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
+			return a.printOrder(c.Order(ctx, args[0]))
+		}),
+	}, &cobra.Command{
+		Use: "outcome SKU KEY", Short: "Look up the outcome of an idempotency key", Args: exactly("SKU", "KEY"),
+		Example: "  holdfast order outcome sneaker cart-17",
+		Long:    "Look up the outcome of an idempotency key. If its order is in flight, wait for the result.",
+		RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
+			return a.printOutcome(c.Outcome(ctx, args[0], args[1]))
+		}),
+	}, &cobra.Command{
+		Use: "fence SKU KEY", Short: "Make the outcome of an idempotency key final", Args: exactly("SKU", "KEY"),
+		Example: "  holdfast order fence sneaker cart-17",
+		Long:    "Show the order placed with KEY. If there is none, block the key so that a late request is refused.",
+		RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
+			return a.printOutcome(c.Fence(ctx, args[0], args[1]))
+		}),
+	})
 	r.public(cmd)
-	cmd.AddCommand(a.placeCommand(r), a.orderGetCommand(r), a.confirmCommand(r), a.cancelCommand(r), a.returnCommand(r),
-		a.outcomeCommand(r), a.fenceCommand(r))
 	return cmd
-}
-
-// placement is what order place was told.
-type placement struct {
-	order client.NewOrder
-	key   string
-	retry bool
-}
-
-// placed is a placed order with the key it was placed under.
-type placed struct {
-	Key      string `json:"key"`
-	Replayed bool   `json:"replayed"`
-	orderAnswer
 }
 
 func (a *app) placeCommand(r *remote) *cobra.Command {
-	p := &placement{}
 	cmd := &cobra.Command{
-		Use:   "place SKU",
-		Short: "Place an order",
+		Use: "place SKU", Short: "Place an order", Args: exactly("SKU"),
 		Example: `  holdfast order place sneaker --user ada
   holdfast order place sneaker --user ada --qty 2 --key cart-17 --retry`,
-		Long: "Place an order. It is placed once however often it is sent under one key. Without --key a fresh key is made and printed first, so\n" +
-			"that an answer which got lost can be asked for.",
-		Args: exactly("SKU"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p.order.SKU = args[0]
-			return a.place(cmd.Context(), r, p)
-		},
+		Long: `Place an order. Repeating the command with the same --key never creates a second order.
+Without --key, a new key is generated and printed before the request is sent.`,
 	}
+	var order client.NewOrder
 	f := cmd.Flags()
-	f.StringVar(&p.order.User, "user", "", "who orders (needed)")
-	f.Int64Var(&p.order.Qty, "qty", 1, "how many units")
-	f.StringVar(&p.key, "key", "", "idempotency key (default: a fresh one)")
-	f.StringVar(&p.order.ClientRef, "client-ref", "", "a reference of your own, kept with the order")
-	f.BoolVar(&p.retry, "retry", false, "send it again under the same key until it is accepted or refused, or --timeout is over")
+	f.StringVar(&order.User, "user", "", "user ID of the buyer (required)")
+	f.Int64Var(&order.Qty, "qty", 1, "number of units")
+	f.StringVar(&order.ClientRef, "client-ref", "", "your own reference, stored with the order")
+	keyFlag := f.String("key", "", "idempotency key (default: generated)")
+	retry := f.Bool("retry", false, "retry with the same key until the outcome is known or --timeout expires")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		switch {
+		case order.User == "":
+			return usagef("--user is missing")
+		case order.Qty < 1:
+			return usagef("--qty must be at least 1")
+		}
+		order.SKU = args[0]
+		key, place := a.idempotencyKey(*keyFlag), c.PlaceOrder
+		if *retry {
+			place = c.PlaceOrderUntilKnown
+		}
+		got, err := place(ctx, key, order)
+		if client.IsUnknown(err) {
+			a.explainUnknownOrder(r, order.SKU, key)
+		}
+		if err != nil {
+			return err
+		}
+		return a.print(placedJSON{key, got.Replayed, newOrderJSON(got.Order)}, orderTable(got.Order))
+	})
 	return cmd
 }
 
-func (a *app) place(ctx context.Context, r *remote, p *placement) error {
-	switch {
-	case p.order.User == "":
-		return usagef("--user is missing")
-	case p.order.Qty < 1:
-		return usagef("--qty must be at least 1")
+func (a *app) explainUnknownOrder(r *remote, sku, key string) {
+	args := shellWord(sku) + " " + shellWord(key)
+	if r.addr != defaultAddr {
+		args += " --addr " + r.addr
 	}
-	key, err := a.keyOr(p.key)
+	a.note("The outcome is unknown: the order may have been placed, or may still be in flight.")
+	a.note("  look it up:     holdfast order outcome %s", args)
+	a.note("  make it final:  holdfast order fence %s", args)
+	a.note("  or retry with --key %s: the same key never takes stock twice.", shellWord(key))
+}
+
+func (a *app) confirmCommand(r *remote) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "confirm ID", Short: "Record the payment of an order", Args: exactly("ID"),
+		Example: "  holdfast order confirm 00000G8jPW1 --payment-id pay-1",
+	}
+	payment := cmd.Flags().String("payment-id", "", "payment ID from your payment provider (required)")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		if *payment == "" {
+			return usagef("--payment-id is missing")
+		}
+		o, err := c.Confirm(ctx, args[0], *payment)
+		a.adviseRetry(err, "")
+		return a.printOrder(o, err)
+	})
+	return cmd
+}
+
+func (a *app) cancelCommand(r *remote) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "cancel ID", Short: "Cancel an unpaid order", Args: exactly("ID"),
+		Example: `  holdfast order cancel 00000G8jPW1 --reason "changed my mind"`,
+	}
+	reason := cmd.Flags().String("reason", "", "reason, recorded in the log")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		o, err := c.Cancel(ctx, args[0], *reason)
+		a.adviseRetry(err, "")
+		return a.printOrder(o, err)
+	})
+	return cmd
+}
+
+func (a *app) returnCommand(r *remote) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "return ID", Short: "Return units of a confirmed order", Args: exactly("ID"),
+		Example: `  holdfast order return 00000G8jPW1
+  holdfast order return 00000G8jPW1 --qty 1 --discard --key rma-7`,
+	}
+	var units client.ReturnUnits
+	f := cmd.Flags()
+	f.Int64Var(&units.Qty, "qty", 0, "number of units (default: all remaining)")
+	f.BoolVar(&units.Discard, "discard", false, "remove the units from stock instead of selling them again")
+	keyFlag := f.String("key", "", "idempotency key (default: generated)")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		if f.Changed("qty") && units.Qty < 1 {
+			return usagef("--qty must be at least 1")
+		}
+		key := a.idempotencyKey(*keyFlag)
+		o, err := c.Return(ctx, key, args[0], units)
+		a.adviseRetry(err, key)
+		return a.printOrder(o, err)
+	})
+	return cmd
+}
+
+// orderJSON is an order with times in the API's format.
+type orderJSON struct {
+	client.Order
+	ExpiresAt *apiTime `json:"expires_at,omitempty"`
+	CreatedAt apiTime  `json:"created_at"`
+	UpdatedAt apiTime  `json:"updated_at"`
+}
+
+func newOrderJSON(o client.Order) orderJSON {
+	return orderJSON{o, (*apiTime)(o.ExpiresAt), apiTime(o.CreatedAt), apiTime(o.UpdatedAt)}
+}
+
+type placedJSON struct {
+	Key      string `json:"key"`
+	Replayed bool   `json:"replayed"`
+	orderJSON
+}
+
+type outcomeJSON struct {
+	Outcome string     `json:"outcome"`
+	Order   *orderJSON `json:"order,omitempty"`
+}
+
+func orderTable(o client.Order) table {
+	t := newTable("ID", "SKU", "USER", "QTY", "RETURNED", "STATE", "MODE", "PAYMENT", "CREATED", "EXPIRES", "INDEX")
+	t.add(o.ID, o.SKU, o.User, o.Qty, o.ReturnedQty, o.State, o.Mode, o.PaymentID, &o.CreatedAt, o.ExpiresAt, o.AsOfIndex)
+	return t
+}
+
+func (a *app) printOrder(o client.Order, err error) error {
 	if err != nil {
 		return err
 	}
-	return r.call(ctx, func(ctx context.Context, c *client.Client) error {
-		send := c.PlaceOrder
-		if p.retry {
-			send = c.PlaceOrderUntilKnown
-		}
-		got, err := send(ctx, key, p.order)
-		if client.IsUnknown(err) {
-			a.explainUnknown(r, p.order.SKU, key)
-		}
-		if err != nil {
-			return err
-		}
-		return a.print(placed{Key: key, Replayed: got.Replayed, orderAnswer: answerOf(got.Order)}, orderTable(got.Order))
-	})
+	return a.print(newOrderJSON(o), orderTable(o))
 }
 
-// explainUnknown says what an order without an answer means and how its outcome becomes known.
-func (a *app) explainUnknown(r *remote, sku, key string) {
-	at := ""
-	if r.addr != defaultAddr {
-		at = " --addr " + r.addr
+func (a *app) printOutcome(outcome client.Outcome, err error) error {
+	if err != nil {
+		return err
 	}
-	a.note("The outcome is unknown: the order may have been placed, or may still be.")
-	a.note("  ask:                  holdfast order outcome %s %s%s", shellWord(sku), shellWord(key), at)
-	a.note("  ask, or rule it out:  holdfast order fence %s %s%s", shellWord(sku), shellWord(key), at)
-	a.note("  or place the same order again with --key %s: the same key never takes stock twice.", shellWord(key))
-}
-
-func (a *app) orderGetCommand(r *remote) *cobra.Command {
-	return &cobra.Command{
-		Use: "get ID", Short: "Show an order as it stands", Example: "  holdfast order get 00000G8jPW1", Args: exactly("ID"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.orderCall(cmd.Context(), r, func(ctx context.Context, c *client.Client) (client.Order, error) {
-				return c.Order(ctx, args[0])
-			})
-		},
+	var o client.Order
+	result := outcomeJSON{Outcome: outcome.Outcome}
+	if outcome.Order != nil {
+		o = *outcome.Order
+		result.Order = new(newOrderJSON(o))
 	}
-}
-
-// orderCall makes a call that answers with an order and prints it.
-func (a *app) orderCall(ctx context.Context, r *remote, do func(context.Context, *client.Client) (client.Order, error)) error {
-	return r.call(ctx, func(ctx context.Context, c *client.Client) error {
-		o, err := do(ctx, c)
-		if err != nil {
-			return err
-		}
-		return a.print(answerOf(o), orderTable(o))
-	})
-}
-
-func orderTable(orders ...client.Order) table {
-	t := table{head: []string{"ID", "SKU", "USER", "QTY", "RETURNED", "STATE", "MODE", "PAYMENT", "CREATED", "EXPIRES", "INDEX"}}
-	for _, o := range orders {
-		t.rows = append(t.rows, []string{
-			o.ID, o.SKU, o.User, strconv.FormatInt(o.Qty, 10), strconv.FormatInt(o.ReturnedQty, 10), o.State, o.Mode, orDash(o.PaymentID),
-			showTime(&o.CreatedAt), showTime(o.ExpiresAt), strconv.FormatUint(o.AsOfIndex, 10),
-		})
-	}
-	return t
+	t := newTable("OUTCOME", "ID", "SKU", "USER", "FIRST STATE")
+	t.add(outcome.Outcome, o.ID, o.SKU, o.User, o.State)
+	return a.print(result, t)
 }

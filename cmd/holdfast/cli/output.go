@@ -1,49 +1,78 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"os"
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"golang.org/x/term"
 )
 
-// table is a result for people: a head and rows of as many cells.
+// table is the human-readable form of a result.
 type table struct {
 	head []string
 	rows [][]string
 }
 
-// print writes a result to standard output: v as JSON, or the table.
-func (a *app) print(v any, t table) error {
+func newTable(head ...string) table { return table{head: head} }
+
+// add appends a row. An empty cell becomes a dash, so that scripts can count columns.
+func (t *table) add(cells ...any) {
+	row := make([]string, len(cells))
+	for i, cell := range cells {
+		switch v := cell.(type) {
+		case bool:
+			row[i] = yesNo(v)
+		case *time.Time:
+			row[i] = showTime(v)
+		default:
+			row[i] = orDash(fmt.Sprint(v))
+		}
+	}
+	t.rows = append(t.rows, row)
+}
+
+// print writes a result to standard output: v with -o json, otherwise the tables.
+func (a *app) print(v any, tables ...table) error {
 	if a.output == "json" {
 		enc := json.NewEncoder(a.Out)
 		enc.SetEscapeHTML(false)
 		enc.SetIndent("", "  ")
-		if err := enc.Encode(v); err != nil {
-			return fmt.Errorf("print the result: %w", err)
-		}
-		return nil
+		return enc.Encode(v)
 	}
 	w := tabwriter.NewWriter(a.Out, 0, 0, 2, ' ', 0)
-	for _, row := range append([][]string{t.head}, t.rows...) {
-		fmt.Fprintln(w, strings.Join(row, "\t"))
+	for i, t := range tables {
+		if i > 0 {
+			fmt.Fprintln(w)
+		}
+		for _, row := range append([][]string{t.head}, t.rows...) {
+			fmt.Fprintln(w, strings.Join(row, "\t"))
+		}
 	}
-	if err := w.Flush(); err != nil {
-		return fmt.Errorf("print the result: %w", err)
-	}
-	return nil
+	return w.Flush()
 }
 
-// note writes a remark to standard error.
+// note writes a line to standard error.
 func (a *app) note(format string, args ...any) { fmt.Fprintf(a.Err, format+"\n", args...) }
 
-// orDash shows what is absent as a dash, so that columns stay countable.
-func orDash(s string) string {
-	if s == "" {
-		return "-"
+func orDash(s string) string { return cmp.Or(s, "-") }
+
+func yesNo(b bool) string {
+	if b {
+		return "yes"
 	}
-	return s
+	return "no"
+}
+
+func verdictWord(pass bool) string {
+	if pass {
+		return "PASS"
+	}
+	return "FAIL"
 }
 
 func showTime(t *time.Time) string {
@@ -53,9 +82,31 @@ func showTime(t *time.Time) string {
 	return t.UTC().Format("2006-01-02T15:04:05.000Z")
 }
 
-func yesNo(b bool) string {
-	if b {
-		return "yes"
+// apiTime marshals as the API does: in UTC, always with three decimals.
+type apiTime time.Time
+
+// MarshalText implements encoding.TextMarshaler.
+func (t apiTime) MarshalText() ([]byte, error) { return []byte(showTime((*time.Time)(&t))), nil }
+
+// shellWord quotes s for a POSIX shell if necessary.
+func shellWord(s string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@%+,="
+	if s != "" && strings.Trim(s, plain) == "" {
+		return s
 	}
-	return "no"
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
+
+// columns returns the width of stream if it is a terminal, otherwise 0.
+func columns(stream any) int {
+	f, ok := stream.(*os.File)
+	if !ok || !term.IsTerminal(int(f.Fd())) {
+		return 0
+	}
+	if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 0 {
+		return width
+	}
+	return 80
+}
+
+func isTerminal(stream any) bool { return columns(stream) > 0 }

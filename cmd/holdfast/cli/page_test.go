@@ -12,18 +12,18 @@ import (
 	"github.com/spf13/pflag"
 )
 
-var refresh = flag.Bool("refresh", false, "write the parts of pages that follow from the flags anew")
+var refresh = flag.Bool("refresh", false, "regenerate the docs derived from the flags")
 
 const (
 	settingsPage = "../../../docs/configuration.md"
 	exampleFile  = "../../../deploy/holdfast.yaml"
 )
 
-// usualSettings are those that most nodes set; they stand first in the example.
+// usualSettings come first in the example file.
 var usualSettings = []string{"node-id", "data-dir", "http", "admin", "peer", "sink", "api-keys", "tls-cert", "tls-key", "log-format"}
 
-// holds wants a file to be what follows from the flags, or writes it.
-func holds(t *testing.T, path, want string) {
+// checkGenerated compares a generated file with want, or rewrites it with -refresh.
+func checkGenerated(t *testing.T, path, want string) {
 	t.Helper()
 	if *refresh {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
@@ -32,7 +32,7 @@ func holds(t *testing.T, path, want string) {
 		return
 	}
 	if text, err := os.ReadFile(path); err != nil || string(text) != want {
-		t.Errorf("%s is not what the flags say (%v); go test ./cmd/holdfast/cli -args -refresh writes it anew", filepath.Base(path), err)
+		t.Errorf("%s is out of date (%v); run go test ./cmd/holdfast/cli -args -refresh", filepath.Base(path), err)
 	}
 }
 
@@ -47,7 +47,7 @@ func between(t *testing.T, text, name, lines string) string {
 	return head + "<!-- " + name + " begins -->\n" + lines + "<!-- " + name + " ends -->\n" + tail
 }
 
-// The page of settings has each with its default and its meaning, and shows what config show prints.
+// The generated parts of docs/configuration.md are up to date.
 func TestConfigurationPage(t *testing.T) {
 	text, err := os.ReadFile(settingsPage)
 	if err != nil {
@@ -82,14 +82,14 @@ func TestConfigurationPage(t *testing.T) {
 			kept += line
 		}
 	}
-	holds(t, page, between(t, between(t, string(text), "settings", rows.String()), "output", kept+"```\n"))
+	checkGenerated(t, page, between(t, between(t, string(text), "settings", rows.String()), "output", kept+"```\n"))
 }
 
-// The example has every setting once, commented out, with its default; as it stands it sets nothing, and without the marks it says what is so anyway.
+// deploy/holdfast.yaml yields the defaults, both as shipped and with every key uncommented.
 func TestExampleFile(t *testing.T) {
 	var example strings.Builder
-	example.WriteString("# Settings of 'holdfast serve --config FILE'. As it stands this file changes nothing: every key is commented out and shows its default.\n" +
-		"# A flag beats its environment variable, which beats this file. 'holdfast config check --config FILE' says whether a node would take it.\n")
+	example.WriteString("# Settings of 'holdfast serve --config FILE'. Every key is commented out and shows its default.\n" +
+		"# Flags and environment variables override this file. Validate it with 'holdfast config check'.\n")
 	byName := make(map[string]*pflag.Flag)
 	var rest []string
 	for _, f := range serveSettings(t) {
@@ -109,11 +109,11 @@ func TestExampleFile(t *testing.T) {
 		}
 		fmt.Fprintf(&example, "\n# %s\n#%s: %s\n", f.Usage, f.Name, value)
 	}
-	holds(t, exampleFile, example.String())
+	checkGenerated(t, exampleFile, example.String())
 
 	_, plain, _ := run(nil, "config", "show", "-o", "json")
 	if code, out, errs := run(nil, "config", "show", "-o", "json", "--config", exampleFile); code != ExitOK || out != plain {
-		t.Errorf("as it stands: exit code %d: %s", code, errs)
+		t.Errorf("as shipped: exit code %d: %s", code, errs)
 	}
 	var unmarked strings.Builder
 	for line := range strings.Lines(example.String()) {
@@ -128,6 +128,6 @@ func TestExampleFile(t *testing.T) {
 		}
 	}
 	if code, out, _ := run(nil, "config", "show", "-o", "json", "--config", file); code != ExitOK || out != plain {
-		t.Errorf("without the marks: exit code %d: %s", code, out)
+		t.Errorf("uncommented: exit code %d: %s", code, out)
 	}
 }

@@ -5,33 +5,39 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	"holdfast/api/client"
+	"holdfast/cmd/holdfast/config"
 )
 
 const (
 	defaultAddr      = "http://127.0.0.1:8080"
 	defaultAdminAddr = "http://127.0.0.1:8081"
+	// keyVariable holds the API key. It has no flag, because command lines are not secret.
+	keyVariable = config.Prefix + "API_KEY"
 )
 
-// remote is how a node is reached.
+// remote holds the flags of commands that call a node.
 type remote struct {
 	addr, adminAddr string
 	timeout         time.Duration
 	credentials
 }
 
-// public adds the flags of commands that talk to the public listener.
+// public adds the flags for calling the public listener.
 func (r *remote) public(cmd *cobra.Command) {
 	cmd.PersistentFlags().StringVar(&r.addr, "addr", defaultAddr, "address of the public listener")
 	r.common(cmd)
 }
 
-// admin adds the flags of commands that talk to the admin listener.
+// admin adds the flags for calling the admin listener.
 func (r *remote) admin(cmd *cobra.Command) {
 	cmd.PersistentFlags().StringVar(&r.adminAddr, "admin-addr", defaultAdminAddr, "address of the admin listener")
 	r.common(cmd)
@@ -39,19 +45,24 @@ func (r *remote) admin(cmd *cobra.Command) {
 
 func (r *remote) common(cmd *cobra.Command) {
 	r.credentials.flags(cmd)
-	cmd.PersistentFlags().DurationVar(&r.timeout, "timeout", client.DefaultTimeout, "how long to wait for an answer")
+	cmd.PersistentFlags().DurationVar(&r.timeout, "timeout", client.DefaultTimeout, "request timeout")
 }
 
-// call makes one call with a client of its own and gives its error the exit code it deserves.
+// run adapts do to cobra's RunE.
+func (r *remote) run(do func(context.Context, *client.Client, []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		return r.call(cmd.Context(), func(ctx context.Context, c *client.Client) error { return do(ctx, c, args) })
+	}
+}
+
+// call runs do with a new client within --timeout and attaches an exit code to its error.
 func (r *remote) call(ctx context.Context, do func(context.Context, *client.Client) error) error {
-	return r.stream(ctx, func(ctx context.Context, c *client.Client) error {
-		ctx, cancel := context.WithTimeout(ctx, r.timeout)
-		defer cancel()
-		return do(ctx, c)
-	})
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	return r.stream(ctx, do)
 }
 
-// stream is a call of which only the beginning has to come in time.
+// stream is like call, but --timeout does not limit the total duration.
 func (r *remote) stream(ctx context.Context, do func(context.Context, *client.Client) error) error {
 	if r.timeout <= 0 {
 		return usagef("--timeout must be positive")
@@ -65,55 +76,101 @@ func (r *remote) stream(ctx context.Context, do func(context.Context, *client.Cl
 		return exitWith(ExitUsage, err)
 	}
 	defer c.Close()
-	err = do(ctx, c)
-	switch {
-	case !wrongListener(err):
+	return remoteError(r.withHint(do(ctx, c)))
+}
+
+// withHint names the flag that most likely caused err.
+func (r *remote) withHint(err error) error {
+	switch _, untrusted := errors.AsType[x509.UnknownAuthorityError](err); {
+	case untrusted:
+		return fmt.Errorf("%w; pass the CA certificate with --ca FILE", err)
+	case client.CodeOf(err) != "route_not_found":
+		return err
 	case r.adminAddr != "":
-		err = fmt.Errorf("%w Is %s the node's admin listener? --admin-addr names it", err, r.adminAddr)
-	default:
-		err = fmt.Errorf("%w Is %s the node's public listener? --addr names it", err, r.addr)
+		return fmt.Errorf("%w Is %s the admin listener? Check --admin-addr", err, r.adminAddr)
 	}
-	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		err = fmt.Errorf("%w; --ca FILE names the certificates that vouch for the node", err)
-	}
-	return remoteError(err)
+	return fmt.Errorf("%w Is %s the public listener? Check --addr", err, r.addr)
 }
 
-// wrongListener reports whether a node answered that does not know the route: the other listener, most likely.
-func wrongListener(err error) bool {
-	p, ok := errors.AsType[*client.Problem](err)
-	return ok && p.Code == "route_not_found"
-}
-
-// remoteError is exit 3 when no node could be reached, a TLS that does not come about included: nothing was asked of anybody. Else it is 1: an
-// answer that was lost is not "cannot reach", since something may have happened.
+// remoteError attaches an exit code to a client error. ExitUnreachable guarantees that nothing was
+// sent; after a lost response the request may have been executed.
 func remoteError(err error) error {
-	switch {
-	case err == nil:
-		return nil
+	switch lost, ok := errors.AsType[*client.NoResponseError](err); {
 	case errors.Is(err, client.ErrAddr):
 		return exitWith(ExitUsage, err)
-	case neverSent(err):
+	case ok && !lost.Sent && !errors.Is(err, context.Canceled):
 		return exitWith(ExitUnreachable, err)
 	}
-	return exitWith(ExitFailed, err)
+	return err
 }
 
-// neverSent reports whether no request left, and not because somebody pressed Ctrl-C.
-func neverSent(err error) bool {
-	none, ok := errors.AsType[*client.NoAnswer](err)
-	return ok && !none.Sent && !errors.Is(err, context.Canceled)
-}
-
-// keyOr returns the key that was given, or makes one and says so before anything is sent: without it a lost answer could not be asked for.
-func (a *app) keyOr(key string) (string, error) {
-	if key != "" {
-		return key, nil
+// idempotencyKey returns key, or generates one and prints it so that the user can retry.
+func (a *app) idempotencyKey(key string) string {
+	if key == "" {
+		key = uuid.Must(uuid.NewV7()).String() // crypto/rand does not fail
+		a.note("idempotency key: %s", key)
 	}
-	id, err := uuid.NewV7()
+	return key
+}
+
+// adviseRetry explains how to resolve an unknown outcome. key is "" if the command needs none.
+func (a *app) adviseRetry(err error, key string) {
+	if !client.IsUnknown(err) {
+		return
+	}
+	if key != "" {
+		key = " with --key " + shellWord(key)
+	}
+	a.note("The outcome is unknown. Running the same command again%s is safe.", key)
+}
+
+// credentials locate the client's API key and trusted CAs.
+type credentials struct {
+	keyFile, caFile string
+	env             []string
+}
+
+func (c *credentials) flags(cmd *cobra.Command) {
+	f := cmd.PersistentFlags()
+	f.StringVar(&c.keyFile, "api-key-file", "", "file containing the API key (default: the key in "+keyVariable+")")
+	f.StringVar(&c.caFile, "ca", "", "PEM CA certificates for verifying the server (default: system CAs)")
+}
+
+// apply loads the credentials into cfg. Errors never contain the key.
+func (c *credentials) apply(cfg *client.Config) (err error) {
+	if cfg.APIKey, err = c.key(); err != nil {
+		return usagef("--api-key-file: %w", err)
+	}
+	if c.caFile == "" {
+		return nil
+	}
+	pem, err := os.ReadFile(c.caFile)
+	if err != nil {
+		return usagef("--ca: %w", err)
+	}
+	cfg.RootCAs = x509.NewCertPool()
+	if !cfg.RootCAs.AppendCertsFromPEM(pem) {
+		return usagef("--ca: no certificate found in %s", c.caFile)
+	}
+	return nil
+}
+
+func (c *credentials) key() (string, error) {
+	if c.keyFile == "" {
+		return getenv(c.env, keyVariable), nil
+	}
+	f, err := os.Open(c.keyFile)
 	if err != nil {
 		return "", err
 	}
-	a.note("idempotency key: %s", id)
-	return id.String(), nil
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, 4096))
+	if err != nil {
+		return "", err
+	}
+	words := strings.Fields(string(text))
+	if len(words) != 1 {
+		return "", fmt.Errorf("%s must contain one key and nothing else", c.keyFile)
+	}
+	return words[0], nil
 }

@@ -1,10 +1,19 @@
+// Package cli implements the commands of the holdfast binary with cobra. Start reading at Run, then
+// serve.go.
+//
+// All commands follow the same conventions:
+//
+//   - Results go to standard output, as a table or as JSON. Everything else goes to standard error.
+//   - A flag overrides its HOLDFAST_ variable, which overrides the configuration file.
+//   - Errors carry their exit code; see exitWith and usagef.
+//   - Help begins with an example.
 package cli
 
 import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -13,175 +22,190 @@ import (
 	"holdfast/cmd/holdfast/logwriter"
 )
 
-// Process is what a command sees of the process it runs in.
+// Exit codes of all commands; rootHelp explains them.
+const (
+	ExitOK          = 0
+	ExitFailed      = 1
+	ExitUsage       = 2
+	ExitUnreachable = 3
+	ExitCorrupt     = 4
+	ExitBroken      = 98
+	ExitThreshold   = 99
+)
+
+const rootHelp = `Holdfast sells limited stock to many buyers at once. It never oversells, and every acknowledged
+order is on disk.
+
+Every flag has an environment variable: --node-id is HOLDFAST_NODE_ID. The flag takes precedence.
+
+Exit codes:
+
+    0   success
+    1   request refused, or a file, port or directory is unusable
+    2   invalid flags, arguments, environment or configuration file
+    3   node or cluster unreachable
+    4   corrupt data, disk failure, or a failed check
+    98  guarantee violated: a unit was oversold, or an order lost or duplicated
+    99  benchmark threshold missed`
+
+// Process holds the arguments, environment and standard streams of one invocation.
 type Process struct {
-	// Args are the arguments without the program's name, Env the environment as name=value.
-	Args, Env []string
-	// In is only looked at, to tell whether somebody sits there; it may be nil.
-	In io.Reader
-	// Out takes results, Err everything else.
+	Args     []string  // without the program name
+	Env      []string  // name=value
+	In       io.Reader // only used to detect a terminal; may be nil
 	Out, Err io.Writer
 }
 
-// app is one run of the program.
+// app is the state of one invocation.
 type app struct {
 	Process
-	output string
-	// settings are the values of the flags of the command, with their origins.
-	settings map[string]config.Setting
-	// began: flags, arguments and environment were sound, and the command ran.
-	began bool
-	// onTerminal: standard error is a terminal. streams are the queues before standard error and
-	// standard output.
-	onTerminal bool
-	streams    []*logwriter.Writer
+	output   string
+	settings map[string]config.Setting // by flag name
+	started  bool                      // parsing succeeded and the command is running
+	streams  []*logwriter.Writer       // queues in front of Out and Err; serve only
 }
 
-// Run runs the program and returns its exit code.
+// Run executes the command in p.Args and returns its exit code.
 func Run(p Process) int {
 	a := &app{Process: p}
-	defer a.flush()
+	defer a.flushStreams()
 	root := a.root()
 	root.SetArgs(p.Args)
 	root.SetOut(p.Out)
 	root.SetErr(p.Err)
 	cmd, err := root.ExecuteC()
-	code := codeOf(err, a.began)
-	if err != nil {
-		fmt.Fprintf(a.Err, "holdfast: %v%s\n", err, a.blame(code, err))
-	}
-	if code == ExitUsage && cmd != nil {
-		fmt.Fprintf(a.Err, "See '%s --help'.\n", cmd.CommandPath())
+	code := codeOf(err, a.started)
+	if code == ExitUsage {
+		a.note("holdfast: %v%s\nSee '%s --help'.", err, a.originHint(err), cmd.CommandPath())
+	} else if err != nil {
+		a.note("holdfast: %v", err)
 	}
 	return code
 }
 
-// flagNamed is a flag as messages name it.
-var flagNamed = regexp.MustCompile(`--([a-z][a-z-]+)`)
-
-// blame says where a value that was refused came from, when that is a file or the environment: messages name its flag.
-func (a *app) blame(code int, err error) string {
-	named := flagNamed.FindStringSubmatch(err.Error())
-	if code != ExitUsage || named == nil {
-		return ""
-	}
-	switch from := a.settings[named[1]].Origin; from.Kind {
-	case config.File, config.Environment:
-		return fmt.Sprintf(" (--%s is from %s)", named[1], from)
-	}
-	return ""
-}
-
 func (a *app) root() *cobra.Command {
-	root := &cobra.Command{
-		Use:     "holdfast",
-		Short:   "Sells limited stock to a crowd, exactly",
-		Long:    "Holdfast sells exactly as many units as there are: not one more, not one fewer, each acknowledged order on disk.",
-		Example: "  holdfast demo",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    group,
-
-		SilenceErrors:     true,
-		SilenceUsage:      true,
-		PersistentPreRunE: a.prepare,
-	}
+	root := groupCommand("holdfast", "Sell limited stock without overselling", "  holdfast demo",
+		a.serveCommand(), a.doctorCommand(), a.configCommand(), a.demoCommand(), a.benchCommand(),
+		a.orderCommand(), a.skuCommand(), a.clusterCommand(), a.walCommand(), a.keysCommand(),
+		a.versionCommand(), a.completionCommand(), a.manCommand())
+	root.Long = rootHelp
+	root.SilenceErrors, root.SilenceUsage = true, true
+	root.PersistentPreRunE = a.prepare
+	root.PersistentFlags().StringVarP(&a.output, "output", "o", "table", "output format: table or json")
 	root.SetFlagErrorFunc(flagError)
-	root.PersistentFlags().StringVarP(&a.output, "output", "o", "table", "how results are printed: table or json")
-	root.AddCommand(a.serveCommand(), a.doctorCommand(), a.demoCommand(), a.benchCommand(), a.orderCommand(), a.skuCommand(), a.clusterCommand(), a.walCommand(), a.keysCommand(), a.versionCommand(),
-		a.configCommand(), a.completionCommand(), a.manCommand())
-	root.CompletionOptions.DisableDefaultCmd = true // ours has examples, and the shells that we say we know
-	if asksToComplete(a.Args) {
-		completions(root)
-	}
-	exampleFirst(root)
+	root.SetHelpTemplate(helpTemplate)
+	root.SetUsageTemplate(usageTemplate)
 	return root
 }
 
-// prepare runs after flags and arguments were parsed and before every command.
+// prepare runs after parsing and before every command.
 func (a *app) prepare(cmd *cobra.Command, _ []string) error {
-	if completing(cmd) {
-		return nil
+	if cmd.Name() == cobra.ShellCompRequestCmd {
+		registerCompletions(cmd.Root())
+		return nil // An invalid environment must not break shell completion.
 	}
-	if err := a.settle(cmd); err != nil {
-		return err
+	if err := a.resolveSettings(cmd); err != nil {
+		return exitWith(ExitUsage, err)
 	}
-	if a.output != "table" && a.output != "json" {
-		return usagef("--output is table or json, not %q", a.output)
-	}
-	a.began = true
-	return nil
+	a.started = true
+	return checkChoice("output", a.output)
 }
 
-// group is the action of a command that only has others below it.
+// groupCommand returns a command that only holds subcommands.
+func groupCommand(use, short, example string, subs ...*cobra.Command) *cobra.Command {
+	cmd := &cobra.Command{Use: use, Short: short, Example: example, Args: cobra.ArbitraryArgs, RunE: group}
+	cmd.AddCommand(subs...)
+	return cmd
+}
+
+// group reports a missing or unknown subcommand. Cobra would print help and exit with 0.
 func group(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		var names []string
-		for _, below := range cmd.Commands() {
-			names = append(names, below.Name())
+		for _, sub := range cmd.Commands() {
+			names = append(names, sub.Name())
 		}
-		meant := ""
-		if near := config.Near(args[0], names); near != "" {
-			meant = "; did you mean " + near + "?"
-		}
-		return usagef("there is no command %q in %q%s", args[0], cmd.CommandPath(), meant)
+		return usagef("unknown command %q for %q%s", args[0], cmd.CommandPath(), config.Suggest(args[0], names))
 	}
 	if cmd.HasParent() {
-		return usagef("%q needs one of its commands", cmd.CommandPath())
+		return usagef("%q requires a subcommand", cmd.CommandPath())
 	}
 	return cmd.Help()
 }
 
-// flagError says of a flag that there is none which one was meant, and of a value what is wanted, in the words of the file of settings.
-func flagError(cmd *cobra.Command, err error) error {
-	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
-		var names []string
-		cmd.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
-		if near := config.Near(unknown.GetSpecifiedName(), names); near != "" {
-			return fmt.Errorf("%w; did you mean --%s?", err, near)
-		}
-		for _, below := range cmd.Commands() {
-			if below.Name() == unknown.GetSpecifiedName() {
-				return fmt.Errorf("%w; did you mean '%s'?", err, below.CommandPath())
-			}
-		}
-	}
-	if bad, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-		return fmt.Errorf("--%s: %q: %s is wanted", bad.GetFlag().Name, bad.GetValue(), config.Wanted(bad.GetFlag()))
-	}
-	return err
-}
-
-// exampleFirst makes help begin with an example: it is what most people look for.
-func exampleFirst(root *cobra.Command) {
-	root.SetHelpTemplate(`Example:
-{{if .Example}}{{.Example}}{{else}}  {{.CommandPath}}{{end}}
-
-{{with (or .Long .Short)}}{{. | trimTrailingWhitespaces}}
-
-{{end}}{{.UsageString}}`)
-	root.SetUsageTemplate(`Usage:
-  {{if .HasAvailableSubCommands}}{{.CommandPath}} COMMAND{{else}}{{.UseLine}}{{end}}
-{{if .HasAvailableSubCommands}}
-Commands:
-{{range .Commands}}{{if .IsAvailableCommand}}  {{rpad .Name .NamePadding}} {{.Short}}
-{{end}}{{end}}{{end}}{{if .HasAvailableLocalFlags}}
-Flags:
-{{.LocalFlags.FlagUsages | trimTrailingWhitespaces}}
-{{end}}{{if .HasAvailableInheritedFlags}}
-Flags of every command here:
-{{.InheritedFlags.FlagUsages | trimTrailingWhitespaces}}
-{{end}}`)
-}
-
-// exactly wants so many arguments and says which.
+// exactly requires the named positional arguments.
 func exactly(names ...string) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
+	return func(_ *cobra.Command, args []string) error {
 		switch {
 		case len(args) < len(names):
 			return usagef("%s is missing", names[len(args)])
 		case len(args) > len(names):
-			return usagef("%q is one argument too many", args[len(names)])
+			return usagef("unexpected argument %q", args[len(names)])
 		}
 		return nil
 	}
+}
+
+// flagError adds a suggestion to an unknown flag and the expected type to an invalid value.
+func flagError(cmd *cobra.Command, err error) error {
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		name := unknown.GetSpecifiedName()
+		for _, sub := range cmd.Commands() {
+			if sub.Name() == name {
+				return fmt.Errorf("%w; did you mean '%s'?", err, sub.CommandPath())
+			}
+		}
+		var flags []string
+		cmd.Flags().VisitAll(func(f *pflag.Flag) { flags = append(flags, "--"+f.Name) })
+		return fmt.Errorf("%w%s", err, config.Suggest(name, flags))
+	}
+	if bad, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+		return fmt.Errorf("--%s: %w", bad.GetFlag().Name, config.InvalidValue(bad.GetFlag(), bad.GetValue()))
+	}
+	return err
+}
+
+// walk visits cmd and all its descendants.
+func walk(cmd *cobra.Command, visit func(*cobra.Command)) {
+	visit(cmd)
+	for _, sub := range cmd.Commands() {
+		walk(sub, visit)
+	}
+}
+
+// getenv returns the last value of a variable in env.
+func getenv(env []string, name string) (value string) {
+	for _, entry := range env {
+		if v, ok := strings.CutPrefix(entry, name+"="); ok {
+			value = v
+		}
+	}
+	return value
+}
+
+type exitError struct {
+	error
+	code int
+}
+
+// Unwrap returns the cause.
+func (e *exitError) Unwrap() error { return e.error }
+
+func exitWith(code int, err error) error { return &exitError{err, code} }
+
+func usagef(format string, args ...any) error {
+	return exitWith(ExitUsage, fmt.Errorf(format, args...))
+}
+
+// codeOf returns the exit code for err. An error before the command started is a usage error.
+func codeOf(err error, started bool) int {
+	switch e, ok := errors.AsType[*exitError](err); {
+	case err == nil:
+		return ExitOK
+	case ok:
+		return e.code
+	case !started:
+		return ExitUsage
+	}
+	return ExitFailed
 }

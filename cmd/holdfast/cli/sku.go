@@ -2,136 +2,227 @@ package cli
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"holdfast/api/client"
 )
 
 func (a *app) skuCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
-	cmd := &cobra.Command{
-		Use:     "sku",
-		Short:   "Create, show and change what is sold",
-		Example: "  holdfast sku create sneaker --stock 500 --limit-per-user 1",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    group,
+	cmd := groupCommand("sku", "Create and manage SKUs", "  holdfast sku create sneaker --stock 500 --limit-per-user 1",
+		a.createCommand(r), a.updateCommand(r), a.adjustCommand(r), a.skuListCommand(r))
+	add := func(name, short string, call func(*client.Client, context.Context, string) (client.SKU, error)) {
+		cmd.AddCommand(&cobra.Command{
+			Use: name + " SKU", Short: short, Example: "  holdfast sku " + name + " sneaker", Args: exactly("SKU"),
+			RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
+				return a.printSKU(call(c, ctx, args[0]))
+			}),
+		})
 	}
+	add("get", "Show a SKU", (*client.Client).SKU)
+	add("freeze", "Stop accepting orders; existing holds can still be confirmed or cancelled", (*client.Client).Freeze)
+	add("unfreeze", "Resume accepting orders", (*client.Client).Unfreeze)
 	r.admin(cmd)
-	cmd.AddCommand(a.createCommand(r), a.skuGetCommand(r), a.skuListCommand(r), a.updateCommand(r), a.adjustCommand(r),
-		a.freezeCommand(r), a.unfreezeCommand(r))
 	return cmd
 }
 
+// skuFlags are the flags shared by sku create and sku update.
+type skuFlags struct {
+	client.SKUSpec
+	ttl           time.Duration
+	opens, closes string
+}
+
+// register uses the current values as defaults.
+func (s *skuFlags) register(f *pflag.FlagSet) {
+	f.DurationVar(&s.ttl, "hold-ttl", s.ttl, "time until an unpaid order expires")
+	f.Int64Var(&s.LimitPerUser, "limit-per-user", 0, "maximum units per user (0: no limit)")
+	f.Int64Var(&s.MaxQty, "max-qty", s.MaxQty, "maximum units per order")
+	f.StringVar(&s.opens, "opens-at", "", "start of the sale, RFC 3339")
+	f.StringVar(&s.closes, "closes-at", "", "end of the sale, RFC 3339")
+	f.BoolVar(&s.Hot, "hot", false, "run the SKU in a dedicated actor, for high demand")
+}
+
+// parse converts the time flags into the fields of SKUSpec.
+func (s *skuFlags) parse(f *pflag.FlagSet) (err error) {
+	if s.HoldTTLMS, err = milliseconds("hold-ttl", s.ttl); err != nil && f.Changed("hold-ttl") {
+		return err
+	}
+	if s.OpensAt, err = optionalTime("opens-at", s.opens); err != nil {
+		return err
+	}
+	s.ClosesAt, err = optionalTime("closes-at", s.closes)
+	return err
+}
+
+func milliseconds(flag string, d time.Duration) (int64, error) {
+	if d < time.Millisecond || d%time.Millisecond != 0 {
+		return 0, usagef("--%s must be a positive number of whole milliseconds, not %s", flag, d)
+	}
+	return d.Milliseconds(), nil
+}
+
+func optionalTime(flag, text string) (*time.Time, error) {
+	if text == "" {
+		return nil, nil
+	}
+	t, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return nil, usagef("--%s must be a time such as 2030-01-31T10:00:00Z, not %q", flag, text)
+	}
+	return &t, nil
+}
+
 func (a *app) createCommand(r *remote) *cobra.Command {
-	var (
-		spec          client.SKUSpec
-		ttl           time.Duration
-		opens, closes string
-	)
 	cmd := &cobra.Command{
 		Use: "create SKU", Short: "Create a SKU", Args: exactly("SKU"),
 		Example: `  holdfast sku create sneaker --stock 500 --limit-per-user 1
   holdfast sku create ticket --stock 20000 --hold-ttl 10m --opens-at 2030-01-01T10:00:00Z --hot`,
-		Long: "Create a SKU. The same command again changes nothing.",
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			spec.SKU = args[0]
-			if !cmd.Flags().Changed("stock") || spec.Stock < 0 {
-				return usagef("--stock is missing or negative")
-			}
-			if spec.MaxQty < 1 {
-				return usagef("--max-qty must be at least 1")
-			}
-			if spec.HoldTTLMS, err = milliseconds("hold-ttl", ttl); err != nil {
-				return err
-			}
-			if spec.OpensAt, err = moment("opens-at", opens); err != nil {
-				return err
-			}
-			if spec.ClosesAt, err = moment("closes-at", closes); err != nil {
-				return err
-			}
-			return a.skuCall(cmd.Context(), r, func(ctx context.Context, c *client.Client) (client.SKU, error) {
-				return c.CreateSKU(ctx, spec)
-			})
-		},
+		Long: "Create a SKU. Repeating the command has no effect.",
 	}
+	s := skuFlags{SKUSpec: client.SKUSpec{MaxQty: 1}, ttl: 10 * time.Minute}
 	f := cmd.Flags()
-	f.Int64Var(&spec.Stock, "stock", 0, "how many units there are (needed)")
-	f.StringVar(&spec.Mode, "mode", "hold", "when an order takes stock: hold, on_order or on_payment")
-	f.DurationVar(&ttl, "hold-ttl", 10*time.Minute, "how long an order waits for its payment")
-	f.Int64Var(&spec.LimitPerUser, "limit-per-user", 0, "units one user may have (0: no limit)")
-	f.Int64Var(&spec.MaxQty, "max-qty", 1, "units of one order")
-	f.StringVar(&opens, "opens-at", "", "begin of the sale, RFC 3339")
-	f.StringVar(&closes, "closes-at", "", "end of the sale, RFC 3339")
-	f.BoolVar(&spec.Hot, "hot", false, "give it an actor of its own: for what many want at once")
+	s.register(f)
+	f.Int64Var(&s.Stock, "stock", 0, "number of units (required)")
+	f.StringVar(&s.Mode, "mode", "hold", "when an order takes stock: hold, on_order or on_payment")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		switch err := s.parse(f); {
+		case err != nil:
+			return err
+		case !f.Changed("stock") || s.Stock < 0:
+			return usagef("--stock is missing or negative")
+		case s.MaxQty < 1:
+			return usagef("--max-qty must be at least 1")
+		}
+		s.SKU = args[0]
+		return a.printSKU(c.CreateSKU(ctx, s.SKUSpec))
+	})
 	return cmd
 }
 
-func (a *app) skuGetCommand(r *remote) *cobra.Command {
-	return &cobra.Command{
-		Use: "get SKU", Short: "Show a SKU as it stands", Example: "  holdfast sku get sneaker", Args: exactly("SKU"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.skuCall(cmd.Context(), r, func(ctx context.Context, c *client.Client) (client.SKU, error) {
-				return c.SKU(ctx, args[0])
-			})
-		},
+func (a *app) updateCommand(r *remote) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "update SKU", Short: "Change a SKU's settings for future orders", Args: exactly("SKU"),
+		Example: `  holdfast sku update sneaker --limit-per-user 2
+  holdfast sku update sneaker --closes-at ""`,
+		Long: "Change the given settings for future orders. An empty --opens-at or --closes-at removes that time.",
 	}
+	var s skuFlags
+	f := cmd.Flags()
+	s.register(f)
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		if err := s.parse(f); err != nil {
+			return err
+		}
+		patch := client.SKUPatch{
+			HoldTTLMS:     ifChanged(f, "hold-ttl", s.HoldTTLMS),
+			LimitPerUser:  ifChanged(f, "limit-per-user", s.LimitPerUser),
+			MaxQty:        ifChanged(f, "max-qty", s.MaxQty),
+			Hot:           ifChanged(f, "hot", s.Hot),
+			OpensAt:       s.OpensAt,
+			ClosesAt:      s.ClosesAt,
+			ClearOpensAt:  f.Changed("opens-at") && s.opens == "",
+			ClearClosesAt: f.Changed("closes-at") && s.closes == "",
+		}
+		if patch == (client.SKUPatch{}) {
+			return usagef("nothing to change: pass at least one flag")
+		}
+		return a.printSKU(c.UpdateSKU(ctx, args[0], patch))
+	})
+	return cmd
+}
+
+func ifChanged[T any](f *pflag.FlagSet, flag string, value T) *T {
+	if !f.Changed(flag) {
+		return nil
+	}
+	return &value
+}
+
+func (a *app) adjustCommand(r *remote) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "adjust SKU", Short: "Add stock, or remove available stock", Args: exactly("SKU"),
+		Example: `  holdfast sku adjust sneaker --delta 20 --reason "found another box"
+  holdfast sku adjust sneaker --delta -3 --reason damaged --key stocktake-4`,
+	}
+	delta := cmd.Flags().Int64("delta", 0, "units to add, or to remove if negative (required)")
+	reason := cmd.Flags().String("reason", "", "reason, recorded in the log (required)")
+	keyFlag := cmd.Flags().String("key", "", "idempotency key (default: generated)")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		switch {
+		case *delta == 0:
+			return usagef("--delta is missing or 0")
+		case *reason == "":
+			return usagef("--reason is missing")
+		}
+		key := a.idempotencyKey(*keyFlag)
+		s, err := c.AdjustSKU(ctx, key, args[0], *delta, *reason)
+		a.adviseRetry(err, key)
+		return a.printSKU(s, err)
+	})
+	return cmd
 }
 
 func (a *app) skuListCommand(r *remote) *cobra.Command {
-	var (
-		cursor string
-		limit  int
-	)
-	cmd := &cobra.Command{
-		Use: "list", Short: "List SKUs in byte order of their names", Args: exactly(),
-		Example: "  holdfast sku list --limit 20",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if limit < 1 {
-				return usagef("--limit is 1 to 1000, not %d", limit)
-			}
-			return r.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				page, err := c.SKUs(ctx, cursor, limit)
-				if err != nil {
-					return err
-				}
-				if page.NextCursor != "" {
-					a.note("There are more: --cursor %s", shellWord(page.NextCursor))
-				}
-				return a.print(skuPageAnswerOf(page), skuTable(page.SKUs...))
-			})
-		},
-	}
-	cmd.Flags().IntVar(&limit, "limit", 100, "how many at most, 1 to 1000")
-	cmd.Flags().StringVar(&cursor, "cursor", "", "where the page before ended")
-	return cmd
-}
-
-// skuCall makes a call that answers with a SKU and prints it.
-func (a *app) skuCall(ctx context.Context, r *remote, do func(context.Context, *client.Client) (client.SKU, error)) error {
-	return r.call(ctx, func(ctx context.Context, c *client.Client) error {
-		s, err := do(ctx, c)
+	cmd := &cobra.Command{Use: "list", Short: "List SKUs by name", Example: "  holdfast sku list --limit 20", Args: exactly()}
+	limit := cmd.Flags().Int("limit", 100, "page size, 1 to 1000")
+	cursor := cmd.Flags().String("cursor", "", "cursor printed with the previous page")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
+		if *limit < 1 {
+			return usagef("--limit must be 1 to 1000, not %d", *limit)
+		}
+		page, err := c.SKUs(ctx, *cursor, *limit)
 		if err != nil {
 			return err
 		}
-		return a.print(skuAnswerOf(s), skuTable(s))
+		if page.NextCursor != "" {
+			a.note("Next page: --cursor %s", shellWord(page.NextCursor))
+		}
+		return a.print(newSKUPageJSON(page), skuTable(page.SKUs...))
 	})
+	return cmd
+}
+
+// skuJSON is a SKU with times in the API's format.
+type skuJSON struct {
+	client.SKU
+	OpensAt  *apiTime `json:"opens_at"`
+	ClosesAt *apiTime `json:"closes_at"`
+}
+
+func newSKUJSON(s client.SKU) skuJSON {
+	return skuJSON{s, (*apiTime)(s.OpensAt), (*apiTime)(s.ClosesAt)}
+}
+
+type skuPageJSON struct {
+	SKUs       []skuJSON `json:"skus"`
+	NextCursor string    `json:"next_cursor,omitempty"`
+}
+
+func newSKUPageJSON(p client.SKUPage) skuPageJSON {
+	page := skuPageJSON{SKUs: []skuJSON{}, NextCursor: p.NextCursor}
+	for _, s := range p.SKUs {
+		page.SKUs = append(page.SKUs, newSKUJSON(s))
+	}
+	return page
 }
 
 func skuTable(skus ...client.SKU) table {
-	t := table{head: []string{
-		"SKU", "STOCK", "AVAILABLE", "HELD", "SOLD", "MODE", "HOLD TTL", "LIMIT", "MAX QTY", "OPENS", "CLOSES", "FROZEN", "HOT", "SHARD",
-	}}
-	number := func(n int64) string { return strconv.FormatInt(n, 10) }
+	t := newTable("SKU", "STOCK", "AVAILABLE", "HELD", "SOLD", "MODE", "HOLD TTL",
+		"LIMIT", "MAX QTY", "OPENS", "CLOSES", "FROZEN", "HOT", "SHARD")
 	for _, s := range skus {
-		t.rows = append(t.rows, []string{
-			s.SKU, number(s.Stock), number(s.Available), number(s.Held), number(s.Sold), s.Mode,
-			(time.Duration(s.HoldTTLMS) * time.Millisecond).String(), number(s.LimitPerUser), number(s.MaxQty), showTime(s.OpensAt),
-			showTime(s.ClosesAt), yesNo(s.Frozen), yesNo(s.Hot), number(int64(s.Shard)),
-		})
+		t.add(s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.Mode, time.Duration(s.HoldTTLMS)*time.Millisecond,
+			s.LimitPerUser, s.MaxQty, s.OpensAt, s.ClosesAt, s.Frozen, s.Hot, s.Shard)
 	}
 	return t
+}
+
+func (a *app) printSKU(s client.SKU, err error) error {
+	if err != nil {
+		return err
+	}
+	return a.print(newSKUJSON(s), skuTable(s))
 }

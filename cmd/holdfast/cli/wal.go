@@ -4,9 +4,9 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -15,179 +15,207 @@ import (
 )
 
 func (a *app) walCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:     "wal",
-		Short:   "Look at a node's log, offline and read only",
+	verify := &cobra.Command{
+		Use: "verify DIR", Short: "Check a log for corruption", Args: exactly("DIR"),
 		Example: "  holdfast wal verify holdfast-data",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    group,
+		Long: `Verify every checksum in the log of a stopped node. DIR is a data directory or its wal/ directory.
+A torn tail after a crash is not corruption; the next start truncates it.
+
+Exit codes: 0 intact, 1 unreadable, 4 corrupt.`,
+		RunE: func(_ *cobra.Command, args []string) error { return a.readWAL(args[0], a.printWALSummary) },
 	}
-	cmd.AddCommand(a.walInspectCommand(), &cobra.Command{
-		Use: "verify DIR", Short: "Read every byte of a log and say whether it is sound", Args: exactly("DIR"),
-		Example: "  holdfast wal verify holdfast-data",
-		Long: "Read every byte of a log and say whether it is sound. DIR is a data directory or its wal/; nothing is changed, and no node may have it\n" +
-			"open. A torn tail, which a crash leaves and the next start cuts, is sound. Exit code 0: sound; 4: corrupt, with segment, byte\n" +
-			"offset and the entries of each group that stand there or behind it; 1: it cannot be read.",
-		RunE: func(_ *cobra.Command, args []string) error { return a.verify(args[0]) },
-	})
+	return groupCommand("wal", "Examine the log of a stopped node (read-only)", verify.Example, verify, a.walInspectCommand())
+}
+
+func (a *app) walInspectCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "inspect DIR", Short: "List the segments, Raft groups or frames of a log", Args: exactly("DIR"),
+		Example: `  holdfast wal inspect holdfast-data
+  holdfast wal inspect holdfast-data --entries --group 1 --from 100 --to 200`,
+		Long: `List the segments and Raft groups in the log of a stopped node. DIR is a data directory or its wal/
+directory. If the log is corrupt, list the part before the damage and exit with code 4.`,
+	}
+	var filter wal.Filter
+	f := cmd.Flags()
+	frames := f.Bool("entries", false, "list individual frames, without their payload")
+	group := f.Uint64("group", 0, "Raft group to list (default: all)")
+	f.Uint64Var(&filter.From, "from", 0, "first index to list")
+	f.Uint64Var(&filter.To, "to", 0, "last index to list")
+	limit := f.Int("limit", 1000, "maximum number of frames")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		for _, flag := range []string{"group", "from", "to", "limit"} {
+			if f.Changed(flag) && !*frames {
+				return usagef("--%s needs --entries", flag)
+			}
+		}
+		if !*frames {
+			return a.readWAL(args[0], a.printWALContents)
+		}
+		if *group > math.MaxUint32 {
+			return usagef("--group %d is out of range", *group)
+		}
+		filter.Group = ifChanged(f, "group", uint32(*group))
+		return a.printFrames(args[0], filter, *limit)
+	}
 	return cmd
 }
 
-// verdict is what wal verify prints as JSON.
-type verdict struct {
-	Dir       string    `json:"dir"`
-	Sound     bool      `json:"sound"`
-	ClusterID string    `json:"cluster_id"`
-	Segments  int       `json:"segments"`
-	Batches   int       `json:"batches"`
-	Entries   uint64    `json:"entries"`
-	Groups    []groupOf `json:"groups"`
-	TornTail  *place    `json:"torn_tail,omitempty"`
-	Corrupt   *place    `json:"corrupt,omitempty"`
-}
-
-type groupOf struct {
-	Group uint32 `json:"group"`
-	First uint64 `json:"first"`
-	Last  uint64 `json:"last"`
-	Bytes int64  `json:"bytes"`
-}
-
-type place struct {
-	Segment string `json:"segment"`
-	Offset  int64  `json:"offset"`
-	Bytes   int64  `json:"bytes,omitempty"`
-	Reason  string `json:"reason,omitempty"`
-	// Entries are those that stand there or behind it, as far as they can be read.
-	Entries []entriesOf `json:"entries,omitempty"`
-}
-
-type entriesOf struct {
-	Group uint32 `json:"group"`
-	First uint64 `json:"first"`
-	Last  uint64 `json:"last"`
-}
-
-func entriesIn(all []wal.Loss) []entriesOf {
-	var entries []entriesOf
-	for _, l := range all {
-		entries = append(entries, entriesOf(l))
+// walDir returns dir/wal if it exists, otherwise dir. It rejects the log of a running node, where a
+// write in progress could look like corruption.
+func walDir(dir string) (string, error) {
+	if s, err := os.Stat(filepath.Join(dir, "wal")); err == nil && s.IsDir() {
+		dir = filepath.Join(dir, "wal")
 	}
-	return entries
-}
-
-// examined is a log that was read: what was found, and what is wrong with it.
-type examined struct {
-	dir     string
-	report  wal.Report
-	corrupt *place
-	damage  error // with corrupt
-}
-
-// examineLog reads the whole log of a directory. An error is one of reading it, not of what it holds.
-func examineLog(dir string) (examined, error) {
-	x := examined{}
-	var err error
-	if x.dir, err = walDir(dir); err != nil {
-		return x, exitWith(ExitFailed, err)
+	if doctor.LogInUse(dir) {
+		return "", fmt.Errorf("%s is in use; stop the node first", dir)
 	}
-	x.report, err = wal.Verify(nil, x.dir)
-	damage, ok := errors.AsType[*wal.CorruptionError](err)
-	switch {
-	case ok:
-		x.corrupt = &place{Segment: damage.Segment, Offset: damage.Offset, Reason: damage.Reason, Entries: entriesIn(damage.Loss)}
-		x.damage = exitWith(ExitCorrupt, fmt.Errorf("%s: %w", x.dir, err))
-	case err != nil:
-		return x, exitWith(ExitFailed, fmt.Errorf("%s: %w", x.dir, err))
-	case len(x.report.Segments) == 0:
-		return x, exitWith(ExitFailed, fmt.Errorf("%s holds no log", x.dir))
-	}
-	return x, nil
+	_, err := os.ReadDir(dir)
+	return dir, err
 }
 
-// conclude says in one sentence how the log is, and returns what is wrong with it.
-func (a *app) conclude(x examined) error {
-	t := x.report.TornTail
-	switch {
-	case x.corrupt != nil:
-		return x.damage
-	case t == nil:
-		a.note("Sound.")
-	default:
-		a.note("Sound. A torn tail of %d bytes in segment %s at offset %d was never acknowledged; the next start cuts it.", t.Bytes, t.Segment, t.Offset)
-		for _, e := range t.Entries {
-			a.note("Of the torn tail can be read: %s.", e)
-		}
+func walError(dir string, err error) error {
+	if errors.Is(err, wal.ErrCorrupt) {
+		err = exitWith(ExitCorrupt, err)
 	}
-	return nil
+	return fmt.Errorf("%s: %w", dir, err)
 }
 
-func (a *app) verify(dir string) error {
-	x, err := examineLog(dir)
+// jsonObject is output that needs no type of its own.
+type jsonObject = map[string]any
+
+// readWAL verifies a log and calls show, even if the log is corrupt. The jsonObject has the members
+// common to verify and inspect.
+func (a *app) readWAL(dir string, show func(wal.Report, jsonObject) error) error {
+	dir, err := walDir(dir)
 	if err != nil {
 		return err
 	}
-	v := verdictOf(x.dir, x.report)
-	v.Corrupt, v.Sound = x.corrupt, x.corrupt == nil
-	if err := a.print(v, v.table()); err != nil {
-		return err
+	r, err := wal.Verify(nil, dir)
+	out := jsonObject{"dir": dir, "sound": err == nil, "cluster_id": hex.EncodeToString(r.ClusterID[:])}
+	switch damage, corrupt := errors.AsType[*wal.CorruptionError](err); {
+	case corrupt:
+		out["corrupt"] = jsonObject{
+			"segment": damage.Segment, "offset": damage.Offset, "reason": damage.Reason, "entries": lossJSON(damage.Loss),
+		}
+		return errors.Join(show(r, out), walError(dir, err))
+	case err != nil:
+		return walError(dir, err)
+	case len(r.Segments) == 0:
+		return fmt.Errorf("no log found in %s", dir)
 	}
-	return a.conclude(x)
-}
-
-// walDir returns the directory of the segments: dir/wal when there is one, else dir. One that a node has open is refused: what is being written
-// could look damaged.
-func walDir(dir string) (string, error) {
-	if below := filepath.Join(dir, "wal"); isDir(below) {
-		dir = below
-	}
-	if _, err := os.ReadDir(dir); err != nil {
-		return "", fmt.Errorf("read the log's directory: %w", err)
-	}
-	if process := doctor.ServesFrom(dir); process != "" {
-		return "", fmt.Errorf("%s: %s serves from it: stop that one first", dir, process)
-	}
-	return dir, nil
-}
-
-func isDir(path string) bool {
-	s, err := os.Stat(path)
-	return err == nil && s.IsDir()
-}
-
-func verdictOf(dir string, r wal.Report) verdict {
-	v := verdict{Dir: dir, ClusterID: hex.EncodeToString(r.ClusterID[:]), Segments: len(r.Segments), Groups: []groupOf{}}
-	for _, s := range r.Segments {
-		v.Batches += s.Batches
-	}
-	for _, g := range r.Groups {
-		v.Groups = append(v.Groups, groupOf{Group: g.ID, First: g.First, Last: g.Last, Bytes: g.LiveBytes})
-		if g.First > 0 {
-			v.Entries += g.Last - g.First + 1
+	verdict := "The log is intact."
+	if t := r.TornTail; t != nil {
+		out["torn_tail"] = jsonObject{"segment": t.Segment, "offset": t.Offset, "bytes": t.Bytes, "entries": lossJSON(t.Entries)}
+		verdict += fmt.Sprintf(" The next start truncates an unacknowledged torn tail of %d bytes in segment %s at offset %d.",
+			t.Bytes, t.Segment, t.Offset)
+		for _, e := range t.Entries {
+			verdict += fmt.Sprintf("\nThe torn tail contains %s.", e)
 		}
 	}
-	v.TornTail = tornTail(r.TornTail)
-	return v
+	err = show(r, out)
+	a.note("%s", verdict)
+	return err
 }
 
-func tornTail(t *wal.TornTail) *place {
-	if t == nil {
+func lossJSON(losses []wal.Loss) []jsonObject {
+	ranges := []jsonObject{}
+	for _, l := range losses {
+		ranges = append(ranges, jsonObject{"group": l.Group, "first": l.First, "last": l.Last})
+	}
+	return ranges
+}
+
+func (a *app) printWALSummary(r wal.Report, out jsonObject) error {
+	batches, entries, groups := 0, uint64(0), []jsonObject{}
+	for _, s := range r.Segments {
+		batches += s.Batches
+	}
+	for _, g := range r.Groups {
+		groups = append(groups, jsonObject{"group": g.ID, "first": g.First, "last": g.Last, "bytes": g.LiveBytes})
+		if g.First > 0 {
+			entries += g.Last - g.First + 1
+		}
+	}
+	out["segments"], out["batches"], out["entries"], out["groups"] = len(r.Segments), batches, entries, groups
+	state := "intact"
+	if out["corrupt"] != nil {
+		state = "corrupt"
+	} else if r.TornTail != nil {
+		state = "intact, torn tail"
+	}
+	t := newTable("LOG", "SEGMENTS", "BATCHES", "GROUPS", "ENTRIES", "CLUSTER")
+	t.add(state, len(r.Segments), batches, len(groups), entries, out["cluster_id"])
+	return a.print(out, t)
+}
+
+func (a *app) printWALContents(r wal.Report, out jsonObject) error {
+	var live, used int64
+	segments := []jsonObject{}
+	segmentTable := newTable("SEGMENT", "STATE", "BYTES", "USED", "LIVE", "DEAD", "BATCHES", "FRAMES")
+	for _, s := range r.Segments {
+		state, dead := "active", s.UsedBytes-s.LiveBytes
+		if s.Sealed {
+			state = "sealed"
+		} else if s.Batches == 0 {
+			state = "prepared"
+		}
+		live += s.LiveBytes
+		used += s.UsedBytes
+		segmentTable.add(s.Name, state, s.Bytes, s.UsedBytes, s.LiveBytes, dead, s.Batches, s.Frames)
+		segments = append(segments, jsonObject{
+			"name": s.Name, "state": state,
+			"bytes": s.Bytes, "used_bytes": s.UsedBytes, "live_bytes": s.LiveBytes, "dead_bytes": dead,
+			"batches": s.Batches, "frames": s.Frames, "first_batch": s.FirstBatch, "last_batch": s.LastBatch,
+		})
+	}
+
+	groups := []jsonObject{}
+	groupTable := newTable("GROUP", "ENTRIES", "TERMS", "BYTES", "OLDEST SEGMENT", "KEYS")
+	for _, g := range r.Groups {
+		groupTable.add(g.ID, showRange(g.First, g.Last), showRange(g.FirstTerm, g.LastTerm), g.LiveBytes, g.Oldest, len(g.Keys))
+		groups = append(groups, jsonObject{
+			"group": g.ID, "first": g.First, "last": g.Last, "first_term": g.FirstTerm, "last_term": g.LastTerm,
+			"live_bytes": g.LiveBytes, "oldest_segment": g.Oldest, "keys": append([]string{}, g.Keys...),
+		})
+	}
+	out["segments"], out["groups"], out["live_bytes"], out["dead_bytes"] = segments, groups, live, used-live
+	return a.print(out, segmentTable, groupTable)
+}
+
+func showRange(first, last uint64) string {
+	if first == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d to %d", first, last)
+}
+
+func (a *app) printFrames(dir string, filter wal.Filter, limit int) error {
+	dir, err := walDir(dir)
+	if err != nil {
+		return err
+	}
+	errLimit := errors.New("limit reached")
+	frames := []jsonObject{}
+	t := newTable("SEGMENT", "OFFSET", "BATCH", "GROUP", "KIND", "INDEX", "TERM", "BYTES", "DATA", "LIVE")
+	err = wal.Inspect(nil, dir, filter, func(f wal.FrameReport) error {
+		if len(frames) == limit {
+			return errLimit
+		}
+		frames = append(frames, jsonObject{
+			"segment": f.Segment, "offset": f.Offset, "batch": f.Batch, "kind": f.Kind, "group": f.Group, "key": f.Key,
+			"first": f.First, "last": f.Last, "term": f.Term, "bytes": f.Bytes, "data_bytes": f.Data, "live": f.Live,
+		})
+		if f.Term > 0 {
+			t.add(f.Segment, f.Offset, f.Batch, f.Group, f.Kind, f.First, f.Term, f.Bytes, f.Data, f.Live)
+		} else {
+			t.add(f.Segment, f.Offset, f.Batch, f.Group, f.Kind, showRange(f.First, f.Last)+f.Key, "", f.Bytes, "", f.Live)
+		}
 		return nil
+	})
+	if errors.Is(err, errLimit) {
+		a.note("There are more than %d frames. Filter with --group, --from and --to, or raise --limit.", limit)
+	} else if err != nil {
+		return walError(dir, err)
 	}
-	return &place{Segment: t.Segment, Offset: t.Offset, Bytes: t.Bytes, Entries: entriesIn(t.Entries)}
-}
-
-func (v verdict) table() table {
-	word := "sound"
-	if v.Corrupt != nil {
-		word = "corrupt"
-	} else if v.TornTail != nil {
-		word = "sound, torn tail"
-	}
-	return table{
-		head: []string{"LOG", "SEGMENTS", "BATCHES", "GROUPS", "ENTRIES", "CLUSTER"},
-		rows: [][]string{{
-			word, strconv.Itoa(v.Segments), strconv.Itoa(v.Batches), strconv.Itoa(len(v.Groups)), strconv.FormatUint(v.Entries, 10), v.ClusterID,
-		}},
-	}
+	return a.print(frames, t)
 }

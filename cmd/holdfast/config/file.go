@@ -2,99 +2,114 @@ package config
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strings"
 	"syscall"
 	"time"
 	"unicode"
-	"unicode/utf8"
+
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
 )
 
-// MaxFileBytes bounds a file of settings. Its parse takes about a hundred times as much memory, for a moment.
-const MaxFileBytes = 1 << 20
+const (
+	maxFileBytes = 1 << 20
+	maxErrors    = 10 // reported per file
+	pipeTimeout  = 30 * time.Second
+)
 
-// pipeTime is how long a pipe may take to give its settings. One that nobody writes into counts as empty at once.
-const pipeTime = 30 * time.Second
-
-// Read reads a file of settings. The error is an *Error or joins several.
-func Read(file string, schema Schema) (map[string]Setting, error) {
-	text, err := read(file)
+// Read parses a configuration file: one flat YAML mapping from the names of flags to scalars. It
+// does not set the flags.
+func Read(path string, flags *pflag.FlagSet) (map[string]Setting, error) {
+	// Without O_NONBLOCK, opening a pipe that has no writer would hang.
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
-	return Parse(file, text, schema)
-}
-
-func read(file string) ([]byte, error) {
-	refuse := func(text string, cause error) error {
-		return &Error{Where: file, Text: text, Kind: ErrFile, Cause: cause}
-	}
-	f, err := os.OpenFile(file, os.O_RDONLY|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return nil, refuse("it cannot be opened", bare(err))
-	}
 	defer f.Close()
-	if s, err := f.Stat(); err == nil && s.IsDir() {
-		return nil, refuse("it is a directory, and a file is wanted", nil)
-	}
-	// A file has no deadline, and needs none.
-	_ = f.SetReadDeadline(time.Now().Add(pipeTime))
-	text, err := io.ReadAll(io.LimitReader(f, MaxFileBytes+1))
+	_ = f.SetReadDeadline(time.Now().Add(pipeTimeout)) // fails for regular files, which need none
+	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	if err != nil {
-		return nil, refuse("it cannot be read", bare(err))
+		return nil, err
 	}
-	return text, nil
+	return parse(path, text, flags)
 }
 
-// bare leaves out what the message says already: the operation and the path.
-func bare(err error) error {
-	if p, ok := err.(*os.PathError); ok {
-		return p.Err
+func parse(path string, text []byte, flags *pflag.FlagSet) (map[string]Setting, error) {
+	pairs, err := decodeMapping(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return err
+	var names []string
+	flags.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+	settings := make(map[string]Setting)
+	var errs []error
+	for i := 0; i < len(pairs) && len(errs) < maxErrors; i += 2 {
+		key, value, where := pairs[i].Value, pairs[i+1], fmt.Sprintf("%s:%d", path, pairs[i].Line)
+		if f := flags.Lookup(key); f == nil || pairs[i].Kind != yaml.ScalarNode {
+			errs = append(errs, fmt.Errorf("%s: unknown setting %s%s", where, quote(key), Suggest(key, names)))
+		} else if first, ok := settings[key]; ok {
+			errs = append(errs, fmt.Errorf("%s: %s: already set at %s", where, key, first.Origin.Where))
+		} else if err := checkValue(f, value); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %s: %w", where, key, err))
+		}
+		settings[key] = Setting{value.Value, Origin{File, where}}
+	}
+	if errs != nil {
+		return nil, errors.Join(errs...)
+	}
+	return settings, nil
 }
 
-// byteOrderMarks begin what an editor saved as something else than plain UTF-8.
-var byteOrderMarks = [][]byte{{0xEF, 0xBB, 0xBF}, {0xFE, 0xFF}, {0xFF, 0xFE}}
-
-// checkText refuses what is wrong with a text before its YAML is looked at. Comments alone are no error: an example in which every key is
-// commented out is a file that sets nothing.
-func checkText(file string, text []byte) error {
+// decodeMapping returns alternating keys and values. Decoding into nodes does not expand aliases,
+// so memory stays proportional to the text.
+func decodeMapping(text []byte) ([]*yaml.Node, error) {
 	switch {
-	case len(text) > MaxFileBytes:
-		return &Error{Where: file, Text: fmt.Sprintf("it is longer than %d bytes", MaxFileBytes), Kind: ErrFile}
+	case len(text) > maxFileBytes:
+		return nil, fmt.Errorf("file is larger than %d bytes", maxFileBytes)
 	case len(bytes.TrimSpace(text)) == 0:
-		return &Error{Where: file, Text: "it is empty; one that is to set nothing holds a comment", Kind: ErrFile}
+		return nil, errors.New("file is empty; add a comment if that is intended")
 	}
-	for _, mark := range byteOrderMarks {
-		if bytes.HasPrefix(text, mark) {
-			return &Error{Where: at(file, 1), Text: "it begins with a byte order mark: save it as plain UTF-8", Kind: ErrSyntax}
-		}
+	var doc yaml.Node
+	d := yaml.NewDecoder(bytes.NewReader(text))
+	switch err := d.Decode(&doc); {
+	case errors.Is(err, io.EOF):
+		return nil, nil // only comments
+	case err != nil:
+		return nil, fmt.Errorf(`%w (quote values with special characters, such as "[::1]:8080")`, err)
+	case !errors.Is(d.Decode(new(yaml.Node)), io.EOF):
+		return nil, errors.New("expected a single YAML document")
+	case doc.Content[0].Kind != yaml.MappingNode:
+		return nil, errors.New(`expected lines such as "node-id: n1"`)
 	}
-	number := 0
-	for line := range bytes.Lines(text) {
-		number++
-		if wrong := checkLine(strings.TrimRight(string(line), "\r\n")); wrong != "" {
-			return &Error{Where: at(file, number), Text: wrong, Kind: ErrSyntax}
-		}
+	return doc.Content[0].Content, nil
+}
+
+// decimal excludes 010 and 1_000, whose meaning depends on the YAML version.
+var decimal = regexp.MustCompile(`^-?(0|[1-9][0-9]*)$`)
+
+func checkValue(f *pflag.Flag, n *yaml.Node) error {
+	wantString := f.Value.Type() == "string" || f.Value.Type() == "duration"
+	switch {
+	case n.Kind == yaml.AliasNode || n.Anchor != "" || n.Style&yaml.TaggedStyle != 0:
+		return errors.New("anchors, aliases and tags are not supported")
+	case n.Kind != yaml.ScalarNode:
+		return errors.New("expected a single value, not a list or mapping")
+	case n.Tag == "!!null":
+		return errors.New("missing value; omit the key to use the default")
+	case strings.ContainsFunc(n.Value, func(r rune) bool { return !unicode.IsPrint(r) }):
+		return errors.New("value contains a line break or an unprintable character")
+	case !parses(f, n.Value), strings.Contains(f.Value.Type(), "int") && !decimal.MatchString(n.Value),
+		f.Value.Type() == "bool" && len(n.Value) == 1: // strconv accepts 1 and t, YAML does not
+		return InvalidValue(f, n.Value)
+	case wantString && n.Tag != "!!str":
+		return fmt.Errorf("expected a string; put %s in quotes", n.Value)
+	case !wantString && n.Tag == "!!str":
+		return fmt.Errorf("%w; remove the quotes", InvalidValue(f, n.Value))
 	}
 	return nil
-}
-
-func checkLine(line string) string {
-	if !utf8.ValidString(line) {
-		return "it is not UTF-8"
-	}
-	content := strings.TrimLeft(line, " \t")
-	if indent := line[:len(line)-len(content)]; content != "" && content[0] != '#' && strings.Contains(indent, "\t") {
-		return "the line begins with a tab: settings are not indented, and YAML indents by spaces only"
-	}
-	for _, r := range line {
-		if r != '\t' && (unicode.IsControl(r) || r == '\u2028' || r == '\u2029' || r == '\uFEFF') {
-			return fmt.Sprintf("it holds the invisible character %U", r)
-		}
-	}
-	return ""
 }

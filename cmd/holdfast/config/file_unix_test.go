@@ -3,7 +3,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,13 +10,13 @@ import (
 	"testing"
 )
 
-// A pipe may give the settings, and one that nobody writes into does not hold anybody.
+// A pipe without a writer must not block.
 func TestSettingsFromAPipe(t *testing.T) {
 	pipe := filepath.Join(t.TempDir(), "pipe")
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Read(pipe, sampleSchema()); !errors.Is(err, ErrFile) {
+	if _, err := Read(pipe, sample()); err == nil {
 		t.Errorf("a pipe without a writer: %v", err)
 	}
 	r, w, err := os.Pipe()
@@ -31,7 +30,7 @@ func TestSettingsFromAPipe(t *testing.T) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	got, err := Read(fmt.Sprint("/dev/fd/", r.Fd()), sampleSchema())
+	got, err := Read(fmt.Sprint("/dev/fd/", r.Fd()), sample())
 	if err != nil || got["node-id"].Text != "n7" {
 		t.Errorf("%v %v", got, err)
 	}

@@ -4,170 +4,239 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"holdfast/api/client"
+	"holdfast/bench/sale"
 )
 
-// crowd is everybody who wants to buy. All arrive as fast as the node answers; whoever finds nothing free while units are still held stands in a
-// queue and comes back, in order, when units are free again.
+// Counts summarizes what the buyers did.
+type Counts struct {
+	Buyers       int64 `json:"buyers"`
+	Requests     int64 `json:"requests"`
+	Refused      int64 `json:"refused"`
+	OverLimit    int64 `json:"over_limit"` // included in Refused
+	DoubleClicks int64 `json:"double_clicks"`
+	Webhooks     int64 `json:"webhooks_repeated"`
+	Placed       int64 `json:"placed"`
+	Paid         int64 `json:"paid"`
+	Cancelled    int64 `json:"cancelled"`
+	TooLate      int64 `json:"too_late"` // payments and cancellations of an expired hold
+}
+
+type buyer struct {
+	name         string
+	visits       int
+	hadHold      bool          // an expired hold may count toward the limit until it is released
+	doubleClicks bool          // sends each order twice, concurrently
+	greedy       bool          // tries to order a second unit
+	think        time.Duration // before steps
+	steps        []sale.Step   // none: lets the hold expire
+}
+
+func newBuyer(cfg *Config, n int) buyer {
+	r := rand.New(rand.NewPCG(cfg.Seed, uint64(n)))
+	b := buyer{name: fmt.Sprintf("buyer-%05d", n), doubleClicks: r.IntN(10) == 0, greedy: r.IntN(10) == 0}
+	b.think = time.Duration(r.Int64N(int64(min(cfg.HoldTTL/3, time.Second))))
+	switch percent := r.IntN(100); {
+	case percent < 48:
+		b.steps = []sale.Step{sale.Pay}
+	case percent < 63:
+		b.steps = []sale.Step{sale.Pay, sale.Pay} // The payment webhook arrives twice.
+	case percent < 78:
+		b.steps = []sale.Step{sale.Cancel}
+	}
+	return b
+}
+
+// crowd simulates the buyers and records every reply.
 type crowd struct {
-	cfg    *Config
-	client *client.Client // sends a call again under the same key until its outcome is known
-	book   *book
+	cfg     *Config
+	client  *client.Client
+	log     *sale.Log
+	midSale func()         // called once, at killAtPercent
+	holders sync.WaitGroup // buyers with a hold
 
-	arrived atomic.Int64
-	seats   chan buyer     // those of the queue who may come back
-	after   sync.WaitGroup // buyers with a hold
-	visits  atomic.Int64   // visits under way or called for
-	// seen is what was held and sold at one moment, as the node showed it last.
-	seen atomic.Pointer[client.Availability]
-
-	// onRush is called once: when so many orders are accepted, or so many buyers have come, that a power cut hits the crowd in the middle.
-	onRush       func()
-	orders, rush int64
-	cut          sync.Once
-
-	mu    sync.Mutex // guards queue
-	queue []buyer
+	mu         sync.Mutex // guards the fields below
+	waiting    []buyer
+	counts     Counts
+	acceptedAt []time.Time
 }
 
-const (
-	// lookEvery is how often the crowd looks whether anything is free.
-	lookEvery = 15 * time.Millisecond
-	// rushPercent of the buyers are in when the power is cut at the latest, so that others are still coming.
-	rushPercent = 60
-)
+func newCrowd(cfg *Config, c *client.Client) *crowd {
+	log := sale.NewLog(1)
+	log.AddSKUs(sale.SKU{Name: sku, Stock: cfg.Units, LimitPerUser: limitPerUser})
+	log.RequireExpiry(sku) // run returns only when nothing is held
+	return &crowd{cfg: cfg, client: c, log: log}
+}
 
-func newCrowd(cfg *Config, c *client.Client, onRush func()) *crowd {
-	crowd := &crowd{
-		cfg: cfg, client: c, book: newBook(), seats: make(chan buyer, cfg.Buyers), onRush: onRush,
-		orders: max(1, cfg.Units*cfg.CutAt/100), rush: max(1, int64(cfg.Buyers)*rushPercent/100),
+// run lets every buyer order once. Refused buyers then return as units are released, until all
+// units are paid for.
+func (c *crowd) run(ctx context.Context) (client.SKU, error) {
+	defer c.holders.Wait()
+	for n := range c.cfg.Buyers {
+		c.wait(newBuyer(c.cfg, n))
 	}
-	crowd.seen.Store(&client.Availability{})
-	return crowd
-}
-
-// run lets everybody in and returns when nothing is available or held any more, every buyer has come at least once, and whoever still had
-// something to do has done it.
-func (c *crowd) run(ctx context.Context) error {
-	doors, closeDoors := context.WithCancel(ctx)
-	defer closeDoors()
-	var callers sync.WaitGroup
-	for range c.cfg.Callers {
-		callers.Go(func() { c.caller(ctx, doors) })
+	c.admit(ctx, c.cfg.Buyers)
+	for sleep(ctx, pollInterval) {
+		s, err := c.client.SKU(ctx, sku)
+		if err != nil {
+			return s, fmt.Errorf("read the SKU: %w", err)
+		}
+		if s.Held == 0 {
+			c.holders.Wait() // A late payer may be about to queue again.
+		}
+		// Two buyers compete for each released unit.
+		if c.admit(ctx, 2*int(max(0, s.Available))) == 0 && s.Held == 0 {
+			return s, nil
+		}
 	}
-	err := c.watch(ctx)
-	closeDoors()
-	callers.Wait()
-	c.after.Wait()
-	return err
+	return client.SKU{}, errors.New("the sale did not finish")
 }
 
-// caller makes one visit after the other: first of those who were called back, then of new arrivals.
-func (c *crowd) caller(ctx, doors context.Context) {
-	for {
-		b, ok := c.next(doors)
-		if !ok {
+func (c *crowd) wait(b buyer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.waiting = append(c.waiting, b)
+}
+
+// admit lets up to n waiting buyers order, and returns how many did.
+func (c *crowd) admit(ctx context.Context, n int) int {
+	c.mu.Lock()
+	buyers := c.waiting[:min(n, len(c.waiting))]
+	c.waiting = c.waiting[len(buyers):]
+	c.mu.Unlock()
+
+	var visits sync.WaitGroup
+	slots := make(chan struct{}, c.cfg.Callers)
+	for _, b := range buyers {
+		slots <- struct{}{}
+		visits.Go(func() {
+			c.visit(ctx, b)
+			<-slots
+		})
+	}
+	visits.Wait()
+	return len(buyers)
+}
+
+func (c *crowd) visit(ctx context.Context, b buyer) {
+	if b.visits++; b.visits == 1 {
+		c.count(&c.counts.Buyers)
+	}
+	o := sale.Order{Key: fmt.Sprint(b.name, "-", b.visits), SKU: sku, User: b.name, Qty: 1}
+	var second sale.Reply
+	var click sync.WaitGroup
+	if b.doubleClicks {
+		click.Go(func() { second = c.place(ctx, o) })
+	}
+	reply := c.place(ctx, o)
+	click.Wait()
+	if b.doubleClicks {
+		// One click may be refused just before the other is accepted (R4). Record them in that
+		// order.
+		if second.Status == sale.Accepted {
+			reply, second = second, reply
+		}
+		c.count(&c.counts.DoubleClicks)
+		c.record(o, second)
+	}
+	c.record(o, reply)
+	if reply.Reason == "limit_exceeded" && !b.hadHold {
+		c.log.Contradict("%s never had a unit but was refused with limit_exceeded", b.name)
+	}
+	if reply.Status == sale.Accepted {
+		c.holders.Go(func() { c.checkOut(ctx, b, o, reply.ID) })
+	} else {
+		c.wait(b)
+	}
+}
+
+func (c *crowd) place(ctx context.Context, o sale.Order) sale.Reply {
+	p, err := c.client.PlaceOrder(ctx, o.Key, client.NewOrder{SKU: sku, User: o.User})
+	switch code := client.CodeOf(err); {
+	case err == nil && p.User == o.User && p.SKU == sku && p.Qty == o.Qty:
+		return sale.Reply{Status: sale.Accepted, ID: p.ID}
+	case code == "limit_exceeded":
+		c.count(&c.counts.OverLimit)
+		fallthrough
+	case code == "sold_out", code == "sold_out_pending", code == "insufficient_stock":
+		c.count(&c.counts.Refused)
+		return sale.Reply{Status: sale.Refused, Reason: code}
+	}
+	c.log.Contradict("key %s: unexpected reply %+v, %v", o.Key, p.Order, err)
+	return sale.Reply{Status: sale.Unknown}
+}
+
+func (c *crowd) record(o sale.Order, r sale.Reply) {
+	if !c.log.Placed(o, r) {
+		return
+	}
+	c.mu.Lock()
+	c.acceptedAt = append(c.acceptedAt, time.Now())
+	c.mu.Unlock()
+	if c.count(&c.counts.Placed) == max(1, c.cfg.Units*killAtPercent/100) {
+		c.midSale()
+	}
+}
+
+// checkOut performs the buyer's steps on an accepted order.
+func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) {
+	if b.greedy {
+		// This is accepted only if the first hold has already expired.
+		extra := o
+		extra.Key += "-extra"
+		c.record(extra, c.place(ctx, extra))
+	}
+	sleep(ctx, b.think)
+	for _, step := range b.steps {
+		if expired := c.update(ctx, sale.Update{Order: o, ID: id, Step: step}); expired {
+			// On a slow machine many payments are late. Their buyers try again, so the sale sells
+			// out.
+			b.think, b.hadHold = 0, true
+			c.wait(b)
 			return
 		}
-		if c.visit(ctx, b) == comeBack {
-			c.mu.Lock()
-			c.queue = append(c.queue, b)
-			c.mu.Unlock()
-		}
-		c.visits.Add(-1)
 	}
 }
 
-// next returns who comes next. Their visit counts as under way from now on, that of somebody called back from the call.
-func (c *crowd) next(doors context.Context) (b buyer, ok bool) {
-	select {
-	case b := <-c.seats:
-		return b, true
-	default:
+func (c *crowd) update(ctx context.Context, u sale.Update) (expired bool) {
+	var got client.Order
+	var err error
+	want, counter := "cancelled", &c.counts.Cancelled
+	if u.Step == sale.Pay {
+		want, counter, u.Payment = "confirmed", &c.counts.Paid, "pay-"+u.Order.Key
+		got, err = c.client.Confirm(ctx, u.ID, u.Payment)
+	} else {
+		got, err = c.client.Cancel(ctx, u.ID, "changed my mind")
 	}
-	c.visits.Add(1)
-	if n := c.arrived.Add(1); n <= int64(c.cfg.Buyers) {
-		c.book.count(func(t *Tally) { t.Buyers++ })
-		if n == c.rush {
-			c.cut.Do(c.onRush)
-		}
-		return person(c.cfg, int(n)), true
+	if p, ok := errors.AsType[*client.Problem](err); ok && (p.Code == "order_expired" || p.State == "expired") {
+		u.Step, counter = sale.Expire, &c.counts.TooLate
+	} else if err != nil || got.State != want || got.PaymentID != u.Payment {
+		c.log.Contradict("order %s should be %s: %+v, %v", u.ID, want, got, err)
+		return false
 	}
-	c.visits.Add(-1)
-	select {
-	case b := <-c.seats:
-		return b, true
-	case <-doors.Done():
-		return buyer{}, false
+	if first := c.log.Updated(u, sale.Accepted); !first {
+		counter = &c.counts.Webhooks
 	}
+	c.count(counter)
+	return u.Step == sale.Expire
 }
 
-// watch calls people back while units are free, and returns when there is nothing left to wait for.
-func (c *crowd) watch(ctx context.Context) error {
-	for pause(ctx, lookEvery) {
-		// What is under way is counted before the look, so that nothing can slip in between.
-		idle := c.arrived.Load() >= int64(c.cfg.Buyers) && c.visits.Load() == 0
-		a, err := c.client.Availability(ctx, sku)
-		if err != nil {
-			return errors.Join(fmt.Errorf("look at what is available: %w", err), ctx.Err())
-		}
-		c.look(&a)
-		if a.Available > 0 {
-			c.callBack(a.Available)
-		}
-		if !idle || a.Held > 0 || a.Available > 0 && c.waiting() > 0 {
-			continue
-		}
-		if over, err := c.over(ctx); over || err != nil {
-			return err
-		}
-	}
-	return fmt.Errorf("the sale did not end: %w", ctx.Err())
-}
-
-// look notes what was held and sold, unless somebody who knew less has answered: any node shows what it has applied itself.
-func (c *crowd) look(a *client.Availability) {
-	if a.AsOfIndex >= c.seen.Load().AsOfIndex {
-		c.seen.Store(a)
-	}
-}
-
-// over asks the leader whether nothing is available or held any more.
-func (c *crowd) over(ctx context.Context) (bool, error) {
-	s, err := c.client.SKU(ctx, sku)
-	if err != nil {
-		return false, errors.Join(fmt.Errorf("look at what is left: %w", err), ctx.Err())
-	}
-	c.look(&client.Availability{Available: s.Available, Held: s.Held, Sold: s.Sold, AsOfIndex: s.AsOfIndex})
-	return s.Held == 0 && (s.Available == 0 || c.waiting() == 0), nil
-}
-
-// callBack lets a few more of the queue come than units are free: some will find them gone, as in any shop.
-func (c *crowd) callBack(free int64) {
+// count increments a field of c.counts and returns the new value.
+func (c *crowd) count(field *int64) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := min(len(c.queue), int(2*free)+2, cap(c.seats)-len(c.seats))
-	c.visits.Add(int64(n))
-	for _, b := range c.queue[:n] {
-		c.seats <- b
-	}
-	c.queue = c.queue[n:]
+	*field++
+	return *field
 }
 
-// waiting is how many stand in the queue.
-func (c *crowd) waiting() int {
+func (c *crowd) status() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.queue)
-}
-
-// taken notes how many orders were accepted.
-func (c *crowd) taken(orders int64) {
-	if orders >= c.orders {
-		c.cut.Do(c.onRush)
-	}
+	n := &c.counts
+	return fmt.Sprintf("%s of %s sold; %s buyers, %s refusals, %s cancellations",
+		number(n.Paid), number(c.cfg.Units), number(n.Buyers), number(n.Refused), number(n.Cancelled))
 }

@@ -1,162 +1,281 @@
+// Package demo runs a complete sale on a temporary cluster, kills the leader in the middle, and
+// verifies the result.
+//
+// Run starts the nodes as subprocesses and sends a crowd of buyers to them over HTTP. Afterwards it
+// compares three independent records with the checker in bench/sale: the replies that the buyers
+// received, each node's log replayed from disk, and each node's SQLite database.
+//
+// Every step waits for an event instead of a fixed time, so a slow machine only takes longer.
 package demo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"sync"
 	"time"
 
-	"holdfast/api/topology"
+	"holdfast/api/client"
 )
 
-// Demo is a sale that has been held, and the nodes it was held on.
-type Demo struct {
-	// Proof is what the three counts came to.
-	Proof Proof
-	// Told is what the clients were told.
-	Told Told
-	// Took is how long everything took, Down how long the killed node was gone, Entries how many log entries the orders needed.
-	Took, Down time.Duration
-	Entries    int
-	// Nodes is how many there were, Addr the public address of the first, Dir its data directory.
-	Nodes     int
-	Addr, Dir string
+const (
+	sku          = "sneaker"
+	limitPerUser = 1
+	// The leader is killed once this share of the stock has been ordered.
+	killAtPercent = 40
+	// timeLimit only stops a demo that hangs.
+	timeLimit    = 15 * time.Minute
+	pollInterval = 20 * time.Millisecond
+)
 
-	cfg   Config
-	root  string
-	fleet fleet
-	show  *progress
-	// ended is what the live replicas said of themselves when everything was sold.
-	ended []topology.Shard
-	cuts  int
+// Config describes a demo. It has no defaults.
+type Config struct {
+	Program string // path of the holdfast binary
+	Nodes   int    // 1 or 3, so that every node has a replica of every shard
+	Units   int64
+	Buyers  int
+	Callers int // concurrent orders
+	HoldTTL time.Duration
+	Seed    uint64    // determines each buyer's behavior
+	Log     io.Writer // progress
+	Columns int       // terminal width of Log, or 0
+	Verbose bool      // copy the nodes' logs to Log
 }
 
-// Run holds a sale on nodes of its own, kills the one that leads in the middle, and compares what the clients were told, what each node's log replays
-// to, and what each node's SQLite holds. It returns an error when the sale could not be held to its end; a broken promise is no error but a Proof that
-// does not pass. Close must be called in any case but an error.
+// Result is the outcome of a demo.
+type Result struct {
+	Pass     bool     `json:"pass"`
+	Rows     []Row    `json:"checks"`
+	Findings []string `json:"faults,omitempty"`
+	Nodes    int      `json:"nodes"`
+	Counts   Counts   `json:"tally"`
+
+	Retried int64 `json:"asked_again"` // requests resent after a lost response
+	// unknown outcomes not caused by a connection to the killed node
+	Unknown    int64  `json:"unknown"`
+	Killed     string `json:"led_before"`
+	Successor  string `json:"led_after"`
+	GapMS      int64  `json:"gap_ms"` // longest time without an accepted order around the kill
+	DownMS     int64  `json:"down_ms"`
+	TookMS     int64  `json:"took_ms"`
+	LogEntries int    `json:"log_entries"`
+}
+
+// Demo is a finished sale and its stopped nodes.
+type Demo struct {
+	Result
+	Addr     string // public address of the first node
+	Database string // SQLite file of the first node
+
+	cfg      Config
+	console  *console
+	cluster  *cluster
+	balancer *balancer
+	client   *client.Client
+	crowd    *crowd
+}
+
+// Run runs the sale. A violated guarantee is not an error, but a Result that does not pass. If Run
+// succeeds, the caller must call Close.
 func Run(ctx context.Context, cfg Config) (_ *Demo, err error) {
-	d := &Demo{cfg: cfg.withDefaults()}
-	if d.root, err = os.MkdirTemp("", "holdfast-demo-"); err != nil {
-		return nil, fmt.Errorf("make a directory: %w", err)
+	d := &Demo{cfg: cfg, console: &console{w: cfg.Log, columns: cfg.Columns, begin: time.Now()}}
+	if d.cluster, err = newCluster(cfg, d.console); err != nil {
+		return nil, err
 	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, d.Close())
-		}
-	}()
-	ctx, cancel := context.WithTimeout(ctx, d.cfg.Limit)
+	d.Nodes, d.Addr, d.Database = cfg.Nodes, d.cluster.nodes[0].public, databasePath(d.cluster.nodes[0].dir)
+	ctx, cancel := context.WithTimeout(ctx, timeLimit)
 	defer cancel()
-	d.show = newProgress(d.cfg.Log, d.cfg.Columns)
-	if d.fleet, err = newFleet(&d.cfg, d.root); err != nil {
-		return nil, err
+	if err := d.cluster.run(ctx, d.sellAndVerify); err != nil {
+		return nil, errors.Join(err, d.Close())
 	}
-	if err := d.open(ctx); err != nil {
-		return nil, err
-	}
-	if err := d.sell(ctx); err != nil {
-		return nil, err
-	}
-	if err := d.fleet.drain(ctx); err != nil {
-		return nil, err
-	}
-	d.show.say("drained; counting what the clients were told, what the logs replay to, what SQLite holds")
-	if err := d.count(ctx); err != nil {
-		return nil, err
-	}
-	d.Took = time.Since(d.show.begin)
+	d.TookMS = time.Since(d.console.begin).Milliseconds()
 	return d, nil
 }
 
-// open starts the nodes.
-func (d *Demo) open(ctx context.Context) error {
-	if err := d.fleet.open(ctx); err != nil {
-		return err
-	}
-	for _, p := range d.fleet {
-		n := p.current()
-		d.show.say("%s on http://%s, process %d, ready after %.2f s", p.name, n.Ready.HTTP, n.PID(), n.Took.Seconds())
-	}
-	d.Nodes, d.Addr, d.Dir = len(d.fleet), d.fleet[0].current().Ready.HTTP, d.fleet[0].dir
-	return nil
-}
-
-// sell holds the sale.
-func (d *Demo) sell(ctx context.Context) error {
-	s, err := newSale(&d.cfg, d.fleet, d.show)
-	if err != nil {
-		return err
-	}
-	defer s.close()
-	if d.Nodes > 1 {
-		if err := settle(ctx, s.client, d.Nodes); err != nil {
-			return err
-		}
-		d.show.say("one cluster: every shard has a voter on each of the %d nodes", d.Nodes)
-	}
-	if err := s.open(ctx); err != nil {
-		return err
-	}
-	if d.Told, err = s.hold(ctx); err != nil {
-		return err
-	}
-	d.Down = s.outage.down
-	if d.Down > 0 {
-		d.cuts++
-	}
-	if d.Nodes == 1 {
-		return nil
-	}
-	last, err := s.client.SKU(ctx, sku)
-	if err != nil {
-		return fmt.Errorf("look at the end: %w", err)
-	}
-	d.show.say("all is sold; waiting until the replicas have noted their states")
-	d.ended, err = agreed(ctx, s.client, d.Nodes, last.Shard, last.AsOfIndex)
-	return err
-}
-
-// count reads the logs and databases of all nodes and compares.
-func (d *Demo) count(ctx context.Context) error {
-	var copies []Copy
-	for _, p := range d.fleet {
-		log, err := Replay(p.dir, sku)
-		if err != nil {
-			return fmt.Errorf("%s: %w", p.name, err)
-		}
-		stored, err := ReadStored(ctx, p.dir, sku)
-		if err != nil {
-			return fmt.Errorf("%s: %w", p.name, err)
-		}
-		copies = append(copies, Copy{Node: p.name, Log: log, Stored: stored})
-	}
-	d.Entries = copies[0].Log.Entries
-	d.Proof = Prove(Expected{Units: d.cfg.Units, Limit: limitPerUser, Cuts: d.cuts}, d.Told, copies, d.ended)
-	return nil
-}
-
-// Serve starts the nodes again, as they are, calls ready, and keeps them serving until the context ends.
+// Serve restarts the nodes, calls ready, and serves until ctx ends.
 func (d *Demo) Serve(ctx context.Context, ready func()) error {
-	if err := d.fleet.start(ctx); err != nil {
+	return d.cluster.run(ctx, func(running context.Context) error {
+		ready()
+		<-running.Done()
+		if ctx.Err() != nil {
+			return nil
+		}
+		return running.Err()
+	})
+}
+
+// Close removes the nodes' files.
+func (d *Demo) Close() error { return os.RemoveAll(d.cluster.dir) }
+
+func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
+	d.balancer = newBalancer(d.cluster.nodes, 2*d.cfg.Callers)
+	defer d.balancer.transport.CloseIdleConnections()
+	if d.client, err = d.balancer.client(); err != nil {
 		return err
 	}
-	ready()
-	for pause(ctx, faultEvery) {
-		if err := d.fleet.fault(); err != nil {
+	if err := awaitVoters(ctx, d.client, d.Nodes); err != nil {
+		return err
+	}
+	d.console.printf("%d-node cluster is ready", d.Nodes)
+	last, err := d.sell(ctx)
+	if err != nil {
+		return err
+	}
+
+	d.console.printf("sale finished; comparing the buyers' replies with each node's log and SQLite")
+	e := evidence{units: d.cfg.Units, replies: d.crowd.log}
+	if d.Nodes > 1 {
+		if e.shards, err = awaitHashes(ctx, d.client, d.Nodes, last.Shard, last.AsOfIndex); err != nil {
 			return err
 		}
 	}
-	return d.fleet.drain(context.WithoutCancel(ctx))
+	for _, n := range d.cluster.nodes {
+		if err := n.drain(ctx); err != nil {
+			return err
+		}
+		files, err := readFiles(ctx, n.name, n.dir)
+		if err != nil {
+			return fmt.Errorf("%s: %w", n.name, err)
+		}
+		e.nodes = append(e.nodes, files)
+	}
+	d.LogEntries = e.nodes[0].log.entries
+	return d.verify(&e)
 }
 
-// DatabasePath returns the file with the orders, of the first node.
-func (d *Demo) DatabasePath() string { return databasePath(d.Dir) }
+// sell runs the crowd and the failover concurrently, and returns the final state of the SKU.
+func (d *Demo) sell(ctx context.Context) (last client.SKU, err error) {
+	cfg := &d.cfg
+	spec := client.SKUSpec{SKU: sku, Stock: cfg.Units, HoldTTLMS: cfg.HoldTTL.Milliseconds(), LimitPerUser: limitPerUser, Hot: true}
+	if _, err := d.client.CreateSKU(ctx, spec); err != nil {
+		return last, fmt.Errorf("create the SKU: %w", err)
+	}
+	d.console.printf("selling %s units to %s buyers, one each; unpaid holds expire after %s",
+		number(cfg.Units), number(int64(cfg.Buyers)), cfg.HoldTTL)
 
-// Close ends the nodes that run, and removes their files.
-func (d *Demo) Close() error {
-	d.fleet.off()
-	if err := os.RemoveAll(d.root); err != nil {
-		return fmt.Errorf("remove the demo's files: %w", err)
+	var killedAt time.Time
+	var failover sync.WaitGroup
+	d.crowd = newCrowd(cfg, d.client)
+	d.crowd.midSale = func() {
+		d.cluster.abortOn(await(ctx, "the leader", func() error {
+			s, err := d.client.SKU(ctx, sku)
+			return cmp.Or(err, d.balancer.killDuringNextRequest(s.Leader))
+		}))
+	}
+	d.balancer.kill = func(leader *process) {
+		d.console.printf("killing leader %s with SIGKILL, %d requests in flight", leader.name, d.balancer.inFlight.Load())
+		d.Killed, killedAt = leader.name, time.Now()
+		leader.kill()
+		failover.Go(func() { d.cluster.abortOn(d.restart(ctx, leader, killedAt)) })
+	}
+	defer d.console.follow(d.crowd.status)()
+	last, err = d.crowd.run(ctx)
+	failover.Wait()
+
+	d.Counts, d.GapMS = d.crowd.counts, longestGap(d.crowd.acceptedAt, killedAt).Milliseconds()
+	d.Counts.Requests, d.Unknown, d.Retried = d.balancer.answered.Load(), d.balancer.unknown.Load(), d.balancer.retries.Load()
+	return last, err
+}
+
+// restart waits for a new leader, if there can be one, and then restarts the killed node.
+func (d *Demo) restart(ctx context.Context, killed *process, killedAt time.Time) error {
+	if d.Nodes > 1 {
+		err := await(ctx, "a new leader", func() error {
+			s, err := d.client.SKU(ctx, sku)
+			if d.Successor = s.Leader; err == nil && (s.Leader == "" || s.Leader == killed.name) {
+				return errors.New("none elected")
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		d.console.printf("%s took over after %.1fs", d.Successor, time.Since(killedAt).Seconds())
+		sleep(ctx, 500*time.Millisecond) // Let the killed node fall behind.
+	}
+	if err := d.cluster.start(ctx, killed); err != nil {
+		return fmt.Errorf("after the kill: %w", err)
+	}
+	d.DownMS = time.Since(killedAt).Milliseconds()
+	d.console.printf("%s restarted from its log", killed.name)
+	return nil
+}
+
+// longestGap returns the longest pause between accepted orders that overlaps the second after the
+// kill. Responses in flight can still arrive just after it.
+func longestGap(accepted []time.Time, kill time.Time) (longest time.Duration) {
+	for i := 1; i < len(accepted); i++ {
+		if accepted[i].After(kill) && accepted[i-1].Before(kill.Add(time.Second)) {
+			longest = max(longest, accepted[i].Sub(accepted[i-1]))
+		}
+	}
+	return longest
+}
+
+// console prints progress. On a terminal, the status line is redrawn in place.
+type console struct {
+	mu      sync.Mutex // guards w
+	w       io.Writer
+	columns int
+	begin   time.Time
+}
+
+func (c *console) printf(format string, args ...any) { c.write(fmt.Sprintf(format, args...), false) }
+
+func (c *console) write(text string, status bool) {
+	const clearLine = "\r\x1b[K"
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch line := fmt.Sprintf("%5.1fs  %s", time.Since(c.begin).Seconds(), text); {
+	case c.columns == 0:
+		fmt.Fprintln(c.w, line)
+	case status:
+		// A wrapped line could not be cleared.
+		fmt.Fprintf(c.w, "%s%.*s", clearLine, c.columns-1, line)
+	default:
+		fmt.Fprintln(c.w, clearLine+line)
+	}
+}
+
+// follow prints the status periodically, and a last time when stop is called.
+func (c *console) follow(status func() string) (stop func()) {
+	interval := 5 * time.Second
+	if c.columns > 0 {
+		interval = 100 * time.Millisecond
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var loop sync.WaitGroup
+	loop.Go(func() {
+		for sleep(ctx, interval) {
+			c.write(status(), true)
+		}
+	})
+	return func() {
+		cancel()
+		loop.Wait()
+		c.write(status(), false)
+	}
+}
+
+// sleep returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// await polls check until it returns nil.
+func await(ctx context.Context, what string, check func() error) error {
+	for err := check(); err != nil; err = check() {
+		if !sleep(ctx, 2*pollInterval) {
+			return fmt.Errorf("wait for %s: %w", what, err)
+		}
 	}
 	return nil
 }

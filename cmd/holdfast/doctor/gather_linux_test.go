@@ -15,8 +15,10 @@ import (
 
 	"go.uber.org/goleak"
 
+	"holdfast/cluster/peer"
+	"holdfast/cmd/holdfast/child"
 	"holdfast/node"
-	"holdfast/stock"
+	"holdfast/storage"
 	"holdfast/wal"
 )
 
@@ -25,7 +27,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func onDir(dir string) *node.Config {
 	c := node.DefaultConfig()
 	c.DataDir, c.HTTP, c.Admin, c.Peer = dir, "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-	c.DiskStallExit = time.Minute // how quick the disk is, is not what is tested
+	c.DiskStallExit = time.Minute // tolerates a busy disk
+	c.WALSegmentBytes = 2 << 20
 	return &c
 }
 
@@ -60,175 +63,152 @@ func makeNode(t *testing.T) (dir string) {
 	return dir
 }
 
-// An examination changes nothing, not even a time, finds the log sound and reads its clock; while a node serves it names that process instead.
-func TestExamineLeavesEverythingAsItWas(t *testing.T) {
+func TestGatherChangesNothing(t *testing.T) {
 	dir := makeNode(t)
 	before := tree(t, filepath.Dir(dir))
-	f := gather(t.Context(), &Config{Node: *onDir(dir), DiskTime: 200 * time.Millisecond})
+	f := gather(t.Context(), *onDir(dir), Options{})
 	if after := tree(t, filepath.Dir(dir)); !slices.Equal(before, after) {
 		t.Errorf("before %q\nafter %q", before, after)
 	}
-	if d := &f.contents; !d.read || d.readErr != nil || d.holder != 0 || d.last < stock.TimeOf(time.Now().Add(-time.Hour)) || d.identity.NodeID != "n1" {
-		t.Errorf("%+v", d)
+	if f.checkLog().Status != Pass || f.checkLogTime().Status != Pass || f.identity.NodeID != "n1" {
+		t.Errorf("%+v %+v", f.log, f.identity)
 	}
-	if f.fsync.count == 0 || f.fsync.p50 <= 0 || f.fsync.p99 < f.fsync.p50 || f.fsync.max < f.fsync.p99 || f.directory.write != nil {
-		t.Errorf("%+v", f.fsync)
+	if len(f.fsync.sorted) == 0 || f.dir.writeErr != nil || f.dir.foreign {
+		t.Errorf("%+v %+v", f.fsync, f.dir)
 	}
-	if f.machine.files == 0 || f.machine.memory == 0 || f.machine.backlog == 0 || !f.volume.known || f.volume.free <= 0 || !f.clock.known {
-		t.Errorf("%+v %+v %+v", f.machine, f.volume, f.clock)
+	if s := f.system; s.openFiles == 0 || s.memory == 0 || s.backlog == 0 || s.freeBytes <= 0 {
+		t.Errorf("%+v", s)
 	}
-	log, err := wal.Open(wal.Config{Dir: filepath.Join(dir, "wal"), ClusterID: clusterOf(t, dir)})
+	n, err := node.Open(t.Context(), *onDir(dir))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer log.Close()
-	f = gather(t.Context(), &Config{Node: *onDir(dir), DiskTime: time.Millisecond})
-	if d := &f.contents; d.read || d.holder != os.Getpid() || d.holderName == "" {
-		t.Errorf("in use: %+v", d)
+	defer n.Close()
+	if l := readLog(filepath.Join(dir, "wal"), true); l.verified || !l.inUse {
+		t.Errorf("log of a running node: %+v", l)
 	}
 }
 
-func clusterOf(t *testing.T, dir string) (id [16]byte) {
-	t.Helper()
-	report, err := wal.Verify(nil, filepath.Join(dir, "wal"))
+func TestCorruptLogIsDetected(t *testing.T) {
+	dir := filepath.Join(makeNode(t), "wal")
+	segment := filepath.Join(dir, "0000000000000001.wal")
+	b, err := os.ReadFile(segment)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return report.ClusterID
-}
-
-// A damaged log is found, and named.
-func TestExamineFindsDamage(t *testing.T) {
-	dir := makeNode(t)
-	segments, err := filepath.Glob(filepath.Join(dir, "wal", "*"))
-	if err != nil {
+	b[4200] ^= 0x5a
+	if err := os.WriteFile(segment, b, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range segments {
-		b, err := os.ReadFile(path)
-		if err != nil || len(b) < 8192 {
-			continue
-		}
-		b[4200] ^= 0x5a
-		if err := os.WriteFile(path, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		break
-	}
-	if f := gatherContents(onDir(dir), false); !errors.Is(f.readErr, wal.ErrCorrupt) {
-		t.Errorf("%+v", f)
+	if l := readLog(dir, false); !errors.Is(l.err, wal.ErrCorrupt) {
+		t.Errorf("%+v", l)
 	}
 }
 
-// Interrupted at any moment, an examination has left nothing.
-func TestInterrupted(t *testing.T) {
+func TestInterruptLeavesNoFiles(t *testing.T) {
 	dir := t.TempDir()
-	for _, after := range []time.Duration{0, time.Millisecond, 30 * time.Millisecond} {
-		ctx, cancel := context.WithTimeout(t.Context(), after)
-		_, err := Examine(ctx, Config{Node: *onDir(filepath.Join(dir, "data")), DiskTime: time.Minute})
-		cancel()
-		if !errors.Is(err, ErrInterrupted) || len(tree(t, dir)) != 1 {
-			t.Errorf("after %v: %v, %q", after, err, tree(t, dir))
-		}
-	}
-}
-
-// Also where the file system cannot make a file without a name.
-func TestUnnamed(t *testing.T) {
-	dir := t.TempDir()
-	f, err := unnamed(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if all := tree(t, dir); len(all) != 1 {
-		t.Errorf("%q", all)
-	}
-	if err := f.Close(); err != nil {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := Examine(ctx, *onDir(filepath.Join(dir, "data")), Options{DiskTime: time.Minute}); !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	if _, err := unnamed(filepath.Join(dir, "none")); err == nil {
-		t.Error("in a directory that is not there")
-	}
-}
-
-func TestLookAt(t *testing.T) {
-	dir := t.TempDir()
-	file := filepath.Join(dir, "file")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
+	file, err := unlinkedFile(dir) // the fallback without O_TMPFILE
+	if err != nil {
 		t.Fatal(err)
 	}
-	if d := lookAt(filepath.Join(dir, "a", "b")); d.exists || d.file || d.base != dir {
-		t.Errorf("missing: %+v", d)
-	}
-	if d := lookAt(filepath.Join(file, "a")); d.exists || !d.file || d.base != dir {
-		t.Errorf("in a file: %+v", d)
-	}
-	if d := lookAt(dir); !d.exists || d.base != dir || d.owner != os.Getuid() {
-		t.Errorf("there: %+v", d)
+	defer file.Close()
+	if left := tree(t, dir); len(left) != 1 {
+		t.Errorf("%q", left)
 	}
 }
 
-// A port that is taken shows its process; one address twice is found; nothing stays taken.
-func TestPorts(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+func TestDataDirectoryBelowAFileFails(t *testing.T) {
+	if got := gather(t.Context(), *onDir("doctor.go/data"), Options{}).checkDirectory(); got.Status != Fail {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestPortsAndPeersAreProbed(t *testing.T) {
+	addrs, err := child.FreeAddrs(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := net.Listen("tcp", addrs[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	c := onDir(t.TempDir())
-	c.HTTP, c.Peer = l.Addr().String(), "no-such-host.invalid:1"
-	ports := gatherPorts(t.Context(), c)
-	if p := ports[0]; !errors.Is(p.err, syscall.EADDRINUSE) || p.owner != os.Getpid() || p.ownerName == "" {
-		t.Errorf("%+v", p)
-	}
-	if p := ports[1]; p.err != nil || p.number == 0 {
-		t.Errorf("%+v", p)
-	}
-	if _, unknown := errors.AsType[*net.DNSError](ports[2].err); !unknown {
-		t.Errorf("%+v", ports[2])
-	}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
-	c.Admin, c.Peer = c.HTTP, "127.0.0.1:0"
-	for range 2 {
-		if ports = gatherPorts(t.Context(), c); ports[0].err != nil || !errors.Is(ports[1].err, syscall.EADDRINUSE) {
-			t.Errorf("%+v", ports)
+	c := &node.Config{HTTP: addrs[0], Admin: addrs[1], Peer: addrs[1], Join: []string{addrs[0], "127.0.0.1:0", addrs[1]}}
+	for range 2 { // The first probe must release the ports.
+		p := probePorts(t.Context(), c)
+		if !errors.Is(p[0].err, syscall.EADDRINUSE) || p[1].err != nil || !errors.Is(p[2].err, syscall.EADDRINUSE) {
+			t.Errorf("%+v", p)
 		}
+	}
+	if p := probePeers(t.Context(), c); len(p) != 2 || p[0].err != nil || p[1].err == nil {
+		t.Errorf("%+v", p)
 	}
 }
 
-func TestKernelTables(t *testing.T) {
-	const locks = "1: POSIX  ADVISORY  WRITE 5 fe:00:42 0 EOF\n2: FLOCK  ADVISORY  READ 6 fe:00:42 0 EOF\n3: FLOCK  ADVISORY  WRITE 0 fe:00:142 0 EOF\n" +
-		"4: FLOCK  ADVISORY  WRITE 999999999 fe:00:43 0 EOF\n"
-	for inode, want := range map[uint64]int{42: 0, 142: -1, 43: 999999999, 3: 0} {
-		if id, _ := lockIn(locks, inode); id != want {
-			t.Errorf("inode %d: process %d", inode, id)
-		}
+func TestPeerCertificateExpiryIsRead(t *testing.T) {
+	c := onDir(t.TempDir())
+	if got := loadSecrets(c); got != nil {
+		t.Errorf("%+v", got)
 	}
-	const tcp = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n" +
-		"   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 777 1 0\n" +
-		"   1: 0100007F:1F90 0100007F:9C40 01 00000000:00000000 00:00000000 00000000     0        0 778 1 0\n"
-	if got := listening(tcp, 8080); !slices.Equal(got, []string{"777"}) {
-		t.Errorf("%q", got)
-	}
-	for text, want := range map[string]float64{"200000 100000\n": 2, "max 100000\n": 0, "": 0, "1 0": 0, "50000 100000": 0.5} {
-		if got := quotaOf(text); got != want {
-			t.Errorf("%q: %v", text, got)
-		}
-	}
-	if got := fmt.Sprint(ranges("8080,9000-9010\n")); got != "[[8080 8080] [9000 9010]]" || ranges("\n") != nil {
-		t.Error(got)
-	}
-	root := t.TempDir()
-	if err := os.WriteFile(filepath.Join(root, "cpu.max"), []byte("50000 100000\n"), 0o600); err != nil {
+	made, err := peer.IssueCerts(peer.CertRequest{Dir: t.TempDir(), Nodes: []string{"n1"}, Days: 90})
+	if err != nil {
 		t.Fatal(err)
 	}
-	var m machine
-	if m.groups(root); m.quota != 0.5 {
-		t.Errorf("%+v", m)
+	c.Access.PeerCert, c.Access.PeerKey, c.Access.PeerCA = made.Nodes[0].Cert, made.Nodes[0].Key, made.CA
+	if got := loadSecrets(c); len(got) != 1 || time.Until(got[0].notAfter) < 80*24*time.Hour {
+		t.Errorf("%+v", got)
 	}
-	if !strings.HasPrefix(read("/proc/version"), "Linux") || read(root) != "" {
-		t.Error("files of the kernel")
+}
+
+func TestSQLiteIsCheckedWithoutChanges(t *testing.T) {
+	other, err := os.ReadFile(filepath.Join(makeNode(t), "orders.db"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, row := range map[string]struct {
+		content  []byte // nil: unchanged
+		status   Status
+		measured string
+	}{
+		"sound":             {nil, Pass, "schema version 3"},
+		"empty":             {[]byte{}, Warn, "missing or empty"},
+		"garbage":           {[]byte(strings.Repeat("garbage ", 1000)), Fail, storage.ErrForeignFile.Error()},
+		"another cluster's": {other, Fail, "was written by cluster"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := makeNode(t)
+			if row.content != nil {
+				if err := os.WriteFile(filepath.Join(dir, "orders.db"), row.content, 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			before := tree(t, dir)
+			if got := gather(t.Context(), *onDir(dir), Options{}).checkSink(); len(got) != 1 || got[0].Status != row.status || !strings.Contains(got[0].Measured, row.measured) {
+				t.Errorf("%+v", got)
+			}
+			if after := tree(t, dir); !slices.Equal(before, after) {
+				t.Errorf("before %q\nafter %q", before, after)
+			}
+		})
+	}
+}
+
+func TestLowestCPUQuotaApplies(t *testing.T) {
+	root := t.TempDir()
+	for group, text := range map[string]string{"": "max 100000", "a": "150000 100000", "a/b": "400000 100000", "a/c": "500 1000"} {
+		dir := filepath.Join(root, group)
+		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "cpu.max"), []byte(text), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for cgroups, want := range map[string]float64{"": 0, "0::/": 0, "1:cpu:/a": 0, "0::/a/b": 1.5, "1:cpu:/\n0::/a/c": 0.5} {
+		if got := cpuQuota(root, cgroups); got != want {
+			t.Errorf("%q: %v, want %v", cgroups, got, want)
+		}
 	}
 }

@@ -1,105 +1,271 @@
 package doctor
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"os"
-	"runtime"
-	"runtime/debug"
-
-	"holdfast/node"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
 )
 
-const (
-	// otherFiles is what the node opens beside connections and segments: the database, snapshots, the peer port, the audit log.
-	otherFiles = 512
-	// leastMemory is what the node has beside the bodies of requests, with nothing in its ledgers.
-	leastMemory = 128 << 20
-	// shortBacklog is less than a crowd that comes in one second needs while the node is busy accepting.
-	shortBacklog = 1024
-	goodBacklog  = 4096
-)
+// system is what the kernel reports. A zero value means unknown.
+type system struct {
+	fileSystem         string
+	freeBytes          int64
+	inodes, freeInodes uint64
+	openFiles          int64
+	memory             int64   // the smaller of RAM and the cgroup limit
+	backlog            int     // net.core.somaxconn
+	cpuQuota           float64 // in processors
+	// Port lists such as "8080,9000-9100".
+	ephemeralPorts, reservedPorts string
 
-// What is not looked at, and why: transparent huge pages (the Go runtime asks for what it wants since 1.21), vm.overcommit_memory (Go reserves address
-// space without charge), swappiness and dirty ratios (the log is synced at every batch).
-func gatherMachine() machine {
-	m := machine{processors: runtime.GOMAXPROCS(0), goLimit: debug.SetMemoryLimit(-1), processorsSet: os.Getenv("GOMAXPROCS") != ""}
-	m.system()
-	return m
+	clockSynced bool
+	clockError  time.Duration
 }
 
-func judgeMachine(c *node.Config, f *facts) []Check {
-	m := &f.machine
-	var checks []Check
-	if m.files > 0 {
-		checks = append(checks, judgeFiles(c, m))
-	}
-	if m.memory > 0 || m.memoryLimit > 0 {
-		checks = append(checks, judgeMemory(c, m))
-	}
-	checks = append(checks, judgeProcessors(m))
-	if m.backlog > 0 {
-		checks = append(checks, judgeBacklog(m))
-	}
-	return checks
+type directory struct {
+	path     string
+	base     string // path, or its nearest existing ancestor
+	mode     fs.FileMode
+	foreign  bool // owned by another user
+	writeErr error
 }
 
-// judgeFiles: connections are not the only ones that need descriptors. When a crowd has them all, the log cannot open its next segment.
-func judgeFiles(c *node.Config, m *machine) Check {
-	const name = "open files"
-	conns := c.MaxConns + c.MaxAdminConns
-	rest := uint64(c.WALHardBytes/c.WALSegmentBytes) + otherFiles
-	need := uint64(conns) + rest
-	if m.files >= need {
-		return pass(name, "%s may be open, %s are needed", grouped(int(min(m.files, math.MaxInt32))), grouped(int(need)))
-	}
-	fix := fmt.Sprintf("LimitNOFILE=%d in the unit, or ulimit -Hn %d", max(65536, need), max(65536, need))
-	if m.files > rest+uint64(c.MaxAdminConns)+1 {
-		fix += fmt.Sprintf("; or --max-conns %d", m.files-rest-uint64(c.MaxAdminConns))
-	}
-	return fail(name, fix, "%d may be open; --max-conns, --max-admin-conns and the log need %d, and without a descriptor the log ends the node", m.files, need)
-}
-
-func judgeMemory(c *node.Config, m *machine) Check {
-	const name = "memory"
-	have, whose := m.memory, "of the machine"
-	if m.memoryLimit > 0 && (have == 0 || m.memoryLimit < have) {
-		have, whose = m.memoryLimit, "of the control group"
-	}
-	limit, target := m.goLimit, fmt.Sprintf("--memory-limit %d", have/5*4>>20<<20)
-	if c.MemoryLimit > 0 {
-		limit = c.MemoryLimit
-	}
-	switch need := c.MaxBodyMemoryBytes + leastMemory; {
-	case have < need:
-		fix := fmt.Sprintf("more memory; or --max-body-memory %d", max(1<<20, have/4>>20<<20))
-		return fail(name, fix, "%s %s; requests alone may take %s (--max-body-memory), and the kernel would end the node", size(have), whose, size(c.MaxBodyMemoryBytes))
-	case limit != math.MaxInt64 && limit > have/20*19:
-		return warn(name, target, "%s %s, and the memory limit is %s: too near, or above", size(have), whose, size(limit))
-	}
-	return pass(name, "%s %s", size(have), whose)
-}
-
-func judgeProcessors(m *machine) Check {
-	const name = "processors"
-	switch {
-	case m.quota > 0 && m.quota < 1:
-		return warn(name, "CPUQuota=100% or more in the unit", "a quota of %.2g processors: the node stands still for a part of each period", m.quota)
-	case m.quota > 0 && float64(m.processors) > math.Ceil(m.quota):
-		fix := "unset GOMAXPROCS"
-		if !m.processorsSet {
-			fix = fmt.Sprintf("GOMAXPROCS=%d", int(math.Ceil(m.quota)))
+func statDirectory(path string) directory {
+	abs, _ := filepath.Abs(path)
+	d := directory{path: cmp.Or(abs, path)}
+	for d.base = d.path; d.base != filepath.Dir(d.base); d.base = filepath.Dir(d.base) {
+		if info, err := os.Stat(d.base); err == nil {
+			d.mode, d.foreign = info.Mode().Perm(), ownedByOther(info)
+			break
 		}
-		return warn(name, fix, "the Go runtime uses %d of a quota of %.2g: it is throttled", m.processors, m.quota)
 	}
-	return pass(name, "%d", m.processors)
+	return d
 }
 
-func judgeBacklog(m *machine) Check {
-	const name = "listen backlog"
-	if m.backlog < shortBacklog {
-		fix := fmt.Sprintf("sudo sysctl -w net.core.somaxconn=%d", goodBacklog)
-		return warn(name, fix, "%d connections may wait to be accepted (net.core.somaxconn): a crowd that comes at once is dropped, and tries again a second later", m.backlog)
+func (f *facts) checkDirectory() Check {
+	const c check = "data directory"
+	switch d := f.dir; {
+	case errors.Is(d.writeErr, syscall.EROFS):
+		return c.fail("sudo mount -o remount,rw "+d.base, "%s is read-only", d.base)
+	case errors.Is(d.writeErr, syscall.ENOSPC), errors.Is(d.writeErr, syscall.EDQUOT):
+		return c.fail("free some space", "%s is full", d.base)
+	case errors.Is(d.writeErr, fs.ErrPermission):
+		return c.fail("sudo install -d -m 0750 -o $USER "+d.path, "%s is not writable", d.base)
+	case d.writeErr != nil:
+		return c.fail("use another --data-dir", "%v", d.writeErr)
+	case d.base != d.path:
+		return c.pass("%s can be created", d.path)
+	case d.mode&0o027 != 0:
+		return c.warn("chmod 0750 "+d.path, "%s is accessible to other users (mode %04o)", d.path, d.mode)
+	case d.foreign:
+		return c.warn("run doctor as the node's user", "%s belongs to another user", d.path)
+	default:
+		return c.pass("%s is writable, mode %04o", d.path, d.mode)
 	}
-	return pass(name, "%d connections may wait to be accepted", m.backlog)
+}
+
+func (f *facts) checkFileSystem() Check {
+	const c check = "file system"
+	switch kind := f.system.fileSystem; kind {
+	case "":
+		return skipped
+	case "tmpfs", "ramfs":
+		return c.fail("put --data-dir on a disk", "%s loses all orders on reboot", kind)
+	case "overlay", "aufs":
+		return c.warn("mount a volume at "+f.dir.path, "%s is deleted with its container", kind)
+	case "nfs", "smb", "9p", "fuse", "ceph", "afs":
+		return c.warn("put --data-dir on a local disk", "%s may not honor fsync and file locks", kind)
+	default:
+		return c.pass("%s", kind)
+	}
+}
+
+func (f *facts) checkSpace() Check {
+	const c check = "free space"
+	cfg, free := &f.cfg, f.system.freeBytes
+	// The log keeps two segments allocated. Each shard keeps its snapshot while it writes the next.
+	minimum := max(3*cfg.WALSegmentBytes-f.log.bytes, cfg.WALSegmentBytes)
+	maximum := cfg.WALHardBytes + 2*cfg.WALSegmentBytes - f.log.bytes +
+		2*cfg.SnapshotBytes*int64(cfg.Shards) + cfg.Access.AuditFileBytes*int64(cfg.Access.AuditFiles)
+	if cfg.Sink == "sqlite" {
+		maximum += 1 << 30
+	}
+	measured := fmt.Sprintf("%s free, up to %s needed", size(free), size(maximum))
+	switch {
+	case f.system.fileSystem == "":
+		return skipped
+	case free < minimum:
+		fix := fmt.Sprintf("free some space, or use --wal-segment-bytes %d", max(1, free/8>>20)<<20)
+		return c.fail(fix, "%s free, at least %s needed", size(free), size(minimum))
+	case free < maximum:
+		return c.warn("free "+size(maximum-free)+", or lower --wal-hard-bytes and --wal-soft-bytes", "%s", measured)
+	}
+	return c.pass("%s", measured)
+}
+
+func (f *facts) checkInodes() Check {
+	const c check = "inodes"
+	switch free := f.system.freeInodes; {
+	case f.system.inodes == 0: // allocated on demand
+		return skipped
+	case free < 100:
+		return c.fail("remove files", "%d free", free)
+	case free < 10_000:
+		return c.warn("remove files", "%d free", free)
+	default:
+		return c.pass("%d free", free)
+	}
+}
+
+type fsyncTimes struct {
+	sorted []time.Duration
+	err    error
+}
+
+// measureFsync overwrites blocks of a preallocated file, as the log does. It returns an error if
+// dir is not writable.
+func measureFsync(ctx context.Context, dir string, limit time.Duration) (m fsyncTimes, _ error) {
+	const blockBytes, blocks, maxSamples = 4096, 512, 2000
+	file, err := anonymousFile(dir)
+	if err != nil {
+		return m, err
+	}
+	defer file.Close()
+	if _, err := file.Write(make([]byte, blocks*blockBytes)); err != nil {
+		return m, err
+	}
+	m.err = file.Sync()
+	block, deadline := make([]byte, blockBytes), time.Now().Add(limit)
+	for i := 0; i < maxSamples && m.err == nil && ctx.Err() == nil && (i == 0 || time.Now().Before(deadline)); i++ {
+		block[0]++
+		start := time.Now()
+		_, err := file.WriteAt(block, int64(i%blocks)*blockBytes)
+		m.err = cmp.Or(err, fdatasync(file))
+		m.sorted = append(m.sorted, time.Since(start).Round(time.Microsecond))
+	}
+	slices.Sort(m.sorted)
+	return m, nil
+}
+
+// unlinkedFile creates a file and removes its name.
+func unlinkedFile(dir string) (*os.File, error) {
+	file, err := os.CreateTemp(dir, ".doctor-*")
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(file.Name()); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+func (f *facts) checkFsync() Check {
+	const c check = "fsync"
+	n := len(f.fsync.sorted)
+	if f.fsync.err != nil {
+		return c.fail("check dmesg and replace the disk", "%v", f.fsync.err)
+	} else if n == 0 {
+		return skipped
+	}
+	p50, p99, worst := f.fsync.sorted[n/2], f.fsync.sorted[n*99/100], f.fsync.sorted[n-1]
+	measured := fmt.Sprintf("p50 %v, p99 %v, max %v in %d writes of 4 KiB", p50, p99, worst, n)
+	switch {
+	case worst >= f.cfg.DiskStallExit/2:
+		return c.fail("use a faster disk, or raise --disk-stall-exit", "%s; the node exits at %v", measured, f.cfg.DiskStallExit)
+	case p99 > 10*time.Millisecond:
+		return c.warn("use a dedicated disk with power-loss protection", "%s", measured)
+	case p50 < 20*time.Microsecond:
+		return c.warn("check /sys/block/*/queue/write_cache and the VM's disk cache", "%s; too fast to be durable", measured)
+	}
+	return c.pass("%s", measured)
+}
+
+// checkOpenFiles fails instead of warning, because the node exits if connections leave no
+// descriptor for the next log segment.
+func (f *facts) checkOpenFiles() Check {
+	const c check = "open files"
+	const otherFiles = 512 // database, snapshots, peers, audit log
+	have := f.system.openFiles
+	need := int64(f.cfg.MaxConns+f.cfg.MaxAdminConns) + f.cfg.WALHardBytes/f.cfg.WALSegmentBytes + otherFiles
+	switch {
+	case have == 0:
+		return skipped
+	case have < need:
+		fix := fmt.Sprintf("set LimitNOFILE=%d or ulimit -Hn, or lower --max-conns", max(65536, need))
+		return c.fail(fix, "limit %d, %d needed", have, need)
+	}
+	return c.pass("limit %d, %d needed", have, need)
+}
+
+func (f *facts) checkMemory() Check {
+	const c check = "memory"
+	const idleBytes = 128 << 20
+	switch have, need := f.system.memory, f.cfg.MaxBodyMemoryBytes+idleBytes; {
+	case have == 0:
+		return skipped
+	case have < need:
+		return c.fail("add memory, or lower --max-body-memory", "%s, at least %s needed", size(have), size(need))
+	case f.cfg.MemoryLimit > have/20*19:
+		fix := fmt.Sprintf("use --memory-limit %d", have/5*4>>20<<20)
+		return c.warn(fix, "%s, too little for a memory limit of %s", size(have), size(f.cfg.MemoryLimit))
+	default:
+		return c.pass("%s", size(have))
+	}
+}
+
+func (f *facts) checkProcessors() Check {
+	const c check = "processors"
+	switch quota := f.system.cpuQuota; {
+	case quota > 0 && quota < 1:
+		return c.warn("set CPUQuota=100% or more", "CPU quota %.3g; the node pauses in every period", quota)
+	case quota > 0 && float64(f.processors) > math.Ceil(quota):
+		fix := fmt.Sprintf("set GOMAXPROCS=%.0f", math.Ceil(quota))
+		return c.warn(fix, "%d in use with a CPU quota of %.3g; the node is throttled", f.processors, quota)
+	}
+	return c.pass("%d", f.processors)
+}
+
+func (f *facts) checkBacklog() Check {
+	const c check = "listen backlog"
+	switch n := f.system.backlog; {
+	case n == 0:
+		return skipped
+	case n < 1024:
+		return c.warn("sudo sysctl -w net.core.somaxconn=4096", "%d connections; larger bursts are dropped", n)
+	default:
+		return c.pass("%d connections", n)
+	}
+}
+
+const enableNTP = "sudo timedatectl set-ntp true"
+
+func (f *facts) checkClock() Check {
+	const c check = "clock"
+	now := f.now.UTC().Format(time.RFC3339)
+	switch {
+	case f.now.Year() < 2026:
+		return c.fail(enableNTP, "%s is in the past", now)
+	case f.clockStep.Abs() > 100*time.Millisecond:
+		return c.warn(enableNTP, "%s, stepped by %v during this run", now, f.clockStep.Round(time.Millisecond))
+	case !f.system.clockSynced:
+		return c.warn(enableNTP, "%s, no synchronization detected", now)
+	case f.system.clockError > f.cfg.MaxClockSkew:
+		return c.warn(enableNTP, "%s, possible error %v exceeds --max-clock-skew", now, f.system.clockError)
+	}
+	return c.pass("%s, synchronized to within %v", now, f.system.clockError)
+}
+
+func size(bytes int64) string {
+	if bytes < 1<<30 {
+		return fmt.Sprintf("%.0f MiB", float64(bytes)/(1<<20))
+	}
+	return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30))
 }

@@ -1,100 +1,103 @@
 package doctor
 
 import (
-	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
+	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"golang.org/x/sys/unix"
 )
 
-// system reads what the kernel says. What it does not say stays zero.
-func (m *machine) system() {
+var fileSystems = map[uint32]string{
+	unix.EXT4_SUPER_MAGIC: "ext4", unix.XFS_SUPER_MAGIC: "xfs", unix.BTRFS_SUPER_MAGIC: "btrfs", 0x2fc12fc1: "zfs",
+	unix.TMPFS_MAGIC: "tmpfs", unix.RAMFS_MAGIC: "ramfs", unix.OVERLAYFS_SUPER_MAGIC: "overlay", 0x61756673: "aufs",
+	unix.NFS_SUPER_MAGIC: "nfs", unix.CIFS_SUPER_MAGIC: "smb", unix.SMB2_SUPER_MAGIC: "smb", unix.V9FS_MAGIC: "9p",
+	unix.FUSE_SUPER_MAGIC: "fuse", unix.CEPH_SUPER_MAGIC: "ceph", unix.AFS_SUPER_MAGIC: "afs", unix.F2FS_SUPER_MAGIC: "f2fs",
+}
+
+func readSystem(dir string) (s system) {
+	var volume unix.Statfs_t
+	if unix.Statfs(dir, &volume) == nil {
+		s.fileSystem = cmp.Or(fileSystems[uint32(volume.Type)], fmt.Sprintf("type %#x", volume.Type))
+		s.freeBytes, s.inodes, s.freeInodes = int64(volume.Bavail)*int64(volume.Frsize), volume.Files, volume.Ffree
+	}
 	var files unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err == nil {
-		m.files = files.Max // the Go runtime raises the soft limit to it
+	if unix.Getrlimit(unix.RLIMIT_NOFILE, &files) == nil {
+		// Go raises the soft limit to the hard limit.
+		s.openFiles = int64(min(files.Max, math.MaxInt64))
 	}
-	var s unix.Sysinfo_t
-	if err := unix.Sysinfo(&s); err == nil {
-		m.memory = int64(s.Totalram) * int64(s.Unit)
+	memory, _ := memlimit.FromSystem()
+	if limit, err := memlimit.FromCgroup(); err == nil {
+		memory = min(memory, limit)
 	}
-	if limit, err := memlimit.FromCgroup(); err == nil && limit <= math.MaxInt64 {
-		m.memoryLimit = int64(limit)
+	s.memory = int64(memory)
+	s.cpuQuota = cpuQuota("/sys/fs/cgroup", readText("/proc/self/cgroup"))
+	s.backlog, _ = strconv.Atoi(readText("/proc/sys/net/core/somaxconn"))
+	s.ephemeralPorts = strings.Join(strings.Fields(readText("/proc/sys/net/ipv4/ip_local_port_range")), "-")
+	s.reservedPorts = readText("/proc/sys/net/ipv4/ip_local_reserved_ports")
+	var clock unix.Timex
+	if _, err := unix.Adjtimex(&clock); err == nil {
+		s.clockSynced, s.clockError = clock.Status&unix.STA_UNSYNC == 0, time.Duration(clock.Maxerror)*time.Microsecond
 	}
-	m.groups("/sys/fs/cgroup")
-	m.backlog = int(number(read("/proc/sys/net/core/somaxconn")))
-	if ports := strings.Fields(read("/proc/sys/net/ipv4/ip_local_port_range")); len(ports) == 2 {
-		m.firstLocalPort, m.lastLocalPort = int(number(ports[0])), int(number(ports[1]))
-	}
-	m.reservedPorts = ranges(read("/proc/sys/net/ipv4/ip_local_reserved_ports"))
-	m.unprivilegedPort = int(number(read("/proc/sys/net/ipv4/ip_unprivileged_port_start")))
+	return s
 }
 
-// groups takes the tightest processor quota of the process's control group (version 2) and of all
-// above it.
-func (m *machine) groups(root string) {
-	path := ""
-	for line := range strings.Lines(read("/proc/self/cgroup")) {
-		if below, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
-			path = below
+// readText returns "" if the file is unreadable.
+func readText(path string) string {
+	text, _ := os.ReadFile(path)
+	return strings.TrimSpace(string(text))
+}
+
+// cpuQuota returns the lowest quota of a process's cgroup (v2) and its ancestors, or 0 for no
+// quota. cgroups is the content of /proc/self/cgroup.
+func cpuQuota(dir, cgroups string) (lowest float64) {
+	_, path, _ := strings.Cut("\n"+cgroups, "\n0::")
+	path, _, _ = strings.Cut(path, "\n")
+	for name := range strings.SplitSeq(filepath.Clean("/"+path), "/") {
+		dir = filepath.Join(dir, name)
+		var quota, period float64
+		if _, err := fmt.Sscan(readText(filepath.Join(dir, "cpu.max")), &quota, &period); err == nil {
+			lowest = min(cmp.Or(lowest, math.MaxFloat64), quota/period)
 		}
 	}
-	for at := filepath.Clean("/" + path); ; at = filepath.Dir(at) {
-		if quota := quotaOf(read(filepath.Join(root, at, "cpu.max"))); quota > 0 && (m.quota == 0 || quota < m.quota) {
-			m.quota = quota
-		}
-		if at == "/" {
-			return
+	return lowest
+}
+
+// anonymousFile creates a file that disappears however the process exits.
+func anonymousFile(dir string) (*os.File, error) {
+	if file, err := os.OpenFile(dir, unix.O_TMPFILE|os.O_RDWR, 0o600); err == nil {
+		return file, nil
+	}
+	return unlinkedFile(dir)
+}
+
+func fdatasync(file *os.File) error {
+	for {
+		if err := unix.Fdatasync(int(file.Fd())); !errors.Is(err, unix.EINTR) {
+			return err
 		}
 	}
 }
 
-// quotaOf reads "200000 100000", two processors, or "max 100000", no bound.
-func quotaOf(text string) float64 {
-	fields := strings.Fields(text)
-	if len(fields) != 2 || number(fields[1]) == 0 {
-		return 0
-	}
-	return float64(number(fields[0])) / float64(number(fields[1]))
+func ownedByOther(info fs.FileInfo) bool {
+	return int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid()
 }
 
-// ranges reads "8080,9000-9010".
-func ranges(text string) (all [][2]int) {
-	for part := range strings.SplitSeq(strings.TrimSpace(text), ",") {
-		first, last, found := strings.Cut(part, "-")
-		if !found {
-			last = first
-		}
-		if from := number(first); from > 0 {
-			all = append(all, [2]int{int(from), int(number(last))})
-		}
-	}
-	return all
-}
-
-// number reads a positive number; anything else, "max" too, is 0.
-func number(text string) int64 {
-	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
-	if err != nil || n < 0 || n == math.MaxInt64 {
-		return 0
-	}
-	return n
-}
-
-// read returns the first lines of a small file, "" when it cannot be read.
-func read(path string) string {
-	f, err := os.Open(path)
+// LogInUse reports whether a node has locked the log in dir. It briefly takes a shared lock.
+func LogInUse(dir string) bool {
+	file, err := os.Open(filepath.Join(dir, "LOCK"))
 	if err != nil {
-		return ""
+		return false
 	}
-	defer f.Close()
-	b, err := bufio.NewReader(f).Peek(4096)
-	if len(b) == 0 && err != nil {
-		return ""
-	}
-	return string(b)
+	defer file.Close()
+	return errors.Is(unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
 }

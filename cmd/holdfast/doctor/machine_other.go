@@ -2,5 +2,15 @@
 
 package doctor
 
-// system: this system is not asked; what is unknown is not judged.
-func (m *machine) system() {}
+import (
+	"io/fs"
+	"os"
+)
+
+func readSystem(string) system                   { return system{} }
+func anonymousFile(dir string) (*os.File, error) { return unlinkedFile(dir) }
+func fdatasync(file *os.File) error              { return file.Sync() }
+func ownedByOther(fs.FileInfo) bool              { return false }
+
+// LogInUse is implemented only on Linux.
+func LogInUse(string) bool { return false }

@@ -1,175 +1,161 @@
 package fleettest
 
 import (
-	"context"
+	"cmp"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"slices"
+	"time"
 
-	"holdfast/api/topology"
+	"golang.org/x/sync/errgroup"
+
+	"holdfast/api/client"
+	"holdfast/bench/sale"
+	"holdfast/bench/target"
+	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
-	"holdfast/storage"
 )
 
-// maxLookups bounds the orders that are looked up one by one.
-const maxLookups = 2000
+const (
+	maxLookups  = 4000
+	parallelism = 8
+)
 
-// Audit holds cluster and storage against the ledger, when no load runs and all nodes are up: unknown outcomes are made definite; every
-// SKU, through every node, has exactly the units held and sold that callers were told of; every order that they were told of is there, in
-// its state; every node's database holds exactly those orders; and the replicas of every shard have the same hash.
-func (f *Fleet) Audit() {
+// Audit fails the test unless the counters on every node, the orders in the API and every node's
+// database match the replies, and all replicas have the same state hash. No load may be running.
+func (f *Fleet) Audit() sale.Summary {
 	f.t.Helper()
+	f.AwaitSettled()
 	f.Resolve()
-	f.auditSKUs()
-	f.auditOrders()
+	sources := []sale.Source{{Name: "API", Lookup: f.lookUpOrders, MaxLookups: maxLookups}}
 	for _, n := range f.Live() {
-		f.Await(waittest.Patience, "the database of "+n.ID+" holds what was acknowledged", func() string { return f.wrongRows(n) })
-	}
-	f.Await(waittest.Patience, "the replicas are identical", f.wrongHashes)
-	f.ledger.mu.Lock()
-	defer f.ledger.mu.Unlock()
-	for i, text := range f.ledger.wrong {
-		f.t.Error(text)
-		if i > 20 {
-			f.t.Errorf("and %d more", len(f.ledger.wrong)-i-1)
-			break
+		counters := make(map[string]sale.Counters)
+		for _, sku := range f.skus {
+			s, err := n.Retrying.SKU(waittest.Context(f.t), sku)
+			f.must(err)
+			counters[sku] = sale.Counters{Stock: s.Stock, Available: s.Available, Held: s.Held, Sold: s.Sold}
 		}
+		sources = append(sources, sale.Source{Name: n.ID, Counters: counters})
 	}
-	f.ledger.wrong = nil
+	verdict, err := f.log.Check(sources...)
+	f.must(cmp.Or(err, verdict.Err()))
+	if verdict.Unresolved > 0 {
+		f.t.Fatalf("%d outcomes are unknown", verdict.Unresolved)
+	}
+	for _, n := range f.Live() {
+		f.Await("the database of "+n.ID+" matches the replies", func() error { return f.checkDatabase(n) })
+	}
+	f.Await("the replicas are identical", f.checkHashes)
+	f.t.Logf("%d orders; %v", verdict.Clients.Orders, f.Stats)
+	return verdict.Clients
 }
 
-// auditSKUs compares the counters of each SKU, as each node tells them, with the ledger.
-func (f *Fleet) auditSKUs() {
-	ctx := waittest.Context(f.t)
-	held, sold := make(map[string]int64), make(map[string]int64)
-	for _, o := range f.ledger.Orders() {
-		switch o.State {
-		case "held":
-			held[o.SKU]++
-		case "confirmed":
-			sold[o.SKU]++
+// Resolve makes every unknown outcome final. No load may be running.
+func (f *Fleet) Resolve() {
+	f.t.Helper()
+	var g errgroup.Group
+	g.SetLimit(parallelism)
+	unknown := f.Stats.unknown
+	f.Stats.unknown = nil
+	for i := range unknown {
+		g.Go(func() error { return f.resolve(&unknown[i], i%3) })
+	}
+	f.must(g.Wait())
+	for _, op := range unknown {
+		if op.Step == 0 && op.Result.ID != "" {
+			f.resolvedIDs = append(f.resolvedIDs, op.Result.ID)
 		}
 	}
-	for sku, units := range f.ledger.stocks() {
-		for _, n := range f.Live() {
-			s, err := n.Patient.SKU(ctx, sku)
+}
+
+// resolve exercises all three ways to resolve an order: retry it, read its outcome, or fence its
+// key. If the first two find no order, the key is fenced too. Updates are always retried.
+func (f *Fleet) resolve(op *Op, method int) error {
+	const byRetry, byOutcome = 0, 1
+	ctx, c := waittest.Context(f.t), pick(f.Live()).Retrying
+	if op.Step != 0 || method == byRetry {
+		if op.send(ctx, c); op.Step != 0 || !client.IsRefused(op.Err) {
+			f.logReply(op)
+			return op.Err
+		}
+	}
+	read := c.Fence
+	if method == byOutcome {
+		read = c.Outcome
+	}
+	out, err := read(ctx, op.Order.SKU, op.Order.Key)
+	if client.CodeOf(err) == "outcome_not_seen" {
+		out, err = c.Fence(ctx, op.Order.SKU, op.Order.Key)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("resolve %s: %w", op.Order.Key, err)
+	case out.Order == nil:
+		f.log.Placed(op.Order, sale.Reply{Status: sale.Fenced, Reason: "fenced"})
+	default:
+		op.Result, op.Err = *out.Order, nil
+		f.logReply(op)
+	}
+	return nil
+}
+
+func (f *Fleet) lookUpOrders(wanted func(id string) bool, visit func(sale.Record)) error {
+	ids := slices.Clone(f.resolvedIDs)
+	for _, sku := range f.skus {
+		for _, o := range f.Stats.AcceptedSince(sku, time.Time{}) {
+			ids = append(ids, o.ID)
+		}
+	}
+	ids = slices.DeleteFunc(ids, func(id string) bool { return !wanted(id) })
+	var g errgroup.Group
+	g.SetLimit(parallelism)
+	records := make([]sale.Record, len(ids))
+	for i, id := range ids {
+		g.Go(func() error {
+			o, err := pick(f.Live()).Retrying.Order(waittest.Context(f.t), id)
 			if err != nil {
-				f.ledger.Wrong("%s, through %s: %v", sku, n.ID, err)
-			} else if s.Held != held[sku] || s.Sold != sold[sku] || s.Stock != units || s.Available != units-held[sku]-sold[sku] {
-				f.ledger.Wrong("%s, through %s: %d held, %d sold, %d available of %d; callers were told of %d held and %d sold of %d",
-					sku, n.ID, s.Held, s.Sold, s.Available, s.Stock, held[sku], sold[sku], units)
+				return fmt.Errorf("acknowledged order %s: %w", id, err)
 			}
-		}
+			records[i] = target.RecordOfOrder(o)
+			return nil
+		})
 	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	return sale.List(records)(visit)
 }
 
-func (l *Ledger) stocks() map[string]int64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return maps.Clone(l.stock)
-}
-
-// auditOrders looks acknowledged orders up, all or a part of them, and keys that must not have been executed.
-func (f *Fleet) auditOrders() {
-	orders := f.ledger.Orders()
-	keys := slices.Sorted(maps.Keys(orders))
-	stride := max(1, len(keys)/maxLookups)
-	f.each((len(keys)+stride-1)/stride, func(i int) {
-		ctx := waittest.Context(f.t)
-		want := orders[keys[i*stride]]
-		o, err := f.anyone().Patient.Order(ctx, want.ID)
-		if err != nil || (Order{ID: o.ID, SKU: o.SKU, User: o.User, State: o.State}) != want {
-			f.ledger.Wrong("key %s was acknowledged as %+v; now it is %+v, %v", keys[i*stride], want, o, err)
-		}
+// checkDatabase ignores the rows of shards that the node no longer replicates.
+func (f *Fleet) checkDatabase(n *Node) error {
+	replicated := make(map[uint32]bool)
+	for _, s := range f.Shards() {
+		replicated[s.ID] = slices.ContainsFunc(s.Replicas, func(r meta.ReplicaStatus) bool { return r.Node == n.ID })
+	}
+	verdict, err := f.log.Check(sale.Source{
+		Name:   n.ID,
+		Covers: func(sku string) bool { return replicated[f.ShardOf(sku)] },
+		Orders: func(visit func(sale.Record)) error {
+			rows, err := f.opts.ReadOrders(f.t.Context(), filepath.Join(n.DataDir, "orders.db"))
+			for _, row := range rows {
+				visit(target.RecordOfRow(row))
+			}
+			return err
+		},
 	})
-	f.ledger.lateComers()
+	return cmp.Or(err, verdict.Err())
 }
 
-// lateComers notes orders whose callers had been told that they were not executed.
-func (l *Ledger) lateComers() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for key, why := range l.never {
-		if o, there := l.orders[key]; there {
-			l.wrong = append(l.wrong, fmt.Sprintf("key %s was not executed (%s), and then was: %+v", key, why, o))
-		}
-	}
-}
-
-// wrongRows says how a node's database differs from the ledger, "" when it does not. It must hold the shards of which the node has a replica; what there
-// is of others is of earlier days.
-func (f *Fleet) wrongRows(n *Node) string {
-	rows, err := f.opts.ReadOrders(context.Background(), filepath.Join(n.dir, "orders.db"))
-	if err != nil {
-		return err.Error()
-	}
-	shards, err := f.Shards()
-	if err != nil {
-		return err.Error()
-	}
-	here := make(map[uint32]bool)
-	for _, s := range shards {
-		here[s.ID] = slices.ContainsFunc(s.Replicas, func(r topology.Replica) bool { return r.Node == n.ID })
-	}
-	elsewhere := func(sku string) bool { return !here[f.ShardOf(sku)] }
-	rows = slices.DeleteFunc(rows, func(r storage.OrderRow) bool { return elsewhere(r.SKU) })
-	return f.ledger.without(elsewhere).compare(rows)
-}
-
-// without returns a ledger of the orders of other SKUs.
-func (l *Ledger) without(elsewhere func(sku string) bool) *Ledger {
-	some := newLedger()
-	some.orders = l.Orders()
-	maps.DeleteFunc(some.orders, func(_ string, o Order) bool { return elsewhere(o.SKU) })
-	return some
-}
-
-// compare says how the rows of a database differ from the ledger, "" when they do not.
-func (l *Ledger) compare(rows []storage.OrderRow) string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	seen := make(map[string]bool, len(rows))
-	for _, r := range rows {
-		o, known := l.orders[r.Key]
-		switch {
-		case !known:
-			return fmt.Sprintf("a row of which nobody was told: %+v", r)
-		case seen[r.Key]:
-			return fmt.Sprintf("two rows with key %s", r.Key)
-		case o != Order{ID: r.ID, SKU: r.SKU, User: r.User, State: r.State} || r.Qty != 1:
-			return fmt.Sprintf("key %s was acknowledged as %+v, the row is %+v", r.Key, o, r)
-		}
-		seen[r.Key] = true
-	}
-	if len(rows) != len(l.orders) {
-		return fmt.Sprintf("%d rows, %d orders were acknowledged", len(rows), len(l.orders))
-	}
-	return ""
-}
-
-// wrongHashes says which replicas are not known to be identical, "" for none.
-func (f *Fleet) wrongHashes() string {
-	shards, err := f.Shards()
-	if err != nil {
-		return err.Error()
-	}
-	busy := make(map[uint32]bool)
-	for sku := range f.ledger.stocks() {
-		busy[f.ShardOf(sku)] = true
-	}
-	for _, s := range shards {
-		first := s.Replicas[0]
+func (f *Fleet) checkHashes() error {
+	for _, s := range f.Shards() {
+		// Idle shards and single replicas write no hash marks (R24).
+		marked := len(s.Replicas) > 1 && slices.ContainsFunc(f.skus, func(sku string) bool { return f.ShardOf(sku) == s.ID })
 		for _, r := range s.Replicas {
-			switch {
-			case r.Down != "":
-				return fmt.Sprintf("shard %d on %s: %s", s.ID, r.Node, r.Down)
-			case r.HashIndex != first.HashIndex || busy[s.ID] && len(s.Replicas) > 1 && r.HashIndex == 0:
-				return fmt.Sprintf("shard %d: hashes of different positions: %+v", s.ID, s.Replicas)
-			case r.StateHash != first.StateHash:
-				return fmt.Sprintf("shard %d: the replicas differ: %+v", s.ID, s.Replicas)
+			first := s.Replicas[0]
+			if r.Down != "" || r.HashIndex != first.HashIndex || r.StateHash != first.StateHash || marked && r.HashIndex == 0 {
+				return fmt.Errorf("shard %d: %+v", s.ID, s.Replicas)
 			}
 		}
 	}
-	return ""
+	return nil
 }

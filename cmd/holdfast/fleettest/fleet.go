@@ -1,90 +1,148 @@
+// Package fleettest runs a cluster of real processes for tests.
+//
+// A test calls [Start], runs clients with [Fleet.Load], and kills, pauses or restarts nodes. At the
+// end, [Fleet.Audit] compares the clients' replies with every node and its database. The holdfast
+// program must be in PATH. All processes exit with the test.
 package fleettest
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"holdfast/api/client"
-	"holdfast/cluster/placement"
+	"holdfast/bench/sale"
+	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
+	"holdfast/stock"
+	"holdfast/storage"
 )
 
-// hashEvery is how often replicas compare their states, so that an audit need not wait for long.
-const hashEvery = "500ms"
-
-// diskStallExit allows the disk of a busy machine more than a user's.
-const diskStallExit = "1m"
-
-// Fleet is a cluster of processes. Its methods are for the goroutine of the test.
-type Fleet struct {
-	t       testing.TB
-	opts    Options
-	program string
-	dir     string
-	nodes   []*Node
-	ledger  *Ledger
-	// shards has the shard of each partition.
-	shards []uint32
+// Options describe a fleet. All fields are optional.
+type Options struct {
+	Nodes  int      // default 3
+	Shards int      // default 4
+	Args   []string // additional flags for every node
+	// Configure may change the DataDir, Addrs and Prefix of a new node.
+	Configure func(n *Node)
+	// ReadOrders replaces storage.ReadOrders. A test that serves a node's file system must read in
+	// another process, because a page fault in SQLite's mapping would deadlock the test.
+	ReadOrders func(ctx context.Context, database string) ([]storage.OrderRow, error)
+	// Observe is called concurrently after every call of a load.
+	Observe func(Op)
 }
 
-// Start starts a cluster: its nodes have the same --join list. All are ready when it returns;
-// AwaitSettled waits for their replicas.
-func Start(t testing.TB, o Options) *Fleet {
+// Fleet is a cluster of processes. Only the test's goroutine may call its methods.
+type Fleet struct {
+	Nodes []*Node // including nodes that are down
+	Stats *Stats
+
+	t           testing.TB
+	opts        Options
+	dir         string
+	partitions  []uint32 // shard by partition
+	skus        []string
+	log         *sale.Log
+	lastKey     atomic.Int64
+	resolvedIDs []string // accepted orders whose reply was lost
+}
+
+// Start starts a cluster and waits until it has settled.
+func Start(t testing.TB, opts Options) *Fleet {
 	t.Helper()
-	f := &Fleet{t: t, opts: o.withDefaults(), program: program(t), dir: t.TempDir(), ledger: newLedger()}
-	f.shards = placement.Partitions(f.opts.Shards)
-	t.Cleanup(f.end)
-	for range f.opts.Nodes {
-		f.prepare()
+	opts.Shards = cmp.Or(opts.Shards, 4)
+	if opts.ReadOrders == nil {
+		opts.ReadOrders = storage.ReadOrders
 	}
-	for _, n := range f.nodes {
-		n.join(f.peers())
+	f := &Fleet{
+		Stats: newStats(), t: t, opts: opts, dir: t.TempDir(), partitions: meta.Partitions(opts.Shards), log: sale.NewLog(1),
 	}
-	f.StartAll(f.nodes)
+	for range cmp.Or(opts.Nodes, 3) {
+		f.Add()
+	}
+	for _, n := range f.Nodes {
+		n.join = f.Nodes[len(f.Nodes)-1].join // the initial nodes share one --join list
+	}
+	f.StartAll(f.Nodes...)
+	f.AwaitSettled()
 	return f
 }
 
-// StartAll starts nodes that are down, all at once, with the command lines they always have.
-func (f *Fleet) StartAll(nodes []*Node) {
+func (f *Fleet) must(err error) {
 	f.t.Helper()
-	failed := make([]error, len(nodes))
-	var wg sync.WaitGroup
-	for i, n := range nodes {
-		wg.Go(func() { failed[i] = n.start() })
-	}
-	wg.Wait()
-	if err := errors.Join(failed...); err != nil {
+	if err != nil {
 		f.t.Fatal(err)
 	}
 }
 
-// Add prepares one node more, that joins the others when it is started with Restart, and returns it. Its args come after those of all
-// nodes.
-func (f *Fleet) Add(args ...string) *Node {
+// Add creates a node that joins the cluster when it is started.
+func (f *Fleet) Add() *Node {
 	f.t.Helper()
-	n := f.prepare()
-	n.join(f.peers())
-	n.args = append(n.args, args...)
+	addrs, err := child.FreeAddrs(3)
+	f.must(err)
+	id := fmt.Sprint("n", len(f.Nodes)+1)
+	n := &Node{ID: id, Index: len(f.Nodes), DataDir: filepath.Join(f.dir, id), Addrs: [3]string(addrs), fleet: f}
+	if f.opts.Configure != nil {
+		f.opts.Configure(n)
+	}
+	n.logFile, err = os.Create(filepath.Join(f.dir, id+".log"))
+	f.must(err)
+	n.Client, err = client.New(client.Config{Addr: n.Addrs[0], AdminAddr: n.Addrs[1]})
+	f.must(err)
+	n.Retrying = n.Client.Retrying(client.RetryPolicy{Backoff: 5 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
+	f.t.Cleanup(n.close)
+	f.Nodes = append(f.Nodes, n)
+	for _, peer := range f.Nodes {
+		n.join = append(n.join, peer.Addrs[2])
+	}
 	return n
 }
 
-// Node returns a node, from 0.
-func (f *Fleet) Node(i int) *Node { return f.nodes[i] }
+// StartAll starts nodes concurrently and waits until they are ready.
+func (f *Fleet) StartAll(nodes ...*Node) {
+	f.t.Helper()
+	var g errgroup.Group
+	for _, n := range nodes {
+		g.Go(func() error { return n.Start(waittest.Context(f.t)) })
+	}
+	f.must(g.Wait())
+}
 
-// Nodes returns all nodes, those that are down too.
-func (f *Fleet) Nodes() []*Node { return f.nodes }
+// KillAll kills all nodes at the same time.
+func (f *Fleet) KillAll() {
+	// Mark first: a node that dies last must not count as live while its peers are gone.
+	for _, n := range f.Nodes {
+		n.MarkDown()
+	}
+	var wg sync.WaitGroup
+	for _, n := range f.Nodes {
+		wg.Go(n.Kill)
+	}
+	wg.Wait()
+}
 
-// Named returns the node with that id, nil when there is none.
-func (f *Fleet) Named(id string) *Node {
-	for _, n := range f.nodes {
+// Live returns the nodes that are neither down nor paused.
+func (f *Fleet) Live() []*Node { return liveNodes(f.Nodes) }
+
+func liveNodes(nodes []*Node) []*Node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return n.uptime.Load() == nil })
+}
+
+// LiveNode returns the node with the given ID, or nil if no such node is live.
+func (f *Fleet) LiveNode(id string) *Node {
+	for _, n := range f.Live() {
 		if n.ID == id {
 			return n
 		}
@@ -92,101 +150,234 @@ func (f *Fleet) Named(id string) *Node {
 	return nil
 }
 
-// Live returns the nodes that are neither down nor paused.
-func (f *Fleet) Live() (live []*Node) {
-	for _, n := range f.nodes {
-		if n.Up() {
-			live = append(live, n)
-		}
-	}
-	return live
-}
-
-// Ledger is what the crowds of this fleet were told.
-func (f *Fleet) Ledger() *Ledger { return f.ledger }
-
-// prepare gives a node its name, directory, addresses and command line.
-func (f *Fleet) prepare() *Node {
+// Await is waittest.UntilNil with slower polling, for checks that load the cluster.
+func (f *Fleet) Await(event string, check func() error) {
 	f.t.Helper()
-	i := len(f.nodes)
-	n := &Node{ID: fmt.Sprintf("n%d", i+1), Index: i, fleet: f}
-	n.dir = filepath.Join(f.dir, n.ID)
-	if f.opts.DirOf != nil {
-		n.dir = f.opts.DirOf(i)
-	}
-	if f.opts.AddrsOf != nil {
-		n.addrs = f.opts.AddrsOf(i)
-	} else {
-		free, err := child.FreeAddrs(3)
+	waittest.UntilNil(f.t, event, func() error {
+		err := check()
 		if err != nil {
-			f.t.Fatal(err)
+			time.Sleep(20 * time.Millisecond)
 		}
-		copy(n.addrs[:], free)
-	}
-	var err error
-	cfg := client.Config{Addr: n.addrs[0], AdminAddr: n.addrs[1], HTTP: f.opts.HTTP(i)}
-	if n.Client, err = client.New(cfg); err != nil {
-		f.t.Fatal(err)
-	}
-	f.t.Cleanup(n.Client.Close)
-	n.Patient = n.Client.Retrying(client.Policy{Backoff: 5 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
-	n.args = append(n.args, "serve", "--node-id", n.ID, "--data-dir", n.dir, "--http", n.addrs[0], "--admin", n.addrs[1], "--peer", n.addrs[2],
-		"--shards", fmt.Sprint(f.opts.Shards), "--hash-every", hashEvery, "--disk-stall-exit", diskStallExit, "--bootstrap-wait", "0s")
-	n.args = append(append(n.args, f.opts.Args...), f.opts.ArgsOf(i)...)
-	f.nodes = append(f.nodes, n)
-	return n
+		return err
+	})
 }
 
-func (n *Node) join(peers []string) { n.args = append(n.args, "--join", strings.Join(peers, ",")) }
-
-func (f *Fleet) peers() (all []string) {
-	for _, n := range f.nodes {
-		all = append(all, n.addrs[2])
-	}
-	return all
+// Shards returns the data shards as a live node reports them.
+func (f *Fleet) Shards() (shards []meta.ShardStatus) {
+	f.t.Helper()
+	f.Await("a node lists the shards", func() (err error) {
+		shards, err = pick(f.Live()).Client.Shards(f.t.Context())
+		return err
+	})
+	return shards
 }
 
-// end kills what runs, and shows the logs of a test that failed.
-func (f *Fleet) end() {
-	for _, n := range f.nodes {
-		n.Kill()
-		if f.t.Failed() {
-			f.t.Logf("the last of the log of %s:\n%s", n.ID, lastLines(n.Log(), 60))
+// ShardOf returns the shard of a SKU.
+func (f *Fleet) ShardOf(sku string) uint32 { return f.partitions[stock.PartitionOf(sku)] }
+
+// BusiestLeader returns the live node that leads most of the SKUs, and those SKUs.
+func (f *Fleet) BusiestLeader(skus []string) (leader *Node, led []string) {
+	f.t.Helper()
+	waittest.Until(f.t, "a SKU has a leader", func() bool {
+		byNode := make(map[*Node][]string)
+		for _, s := range f.Shards() {
+			n := f.LiveNode(s.Leader)
+			for _, sku := range skus {
+				if n != nil && f.ShardOf(sku) == s.ID {
+					byNode[n] = append(byNode[n], sku)
+				}
+			}
+			if len(byNode[n]) > len(led) {
+				leader, led = n, byNode[n]
+			}
+		}
+		return leader != nil
+	})
+	return leader, led
+}
+
+// CreateSKUs creates SKUs, spread evenly over the shards, whose holds do not expire. No load may
+// be running.
+func (f *Fleet) CreateSKUs(count int, units int64) (names []string) {
+	f.t.Helper()
+	perShard := make(map[uint32]int)
+	for i := 0; len(names) < count; i++ {
+		name := fmt.Sprint("sku-", i)
+		if perShard[f.ShardOf(name)] > len(names)/f.opts.Shards || slices.Contains(f.skus, name) {
+			continue
+		}
+		spec := client.SKUSpec{SKU: name, Stock: units, HoldTTLMS: 24 * time.Hour.Milliseconds()}
+		_, err := f.Live()[0].Retrying.CreateSKU(waittest.Context(f.t), spec)
+		f.must(err)
+		f.log.AddSKUs(sale.SKU{Name: name, Stock: units})
+		perShard[f.ShardOf(name)]++
+		names, f.skus = append(names, name), append(f.skus, name)
+	}
+	return names
+}
+
+// AwaitSettled waits until all live nodes are ready and agree on the leaders, every group has its
+// full set of healthy voters, and no membership change is running.
+func (f *Fleet) AwaitSettled() {
+	f.t.Helper()
+	f.Await("the cluster settles", func() error {
+		leaders := make(map[uint32]string)
+		for _, n := range f.Live() {
+			if err := f.checkSettled(n.Client, leaders); err != nil {
+				return fmt.Errorf("%s: %w", n.ID, err)
+			}
+		}
+		return nil
+	})
+}
+
+func (f *Fleet) checkSettled(c *client.Client, leaders map[uint32]string) error {
+	ctx := f.t.Context()
+	o, err := c.Cluster(ctx)
+	metaVoters := min(5, len(o.Nodes)-1+len(o.Nodes)%2) // always odd
+	if err != nil || len(o.Changes) > 0 || o.Meta.Leader == "" || len(o.Meta.Voters) != metaVoters {
+		return fmt.Errorf("cluster %+v, error %v", o, err)
+	}
+	shards, err := c.Shards(ctx)
+	if err != nil || len(shards) != f.opts.Shards {
+		return fmt.Errorf("%d shards, error %v", len(shards), err)
+	}
+	for _, s := range shards {
+		leaders[s.ID] = cmp.Or(leaders[s.ID], s.Leader)
+		degraded := slices.ContainsFunc(s.Replicas, func(r meta.ReplicaStatus) bool {
+			// the second of two is a learner
+			return r.Down != "" || r.Role != meta.Voter && len(o.Nodes) != 2
+		})
+		if degraded || len(s.Replicas) != min(3, len(o.Nodes)) || s.Leader == "" || s.Leader != leaders[s.ID] {
+			return fmt.Errorf("shard %+v", s)
 		}
 	}
-}
-
-func lastLines(text string, max int) string {
-	lines := strings.Split(text, "\n")
-	return strings.Join(lines[len(lines)-min(max, len(lines)):], "\n")
-}
-
-// start runs a node that is down and returns when it is ready.
-func (n *Node) start() error {
-	ctx := waittest.Context(n.fleet.t)
-	process, err := n.run(ctx)
-	if err != nil {
-		return fmt.Errorf("%s: %w", n.ID, err)
+	if r, err := c.Ready(ctx); err != nil || !r.Ready {
+		return fmt.Errorf("not ready: %+v, error %v", r.Checks, err)
 	}
-	n.set(process)
 	return nil
 }
 
-// run starts a process; when the context ends before it is ready it is killed.
-func (n *Node) run(ctx context.Context) (*child.Node, error) {
-	line := append(append([]string{}, n.fleet.opts.Prefix(n.Index)...), n.fleet.program)
-	return child.Start(ctx, line[0], append(line[1:], n.args...), appender(n.logPath()))
+// Node is one member of a fleet across all its restarts.
+type Node struct {
+	ID      string
+	Index   int
+	DataDir string
+	Addrs   [3]string // public, admin and peer address
+	Prefix  []string  // command that execs the program, such as "ip netns exec NAME"
+	// Client sends a call once. Retrying repeats it until the outcome is known.
+	Client, Retrying *client.Client
+
+	fleet   *Fleet
+	join    []string
+	logFile *os.File
+	process atomic.Pointer[child.Node]
+	// uptime identifies the current period without a kill or pause. It is nil between periods.
+	uptime atomic.Pointer[time.Time]
 }
 
-// appender adds what is written to a file, which it opens for each write: a process is outlived by nobody who could close it.
-type appender string
+// Args returns the arguments of the program.
+func (n *Node) Args() []string {
+	return append([]string{
+		"serve", "--node-id", n.ID, "--data-dir", n.DataDir, "--shards", fmt.Sprint(n.fleet.opts.Shards),
+		"--http", n.Addrs[0], "--admin", n.Addrs[1], "--peer", n.Addrs[2],
+		"--join", strings.Join(n.join, ","), "--bootstrap-wait", "0s",
+		"--hash-every", "500ms", // shortens the audit
+		"--disk-stall-exit", "1m", // tolerates a busy test machine
+	}, n.fleet.opts.Args...)
+}
 
-// Write never fails: a node must not feel that nobody reads its log.
-func (a appender) Write(p []byte) (int, error) {
-	f, err := os.OpenFile(string(a), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+// Start starts the process and waits until it is ready. If ctx ends first, the process is killed.
+// Any goroutine may call Start.
+func (n *Node) Start(ctx context.Context) error {
+	err := n.launch(ctx)
 	if err == nil {
-		_, _ = f.Write(p)
-		_ = f.Close()
+		n.uptime.Store(new(time.Now()))
 	}
-	return len(p), nil
+	return err
+}
+
+func (n *Node) launch(ctx context.Context) error {
+	line := slices.Concat(n.Prefix, []string{"holdfast"}, n.Args())
+	p, err := child.Start(ctx, line[0], line[1:], n.logFile)
+	if err != nil {
+		return fmt.Errorf("%s: %w", n.ID, err)
+	}
+	n.process.Store(p)
+	return nil
+}
+
+// Restart starts a node that is down and returns how long it took to become ready.
+func (n *Node) Restart() time.Duration {
+	n.fleet.t.Helper()
+	n.fleet.StartAll(n)
+	return n.Process().Took
+}
+
+// StartAndKillWhen starts a node and kills it as soon as a condition holds, even during startup.
+func (n *Node) StartAndKillWhen(event string, condition func() bool) {
+	n.fleet.t.Helper()
+	ctx, cancel := context.WithCancel(n.fleet.t.Context())
+	defer cancel()
+	launched := make(chan error, 1)
+	go func() { launched <- n.launch(ctx) }()
+	waittest.Until(n.fleet.t, event, condition)
+	cancel()
+	n.fleet.t.Logf("killed %s when %s; ready: %t", n.ID, event, <-launched == nil)
+	n.Kill()
+}
+
+// Process returns the current or most recent process.
+func (n *Node) Process() *child.Node { return n.process.Load() }
+
+// MarkDown announces that the node is about to fail. Clients stop using it, and its failed calls
+// are expected.
+func (n *Node) MarkDown() { n.uptime.Store(nil) }
+
+// Kill sends SIGKILL and waits for the exit. It does nothing if the node is down.
+func (n *Node) Kill() {
+	n.MarkDown()
+	if p := n.Process(); p != nil {
+		p.Kill()
+	}
+}
+
+// Pause sends SIGSTOP.
+func (n *Node) Pause() {
+	n.MarkDown()
+	n.fleet.must(syscall.Kill(n.Process().PID(), syscall.SIGSTOP))
+}
+
+// Resume sends SIGCONT.
+func (n *Node) Resume() {
+	n.fleet.must(syscall.Kill(n.Process().PID(), syscall.SIGCONT))
+	n.uptime.Store(new(time.Now()))
+}
+
+// Stop sends SIGTERM, requires exit code 0, and returns how long the drain took.
+func (n *Node) Stop() time.Duration {
+	n.fleet.t.Helper()
+	start := time.Now()
+	n.MarkDown()
+	if code, err := n.Process().Stop(waittest.Context(n.fleet.t)); code != 0 || err != nil {
+		n.fleet.t.Fatalf("%s: drain: exit code %d, %v", n.ID, code, err)
+	}
+	return time.Since(start)
+}
+
+// Log returns the standard error of all the node's processes.
+func (n *Node) Log() string {
+	text, err := os.ReadFile(n.logFile.Name())
+	n.fleet.must(err)
+	return string(text)
+}
+
+func (n *Node) close() {
+	n.Kill()
+	n.Client.Close()
+	if n.fleet.t.Failed() {
+		lines := strings.Split(n.Log(), "\n")
+		n.fleet.t.Logf("end of the log of %s:\n%s", n.ID, strings.Join(lines[max(0, len(lines)-60):], "\n"))
+	}
+	n.fleet.must(n.logFile.Close())
 }

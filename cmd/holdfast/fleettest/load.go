@@ -1,214 +1,280 @@
 package fleettest
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"maps"
 	"math/rand/v2"
+	"net/http"
+	"sort"
+	"strconv"
 	"sync"
 	"time"
 
 	"holdfast/api/client"
+	"holdfast/bench/load"
+	"holdfast/bench/sale"
+	"holdfast/bench/target"
 	"holdfast/internal/waittest"
 )
 
-// Kind is what a call of the crowd is.
-type Kind string
-
-// The kinds of calls.
-const (
-	Place   Kind = "place"
-	Confirm Kind = "confirm"
-	Cancel  Kind = "cancel"
-)
-
-// Op is one call, for those who keep a history.
-type Op struct {
-	Kind Kind
-	// Caller is one of the crowd: it has one call at a time.
-	Caller int
-	Node   string
-	SKU    string
-	// Key is the order's, ID the order's as far as it is known.
-	Key, ID string
-	// Begin and End are the moments around the call.
-	Begin, End time.Time
-	// Order is what was answered, when Err is nil.
-	Order client.Order
-	Err   error
-}
-
-// LoadConfig says what a crowd does. Zero values stand for the defaults named at the fields.
+// LoadConfig describes a group of clients. Only SKUs is required.
 type LoadConfig struct {
-	// SKUs are ordered in turn: each caller orders one of them.
-	SKUs []string
-	// Callers is how many there are. Default: three for each SKU.
-	Callers int
-	// Pace is how long a caller waits between two orders. Default 10 ms.
-	Pace time.Duration
-	// Patience is how long a caller sends an order again that was not executed. Default
-	// waittest.Patience.
-	Patience time.Duration
-	// Timeout bounds one call. Default 6 s.
-	Timeout time.Duration
-	// ConfirmOf and CancelOf are the shares of orders, in percent, that are confirmed and cancelled. Default 30 and 15; below 0: none.
-	ConfirmOf, CancelOf int
-	// Nodes limits the crowd to these. Default: all.
-	Nodes []*Node
-	// Blind lets callers ask nodes that are down or paused, too.
-	Blind bool
+	SKUs    []string      // each client orders one of them
+	Clients int           // default 3 per SKU
+	Pace    time.Duration // pause between a client's orders; default 10 ms
+	Timeout time.Duration // of one call; default 1 minute
+	// Percentages of the orders to pay and to cancel: 30 and 15 by default, none if negative.
+	PayPercent, CancelPercent int
+	Nodes                     []*Node // default all
+	IncludeDown               bool    // also call nodes that are down or paused
 }
 
-func (c LoadConfig) withDefaults(f *Fleet) LoadConfig {
-	orDefault(&c.Callers, 3*len(c.SKUs))
-	orDefault(&c.Pace, 10*time.Millisecond)
-	orDefault(&c.Patience, waittest.Patience)
-	orDefault(&c.Timeout, 6*time.Second)
-	orDefault(&c.ConfirmOf, 30)
-	orDefault(&c.CancelOf, 15)
-	if len(c.Nodes) == 0 {
-		c.Nodes = f.nodes
-	}
-	return c
+// Op is one call. Its Step is 0 if it places the order.
+type Op struct {
+	sale.Update
+	Client     int
+	Node       string
+	Start, End time.Time
+	Result     client.Order // valid if Err is nil
+	Err        error
 }
 
-func orDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
-}
-
-// Load is a crowd that orders until it is stopped.
+// Load is a running group of clients.
 type Load struct {
-	fleet   *Fleet
+	// Cancel prevents new calls and does not wait for calls in flight.
+	Cancel context.CancelFunc
+
 	cfg     LoadConfig
-	ledger  *Ledger
-	stop    chan struct{}
-	once    sync.Once
-	callers sync.WaitGroup
+	fleet   *Fleet
+	clients sync.WaitGroup
 }
 
-// Load lets a crowd order through all nodes that are up, each call through one by chance. Stop ends it, and so does the end of the test.
+// Load starts clients that send each call to a random node. They run until Stop or the end of the
+// test.
 func (f *Fleet) Load(cfg LoadConfig) *Load {
-	l := &Load{fleet: f, cfg: cfg.withDefaults(f), ledger: f.ledger, stop: make(chan struct{})}
-	for i := range l.cfg.Callers {
-		l.callers.Go(func() { l.call(i) })
+	if cfg.Nodes == nil {
+		cfg.Nodes = f.Nodes
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	l := &Load{Cancel: cancel, cfg: cfg, fleet: f}
+	for i := range cmp.Or(cfg.Clients, 3*len(cfg.SKUs)) {
+		l.clients.Go(func() { l.runClient(ctx, i) })
 	}
 	f.t.Cleanup(l.Stop)
 	return l
 }
 
-// End lets nobody of the crowd begin another call. It does not wait.
-func (l *Load) End() { l.once.Do(func() { close(l.stop) }) }
-
-// Stop ends the crowd when its calls under way have ended.
+// Stop prevents new calls and waits for the calls in flight.
 func (l *Load) Stop() {
-	l.End()
-	l.callers.Wait()
+	l.Cancel()
+	l.clients.Wait()
 }
 
-// call is one of the crowd.
-func (l *Load) call(caller int) {
-	sku := l.cfg.SKUs[caller%len(l.cfg.SKUs)]
-	for l.pause(l.cfg.Pace) {
-		a := l.ledger.draw(sku)
-		o, ok := l.insist(caller, a)
-		if !ok {
+func (l *Load) runClient(ctx context.Context, number int) {
+	sku := l.cfg.SKUs[number%len(l.cfg.SKUs)]
+	pay, cancel := cmp.Or(l.cfg.PayPercent, 30), cmp.Or(l.cfg.CancelPercent, 15)
+	for load.Sleep(ctx, cmp.Or(l.cfg.Pace, 10*time.Millisecond)) {
+		n := strconv.FormatInt(l.fleet.lastKey.Add(1), 10)
+		order := sale.Order{Key: "key-" + n, SKU: sku, User: "user-" + n, Qty: 1}
+		op := Op{Update: sale.Update{Order: order, Payment: "pay-" + n}, Client: number}
+		op.ID = l.retry(ctx, op).ID
+		switch percent := rand.IntN(100); {
+		case op.ID == "" || percent >= pay+cancel:
 			continue
-		}
-		a.order = o.ID
-		switch dice := rand.IntN(100); {
-		case dice < l.cfg.ConfirmOf:
-			a.kind = Confirm
-		case dice < l.cfg.ConfirmOf+l.cfg.CancelOf:
-			a.kind = Cancel
+		case percent < pay:
+			op.Step = sale.Pay
 		default:
-			continue
+			op.Step = sale.Cancel
 		}
-		l.insist(caller, a)
+		l.retry(ctx, op)
 	}
 }
 
-// insist makes a call until it is executed or refused, its outcome is unknown, or patience or the load end.
-func (l *Load) insist(caller int, a attempt) (client.Order, bool) {
-	for begin := time.Now(); ; {
-		o, err := l.try(caller, a)
-		switch {
-		case err == nil:
-			l.ledger.told(a, o, time.Now())
-			return o, true
-		case client.IsUnknown(err):
-			l.ledger.doubt(a)
-			return o, false
-		case client.IsRefused(err):
-			if code := client.CodeOf(err); code != "sold_out" && code != "sold_out_pending" {
-				l.ledger.Wrong("%s with key %s: %v", a.kind, a.key, err)
-			}
-			l.ledger.not(a, err.Error(), false)
-			return o, false
-		case time.Since(begin) > l.cfg.Patience:
-			l.ledger.not(a, err.Error(), true)
-			return o, false
-		case !l.pause(5*time.Millisecond + rand.N(30*time.Millisecond)):
-			l.ledger.not(a, err.Error(), false)
-			return o, false
+// retry repeats a call while it is known not to have been executed, and logs the last reply. A
+// refusal is final: a node may replay it (R4), which package historytest does not model.
+func (l *Load) retry(ctx context.Context, op Op) sale.Reply {
+	for start := time.Now(); ; {
+		l.try(&op)
+		final := client.IsRefused(op.Err) || !client.IsNotExecuted(op.Err)
+		if final || !load.Sleep(ctx, 5*time.Millisecond+rand.N(30*time.Millisecond)) {
+			break
+		}
+		if time.Since(start) > waittest.Patience {
+			l.fleet.t.Errorf("gave up on a call: %+v", op)
+			break
 		}
 	}
+	return l.fleet.logReply(&op)
 }
 
-// try makes a call once, through a node that is up.
-func (l *Load) try(caller int, a attempt) (client.Order, error) {
-	n := l.pick()
-	if n == nil {
-		return client.Order{}, &client.NoAnswer{Err: client.ErrAddr}
+func (l *Load) try(op *Op) {
+	nodes := l.cfg.Nodes
+	if !l.cfg.IncludeDown {
+		nodes = liveNodes(nodes)
 	}
-	turn := n.Turn()
-	op := Op{Kind: a.kind, Caller: caller, Node: n.ID, SKU: a.sku, Key: a.key, ID: a.order, Begin: time.Now()}
-	ctx, cancel := context.WithTimeout(context.Background(), l.cfg.Timeout)
+	if len(nodes) == 0 {
+		op.Err = &client.NoResponseError{Err: errors.New("no node is up")}
+		return
+	}
+	n := pick(nodes)
+	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(l.cfg.Timeout, time.Minute))
 	defer cancel()
-	defer l.ledger.underway.begin(op)()
-	op.Order, op.Err = send(ctx, n.Client, a)
+	uptime := n.uptime.Load()
+	op.Node, op.Start = n.ID, time.Now()
+	l.fleet.Stats.begin(op)
+	op.send(ctx, n.Client)
 	op.End = time.Now()
-	l.ledger.count(n, turn%2 == 1 && turn == n.Turn(), op.End.Sub(op.Begin), op.Err)
-	if l.fleet.opts.Observe != nil {
-		l.fleet.opts.Observe(op)
+	l.fleet.Stats.end(op, uptime != nil && uptime == n.uptime.Load())
+	if observe := l.fleet.opts.Observe; observe != nil {
+		observe(*op)
 	}
-	return op.Order, op.Err
 }
 
-func send(ctx context.Context, c *client.Client, a attempt) (client.Order, error) {
-	switch a.kind {
-	case Confirm:
-		return c.Confirm(ctx, a.order, "pay-"+a.key)
-	case Cancel:
-		return c.Cancel(ctx, a.order, "")
-	}
-	p, err := c.PlaceOrder(ctx, a.key, client.NewOrder{SKU: a.sku, User: a.user})
-	return p.Order, err
-}
+func pick(nodes []*Node) *Node { return nodes[rand.IntN(len(nodes))] }
 
-// pick returns a node that is up, nil when there is none.
-func (l *Load) pick() *Node {
-	first := rand.IntN(len(l.cfg.Nodes))
-	for i := range l.cfg.Nodes {
-		if n := l.cfg.Nodes[(first+i)%len(l.cfg.Nodes)]; l.cfg.Blind || n.Up() {
-			return n
-		}
-	}
-	return nil
-}
-
-// pause waits; false when the load is to stop.
-func (l *Load) pause(d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-l.stop:
-	}
-	select {
-	case <-l.stop:
-		return false
+func (op *Op) send(ctx context.Context, c *client.Client) {
+	switch op.Step {
+	case sale.Pay:
+		op.Result, op.Err = c.Confirm(ctx, op.ID, op.Payment)
+	case sale.Cancel:
+		op.Result, op.Err = c.Cancel(ctx, op.ID, "")
 	default:
-		return true
+		placed, err := c.PlaceOrder(ctx, op.Order.Key, client.NewOrder{SKU: op.Order.SKU, User: op.Order.User})
+		op.Result, op.Err = placed.Order, err
 	}
+}
+
+var wantState = map[sale.Step]string{0: "held", sale.Pay: "confirmed", sale.Cancel: "cancelled"}
+
+func (f *Fleet) logReply(op *Op) sale.Reply {
+	r := target.ReplyOfCall(op.Result.ID, op.Err)
+	if r.Status == sale.Refused && r.Reason != "sold_out" && r.Reason != "sold_out_pending" ||
+		r.Status == sale.Accepted && (op.Result.State != wantState[op.Step] || op.Step != 0 && r.ID != op.ID) {
+		f.log.Contradict("unexpected reply: %+v", *op)
+	}
+	if op.Step == 0 {
+		f.log.Placed(op.Order, r)
+	} else {
+		f.log.Updated(op.Update, r.Status)
+	}
+	return r
+}
+
+// ResponseKind groups responses for counting.
+type ResponseKind struct {
+	Live   bool // the node was neither killed nor paused during the call
+	Status int  // HTTP status; 0 without a response
+	Code   string
+}
+
+// Unexpected reports whether a live node did not respond, or returned a 5xx other than 503.
+func (k ResponseKind) Unexpected() bool {
+	return k.Live && (k.Status == 0 || k.Status >= 500 && k.Status != http.StatusServiceUnavailable)
+}
+
+// AcceptedOrder is an order whose acceptance a client received.
+type AcceptedOrder struct {
+	sale.Order
+	ID string
+	At time.Time
+}
+
+// Stats describes the availability that the clients saw. It is safe for concurrent use.
+type Stats struct {
+	mu        sync.Mutex
+	inFlight  map[*Op]bool
+	responses map[ResponseKind]int
+	accepted  map[string][]AcceptedOrder // by SKU, oldest first
+	unknown   []Op                       // calls that Fleet.Resolve must resolve
+	slowest   time.Duration              // of the successful calls to live nodes
+}
+
+func newStats() *Stats {
+	return &Stats{
+		inFlight: make(map[*Op]bool), responses: make(map[ResponseKind]int), accepted: make(map[string][]AcceptedOrder),
+	}
+}
+
+func (s *Stats) begin(op *Op) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.inFlight[op] = true
+}
+
+func (s *Stats) end(op *Op, live bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.inFlight, op)
+	kind := ResponseKind{Live: live}
+	if p, ok := errors.AsType[*client.Problem](op.Err); ok {
+		kind.Status, kind.Code = p.Status, p.Code
+	} else if op.Err == nil {
+		kind.Status = http.StatusOK
+	}
+	s.responses[kind]++
+	if client.IsUnknown(op.Err) {
+		s.unknown = append(s.unknown, *op)
+	}
+	if op.Err == nil && live {
+		s.slowest = max(s.slowest, op.End.Sub(op.Start))
+	}
+	if sku := op.Order.SKU; op.Err == nil && op.Step == 0 {
+		s.accepted[sku] = append(s.accepted[sku], AcceptedOrder{op.Order, op.Result.ID, time.Now()})
+	}
+}
+
+// Responses returns the number of calls by response.
+func (s *Stats) Responses() map[ResponseKind]int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.responses)
+}
+
+// AcceptedSince returns the orders of a SKU that were accepted after a time, oldest first.
+func (s *Stats) AcceptedSince(sku string, since time.Time) []AcceptedOrder {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := s.accepted[sku]
+	return all[sort.Search(len(all), func(i int) bool { return all[i].At.After(since) }):]
+}
+
+// LongestGap returns the longest time without an accepted order for any one of the SKUs.
+func (s *Stats) LongestGap(skus []string, since time.Time) (longest time.Duration) {
+	for _, sku := range skus {
+		last := since
+		for _, o := range s.AcceptedSince(sku, since) {
+			longest, last = max(longest, o.At.Sub(last)), o.At
+		}
+		longest = max(longest, time.Since(last))
+	}
+	return longest.Round(time.Millisecond)
+}
+
+// String summarizes the responses and the calls in flight.
+func (s *Stats) String() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	oldest := make(map[string]time.Duration)
+	for op := range s.inFlight {
+		route := op.Order.SKU + "@" + op.Node
+		oldest[route] = max(oldest[route], time.Since(op.Start))
+	}
+	return fmt.Sprintf("responses %+v, slowest %v, oldest calls in flight %v", s.responses, s.slowest, oldest)
+}
+
+// AwaitSales waits until each SKU has accepted the given number of further orders.
+func (f *Fleet) AwaitSales(skus []string, orders int) {
+	f.t.Helper()
+	start := time.Now()
+	f.Await("every SKU sells", func() error {
+		for _, sku := range skus {
+			if n := len(f.Stats.AcceptedSince(sku, start)); n < orders {
+				return fmt.Errorf("%d orders of %s; %v", n, sku, f.Stats)
+			}
+		}
+		return nil
+	})
 }

@@ -1,13 +1,18 @@
+// Package logwriter keeps logging from harming a node. Writer queues lines for a background
+// goroutine, so a slow reader or a full disk only loses lines. LimitRepeats keeps a persistent
+// condition from flooding the log.
 package logwriter
 
 import (
 	"bytes"
+	"context"
 	"io"
+	"log/slog"
 	"sync"
 	"time"
 )
 
-// MaxQueuedBytes is how many bytes of lines wait for the output. Lines beyond it are dropped.
+// MaxQueuedBytes bounds the queue. Further lines are dropped.
 const MaxQueuedBytes = 1 << 20
 
 // Writer is an io.Writer whose Write neither blocks nor fails. Each Write must consist of whole
@@ -17,11 +22,10 @@ type Writer struct {
 	resumed func(dropped uint64)
 	done    chan struct{} // closed when the goroutine has ended
 
-	// cut is the rest of a line that the output took in part. It is written before the next line.
-	// Only run uses it.
-	cut []byte
+	// remainder is the rest of a partially written line. Only run uses it.
+	remainder []byte
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	wake   sync.Cond  // signals a change of queued or closed
 	queued []byte
 	closed bool
@@ -29,8 +33,8 @@ type Writer struct {
 	dropped, reported uint64
 }
 
-// New starts a writer to an output. When lines were dropped and the output works again, the writer
-// calls resumed with their number; resumed may write to the writer. It may be nil.
+// New starts a Writer. When the output recovers after dropped lines, it calls resumed with their
+// number. resumed may be nil and may call Write.
 func New(to io.Writer, resumed func(dropped uint64)) *Writer {
 	if resumed == nil {
 		resumed = func(uint64) {}
@@ -63,8 +67,7 @@ func (w *Writer) Dropped() uint64 {
 	return w.dropped
 }
 
-// Close waits until all queued lines are written, for at most a time. An output that blocks keeps
-// the goroutine.
+// Close flushes the queue, waiting at most atMost. A blocked output leaks the goroutine.
 func (w *Writer) Close(atMost time.Duration) {
 	w.mu.Lock()
 	w.closed = true
@@ -86,8 +89,8 @@ func (w *Writer) run() {
 			return
 		}
 		var err error
-		// One write a line: writes of a line to a pipe are atomic, so other writers to the same
-		// pipe do not split it.
+		// Write each line separately: short pipe writes are atomic, so other processes cannot split
+		// it.
 		for line := range bytes.Lines(lines) {
 			err = w.put(line)
 		}
@@ -110,19 +113,18 @@ func (w *Writer) next(buffer []byte) []byte {
 	return lines
 }
 
-// put writes a line. It drops the line if the output takes nothing of it, and keeps the rest if it
-// takes a part.
+// put drops the line if no byte of it was written, and keeps the remainder after a partial write.
 func (w *Writer) put(line []byte) error {
 	var n int
 	var err error
-	if len(w.cut) > 0 {
-		n, err = w.to.Write(w.cut)
-		w.cut = w.cut[n:]
+	if len(w.remainder) > 0 {
+		n, err = w.to.Write(w.remainder)
+		w.remainder = w.remainder[n:]
 	}
 	if err == nil {
 		n, err = w.to.Write(line)
 		if err != nil && n > 0 {
-			w.cut = bytes.Clone(line[n:])
+			w.remainder = bytes.Clone(line[n:])
 			return err
 		}
 	}
@@ -138,7 +140,7 @@ func (w *Writer) drop(lines []byte) {
 	w.dropped += uint64(max(1, bytes.Count(lines, []byte{'\n'})))
 }
 
-// report passes on how many lines were dropped, once the output has caught up with the queue.
+// report calls resumed once the queue is empty.
 func (w *Writer) report() {
 	w.mu.Lock()
 	lost := w.dropped - w.reported
@@ -150,4 +152,95 @@ func (w *Writer) report() {
 	if lost > 0 {
 		w.resumed(lost)
 	}
+}
+
+const (
+	// Each message has a token bucket of maxRepeats records that gains one token per repeatEvery.
+	maxRepeats  = 10
+	repeatEvery = time.Minute
+	// maxMessages bounds the number of buckets.
+	maxMessages = 1024
+)
+
+type repeats struct {
+	slog.Handler
+	seen *messages
+}
+
+// LimitRepeats rate-limits warnings and errors that have the same message. The attribute "omitted"
+// counts the records skipped since the previous one. Records with a request_id are exempt, because
+// package api limits them.
+func LimitRepeats(to slog.Handler) slog.Handler {
+	return &repeats{Handler: to, seen: &messages{byText: make(map[string]*message)}}
+}
+
+// Handle writes a record or counts it.
+func (h *repeats) Handle(ctx context.Context, r slog.Record) error {
+	if r.Level < slog.LevelWarn || aboutRequest(r) {
+		return h.Handler.Handle(ctx, r)
+	}
+	omitted, write := h.seen.next(r.Message, r.Time)
+	if !write {
+		return nil
+	}
+	if omitted > 0 {
+		r = r.Clone()
+		r.AddAttrs(slog.Int("omitted", omitted))
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
+// WithAttrs returns a handler with the same limits.
+func (h *repeats) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return &repeats{Handler: h.Handler.WithAttrs(attrs), seen: h.seen}
+}
+
+// WithGroup returns a handler with the same limits.
+func (h *repeats) WithGroup(name string) slog.Handler {
+	return &repeats{Handler: h.Handler.WithGroup(name), seen: h.seen}
+}
+
+func aboutRequest(r slog.Record) (about bool) {
+	r.Attrs(func(a slog.Attr) bool {
+		about = a.Key == "request_id"
+		return !about
+	})
+	return about
+}
+
+type messages struct {
+	mu     sync.Mutex // guards byText
+	byText map[string]*message
+}
+
+// message is the token bucket of one message text.
+type message struct {
+	tokens   int
+	refilled time.Time
+	omitted  int
+}
+
+// next takes a token, and returns the number of records skipped since the last write.
+func (m *messages) next(text string, now time.Time) (omitted int, write bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.byText[text]
+	if s == nil {
+		if len(m.byText) >= maxMessages {
+			clear(m.byText)
+		}
+		s = &message{tokens: maxRepeats, refilled: now}
+		m.byText[text] = s
+	}
+	if periods := int(now.Sub(s.refilled) / repeatEvery); periods > 0 {
+		s.tokens = min(s.tokens+periods, maxRepeats)
+		s.refilled = s.refilled.Add(time.Duration(periods) * repeatEvery)
+	}
+	if s.tokens == 0 {
+		s.omitted++
+		return 0, false
+	}
+	s.tokens--
+	omitted, s.omitted = s.omitted, 0
+	return omitted, true
 }

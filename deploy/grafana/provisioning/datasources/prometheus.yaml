@@ -8,5 +8,5 @@ datasources:
     isDefault: true
     editable: false
     jsonData:
-      # As often as Prometheus asks, so that $__rate_interval covers four samples.
+      # The scrape interval, so that $__rate_interval covers four samples.
       timeInterval: 5s

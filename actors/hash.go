@@ -1,0 +1,206 @@
+package actors
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"holdfast/stock"
+)
+
+// Hash marks detect diverged replicas (rule R24). Each replica records its state hash at a mark.
+// The leader collects the hashes through ReportHash and writes them into the next mark. All
+// replicas therefore reach the same verdict, and a diverged replica stops, even if it is the
+// leader.
+
+// hashReports holds the newest state hash of this replica and of its peers.
+type hashReports struct {
+	mu sync.Mutex
+	// index and hash belong to the newest mark that all local actors have applied, or are 0.
+	index, hash uint64
+	others      map[string]hashReport
+}
+
+type hashReport struct{ index, hash uint64 }
+
+const maxReporters = 64
+
+// MarkedHash returns the newest hash mark since the last start or restore, and its state hash.
+func (r *Replica) MarkedHash() (index, hash uint64) {
+	r.hashes.mu.Lock()
+	defer r.hashes.mu.Unlock()
+	return r.hashes.index, r.hashes.hash
+}
+
+// ReportHash records another replica's MarkedHash. It is idempotent and valid on followers too.
+func (r *Replica) ReportHash(replica string, index, hash uint64) {
+	h := &r.hashes
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	was, seen := h.others[replica]
+	switch {
+	case replica == r.cfg.ID, index == 0, index <= was.index, !seen && len(h.others) >= maxReporters:
+		return
+	case h.others == nil:
+		h.others = make(map[string]hashReport)
+	}
+	h.others[replica] = hashReport{index, hash}
+}
+
+func (h *hashReports) record(index, hash uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if index > h.index {
+		h.index, h.hash = index, hash
+	}
+}
+
+func (h *hashReports) forget() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.index, h.hash = 0, 0
+}
+
+// nextMark builds a mark from the members' reports on the previous mark and counts missing reports.
+func (h *hashReports) nextMark(self string, members []string) (m *stock.HashMark, missing int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	m = &stock.HashMark{}
+	for name := range h.others {
+		if !slices.Contains(members, name) {
+			delete(h.others, name)
+		}
+	}
+	if h.index == 0 {
+		return m, len(members)
+	}
+	m.Index = h.index
+	slices.Sort(members)
+	for _, name := range slices.Compact(members) {
+		report := h.others[name]
+		if name == self {
+			report = hashReport{h.index, h.hash}
+		}
+		if report.index != h.index || len(m.Reports) == stock.MaxHashReports {
+			missing++
+			continue
+		}
+		m.Reports = append(m.Reports, stock.HashReport{Replica: name, Hash: report.hash})
+	}
+	return m, missing
+}
+
+// hashTracker decides when a hash mark is due. Followers track this too, for a later election.
+type hashTracker struct {
+	// worked is the last entry with a client's command; marked is the last entry with a hash mark.
+	worked, marked uint64
+	// From dueAt the leader may propose a mark. It waits for its own hash until lateAt, and for
+	// reports that would break a tie until verdictAt.
+	dueAt, lateAt, verdictAt stock.Time
+	// diverged stops all further applies.
+	diverged bool
+}
+
+// After a mismatch the leader waits max(reportWaitFactor*HashEvery, minReportWait) for missing
+// reports. An early verdict could stop healthy replicas.
+const (
+	reportWaitFactor = 3
+	minReportWait    = 10 * time.Second
+)
+
+func (m *hashTracker) arm(now stock.Time, every time.Duration) {
+	m.dueAt, m.lateAt = now.Add(every.Milliseconds()), now.Add(reportWaitFactor*every.Milliseconds())
+	m.verdictAt = max(m.lateAt, now.Add(minReportWait.Milliseconds()))
+}
+
+func (m *hashTracker) due(now stock.Time, diverged bool, missing int, noted, expired uint64) bool {
+	switch {
+	case diverged && missing == 0:
+		return true
+	case now < m.dueAt:
+		return false
+	case diverged:
+		return now >= m.verdictAt
+	case noted != m.marked:
+		return now >= m.lateAt // Hot SKU actors may not have applied the mark yet.
+	}
+	return max(m.worked, expired) > m.marked
+}
+
+// note records client work. It ignores the leader's own commands, so an idle shard writes no marks.
+func (m *hashTracker) note(e *entry) {
+	for i := range e.items {
+		switch e.items[i].cmd.(type) {
+		case *stock.Init, *stock.OpenTerm, *stock.Expire, *stock.FlushMark, *stock.FlushSpan,
+			*stock.RaiseLevel, *stock.HashMark:
+		default:
+			m.worked = e.index
+			return
+		}
+	}
+}
+
+// expired records an entry that expired holds, which also counts as work.
+func (r *Replica) expired(index uint64) {
+	for was := r.expiredAt.Load(); was < index && !r.expiredAt.CompareAndSwap(was, index); was = r.expiredAt.Load() {
+	}
+}
+
+// proposeHashMark proposes a mark after work or after a mismatch.
+func (s *shardActor) proposeHashMark(now stock.Time) {
+	cfg := &s.r.cfg
+	if cfg.HashEvery < 0 || cfg.Members == nil || s.book.Level() < stock.LevelHashMarks {
+		return
+	}
+	members := cfg.Members()
+	if len(members) < 2 {
+		return
+	}
+	verdict, missing := s.r.hashes.nextMark(cfg.ID, members)
+	if !s.hashes.due(now, len(verdict.Diverged()) > 0, missing, verdict.Index, s.r.expiredAt.Load()) {
+		return
+	}
+	s.output.propose(verdict, nil, s.term)
+	s.hashes.arm(now, cfg.HashEvery)
+}
+
+// applyHashMark stops this replica if the mark names it. It then reports no further hashes, because
+// they would count against healthy replicas.
+func (s *shardActor) applyHashMark(ctx actor.Context, e *entry, m *stock.HashMark) {
+	s.r.metrics.hashMarks.Inc()
+	s.hashes.marked = e.index
+	diverged := m.Diverged()
+	if len(diverged) == 0 {
+		return
+	}
+	s.r.metrics.disagreements.Inc()
+	s.r.logger.Error("replica state hashes differ", "shard", s.r.shard, "index", m.Index, "stopped", diverged)
+	if !slices.Contains(diverged, s.r.cfg.ID) {
+		return
+	}
+	s.hashes.diverged = true
+	// Close all future terms: no reply may be based on this state.
+	over := &termClosed{math.MaxUint64}
+	s.r.proposer.box.PostUserMessage(over)
+	s.close(ctx, over)
+	s.r.fault(e.index, fmt.Errorf("%w: entry %d stops %v because of their hashes at entry %d",
+		ErrDiverged, e.index, diverged, m.Index))
+}
+
+// recordHash records the state hash after an entry, once all hot SKU actors have applied it.
+func (s *shardActor) recordHash(ctx actor.Context, index uint64) {
+	var sum atomic.Uint64
+	m := &visitor{
+		book:   func(b *stock.Book) { sum.Add(b.Hash()) },
+		ledger: func(l *stock.Ledger, _ uint64) { sum.Add(l.Hash()) },
+		then:   func() { s.r.hashes.record(index, sum.Load()) },
+		done:   make(chan struct{}),
+	}
+	m.holders.Store(1)
+	s.visit(ctx, m)
+}

@@ -1,0 +1,334 @@
+// Package access loads the API's credentials: API keys and the TLS certificate.
+//
+// The server stores only the SHA-256 of each key. One round of SHA-256 is enough for the 256 random
+// bits from NewKey, but not for passwords. Keys never appear in errors. If a reload fails, the
+// previous credentials stay in use.
+package access
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"crypto/subtle"
+	"crypto/tls"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// Errors of this package.
+var (
+	ErrKeysFile    = errors.New("access: API keys")
+	ErrCertificate = errors.New("access: TLS certificate")
+	ErrName        = errors.New("access: name must be 1 to 64 of A-Z a-z 0-9 . _ - and start with a letter or digit")
+	ErrRole        = errors.New("access: role must be order or admin")
+)
+
+const (
+	maxKeys       = 1000 // every request is compared with every key
+	maxTokenBytes = 256
+)
+
+// Role determines the listeners that a key may use.
+type Role string
+
+// The roles.
+const (
+	RoleOrder Role = "order" // public listener only
+	RoleAdmin Role = "admin" // both listeners
+)
+
+// ParseRole returns the named role or ErrRole.
+func ParseRole(name string) (Role, error) {
+	if r := Role(name); r == RoleOrder || r == RoleAdmin {
+		return r, nil
+	}
+	return "", ErrRole
+}
+
+// Caller is the identity behind a key. Several keys may share a name.
+type Caller struct {
+	Name string
+	Role Role
+}
+
+var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`).MatchString
+
+// NewKey generates a 256-bit key. The prefix hf_ lets secret scanners find leaked keys.
+func NewKey(random io.Reader) (string, error) {
+	var raw [32]byte
+	if _, err := io.ReadFull(random, raw[:]); err != nil {
+		return "", fmt.Errorf("access: generate key: %w", err)
+	}
+	return "hf_" + base64.RawURLEncoding.EncodeToString(raw[:]), nil
+}
+
+// Entry returns the line for key in the key file, or ErrName.
+func Entry(c Caller, key string) (string, error) {
+	if !validName(c.Name) {
+		return "", ErrName
+	}
+	return fmt.Sprintf("- {name: %s, role: %s, sha256: %x}", c.Name, c.Role, sha256.Sum256([]byte(key))), nil
+}
+
+type hash [sha256.Size]byte
+
+type entry struct {
+	Caller
+	hash hash
+}
+
+// Keys is a reloadable set of API keys. It is safe for concurrent use.
+type Keys struct {
+	path    string
+	entries atomic.Pointer[[]entry]
+	exposed atomic.Bool
+}
+
+// LoadKeys reads a key file. Errors wrap ErrKeysFile.
+func LoadKeys(path string) (*Keys, error) {
+	k := &Keys{path: path}
+	if err := k.Reload(); err != nil {
+		return nil, err
+	}
+	return k, nil
+}
+
+// Reload rereads the file. Errors wrap ErrKeysFile.
+func (k *Keys) Reload() error {
+	text, exposed, err := readCredentialFile(k.path)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrKeysFile, err)
+	}
+	entries, err := parseKeys(text)
+	if err != nil {
+		return fmt.Errorf("%w: %s: %w", ErrKeysFile, k.path, err)
+	}
+	k.entries.Store(&entries)
+	k.exposed.Store(exposed)
+	return nil
+}
+
+// Path returns the path of the key file.
+func (k *Keys) Path() string { return k.path }
+
+// Len returns the number of keys.
+func (k *Keys) Len() int { return len(*k.entries.Load()) }
+
+// Exposed reports whether the file was group-writable or world-accessible when it was read.
+func (k *Keys) Exposed() bool { return k.exposed.Load() }
+
+// Identify returns the caller for the Authorization headers of a request, if the key is valid.
+func (k *Keys) Identify(authorization []string) (Caller, bool) {
+	key, ok := bearer(authorization)
+	if !ok {
+		return Caller{}, false
+	}
+	return identify(*k.entries.Load(), key)
+}
+
+// identify compares all entries in constant time, so its duration reveals nothing about the keys.
+func identify(entries []entry, key string) (Caller, bool) {
+	sum := sha256.Sum256([]byte(key))
+	found := -1
+	for i := range entries {
+		same := subtle.ConstantTimeCompare(entries[i].hash[:], sum[:])
+		found = subtle.ConstantTimeSelect(same, i, found)
+	}
+	if found < 0 {
+		return Caller{}, false
+	}
+	return entries[found].Caller, true
+}
+
+// bearer returns the token if there is exactly one valid header "Bearer TOKEN" (RFC 6750).
+func bearer(headers []string) (token string, ok bool) {
+	if len(headers) != 1 {
+		return "", false
+	}
+	scheme, token, _ := strings.Cut(headers[0], " ")
+	token = strings.TrimLeft(token, " ")
+	return token, strings.EqualFold(scheme, "bearer") && len(token) <= maxTokenBytes && isToken68(token)
+}
+
+// isToken68 implements RFC 9110, section 11.2.
+func isToken68(s string) bool {
+	s = strings.TrimRight(s, "=")
+	for _, c := range []byte(s) {
+		alphanumeric := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
+		if !alphanumeric && strings.IndexByte("-._~+/", c) < 0 {
+			return false
+		}
+	}
+	return s != ""
+}
+
+// parseKeys parses a YAML list of {name, role, sha256}. Errors give the line but never quote the
+// input, because an operator may have pasted a key instead of its hash.
+func parseKeys(text []byte) ([]entry, error) {
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	var document, extra yaml.Node
+	list := &yaml.Node{Kind: yaml.SequenceNode}
+	err := decoder.Decode(&document)
+	if err == nil {
+		list, err = document.Content[0], decoder.Decode(&extra)
+	}
+	switch {
+	case err == nil:
+		return nil, errorAt(&extra, "unexpected second document")
+	case !errors.Is(err, io.EOF):
+		return nil, fmt.Errorf("%s: invalid YAML", cmp.Or(lineNumber.FindString(err.Error()), "line 1"))
+	case list.Kind != yaml.SequenceNode:
+		return nil, errorAt(list, "must be a list of {name, role, sha256}")
+	case len(list.Content) == 0:
+		return nil, errorAt(list, "no keys; create one with 'holdfast keys new'")
+	case len(list.Content) > maxKeys:
+		return nil, errorAt(list.Content[maxKeys], "more than %d keys", maxKeys)
+	}
+	entries := make([]entry, len(list.Content))
+	lines := map[hash]int{}
+	for i, node := range list.Content {
+		if err := entries[i].parse(node); err != nil {
+			return nil, err
+		}
+		if first, ok := lines[entries[i].hash]; ok {
+			return nil, errorAt(node, "same sha256 as line %d", first)
+		}
+		lines[entries[i].hash] = node.Line
+	}
+	return entries, nil
+}
+
+var lineNumber = regexp.MustCompile(`line \d+`)
+
+func (e *entry) parse(node *yaml.Node) error {
+	if node.Kind != yaml.MappingNode {
+		return errorAt(node, "must be {name, role, sha256}")
+	}
+	missing := []string{"name", "role", "sha256"}
+	for pair := range slices.Chunk(node.Content, 2) {
+		field, value := pair[0], pair[1]
+		i := slices.Index(missing, field.Value)
+		switch {
+		case i < 0 || field.Kind != yaml.ScalarNode:
+			return errorAt(field, "unknown or duplicate field; use name, role and sha256")
+		case value.Kind != yaml.ScalarNode:
+			return errorAt(value, "%s must be a plain value", field.Value)
+		}
+		if err := e.set(field.Value, value.Value); err != nil {
+			return errorAt(value, "%w", err)
+		}
+		missing = slices.Delete(missing, i, i+1)
+	}
+	if len(missing) > 0 {
+		return errorAt(node, "%s is missing", missing[0])
+	}
+	return nil
+}
+
+func (e *entry) set(field, value string) (err error) {
+	switch field {
+	case "name":
+		if e.Name = value; !validName(value) {
+			return ErrName
+		}
+	case "role":
+		e.Role, err = ParseRole(value)
+	case "sha256":
+		sum, err := hex.DecodeString(value)
+		if err != nil || len(sum) != sha256.Size {
+			return errors.New("sha256 must be 64 hex digits")
+		}
+		e.hash = hash(sum)
+	}
+	return err
+}
+
+func errorAt(node *yaml.Node, format string, args ...any) error {
+	return fmt.Errorf("line %d: %w", max(node.Line, 1), fmt.Errorf(format, args...))
+}
+
+// Certificate is a reloadable TLS server certificate. It is safe for concurrent use.
+type Certificate struct {
+	certFile, keyFile string
+	current           atomic.Pointer[tls.Certificate]
+	exposed           atomic.Bool
+}
+
+// LoadCertificate reads a PEM certificate chain and its private key. Errors wrap ErrCertificate.
+func LoadCertificate(certFile, keyFile string) (*Certificate, error) {
+	c := &Certificate{certFile: certFile, keyFile: keyFile}
+	if err := c.Reload(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Reload rereads both files. Only new connections use the result. Errors wrap ErrCertificate.
+func (c *Certificate) Reload() error {
+	cert, _, certErr := readCredentialFile(c.certFile)
+	key, exposed, keyErr := readCredentialFile(c.keyFile)
+	if err := cmp.Or(certErr, keyErr); err != nil {
+		return fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil {
+		return fmt.Errorf("%w %s, %s: %w", ErrCertificate, c.certFile, c.keyFile, err)
+	}
+	c.current.Store(&pair)
+	c.exposed.Store(exposed)
+	return nil
+}
+
+// Path returns the path of the certificate file.
+func (c *Certificate) Path() string { return c.certFile }
+
+// NotAfter returns the expiry time of the current certificate.
+func (c *Certificate) NotAfter() time.Time { return c.current.Load().Leaf.NotAfter }
+
+// Exposed reports whether the private key was group-writable or world-accessible when it was read.
+func (c *Certificate) Exposed() bool { return c.exposed.Load() }
+
+// ServerConfig allows TLS 1.2 and 1.3 with forward secrecy and AEAD ciphers. HTTP/2 is disabled
+// because its streams would bypass the connection limit.
+func (c *Certificate) ServerConfig() *tls.Config {
+	return &tls.Config{
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.current.Load(), nil },
+		MinVersion:     tls.VersionTLS12,
+		CipherSuites: []uint16{
+			tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+			tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+			tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+		},
+		NextProtos: []string{"http/1.1"},
+	}
+}
+
+const maxFileBytes = 1 << 20
+
+var errNotRegular = errors.New("not a regular file")
+
+// readCredentialFile rejects pipes and devices, which could block the node's main loop on SIGHUP.
+func readCredentialFile(path string) (data []byte, exposed bool, err error) {
+	stat, err := os.Stat(path)
+	switch {
+	case err != nil:
+		return nil, false, err
+	case !stat.Mode().IsRegular():
+		return nil, false, fmt.Errorf("read %s: %w", path, errNotRegular)
+	case stat.Size() > maxFileBytes:
+		return nil, false, fmt.Errorf("read %s: more than %d bytes", path, maxFileBytes)
+	}
+	data, err = os.ReadFile(path)
+	return data, stat.Mode().Perm()&0o027 != 0, err
+}

@@ -1,0 +1,118 @@
+package api
+
+import (
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+
+	"holdfast/api/access"
+	"holdfast/api/audit"
+)
+
+// authorize checks access and writes a denial to the audit log.
+func (req *request) authorize() *problem {
+	p := req.checkAccess()
+	if p == nil {
+		return nil
+	}
+	p.closeConn = req.r.ContentLength != 0
+	if log := req.server.cfg.Audit; log != nil {
+		kind := problemTypeOf(p.code)
+		log.Refuse(req.auditRecord(audit.Refused, kind.status, kind.name))
+	}
+	return p
+}
+
+// crossOrigin rejects cross-site browser requests. Commands with an empty body need no CORS
+// preflight, so any web page could otherwise freeze a SKU on its visitor's machine.
+var crossOrigin = http.NewCrossOriginProtection()
+
+// checkAccess sets req.caller and checks that the caller may use this listener.
+func (req *request) checkAccess() *problem {
+	keys := req.server.cfg.Keys
+	if keys != nil {
+		var ok bool
+		if req.caller, ok = keys.Identify(req.r.Header["Authorization"]); !ok {
+			return &problem{code: unauthenticated}
+		}
+	}
+	switch {
+	case req.router.admin && !req.isAdmin():
+		return fieldProblem(forbidden, "", "The admin listener requires a key with the admin role.")
+	case crossOrigin.Check(req.r) != nil, keys == nil && hasRebindableOrigin(req.r):
+		return fieldProblem(forbidden, "", "Cross-site browser requests are not allowed.")
+	case keys == nil && req.router.loopback.Load() && isRebindable(req.r.Host):
+		// Browsers send no Origin with a same-origin GET, so only Host reveals DNS rebinding.
+		// Other listeners may be behind a proxy that forwards legitimate host names.
+		return fieldProblem(forbidden, "", "Without API keys, use an IP address or localhost as Host.")
+	}
+	return nil
+}
+
+func (req *request) isAdmin() bool {
+	return req.server.cfg.Keys == nil || req.caller.Role == access.RoleAdmin
+}
+
+// hasRebindableOrigin reports whether r is a command from a web page that may use DNS rebinding.
+func hasRebindableOrigin(r *http.Request) bool {
+	origins := r.Header["Origin"]
+	if len(origins) == 0 || r.Method == http.MethodGet || r.Method == http.MethodHead {
+		return false
+	}
+	origin, err := url.Parse(origins[0])
+	return err != nil || len(origins) > 1 || origin.Hostname() == "" || isRebindable(origin.Host)
+}
+
+// isRebindable reports whether host is a DNS name, which an attacker could point at this machine.
+// An empty host is safe because browsers always send a host.
+func isRebindable(host string) bool {
+	name := (&url.URL{Host: host}).Hostname()
+	if host == "" || name == "localhost" {
+		return false
+	}
+	_, err := netip.ParseAddr(name)
+	return err != nil
+}
+
+func isLoopback(addr net.Addr) bool {
+	tcp, ok := addr.(*net.TCPAddr)
+	return ok && tcp.IP.IsLoopback()
+}
+
+// auditIntent records an audited command before it executes. If the record cannot be written, the
+// command must not execute. sku is empty for cluster commands.
+func (req *request) auditIntent(sku string) *problem {
+	if !req.audited {
+		return nil
+	}
+	req.auditSKU = sku
+	if string(req.in) != "{}" {
+		req.auditChange = req.in
+	}
+	if err := req.server.cfg.Audit.Write(req.auditRecord(audit.Asked, 0, "")); err != nil {
+		return overloaded(boundAudit)
+	}
+	return nil
+}
+
+// auditResult records the result of an audited command before the response is sent. The command has
+// already executed, so a write error does not change the response. The audit log reports the error.
+func (req *request) auditResult(status int) {
+	if req.audited {
+		_ = req.server.cfg.Audit.Write(req.auditRecord(audit.Answered, status, req.code))
+	}
+}
+
+func (req *request) auditRecord(event audit.Event, status int, code string) audit.Record {
+	const maxPathBytes = 512
+	r := audit.Record{
+		Time: req.server.cfg.Now(), Event: event, RequestID: req.id, KeyName: req.caller.Name, Remote: req.r.RemoteAddr,
+		Call:  truncate(req.r.Method, maxFieldBytes) + " " + truncate(req.r.URL.EscapedPath(), maxPathBytes),
+		Route: req.route.name, SKU: req.auditSKU, Change: req.auditChange, Status: status, Code: code,
+	}
+	if !req.router.admin {
+		r.Listener = audit.Public
+	}
+	return r
+}

@@ -1,0 +1,226 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"holdfast/cluster/meta"
+)
+
+type object = map[string]any
+
+func orderPath(id string) string { return "/v1/orders/" + url.PathEscape(id) }
+
+func skuPath(sku string) string { return "/v1/skus/" + url.PathEscape(sku) }
+
+func outcomePath(sku, key string) string { return skuPath(sku) + "/outcomes/" + url.PathEscape(key) }
+
+func shardPath(shard uint32) string { return fmt.Sprint("/v1/cluster/shards/", shard) }
+
+// PlaceOrder places one order with an idempotency key.
+func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (Placed, error) {
+	k := c.public.call("POST", "/v1/orders", o).withKey(key)
+	order, err := do[Order](ctx, c, k)
+	replayed := k.header.Get("Idempotent-Replayed") == "true"
+	return Placed{Order: order, Replayed: replayed, RequestID: k.header.Get("X-Request-Id"), Attempts: k.attempts}, err
+}
+
+// PlaceOrderUntilKnown retries PlaceOrder until the order is accepted or refused, or ctx ends.
+func (c *Client) PlaceOrderUntilKnown(ctx context.Context, key string, o NewOrder) (Placed, error) {
+	if c.retry == nil {
+		c = c.Retrying(RetryPolicy{})
+	}
+	return c.PlaceOrder(ctx, key, o)
+}
+
+// PlaceBatch places up to 8,192 independent orders and returns their results in the same order. A
+// retrying client retries a failed request, but not failed items.
+func (c *Client) PlaceBatch(ctx context.Context, items []BatchItem) ([]BatchResult, error) {
+	k := c.public.call("POST", "/v1/orders:batch", object{"orders": items})
+	out, err := do[struct{ Results []BatchResult }](ctx, c, k)
+	return out.Results, err
+}
+
+// Order returns the current state of an order.
+func (c *Client) Order(ctx context.Context, id string) (Order, error) {
+	return do[Order](ctx, c, c.public.call("GET", orderPath(id), nil))
+}
+
+// Confirm records the payment of an order.
+func (c *Client) Confirm(ctx context.Context, id, paymentID string) (Order, error) {
+	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/confirm", object{"payment_id": paymentID}))
+}
+
+// Cancel cancels an unpaid order. The reason may be empty.
+func (c *Client) Cancel(ctx context.Context, id, reason string) (Order, error) {
+	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/cancel", optional(object{}, "reason", reason)))
+}
+
+// Return returns units of a confirmed order. Each return needs its own idempotency key.
+func (c *Client) Return(ctx context.Context, key, id string, units ReturnUnits) (Order, error) {
+	body := optional(object{"restock": !units.Discard}, "qty", units.Qty)
+	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/return", body).withKey(key))
+}
+
+// optional adds a field to body unless its value is zero.
+func optional[T comparable](body object, name string, value T) object {
+	if value != *new(T) {
+		body[name] = value
+	}
+	return body
+}
+
+// Outcome looks up an order's idempotency key. After outcome_not_seen, an order with the key may
+// still arrive; use Fence to prevent that.
+func (c *Client) Outcome(ctx context.Context, sku, key string) (Outcome, error) {
+	return do[Outcome](ctx, c, c.public.call("GET", outcomePath(sku, key), nil))
+}
+
+// Fence returns the order that was accepted with key. If there is none, it blocks the key.
+func (c *Client) Fence(ctx context.Context, sku, key string) (Outcome, error) {
+	return do[Outcome](ctx, c, c.public.call("POST", outcomePath(sku, key)+"/fence", nil))
+}
+
+// Availability returns the public view of a SKU.
+func (c *Client) Availability(ctx context.Context, sku string) (Availability, error) {
+	return do[Availability](ctx, c, c.public.call("GET", skuPath(sku)+"/availability", nil))
+}
+
+// CreateSKU creates a SKU, or returns it if it was created with the same spec.
+func (c *Client) CreateSKU(ctx context.Context, spec SKUSpec) (SKU, error) {
+	return do[SKU](ctx, c, c.admin.call("PUT", skuPath(spec.SKU), spec))
+}
+
+// UpdateSKU changes a SKU's settings for future orders.
+func (c *Client) UpdateSKU(ctx context.Context, sku string, p SKUPatch) (SKU, error) {
+	body := object{}
+	optional(body, "hold_ttl_ms", p.HoldTTLMS)
+	optional(body, "limit_per_user", p.LimitPerUser)
+	optional(body, "max_qty", p.MaxQty)
+	optional(body, "hot", p.Hot)
+	if p.OpensAt != nil || p.ClearOpensAt {
+		body["opens_at"] = p.OpensAt
+	}
+	if p.ClosesAt != nil || p.ClearClosesAt {
+		body["closes_at"] = p.ClosesAt
+	}
+	return do[SKU](ctx, c, c.admin.call("PATCH", skuPath(sku), body))
+}
+
+// AdjustSKU adds delta units to the stock. A negative delta removes available units.
+func (c *Client) AdjustSKU(ctx context.Context, key, sku string, delta int64, reason string) (SKU, error) {
+	body := object{"delta": delta, "reason": reason}
+	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/adjustments", body).withKey(key))
+}
+
+// Freeze pauses the sale of a SKU.
+func (c *Client) Freeze(ctx context.Context, sku string) (SKU, error) {
+	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/freeze", nil))
+}
+
+// Unfreeze resumes the sale of a SKU.
+func (c *Client) Unfreeze(ctx context.Context, sku string) (SKU, error) {
+	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/unfreeze", nil))
+}
+
+// SKU returns the current state of a SKU.
+func (c *Client) SKU(ctx context.Context, sku string) (SKU, error) {
+	return do[SKU](ctx, c, c.admin.call("GET", skuPath(sku), nil))
+}
+
+// SKUs returns a page of SKUs sorted by name. Zero arguments select the first page and 100 SKUs.
+func (c *Client) SKUs(ctx context.Context, cursor string, limit int) (SKUPage, error) {
+	query := url.Values{"cursor": {cursor}, "limit": {strconv.Itoa(cmp.Or(limit, 100))}}
+	return do[SKUPage](ctx, c, c.admin.call("GET", "/v1/skus?"+query.Encode(), nil))
+}
+
+// Ready returns the node's readiness; an unready node is not an error. The checks have details only
+// if Config.Addr is empty, because Ready prefers the public listener.
+func (c *Client) Ready(ctx context.Context) (Readiness, error) {
+	r, err := do[Readiness](ctx, c, cmp.Or(c.public, c.admin).call("GET", "/readyz?verbose", nil))
+	if p, ok := errors.AsType[*Problem](err); ok && p.Status == http.StatusServiceUnavailable && len(p.Checks) > 0 {
+		return Readiness{Checks: p.Checks}, nil
+	}
+	return r, err
+}
+
+// Version returns the server's build.
+func (c *Client) Version(ctx context.Context) (Version, error) {
+	return do[Version](ctx, c, cmp.Or(c.public, c.admin).call("GET", "/version", nil))
+}
+
+// Cluster returns the node's view of the cluster.
+func (c *Client) Cluster(ctx context.Context) (meta.Overview, error) {
+	return do[meta.Overview](ctx, c, c.admin.call("GET", "/v1/cluster", nil))
+}
+
+// Shards returns the data shards sorted by number.
+func (c *Client) Shards(ctx context.Context) ([]meta.ShardStatus, error) {
+	list, err := do[meta.ShardList](ctx, c, c.admin.call("GET", "/v1/cluster/shards", nil))
+	return list.Shards, err
+}
+
+// AddNode starts adding a node. A dry run only returns the plan.
+func (c *Client) AddNode(ctx context.Context, n meta.NewNode, dryRun bool) (meta.PlanResult, error) {
+	return c.plan(ctx, "POST", "/v1/cluster/nodes", n, dryRun)
+}
+
+// RemoveNode starts moving a node's replicas and removing the node.
+func (c *Client) RemoveNode(ctx context.Context, node string, dryRun bool) (meta.PlanResult, error) {
+	return c.plan(ctx, "DELETE", "/v1/cluster/nodes/"+url.PathEscape(node), nil, dryRun)
+}
+
+// Balance starts rebalancing replicas and leaders.
+func (c *Client) Balance(ctx context.Context, dryRun bool) (meta.PlanResult, error) {
+	return c.plan(ctx, "POST", "/v1/cluster/balance", nil, dryRun)
+}
+
+// Rebuild starts replacing a shard's replica on node with a fresh copy.
+func (c *Client) Rebuild(ctx context.Context, shard uint32, node string, dryRun bool) (meta.PlanResult, error) {
+	return c.plan(ctx, "POST", shardPath(shard)+"/rebuild", object{"node": node}, dryRun)
+}
+
+func (c *Client) plan(ctx context.Context, method, path string, body any, dryRun bool) (meta.PlanResult, error) {
+	return do[meta.PlanResult](ctx, c, c.admin.call(method, path+"?dry_run="+strconv.FormatBool(dryRun), body))
+}
+
+// AbortChange aborts a membership change without undoing its completed steps.
+func (c *Client) AbortChange(ctx context.Context, change string) (meta.ChangeStatus, error) {
+	return do[meta.ChangeStatus](ctx, c, c.admin.call("DELETE", "/v1/cluster/changes/"+url.PathEscape(change), nil))
+}
+
+// Transfer transfers a shard's leadership. If to is empty, the cluster picks the node.
+func (c *Client) Transfer(ctx context.Context, shard uint32, to string) (meta.Leadership, error) {
+	return do[meta.Leadership](ctx, c, c.admin.call("POST", shardPath(shard)+"/transfer", optional(object{}, "to", to)))
+}
+
+// Snapshot takes a snapshot on a shard's leader.
+func (c *Client) Snapshot(ctx context.Context, shard uint32) (meta.SnapshotResult, error) {
+	return do[meta.SnapshotResult](ctx, c, c.admin.call("POST", shardPath(shard)+"/snapshot", nil))
+}
+
+// UpdateSettings changes cluster-wide settings and returns all settings.
+func (c *Client) UpdateSettings(ctx context.Context, patch meta.SettingsPatch) (meta.Settings, error) {
+	return do[meta.Settings](ctx, c, c.admin.call("PATCH", "/v1/cluster/settings", patch))
+}
+
+// Backup writes a tar of all shards to w and returns its size. Config.Timeout applies only until
+// the stream starts. After an error, the caller must discard the output.
+func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
+	resp, err := c.send(ctx, c.admin.call("POST", "/v1/backup", nil), c.timeout)
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close()
+	n, err := io.Copy(w, resp.Body)
+	if err != nil {
+		return n, fmt.Errorf("client: backup interrupted after %d bytes: %w", n, err)
+	}
+	return n, nil
+}

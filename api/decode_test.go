@@ -1,0 +1,344 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"math"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"holdfast/stock"
+)
+
+func TestValidOrdersDecode(t *testing.T) {
+	for _, row := range []struct {
+		body string
+		want orderBody
+	}{
+		{`{"sku":"shoe","user":"ann"}`, orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 1}}},
+		{" \t\r\n{ \"user\" : \"ann\" ,\n\"sku\":\"shoe\" } \n", orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 1}}},
+		{`{"sku":"shoe","user":"ann","qty":7,"client_ref":"x"}`, orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 7, ClientRef: "x"}}},
+		{`{"sku":"shoe","user":"ann","qty":9223372036854775807,"client_ref":""}`, orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: math.MaxInt64}}},
+		{`{"\u0073ku":"\"\\\/ \u00e9\ud83d\ude00","user":"é😀"}`, orderBody{Place: stock.Place{SKU: `"\/ é😀`, User: "é😀", Qty: 1}}},
+		{`{"sku":" ","user":"` + long(128) + `"}`, orderBody{Place: stock.Place{SKU: " ", User: long(128), Qty: 1}}},
+		{`{"sku":"\uFFFD","user":"...", "client_ref":"a/b"}`, orderBody{Place: stock.Place{SKU: "\uFFFD", User: "...", Qty: 1, ClientRef: "a/b"}}},
+	} {
+		var got orderBody
+		if p := decodeOrder([]byte(row.body), &got); p != nil || got != row.want {
+			t.Errorf("%s: %+v, %+v", row.body, got, p)
+		}
+	}
+}
+
+func TestScanIntegers(t *testing.T) {
+	for _, row := range []struct {
+		text string
+		n    int64
+		fits bool
+	}{
+		{"0", 0, true}, {"-0", 0, true}, {"10", 10, true}, {"-7", -7, true},
+		{"9223372036854775807", 9223372036854775807, true}, {"9223372036854775808", 0, false}, {"9223372036854775809", 0, false},
+		{"-9223372036854775808", -9223372036854775808, true}, {"-9223372036854775809", 0, false}, {"92233720368547758070", 0, false},
+	} {
+		s := scanner{b: []byte(row.text)}
+		n, fits, p := s.integer("n")
+		if p != nil || fits != row.fits || fits && n != row.n || s.i != len(row.text) {
+			t.Errorf("%s: %d %v %v", row.text, n, fits, p)
+		}
+	}
+}
+
+func TestTimeParsingIsStrict(t *testing.T) {
+	for text, want := range map[string]stock.Time{
+		"2026-11-11T12:00:00Z":           stock.TimeOf(noon),
+		"2026-11-11T12:00:00.5Z":         stock.TimeOf(noon) + 500,
+		"2026-11-11T12:00:00.05Z":        stock.TimeOf(noon) + 50,
+		"2026-11-11T12:00:00.005Z":       stock.TimeOf(noon) + 5,
+		"2026-11-11T20:00:00.000+08:00":  stock.TimeOf(noon),
+		"2026-11-11T06:30:00-05:30":      stock.TimeOf(noon),
+		"1970-01-01T00:00:00.001Z":       1,
+		"9999-12-31T23:59:59.999Z":       253402300799999,
+		"2026-11-11T12:00:00.0000Z":      0,
+		"2026-11-11T12:00:00":            0,
+		"2026-11-11t12:00:00Z":           0,
+		"2026-11-11T12:00:60Z":           0,
+		"2026-11-11T12:00:00+25:00":      0,
+		"2026-11-11T12:00:00+24:00":      0,
+		"2026-11-11T12:00:00+10:60":      0,
+		"2026-11-11T12:00:00+23:59":      stock.TimeOf(noon.Add(-23*time.Hour - 59*time.Minute)),
+		"2026-11-11T2:00:00Z":            0,
+		"2026-11-11T12:00:00+0100":       0,
+		"1970-01-01T00:00:00Z":           0,
+		"1969-12-31T23:59:59Z":           0,
+		"10000-01-01T00:00:00Z":          0,
+		"":                               0,
+		"2026-11-11T12:00:00.Z":          0,
+		"2026-11-11T12:00:00Z ":          0,
+		"2026-11-11T12:00:00.123+00:00Z": 0,
+		"2026-11-11T12:00:00,1234Z":      0,
+		"2026-11-11T2:00:00.12344Z":      0,
+		"2026-11-11T2:00:00,12344Z":      0,
+	} {
+		got, ok := parseTime(text)
+		if ok != (want != 0) || got != want {
+			t.Errorf("%q: %d %v, want %d", text, got, ok, want)
+		}
+		if ok {
+			b := appendTime(nil, got)
+			if again, _ := parseTime(string(b[1 : len(b)-1])); again != got || len(b) != len(`"2026-11-11T12:00:00.000Z"`) {
+				t.Errorf("%s is shown as %s", text, b)
+			}
+		}
+	}
+}
+
+func BenchmarkDecodeOrder(b *testing.B) {
+	body := []byte(`{"sku":"shoe-42-black","user":"user-000123","qty":1,"client_ref":"basket-9"}`)
+	b.Run("by=scanner", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			var o orderBody
+			if p := decodeOrder(body, &o); p != nil {
+				b.Fatal(p)
+			}
+		}
+	})
+	b.Run("by=encoding_json", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			var o struct {
+				SKU       *string `json:"sku"`
+				User      *string `json:"user"`
+				Qty       *int64  `json:"qty"`
+				ClientRef *string `json:"client_ref"`
+			}
+			d := json.NewDecoder(bytes.NewReader(body))
+			d.DisallowUnknownFields()
+			if err := d.Decode(&o); err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+}
+
+func BenchmarkAppendTime(b *testing.B) {
+	var buf []byte
+	b.Run("by=parts", func(b *testing.B) {
+		for b.Loop() {
+			buf = appendTime(buf[:0], stock.TimeOf(noon))
+		}
+	})
+	b.Run("by=layout", func(b *testing.B) {
+		for b.Loop() {
+			buf = noon.AppendFormat(buf[:0], "2006-01-02T15:04:05.000Z")
+		}
+	})
+}
+
+// A time outside the range of RFC 3339 is clamped, so that it cannot break a listing.
+func TestStoredTimesAreAlwaysShown(t *testing.T) {
+	for at, want := range map[stock.Time]string{
+		stock.MaxTime: `"9999-12-31T23:59:59.999Z"`, stock.MaxTime + 1: `"9999-12-31T23:59:59.999Z"`, 1<<63 - 1: `"9999-12-31T23:59:59.999Z"`,
+		-1 << 63: `"0000-01-01T00:00:00.000Z"`,
+	} {
+		got := appendTime(nil, at)
+		var parsed time.Time
+		if err := json.Unmarshal(got, &parsed); err != nil || string(got) != want {
+			t.Errorf("%d is shown as %s: %v", at, got, err)
+		}
+	}
+}
+
+// agree checks that the decoder and the reference report the same error.
+func agree(t *testing.T, body []byte, p *problem, want *refError) {
+	t.Helper()
+	if p == nil || want == nil {
+		if p != nil || want != nil {
+			t.Fatalf("%q: decoder: %+v, reference: %+v", body, problemText(p), want)
+		}
+		return
+	}
+	out := appendProblem(nil, p, long(128))
+	var m struct{ Code, Field string }
+	if err := json.Unmarshal(out, &m); err != nil || len(out) > maxProblemBytes {
+		t.Fatalf("%q: a problem of %d bytes: %v %s", body, len(out), err, out)
+	}
+	if status := problemTypeOf(p.code).status; status != 400 && status != 413 {
+		t.Fatalf("%q: status %d", body, status)
+	}
+	if !utf8.ValidString(want.field) {
+		return // they render a lone surrogate differently
+	}
+	if m.Code != want.code || m.Field != truncate(want.field, maxFieldBytes) {
+		t.Fatalf("%q: decoder: %s %q, reference: %+v", body, m.Code, m.Field, want)
+	}
+}
+
+func problemText(p *problem) string {
+	if p == nil {
+		return "nothing"
+	}
+	return string(appendProblem(nil, p, ""))
+}
+
+func seedBodies(f *testing.F, add func(c badCase)) {
+	for _, c := range handlerCases() {
+		if len(c.body) < 4096 {
+			add(c)
+		}
+	}
+}
+
+// The decoder and the reference agree on the values or on the first error.
+func FuzzOrderBody(f *testing.F) {
+	seedBodies(f, func(c badCase) { f.Add([]byte(c.body)) })
+	f.Add([]byte(`{"\u0073ku":"\"\\\/ \u00e9\ud83d\ude00\b\f\n","user":"é😀","qty":12,"client_ref":"\ufffd"}`))
+	f.Add([]byte(` { "qty" : 1 , "user":"u" , "sku":"s" } `))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		want, v := refOrder(body)
+		var got orderBody
+		p := decodeOrder(body, &got)
+		agree(t, body, p, v)
+		if p == nil && (got != want || !json.Valid(body)) {
+			t.Fatalf("%q: %+v, want %+v", body, got, want)
+		}
+	})
+}
+
+func FuzzBatchBody(f *testing.F) {
+	seedBodies(f, func(c badCase) {
+		if c.call == postBatch {
+			f.Add([]byte(c.body))
+		}
+	})
+	f.Add([]byte(`{"orders":[{"key":"a","sku":"s","user":"u"},{"key":"b","sku":"s","user":"u","qty":0},{"key":"","sku":"","user":""}]}`))
+	f.Fuzz(checkBatch)
+}
+
+func checkBatch(t *testing.T, body []byte) {
+	want, bads, v := refBatch(body, 3)
+	items, p := decodeBatch(body, 3)
+	agree(t, body, p, v)
+	if p != nil {
+		return
+	}
+	if len(items) != len(want) || !json.Valid(body) {
+		t.Fatalf("%q: %d orders, want %d", body, len(items), len(want))
+	}
+	for i := range items {
+		agree(t, body, items[i].invalid, bads[i])
+		if items[i].invalid == nil && items[i] != want[i] {
+			t.Fatalf("%q order %d: %+v, want %+v", body, i, items[i], want[i])
+		}
+	}
+}
+
+// otherCalls are the operations that FuzzOtherBodies covers, each with a valid body.
+var otherCalls = []struct{ name, body string }{
+	{"confirm", `{"payment_id":"p"}`}, {"cancel", `{"reason":"r"}`}, {"return", `{"qty":1,"restock":false}`},
+	{"create", `{"stock":5,"mode":"on_order","hold_ttl_ms":1,"limit_per_user":0,"max_qty":1,"opens_at":"2026-01-01T00:00:00.5+01:00","closes_at":null,"hot":true}`},
+	{"patch", `{"hold_ttl_ms":null,"opens_at":null,"closes_at":"2026-01-01T00:00:00Z","hot":null,"max_qty":2}`},
+	{"adjust", `{"delta":-9007199254740991,"reason":""}`}, {"freeze", `{}`},
+}
+
+// decodeOther returns the decoded body in the form of refOther.
+func decodeOther(s *fixture, call string, b []byte) (any, *problem) {
+	decoded, p := s.decodeBody(map[string]string{
+		"confirm": "POST /v1/orders/{id}/confirm", "cancel": "POST /v1/orders/{id}/cancel",
+		"return": "POST /v1/orders/{id}/return", "create": "PUT /v1/skus/{sku}", "patch": "PATCH /v1/skus/{sku}",
+		"adjust": "POST /v1/skus/{sku}/adjustments", "freeze": "POST /v1/skus/{sku}/freeze",
+	}[call], b)
+	switch c := decoded.(type) {
+	case *stock.Confirm:
+		return c.PaymentID, p
+	case *stock.Cancel:
+		return c.Reason, p
+	case *stock.Return:
+		return returnBody{c.Qty, c.Restock}, p
+	case *stock.Create:
+		return c.Spec, p
+	case *stock.Update:
+		return c.Patch, p
+	case *stock.Adjust:
+		return adjustment{c.Delta, c.Reason}, p
+	}
+	return nil, p
+}
+
+func FuzzOtherBodies(f *testing.F) {
+	for i, c := range otherCalls {
+		f.Add(byte(i), []byte(c.body))
+		for _, offset := range []string{"+24:00", "+01:60"} { // time.Parse accepts both
+			f.Add(byte(i), []byte(strings.Replace(c.body, "+01:00", offset, 1)))
+		}
+	}
+	seedBodies(f, func(c badCase) {
+		for i, part := range []string{"/confirm", "/cancel", "/return", "PUT ", "PATCH ", "/adjustments", "/freeze"} {
+			if c.body != "" && strings.Contains(c.call, part) {
+				f.Add(byte(i), []byte(c.body))
+			}
+		}
+	})
+	s := newFixture(f)
+	f.Fuzz(func(t *testing.T, which byte, body []byte) {
+		if len(body) == 0 || len(body) > DefaultMaxBodyBytes {
+			return // handled before decoding
+		}
+		call := otherCalls[int(which)%len(otherCalls)].name
+		want, v := refOther(call, body)
+		got, p := decodeOther(s, call, body)
+		agree(t, body, p, v)
+		if p == nil && (!reflect.DeepEqual(got, want) || !json.Valid(body)) {
+			t.Fatalf("%s %q: %+v, want %+v", call, body, got, want)
+		}
+	})
+}
+
+// Without this test, the fuzz targets could pass by comparing only rejections.
+func TestReferenceAccepts(t *testing.T) {
+	for _, c := range otherCalls {
+		got, p := decodeOther(newFixture(t), c.name, []byte(c.body))
+		want, v := refOther(c.name, []byte(c.body))
+		if p != nil || v != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: %s, %+v", c.name, problemText(p), v)
+		}
+	}
+	if o, v := refOrder([]byte(orderText)); v != nil || o != (orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 1}}) {
+		t.Errorf("%+v %+v", o, v)
+	}
+}
+
+func FuzzIdempotencyKey(f *testing.F) {
+	for _, key := range []string{"k", "", ".", "..", "...", long(255), long(256), "a b", "ä", "\x00", "~!", "\x7f", "%2e"} {
+		f.Add(key, "", false)
+		f.Add(key, key, true)
+	}
+	f.Fuzz(func(t *testing.T, key, second string, twice bool) {
+		h := map[string][]string{"Idempotency-Key": {key}}
+		if twice {
+			h["Idempotency-Key"] = append(h["Idempotency-Key"], second)
+		}
+		got, p := idempotencyKey(h)
+		if good := refKey(key) && !twice; good != (p == nil) || good && got != key {
+			t.Fatalf("%q %q: %q %+v", key, second, got, p)
+		}
+		if p != nil && p.code != keyInvalid || stock.CheckKey(key) == "" != refKey(key) {
+			t.Fatalf("%q: %s", key, problemText(p))
+		}
+	})
+}
+
+// The decoder and the reference agree on every truncation and single-byte edit of a batch.
+func TestDecoderMatchesReferenceAfterEdits(t *testing.T) {
+	const valid = `{"orders":[{"key":"k","sku":"\ud83d\ude00\"","user":"\u00e9\/","qty":10}, {"sku":"s","user":"u","key":"l"}]}`
+	for i := range len(valid) {
+		checkBatch(t, []byte(valid[:i]))
+		for _, edit := range append(strings.Split("{}[],:\"\\ -+0_.edun\x00", ""), "", "null") {
+			checkBatch(t, []byte(valid[:i]+edit+valid[i:]))
+			checkBatch(t, []byte(valid[:i]+edit+valid[i+1:]))
+		}
+	}
+}

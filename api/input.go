@@ -1,0 +1,202 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"holdfast/stock"
+)
+
+const (
+	maxRequestIDBytes = 128
+	// firstReadBytes is the size of the first read of a body. It fits almost every order.
+	firstReadBytes = 4 << 10
+)
+
+// requestID returns the client's X-Request-Id if it is safe to log, and a new UUID otherwise.
+func requestID(h http.Header) string {
+	invisible := func(c rune) bool { return c < '!' || c > '~' }
+	ids := h["X-Request-Id"]
+	if len(ids) == 1 && ids[0] != "" && len(ids[0]) <= maxRequestIDBytes && !strings.ContainsFunc(ids[0], invisible) {
+		return ids[0]
+	}
+	return uuid.Must(uuid.NewV7()).String()
+}
+
+func requestTimeout(h http.Header) (time.Duration, *problem) {
+	values := h["Request-Timeout-Ms"]
+	if len(values) == 0 {
+		return DefaultTimeout, nil
+	}
+	ms, p := intParam("Request-Timeout-Ms", values, uint64(MaxTimeout.Milliseconds()))
+	return time.Duration(ms) * time.Millisecond, p
+}
+
+// intParam parses a header or query parameter in the range 1 to limit. values must not be empty.
+func intParam(name string, values []string, limit uint64) (int, *problem) {
+	n, err := strconv.ParseUint(values[0], 10, 32)
+	if err != nil || n < 1 || n > limit || len(values) > 1 {
+		return 0, invalid(name, fmt.Sprintf("must be a single integer from 1 to %d", limit))
+	}
+	return int(n), nil
+}
+
+// boolParam parses an optional header or query parameter.
+func boolParam(name string, values []string) (bool, *problem) {
+	switch {
+	case len(values) == 0:
+		return false, nil
+	case len(values) > 1 || values[0] != "true" && values[0] != "false":
+		return false, invalid(name, "must be a single value, true or false")
+	}
+	return values[0] == "true", nil
+}
+
+func idempotencyKey(h http.Header) (string, *problem) {
+	const name = "Idempotency-Key"
+	switch keys := h[name]; len(keys) {
+	case 0:
+		return "", &problem{code: keyMissing}
+	case 1:
+		return keys[0], checkKey(name, keys[0])
+	}
+	return "", fieldProblem(keyInvalid, name, "must be sent only once")
+}
+
+func checkKey(field, key string) *problem {
+	if reason := stock.CheckKey(key); reason != "" {
+		return fieldProblem(keyInvalid, field, reason)
+	}
+	return nil
+}
+
+// isRetry reports whether the client declared that an earlier attempt may still be in flight.
+func (req *request) isRetry() (bool, *problem) {
+	return boolParam("Idempotency-Retry", req.r.Header["Idempotency-Retry"])
+}
+
+// readIdempotencyHeaders sets Key and Retry. Other commands get their key from the Core (R5).
+func (req *request) readIdempotencyHeaders(m *stock.Meta) (p *problem) {
+	if m.Key, p = idempotencyKey(req.r.Header); p == nil {
+		m.Retry, p = req.isRetry()
+	}
+	return p
+}
+
+// withSKU validates the first path parameter and passes it to handle.
+func withSKU(handle func(req *request, sku string) *problem) handler {
+	return func(req *request) *problem {
+		if p := invalidIf("sku", stock.CheckSKU(req.params[0])); p != nil {
+			return p
+		}
+		return handle(req, req.params[0])
+	}
+}
+
+func isJSON(h http.Header) bool {
+	values := h["Content-Type"]
+	if len(values) != 1 {
+		return false
+	}
+	media, _, _ := strings.Cut(values[0], ";")
+	return media == "application/json" || strings.EqualFold(strings.TrimSpace(media), "application/json")
+}
+
+// setBodyDeadline limits the time to receive the body. An unneeded body gets less time, because the
+// connection cannot be evicted while the server discards the body.
+func (req *request) setBodyDeadline(needed bool) {
+	timeout := req.server.cfg.BodyTimeout
+	if !needed {
+		timeout = min(timeout, discardTimeout)
+	}
+	// If the connection is closed, the next read reports the error.
+	_ = http.NewResponseController(req.w).SetReadDeadline(time.Now().Add(timeout))
+}
+
+// bodyRule specifies whether a route accepts an empty body in place of {}.
+type bodyRule bool
+
+const (
+	requiredBody bodyRule = false
+	optionalBody bodyRule = true
+)
+
+// readBody reads a JSON body of at most limit bytes into req.in.
+func (req *request) readBody(limit int64, rule bodyRule) *problem {
+	size := req.r.ContentLength
+	chunked := size < 0
+	if chunked {
+		if p := req.receive(limit + 1); p != nil {
+			return p
+		}
+		size = int64(len(req.in))
+	}
+	switch {
+	case size == 0 && rule == optionalBody:
+		req.in = append(req.in, "{}"...)
+		return nil
+	case !isJSON(req.r.Header):
+		return &problem{code: unsupportedMediaType}
+	case size > limit:
+		return &problem{code: bodyTooLarge, detail: &stock.Detail{Limit: limit}, closeConn: true}
+	case chunked:
+		return nil
+	case size > req.server.cfg.MaxBodyMemoryBytes:
+		return overloaded(boundMemory).closing()
+	}
+	return req.receive(size)
+}
+
+// receive reads up to limit bytes of the body. It reserves memory as data arrives, not by
+// Content-Length. Otherwise a few clients could exhaust the memory limit without sending any data.
+func (req *request) receive(limit int64) *problem {
+	evictable := false
+	for have, room := int64(0), int64(0); have < limit; {
+		if have == room {
+			room = min(limit, have+max(have, firstReadBytes))
+			if !req.reserve(room - have) {
+				return overloaded(boundMemory).closing()
+			}
+			if int64(cap(req.in)) < room {
+				req.in = append(make([]byte, 0, room), req.in...)
+			}
+		}
+		n, err := req.r.Body.Read(req.in[have:room])
+		have += int64(n)
+		req.in = req.in[:have]
+		req.server.metrics.received.Add(float64(n))
+		if have == limit || err == io.EOF && req.r.ContentLength < 0 {
+			break
+		}
+		switch {
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			return &problem{code: bodyTimeout, closeConn: true}
+		case err != nil:
+			return malformed("the body is truncated or has malformed chunks").closing()
+		case !evictable && req.conn != nil:
+			evictable = req.conn.listener.evictor.add(req.conn, awaitBody)
+		}
+	}
+	if evictable {
+		req.conn.markBusy()
+	}
+	return nil
+}
+
+// reserve takes n bytes of Config.MaxBodyMemoryBytes until the request finishes.
+func (req *request) reserve(n int64) bool {
+	if s := req.server; s.bodyMemory.Add(n) > s.cfg.MaxBodyMemoryBytes {
+		s.bodyMemory.Add(-n)
+		return false
+	}
+	req.reserved += n
+	return true
+}

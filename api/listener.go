@@ -1,0 +1,214 @@
+package api
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// boundedListener limits the number of open connections. At the limit, a new connection evicts an
+// idle connection or is rejected with 503.
+type boundedListener struct {
+	net.Listener
+	open      atomic.Int64
+	limit     int64
+	evictor   evictor
+	tls       *tls.Config // nil without TLS
+	rejection []byte      // complete HTTP response for a connection over the limit
+	metrics   *listenerMetrics
+	logger    *slog.Logger
+}
+
+func (s *Server) newListener(inner net.Listener, name string, limit int, bound string) *boundedListener {
+	l := &boundedListener{Listener: inner, limit: int64(limit), metrics: s.metrics.listeners[name], logger: s.cfg.Logger}
+	body := appendProblem(nil, overloaded(bound), "")
+	l.rejection = fmt.Appendf(nil, "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/problem+json\r\n"+
+		"Retry-After: 1\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
+	if s.cfg.Certificate != nil {
+		l.tls = s.cfg.Certificate.ServerConfig()
+	}
+	return l
+}
+
+func (l *boundedListener) Accept() (net.Conn, error) {
+	for {
+		c, err := l.Listener.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return nil, err
+		}
+		if err != nil {
+			// Free a file descriptor if necessary. The HTTP server retries after a pause.
+			evicted := (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && l.evict(time.Now())
+			l.metrics.acceptFailures.Inc()
+			l.logger.Warn("cannot accept connection", "error", err, "open", l.open.Load(), "evicted", evicted)
+			return nil, err
+		}
+		if l.open.Add(1) <= l.limit || l.evict(time.Now().Add(-evictableAfter)) {
+			l.metrics.open.Inc()
+			if l.tls != nil {
+				c = tls.Server(c, l.tls)
+			}
+			return &boundedConn{Conn: c, listener: l, needsHandshake: l.tls != nil}, nil
+		}
+		l.open.Add(-1)
+		l.metrics.refused.Inc()
+		// A TLS client gets no response, because the handshake is too expensive under overload.
+		if l.tls == nil && c.SetWriteDeadline(time.Now().Add(50*time.Millisecond)) == nil {
+			_, _ = c.Write(l.rejection)
+		}
+		_ = c.Close()
+	}
+}
+
+// boundedConn is a connection of a boundedListener. It supports eviction, limits the duration of
+// each write, and counts timeouts.
+type boundedConn struct {
+	net.Conn
+	listener *boundedListener
+	entry    evictorEntry
+	release  sync.Once
+
+	// Owned by the reading goroutine.
+	needsHandshake bool
+	requestStarted bool
+	readTimedOut   bool
+
+	// Owned by the writing goroutine.
+	writeDeadline time.Time // for the whole response
+	writeTimedOut bool
+}
+
+// connKey is the context key of a request's connection.
+type connKey struct{}
+
+func withConn(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, c)
+}
+
+// connState is the ConnState hook. It keeps the evictor up to date.
+func connState(conn net.Conn, state http.ConnState) {
+	switch c := conn.(*boundedConn); state {
+	case http.StateNew:
+		c.listener.evictor.add(c, awaitFirstRequest)
+	case http.StateActive:
+		c.markBusy()
+	case http.StateIdle:
+		c.requestStarted = false
+		if !c.listener.evictor.add(c, awaitNextRequest) {
+			_ = c.Conn.Close() // evicted while its last request was arriving
+		}
+	}
+}
+
+// markBusy protects the connection from eviction until its request is answered.
+func (c *boundedConn) markBusy() {
+	if interrupted := c.listener.evictor.remove(c); interrupted {
+		_ = c.Conn.SetReadDeadline(time.Time{})
+	}
+}
+
+func (c *boundedConn) Close() error {
+	c.release.Do(func() {
+		c.listener.evictor.closed(c)
+		c.listener.open.Add(-1)
+		c.listener.metrics.open.Dec()
+	})
+	return c.Conn.Close()
+}
+
+// SetReadDeadline cannot undo an eviction. The evictor sets interrupted before it sets its
+// deadline, so either that deadline is set last or this method sees the flag.
+func (c *boundedConn) SetReadDeadline(t time.Time) error {
+	err := c.Conn.SetReadDeadline(t)
+	if err == nil && c.entry.interrupted.Load() {
+		err = c.Conn.SetReadDeadline(past)
+	}
+	return err
+}
+
+// Read counts a timeout while waiting for a request, once per connection. Other timeouts are slow
+// bodies, which have a problem code, or the HTTP server interrupting its own read.
+func (c *boundedConn) Read(b []byte) (int, error) {
+	if c.needsHandshake {
+		c.needsHandshake = false
+		if err := c.handshake(); err != nil {
+			return 0, err
+		}
+	}
+	n, err := c.Conn.Read(b)
+	if err == nil {
+		c.requestStarted = true
+	} else if errors.Is(err, os.ErrDeadlineExceeded) && !c.readTimedOut {
+		state := c.listener.evictor.stateOf(c)
+		c.readTimedOut = state == awaitFirstRequest || state == awaitNextRequest
+		if state == awaitNextRequest && !c.requestStarted {
+			c.listener.metrics.idle.Inc()
+		} else if c.readTimedOut {
+			c.listener.metrics.slowHead.Inc()
+		}
+	}
+	return n, err
+}
+
+// plainHTTPPrefixes are the first five bytes of requests sent without TLS.
+var plainHTTPPrefixes = []string{"GET /", "HEAD ", "POST ", "PUT /", "PATCH", "DELET", "OPTIO"}
+
+// handshake runs within the first read, so the header timeout also covers the TLS handshake.
+func (c *boundedConn) handshake() error {
+	if err := c.Conn.SetWriteDeadline(time.Now().Add(headerTimeout)); err != nil {
+		return err
+	}
+	err := c.Conn.(*tls.Conn).HandshakeContext(context.Background())
+	if err == nil {
+		return c.Conn.SetWriteDeadline(time.Time{})
+	}
+	c.listener.metrics.handshakeFailures.Inc()
+	bad, ok := errors.AsType[tls.RecordHeaderError](err)
+	if ok && bad.Conn != nil && slices.Contains(plainHTTPPrefixes, string(bad.RecordHeader[:])) {
+		c.listener.metrics.malformed.Inc()
+		_, _ = io.WriteString(bad.Conn, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n"+
+			"Connection: close\r\n\r\n400 Bad Request: this listener requires TLS, use https")
+	}
+	return io.EOF
+}
+
+func (c *boundedConn) SetWriteDeadline(t time.Time) error {
+	c.writeDeadline = t
+	return c.Conn.SetWriteDeadline(t)
+}
+
+// Write blocks for at most writeTimeout, so a client that stops reading loses its connection.
+func (c *boundedConn) Write(b []byte) (int, error) {
+	deadline := time.Now().Add(writeTimeout)
+	if !c.writeDeadline.IsZero() && c.writeDeadline.Before(deadline) {
+		deadline = c.writeDeadline
+	}
+	if err := c.Conn.SetWriteDeadline(deadline); err != nil {
+		return 0, err
+	}
+	n, err := c.Conn.Write(b)
+	if errors.Is(err, os.ErrDeadlineExceeded) && !c.writeTimedOut {
+		c.writeTimedOut = true
+		c.listener.metrics.unread.Inc()
+	}
+	return n, err
+}
+
+// CloseWrite half-closes, so that a client that is still sending can read the response.
+func (c *boundedConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}

@@ -1,0 +1,1525 @@
+# The contract of the HTTP API. Nodes serve it as /openapi.json (see openapi.go).
+# The tests of this package validate their responses against it and replay its examples.
+openapi: 3.1.0
+info:
+  title: Holdfast
+  summary: Sells limited stock without overselling.
+  version: unknown
+  license: {name: Apache License 2.0, identifier: Apache-2.0}
+  description: |
+    The public listener serves orders. The admin listener serves SKUs and cluster operations.
+    See docs/api.md in the repository for a guide.
+
+    2xx means executed and durable. 4xx and 503 mean not executed. After 500, 504 or a lost
+    response the outcome is unknown: retry with the same idempotency key.
+
+    Requests must not have unknown or duplicate fields. Integers have no fraction or exponent.
+    `x-max-bytes` limits the UTF-8 length of a string. Responses may gain fields.
+
+    Errors are problems (RFC 9457). `x-problem-codes` lists the codes specific to an operation.
+    These codes also apply:
+
+    - Always: invalid_value, internal.
+    - Except for probes: unauthenticated, forbidden.
+    - With a path parameter: bad_path.
+    - With a body: malformed_json, unknown_field, duplicate_field, missing_field, body_timeout,
+      body_too_large, unsupported_media_type, overloaded.
+    - With Idempotency-Key: idempotency_key_missing, idempotency_key_invalid.
+    - With `x-needs-leader`: overloaded, no_leader, draining, deadline_exceeded, outcome_unknown.
+
+    Malformed HTTP is rejected in plain text.
+servers:
+  - {url: /, description: The listener that served this document.}
+security:
+  - {} # removed if the node has API keys
+  - apiKey: []
+
+paths:
+  /v1/orders:
+    servers: &public
+      - url: '{scheme}://{host}:{port}'
+        description: The public listener.
+        variables:
+          scheme: {enum: [http, https], default: http}
+          host: {default: 127.0.0.1}
+          port: {default: '8080'}
+    parameters: &common
+      - $ref: '#/components/parameters/Request-Timeout-Ms'
+      - $ref: '#/components/parameters/X-Request-Id'
+      - $ref: '#/components/parameters/traceparent'
+    post:
+      operationId: placeOrder
+      summary: Place an order
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/Idempotency-Retry'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/PlaceOrder'}
+            example: {sku: sneaker, user: ann, qty: 2, client_ref: 'basket 7'}
+      responses:
+        '201':
+          description: The new order, or the original response if the key is known.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Location: {$ref: '#/components/headers/Location'}
+            Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+            Idempotent-Replayed: {$ref: '#/components/headers/Idempotent-Replayed'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Order'}
+              example:
+                {id: '000nuB3kQb1', sku: sneaker, user: ann, qty: 2, state: held, mode: hold,
+                 client_ref: 'basket 7', expires_at: '2026-11-11T12:02:00.000Z',
+                 created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
+                 as_of_index: 4}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes:
+        [sku_not_found, idempotency_key_reused, fenced, frozen, not_started, ended, qty_above_max,
+         limit_exceeded, sold_out, sold_out_pending, insufficient_stock]
+
+  /v1/orders:batch:
+    servers: *public
+    parameters: *common
+    post:
+      operationId: placeBatch
+      summary: Place many independent orders
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/Idempotency-Retry'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/PlaceBatch'}
+            example:
+              orders:
+                - {key: cart-8, sku: sneaker, user: bob}
+                - {key: cart-9, sku: sneaker, user: eve, qty: 3}
+      responses:
+        '200':
+          description: One result per order, in request order. Items fail like placeOrder.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Refusal: {$ref: '#/components/headers/Holdfast-Refusal'}
+            Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/BatchResults'}
+              example:
+                results:
+                  - status: 201
+                    order:
+                      {id: '000nuB3kQb2', sku: sneaker, user: bob, qty: 1, state: held, mode: hold,
+                       expires_at: '2026-11-11T12:02:00.000Z', as_of_index: 8,
+                       created_at: '2026-11-11T12:00:00.000Z',
+                       updated_at: '2026-11-11T12:00:00.000Z'}
+                  - status: 422
+                    problem:
+                      {type: 'urn:holdfast:problem:qty_above_max', code: qty_above_max, status: 422,
+                       title: 'Quantity above the maximum', retryable: false, max_qty: 2,
+                       detail: 'The quantity exceeds the maximum per order.',
+                       request_id: '01a200df-81e4-74f8-bd9f-114a0df800e2'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [batch_too_large, draining]
+
+  /v1/orders/{id}:
+    servers: *public
+    parameters: *common
+    get:
+      operationId: getOrder
+      summary: Get an order
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/id'
+      responses:
+        '200':
+          description: The current state of the order.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Order'}
+              example:
+                {id: '000nuB3kQb1', sku: sneaker, user: ann, qty: 2, state: held, mode: hold,
+                 client_ref: 'basket 7', expires_at: '2026-11-11T12:02:00.000Z',
+                 created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
+                 as_of_index: 4}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [order_not_found]
+
+  /v1/orders/{id}/confirm:
+    servers: *public
+    parameters: *common
+    post:
+      operationId: confirmOrder
+      summary: Record the payment of an order
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/id'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/ConfirmOrder'}
+            example: {payment_id: pay-1}
+      responses:
+        '200':
+          description: The confirmed order.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Order'}
+              example:
+                {id: '000nuB3kQb1', sku: sneaker, user: ann, qty: 2, state: confirmed, mode: hold,
+                 client_ref: 'basket 7', payment_id: pay-1, expires_at: '2026-11-11T12:02:00.000Z',
+                 created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
+                 as_of_index: 6}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes:
+        [order_not_found, frozen, order_expired, invalid_state, duplicate_payment, sold_out,
+         insufficient_stock]
+
+  /v1/orders/{id}/cancel:
+    servers: *public
+    parameters: *common
+    post:
+      operationId: cancelOrder
+      summary: Cancel an unpaid order
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/id'
+      requestBody:
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/CancelOrder'}
+            example: {reason: 'cart abandoned'}
+      responses:
+        '200':
+          description: The cancelled order.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Order'}
+              example:
+                {id: '000nuB3kQb2', sku: sneaker, user: bob, qty: 1, state: cancelled, mode: hold,
+                 expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
+                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 10}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [order_not_found, invalid_state, frozen]
+
+  /v1/orders/{id}/return:
+    servers: *public
+    parameters: *common
+    post:
+      operationId: returnOrder
+      summary: Return units of a confirmed order
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/id'
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/Idempotency-Retry'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/ReturnOrder'}
+            example: {qty: 1}
+      responses:
+        '200':
+          description: The order after the return.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+            Idempotent-Replayed: {$ref: '#/components/headers/Idempotent-Replayed'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Order'}
+              example:
+                {id: '000nuB3kQb1', sku: sneaker, user: ann, qty: 2, state: confirmed, mode: hold,
+                 client_ref: 'basket 7', payment_id: pay-1, expires_at: '2026-11-11T12:02:00.000Z',
+                 returned_qty: 1, created_at: '2026-11-11T12:00:00.000Z',
+                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 7}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [order_not_found, invalid_state, idempotency_key_reused, frozen]
+
+  /v1/skus/{sku}/outcomes/{key}:
+    servers: *public
+    parameters: *common
+    get:
+      operationId: getOutcome
+      summary: Look up an idempotency key
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/key'
+      responses:
+        '200':
+          description: The recorded outcome.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Outcome'}
+              example:
+                {outcome: accepted, order: {id: '000nuB3kQb1', sku: sneaker, user: ann, qty: 2,
+                 state: held, mode: hold, client_ref: 'basket 7',
+                 expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
+                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 4}}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, outcome_not_seen, idempotency_key_invalid]
+
+  /v1/skus/{sku}/outcomes/{key}/fence:
+    servers: *public
+    parameters: *common
+    post:
+      operationId: fenceKey
+      summary: Block future orders with an idempotency key
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/key'
+      requestBody: {$ref: '#/components/requestBodies/Empty'}
+      responses:
+        '200':
+          description: The key is fenced, unless its order was accepted first.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Outcome'}
+              example: {outcome: fenced}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, idempotency_key_invalid, frozen]
+
+  /v1/skus/{sku}/availability:
+    servers: *public
+    parameters: *common
+    get:
+      operationId: getAvailability
+      summary: Get the available stock
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/If-None-Match'
+      responses:
+        '200':
+          description: The counters. They may be slightly stale.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            ETag: {$ref: '#/components/headers/ETag'}
+            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Availability'}
+              example:
+                {sku: sneaker, state: open, available: 1, held: 2, sold: 0, as_of_index: 4,
+                 server_time: '2026-11-11T12:00:00.000Z'}
+        '304': {$ref: '#/components/responses/NotModified'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [sku_not_found, no_leader]
+
+  /v1/skus:
+    parameters: *common
+    get:
+      operationId: listSkus
+      summary: List SKUs
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200':
+          description: One page, sorted by name in byte order.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/SkuPage'}
+              example:
+                {skus: [{sku: sneaker, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
+                 hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
+                 closes_at: null, frozen: false, hot: false, shard: 1, leader: n1, as_of_index: 2}]}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [no_leader, deadline_exceeded]
+
+  /v1/skus/{sku}:
+    parameters: *common
+    put:
+      operationId: createSku
+      summary: Create a SKU, or return it if it exists with the same settings
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/CreateSku'}
+            example: {stock: 3, hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2}
+      responses:
+        '200': {$ref: '#/components/responses/Sku'}
+        '201':
+          description: The new SKU.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Sku'}
+              example:
+                {sku: sneaker, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
+                 hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
+                 closes_at: null, frozen: false, hot: false, shard: 1, leader: n1, as_of_index: 2}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_exists]
+    patch:
+      operationId: updateSku
+      summary: Change the settings for future orders
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/UpdateSku'}
+            example: {max_qty: 1}
+      responses:
+        '200': {$ref: '#/components/responses/Sku'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, frozen]
+    get:
+      operationId: getSku
+      summary: Get a SKU
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+      responses:
+        '200': {$ref: '#/components/responses/Sku'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found]
+
+  /v1/skus/{sku}/adjustments:
+    parameters: *common
+    post:
+      operationId: adjustSku
+      summary: Add or remove stock
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/Idempotency-Retry'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/AdjustSku'}
+            example: {delta: 5, reason: 'new delivery'}
+      responses:
+        '200':
+          description: The SKU after the adjustment.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Idempotent-Replayed: {$ref: '#/components/headers/Idempotent-Replayed'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Sku'}
+              example:
+                {sku: sneaker, stock: 8, available: 7, held: 0, sold: 1, mode: hold,
+                 hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
+                 closes_at: null, frozen: false, hot: false, shard: 1, leader: n1, as_of_index: 13}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, idempotency_key_reused, insufficient_stock, frozen]
+
+  /v1/skus/{sku}/freeze:
+    parameters: *common
+    post:
+      operationId: freezeSku
+      summary: Pause the sale of a SKU
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+      requestBody: {$ref: '#/components/requestBodies/Empty'}
+      responses:
+        '200': {$ref: '#/components/responses/Sku'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, frozen]
+
+  /v1/skus/{sku}/unfreeze:
+    parameters: *common
+    post:
+      operationId: unfreezeSku
+      summary: Resume the sale of a SKU
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+      requestBody: {$ref: '#/components/requestBodies/Empty'}
+      responses:
+        '200': {$ref: '#/components/responses/Sku'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, frozen]
+
+  /v1/cluster:
+    parameters: *common
+    get:
+      operationId: getCluster
+      summary: Get the cluster status
+      tags: [cluster]
+      responses:
+        '200':
+          description: The responding node's view of the cluster.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Cluster'}
+              example:
+                {cluster_id: '8c2f6f0e5d1b4a7e9f3c2b1a0d4e5f60', node: n1, epoch: 1, level: 1,
+                 meta: {leader: n1, term: 3, voters: [n1, n2, n3]}, nodes: [{id: n1,
+                 peer: '10.0.0.1:8082', http: '10.0.0.1:8080', admin: '10.0.0.1:8081', state: alive,
+                 shards_led: 2, version: '1.2.3', clock_offset_ms: 0, memory_used_bytes: 314572800,
+                 memory_limit_bytes: 1717567488}, {id: n2, peer: '10.0.0.2:8082',
+                 http: '10.0.0.2:8080', admin: '10.0.0.2:8081', state: alive, shards_led: 1,
+                 version: '1.2.3', clock_offset_ms: 2, memory_used_bytes: 314572800,
+                 memory_limit_bytes: 1717567488}, {id: n3, peer: '10.0.0.3:8082',
+                 http: '10.0.0.3:8080', admin: '10.0.0.3:8081', state: alive, shards_led: 1,
+                 version: '1.2.3', clock_offset_ms: -1, memory_used_bytes: 314572800,
+                 memory_limit_bytes: 1717567488}], changes: [], ended: [],
+                 settings: {retention_ms: 86400000, max_open_orders_per_sku: 10000000,
+                 max_nodes: 7}}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [no_leader, deadline_exceeded]
+
+  /v1/cluster/shards:
+    parameters: *common
+    get:
+      operationId: getShards
+      summary: List shards and replicas
+      tags: [cluster]
+      responses:
+        '200':
+          description: The data shards, sorted by number.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Shards'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [no_leader, deadline_exceeded]
+
+  /v1/cluster/settings:
+    parameters: *common
+    patch:
+      operationId: updateSettings
+      summary: Change cluster-wide settings
+      tags: [cluster]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/UpdateSettings'}
+            example: {retention_ms: 172800000}
+      responses:
+        '200':
+          description: All settings, after every shard has applied them.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Settings'}
+              example: {retention_ms: 172800000, max_open_orders_per_sku: 10000000, max_nodes: 7}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [invalid_state]
+
+  /v1/cluster/nodes:
+    parameters: *common
+    post:
+      operationId: addNode
+      summary: Add a node
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/dry_run'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/AddNode'}
+            example: {id: n4, peer: '10.0.0.4:8082'}
+      responses:
+        '200': {$ref: '#/components/responses/PlanOnly'}
+        '202': {$ref: '#/components/responses/ChangeStarted'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [invalid_state]
+
+  /v1/cluster/nodes/{node}:
+    parameters: *common
+    delete:
+      operationId: removeNode
+      summary: Remove a node
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/node'
+        - $ref: '#/components/parameters/dry_run'
+      responses:
+        '200': {$ref: '#/components/responses/PlanOnly'}
+        '202': {$ref: '#/components/responses/ChangeStarted'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [invalid_state, node_not_found]
+
+  /v1/cluster/balance:
+    parameters: *common
+    post:
+      operationId: balance
+      summary: Rebalance replicas and leaders
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/dry_run'
+      requestBody: {$ref: '#/components/requestBodies/Empty'}
+      responses:
+        '200': {$ref: '#/components/responses/PlanOnly'}
+        '202': {$ref: '#/components/responses/ChangeStarted'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [invalid_state]
+
+  /v1/cluster/changes/{change}:
+    parameters: *common
+    delete:
+      operationId: abortChange
+      summary: Abort a membership change without undoing its completed steps
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/change'
+      responses:
+        '200':
+          description: The aborted change.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Change'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [invalid_state, change_not_found]
+
+  /v1/cluster/shards/{shard}/rebuild:
+    parameters: *common
+    post:
+      operationId: rebuildReplica
+      summary: Replace a replica with a fresh copy
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/shard'
+        - $ref: '#/components/parameters/dry_run'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/RebuildReplica'}
+            example: {node: n2}
+      responses:
+        '200': {$ref: '#/components/responses/PlanOnly'}
+        '202': {$ref: '#/components/responses/ChangeStarted'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [invalid_state, shard_not_found, node_not_found]
+
+  /v1/cluster/shards/{shard}/transfer:
+    parameters: *common
+    post:
+      operationId: transferShard
+      summary: Transfer the leadership of a shard
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/shard'
+      requestBody:
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/TransferShard'}
+            example: {to: n2}
+      responses:
+        '200':
+          description: The new leader.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Leadership'}
+              example: {shard: 1, leader: n2, term: 6}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [invalid_state, shard_not_found, node_not_found]
+
+  /v1/cluster/shards/{shard}/snapshot:
+    parameters: *common
+    post:
+      operationId: snapshotShard
+      summary: Take a snapshot of a shard
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/shard'
+      requestBody: {$ref: '#/components/requestBodies/Empty'}
+      responses:
+        '200':
+          description: The snapshot is on the leader's disk.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Snapshot'}
+              example: {index: 120, bytes: 4096}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [invalid_state, shard_not_found]
+
+  /v1/backup:
+    parameters: *common
+    post:
+      operationId: backup
+      summary: Back up all shards
+      tags: [cluster]
+      requestBody: {$ref: '#/components/requestBodies/Empty'}
+      responses:
+        '200':
+          description: A streamed tar archive that starts with its manifest.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content: {'application/x-tar': {}}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [invalid_state]
+
+  /livez:
+    parameters: *common
+    get:
+      operationId: getLive
+      summary: Liveness probe
+      tags: [node]
+      security: []
+      responses:
+        '200':
+          description: The process is running.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Live'}
+              example: {live: true}
+        default: {$ref: '#/components/responses/Problem'}
+
+  /readyz:
+    parameters: *common
+    get:
+      operationId: getReady
+      summary: Readiness probe
+      tags: [node]
+      security: []
+      parameters:
+        - $ref: '#/components/parameters/verbose'
+      responses:
+        '200':
+          description: The node can serve requests.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Ready'}
+              example: {ready: true}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [no_leader, draining]
+
+  /version:
+    parameters: *common
+    get:
+      operationId: getVersion
+      summary: Get the build version
+      tags: [node]
+      security: []
+      responses:
+        '200':
+          description: The running build.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Version'}
+        default: {$ref: '#/components/responses/Problem'}
+
+  /openapi.json:
+    parameters: *common
+    get:
+      operationId: getContract
+      summary: Get this document
+      tags: [node]
+      parameters:
+        - $ref: '#/components/parameters/If-None-Match'
+      responses:
+        '200':
+          description: An OpenAPI 3.1 document.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            ETag: {$ref: '#/components/headers/ETag'}
+            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
+          content:
+            application/json:
+              schema: {type: object}
+        '304': {$ref: '#/components/responses/NotModified'}
+        default: {$ref: '#/components/responses/Problem'}
+
+  /metrics:
+    parameters: *common
+    get:
+      operationId: getMetrics
+      summary: Get the metrics
+      tags: [node]
+      responses:
+        '200':
+          description: Metrics in the Prometheus format.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content: {'text/plain': {}}
+        default: {$ref: '#/components/responses/Problem'}
+
+  /debug/pprof/{profile}:
+    parameters: *common
+    get:
+      operationId: getProfile
+      summary: Get a Go profile
+      tags: [node]
+      parameters:
+        - $ref: '#/components/parameters/profile'
+        - $ref: '#/components/parameters/debug'
+        - $ref: '#/components/parameters/seconds'
+      responses:
+        '200':
+          description: The profile.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content: {'*/*': {}}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [route_not_found, overloaded, draining, deadline_exceeded]
+
+components:
+  securitySchemes:
+    apiKey:
+      type: http
+      scheme: bearer
+      description: Keys with the role order can use only the public listener.
+
+  parameters:
+    id:
+      name: id
+      in: path
+      required: true
+      description: Order ID.
+      schema: {$ref: '#/components/schemas/OrderId'}
+    sku:
+      name: sku
+      in: path
+      required: true
+      description: SKU name, percent-encoded.
+      schema: {$ref: '#/components/schemas/SkuName'}
+    key:
+      name: key
+      in: path
+      required: true
+      description: Idempotency key of the order, percent-encoded.
+      schema: {$ref: '#/components/schemas/IdempotencyKey'}
+    node:
+      name: node
+      in: path
+      required: true
+      description: Node ID.
+      schema: {type: string}
+    shard:
+      name: shard
+      in: path
+      required: true
+      description: Shard number.
+      schema: {type: string, pattern: '^(0|[1-9][0-9]{0,9})$'}
+    change:
+      name: change
+      in: path
+      required: true
+      description: Change ID.
+      schema: {type: string}
+    profile:
+      name: profile
+      in: path
+      required: true
+      description: Profile name, such as heap.
+      schema: {type: string}
+    Idempotency-Key:
+      name: Idempotency-Key
+      in: header
+      required: true
+      description: Requests with the same key take effect at most once.
+      schema: {$ref: '#/components/schemas/IdempotencyKey'}
+    Idempotency-Retry:
+      name: Idempotency-Retry
+      in: header
+      description: Set if an earlier attempt may be in flight. A refusal then covers that attempt.
+      schema: {type: boolean, default: false}
+    Request-Timeout-Ms:
+      name: Request-Timeout-Ms
+      in: header
+      description: Time to wait for the outcome.
+      schema: {type: integer, minimum: 1, maximum: 60000, default: 5000}
+    X-Request-Id:
+      name: X-Request-Id
+      in: header
+      description: 1 to 128 visible ASCII characters. Any other value is replaced.
+      schema: {type: string}
+    traceparent:
+      name: traceparent
+      in: header
+      description: W3C Trace Context.
+      schema: {type: string}
+    If-None-Match:
+      name: If-None-Match
+      in: header
+      description: ETags of cached responses.
+      schema: {type: string}
+    limit:
+      name: limit
+      in: query
+      description: Page size.
+      schema: {type: integer, minimum: 1, maximum: 1000, default: 100}
+    cursor:
+      name: cursor
+      in: query
+      description: The next_cursor of the previous page.
+      schema: {type: string}
+    dry_run:
+      name: dry_run
+      in: query
+      description: Return the plan without executing it.
+      schema: {type: boolean, default: false}
+    verbose:
+      name: verbose
+      in: query
+      allowEmptyValue: true
+      description: If present, the response lists all checks.
+      schema: {type: string}
+    debug:
+      name: debug
+      in: query
+      description: A positive value selects the text format.
+      schema: {type: integer}
+    seconds:
+      name: seconds
+      in: query
+      description: Duration of the profile.
+      schema: {type: integer}
+
+  headers:
+    X-Request-Id:
+      description: The client's request ID, or a generated ID.
+      required: true
+      schema: {type: string}
+    Location:
+      description: Path of the order.
+      required: true
+      schema: {type: string, pattern: '^/v1/orders/[0-9A-Za-z]{1,26}$'}
+    Idempotent-Replayed:
+      description: Present if this response repeats the original response for the key.
+      schema: {type: boolean, enum: [true]}
+    Server-Timing:
+      description: Milliseconds to read the request (admit) and to execute it (commit).
+      schema: {type: string, pattern: '^admit;dur=[0-9.]+, commit;dur=[0-9.]+$'}
+    ETag:
+      description: Validator for If-None-Match.
+      required: true
+      schema: {type: string, pattern: '^W/"[0-9a-f]{16}"$'}
+    Cache-Control:
+      description: How long the response may be cached.
+      required: true
+      schema: {type: string}
+    Holdfast-Refusal:
+      description: Present if a refusal skipped the leadership check (--refusals fast).
+      schema: {type: string, enum: [unconfirmed]}
+    Retry-After:
+      description: Seconds to wait. Sent with 503 and not_started.
+      schema: {type: integer, minimum: 1}
+    Allow:
+      description: Supported methods. Sent with 405.
+      schema: {type: string}
+    WWW-Authenticate:
+      description: Authentication scheme. Sent with 401.
+      schema: {type: string}
+
+  requestBodies:
+    Empty:
+      description: No body, or an empty object.
+      content:
+        application/json:
+          schema: {type: object, additionalProperties: false}
+
+  responses:
+    Problem:
+      description: The request failed.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+        Retry-After: {$ref: '#/components/headers/Retry-After'}
+        Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+        Holdfast-Refusal: {$ref: '#/components/headers/Holdfast-Refusal'}
+        Allow: {$ref: '#/components/headers/Allow'}
+        WWW-Authenticate: {$ref: '#/components/headers/WWW-Authenticate'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+    NotModified:
+      description: The cached response is still valid.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+        ETag: {$ref: '#/components/headers/ETag'}
+        Cache-Control: {$ref: '#/components/headers/Cache-Control'}
+    Sku:
+      description: The current state of the SKU.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Sku'}
+    PlanOnly:
+      description: The plan of a dry run, or an empty plan.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Plan'}
+    ChangeStarted:
+      description: The change has started. getCluster shows its progress.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Plan'}
+
+  schemas:
+    # Values
+    SkuName:
+      type: string
+      minLength: 1
+      maxLength: 128
+      x-max-bytes: 128
+      pattern: &noControlCharacters '^[^\x00-\x1f\x7f-\x9f]*$'
+      not: {enum: ['.', '..']}
+    Name:
+      type: string
+      minLength: 1
+      maxLength: 128
+      x-max-bytes: 128
+      pattern: *noControlCharacters
+    ClientRef:
+      type: string
+      maxLength: 128
+      x-max-bytes: 128
+      pattern: *noControlCharacters
+    Reason:
+      type: string
+      maxLength: 256
+      x-max-bytes: 256
+      pattern: *noControlCharacters
+    NodeId:
+      type: string
+      minLength: 1
+      maxLength: 64
+      x-max-bytes: 64
+      pattern: *noControlCharacters
+    Address:
+      type: string
+      minLength: 1
+      maxLength: 255
+      x-max-bytes: 255
+      pattern: *noControlCharacters
+    IdempotencyKey:
+      type: string
+      minLength: 1
+      maxLength: 255
+      pattern: '^[\x21-\x7e]*$'
+      not: {enum: ['.', '..']}
+    OrderId: {type: string, pattern: '^[0-9A-Za-z]{1,26}$'}
+    Count: {type: integer, format: int64, minimum: 0}
+    LogIndex: {type: integer, format: int64, minimum: 0, description: Log index of the last change.}
+    Mode:
+      description: When an order takes stock.
+      type: string
+      enum: [hold, on_order, on_payment]
+    Time:
+      type: string
+      format: date-time
+      pattern: &utcMillis '^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$'
+    NullableTime: {type: [string, 'null'], format: date-time, pattern: *utcMillis}
+    TimeInput:
+      description: After 1970 and before the year 10000 in UTC. null means no time limit.
+      type: [string, 'null']
+      format: date-time
+      pattern: '^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?(Z|[+-]\d\d:\d\d)$'
+
+    # Requests
+    PlaceOrder:
+      type: object
+      additionalProperties: false
+      required: [sku, user]
+      properties:
+        sku: {$ref: '#/components/schemas/SkuName'}
+        user: {$ref: '#/components/schemas/Name', description: The buyer.}
+        qty: {type: integer, format: int64, minimum: 1, default: 1}
+        client_ref: {$ref: '#/components/schemas/ClientRef'}
+    BatchItem:
+      type: object
+      additionalProperties: false
+      required: [key, sku, user]
+      properties:
+        key: {$ref: '#/components/schemas/IdempotencyKey'}
+        sku: {$ref: '#/components/schemas/SkuName'}
+        user: {$ref: '#/components/schemas/Name', description: The buyer.}
+        qty: {type: integer, format: int64, minimum: 1, default: 1}
+        client_ref: {$ref: '#/components/schemas/ClientRef'}
+    PlaceBatch:
+      type: object
+      additionalProperties: false
+      required: [orders]
+      properties:
+        orders:
+          type: array
+          items: {$ref: '#/components/schemas/BatchItem'}
+          minItems: 1
+          maxItems: 8192
+    ConfirmOrder:
+      type: object
+      additionalProperties: false
+      required: [payment_id]
+      properties:
+        payment_id: {$ref: '#/components/schemas/Name'}
+    CancelOrder:
+      type: object
+      additionalProperties: false
+      properties:
+        reason: {$ref: '#/components/schemas/Reason'}
+    ReturnOrder:
+      type: object
+      additionalProperties: false
+      properties:
+        qty:
+          type: integer
+          format: int64
+          minimum: 1
+          description: Defaults to all remaining units.
+        restock: {type: boolean, default: true, description: Put the units on sale again.}
+    CreateSku:
+      description: Orders are accepted while opens_at <= time < closes_at.
+      type: object
+      additionalProperties: false
+      required: [stock]
+      properties:
+        stock: {type: integer, format: int64, minimum: 0, maximum: 9007199254740991}
+        mode: {$ref: '#/components/schemas/Mode', default: hold}
+        hold_ttl_ms:
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 31536000000
+          default: 600000
+          description: Time until an unpaid order expires.
+        limit_per_user:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 9007199254740991
+          default: 0
+          description: Maximum units in a user's open, held and confirmed orders. 0 is unlimited.
+        max_qty:
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 9007199254740991
+          default: 1
+          description: Maximum units per order.
+        opens_at: {$ref: '#/components/schemas/TimeInput'}
+        closes_at: {$ref: '#/components/schemas/TimeInput'}
+        hot: {type: boolean, default: false, description: Give the SKU its own actor.}
+    UpdateSku:
+      description: See CreateSku. null clears a time and leaves any other field unchanged.
+      type: object
+      additionalProperties: false
+      properties:
+        hold_ttl_ms: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 31536000000}
+        limit_per_user:
+          type: [integer, 'null']
+          format: int64
+          minimum: 0
+          maximum: 9007199254740991
+        max_qty: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 9007199254740991}
+        opens_at: {$ref: '#/components/schemas/TimeInput'}
+        closes_at: {$ref: '#/components/schemas/TimeInput'}
+        hot: {type: [boolean, 'null']}
+    AdjustSku:
+      type: object
+      additionalProperties: false
+      required: [delta, reason]
+      properties:
+        delta:
+          type: integer
+          format: int64
+          minimum: -9007199254740991
+          maximum: 9007199254740991
+          not: {enum: [0]}
+          description: Units to add. A negative value removes available units.
+        reason: {$ref: '#/components/schemas/Reason'}
+    AddNode:
+      type: object
+      additionalProperties: false
+      required: [id, peer]
+      properties:
+        id: {$ref: '#/components/schemas/NodeId'}
+        peer: {$ref: '#/components/schemas/Address', description: Peer host and port.}
+    TransferShard:
+      description: Without a target, the cluster picks the new leader.
+      type: object
+      additionalProperties: false
+      properties:
+        to: {$ref: '#/components/schemas/NodeId'}
+    RebuildReplica:
+      type: object
+      additionalProperties: false
+      required: [node]
+      properties:
+        node: {$ref: '#/components/schemas/NodeId'}
+    UpdateSettings:
+      description: null leaves a setting unchanged.
+      type: object
+      additionalProperties: false
+      properties:
+        retention_ms:
+          type: [integer, 'null']
+          format: int64
+          minimum: 61000
+          maximum: 315360000000
+          description: How long a settled order and its idempotency key stay in memory.
+        max_open_orders_per_sku:
+          type: [integer, 'null']
+          format: int64
+          minimum: 1
+          maximum: 9007199254740991
+          description: Maximum number of open and held orders.
+        max_nodes: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 64}
+
+    # Responses
+    Order:
+      type: object
+      required: [id, sku, user, qty, state, mode, created_at, updated_at, as_of_index]
+      properties:
+        id: {$ref: '#/components/schemas/OrderId'}
+        sku: {type: string}
+        user: {type: string}
+        qty: {$ref: '#/components/schemas/Count'}
+        state: {type: string, enum: [open, held, confirmed, cancelled, expired, returned]}
+        mode: {$ref: '#/components/schemas/Mode'}
+        client_ref: {type: string}
+        payment_id: {type: string}
+        expires_at: {$ref: '#/components/schemas/Time', description: Absent in mode on_order.}
+        returned_qty: {$ref: '#/components/schemas/Count'}
+        created_at: {$ref: '#/components/schemas/Time'}
+        updated_at: {$ref: '#/components/schemas/Time'}
+        as_of_index: {$ref: '#/components/schemas/LogIndex'}
+    Sku:
+      description: stock = available + held + sold.
+      type: object
+      required:
+        [sku, stock, available, held, sold, mode, hold_ttl_ms, limit_per_user, max_qty, opens_at,
+         closes_at, frozen, hot, shard, leader, as_of_index]
+      properties:
+        sku: {type: string}
+        stock: {$ref: '#/components/schemas/Count'}
+        available: {$ref: '#/components/schemas/Count'}
+        held: {$ref: '#/components/schemas/Count'}
+        sold: {$ref: '#/components/schemas/Count'}
+        mode: {$ref: '#/components/schemas/Mode'}
+        hold_ttl_ms: {$ref: '#/components/schemas/Count'}
+        limit_per_user: {$ref: '#/components/schemas/Count'}
+        max_qty: {$ref: '#/components/schemas/Count'}
+        opens_at: {$ref: '#/components/schemas/NullableTime'}
+        closes_at: {$ref: '#/components/schemas/NullableTime'}
+        frozen: {type: boolean}
+        hot: {type: boolean}
+        shard: {$ref: '#/components/schemas/Count'}
+        leader: {type: string, description: Node ID. Empty if there is no leader.}
+        as_of_index: {$ref: '#/components/schemas/LogIndex'}
+    SkuPage:
+      type: object
+      required: [skus]
+      properties:
+        skus: {type: array, items: {$ref: '#/components/schemas/Sku'}}
+        next_cursor: {type: string, description: Absent on the last page.}
+    Availability:
+      type: object
+      required: [sku, state, available, held, sold, server_time, as_of_index]
+      properties:
+        sku: {type: string}
+        state:
+          type: string
+          enum: [frozen, ended, upcoming, open, sold_out_pending, sold_out]
+          description: The first value that applies.
+        available: {$ref: '#/components/schemas/Count'}
+        held: {$ref: '#/components/schemas/Count'}
+        sold: {$ref: '#/components/schemas/Count'}
+        opens_at: {$ref: '#/components/schemas/Time'}
+        closes_at: {$ref: '#/components/schemas/Time'}
+        server_time: {$ref: '#/components/schemas/Time'}
+        as_of_index: {$ref: '#/components/schemas/LogIndex'}
+    Outcome:
+      description: If the outcome is accepted, order is the order as originally placed.
+      type: object
+      required: [outcome]
+      properties:
+        outcome: {type: string, enum: [accepted, fenced]}
+        order: {$ref: '#/components/schemas/Order'}
+    BatchResults:
+      type: object
+      required: [results]
+      properties:
+        results: {type: array, items: {$ref: '#/components/schemas/BatchResult'}}
+    BatchResult:
+      description: Has order if status is 201, and problem otherwise.
+      type: object
+      required: [status]
+      properties:
+        status: {type: integer}
+        replayed: {type: boolean, enum: [true]}
+        order: {$ref: '#/components/schemas/Order'}
+        problem: {$ref: '#/components/schemas/Problem'}
+    Problem:
+      description: Branch on code. docs/api.md lists the optional fields of each code.
+      type: object
+      required: [type, title, status, detail, code, retryable, request_id]
+      properties:
+        type: {type: string, pattern: '^urn:holdfast:problem:'}
+        title: {type: string}
+        status: {type: integer}
+        detail: {type: string}
+        code:
+          type: string
+          enum:
+            [malformed_json, duplicate_field, unknown_field, missing_field, invalid_value, bad_path,
+             idempotency_key_missing, idempotency_key_invalid, unauthenticated, forbidden,
+             not_started, ended, route_not_found, sku_not_found, order_not_found, node_not_found,
+             shard_not_found, change_not_found, outcome_not_seen, method_not_allowed, body_timeout,
+             body_too_large, batch_too_large, unsupported_media_type, sold_out, sold_out_pending,
+             insufficient_stock, limit_exceeded, fenced, order_expired, invalid_state,
+             duplicate_payment, sku_exists, idempotency_key_reused, qty_above_max, frozen, internal,
+             overloaded, no_leader, draining, deadline_exceeded, outcome_unknown]
+        retryable: {type: boolean, description: Whether the same request may succeed later.}
+        request_id: {type: string}
+        field: {type: string}
+        reason: {type: string}
+        differs: {type: array, items: {type: string}}
+        opens_at: {$ref: '#/components/schemas/Time'}
+        closes_at: {$ref: '#/components/schemas/Time'}
+        expired_at: {$ref: '#/components/schemas/Time'}
+        next_release_at: {$ref: '#/components/schemas/Time'}
+        available: {$ref: '#/components/schemas/Count'}
+        held: {$ref: '#/components/schemas/Count'}
+        limit: {$ref: '#/components/schemas/Count'}
+        used: {$ref: '#/components/schemas/Count'}
+        max_qty: {$ref: '#/components/schemas/Count'}
+        limit_bytes: {$ref: '#/components/schemas/Count'}
+        returnable: {$ref: '#/components/schemas/Count'}
+        state: {type: string, description: The conflicting state of the order or cluster.}
+        first_payment_id: {type: string}
+        bound: {type: string, description: The limit that was reached.}
+        ready: {type: boolean, enum: [false], description: Only from getReady.}
+        checks: {type: array, items: {$ref: '#/components/schemas/Check'}}
+        checks_omitted: {$ref: '#/components/schemas/Count'}
+    Live:
+      type: object
+      required: [live]
+      properties:
+        live: {type: boolean, enum: [true]}
+    Ready:
+      type: object
+      required: [ready]
+      properties:
+        ready: {type: boolean, enum: [true]}
+        checks: {type: array, items: {$ref: '#/components/schemas/Check'}}
+    Check:
+      type: object
+      required: [name, ok]
+      properties:
+        name: {type: string}
+        ok: {type: boolean}
+        advisory: {type: boolean, enum: [true], description: Does not affect readiness.}
+        detail: {type: string, description: Shown only to administrators.}
+    Version:
+      type: object
+      required: [version, commit, go]
+      properties:
+        version: {type: string}
+        commit: {type: string}
+        go: {type: string}
+    Cluster:
+      type: object
+      required: [cluster_id, node, epoch, level, meta, nodes, changes, ended, settings]
+      properties:
+        cluster_id: {type: string}
+        node: {type: string, description: The responding node.}
+        epoch: {$ref: '#/components/schemas/Count', description: Incremented by each restore.}
+        level: {$ref: '#/components/schemas/Count', description: Feature level in use.}
+        meta: {$ref: '#/components/schemas/MetaGroup'}
+        nodes: {type: array, items: {$ref: '#/components/schemas/Node'}}
+        changes:
+          type: array
+          items: {$ref: '#/components/schemas/Change'}
+          description: Changes in progress.
+        ended:
+          type: array
+          items: {$ref: '#/components/schemas/Change'}
+          description: Recently ended changes, oldest first.
+        settings: {$ref: '#/components/schemas/Settings'}
+    MetaGroup:
+      description: The Raft group that stores the cluster metadata.
+      type: object
+      required: [leader, term, voters]
+      properties:
+        leader: {type: string, description: Node ID. Empty if there is no leader.}
+        term: {$ref: '#/components/schemas/Count'}
+        voters: {type: array, items: {type: string}}
+    Node:
+      type: object
+      required: [id, peer, http, admin, state, shards_led, version]
+      properties:
+        id: {type: string}
+        peer: {type: string}
+        http: {type: string}
+        admin: {type: string}
+        state: {type: string, enum: [alive, unreachable, leaving]}
+        shards_led: {$ref: '#/components/schemas/Count'}
+        version: {type: string}
+        clock_offset_ms:
+          type: integer
+          format: int64
+          description: How far the clock is ahead of the responding node's, if recently measured.
+        memory_used_bytes:
+          $ref: '#/components/schemas/Count'
+          description: Heap size after the last garbage collection.
+        memory_limit_bytes: {$ref: '#/components/schemas/Count'}
+        duplicate:
+          type: string
+          description: Why a second process with this ID was rejected in the last ten minutes.
+    Change:
+      description: A membership change.
+      type: object
+      required: [id, kind, state, began_at, steps_done, steps_total]
+      properties:
+        id: {type: string}
+        kind: {type: string, enum: [add, remove, balance, rebuild]}
+        node: {type: string}
+        shard: {$ref: '#/components/schemas/Count', description: Only for rebuild.}
+        state: {type: string, enum: [running, completed, aborted]}
+        reason: {type: string, description: Why the change was aborted.}
+        began_at: {$ref: '#/components/schemas/Time'}
+        ended_at: {$ref: '#/components/schemas/Time'}
+        steps_done: {$ref: '#/components/schemas/Count'}
+        steps_total: {$ref: '#/components/schemas/Count'}
+        steps:
+          type: array
+          items: {$ref: '#/components/schemas/Step'}
+          description: Present while the change is running.
+    Step:
+      type: object
+      required: [step, state]
+      properties:
+        step: {type: string}
+        state: {type: string, enum: [open, done, failed]}
+        reason: {type: string, description: Why the step failed. Failed steps are retried.}
+    Plan:
+      type: object
+      required: [plan]
+      properties:
+        plan: {type: array, items: {type: string}}
+        change: {type: string, description: ID of the change that executes the plan.}
+    Settings:
+      type: object
+      required: [retention_ms, max_open_orders_per_sku, max_nodes]
+      properties:
+        retention_ms: {$ref: '#/components/schemas/Count'}
+        max_open_orders_per_sku: {$ref: '#/components/schemas/Count'}
+        max_nodes: {$ref: '#/components/schemas/Count'}
+    Shards:
+      type: object
+      required: [shards]
+      properties:
+        shards: {type: array, items: {$ref: '#/components/schemas/Shard'}}
+    Shard:
+      type: object
+      required: [id, leader, term, commit_index, replicas, flush]
+      properties:
+        id: {$ref: '#/components/schemas/Count'}
+        leader: {type: string, description: Node ID. Empty if there is no leader.}
+        term: {$ref: '#/components/schemas/Count'}
+        commit_index: {$ref: '#/components/schemas/Count'}
+        replicas: {type: array, items: {$ref: '#/components/schemas/Replica'}}
+        flush: {type: array, items: {$ref: '#/components/schemas/Flush'}}
+    Replica:
+      description: Replicas with the same hash_index have the same state_hash.
+      type: object
+      required: [node, role, applied_index, trailing, hash_index, state_hash]
+      properties:
+        node: {type: string}
+        role: {type: string, enum: [voter, learner]}
+        applied_index: {$ref: '#/components/schemas/Count'}
+        trailing: {$ref: '#/components/schemas/Count', description: Entries not yet applied.}
+        hash_index: {$ref: '#/components/schemas/Count'}
+        state_hash: {type: string}
+        down: {type: string, description: Why the replica is not serving.}
+    Flush:
+      description: Progress of a node's storage sink.
+      type: object
+      required: [node, sink, index, lag_orders, lag_ms]
+      properties:
+        node: {type: string}
+        sink:
+          type: string
+          description: sqlite, postgres or none.
+        index: {$ref: '#/components/schemas/Count', description: Last durable log index.}
+        lag_orders: {$ref: '#/components/schemas/Count'}
+        lag_ms: {$ref: '#/components/schemas/Count'}
+        seeding: {type: boolean, enum: [true], description: The sink is copying from a peer.}
+    Leadership:
+      type: object
+      required: [shard, leader, term]
+      properties:
+        shard: {$ref: '#/components/schemas/Count'}
+        leader: {type: string}
+        term: {$ref: '#/components/schemas/Count'}
+    Snapshot:
+      type: object
+      required: [index, bytes]
+      properties:
+        index: {$ref: '#/components/schemas/Count'}
+        bytes: {$ref: '#/components/schemas/Count'}

@@ -1,0 +1,223 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"runtime"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"holdfast/api/access"
+	"holdfast/stock"
+)
+
+// maxPooledBytes is the size of the largest buffer that is reused for another request.
+const maxPooledBytes = 16 << 10
+
+// request holds the state of one HTTP request and its response. Requests are pooled, so nothing may
+// refer to a request or its buffers after finish.
+type request struct {
+	server *Server
+	router *router
+	w      http.ResponseWriter
+	r      *http.Request
+	conn   *boundedConn // nil if the request did not arrive through Server.Serve
+
+	id       string
+	params   [2]string     // path parameters
+	caller   access.Caller // zero without API keys
+	timeout  time.Duration // time left for the Core
+	in, out  []byte        // request body and response body
+	reserved int64         // share of Server.bodyMemory
+
+	status  int  // 0 until the response starts
+	aborted bool // a streamed response failed part-way
+
+	audited     bool // the result goes to the audit log
+	auditSKU    string
+	auditChange json.RawMessage
+
+	// The remaining fields feed metrics, the request log and spans.
+	route                     *routeMetrics
+	trace                     TraceContext // set lazily by traceContext
+	start, coreStart, coreEnd time.Time
+	sent                      int
+	code, bound               string // from the problem, if any
+	outcome                   stock.Code
+	items, failed, unknown    int  // batch items: all, not executed, outcome unknown
+	longRunning               bool // never logged as slow
+}
+
+var requestPool = sync.Pool{New: func() any { return &request{} }}
+
+func (rt *router) newRequest(w http.ResponseWriter, r *http.Request) *request {
+	req := requestPool.Get().(*request)
+	req.server, req.router, req.w, req.r = rt.server, rt, w, r
+	req.route, req.start = rt.unmatched, rt.server.cfg.Now()
+	req.conn, _ = r.Context().Value(connKey{}).(*boundedConn)
+	rt.server.metrics.inFlight.Inc()
+	return req
+}
+
+// finish records the request in metrics, log and trace, and releases its resources.
+func (req *request) finish() {
+	s := req.server
+	s.metrics.inFlight.Dec()
+	if req.status != 0 {
+		if req.conn != nil && req.earnsTrust() {
+			req.conn.listener.evictor.trust(req.conn)
+		}
+		now := s.cfg.Now()
+		req.route.observe(req.status, now.Sub(req.start))
+		s.requestLog.log(req, now)
+		if s.cfg.Tracer != nil {
+			s.cfg.Tracer.Record(req.span(now))
+		}
+	}
+	s.metrics.sent.Add(float64(req.sent))
+	if req.reserved > 0 {
+		s.bodyMemory.Add(-req.reserved)
+	}
+	*req = request{in: reusable(req.in), out: reusable(req.out)}
+	requestPool.Put(req)
+}
+
+func reusable(b []byte) []byte {
+	if cap(b) > maxPooledBytes {
+		return nil
+	}
+	return b[:0]
+}
+
+// earnsTrust reports whether the request came from a real client, which the evictor should protect.
+func (req *request) earnsTrust() bool {
+	if req.server.cfg.Keys != nil {
+		return req.caller.Name != ""
+	}
+	return req.status < http.StatusBadRequest || !req.coreEnd.IsZero()
+}
+
+// handlePanic logs only the type of a panic value, because its text could contain client data.
+// Runtime errors are safe to log in full.
+func (req *request) handlePanic(cause any) {
+	s := req.server
+	s.metrics.panics.Inc()
+	if _, ok := s.requestLog.allow(s.requestLog.severe, s.cfg.Now()); ok {
+		text := fmt.Sprintf("%T", cause)
+		if err, ok := cause.(runtime.Error); ok {
+			text = err.Error()
+		}
+		req.log(slog.LevelError, "handler panicked", slog.String("fault", text), slog.String("stack", string(debug.Stack())))
+	}
+	if req.status == 0 {
+		req.writeProblem(&problem{code: stock.Internal, closeConn: true})
+	}
+}
+
+// context returns a context that ends when the client's timeout expires or its connection fails.
+func (req *request) context() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(req.r.Context(), req.timeout)
+}
+
+// Header values shared by all responses to avoid allocations. They must not be modified.
+var (
+	contentJSON      = []string{"application/json"}
+	contentProblem   = []string{"application/problem+json"}
+	valueTrue        = []string{"true"}
+	valueUnconfirmed = []string{"unconfirmed"}
+	valueClose       = []string{"close"}
+	cacheOneSecond   = []string{"max-age=1"}
+)
+
+// write sends a complete response.
+func (req *request) write(status int, contentType []string, body []byte) {
+	h := req.w.Header()
+	req.auditResult(status)
+	h["Content-Type"] = contentType
+	h["Content-Length"] = []string{strconv.Itoa(len(body))}
+	if req.server.draining.Load() {
+		h["Connection"] = valueClose
+	}
+	req.writeHeader(status)
+	n, err := req.w.Write(body)
+	req.sent += n
+	if err != nil && err != http.ErrBodyNotAllowed {
+		req.log(slog.LevelDebug, "cannot write response", slog.Any("error", err))
+	}
+}
+
+func (req *request) writeHeader(status int) {
+	req.status = status
+	req.w.WriteHeader(status)
+}
+
+// writeJSON sends body and keeps its buffer for the next request. It always returns nil.
+func (req *request) writeJSON(status int, body []byte) *problem {
+	req.out = body
+	req.write(status, contentJSON, body)
+	return nil
+}
+
+// writeValue sends v encoded by reflection. The order path uses the append functions instead.
+func (req *request) writeValue(status int, v any) *problem {
+	return req.writeJSON(status, appendValue(req.out, v))
+}
+
+func (req *request) writeProblem(p *problem) {
+	kind := problemTypeOf(p.code)
+	req.code, req.outcome, req.bound = kind.name, p.code, p.details().Bound
+	req.server.metrics.countProblem(p)
+	h := req.w.Header()
+	switch {
+	case kind.status == http.StatusServiceUnavailable:
+		h.Set("Retry-After", "1")
+	case p.code == stock.NotStarted:
+		const maxSeconds = 24 * 60 * 60 // some clients cannot parse large values
+		ms := int64(p.details().OpensAt - stock.TimeOf(req.server.cfg.Now()))
+		h.Set("Retry-After", strconv.FormatInt(min(max((ms+999)/1000, 1), maxSeconds), 10))
+	case p.code == unauthenticated:
+		h.Set("WWW-Authenticate", `Bearer realm="holdfast"`)
+	case p.code == methodNotAllowed:
+		h.Set("Allow", p.allow)
+	}
+	if p.unconfirmed {
+		h["Holdfast-Refusal"] = valueUnconfirmed
+	}
+	if p.closeConn {
+		h["Connection"] = valueClose
+	}
+	req.out = appendProblem(req.out[:0], p, req.id)
+	req.write(kind.status, contentProblem, req.out)
+}
+
+// setServerTiming reports the time before the Core call as "admit" and the call itself as "commit".
+func (req *request) setServerTiming() {
+	var buf [64]byte
+	b := strconv.AppendFloat(append(buf[:0], "admit;dur="...), millis(req.start, req.coreStart), 'f', 3, 64)
+	b = strconv.AppendFloat(append(b, ", commit;dur="...), millis(req.coreStart, req.coreEnd), 'f', 3, 64)
+	req.w.Header()["Server-Timing"] = []string{string(b)}
+}
+
+func millis(from, to time.Time) float64 { return float64(to.Sub(from).Microseconds()) / 1000 }
+
+func weakETag(b []byte) string { return fmt.Sprintf(`W/"%016x"`, xxhash.Sum64(b)) }
+
+// notModified sets the ETag header. If If-None-Match matches weakly, it sends 304 and returns true.
+func (req *request) notModified(etag string) bool {
+	req.w.Header()["Etag"] = []string{etag}
+	for tag := range strings.SplitSeq(strings.Join(req.r.Header["If-None-Match"], ","), ",") {
+		if tag = strings.TrimSpace(tag); tag == "*" || tag == etag || "W/"+tag == etag {
+			req.writeHeader(http.StatusNotModified)
+			return true
+		}
+	}
+	return false
+}

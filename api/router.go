@@ -1,0 +1,174 @@
+package api
+
+import (
+	"cmp"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"holdfast/api/http1"
+	"holdfast/stock"
+)
+
+type routeKind uint8
+
+const (
+	query   routeKind = iota
+	command           // changes state; rejected while draining
+	probe             // needs no API key
+)
+
+// handler either writes a response or returns a problem.
+type handler func(*request) *problem
+
+type route struct {
+	kind   routeKind
+	name   string // method and path, such as "GET /v1/orders/{id}"
+	method string
+	// pattern holds the path segments. A segment in braces is a parameter.
+	pattern []string
+	handle  handler
+	metrics *routeMetrics
+}
+
+func newRoute(kind routeKind, name string, handle handler) *route {
+	method, path, _ := strings.Cut(name, " /")
+	return &route{kind: kind, name: name, method: method, pattern: strings.Split(path, "/"), handle: handle}
+}
+
+// router serves one listener. It replaces http.ServeMux, which redirects unclean paths and sends
+// 404 and 405 as plain text.
+type router struct {
+	server     *Server
+	httpServer *http1.Server
+	admin      bool
+	loopback   atomic.Bool // the listener is bound to a loopback address
+	routes     []*route
+	unmatched  *routeMetrics
+	openAPI    func() openAPIDocument
+}
+
+func (s *Server) newRouter(listener string, routes []*route) *router {
+	rt := &router{server: s, admin: listener == adminName, routes: routes, unmatched: s.metrics.route("none")}
+	for _, r := range routes {
+		r.metrics = s.metrics.route(r.name)
+	}
+	rt.httpServer = s.newHTTPServer(rt, listener)
+	rt.openAPI = sync.OnceValue(rt.buildOpenAPI)
+	return rt
+}
+
+// ServeHTTP implements http.Handler.
+func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	req := rt.newRequest(w, r)
+	defer func() {
+		if cause := recover(); cause != nil {
+			req.handlePanic(cause)
+		}
+		aborted := req.aborted
+		req.finish()
+		if aborted {
+			// Close the connection so that the client cannot mistake the response for complete.
+			panic(http.ErrAbortHandler)
+		}
+	}()
+	req.id = requestID(r.Header)
+	w.Header()["X-Request-Id"] = []string{req.id}
+	if p := rt.dispatch(req); p != nil {
+		req.writeProblem(p)
+	}
+}
+
+func (rt *router) dispatch(req *request) *problem {
+	s := rt.server
+	route, p := rt.find(req.r, &req.params)
+	if route != nil {
+		req.route = route.metrics
+	}
+	if route == nil || route.kind != probe {
+		// 401 and 403 take precedence, so unauthorized clients cannot discover routes.
+		p = cmp.Or(req.authorize(), p)
+	}
+	if req.r.ContentLength != 0 {
+		req.setBodyDeadline(p == nil && route.kind == command)
+	}
+	if p != nil {
+		return p
+	}
+	req.audited = route.kind == command && rt.admin && s.cfg.Audit != nil
+	if route.kind == command && s.draining.Load() {
+		return &problem{code: stock.Draining, closeConn: true}
+	}
+	if req.timeout, p = requestTimeout(req.r.Header); p != nil {
+		return p
+	}
+	return route.handle(req)
+}
+
+// find returns the route for r and stores the path parameters in params.
+func (rt *router) find(r *http.Request, params *[2]string) (*route, *problem) {
+	var buf [8]string
+	segments, clean := splitPath(r.URL, buf[:0])
+	var allow []string
+	for _, route := range rt.routes {
+		if !route.match(segments, params) {
+			continue
+		}
+		if route.method == r.Method || route.method == http.MethodGet && r.Method == http.MethodHead {
+			return route, nil
+		}
+		allow = append(allow, route.method)
+		if route.method == http.MethodGet {
+			allow = append(allow, http.MethodHead)
+		}
+	}
+	switch {
+	case len(allow) > 0:
+		return nil, &problem{code: methodNotAllowed, allow: strings.Join(allow, ", ")}
+	case !clean:
+		return nil, &problem{code: badPath}
+	}
+	return nil, &problem{code: routeNotFound}
+}
+
+func (r *route) match(segments []string, params *[2]string) bool {
+	if len(segments) != len(r.pattern) {
+		return false
+	}
+	n := 0
+	for i, want := range r.pattern {
+		if strings.HasPrefix(want, "{") && isCleanSegment(segments[i]) {
+			params[n] = segments[i]
+			n++
+		} else if segments[i] != want {
+			return false
+		}
+	}
+	return true
+}
+
+func isCleanSegment(s string) bool { return s != "" && s != "." && s != ".." }
+
+// splitPath appends the decoded path segments and reports whether all are clean. It splits before
+// decoding, so %2F stays inside its segment.
+func splitPath(u *url.URL, segments []string) (_ []string, clean bool) {
+	path, clean := strings.CutPrefix(cmp.Or(u.RawPath, u.Path), "/")
+	if path == "" || !clean {
+		return segments, clean
+	}
+	for more := true; more; {
+		var segment string
+		segment, path, more = strings.Cut(path, "/")
+		if u.RawPath != "" {
+			var err error
+			if segment, err = url.PathUnescape(segment); err != nil {
+				return segments, false
+			}
+		}
+		clean = clean && isCleanSegment(segment)
+		segments = append(segments, segment)
+	}
+	return segments, clean
+}

@@ -1,0 +1,91 @@
+#!/usr/bin/env bash
+# Compares the nodes' CPU time per order of two binaries, in alternating pairs:
+#
+#   bench/pairs.sh OLD NEW [PAIRS]
+#
+# It prints NEW/OLD for single orders, batches and refusals on three nodes, and for the restart of
+# one node. OLD generates all load. Needs curl, ports 9611 to 9633 and an otherwise idle machine.
+set -euo pipefail
+(($# >= 2)) || { echo "usage: $0 OLD NEW [PAIRS]" >&2; exit 2; }
+declare -A binary=([old]=$1 [new]=$2)
+pairs=${3:-9} dir=$(mktemp -d) host=127.0.0.1
+
+stop() {
+	jobs -p | xargs -r kill -9 || true
+	wait
+} 2>/dev/null
+trap 'stop; rm -rf "$dir"' EXIT
+
+# serve BUILD NUMBER FLAGS...
+serve() {
+	"${binary[$1]}" serve --node-id "n$2" --data-dir "$dir/n$2" --bootstrap-wait 100ms \
+		--http "$host:96${2}1" --admin "$host:96${2}2" --peer "$host:96${2}3" "${@:3}" &>>"$dir/log" &
+}
+
+await() {
+	local deadline=$((SECONDS + 120))
+	until "$@" &>/dev/null; do
+		((SECONDS < deadline)) || { tail "$dir/log" >&2; exit 1; }
+		sleep 0.1
+	done
+}
+
+# counters NODES prints the CPU seconds and the decided orders of the first NODES nodes.
+counters() {
+	curl -fs "$host:96[1-$1]2/metrics" | awk '
+		/^process_cpu_seconds_total/ {cpu += $2}
+		/^holdfast_actors_orders_total.*accepted|^holdfast_api_problems_total.*sold_out/ {n += $2}
+		END {printf "%f %d\n", cpu, n}'
+}
+
+# load TARGETS FLAGS...
+load() {
+	"${binary[old]}" bench --admin-addr "http://$host:9612" --duration 1m --target "$@" &>>"$dir/log" &
+}
+decided() { (($(counters "$1" | cut -d' ' -f2) >= $2)); }
+
+# sale BUILD NAME FLAGS... samples a running sale, which leaves out its setup and its audit.
+sale() {
+	local n before
+	rm -rf "$dir"/n?
+	for n in 1 2 3; do serve "$1" $n --join "$host:9613,$host:9623,$host:9633"; done
+	await curl -fs --fail-early "$host:96[1-3]2/readyz"
+	await "${binary[old]}" cluster check --admin-addr "http://$host:9612"
+	load "http://$host:9611,http://$host:9621,http://$host:9631" "${@:3}"
+	await decided 3 5000
+	before=$(counters 3)
+	sleep 4
+	echo "$before $(counters 3)" | awk '{print ($3 - $1) / ($4 - $2)}' >>"$dir/$2.$1"
+	stop
+}
+
+# restart BUILD replays a log of about a million orders that OLD wrote.
+restart() {
+	rm -rf "$dir"/n?
+	cp -a "$dir/killed" "$dir/n1"
+	serve "$1" 1 --sink none
+	await curl -fs "$host:9612/readyz"
+	counters 1 | cut -d' ' -f1 >>"$dir/restart.$1"
+	stop
+}
+
+serve old 1 --sink none
+await curl -fs "$host:9612/readyz"
+load "http://$host:9611" --batch 100
+await decided 1 1000000
+stop
+mv "$dir/n1" "$dir/killed"
+
+order=(old new)
+for _ in $(seq "$pairs"); do
+	for build in "${order[@]}"; do sale "$build" single; done
+	for build in "${order[@]}"; do sale "$build" batches --batch 100; done
+	for build in "${order[@]}"; do sale "$build" refusals --scenario soldout --batch 100; done
+	for build in "${order[@]}"; do restart "$build"; done
+	order=("${order[1]}" "${order[0]}")
+done
+for name in single batches refusals restart; do
+	paste "$dir/$name.new" "$dir/$name.old" | awk '{print $1 / $2}' | sort -g | awk -v name=$name '
+		{r[NR] = $1}
+		END {printf "%-9s median %.3f (%.3f to %.3f)\n", name, r[int((NR + 1) / 2)], r[1], r[NR]}'
+done

@@ -1,0 +1,286 @@
+package bench
+
+import (
+	"cmp"
+	_ "embed"
+	"fmt"
+	"html/template"
+	"io"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"text/tabwriter"
+	"time"
+
+	"holdfast/bench/load"
+)
+
+// Summary returns the result as rows of a label and a text.
+func (r *Result) Summary() (rows [][]string) {
+	add := func(label, format string, args ...any) {
+		rows = append(rows, []string{label, fmt.Sprintf(format, args...)})
+	}
+	add("scenario", "%s, %s, %s per call, seed %d", r.Scenario, plural(r.SKUs, "SKU"), plural(r.Batch, "order"), r.Seed)
+	add("loop", "%s", r.loopText())
+	add("target", "%s, %s, %s, %s%s%s", r.Target, plural(r.Nodes, "node"), plural(r.About.Replicas, "replica"),
+		r.About.Durability, when(r.About.Version != "", ", version "+r.About.Version), when(r.Sink != "", ", sink "+r.Sink))
+	add("measured", "%.1f s after %.1f s of warm-up%s", r.DurationS, r.WarmupS, when(r.Interrupted, "; INTERRUPTED"))
+	add("accepted", "%s orders/s (%s)", formatNumber(r.AcceptedPerS), commas(r.Accepted))
+	add("  latency", "%s", formatPercentiles(r.Latency))
+	add("refused", "%s orders/s (%s)", formatNumber(r.RefusedPerS), commas(r.Refused))
+	if r.Refused > 0 {
+		add("  latency", "%s", formatPercentiles(r.RefusedLatency))
+	}
+	add("errors", "%s not executed, %s with an unknown outcome", commas(r.Errors), commas(r.Unknown))
+	if r.FailedLatency.Max > 0 {
+		add("  latency", "%s", formatPercentiles(r.FailedLatency))
+	}
+	if len(r.Reasons) > 0 {
+		add("reasons", "%s (including the warm-up)", formatReasons(r.Reasons))
+	}
+	for _, g := range r.Gaps {
+		add("leader lost", "at %.1f s; no order accepted for %.0f ms", g.AtS, g.GapMS)
+	}
+	if r.Loop == load.Open {
+		add("late", "%s calls by more than 1ms, %s calls queued, %s orders never sent",
+			commas(r.Late), commas(r.Queued), commas(r.Abandoned))
+		add("  lag", "%s", formatPercentiles(r.Lag))
+	}
+	add("generator", "at most %s orders/s", formatNumber(r.CeilingPerS))
+	add("fsync", "4 KiB, before the run: p50 %s, p99 %s, max %s%s", formatMS(r.Fsync.P50), formatMS(r.Fsync.P99),
+		formatMS(r.FsyncSlowest), when(r.FsyncDelayMS > 0, "; "+formatMS(r.FsyncDelayMS)+" added during the run"))
+	add("machine", "%s", formatMachine(r.Machine, r.Commit))
+	add("audit", "%s: %v; %s orders checked%s", passOrFail(r.Audit.Passed()), r.Audit, commas(r.Audited),
+		when(r.Stored > 0, ", "+commas(r.Stored)+" in storage"))
+	for _, t := range r.Thresholds {
+		add("threshold", "%s %s (%.6g)", passOrFail(t.Passed), t.Text, t.Value)
+	}
+	return rows
+}
+
+func (r *Result) loopText() string {
+	if r.Rate > 0 {
+		return fmt.Sprintf("open loop: %s orders/s, at most %d calls in flight, latency from the scheduled start",
+			formatNumber(r.Rate), r.MaxOutstanding)
+	}
+	return "closed loop: " + plural(r.Clients, "client")
+}
+
+//go:embed report.html
+var reportHTML string
+
+// WriteHTML writes the result as a self-contained page. The baseline may be nil.
+func (r *Result) WriteHTML(w io.Writer, baseline *Result) error {
+	page, err := template.New("report").Parse(reportHTML)
+	if err != nil {
+		return err
+	}
+	data := map[string]any{"Result": r, "Summary": r.Summary()}
+	if baseline != nil {
+		data["Diff"] = r.Diff(baseline)
+	}
+	return page.Execute(w, data)
+}
+
+// Diff compares the result with an earlier result, as a text table.
+func (r *Result) Diff(base *Result) string {
+	const tolerance = 0.10 // the noise of a shared machine
+	const higher, neither, lower = 1, 0, -1
+	var b strings.Builder
+	if notes := r.differentConditions(base); len(notes) > 0 {
+		fmt.Fprintf(&b, "NOT COMPARABLE with the baseline:\n  %s\n", strings.Join(notes, "\n  "))
+	}
+	w, worse := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0), 0
+	fmt.Fprintln(w, "metric\tunit\tbaseline\tthis run\tratio\t")
+	row := func(name, unit string, before, now float64, better int) {
+		var verdict string
+		switch {
+		case before == 0 && now == 0:
+			return
+		case better == neither:
+		case math.Abs(now-before) <= tolerance*before:
+			verdict = "same"
+		case cmp.Compare(now, before) == better:
+			verdict = "better"
+		default:
+			verdict = "worse"
+			worse++
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", name, unit, formatNumber(before), formatNumber(now),
+			formatNumber(now/before), verdict)
+	}
+	percentiles := func(name string, before, now load.Percentiles) {
+		row(name+" p50", "ms", before.P50, now.P50, lower)
+		row(name+" p90", "ms", before.P90, now.P90, lower)
+		row(name+" p99", "ms", before.P99, now.P99, lower)
+		row(name+" p99.9", "ms", before.P999, now.P999, lower)
+		row(name+" max", "ms", before.Max, now.Max, lower)
+	}
+	row("accepted", "orders/s", base.AcceptedPerS, r.AcceptedPerS, higher)
+	row("refused", "orders/s", base.RefusedPerS, r.RefusedPerS, higher)
+	percentiles("latency", base.Latency, r.Latency)
+	percentiles("refusals", base.RefusedLatency, r.RefusedLatency)
+	row("errors", "orders/s", base.perSecond(base.Errors), r.perSecond(r.Errors), lower)
+	row("unknown", "orders/s", base.perSecond(base.Unknown), r.perSecond(r.Unknown), lower)
+	row("longest gap", "ms", base.longestGap(), r.longestGap(), lower)
+	row("fsync p50", "ms", base.Fsync.P50, r.Fsync.P50, neither)
+	row("fsync p99", "ms", base.Fsync.P99, r.Fsync.P99, neither)
+	_ = w.Flush() // writes to memory
+	fmt.Fprintf(&b, "%d worse; within %.0f %% counts as the same\n", worse, 100*tolerance)
+	return b.String()
+}
+
+func (r *Result) longestGap() (ms float64) {
+	for _, g := range r.Gaps {
+		ms = max(ms, g.GapMS)
+	}
+	return ms
+}
+
+func (r *Result) differentConditions(base *Result) (notes []string) {
+	compare := func(name string, before, now any) {
+		if before != now {
+			notes = append(notes, fmt.Sprintf("%s: %#v in the baseline, %#v in this run", name, before, now))
+		}
+	}
+	compare("scenario", base.Scenario, r.Scenario)
+	compare("target", base.Target, r.Target)
+	compare("nodes", base.Nodes, r.Nodes)
+	compare("loop", base.loopText(), r.loopText())
+	compare("batch", base.Batch, r.Batch)
+	compare("SKUs", base.SKUs, r.SKUs)
+	compare("skew", base.Skew, r.Skew)
+	compare("shards", base.Shards, r.Shards)
+	compare("sink", base.Sink, r.Sink)
+	compare("fsync delay in ms", base.FsyncDelayMS, r.FsyncDelayMS)
+	compare("durability", base.About.Durability, r.About.Durability)
+	compare("replicas", base.About.Replicas, r.About.Replicas)
+	compare("machine", fmt.Sprint(base.Machine), fmt.Sprint(r.Machine))
+	if max(base.Fsync.P50, r.Fsync.P50) > 1.5*min(base.Fsync.P50, r.Fsync.P50) {
+		compare("fsync in ms", base.Fsync.P50, r.Fsync.P50)
+	}
+	if !base.Audit.Passed() {
+		notes = append(notes, "the baseline failed its audit")
+	}
+	if !r.Audit.Passed() {
+		notes = append(notes, "this run failed its audit")
+	}
+	return notes
+}
+
+// Progress prints the progress of a run. A terminal shows the latest interval as a bar, and any
+// other output gets one line per interval. A nil Progress prints nothing.
+type Progress struct {
+	columns int // 0 if the output is not a terminal
+	start   time.Time
+
+	mu      sync.Mutex
+	out     io.Writer
+	showing bool // the current line is the bar
+}
+
+// NewProgress returns a Progress for a terminal of the given width, or for a file if columns is 0.
+func NewProgress(out io.Writer, columns int) *Progress {
+	return &Progress{out: out, columns: columns, start: time.Now()}
+}
+
+// Printf prints one line, which replaces the bar.
+func (p *Progress) Printf(format string, args ...any) {
+	if p != nil {
+		p.write(fmt.Sprintf(format, args...), false)
+	}
+}
+
+func (p *Progress) write(text string, bar bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	line := fmt.Sprintf("%6.1fs  %s\n", time.Since(p.start).Seconds(), text)
+	if bar {
+		line = line[:min(len(line), p.columns)-1] // a wrapped line could not be erased
+	}
+	fmt.Fprint(p.out, when(p.showing, "\r\x1b[K")+line)
+	p.showing = bar
+}
+
+func (p *Progress) interval(i load.Interval, total time.Duration) {
+	if p == nil || i.Phase == load.Draining && i.Length < 100*time.Millisecond {
+		return
+	}
+	rate := func(n int64) string { return formatNumber(math.Round(float64(n) / i.Length.Seconds())) }
+	text := fmt.Sprintf("%-8s %9s accepted/s  p50 %-8s p99 %-8s max %-8s", i.Phase, rate(i.Accepted),
+		formatMS(i.Latency.P50), formatMS(i.Latency.P99), formatMS(i.Latency.Max))
+	text += when(i.Refused > 0, "  "+rate(i.Refused)+" refused/s p99 "+formatMS(i.Refusals.P99))
+	text += when(i.Failed > 0, "  "+commas(i.Failed)+" errors")
+	text += when(i.Unknown > 0, "  "+commas(i.Unknown)+" unknown")
+	if p.columns > 0 {
+		const width = 20
+		left := int(width * i.Left / total)
+		text = "[" + strings.Repeat("#", width-left) + strings.Repeat(".", left) + "] " + text
+	}
+	p.write(strings.TrimSpace(text), p.columns > 0)
+}
+
+func when(condition bool, text string) string {
+	if condition {
+		return text
+	}
+	return ""
+}
+
+func passOrFail(passed bool) string { return cmp.Or(when(passed, "PASS"), "FAIL") }
+
+func plural(n int, noun string) string { return commas(n) + " " + noun + when(n != 1, "s") }
+
+func commas[T int | int64 | uint64](n T) string {
+	text := fmt.Sprint(n)
+	for i := len(text) - 3; i > 0 && text[i-1] != '-'; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+// formatNumber prints at least three significant digits.
+func formatNumber(x float64) string {
+	switch {
+	case math.IsInf(x, 0):
+		return "-"
+	case x < 100:
+		return fmt.Sprintf("%.3g", x)
+	}
+	return commas(int64(math.Round(x)))
+}
+
+func formatMS(ms float64) string {
+	switch {
+	case ms <= 0:
+		return "-"
+	case ms < 1:
+		return fmt.Sprintf("%.0fus", 1000*ms)
+	case ms < 1000:
+		return formatNumber(ms) + "ms"
+	}
+	return fmt.Sprintf("%.2fs", ms/1000)
+}
+
+func formatPercentiles(p load.Percentiles) string {
+	return fmt.Sprintf("p50 %s  p90 %s  p99 %s  p99.9 %s  max %s",
+		formatMS(p.P50), formatMS(p.P90), formatMS(p.P99), formatMS(p.P999), formatMS(p.Max))
+}
+
+// formatReasons lists the most frequent reason first.
+func formatReasons(counts map[string]int64) string {
+	reasons := slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
+		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b))
+	})
+	for i, reason := range reasons {
+		reasons[i] += " " + commas(counts[reason])
+	}
+	return strings.Join(reasons, ", ")
+}
+
+func formatMachine(m Machine, commit string) string {
+	hash, dirty := strings.CutSuffix(commit, "-dirty")
+	return fmt.Sprintf("%s, %d cores, %s, %s, commit %.12s%s", m.CPU, m.Cores, m.OS, m.Go, hash, when(dirty, "-dirty"))
+}

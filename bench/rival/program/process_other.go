@@ -1,7 +1,0 @@
-//go:build !linux
-
-package program
-
-import "os/exec"
-
-func (owner) attributes(*exec.Cmd) {}

@@ -1,0 +1,322 @@
+package sale
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+const (
+	maxOrders    = 4 << 20 // orders kept individually, shared evenly among the clients
+	minPerClient = 512
+)
+
+// Log records the replies that clients received. AddSKUs and Check must not run concurrently with
+// any other method. All other methods are safe for concurrent use.
+type Log struct {
+	started   time.Time
+	perClient int
+	clients   []clientLog
+	skus      []*skuLog
+	byName    map[string]*skuLog
+	// An order is in the sample if the hash of its ID starts with sampleBits zeros.
+	sampleBits atomic.Uint32
+
+	mu             sync.Mutex // guards the fields below; acquired before clientLog.mu
+	keys           map[orderKey]keyLog
+	ids            map[uint64]orderKey // orders accepted through Placed, by ID hash
+	updates        map[uint64]updateLog
+	contradictions int64
+	findings       findings
+}
+
+// clientLog holds one client's share of the sample.
+type clientLog struct {
+	mu      sync.Mutex
+	entries []entry
+	_       [64]byte // avoids false sharing
+}
+
+// entry is an accepted order in 32 bytes. It has no pointers, so the garbage collector skips it.
+type entry struct {
+	id, user uint64 // hashes
+	qty      int64
+	key, sku uint32 // hash of the key, index of the SKU
+}
+
+type orderKey struct{ sku, key string }
+
+// keyLog is the combined outcome of all attempts with one key.
+type keyLog struct {
+	order Order
+	Reply
+}
+
+// updateLog is the combined outcome of all updates of one order.
+type updateLog struct {
+	states  states
+	payment uint64 // hash
+}
+
+// skuLog holds the exact totals of a SKU.
+type skuLog struct {
+	SKU
+	index         uint32
+	orders, units atomic.Int64 // accepted
+	soldOut       atomic.Bool  // an order was refused because no unit was available
+
+	// The remaining fields are guarded by Log.mu.
+	moved                 map[states]int64 // net units that updates moved into each state set
+	minRefusedQty         int64            // smallest order refused with insufficient_stock
+	mayExpire, mustExpire bool
+}
+
+// NewLog returns an empty log for the given number of concurrent callers of PlacedBatch.
+func NewLog(clients int) *Log {
+	return &Log{
+		started:   time.Now(),
+		perClient: max(minPerClient, maxOrders/clients),
+		clients:   make([]clientLog, clients),
+		byName:    make(map[string]*skuLog),
+		keys:      make(map[orderKey]keyLog),
+		ids:       make(map[uint64]orderKey),
+		updates:   make(map[uint64]updateLog),
+	}
+}
+
+// AddSKUs registers SKUs. A reply about any other SKU is a contradiction.
+func (l *Log) AddSKUs(skus ...SKU) {
+	for _, s := range skus {
+		if l.byName[s.Name] == nil {
+			l.byName[s.Name] = &skuLog{SKU: s, index: uint32(len(l.skus))}
+			l.skus = append(l.skus, l.byName[s.Name])
+		}
+	}
+}
+
+// Placed records the reply to one attempt to place an order, and reports whether it is the first
+// acceptance of the key. Once a key is accepted, later attempts must not be refused (R4) or return
+// another order.
+func (l *Log) Placed(o Order, r Reply) (first bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s, key := l.byName[o.SKU], orderKey{o.SKU, o.Key}
+	before, repeated := l.keys[key]
+	switch {
+	case s == nil:
+		l.contradict("key %s: SKU %s is not on sale", o.Key, o.SKU)
+	case before.Status == Accepted:
+		if r.Status == Refused || r.Status == Fenced {
+			l.contradict("key %s was accepted and then refused with %s", o.Key, r.Reason)
+		} else if r.Status == Accepted && (r.ID != before.ID || o != before.order) {
+			l.contradict("key %s was accepted as order %s and as order %s", o.Key, before.ID, r.ID)
+		}
+	case before.Status == Fenced:
+		if r.Status == Accepted {
+			l.contradict("key %s was not executed (%s) and then accepted", o.Key, before.Reason)
+		}
+	case r.Status == Accepted:
+		if other, taken := l.ids[hash(r.ID)]; taken {
+			l.contradict("order %s was returned for keys %s and %s", r.ID, other.key, o.Key)
+			return false
+		}
+		l.keys[key], l.ids[hash(r.ID)] = keyLog{o, r}, key
+		l.record(&l.clients[0], s, []Order{o}, []Reply{r})
+		return true
+	case r.Status != Failed || !repeated: // a failed retry leaves the earlier outcome unchanged
+		l.keys[key] = keyLog{o, r}
+		l.record(&l.clients[0], s, []Order{o}, []Reply{r})
+		if r.Reason == "insufficient_stock" {
+			s.minRefusedQty = min(cmp.Or(s.minRefusedQty, o.Qty), o.Qty)
+		}
+	}
+	return false
+}
+
+// PlacedBatch is the fast form of Placed for keys that are used only once. It retains no strings
+// and takes no shared lock, except for rare replies such as unknown outcomes.
+func (l *Log) PlacedBatch(client int, orders []Order, replies []Reply) {
+	rare := func(r *Reply) bool { return r.Status == Unknown || r.Reason == "insufficient_stock" }
+	for len(orders) > 0 {
+		s, n := l.byName[orders[0].SKU], 1
+		if s == nil || rare(&replies[0]) {
+			l.Placed(orders[0], replies[0])
+		} else {
+			for n < len(orders) && orders[n].SKU == s.Name && !rare(&replies[n]) {
+				n++
+			}
+			l.record(&l.clients[client], s, orders[:n], replies[:n])
+		}
+		orders, replies = orders[n:], replies[n:]
+	}
+}
+
+// record adds replies about one SKU to the totals and to the sample.
+func (l *Log) record(c *clientLog, s *skuLog, orders []Order, replies []Reply) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var accepted, units int64
+	for i := range orders {
+		o, r := &orders[i], &replies[i]
+		if r.Status != Accepted {
+			if !s.soldOut.Load() && (r.Reason == "sold_out" || r.Reason == "sold_out_pending") {
+				s.soldOut.Store(true)
+			}
+			continue
+		}
+		accepted++
+		units += o.Qty
+		if id := hash(r.ID); sampled(id, l.sampleBits.Load()) {
+			l.makeRoom(c)
+			c.entries = append(c.entries, entry{id, hash(o.User), o.Qty, uint32(hash(o.Key)), s.index})
+		}
+	}
+	if accepted > 0 {
+		s.orders.Add(accepted)
+		s.units.Add(units)
+	}
+}
+
+// makeRoom ensures capacity for one more entry. If the client's share is full, it drops entries
+// that have left the sample, and halves the sample if that frees nothing.
+func (l *Log) makeRoom(c *clientLog) {
+	for len(c.entries) >= l.perClient {
+		bits := l.sampleBits.Load()
+		c.entries = slices.DeleteFunc(c.entries, func(e entry) bool { return !sampled(e.id, bits) })
+		if len(c.entries) >= l.perClient {
+			l.sampleBits.CompareAndSwap(bits, bits+1)
+		}
+	}
+	if n := len(c.entries); n == cap(c.entries) {
+		c.entries = append(make([]entry, 0, min(2*n+minPerClient, l.perClient)), c.entries...)
+	}
+}
+
+// Updated records the reply to an update, and reports whether it is the first acceptance of that
+// step. Updates may be repeated as long as the log keeps all orders and not only a sample.
+func (l *Log) Updated(u Update, status Status) (first bool) {
+	if status != Accepted && status != Unknown {
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s, id, bits := l.byName[u.Order.SKU], hash(u.ID), l.sampleBits.Load()
+	if s == nil {
+		l.contradict("order %s: SKU %s is not on sale", u.ID, u.Order.SKU)
+		return false
+	}
+	before, updated := l.updates[id]
+	if !updated {
+		before.states = s.initialState()
+		if u.Step == Return && !sampled(id, bits) {
+			before.states = confirmed
+		}
+	}
+	after, possible := before.apply(u, status)
+	if !possible {
+		if status == Accepted {
+			l.contradict("order %s was %s and then %s %s", u.ID, before.states, stateAfter[u.Step], u.Payment)
+		}
+		return false
+	}
+	if s.moved == nil {
+		s.moved = make(map[states]int64)
+	}
+	s.moved[before.states] -= u.Order.Qty
+	s.moved[after.states] += u.Order.Qty
+	if sampled(id, bits) {
+		l.updates[id] = after
+	}
+	if len(l.updates) > 2*l.perClient*len(l.clients) {
+		maps.DeleteFunc(l.updates, func(id uint64, _ updateLog) bool { return !sampled(id, bits) })
+	}
+	return status == Accepted && after.states != before.states
+}
+
+// apply returns the result of an update, and whether the update is possible at all.
+func (before updateLog) apply(u Update, status Status) (after updateLog, possible bool) {
+	from, to := unpaid, stateAfter[u.Step]
+	if u.Step == Return {
+		from = confirmed
+	}
+	after = updateLog{to, before.payment}
+	if status == Unknown {
+		after.states |= before.states
+	}
+	if u.Step == Pay {
+		after.payment = hash(u.Payment)
+	}
+	repeated := before.states&to != 0 && (before.payment == 0 || before.payment == after.payment)
+	return after, before.states&from != 0 || repeated
+}
+
+// Contradict records a reply that the client itself recognized as wrong.
+func (l *Log) Contradict(format string, args ...any) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.contradict(format, args...)
+}
+
+func (l *Log) contradict(format string, args ...any) {
+	l.contradictions++
+	l.findings.add(format, args...)
+}
+
+// AllowExpiry declares that unpaid orders of a SKU may have expired. By default they may expire
+// only after the log has existed for the SKU's HoldTTL.
+func (l *Log) AllowExpiry(sku string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.byName[sku].mayExpire = true
+}
+
+// RequireExpiry declares that all unpaid orders of a SKU must have expired.
+func (l *Log) RequireExpiry(sku string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.byName[sku].mustExpire = true
+}
+
+// Accepted returns the number of accepted orders.
+func (l *Log) Accepted() (orders int64) {
+	for _, s := range l.skus {
+		orders += s.orders.Load()
+	}
+	return orders
+}
+
+// Unresolved returns the orders whose outcome is unknown. To resolve an order, retry or fence its
+// key and pass the reply to Placed.
+func (l *Log) Unresolved() (orders []Order) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, k := range l.keys {
+		if k.Status == Unknown {
+			orders = append(orders, k.order)
+		}
+	}
+	return orders
+}
+
+func hash(s string) uint64 { return xxhash.Sum64String(s) }
+
+func sampled(hash uint64, bits uint32) bool { return hash>>(64-bits) == 0 }
+
+const maxFindings = 20
+
+// findings is a bounded list of messages.
+type findings []string
+
+func (f *findings) add(format string, args ...any) {
+	if len(*f) < maxFindings-1 {
+		*f = append(*f, fmt.Sprintf(format, args...))
+	} else if len(*f) < maxFindings {
+		*f = append(*f, "further findings omitted")
+	}
+}

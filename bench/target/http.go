@@ -1,0 +1,304 @@
+package target
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"holdfast/api/client"
+	"holdfast/bench/sale"
+	"holdfast/cluster/meta"
+	"holdfast/stock"
+)
+
+// HTTP is a running Holdfast cluster. Calls rotate over its public listeners.
+//
+// Orders use a minimal HTTP and JSON implementation, because the generator often shares its CPUs
+// with the cluster. All other requests use api/client.
+type HTTP struct {
+	about            About
+	storage          string
+	pools            []*connPool
+	next             atomic.Uint64
+	client, retrying *client.Client
+
+	mu      sync.Mutex
+	lastIDs map[string]stock.OrderID // highest acknowledged order ID by SKU
+}
+
+// OpenHTTP connects to a cluster by the URLs of its public listeners.
+func OpenHTTP(ctx context.Context, addrs []string, opts Options) (*HTTP, error) {
+	t, err := newHTTP(addrs, opts)
+	if err != nil {
+		return nil, err
+	}
+	var errs []error
+	for admin := range strings.SplitSeq(opts.AdminAddr, ",") {
+		c, err := client.New(client.Config{
+			Addr: addrs[0], AdminAddr: admin, APIKey: opts.APIKey, RootCAs: opts.RootCAs,
+			MaxConns: max(parallelism, opts.Connections), Timeout: 3 * callTimeout,
+		})
+		if err != nil {
+			return nil, err
+		}
+		if t.about, err = describeCluster(ctx, c); err == nil {
+			t.client, t.retrying = c, c.Retrying(client.RetryPolicy{})
+			return t, nil
+		}
+		c.Close()
+		errs = append(errs, fmt.Errorf("admin listener %s: %w", admin, err))
+	}
+	return nil, errors.Join(errs...)
+}
+
+// newHTTP returns a target that supports only Place and Close.
+func newHTTP(addrs []string, opts Options) (*HTTP, error) {
+	t := &HTTP{storage: opts.Storage, lastIDs: make(map[string]stock.OrderID)}
+	for _, addr := range addrs {
+		u, err := ParseListener(addr)
+		if err != nil {
+			return nil, err
+		}
+		t.pools = append(t.pools, newConnPool(u, opts))
+	}
+	return t, nil
+}
+
+// ParseListener parses the URL of a public listener.
+func ParseListener(addr string) (*url.URL, error) {
+	u, err := url.Parse(addr)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RequestURI() != "/" {
+		return nil, fmt.Errorf("%q is not the address of a public listener, such as http://127.0.0.1:8080", addr)
+	}
+	return u, nil
+}
+
+func describeCluster(ctx context.Context, c *client.Client) (About, error) {
+	version, err := c.Version(ctx)
+	if err != nil {
+		return About{}, err
+	}
+	overview, err := c.Cluster(ctx)
+	if err != nil {
+		return About{}, err
+	}
+	a := About{Name: "http", Version: version.Version, Nodes: len(overview.Nodes), Replicas: len(overview.Nodes)}
+	if version.Commit != "" {
+		a.Version += " (" + version.Commit + ")"
+	}
+	shards, err := c.Shards(ctx)
+	for _, s := range shards {
+		voters := 0
+		for _, r := range s.Replicas {
+			if r.Role == meta.Voter {
+				voters++
+			}
+		}
+		a.Replicas = min(a.Replicas, voters)
+		for _, f := range s.Flush {
+			a.Sink = f.Sink
+		}
+	}
+	a.Durability = fmt.Sprintf("fsync on %d of %d replicas", a.Replicas/2+1, a.Replicas)
+	return a, err
+}
+
+// About implements Target.
+func (t *HTTP) About() About { return t.about }
+
+// Close closes the connections.
+func (t *HTTP) Close() error {
+	for _, p := range t.pools {
+		p.closeIdle()
+	}
+	if t.client != nil {
+		t.client.Close()
+	}
+	return nil
+}
+
+// Create implements Target. An identical SKU without orders counts as newly created.
+func (t *HTTP) Create(ctx context.Context, skus []sale.SKU) error {
+	return parallel(ctx, len(skus), func(ctx context.Context, i int) error {
+		s := &skus[i]
+		created, err := t.retrying.CreateSKU(ctx, client.SKUSpec{
+			SKU: s.Name, Stock: s.Stock, Mode: "hold", HoldTTLMS: s.HoldTTL.Milliseconds(),
+			LimitPerUser: s.LimitPerUser, MaxQty: maxQty, Hot: s.Hot,
+		})
+		if client.CodeOf(err) == "sku_exists" || err == nil && created.Available != created.Stock {
+			return fmt.Errorf("%s: %w", s.Name, errSKUExists)
+		}
+		return err
+	})
+}
+
+// Place implements Target.
+func (t *HTTP) Place(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
+	pool := t.pools[t.next.Add(1)%uint64(len(t.pools))]
+	c, err := pool.get(ctx)
+	if err != nil {
+		fill(replies, failed("not_sent"))
+		return
+	}
+	defer pool.put(c)
+	path, key := "/v1/orders:batch", ""
+	if len(orders) == 1 {
+		path, key = "/v1/orders", orders[0].Key
+	}
+	c.body = appendOrders(c.body[:0], orders)
+	status, body, err := c.post(ctx, path, key)
+	if err != nil {
+		pool.closeIdle() // the server may be gone
+		fill(replies, unknown("no_answer"))
+		return
+	}
+	if len(orders) > 1 && status == http.StatusOK {
+		err = parseBatch(body, replies)
+	} else {
+		r := orderResponse{status: status}
+		err = r.parse(body)
+		fill(replies, r.reply())
+	}
+	if err != nil {
+		fill(replies, unknown("unreadable"))
+	}
+	t.trackIDs(orders, replies)
+}
+
+// trackIDs updates lastIDs, once for each run of orders with the same SKU.
+func (t *HTTP) trackIDs(orders []sale.Order, replies []sale.Reply) {
+	var highest stock.OrderID
+	for i := range orders {
+		if replies[i].ID != "" {
+			if id, ok := stock.ParseOrderID(replies[i].ID); ok && id.Counter > highest.Counter {
+				highest = id
+			}
+		}
+		sku := orders[i].SKU
+		if highest.Counter == 0 || i+1 < len(orders) && orders[i+1].SKU == sku {
+			continue
+		}
+		t.mu.Lock()
+		if highest.Counter > t.lastIDs[sku].Counter {
+			t.lastIDs[sku] = highest
+		}
+		t.mu.Unlock()
+		highest = stock.OrderID{}
+	}
+}
+
+// Update pays, cancels or returns an order.
+func (t *HTTP) Update(ctx context.Context, u sale.Update) sale.Reply {
+	var err error
+	switch u.Step {
+	case sale.Pay:
+		_, err = t.client.Confirm(ctx, u.ID, u.Payment)
+	case sale.Cancel:
+		_, err = t.client.Cancel(ctx, u.ID, "")
+	default:
+		_, err = t.client.Return(ctx, u.Order.Key, u.ID, client.ReturnUnits{})
+	}
+	return ReplyOfCall(u.ID, err)
+}
+
+// ReplyOfCall classifies the result of an api/client call about the order with the given ID.
+func ReplyOfCall(id string, err error) sale.Reply {
+	switch {
+	case err == nil:
+		return sale.Reply{Status: sale.Accepted, ID: id}
+	case client.IsRefused(err):
+		return refused(client.CodeOf(err))
+	case client.IsNotExecuted(err):
+		return failed(client.CodeOf(err))
+	}
+	return unknown(client.CodeOf(err))
+}
+
+// Resolve implements Target.
+func (t *HTTP) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {
+	out, err := t.retrying.Fence(ctx, o.SKU, o.Key)
+	if err != nil {
+		return sale.Reply{}, err
+	}
+	if out.Order == nil {
+		return fenced, nil
+	}
+	r := sale.Reply{Status: sale.Accepted, ID: out.Order.ID}
+	t.trackIDs([]sale.Order{o}, []sale.Reply{r})
+	return r, nil
+}
+
+// Counters implements Target.
+func (t *HTTP) Counters(ctx context.Context, sku string) (sale.Counters, error) {
+	s, err := t.retrying.SKU(ctx, sku)
+	return sale.Counters{Stock: s.Stock, Available: s.Available, Held: s.Held, Sold: s.Sold}, err
+}
+
+// Sources implements Target.
+func (t *HTTP) Sources(ctx context.Context, skus []string) []sale.Source {
+	api := sale.Source{Name: "API", Lookup: func(wanted func(string) bool, visit func(sale.Record)) error {
+		return t.lookUpOrders(ctx, skus, wanted, serialized(visit))
+	}}
+	if t.storage == "" || t.about.Sink == "" || t.about.Sink == "none" {
+		return []sale.Source{api}
+	}
+	return []sale.Source{api, {Name: "storage", Orders: func(visit func(sale.Record)) error {
+		positions, err := readEach(ctx, skus, func(ctx context.Context, sku string) (position, error) {
+			s, err := t.retrying.SKU(ctx, sku)
+			return position{s.Shard, s.AsOfIndex}, err
+		})
+		if err != nil {
+			return err
+		}
+		return readSink(ctx, t.storage, positions, visit)
+	}}}
+}
+
+// lookUpOrders reads orders by ID, because the API cannot list them. A SKU numbers its orders
+// without gaps, so all IDs follow from the highest acknowledged ID. Orders above that ID were
+// never acknowledged and are always visited.
+func (t *HTTP) lookUpOrders(ctx context.Context, skus []string, wanted func(string) bool, visit func(sale.Record)) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(parallelism)
+	lookUp := func(id stock.OrderID, andFollowing bool) {
+		g.Go(func() error {
+			for more := true; more; more = andFollowing {
+				o, err := t.retrying.Order(ctx, id.String())
+				if client.CodeOf(err) == "order_not_found" {
+					break
+				} else if err != nil {
+					return fmt.Errorf("order %s: %w", id, err)
+				}
+				visit(RecordOfOrder(o))
+				id.Counter++
+			}
+			return nil
+		})
+	}
+	for _, sku := range skus {
+		id, ok := t.lastIDs[sku]
+		if !ok {
+			continue // the counters reveal any unacknowledged orders
+		}
+		last := id.Counter
+		for id.Counter = 1; id.Counter <= last; id.Counter++ {
+			if wanted(id.String()) {
+				lookUp(id, false)
+			}
+		}
+		lookUp(id, true)
+	}
+	return g.Wait()
+}
+
+// RecordOfOrder converts an order of the API, which does not expose keys.
+func RecordOfOrder(o client.Order) sale.Record {
+	return sale.Record{ID: o.ID, SKU: o.SKU, User: o.User, Qty: o.Qty, Returned: o.ReturnedQty, State: o.State}
+}

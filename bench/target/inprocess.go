@@ -1,0 +1,266 @@
+package target
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"holdfast/api/client"
+	"holdfast/bench/load"
+	"holdfast/cluster/meta"
+	"holdfast/node"
+	"holdfast/stock"
+	"holdfast/storage"
+	"holdfast/wal"
+)
+
+// InProcess is a cluster of nodes in this process. Orders enter by function call at the leader's
+// gateway. Everything below the gateway is real: loopback sockets, log files, fsyncs and the sink.
+//
+// KillLeader, Heal and Close must not run concurrently.
+type InProcess struct {
+	opts     Options
+	dir      string
+	configs  []node.Config
+	nodes    []atomic.Pointer[node.Node] // nil while a node is down
+	http     *HTTP                       // set if Options.ViaHTTP
+	deadline atomic.Pointer[sharedDeadline]
+}
+
+// OpenInProcess starts the nodes and waits until every shard has all its replicas.
+func OpenInProcess(ctx context.Context, opts Options) (*InProcess, error) {
+	dir, err := os.MkdirTemp(opts.Dir, "holdfast-bench-")
+	if err != nil {
+		return nil, err
+	}
+	t := &InProcess{opts: opts, dir: dir, nodes: make([]atomic.Pointer[node.Node], opts.Nodes)}
+	if err := t.open(ctx); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	return t, nil
+}
+
+func (t *InProcess) open(ctx context.Context) error {
+	var addrs []string
+	for i := range t.nodes {
+		t.configs = append(t.configs, t.nodeConfig(i))
+		if err := t.start(ctx, i); err != nil {
+			return err
+		}
+		addrs = append(addrs, "http://"+t.configs[i].HTTP)
+	}
+	if err := t.waitForReplicas(ctx); err != nil {
+		return err
+	}
+	// A long run leaves more orders open than any real sale.
+	err := t.retryAdmin(ctx, func(ctx context.Context, c *client.Client) error {
+		_, err := c.UpdateSettings(ctx, meta.SettingsPatch{MaxOpenOrders: new(int64(1 << 40))})
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("raise the limit of open orders: %w", err)
+	}
+	if t.opts.ViaHTTP {
+		t.http, err = newHTTP(addrs, t.opts)
+	}
+	return err
+}
+
+func (t *InProcess) nodeConfig(i int) node.Config {
+	cfg := node.DefaultConfig()
+	cfg.NodeID = fmt.Sprintf("n%d", i+1)
+	cfg.DataDir = filepath.Join(t.dir, cfg.NodeID)
+	cfg.HTTP, cfg.Admin, cfg.Peer = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+	cfg.Shards = cmp.Or(t.opts.Shards, cfg.Shards)
+	cfg.WALSegmentBytes = cmp.Or(t.opts.SegmentBytes, cfg.WALSegmentBytes)
+	cfg.Sink, cfg.AdoptSink = t.opts.Sink, t.opts.AdoptSink
+	cfg.Unbatched = t.opts.Unbatched
+	cfg.Logger = slog.New(slog.DiscardHandler)
+	cfg.DiskStallExit = time.Minute // a slow disk should show as latency and not end the run
+	if i > 0 {
+		cfg.Join = []string{t.configs[0].Peer}
+	}
+	if t.opts.FsyncDelay > 0 {
+		cfg.LogFS = slowFS{delay: t.opts.FsyncDelay}
+	}
+	return cfg
+}
+
+// start opens a node and records its addresses for a restart.
+func (t *InProcess) start(ctx context.Context, i int) error {
+	cfg := &t.configs[i]
+	n, err := node.Open(ctx, *cfg)
+	// While the node was down, an outgoing connection may have taken one of its ports.
+	for errors.Is(err, syscall.EADDRINUSE) && load.Sleep(ctx, time.Second) {
+		n, err = node.Open(ctx, *cfg)
+	}
+	if err != nil {
+		return fmt.Errorf("open node %s: %w", cfg.NodeID, err)
+	}
+	cfg.HTTP, cfg.Admin, cfg.Peer = n.Addrs().HTTP, n.Addrs().Admin, n.Addrs().Peer
+	t.nodes[i].Store(n)
+	return nil
+}
+
+func (t *InProcess) retryAdmin(ctx context.Context, try func(context.Context, *client.Client) error) error {
+	c, err := client.New(client.Config{Addr: t.configs[0].HTTP, AdminAddr: t.configs[0].Admin})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return retry(ctx, func(ctx context.Context) error { return try(ctx, c) })
+}
+
+// waitForReplicas waits until every shard has a leader, and a voter on each node that has applied
+// all entries committed before the call.
+func (t *InProcess) waitForReplicas(ctx context.Context) error {
+	committed := make(map[uint32]uint64)
+	return t.retryAdmin(ctx, func(ctx context.Context, c *client.Client) error {
+		shards, err := c.Shards(ctx)
+		for _, s := range shards {
+			committed[s.ID] = cmp.Or(committed[s.ID], s.CommitIndex)
+			voters := 0
+			for _, r := range s.Replicas {
+				if r.Role == meta.Voter && r.Down == "" && r.AppliedIndex >= committed[s.ID] {
+					voters++
+				}
+			}
+			if s.Leader == "" || voters < len(t.nodes) {
+				err = fmt.Errorf("shard %d has leader %q and %d of %d voters", s.ID, s.Leader, voters, len(t.nodes))
+			}
+		}
+		return err
+	})
+}
+
+// Close stops the nodes and deletes their files.
+func (t *InProcess) Close() error {
+	var g errgroup.Group
+	if t.http != nil {
+		g.Go(t.http.Close)
+	}
+	for i := range t.nodes {
+		if n := t.nodes[i].Swap(nil); n != nil {
+			g.Go(func() error {
+				// An unfinished flush does not matter, because the audit is over.
+				if err := n.Close(); !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, storage.ErrNotFlushed) {
+					return err
+				}
+				return nil
+			})
+		}
+	}
+	if d := t.deadline.Load(); d != nil {
+		d.cancel()
+	}
+	return errors.Join(g.Wait(), os.RemoveAll(t.dir))
+}
+
+// About implements Target.
+func (t *InProcess) About() About {
+	o := &t.opts
+	a := About{Name: "in-process", Version: o.Version, Replicas: o.Nodes, Nodes: o.Nodes, Sink: o.Sink}
+	if o.ViaHTTP {
+		a.Name = "http"
+	} else if o.Unbatched {
+		a.Name = "raft"
+	}
+	if strings.Contains(o.Sink, "://") {
+		a.Sink = "postgres"
+	}
+	a.Durability = "fsync on 1 of 1 node"
+	if o.Nodes == 3 {
+		a.Durability = "fsync on 2 of 3 nodes"
+	}
+	if o.FsyncDelay > 0 {
+		a.Durability += fmt.Sprintf(", each fsync %v slower than the disk's", o.FsyncDelay)
+	}
+	return a
+}
+
+// leader returns nil while the partition has no leader.
+func (t *InProcess) leader(p stock.Partition) *node.Node {
+	for i := range t.nodes {
+		if n := t.nodes[i].Load(); n != nil && n.Gateway().Leads(p) {
+			return n
+		}
+	}
+	return nil
+}
+
+var errQuorum = errors.New("killing a node would lose the quorum")
+
+// KillLeader stops the leader of a SKU without a leadership transfer or a flush. Unlike kill -9,
+// the node briefly waits for proposals in flight, which can only lengthen the outage.
+func (t *InProcess) KillLeader(ctx context.Context, sku string) error {
+	for i := range t.nodes {
+		if len(t.nodes) < 3 || t.nodes[i].Load() == nil {
+			return errQuorum
+		}
+	}
+	var leader *node.Node
+	for leader == nil {
+		if !load.Sleep(ctx, time.Millisecond) {
+			return ctx.Err()
+		}
+		leader = t.leader(stock.PartitionOf(sku))
+	}
+	for i := range t.nodes {
+		t.nodes[i].CompareAndSwap(leader, nil)
+	}
+	return leader.Kill()
+}
+
+// Heal restarts a killed node and waits until its replicas have caught up.
+func (t *InProcess) Heal(ctx context.Context) error {
+	for i := range t.nodes {
+		if t.nodes[i].Load() == nil {
+			if err := t.start(ctx, i); err != nil {
+				return err
+			}
+		}
+	}
+	return t.waitForReplicas(ctx)
+}
+
+// slowFS delays every fsync.
+type slowFS struct {
+	wal.OS
+	delay time.Duration
+}
+
+// Open implements wal.FS.
+func (s slowFS) Open(name string, mode wal.OpenMode) (wal.File, error) {
+	f, err := s.OS.Open(name, mode)
+	if err != nil {
+		return nil, err
+	}
+	return slowFile{f, s.delay}, nil
+}
+
+// SyncDir implements wal.FS.
+func (s slowFS) SyncDir(dir string) error {
+	time.Sleep(s.delay)
+	return s.OS.SyncDir(dir)
+}
+
+type slowFile struct {
+	wal.File
+	delay time.Duration
+}
+
+// Sync implements wal.File.
+func (f slowFile) Sync() error {
+	time.Sleep(f.delay)
+	return f.File.Sync()
+}

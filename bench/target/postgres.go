@@ -1,0 +1,305 @@
+package target
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"holdfast/bench/sale"
+)
+
+// Statements about an order take $1 SKU, $2 key, $3 user and $4 quantity.
+const (
+	// A fence is a row in orders that sells nothing.
+	createTables = `
+create table skus(
+	sku text primary key, stock bigint not null, available bigint not null check (available >= 0),
+	one_per_user boolean not null) with (fillfactor = 50);
+create table orders(
+	sku text, idem_key text, user_id text not null, qty bigint not null, one_per_user boolean not null,
+	fenced boolean not null default false, primary key (sku, idem_key));
+create unique index one_per_user on orders(sku, user_id) where one_per_user;`
+
+	insertOrder = `
+insert into orders(sku, idem_key, user_id, qty, one_per_user)
+select sku, $2, $3, $4, one_per_user from skus where sku = $1 and not (one_per_user and $4 > 1::bigint)
+on conflict do nothing`
+
+	takeStockAndInsert = `
+with taken as (
+	update skus set available = available - $4
+	where sku = $1 and available >= $4 and not (one_per_user and $4 > 1::bigint)
+		and not exists (select from orders where sku = $1 and idem_key = $2)
+		and not exists (select from orders where sku = $1 and user_id = $3 and one_per_user)
+	returning one_per_user)
+insert into orders(sku, idem_key, user_id, qty, one_per_user) select $1, $2, $3, $4, one_per_user from taken`
+
+	// selectOutcome explains why an order took no stock, with the codes and precedence of our API.
+	selectOutcome = `
+select case
+	when s.sku is null then 'sku_not_found'
+	when o.fenced then 'fenced'
+	when o.user_id = $3 and o.qty = $4 then 'accepted'
+	when o.sku is not null then 'idempotency_key_reused'
+	when s.one_per_user and $4 > 1::bigint
+		or exists (select from orders where sku = $1 and user_id = $3 and one_per_user) then 'limit_exceeded'
+	when s.available = 0 then 'sold_out'
+	when s.available < $4 then 'insufficient_stock'
+	else 'conflict' end
+from (values (1)) request left join skus s on s.sku = $1 left join orders o on o.sku = $1 and o.idem_key = $2`
+)
+
+// maxPostgresConnections bounds concurrent transactions. More would only wait for the hot row.
+const maxPostgresConnections = 32
+
+// Postgres sells with one transaction per order. An order's ID is its key, and its state is always
+// held. The only supported per-user limit is one unit.
+type Postgres struct {
+	pool         *pgxpool.Pool
+	server       server
+	about        About
+	schema       string // separates this run's tables from other data
+	oneStatement bool
+}
+
+// OpenPostgres connects to a server and creates the tables. If url is empty, it starts a server.
+func OpenPostgres(ctx context.Context, url string, opts Options) (*Postgres, error) {
+	t := &Postgres{oneStatement: opts.OneStatement}
+	if err := t.open(ctx, url, opts); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	return t, nil
+}
+
+func (t *Postgres) open(ctx context.Context, url string, opts Options) (err error) {
+	if url == "" {
+		if url, err = t.startServer(ctx, opts.Dir); err != nil {
+			return err
+		}
+	}
+	cfg, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return err
+	}
+	schema := "holdfast_bench_" + strings.ToLower(rand.Text())
+	cfg.MaxConns = int32(min(opts.Connections, maxPostgresConnections))
+	cfg.MinConns = cfg.MaxConns
+	cfg.ConnConfig.RuntimeParams["search_path"] = schema
+	if t.pool, err = pgxpool.NewWithConfig(ctx, cfg); err != nil {
+		return err
+	}
+	if _, err := t.pool.Exec(ctx, "create schema "+schema+";"+createTables); err != nil {
+		return fmt.Errorf("create tables: %w", err)
+	}
+	t.schema = schema
+	return t.describe(ctx)
+}
+
+func (t *Postgres) startServer(ctx context.Context, dir string) (url string, err error) {
+	const debianDirs = "/usr/lib/postgresql/*/bin"
+	initdb, err := findProgram("initdb", "postgresql", debianDirs)
+	if err != nil {
+		return "", err
+	}
+	program, err := findProgram("postgres", "postgresql", debianDirs)
+	if err != nil {
+		return "", err
+	}
+	// PostgreSQL refuses to run as root.
+	if err := t.server.makeDir(dir, "postgres"); errors.Is(err, user.UnknownUserError("postgres")) {
+		return "", &MissingError{Program: "the user postgres", Debian: "postgresql"}
+	} else if err != nil {
+		return "", err
+	}
+	password := rand.Text() // only the owner can enter the directory
+	if err := os.WriteFile(filepath.Join(t.server.dir, "password"), []byte(password), 0o644); err != nil {
+		return "", err
+	}
+	out, err := t.server.command(ctx, initdb, "--pgdata", "db", "--username", "postgres", "--pwfile", "password",
+		"--auth", "scram-sha-256", "--encoding", "UTF8", "--no-locale", "--no-sync").CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("initdb: %w\n%s", err, out)
+	}
+	urlOf := func(addr string) string { return "postgres://postgres:" + password + "@" + addr + "/postgres" }
+	ping := func(ctx context.Context, addr string) error {
+		c, err := pgx.Connect(ctx, urlOf(addr))
+		if err != nil {
+			return err
+		}
+		return c.Close(ctx)
+	}
+	addr, err := t.server.start(ctx, ping, program, "-D", "db", "-c", "listen_addresses=127.0.0.1",
+		"-c", "unix_socket_directories=", "-c", "fsync=on", "-c", "synchronous_commit=on", "-p")
+	return urlOf(addr), err
+}
+
+func (t *Postgres) describe(ctx context.Context) error {
+	const query = `select current_setting('server_version'), current_setting('fsync'),
+		current_setting('synchronous_commit'), current_setting('synchronous_standby_names')`
+	var version, fsync, commit, standbys string
+	err := t.pool.QueryRow(ctx, query).Scan(&version, &fsync, &commit, &standbys)
+	durability := "fsync on 1 node (synchronous_commit " + commit + ")"
+	if fsync != "on" || commit == "off" {
+		durability = "none: fsync " + fsync + ", synchronous_commit " + commit
+	}
+	if standbys != "" {
+		durability += "; synchronous standbys " + standbys
+	} else {
+		durability += "; no replica"
+	}
+	t.about = About{Name: "postgres", Version: version, Durability: durability, Replicas: 1, Nodes: 1}
+	if t.oneStatement {
+		t.about.Name += ", one statement"
+	}
+	return err
+}
+
+// About implements Target.
+func (t *Postgres) About() About { return t.about }
+
+// Create implements Target.
+func (t *Postgres) Create(ctx context.Context, skus []sale.SKU) error {
+	var batch pgx.Batch
+	for _, s := range skus {
+		batch.Queue("insert into skus values ($1, $2, $2, $3)", s.Name, s.Stock, s.LimitPerUser == 1)
+	}
+	return t.pool.SendBatch(ctx, &batch).Close()
+}
+
+// Place implements Target. The orders of a batch run one after another on one connection.
+func (t *Postgres) Place(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
+	c, err := t.pool.Acquire(ctx)
+	if err != nil {
+		fill(replies, failed("no_connection"))
+		return
+	}
+	defer c.Release()
+	place := placeInTransaction
+	if t.oneStatement {
+		place = placeInOneStatement
+	}
+	for i := range orders {
+		replies[i] = place(ctx, c, &orders[i])
+	}
+}
+
+// placeInTransaction inserts first, so that the hot row is locked only from the update to the
+// commit.
+func placeInTransaction(ctx context.Context, c *pgxpool.Conn, o *sale.Order) sale.Reply {
+	tx, err := c.Begin(ctx)
+	if err != nil {
+		return postgresFailure(err)
+	}
+	tag, err := tx.Exec(ctx, insertOrder, o.SKU, o.Key, o.User, o.Qty)
+	if err == nil && tag.RowsAffected() == 1 {
+		tag, err = tx.Exec(ctx, "update skus set available = available - $2 where sku = $1 and available >= $2", o.SKU, o.Qty)
+	}
+	if err == nil && tag.RowsAffected() == 1 {
+		return commitReply(o, tx.Commit(ctx))
+	}
+	if err = errors.Join(err, tx.Rollback(ctx)); err != nil {
+		return postgresFailure(err)
+	}
+	return explainRefusal(ctx, c, o)
+}
+
+func placeInOneStatement(ctx context.Context, c *pgxpool.Conn, o *sale.Order) sale.Reply {
+	const uniqueViolation = "23505"
+	tag, err := c.Exec(ctx, takeStockAndInsert, o.SKU, o.Key, o.User, o.Qty)
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	if ok && pgErr.Code == uniqueViolation || err == nil && tag.RowsAffected() == 0 {
+		return explainRefusal(ctx, c, o)
+	}
+	return commitReply(o, err)
+}
+
+func explainRefusal(ctx context.Context, c *pgxpool.Conn, o *sale.Order) sale.Reply {
+	var code string
+	switch err := c.QueryRow(ctx, selectOutcome, o.SKU, o.Key, o.User, o.Qty).Scan(&code); {
+	case err != nil:
+		return postgresFailure(err)
+	case code == "accepted": // a replay
+		return sale.Reply{Status: sale.Accepted, ID: o.Key}
+	case code == "conflict": // with a transaction that has since rolled back
+		return failed(code)
+	}
+	return refused(code)
+}
+
+// commitReply classifies the result of a commit. A lost connection leaves the outcome unknown.
+func commitReply(o *sale.Order, err error) sale.Reply {
+	if err == nil {
+		return sale.Reply{Status: sale.Accepted, ID: o.Key}
+	}
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	if ok && pgErr.SeverityUnlocalized == "ERROR" || errors.Is(err, pgx.ErrTxCommitRollback) || pgconn.SafeToRetry(err) {
+		return postgresFailure(err)
+	}
+	return unknown("connection")
+}
+
+// postgresFailure is the reply if nothing can have been committed.
+func postgresFailure(err error) sale.Reply {
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return failed("sqlstate_" + pgErr.Code)
+	}
+	return failed("connection")
+}
+
+// Resolve implements Target. The insert waits for any open transaction with the same key.
+func (t *Postgres) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {
+	const insertFence = "insert into orders values ($1, $2, '', 0, false, true) on conflict do nothing"
+	if _, err := t.pool.Exec(ctx, insertFence, o.SKU, o.Key); err != nil {
+		return sale.Reply{}, err
+	}
+	var code string
+	err := t.pool.QueryRow(ctx, selectOutcome, o.SKU, o.Key, o.User, o.Qty).Scan(&code)
+	if code == "accepted" {
+		return sale.Reply{Status: sale.Accepted, ID: o.Key}, err
+	}
+	return fenced, err
+}
+
+// Counters implements Target.
+func (t *Postgres) Counters(ctx context.Context, sku string) (c sale.Counters, err error) {
+	const query = "select stock, available, stock - available from skus where sku = $1"
+	err = t.pool.QueryRow(ctx, query, sku).Scan(&c.Stock, &c.Available, &c.Held)
+	return c, err
+}
+
+// Sources implements Target.
+func (t *Postgres) Sources(ctx context.Context, skus []string) []sale.Source {
+	const query = "select sku, idem_key, user_id, qty from orders where sku = any($1) and not fenced"
+	return []sale.Source{{Name: "postgres", Orders: func(visit func(sale.Record)) error {
+		rows, _ := t.pool.Query(ctx, query, skus) // ForEachRow returns the error
+		r := sale.Record{State: "held"}
+		_, err := pgx.ForEachRow(rows, []any{&r.SKU, &r.Key, &r.User, &r.Qty}, func() error {
+			r.ID = r.Key
+			visit(r)
+			return nil
+		})
+		return err
+	}}}
+}
+
+// Close stops the temporary server, or drops this run's schema from an existing server.
+func (t *Postgres) Close() (err error) {
+	if t.schema != "" && !t.server.started() {
+		ctx, cancel := context.WithTimeout(context.Background(), adminTimeout)
+		defer cancel()
+		_, err = t.pool.Exec(ctx, "drop schema "+t.schema+" cascade")
+	}
+	if t.pool != nil {
+		t.pool.Close()
+	}
+	return errors.Join(err, t.server.close())
+}

@@ -1,0 +1,235 @@
+// Package target connects the benchmark to the system it measures: Holdfast nodes in this process
+// ([InProcess]), a Holdfast cluster reached over [HTTP], [Redis] or [Postgres].
+//
+// All targets do the same work for an order. They check the idempotency key, the per-user limit and
+// the stock, and store the order durably before they reply. A reply is sale.Failed only if the
+// order was certainly not executed. [Audit] checks every target in the same way.
+package target
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"holdfast/bench/load"
+	"holdfast/bench/sale"
+	"holdfast/storage"
+)
+
+// Target is a system that sells SKUs. Place, Counters and Resolve are safe for concurrent use.
+type Target interface {
+	About() About
+	Create(ctx context.Context, skus []sale.SKU) error
+	// Place sends the orders once, in one call, and writes a reply for each. It retains neither
+	// slice.
+	Place(ctx context.Context, orders []sale.Order, replies []sale.Reply)
+	Counters(ctx context.Context, sku string) (sale.Counters, error)
+	// Resolve fences the order's key, which makes its outcome final: Accepted or Fenced.
+	Resolve(ctx context.Context, o sale.Order) (sale.Reply, error)
+	// Sources returns the target's own orders, followed by its sink if that can be read.
+	Sources(ctx context.Context, skus []string) []sale.Source
+	Close() error
+}
+
+// About describes a target in results.
+type About struct {
+	Name       string `json:"name"`
+	Version    string `json:"version"`
+	Durability string `json:"durability"` // such as "fsync on 2 of 3 nodes"
+	Replicas   int    `json:"replicas"`
+	Nodes      int    `json:"nodes"`
+	Sink       string `json:"sink"`
+}
+
+// Options configure a target. Each target ignores the fields that do not apply to it.
+type Options struct {
+	Dir         string // parent of temporary directories; empty means the system's
+	Connections int    // connections to keep open
+
+	// For InProcess:
+	Nodes        int    // 1 or 3
+	Shards       int    // 0 means the default of holdfast serve
+	Sink         string // sqlite, none or a postgres:// URL
+	AdoptSink    bool   // take over a database that another cluster wrote
+	FsyncDelay   time.Duration
+	Version      string
+	Unbatched    bool  // write one Raft entry per order
+	SegmentBytes int64 // size of a log segment; 0 means the default of holdfast serve
+	ViaHTTP      bool  // send orders to the nodes' HTTP listeners
+
+	// For HTTP:
+	AdminAddr string // comma-separated; the first listener that responds is used
+	Storage   string // SQLite file or postgres:// URL to audit; optional
+	APIKey    string // needs the admin role
+	RootCAs   *x509.CertPool
+
+	// For Postgres:
+	OneStatement bool // place an order with one statement instead of an explicit transaction
+}
+
+// MaxBatch is the largest number of orders in one call.
+const MaxBatch = 8192
+
+const (
+	callTimeout  = 10 * time.Second // for measured calls
+	adminTimeout = 2 * time.Minute  // for other requests, which are retried across elections
+	pollInterval = 20 * time.Millisecond
+	maxQty       = 1 << 20
+)
+
+var errSKUExists = errors.New("SKU already exists")
+
+// Audit resolves unknown outcomes and then checks the target against the log.
+func Audit(ctx context.Context, t Target, log *sale.Log, skus []string) (sale.Verdict, error) {
+	unresolved := log.Unresolved()
+	err := parallel(ctx, len(unresolved), func(ctx context.Context, i int) error {
+		// After an error the order stays unresolved, and the verdict counts it.
+		if r, err := t.Resolve(ctx, unresolved[i]); err == nil {
+			log.Placed(unresolved[i], r)
+		}
+		return nil
+	})
+	if err != nil {
+		return sale.Verdict{}, fmt.Errorf("resolve unknown outcomes: %w", err)
+	}
+	sources := t.Sources(ctx, skus)
+	if sources[0].Counters, err = readEach(ctx, skus, t.Counters); err != nil {
+		return sale.Verdict{}, fmt.Errorf("read counters: %w", err)
+	}
+	return log.Check(sources...)
+}
+
+// parallel calls do for 0 <= i < n with bounded concurrency, and stops at the first error.
+func parallel(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+	g, groupCtx := errgroup.WithContext(ctx)
+	g.SetLimit(parallelism)
+	for i := 0; i < n && groupCtx.Err() == nil; i++ {
+		g.Go(func() error { return do(groupCtx, i) })
+	}
+	return cmp.Or(g.Wait(), ctx.Err())
+}
+
+const parallelism = 32
+
+// readEach reads one value for each SKU.
+func readEach[T any](
+	ctx context.Context, skus []string, read func(context.Context, string) (T, error),
+) (map[string]T, error) {
+	var mu sync.Mutex
+	values := make(map[string]T, len(skus))
+	return values, parallel(ctx, len(skus), func(ctx context.Context, i int) error {
+		v, err := read(ctx, skus[i])
+		if err != nil {
+			return fmt.Errorf("%s: %w", skus[i], err)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		values[skus[i]] = v
+		return nil
+	})
+}
+
+// serialized makes a visitor safe for concurrent use.
+func serialized(visit func(sale.Record)) func(sale.Record) {
+	var mu sync.Mutex
+	return func(r sale.Record) {
+		mu.Lock()
+		defer mu.Unlock()
+		visit(r)
+	}
+}
+
+// retry calls try until it succeeds, for at most adminTimeout.
+func retry(ctx context.Context, try func(ctx context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	for {
+		err := try(ctx)
+		if err == nil {
+			return nil
+		}
+		if !load.Sleep(ctx, pollInterval) {
+			return fmt.Errorf("%w: %w", err, ctx.Err())
+		}
+	}
+}
+
+func fill(replies []sale.Reply, r sale.Reply) {
+	for i := range replies {
+		replies[i] = r
+	}
+}
+
+func refused(reason string) sale.Reply { return sale.Reply{Status: sale.Refused, Reason: reason} }
+func failed(reason string) sale.Reply  { return sale.Reply{Status: sale.Failed, Reason: reason} }
+func unknown(reason string) sale.Reply { return sale.Reply{Status: sale.Unknown, Reason: reason} }
+
+var fenced = sale.Reply{Status: sale.Fenced, Reason: "fenced"}
+
+// position is the log position of a SKU's last change.
+type position struct {
+	shard uint32
+	index uint64
+}
+
+// readSink waits until a SQLite file or PostgreSQL database has reached the positions of the given
+// SKUs, and then visits their orders.
+func readSink(ctx context.Context, sink string, skus map[string]position, visit func(sale.Record)) (err error) {
+	if err := waitForSink(ctx, sink, skus); err != nil {
+		return err
+	}
+	db, err := storage.OpenAudit(ctx, sink)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, db.Close()) }()
+	for row, err := range db.Orders(ctx) {
+		if err != nil {
+			return err
+		}
+		if _, wanted := skus[row.SKU]; wanted {
+			visit(RecordOfRow(row))
+		}
+	}
+	return nil
+}
+
+// RecordOfRow converts a row of a sink.
+func RecordOfRow(r storage.OrderRow) sale.Record {
+	return sale.Record{ID: r.ID, Key: r.Key, SKU: r.SKU, User: r.User, Qty: r.Qty, Returned: r.ReturnedQty, State: r.State}
+}
+
+// waitForSink fails only if the sink makes no progress for adminTimeout.
+func waitForSink(ctx context.Context, sink string, skus map[string]position) error {
+	var flushed map[uint32]uint64
+	for _, p := range skus {
+		for flushed[p.shard] < p.index {
+			err := retry(ctx, func(ctx context.Context) error {
+				db, err := storage.OpenAudit(ctx, sink)
+				if err != nil {
+					return err
+				}
+				now, err := db.Indexes(ctx)
+				if err = errors.Join(err, db.Close()); err != nil {
+					return err
+				}
+				if maps.Equal(now, flushed) {
+					return fmt.Errorf("shard %d is at index %d of %d", p.shard, now[p.shard], p.index)
+				}
+				flushed = now
+				return nil
+			})
+			if err != nil {
+				return fmt.Errorf("sink is not catching up: %w", err)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,339 @@
+// Step 2 of an order: the order is valid and has an idempotency key. Forwarder.Do passes it to
+// Gateway.DoAll (step 3) on the leader's node. If the leader fails, retry.go resends the order.
+
+// Package forward lets any node serve any request. It sends the request to the leader of its shard,
+// in at most one hop, and retries across leader changes until the caller's deadline (rule R18).
+//
+// Start reading at [Forwarder.Do]. If this node is the leader, that is one call of the gateway with
+// no extra goroutine or allocation. Otherwise [shardCall.run] retries, and [shardCall.complete]
+// interprets each result. DESIGN.md gives the reasons.
+//
+// Invariants:
+//   - An acceptance of any attempt is final. A refusal is final only from the newest attempt.
+//   - The outcome is "not executed" only if no attempt can have been proposed.
+//   - All copies of a command have one key and one deadline, so no copy takes effect after a final
+//     outcome (rule R4).
+//   - Only the node with the caller's connection retries. No request is forwarded twice.
+package forward
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"holdfast/cluster/membership"
+	"holdfast/cluster/peer"
+	"holdfast/stock"
+)
+
+// Gateway is implemented by *actors.Gateway, which documents the methods. Gateway, Routes and Peers
+// are interfaces so that the tests can substitute leaders that stall or break the protocol.
+type Gateway interface {
+	Do(ctx context.Context, r stock.Request) stock.Outcome
+	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
+	List(ctx context.Context, shards []uint32, after string, limit int) ([]stock.SKU, error)
+	Availability(sku string) (stock.Availability, bool)
+	ShardOf(p stock.Partition) uint32
+	Leads(p stock.Partition) bool
+	Clock(p stock.Partition) (stock.Time, bool)
+}
+
+// Routes is implemented by *membership.Manager.
+type Routes interface {
+	Leader(shard uint32) (node, address string, term uint64)
+	Changed() <-chan struct{}
+	Nodes() []membership.NodeReport
+	AddressOf(node string) string
+}
+
+// Peers is implemented by *peer.Port.
+type Peers interface {
+	Call(ctx context.Context, node, address string, r peer.Request) ([]byte, error)
+}
+
+// Config configures a Forwarder. All exported fields except Registerer are required.
+type Config struct {
+	NodeID  string
+	Gateway Gateway
+	Routes  Routes
+	Peers   Peers
+
+	MaxForwarded      int   // requests in flight to one node
+	MaxForwardedBytes int64 // their size; at least MaxRequestBytes
+	MaxLeaderless     int   // requests that wait for a leader
+	MaxClockSkew      time.Duration
+
+	Now        func() time.Time
+	Logger     *slog.Logger
+	Registerer prometheus.Registerer
+
+	// Tests lower these limits.
+	maxFrames        int // in flight for each peer queue
+	maxFrameRequests int
+}
+
+const (
+	// MaxRequestBytes is an upper bound for the size of one encoded request.
+	MaxRequestBytes = 2048
+	// defaultTimeout applies to a context without a deadline.
+	defaultTimeout = time.Minute
+	// The pause before a retry at the same leader doubles from minBackoff to maxBackoff.
+	minBackoff, maxBackoff = 10 * time.Millisecond, 200 * time.Millisecond
+)
+
+// Forwarder routes requests to shard leaders. It implements api.Core.
+type Forwarder struct {
+	cfg     Config
+	metrics *metrics
+	outbox  *outbox
+
+	prefix     string // of generated idempotency keys; unique to this process (rule R5)
+	keys       atomic.Uint64
+	ahead      atomic.Int64 // the leaders' clocks minus Config.Now in ms; 0 within the skew
+	leaderless atomic.Int64
+	draining   atomic.Bool
+
+	ctx    context.Context // cancelled by Close
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	mu     sync.Mutex       // guards the fields below and orders cancel with wg.Go
+	hints  map[uint32]route // the newest leader of each shard according to other nodes
+	hinted chan struct{}    // closed when hints changes
+}
+
+// New returns a Forwarder. The caller registers its Handlers with the peer port.
+func New(cfg Config) *Forwarder {
+	cfg.maxFrames = cmp.Or(cfg.maxFrames, 4)
+	cfg.maxFrameRequests = cmp.Or(cfg.maxFrameRequests, 2048)
+	f := &Forwarder{
+		cfg: cfg, metrics: newMetrics(cfg.Registerer), prefix: "via-" + strconv.FormatUint(rand.Uint64(), 36) + "-",
+		hints: make(map[uint32]route), hinted: make(chan struct{}),
+	}
+	f.outbox = &outbox{f: f, queues: make(map[queueKey]*peerQueue), loads: make(map[string]load)}
+	f.ctx, f.cancel = context.WithCancel(context.Background())
+	return f
+}
+
+// Drain rejects all new requests.
+func (f *Forwarder) Drain() { f.draining.Store(true) }
+
+// Close cancels all attempts and waits for them.
+func (f *Forwarder) Close() {
+	f.Drain()
+	f.mu.Lock()
+	f.cancel()
+	f.mu.Unlock()
+	f.wg.Wait()
+}
+
+// start runs a goroutine that Close waits for. It returns false after Close.
+func (f *Forwarder) start(run func()) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.ctx.Err() != nil {
+		return false
+	}
+	f.wg.Go(run)
+	return true
+}
+
+// Do executes one request.
+func (f *Forwarder) Do(ctx context.Context, r stock.Request) stock.Outcome {
+	if _, bounded := ctx.Deadline(); !bounded || f.draining.Load() || f.isRemote(r) {
+		return f.DoAll(ctx, []stock.Request{r})[0]
+	}
+	began := f.now()
+	out := f.cfg.Gateway.Do(ctx, r)
+	if !undecided(out.Code) || ctx.Err() != nil {
+		return out
+	}
+	outs := []stock.Outcome{out}
+	f.forward(ctx, began, []request{newRequest(r, &outs[0])})
+	return outs[0]
+}
+
+// DoAll executes independent requests and returns their outcomes in the same order.
+func (f *Forwarder) DoAll(ctx context.Context, rs []stock.Request) (outs []stock.Outcome) {
+	if f.draining.Load() {
+		return slices.Repeat([]stock.Outcome{{Code: stock.Draining}}, len(rs))
+	}
+	ctx, cancel := withDeadline(ctx)
+	defer cancel()
+	began := f.now()
+	var open []request
+	remote := slices.ContainsFunc(rs, f.isRemote)
+	if remote {
+		outs, open = make([]stock.Outcome, len(rs)), make([]request, 0, len(rs))
+	} else {
+		outs = f.cfg.Gateway.DoAll(ctx, rs)
+	}
+	for i := range outs {
+		if remote || undecided(outs[i].Code) && ctx.Err() == nil {
+			open = append(open, newRequest(rs[i], &outs[i]))
+		}
+	}
+	if len(open) > 0 {
+		f.forward(ctx, began, open)
+	}
+	return outs
+}
+
+func (f *Forwarder) isRemote(r stock.Request) bool { return !f.cfg.Gateway.Leads(r.Partition()) }
+
+func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, bounded := ctx.Deadline(); bounded {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, defaultTimeout)
+}
+
+// undecided reports whether another leader may still decide a request with this outcome.
+func undecided(c stock.Code) bool {
+	return c == stock.NoLeader || c == stock.Draining || c == stock.OutcomeUnknown
+}
+
+// forward runs one shardCall for each shard, in parallel.
+func (f *Forwarder) forward(ctx context.Context, began stock.Time, open []request) {
+	first := f.cfg.Gateway.ShardOf(open[0].req.Partition())
+	if len(open) == 1 {
+		f.newShardCall(ctx, began, first, []*request{&open[0]}).run()
+		return
+	}
+	byShard := make(map[uint32][]*request)
+	for i := range open {
+		shard := f.cfg.Gateway.ShardOf(open[i].req.Partition())
+		byShard[shard] = append(byShard[shard], &open[i])
+	}
+	var others sync.WaitGroup
+	for shard, list := range byShard {
+		if shard != first {
+			others.Go(f.newShardCall(ctx, began, shard, list).run)
+		}
+	}
+	f.newShardCall(ctx, began, first, byShard[first]).run()
+	others.Wait()
+}
+
+// route returns a shard's leader according to the membership manager.
+func (f *Forwarder) route(shard uint32) (r route) {
+	r.node, r.address, r.term = f.cfg.Routes.Leader(shard)
+	return r
+}
+
+// leader returns the newest known leader of a partition, and a channel that is closed at the next
+// hint.
+func (f *Forwarder) leader(p stock.Partition) (route, <-chan struct{}) {
+	shard := f.cfg.Gateway.ShardOf(p)
+	own := f.route(shard)
+	f.mu.Lock()
+	best, hinted := f.hints[shard], f.hinted
+	f.mu.Unlock()
+	if own.term > best.term || own.term == best.term && own.node != "" {
+		best = own
+	}
+	if best.node != f.cfg.NodeID && f.cfg.Gateway.Leads(p) {
+		best = route{node: f.cfg.NodeID, term: own.term}
+	}
+	return best, hinted
+}
+
+// addHint records the leader that another node named in its response.
+func (f *Forwarder) addHint(shard uint32, r route) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if old, known := f.hints[shard]; r.node != "" && (!known || r.term > old.term) {
+		f.hints[shard] = r
+		close(f.hinted)
+		f.hinted = make(chan struct{})
+	}
+}
+
+// now estimates the leaders' clocks. They agree within the skew (rule R2); this node's need not.
+func (f *Forwarder) now() stock.Time { return stock.TimeOf(f.cfg.Now()).Add(f.ahead.Load()) }
+
+// deadline converts the remaining time to log time and adds the skew.
+func (f *Forwarder) deadline(p stock.Partition, left time.Duration) stock.Time {
+	now, local := f.cfg.Gateway.Clock(p)
+	if !local {
+		now = f.now()
+	}
+	return now.Add(left.Milliseconds() + 1 + f.cfg.MaxClockSkew.Milliseconds())
+}
+
+// correctClock adopts the clock of a leader that rejected a deadline from this node.
+func (f *Forwarder) correctClock(clock stock.Time) {
+	ahead := int64(clock - stock.TimeOf(f.cfg.Now()))
+	if max(ahead, -ahead) <= f.cfg.MaxClockSkew.Milliseconds() {
+		ahead = 0
+	}
+	if f.ahead.Swap(ahead) != ahead {
+		f.metrics.ahead.Set(float64(ahead) / 1000)
+		f.cfg.Logger.Warn("clock offset to the leaders changed; adjusting deadlines", "ahead_ms", ahead)
+	}
+}
+
+// Bounds are named after their flags.
+const (
+	boundForwarded      = "max-forwarded"
+	boundForwardedBytes = "max-forwarded-bytes"
+	boundLeaderless     = "max-leaderless"
+)
+
+type metrics struct {
+	local, remote, resends, unknown, frames prometheus.Counter
+	forwarded, leaderless, ahead            prometheus.Gauge
+
+	frameRequests prometheus.Histogram
+	overloaded    *prometheus.CounterVec
+	served        [verdictClock + 1]prometheus.Counter // by verdict; 0 counts invalid frames
+}
+
+func newMetrics(reg prometheus.Registerer) *metrics {
+	const prefix = "holdfast_forward_"
+	f := promauto.With(reg)
+	gauge := func(name, help string) prometheus.Gauge {
+		return f.NewGauge(prometheus.GaugeOpts{Name: prefix + name, Help: help})
+	}
+	counters := func(name, help string, labels ...string) *prometheus.CounterVec {
+		return f.NewCounterVec(prometheus.CounterOpts{Name: prefix + name, Help: help}, labels)
+	}
+	attempts := counters("attempts_total", "Attempts for forwarded or retried calls, by route.", "route")
+	m := &metrics{
+		local:      attempts.WithLabelValues("here"),
+		remote:     attempts.WithLabelValues("there"),
+		resends:    counters("resends_total", "Commands resent while a copy may be in flight.").WithLabelValues(),
+		unknown:    counters("unknown_total", "Commands that ended with an unknown outcome.").WithLabelValues(),
+		frames:     counters("frames_total", "Request frames sent to other nodes.").WithLabelValues(),
+		overloaded: counters("overloaded_total", "Requests rejected as overloaded, by bound.", "bound"),
+		forwarded:  gauge("forwarded_requests", "Requests waiting for another node (max-forwarded, per node)."),
+		leaderless: gauge("leaderless_requests", "Requests waiting for a leader (max-leaderless)."),
+		ahead:      gauge("clock_ahead_seconds", "Leader clock minus local clock at the last rejected deadline."),
+		frameRequests: f.NewHistogram(prometheus.HistogramOpts{
+			Name: prefix + "frame_requests", Help: "Requests per frame.", Buckets: prometheus.ExponentialBuckets(1, 2, 14),
+		}),
+	}
+	for _, bound := range []string{boundForwarded, boundForwardedBytes, boundLeaderless} {
+		m.overloaded.WithLabelValues(bound)
+	}
+	served := counters("served_total", "Requests received from other nodes, by result.", "result")
+	for v, result := range []string{"refused", "answered", "no_leader", "clock"} {
+		m.served[v] = served.WithLabelValues(result)
+	}
+	return m
+}
+
+// overload counts a request that reached a bound and returns its outcome.
+func (m *metrics) overload(bound string) stock.Outcome {
+	m.overloaded.WithLabelValues(bound).Inc()
+	return stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: bound}}
+}

@@ -1,0 +1,180 @@
+package forward
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
+	"holdfast/stock"
+)
+
+// Locate returns a SKU's shard and its leader, or "" for none. This node counts as the leader only
+// after it has opened admission (rule R14).
+func (f *Forwarder) Locate(sku string) (shard uint32, leader string) {
+	p := stock.PartitionOf(sku)
+	shard = f.cfg.Gateway.ShardOf(p)
+	if leader = f.route(shard).node; leader == f.cfg.NodeID && !f.cfg.Gateway.Leads(p) {
+		leader = ""
+	}
+	return shard, leader
+}
+
+// SKUs returns up to limit SKUs with names above after, in byte order. It never returns a partial
+// page: if a shard stays unavailable until ctx ends, the error wraps stock.ErrNotExecuted.
+func (f *Forwarder) SKUs(ctx context.Context, after string, limit int) (skus []stock.SKU, more bool, err error) {
+	ctx, cancel := withDeadline(ctx)
+	defer cancel()
+	limit = min(max(limit, 1), maxListedSKUs-1)
+	var missing []uint32
+	for p := range stock.Partition(stock.Partitions) {
+		if shard := f.cfg.Gateway.ShardOf(p); !slices.Contains(missing, shard) {
+			missing = append(missing, shard)
+		}
+	}
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		changed := f.cfg.Routes.Changed()
+		var part []stock.SKU
+		part, missing, err = f.listShards(ctx, listRequest{missing, after, limit + 1})
+		if skus = append(skus, part...); len(missing) == 0 {
+			slices.SortFunc(skus, func(a, b stock.SKU) int { return strings.Compare(a.SKU, b.SKU) })
+			return skus[:min(limit, len(skus))], len(skus) > limit, nil
+		}
+		select {
+		case <-changed:
+			continue
+		case <-time.After(backoff):
+			continue
+		case <-ctx.Done():
+		case <-f.ctx.Done():
+		}
+		return nil, false, fmt.Errorf("%w: forward: shards %v are unavailable: %v", stock.ErrNotExecuted, missing, err)
+	}
+}
+
+// listShards queries each leader once, in parallel. It returns the failed shards and one reason.
+func (f *Forwarder) listShards(ctx context.Context, l listRequest) (skus []stock.SKU, failed []uint32, reason error) {
+	byNode := make(map[route][]uint32)
+	for _, shard := range l.shards {
+		at := f.route(shard)
+		at.term = 0
+		byNode[at] = append(byNode[at], shard)
+	}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for at, shards := range byNode {
+		wg.Go(func() {
+			part, err := f.listNode(ctx, at, listRequest{shards, l.after, l.limit})
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failed, reason = append(failed, shards...), err
+			}
+			skus = append(skus, part...)
+		})
+	}
+	wg.Wait()
+	return skus, failed, reason
+}
+
+func (f *Forwarder) listNode(ctx context.Context, at route, l listRequest) ([]stock.SKU, error) {
+	switch at.node {
+	case "":
+		return nil, errors.New("no leader")
+	case f.cfg.NodeID:
+		return f.cfg.Gateway.List(ctx, l.shards, l.after, l.limit)
+	}
+	req := peer.Request{Kind: peer.KindListing, Attempt: 1, Body: l.append(nil)}
+	body, err := f.cfg.Peers.Call(ctx, at.node, at.address, req)
+	if err != nil {
+		return nil, err
+	}
+	return readListResponse(body)
+}
+
+func (f *Forwarder) serveList(ctx context.Context, r peer.Request) ([]byte, error) {
+	l, err := readListRequest(r.Body)
+	if err != nil {
+		return nil, rejected(err)
+	}
+	skus, err := f.cfg.Gateway.List(ctx, l.shards, l.after, l.limit)
+	if err != nil {
+		return nil, rejected(err)
+	}
+	return appendListResponse(nil, skus)
+}
+
+// Availability returns what the local replica last published for a SKU. It does not wait.
+func (f *Forwarder) Availability(sku string) (stock.Availability, bool) {
+	return f.cfg.Gateway.Availability(sku)
+}
+
+// availabilityReply is a wire format. Final means that it comes from the leader, so an unknown SKU
+// does not exist.
+type availabilityReply struct {
+	Known, Final bool
+	Availability stock.Availability
+}
+
+// RemoteAvailability finds a SKU that is not published locally. It queries the leader first and
+// then the other replicas. The code is OK, SKUNotFound or NoLeader.
+func (f *Forwarder) RemoteAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code) {
+	reply := f.localAvailability(sku)
+	if !reply.Known && !reply.Final {
+		reply = f.queryReplicas(ctx, sku)
+	}
+	switch {
+	case reply.Known:
+		return reply.Availability, stock.OK
+	case reply.Final:
+		return stock.Availability{}, stock.SKUNotFound
+	}
+	return stock.Availability{}, stock.NoLeader
+}
+
+func (f *Forwarder) localAvailability(sku string) (r availabilityReply) {
+	r.Final = f.cfg.Gateway.Leads(stock.PartitionOf(sku)) // First, as the term may open in between.
+	r.Availability, r.Known = f.cfg.Gateway.Availability(sku)
+	return r
+}
+
+func (f *Forwarder) queryReplicas(ctx context.Context, sku string) availabilityReply {
+	shard, leader := f.Locate(sku)
+	nodes := []string{leader}
+	for _, s := range f.cfg.Routes.Nodes() {
+		if r := s.Replica(shard); s.Node != leader && s.Reachable && r != nil && r.Fault == "" {
+			nodes = append(nodes, s.Node)
+		}
+	}
+	req := peer.Request{Kind: peer.KindAvailability, Body: []byte(sku)}
+	for _, node := range nodes {
+		if node == "" || node == f.cfg.NodeID {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		body, err := f.cfg.Peers.Call(ctx, node, f.cfg.Routes.AddressOf(node), req)
+		cancel()
+		var reply availabilityReply
+		if err == nil {
+			err = meta.DecodeMessage(body, &reply)
+		}
+		if err != nil {
+			f.cfg.Logger.Debug("availability query failed", "node", node, "shard", shard, "error", err)
+		} else if reply.Known || reply.Final {
+			return reply
+		}
+	}
+	return availabilityReply{}
+}
+
+func (f *Forwarder) serveAvailability(_ context.Context, r peer.Request) ([]byte, error) {
+	if len(r.Body) == 0 || len(r.Body) > stock.MaxNameBytes {
+		return nil, rejected(fmt.Errorf("%w: SKU name of %d bytes", errFrame, len(r.Body)))
+	}
+	return meta.EncodeMessage(new(f.localAvailability(string(r.Body))))
+}

@@ -1,0 +1,430 @@
+// This file handles an order whose leader is remote or fails.
+//
+// A deposed leader reports NoLeader for an order that cannot execute, and otherwise OutcomeUnknown.
+// A dead leader reports nothing. In each case, shardCall.run sends a copy with the same key to the
+// next leader (nextCopy). If the first copy committed, the ledger finds the key and returns that
+// order. At the deadline, giveUp returns OutcomeUnknown (HTTP 504) if any attempt is unresolved,
+// and otherwise "not executed" (HTTP 503).
+
+package forward
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"holdfast/stock"
+)
+
+// request tracks the attempts of one forwarded request.
+type request struct {
+	req  stock.Request
+	out  *stock.Outcome
+	done bool
+
+	query       bool
+	callerRetry bool // the caller may have sent a copy itself
+	key         string
+	deadline    stock.Time
+
+	// unresolved counts the attempts that may have been executed or may still be. The outcome may
+	// be "not executed" only while unresolved == 0.
+	unresolved int
+	newest     *attempt   // the latest attempt, while it is in flight
+	minTerm    uint64     // the next attempt needs a leader of at least this term
+	lastCode   stock.Code // why the latest attempt was not executed
+}
+
+// newRequest tracks req. If out has a code, it is the undecided outcome of a local attempt.
+func newRequest(req stock.Request, out *stock.Outcome) request {
+	r := request{req: req, out: out, query: true, lastCode: stock.DeadlineExceeded}
+	if c, ok := req.(stock.Command); ok {
+		m := c.Head()
+		r.query, r.callerRetry, r.key, r.deadline = false, m.Retry, m.Key, m.Deadline
+	}
+	if out.Code == stock.OutcomeUnknown && !r.query {
+		r.unresolved = 1
+	} else if undecided(out.Code) {
+		r.lastCode = stock.NoLeader
+	}
+	return r
+}
+
+// attempt sends some requests to one leader, once.
+type attempt struct {
+	requests []*request
+	term     uint64
+	batch    *batch             // of a remote attempt
+	cancel   context.CancelFunc // of a local attempt
+	result   delivery
+}
+
+// shardCall retries the requests of one call for one shard until all are decided or the deadline
+// passes. Attempts overlap: it does not wait for a stalled leader once a higher term has a leader.
+type shardCall struct {
+	f        *Forwarder
+	ctx      context.Context
+	until    time.Time
+	began    stock.Time
+	shard    uint32
+	requests []*request
+	open     int // requests that are not done
+	waiting  int // this call's share of Forwarder.leaderless
+
+	inFlight  []*attempt // Invariant: len(inFlight) <= cap(completed), so report never blocks.
+	completed chan *attempt
+
+	tried   route // the latest leader; it gets no new attempt before retryAt
+	retryAt time.Time
+	backoff time.Duration
+}
+
+const maxAttemptsInFlight = 64
+
+func (f *Forwarder) newShardCall(ctx context.Context, began stock.Time, shard uint32, rs []*request) *shardCall {
+	until, _ := ctx.Deadline()
+	return &shardCall{
+		f: f, ctx: ctx, until: until, began: began, shard: shard, requests: rs, open: len(rs),
+		completed: make(chan *attempt, maxAttemptsInFlight),
+	}
+}
+
+// run returns when every request has an outcome.
+func (c *shardCall) run() {
+	defer c.cancelAttempts()
+	for {
+		changed := c.f.cfg.Routes.Changed()
+		leader, hinted := c.f.leader(c.requests[0].req.Partition())
+		now := time.Now() // Read once, so the backoff cannot end between the two checks below.
+		if leader.node != "" && (leader != c.tried || !now.Before(c.retryAt)) {
+			c.sendReady(leader)
+		}
+		if c.countWaiting(); c.open == 0 {
+			return
+		}
+		var backoff <-chan time.Time
+		if now.Before(c.retryAt) {
+			backoff = time.After(time.Until(c.retryAt))
+		}
+		select {
+		case a := <-c.completed:
+			c.complete(a)
+		case <-changed:
+		case <-hinted:
+		case <-backoff:
+		case <-c.ctx.Done():
+			c.timeOut()
+		case <-c.f.ctx.Done():
+			c.timeOut()
+		}
+	}
+}
+
+// sendReady starts attempts for all requests that may go to this leader. An attempt has one caller.
+func (c *shardCall) sendReady(to route) {
+	if to != c.tried {
+		c.tried, c.backoff, c.retryAt = to, 0, time.Time{}
+	}
+	var ready []*request
+	for _, r := range c.requests {
+		if !r.done && to.term >= r.minTerm {
+			ready = append(ready, r)
+		}
+	}
+	for len(ready) > 0 && len(c.inFlight) < maxAttemptsInFlight {
+		n, by := 1, callerOf(ready[0].req)
+		for n < min(len(ready), c.f.cfg.maxFrameRequests) && callerOf(ready[n].req) == by {
+			n++
+		}
+		c.send(to, ready[:n])
+		ready = ready[n:]
+	}
+}
+
+func (c *shardCall) send(to route, part []*request) {
+	a := &attempt{requests: part, term: to.term}
+	c.inFlight = append(c.inFlight, a)
+	copies := make([]stock.Request, len(part))
+	for i, r := range part {
+		copies[i] = c.nextCopy(r)
+		r.unresolved++
+		r.newest, r.minTerm = a, to.term+1
+	}
+	if to.node != c.f.cfg.NodeID {
+		c.sendRemote(to, a, copies)
+		return
+	}
+	c.f.metrics.local.Add(float64(len(part)))
+	ctx, cancel := context.WithCancel(c.ctx)
+	a.cancel = cancel
+	if !c.f.start(func() {
+		c.report(a, delivery{response: response{verdict: verdictAnswered, outcomes: c.f.cfg.Gateway.DoAll(ctx, copies)}})
+	}) {
+		c.report(a, delivery{status: notSent})
+	}
+}
+
+// nextCopy returns the request to send. Key and deadline do not change while another copy may be
+// in flight, so the log remembers an outcome until no copy can execute (rules R4, R5).
+func (c *shardCall) nextCopy(r *request) stock.Request {
+	if r.query {
+		return r.req
+	}
+	if r.key == "" {
+		r.key = c.f.prefix + strconv.FormatUint(c.f.keys.Add(1), 36)
+	}
+	if r.unresolved == 0 || r.deadline == 0 {
+		r.deadline = c.f.deadline(r.req.Partition(), time.Until(c.until))
+	}
+	if r.unresolved > 0 {
+		c.f.metrics.resends.Inc()
+	}
+	next := clone(r.req) // An actor may still read the previous copy.
+	m := next.(stock.Command).Head()
+	m.Key, m.Deadline, m.Retry = r.key, r.deadline, r.callerRetry || r.unresolved > 0
+	return next
+}
+
+func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
+	const typicalRequestBytes = 192
+	c.f.metrics.remote.Add(float64(len(copies)))
+	b := &batch{
+		body: make([]byte, 0, len(copies)*typicalRequestBytes), count: len(copies), deadline: c.until,
+		onDone: func(d delivery) { c.report(a, d) },
+	}
+	a.batch = b
+	switch copies[0].(type) {
+	case *stock.Update, *stock.Adjust, *stock.Freeze:
+		b.operator = true
+	}
+	for i, req := range copies {
+		var err error
+		// A bug: the API validates input.
+		if b.body, err = stock.AppendRequest(b.body, req); err != nil {
+			c.f.cfg.Logger.Error("cannot encode a request", "shard", c.shard, "error", err)
+			c.remove(a)
+			for _, r := range a.requests {
+				c.finish(r, stock.Outcome{Code: stock.Internal})
+			}
+			return
+		}
+		b.attempt = max(b.attempt, uint16(min(a.requests[i].unresolved, math.MaxUint16)))
+	}
+	if bound := c.f.outbox.post(queueKey{to.node, to.address, c.shard, callerOf(copies[0])}, b); bound != "" {
+		c.remove(a)
+		for _, r := range a.requests {
+			if c.notExecuted(r, a, stock.DeadlineExceeded); r.unresolved == 0 {
+				c.finish(r, c.f.metrics.overload(bound))
+			}
+		}
+	}
+}
+
+// report passes the result of an attempt to run. Any goroutine may call it, once for each attempt.
+func (c *shardCall) report(a *attempt, d delivery) {
+	a.result = d
+	c.completed <- a
+}
+
+func (c *shardCall) remove(a *attempt) {
+	c.inFlight = slices.DeleteFunc(c.inFlight, func(other *attempt) bool { return other == a })
+}
+
+// complete applies the result of an attempt to each of its requests.
+func (c *shardCall) complete(a *attempt) {
+	d := &a.result
+	c.remove(a)
+	if a.cancel != nil {
+		a.cancel()
+	}
+	c.f.addHint(c.shard, d.leader)
+	if d.verdict == verdictClock {
+		c.f.correctClock(d.clock)
+	}
+	for i, r := range a.requests {
+		switch {
+		case r.done:
+		case d.status == notSent || d.verdict == verdictNoLeader:
+			c.notExecuted(r, a, stock.NoLeader)
+		case d.status != responded:
+			c.maybeExecuted(r, a, d.status == connectionLost)
+		case d.verdict == verdictClock:
+			c.notExecuted(r, a, stock.DeadlineExceeded)
+		default:
+			c.handleOutcome(r, a, d.outcomes[i])
+		}
+	}
+}
+
+// handleOutcome accepts a success from any attempt, but a refusal only from the newest (rule R18).
+func (c *shardCall) handleOutcome(r *request, a *attempt, out stock.Outcome) {
+	switch {
+	case out.Code.Executed():
+		out.Replayed = out.Replayed && !c.replaysOwnCopy(r, out.Order)
+		c.finish(r, out)
+	case out.Code == stock.OutcomeUnknown:
+		c.maybeExecuted(r, a, a.batch == nil)
+	case out.Code == stock.NoLeader || out.Code == stock.Draining:
+		c.notExecuted(r, a, stock.NoLeader)
+	case out.Code == stock.DeadlineExceeded, out.Code == stock.Overloaded && r.unresolved > 1:
+		c.notExecuted(r, a, stock.DeadlineExceeded) // An earlier copy remains undecided.
+	case r.newest == a:
+		c.finish(r, out)
+	case out.Code != stock.Internal:
+		r.unresolved-- // This copy was refused, but a newer copy may succeed.
+	}
+}
+
+// replaysOwnCopy reports whether a replayed outcome most likely stems from another copy that this
+// node sent. The caller sent the request once and should not see it as a replay.
+func (c *shardCall) replaysOwnCopy(r *request, o *stock.Order) bool {
+	if r.unresolved == 1 || r.callerRetry {
+		return false
+	}
+	earliest := c.began.Add(-2 * c.f.cfg.MaxClockSkew.Milliseconds())
+	switch r.req.(type) {
+	case *stock.Place:
+		return o == nil || o.CreatedAt >= earliest
+	case *stock.Return:
+		return o == nil || o.UpdatedAt >= earliest
+	case *stock.Adjust:
+		return true
+	}
+	return false
+}
+
+// notExecuted records that an attempt was not executed and never will be.
+func (c *shardCall) notExecuted(r *request, a *attempt, why stock.Code) {
+	r.unresolved--
+	if r.newest == a {
+		r.lastCode = why
+		c.retry(r, a)
+	}
+}
+
+// maybeExecuted records an unknown outcome. Unless sameLeader is set, the retry needs a higher
+// term.
+func (c *shardCall) maybeExecuted(r *request, a *attempt, sameLeader bool) {
+	switch {
+	case r.query: // It changes nothing, so it is always safe to repeat.
+		c.notExecuted(r, a, stock.DeadlineExceeded)
+	case r.newest != a:
+	case sameLeader:
+		c.retry(r, a)
+	default:
+		r.newest = nil
+	}
+}
+
+// retry allows another attempt: at a new leader at once, or at the same leader after a backoff.
+func (c *shardCall) retry(r *request, a *attempt) {
+	r.newest, r.minTerm = nil, 0
+	if r.unresolved > 0 {
+		r.minTerm = a.term
+	}
+	if now := time.Now(); !now.Before(c.retryAt) {
+		c.backoff = min(max(2*c.backoff, minBackoff), maxBackoff)
+		c.retryAt = now.Add(c.backoff)
+	}
+}
+
+// countWaiting counts the requests without a current attempt and enforces MaxLeaderless.
+func (c *shardCall) countWaiting() {
+	added := -c.waiting
+	for _, r := range c.requests {
+		if !r.done && r.newest == nil {
+			added++
+		}
+	}
+	c.waiting += added
+	c.f.metrics.leaderless.Add(float64(added))
+	if c.f.leaderless.Add(int64(added)) <= int64(c.f.cfg.MaxLeaderless) || added <= 0 {
+		return
+	}
+	for _, r := range c.requests {
+		if !r.done && r.newest == nil {
+			c.giveUp(r, c.f.metrics.overload(boundLeaderless))
+		}
+	}
+	c.countWaiting()
+}
+
+// timeOut cancels the attempts, collects their results and gives up on the remaining requests.
+func (c *shardCall) timeOut() {
+	c.cancelAttempts()
+	for len(c.inFlight) > 0 {
+		c.complete(<-c.completed)
+	}
+	for _, r := range c.requests {
+		if !r.done {
+			c.giveUp(r, stock.Outcome{Code: r.lastCode})
+		}
+	}
+}
+
+func (c *shardCall) cancelAttempts() {
+	for _, a := range c.inFlight {
+		if a.batch != nil {
+			c.f.outbox.abandon(a.batch)
+		} else {
+			a.cancel()
+		}
+	}
+}
+
+// giveUp finishes r with a "not executed" outcome, or as unknown if a copy may have been proposed.
+func (c *shardCall) giveUp(r *request, out stock.Outcome) {
+	if r.unresolved > 0 {
+		c.f.metrics.unknown.Inc()
+		out = stock.Outcome{Code: stock.OutcomeUnknown}
+	}
+	c.finish(r, out)
+}
+
+func (c *shardCall) finish(r *request, out stock.Outcome) {
+	*r.out, r.done = out, true
+	c.open--
+}
+
+// caller is the authenticated sender of a request. It is zero if the outcome does not depend on it.
+type caller struct {
+	name  string
+	admin bool
+}
+
+func callerOf(r stock.Request) caller {
+	switch r := r.(type) {
+	case stock.Command:
+		return caller{r.Head().Caller, r.Head().Admin}
+	case *stock.GetOutcome:
+		return caller{name: r.Caller}
+	}
+	return caller{}
+}
+
+func clone(r stock.Request) stock.Request {
+	switch c := r.(type) {
+	case *stock.Place:
+		return new(*c)
+	case *stock.Confirm:
+		return new(*c)
+	case *stock.Cancel:
+		return new(*c)
+	case *stock.Return:
+		return new(*c)
+	case *stock.Fence:
+		return new(*c)
+	case *stock.Create:
+		return new(*c)
+	case *stock.Update:
+		return new(*c)
+	case *stock.Adjust:
+		return new(*c)
+	case *stock.Freeze:
+		return new(*c)
+	}
+	panic(fmt.Sprintf("forward: %T is not a client command", r))
+}

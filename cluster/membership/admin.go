@@ -1,0 +1,225 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
+	"holdfast/cluster/raftgroup"
+	"holdfast/stock"
+)
+
+// lateElection is how long after a failed transfer the successor may still win its election.
+const lateElection = 3 * time.Second
+
+// adminRequest is an operation for the leader of a Raft group.
+type adminRequest struct {
+	Op      adminOp
+	Shard   uint32
+	Node    string
+	Number  uint64
+	Address string
+	// Prev is the index of the configuration that the request is based on.
+	Prev uint64
+}
+
+type adminOp uint8
+
+const (
+	opAddLearner adminOp = iota + 1
+	opPromote
+	opDemote
+	opRemove
+	opTransfer
+	opSnapshot
+)
+
+var stepOps = map[meta.StepKind]adminOp{
+	meta.AddLearner: opAddLearner, meta.Promote: opPromote, meta.Demote: opDemote,
+	meta.Remove: opRemove, meta.Transfer: opTransfer,
+}
+
+// admin runs a request on a node. Errors wrap stock.ErrNotExecuted or stock.ErrUnknown.
+func (m *Manager) admin(ctx context.Context, leader string, r adminRequest) (result meta.SnapshotResult, err error) {
+	if leader == m.cfg.NodeID {
+		return m.serveAdmin(ctx, leader, r)
+	}
+	err = m.call(ctx, leader, m.AddressOf(leader), peer.KindShardAdmin, r, &result)
+	return result, err
+}
+
+func (m *Manager) serveAdmin(ctx context.Context, _ string, r adminRequest) (result meta.SnapshotResult, err error) {
+	g := m.group(r.Shard)
+	if g == nil || r.Op != opSnapshot && !g.Leads(g.Term()) {
+		return result, errNoLeader
+	}
+	switch r.Op {
+	case opAddLearner:
+		err = g.AddLearner(ctx, r.Node, r.Number, r.Address, r.Prev)
+	case opPromote:
+		err = g.Promote(ctx, r.Node, r.Number, r.Address, r.Prev)
+	case opDemote:
+		err = g.Demote(ctx, r.Node, r.Number, r.Prev)
+	case opRemove:
+		err = g.RemoveMember(ctx, r.Node, r.Number, r.Prev)
+	case opTransfer:
+		err = g.Transfer(ctx, r.Node)
+	case opSnapshot:
+		if result.Index, result.Bytes, err = g.Snapshot(ctx); err != nil {
+			err = notExecuted(err)
+		}
+	default:
+		err = notExecuted(fmt.Errorf("%w: operation %d", meta.ErrMalformed, r.Op))
+	}
+	return result, err
+}
+
+// formerTexts holds the wording of earlier builds, which peers send during a rolling upgrade.
+var formerTexts = map[error][]string{
+	errNoLeader:               {"the group has no leader that answers", "there is no replica of the shard here"},
+	raftgroup.ErrNotLeader:    {"this replica does not lead"},
+	raftgroup.ErrTransferring: {"leadership is being handed over already"},
+	raftgroup.ErrNoSuccessor:  {"nobody to hand leadership to"},
+}
+
+// rejectedWith reports whether a request was not executed because of one of the causes. The error
+// of another node arrives as text.
+func rejectedWith(err error, causes ...error) bool {
+	received := func(text string) bool { return errors.Is(err, peer.ErrRejected) && strings.Contains(err.Error(), text) }
+	return errors.Is(err, stock.ErrNotExecuted) && slices.ContainsFunc(causes, func(cause error) bool {
+		return errors.Is(err, cause) || received(cause.Error()) || slices.ContainsFunc(formerTexts[cause], received)
+	})
+}
+
+// wrongLeader holds the errors after which another leader may accept the request.
+var wrongLeader = []error{
+	errNoLeader, raftgroup.ErrNotLeader, raftgroup.ErrTransferring, raftgroup.ErrDown, peer.ErrNotSent,
+}
+
+// atLeader calls try with the leader of a shard, and again while the leader is wrong or missing. It
+// returns the error of the last attempt.
+func (m *Manager) atLeader(ctx context.Context, shard uint32, try func(context.Context, leaderTerm) error) (err error) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	_ = m.await(ctx, func() bool {
+		leader, _, term := m.Leader(shard)
+		if err = errNoLeader; leader != "" {
+			err = try(ctx, leaderTerm{leader, term})
+		}
+		if !rejectedWith(err, wrongLeader...) {
+			return true
+		}
+		m.pullStatus(ctx, leader)
+		return false
+	})
+	return err
+}
+
+// Snapshot takes a snapshot on the leader of a data shard.
+func (m *Manager) Snapshot(ctx context.Context, shard uint32) (result meta.SnapshotResult, err error) {
+	if err := m.checkDataShard(shard); err != nil {
+		return result, err
+	}
+	err = m.atLeader(ctx, shard, func(ctx context.Context, leader leaderTerm) (err error) {
+		result, err = m.admin(ctx, leader.node, adminRequest{Op: opSnapshot, Shard: shard})
+		return err
+	})
+	return result, err
+}
+
+// Transfer moves the leadership of a data shard to a node, or to the best voter if to is "". It
+// returns once the new leader is known.
+func (m *Manager) Transfer(ctx context.Context, shard uint32, to string) (meta.Leadership, error) {
+	if err := m.checkDataShard(shard); err != nil {
+		return meta.Leadership{}, err
+	}
+	leader, err := m.transfer(ctx, shard, to)
+	if rejectedWith(err, raftgroup.ErrNoSuccessor) {
+		err = meta.Refusef(meta.Unreachable, "the leader of shard %d cannot reach a successor", shard)
+	}
+	_, _, term := m.Leader(shard)
+	return meta.Leadership{Shard: shard, Leader: leader, Term: term}, err
+}
+
+func (m *Manager) transfer(ctx context.Context, shard uint32, to string) (leader string, err error) {
+	var undecided error // of an attempt that may have taken effect
+	err = m.atLeader(ctx, shard, func(ctx context.Context, old leaderTerm) (err error) {
+		if leader = old.node; leader == to {
+			return m.confirmLeader(ctx, shard, leader)
+		}
+		if err := m.checkSuccessor(shard, to); err != nil {
+			return err
+		}
+		_, failed := m.admin(ctx, old.node, adminRequest{Op: opTransfer, Shard: shard, Node: to})
+		if failed != nil {
+			if !errors.Is(failed, stock.ErrUnknown) || !m.termEnds(ctx, shard, old) {
+				return failed
+			}
+			undecided = failed
+		}
+		m.spawn(func() { m.pullStatus(m.ctx, old.node) })
+		m.spawn(func() { m.pullStatus(m.ctx, to) })
+		switch leader, err = m.nextLeader(ctx, shard, old); {
+		case err != nil:
+			return unknownOutcome(err)
+		case leader == old.node && failed != nil:
+			// No retry: Raft may reject everything after two failed transfers (raft#696).
+			return failed
+		case leader == old.node || to != "" && leader != to:
+			return errNoLeader // The wrong node won the election.
+		}
+		return nil
+	})
+	if undecided != nil && errors.Is(err, stock.ErrNotExecuted) {
+		err = fmt.Errorf("%w; next attempt: %v", undecided, err)
+	}
+	return leader, err
+}
+
+func (m *Manager) checkSuccessor(shard uint32, node string) error {
+	switch v := m.observe(); {
+	case node == "":
+	case m.Table().Node(node) == nil:
+		return meta.NewRefusal(meta.UnknownNode, meta.Detail{Node: node})
+	case !v.Reaches(node):
+		return meta.Refusef(meta.Unreachable, "node %s is unreachable", node)
+	case v.Group(shard) == nil || !slices.Contains(v.Group(shard).Voters(), node):
+		return meta.NewRefusal(meta.NotVoter, meta.Detail{Node: node, Shard: shard})
+	}
+	return nil
+}
+
+// confirmLeader checks a node's own report, because the reports of other nodes may be outdated.
+func (m *Manager) confirmLeader(ctx context.Context, shard uint32, node string) error {
+	m.pullStatus(ctx, node)
+	if r := reportOf(m.Nodes(), node).Replica(shard); r == nil || r.Leader != node {
+		return errNoLeader
+	}
+	return nil
+}
+
+// termEnds reports whether a leader's term ends within lateElection.
+func (m *Manager) termEnds(ctx context.Context, shard uint32, old leaderTerm) bool {
+	ctx, cancel := context.WithTimeout(ctx, lateElection)
+	defer cancel()
+	return m.await(ctx, func() bool {
+		m.pullStatus(ctx, old.node)
+		leader, _, term := m.Leader(shard)
+		return old != leaderTerm{leader, term}
+	}) == nil
+}
+
+// nextLeader waits for the leader of a later term, which may be the same node.
+func (m *Manager) nextLeader(ctx context.Context, shard uint32, old leaderTerm) (leader string, err error) {
+	err = m.await(ctx, func() bool {
+		var term uint64
+		leader, _, term = m.Leader(shard)
+		return term > old.term && (leader != old.node || m.confirmLeader(ctx, shard, leader) == nil)
+	})
+	return leader, err
+}

@@ -1,0 +1,183 @@
+package membership
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+
+	"holdfast/cluster/meta"
+)
+
+// AddNode begins the change that assigns replicas to a node that has joined. The reconciler does
+// the same without a request. A dry run also works for a node that has not joined yet.
+func (m *Manager) AddNode(ctx context.Context, n meta.NewNode, dryRun bool) (meta.PlanResult, error) {
+	goal := meta.Goal{Kind: meta.AddingNode, Node: n.ID}
+	table, v, err := m.refresh(ctx)
+	if err != nil {
+		return meta.PlanResult{}, err
+	}
+	if table.Node(n.ID) != nil {
+		return m.change(ctx, goal, dryRun)
+	}
+	table, out := table.With(&meta.AddNode{
+		Node: n.ID, Incarnation: 1, Addresses: meta.Addresses{Peer: n.Peer}, Binary: m.cfg.Binary,
+	})
+	if out.Code != meta.OK {
+		return meta.PlanResult{}, out.Err()
+	}
+	if !dryRun {
+		return meta.PlanResult{}, &meta.Refusal{
+			Code: meta.UnknownNode, Text: "node " + n.ID + " has not joined yet",
+			Hint: "start it with --join and the peer address of a member; --dry-run shows the plan in advance",
+		}
+	}
+	v.Reachable = append(v.Reachable, n.ID)
+	return planResult(meta.NewPlan(table, v, goal))
+}
+
+// RemoveNode begins the change that moves the replicas off a node and deletes the node.
+func (m *Manager) RemoveNode(ctx context.Context, node string, dryRun bool) (meta.PlanResult, error) {
+	return m.change(ctx, meta.Goal{Kind: meta.RemovingNode, Node: node}, dryRun)
+}
+
+// Balance begins the change that spreads replicas and leaders evenly.
+func (m *Manager) Balance(ctx context.Context, dryRun bool) (meta.PlanResult, error) {
+	return m.change(ctx, meta.Goal{Kind: meta.Balancing}, dryRun)
+}
+
+// Rebuild begins the change that replaces a node's replica of a data shard.
+func (m *Manager) Rebuild(ctx context.Context, shard uint32, node string, dryRun bool) (meta.PlanResult, error) {
+	if err := m.checkDataShard(shard); err != nil {
+		return meta.PlanResult{}, err
+	}
+	return m.change(ctx, meta.Goal{Kind: meta.Rebuilding, Node: node, Shard: shard}, dryRun)
+}
+
+func (m *Manager) checkDataShard(shard uint32) error {
+	if table := m.Table(); shard == 0 || table.Created() && table.Shard(shard) == nil {
+		return meta.Refusef(meta.UnknownShard, "there is no shard %d", shard)
+	}
+	return nil
+}
+
+// change plans a change and commits its Begin command. From then on the reconciler is responsible,
+// and this node may crash. A stale plan is recomputed. If another change is making progress, change
+// waits for its end.
+func (m *Manager) change(ctx context.Context, goal meta.Goal, dryRun bool) (meta.PlanResult, error) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	for {
+		table, v, err := m.refresh(ctx)
+		if err != nil {
+			return meta.PlanResult{}, err
+		}
+		begin, out := meta.NewPlan(table, v, goal)
+		if dryRun || begin != nil && len(begin.Steps) == 0 && reflect.DeepEqual(begin.Shards, table.Shards) {
+			return planResult(begin, out)
+		}
+		if begin != nil {
+			if out, err = m.Do(ctx, begin); err != nil {
+				return meta.PlanResult{}, err
+			}
+		}
+		retry := out.Code == meta.StalePlan
+		switch out.Code {
+		case meta.OK: // The caller's next request to this node should see the change.
+			_ = m.await(ctx, func() bool { return m.Table().NextChange > out.Change })
+		case meta.ChangeInProgress:
+			work := meta.Remaining(table, v)
+			retry = len(work.Repairs) == 0 && work.Obstacle().Code == meta.OK
+		}
+		if !retry || m.sleep(ctx, retryInterval, nil) != nil {
+			return planResult(begin, out)
+		}
+	}
+}
+
+// refresh fetches the leader's table and the reports of all reachable nodes.
+func (m *Manager) refresh(ctx context.Context) (*meta.Table, meta.View, error) {
+	if leader, address, _ := m.Leader(0); leader != "" && leader != m.cfg.NodeID {
+		m.fetchTable(ctx, leader, address)
+	}
+	m.pullStatuses(ctx, m.observe().Reachable, func() bool { return false })
+	if !m.Table().Created() {
+		return nil, meta.View{}, errNoLeader
+	}
+	return m.Table(), m.observe().View, nil
+}
+
+func planResult(begin *meta.Begin, out meta.Outcome) (result meta.PlanResult, err error) {
+	if out.Code != meta.OK {
+		return result, out.Err()
+	}
+	for _, step := range begin.Steps {
+		result.Plan = append(result.Plan, step.String())
+	}
+	if out.Change != 0 {
+		result.Change = out.Change.String()
+	}
+	return result, nil
+}
+
+// Abort stops a change at the current configurations. It is idempotent. Caller names the API key.
+func (m *Manager) Abort(ctx context.Context, caller, id string) (meta.ChangeStatus, error) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	table, v, err := m.refresh(ctx)
+	if err != nil {
+		return meta.ChangeStatus{}, err
+	}
+	i := slices.IndexFunc(table.Changes, func(c meta.Change) bool { return c.ID.String() == id })
+	if i < 0 {
+		return meta.ChangeStatus{}, meta.Refusef(meta.UnknownChange, "there is no change %s", id)
+	}
+	change := &table.Changes[i]
+	if change.State != meta.Aborted {
+		abort, out := meta.NewAbort(table, v, change.ID, "requested by "+cmp.Or(caller, "an operator"))
+		if abort != nil {
+			out, err = m.Do(ctx, abort)
+		}
+		if err = cmp.Or(err, out.Err()); err != nil {
+			return meta.ChangeStatus{}, err
+		}
+		_ = m.await(ctx, func() bool {
+			change = cmp.Or(m.Table().Change(change.ID), change)
+			return change.State != meta.Running
+		})
+	}
+	return changeStatus(change), nil
+}
+
+// ChangeSettings changes the cluster's settings. It returns when the leader of every data shard has
+// applied them through the shard's own log, or when a later change has replaced them.
+func (m *Manager) ChangeSettings(ctx context.Context, patch meta.SettingsPatch) (meta.Settings, error) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	out, err := m.Do(ctx, &meta.SetSettings{Patch: patch})
+	if err = cmp.Or(err, out.Err()); err != nil {
+		return meta.Settings{}, err
+	}
+	var settings meta.Settings
+	err = m.await(ctx, func() bool {
+		current := m.Table().Settings
+		if patch.Apply(current) != current {
+			return settings != meta.Settings{} // replaced, or not in this node's table yet
+		}
+		settings = current
+		return m.shardsApplied(settings)
+	})
+	if err != nil {
+		return meta.Settings{}, unknownOutcome(err)
+	}
+	return settings, nil
+}
+
+func (m *Manager) shardsApplied(s meta.Settings) bool {
+	nodes := m.Nodes()
+	return !slices.ContainsFunc(m.Table().Shards, func(p meta.Placement) bool {
+		leader, _, _ := m.Leader(p.ID)
+		r := reportOf(nodes, leader).Replica(p.ID)
+		return p.ID != 0 && (r == nil || r.RetentionMS != s.RetentionMS || r.MaxOpenOrders != s.MaxOpenOrders)
+	})
+}

@@ -1,0 +1,217 @@
+package meta
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"holdfast/stock"
+)
+
+// MaxShards limits the data shards of a cluster.
+const MaxShards = stock.Partitions / 2
+
+// Partitions maps every partition to a shard from 1 to shards. It uses rendezvous hashing with a
+// load limit. Stored data depends on the result, so the algorithm must never change. Partitions
+// panics unless 1 <= shards <= MaxShards.
+func Partitions(shards int) []uint32 {
+	if shards < 1 || shards > MaxShards {
+		panic(fmt.Sprintf("meta: %d shards; must be 1 to %d", shards, MaxShards))
+	}
+	names := make([]string, shards)
+	for i := range names {
+		names[i] = string(binary.LittleEndian.AppendUint32(nil, uint32(i+1)))
+	}
+	owners, load := make([]uint32, stock.Partitions), make(map[string]int)
+	for p := range owners {
+		best := slices.MinFunc(names, byWeight(uint32(p)))
+		if load[best]++; load[best] == partitionLimit(shards) {
+			names = slices.DeleteFunc(names, func(name string) bool { return name == best })
+		}
+		owners[p] = binary.LittleEndian.Uint32([]byte(best))
+	}
+	return owners
+}
+
+// partitionLimit returns 1.25 times the average number of partitions per shard, rounded up.
+func partitionLimit(shards int) int { return (5*stock.Partitions + 4*shards - 1) / (4 * shards) }
+
+// byWeight orders names by descending rendezvous hash with a key (Thaler and Ravishankar, 1998). It
+// breaks all ties in this file, so every node computes the same placement.
+func byWeight(key uint32) func(a, b string) int {
+	prefix := string(binary.LittleEndian.AppendUint64(nil, uint64(key)))
+	return func(a, b string) int {
+		return cmp.Or(cmp.Compare(xxhash.Sum64String(prefix+b), xxhash.Sum64String(prefix+a)), cmp.Compare(a, b))
+	}
+}
+
+// ranked returns the distinct nodes in a shard's order of preference.
+func ranked(shard uint32, nodes []string) []string {
+	return slices.Compact(slices.SortedFunc(slices.Values(nodes), byWeight(shard)))
+}
+
+// pickNodes returns up to count of the nodes, sorted. It takes the nodes in the first preference
+// list first, then the nodes in the second list, and so on.
+func pickNodes(shard uint32, nodes []string, count int, preferences ...[]string) []string {
+	var picked []string
+	nodes = ranked(shard, nodes)
+	for _, preferred := range append(preferences, nodes) {
+		for _, node := range nodes {
+			if len(picked) < count && slices.Contains(preferred, node) && !slices.Contains(picked, node) {
+				picked = append(picked, node)
+			}
+		}
+	}
+	slices.Sort(picked)
+	return picked
+}
+
+// layout maps each data shard to a sorted list of nodes.
+type layout map[uint32][]string
+
+func (l layout) shards() []uint32 { return slices.Sorted(maps.Keys(l)) }
+
+// refill keeps the replicas on the staying nodes and puts missing replicas on the least loaded
+// candidates. A shard gets fewer replicas if there are too few candidates.
+func refill(current layout, staying, candidates []string, replicas int) layout {
+	out, load := make(layout), make(map[string]int)
+	for shard, nodes := range current {
+		for _, node := range nodes {
+			if slices.Contains(staying, node) {
+				out[shard] = append(out[shard], node)
+				load[node]++
+			}
+		}
+	}
+	for _, shard := range current.shards() {
+		nodes := ranked(shard, candidates)
+		slices.SortStableFunc(nodes, func(a, b string) int { return load[a] - load[b] })
+		for _, node := range nodes {
+			if len(out[shard]) < replicas && !slices.Contains(out[shard], node) {
+				out[shard] = append(out[shard], node)
+				load[node]++
+			}
+		}
+		slices.Sort(out[shard])
+	}
+	return out
+}
+
+// spreadReplicas gives every shard min(replicas, len(nodes)) replicas. The loads of any two nodes
+// differ by at most one, and no such layout needs fewer moves.
+func spreadReplicas(current layout, nodes []string, replicas int) layout {
+	candidates := make(layout)
+	for shard := range current {
+		candidates[shard] = nodes
+	}
+	return spread(candidates, current, replicas)
+}
+
+// spreadLeaders picks one leader per shard among its candidates, with the fewest transfers.
+func spreadLeaders(candidates layout, current map[uint32]string) map[uint32]string {
+	before, leaders := make(layout), make(map[uint32]string)
+	for shard, node := range current {
+		before[shard] = []string{node}
+	}
+	for shard, nodes := range spread(candidates, before, 1) {
+		leaders[shard] = nodes[0]
+	}
+	return leaders
+}
+
+// spread picks up to count candidates for every shard. It minimizes first the imbalance between
+// the nodes, then the differences from current, then the rendezvous ranks.
+//
+// A greedy choice does not always find the fewest moves, so this is solved as a minimum-cost flow:
+// source -> shard -> node -> sink. Each unit through a node costs more than the previous unit.
+func spread(candidates, current layout, count int) layout {
+	shards := candidates.shards()
+	nodes := slices.Concat(slices.Collect(maps.Values(candidates))...)
+	slices.Sort(nodes)
+	nodes = slices.Compact(nodes)
+
+	// Each cost exceeds the largest possible sum of the costs below it.
+	units := int64(len(shards)*count + 1)
+	moveCost := units * int64(len(nodes)+1)
+	loadCost := units * moveCost
+
+	const source, sink, firstShard = 0, 1, 2
+	firstNode := firstShard + len(shards)
+	net := make(network, firstNode+len(nodes))
+	for i, shard := range shards {
+		net.connect(source, firstShard+i, count, 0)
+		order := ranked(shard, nodes)
+		for j, node := range nodes {
+			cost := int64(slices.Index(order, node))
+			if !slices.Contains(current[shard], node) {
+				cost += moveCost
+			}
+			if slices.Contains(candidates[shard], node) {
+				net.connect(firstShard+i, firstNode+j, 1, cost)
+			}
+		}
+	}
+	for j := range nodes {
+		for load := range shards {
+			net.connect(firstNode+j, sink, 1, int64(load)*loadCost)
+		}
+	}
+	for net.augment(source, sink) {
+	}
+
+	out := make(layout)
+	for i, shard := range shards {
+		for _, e := range net[firstShard+i] {
+			if e.to != source && e.capacity == 0 {
+				out[shard] = append(out[shard], nodes[e.to-firstNode])
+			}
+		}
+	}
+	return out
+}
+
+// network is a residual flow network: the outgoing edges of each vertex.
+type network [][]*edge
+
+type edge struct {
+	to, capacity int
+	cost         int64
+	reverse      *edge
+}
+
+func (n network) connect(from, to, capacity int, cost int64) {
+	e := &edge{to: to, capacity: capacity, cost: cost}
+	e.reverse = &edge{to: from, cost: -cost, reverse: e}
+	n[from], n[to] = append(n[from], e), append(n[to], e.reverse)
+}
+
+// augment sends one unit along the cheapest path and reports whether there was a path. Repeated
+// calls produce a maximum flow of minimum cost (Busacker and Gowen, 1960).
+func (n network) augment(source, sink int) bool {
+	distance := slices.Repeat([]int64{1 << 62}, len(n))
+	via, queued := make([]*edge, len(n)), make([]bool, len(n))
+	distance[source] = 0
+	for queue := []int{source}; len(queue) > 0; queue = queue[1:] {
+		v := queue[0]
+		queued[v] = false
+		for _, e := range n[v] {
+			if e.capacity == 0 || distance[v]+e.cost >= distance[e.to] {
+				continue
+			}
+			distance[e.to], via[e.to] = distance[v]+e.cost, e
+			if !queued[e.to] {
+				queued[e.to] = true
+				queue = append(queue, e.to)
+			}
+		}
+	}
+	for e := via[sink]; e != nil; e = via[e.reverse.to] {
+		e.capacity--
+		e.reverse.capacity++
+	}
+	return via[sink] != nil
+}

@@ -1,0 +1,258 @@
+package peer
+
+import (
+	"cmp"
+	"crypto/ed25519"
+	"crypto/hkdf"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+var (
+	// ErrCertFiles reports an unusable certificate, key, CA or token file.
+	ErrCertFiles = errors.New("cluster: cannot use")
+	// ErrUnverified reports a certificate that is expired or not signed by a trusted CA.
+	ErrUnverified = errors.New("untrusted certificate")
+
+	errToken = errors.New("it must hold a token on each line; 'holdfast keys token FILE' makes one")
+)
+
+// Identity holds a node's certificate, its key and the trusted CAs. It is safe for concurrent use.
+//
+// A certificate names its node with the URI holdfast://node/ID. Host names are ignored, because
+// nodes move and share addresses. Any certificate from a trusted CA is accepted, so the CAs must be
+// private.
+type Identity struct {
+	node, path string
+	load       func() (*credentials, error)
+	current    atomic.Pointer[credentials]
+}
+
+type credentials struct {
+	pair       tls.Certificate
+	roots      *x509.CertPool
+	secretMode fs.FileMode // of the key file or the token file
+}
+
+// LoadIdentity reads PEM files. Errors wrap ErrCertFiles, and possibly ErrWrongNode or
+// ErrUnverified. An expired certificate is accepted, so that the node can still start.
+func LoadIdentity(node, certFile, keyFile, caFile string) (*Identity, error) {
+	return newIdentity(node, certFile, func() (*credentials, error) { return loadCerts(node, certFile, keyFile, caFile) })
+}
+
+// IdentityFromToken derives a CA from a join token and issues itself a certificate. The token is
+// never sent, but any holder can claim any node id. Errors wrap ErrCertFiles and never contain the
+// token.
+func IdentityFromToken(node, path string) (*Identity, error) {
+	return newIdentity(node, path, func() (*credentials, error) { return loadTokens(node, path) })
+}
+
+func newIdentity(node, path string, load func() (*credentials, error)) (*Identity, error) {
+	id := &Identity{node: node, path: path, load: load}
+	if err := id.Reload(); err != nil {
+		return nil, err
+	}
+	return id, nil
+}
+
+// Reload rereads the files. After an error, such as a half-replaced key pair, nothing changes.
+func (id *Identity) Reload() error {
+	c, err := id.load()
+	if err != nil {
+		return fmt.Errorf("%w %s: %w", ErrCertFiles, id.path, err)
+	}
+	id.current.Store(c)
+	return nil
+}
+
+// Path returns the path of the certificate or the join token.
+func (id *Identity) Path() string { return id.path }
+
+// NotAfter returns the expiry of the current certificate.
+func (id *Identity) NotAfter() time.Time { return id.current.Load().pair.Leaf.NotAfter }
+
+// Exposed reports whether the key or token file was group-writable or accessible to all users.
+func (id *Identity) Exposed() bool { return id.current.Load().secretMode&0o027 != 0 }
+
+func loadCerts(node, certFile, keyFile, caFile string) (*credentials, error) {
+	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+	if err != nil {
+		return nil, fmt.Errorf("with key %s: %w", keyFile, err)
+	}
+	stat, statErr := os.Stat(keyFile)
+	cas, readErr := os.ReadFile(caFile)
+	chain, parseErr := x509.ParseCertificates(slices.Concat(pair.Certificate...))
+	if err := cmp.Or(statErr, readErr, parseErr); err != nil {
+		return nil, err
+	}
+	c := &credentials{pair, x509.NewCertPool(), stat.Mode()}
+	if !c.roots.AppendCertsFromPEM(cas) {
+		return nil, fmt.Errorf("%s contains no certificate", caFile)
+	}
+	if !certNames(pair.Leaf, node) {
+		return nil, fmt.Errorf("%w: node %s has a certificate %s", ErrWrongNode, node, describeCert(pair.Leaf))
+	}
+	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
+		if err := verify(chain, c.roots, usage); err != nil && !isExpired(err) {
+			return nil, fmt.Errorf("with CA %s: %w", caFile, err)
+		}
+	}
+	return c, nil
+}
+
+const (
+	tokenPrefix       = "hfjoin_"
+	tokenBytes        = 32
+	maxTokens         = 8
+	maxTokenFileBytes = 4 << 10
+)
+
+// NewToken returns a random join token.
+func NewToken() string {
+	raw := make([]byte, tokenBytes)
+	_, _ = rand.Read(raw) // never fails
+	return tokenPrefix + base64.RawURLEncoding.EncodeToString(raw)
+}
+
+// loadTokens trusts all tokens in the file, which allows rotation, and signs with the first.
+func loadTokens(node, path string) (*credentials, error) {
+	stat, err := os.Stat(path)
+	if err != nil || !stat.Mode().IsRegular() || stat.Size() > maxTokenFileBytes {
+		return nil, cmp.Or(err, errToken)
+	}
+	text, err := os.ReadFile(path)
+	lines := slices.Collect(strings.Lines(string(text)))
+	if err != nil || len(lines) < 1 || len(lines) > maxTokens {
+		return nil, cmp.Or(err, errToken)
+	}
+	c := &credentials{roots: x509.NewCertPool(), secretMode: stat.Mode()}
+	for i, line := range lines {
+		encoded, ok := strings.CutPrefix(strings.TrimSpace(line), tokenPrefix)
+		token, err := base64.RawURLEncoding.DecodeString(encoded)
+		if !ok || err != nil || len(token) != tokenBytes {
+			return nil, errToken
+		}
+		ca, err := deriveCA(token)
+		if err == nil && i == 0 {
+			c.pair, err = issue(nodeTemplate(node, ca.Leaf.NotBefore, ca.Leaf.NotAfter), nil, &ca)
+		}
+		if err != nil {
+			return nil, err
+		}
+		c.roots.AddCert(ca.Leaf)
+	}
+	return c, nil
+}
+
+// deriveCA returns the same CA on every node. It never expires, so clock skew does not matter.
+func deriveCA(token []byte) (tls.Certificate, error) {
+	seed, err := hkdf.Key(sha256.New, token, nil, "holdfast peer authority 1", ed25519.SeedSize)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key := ed25519.NewKeyFromSeed(seed)
+	fingerprint := sha256.Sum256(key.Public().(ed25519.PublicKey))
+	from, until := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+	return issue(caTemplate(fmt.Sprintf("holdfast join token %x", fingerprint[:4]), from, until), key, nil)
+}
+
+// ServerConfig returns the TLS configuration for one inbound connection. It accepts any node.
+func (id *Identity) ServerConfig() *tls.Config {
+	c := id.current.Load()
+	cfg := c.tlsConfig(x509.ExtKeyUsageClientAuth, "")
+	cfg.ClientAuth, cfg.ClientCAs = tls.RequireAnyClientCert, c.roots
+	cfg.Certificates = []tls.Certificate{c.pair}
+	return cfg
+}
+
+// ClientConfig returns the TLS configuration for one connection to a node, or to any if want is "".
+func (id *Identity) ClientConfig(want string) *tls.Config {
+	c := id.current.Load()
+	cfg := c.tlsConfig(x509.ExtKeyUsageServerAuth, want)
+	cfg.InsecureSkipVerify = true // VerifyConnection checks the chain and the node id instead.
+	// Always present the certificate, so that the server can log why it rejects it.
+	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.pair, nil }
+	return cfg
+}
+
+// tlsConfig disables resumption, so that every connection is verified against the current CAs.
+func (c *credentials) tlsConfig(usage x509.ExtKeyUsage, want string) *tls.Config {
+	return &tls.Config{
+		MinVersion:             tls.VersionTLS13,
+		SessionTicketsDisabled: true,
+		VerifyConnection: func(s tls.ConnectionState) error {
+			if err := verify(s.PeerCertificates, c.roots, usage); err != nil {
+				return err
+			}
+			if leaf := s.PeerCertificates[0]; len(certNodes(leaf)) == 0 || want != "" && !certNames(leaf, want) {
+				return fmt.Errorf("%w: expected %s, got a certificate %s",
+					ErrWrongNode, cmp.Or(want, "any node"), describeCert(leaf))
+			}
+			return nil
+		},
+	}
+}
+
+// verify checks a chain that starts with the leaf.
+func verify(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) error {
+	if len(chain) == 0 {
+		return ErrUnverified
+	}
+	opts := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
+	for _, c := range chain[1:] {
+		opts.Intermediates.AddCert(c)
+	}
+	leaf, hint := chain[0], ""
+	_, err := leaf.Verify(opts)
+	switch {
+	case err == nil:
+		return nil
+	case isExpired(err) && time.Now().After(leaf.NotAfter):
+		hint = " expired on " + leaf.NotAfter.UTC().Format(time.DateTime)
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		hint = fmt.Sprintf(" is signed by %q, which is not in --peer-ca or --join-token-file", leaf.Issuer.CommonName)
+	}
+	return fmt.Errorf("%w %s%s: %w", ErrUnverified, describeCert(leaf), hint, err)
+}
+
+// isExpired also matches a certificate that is not valid yet.
+func isExpired(err error) bool {
+	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+	return ok && invalid.Reason == x509.Expired
+}
+
+func nodeURI(node string) *url.URL {
+	return &url.URL{Scheme: "holdfast", Host: "node", Path: "/" + node, RawPath: "/" + url.PathEscape(node)}
+}
+
+func certNodes(c *x509.Certificate) (nodes []string) {
+	for _, u := range c.URIs {
+		id, ok := strings.CutPrefix(u.Path, "/")
+		plain := u.User == nil && u.RawQuery == "" && u.Fragment == "" && u.Opaque == ""
+		if ok && id != "" && plain && u.Scheme == "holdfast" && u.Host == "node" {
+			nodes = append(nodes, id)
+		}
+	}
+	return nodes
+}
+
+func certNames(c *x509.Certificate, node string) bool { return slices.Contains(certNodes(c), node) }
+
+func describeCert(c *x509.Certificate) string {
+	if nodes := certNodes(c); len(nodes) > 0 {
+		return "of node " + strings.Join(nodes, ", ")
+	}
+	return "that names no node (" + nodeURI("ID").String() + ")"
+}

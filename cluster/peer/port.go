@@ -1,0 +1,311 @@
+// Package peer implements the one port on which the nodes of a cluster reach each other.
+//
+// Every connection starts with a handshake that names the cluster, the dialing node and a stream.
+// There are three kinds of stream:
+//
+//   - one per Raft group, which Port.RaftStream hands to the Raft transport;
+//   - RPC, which multiplexes Port.Call to the handlers registered with Port.Handle;
+//   - join, which carries a single request from a node that is not a member yet (Join).
+//
+// With an Identity, connections use mutual TLS 1.3 and each node id must match a certificate.
+// Without one, the handshake only protects against misconfiguration.
+//
+// A request either succeeds, is known not to have been executed, or has an unknown outcome. Retries
+// depend on this distinction (R18). Start reading at Port.handshake and Port.Call.
+package peer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Port accepts connections from other nodes and sends requests to them.
+type Port struct {
+	cfg     Config
+	metrics *metrics
+	ctx     context.Context // canceled by Close while it holds mu
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+
+	rpc          *Stream      // nil on a bootstrap port
+	servingBytes atomic.Int64 // inbound requests in memory
+	joinHandler  atomic.Pointer[JoinHandler]
+	joinSlots    chan struct{}
+
+	// Lock order: rpcMu, client.mu, clientConn.mu, mu.
+	rpcMu    sync.Mutex // guards the next two fields
+	handlers map[Kind]Handler
+	clients  map[string]*client // by target
+
+	mu         sync.Mutex // guards the fields below
+	streams    map[streamKey]*Stream
+	conns      map[*peerConn]struct{} // established, in either direction
+	handshakes []net.Conn             // inbound, oldest first
+	inbound    int                    // established or in their handshake
+	dropLog    [len(verdictNames)]struct {
+		last    time.Time
+		omitted int
+	}
+}
+
+// Open starts to serve cfg.Listener.
+func Open(cfg Config) (*Port, error) {
+	if err := cfg.check(); err != nil {
+		return nil, errors.Join(err, cfg.Listener.Close())
+	}
+	p := newPort(cfg)
+	p.reportIdentity()
+	p.rpc = p.serve(streamRPC, p.serveRPC)
+	p.wg.Go(p.accept)
+	return p, nil
+}
+
+func newPort(cfg Config) *Port {
+	cfg.setDefaults()
+	cfg.Advertise = cmp.Or(cfg.Advertise, cfg.Listener.Addr().String())
+	p := &Port{
+		cfg: cfg, metrics: newMetrics(cfg.Registerer), joinSlots: make(chan struct{}, cfg.maxJoins),
+		handlers: make(map[Kind]Handler), clients: make(map[string]*client),
+		streams: make(map[streamKey]*Stream), conns: make(map[*peerConn]struct{}),
+	}
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	p.ServeJoin(cfg.OnJoin)
+	p.serve(streamJoin, p.serveJoin)
+	return p
+}
+
+// NodeID returns the id of this node.
+func (p *Port) NodeID() string { return p.cfg.NodeID }
+
+// ClusterID returns the id of this node's cluster.
+func (p *Port) ClusterID() [16]byte { return p.cfg.ClusterID }
+
+// Address returns the advertised address.
+func (p *Port) Address() string { return p.cfg.Advertise }
+
+// Close closes the listener and all connections, and waits for the handlers. It is idempotent.
+func (p *Port) Close() error {
+	p.mu.Lock()
+	closed := p.ctx.Err() != nil
+	p.cancel()
+	handshakes := slices.Clone(p.handshakes)
+	p.mu.Unlock()
+	if closed {
+		return nil
+	}
+
+	err := p.cfg.Listener.Close()
+	p.rpcMu.Lock()
+	for _, c := range p.clients {
+		c.close()
+	}
+	p.rpcMu.Unlock()
+	for _, conn := range handshakes {
+		_ = conn.Close()
+	}
+	for _, conn := range p.established() {
+		_ = conn.Close()
+	}
+	p.wg.Wait()
+	if l, ok := p.cfg.Listener.(borrowedListener); ok {
+		err = errors.Join(err, l.SetDeadline(time.Time{}))
+	}
+	return err
+}
+
+// spawn starts a goroutine that Close waits for. It returns false after Close.
+func (p *Port) spawn(run func()) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ctx.Err() != nil {
+		return false
+	}
+	p.wg.Go(run)
+	return true
+}
+
+func (p *Port) accept() {
+	for {
+		conn, err := p.cfg.Listener.Accept()
+		if err == nil {
+			p.startHandshake(conn)
+			continue
+		}
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		// The error may be temporary, such as running out of file descriptors.
+		select {
+		case <-p.ctx.Done():
+			return
+		case <-time.After(5 * time.Millisecond):
+		}
+	}
+}
+
+// startHandshake enforces the connection limits. At the handshake limit it evicts the oldest
+// handshake: real nodes finish within milliseconds, so idle clients cannot lock them out.
+func (p *Port) startHandshake(conn net.Conn) {
+	p.mu.Lock()
+	if p.ctx.Err() != nil || p.inbound >= p.cfg.maxConns {
+		p.mu.Unlock()
+		p.dropped(verdictLimit, conn, "", nil)
+		_ = conn.Close()
+		return
+	}
+	defer p.mu.Unlock()
+	if len(p.handshakes) >= p.cfg.maxHandshakes {
+		_ = p.handshakes[0].Close()
+		p.handshakes = slices.Delete(p.handshakes, 0, 1)
+	}
+	p.handshakes = append(p.handshakes, conn)
+	p.addInboundLocked(1)
+	p.wg.Go(func() { p.handshake(conn) })
+}
+
+// endHandshake reports whether the handshake was evicted.
+func (p *Port) endHandshake(conn net.Conn) (evicted bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	i := slices.Index(p.handshakes, conn)
+	if i >= 0 {
+		p.handshakes = slices.Delete(p.handshakes, i, i+1)
+	}
+	return i < 0
+}
+
+func (p *Port) addInboundLocked(delta int) {
+	p.inbound += delta
+	p.metrics.conns.Set(float64(p.inbound))
+}
+
+// attach assigns an inbound connection to its stream. At the limit per node it evicts an idle
+// connection, so that the dead connections of a restarted node cannot lock that node out.
+func (p *Port) attach(c *peerConn, key streamKey) (v verdict, evicted *peerConn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c.stream = p.streams[key]; c.stream == nil || p.ctx.Err() != nil {
+		return verdictStream, nil
+	}
+	var others []*peerConn
+	for other := range p.conns {
+		if other.inbound && other.node == c.node {
+			others = append(others, other)
+		}
+	}
+	if len(others) >= p.cfg.maxConnsPerNode {
+		evicted = slices.MaxFunc(others, func(a, b *peerConn) int { return cmp.Compare(a.idle(), b.idle()) })
+		if evicted.idle() < ioTimeout {
+			return verdictNodeLimit, nil
+		}
+		delete(p.conns, evicted)
+	}
+	p.conns[c] = struct{}{}
+	return verdictAccepted, evicted
+}
+
+func (p *Port) established() []*peerConn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Collect(maps.Keys(p.conns))
+}
+
+// admit calls Config.Admits and lets it wait for at most the given time.
+func (p *Port) admit(node string, wait time.Duration) verdict {
+	ctx, cancel := context.WithTimeout(p.ctx, wait)
+	defer cancel()
+	switch err := p.cfg.Admits(ctx, node); {
+	case err == nil:
+		return verdictAccepted
+	case errors.Is(err, ErrRemoved):
+		return verdictRemoved
+	case errors.Is(err, ErrUnauthenticated):
+		return verdictUnauthenticated
+	}
+	return verdictNotMember
+}
+
+// Recheck closes the Raft and RPC connections to and from nodes that are no longer admitted. Call
+// it when membership may have changed. It does not block.
+func (p *Port) Recheck() {
+	verdicts := make(map[string]verdict)
+	for _, c := range p.established() {
+		if c.stream.key.kind == streamJoin {
+			continue
+		}
+		if _, ok := verdicts[c.node]; !ok {
+			verdicts[c.node] = p.admit(c.node, 0)
+		}
+		if v := verdicts[c.node]; v != verdictAccepted {
+			c.drop(v, nil)
+		}
+	}
+}
+
+// dropped counts a dropped connection. It logs at most one line per second and reason, so that
+// unauthenticated clients cannot flood the log.
+func (p *Port) dropped(v verdict, conn net.Conn, node string, err error) {
+	p.metrics.dropped.WithLabelValues(v.String()).Inc()
+	p.mu.Lock()
+	entry := &p.dropLog[v]
+	if p.ctx.Err() != nil || time.Since(entry.last) < time.Second {
+		entry.omitted++
+		p.mu.Unlock()
+		return
+	}
+	omitted := entry.omitted
+	entry.last, entry.omitted = time.Now(), 0
+	p.mu.Unlock()
+
+	args := []any{"reason", v.String(), "from", conn.RemoteAddr().String()}
+	if node != "" {
+		args = append(args, "claims_to_be", node)
+	}
+	if err != nil {
+		args = append(args, "error", err)
+	}
+	if omitted > 0 {
+		args = append(args, "omitted", omitted)
+	}
+	p.cfg.Logger.Warn("dropped a connection to the peer port", args...)
+}
+
+// ReloadIdentity rereads the certificate files or the join token for use by new connections. After
+// an error the old identity stays in use.
+func (p *Port) ReloadIdentity() error {
+	if p.cfg.Identity == nil {
+		return nil
+	}
+	if err := p.cfg.Identity.Reload(); err != nil {
+		p.metrics.reloads.WithLabelValues("failed").Inc()
+		p.cfg.Logger.Error("cannot reload the peer certificate; keeping the old certificate", "error", err)
+		return fmt.Errorf("reload: %w", err)
+	}
+	p.metrics.reloads.WithLabelValues("ok").Inc()
+	p.reportIdentity()
+	return nil
+}
+
+func (p *Port) reportIdentity() {
+	id := p.cfg.Identity
+	if id == nil {
+		return
+	}
+	expiry, logger := id.NotAfter().UTC(), p.cfg.Logger.With("file", id.Path())
+	p.metrics.certExpiry.Set(float64(expiry.Unix()))
+	logger.Info("peer certificate loaded", "node", id.node, "not_after", expiry)
+	if id.Exposed() {
+		logger.Warn("the peer key or join token is accessible to other users; run chmod 0600")
+	}
+	if time.Now().After(expiry) {
+		logger.Warn("the peer certificate has expired; other nodes will reject this node", "not_after", expiry)
+	}
+}

@@ -1,0 +1,213 @@
+package raftgroup
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"math"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
+	"holdfast/wal"
+)
+
+const (
+	// maxAppendEntries limits the entries per message; 1,024 was measured to be 30 % slower.
+	// Invariant: maxAppendEntries*maxEntryBytes < peer.MaxRaftMessageBytes (R21)
+	maxAppendEntries = 64
+	maxEntryBytes    = 256 << 10
+	// maxOutstanding limits a group's proposals in flight. Raft's queue holds as many, so Propose
+	// never blocks.
+	maxOutstanding = maxAppendEntries
+
+	stopGrace     = 250 * time.Millisecond // for proposals in flight when a replica stops
+	stopTimeout   = 10 * time.Second       // for the goroutines of a stopping replica
+	rebuildDelay  = 100 * time.Millisecond // first backoff after a fault that no entry caused
+	stallTimeout  = 10 * time.Second       // until a follower without progress is reported
+	snapshotPoll  = time.Second
+	snapshotRetry = 30 * time.Second
+)
+
+// Config configures a Host. Port, Dir, Log and NewMachine are required. Shard 0 is the meta group.
+type Config struct {
+	// Port carries the Raft traffic. The caller closes it after the Host.
+	Port *peer.Port
+	// Dir holds one snapshot directory per shard, on FS. The default FS is wal.OS.
+	Dir string
+	FS  wal.FS
+	// Shards is the number of data shards, which have the ids 1 to Shards. Default 4.
+	Shards int
+	// Replicas maps a shard to the number of the local replica that Open opens.
+	Replicas map[uint32]uint64
+	// Bootstrap makes each empty replica with number 1 the only voter of a new group. Only the node
+	// that creates the cluster may set it.
+	Bootstrap bool
+
+	// Log returns a shard's part of the node's write-ahead log.
+	Log func(shard uint32) Log
+	// NewMachine returns an empty state machine whenever a replica is opened or rebuilt. Calls do
+	// not overlap.
+	NewMachine func(g *Group) (Machine, error)
+	// Entries lets a simulation observe or alter the entries for each machine of a data shard.
+	Entries func(shard uint32, number uint64) func(Entry) Entry
+	// AddressOf returns a node's current peer address, or "" to use the address in the Raft
+	// configuration. It is called for every message and must not block.
+	AddressOf func(node string) string
+	// OnFault is called when a replica stops after a fault, and again with ErrDown if it will not
+	// be rebuilt. It must not block.
+	OnFault func(shard uint32, err error)
+	// OnLeader is called when the leader or the term of a group changes. It must not block.
+	OnLeader func(shard uint32)
+
+	Logger     *slog.Logger
+	Registerer prometheus.Registerer
+
+	// HeartbeatTimeout is also the election timeout. Default 500 ms.
+	HeartbeatTimeout time.Duration
+	// A group with new commands takes a snapshot after SnapshotAge or after SnapshotBytes of log.
+	// Defaults: 10 min and 256 MiB.
+	SnapshotAge   time.Duration
+	SnapshotBytes int64
+
+	// Only tests set these.
+	commitTimeout time.Duration // until an idle leader sends its commit index; orders do not wait
+	pollInterval  time.Duration // between leadership polls
+	rpcTimeout    time.Duration // for one Raft RPC, or for 256 KiB of a snapshot
+}
+
+func (c Config) withDefaults() (Config, error) {
+	c.Shards = cmp.Or(c.Shards, 4)
+	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, 500*time.Millisecond)
+	c.SnapshotAge = cmp.Or(c.SnapshotAge, 10*time.Minute)
+	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 256<<20)
+	c.commitTimeout = cmp.Or(c.commitTimeout, 100*time.Millisecond)
+	c.pollInterval = cmp.Or(c.pollInterval, 50*time.Millisecond)
+	c.rpcTimeout = cmp.Or(c.rpcTimeout, 5*time.Second)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	if c.FS == nil {
+		c.FS = wal.OS{}
+	}
+	if c.AddressOf == nil {
+		c.AddressOf = func(string) string { return "" }
+	}
+
+	if c.Port == nil || c.Dir == "" || c.Log == nil || c.NewMachine == nil {
+		return c, fmt.Errorf("%w: Port, Dir, Log and NewMachine are required", ErrConfig)
+	}
+	if c.Shards < 1 || c.Shards > meta.MaxShards {
+		return c, fmt.Errorf("%w: Shards must be 1 to %d", ErrConfig, meta.MaxShards)
+	}
+	for id, number := range c.Replicas {
+		if number == 0 || id > uint32(c.Shards) {
+			return c, fmt.Errorf("%w: there is no replica %d of shard %d", ErrConfig, number, id)
+		}
+	}
+	if err := raft.ValidateConfig(raftConfig(&c, "check", nil, nil)); err != nil {
+		return c, fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	return c, nil
+}
+
+// raftConfig returns the library options. docs/libraries.md explains the pitfalls behind them.
+func raftConfig(c *Config, id raft.ServerID, logger hclog.Logger, notify chan<- bool) *raft.Config {
+	rc := raft.DefaultConfig()
+	rc.LocalID, rc.Logger, rc.NotifyCh = id, logger, notify
+	rc.HeartbeatTimeout, rc.ElectionTimeout = c.HeartbeatTimeout, c.HeartbeatTimeout
+	rc.LeaderLeaseTimeout = c.HeartbeatTimeout / 2
+	rc.CommitTimeout = c.commitTimeout
+	rc.MaxAppendEntries = maxAppendEntries
+	rc.BatchApplyCh = true
+	rc.ShutdownOnRemove = false
+	rc.PreVoteDisabled = false
+	rc.NoLegacyTelemetry = true
+	// NewRaft would block forever above 8,192 committed entries (R20).
+	rc.RestoreCommittedLogs = false
+	// snapshotLoop triggers by bytes and age. Raft would count entries, whose sizes vary widely.
+	rc.SnapshotThreshold = math.MaxUint64
+	rc.SnapshotInterval = 10_000 * time.Hour
+	rc.TrailingLogs = math.MaxUint64
+	return rc
+}
+
+const metricPrefix = "holdfast_cluster_"
+
+func newHistogram(reg prometheus.Registerer, name, help string) prometheus.Histogram {
+	return promauto.With(reg).NewHistogram(prometheus.HistogramOpts{
+		Name: metricPrefix + name, Help: help, Buckets: prometheus.ExponentialBuckets(0.001, 4, 10),
+	})
+}
+
+// groupMetrics are the metrics of one group. They are unregistered when its replica is removed.
+type groupMetrics struct {
+	collectors []prometheus.Collector
+
+	leads, term, commitIndex, down, outstanding, stalled prometheus.Gauge
+	snapshotIndex, snapBytes, snapshotAt, snapBehind     prometheus.Gauge
+	leaders, faults, logDrops, lateSnapshots             prometheus.Counter
+	committed, notExecuted, unknown                      prometheus.Counter
+	outstandingBound, entryBound, termBound              prometheus.Counter
+	snapshotsTaken, snapshotsFailed                      prometheus.Counter
+	transfersDone, transfersFailed, transfersStuck       prometheus.Counter
+}
+
+func newGroupMetrics(reg prometheus.Registerer, shard uint32) *groupMetrics {
+	m, id := &groupMetrics{}, prometheus.Labels{"shard": fmt.Sprint(shard)}
+	gauge := func(name, help string) prometheus.Gauge {
+		g := promauto.With(reg).NewGauge(prometheus.GaugeOpts{Name: metricPrefix + name, Help: help, ConstLabels: id})
+		m.collectors = append(m.collectors, g)
+		return g
+	}
+	counter := func(name, help string, labels ...string) func(values ...string) prometheus.Counter {
+		opts := prometheus.CounterOpts{Name: metricPrefix + name, Help: help, ConstLabels: id}
+		c := promauto.With(reg).NewCounterVec(opts, labels)
+		m.collectors = append(m.collectors, c)
+		return c.WithLabelValues
+	}
+
+	m.leads = gauge("leads", "1 while this node leads the shard.")
+	m.term = gauge("term", "Raft term of the local replica.")
+	m.commitIndex = gauge("commit_index", "Commit index of the local replica.")
+	m.down = gauge("down", "1 while the local replica is stopped after a fault.")
+	m.outstanding = gauge("outstanding", "Proposals in flight.")
+	m.stalled = gauge("standstill_members", "Lagging followers that respond to heartbeats but make no progress.")
+	m.snapshotIndex = gauge("snapshot_index", "Log index of the newest snapshot.")
+	m.snapBytes = gauge("snapshot_bytes", "Size of the state in the newest snapshot.")
+	m.snapshotAt = gauge("snapshot_timestamp_seconds", "Time of the newest snapshot, 0 for none since startup.")
+	m.snapBehind = gauge("snapshot_behind_bytes", "Log bytes after the newest snapshot (snapshot-bytes).")
+	m.leaders = counter("leader_changes_total", "Observed leader changes, including the first election.")()
+	m.faults = counter("faults_total", "Faults that stopped the local replica.")()
+	m.logDrops = counter("log_drops_total", "Logs dropped on open because a snapshot superseded them.")()
+	m.lateSnapshots = counter("late_snapshots_total", "Snapshots from a leader that were dropped as outdated.")()
+
+	proposals := counter("proposals_total", "Proposals by outcome.", "outcome")
+	m.committed, m.notExecuted, m.unknown = proposals("committed"), proposals("not_executed"), proposals("unknown")
+	bound := counter("bound_total", "Proposals and Raft messages that were rejected at a limit.", "bound")
+	m.outstandingBound, m.entryBound, m.termBound = bound("outstanding"), bound("entry_bytes"), bound("term_jump")
+	snapshots := counter("snapshots_total", "Snapshots by result.", "result")
+	m.snapshotsTaken, m.snapshotsFailed = snapshots("taken"), snapshots("failed")
+	transfers := counter("transfers_total", "Leadership transfers from this node by result.", "result")
+	m.transfersDone, m.transfersFailed, m.transfersStuck = transfers("done"), transfers("failed"), transfers("stuck")
+	return m
+}
+
+func unregister(reg prometheus.Registerer, collectors ...prometheus.Collector) {
+	if reg == nil {
+		return
+	}
+	for _, c := range collectors {
+		reg.Unregister(c)
+	}
+}
+
+func (m *groupMetrics) setSnapshot(s *snapshot) {
+	if s != nil {
+		m.snapshotIndex.Set(float64(s.Index))
+		m.snapBytes.Set(float64(s.stateBytes))
+	}
+}

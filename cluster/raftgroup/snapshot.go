@@ -1,0 +1,162 @@
+package raftgroup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sort"
+	"time"
+)
+
+// ErrNoSnapshot reports that a group has never applied a command.
+var ErrNoSnapshot = errors.New("cluster: nothing to take a snapshot of")
+
+// Snapshot takes a snapshot unless the newest is up to date, and returns its index and state size.
+// If ctx ends first, the snapshot continues in the background.
+func (g *Group) Snapshot(ctx context.Context) (index uint64, bytes int64, err error) {
+	r, err := g.running()
+	if err == nil {
+		err = r.requestSnapshot(ctx)
+	}
+	if err != nil {
+		return 0, 0, err
+	}
+	snap := r.store.latest()
+	return snap.Index, snap.stateBytes, nil
+}
+
+// SnapshotState reads the verified state in a snapshot, even after a newer snapshot replaces it.
+type SnapshotState struct {
+	Index, Term uint64 // of the last entry in the state
+	Bytes       int64
+	io.ReadCloser
+}
+
+// SnapshotLeader opens a snapshot of everything that a shard acknowledged before the call. It first
+// commits a barrier, which a deposed leader cannot do. The caller closes the result.
+func (h *Host) SnapshotLeader(ctx context.Context, shard uint32) (*SnapshotState, error) {
+	g := h.Group(shard)
+	if g == nil {
+		return nil, fmt.Errorf("%w of shard %d", ErrNoReplica, shard)
+	}
+	r, err := g.running()
+	if err != nil {
+		return nil, err
+	}
+	if err := r.barrier(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.requestSnapshot(ctx); err != nil {
+		return nil, err
+	}
+	for {
+		snap := r.store.latest()
+		state, err := r.store.openState(snap)
+		if err == nil {
+			return &SnapshotState{snap.Index, snap.Term, snap.stateBytes, state}, nil
+		}
+		if r.store.latest() == snap { // Otherwise a newer snapshot just replaced the file.
+			return nil, err
+		}
+	}
+}
+
+// barrier waits until all earlier entries were passed to the machine.
+func (r *replica) barrier(ctx context.Context) error {
+	return r.asLeader(ctx, r.barrierSlot, func(timeout time.Duration) error {
+		return changeOutcome(r.raft.Barrier(timeout).Error())
+	})
+}
+
+func (r *replica) requestSnapshot(ctx context.Context) error {
+	done := make(chan error, 1)
+	select {
+	case r.snapshotRequests <- done:
+	case <-r.stop:
+		return ErrDown
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// snapshotLoop takes snapshots on request, by age and by log size. An idle group takes none.
+func (r *replica) snapshotLoop() {
+	ticker := time.NewTicker(snapshotPoll)
+	defer ticker.Stop()
+	last, retryAt := time.Now(), time.Time{}
+	for {
+		select {
+		case now := <-ticker.C:
+			behind := r.log.BytesSince(r.store.index())
+			r.metrics.snapBehind.Set(float64(behind))
+			due := now.Sub(last) >= r.cfg.SnapshotAge || behind >= r.cfg.SnapshotBytes
+			if !due || !r.hasNewCommands() || now.Before(retryAt) {
+				continue
+			}
+			if err := r.takeSnapshot(); err != nil {
+				retryAt = now.Add(snapshotRetry)
+				r.group.logger.Warn("snapshot failed", "error", err)
+			} else {
+				last = now
+			}
+		case done := <-r.snapshotRequests:
+			now, err := time.Now(), r.takeSnapshot()
+			if err == nil {
+				last = now
+			}
+			done <- err
+		case <-r.stop:
+			return
+		}
+	}
+}
+
+func (r *replica) hasNewCommands() bool { return r.fsm.lastCommand.Load() > r.store.index() }
+
+func (r *replica) takeSnapshot() error {
+	if !r.hasNewCommands() {
+		if r.store.latest() == nil {
+			return ErrNoSnapshot
+		}
+		return nil
+	}
+	start := time.Now()
+	r.store.covered.Store(max(0, r.log.BytesSince(r.store.index())))
+	if err := r.raft.Snapshot().Error(); err != nil {
+		r.metrics.snapshotsFailed.Inc()
+		return fmt.Errorf("cluster: snapshot of shard %d: %w", r.group.id, err)
+	}
+	r.metrics.snapshotsTaken.Inc()
+	r.metrics.setSnapshot(r.store.latest())
+	r.metrics.snapshotAt.SetToCurrentTime()
+	r.metrics.snapBehind.Set(0)
+	r.group.host.snapshotSeconds.Observe(time.Since(start).Seconds())
+	return nil
+}
+
+// setTrailingLogs runs just before Raft compacts the log. It keeps as many bytes as the previous
+// snapshot covered, so that a follower needs no snapshot after a short outage. Raft counts entries,
+// so the bytes are converted each time.
+func (r *replica) setTrailingLogs() {
+	state, err := readLogState(r.log)
+	if err != nil || state.last == 0 {
+		return // Raft handles a failed or empty log.
+	}
+	keep, entries := r.store.trailing.Load(), int(state.last-state.first+1)
+	removable := sort.Search(entries, func(i int) bool { return r.log.BytesSince(state.first+uint64(i)) < keep })
+	cfg := r.raft.ReloadableConfig()
+	cfg.TrailingLogs = uint64(entries - removable)
+	if keep > 0 {
+		cfg.TrailingLogs += maxAppendEntries // for entries that arrive before Raft compacts
+	}
+	if err := r.raft.ReloadConfig(cfg); err != nil {
+		r.group.logger.Warn("cannot configure log compaction", "error", err)
+	}
+}

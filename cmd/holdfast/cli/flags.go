@@ -1,0 +1,198 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast/api"
+	"holdfast/api/audit"
+	"holdfast/api/tracing"
+	"holdfast/node"
+	"holdfast/storage"
+)
+
+// nodeOptions holds the settings shared by serve, doctor and config.
+type nodeOptions struct {
+	node.Config
+	drainTimeout        time.Duration
+	logLevel, logFormat string
+	// one flag per setting; also the schema of the configuration file
+	flags *pflag.FlagSet
+}
+
+func newNodeOptions() *nodeOptions {
+	o := &nodeOptions{Config: node.DefaultConfig(), flags: pflag.NewFlagSet("node", pflag.ContinueOnError)}
+	o.generalFlags(o.flags)
+	o.accessFlags(o.flags)
+	o.logFlags(o.flags)
+	limitFlags(o.flags, &o.Config)
+	return o
+}
+
+// attach adds the settings and --config to cmd.
+func (o *nodeOptions) attach(cmd *cobra.Command) *cobra.Command {
+	cmd.Flags().AddFlagSet(o.flags)
+	cmd.Flags().String(configFlag, "", "YAML configuration file; its keys are the names of these flags")
+	return cmd
+}
+
+func (o *nodeOptions) generalFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.NodeID, "node-id", o.NodeID, "name of this node")
+	f.StringVar(&o.DataDir, "data-dir", o.DataDir, "directory for the log, snapshots and SQLite database")
+	f.StringVar(&o.HTTP, "http", o.HTTP, "public listen address; port 0 picks a free port")
+	f.StringVar(&o.Admin, "admin", o.Admin, "admin listen address")
+	f.StringVar(&o.Peer, "peer", o.Peer, "listen address for other nodes")
+	f.StringVar(&o.AdvertiseHTTP, "advertise-http", o.AdvertiseHTTP, "advertised public address (default: --http)")
+	f.StringVar(&o.AdvertiseAdmin, "advertise-admin", o.AdvertiseAdmin, "advertised admin address (default: --admin)")
+	f.StringVar(&o.AdvertisePeer, "advertise-peer", o.AdvertisePeer, "advertised peer address (default: --peer)")
+
+	f.Var((*addressList)(&o.Join), "join", "comma-separated peer addresses of all nodes; identical on every node")
+	f.DurationVar(&o.JoinTimeout, "join-timeout", o.JoinTimeout, "time limit for joining or creating a cluster")
+	f.DurationVar(&o.BootstrapWait, "bootstrap-wait", o.BootstrapWait,
+		"time an empty node waits for an existing cluster before creating a new one")
+	f.IntVar(&o.Shards, "shards", o.Shards, "number of shards; fixed when the cluster is created")
+	f.DurationVar(&o.Retention, "retention", o.Retention,
+		"initial retention of settled orders and their keys; change it with 'cluster set'")
+
+	f.StringVar(&o.Sink, "sink", o.Sink, "order database: sqlite, none or postgres://USER@HOST:PORT/DATABASE")
+	f.BoolVar(&o.AdoptSink, "adopt-sink", o.AdoptSink, "take over a database written by another cluster")
+	f.StringVar(&o.Refusals, "refusals", o.Refusals, "strict (confirm leadership before refusing) or fast (skip the check)")
+	f.BoolVar(&o.AcceptClock, "accept-clock", o.AcceptClock, "start even if the clock disagrees with log time")
+	f.DurationVar(&o.MaxClockSkew, "max-clock-skew", o.MaxClockSkew,
+		"maximum clock lag behind log time at startup, and skew between a leader and a majority")
+	f.DurationVar(&o.MaxDowntime, "max-downtime", o.MaxDowntime, "maximum clock lead over log time at startup")
+	f.DurationVar(&o.HashEvery, "hash-every", o.HashEvery, "interval at which active replicas compare state hashes")
+	f.DurationVar(&o.drainTimeout, "drain-timeout", 20*time.Second, "time limit for a graceful shutdown")
+}
+
+// accessFlags name files instead of secrets, because every local user can read a command line.
+func (o *nodeOptions) accessFlags(f *pflag.FlagSet) {
+	a := &o.Access
+	f.BoolVar(&o.Insecure, "insecure", o.Insecure, "allow non-loopback listeners without TLS and authentication")
+	f.StringVar(&a.APIKeys, "api-keys", "", "YAML file of API key hashes; reloaded on SIGHUP")
+	f.StringVar(&a.TLSCert, "tls-cert", "", "PEM certificate for the public and admin listeners; reloaded on SIGHUP")
+	f.StringVar(&a.TLSKey, "tls-key", "", "PEM private key for --tls-cert")
+	f.StringVar(&a.PeerCert, "peer-cert", "", "PEM certificate for peer connections; reloaded on SIGHUP")
+	f.StringVar(&a.PeerKey, "peer-key", "", "PEM private key for --peer-cert")
+	f.StringVar(&a.PeerCA, "peer-ca", "", "PEM CA certificates for verifying peers")
+	f.StringVar(&a.JoinToken, "join-token-file", "", "shared secret that replaces peer certificates; reloaded on SIGHUP")
+	f.StringVar(&a.AuditLog, "audit-log", "", "audit log file (default: audit.log in the data directory)")
+	f.Int64Var(&a.AuditFileBytes, "audit-file-bytes", audit.DefaultFileBytes, "size at which the audit log rotates")
+	f.IntVar(&a.AuditFiles, "audit-files", audit.DefaultFiles, "number of audit log files, including the current file")
+}
+
+func (o *nodeOptions) logFlags(f *pflag.FlagSet) {
+	r := &o.RequestLog
+	f.StringVar(&o.logLevel, "log-level", "info", "log level: debug, info, warn or error")
+	f.StringVar(&o.logFormat, "log-format", "text", "log format: text or json")
+	f.StringVar(&r.Mode, "log-requests", api.LogErrors, "requests to log besides 500, 504 and slow ones: off, errors or all")
+	f.IntVar(&r.PerSecond, "log-requests-rate", api.DefaultLogPerSecond, "maximum request log records per second")
+	f.DurationVar(&r.Slow, "slow-request", api.DefaultSlowRequest, "duration above which a request is logged as slow")
+}
+
+// limitFlags bound admission and local resources. Limits that affect an outcome are replicated
+// state instead (R1).
+func limitFlags(f *pflag.FlagSet, c *node.Config) {
+	f.IntVar(&c.MaxPending, "max-pending", c.MaxPending, "maximum pending requests per shard")
+	f.IntVar(&c.MaxParked, "max-parked", c.MaxParked, "maximum orders per SKU waiting for units in flight")
+	f.IntVar(&c.MaxRemembered, "max-remembered", c.MaxRemembered, "maximum remembered refusals of retries per SKU")
+	f.IntVar(&c.MaxRecords, "max-records-per-caller", c.MaxRecords,
+		"maximum fences and orders holding no stock, per API key name and SKU; plus 10 per unit of stock")
+	f.IntVar(&c.ApplyBacklog, "apply-backlog", c.ApplyBacklog, "maximum committed but unapplied entries per shard")
+	f.IntVar(&c.MaxForwarded, "max-forwarded", c.MaxForwarded, "maximum forwarded requests in flight per peer")
+	f.Int64Var(&c.MaxForwardedBytes, "max-forwarded-bytes", c.MaxForwardedBytes, "maximum forwarded bytes in flight per peer")
+	f.IntVar(&c.MaxLeaderless, "max-leaderless", c.MaxLeaderless, "maximum requests waiting for a leader")
+
+	f.IntVar(&c.MaxConns, "max-conns", c.MaxConns, "maximum public connections")
+	f.IntVar(&c.MaxAdminConns, "max-admin-conns", c.MaxAdminConns, "maximum admin connections")
+	f.Int64Var(&c.MaxBodyBytes, "max-body-bytes", c.MaxBodyBytes, "maximum size of a request body")
+	f.Int64Var(&c.MaxBatchBytes, "max-batch-bytes", c.MaxBatchBytes, "maximum size of a batch request body")
+	f.Int64Var(&c.MaxBodyMemoryBytes, "max-body-memory", c.MaxBodyMemoryBytes, "maximum bytes of all bodies in flight")
+	f.DurationVar(&c.BodyTimeout, "body-timeout", c.BodyTimeout, "time limit for reading a request body")
+	f.DurationVar(&c.MaxBatchWait, "max-batch-wait", c.MaxBatchWait, "time a batch may wait while --max-pending is half used")
+
+	f.Int64Var(&c.SnapshotBytes, "snapshot-bytes", c.SnapshotBytes, "log growth after which a shard takes a snapshot")
+	f.DurationVar(&c.SnapshotAge, "snapshot-age", c.SnapshotAge, "maximum snapshot age of a shard with new entries")
+	f.DurationVar(&c.DiskStallExit, "disk-stall-exit", c.DiskStallExit, "write or fsync duration at which the node exits")
+	f.Int64Var(&c.WALSegmentBytes, "wal-segment-bytes", c.WALSegmentBytes, "size of a log segment")
+	f.Int64Var(&c.WALSoftBytes, "wal-soft-bytes", c.WALSoftBytes, "log size above which new commands are rejected")
+	f.Int64Var(&c.WALHardBytes, "wal-hard-bytes", c.WALHardBytes, "log size at which the node shuts down")
+	f.Int64Var(&c.MemoryLimit, "memory-limit", c.MemoryLimit,
+		"memory limit in bytes; new orders are rejected at 90% (default: GOMEMLIMIT, else 80% of available memory)")
+	f.Int64Var(&c.FlushBacklog, "flush-backlog", c.FlushBacklog, "number of unflushed orders reported as a backlog")
+}
+
+// addressList is a comma-separated pflag.Value. Unlike pflag's slices, it prints as it parses.
+type addressList []string
+
+// Set replaces the list.
+func (l *addressList) Set(text string) error {
+	*l = nil
+	if text != "" {
+		*l = strings.Split(text, ",")
+	}
+	return nil
+}
+
+// String implements pflag.Value.
+func (l *addressList) String() string { return strings.Join(*l, ",") }
+
+// Type implements pflag.Value.
+func (*addressList) Type() string { return "string" }
+
+// check validates the settings. It reads the key and certificate files and changes nothing.
+func (o *nodeOptions) check() (err error) {
+	o.flags.VisitAll(func(f *pflag.Flag) { err = cmp.Or(err, checkSetting(f)) })
+	switch {
+	case err != nil:
+		return err
+	case o.WALHardBytes <= o.WALSoftBytes:
+		return usagef("--wal-hard-bytes must be above --wal-soft-bytes")
+	case o.Access.AuditFiles < 2:
+		return usagef("--audit-files must be at least 2")
+	case o.Access.AuditLog != "" && errors.Is(audit.CheckPath(o.Access.AuditLog), audit.ErrNotRegular):
+		return usagef("--audit-log must be a regular file: a pipe or device could block all admin requests")
+	case o.RequestLog.PerSecond > api.MaxLogPerSecond:
+		return usagef("--log-requests-rate must be at most %d", api.MaxLogPerSecond)
+	case storage.Redacted(o.Sink):
+		return usagef("--sink has a redacted password; put in the real one or use PGPASSFILE: %s", storage.RedactSink(o.Sink))
+	}
+	if err := storage.CheckSink(o.Sink); err != nil {
+		return usagef("--sink: %w", err)
+	}
+	o.Tracing = tracing.Enabled(os.Getenv)
+	return refused(o.Config.Check())
+}
+
+// checkSetting also rejects zero values, which node.Config would silently replace with defaults.
+func checkSetting(f *pflag.Flag) error {
+	value := f.Value.String()
+	if f.Value.Type() == "string" {
+		if value == "" && f.DefValue != "" {
+			return usagef("--%s must not be empty", f.Name)
+		}
+		return checkChoice(f.Name, value)
+	}
+	zeroAllowed := f.Name == "memory-limit" || f.Name == "bootstrap-wait"
+	if strings.HasPrefix(value, "-") || !zeroAllowed && (value == "0" || value == "0s") {
+		return usagef("--%s must be positive", f.Name)
+	}
+	return nil
+}
+
+// refused attaches an exit code to an error from package node.
+func refused(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, api.ErrNotLoopback):
+		return usagef("%w; --insecure allows it", err)
+	}
+	return exitWith(node.ExitCode(err), err)
+}

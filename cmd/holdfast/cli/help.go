@@ -1,0 +1,177 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/cobra/doc"
+
+	"holdfast/api/client"
+)
+
+const helpTemplate = `Example:
+{{if .Example}}{{.Example}}{{else}}  {{.CommandPath}}{{end}}
+
+{{with (or .Long .Short)}}{{. | trimTrailingWhitespaces}}
+
+{{end}}{{.UsageString}}`
+
+const usageTemplate = `Usage:
+  {{if .HasAvailableSubCommands}}{{.CommandPath}} COMMAND{{else}}{{.UseLine}}{{end}}
+{{if .HasAvailableSubCommands}}
+Commands:
+{{range .Commands}}{{if .IsAvailableCommand}}  {{rpad .Name .NamePadding}} {{.Short}}
+{{end}}{{end}}{{end}}{{if .HasAvailableLocalFlags}}
+Flags:
+{{.LocalFlags.FlagUsages | trimTrailingWhitespaces}}
+{{end}}{{if .HasAvailableInheritedFlags}}
+Inherited flags:
+{{.InheritedFlags.FlagUsages | trimTrailingWhitespaces}}
+{{end}}`
+
+// flagChoices lists the values of enumerated flags, for validation and shell completion.
+var flagChoices = map[string][]string{
+	"output":       {"table", "json"},
+	"log-level":    {"debug", "info", "warn", "error"},
+	"log-format":   {"text", "json"},
+	"log-requests": {"off", "errors", "all"},
+	"refusals":     {"strict", "fast"},
+	"scenario":     {"hot", "soldout", "zipf", "lifecycle", "flash", "failover"},
+	"mode":         {"hold", "on_order", "on_payment"},
+	"role":         {"order", "admin"},
+}
+
+func checkChoice(flag, value string) error {
+	choices := flagChoices[flag]
+	if choices == nil || slices.Contains(choices, value) {
+		return nil
+	}
+	last := len(choices) - 1
+	return usagef("--%s must be %s or %s, not %q", flag, strings.Join(choices[:last], ", "), choices[last], value)
+}
+
+// flagFiles maps the flags that name a file to the extensions to complete. Nil means any file.
+var flagFiles = map[string][]string{
+	"config": {"yaml", "yml", "json"}, "api-keys": {"yaml", "yml"}, "report": {"html"}, "baseline": {"json"},
+	"tls-cert": {"pem", "crt", "cert"}, "tls-key": {"pem", "key"}, "ca": {"pem", "crt", "cert"},
+	"peer-cert": {"pem", "crt", "cert"}, "peer-key": {"pem", "key"}, "peer-ca": {"pem", "crt", "cert"},
+	"api-key-file": nil, "key-file": nil, "join-token-file": nil, "audit-log": nil, "storage": nil,
+}
+
+// registerCompletions runs only for a completion request, because cobra keeps the functions in a
+// global map.
+func registerCompletions(root *cobra.Command) {
+	const noFiles = cobra.ShellCompDirectiveNoFileComp
+	anyFile := cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)
+	sinks := cobra.FixedCompletions([]string{"sqlite", "none", "postgres://"}, noFiles|cobra.ShellCompDirectiveNoSpace)
+	root.CompletionOptions.SetDefaultShellCompDirective(noFiles)
+	walk(root, func(cmd *cobra.Command) {
+		// An error means that cmd lacks the flag or inherits it.
+		_ = cmd.RegisterFlagCompletionFunc("sink", sinks)
+		for flag, choices := range flagChoices {
+			_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(choices, noFiles))
+		}
+		for flag, extensions := range flagFiles {
+			_ = cobra.MarkFlagFilename(cmd.LocalFlags(), flag, extensions...)
+			_ = cmd.RegisterFlagCompletionFunc(flag, anyFile) // used only without extensions
+		}
+		for _, flag := range []string{"data-dir", "dir", "from"} {
+			_ = cmd.MarkFlagDirname(flag)
+		}
+		switch {
+		case strings.HasSuffix(cmd.Use, " FILE"):
+			cmd.ValidArgsFunction = anyFile
+		case strings.HasSuffix(cmd.Use, " DIR"):
+			cmd.ValidArgsFunction = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)
+		}
+	})
+}
+
+func (a *app) completionCommand() *cobra.Command {
+	cmd := groupCommand("completion", "Print a shell completion script", "  holdfast completion bash")
+	add := func(shell, file string, generate func() error) {
+		cmd.AddCommand(&cobra.Command{
+			Use: shell, Short: "Print the completion script for " + shell, Args: exactly(),
+			Example: "  holdfast completion " + shell + " > " + file,
+			RunE:    func(*cobra.Command, []string) error { return generate() },
+		})
+	}
+	add("bash", "~/.local/share/bash-completion/completions/holdfast",
+		func() error { return cmd.Root().GenBashCompletionV2(a.Out, true) })
+	add("zsh", `"${fpath[1]}/_holdfast"`,
+		func() error { return cmd.Root().GenZshCompletion(a.Out) })
+	add("fish", "~/.config/fish/completions/holdfast.fish",
+		func() error { return cmd.Root().GenFishCompletion(a.Out, true) })
+	return cmd
+}
+
+func (a *app) manCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "man DIR", Short: "Write the man pages", Args: exactly("DIR"),
+		Example: "  holdfast man /usr/local/share/man/man1",
+		Long: `Write one man page per command into DIR, replacing existing pages. Set SOURCE_DATE_EPOCH for
+reproducible output.`,
+		RunE: func(cmd *cobra.Command, args []string) error { return a.writeManPages(cmd.Root(), args[0]) },
+	}
+}
+
+func (a *app) writeManPages(root *cobra.Command, dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	root.DisableAutoGenTag = true
+	if err := doc.GenManTree(root, &doc.GenManHeader{Source: "holdfast " + release, Manual: "Holdfast"}, dir); err != nil {
+		return fmt.Errorf("write man pages: %w", err)
+	}
+	var pages []string
+	t := newTable("PAGE")
+	walk(root, func(cmd *cobra.Command) {
+		if cmd.IsAvailableCommand() {
+			page := filepath.Join(dir, strings.ReplaceAll(cmd.CommandPath(), " ", "-")+".1")
+			pages = append(pages, page)
+			t.add(page)
+		}
+	})
+	return a.print(map[string]any{"pages": pages}, t)
+}
+
+const release = "0.1.0"
+
+// commit is set by the linker in builds without a repository, such as deploy/Dockerfile.
+var commit string
+
+func (a *app) versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "version", Short: "Print the version", Example: "  holdfast version -o json", Args: exactly(),
+		RunE: func(*cobra.Command, []string) error {
+			v := build()
+			t := newTable("VERSION", "COMMIT", "GO", "PLATFORM")
+			t.add(v.Version, v.Commit, v.Go, runtime.GOOS+"/"+runtime.GOARCH)
+			return a.print(v, t)
+		},
+	}
+}
+
+// build returns the version information embedded in the binary.
+func build() client.Version {
+	v := client.Version{Version: release, Commit: commit, Go: runtime.Version()}
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return v
+	}
+	for _, s := range info.Settings {
+		switch {
+		case s.Key == "vcs.revision":
+			v.Commit = s.Value
+		case s.Key == "vcs.modified" && s.Value == "true" && v.Commit != "":
+			v.Commit += "-modified"
+		}
+	}
+	return v
+}

@@ -1,0 +1,159 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/rogpeppe/go-internal/diff"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast/internal/programtest"
+)
+
+// commands returns the argument path of every command.
+func commands() (paths [][]string) {
+	walk(tree(), func(cmd *cobra.Command) { paths = append(paths, strings.Fields(cmd.CommandPath())[1:]) })
+	return paths
+}
+
+func TestEnumeratedFlagsAreCompleted(t *testing.T) {
+	for flag, choices := range flagChoices {
+		found := false
+		for _, path := range commands() {
+			if find(t, path...).Flag(flag) == nil {
+				continue
+			}
+			found = true
+			args := append(append([]string{"__complete"}, path...), "--"+flag, "")
+			// An unknown variable must not break completion; fish sets HOLDFAST_ACTIVE_HELP.
+			if _, out, errs := run([]string{"HOLDFAST_ACTIVE_HELP=0"}, args...); out != strings.Join(choices, "\n")+"\n:4\n" {
+				t.Errorf("%q: %s%s", args, out, errs)
+			}
+		}
+		if !found {
+			t.Errorf("no command has --%s", flag)
+		}
+	}
+}
+
+func TestPathsAndSinksAreCompleted(t *testing.T) {
+	// The number is a cobra.ShellCompDirective: 2 no space, 4 no files, 8 extensions, 16
+	// directories.
+	for line, want := range map[string]string{
+		"serve --config":           "yaml yml json :8",
+		"serve --data-dir":         ":16",
+		"serve --sink":             "sqlite none postgres:// :6",
+		"serve --node-id":          ":4",
+		"order get --ca":           "pem crt cert :8",
+		"order get --api-key-file": ":0",
+		"order get":                ":4",
+		"cluster backup":           ":0",
+		"cluster backup --from":    ":16",
+		"wal verify":               ":16",
+	} {
+		_, out, errs := run(nil, append(strings.Fields("__complete "+line), "")...)
+		if got := strings.Join(strings.Fields(out), " "); got != want {
+			t.Errorf("%s: got %q, want %q: %s", line, got, want, errs)
+		}
+	}
+}
+
+func TestEnumeratedSettingsAreValidated(t *testing.T) {
+	for _, flag := range []string{"log-level", "log-format", "log-requests", "refusals"} {
+		for _, value := range append([]string{"other"}, flagChoices[flag]...) {
+			if code, _, errs := run(nil, "config", "check", "--"+flag, value); (code == ExitOK) == (value == "other") {
+				t.Errorf("--%s %s: exit code %d: %s", flag, value, code, errs)
+			}
+		}
+	}
+}
+
+func TestCompletionScriptsArePrinted(t *testing.T) {
+	for shell, want := range map[string]string{"bash": "__start_holdfast", "zsh": "#compdef holdfast", "fish": "complete -c holdfast"} {
+		if code, out, errs := run(nil, "completion", shell); code != ExitOK || !strings.Contains(out, want) || errs != "" {
+			t.Errorf("%s: exit code %d: %s", shell, code, errs)
+		}
+	}
+}
+
+func TestEveryCommandHasAManPage(t *testing.T) {
+	t.Setenv("SOURCE_DATE_EPOCH", "1700000000")
+	dir := filepath.Join(t.TempDir(), "share", "man1")
+	_, out, errs := run(nil, "man", dir, "-o", "json")
+	var written struct{ Pages []string }
+	if err := json.Unmarshal([]byte(out), &written); err != nil || len(written.Pages) != len(commands()) {
+		t.Fatalf("%v: %s%s", err, out, errs)
+	}
+	for _, page := range written.Pages {
+		if text := string(readFile(t, page)); !strings.Contains(text, ".SH EXAMPLE") || !strings.Contains(text, "Nov 2023") {
+			t.Errorf("%s lacks an example or the date:\n%s", page, text)
+		}
+	}
+	for _, page := range []string{"holdfast.1", "holdfast-serve.1"} {
+		cmd := exec.Command(programtest.Find(t, "man", "man-db"), "--warnings", "-l", filepath.Join(dir, page))
+		cmd.Env = append(os.Environ(), "MANWIDTH=100", "MAN_KEEP_FORMATTING=", "LC_ALL=C.UTF-8", "MANPAGER=cat")
+		var errs strings.Builder
+		cmd.Stderr = &errs
+		text, err := cmd.Output()
+		if err != nil && strings.Contains(errs.String(), "exec") {
+			programtest.Missing(t, "man cannot run here: "+errs.String())
+		}
+		if err != nil || errs.Len() > 0 || !strings.Contains(string(text), "codes:") {
+			t.Errorf("%s: %v %s\n%s", page, err, &errs, text)
+		}
+	}
+}
+
+// The linker silently ignores -X for a variable that does not exist.
+func TestDockerfileSetsTheCommit(t *testing.T) {
+	commit = "0f1e2d3c"
+	defer func() { commit = "" }()
+	if got := build(); !strings.HasPrefix(got.Commit, commit) {
+		t.Errorf("%+v", got)
+	}
+	dockerfile, err := os.ReadFile(filepath.Join("..", "..", "..", "deploy", "Dockerfile"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := "-X " + reflect.TypeFor[app]().PkgPath() + ".commit=$COMMIT"; !strings.Contains(string(dockerfile), want) {
+		t.Errorf("deploy/Dockerfile does not set it: no %s", want)
+	}
+}
+
+func TestVersionFlagSuggestsTheCommand(t *testing.T) {
+	code, _, errs := run(nil, "--version")
+	if code != ExitUsage || !strings.Contains(errs, "did you mean 'holdfast version'?") {
+		t.Errorf("exit code %d\n%s", code, errs)
+	}
+}
+
+// Scripts and service files depend on commands, flag names, types and defaults. The golden file is
+// edited by hand, together with the changelog.
+func TestCommandsAndFlagsMatchGoldenFile(t *testing.T) {
+	var got strings.Builder
+	for _, path := range commands() {
+		cmd := find(t, path...)
+		fmt.Fprintln(&got, cmd.CommandPath()+strings.TrimPrefix(cmd.Use, cmd.Name()))
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			name := "--" + f.Name
+			if f.Shorthand != "" {
+				name += ", -" + f.Shorthand
+			}
+			fmt.Fprintf(&got, "\t%s %s %q\n", name, f.Value.Type(), f.DefValue)
+		})
+	}
+	golden, err := os.ReadFile("testdata/flags.golden")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if d := diff.Diff("flags.golden", golden, "actual", []byte(got.String())); d != nil {
+		t.Errorf("the command line changed:\n%s", d)
+	}
+}

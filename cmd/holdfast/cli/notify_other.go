@@ -1,0 +1,9 @@
+//go:build !linux
+
+package cli
+
+import "time"
+
+// Only systemd needs these clocks.
+func processCPUTime() time.Duration { return 0 }
+func monotonicClock() time.Duration { return 0 }

@@ -1,0 +1,177 @@
+package demo
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"holdfast/bench/sale"
+	"holdfast/cluster/raftgroup"
+	"holdfast/stock"
+	"holdfast/storage"
+	"holdfast/wal"
+)
+
+// nodeFiles is the content of a stopped node's data directory.
+type nodeFiles struct {
+	name   string
+	log    *Replayed
+	sqlite sale.Source
+}
+
+func databasePath(dir string) string { return filepath.Join(dir, "orders.db") }
+
+func readFiles(ctx context.Context, name, dir string) (f nodeFiles, err error) {
+	if f.log, err = Replay(dir, sku); err != nil {
+		return f, err
+	}
+	f.sqlite, err = ReadSink(ctx, databasePath(dir))
+	f.name, f.sqlite.Name = name, "SQLite of "+name
+	return f, err
+}
+
+// ReadSink reads all orders and counters from an SQLite file or a PostgreSQL URL.
+func ReadSink(ctx context.Context, sink string) (sale.Source, error) {
+	src := sale.Source{Name: "database", Counters: make(map[string]sale.Counters)}
+	orders, err := storage.ReadOrders(ctx, sink)
+	if err != nil {
+		return src, err
+	}
+	var records []sale.Record
+	for _, o := range orders {
+		records = append(records, sale.Record{ID: o.ID, SKU: o.SKU, User: o.User, Key: o.Key, Qty: o.Qty, State: o.State})
+	}
+	src.Orders = sale.List(records)
+	skus, err := storage.ReadSKUs(ctx, sink)
+	for _, s := range skus {
+		src.Counters[s.SKU] = sale.Counters{Stock: s.Stock, Available: s.Available, Held: s.Held, Sold: s.Sold}
+	}
+	return src, err
+}
+
+// Replayed is the state of one SKU, rebuilt from a node's files.
+type Replayed struct {
+	// Violations lists the commands after which the counters were negative or did not add up.
+	Violations []string
+
+	sku     stock.SKU
+	orders  []stock.Order
+	shard   uint32
+	entries int
+	peak    int64                  // maximum of held + sold
+	hashes  map[uint32][]stateHash // by shard, in log order
+}
+
+type stateHash struct{ index, hash uint64 }
+
+// Replay applies the log of a stopped node to its newest snapshots, or to an empty state.
+func Replay(dir, sku string) (*Replayed, error) {
+	r := &Replayed{hashes: make(map[uint32][]stateHash)}
+	report, err := wal.Verify(nil, filepath.Join(dir, "wal"))
+	if err != nil {
+		return nil, err
+	}
+	books := make(map[uint32]*stock.Book)
+	for _, g := range report.Groups {
+		if g.ID == 0 {
+			continue // membership
+		}
+		if books[g.ID], err = r.loadSnapshot(dir, g.ID); err != nil {
+			return nil, err
+		}
+	}
+	err = wal.ReadCommands(nil, filepath.Join(dir, "wal"), func(shard uint32, index, term uint64, data []byte) error {
+		book := books[shard]
+		if book == nil || index <= r.hashes[shard][0].index {
+			return nil
+		}
+		p, err := stock.DecodeProposal(data)
+		if err != nil || p.Term != term { // A proposal from another term is dropped (R14).
+			return err
+		}
+		at := book.Begin(p.Header, index)
+		for _, c := range p.Commands {
+			book.Apply(at, c)
+			if ledger := book.Owner(c).Ledger; ledger != nil && ledger.Name() == sku {
+				r.checkCounters(ledger.View(), index)
+			}
+		}
+		r.entries++
+		r.hashes[shard] = append(r.hashes[shard], stateHash{index, book.Hash()})
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("replay the log: %w", err)
+	}
+	for shard, book := range books {
+		if ledger := book.Owner(&stock.GetSKU{SKU: sku}).Ledger; ledger != nil {
+			r.shard, r.sku, r.orders = shard, *ledger.View(), ledger.Orders()
+			return r, nil
+		}
+	}
+	return nil, fmt.Errorf("SKU %q is not in the log", sku)
+}
+
+// loadSnapshot returns the initial state of a shard and records it as the shard's first hash.
+func (r *Replayed) loadSnapshot(dir string, shard uint32) (*stock.Book, error) {
+	book := stock.NewBook()
+	snapshot, index, err := raftgroup.ReadSnapshot(nil, filepath.Join(dir, "snapshots"), shard)
+	if err == nil && snapshot != nil {
+		defer snapshot.Close()
+		book, err = stock.ReadSnapshot(snapshot)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the snapshot of shard %d: %w", shard, err)
+	}
+	r.hashes[shard] = []stateHash{{index, book.Hash()}}
+	return book, nil
+}
+
+func (r *Replayed) checkCounters(s *stock.SKU, index uint64) {
+	r.peak = max(r.peak, s.Held+s.Sold)
+	if min(s.Available, s.Held, s.Sold) < 0 || s.Available+s.Held+s.Sold != s.Stock || s.Broken {
+		r.Violations = append(r.Violations, fmt.Sprintf("invalid counters at index %d: %+v", index, sale.CountersOf(s)))
+	}
+}
+
+// Source returns the SKU's orders and counters for sale.Log.Check.
+func (r *Replayed) Source(name string) sale.Source {
+	var records []sale.Record
+	for i := range r.orders {
+		records = append(records, sale.RecordOf(&r.orders[i]))
+	}
+	return sale.Source{
+		Name: name, Orders: sale.List(records), Payments: true,
+		Counters: map[string]sale.Counters{r.sku.SKU: sale.CountersOf(&r.sku)},
+		Covers:   func(sku string) bool { return sku == r.sku.SKU },
+	}
+}
+
+// hashAt returns the state hash of a shard after index, or "" if index precedes the snapshot.
+func (r *Replayed) hashAt(shard uint32, index uint64) string {
+	for _, h := range slices.Backward(r.hashes[shard]) {
+		if h.index <= index {
+			return fmt.Sprintf("%016x", h.hash)
+		}
+	}
+	return ""
+}
+
+// peakPerUser returns the most units that one user had at the same time.
+func (r *Replayed) peakPerUser() (peak int64) {
+	slices.SortFunc(r.orders, func(a, b stock.Order) int { return cmp.Compare(a.ID.Counter, b.ID.Counter) })
+	earlier := make(map[string][]stock.Order)
+	for _, o := range r.orders {
+		units := o.Qty
+		for _, e := range earlier[o.User] {
+			if ended := max(e.CancelledAt, e.ExpiredAt); ended == 0 || ended > o.CreatedAt {
+				units += e.Qty
+			}
+		}
+		peak = max(peak, units)
+		earlier[o.User] = append(earlier[o.User], o)
+	}
+	return peak
+}

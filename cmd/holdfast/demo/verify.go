@@ -1,0 +1,158 @@
+package demo
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"holdfast/bench/sale"
+	"holdfast/cluster/meta"
+)
+
+// Row is one check, with its value according to each record. If nodes disagree, the cell lists
+// their values separated by slashes.
+type Row struct {
+	Check   string `json:"check"`
+	Clients string `json:"clients"`
+	Log     string `json:"log"`
+	SQLite  string `json:"sqlite"`
+	Pass    bool   `json:"pass"`
+}
+
+// evidence is the input of verify.
+type evidence struct {
+	units   int64
+	replies *sale.Log
+	nodes   []nodeFiles
+	shards  []meta.ShardStatus // as the running replicas reported them; nil for one node
+}
+
+// verify fills in Rows, Findings and Pass. A row also fails if the sale never exercised it.
+func (r *Result) verify(e *evidence) error {
+	var logs, databases []sale.Source
+	for _, n := range e.nodes {
+		logs, databases = append(logs, n.log.Source("log of "+n.name)), append(databases, n.sqlite)
+		r.Findings = append(r.Findings, n.log.Violations...)
+	}
+	v, err := e.replies.Check(append(logs, databases...)...)
+	if err != nil {
+		return err
+	}
+	r.Findings = append(r.Findings, v.Findings...)
+	for i, n := range e.nodes {
+		v.Sources[i].MaxPerUser = n.log.peakPerUser() // The log also has the history.
+	}
+	// row passes if ok holds and all records have the wanted value.
+	row := func(check string, want int64, ok bool, value func(sale.Summary) int64) Row {
+		var cells []string
+		for _, s := range v.Sources {
+			cells, ok = append(cells, number(value(s))), ok && value(s) == want
+		}
+		clients := value(v.Clients)
+		return Row{check, number(clients), merge(cells[:len(logs)]), merge(cells[len(logs):]), ok && clients == want}
+	}
+	sold := func(s sale.Summary) int64 { return s.Units["confirmed"] }
+	released := func(s sale.Summary) int64 { return s.Units["held"] + s.Units["cancelled"] + s.Units["expired"] }
+	r.Rows = []Row{
+		row("units sold, of "+number(e.units), e.units, true, sold),
+		e.peakRow(),
+		row("orders, compared one by one", v.Clients.Orders, v.Err() == nil,
+			func(s sale.Summary) int64 { return s.Orders }),
+		row("orders lost or changed", 0, v.Clients.Orders > 0,
+			func(s sale.Summary) int64 { return s.Missing + s.Different }),
+		row("orders never acknowledged", 0, true,
+			func(s sale.Summary) int64 { return s.Unexpected }),
+		row("duplicates after "+number(r.Counts.DoubleClicks)+" double clicks", 0, v.Contradictions == 0,
+			func(s sale.Summary) int64 { return s.Duplicates }),
+		row("most units per buyer", limitPerUser, true,
+			func(s sale.Summary) int64 { return s.MaxPerUser }),
+		row("units released and resold", v.Clients.Orders-e.units, released(v.Clients) > 0, released),
+		row("payments, "+number(r.Counts.Webhooks)+" reported twice", r.Counts.Paid, v.Violations.Lost == 0, sold),
+		clientRow("lost responses left unresolved", number(v.Unresolved)+" of "+number(r.Retried),
+			v.Unresolved == 0 && r.Retried > 0 && r.Killed != ""),
+	}
+	if len(e.nodes) > 1 {
+		r.Rows = append(r.Rows,
+			clientRow("unknown outcomes on surviving nodes", number(r.Unknown)+" of "+number(r.Counts.Requests),
+				r.Unknown == 0 && r.Counts.Requests > 0),
+			clientRow("failover pause, "+r.Killed+" to "+r.Successor, number(r.GapMS)+" ms",
+				r.GapMS > 0 && r.Successor != "" && r.Successor != r.Killed),
+			r.hashRow(e))
+	}
+	r.Pass = !slices.ContainsFunc(r.Rows, func(row Row) bool { return !row.Pass })
+	return nil
+}
+
+func clientRow(check, value string, pass bool) Row { return Row{check, value, "-", "-", pass} }
+
+// peakRow checks the counters after every command in the logs, and the final counters in SQLite.
+func (e *evidence) peakRow() Row {
+	pass := len(e.nodes) > 0
+	var peaks, stored []string
+	for _, n := range e.nodes {
+		c := n.sqlite.Counters[sku]
+		peaks, stored = append(peaks, number(n.log.peak)), append(stored, number(c.Held+c.Sold))
+		pass = pass && n.log.peak == e.units && len(n.log.Violations) == 0 && c.Held+c.Sold == e.units
+	}
+	return Row{"most units held or sold at once", "-", merge(peaks), merge(stored), pass}
+}
+
+// hashRow checks the replicas of all shards and shows the hash of the SKU's shard.
+func (r *Result) hashRow(e *evidence) Row {
+	var reported, replayed []string
+	for _, s := range e.shards {
+		if s.ID != e.nodes[0].log.shard || len(s.Replicas) != len(e.nodes) {
+			continue
+		}
+		for i, replica := range s.Replicas {
+			reported = append(reported, fmt.Sprintf("%.8s", replica.StateHash))
+			replayed = append(replayed, fmt.Sprintf("%.8s", e.nodes[i].log.hashAt(s.ID, replica.HashIndex)))
+		}
+	}
+	err := e.compareReplicas()
+	if err != nil {
+		r.Findings = append(r.Findings, err.Error())
+	}
+	pass := err == nil && reported != nil && !slices.Contains(reported, "")
+	return Row{"replica state hash", merge(reported), merge(replayed), "-", pass}
+}
+
+// compareReplicas checks that every log replays to the hashes that the running replicas reported,
+// and to the same final state.
+func (e *evidence) compareReplicas() error {
+	if err := inSync(e.shards, len(e.nodes)); err != nil {
+		return err
+	}
+	for _, s := range e.shards {
+		end := s.Replicas[0].AppliedIndex
+		for _, n := range e.nodes {
+			if got, want := n.log.hashAt(s.ID, end), e.nodes[0].log.hashAt(s.ID, end); got == "" || got != want {
+				return fmt.Errorf("shard %d, index %d: log of %s replays to %q, not %q", s.ID, end, n.name, got, want)
+			}
+			for _, r := range s.Replicas {
+				if got := n.log.hashAt(s.ID, r.HashIndex); r.HashIndex > 0 && got != "" && got != r.StateHash {
+					return fmt.Errorf("shard %d, index %d: log of %s replays to %s, but %s reported %s",
+						s.ID, r.HashIndex, n.name, got, r.Node, r.StateHash)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// merge returns the common value, or all values if they differ.
+func merge(values []string) string {
+	if len(slices.Compact(slices.Clone(values))) == 1 {
+		return values[0]
+	}
+	return strings.Join(values, " / ")
+}
+
+// number formats n with thousands separators.
+func number(n int64) string {
+	if -1000 < n && n < 1000 {
+		return strconv.FormatInt(n, 10)
+	}
+	return fmt.Sprintf("%s,%03d", number(n/1000), max(n, -n)%1000)
+}

@@ -1,0 +1,189 @@
+package demo
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/bench/sale"
+	"holdfast/cluster/meta"
+	"holdfast/stock"
+)
+
+// fixture is a correct sale of two units. Tests falsify the last node's log and rows.
+type fixture struct {
+	Result
+	evidence
+	log  *Replayed
+	rows []sale.Record
+}
+
+const testShard = 2
+
+// Orders 0 and 1 belong to one user; order 0 ends exactly when order 1 is placed.
+var testStates = []stock.State{stock.StateExpired, stock.StateConfirmed, stock.StateCancelled, stock.StateConfirmed}
+
+func newFixture(nodes int, states []stock.State) *fixture {
+	f := &fixture{Result: Result{Retried: 7, Killed: "n1", Successor: "n2", GapMS: 1000, Counts: Counts{Requests: 100, Paid: 2}}}
+	f.units, f.replies = 2, newCrowd(&Config{Units: 2}, nil).log
+	var orders []stock.Order
+	for i, state := range states {
+		o := stock.Order{
+			ID:  stock.OrderID{Partition: stock.PartitionOf(sku), SKU: 1, Counter: uint64(i + 1)},
+			SKU: sku, User: fmt.Sprint("u", i), Key: fmt.Sprint("k", i), Qty: 1, State: state, CreatedAt: stock.Time(10 * i),
+		}
+		var u sale.Update
+		switch state {
+		case stock.StateConfirmed:
+			u.Step, u.Payment, o.PaymentID = sale.Pay, o.Key, o.Key
+		case stock.StateCancelled:
+			u.Step, o.CancelledAt = sale.Cancel, o.CreatedAt+1
+		default:
+			o.User, o.ExpiredAt = "u1", 10
+		}
+		u.ID, u.Order = o.ID.String(), sale.Order{Key: o.Key, SKU: sku, User: o.User, Qty: 1}
+		f.replies.Placed(u.Order, sale.Reply{Status: sale.Accepted, ID: u.ID})
+		if u.Step != 0 {
+			f.replies.Updated(u, sale.Accepted)
+		}
+		orders, f.rows = append(orders, o), append(f.rows, sale.RecordOf(&o))
+	}
+	f.shards = []meta.ShardStatus{{ID: testShard, Leader: "n2"}}
+	for i := range nodes {
+		name := fmt.Sprint("n", i+1)
+		f.log = &Replayed{
+			sku: stock.SKU{Spec: stock.Spec{SKU: sku, Stock: 2}, Sold: 2}, orders: slices.Clone(orders), peak: 2,
+			shard: testShard, hashes: map[uint32][]stateHash{testShard: {{8, 0x99}, {10, 0xaa}, {13, 0xbb}}},
+		}
+		f.nodes = append(f.nodes, nodeFiles{name, f.log, f.log.Source("SQLite")})
+		f.shards[0].Replicas = append(f.shards[0].Replicas,
+			meta.ReplicaStatus{Node: name, Role: meta.Voter, AppliedIndex: 15, HashIndex: 10, StateHash: "00000000000000aa"})
+	}
+	return f
+}
+
+// expect verifies the sale. failing is the beginning of a row that must fail, or "" if all must
+// pass.
+func (f *fixture) expect(t *testing.T, failing string) {
+	t.Helper()
+	f.nodes[len(f.nodes)-1].sqlite.Orders = sale.List(f.rows)
+	if err := f.verify(&f.evidence); err != nil {
+		t.Fatal(err)
+	}
+	failed := slices.ContainsFunc(f.Rows, func(r Row) bool { return !r.Pass && strings.HasPrefix(r.Check, failing) })
+	if f.Pass != (failing == "") || failed == f.Pass {
+		t.Errorf("want failing row %q, got %+v\n%q", failing, f.Rows, f.Findings)
+	}
+}
+
+func TestCorrectSalePasses(t *testing.T) {
+	newFixture(1, testStates).expect(t, "")
+	newFixture(3, testStates).expect(t, "")
+}
+
+func TestSaleWithoutReleasedUnitsFails(t *testing.T) {
+	newFixture(1, []stock.State{stock.StateConfirmed, stock.StateConfirmed}).expect(t, "units released")
+}
+
+type falsification struct {
+	row    string
+	change func(*fixture)
+}
+
+func TestIncorrectSaleFailsItsRow(t *testing.T) {
+	extraRow := func(key string) func(*fixture) {
+		return func(f *fixture) { f.rows = append(f.rows, sale.Record{ID: "x", SKU: sku, Key: key, State: "expired"}) }
+	}
+	for name, test := range map[string]falsification{
+		"oversold":                 {"units sold", func(f *fixture) { f.units-- }},
+		"undersold":                {"units sold", func(f *fixture) { f.units++ }},
+		"briefly oversold":         {"most units held", func(f *fixture) { f.log.peak++ }},
+		"invalid counters":         {"most units held", func(f *fixture) { f.log.checkCounters(&stock.SKU{Sold: 1}, 5) }},
+		"empty log":                {"most units held", func(f *fixture) { f.log.peak = 0 }},
+		"no counters in SQLite":    {"most units held", func(f *fixture) { clear(f.nodes[0].sqlite.Counters) }},
+		"wrong counters in log":    {"orders, compared", func(f *fixture) { f.log.sku.Sold-- }},
+		"wrong counters in SQLite": {"orders, compared", func(f *fixture) { f.nodes[0].sqlite.Counters[sku] = sale.Counters{Stock: 2, Held: 2} }},
+		"wrong quantity":           {"orders, compared", func(f *fixture) { f.rows[2].Qty = 2 }},
+		"still held in SQLite":     {"orders, compared", func(f *fixture) { f.rows[0].State = "held" }},
+		"lost in log":              {"orders lost", func(f *fixture) { f.log.orders = f.log.orders[1:] }},
+		"lost in SQLite":           {"orders lost", func(f *fixture) { f.rows = f.rows[1:] }},
+		"paid but expired":         {"orders lost", func(f *fixture) { f.log.orders[1].State = stock.StateExpired }},
+		"cancelled but sold":       {"orders lost", func(f *fixture) { f.rows[2].State = "confirmed" }},
+		"wrong user":               {"orders lost", func(f *fixture) { f.log.orders[3].User = "other" }},
+		"wrong key":                {"orders lost", func(f *fixture) { f.log.orders[1].Key = "k0" }},
+		"unacknowledged order":     {"orders never", extraRow("new")},
+		"two orders for one key":   {"duplicates", extraRow("k0")},
+		"contradictory replies":    {"duplicates", func(f *fixture) { f.replies.Contradict("wrong") }},
+		"two units for one user":   {"most units per", func(f *fixture) { f.rows[3].User = "u1" }},
+		"overlapping holds":        {"most units per", func(f *fixture) { f.log.orders[0].ExpiredAt++ }},
+		"unit not resold":          {"units released", func(f *fixture) { f.log.orders[1].State = stock.StateCancelled }},
+		"wrong payment":            {"payments", func(f *fixture) { f.log.orders[1].PaymentID = "other" }},
+		"extra payment":            {"payments", func(f *fixture) { f.Counts.Paid++ }},
+		"unresolved outcome":       {"lost responses", func(f *fixture) { f.replies.Placed(sale.Order{SKU: sku}, sale.Reply{}) }},
+		"no response lost":         {"lost responses", func(f *fixture) { f.Retried = 0 }},
+		"no kill":                  {"lost responses", func(f *fixture) { f.Killed = "" }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, nodes := range []int{1, 3} {
+				f := newFixture(nodes, testStates)
+				test.change(f)
+				f.expect(t, test.row)
+			}
+		})
+	}
+}
+
+func TestIncorrectClusterFailsItsRow(t *testing.T) {
+	replica := func(f *fixture) *meta.ReplicaStatus { return &f.shards[0].Replicas[1] }
+	for name, test := range map[string]falsification{
+		"different hash":      {"replica", func(f *fixture) { replica(f).StateHash = "00000000000000ab" }},
+		"diverged":            {"replica", func(f *fixture) { replica(f).Down = "diverged: entry 10" }},
+		"lagging":             {"replica", func(f *fixture) { replica(f).AppliedIndex-- }},
+		"no hash":             {"replica", func(f *fixture) { replica(f).HashIndex, replica(f).StateHash = 0, "" }},
+		"missing replica":     {"replica", func(f *fixture) { f.shards[0].Replicas = f.shards[0].Replicas[:2] }},
+		"no status":           {"replica", func(f *fixture) { f.shards = nil }},
+		"wrong shard":         {"replica", func(f *fixture) { f.shards[0].ID++ }},
+		"log differs at hash": {"replica", func(f *fixture) { f.log.hashes[testShard][1].hash++ }},
+		"log differs at end":  {"replica", func(f *fixture) { f.log.hashes[testShard][2].hash++ }},
+		"empty log":           {"replica", func(f *fixture) { f.log.hashes = nil }},
+		"unknown outcome":     {"unknown", func(f *fixture) { f.Unknown = 1 }},
+		"no requests":         {"unknown", func(f *fixture) { f.Counts.Requests = 0 }},
+		"no order after kill": {"failover", func(f *fixture) { f.GapMS = 0 }},
+		"no successor":        {"failover", func(f *fixture) { f.Successor = "" }},
+		"same leader":         {"failover", func(f *fixture) { f.Successor = f.Killed }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(3, testStates)
+			test.change(f)
+			f.expect(t, test.row)
+		})
+	}
+}
+
+func TestLongestGapOverlapsTheKill(t *testing.T) {
+	for want, acceptedMS := range map[int64][]int64{
+		1210: {10, 990, 2200, 2210},
+		1580: {10, 990, 1020, 2600}, // a response was in flight
+		11:   {10, 990, 1001},
+		600:  {990, 1500, 2100, 9000},
+		0:    {10, 990},
+	} {
+		var accepted []time.Time
+		for _, ms := range acceptedMS {
+			accepted = append(accepted, time.UnixMilli(ms))
+		}
+		if got := longestGap(accepted, time.UnixMilli(1000)).Milliseconds(); got != want {
+			t.Errorf("%v: %d ms, want %d", acceptedMS, got, want)
+		}
+	}
+}
+
+func TestNumberGroupsThousands(t *testing.T) {
+	for n, want := range map[int64]string{0: "0", 999: "999", 1000: "1,000", 1234567: "1,234,567", -1034: "-1,034"} {
+		if got := number(n); got != want {
+			t.Errorf("number(%d) = %q, want %q", n, got, want)
+		}
+	}
+}

@@ -1,0 +1,213 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"holdfast/actors"
+	"holdfast/cluster/membership"
+	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
+	"holdfast/stock"
+	"holdfast/storage"
+)
+
+const (
+	maintenanceInterval = 250 * time.Millisecond
+	// sinkTimeout is how long eviction waits for a lagging sink, which must then be seeded by a
+	// peer.
+	sinkTimeout = 10 * time.Minute
+	pageTimeout = 10 * time.Second
+	// A failed task waits this long before it may start again.
+	seedBackoff, raiseBackoff = 2 * time.Second, 10 * time.Second
+)
+
+// maintainer applies the status of other nodes to the local components.
+type maintainer struct {
+	*Node
+	shards  []sinkState // indexed by shard id
+	raising atomic.Bool
+	// The table versions of the last successful and the last failed write to tableFile.
+	savedVersion, failedVersion uint64
+}
+
+type sinkState struct {
+	laggards *storage.Laggards // nil unless this node leads the shard
+	seeding  atomic.Bool
+	source   int // selects the peer to seed from; owned by the seeding task
+}
+
+func (mt *maintainer) run() {
+	defer mt.saveTable() // The last table may show that this node was removed.
+	for running := true; running; running = sleep(mt.ctx, maintenanceInterval) {
+		nodes := mt.nodeReports()
+		for id, st := range mt.flushStatus() {
+			if group, r := mt.groups.Group(id), mt.gateway.Replica(id); group != nil && r != nil {
+				if config, known := group.Configuration(); known {
+					mt.maintainShard(r, config.Members, st, nodes)
+				}
+			}
+		}
+		mt.raiseLevel()
+		mt.saveTable()
+		mt.port.Recheck()
+	}
+}
+
+func (n *Node) nodeReports() map[string]membership.NodeReport {
+	byID := make(map[string]membership.NodeReport)
+	for _, report := range n.members.Nodes() {
+		byID[report.Node] = report
+	}
+	return byID
+}
+
+// maintainShard passes the members' memory pressure, state hashes (rule R24) and flush positions
+// (rule R27) to the local replica.
+func (mt *maintainer) maintainShard(
+	r *actors.Replica, members []meta.Member, local storage.Status, nodes map[string]membership.NodeReport,
+) {
+	pressure := actors.NoPressure
+	sinks := make(map[string]storage.SinkIndex)
+	var sources []string
+	for _, m := range members {
+		id, node := meta.RaftID(m.Node, m.Number), nodes[m.Node]
+		// The fullest voter counts. An unreachable voter does not, or a lost node would stop sales.
+		if m.Role == meta.Voter && node.Reachable {
+			pressure = max(pressure, pressureOf(node.Memory))
+		}
+		switch remote := node.Replica(local.Shard); {
+		case m.Node == mt.cfg.NodeID:
+			sinks[id] = storage.SinkIndex{Index: local.Index, Known: true}
+		case remote == nil || remote.Number != m.Number:
+			sinks[id] = storage.SinkIndex{}
+		default:
+			sinks[id] = storage.SinkIndex{Index: remote.Flushed, Known: remote.Flushed > 0}
+			r.ReportHash(id, remote.HashIndex, remote.Hash)
+			if !remote.Seeding {
+				sources = append(sources, m.Node)
+			}
+		}
+	}
+	r.SetMemoryPressure(pressure)
+	if local.Missing.Any() && len(sources) > 0 {
+		mt.startOnce(&mt.shards[local.Shard].seeding, func() { mt.seed(local.Shard, sources) })
+	}
+	mt.allowEviction(r, local, sinks)
+}
+
+// allowEviction gives a leader the index up to which all required sinks have the rows.
+func (mt *maintainer) allowEviction(r *actors.Replica, local storage.Status, sinks map[string]storage.SinkIndex) {
+	switch term, state := r.Term(), &mt.shards[local.Shard]; {
+	case term == 0:
+		state.laggards = nil
+	case storage.SharedSink(mt.cfg.Sink) || len(sinks) < 2:
+		r.FlushedEverywhere(term, local.Index)
+	default:
+		state.laggards = cmp.Or(state.laggards, &storage.Laggards{Timeout: sinkTimeout})
+		state.laggards.Mark(time.Now(), sinks)
+		ctx, cancel := context.WithTimeout(mt.ctx, maintenanceInterval)
+		defer cancel()
+		if mark, err := mt.gateway.Slot(local.Shard).FlushMark(ctx); err == nil {
+			r.FlushedEverywhere(term, storage.LeastFlushed(mark, slices.Collect(maps.Values(sinks))...))
+		}
+	}
+}
+
+// startOnce runs a task in the background unless it is already running.
+func (mt *maintainer) startOnce(running *atomic.Bool, task func()) {
+	if running.CompareAndSwap(false, true) {
+		mt.wg.Go(func() {
+			defer running.Store(false)
+			task()
+		})
+	}
+}
+
+// seed copies rows that the local sink lacks from the sinks of other nodes.
+func (mt *maintainer) seed(shard uint32, sources []string) {
+	// Each run starts at another peer, because the previous peer may lack the same rows.
+	next := mt.shards[shard].source
+	mt.shards[shard].source++
+	err := mt.flusher.Seed(mt.ctx, shard, func(ctx context.Context, after string, limit int) (p storage.Page, err error) {
+		for range sources {
+			if p, err = mt.fetchRows(ctx, sources[next%len(sources)], shard, after, limit); err == nil {
+				break
+			}
+			next++
+		}
+		return p, err
+	})
+	if err != nil && mt.ctx.Err() == nil && !errors.Is(err, storage.ErrNoShard) {
+		mt.cfg.Logger.Warn("seeding storage from peers failed; retrying", "shard", shard, "error", err)
+		sleep(mt.ctx, seedBackoff)
+	}
+}
+
+// fetchRows requests one page. The request is: shard (uint32), limit (uint32), the previous key.
+func (n *Node) fetchRows(ctx context.Context, node string, shard uint32, after string, limit int) (storage.Page, error) {
+	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+	defer cancel()
+	head := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, shard), uint32(limit))
+	request := peer.Request{Kind: peer.KindSinkRows, Body: append(head, after...)}
+	body, err := n.port.Call(ctx, node, n.members.AddressOf(node), request)
+	if err != nil {
+		return storage.Page{}, fmt.Errorf("node %s: %w", node, err)
+	}
+	return storage.DecodePage(body)
+}
+
+func (n *Node) serveRows(ctx context.Context, r peer.Request) ([]byte, error) {
+	if len(r.Body) < 8 {
+		return nil, fmt.Errorf("%w: node: truncated request for rows", stock.ErrNotExecuted)
+	}
+	shard, limit, after := binary.BigEndian.Uint32(r.Body), binary.BigEndian.Uint32(r.Body[4:]), string(r.Body[8:])
+	page, err := n.flusher.Rows(ctx, shard, after, int(min(limit, storage.MaxPageRows)))
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", stock.ErrNotExecuted, err)
+	}
+	return storage.EncodePage(page), nil
+}
+
+// raiseLevel makes the meta leader raise the feature level once all nodes support it (rule R1).
+func (mt *maintainer) raiseLevel() {
+	group, table, level := mt.groups.Group(metaGroup), mt.members.Table(), mt.cfg.World.Level
+	for _, node := range table.Nodes {
+		level = min(level, node.Level)
+	}
+	if !table.Created() || level <= table.Level || group == nil || !group.Leads(group.Term()) {
+		return
+	}
+	mt.startOnce(&mt.raising, func() {
+		if out, err := mt.members.Do(mt.ctx, &meta.RaiseLevel{Level: level}); err != nil || out.Code != meta.OK {
+			mt.cfg.Logger.Warn("raising the feature level failed; retrying", "to", level, "error", cmp.Or(err, out.Err()))
+			sleep(mt.ctx, raiseBackoff)
+		}
+	})
+}
+
+// saveTable caches the table, so that a restarted node can find its peers.
+func (mt *maintainer) saveTable() {
+	table := mt.members.Table()
+	if !table.Created() || table.Version == mt.savedVersion {
+		return
+	}
+	b, err := meta.EncodeMessage(table)
+	if err == nil {
+		err = writeDurably(filepath.Join(mt.cfg.DataDir, tableFile), b)
+	}
+	if err == nil {
+		mt.savedVersion = table.Version
+	} else if mt.failedVersion != table.Version {
+		mt.failedVersion = table.Version
+		mt.cfg.Logger.Warn("cannot save the cluster table", "version", table.Version, "error", err)
+	}
+}

@@ -1,0 +1,68 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"net"
+	"os"
+	"runtime/metrics"
+
+	"golang.org/x/sys/unix"
+)
+
+// pauseAccept makes a listener refuse connections but keep its port. During startup, clients then
+// fail over at once instead of waiting in the backlog.
+func pauseAccept(l net.Listener) error {
+	return withSocket(l, func(fd int) error { return unix.Shutdown(fd, unix.SHUT_RD) })
+}
+
+// resumeAccept undoes pauseAccept. It fails if another socket listens on the port by now.
+func resumeAccept(l net.Listener) error {
+	const backlog = 1 << 16 // The kernel lowers it to somaxconn.
+	return withSocket(l, func(fd int) error { return unix.Listen(fd, backlog) })
+}
+
+func withSocket(l net.Listener, call func(fd int) error) error {
+	tcp, ok := l.(*net.TCPListener)
+	if !ok {
+		return nil
+	}
+	var callErr error
+	raw, err := tcp.SyscallConn()
+	if err == nil {
+		err = raw.Control(func(fd uintptr) { callErr = call(int(fd)) })
+	}
+	if err = cmp.Or(err, callErr); err != nil {
+		return fmt.Errorf("%w: %v: %w", ErrListen, l.Addr(), err)
+	}
+	return nil
+}
+
+// freeBytes returns the disk space available to this user, or the maximum if it is unknown.
+func freeBytes(dir string) uint64 {
+	var s unix.Statfs_t
+	if err := unix.Statfs(dir, &s); err != nil || s.Bsize <= 0 || s.Bavail > math.MaxUint64/uint64(s.Bsize) {
+		return math.MaxUint64
+	}
+	return s.Bavail * uint64(s.Bsize)
+}
+
+// dataLimit returns the memory that "ulimit -d" leaves to the Go runtime, or 0 without that limit.
+// The kernel counts address space, which never shrinks, so a fifth stays in reserve.
+func dataLimit() int64 {
+	const threadReserve = 96 << 20 // With cgo, each later thread takes an 8 MiB stack.
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_DATA, &limit); err != nil || limit.Cur >= math.MaxInt64 {
+		return 0
+	}
+	var skip, dataPages int64
+	statm, _ := os.ReadFile("/proc/self/statm")
+	if _, err := fmt.Sscan(string(statm), &skip, &skip, &skip, &skip, &skip, &dataPages); err != nil {
+		return 0
+	}
+	total := []metrics.Sample{{Name: "/memory/classes/total:bytes"}}
+	metrics.Read(total)
+	outsideGo := dataPages*int64(os.Getpagesize()) - int64(total[0].Value.Uint64())
+	return max(1, (int64(limit.Cur)-outsideGo-threadReserve)/5*4)
+}

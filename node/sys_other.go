@@ -1,0 +1,15 @@
+//go:build !linux
+
+package node
+
+import (
+	"math"
+	"net"
+)
+
+// These functions have an effect on Linux only; see sys_linux.go.
+
+func pauseAccept(net.Listener) error  { return nil }
+func resumeAccept(net.Listener) error { return nil }
+func freeBytes(string) uint64         { return math.MaxUint64 }
+func dataLimit() int64                { return 0 }

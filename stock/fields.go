@@ -1,0 +1,354 @@
+package stock
+
+import (
+	"fmt"
+	"math"
+	"slices"
+)
+
+// This file lists the fields of everything that is serialized per order: commands in the log,
+// requests and outcomes between nodes, and rows in snapshots. Each list both encodes and decodes
+// (see Codec). Changing a list changes stored bytes: follow docs/changing-an-order.md.
+
+// message encodes or decodes a command or query as [kind, fields...]. Administrative commands are
+// rare, so they use reflection instead of a list: [kind, [struct fields...]].
+func (c *Codec) message(m any) {
+	switch m := m.(type) {
+	case *Place:
+		c.keyed(KindPlace, &m.Meta, 4)
+		c.Text(&m.SKU, MaxNameBytes)
+		c.Text(&m.User, MaxNameBytes)
+		c.Int(&m.Qty)
+		c.Text(&m.ClientRef, MaxClientRefBytes)
+	case *Confirm:
+		c.keyed(KindConfirm, &m.Meta, 2)
+		c.orderID(&m.Order)
+		c.Text(&m.PaymentID, MaxNameBytes)
+	case *Cancel:
+		c.keyed(KindCancel, &m.Meta, 2)
+		c.orderID(&m.Order)
+		c.Text(&m.Reason, MaxReasonBytes)
+	case *Return:
+		c.keyed(KindReturn, &m.Meta, 3)
+		c.orderID(&m.Order)
+		c.Int(&m.Qty)
+		c.Bool(&m.Restock)
+	case *Fence:
+		c.keyed(KindFence, &m.Meta, 1)
+		c.Text(&m.SKU, MaxNameBytes)
+	case *Expire:
+		c.kind(KindExpire, 1)
+		c.Text(&m.SKU, MaxNameBytes)
+	case *GetOrder:
+		c.kind(kindGetOrder, 1)
+		c.orderID(&m.Order)
+	case *GetOutcome:
+		c.kind(kindGetOutcome, 3)
+		c.Text(&m.SKU, MaxNameBytes)
+		c.Text(&m.Caller, MaxNameBytes)
+		c.Text(&m.Key, MaxKeyBytes)
+	case *GetSKU:
+		c.kind(kindGetSKU, 1)
+		c.Text(&m.SKU, MaxNameBytes)
+	case *Init, *OpenTerm, *Create, *Update, *Adjust, *Freeze, *SetSettings,
+		*FlushMark, *FlushSpan, *RaiseLevel, *HashMark, *RaiseEpoch:
+		c.admin(m.(Command))
+	default:
+		c.stop(fmt.Errorf("%w: %T", ErrUnknownCommand, m))
+	}
+}
+
+// kind encodes or decodes the start of a message with the given number of fields, at most 14.
+func (c *Codec) kind(k Kind, fields byte) {
+	header := mpFixArray | (1 + fields)
+	if c.decoding {
+		c.Check(c.next() == header && c.next() == byte(k), "wrong number of fields")
+	} else {
+		c.out = append(c.out, header, byte(k))
+	}
+}
+
+// keyed is like kind, and also encodes or decodes the Meta that precedes the fields.
+func (c *Codec) keyed(k Kind, m *Meta, fields byte) {
+	c.kind(k, 4+fields)
+	c.Text(&m.Caller, MaxNameBytes)
+	c.Text(&m.Key, MaxKeyBytes)
+	c.Time(&m.Deadline)
+	c.Bool(&m.Retry)
+}
+
+func (c *Codec) orderID(id *OrderID) {
+	c.Array(4)
+	Uint(c, &id.Epoch, math.MaxUint16)
+	Uint(c, &id.Partition, Partitions-1)
+	Uint(c, &id.SKU, math.MaxUint32)
+	Uint(c, &id.Counter, math.MaxUint64)
+}
+
+func (c *Codec) admin(m Command) {
+	c.kind(m.Kind(), 1)
+	c.reflected(m)
+	c.Check(withinLimits(m), "command field out of range")
+	if m, ok := m.(*RaiseLevel); ok && m.Level > Level {
+		c.stop(fmt.Errorf("%w: level %d", ErrUnknownCommand, m.Level))
+	}
+}
+
+// withinLimits checks the fields of an administrative command.
+func withinLimits(c Command) bool {
+	if m := c.Head(); m != nil && (len(m.Caller) > MaxNameBytes || len(m.Key) > MaxKeyBytes) {
+		return false
+	}
+	switch c := c.(type) {
+	case *Init:
+		return validPartitions(c.Partitions)
+	case *Create:
+		return len(c.Spec.SKU) <= MaxNameBytes
+	case *Update:
+		return len(c.SKU) <= MaxNameBytes
+	case *Adjust:
+		return len(c.SKU) <= MaxNameBytes && len(c.Reason) <= MaxReasonBytes
+	case *Freeze:
+		return len(c.SKU) <= MaxNameBytes
+	case *HashMark:
+		return c.valid()
+	case *RaiseEpoch:
+		return c.Epoch <= MaxEpoch
+	}
+	return true
+}
+
+func validPartitions(ps []Partition) bool {
+	return len(ps) == 0 || len(ps) <= Partitions && slices.Max(ps) < Partitions
+}
+
+// commandSlabs allocates decoded order commands in groups, because they share a lifetime.
+type commandSlabs struct {
+	places   []Place
+	confirms []Confirm
+	cancels  []Cancel
+	returns  []Return
+	fences   []Fence
+	expires  []Expire
+}
+
+func fromSlab[T any](slab *[]T, left int) *T {
+	if len(*slab) == 0 {
+		*slab = make([]T, min(left, 32))
+	}
+	c := &(*slab)[0]
+	*slab = (*slab)[1:]
+	return c
+}
+
+// newMessage returns an empty message, or nil for an unknown kind. left counts the messages still
+// to be decoded, including this one.
+func (s *commandSlabs) newMessage(k Kind, left int) any {
+	switch k {
+	case KindPlace:
+		return fromSlab(&s.places, left)
+	case KindConfirm:
+		return fromSlab(&s.confirms, left)
+	case KindCancel:
+		return fromSlab(&s.cancels, left)
+	case KindReturn:
+		return fromSlab(&s.returns, left)
+	case KindFence:
+		return fromSlab(&s.fences, left)
+	case KindExpire:
+		return fromSlab(&s.expires, left)
+	}
+	if constructor := constructors[k]; constructor != nil {
+		return constructor()
+	}
+	return nil
+}
+
+func construct[T any]() any { return new(T) }
+
+var constructors = [math.MaxUint8 + 1]func() any{
+	KindInit:       construct[Init],
+	KindOpenTerm:   construct[OpenTerm],
+	KindCreate:     construct[Create],
+	KindUpdate:     construct[Update],
+	KindAdjust:     construct[Adjust],
+	KindFreeze:     construct[Freeze],
+	KindSettings:   construct[SetSettings],
+	KindFlushMark:  construct[FlushMark],
+	KindFlushSpan:  construct[FlushSpan],
+	KindRaiseLevel: construct[RaiseLevel],
+	KindHashMark:   construct[HashMark],
+	KindRaiseEpoch: construct[RaiseEpoch],
+	kindGetOrder:   construct[GetOrder],
+	kindGetOutcome: construct[GetOutcome],
+	kindGetSKU:     construct[GetSKU],
+}
+
+// peekMessage returns an empty message of the kind that comes next, or nil after an error.
+func (c *Codec) peekMessage(left int) any {
+	start := c.off
+	c.Len(0, math.MaxInt)
+	kind := c.readUint(c.next(), math.MaxUint64)
+	m := c.slabs.newMessage(Kind(min(kind, math.MaxUint8)), left)
+	if m == nil {
+		c.stop(fmt.Errorf("%w: kind %d", ErrUnknownCommand, kind))
+		return nil
+	}
+	c.off = start
+	return m
+}
+
+// Requests encodes or decodes the elements of a list of commands and queries.
+func (c *Codec) Requests(list []Request) {
+	for i := 0; i < len(list) && c.err == nil; i++ {
+		if c.decoding {
+			list[i], _ = c.peekMessage(len(list) - i).(Request) // message rejects nil
+		}
+		c.message(list[i])
+	}
+}
+
+// AppendRequest appends one element of a list of requests. On error it returns b unchanged.
+func AppendRequest(b []byte, r Request) ([]byte, error) {
+	c := NewEncoder(b)
+	if c.message(r); c.err != nil {
+		return b, c.err
+	}
+	return c.out, nil
+}
+
+// Outcome encodes or decodes an outcome.
+func (c *Codec) Outcome(o *Outcome) {
+	c.Array(5)
+	Uint(c, &o.Code, Internal)
+	c.Check(o.Code != 0, "missing outcome code")
+	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1
+	if Uint(c, &flags, 3); c.decoding {
+		o.Replayed, o.Unconfirmed = flags&1 != 0, flags&2 != 0
+	}
+	if present(c, &o.Order) {
+		c.order(o.Order)
+	}
+	if present(c, &o.SKU) {
+		c.sku(o.SKU)
+	}
+	if present(c, &o.Detail) {
+		c.detail(o.Detail)
+	}
+}
+
+func bit(v bool) uint64 {
+	if v {
+		return 1
+	}
+	return 0
+}
+
+func (c *Codec) order(o *Order) {
+	c.Array(19)
+	c.orderID(&o.ID)
+	c.Text(&o.SKU, MaxNameBytes)
+	c.Text(&o.User, MaxNameBytes)
+	c.Text(&o.Caller, MaxNameBytes)
+	c.Text(&o.Key, MaxKeyBytes)
+	c.Text(&o.ClientRef, MaxClientRefBytes)
+	c.Text(&o.PaymentID, MaxNameBytes)
+	c.Int(&o.Qty)
+	c.Int(&o.ReturnedQty)
+	Uint(c, &o.State, math.MaxUint8)
+	Uint(c, &o.Mode, math.MaxUint8)
+	c.Time(&o.CreatedAt)
+	c.Time(&o.ConfirmedAt)
+	c.Time(&o.CancelledAt)
+	c.Time(&o.ExpiredAt)
+	c.Time(&o.ReturnedAt)
+	c.Time(&o.ExpiresAt)
+	c.Time(&o.UpdatedAt)
+	Uint(c, &o.Version, math.MaxUint64)
+}
+
+func (c *Codec) sku(s *SKU) {
+	c.Array(16)
+	c.Text(&s.SKU, MaxNameBytes)
+	c.Int(&s.Stock)
+	Uint(c, &s.Mode, math.MaxUint8)
+	c.Int(&s.HoldTTLMS)
+	c.Int(&s.LimitPerUser)
+	c.Int(&s.MaxQty)
+	c.Time(&s.OpensAt)
+	c.Time(&s.ClosesAt)
+	c.Bool(&s.Hot)
+	Uint(c, &s.Number, math.MaxUint32)
+	c.Int(&s.Available)
+	c.Int(&s.Held)
+	c.Int(&s.Sold)
+	c.Bool(&s.Frozen)
+	c.Bool(&s.Broken)
+	Uint(c, &s.Version, math.MaxUint64)
+}
+
+const maxDiffers = 32
+
+func (c *Codec) detail(d *Detail) {
+	c.Array(16)
+	c.Time(&d.OpensAt)
+	c.Time(&d.ClosesAt)
+	c.Int(&d.MaxQty)
+	c.Int(&d.Limit)
+	c.Int(&d.Used)
+	c.Int(&d.Available)
+	c.Int(&d.Held)
+	c.Time(&d.NextReleaseAt)
+	c.Time(&d.ExpiredAt)
+	Uint(c, &d.State, math.MaxUint8)
+	c.Int(&d.Returnable)
+	c.Text(&d.FirstPaymentID, MaxNameBytes)
+	for i := range Slice(c, &d.Differs, maxDiffers) {
+		c.Text(&d.Differs[i], MaxNameBytes)
+	}
+	c.Text(&d.Field, MaxNameBytes)
+	c.Text(&d.Reason, MaxReasonBytes)
+	c.Text(&d.Bound, MaxNameBytes)
+}
+
+func (c *Codec) row(r *row) {
+	c.Array(15)
+	Uint(c, &r.state, stateFence)
+	Uint(c, &r.epoch, math.MaxUint16)
+	Uint(c, &r.user, math.MaxUint32)
+	Uint(c, &r.caller, math.MaxUint32)
+	c.textBytes(&r.key, MaxKeyBytes)
+	c.textBytes(&r.clientRef, MaxClientRefBytes)
+	c.textBytes(&r.paymentID, MaxNameBytes)
+	c.Int(&r.qty)
+	c.Int(&r.returned)
+	c.Time(&r.created)
+	c.Time(&r.confirmed)
+	c.Time(&r.ended)
+	c.Time(&r.expires)
+	c.Array(2) // the last change
+	c.Time(&r.updated)
+	Uint(c, &r.version, math.MaxUint64)
+	Uint(c, &r.firstVersion, math.MaxUint64)
+}
+
+func (c *Codec) user(u *userRow) {
+	c.Array(2)
+	c.textBytes(&u.name, MaxNameBytes)
+	c.Int(&u.used)
+}
+
+func (c *Codec) returnRecord(r *returnRecord) {
+	c.Array(11)
+	c.Text(&r.key, MaxKeyBytes)
+	Uint(c, &r.caller, math.MaxUint32)
+	c.Bool(&r.restock)
+	c.Bool(&r.paid)
+	Uint(c, &r.state, StateReturned)
+	c.Int(&r.qty)
+	Uint(c, &r.counter, math.MaxUint64)
+	Uint(c, &r.previous, math.MaxUint64)
+	c.Int(&r.total)
+	c.Time(&r.at)
+	Uint(c, &r.version, math.MaxUint64)
+}

@@ -1,0 +1,434 @@
+package stock
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vmihailenco/msgpack/v5"
+	"pgregory.net/rapid"
+)
+
+// everyRequest holds each kind of request; the commands are those of the proposals' golden file.
+func everyRequest() (rs []Request) {
+	for _, c := range everyCommand().Commands {
+		if r, ok := c.(Request); ok {
+			rs = append(rs, r)
+		}
+	}
+	id := OrderID{Epoch: 2, Partition: 1023, SKU: 70_000, Counter: 1 << 40}
+	return append(rs, &GetOrder{Order: id}, &GetOutcome{SKU: "sneaker-42", Caller: "shop", Key: "k"}, &GetSKU{SKU: "sneaker-42"})
+}
+
+// everyOutcome fills each field and every form an outcome can have.
+func everyOutcome() (outs []Outcome) {
+	outs = append(outs, Outcome{Code: SoldOut})
+	var full Outcome
+	fill(reflect.ValueOf(&full).Elem(), new(int64))
+	full.Code = InvalidState
+	return append(outs, full, Outcome{Code: OK, Order: full.Order}, Outcome{Code: Internal, SKU: full.SKU}, Outcome{Code: Overloaded, Detail: full.Detail})
+}
+
+// fill gives every field a distinct value, to expose omitted or swapped fields.
+func fill(v reflect.Value, last *int64) {
+	*last++
+	switch v.Kind() {
+	case reflect.Struct:
+		for i := range v.NumField() {
+			fill(v.Field(i), last)
+		}
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(v.Elem(), last)
+	case reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 2, 2))
+		fill(v.Index(0), last)
+		fill(v.Index(1), last)
+	case reflect.String:
+		v.SetString(strings.Repeat("x", int(*last%40)) + "é")
+	case reflect.Bool:
+		v.SetBool(true)
+	case reflect.Int64:
+		v.SetInt(-1 << (*last % 60))
+	default:
+		v.SetUint(uint64(*last))
+	}
+}
+
+func wireMessage(t testing.TB, rs []Request, outs []Outcome) []byte {
+	t.Helper()
+	c := NewEncoder(nil)
+	c.Array(len(rs) + len(outs))
+	c.Requests(rs)
+	for i := range outs {
+		c.Outcome(&outs[i])
+	}
+	if err := c.End(); err != nil {
+		t.Fatal(err)
+	}
+	return c.Bytes()
+}
+
+func readWire(message []byte, requests int) (rs []Request, outs []Outcome, err error) {
+	c := NewDecoder(message)
+	n := c.Len(0, len(message))
+	rs = make([]Request, min(n, requests))
+	c.Requests(rs)
+	outs = make([]Outcome, n-len(rs))
+	for i := range outs {
+		c.Outcome(&outs[i])
+	}
+	return rs, outs, c.End()
+}
+
+func appendCommand(b []byte, cmd Command) ([]byte, error) {
+	c := NewEncoder(b)
+	c.message(cmd)
+	return c.Bytes(), c.End()
+}
+
+func TestGoldenWire(t *testing.T) {
+	path := filepath.Join("testdata", "wire_v1.hex")
+	now := wireMessage(t, everyRequest(), everyOutcome())
+	if *update {
+		if err := os.WriteFile(path, hexLines(now), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	golden, err := hex.DecodeString(strings.Join(strings.Fields(string(text)), ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustBytes(t, path, now, golden)
+	rs, outs, err := readWire(golden, len(everyRequest()))
+	if err != nil || !reflect.DeepEqual(rs, everyRequest()) || !reflect.DeepEqual(outs, everyOutcome()) {
+		t.Fatalf("read %+v, %+v, %v", rs, outs, err)
+	}
+	var loose []any
+	d := msgpack.NewDecoder(bytes.NewReader(golden))
+	if err := d.Decode(&loose); err != nil || len(loose) != len(rs)+len(outs) || d.Buffered().(*bytes.Reader).Len() != 0 {
+		t.Errorf("the library read %d values, %v", len(loose), err)
+	}
+}
+
+func TestWireRoundTrip(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		request := drawRequest(t)
+		full := everyOutcome()[rapid.IntRange(0, 4).Draw(t, "outcome")]
+		full.Code = Code(rapid.IntRange(int(OK), int(Internal)).Draw(t, "code"))
+		b, err := AppendRequest(appendArrayHeader(nil, 2), request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := NewEncoder(b)
+		if c.Outcome(&full); c.Err() != nil {
+			t.Fatal(c.Err())
+		}
+		rs, outs, err := readWire(c.Bytes(), 1)
+		if err != nil || !reflect.DeepEqual(rs[0], request) || !reflect.DeepEqual(outs[0], full) {
+			t.Fatalf("%+v and %+v came back as %+v, %+v, %v", request, full, rs, outs, err)
+		}
+	})
+}
+
+func drawRequest(t *rapid.T) Request {
+	for {
+		if r, ok := drawCommand(t).(Request); ok {
+			return r
+		}
+		switch rapid.IntRange(0, 3).Draw(t, "query") {
+		case 0:
+			return &GetOrder{Order: drawOrderID(t)}
+		case 1:
+			return &GetOutcome{
+				SKU: drawText(t, "sku", MaxNameBytes), Caller: drawText(t, "caller", MaxNameBytes), Key: drawText(t, "key", MaxKeyBytes),
+			}
+		case 2:
+			return &GetSKU{SKU: drawText(t, "sku", MaxNameBytes)}
+		}
+	}
+}
+
+// A field beyond its limit is an encoding error, and AppendRequest then appends nothing.
+func TestEncoderEnforcesDecoderLimits(t *testing.T) {
+	long := strings.Repeat("x", MaxReasonBytes+1)
+	before := []byte{1, 2, 3}
+	for _, r := range []Request{
+		&Place{SKU: long}, &GetSKU{SKU: long}, &GetOutcome{Key: long}, &GetOrder{Order: OrderID{Partition: Partitions}}, &Update{SKU: long},
+	} {
+		if b, err := AppendRequest(before, r); !errors.Is(err, ErrMalformed) || !bytes.Equal(b, before) {
+			t.Errorf("%T: %x, %v", r, b, err)
+		}
+	}
+	for i, o := range []Outcome{
+		{}, {Code: Internal + 1}, {Code: OK, Order: &Order{User: long}}, {Code: OK, SKU: &SKU{Spec: Spec{SKU: long}}},
+		{Code: OK, Detail: &Detail{Reason: long}}, {Code: OK, Detail: &Detail{Differs: make([]string, maxDiffers+1)}},
+	} {
+		c := NewEncoder(nil)
+		if c.Outcome(&o); !errors.Is(c.End(), ErrMalformed) {
+			t.Errorf("outcome %d: %v", i, c.End())
+		}
+	}
+	for name, c := range map[string]Command{"expire": &Expire{SKU: "s"}, "open": &OpenTerm{Term: 1}} {
+		b, _ := appendCommand(appendArrayHeader(nil, 1), c)
+		if _, _, err := readWire(b, 1); !errors.Is(err, ErrUnknownCommand) {
+			t.Errorf("%s was read as a request: %v", name, err)
+		}
+	}
+}
+
+// FuzzWire decodes arbitrary bytes. Allocation must be bounded, and accepted input must encode to
+// the same bytes.
+func FuzzWire(f *testing.F) {
+	golden := wireMessage(f, everyRequest(), everyOutcome())
+	f.Add(golden, uint8(len(everyRequest())))
+	for _, r := range everyRequest() {
+		f.Add(wireMessage(f, []Request{r}, nil), uint8(1))
+	}
+	for _, o := range everyOutcome() {
+		f.Add(wireMessage(f, nil, []Outcome{o}), uint8(0))
+	}
+	f.Fuzz(func(t *testing.T, message []byte, requests uint8) {
+		var rs []Request
+		var outs []Outcome
+		var err error
+		spent := allocated(func() { rs, outs, err = readWire(message, int(requests)) })
+		if limit := allocationBound(message) + 512*uint64(len(message)); spent > limit {
+			t.Fatalf("%d bytes allocated for %d", spent, len(message))
+		}
+		if err == nil {
+			mustBytes(t, rs, wireMessage(t, rs, outs), message)
+		} else if !errors.Is(err, ErrMalformed) && !errors.Is(err, ErrUnknownCommand) {
+			t.Fatalf("an error of neither kind: %v", err)
+		}
+	})
+}
+
+func drawCommand(t *rapid.T) Command {
+	if rapid.Bool().Draw(t, "order command") {
+		return drawOrderCommand(t)
+	}
+	return drawAdminCommand(t)
+}
+
+func drawOrderCommand(t *rapid.T) Command {
+	switch rapid.SampledFrom([]Kind{KindPlace, KindConfirm, KindCancel, KindReturn, KindFence, KindExpire}).Draw(t, "kind") {
+	case KindPlace:
+		return &Place{
+			Meta: drawMeta(t), SKU: drawText(t, "sku", MaxNameBytes), User: drawText(t, "user", MaxNameBytes),
+			Qty: rapid.Int64().Draw(t, "qty"), ClientRef: drawText(t, "client ref", MaxClientRefBytes),
+		}
+	case KindConfirm:
+		return &Confirm{Meta: drawMeta(t), Order: drawOrderID(t), PaymentID: drawText(t, "payment", MaxNameBytes)}
+	case KindCancel:
+		return &Cancel{Meta: drawMeta(t), Order: drawOrderID(t), Reason: drawText(t, "reason", MaxReasonBytes)}
+	case KindReturn:
+		return &Return{
+			Meta: drawMeta(t), Order: drawOrderID(t), Qty: rapid.Int64().Draw(t, "qty"), Restock: rapid.Bool().Draw(t, "restock"),
+		}
+	case KindFence:
+		return &Fence{Meta: drawMeta(t), SKU: drawText(t, "sku", MaxNameBytes)}
+	}
+	return &Expire{SKU: drawText(t, "sku", MaxNameBytes)}
+}
+
+func drawAdminCommand(t *rapid.T) Command {
+	sku := func() string { return drawText(t, "sku", MaxNameBytes) }
+	kinds := []Kind{
+		KindInit, KindOpenTerm, KindCreate, KindUpdate, KindAdjust, KindFreeze, KindSettings, KindFlushMark, KindFlushSpan, KindRaiseLevel, KindHashMark,
+		KindRaiseEpoch,
+	}
+	kind := rapid.SampledFrom(kinds).Draw(t, "kind")
+	switch kind {
+	case KindInit:
+		return &Init{
+			Epoch:      rapid.Uint16().Draw(t, "epoch"),
+			Partitions: rapid.SliceOfN(rapid.Map(rapid.Uint16Range(0, Partitions-1), asPartition), 0, Partitions).Draw(t, "partitions"),
+			Settings:   drawSettings(t),
+		}
+	case KindOpenTerm:
+		return &OpenTerm{Term: rapid.Uint64().Draw(t, "term")}
+	case KindCreate:
+		return &Create{Meta: drawMeta(t), Spec: drawSpec(t)}
+	case KindUpdate:
+		return &Update{Meta: drawMeta(t), SKU: sku(), Patch: drawPatch(t)}
+	case KindAdjust:
+		return &Adjust{
+			Meta: drawMeta(t), SKU: sku(), Delta: rapid.Int64().Draw(t, "delta"), Reason: drawText(t, "reason", MaxReasonBytes),
+		}
+	case KindFreeze:
+		return &Freeze{Meta: drawMeta(t), SKU: sku(), Frozen: rapid.Bool().Draw(t, "frozen")}
+	case KindSettings:
+		return &SetSettings{Meta: drawMeta(t), Settings: drawSettings(t)}
+	case KindFlushSpan:
+		return &FlushSpan{Index: rapid.Uint64().Draw(t, "index"), First: rapid.Uint32().Draw(t, "first"), Last: rapid.Uint32().Draw(t, "last")}
+	}
+	return drawLaterCommand(t, kind)
+}
+
+func drawLaterCommand(t *rapid.T, kind Kind) Command {
+	switch kind {
+	case KindRaiseLevel:
+		return &RaiseLevel{Level: rapid.Uint16Range(0, Level).Draw(t, "level")}
+	case KindRaiseEpoch:
+		return &RaiseEpoch{Epoch: rapid.Uint16Range(0, MaxEpoch).Draw(t, "epoch")}
+	case KindHashMark:
+		names := rapid.SliceOfNDistinct(rapid.StringN(1, -1, MaxReplicaBytes), 0, MaxHashReports, rapid.ID[string]).Draw(t, "replicas")
+		slices.Sort(names)
+		c := &HashMark{Index: rapid.Uint64().Draw(t, "index"), Reports: make([]HashReport, len(names))}
+		for i, name := range names {
+			c.Reports[i] = HashReport{name, rapid.Uint64().Draw(t, "hash")}
+		}
+		return c
+	}
+	return &FlushMark{Index: rapid.Uint64().Draw(t, "index")}
+}
+
+func asPartition(n uint16) Partition { return Partition(n) }
+
+func drawText(t *rapid.T, name string, maxBytes int) string {
+	return rapid.StringN(0, -1, maxBytes).Draw(t, name)
+}
+
+func drawTime(t *rapid.T, name string) Time { return Time(rapid.Int64().Draw(t, name)) }
+
+func drawMeta(t *rapid.T) Meta {
+	return Meta{
+		Caller: drawText(t, "caller", MaxNameBytes), Key: drawText(t, "key", MaxKeyBytes),
+		Deadline: drawTime(t, "deadline"), Retry: rapid.Bool().Draw(t, "retry"),
+	}
+}
+
+func drawSpec(t *rapid.T) Spec {
+	return Spec{
+		SKU: drawText(t, "sku", MaxNameBytes), Stock: rapid.Int64().Draw(t, "stock"), Mode: Mode(rapid.Uint8().Draw(t, "mode")),
+		HoldTTLMS: rapid.Int64().Draw(t, "ttl"), LimitPerUser: rapid.Int64().Draw(t, "limit"), MaxQty: rapid.Int64().Draw(t, "max qty"),
+		OpensAt: drawTime(t, "opens"), ClosesAt: drawTime(t, "closes"), Hot: rapid.Bool().Draw(t, "hot"),
+	}
+}
+
+func drawPatch(t *rapid.T) Patch {
+	number := rapid.Ptr(rapid.Int64(), true)
+	moment := rapid.Ptr(rapid.Map(rapid.Int64(), func(n int64) Time { return Time(n) }), true)
+	return Patch{
+		HoldTTLMS: number.Draw(t, "ttl"), LimitPerUser: number.Draw(t, "limit"), MaxQty: number.Draw(t, "max qty"),
+		OpensAt: moment.Draw(t, "opens"), ClosesAt: moment.Draw(t, "closes"), Hot: rapid.Ptr(rapid.Bool(), true).Draw(t, "hot"),
+	}
+}
+
+func drawSettings(t *rapid.T) Settings {
+	return Settings{
+		RetentionMS: rapid.Int64().Draw(t, "retention"), MaxOpenOrders: rapid.Int64().Draw(t, "max open"),
+		ExpiryBatch: rapid.Int64().Draw(t, "expiry batch"), EvictBatch: rapid.Int64().Draw(t, "evict batch"),
+	}
+}
+
+func drawHeader(t *rapid.T) Header {
+	return Header{
+		Term: rapid.Uint64().Draw(t, "term"), Clock: drawTime(t, "clock"),
+		Incarnation: rapid.Uint64().Draw(t, "incarnation"), Sequence: rapid.Uint64().Draw(t, "sequence"),
+	}
+}
+
+// FuzzOrderCommandBytes checks that Codec and the msgpack library agree in both directions.
+func FuzzOrderCommandBytes(f *testing.F) {
+	f.Add(uint8(KindPlace), "shop", "key", int64(1<<40), true, "sku", "user", int64(-1), uint64(1)<<52|uint64(1023)<<32|9, uint64(1<<63))
+	for k := KindPlace; k <= KindExpire; k++ {
+		f.Add(uint8(k), "", "0123456789abcdef0123456789abcdef", int64(-1<<40), false, "é", "", int64(1<<33), uint64(1<<31), uint64(300))
+	}
+	f.Fuzz(func(t *testing.T, kind uint8, caller, key string, deadline int64, retry bool, sku, text string, qty int64, place, counter uint64) {
+		meta := Meta{Caller: caller, Key: key, Deadline: Time(deadline), Retry: retry}
+		id := OrderID{Epoch: uint16(place >> 42), Partition: Partition(place >> 32 & 1023), SKU: uint32(place), Counter: counter}
+		c, values := commandAndValues(Kind(kind), meta, sku, text, qty, id)
+		got, err := appendCommand(nil, c)
+		if errors.Is(err, ErrMalformed) {
+			return // a text beyond its bound
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		mustBytes(t, values, got, libraryBytes(t, func(e *msgpack.Encoder) error { return e.Encode(values) }))
+		d := msgpack.NewDecoder(bytes.NewReader(got))
+		d.UseLooseInterfaceDecoding(true)
+		back, err := d.DecodeInterfaceLoose()
+		if err != nil || d.Buffered().(*bytes.Reader).Len() != 0 || !reflect.DeepEqual(loose(back), loose(values)) {
+			t.Fatalf("the library read %v, %v, want %v", back, err, values)
+		}
+	})
+}
+
+// commandAndValues returns an order command and the same as a list of plain values.
+func commandAndValues(k Kind, m Meta, sku, text string, qty int64, id OrderID) (Command, []any) {
+	values := []any{uint64(k), m.Caller, m.Key, int64(m.Deadline), m.Retry}
+	order := []any{uint64(id.Epoch), uint64(id.Partition), uint64(id.SKU), id.Counter}
+	switch k {
+	case KindPlace:
+		return &Place{Meta: m, SKU: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, text, qty, text)
+	case KindConfirm:
+		return &Confirm{Meta: m, Order: id, PaymentID: text}, append(values, order, text)
+	case KindCancel:
+		return &Cancel{Meta: m, Order: id, Reason: text}, append(values, order, text)
+	case KindReturn:
+		return &Return{Meta: m, Order: id, Qty: qty, Restock: m.Retry}, append(values, order, qty, m.Retry)
+	case KindFence:
+		return &Fence{Meta: m, SKU: sku}, append(values, sku)
+	}
+	return &Expire{SKU: sku}, []any{uint64(KindExpire), sku}
+}
+
+// loose returns v with numbers that fit as int64: msgpack does not tell signed from unsigned.
+func loose(v any) any {
+	switch v := v.(type) {
+	case []any:
+		out := make([]any, len(v))
+		for i := range v {
+			out[i] = loose(v[i])
+		}
+		return out
+	case uint64:
+		if v < 1<<63 {
+			return int64(v)
+		}
+	}
+	return v
+}
+
+// FuzzDecodeProposal decodes arbitrary bytes, with and without a valid frame. Allocation must be
+// bounded, and accepted input must encode to the same bytes.
+func FuzzDecodeProposal(f *testing.F) {
+	golden := sealed(f, everyCommand())
+	f.Add(golden)
+	f.Add(golden[payloadAt:])
+	for _, c := range append(everyCommand().Commands, laterCommands().Commands...) {
+		f.Add(sealed(f, Proposal{Header: Header{Term: 1}, Commands: []Command{c, c}})[payloadAt:])
+	}
+	f.Add(framedCommands(1, "\x92\x10\x93\x01\xdd\x7f\xff\xff\xff")[payloadAt:])
+	f.Fuzz(func(t *testing.T, in []byte) {
+		for _, data := range [][]byte{in, framed(in)} {
+			var p Proposal
+			var err error
+			spent := allocated(func() { p, err = DecodeProposal(data) })
+			if limit := allocationBound(data); spent > limit {
+				t.Fatalf("%d bytes allocated for %d, bound %d", spent, len(data), limit)
+			}
+			if err == nil {
+				mustBytes(t, p, sealed(t, p), data)
+			} else if !errors.Is(err, ErrMalformed) && !errors.Is(err, ErrUnknownCommand) {
+				t.Fatalf("an error of neither kind: %v", err)
+			}
+			if h, _, peekErr := PeekHeader(data); err == nil && (peekErr != nil || h != p.Header) {
+				t.Fatalf("peeked %+v, %v, decoded %+v", h, peekErr, p.Header)
+			}
+		}
+	})
+}

@@ -1,0 +1,210 @@
+package stock
+
+import (
+	"fmt"
+	"math"
+	"strings"
+)
+
+// outcomeCache remembers outcomes until a deadline in log time: refusals of retried commands (R4)
+// and all outcomes of administrative commands (R5). It is replicated state.
+type outcomeCache struct {
+	// list is in insertion order. Entries are immutable, so a shallow copy is a snapshot.
+	list   []*remembered
+	index  map[outcomeKey]*remembered // nil up to fewRemembered
+	hash   chain
+	shares *shares // nil while the list is empty
+}
+
+// shares counts the remembered outcomes per caller. Only admission reads it.
+type shares struct {
+	// owners is parallel to the list. After a restore, an owner is the caller in the key.
+	owners []string
+	// admin counts administrative outcomes, and callers counts the rest by owner.
+	admin   int64
+	callers map[string]int64
+}
+
+type outcomeKey struct {
+	Space   uint8
+	Caller  string
+	Counter uint64
+	Key     string
+}
+
+// Values of outcomeKey.Space.
+const (
+	spaceRefusals uint8 = iota + 1
+	spaceAdmin
+	spacePayments
+	spaceRetries
+)
+
+type remembered struct {
+	Key     outcomeKey
+	Until   Time
+	Outcome Outcome
+}
+
+func (k *outcomeKey) isAdmin() bool {
+	return k.Space == spaceAdmin || k.Space == spaceRetries && k.Counter == uint64(KindAdjust)
+}
+
+// get returns an outcome that has not expired.
+func (m *outcomeCache) get(k outcomeKey, now Time) (Outcome, bool) {
+	out, until := m.lookup(k)
+	return out, now < until
+}
+
+func (m *outcomeCache) lookup(k outcomeKey) (Outcome, Time) {
+	if r := m.last(k); r != nil {
+		return r.Outcome, r.Until
+	}
+	return Outcome{}, math.MinInt64
+}
+
+func (m *outcomeCache) remember(k outcomeKey, until, now Time, out Outcome) {
+	m.rememberFor(k.Caller, k, until, now, out)
+}
+
+// rememberFor charges the outcome to a caller that may be absent from the key.
+func (m *outcomeCache) rememberFor(caller string, k outcomeKey, until, now Time, out Outcome) {
+	if until <= now {
+		return
+	}
+	// The strings alias a whole request or log entry.
+	caller, k.Key = strings.Clone(caller), strings.Clone(k.Key)
+	if k.Caller != "" {
+		k.Caller = caller
+	}
+	m.add(caller, &remembered{Key: k, Until: until, Outcome: out})
+}
+
+func (m *outcomeCache) add(owner string, r *remembered) {
+	if m.shares == nil {
+		m.shares = new(shares)
+	}
+	m.list, m.shares.owners = append(m.list, r), append(m.shares.owners, owner)
+	m.shares.count(owner, &r.Key, 1)
+	m.hash.push(r.hash())
+	switch {
+	case m.index != nil:
+		m.index[r.Key] = r
+	case len(m.list) > fewRemembered:
+		m.index = make(map[outcomeKey]*remembered)
+		for _, r := range m.list {
+			m.index[r.Key] = r
+		}
+	}
+}
+
+// fewRemembered is the longest list that is searched linearly.
+const fewRemembered = 8
+
+func (m *outcomeCache) last(k outcomeKey) *remembered {
+	if m.index != nil {
+		return m.index[k]
+	}
+	for i := len(m.list) - 1; i >= 0; i-- {
+		if m.list[i].Key == k {
+			return m.list[i]
+		}
+	}
+	return nil
+}
+
+// extend prolongs an outcome to the deadline of a later retry.
+func (m *outcomeCache) extend(k outcomeKey, until Time) {
+	if r := m.last(k); r != nil && until > r.Until {
+		m.add(r.Key.Caller, &remembered{Key: r.Key, Until: until, Outcome: r.Outcome})
+	}
+}
+
+// expireOutcomes bounds the outcomes dropped per command. A command adds at most one.
+const expireOutcomes = 64
+
+// expire drops expired outcomes from the front. Others stay in the list, but get ignores them.
+func (m *outcomeCache) expire(now Time) {
+	n := 0
+	for n < min(len(m.list), expireOutcomes) && m.list[n].Until <= now {
+		r := m.list[n]
+		m.hash.shift(r.hash(), len(m.list)-n)
+		m.shares.count(m.shares.owners[n], &r.Key, -1)
+		m.shares.owners[n] = ""
+		if m.index[r.Key] == r {
+			delete(m.index, r.Key)
+		}
+		m.list[n] = nil
+		n++
+	}
+	if n == len(m.list) {
+		m.list, m.index, m.shares = nil, nil, nil
+		return
+	}
+	m.list, m.shares.owners = m.list[n:], m.shares.owners[n:]
+}
+
+func (s *shares) count(owner string, k *outcomeKey, n int64) {
+	if k.isAdmin() {
+		s.admin += n
+		return
+	}
+	if s.callers == nil {
+		s.callers = make(map[string]int64)
+	}
+	if s.callers[owner] += n; s.callers[owner] == 0 {
+		delete(s.callers, owner)
+	}
+}
+
+// full reports whether the caller's share is used up and the next command would free nothing.
+func (m *outcomeCache) full(limit int, caller string, now Time) bool {
+	return m.frontLive(now) &&
+		ShareUsed(caller, m.shares.callers[caller], int64(len(m.list))-m.shares.admin, int64(limit))
+}
+
+// adminFull is like full for the separate budget of administrative commands.
+func (m *outcomeCache) adminFull(limit int, now Time) bool {
+	return m.frontLive(now) && m.shares.admin >= int64(limit)
+}
+
+func (m *outcomeCache) frontLive(now Time) bool { return len(m.list) > 0 && m.list[0].Until > now }
+
+func (m *outcomeCache) restore(list []*remembered) error {
+	for _, r := range list {
+		if r == nil {
+			return fmt.Errorf("%w: an outcome is missing", ErrMalformed)
+		}
+		m.add(r.Key.Caller, r)
+	}
+	return nil
+}
+
+func adminKey(m *Meta) outcomeKey { return outcomeKey{Space: spaceAdmin, Caller: m.Caller, Key: m.Key} }
+
+// retryMeta returns the Meta of a command that applyOnce handles, or nil. OrderNotFound is final
+// and need not be remembered.
+func (l *Ledger) retryMeta(c Command) *Meta {
+	if l.level < LevelRefusals {
+		return nil
+	}
+	switch c := c.(type) {
+	case *Confirm:
+		if r := l.order(c.Order); r.state != 0 {
+			return &c.Meta
+		}
+	case *Return:
+		if r := l.order(c.Order); r.state != 0 {
+			return &c.Meta
+		}
+	case *Adjust:
+		return &c.Meta
+	}
+	return nil
+}
+
+// mayRemember reports whether applyOnce would remember a refusal of c.
+func (l *Ledger) mayRemember(c Command) bool {
+	m := l.retryMeta(c)
+	return m != nil && m.Retry
+}

@@ -1,0 +1,180 @@
+package storage
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"holdfast/stock"
+)
+
+// table describes a table for both dialects and for the page codec.
+type table struct {
+	name    string
+	columns []column // the first column is the primary key
+}
+
+type column struct{ name, kind string }
+
+// Column kinds. Integers have 64 bits. Times are Unix milliseconds.
+const (
+	text        = "text not null"
+	integer     = "integer not null"
+	nullText    = "text"
+	nullInteger = "integer"
+)
+
+var (
+	orderTable = &table{"orders", []column{ // in the order of orderRow
+		{"id", text}, {"sku", text}, {"user_id", text}, {"qty", integer}, {"returned_qty", integer},
+		{"state", text}, {"mode", text}, {"idem_key", text}, {"client_ref", nullText}, {"payment_id", nullText},
+		{"held_at", nullInteger}, {"confirmed_at", nullInteger}, {"cancelled_at", nullInteger},
+		{"expired_at", nullInteger}, {"returned_at", nullInteger}, {"expires_at", nullInteger},
+		{"owner", nullText}, {"version", integer},
+	}}
+	skuTable = &table{"skus", []column{ // in the order of skuRow
+		{"sku", text}, {"stock", integer}, {"available", integer}, {"held", integer}, {"sold", integer},
+		{"mode", text}, {"hold_ttl_ms", integer}, {"limit_per_user", integer}, {"max_qty", integer},
+		{"opens_at", nullInteger}, {"closes_at", nullInteger}, {"frozen", integer}, {"hot", integer},
+		{"version", integer},
+	}}
+	cursorTable = &table{"cursor", []column{
+		{"shard", integer}, {"log_index", integer}, {"term", integer}, {"cluster_id", text},
+	}}
+	seedTable = &table{"seed", []column{ // SQLite only; see seedState
+		{"shard", integer}, {"lacks_from", integer}, {"lacks_to", integer}, {"at", text},
+	}}
+)
+
+// addOwnerColumn upgrades the orders table of an earlier build.
+const addOwnerColumn = "alter table {schema}.orders add column owner text"
+
+// row holds one value per column: a string, an int64 or nil.
+type row []any
+
+// orderRow appends an order's values to r. The version uses the cluster's epoch even for an older
+// order, because a restored cluster reuses log indexes.
+func orderRow(r row, epoch uint16, o *stock.Order) row {
+	return append(r,
+		o.ID.String(), o.SKU, o.User, o.Qty, o.ReturnedQty,
+		o.State.String(), o.Mode.String(), o.Key, nullIfZero(o.ClientRef), nullIfZero(o.PaymentID),
+		nullTime(o.CreatedAt), nullTime(o.ConfirmedAt), nullTime(o.CancelledAt),
+		nullTime(o.ExpiredAt), nullTime(o.ReturnedAt), nullTime(o.ExpiresAt),
+		nullIfZero(o.Caller), int64(versionOf(max(epoch, o.ID.Epoch), o.Version)))
+}
+
+// skuRow appends a SKU's values to r.
+func skuRow(r row, epoch uint16, s *stock.SKU) row {
+	return append(r,
+		s.SKU, s.Stock, s.Available, s.Held, s.Sold,
+		s.Mode.String(), s.HoldTTLMS, s.LimitPerUser, s.MaxQty,
+		nullTime(s.OpensAt), nullTime(s.ClosesAt), boolToInt(s.Frozen || s.Broken), boolToInt(s.Hot),
+		int64(versionOf(epoch, s.Version)))
+}
+
+func nullIfZero[T string | int64](v T) any {
+	var zero T
+	if v == zero {
+		return nil
+	}
+	return v
+}
+
+func nullTime(t stock.Time) any { return nullIfZero(int64(t)) }
+
+func boolToInt(b bool) int64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+func (t *table) names() (names []string) {
+	for _, c := range t.columns {
+		names = append(names, c.name)
+	}
+	return names
+}
+
+func (t *table) columnList() string { return strings.Join(t.names(), ", ") }
+
+func (t *table) createSQL(integerType string) string {
+	var columns []string
+	for _, c := range t.columns {
+		columns = append(columns, c.name+" "+strings.Replace(c.kind, "integer", integerType, 1))
+	}
+	columns[0] += " primary key"
+	return fmt.Sprintf("create table {schema}.%s (%s)", t.name, strings.Join(columns, ", "))
+}
+
+// upsertSQL returns the statement that writes the rows of source over lower versions only (R26).
+func (t *table) upsertSQL(source string) string {
+	var updates []string
+	for _, c := range t.columns[1:] {
+		updates = append(updates, c.name+" = excluded."+c.name)
+	}
+	const format = "insert into {schema}.%s as kept (%s) %s on conflict (%s) do update set %s " +
+		"where excluded.version > kept.version"
+	return fmt.Sprintf(format, t.name, t.columnList(), source, t.columns[0].name, strings.Join(updates, ", "))
+}
+
+// version orders changes across restores. Rows and cursors carry one. In epoch 0 it equals the log
+// index.
+//
+//	 63  62      48 47                0
+//	+---+----------+------------------+
+//	| 0 |  epoch   |    log index     |
+//	+---+----------+------------------+
+type version int64
+
+const (
+	indexBits = 48
+	maxIndex  = 1<<indexBits - 1
+	maxEpoch  = 1<<15 - 1
+)
+
+func versionOf(epoch uint16, index uint64) version {
+	return version(uint64(epoch)<<indexBits | index&maxIndex)
+}
+
+func (v version) epoch() uint16 { return uint16(v >> indexBits) }
+func (v version) index() uint64 { return uint64(v) & maxIndex }
+
+// idPrefixLen is the number of base-62 digits of an order id that encode
+// epoch<<42 | partition<<32 | SKU number. The digits sort like the number.
+const idPrefixLen = 10
+
+// idPrefixSQL returns an expression that decodes this number. find is the dialect's function for
+// the position of a substring.
+func idPrefixSQL(find string) string {
+	const digits = "'0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz'"
+	terms, weight := make([]string, idPrefixLen), int64(1)
+	for i := idPrefixLen; i > 0; i-- {
+		terms[i-1] = fmt.Sprintf("(%s(%s, substr(id, %d, 1)) - 1) * cast(%d as bigint)", find, digits, i, weight)
+		weight *= 62
+	}
+	return "(" + strings.Join(terms, " + ") + ")"
+}
+
+// idRange is the range [from, to) of order ids.
+type idRange struct{ from, to string }
+
+// idRanges returns the sorted id ranges of the partitions in all epochs up to lastEpoch.
+func idRanges(partitions []stock.Partition, lastEpoch uint16) (ranges []idRange) {
+	sorted := slices.Compact(slices.Sorted(slices.Values(partitions)))
+	for epoch := range lastEpoch + 1 {
+		for _, p := range sorted {
+			first, next := stock.OrderID{Epoch: epoch, Partition: p}, stock.OrderID{Epoch: epoch, Partition: p + 1}
+			if next.Partition >= stock.Partitions {
+				next = stock.OrderID{Epoch: epoch + 1}
+			}
+			r := idRange{first.String()[:idPrefixLen], next.String()[:idPrefixLen]}
+			if n := len(ranges); n > 0 && ranges[n-1].to == r.from {
+				ranges[n-1].to = r.to
+			} else {
+				ranges = append(ranges, r)
+			}
+		}
+	}
+	return ranges
+}

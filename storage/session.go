@@ -1,0 +1,344 @@
+package storage
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"holdfast/stock"
+)
+
+// sqlSink is a SQLite file or a PostgreSQL database. Each session has its own connection, so the
+// failure of one shard does not affect the others.
+type sqlSink struct {
+	cfg *Config
+	// Exactly one of file and server is set.
+	file   *sqliteFile
+	server *pgx.ConnConfig
+	// hook lets tests fail or suspend a transaction between two steps.
+	hook func(step, *sqlSession) error
+}
+
+func newSQLSink(c *Config) (s *sqlSink, err error) {
+	s = &sqlSink{cfg: c, hook: func(step, *sqlSession) error { return nil }}
+	switch {
+	case c.ClusterID == "":
+		err = fmt.Errorf("%w: ClusterID is missing", ErrConfig)
+	case isPostgres(c.Sink):
+		s.server, err = parsePostgres(c.Sink)
+	default:
+		s.file, err = newSQLiteFile(c.Path)
+	}
+	return s, err
+}
+
+func (k *sqlSink) Name() string {
+	if k.file != nil {
+		return "sqlite"
+	}
+	return "postgres"
+}
+
+func (k *sqlSink) Connect(ctx context.Context, shard uint32) (Session, uint64, error) {
+	s, err := k.open(ctx, shard, func(s *sqlSession, ctx context.Context) error {
+		return s.db.setUp(ctx, k.cfg, func() error { return s.claim(ctx) })
+	})
+	if err != nil {
+		return nil, 0, err
+	}
+	return s, s.resumeIndex(), nil
+}
+
+func (k *sqlSink) Verify(ctx context.Context) error {
+	s, err := k.open(ctx, 0, func(s *sqlSession, ctx context.Context) error {
+		schema, err := s.db.schemaVersion(ctx)
+		if err == nil && schema > 0 {
+			_, err = s.clusterToAdopt(ctx)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return s.Close()
+}
+
+// open connects to the database and runs init on the new session.
+func (k *sqlSink) open(ctx context.Context, shard uint32, init func(*sqlSession, context.Context) error) (*sqlSession, error) {
+	s := &sqlSession{sink: k, cfg: k.cfg, shard: shard}
+	var err error
+	if k.file != nil {
+		s.file, err = k.file.connect(ctx, readWrite, k.cfg.lockTimeout)
+		s.db = s.file
+	} else {
+		s.db, err = connectPostgres(ctx, k.server, fmt.Sprintf("holdfast shard %d", shard))
+	}
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := s.withTimeout(ctx, k.cfg.statementTimeout)
+	defer cancel()
+	if err := init(s, ctx); err != nil {
+		_ = s.Close() // err is the cause
+		return nil, s.db.wrap("open", withCause(ctx, err))
+	}
+	return s, nil
+}
+
+// sqlSession implements Session for both dialects.
+type sqlSession struct {
+	sink  *sqlSink
+	cfg   *Config
+	shard uint32
+	db    dialect
+	file  *sqliteConn // the same as db for SQLite, nil for PostgreSQL
+
+	cursor    version // as of this session's last transaction
+	newCursor bool    // this session created the cursor row
+	missing   Span    // from the seed table
+}
+
+// withTimeout bounds an operation that uses the network. A slow local disk needs no timeout.
+func (s *sqlSession) withTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	if s.file != nil {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, d)
+}
+
+func (s *sqlSession) epochStart() version { return versionOf(s.cfg.Epoch, 0) }
+
+// resumeIndex returns 0 for a cursor of an earlier epoch, whose log indexes may have been reused.
+func (s *sqlSession) resumeIndex() uint64 { return max(s.cursor, s.epochStart()).index() }
+
+// claim ensures that the tables belong to this cluster, and reads or creates the shard's cursor.
+func (s *sqlSession) claim(ctx context.Context) (err error) {
+	if err := s.adopt(ctx); err != nil {
+		return err
+	}
+	s.cursor, err = s.readCursor(ctx)
+	switch {
+	case errors.Is(err, errNoCursor):
+		s.cursor, s.newCursor = s.epochStart(), true
+		const insert = "insert into {schema}.cursor (shard, log_index, term, cluster_id) values ($1, $2, 0, $3)"
+		err = s.db.exec(ctx, insert, s.shard, s.cursor, s.cfg.ClusterID)
+	case err != nil:
+	case s.cursor.epoch() > s.cfg.Epoch:
+		err = fmt.Errorf("%w: epoch %d wrote it, this is epoch %d", ErrOtherCluster, s.cursor.epoch(), s.cfg.Epoch)
+	case s.cursor.epoch() < s.cfg.Epoch: // terms of different epochs are not comparable
+		const resetTerm = "update {schema}.cursor set term = 0 where shard = $1 and log_index < $2"
+		err = s.db.exec(ctx, resetTerm, s.shard, s.epochStart())
+	}
+	if err != nil || s.file == nil {
+		return err
+	}
+	seed, err := s.readSeedState(ctx)
+	s.missing = seed.missing
+	return err
+}
+
+var errNoCursor = fmt.Errorf("%w: this cluster has no cursor for the shard", ErrSinkGone)
+
+func (s *sqlSession) readCursor(ctx context.Context) (v version, err error) {
+	const query = "select log_index from {schema}.cursor where shard = $1 and cluster_id = $2"
+	err = s.db.queryRow(ctx, query, s.shard, s.cfg.ClusterID).Scan(&v)
+	if errors.Is(err, sql.ErrNoRows) {
+		return 0, errNoCursor
+	}
+	return v, err
+}
+
+// otherCluster returns the id of another cluster that wrote the tables, or "".
+func otherCluster(ctx context.Context, db dialect, self string) (id string, err error) {
+	const query = "select coalesce(min(cluster_id), '') from {schema}.cursor where cluster_id <> $1"
+	err = db.queryRow(ctx, query, self).Scan(&id)
+	return id, err
+}
+
+// clusterToAdopt is otherCluster, but fails if adopting is not permitted.
+func (s *sqlSession) clusterToAdopt(ctx context.Context) (string, error) {
+	id, err := otherCluster(ctx, s.db, s.cfg.ClusterID)
+	if id != "" && !s.cfg.AdoptSink {
+		err = fmt.Errorf("%w: it was written by %s, this is %s (--adopt-sink takes it over)",
+			ErrOtherCluster, id, s.cfg.ClusterID)
+	}
+	return id, err
+}
+
+// adopt takes over the rows of other clusters. An ancestor's rows keep their versions.
+func (s *sqlSession) adopt(ctx context.Context) error {
+	for {
+		other, err := s.clusterToAdopt(ctx)
+		if err != nil || other == "" {
+			return err
+		}
+		if slices.Contains(s.cfg.Ancestors, other) {
+			err = s.db.exec(ctx, "update {schema}.cursor set cluster_id = $1 where cluster_id = $2", s.cfg.ClusterID, other)
+		} else {
+			err = s.resetVersions(ctx)
+		}
+		if err != nil {
+			return fmt.Errorf("adopt: %w", err)
+		}
+	}
+}
+
+// resetVersions lets this cluster overwrite the rows of an unrelated cluster. It updates the
+// cursors first, which waits for that cluster's open transactions and fences its later ones.
+func (s *sqlSession) resetVersions(ctx context.Context) error {
+	const resetCursors = "update {schema}.cursor set cluster_id = $1, log_index = $2, term = 0"
+	if err := s.db.exec(ctx, resetCursors, s.cfg.ClusterID, s.epochStart()); err != nil {
+		return err
+	}
+	script := "update {schema}.orders set version = 0; update {schema}.skus set version = 0"
+	if s.file != nil {
+		script += "; delete from seed"
+	}
+	return s.db.exec(ctx, script)
+}
+
+// step names the points of a transaction at which sqlSink.hook runs.
+type step int
+
+const (
+	stepBegun step = iota
+	stepLocked
+	stepHalfway
+	stepOrders
+	stepSKUs
+	stepCursor
+	stepCommitted
+)
+
+// fullScanFactor extends the timeout of the transaction that scans all orders after a restore.
+const fullScanFactor = 100
+
+// Write locks the cursor, upserts the rows, moves the cursor and commits (R26).
+func (s *sqlSession) Write(ctx context.Context, b Batch) error {
+	timeout := s.cfg.statementTimeout
+	if b.lostAfter > 0 {
+		timeout *= fullScanFactor
+	}
+	ctx, cancel := s.withTimeout(ctx, timeout)
+	defer cancel()
+	to := versionOf(s.cfg.Epoch, b.UpTo)
+	err := s.db.transaction(ctx, func() error {
+		if err := s.lockCursor(ctx, &b); err != nil {
+			return err
+		}
+		if err := s.writeRows(ctx, &b); err != nil {
+			return err
+		}
+		if err := s.db.exec(ctx, "update {schema}.cursor set log_index = $1 where shard = $2", to, s.shard); err != nil {
+			return fmt.Errorf("move cursor: %w", err)
+		}
+		return s.sink.hook(stepCursor, s)
+	})
+	if err != nil {
+		return s.db.wrap("write", withCause(ctx, err))
+	}
+	s.cursor = to
+	return s.sink.hook(stepCommitted, s)
+}
+
+// lockCursor fences older terms, and checks that the batch continues exactly at the cursor.
+func (s *sqlSession) lockCursor(ctx context.Context, b *Batch) error {
+	if err := s.sink.hook(stepBegun, s); err != nil {
+		return err
+	}
+	const lock = "update {schema}.cursor set term = $1 " +
+		"where shard = $2 and term <= $1 and cluster_id = $3 returning log_index"
+	var at version
+	switch err := s.db.queryRow(ctx, lock, b.Term, s.shard, s.cfg.ClusterID).Scan(&at); {
+	case errors.Is(err, sql.ErrNoRows):
+		return fmt.Errorf("%w: this node is in term %d", ErrStaleTerm, b.Term)
+	case err != nil:
+		return fmt.Errorf("lock cursor: %w", err)
+	case at != s.cursor || s.resumeIndex() != b.Since:
+		return fmt.Errorf("%w: at %d, expected %d", ErrCursorMoved, at.index(), b.Since)
+	}
+	return s.sink.hook(stepLocked, s)
+}
+
+func (s *sqlSession) writeRows(ctx context.Context, b *Batch) error {
+	buf := make(row, 0, len(orderTable.columns))
+	order := func(i int) (_ []any, err error) {
+		if i == len(b.Orders)/2 {
+			err = s.sink.hook(stepHalfway, s)
+		}
+		return orderRow(buf, s.cfg.Epoch, &b.Orders[i]), err
+	}
+	if err := s.db.upsert(ctx, orderTable, len(b.Orders), order); err != nil {
+		return fmt.Errorf("orders: %w", err)
+	}
+	if err := errors.Join(s.sink.hook(stepOrders, s), b.checkLeader()); err != nil {
+		return err
+	}
+	sku := func(i int) ([]any, error) { return skuRow(buf, s.cfg.Epoch, &b.SKUs[i]), nil }
+	if err := s.db.upsert(ctx, skuTable, len(b.SKUs), sku); err != nil {
+		return fmt.Errorf("skus: %w", err)
+	}
+	if b.lostAfter > 0 {
+		if err := s.markLost(ctx, b.lostAfter, b.partitions); err != nil {
+			return fmt.Errorf("mark lost rows: %w", err)
+		}
+	}
+	return errors.Join(s.sink.hook(stepSKUs, s), b.checkLeader())
+}
+
+// lostInRestore replaces the state of an order, or the mode of a SKU, that the backup lacks.
+const lostInRestore = "lost_in_restore"
+
+// markLost marks the shard's rows that an earlier epoch wrote after the backup's last index. It
+// runs once the restored state is flushed, so restored rows already carry the current epoch.
+func (s *sqlSession) markLost(ctx context.Context, after uint64, partitions []stock.Partition) error {
+	find := "instr"
+	if s.file == nil {
+		find = "strpos"
+		timeout := fullScanFactor * s.cfg.statementTimeout
+		if err := s.db.exec(ctx, "set local statement_timeout = "+milliseconds(timeout)); err != nil {
+			return err
+		}
+	}
+	owned := []string{"-1"} // a SQL list must not be empty
+	for _, p := range partitions {
+		owned = append(owned, strconv.Itoa(int(p)))
+	}
+	lost := fmt.Sprintf("version < %d and (version & %d) > %d", s.epochStart(), int64(maxIndex), after)
+	markOrders := fmt.Sprintf("update {schema}.orders set state = $1 where %s and ((%s >> 32) & %d) in (%s)",
+		lost, idPrefixSQL(find), stock.Partitions-1, strings.Join(owned, ", "))
+	if err := s.db.exec(ctx, markOrders, lostInRestore); err != nil {
+		return err
+	}
+	// A SKU's partition is a hash of its name, which SQL cannot compute.
+	name := func(sku *string) []any { return []any{sku} }
+	skus, err := collect(scanRows(ctx, s.db, name, "select sku from {schema}.skus where "+lost))
+	for _, sku := range skus {
+		if err == nil && slices.Contains(partitions, stock.PartitionOf(sku)) {
+			err = s.db.exec(ctx, "update {schema}.skus set mode = $1 where sku = $2", lostInRestore, sku)
+		}
+	}
+	return err
+}
+
+func (s *sqlSession) Check(ctx context.Context) error {
+	if s.file != nil {
+		return s.file.checkFiles()
+	}
+	ctx, cancel := s.withTimeout(ctx, s.cfg.statementTimeout)
+	defer cancel()
+	at, err := s.readCursor(ctx)
+	if err == nil && at != s.cursor {
+		err = fmt.Errorf("%w: at %d, expected %d", ErrCursorMoved, at.index(), s.cursor.index())
+	}
+	return s.db.wrap("check", withCause(ctx, err))
+}
+
+func (s *sqlSession) Close() error { return s.db.Close() }
