@@ -72,6 +72,9 @@ func (m *Manager) change(ctx context.Context, goal meta.Goal, dryRun bool) (meta
 		if err != nil {
 			return meta.PlanResult{}, err
 		}
+		if c := table.ActiveChange(); c != nil && c.Goal == goal && goal.Kind == meta.AddingNode && !dryRun {
+			return runningPlan(c), nil // The reconciler starts this change when the node joins.
+		}
 		begin, out := meta.NewPlan(table, v, goal)
 		if dryRun || begin != nil && len(begin.Steps) == 0 && reflect.DeepEqual(begin.Shards, table.Shards) {
 			return planResult(begin, out)
@@ -118,6 +121,14 @@ func planResult(begin *meta.Begin, out meta.Outcome) (result meta.PlanResult, er
 		result.Change = out.Change.String()
 	}
 	return result, nil
+}
+
+func runningPlan(c *meta.Change) meta.PlanResult {
+	result := meta.PlanResult{Change: c.ID.String()}
+	for _, planned := range c.Plan {
+		result.Plan = append(result.Plan, planned.Step.String())
+	}
+	return result
 }
 
 // Abort stops a change at the current configurations. It is idempotent. Caller names the API key.

@@ -277,3 +277,20 @@ func TestChangeWaitsForPreviousChange(t *testing.T) {
 		}
 	})
 }
+
+func TestAddNodeReturnsTheChangeStartedByTheJoin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newThreeNodes(t, 2)
+		defer w.close()
+		if err := w.join("n4", "n1:1"); err != nil {
+			t.Fatal(err)
+		}
+		c := w.node("n2").manager
+		w.await("a change is running", func() bool { return c.Table().ActiveChange() != nil })
+		running := c.Table().ActiveChange()
+		got, err := c.AddNode(t.Context(), meta.NewNode{ID: "n4", Peer: c.Table().Node("n4").Peer}, false)
+		if err != nil || got.Change != running.ID.String() || len(got.Plan) != len(running.Plan) {
+			t.Errorf("got %+v, %v; want change %s with %d steps", got, err, running.ID, len(running.Plan))
+		}
+	})
+}
