@@ -3,27 +3,27 @@ package stock
 // Kind identifies a command type in the log. Numbers are never reused.
 type Kind uint8
 
-// Order commands come first, then administrative commands.
+// Order commands have numbers below KindInit. The numbers are part of the log format.
 const (
-	KindPlace Kind = iota + 1
-	KindConfirm
-	KindCancel
-	KindReturn
-	KindFence
-	KindExpire
+	KindPlace   Kind = 1
+	KindConfirm Kind = 2
+	KindCancel  Kind = 3
+	KindReturn  Kind = 4
+	KindFence   Kind = 5
+	KindExpire  Kind = 6
 
-	KindInit Kind = iota + 10
-	KindOpenTerm
-	KindCreate
-	KindUpdate
-	KindAdjust
-	KindFreeze
-	KindSettings
-	KindFlushMark
-	KindFlushSpan
-	KindRaiseLevel
-	KindHashMark
-	KindRaiseEpoch
+	KindInit       Kind = 16
+	KindOpenTerm   Kind = 17
+	KindCreate     Kind = 18
+	KindUpdate     Kind = 19
+	KindAdjust     Kind = 20
+	KindFreeze     Kind = 21
+	KindSettings   Kind = 22
+	KindFlushMark  Kind = 23
+	KindFlushSpan  Kind = 24
+	KindRaiseLevel Kind = 25
+	KindHashMark   Kind = 26
+	KindRaiseEpoch Kind = 27
 
 	// Queries travel between nodes but never enter the log.
 	kindGetOrder   Kind = 101
