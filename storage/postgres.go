@@ -176,13 +176,18 @@ func (c *postgresConn) migrate(ctx context.Context) error {
 			fmt.Sprintf("insert into {schema}.holdfast_schema (version) values (%d)", postgresSchema),
 		}, "; "))
 	}
-	// "add column if not exists" would always require ownership of the table.
-	const query = "select exists (select from pg_attribute where attrelid = to_regclass($1) and attname = 'owner')"
-	var upgraded bool
-	if err := c.queryRow(ctx, query, c.schema+".orders").Scan(&upgraded); err != nil || upgraded {
+	return c.addOrderColumn(ctx, "owner", addOwnerColumn)
+}
+
+// addOrderColumn runs alter unless the orders table has the column. "add column if not exists"
+// would always require ownership of the table.
+func (c *postgresConn) addOrderColumn(ctx context.Context, name, alter string) error {
+	const query = "select exists (select from pg_attribute where attrelid = to_regclass($1) and attname = $2)"
+	var exists bool
+	if err := c.queryRow(ctx, query, c.schema+".orders", name).Scan(&exists); err != nil || exists {
 		return err
 	}
-	return c.exec(ctx, addOwnerColumn)
+	return c.exec(ctx, alter)
 }
 
 // transaction uses read committed, whatever the server's default: an update that waited for the
