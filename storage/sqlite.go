@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -60,7 +61,7 @@ func (f *sqliteFile) asWriter(ctx context.Context, do func() error) error {
 type sqliteConn struct {
 	sqlConn
 	file    *sqliteFile
-	upserts map[*table]*sql.Stmt
+	upserts map[shape]*sql.Stmt
 	opened  [2]os.FileInfo // the database and its -wal file; see checkFiles
 }
 
@@ -68,7 +69,7 @@ func (f *sqliteFile) connect(ctx context.Context, mode string, lockTimeout time.
 	c := &sqliteConn{
 		// The driver starts a goroutine per cancellable statement, which is too slow for writes.
 		sqlConn: sqlConn{location: f.path, schema: "main", uninterruptible: mode == readWrite},
-		file:    f, upserts: map[*table]*sql.Stmt{},
+		file:    f, upserts: map[shape]*sql.Stmt{},
 	}
 	query := fmt.Sprintf("%s&_pragma=busy_timeout(%d)", mode, lockTimeout.Milliseconds())
 	dsn := url.URL{Scheme: "file", Path: filepath.ToSlash(f.path), RawQuery: query}
@@ -123,8 +124,8 @@ func (c *sqliteConn) configure(ctx context.Context) error {
 		return errors.New("the file system does not support SQLite's WAL mode")
 	}
 	// A batch with 1,000 SKUs touches 1,000 leaf pages. A cache of 8 MiB holds them, and infrequent
-	// checkpoints write each of them less often.
-	return c.exec(ctx, `pragma synchronous = full; pragma trusted_schema = off;
+	// checkpoints write each of them less often. Multi-row statements keep their journal in memory.
+	return c.exec(ctx, `pragma synchronous = full; pragma trusted_schema = off; pragma temp_store = memory;
 		pragma cache_size = -8192; pragma wal_autocheckpoint = 8000; pragma journal_size_limit = 67108864`)
 }
 
@@ -168,29 +169,127 @@ func (c *sqliteConn) checkFiles() error {
 	return nil
 }
 
-// upsert runs a prepared statement per row.
-func (c *sqliteConn) upsert(ctx context.Context, t *table, n int, rowAt func(int) ([]any, error)) (err error) {
-	stmt, stmtCtx := c.upserts[t], c.context(ctx)
-	if stmt == nil {
-		values := "values (?" + strings.Repeat(", ?", len(t.columns)-1) + ")"
-		if stmt, err = c.conn.PrepareContext(stmtCtx, c.qualify(t.upsertSQL(values))); err != nil {
+const (
+	// groupRows is the number of rows in a multi-row statement.
+	groupRows = 32
+	// maxStatements bounds the prepared statements of a connection. Beyond it, a new shape binds
+	// every value.
+	maxStatements = 32
+)
+
+// shape identifies an upsert statement.
+type shape struct {
+	table *table
+	rows  int
+	// shared has bit i set if column i has the same value in all rows.
+	shared uint64
+}
+
+// upsert writes groups of rows. Binding a value is the driver's main cost. Consecutive orders
+// usually differ only in id, user and key, so the other values are bound once per group.
+func (c *sqliteConn) upsert(ctx context.Context, t *table, n int, rowAt func(int) ([]any, error)) error {
+	stmtCtx := c.context(ctx)
+	var values, args []any
+	for first := 0; first < n; {
+		if err := ctx.Err(); err != nil {
 			return err
 		}
-		c.upserts[t] = stmt
-	}
-	for i := range n {
-		if i%256 == 0 && ctx.Err() != nil {
-			return ctx.Err()
+		s := shape{table: t, rows: groupRows}
+		if n-first < groupRows {
+			s.rows = 1
 		}
-		values, err := rowAt(i)
+		values = values[:0]
+		for end := first + s.rows; first < end; first++ {
+			r, err := rowAt(first)
+			if err != nil {
+				return err
+			}
+			values = append(values, r...)
+		}
+		s.shared = sharedColumns(values, len(t.columns))
+		if c.upserts[s] == nil && len(c.upserts) >= maxStatements {
+			s.shared = 0
+		}
+		stmt, err := c.statement(stmtCtx, s)
 		if err != nil {
 			return err
 		}
-		if _, err := stmt.ExecContext(stmtCtx, values...); err != nil {
+		args = s.appendArgs(args[:0], values)
+		if _, err := stmt.ExecContext(stmtCtx, args...); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// sharedColumns compares the rows in values. It never reports the primary key, so that each row
+// has at least one value of its own.
+func sharedColumns(values []any, columns int) (shared uint64) {
+	if len(values) == columns {
+		return 0
+	}
+	for column := 1; column < columns; column++ {
+		i := column + columns
+		for i < len(values) && values[i] == values[column] {
+			i += columns
+		}
+		if i >= len(values) {
+			shared |= 1 << column
+		}
+	}
+	return shared
+}
+
+func (s shape) shares(column int) bool { return s.shared&(1<<column) != 0 }
+
+// appendArgs appends the shared values, then the other values row by row.
+func (s shape) appendArgs(args, values []any) []any {
+	columns := len(s.table.columns)
+	for column, v := range values[:columns] {
+		if s.shares(column) {
+			args = append(args, v)
+		}
+	}
+	for r := range slices.Chunk(values, columns) {
+		for column, v := range r {
+			if !s.shares(column) {
+				args = append(args, v)
+			}
+		}
+	}
+	return args
+}
+
+// source returns the rows of the statement, with parameters in the order of appendArgs.
+func (s shape) source() string {
+	var selected []string
+	own := 0
+	for column := range s.table.columns {
+		if s.shares(column) {
+			selected = append(selected, "?")
+		} else {
+			own++
+			selected = append(selected, fmt.Sprint("column", own))
+		}
+	}
+	tuple := "(?" + strings.Repeat(", ?", own-1) + ")"
+	values := "values " + tuple + strings.Repeat(", "+tuple, s.rows-1)
+	if s.shared == 0 {
+		return values
+	}
+	// Without a where clause, SQLite would parse "on conflict" as a join condition.
+	return fmt.Sprintf("select %s from (%s) where true", strings.Join(selected, ", "), values)
+}
+
+func (c *sqliteConn) statement(ctx context.Context, s shape) (*sql.Stmt, error) {
+	if stmt := c.upserts[s]; stmt != nil {
+		return stmt, nil
+	}
+	stmt, err := c.conn.PrepareContext(ctx, c.qualify(s.table.upsertSQL(s.source())))
+	if err == nil {
+		c.upserts[s] = stmt
+	}
+	return stmt, err
 }
 
 func (c *sqliteConn) reusableAfter(error) bool { return false }

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -279,5 +281,63 @@ func TestConcurrentCloseRemovesWALFile(t *testing.T) {
 		if _, err := os.Stat(path + "-wal"); !errors.Is(err, fs.ErrNotExist) {
 			t.Fatalf("orders.db-wal: %v", err)
 		}
+	}
+}
+
+// Each group of rows shares another set of columns, so the statement cache overflows. A group
+// repeats keys with higher and lower versions.
+func TestGroupedUpsertWritesEveryValue(t *testing.T) {
+	s, _ := session(t, config(filepath.Join(t.TempDir(), "orders.db"), newModel(1, 1)))
+	conn, random := s.(*sqlSession).db.(*sqliteConn), rand.New(rand.NewPCG(1, 2))
+	last := len(orderTable.columns) - 1 // the version
+	var rows []row
+	want := map[any]row{}
+	for range 4 * maxStatements {
+		shared, first := random.Uint64(), len(rows)
+		for i := range groupRows {
+			r := make(row, last+1)
+			for column, c := range orderTable.columns {
+				switch n := random.Int64N(int64(first + groupRows)); {
+				case i > 0 && shared&(1<<column) != 0:
+					r[column] = rows[first][column]
+				case n%3 == 0 && (c.kind == nullText || c.kind == nullInteger):
+				case c.kind == text || c.kind == nullText:
+					r[column] = fmt.Sprint(n)
+				default:
+					r[column] = n
+				}
+			}
+			rows = append(rows, r)
+		}
+	}
+	rows = rows[:len(rows)-3] // a partial group
+	for _, r := range rows {
+		if kept := want[r[0]]; kept == nil || r[last].(int64) > kept[last].(int64) {
+			want[r[0]] = r
+		}
+	}
+	if err := conn.transaction(t.Context(), func() error {
+		return conn.upsert(t.Context(), orderTable, len(rows), func(i int) ([]any, error) { return rows[i], nil })
+	}); err != nil {
+		t.Fatal(err)
+	}
+	fields := func(r *row) (targets []any) {
+		*r = make(row, last+1)
+		for i := range *r {
+			targets = append(targets, &(*r)[i])
+		}
+		return targets
+	}
+	got, err := collect(scanRows(t.Context(), conn, fields, "select "+orderTable.columnList()+" from orders"))
+	if err != nil || len(got) != len(want) {
+		t.Fatalf("%d rows, want %d: %v", len(got), len(want), err)
+	}
+	for _, r := range got {
+		if !slices.Equal(r, want[r[0]]) {
+			t.Fatalf("got %v, want %v", r, want[r[0]])
+		}
+	}
+	if n := len(conn.upserts); n < maxStatements || n > maxStatements+2 {
+		t.Errorf("%d prepared statements, limit %d", n, maxStatements)
 	}
 }
