@@ -20,7 +20,7 @@ import (
 )
 
 // maxPooledBytes is the size of the largest buffer that is reused for another request.
-const maxPooledBytes = 16 << 10
+const maxPooledBytes = 64 << 10
 
 // request holds the state of one HTTP request and its response. Requests are pooled, so nothing may
 // refer to a request or its buffers after finish.

@@ -234,9 +234,9 @@ func (c *conn) closeGracefully() {
 	_, _ = io.CopyN(io.Discard, c.Conn, maxDiscardBytes)
 }
 
-// watchAfter delays the watcher. Most requests finish sooner, and watching costs as much as serving
-// a request: a goroutine, a read and a deadline.
-const watchAfter = 20 * time.Millisecond
+// watchAfter delays the watcher, because watching costs as much as serving a request: a goroutine,
+// a read and a deadline. Even on a saturated node, most requests finish sooner.
+const watchAfter = time.Second
 
 // past is a deadline that makes reads fail immediately.
 var past = time.Unix(1, 0)
