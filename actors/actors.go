@@ -100,6 +100,7 @@ func NewGateway(cfg Config) *Gateway {
 		// The library's throttle goroutine cannot be stopped and lives for this interval.
 		actor.WithDeadLetterThrottleInterval(time.Millisecond),
 	)
+	shrinkRegistry(g.system.ProcessRegistry.LocalPIDs)
 	g.system.EventStream.Subscribe(func(event any) {
 		if dead, ok := event.(*actor.DeadLetterEvent); ok {
 			undeliverable(dead.Message)
@@ -109,6 +110,15 @@ func NewGateway(cfg Config) *Gateway {
 		cfg.Registerer.MustRegister(replicaCollector{g})
 	}
 	return g
+}
+
+// shrinkRegistry merges the library's 1,024 buckets of actors into one. The empty buckets consist
+// of 65,000 objects, which would dominate every garbage collection. The registry must be idle.
+func shrinkRegistry(r *actor.SliceMap) {
+	for _, bucket := range r.LocalPIDs[1:] {
+		bucket.IterCb(r.LocalPIDs[0].Set)
+	}
+	r.LocalPIDs = slices.Clone(r.LocalPIDs[:1])
 }
 
 // Drain makes the gateway reject all new requests.
