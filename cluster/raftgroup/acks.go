@@ -15,9 +15,11 @@ import (
 type ackTracker struct {
 	sent atomic.Uint64 // the last sequence number
 
-	mu      sync.Mutex // guards the fields below
-	members map[raft.ServerID]ack
-	changed chan struct{} // closed and replaced on each new ack
+	mu       sync.Mutex // guards the fields below
+	members  map[raft.ServerID]ack
+	changed  chan struct{} // closed and replaced on each new ack
+	wanted   uint64        // a leadership check needs acks above this sequence number
+	prompted chan struct{} // closed and replaced when wanted is set
 }
 
 // ack summarizes the responses of a member in its latest term.
@@ -25,16 +27,18 @@ type ack struct {
 	term       uint64
 	sequence   uint64    // the highest acknowledged
 	at         time.Time // when sequence was acknowledged
+	accepted   time.Time // when the newest message that the member accepted was sent
 	matched    uint64    // the highest index known to match the leader's log
 	installing int       // snapshots being sent to the member
 }
 
 func newAckTracker() *ackTracker {
-	return &ackTracker{members: make(map[raft.ServerID]ack), changed: make(chan struct{})}
+	return &ackTracker{members: make(map[raft.ServerID]ack), changed: make(chan struct{}), prompted: make(chan struct{})}
 }
 
 // record counts a response whose term equals the term of its request. Matched is 0 for a heartbeat.
-func (t *ackTracker) record(member raft.ServerID, term, sequence, matched uint64) {
+// Accepted is the time of the request, or zero if the member rejected it.
+func (t *ackTracker) record(member raft.ServerID, term, sequence, matched uint64, accepted time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	a := t.members[member]
@@ -45,6 +49,9 @@ func (t *ackTracker) record(member raft.ServerID, term, sequence, matched uint64
 		a = ack{term: term, installing: a.installing}
 	}
 	a.matched = max(a.matched, matched)
+	if accepted.After(a.accepted) {
+		a.accepted = accepted
+	}
 	if sequence > a.sequence {
 		a.sequence, a.at = sequence, time.Now()
 		close(t.changed)
@@ -71,6 +78,27 @@ func (t *ackTracker) last(member raft.ServerID) ack {
 func (t *ackTracker) ackedAfter(mark, term uint64, member raft.ServerID) bool {
 	a := t.last(member)
 	return a.term == term && a.sequence > mark
+}
+
+// lastAccepted returns when the newest message that a member accepted in the term was sent. It
+// returns the zero time if a leadership check needs a newer ack, and a channel that the next check
+// closes.
+func (t *ackTracker) lastAccepted(member raft.ServerID, term uint64) (time.Time, <-chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if a := t.members[member]; a.term == term && a.sequence > t.wanted {
+		return a.accepted, t.prompted
+	}
+	return time.Time{}, t.prompted
+}
+
+// prompt releases deferred heartbeats until each member has acknowledged a later message.
+func (t *ackTracker) prompt() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.wanted = t.sent.Load()
+	close(t.prompted)
+	t.prompted = make(chan struct{})
 }
 
 func (t *ackTracker) next() <-chan struct{} {
@@ -112,6 +140,7 @@ func (g *Group) Prompt() {
 	if r == nil || r.leaderTerm() == 0 {
 		return
 	}
+	g.acks.prompt()
 	r.mu.Lock()
 	idle := r.prompts == 0
 	r.prompts = min(r.prompts+1, 2)

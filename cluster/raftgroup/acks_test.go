@@ -18,7 +18,7 @@ func TestAcksCountByTermAndSequence(t *testing.T) {
 	c := newAckTracker()
 	before := c.sent.Add(1) // in flight when the mark is taken
 	m := c.sent.Load()
-	c.record("b#1", 3, before, 0)
+	c.record("b#1", 3, before, 0, time.Now())
 	if c.ackedAfter(m, 3, "b#1") {
 		t.Error("an ack in flight counts")
 	}
@@ -26,7 +26,7 @@ func TestAcksCountByTermAndSequence(t *testing.T) {
 		t.Error("the answer does not count at all")
 	}
 	news := c.next()
-	c.record("b#1", 3, c.sent.Add(1), 0)
+	c.record("b#1", 3, c.sent.Add(1), 0, time.Now())
 	select {
 	case <-news:
 	default:
@@ -39,11 +39,11 @@ func TestAcksCountByTermAndSequence(t *testing.T) {
 		"another replica": !c.ackedAfter(m, 3, "b#2"),
 		"a later mark":    !c.ackedAfter(c.sent.Load(), 3, "b#1"),
 		"the term is past": func() bool {
-			c.record("b#1", 4, c.sent.Add(1), 0)
+			c.record("b#1", 4, c.sent.Add(1), 0, time.Now())
 			return !c.ackedAfter(m, 3, "b#1") && c.ackedAfter(m, 4, "b#1")
 		}(),
 		"a late old answer takes nothing back": func() bool {
-			c.record("b#1", 3, c.sent.Add(1), 0)
+			c.record("b#1", 3, c.sent.Add(1), 0, time.Now())
 			return c.ackedAfter(m, 4, "b#1")
 		}(),
 	} {
@@ -147,6 +147,7 @@ func TestAcksInFlightDoNotConfirmLeadership(t *testing.T) {
 
 		hold(leader, true)
 		// Each follower responds to a heartbeat, and the responses are held.
+		leader.trans.acks.prompt()
 		pass(120 * time.Millisecond)
 		for _, m := range all {
 			if m != leader {
@@ -220,4 +221,45 @@ func TestLearnersConfirmNothing(t *testing.T) {
 		}
 		f.heal("b")
 	})
+}
+
+func TestAppendsReplaceHeartbeats(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		defer f.close()
+		f.start("a", "at-a")
+		f.start("b", "at-b")
+		f.grow(1, "b", 2, "a")
+		s := f.lead("a")
+		term, before := s.Term(), s.Sent()
+
+		// An idle leader sends its commit index at most once per commitTimeout.
+		const idle = 10 * time.Second
+		pass(idle)
+		if sent, limit := s.Sent()-before, uint64(idle/s.cfg.commitTimeout); sent > limit || !s.Leads(term) {
+			t.Errorf("%d messages, limit %d; still the leader: %v", sent, limit, s.Leads(term))
+		}
+
+		// A leadership check must not wait for a deferred heartbeat, whenever it begins.
+		for wait := range 200 {
+			pass(time.Duration(wait) * time.Millisecond)
+			mark := s.Sent()
+			s.Prompt()
+			synctest.Wait()
+			if !s.Confirmed(mark, term) {
+				t.Fatalf("a check %d ms after the previous check was delayed", wait)
+			}
+		}
+	})
+}
+
+func TestRejectedAppendDoesNotDeferHeartbeat(t *testing.T) {
+	c := newAckTracker()
+	c.record("b#1", 3, c.sent.Add(1), 0, time.Now())
+	c.record("b#1", 4, c.sent.Add(1), 0, time.Time{})
+	for _, term := range []uint64{3, 4} {
+		if at, _ := c.lastAccepted("b#1", term); !at.IsZero() {
+			t.Errorf("term %d: accepted at %v", term, at)
+		}
+	}
 }

@@ -77,7 +77,7 @@ type Config struct {
 
 	// Only tests set these.
 	commitTimeout time.Duration // until an idle leader sends its commit index; orders do not wait
-	pollInterval  time.Duration // between leadership polls
+	pollInterval  time.Duration // between leadership polls, which only replace lost signals
 	rpcTimeout    time.Duration // for one Raft RPC, or for 256 KiB of a snapshot
 }
 
@@ -87,7 +87,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.SnapshotAge = cmp.Or(c.SnapshotAge, 10*time.Minute)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 256<<20)
 	c.commitTimeout = cmp.Or(c.commitTimeout, 100*time.Millisecond)
-	c.pollInterval = cmp.Or(c.pollInterval, 50*time.Millisecond)
+	c.pollInterval = cmp.Or(c.pollInterval, 250*time.Millisecond)
 	c.rpcTimeout = cmp.Or(c.rpcTimeout, 5*time.Second)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.FS == nil {
@@ -119,7 +119,8 @@ func raftConfig(c *Config, id raft.ServerID, logger hclog.Logger, notify chan<- 
 	rc := raft.DefaultConfig()
 	rc.LocalID, rc.Logger, rc.NotifyCh = id, logger, notify
 	rc.HeartbeatTimeout, rc.ElectionTimeout = c.HeartbeatTimeout, c.HeartbeatTimeout
-	rc.LeaderLeaseTimeout = c.HeartbeatTimeout / 2
+	// The lease is two heartbeat intervals. Safety does not depend on it (R9).
+	rc.LeaderLeaseTimeout = c.HeartbeatTimeout * 4 / 5
 	rc.CommitTimeout = c.commitTimeout
 	rc.MaxAppendEntries = maxAppendEntries
 	rc.BatchApplyCh = true

@@ -35,7 +35,7 @@ func TestRaftConfig(t *testing.T) {
 		"PreVote is on":                        !c.PreVoteDisabled,
 		"ShutdownOnRemove is off":              !c.ShutdownOnRemove,
 		"BatchApplyCh is on":                   c.BatchApplyCh,
-		"the lease is half the heartbeat":      c.LeaderLeaseTimeout == c.HeartbeatTimeout/2,
+		"the lease is two heartbeat intervals": c.LeaderLeaseTimeout == c.HeartbeatTimeout*4/5,
 		"the heartbeat is 500 ms to 1 s":       c.HeartbeatTimeout >= 500*time.Millisecond && c.HeartbeatTimeout <= time.Second,
 		"MaxAppendEntries is 64":               c.MaxAppendEntries == 64,
 		"CommitTimeout is 100 ms":              c.CommitTimeout == 100*time.Millisecond,

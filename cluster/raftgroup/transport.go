@@ -24,6 +24,9 @@ type transport struct {
 	late      *lateSnapshots
 	prefix    *prefixTrimmer
 	terms     *termLimiter
+	// heartbeatInterval is the time without an accepted message after which a member needs a
+	// heartbeat.
+	heartbeatInterval time.Duration
 
 	rpcs             chan raft.RPC // filtered inbound requests
 	stop             chan struct{}
@@ -46,6 +49,7 @@ func newTransport(s *peer.Stream, cfg *Config, logger hclog.Logger) *transport {
 			MaxRPCsInFlight: 1,
 		}),
 		addressOf: cfg.AddressOf, acks: newAckTracker(), rpcs: make(chan raft.RPC), stop: make(chan struct{}),
+		heartbeatInterval: cfg.HeartbeatTimeout * 2 / 5,
 	}
 }
 
@@ -65,10 +69,13 @@ func (t *transport) target(id raft.ServerID, configured raft.ServerAddress) raft
 // AppendEntries implements raft.Transport.
 func (t *transport) AppendEntries(id raft.ServerID, at raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	sequence := t.acks.sent.Add(1)
+	heartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0
+	if heartbeat {
+		t.deferHeartbeat(id, req.Term)
+	}
+	sequence, sentAt := t.acks.sent.Add(1), time.Now()
 	err := t.NetworkTransport.AppendEntries(id, t.target(id, at), req, resp)
 	err = t.checkTerm(checkResponder(err, id, resp), req.Term, &resp.Term)
-	heartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0
 	if err != nil && !heartbeat {
 		t.awaitHeartbeat(id, req.Term)
 	}
@@ -76,10 +83,30 @@ func (t *transport) AppendEntries(id raft.ServerID, at raft.ServerAddress,
 		var matched uint64
 		if resp.Success {
 			matched = req.PrevLogEntry + uint64(len(req.Entries))
+		} else {
+			sentAt = time.Time{} // A rejected append does not reset the member's election timer.
 		}
-		t.acks.record(id, req.Term, sequence, matched)
+		t.acks.record(id, req.Term, sequence, matched, sentAt)
 	}
 	return err
+}
+
+// deferHeartbeat waits while appends do the heartbeat's job (ADR 44). An accepted append resets the
+// member's election timer and renews the leader's lease. A leadership check ends the wait.
+func (t *transport) deferHeartbeat(id raft.ServerID, term uint64) {
+	for {
+		accepted, prompted := t.acks.lastAccepted(id, term)
+		left := time.Until(accepted.Add(t.heartbeatInterval))
+		if left <= 0 {
+			return
+		}
+		select {
+		case <-time.After(left):
+		case <-prompted:
+		case <-t.stop:
+			return
+		}
+	}
 }
 
 // awaitHeartbeat delays a failed append until the follower responds again. Raft doubles its backoff
