@@ -420,8 +420,11 @@ type callerUse struct {
 	records int64
 }
 
-// countRow adds n, 1 or -1, to the caller's counters. The stock bounds held and sold orders.
+// countRow adds n, 1 or -1, to the derived counters. The stock bounds held and sold orders.
 func (l *Ledger) countRow(r *row, n int64) {
+	if r.state == StateHeld {
+		l.expiring.add(r.expires, n*r.qty)
+	}
 	if r.state != StateHeld && r.state != StateConfirmed {
 		l.uses[r.caller].records += n
 	}

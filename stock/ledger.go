@@ -92,6 +92,7 @@ type tables struct {
 	// due sorts pending orders by deadline, and settled sorts the other rows by last change. Both
 	// may hold stale entries: stale <= valid + compactSlack, approximately.
 	due, settled deadlineQueue
+	expiring     expiringUnits
 	// buf is scratch space for one command.
 	buf []byte
 	// orderSlab is set by Preallocate.
