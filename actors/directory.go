@@ -3,6 +3,7 @@ package actors
 import (
 	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 	"sync"
@@ -24,6 +25,7 @@ type directoryEntry struct {
 type directory struct {
 	byName   sync.Map // string -> *directoryEntry
 	byNumber sync.Map // uint32 -> *directoryEntry
+	hot      sync.Map // *directoryEntry -> string, for SKUs with their own actor
 }
 
 // add returns the entry of a SKU and creates it if necessary.
@@ -40,6 +42,7 @@ func (d *directory) add(name string, number uint32) *directoryEntry {
 func (d *directory) clear() {
 	d.byName.Clear()
 	d.byNumber.Clear()
+	d.hot.Clear()
 }
 
 func (d *directory) find(name string) *directoryEntry {
@@ -125,4 +128,51 @@ func (g *Gateway) Availability(sku string) (stock.Availability, bool) {
 		return stock.Availability{}, false
 	}
 	return r.Availability(sku)
+}
+
+// SKUNames iterates over the SKUs of the local replicas and whether each is hot, hot SKUs first.
+func (g *Gateway) SKUNames() iter.Seq2[string, bool] {
+	return func(yield func(string, bool) bool) {
+		for _, r := range g.Replicas() {
+			for _, name := range r.directory.hot.Range {
+				if !yield(name.(string), true) {
+					return
+				}
+			}
+		}
+		for _, r := range g.Replicas() {
+			for name, l := range r.directory.byName.Range {
+				if l.(*directoryEntry).pid.Load() == nil && !yield(name.(string), false) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Inspection is the state of a SKU on one replica, which may trail its leader.
+type Inspection struct {
+	stock.Availability
+	Stock    int64
+	Expiring [stock.ExpiringSeconds]int64
+}
+
+// Inspect reads a SKU from a healthy local replica, leader or follower. If ctx ends before the
+// SKU's actor responds, the result is based on the published availability, and Expiring is zero.
+func (g *Gateway) Inspect(ctx context.Context, sku string, now stock.Time) (Inspection, bool) {
+	a, ok := g.Availability(sku)
+	r := g.Replica(g.ShardOf(stock.PartitionOf(sku)))
+	if !ok || r == nil {
+		return Inspection{}, false
+	}
+	var result atomic.Pointer[Inspection]
+	result.Store(&Inspection{Availability: a, Stock: a.Available + a.Held + a.Sold})
+	inspect := func(l *stock.Ledger, _ uint64) {
+		if l != nil && l.Name() == sku {
+			result.Store(&Inspection{l.Availability(), l.View().Stock, l.Expiring(now)})
+		}
+	}
+	cold := func(b *stock.Book) { inspect(b.Owner(&stock.GetSKU{SKU: sku}).Ledger, 0) }
+	_ = r.visit(ctx, &visitor{book: cold, ledger: inspect})
+	return *result.Load(), true
 }

@@ -61,6 +61,7 @@ func (s *shardActor) promote(ctx actor.Context, handler *skuHandler) {
 	s.hot[number] = h
 	ctx.Send(pid, &wake{})
 	handler.dirEntry.pid.Store(pid)
+	s.r.directory.hot.Store(handler.dirEntry, handler.ledger.Name())
 	s.r.metrics.hot.Inc()
 	s.r.metrics.promotions.Inc()
 }
@@ -68,6 +69,7 @@ func (s *shardActor) promote(ctx actor.Context, handler *skuHandler) {
 // demote requests the ledger back from a hot SKU's actor.
 func (s *shardActor) demote(ctx actor.Context, h *hotSKU) {
 	h.dirEntry.pid.Store(nil)
+	s.r.directory.hot.Delete(h.dirEntry)
 	ctx.Send(h.pid, &demotion{h})
 	h.handoffPending = true
 }
