@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
@@ -10,9 +11,15 @@ import (
 	"holdfast/api/audit"
 )
 
-// authorize checks access and writes a denial to the audit log.
-func (req *request) authorize() *problem {
-	p := req.checkAccess()
+// authorize checks access and writes a denial to the audit log. r is nil if no route matched.
+func (req *request) authorize(r *route) *problem {
+	role := access.RoleAdmin
+	if !req.router.admin {
+		role = access.RoleOrder
+	} else if r != nil {
+		role = r.adminRole
+	}
+	p := req.checkAccess(role)
 	if p == nil {
 		return nil
 	}
@@ -28,8 +35,8 @@ func (req *request) authorize() *problem {
 // preflight, so any web page could otherwise freeze a SKU on its visitor's machine.
 var crossOrigin = http.NewCrossOriginProtection()
 
-// checkAccess sets req.caller and checks that the caller may use this listener.
-func (req *request) checkAccess() *problem {
+// checkAccess sets req.caller and checks that the caller has the given role.
+func (req *request) checkAccess(role access.Role) *problem {
 	keys := req.server.cfg.Keys
 	if keys != nil {
 		var ok bool
@@ -38,8 +45,8 @@ func (req *request) checkAccess() *problem {
 		}
 	}
 	switch {
-	case req.router.admin && !req.isAdmin():
-		return fieldProblem(forbidden, "", "The admin listener requires a key with the admin role.")
+	case keys != nil && !req.caller.Role.Includes(role):
+		return fieldProblem(forbidden, "", fmt.Sprintf("This request needs a key with the %s role.", role))
 	case crossOrigin.Check(req.r) != nil, keys == nil && hasRebindableOrigin(req.r):
 		return fieldProblem(forbidden, "", "Cross-site browser requests are not allowed.")
 	case keys == nil && req.router.loopback.Load() && isRebindable(req.r.Host):

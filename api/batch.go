@@ -62,6 +62,7 @@ func (req *request) doAll(orders []stock.Request) (outcomes []stock.Outcome) {
 		outcomes = s.cfg.Core.DoAll(ctx, orders)
 	}
 	req.coreEnd = s.cfg.Now()
+	req.countOrders(orders, outcomes)
 	return outcomes
 }
 

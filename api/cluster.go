@@ -13,6 +13,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"holdfast/api/access"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
@@ -42,8 +43,8 @@ const (
 
 func clusterRoutes() []*route {
 	return []*route{
-		newRoute(query, "GET /v1/cluster", (*request).getCluster),
-		newRoute(query, "GET /v1/cluster/shards", (*request).getShards),
+		newRoute(query, "GET /v1/cluster", (*request).getCluster).allow(access.RoleView),
+		newRoute(query, "GET /v1/cluster/shards", (*request).getShards).allow(access.RoleView),
 		newRoute(command, "PATCH /v1/cluster/settings", (*request).updateSettings),
 		newRoute(command, "POST /v1/cluster/nodes", (*request).addNode),
 		newRoute(command, "DELETE /v1/cluster/nodes/{node}", (*request).removeNode),
@@ -99,7 +100,7 @@ func (req *request) removeNode() *problem {
 }
 
 func (req *request) balance() *problem {
-	if p := req.decode(optionalBody); p != nil {
+	if p := req.decode(optionalBody, reasonField()); p != nil {
 		return p
 	}
 	return req.doPlan(func(ctx context.Context, c Cluster, dry bool) (any, error) { return c.Balance(ctx, dry) })
@@ -127,7 +128,7 @@ func (req *request) rebuildReplica() *problem {
 
 func (req *request) transferShard() *problem {
 	var to string
-	shard, p := req.decodeForShard(optionalBody, field{name: "to", dst: &to, min: 1, max: meta.MaxNodeIDBytes})
+	shard, p := req.decodeForShard(optionalBody, field{name: "to", dst: &to, min: 1, max: meta.MaxNodeIDBytes}, reasonField())
 	if p != nil {
 		return p
 	}

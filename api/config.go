@@ -59,6 +59,8 @@ type Config struct {
 	Cluster Cluster
 	// Backup streams a tar of all shards. An incomplete stream ends with an error, not io.EOF.
 	Backup func(ctx context.Context) (io.ReadCloser, error)
+	// Monitor enables /v1/watch and /v1/audit.
+	Monitor Monitor
 	// Ready returns the node's readiness checks.
 	Ready func() []Check
 	Build Build
@@ -84,7 +86,10 @@ type Config struct {
 	Audit *audit.Log
 
 	// Registry receives the server's metrics and is served at /metrics. Each server needs its own.
-	Registry   *prometheus.Registry
+	Registry interface {
+		prometheus.Registerer
+		prometheus.Gatherer
+	}
 	Logger     *slog.Logger
 	RequestLog RequestLog
 	Tracer     Tracer
@@ -131,7 +136,9 @@ const (
 )
 
 func (c *Config) setDefaults() error {
-	c.Registry = cmp.Or(c.Registry, prometheus.NewRegistry())
+	if c.Registry == nil {
+		c.Registry = prometheus.NewRegistry()
+	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.RequestLog.Mode = cmp.Or(c.RequestLog.Mode, LogErrors)
 	if c.Now == nil {

@@ -50,6 +50,7 @@ type fixture struct {
 	t       testing.TB
 	core    *apitest.Core
 	cluster *apitest.Cluster
+	monitor *apitest.Monitor
 	clock   *clock
 	health  *health
 	reg     *prometheus.Registry
@@ -62,8 +63,8 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	t.Helper()
 	c := newClock()
 	s := &fixture{t: t, clock: c, core: apitest.NewCore(c.log), health: &health{checks: []Check{{Name: "recovered", OK: true}}},
-		cluster: apitest.NewCluster(c.timestamp), reg: prometheus.NewRegistry()}
-	cfg := Config{Core: s.core, Cluster: s.cluster, Backup: s.cluster.Backup, Ready: s.health.Ready,
+		cluster: apitest.NewCluster(c.timestamp), monitor: &apitest.Monitor{}, reg: prometheus.NewRegistry()}
+	cfg := Config{Core: s.core, Cluster: s.cluster, Monitor: s.monitor, Backup: s.cluster.Backup, Ready: s.health.Ready,
 		Registry: s.reg, Now: c.Now, Build: Build{Version: "1.2.3", Commit: "abc", Go: "go"}}
 	for _, f := range change {
 		f(&cfg)

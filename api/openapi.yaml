@@ -458,7 +458,7 @@ paths:
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
-      requestBody: {$ref: '#/components/requestBodies/Empty'}
+      requestBody: {$ref: '#/components/requestBodies/WithReason'}
       responses:
         '200': {$ref: '#/components/responses/Sku'}
         default: {$ref: '#/components/responses/Problem'}
@@ -473,7 +473,7 @@ paths:
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'
-      requestBody: {$ref: '#/components/requestBodies/Empty'}
+      requestBody: {$ref: '#/components/requestBodies/WithReason'}
       responses:
         '200': {$ref: '#/components/responses/Sku'}
         default: {$ref: '#/components/responses/Problem'}
@@ -598,7 +598,7 @@ paths:
       tags: [cluster]
       parameters:
         - $ref: '#/components/parameters/dry_run'
-      requestBody: {$ref: '#/components/requestBodies/Empty'}
+      requestBody: {$ref: '#/components/requestBodies/WithReason'}
       responses:
         '200': {$ref: '#/components/responses/PlanOnly'}
         '202': {$ref: '#/components/responses/ChangeStarted'}
@@ -712,6 +712,47 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [invalid_state]
+
+  /v1/watch:
+    parameters: *common
+    get:
+      operationId: watch
+      summary: Get a live view of the cluster and of one SKU
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/watchedSku'
+        - $ref: '#/components/parameters/since'
+      responses:
+        '200':
+          description: The view, at most 128 KiB. A larger view loses its oldest seconds.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Watch'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [sku_not_found]
+
+  /v1/audit:
+    parameters: *common
+    get:
+      operationId: listAudit
+      summary: List the records of all nodes' audit logs
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200':
+          description: A page of records, newest first.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/AuditPage'}
+        default: {$ref: '#/components/responses/Problem'}
 
   /livez:
     parameters: *common
@@ -828,7 +869,9 @@ components:
     apiKey:
       type: http
       scheme: bearer
-      description: Keys with the role order can use only the public listener.
+      description: |
+        The role order grants the public listener. The roles view and read grant some queries of the
+        admin listener; see docs/security.md. The role admin grants everything.
 
   parameters:
     id:
@@ -914,6 +957,16 @@ components:
       in: query
       description: The next_cursor of the previous page.
       schema: {type: string}
+    watchedSku:
+      name: sku
+      in: query
+      description: The SKU to describe. The default is the first of skus.
+      schema: {type: string}
+    since:
+      name: since
+      in: query
+      description: The first second wanted, as a Unix time. The default is 15 minutes ago.
+      schema: {type: integer, format: int64, minimum: 0}
     dry_run:
       name: dry_run
       in: query
@@ -973,6 +1026,10 @@ components:
       schema: {type: string}
 
   requestBodies:
+    WithReason:
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/WithReason'}
     Empty:
       description: No body, or an empty object.
       content:
@@ -1179,6 +1236,7 @@ components:
         opens_at: {$ref: '#/components/schemas/TimeInput'}
         closes_at: {$ref: '#/components/schemas/TimeInput'}
         hot: {type: [boolean, 'null']}
+        reason: {$ref: '#/components/schemas/Reason'}
     AdjustSku:
       type: object
       additionalProperties: false
@@ -1191,6 +1249,12 @@ components:
           maximum: 9007199254740991
           not: {enum: [0]}
           description: Units to add. A negative value removes available units.
+        reason: {$ref: '#/components/schemas/Reason'}
+    WithReason:
+      description: The reason is recorded in the audit log.
+      type: object
+      additionalProperties: false
+      properties:
         reason: {$ref: '#/components/schemas/Reason'}
     AddNode:
       type: object
@@ -1205,6 +1269,7 @@ components:
       additionalProperties: false
       properties:
         to: {$ref: '#/components/schemas/NodeId'}
+        reason: {$ref: '#/components/schemas/Reason'}
     RebuildReplica:
       type: object
       additionalProperties: false
@@ -1523,3 +1588,156 @@ components:
       properties:
         index: {$ref: '#/components/schemas/Count'}
         bytes: {$ref: '#/components/schemas/Count'}
+    Watch:
+      type: object
+      required: [server_time, node, role, seconds, sku, skus, pipeline, nodes, shards, events,
+                 alerts]
+      properties:
+        server_time: {$ref: '#/components/schemas/Time'}
+        node: {type: string}
+        role: {type: string, enum: [view, read, admin]}
+        seconds: {$ref: '#/components/schemas/WatchSeconds'}
+        sku: {$ref: '#/components/schemas/WatchSku'}
+        skus:
+          description: The busiest SKUs first.
+          type: array
+          maxItems: 20
+          items: {$ref: '#/components/schemas/WatchSkuSummary'}
+        pipeline: {type: array, items: {$ref: '#/components/schemas/WatchStage'}}
+        nodes: {type: array, items: {$ref: '#/components/schemas/WatchNode'}}
+        shards: {type: array, items: {$ref: '#/components/schemas/WatchShard'}}
+        events:
+          description: Recent events of the cluster and the SKU, newest first, regardless of since.
+          type: array
+          items: {$ref: '#/components/schemas/WatchEvent'}
+        alerts: {type: array, maxItems: 5, items: {$ref: '#/components/schemas/Alert'}}
+    WatchSeconds:
+      description: Element i of each array belongs to the Unix second from + i.
+      type: object
+      required: [from, orders, requests, refusals, p50_ms, p99_ms]
+      properties:
+        from: {$ref: '#/components/schemas/Count'}
+        orders: {type: array, items: {$ref: '#/components/schemas/Count'}}
+        requests: {type: array, items: {$ref: '#/components/schemas/Count'}}
+        refusals: {type: object, additionalProperties: {type: array, items: {type: integer}}}
+        p50_ms: {type: array, items: {type: number, minimum: 0}}
+        p99_ms: {type: array, items: {type: number, minimum: 0}}
+    WatchSku:
+      description: null if there is no SKU, or if none of its replicas responds.
+      type: [object, 'null']
+      required: [sku, state, stock, available, held, sold, shard, leader, opens_at, closes_at,
+                 history, expiring, refusals, replicas, verified]
+      properties:
+        sku: {type: string}
+        state: {type: string}
+        stock: {$ref: '#/components/schemas/Count'}
+        available: {$ref: '#/components/schemas/Count'}
+        held: {$ref: '#/components/schemas/Count'}
+        sold: {$ref: '#/components/schemas/Count'}
+        shard: {$ref: '#/components/schemas/Count'}
+        leader: {type: string}
+        opens_at: {$ref: '#/components/schemas/NullableTime'}
+        closes_at: {$ref: '#/components/schemas/NullableTime'}
+        history:
+          description: Available, held and sold after each second; null while not tracked.
+          type: array
+          items: {type: [array, 'null'], minItems: 3, maxItems: 3, items: {type: integer}}
+        expiring:
+          description: Units whose hold ends in each of the next 60 seconds.
+          type: array
+          items: {$ref: '#/components/schemas/Count'}
+        refusals: {type: object, additionalProperties: {$ref: '#/components/schemas/Count'}}
+        replicas: {$ref: '#/components/schemas/Count'}
+        verified: {$ref: '#/components/schemas/Count', description: Replicas with equal hashes.}
+    WatchSkuSummary:
+      type: object
+      required: [sku, state, available, held, sold, orders_per_s]
+      properties:
+        sku: {type: string}
+        state: {type: string}
+        available: {$ref: '#/components/schemas/Count'}
+        held: {$ref: '#/components/schemas/Count'}
+        sold: {$ref: '#/components/schemas/Count'}
+        orders_per_s: {$ref: '#/components/schemas/Count'}
+    WatchStage:
+      description: A stage of the order pipeline, on the node that is nearest to its limit.
+      type: object
+      required: [stage, value, limit]
+      properties:
+        stage:
+          type: string
+          enum: [connections, pending_orders, fsync_p99_ms, commit_p99_ms, db_lag_ms]
+        value: {type: number, minimum: 0}
+        limit: {type: number, minimum: 0}
+    WatchNode:
+      description: cpu and db_lag_ms are null if the node does not respond.
+      type: object
+      required: [id, state, admin, cpu, db_lag_ms]
+      properties:
+        id: {type: string}
+        state: {type: string, enum: [alive, unreachable, leaving]}
+        admin: {type: string}
+        cpu: {type: [number, 'null'], minimum: 0, maximum: 1, description: Share of all cores.}
+        db_lag_ms: {type: [integer, 'null'], format: int64}
+    WatchShard:
+      type: object
+      required: [id, leader, replicas]
+      properties:
+        id: {$ref: '#/components/schemas/Count'}
+        leader: {type: string}
+        replicas: {type: array, items: {$ref: '#/components/schemas/WatchReplica'}}
+    WatchReplica:
+      type: object
+      required: [node, trailing]
+      properties:
+        node: {type: string}
+        trailing: {$ref: '#/components/schemas/Count'}
+        down: {type: string}
+    WatchEvent:
+      type: object
+      required: [at, type]
+      properties:
+        at: {$ref: '#/components/schemas/Time'}
+        type:
+          type: string
+          enum: [leader_elected, node_unreachable, node_rejoined, sale_opened, sale_ended, sold_out,
+                 frozen, unfrozen]
+        node: {type: string}
+        shard: {$ref: '#/components/schemas/Count'}
+        sku: {type: string}
+        available: {$ref: '#/components/schemas/Count'}
+    Alert:
+      type: object
+      required: [name, severity, text, action]
+      properties:
+        name: {type: string}
+        severity: {type: string, enum: [page, ticket]}
+        text: {type: string}
+        action: {type: string}
+    AuditPage:
+      type: object
+      required: [entries, unreachable]
+      properties:
+        entries: {type: array, items: {$ref: '#/components/schemas/AuditEntry'}}
+        next_cursor: {type: string, description: Absent on the last page.}
+        unreachable:
+          description: The nodes whose records are missing.
+          type: array
+          items: {type: string}
+    AuditEntry:
+      type: object
+      required: [node, time, event, request_id, key_name, remote, call]
+      properties:
+        node: {type: string}
+        time: {$ref: '#/components/schemas/Time'}
+        event: {type: string, enum: [asked, answered, refused]}
+        request_id: {type: string}
+        key_name: {type: string}
+        remote: {type: string}
+        listener: {type: string, enum: [public]}
+        call: {type: string}
+        sku: {type: string}
+        change: {type: object, description: The request body.}
+        status: {type: integer}
+        code: {type: string}
+        omitted: {$ref: '#/components/schemas/Count'}

@@ -35,7 +35,7 @@ var validBodies = map[string]string{
 	"CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
 	"BatchItem": `{"key":"b","sku":"shoe","user":"bob"}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
 	"AdjustSku": `{"delta":1,"reason":"r"}`, "AddNode": `{"id":"n4","peer":"a:1"}`, "TransferShard": `{"to":"n2"}`, "RebuildReplica": `{"node":"n2"}`,
-	"UpdateSettings": `{"max_nodes":9}`,
+	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`,
 }
 
 // newAttempt returns a valid request for a new fixture with one SKU and one order.
@@ -199,7 +199,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	stock.OutcomeUnknown: func(_ *testing.T, a *attempt) { a.inject(stock.OutcomeUnknown) },
 
 	stock.SKUNotFound: func(_ *testing.T, a *attempt) {
-		a.path = strings.Replace(a.path, "/shoe", "/cup", 1)
+		a.path = strings.NewReplacer("/shoe", "/cup", "/watch", "/watch?sku=cup").Replace(a.path)
 		a.body = strings.Replace(a.body, "shoe", "cup", 1)
 	},
 	stock.OrderNotFound:  func(_ *testing.T, a *attempt) { a.path = strings.Replace(a.op.path, "{id}", "no-id", 1) },

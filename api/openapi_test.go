@@ -230,6 +230,9 @@ POST /v1/cluster/shards/1/rebuild
 POST /v1/cluster/shards/1/transfer
 POST /v1/cluster/shards/1/snapshot
 POST /v1/backup
+GET /v1/watch
+GET /v1/audit
+GET /v1/audit?limit=1
 GET /livez
 GET /readyz
 GET /version

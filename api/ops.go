@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast/api/access"
 	"holdfast/stock"
 )
 
@@ -18,13 +19,13 @@ func commonRoutes() []*route {
 		newRoute(probe, "GET /livez", (*request).getLive),
 		newRoute(probe, "GET /readyz", (*request).getReady),
 		newRoute(probe, "GET /version", (*request).getVersion),
-		newRoute(query, "GET /openapi.json", (*request).getOpenAPI),
+		newRoute(query, "GET /openapi.json", (*request).getOpenAPI).allow(access.RoleView),
 	}
 }
 
 func diagnosticRoutes(scrape http.Handler) []*route {
 	return []*route{
-		newRoute(query, "GET /metrics", delegateTo(scrape.ServeHTTP)),
+		newRoute(query, "GET /metrics", delegateTo(scrape.ServeHTTP)).allow(access.RoleView),
 		newRoute(query, "GET /debug/pprof/", delegateTo(pprof.Index)),
 		newRoute(query, "GET /debug/pprof/{profile}", (*request).getProfile),
 	}
@@ -50,7 +51,7 @@ func (c Check) fails() bool { return !c.passes() }
 
 func (req *request) getReady() *problem {
 	checks := slices.Clone(req.server.cfg.Ready())
-	if !req.router.admin || req.checkAccess() != nil {
+	if !req.router.admin || req.checkAccess(access.RoleAdmin) != nil {
 		// Details contain host names and database errors, so only administrators see them.
 		for i := range checks {
 			checks[i].Detail = ""

@@ -38,6 +38,7 @@ func (req *request) placeOrder() *problem {
 		return p
 	}
 	out := req.do(&o.Place)
+	req.countOrders([]stock.Request{&o.Place}, []stock.Outcome{out})
 	if out.Code == stock.OK && out.Order != nil {
 		req.w.Header()["Location"] = []string{"/v1/orders/" + out.Order.ID.String()}
 		req.markReplay(&out)

@@ -53,6 +53,7 @@ type request struct {
 	code, bound               string // from the problem, if any
 	outcome                   stock.Code
 	items, failed, unknown    int  // batch items: all, not executed, outcome unknown
+	probe                     bool // not counted as traffic
 	longRunning               bool // never logged as slow
 }
 
@@ -77,6 +78,7 @@ func (req *request) finish() {
 		}
 		now := s.cfg.Now()
 		req.route.observe(req.status, now.Sub(req.start))
+		req.countRequest(now.Sub(req.start))
 		s.requestLog.log(req, now)
 		if s.cfg.Tracer != nil {
 			s.cfg.Tracer.Record(req.span(now))

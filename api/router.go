@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"holdfast/api/access"
 	"holdfast/api/http1"
 	"holdfast/stock"
 )
@@ -31,11 +32,22 @@ type route struct {
 	pattern []string
 	handle  handler
 	metrics *routeMetrics
+	// adminRole is the role that the route needs on the admin listener.
+	adminRole access.Role
 }
 
 func newRoute(kind routeKind, name string, handle handler) *route {
 	method, path, _ := strings.Cut(name, " /")
-	return &route{kind: kind, name: name, method: method, pattern: strings.Split(path, "/"), handle: handle}
+	return &route{
+		kind: kind, name: name, method: method, pattern: strings.Split(path, "/"), handle: handle,
+		adminRole: access.RoleAdmin,
+	}
+}
+
+// allow opens a query of the admin listener to a read-only role.
+func (r *route) allow(role access.Role) *route {
+	r.adminRole = role
+	return r
 }
 
 // router serves one listener. It replaces http.ServeMux, which redirects unclean paths and sends
@@ -85,11 +97,11 @@ func (rt *router) dispatch(req *request) *problem {
 	s := rt.server
 	route, p := rt.find(req.r, &req.params)
 	if route != nil {
-		req.route = route.metrics
+		req.route, req.probe = route.metrics, route.kind == probe
 	}
 	if route == nil || route.kind != probe {
 		// 401 and 403 take precedence, so unauthorized clients cannot discover routes.
-		p = cmp.Or(req.authorize(), p)
+		p = cmp.Or(req.authorize(route), p)
 	}
 	if req.r.ContentLength != 0 {
 		req.setBodyDeadline(p == nil && route.kind == command)

@@ -63,7 +63,11 @@ func New(cfg Config) (*Server, error) {
 	s.requestLog = newRequestLogger(&cfg, s.metrics.suppressed)
 	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 	s.public = s.newRouter(publicName, slices.Concat(orderRoutes(), commonRoutes()))
-	s.admin = s.newRouter(adminName, slices.Concat(skuRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape)))
+	admin := slices.Concat(skuRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape))
+	if cfg.Monitor != nil {
+		admin = append(admin, monitorRoutes()...)
+	}
+	s.admin = s.newRouter(adminName, admin)
 	s.logCredentials()
 	return s, nil
 }

@@ -8,10 +8,11 @@ import (
 	"net/http"
 	"net/url"
 
+	"holdfast/api/access"
 	"holdfast/stock"
 )
 
-// Page sizes of GET /v1/skus.
+// Page sizes of GET /v1/skus and GET /v1/audit.
 const (
 	defaultPageSize = 100
 	maxPageSize     = 1000
@@ -21,8 +22,8 @@ func skuRoutes() []*route {
 	return []*route{
 		newRoute(command, "PUT /v1/skus/{sku}", withSKU((*request).createSKU)),
 		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)),
-		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)),
-		newRoute(query, "GET /v1/skus", (*request).listSKUs),
+		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView),
+		newRoute(query, "GET /v1/skus", (*request).listSKUs).allow(access.RoleView),
 		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU),
 		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)),
 		newRoute(command, "POST /v1/skus/{sku}/unfreeze", setFrozen(false)),
@@ -58,6 +59,7 @@ func (req *request) updateSKU(sku string) *problem {
 		field{name: "opens_at", dst: &patch.OpensAt},
 		field{name: "closes_at", dst: &patch.ClosesAt},
 		field{name: "hot", dst: &patch.Hot},
+		reasonField(),
 		field{name: "stock"}, field{name: "mode"}, field{name: "sku"},
 	); p != nil {
 		return p
@@ -85,7 +87,7 @@ func (req *request) adjustSKU() *problem {
 
 func setFrozen(frozen bool) handler {
 	return withSKU(func(req *request, sku string) *problem {
-		if p := req.decode(optionalBody); p != nil {
+		if p := req.decode(optionalBody, reasonField()); p != nil {
 			return p
 		}
 		return req.doSKU(sku, &stock.Freeze{Meta: req.commandMeta(), SKU: sku, Frozen: frozen})
@@ -145,10 +147,7 @@ func parsePageQuery(rawQuery string) (after string, limit int, p *problem) {
 	if err != nil {
 		return "", 0, invalid("query", "is malformed")
 	}
-	limit = defaultPageSize
-	if params.Has("limit") {
-		limit, p = intParam("limit", params["limit"], maxPageSize)
-	}
+	limit, p = pageSize(params)
 	if cursor := params.Get("cursor"); cursor != "" && p == nil {
 		name, err := base64.RawURLEncoding.DecodeString(cursor)
 		if after = string(name); err != nil || len(params["cursor"]) > 1 || stock.CheckSKU(after) != "" {
@@ -156,4 +155,11 @@ func parsePageQuery(rawQuery string) (after string, limit int, p *problem) {
 		}
 	}
 	return after, limit, p
+}
+
+func pageSize(params url.Values) (int, *problem) {
+	if !params.Has("limit") {
+		return defaultPageSize, nil
+	}
+	return intParam("limit", params["limit"], maxPageSize)
 }

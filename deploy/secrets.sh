@@ -32,7 +32,7 @@ quiet() {
 [ -e cert.pem ] || quiet openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=holdfast \
 	-addext 'subjectAltName=DNS:holdfast,DNS:n1,DNS:n2,DNS:n3,DNS:localhost,IP:127.0.0.1' -keyout key.pem -out cert.pem
 
-for key in shop:order ops:admin health:admin prometheus:admin; do
+for key in shop:order ops:admin health:view prometheus:view; do
 	name=${key%:*}
 	[ -e "$name.key" ] || quiet "$program" keys new --name "$name" --role "${key#*:}" --key-file "$name.key" >>keys.yaml
 done

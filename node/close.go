@@ -183,6 +183,9 @@ func (n *Node) close(ctx context.Context) error {
 		if n.backups != nil {
 			n.backups.Close()
 		}
+		if n.monitor != nil {
+			n.monitor.Close()
+		}
 		n.cancel()
 		n.wg.Wait()
 		if n.members != nil {

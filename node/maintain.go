@@ -49,6 +49,7 @@ func (mt *maintainer) run() {
 	defer mt.saveTable() // The last table may show that this node was removed.
 	for running := true; running; running = sleep(mt.ctx, maintenanceInterval) {
 		nodes := mt.nodeReports()
+		mt.monitor.Observe(nodes)
 		for id, st := range mt.flushStatus() {
 			if group, r := mt.groups.Group(id), mt.gateway.Replica(id); group != nil && r != nil {
 				if config, known := group.Configuration(); known {

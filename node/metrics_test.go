@@ -51,7 +51,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	n := open(t, config(t.TempDir()))
 	defer drain(t, n)
 	sellOne(t, n.client(t))
-	has := metricLabels(t, n.registry)
+	has := metricLabels(t, n.registry.Registry)
 	for name, labels := range has {
 		row, ok := table[name]
 		ours := strings.HasPrefix(name, "holdfast_")
@@ -73,8 +73,8 @@ func TestMetricsAreDocumented(t *testing.T) {
 			t.Errorf("docs/monitoring.md line %d: no node shows %s", row.Line, name)
 		}
 	}
-	typesAreDocumented(t, n.registry, table)
-	limitsAreFlags(t, n.registry)
+	typesAreDocumented(t, n.registry.Registry, table)
+	limitsAreFlags(t, n.registry.Registry)
 	promtoolLint(t, n)
 }
 
@@ -174,9 +174,9 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 
 	// A vector without series exposes no type, so types come from the page, which is checked first.
 	table := documentedMetrics(t)
-	typesAreDocumented(t, n.registry, table)
+	typesAreDocumented(t, n.registry.Registry, table)
 	var got []string
-	for name, labels := range metricLabels(t, n.registry) {
+	for name, labels := range metricLabels(t, n.registry.Registry) {
 		if strings.HasPrefix(name, "holdfast_") {
 			slices.Sort(labels)
 			got = append(got, fmt.Sprintf("%s %s {%s}\n", name, table[name].Type, strings.Join(labels, ",")))

@@ -22,8 +22,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"holdfast/actors"
 	"holdfast/api"
 	"holdfast/api/access"
@@ -35,6 +33,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
+	"holdfast/node/monitor"
 	"holdfast/stock"
 	"holdfast/storage"
 	"holdfast/wal"
@@ -48,7 +47,7 @@ type Node struct {
 	manifest *replicaManifest
 	joined   *meta.Table // the table received by joining during this start, or nil
 	created  bool        // this process created the cluster
-	registry *prometheus.Registry
+	registry *monitor.Registry
 
 	// Each credential is nil unless it is configured.
 	keys        *access.Keys
@@ -67,6 +66,7 @@ type Node struct {
 	audit      *audit.Log
 	forwarder  *forward.Forwarder
 	backups    *backup.Backups
+	monitor    *monitor.Monitor
 	tracing    *tracing.Exporter
 	server     *api.Server
 
@@ -94,7 +94,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{
-		cfg: cfg, registry: prometheus.NewRegistry(),
+		cfg: cfg, registry: monitor.NewRegistry(),
 		started: make(chan struct{}), served: make(chan error, 1), fatal: make(chan error, 1),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -280,6 +280,10 @@ func (n *Node) startCluster() error {
 	n.port.Handle(peer.KindSinkRows, n.serveRows)
 	n.port.Handle(peer.KindProcess, n.duplicates.serve)
 	n.members.Start(n.groups, n.id.Shards)
+	n.monitor = monitor.New(monitor.Config{
+		NodeID: c.NodeID, Gateway: n.gateway, Members: n.members, Port: n.port, Audit: n.audit, Registry: n.registry,
+		CPUTime: cpuTime, SlowRequest: cmp.Or(c.RequestLog.Slow, api.DefaultSlowRequest),
+	})
 	n.port.ServeJoin(n.serveJoin)
 	close(n.started)
 	n.wg.Go((&maintainer{Node: n, shards: make([]sinkState, n.id.Shards+1)}).run)
@@ -302,7 +306,7 @@ func (n *Node) startAPI() (err error) {
 		tracer = n.tracing
 	}
 	n.server, err = api.New(api.Config{
-		Core: n.forwarder, Cluster: n.members, Backup: n.streamBackup, Ready: n.Ready,
+		Core: n.forwarder, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready,
 		Keys: n.keys, Certificate: n.certificate, Audit: n.audit,
 		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,

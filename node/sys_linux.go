@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"runtime/metrics"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -65,4 +66,13 @@ func dataLimit() int64 {
 	metrics.Read(total)
 	outsideGo := dataPages*int64(os.Getpagesize()) - int64(total[0].Value.Uint64())
 	return max(1, (int64(limit.Cur)-outsideGo-threadReserve)/5*4)
+}
+
+// cpuTime returns the processor time that the process has used, or 0 if it is unknown.
+func cpuTime() time.Duration {
+	var usage unix.Rusage
+	if err := unix.Getrusage(unix.RUSAGE_SELF, &usage); err != nil {
+		return 0
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }

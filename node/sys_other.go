@@ -5,6 +5,7 @@ package node
 import (
 	"math"
 	"net"
+	"time"
 )
 
 // These functions have an effect on Linux only; see sys_linux.go.
@@ -13,3 +14,4 @@ func pauseAccept(net.Listener) error  { return nil }
 func resumeAccept(net.Listener) error { return nil }
 func freeBytes(string) uint64         { return math.MaxUint64 }
 func dataLimit() int64                { return 0 }
+func cpuTime() time.Duration          { return 0 }

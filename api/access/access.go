@@ -31,7 +31,7 @@ var (
 	ErrKeysFile    = errors.New("access: API keys")
 	ErrCertificate = errors.New("access: TLS certificate")
 	ErrName        = errors.New("access: name must be 1 to 64 of A-Z a-z 0-9 . _ - and start with a letter or digit")
-	ErrRole        = errors.New("access: role must be order or admin")
+	ErrRole        = errors.New("access: role must be order, view, read or admin")
 )
 
 const (
@@ -39,21 +39,28 @@ const (
 	maxTokenBytes = 256
 )
 
-// Role determines the listeners that a key may use.
+// Role determines the routes that a key may use.
 type Role string
 
 // The roles.
 const (
 	RoleOrder Role = "order" // public listener only
-	RoleAdmin Role = "admin" // both listeners
+	RoleView  Role = "view"  // reads without user or order data, on the admin listener
+	RoleRead  Role = "read"  // like RoleView, and the audit log
+	RoleAdmin Role = "admin" // everything
 )
 
 // ParseRole returns the named role or ErrRole.
 func ParseRole(name string) (Role, error) {
-	if r := Role(name); r == RoleOrder || r == RoleAdmin {
+	if r := Role(name); slices.Contains([]Role{RoleOrder, RoleView, RoleRead, RoleAdmin}, r) {
 		return r, nil
 	}
 	return "", ErrRole
+}
+
+// Includes reports whether r may do everything that other may do.
+func (r Role) Includes(other Role) bool {
+	return r == other || r == RoleAdmin || r == RoleRead && other == RoleView
 }
 
 // Caller is the identity behind a key. Several keys may share a name.

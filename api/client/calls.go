@@ -104,6 +104,7 @@ func (c *Client) UpdateSKU(ctx context.Context, sku string, p SKUPatch) (SKU, er
 	optional(body, "limit_per_user", p.LimitPerUser)
 	optional(body, "max_qty", p.MaxQty)
 	optional(body, "hot", p.Hot)
+	optional(body, "reason", c.reason)
 	if p.OpensAt != nil || p.ClearOpensAt {
 		body["opens_at"] = p.OpensAt
 	}
@@ -121,12 +122,12 @@ func (c *Client) AdjustSKU(ctx context.Context, key, sku string, delta int64, re
 
 // Freeze pauses the sale of a SKU.
 func (c *Client) Freeze(ctx context.Context, sku string) (SKU, error) {
-	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/freeze", nil))
+	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/freeze", c.withReason(object{})))
 }
 
 // Unfreeze resumes the sale of a SKU.
 func (c *Client) Unfreeze(ctx context.Context, sku string) (SKU, error) {
-	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/unfreeze", nil))
+	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/unfreeze", c.withReason(object{})))
 }
 
 // SKU returns the current state of a SKU.
@@ -178,7 +179,7 @@ func (c *Client) RemoveNode(ctx context.Context, node string, dryRun bool) (meta
 
 // Balance starts rebalancing replicas and leaders.
 func (c *Client) Balance(ctx context.Context, dryRun bool) (meta.PlanResult, error) {
-	return c.plan(ctx, "POST", "/v1/cluster/balance", nil, dryRun)
+	return c.plan(ctx, "POST", "/v1/cluster/balance", c.withReason(object{}), dryRun)
 }
 
 // Rebuild starts replacing a shard's replica on node with a fresh copy.
@@ -197,7 +198,7 @@ func (c *Client) AbortChange(ctx context.Context, change string) (meta.ChangeSta
 
 // Transfer transfers a shard's leadership. If to is empty, the cluster picks the node.
 func (c *Client) Transfer(ctx context.Context, shard uint32, to string) (meta.Leadership, error) {
-	return do[meta.Leadership](ctx, c, c.admin.call("POST", shardPath(shard)+"/transfer", optional(object{}, "to", to)))
+	return do[meta.Leadership](ctx, c, c.admin.call("POST", shardPath(shard)+"/transfer", c.withReason(optional(object{}, "to", to))))
 }
 
 // Snapshot takes a snapshot on a shard's leader.

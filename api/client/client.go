@@ -59,6 +59,7 @@ type Client struct {
 	http          *http.Client
 	transport     *http.Transport // nil with Config.HTTP
 	retry         *RetryPolicy    // nil sends each request once
+	reason        string          // see WithReason
 }
 
 // New returns a client without connecting. Errors wrap ErrAddr.

@@ -2,6 +2,9 @@ package meta
 
 import (
 	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -20,6 +23,16 @@ type Overview struct {
 	Changes  List[ChangeStatus] `json:"changes"`
 	Ended    List[ChangeStatus] `json:"ended"`
 	Settings Settings           `json:"settings"`
+}
+
+// NodesIn returns the IDs of the nodes that are in one of the states.
+func (o Overview) NodesIn(states ...string) (ids []string) {
+	for _, n := range o.Nodes {
+		if slices.Contains(states, n.State) {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
 }
 
 // GroupStatus describes the meta group.
@@ -107,6 +120,20 @@ type ChangeStatus struct {
 	StepsTotal int         `json:"steps_total"`
 	// Steps is set only while the change runs.
 	Steps []StepStatus `json:"steps,omitempty"`
+}
+
+// Subject returns the node or the replica that the change concerns, or "".
+func (c ChangeStatus) Subject() string {
+	if c.Shard != 0 {
+		return fmt.Sprintf("shard %d on %s", c.Shard, c.Node)
+	}
+	return c.Node
+}
+
+// Summary describes the change in one line.
+func (c ChangeStatus) Summary() string {
+	title := strings.TrimSpace(fmt.Sprintf("%s %s %s", c.ID, c.Kind, c.Subject()))
+	return strings.TrimSuffix(fmt.Sprintf("%s: %s, %d of %d steps, %s", title, c.State, c.StepsDone, c.StepsTotal, c.Reason), ", ")
 }
 
 // StepState is the progress of a step.

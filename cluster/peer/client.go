@@ -28,6 +28,9 @@ const (
 	KindAvailability                 // the availability of a SKU
 	KindProcess                      // detect two processes with the same node id
 	KindStepFailures                 // the failing steps of a membership change
+	KindWatch                        // a node's traffic and alerts, for the console
+	KindWatchSKU                     // the history of a SKU, for the console
+	KindAudit                        // records of the audit log
 )
 
 // Request is a request from one node to another.

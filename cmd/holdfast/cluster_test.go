@@ -61,7 +61,7 @@ func fakeCluster(ts *testscript.TestScript, _ bool, args []string) {
 		cluster.Change(func(o *meta.Overview, shards []meta.ShardStatus) { change(cluster, o, shards) })
 	}
 	core := apitest.NewCore(func() stock.Time { return stock.TimeOf(time.Now()) })
-	server, err := api.New(api.Config{Core: core, Cluster: cluster, Backup: cluster.Backup, Ready: func() []api.Check { return nil }})
+	server, err := api.New(api.Config{Core: core, Cluster: cluster, Monitor: &apitest.Monitor{}, Backup: cluster.Backup, Ready: func() []api.Check { return nil }})
 	ts.Check(err)
 	listening := httptest.NewServer(server.Admin())
 	ts.Defer(listening.Close)

@@ -15,7 +15,7 @@ rule_files:
 scrape_configs:
   - job_name: holdfast
     scheme: https
-    # An API key with the admin role.
+    # An API key with the view role.
     authorization:
       credentials_file: /run/secrets/prometheus.key
     tls_config:

@@ -13,7 +13,7 @@ var storageAndAPI = []mutant{
 	{"unknown-api-key-accepted", "a request with an unknown API key is accepted",
 		"api/access", "if found < 0 {", "if found < -1 {", "api", "UnauthorizedCallersAreRejected"},
 	{"admin-role-unchecked", "an order key can use the admin listener",
-		"api", "req.router.admin && !req.isAdmin()", "false", "api", "UnauthorizedCallersAreRejected"},
+		"api", "keys != nil && !req.caller.Role.Includes(role)", "false", "api", "UnauthorizedCallersAreRejected"},
 	{"idempotency-keys-unscoped", "two callers with the same idempotency key get each other's orders",
 		"api", "stock.Meta{Caller: req.caller.Name}", "stock.Meta{}", "api", "ScopeOfIdempotencyKeys"},
 	{"batch-queue-disabled", "an overloaded node decodes every batch and starves accepted orders",

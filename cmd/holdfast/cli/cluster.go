@@ -51,9 +51,9 @@ func (a *app) clusterStatusCommand(r *remote) *cobra.Command {
 }
 
 func statusTable(o meta.Overview) table {
-	nodes := fmt.Sprintf("%d, %d of them alive", len(o.Nodes), len(nodesIn(o, meta.StatusAlive)))
+	nodes := fmt.Sprintf("%d, %d of them alive", len(o.Nodes), len(o.NodesIn(meta.StatusAlive)))
 	for _, state := range []string{meta.StatusUnreachable, meta.StatusLeaving} {
-		if n := len(nodesIn(o, state)); n > 0 {
+		if n := len(o.NodesIn(state)); n > 0 {
 			nodes += fmt.Sprintf(", %d %s", n, state)
 		}
 	}
@@ -69,13 +69,13 @@ func statusTable(o meta.Overview) table {
 	t.add("max open orders per SKU", o.Settings.MaxOpenOrders)
 	t.add("max nodes", o.Settings.MaxNodes)
 	for _, c := range o.Changes {
-		t.add("change", describeChange(c))
+		t.add("change", c.Summary())
 		for _, s := range c.Steps {
 			t.add("step", describeStep(s))
 		}
 	}
 	if n := len(o.Ended); n > 0 {
-		t.add("last change", describeChange(o.Ended[n-1]))
+		t.add("last change", o.Ended[n-1].Summary())
 	}
 	return t
 }

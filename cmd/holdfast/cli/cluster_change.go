@@ -167,24 +167,12 @@ func describeStep(s meta.StepStatus) string {
 	return strings.TrimSuffix(fmt.Sprintf("%s: %s: %s", s.State, s.Step, s.Reason), ": ")
 }
 
-func changeSubject(c meta.ChangeStatus) string {
-	if c.Shard != 0 {
-		return fmt.Sprintf("shard %d on %s", c.Shard, c.Node)
-	}
-	return c.Node
-}
-
-func describeChange(c meta.ChangeStatus) string {
-	title := strings.TrimSpace(fmt.Sprintf("%s %s %s", c.ID, c.Kind, changeSubject(c)))
-	return strings.TrimSuffix(fmt.Sprintf("%s: %s, %d of %d steps, %s", title, c.State, c.StepsDone, c.StepsTotal, c.Reason), ", ")
-}
-
 func changeTable(c meta.ChangeStatus) table {
 	took := ""
 	if !c.EndedAt.IsZero() {
 		took = c.EndedAt.Sub(c.BeganAt.Time).Round(time.Millisecond).String()
 	}
 	t := newTable("CHANGE", "KIND", "OF", "STATE", "STEPS", "TOOK", "REASON")
-	t.add(c.ID, c.Kind, changeSubject(c), c.State, fmt.Sprintf("%d of %d", c.StepsDone, c.StepsTotal), took, c.Reason)
+	t.add(c.ID, c.Kind, c.Subject(), c.State, fmt.Sprintf("%d of %d", c.StepsDone, c.StepsTotal), took, c.Reason)
 	return t
 }

@@ -1,48 +1,28 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/alert"
 	"holdfast/api/client"
-	"holdfast/cluster/meta"
 )
-
-const (
-	stuckChangeAge = 30 * time.Minute
-	// fullMemoryPercent is the memory use at which a node stops admitting orders.
-	fullMemoryPercent = 90
-)
-
-type tolerance struct {
-	flushLag, clockSkew time.Duration
-	now                 time.Time
-}
-
-// finding is the result of one check.
-type finding struct {
-	Check  string `json:"check"`
-	Pass   bool   `json:"pass"`
-	Detail string `json:"detail"`
-}
 
 func (a *app) clusterCheckCommand(r *remote) *cobra.Command {
-	var limits tolerance
+	var limits alert.Tolerance
 	cmd := &cobra.Command{
 		Use: "check", Short: "Check the health of the cluster", Args: exactly(), Example: "  holdfast cluster check",
 		Long: `Print PASS or FAIL for each health check. The exit code is 4 if a check fails and 3 if the node is
 unreachable. Some checks fail temporarily while replicas move.`,
 	}
-	cmd.Flags().DurationVar(&limits.flushLag, "max-flush-lag", time.Minute, "maximum lag of storage")
-	cmd.Flags().DurationVar(&limits.clockSkew, "max-clock-skew", 500*time.Millisecond, "maximum clock difference between nodes")
+	cmd.Flags().DurationVar(&limits.FlushLag, "max-flush-lag", alert.FlushLag, "maximum lag of storage")
+	cmd.Flags().DurationVar(&limits.ClockSkew, "max-clock-skew", 500*time.Millisecond, "maximum clock difference between nodes")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
-		if limits.flushLag < 0 || limits.clockSkew < 0 {
+		if limits.FlushLag < 0 || limits.ClockSkew < 0 {
 			return usagef("--max-flush-lag and --max-clock-skew must not be negative")
 		}
 		o, err := c.Cluster(ctx)
@@ -53,13 +33,13 @@ unreachable. Some checks fail temporarily while replicas move.`,
 		if err != nil {
 			return err
 		}
-		limits.now = time.Now()
-		return a.printFindings(checkCluster(o, shards, limits))
+		limits.Now = time.Now()
+		return a.printFindings(alert.Check(o, shards, limits))
 	})
 	return cmd
 }
 
-func (a *app) printFindings(findings []finding) error {
+func (a *app) printFindings(findings []alert.Finding) error {
 	t := newTable("CHECK", "VERDICT", "DETAIL")
 	var failed []string
 	for _, f := range findings {
@@ -73,175 +53,4 @@ func (a *app) printFindings(findings []finding) error {
 		return err
 	}
 	return exitWith(ExitCorrupt, fmt.Errorf("failed checks: %s", strings.Join(failed, ", ")))
-}
-
-// violations collects the reasons why one check fails.
-type violations []string
-
-func (v *violations) addIf(condition bool, format string, args ...any) {
-	if condition {
-		*v = append(*v, fmt.Sprintf(format, args...))
-	}
-}
-
-// finding lists the first violations. Without violations, the format describes the healthy state.
-func (v violations) finding(check, format string, args ...any) finding {
-	const shown = 5
-	if len(v) == 0 {
-		return finding{Check: check, Pass: true, Detail: fmt.Sprintf(format, args...)}
-	}
-	if len(v) > shown {
-		v = append(v[:shown:shown], fmt.Sprintf("and %d more", len(v)-shown))
-	}
-	return finding{Check: check, Detail: strings.Join(v, "; ")}
-}
-
-// checkCluster returns the findings in the order in which an operator should repair them.
-func checkCluster(o meta.Overview, shards []meta.ShardStatus, limits tolerance) []finding {
-	return slices.Concat(checkNodes(o, limits.clockSkew), checkGroups(o, shards), checkReplicas(shards),
-		checkBalance(o, shards), checkProgress(o, shards, limits))
-}
-
-// nodesIn returns the IDs of the nodes that are in one of the states.
-func nodesIn(o meta.Overview, states ...string) (ids []string) {
-	for _, n := range o.Nodes {
-		if slices.Contains(states, n.State) {
-			ids = append(ids, n.ID)
-		}
-	}
-	return ids
-}
-
-func checkNodes(o meta.Overview, maxSkew time.Duration) []finding {
-	var nodes, versions, clocks, memory violations
-	var version string
-	var offsets []int64
-	nodes.addIf(len(o.Nodes) == 0, "there are no nodes")
-	for _, n := range o.Nodes {
-		nodes.addIf(n.Duplicate != "", "a second process of %s was refused: %s", n.ID, n.Duplicate)
-		if n.State == meta.StatusUnreachable {
-			nodes = append(nodes, n.ID+" is unreachable: start it, or run 'holdfast cluster remove "+n.ID+"'")
-			continue
-		}
-		version = cmp.Or(version, n.Version)
-		versions.addIf(n.Version != version, "%s runs %s instead of %s", n.ID, orDash(n.Version), version)
-		clocks.addIf(n.ClockOffsetMS == nil, "%s was not measured recently", n.ID)
-		if n.ClockOffsetMS != nil {
-			offsets = append(offsets, *n.ClockOffsetMS)
-		}
-		if n.MemoryLimitBytes > 0 {
-			used := n.MemoryUsedBytes * 100 / n.MemoryLimitBytes
-			memory.addIf(used >= fullMemoryPercent, "%s uses %d %% of its limit: its shards admit no new orders", n.ID, used)
-		}
-	}
-	var skewMS int64
-	if len(offsets) > 0 {
-		skewMS = slices.Max(offsets) - slices.Min(offsets)
-	}
-	clocks.addIf(fromMS(skewMS) > maxSkew, "%v apart, more than %v", fromMS(skewMS), maxSkew)
-	return []finding{
-		nodes.finding("nodes answer", "all %d", len(o.Nodes)),
-		versions.finding("versions are equal", "%s", orDash(version)),
-		clocks.finding("clocks agree", "%d ms apart at most", skewMS),
-		memory.finding("memory is left", "all nodes use less than %d %%", fullMemoryPercent),
-	}
-}
-
-func checkGroups(o meta.Overview, shards []meta.ShardStatus) []finding {
-	var group, leaders, voters violations
-	staying := len(nodesIn(o, meta.StatusAlive, meta.StatusUnreachable))
-	wantMeta, want := meta.VoterCount(staying, meta.MaxMetaVoters), meta.VoterCount(staying, meta.ReplicationFactor)
-	group.addIf(o.Meta.Leader == "", "it has no leader")
-	group.addIf(len(o.Meta.Voters) < wantMeta, "it has %d voters, not %d", len(o.Meta.Voters), wantMeta)
-	leaders.addIf(len(shards) == 0, "there are no shards")
-	for _, s := range shards {
-		reachable := slices.Contains(nodesIn(o, meta.StatusAlive, meta.StatusLeaving), s.Leader)
-		leaders.addIf(s.Leader == "", "shard %d has none", s.ID)
-		leaders.addIf(s.Leader != "" && !reachable, "%s, which leads shard %d, is unreachable", s.Leader, s.ID)
-		voting := slices.DeleteFunc(slices.Clone(s.Replicas), func(r meta.ReplicaStatus) bool { return r.Role != meta.Voter })
-		voters.addIf(len(voting) < want, "shard %d has %d, not %d", s.ID, len(voting), want)
-	}
-	return []finding{
-		group.finding("meta group", "leader %s, %d voters", o.Meta.Leader, len(o.Meta.Voters)),
-		leaders.finding("shards have a leader", "all %d", len(shards)),
-		voters.finding("shards have their voters", "%d each", want),
-	}
-}
-
-func checkReplicas(shards []meta.ShardStatus) []finding {
-	var causes, serving, hashes violations
-	down := make(map[string][]string) // shards by node and cause
-	compared := 0
-	for _, s := range shards {
-		for i, r := range s.Replicas {
-			if cause := r.Node + ": " + r.Down; r.Down != "" {
-				causes.addIf(down[cause] == nil, "%s", cause)
-				down[cause] = append(down[cause], fmt.Sprint(s.ID))
-			}
-			first := slices.IndexFunc(s.Replicas, func(o meta.ReplicaStatus) bool { return o.HashIndex == r.HashIndex })
-			if other := s.Replicas[first]; first != i && r.HashIndex != 0 {
-				compared++
-				hashes.addIf(other.StateHash != r.StateHash, "shard %d at index %d: %s on %s, %s on %s",
-					s.ID, r.HashIndex, other.StateHash, other.Node, r.StateHash, r.Node)
-			}
-		}
-	}
-	for _, cause := range causes {
-		serving.addIf(len(down[cause]) == 1, "shard %s on %s", down[cause][0], cause)
-		serving.addIf(len(down[cause]) > 1, "shards %s on %s", strings.Join(down[cause], " "), cause)
-	}
-	return []finding{
-		serving.finding("replicas serve", "all"),
-		hashes.finding("replicas are identical", "%d hashes compared", compared),
-	}
-}
-
-func checkBalance(o meta.Overview, shards []meta.ShardStatus) []finding {
-	replicas, leaders := make(map[string]int), make(map[string]int)
-	for _, s := range shards {
-		leaders[s.Leader]++
-		for _, r := range s.Replicas {
-			replicas[r.Node]++
-		}
-	}
-	return []finding{
-		checkEven("replicas are even", nodesIn(o, meta.StatusAlive, meta.StatusUnreachable), replicas),
-		checkEven("leaderships are even", nodesIn(o, meta.StatusAlive), leaders),
-	}
-}
-
-func checkEven(check string, nodes []string, load map[string]int) finding {
-	var least, most string
-	if byLoad := func(a, b string) int { return load[a] - load[b] }; len(nodes) > 0 {
-		least, most = slices.MinFunc(nodes, byLoad), slices.MaxFunc(nodes, byLoad)
-	}
-	var v violations
-	v.addIf(load[most]-load[least] > 1, "%s has %d and %s has %d: run 'holdfast cluster balance'",
-		least, load[least], most, load[most])
-	return v.finding(check, "%d to %d per node", load[least], load[most])
-}
-
-func checkProgress(o meta.Overview, shards []meta.ShardStatus, limits tolerance) []finding {
-	var storage, changes violations
-	var maxLag time.Duration
-	for _, s := range shards {
-		for _, f := range s.Flush {
-			lag := fromMS(f.LagMS)
-			maxLag = max(maxLag, lag)
-			storage.addIf(lag > limits.flushLag, "shard %d on %s: %d orders, %v", s.ID, f.Node, f.LagOrders, lag)
-		}
-	}
-	running := "none is running"
-	for _, c := range o.Changes {
-		running = describeChange(c)
-		for _, s := range c.Steps {
-			changes.addIf(s.State == meta.StepFailed, "%s: %s: %s", c.ID, s.Step, orDash(s.Reason))
-		}
-		age := limits.now.Sub(c.BeganAt.Time)
-		changes.addIf(age > stuckChangeAge, "%s has been running for %v", c.ID, age.Round(time.Minute))
-	}
-	return []finding{
-		storage.finding("storage keeps up", "%v behind at most", maxLag),
-		changes.finding("no change is stuck", "%s", running),
-	}
 }

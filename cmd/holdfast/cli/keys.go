@@ -45,7 +45,7 @@ func (a *app) newKeyCommand() *cobra.Command {
 To rotate a key, add a second one with the same name: idempotency keys are scoped to the name.`,
 	}
 	name := cmd.Flags().String("name", "", "caller name: 1 to 64 characters from A-Z a-z 0-9 . _ - (required)")
-	role := cmd.Flags().String("role", "", "order (public listener) or admin (both listeners) (required)")
+	role := cmd.Flags().String("role", "", "order (public listener), view or read (read-only), or admin (required)")
 	file := cmd.Flags().String("key-file", "", "new file (mode 0600) to write the key to instead of printing it")
 	cmd.RunE = func(*cobra.Command, []string) error { return a.newKey(*name, *role, *file) }
 	return cmd
@@ -54,7 +54,7 @@ To rotate a key, add a second one with the same name: idempotency keys are scope
 func (a *app) newKey(name, roleName, file string) error {
 	role, err := access.ParseRole(roleName)
 	if err != nil {
-		return usagef("--role must be order or admin, not %q", roleName)
+		return usagef("--role must be order, view, read or admin, not %q", roleName)
 	}
 	key, err := access.NewKey(rand.Reader)
 	if err != nil {

@@ -14,17 +14,22 @@ func (a *app) skuCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
 	cmd := groupCommand("sku", "Create and manage SKUs", "  holdfast sku create sneaker --stock 500 --limit-per-user 1",
 		a.createCommand(r), a.updateCommand(r), a.adjustCommand(r), a.skuListCommand(r))
-	add := func(name, short string, call func(*client.Client, context.Context, string) (client.SKU, error)) {
-		cmd.AddCommand(&cobra.Command{
+	var reason string
+	add := func(name, short string, call func(*client.Client, context.Context, string) (client.SKU, error)) *pflag.FlagSet {
+		sub := &cobra.Command{
 			Use: name + " SKU", Short: short, Example: "  holdfast sku " + name + " sneaker", Args: exactly("SKU"),
 			RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
-				return a.printSKU(call(c, ctx, args[0]))
+				return a.printSKU(call(c.WithReason(reason), ctx, args[0]))
 			}),
-		})
+		}
+		cmd.AddCommand(sub)
+		return sub.Flags()
 	}
 	add("get", "Show a SKU", (*client.Client).SKU)
-	add("freeze", "Stop accepting orders; existing holds can still be confirmed or cancelled", (*client.Client).Freeze)
-	add("unfreeze", "Resume accepting orders", (*client.Client).Unfreeze)
+	add("freeze", "Stop accepting orders; existing holds can still be confirmed or cancelled", (*client.Client).Freeze).
+		StringVar(&reason, "reason", "", "reason, recorded in the audit log")
+	add("unfreeze", "Resume accepting orders", (*client.Client).Unfreeze).
+		StringVar(&reason, "reason", "", "reason, recorded in the audit log")
 	r.admin(cmd)
 	return cmd
 }

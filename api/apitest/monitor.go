@@ -1,0 +1,88 @@
+package apitest
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"time"
+
+	"holdfast/api/audit"
+	"holdfast/api/watch"
+	"holdfast/stock"
+)
+
+// Monitor implements api.Monitor. It records the counts and returns fixed sample data.
+type Monitor struct {
+	// Change, if set, modifies each view.
+	Change func(*watch.View)
+
+	mu     sync.Mutex
+	counts map[string]int
+}
+
+// Counts returns the sums for "requests", "latencies" and each "SKU CODE".
+func (m *Monitor) Counts() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return fmt.Sprint(m.counts)
+}
+
+func (m *Monitor) count(what string, n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.counts == nil {
+		m.counts = make(map[string]int)
+	}
+	m.counts[what] += n
+}
+
+// CountRequests implements api.Monitor.
+func (m *Monitor) CountRequests(n int) { m.count("requests", n) }
+
+// ObserveLatency implements api.Monitor.
+func (m *Monitor) ObserveLatency(time.Duration) { m.count("latencies", 1) }
+
+// CountOrders implements api.Monitor.
+func (m *Monitor) CountOrders(sku string, code stock.Code, n int) { m.count(sku+" "+code.String(), n) }
+
+const sampleView = `{"server_time":"2026-11-11T20:00:16.004Z","node":"n1",
+"seconds":{"from":1794427213,"orders":[5004,5120,4959],"requests":[6100,6204,6198],
+  "refusals":{"limit_exceeded":[0,751,743]},"p50_ms":[1,1,1],"p99_ms":[5,5,5]},
+"sku":{"sku":"sneaker","state":"open","stock":100000,"available":21935,"held":52878,"sold":25187,"shard":1,
+  "leader":"n1","opens_at":"2026-11-11T20:00:00.000Z","closes_at":null,
+  "history":[null,[26894,50010,23096],[21935,52878,25187]],"refusals":{"limit_exceeded":11710},
+  "replicas":2,"verified":1},
+"skus":[{"sku":"sneaker","state":"open","available":21935,"held":52878,"sold":25187,"orders_per_s":4959}],
+"pipeline":[{"stage":"fsync_p99_ms","value":0.4,"limit":50}],
+"nodes":[{"id":"n1","state":"alive","admin":"10.0.0.1:8081","cpu":0.61,"db_lag_ms":1800},
+  {"id":"n3","state":"unreachable","admin":"10.0.0.3:8081"}],
+"shards":[{"id":1,"leader":"n1","replicas":[{"node":"n1"},{"node":"n3","trailing":7,"down":"its node is unreachable"}]},
+  {"id":2,"replicas":[{"node":"n1"}]}],
+"events":[{"at":"2026-11-11T20:00:12.251Z","type":"leader_elected","node":"n1","shard":1},
+  {"at":"2026-11-11T20:00:00.000Z","type":"sale_opened","sku":"sneaker","available":100000}],
+"alerts":[{"name":"HoldfastNodeUnreachable","severity":"ticket","text":"n3 is unreachable","action":"Restart n3."}]}`
+
+// Watch implements api.Monitor. The only SKU is sneaker.
+func (m *Monitor) Watch(_ context.Context, sku string, _ int64) (*watch.View, error) {
+	if sku != "" && sku != "sneaker" {
+		return nil, watch.ErrUnknownSKU
+	}
+	var v watch.View
+	if err := json.Unmarshal([]byte(sampleView), &v); err != nil {
+		return nil, err
+	}
+	if v.SKU.Expiring = make([]int64, stock.ExpiringSeconds); m.Change != nil {
+		m.Change(&v)
+	}
+	return &v, nil
+}
+
+// Audit implements api.Monitor. Node n1 has two records, and n3 is unreachable.
+func (m *Monitor) Audit(_ context.Context, from audit.Cursor, limit int) audit.Page {
+	const head = `{"time":"2026-11-11T20:00:16.004Z","request_id":"r","key_name":"ops","remote":"10.0.0.9:4711",`
+	return from.Merge(map[string][]audit.Line{"n1": {
+		{JSON: []byte(head + `"event":"asked","call":"POST /v1/skus/sneaker/freeze","sku":"sneaker","change":{"reason":"r"}}`)},
+		{JSON: []byte(head + `"event":"refused","listener":"public","call":"GET /","status":403,"code":"forbidden","omitted":2}`)},
+	}}, []string{"n3"}, limit)
+}

@@ -1,0 +1,133 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"holdfast/api/access"
+	"holdfast/api/audit"
+	"holdfast/api/watch"
+	"holdfast/stock"
+)
+
+// Monitor counts the traffic of the public listener and describes the cluster. A node uses
+// *monitor.Monitor, which documents the methods.
+type Monitor interface {
+	CountRequests(n int)
+	ObserveLatency(d time.Duration)
+	CountOrders(sku string, code stock.Code, n int)
+	Watch(ctx context.Context, sku string, since int64) (*watch.View, error)
+	Audit(ctx context.Context, from audit.Cursor, limit int) audit.Page
+}
+
+var cacheNever = []string{"no-store"}
+
+func monitorRoutes() []*route {
+	return []*route{
+		newRoute(query, "GET /v1/watch", (*request).getWatch).allow(access.RoleView),
+		newRoute(query, "GET /v1/audit", (*request).getAudit).allow(access.RoleRead),
+	}
+}
+
+func (req *request) getWatch() *problem {
+	sku, since, p := parseWatchQuery(req.r.URL.RawQuery)
+	if p != nil {
+		return p
+	}
+	ctx, cancel := req.context()
+	defer cancel()
+	view, err := req.server.cfg.Monitor.Watch(ctx, sku, since)
+	switch {
+	case errors.Is(err, watch.ErrUnknownSKU):
+		return &problem{code: stock.SKUNotFound}
+	case err != nil:
+		req.log(slog.LevelError, "cannot describe the cluster", slog.Any("error", err))
+		return &problem{code: stock.Internal}
+	}
+	view.Role = string(cmp.Or(req.caller.Role, access.RoleAdmin))
+	body := appendValue(req.out, view)
+	for len(body) > watch.MaxBytes && len(view.Seconds.Orders) > 1 {
+		view.DropOldest(max(1, len(view.Seconds.Orders)/4))
+		body = appendValue(body[:0], view)
+	}
+	req.w.Header()["Cache-Control"] = cacheNever
+	return req.writeJSON(http.StatusOK, body)
+}
+
+func parseWatchQuery(rawQuery string) (sku string, since int64, p *problem) {
+	params, err := url.ParseQuery(rawQuery)
+	if err != nil {
+		return "", 0, invalid("query", "is malformed")
+	}
+	since, err = strconv.ParseInt(cmp.Or(params.Get("since"), "0"), 10, 64)
+	switch sku = params.Get("sku"); {
+	case err != nil || since < 0 || len(params["since"]) > 1:
+		p = invalid("since", "must be a single Unix time in seconds")
+	case len(params["sku"]) > 1:
+		p = invalid("sku", "must be sent only once")
+	case sku != "":
+		p = invalidIf("sku", stock.CheckSKU(sku))
+	}
+	return sku, since, p
+}
+
+func (req *request) getAudit() *problem {
+	params, err := url.ParseQuery(req.r.URL.RawQuery)
+	if err != nil {
+		return invalid("query", "is malformed")
+	}
+	limit, p := pageSize(params)
+	if p != nil {
+		return p
+	}
+	from, err := audit.ParseCursor(params.Get("cursor"))
+	if err != nil || len(params["cursor"]) > 1 {
+		return invalid("cursor", "must be the next_cursor of a previous page")
+	}
+	ctx, cancel := req.context()
+	defer cancel()
+	req.w.Header()["Cache-Control"] = cacheNever
+	return req.writeValue(http.StatusOK, req.server.cfg.Monitor.Audit(ctx, from, limit))
+}
+
+// countRequest counts a completed request of the public listener. Only requests that reached the
+// Core have a latency: availability reads would hide slow orders.
+func (req *request) countRequest(elapsed time.Duration) {
+	m := req.server.cfg.Monitor
+	if m == nil || req.router.admin || req.probe {
+		return
+	}
+	if m.CountRequests(max(1, req.items)); !req.coreEnd.IsZero() {
+		m.ObserveLatency(elapsed)
+	}
+}
+
+// countOrders counts the outcomes of orders, but not replays. It reports a run of equal outcomes at
+// once, so that a batch for one SKU costs little more than one order.
+func (req *request) countOrders(orders []stock.Request, outcomes []stock.Outcome) {
+	m := req.server.cfg.Monitor
+	if m == nil || len(outcomes) != len(orders) {
+		return
+	}
+	skuOf := func(i int) string { return orders[i].(*stock.Place).SKU }
+	for start, end := 0, 0; start < len(orders); start = end {
+		sku, first := skuOf(start), &outcomes[start]
+		for end++; end < len(orders); end++ {
+			if out := &outcomes[end]; out.Code != first.Code || out.Replayed != first.Replayed || skuOf(end) != sku {
+				break
+			}
+		}
+		if first.Code != stock.OK || !first.Replayed {
+			m.CountOrders(sku, first.Code, end-start)
+		}
+	}
+}
+
+// reasonField is the optional reason of a command. It reaches only the audit log, with the body.
+func reasonField() field { return field{name: "reason", dst: new(string), max: stock.MaxReasonBytes} }
