@@ -149,7 +149,7 @@ func (s *failoverScenario) call(ctx context.Context, client int, r *load.CallRes
 		}
 		s.place(ctx, orders[done:], replies[done:])
 	}
-	s.log.PlacedBatch(client, orders, replies)
+	s.log.PlacedBatch(orders, replies)
 	countReplies(r, replies)
 }
 

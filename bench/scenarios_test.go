@@ -174,7 +174,7 @@ func BenchmarkWorkload(b *testing.B) {
 		for i := range orders {
 			replies[i] = sale.Reply{Status: sale.Accepted, ID: orders[i].Key}
 		}
-		w.log.PlacedBatch(0, orders, replies)
+		w.log.PlacedBatch(orders, replies)
 	}
 	b.ReportMetric(float64(b.Elapsed())/float64(b.N*w.cfg.Batch), "ns/order")
 }

@@ -115,7 +115,7 @@ func (w *workload) scenario() scenario {
 func (w *workload) call(ctx context.Context, client int, r *load.CallResult) {
 	orders, replies := w.nextBatch(client)
 	w.target.Place(ctx, orders, replies)
-	w.log.PlacedBatch(client, orders, replies)
+	w.log.PlacedBatch(orders, replies)
 	countReplies(r, replies)
 }
 

@@ -181,13 +181,16 @@ func (g *generator) openLoop(ctx context.Context) {
 	var clients sync.WaitGroup
 	var pending atomic.Int64 // calls in the queue or in flight
 	queue := make(chan time.Duration, queueLength)
-	for client := range g.Clients {
+	var idle clientStack
+	for range g.Clients {
 		clients.Go(func() {
 			for due := range queue {
 				if ctx.Err() != nil || g.callCtx.Err() != nil {
 					g.abandon(due)
 				} else {
+					client := idle.pop()
 					g.invoke(client, due, g.elapsed()-due)
+					idle.push(client)
 				}
 				pending.Add(-1)
 			}
@@ -216,6 +219,31 @@ func (g *generator) openLoop(ctx context.Context) {
 	}
 	close(queue)
 	clients.Wait()
+}
+
+// clientStack reuses the client that finished last. Taking turns would keep every client's buffers
+// alive, and the garbage collector's work on them would dominate the measured tail latency.
+type clientStack struct {
+	mu   sync.Mutex
+	idle []int
+	next int // the lowest number that was never used
+}
+
+func (s *clientStack) pop() (client int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if n := len(s.idle); n > 0 {
+		client, s.idle = s.idle[n-1], s.idle[:n-1]
+		return client
+	}
+	s.next++
+	return s.next - 1
+}
+
+func (s *clientStack) push(client int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.idle = append(s.idle, client)
 }
 
 // arrivals yields the times of a Poisson process. Constant gaps would hide what happens when

@@ -144,8 +144,8 @@ func (l *Log) newChecker() *checker {
 		lost: make(map[int]bool), totals: make([]skuTotals, len(l.skus)),
 	}
 	c.verdict.Contradictions = l.contradictions
-	for i := range l.clients {
-		c.entries = append(c.entries, l.clients[i].entries...)
+	for i := range l.shares {
+		c.entries = append(c.entries, l.shares[i].entries...)
 	}
 	c.entries = slices.DeleteFunc(c.entries, func(e entry) bool { return !sampled(e.id, c.bits) })
 	if c.bits > 0 {

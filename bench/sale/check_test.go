@@ -29,7 +29,7 @@ func newShop(sku SKU, batched bool) *shop {
 	s.AddSKUs(sku)
 	s.place = func(o Order, r Reply) { s.Placed(o, r) }
 	if batched {
-		s.place = func(o Order, r Reply) { s.PlacedBatch(len(s.orders)%2, []Order{o}, []Reply{r}) }
+		s.place = func(o Order, r Reply) { s.PlacedBatch([]Order{o}, []Reply{r}) }
 	}
 	return s
 }
@@ -236,7 +236,7 @@ func TestContradictoryRepliesAreReported(t *testing.T) {
 		"was not executed":             func(s *shop) { s.place(late, Reply{Status: Fenced}); s.buy(late) },
 		"confirmed and then cancelled": func(s *shop) { s.update(Pay, Accepted); s.update(Cancel, Accepted) },
 		"never placed":                 func(s *shop) { s.Updated(Update{Order: late, ID: "x", Step: Pay}, Accepted) },
-		"hat is not on sale":           func(s *shop) { s.PlacedBatch(0, []Order{{SKU: "hat"}}, []Reply{{Status: Accepted}}) },
+		"hat is not on sale":           func(s *shop) { s.PlacedBatch([]Order{{SKU: "hat"}}, []Reply{{Status: Accepted}}) },
 		"then confirmed other": func(s *shop) {
 			s.update(Pay, Accepted)
 			s.Updated(Update{Order: late, ID: "id-3", Step: Pay, Payment: "other"}, Accepted)
@@ -294,7 +294,7 @@ func TestMutableSKUIsCheckedByOrdersOnly(t *testing.T) {
 func TestTotalsStayExactWhenOrdersAreSampled(t *testing.T) {
 	const orders = 20_000
 	s := newShop(SKU{Name: "shoe", Stock: orders, LimitPerUser: 1}, true)
-	s.perClient = minPerClient
+	s.perShare = minPerShare
 	s.sell(orders)
 	for i, o := range s.orders[:1000] {
 		for _, step := range []Step{Pay, Return} {
@@ -303,7 +303,7 @@ func TestTotalsStayExactWhenOrdersAreSampled(t *testing.T) {
 		s.move(i, "returned")
 	}
 	v := s.check(t, none)
-	if v.Clients.Orders != orders || v.Checked < minPerClient/2 || v.Checked > 2*minPerClient || len(v.Findings) != 1 {
+	if v.Clients.Orders != orders || v.Checked < minPerShare/2 || v.Checked > 2*minPerShare || len(v.Findings) != 1 {
 		t.Fatalf("%+v", v)
 	}
 	s.rows = s.orders[1:]

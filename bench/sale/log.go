@@ -13,22 +13,23 @@ import (
 )
 
 const (
-	maxOrders    = 4 << 20 // orders kept individually, shared evenly among the clients
-	minPerClient = 512
+	maxOrders   = 4 << 20 // orders kept individually, in equal shares
+	minPerShare = 512
 )
 
 // Log records the replies that clients received. AddSKUs and Check must not run concurrently with
 // any other method. All other methods are safe for concurrent use.
 type Log struct {
-	started   time.Time
-	perClient int
-	clients   []clientLog
-	skus      []*skuLog
-	byName    map[string]*skuLog
+	started  time.Time
+	perShare int
+	shares   []share
+	batches  atomic.Uint64 // selects the share, so that all shares fill evenly
+	skus     []*skuLog
+	byName   map[string]*skuLog
 	// An order is in the sample if the hash of its ID starts with sampleBits zeros.
 	sampleBits atomic.Uint32
 
-	mu             sync.Mutex // guards the fields below; acquired before clientLog.mu
+	mu             sync.Mutex // guards the fields below; acquired before share.mu
 	keys           map[orderKey]keyLog
 	ids            map[uint64]orderKey // orders accepted through Placed, by ID hash
 	updates        map[uint64]updateLog
@@ -36,8 +37,8 @@ type Log struct {
 	findings       findings
 }
 
-// clientLog holds one client's share of the sample.
-type clientLog struct {
+// share is a part of the sample. There is one share per client, to keep lock contention low.
+type share struct {
 	mu      sync.Mutex
 	entries []entry
 	_       [64]byte // avoids false sharing
@@ -80,13 +81,13 @@ type skuLog struct {
 // NewLog returns an empty log for the given number of concurrent callers of PlacedBatch.
 func NewLog(clients int) *Log {
 	return &Log{
-		started:   time.Now(),
-		perClient: max(minPerClient, maxOrders/clients),
-		clients:   make([]clientLog, clients),
-		byName:    make(map[string]*skuLog),
-		keys:      make(map[orderKey]keyLog),
-		ids:       make(map[uint64]orderKey),
-		updates:   make(map[uint64]updateLog),
+		started:  time.Now(),
+		perShare: max(minPerShare, maxOrders/clients),
+		shares:   make([]share, clients),
+		byName:   make(map[string]*skuLog),
+		keys:     make(map[orderKey]keyLog),
+		ids:      make(map[uint64]orderKey),
+		updates:  make(map[uint64]updateLog),
 	}
 }
 
@@ -127,11 +128,11 @@ func (l *Log) Placed(o Order, r Reply) (first bool) {
 			return false
 		}
 		l.keys[key], l.ids[hash(r.ID)] = keyLog{o, r}, key
-		l.record(&l.clients[0], s, []Order{o}, []Reply{r})
+		l.record(&l.shares[0], s, []Order{o}, []Reply{r})
 		return true
 	case r.Status != Failed || !repeated: // a failed retry leaves the earlier outcome unchanged
 		l.keys[key] = keyLog{o, r}
-		l.record(&l.clients[0], s, []Order{o}, []Reply{r})
+		l.record(&l.shares[0], s, []Order{o}, []Reply{r})
 		if r.Reason == "insufficient_stock" {
 			s.minRefusedQty = min(cmp.Or(s.minRefusedQty, o.Qty), o.Qty)
 		}
@@ -141,7 +142,8 @@ func (l *Log) Placed(o Order, r Reply) (first bool) {
 
 // PlacedBatch is the fast form of Placed for keys that are used only once. It retains no strings
 // and takes no shared lock, except for rare replies such as unknown outcomes.
-func (l *Log) PlacedBatch(client int, orders []Order, replies []Reply) {
+func (l *Log) PlacedBatch(orders []Order, replies []Reply) {
+	part := &l.shares[l.batches.Add(1)%uint64(len(l.shares))]
 	rare := func(r *Reply) bool { return r.Status == Unknown || r.Reason == "insufficient_stock" }
 	for len(orders) > 0 {
 		s, n := l.byName[orders[0].SKU], 1
@@ -151,14 +153,14 @@ func (l *Log) PlacedBatch(client int, orders []Order, replies []Reply) {
 			for n < len(orders) && orders[n].SKU == s.Name && !rare(&replies[n]) {
 				n++
 			}
-			l.record(&l.clients[client], s, orders[:n], replies[:n])
+			l.record(part, s, orders[:n], replies[:n])
 		}
 		orders, replies = orders[n:], replies[n:]
 	}
 }
 
 // record adds replies about one SKU to the totals and to the sample.
-func (l *Log) record(c *clientLog, s *skuLog, orders []Order, replies []Reply) {
+func (l *Log) record(c *share, s *skuLog, orders []Order, replies []Reply) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var accepted, units int64
@@ -185,16 +187,16 @@ func (l *Log) record(c *clientLog, s *skuLog, orders []Order, replies []Reply) {
 
 // makeRoom ensures capacity for one more entry. If the client's share is full, it drops entries
 // that have left the sample, and halves the sample if that frees nothing.
-func (l *Log) makeRoom(c *clientLog) {
-	for len(c.entries) >= l.perClient {
+func (l *Log) makeRoom(c *share) {
+	for len(c.entries) >= l.perShare {
 		bits := l.sampleBits.Load()
 		c.entries = slices.DeleteFunc(c.entries, func(e entry) bool { return !sampled(e.id, bits) })
-		if len(c.entries) >= l.perClient {
+		if len(c.entries) >= l.perShare {
 			l.sampleBits.CompareAndSwap(bits, bits+1)
 		}
 	}
 	if n := len(c.entries); n == cap(c.entries) {
-		c.entries = append(make([]entry, 0, min(2*n+minPerClient, l.perClient)), c.entries...)
+		c.entries = append(make([]entry, 0, min(2*n+minPerShare, l.perShare)), c.entries...)
 	}
 }
 
@@ -233,7 +235,7 @@ func (l *Log) Updated(u Update, status Status) (first bool) {
 	if sampled(id, bits) {
 		l.updates[id] = after
 	}
-	if len(l.updates) > 2*l.perClient*len(l.clients) {
+	if len(l.updates) > 2*l.perShare*len(l.shares) {
 		maps.DeleteFunc(l.updates, func(id uint64, _ updateLog) bool { return !sampled(id, bits) })
 	}
 	return status == Accepted && after.states != before.states

@@ -90,7 +90,7 @@ func (s *auditedSale) sell(n int) ([]sale.Order, []sale.Reply) {
 		s.target.Place(s.Context(), orders, replies)
 		return !slices.ContainsFunc(replies, undecided)
 	})
-	s.log.PlacedBatch(0, orders, replies)
+	s.log.PlacedBatch(orders, replies)
 	return orders, replies
 }
 
@@ -142,7 +142,7 @@ func testAllRequests(t *testing.T, target Target, update func(context.Context, s
 	// The audit resolves two lost replies: one order was executed, the other was not.
 	lost := []sale.Order{{Key: "x", SKU: hat.Name, User: "x", Qty: 3}, {Key: "y", SKU: hat.Name, User: "y", Qty: 1}}
 	target.Place(ctx, lost[:1], replies[:1])
-	s.log.PlacedBatch(0, lost, make([]sale.Reply, 2))
+	s.log.PlacedBatch(lost, make([]sale.Reply, 2))
 	s.audit(13)
 	if target.Place(ctx, lost[1:], replies[:1]); replies[0] != refused("fenced") {
 		t.Errorf("fenced order: %+v", replies[0])
