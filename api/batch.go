@@ -48,7 +48,9 @@ func (req *request) placeBatch() *problem {
 			orders = append(orders, &o.Place)
 		}
 	}
-	return req.writeBatch(items, req.doAll(orders))
+	outcomes := req.doAll(orders)
+	req.hintLeader(items[0].SKU)
+	return req.writeBatch(items, outcomes)
 }
 
 func (req *request) doAll(orders []stock.Request) (outcomes []stock.Outcome) {

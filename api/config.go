@@ -63,7 +63,10 @@ type Config struct {
 	Monitor Monitor
 	// Ready returns the node's readiness checks.
 	Ready func() []Check
-	Build Build
+	// PublicAddr returns the host and port at which clients reach a node, or "". If it is nil,
+	// responses have no leader hints.
+	PublicAddr func(node string) string
+	Build      Build
 
 	// MaxBodyBytes and MaxBatchBytes limit one request body.
 	MaxBodyBytes, MaxBatchBytes int64

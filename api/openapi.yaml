@@ -65,6 +65,8 @@ paths:
           description: The new order, or the original response if the key is known.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
+            Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Location: {$ref: '#/components/headers/Location'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
             Idempotent-Replayed: {$ref: '#/components/headers/Idempotent-Replayed'}
@@ -105,6 +107,8 @@ paths:
           description: One result per order, in request order. Items fail like placeOrder.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
+            Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
             Holdfast-Refusal: {$ref: '#/components/headers/Holdfast-Refusal'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
@@ -1012,6 +1016,12 @@ components:
       description: How long the response may be cached.
       required: true
       schema: {type: string}
+    Holdfast-Shard:
+      description: Shard of the order's SKU. For a batch, the shard of its first order.
+      schema: {type: integer, minimum: 1}
+    Holdfast-Leader:
+      description: Advertised host and port of that shard's leader, if known. Only a hint.
+      schema: {type: string, pattern: '^[!-~]+:[0-9]+$'}
     Holdfast-Refusal:
       description: Present if a refusal skipped the leadership check (--refusals fast).
       schema: {type: string, enum: [unconfirmed]}
@@ -1043,6 +1053,8 @@ components:
         X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
         Retry-After: {$ref: '#/components/headers/Retry-After'}
         Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+        Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
+        Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
         Holdfast-Refusal: {$ref: '#/components/headers/Holdfast-Refusal'}
         Allow: {$ref: '#/components/headers/Allow'}
         WWW-Authenticate: {$ref: '#/components/headers/WWW-Authenticate'}

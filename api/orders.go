@@ -7,6 +7,7 @@ package api
 import (
 	"math"
 	"net/http"
+	"strconv"
 
 	"holdfast/api/access"
 	"holdfast/stock"
@@ -39,6 +40,7 @@ func (req *request) placeOrder() *problem {
 	}
 	out := req.do(&o.Place)
 	req.countOrders([]stock.Request{&o.Place}, []stock.Outcome{out})
+	req.hintLeader(o.SKU)
 	if out.Code == stock.OK && out.Order != nil {
 		req.w.Header()["Location"] = []string{"/v1/orders/" + out.Order.ID.String()}
 		req.markReplay(&out)
@@ -54,6 +56,19 @@ func (req *request) do(r stock.Request) stock.Outcome {
 	out := req.server.cfg.Core.Do(ctx, r)
 	req.coreEnd = req.server.cfg.Now()
 	return out
+}
+
+// hintLeader names the SKU's shard and its leader, so that the client can avoid the forwarding hop.
+func (req *request) hintLeader(sku string) {
+	cfg := &req.server.cfg
+	if cfg.PublicAddr == nil {
+		return
+	}
+	shard, leader := cfg.Core.Locate(sku)
+	h, values := req.w.Header(), []string{strconv.Itoa(int(shard)), cfg.PublicAddr(leader)}
+	if h["Holdfast-Shard"] = values[:1:1]; values[1] != "" {
+		h["Holdfast-Leader"] = values[1:]
+	}
 }
 
 // commandMeta names the caller, which scopes idempotency keys and owns new orders.

@@ -13,6 +13,24 @@ import (
 	"holdfast/stock"
 )
 
+func TestOrdersNameShardAndLeader(t *testing.T) {
+	for _, addr := range []string{"10.0.0.1:8080", ""} {
+		s := newFixture(t, func(c *Config) {
+			c.PublicAddr = func(node string) string { return map[string]string{"n1": addr}[node] }
+		})
+		s.sku("shoe", `{"stock":1}`)
+		for _, a := range []response{
+			s.public("POST /v1/orders", `{"sku":"shoe","user":"ann"}`, "Idempotency-Key: accepted"),
+			s.public("POST /v1/orders", `{"sku":"shoe","user":"bob"}`, "Idempotency-Key: refused"),
+			s.public("POST /v1/orders:batch", `{"orders":[{"key":"k","sku":"shoe","user":"eve"}]}`),
+		} {
+			if a.header.Get("Holdfast-Shard") != "1" || a.header.Get("Holdfast-Leader") != addr {
+				t.Errorf("leader at %q: %d %v", addr, a.status, a.header)
+			}
+		}
+	}
+}
+
 func TestOrderLifecycle(t *testing.T) {
 	s := newFixture(t)
 	s.sku("shoe", `{"stock":10,"max_qty":5}`)

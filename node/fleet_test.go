@@ -370,7 +370,7 @@ func (c *buyers) randomClient(random *rand.Rand) *client.Client {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.clients[cfg.HTTP] == nil {
-		one, err := client.New(client.Config{Addr: cfg.HTTP, AdminAddr: cfg.Admin, Timeout: requestTimeout})
+		one, err := client.New(client.Config{Addr: cfg.HTTP, AdminAddr: cfg.Admin, Timeout: requestTimeout, DisableGrouping: true})
 		if err != nil {
 			panic(err)
 		}

@@ -306,7 +306,7 @@ func (n *Node) startAPI() (err error) {
 		tracer = n.tracing
 	}
 	n.server, err = api.New(api.Config{
-		Core: n.forwarder, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready,
+		Core: n.forwarder, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready, PublicAddr: n.publicAddr,
 		Keys: n.keys, Certificate: n.certificate, Audit: n.audit,
 		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,
@@ -324,6 +324,14 @@ func (n *Node) startAPI() (err error) {
 	n.listeners.http, n.listeners.admin = nil, nil
 	go func() { n.served <- n.server.Serve(public, admin) }()
 	return nil
+}
+
+// publicAddr returns a node's advertised public address, unless that is a wildcard.
+func (n *Node) publicAddr(id string) string {
+	if member := n.members.Table().Node(id); member != nil && !wildcard(member.HTTP) {
+		return member.HTTP
+	}
+	return ""
 }
 
 const pollInterval = 2 * time.Millisecond

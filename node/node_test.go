@@ -46,7 +46,7 @@ func open(t testing.TB, cfg Config) *Node {
 
 func (n *Node) client(t testing.TB) *client.Client {
 	t.Helper()
-	c, err := client.New(client.Config{Addr: n.Addrs().HTTP, AdminAddr: n.Addrs().Admin, Timeout: requestTimeout})
+	c, err := client.New(client.Config{Addr: n.Addrs().HTTP, AdminAddr: n.Addrs().Admin, Timeout: requestTimeout, DisableGrouping: true})
 	if err != nil {
 		t.Fatal(err)
 	}

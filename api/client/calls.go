@@ -23,12 +23,17 @@ func outcomePath(sku, key string) string { return skuPath(sku) + "/outcomes/" + 
 
 func shardPath(shard uint32) string { return fmt.Sprint("/v1/cluster/shards/", shard) }
 
-// PlaceOrder places one order with an idempotency key.
-func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (Placed, error) {
-	k := c.public.call("POST", "/v1/orders", o).withKey(key)
-	order, err := do[Order](ctx, c, k)
-	replayed := k.header.Get("Idempotent-Replayed") == "true"
-	return Placed{Order: order, Replayed: replayed, RequestID: k.header.Get("X-Request-Id"), Attempts: k.attempts}, err
+// PlaceOrder places one order with an idempotency key. Concurrent calls may share a request. Each
+// call has its own result, and returns when its own context ends.
+func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Placed, err error) {
+	k := c.public.call("POST", "/v1/orders", nil).withKey(key)
+	k.sku = o.SKU
+	err = c.execute(ctx, k, func(ctx context.Context) (err error) {
+		p, err = c.placeOnce(ctx, k, o)
+		return err
+	})
+	p.Attempts = k.attempts
+	return p, err
 }
 
 // PlaceOrderUntilKnown retries PlaceOrder until the order is accepted or refused, or ctx ends.
@@ -42,9 +47,11 @@ func (c *Client) PlaceOrderUntilKnown(ctx context.Context, key string, o NewOrde
 // PlaceBatch places up to 8,192 independent orders and returns their results in the same order. A
 // retrying client retries a failed request, but not failed items.
 func (c *Client) PlaceBatch(ctx context.Context, items []BatchItem) ([]BatchResult, error) {
-	k := c.public.call("POST", "/v1/orders:batch", object{"orders": items})
-	out, err := do[struct{ Results []BatchResult }](ctx, c, k)
-	return out.Results, err
+	body, err := c.fetch(ctx, c.batchCall(items))
+	if err != nil {
+		return nil, err
+	}
+	return decodeResults(body, len(items))
 }
 
 // Order returns the current state of an order.

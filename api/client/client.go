@@ -3,6 +3,9 @@
 // Every error has a defined meaning: IsNotExecuted or IsUnknown is true, and IsRefused identifies a
 // rejection by the server. A Client sends each request once. The client returned by Retrying
 // resends a request with the same idempotency key until the outcome is known.
+//
+// Share one Client among all goroutines. It sends concurrent orders as batches (group.go), and to
+// the leader of their shard if Config.Nodes lists that node (route.go).
 package client
 
 import (
@@ -39,7 +42,11 @@ type Config struct {
 	// Addr and AdminAddr are the public and the admin listener, as a URL or as host:port for plain
 	// HTTP. An address that the caller does not use may be empty.
 	Addr, AdminAddr string
-	APIKey          string
+	// Nodes lists the public listeners of the cluster's nodes, with the host and port that each
+	// advertises. The client sends orders to the leader if it is listed, and avoids failed nodes.
+	// Other requests go to the first working node, starting with Addr.
+	Nodes  []string
+	APIKey string
 	// Timeout limits a call whose context has no deadline.
 	Timeout time.Duration
 	// MaxConns limits the connections per address. The default is 256.
@@ -49,11 +56,16 @@ type Config struct {
 	// HTTP, if set, replaces the built-in transport, MaxConns and RootCAs. It must not follow
 	// redirects or retry.
 	HTTP *http.Client
+	// DisableGrouping sends each order in its own request. HTTP then gets the caller's context
+	// values, such as a trace, with every order.
+	DisableGrouping bool
 }
 
-// Client is a connection pool to one node. It is safe for concurrent use.
+// Client is a connection pool to a cluster. It is safe for concurrent use.
 type Client struct {
 	public, admin endpoint
+	routes        *routes
+	grouper       *grouper // nil with Config.DisableGrouping
 	apiKey        string
 	timeout       time.Duration
 	http          *http.Client
@@ -64,12 +76,15 @@ type Client struct {
 
 // New returns a client without connecting. Errors wrap ErrAddr.
 func New(cfg Config) (*Client, error) {
-	public, publicErr := parseEndpoint(cfg.Addr)
+	routes, publicErr := newRoutes(append([]string{cfg.Addr}, cfg.Nodes...))
 	admin, adminErr := parseEndpoint(cfg.AdminAddr)
 	if err := cmp.Or(publicErr, adminErr); err != nil {
 		return nil, err
 	}
-	c := &Client{public: public, admin: admin, apiKey: cfg.APIKey, http: cfg.HTTP}
+	c := &Client{public: routes.nodes[0].endpoint, admin: admin, routes: routes, apiKey: cfg.APIKey, http: cfg.HTTP}
+	if !cfg.DisableGrouping {
+		c.grouper = &grouper{queues: make(map[queueKey]*queue)}
+	}
 	c.timeout = cmp.Or(max(0, cfg.Timeout), DefaultTimeout)
 	if c.http == nil {
 		maxConns := cmp.Or(max(0, cfg.MaxConns), 256)
@@ -119,10 +134,16 @@ type call struct {
 	endpoint          endpoint
 	method, path, key string
 	body              any
+	sku               string    // if set, the request goes to this SKU's leader
+	serverDeadline    time.Time // if set, the server times out before it instead of the context
 
 	attempts int
-	inDoubt  bool        // an earlier attempt may have been executed
-	header   http.Header // of the successful response
+	inDoubt  bool // an earlier attempt may have been executed
+
+	// Of the latest attempt:
+	node   *node // replaces a public endpoint
+	sent   time.Time
+	header http.Header // of the response
 }
 
 func (e endpoint) call(method, path string, body any) *call {
@@ -136,34 +157,44 @@ func (k *call) withKey(key string) *call {
 
 // do executes k and decodes the response.
 func do[T any](ctx context.Context, c *Client, k *call) (result T, err error) {
+	body, err := c.fetch(ctx, k)
+	if err == nil {
+		err = decode(body, &result)
+	}
+	return result, err
+}
+
+// fetch executes k and returns the response body.
+func (c *Client) fetch(ctx context.Context, k *call) (body []byte, err error) {
+	err = c.execute(ctx, k, func(ctx context.Context) (err error) {
+		body, err = c.attempt(ctx, k)
+		return err
+	})
+	return body, err
+}
+
+// execute calls attempt with a deadline, and repeats it if c retries.
+func (c *Client) execute(ctx context.Context, k *call, attempt func(context.Context) error) error {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 	}
-	execute := c.attempt
 	if c.retry != nil {
-		execute = c.attemptUntilKnown
+		return c.attemptUntilKnown(ctx, k, attempt)
 	}
-	body, err := execute(ctx, k)
-	if err != nil {
-		return result, err
-	}
-	if err := json.Unmarshal(body, &result); err != nil {
-		return result, &NoResponseError{Sent: true, Err: fmt.Errorf("%w: %w", ErrNotHoldfast, err)}
-	}
-	return result, nil
+	k.attempts++
+	return attempt(ctx)
 }
 
-// attempt sends k once and returns the response body. ctx must have a deadline.
-func (c *Client) attempt(ctx context.Context, k *call) ([]byte, error) {
-	k.attempts++
+// exchange sends k to one listener and returns the response body.
+func (c *Client) exchange(ctx context.Context, k *call) ([]byte, error) {
+	k.header = nil
 	deadline, _ := ctx.Deadline()
-	resp, err := c.send(ctx, k, time.Until(deadline))
+	resp, err := c.send(ctx, k, time.Until(cmp.Or(k.serverDeadline, deadline)))
 	if err != nil {
 		return nil, err
 	}
-	k.header = resp.Header
 	return readAndClose(resp)
 }
 
@@ -180,7 +211,7 @@ func (c *Client) send(ctx context.Context, k *call, timeout time.Duration) (*htt
 		// A custom transport may not call GotConn. Then only a dial error proves nothing was sent.
 		return nil, &NoResponseError{Sent: (connected.Load() || c.transport == nil) && !IsUnreachable(err), Err: err}
 	}
-	if resp.StatusCode/100 != 2 {
+	if k.header = resp.Header; resp.StatusCode/100 != 2 {
 		return nil, readProblem(resp)
 	}
 	return resp, nil
@@ -196,7 +227,11 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 			return nil, err
 		}
 	}
-	if req, err = http.NewRequestWithContext(ctx, k.method, string(k.endpoint)+k.path, bytes.NewReader(body)); err != nil {
+	base := k.endpoint
+	if k.node != nil {
+		base = k.node.endpoint
+	}
+	if req, err = http.NewRequestWithContext(ctx, k.method, string(base)+k.path, bytes.NewReader(body)); err != nil {
 		return nil, err
 	}
 	if body != nil {
@@ -221,11 +256,12 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 
 func readAndClose(resp *http.Response) ([]byte, error) {
 	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
-	if err != nil {
+	var body bytes.Buffer
+	body.Grow(int(min(max(resp.ContentLength, 0), 1<<20)) + bytes.MinRead)
+	if _, err := body.ReadFrom(io.LimitReader(resp.Body, maxResponseBytes)); err != nil {
 		return nil, &NoResponseError{Sent: true, Err: fmt.Errorf("read response: %w", err)}
 	}
-	return body, nil
+	return body.Bytes(), nil
 }
 
 // RetryPolicy controls retries after a 5xx status or a lost response.
@@ -255,13 +291,14 @@ func (c *Client) Retrying(p RetryPolicy) *Client {
 
 // attemptUntilKnown retries k. Once an attempt may have been executed, only a response that took
 // the idempotency key into account resolves the doubt.
-func (c *Client) attemptUntilKnown(ctx context.Context, k *call) ([]byte, error) {
+func (c *Client) attemptUntilKnown(ctx context.Context, k *call, attempt func(context.Context) error) error {
 	for {
 		attemptCtx, cancel := context.WithTimeout(ctx, c.retry.AttemptTimeout)
-		body, err := c.attempt(attemptCtx, k)
+		k.attempts++
+		err := attempt(attemptCtx)
 		cancel()
 		if err == nil || isBusinessRefusal(err) {
-			return body, err
+			return err
 		}
 		k.inDoubt = k.inDoubt || IsUnknown(err)
 		if isTransient(err) && k.attempts != c.retry.Attempts {
@@ -274,7 +311,7 @@ func (c *Client) attemptUntilKnown(ctx context.Context, k *call) ([]byte, error)
 		if k.inDoubt && !IsUnknown(err) {
 			err = &NoResponseError{Sent: true, Err: err}
 		}
-		return nil, err
+		return err
 	}
 }
 

@@ -32,7 +32,8 @@ type Order struct {
 type Placed struct {
 	Order
 	// Replayed is true if the key was known. Order is then the order as originally placed.
-	Replayed  bool
+	Replayed bool
+	// RequestID is shared by the orders that were sent together.
 	RequestID string
 	Attempts  int
 }

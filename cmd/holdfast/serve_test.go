@@ -49,7 +49,7 @@ func startNode(ctx context.Context, program, dir string, args ...string) (*child
 
 func clientOf(t *testing.T, n *child.Node) *client.Client {
 	t.Helper()
-	c, err := client.New(client.Config{Addr: n.Ready.HTTP, AdminAddr: n.Ready.Admin, Timeout: waittest.Patience})
+	c, err := client.New(client.Config{Addr: n.Ready.HTTP, AdminAddr: n.Ready.Admin, Timeout: waittest.Patience, DisableGrouping: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -207,7 +207,8 @@ func inSync(shards []meta.ShardStatus, nodes int) error {
 	return nil
 }
 
-// balancer is an http.RoundTripper that sends requests round-robin to the running nodes.
+// balancer is an http.RoundTripper that sends requests round-robin to the running nodes. Orders
+// that follow a leader hint keep their address.
 type balancer struct {
 	nodes     []*process
 	transport *http.Transport
@@ -228,7 +229,12 @@ func newBalancer(nodes []*process, conns int) *balancer {
 // client retries with the same idempotency key until the outcome is known. An attempt outlasts an
 // election, so a surviving node can resolve the outcome itself (R18).
 func (b *balancer) client() (*client.Client, error) {
-	c, err := client.New(client.Config{Addr: "http://public", AdminAddr: "http://admin", HTTP: &http.Client{Transport: b}})
+	// The balancer counts unknown outcomes by HTTP status, so orders must not share a request.
+	cfg := client.Config{Addr: "http://public", AdminAddr: "http://admin", HTTP: &http.Client{Transport: b}, DisableGrouping: true}
+	for _, p := range b.nodes {
+		cfg.Nodes = append(cfg.Nodes, p.public)
+	}
+	c, err := client.New(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -246,8 +252,12 @@ func (b *balancer) killDuringNextRequest(name string) error {
 	return nil
 }
 
-// pick returns the next running node, or any node if none is running.
-func (b *balancer) pick() (p *process) {
+// pick returns the node at host. Otherwise it returns the next running node, or any node if none is
+// running.
+func (b *balancer) pick(host string) (p *process) {
+	if i := slices.IndexFunc(b.nodes, func(p *process) bool { return p.public == host }); i >= 0 {
+		return b.nodes[i]
+	}
 	first := int(b.next.Add(1))
 	for i := range b.nodes {
 		if p = b.nodes[(first+i)%len(b.nodes)]; p.running.Load() != nil {
@@ -261,7 +271,7 @@ func (b *balancer) pick() (p *process) {
 func (b *balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 	b.inFlight.Add(1)
 	defer b.inFlight.Add(-1)
-	req, p := req.Clone(req.Context()), b.pick()
+	req, p := req.Clone(req.Context()), b.pick(req.URL.Host)
 	if req.Method == http.MethodPost {
 		b.countRetry(req)
 		if victim := b.victim.Swap(nil); victim != nil {

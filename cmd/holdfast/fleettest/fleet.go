@@ -99,7 +99,8 @@ func (f *Fleet) Add() *Node {
 	}
 	n.logFile, err = os.Create(filepath.Join(f.dir, id+".log"))
 	f.must(err)
-	n.Client, err = client.New(client.Config{Addr: n.Addrs[0], AdminAddr: n.Addrs[1]})
+	// Without grouping, every caller's order is at the node when a fault hits.
+	n.Client, err = client.New(client.Config{Addr: n.Addrs[0], AdminAddr: n.Addrs[1], DisableGrouping: true})
 	f.must(err)
 	n.Retrying = n.Client.Retrying(client.RetryPolicy{Backoff: 5 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
 	f.t.Cleanup(n.close)

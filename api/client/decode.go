@@ -1,0 +1,149 @@
+package client
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// decode parses the body of a successful response.
+func decode(body []byte, result any) error {
+	if err := json.Unmarshal(body, result); err != nil {
+		return notHoldfast(err)
+	}
+	return nil
+}
+
+func notHoldfast(cause error) error {
+	return &NoResponseError{Sent: true, Err: fmt.Errorf("%w: %w", ErrNotHoldfast, cause)}
+}
+
+// decodeResults parses the response to a batch of n orders. Each result has either an order or a
+// problem.
+func decodeResults(body []byte, n int) ([]BatchResult, error) {
+	results, ok := scanResults(body, n)
+	if !ok {
+		var response struct{ Results []BatchResult }
+		if err := decode(body, &response); err != nil {
+			return nil, err
+		}
+		results = response.Results
+	}
+	if len(results) != n {
+		return nil, notHoldfast(fmt.Errorf("%d results for %d orders", len(results), n))
+	}
+	for _, r := range results {
+		if (r.Order == nil) == (r.Problem == nil) || r.Problem != nil && r.Problem.Status < 400 {
+			return nil, notHoldfast(errors.New("a result needs either an order or a problem"))
+		}
+	}
+	return results, nil
+}
+
+// scanResults is the fast path of decodeResults. With encoding/json alone, decoding would be the
+// client's largest cost per order. scanResults accepts only the layout that the server writes;
+// FuzzScanResults compares it with encoding/json.
+func scanResults(body []byte, n int) (results []BatchResult, ok bool) {
+	rest, ok := bytes.CutPrefix(body, []byte(`{"results":[`))
+	results = make([]BatchResult, n)
+	var s orderScanner
+	var previous []byte
+	for i := 0; ok && i < n; i++ {
+		// If a string contains these braces, the item is cut short and fails to parse.
+		end := bytes.Index(rest, []byte("}}")) + len("}}")
+		if end < len("}}") || end == len(rest) || i < n-1 && rest[end] != ',' {
+			return nil, false
+		}
+		switch item := rest[:end]; {
+		case i > 0 && results[i-1].Problem != nil && bytes.Equal(item, previous): // a sold-out SKU
+			results[i] = results[i-1]
+			results[i].Problem = new(*results[i].Problem)
+		case !s.accepted(item, &results[i]):
+			ok = json.Unmarshal(item, &results[i]) == nil
+		}
+		if previous, rest = rest[:end], rest[end:]; i < n-1 {
+			rest = rest[1:]
+		}
+	}
+	return results, ok && string(rest) == "]}"
+}
+
+// orderScanner reads the result of a newly placed or replayed order.
+type orderScanner struct {
+	rest   string
+	failed bool
+	// The orders of a batch mostly share their times, so each is parsed only when it changes.
+	expires, created cachedTime
+}
+
+type cachedTime struct {
+	text string
+	time time.Time
+}
+
+// accepted returns false, and leaves r unchanged, if item has any other layout or escapes.
+func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
+	rest, ok := bytes.CutPrefix(item, []byte(`{"status":201`))
+	if !ok || bytes.IndexByte(rest, '\\') >= 0 || !utf8.Valid(rest) {
+		return false
+	}
+	s.rest, s.failed = string(rest), false // The order's strings share this copy.
+	replayed := s.skip(`,"replayed":true`)
+	o := &Order{
+		ID: s.text(`,"order":{"id":"`), SKU: s.text(`,"sku":"`), User: s.text(`,"user":"`),
+		Qty: s.number(`,"qty":`), State: s.text(`,"state":"`), Mode: s.text(`,"mode":"`),
+	}
+	if s.skip(`,"client_ref":"`) {
+		o.ClientRef = s.text("")
+	}
+	if s.skip(`,"expires_at":"`) {
+		o.ExpiresAt = new(s.time("", &s.expires))
+	}
+	o.CreatedAt, o.UpdatedAt = s.time(`,"created_at":"`, &s.created), s.time(`,"updated_at":"`, &s.created)
+	o.AsOfIndex = uint64(s.number(`,"as_of_index":`))
+	if s.failed || s.rest != "}}" {
+		return false
+	}
+	*r = BatchResult{Status: 201, Order: o, Replayed: replayed}
+	return true
+}
+
+func (s *orderScanner) skip(prefix string) (found bool) {
+	s.rest, found = strings.CutPrefix(s.rest, prefix)
+	return found
+}
+
+// text reads prefix and then a string up to its closing quote.
+func (s *orderScanner) text(prefix string) string {
+	found := s.skip(prefix)
+	text, rest, closed := strings.Cut(s.rest, `"`)
+	s.rest, s.failed = rest, s.failed || !found || !closed
+	return text
+}
+
+func (s *orderScanner) number(prefix string) int64 {
+	found, digits := s.skip(prefix), 0
+	for digits < len(s.rest) && s.rest[digits]-'0' <= 9 {
+		digits++
+	}
+	n, err := strconv.ParseInt(s.rest[:digits], 10, 64)
+	s.rest, s.failed = s.rest[digits:], s.failed || !found || err != nil
+	return n
+}
+
+func (s *orderScanner) time(prefix string, cache *cachedTime) time.Time {
+	if text := s.text(prefix); text != cache.text || text == "" {
+		var t time.Time
+		if t.UnmarshalText([]byte(text)) != nil {
+			s.failed = true
+			return t
+		}
+		*cache = cachedTime{text, t}
+	}
+	return cache.time
+}

@@ -1,0 +1,278 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"runtime"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"holdfast/stock"
+)
+
+// maxGroup bounds a queue. A full queue is sent without waiting for the request in flight.
+const maxGroup = 256
+
+// errSendAlone makes a caller send its order as a plain request. The order was not executed.
+var errSendAlone = errors.New("client: group rejected")
+
+// grouper sends concurrent orders as batches, without a timer. An order that finds no request in
+// flight for its shard is sent at once, by its caller. Later orders queue, and leave together when
+// that request ends. Groups therefore grow with the load.
+//
+// Invariants:
+//
+//   - A group has one shard, so an election delays only that shard's orders.
+//   - A group has no marked retries. Idempotency-Retry would apply to all its orders, and a retry
+//     needs its own timeout to outlast the earlier attempts (R4).
+//   - The server's timeout ends before the deadline of every order in the group.
+//   - A group's request is cancelled when its last caller has left, and not earlier.
+type grouper struct {
+	mu     sync.Mutex // guards queues, their contents and group.callers
+	queues map[queueKey]*queue
+}
+
+// queueKey is a shard, or a partition whose shard is still unknown.
+type queueKey struct {
+	shard     uint32
+	partition stock.Partition
+}
+
+// queue exists while a request for its key is in flight. The sender of that request owns it.
+type queue struct {
+	key     queueKey
+	sent    time.Time // of the request in flight
+	waiting []*queuedOrder
+}
+
+// queuedOrder is one caller's order. The sender writes placed and err, and then closes done.
+type queuedOrder struct {
+	item     BatchItem
+	deadline time.Time
+	group    *group // nil until the order is sent
+	left     bool   // the caller has stopped waiting
+
+	done   chan struct{}
+	placed Placed
+	err    error
+}
+
+// group is the orders of one batch request.
+type group struct {
+	orders   []*queuedOrder
+	callers  int       // that still wait
+	earliest time.Time // deadline
+	ctx      context.Context
+	cancel   context.CancelFunc
+}
+
+// placeOnce makes one attempt to place the order of k.
+func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, error) {
+	if !utf8.ValidString(o.SKU) || !utf8.ValidString(o.User) || !utf8.ValidString(o.ClientRef) {
+		return Placed{}, &NoResponseError{Err: ErrNotUTF8, permanent: true}
+	}
+	if c.grouper == nil || k.inDoubt || !fitsGroup(k.key, &o) || ctx.Err() != nil {
+		return c.placeAlone(ctx, k, o)
+	}
+	key := queueKey{shard: c.routes.shard(o.SKU)}
+	if key.shard == 0 {
+		key.partition = stock.PartitionOf(o.SKU)
+	}
+	order := &queuedOrder{done: make(chan struct{})}
+	order.item = BatchItem{Key: k.key, SKU: o.SKU, User: o.User, Qty: o.Qty, ClientRef: o.ClientRef}
+	order.deadline, _ = ctx.Deadline()
+	if q := c.enqueue(key, order); q != nil {
+		defer func() {
+			if !c.grouper.closeIfEmpty(q) {
+				go c.drain(q)
+			}
+		}()
+		return c.placeAlone(ctx, k, o)
+	}
+	select {
+	case <-order.done:
+	case <-ctx.Done():
+		return Placed{}, &NoResponseError{Sent: c.grouper.leave(order), Err: ctx.Err()}
+	}
+	if order.err == errSendAlone {
+		return c.placeAlone(ctx, k, o)
+	}
+	return order.placed, order.err
+}
+
+// fitsGroup keeps oversized orders from failing the batch of other callers.
+func fitsGroup(key string, o *NewOrder) bool {
+	return stock.CheckKey(key) == "" && max(len(o.SKU), len(o.User)) <= stock.MaxNameBytes &&
+		len(o.ClientRef) <= stock.MaxClientRefBytes
+}
+
+func (c *Client) placeAlone(ctx context.Context, k *call, o NewOrder) (p Placed, err error) {
+	k.body = o
+	body, err := c.attempt(ctx, k)
+	if err != nil {
+		return p, err
+	}
+	p.Replayed, p.RequestID = k.header.Get("Idempotent-Replayed") == "true", k.header.Get("X-Request-Id")
+	return p, decode(body, &p.Order)
+}
+
+// enqueue adds an order to its queue. If no request is in flight, it returns a new, empty queue
+// instead; the caller owns that queue and sends the order itself.
+func (c *Client) enqueue(key queueKey, order *queuedOrder) *queue {
+	g, now := c.grouper, time.Now()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	q := g.queues[key]
+	if q == nil {
+		g.queues[key] = &queue{key: key, sent: now}
+		return g.queues[key]
+	}
+	q.waiting = append(q.waiting, order)
+	if len(q.waiting) == maxGroup || now.Sub(q.sent) >= stallTime {
+		// A new sender takes over. The old sender finds its queue empty.
+		next := &queue{key: key, sent: now}
+		g.queues[key] = next
+		groups := q.take(now)
+		go func() {
+			c.sendGroups(groups)
+			c.drain(next)
+		}()
+	}
+	return nil
+}
+
+// leave withdraws a caller and reports whether its order may have been sent.
+func (g *grouper) leave(order *queuedOrder) (sent bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	order.left = true
+	if order.group == nil {
+		return false
+	}
+	if order.group.callers--; order.group.callers == 0 {
+		order.group.cancel()
+	}
+	return true
+}
+
+func (g *grouper) closeIfEmpty(q *queue) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(q.waiting) == 0 && g.queues[q.key] == q {
+		delete(g.queues, q.key)
+	}
+	return len(q.waiting) == 0
+}
+
+// drain sends the orders of q until q is empty. It never outlives their callers.
+func (c *Client) drain(q *queue) {
+	for !c.grouper.closeIfEmpty(q) {
+		c.grouper.mu.Lock()
+		groups := q.take(time.Now())
+		c.grouper.mu.Unlock()
+		c.sendGroups(groups)
+	}
+}
+
+// take empties the queue. A batch has one timeout, so only orders with similar deadlines share a
+// group: each keeps at least three quarters of its remaining time. take requires grouper.mu.
+func (q *queue) take(now time.Time) (groups []*group) {
+	rest := q.waiting
+	q.waiting, q.sent = nil, now
+	for {
+		latest := now
+		for _, o := range rest {
+			if !o.left && o.deadline.After(latest) {
+				latest = o.deadline
+			}
+		}
+		if latest.Equal(now) {
+			return groups // The remaining callers have left or are about to time out.
+		}
+		cutoff := now.Add(min(latest.Sub(now), maxServerTimeout) * 3 / 4)
+		g := &group{earliest: latest, orders: make([]*queuedOrder, 0, len(rest))}
+		g.ctx, g.cancel = context.WithDeadline(context.Background(), latest)
+		later := rest[:0]
+		for _, o := range rest {
+			if o.left || o.deadline.Before(cutoff) {
+				later = append(later, o)
+				continue
+			}
+			o.group, g.orders = g, append(g.orders, o)
+			if o.deadline.Before(g.earliest) {
+				g.earliest = o.deadline
+			}
+		}
+		g.callers = len(g.orders)
+		groups, rest = append(groups, g), later
+	}
+}
+
+func (c *Client) sendGroups(groups []*group) {
+	var others sync.WaitGroup
+	for i, g := range groups {
+		if i < len(groups)-1 {
+			others.Go(func() { c.sendGroup(g) })
+		} else {
+			c.sendGroup(g)
+		}
+	}
+	others.Wait()
+	// The woken callers may order again. Without the yield, the first would leave alone.
+	runtime.Gosched()
+}
+
+func (c *Client) sendGroup(g *group) {
+	defer g.cancel()
+	items := make([]BatchItem, len(g.orders))
+	for i, o := range g.orders {
+		items[i] = o.item
+	}
+	k := c.batchCall(items)
+	k.serverDeadline = g.earliest
+	body, err := c.attempt(g.ctx, k)
+	var results []BatchResult
+	if err == nil {
+		results, err = decodeResults(body, len(items))
+	}
+	if err == nil && results[0].Problem != nil {
+		c.routes.report(k.node, k.sent, results[0].Problem)
+	}
+	p, _ := errors.AsType[*Problem](err)
+	id := k.header.Get("X-Request-Id")
+	for i, o := range g.orders {
+		switch {
+		case p != nil && p.Status == http.StatusRequestEntityTooLarge:
+			o.err = errSendAlone
+		case p != nil:
+			o.err = new(*p)
+		case err != nil:
+			o.err = err
+		case results[i].Problem != nil:
+			o.err = withRetryAfter(results[i].Problem)
+		default:
+			o.placed = Placed{Order: *results[i].Order, Replayed: results[i].Replayed, RequestID: id}
+		}
+		close(o.done)
+	}
+}
+
+// withRetryAfter sets the pause that the response to a plain request would have in its header.
+func withRetryAfter(p *Problem) *Problem {
+	if p.Status == http.StatusServiceUnavailable {
+		p.RetryAfter = time.Second
+	} else if p.Code == "not_started" && p.OpensAt != nil {
+		p.RetryAfter = min(max(time.Until(*p.OpensAt), time.Second), 24*time.Hour)
+	}
+	return p
+}
+
+func (c *Client) batchCall(items []BatchItem) *call {
+	k := c.public.call("POST", "/v1/orders:batch", object{"orders": items})
+	if len(items) > 0 {
+		k.sku = items[0].SKU
+	}
+	return k
+}

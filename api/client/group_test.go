@@ -1,0 +1,365 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"holdfast/stock"
+)
+
+// wire is a transport whose requests the test receives and answers.
+type wire struct {
+	*testing.T
+	*Client
+	requests chan *sentRequest
+}
+
+type sentRequest struct {
+	*http.Request
+	keys     []string
+	batch    bool
+	response chan *http.Response
+	err      chan error
+}
+
+func onWire(t *testing.T, cfg Config, test func(w *wire)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &wire{T: t, requests: make(chan *sentRequest, 100)}
+		cfg.Addr, cfg.HTTP = "a:1", &http.Client{Transport: w}
+		var err error
+		if w.Client, err = New(cfg); err != nil {
+			t.Fatal(err)
+		}
+		test(w)
+		w.idle()
+		if w.grouper != nil && len(w.grouper.queues) > 0 {
+			t.Errorf("queues remain: %v", w.grouper.queues)
+		}
+	})
+}
+
+func (w *wire) RoundTrip(req *http.Request) (*http.Response, error) {
+	r := &sentRequest{Request: req, response: make(chan *http.Response), err: make(chan error)}
+	r.keys = map[string][]string(req.Header)["idempotency-key"]
+	var body struct{ Orders []BatchItem }
+	_ = json.NewDecoder(req.Body).Decode(&body)
+	for _, o := range body.Orders {
+		r.keys, r.batch = append(r.keys, o.Key), true
+	}
+	w.requests <- r
+	select {
+	case resp := <-r.response:
+		return resp, nil
+	case err := <-r.err:
+		return nil, err
+	case <-req.Context().Done():
+		return nil, req.Context().Err()
+	}
+}
+
+// next returns the next request, which must carry these keys. Brackets mark a batch.
+func (w *wire) next(keys string) *sentRequest {
+	w.Helper()
+	r := <-w.requests
+	got := strings.Join(r.keys, " ")
+	if r.batch {
+		got = "[" + got + "]"
+	}
+	if got != keys {
+		w.Fatalf("sent %s, want %s", got, keys)
+	}
+	return r
+}
+
+func (w *wire) idle() {
+	w.Helper()
+	if synctest.Wait(); len(w.requests) > 0 {
+		w.Fatalf("unexpected request for %v", (<-w.requests).keys)
+	}
+}
+
+func (r *sentRequest) respond(status int, body string, headers ...string) {
+	h := http.Header{"X-Request-Id": {"id"}}
+	for i := 0; i < len(headers); i += 2 {
+		h.Set(headers[i], headers[i+1])
+	}
+	r.response <- &http.Response{StatusCode: status, Header: h, Body: io.NopCloser(strings.NewReader(body))}
+	synctest.Wait()
+}
+
+// accept gives each order its key as ID.
+func (r *sentRequest) accept(headers ...string) {
+	if !r.batch {
+		r.respond(201, `{"id":"`+r.keys[0]+`"}`, headers...)
+		return
+	}
+	var items []string
+	for _, key := range r.keys {
+		items = append(items, `{"status":201,"order":{"id":"`+key+`"}}`)
+	}
+	r.respond(200, `{"results":[`+strings.Join(items, ",")+`]}`, headers...)
+}
+
+type outcome struct {
+	Placed
+	err error
+}
+
+// start returns when the order is sent or queued.
+func (w *wire) start(ctx context.Context, key string, o NewOrder) <-chan outcome {
+	done := make(chan outcome, 1)
+	go func() {
+		p, err := w.PlaceOrder(ctx, key, o)
+		done <- outcome{p, err}
+	}()
+	synctest.Wait()
+	return done
+}
+
+func (w *wire) order(key string) <-chan outcome {
+	return w.start(w.Context(), key, NewOrder{SKU: "shoe", User: "u"})
+}
+
+func (w *wire) orderWithin(d time.Duration, key string) <-chan outcome {
+	ctx, cancel := context.WithTimeout(w.Context(), d)
+	w.Cleanup(cancel)
+	return w.start(ctx, key, NewOrder{SKU: "shoe", User: "u"})
+}
+
+// occupy sends an order, so that later orders queue until its request is answered.
+func (w *wire) occupy() *sentRequest {
+	w.order("first")
+	return w.next("first")
+}
+
+func TestGroupedCallersGetTheirOwnResults(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		began, first := time.Now(), w.occupy()
+		a, b, c, d := w.order("a"), w.order("b"), w.order("c"), w.order("d")
+		w.idle()
+		first.accept()
+		w.next("[a b c d]").respond(200, `{"results":[{"status":201,"order":{"id":"1"}},`+
+			`{"status":201,"replayed":true,"order":{"id":"2"}},{"status":409,"problem":{"status":409,"code":"sold_out"}},`+
+			`{"status":503,"problem":{"status":503,"code":"overloaded"}}]}`)
+		if got := <-a; got != (outcome{Placed: Placed{Order: Order{ID: "1"}, RequestID: "id", Attempts: 1}}) {
+			w.Errorf("a: %+v", got)
+		}
+		if got := <-b; got.ID != "2" || !got.Replayed {
+			w.Errorf("b: %+v", got)
+		}
+		if got := <-c; CodeOf(got.err) != "sold_out" || !IsRefused(got.err) {
+			w.Errorf("c: %+v", got)
+		}
+		if p, ok := errors.AsType[*Problem]((<-d).err); !ok || !IsNotExecuted(p) || p.RetryAfter != time.Second {
+			w.Errorf("d: %+v", p)
+		}
+		w.occupy().accept() // alone again
+		if waited := time.Since(began); waited != 0 {
+			w.Errorf("a timer delayed orders by %v", waited)
+		}
+	})
+}
+
+func TestCallerThatGivesUpDoesNotAffectItsGroup(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		first, shoe := w.occupy(), NewOrder{SKU: "shoe", User: "u"}
+		early, leaveEarly := context.WithCancel(w.Context())
+		late, leaveLate := context.WithCancel(w.Context())
+		queued, sent, patient := w.start(early, "queued", shoe), w.start(late, "sent", shoe), w.order("patient")
+		leaveEarly()
+		if got := <-queued; !IsNotExecuted(got.err) || !errors.Is(got.err, context.Canceled) {
+			w.Errorf("left the queue: %v", got.err)
+		}
+		first.accept()
+		r := w.next("[sent patient]")
+		leaveLate()
+		if got := <-sent; !IsUnknown(got.err) || r.Context().Err() != nil {
+			w.Fatalf("left the group: %v; request: %v", got.err, r.Context().Err())
+		}
+		last, leaveLast := context.WithCancel(w.Context())
+		w.start(last, "last", shoe)
+		if r.accept(); (<-patient).ID != "patient" {
+			w.Error("the remaining caller got no order")
+		}
+		r = w.next("[last]")
+		leaveLast()
+		if synctest.Wait(); r.Context().Err() == nil {
+			w.Error("a request outlives its callers")
+		}
+	})
+}
+
+// A longer server timeout would let an order succeed after the refusal of its retry (R4).
+func TestServerTimesOutBeforeEveryCallerOfAGroup(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		first := w.occupy()
+		w.orderWithin(9*time.Second, "a")
+		short := w.orderWithin(time.Second, "short")
+		w.orderWithin(8*time.Second, "b")
+		first.accept()
+		for range 2 {
+			r := <-w.requests
+			want := map[string]string{"[a b]": "7900", "[short]": "900"}[fmt.Sprint(r.keys)]
+			if got := r.Header.Get("Request-Timeout-Ms"); got != want {
+				w.Errorf("%v: timeout %s, want %s", r.keys, got, want)
+			}
+			if len(r.keys) == 2 {
+				defer r.accept()
+			}
+		}
+		began := time.Now()
+		if got := <-short; !IsUnknown(got.err) || time.Since(began) != time.Second {
+			w.Errorf("%v after %v", got.err, time.Since(began))
+		}
+	})
+}
+
+func TestMarkedRetryTravelsAloneToAnotherNode(t *testing.T) {
+	onWire(t, Config{Nodes: []string{"b:1"}}, func(w *wire) {
+		w.Client = w.Retrying(RetryPolicy{})
+		first, lost := w.occupy(), w.order("lost")
+		first.accept()
+		w.next("[lost]").err <- io.ErrUnexpectedEOF
+		synctest.Wait()
+		busy, _ := w.occupy(), w.order("new")
+		retry := w.next("lost")
+		if retry.Header.Get("Idempotency-Retry") != "true" || retry.URL.Host != "b:1" {
+			w.Errorf("retry to %s with %v", retry.URL, retry.Header)
+		}
+		if retry.accept(); (<-lost).Attempts != 2 {
+			w.Error("attempts are miscounted")
+		}
+		busy.accept()
+		r := w.next("[new]")
+		if r.accept(); r.Header.Get("Idempotency-Retry") != "" {
+			w.Error("a first attempt is marked")
+		}
+	})
+}
+
+func TestOrdersQueueOnlyBehindTheirShard(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		for sku, shard := range map[string]uint32{"shoe": 1, "sock": 1, "hat": 2} {
+			w.routes.shards[stock.PartitionOf(sku)].Store(shard)
+		}
+		first := w.occupy()
+		for _, sku := range []string{"sock", "hat", "unseen", "shoe"} {
+			w.start(w.Context(), sku, NewOrder{SKU: sku, User: "u"})
+		}
+		w.next("hat").accept()
+		w.next("unseen").accept()
+		first.accept()
+		w.next("[sock shoe]").accept()
+	})
+}
+
+func TestFullOrStalledQueueOvertakes(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		first := w.occupy()
+		var keys []string
+		for i := range maxGroup {
+			keys = append(keys, fmt.Sprint(i))
+			w.order(keys[i])
+		}
+		full := w.next(fmt.Sprint(keys))
+		w.order("a")
+		first.accept()
+		<-time.After(stallTime)
+		w.idle()
+		w.order("b")
+		w.next("[a b]").accept()
+		full.accept()
+	})
+}
+
+func TestBadOrderFailsOnlyItself(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		first := w.occupy()
+		if got := <-w.start(w.Context(), "k", NewOrder{SKU: "shoe", User: "\xff"}); !errors.Is(got.err, ErrNotUTF8) || !IsNotExecuted(got.err) {
+			w.Errorf("invalid UTF-8: %v", got.err)
+		}
+		w.start(w.Context(), "huge", NewOrder{SKU: "shoe", User: strings.Repeat("u", 1000)})
+		w.next("huge").respond(400, `{"code":"invalid_value"}`)
+		good := w.order("good")
+		first.accept()
+		w.next("[good]").respond(413, `{"code":"body_too_large"}`)
+		if w.next("good").accept(); (<-good).err != nil {
+			w.Error("the size of a group failed its order")
+		}
+	})
+}
+
+func TestUnusableBatchResponseIsUnknown(t *testing.T) {
+	for _, body := range []string{`<html>`, `{"results":[]}`, `{"results":[{"status":201}]}`, `{"results":[{"problem":{}}]}`} {
+		onWire(t, Config{}, func(w *wire) {
+			first, a := w.occupy(), w.order("a")
+			first.accept()
+			w.next("[a]").respond(200, body)
+			if got := <-a; !IsUnknown(got.err) || !errors.Is(got.err, ErrNotHoldfast) {
+				w.Errorf("%s: %v", body, got.err)
+			}
+		})
+	}
+}
+
+// at sends an order and checks its destination.
+func (w *wire) at(url string) *sentRequest {
+	w.Helper()
+	r := w.occupy()
+	if got := r.URL.Scheme + "://" + r.URL.Host; got != url {
+		w.Fatalf("sent to %s, want %s", got, url)
+	}
+	return r
+}
+
+func leader(addr string) []string { return []string{"Holdfast-Shard", "3", "Holdfast-Leader", addr} }
+
+func TestHintsSelectOnlyConfiguredNodes(t *testing.T) {
+	onWire(t, Config{Nodes: []string{"https://b:1", "c:1"}}, func(w *wire) {
+		w.at("http://a:1").accept(leader("b:1")...)
+		w.at("https://b:1").respond(409, `{"code":"sold_out"}`, leader("c:1")...)
+		w.at("http://c:1").accept(leader("stranger:1")...)
+		w.at("http://a:1").accept(leader("b:2")...)
+		w.at("http://a:1").accept()
+	})
+}
+
+func TestUnreachableLeaderIsAvoidedForLongerEachTime(t *testing.T) {
+	onWire(t, Config{Nodes: []string{"b:1"}}, func(w *wire) {
+		w.at("http://a:1").accept(leader("b:1")...)
+		for _, cooldown := range []time.Duration{minCooldown, 2 * minCooldown} {
+			w.at("http://b:1").err <- &net.OpError{Op: "dial", Err: io.EOF}
+			r := w.next("first")
+			if r.accept(leader("b:1")...); r.URL.Host != "a:1" || r.Header.Get("Idempotency-Retry") != "" {
+				w.Errorf("an unsent order went to %s with %v", r.URL, r.Header)
+			}
+			<-time.After(cooldown - 1)
+			w.at("http://a:1").accept(leader("b:1")...)
+			<-time.After(1)
+		}
+		w.at("http://b:1").accept()
+	})
+}
+
+func TestOnlyANodesOwnFailureDivertsOrders(t *testing.T) {
+	onWire(t, Config{Nodes: []string{"b:1"}}, func(w *wire) {
+		w.at("http://a:1").respond(503, `{"code":"overloaded"}`)
+		<-w.orderWithin(time.Millisecond, "impatient")
+		w.next("impatient")
+		w.at("http://a:1").respond(503, `{"code":"draining"}`)
+		first, _ := w.at("http://b:1"), w.order("a")
+		<-time.After(minCooldown / 2)
+		first.accept()
+		w.next("[a]").respond(200, `{"results":[{"status":503,"problem":{"status":503,"code":"no_leader"}}]}`)
+		w.at("http://a:1").accept() // the older failure
+	})
+}

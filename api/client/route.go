@@ -1,0 +1,151 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"holdfast/stock"
+)
+
+const (
+	// stallTime is the age at which a request counts as stalled.
+	stallTime = time.Second
+	// A failed node is avoided for minCooldown. The time doubles with each consecutive failure.
+	minCooldown, maxCooldown = time.Second, time.Minute
+)
+
+// routes selects the public listener for each request. It learns shards and leaders from the
+// headers Holdfast-Shard and Holdfast-Leader. Any node accepts any request, so a wrong route costs
+// only a forwarding hop.
+//
+// A hint selects among the configured nodes and never adds a node. The API key therefore goes only
+// to addresses that the caller configured, with the configured scheme.
+type routes struct {
+	nodes  []*node                         // Config.Addr first; never empty
+	shards [stock.Partitions]atomic.Uint32 // by partition; 0 means unknown
+
+	mu      sync.Mutex // guards leaders and the nodes' failures
+	leaders map[uint32]*node
+}
+
+// node is a public listener.
+type node struct {
+	endpoint endpoint
+	failures int // consecutive
+	failedAt time.Time
+}
+
+func (n *node) available(now time.Time) bool {
+	return n.failures == 0 || now.Sub(n.failedAt) >= min(minCooldown<<min(n.failures-1, 20), maxCooldown)
+}
+
+func newRoutes(addrs []string) (*routes, error) {
+	r := &routes{leaders: make(map[uint32]*node)}
+	for _, addr := range addrs {
+		e, err := parseEndpoint(addr)
+		if err != nil {
+			return nil, err
+		}
+		if e != "" {
+			r.nodes = append(r.nodes, &node{endpoint: e})
+		}
+	}
+	if len(r.nodes) == 0 {
+		r.nodes = []*node{{}} // Its requests fail with ErrAddr.
+	}
+	return r, nil
+}
+
+// shard returns 0 if the SKU's shard is unknown.
+func (r *routes) shard(sku string) uint32 { return r.shards[stock.PartitionOf(sku)].Load() }
+
+// pick prefers the leader of the SKU, if there is a SKU, and then the first available node. If all
+// nodes have failed, it returns the node whose failure is oldest.
+func (r *routes) pick(sku string) *node {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now, oldest := time.Now(), r.nodes[0]
+	if leader := r.leaders[r.shard(sku)]; sku != "" && leader != nil && leader.available(now) {
+		return leader
+	}
+	for _, n := range r.nodes {
+		if n.available(now) {
+			return n
+		}
+		if n.failedAt.Before(oldest.failedAt) {
+			oldest = n
+		}
+	}
+	return oldest
+}
+
+// learn records the hints in the response to an order for sku.
+func (r *routes) learn(sku string, h http.Header) {
+	shard, err := strconv.ParseUint(h.Get("Holdfast-Shard"), 10, 16)
+	if err != nil || shard == 0 {
+		return
+	}
+	r.shards[stock.PartitionOf(sku)].Store(uint32(shard))
+	var leader *node
+	hint := h.Get("Holdfast-Leader")
+	for _, n := range r.nodes {
+		if _, host, _ := strings.Cut(string(n.endpoint), "://"); strings.EqualFold(host, hint) {
+			leader = n
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.leaders[uint32(shard)] = leader
+}
+
+// report records the result of a request that was sent to n at the given time.
+func (r *routes) report(n *node, sent time.Time, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch now := time.Now(); {
+	case err == nil || IsRefused(err):
+		n.failures = 0
+	case isNodeFailure(err, now.Sub(sent)):
+		if n.available(now) { // Concurrent requests count as one failure.
+			n.failures++
+		}
+		n.failedAt = now
+	}
+}
+
+// isNodeFailure reports whether another node may do better. A timeout counts only after stallTime,
+// so that an impatient caller cannot divert the requests of all others.
+func isNodeFailure(err error, took time.Duration) bool {
+	switch code := CodeOf(err); {
+	case code == "overloaded" || !isTransient(err):
+		return false
+	case code == "deadline_exceeded" || code == "outcome_unknown",
+		errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		return took >= stallTime
+	}
+	return true
+}
+
+// attempt sends k once and returns the response body. If a node is unreachable, nothing was sent,
+// and attempt tries another node. ctx must have a deadline.
+func (c *Client) attempt(ctx context.Context, k *call) (body []byte, err error) {
+	if k.endpoint != c.public {
+		return c.exchange(ctx, k)
+	}
+	for range c.routes.nodes {
+		k.node, k.sent = c.routes.pick(k.sku), time.Now()
+		body, err = c.exchange(ctx, k)
+		c.routes.learn(k.sku, k.header)
+		c.routes.report(k.node, k.sent, err)
+		if !IsUnreachable(err) || ctx.Err() != nil {
+			break
+		}
+	}
+	return body, err
+}

@@ -1,0 +1,152 @@
+package node
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"holdfast/api/client"
+	"holdfast/internal/programtest"
+	"holdfast/internal/waittest"
+)
+
+type roundTripFunc func(*http.Request) (*http.Response, error)
+
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+func TestGroupingClientFollowsTheLeaderAndSellsExactlyOnce(t *testing.T) {
+	t.Parallel()
+	const callers, each = 32, 20
+	f, ctx, transport := fleetOf(t, 3, nil), waittest.Context(t), &http.Transport{}
+	defer transport.CloseIdleConnections()
+	var lastHost atomic.Value
+	var batches atomic.Int64
+	cfg := client.Config{HTTP: &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		lastHost.Store(r.URL.Host)
+		resp, err := transport.RoundTrip(r)
+		if err == nil && r.URL.Path == "/v1/orders:batch" && batches.Add(1) == 1 {
+			_ = resp.Body.Close()
+			return nil, io.ErrUnexpectedEOF // The orders were executed.
+		}
+		return resp, err
+	})}}
+	for _, n := range f.running() {
+		cfg.Nodes = append(cfg.Nodes, n.Addrs().HTTP)
+	}
+	c, err := client.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sku := ""
+	for i := 0; sku == ""; i++ { // Without a hint, the client would use n1.
+		if _, leader := f.node("n1").forwarder.Locate(fmt.Sprint("sku-", i)); leader != "n1" || i == 100 {
+			sku = fmt.Sprint("sku-", i)
+		}
+	}
+	if _, err := f.client("n1").Retrying(client.RetryPolicy{}).CreateSKU(ctx, client.SKUSpec{SKU: sku, Stock: 10_000}); err != nil {
+		t.Fatal(err)
+	}
+	place := func(key string) {
+		if p, err := c.PlaceOrderUntilKnown(ctx, key, client.NewOrder{SKU: sku, User: key}); err != nil || p.User != key {
+			t.Errorf("%s: %+v, %v", key, p, err)
+		}
+	}
+	awaitLeader := func() (leader string) {
+		waittest.Until(t, "the client sends to the leader", func() bool {
+			place("probe")
+			_, leader = f.running()[0].forwarder.Locate(sku)
+			return f.node(leader) != nil && lastHost.Load() == f.node(leader).Addrs().HTTP
+		})
+		return leader
+	}
+	leader := awaitLeader()
+	var wg sync.WaitGroup
+	for caller := range callers {
+		wg.Go(func() {
+			for i := range each {
+				if place(fmt.Sprint(caller, "-", i)); caller == 0 && i == each/2 {
+					f.kill(leader)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	awaitLeader()
+	s, err := f.running()[0].client(t).Retrying(client.RetryPolicy{}).SKU(ctx, sku)
+	if err != nil || s.Held != callers*each+1 || batches.Load() == 0 {
+		t.Errorf("%+v, %v after %d batches", s, err, batches.Load())
+	}
+}
+
+// wildcardListener claims to listen on every address.
+type wildcardListener struct{ net.Listener }
+
+func (wildcardListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv6unspecified, Port: 8080} }
+
+func TestWildcardAddressIsNoLeaderHint(t *testing.T) {
+	t.Parallel()
+	cfg := config(t.TempDir())
+	cfg.HTTP = "localhost:0"
+	cfg.World.Listen = func(addr string) (net.Listener, error) {
+		l, err := net.Listen("tcp", addr)
+		if addr == cfg.HTTP && err == nil {
+			l = wildcardListener{l}
+		}
+		return l, err
+	}
+	n := open(t, cfg)
+	defer drain(t, n)
+	if addr := n.publicAddr(n.cfg.NodeID); addr != "" || n.members.Table().Node(n.cfg.NodeID).HTTP != "[::]:8080" {
+		t.Errorf("hint %q for %+v", addr, n.members.Table().Nodes)
+	}
+}
+
+const javaScriptSale = `
+import { orderClient } from '../docs/orders.mjs';
+const place = orderClient([process.env.ADDR], '', 50000);
+const results = await Promise.all(Array.from({ length: 100 }, (_, i) => place('k' + i, 'shoe', 'u' + i)));
+const own = results.filter((r, i) => r.order?.user === 'u' + i);
+const bad = await place('bad', 'shoe', '\ud800');
+console.log(own.length, own.filter((r) => r.replayed).length, results.filter((r) => r.status === 409).length, bad.problem.code);
+`
+
+// The first order leaves alone and the other 99 leave together. Their response is lost.
+func TestJavaScriptExampleGroupsAndRetries(t *testing.T) {
+	t.Parallel()
+	program := programtest.Find(t, "node", "nodejs")
+	if text, err := os.ReadFile("../docs/orders.mjs"); err != nil || bytes.Count(text, []byte("\n")) > 60 {
+		t.Fatalf("the example must have at most 60 lines: %v", err)
+	}
+	f, ctx := fleetOf(t, 1, nil), waittest.Context(t)
+	if _, err := f.client("n1").CreateSKU(ctx, client.SKUSpec{SKU: "shoe", Stock: 60}); err != nil {
+		t.Fatal(err)
+	}
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: f.node("n1").Addrs().HTTP})
+	var first, retries atomic.Int64
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Idempotency-Retry") == "true" {
+			retries.Add(1)
+		} else if first.Add(1) == 2 {
+			proxy.ServeHTTP(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	defer front.Close()
+	cmd := exec.CommandContext(ctx, program, "--no-warnings", "--input-type=module", "--eval", javaScriptSale)
+	cmd.Env = append(os.Environ(), "ADDR="+front.URL)
+	out, err := cmd.CombinedOutput()
+	if err != nil || string(out) != "60 59 40 invalid_value\n" || first.Load() != 3 || retries.Load() != 1 {
+		t.Errorf("%v after %d first attempts and %d retries:\n%s", err, first.Load(), retries.Load(), out)
+	}
+}
