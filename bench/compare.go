@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -17,42 +18,84 @@ import (
 
 // Names of the contestants in results.
 const (
-	holdfastHTTP         = "holdfast-http"
-	holdfast3            = "holdfast-3"
-	holdfast1            = "holdfast-1"
-	raft3                = "raft-3"
-	raft1                = "raft-1"
-	postgresOneStatement = "postgres-one-statement"
+	holdfastClient  = "holdfast-3-client"
+	holdfastHTTP    = "holdfast-3-http"
+	oneNodeClient   = "holdfast-1-client"
+	oneNodeHTTP     = "holdfast-1-http"
+	redisWait       = "redis-3"
+	redisWaitAuto   = "redis-3-autopipelined"
+	redisAlone      = "redis-1"
+	redisAloneAuto  = "redis-1-autopipelined"
+	postgresStandby = "postgres-2"
+	postgresAlone   = "postgres-1"
+)
+
+// contestants holds the target of each contestant.
+var contestants = map[string]Config{
+	holdfastClient:  {Target: InProcess, Options: target.Options{Nodes: 3, Via: target.ViaClient}},
+	holdfastHTTP:    {Target: InProcess, Options: target.Options{Nodes: 3, Via: target.ViaHTTP}},
+	oneNodeClient:   {Target: InProcess, Options: target.Options{Nodes: 1, Via: target.ViaClient, Sink: "sqlite"}},
+	oneNodeHTTP:     {Target: InProcess, Options: target.Options{Nodes: 1, Via: target.ViaHTTP, Sink: "sqlite"}},
+	redisWait:       {Target: kindRedis, Options: target.Options{Replicated: true}},
+	redisWaitAuto:   {Target: kindRedis, Options: target.Options{Replicated: true, AutoPipeline: true}},
+	redisAlone:      {Target: kindRedis},
+	redisAloneAuto:  {Target: kindRedis, Options: target.Options{AutoPipeline: true}},
+	postgresStandby: {Target: kindPostgres, Options: target.Options{Replicated: true, OneStatement: true}},
+	postgresAlone:   {Target: kindPostgres, Options: target.Options{OneStatement: true}},
+}
+
+// copies returns the number of nodes that have an order when a contestant acknowledges it.
+func copies(contestant string) int {
+	if c := contestants[contestant]; c.Replicated || c.Nodes == 3 {
+		return 2
+	}
+	return 1
+}
+
+// The parts of a comparison. A part selects ratios, and thereby their contestants.
+const (
+	partClient   = "client"
+	partHTTP     = "http"
+	partBatches  = "batches"
+	partOneNode  = "one-node"
+	partPostgres = "postgres"
 )
 
 // CompareParts lists the valid values of CompareConfig.Parts.
-var CompareParts = []string{"P1", "P2", "P3", "P4"}
+var CompareParts = []string{partClient, partHTTP, partBatches, partOneNode, partPostgres}
 
-// newMatches returns all workloads with their contestants and goals.
+// newMatches returns all workloads with their ratios and goals. Each has one hot SKU.
 func newMatches() []Match {
+	batches := func(size int) Match {
+		return Match{
+			Name: fmt.Sprint("batch-", size), Work: fmt.Sprint(size, " orders per call"), Batch: size, Clients: 16,
+			Ratios: []Ratio{
+				{Part: partBatches, Of: holdfastHTTP, To: redisWait, Goal: 4},
+				{Part: partBatches, Of: holdfastHTTP, To: redisAlone},
+				{Part: partOneNode, Of: oneNodeHTTP, To: redisAlone, Goal: 4},
+			},
+		}
+	}
 	return []Match{{
-		Part: "P1", Name: "http-one", Work: "one order per request, one hot SKU",
-		Scenario: hot, Batch: 1, Clients: 64, ours: holdfastHTTP,
-		Ratios: []Ratio{{To: kindRedis, Goal: 1}, {To: kindPostgres, Goal: 30}, {To: postgresOneStatement}},
+		Name: "single-64", Work: "one order per call", Batch: 1, Clients: 64,
+		Ratios: []Ratio{
+			{Part: partClient, Of: holdfastClient, To: redisWait, Goal: 2},
+			{Part: partClient, Of: holdfastClient, To: redisWaitAuto, Goal: 1.3},
+			{Part: partHTTP, Of: holdfastHTTP, To: redisWait, Goal: 1},
+			{Part: partHTTP, Of: holdfastHTTP, To: redisAlone},
+			{Part: partOneNode, Of: oneNodeHTTP, To: redisAlone, Goal: 1},
+			{Part: partOneNode, Of: oneNodeClient, To: redisAloneAuto, Goal: 1},
+			{Part: partPostgres, Of: holdfastClient, To: postgresStandby, Goal: 20},
+			{Part: partPostgres, Of: holdfastHTTP, To: postgresStandby, Goal: 20},
+			{Part: partPostgres, Of: holdfastClient, To: postgresAlone},
+		},
 	}, {
-		Part: "P2", Name: "http-batch-100", Work: "100 orders per request, one hot SKU",
-		Scenario: hot, Batch: 100, Clients: 16, ours: holdfastHTTP, Ratios: []Ratio{{To: kindRedis, Goal: 4}},
-	}, {
-		Part: "P2", Name: "http-batch-1000", Work: "1000 orders per request, one hot SKU",
-		Scenario: hot, Batch: 1000, Clients: 16, ours: holdfastHTTP, Ratios: []Ratio{{To: kindRedis, Goal: 4}},
-	}, {
-		Part: "P3", Name: "in-process-3", Work: "by function call, one hot SKU, 3 nodes",
-		Scenario: hot, Batch: 1000, Clients: 16, ours: holdfast3, Goal: 500_000, Ratios: []Ratio{{To: raft3}},
-	}, {
-		Part: "P3", Name: "in-process-1", Work: "by function call, one hot SKU, 1 node",
-		Scenario: hot, Batch: 1000, Clients: 16, ours: holdfast1, Goal: 1_000_000, Ratios: []Ratio{{To: raft1}},
-	}, {
-		Part: "P4", Name: "soldout-in-process", Work: "refusals (sold out) by function call, 3 nodes",
-		Scenario: soldout, Batch: 1000, Clients: 16, ours: holdfast3, Goal: 1_500_000, Ratios: []Ratio{{To: kindRedis}},
-	}, {
-		Part: "P4", Name: "soldout-http", Work: "refusals (sold out), one order per request",
-		Scenario: soldout, Batch: 1, Clients: 64, ours: holdfastHTTP, Ratios: []Ratio{{To: kindRedis}},
-	}}
+		Name: "single-1024", Work: "one order per call", Batch: 1, Clients: 1024,
+		Ratios: []Ratio{
+			{Part: partClient, Of: holdfastClient, To: redisWait, Goal: 4},
+			{Part: partClient, Of: holdfastClient, To: redisWaitAuto, Goal: 2},
+		},
+	}, batches(100), batches(1000)}
 }
 
 // CompareConfig describes a comparison. Its fields correspond to the flags of bench compare.
@@ -60,11 +103,10 @@ type CompareConfig struct {
 	Parts            []string // empty means all
 	Rounds           int
 	Warmup, Duration time.Duration // of each run
-	Clients          int           // 0 means the default of each match
 	Seed             uint64
-	Sink             string // of the Holdfast contestants
+	Sink             string // of the contestants with three Holdfast nodes
 	Dir              string
-	Redis, Postgres  string // URLs of running servers; empty starts a server for each run
+	Redis, Postgres  string // optional URLs of servers for the contestants without replicas
 	Version          string
 	Progress         *Progress // optional
 }
@@ -78,7 +120,7 @@ type Comparison struct {
 	DurationS float64         `json:"duration_s"`
 	Seed      uint64          `json:"seed"`
 	Sink      string          `json:"sink"`
-	Fsync     Fsync           `json:"fsync_ms"` // medians over all runs
+	Fsync     Fsync           `json:"fsync_ms"` // medians of one probe per match
 	Machine   Machine         `json:"machine"`
 	Commit    string          `json:"commit"`
 	Matches   []Match         `json:"matches"`
@@ -86,24 +128,17 @@ type Comparison struct {
 	Audit     sale.Violations `json:"audit"` // sums over all runs
 	Findings  []string        `json:"findings,omitempty"`
 
-	runs []*Result
+	probes []Fsync
 }
 
 // Match is one workload with the results of all contestants.
 type Match struct {
-	Part        string       `json:"part"`
 	Name        string       `json:"name"`
 	Work        string       `json:"work"`
-	Scenario    string       `json:"scenario"`
 	Batch       int          `json:"batch"`
 	Clients     int          `json:"clients"`
-	Figure      string       `json:"figure"`      // the rates count accepted or refused orders
-	Contestants []Contestant `json:"contestants"` // Holdfast first
+	Contestants []Contestant `json:"contestants"`
 	Ratios      []Ratio      `json:"ratios"`
-	Goal        float64      `json:"target_per_s"` // for Holdfast's median rate; 0 means none
-	Met         bool         `json:"met"`
-
-	ours string
 }
 
 // Contestant is one system's results in a match.
@@ -118,9 +153,13 @@ type Contestant struct {
 	Unknown int64        `json:"unknown"`
 }
 
-// Ratio is Holdfast's rate divided by another contestant's rate in the same round.
+// Ratio is a Holdfast contestant's rate divided by a rival's rate in the same round.
 type Ratio struct {
-	To string `json:"to"`
+	Part string `json:"part"`
+	Of   string `json:"of"`
+	To   string `json:"to"`
+	// SamePromise is false if the rival acknowledges an order with fewer copies.
+	SamePromise bool `json:"same_promise"`
 	Spread
 	Goal float64 `json:"target"` // for the median; 0 means none
 	Met  bool    `json:"met"`
@@ -143,6 +182,7 @@ type Skipped struct {
 // comparison; Comparison.Audit reports it.
 func Compare(ctx context.Context, cfg CompareConfig) (*Comparison, error) {
 	return compare(&cfg, func(_ string, run Config) (*Result, error) {
+		runtime.GC() // The previous run's heap must not set this run's pace of collections.
 		r, err := Run(ctx, run)
 		return r, cmp.Or(err, context.Cause(ctx))
 	})
@@ -160,19 +200,18 @@ func compare(cfg *CompareConfig, run runFunc) (*Comparison, error) {
 		Seed: cfg.Seed, Sink: redact(cfg.Sink), Skipped: []Skipped{},
 	}
 	for _, m := range newMatches() {
-		if len(cfg.Parts) > 0 && !slices.Contains(cfg.Parts, m.Part) {
+		m.Ratios = slices.DeleteFunc(m.Ratios, func(r Ratio) bool { return len(cfg.Parts) > 0 && !slices.Contains(cfg.Parts, r.Part) })
+		if len(m.Ratios) == 0 {
 			continue
 		}
-		m.Clients = cmp.Or(cfg.Clients, m.Clients)
-		m.Figure = cmp.Or(when(m.Scenario == soldout, "refused"), "accepted")
 		if err := c.runMatch(cfg, &m, run); err != nil {
-			return nil, fmt.Errorf("%s, %s: %w", m.Part, m.Work, err)
+			return nil, fmt.Errorf("%s: %w", m.Name, err)
 		}
 		c.Matches = append(c.Matches, m)
 	}
 	var p50, p99 []float64
-	for _, r := range c.runs {
-		p50, p99 = append(p50, r.Fsync.P50), append(p99, r.Fsync.P99)
+	for _, probe := range c.probes {
+		p50, p99 = append(p50, probe.P50), append(p99, probe.P99)
 	}
 	c.Fsync = Fsync{P50: spreadOf(p50).Median, P99: spreadOf(p99).Median}
 	return c, nil
@@ -187,62 +226,72 @@ func (cfg *CompareConfig) check() error {
 	if cfg.Rounds < 1 {
 		return invalidf("--rounds must be at least 1")
 	}
-	run := cfg.runConfig(&Match{Scenario: hot, Batch: 1, Clients: cmp.Or(cfg.Clients, 1)}, holdfast3, 0)
+	run := cfg.runConfig(&Match{Batch: 1, Clients: 1}, holdfastHTTP, 0)
 	return run.Check()
 }
 
 func (cfg *CompareConfig) runConfig(m *Match, contestant string, round int) Config {
-	run := DefaultConfig()
-	run.Scenario, run.Batch, run.Clients = m.Scenario, m.Batch, m.Clients
+	run, c := DefaultConfig(), contestants[contestant]
+	run.Target, run.Options, run.Batch, run.Clients = c.Target, c.Options, m.Batch, m.Clients
 	run.Warmup, run.Duration, run.Seed = cfg.Warmup, cfg.Duration, cfg.Seed+uint64(round)
-	run.Sink, run.AdoptSink, run.Dir, run.Version = cfg.Sink, true, cfg.Dir, cfg.Version
-	switch contestant {
-	case holdfastHTTP:
-		run.ViaHTTP = true
-	case holdfast1:
-		run.Nodes = 1
-	case raft3:
-		run.Target = kindRaft
-	case raft1:
-		run.Target, run.Nodes = kindRaft, 1
-	case kindRedis:
-		run.Target = cmp.Or(cfg.Redis, kindRedis)
-	case kindPostgres, postgresOneStatement:
-		run.Target, run.OneStatement = cmp.Or(cfg.Postgres, kindPostgres), contestant == postgresOneStatement
+	run.Nodes, run.Sink = cmp.Or(c.Nodes, 1), cmp.Or(c.Sink, cfg.Sink)
+	run.AdoptSink, run.Dir, run.Version = true, cfg.Dir, cfg.Version
+	if url := map[string]string{kindRedis: cfg.Redis, kindPostgres: cfg.Postgres}[c.Target]; url != "" && !c.Replicated {
+		run.Target = url
 	}
 	return run
+}
+
+// names returns the contestants that the ratios need, each once.
+func (m *Match) names() (names []string) {
+	for _, r := range m.Ratios {
+		for _, name := range []string{r.To, r.Of} {
+			if !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
 }
 
 // runMatch reverses the order after each round, because every run inherits the state of the disk
 // and the caches from the previous run.
 func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
-	order, runs := []string{m.ours}, make(map[string][]*Result)
-	for _, ratio := range m.Ratios {
-		order = append(order, ratio.To)
-	}
+	order, runs := m.names(), make(map[string][]*Result)
 	for round := range cfg.Rounds {
 		for _, name := range order {
 			if c.skipped(name) {
 				continue
 			}
-			r, err := run(name, cfg.runConfig(m, name, round))
-			if missing, ok := errors.AsType[*target.MissingError](err); ok && name != m.ours {
+			config, start := cfg.runConfig(m, name, round), time.Now()
+			config.skipProbes = len(runs) > 0
+			r, err := run(name, config)
+			if missing, ok := errors.AsType[*target.MissingError](err); ok && config.Target != InProcess {
 				c.Skipped = append(c.Skipped, Skipped{name, missing.Error()})
 				cfg.Progress.Printf("skipping %s: %v", name, missing)
 				continue
 			} else if err != nil {
 				return fmt.Errorf("%s, round %d: %w", name, round+1, err)
 			}
+			if !config.skipProbes {
+				c.probes = append(c.probes, r.Fsync)
+			}
 			runs[name] = append(runs[name], r)
 			c.addRun(name, r)
-			rate, _ := m.measured(r)
-			cfg.Progress.Printf("%s round %d of %d: %s, %s: %.0f %s/s, audit %s",
-				m.Part, round+1, cfg.Rounds, m.Work, name, rate, m.Figure, passOrFail(r.Audit.Passed()))
+			cfg.Progress.Printf("%s, round %d of %d: %s: %.0f orders/s, audit %s, took %.1fs",
+				m.Name, round+1, cfg.Rounds, name, r.AcceptedPerS, passOrFail(r.Audit.Passed()), time.Since(start).Seconds())
 		}
 		slices.Reverse(order)
 	}
+	for _, name := range m.names() {
+		if !c.skipped(name) {
+			m.addContestant(name, runs[name])
+		}
+	}
 	m.Ratios = slices.DeleteFunc(m.Ratios, func(r Ratio) bool { return c.skipped(r.To) })
-	m.summarize(runs)
+	for i := range m.Ratios {
+		m.Ratios[i].measure(runs)
+	}
 	return nil
 }
 
@@ -251,7 +300,7 @@ func (c *Comparison) skipped(name string) bool {
 }
 
 func (c *Comparison) addRun(name string, r *Result) {
-	c.runs, c.Machine, c.Commit = append(c.runs, r), r.Machine, r.Commit
+	c.Machine, c.Commit = r.Machine, r.Commit
 	c.Audit.Oversold += r.Audit.Oversold
 	c.Audit.Undersold += r.Audit.Undersold
 	c.Audit.Lost += r.Audit.Lost
@@ -262,42 +311,27 @@ func (c *Comparison) addRun(name string, r *Result) {
 	}
 }
 
-// measured returns the rate and latency that the match compares.
-func (m *Match) measured(r *Result) (float64, load.Percentiles) {
-	if m.Scenario == soldout {
-		return r.RefusedPerS, r.RefusedLatency
-	}
-	return r.AcceptedPerS, r.Latency
-}
-
-func (m *Match) summarize(runs map[string][]*Result) {
-	ours := m.addContestant(m.ours, runs[m.ours])
-	m.Met = m.Goal > 0 && ours.Rate.Median >= m.Goal
-	for i := range m.Ratios {
-		ratio := &m.Ratios[i]
-		var byRound []float64
-		for round, rate := range m.addContestant(ratio.To, runs[ratio.To]).PerS {
-			if rate > 0 {
-				byRound = append(byRound, ours.PerS[round]/rate)
-			}
+func (r *Ratio) measure(runs map[string][]*Result) {
+	var byRound []float64
+	for round, rival := range runs[r.To] {
+		if rival.AcceptedPerS > 0 {
+			byRound = append(byRound, runs[r.Of][round].AcceptedPerS/rival.AcceptedPerS)
 		}
-		ratio.Spread = spreadOf(byRound)
-		ratio.Met = ratio.Goal > 0 && ratio.Median >= ratio.Goal
 	}
+	r.Spread, r.SamePromise = spreadOf(byRound), copies(r.Of) == copies(r.To)
+	r.Met = r.Goal > 0 && r.Median >= r.Goal
 }
 
-func (m *Match) addContestant(name string, runs []*Result) Contestant {
+func (m *Match) addContestant(name string, runs []*Result) {
 	c := Contestant{Name: name, About: runs[0].About}
 	var p50, p99 []float64
 	for _, r := range runs {
-		rate, latency := m.measured(r)
-		c.PerS, p50, p99 = append(c.PerS, rate), append(p50, latency.P50), append(p99, latency.P99)
+		c.PerS, p50, p99 = append(c.PerS, r.AcceptedPerS), append(p50, r.Latency.P50), append(p99, r.Latency.P99)
 		c.Errors += r.Errors
 		c.Unknown += r.Unknown
 	}
 	c.Rate, c.P50MS, c.P99MS = spreadOf(c.PerS), spreadOf(p50).Median, spreadOf(p99).Median
 	m.Contestants = append(m.Contestants, c)
-	return c
 }
 
 func spreadOf(values []float64) Spread {
@@ -318,21 +352,16 @@ func (c *Comparison) Text() string {
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "%s.\nFsync of 4 KiB: p50 %s, p99 %s. Closed loop; %s.\n",
 		formatMachine(c.Machine, c.Commit), formatMS(c.Fsync.P50), formatMS(c.Fsync.P99), c.Client)
-	fmt.Fprintf(w, "Medians and ranges of %s of %gs after %gs of warm-up. Holdfast's sink: %s.\n",
-		plural(c.Rounds, "round"), c.DurationS, c.WarmupS, c.Sink)
+	fmt.Fprintf(w, "Medians and ranges of %s of %gs after %gs of warm-up, on one hot SKU.\n",
+		plural(c.Rounds, "round"), c.DurationS, c.WarmupS)
+	c.writeRatios(w, "Ratios to rivals with the same promise", true)
+	c.writeRatios(w, "Ratios to rivals that keep only one copy", false)
 	for _, m := range c.Matches {
-		fmt.Fprintf(w, "\n%s: %s, %d clients; %s orders/s\n\n", m.Part, m.Work, m.Clients, m.Figure)
-		fmt.Fprintln(w, "\tORDERS/S\tP50 / P99 PER CALL\tFAILED OR UNKNOWN\tREPLICAS\tDURABILITY\tVERSION")
+		fmt.Fprintf(w, "\n%s: %s, %d clients\n\n", m.Name, m.Work, m.Clients)
+		fmt.Fprintln(w, "\tORDERS/S\tP50 / P99 PER CALL\tFAILED OR UNKNOWN\tPROMISE\tSINK\tVERSION")
 		for _, k := range m.Contestants {
-			fmt.Fprintf(w, "%s\t%s\t%s / %s\t%d\t%d\t%s\t%s\n", k.Name, k.Rate.text(), formatMS(k.P50MS),
-				formatMS(k.P99MS), k.Errors+k.Unknown, k.About.Replicas, k.About.Durability, k.About.Version)
-		}
-		fmt.Fprintln(w, "\n\tMEDIAN\tGOAL")
-		for _, r := range m.Ratios {
-			fmt.Fprintf(w, "ratio to %s\t%s\t%s\n", r.To, r.text(), formatGoal(r.Goal, r.Met))
-		}
-		if m.Goal > 0 {
-			fmt.Fprintf(w, "orders/s\t%s\t%s\n", m.Contestants[0].Rate.text(), formatGoal(m.Goal, m.Met))
+			fmt.Fprintf(w, "%s\t%s\t%s / %s\t%d\t%s\t%s\t%s\n", k.Name, k.Rate.text(), formatMS(k.P50MS),
+				formatMS(k.P99MS), k.Errors+k.Unknown, k.About.Durability, cmp.Or(k.About.Sink, "none"), k.About.Version)
 		}
 	}
 	for _, s := range c.Skipped {
@@ -344,6 +373,18 @@ func (c *Comparison) Text() string {
 	}
 	_ = w.Flush() // writes to memory
 	return b.String()
+}
+
+func (c *Comparison) writeRatios(w *tabwriter.Writer, title string, samePromise bool) {
+	head := "\n" + title + "\n\nPART\tWORKLOAD\tHOLDFAST\tRIVAL\tRATIO\tGOAL\n"
+	for _, m := range c.Matches {
+		for _, r := range m.Ratios {
+			if r.SamePromise == samePromise {
+				fmt.Fprintf(w, "%s%s\t%s\t%s\t%s\t%s\t%s\n", head, r.Part, m.Name, r.Of, r.To, r.text(), formatGoal(r.Goal, r.Met))
+				head = ""
+			}
+		}
+	}
 }
 
 func formatGoal(goal float64, met bool) string {

@@ -22,21 +22,19 @@ import (
 // and a negative rate that the run loses an order.
 type scripted map[string][]float64
 
-func (s scripted) compare(part string, rounds int) (c *Comparison, order []string, err error) {
-	cfg := CompareConfig{Parts: []string{part}, Rounds: rounds, Duration: time.Second, Sink: "none"}
+func (s scripted) compare(parts string, rounds int) (c *Comparison, order []string, err error) {
+	cfg := CompareConfig{Parts: strings.Split(parts, ","), Rounds: rounds, Duration: time.Second, Sink: "none"}
 	c, err = compare(&cfg, func(name string, run Config) (*Result, error) {
 		order = append(order, name)
 		if err := run.Check(); err != nil || s[name] == nil {
 			return nil, fmt.Errorf("cannot run %s: %w", name, err)
 		}
-		r := &Result{Latency: load.Percentiles{P50: 1, P99: 2}, RefusedLatency: load.Percentiles{P99: 4}, Fsync: Fsync{0.1, 0.2}}
+		r := &Result{Latency: load.Percentiles{P50: 1, P99: 2}, Fsync: Fsync{0.1, 0.2}}
 		switch rate := s[name][run.Seed]; {
 		case rate == 0:
 			return nil, &target.MissingError{Program: name + "-server", Debian: name}
 		case rate < 0:
 			r.Audit.Lost, r.Findings = 1, []string{"an order is missing"}
-		case run.Scenario == soldout:
-			r.RefusedPerS = rate
 		default:
 			r.AcceptedPerS = rate
 		}
@@ -55,51 +53,63 @@ func (s scripted) mustCompare(t *testing.T, part string, rounds int) *Comparison
 }
 
 func TestCompareAlternatesOrderAndPairsRounds(t *testing.T) {
-	c, order, err := scripted{
-		holdfastHTTP: {100, 60, 90}, kindRedis: {50, 60, 100}, kindPostgres: {1, 2, 3}, postgresOneStatement: {10, 10, 10},
-	}.compare("P1", 3)
-	forward := []string{holdfastHTTP, kindRedis, kindPostgres, postgresOneStatement}
-	backward := []string{postgresOneStatement, kindPostgres, kindRedis, holdfastHTTP}
+	c, order, err := scripted{holdfastHTTP: {100, 60, 90}, redisWait: {50, 60, 100}, redisAlone: {200, 200, 200}}.compare(partHTTP, 3)
+	forward, backward := []string{redisWait, holdfastHTTP, redisAlone}, []string{redisAlone, holdfastHTTP, redisWait}
 	if err != nil || !slices.Equal(order, slices.Concat(forward, backward, forward)) {
 		t.Fatal(order, err)
 	}
-	if ours := c.Matches[0].Contestants[0]; ours.Rate != (Spread{90, 60, 100}) || ours.P50MS != 1 || ours.P99MS != 2 {
+	if ours := c.Matches[0].Contestants[1]; ours.Rate != (Spread{90, 60, 100}) || ours.P50MS != 1 || ours.P99MS != 2 {
 		t.Errorf("%+v", ours)
 	}
 	want := []Ratio{
-		{To: kindRedis, Spread: Spread{1, 0.9, 2}, Goal: 1, Met: true},
-		{To: kindPostgres, Spread: Spread{30, 30, 100}, Goal: 30, Met: true},
-		{To: postgresOneStatement, Spread: Spread{9, 6, 10}},
+		{Part: partHTTP, Of: holdfastHTTP, To: redisWait, SamePromise: true, Spread: Spread{1, 0.9, 2}, Goal: 1, Met: true},
+		{Part: partHTTP, Of: holdfastHTTP, To: redisAlone, Spread: Spread{0.45, 0.3, 0.5}},
 	}
 	if !slices.Equal(c.Matches[0].Ratios, want) || c.Fsync != (Fsync{0.1, 0.2}) || !c.Audit.Passed() {
 		t.Errorf("%+v", c)
 	}
+	headline, _, _ := strings.Cut(c.Text(), "only one copy")
+	if mustContain(t, headline, redisWait, ">= 1, met"); strings.Contains(headline, redisAlone) {
+		t.Error(headline)
+	}
 }
 
-func TestCompareChecksAbsoluteGoals(t *testing.T) {
-	c := scripted{holdfast3: {400_000, 600_000}, raft3: {1, 1}, holdfast1: {1, 1}, raft1: {1, 1}}.mustCompare(t, "P3", 2)
-	mustContain(t, c.Text(), ">= 500,000, met", ">= 1,000,000, missed")
+func TestCompareRunsEachContestantOncePerWorkload(t *testing.T) {
+	s := scripted{}
+	for name := range contestants {
+		s[name] = []float64{1}
+	}
+	c, order, err := s.compare(strings.Join(CompareParts, ","), 1)
+	if err != nil || len(order) != len(contestants)+3+4+4 {
+		t.Fatal(order, err)
+	}
+	for _, m := range c.Matches {
+		for _, r := range m.Ratios {
+			if r.SamePromise != (r.Goal > 0) || r.Met != (r.Goal == 1) {
+				t.Errorf("%s: %+v", m.Name, r)
+			}
+		}
+	}
 }
 
-func TestCompareCountsRefusalsAndSkipsMissingServers(t *testing.T) {
-	c := scripted{holdfast3: {2e6}, holdfastHTTP: {80}, kindRedis: {0}}.mustCompare(t, "P4", 1)
-	m := c.Matches[0]
-	if len(c.Skipped) != 1 || len(m.Contestants) != 1 || len(m.Ratios) != 0 || !m.Met || m.Contestants[0].P99MS != 4 {
+func TestCompareSkipsMissingServers(t *testing.T) {
+	c := scripted{holdfastHTTP: {80}, redisWait: {0}, redisAlone: {40}}.mustCompare(t, partHTTP, 1)
+	if m := c.Matches[0]; len(c.Skipped) != 1 || len(m.Contestants) != 2 || len(m.Ratios) != 1 || m.Ratios[0].Median != 2 {
 		t.Errorf("%+v", c)
 	}
-	mustContain(t, c.Text(), "Skipped: redis: redis-server is not installed; on Debian: apt-get install redis.")
+	mustContain(t, c.Text(), "Skipped: redis-3: redis-3-server is not installed; on Debian: apt-get install redis-3.")
 }
 
 func TestCompareSumsViolations(t *testing.T) {
-	c := scripted{holdfastHTTP: {1}, kindRedis: {-1}}.mustCompare(t, "P2", 1)
-	if c.Audit != (sale.Violations{Lost: 2}) || !slices.Contains(c.Findings, "redis: an order is missing") {
+	c := scripted{holdfastHTTP: {1}, redisWait: {-1}, redisAlone: {1}}.mustCompare(t, partBatches, 1)
+	if c.Audit != (sale.Violations{Lost: 2}) || !slices.Contains(c.Findings, "redis-3: an order is missing") {
 		t.Errorf("%+v", c)
 	}
 }
 
 func TestCompareStopsAtErrors(t *testing.T) {
-	for name, s := range map[string]scripted{"Redis fails": {holdfastHTTP: {1}}, "Holdfast is missing": {holdfastHTTP: {0}}} {
-		if _, _, err := s.compare("P1", 1); err == nil {
+	for name, s := range map[string]scripted{"Redis fails": {holdfastHTTP: {1}}, "Holdfast is missing": {holdfastHTTP: {0}, redisWait: {1}, redisAlone: {1}}} {
+		if _, _, err := s.compare(partHTTP, 1); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}
@@ -127,11 +137,11 @@ func TestPublishedComparisonRoundTrips(t *testing.T) {
 }
 
 func TestContestantsPassTheAudit(t *testing.T) {
-	for _, name := range []string{holdfastHTTP, kindRedis, raft1} {
+	for name, batch := range map[string]int{holdfastHTTP: 20, oneNodeClient: 1, redisAlone: 20, redisWaitAuto: 1} {
 		t.Run(name, func(t *testing.T) {
 			cfg := CompareConfig{Sink: "none", Dir: t.TempDir(), Duration: 300 * time.Millisecond}
-			run := cfg.runConfig(&Match{Scenario: soldout, Batch: 20, Clients: 8}, name, 0)
-			run.SegmentBytes = 4 << 20
+			run := cfg.runConfig(&Match{Batch: batch, Clients: 8}, name, 0)
+			run.Scenario, run.SegmentBytes = soldout, 4<<20
 			var r *Result
 			waittest.Until(t, "a run accepts orders", func() bool { // an election can outlast a run
 				var err error

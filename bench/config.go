@@ -43,6 +43,8 @@ type Config struct {
 
 	Thresholds []Threshold
 	Progress   *Progress // optional
+
+	skipProbes bool // of the disk and the generator
 }
 
 // DefaultConfig returns the defaults of the flags.
@@ -112,6 +114,10 @@ func (c *Config) checkTarget() error {
 		return invalidf("--admin-addr is for http targets")
 	case kind != kindHTTP && c.Storage != "":
 		return invalidf("--storage is for http targets; the --sink of an in-process target is always audited")
+	case c.Via != "" && c.Via != target.ViaHTTP && c.Via != target.ViaClient:
+		return invalidf("--via must be %s or %s, not %q", target.ViaHTTP, target.ViaClient, c.Via)
+	case c.Via != "" && kind != InProcess && kind != kindHTTP:
+		return invalidf("--via is for in-process and http targets")
 	case kind != InProcess && c.FsyncDelay > 0:
 		return invalidf("--fsync-delay is for --target in-process")
 	}

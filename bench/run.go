@@ -49,12 +49,14 @@ func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 	build, _ := debug.ReadBuildInfo()
 	r.Commit = commitOf(build)
 
-	cfg.Progress.Printf("probing the disk and the generator")
-	fsyncs, err := probeDisk(ctx, cfg.Dir)
-	if err != nil {
-		return nil, fmt.Errorf("probe the disk: %w", err)
+	if !cfg.skipProbes {
+		cfg.Progress.Printf("probing the disk and the generator")
+		fsyncs, err := probeDisk(ctx, cfg.Dir)
+		if err != nil {
+			return nil, fmt.Errorf("probe the disk: %w", err)
+		}
+		r.addProbes(fsyncs, load.Ceiling(cfg.load()))
 	}
-	r.addProbes(fsyncs, load.Ceiling(cfg.load()))
 
 	cfg.Progress.Printf("opening %s", r.Target)
 	t, err := cfg.open(ctx)

@@ -18,16 +18,19 @@ import (
 	"holdfast/stock"
 )
 
-// HTTP is a running Holdfast cluster. Calls rotate over its public listeners.
+// HTTP is a running Holdfast cluster. A call goes to the leader of its first order if a response has
+// named that listener. Other calls rotate over the listeners.
 //
-// Orders use a minimal HTTP and JSON implementation, because the generator often shares its CPUs
-// with the cluster. All other requests use api/client.
+// Unless Options.Via is ViaClient, orders use a minimal HTTP and JSON implementation, because the
+// generator often shares its CPUs with the cluster. All other requests use api/client.
 type HTTP struct {
 	about            About
 	storage          string
 	pools            []*connPool
 	next             atomic.Uint64
+	leaders          [stock.Partitions]atomic.Pointer[connPool]
 	client, retrying *client.Client
+	orders           *client.Client // set for ViaClient
 
 	mu      sync.Mutex
 	lastIDs map[string]stock.OrderID // highest acknowledged order ID by SKU
@@ -68,7 +71,11 @@ func newHTTP(addrs []string, opts Options) (*HTTP, error) {
 		}
 		t.pools = append(t.pools, newConnPool(u, opts))
 	}
-	return t, nil
+	var err error
+	if opts.Via == ViaClient {
+		t.orders, err = client.New(client.Config{Nodes: addrs, APIKey: opts.APIKey, RootCAs: opts.RootCAs, Timeout: callTimeout})
+	}
+	return t, err
 }
 
 // ParseListener parses the URL of a public listener.
@@ -118,8 +125,10 @@ func (t *HTTP) Close() error {
 	for _, p := range t.pools {
 		p.closeIdle()
 	}
-	if t.client != nil {
-		t.client.Close()
+	for _, c := range []*client.Client{t.client, t.orders} {
+		if c != nil {
+			c.Close()
+		}
 	}
 	return nil
 }
@@ -141,9 +150,46 @@ func (t *HTTP) Create(ctx context.Context, skus []sale.SKU) error {
 
 // Place implements Target.
 func (t *HTTP) Place(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
-	pool := t.pools[t.next.Add(1)%uint64(len(t.pools))]
+	if t.orders != nil {
+		t.placeViaClient(ctx, orders, replies)
+	} else {
+		t.placeViaHTTP(ctx, orders, replies)
+	}
+	t.trackIDs(orders, replies)
+}
+
+func (t *HTTP) placeViaClient(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
+	if o := &orders[0]; len(orders) == 1 {
+		placed, err := t.orders.PlaceOrder(ctx, o.Key, client.NewOrder{SKU: o.SKU, User: o.User, Qty: o.Qty})
+		replies[0] = ReplyOfCall(placed.ID, err)
+		return
+	}
+	items := make([]client.BatchItem, len(orders))
+	for i, o := range orders {
+		items[i] = client.BatchItem{Key: o.Key, SKU: o.SKU, User: o.User, Qty: o.Qty}
+	}
+	results, err := t.orders.PlaceBatch(ctx, items)
+	if err != nil {
+		fill(replies, ReplyOfCall("", err))
+	}
+	for i, r := range results {
+		if r.Order != nil {
+			replies[i] = ReplyOfCall(r.Order.ID, nil)
+		} else {
+			replies[i] = ReplyOfCall("", r.Err())
+		}
+	}
+}
+
+func (t *HTTP) placeViaHTTP(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
+	leader := &t.leaders[stock.PartitionOf(orders[0].SKU)]
+	pool := leader.Load()
+	if pool == nil {
+		pool = t.pools[t.next.Add(1)%uint64(len(t.pools))]
+	}
 	c, err := pool.get(ctx)
 	if err != nil {
+		leader.Store(nil)
 		fill(replies, failed("not_sent"))
 		return
 	}
@@ -154,6 +200,9 @@ func (t *HTTP) Place(ctx context.Context, orders []sale.Order, replies []sale.Re
 	}
 	c.body = appendOrders(c.body[:0], orders)
 	status, body, err := c.post(ctx, path, key)
+	if hinted := t.poolAt(c.leader); hinted != leader.Load() {
+		leader.Store(hinted)
+	}
 	if err != nil {
 		pool.closeIdle() // the server may be gone
 		fill(replies, unknown("no_answer"))
@@ -169,7 +218,16 @@ func (t *HTTP) Place(ctx context.Context, orders []sale.Order, replies []sale.Re
 	if err != nil {
 		fill(replies, unknown("unreadable"))
 	}
-	t.trackIDs(orders, replies)
+}
+
+// poolAt returns nil unless addr is a listener of the target.
+func (t *HTTP) poolAt(addr []byte) *connPool {
+	for _, p := range t.pools {
+		if equalFold(addr, p.addr) {
+			return p
+		}
+	}
+	return nil
 }
 
 // trackIDs updates lastIDs, once for each run of orders with the same SKU.

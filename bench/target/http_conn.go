@@ -107,6 +107,7 @@ type conn struct {
 	lastUsed, deadline time.Time
 	reusable           bool
 	body, out, in      []byte // request body, whole request, whole response
+	leader             []byte // the response's Holdfast-Leader; part of in
 }
 
 func (c *conn) close() {
@@ -118,7 +119,7 @@ func (c *conn) close() {
 // After an error the request may have been executed.
 func (c *conn) post(ctx context.Context, path, key string) (status int, body []byte, err error) {
 	const slack = 100 * time.Millisecond
-	c.lastUsed, c.reusable = time.Now(), false
+	c.lastUsed, c.reusable, c.leader = time.Now(), false, nil
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = c.lastUsed.Add(callTimeout)
@@ -160,7 +161,7 @@ func (c *conn) readResponse() (status int, body []byte, err error) {
 		c.in = c.in[:len(c.in)+n]
 		head, body, complete = bytes.Cut(c.in, []byte("\r\n\r\n"))
 	}
-	status, length := parseHead(head)
+	status, length, leader := parseHead(head)
 	if length < len(body) {
 		return readAnyResponse(io.MultiReader(bytes.NewReader(c.in), c.socket))
 	}
@@ -170,17 +171,19 @@ func (c *conn) readResponse() (status int, body []byte, err error) {
 	received, missing := len(c.in), length-len(body)
 	c.in = slices.Grow(c.in, missing)[:received+missing]
 	_, err = io.ReadFull(c.socket, c.in[received:])
-	c.reusable = err == nil
+	if err == nil {
+		c.reusable, c.leader = true, leader
+	}
 	return status, c.in[len(c.in)-length:], err
 }
 
-// parseHead returns the status and content length of a keep-alive response. For any other
-// response the length is negative.
-func parseHead(head []byte) (status, length int) {
+// parseHead returns the status, content length and leader hint of a keep-alive response. For any
+// other response the length is negative.
+func parseHead(head []byte) (status, length int, leader []byte) {
 	rest, ok := bytes.CutPrefix(head, []byte("HTTP/1.1 "))
 	status, err := strconv.Atoi(string(rest[:min(3, len(rest))]))
 	if !ok || err != nil || status < http.StatusOK {
-		return 0, -1
+		return 0, -1, nil
 	}
 	length = -1
 	for line := range bytes.Lines(rest) {
@@ -189,13 +192,15 @@ func parseHead(head []byte) (status, length int) {
 		switch {
 		case equalFold(name, "Content-Length"):
 			if length, err = strconv.Atoi(string(value)); err != nil {
-				return 0, -1
+				return 0, -1, nil
 			}
+		case equalFold(name, "Holdfast-Leader"):
+			leader = value
 		case equalFold(name, "Transfer-Encoding"), equalFold(name, "Connection") && equalFold(value, "close"):
-			return 0, -1
+			return 0, -1, nil
 		}
 	}
-	return status, length
+	return status, length, leader
 }
 
 func equalFold(b []byte, s string) bool { return len(b) == len(s) && bytes.EqualFold(b, []byte(s)) }

@@ -33,7 +33,7 @@ type InProcess struct {
 	dir      string
 	configs  []node.Config
 	nodes    []atomic.Pointer[node.Node] // nil while a node is down
-	http     *HTTP                       // set if Options.ViaHTTP
+	http     *HTTP                       // set if Options.Via is
 	deadline atomic.Pointer[sharedDeadline]
 }
 
@@ -70,7 +70,7 @@ func (t *InProcess) open(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("raise the limit of open orders: %w", err)
 	}
-	if t.opts.ViaHTTP {
+	if t.opts.Via != "" {
 		t.http, err = newHTTP(addrs, t.opts)
 	}
 	return err
@@ -170,8 +170,8 @@ func (t *InProcess) Close() error {
 func (t *InProcess) About() About {
 	o := &t.opts
 	a := About{Name: "in-process", Version: o.Version, Replicas: o.Nodes, Nodes: o.Nodes, Sink: o.Sink}
-	if o.ViaHTTP {
-		a.Name = "http"
+	if o.Via != "" {
+		a.Name = o.Via
 	} else if o.Unbatched {
 		a.Name = "raft"
 	}

@@ -66,6 +66,7 @@ const maxPostgresConnections = 32
 type Postgres struct {
 	pool         *pgxpool.Pool
 	server       server
+	standby      server // started if Options.Replicated
 	about        About
 	schema       string // separates this run's tables from other data
 	oneStatement bool
@@ -81,8 +82,11 @@ func OpenPostgres(ctx context.Context, url string, opts Options) (*Postgres, err
 }
 
 func (t *Postgres) open(ctx context.Context, url string, opts Options) (err error) {
+	if url != "" && opts.Replicated {
+		return errReplicasNeedOwnServer
+	}
 	if url == "" {
-		if url, err = t.startServer(ctx, opts.Dir); err != nil {
+		if url, err = t.startServers(ctx, opts); err != nil {
 			return err
 		}
 	}
@@ -97,6 +101,8 @@ func (t *Postgres) open(ctx context.Context, url string, opts Options) (err erro
 	if t.pool, err = pgxpool.NewWithConfig(ctx, cfg); err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout) // a commit may wait for a standby
+	defer cancel()
 	if _, err := t.pool.Exec(ctx, "create schema "+schema+";"+createTables); err != nil {
 		return fmt.Errorf("create tables: %w", err)
 	}
@@ -104,7 +110,7 @@ func (t *Postgres) open(ctx context.Context, url string, opts Options) (err erro
 	return t.describe(ctx)
 }
 
-func (t *Postgres) startServer(ctx context.Context, dir string) (url string, err error) {
+func (t *Postgres) startServers(ctx context.Context, opts Options) (url string, err error) {
 	const debianDirs = "/usr/lib/postgresql/*/bin"
 	initdb, err := findProgram("initdb", "postgresql", debianDirs)
 	if err != nil {
@@ -115,7 +121,7 @@ func (t *Postgres) startServer(ctx context.Context, dir string) (url string, err
 		return "", err
 	}
 	// PostgreSQL refuses to run as root.
-	if err := t.server.makeDir(dir, "postgres"); errors.Is(err, user.UnknownUserError("postgres")) {
+	if err := t.server.makeDir(opts.Dir, "postgres"); errors.Is(err, user.UnknownUserError("postgres")) {
 		return "", &MissingError{Program: "the user postgres", Debian: "postgresql"}
 	} else if err != nil {
 		return "", err
@@ -137,9 +143,34 @@ func (t *Postgres) startServer(ctx context.Context, dir string) (url string, err
 		}
 		return c.Close(ctx)
 	}
-	addr, err := t.server.start(ctx, ping, program, "-D", "db", "-c", "listen_addresses=127.0.0.1",
-		"-c", "unix_socket_directories=", "-c", "fsync=on", "-c", "synchronous_commit=on", "-p")
+	start := func(s *server, setting string) (addr string, err error) {
+		return s.start(ctx, ping, program, "-D", "db", "-c", "listen_addresses=127.0.0.1",
+			"-c", "unix_socket_directories=", "-c", "fsync=on", "-c", "synchronous_commit=on", "-c", setting, "-p")
+	}
+	if !opts.Replicated {
+		addr, err := start(&t.server, "synchronous_standby_names=")
+		return urlOf(addr), err
+	}
+	if err := t.copyToStandby(ctx, opts.Dir); err != nil {
+		return "", err
+	}
+	// From here on, every commit waits until the standby has flushed it.
+	addr, err := start(&t.server, "synchronous_standby_names=*")
+	if err == nil {
+		_, err = start(&t.standby, "primary_conninfo="+urlOf(addr))
+	}
 	return urlOf(addr), err
+}
+
+// copyToStandby copies the new database before its first start, which is faster than a base backup.
+func (t *Postgres) copyToStandby(ctx context.Context, dir string) error {
+	if err := t.standby.makeDir(dir, "postgres"); err != nil {
+		return err
+	}
+	if out, err := t.standby.command(ctx, "cp", "-Rp", filepath.Join(t.server.dir, "db"), "db").CombinedOutput(); err != nil {
+		return fmt.Errorf("copy the database: %w\n%s", err, out)
+	}
+	return os.WriteFile(filepath.Join(t.standby.dir, "db", "standby.signal"), nil, 0o644)
 }
 
 func (t *Postgres) describe(ctx context.Context) error {
@@ -151,12 +182,15 @@ func (t *Postgres) describe(ctx context.Context) error {
 	if fsync != "on" || commit == "off" {
 		durability = "none: fsync " + fsync + ", synchronous_commit " + commit
 	}
-	if standbys != "" {
+	nodes := 1
+	if t.standby.started() {
+		nodes, durability = 2, "fsync on 2 of 2 nodes (synchronous standby)"
+	} else if standbys != "" {
 		durability += "; synchronous standbys " + standbys
 	} else {
 		durability += "; no replica"
 	}
-	t.about = About{Name: "postgres", Version: version, Durability: durability, Replicas: 1, Nodes: 1}
+	t.about = About{Name: "postgres", Version: version, Durability: durability, Replicas: nodes, Nodes: nodes}
 	if t.oneStatement {
 		t.about.Name += ", one statement"
 	}
@@ -301,5 +335,5 @@ func (t *Postgres) Close() (err error) {
 	if t.pool != nil {
 		t.pool.Close()
 	}
-	return errors.Join(err, t.server.close())
+	return errors.Join(err, t.standby.close(), t.server.close())
 }

@@ -27,6 +27,8 @@ func (e *MissingError) Error() string {
 	return fmt.Sprintf("%s is not installed; on Debian: apt-get install %s", e.Program, e.Debian)
 }
 
+var errReplicasNeedOwnServer = errors.New("cannot add replicas to an existing server")
+
 // findProgram searches PATH and then the directories that match a pattern, newest version first.
 func findProgram(name, debian, pattern string) (string, error) {
 	paths, _ := filepath.Glob(filepath.Join(pattern, name)) // fails only for a malformed pattern

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"holdfast/bench/sale"
 )
@@ -60,6 +61,35 @@ func TestPostgresSellsCorrectlyAndCleansUp(t *testing.T) {
 	err = host.pool.QueryRow(ctx, "select count(*) from pg_namespace where nspname like 'holdfast_bench%'").Scan(&n)
 	if n != 1 || err != nil {
 		t.Errorf("%d schemas remain, want 1; %v", n, err)
+	}
+}
+
+func TestRedisAcknowledgesOnlyReplicatedOrders(t *testing.T) {
+	target, err := OpenRedis(t.Context(), "", Options{Dir: emptyAfterTest(t), Connections: 8, Replicated: true, AutoPipeline: true})
+	closeAfterTest(t, target, err)
+	s := shop{t, target, ""}
+	sellsExactlyN(t, s)
+	if a := target.About(); a.Replicas != 3 || a.Durability != "2 of 3 nodes (WAIT 1), each with appendfsync always" {
+		t.Errorf("%+v", a)
+	}
+	sku := s.create(sale.SKU{Name: "shoe", Stock: 5})
+	if err := errors.Join(target.replicas[0].close(), target.replicas[1].close()); err != nil {
+		t.Fatal(err)
+	}
+	target.waitTimeout = time.Millisecond
+	if r := s.place(sale.Order{Key: "k", SKU: sku, User: "u", Qty: 1})[0]; r != unknown("not_replicated") {
+		t.Errorf("without replicas: %+v", r)
+	}
+}
+
+func TestPostgresWaitsForItsStandby(t *testing.T) {
+	target, err := OpenPostgres(t.Context(), "", Options{Connections: 8, Replicated: true, OneStatement: true})
+	closeAfterTest(t, target, err)
+	countsUnits(t, shop{t, target, ""})
+	var state string
+	err = target.pool.QueryRow(t.Context(), "select sync_state from pg_stat_replication").Scan(&state)
+	if a := target.About(); err != nil || state != "sync" || a.Replicas != 2 {
+		t.Errorf("standby is %q, %v: %+v", state, err, a)
 	}
 }
 

@@ -62,7 +62,9 @@ type Options struct {
 	Version      string
 	Unbatched    bool  // write one Raft entry per order
 	SegmentBytes int64 // size of a log segment; 0 means the default of holdfast serve
-	ViaHTTP      bool  // send orders to the nodes' HTTP listeners
+
+	// For InProcess and HTTP: how orders reach a node. Empty means by function call or ViaHTTP.
+	Via string
 
 	// For HTTP:
 	AdminAddr string // comma-separated; the first listener that responds is used
@@ -70,9 +72,21 @@ type Options struct {
 	APIKey    string // needs the admin role
 	RootCAs   *x509.CertPool
 
+	// For Redis and Postgres: start replicas too, and reply only when a replica has the order.
+	Replicated bool
+
+	// For Redis:
+	AutoPipeline bool // send concurrent orders as one pipeline
+
 	// For Postgres:
 	OneStatement bool // place an order with one statement instead of an explicit transaction
 }
+
+// The values of Options.Via.
+const (
+	ViaHTTP   = "http"   // one HTTP request for each call
+	ViaClient = "client" // api/client, which groups concurrent orders
+)
 
 // MaxBatch is the largest number of orders in one call.
 const MaxBatch = 8192

@@ -165,6 +165,38 @@ func TestInProcessSalePassesAudit(t *testing.T) {
 	}
 }
 
+func TestOrdersFollowLeaderHintsToListedNodes(t *testing.T) {
+	var hint atomic.Value
+	var addrs []string
+	for _, id := range []string{"a", "b"} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Holdfast-Leader", hint.Load().(string))
+			w.WriteHeader(http.StatusCreated)
+			fmt.Fprintf(w, `{"id":%q}`, id)
+		}))
+		defer server.Close()
+		addrs = append(addrs, server.URL)
+	}
+	target, err := newHTTP(addrs, Options{Connections: 1})
+	closeAfterTest(t, target, err)
+	got, replies := "", make([]sale.Reply, 1)
+	for _, leader := range []string{strings.TrimPrefix(addrs[0], "http://"), "stranger:1"} {
+		hint.Store(leader)
+		for range 3 {
+			target.Place(t.Context(), make([]sale.Order, 1), replies)
+			got += replies[0].ID
+		}
+	}
+	if got != "baa"+"aab" {
+		t.Errorf("orders went to %s", got)
+	}
+}
+
+func TestClientSalePassesAudit(t *testing.T) {
+	target := openNodes(t, Options{Nodes: 1, Via: ViaClient})
+	testAllRequests(t, target, target.Update)
+}
+
 func TestHTTPSalePassesAudit(t *testing.T) {
 	n := openNodes(t, Options{Nodes: 1}).configs[0]
 	target, err := OpenHTTP(t.Context(), []string{"http://" + n.HTTP, "http://" + n.HTTP + "/"}, Options{

@@ -55,6 +55,7 @@ The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 	f.StringVar(&b.AdminAddr, "admin-addr", "",
 		"admin listener of an http target (default: "+defaultAdminAddr+" for "+defaultAddr+")")
 	f.StringVar(&b.Scenario, "scenario", b.Scenario, "workload: "+strings.Join(bench.Scenarios, ", "))
+	f.StringVar(&b.Via, "via", "", "path of orders: http, or client for the Go client, which groups them (default: function call or http)")
 	f.IntVar(&b.Nodes, "nodes", b.Nodes, "number of in-process nodes: 1 or 3")
 	f.IntVar(&b.Shards, "shards", 0, "number of in-process shards (default: the same as serve)")
 	f.Float64Var(&b.Rate, "rate", 0, "orders per second in an open loop; 0 selects a closed loop")
@@ -215,13 +216,14 @@ func (a *app) benchCompareCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "compare", Short: "Compare Holdfast with Redis and PostgreSQL", Args: exactly(),
 		Example: `  holdfast bench compare
-  holdfast bench compare --parts P1,P2 --rounds 9 --duration 20s -o json > compare.json`,
+  holdfast bench compare --parts client,http --rounds 9 --duration 20s -o json > compare.json`,
 		Long: `Measure several systems in turn under the same closed-loop load, and print ratios.
 
-  P1  single orders over HTTP, against Redis and PostgreSQL
-  P2  batches over HTTP, against pipelined Redis
-  P3  orders by function call, against Holdfast with one Raft entry per order
-  P4  refusals, against Redis
+  client    single orders through the Go client, against Redis with two replicas
+  http      one order per HTTP request, against Redis with two replicas
+  batches   100 and 1,000 orders per request, against pipelined Redis with two replicas
+  one-node  one node with SQLite, against Redis without replicas
+  postgres  single orders, against PostgreSQL with a synchronous standby
 
 The command starts temporary servers that sync before they reply, and skips servers that are not
 installed. Every run is audited. The exit code is 98 if any audit fails.`,
@@ -232,12 +234,11 @@ installed. Every run is audited. The exit code is 98 if any audit fails.`,
 	f.IntVar(&cfg.Rounds, "rounds", 5, "number of runs per system and workload")
 	f.DurationVar(&cfg.Duration, "duration", 5*time.Second, "measured time of each run")
 	f.DurationVar(&cfg.Warmup, "warmup", 2*time.Second, "time under load before each measurement")
-	f.IntVar(&cfg.Clients, "clients", 0, "number of clients (default: depends on the part)")
 	f.Uint64Var(&cfg.Seed, "seed", 1, "random seed for orders")
-	f.StringVar(&cfg.Sink, "sink", "none", "sink of the Holdfast nodes: none, sqlite or postgres://USER@HOST:PORT/DATABASE")
+	f.StringVar(&cfg.Sink, "sink", "none", "sink of the three-node cluster: none, sqlite or postgres://USER@HOST:PORT/DATABASE")
 	f.StringVar(&cfg.Dir, "dir", "", "directory for temporary files (default: the system's)")
-	f.StringVar(&cfg.Redis, "redis", "", "redis:// URL of a running server (default: start a server)")
-	f.StringVar(&cfg.Postgres, "postgres", "", "postgres:// URL of a running server (default: start a server)")
+	f.StringVar(&cfg.Redis, "redis", "", "redis:// URL of a running server without replicas (default: start a server)")
+	f.StringVar(&cfg.Postgres, "postgres", "", "postgres:// URL of a running server without a standby (default: start a server)")
 	return cmd
 }
 
