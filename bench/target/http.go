@@ -18,8 +18,8 @@ import (
 	"holdfast/stock"
 )
 
-// HTTP is a running Holdfast cluster. A call goes to the leader of its first order if a response has
-// named that listener. Other calls rotate over the listeners.
+// HTTP is a running Holdfast cluster. A call goes to the leader of its first order if a response
+// has named that listener. Other calls rotate over the listeners.
 //
 // Unless Options.Via is ViaClient, orders use a minimal HTTP and JSON implementation, because the
 // generator often shares its CPUs with the cluster. All other requests use api/client.

@@ -106,7 +106,8 @@ func (t *Redis) fillPool(ctx context.Context, connections int) (err error) {
 	conns := make([]*redis.Conn, connections)
 	for i := range conns {
 		conns[i] = t.client.Conn()
-		defer func() { err = errors.Join(err, conns[i].Close()) }() // returns it to the pool
+		// Close returns the connection to the pool.
+		defer func() { err = errors.Join(err, conns[i].Close()) }()
 	}
 	return parallel(ctx, connections, func(ctx context.Context, i int) error { return conns[i].Ping(ctx).Err() })
 }
