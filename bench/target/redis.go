@@ -138,7 +138,8 @@ func startRedis(ctx context.Context, s *server, dir string, options ...string) (
 	}
 	args := []string{
 		program, "--bind", "127.0.0.1", "--save", "", "--appendonly", "yes", "--appendfsync", "always",
-		"--auto-aof-rewrite-percentage", "0", "--repl-diskless-sync", "no", // a diskless sync starts late
+		"--auto-aof-rewrite-percentage", "0",
+		"--repl-diskless-sync", "no", // a diskless sync starts late
 	}
 	return s.start(ctx, ready, slices.Concat(args, options, []string{"--port"})...)
 }
