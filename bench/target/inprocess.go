@@ -51,12 +51,19 @@ func OpenInProcess(ctx context.Context, opts Options) (*InProcess, error) {
 }
 
 func (t *InProcess) open(ctx context.Context) error {
+	t.configs = make([]node.Config, len(t.nodes))
+	start := func(ctx context.Context, i int) error {
+		t.configs[i] = t.nodeConfig(i)
+		return t.start(ctx, i)
+	}
+	if err := start(ctx, 0); err != nil {
+		return err
+	}
+	if err := parallel(ctx, len(t.nodes)-1, func(ctx context.Context, i int) error { return start(ctx, i+1) }); err != nil {
+		return err
+	}
 	var addrs []string
-	for i := range t.nodes {
-		t.configs = append(t.configs, t.nodeConfig(i))
-		if err := t.start(ctx, i); err != nil {
-			return err
-		}
+	for i := range t.configs {
 		addrs = append(addrs, "http://"+t.configs[i].HTTP)
 	}
 	if err := t.waitForReplicas(ctx); err != nil {
