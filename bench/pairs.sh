@@ -1,13 +1,21 @@
 #!/usr/bin/env bash
 # Compares the nodes' CPU time per order of two binaries, in alternating pairs:
 #
-#   bench/pairs.sh OLD NEW [PAIRS]
+#   [ONLY="single refusals"] [POLLERS=5] bench/pairs.sh OLD NEW [PAIRS]
 #
 # It prints NEW/OLD for single orders, batches and refusals on three nodes, and for the restart of
 # one node. OLD generates all load. Needs curl, ports 9611 to 9633 and an otherwise idle machine.
+#
+# ONLY selects measurements; single is the scenario hot, and refusals is soldout. POLLERS is the
+# number of clients that poll /v1/watch during the sales of NEW, spread over the nodes.
 set -euo pipefail
 (($# >= 2)) || { echo "usage: $0 OLD NEW [PAIRS]" >&2; exit 2; }
 declare -A binary=([old]=$1 [new]=$2)
+all="single batches refusals restart"
+read -ra names <<<"${ONLY:-$all}"
+for name in "${names[@]}"; do
+	[[ " $all " == *" $name "* ]] || { echo "ONLY has $name; choose from: $all" >&2; exit 2; }
+done
 pairs=${3:-9} dir=$(mktemp -d) host=127.0.0.1
 
 stop() {
@@ -46,16 +54,23 @@ decided() { (($(counters "$1" | cut -d' ' -f2) >= $2)); }
 
 # sale BUILD NAME FLAGS... samples a running sale, which leaves out its setup and its audit.
 sale() {
-	local n before
+	local n before pollers=()
 	rm -rf "$dir"/n?
 	for n in 1 2 3; do serve "$1" $n --join "$host:9613,$host:9623,$host:9633"; done
 	await curl -fs --fail-early "$host:96[1-3]2/readyz"
 	await "${binary[old]}" cluster check --admin-addr "http://$host:9612"
+	if [[ $1 == new ]]; then
+		for n in $(seq "${POLLERS:-0}"); do
+			"${binary[new]}" top --admin-addr "http://$host:96$((n % 3 + 1))2" >/dev/null 2>>"$dir/log" &
+			pollers+=($!)
+		done
+	fi
 	load "http://$host:9611,http://$host:9621,http://$host:9631" "${@:3}"
 	await decided 3 5000
 	before=$(counters 3)
 	sleep 4
 	echo "$before $(counters 3)" | awk '{print ($3 - $1) / ($4 - $2)}' >>"$dir/$2.$1"
+	for n in "${pollers[@]}"; do kill -0 "$n" || { tail "$dir/log" >&2; exit 1; }; done
 	stop
 }
 
@@ -69,23 +84,31 @@ restart() {
 	stop
 }
 
-serve old 1 --sink none
-await curl -fs "$host:9612/readyz"
-load "http://$host:9611" --batch 100
-await decided 1 1000000
-stop
-mv "$dir/n1" "$dir/killed"
+if [[ ${names[*]} == *restart* ]]; then
+	serve old 1 --sink none
+	await curl -fs "$host:9612/readyz"
+	load "http://$host:9611" --batch 100
+	await decided 1 1000000
+	stop
+	mv "$dir/n1" "$dir/killed"
+fi
 
 order=(old new)
 for _ in $(seq "$pairs"); do
-	for build in "${order[@]}"; do sale "$build" single; done
-	for build in "${order[@]}"; do sale "$build" batches --batch 100; done
-	for build in "${order[@]}"; do sale "$build" refusals --scenario soldout --batch 100; done
-	for build in "${order[@]}"; do restart "$build"; done
+	for name in "${names[@]}"; do
+		for build in "${order[@]}"; do
+			case $name in
+			single) sale "$build" single ;;
+			batches) sale "$build" batches --batch 100 ;;
+			refusals) sale "$build" refusals --scenario soldout --batch 100 ;;
+			restart) restart "$build" ;;
+			esac
+		done
+	done
 	order=("${order[1]}" "${order[0]}")
 done
-for name in single batches refusals restart; do
-	paste "$dir/$name.new" "$dir/$name.old" | awk '{print $1 / $2}' | sort -g | awk -v name=$name '
+for name in "${names[@]}"; do
+	paste "$dir/$name.new" "$dir/$name.old" | awk '{print $1 / $2}' | sort -g | awk -v name="$name" '
 		{r[NR] = $1}
 		END {printf "%-9s median %.3f (%.3f to %.3f)\n", name, r[int((NR + 1) / 2)], r[1], r[NR]}'
 done
