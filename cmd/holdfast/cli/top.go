@@ -106,10 +106,12 @@ func stockLine(s *watch.SKU) string {
 	}
 	if taken := trend[0][0] - trend[len(trend)-1][0]; taken > 0 {
 		seconds := max(1, s.Available*int64(len(trend)-1)/taken)
-		if seconds < 120 {
-			return fmt.Sprintf("%s   runs out in about %d s", line, seconds)
+		switch {
+		case seconds < 120:
+			line += fmt.Sprintf("   runs out in about %d s", seconds)
+		case seconds < 120*60:
+			line += fmt.Sprintf("   runs out in about %d min", seconds/60)
 		}
-		return fmt.Sprintf("%s   runs out in about %s min", line, grouped(seconds/60))
 	}
 	return line
 }
