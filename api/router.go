@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"holdfast/api/access"
+	"holdfast/api/console"
 	"holdfast/api/http1"
 	"holdfast/stock"
 )
@@ -95,6 +96,9 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (rt *router) dispatch(req *request) *problem {
 	s := rt.server
+	if file := rt.consoleFile(req.r); file != nil {
+		return delegateTo(file.ServeHTTP)(req)
+	}
 	route, p := rt.find(req.r, &req.params)
 	if route != nil {
 		req.route, req.probe = route.metrics, route.kind == probe
@@ -117,6 +121,17 @@ func (rt *router) dispatch(req *request) *problem {
 		return p
 	}
 	return route.handle(req)
+}
+
+var consoleFiles = sync.OnceValue(func() map[string]*console.File { return console.Files() })
+
+// consoleFile returns the file of the web console that r requests, or nil. The files contain no
+// data and need no API key.
+func (rt *router) consoleFile(r *http.Request) *console.File {
+	if !rt.admin || r.ContentLength != 0 || r.Method != http.MethodGet && r.Method != http.MethodHead {
+		return nil
+	}
+	return consoleFiles()[r.URL.EscapedPath()]
 }
 
 // find returns the route for r and stores the path parameters in params.

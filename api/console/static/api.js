@@ -1,0 +1,53 @@
+// Requests to the node that served the page.
+
+const requestTimeoutMs = 10000; // exceeds the API's default timeout
+
+// The key lasts as long as the tab.
+export const storedKey = () => sessionStorage.getItem('key');
+export const storeKey = (key) => (key ? sessionStorage.setItem('key', key) : sessionStorage.removeItem('key'));
+
+// Problem is an error response, or a missing response with status 0.
+export class Problem extends Error {
+  constructor(status, body = {}) {
+    const field = [body.field, body.reason].filter(Boolean).join(' ');
+    super([body.detail ?? 'The node did not respond.', field && `(${field})`].filter(Boolean).join(' '));
+    this.status = status;
+    this.code = body.code;
+    // A command may have been executed, unless the node itself reports otherwise.
+    this.unknown = !body.code || status === 500 || status === 504;
+  }
+}
+
+// call returns the response's JSON or throws a Problem. The path is relative, so that the console
+// also works below a proxy's prefix.
+export async function call(method, path, { body, headers, key = storedKey() } = {}) {
+  const timeout = new AbortController();
+  const timer = setTimeout(() => timeout.abort(), requestTimeoutMs);
+  let response, json;
+  try {
+    response = await fetch(path, {
+      method, cache: 'no-store', signal: timeout.signal, body: body && JSON.stringify(body),
+      headers: {
+        ...headers,
+        ...(body && { 'Content-Type': 'application/json' }),
+        ...(key && { Authorization: `Bearer ${key}` }),
+      },
+    });
+    json = await response.json();
+  } catch {
+    throw new Problem(0);
+  } finally {
+    clearTimeout(timer);
+  }
+  if (!response.ok) throw new Problem(response.status, json);
+  return json;
+}
+
+export const skuPath = (sku) => `v1/skus/${encodeURIComponent(sku)}`;
+export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+// randomID avoids crypto.randomUUID, which needs HTTPS or localhost.
+export const randomID = () => [...crypto.getRandomValues(new Uint32Array(3))].map((n) => n.toString(36)).join('');
+
+// consoleURL returns the address of another node's console.
+export const consoleURL = (node) => `${location.protocol}//${node.admin}/${location.hash}`;

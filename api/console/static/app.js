@@ -1,0 +1,255 @@
+// The console's entry point: state, polling, routes, sign-in and the frame around the views.
+// Every change of the state is followed by draw().
+
+import { chooseSKU, saleActions } from './actions.js';
+import { call, consoleURL, storedKey, storeKey } from './api.js';
+import { auditView, loadAudit } from './audit.js';
+import { clusterView, loadCluster } from './cluster.js';
+import { brand, h, render } from './dom.js';
+import { clock, moment, number, saleState } from './format.js';
+import { saleView } from './sale.js';
+
+const pollMs = 1000;
+const overdueMs = 1900; // pollMs + overdueMs < 3 s, the time to report a silent node
+const keptSeconds = 15 * 60;
+const noticeMs = 5000;
+
+const views = {
+  sale: { title: 'Sale', describe: saleView },
+  cluster: { title: 'Cluster', describe: clusterView, load: loadCluster },
+  audit: { title: 'Audit log', describe: auditView, load: loadAudit },
+};
+
+const initialData = () => ({
+  watch: null, // the last response of /v1/watch
+  now: 0, // its server time
+  seconds: [], // { t, orders, requests, p50, p99, stock }; t is the end of the second
+  outage: null, // the text of the banner while polls fail
+  cluster: null,
+  audit: null,
+  viewError: null, // from the view's load function
+});
+
+const state = {
+  ...initialData(),
+  view: 'sale',
+  sku: '', // from the URL; empty follows the busiest SKU
+  wallError: null, // why the key in the URL was not used
+  signIn: null, // { error } while the form is shown
+  candidate: null, // { key, wall }: a key that the node has not accepted yet
+  notice: null,
+  draw,
+  notify,
+};
+
+let timer, noticeTimer, loading;
+let latestPoll = 0; // Responses to earlier polls are ignored.
+
+async function poll() {
+  clearTimeout(timer);
+  const id = ++latestPoll;
+  const overdue = setTimeout(() => id === latestPoll && report({ status: 0 }), overdueMs);
+  const outcome = await fetchWatch().catch((error) => ({ error }));
+  clearTimeout(overdue);
+  if (id !== latestPoll) return;
+  if (outcome.error) report(outcome.error);
+  else if (state.candidate?.wall && outcome.watch.role !== 'view') return rejectWallKey();
+  else accept(outcome);
+  if (state.signIn) return;
+  // Polling in the middle of the node's second yields exactly one new second each time.
+  timer = setTimeout(poll, outcome.error ? pollMs : pollMs - ((state.now + pollMs / 2) % pollMs));
+}
+
+// fetchWatch requests the new seconds, or all seconds if the SKU differs from the SKU on the page.
+async function fetchWatch() {
+  const get = (query) => call('GET', `v1/watch?${new URLSearchParams(query)}`, { key: state.candidate?.key });
+  const query = state.sku ? { sku: state.sku } : {};
+  const since = state.seconds.at(-1)?.t;
+  try {
+    if (since) {
+      const watch = await get({ ...query, since });
+      if (watch.sku?.sku === state.watch.sku?.sku && since <= Date.parse(watch.server_time) / 1000) return { watch };
+    }
+    return { watch: await get(query), complete: true };
+  } catch (error) {
+    if (error.code !== 'sku_not_found' && error.code !== 'invalid_value') throw error;
+    return { watch: { ...(await get({})), sku: null }, complete: true };
+  }
+}
+
+function accept({ watch, complete }) {
+  const { from, orders, requests, p50_ms: p50, p99_ms: p99 } = watch.seconds;
+  const fresh = orders.map((_, i) => (
+    { t: from + i + 1, orders: orders[i], requests: requests[i], p50: p50[i], p99: p99[i], stock: watch.sku?.history[i] }));
+  const now = Date.parse(watch.server_time);
+  const kept = complete ? [] : state.seconds.filter((s) => s.t <= from && s.t > now / 1000 - keptSeconds);
+  if (state.candidate) storeKey(state.candidate.key);
+  Object.assign(state, { watch, now, seconds: [...kept, ...fresh], outage: null, signIn: null, candidate: null });
+  draw();
+  loadView();
+}
+
+function report(error) {
+  if (error.status === 401 || error.status === 403) {
+    const hadKey = state.candidate || storedKey();
+    const invalid = error.status === 401 ? hadKey && 'The node does not accept this key.' : error.message;
+    return signOut(invalid || state.wallError);
+  }
+  const node = state.watch?.node ?? 'The node';
+  state.outage = error.code ? `${node} reports: ${error.message}` : `${node} is not responding.`;
+  if (state.signIn) state.signIn = { error: state.outage };
+  draw();
+}
+
+// A URL ends up in histories and bookmarks, so it may contain only the weakest kind of key.
+function rejectWallKey() {
+  state.candidate = null;
+  state.wallError = 'A key in the URL must have the role view. Replace this key: it may be in the browser history.';
+  poll();
+}
+
+function signOut(error) {
+  latestPoll++;
+  clearTimeout(timer);
+  storeKey(null);
+  document.getElementById('dialog').close();
+  Object.assign(state, initialData(), { signIn: { error }, candidate: null, wallError: null });
+  draw();
+  document.getElementById('key').focus();
+}
+
+// loadView refreshes the data that only the current view needs.
+async function loadView() {
+  const { view } = state;
+  if (!views[view].load || !state.watch || loading === view) return;
+  loading = view;
+  const outcome = await views[view].load(state).then((data) => ({ data }), (error) => ({ error }));
+  if (loading === view) loading = null;
+  if (view !== state.view || !state.watch) return;
+  Object.assign(state, outcome.data, { viewError: outcome.error?.message });
+  draw();
+}
+
+// notify shows the result of an action and refreshes the page.
+function notify(text) {
+  state.notice = text;
+  clearTimeout(noticeTimer);
+  noticeTimer = setTimeout(() => {
+    state.notice = null;
+    draw();
+  }, noticeMs);
+  draw();
+  poll();
+}
+
+const saleLink = (sku) => (sku ? `#sale/${encodeURIComponent(sku)}` : '#sale');
+
+function route() {
+  if (location.hash.startsWith('#key=')) {
+    const wall = new URLSearchParams(location.hash.slice(1));
+    state.candidate = { key: wall.get('key'), wall: true };
+    history.replaceState(null, '', saleLink(wall.get('sku')));
+  }
+  const [, view, sku] = location.hash.match(/^#(cluster|audit|sale)(?:\/(.*))?$/) ?? [];
+  Object.assign(state, { view: view ?? 'sale', viewError: null, audit: null });
+  if (state.view === 'sale') state.sku = decode(sku ?? '');
+  draw();
+  poll();
+}
+
+function decode(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
+}
+
+function draw() {
+  const { watch, view, signIn } = state;
+  const sku = view === 'sale' && watch?.sku;
+  const subject = sku ? `${number(sku.available)} available · ${sku.sku}` : views[view].title;
+  document.title = `${signIn ? 'Sign in' : subject} · Holdfast`;
+  document.body.classList.toggle('stale', Boolean(state.outage && watch));
+  const content = watch ? views[view].describe(state) : h('main.empty', h('p', 'Connecting…'));
+  render(document.getElementById('app'), signIn ? signInForm() : [header(), content, footer(), messages()]);
+}
+
+function signInForm() {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    state.candidate = { key: event.target.elements.key.value.trim() };
+    poll();
+  };
+  return h('main.sign-in', h('form.card', { onsubmit },
+    brand(),
+    h('h1', 'Sign in to the console'),
+    h('label', 'API key',
+      h('input', { id: 'key', type: 'password', required: true, pattern: '\\s*[!-~]+\\s*', placeholder: 'hf_…', autocomplete: 'off' })),
+    h('p.error', { role: 'alert' }, state.signIn.error),
+    h('button.primary', 'Sign in'),
+    h('p.note', 'Use a key with the role view, read or admin. The browser keeps it until you close this tab.')));
+}
+
+function header() {
+  const { watch, view, now } = state;
+  const tab = (name) => h('a', { href: name === 'sale' ? saleLink(state.sku) : `#${name}`, 'aria-current': name === view && 'page' },
+    views[name].title);
+  return h('header',
+    brand(),
+    h('div.subject', view === 'sale' && watch ? saleHeading() : h('h1', views[view].title)),
+    h('div.actions', view === 'sale' && watch?.role === 'admin' && watch.sku && saleActions(state)),
+    h('nav', tab('sale'), tab('cluster'), watch?.role !== 'view' && tab('audit')),
+    h('div.clock', watch && [h('span.pulse'), state.outage && 'offline ', clock(now)]));
+}
+
+function saleHeading() {
+  const { watch: { sku }, now } = state;
+  const name = sku?.sku ?? (state.sku || 'Sale');
+  const title = h('h1', h('button.picker', { id: 'choose', title: 'Choose a SKU', onclick: () => chooseSKU(state, saleLink) },
+    h('span', name)));
+  if (!sku) return title;
+  const [colour, symbol, label] = saleState(sku.state);
+  let period = sku.opens_at && `${sku.state === 'upcoming' ? 'opens' : 'since'} ${moment(sku.opens_at, now)}`;
+  if (sku.state === 'ended' && sku.closes_at) period = `at ${moment(sku.closes_at, now)}`;
+  return [title,
+    h('span.pill', { id: 'state', 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol), label),
+    h('span.period', period)];
+}
+
+function footer() {
+  if (!state.watch) return h('footer');
+  const { node, role } = state.watch, sku = state.view === 'sale' && state.watch.sku;
+  const term = (kind, id) => h('span', `${id} `, h('b', { 'data-colour': kind }, number(sku[id])));
+  return h('footer',
+    h('div.equation', { id: 'equation' }, sku && [
+      term(null, 'stock'), sku.stock === sku.available + sku.held + sku.sold ? ' = ' : h('b', { 'data-colour': 'bad' }, ' ≠ '),
+      term('available', 'available'), ' + ', term('held', 'held'), ' + ', term('sold', 'sold')]),
+    h('div.session', `served by ${node}`,
+      storedKey() && [` · ${role} key · `, h('button.link', { id: 'sign-out', onclick: () => signOut() }, 'Sign out')]),
+    h('div.verified', sku && verification(sku)));
+}
+
+// A single replica has no other replica to compare its state hash with.
+function verification({ replicas, verified }) {
+  if (replicas === 1) return '1 replica';
+  if (verified === 0) return `${replicas} replicas, not compared yet`;
+  const [colour, symbol, count] = verified < replicas ? ['held', '! ', `${verified} of ${replicas}`] : ['good', '✓ ', replicas];
+  return [h('b', { 'data-colour': colour, 'aria-hidden': 'true' }, symbol), `verified on ${count} replicas`];
+}
+
+function messages() {
+  const { outage, notice, watch, now } = state;
+  const others = watch?.nodes.filter((n) => n.id !== watch.node && n.admin) ?? [];
+  return h('div.messages',
+    h('div', { role: 'status' }, notice && h('p.notice', notice)),
+    h('div', { role: 'alert' }, outage && h('div.outage', { id: 'outage' },
+      h('p', h('b', outage), watch && ` The figures are from ${clock(now)}.`, ' Retrying every second.'),
+      others.map((n) => h('a.button', { href: consoleURL(n) }, `Open ${n.id}`)))));
+}
+
+addEventListener('hashchange', route);
+addEventListener('resize', draw);
+// Browsers slow down the timers of hidden tabs.
+document.addEventListener('visibilitychange', () => document.hidden || state.signIn || poll());
+route();

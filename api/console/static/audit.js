@@ -1,0 +1,91 @@
+// The Audit log view. It follows the newest page until the operator loads older entries.
+
+import { call } from './api.js';
+import { card, h, table } from './dom.js';
+import { moment, number, words } from './format.js';
+
+const pageSize = 100;
+const refreshMs = 3000; // Every request reads a file on every node.
+
+export async function loadAudit(state) {
+  if (state.audit && (state.audit.paused || state.now - state.audit.at < refreshMs)) return {};
+  const page = await call('GET', `v1/audit?limit=${pageSize}`);
+  return state.audit?.paused ? {} : { audit: { ...page, at: state.now } };
+}
+
+async function loadOlder(state) {
+  const { audit } = state;
+  audit.paused = true;
+  try {
+    const page = await call('GET', `v1/audit?limit=${pageSize}&cursor=${encodeURIComponent(audit.next_cursor)}`);
+    if (state.audit === audit) state.audit = { ...page, entries: [...audit.entries, ...page.entries], paused: true };
+  } catch (error) {
+    state.notify(error.message);
+  }
+  state.draw();
+}
+
+export function auditView(state) {
+  const { audit, viewError, now } = state;
+  const rows = commands(audit?.entries ?? []).map((e) => row(e, now));
+  const follow = () => {
+    state.audit = null;
+    state.draw();
+  };
+  return h('main.audit', card('entries', 'Commands and denied requests on all nodes',
+    audit?.paused ? h('button.link', { onclick: follow }, 'Follow the newest entries') : 'newest first',
+    h('p.error', viewError),
+    h('p.error', audit?.unreachable?.length > 0 && `The entries of ${audit.unreachable.join(', ')} are missing: no response.`),
+    rows.length > 0 ? table('Audit log', ['Time', 'Action', 'Reason', 'Result', 'Key', 'From', 'Node'], rows)
+      : !viewError && h('p.placeholder', audit ? 'The audit log is empty.' : 'Loading…'),
+    audit?.next_cursor && h('button.more', { id: 'older', onclick: () => loadOlder(state) }, 'Load older entries')));
+}
+
+// commands merges the two entries of a command, "asked" and "answered", into one.
+function commands(entries) {
+  const answered = new Map(), merged = [];
+  for (const e of entries) {
+    const id = JSON.stringify([e.node, e.request_id, e.call]), result = answered.get(id);
+    if (e.event === 'asked' && result) {
+      result.change ??= e.change;
+      answered.delete(id);
+      continue;
+    }
+    merged.push({ ...e });
+    if (e.event === 'answered') answered.set(id, merged.at(-1));
+  }
+  return merged;
+}
+
+const actions = [
+  [/^POST .*\/freeze$/, 'Freeze'],
+  [/^POST .*\/unfreeze$/, 'Unfreeze'],
+  [/^POST .*\/adjustments$/, 'Adjust'],
+  [/^PUT \/v1\/skus\//, 'Create'],
+  [/^PATCH \/v1\/skus\//, 'Update'],
+  [/^POST \/v1\/cluster\/shards\/(\d+)\/transfer$/, 'Transfer shard'],
+  [/^POST \/v1\/cluster\/balance$/, 'Rebalance'],
+  [/^JOIN/, 'Join'],
+];
+
+function row(e, now) {
+  const { reason, ...change } = e.change?.constructor === Object ? e.change : {};
+  const [pattern, verb] = (e.event !== 'refused' && actions.find(([p]) => p.test(e.call))) || [];
+  const action = verb ? [verb, e.call.match(pattern)[1], e.sku].filter(Boolean).join(' ') : e.call;
+  const fields = Object.entries(change).map(([name, v]) => `${name} ${typeof v === 'number' ? number(v) : v}`);
+  if (e.omitted) fields.push(`${number(e.omitted)} earlier denials omitted`);
+  const [colour, text] = result(e);
+  return h('tr',
+    h('td.when', moment(e.time, now)),
+    h('td.action', { title: e.call }, h('b', action), h('div.note', fields.join(' · '))),
+    h('td.reason', reason == null ? null : String(reason)),
+    h('td.result', { 'data-colour': colour }, text),
+    h('td.origin', e.key_name || 'no key'),
+    h('td.origin', e.remote),
+    h('td.origin', e.node));
+}
+
+function result({ status, code }) {
+  if (!status || status === 500 || status === 504) return ['held', '? outcome unknown'];
+  return status < 300 ? ['good', '✓ done'] : ['bad', `✕ ${words(code ?? String(status))}`];
+}

@@ -1,0 +1,78 @@
+// Views describe elements with h(), and render() updates the page in place, which preserves focus
+// and selection. Strings become text nodes: nothing here parses HTML.
+
+class Description {
+  constructor(selector, attributes, children) {
+    Object.assign(this, { selector, attributes, children });
+  }
+}
+
+// h describes an element, for example h('a.link', { href }, 'text'). The attributes are optional.
+// Children may be nested arrays; null, undefined and false are empty.
+export function h(selector, ...children) {
+  const attributes = children[0]?.constructor === Object ? children.shift() : {};
+  return new Description(selector, attributes, children);
+}
+
+const svgTags = new Set(['svg', 'path']);
+const descriptions = new WeakMap();
+
+// render makes the children of parent match a description.
+export function render(parent, ...children) {
+  const wanted = children.flat(Infinity);
+  wanted.forEach((child, i) => {
+    const old = parent.childNodes[i];
+    const node = child instanceof Description ? element(old, child) : text(old, child);
+    if (!old) parent.append(node);
+    else if (node !== old) old.replaceWith(node);
+  });
+  while (parent.childNodes.length > wanted.length) parent.lastChild.remove();
+}
+
+function text(old, value) {
+  const data = value === false ? '' : String(value ?? '');
+  if (!(old instanceof Text)) return new Text(data);
+  if (old.data !== data) old.data = data;
+  return old;
+}
+
+function element(old, description) {
+  const reusable = descriptions.get(old)?.selector === description.selector;
+  const node = reusable ? old : create(description.selector);
+  const before = descriptions.get(node)?.attributes ?? {};
+  for (const name in { ...before, ...description.attributes }) {
+    const value = description.attributes[name];
+    if (value === before[name]) continue;
+    if (name.startsWith('on')) node[name] = value;
+    else if (name === 'style') node.style.cssText = value ?? ''; // The CSP forbids the attribute.
+    else if (value === false || value == null) node.removeAttribute(name);
+    else node.setAttribute(name, value === true ? '' : value);
+  }
+  descriptions.set(node, description);
+  render(node, description.children);
+  return node;
+}
+
+function create(selector) {
+  const [tag, ...classes] = selector.split('.');
+  const node = svgTags.has(tag)
+    ? document.createElementNS('http://www.w3.org/2000/svg', tag)
+    : document.createElement(tag);
+  if (classes.length) node.setAttribute('class', classes.join(' '));
+  return node;
+}
+
+// card describes a panel. The note follows the title.
+export function card(name, title, note, ...content) {
+  return h(`section.card.${name}`, h('div.card-head', h('h2', title), note && h('div.note', note)), content);
+}
+
+// table describes a table that scrolls if it is too wide. A heading that starts with # is the
+// heading of a numeric column.
+export function table(label, headings, rows) {
+  const heading = (name) => h(name[0] === '#' ? 'th.right' : 'th', { scope: 'col' }, name.replace(/^#/, ''));
+  return h('div.scroll', { tabindex: 0, role: 'group', 'aria-label': label },
+    h('table', h('thead', h('tr', headings.map(heading))), h('tbody', rows)));
+}
+
+export const brand = () => h('div.brand', h('img', { src: 'console/logo.svg', alt: '' }), 'Holdfast');

@@ -1,0 +1,70 @@
+// Numbers, times and the wording of the API's codes.
+
+const grouped = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
+const short = new Intl.NumberFormat('en-US', { maximumSignificantDigits: 3 });
+
+export const number = (n) => (n == null ? '–' : grouped.format(n));
+export const percent = (share) => (share == null ? '–' : `${Math.round(100 * share)} %`);
+export const sum = (values) => values.reduce((a, b) => a + b, 0);
+export const plural = (n, noun) => `${number(n)} ${noun}${n === 1 ? '' : 's'}`;
+
+// compact returns at most three digits, such as "3.2 k".
+export function compact(n) {
+  const [size, unit] = [[1e12, ' T'], [1e9, ' G'], [1e6, ' M'], [1e3, ' k']].find(([s]) => n >= s) ?? [1, ''];
+  return short.format(n / size) + unit;
+}
+
+export function millis(ms) {
+  if (ms == null) return '–';
+  if (ms >= 60000) return duration(ms / 1000);
+  return ms >= 1000 ? `${+(ms / 1000).toFixed(1)} s` : `${+ms.toFixed(ms < 10 ? 1 : 0)} ms`;
+}
+
+export function duration(seconds) {
+  if (seconds < 120) return `${Math.max(0, Math.ceil(seconds))} s`;
+  if (seconds < 2 * 3600) return `${Math.round(seconds / 60)} min`;
+  if (seconds < 48 * 3600) return `${Math.round(seconds / 3600)} h`;
+  return `${Math.round(seconds / 86400)} days`;
+}
+
+// Times are shown in the browser's time zone.
+export const clock = (time) => new Date(time).toLocaleTimeString('en-GB');
+
+// moment is clock, with the date if it differs from the date of now.
+export function moment(time, now) {
+  const day = (t) => new Date(t).toLocaleDateString('en-GB', { day: 'numeric', month: 'short', year: 'numeric' });
+  return day(time) === day(now) ? clock(time) : `${day(time)} ${clock(time)}`;
+}
+
+export const words = (code) => code.replaceAll('_', ' ');
+
+const states = {
+  open: ['good', '●', 'open'],
+  upcoming: ['available', '○', 'upcoming'],
+  frozen: ['bad', '■', 'frozen'],
+  ended: ['muted', '■', 'ended'],
+  sold_out_pending: ['held', '●', 'sold out for now'],
+  sold_out: ['good', '✓', 'sold out'],
+};
+
+// saleState returns the colour class, symbol and label of a SKU's state.
+export const saleState = (state) => states[state] ?? ['muted', '○', words(state)];
+
+const refusals = {
+  limit_exceeded: 'Limit per user reached',
+  not_started: 'Sale not started',
+  ended: 'Sale ended',
+  frozen: 'Sales frozen',
+  sold_out: 'Sold out',
+  sold_out_pending: 'Sold out, holds may expire',
+  insufficient_stock: 'Not enough stock',
+  qty_above_max: 'Quantity too large',
+  order_expired: 'Hold expired',
+};
+
+export const refusal = (code) => refusals[code] ?? code[0].toUpperCase() + words(code.slice(1));
+
+export function eventText(e) {
+  if (e.type === 'leader_elected') return `${e.node} elected leader of shard ${e.shard}`;
+  return e.type.startsWith('node_') ? `${e.node} ${words(e.type.slice(5))}` : words(e.type);
+}

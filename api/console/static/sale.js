@@ -1,0 +1,194 @@
+// The Sale view.
+
+import { columns, kinds, meter, sparkline, stockBar, stockChart } from './charts.js';
+import { alertItem, eventList, replicaLegend, replicaMark } from './cluster.js';
+import { card, h } from './dom.js';
+import { compact, duration, millis, number, percent, plural, refusal, sum, words } from './format.js';
+
+const sparklineSeconds = 60;
+const forecastSeconds = 5;
+// What fits into a panel. The Cluster view has the rest.
+const shownRefusals = 4, shownShards = 6, shownNodes = 5, shownAlerts = 2;
+
+export function saleView(state) {
+  const { watch, seconds } = state, { sku } = watch;
+  const recent = seconds.filter((s) => s.t >= seconds.at(-1).t - sparklineSeconds);
+  return h('main.sale',
+    sku ? [heroPanel(state), historyPanel(state)] : missingPanel(state.sku),
+    ratePanel('orders', 'Orders/s', recent),
+    ratePanel('requests', 'Requests/s', recent),
+    latencyPanel(recent),
+    expiringPanel(sku?.expiring ?? []),
+    refusalPanel(sku?.refusals ?? {}),
+    pipelinePanel(watch.pipeline),
+    nodePanel(watch),
+    attentionPanel(watch));
+}
+
+const missingPanel = (name) => h('section.card.missing',
+  h('h2', name ? 'This SKU does not exist' : 'No sale to show yet'),
+  h('p', 'Choose a SKU with the button above, or create a SKU:'),
+  h('code', 'holdfast sku create sneaker --stock 1000 --hot'));
+
+function heroPanel(state) {
+  const { sku } = state.watch;
+  const soldOut = sku.state === 'sold_out' && sku.stock > 0;
+  const labels = { sold: 'Sold', held: 'Held (unpaid)', available: 'Available' };
+  // Long numbers get a smaller font. Up to 99,999, the size is constant.
+  const style = `--stock-length:${number(sku.stock).length};--length:${Math.max(6, number(sku.available).length)}`;
+  return h('section.card.hero', { style },
+    h('h2', 'Available'),
+    h(soldOut ? 'p.figure.sold-out' : 'p.figure', soldOut ? 'Sold out' : number(sku.available)),
+    h('p.outlook', soldOut ? ['all ', h('b', number(sku.stock)), ' units are sold']
+      : ['of ', h('b', number(sku.stock)), h('span', outlook(state)?.replace(/^/, ' · '))]),
+    stockBar(sku, sku.stock),
+    h('dl.counters', kinds.map((kind) => h('div',
+      h('dt', h(`i.swatch.${kind}`), labels[kind]),
+      h('dd.count', { id: kind }, number(sku[kind])),
+      h('dd.note', percent(sku[kind] / (sku.stock || 1)))))));
+}
+
+function outlook({ watch: { sku }, seconds, now }) {
+  const until = (time) => duration((Date.parse(time) - now) / 1000);
+  if (sku.state === 'upcoming') return `opens in ${until(sku.opens_at)}`;
+  if (sku.state === 'frozen') return 'sales are frozen';
+  if (sku.state === 'ended') return 'the sale has ended';
+  if (sku.available === 0) {
+    const next = sku.expiring.findIndex(Boolean);
+    return next < 0 ? null : `next hold ends in ${duration(next + 1)}`;
+  }
+  const recent = seconds.slice(-forecastSeconds - 1).filter((s) => s.stock);
+  const perSecond = recent.length > 1 && (recent[0].stock[0] - recent.at(-1).stock[0]) / (recent.at(-1).t - recent[0].t);
+  if (perSecond > 0) return `runs out in about ${duration(sku.available / perSecond)}`;
+  return sku.closes_at && `closes in ${until(sku.closes_at)}`;
+}
+
+function historyPanel({ watch, seconds }) {
+  const { sku } = watch;
+  let points = seconds.filter((s) => s.stock).map(({ t, stock: [available, held, sold] }) => ({ t, available, held, sold }));
+  // The chart starts when the sale opened, or else at the first order, if the history has either.
+  const opened = sku.opens_at ? points.findIndex((p) => p.t === Math.floor(Date.parse(sku.opens_at) / 1000)) : -1;
+  const start = opened >= 0 ? opened : points.findIndex((p) => p.held + p.sold > 0) - 1;
+  const origin = start >= 0 && start < points.length - 1 ? points[start].t : null;
+  if (origin) points = points.slice(start);
+  const title = origin ? `Stock since ${opened >= 0 ? 'the sale opened' : 'the first order'}` : 'Stock';
+  const legend = kinds.map((kind) => h('span', h(`i.swatch.${kind}`), kind));
+  return card('history', title, legend, points.length < 2
+    ? h('p.placeholder', 'Collecting the first seconds…')
+    : stockChart({ points, origin, stock: sku.stock, markers: markers(watch), size: plotSize() }));
+}
+
+function plotSize() {
+  const plot = document.querySelector('.plot');
+  if (!plot?.clientWidth) return { width: 22, height: 14 };
+  const em = parseFloat(getComputedStyle(plot).fontSize);
+  return { width: plot.clientWidth / em, height: plot.clientHeight / em };
+}
+
+// markers returns the events that explain the shape of the chart, oldest first.
+function markers({ events, sku }) {
+  const labels = {
+    node_unreachable: (e) => [`${e.node} down`, 'bad'],
+    leader_elected: (e) => e.shard === sku.shard && [`${e.node} elected`],
+    frozen: () => ['frozen', 'bad'],
+    unfrozen: () => ['unfrozen'],
+    sold_out: () => ['sold out', 'good'],
+    sale_ended: () => ['ended'],
+  };
+  return events.filter((e) => (e.sku ?? sku.sku) === sku.sku).flatMap((e) => {
+    const [text, colour] = labels[e.type]?.(e) || [];
+    return text ? { t: Date.parse(e.at) / 1000, text, colour } : [];
+  }).sort((a, b) => a.t - b.t);
+}
+
+function ratePanel(field, title, seconds) {
+  const peak = Math.max(0, ...seconds.map((s) => s[field]));
+  return card(`tile.${field}`, title, peak > 0 && `peak ${number(peak)}`,
+    h('p.value', number(seconds.at(-1)?.[field])), sparkline(seconds, field));
+}
+
+// Percentiles are upper bounds of histogram buckets, and 0 in a second without requests.
+function latencyPanel(seconds) {
+  const { p50, p99 } = seconds.at(-1) ?? {};
+  const [value, unit] = millis(p99).split(' ');
+  return card('tile.latency', 'Latency p99', p50 > 0 && `p50 ≤ ${millis(p50)}`,
+    h('p.value', p99 > 0 ? [`≤ ${value} `, h('small', unit)] : ['– ', h('small', 'no requests')]),
+    sparkline(seconds, 'p99', 20));
+}
+
+function expiringPanel(units) {
+  const pairs = Array.from({ length: 30 }, (_, i) => sum(units.slice(2 * i, 2 * i + 2)));
+  return card('tile.expiring', 'Holds expiring', 'next 60 s',
+    h('p.value', number(sum(units)), ' ', h('small', sum(units) === 1 ? 'unit' : 'units')),
+    columns(pairs),
+    h('div.scale', h('span', 'now'), h('span', '+30 s'), h('span', '+60 s')));
+}
+
+function refusalPanel(refusals) {
+  let rows = Object.entries(refusals).filter(([, n]) => n > 0).sort((a, b) => b[1] - a[1]);
+  const total = (some) => sum(some.map(([, n]) => n));
+  if (rows.length > shownRefusals) {
+    rows = [...rows.slice(0, shownRefusals - 1), ['other_reasons', total(rows.slice(shownRefusals - 1))]];
+  }
+  return card('refusals', 'Refusals by reason', rows.length > 0 && `${number(total(rows))} in total`,
+    rows.length === 0 && h('p.placeholder', 'No order was refused.'),
+    rows.map(([code, n]) => h('div.refusal', { title: code },
+      h('span', refusal(code)), h('b', number(n)), meter(n / total(rows), 'muted'))));
+}
+
+const stages = {
+  connections: 'Connections',
+  pending_orders: 'Pending orders',
+  fsync_p99_ms: 'Log fsync p99',
+  commit_p99_ms: 'Commit p99',
+  db_lag_ms: 'Database lag',
+};
+
+function pipelinePanel(pipeline) {
+  return card('pipeline', 'Order pipeline', 'share of limit', h('div.stages', pipeline.map(({ stage, value, limit }) => {
+    const share = limit ? value / limit : 0, format = stage.endsWith('_ms') ? millis : compact;
+    const colour = share >= 1 ? 'bad' : share >= 0.7 ? 'held' : null;
+    const unit = format(limit).match(/ m?s$/)?.[0]; // A shared unit is written once.
+    const text = unit && limit > 0 ? format(value).replace(new RegExp(`${unit}$`), '') : format(value);
+    return [
+      h('span', stages[stage] ?? words(stage)),
+      meter(share, colour ?? 'available'),
+      h('span.right', h('b', { 'data-colour': colour }, share >= 1 && '! ', text), limit > 0 && ` / ${format(limit)}`),
+    ];
+  })));
+}
+
+// firstOf returns at most n items in their original order, preferring the important items.
+function firstOf(items, n, important) {
+  const chosen = [...items].sort((a, b) => important(b) - important(a)).slice(0, n);
+  return items.filter((item) => chosen.includes(item));
+}
+
+function nodePanel({ nodes, shards, sku }) {
+  const own = shards.find((s) => s.id === sku?.shard);
+  const someShards = firstOf(shards, shownShards, (s) => s === own);
+  const someNodes = firstOf(nodes, shownNodes, (n) => n.state !== 'alive' || Boolean(own?.replicas.some((r) => r.node === n.id)));
+  const partial = someShards.length < shards.length || someNodes.length < nodes.length;
+  const cell = (tag, shard) => `${tag}.centre${shard === own ? '.own' : ''}`;
+  const row = (n) => h('tr',
+    h('th', { scope: 'row', 'data-colour': n.state === 'unreachable' && 'bad' }, n.id),
+    someShards.map((s) => h(cell('td', s), replicaMark(n, s))),
+    h('td.right', n.state === 'unreachable' ? '–' : percent(n.cpu)),
+    h('td.right.note', n.state === 'unreachable' ? '–' : millis(n.db_lag_ms)));
+  return card('nodes', 'Nodes and shards',
+    partial ? h('a', { href: '#cluster' }, 'show all') : own && `SKU on shard ${own.id}`,
+    h('table',
+      h('thead', h('tr', h('th', 'shard'), someShards.map((s) => h(cell('th', s), s.id)), h('th.right', 'CPU'), h('th.right', 'DB lag'))),
+      h('tbody', someNodes.map(row))),
+    h('div.note.legend', replicaLegend()));
+}
+
+function attentionPanel({ alerts, events }) {
+  const more = alerts.length > shownAlerts;
+  return card('attention', ['Needs attention', alerts.length > 0 && h('span.badge', alerts.length)],
+    more && h('a', { href: '#cluster' }, `show ${plural(alerts.length, 'alert')}`),
+    alerts.length === 0 && h('p.all-clear', h('b', { 'data-colour': 'good', 'aria-hidden': 'true' }, '✓ '), 'Nothing right now'),
+    alerts.slice(0, shownAlerts).map((a, i) => alertItem(a, i === 0)),
+    h('h2', 'Recent events'),
+    eventList(events, 8));
+}

@@ -1,0 +1,44 @@
+package api
+
+import (
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+
+	"holdfast/api/console"
+)
+
+func TestConsoleFiles(t *testing.T) {
+	s := newFixture(t)
+	admin := http.HandlerFunc(s.server.admin.ServeHTTP) // The files are not in the API's contract.
+	parsesHTML := regexp.MustCompile(`innerHTML|outerHTML|insertAdjacentHTML|document\.write`)
+	size := 0
+	for path := range console.Files() {
+		got := serveRequest(t, admin, "GET "+path, "")
+		size += len(got.body)
+		policy := got.header.Get("Content-Security-Policy")
+		if got.status != http.StatusOK || got.header.Get("Content-Type") == "" ||
+			!strings.HasPrefix(policy, "default-src 'none'; script-src 'self';") || !strings.Contains(policy, "frame-ancestors 'none'") ||
+			got.header.Get("X-Content-Type-Options") != "nosniff" || got.header.Get("Referrer-Policy") != "no-referrer" {
+			t.Errorf("%s: %d %v", path, got.status, got.header)
+		}
+		if found := parsesHTML.FindString(got.body); found != "" {
+			t.Errorf("%s uses %s", path, found)
+		}
+		if again := serveRequest(t, admin, "GET "+path, "", "If-None-Match: "+got.header.Get("Etag")); again.status != http.StatusNotModified {
+			t.Errorf("%s with its ETag: %d", path, again.status)
+		}
+		if public := s.public("GET "+path, ""); public.status != http.StatusNotFound {
+			t.Errorf("%s on the public listener: %d", path, public.status)
+		}
+	}
+	if size == 0 || size > 200_000 {
+		t.Errorf("the console has %d bytes", size)
+	}
+	for _, call := range []string{"POST /", "GET /console/", "GET /console/index.html", "GET /console/console.go"} {
+		if got := s.admin(call, ""); got.status < http.StatusBadRequest {
+			t.Errorf("%s: %d", call, got.status)
+		}
+	}
+}
