@@ -48,7 +48,8 @@ var (
 	tryDatabase = regexp.MustCompile(`sqlite3 (\S+) `)
 )
 
-// On a terminal, the demo redraws its status line, keeps serving, and cleans up on Ctrl-C.
+// On a terminal, the demo waits for Enter, redraws its status line, keeps serving, and cleans up on
+// Ctrl-C.
 func TestDemoOnATerminal(t *testing.T) {
 	longtest.Skip(t, "TestDemo is the same sale without colours")
 	ctx := waittest.Context(t)
@@ -60,6 +61,12 @@ func TestDemoOnATerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := tty.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if pages := readUntil(t, user, cmd, "Press Enter"); strings.Count(pages, "http://127.0.0.1:") != 2 {
+		t.Errorf("no addresses of shop and console in\n%s", pages)
+	}
+	if _, err := user.WriteString("\n"); err != nil {
 		t.Fatal(err)
 	}
 	text := readUntil(t, user, cmd, "Ctrl-C.")

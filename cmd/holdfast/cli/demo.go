@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -23,8 +24,20 @@ func (a *app) demoCommand() *cobra.Command {
 cancel and abandon their holds. Midway, the leader is killed with SIGKILL and later restarted.
 
 The demo then compares the buyers' replies with each node's log and SQLite database, and exits with
-code 98 if they disagree. On a terminal, the cluster keeps serving until Ctrl-C.`,
-		RunE: func(cmd *cobra.Command, _ []string) error { return a.demo(cmd.Context(), cfg) },
+code 98 if they disagree.
+
+On a terminal, the demo prints the addresses of a shop page and of the web console, and opens the
+sale on Enter or after 20 seconds. Holds then last 15 seconds by default, and the cluster keeps
+serving until Ctrl-C.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if isTerminal(a.Out) && isTerminal(a.In) {
+				cfg.Browser = a.browserDemo()
+				if !cmd.Flags().Changed("hold-ttl") {
+					cfg.HoldTTL = browserHoldTTL
+				}
+			}
+			return a.demo(cmd.Context(), cfg)
+		},
 	}
 	f := cmd.Flags()
 	f.IntVar(&cfg.Nodes, "nodes", 3, "number of nodes: 1 or 3")
@@ -55,11 +68,42 @@ func (a *app) demo(ctx context.Context, cfg demo.Config) (err error) {
 	if err != nil {
 		return err
 	}
-	if err = a.printDemo(d.Result); err == nil && isTerminal(a.Out) && isTerminal(a.In) {
+	if d.Changed {
+		a.note("\nNot verified: the stock or the closing time was changed during the sale.")
+	} else {
+		err = a.printDemo(d.Result)
+	}
+	if err == nil && cfg.Browser != nil {
 		err = d.Serve(ctx, func() { a.note(demoHints, d.Addr, d.Database) })
 	}
 	return errors.Join(err, d.Close())
 }
+
+const (
+	browserWait    = 20 * time.Second
+	browserHoldTTL = 15 * time.Second
+)
+
+// browserDemo opens the sale on Enter. The reader of the terminal ends with the process.
+func (a *app) browserDemo() *demo.Browser {
+	enter := make(chan struct{})
+	return &demo.Browser{Wait: browserWait, Open: enter, Ready: func(shop, console string) {
+		a.note(browserHints, shop, console, browserWait)
+		go func() {
+			if _, err := bufio.NewReader(a.In).ReadString('\n'); err == nil {
+				close(enter)
+			}
+		}()
+	}}
+}
+
+// browserHints starts by clearing the status line.
+const browserHints = "\r\x1b[K" + `
+  Buy a pair, kill the leader:  %s
+  Watch the sale:               %s
+
+The sale opens in %s. Press Enter to open it now.
+`
 
 const demoHints = `
 Try it:

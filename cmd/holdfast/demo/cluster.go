@@ -226,8 +226,10 @@ func newBalancer(nodes []*process, conns int) *balancer {
 	return &balancer{nodes: nodes, transport: transport}
 }
 
-// client retries with the same idempotency key until the outcome is known. An attempt outlasts an
-// election, so a surviving node can resolve the outcome itself (R18).
+// retryPolicy retries with the same idempotency key until the outcome is known. An attempt outlasts
+// an election, so a surviving node can resolve the outcome itself (R18).
+var retryPolicy = client.RetryPolicy{AttemptTimeout: time.Minute, MaxBackoff: 100 * time.Millisecond}
+
 func (b *balancer) client() (*client.Client, error) {
 	// The balancer counts unknown outcomes by HTTP status, so orders must not share a request.
 	cfg := client.Config{Addr: "http://public", AdminAddr: "http://admin", HTTP: &http.Client{Transport: b}, DisableGrouping: true}
@@ -238,7 +240,7 @@ func (b *balancer) client() (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.Retrying(client.RetryPolicy{AttemptTimeout: time.Minute, MaxBackoff: 100 * time.Millisecond}), nil
+	return c.Retrying(retryPolicy), nil
 }
 
 // killDuringNextRequest sends the next POST to the named node and kills the node once the request

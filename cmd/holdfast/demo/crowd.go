@@ -162,7 +162,8 @@ func (c *crowd) place(ctx context.Context, o sale.Order) sale.Reply {
 	case code == "limit_exceeded":
 		c.count(&c.counts.OverLimit)
 		fallthrough
-	case code == "sold_out", code == "sold_out_pending", code == "insufficient_stock":
+	case code == "sold_out", code == "sold_out_pending", code == "insufficient_stock",
+		c.cfg.Browser != nil && (code == "frozen" || code == "ended"): // by a visitor
 		c.count(&c.counts.Refused)
 		return sale.Reply{Status: sale.Refused, Reason: code}
 	}

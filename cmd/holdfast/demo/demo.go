@@ -5,6 +5,8 @@
 // compares three independent records with the checker in bench/sale: the replies that the buyers
 // received, each node's log replayed from disk, and each node's SQLite database.
 //
+// With Config.Browser, the sale runs at human speed (browser.go) and has a shop page (shop.go).
+//
 // Every step waits for an event instead of a fixed time, so a slow machine only takes longer.
 package demo
 
@@ -43,6 +45,7 @@ type Config struct {
 	Log     io.Writer // progress
 	Columns int       // terminal width of Log, or 0
 	Verbose bool      // copy the nodes' logs to Log
+	Browser *Browser  // may be nil
 }
 
 // Result is the outcome of a demo.
@@ -69,6 +72,8 @@ type Demo struct {
 	Result
 	Addr     string // public address of the first node
 	Database string // SQLite file of the first node
+	// Changed is true if a visitor changed the stock or ended the sale. Result is then unverified.
+	Changed bool
 
 	cfg      Config
 	console  *console
@@ -76,6 +81,8 @@ type Demo struct {
 	balancer *balancer
 	client   *client.Client
 	crowd    *crowd
+	shop     *shop      // nil without Config.Browser
+	killing  sync.Mutex // held from the choice of a leader until its restart
 }
 
 // Run runs the sale. A violated guarantee is not an error, but a Result that does not pass. If Run
@@ -86,6 +93,11 @@ func Run(ctx context.Context, cfg Config) (_ *Demo, err error) {
 		return nil, err
 	}
 	d.Nodes, d.Addr, d.Database = cfg.Nodes, d.cluster.nodes[0].public, databasePath(d.cluster.nodes[0].dir)
+	if cfg.Browser != nil {
+		if d.shop, err = newShop(d); err != nil {
+			return nil, errors.Join(err, d.Close())
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, timeLimit)
 	defer cancel()
 	if err := d.cluster.run(ctx, d.sellAndVerify); err != nil {
@@ -98,6 +110,9 @@ func Run(ctx context.Context, cfg Config) (_ *Demo, err error) {
 // Serve restarts the nodes, calls ready, and serves until ctx ends.
 func (d *Demo) Serve(ctx context.Context, ready func()) error {
 	return d.cluster.run(ctx, func(running context.Context) error {
+		if d.shop != nil {
+			defer d.shop.serveVisitors(running, d.verdict())()
+		}
 		ready()
 		<-running.Done()
 		if ctx.Err() != nil {
@@ -107,8 +122,13 @@ func (d *Demo) Serve(ctx context.Context, ready func()) error {
 	})
 }
 
-// Close removes the nodes' files.
-func (d *Demo) Close() error { return os.RemoveAll(d.cluster.dir) }
+// Close stops the shop and removes the nodes' files.
+func (d *Demo) Close() error {
+	if d.shop != nil {
+		d.shop.close()
+	}
+	return os.RemoveAll(d.cluster.dir)
+}
 
 func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 	d.balancer = newBalancer(d.cluster.nodes, 2*d.cfg.Callers)
@@ -121,7 +141,7 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 	}
 	d.console.printf("%d-node cluster is ready", d.Nodes)
 	last, err := d.sell(ctx)
-	if err != nil {
+	if err != nil || d.Changed {
 		return err
 	}
 
@@ -160,6 +180,7 @@ func (d *Demo) sell(ctx context.Context) (last client.SKU, err error) {
 	var failover sync.WaitGroup
 	d.crowd = newCrowd(cfg, d.client)
 	d.crowd.midSale = func() {
+		d.killing.Lock()
 		d.cluster.abortOn(await(ctx, "the leader", func() error {
 			s, err := d.client.SKU(ctx, sku)
 			return cmp.Or(err, d.balancer.killDuringNextRequest(s.Leader))
@@ -169,10 +190,17 @@ func (d *Demo) sell(ctx context.Context) (last client.SKU, err error) {
 		d.console.printf("killing leader %s with SIGKILL, %d requests in flight", leader.name, d.balancer.inFlight.Load())
 		d.Killed, killedAt = leader.name, time.Now()
 		leader.kill()
-		failover.Go(func() { d.cluster.abortOn(d.restart(ctx, leader, killedAt)) })
+		failover.Go(func() {
+			defer d.killing.Unlock()
+			d.cluster.abortOn(d.restart(ctx, leader, killedAt))
+		})
 	}
 	defer d.console.follow(d.crowd.status)()
-	last, err = d.crowd.run(ctx)
+	if d.shop != nil {
+		last, err = d.shop.runSale(ctx)
+	} else {
+		last, err = d.crowd.run(ctx)
+	}
 	failover.Wait()
 
 	d.Counts, d.GapMS = d.crowd.counts, longestGap(d.crowd.acceptedAt, killedAt).Milliseconds()
