@@ -91,6 +91,7 @@ var contained = []containment{
 	{"golang.org/x/sys", []string{"wal", "storage", "node", "cmd"}, aboveCore},
 	{"golang.org/x/sync", aboveCore, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
+	{"github.com/chromedp", nil, []string{"cmd"}},
 	{"go.uber.org/goleak", nil, anyTest},
 	{"pgregory.net/rapid", nil, anyTest},
 	{"github.com/rogpeppe/go-internal", nil, anyTest},

@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"holdfast/api/client"
+	"holdfast/bench/load"
+	"holdfast/cmd/holdfast/fleettest"
+	"holdfast/internal/waittest"
+)
+
+var screenshots = flag.Bool("screenshots", false, "write the console's screenshots to docs/images")
+
+// The screenshots in the docs show a sale of 100,000 units after the loss of its leader.
+func TestConsoleScreenshots(t *testing.T) {
+	if !*screenshots {
+		t.Skip("skipped: needs -screenshots")
+	}
+	b, f := newBrowser(t), fleettest.Start(t, fleettest.Options{})
+	leader, _ := f.BusiestLeader([]string{"sneaker"})
+	serving := f.Nodes[(leader.Index+1)%len(f.Nodes)]
+	opensAt := time.Now().Add(8 * time.Second).Truncate(time.Second)
+	_, err := serving.Retrying.CreateSKU(waittest.Context(t),
+		client.SKUSpec{SKU: "sneaker", Stock: 100_000, HoldTTLMS: 60_000, LimitPerUser: 1, OpensAt: &opensAt, Hot: true})
+	b.must(err)
+	b.open("http://" + serving.Addrs[1])
+	ctx, stop := context.WithCancel(t.Context())
+	var buyers sync.WaitGroup
+	defer buyers.Wait()
+	defer stop()
+	buyers.Go(func() { rush(ctx, serving.Retrying, opensAt.Add(-2*time.Second), &buyers) })
+
+	availableBelow := func(units int) {
+		b.until(fmt.Sprint("fewer than ", units, " units are available"), func() bool {
+			available, err := strconv.Atoi(strings.ReplaceAll(b.text("#available"), ",", ""))
+			return err == nil && available < units
+		})
+	}
+	availableBelow(65_000)
+	leader.Kill()
+	b.await(".marker", "elected")
+	b.await(".events", "unreachable")
+	leader.Restart()
+	b.await(".events", "rejoined")
+	availableBelow(24_000)
+	// The page stops polling, so all pictures show the same second.
+	b.eval("(window.fetch = () => new Promise(() => {}), window.setTimeout = () => {})")
+	stop()
+	for _, s := range []struct {
+		name, scheme  string
+		width, height int64
+		scale         float64
+	}{{"dark", "dark", 1600, 900, 1.5}, {"light", "light", 1600, 900, 1.5}, {"phone", "dark", 390, 1180, 2}} {
+		b.emulate(s.width, s.height, s.scale, s.scheme)
+		file := filepath.Join("..", "..", "docs", "images", "console-"+s.name+".png")
+		b.must(os.WriteFile(file, inBrowser(b, chromedp.CaptureScreenshot()), 0o644))
+	}
+}
+
+// rush sends a batch of orders every 50 ms. Some users return for a second unit, and half of the
+// buyers pay a few seconds later. The page shows failed calls, so rush ignores them.
+func rush(ctx context.Context, c *client.Client, start time.Time, buyers *sync.WaitGroup) {
+	const interval, size, payers = 50 * time.Millisecond, 130, 64
+	paying := make(chan struct{}, payers)
+	for batch := 0; load.Sleep(ctx, time.Until(start.Add(time.Duration(batch)*interval))); batch++ {
+		items := make([]client.BatchItem, size)
+		for i := range items {
+			key := fmt.Sprint(batch, "-", i)
+			items[i] = client.BatchItem{Key: key, SKU: "sneaker", User: key}
+			if i >= size-batch*7%31 {
+				items[i].User = fmt.Sprint(batch-100, "-", size-i)
+			}
+		}
+		buyers.Go(func() {
+			results, _ := c.PlaceBatch(ctx, items)
+			load.Sleep(ctx, 4*time.Second)
+			paying <- struct{}{}
+			defer func() { <-paying }()
+			for i, r := range results {
+				if r.Order != nil && i%2 == 0 && ctx.Err() == nil {
+					_, _ = c.Confirm(ctx, r.Order.ID, items[i].Key)
+				}
+			}
+		})
+	}
+}
