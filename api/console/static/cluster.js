@@ -108,7 +108,7 @@ export function alertItem({ severity, name, text, action }, withAction) {
 
 export function eventList(events, most) {
   const newest = [...events].sort((a, b) => Date.parse(b.at) - Date.parse(a.at)).slice(0, most);
-  if (newest.length === 0) return h('p.note', 'None in the last 15 minutes.');
+  if (newest.length === 0) return h('p.note', 'No recent events.');
   return h('ul.events', newest.map((e) => h('li',
     h('time.note', clock(e.at)),
     h('span', { 'data-colour': (e.type === 'node_unreachable' || e.type === 'frozen') && 'bad' }, eventText(e)),

@@ -131,7 +131,7 @@ function refusalPanel(refusals) {
     rows = [...rows.slice(0, shownRefusals - 1), ['other_reasons', total(rows.slice(shownRefusals - 1))]];
   }
   return card('refusals', 'Refusals by reason', rows.length > 0 && `${number(total(rows))} in total`,
-    rows.length === 0 && h('p.placeholder', 'No order was refused.'),
+    rows.length === 0 && h('p.placeholder', 'None since the nodes started.'),
     rows.map(([code, n]) => h('div.refusal', { title: code },
       h('span', refusal(code)), h('b', number(n)), meter(n / total(rows), 'muted'))));
 }

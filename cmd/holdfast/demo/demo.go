@@ -223,6 +223,9 @@ func (d *Demo) restart(ctx context.Context, killed *process, killedAt time.Time)
 		}
 		d.console.printf("%s took over after %.1fs", d.Successor, time.Since(killedAt).Seconds())
 		sleep(ctx, 500*time.Millisecond) // Let the killed node fall behind.
+		if d.shop != nil {
+			sleep(ctx, min(d.cfg.HoldTTL/5, 3*time.Second)) // Let the console show the outage.
+		}
 	}
 	if err := d.cluster.start(ctx, killed); err != nil {
 		return fmt.Errorf("after the kill: %w", err)

@@ -74,7 +74,7 @@ function offer(sku) {
       ['pay', 'Pay', () => act('pay')], ['cancel', 'Cancel', () => act('cancel')]];
   }
   if (state.retry) {
-    return [refusal(problem.code), `The next hold ends in ${duration(secondsUntil(problem.next_release_at))}. This page retries then.`,
+    return [refusal(problem.code), `The next hold ends in ${duration(Math.max(1, secondsUntil(problem.next_release_at)))}. This page retries then.`,
       ['stop', 'Stop waiting', stopWaiting]];
   }
   if (sku.state === 'upcoming') {
