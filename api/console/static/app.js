@@ -13,6 +13,7 @@ const pollMs = 1000;
 const overdueMs = 1900; // pollMs + overdueMs < 3 s, the time to report a silent node
 const keptSeconds = 15 * 60;
 const noticeMs = 5000;
+const verifiedPolls = 5; // Replicas reach a hash mark at different times, so one poll can count too few.
 
 const views = {
   sale: { title: 'Sale', describe: saleView },
@@ -24,6 +25,7 @@ const initialData = () => ({
   watch: null, // the last response of /v1/watch
   now: 0, // its server time
   seconds: [], // { t, orders, requests, p50, p99, stock }; t is the end of the second
+  verified: [], // sku.verified of the latest polls
   outage: null, // the text of the banner while polls fail
   cluster: null,
   audit: null,
@@ -83,6 +85,7 @@ function accept({ watch, complete }) {
     { t: from + i + 1, orders: orders[i], requests: requests[i], p50: p50[i], p99: p99[i], stock: watch.sku?.history[i] }));
   const now = Date.parse(watch.server_time);
   const kept = complete ? [] : state.seconds.filter((s) => s.t <= from && s.t > now / 1000 - keptSeconds);
+  state.verified = [...(complete ? [] : state.verified), watch.sku?.verified ?? 0].slice(-verifiedPolls);
   if (state.candidate) storeKey(state.candidate.key);
   Object.assign(state, { watch, now, seconds: [...kept, ...fresh], outage: null, signIn: null, candidate: null });
   draw();
@@ -227,11 +230,11 @@ function footer() {
       term('available', 'available'), ' + ', term('held', 'held'), ' + ', term('sold', 'sold')]),
     h('div.session', `served by ${node}`,
       storedKey() && [` · ${role} key · `, h('button.link', { id: 'sign-out', onclick: () => signOut() }, 'Sign out')]),
-    h('div.verified', sku && verification(sku)));
+    h('div.verified', sku && verification(sku.replicas, Math.max(...state.verified))));
 }
 
 // A single replica has no other replica to compare its state hash with.
-function verification({ replicas, verified }) {
+function verification(replicas, verified) {
   if (replicas === 1) return '1 replica';
   if (verified === 0) return `${replicas} replicas, not compared yet`;
   const [colour, symbol, count] = verified < replicas ? ['held', '! ', `${verified} of ${replicas}`] : ['good', '✓ ', replicas];
