@@ -21,6 +21,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"holdfast/actors"
 	"holdfast/api/audit"
 	"holdfast/api/watch"
@@ -121,6 +123,9 @@ func New(cfg Config) *Monitor {
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.metrics.start(cfg.Registry, now)
+	cfg.Registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "holdfast_api_watch_evictions_total", Help: "SKUs that lost their place among the 64 of the live view.",
+	}, func() float64 { return float64(m.skus.evicted.Load()) }))
 	cfg.Port.Handle(peer.KindWatch, serve(m.serveReport))
 	cfg.Port.Handle(peer.KindWatchSKU, serve(m.localDetail))
 	cfg.Port.Handle(peer.KindAudit, serve(m.readAudit))

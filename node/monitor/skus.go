@@ -37,8 +37,9 @@ const (
 
 // skuTable holds the tracked SKUs. Its map is immutable, so lookups take no lock.
 type skuTable struct {
-	mu     sync.Mutex // serializes changes
-	byName atomic.Pointer[map[string]*trackedSKU]
+	mu      sync.Mutex // serializes changes
+	byName  atomic.Pointer[map[string]*trackedSKU]
+	evicted atomic.Int64
 }
 
 // skuTraffic is the traffic of one SKU at one node, or its sum over nodes.
@@ -136,6 +137,7 @@ func (t *skuTable) sample(local localSKUs, now time.Time) {
 			})
 			for _, s := range ranked[keptSKUs:] {
 				delete(all, s.name)
+				t.evicted.Add(1)
 			}
 		})
 	}
