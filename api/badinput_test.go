@@ -245,7 +245,7 @@ func pathCases() []badCase {
 		bothListeners("path-no-sku", "GET /v1/skus//availability"),
 		bothListeners("path-dots-unknown-route", "GET /nothing/.."),
 		bothListeners("path-dots-another-method", "DELETE /v1/skus/../x"),
-		bothListeners("route-root", "GET /"),
+		publicCase("route-root", "GET /", ""), // the admin listener serves the console
 		bothListeners("route-version", "GET /v2/orders"),
 		bothListeners("route-case", "GET /V1/orders"),
 		bothListeners("route-icon", "GET /favicon.ico"),
