@@ -202,17 +202,10 @@ func (r *Replica) target(req stock.Request) *actor.PID {
 	d := &r.directory
 	var l any
 	var ok bool
-	switch req := req.(type) {
-	case *stock.Place:
-		l, ok = d.byName.Load(req.SKU)
-	case *stock.Confirm:
-		l, ok = d.byNumber.Load(req.Order.SKU)
-	case *stock.Cancel:
-		l, ok = d.byNumber.Load(req.Order.SKU)
-	case *stock.Return:
-		l, ok = d.byNumber.Load(req.Order.SKU)
-	case *stock.GetOrder:
-		l, ok = d.byNumber.Load(req.Order.SKU)
+	if c, place := req.(*stock.Place); place {
+		l, ok = d.byName.Load(c.SKU)
+	} else if id, found := stock.OrderOf(req); found {
+		l, ok = d.byNumber.Load(id.SKU)
 	}
 	if ok {
 		if pid := l.(*directoryEntry).pid.Load(); pid != nil {

@@ -34,10 +34,14 @@ const (
 	cancelled
 	expired
 	returned
+	refundDue
+	evictedEarly
 	endOfEvents
 )
 
-var eventNames = [endOfEvents]string{"accepted", "confirmed", "cancelled", "expired", "returned"}
+var eventNames = [endOfEvents]string{
+	"accepted", "confirmed", "cancelled", "expired", "returned", "refund_due", "evicted_early",
+}
 
 // Bounds are named after their flags or settings.
 const (
@@ -49,7 +53,7 @@ const (
 
 var boundNames = []string{
 	boundPending, boundLog, boundMemory, otherBound,
-	"max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku",
+	"max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku", "max_refunds_per_sku",
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -91,7 +95,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	}
 	outcomes := counters("outcomes_total", "Outcomes by source (admission or apply) and code.", "from", "code")
 	for i, from := range []string{"admission", "apply"} {
-		for c := stock.OK; c <= stock.Internal; c++ {
+		for c := stock.OK; c <= stock.MaxCode; c++ {
 			m.outcomes[i][c] = outcomes.WithLabelValues(from, c.String())
 		}
 	}
@@ -140,7 +144,8 @@ func (r *Replica) count(o stock.Transitions, term, index uint64) {
 	if term == 0 {
 		return
 	}
-	for e, n := range [endOfEvents]int64{o.Accepted, o.Confirmed, o.Cancelled, o.Expired, o.Returned} {
+	counts := [endOfEvents]int64{o.Accepted, o.Confirmed, o.Cancelled, o.Expired, o.Returned, o.RefundsDue, o.EvictedEarly}
+	for e, n := range counts {
 		if n > 0 {
 			r.metrics.orders[e].Add(float64(n))
 		}

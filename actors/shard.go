@@ -120,10 +120,20 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 	case !isCreate:
 		s.output.reply(p, s.book.NotFound(p.flight.Req), s.term)
-	case s.r.noMemoryFor(create):
+	default:
+		s.admitCreate(create, p)
+	}
+}
+
+// admitCreate admits a new SKU, which has no handler yet.
+func (s *shardActor) admitCreate(c *stock.Create, p *pending) {
+	switch out, refused := stock.RefuseBelowLevel(c, s.book.Level()); {
+	case refused:
+		s.output.reply(p, out, s.term)
+	case s.r.noMemoryFor(c):
 		s.output.reply(p, overloaded(boundMemory), s.term)
 	default:
-		s.output.propose(create, p, s.term)
+		s.output.propose(c, p, s.term)
 	}
 }
 

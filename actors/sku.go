@@ -73,7 +73,7 @@ func (h *skuHandler) dispatch(f *stock.Flight, action stock.Action, out stock.Ou
 	case stock.Reply:
 		h.output.reply(p, out, h.term)
 	case stock.Propose:
-		if h.r.noMemoryFor(f.Req) {
+		if h.r.noMemoryFor(f.Req) && !h.ledger.PaysPendingOrder(f.Req) {
 			joined, out := h.admission.Finish(f), overloaded(boundMemory)
 			h.output.reply(p, out, h.term)
 			h.replyToDuplicates(joined, out)
@@ -108,8 +108,9 @@ func (h *skuHandler) handle(msg any, box *mailbox) {
 		}
 		m.release()
 	case *sweep:
-		if to, n := h.r.evictTo(), h.ledger.Number(); h.term != 0 && h.ledger.Evictable(h.r.clock.now(), to) {
-			h.output.propose(&stock.FlushSpan{Index: to, First: n, Last: n}, nil, h.term)
+		to, n, early := h.r.evictTo(), h.ledger.Number(), h.r.evictsEarly(h.ledger.Level())
+		if h.term != 0 && h.ledger.Evictable(h.r.clock.now(), to, early) {
+			h.output.propose(&stock.FlushSpan{Index: to, First: n, Last: n, Early: early}, nil, h.term)
 		}
 	case *termOpened:
 		h.open(m.term)
@@ -277,16 +278,22 @@ const (
 	// NoPressure admits every command.
 	NoPressure MemoryPressure = iota
 	// RaisedPressure limits each caller's records that take no stock, such as fences, so that one
-	// caller cannot cause HighPressure (stock.Admission.MemoryShort).
+	// caller cannot cause HighPressure (stock.Admission.MemoryShort). It also evicts sold orders
+	// early.
 	RaisedPressure
 	// HighPressure refuses new orders and fences.
 	HighPressure
-	// CriticalPressure also refuses returns and new SKUs. No other command adds a record.
+	// CriticalPressure also refuses returns, new SKUs and payments for settled orders.
 	CriticalPressure
 )
 
 // SetMemoryPressure selects the commands that the replica refuses at admission.
 func (r *Replica) SetMemoryPressure(p MemoryPressure) { r.pressure.Store(int32(p)) }
+
+// evictsEarly returns FlushSpan.Early for a shard at the given feature level.
+func (r *Replica) evictsEarly(level uint16) bool {
+	return level >= stock.LevelPayments && MemoryPressure(r.pressure.Load()) >= RaisedPressure
+}
 
 // noMemoryFor reports whether a request would add a record that the voters have no memory for.
 func (r *Replica) noMemoryFor(req stock.Request) bool {
@@ -297,7 +304,7 @@ func (r *Replica) noMemoryFor(req stock.Request) bool {
 	switch req.(type) {
 	case *stock.Place, *stock.Fence:
 		return true
-	case *stock.Return, *stock.Create:
+	case *stock.Return, *stock.Create, *stock.Pay:
 		return p >= CriticalPressure
 	}
 	return false

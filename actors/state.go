@@ -147,6 +147,7 @@ func (r *Replica) Changes(ctx context.Context, since uint64, limit int) (stock.C
 				all.Orders = append(all.Orders, part.Orders...)
 			}
 			all.SKUs = append(all.SKUs, part.SKUs...)
+			all.Refunds = append(all.Refunds, part.Refunds...)
 		},
 	})
 	if err != nil {

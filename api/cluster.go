@@ -72,6 +72,7 @@ func (req *request) updateSettings() *problem {
 	var patch meta.SettingsPatch
 	if p := req.decode(requiredBody,
 		field{name: "retention_ms", dst: &patch.RetentionMS, min: minRetentionMS, max: stock.MaxRetentionMS},
+		field{name: "sold_retention_ms", dst: &patch.SoldRetentionMS, min: minRetentionMS, max: stock.MaxRetentionMS},
 		field{name: "max_open_orders_per_sku", dst: &patch.MaxOpenOrders, min: 1, max: stock.MaxStock},
 		field{name: "max_nodes", dst: &patch.MaxNodes, min: 1, max: meta.MaxNodesLimit},
 	); p != nil {

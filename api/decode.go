@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"regexp"
-	"slices"
 	"time"
 
 	"holdfast/stock"
@@ -21,8 +20,8 @@ type orderBody struct {
 }
 
 var (
-	orderFields     = []string{"sku", "user", "qty", "client_ref"}
-	batchItemFields = append(slices.Clone(orderFields), "key")
+	orderFields     = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms"}
+	batchItemFields = []string{"sku", "user", "qty", "client_ref", "key", "hold_ttl_ms"}
 )
 
 func decodeOrder(body []byte, o *orderBody) *problem {
@@ -52,6 +51,11 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 			}
 		case "client_ref":
 			o.ClientRef, p = s.text(name)
+		case "hold_ttl_ms":
+			var fits bool
+			if o.HoldTTLMS, fits, p = s.integer(name); !fits || o.HoldTTLMS < 1 {
+				o.invalid = outOfRange(name, 1, math.MaxInt64)
+			}
 		case "key":
 			o.Key, p = s.text(name)
 		}

@@ -44,6 +44,8 @@ func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
 	b = intField(b, "sold", k.Sold)
 	b = constField(b, "mode", k.Mode.String())
 	b = intField(b, "hold_ttl_ms", k.HoldTTLMS)
+	b = intField(b, "max_hold_ms", k.MaxHold())
+	b = intField(b, "late_payment_ms", k.LatePaymentMS)
 	b = intField(b, "limit_per_user", k.LimitPerUser)
 	b = intField(b, "max_qty", k.MaxQty)
 	b = nullableTimeField(b, "opens_at", k.OpensAt)

@@ -17,6 +17,7 @@ type metrics struct {
 	requests, reloads                             *prometheus.CounterVec
 	seconds                                       *prometheus.HistogramVec
 	received, sent, panics, suppressed            prometheus.Counter
+	unrecordedRefunds                             prometheus.Counter
 	inFlight, queuedBatches, draining, certExpiry prometheus.Gauge
 	problems                                      [numCodes]prometheus.Counter
 	overloaded                                    map[string]prometheus.Counter // by bound
@@ -37,7 +38,7 @@ var latencyBuckets = []float64{
 // overloadBounds are the values of the "bound" label.
 var overloadBounds = []string{
 	"max-pending", "max-parked", "max-remembered", "max-records-per-caller", "max-forwarded", "max-forwarded-bytes",
-	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit",
+	"max-leaderless", "max_open_orders_per_sku", "max_refunds_per_sku", "wal-soft-bytes", "memory-limit",
 	boundMemory, boundBatchWait, boundAudit, boundBackup, "other",
 }
 
@@ -77,6 +78,7 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64) *metrics {
 		overloaded:    map[string]prometheus.Counter{},
 		listeners:     map[string]*listenerMetrics{},
 	}
+	m.unrecordedRefunds = f.counter("unrecorded_refunds_total", "Refunds due beyond the 16 that an order records.")
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "body_memory_bytes", Help: "Memory reserved for request bodies and batch responses (max-body-memory).",
 	}, func() float64 { return float64(bodyMemory.Load()) })

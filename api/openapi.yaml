@@ -82,7 +82,7 @@ paths:
       x-needs-leader: true
       x-problem-codes:
         [sku_not_found, idempotency_key_reused, fenced, frozen, not_started, ended, qty_above_max,
-         limit_exceeded, sold_out, sold_out_pending, insufficient_stock]
+         hold_above_max, limit_exceeded, sold_out, sold_out_pending, insufficient_stock]
 
   /v1/orders:batch:
     servers: *public
@@ -157,6 +157,34 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [order_not_found]
+    patch:
+      operationId: updateOrder
+      summary: Extend the deadline or lower the quantity of an unpaid order
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/id'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/UpdateOrder'}
+            example: {qty: 1}
+      responses:
+        '200':
+          description: The order after the change.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Order'}
+              example:
+                {id: '000nuB3kQb4', sku: sneaker, user: joe, qty: 1, state: held, mode: hold,
+                 expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
+                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 24}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [order_not_found, invalid_state, hold_above_max, frozen]
 
   /v1/orders/{id}/confirm:
     servers: *public
@@ -192,6 +220,70 @@ paths:
       x-problem-codes:
         [order_not_found, frozen, order_expired, invalid_state, duplicate_payment, sold_out,
          insufficient_stock]
+
+  /v1/orders/{id}/payments:
+    servers: *public
+    parameters: *common
+    post:
+      operationId: reportPayment
+      summary: Report a payment, which buys the order or is due for a refund
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/id'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/ConfirmOrder'}
+            example: {payment_id: pay-2}
+      responses:
+        '200':
+          description: The final decision about the payment.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Payment'}
+              example:
+                {result: refund_due, reason: cancelled, payment_id: pay-2,
+                 order: {id: '000nuB3kQb2', sku: sneaker, user: bob, qty: 1, state: cancelled,
+                         mode: hold, expires_at: '2026-11-11T12:02:00.000Z', as_of_index: 10,
+                         created_at: '2026-11-11T12:00:00.000Z',
+                         updated_at: '2026-11-11T12:00:00.000Z'}}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [order_not_found, frozen]
+
+  /v1/orders/{id}/refunds:
+    servers: *public
+    parameters: *common
+    post:
+      operationId: markRefunded
+      summary: Record that a refund was paid
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/id'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/ConfirmOrder'}
+            example: {payment_id: pay-2}
+      responses:
+        '200':
+          description: The refund, also if it was already marked.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Refund'}
+              example:
+                {payment_id: pay-2, reason: cancelled, refunded_at: '2026-11-11T12:00:00.000Z'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [order_not_found, refund_not_found, frozen]
 
   /v1/orders/{id}/cancel:
     servers: *public
@@ -357,6 +449,7 @@ paths:
               schema: {$ref: '#/components/schemas/SkuPage'}
               example:
                 {skus: [{sku: sneaker, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
+                 max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, shard: 1, leader: n1, as_of_index: 2}]}
         default: {$ref: '#/components/responses/Problem'}
@@ -387,6 +480,7 @@ paths:
               schema: {$ref: '#/components/schemas/Sku'}
               example:
                 {sku: sneaker, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
+                 max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, shard: 1, leader: n1, as_of_index: 2}
         default: {$ref: '#/components/responses/Problem'}
@@ -448,6 +542,7 @@ paths:
               schema: {$ref: '#/components/schemas/Sku'}
               example:
                 {sku: sneaker, stock: 8, available: 7, held: 0, sold: 1, mode: hold,
+                 max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
                  closes_at: null, frozen: false, hot: false, shard: 1, leader: n1, as_of_index: 13}
         default: {$ref: '#/components/responses/Problem'}
@@ -511,6 +606,7 @@ paths:
                  version: '1.2.3', clock_offset_ms: -1, memory_used_bytes: 314572800,
                  memory_limit_bytes: 1717567488}], changes: [], ended: [],
                  settings: {retention_ms: 86400000, max_open_orders_per_sku: 10000000,
+                            sold_retention_ms: 2592000000,
                  max_nodes: 7}}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [no_leader, deadline_exceeded]
@@ -552,7 +648,9 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Settings'}
-              example: {retention_ms: 172800000, max_open_orders_per_sku: 10000000, max_nodes: 7}
+              example:
+                {retention_ms: 172800000, sold_retention_ms: 2592000000,
+                 max_open_orders_per_sku: 10000000, max_nodes: 7}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [invalid_state]
@@ -1135,6 +1233,14 @@ components:
     OrderId: {type: string, pattern: '^[0-9A-Za-z]{1,26}$'}
     Count: {type: integer, format: int64, minimum: 0}
     LogIndex: {type: integer, format: int64, minimum: 0, description: Log index of the last change.}
+    HoldTtl:
+      description: Time until this order expires, at most max_hold_ms. Not in mode on_order.
+      type: integer
+      format: int64
+      minimum: 1
+    RefundReason:
+      type: string
+      enum: [sold_out, limit_exceeded, duplicate, returned, cancelled, too_late]
     Mode:
       description: When an order takes stock.
       type: string
@@ -1160,6 +1266,7 @@ components:
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         qty: {type: integer, format: int64, minimum: 1, default: 1}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
+        hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
     BatchItem:
       type: object
       additionalProperties: false
@@ -1170,6 +1277,7 @@ components:
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         qty: {type: integer, format: int64, minimum: 1, default: 1}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
+        hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
     PlaceBatch:
       type: object
       additionalProperties: false
@@ -1180,6 +1288,13 @@ components:
           items: {$ref: '#/components/schemas/BatchItem'}
           minItems: 1
           maxItems: 8192
+    UpdateOrder:
+      description: The later deadline and the lower quantity win. null leaves a field unchanged.
+      type: object
+      additionalProperties: false
+      properties:
+        expires_at: {$ref: '#/components/schemas/TimeInput'}
+        qty: {type: [integer, 'null'], format: int64, minimum: 1}
     ConfirmOrder:
       type: object
       additionalProperties: false
@@ -1216,6 +1331,19 @@ components:
           maximum: 31536000000
           default: 600000
           description: Time until an unpaid order expires.
+        max_hold_ms:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 31536000000
+          description: Longest hold that an order may request, at least hold_ttl_ms. 0 follows it.
+        late_payment_ms:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 315360000000
+          default: 0
+          description: How long a payment can still buy an expired order, at most retention_ms.
         limit_per_user:
           type: integer
           format: int64
@@ -1239,6 +1367,8 @@ components:
       additionalProperties: false
       properties:
         hold_ttl_ms: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 31536000000}
+        max_hold_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 31536000000}
+        late_payment_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 315360000000}
         limit_per_user:
           type: [integer, 'null']
           format: int64
@@ -1299,6 +1429,12 @@ components:
           minimum: 61000
           maximum: 315360000000
           description: How long a settled order and its idempotency key stay in memory.
+        sold_retention_ms:
+          type: [integer, 'null']
+          format: int64
+          minimum: 61000
+          maximum: 315360000000
+          description: Replaces retention_ms for sold orders and refunds if it is longer.
         max_open_orders_per_sku:
           type: [integer, 'null']
           format: int64
@@ -1325,12 +1461,36 @@ components:
         created_at: {$ref: '#/components/schemas/Time'}
         updated_at: {$ref: '#/components/schemas/Time'}
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
+    Payment:
+      type: object
+      required: [result, payment_id, order]
+      properties:
+        result: {type: string, enum: [confirmed, refund_due]}
+        reason: {$ref: '#/components/schemas/RefundReason'}
+        refunded_at: {$ref: '#/components/schemas/Time'}
+        late: {type: boolean, enum: [true], description: The payment bought an expired order.}
+        payment_id: {type: string}
+        order:
+          description: Only the id if the order has left memory.
+          anyOf:
+            - $ref: '#/components/schemas/Order'
+            - type: object
+              required: [id]
+              properties:
+                id: {$ref: '#/components/schemas/OrderId'}
+    Refund:
+      type: object
+      required: [payment_id, reason, refunded_at]
+      properties:
+        payment_id: {type: string}
+        reason: {$ref: '#/components/schemas/RefundReason'}
+        refunded_at: {$ref: '#/components/schemas/Time'}
     Sku:
       description: stock = available + held + sold.
       type: object
       required:
-        [sku, stock, available, held, sold, mode, hold_ttl_ms, limit_per_user, max_qty, opens_at,
-         closes_at, frozen, hot, shard, leader, as_of_index]
+        [sku, stock, available, held, sold, mode, hold_ttl_ms, max_hold_ms, late_payment_ms,
+         limit_per_user, max_qty, opens_at, closes_at, frozen, hot, shard, leader, as_of_index]
       properties:
         sku: {type: string}
         stock: {$ref: '#/components/schemas/Count'}
@@ -1339,6 +1499,8 @@ components:
         sold: {$ref: '#/components/schemas/Count'}
         mode: {$ref: '#/components/schemas/Mode'}
         hold_ttl_ms: {$ref: '#/components/schemas/Count'}
+        max_hold_ms: {$ref: '#/components/schemas/Count'}
+        late_payment_ms: {$ref: '#/components/schemas/Count'}
         limit_per_user: {$ref: '#/components/schemas/Count'}
         max_qty: {$ref: '#/components/schemas/Count'}
         opens_at: {$ref: '#/components/schemas/NullableTime'}
@@ -1410,7 +1572,8 @@ components:
              body_too_large, batch_too_large, unsupported_media_type, sold_out, sold_out_pending,
              insufficient_stock, limit_exceeded, fenced, order_expired, invalid_state,
              duplicate_payment, sku_exists, idempotency_key_reused, qty_above_max, frozen, internal,
-             overloaded, no_leader, draining, deadline_exceeded, outcome_unknown]
+             overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
+             refund_not_found]
         retryable: {type: boolean, description: Whether the same request may succeed later.}
         request_id: {type: string}
         field: {type: string}
@@ -1425,6 +1588,7 @@ components:
         limit: {$ref: '#/components/schemas/Count'}
         used: {$ref: '#/components/schemas/Count'}
         max_qty: {$ref: '#/components/schemas/Count'}
+        max_hold_ms: {$ref: '#/components/schemas/Count'}
         limit_bytes: {$ref: '#/components/schemas/Count'}
         returnable: {$ref: '#/components/schemas/Count'}
         state: {type: string, description: The conflicting state of the order or cluster.}
@@ -1542,9 +1706,10 @@ components:
         change: {type: string, description: ID of the change that executes the plan.}
     Settings:
       type: object
-      required: [retention_ms, max_open_orders_per_sku, max_nodes]
+      required: [retention_ms, sold_retention_ms, max_open_orders_per_sku, max_nodes]
       properties:
         retention_ms: {$ref: '#/components/schemas/Count'}
+        sold_retention_ms: {$ref: '#/components/schemas/Count'}
         max_open_orders_per_sku: {$ref: '#/components/schemas/Count'}
         max_nodes: {$ref: '#/components/schemas/Count'}
     Shards:

@@ -32,7 +32,7 @@ type attempt struct {
 
 var validBodies = map[string]string{
 	"PlaceOrder": `{"sku":"shoe","user":"bob"}`, "PlaceBatch": `{"orders":[{"key":"b","sku":"shoe","user":"bob"}]}`, "ConfirmOrder": `{"payment_id":"p"}`,
-	"CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
+	"UpdateOrder": `{"qty":1}`, "CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
 	"BatchItem": `{"key":"b","sku":"shoe","user":"bob"}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
 	"AdjustSku": `{"delta":1,"reason":"r"}`, "AddNode": `{"id":"n4","peer":"a:1"}`, "TransferShard": `{"to":"n2"}`, "RebuildReplica": `{"node":"n2"}`,
 	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`,
@@ -226,8 +226,14 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	stock.QtyAboveMax: func(_ *testing.T, a *attempt) {
 		a.body = `{"sku":"shoe","user":"bob","qty":6}`
 	},
-	stock.LimitExceeded: func(_ *testing.T, a *attempt) { a.body = `{"sku":"shoe","user":"ann","qty":5}` },
-	stock.SoldOut:       func(_ *testing.T, a *attempt) { a.limitStock(0, 0) },
+	stock.HoldAboveMax: func(_ *testing.T, a *attempt) {
+		a.body = map[string]string{
+			"placeOrder": `{"sku":"shoe","user":"bob","hold_ttl_ms":1001}`, "updateOrder": `{"expires_at":"2030-01-01T00:00:00Z"}`,
+		}[a.op.OperationID]
+	},
+	stock.RefundNotFound: func(*testing.T, *attempt) {},
+	stock.LimitExceeded:  func(_ *testing.T, a *attempt) { a.body = `{"sku":"shoe","user":"ann","qty":5}` },
+	stock.SoldOut:        func(_ *testing.T, a *attempt) { a.limitStock(0, 0) },
 	stock.SoldOutPending: func(_ *testing.T, a *attempt) {
 		a.limitStock(0, 1)
 	},
@@ -237,6 +243,8 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		switch a.op.OperationID {
 		case "cancelOrder":
 			a.confirm("p")
+		case "updateOrder":
+			a.s.clock.advance(time.Minute)
 		case "confirmOrder":
 			a.s.public("POST "+strings.Replace(a.path, "/confirm", "/cancel", 1), "")
 		}
@@ -294,7 +302,7 @@ func freezeFor(t *testing.T, a *attempt) {
 	t.Helper()
 	switch a.op.OperationID {
 	case "placeOrder":
-	case "confirmOrder":
+	case "confirmOrder", "reportPayment":
 		a.s.sku("later", `{"stock":2,"mode":"on_payment"}`)
 		a.order("later", "open")
 		a.s.want(a.s.admin("POST /v1/skus/later/freeze", ""), 200, "")
@@ -339,6 +347,9 @@ func TestUnmodifiedAttemptsSucceed(t *testing.T) {
 			switch op.OperationID {
 			case "returnOrder":
 				a.confirm("p")
+			case "markRefunded":
+				a.confirm("first")
+				a.s.want(a.s.public("POST "+strings.Replace(a.path, "/refunds", "/payments", 1), a.body), 200, "")
 			case "createSku":
 				a.path = "/v1/skus/cup"
 			}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/getkin/kin-openapi/openapi3"
 
@@ -271,6 +272,15 @@ func runScenario(t *testing.T) (all []exchange) {
 	do("GET /v1/cluster", "")
 	do("GET /v1/cluster", "")
 	do("GET /v1/cluster/shards", "")
+	do("POST /v1/orders/000nuB3kQb2/payments", "")
+	do("POST /v1/orders/000nuB3kQb2/refunds", "")
+	do("POST /v1/orders/000nuB3kQb2/payments", "")
+	do("PATCH /v1/skus/sneaker", `{"max_qty":2,"late_payment_ms":60000}`)
+	do(postOrder, `{"sku":"sneaker","user":"joe","qty":2}`, "Idempotency-Key: late")
+	late := "/v1/orders/" + all[len(all)-1].json(t)["id"].(string)
+	do("PATCH "+late, "")
+	s.clock.advance(2 * time.Minute)
+	do("POST "+late+"/payments", "")
 	return all
 }
 

@@ -18,7 +18,10 @@ func orderRoutes() []*route {
 		newRoute(command, "POST /v1/orders", (*request).placeOrder),
 		newRoute(command, "POST /v1/orders:batch", (*request).placeBatch),
 		newRoute(query, "GET /v1/orders/{id}", (*request).getOrder),
+		newRoute(command, "PATCH /v1/orders/{id}", (*request).amendOrder),
 		newRoute(command, "POST /v1/orders/{id}/confirm", (*request).confirmOrder),
+		newRoute(command, "POST /v1/orders/{id}/payments", (*request).reportPayment),
+		newRoute(command, "POST /v1/orders/{id}/refunds", (*request).markRefunded),
 		newRoute(command, "POST /v1/orders/{id}/cancel", (*request).cancelOrder),
 		newRoute(command, "POST /v1/orders/{id}/return", (*request).returnOrder),
 		newRoute(query, "GET /v1/skus/{sku}/outcomes/{key}", withSKU((*request).getOutcome)),
@@ -88,9 +91,23 @@ func (req *request) getOrder() *problem {
 
 func (req *request) confirmOrder() *problem {
 	c := &stock.Confirm{Meta: req.commandMeta()}
-	payment := field{name: "payment_id", dst: &c.PaymentID, min: 1, max: stock.MaxNameBytes, required: true}
-	if p := req.decode(requiredBody, payment); p != nil {
+	if p := req.decode(requiredBody, paymentField(&c.PaymentID)); p != nil {
 		return p
+	}
+	return req.changeOrder(c, &c.Meta, &c.Order)
+}
+
+func (req *request) amendOrder() *problem {
+	c := &stock.Amend{Meta: req.commandMeta()}
+	var qty *int64
+	if p := req.decode(requiredBody,
+		field{name: "expires_at", dst: &c.ExpiresAt},
+		field{name: "qty", dst: &qty, min: 1, max: math.MaxInt64},
+	); p != nil {
+		return p
+	}
+	if qty != nil {
+		c.Qty = *qty
 	}
 	return req.changeOrder(c, &c.Meta, &c.Order)
 }
@@ -117,31 +134,55 @@ func (req *request) returnOrder() *problem {
 	return req.changeOrder(c, &c.Meta, &c.Order)
 }
 
-// changeOrder completes and executes a command for the order in the path. m and id point into c.
+// changeOrder responds with the order after doOnOrder.
 func (req *request) changeOrder(c stock.Request, m *stock.Meta, id *stock.OrderID) *problem {
-	var ok bool
-	if *id, ok = stock.ParseOrderID(req.params[0]); !ok {
-		return &problem{code: stock.OrderNotFound}
-	}
-	m.Admin = req.isAdmin()
-	if req.caller.Role == access.RoleAdmin && req.server.cfg.Audit != nil {
-		// A change to another owner's order is audited. Owners never change, so there is no race.
-		found := req.do(&stock.GetOrder{Order: *id})
-		req.timeout -= req.coreEnd.Sub(req.coreStart)
-		if found.Code != stock.OK || found.Order == nil {
-			return req.writeOrder(http.StatusOK, &found)
-		}
-		req.audited = found.Order.Caller != req.caller.Name
-		if p := req.auditIntent(found.Order.SKU); p != nil {
-			return p
-		}
-	}
 	hasClientKey := m.Key != ""
-	out := req.do(c)
+	out, p := req.doOnOrder(c, m, id)
+	if p == nil {
+		p = outcomeProblem(&out, out.Order != nil)
+	}
+	if p != nil {
+		return p
+	}
 	if hasClientKey {
 		req.markReplay(&out)
 	}
-	return req.writeOrder(http.StatusOK, &out)
+	return req.writeJSON(http.StatusOK, appendOrder(req.out, out.Order))
+}
+
+// doOnOrder completes and executes a command for the order in the path. m and id point into c.
+func (req *request) doOnOrder(c stock.Request, m *stock.Meta, id *stock.OrderID) (out stock.Outcome, p *problem) {
+	var ok bool
+	if *id, ok = stock.ParseOrderID(req.params[0]); !ok {
+		return out, &problem{code: stock.OrderNotFound}
+	}
+	defer req.setServerTiming()
+	m.Admin = req.isAdmin()
+	if req.caller.Role == access.RoleAdmin && req.server.cfg.Audit != nil {
+		if p := req.auditForeignOrder(c, *id); p != nil {
+			return out, p
+		}
+	}
+	return req.do(c), nil
+}
+
+// auditForeignOrder audits an administrator's change to another owner's order. Owners never change,
+// so there is no race.
+func (req *request) auditForeignOrder(c stock.Request, id stock.OrderID) *problem {
+	found := req.do(&stock.GetOrder{Order: id})
+	req.timeout -= req.coreEnd.Sub(req.coreStart)
+	switch c.(type) {
+	case *stock.Pay, *stock.MarkRefunded:
+		if found.Code == stock.OrderNotFound { // a refund outlives its order, whose owner is unknown
+			req.audited = true
+			return req.auditIntent("")
+		}
+	}
+	if p := outcomeProblem(&found, found.Order != nil); p != nil {
+		return p
+	}
+	req.audited = found.Order.Caller != req.caller.Name
+	return req.auditIntent(found.Order.SKU)
 }
 
 func (req *request) markReplay(out *stock.Outcome) {

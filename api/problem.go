@@ -12,7 +12,7 @@ import (
 // Codes of problems that this package detects. They continue the stock codes, so that one table
 // covers both.
 const (
-	malformedJSON = stock.Internal + 1 + iota
+	malformedJSON = stock.MaxCode + 1 + iota
 	duplicateField
 	unknownField
 	missingField
@@ -66,12 +66,13 @@ var problemTypes = [numCodes]problemType{
 	stock.NotStarted: {403, "not_started", "The sale has not started", "The sale opens later."},
 	stock.Ended:      {403, "ended", "The sale has ended", "The sale is over."},
 
-	routeNotFound:       {404, "route_not_found", "Route not found", "This listener does not serve this path."},
-	stock.SKUNotFound:   {404, "sku_not_found", "SKU not found", "The SKU does not exist."},
-	stock.OrderNotFound: {404, "order_not_found", "Order not found", "The order does not exist."},
-	nodeNotFound:        {404, "node_not_found", "Node not found", "The node is not a member of the cluster."},
-	shardNotFound:       {404, "shard_not_found", "Shard not found", "The shard or replica does not exist."},
-	changeNotFound:      {404, "change_not_found", "Change not found", "The change is unknown or no longer recorded."},
+	routeNotFound:        {404, "route_not_found", "Route not found", "This listener does not serve this path."},
+	stock.SKUNotFound:    {404, "sku_not_found", "SKU not found", "The SKU does not exist."},
+	stock.OrderNotFound:  {404, "order_not_found", "Order not found", "The order does not exist."},
+	nodeNotFound:         {404, "node_not_found", "Node not found", "The node is not a member of the cluster."},
+	shardNotFound:        {404, "shard_not_found", "Shard not found", "The shard or replica does not exist."},
+	changeNotFound:       {404, "change_not_found", "Change not found", "The change is unknown or no longer recorded."},
+	stock.RefundNotFound: {404, "refund_not_found", "Refund not found", "No refund is recorded for this payment."},
 	stock.OutcomeNotSeen: {404, "outcome_not_seen", "No outcome for this key",
 		"No order or fence is recorded for this key. An order may still be in flight; fence the key to prevent it."},
 
@@ -94,8 +95,9 @@ var problemTypes = [numCodes]problemType{
 
 	stock.IdempotencyKeyReused: {422, "idempotency_key_reused", "Idempotency key reused",
 		"The key was already used with a different request body."},
-	stock.QtyAboveMax: {422, "qty_above_max", "Quantity above the maximum", "The quantity exceeds the maximum per order."},
-	stock.Frozen:      {423, "frozen", "Frozen", "The SKU is frozen."},
+	stock.QtyAboveMax:  {422, "qty_above_max", "Quantity above the maximum", "The quantity exceeds the maximum per order."},
+	stock.HoldAboveMax: {422, "hold_above_max", "Hold above the maximum", "The hold would last longer than the SKU allows."},
+	stock.Frozen:       {423, "frozen", "Frozen", "The SKU is frozen."},
 
 	stock.Internal:         {500, "internal", "Internal error", "The outcome is unknown. Retry with the same key."},
 	stock.Overloaded:       {503, "overloaded", "Overloaded", "A limit was reached. Nothing was executed."},
@@ -241,6 +243,8 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		return intField(b, "available", d.Available)
 	case stock.QtyAboveMax:
 		return intField(b, "max_qty", d.MaxQty)
+	case stock.HoldAboveMax:
+		return intField(b, "max_hold_ms", d.Limit)
 	case stock.Overloaded:
 		return stringField(b, "bound", truncate(d.Bound, maxFieldBytes))
 	case stock.InvalidState:

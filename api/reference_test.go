@@ -230,7 +230,7 @@ var refKeyForm = regexp.MustCompile(`^[\x21-\x7e]{1,255}$`)
 
 func refKey(s string) bool { return refKeyForm.MatchString(s) && s != "." && s != ".." }
 
-var refOrderNames = []string{"sku", "user", "qty", "client_ref", "key"}
+var refOrderNames = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "key"}
 
 // order parses one field of an order. It stores a range error of qty in bad.
 func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refError) {
@@ -243,15 +243,17 @@ func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refErro
 		o.ClientRef, v = r.text(name)
 	case "key":
 		o.Key, v = r.text(name)
-	case "qty":
+	case "qty", "hold_ttl_ms":
 		n, v := r.integer(name)
 		switch {
 		case v != nil:
 			return v
 		case n.Sign() <= 0 || !n.IsInt64():
 			*bad = refInvalid(name)
-		default:
+		case name == "qty":
 			o.Qty = n.Int64()
+		default:
+			o.HoldTTLMS = n.Int64()
 		}
 	}
 	return v
@@ -285,7 +287,7 @@ func lateOrder(o *orderBody, bad *refError, withKey bool) *refError {
 func refOrder(b []byte) (o orderBody, v *refError) {
 	o.Qty = 1
 	var bad *refError
-	v = refBody(b, refOrderNames[:4], func(r *refParser, name string) *refError { return r.order(&o, name, &bad) },
+	v = refBody(b, refOrderNames[:5], func(r *refParser, name string) *refError { return r.order(&o, name, &bad) },
 		func(seen map[string]bool) *refError { return refMissing(seen, "sku", "user") },
 		func(map[string]bool) *refError { return lateOrder(&o, bad, false) })
 	return o, v
@@ -406,6 +408,7 @@ type adjustment struct {
 
 var refBounds = map[string][2]int64{
 	"stock": {0, 1<<53 - 1}, "hold_ttl_ms": {1, 31536000000}, "limit_per_user": {0, 1<<53 - 1}, "max_qty": {1, 1<<53 - 1},
+	"max_hold_ms": {0, 31536000000}, "late_payment_ms": {0, 315360000000},
 }
 
 var refModes = map[string]stock.Mode{"hold": stock.ModeHold, "on_order": stock.ModeOnOrder, "on_payment": stock.ModeOnPayment}
@@ -413,7 +416,8 @@ var refModes = map[string]stock.Mode{"hold": stock.ModeHold, "on_order": stock.M
 func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	spec = stock.Spec{SKU: "cup", Mode: stock.ModeHold, HoldTTLMS: 600000, MaxQty: 1}
 	numbers := map[string]*int64{"stock": &spec.Stock, "hold_ttl_ms": &spec.HoldTTLMS, "limit_per_user": &spec.LimitPerUser, "max_qty": &spec.MaxQty}
-	names := []string{"stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
+	numbers["max_hold_ms"], numbers["late_payment_ms"] = &spec.MaxHoldMS, &spec.LatePaymentMS
+	names := []string{"max_hold_ms", "late_payment_ms", "stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
 	v = refBody(b, names, func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "mode":
@@ -433,7 +437,11 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 		}
 		return v
 	}, noCheck, func(seen map[string]bool) *refError {
-		return first(refMissing(seen, "stock"), refOrderOfTimes(spec.OpensAt, spec.ClosesAt))
+		var hold *refError
+		if spec.MaxHoldMS != 0 && spec.MaxHoldMS < spec.HoldTTLMS {
+			hold = refInvalid("max_hold_ms")
+		}
+		return first(refMissing(seen, "stock"), refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold)
 	})
 	return spec, v
 }
@@ -447,7 +455,8 @@ func refOrderOfTimes(opens, closes stock.Time) *refError {
 
 func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	numbers := map[string]**int64{"hold_ttl_ms": &patch.HoldTTLMS, "limit_per_user": &patch.LimitPerUser, "max_qty": &patch.MaxQty}
-	names := []string{"hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "sku"}
+	numbers["max_hold_ms"], numbers["late_payment_ms"] = &patch.MaxHoldMS, &patch.LatePaymentMS
+	names := []string{"max_hold_ms", "late_payment_ms", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "sku"}
 	v = refBody(b, names, func(r *refParser, name string) *refError {
 		if name == "opens_at" || name == "closes_at" {
 			at, v := r.timestamp(name)

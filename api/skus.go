@@ -36,6 +36,8 @@ func (req *request) createSKU(sku string) *problem {
 		field{name: "stock", dst: &spec.Stock, max: stock.MaxStock, required: true},
 		field{name: "mode", dst: &spec.Mode},
 		field{name: "hold_ttl_ms", dst: &spec.HoldTTLMS, min: 1, max: stock.MaxHoldTTLMS},
+		field{name: "max_hold_ms", dst: &spec.MaxHoldMS, max: stock.MaxHoldTTLMS},
+		field{name: "late_payment_ms", dst: &spec.LatePaymentMS, max: stock.MaxRetentionMS},
 		field{name: "limit_per_user", dst: &spec.LimitPerUser, max: stock.MaxStock},
 		field{name: "max_qty", dst: &spec.MaxQty, min: 1, max: stock.MaxStock},
 		field{name: "opens_at", dst: &spec.OpensAt},
@@ -54,6 +56,8 @@ func (req *request) updateSKU(sku string) *problem {
 	var patch stock.Patch
 	if p := req.decode(requiredBody,
 		field{name: "hold_ttl_ms", dst: &patch.HoldTTLMS, min: 1, max: stock.MaxHoldTTLMS},
+		field{name: "max_hold_ms", dst: &patch.MaxHoldMS, max: stock.MaxHoldTTLMS},
+		field{name: "late_payment_ms", dst: &patch.LatePaymentMS, max: stock.MaxRetentionMS},
 		field{name: "limit_per_user", dst: &patch.LimitPerUser, max: stock.MaxStock},
 		field{name: "max_qty", dst: &patch.MaxQty, min: 1, max: stock.MaxStock},
 		field{name: "opens_at", dst: &patch.OpensAt},

@@ -62,6 +62,8 @@ type origin struct {
 	RetentionMS   int64             `json:"retention_ms"`
 	MaxOpenOrders int64             `json:"max_open_orders_per_sku"`
 	MaxNodes      int64             `json:"max_nodes"`
+
+	SoldRetentionMS int64 `json:"sold_retention_ms,omitempty"`
 }
 
 func newIdentity(node string) Identity {

@@ -115,7 +115,9 @@ func (n *Node) createCommand() *meta.Create {
 	settings := meta.DefaultSettings()
 	settings.RetentionMS = n.cfg.Retention.Milliseconds()
 	if o := n.id.Origin; len(o.Ancestors) > 0 {
-		settings = meta.Settings{RetentionMS: o.RetentionMS, MaxOpenOrders: o.MaxOpenOrders, MaxNodes: o.MaxNodes}
+		settings = meta.Settings{
+			RetentionMS: o.RetentionMS, SoldRetentionMS: o.SoldRetentionMS, MaxOpenOrders: o.MaxOpenOrders, MaxNodes: o.MaxNodes,
+		}
 	}
 	return &meta.Create{
 		ClusterID: n.id.clusterID(), Epoch: n.id.Epoch, Level: n.cfg.World.Level, Settings: settings,

@@ -109,8 +109,7 @@ func (n *Node) shardSettings(s stock.Settings) (want stock.Settings, version uin
 	if !table.Created() {
 		return s, 0
 	}
-	s.RetentionMS, s.MaxOpenOrders = table.Settings.RetentionMS, table.Settings.MaxOpenOrders
-	return s, max(1, table.Version)
+	return table.Settings.ForShard(s), max(1, table.Version)
 }
 
 func (n *Node) partitions(id uint32) (owned []stock.Partition) {
@@ -161,7 +160,7 @@ func (n *Node) report() (all []membership.ReplicaProgress) {
 		}
 		p := membership.ReplicaProgress{
 			Shard: id, Applied: r.Applied(), Sink: sink,
-			RetentionMS: settings.RetentionMS, MaxOpenOrders: settings.MaxOpenOrders,
+			RetentionMS: settings.RetentionMS, SoldRetentionMS: settings.SoldRetentionMS, MaxOpenOrders: settings.MaxOpenOrders,
 		}
 		p.HashIndex, p.Hash = r.MarkedHash()
 		if st, ok := flushing[id]; ok {

@@ -57,7 +57,9 @@ func differsSpec(a, b *Spec) []string {
 		comparison{"max_qty", a.MaxQty == b.MaxQty},
 		comparison{"opens_at", a.OpensAt == b.OpensAt},
 		comparison{"closes_at", a.ClosesAt == b.ClosesAt},
-		comparison{"hot", a.Hot == b.Hot})
+		comparison{"hot", a.Hot == b.Hot},
+		comparison{"max_hold_ms", a.MaxHoldMS == b.MaxHoldMS || a.MaxHold() == b.MaxHold()},
+		comparison{"late_payment_ms", a.LatePaymentMS == b.LatePaymentMS})
 }
 
 func (l *Ledger) update(p *Patch) Outcome {
@@ -71,8 +73,13 @@ func (l *Ledger) update(p *Patch) Outcome {
 	set(&next.OpensAt, p.OpensAt)
 	set(&next.ClosesAt, p.ClosesAt)
 	set(&next.Hot, p.Hot)
+	set(&next.MaxHoldMS, p.MaxHoldMS)
+	set(&next.LatePaymentMS, p.LatePaymentMS)
 	if field, reason := next.Check(); field != "" {
 		return invalid(field, reason)
+	}
+	if p.LatePaymentMS != nil && next.LatePaymentMS > l.settings.RetentionMS {
+		return invalid("late_payment_ms", lateRange)
 	}
 	l.keepCreation()
 	l.spec = next

@@ -70,6 +70,9 @@ const (
 
 // Admit chooses the action for a request from the leader's clock and the applied state.
 func (a *Admission) Admit(l *Ledger, clock Time, f *Flight) (Action, Outcome) {
+	if out, refused := RefuseBelowLevel(f.Req, l.level); refused {
+		return Reply, out
+	}
 	switch q := f.Req.(type) {
 	case *Place:
 		f.keyHash, f.userHash = textHash(q.Key), textHash(q.User)
@@ -254,6 +257,10 @@ func (a *Admission) admitOther(l *Ledger, clock Time, f *Flight, c Command) (Act
 		if r := l.order(c.Order); r.state == StateOpen {
 			f.units = r.qty
 		}
+	case *Pay:
+		if r := l.order(c.Order); l.paymentTakesStock(&r, clock) {
+			f.units = r.qty
+		}
 	case *Adjust:
 		f.units = max(0, -max(c.Delta, -MaxStock))
 	}
@@ -288,13 +295,15 @@ func (a *Admission) checkLimits(l *Ledger, clock Time, c Command) Outcome {
 // ownedOrder is like order, but hides the orders of other callers. The owner never changes, so only
 // admission checks it (ADR 31).
 func (l *Ledger) ownedOrder(id OrderID, m *Meta) row {
-	if r := l.order(id); r.state != 0 && (m.Admin || l.callers[r.caller] == m.Caller) {
+	if r := l.order(id); r.state != 0 && l.owns(m, r.caller) {
 		return r
 	}
 	return row{}
 }
 
-// preview returns the outcome of a command if no later command can change that outcome.
+func (l *Ledger) owns(m *Meta, owner uint32) bool { return m.Admin || l.callers[owner] == m.Caller }
+
+// preview returns the outcome of a command that can change nothing in the applied state.
 func (l *Ledger) preview(c Command) (Outcome, bool) {
 	switch c := c.(type) {
 	case *Confirm:
@@ -308,6 +317,25 @@ func (l *Ledger) preview(c Command) (Outcome, bool) {
 		if !r.pending() {
 			return l.cancel(c), true // does not change a settled order
 		}
+	case *Amend:
+		r := l.ownedOrder(c.Order, &c.Meta)
+		if r.state == 0 {
+			return refuse(OrderNotFound), true
+		}
+		if !r.pending() {
+			return l.amend(c), true // does not change a settled order
+		}
+	case *Pay:
+		if l.foreignPayment(c.Order, c.PaymentID, &c.Meta) {
+			return refuse(OrderNotFound), true
+		}
+		r := l.order(c.Order)
+		return l.finalPayment(c, &r)
+	case *MarkRefunded:
+		if l.foreignPayment(c.Order, c.PaymentID, &c.Meta) {
+			return refuse(OrderNotFound), true
+		}
+		return l.finalRefund(c)
 	case *Return:
 		if r := l.ownedOrder(c.Order, &c.Meta); r.state == 0 {
 			return refuse(OrderNotFound), true

@@ -1,6 +1,9 @@
 package stock
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+)
 
 // Book is the state of a shard: partitions, settings, log time and one Ledger per SKU. The ledger
 // of a hot SKU is detached: its own actor applies its commands, in log order. A Book is not safe
@@ -84,14 +87,6 @@ func (b *Book) Owner(r any) Owner {
 	switch r := r.(type) {
 	case *Place:
 		return b.ownerOfSKU(r.SKU)
-	case *Confirm:
-		return b.ownerOfOrder(r.Order)
-	case *Cancel:
-		return b.ownerOfOrder(r.Order)
-	case *Return:
-		return b.ownerOfOrder(r.Order)
-	case *GetOrder:
-		return b.ownerOfOrder(r.Order)
 	case *Fence:
 		return b.ownerOfSKU(r.SKU)
 	case *Expire:
@@ -108,6 +103,9 @@ func (b *Book) Owner(r any) Owner {
 		return b.ownerOfSKU(r.SKU)
 	case *GetSKU:
 		return b.ownerOfSKU(r.SKU)
+	}
+	if id, ok := OrderOf(r); ok {
+		return b.ownerOfOrder(id)
 	}
 	return Owner{}
 }
@@ -131,8 +129,7 @@ func (b *Book) NotFound(r any) Outcome {
 	if q, ok := r.(Request); ok && !b.Owns(q.Partition()) {
 		return invalid("sku", "wrong shard")
 	}
-	switch r.(type) {
-	case *Confirm, *Cancel, *Return, *GetOrder:
+	if _, ok := OrderOf(r); ok {
 		return refuse(OrderNotFound)
 	}
 	return refuse(SKUNotFound)
@@ -264,14 +261,19 @@ func (b *Book) broadcast(at Position, c Command) {
 }
 
 func (b *Book) create(at Position, c *Create) Outcome {
-	switch {
+	switch out, refused := RefuseBelowLevel(c, b.level); {
 	case !b.Owns(PartitionOf(c.Spec.SKU)):
 		return b.NotFound(c)
+	case refused:
+		return out
 	case c.late(at.Now):
 		return refuse(DeadlineExceeded)
 	}
 	if field, reason := c.Spec.Check(); field != "" {
 		return invalid(field, reason)
+	}
+	if c.Spec.LatePaymentMS > b.settings.RetentionMS {
+		return invalid("late_payment_ms", lateRange)
 	}
 	l := newLedger(c.Spec, uint32(len(b.slots)+1), b.epoch, b.settings, b.journal)
 	l.level, l.now, l.index = b.level, at.Now, at.Index
@@ -351,9 +353,45 @@ const (
 	LevelHashMarks = 2
 	// LevelRefusals remembers refusals of retried confirms, returns and adjustments (R4).
 	LevelRefusals = 3
+	// LevelPayments adds payments, refunds, changes to unpaid orders and the sold retention (R28).
+	LevelPayments = 4
 	// Level is the highest feature level that this binary supports.
-	Level = LevelRefusals
+	Level = LevelPayments
 )
+
+// NeedsUpgrade is the reason for refusing a feature that the current level lacks.
+const NeedsUpgrade = "is not available until all nodes are upgraded"
+
+// RefuseBelowLevel refuses a command that older nodes could not decode. Such a command must be
+// neither proposed nor forwarded.
+func RefuseBelowLevel(request any, level uint16) (out Outcome, refused bool) {
+	if level < LevelPayments {
+		if field := paymentsField(request); field != "" {
+			return invalid(field, NeedsUpgrade), true
+		}
+	}
+	return out, false
+}
+
+// paymentsField returns the API name of a field that needs LevelPayments, or "".
+func paymentsField(request any) string {
+	var used []string
+	switch c := request.(type) {
+	case *Pay, *MarkRefunded:
+		return "payment_id"
+	case *Amend:
+		return "order"
+	case *Place:
+		used = differing(comparison{"hold_ttl_ms", c.HoldTTLMS == 0})
+	case *Create:
+		used = differing(
+			comparison{"max_hold_ms", c.Spec.MaxHoldMS == 0}, comparison{"late_payment_ms", c.Spec.LatePaymentMS == 0})
+	case *Update:
+		used = differing(
+			comparison{"max_hold_ms", c.Patch.MaxHoldMS == nil}, comparison{"late_payment_ms", c.Patch.LatePaymentMS == nil})
+	}
+	return cmp.Or(used...)
+}
 
 // Level returns the shard's current feature level.
 func (b *Book) Level() uint16 { return b.level }

@@ -81,6 +81,14 @@ func (c *Codec) stop(err error) {
 // Array codes the header of an array of exactly n elements.
 func (c *Codec) Array(n int) { c.Check(c.Len(n, n) == n, "wrong array length") }
 
+// Grown codes the header of an array that has n elements, or added more if long is true. It returns
+// the form in use; a decoder ignores long. The caller rejects a long form that adds only zeros.
+func (c *Codec) Grown(n, added int, long bool) bool {
+	got := c.Len(n+added*int(bit(long)), n+added)
+	c.Check(got == n || got == n+added, "wrong array length")
+	return got == n+added
+}
+
 // Len codes the header of an array of at most limit elements and returns the length. A decoder
 // ignores n, and never returns more than the number of unread bytes.
 func (c *Codec) Len(n, limit int) int {

@@ -12,6 +12,10 @@ const (
 	KindFence   Kind = 5
 	KindExpire  Kind = 6
 
+	KindPay          Kind = 7
+	KindMarkRefunded Kind = 8
+	KindAmend        Kind = 9
+
 	KindInit       Kind = 16
 	KindOpenTerm   Kind = 17
 	KindCreate     Kind = 18
@@ -76,6 +80,8 @@ type Place struct {
 	User      string
 	Qty       int64
 	ClientRef string
+	// HoldTTLMS replaces Spec.HoldTTLMS for this order, unless it is 0.
+	HoldTTLMS int64
 }
 
 // Confirm records the payment of an order.
@@ -83,6 +89,30 @@ type Confirm struct {
 	Meta
 	Order     OrderID
 	PaymentID string
+}
+
+// Pay reports money that has arrived. The outcome is OK for either decision: the order is
+// confirmed, or Outcome.Refund is due. Outcome.Order is nil if the order has left memory.
+type Pay struct {
+	Meta
+	Order     OrderID
+	PaymentID string
+}
+
+// MarkRefunded records that a refund was paid.
+type MarkRefunded struct {
+	Meta
+	Order     OrderID
+	PaymentID string
+}
+
+// Amend extends the deadline or lowers the quantity of an unpaid order. A zero field, an earlier
+// deadline and a higher quantity change nothing, so a delayed duplicate is harmless.
+type Amend struct {
+	Meta
+	Order     OrderID
+	ExpiresAt Time
+	Qty       int64
 }
 
 // Cancel cancels an unpaid order. Reason is stored only in the log.
@@ -168,27 +198,32 @@ type FlushMark struct {
 type FlushSpan struct {
 	Index       uint64
 	First, Last uint32
+	// Early evicts sold orders after Settings.RetentionMS already, because memory is short.
+	Early bool `level:"4"`
 }
 
 // Kind returns the command's number in the log.
-func (*Place) Kind() Kind       { return KindPlace }
-func (*Confirm) Kind() Kind     { return KindConfirm }
-func (*Cancel) Kind() Kind      { return KindCancel }
-func (*Return) Kind() Kind      { return KindReturn }
-func (*Fence) Kind() Kind       { return KindFence }
-func (*Expire) Kind() Kind      { return KindExpire }
-func (*Init) Kind() Kind        { return KindInit }
-func (*OpenTerm) Kind() Kind    { return KindOpenTerm }
-func (*Create) Kind() Kind      { return KindCreate }
-func (*Update) Kind() Kind      { return KindUpdate }
-func (*Adjust) Kind() Kind      { return KindAdjust }
-func (*Freeze) Kind() Kind      { return KindFreeze }
-func (*SetSettings) Kind() Kind { return KindSettings }
-func (*FlushMark) Kind() Kind   { return KindFlushMark }
-func (*FlushSpan) Kind() Kind   { return KindFlushSpan }
-func (*RaiseEpoch) Kind() Kind  { return KindRaiseEpoch }
-func (*HashMark) Kind() Kind    { return KindHashMark }
-func (*RaiseLevel) Kind() Kind  { return KindRaiseLevel }
+func (*Place) Kind() Kind        { return KindPlace }
+func (*Confirm) Kind() Kind      { return KindConfirm }
+func (*Cancel) Kind() Kind       { return KindCancel }
+func (*Return) Kind() Kind       { return KindReturn }
+func (*Fence) Kind() Kind        { return KindFence }
+func (*Expire) Kind() Kind       { return KindExpire }
+func (*Init) Kind() Kind         { return KindInit }
+func (*OpenTerm) Kind() Kind     { return KindOpenTerm }
+func (*Create) Kind() Kind       { return KindCreate }
+func (*Update) Kind() Kind       { return KindUpdate }
+func (*Adjust) Kind() Kind       { return KindAdjust }
+func (*Freeze) Kind() Kind       { return KindFreeze }
+func (*SetSettings) Kind() Kind  { return KindSettings }
+func (*FlushMark) Kind() Kind    { return KindFlushMark }
+func (*FlushSpan) Kind() Kind    { return KindFlushSpan }
+func (*RaiseEpoch) Kind() Kind   { return KindRaiseEpoch }
+func (*HashMark) Kind() Kind     { return KindHashMark }
+func (*RaiseLevel) Kind() Kind   { return KindRaiseLevel }
+func (*Pay) Kind() Kind          { return KindPay }
+func (*MarkRefunded) Kind() Kind { return KindMarkRefunded }
+func (*Amend) Kind() Kind        { return KindAmend }
 
 // Head returns nil for internal commands.
 func (*Expire) Head() *Meta     { return nil }
@@ -201,15 +236,39 @@ func (*HashMark) Head() *Meta   { return nil }
 func (*RaiseLevel) Head() *Meta { return nil }
 
 // Partition returns the partition of the command's SKU.
-func (c *Place) Partition() Partition   { return PartitionOf(c.SKU) }
-func (c *Confirm) Partition() Partition { return c.Order.Partition }
-func (c *Cancel) Partition() Partition  { return c.Order.Partition }
-func (c *Return) Partition() Partition  { return c.Order.Partition }
-func (c *Fence) Partition() Partition   { return PartitionOf(c.SKU) }
-func (c *Create) Partition() Partition  { return PartitionOf(c.Spec.SKU) }
-func (c *Update) Partition() Partition  { return PartitionOf(c.SKU) }
-func (c *Adjust) Partition() Partition  { return PartitionOf(c.SKU) }
-func (c *Freeze) Partition() Partition  { return PartitionOf(c.SKU) }
+func (c *Place) Partition() Partition        { return PartitionOf(c.SKU) }
+func (c *Confirm) Partition() Partition      { return c.Order.Partition }
+func (c *Cancel) Partition() Partition       { return c.Order.Partition }
+func (c *Return) Partition() Partition       { return c.Order.Partition }
+func (c *Pay) Partition() Partition          { return c.Order.Partition }
+func (c *MarkRefunded) Partition() Partition { return c.Order.Partition }
+func (c *Amend) Partition() Partition        { return c.Order.Partition }
+func (c *Fence) Partition() Partition        { return PartitionOf(c.SKU) }
+func (c *Create) Partition() Partition       { return PartitionOf(c.Spec.SKU) }
+func (c *Update) Partition() Partition       { return PartitionOf(c.SKU) }
+func (c *Adjust) Partition() Partition       { return PartitionOf(c.SKU) }
+func (c *Freeze) Partition() Partition       { return PartitionOf(c.SKU) }
+
+// OrderOf returns the order that a command or query addresses, if any.
+func OrderOf(r any) (OrderID, bool) {
+	switch r := r.(type) {
+	case *Confirm:
+		return r.Order, true
+	case *Cancel:
+		return r.Order, true
+	case *Return:
+		return r.Order, true
+	case *Pay:
+		return r.Order, true
+	case *MarkRefunded:
+		return r.Order, true
+	case *Amend:
+		return r.Order, true
+	case *GetOrder:
+		return r.Order, true
+	}
+	return OrderID{}, false
+}
 
 func (m *Meta) late(now Time) bool { return m.Deadline != 0 && now >= m.Deadline }
 

@@ -54,6 +54,16 @@ func (q *deadlineQueue) first() (queueEntry, bool) {
 	return q.chunks[0].at(0), true
 }
 
+// firstCurrent is like first, but drops stale entries before it.
+func (q *deadlineQueue) firstCurrent(current func(queueEntry) bool) (queueEntry, bool) {
+	for {
+		if e, ok := q.first(); !ok || current(e) {
+			return e, ok
+		}
+		q.pop()
+	}
+}
+
 func (q *deadlineQueue) pop() {
 	c := q.chunks[0]
 	c.entries = c.entries[1:]

@@ -1,6 +1,6 @@
 // Package stock is the deterministic state machine that sells limited stock. It has no clock, I/O,
 // goroutines or randomness, and no result depends on map order. So the same log produces the same
-// outcomes and state on every replica. R1 to R27 refer to the rules in docs/protocol.md.
+// outcomes and state on every replica. R1 to R28 refer to the rules in docs/protocol.md.
 //
 // A [Book] is the state of a shard and holds one [Ledger] per SKU. An order passes through the
 // package three times:
@@ -18,6 +18,7 @@
 //   - An idempotency key has deducted stock at most once.
 //   - No accepted order exceeded its user's limit.
 //   - Order states have only moved forward.
+//   - A payment has one result: it bought its order, or a refund is due.
 //
 // Callers validate client input first ([CheckText], [CheckKey], [Spec.Check]), and apply each
 // ledger's commands in log order from one goroutine. Inside the package, a check returns a zero

@@ -1,6 +1,10 @@
 package stock
 
-import "github.com/cespare/xxhash/v2"
+import (
+	"cmp"
+
+	"github.com/cespare/xxhash/v2"
+)
 
 // NextDue returns the earliest payment deadline, at which the leader must propose an Expire.
 func (l *Ledger) NextDue() (Time, bool) {
@@ -42,51 +46,80 @@ func (l *Ledger) expire() Outcome {
 	return Outcome{Code: OK}
 }
 
-// evict drops settled orders that are flushed and past retention, oldest change first (R27). The
-// SKU's counters and the users' totals stay.
-func (l *Ledger) evict(flushed uint64) Outcome {
+// evict drops settled orders and refunds that are flushed and past their retention (R27). The SKU's
+// counters and the users' totals stay. See FlushSpan for early.
+func (l *Ledger) evict(flushed uint64, early bool) Outcome {
 	if l.broken {
 		return refuse(Frozen)
 	}
 	l.evictAdjusts()
 	for n := int64(0); n < l.settings.EvictBatch; n++ {
-		counter, ok := l.nextEvictable(l.now, flushed)
-		if !ok {
+		q := l.nextEvictable(l.now, flushed, early)
+		if q == nil {
 			break
 		}
-		l.settled.pop()
-		l.drop(counter)
+		e, _ := q.first()
+		q.pop()
+		if q == &l.sales && l.level >= LevelPayments {
+			l.maybeSold = max(l.maybeSold, e.counter)
+			if l.now < e.at.Add(l.soldRetention()) {
+				l.journal.transitions.EvictedEarly++
+			}
+		}
+		l.drop(e.counter)
 	}
+	l.evictRefunds(flushed)
 	return Outcome{Code: OK}
 }
 
-// nextEvictable returns the oldest settled order if it can be evicted.
-func (l *Ledger) nextEvictable(now Time, flushed uint64) (counter uint64, ok bool) {
-	if l.spec.ClosesAt != 0 && now < l.spec.ClosesAt {
-		return 0, false
+// soldRetention returns how long sold orders and refunds stay after their last change.
+func (l *Ledger) soldRetention() int64 {
+	if l.level < LevelPayments {
+		return l.settings.RetentionMS
 	}
-	for {
-		e, ok := l.settled.first()
-		if !ok {
-			return 0, false
-		}
-		if !l.stillSettled(e) {
-			l.settled.pop()
-			continue
-		}
-		r := l.find(e.counter)
-		durable := r.version <= flushed || r.state == stateFence
-		return e.counter, durable && e.at.Add(l.settings.RetentionMS) <= now
-	}
+	return max(l.settings.RetentionMS, cmp.Or(l.settings.SoldRetentionMS, DefaultSoldRetentionMS))
 }
 
-// Evictable reports whether a FlushMark would evict an order or an adjustment.
-func (l *Ledger) Evictable(now Time, flushed uint64) bool {
+func (l *Ledger) evictionQueue(r *row) *deadlineQueue {
+	if r.sold() {
+		return &l.sales
+	}
+	return &l.settled
+}
+
+// nextEvictable finds the settled order whose retention ends first. If that order can be evicted,
+// it returns the queue that starts with it, and otherwise nil.
+func (l *Ledger) nextEvictable(now Time, flushed uint64, early bool) *deadlineQueue {
+	if l.spec.ClosesAt != 0 && now < l.spec.ClosesAt {
+		return nil
+	}
+	q, retention := &l.settled, l.settings.RetentionMS
+	next, ok := q.firstCurrent(l.stillSettled)
+	next.at = next.at.Add(retention)
+	if sale, found := l.sales.firstCurrent(l.stillSold); found {
+		if !early {
+			retention = l.soldRetention()
+		}
+		if sale.at = sale.at.Add(retention); !ok || sale.before(next) {
+			q, next, ok = &l.sales, sale, true
+		}
+	}
+	if !ok || next.at > now {
+		return nil
+	}
+	if r := l.find(next.counter); r.version <= flushed || r.state == stateFence {
+		return q
+	}
+	return nil
+}
+
+// Evictable reports whether a FlushSpan would evict an order, an adjustment or a refund.
+func (l *Ledger) Evictable(now Time, flushed uint64, early bool) bool {
 	if l.broken {
 		return false
 	}
-	_, ok := l.nextEvictable(now, flushed)
-	return ok || l.adjustExpired(now)
+	_, refund := l.nextEvictableRefund(now, flushed)
+	return refund || l.nextEvictable(now, flushed, early) != nil || l.adjustExpired(now)
 }
 
 // drop removes a row, its key and the keys of its returns.
@@ -105,18 +138,35 @@ func (l *Ledger) drop(counter uint64) {
 	}
 	delete(l.lastReturn, counter)
 	l.rows.drop(counter - 1)
+	for _, i := range l.refundsOf[counter] {
+		l.queueRefund(i)
+	}
 }
 
+// compactQueues keeps each queue below about twice its rows, plus compactSlack. The two eviction
+// queues each get the allowance of all settled rows.
 func (l *Ledger) compactQueues() {
 	l.due.compact(l.waiting, l.stillDue)
-	l.settled.compact(int64(l.rows.live())-l.waiting, l.stillSettled)
+	if settled := int64(l.rows.live()) - l.waiting; int64(max(l.settled.len(), l.sales.len())) > 2*settled {
+		l.settled.compact(settled, l.stillSettled)
+		l.sales.compact(settled, l.stillSold)
+	}
 }
 
-func (l *Ledger) stillDue(e queueEntry) bool { return l.rows.state(e.counter - 1).pending() }
+// stillDue unpacks only an amended order, which may have entries for its earlier deadlines.
+func (l *Ledger) stillDue(e queueEntry) bool {
+	b, _ := l.rows.packed(e.counter - 1)
+	return b != nil && b.state().pending() && (!b.amended() || l.find(e.counter).expires == e.at)
+}
 
 func (l *Ledger) stillSettled(e queueEntry) bool {
 	r := l.find(e.counter)
-	return r.state != 0 && r.updated == e.at
+	return r.state != 0 && !r.sold() && r.updated == e.at
+}
+
+func (l *Ledger) stillSold(e queueEntry) bool {
+	r := l.find(e.counter)
+	return r.sold() && r.updated == e.at
 }
 
 // reschedule queues the earliest payment deadline of an attached ledger.
@@ -181,21 +231,21 @@ const evictOrders = 8192
 
 // Evictable scans up to limit ledgers after SKU number start. It returns the span of ledgers with
 // evictable orders, or nil, and the start of the next scan, which wraps to 0.
-func (b *Book) Evictable(now Time, flushed uint64, start uint32, limit int) (span *FlushSpan, next uint32) {
+func (b *Book) Evictable(now Time, flushed uint64, early bool, start uint32, limit int) (span *FlushSpan, next uint32) {
 	n, orders := uint32(len(b.slots)), int64(0)
 	for i := start; i < n; i++ {
 		if int(i-start) == limit || orders >= evictOrders {
 			return span, i
 		}
 		l := b.slots[i].ledger
-		if l == nil || !l.Evictable(now, flushed) {
+		if l == nil || !l.Evictable(now, flushed, early) {
 			continue
 		}
 		if span == nil {
-			span = &FlushSpan{Index: flushed, First: i + 1}
+			span = &FlushSpan{Index: flushed, First: i + 1, Early: early}
 		}
 		span.Last = i + 1
-		orders += min(int64(l.settled.len()), l.settings.EvictBatch)
+		orders += min(int64(l.settled.len()+l.sales.len()+l.orphans.len()), l.settings.EvictBatch)
 	}
 	return span, 0
 }

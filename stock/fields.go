@@ -15,11 +15,30 @@ import (
 func (c *Codec) message(m any) {
 	switch m := m.(type) {
 	case *Place:
-		c.keyed(KindPlace, &m.Meta, 4)
+		const longHeader = mpFixArray | 10
+		long := m.HoldTTLMS != 0 || c.off < len(c.in) && c.in[c.off] == longHeader
+		c.keyed(KindPlace, &m.Meta, 4+byte(bit(long)))
 		c.Text(&m.SKU, MaxNameBytes)
 		c.Text(&m.User, MaxNameBytes)
 		c.Int(&m.Qty)
 		c.Text(&m.ClientRef, MaxClientRefBytes)
+		if long {
+			c.Int(&m.HoldTTLMS)
+			c.Check(m.HoldTTLMS != 0, needlessLongForm)
+		}
+	case *Pay:
+		c.keyed(KindPay, &m.Meta, 2)
+		c.orderID(&m.Order)
+		c.Text(&m.PaymentID, MaxNameBytes)
+	case *MarkRefunded:
+		c.keyed(KindMarkRefunded, &m.Meta, 2)
+		c.orderID(&m.Order)
+		c.Text(&m.PaymentID, MaxNameBytes)
+	case *Amend:
+		c.keyed(KindAmend, &m.Meta, 3)
+		c.orderID(&m.Order)
+		c.Time(&m.ExpiresAt)
+		c.Int(&m.Qty)
 	case *Confirm:
 		c.keyed(KindConfirm, &m.Meta, 2)
 		c.orderID(&m.Order)
@@ -57,6 +76,8 @@ func (c *Codec) message(m any) {
 		c.stop(fmt.Errorf("%w: %T", ErrUnknownCommand, m))
 	}
 }
+
+const needlessLongForm = "long form without its fields"
 
 // kind encodes or decodes the start of a message with the given number of fields, at most 14.
 func (c *Codec) kind(k Kind, fields byte) {
@@ -167,21 +188,24 @@ func (s *commandSlabs) newMessage(k Kind, left int) any {
 func construct[T any]() any { return new(T) }
 
 var constructors = [math.MaxUint8 + 1]func() any{
-	KindInit:       construct[Init],
-	KindOpenTerm:   construct[OpenTerm],
-	KindCreate:     construct[Create],
-	KindUpdate:     construct[Update],
-	KindAdjust:     construct[Adjust],
-	KindFreeze:     construct[Freeze],
-	KindSettings:   construct[SetSettings],
-	KindFlushMark:  construct[FlushMark],
-	KindFlushSpan:  construct[FlushSpan],
-	KindRaiseLevel: construct[RaiseLevel],
-	KindHashMark:   construct[HashMark],
-	KindRaiseEpoch: construct[RaiseEpoch],
-	kindGetOrder:   construct[GetOrder],
-	kindGetOutcome: construct[GetOutcome],
-	kindGetSKU:     construct[GetSKU],
+	KindPay:          construct[Pay],
+	KindMarkRefunded: construct[MarkRefunded],
+	KindAmend:        construct[Amend],
+	KindInit:         construct[Init],
+	KindOpenTerm:     construct[OpenTerm],
+	KindCreate:       construct[Create],
+	KindUpdate:       construct[Update],
+	KindAdjust:       construct[Adjust],
+	KindFreeze:       construct[Freeze],
+	KindSettings:     construct[SetSettings],
+	KindFlushMark:    construct[FlushMark],
+	KindFlushSpan:    construct[FlushSpan],
+	KindRaiseLevel:   construct[RaiseLevel],
+	KindHashMark:     construct[HashMark],
+	KindRaiseEpoch:   construct[RaiseEpoch],
+	kindGetOrder:     construct[GetOrder],
+	kindGetOutcome:   construct[GetOutcome],
+	kindGetSKU:       construct[GetSKU],
 }
 
 // peekMessage returns an empty message of the kind that comes next, or nil after an error.
@@ -219,8 +243,8 @@ func AppendRequest(b []byte, r Request) ([]byte, error) {
 
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
-	c.Array(5)
-	Uint(c, &o.Code, Internal)
+	long := c.Grown(5, 1, o.Refund != nil)
+	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1
 	if Uint(c, &flags, 3); c.decoding {
@@ -235,6 +259,20 @@ func (c *Codec) Outcome(o *Outcome) {
 	if present(c, &o.Detail) {
 		c.detail(o.Detail)
 	}
+	if long && present(c, &o.Refund) {
+		c.refund(o.Refund)
+	}
+	c.Check(long == (o.Refund != nil), needlessLongForm)
+}
+
+func (c *Codec) refund(f *Refund) {
+	c.Array(6)
+	c.orderID(&f.Order)
+	c.Text(&f.PaymentID, MaxNameBytes)
+	Uint(c, &f.Reason, math.MaxUint8)
+	c.Time(&f.DueAt)
+	c.Time(&f.RefundedAt)
+	Uint(c, &f.Version, math.MaxUint64)
 }
 
 func bit(v bool) uint64 {
@@ -268,7 +306,7 @@ func (c *Codec) order(o *Order) {
 }
 
 func (c *Codec) sku(s *SKU) {
-	c.Array(16)
+	long := c.Grown(16, 2, s.MaxHoldMS|s.LatePaymentMS != 0)
 	c.Text(&s.SKU, MaxNameBytes)
 	c.Int(&s.Stock)
 	Uint(c, &s.Mode, math.MaxUint8)
@@ -285,6 +323,11 @@ func (c *Codec) sku(s *SKU) {
 	c.Bool(&s.Frozen)
 	c.Bool(&s.Broken)
 	Uint(c, &s.Version, math.MaxUint64)
+	if long {
+		c.Int(&s.MaxHoldMS)
+		c.Int(&s.LatePaymentMS)
+		c.Check(s.MaxHoldMS|s.LatePaymentMS != 0, needlessLongForm)
+	}
 }
 
 const maxDiffers = 32
@@ -312,7 +355,7 @@ func (c *Codec) detail(d *Detail) {
 }
 
 func (c *Codec) row(r *row) {
-	c.Array(15)
+	long := c.Grown(15, 2, r.amended())
 	Uint(c, &r.state, stateFence)
 	Uint(c, &r.epoch, math.MaxUint16)
 	Uint(c, &r.user, math.MaxUint32)
@@ -330,6 +373,11 @@ func (c *Codec) row(r *row) {
 	c.Time(&r.updated)
 	Uint(c, &r.version, math.MaxUint64)
 	Uint(c, &r.firstVersion, math.MaxUint64)
+	if long {
+		c.Int(&r.placedQty)
+		c.Time(&r.placedExpires)
+		c.Check(r.amended(), needlessLongForm)
+	}
 }
 
 func (c *Codec) user(u *userRow) {
@@ -351,4 +399,16 @@ func (c *Codec) returnRecord(r *returnRecord) {
 	c.Int(&r.total)
 	c.Time(&r.at)
 	Uint(c, &r.version, math.MaxUint64)
+}
+
+func (c *Codec) refundRecord(f *refundRecord) {
+	c.Array(8)
+	Uint(c, &f.epoch, math.MaxUint16)
+	Uint(c, &f.counter, MaxOrders)
+	c.Text(&f.paymentID, MaxNameBytes)
+	Uint(c, &f.caller, math.MaxUint32)
+	Uint(c, &f.reason, RefundTooLate)
+	c.Time(&f.due)
+	c.Time(&f.refunded)
+	Uint(c, &f.version, math.MaxUint64)
 }

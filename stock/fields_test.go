@@ -35,13 +35,19 @@ func everyOutcome() (outs []Outcome) {
 	return append(outs, full, Outcome{Code: OK, Order: full.Order}, Outcome{Code: Internal, SKU: full.SKU}, Outcome{Code: Overloaded, Detail: full.Detail})
 }
 
-// fill gives every field a distinct value, to expose omitted or swapped fields.
+// fill gives every field a distinct value, to expose omitted or swapped fields. It skips the fields
+// of later levels, which have their own golden files.
 func fill(v reflect.Value, last *int64) {
 	*last++
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			fill(v.Field(i), last)
+			switch f := v.Type().Field(i); {
+			case f.Name == "Unconfirmed":
+				v.Field(i).SetBool(true)
+			case f.Tag.Get("level") == "":
+				fill(v.Field(i), last)
+			}
 		}
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
@@ -125,7 +131,7 @@ func TestWireRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		request := drawRequest(t)
 		full := everyOutcome()[rapid.IntRange(0, 4).Draw(t, "outcome")]
-		full.Code = Code(rapid.IntRange(int(OK), int(Internal)).Draw(t, "code"))
+		full.Code = Code(rapid.IntRange(int(OK), int(MaxCode)).Draw(t, "code"))
 		b, err := AppendRequest(appendArrayHeader(nil, 2), request)
 		if err != nil {
 			t.Fatal(err)
@@ -171,7 +177,7 @@ func TestEncoderEnforcesDecoderLimits(t *testing.T) {
 		}
 	}
 	for i, o := range []Outcome{
-		{}, {Code: Internal + 1}, {Code: OK, Order: &Order{User: long}}, {Code: OK, SKU: &SKU{Spec: Spec{SKU: long}}},
+		{}, {Code: MaxCode + 1}, {Code: OK, Order: &Order{User: long}}, {Code: OK, SKU: &SKU{Spec: Spec{SKU: long}}},
 		{Code: OK, Detail: &Detail{Reason: long}}, {Code: OK, Detail: &Detail{Differs: make([]string, maxDiffers+1)}},
 	} {
 		c := NewEncoder(nil)
@@ -192,6 +198,7 @@ func TestEncoderEnforcesDecoderLimits(t *testing.T) {
 func FuzzWire(f *testing.F) {
 	golden := wireMessage(f, everyRequest(), everyOutcome())
 	f.Add(golden, uint8(len(everyRequest())))
+	f.Add(wireMessage(f, paymentRequests(), paymentOutcomes()), uint8(len(paymentRequests())))
 	for _, r := range everyRequest() {
 		f.Add(wireMessage(f, []Request{r}, nil), uint8(1))
 	}
@@ -409,7 +416,7 @@ func FuzzDecodeProposal(f *testing.F) {
 	golden := sealed(f, everyCommand())
 	f.Add(golden)
 	f.Add(golden[payloadAt:])
-	for _, c := range append(everyCommand().Commands, laterCommands().Commands...) {
+	for _, c := range slices.Concat(everyCommand().Commands, laterCommands().Commands, paymentCommands()) {
 		f.Add(sealed(f, Proposal{Header: Header{Term: 1}, Commands: []Command{c, c}})[payloadAt:])
 	}
 	f.Add(framedCommands(1, "\x92\x10\x93\x01\xdd\x7f\xff\xff\xff")[payloadAt:])

@@ -1,6 +1,10 @@
 package stock
 
-import "github.com/cespare/xxhash/v2"
+import (
+	"cmp"
+
+	"github.com/cespare/xxhash/v2"
+)
 
 // A shard's hash is the hash of its head plus the sum of its ledgers' hashes (R24). Every change
 // updates the hashes of tables and lists incrementally, and every snapshot recomputes them. Indexes
@@ -38,14 +42,15 @@ func (l *Ledger) Hash() uint64 {
 
 // listHashes holds the inputs of a ledger's hash that are not in its head.
 type listHashes struct {
-	// refusals is set from LevelRefusals on. Lower levels are not broadcast to ledgers.
-	refusals                bool
+	// levels counts the levels from LevelRefusals on. Lower levels are not broadcast to ledgers.
+	levels                  uint16
 	adjusts, memory         int
 	adjustsHash, memoryHash chain
 }
 
 func (l *Ledger) listHashes() listHashes {
-	return listHashes{l.level >= LevelRefusals, len(l.adjusts), len(l.outcomes.list), l.adjustsHash, l.outcomes.hash}
+	levels := max(l.level, LevelHashMarks) - LevelHashMarks
+	return listHashes{levels, len(l.adjusts), len(l.outcomes.list), l.adjustsHash, l.outcomes.hash}
 }
 
 func (h *ledgerHead) hash(callers []string, of listHashes) uint64 {
@@ -54,12 +59,13 @@ func (h *ledgerHead) hash(callers []string, of listHashes) uint64 {
 	d.spec(&h.Spec)
 	d.spec(&h.Creation)
 	d.settings(&h.Settings)
-	d.words(bit(h.Frozen), bit(h.Broken), bit(of.refusals))
+	d.words(bit(h.Frozen), bit(h.Broken), uint64(of.levels))
 	d.ints(h.Available, h.Held, h.Sold, int64(h.Now), h.Waiting)
 	d.words(h.Index, h.Version, h.Rows, h.Users, h.Returns, h.Tables)
 	d.words(uint64(of.adjusts), uint64(of.adjustsHash), uint64(of.memory), uint64(of.memoryHash))
 	d.words(uint64(len(callers)))
 	d.texts(callers...)
+	d.added(int64(h.Refunds), int64(h.MaybeSold))
 	return uint64(d)
 }
 
@@ -92,7 +98,7 @@ func (l *LedgerCut) hash() uint64 {
 	h := l.head
 	h.Tables = l.tablesHash()
 	return h.hash(h.Callers,
-		listHashes{l.lists.refusals, len(h.Adjusts), len(h.Memory), chainOf(h.Adjusts), chainOf(h.Memory)})
+		listHashes{l.lists.levels, len(h.Adjusts), len(h.Memory), chainOf(h.Adjusts), chainOf(h.Memory)})
 }
 
 func (l *LedgerCut) tablesHash() (sum uint64) {
@@ -105,6 +111,9 @@ func (l *LedgerCut) tablesHash() (sum uint64) {
 	}
 	for i, r := range yielding(l.returns.all(), l.yield) {
 		sum += r.hash(i)
+	}
+	for i, f := range yielding(l.refunds.all(), l.yield) {
+		sum += f.hash(i)
 	}
 	return sum
 }
@@ -121,6 +130,13 @@ func (d *digest) words(values ...uint64) {
 func (d *digest) ints(values ...int64) {
 	for _, v := range values {
 		d.words(uint64(v))
+	}
+}
+
+// added hashes the fields of a later level. While all are zero, the hash stays as it was before.
+func (d *digest) added(values ...int64) {
+	if cmp.Or(values...) != 0 {
+		d.ints(values...)
 	}
 }
 
@@ -170,10 +186,12 @@ func (d *digest) spec(s *Spec) {
 	d.texts(s.SKU)
 	d.ints(s.Stock, int64(s.Mode), s.HoldTTLMS, s.LimitPerUser, s.MaxQty, int64(s.OpensAt), int64(s.ClosesAt))
 	d.words(bit(s.Hot))
+	d.added(s.MaxHoldMS, s.LatePaymentMS)
 }
 
 func (d *digest) settings(s *Settings) {
 	d.ints(s.RetentionMS, s.MaxOpenOrders, s.ExpiryBatch, s.EvictBatch)
+	d.added(s.SoldRetentionMS)
 }
 
 func (d *digest) sku(s *SKU) {

@@ -114,7 +114,7 @@ func TestHashCoversEveryField(t *testing.T) {
 // Rows have fields that reflection may read but not set.
 func TestHashCoversEveryRow(t *testing.T) {
 	order := func(change func(*row)) uint64 {
-		r := row{key: []byte("k"), clientRef: []byte("c"), paymentID: []byte("p"), qty: 9, returned: 1, state: StateHeld}
+		r := row{key: []byte("k"), clientRef: []byte("c"), paymentID: []byte("p"), qty: 9, returned: 1, state: StateHeld, placedQty: 9}
 		change(&r)
 		return r.hash(1)
 	}
@@ -134,6 +134,7 @@ func TestHashCoversEveryRow(t *testing.T) {
 		func(r *row) { r.confirmed++ }, func(r *row) { r.ended++ }, func(r *row) { r.expires++ }, func(r *row) { r.updated++ },
 		func(r *row) { r.firstVersion++ }, func(r *row) { r.version++ }, func(r *row) { r.user++ }, func(r *row) { r.caller++ },
 		func(r *row) { r.epoch++ }, func(r *row) { r.state = StateExpired },
+		func(r *row) { r.placedQty++ }, func(r *row) { r.placedExpires++ },
 	}
 	users := []func(*userRow){func(*userRow) {}, func(p *userRow) { p.name = []byte("v") }, func(p *userRow) { p.used++ }}
 	returns := []func(*returnRecord){
@@ -145,6 +146,20 @@ func TestHashCoversEveryRow(t *testing.T) {
 	distinct(t, "row", rows, order, reflect.TypeFor[row]().NumField()+2)
 	distinct(t, "user", users, user, reflect.TypeFor[userRow]().NumField()+1)
 	distinct(t, "return", returns, back, reflect.TypeFor[returnRecord]().NumField()+1)
+}
+
+func TestHashCoversEveryRefund(t *testing.T) {
+	type record = refundRecord
+	changes := []func(*record){
+		func(*record) {}, func(f *record) { f.paymentID = "q" }, func(f *record) { f.counter++ }, func(f *record) { f.due++ },
+		func(f *record) { f.refunded++ }, func(f *record) { f.version++ }, func(f *record) { f.caller++ }, func(f *record) { f.epoch++ },
+		func(f *record) { f.reason++ },
+	}
+	distinct(t, "refund", changes, func(change func(*record)) uint64 {
+		f := record{paymentID: "p", counter: 2}
+		change(&f)
+		return f.hash(1)
+	}, reflect.TypeFor[record]().NumField()+1)
 }
 
 // distinct requires one change per field and a different hash for each change.

@@ -26,7 +26,7 @@ type Journal struct {
 // SetJournalLimit limits the entries of the shard's journal and of journals forked from it.
 func (b *Book) SetJournalLimit(max int) { b.journal.max = max }
 
-// record adds an entry. Counter 0 means the SKU itself.
+// record adds an entry for an order or one of its refunds. Counter 0 means the SKU itself.
 func (j *Journal) record(index uint64, number uint32, counter uint64) {
 	if j.changes.n >= j.max {
 		j.reset(index)
@@ -63,7 +63,7 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 	last := uint64(0)
 	for i := j.changes.search(func(n changeRef) bool { return n.index > s.Since }); i < j.changes.n; i++ {
 		n := j.changes.at(i)
-		if len(out.Orders)+len(touched) >= s.Limit && n.index != last {
+		if len(out.Orders)+len(out.Refunds)+len(touched) >= s.Limit && n.index != last {
 			out.UpTo = n.index - 1
 			break
 		}
@@ -76,6 +76,11 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 		// A row that changed again has a later entry.
 		if r := l.find(uint64(n.counter)); r.state != 0 && r.version == n.index {
 			out.Orders = append(out.Orders, *l.view(uint64(n.counter), &r))
+		}
+		for _, at := range l.refundsOf[uint64(n.counter)] {
+			if f := l.refunds.at(at); f.version == n.index {
+				out.Refunds = append(out.Refunds, *l.viewRefund(f))
+			}
 		}
 	}
 	for _, l := range touched {
@@ -101,6 +106,11 @@ func (j *Journal) rebuild(since uint64, all func(func(*Ledger))) {
 		for i, r := range l.rows.all() {
 			if r.version > since && r.state != stateFence {
 				found = append(found, changeRef{r.version, uint32(i + 1), l.number})
+			}
+		}
+		for _, f := range l.refunds.all() {
+			if f.version > since {
+				found = append(found, changeRef{f.version, uint32(f.counter), l.number})
 			}
 		}
 	})
@@ -151,10 +161,14 @@ func sortChanges(refs []changeRef) []changeRef {
 // Changes are the rows of a shard that changed after an index, for storage.
 type Changes struct {
 	// UpTo guarantees that every row last changed in (Since, UpTo] is included. Rows may be newer.
-	UpTo   uint64
-	Orders []Order
-	SKUs   []SKU
+	UpTo    uint64
+	Orders  []Order
+	SKUs    []SKU
+	Refunds []Refund
 }
+
+// Rows returns the number of rows.
+func (c *Changes) Rows() int { return len(c.Orders) + len(c.SKUs) + len(c.Refunds) }
 
 // Changes returns the changed rows of the attached ledgers.
 func (b *Book) Changes(s Span) Changes {
@@ -243,6 +257,8 @@ func (s *changeList) add(more []changeRef) {
 type Transitions struct {
 	// Returned includes partial returns.
 	Accepted, Confirmed, Cancelled, Expired, Returned int64
+	// EvictedEarly counts sold orders that left memory before the end of their retention.
+	RefundsDue, EvictedEarly int64
 	// FirstDue is the earliest deadline of the expired orders, or 0.
 	FirstDue Time
 }

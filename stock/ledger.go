@@ -34,7 +34,7 @@ type Ledger struct {
 	*tables
 	outcomes outcomeCache
 
-	// hash is the incremental sum of the hashes of all rows, users and returns (R24).
+	// hash is the incremental sum of the hashes of all rows, users, returns and refunds (R24).
 	hash    uint64
 	journal *Journal
 }
@@ -59,6 +59,9 @@ func (l *Ledger) Name() string { return l.spec.SKU }
 // Number returns the SKU's number in its shard.
 func (l *Ledger) Number() uint32 { return l.number }
 
+// Level returns the feature level that the ledger follows. It may be 0 below LevelRefusals.
+func (l *Ledger) Level() uint16 { return l.level }
+
 // Hot reports whether the spec requests a dedicated actor.
 func (l *Ledger) Hot() bool { return l.spec.Hot }
 
@@ -76,23 +79,31 @@ type tables struct {
 	rows    rows
 	users   userTable
 	returns pages[returnRecord]
+	refunds pages[refundRecord]
 	adjusts []*adjustment
 	callers []string
 
 	adjustsHash chain
+	// maybeSold is the highest counter of an order that may have been sold and is not in memory.
+	// It is 0 below LevelPayments.
+	maybeSold uint64
 
 	// The remaining fields are derived from the tables above.
-	keys       index                // (caller, key) -> counter
-	names      index                // user name -> user number + 1
-	returnKeys map[scopedKey]uint64 // (caller, key) -> position in returns
-	lastReturn map[uint64]uint64    // counter -> position in returns + 1
-	adjustAt   map[outcomeKey]*adjustment
-	callerAt   map[string]uint32 // nil up to fewCallers
-	uses       []callerUse       // by caller
-	// due sorts pending orders by deadline, and settled sorts the other rows by last change. Both
-	// may hold stale entries: stale <= valid + compactSlack, approximately.
-	due, settled deadlineQueue
-	expiring     expiringUnits
+	keys        index                // (caller, key) -> counter
+	names       index                // user name -> user number + 1
+	returnKeys  map[scopedKey]uint64 // (caller, key) -> position in returns
+	lastReturn  map[uint64]uint64    // counter -> position in returns + 1
+	adjustAt    map[outcomeKey]*adjustment
+	callerAt    map[string]uint32   // nil up to fewCallers
+	uses        []callerUse         // by caller
+	refundsOf   map[uint64][]uint64 // counter -> ascending positions in refunds
+	liveRefunds int64
+	// due sorts pending orders by deadline. sales sorts confirmed and returned orders by last
+	// change, and settled the other rows. All may hold stale entries; see compactQueues.
+	due, sales, settled deadlineQueue
+	// orphans sorts the refunds whose order has left memory by last change, as position + 1.
+	orphans  deadlineQueue
+	expiring expiringUnits
 	// buf is scratch space for one command.
 	buf []byte
 	// orderSlab is set by Preallocate.
@@ -165,6 +176,7 @@ func (l *Ledger) Orders() []Order {
 func (l *Ledger) view(counter uint64, r *row) *Order {
 	o := l.viewAsPlaced(counter, r)
 	o.PaymentID, o.ReturnedQty, o.State = string(r.paymentID), r.returned, r.state
+	o.Qty, o.ExpiresAt = r.qty, r.expires
 	o.ConfirmedAt, o.UpdatedAt, o.Version = r.confirmed, r.updated, r.version
 	switch r.state {
 	case StateCancelled:
@@ -180,6 +192,7 @@ func (l *Ledger) view(counter uint64, r *row) *Order {
 // viewAsPlaced returns the order as the original reply showed it.
 func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
 	o := l.baseView(counter, r)
+	o.Qty, o.ExpiresAt = r.asPlaced()
 	// Allocate the three strings together.
 	at := len(l.buf)
 	l.buf = append(append(append(l.buf, l.users.get(uint64(r.user)).name...), r.key...), r.clientRef...)
@@ -191,7 +204,7 @@ func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
 	return o
 }
 
-// baseView is viewAsPlaced without User, Key and ClientRef.
+// baseView is viewAsPlaced for a new order, without User, Key and ClientRef.
 func (l *Ledger) baseView(counter uint64, r *row) *Order {
 	o := l.newOrder()
 	*o = Order{

@@ -217,7 +217,7 @@ func TestBrokenSKURefusesChanges(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, out.Code, k.want)
 		}
 	}
-	if now := *l.View(); now != was || len(l.adjusts) != 1 || l.Evictable(5000, 100) {
+	if now := *l.View(); now != was || len(l.adjusts) != 1 || l.Evictable(5000, 100, false) {
 		t.Errorf("it moved from %+v to %+v", was, now)
 	}
 	for i, o := range l.Orders() {
@@ -429,7 +429,7 @@ func TestIdleSKUsNeverWriteSharedTables(t *testing.T) {
 			w.Admit(l, 5, &Flight{Req: &Confirm{Order: id}})
 			w.Admit(l, 5, &Flight{Req: &Fence{SKU: "sku-0"}})
 		},
-		func() { b.NextDue(); b.TakeDue(9); b.ResetDue(); b.Evictable(9, 9, 0, 10); b.Hash() },
+		func() { b.NextDue(); b.TakeDue(9); b.ResetDue(); b.Evictable(9, 9, false, 0, 10); b.Hash() },
 		func() { b.Changes(Span{Limit: 10}); l.Orders(); l.Live(); l.View(); l.Availability() },
 		func() { b.Attach(b.Detach(1)) },
 	} {

@@ -1,4 +1,4 @@
-// This file changes existing orders: confirm, cancel and return.
+// This file changes existing orders: confirm, amend, cancel and return.
 
 package stock
 
@@ -23,23 +23,34 @@ func (l *Ledger) confirm(c *Confirm) Outcome {
 			return out
 		}
 	}
-	l.edit(c.Order.Counter, &r)
+	return l.sell(c.Order.Counter, &r, c.PaymentID)
+}
+
+// sell records the payment of an order. For an open or expired order, the caller has checked that
+// the units are available.
+func (l *Ledger) sell(counter uint64, r *row, paymentID string) Outcome {
+	l.edit(counter, r)
 	switch r.state {
 	case StateHeld:
 		l.held -= r.qty
+		l.waiting--
 	case StateOpen:
 		l.available -= r.qty
+		l.waiting--
+	case StateExpired:
+		l.available -= r.qty
+		l.addUsed(r.user, r.qty)
+		r.ended = 0
 	}
-	if r.pending() {
+	if !r.sold() {
 		l.sold += r.qty
 		l.version = l.index
-		l.waiting--
 		r.state, r.confirmed = StateConfirmed, l.now
 		l.journal.transitions.Confirmed++
 	}
-	r.paymentID = l.scratch(c.PaymentID)
-	l.save(c.Order.Counter, &r)
-	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
+	r.paymentID = l.scratch(paymentID)
+	l.save(counter, r)
+	return Outcome{Code: OK, Order: l.view(counter, r)}
 }
 
 // finalConfirm returns the outcome of a confirm if the order's state already determines it. An
@@ -52,6 +63,9 @@ func (l *Ledger) finalConfirm(c *Confirm, r *row) (Outcome, bool) {
 		return refuseWith(InvalidState, Detail{State: r.state}), true
 	case r.state == StateExpired:
 		return refuseWith(OrderExpired, Detail{ExpiredAt: r.ended}), true
+	case r.state == StateOpen && l.blockedByRefunds(c.Order, c.PaymentID),
+		r.state == StateReturned && len(r.paymentID) == 0 && l.level >= LevelPayments:
+		return refuseWith(InvalidState, Detail{State: r.state}), true
 	case r.pending() || len(r.paymentID) == 0:
 		return Outcome{}, false
 	case string(r.paymentID) == c.PaymentID:
@@ -76,6 +90,41 @@ func (l *Ledger) checkOpenOrder(c *Confirm, r *row) Outcome {
 	out := l.explain(code, "")
 	l.outcomes.rememberFor(c.Caller, key, c.Deadline, l.now, out)
 	return out
+}
+
+// amend extends the deadline or lowers the quantity. If it refuses one change, it makes neither.
+func (l *Ledger) amend(c *Amend) Outcome {
+	r := l.order(c.Order)
+	extends, lowers := c.ExpiresAt > r.expires, c.Qty > 0 && c.Qty < r.qty
+	switch {
+	case r.state == 0:
+		return refuse(OrderNotFound)
+	case !r.pending():
+		return refuseWith(InvalidState, Detail{State: r.state})
+	case l.broken:
+		return refuse(Frozen)
+	case c.late(l.now):
+		return refuse(DeadlineExceeded)
+	case l.now >= r.expires:
+		l.expireOrder(c.Order.Counter)
+		return refuseWith(InvalidState, Detail{State: StateExpired})
+	case extends && c.ExpiresAt > r.created.Add(l.spec.MaxHold()):
+		return l.holdAboveMax()
+	case !extends && !lowers:
+		return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
+	}
+	l.edit(c.Order.Counter, &r)
+	r.placedQty, r.placedExpires = r.asPlaced()
+	if extends {
+		r.expires = c.ExpiresAt
+		l.due.push(queueEntry{r.expires, c.Order.Counter})
+	}
+	if lowers {
+		l.free(&r, r.qty-c.Qty)
+		r.qty = c.Qty
+	}
+	l.save(c.Order.Counter, &r)
+	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
 }
 
 func (l *Ledger) cancel(c *Cancel) Outcome {
@@ -199,12 +248,17 @@ func (l *Ledger) replayReturn(c *Return) (Outcome, bool) {
 
 // release frees the units of a pending order. Call it between edit and save.
 func (l *Ledger) release(r *row, s State, ended Time) {
-	if r.state == StateHeld {
-		l.held -= r.qty
-		l.available += r.qty
-		l.version = l.index
-	}
+	l.free(r, r.qty)
 	r.state, r.ended = s, ended
 	l.waiting--
-	l.addUsed(r.user, -r.qty)
+}
+
+// free returns units of a pending order to the stock and to the user's limit.
+func (l *Ledger) free(r *row, units int64) {
+	if r.state == StateHeld {
+		l.held -= units
+		l.available += units
+		l.version = l.index
+	}
+	l.addUsed(r.user, -units)
 }

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -126,13 +127,17 @@ func copyOf(b *stock.Book) (*stock.Book, error) {
 
 func compareState(o *stocktest.Oracle, b *stock.Book) string {
 	var got []stock.Order
+	var refunds []stock.Refund
 	diff := ""
 	b.Each(func(l *stock.Ledger) {
-		got = append(got, l.Orders()...)
+		got, refunds = append(got, l.Orders()...), append(refunds, l.Refunds()...)
 		if d := stocktest.CompareSKUs(o.Counters(l.Name()), *l.View()); d != "" && diff == "" {
 			diff = d
 		}
 	})
+	if diff == "" && !slices.Equal(o.Refunds(), refunds) {
+		diff = fmt.Sprintf("refunds: want %+v, got %+v", o.Refunds(), refunds)
+	}
 	if diff == "" {
 		diff = stocktest.CompareOrders(o.Orders(), got)
 	}
@@ -189,11 +194,11 @@ func (p *replica) move() {
 func (p *replica) look(at stock.Position) {
 	p.book.NextDue()
 	p.book.TakeDue(at.Now)
-	p.book.Evictable(at.Now, at.Index, uint32(p.r.IntN(4)), 4)
+	p.book.Evictable(at.Now, at.Index, true, uint32(p.r.IntN(4)), 4)
 	p.book.Changes(stock.Span{Since: at.Index / 2, Limit: 3, Durable: at.Index / 3})
 	for _, l := range p.detached {
 		l.NextDue()
-		l.Evictable(at.Now, at.Index)
+		l.Evictable(at.Now, at.Index, false)
 		l.Changes(stock.Span{Since: at.Index / 2, Limit: 3, Applied: at.Index})
 	}
 }
@@ -217,9 +222,13 @@ func TestPlacementChangesNothing(t *testing.T) {
 	if testing.Short() {
 		n = min(n, 300)
 	}
+	checkPlacement(t, n, stocktest.Random)
+}
+
+func checkPlacement(t *testing.T, n uint64, random func(seed uint64, n int) []stocktest.Step) {
 	moved := 0
 	for seed := range n {
-		steps := stocktest.Random(seed, 80)
+		steps := random(seed, 80)
 		r := rand.New(rand.NewPCG(seed, 1))
 		plain := &replica{book: stock.NewBook()}
 		other := &replica{book: stock.NewBook(), detached: make(map[uint32]*stock.Ledger), r: r}

@@ -11,7 +11,8 @@ import (
 )
 
 // State is the state of an order. It only moves forward:
-// open or held -> confirmed | cancelled | expired, and confirmed -> returned.
+// open or held -> confirmed | cancelled | expired, confirmed -> returned, and by a late payment
+// expired -> confirmed.
 type State uint8
 
 const (
@@ -172,3 +173,6 @@ type Order struct {
 	// Version is the log index of the last change.
 	Version uint64
 }
+
+// PaidLate reports whether the order was confirmed after it had expired.
+func (o *Order) PaidLate() bool { return o.ExpiresAt != 0 && o.ConfirmedAt >= o.ExpiresAt }

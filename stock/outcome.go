@@ -9,13 +9,15 @@ type Outcome struct {
 	// Replayed marks the reply to a duplicate. It shows the original Order or SKU, except that a
 	// repeated Create shows the current SKU.
 	Replayed bool
-	Order    *Order
-	SKU      *SKU
-	// Detail is set for the refusals whose Code mentions it.
-	Detail *Detail
 	// Unconfirmed marks a refusal sent without a leadership check; a newer leader might have
 	// decided differently. Apply never sets it.
 	Unconfirmed bool `msgpack:"-"`
+	Order       *Order
+	SKU         *SKU
+	// Detail is set for the refusals whose Code mentions it.
+	Detail *Detail
+	// Refund is set by Pay and MarkRefunded. No remembered outcome has a refund.
+	Refund *Refund `msgpack:"-" level:"4"`
 }
 
 // Detail explains a refusal. Each Code documents the fields it sets.
@@ -115,6 +117,14 @@ const (
 	OutcomeUnknown
 	// Internal is a bug; treat the outcome as unknown.
 	Internal
+
+	// HoldAboveMax: the order would wait for longer than Detail.Limit milliseconds.
+	HoldAboveMax
+	// RefundNotFound: no refund is recorded for the payment.
+	RefundNotFound
+
+	// MaxCode is the highest code.
+	MaxCode = RefundNotFound
 )
 
 var codeNames = [...]string{
@@ -127,6 +137,7 @@ var codeNames = [...]string{
 	DuplicatePayment: "duplicate_payment", SKUExists: "sku_exists", InvalidValue: "invalid_value",
 	Overloaded: "overloaded", NoLeader: "no_leader", Draining: "draining", DeadlineExceeded: "deadline_exceeded",
 	OutcomeUnknown: "outcome_unknown", Internal: "internal",
+	HoldAboveMax: "hold_above_max", RefundNotFound: "refund_not_found",
 }
 
 // String returns the code's name in the API.

@@ -16,6 +16,10 @@ type row struct {
 
 	created, confirmed, ended, expires, updated Time
 
+	// placedQty and placedExpires are zero until an Amend changes qty or expires.
+	placedQty     int64
+	placedExpires Time
+
 	firstVersion, version uint64
 	user, caller          uint32
 	epoch                 uint16
@@ -27,6 +31,18 @@ func (r *row) pending() bool { return r.state.pending() }
 func (s State) pending() bool { return s == StateOpen || s == StateHeld }
 
 func (r *row) settled() bool { return r.state >= StateConfirmed }
+
+func (r *row) sold() bool { return r.state == StateConfirmed || r.state == StateReturned }
+
+func (r *row) amended() bool { return r.placedQty != 0 }
+
+// asPlaced returns the quantity and deadline of the original reply.
+func (r *row) asPlaced() (qty int64, expires Time) {
+	if r.amended() {
+		return r.placedQty, r.placedExpires
+	}
+	return r.qty, r.expires
+}
 
 func (r *row) returnable() int64 { return r.qty - r.returned }
 
@@ -56,6 +72,9 @@ func (r *row) hash(counter uint64) uint64 {
 	}
 	if len(r.paymentID) > 0 {
 		h = mixBytes(mix(h, 2), r.paymentID)
+	}
+	if r.amended() {
+		h = mix(mix(mix(h, 3), uint64(r.placedQty)), uint64(r.placedExpires))
 	}
 	h = mix(mix(h, uint64(r.qty)), uint64(r.returned))
 	h = mix(mix(mix(h, uint64(r.created)), uint64(r.confirmed)), uint64(r.ended))
@@ -93,6 +112,7 @@ func (r *returnRecord) hash(i uint64) uint64 {
 //	first version    delta from rowBase.version
 //	[version]        delta from the first version
 //	[epoch]          uvarint; the default is rowBase.epoch
+//	[placed]         the original qty, and the original deadline as a delta from created
 type packedRow []byte
 
 // rowBase holds the reference values for the deltas in a page.
@@ -125,6 +145,7 @@ const (
 	packedUpdated
 	packedVersion
 	packedEpoch
+	packedPlaced
 )
 
 // lastChange predicts r.updated.
@@ -144,6 +165,9 @@ func (r *row) packedHead(base *rowBase) (head uint16) {
 		if m.there {
 			head |= m.bit
 		}
+	}
+	if r.amended() {
+		head |= packedPlaced
 	}
 	return head
 }
@@ -180,6 +204,9 @@ func appendPacked(b []byte, base *rowBase, r *row) []byte {
 	if head&packedEpoch != 0 {
 		b = binary.AppendUvarint(b, uint64(r.epoch))
 	}
+	if head&packedPlaced != 0 {
+		b = binary.AppendVarint(binary.AppendVarint(b, r.placedQty), int64(r.placedExpires-r.created))
+	}
 	return patchSize(b, from)
 }
 
@@ -199,6 +226,8 @@ func appendPackedText(b []byte, s []byte) []byte {
 }
 
 func (b packedRow) state() State { return State(b[0] & packedState) }
+
+func (b packedRow) amended() bool { return b[1]&(packedPlaced>>8) != 0 }
 
 func (b packedRow) size() int {
 	n, at := uvarintAt(b, 2)
@@ -287,6 +316,10 @@ func (b packedRow) unpack(base *rowBase, r *row) {
 	r.epoch = base.epoch
 	if u.head&packedEpoch != 0 {
 		r.epoch = uint16(u.uvarint())
+	}
+	if u.head&packedPlaced != 0 {
+		r.placedQty = u.varint(0)
+		r.placedExpires = r.created + Time(u.varint(0))
 	}
 }
 

@@ -5,6 +5,7 @@
 package stock
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 )
@@ -55,7 +56,8 @@ func (l *Ledger) replayOrder(c *Place) (Outcome, bool) {
 	if r.state == stateFence {
 		return refuse(Fenced), true
 	}
-	if d := differs(c, string(l.users.get(uint64(r.user)).name), r.qty, string(r.clientRef)); d != nil {
+	qty, _ := r.asPlaced()
+	if d := differs(c, string(l.users.get(uint64(r.user)).name), qty, string(r.clientRef)); d != nil {
 		return refuseWith(IdempotencyKeyReused, Detail{Differs: d}), true
 	}
 	return Outcome{Code: OK, Replayed: true, Order: l.viewAsPlaced(counter, &r)}, true
@@ -82,8 +84,19 @@ func (l *Ledger) checkSale(c *Place, now Time) Outcome {
 		return refuseWith(Ended, Detail{ClosesAt: l.spec.ClosesAt})
 	case c.Qty > l.spec.MaxQty:
 		return refuseWith(QtyAboveMax, Detail{MaxQty: l.spec.MaxQty})
+	case c.HoldTTLMS == 0:
+	case c.HoldTTLMS < 0:
+		return invalid("hold_ttl_ms", "must be at least 1")
+	case l.spec.Mode == ModeOnOrder:
+		return invalid("hold_ttl_ms", "is not allowed in mode on_order")
+	case c.HoldTTLMS > l.spec.MaxHold():
+		return l.holdAboveMax()
 	}
 	return Outcome{}
+}
+
+func (l *Ledger) holdAboveMax() Outcome {
+	return refuseWith(HoldAboveMax, Detail{Limit: l.spec.MaxHold()})
 }
 
 // inFlight is the capacity reserved by proposed commands that are not yet applied.
@@ -191,7 +204,7 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 		l.version = l.index
 	}
 	if r.pending() {
-		r.expires = l.now.Add(l.spec.HoldTTLMS)
+		r.expires = l.now.Add(cmp.Or(c.HoldTTLMS, l.spec.HoldTTLMS))
 		l.waiting++
 	}
 	l.addUsed(r.user, c.Qty)
@@ -277,6 +290,9 @@ func (l *Ledger) ApplyNoReply(at Position, c Command) {
 // applyOnce applies a command unless a retry of it was refused. That refusal is repeated until the
 // deadline, so no duplicate succeeds afterwards (R4). place and administer do this themselves.
 func (l *Ledger) applyOnce(c Command) Outcome {
+	if out, refused := RefuseBelowLevel(c, l.level); refused {
+		return out
+	}
 	m := l.retryMeta(c)
 	if m == nil {
 		return l.apply(c)
@@ -305,6 +321,12 @@ func (l *Ledger) apply(c Command) Outcome {
 		return l.cancel(c)
 	case *Return:
 		return l.applyReturn(c)
+	case *Pay:
+		return l.pay(c)
+	case *MarkRefunded:
+		return l.markRefunded(c)
+	case *Amend:
+		return l.amend(c)
 	case *Fence:
 		return l.fence(c)
 	case *Expire:
@@ -317,15 +339,21 @@ func (l *Ledger) apply(c Command) Outcome {
 		l.settings = c.Settings
 		return Outcome{Code: OK}
 	case *RaiseLevel:
-		l.level = max(l.level, c.Level)
+		was := l.level
+		if l.level = max(was, c.Level); was < LevelPayments {
+			l.forgetSales() // lower levels evicted sold orders without a trace
+		}
 		return Outcome{Code: OK}
 	case *RaiseEpoch:
+		if c.Epoch > l.epoch {
+			l.forgetSales()
+		}
 		l.epoch = max(l.epoch, c.Epoch)
 		return Outcome{Code: OK}
 	case *FlushMark:
-		return l.evict(c.Index)
+		return l.evict(c.Index, false)
 	case *FlushSpan:
-		return l.evict(c.Index)
+		return l.evict(c.Index, c.Early)
 	}
 	panic(fmt.Sprintf("stock: %T does not belong to a ledger", c))
 }

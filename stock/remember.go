@@ -188,17 +188,13 @@ func (l *Ledger) retryMeta(c Command) *Meta {
 	if l.level < LevelRefusals {
 		return nil
 	}
-	switch c := c.(type) {
-	case *Confirm:
-		if r := l.order(c.Order); r.state != 0 {
-			return &c.Meta
-		}
-	case *Return:
-		if r := l.order(c.Order); r.state != 0 {
-			return &c.Meta
+	switch c.(type) {
+	case *Confirm, *Return, *Pay, *Amend:
+		if id, _ := OrderOf(c); l.order(id).state != 0 {
+			return c.Head()
 		}
 	case *Adjust:
-		return &c.Meta
+		return c.Head()
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"strings"
 
 	"github.com/cespare/xxhash/v2"
 )
@@ -115,11 +116,12 @@ func (l *Ledger) restore(h *ledgerHead) error {
 		l.creation = new(h.Creation) // a copy, so that the head can be collected
 	}
 	l.allocTables()
+	l.maybeSold = h.MaybeSold
 	l.frozen, l.broken, l.now, l.index, l.version, l.waiting = h.Frozen, h.Broken, h.Now, h.Index, h.Version, h.Waiting
 	if field, reason := h.Spec.Check(); field != "" && !h.Broken {
 		return fmt.Errorf("%w: %s %s", ErrMalformed, field, reason)
 	}
-	if h.Creation.SKU != h.Spec.SKU || h.Creation.Mode != h.Spec.Mode || h.Version > h.Index {
+	if h.Creation.SKU != h.Spec.SKU || h.Creation.Mode != h.Spec.Mode || h.Version > h.Index || h.MaybeSold > h.Rows {
 		return fmt.Errorf("%w: inconsistent ledger head", ErrMalformed)
 	}
 	for i, name := range h.Callers {
@@ -136,9 +138,9 @@ func (l *Ledger) restore(h *ledgerHead) error {
 	return l.outcomes.restore(h.Memory)
 }
 
-// readTables reads users, rows and returns. Only the last chunk of a table may be partial.
+// readTables reads users, rows, returns and refunds. Only a table's last chunk may be partial.
 func (l *Ledger) readTables(f *frameReader, h *ledgerHead) error {
-	order := [...]byte{frameUsers, frameRows, frameReturns, frameLedgerEnd}
+	order := [...]byte{frameUsers, frameRows, frameReturns, frameRefunds, frameLedgerEnd}
 	table, last := 0, chunkRows
 	for {
 		kind, payload, err := f.next()
@@ -175,6 +177,8 @@ func (l *Ledger) readChunk(kind byte, payload []byte) (rows int, err error) {
 			l.restoreRow(c, i)
 		case frameReturns:
 			l.restoreReturn(c, i)
+		case frameRefunds:
+			l.restoreRefund(c, i)
 		default:
 			c.fail("unexpected rows")
 		}
@@ -206,6 +210,9 @@ func (l *Ledger) validRow(r *row) bool {
 		return false
 	}
 	if r.created < 0 || r.pending() && r.expires < r.created {
+		return false
+	}
+	if r.amended() && (r.placedQty < r.qty || r.placedExpires <= r.created || r.placedExpires > r.expires) {
 		return false
 	}
 	if r.state == stateFence {
@@ -248,16 +255,34 @@ func (l *Ledger) validReturn(rt *returnRecord) bool {
 	return !twice && (rt.state == StateConfirmed || rt.state == StateReturned)
 }
 
+func (l *Ledger) restoreRefund(c *Codec, i uint64) {
+	var f refundRecord
+	c.refundRecord(&f)
+	c.Check(i >= l.refunds.len(), "refunds not sorted")
+	if c.Check(l.validRefund(&f), "invalid refund"); c.err == nil {
+		f.paymentID = strings.Clone(f.paymentID)
+		l.refunds.extend(i)
+		l.indexRefund(l.refunds.push(f), &f)
+	}
+}
+
+func (l *Ledger) validRefund(f *refundRecord) bool {
+	return f.counter != 0 && f.reason != 0 && int(f.caller) < len(l.callers) &&
+		f.version != 0 && f.version <= l.index && min(f.due, f.refunded) >= 0 && f.updated() <= l.now &&
+		!l.blockedByRefunds(l.viewRefund(f).Order, f.paymentID)
+}
+
 // finishRestore rebuilds the indexes and queues, and checks the tables against the head. A checksum
 // proves only that the bytes are unchanged.
 func (l *Ledger) finishRestore(h *ledgerHead) error {
 	if h.Rows < l.rows.len() || h.Users != l.users.len() || h.Returns < l.returns.len() ||
-		h.Rows > MaxOrders || h.Returns > MaxOrders {
+		h.Refunds < l.refunds.len() || max(h.Rows, h.Returns, h.Refunds) > MaxOrders || h.Rows == 0 && h.Refunds > 0 {
 		return fmt.Errorf("%w: row count mismatch", ErrMalformed)
 	}
 	l.rows.extend(h.Rows)
 	l.returns.extend(h.Returns)
-	l.hash = (&LedgerCut{rows: l.rows, users: l.users, returns: l.returns}).tablesHash()
+	l.refunds.extend(h.Refunds)
+	l.hash = (&LedgerCut{rows: l.rows, users: l.users, returns: l.returns, refunds: l.refunds}).tablesHash()
 	if l.hash != h.Tables {
 		return fmt.Errorf("%w: table hash mismatch", ErrMalformed)
 	}
@@ -306,7 +331,7 @@ func (l *Ledger) indexRows() (rowSums, error) {
 		if r.pending() {
 			l.due.push(queueEntry{r.expires, i + 1})
 		} else {
-			l.settled.push(queueEntry{r.updated, i + 1})
+			l.evictionQueue(r).push(queueEntry{r.updated, i + 1})
 		}
 		sums.add(r)
 		l.countRow(r, 1)

@@ -23,7 +23,14 @@ type Spec struct {
 	OpensAt, ClosesAt Time
 	// Hot gives the SKU a dedicated actor.
 	Hot bool
+	// MaxHoldMS bounds the time from an order's creation to its deadline; 0 means HoldTTLMS.
+	MaxHoldMS int64 `level:"4"`
+	// LatePaymentMS is how long after its expiry a payment can still buy an order.
+	LatePaymentMS int64 `level:"4"`
 }
+
+// MaxHold returns MaxHoldMS or its default.
+func (s *Spec) MaxHold() int64 { return max(s.MaxHoldMS, s.HoldTTLMS) }
 
 // DefaultHoldTTLMS is the default payment period: ten minutes.
 const DefaultHoldTTLMS = 600_000
@@ -36,6 +43,9 @@ type Patch struct {
 	OpensAt      *Time
 	ClosesAt     *Time
 	Hot          *bool
+
+	MaxHoldMS     *int64 `level:"4"`
+	LatePaymentMS *int64 `level:"4"`
 }
 
 // Settings are shard-wide parameters. Outcomes depend on them, so they are replicated (R1).
@@ -46,9 +56,15 @@ type Settings struct {
 	MaxOpenOrders int64
 	// ExpiryBatch is how many due holds one command releases, 1 to MaxBatch.
 	ExpiryBatch int64
-	// EvictBatch is how many orders, and how many adjustments, one FlushMark evicts per SKU.
+	// EvictBatch is how many orders, adjustments and refunds, each, one FlushMark evicts per SKU.
 	EvictBatch int64
+	// SoldRetentionMS replaces RetentionMS for sold orders and refunds if it is longer. 0 means
+	// DefaultSoldRetentionMS.
+	SoldRetentionMS int64 `level:"4"`
 }
+
+// DefaultSoldRetentionMS is 30 days.
+const DefaultSoldRetentionMS = 30 * 24 * 3600 * 1000
 
 // DefaultSettings returns the settings of a new cluster.
 func DefaultSettings() Settings {
@@ -178,9 +194,15 @@ func (s *Spec) Check() (field, reason string) {
 		return "max_qty", "must be 1 to 9007199254740991"
 	case s.OpensAt != 0 && s.ClosesAt != 0 && s.OpensAt >= s.ClosesAt:
 		return "closes_at", "must be after opens_at"
+	case s.MaxHoldMS != 0 && (s.MaxHoldMS < s.HoldTTLMS || s.MaxHoldMS > MaxHoldTTLMS):
+		return "max_hold_ms", "must be 0, or hold_ttl_ms to 31536000000"
+	case s.LatePaymentMS < 0 || s.LatePaymentMS > MaxRetentionMS:
+		return "late_payment_ms", lateRange
 	}
 	return "", ""
 }
+
+const lateRange = "must be 0 to retention_ms"
 
 // Check returns the first invalid setting and the reason, or two empty strings.
 func (s *Settings) Check() (field, reason string) {
@@ -193,6 +215,8 @@ func (s *Settings) Check() (field, reason string) {
 		return "expiry_batch", "must be 1 to 65536"
 	case s.EvictBatch < 1 || s.EvictBatch > MaxBatch:
 		return "evict_batch", "must be 1 to 65536"
+	case s.SoldRetentionMS < 0 || s.SoldRetentionMS > MaxRetentionMS:
+		return "sold_retention_ms", "must be 1 to 315360000000"
 	}
 	return "", ""
 }

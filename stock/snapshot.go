@@ -35,6 +35,7 @@ type LedgerCut struct {
 	rows    rows
 	users   userTable
 	returns pages[returnRecord]
+	refunds pages[refundRecord]
 
 	yield func()
 }
@@ -69,8 +70,10 @@ type ledgerHead struct {
 	Memory                []*remembered
 	// Rows, Users and Returns are the table lengths, including evicted rows.
 	Rows, Users, Returns uint64
-	// Tables is the sum of the hashes of all rows, users and returns.
+	// Tables is the sum of the hashes of all rows, users, returns and refunds.
 	Tables uint64
+	// Refunds is a table length like Rows.
+	Refunds, MaybeSold uint64 `level:"4"`
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
@@ -105,7 +108,7 @@ func (b *Book) scalars() bookHead {
 func (l *Ledger) Cut() *LedgerCut {
 	c := &LedgerCut{head: l.head(), lists: l.listHashes()}
 	if !l.idle() {
-		c.rows, c.users, c.returns = l.rows.cut(), l.users.cut(), l.returns.cut()
+		c.rows, c.users, c.returns, c.refunds = l.rows.cut(), l.users.cut(), l.returns.cut(), l.refunds.cut()
 	}
 	return c
 }
@@ -123,6 +126,7 @@ func (l *Ledger) scalars() ledgerHead {
 		Number: l.number, Epoch: l.epoch, Frozen: l.frozen, Broken: l.broken,
 		Now: l.now, Index: l.index, Version: l.version,
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.len(), Tables: l.hash,
+		Refunds: l.refunds.len(), MaybeSold: l.maybeSold,
 	}
 }
 
@@ -140,6 +144,8 @@ const (
 	frameReturns
 	frameLedgerEnd
 	frameEnd
+	frameRefunds
+	lastFrame = frameRefunds
 )
 
 const (
@@ -243,6 +249,13 @@ func (f *frameWriter) tables(l *LedgerCut) {
 		}
 	}
 	f.endChunk()
+	for i, r := range yielding(l.refunds.all(), l.yield) {
+		if r.counter != 0 {
+			f.beginRow(frameRefunds, i)
+			f.c.refundRecord(r)
+		}
+	}
+	f.endChunk()
 }
 
 // beginRow writes the position of the next row, in a new chunk if necessary.
@@ -314,7 +327,7 @@ func (f *frameReader) next() (byte, []byte, error) {
 	if crc32.Checksum(f.buf, castagnoli) != binary.LittleEndian.Uint32(head[4:]) {
 		return 0, nil, fmt.Errorf("%w: snapshot frame with a wrong checksum", ErrMalformed)
 	}
-	if f.buf[0] < frameBook || f.buf[0] > frameEnd {
+	if f.buf[0] < frameBook || f.buf[0] > lastFrame {
 		return 0, nil, fmt.Errorf("%w: snapshot frame %d", ErrUnknownCommand, f.buf[0])
 	}
 	return f.buf[0], f.buf[1:], nil

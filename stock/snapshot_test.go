@@ -140,6 +140,8 @@ func sameOrRefused(t *testing.T, b []byte) (read bool) {
 		for counter := range min(s.ledger.rows.len(), 400) {
 			id := OrderID{Epoch: s.ledger.epoch, Partition: s.ledger.partition, SKU: s.number, Counter: counter + 1}
 			apply(&Confirm{Meta: Meta{Key: "z"}, Order: id, PaymentID: "z"})
+			apply(&Amend{Meta: Meta{Key: "z"}, Order: id, Qty: 1})
+			apply(&Pay{Meta: Meta{Key: "z"}, Order: id, PaymentID: "y"})
 			apply(&Return{Meta: Meta{Key: "i", Caller: "shop"}, Order: id, Restock: true})
 		}
 		apply(&Place{Meta: Meta{Key: "zz"}, SKU: s.ledger.Name(), User: "zoë", Qty: 1})
@@ -153,7 +155,12 @@ func sameOrRefused(t *testing.T, b []byte) (read bool) {
 // With repaired checksums, a corrupt byte is rejected or round-trips. The table hash catches all
 // changes to rows, so only head fields can pass.
 func TestCorruptSnapshotWithValidChecksums(t *testing.T) {
-	payloads := frames(snapshot(t, everyState(t, 300)))
+	corruptEveryFrame(t, everyState(t, 300))
+	corruptEveryFrame(t, paymentsState(t))
+}
+
+func corruptEveryFrame(t *testing.T, b *Book) {
+	payloads := frames(snapshot(t, b))
 	read, refused := 0, 0
 	for k := range payloads {
 		for i := 0; i < len(payloads[k]); i += 1 + len(payloads[k])/longtest.Or(100, 10) {
@@ -212,7 +219,7 @@ func TestSnapshotOfAnotherVersion(t *testing.T) {
 	for name, payloads := range map[string][][]byte{
 		"level":               append([][]byte{head}, whole[1:]...),
 		"level, other fields": append([][]byte{{frameBook, mpFixArray | 2, Level + 1, mpNil}}, whole[1:]...),
-		"kind of frame":       append([][]byte{whole[0], {frameEnd + 1}}, whole[1:]...),
+		"kind of frame":       append([][]byte{whole[0], {lastFrame + 1}}, whole[1:]...),
 	} {
 		if _, err := ReadSnapshot(bytes.NewReader(join(payloads))); !errors.Is(err, ErrUnknownCommand) {
 			t.Errorf("%s: %v", name, err)
@@ -233,6 +240,7 @@ func TestSnapshotNoticesChangedRows(t *testing.T) {
 func FuzzReadSnapshot(f *testing.F) {
 	whole := snapshot(f, everyState(f, 3))
 	f.Add(whole)
+	f.Add(snapshot(f, paymentsState(f)))
 	b, apply := shard(f)
 	apply(1, create("shoe", 5))
 	apply(2, order("shoe", "u", "k1", 1))

@@ -21,9 +21,12 @@ func (l *Ledger) add(r *row) uint64 {
 // find returns a zero row if the counter is unused or evicted.
 func (l *Ledger) find(counter uint64) row { return l.rows.load(counter - 1) }
 
+// issues reports whether the ID names this SKU.
+func (l *Ledger) issues(id OrderID) bool { return id.SKU == l.number && id.Partition == l.partition }
+
 // order returns a zero row if the ID matches no order in memory.
 func (l *Ledger) order(id OrderID) row {
-	if id.SKU != l.number || id.Partition != l.partition {
+	if !l.issues(id) {
 		return row{}
 	}
 	r := l.find(id.Counter)
@@ -57,7 +60,7 @@ func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 	l.hash += r.hash(counter)
 	l.countRow(r, 1)
 	if r.settled() {
-		l.settled.push(queueEntry{l.now, counter})
+		l.evictionQueue(r).push(queueEntry{l.now, counter})
 	}
 	if r.state != stateFence && !journaled {
 		l.journal.record(l.index, l.number, counter)

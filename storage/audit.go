@@ -35,6 +35,12 @@ type SKURow struct {
 	Version                      int64
 }
 
+// RefundRow is a stored refund. RefundedAt is 0 while it is due.
+type RefundRow struct {
+	OrderID, PaymentID, Reason string
+	RefundedAt                 int64
+}
+
 // beginRead starts a read-only transaction on a SQLite path or a postgres:// URL.
 func beginRead(ctx context.Context, sink, sqliteMode string) (db dialect, err error) {
 	begin := "begin"
@@ -100,6 +106,13 @@ func (a *Audit) SKUs(ctx context.Context) iter.Seq2[SKURow, error] {
 	}, "select sku, stock, available, held, sold, version from {schema}.skus order by sku")
 }
 
+// Refunds yields all refunds, sorted by order and payment.
+func (a *Audit) Refunds(ctx context.Context) iter.Seq2[RefundRow, error] {
+	return scanRows(ctx, a.db, func(r *RefundRow) []any {
+		return []any{&r.OrderID, &r.PaymentID, &r.Reason, &r.RefundedAt}
+	}, "select order_id, payment_id, reason, coalesce(refunded_at, 0) from {schema}.refunds order by 1, 2")
+}
+
 // Indexes returns the flushed log index of each shard.
 func (a *Audit) Indexes(ctx context.Context) (map[uint32]uint64, error) {
 	type cursor struct {
@@ -128,6 +141,11 @@ func ReadTotals(ctx context.Context, sink string) ([]Total, error) {
 // ReadSKUs collects Audit.SKUs.
 func ReadSKUs(ctx context.Context, sink string) ([]SKURow, error) {
 	return readAll(ctx, sink, (*Audit).SKUs)
+}
+
+// ReadRefunds collects Audit.Refunds.
+func ReadRefunds(ctx context.Context, sink string) ([]RefundRow, error) {
+	return readAll(ctx, sink, (*Audit).Refunds)
 }
 
 func readAll[T any](ctx context.Context, sink string, rows func(*Audit, context.Context) iter.Seq2[T, error]) ([]T, error) {
@@ -234,13 +252,15 @@ func (r *SinkReport) probeTables(ctx context.Context, db *postgresConn, clusterI
 			grants = append(grants, grant{privilege, "table", db.schema + "." + name, db.schema + "." + name})
 		}
 	}
-	switch {
+	switch hasRefunds, err := db.hasRefunds(ctx); {
+	case err != nil:
+		return err
 	case unreadable:
 		onTable("holdfast_schema", "select")
-	case r.SchemaVersion == 0:
+	case r.SchemaVersion == 0 || !hasRefunds:
 		grants = append(grants, grant{"create", "schema", r.Schema, "schema " + db.schema})
 	default:
-		for _, t := range []*table{orderTable, skuTable, cursorTable} {
+		for _, t := range []*table{orderTable, skuTable, cursorTable, refundTable} {
 			onTable(t.name, "select", "insert", "update")
 		}
 	}

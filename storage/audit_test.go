@@ -276,7 +276,7 @@ func TestProbeNamesMissingGrants(t *testing.T) {
 		granted = append(granted, r.Missing...)
 		run(t, admin, r.Missing...)
 	}
-	if len(granted) != 10 || !slices.Contains(granted, `grant update on "`+name+`".cursor to "probed"`) {
+	if len(granted) != 13 || !slices.Contains(granted, `grant update on "`+name+`".cursor to "probed"`) {
 		t.Errorf("%q", granted)
 	}
 	m := newModel(6, 1)

@@ -20,19 +20,22 @@ import (
 
 // model is an in-memory shard: the Source, and the expected content of the sink.
 type model struct {
-	mu      sync.Mutex
-	rng     *rand.Rand
-	shard   stock.Partition
-	epoch   uint16
-	index   uint64
-	clock   stock.Time
-	orders  []*stock.Order
-	gone    []*stock.Order // evicted
-	skus    []*stock.SKU
-	flushed []uint64
-	broken  error
-	history history
-	reading bool
+	mu     sync.Mutex
+	rng    *rand.Rand
+	shard  stock.Partition
+	epoch  uint16
+	index  uint64
+	clock  stock.Time
+	orders []*stock.Order
+	gone   []*stock.Order // evicted
+	skus   []*stock.SKU
+	// refunds[:goneRefunds] are evicted.
+	refunds     []stock.Refund
+	goneRefunds int
+	flushed     []uint64
+	broken      error
+	history     history
+	reading     bool
 }
 
 type history struct{ Mark, Index, Restored uint64 }
@@ -69,6 +72,11 @@ func (m *model) Changes(ctx context.Context, since uint64, limit int) (stock.Cha
 			versions = append(versions, s.Version)
 		}
 	}
+	for _, f := range m.refunds[m.goneRefunds:] {
+		if f.Version > since {
+			versions = append(versions, f.Version)
+		}
+	}
 	upTo := max(m.index, since)
 	if limit == 0 {
 		return stock.Changes{UpTo: upTo}, nil
@@ -85,6 +93,11 @@ func (m *model) Changes(ctx context.Context, since uint64, limit int) (stock.Cha
 	for _, s := range m.skus {
 		if s.Version > since && s.Version <= upTo {
 			ch.SKUs = append(ch.SKUs, *s)
+		}
+	}
+	for _, f := range m.refunds[m.goneRefunds:] {
+		if f.Version > since && f.Version <= upTo {
+			ch.Refunds = append(ch.Refunds, f)
 		}
 	}
 	slices.SortFunc(ch.Orders, func(a, b stock.Order) int { return cmp.Compare(a.Version, b.Version) })

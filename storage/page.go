@@ -23,16 +23,16 @@ type Page struct {
 	Missing Span   // the sender's own gap
 	Next    string // key of the next page, or "" after the last page
 
-	orders, skus []row
+	orders, skus, refunds []row
 }
 
 // Rows returns the number of rows.
-func (p *Page) Rows() int { return len(p.orders) + len(p.skus) }
+func (p *Page) Rows() int { return len(p.orders) + len(p.skus) + len(p.refunds) }
 
 // tables iterates over the page's rows by table.
 func (p *Page) tables(yield func(*table, []row) bool) {
-	if yield(orderTable, p.orders) {
-		yield(skuTable, p.skus)
+	if yield(orderTable, p.orders) && yield(skuTable, p.skus) {
+		yield(refundTable, p.refunds)
 	}
 }
 
@@ -60,7 +60,7 @@ func (r row) key() string {
 	return key
 }
 
-// partition returns the partition of an order or SKU, and whether its key is valid.
+// partition returns the partition of a row, and whether its key is valid.
 func (t *table) partition(r row) (stock.Partition, bool) {
 	if t == skuTable {
 		return stock.PartitionOf(r.key()), stock.CheckSKU(r.key()) == ""
@@ -72,6 +72,8 @@ func (t *table) partition(r row) (stock.Partition, bool) {
 // A page is encoded as a MessagePack array. Each row is an array of its table's columns.
 //
 //	[version, shard, epoch, index, missing from, missing to, next, [order, ...], [SKU, ...]]
+//
+// A list of refunds follows only if it is not empty, so older nodes can read all other pages.
 const (
 	pageVersion = 2
 	pageFields  = 9
@@ -100,7 +102,7 @@ func DecodePage(b []byte) (p Page, err error) {
 
 // fields encodes or decodes the page.
 func (p *Page) fields(c *stock.Codec) {
-	c.Array(pageFields)
+	hasRefunds := c.Grown(pageFields, 1, len(p.refunds) > 0)
 	c.Const(pageVersion)
 	stock.Uint(c, &p.Shard, math.MaxUint32)
 	stock.Uint(c, &p.Epoch, maxEpoch)
@@ -110,6 +112,10 @@ func (p *Page) fields(c *stock.Codec) {
 	c.Text(&p.Next, len(skuKey)+maxRowText)
 	orderTable.codeRows(c, &p.orders)
 	skuTable.codeRows(c, &p.skus)
+	if hasRefunds {
+		refundTable.codeRows(c, &p.refunds)
+		c.Check(len(p.refunds) > 0, "empty list of refunds")
+	}
 }
 
 func (t *table) codeRows(c *stock.Codec, rows *[]row) {

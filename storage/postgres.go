@@ -81,9 +81,12 @@ func (c *postgresConn) schemaVersion(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	c.schema = pgx.Identifier{name}.Sanitize()
-	switch {
-	case name == "":
+	if name == "" {
 		return 0, fmt.Errorf("no schema of the search_path %q exists, or the role lacks the usage privilege", searchPath)
+	}
+	switch _, err := c.hasRefunds(ctx); {
+	case err != nil:
+		return 0, err
 	case !versioned && tables == 0:
 		return 0, nil
 	case !versioned:
@@ -105,6 +108,19 @@ func (c *postgresConn) schemaVersion(ctx context.Context) (int, error) {
 	return schema, nil
 }
 
+// hasRefunds reports whether the refunds table exists. Earlier builds did not reserve the name, so
+// the table may belong to the shop.
+func (c *postgresConn) hasRefunds(ctx context.Context) (bool, error) {
+	const query = `select count(*), count(*) filter (where attname::text = any(string_to_array($2, ', ')))
+		from pg_attribute where attrelid = to_regclass($1) and attnum > 0`
+	var columns, ours int
+	err := c.queryRow(ctx, query, c.schema+".refunds", refundTable.columnList()).Scan(&columns, &ours)
+	if err == nil && columns > 0 && ours != len(refundTable.columns) {
+		err = fmt.Errorf("%w: schema %s has another table named refunds; rename that table", ErrForeignFile, c.schema)
+	}
+	return columns > 0, err
+}
+
 func (c *postgresConn) setUp(ctx context.Context, cfg *Config, claim func() error) error {
 	if err := c.configure(ctx, cfg); err != nil {
 		return err
@@ -120,7 +136,8 @@ func (c *postgresConn) setUp(ctx context.Context, cfg *Config, claim func() erro
 			return err
 		}
 		return c.exec(ctx, `create temporary table holdfast_orders (like {schema}.orders) on commit delete rows;
-			create temporary table holdfast_skus (like {schema}.skus) on commit delete rows`)
+			create temporary table holdfast_skus (like {schema}.skus) on commit delete rows;
+			create temporary table holdfast_refunds (like {schema}.refunds) on commit delete rows`)
 	})
 }
 
@@ -162,10 +179,17 @@ func (c *postgresConn) lockSchema(ctx context.Context) error {
 		set local lock_timeout = '%s'`, applicationID, timeout))
 }
 
-// migrate creates or upgrades the tables. A new nullable column does not change the schema version,
-// because older nodes keep writing during a rolling upgrade.
+// migrate creates or upgrades the tables. A new table or nullable column does not change the schema
+// version, because older nodes keep writing during a rolling upgrade.
 func (c *postgresConn) migrate(ctx context.Context) error {
 	schema, err := c.schemaVersion(ctx)
+	if err != nil {
+		return err
+	}
+	exists, err := c.hasRefunds(ctx)
+	if err == nil && !exists {
+		err = c.exec(ctx, refundTable.createSQL("bigint"))
+	}
 	if err != nil {
 		return err
 	}
@@ -202,7 +226,7 @@ func (c *postgresConn) upsert(ctx context.Context, t *table, n int, rowAt func(i
 	if n == 0 {
 		return nil
 	}
-	staging, key := pgx.Identifier{"pg_temp", "holdfast_" + t.name}, t.columns[0].name
+	staging, key := pgx.Identifier{"pg_temp", "holdfast_" + t.name}, t.key()
 	if _, err := c.native.CopyFrom(ctx, staging, t.names(), pgx.CopyFromSlice(n, rowAt)); err != nil {
 		return fmt.Errorf("copy: %w", err)
 	}

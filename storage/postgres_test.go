@@ -121,7 +121,7 @@ func TestAnEncodingThatCannotHoldNamesIsRefused(t *testing.T) {
 func leastPrivileges(schema, role string) []string {
 	return []string{
 		"grant usage on schema " + schema + " to " + role,
-		"grant select, insert, update on " + schema + ".orders, " + schema + ".skus, " + schema + ".cursor to " + role,
+		"grant select, insert, update on " + schema + ".orders, " + schema + ".skus, " + schema + ".refunds, " + schema + ".cursor to " + role,
 		"grant select on " + schema + ".holdfast_schema to " + role,
 	}
 }

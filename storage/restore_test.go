@@ -177,7 +177,7 @@ func TestSQLDecodesIDPrefix(t *testing.T) {
 			{}, {Epoch: maxEpoch, Partition: stock.Partitions - 1, SKU: 1<<32 - 1, Counter: 1<<64 - 1}, {Partition: 700, SKU: 61, Counter: 62},
 		} {
 			place := uint64(id.Epoch)<<42 | uint64(id.Partition)<<32 | uint64(id.SKU)
-			have := dump(t, sink, "", fmt.Sprintf("select %s from (select '%s' as id) as one", idPrefixSQL(find), id))
+			have := dump(t, sink, "", fmt.Sprintf("select %s from (select '%s' as id) as one", idPrefixSQL("id", find), id))
 			if want := []string{fmt.Sprintf("[%d]", place)}; !slices.Equal(have, want) {
 				t.Errorf("%+v is at %v, want %v", id, have, want)
 			}

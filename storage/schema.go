@@ -11,7 +11,7 @@ import (
 // table describes a table for both dialects and for the page codec.
 type table struct {
 	name    string
-	columns []column // the first column is the primary key
+	columns []column // starts with the primary key; see key
 }
 
 type column struct{ name, kind string }
@@ -36,6 +36,10 @@ var (
 		{"sku", text}, {"stock", integer}, {"available", integer}, {"held", integer}, {"sold", integer},
 		{"mode", text}, {"hold_ttl_ms", integer}, {"limit_per_user", integer}, {"max_qty", integer},
 		{"opens_at", nullInteger}, {"closes_at", nullInteger}, {"frozen", integer}, {"hot", integer},
+		{"version", integer},
+	}}
+	refundTable = &table{"refunds", []column{ // in the order of refundRow
+		{"order_id", text}, {"payment_id", text}, {"reason", text}, {"due_at", integer}, {"refunded_at", nullInteger},
 		{"version", integer},
 	}}
 	cursorTable = &table{"cursor", []column{
@@ -72,6 +76,12 @@ func skuRow(r row, epoch uint16, s *stock.SKU) row {
 		int64(versionOf(epoch, s.Version)))
 }
 
+// refundRow appends a refund's values to r.
+func refundRow(r row, epoch uint16, f *stock.Refund) row {
+	return append(r, f.Order.String(), f.PaymentID, f.Reason.String(), int64(f.DueAt), nullTime(f.RefundedAt),
+		int64(versionOf(max(epoch, f.Order.Epoch), f.Version)))
+}
+
 func nullIfZero[T string | int64](v T) any {
 	var zero T
 	if v == zero {
@@ -98,24 +108,35 @@ func (t *table) names() (names []string) {
 
 func (t *table) columnList() string { return strings.Join(t.names(), ", ") }
 
+// key returns the columns of the primary key.
+func (t *table) key() string {
+	if t == refundTable {
+		return "order_id, payment_id"
+	}
+	return t.columns[0].name
+}
+
 func (t *table) createSQL(integerType string) string {
 	var columns []string
 	for _, c := range t.columns {
 		columns = append(columns, c.name+" "+strings.Replace(c.kind, "integer", integerType, 1))
 	}
-	columns[0] += " primary key"
-	return fmt.Sprintf("create table {schema}.%s (%s)", t.name, strings.Join(columns, ", "))
+	return fmt.Sprintf("create table {schema}.%s (%s, primary key (%s))", t.name, strings.Join(columns, ", "), t.key())
 }
 
 // upsertSQL returns the statement that writes the rows of source over lower versions only (R26).
 func (t *table) upsertSQL(source string) string {
 	var updates []string
 	for _, c := range t.columns[1:] {
-		updates = append(updates, c.name+" = excluded."+c.name)
+		value := "excluded." + c.name
+		if c.name == "refunded_at" { // a restore must not make a paid refund look due
+			value = "coalesce(excluded.refunded_at, kept.refunded_at)"
+		}
+		updates = append(updates, c.name+" = "+value)
 	}
 	const format = "insert into {schema}.%s as kept (%s) %s on conflict (%s) do update set %s " +
 		"where excluded.version > kept.version"
-	return fmt.Sprintf(format, t.name, t.columnList(), source, t.columns[0].name, strings.Join(updates, ", "))
+	return fmt.Sprintf(format, t.name, t.columnList(), source, t.key(), strings.Join(updates, ", "))
 }
 
 // version orders changes across restores. Rows and cursors carry one. In epoch 0 it equals the log
@@ -144,13 +165,13 @@ func (v version) index() uint64 { return uint64(v) & maxIndex }
 // epoch<<42 | partition<<32 | SKU number. The digits sort like the number.
 const idPrefixLen = 10
 
-// idPrefixSQL returns an expression that decodes this number. find is the dialect's function for
-// the position of a substring.
-func idPrefixSQL(find string) string {
+// idPrefixSQL returns an expression that decodes this number from a column. find is the dialect's
+// function for the position of a substring.
+func idPrefixSQL(column, find string) string {
 	const digits = "'0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz'"
 	terms, weight := make([]string, idPrefixLen), int64(1)
 	for i := idPrefixLen; i > 0; i-- {
-		terms[i-1] = fmt.Sprintf("(%s(%s, substr(id, %d, 1)) - 1) * cast(%d as bigint)", find, digits, i, weight)
+		terms[i-1] = fmt.Sprintf("(%s(%s, substr(%s, %d, 1)) - 1) * cast(%d as bigint)", find, digits, column, i, weight)
 		weight *= 62
 	}
 	return "(" + strings.Join(terms, " + ") + ")"

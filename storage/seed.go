@@ -178,10 +178,12 @@ func (s *sqlSession) writePage(ctx context.Context, p *Page, seed seedState) err
 	return s.db.wrap("seed", err)
 }
 
-// Page.Next is one of these prefixes, followed by the primary key of the last row read.
+// Page.Next is one of these prefixes, followed by the primary key of the last row read. The
+// tables are read in this order.
 const (
-	orderKey = "o"
-	skuKey   = "s"
+	orderKey  = "o"
+	refundKey = "r"
+	skuKey    = "s"
 )
 
 func (s *sqlSession) readPage(ctx context.Context, partitions []stock.Partition, after string, limit int) (Page, error) {
@@ -196,6 +198,8 @@ func (s *sqlSession) readPage(ctx context.Context, partitions []stock.Partition,
 	p := Page{Shard: s.shard, Epoch: s.cfg.Epoch, Index: cursor.index(), Missing: seed.missing}
 	if key, ok := strings.CutPrefix(after, skuKey); ok {
 		err = s.readSKUs(ctx, &p, partitions, key, limit)
+	} else if key, ok := strings.CutPrefix(after, refundKey); ok {
+		err = s.readRefunds(ctx, &p, partitions, key, limit)
 	} else {
 		err = s.readOrders(ctx, &p, partitions, strings.TrimPrefix(after, orderKey), limit)
 	}
@@ -218,8 +222,22 @@ func (s *sqlSession) readOrders(ctx context.Context, p *Page, partitions []stock
 			return nil
 		}
 	}
-	p.Next = skuKey
-	return nil
+	// Older nodes reject refundKey. They are all gone once a refund exists.
+	const next = "select case when exists (select 1 from refunds) then $1 else $2 end"
+	return s.db.queryRow(ctx, next, refundKey, skuKey).Scan(&p.Next)
+}
+
+// readRefunds scans the refunds of all shards, because they are few. A space separates the parts of
+// the key; it sorts before every character of an order id.
+func (s *sqlSession) readRefunds(ctx context.Context, p *Page, partitions []stock.Partition, after string, limit int) error {
+	const where = "(order_id, payment_id) > ($1, $2) order by order_id, payment_id limit $3"
+	order, payment, _ := strings.Cut(after, " ")
+	rows, err := s.selectRows(ctx, refundTable, where, order, payment, limit)
+	if p.Next = skuKey; len(rows) == limit {
+		p.Next = fmt.Sprint(refundKey, rows[limit-1][0], " ", rows[limit-1][1])
+	}
+	p.refunds = refundTable.keepOwned(rows, partitions)
+	return err
 }
 
 // readSKUs scans the SKUs of all shards, because a SKU's partition is a hash of its name.
@@ -228,11 +246,15 @@ func (s *sqlSession) readSKUs(ctx context.Context, p *Page, partitions []stock.P
 	if len(rows) == limit {
 		p.Next = skuKey + rows[limit-1].key()
 	}
-	p.skus = slices.DeleteFunc(rows, func(r row) bool {
-		partition, ok := skuTable.partition(r)
+	p.skus = skuTable.keepOwned(rows, partitions)
+	return err
+}
+
+func (t *table) keepOwned(rows []row, partitions []stock.Partition) []row {
+	return slices.DeleteFunc(rows, func(r row) bool {
+		partition, ok := t.partition(r)
 		return !ok || !slices.Contains(partitions, partition)
 	})
-	return err
 }
 
 func (s *sqlSession) selectRows(ctx context.Context, t *table, where string, args ...any) ([]row, error) {

@@ -197,7 +197,8 @@ func (s *sqlSession) resetVersions(ctx context.Context) error {
 	if err := s.db.exec(ctx, resetCursors, s.cfg.ClusterID, s.epochStart()); err != nil {
 		return err
 	}
-	script := "update {schema}.orders set version = 0; update {schema}.skus set version = 0"
+	script := "update {schema}.orders set version = 0; update {schema}.skus set version = 0; " +
+		"update {schema}.refunds set version = 0"
 	if s.file != nil {
 		script += "; delete from seed"
 	}
@@ -285,6 +286,10 @@ func (s *sqlSession) writeRows(ctx context.Context, b *Batch) error {
 	if err := s.db.upsert(ctx, skuTable, len(b.SKUs), sku); err != nil {
 		return fmt.Errorf("skus: %w", err)
 	}
+	refund := func(i int) ([]any, error) { return refundRow(buf, s.cfg.Epoch, &b.Refunds[i]), nil }
+	if err := s.db.upsert(ctx, refundTable, len(b.Refunds), refund); err != nil {
+		return fmt.Errorf("refunds: %w", err)
+	}
 	if b.lostAfter > 0 {
 		if err := s.markLost(ctx, b.lostAfter, b.partitions); err != nil {
 			return fmt.Errorf("mark lost rows: %w", err)
@@ -293,7 +298,8 @@ func (s *sqlSession) writeRows(ctx context.Context, b *Batch) error {
 	return errors.Join(s.sink.hook(stepSKUs, s), b.checkLeader())
 }
 
-// lostInRestore replaces the state of an order, or the mode of a SKU, that the backup lacks.
+// lostInRestore replaces the state of an order, the reason of a refund or the mode of a SKU that
+// the backup lacks.
 const lostInRestore = "lost_in_restore"
 
 // markLost marks the shard's rows that an earlier epoch wrote after the backup's last index. It
@@ -312,10 +318,12 @@ func (s *sqlSession) markLost(ctx context.Context, after uint64, partitions []st
 		owned = append(owned, strconv.Itoa(int(p)))
 	}
 	lost := fmt.Sprintf("version < %d and (version & %d) > %d", s.epochStart(), int64(maxIndex), after)
-	markOrders := fmt.Sprintf("update {schema}.orders set state = $1 where %s and ((%s >> 32) & %d) in (%s)",
-		lost, idPrefixSQL(find), stock.Partitions-1, strings.Join(owned, ", "))
-	if err := s.db.exec(ctx, markOrders, lostInRestore); err != nil {
-		return err
+	for _, t := range []struct{ name, marked, id string }{{"orders", "state", "id"}, {"refunds", "reason", "order_id"}} {
+		mark := fmt.Sprintf("update {schema}.%s set %s = $1 where %s and ((%s >> 32) & %d) in (%s)",
+			t.name, t.marked, lost, idPrefixSQL(t.id, find), stock.Partitions-1, strings.Join(owned, ", "))
+		if err := s.db.exec(ctx, mark, lostInRestore); err != nil {
+			return err
+		}
 	}
 	// A SKU's partition is a hash of its name, which SQL cannot compute.
 	name := func(sku *string) []any { return []any{sku} }

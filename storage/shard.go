@@ -103,7 +103,7 @@ func (f *shardFlusher) round(ctx context.Context) (progress, error) {
 	}
 	f.backlog.add(&changes, f.cfg.Now(), true)
 	f.publish(func(*Status) {}) // the lag must be visible if the write hangs
-	rows := len(changes.Orders) + len(changes.SKUs)
+	rows := changes.Rows()
 	if rows == 0 && changes.UpTo == f.index {
 		f.backlog.flushed(f.index)
 		return caughtUp, f.disconnectOn(f.session.Check(ctx))
@@ -180,14 +180,15 @@ func (f *shardFlusher) read(ctx context.Context) (stock.Changes, error) {
 		if chunk.UpTo < all.UpTo {
 			return all, fmt.Errorf("the source is at index %d, behind %d", chunk.UpTo, all.UpTo)
 		}
-		last := chunk.UpTo == all.UpTo || 2*(len(chunk.Orders)+len(chunk.SKUs)) < chunkRows
+		last := chunk.UpTo == all.UpTo || 2*chunk.Rows() < chunkRows
 		if len(all.Orders) == 0 {
 			all.Orders = chunk.Orders // avoids a copy: most batches have one chunk
 		} else {
 			all.Orders = append(all.Orders, chunk.Orders...)
 		}
 		all.SKUs, all.UpTo = append(all.SKUs, chunk.SKUs...), chunk.UpTo
-		if last || len(all.Orders)+len(all.SKUs) >= f.cfg.batchRows {
+		all.Refunds = append(all.Refunds, chunk.Refunds...)
+		if last || all.Rows() >= f.cfg.batchRows {
 			return all, nil
 		}
 	}
@@ -208,7 +209,7 @@ func (f *shardFlusher) write(ctx context.Context, term uint64, changes stock.Cha
 		}
 		return err
 	}
-	f.metrics.observeWrite(len(b.Orders), len(b.SKUs), f.cfg.Now().Sub(start))
+	f.metrics.observeWrite(&changes, f.cfg.Now().Sub(start))
 	return nil
 }
 

@@ -129,14 +129,19 @@ func (c *sqliteConn) configure(ctx context.Context) error {
 		pragma cache_size = -8192; pragma wal_autocheckpoint = 8000; pragma journal_size_limit = 67108864`)
 }
 
-// migrate creates the tables or upgrades them from an earlier schema.
+// migrate creates the tables or upgrades them from an earlier schema. The refunds table does not
+// change the schema version, so a node can be downgraded until the feature level is raised.
 func (c *sqliteConn) migrate(ctx context.Context) error {
 	schema, err := c.schemaVersion(ctx)
-	if err != nil || schema == sqliteSchema {
+	if err != nil {
 		return err
 	}
 	// Clustering by primary key writes 50% faster than a rowid with a separate index.
 	create := func(t *table) string { return t.createSQL("integer") + " strict, without rowid" }
+	err = c.exec(ctx, strings.Replace(create(refundTable), "table", "table if not exists", 1))
+	if err != nil || schema == sqliteSchema {
+		return err
+	}
 	script := [sqliteSchema][]string{
 		0: {create(orderTable), create(skuTable), create(cursorTable), create(seedTable)},
 		1: {create(seedTable), addOwnerColumn},

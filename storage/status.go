@@ -112,7 +112,7 @@ func (b *backlog) reset(index uint64) { *b = backlog{seen: index, mergeBelow: b.
 
 // add counts changes unless they are already counted.
 func (b *backlog) add(ch *stock.Changes, now time.Time, useOrderTimes bool) {
-	if b.oldest.IsZero() && len(ch.Orders)+len(ch.SKUs) > 0 {
+	if b.oldest.IsZero() && ch.Rows() > 0 {
 		b.oldest = now
 		for i := range ch.Orders {
 			if t := ch.Orders[i].UpdatedAt; useOrderTimes && t != 0 && t.Std().Before(b.oldest) {
@@ -177,10 +177,10 @@ func newMetrics(status func() []Status) *metrics {
 	return m
 }
 
-func (m *metrics) observeWrite(orders, skus int, took time.Duration) {
-	m.orders.Add(float64(orders))
-	m.skus.Add(float64(skus))
-	m.rows.Observe(float64(orders + skus))
+func (m *metrics) observeWrite(ch *stock.Changes, took time.Duration) {
+	m.orders.Add(float64(len(ch.Orders)))
+	m.skus.Add(float64(len(ch.SKUs)))
+	m.rows.Observe(float64(ch.Rows()))
 	m.seconds.Observe(took.Seconds())
 }
 

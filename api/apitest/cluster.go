@@ -39,7 +39,7 @@ func NewCluster(now func() meta.Timestamp) *Cluster {
 	c := &Cluster{now: now, number: 13, overview: meta.Overview{
 		ClusterID: "8c2f6f0e5d1b4a7e9f3c2b1a0d4e5f60", Node: "n1", Epoch: 1, Level: 1,
 		Meta:     meta.GroupStatus{Leader: "n1", Term: 3, Voters: []string{"n1", "n2", "n3"}},
-		Settings: meta.Settings{RetentionMS: 86400000, MaxOpenOrders: 10000000, MaxNodes: 7},
+		Settings: meta.Settings{RetentionMS: 86400000, MaxOpenOrders: 10000000, MaxNodes: 7}.WithDefaults(),
 	}}
 	for i, offset := range []int64{0, 2, -1} {
 		host := fmt.Sprint("10.0.0.", i+1)

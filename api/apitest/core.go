@@ -31,6 +31,7 @@ func NewCore(now func() stock.Time) *Core {
 		all[i] = stock.Partition(i)
 	}
 	c.apply(&stock.Init{Partitions: all, Settings: stock.DefaultSettings()})
+	c.book.Apply(stock.Position{Index: c.index, Now: c.book.Now()}, &stock.RaiseLevel{Level: stock.Level})
 	return c
 }
 

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"time"
 
 	"holdfast/cluster/meta"
 )
@@ -64,6 +65,23 @@ func (c *Client) Confirm(ctx context.Context, id, paymentID string) (Order, erro
 	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/confirm", object{"payment_id": paymentID}))
 }
 
+// ReportPayment reports a payment and returns the final decision. A refund that is due is a
+// result, not an error.
+func (c *Client) ReportPayment(ctx context.Context, id, paymentID string) (Payment, error) {
+	return do[Payment](ctx, c, c.public.call("POST", orderPath(id)+"/payments", object{"payment_id": paymentID}))
+}
+
+// MarkRefunded records that the refund of a payment was paid.
+func (c *Client) MarkRefunded(ctx context.Context, id, paymentID string) (Refund, error) {
+	return do[Refund](ctx, c, c.public.call("POST", orderPath(id)+"/refunds", object{"payment_id": paymentID}))
+}
+
+// UpdateOrder changes an unpaid order. The later deadline and the lower quantity win.
+func (c *Client) UpdateOrder(ctx context.Context, id string, p OrderPatch) (Order, error) {
+	p.ExpiresAt = p.ExpiresAt.Truncate(time.Millisecond) // the API rejects more decimals
+	return do[Order](ctx, c, c.public.call("PATCH", orderPath(id), p))
+}
+
 // Cancel cancels an unpaid order. The reason may be empty.
 func (c *Client) Cancel(ctx context.Context, id, reason string) (Order, error) {
 	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/cancel", optional(object{}, "reason", reason)))
@@ -108,6 +126,8 @@ func (c *Client) CreateSKU(ctx context.Context, spec SKUSpec) (SKU, error) {
 func (c *Client) UpdateSKU(ctx context.Context, sku string, p SKUPatch) (SKU, error) {
 	body := object{}
 	optional(body, "hold_ttl_ms", p.HoldTTLMS)
+	optional(body, "max_hold_ms", p.MaxHoldMS)
+	optional(body, "late_payment_ms", p.LatePaymentMS)
 	optional(body, "limit_per_user", p.LimitPerUser)
 	optional(body, "max_qty", p.MaxQty)
 	optional(body, "hot", p.Hot)

@@ -44,6 +44,7 @@ type Problem struct {
 	Limit          int64      `json:"limit,omitempty"`
 	Used           int64      `json:"used,omitempty"`
 	MaxQty         int64      `json:"max_qty,omitempty"`
+	MaxHoldMS      int64      `json:"max_hold_ms,omitempty"`
 	LimitBytes     int64      `json:"limit_bytes,omitempty"`
 	State          string     `json:"state,omitempty"`
 	Returnable     int64      `json:"returnable,omitempty"`
@@ -92,6 +93,7 @@ func (p *Problem) extraFields() string {
 	add(p.Limit > 0, "limit", p.Limit)
 	add(p.Code == "limit_exceeded" || p.Used > 0, "used", p.Used)
 	add(p.MaxQty > 0, "max_qty", p.MaxQty)
+	add(p.MaxHoldMS > 0, "max_hold_ms", p.MaxHoldMS)
 	add(p.LimitBytes > 0, "limit_bytes", p.LimitBytes)
 	add(p.State != "", "state", p.State)
 	add(p.Returnable > 0, "returnable", p.Returnable)

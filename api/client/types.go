@@ -8,6 +8,8 @@ type NewOrder struct {
 	User      string `json:"user"`
 	Qty       int64  `json:"qty,omitempty"`
 	ClientRef string `json:"client_ref,omitempty"`
+	// HoldTTLMS replaces the SKU's hold_ttl_ms for this order, unless it is 0.
+	HoldTTLMS int64 `json:"hold_ttl_ms,omitempty"`
 }
 
 // Order is the state of an order. ExpiresAt is nil in mode on_order.
@@ -45,6 +47,7 @@ type BatchItem struct {
 	User      string `json:"user"`
 	Qty       int64  `json:"qty,omitempty"`
 	ClientRef string `json:"client_ref,omitempty"`
+	HoldTTLMS int64  `json:"hold_ttl_ms,omitempty"`
 }
 
 // BatchResult is the result of one batch item. It has either an Order or a Problem.
@@ -61,6 +64,39 @@ func (r BatchResult) Err() error {
 		return nil
 	}
 	return r.Problem
+}
+
+// OrderPatch extends the deadline or lowers the quantity of an unpaid order. Zero fields are
+// ignored.
+type OrderPatch struct {
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	Qty       int64     `json:"qty,omitempty"`
+}
+
+// Payment is the final decision about a payment.
+type Payment struct {
+	Result string `json:"result"`
+	// Reason is set if a refund is due, and RefundedAt once it is marked as paid.
+	Reason     string     `json:"reason,omitempty"`
+	RefundedAt *time.Time `json:"refunded_at,omitempty"`
+	// Late is true if the payment bought an order that had expired.
+	Late      bool   `json:"late,omitempty"`
+	PaymentID string `json:"payment_id"`
+	// Order has only its ID if the order has left memory.
+	Order Order `json:"order"`
+}
+
+// The values of Payment.Result.
+const (
+	Confirmed = "confirmed"
+	RefundDue = "refund_due"
+)
+
+// Refund is a refund that was paid.
+type Refund struct {
+	PaymentID  string    `json:"payment_id"`
+	Reason     string    `json:"reason"`
+	RefundedAt time.Time `json:"refunded_at"`
 }
 
 // ReturnUnits describes a return. Qty 0 returns all remaining units. Discard removes the units from
@@ -97,20 +133,23 @@ type Availability struct {
 
 // SKUSpec describes a new SKU. Zero fields other than SKU and Stock get the server's defaults.
 type SKUSpec struct {
-	SKU          string     `json:"-"`
-	Stock        int64      `json:"stock"`
-	Mode         string     `json:"mode,omitempty"`
-	HoldTTLMS    int64      `json:"hold_ttl_ms,omitempty"`
-	LimitPerUser int64      `json:"limit_per_user,omitempty"`
-	MaxQty       int64      `json:"max_qty,omitempty"`
-	OpensAt      *time.Time `json:"opens_at,omitempty"`
-	ClosesAt     *time.Time `json:"closes_at,omitempty"`
-	Hot          bool       `json:"hot,omitempty"`
+	SKU           string     `json:"-"`
+	Stock         int64      `json:"stock"`
+	Mode          string     `json:"mode,omitempty"`
+	HoldTTLMS     int64      `json:"hold_ttl_ms,omitempty"`
+	MaxHoldMS     int64      `json:"max_hold_ms,omitempty"`
+	LatePaymentMS int64      `json:"late_payment_ms,omitempty"`
+	LimitPerUser  int64      `json:"limit_per_user,omitempty"`
+	MaxQty        int64      `json:"max_qty,omitempty"`
+	OpensAt       *time.Time `json:"opens_at,omitempty"`
+	ClosesAt      *time.Time `json:"closes_at,omitempty"`
+	Hot           bool       `json:"hot,omitempty"`
 }
 
 // SKUPatch changes the non-nil settings. ClearOpensAt and ClearClosesAt remove a time.
 type SKUPatch struct {
 	HoldTTLMS, LimitPerUser, MaxQty *int64
+	MaxHoldMS, LatePaymentMS        *int64
 	OpensAt, ClosesAt               *time.Time
 	ClearOpensAt, ClearClosesAt     bool
 	Hot                             *bool
@@ -118,20 +157,22 @@ type SKUPatch struct {
 
 // SKU is the administrative view of a SKU. Stock == Available + Held + Sold.
 type SKU struct {
-	SKU          string     `json:"sku"`
-	Stock        int64      `json:"stock"`
-	Available    int64      `json:"available"`
-	Held         int64      `json:"held"`
-	Sold         int64      `json:"sold"`
-	Mode         string     `json:"mode"`
-	HoldTTLMS    int64      `json:"hold_ttl_ms"`
-	LimitPerUser int64      `json:"limit_per_user"`
-	MaxQty       int64      `json:"max_qty"`
-	OpensAt      *time.Time `json:"opens_at"`
-	ClosesAt     *time.Time `json:"closes_at"`
-	Frozen       bool       `json:"frozen"`
-	Hot          bool       `json:"hot"`
-	Shard        uint32     `json:"shard"`
+	SKU           string     `json:"sku"`
+	Stock         int64      `json:"stock"`
+	Available     int64      `json:"available"`
+	Held          int64      `json:"held"`
+	Sold          int64      `json:"sold"`
+	Mode          string     `json:"mode"`
+	HoldTTLMS     int64      `json:"hold_ttl_ms"`
+	MaxHoldMS     int64      `json:"max_hold_ms"`
+	LatePaymentMS int64      `json:"late_payment_ms"`
+	LimitPerUser  int64      `json:"limit_per_user"`
+	MaxQty        int64      `json:"max_qty"`
+	OpensAt       *time.Time `json:"opens_at"`
+	ClosesAt      *time.Time `json:"closes_at"`
+	Frozen        bool       `json:"frozen"`
+	Hot           bool       `json:"hot"`
+	Shard         uint32     `json:"shard"`
 	// Leader is a node ID, or "" if the shard has no leader.
 	Leader    string `json:"leader"`
 	AsOfIndex uint64 `json:"as_of_index"`

@@ -24,6 +24,8 @@ type Source struct {
 	MaxLookups int
 	// Payments means that the records include payment IDs.
 	Payments bool
+	// Refunds holds all refunds. They are checked together with the orders.
+	Refunds Refunds
 }
 
 // List adapts a slice to Source.Orders.
@@ -67,6 +69,7 @@ type Summary struct {
 	Different  int64            // present, but inconsistent with the replies
 	Unexpected int64            // present, but never acknowledged
 	Duplicates int64            // second order with the same ID or key
+	Refunds    int64            // due or paid
 	Units      map[string]int64 // ordered units by state
 	MaxPerUser int64            // most units that one user holds or bought of a SKU with a limit
 }
@@ -215,7 +218,7 @@ func (c *checker) bounds(s *skuLog, in states) (least, most int64) {
 
 // checkClients checks stock and limits by the replies alone.
 func (c *checker) checkClients() {
-	sum := Summary{Orders: c.Accepted(), Units: make(map[string]int64)}
+	sum := Summary{Orders: c.Accepted(), Refunds: c.refundsDue(), Units: make(map[string]int64)}
 	for i, s := range c.skus {
 		sum.Units[s.initialState().String()] += s.units.Load()
 		for logged, units := range s.moved {
@@ -348,6 +351,7 @@ func (c *checker) checkOrders(src Source) (_ Summary, err error) {
 	}
 	if err == nil {
 		s.findMissing()
+		s.checkRefunds()
 		s.checkTotals()
 		s.sum.MaxPerUser = c.checkLimits(src.Name, s.users)
 	}

@@ -33,6 +33,7 @@ type Log struct {
 	keys           map[orderKey]keyLog
 	ids            map[uint64]orderKey // orders accepted through Placed, by ID hash
 	updates        map[uint64]updateLog
+	payments       map[PaymentKey]paymentLog
 	contradictions int64
 	findings       findings
 }
@@ -88,6 +89,7 @@ func NewLog(clients int) *Log {
 		keys:     make(map[orderKey]keyLog),
 		ids:      make(map[uint64]orderKey),
 		updates:  make(map[uint64]updateLog),
+		payments: make(map[PaymentKey]paymentLog),
 	}
 }
 
@@ -246,6 +248,8 @@ func (before updateLog) apply(u Update, status Status) (after updateLog, possibl
 	from, to := unpaid, stateAfter[u.Step]
 	if u.Step == Return {
 		from = confirmed
+	} else if u.mayBeLate {
+		from |= expired
 	}
 	after = updateLog{to, before.payment}
 	if status == Unknown {

@@ -98,6 +98,8 @@ type Update struct {
 	ID      string
 	Step    Step
 	Payment string // payment ID, for Pay
+
+	mayBeLate bool // the payment may buy an expired order
 }
 
 // Counters are the units of a SKU. Stock == Available + Held + Sold.

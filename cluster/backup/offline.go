@@ -325,8 +325,7 @@ func (s *shardReplay) isLocal(id string) bool {
 func (s *shardReplay) suspect() error { return s.diverged }
 
 func emptyShard(table *meta.Table, shard uint32) *stock.Book {
-	settings := stock.DefaultSettings()
-	settings.RetentionMS, settings.MaxOpenOrders = table.Settings.RetentionMS, table.Settings.MaxOpenOrders
+	settings := table.Settings.ForShard(stock.DefaultSettings())
 	book := stock.NewBook()
 	book.Apply(book.Begin(stock.Header{}, 1), &stock.Init{Epoch: table.Epoch, Partitions: table.Owned(shard), Settings: settings})
 	return book

@@ -188,6 +188,8 @@ func (r *replay) apply(e committed) {
 	for _, o := range changes.Orders {
 		r.checkTransition(e, p.Clock, o)
 	}
+	r.putRefunds(changes.Refunds)
+	r.stats.counts["refunds"] += len(changes.Refunds)
 }
 
 func (r *replay) checkCommand(index uint64, c stock.Command, out stock.Outcome) {
@@ -213,6 +215,8 @@ func (r *replay) checkCounters(index uint64, s stock.SKU) {
 func (r *replay) checkTransition(e committed, clock stock.Time, o stock.Order) {
 	switch from, to := r.orders[o.ID].State, o.State; {
 	case from == to, from == stock.StateConfirmed && to == stock.StateReturned:
+	case from == stock.StateExpired && o.PaidLate() && o.ConfirmedAt < o.ExpiresAt.Add(r.skus[o.SKU].LatePaymentMS):
+		r.stats.counts["paid_late"]++
 	case from.Settled():
 		r.fail("entry %d: order %v went from %v to %v", e.index, o.ID, from, to)
 	case to == stock.StateExpired:
@@ -256,7 +260,7 @@ func (r *replay) checkSale(products []product, calls []call) {
 	for _, o := range r.orders {
 		records = append(records, sale.RecordOf(&o))
 	}
-	source.Orders = sale.List(records)
+	source.Orders, source.Refunds = sale.List(records), sale.RefundsOf(slices.Collect(maps.Values(r.refunds)))
 	if verdict, err := log.Check(source); err != nil || verdict.Err() != nil {
 		r.fail("%v", errors.Join(err, verdict.Err()))
 	}
@@ -281,7 +285,14 @@ func logReplies(log *sale.Log, calls []call) {
 				log.Placed(sale.Order{Key: q.Key, SKU: q.SKU}, reply)
 			}
 		case *stock.Confirm:
-			log.Updated(sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Pay}, reply.Status)
+			log.Updated(sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Pay, Payment: q.PaymentID}, reply.Status)
+		case *stock.Pay:
+			reason := ""
+			if f := c.out.Refund; f != nil {
+				reason = f.Reason.String()
+			}
+			u := sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Pay, Payment: q.PaymentID}
+			log.Reported(u, reply.Status, reason)
 		case *stock.Cancel:
 			log.Updated(sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Cancel}, reply.Status)
 		}
@@ -317,6 +328,9 @@ func (r *replay) checkDatabase(db tables) {
 		if got := db.orders[id]; got != want {
 			r.fail("the database has order %+v, want %+v", got, want)
 		}
+	}
+	if !maps.Equal(db.refunds, r.refunds) {
+		r.fail("the database has the refunds %+v, want %+v", db.refunds, r.refunds)
 	}
 	for name, want := range r.skus {
 		if got := db.skus[name]; got != want {

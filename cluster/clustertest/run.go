@@ -25,6 +25,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
 
@@ -53,7 +54,7 @@ func simulateRandom(t *testing.T, seed uint64, duration time.Duration) stats {
 	rng := rand.New(rand.NewPCG(seed, 6))
 	return simulate(t, seed, pick(rng, []int{3, 3, 3, 5}), nil, func(s *sim) {
 		buyers, pause := 3+rng.IntN(4), millis(rng, 150, 500)
-		background := []func(context.Context){s.newClient(2).operate, s.runRounds, s.watchTerms}
+		background := []func(context.Context){s.newClient(2).operate, s.runRounds, s.watchTerms, s.shortenSoldRetention}
 		if rng.IntN(3) > 0 {
 			background = append(background, s.replaceNodes)
 		}
@@ -61,6 +62,13 @@ func simulateRandom(t *testing.T, seed uint64, duration time.Duration) stats {
 		s.injectFaults(duration)
 		stop()
 	})
+}
+
+// shortenSoldRetention lets a run evict sold orders and refunds. If it fails, they stay in memory.
+func (s *sim) shortenSoldRetention(ctx context.Context) {
+	if n := s.all()[0].node(); n != nil {
+		_, _ = n.Inside().Control.ChangeSettings(ctx, meta.SettingsPatch{SoldRetentionMS: new(int64(180_000))})
+	}
 }
 
 // startSale opens the first round and starts buyers and background tasks. stop waits for them.
@@ -222,7 +230,7 @@ func (s stats) String() string {
 func (s stats) missing() []string {
 	required := []string{"leader_changes", "sold_out", "faults"}
 	if s.counts["seeds"] >= 20 {
-		required = append(required, "unknown", "snapshots", "installs", "released", membershipChange)
+		required = append(required, "unknown", "snapshots", "installs", "released", "refunds", "paid_late", membershipChange)
 		required = slices.AppendSeq(required, maps.Keys(faultKinds))
 	}
 	missing := slices.DeleteFunc(required, func(name string) bool { return s.counts[name] > 0 })

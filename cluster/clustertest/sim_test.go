@@ -193,7 +193,7 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 	})
 }
 
-// raisesTo returns the level that an entry sets, or 0.
+// raisesTo returns the level that an entry sets or needs, or 0.
 func raisesTo(e raftgroup.Entry) (level uint16) {
 	if e.Data == nil {
 		return 0
@@ -205,6 +205,8 @@ func raisesTo(e raftgroup.Entry) (level uint16) {
 	for _, c := range p.Commands {
 		if r, ok := c.(*stock.RaiseLevel); ok {
 			level = max(level, r.Level)
+		} else if _, needs := stock.RefuseBelowLevel(c, stock.Level-1); needs {
+			level = stock.Level
 		}
 	}
 	return level

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast/bench/sale"
 	"holdfast/stock"
 	"holdfast/storage"
 	"holdfast/wal/waltest"
@@ -98,11 +99,22 @@ type database struct {
 type tables struct {
 	orders      map[stock.OrderID]stock.Order
 	skus        map[string]stock.SKU
+	refunds     map[sale.PaymentKey]stock.Refund
 	term, index uint64 // the cursor
 }
 
 func newTables() tables {
-	return tables{orders: map[stock.OrderID]stock.Order{}, skus: map[string]stock.SKU{}}
+	return tables{
+		orders: map[stock.OrderID]stock.Order{}, skus: map[string]stock.SKU{}, refunds: map[sale.PaymentKey]stock.Refund{},
+	}
+}
+
+func (t *tables) putRefunds(refunds []stock.Refund) {
+	for _, f := range refunds {
+		if key := (sale.PaymentKey{Order: f.Order.String(), Payment: f.PaymentID}); f.Version >= t.refunds[key].Version {
+			t.refunds[key] = f
+		}
+	}
 }
 
 func (d *database) Name() string                     { return "simulated" }
@@ -161,6 +173,7 @@ func (d *database) commit(b *storage.Batch) error {
 			d.rows.skus[s.SKU] = s
 		}
 	}
+	d.rows.putRefunds(b.Refunds)
 	d.rows.term, d.rows.index = b.Term, b.UpTo
 	return nil
 }
@@ -168,7 +181,7 @@ func (d *database) commit(b *storage.Batch) error {
 func (d *database) backup() tables {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return tables{maps.Clone(d.rows.orders), maps.Clone(d.rows.skus), d.rows.term, d.rows.index}
+	return tables{maps.Clone(d.rows.orders), maps.Clone(d.rows.skus), maps.Clone(d.rows.refunds), d.rows.term, d.rows.index}
 }
 
 func (d *database) restore(backup tables) {

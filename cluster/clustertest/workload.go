@@ -51,7 +51,11 @@ func (s *sim) openRound(ctx context.Context, round int) {
 		{spec("due", 3+rng.IntN(15), stock.ModeHold, millis(rng, 100, 4100), 4*rng.Int64N(2)), false},
 		{spec("paid", 3+rng.IntN(15), stock.ModeOnPayment, millis(rng, 500, 4500), 3), false},
 	}
-	for _, p := range products {
+	for i := range products {
+		p := &products[i]
+		if t := s.table(); !p.modeled && t != nil && t.Level >= stock.LevelPayments {
+			p.MaxHoldMS, p.LatePaymentMS = 2*p.HoldTTLMS, 10_000
+		}
 		if !c.create(ctx, p.Spec) {
 			return
 		}
@@ -229,6 +233,8 @@ func (c *client) buy(ctx context.Context, pause time.Duration) {
 			c.do(ctx, p.SKU, &stock.GetOrder{Order: id})
 		case percent < 72:
 			c.do(ctx, p.SKU, &stock.Confirm{Order: id, PaymentID: "pay-" + id.String()})
+		case percent < 82 && !p.modeled:
+			c.payOrExtend(ctx, p, id)
 		case percent < 92 || p.modeled:
 			c.do(ctx, p.SKU, &stock.Cancel{Order: id})
 		default:
@@ -236,6 +242,18 @@ func (c *client) buy(ctx context.Context, pause time.Duration) {
 				return &stock.Return{Meta: m, Order: id, Qty: 1, Restock: percent%2 == 0}
 			})
 		}
+	}
+}
+
+// payOrExtend reports one of two payments, often late, or extends the hold.
+func (c *client) payOrExtend(ctx context.Context, p product, id stock.OrderID) {
+	if c.rng.IntN(5) == 0 {
+		c.do(ctx, p.SKU, &stock.Amend{Order: id, ExpiresAt: stock.TimeOf(time.Now()).Add(p.HoldTTLMS / 2)})
+		return
+	}
+	payment := pick(c.rng, []string{"pay-", "again-"}) + id.String()
+	if out := c.do(ctx, p.SKU, &stock.Pay{Order: id, PaymentID: payment}); out.Refund != nil && c.rng.IntN(2) == 0 {
+		c.do(ctx, p.SKU, &stock.MarkRefunded{Order: id, PaymentID: payment})
 	}
 }
 

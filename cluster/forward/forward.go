@@ -31,6 +31,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/cluster/membership"
+	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
 )
@@ -53,6 +54,7 @@ type Routes interface {
 	Changed() <-chan struct{}
 	Nodes() []membership.NodeReport
 	AddressOf(node string) string
+	Table() *meta.Table
 }
 
 // Peers is implemented by *peer.Port.
@@ -204,6 +206,9 @@ func undecided(c stock.Code) bool {
 
 // forward runs one shardCall for each shard, in parallel.
 func (f *Forwarder) forward(ctx context.Context, began stock.Time, open []request) {
+	if open = f.refuseBelowLevel(open); len(open) == 0 {
+		return
+	}
 	first := f.cfg.Gateway.ShardOf(open[0].req.Partition())
 	if len(open) == 1 {
 		f.newShardCall(ctx, began, first, []*request{&open[0]}).run()
@@ -222,6 +227,23 @@ func (f *Forwarder) forward(ctx context.Context, began stock.Time, open []reques
 	}
 	f.newShardCall(ctx, began, first, byShard[first]).run()
 	others.Wait()
+}
+
+// refuseBelowLevel finishes the requests that an older leader could not decode, and returns the
+// others. That leader would reject their whole frame (rule R1). A request that the local leader may
+// have proposed proves that the level was raised.
+func (f *Forwarder) refuseBelowLevel(open []request) []request {
+	level := f.cfg.Routes.Table().Level
+	if level >= stock.Level {
+		return open
+	}
+	return slices.DeleteFunc(open, func(r request) bool {
+		out, refused := stock.RefuseBelowLevel(r.req, level)
+		if refused = refused && r.unresolved == 0; refused {
+			*r.out = out
+		}
+		return refused
+	})
 }
 
 // route returns a shard's leader according to the membership manager.

@@ -415,6 +415,12 @@ func clone(r stock.Request) stock.Request {
 		return new(*c)
 	case *stock.Return:
 		return new(*c)
+	case *stock.Pay:
+		return new(*c)
+	case *stock.MarkRefunded:
+		return new(*c)
+	case *stock.Amend:
+		return new(*c)
 	case *stock.Fence:
 		return new(*c)
 	case *stock.Create:

@@ -396,3 +396,17 @@ func TestGeneratedKeysDifferAfterRestart(t *testing.T) {
 		}
 	})
 }
+
+// An old leader would reject a whole frame for one request that it cannot decode.
+func TestNewCommandsAreNotForwardedBelowTheirLevel(t *testing.T) {
+	f := &Forwarder{cfg: Config{Routes: &node{levelsBehind: 1}}}
+	outs := []stock.Outcome{{}, {}, {}, {Code: stock.OutcomeUnknown}}
+	var open []request
+	for i, r := range []stock.Request{&stock.Place{HoldTTLMS: 1}, &stock.Place{}, &stock.Pay{}, &stock.Pay{}} {
+		open = append(open, newRequest(r, &outs[i]))
+	}
+	open = f.refuseBelowLevel(open)
+	if len(open) != 2 || open[0].out != &outs[1] || open[1].out != &outs[3] || outs[0].Code != stock.InvalidValue || outs[2].Code != stock.InvalidValue {
+		t.Errorf("%d requests are forwarded; outcomes %+v", len(open), outs)
+	}
+}

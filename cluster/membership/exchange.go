@@ -259,7 +259,7 @@ func (m *Manager) record(from string, status statusMessage, sample *clockSample)
 func sameState(a, b ReplicaReport) bool {
 	return a.Shard == b.Shard && a.Number == b.Number && a.Leader == b.Leader && a.Term == b.Term &&
 		a.Config == b.Config && a.Down == b.Down && a.Seeding == b.Seeding &&
-		a.RetentionMS == b.RetentionMS && a.MaxOpenOrders == b.MaxOpenOrders
+		a.RetentionMS == b.RetentionMS && a.SoldRetentionMS == b.SoldRetentionMS && a.MaxOpenOrders == b.MaxOpenOrders
 }
 
 type (

@@ -165,6 +165,9 @@ func (m *Manager) Abort(ctx context.Context, caller, id string) (meta.ChangeStat
 func (m *Manager) ChangeSettings(ctx context.Context, patch meta.SettingsPatch) (meta.Settings, error) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
+	if err := patch.CheckLevel(m.Table().Level).Err(); err != nil {
+		return meta.Settings{}, err
+	}
 	out, err := m.Do(ctx, &meta.SetSettings{Patch: patch})
 	if err = cmp.Or(err, out.Err()); err != nil {
 		return meta.Settings{}, err
@@ -181,7 +184,7 @@ func (m *Manager) ChangeSettings(ctx context.Context, patch meta.SettingsPatch) 
 	if err != nil {
 		return meta.Settings{}, unknownOutcome(err)
 	}
-	return settings, nil
+	return settings.WithDefaults(), nil
 }
 
 func (m *Manager) shardsApplied(s meta.Settings) bool {
@@ -189,6 +192,7 @@ func (m *Manager) shardsApplied(s meta.Settings) bool {
 	return !slices.ContainsFunc(m.Table().Shards, func(p meta.Placement) bool {
 		leader, _, _ := m.Leader(p.ID)
 		r := reportOf(nodes, leader).Replica(p.ID)
-		return p.ID != 0 && (r == nil || r.RetentionMS != s.RetentionMS || r.MaxOpenOrders != s.MaxOpenOrders)
+		return p.ID != 0 && (r == nil ||
+			r.RetentionMS != s.RetentionMS || r.SoldRetentionMS != s.SoldRetentionMS || r.MaxOpenOrders != s.MaxOpenOrders)
 	})
 }

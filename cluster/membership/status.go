@@ -15,7 +15,7 @@ func (m *Manager) Overview(ctx context.Context) (meta.Overview, error) {
 	table, nodes := m.Table(), m.Nodes()
 	o := meta.Overview{
 		ClusterID: fmt.Sprintf("%x", m.cfg.ClusterID), Node: m.cfg.NodeID,
-		Epoch: table.Epoch, Level: table.Level, Settings: table.Settings,
+		Epoch: table.Epoch, Level: table.Level, Settings: table.Settings.WithDefaults(),
 	}
 	led := make(map[string]int)
 	for _, p := range table.Shards {

@@ -5,7 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/vmihailenco/msgpack/v5"
+
 	"holdfast/cluster/meta"
+	"holdfast/stock"
 )
 
 const (
@@ -51,6 +54,14 @@ type ReplicaReport struct {
 	Fault string
 }
 
+var reportLayout = stock.LayoutOf[ReplicaReport]()
+
+// EncodeMsgpack implements msgpack.CustomEncoder.
+func (r ReplicaReport) EncodeMsgpack(e *msgpack.Encoder) error { return reportLayout.Encode(e, r) }
+
+// DecodeMsgpack implements msgpack.CustomDecoder.
+func (r *ReplicaReport) DecodeMsgpack(d *msgpack.Decoder) error { return reportLayout.Decode(d, r) }
+
 // ReplicaProgress is the part of a ReplicaReport that comes from the actors and the flusher.
 type ReplicaProgress struct {
 	Shard uint32
@@ -65,8 +76,9 @@ type ReplicaProgress struct {
 	LagMS     int64
 	// Seeding is set while the sink is copied from another node.
 	Seeding bool
-	// RetentionMS and MaxOpenOrders are the settings that the shard has applied.
+	// These are the settings that the shard has applied.
 	RetentionMS, MaxOpenOrders int64
+	SoldRetentionMS            int64 `level:"4"`
 	// Down is the reason why the replica does not serve.
 	Down string
 }

@@ -21,7 +21,7 @@ import (
 //	| 1 byte  | uint32 | uint32 | msgpack |   snapshot: [log time, table, remembered outcomes]
 //	+---------+--------+--------+---------+
 //
-// Structs are encoded as arrays, so adding or removing a field requires a new version.
+// Structs are encoded as arrays, so a new field requires a new version or a stock.Layout.
 const (
 	frameVersion   = 1
 	frameHeadBytes = 9
@@ -148,6 +148,16 @@ func unmarshal(payload []byte, v any) error {
 	}
 	return nil
 }
+
+var settingsLayout, patchLayout = stock.LayoutOf[Settings](), stock.LayoutOf[SettingsPatch]()
+
+// EncodeMsgpack implements msgpack.CustomEncoder.
+func (s Settings) EncodeMsgpack(e *msgpack.Encoder) error      { return settingsLayout.Encode(e, s) }
+func (p SettingsPatch) EncodeMsgpack(e *msgpack.Encoder) error { return patchLayout.Encode(e, p) }
+
+// DecodeMsgpack implements msgpack.CustomDecoder.
+func (s *Settings) DecodeMsgpack(d *msgpack.Decoder) error      { return settingsLayout.Decode(d, s) }
+func (p *SettingsPatch) DecodeMsgpack(d *msgpack.Decoder) error { return patchLayout.Decode(d, p) }
 
 // oversized reports whether a field of a command is too large to store. Apply checks the values.
 func oversized(c Command) bool {

@@ -471,3 +471,19 @@ func BenchmarkNewPlan(b *testing.B) {
 		})
 	}
 }
+
+func TestSoldRetentionNeedsItsLevel(t *testing.T) {
+	patch := SettingsPatch{SoldRetentionMS: new(int64(90_000))}
+	if patch.CheckLevel(stock.LevelPayments-1).Code != InvalidValue || patch.CheckLevel(stock.LevelPayments).Err() != nil {
+		t.Error("the level is not checked")
+	}
+	type message struct {
+		Patch    SettingsPatch
+		Settings Settings
+	}
+	want, got := message{patch, patch.Apply(DefaultSettings())}, message{}
+	data, err := EncodeMessage(want)
+	if err = errors.Join(err, DecodeMessage(data, &got)); err != nil || !reflect.DeepEqual(got, want) || got.Settings.SoldRetentionMS != 90_000 {
+		t.Errorf("%+v, %v", got, err)
+	}
+}

@@ -282,14 +282,29 @@ func (p *Placement) Nodes(roles ...Role) []string {
 	return nodes
 }
 
-// Settings are the replicated settings of a cluster. Each shard copies the first two into its own
-// log, because outcomes depend on them (R1).
+// Settings are the replicated settings of a cluster. Each shard copies all but MaxNodes into its
+// own log, because outcomes depend on them (R1).
 type Settings struct {
 	// RetentionMS is how long the idempotency key of a settled order is kept.
 	RetentionMS int64 `json:"retention_ms"`
 	// MaxOpenOrders limits the open and held orders of one SKU.
 	MaxOpenOrders int64 `json:"max_open_orders_per_sku"`
 	MaxNodes      int64 `json:"max_nodes"`
+	// SoldRetentionMS is how long sold orders and refunds are kept. In a table, 0 means the
+	// default.
+	SoldRetentionMS int64 `json:"sold_retention_ms" level:"4"`
+}
+
+// WithDefaults returns the settings as operators see them.
+func (s Settings) WithDefaults() Settings {
+	s.SoldRetentionMS = cmp.Or(s.SoldRetentionMS, stock.DefaultSoldRetentionMS)
+	return s
+}
+
+// ForShard returns a shard's settings with the cluster's values.
+func (s Settings) ForShard(shard stock.Settings) stock.Settings {
+	shard.RetentionMS, shard.SoldRetentionMS, shard.MaxOpenOrders = s.RetentionMS, s.SoldRetentionMS, s.MaxOpenOrders
+	return shard
 }
 
 // DefaultSettings returns the settings of a new cluster.
@@ -307,6 +322,8 @@ func (s Settings) Check() Outcome {
 		return outOfRange("max_open_orders_per_sku", stock.MaxStock)
 	case s.MaxNodes < 1 || s.MaxNodes > MaxNodesLimit:
 		return outOfRange("max_nodes", MaxNodesLimit)
+	case s.SoldRetentionMS < 0 || s.SoldRetentionMS > stock.MaxRetentionMS:
+		return outOfRange("sold_retention_ms", stock.MaxRetentionMS)
 	}
 	return accepted
 }
@@ -316,6 +333,16 @@ type SettingsPatch struct {
 	RetentionMS   *int64 `json:"retention_ms,omitempty"`
 	MaxOpenOrders *int64 `json:"max_open_orders_per_sku,omitempty"`
 	MaxNodes      *int64 `json:"max_nodes,omitempty"`
+
+	SoldRetentionMS *int64 `json:"sold_retention_ms,omitempty" level:"4"`
+}
+
+// CheckLevel refuses a patch that older nodes could not decode. It must not be proposed (R1).
+func (p SettingsPatch) CheckLevel(level uint16) Outcome {
+	if p.SoldRetentionMS != nil && level < stock.LevelPayments {
+		return invalid("sold_retention_ms", stock.NeedsUpgrade)
+	}
+	return accepted
 }
 
 // Apply returns s with the patch applied.
@@ -324,5 +351,7 @@ func (p SettingsPatch) Apply(s Settings) Settings {
 		RetentionMS:   *cmp.Or(p.RetentionMS, &s.RetentionMS),
 		MaxOpenOrders: *cmp.Or(p.MaxOpenOrders, &s.MaxOpenOrders),
 		MaxNodes:      *cmp.Or(p.MaxNodes, &s.MaxNodes),
+
+		SoldRetentionMS: *cmp.Or(p.SoldRetentionMS, &s.SoldRetentionMS),
 	}
 }

@@ -65,6 +65,14 @@ groups:
           summary: "Holdfast {{ $labels.instance }}: its memory is nearly full"
           description: "More than 80 % of memory-limit is in use. At 90 % the shards with a vote on this node admit no new orders."
           runbook: docs/monitoring.md#holdfastmemorynearlyfull
+      - alert: HoldfastSoldOrdersEvicted
+        expr: 'sum by (job, instance) (increase(holdfast_actors_orders_total{event="evicted_early"}[1h])) > 0'
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast {{ $labels.instance }}: sold orders left memory early"
+          description: "Memory is short. Returns and repeated payments for the evicted orders get 404."
+          runbook: docs/monitoring.md#holdfastsoldordersevicted
       - alert: HoldfastSnapshotFailing
         expr: 'sum by (job, instance) (increase(holdfast_cluster_snapshots_total{result="failed"}[1h])) > 1'
         labels:

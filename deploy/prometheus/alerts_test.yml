@@ -227,6 +227,32 @@ tests:
       - alertname: HoldfastMemoryNearlyFull
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastSoldOrdersEvicted fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_actors_orders_total{job="holdfast", instance="n1", event="evicted_early"}'
+        values: '0x4 3x36'
+    alert_rule_test:
+      - alertname: HoldfastSoldOrdersEvicted
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+              instance: "n1"
+            exp_annotations:
+              summary: "Holdfast n1: sold orders left memory early"
+              description: "Memory is short. Returns and repeated payments for the evicted orders get 404."
+              runbook: docs/monitoring.md#holdfastsoldordersevicted
+  - name: HoldfastSoldOrdersEvicted does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_actors_orders_total{job="holdfast", instance="n1", event="evicted_early"}'
+        values: '3x40'
+    alert_rule_test:
+      - alertname: HoldfastSoldOrdersEvicted
+        eval_time: 10m
+        exp_alerts: []
   - name: HoldfastSnapshotFailing fires
     interval: 30s
     input_series:

@@ -38,12 +38,16 @@ func (g *generator) init() stock.Command {
 func (g *generator) open() stock.Command { return &stock.OpenTerm{Term: uint64(1 + g.roll(3))} }
 
 func (g *generator) settings() stock.Settings {
-	return stock.Settings{
+	s := stock.Settings{
 		RetentionMS:   oneOf[int64](g, 60, 1, 20, 200, 1000),
 		MaxOpenOrders: oneOf[int64](g, 1000, 1000, 1000, 1, 2, 4),
 		ExpiryBatch:   oneOf[int64](g, 1024, 1024, 1, 2),
 		EvictBatch:    oneOf[int64](g, 16384, 16384, 1, 2),
 	}
+	if g.oracle.level >= stock.LevelPayments {
+		s.SoldRetentionMS = oneOf[int64](g, 100, 1, 300, 0)
+	}
+	return s
 }
 
 // sku draws a SKU name, which usually exists.
@@ -265,6 +269,12 @@ func (g *generator) spec(name string) stock.Spec {
 		MaxQty:       oneOf[int64](g, 5, 5, 2, 1, stock.MaxStock, stock.MaxStock),
 		OpensAt:      g.opening(),
 		Hot:          g.roll(2) == 1,
+	}
+	if g.payments && g.oracle.level >= stock.LevelPayments {
+		spec.LimitPerUser = oneOf(g, spec.LimitPerUser, spec.LimitPerUser, 1)
+		spec.HoldTTLMS = oneOf(g, spec.HoldTTLMS, 10)
+		spec.MaxHoldMS = min(spec.HoldTTLMS*int64(g.roll(3)), stock.MaxHoldTTLMS)
+		spec.LatePaymentMS = oneOf(g, g.oracle.settings.RetentionMS, g.oracle.settings.RetentionMS, 20, 0)
 	}
 	if g.roll(6) == 5 {
 		spec.Stock = stock.MaxStock - int64(g.roll(2))

@@ -1,10 +1,11 @@
 // Package stocktest tests package stock against an independent implementation of its rules.
 //
-// [Oracle] implements R1 to R8, R22 and R27 with loops over plain slices. It has no indexes and
-// shares no logic with package stock. [Random] and [Sequence] generate commands that aim at edge
-// cases, and [Compare] reports the first difference between two outcomes.
+// [Oracle] implements R1 to R8, R22, R27 and R28 with loops over plain slices. It has no indexes
+// and shares no logic with package stock. [Random] and [Sequence] generate commands that aim at
+// edge cases, and [Compare] reports the first difference between two outcomes.
 //
-// The oracle assumes commands that passed API validation, at positions that never go back.
+// The oracle assumes commands that passed API validation and that the feature level allows, at
+// positions that never go back.
 package stocktest
 
 import (
@@ -74,14 +75,20 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 	case *stock.Init:
 		o.epoch, o.settings, o.owned = c.Epoch, c.Settings, c.Partitions
 	case *stock.FlushMark:
-		o.mark(at, c.Index, 0, math.MaxUint32)
+		o.mark(at, &stock.FlushSpan{Index: c.Index, Last: math.MaxUint32})
 	case *stock.FlushSpan:
-		o.mark(at, c.Index, c.First, c.Last)
+		o.mark(at, c)
 	case *stock.Expire:
 		o.expire(at, c)
 	case *stock.RaiseLevel:
+		if o.level < stock.LevelPayments && c.Level >= stock.LevelPayments {
+			o.forgetSales()
+		}
 		o.level = max(o.level, c.Level)
 	case *stock.RaiseEpoch:
+		if c.Epoch > o.epoch {
+			o.forgetSales()
+		}
 		o.epoch = max(o.epoch, c.Epoch)
 	case *stock.SetSettings:
 		return once(o.done, at, &c.Meta, func() stock.Outcome {
@@ -90,6 +97,10 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 		}), true
 	case *stock.Create:
 		return o.create(at, c), true
+	case *stock.Pay:
+		return o.handlePayment(at, c, c.Order, c.PaymentID), true
+	case *stock.MarkRefunded:
+		return o.handlePayment(at, c, c.Order, c.PaymentID), true
 	case stock.Request:
 		return o.handle(at, c), true
 	}
@@ -116,7 +127,9 @@ func (o *Oracle) handle(at stock.Position, request stock.Request) stock.Outcome 
 	case *stock.Fence:
 		return o.fence(s, at, c)
 	case *stock.Confirm:
-		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.confirm(r, at, c) })
+		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.confirm(r, at, c, o.level) })
+	case *stock.Amend:
+		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.amend(r, at, c) })
 	case *stock.Cancel:
 		return s.cancel(r, at, c)
 	case *stock.Return:
@@ -124,7 +137,7 @@ func (o *Oracle) handle(at stock.Position, request stock.Request) stock.Outcome 
 	case *stock.Adjust:
 		return o.unlessRefused(s, at, c, func() stock.Outcome { return o.adjust(s, at, c) })
 	case *stock.Update:
-		return s.update(at, c)
+		return s.update(at, c, o.settings.RetentionMS)
 	case *stock.Freeze:
 		return s.freeze(at, c)
 	case *stock.GetOrder:
@@ -285,6 +298,7 @@ func Compare(want, got stock.Outcome) string {
 	return cmp.Or(
 		comparePointers("Order", want.Order, got.Order),
 		comparePointers("SKU", want.SKU, got.SKU),
+		comparePointers("Refund", want.Refund, got.Refund),
 		comparePointers("Detail", cmp.Or(want.Detail, &none), cmp.Or(got.Detail, &none)))
 }
 

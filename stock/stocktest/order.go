@@ -1,6 +1,7 @@
 package stocktest
 
 import (
+	"cmp"
 	"math"
 
 	"holdfast/stock"
@@ -27,7 +28,7 @@ func replay(r *row, c *stock.Place) stock.Outcome {
 	}
 	differs := differing(
 		field{"user", c.User == r.order.User},
-		field{"qty", c.Qty == r.order.Qty},
+		field{"qty", c.Qty == r.first.Qty},
 		field{"client_ref", c.ClientRef == r.order.ClientRef})
 	if differs != nil {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: differs})
@@ -51,6 +52,10 @@ func (o *Oracle) refusal(s *sku, at stock.Position, c *stock.Place) (no stock.Ou
 		return refuseWith(stock.Ended, stock.Detail{ClosesAt: spec.ClosesAt}), true
 	case c.Qty > spec.MaxQty:
 		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: spec.MaxQty}), true
+	case c.HoldTTLMS != 0 && spec.Mode == stock.ModeOnOrder:
+		return invalidValue("hold_ttl_ms", "is not allowed in mode on_order"), true
+	case c.HoldTTLMS > s.maxHold():
+		return s.holdAboveMax(), true
 	}
 	no, refused = o.blocked(s, c)
 	for n := int64(0); refused && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
@@ -75,8 +80,10 @@ func (o *Oracle) blocked(s *sku, c *stock.Place) (no stock.Outcome, refused bool
 	return stock.Outcome{}, false
 }
 
-func overflow(field string) stock.Outcome {
-	return refuseWith(stock.InvalidValue, stock.Detail{Field: field, Reason: "overflows a counter"})
+func overflow(field string) stock.Outcome { return invalidValue(field, "overflows a counter") }
+
+func invalidValue(field, reason string) stock.Outcome {
+	return refuseWith(stock.InvalidValue, stock.Detail{Field: field, Reason: reason})
 }
 
 func (s *sku) accept(epoch uint16, at stock.Position, c *stock.Place) stock.Outcome {
@@ -84,9 +91,10 @@ func (s *sku) accept(epoch uint16, at stock.Position, c *stock.Place) stock.Outc
 		SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef, Qty: c.Qty,
 		Mode: s.row.Mode, CreatedAt: at.Now, UpdatedAt: at.Now, Version: at.Index,
 	}
+	expires := at.Now.Add(cmp.Or(c.HoldTTLMS, s.row.HoldTTLMS))
 	switch order.Mode {
 	case stock.ModeHold:
-		order.State, order.ExpiresAt = stock.StateHeld, at.Now.Add(s.row.HoldTTLMS)
+		order.State, order.ExpiresAt = stock.StateHeld, expires
 		s.row.Available -= c.Qty
 		s.row.Held += c.Qty
 		s.touch(at)
@@ -96,7 +104,7 @@ func (s *sku) accept(epoch uint16, at stock.Position, c *stock.Place) stock.Outc
 		s.row.Sold += c.Qty
 		s.touch(at)
 	case stock.ModeOnPayment:
-		order.State, order.ExpiresAt = stock.StateOpen, at.Now.Add(s.row.HoldTTLMS)
+		order.State, order.ExpiresAt = stock.StateOpen, expires
 	}
 	return s.add(epoch, order, false).outcome()
 }
@@ -118,7 +126,7 @@ func (o *Oracle) fence(s *sku, at stock.Position, c *stock.Fence) stock.Outcome 
 	return stock.Outcome{Code: stock.OutcomeFenced}
 }
 
-func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome {
+func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm, level uint16) stock.Outcome {
 	paid := r.order.State == stock.StateConfirmed || r.order.State == stock.StateReturned
 	switch {
 	case paid && r.order.PaymentID == c.PaymentID:
@@ -129,6 +137,9 @@ func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome
 		return invalidState(r, 0)
 	case r.order.State == stock.StateExpired:
 		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.order.ExpiredAt})
+	case s.refund(c.Order, c.PaymentID) != nil, len(s.refundsOf(c.Order)) == stock.MaxOrderRefunds,
+		r.order.State == stock.StateReturned && level >= stock.LevelPayments:
+		return invalidState(r, 0)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
@@ -144,7 +155,7 @@ func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome
 		return s.payOpen(r, at, c)
 	}
 	s.row.Held -= r.order.Qty
-	return s.sell(r, at, c)
+	return s.sell(r, at, c.PaymentID)
 }
 
 // payOpen takes stock for an open order, or refuses and remembers the refusal under the payment id
@@ -164,13 +175,13 @@ func (s *sku) payOpen(r *row, at stock.Position, c *stock.Confirm) stock.Outcome
 		return no
 	}
 	s.row.Available -= r.order.Qty
-	return s.sell(r, at, c)
+	return s.sell(r, at, c.PaymentID)
 }
 
-func (s *sku) sell(r *row, at stock.Position, c *stock.Confirm) stock.Outcome {
+func (s *sku) sell(r *row, at stock.Position, payment string) stock.Outcome {
 	s.row.Sold += r.order.Qty
 	s.touch(at)
-	r.order.State, r.order.PaymentID, r.order.ConfirmedAt = stock.StateConfirmed, c.PaymentID, at.Now
+	r.order.State, r.order.PaymentID, r.order.ConfirmedAt = stock.StateConfirmed, payment, at.Now
 	r.touch(at)
 	return r.outcome()
 }

@@ -35,16 +35,19 @@ func (s Step) String() string {
 const Start stock.Time = 1_000_000
 
 // Random returns n steps that depend on the seed alone; the first is Init.
-func Random(seed uint64, n int) []Step {
-	return generate(rand.New(rand.NewPCG(seed, 0x686f6c6466617374)).IntN, n)
-}
+func Random(seed uint64, n int) []Step { return generate(seeded(seed), n, false) }
+
+// RandomPayments is like Random, but soon raises the level and adds the commands of LevelPayments.
+func RandomPayments(seed uint64, n int) []Step { return generate(seeded(seed), n, true) }
+
+func seeded(seed uint64) func(int) int { return rand.New(rand.NewPCG(seed, 0x686f6c6466617374)).IntN }
 
 // Sequence generates sequences of 1 to most steps, by the same rules as Random; the first step is
 // Init.
 func Sequence(most int) *rapid.Generator[[]Step] {
 	return rapid.Custom(func(t *rapid.T) []Step {
 		roll := func(n int) int { return rapid.IntRange(0, n-1).Draw(t, "roll") }
-		return generate(roll, rapid.IntRange(1, most).Draw(t, "steps"))
+		return generate(roll, rapid.IntRange(1, most).Draw(t, "steps"), false)
 	})
 }
 
@@ -77,12 +80,17 @@ type generator struct {
 	steps  []Step
 	// keyed indexes the steps with a client command, which can be sent again.
 	keyed []int
+	// payments enables the commands of LevelPayments.
+	payments bool
 }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
-func generate(roll func(int) int, n int) []Step {
+func generate(roll func(int) int, n int, payments bool) []Step {
 	g := &generator{roll: roll, oracle: NewOracle(), at: stock.Position{Index: 1, Now: Start}, steps: make([]Step, 0, n)}
 	opening := []func() stock.Command{g.init, g.open, g.create, g.create}
+	if g.payments = payments; payments && roll(4) != 3 {
+		opening = []func() stock.Command{g.init, g.raise, g.setSettings, g.create, g.create}
+	}
 	for len(g.steps) < n {
 		if k := len(g.steps); k < len(opening) {
 			g.emit(opening[k]())
@@ -91,7 +99,13 @@ func generate(roll func(int) int, n int) []Step {
 		g.at = g.next(g.at)
 		g.emit(g.any())
 	}
-	return g.steps
+	return g.steps[:n]
+}
+
+func (g *generator) raise() stock.Command { return &stock.RaiseLevel{Level: stock.LevelPayments} }
+
+func (g *generator) setSettings() stock.Command {
+	return &stock.SetSettings{Meta: g.nodeMeta(), Settings: g.settings()}
 }
 
 func (g *generator) emit(c stock.Command) {
@@ -106,6 +120,13 @@ func (g *generator) emit(c stock.Command) {
 func (g *generator) any() stock.Command {
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
+	}
+	if g.payments && g.roll(5) < 2 {
+		if g.oracle.level >= stock.LevelPayments {
+			return g.paymentCommand()
+		} else if g.roll(8) == 0 {
+			return g.raise()
+		}
 	}
 	switch k := g.roll(100); {
 	case k < 32:
@@ -131,7 +152,7 @@ func (g *generator) any() stock.Command {
 	case k < 80:
 		return g.create()
 	case k < 82:
-		return &stock.SetSettings{Meta: g.nodeMeta(), Settings: g.settings()}
+		return g.setSettings()
 	case k < 87:
 		index := g.at.Index - uint64(g.roll(2)*g.roll(int(g.at.Index)))
 		if first := uint32(g.roll(6)); first > 0 {
@@ -192,6 +213,10 @@ func (g *generator) moment() stock.Time {
 		for _, r := range s.rows {
 			note(r.order.ExpiresAt)
 			note(r.order.UpdatedAt.Add(g.oracle.settings.RetentionMS))
+			if g.payments {
+				note(r.order.ExpiresAt.Add(s.row.LatePaymentMS))
+				note(r.order.UpdatedAt.Add(g.oracle.settings.SoldRetentionMS))
+			}
 		}
 	}
 	for _, i := range g.keyed {
@@ -232,6 +257,9 @@ func (g *generator) alter(c stock.Command) {
 			c.User = "u0"
 		case 2:
 			c.ClientRef += "x"
+			if c.HoldTTLMS != 0 { // not part of the comparison
+				c.ClientRef, c.HoldTTLMS = "", c.HoldTTLMS+1
+			}
 		case 3:
 			c.SKU = g.sku()
 		}

@@ -20,6 +20,9 @@ type sku struct {
 	refused  map[retryKey]remembered
 	done     map[scope]remembered
 	adjusted []adjustment
+	refunds  []*stock.Refund
+	// maybeSold is the highest counter whose order may have been sold and evicted.
+	maybeSold uint64
 }
 
 // row is an order or a fence.
@@ -136,6 +139,10 @@ func (r *row) pending() bool {
 	return r.order.State == stock.StateOpen || r.order.State == stock.StateHeld
 }
 
+func (r *row) sold() bool {
+	return r.order.State == stock.StateConfirmed || r.order.State == stock.StateReturned
+}
+
 func (r *row) due(now stock.Time) bool { return r.pending() && r.order.ExpiresAt <= now }
 
 func (r *row) touch(at stock.Position) { r.order.UpdatedAt, r.order.Version = at.Now, at.Index }
@@ -170,6 +177,9 @@ func (o *Oracle) create(at stock.Position, c *stock.Create) stock.Outcome {
 		row: stock.SKU{Spec: c.Spec, Number: uint32(len(o.skus) + 1), Available: c.Spec.Stock, Version: at.Index},
 	}
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
+		if c.Spec.LatePaymentMS > o.settings.RetentionMS {
+			return lateAboveRetention()
+		}
 		o.skus = append(o.skus, s)
 		return s.outcome()
 	})
@@ -187,6 +197,8 @@ func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
 		{"opens_at", spec.OpensAt == was.OpensAt},
 		{"closes_at", spec.ClosesAt == was.ClosesAt},
 		{"hot", spec.Hot == was.Hot},
+		{"max_hold_ms", spec.MaxHoldMS == was.MaxHoldMS || cmp.Or(spec.MaxHoldMS, spec.HoldTTLMS) == cmp.Or(was.MaxHoldMS, was.HoldTTLMS)},
+		{"late_payment_ms", spec.LatePaymentMS == was.LatePaymentMS},
 	}...)
 	if differs != nil {
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: differs})
@@ -196,7 +208,11 @@ func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
 	return again
 }
 
-func (s *sku) update(at stock.Position, c *stock.Update) stock.Outcome {
+func lateAboveRetention() stock.Outcome {
+	return invalidValue("late_payment_ms", "must be 0 to retention_ms")
+}
+
+func (s *sku) update(at stock.Position, c *stock.Update, retention int64) stock.Outcome {
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
 		if s.row.Broken {
 			return refuse(stock.Frozen)
@@ -208,8 +224,15 @@ func (s *sku) update(at stock.Position, c *stock.Update) stock.Outcome {
 		set(&spec.OpensAt, c.Patch.OpensAt)
 		set(&spec.ClosesAt, c.Patch.ClosesAt)
 		set(&spec.Hot, c.Patch.Hot)
-		if spec.OpensAt != 0 && spec.ClosesAt != 0 && spec.OpensAt >= spec.ClosesAt {
-			return refuseWith(stock.InvalidValue, stock.Detail{Field: "closes_at", Reason: "must be after opens_at"})
+		set(&spec.MaxHoldMS, c.Patch.MaxHoldMS)
+		set(&spec.LatePaymentMS, c.Patch.LatePaymentMS)
+		switch {
+		case spec.OpensAt != 0 && spec.ClosesAt != 0 && spec.OpensAt >= spec.ClosesAt:
+			return invalidValue("closes_at", "must be after opens_at")
+		case spec.MaxHoldMS != 0 && spec.MaxHoldMS < spec.HoldTTLMS:
+			return invalidValue("max_hold_ms", "must be 0, or hold_ttl_ms to 31536000000")
+		case c.Patch.LatePaymentMS != nil && spec.LatePaymentMS > retention:
+			return lateAboveRetention()
 		}
 		s.row.Spec = spec
 		s.touch(at)
@@ -278,18 +301,19 @@ func (a *adjustment) replay(c *stock.Adjust) stock.Outcome {
 	return stock.Outcome{Code: stock.OK, Replayed: true, SKU: new(a.sku)}
 }
 
-// mark evicts settled rows and old adjustment keys (R27).
-func (o *Oracle) mark(at stock.Position, flushed uint64, first, last uint32) {
+// mark evicts settled rows, refunds and old adjustment keys (R27).
+func (o *Oracle) mark(at stock.Position, c *stock.FlushSpan) {
 	for _, s := range o.skus {
-		if s.row.Broken || s.row.Number < first || s.row.Number > last {
+		if s.row.Broken || s.row.Number < c.First || s.row.Number > c.Last {
 			continue
 		}
-		for n, r := range s.settled() {
-			if int64(n) >= o.settings.EvictBatch || !o.evictable(s, r, at.Now, flushed) {
+		for n, r := range o.settled(s, c.Early) {
+			if int64(n) >= o.settings.EvictBatch || !o.evictable(s, r, at.Now, c) {
 				break
 			}
 			s.evict(r)
 		}
+		o.evictRefunds(s, at.Now, c.Index)
 		for n := int64(0); n < o.settings.EvictBatch && len(s.adjusted) > 0; n++ {
 			if s.adjusted[0].at.Add(o.settings.RetentionMS) > at.Now {
 				break
@@ -299,8 +323,16 @@ func (o *Oracle) mark(at stock.Position, flushed uint64, first, last uint32) {
 	}
 }
 
-// settled returns settled orders and fences, oldest change first.
-func (s *sku) settled() []*row {
+// keptUntil returns the end of a settled row's retention.
+func (o *Oracle) keptUntil(r *row, early bool) stock.Time {
+	if r.sold() && !early {
+		return r.order.UpdatedAt.Add(o.soldRetention())
+	}
+	return r.order.UpdatedAt.Add(o.settings.RetentionMS)
+}
+
+// settled returns settled orders and fences by the end of their retention.
+func (o *Oracle) settled(s *sku, early bool) []*row {
 	var rows []*row
 	for _, r := range s.rows {
 		if r.fence || r.order.State.Settled() {
@@ -309,16 +341,16 @@ func (s *sku) settled() []*row {
 	}
 	slices.SortFunc(rows, func(a, b *row) int {
 		return cmp.Or(
-			cmp.Compare(a.order.UpdatedAt, b.order.UpdatedAt),
+			cmp.Compare(o.keptUntil(a, early), o.keptUntil(b, early)),
 			cmp.Compare(a.order.ID.Counter, b.order.ID.Counter),
 		)
 	})
 	return rows
 }
 
-func (o *Oracle) evictable(s *sku, r *row, now stock.Time, flushed uint64) bool {
-	old := r.order.UpdatedAt.Add(o.settings.RetentionMS) <= now
-	durable := r.fence || r.order.Version <= flushed
+func (o *Oracle) evictable(s *sku, r *row, now stock.Time, c *stock.FlushSpan) bool {
+	old := o.keptUntil(r, c.Early) <= now
+	durable := r.fence || r.order.Version <= c.Index
 	over := s.row.ClosesAt == 0 || now >= s.row.ClosesAt
 	return old && durable && over
 }
@@ -327,6 +359,9 @@ func (o *Oracle) evictable(s *sku, r *row, now stock.Time, flushed uint64) bool 
 func (s *sku) evict(r *row) {
 	if !r.fence && r.order.State == stock.StateConfirmed {
 		s.evictedUnits[r.order.User] += r.order.Qty - r.order.ReturnedQty
+	}
+	if r.sold() {
+		s.maybeSold = max(s.maybeSold, r.order.ID.Counter)
 	}
 	i := slices.Index(s.rows, r)
 	s.rows = slices.Delete(s.rows, i, i+1)

@@ -66,6 +66,7 @@ func statusTable(o meta.Overview) table {
 	t.add("epoch", o.Epoch)
 	t.add("level", o.Level)
 	t.add("retention", fromMS(o.Settings.RetentionMS))
+	t.add("sold retention", fromMS(o.Settings.SoldRetentionMS))
 	t.add("max open orders per SKU", o.Settings.MaxOpenOrders)
 	t.add("max nodes", o.Settings.MaxNodes)
 	for _, c := range o.Changes {
@@ -195,6 +196,7 @@ func (a *app) clusterSetCommand(r *remote) *cobra.Command {
 environment variables do not. 'holdfast cluster status' shows the current values.`,
 	}
 	retention := cmd.Flags().Duration("retention", 0, "time for which the idempotency key of a settled order is kept")
+	soldRetention := cmd.Flags().Duration("sold-retention", 0, "time for which sold orders and refunds are kept")
 	maxOpen := cmd.Flags().Int64("max-open-orders-per-sku", 0, "maximum number of open and held orders per SKU")
 	maxNodes := cmd.Flags().Int64("max-nodes", 0, "maximum number of nodes")
 	// Variables such as HOLDFAST_RETENTION are meant for a node on the same machine.
@@ -206,14 +208,18 @@ environment variables do not. 'holdfast cluster status' shows the current values
 	}
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
 		ms, err := milliseconds("retention", *retention)
+		soldMS, soldErr := milliseconds("sold-retention", *soldRetention)
 		patch := meta.SettingsPatch{
-			RetentionMS:   given("retention", &ms),
-			MaxOpenOrders: given("max-open-orders-per-sku", maxOpen),
-			MaxNodes:      given("max-nodes", maxNodes),
+			SoldRetentionMS: given("sold-retention", &soldMS),
+			RetentionMS:     given("retention", &ms),
+			MaxOpenOrders:   given("max-open-orders-per-sku", maxOpen),
+			MaxNodes:        given("max-nodes", maxNodes),
 		}
 		switch {
 		case err != nil && patch.RetentionMS != nil:
 			return err
+		case soldErr != nil && patch.SoldRetentionMS != nil:
+			return soldErr
 		case patch == meta.SettingsPatch{}:
 			return usagef("nothing to change: give at least one flag")
 		}
@@ -221,8 +227,8 @@ environment variables do not. 'holdfast cluster status' shows the current values
 		if err != nil {
 			return err
 		}
-		t := newTable("RETENTION", "MAX OPEN ORDERS PER SKU", "MAX NODES")
-		t.add(fromMS(settings.RetentionMS), settings.MaxOpenOrders, settings.MaxNodes)
+		t := newTable("RETENTION", "SOLD RETENTION", "MAX OPEN ORDERS PER SKU", "MAX NODES")
+		t.add(fromMS(settings.RetentionMS), fromMS(settings.SoldRetentionMS), settings.MaxOpenOrders, settings.MaxNodes)
 		return a.print(settings, t)
 	})
 	return cmd

@@ -11,7 +11,8 @@ import (
 func (a *app) orderCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
 	cmd := groupCommand("order", "Place and manage orders", "  holdfast order place sneaker --user ada",
-		a.placeCommand(r), a.confirmCommand(r), a.cancelCommand(r), a.returnCommand(r))
+		a.placeCommand(r), a.orderUpdateCommand(r), a.confirmCommand(r), a.payCommand(r), a.refundedCommand(r),
+		a.cancelCommand(r), a.returnCommand(r))
 	cmd.AddCommand(&cobra.Command{
 		Use: "get ID", Short: "Show an order", Args: exactly("ID"),
 		Example: "  holdfast order get 00000G8jPW1",
@@ -50,10 +51,14 @@ Without --key, a new key is generated and printed before the request is sent.`,
 	f.StringVar(&order.User, "user", "", "user ID of the buyer (required)")
 	f.Int64Var(&order.Qty, "qty", 1, "number of units")
 	f.StringVar(&order.ClientRef, "client-ref", "", "your own reference, stored with the order")
+	ttl := f.Duration("hold-ttl", 0, "time until this order expires (default: the SKU's)")
 	keyFlag := f.String("key", "", "idempotency key (default: generated)")
 	retry := f.Bool("retry", false, "retry with the same key until the outcome is known or --timeout expires")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
-		switch {
+		var err error
+		switch order.HoldTTLMS, err = optionalMilliseconds("hold-ttl", *ttl); {
+		case err != nil:
+			return err
 		case order.User == "":
 			return usagef("--user is missing")
 		case order.Qty < 1:
@@ -87,17 +92,27 @@ func (a *app) explainUnknownOrder(r *remote, sku, key string) {
 	a.note("  or retry with --key %s: the same key never takes stock twice.", shellWord(key))
 }
 
-func (a *app) confirmCommand(r *remote) *cobra.Command {
+func (a *app) orderUpdateCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "confirm ID", Short: "Record the payment of an order", Args: exactly("ID"),
-		Example: "  holdfast order confirm 00000G8jPW1 --payment-id pay-1",
+		Use: "update ID", Short: "Extend the deadline or lower the quantity of an unpaid order", Args: exactly("ID"),
+		Example: "  holdfast order update 00000G8jPW1 --qty 1",
 	}
-	payment := cmd.Flags().String("payment-id", "", "payment ID from your payment provider (required)")
+	var patch client.OrderPatch
+	f := cmd.Flags()
+	f.Int64Var(&patch.Qty, "qty", 0, "lower number of units")
+	expires := f.String("expires-at", "", "later deadline, RFC 3339")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
-		if *payment == "" {
-			return usagef("--payment-id is missing")
+		switch at, err := optionalTime("expires-at", *expires); {
+		case err != nil:
+			return err
+		case f.Changed("qty") && patch.Qty < 1:
+			return usagef("--qty must be at least 1")
+		case at != nil:
+			patch.ExpiresAt = *at
+		case patch.Qty == 0:
+			return usagef("nothing to change: pass at least one flag")
 		}
-		o, err := c.Confirm(ctx, args[0], *payment)
+		o, err := c.UpdateOrder(ctx, args[0], patch)
 		a.adviseRetry(err, "")
 		return a.printOrder(o, err)
 	})

@@ -37,13 +37,15 @@ func (a *app) skuCommand() *cobra.Command {
 // skuFlags are the flags shared by sku create and sku update.
 type skuFlags struct {
 	client.SKUSpec
-	ttl           time.Duration
-	opens, closes string
+	ttl, maxHold, latePayment time.Duration
+	opens, closes             string
 }
 
 // register uses the current values as defaults.
 func (s *skuFlags) register(f *pflag.FlagSet) {
 	f.DurationVar(&s.ttl, "hold-ttl", s.ttl, "time until an unpaid order expires")
+	f.DurationVar(&s.maxHold, "max-hold", 0, "longest hold that an order may request (0: --hold-ttl)")
+	f.DurationVar(&s.latePayment, "late-payment", 0, "time in which a payment can still buy an expired order")
 	f.Int64Var(&s.LimitPerUser, "limit-per-user", 0, "maximum units per user (0: no limit)")
 	f.Int64Var(&s.MaxQty, "max-qty", s.MaxQty, "maximum units per order")
 	f.StringVar(&s.opens, "opens-at", "", "start of the sale, RFC 3339")
@@ -54,6 +56,12 @@ func (s *skuFlags) register(f *pflag.FlagSet) {
 // parse converts the time flags into the fields of SKUSpec.
 func (s *skuFlags) parse(f *pflag.FlagSet) (err error) {
 	if s.HoldTTLMS, err = milliseconds("hold-ttl", s.ttl); err != nil && f.Changed("hold-ttl") {
+		return err
+	}
+	if s.MaxHoldMS, err = optionalMilliseconds("max-hold", s.maxHold); err != nil {
+		return err
+	}
+	if s.LatePaymentMS, err = optionalMilliseconds("late-payment", s.latePayment); err != nil {
 		return err
 	}
 	if s.OpensAt, err = optionalTime("opens-at", s.opens); err != nil {
@@ -68,6 +76,13 @@ func milliseconds(flag string, d time.Duration) (int64, error) {
 		return 0, usagef("--%s must be a positive number of whole milliseconds, not %s", flag, d)
 	}
 	return d.Milliseconds(), nil
+}
+
+func optionalMilliseconds(flag string, d time.Duration) (int64, error) {
+	if d == 0 {
+		return 0, nil
+	}
+	return milliseconds(flag, d)
 }
 
 func optionalTime(flag, text string) (*time.Time, error) {
@@ -124,6 +139,8 @@ func (a *app) updateCommand(r *remote) *cobra.Command {
 		}
 		patch := client.SKUPatch{
 			HoldTTLMS:     ifChanged(f, "hold-ttl", s.HoldTTLMS),
+			MaxHoldMS:     ifChanged(f, "max-hold", s.MaxHoldMS),
+			LatePaymentMS: ifChanged(f, "late-payment", s.LatePaymentMS),
 			LimitPerUser:  ifChanged(f, "limit-per-user", s.LimitPerUser),
 			MaxQty:        ifChanged(f, "max-qty", s.MaxQty),
 			Hot:           ifChanged(f, "hot", s.Hot),

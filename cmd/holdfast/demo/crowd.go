@@ -23,7 +23,9 @@ type Counts struct {
 	Placed       int64 `json:"placed"`
 	Paid         int64 `json:"paid"`
 	Cancelled    int64 `json:"cancelled"`
-	TooLate      int64 `json:"too_late"` // payments and cancellations of an expired hold
+	TooLate      int64 `json:"too_late"`  // failed payments and cancellations of an expired hold
+	PaidLate     int64 `json:"paid_late"` // bought an expired order; included in Paid
+	PaidTwice    int64 `json:"paid_twice"`
 }
 
 type buyer struct {
@@ -32,6 +34,7 @@ type buyer struct {
 	hadHold      bool          // an expired hold may count toward the limit until it is released
 	doubleClicks bool          // sends each order twice, concurrently
 	greedy       bool          // tries to order a second unit
+	paysTwice    bool          // the second step is another payment
 	think        time.Duration // before steps
 	steps        []sale.Step   // none: lets the hold expire
 }
@@ -41,12 +44,16 @@ func newBuyer(cfg *Config, n int) buyer {
 	b := buyer{name: fmt.Sprintf("buyer-%05d", n), doubleClicks: r.IntN(10) == 0, greedy: r.IntN(10) == 0}
 	b.think = time.Duration(r.Int64N(int64(min(cfg.HoldTTL/3, time.Second))))
 	switch percent := r.IntN(100); {
-	case percent < 48:
+	case percent < 40:
 		b.steps = []sale.Step{sale.Pay}
+	case percent < 48:
+		b.steps, b.paysTwice = []sale.Step{sale.Pay, sale.Pay}, true
 	case percent < 63:
 		b.steps = []sale.Step{sale.Pay, sale.Pay} // The payment webhook arrives twice.
 	case percent < 78:
 		b.steps = []sale.Step{sale.Cancel}
+	case percent < 86:
+		b.steps, b.think = []sale.Step{sale.Pay}, cfg.HoldTTL // The payment is late.
 	}
 	return b
 }
@@ -192,8 +199,15 @@ func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) 
 		c.record(extra, c.place(ctx, extra))
 	}
 	sleep(ctx, b.think)
-	for _, step := range b.steps {
-		if expired := c.update(ctx, sale.Update{Order: o, ID: id, Step: step}); expired {
+	for i, step := range b.steps {
+		u, do := sale.Update{Order: o, ID: id, Step: step}, c.cancel
+		if step == sale.Pay {
+			u.Payment, do = "pay-"+o.Key, c.pay
+		}
+		if b.paysTwice && i == 1 {
+			u.Payment += "-again"
+		}
+		if expired := do(ctx, u); expired {
 			// On a slow machine many payments are late. Their buyers try again, so the sale sells
 			// out.
 			b.think, b.hadHold = 0, true
@@ -203,27 +217,50 @@ func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) 
 	}
 }
 
-func (c *crowd) update(ctx context.Context, u sale.Update) (expired bool) {
-	var got client.Order
-	var err error
-	want, counter := "cancelled", &c.counts.Cancelled
-	if u.Step == sale.Pay {
-		want, counter, u.Payment = "confirmed", &c.counts.Paid, "pay-"+u.Order.Key
-		got, err = c.client.Confirm(ctx, u.ID, u.Payment)
-	} else {
-		got, err = c.client.Cancel(ctx, u.ID, "changed my mind")
-	}
-	if p, ok := errors.AsType[*client.Problem](err); ok && (p.Code == "order_expired" || p.State == "expired") {
-		u.Step, counter = sale.Expire, &c.counts.TooLate
-	} else if err != nil || got.State != want || got.PaymentID != u.Payment {
-		c.log.Contradict("order %s should be %s: %+v, %v", u.ID, want, got, err)
+// pay reports a payment, as a provider's webhook would.
+func (c *crowd) pay(ctx context.Context, u sale.Update) (expired bool) {
+	p, err := c.client.ReportPayment(ctx, u.ID, u.Payment)
+	if err != nil || (p.Result == client.Confirmed) != (p.Order.PaymentID == u.Payment) {
+		c.log.Contradict("payment %s of order %s: %+v, %v", u.Payment, u.ID, p, err)
 		return false
 	}
-	if first := c.log.Updated(u, sale.Accepted); !first {
-		counter = &c.counts.Webhooks
+	switch first := c.log.Reported(u, sale.Accepted, p.Reason); {
+	case !first:
+		c.count(&c.counts.Webhooks)
+	case p.Late:
+		c.count(&c.counts.PaidLate)
+		fallthrough
+	case p.Result == client.Confirmed:
+		c.count(&c.counts.Paid)
+	case p.Reason == "duplicate":
+		c.count(&c.counts.PaidTwice)
+	default:
+		c.expire(u)
+		return true
 	}
-	c.count(counter)
-	return u.Step == sale.Expire
+	return false
+}
+
+func (c *crowd) cancel(ctx context.Context, u sale.Update) (expired bool) {
+	got, err := c.client.Cancel(ctx, u.ID, "changed my mind")
+	switch p, refused := errors.AsType[*client.Problem](err); {
+	case refused && p.State == "expired":
+		c.expire(u)
+		return true
+	case err != nil || got.State != "cancelled" || got.PaymentID != "":
+		c.log.Contradict("order %s should be cancelled: %+v, %v", u.ID, got, err)
+	default:
+		c.log.Updated(u, sale.Accepted)
+		c.count(&c.counts.Cancelled)
+	}
+	return false
+}
+
+// expire records that an update failed because the hold had expired.
+func (c *crowd) expire(u sale.Update) {
+	u.Step = sale.Expire
+	c.log.Updated(u, sale.Accepted)
+	c.count(&c.counts.TooLate)
 }
 
 // count increments a field of c.counts and returns the new value.

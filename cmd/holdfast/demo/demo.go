@@ -170,6 +170,7 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 func (d *Demo) sell(ctx context.Context) (last client.SKU, err error) {
 	cfg := &d.cfg
 	spec := client.SKUSpec{SKU: sku, Stock: cfg.Units, HoldTTLMS: cfg.HoldTTL.Milliseconds(), LimitPerUser: limitPerUser, Hot: true}
+	spec.LatePaymentMS = timeLimit.Milliseconds()
 	if _, err := d.client.CreateSKU(ctx, spec); err != nil {
 		return last, fmt.Errorf("create the SKU: %w", err)
 	}

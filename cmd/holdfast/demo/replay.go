@@ -32,9 +32,9 @@ func readFiles(ctx context.Context, name, dir string) (f nodeFiles, err error) {
 	return f, err
 }
 
-// ReadSink reads all orders and counters from an SQLite file or a PostgreSQL URL.
+// ReadSink reads all orders, refunds and counters from an SQLite file or a PostgreSQL URL.
 func ReadSink(ctx context.Context, sink string) (sale.Source, error) {
-	src := sale.Source{Name: "database", Counters: make(map[string]sale.Counters)}
+	src := sale.Source{Name: "database", Counters: make(map[string]sale.Counters), Refunds: make(sale.Refunds)}
 	orders, err := storage.ReadOrders(ctx, sink)
 	if err != nil {
 		return src, err
@@ -44,6 +44,13 @@ func ReadSink(ctx context.Context, sink string) (sale.Source, error) {
 		records = append(records, sale.Record{ID: o.ID, SKU: o.SKU, User: o.User, Key: o.Key, Qty: o.Qty, State: o.State})
 	}
 	src.Orders = sale.List(records)
+	refunds, err := storage.ReadRefunds(ctx, sink)
+	if err != nil {
+		return src, err
+	}
+	for _, f := range refunds {
+		src.Refunds[sale.PaymentKey{Order: f.OrderID, Payment: f.PaymentID}] = f.Reason
+	}
 	skus, err := storage.ReadSKUs(ctx, sink)
 	for _, s := range skus {
 		src.Counters[s.SKU] = sale.Counters{Stock: s.Stock, Available: s.Available, Held: s.Held, Sold: s.Sold}
@@ -58,6 +65,7 @@ type Replayed struct {
 
 	sku     stock.SKU
 	orders  []stock.Order
+	refunds []stock.Refund
 	shard   uint32
 	entries int
 	peak    int64                  // maximum of held + sold
@@ -107,7 +115,7 @@ func Replay(dir, sku string) (*Replayed, error) {
 	}
 	for shard, book := range books {
 		if ledger := book.Owner(&stock.GetSKU{SKU: sku}).Ledger; ledger != nil {
-			r.shard, r.sku, r.orders = shard, *ledger.View(), ledger.Orders()
+			r.shard, r.sku, r.orders, r.refunds = shard, *ledger.View(), ledger.Orders(), ledger.Refunds()
 			return r, nil
 		}
 	}
@@ -143,7 +151,7 @@ func (r *Replayed) Source(name string) sale.Source {
 		records = append(records, sale.RecordOf(&r.orders[i]))
 	}
 	return sale.Source{
-		Name: name, Orders: sale.List(records), Payments: true,
+		Name: name, Orders: sale.List(records), Payments: true, Refunds: sale.RefundsOf(r.refunds),
 		Counters: map[string]sale.Counters{r.sku.SKU: sale.CountersOf(&r.sku)},
 		Covers:   func(sku string) bool { return sku == r.sku.SKU },
 	}
@@ -161,9 +169,18 @@ func (r *Replayed) hashAt(shard uint32, index uint64) string {
 
 // peakPerUser returns the most units that one user had at the same time.
 func (r *Replayed) peakPerUser() (peak int64) {
-	slices.SortFunc(r.orders, func(a, b stock.Order) int { return cmp.Compare(a.ID.Counter, b.ID.Counter) })
-	earlier := make(map[string][]stock.Order)
+	// An order that was paid late took its units twice: as a hold, and again at the payment.
+	var holds []stock.Order
 	for _, o := range r.orders {
+		if o.PaidLate() {
+			holds = append(holds, stock.Order{User: o.User, Qty: o.Qty, CreatedAt: o.CreatedAt, ExpiredAt: o.ExpiresAt})
+			o.CreatedAt = o.ConfirmedAt
+		}
+		holds = append(holds, o)
+	}
+	slices.SortStableFunc(holds, func(a, b stock.Order) int { return cmp.Compare(a.CreatedAt, b.CreatedAt) })
+	earlier := make(map[string][]stock.Order)
+	for _, o := range holds {
 		units := o.Qty
 		for _, e := range earlier[o.User] {
 			if ended := max(e.CancelledAt, e.ExpiredAt); ended == 0 || ended > o.CreatedAt {

@@ -69,6 +69,8 @@ func (r *Result) verify(e *evidence) error {
 			func(s sale.Summary) int64 { return s.MaxPerUser }),
 		row("units released and resold", v.Clients.Orders-e.units, released(v.Clients) > 0, released),
 		row("payments, "+number(r.Counts.Webhooks)+" reported twice", r.Counts.Paid, v.Violations.Lost == 0, sold),
+		row("refunds due, late or paid twice", v.Clients.Refunds, v.Clients.Refunds > 0 && v.Violations.Lost == 0,
+			func(s sale.Summary) int64 { return s.Refunds }),
 		clientRow("lost responses left unresolved", number(v.Unresolved)+" of "+number(r.Retried),
 			v.Unresolved == 0 && r.Retried > 0 && r.Killed != ""),
 	}

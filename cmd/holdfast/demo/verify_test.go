@@ -50,11 +50,14 @@ func newFixture(nodes int, states []stock.State) *fixture {
 		}
 		orders, f.rows = append(orders, o), append(f.rows, sale.RecordOf(&o))
 	}
+	last := orders[len(orders)-1]
+	refunds := []stock.Refund{{Order: last.ID, PaymentID: "again", Reason: stock.RefundDuplicate}}
+	f.replies.Reported(sale.Update{ID: last.ID.String(), Step: sale.Pay, Payment: "again"}, sale.Accepted, "duplicate")
 	f.shards = []meta.ShardStatus{{ID: testShard, Leader: "n2"}}
 	for i := range nodes {
 		name := fmt.Sprint("n", i+1)
 		f.log = &Replayed{
-			sku: stock.SKU{Spec: stock.Spec{SKU: sku, Stock: 2}, Sold: 2}, orders: slices.Clone(orders), peak: 2,
+			sku: stock.SKU{Spec: stock.Spec{SKU: sku, Stock: 2}, Sold: 2}, orders: slices.Clone(orders), peak: 2, refunds: slices.Clone(refunds),
 			shard: testShard, hashes: map[uint32][]stateHash{testShard: {{8, 0x99}, {10, 0xaa}, {13, 0xbb}}},
 		}
 		f.nodes = append(f.nodes, nodeFiles{name, f.log, f.log.Source("SQLite")})
@@ -121,6 +124,9 @@ func TestIncorrectSaleFailsItsRow(t *testing.T) {
 		"unit not resold":          {"units released", func(f *fixture) { f.log.orders[1].State = stock.StateCancelled }},
 		"wrong payment":            {"payments", func(f *fixture) { f.log.orders[1].PaymentID = "other" }},
 		"extra payment":            {"payments", func(f *fixture) { f.Counts.Paid++ }},
+		"refund lost in log":       {"refunds", func(f *fixture) { f.log.refunds = nil }},
+		"refund lost in SQLite":    {"refunds", func(f *fixture) { clear(f.nodes[0].sqlite.Refunds) }},
+		"wrong refund reason":      {"refunds", func(f *fixture) { f.log.refunds[0].Reason++ }},
 		"unresolved outcome":       {"lost responses", func(f *fixture) { f.replies.Placed(sale.Order{SKU: sku}, sale.Reply{}) }},
 		"no response lost":         {"lost responses", func(f *fixture) { f.Retried = 0 }},
 		"no kill":                  {"lost responses", func(f *fixture) { f.Killed = "" }},

@@ -1,0 +1,72 @@
+package api
+
+import (
+	"log/slog"
+	"net/http"
+
+	"holdfast/stock"
+)
+
+func paymentField(dst *string) field {
+	return field{name: "payment_id", dst: dst, min: 1, max: stock.MaxNameBytes, required: true}
+}
+
+// reportPayment responds with 200 to either decision, so that a payment provider stops retrying.
+func (req *request) reportPayment() *problem {
+	c := &stock.Pay{Meta: req.commandMeta()}
+	if p := req.decode(requiredBody, paymentField(&c.PaymentID)); p != nil {
+		return p
+	}
+	out, p := req.doOnOrder(c, &c.Meta, &c.Order)
+	if p == nil {
+		p = outcomeProblem(&out, out.Order != nil || out.Refund != nil)
+	}
+	if p != nil {
+		return p
+	}
+	if out.Refund != nil && !out.Refund.Recorded() {
+		req.reportUnrecorded(out.Refund)
+	}
+	return req.writeJSON(http.StatusOK, appendPayment(req.out, c, &out))
+}
+
+func appendPayment(b []byte, c *stock.Pay, out *stock.Outcome) []byte {
+	if f := out.Refund; f != nil {
+		b = constField(append(b, `{"result":"refund_due"`...), "reason", f.Reason.String())
+		b = timeField(b, "refunded_at", f.RefundedAt)
+	} else if b = append(b, `{"result":"confirmed"`...); out.Order.PaidLate() {
+		b = append(b, `,"late":true`...)
+	}
+	b = fieldName(stringField(b, "payment_id", c.PaymentID), "order")
+	if out.Order == nil {
+		return append(appendString(append(b, `{"id":`...), c.Order.String()), '}', '}')
+	}
+	return append(appendOrder(b, out.Order), '}')
+}
+
+// reportUnrecorded leaves the only trace of a refund that has no row, so it logs the payment ID.
+func (req *request) reportUnrecorded(f *stock.Refund) {
+	s := req.server
+	s.metrics.unrecordedRefunds.Inc()
+	if _, ok := s.requestLog.allow(s.requestLog.severe, s.cfg.Now()); ok {
+		req.log(slog.LevelWarn, "refund due but not recorded: the order has too many refunds",
+			slog.String("order", f.Order.String()), slog.String("payment_id", f.PaymentID))
+	}
+}
+
+func (req *request) markRefunded() *problem {
+	c := &stock.MarkRefunded{Meta: req.commandMeta()}
+	if p := req.decode(requiredBody, paymentField(&c.PaymentID)); p != nil {
+		return p
+	}
+	out, p := req.doOnOrder(c, &c.Meta, &c.Order)
+	if p == nil {
+		p = outcomeProblem(&out, out.Refund != nil)
+	}
+	if p != nil {
+		return p
+	}
+	b := appendString(append(req.out, `{"payment_id":`...), out.Refund.PaymentID)
+	b = constField(b, "reason", out.Refund.Reason.String())
+	return req.writeJSON(http.StatusOK, append(timeField(b, "refunded_at", out.Refund.RefundedAt), '}'))
+}

@@ -1,0 +1,65 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/stock"
+)
+
+func TestPaymentResponses(t *testing.T) {
+	s := newFixture(t)
+	s.sku("shoe", `{"stock":1,"hold_ttl_ms":1000,"late_payment_ms":5000}`)
+	order := "POST /v1/orders/" + s.place("k", `{"sku":"shoe","user":"ann"}`)
+	s.clock.advance(2 * time.Second)
+	const refunded = `"refunded_at":"2026-11-11T12:00:02.000Z"`
+	for _, c := range []struct{ route, payment, want string }{
+		{"/payments", "a", `{"result":"confirmed","late":true,"payment_id":"a","order":{"id":`},
+		{"/payments", "b", `{"result":"refund_due","reason":"duplicate","payment_id":"b","order":{"id":`},
+		{"/refunds", "b", `{"payment_id":"b","reason":"duplicate",` + refunded + `}`},
+		{"/refunds", "b", `{"payment_id":"b","reason":"duplicate",` + refunded + `}`},
+		{"/payments", "b", `{"result":"refund_due","reason":"duplicate",` + refunded + `,"payment_id":"b",`},
+		{"/payments", "a", `{"result":"confirmed","late":true,`},
+	} {
+		a := s.public(order+c.route, `{"payment_id":"`+c.payment+`"}`)
+		if s.want(a, 200, ""); !strings.HasPrefix(a.body, c.want) {
+			t.Errorf("%s %s:\ngot  %s\nwant %s", c.route, c.payment, a.body, c.want)
+		}
+	}
+	s.want(s.public(order+"/refunds", `{"payment_id":"a"}`), 404, "refund_not_found")
+	for i := range stock.MaxOrderRefunds {
+		s.want(s.public(order+"/payments", fmt.Sprintf(`{"payment_id":"%d"}`, i)), 200, "")
+	}
+	if n := s.counter("unrecorded_refunds_total"); n != 1 {
+		t.Errorf("%v unrecorded refunds, want 1", n)
+	}
+}
+
+func TestOrderSetsAndChangesItsHold(t *testing.T) {
+	s := newFixture(t)
+	s.sku("shoe", `{"stock":9,"max_qty":5,"hold_ttl_ms":1000,"max_hold_ms":60000}`)
+	const body = `{"sku":"shoe","user":"ann","qty":3,"hold_ttl_ms":5000}`
+	first := s.public("POST /v1/orders", body, "Idempotency-Key: k")
+	m := s.want(first, 201, "")
+	if m["expires_at"] != "2026-11-11T12:00:05.000Z" {
+		t.Errorf("placed: %v", m)
+	}
+	patch := "PATCH /v1/orders/" + m["id"].(string)
+	for _, change := range []string{`{"qty":2,"expires_at":"2026-11-11T12:01:00Z"}`, `{"qty":3,"expires_at":null}`, `{"qty":null}`} {
+		if m := s.want(s.public(patch, change), 200, ""); m["qty"] != 2.0 || m["expires_at"] != "2026-11-11T12:01:00.000Z" {
+			t.Errorf("after %s: %v", change, m)
+		}
+	}
+	if m := s.want(s.public(patch, `{"expires_at":"2026-11-11T12:01:00.001Z"}`), 422, "hold_above_max"); m["max_hold_ms"] != 60000.0 {
+		t.Errorf("too long: %v", m)
+	}
+	if again := s.public("POST /v1/orders", body, "Idempotency-Key: k"); again.body != first.body {
+		t.Errorf("retried: %s\nfirst:   %s", again.body, first.body)
+	}
+	batch := s.public("POST /v1/orders:batch", `{"orders":[{"key":"b","sku":"shoe","user":"bob","hold_ttl_ms":7000}]}`)
+	if !strings.Contains(batch.body, `"expires_at":"2026-11-11T12:00:07.000Z"`) {
+		t.Errorf("in a batch: %s", batch.body)
+	}
+}

@@ -1,0 +1,276 @@
+package stock
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+)
+
+// shop is a shard at LevelPayments with one SKU: holds last 1,000 ms and at most 3,000 ms, late
+// payments 500 ms, the retention 2,000 ms and the sold retention 10,000 ms.
+type shop struct {
+	*Ledger
+	t     testing.TB
+	book  *Book
+	apply func(Time, Command) Outcome
+}
+
+func newShop(t testing.TB, mode Mode, stock int64) *shop {
+	b, apply := shard(t)
+	s := &shop{t: t, book: b, apply: apply}
+	settings, c := DefaultSettings(), create("tea", stock)
+	settings.RetentionMS, settings.SoldRetentionMS = 2000, 10_000
+	c.Spec.Mode, c.Spec.MaxHoldMS, c.Spec.LatePaymentMS = mode, 3000, 500
+	for _, c := range []Command{&RaiseLevel{Level: LevelPayments}, &SetSettings{Settings: settings}, c} {
+		s.want(0, c, OK)
+	}
+	s.Ledger = b.slots[0].ledger
+	return s
+}
+
+func (s *shop) want(now Time, c Command, code Code) Outcome {
+	s.t.Helper()
+	out := s.apply(now, c)
+	if out.Code != code {
+		s.t.Fatalf("%T at %d: %v %+v, want %v", c, now, out.Code, out.Detail, code)
+	}
+	return out
+}
+
+// place orders for the caller "shop".
+func (s *shop) place(now Time, user string, qty int64) OrderID {
+	s.t.Helper()
+	c := order("tea", user, fmt.Sprint("k", s.book.index), qty)
+	c.Caller = "shop"
+	return s.want(now, c, OK).Order.ID
+}
+
+// pay expects a refund for the reason, or a sale if the reason is 0.
+func (s *shop) pay(now Time, id OrderID, payment string, want RefundReason) Outcome {
+	s.t.Helper()
+	out := s.want(now, &Pay{Meta: Meta{Caller: "shop"}, Order: id, PaymentID: payment}, OK)
+	if f := out.Refund; f == nil && want != 0 || f != nil && f.Reason != want {
+		s.t.Fatalf("payment %s at %d: refund %+v, want %v", payment, now, f, want)
+	}
+	return out
+}
+
+func (s *shop) flush(now Time) { s.apply(now, &FlushMark{Index: s.book.index}) }
+
+func TestChangeHeldOrder(t *testing.T) {
+	s := newShop(t, ModeHold, 9)
+	place := order("tea", "ann", "k", 5)
+	first := *s.want(100, place, OK).Order
+	id := first.ID
+	delayed := &Amend{Order: id, ExpiresAt: 1500, Qty: 4}
+	s.want(200, delayed, OK)
+	last := *s.want(300, &Amend{Order: id, ExpiresAt: 3100, Qty: 2}, OK).Order
+	if last.Qty != 2 || last.ExpiresAt != 3100 || s.available != 7 || s.held != 2 || s.used("ann") != 2 {
+		t.Fatalf("%+v of %+v", last, s.View())
+	}
+	if got := s.Expiring(300); got != [ExpiringSeconds]int64{3: 2} {
+		t.Errorf("expiring units by second: %v", got)
+	}
+	s.want(400, &Amend{Order: id, ExpiresAt: 3101, Qty: 1}, HoldAboveMax)
+	s.want(400, &Place{Meta: Meta{Key: "long"}, SKU: "tea", User: "bob", Qty: 1, HoldTTLMS: 3001}, HoldAboveMax)
+	s.want(400, &Update{SKU: "tea", Patch: Patch{MaxHoldMS: new(int64(0))}}, OK)
+	if got := *s.want(500, delayed, OK).Order; got != last || s.available != 7 {
+		t.Errorf("a delayed duplicate made the order %+v", got)
+	}
+	if got := *s.want(500, place, OK).Order; got != first {
+		t.Errorf("a retried placement returned %+v, want %+v", got, first)
+	}
+	s.want(3099, &Expire{SKU: "tea"}, OK)
+	if at, _ := s.book.NextDue(); at != 3100 || s.held != 2 {
+		t.Fatalf("due at %d with %d units held", at, s.held)
+	}
+	s.want(3100, &Amend{Order: id, Qty: 1}, InvalidState)
+	if s.available != 9 || s.used("ann") != 0 {
+		t.Errorf("after the expiry: %+v", s.View())
+	}
+}
+
+func TestLatePaymentIsDecidedOnce(t *testing.T) {
+	s := newShop(t, ModeHold, 1)
+	ann, bob := s.place(0, "ann", 1), s.place(1000, "bob", 1)
+	s.pay(1100, ann, "a", RefundSoldOut)
+	s.want(1200, &Cancel{Order: bob}, OK)
+	s.pay(1200, ann, "a", RefundSoldOut)
+	s.want(1300, &Freeze{SKU: "tea", Frozen: true}, OK)
+	s.want(1300, &Pay{Order: ann, PaymentID: "b"}, Frozen)
+	s.pay(1300, bob, "c", RefundCancelled)
+	s.want(1400, &Freeze{SKU: "tea"}, OK)
+	if o := s.pay(1499, ann, "b", 0).Order; !o.PaidLate() || o.ExpiredAt != 0 || s.sold != 1 || s.used("ann") != 1 {
+		t.Errorf("%+v of %+v", o, s.View())
+	}
+	s.pay(1499, ann, "a", RefundSoldOut)
+	s.pay(1499, ann, "d", RefundDuplicate)
+}
+
+func TestRefundsAreBounded(t *testing.T) {
+	s := newShop(t, ModeOnPayment, 1)
+	ann, bob := s.place(0, "ann", 1), s.place(0, "bob", 1)
+	s.pay(1, bob, "bob", 0)
+	for i := range MaxOrderRefunds {
+		s.pay(2, ann, fmt.Sprint(i), RefundSoldOut)
+	}
+	s.want(3, &Adjust{SKU: "tea", Delta: 1}, OK)
+	s.want(4, &Confirm{Order: ann, PaymentID: "new"}, InvalidState)
+	if s.pay(4, ann, "new", RefundSoldOut).Refund.Recorded() || len(s.Refunds()) != MaxOrderRefunds {
+		t.Errorf("%d refunds", len(s.Refunds()))
+	}
+	s.liveRefunds = MaxRefunds - 1
+	s.pay(5, bob, "second", RefundDuplicate)
+	s.want(5, &Pay{Order: bob, PaymentID: "third"}, Overloaded)
+	s.pay(5, bob, "second", RefundDuplicate)
+}
+
+// An order that may have been sold must never get a refund for being absent.
+func TestPaymentForEvictedOrder(t *testing.T) {
+	s := newShop(t, ModeHold, 9)
+	below, sold, above := s.place(0, "ann", 1), s.place(0, "bob", 1), s.place(0, "eve", 1)
+	s.pay(1, sold, "p", 0)
+	s.want(1000, &Expire{SKU: "tea"}, OK)
+	s.flush(3000)
+	s.pay(3000, sold, "p", 0)
+	if out := s.pay(3000, below, "a", RefundTooLate); out.Order != nil {
+		t.Errorf("the expired order is still in memory: %+v", out.Order)
+	}
+	s.want(3000, &FlushSpan{Index: s.book.index, First: 1, Last: 1, Early: true}, OK)
+	s.want(3000, &Pay{Order: sold, PaymentID: "p"}, OrderNotFound)
+	s.want(3000, &Pay{Order: below, PaymentID: "b"}, OrderNotFound)
+	s.pay(3000, below, "a", RefundTooLate)
+	s.pay(3000, above, "c", RefundTooLate)
+	s.want(3000, &RaiseEpoch{Epoch: 1}, OK)
+	s.want(3000, &Pay{Order: above, PaymentID: "d"}, OrderNotFound)
+	s.want(4000, &MarkRefunded{Order: above, PaymentID: "c"}, OK)
+	if s.flush(13_999); len(s.Refunds()) != 1 {
+		t.Errorf("refunds %+v, want only the refund that changed last", s.Refunds())
+	}
+}
+
+func TestPaymentsBelongToTheOwner(t *testing.T) {
+	s := newShop(t, ModeHold, 9)
+	evicted := s.place(0, "ann", 1)
+	s.want(1000, &Expire{SKU: "tea"}, OK)
+	s.want(1600, &Pay{Meta: Meta{Caller: "admin"}, Order: evicted, PaymentID: "p"}, OK)
+	s.flush(3000)
+	held := s.place(3000, "bob", 1)
+	for m, visible := range map[Meta]bool{{Caller: "shop"}: true, {Caller: "other"}: false, {Caller: "root", Admin: true}: true} {
+		for _, r := range []Request{
+			&Pay{m, held, "p"}, &MarkRefunded{m, held, "p"}, &Amend{m, held, 0, 1}, &Pay{m, evicted, "p"}, &MarkRefunded{m, evicted, "p"},
+		} {
+			if _, out := new(Admission).Admit(s.Ledger, 3000, &Flight{Req: r}); (out.Code != OrderNotFound) != visible {
+				t.Errorf("%+v: %v", r, out.Code)
+			}
+		}
+	}
+}
+
+func TestLatePaymentInFlightParksOrders(t *testing.T) {
+	s := newShop(t, ModeHold, 1)
+	id := s.place(0, "ann", 1)
+	s.want(1000, &Expire{SKU: "tea"}, OK)
+	for clock, want := range map[Time]Action{1499: Park, 1500: Propose} {
+		var a Admission
+		a.Admit(s.Ledger, clock, &Flight{Req: &Pay{Meta{Caller: "shop"}, id, "p"}})
+		if got, _ := a.Admit(s.Ledger, clock, &Flight{Req: order("tea", "bob", "b", 1)}); got != want {
+			t.Errorf("at %d: action %d, want %d", clock, got, want)
+		}
+	}
+}
+
+func TestPaymentsAreRefusedBelowTheirLevel(t *testing.T) {
+	b, apply := shard(t)
+	apply(0, &RaiseLevel{Level: LevelPayments - 1})
+	apply(0, create("tea", 9))
+	for _, r := range paymentRequests() {
+		_, admitted := new(Admission).Admit(b.slots[0].ledger, 0, &Flight{Req: r})
+		for _, out := range []Outcome{admitted, apply(0, r.(Command))} {
+			if out.Code != InvalidValue || out.Detail.Reason != NeedsUpgrade {
+				t.Errorf("%+v: %v", r, out.Code)
+			}
+		}
+	}
+}
+
+func paymentRequests() []Request {
+	m, id := Meta{Caller: "shop", Key: "k", Deadline: 9000}, OrderID{Partition: PartitionOf("tea"), SKU: 1, Counter: 300}
+	return []Request{
+		&Place{Meta: m, SKU: "tea", User: "ann", Qty: 2, HoldTTLMS: 70_000},
+		&Pay{m, id, "pay"}, &MarkRefunded{m, id, "paid"}, &Amend{m, id, 8000, 3},
+		&Create{m, Spec{SKU: "cup", MaxHoldMS: 5, LatePaymentMS: 6}},
+		&Update{m, "tea", Patch{MaxHoldMS: new(int64(0))}}, &Update{m, "tea", Patch{LatePaymentMS: new(int64(7))}},
+	}
+}
+
+func paymentCommands() []Command {
+	all := []Command{&SetSettings{Settings: Settings{SoldRetentionMS: 8}}, &FlushSpan{Index: 1, First: 2, Last: 3, Early: true}}
+	for _, r := range paymentRequests() {
+		all = append(all, r.(Command))
+	}
+	return all
+}
+
+func paymentOutcomes() []Outcome {
+	return []Outcome{
+		{Code: OK, Refund: &Refund{OrderID{1, 2, 3, 4}, "pay", RefundTooLate, 7, 8, 9}},
+		{Code: OK, SKU: &SKU{Spec: Spec{MaxHoldMS: 5, LatePaymentMS: 6}}}, {Code: HoldAboveMax}, {Code: RefundNotFound},
+	}
+}
+
+// paymentsState uses every snapshot field of LevelPayments.
+func paymentsState(t testing.TB) *Book {
+	s := newShop(t, ModeHold, 9)
+	sold, gone := s.place(0, "ann", 1), s.place(0, "bob", 1)
+	s.pay(1, sold, "p", 0)
+	s.pay(2, sold, "evicted", RefundDuplicate)
+	s.want(1000, &Expire{SKU: "tea"}, OK)
+	s.flush(10_002)
+	s.pay(10_003, gone, "a", RefundTooLate)
+	s.want(10_004, &MarkRefunded{Order: gone, PaymentID: "a"}, OK)
+	late, amended := s.place(10_005, "eve", 1), s.place(10_500, "joe", 3)
+	s.want(10_600, &Amend{Order: amended, ExpiresAt: 13_000, Qty: 2}, OK)
+	s.pay(11_100, late, "b", 0)
+	s.pay(11_200, late, "c", RefundDuplicate)
+	s.want(11_300, &Adjust{Meta: Meta{Key: "more"}, SKU: "tea", Delta: 1}, OK)
+	return s.book
+}
+
+func TestGoldenPayments(t *testing.T) {
+	b := paymentsState(t)
+	wire := wireMessage(t, paymentRequests(), paymentOutcomes())
+	for name, now := range map[string][]byte{"wire": wire, "snapshot": snapshot(t, restored(t, b))} {
+		path := filepath.Join("testdata", name+"_v1_level4.hex")
+		if *update {
+			if err := os.WriteFile(path, hexLines(now), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if golden, err := os.ReadFile(path); err != nil || !bytes.Equal(golden, hexLines(now)) {
+			t.Errorf("%s changed (%v):\n%s", path, err, hexLines(now))
+		}
+	}
+	rs, outs, err := readWire(wire, len(paymentRequests()))
+	if err != nil || !reflect.DeepEqual(rs, paymentRequests()) || !reflect.DeepEqual(outs, paymentOutcomes()) {
+		t.Errorf("read %+v, %+v, %v", rs, outs, err)
+	}
+	if got := b.Hash(); got != 0xcf44fd322b631bc1 {
+		t.Errorf("state hash changed to %#x", got)
+	}
+}
+
+// A long form whose added field is zero would be a second encoding of the short form.
+func TestNeedlessLongFormIsRejected(t *testing.T) {
+	for _, r := range []Request{&Place{HoldTTLMS: 1}, &Create{Spec: Spec{LatePaymentMS: 1}}} {
+		b := wireMessage(t, []Request{r}, nil)
+		b[len(b)-1] = 0
+		if _, _, err := readWire(b, 1); !errors.Is(err, ErrMalformed) {
+			t.Errorf("%T: %v", r, err)
+		}
+	}
+}

@@ -1,0 +1,148 @@
+package stock_test
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+
+	"holdfast/internal/longtest"
+	"holdfast/stock"
+	"holdfast/stock/stocktest"
+)
+
+// TestPayments compares random payments, expiries, cancels, changes, returns and their copies with
+// the oracle. It checks the promises separately, because the oracle could share a mistake.
+func TestPayments(t *testing.T) {
+	n, reached := uint64(cmp.Or(*sequences, longtest.Or(10_000, 2500))), map[string]int{}
+	for seed := *from; seed < *from+n; seed++ {
+		steps := stocktest.RandomPayments(seed, 90)
+		diff, _, _ := compareWithOracle(steps, seed%8 == 0, 10)
+		if diff = cmp.Or(diff, auditPayments(steps, reached)); diff != "" {
+			t.Fatalf("seed %d: %s\nrun it alone: go test ./stock -run 'TestPayments$' -args -sequences 1 -from %d", seed, diff, seed)
+		}
+	}
+	for what := range strings.SplitSeq("confirmed,late,sold_out,limit_exceeded,duplicate,returned,cancelled,too_late,"+
+		"unrecorded,without order,refunded,evicted early,Pay frozen,Pay order_not_found,MarkRefunded refund_not_found,"+
+		"Amend ok,Amend hold_above_max,Amend invalid_state,Place hold_above_max", ",") {
+		if n >= 2500 && reached[what] < 10 {
+			t.Errorf("%s: %d times", what, reached[what])
+		}
+	}
+}
+
+func TestPlacementChangesNoPayment(t *testing.T) { checkPlacement(t, 100, stocktest.RandomPayments) }
+
+type paymentKey struct {
+	order stock.OrderID
+	id    string
+}
+
+// paymentAudit sees only what clients and storage see.
+type paymentAudit struct {
+	reached map[string]int
+	bought  map[paymentKey]bool // the first result of each payment
+	orders  map[stock.OrderID]stock.Order
+	refunds map[paymentKey]stock.Refund
+}
+
+// auditPayments returns the first broken promise, or "". It counts the cases in reached.
+func auditPayments(steps []stocktest.Step, reached map[string]int) string {
+	a := paymentAudit{reached, map[paymentKey]bool{}, map[stock.OrderID]stock.Order{}, map[paymentKey]stock.Refund{}}
+	b := stock.NewBook()
+	for i, s := range steps {
+		out := b.Apply(b.Begin(stock.Header{Clock: s.At.Now}, s.At.Index), s.Command)
+		reached[strings.TrimPrefix(fmt.Sprintf("%T %v", s.Command, out.Code), "*stock.")]++
+		reached["evicted early"] += int(b.TakeTransitions().EvictedEarly)
+		if i%16 == 0 { // makes the journal rebuild itself
+			b.Changes(stock.Span{Since: s.At.Index, Durable: s.At.Index})
+		}
+		changes := b.Changes(stock.Span{Since: s.At.Index - 1, Limit: math.MaxInt})
+		if why := cmp.Or(a.checkRows(changes), a.checkResult(s.Command, out), checkExpiring(b)); why != "" {
+			return fmt.Sprintf("step %d, %v: %s", i, s, why)
+		}
+	}
+	return ""
+}
+
+// checkExpiring recomputes the count of expiring holds, which an Amend must keep right.
+func checkExpiring(b *stock.Book) (why string) {
+	b.Each(func(l *stock.Ledger) {
+		var want [stock.ExpiringSeconds]int64
+		for _, o := range l.Orders() {
+			if i := max(0, o.ExpiresAt/1000-b.Now()/1000); o.State == stock.StateHeld && i < stock.ExpiringSeconds {
+				want[i] += o.Qty
+			}
+		}
+		if got := l.Expiring(b.Now()); got != want {
+			why = fmt.Sprintf("expiring units %v, want %v", got, want)
+		}
+	})
+	return why
+}
+
+func (a *paymentAudit) checkRows(changes stock.Changes) string {
+	for _, o := range changes.Orders {
+		a.orders[o.ID] = o
+	}
+	for _, f := range changes.Refunds {
+		a.refunds[paymentKey{f.Order, f.PaymentID}] = f
+	}
+	for _, s := range changes.SKUs {
+		units := map[stock.State]int64{}
+		for _, o := range a.orders {
+			if o.SKU == s.SKU {
+				units[o.State] += o.Qty - o.ReturnedQty
+			}
+		}
+		if held, sold := units[stock.StateHeld], units[stock.StateConfirmed]; held != s.Held || sold != s.Sold || held+sold > s.Stock {
+			return fmt.Sprintf("the orders have %d held and %d sold units of %+v", held, sold, s)
+		}
+	}
+	return ""
+}
+
+func (a *paymentAudit) checkResult(command stock.Command, out stock.Outcome) string {
+	var key paymentKey
+	switch c := command.(type) {
+	case *stock.Pay:
+		key = paymentKey{c.Order, c.PaymentID}
+	case *stock.Confirm:
+		key = paymentKey{c.Order, c.PaymentID}
+	case *stock.MarkRefunded:
+		key = paymentKey{c.Order, c.PaymentID}
+	}
+	if key.id == "" || out.Code != stock.OK {
+		return ""
+	}
+	a.count(out)
+	f := out.Refund
+	switch before, known := a.bought[key]; {
+	case known && before != (f == nil):
+		return "the payment has two results"
+	case (f == nil) != (a.orders[key.order].PaymentID == key.id):
+		return fmt.Sprintf("storage has order %+v", a.orders[key.order])
+	case f != nil && f.Recorded() && a.refunds[key] != *f:
+		return fmt.Sprintf("storage has refund %+v, not %+v", a.refunds[key], *f)
+	}
+	a.bought[key] = f == nil
+	return ""
+}
+
+func (a *paymentAudit) count(out stock.Outcome) {
+	switch f := out.Refund; {
+	case f == nil && out.Order.PaidLate():
+		a.reached["late"]++
+	case f == nil:
+		a.reached["confirmed"]++
+	case !f.Recorded():
+		a.reached["unrecorded"]++
+	case f.RefundedAt != 0:
+		a.reached["refunded"]++
+	case out.Order == nil:
+		a.reached["without order"]++
+	default:
+		a.reached[f.Reason.String()]++
+	}
+}
