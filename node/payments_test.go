@@ -21,16 +21,16 @@ import (
 	"holdfast/storage"
 )
 
-// shop is a node with the shortest retention, and a clock and a memory gauge that the test sets.
-type shop struct {
+// timedNode is a node with the shortest retention, and a clock and a memory gauge that the test sets.
+type timedNode struct {
 	*client.Client
 	t           *testing.T
 	node        *Node
 	ahead, used atomic.Int64
 }
 
-func openShop(t *testing.T, hot bool) *shop {
-	s, cfg := &shop{t: t}, config(t.TempDir())
+func openTimedNode(t *testing.T, hot bool) *timedNode {
+	s, cfg := &timedNode{t: t}, config(t.TempDir())
 	cfg.Shards, cfg.Retention, cfg.MemoryLimit, cfg.World.MemoryUsed = 1, minRetention, 1000, s.used.Load
 	cfg.World.Now = func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 	s.node = open(t, cfg)
@@ -42,7 +42,7 @@ func openShop(t *testing.T, hot bool) *shop {
 	return s
 }
 
-func (s *shop) place(user string, holdMS int64) string {
+func (s *timedNode) place(user string, holdMS int64) string {
 	s.t.Helper()
 	o, err := s.PlaceOrder(s.t.Context(), user, client.NewOrder{SKU: "shoe", User: user, HoldTTLMS: holdMS})
 	if err != nil {
@@ -52,7 +52,7 @@ func (s *shop) place(user string, holdMS int64) string {
 }
 
 // pay expects a refund for the reason, or a sale if the reason is empty.
-func (s *shop) pay(id, payment, reason string) client.Payment {
+func (s *timedNode) pay(id, payment, reason string) client.Payment {
 	s.t.Helper()
 	p, err := s.ReportPayment(s.t.Context(), id, payment)
 	if err != nil || p.Reason != reason || (p.Result == client.Confirmed) != (reason == "") || p.Order.ID != id {
@@ -62,7 +62,7 @@ func (s *shop) pay(id, payment, reason string) client.Payment {
 }
 
 // awaitState waits for a state of the order, or for an error code.
-func (s *shop) awaitState(id, want string) {
+func (s *timedNode) awaitState(id, want string) {
 	s.t.Helper()
 	waittest.Until(s.t, want, func() bool {
 		o, err := s.Order(s.t.Context(), id)
@@ -72,7 +72,7 @@ func (s *shop) awaitState(id, want string) {
 
 func TestPaymentsAfterRetention(t *testing.T) {
 	t.Parallel()
-	s, ctx := openShop(t, false), t.Context()
+	s, ctx := openTimedNode(t, false), t.Context()
 	sold, expired := s.place("ann", 0), s.place("bob", 1)
 	s.pay(sold, "paid", "")
 	s.awaitState(expired, "expired")
@@ -115,7 +115,7 @@ func TestMemoryPressureEvictsSoldOrders(t *testing.T) {
 	for _, hot := range []bool{false, true} {
 		t.Run(fmt.Sprint("hot=", hot), func(t *testing.T) {
 			t.Parallel()
-			s := openShop(t, hot)
+			s := openTimedNode(t, hot)
 			old, unpaid := s.place("ann", 0), s.place("eve", 0)
 			s.pay(old, "a", "")
 			s.ahead.Add(int64(2 * minRetention))
@@ -157,7 +157,7 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 	if err := errors.Join(err1, err2); err != nil || !strings.Contains(string(page), "```go\n"+code+"```") || strings.Count(code, "\n") > 30 {
 		t.Errorf("docs/api.md must show webhook_test.go, in at most 30 lines: %v", err)
 	}
-	s, provider := openShop(t, false), new(fakeProvider)
+	s, provider := openTimedNode(t, false), new(fakeProvider)
 	id := s.place("ann", 0)
 	deliver := func(payment string, want int) {
 		t.Helper()
