@@ -173,7 +173,7 @@ func (req *request) auditForeignOrder(c stock.Request, id stock.OrderID) *proble
 	req.timeout -= req.coreEnd.Sub(req.coreStart)
 	switch c.(type) {
 	case *stock.Pay, *stock.MarkRefunded:
-		if found.Code == stock.OrderNotFound { // a refund outlives its order, whose owner is unknown
+		if found.Code == stock.OrderNotFound { // a refund can outlive its order
 			req.audited = true
 			return req.auditIntent("")
 		}

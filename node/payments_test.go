@@ -21,7 +21,7 @@ import (
 	"holdfast/storage"
 )
 
-// timedNode is a node with the shortest retention, and a clock and a memory gauge that the test sets.
+// timedNode has the shortest retention, and a clock and a memory gauge that the test sets.
 type timedNode struct {
 	*client.Client
 	t           *testing.T
