@@ -39,7 +39,15 @@ func (l *Layout) Encode(e *msgpack.Encoder, value any) error {
 	}
 	err := e.EncodeArrayLen(len(fields))
 	for i := 0; i < len(fields) && err == nil; i++ {
-		err = e.EncodeValue(v.FieldByIndex(fields[i]))
+		// Most fields are integers, for which the library's lookup by type would be the main cost.
+		switch f := v.FieldByIndex(fields[i]); {
+		case f.CanInt():
+			err = e.EncodeInt(f.Int())
+		case f.CanUint():
+			err = e.EncodeUint(f.Uint())
+		default:
+			err = e.EncodeValue(f)
+		}
 	}
 	return err
 }
@@ -52,7 +60,13 @@ func (l *Layout) Decode(d *msgpack.Decoder, pointer any) error {
 	}
 	v := reflect.ValueOf(pointer).Elem()
 	for i := 0; i < n && err == nil; i++ {
-		err = d.DecodeValue(v.FieldByIndex(l.fields[i]))
+		if f := v.FieldByIndex(l.fields[i]); f.Kind() == reflect.Int64 {
+			var number int64
+			number, err = d.DecodeInt64()
+			f.SetInt(number)
+		} else {
+			err = d.DecodeValue(f)
+		}
 	}
 	return err
 }
