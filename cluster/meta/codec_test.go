@@ -166,7 +166,7 @@ func drawCommand(t *rapid.T) Command {
 	switch c := c.(type) {
 	case *Create:
 		c.ClusterID, c.Node, c.Incarnation, c.Addresses, c.Binary = [16]byte{byte(born)}, node, born, at, of
-		c.Shards, c.Settings = uint32(born), Settings{int64(born), -1, 1 << 40}
+		c.Shards, c.Settings = uint32(born), Settings{int64(born), -1, 1 << 40, int64(born % 2)}
 		c.Partitions = rapid.SliceOfN(rapid.Uint32(), 0, 40).Draw(t, "partitions")
 	case *AddNode:
 		c.ClusterID, c.Node, c.Incarnation, c.Addresses, c.Binary = [16]byte{15: byte(born)}, node, born, at, of
@@ -185,7 +185,7 @@ func drawCommand(t *rapid.T) Command {
 		c.Change, c.Reason, c.Shards = ChangeID(born), drawName(t, "reason", stock.MaxReasonBytes), drawShards(t)
 	case *SetSettings:
 		number := rapid.Ptr(rapid.Int64(), true)
-		c.Patch = SettingsPatch{number.Draw(t, "retention"), number.Draw(t, "open"), number.Draw(t, "nodes")}
+		c.Patch = SettingsPatch{number.Draw(t, "retention"), number.Draw(t, "open"), number.Draw(t, "nodes"), number.Draw(t, "sold")}
 	case *RaiseLevel:
 		c.Level = of.Level
 	case *RaiseEpoch:
