@@ -81,7 +81,9 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 		key.partition = stock.PartitionOf(o.SKU)
 	}
 	order := &queuedOrder{done: make(chan struct{})}
-	order.item = BatchItem{Key: k.key, SKU: o.SKU, User: o.User, Qty: o.Qty, ClientRef: o.ClientRef}
+	order.item = BatchItem{
+		Key: k.key, SKU: o.SKU, User: o.User, Qty: o.Qty, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS,
+	}
 	order.deadline, _ = ctx.Deadline()
 	if q := c.enqueue(key, order); q != nil {
 		defer func() {

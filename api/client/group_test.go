@@ -27,6 +27,7 @@ type sentRequest struct {
 	*http.Request
 	keys     []string
 	batch    bool
+	items    []BatchItem
 	response chan *http.Response
 	err      chan error
 }
@@ -52,6 +53,7 @@ func (w *wire) RoundTrip(req *http.Request) (*http.Response, error) {
 	r.keys = map[string][]string(req.Header)["idempotency-key"]
 	var body struct{ Orders []BatchItem }
 	_ = json.NewDecoder(req.Body).Decode(&body)
+	r.items = body.Orders
 	for _, o := range body.Orders {
 		r.keys, r.batch = append(r.keys, o.Key), true
 	}
@@ -166,6 +168,20 @@ func TestGroupedCallersGetTheirOwnResults(t *testing.T) {
 		if waited := time.Since(began); waited != 0 {
 			w.Errorf("a timer delayed orders by %v", waited)
 		}
+	})
+}
+
+func TestGroupedOrdersKeepAllFields(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		first := w.occupy()
+		w.start(context.Background(), "a", NewOrder{SKU: "shoe", User: "ann", Qty: 2, ClientRef: "r", HoldTTLMS: 5000})
+		w.order("b")
+		first.accept()
+		r := w.next("[a b]")
+		if want := (BatchItem{"a", "shoe", "ann", 2, "r", 5000}); r.items[0] != want || r.items[1].HoldTTLMS != 0 {
+			w.Errorf("sent %+v", r.items)
+		}
+		r.accept()
 	})
 }
 
