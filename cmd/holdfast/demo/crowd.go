@@ -60,11 +60,12 @@ func newBuyer(cfg *Config, n int) buyer {
 
 // crowd simulates the buyers and records every reply.
 type crowd struct {
-	cfg     *Config
-	client  *client.Client
-	log     *sale.Log
-	midSale func()         // called once, at killAtPercent
-	holders sync.WaitGroup // buyers with a hold
+	cfg       *Config
+	client    *client.Client
+	log       *sale.Log
+	midSale   func()         // called once, at killAtPercent
+	holders   sync.WaitGroup // buyers with a hold
+	firstSale sync.Once
 
 	mu         sync.Mutex // guards the fields below
 	waiting    []buyer
@@ -232,6 +233,10 @@ func (c *crowd) pay(ctx context.Context, u sale.Update) (expired bool) {
 		fallthrough
 	case p.Result == client.Confirmed:
 		c.count(&c.counts.Paid)
+		c.firstSale.Do(func() { // Even the smallest sale has a refund to check.
+			u.Payment += "-extra"
+			c.holders.Go(func() { c.pay(ctx, u) })
+		})
 	case p.Reason == "duplicate":
 		c.count(&c.counts.PaidTwice)
 	default:
