@@ -101,6 +101,8 @@ var rules = []rule{
 		when(condition{p99, "holdfast_actors_release_lag_seconds", 5 * time.Minute, 0.1, ""}), nil},
 	{"HoldfastReplicaStalled", ticket, "a follower of this leader is stalled", "Check the follower's disk and restart it.",
 		when(condition{value, "holdfast_cluster_standstill_members", 0, 0, ""}), nil},
+	{"HoldfastSoldOrdersEvicted", ticket, "sold orders left memory early", "Add memory, or shorten the sold retention.",
+		when(condition{increase, `holdfast_actors_orders_total{event="evicted_early"}`, time.Hour, 0, ""}), nil},
 	{"HoldfastSnapshotFailing", ticket, "snapshots fail", "Read the node's log; the disk may be full.",
 		when(condition{increase, `holdfast_cluster_snapshots_total{result="failed"}`, time.Hour, 1, ""}), nil},
 	{"HoldfastChangeStuck", ticket, "Membership change is stuck", "Run 'holdfast cluster status'.",
