@@ -15,14 +15,8 @@ import (
 // TestPayments compares random payments, expiries, cancels, changes, returns and their copies with
 // the oracle. It checks the promises separately, because the oracle could share a mistake.
 func TestPayments(t *testing.T) {
-	n, reached := uint64(cmp.Or(*sequences, longtest.Or(10_000, 2500))), map[string]int{}
-	for seed := *from; seed < *from+n; seed++ {
-		steps := stocktest.RandomPayments(seed, 90)
-		diff, _, _ := compareWithOracle(steps, seed%8 == 0, 10)
-		if diff = cmp.Or(diff, auditPayments(steps, reached)); diff != "" {
-			t.Fatalf("seed %d: %s\nrun it alone: go test ./stock -run 'TestPayments$' -args -sequences 1 -from %d", seed, diff, seed)
-		}
-	}
+	n := uint64(cmp.Or(*sequences, longtest.Or(10_000, 2500)))
+	reached := comparePayments(t, *from, n)
 	for what := range strings.SplitSeq("confirmed,late,sold_out,limit_exceeded,duplicate,returned,cancelled,too_late,"+
 		"unrecorded,without order,refunded,evicted early,Pay frozen,Pay order_not_found,MarkRefunded refund_not_found,"+
 		"Amend ok,Amend hold_above_max,Amend invalid_state,Place hold_above_max", ",") {
@@ -30,6 +24,22 @@ func TestPayments(t *testing.T) {
 			t.Errorf("%s: %d times", what, reached[what])
 		}
 	}
+}
+
+// A fixed, fast subset of TestPayments for the mutants, whose test runs have a timeout.
+func TestFirstPaymentSeedsMatchOracle(t *testing.T) { comparePayments(t, 1, 300) }
+
+// comparePayments runs n sequences and counts the cases that they reached.
+func comparePayments(t *testing.T, first, n uint64) (reached map[string]int) {
+	reached = map[string]int{}
+	for seed := first; seed < first+n; seed++ {
+		steps := stocktest.RandomPayments(seed, 90)
+		diff, _, _ := compareWithOracle(steps, seed%8 == 0, 10)
+		if diff = cmp.Or(diff, auditPayments(steps, reached)); diff != "" {
+			t.Fatalf("seed %d: %s\nrun it alone: go test ./stock -run 'TestPayments$' -args -sequences 1 -from %d", seed, diff, seed)
+		}
+	}
+	return reached
 }
 
 func TestPlacementChangesNoPayment(t *testing.T) { checkPlacement(t, 100, stocktest.RandomPayments) }
