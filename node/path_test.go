@@ -175,6 +175,10 @@ func traceOrder(t *testing.T, hot bool) [][]callStack {
 	})
 }
 
+// counters is the package in which step 1 counts the outcome. The page mentions it below the steps,
+// because counting rarely allocates and is therefore usually invisible to the tracer.
+const counters = "node/monitor"
+
 // checkPath requires that the steps ran in the given order, and that they name every package that
 // the order passed through.
 func checkPath(steps callStack, trace [][]callStack) error {
@@ -202,7 +206,7 @@ func checkPath(steps callStack, trace [][]callStack) error {
 			continue
 		}
 		for _, at := range stack {
-			if dir := path.Dir(at.file); !steps.enters(dir) && !steps.enters(path.Dir(dir)) {
+			if dir := path.Dir(at.file); !steps.enters(dir) && !steps.enters(path.Dir(dir)) && dir != counters {
 				return fmt.Errorf("the order passes %v, but no step is in that package", at)
 			}
 		}
@@ -215,6 +219,9 @@ func documentedSteps(t *testing.T) (steps callStack) {
 	page, err := os.ReadFile("../docs/architecture.md")
 	if err != nil {
 		t.Fatal(err)
+	}
+	if !strings.Contains(string(page), "counts the outcome in `"+counters+"`") {
+		t.Errorf("the page does not mention %s", counters)
 	}
 	row := regexp.MustCompile("(?m)^\\| (\\d+) \\| `(\\S+)` \\| `(\\S+)` \\|")
 	for i, m := range row.FindAllStringSubmatch(string(page), -1) {
