@@ -3,15 +3,16 @@
 #
 #   [ONLY="single refusals"] [POLLERS=5] bench/pairs.sh OLD NEW [PAIRS]
 #
-# It prints NEW/OLD for single orders, batches and refusals on three nodes, and for the restart of
-# one node. OLD generates all load. Needs curl, ports 9611 to 9633 and an otherwise idle machine.
+# It prints NEW/OLD for single orders, batches and refusals on three nodes, for the restart of one
+# node, and for a second of idling. OLD generates all load.
+# Needs curl, ports 9611 to 9633 and an otherwise idle machine.
 #
 # ONLY selects measurements; single is the scenario hot, and refusals is soldout. POLLERS is the
 # number of clients that poll /v1/watch during the sales of NEW, spread over the nodes.
 set -euo pipefail
 (($# >= 2)) || { echo "usage: $0 OLD NEW [PAIRS]" >&2; exit 2; }
 declare -A binary=([old]=$1 [new]=$2)
-all="single batches refusals restart"
+all="single batches refusals restart idle"
 read -ra names <<<"${ONLY:-$all}"
 for name in "${names[@]}"; do
 	[[ " $all " == *" $name "* ]] || { echo "ONLY has $name; choose from: $all" >&2; exit 2; }
@@ -52,13 +53,19 @@ load() {
 }
 decided() { (($(counters "$1" | cut -d' ' -f2) >= $2)); }
 
-# sale BUILD NAME FLAGS... samples a running sale, which leaves out its setup and its audit.
-sale() {
-	local n before pollers=()
+# cluster BUILD starts three empty nodes.
+cluster() {
+	local n
 	rm -rf "$dir"/n?
 	for n in 1 2 3; do serve "$1" $n --join "$host:9613,$host:9623,$host:9633"; done
 	await curl -fs --fail-early "$host:96[1-3]2/readyz"
 	await "${binary[old]}" cluster check --admin-addr "http://$host:9612"
+}
+
+# sale BUILD NAME FLAGS... samples a running sale, which leaves out its setup and its audit.
+sale() {
+	local n before pollers=()
+	cluster "$1"
 	if [[ $1 == new ]]; then
 		for n in $(seq "${POLLERS:-0}"); do
 			"${binary[new]}" top --admin-addr "http://$host:96$((n % 3 + 1))2" >/dev/null 2>>"$dir/log" &
@@ -71,6 +78,17 @@ sale() {
 	sleep 4
 	echo "$before $(counters 3)" | awk '{print ($3 - $1) / ($4 - $2)}' >>"$dir/$2.$1"
 	for n in "${pollers[@]}"; do kill -0 "$n" || { tail "$dir/log" >&2; exit 1; }; done
+	stop
+}
+
+# idle BUILD measures the share of a core that a node uses without requests.
+idle() {
+	local before
+	cluster "$1"
+	sleep 5 # Nodes exchange their status more often after a change.
+	before=$(counters 3)
+	sleep 6
+	echo "$before $(counters 3)" | awk '{print ($3 - $1) / 6 / 3}' >>"$dir/idle.$1"
 	stop
 }
 
@@ -101,14 +119,14 @@ for _ in $(seq "$pairs"); do
 			single) sale "$build" single ;;
 			batches) sale "$build" batches --batch 100 ;;
 			refusals) sale "$build" refusals --scenario soldout --batch 100 ;;
-			restart) restart "$build" ;;
+			restart | idle) "$name" "$build" ;;
 			esac
 		done
 	done
 	order=("${order[1]}" "${order[0]}")
 done
+spread() { sort -g | awk '{r[NR] = $1} END {printf "%.4g (%.4g to %.4g)", r[int((NR + 1) / 2)], r[1], r[NR]}'; }
 for name in "${names[@]}"; do
-	paste "$dir/$name.new" "$dir/$name.old" | awk '{print $1 / $2}' | sort -g | awk -v name="$name" '
-		{r[NR] = $1}
-		END {printf "%-9s median %.3f (%.3f to %.3f)\n", name, r[int((NR + 1) / 2)], r[1], r[NR]}'
+	ratio=$(paste "$dir/$name.new" "$dir/$name.old" | awk '{print $1 / $2}' | spread)
+	printf '%-9s median %s; CPU seconds of NEW: %s\n' "$name" "$ratio" "$(spread <"$dir/$name.new")"
 done
