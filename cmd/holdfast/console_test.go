@@ -192,7 +192,12 @@ func TestConsoleEscapesInput(t *testing.T) {
 	}
 	shows("h1", name)
 	b.await("#equation", "stock 10")
-	b.press("#choose")
+	b.until("the dialog lists the SKU", func() bool { // A new SKU is listed after the next sample.
+		inBrowser(b, chromedp.KeyEvent(kb.Escape))
+		b.press("#choose")
+		b.await("dialog[open]", "Choose a SKU")
+		return strings.Contains(b.text("dialog a"), name)
+	})
 	shows("dialog a", name)
 	inBrowser(b, chromedp.KeyEvent(kb.Escape))
 	b.press("#freeze")
