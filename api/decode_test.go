@@ -239,8 +239,8 @@ func checkBatch(t *testing.T, body []byte) {
 // otherCalls are the operations that FuzzOtherBodies covers, each with a valid body.
 var otherCalls = []struct{ name, body string }{
 	{"confirm", `{"payment_id":"p"}`}, {"cancel", `{"reason":"r"}`}, {"return", `{"qty":1,"restock":false}`},
-	{"create", `{"stock":5,"mode":"on_order","hold_ttl_ms":1,"limit_per_user":0,"max_qty":1,"opens_at":"2026-01-01T00:00:00.5+01:00","closes_at":null,"hot":true}`},
-	{"patch", `{"hold_ttl_ms":null,"opens_at":null,"closes_at":"2026-01-01T00:00:00Z","hot":null,"max_qty":2}`},
+	{"create", `{"stock":5,"mode":"on_order","hold_ttl_ms":1,"limit_per_user":0,"max_qty":1,"opens_at":"2026-01-01T00:00:00.5+01:00","closes_at":null,"hot":true,"max_hold_ms":2,"late_payment_ms":1}`},
+	{"patch", `{"hold_ttl_ms":null,"opens_at":null,"closes_at":"2026-01-01T00:00:00Z","hot":null,"max_qty":2,"max_hold_ms":5,"late_payment_ms":0,"reason":"r"}`},
 	{"adjust", `{"delta":-9007199254740991,"reason":""}`}, {"freeze", `{}`},
 }
 
@@ -271,6 +271,9 @@ func decodeOther(s *fixture, call string, b []byte) (any, *problem) {
 func FuzzOtherBodies(f *testing.F) {
 	for i, c := range otherCalls {
 		f.Add(byte(i), []byte(c.body))
+		for _, reason := range []string{`"r"`, `null`, `"\n","x":1`, `"\n"`, `"` + long(257) + `"`} {
+			f.Add(byte(i), []byte(`{"reason":`+reason+`}`))
+		}
 		for _, offset := range []string{"+24:00", "+01:60"} { // time.Parse accepts both
 			f.Add(byte(i), []byte(strings.Replace(c.body, "+01:00", offset, 1)))
 		}

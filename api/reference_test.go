@@ -358,10 +358,13 @@ func refOther(call string, b []byte) (value any, v *refError) {
 				return first(refMissing(seen, "payment_id"), refText("payment_id", id, 1, 128))
 			})
 		return id, v
-	case "cancel":
+	case "cancel", "freeze":
 		var reason string
 		v = refBody(b, []string{"reason"}, func(r *refParser, name string) (v *refError) { reason, v = r.text(name); return v }, noCheck,
 			func(map[string]bool) *refError { return refText("reason", reason, 0, 256) })
+		if call == "freeze" {
+			return nil, v // The reason goes only to the audit log.
+		}
 		return reason, v
 	case "return":
 		back := returnBody{restock: true}
@@ -390,10 +393,8 @@ func refOther(call string, b []byte) (value any, v *refError) {
 		return a, v
 	case "create":
 		return refCreate(b)
-	case "patch":
-		return refPatch(b)
 	}
-	return nil, refBody(b, nil, nil, noCheck, noCheck)
+	return refPatch(b)
 }
 
 type returnBody struct {
@@ -457,7 +458,12 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	numbers := map[string]**int64{"hold_ttl_ms": &patch.HoldTTLMS, "limit_per_user": &patch.LimitPerUser, "max_qty": &patch.MaxQty}
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &patch.MaxHoldMS, &patch.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "sku"}
-	v = refBody(b, names, func(r *refParser, name string) *refError {
+	var reason string
+	v = refBody(b, append(names, "reason"), func(r *refParser, name string) (v *refError) {
+		if name == "reason" {
+			reason, v = r.text(name)
+			return v
+		}
 		if name == "opens_at" || name == "closes_at" {
 			at, v := r.timestamp(name)
 			if name == "opens_at" {
@@ -482,8 +488,8 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 		}
 		return nil
 	}, noCheck, func(map[string]bool) *refError {
-		if patch.OpensAt == nil || patch.ClosesAt == nil {
-			return nil
+		if v := refText("reason", reason, 0, 256); v != nil || patch.OpensAt == nil || patch.ClosesAt == nil {
+			return v
 		}
 		return refOrderOfTimes(*patch.OpensAt, *patch.ClosesAt)
 	})
