@@ -20,7 +20,7 @@ type messageBatch struct {
 }
 
 // mailbox has one queue for requests and a priority queue for all other messages. It has no
-// limit of its own: admission tokens bound the requests, and ApplyBacklog bounds the entries.
+// separate limit: admission tokens bound the requests, and ApplyBacklog bounds the entries.
 type mailbox struct {
 	// guards the queues, closed and suspended
 	mu        sync.Mutex

@@ -228,7 +228,7 @@ func (c *sqliteConn) upsert(ctx context.Context, t *table, n int, rowAt func(int
 }
 
 // sharedColumns compares the rows in values. It never reports the primary key, so that each row
-// has at least one value of its own.
+// binds at least one value.
 func sharedColumns(values []any, columns int) (shared uint64) {
 	if len(values) == columns {
 		return 0

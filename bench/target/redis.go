@@ -215,7 +215,7 @@ func (t *Redis) Place(ctx context.Context, orders []sale.Order, replies []sale.R
 	}
 }
 
-// send needs one round trip. WAIT covers only the writes of its own connection, so it is the last
+// send needs one round trip. WAIT covers only the writes on the same connection, so it is the last
 // command of the same pipeline.
 func (t *Redis) send(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
 	var wait *redis.IntCmd

@@ -80,7 +80,7 @@ func walError(dir string, err error) error {
 	return fmt.Errorf("%s: %w", dir, err)
 }
 
-// jsonObject is output that needs no type of its own.
+// jsonObject is output that needs no named type.
 type jsonObject = map[string]any
 
 // readWAL verifies a log and calls show, even if the log is corrupt. The jsonObject has the members
