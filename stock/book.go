@@ -355,8 +355,10 @@ const (
 	LevelRefusals = 3
 	// LevelPayments adds payments, refunds, changes to unpaid orders and the sold retention (R28).
 	LevelPayments = 4
+	// LevelQueue adds the cluster's limits and the waiting room (R29).
+	LevelQueue = 5
 	// Level is the highest feature level that this binary supports.
-	Level = LevelPayments
+	Level = LevelQueue
 )
 
 // NeedsUpgrade is the reason for refusing a feature that the current level lacks.
