@@ -1,0 +1,124 @@
+package meta
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"strings"
+)
+
+// Ranges of the members of Limits.
+const (
+	MaxRate            = 100_000_000 // of the rates and of Burst
+	MinLimitIntervalMS = 1000        // of IdentityTTLMS and ReportMS
+	MaxLimitIntervalMS = 30 * 86_400_000
+	MaxURLBytes        = 2048
+)
+
+// Limits protect the nodes from overload. The cluster stores one value, and each node enforces it
+// on the requests that enter there. No outcome in a shard's log depends on it (R1).
+//
+// A rate is per node and second, and 0 means no limit. An empty URL means none.
+type Limits struct {
+	// Enabled turns rates and reports on. IdentityTTLMS and Degradation always apply.
+	Enabled bool `json:"enabled"`
+	// Above LimitedRPS a node accepts only priority orders, and above RejectRPS no orders.
+	LimitedRPS int64 `json:"limited_rps"`
+	RejectRPS  int64 `json:"reject_rps"`
+	// Burst is the capacity of both token buckets.
+	Burst int64 `json:"burst"`
+	// IdentityTTLMS is the maximum age of an identity token.
+	IdentityTTLMS int64 `json:"identity_ttl_ms"`
+	// RedirectURL is a page for users, returned with each rejection.
+	RedirectURL string `json:"redirect_url"`
+	// DivertURL is the base URL of the overflow cluster.
+	DivertURL string `json:"divert_url"`
+	// ReportURL is the base URL of a Prometheus Pushgateway, and ReportMS the push interval.
+	ReportURL   string      `json:"report_url"`
+	ReportMS    int64       `json:"report_ms"`
+	PaymentRPS  int64       `json:"payment_rps"`
+	Degradation Degradation `json:"degradation"`
+}
+
+// DefaultLimits returns the limits of a new cluster. Burst admits the largest batch.
+func DefaultLimits() Limits {
+	return Limits{Burst: 8192, IdentityTTLMS: 600_000, ReportMS: 15_000}
+}
+
+// Check returns an InvalidValue outcome for the first invalid member. Each member is valid or not
+// regardless of the others, so valid patches can be applied in any order.
+func (l Limits) Check() Outcome {
+	return cmp.Or(
+		checkRange("limited_rps", l.LimitedRPS, 0, MaxRate),
+		checkRange("reject_rps", l.RejectRPS, 0, MaxRate),
+		checkRange("burst", l.Burst, 1, MaxRate),
+		checkRange("identity_ttl_ms", l.IdentityTTLMS, MinLimitIntervalMS, MaxLimitIntervalMS),
+		checkURL("redirect_url", l.RedirectURL, false),
+		checkURL("divert_url", l.DivertURL, true),
+		checkURL("report_url", l.ReportURL, true),
+		checkRange("report_ms", l.ReportMS, MinLimitIntervalMS, MaxLimitIntervalMS),
+		checkRange("payment_rps", l.PaymentRPS, 0, MaxRate),
+		checkRange("degradation", int64(l.Degradation), 0, int64(DegradationPaymentsOnly)),
+		accepted,
+	)
+}
+
+// checkRange returns the zero Outcome for a valid value, and so does checkURL.
+func checkRange(field string, value, least, most int64) Outcome {
+	if value < least || value > most {
+		return invalid(field, fmt.Sprintf("must be %d to %d", least, most))
+	}
+	return Outcome{}
+}
+
+// checkURL validates a URL. Nodes append a path to a base URL.
+func checkURL(field, text string, base bool) Outcome {
+	switch u, err := url.Parse(text); {
+	case text == "":
+	case len(text) > MaxURLBytes || !printable(text):
+		return invalid(field, fmt.Sprintf("must be at most %d bytes of printable ASCII without spaces", MaxURLBytes))
+	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
+		return invalid(field, "must be an absolute http or https URL")
+	case u.User != nil:
+		return invalid(field, "must not contain a user or password, because read-only keys can see it")
+	case base && strings.ContainsAny(text, "?#"):
+		return invalid(field, "must not contain a query or fragment")
+	}
+	return Outcome{}
+}
+
+// Degradation selects the calls that nodes reject. Each level includes the lower levels.
+type Degradation uint8
+
+// The degradation levels.
+const (
+	DegradationNone         Degradation = iota
+	DegradationReduced                  // no SKU listings, backups or profiles
+	DegradationPriorityOnly             // no orders without priority
+	DegradationPaymentsOnly             // no new orders or queue tickets
+)
+
+var degradations = enum[Degradation]{
+	DegradationNone: "none", DegradationReduced: "reduced",
+	DegradationPriorityOnly: "priority_only", DegradationPaymentsOnly: "payments_only",
+}
+
+// ParseDegradation is the inverse of String.
+func ParseDegradation(name string) (d Degradation, ok bool) {
+	for d := range DegradationPaymentsOnly + 1 {
+		if d.String() == name {
+			return d, true
+		}
+	}
+	return 0, false
+}
+
+// String returns the name in the API.
+func (d Degradation) String() string { return degradations[d] }
+
+// MarshalJSON implements json.Marshaler.
+func (d Degradation) MarshalJSON() ([]byte, error) { return json.Marshal(d.String()) }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (d *Degradation) UnmarshalJSON(data []byte) error { return degradations.parse(data, d) }
