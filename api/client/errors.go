@@ -51,6 +51,8 @@ type Problem struct {
 	FirstPaymentID string     `json:"first_payment_id,omitempty"`
 	Bound          string     `json:"bound,omitempty"`
 	Checks         []Check    `json:"checks,omitempty"`
+	OldestCursor   string     `json:"oldest_cursor,omitempty"`
+	LostAfter      *time.Time `json:"lost_after,omitempty"`
 
 	// RetryAfter is the Retry-After header, or 0.
 	RetryAfter time.Duration `json:"-"`
@@ -87,6 +89,7 @@ func (p *Problem) extraFields() string {
 	at("opens_at", p.OpensAt)
 	at("closes_at", p.ClosesAt)
 	at("expired_at", p.ExpiredAt)
+	at("lost_after", p.LostAfter)
 	add(p.Code == "insufficient_stock" || p.Available > 0, "available", p.Available)
 	add(p.Held > 0, "held", p.Held)
 	at("next_release_at", p.NextReleaseAt)

@@ -1,0 +1,143 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Positions in the change feed that a query accepts instead of a cursor.
+const (
+	FeedStart  = "start"  // the oldest event
+	FeedNow    = "now"    // the end
+	FeedStored = "stored" // the position that all databases have reached
+)
+
+// followWait is the default for FeedQuery.Wait in Follow.
+const followWait = 20 * time.Second
+
+// FeedQuery selects a page of the change feed. The zero value returns the current end.
+type FeedQuery struct {
+	Cursor string
+	// Limit is the number of events per page. The default is 1,000.
+	Limit int
+	// Wait is how long the server waits for events, at most one minute.
+	Wait time.Duration
+	SKU  string
+	// Types are prefixes of event types, such as "stock" or "order.expired".
+	Types []string
+	// Latest keeps only the last event of each SKU in the page.
+	Latest bool
+}
+
+// FeedPage is a page of the change feed. It has all selected events between its two cursors.
+type FeedPage struct {
+	// Cursor is the requested cursor, or the cursor of FeedStart, FeedNow or FeedStored.
+	Cursor     string `json:"cursor"`
+	NextCursor string `json:"next_cursor"`
+	// More is true if the feed continues after NextCursor.
+	More   bool    `json:"more"`
+	Events []Event `json:"events"`
+}
+
+// Event is one change of a SKU or of one of its orders.
+type Event struct {
+	// ID is the same on every node and is never reused.
+	ID        string    `json:"id"`
+	Type      string    `json:"type"`
+	Timestamp time.Time `json:"timestamp"`
+	// Version is comparable with the version of a database row.
+	Version uint64   `json:"version"`
+	SKU     string   `json:"sku"`
+	Stock   Balances `json:"stock"`
+	// Data depends on Type. The data of order and payment events fits OrderEventData.
+	Data json.RawMessage `json:"data"`
+}
+
+// Balances are a SKU's units directly after an event. Stock == Available + Held + Sold.
+type Balances struct {
+	Stock     int64 `json:"stock"`
+	Available int64 `json:"available"`
+	Held      int64 `json:"held"`
+	Sold      int64 `json:"sold"`
+}
+
+// OrderEventData is the data of an order or payment event. Each type sets some of the fields.
+type OrderEventData struct {
+	Order     string     `json:"order"`
+	User      string     `json:"user,omitempty"`
+	ClientRef string     `json:"client_ref,omitempty"`
+	Qty       int64      `json:"qty,omitempty"`
+	ExpiresAt *time.Time `json:"expires_at,omitempty"`
+	PaymentID string     `json:"payment_id,omitempty"`
+	Late      bool       `json:"late,omitempty"`
+	Restocked int64      `json:"restocked,omitempty"`
+	Reason    string     `json:"reason,omitempty"`
+}
+
+// Feed returns one page of the change feed. Config.Timeout starts when q.Wait has passed.
+func (c *Client) Feed(ctx context.Context, q FeedQuery) (FeedPage, error) {
+	query := url.Values{"cursor": {cmp.Or(q.Cursor, FeedNow)}}
+	set := func(present bool, name, value string) {
+		if present {
+			query.Set(name, value)
+		}
+	}
+	set(q.Limit != 0, "limit", strconv.Itoa(q.Limit))
+	set(q.Wait != 0, "wait_ms", strconv.FormatInt(q.Wait.Milliseconds(), 10))
+	set(q.SKU != "", "sku", q.SKU)
+	set(len(q.Types) > 0, "types", strings.Join(q.Types, ","))
+	set(q.Latest, "latest", "true")
+
+	patient := *c
+	patient.timeout += q.Wait
+	if c.retry != nil {
+		policy := *c.retry
+		policy.AttemptTimeout += q.Wait
+		patient.retry = &policy
+	}
+	return do[FeedPage](ctx, &patient, c.admin.call("GET", "/v1/feed?"+query.Encode(), nil))
+}
+
+// Follow polls the change feed from q.Cursor, and calls apply for each page that moves the cursor.
+// Such a page may have no events. Each page's Cursor is the NextCursor of the page before.
+//
+// Follow retries after a 5xx status or a lost response. It returns when ctx ends, when apply fails,
+// or when the server rejects the query, for example with cursor_expired or cluster_restored.
+func (c *Client) Follow(ctx context.Context, q FeedQuery, apply func(FeedPage) error) error {
+	if c.retry == nil {
+		c = c.Retrying(RetryPolicy{AttemptTimeout: c.timeout})
+	}
+	once := *c
+	once.retry = nil
+	// The first request does not wait. Otherwise its retry would resolve FeedNow to a later position.
+	wait := cmp.Or(q.Wait, followWait)
+	q.Wait = 0
+	for failures := 0; ; {
+		attemptCtx, cancel := context.WithTimeout(ctx, c.retry.AttemptTimeout+q.Wait)
+		page, err := once.Feed(attemptCtx, q)
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil:
+			if failures++; !isTransient(err) || failures == c.retry.Attempts {
+				return err
+			}
+			select {
+			case <-time.After(c.retry.pause(failures, err)):
+			case <-ctx.Done():
+			}
+			continue
+		case page.NextCursor != q.Cursor:
+			if err := apply(page); err != nil {
+				return err
+			}
+		}
+		q.Cursor, q.Wait, failures = page.NextCursor, wait, 0
+	}
+}
