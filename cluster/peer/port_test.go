@@ -58,7 +58,9 @@ func value(c prometheus.Collector) float64 {
 	return m.GetCounter().GetValue() + m.GetGauge().GetValue()
 }
 
+// drops waits first, because a port counts a drop after it has sent the verdict.
 func drops(p *Port, v verdict) float64 {
+	synctest.Wait()
 	return value(p.metrics.dropped.WithLabelValues(v.String()))
 }
 
