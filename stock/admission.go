@@ -11,9 +11,8 @@ type Admission struct {
 	reserved inFlight
 	// generation is replaced by Clear, which voids all earlier reservations.
 	generation *generation
-	// users holds the reserved units per user, and keys the first undecided order per key.
-	users probeTable[userReservation]
-	keys  probeTable[*Flight]
+	// keys holds the first undecided order per key.
+	keys probeTable[*Flight]
 	// parked is a FIFO of orders that wait for commands in flight or for expiry (R10).
 	parked []*Flight
 	// parkedBy counts the parked orders per caller.
@@ -43,15 +42,10 @@ type Flight struct {
 	// Owner is opaque data with which the actor finds the waiting caller.
 	Owner any
 
-	units, userUnits, waiting int64
-	generation                *generation // nil without a reservation
-	joined                    []*Flight
-	keyHash, userHash         uint64
-}
-
-type userReservation struct {
-	name  string
-	units int64
+	units, waiting int64
+	generation     *generation // nil without a reservation
+	joined         []*Flight
+	keyHash        uint64
 }
 
 // Action is the result of admission.
@@ -75,7 +69,7 @@ func (a *Admission) Admit(l *Ledger, clock Time, f *Flight) (Action, Outcome) {
 	}
 	switch q := f.Req.(type) {
 	case *Place:
-		f.keyHash, f.userHash = textHash(q.Key), textHash(q.User)
+		f.keyHash = textHash(q.Key)
 		if first := a.byKey(f.keyHash, q.Caller, q.Key); first != nil {
 			return first.join(f, q)
 		}
@@ -110,35 +104,6 @@ func (a *Admission) byKey(hash uint64, caller, key string) *Flight {
 		}
 	}
 	return nil
-}
-
-// userSlot returns the slot of the user's reservation, or -1.
-func (a *Admission) userSlot(hash uint64, name string) int {
-	at := a.users.first(hash)
-	for at >= 0 && a.users.slots[at].value.name != name {
-		at = a.users.next(at, hash)
-	}
-	return at
-}
-
-func (a *Admission) reservedBy(hash uint64, name string) int64 {
-	if at := a.userSlot(hash, name); at >= 0 {
-		return a.users.slots[at].value.units
-	}
-	return 0
-}
-
-func (a *Admission) reserveForUser(hash uint64, name string, units int64) {
-	at := a.userSlot(hash, name)
-	switch {
-	case units == 0:
-	case at < 0:
-		a.users.add(hash, userReservation{name, units})
-	case a.users.slots[at].value.units == -units:
-		a.users.remove(at)
-	default:
-		a.users.slots[at].value.units += units
-	}
 }
 
 // join makes a duplicate wait for the first order. A different body is refused immediately, because
@@ -187,9 +152,9 @@ func (a *Admission) admitPlace(l *Ledger, clock Time, f *Flight, behind bool) (A
 		}
 		return Reply, l.explain(code, c.User)
 	}
-	claims := a.reserved
-	claims.userUnits = a.reservedBy(f.userHash, c.User)
-	if behind || l.checkCapacity(c, used, claims) != 0 {
+	// The user's own orders in flight do not count; apply decides that case. Parking this order
+	// would delay the orders of all other users by one commit.
+	if behind || l.checkCapacity(c, used, a.reserved) != 0 {
 		return Park, Outcome{}
 	}
 	if l.openFull(c.Caller, use) {
@@ -219,14 +184,12 @@ func (a *Admission) outcomesFull(l *Ledger, clock Time, caller string) bool {
 func tooManyRemembered() Outcome { return refuseWith(Overloaded, Detail{Bound: "max-remembered"}) }
 
 func (a *Admission) reserveOrder(l *Ledger, f *Flight, c *Place) {
-	f.userUnits = min(c.Qty, math.MaxInt64-a.reservedBy(f.userHash, c.User))
 	if l.spec.Mode != ModeOnPayment {
 		f.units = c.Qty
 	}
 	if l.spec.Mode != ModeOnOrder {
 		f.waiting = 1
 	}
-	a.reserveForUser(f.userHash, c.User, f.userUnits)
 	a.reserve(f)
 }
 
@@ -352,8 +315,7 @@ func (l *Ledger) preview(c Command) (Outcome, bool) {
 // Finish releases a flight that was applied or not executed, and returns its joined flights.
 func (a *Admission) Finish(f *Flight) (joined []*Flight) {
 	joined, f.joined = f.joined, nil
-	c, place := f.Req.(*Place)
-	if place {
+	if _, place := f.Req.(*Place); place {
 		a.removeKey(f)
 	}
 	if f.generation == nil || f.generation != a.generation {
@@ -362,9 +324,6 @@ func (a *Admission) Finish(f *Flight) (joined []*Flight) {
 	f.generation = nil
 	a.reserved.units -= f.units
 	a.reserved.waiting -= f.waiting
-	if place {
-		a.reserveForUser(f.userHash, c.User, -f.userUnits)
-	}
 	return joined
 }
 
@@ -436,7 +395,7 @@ func (a *Admission) Clear() (parked []*Flight) {
 
 // Idle reports whether nothing is in flight and nothing parked.
 func (a *Admission) Idle() bool {
-	return a.reserved == inFlight{} && a.keys.n == 0 && a.users.n == 0 && len(a.parked) == 0
+	return a.reserved == inFlight{} && a.keys.n == 0 && len(a.parked) == 0
 }
 
 // callerUse counts a caller's rows in one SKU. Only admission reads the counters, so they affect no

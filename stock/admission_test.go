@@ -123,18 +123,29 @@ func TestAdmissionLimitsParkedOrders(t *testing.T) {
 	}
 }
 
-// User limits, the open-order limit and due holds also park orders.
-func TestAdmissionParksForLimits(t *testing.T) {
+// A user who repeats an order in flight delays no other user, and gets no unit above the limit.
+func TestRepeatedUserDoesNotBlockAdmission(t *testing.T) {
 	spec := tea(ModeHold, 100)
 	spec.LimitPerUser = 3
+	d := newLeader(t, spec, DefaultSettings())
+	d.want(buy("a", "k1", 2), Propose, 0)
+	d.want(buy("a", "k2", 4), Reply, LimitExceeded)
+	d.want(buy("a", "k3", 2), Propose, 0)
+	d.want(buy("b", "k4", 2), Propose, 0)
+	for _, want := range []Code{OK, LimitExceeded, OK} {
+		if out, _ := d.decide(); out.Code != want {
+			t.Errorf("got %v, want %v", out.Code, want)
+		}
+	}
+	d.want(buy("a", "k5", 2), Reply, LimitExceeded)
+}
+
+// The open-order limit and due holds also park orders.
+func TestAdmissionParksForLimits(t *testing.T) {
+	spec := tea(ModeHold, 100)
 	settings := DefaultSettings()
 	settings.MaxOpenOrders = 2
 	d := newLeader(t, spec, settings)
-	d.want(buy("a", "k1", 2), Propose, 0)
-	d.want(buy("a", "k2", 4), Reply, LimitExceeded)
-	d.want(buy("a", "k3", 2), Park, 0)
-	d.w.Clear()
-	d.flights = nil
 	d.want(buy("a", "k4", 1), Propose, 0)
 	d.want(buy("b", "k5", 1), Propose, 0)
 	d.want(buy("c", "k6", 1), Park, 0)
@@ -394,7 +405,6 @@ func (m *admissionModel) again() {
 	}
 	c := m.w.parked[0].Req.(*Place)
 	claims := m.counted()
-	claims.userUnits = m.ofUser(c.User)
 	due, waits := m.l.NextDue()
 	used := m.l.used(c.User)
 	if m.l.checkCapacity(c, used, claims) == 0 || (m.l.checkCapacity(c, used, inFlight{}) != 0 && (!waits || due > m.clock)) {
@@ -423,31 +433,12 @@ func (m *admissionModel) counted() (f inFlight) {
 	return f
 }
 
-func (m *admissionModel) ofUser(user string) (units int64) {
-	for _, f := range m.flights {
-		if c, ok := f.Req.(*Place); ok && c.User == user {
-			units += c.Qty
-		}
-	}
-	return units
-}
-
 func (m *admissionModel) check() {
 	if want := m.counted(); m.w.reserved != want {
 		m.rt.Fatalf("claims %+v, counted %+v", m.w.reserved, want)
 	}
-	users := 0
-	for _, u := range []string{"u0", "u1", "u2"} {
-		want := m.ofUser(u)
-		if got := m.w.reservedBy(textHash(u), u); got != want {
-			m.rt.Fatalf("%s claims %d, counted %d", u, got, want)
-		}
-		if want != 0 {
-			users++
-		}
-	}
-	if m.w.users.n != users || m.w.Parked() != len(m.parked) {
-		m.rt.Fatalf("%d users of %d, %d parked of %d", m.w.users.n, users, m.w.Parked(), len(m.parked))
+	if m.w.Parked() != len(m.parked) {
+		m.rt.Fatalf("%d parked of %d", m.w.Parked(), len(m.parked))
 	}
 	if m.w.Idle() != (len(m.flights) == 0 && len(m.parked) == 0) && len(m.flights) > 0 && m.counted() != (inFlight{}) {
 		m.rt.Fatal("idle with something in flight, or not with nothing")

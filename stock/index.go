@@ -386,14 +386,14 @@ const PrefetchOrders = 64
 // Prefetcher loads the hash table slots of upcoming orders together, so that their cache misses
 // overlap (group prefetching, Chen et al., 2004). It only reads and affects no outcome.
 type Prefetcher struct {
-	slots [4 * PrefetchOrders]*uint64
+	slots [3 * PrefetchOrders]*uint64
 	n     int
 }
 
 // Add queues the slots of an order. It ignores other requests, and orders beyond the capacity.
 func (p *Prefetcher) Add(l *Ledger, a *Admission, r any) {
 	c, ok := r.(*Place)
-	if !ok || p.n > len(p.slots)-4 {
+	if !ok || p.n > len(p.slots)-3 {
 		return
 	}
 	caller, _ := l.findCaller(c.Caller)
@@ -401,7 +401,6 @@ func (p *Prefetcher) Add(l *Ledger, a *Admission, r any) {
 	p.add(l.keys.homeSlot(keyHash(caller, key)))
 	p.add(l.names.homeSlot(nameHash(user)))
 	p.add(a.keys.homeSlot(key))
-	p.add(a.users.homeSlot(user))
 }
 
 func (p *Prefetcher) add(slot *uint64) {

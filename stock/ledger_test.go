@@ -282,8 +282,8 @@ func TestCountersAtTheirBounds(t *testing.T) {
 	w, l := &Admission{}, b.slots[0].ledger
 	for i := range 3 {
 		f := &Flight{Req: &Place{Meta: Meta{Key: fmt.Sprint("f", i), Retry: true}, SKU: "tea", User: "w", Qty: math.MaxInt64}}
-		if action, _ := w.Admit(l, 4, f); action != Propose || w.reservedBy(textHash("w"), "w") != math.MaxInt64 {
-			t.Errorf("flight %d: %v, claims %d", i, action, w.reservedBy(textHash("w"), "w"))
+		if action, _ := w.Admit(l, 4, f); action != Propose || w.reserved.units != math.MaxInt64 {
+			t.Errorf("flight %d: %v, claims %d", i, action, w.reserved.units)
 		}
 	}
 	if action, out := w.Admit(l, 4, &Flight{Req: order("tea", "w", "g", 1)}); action != Park {

@@ -101,24 +101,22 @@ func (l *Ledger) holdAboveMax() Outcome {
 
 // inFlight is the capacity reserved by proposed commands that are not yet applied.
 type inFlight struct {
-	units     int64
-	userUnits int64
-	waiting   int64
+	units   int64
+	waiting int64
 }
 
 // checkCapacity checks the open-order limit, the user's limit and the stock.
 func (l *Ledger) checkCapacity(c *Place, used int64, f inFlight) Code {
-	left := l.spec.LimitPerUser - used
 	switch {
 	case l.spec.Mode != ModeOnOrder && l.waiting+f.waiting >= l.settings.MaxOpenOrders:
 		return Overloaded
-	case l.spec.LimitPerUser > 0 && (left < f.userUnits || c.Qty > left-f.userUnits):
+	case l.spec.LimitPerUser > 0 && c.Qty > l.spec.LimitPerUser-used:
 		return LimitExceeded
 	}
 	if code := l.checkStock(c.Qty, f.units); code != 0 {
 		return code
 	}
-	if c.Qty > math.MaxInt64-used-f.userUnits || l.full() {
+	if c.Qty > math.MaxInt64-used || l.full() {
 		return InvalidValue
 	}
 	return 0

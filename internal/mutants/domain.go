@@ -12,7 +12,7 @@ var domain = []mutant{
 		"stock", "l.$add(r.user, -units)", "l.$add(r.user, 0)",
 		"stock", "FirstSeedsMatchOracle"},
 	{"limit-off-by-one", "a user gets one unit above the limit",
-		"stock", "c.Qty > left-f.userUnits", "c.Qty > left-f.userUnits+1",
+		"stock", "c.Qty > l.spec.LimitPerUser-used", "c.Qty > l.spec.LimitPerUser-used+1",
 		"stock", "FirstSeedsMatchOracle"},
 	{"paid-after-the-deadline", "a payment at the deadline confirms an expired hold",
 		"stock", "r.expires <= l.now: l.expireOrder(c.Order.Counter) return refuseWith(OrderExpired",
