@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -56,6 +57,25 @@ type Event struct {
 	Stock   Balances `json:"stock"`
 	// Data depends on Type. The data of order and payment events fits OrderEventData.
 	Data json.RawMessage `json:"data"`
+
+	raw json.RawMessage // as received
+}
+
+// plainEvent is an Event without its JSON methods.
+type plainEvent Event
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (e *Event) UnmarshalJSON(data []byte) error {
+	e.raw = bytes.Clone(data)
+	return json.Unmarshal(data, (*plainEvent)(e))
+}
+
+// MarshalJSON returns a decoded event as it was received, including fields of a later version.
+func (e Event) MarshalJSON() ([]byte, error) {
+	if e.raw != nil {
+		return e.raw, nil
+	}
+	return json.Marshal(plainEvent(e))
 }
 
 // Balances are a SKU's units directly after an event. Stock == Available + Held + Sold.
