@@ -41,16 +41,26 @@ func (req *request) placeBatch() *problem {
 		return overloaded(boundMemory)
 	}
 	req.items = len(items)
+	outcomes := req.doAll(req.admitItems(items, retry))
+	req.hintLeader(items[0].SKU)
+	return req.writeBatch(items, outcomes)
+}
+
+// admitItems returns the valid orders that the limits admit. All other items have a rejection.
+func (req *request) admitItems(items []orderBody, retry bool) []stock.Request {
+	l := req.server.limiter.Load()
 	orders := make([]stock.Request, 0, len(items))
 	for i := range items {
-		if o := &items[i]; o.invalid == nil {
-			o.Caller, o.Retry = req.caller.Name, retry
+		o := &items[i]
+		o.Caller, o.Retry = req.caller.Name, retry
+		if o.rejection == nil && l.restrictsOrders() {
+			o.rejection = req.limitOrder(l, o)
+		}
+		if o.rejection == nil {
 			orders = append(orders, &o.Place)
 		}
 	}
-	outcomes := req.doAll(orders)
-	req.hintLeader(items[0].SKU)
-	return req.writeBatch(items, outcomes)
+	return orders
 }
 
 func (req *request) doAll(orders []stock.Request) (outcomes []stock.Outcome) {
@@ -68,7 +78,7 @@ func (req *request) doAll(orders []stock.Request) (outcomes []stock.Outcome) {
 	return outcomes
 }
 
-// writeBatch sends one result per item. outcomes has one entry per valid item.
+// writeBatch sends one result per item. outcomes has one entry per admitted item.
 func (req *request) writeBatch(items []orderBody, outcomes []stock.Outcome) *problem {
 	req.setServerTiming()
 	b := append(slices.Grow(req.out, len(items)*typicalResultBytes), `{"results":[`...)
@@ -77,8 +87,8 @@ func (req *request) writeBatch(items []orderBody, outcomes []stock.Outcome) *pro
 			b = append(b, ',')
 		}
 		switch {
-		case items[i].invalid != nil:
-			b = req.appendItemProblem(b, items[i].invalid)
+		case items[i].rejection != nil:
+			b = req.appendItemProblem(b, items[i].rejection)
 		case len(outcomes) == 0: // a bug in the Core
 			b = req.appendItemProblem(b, &problem{code: stock.Internal})
 		default:

@@ -53,7 +53,7 @@ func clusterRoutes() []*route {
 		newRoute(command, "POST /v1/cluster/shards/{shard}/transfer", (*request).transferShard),
 		newRoute(command, "POST /v1/cluster/shards/{shard}/snapshot", (*request).snapshotShard),
 		newRoute(command, "POST /v1/cluster/shards/{shard}/rebuild", (*request).rebuildReplica),
-		newRoute(command, "POST /v1/backup", (*request).backup),
+		newRoute(command, "POST /v1/backup", rejectedFrom(meta.DegradationReduced, (*request).backup)),
 	}
 }
 

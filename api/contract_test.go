@@ -139,6 +139,10 @@ func codeNamed(name string) stock.Code {
 	return stock.Code(max(0, slices.IndexFunc(problemTypes[:], func(p problemType) bool { return p.name == name })))
 }
 
+func isProblem(status int) bool {
+	return status >= http.StatusBadRequest || status == http.StatusTemporaryRedirect
+}
+
 // pprofIndex is undocumented because client generators reject its trailing slash.
 const pprofIndex = "GET /debug/pprof/"
 
@@ -148,7 +152,7 @@ func (c *contract) checkResponse(name string, a response) error {
 	codes := []stock.Code{badPath, unauthenticated, forbidden, routeNotFound, methodNotAllowed}
 	if op, ok := c.ops[name]; ok {
 		documented, codes = op.Responses.Default(), op.codes()
-		if a.status < http.StatusBadRequest {
+		if !isProblem(a.status) {
 			documented = op.Responses.Status(a.status)
 		}
 	}
@@ -162,7 +166,7 @@ func (c *contract) checkResponse(name string, a response) error {
 	case media != nil && media.Schema != nil:
 		errs = append(errs, c.validate(media.Schema.Value, a.body))
 	}
-	if a.status >= http.StatusBadRequest {
+	if isProblem(a.status) {
 		var p struct{ Code string }
 		errs = append(errs, json.Unmarshal([]byte(a.body), &p))
 		if code := codeNamed(p.Code); !slices.Contains(codes, code) || problemTypeOf(code).status != a.status {

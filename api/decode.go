@@ -15,8 +15,9 @@ import (
 // bodies use request.decode.
 type orderBody struct {
 	stock.Place
-	// invalid reports the first value that is out of range. In a batch it fails only this order.
-	invalid *problem
+	// rejection reports the first value that is out of range, or a limit. In a batch it fails only
+	// this order.
+	rejection *problem
 }
 
 var (
@@ -32,10 +33,10 @@ func decodeOrder(body []byte, o *orderBody) *problem {
 	if p := o.scan(&s, orderFields); p != nil {
 		return p
 	}
-	return cmp.Or(s.end(), o.invalid)
+	return cmp.Or(s.end(), o.rejection)
 }
 
-// scan reads one order. It returns structural errors and stores range errors in o.invalid.
+// scan reads one order. It returns structural errors and stores range errors in o.rejection.
 func (o *orderBody) scan(s *scanner, names []string) *problem {
 	o.Qty = 1
 	seen, p := s.object(names, func(i int) (p *problem) {
@@ -47,14 +48,14 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		case "qty":
 			var fits bool
 			if o.Qty, fits, p = s.integer(name); !fits || o.Qty < 1 {
-				o.invalid = outOfRange(name, 1, math.MaxInt64)
+				o.rejection = outOfRange(name, 1, math.MaxInt64)
 			}
 		case "client_ref":
 			o.ClientRef, p = s.text(name)
 		case "hold_ttl_ms":
 			var fits bool
 			if o.HoldTTLMS, fits, p = s.integer(name); !fits || o.HoldTTLMS < 1 {
-				o.invalid = outOfRange(name, 1, math.MaxInt64)
+				o.rejection = outOfRange(name, 1, math.MaxInt64)
 			}
 		case "key":
 			o.Key, p = s.text(name)
@@ -68,11 +69,11 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		if !seen.has(i) && (name == "sku" || name == "user" || name == "key") {
 			return fieldProblem(missingField, name, "")
 		}
-		if name == "key" && o.invalid == nil {
-			o.invalid = checkKey(name, o.Key)
+		if name == "key" && o.rejection == nil {
+			o.rejection = checkKey(name, o.Key)
 		}
 	}
-	o.invalid = cmp.Or(o.invalid,
+	o.rejection = cmp.Or(o.rejection,
 		invalidIf("sku", stock.CheckSKU(o.SKU)),
 		invalidIf("user", stock.CheckText(o.User, 1, stock.MaxNameBytes)),
 		invalidIf("client_ref", stock.CheckText(o.ClientRef, 0, stock.MaxClientRefBytes)))

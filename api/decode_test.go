@@ -229,8 +229,8 @@ func checkBatch(t *testing.T, body []byte) {
 		t.Fatalf("%q: %d orders, want %d", body, len(items), len(want))
 	}
 	for i := range items {
-		agree(t, body, items[i].invalid, bads[i])
-		if items[i].invalid == nil && items[i] != want[i] {
+		agree(t, body, items[i].rejection, bads[i])
+		if items[i].rejection == nil && items[i] != want[i] {
 			t.Fatalf("%q order %d: %+v, want %+v", body, i, items[i], want[i])
 		}
 	}

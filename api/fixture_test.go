@@ -198,7 +198,7 @@ func (s *fixture) counter(name string, labels ...string) float64 {
 	}
 	var sum float64
 	for _, f := range families {
-		if f.GetName() != "holdfast_api_"+name {
+		if f.GetName() != "holdfast_api_"+name && f.GetName() != name {
 			continue
 		}
 		for _, m := range f.GetMetric() {

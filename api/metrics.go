@@ -22,6 +22,12 @@ type metrics struct {
 	problems                                      [numCodes]prometheus.Counter
 	overloaded                                    map[string]prometheus.Counter // by bound
 	listeners                                     map[string]*listenerMetrics
+	limitMetrics
+}
+
+type limitMetrics struct {
+	limited                      map[string]prometheus.Counter // by reason
+	degradation, waitingPayments prometheus.Gauge
 }
 
 type listenerMetrics struct {
@@ -39,7 +45,7 @@ var latencyBuckets = []float64{
 var overloadBounds = []string{
 	"max-pending", "max-parked", "max-remembered", "max-records-per-caller", "max-forwarded", "max-forwarded-bytes",
 	"max-leaderless", "max_open_orders_per_sku", "max_refunds_per_sku", "wal-soft-bytes", "memory-limit",
-	boundMemory, boundBatchWait, boundAudit, boundBackup, "other",
+	boundMemory, boundBatchWait, boundAudit, boundBackup, boundLimited, boundReject, boundPayments, "other",
 }
 
 // metricFactory creates and registers metrics.
@@ -58,6 +64,7 @@ func (f metricFactory) gauge(name, help string) prometheus.Gauge {
 }
 
 func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64) *metrics {
+	limits := newLimitMetrics(prometheus.WrapRegistererWithPrefix("holdfast_limits_", reg))
 	reg = prometheus.WrapRegistererWithPrefix("holdfast_api_", reg)
 	f := metricFactory{promauto.With(reg)}
 	m := &metrics{
@@ -77,6 +84,7 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64) *metrics {
 		certExpiry:    f.gauge("certificate_not_after_timestamp_seconds", "Expiry of the TLS certificate; 0 without TLS."),
 		overloaded:    map[string]prometheus.Counter{},
 		listeners:     map[string]*listenerMetrics{},
+		limitMetrics:  limits,
 	}
 	m.unrecordedRefunds = f.counter("unrecorded_refunds_total", "Refunds due beyond the 16 that an order records.")
 	f.NewGaugeFunc(prometheus.GaugeOpts{
@@ -96,6 +104,23 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64) *metrics {
 	}
 	for _, name := range []string{publicName, adminName} {
 		m.listeners[name] = newListenerMetrics(prometheus.WrapRegistererWith(prometheus.Labels{"listener": name}, reg))
+	}
+	return m
+}
+
+// reasonDegraded is the value of the "reason" label for all degradation levels.
+const reasonDegraded = "degradation"
+
+func newLimitMetrics(reg prometheus.Registerer) limitMetrics {
+	f := metricFactory{promauto.With(reg)}
+	m := limitMetrics{
+		limited:         map[string]prometheus.Counter{},
+		degradation:     f.gauge("degradation", "Degradation level, from 0 (none) to 3 (payments_only)."),
+		waitingPayments: f.gauge("waiting_payments", "Payments delayed by payment_rps."),
+	}
+	rejected := f.counters("rejected_total", "Requests and batch items rejected or diverted, by limit.", "reason")
+	for _, reason := range []string{boundLimited, boundReject, boundPayments, reasonDegraded} {
+		m.limited[reason] = rejected.WithLabelValues(reason)
 	}
 	return m
 }

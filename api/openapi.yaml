@@ -10,7 +10,7 @@ info:
     The public listener serves orders. The admin listener serves SKUs and cluster operations.
     See docs/api.md in the repository for a guide.
 
-    2xx means executed and durable. 4xx and 503 mean not executed. After 500, 504 or a lost
+    2xx means executed and durable. 307, 4xx and 503 mean not executed. After 500, 504 or a lost
     response the outcome is unknown: retry with the same idempotency key.
 
     Requests must not have unknown or duplicate fields. Integers have no fraction or exponent.
@@ -54,6 +54,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Idempotency-Retry'
+        - $ref: '#/components/parameters/Order-Priority'
       requestBody:
         required: true
         content:
@@ -82,7 +83,8 @@ paths:
       x-needs-leader: true
       x-problem-codes:
         [sku_not_found, idempotency_key_reused, fenced, frozen, not_started, ended, qty_above_max,
-         hold_above_max, limit_exceeded, sold_out, sold_out_pending, insufficient_stock]
+         hold_above_max, limit_exceeded, sold_out, sold_out_pending, insufficient_stock, degraded,
+         diverted]
 
   /v1/orders:batch:
     servers: *public
@@ -93,6 +95,7 @@ paths:
       tags: [orders]
       parameters:
         - $ref: '#/components/parameters/Idempotency-Retry'
+        - $ref: '#/components/parameters/Order-Priority'
       requestBody:
         required: true
         content:
@@ -453,7 +456,7 @@ paths:
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, shard: 1, leader: n1, as_of_index: 2}]}
         default: {$ref: '#/components/responses/Problem'}
-      x-problem-codes: [no_leader, deadline_exceeded]
+      x-problem-codes: [no_leader, deadline_exceeded, degraded]
 
   /v1/skus/{sku}:
     parameters: *common
@@ -813,7 +816,7 @@ paths:
           content: {'application/x-tar': {}}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [invalid_state]
+      x-problem-codes: [invalid_state, degraded]
 
   /v1/watch:
     parameters: *common
@@ -964,7 +967,7 @@ paths:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
           content: {'*/*': {}}
         default: {$ref: '#/components/responses/Problem'}
-      x-problem-codes: [route_not_found, overloaded, draining, deadline_exceeded]
+      x-problem-codes: [route_not_found, overloaded, draining, deadline_exceeded, degraded]
 
 components:
   securitySchemes:
@@ -1029,6 +1032,11 @@ components:
       in: header
       description: Set if an earlier attempt may be in flight. A refusal then covers that attempt.
       schema: {type: boolean, default: false}
+    Order-Priority:
+      name: Order-Priority
+      in: header
+      description: With the value high, orders pass limited_rps and priority_only.
+      schema: {type: string}
     Request-Timeout-Ms:
       name: Request-Timeout-Ms
       in: header
@@ -1154,6 +1162,9 @@ components:
         Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
         Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
         Holdfast-Refusal: {$ref: '#/components/headers/Holdfast-Refusal'}
+        Location:
+          description: URL at which to place the order. Sent with diverted.
+          schema: {type: string, pattern: '^https?://.+/v1/orders$'}
         Allow: {$ref: '#/components/headers/Allow'}
         WWW-Authenticate: {$ref: '#/components/headers/WWW-Authenticate'}
       content:
@@ -1573,7 +1584,7 @@ components:
              insufficient_stock, limit_exceeded, fenced, order_expired, invalid_state,
              duplicate_payment, sku_exists, idempotency_key_reused, qty_above_max, frozen, internal,
              overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
-             refund_not_found]
+             refund_not_found, diverted, degraded]
         retryable: {type: boolean, description: Whether the same request may succeed later.}
         request_id: {type: string}
         field: {type: string}
@@ -1594,6 +1605,8 @@ components:
         state: {type: string, description: The conflicting state of the order or cluster.}
         first_payment_id: {type: string}
         bound: {type: string, description: The limit that was reached.}
+        redirect_url: {type: string, description: A page for the rejected user.}
+        degradation: {type: string, description: The degradation level of the cluster.}
         ready: {type: boolean, enum: [false], description: Only from getReady.}
         checks: {type: array, items: {$ref: '#/components/schemas/Check'}}
         checks_omitted: {$ref: '#/components/schemas/Count'}

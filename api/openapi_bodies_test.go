@@ -27,7 +27,7 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p
 	if name == postBatch {
 		items, p := decodeBatch(body, DefaultMaxBatchItems)
 		for _, item := range items {
-			p = cmp.Or(p, item.invalid)
+			p = cmp.Or(p, item.rejection)
 		}
 		return nil, p
 	}

@@ -198,6 +198,14 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	},
 	stock.OutcomeUnknown: func(_ *testing.T, a *attempt) { a.inject(stock.OutcomeUnknown) },
 
+	degraded: func(_ *testing.T, a *attempt) {
+		a.s.server.SetLimits(meta.Limits{Degradation: meta.DegradationPaymentsOnly})
+	},
+	diverted: func(_ *testing.T, a *attempt) {
+		// A bucket without capacity never has a token.
+		a.s.server.SetLimits(meta.Limits{Enabled: true, RejectRPS: 1, DivertURL: "https://overflow.example"})
+	},
+
 	stock.SKUNotFound: func(_ *testing.T, a *attempt) {
 		a.path = strings.NewReplacer("/shoe", "/cup", "/watch", "/watch?sku=cup").Replace(a.path)
 		a.body = strings.Replace(a.body, "shoe", "cup", 1)

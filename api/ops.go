@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"holdfast/api/access"
+	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
 
@@ -27,7 +28,7 @@ func diagnosticRoutes(scrape http.Handler) []*route {
 	return []*route{
 		newRoute(query, "GET /metrics", delegateTo(scrape.ServeHTTP)).allow(access.RoleView),
 		newRoute(query, "GET /debug/pprof/", delegateTo(pprof.Index)),
-		newRoute(query, "GET /debug/pprof/{profile}", (*request).getProfile),
+		newRoute(query, "GET /debug/pprof/{profile}", rejectedFrom(meta.DegradationReduced, (*request).getProfile)),
 	}
 }
 

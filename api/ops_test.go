@@ -19,6 +19,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
@@ -269,14 +270,14 @@ func TestCodeTable(t *testing.T) {
 	full := &stock.Detail{Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1}
 	fieldNames := regexp.MustCompile(`,"(\w+)":`)
 	for code := range numCodes {
-		kind, p := problemTypes[code], &problem{code: code, detail: full}
+		kind, p := problemTypes[code], &problem{code: code, detail: full, limits: &meta.Limits{RedirectURL: "u"}}
 		if code == 0 || code.Executed() {
 			if kind.status != 0 {
 				t.Errorf("success code %d has a problem type", code)
 			}
 			continue
 		}
-		if kind.title == "" || kind.status < 400 || codeNamed(kind.name) != code || code <= stock.Internal && kind.name != code.String() {
+		if kind.title == "" || !isProblem(kind.status) || codeNamed(kind.name) != code || code <= stock.Internal && kind.name != code.String() {
 			t.Errorf("code %d: %+v", code, kind)
 		}
 		if err := spec().validate(spec().Components.Schemas["Problem"].Value, problemText(p)); err != nil {

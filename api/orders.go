@@ -41,6 +41,11 @@ func (req *request) placeOrder() *problem {
 	if p := decodeOrder(req.in, o); p != nil {
 		return p
 	}
+	if l := req.server.limiter.Load(); l.restrictsOrders() {
+		if p := req.limitSingleOrder(l, o); p != nil {
+			return p
+		}
+	}
 	out := req.do(&o.Place)
 	req.countOrders([]stock.Request{&o.Place}, []stock.Outcome{out})
 	req.hintLeader(o.SKU)
@@ -92,6 +97,9 @@ func (req *request) getOrder() *problem {
 func (req *request) confirmOrder() *problem {
 	c := &stock.Confirm{Meta: req.commandMeta()}
 	if p := req.decode(requiredBody, paymentField(&c.PaymentID)); p != nil {
+		return p
+	}
+	if p := req.pacePayment(); p != nil {
 		return p
 	}
 	return req.changeOrder(c, &c.Meta, &c.Order)
@@ -241,7 +249,7 @@ func (req *request) getAvailability(sku string) *problem {
 	}
 	now := stock.TimeOf(req.server.cfg.Now())
 	req.out = beginAvailability(req.out, &a, now)
-	req.w.Header()["Cache-Control"] = cacheOneSecond
+	req.w.Header()["Cache-Control"] = req.server.limiter.Load().availabilityCacheControl()
 	if req.notModified(weakETag(req.out)) { // the ETag excludes server_time
 		return nil
 	}

@@ -17,6 +17,9 @@ func (req *request) reportPayment() *problem {
 	if p := req.decode(requiredBody, paymentField(&c.PaymentID)); p != nil {
 		return p
 	}
+	if p := req.pacePayment(); p != nil {
+		return p
+	}
 	out, p := req.doOnOrder(c, &c.Meta, &c.Order)
 	if p == nil {
 		p = outcomeProblem(&out, out.Order != nil || out.Refund != nil)

@@ -30,6 +30,8 @@ const (
 	nodeNotFound
 	shardNotFound
 	changeNotFound
+	diverted
+	degraded
 	numCodes
 )
 
@@ -50,6 +52,8 @@ type problemType struct {
 }
 
 var problemTypes = [numCodes]problemType{
+	diverted: {307, "diverted", "Diverted", "Nothing was executed. Send this order and all its retries to Location."},
+
 	malformedJSON:      {400, "malformed_json", "Malformed JSON", ""},
 	duplicateField:     {400, "duplicate_field", "Duplicate field", "A field occurs more than once."},
 	unknownField:       {400, "unknown_field", "Unknown field", "The field is not supported. Names are case-sensitive."},
@@ -104,6 +108,7 @@ var problemTypes = [numCodes]problemType{
 	stock.NoLeader:         {503, "no_leader", "No leader", "No leader is available. Nothing was executed."},
 	stock.Draining:         {503, "draining", "Draining", "This node is shutting down. Nothing was executed."},
 	stock.DeadlineExceeded: {503, "deadline_exceeded", "Deadline exceeded", "The request timed out. Nothing was executed."},
+	degraded:               {503, "degraded", "Degraded", "The degradation level excludes this call. Nothing was executed."},
 	stock.OutcomeUnknown: {504, "outcome_unknown", "Outcome unknown",
 		"The request may have been executed. Retry with the same key."},
 }
@@ -123,6 +128,7 @@ type problem struct {
 	code    stock.Code
 	detail  *stock.Detail // may be nil
 	cluster *meta.Refusal // if set, supplies detail, state and retryable
+	limits  *meta.Limits  // set by the limiter; supplies redirect_url and degradation
 	allow   string        // Allow header of a 405
 	// unconfirmed marks a refusal that skipped the leadership check (--refusals fast).
 	unconfirmed bool
@@ -246,7 +252,12 @@ func appendProblemFields(b []byte, p *problem) []byte {
 	case stock.HoldAboveMax:
 		return intField(b, "max_hold_ms", d.Limit)
 	case stock.Overloaded:
-		return stringField(b, "bound", truncate(d.Bound, maxFieldBytes))
+		b = stringField(b, "bound", truncate(d.Bound, maxFieldBytes))
+		if p.limits != nil && p.limits.RedirectURL != "" {
+			b = stringField(b, "redirect_url", p.limits.RedirectURL)
+		}
+	case degraded:
+		return constField(b, "degradation", cmp.Or(p.limits, &meta.Limits{}).Degradation.String())
 	case stock.InvalidState:
 		if p.cluster != nil {
 			return stringField(b, "state", p.cluster.Code.String())

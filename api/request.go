@@ -137,6 +137,7 @@ var (
 	valueUnconfirmed = []string{"unconfirmed"}
 	valueClose       = []string{"close"}
 	cacheOneSecond   = []string{"max-age=1"}
+	cacheFiveSeconds = []string{"max-age=5"}
 )
 
 // write sends a complete response.

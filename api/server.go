@@ -27,6 +27,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"holdfast/api/http1"
+	"holdfast/cluster/meta"
 )
 
 // Values of the "listener" metric label.
@@ -42,6 +43,7 @@ type Server struct {
 	public, admin *router
 	requestLog    *requestLogger
 	batches       *batchQueue
+	limiter       atomic.Pointer[limiter]
 	// bodyMemory is the sum of request.reserved over all requests in flight.
 	bodyMemory atomic.Int64
 	backingUp  atomic.Bool
@@ -59,6 +61,7 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg}
 	s.serving, s.stopServing = context.WithCancel(context.Background())
 	s.metrics = newMetrics(cfg.Registry, &s.bodyMemory)
+	s.limiter.Store(&limiter{Limits: meta.DefaultLimits()})
 	s.batches = newBatchQueue(cfg.BatchQueueThreshold, s.metrics.queuedBatches)
 	s.requestLog = newRequestLogger(&cfg, s.metrics.suppressed)
 	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})

@@ -9,6 +9,7 @@ import (
 	"net/url"
 
 	"holdfast/api/access"
+	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
 
@@ -23,7 +24,8 @@ func skuRoutes() []*route {
 		newRoute(command, "PUT /v1/skus/{sku}", withSKU((*request).createSKU)),
 		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)),
 		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView),
-		newRoute(query, "GET /v1/skus", (*request).listSKUs).allow(access.RoleView),
+		newRoute(query, "GET /v1/skus", rejectedFrom(meta.DegradationReduced, (*request).listSKUs)).
+			allow(access.RoleView),
 		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU),
 		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)),
 		newRoute(command, "POST /v1/skus/{sku}/unfreeze", setFrozen(false)),

@@ -90,6 +90,7 @@ var contained = []containment{
 	{"github.com/getkin/kin-openapi", nil, []string{"api"}},
 	{"golang.org/x/sys", []string{"wal", "storage", "node", "cmd"}, aboveCore},
 	{"golang.org/x/sync", aboveCore, nil},
+	{"golang.org/x/time", []string{"api"}, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
 	{"github.com/chromedp", nil, []string{"cmd"}},
 	{"go.uber.org/goleak", nil, anyTest},

@@ -16,6 +16,8 @@ var storageAndAPI = []mutant{
 		"api", "keys != nil && !req.caller.Role.Includes(role)", "false", "api", "UnauthorizedCallersAreRejected"},
 	{"idempotency-keys-unscoped", "two callers with the same idempotency key get each other's orders",
 		"api", "stock.Meta{Caller: req.caller.Name}", "stock.Meta{}", "api", "ScopeOfIdempotencyKeys"},
+	{"retry-diverted", "a retry goes to the overflow cluster, so one idempotency key buys twice",
+		"api", `l.DivertURL == "" || o.Retry`, `l.DivertURL == ""`, "api", "TestOnlyNewSingleOrdersAreDiverted"},
 	{"batch-queue-disabled", "an overloaded node decodes every batch and starves accepted orders",
 		"api", "q.inFlight.Load() <= q.threshold", "q.inFlight.Load() >= 0", "api", "TestBatchQueueAdmitsOrTimesOut"},
 	{"stalled-shard-blocks-batches", "one stalled shard blocks the batches of all shards",
