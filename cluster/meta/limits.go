@@ -13,7 +13,7 @@ const (
 	MaxRate            = 100_000_000 // of the rates and of Burst
 	MinLimitIntervalMS = 1000        // of IdentityTTLMS and ReportMS
 	MaxLimitIntervalMS = 30 * 86_400_000
-	MaxURLBytes        = 2048
+	MaxURLBytes        = 512 // a rejection contains the URL and has at most 1 KiB
 )
 
 // Limits protect the nodes from overload. The cluster stores one value, and each node enforces it
