@@ -81,7 +81,7 @@ func TestFloodDoesNotDisplacePriorityOrders(t *testing.T) {
 		calls := s.core.Calls()
 		s.wantOrders(map[string]int{"ok": 10, boundLimited: 5})
 		s.wantOrders(map[string]int{boundReject: 1}, highPriority)
-		time.Sleep(time.Second)
+		<-time.After(time.Second)
 		s.wantOrders(map[string]int{"ok": 4, boundLimited: 30})
 		s.wantOrders(map[string]int{boundLimited: 1}, "Priority: u=0", "Order-Priority: low")
 		s.wantOrders(map[string]int{"ok": 2}, markedRetry)
@@ -95,7 +95,7 @@ func TestFloodDoesNotDisplacePriorityOrders(t *testing.T) {
 			}
 		}
 		// Priority orders count towards the limited threshold.
-		time.Sleep(time.Second)
+		<-time.After(time.Second)
 		s.wantOrders(map[string]int{"ok": 4}, highPriority)
 		s.wantOrders(map[string]int{boundLimited: 1})
 	})
