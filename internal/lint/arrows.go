@@ -92,6 +92,7 @@ var contained = []containment{
 	{"golang.org/x/sync", aboveCore, nil},
 	{"golang.org/x/time", []string{"api"}, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
+	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"cmd"}, nil},
 	{"github.com/chromedp", nil, []string{"cmd"}},
 	{"go.uber.org/goleak", nil, anyTest},
 	{"pgregory.net/rapid", nil, anyTest},
