@@ -10,7 +10,7 @@ import (
 )
 
 func (a *app) feedCommand() *cobra.Command {
-	return groupCommand("feed", "Read the change feed", "  holdfast feed tail --sku sneaker", a.feedTailCommand())
+	return groupCommand("feed", "Read the change feed", "  holdfast feed tail --sku sneaker", a.feedTailCommand(), a.feedRelayCommand())
 }
 
 func (a *app) feedTailCommand() *cobra.Command {
