@@ -100,14 +100,18 @@ func (m *Manager) change(ctx context.Context, goal meta.Goal, dryRun bool) (meta
 
 // refresh fetches the leader's table and the reports of all reachable nodes.
 func (m *Manager) refresh(ctx context.Context) (*meta.Table, meta.View, error) {
-	if leader, address, _ := m.Leader(0); leader != "" && leader != m.cfg.NodeID {
-		m.fetchTable(ctx, leader, address)
-	}
+	m.fetchLeaderTable(ctx)
 	m.pullStatuses(ctx, m.observe().Reachable, func() bool { return false })
 	if !m.Table().Created() {
 		return nil, meta.View{}, errNoLeader
 	}
 	return m.Table(), m.observe().View, nil
+}
+
+func (m *Manager) fetchLeaderTable(ctx context.Context) {
+	if leader, address, _ := m.Leader(0); leader != "" && leader != m.cfg.NodeID {
+		m.fetchTable(ctx, leader, address)
+	}
 }
 
 func planResult(begin *meta.Begin, out meta.Outcome) (result meta.PlanResult, err error) {
@@ -195,4 +199,31 @@ func (m *Manager) shardsApplied(s meta.Settings) bool {
 		return p.ID != 0 && (r == nil ||
 			r.RetentionMS != s.RetentionMS || r.SoldRetentionMS != s.SoldRetentionMS || r.MaxOpenOrders != s.MaxOpenOrders)
 	})
+}
+
+// Limits returns the limits that this node enforces. It needs no leader.
+func (m *Manager) Limits(context.Context) (meta.Limits, error) {
+	if !m.Table().Created() {
+		return meta.Limits{}, errNoLeader
+	}
+	return m.Table().Limits(), nil
+}
+
+// ChangeLimits commits a change of the limits and returns all limits. It does not wait for other
+// nodes: a failed node must not delay the response to an overload.
+func (m *Manager) ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (meta.Limits, error) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	if !m.Table().Created() {
+		return meta.Limits{}, errNoLeader
+	}
+	if err := patch.CheckLevel(m.Table().Level).Err(); err != nil {
+		return meta.Limits{}, err
+	}
+	out, err := m.Do(ctx, &meta.SetLimits{Patch: patch})
+	if err = cmp.Or(err, out.Err()); err != nil {
+		return meta.Limits{}, err
+	}
+	m.fetchLeaderTable(ctx) // The caller's next request to this node should see the change.
+	return patch.Apply(m.Table().Limits()), nil
 }

@@ -149,15 +149,21 @@ func unmarshal(payload []byte, v any) error {
 	return nil
 }
 
-var settingsLayout, patchLayout = stock.LayoutOf[Settings](), stock.LayoutOf[SettingsPatch]()
+var (
+	settingsLayout = stock.LayoutOf[Settings]()
+	patchLayout    = stock.LayoutOf[SettingsPatch]()
+	tableLayout    = stock.LayoutOf[Table]()
+)
 
 // EncodeMsgpack implements msgpack.CustomEncoder.
 func (s Settings) EncodeMsgpack(e *msgpack.Encoder) error      { return settingsLayout.Encode(e, s) }
 func (p SettingsPatch) EncodeMsgpack(e *msgpack.Encoder) error { return patchLayout.Encode(e, p) }
+func (t Table) EncodeMsgpack(e *msgpack.Encoder) error         { return tableLayout.Encode(e, t) }
 
 // DecodeMsgpack implements msgpack.CustomDecoder.
 func (s *Settings) DecodeMsgpack(d *msgpack.Decoder) error      { return settingsLayout.Decode(d, s) }
 func (p *SettingsPatch) DecodeMsgpack(d *msgpack.Decoder) error { return patchLayout.Decode(d, p) }
+func (t *Table) DecodeMsgpack(d *msgpack.Decoder) error         { return tableLayout.Decode(d, t) }
 
 // oversized reports whether a field of a command is too large to store. Apply checks the values.
 func oversized(c Command) bool {
@@ -179,6 +185,9 @@ func oversized(c Command) bool {
 		return len(c.Reason) > stock.MaxReasonBytes || oversizedSteps([]Step{c.Step})
 	case *Abort:
 		return len(c.Reason) > stock.MaxReasonBytes || oversizedShards(c.Shards)
+	case *SetLimits:
+		l := c.Patch.Apply(Limits{})
+		return max(len(l.RedirectURL), len(l.DivertURL), len(l.ReportURL)) > MaxURLBytes
 	}
 	return false
 }

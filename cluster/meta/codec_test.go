@@ -60,6 +60,8 @@ func everyCommand() []Command {
 		&SetSettings{Header: keyed("k-none")},
 		&RaiseLevel{Header: keyed("k-level"), Level: 1},
 		&RaiseEpoch{Header: keyed("k-epoch"), Epoch: 65535},
+		&SetLimits{Header: keyed("k-limits"), Patch: everyLimit()},
+		&CreateTicketKey{Header: keyed("k-ticket"), TicketKey: TicketKey{1, 31: 0xff}},
 	}
 }
 
@@ -190,6 +192,10 @@ func drawCommand(t *rapid.T) Command {
 		c.Level = of.Level
 	case *RaiseEpoch:
 		c.Epoch = of.Level
+	case *SetLimits:
+		c.Patch = LimitsPatch{Burst: rapid.Ptr(rapid.Int64(), true).Draw(t, "burst"), DivertURL: &at.HTTP}
+	case *CreateTicketKey:
+		c.TicketKey = TicketKey{byte(born)}
 	}
 	return c
 }
@@ -251,6 +257,7 @@ func TestEncodeRejectsOversizedFields(t *testing.T) {
 	for _, c := range []Command{
 		&Finish{Header: Header{Key: long}},
 		&AddNode{Node: long},
+		&SetLimits{Patch: LimitsPatch{ReportURL: new(strings.Repeat(long, 10))}},
 		&UpdateAddresses{Addresses: Addresses{Admin: long}},
 		&UpdateBinary{Binary: Binary{Version: long}},
 		&Begin{Steps: []Step{{Kind: 99}}},

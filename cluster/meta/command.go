@@ -19,6 +19,7 @@ var commandKinds = []Command{
 	1: &Create{}, 2: &AddNode{}, 3: &UpdateAddresses{}, 4: &UpdateBinary{},
 	5: &Begin{}, 6: &obsoleteReport{}, 7: &Finish{}, 8: &Abort{},
 	9: &SetSettings{}, 10: &RaiseLevel{}, 11: &RaiseEpoch{},
+	12: &SetLimits{}, 13: &CreateTicketKey{},
 }
 
 // Header makes a command idempotent (R5).

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"net/url"
+	"regexp"
 	"strings"
+
+	"holdfast/stock"
 )
 
 // Ranges of the members of Limits.
@@ -72,20 +74,111 @@ func checkRange(field string, value, least, most int64) Outcome {
 	return Outcome{}
 }
 
+// urlSyntax captures the user and password. The rules of net/url change between Go versions, and
+// all replicas must decide alike (R1).
+var urlSyntax = regexp.MustCompile(
+	`^https?://([^/?#]*@)?(?:[\w.-]+|\[[[:xdigit:]:.]+\])(?::\d{1,5})?(?:[/?#](?:[^%]|%[[:xdigit:]]{2})*)?$`)
+
 // checkURL validates a URL. Nodes append a path to a base URL.
 func checkURL(field, text string, base bool) Outcome {
-	switch u, err := url.Parse(text); {
+	switch parts := urlSyntax.FindStringSubmatch(text); {
 	case text == "":
 	case len(text) > MaxURLBytes || !printable(text):
 		return invalid(field, fmt.Sprintf("must be at most %d bytes of printable ASCII without spaces", MaxURLBytes))
-	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
+	case parts == nil:
 		return invalid(field, "must be an absolute http or https URL")
-	case u.User != nil:
+	case parts[1] != "":
 		return invalid(field, "must not contain a user or password, because read-only keys can see it")
 	case base && strings.ContainsAny(text, "?#"):
 		return invalid(field, "must not contain a query or fragment")
 	}
 	return Outcome{}
+}
+
+// LimitsPatch changes the limits whose fields are not nil.
+type LimitsPatch struct {
+	Enabled       *bool        `json:"enabled,omitempty"`
+	LimitedRPS    *int64       `json:"limited_rps,omitempty"`
+	RejectRPS     *int64       `json:"reject_rps,omitempty"`
+	Burst         *int64       `json:"burst,omitempty"`
+	IdentityTTLMS *int64       `json:"identity_ttl_ms,omitempty"`
+	RedirectURL   *string      `json:"redirect_url,omitempty"`
+	DivertURL     *string      `json:"divert_url,omitempty"`
+	ReportURL     *string      `json:"report_url,omitempty"`
+	ReportMS      *int64       `json:"report_ms,omitempty"`
+	PaymentRPS    *int64       `json:"payment_rps,omitempty"`
+	Degradation   *Degradation `json:"degradation,omitempty"`
+}
+
+// Apply returns l with the patch applied.
+func (p LimitsPatch) Apply(l Limits) Limits {
+	return Limits{
+		Enabled:       *cmp.Or(p.Enabled, &l.Enabled),
+		LimitedRPS:    *cmp.Or(p.LimitedRPS, &l.LimitedRPS),
+		RejectRPS:     *cmp.Or(p.RejectRPS, &l.RejectRPS),
+		Burst:         *cmp.Or(p.Burst, &l.Burst),
+		IdentityTTLMS: *cmp.Or(p.IdentityTTLMS, &l.IdentityTTLMS),
+		RedirectURL:   *cmp.Or(p.RedirectURL, &l.RedirectURL),
+		DivertURL:     *cmp.Or(p.DivertURL, &l.DivertURL),
+		ReportURL:     *cmp.Or(p.ReportURL, &l.ReportURL),
+		ReportMS:      *cmp.Or(p.ReportMS, &l.ReportMS),
+		PaymentRPS:    *cmp.Or(p.PaymentRPS, &l.PaymentRPS),
+		Degradation:   *cmp.Or(p.Degradation, &l.Degradation),
+	}
+}
+
+// Check refuses a patch with an invalid member.
+func (p LimitsPatch) Check() Outcome { return p.Apply(DefaultLimits()).Check() }
+
+// CheckLevel refuses a patch that older nodes could not decode. It must not be proposed (R1).
+func (LimitsPatch) CheckLevel(level uint16) Outcome {
+	if level < stock.LevelQueue {
+		return invalid("limits", stock.NeedsUpgrade)
+	}
+	return accepted
+}
+
+// Limits returns the limits in effect.
+func (t *Table) Limits() Limits { return cmp.Or(t.StoredLimits, DefaultLimits()) }
+
+// SetLimits changes the cluster's limits. The log holds the patch, not its result, so concurrent
+// changes of different members all take effect.
+type SetLimits struct {
+	Header
+	Patch LimitsPatch
+}
+
+func (c *SetLimits) apply(t *Table, _ stock.Time) Outcome {
+	if out := c.Patch.CheckLevel(t.Level); out != accepted {
+		return out
+	}
+	if out := c.Patch.Check(); out != accepted {
+		return out
+	}
+	return assign(&t.StoredLimits, c.Patch.Apply(t.Limits()))
+}
+
+// TicketKey is the secret with which every node signs and verifies queue tickets.
+type TicketKey [32]byte
+
+// String keeps the key out of logs and errors.
+func (TicketKey) String() string { return "[secret]" }
+
+// CreateTicketKey stores the ticket key unless the cluster has one. The key never changes, because
+// queue positions depend on it (R29).
+type CreateTicketKey struct {
+	Header
+	TicketKey TicketKey
+}
+
+func (c *CreateTicketKey) apply(t *Table, _ stock.Time) Outcome {
+	switch {
+	case t.Level < stock.LevelQueue:
+		return invalid("ticket_key", stock.NeedsUpgrade)
+	case c.TicketKey == TicketKey{}:
+		return invalid("ticket_key", "must not be zero")
+	}
+	return assign(&t.TicketKey, cmp.Or(t.TicketKey, c.TicketKey))
 }
 
 // Degradation selects the calls that nodes reject. Each level includes the lower levels.

@@ -2,7 +2,7 @@
 // clock, I/O, goroutine or Raft, so the reconciler, the API, the client and the CLI all share it.
 //
 // The meta group is Raft group 0 and has a replica on every node. Its state machine, State, keeps
-// the Table: the nodes, the settings and the desired placement of every replica.
+// the Table: the nodes, settings and limits, and the desired placement of every replica.
 //
 // A membership change takes two log entries. NewPlan computes a new placement, and Begin writes it
 // into the table. Remaining compares the table with the observed Raft configurations and returns
@@ -58,6 +58,10 @@ type Table struct {
 	Settings    Settings
 	// Changes holds the recent changes, oldest first. Only the last change can be running.
 	Changes []Change
+	// StoredLimits is zero until the limits are changed. See Limits.
+	StoredLimits Limits `level:"5"`
+	// TicketKey is zero until it is created. It must not appear in any response or log.
+	TicketKey TicketKey `level:"5" json:"-"`
 }
 
 // find returns the first element that matches, or nil.
