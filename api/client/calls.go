@@ -28,12 +28,18 @@ func shardPath(shard uint32) string { return fmt.Sprint("/v1/cluster/shards/", s
 // call has its own result, and returns when its own context ends.
 func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Placed, err error) {
 	k := c.public.call("POST", "/v1/orders", nil).withKey(key)
-	k.sku = o.SKU
+	k.sku, k.priority = o.SKU, o.Priority
 	err = c.execute(ctx, k, func(ctx context.Context) (err error) {
 		p, err = c.placeOnce(ctx, k, o)
 		return err
 	})
-	p.Attempts = k.attempts
+	if c.overflow != nil && !k.inDoubt && CodeOf(err) == "diverted" {
+		overflow := *c.overflow
+		overflow.retry, overflow.overflow = c.retry, nil
+		p, err = overflow.PlaceOrder(ctx, key, o)
+		p.Diverted = true
+	}
+	p.Attempts += k.attempts
 	return p, err
 }
 
@@ -236,6 +242,16 @@ func (c *Client) Snapshot(ctx context.Context, shard uint32) (meta.SnapshotResul
 // UpdateSettings changes cluster-wide settings and returns all settings.
 func (c *Client) UpdateSettings(ctx context.Context, patch meta.SettingsPatch) (meta.Settings, error) {
 	return do[meta.Settings](ctx, c, c.admin.call("PATCH", "/v1/cluster/settings", patch))
+}
+
+// Limits returns the limits that the node enforces.
+func (c *Client) Limits(ctx context.Context) (meta.Limits, error) {
+	return do[meta.Limits](ctx, c, c.admin.call("GET", "/v1/cluster/limits", nil))
+}
+
+// UpdateLimits changes the cluster's limits and returns all limits.
+func (c *Client) UpdateLimits(ctx context.Context, patch meta.LimitsPatch) (meta.Limits, error) {
+	return do[meta.Limits](ctx, c, c.admin.call("PATCH", "/v1/cluster/limits", patch))
 }
 
 // Backup writes a tar of all shards to w and returns its size. Config.Timeout applies only until

@@ -59,6 +59,11 @@ type Config struct {
 	// DisableGrouping sends each order in its own request. HTTP then gets the caller's context
 	// values, such as a trace, with every order.
 	DisableGrouping bool
+	// Overflow is a client of the overflow cluster, with an API key of that cluster. PlaceOrder
+	// sends a diverted order and all its retries there. The two clusters do not share idempotency
+	// keys, so call PlaceOrder only once per key. Resolve an unknown outcome with Fence, on the
+	// cluster that Placed.Diverted selects.
+	Overflow *Client
 }
 
 // Client is a connection pool to a cluster. It is safe for concurrent use.
@@ -66,6 +71,7 @@ type Client struct {
 	public, admin endpoint
 	routes        *routes
 	grouper       *grouper // nil with Config.DisableGrouping
+	overflow      *Client  // may be nil
 	apiKey        string
 	timeout       time.Duration
 	http          *http.Client
@@ -85,6 +91,7 @@ func New(cfg Config) (*Client, error) {
 	if !cfg.DisableGrouping {
 		c.grouper = &grouper{queues: make(map[queueKey]*queue)}
 	}
+	c.overflow = cfg.Overflow
 	c.timeout = cmp.Or(max(0, cfg.Timeout), DefaultTimeout)
 	if c.http == nil {
 		maxConns := cmp.Or(max(0, cfg.MaxConns), 256)
@@ -136,6 +143,7 @@ type call struct {
 	body              any
 	sku               string    // if set, the request goes to this SKU's leader
 	serverDeadline    time.Time // if set, the server times out before it instead of the context
+	priority          bool
 
 	attempts int
 	inDoubt  bool // an earlier attempt may have been executed
@@ -247,6 +255,9 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	}
 	if k.inDoubt {
 		req.Header.Set("Idempotency-Retry", "true")
+	}
+	if k.priority {
+		req.Header.Set("Order-Priority", "high")
 	}
 	// Let the server time out first, because it can report whether the request was executed.
 	timeout = min(timeout-min(timeout/10, 100*time.Millisecond), maxServerTimeout)

@@ -50,12 +50,16 @@ type Problem struct {
 	Returnable     int64      `json:"returnable,omitempty"`
 	FirstPaymentID string     `json:"first_payment_id,omitempty"`
 	Bound          string     `json:"bound,omitempty"`
+	RedirectURL    string     `json:"redirect_url,omitempty"`
+	Degradation    string     `json:"degradation,omitempty"`
 	Checks         []Check    `json:"checks,omitempty"`
 	OldestCursor   string     `json:"oldest_cursor,omitempty"`
 	LostAfter      *time.Time `json:"lost_after,omitempty"`
 
 	// RetryAfter is the Retry-After header, or 0.
 	RetryAfter time.Duration `json:"-"`
+	// Location is the URL of a diverted order on the overflow cluster.
+	Location string `json:"-"`
 }
 
 // Error describes the problem. It never includes a payment ID.
@@ -101,6 +105,8 @@ func (p *Problem) extraFields() string {
 	add(p.State != "", "state", p.State)
 	add(p.Returnable > 0, "returnable", p.Returnable)
 	add(p.Bound != "", "bound", p.Bound)
+	add(p.Degradation != "", "degradation", p.Degradation)
+	add(p.Location != "", "location", p.Location)
 	return strings.Join(all, "; ")
 }
 
@@ -180,6 +186,12 @@ func isBusinessRefusal(err error) bool {
 	return ok && (p.Status == http.StatusConflict || p.Status == http.StatusUnprocessableEntity)
 }
 
+// isRateLimit reports whether the node rejected an order because of limited_rps or reject_rps.
+func isRateLimit(err error) bool {
+	p, ok := errors.AsType[*Problem](err)
+	return ok && (p.Bound == "limited_rps" || p.Bound == "reject_rps")
+}
+
 // isTransient reports whether a retry may get a different result.
 func isTransient(err error) bool {
 	if e, ok := errors.AsType[*NoResponseError](err); ok {
@@ -205,5 +217,6 @@ func readProblem(resp *http.Response) error {
 	}
 	seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After"))
 	p.Status, p.RetryAfter = resp.StatusCode, time.Duration(max(0, seconds))*time.Second
+	p.Location = resp.Header.Get("Location")
 	return p
 }

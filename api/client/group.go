@@ -73,7 +73,7 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 	if !utf8.ValidString(o.SKU) || !utf8.ValidString(o.User) || !utf8.ValidString(o.ClientRef) {
 		return Placed{}, &NoResponseError{Err: ErrNotUTF8, permanent: true}
 	}
-	if c.grouper == nil || k.inDoubt || !fitsGroup(k.key, &o) || ctx.Err() != nil {
+	if c.grouper == nil || k.inDoubt || k.priority || !fitsGroup(k.key, &o) || ctx.Err() != nil {
 		return c.placeAlone(ctx, k, o)
 	}
 	key := queueKey{shard: c.routes.shard(o.SKU)}
@@ -98,7 +98,8 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 	case <-ctx.Done():
 		return Placed{}, &NoResponseError{Sent: c.grouper.leave(order), Err: ctx.Err()}
 	}
-	if order.err == errSendAlone {
+	// Nodes divert only single orders.
+	if order.err == errSendAlone || c.overflow != nil && isRateLimit(order.err) {
 		return c.placeAlone(ctx, k, o)
 	}
 	return order.placed, order.err

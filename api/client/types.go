@@ -10,6 +10,8 @@ type NewOrder struct {
 	ClientRef string `json:"client_ref,omitempty"`
 	// HoldTTLMS replaces the SKU's hold_ttl_ms for this order, unless it is 0.
 	HoldTTLMS int64 `json:"hold_ttl_ms,omitempty"`
+	// Priority exempts the order from limited_rps. Such an order is never grouped.
+	Priority bool `json:"-"`
 }
 
 // Order is the state of an order. ExpiresAt is nil in mode on_order.
@@ -38,6 +40,9 @@ type Placed struct {
 	// RequestID is shared by the orders that were sent together.
 	RequestID string
 	Attempts  int
+	// Diverted is true, even after an error, if the order went to Config.Overflow. All further
+	// calls for the order must use that client.
+	Diverted bool
 }
 
 // BatchItem is one order of a batch.
