@@ -392,6 +392,10 @@ func clusterCases() []badCase {
 		adminCase("settings-wrong-type", "PATCH /v1/cluster/settings", `{"retention_ms":"1h"}`),
 		adminCase("settings-of-shards", "PATCH /v1/cluster/settings", `{"shards":8}`),
 		adminCase("settings-twice", "PATCH /v1/cluster/settings", `{"max_nodes":5,"max_nodes":7}`),
+		adminCase("limits-negative-rate", "PATCH /v1/cluster/limits", `{"reject_rps":-1}`),
+		adminCase("limits-unknown-degradation", "PATCH /v1/cluster/limits", `{"degradation":"read_only"}`),
+		adminCase("limits-url-with-password", "PATCH /v1/cluster/limits", `{"report_url":"http://a:b@gateway"}`),
+		adminCase("limits-relative-url", "PATCH /v1/cluster/limits", `{"redirect_url":"/sorry"}`),
 	}
 }
 

@@ -31,6 +31,8 @@ type Cluster interface {
 	Transfer(ctx context.Context, shard uint32, to string) (meta.Leadership, error)
 	Snapshot(ctx context.Context, shard uint32) (meta.SnapshotResult, error)
 	ChangeSettings(ctx context.Context, patch meta.SettingsPatch) (meta.Settings, error)
+	Limits(ctx context.Context) (meta.Limits, error)
+	ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (meta.Limits, error)
 }
 
 const (
@@ -46,6 +48,8 @@ func clusterRoutes() []*route {
 		newRoute(query, "GET /v1/cluster", (*request).getCluster).allow(access.RoleView),
 		newRoute(query, "GET /v1/cluster/shards", (*request).getShards).allow(access.RoleView),
 		newRoute(command, "PATCH /v1/cluster/settings", (*request).updateSettings),
+		newRoute(query, "GET /v1/cluster/limits", (*request).getLimits).allow(access.RoleView),
+		newRoute(command, "PATCH /v1/cluster/limits", (*request).updateLimits),
 		newRoute(command, "POST /v1/cluster/nodes", (*request).addNode),
 		newRoute(command, "DELETE /v1/cluster/nodes/{node}", (*request).removeNode),
 		newRoute(command, "POST /v1/cluster/balance", (*request).balance),
@@ -79,6 +83,42 @@ func (req *request) updateSettings() *problem {
 		return p
 	}
 	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return c.ChangeSettings(ctx, patch) })
+}
+
+func (req *request) getLimits() *problem {
+	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return c.Limits(ctx) })
+}
+
+func (req *request) updateLimits() *problem {
+	var patch meta.LimitsPatch
+	var degradation *string
+	if p := req.decode(requiredBody,
+		field{name: "enabled", dst: &patch.Enabled},
+		field{name: "limited_rps", dst: &patch.LimitedRPS, max: meta.MaxRate},
+		field{name: "reject_rps", dst: &patch.RejectRPS, max: meta.MaxRate},
+		field{name: "burst", dst: &patch.Burst, min: 1, max: meta.MaxRate},
+		field{name: "identity_ttl_ms", dst: &patch.IdentityTTLMS, min: meta.MinLimitIntervalMS, max: meta.MaxLimitIntervalMS},
+		field{name: "redirect_url", dst: &patch.RedirectURL},
+		field{name: "divert_url", dst: &patch.DivertURL},
+		field{name: "report_url", dst: &patch.ReportURL},
+		field{name: "report_ms", dst: &patch.ReportMS, min: meta.MinLimitIntervalMS, max: meta.MaxLimitIntervalMS},
+		field{name: "payment_rps", dst: &patch.PaymentRPS, max: meta.MaxRate},
+		field{name: "degradation", dst: &degradation},
+	); p != nil {
+		return p
+	}
+	if degradation != nil {
+		level, ok := meta.ParseDegradation(*degradation)
+		if !ok {
+			return invalid("degradation", "must be none, reduced, priority_only or payments_only")
+		}
+		patch.Degradation = &level
+	}
+	// The check precedes the audit record, which would otherwise reveal a password in a URL.
+	if err := patch.Check().Err(); err != nil {
+		return clusterProblem(err)
+	}
+	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return c.ChangeLimits(ctx, patch) })
 }
 
 func (req *request) addNode() *problem {

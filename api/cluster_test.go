@@ -94,6 +94,7 @@ func TestClusterCommandsAreAudited(t *testing.T) {
 		status     int
 	}{
 		{"PATCH /v1/cluster/settings", `{"max_nodes":9,"retention_ms":null}`, 200},
+		{"PATCH /v1/cluster/limits", `{"degradation":"none","divert_url":null}`, 200},
 		{"POST /v1/cluster/nodes", `{"id":"n4","peer":"a:1"}`, 202},
 		{"POST /v1/cluster/balance", ``, 409},
 		{"DELETE /v1/cluster/changes/c1", ``, 200},
@@ -117,10 +118,17 @@ func TestClusterCommandsAreAudited(t *testing.T) {
 	s.admin("POST /v1/cluster/nodes?dry_run=true", `{"id":"n5","peer":"a:1"}`)
 	s.admin("GET /v1/cluster", "")
 	s.admin("GET /v1/cluster/shards", "")
+	s.admin("GET /v1/cluster/limits", "")
 	if more := auditLines(t, log)[before:]; len(more) != 0 {
 		t.Errorf("%+v", more)
 	}
-	want := []string{"settings", "add n4 a:1", "remove n3", "transfer 2 n2", "snapshot 2", "backup"}
+	s.want(s.admin("PATCH /v1/cluster/limits", `{"report_url":"http://ann:hunter2@gateway"}`), 400, "invalid_value")
+	for _, line := range auditLines(t, log) {
+		if strings.Contains(string(line.Change), "hunter2") {
+			t.Errorf("the audit log has a password: %s", line.Change)
+		}
+	}
+	want := []string{"settings", "limits", "add n4 a:1", "remove n3", "transfer 2 n2", "snapshot 2", "backup"}
 	if calls := s.cluster.Calls(); !reflect.DeepEqual(calls, want) {
 		t.Errorf("%q", calls)
 	}

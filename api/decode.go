@@ -181,6 +181,11 @@ func (f *field) scan(s *scanner) (p *problem) {
 			*dst = new(bool)
 			**dst, p = s.boolean(f.name)
 		}
+	case **string:
+		if !s.literal("null") {
+			*dst = new(string)
+			**dst, p = s.text(f.name)
+		}
 	case nil:
 		p = invalid(f.name, "cannot be changed")
 	default:

@@ -658,6 +658,51 @@ paths:
       x-needs-leader: true
       x-problem-codes: [invalid_state]
 
+  /v1/cluster/limits:
+    parameters: *common
+    get:
+      operationId: getLimits
+      summary: Show the limits
+      tags: [cluster]
+      responses:
+        '200':
+          description: The limits that the responding node enforces.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Limits'}
+              example:
+                {enabled: false, limited_rps: 0, reject_rps: 0, burst: 8192, identity_ttl_ms: 600000,
+                 redirect_url: '', divert_url: '', report_url: '', report_ms: 15000, payment_rps: 0,
+                 degradation: none}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [no_leader, deadline_exceeded]
+    patch:
+      operationId: updateLimits
+      summary: Change limits or the degradation level
+      tags: [cluster]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/UpdateLimits'}
+            example: {enabled: true, limited_rps: 20000}
+      responses:
+        '200':
+          description: All limits, after the change is committed.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Limits'}
+              example:
+                {enabled: true, limited_rps: 20000, reject_rps: 0, burst: 8192, identity_ttl_ms: 600000,
+                 redirect_url: '', divert_url: '', report_url: '', report_ms: 15000, payment_rps: 0,
+                 degradation: none}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+
   /v1/cluster/nodes:
     parameters: *common
     post:
@@ -1429,6 +1474,65 @@ components:
       required: [node]
       properties:
         node: {$ref: '#/components/schemas/NodeId'}
+    UpdateLimits:
+      description: null leaves a member unchanged. A rate of 0 means no limit, an empty URL none.
+      type: object
+      additionalProperties: false
+      properties:
+        enabled:
+          type: [boolean, 'null']
+          description: Turns rates and reports on.
+        limited_rps:
+          type: [integer, 'null']
+          format: int64
+          minimum: 0
+          maximum: 100000000
+          description: Orders per second above which a node accepts only priority orders.
+        reject_rps:
+          type: [integer, 'null']
+          format: int64
+          minimum: 0
+          maximum: 100000000
+          description: Orders per second above which a node rejects all orders.
+        burst:
+          type: [integer, 'null']
+          format: int64
+          minimum: 1
+          maximum: 100000000
+          description: Capacity of both token buckets, in orders.
+        identity_ttl_ms:
+          type: [integer, 'null']
+          format: int64
+          minimum: 1000
+          maximum: 2592000000
+          description: Maximum age of an identity token.
+        redirect_url:
+          type: [string, 'null']
+          pattern: '^(https?://[!-~]+)?$'
+          description: Page for users, returned with each rejection. At most 512 bytes.
+        divert_url:
+          type: [string, 'null']
+          pattern: '^(https?://[!-~]+)?$'
+          description: Base URL of the overflow cluster. At most 512 bytes.
+        report_url:
+          type: [string, 'null']
+          pattern: '^(https?://[!-~]+)?$'
+          description: Base URL of a Prometheus Pushgateway. At most 512 bytes.
+        report_ms:
+          type: [integer, 'null']
+          format: int64
+          minimum: 1000
+          maximum: 2592000000
+          description: Interval between reports.
+        payment_rps:
+          type: [integer, 'null']
+          format: int64
+          minimum: 0
+          maximum: 100000000
+          description: Payments per second and node.
+        degradation:
+          type: [string, 'null']
+          enum: [none, reduced, priority_only, payments_only, null]
     UpdateSettings:
       description: null leaves a setting unchanged.
       type: object
@@ -1717,6 +1821,23 @@ components:
       properties:
         plan: {type: array, items: {type: string}}
         change: {type: string, description: ID of the change that executes the plan.}
+    Limits:
+      description: UpdateLimits describes the members.
+      type: object
+      required: [enabled, limited_rps, reject_rps, burst, identity_ttl_ms, redirect_url, divert_url,
+                 report_url, report_ms, payment_rps, degradation]
+      properties:
+        enabled: {type: boolean}
+        limited_rps: {type: integer, format: int64}
+        reject_rps: {type: integer, format: int64}
+        burst: {type: integer, format: int64}
+        identity_ttl_ms: {type: integer, format: int64}
+        redirect_url: {type: string}
+        divert_url: {type: string}
+        report_url: {type: string}
+        report_ms: {type: integer, format: int64}
+        payment_rps: {type: integer, format: int64}
+        degradation: {type: string, enum: [none, reduced, priority_only, payments_only]}
     Settings:
       type: object
       required: [retention_ms, sold_retention_ms, max_open_orders_per_sku, max_nodes]

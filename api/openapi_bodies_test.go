@@ -152,7 +152,7 @@ func withField(object, name, value string) string {
 func edgeValues(schema *openapi3.Schema) []string {
 	values := []string{"", "null", "true", "[]", "{}", "7", "0", "-0", "-1", "1.5", "1.0", "1e2", `""`, `"x"`, `".."`, `"Hold"`}
 	for _, value := range schema.Enum {
-		values = append(values, quoted(value.(string)))
+		values = append(values, string(appendValue(nil, value)))
 	}
 	for _, limit := range []*float64{schema.Min, schema.Max} {
 		for delta := int64(-1); limit != nil && delta <= 1; delta++ {

@@ -217,6 +217,8 @@ POST /v1/skus/sneaker/unfreeze
 GET /v1/cluster
 GET /v1/cluster/shards
 PATCH /v1/cluster/settings
+GET /v1/cluster/limits
+PATCH /v1/cluster/limits
 POST /v1/cluster/nodes?dry_run=true
 POST /v1/cluster/nodes
 DELETE /v1/cluster/changes/c1

@@ -28,6 +28,7 @@ type Cluster struct {
 
 	mu       sync.Mutex // guards the fields below
 	overview meta.Overview
+	limits   meta.Limits
 	shards   []meta.ShardStatus
 	number   uint64 // of the next replica
 	calls    []string
@@ -36,7 +37,7 @@ type Cluster struct {
 
 // NewCluster returns a healthy cluster of three nodes and four shards.
 func NewCluster(now func() meta.Timestamp) *Cluster {
-	c := &Cluster{now: now, number: 13, overview: meta.Overview{
+	c := &Cluster{now: now, number: 13, limits: meta.DefaultLimits(), overview: meta.Overview{
 		ClusterID: "8c2f6f0e5d1b4a7e9f3c2b1a0d4e5f60", Node: "n1", Epoch: 1, Level: 1,
 		Meta:     meta.GroupStatus{Leader: "n1", Term: 3, Voters: []string{"n1", "n2", "n3"}},
 		Settings: meta.Settings{RetentionMS: 86400000, MaxOpenOrders: 10000000, MaxNodes: 7}.WithDefaults(),
@@ -237,6 +238,19 @@ func (c *Cluster) ChangeSettings(ctx context.Context, patch meta.SettingsPatch) 
 	return run(ctx, c, operation{name: "settings"}, func() meta.Settings {
 		c.overview.Settings = patch.Apply(c.overview.Settings)
 		return c.overview.Settings
+	})
+}
+
+// Limits returns the limits.
+func (c *Cluster) Limits(ctx context.Context) (meta.Limits, error) {
+	return run(ctx, c, operation{reads: true}, func() meta.Limits { return c.limits })
+}
+
+// ChangeLimits applies the patch.
+func (c *Cluster) ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (meta.Limits, error) {
+	return run(ctx, c, operation{name: "limits"}, func() meta.Limits {
+		c.limits = patch.Apply(c.limits)
+		return c.limits
 	})
 }
 
