@@ -27,7 +27,7 @@ const (
 	identityFile = "node.json"
 	manifestFile = "replicas.json"
 	// tableFile caches the cluster's table as a hint for the next start. The meta group's log is
-	// authoritative.
+	// authoritative. Like that log, the file contains the ticket key.
 	tableFile = "cluster.table"
 )
 
@@ -369,7 +369,7 @@ func writeJSON(dir, name string, v any) error {
 
 // writeDurably replaces a file atomically and syncs the file and its directory.
 func writeDurably(path string, content []byte) error {
-	f, err := os.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := os.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -34,7 +35,7 @@ const (
 type maintainer struct {
 	*Node
 	shards  []sinkState // indexed by shard id
-	raising atomic.Bool
+	raising atomic.Bool // a task raises the level or creates the ticket key
 	// The table versions of the last successful and the last failed write to tableFile.
 	savedVersion, failedVersion uint64
 }
@@ -58,6 +59,7 @@ func (mt *maintainer) run() {
 			}
 		}
 		mt.raiseLevel()
+		mt.createTicketKey()
 		mt.saveTable()
 		mt.port.Recheck()
 	}
@@ -191,6 +193,22 @@ func (mt *maintainer) raiseLevel() {
 		if out, err := mt.members.Do(mt.ctx, &meta.RaiseLevel{Level: level}); err != nil || out.Code != meta.OK {
 			mt.cfg.Logger.Warn("raising the feature level failed; retrying", "to", level, "error", cmp.Or(err, out.Err()))
 			sleep(mt.ctx, raiseBackoff)
+		}
+	})
+}
+
+// createTicketKey makes the meta leader propose the ticket key. The first committed key stays.
+func (mt *maintainer) createTicketKey() {
+	group, table := mt.groups.Group(metaGroup), mt.members.Table()
+	if table.Level < stock.LevelQueue || table.TicketKey != (meta.TicketKey{}) || group == nil || !group.Leads(group.Term()) {
+		return
+	}
+	mt.startOnce(&mt.raising, func() {
+		create := new(meta.CreateTicketKey)
+		_, _ = rand.Read(create.TicketKey[:]) // never fails
+		if out, err := mt.members.Do(mt.ctx, create); mt.ctx.Err() == nil && (err != nil || out.Code != meta.OK) {
+			mt.cfg.Logger.Warn("creating the ticket key failed; retrying", "error", cmp.Or(err, out.Err()))
+			sleep(mt.ctx, seedBackoff)
 		}
 	})
 }

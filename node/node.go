@@ -316,6 +316,7 @@ func (n *Node) startAPI() (err error) {
 	if err != nil {
 		return configError("%w", err)
 	}
+	n.startLimits()
 	public, admin := n.listeners.http, n.listeners.admin
 	if err := errors.Join(resumeAccept(public), resumeAccept(admin)); err != nil {
 		n.served <- nil // close reads it.
