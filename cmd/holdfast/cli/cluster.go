@@ -13,7 +13,6 @@ import (
 	"holdfast/api/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
-	"holdfast/cmd/holdfast/config"
 	"holdfast/node"
 )
 
@@ -26,7 +25,7 @@ func (a *app) clusterCommand() *cobra.Command {
 		a.clusterStatusCommand(r), a.clusterNodesCommand(r), a.clusterShardsCommand(r), a.clusterCheckCommand(r),
 		a.clusterAddCommand(r), a.clusterRemoveCommand(r), a.clusterBalanceCommand(r), a.clusterRebuildCommand(r),
 		a.clusterAbortCommand(r), a.clusterTransferCommand(r), a.clusterSnapshotCommand(r), a.clusterSetCommand(r),
-		a.clusterBackupCommand(r))
+		a.clusterLimitsCommand(r), a.clusterBackupCommand(r))
 	for _, sub := range cmd.Commands() {
 		r.admin(sub)
 		sub.PersistentFlags().Lookup("timeout").DefValue = clusterTimeout.String()
@@ -199,21 +198,14 @@ environment variables do not. 'holdfast cluster status' shows the current values
 	soldRetention := cmd.Flags().Duration("sold-retention", 0, "time for which sold orders and refunds are kept")
 	maxOpen := cmd.Flags().Int64("max-open-orders-per-sku", 0, "maximum number of open and held orders per SKU")
 	maxNodes := cmd.Flags().Int64("max-nodes", 0, "maximum number of nodes")
-	// Variables such as HOLDFAST_RETENTION are meant for a node on the same machine.
-	given := func(flag string, value *int64) *int64 {
-		if a.settings[flag].Origin.Kind != config.Flag {
-			return nil
-		}
-		return value
-	}
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
 		ms, err := milliseconds("retention", *retention)
 		soldMS, soldErr := milliseconds("sold-retention", *soldRetention)
 		patch := meta.SettingsPatch{
-			SoldRetentionMS: given("sold-retention", &soldMS),
-			RetentionMS:     given("retention", &ms),
-			MaxOpenOrders:   given("max-open-orders-per-sku", maxOpen),
-			MaxNodes:        given("max-nodes", maxNodes),
+			SoldRetentionMS: ifFlag(a, "sold-retention", &soldMS),
+			RetentionMS:     ifFlag(a, "retention", &ms),
+			MaxOpenOrders:   ifFlag(a, "max-open-orders-per-sku", maxOpen),
+			MaxNodes:        ifFlag(a, "max-nodes", maxNodes),
 		}
 		switch {
 		case err != nil && patch.RetentionMS != nil:
