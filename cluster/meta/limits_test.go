@@ -45,7 +45,8 @@ func TestLimitsPatchKeepsOtherMembers(t *testing.T) {
 	apply(&SetLimits{Patch: everyLimit()})
 	apply(&SetLimits{Patch: LimitsPatch{RejectRPS: new(int64(0))}})
 	apply(&SetLimits{Patch: LimitsPatch{DivertURL: new("")}})
-	apply(&SetLimits{Patch: LimitsPatch{Enabled: new(false), Burst: new(int64(0))}}) // refused as a whole
+	// One invalid member refuses the whole patch.
+	apply(&SetLimits{Patch: LimitsPatch{Enabled: new(false), Burst: new(int64(0))}})
 	want := Limits{true, 1, 0, 3, 4000, "https://a/?b", "", "http://d:9091/e", 5000, 6, DegradationReduced}
 	if got := s.Table().Limits(); got != want {
 		t.Errorf("%+v, want %+v", got, want)
