@@ -1,0 +1,79 @@
+// Package waitingpage serves the browser's side of the waiting room: the module /queue.js, and the
+// page /queue/{sku}, which uses that module. Start reading at static/queue.js.
+//
+// Invariants:
+//
+//   - The page is the same for all SKUs and users, so a CDN may cache it.
+//   - The page posts a ticket only to the configured checkout URL, never to a URL from the request.
+//   - Data reaches the page only as text nodes. The content security policy allows no other host.
+package waitingpage
+
+import (
+	"bytes"
+	"crypto/sha256"
+	_ "embed" // for the files below
+	"encoding/base64"
+	"html"
+	"net/http"
+	"strings"
+	"time"
+)
+
+var (
+	//go:embed static/queue.js
+	module string
+	//go:embed static/page.html
+	markup string
+	// The script and the style are inline, so that the page needs only one more request.
+	//go:embed static/page.js
+	script string
+	//go:embed static/page.css
+	style string
+)
+
+// New returns the handler for GET /queue.js and GET /queue/{sku}. Without a checkout URL it serves
+// only the module.
+func New(checkoutURL string) http.Handler {
+	fill := strings.NewReplacer("{{checkout}}", html.EscapeString(checkoutURL), "{{script}}", script, "{{style}}", style)
+	page := newFile("text/html; charset=utf-8", fill.Replace(markup))
+	queue := newFile("text/javascript; charset=utf-8", module)
+	// There is no form-action: it would also block the checkout's redirect to a login or payment.
+	policy := "default-src 'none'; script-src 'self' 'sha256-" + digest(script) + "'; style-src 'sha256-" + digest(style) +
+		"'; connect-src 'self'; img-src data:; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h := w.Header()
+		h.Set("Content-Security-Policy", policy)
+		h.Set("X-Content-Type-Options", "nosniff")
+		h.Set("Referrer-Policy", "strict-origin") // The checkout may check the Origin header.
+		switch {
+		case r.URL.Path == "/queue.js":
+			queue.serve(w, r)
+		case checkoutURL == "":
+			http.Error(w, "The waiting page needs --checkout-url.", http.StatusNotFound)
+		default:
+			page.serve(w, r)
+		}
+	})
+}
+
+type file struct {
+	contentType, etag string
+	body              []byte
+}
+
+func newFile(contentType, body string) file {
+	return file{contentType, `"` + digest(body) + `"`, []byte(body)}
+}
+
+func (f *file) serve(w http.ResponseWriter, r *http.Request) {
+	h := w.Header()
+	h.Set("Content-Type", f.contentType)
+	h.Set("Cache-Control", "public, max-age=60")
+	h.Set("Etag", f.etag)
+	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(f.body))
+}
+
+func digest(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return base64.StdEncoding.EncodeToString(sum[:])
+}
