@@ -19,6 +19,15 @@ type directoryEntry struct {
 	// pid is the hot SKU's actor, or nil while the shard actor owns the SKU.
 	pid       atomic.Pointer[actor.PID]
 	published atomic.Pointer[stock.Availability]
+	// tokens counts the SKU's share of Replica.tokens.
+	tokens atomic.Int64
+}
+
+// release returns n admission tokens of the SKU. e may be nil.
+func (e *directoryEntry) release(n int64) {
+	if e != nil {
+		e.tokens.Add(-n)
+	}
 }
 
 // directory lists the SKUs of a replica. Only its actors write it.
@@ -48,6 +57,25 @@ func (d *directory) clear() {
 func (d *directory) find(name string) *directoryEntry {
 	if l, ok := d.byName.Load(name); ok {
 		return l.(*directoryEntry)
+	}
+	return nil
+}
+
+// of returns the entry for a request about orders. It returns nil for an unknown SKU and for an
+// operator's request, which must succeed even if the SKU has used up its tokens.
+func (d *directory) of(req stock.Request) *directoryEntry {
+	switch q := req.(type) {
+	case *stock.Place:
+		return d.find(q.SKU)
+	case *stock.Fence:
+		return d.find(q.SKU)
+	case *stock.GetOutcome:
+		return d.find(q.SKU)
+	}
+	if id, ok := stock.OrderOf(req); ok {
+		if l, ok := d.byNumber.Load(id.SKU); ok {
+			return l.(*directoryEntry)
+		}
 	}
 	return nil
 }

@@ -109,7 +109,7 @@ func TestManyHoldsFallDueAtOnce(t *testing.T) {
 	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			const holds = 50_000
-			n := start(t, nil)
+			n := start(t, func(c *ReplicaConfig) { c.MaxTokens = 2 * holds })
 			defer n.close()
 			n.must(holdSpec("shoe", holds, time.Minute, hot))
 			n.must(spec("hat", 1000, false))

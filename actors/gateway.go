@@ -87,40 +87,57 @@ func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stoc
 	}
 }
 
-// launch sends as many requests to the actors as the replica has admission tokens for.
+// launch sends the requests that get admission tokens to the actors, and rejects the others.
 func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []stock.Request) *requestGroup {
-	n := r.acquire(len(reqs), reqs[0])
-	if over := len(reqs) - n; over > 0 {
-		g.metrics.overloaded[boundPending].Add(float64(over))
-	}
+	group := newRequestGroup(r, reqs)
+	tokens := r.acquire(r.acquirePerSKU(group.requests), reqs[0])
+	group.setSent(tokens)
 	var deadline stock.Time // in log time
 	if d, ok := ctx.Deadline(); ok {
 		deadline = r.clock.now().Add(time.Until(d).Milliseconds() + 1)
 	}
-	for _, req := range reqs[:n] {
-		g.setDeadlineAndKey(req, deadline)
+	for i := range group.requests {
+		switch p := &group.requests[i]; {
+		case p.rejected():
+		case tokens == 0:
+			p.sku.release(1)
+			r.reject(p, boundPending)
+		default:
+			tokens--
+			g.setDeadlineAndKey(p.flight.Req, deadline)
+		}
 	}
-	sent := newRequestGroup(r, reqs[:n])
-	r.dispatch(sent.requests)
-	return sent
+	r.dispatch(group)
+	return group
+}
+
+// reject answers a request that got no admission token.
+func (r *Replica) reject(p *pending, bound string) {
+	p.setOutcome(overloaded(bound))
+	r.metrics.overloaded[bound].Inc()
 }
 
 // dispatch sends the requests in order, with one message for each actor.
-func (r *Replica) dispatch(requests []pending) {
-	if len(requests) == 1 {
-		r.system.Root.Send(r.target(requests[0].flight.Req), &requests[0])
+func (r *Replica) dispatch(group *requestGroup) {
+	if requests := group.requests; len(requests) == 1 && group.sent == 1 {
+		r.system.Root.Send(r.target(requests[0].sku), &requests[0])
 		return
 	}
 	bundles := make(map[*actor.PID]*bundle, 1)
 	var b *bundle
-	for i := range requests {
-		p := &requests[i]
-		if i == 0 || !sameSKU(requests[i-1].flight.Req, p.flight.Req) {
-			pid := r.target(p.flight.Req)
+	var sku *directoryEntry
+	for i := range group.requests {
+		p := &group.requests[i]
+		if p.rejected() {
+			continue
+		}
+		if b == nil || p.sku != sku {
+			sku = p.sku
+			pid := r.target(sku)
 			if b = bundles[pid]; b == nil {
 				b = &bundle{}
 				if len(bundles) == 0 { // Most batches have one target.
-					b.requests = make([]*pending, 0, len(requests))
+					b.requests = make([]*pending, 0, group.sent)
 				}
 				bundles[pid] = b
 			}
@@ -144,19 +161,47 @@ func changesSKU(r stock.Request) bool {
 	return false
 }
 
+// acquirePerSKU charges the requests to their SKUs and rejects those above a SKU's share of the
+// admission tokens. It returns the number of remaining requests.
+func (r *Replica) acquirePerSKU(requests []pending) (remaining int) {
+	for len(requests) > 0 {
+		n := 1
+		for n < len(requests) && sameSKU(requests[0].flight.Req, requests[n].flight.Req) {
+			n++
+		}
+		sku, taken := r.directory.of(requests[0].flight.Req), n
+		if sku != nil {
+			taken = take(&sku.tokens, n, r.cfg.maxTokensPerSKU)
+		}
+		for i := range taken {
+			requests[i].sku = sku
+		}
+		for i := taken; i < n; i++ {
+			r.reject(&requests[i], boundPendingPerSKU)
+		}
+		remaining, requests = remaining+taken, requests[n:]
+	}
+	return remaining
+}
+
 // acquire takes up to n admission tokens for a batch that starts with first.
 func (r *Replica) acquire(n int, first stock.Request) int {
-	limit := int64(r.cfg.MaxTokens)
+	limit := r.cfg.MaxTokens
 	if changesSKU(first) {
 		limit += operatorTokens
 	}
+	return take(&r.tokens, n, limit)
+}
+
+// take adds up to n to a counter without exceeding limit, and returns the amount added.
+func take(tokens *atomic.Int64, n, limit int) int {
 	for {
-		used := r.tokens.Load()
-		free := min(int64(n), limit-used)
+		used := tokens.Load()
+		free := min(int64(n), int64(limit)-used)
 		if free <= 0 {
 			return 0
 		}
-		if r.tokens.CompareAndSwap(used, used+free) {
+		if tokens.CompareAndSwap(used, used+free) {
 			return int(free)
 		}
 	}
@@ -197,18 +242,10 @@ func overloaded(bound string) stock.Outcome {
 	return stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: bound}}
 }
 
-// target returns the actor for a request. If the result is stale, that actor forwards the request.
-func (r *Replica) target(req stock.Request) *actor.PID {
-	d := &r.directory
-	var l any
-	var ok bool
-	if c, place := req.(*stock.Place); place {
-		l, ok = d.byName.Load(c.SKU)
-	} else if id, found := stock.OrderOf(req); found {
-		l, ok = d.byNumber.Load(id.SKU)
-	}
-	if ok {
-		if pid := l.(*directoryEntry).pid.Load(); pid != nil {
+// target returns the actor for a SKU. If the result is stale, that actor forwards the request.
+func (r *Replica) target(sku *directoryEntry) *actor.PID {
+	if sku != nil {
+		if pid := sku.pid.Load(); pid != nil {
 			return pid
 		}
 	}
@@ -219,8 +256,10 @@ func (r *Replica) target(req stock.Request) *actor.PID {
 type requestGroup struct {
 	replica  *Replica
 	requests []pending
-	left     atomic.Int64
-	done     chan struct{}
+	// sent counts the requests that got a token, and left those of them without an outcome.
+	sent int
+	left atomic.Int64
+	done chan struct{}
 	// only saves an allocation for a single request.
 	only [1]pending
 }
@@ -235,26 +274,26 @@ func newRequestGroup(r *Replica, reqs []stock.Request) *requestGroup {
 		p := &g.requests[i]
 		p.group, p.flight.Req, p.flight.Owner = g, req, p
 	}
-	g.left.Store(int64(len(reqs)))
+	g.setSent(len(reqs))
 	return g
 }
 
-// wait fills outs when all requests have an outcome, ctx ends or the replica closes. Elements of
-// outs beyond the group belong to requests that got no admission token.
+func (g *requestGroup) setSent(n int) {
+	g.sent = n
+	g.left.Store(int64(n))
+}
+
+// wait fills outs when all requests have an outcome, ctx ends or the replica closes.
 func (g *requestGroup) wait(ctx context.Context, outs []stock.Outcome) {
-	for i := len(g.requests); i < len(outs); i++ {
-		outs[i] = overloaded(boundPending)
-	}
-	if len(g.requests) == 0 {
-		return
-	}
 	early := stock.OutcomeUnknown
-	select {
-	case <-g.done:
-	case <-ctx.Done():
-		early = stock.DeadlineExceeded
-	case <-g.replica.closed:
-		early = stock.NoLeader
+	if g.sent > 0 {
+		select {
+		case <-g.done:
+		case <-ctx.Done():
+			early = stock.DeadlineExceeded
+		case <-g.replica.closed:
+			early = stock.NoLeader
+		}
 	}
 	for i := range g.requests {
 		outs[i] = g.requests[i].outcome(early)
@@ -273,6 +312,8 @@ const (
 type pending struct {
 	flight stock.Flight
 	group  *requestGroup
+	// sku is charged for the request's token. It may be nil; see directory.of.
+	sku    *directoryEntry
 	status atomic.Int32
 	// out is written before status becomes answered.
 	out stock.Outcome
@@ -297,6 +338,9 @@ func (p *pending) outcome(early stock.Code) stock.Outcome {
 	}
 }
 
+// rejected is valid only before the request is sent.
+func (p *pending) rejected() bool { return p.out.Code != 0 }
+
 func (p *pending) abandoned() bool { return p.status.Load() == abandoned }
 
 // markProposed must precede the proposal. After it, a timeout means "unknown" and no longer "not
@@ -308,6 +352,7 @@ func (p *pending) markProposed() bool {
 // finish replies and releases the admission token.
 func (p *pending) finish(out stock.Outcome) {
 	p.setOutcome(out)
+	p.sku.release(1)
 	p.group.answered(1)
 }
 
@@ -325,10 +370,12 @@ func (g *requestGroup) answered(n int64) {
 	}
 }
 
-// batchCompletion finishes many requests with one atomic update per group. Call end afterwards.
+// batchCompletion finishes many requests with one atomic update per group and per run of the same
+// SKU. Call end afterwards.
 type batchCompletion struct {
-	group *requestGroup
-	n     int64
+	group   *requestGroup
+	sku     *directoryEntry
+	n, nSKU int64
 }
 
 func (b *batchCompletion) finish(p *pending, out stock.Outcome) {
@@ -336,13 +383,19 @@ func (b *batchCompletion) finish(p *pending, out stock.Outcome) {
 		b.end()
 		b.group = p.group
 	}
+	if b.sku != p.sku {
+		b.sku.release(b.nSKU)
+		b.sku, b.nSKU = p.sku, 0
+	}
 	p.setOutcome(out)
 	b.n++
+	b.nSKU++
 }
 
 func (b *batchCompletion) end() {
 	if b.n > 0 {
+		b.sku.release(b.nSKU)
 		b.group.answered(b.n)
 	}
-	b.group, b.n = nil, 0
+	*b = batchCompletion{}
 }

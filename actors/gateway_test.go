@@ -111,7 +111,7 @@ func TestSameKeyTwiceInABatch(t *testing.T) {
 // A batch that exceeds the tokens is admitted in part. The rest is rejected at once.
 func TestTokensBoundRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, g := startPair(t, func(c *ReplicaConfig) { c.MaxTokens = 10 })
+		p, g := startPair(t, func(c *ReplicaConfig) { c.MaxTokens, c.maxTokensPerSKU = 10, 100 })
 		defer p.close()
 		skus := [2]string{}
 		for i := range 100 {

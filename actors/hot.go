@@ -1,6 +1,8 @@
 package actors
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -47,11 +49,42 @@ func (h *hotSKU) forward(ctx actor.Context, p *pending) {
 	ctx.Send(h.pid, p)
 }
 
+const (
+	hotWindowMS = 250
+	// maxHotDetected is the number of hot SKUs in a shard at which detection stops.
+	maxHotDetected = 256
+	// promotionTimeoutMS is the time after which a lost promotion is proposed again.
+	promotionTimeoutMS = 5000
+)
+
+// detectHot counts a request for a cold SKU. At the first request above HotRPS in a window, the
+// leader proposes the same change as an operator who marks the SKU as hot.
+func (s *shardActor) detectHot(h *skuHandler, clock stock.Time) {
+	if clock >= h.windowEnd {
+		h.windowEnd, h.requests = clock.Add(hotWindowMS), 0
+	}
+	h.requests++
+	rps := s.r.cfg.HotRPS
+	if int(h.requests) != max(1, rps/(1000/hotWindowMS))+1 || rps == 0 || s.term == 0 || h.ledger.Broken() {
+		return
+	}
+	maps.DeleteFunc(s.promoting, func(_ uint32, deadline stock.Time) bool { return deadline <= clock })
+	number := h.ledger.Number()
+	if s.promoting[number] != 0 || len(s.hot)+len(s.promoting) >= maxHotDetected {
+		return
+	}
+	meta := stock.Meta{Key: fmt.Sprintf("hot-%d-%d", s.term, clock), Deadline: clock.Add(promotionTimeoutMS)}
+	s.promoting[number] = meta.Deadline
+	s.output.propose(&stock.Update{Meta: meta, SKU: h.ledger.Name(), Patch: stock.Patch{Hot: new(true)}}, nil, s.term)
+	s.r.metrics.detected.Inc()
+}
+
 // promote moves a SKU to its own actor.
 func (s *shardActor) promote(ctx actor.Context, handler *skuHandler) {
 	number := handler.ledger.Number()
 	s.book.Detach(number)
 	delete(s.handlers, number)
+	delete(s.promoting, number)
 	s.touched = slices.DeleteFunc(s.touched, func(o *skuHandler) bool { return o == handler })
 	handler.touched = false
 	child := &hotActor{r: s.r, handler: handler, box: newMailbox(undeliverable)}

@@ -191,7 +191,7 @@ func TestRepliesShareLeadershipChecks(t *testing.T) {
 
 func TestUnconfirmedRepliesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, p, _ := soldOut(t, false, func(c *ReplicaConfig) { c.MaxTokens = 3 })
+		n, p, _ := soldOut(t, false, func(c *ReplicaConfig) { c.MaxTokens, c.maxTokensPerSKU = 3, 100 })
 		defer n.close()
 		p.mute(true)
 		a := n.inOrder(context.Background(), place("shoe", "b", "1"), place("shoe", "b", "2"), place("shoe", "b", "3"))

@@ -166,7 +166,7 @@ func TestClosedMailboxLosesNothing(t *testing.T) {
 // (rule R15).
 func TestVisitorOvertakesQueuedRequests(t *testing.T) {
 	forColdAndHot(t, func(t *testing.T, hot bool) {
-		n := start(t, nil)
+		n := start(t, func(c *ReplicaConfig) { c.MaxTokens = 100_000 })
 		defer n.close()
 		n.must(spec("shoe", 10, hot))
 		const crowd = 50_000
@@ -183,7 +183,7 @@ func TestVisitorOvertakesQueuedRequests(t *testing.T) {
 		m := &visitor{done: make(chan struct{})}
 		m.handler = func(*skuHandler) { waited <- n.gateway.Pending() }
 		m.holders.Store(1)
-		n.replica.system.Root.Send(n.replica.target(place("shoe", "u", "k")), m)
+		n.replica.system.Root.Send(n.replica.target(n.replica.directory.find("shoe")), m)
 		resume()
 		if left := <-waited; left < crowd*3/4 {
 			t.Errorf("the mark came when %d of %d requests were left", left, crowd)

@@ -17,10 +17,10 @@ type metrics struct {
 	checks     [endOfResults]prometheus.Counter
 	overloaded map[string]prometheus.Counter // by bound
 
-	parked, hot, broken, unconfirmed                     prometheus.Gauge
-	promotions, demotions, full, voided, applyWaits      prometheus.Counter
-	fast, clocks, faults, lost, hashMarks, disagreements prometheus.Counter
-	commit, entryCommands, entryBytes, checkSeconds, lag prometheus.Histogram
+	parked, hot, broken, unconfirmed                          prometheus.Gauge
+	detected, promotions, demotions, full, voided, applyWaits prometheus.Counter
+	fast, clocks, faults, lost, hashMarks, disagreements      prometheus.Counter
+	commit, entryCommands, entryBytes, checkSeconds, lag      prometheus.Histogram
 }
 
 const metricPrefix = "holdfast_actors_"
@@ -45,14 +45,15 @@ var eventNames = [endOfEvents]string{
 
 // Bounds are named after their flags or settings.
 const (
-	boundPending = "max-pending"
-	boundLog     = "wal-soft-bytes"
-	boundMemory  = "memory-limit"
-	otherBound   = "other"
+	boundPending       = "max-pending"
+	boundPendingPerSKU = "max-pending-per-sku"
+	boundLog           = "wal-soft-bytes"
+	boundMemory        = "memory-limit"
+	otherBound         = "other"
 )
 
 var boundNames = []string{
-	boundPending, boundLog, boundMemory, otherBound,
+	boundPending, boundPendingPerSKU, boundLog, boundMemory, otherBound,
 	"max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku", "max_refunds_per_sku",
 }
 
@@ -74,6 +75,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		hot:           gauge("hot_skus", "SKUs with their own actor."),
 		broken:        gauge("broken_skus", "SKUs frozen because of a violated invariant."),
 		unconfirmed:   gauge("unconfirmed_requests", "Replies waiting for a leadership check (max-pending)."),
+		detected:      counter("hot_detected_total", "SKUs that this node marked as hot (hot-rps)."),
 		promotions:    counter("promotions_total", "SKUs moved to their own actor."),
 		demotions:     counter("demotions_total", "SKUs moved back to the shard actor."),
 		full:          counter("full_proposals_total", "Proposals that reached the size limit."),

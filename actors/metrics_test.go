@@ -101,7 +101,7 @@ func TestReplayCountsNoOrders(t *testing.T) {
 
 func TestBoundsAreCounted(t *testing.T) {
 	full := false
-	n := start(t, func(c *ReplicaConfig) { c.MaxTokens = 1 })
+	n := start(t, func(c *ReplicaConfig) { c.MaxTokens, c.maxTokensPerSKU = 1, 100 })
 	defer n.close()
 	n.must(spec("shoe", 1, false))
 	n.settled()

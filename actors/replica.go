@@ -69,8 +69,10 @@ type ReplicaConfig struct {
 	Init       stock.Init
 	FirstLevel uint16
 
-	// MaxTokens limits the requests in progress (--max-pending).
+	// MaxTokens limits the requests in progress (--max-pending). One SKU may use half.
 	MaxTokens int
+	// HotRPS is the request rate above which the leader marks a SKU as hot. 0 disables detection.
+	HotRPS int
 	// MaxParked, MaxRemembered and MaxRecords are limits for each SKU; see stock.Admission.
 	MaxParked, MaxRemembered, MaxRecords int
 	// ApplyBacklog limits the committed entries that wait in mailboxes. At the limit, Apply blocks.
@@ -104,12 +106,14 @@ type ReplicaConfig struct {
 
 	// Tests lower these limits.
 	maxOutstanding   int // uncommitted proposals
+	maxTokensPerSKU  int
 	maxProposalBytes int
 	maxJournalRows   int
 }
 
 func (c *ReplicaConfig) defaults() {
 	c.MaxTokens = cmp.Or(c.MaxTokens, 65536)
+	c.maxTokensPerSKU = cmp.Or(c.maxTokensPerSKU, max(1, c.MaxTokens/2))
 	c.MaxParked = cmp.Or(c.MaxParked, stock.DefaultMaxParked)
 	c.MaxRemembered = cmp.Or(c.MaxRemembered, stock.DefaultMaxRemembered)
 	c.MaxRecords = cmp.Or(c.MaxRecords, stock.DefaultMaxRecords)
@@ -144,6 +148,7 @@ func (g *Gateway) startReplica(cfg ReplicaConfig) *Replica {
 	shard := &shardActor{
 		r: r, box: r.shardBox, book: stock.NewBook(),
 		handlers: make(map[uint32]*skuHandler), hot: make(map[uint32]*hotSKU),
+		promoting: make(map[uint32]stock.Time),
 	}
 	shard.book.SetJournalLimit(cfg.maxJournalRows)
 	guardian := actor.WithGuardian(stopper{r})

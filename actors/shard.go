@@ -25,6 +25,8 @@ type shardActor struct {
 
 	handlers map[uint32]*skuHandler // active cold SKUs, by number
 	hot      map[uint32]*hotSKU     // SKUs with their own actor
+	// promoting holds the deadlines of the automatic promotions in flight, by SKU number.
+	promoting map[uint32]stock.Time
 	// touched and filled are the cold and hot SKUs that the current entry affects.
 	touched []*skuHandler
 	filled  []*hotSKU
@@ -114,6 +116,7 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		s.hot[owner.Number].forward(ctx, p)
 	case owner.Number != 0:
 		handler := s.handler(owner)
+		s.detectHot(handler, clock)
 		handler.admit(p, clock)
 		s.dropIdle(handler)
 	case s.term == 0:

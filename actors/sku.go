@@ -22,6 +22,9 @@ type skuHandler struct {
 	retryAt  stock.Time
 	replies  []reply
 	touched  bool // listed in shardActor.touched
+	// requests counts the requests of a cold SKU in the window that ends at windowEnd.
+	requests  int32
+	windowEnd stock.Time
 	// output belongs to the owning actor.
 	output *outputBuffer
 }

@@ -65,6 +65,7 @@ func (s *shardActor) close(ctx actor.Context, m *termClosed) {
 	s.r.term.Store(0)
 	s.term = 0
 	s.sweeper.stop()
+	clear(s.promoting)
 	for _, handler := range s.handlers {
 		handler.close()
 	}

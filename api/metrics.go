@@ -43,7 +43,8 @@ var latencyBuckets = []float64{
 
 // overloadBounds are the values of the "bound" label.
 var overloadBounds = []string{
-	"max-pending", "max-parked", "max-remembered", "max-records-per-caller", "max-forwarded", "max-forwarded-bytes",
+	"max-pending", "max-pending-per-sku", "max-parked", "max-remembered", "max-records-per-caller",
+	"max-forwarded", "max-forwarded-bytes",
 	"max-leaderless", "max_open_orders_per_sku", "max_refunds_per_sku", "wal-soft-bytes", "memory-limit",
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundLimited, boundReject, boundPayments, "other",
 }

@@ -76,6 +76,9 @@
 # interval at which active replicas compare state hashes
 #hash-every: 10s
 
+# requests per second above which a SKU becomes hot; 0 disables detection
+#hot-rps: 2000
+
 # allow non-loopback listeners without TLS and authentication
 #insecure: false
 

@@ -55,6 +55,7 @@ type Config struct {
 
 	// See actors.ReplicaConfig.
 	MaxPending, MaxParked, MaxRemembered, MaxRecords, ApplyBacklog int
+	HotRPS                                                         int
 	MaxClockSkew, MaxDowntime, HashEvery                           time.Duration
 	AcceptClock, Unbatched                                         bool
 
@@ -123,7 +124,7 @@ func DefaultConfig() Config {
 		JoinTimeout: time.Minute, BootstrapWait: 5 * time.Second,
 		Shards: 4, Retention: 24 * time.Hour, Sink: "sqlite", FlushBacklog: 1_000_000, Refusals: "strict",
 		MaxPending: 65536, MaxParked: stock.DefaultMaxParked, MaxRemembered: stock.DefaultMaxRemembered,
-		MaxRecords: stock.DefaultMaxRecords, ApplyBacklog: 64,
+		MaxRecords: stock.DefaultMaxRecords, ApplyBacklog: 64, HotRPS: 2000,
 		MaxClockSkew: 500 * time.Millisecond, MaxDowntime: 7 * 24 * time.Hour, HashEvery: 10 * time.Second,
 		MaxForwarded: 65536, MaxForwardedBytes: 64 << 20, MaxLeaderless: 65536,
 		MaxBodyBytes: api.DefaultMaxBodyBytes, MaxBatchBytes: api.DefaultMaxBatchBytes,
@@ -188,7 +189,7 @@ func (c *Config) check() error {
 		return configError("--join-timeout %v and --bootstrap-wait %v: must not be negative",
 			c.JoinTimeout, c.BootstrapWait)
 	case min(c.MaxPending, c.MaxParked, c.MaxRemembered, c.MaxRecords, c.ApplyBacklog, c.Shards) < 0,
-		min(c.MaxForwarded, c.MaxLeaderless) < 0, c.MemoryLimit < 0, c.MaxClockSkew < 0, c.Retention < 0:
+		min(c.MaxForwarded, c.MaxLeaderless, c.HotRPS) < 0, c.MemoryLimit < 0, c.MaxClockSkew < 0, c.Retention < 0:
 		return configError("a bound is negative")
 	case c.MaxForwardedBytes < forward.MaxRequestBytes:
 		return configError("--max-forwarded-bytes %d: at least %d", c.MaxForwardedBytes, forward.MaxRequestBytes)

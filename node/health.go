@@ -257,7 +257,7 @@ func (n *Node) registerMetrics() {
 		"max-pending": c.MaxPending, "max-parked": c.MaxParked, "max-remembered": c.MaxRemembered,
 		"max-records-per-caller": c.MaxRecords, "apply-backlog": c.ApplyBacklog, "flush-backlog": int(c.FlushBacklog),
 		"max-conns": c.MaxConns, "max-admin-conns": c.MaxAdminConns,
-		"max-forwarded": c.MaxForwarded, "max-leaderless": c.MaxLeaderless,
+		"max-forwarded": c.MaxForwarded, "max-leaderless": c.MaxLeaderless, "hot-rps": c.HotRPS,
 	})
 	registerLimits(f, "bytes", 1, map[string]int64{
 		"max-body-bytes": c.MaxBodyBytes, "max-batch-bytes": c.MaxBatchBytes, "max-body-memory": c.MaxBodyMemoryBytes,

@@ -32,6 +32,7 @@ func config(dir string) Config {
 	cfg.WALSegmentBytes = 4 << 20
 	cfg.DiskStallExit = time.Minute // disk speed is not under test
 	cfg.JoinTimeout = waittest.Patience
+	cfg.HotRPS = 0 // cold SKUs stay cold
 	return cfg
 }
 

@@ -55,7 +55,7 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 		Shard: id, ID: meta.RaftID(c.NodeID, group.Number()), Log: group, Init: first, FirstLevel: n.firstLevel(),
 		MaxTokens: c.MaxPending, MaxParked: c.MaxParked, MaxRemembered: c.MaxRemembered, MaxRecords: c.MaxRecords,
 		ApplyBacklog: c.ApplyBacklog, FastRefusals: c.Refusals == "fast", HashEvery: c.HashEvery, Unbatched: c.Unbatched,
-		MaxClockSkew: c.MaxClockSkew, MaxDowntime: c.MaxDowntime, AcceptClock: c.AcceptClock,
+		MaxClockSkew: c.MaxClockSkew, MaxDowntime: c.MaxDowntime, AcceptClock: c.AcceptClock, HotRPS: c.HotRPS,
 		ClocksAgree: func(ctx context.Context) error { return n.clocksAgree(ctx, group) },
 		Settings:    n.shardSettings,
 		Level:       func() uint16 { return n.members.Table().Level },

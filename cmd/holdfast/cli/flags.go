@@ -100,6 +100,7 @@ func (o *nodeOptions) logFlags(f *pflag.FlagSet) {
 // state instead (R1).
 func limitFlags(f *pflag.FlagSet, c *node.Config) {
 	f.IntVar(&c.MaxPending, "max-pending", c.MaxPending, "maximum pending requests per shard")
+	f.IntVar(&c.HotRPS, "hot-rps", c.HotRPS, "requests per second above which a SKU becomes hot; 0 disables detection")
 	f.IntVar(&c.MaxParked, "max-parked", c.MaxParked, "maximum orders per SKU waiting for units in flight")
 	f.IntVar(&c.MaxRemembered, "max-remembered", c.MaxRemembered, "maximum remembered refusals of retries per SKU")
 	f.IntVar(&c.MaxRecords, "max-records-per-caller", c.MaxRecords,
@@ -179,7 +180,7 @@ func checkSetting(f *pflag.Flag) error {
 		}
 		return checkChoice(f.Name, value)
 	}
-	zeroAllowed := f.Name == "memory-limit" || f.Name == "bootstrap-wait"
+	zeroAllowed := f.Name == "memory-limit" || f.Name == "bootstrap-wait" || f.Name == "hot-rps"
 	if strings.HasPrefix(value, "-") || !zeroAllowed && (value == "0" || value == "0s") {
 		return usagef("--%s must be positive", f.Name)
 	}

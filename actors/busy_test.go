@@ -1,0 +1,109 @@
+package actors
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"holdfast/stock"
+)
+
+func orders(sku, prefix string, n int) (reqs []stock.Request) {
+	for i := range n {
+		reqs = append(reqs, place(sku, "u", fmt.Sprint(prefix, i)))
+	}
+	return reqs
+}
+
+func TestOneSKUGetsHalfOfTheTokens(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
+		synctest.Test(t, func(t *testing.T) {
+			n := start(t, func(c *ReplicaConfig) { c.MaxTokens = 10 })
+			defer n.close()
+			for _, sku := range []string{"shoe", "hat", "cap"} {
+				n.must(spec(sku, 100, hot))
+			}
+			held := n.must(place("shoe", "u", "held")).Order.ID
+			release, _ := n.log.hold()
+			reqs := append(append(orders("shoe", "", 20), orders("hat", "", 4)...), orders("cap", "", 3)...)
+			answers := make(chan []stock.Outcome, 1)
+			go func() { answers <- n.gateway.DoAll(t.Context(), reqs) }()
+			synctest.Wait()
+			if out := n.do(&stock.Cancel{Order: held}); out.Code != stock.Overloaded || out.Detail.Bound != boundPendingPerSKU {
+				t.Errorf("cancel: %v %+v", out.Code, out.Detail)
+			}
+			freeze := n.begin(t.Context(), &stock.Freeze{SKU: "shoe", Frozen: true})
+			synctest.Wait()
+			release()
+			want(t, "freeze", <-freeze, stock.OK)
+			for i, out := range <-answers {
+				got, bound := out.Code.String(), "ok"
+				if out.Code == stock.Overloaded {
+					got = out.Detail.Bound
+				}
+				if i >= 5 && i < 20 {
+					bound = boundPendingPerSKU
+				} else if i >= 25 {
+					bound = boundPending
+				}
+				if got != bound {
+					t.Errorf("request %d: %s, want %s", i, got, bound)
+				}
+			}
+			if got, _ := reading(t, n.gateway.metrics.overloaded[boundPendingPerSKU]); got != 16 {
+				t.Errorf("%v rejections counted", got)
+			}
+		})
+	})
+}
+
+func TestHotSKUIsDetected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, func(c *ReplicaConfig) { c.HotRPS = 40 })
+		defer n.close()
+		n.must(spec("shoe", 1000, false))
+		hotAfter := func(requests int) bool {
+			advance(hotWindowMS * time.Millisecond)
+			n.gateway.DoAll(t.Context(), orders("shoe", fmt.Sprint(time.Now().UnixMilli(), "-"), requests))
+			synctest.Wait()
+			return n.replica.directory.find("shoe").pid.Load() != nil
+		}
+		for range 8 {
+			if hotAfter(10) {
+				t.Fatal("promoted at the threshold")
+			}
+		}
+		n.log.lose(1, stock.ErrNotExecuted)
+		if hotAfter(11) {
+			t.Fatal("promoted without a log entry")
+		}
+		advance(promotionTimeoutMS * time.Millisecond)
+		if !hotAfter(11) || !n.must(&stock.GetSKU{SKU: "shoe"}).SKU.Hot {
+			t.Fatal("not promoted above the threshold")
+		}
+		if !hotAfter(100) || !hotAfter(0) || n.log.count(t, isA[*stock.Update]) != 1 {
+			t.Error("the promotion was repeated or undone")
+		}
+		n.sameAsReplay()
+	})
+}
+
+func TestHotDetectionIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, func(c *ReplicaConfig) { c.HotRPS = 4 })
+		defer n.close()
+		var reqs []stock.Request
+		for i := range maxHotDetected + 10 {
+			n.must(spec(fmt.Sprint("sku", i), 10, i < 3))
+			reqs = append(reqs, orders(fmt.Sprint("sku", i), "", 2)...)
+		}
+		n.gateway.DoAll(t.Context(), reqs)
+		synctest.Wait()
+		hot, _ := reading(t, n.gateway.metrics.hot)
+		detected, _ := reading(t, n.gateway.metrics.detected)
+		if hot != maxHotDetected || detected != maxHotDetected-3 {
+			t.Errorf("%v hot SKUs, %v detected", hot, detected)
+		}
+	})
+}
