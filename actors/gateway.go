@@ -149,7 +149,7 @@ func (r *Replica) dispatch(group *requestGroup) {
 	}
 }
 
-// operatorTokens is the number of extra admission tokens for changes of a SKU.
+// operatorTokens is the number of extra admission tokens for changes of a SKU and for queue state.
 const operatorTokens = 64
 
 // changesSKU reports whether r is an operator's change, which must succeed even under overload.
@@ -187,7 +187,8 @@ func (r *Replica) acquirePerSKU(requests []pending) (remaining int) {
 // acquire takes up to n admission tokens for a batch that starts with first.
 func (r *Replica) acquire(n int, first stock.Request) int {
 	limit := r.cfg.MaxTokens
-	if changesSKU(first) {
+	// A node issues no tickets without an answer to its SyncQueue.
+	if _, sync := first.(*stock.SyncQueue); sync || changesSKU(first) {
 		limit += operatorTokens
 	}
 	return take(&r.tokens, n, limit)

@@ -124,6 +124,7 @@ func (s *shardActor) attachLedger(ctx actor.Context, m *returnedLedger) {
 	}
 	s.book.Attach(handler.ledger)
 	s.handlers[number] = handler
+	s.watchQueue(handler.ledger)
 	if handler.ledger.Hot() {
 		s.promote(ctx, handler)
 	}
@@ -227,6 +228,9 @@ func (h *hotActor) handleBatch(ctx actor.Context, b *messageBatch) {
 	} else {
 		h.handler.admitAll(b.requests, clock)
 		at, ok := h.handler.expire()
+		if next, serving := h.handler.serveQueue(clock); serving && (!ok || next < at) {
+			at, ok = next, true
+		}
 		h.alarm.set(&h.r.clock, at, ok, h.box)
 	}
 	h.r.flushOutput(&h.output)

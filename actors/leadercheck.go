@@ -39,7 +39,9 @@ func (b *outputBuffer) reply(p *pending, out stock.Outcome, term uint64) {
 	}
 }
 
-func dependsOnState(c stock.Code) bool { return c < stock.Overloaded }
+func dependsOnState(c stock.Code) bool {
+	return c < stock.Overloaded || c > stock.Internal && c != stock.RateLimited
+}
 
 // isRetry reports whether another copy of the request may be in flight (rule R4).
 func (p *pending) isRetry() bool {

@@ -20,6 +20,7 @@ type metrics struct {
 	parked, hot, broken, unconfirmed                          prometheus.Gauge
 	detected, promotions, demotions, full, voided, applyWaits prometheus.Counter
 	fast, clocks, faults, lost, hashMarks, disagreements      prometheus.Counter
+	activated                                                 prometheus.Counter
 	commit, entryCommands, entryBytes, checkSeconds, lag      prometheus.Histogram
 }
 
@@ -93,6 +94,9 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		checkSeconds:  histogram("check_seconds", "Duration of a leadership check.", exponential(50e-6, 2, 16)),
 		lag: histogram("release_lag_seconds", "Time from the deadline of the oldest due hold to its release.",
 			[]float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 60}),
+		activated: f.NewCounter(prometheus.CounterOpts{
+			Name: "holdfast_queue_activated_total", Help: "Estimated tickets activated by this node as leader.",
+		}),
 		overloaded: make(map[string]prometheus.Counter),
 	}
 	outcomes := counters("outcomes_total", "Outcomes by source (admission or apply) and code.", "from", "code")
@@ -152,6 +156,9 @@ func (r *Replica) count(o stock.Transitions, term, index uint64) {
 			r.metrics.orders[e].Add(float64(n))
 		}
 	}
+	if o.Activated > 0 {
+		r.metrics.activated.Add(float64(o.Activated))
+	}
 	if o.Expired > 0 {
 		r.metrics.lag.Observe(float64(max(0, r.clock.now()-o.FirstDue)) / 1000)
 	}
@@ -165,20 +172,22 @@ func shardDesc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	descPending = shardDesc("pending_requests", "Requests that hold an admission token (max-pending).")
-	descQueued  = shardDesc("proposer_queue_commands", "Admitted commands waiting to be proposed.")
-	descMailbox = shardDesc("mailbox_messages", "Messages in the shard actor's mailbox, by queue.", "lane")
-	descBacklog = shardDesc("apply_backlog_entries", "Committed entries waiting to be applied (apply-backlog).")
-	descApplied = shardDesc("applied_index", "Last log index that all actors have applied.")
-	descTerm    = shardDesc("open_term", "Raft term for which admission is open; 0 while closed.")
-	descClock   = shardDesc("clock_ahead_seconds", "Log time minus wall clock, on the leader (max-clock-skew).")
-	descHash    = shardDesc("hash_index", "Log index of the newest recorded state hash; 0 for none.")
+	descPending   = shardDesc("pending_requests", "Requests that hold an admission token (max-pending).")
+	descQueued    = shardDesc("proposer_queue_commands", "Admitted commands waiting to be proposed.")
+	descMailbox   = shardDesc("mailbox_messages", "Messages in the shard actor's mailbox, by queue.", "lane")
+	descBacklog   = shardDesc("apply_backlog_entries", "Committed entries waiting to be applied (apply-backlog).")
+	descApplied   = shardDesc("applied_index", "Last log index that all actors have applied.")
+	descTerm      = shardDesc("open_term", "Raft term for which admission is open; 0 while closed.")
+	descClock     = shardDesc("clock_ahead_seconds", "Log time minus wall clock, on the leader (max-clock-skew).")
+	descHash      = shardDesc("hash_index", "Log index of the newest recorded state hash; 0 for none.")
+	descIdleStock = prometheus.NewDesc("holdfast_queue_idle_stock_seconds",
+		"Longest time without a sale of a SKU with available units and waiting users.", []string{"shard"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descPending, descQueued, descMailbox, descBacklog, descApplied, descTerm, descClock, descHash,
+		descPending, descQueued, descMailbox, descBacklog, descApplied, descTerm, descClock, descHash, descIdleStock,
 	} {
 		ch <- d
 	}
@@ -209,5 +218,6 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descTerm, float64(r.Term()))
 		gauge(descClock, float64(aheadMS)/1000)
 		gauge(descHash, float64(hashIndex))
+		gauge(descIdleStock, r.idleStockSeconds())
 	}
 }

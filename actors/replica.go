@@ -47,6 +47,7 @@ type Replica struct {
 	expiredAt atomic.Uint64 // last entry that expired a hold
 	flushed   atomic.Uint64 // the local sink has all rows up to this index
 	broken    sync.Map      // numbers of the SKUs that were reported as broken
+	idleStock sync.Map      // SKU number -> stock.Time; see stock.Admission.IdleStockSince
 
 	settings        atomic.Pointer[stock.Settings]
 	evictable       atomic.Pointer[evictionBound]
@@ -148,7 +149,7 @@ func (g *Gateway) startReplica(cfg ReplicaConfig) *Replica {
 	shard := &shardActor{
 		r: r, box: r.shardBox, book: stock.NewBook(),
 		handlers: make(map[uint32]*skuHandler), hot: make(map[uint32]*hotSKU),
-		promoting: make(map[uint32]stock.Time),
+		promoting: make(map[uint32]stock.Time), queues: make(map[uint32]string),
 	}
 	shard.book.SetJournalLimit(cfg.maxJournalRows)
 	guardian := actor.WithGuardian(stopper{r})

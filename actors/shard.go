@@ -27,6 +27,9 @@ type shardActor struct {
 	hot      map[uint32]*hotSKU     // SKUs with their own actor
 	// promoting holds the deadlines of the automatic promotions in flight, by SKU number.
 	promoting map[uint32]stock.Time
+	// queues names the cold SKUs with a queue, by number. serveAt is their next evaluation.
+	queues  map[uint32]string
+	serveAt stock.Time
 	// touched and filled are the cold and hot SKUs that the current entry affects.
 	touched []*skuHandler
 	filled  []*hotSKU
@@ -161,13 +164,14 @@ func (s *shardActor) replyTouched() {
 	for i, handler := range s.touched {
 		s.touched[i], handler.touched = nil, false
 		handler.publishAndReply()
+		s.watchQueue(handler.ledger)
 		s.dropIdle(handler)
 	}
 	s.touched = s.touched[:0]
 }
 
 func (s *shardActor) dropIdle(handler *skuHandler) {
-	if len(s.handlers) > maxIdleHandlers && handler.admission.Idle() {
+	if len(s.handlers) > maxIdleHandlers && handler.admission.Idle() && s.queues[handler.ledger.Number()] == "" {
 		delete(s.handlers, handler.ledger.Number())
 	}
 }

@@ -25,6 +25,7 @@ type skuHandler struct {
 	// requests counts the requests of a cold SKU in the window that ends at windowEnd.
 	requests  int32
 	windowEnd stock.Time
+	queue     queueTimer
 	// output belongs to the owning actor.
 	output *outputBuffer
 }
@@ -156,8 +157,11 @@ func (h *skuHandler) prefetch(prefetcher *stock.Prefetcher, items []item) {
 
 // addReply buffers an outcome until publishAndReply.
 func (h *skuHandler) addReply(it item, out stock.Outcome) {
-	if _, ok := it.cmd.(*stock.Expire); ok {
+	switch it.cmd.(type) {
+	case *stock.Expire:
 		h.expiring = false
+	case *stock.AdvanceQueue:
+		h.queue.advancing = false
 	}
 	if it.p != nil {
 		h.replies = append(h.replies, reply{it.p, out})
@@ -245,12 +249,14 @@ func (h *skuHandler) failed(m *failed) {
 
 func (h *skuHandler) open(term uint64) {
 	h.term, h.expiring, h.retryAt = term, false, 0
+	h.queue.next, h.queue.advancing = 0, false
 	h.publish()
 }
 
 // close rejects the parked requests. The proposer resolves proposed requests (rules R11, R14).
 func (h *skuHandler) close() {
 	h.term = 0
+	h.reportIdleStock(0)
 	for _, f := range h.admission.Clear() {
 		h.r.metrics.parked.Dec()
 		p := f.Owner.(*pending)

@@ -34,6 +34,7 @@ func (s *shardActor) open(ctx actor.Context, term uint64) {
 	s.opening, s.awaitingClocks, s.term = 0, 0, term
 	s.r.beforeFirstTerm.CompareAndSwap(nil, &logHistory{flushMark: s.book.Flushed(), index: s.book.Index()})
 	s.book.ResetDue()
+	s.book.Each(s.watchQueue)
 	for _, handler := range s.handlers {
 		handler.open(term)
 	}
@@ -66,6 +67,7 @@ func (s *shardActor) close(ctx actor.Context, m *termClosed) {
 	s.term = 0
 	s.sweeper.stop()
 	clear(s.promoting)
+	clear(s.queues)
 	for _, handler := range s.handlers {
 		handler.close()
 	}
@@ -77,7 +79,8 @@ func (s *shardActor) close(ctx actor.Context, m *termClosed) {
 // expiryRetryMS delays the retry of a lost Expire, to avoid a busy loop while Raft rejects it.
 const expiryRetryMS = 10
 
-// expire proposes the release of due holds of cold SKUs (rule R3) and sets the next alarm.
+// expire proposes the release of due holds of cold SKUs (rule R3) and the due steps of their
+// queues. It sets the next alarm.
 func (s *shardActor) expire() {
 	if s.term == 0 {
 		s.alarm.stop()
@@ -94,6 +97,9 @@ func (s *shardActor) expire() {
 	at, ok := s.book.NextDue()
 	if s.retryExpiryAt != 0 && (!ok || s.retryExpiryAt < at) {
 		at, ok = s.retryExpiryAt, true
+	}
+	if next, serving := s.serveQueues(now); serving && (!ok || next < at) {
+		at, ok = next, true
 	}
 	s.alarm.set(&s.r.clock, at, ok, s.box)
 }

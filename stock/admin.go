@@ -59,7 +59,10 @@ func differsSpec(a, b *Spec) []string {
 		comparison{"closes_at", a.ClosesAt == b.ClosesAt},
 		comparison{"hot", a.Hot == b.Hot},
 		comparison{"max_hold_ms", a.MaxHoldMS == b.MaxHoldMS || a.MaxHold() == b.MaxHold()},
-		comparison{"late_payment_ms", a.LatePaymentMS == b.LatePaymentMS})
+		comparison{"late_payment_ms", a.LatePaymentMS == b.LatePaymentMS},
+		comparison{"queue", a.Queue == b.Queue},
+		comparison{"think_ms", a.ThinkMS == b.ThinkMS},
+		comparison{"max_unpaid", a.MaxUnpaid == b.MaxUnpaid})
 }
 
 func (l *Ledger) update(p *Patch) Outcome {
@@ -75,6 +78,9 @@ func (l *Ledger) update(p *Patch) Outcome {
 	set(&next.Hot, p.Hot)
 	set(&next.MaxHoldMS, p.MaxHoldMS)
 	set(&next.LatePaymentMS, p.LatePaymentMS)
+	set(&next.Queue, p.Queue)
+	set(&next.ThinkMS, p.ThinkMS)
+	set(&next.MaxUnpaid, p.MaxUnpaid)
 	if field, reason := next.Check(); field != "" {
 		return invalid(field, reason)
 	}
@@ -82,7 +88,9 @@ func (l *Ledger) update(p *Patch) Outcome {
 		return invalid("late_payment_ms", lateRange)
 	}
 	l.keepCreation()
+	before := l.spec
 	l.spec = next
+	l.switchFeatures(&before)
 	l.touch()
 	return Outcome{Code: OK, SKU: l.View()}
 }

@@ -25,6 +25,8 @@ type Admission struct {
 	MaxRecords int
 	// MemoryShort lowers MaxRecords to zero.
 	MemoryShort bool
+	// queue is nil until the SKU has a queue; see leadQueue.
+	queue *queueLeader
 }
 
 // DefaultMaxParked is the default limit of parked orders per SKU.
@@ -90,6 +92,8 @@ func (a *Admission) Admit(l *Ledger, clock Time, f *Flight) (Action, Outcome) {
 		return Reply, l.Read(q)
 	case *GetOrder, *GetSKU:
 		return Reply, l.Read(q)
+	case *SyncQueue:
+		return Reply, a.syncQueue(l, clock, q)
 	case Command:
 		return a.admitOther(l, clock, f, q)
 	}
@@ -144,11 +148,16 @@ func (a *Admission) admitPlace(l *Ledger, clock Time, f *Flight, behind bool) (A
 		return Propose, Outcome{}
 	case out.Code != 0:
 		return Reply, out
+	case l.spec.Queue && a.leadQueue(l, clock).retriesTooSoon(c.User, clock):
+		return Reply, refuse(RateLimited)
 	}
 	used := l.used(c.User)
 	if code := l.checkCapacity(c, used, inFlight{}); code != 0 {
 		if due, ok := l.NextDue(); ok && due <= clock && code != InvalidValue {
 			return Park, Outcome{}
+		}
+		if l.spec.Queue {
+			a.queue.noteRefusal(c.User, code, clock)
 		}
 		return Reply, l.explain(code, c.User)
 	}

@@ -101,6 +101,10 @@ func (b *Book) Owner(r any) Owner {
 		return b.ownerOfSKU(r.SKU)
 	case *GetOutcome:
 		return b.ownerOfSKU(r.SKU)
+	case *AdvanceQueue:
+		return b.ownerOfSKU(r.SKU)
+	case *SyncQueue:
+		return b.ownerOfSKU(r.SKU)
 	case *GetSKU:
 		return b.ownerOfSKU(r.SKU)
 	}
@@ -277,6 +281,7 @@ func (b *Book) create(at Position, c *Create) Outcome {
 	}
 	l := newLedger(c.Spec, uint32(len(b.slots)+1), b.epoch, b.settings, b.journal)
 	l.level, l.now, l.index = b.level, at.Now, at.Index
+	l.switchFeatures(&Spec{})
 	l.touch()
 	b.slots = append(b.slots, nil)
 	b.insert(l)
@@ -367,12 +372,17 @@ const NeedsUpgrade = "is not available until all nodes are upgraded"
 // RefuseBelowLevel refuses a command that older nodes could not decode. Such a command must be
 // neither proposed nor forwarded.
 func RefuseBelowLevel(request any, level uint16) (out Outcome, refused bool) {
+	field := ""
 	if level < LevelPayments {
-		if field := paymentsField(request); field != "" {
-			return invalid(field, NeedsUpgrade), true
-		}
+		field = paymentsField(request)
 	}
-	return out, false
+	if level < LevelQueue && field == "" {
+		field = queueField(request)
+	}
+	if field == "" {
+		return out, false
+	}
+	return invalid(field, NeedsUpgrade), true
 }
 
 // paymentsField returns the API name of a field that needs LevelPayments, or "".

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
+	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
 )
@@ -83,11 +84,18 @@ func (c *Codec) Array(n int) { c.Check(c.Len(n, n) == n, "wrong array length") }
 
 // Grown codes the header of an array that has n elements, or added more if long is true. It returns
 // the form in use; a decoder ignores long. The caller rejects a long form that adds only zeros.
-func (c *Codec) Grown(n, added int, long bool) bool {
-	got := c.Len(n+added*int(bit(long)), n+added)
-	c.Check(got == n || got == n+added, "wrong array length")
-	return got == n+added
+func (c *Codec) Grown(n, added int, long bool) bool { return c.form(int(bit(long)), n, n+added) == 1 }
+
+// form is Grown for several levels. It codes the header of an array of lengths[i] elements and
+// returns i.
+func (c *Codec) form(i int, lengths ...int) int {
+	i = slices.Index(lengths, c.Len(lengths[i], lengths[len(lengths)-1]))
+	c.Check(i >= 0, "wrong array length")
+	return max(i, 0)
 }
+
+// shortestForm returns the argument for form, given which of two added levels a value uses.
+func shortestForm(first, second bool) int { return int(max(bit(first), 2*bit(second))) }
 
 // Len codes the header of an array of at most limit elements and returns the length. A decoder
 // ignores n, and never returns more than the number of unread bytes.
@@ -168,6 +176,14 @@ func (c *Codec) Int(v *int64) {
 		*v = c.readNegative(1 << (code - mpInt8))
 	default:
 		*v = int64(c.readUint(code, math.MaxInt64))
+	}
+}
+
+func (c *Codec) int32(v *int32) {
+	n := int64(*v)
+	if c.Int(&n); c.decoding {
+		*v = int32(n)
+		c.Check(int64(*v) == n, "integer out of range")
 	}
 }
 

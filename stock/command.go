@@ -29,10 +29,13 @@ const (
 	KindHashMark   Kind = 26
 	KindRaiseEpoch Kind = 27
 
+	KindAdvanceQueue Kind = 28
+
 	// Queries travel between nodes but never enter the log.
 	kindGetOrder   Kind = 101
 	kindGetOutcome Kind = 102
 	kindGetSKU     Kind = 103
+	kindSyncQueue  Kind = 104
 )
 
 // Position is where in the log a command is applied.
@@ -82,6 +85,8 @@ type Place struct {
 	ClientRef string
 	// HoldTTLMS replaces Spec.HoldTTLMS for this order, unless it is 0.
 	HoldTTLMS int64
+	// Ticket is nil unless the entry node verified a ticket for this SKU and user.
+	Ticket *Ticket
 }
 
 // Confirm records the payment of an order.

@@ -12,6 +12,8 @@
 //
 // Later, [Book.Changes] feeds changed rows to storage and [Book.Cut] takes snapshots.
 //
+// A SKU may have a waiting room: see queue.go.
+//
 // After every command, for every SKU:
 //
 //   - stock == available + held + sold, and none is negative. A violation marks the SKU broken.

@@ -15,17 +15,7 @@ import (
 func (c *Codec) message(m any) {
 	switch m := m.(type) {
 	case *Place:
-		const longHeader = mpFixArray | 10
-		long := m.HoldTTLMS != 0 || c.off < len(c.in) && c.in[c.off] == longHeader
-		c.keyed(KindPlace, &m.Meta, 4+byte(bit(long)))
-		c.Text(&m.SKU, MaxNameBytes)
-		c.Text(&m.User, MaxNameBytes)
-		c.Int(&m.Qty)
-		c.Text(&m.ClientRef, MaxClientRefBytes)
-		if long {
-			c.Int(&m.HoldTTLMS)
-			c.Check(m.HoldTTLMS != 0, needlessLongForm)
-		}
+		c.place(m)
 	case *Pay:
 		c.keyed(KindPay, &m.Meta, 2)
 		c.orderID(&m.Order)
@@ -69,12 +59,35 @@ func (c *Codec) message(m any) {
 	case *GetSKU:
 		c.kind(kindGetSKU, 1)
 		c.Text(&m.SKU, MaxNameBytes)
+	case *SyncQueue:
+		c.syncQueue(m)
 	case *Init, *OpenTerm, *Create, *Update, *Adjust, *Freeze, *SetSettings,
-		*FlushMark, *FlushSpan, *RaiseLevel, *HashMark, *RaiseEpoch:
+		*FlushMark, *FlushSpan, *RaiseLevel, *HashMark, *RaiseEpoch, *AdvanceQueue:
 		c.admin(m.(Command))
 	default:
 		c.stop(fmt.Errorf("%w: %T", ErrUnknownCommand, m))
 	}
+}
+
+func (c *Codec) place(m *Place) {
+	const shortHeader = mpFixArray | 9
+	form := shortestForm(m.HoldTTLMS != 0, m.Ticket != nil)
+	if c.off < len(c.in) && c.in[c.off]-shortHeader <= 2 {
+		form = int(c.in[c.off] - shortHeader)
+	}
+	c.keyed(KindPlace, &m.Meta, 4+byte(form))
+	c.Text(&m.SKU, MaxNameBytes)
+	c.Text(&m.User, MaxNameBytes)
+	c.Int(&m.Qty)
+	c.Text(&m.ClientRef, MaxClientRefBytes)
+	if form == 0 {
+		return
+	}
+	c.Int(&m.HoldTTLMS)
+	if form == 2 && present(c, &m.Ticket) {
+		c.ticket(m.Ticket)
+	}
+	c.Check(form == shortestForm(m.HoldTTLMS != 0, m.Ticket != nil), needlessLongForm)
 }
 
 const needlessLongForm = "long form without its fields"
@@ -130,6 +143,8 @@ func withinLimits(c Command) bool {
 	case *Adjust:
 		return len(c.SKU) <= MaxNameBytes && len(c.Reason) <= MaxReasonBytes
 	case *Freeze:
+		return len(c.SKU) <= MaxNameBytes
+	case *AdvanceQueue:
 		return len(c.SKU) <= MaxNameBytes
 	case *HashMark:
 		return c.valid()
@@ -203,6 +218,8 @@ var constructors = [math.MaxUint8 + 1]func() any{
 	KindRaiseLevel:   construct[RaiseLevel],
 	KindHashMark:     construct[HashMark],
 	KindRaiseEpoch:   construct[RaiseEpoch],
+	KindAdvanceQueue: construct[AdvanceQueue],
+	kindSyncQueue:    construct[SyncQueue],
 	kindGetOrder:     construct[GetOrder],
 	kindGetOutcome:   construct[GetOutcome],
 	kindGetSKU:       construct[GetSKU],
@@ -243,7 +260,7 @@ func AppendRequest(b []byte, r Request) ([]byte, error) {
 
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
-	long := c.Grown(5, 1, o.Refund != nil)
+	form := c.form(shortestForm(o.Refund != nil, o.Queue != nil), 5, 6, 7)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1
@@ -259,10 +276,13 @@ func (c *Codec) Outcome(o *Outcome) {
 	if present(c, &o.Detail) {
 		c.detail(o.Detail)
 	}
-	if long && present(c, &o.Refund) {
+	if form >= 1 && present(c, &o.Refund) {
 		c.refund(o.Refund)
 	}
-	c.Check(long == (o.Refund != nil), needlessLongForm)
+	if form == 2 && present(c, &o.Queue) {
+		c.queueState(o.Queue)
+	}
+	c.Check(form == shortestForm(o.Refund != nil, o.Queue != nil), needlessLongForm)
 }
 
 func (c *Codec) refund(f *Refund) {
@@ -305,8 +325,12 @@ func (c *Codec) order(o *Order) {
 	Uint(c, &o.Version, math.MaxUint64)
 }
 
+func (s *Spec) form() int {
+	return shortestForm(s.MaxHoldMS|s.LatePaymentMS != 0, s.Queue || s.ThinkMS|s.MaxUnpaid != 0)
+}
+
 func (c *Codec) sku(s *SKU) {
-	long := c.Grown(16, 2, s.MaxHoldMS|s.LatePaymentMS != 0)
+	form := c.form(s.form(), 16, 18, 21)
 	c.Text(&s.SKU, MaxNameBytes)
 	c.Int(&s.Stock)
 	Uint(c, &s.Mode, math.MaxUint8)
@@ -323,17 +347,22 @@ func (c *Codec) sku(s *SKU) {
 	c.Bool(&s.Frozen)
 	c.Bool(&s.Broken)
 	Uint(c, &s.Version, math.MaxUint64)
-	if long {
+	if form >= 1 {
 		c.Int(&s.MaxHoldMS)
 		c.Int(&s.LatePaymentMS)
-		c.Check(s.MaxHoldMS|s.LatePaymentMS != 0, needlessLongForm)
 	}
+	if form == 2 {
+		c.int32(&s.MaxUnpaid)
+		c.Bool(&s.Queue)
+		c.int32(&s.ThinkMS)
+	}
+	c.Check(form == s.form(), needlessLongForm)
 }
 
 const maxDiffers = 32
 
 func (c *Codec) detail(d *Detail) {
-	c.Array(16)
+	long := c.Grown(16, 1, d.Ahead != 0)
 	c.Time(&d.OpensAt)
 	c.Time(&d.ClosesAt)
 	c.Int(&d.MaxQty)
@@ -352,6 +381,10 @@ func (c *Codec) detail(d *Detail) {
 	c.Text(&d.Field, MaxNameBytes)
 	c.Text(&d.Reason, MaxReasonBytes)
 	c.Text(&d.Bound, MaxNameBytes)
+	if long {
+		c.Int(&d.Ahead)
+		c.Check(d.Ahead != 0, needlessLongForm)
+	}
 }
 
 func (c *Codec) row(r *row) {

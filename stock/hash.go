@@ -66,6 +66,10 @@ func (h *ledgerHead) hash(callers []string, of listHashes) uint64 {
 	d.words(uint64(len(callers)))
 	d.texts(callers...)
 	d.added(int64(h.Refunds), int64(h.MaybeSold))
+	d.added(int64(h.UnpaidAfter))
+	if h.Queue != nil {
+		d.queue(h.Queue)
+	}
 	return uint64(d)
 }
 
@@ -187,6 +191,7 @@ func (d *digest) spec(s *Spec) {
 	d.ints(s.Stock, int64(s.Mode), s.HoldTTLMS, s.LimitPerUser, s.MaxQty, int64(s.OpensAt), int64(s.ClosesAt))
 	d.words(bit(s.Hot))
 	d.added(s.MaxHoldMS, s.LatePaymentMS)
+	d.added(int64(s.MaxUnpaid), int64(bit(s.Queue)), int64(s.ThinkMS))
 }
 
 func (d *digest) settings(s *Settings) {
@@ -206,6 +211,7 @@ func (d *digest) detail(x *Detail) {
 	d.texts(x.FirstPaymentID, x.Field, x.Reason, x.Bound)
 	d.words(uint64(len(x.Differs)))
 	d.texts(x.Differs...)
+	d.added(x.Ahead)
 }
 
 func (d *digest) outcome(o *Outcome) {

@@ -29,7 +29,7 @@ func populate(v reflect.Value) {
 		v.SetString("text")
 	case reflect.Bool:
 		v.SetBool(true)
-	case reflect.Int64:
+	case reflect.Int64, reflect.Int32:
 		v.SetInt(5)
 	default:
 		v.SetUint(5)
@@ -68,7 +68,7 @@ func flips(v reflect.Value, name string, changed func(name string)) {
 		v.SetBool(false)
 		changed(name)
 		v.SetBool(true)
-	case reflect.Int64:
+	case reflect.Int64, reflect.Int32:
 		v.SetInt(4)
 		changed(name)
 		v.SetInt(5)

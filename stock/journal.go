@@ -259,6 +259,8 @@ type Transitions struct {
 	Accepted, Confirmed, Cancelled, Expired, Returned int64
 	// EvictedEarly counts sold orders that left memory before the end of their retention.
 	RefundsDue, EvictedEarly int64
+	// Activated counts the queue tickets that became active.
+	Activated int64
 	// FirstDue is the earliest deadline of the expired orders, or 0.
 	FirstDue Time
 }

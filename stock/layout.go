@@ -2,41 +2,48 @@ package stock
 
 import (
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
+	"strconv"
 
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Layout encodes a struct that gained fields at a feature level, for the msgpack library. The
-// fields with the tag "level" come last, and are omitted while all of them are zero. So a value
-// that does not use them keeps the bytes that older nodes write and read (R1).
+// Layout encodes a struct that gained fields at feature levels, for the msgpack library. The fields
+// with the tag "level" come last, sorted by level. The last levels are omitted while all their
+// fields are zero. So a value that does not use them keeps the bytes that older nodes write and read
+// (R1).
 type Layout struct {
-	fields [][]int // index paths, with embedded structs flattened
-	old    int     // number of fields without the tag
+	fields  [][]int // index paths, with embedded structs flattened
+	lengths []int   // number of fields up to each level, ascending
 }
 
 // LayoutOf returns the layout of a struct type.
-func LayoutOf[T any]() Layout {
-	var old, added [][]int
+func LayoutOf[T any]() (l Layout) {
+	byLevel := make(map[int][][]int)
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[T]()) {
-		switch {
-		case f.Anonymous:
-		case f.Tag.Get("level") != "":
-			added = append(added, f.Index)
-		default:
-			old = append(old, f.Index)
+		if !f.Anonymous {
+			level, _ := strconv.Atoi(f.Tag.Get("level")) // 0 without the tag
+			byLevel[level] = append(byLevel[level], f.Index)
 		}
 	}
-	return Layout{slices.Concat(old, added), len(old)}
+	for _, level := range slices.Sorted(maps.Keys(byLevel)) {
+		l.fields = append(l.fields, byLevel[level]...)
+		l.lengths = append(l.lengths, len(l.fields))
+	}
+	return l
 }
 
 // Encode writes a struct as an array.
 func (l *Layout) Encode(e *msgpack.Encoder, value any) error {
-	v, fields := reflect.ValueOf(value), l.fields
-	if !slices.ContainsFunc(fields[l.old:], func(f []int) bool { return !v.FieldByIndex(f).IsZero() }) {
-		fields = fields[:l.old]
+	v := reflect.ValueOf(value)
+	used := len(l.fields)
+	for used > l.lengths[0] && v.FieldByIndex(l.fields[used-1]).IsZero() {
+		used--
 	}
+	form, _ := slices.BinarySearch(l.lengths, used)
+	fields := l.fields[:l.lengths[form]]
 	err := e.EncodeArrayLen(len(fields))
 	for i := 0; i < len(fields) && err == nil; i++ {
 		// Most fields are integers, for which the library's lookup by type would be the main cost.
@@ -52,11 +59,11 @@ func (l *Layout) Encode(e *msgpack.Encoder, value any) error {
 	return err
 }
 
-// Decode reads the short or the long form into a pointer to a zero struct.
+// Decode reads the form of any level into a pointer to a zero struct.
 func (l *Layout) Decode(d *msgpack.Decoder, pointer any) error {
 	n, err := d.DecodeArrayLen()
-	if err == nil && n != l.old && n != len(l.fields) {
-		err = fmt.Errorf("%d fields, want %d or %d", n, l.old, len(l.fields))
+	if err == nil && !slices.Contains(l.lengths, n) {
+		err = fmt.Errorf("%d fields, want one of %v", n, l.lengths)
 	}
 	v := reflect.ValueOf(pointer).Elem()
 	for i := 0; i < n && err == nil; i++ {
@@ -77,6 +84,7 @@ var (
 	patchLayout    = LayoutOf[Patch]()
 	settingsLayout = LayoutOf[Settings]()
 	spanLayout     = LayoutOf[FlushSpan]()
+	detailLayout   = LayoutOf[Detail]()
 	headLayout     = LayoutOf[ledgerHead]()
 )
 
@@ -86,6 +94,7 @@ func (s SKU) EncodeMsgpack(e *msgpack.Encoder) error        { return skuLayout.E
 func (p Patch) EncodeMsgpack(e *msgpack.Encoder) error      { return patchLayout.Encode(e, p) }
 func (s Settings) EncodeMsgpack(e *msgpack.Encoder) error   { return settingsLayout.Encode(e, s) }
 func (c FlushSpan) EncodeMsgpack(e *msgpack.Encoder) error  { return spanLayout.Encode(e, c) }
+func (x Detail) EncodeMsgpack(e *msgpack.Encoder) error     { return detailLayout.Encode(e, x) }
 func (h ledgerHead) EncodeMsgpack(e *msgpack.Encoder) error { return headLayout.Encode(e, h) }
 
 // DecodeMsgpack implements msgpack.CustomDecoder.
@@ -94,4 +103,5 @@ func (s *SKU) DecodeMsgpack(d *msgpack.Decoder) error        { return skuLayout.
 func (p *Patch) DecodeMsgpack(d *msgpack.Decoder) error      { return patchLayout.Decode(d, p) }
 func (s *Settings) DecodeMsgpack(d *msgpack.Decoder) error   { return settingsLayout.Decode(d, s) }
 func (c *FlushSpan) DecodeMsgpack(d *msgpack.Decoder) error  { return spanLayout.Decode(d, c) }
+func (x *Detail) DecodeMsgpack(d *msgpack.Decoder) error     { return detailLayout.Decode(d, x) }
 func (h *ledgerHead) DecodeMsgpack(d *msgpack.Decoder) error { return headLayout.Decode(d, h) }

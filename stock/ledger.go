@@ -87,6 +87,11 @@ type tables struct {
 	// maybeSold is the highest counter of an order that may have been sold and is not in memory.
 	// It is 0 below LevelPayments.
 	maybeSold uint64
+	// queue is nil unless Spec.Queue is set.
+	queue *queueRecord
+	// unpaidAfter is the last counter before Spec.MaxUnpaid was turned on. Only later orders count, so
+	// turning it on scans no rows.
+	unpaidAfter uint64
 
 	// The remaining fields are derived from the tables above.
 	keys        index                // (caller, key) -> counter
@@ -98,6 +103,7 @@ type tables struct {
 	uses        []callerUse         // by caller
 	refundsOf   map[uint64][]uint64 // counter -> ascending positions in refunds
 	liveRefunds int64
+	unpaid      map[uint32]int32 // user number -> open and held orders, for Spec.MaxUnpaid
 	// due sorts pending orders by deadline. sales sorts confirmed and returned orders by last
 	// change, and settled the other rows. All may hold stale entries; see compactQueues.
 	due, sales, settled deadlineQueue
@@ -122,7 +128,8 @@ func (l *Ledger) allocTables() {
 }
 
 func (l *Ledger) releaseEmptyTables() {
-	if l.rows.len() == 0 && l.users.len() == 0 && l.returns.len() == 0 && len(l.adjusts) == 0 && len(l.callers) == 0 {
+	if l.rows.len() == 0 && l.users.len() == 0 && l.returns.len() == 0 && len(l.adjusts) == 0 && len(l.callers) == 0 &&
+		l.queue == nil {
 		l.tables = noTables
 	}
 }

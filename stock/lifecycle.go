@@ -251,6 +251,9 @@ func (l *Ledger) release(r *row, s State, ended Time) {
 	l.free(r, r.qty)
 	r.state, r.ended = s, ended
 	l.waiting--
+	if l.queue != nil {
+		l.queue.Released++
+	}
 }
 
 // free returns units of a pending order to the stock and to the user's limit.

@@ -18,6 +18,8 @@ type Outcome struct {
 	Detail *Detail
 	// Refund is set by Pay and MarkRefunded. No remembered outcome has a refund.
 	Refund *Refund `msgpack:"-" level:"4"`
+	// Queue is set by SyncQueue.
+	Queue *QueueState `msgpack:"-" level:"5"`
 }
 
 // Detail explains a refusal. Each Code documents the fields it sets.
@@ -35,6 +37,7 @@ type Detail struct {
 	Differs           []string
 	Field, Reason     string
 	Bound             string
+	Ahead             int64 `level:"5"`
 }
 
 func invalid(field, reason string) Outcome {
@@ -123,8 +126,17 @@ const (
 	// RefundNotFound: no refund is recorded for the payment.
 	RefundNotFound
 
+	// TicketRequired: the SKU has a queue, and the order has no ticket for it.
+	TicketRequired
+	// TicketNotActive: about Detail.Ahead users wait in front of the ticket.
+	TicketNotActive
+	// TooManyUnpaid: the user has Detail.Used unpaid orders, and Detail.Limit are allowed.
+	TooManyUnpaid
+	// RateLimited: the user repeated a request too soon; not executed.
+	RateLimited
+
 	// MaxCode is the highest code.
-	MaxCode = RefundNotFound
+	MaxCode = RateLimited
 )
 
 var codeNames = [...]string{
@@ -138,6 +150,8 @@ var codeNames = [...]string{
 	Overloaded: "overloaded", NoLeader: "no_leader", Draining: "draining", DeadlineExceeded: "deadline_exceeded",
 	OutcomeUnknown: "outcome_unknown", Internal: "internal",
 	HoldAboveMax: "hold_above_max", RefundNotFound: "refund_not_found",
+	TicketRequired: "ticket_required", TicketNotActive: "ticket_not_active", TooManyUnpaid: "too_many_unpaid",
+	RateLimited: "rate_limited",
 }
 
 // String returns the code's name in the API.

@@ -82,6 +82,8 @@ func (l *Ledger) checkSale(c *Place, now Time) Outcome {
 		return refuseWith(NotStarted, Detail{OpensAt: l.spec.OpensAt})
 	case l.spec.ClosesAt != 0 && now >= l.spec.ClosesAt:
 		return refuseWith(Ended, Detail{ClosesAt: l.spec.ClosesAt})
+	case l.spec.Queue && !l.queue.Queue.admits(c.Ticket):
+		return l.queue.Queue.refuseTicket(c.Ticket)
 	case c.Qty > l.spec.MaxQty:
 		return refuseWith(QtyAboveMax, Detail{MaxQty: l.spec.MaxQty})
 	case c.HoldTTLMS == 0:
@@ -105,13 +107,15 @@ type inFlight struct {
 	waiting int64
 }
 
-// checkCapacity checks the open-order limit, the user's limit and the stock.
+// checkCapacity checks the open-order limit, the user's limits and the stock.
 func (l *Ledger) checkCapacity(c *Place, used int64, f inFlight) Code {
 	switch {
 	case l.spec.Mode != ModeOnOrder && l.waiting+f.waiting >= l.settings.MaxOpenOrders:
 		return Overloaded
 	case l.spec.LimitPerUser > 0 && c.Qty > l.spec.LimitPerUser-used:
 		return LimitExceeded
+	case l.spec.MaxUnpaid > 0 && l.unpaidOrders(c.User) >= l.spec.MaxUnpaid:
+		return TooManyUnpaid
 	}
 	if code := l.checkStock(c.Qty, f.units); code != 0 {
 		return code
@@ -174,6 +178,8 @@ func (l *Ledger) explain(code Code, user string) Outcome {
 		return refuseWith(code, Detail{Field: "qty", Reason: "overflows a counter"})
 	case LimitExceeded:
 		return refuseWith(code, Detail{Limit: l.spec.LimitPerUser, Used: l.used(user)})
+	case TooManyUnpaid:
+		return refuseWith(code, Detail{Limit: int64(l.spec.MaxUnpaid), Used: int64(l.unpaidOrders(user))})
 	case InsufficientStock:
 		return refuseWith(code, Detail{Available: l.available})
 	case SoldOutPending:
@@ -205,6 +211,7 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 		r.expires = l.now.Add(cmp.Or(c.HoldTTLMS, l.spec.HoldTTLMS))
 		l.waiting++
 	}
+	l.queue.countOrder(c.Qty)
 	l.addUsed(r.user, c.Qty)
 	l.journal.transitions.Accepted++
 	counter := l.add(&r)
@@ -329,6 +336,8 @@ func (l *Ledger) apply(c Command) Outcome {
 		return l.fence(c)
 	case *Expire:
 		return l.expire()
+	case *AdvanceQueue:
+		return l.advanceQueue(c)
 	case *Create, *Update, *Freeze:
 		return l.administer(c)
 	case *Adjust:

@@ -116,12 +116,13 @@ func (l *Ledger) restore(h *ledgerHead) error {
 		l.creation = new(h.Creation) // a copy, so that the head can be collected
 	}
 	l.allocTables()
-	l.maybeSold = h.MaybeSold
+	l.maybeSold, l.queue, l.unpaidAfter = h.MaybeSold, h.Queue, h.UnpaidAfter
 	l.frozen, l.broken, l.now, l.index, l.version, l.waiting = h.Frozen, h.Broken, h.Now, h.Index, h.Version, h.Waiting
 	if field, reason := h.Spec.Check(); field != "" && !h.Broken {
 		return fmt.Errorf("%w: %s %s", ErrMalformed, field, reason)
 	}
-	if h.Creation.SKU != h.Spec.SKU || h.Creation.Mode != h.Spec.Mode || h.Version > h.Index || h.MaybeSold > h.Rows {
+	if h.Creation.SKU != h.Spec.SKU || h.Creation.Mode != h.Spec.Mode || h.Version > h.Index || h.MaybeSold > h.Rows ||
+		h.UnpaidAfter > h.Rows || !h.validQueue() {
 		return fmt.Errorf("%w: inconsistent ledger head", ErrMalformed)
 	}
 	for i, name := range h.Callers {
@@ -335,6 +336,7 @@ func (l *Ledger) indexRows() (rowSums, error) {
 		}
 		sums.add(r)
 		l.countRow(r, 1)
+		l.countUnpaid(i+1, r, 1)
 	}
 	return sums, nil
 }

@@ -6,13 +6,15 @@ import (
 	"unicode/utf8"
 )
 
-// Spec is the configuration of a SKU.
+// Spec is the configuration of a SKU. The 32-bit fields fill padding, which keeps a Ledger small.
 type Spec struct {
 	// SKU is the name, 1 to MaxNameBytes bytes.
 	SKU string
 	// Stock is the number of units, 0 to MaxStock.
 	Stock int64
 	Mode  Mode
+	// MaxUnpaid bounds a user's open and held orders, counted from when it is set; 0 means no limit.
+	MaxUnpaid int32 `level:"5"`
 	// HoldTTLMS is how long an order waits for its payment, 1 to MaxHoldTTLMS milliseconds.
 	HoldTTLMS int64
 	// LimitPerUser bounds the units in a user's open, held and confirmed orders; 0 means no limit.
@@ -23,6 +25,10 @@ type Spec struct {
 	OpensAt, ClosesAt Time
 	// Hot gives the SKU a dedicated actor.
 	Hot bool
+	// Queue requires an active ticket for each order.
+	Queue bool `level:"5"`
+	// ThinkMS is the minimum time to join the queue, or 0. The entry node enforces it.
+	ThinkMS int32 `level:"5"`
 	// MaxHoldMS bounds the time from an order's creation to its deadline; 0 means HoldTTLMS.
 	MaxHoldMS int64 `level:"4"`
 	// LatePaymentMS is how long after its expiry a payment can still buy an order.
@@ -46,6 +52,10 @@ type Patch struct {
 
 	MaxHoldMS     *int64 `level:"4"`
 	LatePaymentMS *int64 `level:"4"`
+
+	MaxUnpaid *int32 `level:"5"`
+	Queue     *bool  `level:"5"`
+	ThinkMS   *int32 `level:"5"`
 }
 
 // Settings are shard-wide parameters. Outcomes depend on them, so they are replicated (R1).
@@ -129,6 +139,10 @@ const (
 	MaxRetentionMS = 10 * MaxHoldTTLMS
 	// MaxBatch bounds ExpiryBatch and EvictBatch, to keep every apply short.
 	MaxBatch = 65536
+	// MinThinkMS and MaxThinkMS bound Spec.ThinkMS, unless it is 0.
+	MinThinkMS, MaxThinkMS = 1000, 3_600_000
+	// MaxUnpaidLimit bounds Spec.MaxUnpaid.
+	MaxUnpaidLimit = 1_000_000
 )
 
 // CheckText returns why s is invalid, or "". Valid text is UTF-8 without control characters.
@@ -198,9 +212,23 @@ func (s *Spec) Check() (field, reason string) {
 		return "max_hold_ms", "must be 0, or hold_ttl_ms to 31536000000"
 	case s.LatePaymentMS < 0 || s.LatePaymentMS > MaxRetentionMS:
 		return "late_payment_ms", lateRange
+	case s.Queue && s.LimitPerUser == 0:
+		return "queue", "requires limit_per_user"
+	case s.Queue && s.Mode == ModeOnPayment:
+		return "queue", "is not allowed in mode on_payment"
+	case s.ThinkMS != 0 && (s.ThinkMS < MinThinkMS || s.ThinkMS > MaxThinkMS):
+		return "think_ms", ThinkMSRange
+	case s.MaxUnpaid < 0 || s.MaxUnpaid > MaxUnpaidLimit:
+		return "max_unpaid", MaxUnpaidRange
 	}
 	return "", ""
 }
+
+// Reasons for values that are out of range.
+const (
+	ThinkMSRange   = "must be 0, or 1000 to 3600000"
+	MaxUnpaidRange = "must be 0 to 1000000"
+)
 
 const lateRange = "must be 0 to retention_ms"
 

@@ -74,6 +74,9 @@ type ledgerHead struct {
 	Tables uint64
 	// Refunds is a table length like Rows.
 	Refunds, MaybeSold uint64 `level:"4"`
+
+	Queue       *queueRecord `level:"5"`
+	UnpaidAfter uint64       `level:"5"`
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
@@ -116,6 +119,9 @@ func (l *Ledger) Cut() *LedgerCut {
 func (l *Ledger) head() ledgerHead {
 	h := l.scalars()
 	h.Callers, h.Adjusts, h.Memory = slices.Clone(l.callers), slices.Clone(l.adjusts), slices.Clone(l.outcomes.list)
+	if l.queue != nil {
+		h.Queue = new(*l.queue)
+	}
 	return h
 }
 
@@ -126,7 +132,7 @@ func (l *Ledger) scalars() ledgerHead {
 		Number: l.number, Epoch: l.epoch, Frozen: l.frozen, Broken: l.broken,
 		Now: l.now, Index: l.index, Version: l.version,
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.len(), Tables: l.hash,
-		Refunds: l.refunds.len(), MaybeSold: l.maybeSold,
+		Refunds: l.refunds.len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter,
 	}
 }
 

@@ -40,6 +40,7 @@ func (l *Ledger) order(id OrderID) row {
 func (l *Ledger) edit(counter uint64, r *row) {
 	l.hash -= r.hash(counter)
 	l.countRow(r, -1)
+	l.countUnpaid(counter, r, -1)
 }
 
 func (l *Ledger) save(counter uint64, r *row) {
@@ -59,6 +60,7 @@ func (l *Ledger) setVersion(r *row) (journaled bool) {
 func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 	l.hash += r.hash(counter)
 	l.countRow(r, 1)
+	l.countUnpaid(counter, r, 1)
 	if r.settled() {
 		l.evictionQueue(r).push(queueEntry{l.now, counter})
 	}

@@ -84,7 +84,8 @@ type Config struct {
 }
 
 const (
-	// MaxRequestBytes is an upper bound for the size of one encoded request.
+	// MaxRequestBytes is an upper bound for the size of one encoded request. Only a stock.SyncQueue
+	// is larger, up to 10 KiB; it uses the room of operatorRequests.
 	MaxRequestBytes = 2048
 	// defaultTimeout applies to a context without a deadline.
 	defaultTimeout = time.Minute

@@ -13,7 +13,8 @@ import (
 
 const (
 	maxFrameBytes = 512 << 10
-	// operatorRequests is the extra room for changes of a SKU, which must pass even under overload.
+	// operatorRequests is the extra room for changes of a SKU and for queue state, which must pass
+	// even under overload.
 	operatorRequests = 64
 	// maxReplyTime limits the part of a deadline that is reserved for the response.
 	maxReplyTime = 100 * time.Millisecond

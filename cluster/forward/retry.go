@@ -197,7 +197,7 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 	}
 	a.batch = b
 	switch copies[0].(type) {
-	case *stock.Update, *stock.Adjust, *stock.Freeze:
+	case *stock.Update, *stock.Adjust, *stock.Freeze, *stock.SyncQueue:
 		b.operator = true
 	}
 	for i, req := range copies {

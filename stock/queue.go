@@ -1,0 +1,291 @@
+// This file holds the replicated state of a SKU's waiting room (R29). serving.go decides how far
+// the serving position moves, and ticket.go answers the users. Apply uses integers only, because
+// floating-point results differ between architectures.
+
+package stock
+
+import (
+	"math"
+	"math/bits"
+	"slices"
+)
+
+const (
+	// maxCohorts bounds the closed cohorts that are not yet served. At the bound, the open cohort
+	// stays open.
+	maxCohorts = 1024
+	// maxCohortSize rules out overflow in sums of sizes.
+	maxCohortSize = 1 << 40
+	// arrivalWindowMS is how long an activated user is expected to order.
+	arrivalWindowMS = 10_000
+	// maxActivations exceeds the number of steps in arrivalWindowMS.
+	maxActivations = 64
+)
+
+// QueuePosition orders the users of a queue: first by cohort, then by draw.
+type QueuePosition struct {
+	Cohort uint32
+	Draw   uint64
+}
+
+func (p QueuePosition) before(o QueuePosition) bool {
+	return p.Cohort < o.Cohort || p.Cohort == o.Cohort && p.Draw < o.Draw
+}
+
+// Ticket is the content of a queue ticket whose signature the entry node has verified.
+type Ticket struct {
+	// Queue is the Queue.ID at the time of joining.
+	Queue uint64
+	QueuePosition
+}
+
+// Queue is a waiting room. It stores no users: draws are uniform, so the size of a cohort determines
+// how many users precede a draw.
+type Queue struct {
+	// ID is the log index at which the queue was turned on.
+	ID uint64
+	// Open is the cohort that users join now.
+	Open uint32
+	// Serving is the first position that is not active. It never decreases.
+	// Invariant: Serving <= (Open + 1, 0)
+	Serving QueuePosition
+	// Sizes holds the estimated sizes of the cohorts from min(Serving.Cohort, Open) to Open. The
+	// elements are immutable.
+	Sizes []int64
+}
+
+// Active reports whether the user at p may order.
+func (q *Queue) Active(p QueuePosition) bool { return p.before(q.Serving) }
+
+// Ahead estimates how many users wait in front of p.
+func (q *Queue) Ahead(p QueuePosition) int64 { return max(0, q.rank(p)-q.rank(q.Serving)) }
+
+// end is the serving position at which every user is active, including those who join Open later.
+func (q *Queue) end() QueuePosition { return QueuePosition{Cohort: q.Open + 1} }
+
+func (q *Queue) firstCohort() uint32 { return q.Open + 1 - uint32(len(q.Sizes)) }
+
+func (q *Queue) openSize() int64 { return q.Sizes[len(q.Sizes)-1] }
+
+// rank counts the users in Sizes who precede p.
+func (q *Queue) rank(p QueuePosition) (users int64) {
+	cohort := q.firstCohort()
+	for _, size := range q.Sizes {
+		if cohort == p.Cohort {
+			part, _ := bits.Mul64(p.Draw, uint64(size))
+			users += int64(part)
+		}
+		if cohort >= p.Cohort {
+			break
+		}
+		users, cohort = users+size, cohort+1
+	}
+	return users
+}
+
+// after returns the serving position that activates n more users. n must be positive.
+func (q *Queue) after(n int64) QueuePosition {
+	if q.Serving == q.end() {
+		return q.Serving
+	}
+	rank := q.rank(q.Serving) + n
+	for i, size := range q.Sizes {
+		if rank < size {
+			draw, _ := bits.Div64(uint64(rank), 0, uint64(size))
+			return QueuePosition{q.firstCohort() + uint32(i), draw + 1}
+		}
+		rank -= size
+	}
+	return q.end()
+}
+
+func (q *Queue) canClose() bool { return len(q.Sizes) <= maxCohorts && q.Open < math.MaxUint32-1 }
+
+func (q *Queue) valid() bool {
+	n := len(q.Sizes)
+	return q.ID != 0 && q.Open < math.MaxUint32 && !q.end().before(q.Serving) &&
+		n <= maxCohorts+1 && n == int(q.Open-min(q.Serving.Cohort, q.Open))+1 &&
+		slices.Min(q.Sizes) >= 0 && slices.Max(q.Sizes) <= maxCohortSize
+}
+
+// queueRecord is a Queue with the history that a new leader needs for the serving rule.
+type queueRecord struct {
+	Queue Queue
+	// FirstJoin is when the open cohort was first not empty, or 0.
+	FirstJoin Time
+	// Recent holds the activations of the last arrivalWindowMS. The elements are immutable.
+	Recent []activation
+	// Totals since the queue was turned on. Released counts cancelled and expired orders.
+	Activated, Orders, Units, Released int64
+}
+
+type activation struct {
+	At    Time
+	Users int64
+}
+
+// AdvanceQueue is one step of a queue. The leader proposes it. A repeated or late step is harmless:
+// sizes and the serving position only grow, and a cohort closes once.
+type AdvanceQueue struct {
+	SKU   string
+	Queue uint64
+	// Size and Close refer to Cohort. They have no effect unless that cohort is open.
+	Cohort  uint32
+	Size    int64
+	Close   bool
+	Serving QueuePosition
+}
+
+// Kind returns the command's number in the log.
+func (*AdvanceQueue) Kind() Kind { return KindAdvanceQueue }
+
+// Head returns nil, because the command is internal.
+func (*AdvanceQueue) Head() *Meta { return nil }
+
+// advanced returns the record after a step. Users who joined in front of the serving position count
+// as activated, too.
+func (r queueRecord) advanced(c *AdvanceQueue, now Time) queueRecord {
+	q := &r.Queue
+	served := q.rank(q.Serving)
+	if c.Cohort == q.Open {
+		q.Sizes = slices.Clone(q.Sizes)
+		q.Sizes[len(q.Sizes)-1] = max(q.openSize(), min(c.Size, maxCohortSize))
+		if r.FirstJoin == 0 && q.openSize() > 0 {
+			r.FirstJoin = now
+		}
+		if c.Close && q.canClose() {
+			q.Open, q.Sizes, r.FirstJoin = q.Open+1, append(q.Sizes, 0), 0
+		}
+	}
+	if q.Serving.before(c.Serving) && !q.end().before(c.Serving) {
+		q.Serving = c.Serving
+	}
+	users := q.rank(q.Serving) - served
+	q.Sizes = q.Sizes[min(q.Serving.Cohort, q.Open)-q.firstCohort():]
+	if users > 0 {
+		recent := r.Recent
+		for len(recent) >= maxActivations || len(recent) > 0 && now >= recent[0].At.Add(arrivalWindowMS) {
+			recent = recent[1:]
+		}
+		r.Recent = append(slices.Clip(recent), activation{now, users})
+		r.Activated += min(users, MaxStock-r.Activated)
+	}
+	return r
+}
+
+func (l *Ledger) advanceQueue(c *AdvanceQueue) Outcome {
+	if l.broken {
+		return refuse(Frozen)
+	}
+	if r := l.queue; r != nil && r.Queue.ID == c.Queue {
+		before := r.Activated
+		*r = r.advanced(c, l.now)
+		l.journal.transitions.Activated += r.Activated - before
+	}
+	return Outcome{Code: OK}
+}
+
+// HasQueue reports whether orders need a ticket.
+func (l *Ledger) HasQueue() bool { return l.spec.Queue }
+
+// switchFeatures creates or drops the state of the queue and of the unpaid limit when the spec has
+// turned them on or off.
+func (l *Ledger) switchFeatures(before *Spec) {
+	if l.spec.Queue != before.Queue {
+		l.allocTables()
+		if l.queue = nil; l.spec.Queue {
+			l.queue = &queueRecord{Queue: Queue{ID: l.index, Sizes: []int64{0}}}
+		}
+	}
+	if (l.spec.MaxUnpaid == 0) != (before.MaxUnpaid == 0) && !l.idle() {
+		if l.unpaid, l.unpaidAfter = nil, 0; l.spec.MaxUnpaid != 0 {
+			l.unpaidAfter = l.rows.len()
+		}
+	}
+}
+
+// admits reports whether t is an active ticket of this queue.
+func (q *Queue) admits(t *Ticket) bool {
+	return t != nil && t.Queue == q.ID && q.Active(t.QueuePosition)
+}
+
+func (q *Queue) refuseTicket(t *Ticket) Outcome {
+	if t == nil || t.Queue != q.ID {
+		return refuse(TicketRequired)
+	}
+	return refuseWith(TicketNotActive, Detail{Ahead: q.Ahead(t.QueuePosition)})
+}
+
+// countOrder ignores a nil record.
+func (r *queueRecord) countOrder(qty int64) {
+	if r != nil {
+		r.Orders++
+		r.Units += min(qty, MaxStock-r.Units)
+	}
+}
+
+func (d *digest) queue(r *queueRecord) {
+	q := &r.Queue
+	d.words(q.ID, uint64(q.Open), uint64(q.Serving.Cohort), q.Serving.Draw, uint64(len(q.Sizes)), uint64(len(r.Recent)))
+	d.ints(q.Sizes...)
+	d.ints(int64(r.FirstJoin), r.Activated, r.Orders, r.Units, r.Released)
+	for _, a := range r.Recent {
+		d.ints(int64(a.At), a.Users)
+	}
+}
+
+// validQueue reports whether the queue of a restored ledger matches its spec.
+func (h *ledgerHead) validQueue() bool {
+	r := h.Queue
+	if r == nil || !h.Spec.Queue {
+		return r == nil && !h.Spec.Queue
+	}
+	return r.Queue.valid() && r.Queue.ID <= h.Index && len(r.Recent) <= maxActivations &&
+		min(r.Activated, r.Orders, r.Units, r.Released) >= 0 && max(r.Activated, r.Units) <= MaxStock
+}
+
+// countUnpaid adds n, 1 or -1, to the unpaid orders of a row's user.
+func (l *Ledger) countUnpaid(counter uint64, r *row, n int32) {
+	if l.spec.MaxUnpaid == 0 || counter <= l.unpaidAfter || !r.pending() {
+		return
+	}
+	if l.unpaid == nil {
+		l.unpaid = make(map[uint32]int32)
+	}
+	if l.unpaid[r.user] += n; l.unpaid[r.user] == 0 {
+		delete(l.unpaid, r.user)
+	}
+}
+
+func (l *Ledger) unpaidOrders(user string) int32 {
+	if i, ok := l.userAt(user); ok {
+		return l.unpaid[i]
+	}
+	return 0
+}
+
+// queueField returns the API name of a field that needs LevelQueue, or "".
+func queueField(request any) string {
+	var queue, think, unpaid bool
+	switch c := request.(type) {
+	case *Place:
+		if c.Ticket != nil {
+			return "ticket"
+		}
+	case *SyncQueue, *AdvanceQueue:
+		queue = true
+	case *Create:
+		queue, think, unpaid = c.Spec.Queue, c.Spec.ThinkMS != 0, c.Spec.MaxUnpaid != 0
+	case *Update:
+		queue, think, unpaid = c.Patch.Queue != nil, c.Patch.ThinkMS != nil, c.Patch.MaxUnpaid != nil
+	}
+	switch {
+	case queue:
+		return "queue"
+	case think:
+		return "think_ms"
+	case unpaid:
+		return "max_unpaid"
+	}
+	return ""
+}
