@@ -25,6 +25,9 @@ type entry struct {
 	// incomplete is set if an actor stopped before it applied its part.
 	incomplete atomic.Bool
 	applied    bool // guarded by progress.mu
+	// now is the entry's log time. events collects its changes for the feed, under progress.mu.
+	now    stock.Time
+	events *[]byte
 }
 
 // release is called by each holder after it has applied its part.

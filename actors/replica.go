@@ -12,6 +12,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
+	"holdfast/feed"
 	"holdfast/stock"
 )
 
@@ -65,6 +66,8 @@ type ReplicaConfig struct {
 	Shard uint32
 	ID    string // in the Raft group; hash marks refer to it
 	Log   Log
+	// Feed, if set, receives the events of every applied entry (rule R30).
+	Feed *feed.Writer
 	// Init and FirstLevel are proposed by the shard's first leader. All members must support
 	// FirstLevel.
 	Init       stock.Init
@@ -138,7 +141,7 @@ func (g *Gateway) startReplica(cfg ReplicaConfig) *Replica {
 		logger: g.cfg.Logger, metrics: g.metrics, system: g.system, workers: &g.workers,
 		shardBox: newMailbox(undeliverable),
 		clock:    clock{wall: g.cfg.Now},
-		progress: progress{slots: make(chan struct{}, cfg.ApplyBacklog)},
+		progress: progress{slots: make(chan struct{}, cfg.ApplyBacklog), feed: cfg.Feed},
 		retained: retained{batches: make(map[uint64]*batch)},
 	}
 	r.clock.open(0)
@@ -151,7 +154,7 @@ func (g *Gateway) startReplica(cfg ReplicaConfig) *Replica {
 		handlers: make(map[uint32]*skuHandler), hot: make(map[uint32]*hotSKU),
 		promoting: make(map[uint32]stock.Time), queues: make(map[uint32]string),
 	}
-	shard.book.SetJournalLimit(cfg.maxJournalRows)
+	r.configure(shard.book)
 	guardian := actor.WithGuardian(stopper{r})
 	r.shardPID = r.system.Root.SpawnPrefix(r.props(shard, shard.box).Configure(guardian), "shard")
 	r.proposerPID = r.system.Root.SpawnPrefix(r.props(r.proposer, r.proposer.box).Configure(guardian), "proposer")
@@ -239,6 +242,7 @@ func (r *Replica) fault(index uint64, err error) {
 type progress struct {
 	applied atomic.Uint64
 	slots   chan struct{} // a semaphore of size ApplyBacklog
+	feed    *feed.Writer  // may be nil
 
 	mu     sync.Mutex
 	queued []*entry // the entries above applied, in log order
@@ -264,6 +268,9 @@ func (p *progress) restart(index uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.queued = nil
+	if p.feed != nil {
+		p.feed.Skip(index)
+	}
 	p.applied.Store(index)
 }
 
@@ -273,6 +280,7 @@ func (p *progress) complete(e *entry) {
 	defer p.mu.Unlock()
 	e.applied = true
 	for len(p.queued) > 0 && p.queued[0].applied {
+		p.appendToFeed(p.queued[0])
 		p.applied.Store(p.queued[0].index)
 		p.queued[0], p.queued = nil, p.queued[1:]
 	}

@@ -190,6 +190,7 @@ func (s *shardActor) applyEntry(ctx actor.Context, e *entry) {
 		return
 	}
 	at := s.book.Begin(e.header, e.index)
+	e.now = at.Now
 	s.hashes.note(e)
 	var before *hotSKU // target of the previous command
 	for i := range e.items {
@@ -203,6 +204,7 @@ func (s *shardActor) applyEntry(ctx actor.Context, e *entry) {
 		}
 	}
 	s.r.count(s.book.TakeTransitions(), s.term, e.index)
+	e.collect(s.book.TakeEvents())
 	s.publishSettings()
 	s.replyTouched()
 	for _, h := range s.filled {
@@ -295,6 +297,7 @@ func (s *shardActor) broadcast(at stock.Position, e *entry, it item) {
 // and is applied after the ledger has returned.
 func (s *shardActor) routeToHot(ctx actor.Context, at stock.Position, e *entry, i int, h *hotSKU) {
 	if u, ok := e.items[i].cmd.(*stock.Update); ok && u.Patch.Hot != nil && !*u.Patch.Hot && !h.handoffPending {
+		e.collect(s.book.TakeEvents()) // The SKU may have been cold earlier in this entry.
 		h.flush(ctx)
 		s.demote(ctx, h)
 	}

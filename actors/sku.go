@@ -139,6 +139,7 @@ func (h *skuHandler) apply(m *skuEntry) {
 	}
 	h.ledger.Preallocate(0)
 	h.r.count(h.ledger.TakeTransitions(), h.term, m.at.Index)
+	m.entry.collect(h.ledger.TakeEvents())
 	h.publishAndReply()
 }
 

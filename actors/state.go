@@ -87,6 +87,9 @@ func (r *Replica) Snapshot() (io.WriterTo, error) {
 		}
 		resumed = time.Now()
 	}
+	if r.cfg.Feed != nil {
+		return &feedSnapshot{cut, r.cfg.Feed}, nil
+	}
 	return cut, nil
 }
 
@@ -96,7 +99,7 @@ func (r *Replica) Restore(src io.Reader) error {
 	if err != nil {
 		return err
 	}
-	book.SetJournalLimit(r.cfg.maxJournalRows)
+	r.configure(book)
 	m := &restored{book: book, done: make(chan struct{})}
 	r.send(m)
 	select {

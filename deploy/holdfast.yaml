@@ -70,6 +70,12 @@
 # time limit for a graceful shutdown
 #drain-timeout: 20s
 
+# retention of events in the change feed
+#feed-age: 168h0m0s
+
+# maximum size of the change feed's files; 0 disables and deletes the feed
+#feed-bytes: 1073741824
+
 # number of unflushed orders reported as a backlog
 #flush-backlog: 1000000
 

@@ -206,6 +206,7 @@ func (n *Node) close(ctx context.Context) error {
 		if n.gateway != nil {
 			n.gateway.Close()
 		}
+		n.feed.Close()
 		if n.log != nil {
 			errs = append(errs, n.log.Close())
 		}

@@ -19,13 +19,14 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
+	"holdfast/feed"
 	"holdfast/stock"
 	"holdfast/storage"
 	"holdfast/wal"
 )
 
 // Config configures a node. Most fields match a flag of holdfast serve; see docs/configuration.md.
-// Zero values take the defaults of DefaultConfig, except BootstrapWait.
+// Zero values take the defaults of DefaultConfig, except BootstrapWait and FeedBytes.
 type Config struct {
 	NodeID, DataDir string
 	// HTTP, Admin and Peer are listen addresses. Port 0 selects a free port.
@@ -52,6 +53,10 @@ type Config struct {
 	AdoptSink    bool   // take over a sink that another cluster wrote
 	FlushBacklog int64  // unflushed orders above which the node reports a backlog
 	Refusals     string // "strict", or "fast" to skip the leadership check (rule R9)
+
+	// See feed.Config. FeedBytes 0 disables the change feed.
+	FeedBytes int64
+	FeedAge   time.Duration
 
 	// See actors.ReplicaConfig.
 	MaxPending, MaxParked, MaxRemembered, MaxRecords, ApplyBacklog int
@@ -106,6 +111,7 @@ type World struct {
 	Now           func() time.Time
 	MemoryUsed    func() int64
 	SnapshotFS    wal.FS
+	FeedFS        feed.FS
 	LogCacheBytes int64
 	// Database replaces the sink. Config.Sink still determines whether it is shared.
 	Database storage.Sink
@@ -130,6 +136,7 @@ func DefaultConfig() Config {
 		MaxBodyBytes: api.DefaultMaxBodyBytes, MaxBatchBytes: api.DefaultMaxBatchBytes,
 		MaxBodyMemoryBytes: api.DefaultMaxBodyMemoryBytes, BodyTimeout: api.DefaultBodyTimeout,
 		MaxConns: api.DefaultMaxConns, MaxAdminConns: api.DefaultMaxAdminConns, MaxBatchWait: api.DefaultMaxBatchWait,
+		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour,
 		SnapshotBytes: 256 << 20, SnapshotAge: 10 * time.Minute,
 		WALSegmentBytes: 64 << 20, WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30, DiskStallExit: 3 * time.Second,
 		Logger: slog.New(slog.DiscardHandler),
@@ -138,7 +145,7 @@ func DefaultConfig() Config {
 
 func (c Config) withDefaults() Config {
 	defaults := DefaultConfig()
-	defaults.BootstrapWait = 0
+	defaults.BootstrapWait, defaults.FeedBytes = 0, 0
 	defaults.Opening = func(string) {}
 	defaults.DroppedLogLines = func() uint64 { return 0 }
 	fillZeroFields(&c, defaults)
@@ -189,13 +196,15 @@ func (c *Config) check() error {
 		return configError("--join-timeout %v and --bootstrap-wait %v: must not be negative",
 			c.JoinTimeout, c.BootstrapWait)
 	case min(c.MaxPending, c.MaxParked, c.MaxRemembered, c.MaxRecords, c.ApplyBacklog, c.Shards) < 0,
-		min(c.MaxForwarded, c.MaxLeaderless, c.HotRPS) < 0, c.MemoryLimit < 0, c.MaxClockSkew < 0, c.Retention < 0:
+		min(c.MaxForwarded, c.MaxLeaderless, c.HotRPS) < 0, c.MemoryLimit < 0, min(c.MaxClockSkew, c.Retention, c.FeedAge) < 0:
 		return configError("a bound is negative")
 	case c.MaxForwardedBytes < forward.MaxRequestBytes:
 		return configError("--max-forwarded-bytes %d: at least %d", c.MaxForwardedBytes, forward.MaxRequestBytes)
 	case c.Retention < minRetention || c.Retention.Milliseconds() > stock.MaxRetentionMS:
 		return configError("--retention %v: must be %v to %d hours; a retry may arrive a minute late, "+
 			"and a forgotten key takes stock again", c.Retention, minRetention, stock.MaxRetentionMS/3_600_000)
+	case c.FeedBytes != 0 && c.FeedBytes < feed.MinBytes:
+		return configError("--feed-bytes %d: must be 0 or at least %d", c.FeedBytes, feed.MinBytes)
 	case c.Shards > meta.MaxShards:
 		return configError("--shards %d: at most %d", c.Shards, meta.MaxShards)
 	}

@@ -263,9 +263,10 @@ func (n *Node) registerMetrics() {
 		"max-body-bytes": c.MaxBodyBytes, "max-batch-bytes": c.MaxBatchBytes, "max-body-memory": c.MaxBodyMemoryBytes,
 		"max-forwarded-bytes": c.MaxForwardedBytes, "snapshot-bytes": c.SnapshotBytes, "memory-limit": c.MemoryLimit,
 		"wal-segment-bytes": c.WALSegmentBytes, "wal-soft-bytes": c.WALSoftBytes, "wal-hard-bytes": c.WALHardBytes,
+		"feed-bytes": c.FeedBytes,
 	})
 	registerLimits(f, "seconds", time.Second, map[string]time.Duration{
-		"body-timeout": c.BodyTimeout, "max-batch-wait": c.MaxBatchWait,
+		"body-timeout": c.BodyTimeout, "max-batch-wait": c.MaxBatchWait, "feed-age": c.FeedAge,
 		"snapshot-age": c.SnapshotAge, "disk-stall-exit": c.DiskStallExit, "max-clock-skew": c.MaxClockSkew,
 	})
 }

@@ -33,6 +33,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
+	"holdfast/feed"
 	"holdfast/node/monitor"
 	"holdfast/stock"
 	"holdfast/storage"
@@ -57,6 +58,7 @@ type Node struct {
 	// The components, in order of opening. A listener becomes nil when a component takes it over.
 	listeners  struct{ http, admin, peer net.Listener }
 	log        *wal.Log
+	feed       *feed.Store // nil if disabled
 	duplicates *duplicateDetector
 	gateway    *actors.Gateway
 	members    *membership.Manager
@@ -108,6 +110,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		// the log needs the cluster id
 		{"joining the cluster", func() error { return n.join(ctx) }},
 		{"recovering the log", n.openLog},
+		{"opening the change feed", n.openFeed},
 		{"restoring the shards", n.openShards},
 		{"checking for duplicate processes", func() error { return n.duplicates.checkAtStart() }},
 		{"opening storage", n.openStorage},
@@ -223,6 +226,7 @@ func (n *Node) openShards() (err error) {
 	})
 	for id := range n.manifest.all() {
 		if err == nil && n.groups.Group(id) == nil { // A crash interrupted its removal.
+			n.feed.Remove(id)
 			err = n.manifest.set(id, 0)
 		}
 	}

@@ -28,7 +28,7 @@ func (n *Node) OpenReplica(id uint32, number uint64) error {
 	return n.flusher.AddShard(n.storageConfig(id))
 }
 
-// RemoveReplica closes a replica and deletes its Raft state. Its rows stay in storage.
+// RemoveReplica closes a replica and deletes its Raft state and feed. Its rows stay in storage.
 func (n *Node) RemoveReplica(id uint32) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -39,6 +39,7 @@ func (n *Node) RemoveReplica(id uint32) error {
 		return err
 	}
 	n.gateway.Slot(id).Clear()
+	n.feed.Remove(id)
 	return n.manifest.set(id, 0)
 }
 
@@ -49,10 +50,15 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 	if id == metaGroup {
 		return n.members.Machine(), nil
 	}
+	events, err := n.feed.Writer(id)
+	if err != nil {
+		return nil, err
+	}
 	first := stock.Init{Epoch: n.id.Epoch, Partitions: n.partitions(id), Settings: stock.DefaultSettings()}
 	first.Settings.RetentionMS = c.Retention.Milliseconds()
 	return n.gateway.NewReplica(actors.ReplicaConfig{
-		Shard: id, ID: meta.RaftID(c.NodeID, group.Number()), Log: group, Init: first, FirstLevel: n.firstLevel(),
+		Shard: id, ID: meta.RaftID(c.NodeID, group.Number()), Log: group, Feed: events,
+		Init: first, FirstLevel: n.firstLevel(),
 		MaxTokens: c.MaxPending, MaxParked: c.MaxParked, MaxRemembered: c.MaxRemembered, MaxRecords: c.MaxRecords,
 		ApplyBacklog: c.ApplyBacklog, FastRefusals: c.Refusals == "fast", HashEvery: c.HashEvery, Unbatched: c.Unbatched,
 		MaxClockSkew: c.MaxClockSkew, MaxDowntime: c.MaxDowntime, AcceptClock: c.AcceptClock, HotRPS: c.HotRPS,

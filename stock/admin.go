@@ -92,6 +92,9 @@ func (l *Ledger) update(p *Patch) Outcome {
 	l.spec = next
 	l.switchFeatures(&before)
 	l.touch()
+	if next != before {
+		l.recordSKU(EventUpdated, skuChange{changed: differsSpec(&before, &next)})
+	}
 	return Outcome{Code: OK, SKU: l.View()}
 }
 
@@ -104,6 +107,12 @@ func set[T any](field *T, to *T) {
 func (l *Ledger) freeze(frozen bool) Outcome {
 	if l.broken {
 		return refuse(Frozen)
+	}
+	switch {
+	case frozen && !l.frozen:
+		l.recordSKU(EventFrozen, skuChange{})
+	case !frozen && l.frozen:
+		l.recordSKU(EventUnfrozen, skuChange{})
 	}
 	l.frozen = frozen
 	l.touch()
@@ -131,6 +140,7 @@ func (l *Ledger) adjust(c *Adjust) Outcome {
 	l.keepCreation()
 	l.spec.Stock += c.Delta
 	l.touch()
+	l.recordSKU(EventAdjusted, skuChange{delta: c.Delta, reason: c.Reason})
 	l.addAdjustment(&adjustment{
 		Caller: strings.Clone(c.Caller), Key: strings.Clone(c.Key), Delta: c.Delta,
 		Reason: strings.Clone(c.Reason), At: l.now, SKU: *l.View(),

@@ -283,6 +283,8 @@ func (b *Book) create(at Position, c *Create) Outcome {
 	l.level, l.now, l.index = b.level, at.Now, at.Index
 	l.switchFeatures(&Spec{})
 	l.touch()
+	b.journal.events.begin(l)
+	l.recordSKU(EventCreated, skuChange{})
 	b.slots = append(b.slots, nil)
 	b.insert(l)
 	out := Outcome{Code: OK, SKU: l.View()}

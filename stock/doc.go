@@ -1,6 +1,6 @@
 // Package stock is the deterministic state machine that sells limited stock. It has no clock, I/O,
 // goroutines or randomness, and no result depends on map order. So the same log produces the same
-// outcomes and state on every replica. R1 to R28 refer to the rules in docs/protocol.md.
+// outcomes and state on every replica. R1 to R30 refer to the rules in docs/protocol.md.
 //
 // A [Book] is the state of a shard and holds one [Ledger] per SKU. An order passes through the
 // package three times:
@@ -11,6 +11,7 @@
 //     where stock is checked and deducted.
 //
 // Later, [Book.Changes] feeds changed rows to storage and [Book.Cut] takes snapshots.
+// [Book.TakeEvents] returns every single change, for the change feed.
 //
 // A SKU may have a waiting room: see queue.go.
 //

@@ -34,6 +34,7 @@ func (l *Ledger) expireOrder(counter uint64) {
 	l.release(&r, StateExpired, r.expires)
 	l.journal.transitions.expire(r.expires)
 	l.save(counter, &r)
+	l.recordFreed(EventExpired, counter, &r)
 }
 
 // expire releases a batch of due holds (R3).

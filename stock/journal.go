@@ -18,6 +18,7 @@ type Journal struct {
 	max         int
 	transitions Transitions
 	resets      int
+	events      *eventBuffer // nil without a change feed
 	// In a detached ledger's journal: the log index and the parent's resets at the fork.
 	forkIndex  uint64
 	forkResets int
@@ -120,7 +121,7 @@ func (j *Journal) rebuild(since uint64, all func(func(*Ledger))) {
 // fork returns the journal for a ledger that is detached at index. If scanning the ledger's rows is
 // cheaper than scanning this journal, the fork starts empty and is rebuilt on demand.
 func (j *Journal) fork(number uint32, rows, index uint64) *Journal {
-	o := &Journal{from: index, max: j.max, forkIndex: index, forkResets: j.resets}
+	o := &Journal{from: index, max: j.max, forkIndex: index, forkResets: j.resets, events: j.events.fork()}
 	if uint64(j.changes.n) > rows {
 		return o
 	}

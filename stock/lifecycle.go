@@ -42,7 +42,9 @@ func (l *Ledger) sell(counter uint64, r *row, paymentID string) Outcome {
 		l.addUsed(r.user, r.qty)
 		r.ended = 0
 	}
+	event := EventPaymentRecorded
 	if !r.sold() {
+		event = EventConfirmed
 		l.sold += r.qty
 		l.version = l.index
 		r.state, r.confirmed = StateConfirmed, l.now
@@ -50,6 +52,7 @@ func (l *Ledger) sell(counter uint64, r *row, paymentID string) Outcome {
 	}
 	r.paymentID = l.scratch(paymentID)
 	l.save(counter, r)
+	l.recordOrder(event, counter, r, orderChange{qty: r.qty})
 	return Outcome{Code: OK, Order: l.view(counter, r)}
 }
 
@@ -124,6 +127,7 @@ func (l *Ledger) amend(c *Amend) Outcome {
 		r.qty = c.Qty
 	}
 	l.save(c.Order.Counter, &r)
+	l.recordFreed(EventChanged, c.Order.Counter, &r)
 	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
 }
 
@@ -148,6 +152,7 @@ func (l *Ledger) cancel(c *Cancel) Outcome {
 	l.release(&r, StateCancelled, l.now)
 	l.journal.transitions.Cancelled++
 	l.save(c.Order.Counter, &r)
+	l.recordFreed(EventCancelled, c.Order.Counter, &r)
 	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
 }
 
@@ -194,6 +199,7 @@ func (l *Ledger) applyReturn(c *Return) Outcome {
 	l.journal.transitions.Returned++
 	l.save(c.Order.Counter, &r)
 	l.addReturn(c, &r)
+	l.recordReturn(c, &r, qty)
 	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
 }
 

@@ -204,6 +204,7 @@ func (l *Ledger) addRefund(c *Pay, r *row, reason RefundReason) Outcome {
 	l.indexRefund(i, &f)
 	l.journal.record(l.index, l.number, f.counter)
 	l.journal.transitions.RefundsDue++
+	l.recordRefund(EventRefundDue, &f)
 	return l.paymentOutcome(f.counter, r, l.viewRefund(&f))
 }
 
@@ -257,6 +258,7 @@ func (l *Ledger) markRefunded(c *MarkRefunded) Outcome {
 	l.hash += f.hash(i)
 	l.queueRefund(i)
 	l.journal.record(l.index, l.number, f.counter)
+	l.recordRefund(EventRefunded, f)
 	return Outcome{Code: OK, Refund: l.viewRefund(f)}
 }
 

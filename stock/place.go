@@ -215,6 +215,7 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	l.addUsed(r.user, c.Qty)
 	l.journal.transitions.Accepted++
 	counter := l.add(&r)
+	l.recordAccepted(counter, &r)
 	if r.pending() {
 		l.due.push(queueEntry{r.expires, counter})
 	}
@@ -274,6 +275,7 @@ func (l *Ledger) initialState() State {
 func (l *Ledger) Apply(at Position, c Command) Outcome {
 	l.now, l.index = at.Now, at.Index
 	l.outcomes.expire(at.Now)
+	l.journal.events.begin(l)
 	if !l.idle() {
 		l.buf = l.buf[:0]
 	} else if !IsBroadcast(c) {
@@ -370,6 +372,7 @@ func (l *Ledger) checkInvariants() {
 	if !l.broken && !l.balanced() {
 		l.broken = true
 		l.touch()
+		l.recordSKU(EventFrozen, skuChange{reason: "broken"})
 	}
 }
 

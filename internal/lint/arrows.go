@@ -22,23 +22,25 @@ type layer struct {
 var layers = []layer{
 	{"stock", []string{"stock"}},
 	{"wal", []string{"wal"}},
+	{"feed/feedtest", []string{"wal", "feed"}},
+	{"feed", []string{"stock", "feed"}},
 	{"cluster/meta", []string{"stock", "cluster/meta"}},
 	{"cluster/membership", []string{"stock", "cluster"}},
 	{"cluster/backup", []string{"stock", "wal", "cluster"}},
 	{"cluster/forward", []string{"stock", "cluster"}},
-	{"cluster/clustertest", []string{"stock", "wal", "cluster", "actors", "storage", "node", "bench/sale", "internal/clocktest"}},
+	{"cluster/clustertest", []string{"stock", "feed", "wal", "cluster", "actors", "storage", "node", "bench/sale", "internal/clocktest"}},
 	{"cluster", []string{"stock", "wal", "cluster"}},
-	{"actors", []string{"stock", "actors"}},
+	{"actors", []string{"stock", "feed", "actors"}},
 	{"api/client", []string{"stock", "cluster/meta", "api"}},
-	{"api", []string{"stock", "cluster/meta", "api"}},
+	{"api", []string{"stock", "feed", "cluster/meta", "api"}},
 	{"storage/pgtest", []string{"internal/programtest", "internal/waittest"}},
 	{"wal/fusetest", []string{"internal/programtest"}},
 	{"storage", []string{"stock", "storage"}},
-	{"node", []string{"stock", "wal", "cluster", "actors", "api", "storage", "node"}},
+	{"node", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node"}},
 	{"bench/load", nil},
 	{"bench/sale", []string{"stock"}},
-	{"bench", []string{"stock", "wal", "cluster", "actors", "api", "storage", "node", "bench"}},
-	{"cmd", []string{"stock", "wal", "cluster", "actors", "api", "storage", "node", "bench", "cmd"}},
+	{"bench", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "bench"}},
+	{"cmd", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "bench", "cmd"}},
 	{"internal", nil},
 }
 
@@ -53,7 +55,7 @@ type containment struct {
 const everywhere = "."
 
 var (
-	aboveCore = []string{"wal", "cluster", "actors", "api", "storage", "node", "bench", "cmd"}
+	aboveCore = []string{"wal", "feed", "cluster", "actors", "api", "storage", "node", "bench", "cmd"}
 	serving   = []string{"api", "node", "bench", "cmd"}
 	anyTest   = []string{everywhere}
 )

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -126,6 +127,8 @@ func limitFlags(f *pflag.FlagSet, c *node.Config) {
 	f.Int64Var(&c.WALHardBytes, "wal-hard-bytes", c.WALHardBytes, "log size at which the node shuts down")
 	f.Int64Var(&c.MemoryLimit, "memory-limit", c.MemoryLimit,
 		"memory limit in bytes; new orders are rejected at 90% (default: GOMEMLIMIT, else 80% of available memory)")
+	f.Int64Var(&c.FeedBytes, "feed-bytes", c.FeedBytes, "maximum size of the change feed's files; 0 disables and deletes the feed")
+	f.DurationVar(&c.FeedAge, "feed-age", c.FeedAge, "retention of events in the change feed")
 	f.Int64Var(&c.FlushBacklog, "flush-backlog", c.FlushBacklog, "number of unflushed orders reported as a backlog")
 }
 
@@ -180,7 +183,7 @@ func checkSetting(f *pflag.Flag) error {
 		}
 		return checkChoice(f.Name, value)
 	}
-	zeroAllowed := f.Name == "memory-limit" || f.Name == "bootstrap-wait" || f.Name == "hot-rps"
+	zeroAllowed := slices.Contains([]string{"memory-limit", "bootstrap-wait", "hot-rps", "feed-bytes"}, f.Name)
 	if strings.HasPrefix(value, "-") || !zeroAllowed && (value == "0" || value == "0s") {
 		return usagef("--%s must be positive", f.Name)
 	}

@@ -1,0 +1,206 @@
+// This file defines the events of the change feed and decodes them. record.go creates them (R30).
+
+package stock
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/vmihailenco/msgpack/v5"
+)
+
+// EventType is the kind of an Event. The numbers are part of the feed's file format.
+type EventType uint8
+
+// The types up to EventRefunded concern an order, the types from EventCreated on a SKU's settings.
+const (
+	EventHeld EventType = iota + 1
+	EventOpened
+	EventConfirmed
+	EventChanged
+	EventCancelled
+	EventExpired
+	EventReturned
+	EventPaymentRecorded
+	EventRefundDue
+	EventRefunded
+	EventDepleted
+	EventReplenished
+	EventCreated
+	EventUpdated
+	EventAdjusted
+	EventFrozen
+	EventUnfrozen
+)
+
+var eventNames = [...]string{
+	EventHeld: "order.held", EventOpened: "order.opened", EventConfirmed: "order.confirmed",
+	EventChanged: "order.changed", EventCancelled: "order.cancelled", EventExpired: "order.expired",
+	EventReturned: "order.returned", EventPaymentRecorded: "payment.recorded",
+	EventRefundDue: "payment.refund_due", EventRefunded: "payment.refunded",
+	EventDepleted: "stock.depleted", EventReplenished: "stock.replenished",
+	EventCreated: "sku.created", EventUpdated: "sku.updated", EventAdjusted: "sku.adjusted",
+	EventFrozen: "sku.frozen", EventUnfrozen: "sku.unfrozen",
+}
+
+// String returns the type's name in the API.
+func (t EventType) String() string { return nameOf(eventNames[:], int(t), "EventType") }
+
+// EventTypes is a set of types. Zero means all types.
+type EventTypes uint32
+
+// EventTypesOf returns the types whose name starts with prefix, or 0 if there is none.
+func EventTypesOf(prefix string) (s EventTypes) {
+	for t, name := range eventNames {
+		if name != "" && strings.HasPrefix(name, prefix) {
+			s |= 1 << t
+		}
+	}
+	return s
+}
+
+// Has reports whether t is in the set.
+func (s EventTypes) Has(t EventType) bool { return s == 0 || s&(1<<t) != 0 }
+
+// Event is one change of a SKU or of one of its orders. Every replica creates the same events.
+type Event struct {
+	Type EventType
+	// Epoch, the shard, Index, Number and Seq identify the event. Number is the SKU's number. Seq
+	// counts the SKU's events in the log entry, from 0.
+	Epoch       uint16
+	Index       uint64
+	Number, Seq uint32
+	Time        Time
+	SKU         string
+	// The balances are those directly after the event.
+	Stock, Available, Held, Sold int64
+
+	Order OrderID
+	// User and ClientRef are empty for a refund whose order has left memory.
+	User, ClientRef string
+	// Key is the idempotency key. Only the first event of an order has it.
+	Key string
+	// PaymentID is the order's payment, or the payment of a refund.
+	PaymentID string
+	// Qty is the order's quantity, or the units of a return. Restocked units became available.
+	Qty, Restocked int64
+	ExpiresAt      Time
+	// Late marks the confirmation of an expired order.
+	Late bool
+	// Reason is that of a refund or an adjustment. It is "broken" if an invariant froze the SKU.
+	Reason string
+
+	// Delta is the change of the stock by an adjustment.
+	Delta int64
+	// Spec is the spec after a creation or an update. Changed lists the updated fields by API name.
+	Spec    *Spec
+	Changed []string
+}
+
+// ErrBadEvents means that ReadEvents got bytes that TakeEvents did not return.
+var ErrBadEvents = errors.New("stock: malformed events")
+
+// eventRun is a sequence of events of one SKU.
+type eventRun struct {
+	number uint32
+	data   []byte
+}
+
+// ReadEvents decodes the events of the log entry at a position. data is the concatenation of the
+// results of TakeEvents. The order of the calls of visit does not depend on which ledgers were
+// detached: it is by SKU number, and within a SKU as applied. ReadEvents skips SKU numbers below
+// from, reuses the Event, and stops when visit returns false.
+func ReadEvents(data []byte, at Position, from uint32, visit func(*Event) bool) error {
+	var runs []eventRun
+	for len(data) > 0 {
+		if len(data) < runHeaderBytes {
+			return ErrBadEvents
+		}
+		size, number := binary.LittleEndian.Uint32(data), binary.LittleEndian.Uint32(data[4:])
+		if size < runHeaderBytes || uint64(size) > uint64(len(data)) {
+			return ErrBadEvents
+		}
+		if number >= from {
+			runs = append(runs, eventRun{number, data[runHeaderBytes:size]})
+		}
+		data = data[size:]
+	}
+	slices.SortStableFunc(runs, func(a, b eventRun) int { return cmp.Compare(a.number, b.number) })
+	var e, next Event
+	for _, run := range runs {
+		if run.number != next.Number {
+			next = Event{Index: at.Index, Time: at.Now, Number: run.number}
+		}
+		r := eventReader{rest: string(run.data)}
+		next.Epoch, next.SKU = uint16(r.number()), r.text()
+		for ; r.rest != "" && !r.failed; next.Seq++ {
+			e = next
+			if r.event(&e); !r.failed && !visit(&e) {
+				return nil
+			}
+		}
+		if r.failed {
+			return ErrBadEvents
+		}
+	}
+	return nil
+}
+
+type eventReader struct {
+	rest   string
+	failed bool
+}
+
+func (r *eventReader) event(e *Event) {
+	e.Type = EventType(r.number())
+	e.Available, e.Held, e.Sold = r.number(), r.number(), r.number()
+	e.Stock = e.Available + e.Held + e.Sold
+	switch {
+	case e.Type == 0 || int(e.Type) >= len(eventNames):
+		r.failed = true
+	case e.Type <= EventRefunded:
+		r.order(e)
+	case e.Type >= EventCreated:
+		e.Delta, e.Reason = r.number(), r.text()
+		if changed := r.text(); changed != "" {
+			e.Changed = strings.Split(changed, ",")
+		}
+		if spec := r.text(); spec != "" {
+			e.Spec = new(Spec)
+			r.failed = msgpack.Unmarshal([]byte(spec), e.Spec) != nil
+		}
+	}
+}
+
+func (r *eventReader) order(e *Event) {
+	e.Order = OrderID{Epoch: uint16(r.number()), Partition: PartitionOf(e.SKU), SKU: e.Number, Counter: uint64(r.number())}
+	e.Qty, e.Restocked, e.ExpiresAt = r.number(), r.number(), Time(r.number())
+	e.Late = e.Type == EventConfirmed && e.ExpiresAt != 0 && e.Time >= e.ExpiresAt
+	if reason := RefundReason(r.number()); reason != 0 {
+		e.Reason = reason.String()
+	}
+	e.User, e.ClientRef, e.Key, e.PaymentID = r.text(), r.text(), r.text(), r.text()
+}
+
+func (r *eventReader) number() int64 {
+	v, n := binary.Uvarint([]byte(r.rest[:min(len(r.rest), binary.MaxVarintLen64)]))
+	if n <= 0 {
+		r.failed = true
+		return 0
+	}
+	r.rest = r.rest[n:]
+	return int64(v)
+}
+
+func (r *eventReader) text() (s string) {
+	n := r.number()
+	if uint64(n) > uint64(len(r.rest)) {
+		r.failed = true
+		return ""
+	}
+	s, r.rest = r.rest[:n], r.rest[n:]
+	return s
+}

@@ -1,0 +1,173 @@
+// This file encodes the events of the change feed while commands are applied (R30).
+
+package stock
+
+import (
+	"encoding/binary"
+	"strings"
+)
+
+// eventBuffer holds encoded events until TakeEvents. It is not replicated state. The bytes go to
+// the feed's files unchanged. They consist of runs, each with events of one SKU:
+//
+//	run          size and SKU number (uint32, little-endian), epoch, name, events
+//	event        type, available, held, sold, and then by type:
+//	  order.*    epoch, counter, qty, restocked, deadline, refund reason,
+//	  payment.*  user, client ref, key, payment ID
+//	  sku.*      delta, reason, changed fields, spec in msgpack
+//
+// Numbers are uvarints. A text is its length and its bytes.
+type eventBuffer struct {
+	data []byte
+	// The last run starts at data[run] and belongs to the SKU number, which is 0 if data is empty.
+	run    int
+	number uint32
+	// available is the balance before the next event of the current command.
+	available int64
+}
+
+const (
+	runHeaderBytes = 8
+	// maxKeptEventBytes limits the buffer that is reused after a large entry.
+	maxKeptEventBytes = 1 << 20
+)
+
+// RecordEvents makes all ledgers create events. Call it while no ledger is detached.
+func (b *Book) RecordEvents() { b.journal.events = new(eventBuffer) }
+
+// TakeEvents returns the events of the attached ledgers since the last call; see ReadEvents. Call
+// it at least once per log entry. The result is valid until the next command.
+func (b *Book) TakeEvents() []byte { return b.journal.events.take() }
+
+// TakeEvents is Book.TakeEvents for a detached ledger.
+func (l *Ledger) TakeEvents() []byte { return l.journal.events.take() }
+
+func (e *eventBuffer) take() []byte {
+	if e == nil {
+		return nil
+	}
+	data := e.data
+	if e.data, e.number = data[:0], 0; cap(data) > maxKeptEventBytes {
+		e.data = nil
+	}
+	return data
+}
+
+// fork returns the buffer for a detached ledger.
+func (e *eventBuffer) fork() *eventBuffer {
+	if e == nil {
+		return nil
+	}
+	return new(eventBuffer)
+}
+
+// begin must be called before a command changes the ledger.
+func (e *eventBuffer) begin(l *Ledger) {
+	if e != nil {
+		e.available = l.available
+	}
+}
+
+// open appends the fields that all events have. The caller passes the result to close.
+func (e *eventBuffer) open(l *Ledger, t EventType) []byte {
+	b := e.data
+	if e.number != l.number {
+		e.run, e.number = len(b), l.number
+		b = binary.LittleEndian.AppendUint32(append(b, 0, 0, 0, 0), l.number)
+		b = appendText(appendNumber(b, l.epoch), l.spec.SKU)
+	}
+	return appendNumber(appendNumber(appendNumber(append(b, byte(t)), l.available), l.held), l.sold)
+}
+
+// close completes an event. It adds a second event if the SKU ran out or became available again.
+func (e *eventBuffer) close(l *Ledger, b []byte) {
+	e.data = b
+	switch {
+	case e.available > 0 && l.available <= 0:
+		e.data = e.open(l, EventDepleted)
+	case e.available <= 0 && l.available > 0:
+		e.data = e.open(l, EventReplenished)
+	}
+	e.available = l.available
+	binary.LittleEndian.PutUint32(e.data[e.run:], uint32(len(e.data)-e.run))
+}
+
+func appendNumber[T ~int64 | ~uint64 | ~uint16](b []byte, v T) []byte {
+	return binary.AppendUvarint(b, uint64(v))
+}
+
+func appendText[T string | []byte](b []byte, s T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
+}
+
+// orderChange is the part of an order's event that its row does not determine.
+type orderChange struct {
+	qty, restocked int64
+	key            []byte
+	reason         RefundReason
+}
+
+// recordOrder creates an event after an order and the balances have changed.
+func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange) {
+	e := l.journal.events
+	if e == nil {
+		return
+	}
+	var user []byte
+	if r.state != 0 {
+		user = l.users.get(uint64(r.user)).name
+	}
+	b := appendNumber(appendNumber(e.open(l, t), r.epoch), counter)
+	b = append(appendNumber(appendNumber(appendNumber(b, c.qty), c.restocked), r.expires), byte(c.reason))
+	e.close(l, appendText(appendText(appendText(appendText(b, user), r.clientRef), c.key), r.paymentID))
+}
+
+var firstEvents = [...]EventType{StateOpen: EventOpened, StateHeld: EventHeld, StateConfirmed: EventConfirmed}
+
+func (l *Ledger) recordAccepted(counter uint64, r *row) {
+	l.recordOrder(firstEvents[r.state], counter, r, orderChange{qty: r.qty, key: r.key})
+}
+
+// recordFreed creates the event of an unpaid order that gave up units.
+func (l *Ledger) recordFreed(t EventType, counter uint64, r *row) {
+	if e := l.journal.events; e != nil {
+		l.recordOrder(t, counter, r, orderChange{qty: r.qty, restocked: l.available - e.available})
+	}
+}
+
+func (l *Ledger) recordReturn(c *Return, r *row, qty int64) {
+	change := orderChange{qty: qty}
+	if c.Restock {
+		change.restocked = qty
+	}
+	l.recordOrder(EventReturned, c.Order.Counter, r, change)
+}
+
+func (l *Ledger) recordRefund(t EventType, f *refundRecord) {
+	if l.journal.events == nil {
+		return
+	}
+	r := l.order(l.viewRefund(f).Order)
+	r.epoch, r.paymentID = f.epoch, l.scratch(f.paymentID)
+	l.recordOrder(t, f.counter, &r, orderChange{qty: r.qty, reason: f.reason})
+}
+
+// skuChange describes an event of the SKU itself.
+type skuChange struct {
+	delta   int64
+	reason  string
+	changed []string
+}
+
+func (l *Ledger) recordSKU(t EventType, c skuChange) {
+	e := l.journal.events
+	if e == nil {
+		return
+	}
+	var spec []byte
+	if t == EventCreated || t == EventUpdated {
+		spec = marshal(l.spec)
+	}
+	b := appendText(appendNumber(e.open(l, t), c.delta), c.reason)
+	e.close(l, appendText(appendText(b, strings.Join(c.changed, ",")), spec))
+}
