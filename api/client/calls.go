@@ -137,6 +137,9 @@ func (c *Client) UpdateSKU(ctx context.Context, sku string, p SKUPatch) (SKU, er
 	optional(body, "limit_per_user", p.LimitPerUser)
 	optional(body, "max_qty", p.MaxQty)
 	optional(body, "hot", p.Hot)
+	optional(body, "queue", p.Queue)
+	optional(body, "think_ms", p.ThinkMS)
+	optional(body, "max_unpaid", p.MaxUnpaid)
 	optional(body, "reason", c.reason)
 	if p.OpensAt != nil || p.ClearOpensAt {
 		body["opens_at"] = p.OpensAt

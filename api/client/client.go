@@ -144,6 +144,7 @@ type call struct {
 	sku               string    // if set, the request goes to this SKU's leader
 	serverDeadline    time.Time // if set, the server times out before it instead of the context
 	priority          bool
+	ticket            string // for the header Queue-Ticket
 
 	attempts int
 	inDoubt  bool // an earlier attempt may have been executed
@@ -255,6 +256,9 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	}
 	if k.inDoubt {
 		req.Header.Set("Idempotency-Retry", "true")
+	}
+	if k.ticket != "" {
+		req.Header.Set("Queue-Ticket", k.ticket)
 	}
 	if k.priority {
 		req.Header.Set("Order-Priority", "high")

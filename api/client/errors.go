@@ -50,6 +50,7 @@ type Problem struct {
 	Returnable     int64      `json:"returnable,omitempty"`
 	FirstPaymentID string     `json:"first_payment_id,omitempty"`
 	Bound          string     `json:"bound,omitempty"`
+	Ahead          int64      `json:"ahead,omitempty"`
 	RedirectURL    string     `json:"redirect_url,omitempty"`
 	Degradation    string     `json:"degradation,omitempty"`
 	Checks         []Check    `json:"checks,omitempty"`
@@ -105,6 +106,7 @@ func (p *Problem) extraFields() string {
 	add(p.State != "", "state", p.State)
 	add(p.Returnable > 0, "returnable", p.Returnable)
 	add(p.Bound != "", "bound", p.Bound)
+	add(p.Ahead > 0, "ahead", p.Ahead)
 	add(p.Degradation != "", "degradation", p.Degradation)
 	add(p.Location != "", "location", p.Location)
 	return strings.Join(all, "; ")
@@ -179,7 +181,7 @@ const useHTTPS = "TLS, use https"
 // isBusinessRefusal reports whether a leader refused the request after checking its key.
 func isBusinessRefusal(err error) bool {
 	switch CodeOf(err) {
-	case "not_started", "ended", "frozen", "sku_not_found", "order_not_found", "outcome_not_seen":
+	case "not_started", "ended", "frozen", "sku_not_found", "order_not_found", "outcome_not_seen", "ticket_not_active":
 		return IsRefused(err)
 	}
 	p, ok := errors.AsType[*Problem](err)

@@ -15,6 +15,9 @@ import (
 // maxGroup bounds a queue. A full queue is sent without waiting for the request in flight.
 const maxGroup = 256
 
+// maxTicketBytes exceeds the size of every valid ticket.
+const maxTicketBytes = 512
+
 // errSendAlone makes a caller send its order as a plain request. The order was not executed.
 var errSendAlone = errors.New("client: group rejected")
 
@@ -82,7 +85,7 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 	}
 	order := &queuedOrder{done: make(chan struct{})}
 	order.item = BatchItem{
-		Key: k.key, SKU: o.SKU, User: o.User, Qty: o.Qty, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS,
+		Key: k.key, SKU: o.SKU, User: o.User, Qty: o.Qty, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Ticket: o.Ticket,
 	}
 	order.deadline, _ = ctx.Deadline()
 	if q := c.enqueue(key, order); q != nil {
@@ -108,7 +111,7 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 // fitsGroup keeps oversized orders from failing the batch of other callers.
 func fitsGroup(key string, o *NewOrder) bool {
 	return stock.CheckKey(key) == "" && max(len(o.SKU), len(o.User)) <= stock.MaxNameBytes &&
-		len(o.ClientRef) <= stock.MaxClientRefBytes
+		len(o.ClientRef) <= stock.MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes
 }
 
 func (c *Client) placeAlone(ctx context.Context, k *call, o NewOrder) (p Placed, err error) {
@@ -266,6 +269,8 @@ func (c *Client) sendGroup(g *group) {
 func withRetryAfter(p *Problem) *Problem {
 	if p.Status == http.StatusServiceUnavailable {
 		p.RetryAfter = time.Second
+	} else if p.Code == "rate_limited" || p.Code == "ticket_not_active" {
+		p.RetryAfter = 2 * time.Second
 	} else if p.Code == "not_started" && p.OpensAt != nil {
 		p.RetryAfter = min(max(time.Until(*p.OpensAt), time.Second), 24*time.Hour)
 	}

@@ -10,6 +10,8 @@ type NewOrder struct {
 	ClientRef string `json:"client_ref,omitempty"`
 	// HoldTTLMS replaces the SKU's hold_ttl_ms for this order, unless it is 0.
 	HoldTTLMS int64 `json:"hold_ttl_ms,omitempty"`
+	// Ticket is the user's queue ticket, for a SKU with a queue.
+	Ticket string `json:"ticket,omitempty"`
 	// Priority exempts the order from limited_rps. Such an order is never grouped.
 	Priority bool `json:"-"`
 }
@@ -53,6 +55,7 @@ type BatchItem struct {
 	Qty       int64  `json:"qty,omitempty"`
 	ClientRef string `json:"client_ref,omitempty"`
 	HoldTTLMS int64  `json:"hold_ttl_ms,omitempty"`
+	Ticket    string `json:"ticket,omitempty"`
 }
 
 // BatchResult is the result of one batch item. It has either an Order or a Problem.
@@ -149,6 +152,9 @@ type SKUSpec struct {
 	OpensAt       *time.Time `json:"opens_at,omitempty"`
 	ClosesAt      *time.Time `json:"closes_at,omitempty"`
 	Hot           bool       `json:"hot,omitempty"`
+	Queue         bool       `json:"queue,omitempty"`
+	ThinkMS       int64      `json:"think_ms,omitempty"`
+	MaxUnpaid     int64      `json:"max_unpaid,omitempty"`
 }
 
 // SKUPatch changes the non-nil settings. ClearOpensAt and ClearClosesAt remove a time.
@@ -157,7 +163,8 @@ type SKUPatch struct {
 	MaxHoldMS, LatePaymentMS        *int64
 	OpensAt, ClosesAt               *time.Time
 	ClearOpensAt, ClearClosesAt     bool
-	Hot                             *bool
+	Hot, Queue                      *bool
+	ThinkMS, MaxUnpaid              *int64
 }
 
 // SKU is the administrative view of a SKU. Stock == Available + Held + Sold.
@@ -177,6 +184,9 @@ type SKU struct {
 	ClosesAt      *time.Time `json:"closes_at"`
 	Frozen        bool       `json:"frozen"`
 	Hot           bool       `json:"hot"`
+	Queue         bool       `json:"queue"`
+	ThinkMS       int64      `json:"think_ms"`
+	MaxUnpaid     int64      `json:"max_unpaid"`
 	Shard         uint32     `json:"shard"`
 	// Leader is a node ID, or "" if the shard has no leader.
 	Leader    string `json:"leader"`
