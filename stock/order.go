@@ -42,7 +42,7 @@ func (s State) String() string { return nameOf(stateNames[:], int(s), "State") }
 func (s State) Settled() bool { return s >= StateConfirmed }
 
 func nameOf(names []string, i int, kind string) string {
-	if i <= 0 || i >= len(names) {
+	if i < 0 || i >= len(names) || names[i] == "" {
 		return fmt.Sprintf("%s(%d)", kind, i)
 	}
 	return names[i]
