@@ -86,7 +86,7 @@ type second struct {
 }
 
 // outcomeCounters counts orders by code.
-type outcomeCounters [stock.Internal + 1]atomic.Int64
+type outcomeCounters [stock.MaxCode + 1]atomic.Int64
 
 // take resets the counters. An unknown outcome is neither an order nor a refusal.
 func (c *outcomeCounters) take() (orders int64, refusals map[string]int64) {
@@ -152,7 +152,9 @@ func (m *Monitor) ObserveLatency(d time.Duration) {
 
 // CountOrders counts n orders from clients of this node that have the same outcome.
 func (m *Monitor) CountOrders(sku string, code stock.Code, n int) {
-	code = min(code, stock.Internal)
+	if code > stock.MaxCode {
+		code = stock.Internal
+	}
 	m.outcomes[code].Add(int64(n))
 	if code == stock.SKUNotFound {
 		return
