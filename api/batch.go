@@ -53,6 +53,9 @@ func (req *request) admitItems(items []orderBody, retry bool) []stock.Request {
 	for i := range items {
 		o := &items[i]
 		o.Caller, o.Retry = req.caller.Name, retry
+		if o.rejection == nil && o.ticket != "" {
+			o.rejection = req.verifyTicket(o)
+		}
 		if o.rejection == nil && l.restrictsOrders() {
 			o.rejection = req.limitOrder(l, o)
 		}

@@ -78,12 +78,19 @@ type Config struct {
 	BatchQueueThreshold int
 	MaxBatchWait        time.Duration
 	// BodyTimeout limits the time to receive a request body.
-	BodyTimeout             time.Duration
-	MaxConns, MaxAdminConns int
+	BodyTimeout                                  time.Duration
+	MaxConns, MaxAdminConns, MaxWaitingRoomConns int
+	// MaxQueuePolls limits the position polls per second, on all listeners together.
+	MaxQueuePolls int
+
+	// CheckoutURL receives active tickets from the waiting page; see CheckCheckoutURL.
+	CheckoutURL string
+	// Questions are added to the challenges of SKUs with think_ms.
+	Questions []access.Question
 
 	// Keys enables authentication. If it is nil, all callers are anonymous administrators.
 	Keys *access.Keys
-	// Certificate enables TLS on both listeners.
+	// Certificate enables TLS on all listeners.
 	Certificate *access.Certificate
 	// Audit enables the audit log. The caller closes it after Shutdown.
 	Audit *audit.Log
@@ -111,6 +118,8 @@ const (
 	DefaultBodyTimeout         = 5 * time.Second
 	DefaultMaxConns            = 10_000
 	DefaultMaxAdminConns       = 256
+	DefaultMaxWaitingRoomConns = 10_000
+	DefaultMaxQueuePolls       = 5000
 )
 
 // Default and maximum of the Request-Timeout-Ms header.
@@ -136,6 +145,10 @@ const (
 	boundAdminConns = "max-admin-conns"
 	boundAudit      = "audit-log"
 	boundBackup     = "backup"
+
+	boundWaitingRoomConns = "max-waiting-room-conns"
+	boundWaitingRoom      = "waiting-room-requests"
+	boundQueuePolls       = "max-queue-polls"
 )
 
 func (c *Config) setDefaults() error {
@@ -165,6 +178,8 @@ func (c *Config) setDefaults() error {
 		setLimit(&c.BodyTimeout, DefaultBodyTimeout),
 		setLimit(&c.MaxConns, DefaultMaxConns),
 		setLimit(&c.MaxAdminConns, DefaultMaxAdminConns),
+		setLimit(&c.MaxWaitingRoomConns, DefaultMaxWaitingRoomConns),
+		setLimit(&c.MaxQueuePolls, DefaultMaxQueuePolls),
 		setLimit(&c.RequestLog.PerSecond, DefaultLogPerSecond),
 		setLimit(&c.RequestLog.Slow, DefaultSlowRequest),
 	)

@@ -15,14 +15,15 @@ import (
 // bodies use request.decode.
 type orderBody struct {
 	stock.Place
+	ticket string // not yet verified
 	// rejection reports the first value that is out of range, or a limit. In a batch it fails only
 	// this order.
 	rejection *problem
 }
 
 var (
-	orderFields     = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms"}
-	batchItemFields = []string{"sku", "user", "qty", "client_ref", "key", "hold_ttl_ms"}
+	orderFields     = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket"}
+	batchItemFields = []string{"sku", "user", "qty", "client_ref", "key", "hold_ttl_ms", "ticket"}
 )
 
 func decodeOrder(body []byte, o *orderBody) *problem {
@@ -57,6 +58,8 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 			if o.HoldTTLMS, fits, p = s.integer(name); !fits || o.HoldTTLMS < 1 {
 				o.rejection = outOfRange(name, 1, math.MaxInt64)
 			}
+		case "ticket":
+			o.ticket, p = s.text(name)
 		case "key":
 			o.Key, p = s.text(name)
 		}
@@ -132,7 +135,11 @@ func (req *request) decode(rule bodyRule, fields ...field) *problem {
 	if p := req.readBody(req.server.cfg.MaxBodyBytes, rule); p != nil {
 		return p
 	}
-	s, p := newScanner(req.in)
+	return decodeFields(req.in, fields...)
+}
+
+func decodeFields(body []byte, fields ...field) *problem {
+	s, p := newScanner(body)
 	if p != nil {
 		return p
 	}
@@ -162,6 +169,16 @@ func (f *field) scan(s *scanner) (p *problem) {
 		*dst, p = s.text(f.name)
 	case *int64:
 		*dst, p = f.scanInt(s)
+	case *int32:
+		var n int64
+		n, p = f.scanInt(s)
+		*dst = int32(n)
+	case **int32:
+		if !s.literal("null") {
+			var n int64
+			n, p = f.scanInt(s)
+			*dst = new(int32(n))
+		}
 	case *bool:
 		*dst, p = s.boolean(f.name)
 	case *stock.Time:

@@ -241,7 +241,7 @@ func TestEvictedWhileARequestArrives(t *testing.T) {
 		connState(c, state)
 	}
 	public, served := newPipes(), make(chan error, 1)
-	go func() { served <- s.server.Serve(public, newPipes()) }()
+	go func() { served <- s.server.Serve(public, newPipes(), nil) }()
 	near, far := net.Pipe()
 	slow := &stalled{Conn: far, evicting: make(chan struct{}), working: working,
 		reading: make(chan struct{}), received: make(chan struct{})}

@@ -73,6 +73,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	if s.server, err = New(cfg); err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(s.server.queues.Close)
 	s.server.public.httpServer.Handler, s.server.admin.httpServer.Handler = contractHandler{t, s.server.public}, contractHandler{t, s.server.admin}
 	return s
 }

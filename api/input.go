@@ -192,7 +192,12 @@ func (req *request) receive(limit int64) *problem {
 }
 
 // reserve takes n bytes of Config.MaxBodyMemoryBytes until the request finishes.
+// Anonymous callers must not use up the memory of orders, so the waiting room is exempt. Its
+// connection limit and maxJoinBytes bound its bodies.
 func (req *request) reserve(n int64) bool {
+	if req.router.waitingRoom {
+		return true
+	}
 	if s := req.server; s.bodyMemory.Add(n) > s.cfg.MaxBodyMemoryBytes {
 		s.bodyMemory.Add(-n)
 		return false

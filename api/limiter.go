@@ -111,14 +111,14 @@ func (req *request) limitOrder(l *limiter, o *orderBody) (p *problem) {
 // when limits are turned on.
 func (req *request) hasPriority(o *orderBody) bool {
 	values := req.r.Header["Order-Priority"]
-	return o.Retry || len(values) == 1 && values[0] == "high"
+	return o.Retry || len(values) == 1 && values[0] == "high" || req.hasActiveTicket(o)
 }
 
 // limitSingleOrder is limitOrder for an order that may go to the overflow cluster. A marked retry
-// stays here, because this cluster may have accepted its first copy.
+// stays here, because this cluster may have accepted its first copy. A ticket is valid only here.
 func (req *request) limitSingleOrder(l *limiter, o *orderBody) *problem {
 	p := req.limitOrder(l, o)
-	if p == nil || p.code != stock.Overloaded || l.DivertURL == "" || o.Retry {
+	if p == nil || p.code != stock.Overloaded || l.DivertURL == "" || o.Retry || o.ticket != "" {
 		return p
 	}
 	req.w.Header()["Location"] = []string{strings.TrimRight(l.DivertURL, "/") + "/v1/orders"}

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"holdfast/api/waitingroom"
 	"holdfast/stock"
 )
 
@@ -23,6 +24,12 @@ type metrics struct {
 	overloaded                                    map[string]prometheus.Counter // by bound
 	listeners                                     map[string]*listenerMetrics
 	limitMetrics
+	queueMetrics
+}
+
+type queueMetrics struct {
+	tickets prometheus.Counter
+	polled  [stock.NumTicketStates]prometheus.Counter
 }
 
 type limitMetrics struct {
@@ -46,7 +53,8 @@ var overloadBounds = []string{
 	"max-pending", "max-pending-per-sku", "max-parked", "max-remembered", "max-records-per-caller",
 	"max-forwarded", "max-forwarded-bytes",
 	"max-leaderless", "max_open_orders_per_sku", "max_refunds_per_sku", "wal-soft-bytes", "memory-limit",
-	boundMemory, boundBatchWait, boundAudit, boundBackup, boundLimited, boundReject, boundPayments, "other",
+	boundMemory, boundBatchWait, boundAudit, boundBackup, boundLimited, boundReject, boundPayments,
+	boundWaitingRoom, boundQueuePolls, waitingroom.BoundQueues, "other",
 }
 
 // metricFactory creates and registers metrics.
@@ -64,8 +72,9 @@ func (f metricFactory) gauge(name, help string) prometheus.Gauge {
 	return f.NewGauge(prometheus.GaugeOpts{Name: name, Help: help})
 }
 
-func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64) *metrics {
+func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64, queues *waitingroom.Queues) *metrics {
 	limits := newLimitMetrics(prometheus.WrapRegistererWithPrefix("holdfast_limits_", reg))
+	queue := newQueueMetrics(prometheus.WrapRegistererWithPrefix("holdfast_queue_", reg), queues)
 	reg = prometheus.WrapRegistererWithPrefix("holdfast_api_", reg)
 	f := metricFactory{promauto.With(reg)}
 	m := &metrics{
@@ -86,6 +95,7 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64) *metrics {
 		overloaded:    map[string]prometheus.Counter{},
 		listeners:     map[string]*listenerMetrics{},
 		limitMetrics:  limits,
+		queueMetrics:  queue,
 	}
 	m.unrecordedRefunds = f.counter("unrecorded_refunds_total", "Refunds due beyond the 16 that an order records.")
 	f.NewGaugeFunc(prometheus.GaugeOpts{
@@ -103,7 +113,7 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64) *metrics {
 		m.reloads.WithLabelValues(what, "ok")
 		m.reloads.WithLabelValues(what, "failed")
 	}
-	for _, name := range []string{publicName, adminName} {
+	for _, name := range []string{publicName, adminName, waitingRoomName} {
 		m.listeners[name] = newListenerMetrics(prometheus.WrapRegistererWith(prometheus.Labels{"listener": name}, reg))
 	}
 	return m
@@ -123,6 +133,18 @@ func newLimitMetrics(reg prometheus.Registerer) limitMetrics {
 	for _, reason := range []string{boundLimited, boundReject, boundPayments, reasonDegraded} {
 		m.limited[reason] = rejected.WithLabelValues(reason)
 	}
+	return m
+}
+
+func newQueueMetrics(reg prometheus.Registerer, queues *waitingroom.Queues) queueMetrics {
+	f := metricFactory{promauto.With(reg)}
+	m := queueMetrics{tickets: f.counter("tickets_total", "Tickets issued, including repeated joins.")}
+	polls := f.counters("polls_total", "Position polls answered, by the ticket's state.", "state")
+	for state := range stock.NumTicketStates {
+		m.polled[state] = polls.WithLabelValues(state.String())
+	}
+	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "followed", Help: "Queues whose state this node exchanges with a leader."},
+		func() float64 { return float64(queues.Len()) })
 	return m
 }
 

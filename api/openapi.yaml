@@ -8,6 +8,7 @@ info:
   license: {name: Apache License 2.0, identifier: Apache-2.0}
   description: |
     The public listener serves orders. The admin listener serves SKUs and cluster operations.
+    The waiting-room listener serves /v1/queues to browsers, without API keys.
     See docs/api.md in the repository for a guide.
 
     2xx means executed and durable. 307, 4xx and 503 mean not executed. After 500, 504 or a lost
@@ -84,7 +85,7 @@ paths:
       x-problem-codes:
         [sku_not_found, idempotency_key_reused, fenced, frozen, not_started, ended, qty_above_max,
          hold_above_max, limit_exceeded, sold_out, sold_out_pending, insufficient_stock, degraded,
-         diverted]
+         diverted, ticket_required, ticket_not_active, too_many_unpaid, rate_limited]
 
   /v1/orders:batch:
     servers: *public
@@ -433,6 +434,61 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [sku_not_found, no_leader]
 
+  /v1/queues/{sku}/tickets:
+    servers: *public
+    parameters: *common
+    post:
+      operationId: joinQueue
+      summary: Join a SKU's queue
+      description: |
+        On the waiting-room listener, the body is `x-waiting-room-body`, at most 4 KiB. Only that
+        listener returns identity_invalid and challenge_required.
+      tags: [queues]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/JoinAsUser'}
+            example: {user: ann}
+      x-waiting-room-body: {$ref: '#/components/schemas/JoinWithIdentity'}
+      responses:
+        '201':
+          description: The ticket and its position. Within a cohort, a user gets the same ticket.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Position'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes:
+        [sku_not_found, no_leader, draining, degraded, rate_limited, identity_invalid,
+         challenge_required]
+
+  /v1/queues/{sku}/position:
+    servers: *public
+    parameters: *common
+    get:
+      operationId: getPosition
+      summary: Get the position of a ticket
+      tags: [queues]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+        - $ref: '#/components/parameters/Queue-Ticket'
+      responses:
+        '200':
+          description: The position. If the queue was turned off, every ticket is active.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Position'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [sku_not_found, no_leader, overloaded, rate_limited, ticket_required]
+
   /v1/skus:
     parameters: *common
     get:
@@ -454,7 +510,8 @@ paths:
                 {skus: [{sku: sneaker, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
-                 closes_at: null, frozen: false, hot: false, shard: 1, leader: n1, as_of_index: 2}]}
+                 closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
+                 max_unpaid: 0, shard: 1, leader: n1, as_of_index: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [no_leader, deadline_exceeded, degraded]
 
@@ -485,7 +542,8 @@ paths:
                 {sku: sneaker, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
-                 closes_at: null, frozen: false, hot: false, shard: 1, leader: n1, as_of_index: 2}
+                 closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
+                 max_unpaid: 0, shard: 1, leader: n1, as_of_index: 2}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_exists]
@@ -547,7 +605,8 @@ paths:
                 {sku: sneaker, stock: 8, available: 7, held: 0, sold: 1, mode: hold,
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
-                 closes_at: null, frozen: false, hot: false, shard: 1, leader: n1, as_of_index: 13}
+                 closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
+                 max_unpaid: 0, shard: 1, leader: n1, as_of_index: 13}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_not_found, idempotency_key_reused, insufficient_stock, frozen]
@@ -1082,6 +1141,12 @@ components:
       in: header
       description: With the value high, orders pass limited_rps and priority_only.
       schema: {type: string}
+    Queue-Ticket:
+      name: Queue-Ticket
+      in: header
+      required: true
+      description: The ticket from joinQueue.
+      schema: {$ref: '#/components/schemas/Ticket'}
     Request-Timeout-Ms:
       name: Request-Timeout-Ms
       in: header
@@ -1177,7 +1242,7 @@ components:
       description: Present if a refusal skipped the leadership check (--refusals fast).
       schema: {type: string, enum: [unconfirmed]}
     Retry-After:
-      description: Seconds to wait. Sent with 503 and not_started.
+      description: Seconds to wait. Sent with 429, 503, not_started and ticket_not_active.
       schema: {type: integer, minimum: 1}
     Allow:
       description: Supported methods. Sent with 405.
@@ -1294,6 +1359,9 @@ components:
       type: integer
       format: int64
       minimum: 1
+    Ticket:
+      description: A queue ticket, valid for one SKU and user. Idempotency does not compare it.
+      type: string
     RefundReason:
       type: string
       enum: [sold_out, limit_exceeded, duplicate, returned, cancelled, too_late]
@@ -1323,6 +1391,7 @@ components:
         qty: {type: integer, format: int64, minimum: 1, default: 1}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
+        ticket: {$ref: '#/components/schemas/Ticket'}
     BatchItem:
       type: object
       additionalProperties: false
@@ -1334,6 +1403,7 @@ components:
         qty: {type: integer, format: int64, minimum: 1, default: 1}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
+        ticket: {$ref: '#/components/schemas/Ticket'}
     PlaceBatch:
       type: object
       additionalProperties: false
@@ -1344,6 +1414,22 @@ components:
           items: {$ref: '#/components/schemas/BatchItem'}
           minItems: 1
           maxItems: 8192
+    JoinAsUser:
+      type: object
+      additionalProperties: false
+      required: [user]
+      properties:
+        user: {$ref: '#/components/schemas/Name'}
+    JoinWithIdentity:
+      type: object
+      additionalProperties: false
+      required: [identity_token]
+      properties:
+        identity_token:
+          type: string
+          description: A JWT (HS256) with sub and iat. aud (the SKU) and exp are optional.
+        challenge: {type: string, description: From challenge_required.}
+        answer: {type: string, description: Case and surrounding spaces are ignored.}
     UpdateOrder:
       description: The later deadline and the lower quantity win. null leaves a field unchanged.
       type: object
@@ -1417,6 +1503,23 @@ components:
         opens_at: {$ref: '#/components/schemas/TimeInput'}
         closes_at: {$ref: '#/components/schemas/TimeInput'}
         hot: {type: boolean, default: false, description: Give the SKU its own actor.}
+        queue:
+          type: boolean
+          default: false
+          description: Orders need an active ticket. Requires limit_per_user; not with on_payment.
+        think_ms:
+          type: integer
+          minimum: 0
+          maximum: 3600000
+          not: &belowOneSecond {type: integer, minimum: 1, maximum: 999}
+          default: 0
+          description: Minimum time to join on the waiting-room listener. 0 is off.
+        max_unpaid:
+          type: integer
+          minimum: 0
+          maximum: 1000000
+          default: 0
+          description: Maximum open and held orders per user. 0 is unlimited.
     UpdateSku:
       description: See CreateSku. null clears a time and leaves any other field unchanged.
       type: object
@@ -1434,6 +1537,9 @@ components:
         opens_at: {$ref: '#/components/schemas/TimeInput'}
         closes_at: {$ref: '#/components/schemas/TimeInput'}
         hot: {type: [boolean, 'null']}
+        queue: {type: [boolean, 'null']}
+        think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000, not: *belowOneSecond}
+        max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
         reason: {$ref: '#/components/schemas/Reason'}
     AdjustSku:
       type: object
@@ -1605,7 +1711,8 @@ components:
       type: object
       required:
         [sku, stock, available, held, sold, mode, hold_ttl_ms, max_hold_ms, late_payment_ms,
-         limit_per_user, max_qty, opens_at, closes_at, frozen, hot, shard, leader, as_of_index]
+         limit_per_user, max_qty, opens_at, closes_at, frozen, hot, queue, think_ms, max_unpaid,
+         shard, leader, as_of_index]
       properties:
         sku: {type: string}
         stock: {$ref: '#/components/schemas/Count'}
@@ -1622,6 +1729,9 @@ components:
         closes_at: {$ref: '#/components/schemas/NullableTime'}
         frozen: {type: boolean}
         hot: {type: boolean}
+        queue: {type: boolean}
+        think_ms: {$ref: '#/components/schemas/Count'}
+        max_unpaid: {$ref: '#/components/schemas/Count'}
         shard: {$ref: '#/components/schemas/Count'}
         leader: {type: string, description: Node ID. Empty if there is no leader.}
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
@@ -1647,6 +1757,19 @@ components:
         closes_at: {$ref: '#/components/schemas/Time'}
         server_time: {$ref: '#/components/schemas/Time'}
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
+    Position:
+      type: object
+      required: [sku, state, poll_after_ms, server_time]
+      properties:
+        sku: {type: string}
+        state: {type: string, enum: [upcoming, waiting, unlikely, active, sold_out, ended]}
+        ahead:
+          $ref: '#/components/schemas/Count'
+          description: Estimated number of users ahead. Absent while the cohort is open.
+        poll_after_ms: {type: integer, minimum: 1000, maximum: 600000}
+        opens_at: {$ref: '#/components/schemas/Time'}
+        server_time: {$ref: '#/components/schemas/Time'}
+        ticket: {$ref: '#/components/schemas/Ticket', description: Only from joinQueue.}
     Outcome:
       description: If the outcome is accepted, order is the order as originally placed.
       type: object
@@ -1688,6 +1811,8 @@ components:
              insufficient_stock, limit_exceeded, fenced, order_expired, invalid_state,
              duplicate_payment, sku_exists, idempotency_key_reused, qty_above_max, frozen, internal,
              overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
+             identity_invalid, challenge_required, ticket_required, ticket_not_active,
+             too_many_unpaid, rate_limited,
              refund_not_found, diverted, degraded]
         retryable: {type: boolean, description: Whether the same request may succeed later.}
         request_id: {type: string}
@@ -1711,6 +1836,10 @@ components:
         bound: {type: string, description: The limit that was reached.}
         redirect_url: {type: string, description: A page for the rejected user.}
         degradation: {type: string, description: The degradation level of the cluster.}
+        ahead: {$ref: '#/components/schemas/Count'}
+        challenge: {type: string}
+        question: {type: string}
+        wait_ms: {$ref: '#/components/schemas/Count'}
         ready: {type: boolean, enum: [false], description: Only from getReady.}
         checks: {type: array, items: {$ref: '#/components/schemas/Check'}}
         checks_omitted: {$ref: '#/components/schemas/Count'}

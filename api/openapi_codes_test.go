@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/golang-jwt/jwt/v5"
+
 	"holdfast/cluster/meta"
 	"holdfast/internal/racetest"
 	"holdfast/stock"
@@ -24,6 +26,9 @@ type attempt struct {
 	path   string
 	body   string
 	header http.Header
+	// browser sends the request to the waiting-room listener.
+	browser bool
+	leader  *queueLeader // set for the queue operations
 	// change modifies the request just before it is sent.
 	change func(*http.Request)
 	// write wraps the response recorder.
@@ -35,7 +40,8 @@ var validBodies = map[string]string{
 	"UpdateOrder": `{"qty":1}`, "CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
 	"BatchItem": `{"key":"b","sku":"shoe","user":"bob"}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
 	"AdjustSku": `{"delta":1,"reason":"r"}`, "AddNode": `{"id":"n4","peer":"a:1"}`, "TransferShard": `{"to":"n2"}`, "RebuildReplica": `{"node":"n2"}`,
-	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`, "UpdateLimits": `{"burst":9}`,
+	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`,
+	"JoinAsUser": `{"user":"bob"}`, "JoinWithIdentity": `{"identity_token":"t"}`, "UpdateLimits": `{"burst":9}`,
 }
 
 // newAttempt returns a valid request for a new fixture with one SKU and one order.
@@ -46,6 +52,10 @@ func newAttempt(t *testing.T, op operation) *attempt {
 	a.order("shoe", "first")
 	if op.OperationID == "abortChange" {
 		a.s.want(a.s.admin("POST /v1/cluster/balance", ""), 202, "")
+	}
+	if op.Tags[0] == "queues" {
+		a.leader = newQueueLeader().serve(a.s)
+		a.header.Set("Queue-Ticket", ticketIn("shoe", "bob", 0))
 	}
 	if op.body() != nil {
 		a.body = op.validBody()
@@ -66,6 +76,9 @@ func (a *attempt) order(sku, key string) string {
 }
 
 func (a *attempt) router() *router {
+	if a.browser {
+		return a.s.server.waitingRoom
+	}
 	if a.op.admin {
 		return a.s.server.admin
 	}
@@ -170,6 +183,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	},
 	stock.Overloaded: func(t *testing.T, a *attempt) {
 		a.inject(stock.Overloaded)
+		a.s.server.polls.SetBurst(0)
 		if a.useProfile("profile") {
 			if err := pprof.StartCPUProfile(io.Discard); err != nil {
 				t.Fatal(err)
@@ -206,7 +220,31 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.s.server.SetLimits(meta.Limits{Enabled: true, RejectRPS: 1, DivertURL: "https://overflow.example"})
 	},
 
+	identityInvalid: func(_ *testing.T, a *attempt) { a.browser, a.body = true, validBodies["JoinWithIdentity"] },
+	challengeRequired: func(t *testing.T, a *attempt) {
+		withKeys(t, identityEntry(identityKey))(&a.s.server.cfg)
+		a.leader.state.ThinkMS, a.browser = 1000, true
+		a.body = `{"identity_token":"` + signIdentity(t, identityKey, jwt.MapClaims{"sub": "bob", "iat": noon.Unix()}) + `"}`
+	},
+	stock.TicketRequired: func(_ *testing.T, a *attempt) {
+		a.header.Del("Queue-Ticket")
+		a.s.want(a.s.admin("PATCH /v1/skus/shoe", `{"queue":true}`), 200, "")
+	},
+	stock.TicketNotActive: func(_ *testing.T, a *attempt) {
+		a.s.core.Before = fixedOutcome(stock.Outcome{Code: stock.TicketNotActive, Detail: &stock.Detail{Ahead: 21000}})
+	},
+	stock.TooManyUnpaid: func(_ *testing.T, a *attempt) {
+		a.s.want(a.s.admin("PATCH /v1/skus/shoe", `{"max_unpaid":1}`), 200, "")
+		a.s.place("unpaid", a.body)
+	},
+	stock.RateLimited: func(t *testing.T, a *attempt) {
+		if a.send(t); a.leader == nil {
+			a.inject(stock.RateLimited)
+		}
+	},
+
 	stock.SKUNotFound: func(_ *testing.T, a *attempt) {
+		a.header.Set("Queue-Ticket", ticketIn("cup", "bob", 0))
 		a.path = strings.NewReplacer("/shoe", "/cup", "/watch", "/watch?sku=cup").Replace(a.path)
 		a.body = strings.Replace(a.body, "shoe", "cup", 1)
 	},

@@ -17,6 +17,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 
 	"holdfast/cluster/meta"
+	"holdfast/stock"
 )
 
 func TestEveryRouteIsDocumented(t *testing.T) {
@@ -283,6 +284,11 @@ func runScenario(t *testing.T) (all []exchange) {
 	do("PATCH "+late, "")
 	s.clock.advance(2 * time.Minute)
 	do("POST "+late+"/payments", "")
+	leader := newQueueLeader().serve(s)
+	do(postJoin, "")
+	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "bob", 0))
+	leader.change(func() { leader.state.OpensAt, leader.state.Open = stock.TimeOf(noon.Add(time.Hour)), 2 })
+	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "eve", 2))
 	return all
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
@@ -271,6 +272,7 @@ func TestCodeTable(t *testing.T) {
 	fieldNames := regexp.MustCompile(`,"(\w+)":`)
 	for code := range numCodes {
 		kind, p := problemTypes[code], &problem{code: code, detail: full, limits: &meta.Limits{RedirectURL: "u"}}
+		p.challenge = &waitingroom.Challenge{Question: "q"}
 		if code == 0 || code.Executed() {
 			if kind.status != 0 {
 				t.Errorf("success code %d has a problem type", code)

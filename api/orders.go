@@ -41,6 +41,11 @@ func (req *request) placeOrder() *problem {
 	if p := decodeOrder(req.in, o); p != nil {
 		return p
 	}
+	if o.ticket != "" {
+		if p := req.verifyTicket(o); p != nil {
+			return p
+		}
+	}
 	if l := req.server.limiter.Load(); l.restrictsOrders() {
 		if p := req.limitSingleOrder(l, o); p != nil {
 			return p

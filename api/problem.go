@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
@@ -32,6 +33,8 @@ const (
 	changeNotFound
 	diverted
 	degraded
+	identityInvalid
+	challengeRequired
 	numCodes
 )
 
@@ -69,6 +72,14 @@ var problemTypes = [numCodes]problemType{
 	forbidden:        {403, "forbidden", "Forbidden", ""},
 	stock.NotStarted: {403, "not_started", "The sale has not started", "The sale opens later."},
 	stock.Ended:      {403, "ended", "The sale has ended", "The sale is over."},
+
+	identityInvalid: {401, "identity_invalid", "Identity token invalid", ""},
+	challengeRequired: {403, "challenge_required", "Challenge required",
+		"Join again with the challenge, and the answer to any question, after wait_ms."},
+	stock.TicketRequired:  {403, "ticket_required", "Ticket required", "Join the queue to get a ticket for this SKU and user."},
+	stock.TicketNotActive: {403, "ticket_not_active", "Ticket not active", "Other users are ahead in the queue."},
+	stock.TooManyUnpaid:   {409, "too_many_unpaid", "Too many unpaid orders", "The user must pay or cancel an order first."},
+	stock.RateLimited:     {429, "rate_limited", "Too many requests", "The user's previous request was too recent."},
 
 	routeNotFound:        {404, "route_not_found", "Route not found", "This listener does not serve this path."},
 	stock.SKUNotFound:    {404, "sku_not_found", "SKU not found", "The SKU does not exist."},
@@ -125,11 +136,12 @@ func problemTypeOf(code stock.Code) *problemType { return &problemTypes[knownCod
 
 // problem is an error response (RFC 9457).
 type problem struct {
-	code    stock.Code
-	detail  *stock.Detail // may be nil
-	cluster *meta.Refusal // if set, supplies detail, state and retryable
-	limits  *meta.Limits  // set by the limiter; supplies redirect_url and degradation
-	allow   string        // Allow header of a 405
+	code      stock.Code
+	detail    *stock.Detail // may be nil
+	cluster   *meta.Refusal // if set, supplies detail, state and retryable
+	limits    *meta.Limits  // set by the limiter; supplies redirect_url and degradation
+	challenge *waitingroom.Challenge
+	allow     string // Allow header of a 405
 	// unconfirmed marks a refusal that skipped the leadership check (--refusals fast).
 	unconfirmed bool
 	// closeConn closes the connection after the response, usually because the body is unread.
@@ -179,7 +191,8 @@ func (p *problem) details() *stock.Detail { return cmp.Or(p.detail, &noDetail) }
 // retryable reports whether the unchanged request may succeed later.
 func (p *problem) retryable() bool {
 	switch p.code {
-	case stock.NotStarted, stock.SoldOutPending, stock.InsufficientStock, stock.Frozen, bodyTimeout:
+	case stock.NotStarted, stock.SoldOutPending, stock.InsufficientStock, stock.Frozen, bodyTimeout,
+		stock.TicketNotActive, stock.TooManyUnpaid, stock.RateLimited:
 		return true
 	case stock.InvalidState:
 		return p.cluster != nil && p.cluster.Retryable
@@ -237,7 +250,11 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		return intField(b, "limit_bytes", d.Limit)
 	case batchTooLarge:
 		return intField(b, "limit", d.Limit)
-	case stock.LimitExceeded:
+	case stock.TicketNotActive:
+		return intField(b, "ahead", d.Ahead)
+	case challengeRequired:
+		return appendChallenge(b, cmp.Or(p.challenge, &waitingroom.Challenge{}))
+	case stock.LimitExceeded, stock.TooManyUnpaid:
 		return intField(intField(b, "limit", d.Limit), "used", d.Used)
 	case stock.DuplicatePayment:
 		return stringField(b, "first_payment_id", d.FirstPaymentID)
@@ -270,4 +287,12 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		}
 	}
 	return b
+}
+
+func appendChallenge(b []byte, c *waitingroom.Challenge) []byte {
+	b = constField(b, "challenge", c.Token)
+	if c.Question != "" {
+		b = stringField(b, "question", c.Question)
+	}
+	return intField(b, "wait_ms", c.WaitMS)
 }

@@ -230,7 +230,7 @@ var refKeyForm = regexp.MustCompile(`^[\x21-\x7e]{1,255}$`)
 
 func refKey(s string) bool { return refKeyForm.MatchString(s) && s != "." && s != ".." }
 
-var refOrderNames = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "key"}
+var refOrderNames = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket", "key"}
 
 // order parses one field of an order. It stores a range error of qty in bad.
 func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refError) {
@@ -241,6 +241,8 @@ func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refErro
 		o.User, v = r.text(name)
 	case "client_ref":
 		o.ClientRef, v = r.text(name)
+	case "ticket":
+		o.ticket, v = r.text(name)
 	case "key":
 		o.Key, v = r.text(name)
 	case "qty", "hold_ttl_ms":
@@ -287,7 +289,7 @@ func lateOrder(o *orderBody, bad *refError, withKey bool) *refError {
 func refOrder(b []byte) (o orderBody, v *refError) {
 	o.Qty = 1
 	var bad *refError
-	v = refBody(b, refOrderNames[:5], func(r *refParser, name string) *refError { return r.order(&o, name, &bad) },
+	v = refBody(b, refOrderNames[:6], func(r *refParser, name string) *refError { return r.order(&o, name, &bad) },
 		func(seen map[string]bool) *refError { return refMissing(seen, "sku", "user") },
 		func(map[string]bool) *refError { return lateOrder(&o, bad, false) })
 	return o, v
@@ -410,6 +412,7 @@ type adjustment struct {
 var refBounds = map[string][2]int64{
 	"stock": {0, 1<<53 - 1}, "hold_ttl_ms": {1, 31536000000}, "limit_per_user": {0, 1<<53 - 1}, "max_qty": {1, 1<<53 - 1},
 	"max_hold_ms": {0, 31536000000}, "late_payment_ms": {0, 315360000000},
+	"think_ms": {0, 3600000}, "max_unpaid": {0, 1000000},
 }
 
 var refModes = map[string]stock.Mode{"hold": stock.ModeHold, "on_order": stock.ModeOnOrder, "on_payment": stock.ModeOnPayment}
@@ -419,7 +422,7 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	numbers := map[string]*int64{"stock": &spec.Stock, "hold_ttl_ms": &spec.HoldTTLMS, "limit_per_user": &spec.LimitPerUser, "max_qty": &spec.MaxQty}
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &spec.MaxHoldMS, &spec.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
-	v = refBody(b, names, func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "queue", "think_ms", "max_unpaid"), func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "mode":
 			var text string
@@ -433,6 +436,12 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 			spec.ClosesAt, v = r.timestamp(name)
 		case "hot":
 			spec.Hot, v = r.boolean(name)
+		case "queue":
+			spec.Queue, v = r.boolean(name)
+		case "think_ms":
+			spec.ThinkMS, v = r.smallInt(name)
+		case "max_unpaid":
+			spec.MaxUnpaid, v = r.smallInt(name)
 		default:
 			*numbers[name], v = r.intInRange(name, refBounds[name][0], refBounds[name][1])
 		}
@@ -442,9 +451,25 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 		if spec.MaxHoldMS != 0 && spec.MaxHoldMS < spec.HoldTTLMS {
 			hold = refInvalid("max_hold_ms")
 		}
-		return first(refMissing(seen, "stock"), refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold)
+		var queue *refError
+		if spec.Queue && (spec.LimitPerUser == 0 || spec.Mode == stock.ModeOnPayment) {
+			queue = refInvalid("queue")
+		}
+		return first(refMissing(seen, "stock"), refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold, refThinkTime(&spec.ThinkMS), queue)
 	})
 	return spec, v
+}
+
+func (r *refParser) smallInt(name string) (int32, *refError) {
+	n, v := r.intInRange(name, refBounds[name][0], refBounds[name][1])
+	return int32(n), v
+}
+
+func refThinkTime(ms *int32) *refError {
+	if ms != nil && *ms > 0 && *ms < 1000 {
+		return refInvalid("think_ms")
+	}
+	return nil
 }
 
 func refOrderOfTimes(opens, closes stock.Time) *refError {
@@ -458,8 +483,10 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	numbers := map[string]**int64{"hold_ttl_ms": &patch.HoldTTLMS, "limit_per_user": &patch.LimitPerUser, "max_qty": &patch.MaxQty}
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &patch.MaxHoldMS, &patch.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "sku"}
+	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue}
+	small := map[string]**int32{"think_ms": &patch.ThinkMS, "max_unpaid": &patch.MaxUnpaid}
 	var reason string
-	v = refBody(b, append(names, "reason"), func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "reason", "queue", "think_ms", "max_unpaid"), func(r *refParser, name string) (v *refError) {
 		if name == "reason" {
 			reason, v = r.text(name)
 			return v
@@ -474,12 +501,16 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 			return v
 		}
 		switch to := numbers[name]; {
-		case to == nil && name != "hot":
+		case to == nil && flags[name] == nil && small[name] == nil:
 			return refInvalid(name)
 		case r.null():
-		case name == "hot":
-			hot, v := r.boolean(name)
-			patch.Hot = &hot
+		case flags[name] != nil:
+			on, v := r.boolean(name)
+			*flags[name] = &on
+			return v
+		case small[name] != nil:
+			n, v := r.smallInt(name)
+			*small[name] = &n
 			return v
 		default:
 			n, v := r.intInRange(name, refBounds[name][0], refBounds[name][1])
@@ -489,9 +520,9 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 		return nil
 	}, noCheck, func(map[string]bool) *refError {
 		if v := refText("reason", reason, 0, 256); v != nil || patch.OpensAt == nil || patch.ClosesAt == nil {
-			return v
+			return first(v, refThinkTime(patch.ThinkMS))
 		}
-		return refOrderOfTimes(*patch.OpensAt, *patch.ClosesAt)
+		return first(refOrderOfTimes(*patch.OpensAt, *patch.ClosesAt), refThinkTime(patch.ThinkMS))
 	})
 	return patch, v
 }

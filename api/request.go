@@ -38,6 +38,9 @@ type request struct {
 	in, out  []byte        // request body and response body
 	reserved int64         // share of Server.bodyMemory
 
+	hasTurn      bool // occupies an element of Server.turns
+	awaitedQueue bool // has waited for the state of a queue
+
 	status  int  // 0 until the response starts
 	aborted bool // a streamed response failed part-way
 
@@ -186,7 +189,9 @@ func (req *request) writeProblem(p *problem) {
 		const maxSeconds = 24 * 60 * 60 // some clients cannot parse large values
 		ms := int64(p.details().OpensAt - stock.TimeOf(req.server.cfg.Now()))
 		h.Set("Retry-After", strconv.FormatInt(min(max((ms+999)/1000, 1), maxSeconds), 10))
-	case p.code == unauthenticated:
+	case p.code == stock.TicketNotActive || p.code == stock.RateLimited:
+		h.Set("Retry-After", strconv.FormatInt((req.queueRetryAfterMS(p)+999)/1000, 10))
+	case kind.status == http.StatusUnauthorized:
 		h.Set("WWW-Authenticate", `Bearer realm="holdfast"`)
 	case p.code == methodNotAllowed:
 		h.Set("Allow", p.allow)

@@ -54,17 +54,21 @@ func (r *route) allow(role access.Role) *route {
 // router serves one listener. It replaces http.ServeMux, which redirects unclean paths and sends
 // 404 and 405 as plain text.
 type router struct {
-	server     *Server
-	httpServer *http1.Server
-	admin      bool
-	loopback   atomic.Bool // the listener is bound to a loopback address
-	routes     []*route
-	unmatched  *routeMetrics
-	openAPI    func() openAPIDocument
+	server      *Server
+	httpServer  *http1.Server
+	admin       bool
+	waitingRoom bool        // the callers are browsers without API keys
+	loopback    atomic.Bool // the listener is bound to a loopback address
+	routes      []*route
+	unmatched   *routeMetrics
+	openAPI     func() openAPIDocument
 }
 
 func (s *Server) newRouter(listener string, routes []*route) *router {
-	rt := &router{server: s, admin: listener == adminName, routes: routes, unmatched: s.metrics.route("none")}
+	rt := &router{
+		server: s, admin: listener == adminName, waitingRoom: listener == waitingRoomName,
+		routes: routes, unmatched: s.metrics.route("none"),
+	}
 	for _, r := range routes {
 		r.metrics = s.metrics.route(r.name)
 	}
@@ -103,7 +107,7 @@ func (rt *router) dispatch(req *request) *problem {
 	if route != nil {
 		req.route, req.probe = route.metrics, route.kind == probe
 	}
-	if route == nil || route.kind != probe {
+	if !rt.waitingRoom && (route == nil || route.kind != probe) {
 		// 401 and 403 take precedence, so unauthorized clients cannot discover routes.
 		p = cmp.Or(req.authorize(route), p)
 	}

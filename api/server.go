@@ -1,5 +1,6 @@
 // Package api serves Holdfast's HTTP API: orders on the public listener, SKUs and operations on the
-// admin listener. The contract is openapi.yaml; docs/api.md explains it.
+// admin listener, queue tickets for browsers on the waiting-room listener. The contract is
+// openapi.yaml; docs/api.md explains it.
 //
 // Start reading at router.ServeHTTP. It finds the route, authorizes the caller and calls a handler
 // such as request.placeOrder. A handler decodes the input, calls the Core and encodes the outcome.
@@ -7,7 +8,7 @@
 //
 // Invariants:
 //
-//   - 2xx means executed. 4xx and 503 mean not executed. 500 and 504 mean the outcome is unknown.
+//   - 2xx means executed. 307, 4xx and 503 mean not executed. After 500 and 504 it is unknown.
 //   - Malformed input never reaches the Core, and every rejection is counted in a metric.
 //   - Headers, bodies, total body memory, connections and waiting times are all bounded.
 //   - Logs and spans never contain SKUs, users, keys or request bodies.
@@ -32,18 +33,20 @@ import (
 
 // Values of the "listener" metric label.
 const (
-	publicName = "public"
-	adminName  = "admin"
+	publicName      = "public"
+	adminName       = "admin"
+	waitingRoomName = "waiting_room"
 )
 
-// Server serves the public and the admin listener.
+// Server serves the public, the admin and the waiting-room listener.
 type Server struct {
-	cfg           Config
-	metrics       *metrics
-	public, admin *router
-	requestLog    *requestLogger
-	batches       *batchQueue
-	limiter       atomic.Pointer[limiter]
+	cfg                        Config
+	metrics                    *metrics
+	public, admin, waitingRoom *router
+	requestLog                 *requestLogger
+	batches                    *batchQueue
+	limiter                    atomic.Pointer[limiter]
+	*queueService
 	// bodyMemory is the sum of request.reserved over all requests in flight.
 	bodyMemory atomic.Int64
 	backingUp  atomic.Bool
@@ -60,17 +63,19 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg}
 	s.serving, s.stopServing = context.WithCancel(context.Background())
-	s.metrics = newMetrics(cfg.Registry, &s.bodyMemory)
+	s.queueService = newQueueService(&s.cfg)
+	s.metrics = newMetrics(cfg.Registry, &s.bodyMemory, s.queues)
 	s.limiter.Store(&limiter{Limits: meta.DefaultLimits()})
 	s.batches = newBatchQueue(cfg.BatchQueueThreshold, s.metrics.queuedBatches)
 	s.requestLog = newRequestLogger(&cfg, s.metrics.suppressed)
 	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
-	s.public = s.newRouter(publicName, slices.Concat(orderRoutes(), commonRoutes()))
+	s.public = s.newRouter(publicName, slices.Concat(orderRoutes(), queueRoutes((*request).joinAsUser), commonRoutes()))
 	admin := slices.Concat(skuRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape))
 	if cfg.Monitor != nil {
 		admin = append(admin, monitorRoutes()...)
 	}
 	s.admin = s.newRouter(adminName, admin)
+	s.waitingRoom = s.newRouter(waitingRoomName, waitingRoomRoutes(cfg.CheckoutURL))
 	s.logCredentials()
 	return s, nil
 }
@@ -95,14 +100,23 @@ func (s *Server) Public() http.Handler { return s.public }
 // Admin returns the handler of the admin listener.
 func (s *Server) Admin() http.Handler { return s.admin }
 
-// Serve serves and then closes both listeners. It returns nil after Shutdown. If one listener
-// fails, Serve closes the other and returns the error.
-func (s *Server) Serve(public, admin net.Listener) error {
+// WaitingRoom returns the handler of the waiting-room listener.
+func (s *Server) WaitingRoom() http.Handler { return s.waitingRoom }
+
+// Serve serves and then closes the listeners; waitingRoom may be nil. It returns nil after
+// Shutdown. If one listener fails, Serve closes the others and returns the error.
+func (s *Server) Serve(public, admin, waitingRoom net.Listener) error {
 	listeners := map[*router]*boundedListener{
 		s.public: s.newListener(public, publicName, s.cfg.MaxConns, boundConns),
 		s.admin:  s.newListener(admin, adminName, s.cfg.MaxAdminConns, boundAdminConns),
 	}
-	return s.onBothListeners("serve", func(rt *router) error {
+	if waitingRoom != nil {
+		listeners[s.waitingRoom] = s.newListener(waitingRoom, waitingRoomName, s.cfg.MaxWaitingRoomConns, boundWaitingRoomConns)
+	}
+	return s.onAllListeners("serve", func(rt *router) error {
+		if listeners[rt] == nil {
+			return nil
+		}
 		rt.loopback.Store(isLoopback(listeners[rt].Addr()))
 		return rt.httpServer.Serve(listeners[rt])
 	})
@@ -120,19 +134,22 @@ func (s *Server) Drain() {
 // Shutdown closes their connections and returns the context's error.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.Drain()
-	return s.onBothListeners("shutdown", func(rt *router) error { return rt.httpServer.Shutdown(ctx) })
+	defer s.queues.Close()
+	return s.onAllListeners("shutdown", func(rt *router) error { return rt.httpServer.Shutdown(ctx) })
 }
 
-// onBothListeners runs f concurrently for both listeners. If f fails, all connections are closed.
-func (s *Server) onBothListeners(op string, f func(*router) error) error {
-	var errs [2]error
+// onAllListeners runs f concurrently for each listener. If f fails, all connections are closed.
+func (s *Server) onAllListeners(op string, f func(*router) error) error {
+	routers := [...]*router{s.public, s.admin, s.waitingRoom}
+	var errs [len(routers)]error
 	var wg sync.WaitGroup
-	for i, rt := range []*router{s.public, s.admin} {
+	for i, rt := range routers {
 		wg.Go(func() {
 			if err := f(rt); err != nil && !errors.Is(err, http.ErrServerClosed) {
 				errs[i] = fmt.Errorf("api: %s: %w", op, err)
-				s.public.httpServer.Close()
-				s.admin.httpServer.Close()
+				for _, rt := range routers {
+					rt.httpServer.Close()
+				}
 			}
 		})
 	}

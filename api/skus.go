@@ -45,6 +45,9 @@ func (req *request) createSKU(sku string) *problem {
 		field{name: "opens_at", dst: &spec.OpensAt},
 		field{name: "closes_at", dst: &spec.ClosesAt},
 		field{name: "hot", dst: &spec.Hot},
+		field{name: "queue", dst: &spec.Queue},
+		field{name: "think_ms", dst: &spec.ThinkMS, max: stock.MaxThinkMS},
+		field{name: "max_unpaid", dst: &spec.MaxUnpaid, max: stock.MaxUnpaidLimit},
 	); p != nil {
 		return p
 	}
@@ -65,6 +68,9 @@ func (req *request) updateSKU(sku string) *problem {
 		field{name: "opens_at", dst: &patch.OpensAt},
 		field{name: "closes_at", dst: &patch.ClosesAt},
 		field{name: "hot", dst: &patch.Hot},
+		field{name: "queue", dst: &patch.Queue},
+		field{name: "think_ms", dst: &patch.ThinkMS, max: stock.MaxThinkMS},
+		field{name: "max_unpaid", dst: &patch.MaxUnpaid, max: stock.MaxUnpaidLimit},
 		reasonField(),
 		field{name: "stock"}, field{name: "mode"}, field{name: "sku"},
 	); p != nil {
@@ -73,6 +79,9 @@ func (req *request) updateSKU(sku string) *problem {
 	// If the patch has only one of the times, the ledger compares it with the stored time.
 	if opens, closes := patch.OpensAt, patch.ClosesAt; opens != nil && closes != nil && *closes != 0 && *opens >= *closes {
 		return invalid("closes_at", "must be after opens_at")
+	}
+	if think := patch.ThinkMS; think != nil && *think != 0 && *think < stock.MinThinkMS {
+		return invalid("think_ms", stock.ThinkMSRange)
 	}
 	return req.doSKU(sku, &stock.Update{Meta: req.commandMeta(), SKU: sku, Patch: patch})
 }

@@ -100,7 +100,7 @@ func (req *request) getAudit() *problem {
 // Core have a latency: availability reads would hide slow orders.
 func (req *request) countRequest(elapsed time.Duration) {
 	m := req.server.cfg.Monitor
-	if m == nil || req.router.admin || req.probe {
+	if m == nil || req.router != req.server.public || req.probe {
 		return
 	}
 	if m.CountRequests(max(1, req.items)); !req.coreEnd.IsZero() {

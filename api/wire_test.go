@@ -75,7 +75,7 @@ func onWire(t *testing.T, test func(w *wire), change ...func(*Config)) {
 			s.core = core
 		}
 		w := &wire{fixture: s, publicAt: newPipes(), adminAt: newPipes(), served: make(chan error, 1)}
-		go func() { w.served <- s.server.Serve(w.publicAt, w.adminAt) }()
+		go func() { w.served <- s.server.Serve(w.publicAt, w.adminAt, nil) }()
 		synctest.Wait()
 		test(w)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -489,7 +489,7 @@ func TestShutdownDeadline(t *testing.T) {
 			return stock.Outcome{Code: stock.OutcomeUnknown}
 		}
 		w := &wire{fixture: s, publicAt: newPipes(), adminAt: newPipes(), served: make(chan error, 1)}
-		go func() { w.served <- s.server.Serve(w.publicAt, w.adminAt) }()
+		go func() { w.served <- s.server.Serve(w.publicAt, w.adminAt, nil) }()
 		c := w.publicAt.dial(t)
 		if _, err := io.WriteString(c, strings.Replace(rawOrder("k"), "\r\n\r\n", "\r\nRequest-Timeout-Ms: 60000\r\n\r\n", 1)); err != nil {
 			t.Fatal(err)
@@ -515,7 +515,7 @@ func (failing) Accept() (net.Conn, error) { return nil, errBroken }
 
 func TestServeEndsWhenAListenerFails(t *testing.T) {
 	s := newFixture(t)
-	if err := s.server.Serve(newPipes(), failing{newPipes()}); !errors.Is(err, errBroken) {
+	if err := s.server.Serve(newPipes(), failing{newPipes()}, nil); !errors.Is(err, errBroken) {
 		t.Errorf("serve: %v", err)
 	}
 }

@@ -175,7 +175,7 @@ func (n *Node) close(ctx context.Context) error {
 		if n.audit != nil {
 			errs = append(errs, n.audit.Close())
 		}
-		for _, l := range []net.Listener{n.listeners.http, n.listeners.admin, n.listeners.peer} {
+		for _, l := range []net.Listener{n.listeners.http, n.listeners.admin, n.listeners.peer, n.listeners.waitingRoom} {
 			if l != nil {
 				errs = append(errs, l.Close())
 			}

@@ -33,6 +33,8 @@ type Config struct {
 	HTTP, Admin, Peer string
 	// The advertised addresses default to the bound addresses.
 	AdvertiseHTTP, AdvertiseAdmin, AdvertisePeer string
+	// WaitingRoom is the listen address for browsers, or empty. Questions is the path of a file.
+	WaitingRoom, CheckoutURL, Questions string
 
 	// Join lists peer addresses. A node with an empty data directory joins their cluster. If all
 	// listed nodes are empty, one of them creates the cluster.
@@ -71,6 +73,7 @@ type Config struct {
 	// See api.Config.
 	MaxBodyBytes, MaxBatchBytes, MaxBodyMemoryBytes int64
 	MaxConns, MaxAdminConns                         int
+	MaxWaitingRoomConns, MaxQueuePolls              int
 	BodyTimeout, MaxBatchWait                       time.Duration
 	RequestLog                                      api.RequestLog
 	Build                                           api.Build
@@ -137,6 +140,7 @@ func DefaultConfig() Config {
 		MaxBodyMemoryBytes: api.DefaultMaxBodyMemoryBytes, BodyTimeout: api.DefaultBodyTimeout,
 		MaxConns: api.DefaultMaxConns, MaxAdminConns: api.DefaultMaxAdminConns, MaxBatchWait: api.DefaultMaxBatchWait,
 		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour,
+		MaxWaitingRoomConns: api.DefaultMaxWaitingRoomConns, MaxQueuePolls: api.DefaultMaxQueuePolls,
 		SnapshotBytes: 256 << 20, SnapshotAge: 10 * time.Minute,
 		WALSegmentBytes: 64 << 20, WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30, DiskStallExit: 3 * time.Second,
 		Logger: slog.New(slog.DiscardHandler),
@@ -219,7 +223,7 @@ func (c *Config) check() error {
 	if err := storage.CheckSink(c.Sink); err != nil {
 		return configError("%w", err)
 	}
-	return cmp.Or(c.checkJoin(), c.logConfig().Check(), c.Access.check(), c.checkListeners())
+	return cmp.Or(c.checkJoin(), c.logConfig().Check(), c.Access.check(), c.checkListeners(), c.checkWaitingRoom())
 }
 
 func (c *Config) checkJoin() error {
@@ -264,6 +268,29 @@ func (c *Config) checkListeners() error {
 			if conflict(other.addr, l.addr) {
 				return configError("--%s %s and --%s %s use the same port", other.flag, other.addr, l.flag, l.addr)
 			}
+		}
+	}
+	return nil
+}
+
+// checkWaitingRoom requires only TLS for a remote listener, because browsers have no API key.
+func (c *Config) checkWaitingRoom() error {
+	if err := api.CheckCheckoutURL(c.CheckoutURL); err != nil {
+		return configError("--checkout-url: %w", err)
+	}
+	if c.WaitingRoom == "" {
+		return nil
+	}
+	switch err := api.CheckListenAddr(c.WaitingRoom, c.Access.TLSCert != "" || c.Insecure); {
+	case errors.Is(err, api.ErrNotLoopback):
+		return configError("--waiting-room %s is reachable from the network and needs --tls-cert and --tls-key: %w",
+			c.WaitingRoom, api.ErrNotLoopback)
+	case err != nil:
+		return configError("--waiting-room: %w", err)
+	}
+	for _, other := range []string{c.HTTP, c.Admin, c.Peer} {
+		if conflict(other, c.WaitingRoom) {
+			return configError("--waiting-room %s uses the same port as the listener on %s", c.WaitingRoom, other)
 		}
 	}
 	return nil
@@ -340,6 +367,9 @@ func (n *Node) loadCredentials() (err error) {
 	}
 	if err == nil && a.TLSCert != "" {
 		n.certificate, err = access.LoadCertificate(a.TLSCert, a.TLSKey)
+	}
+	if err == nil && n.cfg.Questions != "" {
+		n.questions, err = access.LoadQuestions(n.cfg.Questions)
 	}
 	if err == nil {
 		n.peerCert, err = a.Identity(n.cfg.NodeID)

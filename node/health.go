@@ -258,6 +258,7 @@ func (n *Node) registerMetrics() {
 		"max-records-per-caller": c.MaxRecords, "apply-backlog": c.ApplyBacklog, "flush-backlog": int(c.FlushBacklog),
 		"max-conns": c.MaxConns, "max-admin-conns": c.MaxAdminConns,
 		"max-forwarded": c.MaxForwarded, "max-leaderless": c.MaxLeaderless, "hot-rps": c.HotRPS,
+		"max-waiting-room-conns": c.MaxWaitingRoomConns, "max-queue-polls": c.MaxQueuePolls,
 	})
 	registerLimits(f, "bytes", 1, map[string]int64{
 		"max-body-bytes": c.MaxBodyBytes, "max-batch-bytes": c.MaxBatchBytes, "max-body-memory": c.MaxBodyMemoryBytes,

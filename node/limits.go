@@ -65,6 +65,10 @@ func (f *limitsFollower) apply() <-chan struct{} {
 		f.server.SetLimits(limits)
 		f.scheduleReports()
 	}
+	if table.TicketKey != f.ticketKey {
+		f.ticketKey = table.TicketKey
+		f.server.SetTicketKey(f.ticketKey[:])
+	}
 	return changed
 }
 

@@ -54,9 +54,10 @@ type Node struct {
 	keys        *access.Keys
 	certificate *access.Certificate
 	peerCert    *peer.Identity
+	questions   []access.Question
 
 	// The components, in order of opening. A listener becomes nil when a component takes it over.
-	listeners  struct{ http, admin, peer net.Listener }
+	listeners  struct{ http, admin, peer, waitingRoom net.Listener }
 	log        *wal.Log
 	feed       *feed.Store // nil if disabled
 	duplicates *duplicateDetector
@@ -84,8 +85,8 @@ type Node struct {
 	closeErr  error
 }
 
-// Addrs are the bound addresses of a node.
-type Addrs struct{ HTTP, Admin, Peer string }
+// Addrs are the bound addresses of a node. WaitingRoom may be empty.
+type Addrs struct{ HTTP, Admin, Peer, WaitingRoom string }
 
 // Open starts a node and returns when it has recovered and every shard has a leader. A node that
 // was removed from its cluster may never become ready; Open then waits for ctx. After an error
@@ -155,7 +156,11 @@ func (n *Node) listen() error {
 		{"http", n.cfg.HTTP, &n.listeners.http, &n.addrs.HTTP},
 		{"admin", n.cfg.Admin, &n.listeners.admin, &n.addrs.Admin},
 		{"peer", n.cfg.Peer, &n.listeners.peer, &n.addrs.Peer},
+		{"waiting-room", n.cfg.WaitingRoom, &n.listeners.waitingRoom, &n.addrs.WaitingRoom},
 	} {
+		if l.addr == "" {
+			continue
+		}
 		listener, err := n.cfg.World.Listen(l.addr)
 		if err != nil {
 			return fmt.Errorf("%w on --%s %s: %w", ErrListen, l.flag, l.addr, err)
@@ -314,6 +319,8 @@ func (n *Node) startAPI() (err error) {
 		Keys: n.keys, Certificate: n.certificate, Audit: n.audit,
 		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,
+		MaxWaitingRoomConns: c.MaxWaitingRoomConns, MaxQueuePolls: c.MaxQueuePolls,
+		CheckoutURL: c.CheckoutURL, Questions: n.questions,
 		BatchQueueThreshold: max(1, c.MaxPending/2), MaxBatchWait: c.MaxBatchWait,
 		Build: c.Build, Logger: c.Logger, RequestLog: c.RequestLog, Registry: n.registry, Tracer: tracer,
 	})
@@ -321,13 +328,13 @@ func (n *Node) startAPI() (err error) {
 		return configError("%w", err)
 	}
 	n.startLimits()
-	public, admin := n.listeners.http, n.listeners.admin
-	if err := errors.Join(resumeAccept(public), resumeAccept(admin)); err != nil {
+	public, admin, waitingRoom := n.listeners.http, n.listeners.admin, n.listeners.waitingRoom
+	if err := errors.Join(resumeAccept(public), resumeAccept(admin), resumeAccept(waitingRoom)); err != nil {
 		n.served <- nil // close reads it.
 		return err
 	}
-	n.listeners.http, n.listeners.admin = nil, nil
-	go func() { n.served <- n.server.Serve(public, admin) }()
+	n.listeners.http, n.listeners.admin, n.listeners.waitingRoom = nil, nil, nil
+	go func() { n.served <- n.server.Serve(public, admin, waitingRoom) }()
 	return nil
 }
 

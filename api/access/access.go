@@ -1,8 +1,9 @@
 // Package access loads the API's credentials: API keys and the TLS certificate.
 //
 // The server stores only the SHA-256 of each key. One round of SHA-256 is enough for the 256 random
-// bits from NewKey, but not for passwords. Keys never appear in errors. If a reload fails, the
-// previous credentials stay in use.
+// bits from NewKey, but not for passwords. Identity keys are the exception: they verify signatures,
+// so the server needs the key itself. Keys never appear in errors. If a reload fails, the previous
+// credentials stay in use.
 package access
 
 import (
@@ -31,12 +32,14 @@ var (
 	ErrKeysFile    = errors.New("access: API keys")
 	ErrCertificate = errors.New("access: TLS certificate")
 	ErrName        = errors.New("access: name must be 1 to 64 of A-Z a-z 0-9 . _ - and start with a letter or digit")
-	ErrRole        = errors.New("access: role must be order, view, read or admin")
+	ErrRole        = errors.New("access: role must be order, view, read, admin or identity")
 )
 
 const (
-	maxKeys       = 1000 // every request is compared with every key
-	maxTokenBytes = 256
+	maxKeys             = 1000 // every request is compared with every key
+	maxTokenBytes       = 256
+	maxIdentityKeys     = 8  // a forged token is checked against each
+	minIdentityKeyBytes = 32 // RFC 7518, section 3.2
 )
 
 // Role determines the routes that a key may use.
@@ -48,11 +51,13 @@ const (
 	RoleView  Role = "view"  // reads without user or order data, on the admin listener
 	RoleRead  Role = "read"  // like RoleView, and the audit log
 	RoleAdmin Role = "admin" // everything
+	// RoleIdentity grants no route. Its key is the HS256 secret of identity tokens.
+	RoleIdentity Role = "identity"
 )
 
 // ParseRole returns the named role or ErrRole.
 func ParseRole(name string) (Role, error) {
-	if r := Role(name); slices.Contains([]Role{RoleOrder, RoleView, RoleRead, RoleAdmin}, r) {
+	if r := Role(name); slices.Contains([]Role{RoleOrder, RoleView, RoleRead, RoleAdmin, RoleIdentity}, r) {
 		return r, nil
 	}
 	return "", ErrRole
@@ -85,6 +90,9 @@ func Entry(c Caller, key string) (string, error) {
 	if !validName(c.Name) {
 		return "", ErrName
 	}
+	if c.Role == RoleIdentity {
+		return fmt.Sprintf("- {name: %s, role: %s, key: %s}", c.Name, c.Role, key), nil
+	}
 	return fmt.Sprintf("- {name: %s, role: %s, sha256: %x}", c.Name, c.Role, sha256.Sum256([]byte(key))), nil
 }
 
@@ -93,6 +101,7 @@ type hash [sha256.Size]byte
 type entry struct {
 	Caller
 	hash hash
+	key  []byte // only for RoleIdentity
 }
 
 // Keys is a reloadable set of API keys. It is safe for concurrent use.
@@ -135,6 +144,18 @@ func (k *Keys) Len() int { return len(*k.entries.Load()) }
 // Exposed reports whether the file was group-writable or world-accessible when it was read.
 func (k *Keys) Exposed() bool { return k.exposed.Load() }
 
+// IdentityKeys returns the secrets that may sign identity tokens. Callers must not modify them.
+func (k *Keys) IdentityKeys() [][]byte { return identityKeys(*k.entries.Load()) }
+
+func identityKeys(entries []entry) (keys [][]byte) {
+	for i := range entries {
+		if entries[i].key != nil {
+			keys = append(keys, entries[i].key)
+		}
+	}
+	return keys
+}
+
 // Identify returns the caller for the Authorization headers of a request, if the key is valid.
 func (k *Keys) Identify(authorization []string) (Caller, bool) {
 	key, ok := bearer(authorization)
@@ -152,7 +173,7 @@ func identify(entries []entry, key string) (Caller, bool) {
 		same := subtle.ConstantTimeCompare(entries[i].hash[:], sum[:])
 		found = subtle.ConstantTimeSelect(same, i, found)
 	}
-	if found < 0 {
+	if found < 0 || entries[found].key != nil {
 		return Caller{}, false
 	}
 	return entries[found].Caller, true
@@ -213,6 +234,9 @@ func parseKeys(text []byte) ([]entry, error) {
 		}
 		lines[entries[i].hash] = node.Line
 	}
+	if len(identityKeys(entries)) > maxIdentityKeys {
+		return nil, errorAt(list, "more than %d identity keys", maxIdentityKeys)
+	}
 	return entries, nil
 }
 
@@ -224,11 +248,17 @@ func (e *entry) parse(node *yaml.Node) error {
 	}
 	missing := []string{"name", "role", "sha256"}
 	for pair := range slices.Chunk(node.Content, 2) {
+		if pair[0].Value == "role" && pair[1].Value == string(RoleIdentity) {
+			missing[2] = "key"
+		}
+	}
+	hint := "unknown or duplicate field; use name, role and " + missing[2]
+	for pair := range slices.Chunk(node.Content, 2) {
 		field, value := pair[0], pair[1]
 		i := slices.Index(missing, field.Value)
 		switch {
 		case i < 0 || field.Kind != yaml.ScalarNode:
-			return errorAt(field, "unknown or duplicate field; use name, role and sha256")
+			return errorAt(field, "%s", hint)
 		case value.Kind != yaml.ScalarNode:
 			return errorAt(value, "%s must be a plain value", field.Value)
 		}
@@ -257,6 +287,11 @@ func (e *entry) set(field, value string) (err error) {
 			return errors.New("sha256 must be 64 hex digits")
 		}
 		e.hash = hash(sum)
+	case "key":
+		if len(value) < minIdentityKeyBytes || len(value) > maxTokenBytes {
+			return fmt.Errorf("key must be %d to %d bytes", minIdentityKeyBytes, maxTokenBytes)
+		}
+		e.key, e.hash = []byte(value), sha256.Sum256([]byte(value))
 	}
 	return err
 }

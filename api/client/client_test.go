@@ -38,7 +38,7 @@ func serve(t *testing.T) (*client.Client, *apitest.Core, *health) {
 	}
 	public, admin := listen(t), listen(t)
 	served := make(chan error, 1)
-	go func() { served <- server.Serve(public, admin) }()
+	go func() { served <- server.Serve(public, admin, nil) }()
 	c, err := client.New(client.Config{Addr: public.Addr().String(), AdminAddr: "http://" + admin.Addr().String() + "/"})
 	if err != nil {
 		t.Fatal(err)

@@ -76,6 +76,7 @@ var contained = []containment{
 	{"github.com/vmihailenco/msgpack/v5", []string{"stock", "cluster"}, []string{"stock", "cluster"}},
 	{"github.com/cespare/xxhash/v2", []string{everywhere}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"bench", "cmd"}, aboveCore},
+	{"github.com/golang-jwt/jwt/v5", []string{"api", "bench", "cmd"}, aboveCore},
 	{"github.com/google/uuid", []string{"api", "cluster", "node", "cmd"}, aboveCore},
 	{"github.com/KimMachineGun/automemlimit", []string{"node", "cmd"}, nil},
 	{"github.com/prometheus/client_golang", aboveCore, nil},

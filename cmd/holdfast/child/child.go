@@ -37,6 +37,8 @@ type Ready struct {
 	HTTP  string `json:"http"`
 	Admin string `json:"admin"`
 	Peer  string `json:"peer"`
+	// WaitingRoom is empty without --waiting-room.
+	WaitingRoom string `json:"waiting_room,omitempty"`
 }
 
 // Node is a node process.

@@ -31,6 +31,7 @@ func newNodeOptions() *nodeOptions {
 	o := &nodeOptions{Config: node.DefaultConfig(), flags: pflag.NewFlagSet("node", pflag.ContinueOnError)}
 	o.generalFlags(o.flags)
 	o.accessFlags(o.flags)
+	o.waitingRoomFlags(o.flags)
 	o.logFlags(o.flags)
 	limitFlags(o.flags, &o.Config)
 	return o
@@ -77,7 +78,7 @@ func (o *nodeOptions) accessFlags(f *pflag.FlagSet) {
 	a := &o.Access
 	f.BoolVar(&o.Insecure, "insecure", o.Insecure, "allow non-loopback listeners without TLS and authentication")
 	f.StringVar(&a.APIKeys, "api-keys", "", "YAML file of API key hashes; reloaded on SIGHUP")
-	f.StringVar(&a.TLSCert, "tls-cert", "", "PEM certificate for the public and admin listeners; reloaded on SIGHUP")
+	f.StringVar(&a.TLSCert, "tls-cert", "", "PEM certificate for the HTTP listeners; reloaded on SIGHUP")
 	f.StringVar(&a.TLSKey, "tls-key", "", "PEM private key for --tls-cert")
 	f.StringVar(&a.PeerCert, "peer-cert", "", "PEM certificate for peer connections; reloaded on SIGHUP")
 	f.StringVar(&a.PeerKey, "peer-key", "", "PEM private key for --peer-cert")
@@ -86,6 +87,12 @@ func (o *nodeOptions) accessFlags(f *pflag.FlagSet) {
 	f.StringVar(&a.AuditLog, "audit-log", "", "audit log file (default: audit.log in the data directory)")
 	f.Int64Var(&a.AuditFileBytes, "audit-file-bytes", audit.DefaultFileBytes, "size at which the audit log rotates")
 	f.IntVar(&a.AuditFiles, "audit-files", audit.DefaultFiles, "number of audit log files, including the current file")
+}
+
+func (o *nodeOptions) waitingRoomFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.WaitingRoom, "waiting-room", "", "listen address for browsers that wait in a queue (default: none)")
+	f.StringVar(&o.CheckoutURL, "checkout-url", "", "URL to which the waiting page posts an active ticket")
+	f.StringVar(&o.Questions, "questions", "", "YAML list of {question, answer} for challenges")
 }
 
 func (o *nodeOptions) logFlags(f *pflag.FlagSet) {
@@ -113,6 +120,8 @@ func limitFlags(f *pflag.FlagSet, c *node.Config) {
 
 	f.IntVar(&c.MaxConns, "max-conns", c.MaxConns, "maximum public connections")
 	f.IntVar(&c.MaxAdminConns, "max-admin-conns", c.MaxAdminConns, "maximum admin connections")
+	f.IntVar(&c.MaxWaitingRoomConns, "max-waiting-room-conns", c.MaxWaitingRoomConns, "maximum waiting-room connections")
+	f.IntVar(&c.MaxQueuePolls, "max-queue-polls", c.MaxQueuePolls, "maximum queue position polls per second")
 	f.Int64Var(&c.MaxBodyBytes, "max-body-bytes", c.MaxBodyBytes, "maximum size of a request body")
 	f.Int64Var(&c.MaxBatchBytes, "max-batch-bytes", c.MaxBatchBytes, "maximum size of a batch request body")
 	f.Int64Var(&c.MaxBodyMemoryBytes, "max-body-memory", c.MaxBodyMemoryBytes, "maximum bytes of all bodies in flight")

@@ -41,11 +41,12 @@ func (a *app) newKeyCommand() *cobra.Command {
 		Use: "new", Short: "Generate an API key", Args: exactly(),
 		Example: `  holdfast keys new --name shop --role order
   holdfast keys new --name ops --role admin --key-file ops.key >> keys.yaml`,
-		Long: `Print a new 256-bit API key and its entry for the --api-keys file. The entry holds only a hash.
+		Long: `Print a new 256-bit API key and its entry for the --api-keys file. The entry holds only a hash,
+except for the role identity: that key signs identity tokens (HS256), and the entry contains it.
 To rotate a key, add a second one with the same name: idempotency keys are scoped to the name.`,
 	}
 	name := cmd.Flags().String("name", "", "caller name: 1 to 64 characters from A-Z a-z 0-9 . _ - (required)")
-	role := cmd.Flags().String("role", "", "order (public listener), view or read (read-only), or admin (required)")
+	role := cmd.Flags().String("role", "", "order (public listener), view or read (read-only), admin or identity (required)")
 	file := cmd.Flags().String("key-file", "", "new file (mode 0600) to write the key to instead of printing it")
 	cmd.RunE = func(*cobra.Command, []string) error { return a.newKey(*name, *role, *file) }
 	return cmd
@@ -54,7 +55,7 @@ To rotate a key, add a second one with the same name: idempotency keys are scope
 func (a *app) newKey(name, roleName, file string) error {
 	role, err := access.ParseRole(roleName)
 	if err != nil {
-		return usagef("--role must be order, view, read or admin, not %q", roleName)
+		return usagef("--role must be order, view, read, admin or identity, not %q", roleName)
 	}
 	key, err := access.NewKey(rand.Reader)
 	if err != nil {

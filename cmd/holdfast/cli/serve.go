@@ -77,7 +77,9 @@ func (a *app) serve(ctx context.Context, o *nodeOptions) (err error) {
 
 	at := n.Addrs()
 	o.Logger.Info("serving", "http", at.HTTP, "admin", at.Admin, "peer", at.Peer, "data_dir", o.DataDir)
-	_ = json.NewEncoder(a.Out).Encode(child.Ready{Ready: true, HTTP: at.HTTP, Admin: at.Admin, Peer: at.Peer})
+	_ = json.NewEncoder(a.Out).Encode(child.Ready{
+		Ready: true, HTTP: at.HTTP, Admin: at.Admin, Peer: at.Peer, WaitingRoom: at.WaitingRoom,
+	})
 	status := fmt.Sprintf("serving on %s, admin on %s", at.HTTP, at.Admin)
 	systemd.ready(status, n.Pulse)
 	for {

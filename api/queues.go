@@ -1,0 +1,303 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"holdfast/api/access"
+	"holdfast/api/waitingpage"
+	"holdfast/api/waitingroom"
+	"holdfast/cluster/meta"
+	"holdfast/stock"
+)
+
+const (
+	// maxJoinBytes limits a request body on the waiting-room listener.
+	maxJoinBytes = 4 << 10
+	// maxTurnWait is how long a request of the waiting-room listener waits for its turn.
+	maxTurnWait = time.Second
+)
+
+// queueService is the part of a Server that issues tickets and answers polls.
+type queueService struct {
+	signer atomic.Pointer[waitingroom.Signer] // nil until the cluster has a ticket key
+	queues *waitingroom.Queues
+	window waitingroom.Window
+	polls  *rate.Limiter
+	// turns has one element per request that the waiting-room listener is processing. It leaves
+	// half of the processors to orders.
+	turns chan struct{}
+}
+
+func newQueueService(cfg *Config) *queueService {
+	do := func(ctx context.Context, r stock.Request) stock.Outcome { return cfg.Core.Do(ctx, r) }
+	return &queueService{
+		queues: waitingroom.NewQueues(do, cfg.MaxQueuePolls),
+		polls:  newBucket(int64(cfg.MaxQueuePolls), int64(cfg.MaxQueuePolls)),
+		turns:  make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+	}
+}
+
+// SetTicketKey sets the cluster's key for tickets and challenges. Until then, requests that need
+// the key get 503 no_leader.
+func (s *Server) SetTicketKey(key []byte) { s.signer.Store(waitingroom.NewSigner(key)) }
+
+// CheckCheckoutURL accepts an empty URL, an absolute path, and an http or https URL.
+func CheckCheckoutURL(text string) error {
+	u, err := url.Parse(text)
+	switch {
+	case text == "":
+	case err != nil || u.User != nil || strings.Contains(text, `\`):
+		return errors.New("must be a URL without user, password or backslash")
+	case u.Scheme == "" && u.Host == "" && strings.HasPrefix(text, "/") && !strings.HasPrefix(text, "//"):
+	case u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
+		return errors.New("must start with http://, https:// or a single /")
+	}
+	return nil
+}
+
+func queueRoutes(join func(req *request, sku string) *problem) []*route {
+	return []*route{
+		newRoute(command, "POST /v1/queues/{sku}/tickets", rejectedFrom(meta.DegradationPaymentsOnly, withSKU(join))),
+		newRoute(query, "GET /v1/queues/{sku}/position", withSKU((*request).getPosition)),
+	}
+}
+
+func waitingRoomRoutes(checkoutURL string) []*route {
+	page := delegateTo(waitingpage.New(checkoutURL).ServeHTTP)
+	return append(queueRoutes((*request).joinWithIdentity),
+		newRoute(query, "GET /queue/{sku}", page),
+		newRoute(query, "GET /queue.js", page),
+		newRoute(probe, "GET /livez", (*request).getLive),
+		newRoute(probe, "GET /readyz", (*request).getReady),
+	)
+}
+
+// joinAsUser serves the shop's server, which decides who may join.
+func (req *request) joinAsUser(sku string) *problem {
+	j := &waitingroom.Join{SKU: sku}
+	if p := req.decode(requiredBody,
+		field{name: "user", dst: &j.User, min: 1, max: stock.MaxNameBytes, required: true},
+	); p != nil {
+		return p
+	}
+	return req.join(j)
+}
+
+// joinWithIdentity serves browsers. It reads the body before it takes a turn, so that a slow client
+// cannot block the others.
+func (req *request) joinWithIdentity(sku string) *problem {
+	j, token := &waitingroom.Join{SKU: sku}, ""
+	if p := req.readBody(maxJoinBytes, requiredBody); p != nil {
+		return p
+	}
+	if p := req.takeTurn(); p != nil {
+		return p
+	}
+	defer req.endTurn()
+	if p := decodeFields(req.in,
+		field{name: "identity_token", dst: &token, max: maxJoinBytes, required: true},
+		field{name: "challenge", dst: &j.Challenge, max: maxJoinBytes},
+		field{name: "answer", dst: &j.Answer, max: maxJoinBytes},
+	); p != nil {
+		return p
+	}
+	var reason string
+	maxAge := time.Duration(req.server.limiter.Load().IdentityTTLMS) * time.Millisecond
+	if j.User, reason = waitingroom.VerifyIdentity(token, sku, identityKeys(req.server.cfg.Keys), maxAge, req.start); reason != "" {
+		return fieldProblem(identityInvalid, "", reason)
+	}
+	return req.join(j)
+}
+
+func identityKeys(keys *access.Keys) [][]byte {
+	if keys == nil {
+		return nil
+	}
+	return keys.IdentityKeys()
+}
+
+// join issues a ticket for the open cohort.
+func (req *request) join(j *waitingroom.Join) *problem {
+	s := req.server
+	signer := s.signer.Load()
+	if signer == nil {
+		return &problem{code: stock.NoLeader}
+	}
+	if p := req.limitUser(waitingroom.Joining, j.SKU, j.User); p != nil {
+		return p
+	}
+	state, p := req.queueState(j.SKU, waitingroom.MaxJoinAge, req.timeout)
+	if p != nil {
+		return p
+	}
+	if state.ID == 0 {
+		return invalid("sku", "has no queue")
+	}
+	if req.router.waitingRoom {
+		if c := signer.Challenge(j, state, s.cfg.Questions, stock.TimeOf(req.start)); c != nil {
+			return &problem{code: challengeRequired, challenge: c}
+		}
+	}
+	ticket, text := signer.Issue(j.SKU, j.User, &state.Queue)
+	s.queues.Joined(j.SKU, ticket)
+	s.metrics.tickets.Inc()
+	now := stock.TimeOf(s.cfg.Now())
+	b := req.beginPosition(j.SKU, state, state.Status(ticket.QueuePosition, now, true), now)
+	return req.writeJSON(http.StatusCreated, append(constField(b, "ticket", text), '}'))
+}
+
+// getPosition checks the ticket and the user's rate first, so that neither forged tickets nor one
+// user can use up Config.MaxQueuePolls.
+func (req *request) getPosition(sku string) *problem {
+	s := req.server
+	signer, values := s.signer.Load(), req.r.Header["Queue-Ticket"]
+	switch {
+	case len(values) != 1:
+		return &problem{code: stock.TicketRequired}
+	case signer == nil:
+		return &problem{code: stock.NoLeader}
+	}
+	if p := req.takeTurn(); p != nil {
+		return p
+	}
+	defer req.endTurn()
+	ticket, user, ok := signer.Verify(sku, values[0])
+	if !ok {
+		return &problem{code: stock.TicketRequired}
+	}
+	if p := req.limitUser(waitingroom.Polling, sku, user); p != nil {
+		return p
+	}
+	if !s.polls.Allow() {
+		return overloaded(boundQueuePolls)
+	}
+	return req.writePosition(sku, ticket)
+}
+
+func (req *request) writePosition(sku string, ticket stock.Ticket) *problem {
+	state, p := req.queueState(sku, waitingroom.MaxPollAge, req.timeout)
+	if p == nil && state.ID != 0 && (state.ID < ticket.Queue || state.ID == ticket.Queue && state.Open < ticket.Cohort) {
+		state, p = req.queueState(sku, 0, req.timeout) // The issuing node had a newer state.
+	}
+	if p != nil {
+		return p
+	}
+	now := stock.TimeOf(req.server.cfg.Now())
+	var status stock.TicketStatus
+	switch state.ID {
+	case ticket.Queue:
+		status = state.Status(ticket.QueuePosition, now, false)
+	case 0: // The queue was turned off, so every user may order.
+		status = stock.TicketStatus{State: stock.TicketActive, PollAfterMS: stock.PollAfterMS(0, 1)}
+	default:
+		return &problem{code: stock.TicketRequired}
+	}
+	req.server.metrics.polled[status.State].Inc()
+	return req.writeJSON(http.StatusOK, append(req.beginPosition(sku, state, status, now), '}'))
+}
+
+// beginPosition leaves the object open for the ticket.
+func (req *request) beginPosition(sku string, q *stock.QueueState, status stock.TicketStatus, now stock.Time) []byte {
+	req.w.Header()["Cache-Control"] = cacheNever
+	b := constField(appendString(append(req.out, `{"sku":`...), sku), "state", status.State.String())
+	if status.Ahead >= 0 {
+		b = intField(b, "ahead", status.Ahead)
+	}
+	b = intField(b, "poll_after_ms", status.PollAfterMS)
+	return timeField(timeField(b, "opens_at", q.OpensAt), "server_time", now)
+}
+
+func (req *request) limitUser(action waitingroom.Action, sku, user string) *problem {
+	if req.server.window.Allow(action, sku, user, stock.TimeOf(req.start)) {
+		return nil
+	}
+	return &problem{code: stock.RateLimited, detail: &stock.Detail{Limit: waitingroom.WindowMS}}
+}
+
+// queueState returns a state that is at most maxAge old. If it must wait for the leader, the
+// request gives up its turn, so that one shard cannot block the whole listener.
+func (req *request) queueState(sku string, maxAge, timeout time.Duration) (*stock.QueueState, *problem) {
+	start := time.Now()
+	if state := req.server.queues.Cached(sku, start.Add(-maxAge)); state != nil {
+		return state, nil
+	}
+	req.endTurn()
+	ctx, cancel := context.WithTimeout(req.r.Context(), timeout)
+	defer cancel()
+	out := req.server.queues.Await(ctx, sku, start.Add(-maxAge))
+	req.timeout -= time.Since(start)
+	return out.Queue, outcomeProblem(&out, out.Queue != nil)
+}
+
+// takeTurn waits until the waiting-room listener may process the request. Other listeners need no
+// turn. The connection limit bounds the waiting requests.
+func (req *request) takeTurn() *problem {
+	if !req.router.waitingRoom {
+		return nil
+	}
+	select {
+	case req.server.turns <- struct{}{}:
+	default:
+		timer := time.NewTimer(maxTurnWait)
+		defer timer.Stop()
+		select {
+		case req.server.turns <- struct{}{}:
+		case <-timer.C:
+			return overloaded(boundWaitingRoom)
+		}
+	}
+	req.hasTurn = true
+	return nil
+}
+
+func (req *request) endTurn() {
+	if req.hasTurn {
+		req.hasTurn = false
+		<-req.server.turns
+	}
+}
+
+// verifyTicket sets o.Ticket if o.ticket belongs to the order's SKU and user. An order with an
+// invalid ticket still goes to the leader, which looks up its idempotency key first.
+func (req *request) verifyTicket(o *orderBody) *problem {
+	signer := req.server.signer.Load()
+	if signer == nil {
+		return &problem{code: stock.NoLeader}
+	}
+	if ticket, user, ok := signer.Verify(o.SKU, o.ticket); ok && user == o.User {
+		o.Ticket = &ticket
+	}
+	return nil
+}
+
+// hasActiveTicket decides only about priority; the leader decides whether the user may order. A
+// request waits for the leader at most once, even if it is a batch.
+func (req *request) hasActiveTicket(o *orderBody) bool {
+	if o.Ticket == nil {
+		return false
+	}
+	state := req.server.queues.Cached(o.SKU, time.Time{})
+	if state == nil && !req.awaitedQueue {
+		req.awaitedQueue = true
+		state, _ = req.queueState(o.SKU, waitingroom.MaxPollAge, req.timeout/2)
+	}
+	return state != nil && state.ID == o.Ticket.Queue && state.Active(o.Ticket.QueuePosition)
+}
+
+// queueRetryAfterMS returns the time after which a request refused by the waiting room may succeed.
+func (req *request) queueRetryAfterMS(p *problem) int64 {
+	if p.code == stock.RateLimited {
+		return cmp.Or(p.details().Limit, stock.RetryIntervalMS)
+	}
+	return stock.PollAfterMS(p.details().Ahead, int64(req.server.cfg.MaxQueuePolls))
+}

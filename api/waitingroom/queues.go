@@ -1,0 +1,234 @@
+package waitingroom
+
+import (
+	"context"
+	"crypto/rand"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"holdfast/stock"
+)
+
+const (
+	// MaxQueues limits the queues that one node follows at the same time.
+	MaxQueues = 1024
+	// BoundQueues is Detail.Bound of the outcome for one queue too many.
+	BoundQueues = "queues"
+	// MaxJoinAge is the age above which a state's open cohort may have been closed for too long.
+	MaxJoinAge = time.Second
+	// MaxPollAge lets polls continue during an election. An old state is safe, because the serving
+	// position never decreases, but it keeps users waiting while another node could serve them.
+	MaxPollAge = 5 * time.Second
+
+	syncInterval = 250 * time.Millisecond
+	// idleSyncs is the number of exchanges without a request after which a node drops a queue.
+	idleSyncs = 120
+)
+
+// Queues exchanges the state of queues with their leaders. A queue has a goroutine only while
+// requests use it. Queues is safe for concurrent use.
+type Queues struct {
+	do       func(context.Context, stock.Request) stock.Outcome
+	node     string // identifies this process to the leaders
+	pollRate int64
+
+	ctx    context.Context // of the goroutines in wg
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	mu    sync.RWMutex // guards bySKU, and orders cancel and wg.Go
+	bySKU map[string]*queue
+}
+
+// queue is this node's side of one SKU's queue.
+type queue struct {
+	latest atomic.Pointer[exchange]
+	used   atomic.Bool // by a request since the last exchange
+
+	mu     sync.Mutex // guards the sketch and the queue id and cohort that it belongs to
+	id     uint64
+	cohort uint32
+	draws  stock.Sketch
+}
+
+// exchange is the immutable result of the exchanges so far.
+type exchange struct {
+	// state is the last answer, or nil. The leader confirmed it after sentAt.
+	state  *stock.QueueState
+	sentAt time.Time
+	// failure has a code if the last exchange failed, or if there will be no further exchange.
+	failure stock.Outcome
+	// replaced is closed when queue.latest changes.
+	replaced chan struct{}
+}
+
+// NewQueues returns an empty set. do executes a request on its leader. pollRate is the number of
+// polls per second that this node can answer.
+func NewQueues(do func(context.Context, stock.Request) stock.Outcome, pollRate int) *Queues {
+	qs := &Queues{do: do, node: rand.Text(), pollRate: int64(pollRate), bySKU: map[string]*queue{}}
+	qs.ctx, qs.cancel = context.WithCancel(context.Background())
+	return qs
+}
+
+// Close stops all exchanges and waits for their goroutines.
+func (qs *Queues) Close() {
+	qs.mu.Lock()
+	qs.cancel()
+	qs.mu.Unlock()
+	qs.wg.Wait()
+}
+
+// Len returns the number of queues that the node follows.
+func (qs *Queues) Len() int {
+	qs.mu.RLock()
+	defer qs.mu.RUnlock()
+	return len(qs.bySKU)
+}
+
+// use returns the queue, or nil if the node does not follow it.
+func (qs *Queues) use(sku string) *queue {
+	qs.mu.RLock()
+	q := qs.bySKU[sku]
+	qs.mu.RUnlock()
+	if q != nil && !q.used.Load() {
+		q.used.Store(true)
+	}
+	return q
+}
+
+// Cached returns a state that the leader confirmed after since, or nil. It does not wait.
+func (qs *Queues) Cached(sku string, since time.Time) *stock.QueueState {
+	if q := qs.use(sku); q != nil {
+		return q.latest.Load().confirmed(since)
+	}
+	return nil
+}
+
+func (e *exchange) confirmed(since time.Time) *stock.QueueState {
+	if e.sentAt.Before(since) {
+		return nil
+	}
+	return e.state
+}
+
+// Await is like Cached, but starts to follow the queue and waits for the leader. The code is OK,
+// SKUNotFound, InvalidValue, Overloaded or NoLeader. A SKU without a queue has a state with ID 0.
+func (qs *Queues) Await(ctx context.Context, sku string, since time.Time) stock.Outcome {
+	q, failure := qs.follow(sku)
+	if q == nil {
+		return failure
+	}
+	for {
+		e := q.latest.Load()
+		if state := e.confirmed(since); state != nil {
+			return stock.Outcome{Code: stock.OK, Queue: state}
+		}
+		if e.failure.Code != 0 {
+			return e.failure
+		}
+		select {
+		case <-e.replaced:
+		case <-ctx.Done():
+			return stock.Outcome{Code: stock.NoLeader}
+		}
+	}
+}
+
+func (qs *Queues) follow(sku string) (_ *queue, failure stock.Outcome) {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	switch q := qs.bySKU[sku]; {
+	case q != nil:
+		return q, failure
+	case qs.ctx.Err() != nil:
+		return nil, stock.Outcome{Code: stock.NoLeader}
+	case len(qs.bySKU) >= MaxQueues:
+		return nil, stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: BoundQueues}}
+	}
+	q, name := &queue{}, strings.Clone(sku) // sku may be part of a large request line
+	q.latest.Store(&exchange{replaced: make(chan struct{})})
+	qs.bySKU[name] = q
+	qs.wg.Go(func() { qs.run(name, q) })
+	return q, failure
+}
+
+// Joined adds a ticket to the sketch from which the leader estimates the size of the open cohort.
+func (qs *Queues) Joined(sku string, t stock.Ticket) {
+	q := qs.use(sku)
+	if q == nil {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if t.Queue == q.id && t.Cohort == q.cohort {
+		q.draws.Add(t.Draw)
+	}
+}
+
+// run exchanges the state until the queue is idle. A SKU without a queue gets only one exchange, so
+// that requests for arbitrary names cannot occupy the table.
+func (qs *Queues) run(sku string, q *queue) {
+	ticker := time.NewTicker(syncInterval)
+	defer ticker.Stop()
+	var e exchange
+	for idle := 0; idle < idleSyncs && qs.ctx.Err() == nil; idle++ {
+		if e = qs.sync(sku, q); e.state == nil || e.state.ID == 0 {
+			break
+		}
+		// A new leader needs the draws of cohort 0, whose users may not poll before the opening.
+		if hasDraws := q.openCohort(&e.state.Queue); q.used.Swap(false) || hasDraws && e.state.Now < e.state.OpensAt {
+			idle = 0
+		}
+		q.publish(e)
+		select {
+		case <-ticker.C:
+		case <-qs.ctx.Done():
+		}
+	}
+	qs.mu.Lock()
+	delete(qs.bySKU, sku)
+	qs.mu.Unlock()
+	if e.failure.Code == 0 {
+		e.failure.Code = stock.NoLeader
+	}
+	q.publish(e)
+}
+
+// sync sends the whole sketch, because a new leader starts without draws.
+func (qs *Queues) sync(sku string, q *queue) exchange {
+	q.mu.Lock()
+	r := &stock.SyncQueue{
+		SKU: sku, Node: qs.node, PollRate: qs.pollRate, Queue: q.id, Cohort: q.cohort, Draws: slices.Clone(q.draws),
+	}
+	q.mu.Unlock()
+	ctx, cancel := context.WithTimeout(qs.ctx, MaxJoinAge)
+	defer cancel()
+	sentAt := time.Now()
+	switch out := qs.do(ctx, r); {
+	case out.Code == stock.OK && out.Queue != nil:
+		return exchange{state: out.Queue, sentAt: sentAt}
+	case out.Code == stock.SKUNotFound || out.Code == stock.InvalidValue:
+		return exchange{failure: out}
+	}
+	last := q.latest.Load()
+	return exchange{state: last.state, sentAt: last.sentAt, failure: stock.Outcome{Code: stock.NoLeader}}
+}
+
+// openCohort starts a new sketch if the open cohort has changed. It reports whether the sketch has
+// draws.
+func (q *queue) openCohort(state *stock.Queue) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if state.ID != q.id || state.Open != q.cohort {
+		q.id, q.cohort, q.draws = state.ID, state.Open, nil
+	}
+	return len(q.draws) > 0
+}
+
+func (q *queue) publish(e exchange) {
+	e.replaced = make(chan struct{})
+	close(q.latest.Swap(&e).replaced)
+}

@@ -1,0 +1,175 @@
+// Package waitingroom holds what one node needs to issue queue tickets and to answer polls. Package
+// api has the HTTP handlers; start reading at its request.join.
+//
+// A join passes four steps. VerifyIdentity names the user, Window limits the user's rate, Queues
+// supplies the open cohort, and Signer signs the ticket. A challenge may precede the last step.
+//
+// Invariants:
+//
+//   - No node stores a list of users. Tickets and challenges are signed with the cluster's ticket
+//     key, so every node can verify them.
+//   - A signature covers its purpose, the SKU, the queue id and the user.
+//   - A node issues tickets only for a cohort that the leader confirmed within MaxJoinAge.
+//   - Memory does not grow with the number of users.
+package waitingroom
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"hash"
+	"slices"
+	"strings"
+	"sync"
+
+	"holdfast/api/access"
+	"holdfast/stock"
+)
+
+// A ticket is the base64url encoding of these bytes. The signature also covers the SKU.
+//
+//	signature (16) | queue id (8) | cohort (4) | draw (8) | user (1 to 128)
+//
+// In a challenge, the signature is followed by the time from which it is valid (8).
+const (
+	signatureBytes = 16
+	positionBytes  = 8 + 4 + 8
+	maxTicketBytes = signatureBytes + positionBytes + stock.MaxNameBytes
+	challengeBytes = signatureBytes + 8
+)
+
+// challengeTTLMS limits how long a user can try answers against one challenge.
+const challengeTTLMS = 5 * 60_000
+
+// encoding is strict, so that a changed bit in the last character is detected too.
+var encoding = base64.RawURLEncoding.Strict()
+
+// Signer signs and verifies tickets and challenges. It is safe for concurrent use.
+type Signer struct {
+	key                 []byte
+	tickets, challenges sync.Pool // of *mac
+}
+
+// mac is an HMAC with its buffers. Every order with a ticket needs one, so they are reused.
+type mac struct {
+	hash.Hash
+	message []byte
+	token   [maxTicketBytes]byte
+	sum     [sha256.Size]byte
+}
+
+// NewSigner returns a signer for the cluster's ticket key.
+func NewSigner(key []byte) *Signer {
+	s := &Signer{key: slices.Clone(key)}
+	s.tickets.New, s.challenges.New = newMACs(key, "ticket"), newMACs(key, "challenge")
+	return s
+}
+
+// newMACs derives a key for each purpose, so that no signature is valid for another purpose, and
+// no draw reveals part of a signature.
+func newMACs(key []byte, purpose string) func() any {
+	derived := hmac.New(sha256.New, key)
+	derived.Write([]byte(purpose))
+	key = derived.Sum(nil)
+	return func() any { return &mac{Hash: hmac.New(sha256.New, key)} }
+}
+
+// sign returns the signature of the texts and the payload. It is valid until the next call.
+func (m *mac) sign(payload []byte, texts ...string) []byte {
+	m.message = m.message[:0]
+	for _, text := range texts {
+		m.message = append(binary.AppendUvarint(m.message, uint64(len(text))), text...)
+	}
+	m.message = append(m.message, payload...)
+	m.Reset()
+	m.Write(m.message)
+	return m.Sum(m.sum[:0])[:signatureBytes]
+}
+
+// decode returns the bytes of a token, or nil. They are valid until the next call.
+func (m *mac) decode(text string) []byte {
+	if len(text) > encoding.EncodedLen(len(m.token)) {
+		return nil
+	}
+	m.message = append(m.message[:0], text...)
+	n, err := encoding.Decode(m.token[:], m.message)
+	if err != nil || encoding.EncodedLen(n) != len(text) { // Decode skips line ends.
+		return nil
+	}
+	return m.token[:n]
+}
+
+// Issue returns the user's ticket for the open cohort of q. A repeated call returns the same ticket.
+func (s *Signer) Issue(sku, user string, q *stock.Queue) (stock.Ticket, string) {
+	t := stock.Ticket{Queue: q.ID}
+	t.Cohort, t.Draw = q.Open, stock.Draw(s.key, sku, q.ID, q.Open, user)
+	m := s.tickets.Get().(*mac)
+	defer s.tickets.Put(m)
+	b := binary.BigEndian.AppendUint64(m.token[:signatureBytes], t.Queue)
+	b = binary.BigEndian.AppendUint32(b, t.Cohort)
+	b = append(binary.BigEndian.AppendUint64(b, t.Draw), user...)
+	copy(b, m.sign(b[signatureBytes:], sku))
+	return t, encoding.EncodeToString(b)
+}
+
+// Verify returns the content of a ticket, if this cluster issued it for the SKU.
+func (s *Signer) Verify(sku, ticket string) (t stock.Ticket, user string, ok bool) {
+	m := s.tickets.Get().(*mac)
+	defer s.tickets.Put(m)
+	b := m.decode(ticket)
+	if len(b) <= signatureBytes+positionBytes || !hmac.Equal(b[:signatureBytes], m.sign(b[signatureBytes:], sku)) {
+		return t, "", false
+	}
+	b = b[signatureBytes:]
+	t.Queue, t.Cohort, t.Draw = binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:]), binary.BigEndian.Uint64(b[12:])
+	return t, string(b[positionBytes:]), true
+}
+
+// Join is a user's request for a ticket. Challenge and Answer are empty at first.
+type Join struct{ SKU, User, Challenge, Answer string }
+
+// Challenge makes a user join again after WaitMS, with Token and the answer to Question.
+type Challenge struct {
+	Token    string
+	Question string // may be empty
+	WaitMS   int64
+}
+
+// Challenge returns nil if the user has waited for q.ThinkMS and given the right answer.
+//
+// An early join gets its challenge back unverified, so it reveals nothing about the answer. It is
+// not penalized, because the clock of the issuing node may be ahead. Any other failure leads to a
+// new challenge.
+func (s *Signer) Challenge(j *Join, q *stock.QueueState, questions []access.Question, now stock.Time) *Challenge {
+	if q.ThinkMS == 0 {
+		return nil
+	}
+	m := s.challenges.Get().(*mac)
+	defer s.challenges.Put(m)
+	sign := func(from stock.Time, answer string) []byte {
+		payload := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, q.ID), uint64(from))
+		return m.sign(payload, j.SKU, j.User, strings.ToLower(strings.TrimSpace(answer)))
+	}
+	if b := m.decode(j.Challenge); len(b) == challengeBytes {
+		switch from := stock.Time(binary.BigEndian.Uint64(b[signatureBytes:])); {
+		case from <= now-challengeTTLMS || from > now+2*stock.Time(q.ThinkMS):
+		case now < from:
+			return &Challenge{j.Challenge, questionAt(questions, from).Question, max(int64(from-now), WindowMS)}
+		case hmac.Equal(b[:signatureBytes], sign(from, j.Answer)):
+			return nil
+		}
+	}
+	from := now + stock.Time(q.ThinkMS)
+	question := questionAt(questions, from)
+	token := binary.BigEndian.AppendUint64(sign(from, question.Answer), uint64(from))
+	return &Challenge{encoding.EncodeToString(token), question.Question, int64(q.ThinkMS)}
+}
+
+// questionAt derives the question from the challenge, so that nodes with the same file agree.
+func questionAt(questions []access.Question, from stock.Time) access.Question {
+	if len(questions) == 0 {
+		return access.Question{}
+	}
+	return questions[uint64(from)%uint64(len(questions))]
+}

@@ -1,0 +1,101 @@
+package waitingroom
+
+import (
+	"errors"
+	"hash/maphash"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"holdfast/stock"
+)
+
+// maxIssuerSkew is how far the shop's clock may be ahead.
+const maxIssuerSkew = time.Minute
+
+// identityParser checks only the signature. VerifyIdentity checks the claims, so that it can name
+// the reason.
+var identityParser = jwt.NewParser(
+	jwt.WithValidMethods([]string{jwt.SigningMethodHS256.Name}), jwt.WithStrictDecoding(), jwt.WithoutClaimsValidation())
+
+// VerifyIdentity returns the user of an identity token, or the reason for rejecting it. The reason
+// is a sentence for the client and never quotes the token.
+func VerifyIdentity(token, sku string, keys [][]byte, maxAge time.Duration, now time.Time) (user, reason string) {
+	if len(keys) == 0 {
+		return "", "This node has no key with the role identity."
+	}
+	var set jwt.VerificationKeySet
+	for _, key := range keys {
+		set.Keys = append(set.Keys, key)
+	}
+	var c jwt.RegisteredClaims
+	switch _, err := identityParser.ParseWithClaims(token, &c, func(*jwt.Token) (any, error) { return set, nil }); {
+	case errors.Is(err, jwt.ErrTokenMalformed):
+		return "", "The identity token is not a JWT, or a claim has the wrong type."
+	case err != nil:
+		return "", "The identity token has no valid HS256 signature."
+	case stock.CheckText(c.Subject, 1, stock.MaxNameBytes) != "" || c.IssuedAt == nil:
+		return "", "The identity token needs iat, and a valid user as sub."
+	case len(c.Audience) > 0 && !slices.Contains(c.Audience, sku):
+		return "", "The identity token is for another SKU."
+	case c.IssuedAt.Sub(now) > maxIssuerSkew || c.NotBefore != nil && c.NotBefore.Sub(now) > maxIssuerSkew:
+		return "", "The identity token is not valid yet. Its times must be in seconds."
+	case now.Sub(c.IssuedAt.Time) > maxAge || c.ExpiresAt != nil && !now.Before(c.ExpiresAt.Time):
+		return "", "The identity token has expired."
+	}
+	return c.Subject, ""
+}
+
+// WindowMS is the minimum time between two joins, or two polls, of a user.
+const WindowMS = 500
+
+// A slot of a Window holds the top bits of a user's hash, and the low bits of a time in
+// milliseconds.
+const (
+	windowSlots = 1 << 20
+	timeMask    = 1<<32 - 1
+)
+
+// Action is what a Window limits.
+type Action uint8
+
+// The actions. They are limited separately, so that a poll may follow a join immediately.
+const (
+	Joining Action = iota
+	Polling
+)
+
+// Window is a sliding window that admits one request per user, SKU and action. Users that share a
+// slot overwrite each other, so a full window admits too much and rejects no innocent user. The
+// hash is keyed, so clients cannot choose a slot.
+//
+// The zero value is ready for use and allocates its 8 MiB at the first request.
+type Window struct {
+	once  sync.Once
+	seed  maphash.Seed
+	slots *[windowSlots]atomic.Uint64
+}
+
+// Allow records a request, unless the previous recorded request is less than WindowMS away.
+func (w *Window) Allow(action Action, sku, user string, now stock.Time) bool {
+	w.once.Do(func() { w.seed, w.slots = maphash.MakeSeed(), new([windowSlots]atomic.Uint64) })
+	type key struct {
+		action    Action
+		sku, user string
+	}
+	hash := maphash.Comparable(w.seed, key{action, sku, user})
+	slot, entry := &w.slots[hash%windowSlots], hash&^timeMask|uint64(now)&timeMask
+	for {
+		old := slot.Load()
+		// Concurrent requests can arrive out of order, so the age may be negative.
+		if age := int32(entry - old); (entry^old)&^timeMask == 0 && -WindowMS < age && age < WindowMS {
+			return false
+		}
+		if slot.CompareAndSwap(old, entry) {
+			return true
+		}
+	}
+}
