@@ -22,7 +22,7 @@
 # YAML file of API key hashes; reloaded on SIGHUP
 #api-keys: ''
 
-# PEM certificate for the public and admin listeners; reloaded on SIGHUP
+# PEM certificate for the HTTP listeners; reloaded on SIGHUP
 #tls-cert: ''
 
 # PEM private key for --tls-cert
@@ -63,6 +63,9 @@
 
 # time an empty node waits for an existing cluster before creating a new one
 #bootstrap-wait: 5s
+
+# URL to which the waiting page posts an active ticket
+#checkout-url: ''
 
 # write or fsync duration at which the node exits
 #disk-stall-exit: 3s
@@ -145,11 +148,17 @@
 # maximum pending requests per shard
 #max-pending: 65536
 
+# maximum queue position polls per second
+#max-queue-polls: 5000
+
 # maximum fences and orders holding no stock, per API key name and SKU; plus 10 per unit of stock
 #max-records-per-caller: 1000000
 
 # maximum remembered refusals of retries per SKU
 #max-remembered: 65536
+
+# maximum waiting-room connections
+#max-waiting-room-conns: 10000
 
 # memory limit in bytes; new orders are rejected at 90% (default: GOMEMLIMIT, else 80% of available memory)
 #memory-limit: 0
@@ -162,6 +171,9 @@
 
 # PEM private key for --peer-cert
 #peer-key: ''
+
+# YAML list of {question, answer} for challenges
+#questions: ''
 
 # strict (confirm leadership before refusing) or fast (skip the check)
 #refusals: strict
@@ -180,6 +192,9 @@
 
 # log growth after which a shard takes a snapshot
 #snapshot-bytes: 268435456
+
+# listen address for browsers that wait in a queue (default: none)
+#waiting-room: ''
 
 # log size at which the node shuts down
 #wal-hard-bytes: 10737418240
