@@ -165,7 +165,7 @@ func (s *Store) registerMetrics() {
 		func() float64 { return float64(s.pendingBytes.Load()) })
 	s.gaps = f.NewCounterVec(prometheus.CounterOpts{
 		Name: "holdfast_feed_gaps_total", Help: "Ranges of events that this node's feed lost or never got.",
-	}, []string{"cause"})
+	}, []string{"reason"})
 	for _, cause := range []string{causeMemory, causeDisk, causeSnapshot, causeDamage} {
 		s.gaps.WithLabelValues(cause)
 	}

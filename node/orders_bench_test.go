@@ -22,6 +22,7 @@ var (
 	benchSink     = flag.String("bench-sink", "none", "the storage behind the nodes of BenchmarkOrders")
 	benchShards   = flag.Int("bench-shards", 1, "the shards of the nodes of BenchmarkOrders")
 	benchRate     = flag.Float64("bench-rate", 0, "orders a second in BenchmarkOrders, at even distances whatever the answers; 0: a closed loop")
+	benchFeed     = flag.Int64("bench-feed-bytes", 1<<30, "the size of the change feed in BenchmarkOrders; 0: none")
 	benchSnapshot = flag.Bool("bench-snapshot", false, "the leader takes a snapshot when half of the orders of BenchmarkOrders are placed")
 )
 
@@ -31,7 +32,9 @@ var (
 func BenchmarkOrders(b *testing.B) {
 	for _, nodes := range []int{1, 3} {
 		b.Run(fmt.Sprintf("nodes=%d", nodes), func(b *testing.B) {
-			f := fleetOf(b, nodes, func(c *Config) { c.Sink, c.Shards, c.WALSegmentBytes = *benchSink, *benchShards, 64<<20 })
+			f := fleetOf(b, nodes, func(c *Config) {
+				c.Sink, c.Shards, c.WALSegmentBytes, c.FeedBytes = *benchSink, *benchShards, 64<<20, *benchFeed
+			})
 			for _, units := range []int64{stock.MaxStock, 0} {
 				for _, callers := range []int{1, 4, 16, 64} {
 					for _, batch := range []int{1, 16, 256, 1000} {

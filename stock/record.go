@@ -19,9 +19,10 @@ import (
 // Numbers are uvarints. A text is its length and its bytes.
 type eventBuffer struct {
 	data []byte
-	// The last run starts at data[run] and belongs to the SKU number, which is 0 if data is empty.
+	// The last run starts at data[run] and has this SKU number and epoch. Without a run, number is 0.
 	run    int
 	number uint32
+	epoch  uint16
 	// available is the balance before the next event of the current command.
 	available int64
 }
@@ -71,8 +72,8 @@ func (e *eventBuffer) begin(l *Ledger) {
 // open appends the fields that all events have. The caller passes the result to close.
 func (e *eventBuffer) open(l *Ledger, t EventType) []byte {
 	b := e.data
-	if e.number != l.number {
-		e.run, e.number = len(b), l.number
+	if e.number != l.number || e.epoch != l.epoch {
+		e.run, e.number, e.epoch = len(b), l.number, l.epoch
 		b = binary.LittleEndian.AppendUint32(append(b, 0, 0, 0, 0), l.number)
 		b = appendText(appendNumber(b, l.epoch), l.spec.SKU)
 	}

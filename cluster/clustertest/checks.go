@@ -125,6 +125,7 @@ type replay struct {
 	tables                          // every SKU and order, including evicted orders
 	effects   map[commandKey]uint64 // log index at which a key took effect
 	termStart map[uint64]stock.Time // the leader's first clock reading
+	events    []stock.Event
 	stats     stats
 }
 
@@ -150,6 +151,7 @@ func keyOf(request any) (commandKey, bool) {
 func (r *replay) run(log []committed, upTo uint64) {
 	r.book, r.tables, r.stats = stock.NewBook(), newTables(), newStats()
 	r.effects, r.termStart = map[commandKey]uint64{}, map[uint64]stock.Time{}
+	r.book.RecordEvents()
 	for _, e := range log {
 		if e.index <= upTo {
 			r.apply(e)
@@ -181,6 +183,7 @@ func (r *replay) apply(e committed) {
 	for _, c := range p.Commands {
 		r.checkCommand(e.index, c, r.book.Apply(at, c))
 	}
+	r.recordEvents(at)
 	changes := r.book.Changes(stock.Span{Since: e.index - 1, Limit: math.MaxInt, Durable: e.index})
 	for _, s := range changes.SKUs {
 		r.checkCounters(e.index, s)

@@ -17,6 +17,7 @@ import (
 
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
+	"holdfast/feed/feedtest"
 	"holdfast/internal/clocktest"
 	"holdfast/node"
 	"holdfast/wal/waltest"
@@ -203,6 +204,7 @@ type member struct {
 	cfg   node.Config
 	clock *clocktest.Clock
 	skew  time.Duration // of the clock, without faults
+	gaps  gapCauses
 
 	mu      chanMutex // held while a process starts or stops; guards disk and retired
 	disk    *disk
@@ -229,15 +231,17 @@ func (s *sim) addMember() *member {
 	s.lastNode++
 	m := &member{
 		sim: s, id: fmt.Sprint("n", s.lastNode), cfg: node.DefaultConfig(), mu: make(chanMutex, 1),
-		disk:  newDisk(waltest.NewFS(), time.Duration(100+s.rng.IntN(1500))*time.Microsecond, &s.snapshots),
-		clock: clocktest.New(), skew: millis(s.rng, -150, 150),
+		clock: clocktest.New(),
 	}
+	m.disk = newDisk(waltest.NewFS(), time.Duration(100+s.rng.IntN(1500))*time.Microsecond, &s.snapshots, &m.gaps)
+	m.skew = millis(s.rng, -150, 150)
 	m.clock.Set(m.skew)
 	address := func(base int) string { return fmt.Sprint("127.0.0.1:", base+s.lastNode) }
 	c := &m.cfg
 	c.NodeID, c.DataDir, c.Join = m.id, filepath.Join(s.dir, m.id), s.peers()
 	c.HTTP, c.Admin, c.Peer = address(8000), address(9000), address(7000)
 	c.Shards, c.Retention, c.HashEvery = 1, 150*time.Second, 5*time.Second
+	c.FeedAge = 365 * 24 * time.Hour // longer than any jump of a clock
 	c.Sink = "postgres://holdfast@127.0.0.1:5432/simulated"
 	c.SnapshotBytes, c.WALSegmentBytes = 8<<10<<s.rng.IntN(4), 256<<10
 	c.Logger = slog.New(slog.NewTextHandler(m, &slog.HandlerOptions{Level: slog.LevelWarn}))
@@ -249,7 +253,12 @@ func (s *sim) addMember() *member {
 		Database: &s.database, Now: m.clock.Now, LogCacheBytes: 128 << 10,
 		MemoryUsed: func() int64 { return 0 },
 		Entries: func(_ uint32, replica uint64) func(raftgroup.Entry) raftgroup.Entry {
-			return s.raft.entryHook(m.id, replica)
+			hook := s.raft.entryHook(m.id, replica)
+			m.gaps.applied.Store(0)
+			return func(e raftgroup.Entry) raftgroup.Entry {
+				m.gaps.applied.Store(e.Index)
+				return hook(e)
+			}
 		},
 	}
 	if s.configure != nil {
@@ -281,7 +290,7 @@ func (m *member) startLocked() {
 	p := &process{cancel: cancel, opened: make(chan struct{})}
 	m.process.Store(p)
 	cfg := m.cfg
-	cfg.LogFS, cfg.World.SnapshotFS = m.disk, m.disk
+	cfg.LogFS, cfg.World.SnapshotFS, cfg.World.FeedFS = m.disk, m.disk, feedtest.FS{FS: m.disk}
 	m.sim.running.Go(func() { m.supervise(ctx, p, cfg) })
 }
 
@@ -334,9 +343,9 @@ func (m *member) killLocked(powerCut bool) {
 	files, err := readMetadata(m.cfg.DataDir)
 	old := m.disk
 	if powerCut {
-		m.disk = newDisk(old.Crash(m.sim.newRand()), old.syncLatency, old.snapshots)
+		m.disk = newDisk(old.Crash(m.sim.newRand()), old.syncLatency, old.snapshots, old.gaps)
 	} else {
-		m.disk = newDisk(old.Kill(), old.syncLatency, old.snapshots)
+		m.disk = newDisk(old.Kill(), old.syncLatency, old.snapshots, old.gaps)
 	}
 	old.resume()
 	p.cancel()

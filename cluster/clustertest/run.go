@@ -3,8 +3,8 @@
 //
 // Start reading at simulate. A run sells under random faults, heals them, and waits until the
 // cluster converges. It then replays the committed log into a new stock.Book and compares it with
-// every replica's hash, with the database, and with the replies that clients received. Every check
-// has a test that feeds it a wrong history, and a run in which too little happened fails.
+// every replica's hash and change feed, with the database, and with the replies that clients
+// received. Every check has a test with a wrong history. A run in which too little happened fails.
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
 // runs to reproduce. Each failure writes all faults, warnings and calls to a file.
@@ -93,6 +93,7 @@ func (s *sim) startSale(buyers int, pause time.Duration, background ...func(cont
 type finalState struct {
 	index    uint64            // applied by every replica
 	hashes   map[string]uint64 // by node
+	feeds    map[string]replicaFeed
 	database tables
 	elapsed  time.Duration
 }
@@ -118,6 +119,7 @@ func (s *sim) converge() *finalState {
 		final.database = s.database.backup()
 		return s.readHashes(final) && final.database.index >= final.index
 	})
+	s.readFeeds(final)
 	final.elapsed = s.elapsed()
 	return final
 }
@@ -151,6 +153,9 @@ func (s *sim) check(final *finalState) stats {
 		if hash != r.book.Hash() {
 			fail("%s has state hash %x at index %d, but the log replays to %x", id, hash, final.index, r.book.Hash())
 		}
+	}
+	for id, f := range final.feeds {
+		r.checkFeed(id, f)
 	}
 	products, calls := s.products.all(), s.calls.all()
 	r.checkSale(products, calls)
@@ -228,9 +233,9 @@ func (s stats) String() string {
 // missing lists the events without which the runs prove too little. Twenty or more runs must also
 // cover the rare events and every fault kind.
 func (s stats) missing() []string {
-	required := []string{"leader_changes", "sold_out", "faults"}
+	required := []string{"leader_changes", "sold_out", "faults", "feed_events"}
 	if s.counts["seeds"] >= 20 {
-		required = append(required, "unknown", "snapshots", "installs", "released", "refunds", "paid_late", membershipChange)
+		required = append(required, "unknown", "snapshots", "installs", "feed_gaps", "released", "refunds", "paid_late", membershipChange)
 		required = slices.AppendSeq(required, maps.Keys(faultKinds))
 	}
 	missing := slices.DeleteFunc(required, func(name string) bool { return s.counts[name] > 0 })

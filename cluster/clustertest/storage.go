@@ -18,23 +18,25 @@ import (
 	"holdfast/wal/waltest"
 )
 
-// disk holds the log and snapshots of one process. The next process gets a copy of its files.
+// disk holds the log, snapshots and feed of one process. The next process gets a copy of its files.
 type disk struct {
 	*waltest.FS
 	syncLatency time.Duration
 	snapshots   *atomic.Int64
+	gaps        *gapCauses
 	stalled     atomic.Pointer[chan struct{}] // closed when the stall ends
 	// failSync makes the next sync fail. A later power cut may lose the data of that sync.
 	failSync atomic.Bool
 }
 
-func newDisk(files *waltest.FS, syncLatency time.Duration, snapshots *atomic.Int64) *disk {
-	d := &disk{FS: files, syncLatency: syncLatency, snapshots: snapshots}
+func newDisk(files *waltest.FS, syncLatency time.Duration, snapshots *atomic.Int64, gaps *gapCauses) *disk {
+	d := &disk{FS: files, syncLatency: syncLatency, snapshots: snapshots, gaps: gaps}
 	files.SetHook(d.before)
 	return d
 }
 
-func (d *disk) before(op waltest.Op) error {
+func (d *disk) before(op waltest.Op) (err error) {
+	defer func() { d.gaps.observe(op, err) }()
 	if op.Kind == waltest.OpRename && strings.HasSuffix(op.Name, ".snap") {
 		d.snapshots.Add(1)
 	}

@@ -38,7 +38,7 @@ type mutant struct {
 	testDir, tests string
 }
 
-func all() []mutant { return slices.Concat(domain, actors, cluster, log, storageAndAPI) }
+func all() []mutant { return slices.Concat(domain, actors, cluster, log, storageAndAPI, changeFeed) }
 
 var (
 	tokenPattern = regexp.MustCompile(`//.*|\$?\w+|\S`)

@@ -1,0 +1,17 @@
+package mutants
+
+// changeFeed lists the bugs between a change and its consumer (R30).
+var changeFeed = []mutant{
+	{"expiry-without-event", "a consumer never learns that a hold expired",
+		"stock", "l.recordFreed(EventExpired, counter, &r)", "", "stock", "FeedEventsRebuild"},
+	{"events-overtake-at-demotion", "a SKU's events change their order when it changes actors",
+		"actors", "e.collect(s.book.TakeEvents()) h.flush(ctx)", "h.flush(ctx)", "actors", "FeedEventsAcross"},
+	{"snapshot-before-feed", "a power cut after a snapshot loses events",
+		"actors", "if r.cfg.Feed != nil { return", "if false { return", "cluster/clustertest", "FeedSurvivesPowerCut"},
+	{"restore-hides-gap", "the feed silently omits the entries in a snapshot from the leader",
+		"actors", "p.feed.Skip(index)", "", "actors", "FeedEventsAfterRestore"},
+	{"replay-repeats-events", "a restart delivers events twice",
+		"feed", "if at.Index <= w.accepted {", "if false {", "feed", "TestCrash"},
+	{"recovered-feed-unsynced", "a kill followed by a power cut loses events",
+		"feed", "if err := s.sync(f); err != nil {", "if err := error(nil); err != nil {", "feed", "TestCrash"},
+}

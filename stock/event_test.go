@@ -1,0 +1,291 @@
+package stock_test
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"testing"
+
+	"holdfast/stock"
+	"holdfast/stock/stocktest"
+)
+
+func decodeEvents(t *testing.T, data []byte, at stock.Position) (events []stock.Event) {
+	t.Helper()
+	err := stock.ReadEvents(data, at, 0, func(e *stock.Event) bool {
+		events = append(events, *e)
+		return true
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return events
+}
+
+// consumer rebuilds a shard's state from its events alone.
+type consumer struct {
+	skus    map[string]*stock.SKU
+	orders  map[stock.OrderID]*stock.Order
+	refunds map[string]stock.Refund
+	due     map[string]stock.EventType // the stock event that must come next, by SKU
+}
+
+func (c *consumer) apply(e *stock.Event) error {
+	if e.Type == stock.EventCreated {
+		c.skus[e.SKU] = &stock.SKU{Spec: *e.Spec, Number: e.Number, Available: e.Spec.Stock}
+	}
+	s := c.skus[e.SKU]
+	was, due := s.Available, c.due[e.SKU]
+	delete(c.due, e.SKU)
+	if due != e.Type && (due != 0 || stock.EventTypesOf("stock").Has(e.Type)) {
+		return fmt.Errorf("want %v", due)
+	}
+	switch e.Type {
+	case stock.EventUpdated:
+		s.Spec = *e.Spec
+	case stock.EventAdjusted:
+		s.Stock, s.Available = s.Stock+e.Delta, s.Available+e.Delta
+	case stock.EventFrozen, stock.EventUnfrozen:
+		s.Frozen = !s.Frozen
+	case stock.EventRefundDue:
+		c.refunds[fmt.Sprint(e.Order, e.PaymentID)] = stock.Refund{DueAt: e.Time}
+	case stock.EventRefunded:
+		key := fmt.Sprint(e.Order, e.PaymentID)
+		c.refunds[key] = stock.Refund{DueAt: c.refunds[key].DueAt, RefundedAt: e.Time}
+	default:
+		if e.Order.Counter != 0 {
+			if err := c.applyToOrder(s, e); err != nil {
+				return err
+			}
+		}
+	}
+	if was > 0 && s.Available == 0 {
+		c.due[e.SKU] = stock.EventDepleted
+	} else if was == 0 && s.Available > 0 {
+		c.due[e.SKU] = stock.EventReplenished
+	}
+	if e.Stock != s.Stock || e.Available != s.Available || e.Held != s.Held || e.Sold != s.Sold {
+		return fmt.Errorf("the previous events lead to %+v", *s)
+	}
+	return nil
+}
+
+var stateAfter = map[stock.EventType]stock.State{
+	stock.EventHeld: stock.StateHeld, stock.EventOpened: stock.StateOpen, stock.EventConfirmed: stock.StateConfirmed,
+	stock.EventCancelled: stock.StateCancelled, stock.EventExpired: stock.StateExpired,
+}
+
+func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
+	o := c.orders[e.Order]
+	if (o == nil) != (e.Key != "") {
+		return errors.New("exactly the first event of an order has its key")
+	} else if o == nil {
+		o = &stock.Order{ID: e.Order, User: e.User, Key: e.Key, ClientRef: e.ClientRef}
+		c.orders[e.Order] = o
+	}
+	if e.User != o.User || e.ClientRef != o.ClientRef || e.Late != (o.State == stock.StateExpired) {
+		return fmt.Errorf("the order is %+v", *o)
+	}
+	take := func(sign int64) {
+		units := sign * (o.Qty - o.ReturnedQty)
+		switch o.State {
+		case stock.StateHeld:
+			s.Available, s.Held = s.Available-units, s.Held+units
+		case stock.StateConfirmed:
+			s.Available, s.Sold = s.Available-units, s.Sold+units
+		}
+	}
+	was := s.Available
+	take(-1)
+	if e.Type != stock.EventReturned {
+		o.Qty = e.Qty
+	} else if o.ReturnedQty += e.Qty; o.ReturnedQty == o.Qty {
+		o.State = stock.StateReturned
+	}
+	if state, ok := stateAfter[e.Type]; ok {
+		o.State = state
+	}
+	o.PaymentID, o.ExpiresAt, o.UpdatedAt, o.Version = e.PaymentID, e.ExpiresAt, e.Time, e.Index
+	take(1)
+	if e.Type == stock.EventReturned && e.Restocked == 0 {
+		s.Stock, s.Available = s.Stock-e.Qty, s.Available-e.Qty
+	}
+	if e.Restocked != max(0, s.Available-was) {
+		return fmt.Errorf("%d units became available", s.Available-was)
+	}
+	return nil
+}
+
+func (c *consumer) compare(l *stock.Ledger) error {
+	want := *l.View()
+	want.Version = 0
+	if got := c.skus[l.Name()]; *got != want || c.due[l.Name()] != 0 {
+		return fmt.Errorf("the events lead to %+v and lack %v, the ledger has %+v", *got, c.due[l.Name()], want)
+	}
+	for _, o := range l.Orders() {
+		want := stock.Order{
+			ID: o.ID, User: o.User, Key: o.Key, ClientRef: o.ClientRef, PaymentID: o.PaymentID, Qty: o.Qty,
+			ReturnedQty: o.ReturnedQty, State: o.State, ExpiresAt: o.ExpiresAt, UpdatedAt: o.UpdatedAt, Version: o.Version,
+		}
+		if got := c.orders[o.ID]; got == nil || *got != want {
+			return fmt.Errorf("the events lead to %+v, the ledger has %+v", got, want)
+		}
+	}
+	for _, f := range l.Refunds() {
+		if got := c.refunds[fmt.Sprint(f.Order, f.PaymentID)]; got.DueAt != f.DueAt || got.RefundedAt != f.RefundedAt {
+			return fmt.Errorf("the events lead to %+v, the ledger has %+v", got, f)
+		}
+	}
+	return nil
+}
+
+// Each event follows from the previous event, and together they lead to the ledger's state.
+func TestFeedEventsRebuildTheState(t *testing.T) {
+	seen := make(map[stock.EventType]bool)
+	for seed := range uint64(300) {
+		c := consumer{
+			skus: map[string]*stock.SKU{}, orders: map[stock.OrderID]*stock.Order{},
+			refunds: map[string]stock.Refund{}, due: map[string]stock.EventType{},
+		}
+		b := stock.NewBook()
+		b.RecordEvents()
+		for i, s := range stocktest.RandomPayments(seed, 100) {
+			at := b.Begin(stock.Header{Clock: s.At.Now}, s.At.Index)
+			b.Apply(at, s.Command)
+			for _, e := range decodeEvents(t, b.TakeEvents(), at) {
+				if err := c.apply(&e); err != nil {
+					t.Fatalf("seed %d, step %d, %v: %+v: %v", seed, i, s, e, err)
+				}
+				seen[e.Type] = true
+			}
+			b.Each(func(l *stock.Ledger) {
+				if err := c.compare(l); err != nil {
+					t.Fatalf("seed %d, step %d, %v: %v", seed, i, s, err)
+				}
+			})
+		}
+	}
+	for kind := stock.EventHeld; kind <= stock.EventUnfrozen; kind++ {
+		if !seen[kind] {
+			t.Errorf("vacuous: no %v", kind)
+		}
+	}
+}
+
+// Neither detached ledgers nor a restore from a snapshot change the events or their order.
+func TestFeedEventsAreTheSameOnEveryReplica(t *testing.T) {
+	for seed := range uint64(200) {
+		plain := stock.NewBook()
+		moving := &replica{book: stock.NewBook(), detached: map[uint32]*stock.Ledger{}, r: rand.New(rand.NewPCG(seed, 1))}
+		plain.RecordEvents()
+		moving.book.RecordEvents()
+		index := uint64(0)
+		for entry := range slices.Chunk(stocktest.RandomPayments(seed, 100), 5) {
+			index++
+			header := stock.Header{Clock: entry[0].At.Now}
+			at := plain.Begin(header, index)
+			for _, s := range entry {
+				plain.Apply(at, s.Command)
+				moving.apply(header, index, s.Command)
+			}
+			data := slices.Clone(moving.book.TakeEvents())
+			for _, l := range moving.detached {
+				data = append(data, l.TakeEvents()...)
+			}
+			if got, want := decodeEvents(t, data, at), decodeEvents(t, plain.TakeEvents(), at); !reflect.DeepEqual(got, want) {
+				t.Fatalf("seed %d, entry %d:\n got %+v\nwant %+v", seed, index, got, want)
+			}
+			moving.move()
+			if index == 10 {
+				var err error
+				if plain, err = copyOf(plain); err != nil {
+					t.Fatal(err)
+				}
+				plain.RecordEvents()
+			}
+		}
+	}
+}
+
+// The files of a feed outlive an upgrade, so their bytes must keep their meaning.
+func TestFeedEventsKeepTheirFormat(t *testing.T) {
+	b, at := stock.NewBook(), stock.Position{Index: 7, Now: 100}
+	b.RecordEvents()
+	partition := stock.PartitionOf("hat")
+	id := stock.OrderID{Epoch: 2, Partition: partition, SKU: 1, Counter: 1}
+	spec := stock.Spec{SKU: "hat", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 20, MaxQty: 1}
+	updated := spec
+	updated.MaxQty = 2
+	for _, c := range []stock.Command{
+		&stock.Init{Epoch: 2, Partitions: []stock.Partition{partition}, Settings: stock.DefaultSettings()},
+		&stock.RaiseLevel{Level: stock.LevelPayments},
+		&stock.Create{Meta: stock.Meta{Key: "c"}, Spec: spec},
+		&stock.Update{Meta: stock.Meta{Key: "u"}, SKU: "hat", Patch: stock.Patch{MaxQty: &updated.MaxQty}},
+		&stock.Place{Meta: stock.Meta{Key: "k"}, SKU: "hat", User: "ada", Qty: 1, ClientRef: "r"},
+		&stock.Cancel{Order: id},
+		&stock.Pay{Order: id, PaymentID: "p"},
+		&stock.Adjust{Meta: stock.Meta{Key: "a"}, SKU: "hat", Delta: 3, Reason: "found"},
+	} {
+		b.Apply(at, c)
+	}
+	want := []stock.Event{
+		{Type: stock.EventCreated, Stock: 1, Available: 1, Spec: &spec},
+		{Type: stock.EventUpdated, Stock: 1, Available: 1, Spec: &updated, Changed: []string{"max_qty"}},
+		{Type: stock.EventHeld, Stock: 1, Held: 1, Key: "k"},
+		{Type: stock.EventDepleted, Stock: 1, Held: 1},
+		{Type: stock.EventCancelled, Stock: 1, Available: 1, Restocked: 1},
+		{Type: stock.EventReplenished, Stock: 1, Available: 1},
+		{Type: stock.EventRefundDue, Stock: 1, Available: 1, PaymentID: "p", Reason: "cancelled"},
+		{Type: stock.EventAdjusted, Stock: 4, Available: 4, Delta: 3, Reason: "found"},
+	}
+	for i := range want {
+		e := &want[i]
+		e.Epoch, e.Index, e.Number, e.Seq, e.Time, e.SKU = 2, 7, 1, uint32(i), 100, "hat"
+		if e.Type <= stock.EventRefunded {
+			e.Order, e.User, e.ClientRef, e.Qty, e.ExpiresAt = id, "ada", "r", 1, 120
+		}
+	}
+	const golden = "8b0000000100000002036861740d0100000000000d99a368617401011400010000c20e0100000000076d61785f717479" +
+		"0d99a368617401011400020000c201000100020101007800036164610172016b000b0001000501000002010101780003" +
+		"616461017200000c010000090100000201010078050361646101720001700f0400000305666f756e640000"
+	data := b.TakeEvents()
+	if got := fmt.Sprintf("%x", data); got != golden {
+		t.Errorf("the events are encoded as %s", got)
+	}
+	if got := decodeEvents(t, data, at); !reflect.DeepEqual(got, want) {
+		t.Errorf("\n got %+v\nwant %+v", got, want)
+	}
+	for i := range data {
+		visit := func(*stock.Event) bool { return true }
+		if err := stock.ReadEvents(data[:i], at, 0, visit); i > 0 && !errors.Is(err, stock.ErrBadEvents) {
+			t.Errorf("the first %d bytes: %v", i, err)
+		}
+		damaged := slices.Clone(data)
+		damaged[i] ^= 0xff
+		_ = stock.ReadEvents(damaged, at, 0, visit) // must not panic
+	}
+}
+
+func TestFeedEventsDoNotAllocate(t *testing.T) {
+	allocations := func(record bool) float64 {
+		b, at := stock.NewBook(), stock.Position{Index: 1, Now: 1}
+		if record {
+			b.RecordEvents()
+		}
+		b.Apply(at, &stock.Init{Partitions: []stock.Partition{stock.PartitionOf("hat")}, Settings: stock.DefaultSettings()})
+		b.Apply(at, &stock.Create{Spec: stock.Spec{SKU: "hat", Stock: 1000, Mode: stock.ModeOnOrder, HoldTTLMS: 1, MaxQty: 1}})
+		order := &stock.Place{SKU: "hat", User: "ada", Qty: 1}
+		return testing.AllocsPerRun(500, func() {
+			order.Key += "k"
+			b.ApplyNoReply(at, order)
+			if got := len(b.TakeEvents()) > 0; got != record {
+				t.Fatalf("has events: %v", got)
+			}
+		})
+	}
+	if with, without := allocations(true), allocations(false); with != without {
+		t.Errorf("an order takes %v allocations with events and %v without", with, without)
+	}
+}
