@@ -1,0 +1,200 @@
+package reader
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"slices"
+
+	"holdfast/feed"
+)
+
+// Names that a query accepts instead of a cursor.
+const (
+	Start  = "start"  // the oldest event on a reachable replica
+	Now    = "now"    // the end of the furthest reachable replica
+	Stored = "stored" // the position that all databases have reached
+)
+
+// MaxCursorBytes bounds the text of a cursor.
+const MaxCursorBytes = 8 << 10
+
+const cursorFormat = 1
+
+// ClusterTag is the beginning of a cluster's id. A restore creates a cluster with another id.
+type ClusterTag [8]byte
+
+// cursor is a position in each shard. Its text is unpadded base64url of:
+//
+//	format  cluster tag  turn  (index  SKU number  position in the entry)...  CRC32
+//
+// All numbers between tag and checksum are uvarints.
+type cursor struct {
+	cluster   ClusterTag
+	turn      int             // the next page starts with positions[turn]
+	positions []feed.Position // shard 1 first
+}
+
+func (c *cursor) String() string {
+	b := append([]byte{cursorFormat}, c.cluster[:]...)
+	b = binary.AppendUvarint(b, uint64(c.turn))
+	for _, p := range c.positions {
+		for _, n := range [...]uint64{p.Index, uint64(p.Number), uint64(p.Seq)} {
+			b = binary.AppendUvarint(b, n)
+		}
+	}
+	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b)))
+}
+
+func parseCursor(text string) (c cursor, err error) {
+	const headBytes, sumBytes = 1 + len(c.cluster), 4
+	b, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || len(b) < headBytes+sumBytes || len(text) > MaxCursorBytes {
+		return c, ErrCursor
+	}
+	c.cluster, b = ClusterTag(b[1:]), b[headBytes:len(b)-sumBytes]
+	next := func(limit uint64) uint64 {
+		n, size := binary.Uvarint(b)
+		if size <= 0 || n > limit {
+			b = nil
+			return 0
+		}
+		b = b[size:]
+		return n
+	}
+	c.turn = int(next(math.MaxUint16))
+	for len(b) > 0 {
+		c.positions = append(c.positions, feed.Position{
+			Index: next(math.MaxInt64), Number: uint32(next(math.MaxUint32)), Seq: uint32(next(math.MaxUint32)),
+		})
+	}
+	// Encoding the result again checks the format, every number and the checksum.
+	if c.turn >= len(c.positions) || c.String() != text {
+		return c, ErrCursor
+	}
+	return c, nil
+}
+
+// resolve returns the positions of a cursor or a name, and the text for Page.Cursor.
+func (r *Reader) resolve(ctx context.Context, text string) (c cursor, _ string, err error) {
+	switch text {
+	case Start, Now:
+		c.positions, err = r.edge(ctx, text == Start)
+	case Stored:
+		c.positions, err = r.stored()
+	default:
+		if c, err = parseCursor(text); err == nil && c.cluster != r.cfg.Cluster {
+			err = r.checkRestore(ctx, &c)
+		}
+		if err == nil && len(c.positions) != r.cfg.Shards {
+			err = ErrCursor
+		}
+		c.cluster = r.cfg.Cluster
+		return c, text, err
+	}
+	c.cluster = r.cfg.Cluster
+	return c, c.String(), err
+}
+
+// edge returns the oldest or the newest position of each shard. It queries all reachable nodes,
+// because the local replica may be new or behind.
+func (r *Reader) edge(ctx context.Context, oldest bool) ([]feed.Position, error) {
+	nodes := r.cfg.Nodes()
+	responses := r.describeAll(ctx, nodes)
+	positions := make([]feed.Position, r.cfg.Shards)
+	for i := range positions {
+		var found []feed.Position
+		shard, disabled := uint32(i+1), true
+		for _, node := range replicasOf(nodes, shard, r.cfg.NodeID) {
+			response := responses[node.ID]
+			disabled = disabled && response.Disabled
+			if b, ok := response.Bounds[shard]; ok && oldest {
+				found = append(found, b.Oldest)
+			} else if ok {
+				found = append(found, b.End)
+			}
+		}
+		switch {
+		case len(found) > 0 && oldest:
+			positions[i] = slices.MinFunc(found, feed.Position.Compare)
+		case len(found) > 0:
+			positions[i] = slices.MaxFunc(found, feed.Position.Compare)
+		case disabled && responses[r.cfg.NodeID].Disabled:
+			return nil, feed.ErrDisabled
+		default:
+			return nil, fmt.Errorf("%w: no replica of shard %d responded", ErrUnavailable, shard)
+		}
+	}
+	return positions, nil
+}
+
+func (r *Reader) stored() ([]feed.Position, error) {
+	indexes, err := r.cfg.Stored()
+	var positions []feed.Position
+	for _, index := range indexes {
+		positions = append(positions, feed.Position{Index: index + 1})
+	}
+	return positions, err
+}
+
+// Origin describes the backup from which a cluster was restored.
+type Origin struct {
+	Cluster ClusterTag        // of the cluster that wrote the backup
+	Indexes map[uint32]uint64 // last log index, by shard
+}
+
+// RestoredError reports a cursor that has passed events which a restore has lost.
+type RestoredError struct {
+	// LostAfter has the backup's last log index for each shard in which the cursor is beyond it. It
+	// is nil if the loss is unknown. A time would not be exact, because each shard has a log time.
+	LostAfter map[uint32]uint64
+}
+
+// Error implements error.
+func (*RestoredError) Error() string { return "feed: the cluster was restored from an older backup" }
+
+// checkRestore accepts the cursor of another cluster only if this cluster was restored from that
+// cluster's backup, and the cursor has not passed the backup. Later log indexes have been reused.
+func (r *Reader) checkRestore(ctx context.Context, c *cursor) error {
+	if !r.cfg.Restored {
+		return ErrOtherCluster
+	}
+	origin, err := r.findOrigin(ctx)
+	if err != nil {
+		return err
+	}
+	if origin == nil || origin.Cluster != c.cluster {
+		return &RestoredError{}
+	}
+	lost := make(map[uint32]uint64)
+	for i, p := range c.positions {
+		if shard := uint32(i + 1); p.Compare(feed.Position{Index: origin.Indexes[shard] + 1}) > 0 {
+			lost[shard] = origin.Indexes[shard]
+		}
+	}
+	if len(lost) > 0 {
+		return &RestoredError{lost}
+	}
+	return nil
+}
+
+// findOrigin returns nil if the restored node, which alone stores the origin, has left the cluster.
+func (r *Reader) findOrigin(ctx context.Context) (*Origin, error) {
+	if r.cfg.Origin != nil {
+		return r.cfg.Origin, nil
+	}
+	nodes := r.cfg.Nodes()
+	responses := r.describeAll(ctx, nodes)
+	for _, response := range responses {
+		if response.Origin != nil {
+			return response.Origin, nil
+		}
+	}
+	if len(responses) < len(nodes) {
+		return nil, fmt.Errorf("%w: the restored node did not respond", ErrUnavailable)
+	}
+	return nil, nil
+}

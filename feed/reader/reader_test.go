@@ -1,0 +1,256 @@
+package reader
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"holdfast/feed"
+	"holdfast/stock"
+)
+
+// replica is one node's store. In every shard, each log entry from first to last has two events.
+type replica struct {
+	first, last uint64
+	err         error // of every read
+	down        bool  // calls fail, but the node counts as reachable
+	fault       error
+}
+
+func (r *replica) Bounds(uint32) (feed.Bounds, error) {
+	return feed.Bounds{Oldest: feed.Position{Index: r.first}, End: feed.Position{Index: r.last + 1}}, r.err
+}
+
+func (r *replica) Read(_ context.Context, q feed.Query) (feed.Page, error) {
+	page := feed.Page{Next: q.From}
+	if r.err != nil {
+		return page, r.err
+	} else if q.From.Index < r.first {
+		return page, &feed.GapError{Next: feed.Position{Index: r.first}}
+	}
+	for index := q.From.Index; index <= r.last; index++ {
+		for seq := range uint32(2) {
+			if (feed.Position{Index: index, Number: 1, Seq: seq}).Compare(q.From) < 0 {
+				continue
+			}
+			if page.More = len(page.Events) == q.Limit; page.More {
+				return page, nil
+			}
+			e := stock.Event{Type: stock.EventDepleted, Index: index, Number: 1, Seq: seq, SKU: "s"}
+			page.Events, page.Next = append(page.Events, e), feed.After(&e)
+		}
+		page.Next = feed.Position{Index: index + 1}
+	}
+	return page, nil
+}
+
+func (r *replica) Wait(ctx context.Context, _ map[uint32]feed.Position) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// cluster returns one reader per replica.
+func cluster(shards int, replicas ...*replica) (readers []*Reader) {
+	nodes := func() (all []Node) {
+		for i, r := range replicas {
+			all = append(all, Node{ID: fmt.Sprint(i), Reachable: true, Applied: make(map[uint32]uint64)})
+			for shard := range uint32(shards) {
+				all[i].Applied[shard+1] = r.last
+			}
+		}
+		return all
+	}
+	call := func(ctx context.Context, node string, body []byte) ([]byte, error) {
+		if i := node[0] - '0'; !replicas[i].down {
+			return readers[i].Serve(ctx, body)
+		}
+		return nil, errors.New("connection refused")
+	}
+	for i, r := range replicas {
+		readers = append(readers, New(Config{
+			NodeID: fmt.Sprint(i), Shards: shards, Store: r, Nodes: nodes, Call: call,
+			ShardOf: func(string) uint32 { return uint32(shards) }, Fault: func(uint32) error { return r.fault },
+		}))
+	}
+	return readers
+}
+
+func cursorAt(tag ClusterTag, indexes ...uint64) string {
+	c := cursor{cluster: tag}
+	for _, index := range indexes {
+		c.positions = append(c.positions, feed.Position{Index: index})
+	}
+	return c.String()
+}
+
+// describePage returns the shard and index of each entry whose first event is in the page.
+func describePage(t *testing.T, r *Reader, q Query) (string, Page) {
+	var entries []string
+	page, err := r.Read(t.Context(), q, func(shard uint32, e *stock.Event) bool {
+		if e.Seq == 0 {
+			entries = append(entries, fmt.Sprint(shard, ":", e.Index))
+		}
+		return true
+	})
+	if expired, ok := errors.AsType[*ExpiredError](err); ok {
+		c, _ := parseCursor(expired.Oldest)
+		return fmt.Sprint("expired until ", c.positions[0].Index), page
+	} else if restored, ok := errors.AsType[*RestoredError](err); ok {
+		return fmt.Sprint("restored ", restored.LostAfter), page
+	} else if errors.Is(err, ErrUnavailable) {
+		return "unavailable", page
+	} else if err != nil {
+		return err.Error(), page
+	}
+	return fmt.Sprint(entries), page
+}
+
+func TestChoiceOfReplica(t *testing.T) {
+	errBroken, at3 := errors.New("broken"), cursorAt(ClusterTag{}, 3)
+	for name, c := range map[string]struct {
+		cursor   string
+		replicas []*replica // the reader's first
+		want     string
+	}{
+		"local":                   {at3, []*replica{{last: 4}, {last: 5, down: true}}, "[1:3 1:4]"},
+		"no local replica":        {at3, []*replica{{err: feed.ErrNoShard}, {last: 4}}, "[1:3 1:4]"},
+		"local gap":               {at3, []*replica{{first: 5, last: 9}, {first: 4, last: 9}, {last: 3}}, "[1:3]"},
+		"local replica behind":    {at3, []*replica{{last: 1}, {last: 3}}, "[1:3]"},
+		"local replica diverged":  {at3, []*replica{{last: 9, fault: errBroken}, {last: 3}}, "[1:3]"},
+		"all behind":              {at3, []*replica{{last: 1}, {last: 2}, {last: 3, down: true}}, "[]"},
+		"deleted everywhere":      {at3, []*replica{{first: 6, last: 9}, {first: 5, last: 9}, {err: feed.ErrDisabled}}, "expired until 5"},
+		"deleted, a peer is down": {at3, []*replica{{first: 6, last: 9}, {last: 9, down: true}}, "unavailable"},
+		"deleted, a peer fails":   {at3, []*replica{{first: 6, last: 9}, {last: 9, err: errBroken}}, "unavailable"},
+		"deleted, a peer is late": {at3, []*replica{{first: 6, last: 9}, {last: 2}}, "[]"},
+		"disabled":                {at3, []*replica{{err: feed.ErrDisabled}, {err: feed.ErrDisabled}}, feed.ErrDisabled.Error()},
+		"start":                   {Start, []*replica{{first: 6, last: 9}, {first: 2, last: 3}}, "[1:2 1:3]"},
+		"now on a new replica":    {Now, []*replica{{}, {first: 6, last: 9}}, "[]"},
+		"now without a replica":   {Now, []*replica{{err: feed.ErrDisabled}, {last: 9, down: true}}, "unavailable"},
+		"other cluster":           {cursorAt(ClusterTag{1}, 3), []*replica{{last: 4}}, ErrOtherCluster.Error()},
+		"other number of shards":  {cursorAt(ClusterTag{}, 3, 3), []*replica{{last: 4}}, ErrCursor.Error()},
+	} {
+		got, page := describePage(t, cluster(1, c.replicas...)[0], Query{Cursor: c.cursor, Limit: 100})
+		if got != c.want || got == "[]" && page.Next != page.Cursor {
+			t.Errorf("%s: %s, want %s; %+v", name, got, c.want, page)
+		}
+		if c.cursor == Now && got == "[]" && page.Cursor != cursorAt(ClusterTag{}, 10) {
+			t.Errorf("%s: not at the end of the furthest replica", name)
+		}
+	}
+}
+
+// Pages of any size, cut anywhere and read through any node, return each event once and in order.
+func TestPagesReturnEachEventOnce(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		const last = 12
+		shards, split := rapid.IntRange(1, 4).Draw(t, "shards"), rapid.Uint64Range(1, last).Draw(t, "split")
+		readers := cluster(shards, &replica{first: 1, last: split}, &replica{first: split, last: last}, &replica{err: feed.ErrNoShard})
+		q, seen, left := Query{Cursor: Start}, make([]uint64, shards+1), 2*last*shards
+		for pages := 0; left > 0; pages++ {
+			q.Limit = rapid.IntRange(1, 30).Draw(t, "limit")
+			room, count := rapid.IntRange(1, 30).Draw(t, "room"), 0
+			page, err := rapid.SampledFrom(readers).Draw(t, "node").Read(t.Context(), q, func(shard uint32, e *stock.Event) bool {
+				if count == room {
+					return false
+				}
+				if count++; 2*(e.Index-1)+uint64(e.Seq) != seen[shard] || count > q.Limit {
+					t.Fatalf("shard %d: %+v after %d events; event %d of the page", shard, e, seen[shard], count)
+				}
+				seen[shard]++
+				return true
+			})
+			if left -= count; err != nil || pages > 200 || q.Cursor != Start && page.Cursor != q.Cursor {
+				t.Fatalf("page %d: %+v, %v", pages, page, err)
+			}
+			q.Cursor = page.Next
+		}
+	})
+}
+
+func TestBusyShardStarvesNoOther(t *testing.T) {
+	r, q := cluster(3, &replica{first: 1, last: 100})[0], Query{Cursor: Start, Limit: 2}
+	for _, want := range []string{"[1:1]", "[2:1]", "[3:1]", "[1:2]"} {
+		got, page := describePage(t, r, q)
+		if q.Cursor = page.Next; got != want || !page.More {
+			t.Fatalf("%s, want %s; %+v", got, want, page)
+		}
+	}
+	if got, _ := describePage(t, r, Query{Cursor: Start, Limit: 2, SKU: "s"}); got != "[3:1]" {
+		t.Errorf("one SKU: %s", got)
+	}
+}
+
+func TestUnavailableShardDelaysNoOther(t *testing.T) {
+	r := cluster(2, &replica{first: 5, last: 5}, &replica{last: 5, down: true})[0]
+	got, page := describePage(t, r, Query{Cursor: cursorAt(ClusterTag{}, 1, 5), Limit: 9})
+	if got != "[2:5]" || !page.More || page.Next != cursorAt(ClusterTag{}, 1, 6) {
+		t.Errorf("%s, %+v", got, page)
+	}
+	if got, _ := describePage(t, r, Query{Cursor: page.Next, Limit: 9}); got != "unavailable" {
+		t.Error(got)
+	}
+}
+
+func TestCursorFromBeforeARestore(t *testing.T) {
+	founder, old := &replica{first: 6, last: 6}, ClusterTag{1}
+	readers := cluster(2, &replica{first: 6, last: 6}, founder)
+	readers[0].cfg.Restored = true
+	readers[1].cfg.Origin = &Origin{Cluster: old, Indexes: map[uint32]uint64{1: 5, 2: 5}}
+	expect := func(cursor, want string) {
+		t.Helper()
+		if got, _ := describePage(t, readers[0], Query{Cursor: cursor, Limit: 9}); got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
+	}
+	expect(cursorAt(old, 6, 6), "[1:6 2:6]")
+	expect(cursorAt(old, 5, 6), "expired until 6")
+	expect(cursorAt(old, 5, 7), "restored map[2:5]")
+	expect(cursorAt(ClusterTag{2}, 6, 6), "restored map[]")
+	founder.down = true
+	expect(cursorAt(old, 6, 6), "unavailable")
+	founder.down, readers[1].cfg.Origin = false, nil
+	expect(cursorAt(old, 6, 6), "restored map[]")
+}
+
+func TestWaitPollsPeersMoreOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for i, r := range cluster(1, &replica{last: 1}, &replica{err: feed.ErrNoShard}) {
+			_, page := describePage(t, r, Query{Cursor: Now, Limit: 1})
+			start := time.Now()
+			if r.Wait(t.Context(), &page); time.Since(start) != []time.Duration{localPollInterval, peerPollInterval}[i] {
+				t.Errorf("node %d waited for %v", i, time.Since(start))
+			}
+		}
+	})
+}
+
+func TestDamagedCursorIsRejected(t *testing.T) {
+	text := cursorAt(ClusterTag{7}, 1841, math.MaxInt64)
+	if c, err := parseCursor(text); err != nil || c.positions[0].Index != 1841 {
+		t.Fatal(c, err)
+	}
+	for i := range text {
+		changed := []byte(text)
+		changed[i] ^= 1
+		for _, damaged := range []string{text[:i], string(changed), text + text[i:]} {
+			if _, err := parseCursor(damaged); !errors.Is(err, ErrCursor) {
+				t.Errorf("%s: %v", damaged, err)
+			}
+		}
+	}
+}
+
+func TestCursorOfTheLargestClusterFits(t *testing.T) {
+	position := feed.Position{Index: 1<<42 - 1, Number: 1<<21 - 1, Seq: 1<<14 - 1}
+	c := cursor{positions: slices.Repeat([]feed.Position{position}, stock.Partitions/2)}
+	if _, err := parseCursor(c.String()); err != nil {
+		t.Errorf("%d bytes: %v", len(c.String()), err)
+	}
+}
