@@ -61,6 +61,11 @@ type Config struct {
 	Backup func(ctx context.Context) (io.ReadCloser, error)
 	// Monitor enables /v1/watch and /v1/audit.
 	Monitor Monitor
+	// Feed enables /v1/feed. At most MaxFeedWaits of its requests wait for events. The lag of a
+	// reader is reported up to FeedAge.
+	Feed         Feed
+	MaxFeedWaits int
+	FeedAge      time.Duration
 	// Ready returns the node's readiness checks.
 	Ready func() []Check
 	// PublicAddr returns the host and port at which clients reach a node, or "". If it is nil,
@@ -118,6 +123,7 @@ const (
 	DefaultBodyTimeout         = 5 * time.Second
 	DefaultMaxConns            = 10_000
 	DefaultMaxAdminConns       = 256
+	DefaultMaxFeedWaits        = 64
 	DefaultMaxWaitingRoomConns = 10_000
 	DefaultMaxQueuePolls       = 5000
 )
@@ -145,6 +151,7 @@ const (
 	boundAdminConns = "max-admin-conns"
 	boundAudit      = "audit-log"
 	boundBackup     = "backup"
+	boundFeedWaits  = "max-feed-waits"
 
 	boundWaitingRoomConns = "max-waiting-room-conns"
 	boundWaitingRoom      = "waiting-room-requests"
@@ -178,6 +185,7 @@ func (c *Config) setDefaults() error {
 		setLimit(&c.BodyTimeout, DefaultBodyTimeout),
 		setLimit(&c.MaxConns, DefaultMaxConns),
 		setLimit(&c.MaxAdminConns, DefaultMaxAdminConns),
+		setLimit(&c.MaxFeedWaits, DefaultMaxFeedWaits),
 		setLimit(&c.MaxWaitingRoomConns, DefaultMaxWaitingRoomConns),
 		setLimit(&c.MaxQueuePolls, DefaultMaxQueuePolls),
 		setLimit(&c.RequestLog.PerSecond, DefaultLogPerSecond),

@@ -51,6 +51,7 @@ type fixture struct {
 	core    *apitest.Core
 	cluster *apitest.Cluster
 	monitor *apitest.Monitor
+	feed    *apitest.Feed
 	clock   *clock
 	health  *health
 	reg     *prometheus.Registry
@@ -63,8 +64,8 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	t.Helper()
 	c := newClock()
 	s := &fixture{t: t, clock: c, core: apitest.NewCore(c.log), health: &health{checks: []Check{{Name: "recovered", OK: true}}},
-		cluster: apitest.NewCluster(c.timestamp), monitor: &apitest.Monitor{}, reg: prometheus.NewRegistry()}
-	cfg := Config{Core: s.core, Cluster: s.cluster, Monitor: s.monitor, Backup: s.cluster.Backup, Ready: s.health.Ready,
+		cluster: apitest.NewCluster(c.timestamp), monitor: &apitest.Monitor{}, feed: &apitest.Feed{}, reg: prometheus.NewRegistry()}
+	cfg := Config{Core: s.core, Cluster: s.cluster, Monitor: s.monitor, Feed: s.feed, Backup: s.cluster.Backup, Ready: s.health.Ready,
 		Registry: s.reg, Now: c.Now, Build: Build{Version: "1.2.3", Commit: "abc", Go: "go"}}
 	for _, f := range change {
 		f(&cfg)

@@ -54,7 +54,7 @@ var overloadBounds = []string{
 	"max-forwarded", "max-forwarded-bytes",
 	"max-leaderless", "max_open_orders_per_sku", "max_refunds_per_sku", "wal-soft-bytes", "memory-limit",
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundLimited, boundReject, boundPayments,
-	boundWaitingRoom, boundQueuePolls, waitingroom.BoundQueues, "other",
+	boundWaitingRoom, boundQueuePolls, boundFeedWaits, waitingroom.BoundQueues, "other",
 }
 
 // metricFactory creates and registers metrics.

@@ -963,6 +963,50 @@ paths:
               schema: {$ref: '#/components/schemas/AuditPage'}
         default: {$ref: '#/components/responses/Problem'}
 
+  /v1/feed:
+    parameters: *common
+    get:
+      operationId: readFeed
+      summary: Read a page of the change feed
+      description: The events of one SKU are in log order. There is no order between SKUs.
+      tags: [cluster]
+      parameters:
+        - name: cursor
+          in: query
+          description: The next_cursor of the previous page, or start, now or stored.
+          schema: {type: string, maxLength: 8192, default: now}
+        - name: limit
+          in: query
+          description: Events per page.
+          schema: {type: integer, minimum: 1, maximum: 5000, default: 1000}
+        - name: wait_ms
+          in: query
+          description: How long to wait if there are no events. Request-Timeout-Ms does not count it.
+          schema: {type: integer, minimum: 0, maximum: 60000, default: 0}
+        - name: sku
+          in: query
+          description: Only the events of this SKU.
+          schema: {type: string}
+        - name: types
+          in: query
+          description: Prefixes of event types, separated by commas.
+          schema: {type: string}
+        - name: latest
+          in: query
+          description: Only the last event of each SKU in the page.
+          schema: {type: boolean, default: false}
+      responses:
+        '200':
+          description: A page of at most 1 MiB. It may be empty although more is true.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/FeedPage'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [cursor_expired, cluster_restored, invalid_state, overloaded, no_leader, draining]
+
   /livez:
     parameters: *common
     get:
@@ -1810,6 +1854,7 @@ components:
              body_too_large, batch_too_large, unsupported_media_type, sold_out, sold_out_pending,
              insufficient_stock, limit_exceeded, fenced, order_expired, invalid_state,
              duplicate_payment, sku_exists, idempotency_key_reused, qty_above_max, frozen, internal,
+             cursor_expired, cluster_restored,
              overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
              identity_invalid, challenge_required, ticket_required, ticket_not_active,
              too_many_unpaid, rate_limited,
@@ -1833,6 +1878,11 @@ components:
         returnable: {$ref: '#/components/schemas/Count'}
         state: {type: string, description: The conflicting state of the order or cluster.}
         first_payment_id: {type: string}
+        oldest_cursor: {type: string, description: The cursor behind the deleted events.}
+        lost_after:
+          description: The last log index that survived the restore, by shard. Null if unknown.
+          type: [object, 'null']
+          additionalProperties: {$ref: '#/components/schemas/Count'}
         bound: {type: string, description: The limit that was reached.}
         redirect_url: {type: string, description: A page for the rejected user.}
         degradation: {type: string, description: The degradation level of the cluster.}
@@ -2154,6 +2204,61 @@ components:
         severity: {type: string, enum: [page, ticket]}
         text: {type: string}
         action: {type: string}
+    FeedPage:
+      type: object
+      required: [cursor, next_cursor, more, events]
+      properties:
+        cursor: {type: string, description: 'The requested cursor, or that of start, now or stored.'}
+        next_cursor: {type: string}
+        more: {type: boolean, description: False if the page reaches the end of the feed.}
+        events: {type: array, items: {$ref: '#/components/schemas/FeedEvent'}}
+    FeedEvent:
+      type: object
+      required: [id, type, timestamp, version, sku, stock, data]
+      properties:
+        id: {type: string, description: 'Epoch, shard, log index, SKU number and position.'}
+        type: {type: string, description: 'Such as order.held. New types may be added.'}
+        timestamp: {$ref: '#/components/schemas/Time'}
+        version: {$ref: '#/components/schemas/Count', description: As in the database tables.}
+        sku: {type: string}
+        stock: {$ref: '#/components/schemas/Balances'}
+        data: {$ref: '#/components/schemas/FeedEventData'}
+    Balances:
+      description: The units of a SKU directly after an event.
+      type: object
+      required: [stock, available, held, sold]
+      properties:
+        stock: {$ref: '#/components/schemas/Count'}
+        available: {$ref: '#/components/schemas/Count'}
+        held: {$ref: '#/components/schemas/Count'}
+        sold: {$ref: '#/components/schemas/Count'}
+    FeedEventData:
+      description: docs/feed.md lists the fields of each type.
+      type: object
+      properties:
+        order: {type: string}
+        user: {type: string}
+        client_ref: {type: string}
+        qty: {$ref: '#/components/schemas/Count'}
+        expires_at: {$ref: '#/components/schemas/Time'}
+        payment_id: {type: string}
+        late: {type: boolean}
+        restocked: {$ref: '#/components/schemas/Count'}
+        reason: {type: string}
+        delta: {type: integer, format: int64}
+        changed: {type: array, items: {type: string}, description: The settings that changed.}
+        mode: {type: string}
+        hold_ttl_ms: {$ref: '#/components/schemas/Count'}
+        max_hold_ms: {$ref: '#/components/schemas/Count'}
+        late_payment_ms: {$ref: '#/components/schemas/Count'}
+        limit_per_user: {$ref: '#/components/schemas/Count'}
+        max_qty: {$ref: '#/components/schemas/Count'}
+        opens_at: {type: [string, 'null'], format: date-time}
+        closes_at: {type: [string, 'null'], format: date-time}
+        hot: {type: boolean}
+        queue: {type: boolean}
+        think_ms: {$ref: '#/components/schemas/Count'}
+        max_unpaid: {$ref: '#/components/schemas/Count'}
     AuditPage:
       type: object
       required: [entries, unreachable]

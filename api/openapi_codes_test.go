@@ -15,6 +15,8 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"holdfast/cluster/meta"
+	"holdfast/feed"
+	"holdfast/feed/reader"
 	"holdfast/internal/racetest"
 	"holdfast/stock"
 )
@@ -177,6 +179,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.path = strings.Replace(a.path, "/outcomes/first", "/outcomes/a%20b", 1)
 	},
 	stock.Draining: func(_ *testing.T, a *attempt) {
+		a.path = strings.Replace(a.path, "/feed", "/feed?wait_ms=1", 1)
 		a.useProfile("goroutine?seconds=60")
 		a.s.server.Drain()
 		a.inject(stock.Draining)
@@ -184,6 +187,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	stock.Overloaded: func(t *testing.T, a *attempt) {
 		a.inject(stock.Overloaded)
 		a.s.server.polls.SetBurst(0)
+		a.path, a.s.server.cfg.MaxFeedWaits = strings.Replace(a.path, "/feed", "/feed?wait_ms=1", 1), 0
 		if a.useProfile("profile") {
 			if err := pprof.StartCPUProfile(io.Discard); err != nil {
 				t.Fatal(err)
@@ -196,6 +200,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	},
 	stock.NoLeader: func(_ *testing.T, a *attempt) {
 		a.inject(stock.NoLeader)
+		a.s.feed.Err = reader.ErrUnavailable
 		a.s.health.checks = []Check{{Name: "shard 1"}}
 		if !a.op.callsCoreDo() {
 			a.s.server.cfg.Core = unlistableCore{leaderlessCore{a.s.core}, stock.ErrNotExecuted}
@@ -243,6 +248,11 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		}
 	},
 
+	cursorExpired: func(_ *testing.T, a *attempt) { a.s.feed.Err = &reader.ExpiredError{Oldest: "7"} },
+	clusterRestored: func(_ *testing.T, a *attempt) {
+		a.s.feed.Err = &reader.RestoredError{LostAfter: map[uint32]uint64{2: 1841}}
+	},
+
 	stock.SKUNotFound: func(_ *testing.T, a *attempt) {
 		a.header.Set("Queue-Ticket", ticketIn("cup", "bob", 0))
 		a.path = strings.NewReplacer("/shoe", "/cup", "/watch", "/watch?sku=cup").Replace(a.path)
@@ -287,6 +297,8 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	stock.OrderExpired:      func(_ *testing.T, a *attempt) { a.s.clock.advance(time.Minute) },
 	stock.InvalidState: func(_ *testing.T, a *attempt) {
 		switch a.op.OperationID {
+		case "readFeed":
+			a.s.feed.Err = feed.ErrDisabled
 		case "cancelOrder":
 			a.confirm("p")
 		case "updateOrder":

@@ -235,6 +235,8 @@ POST /v1/cluster/shards/1/transfer
 POST /v1/cluster/shards/1/snapshot
 POST /v1/backup
 GET /v1/watch
+GET /v1/feed?cursor=0&limit=1
+GET /v1/feed?cursor=start
 GET /v1/audit
 GET /v1/audit?limit=1
 GET /livez
@@ -248,6 +250,7 @@ GET /debug/pprof/heap?debug=1`
 // runScenario sends the examples, then further requests that exercise the optional fields.
 func runScenario(t *testing.T) (all []exchange) {
 	s := newFixture(t)
+	s.feed.Append(everyEventType()...)
 	do := func(call, body string, headers ...string) {
 		rt, name := s.routerFor(call)
 		op := spec().ops[name]

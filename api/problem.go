@@ -31,6 +31,8 @@ const (
 	nodeNotFound
 	shardNotFound
 	changeNotFound
+	cursorExpired
+	clusterRestored
 	diverted
 	degraded
 	identityInvalid
@@ -108,6 +110,10 @@ var problemTypes = [numCodes]problemType{
 	stock.SKUExists: {409, "sku_exists", "SKU exists",
 		"A SKU with this name already exists with different settings."},
 
+	clusterRestored: {409, "cluster_restored", "Cluster restored",
+		"The cluster was restored from a backup older than the cursor. Undo the lost events and resynchronize."},
+	cursorExpired: {410, "cursor_expired", "Cursor expired", "The events after the cursor have been deleted. Resynchronize."},
+
 	stock.IdempotencyKeyReused: {422, "idempotency_key_reused", "Idempotency key reused",
 		"The key was already used with a different request body."},
 	stock.QtyAboveMax:  {422, "qty_above_max", "Quantity above the maximum", "The quantity exceeds the maximum per order."},
@@ -141,6 +147,7 @@ type problem struct {
 	cluster   *meta.Refusal // if set, supplies detail, state and retryable
 	limits    *meta.Limits  // set by the limiter; supplies redirect_url and degradation
 	challenge *waitingroom.Challenge
+	feed      *feedDetail
 	allow     string // Allow header of a 405
 	// unconfirmed marks a refusal that skipped the leadership check (--refusals fast).
 	unconfirmed bool
@@ -200,11 +207,12 @@ func (p *problem) retryable() bool {
 	return problemTypeOf(p.code).status >= http.StatusInternalServerError
 }
 
-// appendProblem appends p as JSON. It drops the code-specific fields if they exceed the size limit.
+// appendProblem appends p as JSON. It drops the code-specific fields if they exceed the size limit,
+// except for those of the change feed, whose size depends on the number of shards.
 func appendProblem(b []byte, p *problem, requestID string) []byte {
 	start := len(b)
 	b = beginProblem(b, p, requestID)
-	if full := appendProblemFields(b, p); len(full)-start < maxProblemBytes {
+	if full := appendProblemFields(b, p); len(full)-start < maxProblemBytes || p.feed != nil {
 		b = full
 	}
 	return append(b, '}')
@@ -220,6 +228,8 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 	switch {
 	case p.cluster != nil:
 		b = stringField(b, "detail", cmp.Or(refusalDetail(p.cluster), kind.detail))
+	case p.feed != nil && p.feed.text != "":
+		b = constField(b, "detail", p.feed.text)
 	case kind.detail == "":
 		b = stringField(b, "detail", truncate(p.details().Reason, maxReasonBytes))
 	default:
@@ -275,7 +285,14 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		}
 	case degraded:
 		return constField(b, "degradation", cmp.Or(p.limits, &meta.Limits{}).Degradation.String())
+	case cursorExpired:
+		return stringField(b, "oldest_cursor", cmp.Or(p.feed, &feedDetail{}).oldestCursor)
+	case clusterRestored:
+		return appendValue(fieldName(b, "lost_after"), cmp.Or(p.feed, &feedDetail{}).lostAfter)
 	case stock.InvalidState:
+		if p.feed != nil {
+			return constField(b, "state", p.feed.state)
+		}
 		if p.cluster != nil {
 			return stringField(b, "state", p.cluster.Code.String())
 		}

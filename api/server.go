@@ -51,7 +51,10 @@ type Server struct {
 	bodyMemory atomic.Int64
 	backingUp  atomic.Bool
 	draining   atomic.Bool
-	// serving is cancelled by Drain to stop backups and profiles.
+	// feedWaits counts the requests that wait for events.
+	feedWaits   atomic.Int64
+	feedReaders *feedReaders
+	// serving is cancelled by Drain to stop backups, profiles and waits for events.
 	serving     context.Context
 	stopServing context.CancelFunc
 }
@@ -73,6 +76,9 @@ func New(cfg Config) (*Server, error) {
 	admin := slices.Concat(skuRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape))
 	if cfg.Monitor != nil {
 		admin = append(admin, monitorRoutes()...)
+	}
+	if cfg.Feed != nil {
+		admin = append(admin, s.enableFeed())
 	}
 	s.admin = s.newRouter(adminName, admin)
 	s.waitingRoom = s.newRouter(waitingRoomName, waitingRoomRoutes(cfg.CheckoutURL))

@@ -105,6 +105,8 @@ var rules = []rule{
 		when(condition{increase, `holdfast_actors_orders_total{event="evicted_early"}`, time.Hour, 0, ""}), nil},
 	{"HoldfastSnapshotFailing", ticket, "snapshots fail", "Read the node's log; the disk may be full.",
 		when(condition{increase, `holdfast_cluster_snapshots_total{result="failed"}`, time.Hour, 1, ""}), nil},
+	// Only Prometheus evaluates this rule, because a reader may have moved to another node.
+	{"HoldfastFeedReaderBehind", ticket, "a reader of the change feed is behind", "Restart the reader.", nil, nil},
 	{"HoldfastChangeStuck", ticket, "Membership change is stuck", "Run 'holdfast cluster status'.",
 		nil, []string{checkChanges}},
 	{"HoldfastCertificateExpiring", ticket, "the TLS certificate expires within two weeks",

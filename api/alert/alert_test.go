@@ -68,13 +68,15 @@ func TestRulesMatchPrometheusAndRunbooks(t *testing.T) {
 	if err := yaml.Unmarshal([]byte(readFile(t, "deploy/prometheus/alerts.yml")), &file); err != nil {
 		t.Fatal(err)
 	}
-	// These parts of expressions are evaluated from the cluster's status instead of from metrics.
+	// These parts of expressions are not evaluated from the metrics of one node.
 	otherwise := map[string]string{
 		"HoldfastNotReady":    `up{job="holdfast"} == 0`,
 		"HoldfastNoLeader":    "holdfast_cluster_leads == 0",
 		nodeUnreachable:       "holdfast_control_nodes_unreachable > 0",
 		"HoldfastChangeStuck": "holdfast_control_change_steps_open > 0 unless changes holdfast_control_change_steps_open[10m] > 0",
 		Restarting:            fmt.Sprintf(`changes process_start_time_seconds{job="holdfast"}[%s] > %d`, promDuration(RestartWindow), MaxRestarts),
+
+		"HoldfastFeedReaderBehind": `min by job, reader holdfast_feed_reader_lag_seconds > 0.5 * min by job holdfast_limit_seconds{bound="feed-age"}`,
 	}
 	runbooks, consoleOnly := readFile(t, "docs/monitoring.md"), slices.Clone(rules)
 	for _, p := range file.Groups[0].Rules {

@@ -55,7 +55,8 @@ type Problem struct {
 	Degradation    string     `json:"degradation,omitempty"`
 	Checks         []Check    `json:"checks,omitempty"`
 	OldestCursor   string     `json:"oldest_cursor,omitempty"`
-	LostAfter      *time.Time `json:"lost_after,omitempty"`
+	// LostAfter has the last log index that survived a restore, by shard.
+	LostAfter map[uint32]uint64 `json:"lost_after,omitempty"`
 
 	// RetryAfter is the Retry-After header, or 0.
 	RetryAfter time.Duration `json:"-"`
@@ -94,7 +95,7 @@ func (p *Problem) extraFields() string {
 	at("opens_at", p.OpensAt)
 	at("closes_at", p.ClosesAt)
 	at("expired_at", p.ExpiredAt)
-	at("lost_after", p.LostAfter)
+	add(p.LostAfter != nil, "lost_after", strings.TrimPrefix(fmt.Sprint(p.LostAfter), "map"))
 	add(p.Code == "insufficient_stock" || p.Available > 0, "available", p.Available)
 	add(p.Held > 0, "held", p.Held)
 	at("next_release_at", p.NextReleaseAt)

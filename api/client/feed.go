@@ -134,7 +134,7 @@ func (c *Client) Follow(ctx context.Context, q FeedQuery, apply func(FeedPage) e
 	}
 	once := *c
 	once.retry = nil
-	// The first request does not wait. Otherwise its retry would resolve FeedNow to a later position.
+	// The first request does not wait. Otherwise a retry would resolve FeedNow to a later position.
 	wait := cmp.Or(q.Wait, followWait)
 	q.Wait = 0
 	for failures := 0; ; {

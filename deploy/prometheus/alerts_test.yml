@@ -509,6 +509,38 @@ tests:
       - alertname: HoldfastCertificateExpiring
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastFeedReaderBehind fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_feed_reader_lag_seconds{job="holdfast", instance="n1", reader="search"}'
+        values: '501x40'
+      - series: 'holdfast_limit_seconds{job="holdfast", instance="n1", bound="feed-age"}'
+        values: '1000x40'
+    alert_rule_test:
+      - alertname: HoldfastFeedReaderBehind
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+              reader: "search"
+            exp_annotations:
+              summary: "Holdfast: search is far behind the change feed"
+              description: "The reader's lag exceeds half of --feed-age. Its cursor will expire."
+              runbook: docs/monitoring.md#holdfastfeedreaderbehind
+  - name: HoldfastFeedReaderBehind does not fire
+    interval: 30s
+    input_series: # The reader has moved from n1 to n2.
+      - series: 'holdfast_feed_reader_lag_seconds{job="holdfast", instance="n1", reader="search"}'
+        values: '900x40'
+      - series: 'holdfast_feed_reader_lag_seconds{job="holdfast", instance="n2", reader="search"}'
+        values: '499x40'
+      - series: 'holdfast_limit_seconds{job="holdfast", instance="n1", bound="feed-age"}'
+        values: '1000x40'
+    alert_rule_test:
+      - alertname: HoldfastFeedReaderBehind
+        eval_time: 10m
+        exp_alerts: []
   - name: HoldfastRestarting fires
     interval: 30s
     input_series:

@@ -1,0 +1,110 @@
+package api
+
+import (
+	"strconv"
+
+	"holdfast/stock"
+)
+
+// eventBuffer collects the events of one page of the change feed as JSON.
+type eventBuffer struct {
+	json   []byte // each event is followed by a comma
+	ends   []int  // of each event in json, including the comma
+	skus   []skuNumber
+	oldest stock.Time
+}
+
+type skuNumber struct{ shard, number uint32 }
+
+// add is a reader.Visitor. It rejects an event that does not fit into the page.
+func (buf *eventBuffer) add(shard uint32, e *stock.Event) bool {
+	b := append(appendEvent(buf.json, shard, e), ',')
+	if len(b) > maxFeedEventsBytes {
+		return false
+	}
+	if len(buf.ends) == 0 || e.Time < buf.oldest {
+		buf.oldest = e.Time
+	}
+	buf.json, buf.ends, buf.skus = b, append(buf.ends, len(b)), append(buf.skus, skuNumber{shard, e.Number})
+	return true
+}
+
+// appendTo appends the array of all events, or of the latest event of each SKU.
+func (buf *eventBuffer) appendTo(b []byte, latest bool) []byte {
+	if len(buf.ends) == 0 {
+		return append(b, "[]"...)
+	}
+	last := make(map[skuNumber]int)
+	if latest {
+		for i, sku := range buf.skus {
+			last[sku] = i
+		}
+	}
+	b = append(b, '[')
+	start := 0
+	for i, end := range buf.ends {
+		if !latest || last[buf.skus[i]] == i {
+			b = append(b, buf.json[start:end]...)
+		}
+		start = end
+	}
+	b[len(b)-1] = ']'
+	return b
+}
+
+func appendEvent(b []byte, shard uint32, e *stock.Event) []byte {
+	b = append(b, `{"id":"`...)
+	for _, n := range [...]uint64{uint64(e.Epoch), uint64(shard), e.Index, uint64(e.Number), uint64(e.Seq)} {
+		b = append(strconv.AppendUint(b, n, 10), '-')
+	}
+	b[len(b)-1] = '"'
+	b = constField(b, "type", e.Type.String())
+	b = appendTime(fieldName(b, "timestamp"), e.Time)
+	const indexBits = 48 // as in the column version of package storage
+	b = strconv.AppendUint(fieldName(b, "version"), uint64(e.Epoch)<<indexBits|e.Index, 10)
+	b = stringField(b, "sku", e.SKU)
+	b = strconv.AppendInt(append(b, `,"stock":{"stock":`...), e.Stock, 10)
+	b = intField(intField(intField(b, "available", e.Available), "held", e.Held), "sold", e.Sold)
+	b = append(b, `},"data":`...)
+	start := len(b)
+	if b = appendEventData(b, e); len(b) == start {
+		return append(b, "{}}"...)
+	}
+	b[start] = '{' // replaces the comma before the first field
+	return append(b, "}}"...)
+}
+
+// appendEventData appends the fields that depend on the event's type.
+func appendEventData(b []byte, e *stock.Event) []byte {
+	optional := func(b []byte, name, value string) []byte {
+		if value == "" {
+			return b
+		}
+		return stringField(b, name, value)
+	}
+	order := func() []byte { return constField(b, "order", e.Order.String()) }
+	buyer := func() []byte {
+		return intField(optional(stringField(order(), "user", e.User), "client_ref", e.ClientRef), "qty", e.Qty)
+	}
+	switch e.Type {
+	case stock.EventHeld, stock.EventOpened:
+		return timeField(buyer(), "expires_at", e.ExpiresAt)
+	case stock.EventConfirmed:
+		return boolField(optional(buyer(), "payment_id", e.PaymentID), "late", e.Late)
+	case stock.EventChanged:
+		return timeField(intField(order(), "qty", e.Qty), "expires_at", e.ExpiresAt)
+	case stock.EventCancelled, stock.EventExpired, stock.EventReturned:
+		return intField(intField(order(), "qty", e.Qty), "restocked", e.Restocked)
+	case stock.EventPaymentRecorded, stock.EventRefundDue, stock.EventRefunded:
+		return optional(stringField(order(), "payment_id", e.PaymentID), "reason", e.Reason)
+	case stock.EventCreated, stock.EventUpdated:
+		b = appendQueueSettings(boolField(appendSettings(b, e.Spec), "hot", e.Spec.Hot), e.Spec)
+		if e.Type == stock.EventCreated {
+			return b
+		}
+		return appendValue(fieldName(b, "changed"), append([]string{}, e.Changed...))
+	case stock.EventAdjusted:
+		b = intField(b, "delta", e.Delta)
+	}
+	return optional(b, "reason", e.Reason)
+}
