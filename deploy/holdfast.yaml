@@ -133,6 +133,9 @@
 # maximum clock lead over log time at startup
 #max-downtime: 168h0m0s
 
+# maximum requests that wait for the change feed
+#max-feed-waits: 64
+
 # maximum forwarded requests in flight per peer
 #max-forwarded: 65536
 

@@ -72,7 +72,7 @@ type Config struct {
 
 	// See api.Config.
 	MaxBodyBytes, MaxBatchBytes, MaxBodyMemoryBytes int64
-	MaxConns, MaxAdminConns                         int
+	MaxConns, MaxAdminConns, MaxFeedWaits           int
 	MaxWaitingRoomConns, MaxQueuePolls              int
 	BodyTimeout, MaxBatchWait                       time.Duration
 	RequestLog                                      api.RequestLog
@@ -139,7 +139,7 @@ func DefaultConfig() Config {
 		MaxBodyBytes: api.DefaultMaxBodyBytes, MaxBatchBytes: api.DefaultMaxBatchBytes,
 		MaxBodyMemoryBytes: api.DefaultMaxBodyMemoryBytes, BodyTimeout: api.DefaultBodyTimeout,
 		MaxConns: api.DefaultMaxConns, MaxAdminConns: api.DefaultMaxAdminConns, MaxBatchWait: api.DefaultMaxBatchWait,
-		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour,
+		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour, MaxFeedWaits: api.DefaultMaxFeedWaits,
 		MaxWaitingRoomConns: api.DefaultMaxWaitingRoomConns, MaxQueuePolls: api.DefaultMaxQueuePolls,
 		SnapshotBytes: 256 << 20, SnapshotAge: 10 * time.Minute,
 		WALSegmentBytes: 64 << 20, WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30, DiskStallExit: 3 * time.Second,

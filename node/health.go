@@ -256,7 +256,7 @@ func (n *Node) registerMetrics() {
 	registerLimits(f, "items", 1, map[string]int{
 		"max-pending": c.MaxPending, "max-parked": c.MaxParked, "max-remembered": c.MaxRemembered,
 		"max-records-per-caller": c.MaxRecords, "apply-backlog": c.ApplyBacklog, "flush-backlog": int(c.FlushBacklog),
-		"max-conns": c.MaxConns, "max-admin-conns": c.MaxAdminConns,
+		"max-conns": c.MaxConns, "max-admin-conns": c.MaxAdminConns, "max-feed-waits": c.MaxFeedWaits,
 		"max-forwarded": c.MaxForwarded, "max-leaderless": c.MaxLeaderless, "hot-rps": c.HotRPS,
 		"max-waiting-room-conns": c.MaxWaitingRoomConns, "max-queue-polls": c.MaxQueuePolls,
 	})

@@ -34,6 +34,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
 	"holdfast/feed"
+	"holdfast/feed/reader"
 	"holdfast/node/monitor"
 	"holdfast/stock"
 	"holdfast/storage"
@@ -70,6 +71,7 @@ type Node struct {
 	forwarder  *forward.Forwarder
 	backups    *backup.Backups
 	monitor    *monitor.Monitor
+	reader     *reader.Reader
 	tracing    *tracing.Exporter
 	server     *api.Server
 
@@ -293,6 +295,7 @@ func (n *Node) startCluster() error {
 		NodeID: c.NodeID, Gateway: n.gateway, Members: n.members, Port: n.port, Audit: n.audit, Registry: n.registry,
 		CPUTime: cpuTime, SlowRequest: cmp.Or(c.RequestLog.Slow, api.DefaultSlowRequest),
 	})
+	n.openFeedReader()
 	n.port.ServeJoin(n.serveJoin)
 	close(n.started)
 	n.wg.Go((&maintainer{Node: n, shards: make([]sinkState, n.id.Shards+1)}).run)
@@ -316,6 +319,7 @@ func (n *Node) startAPI() (err error) {
 	}
 	n.server, err = api.New(api.Config{
 		Core: n.forwarder, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready, PublicAddr: n.publicAddr,
+		Feed: n.reader, MaxFeedWaits: c.MaxFeedWaits, FeedAge: c.FeedAge,
 		Keys: n.keys, Certificate: n.certificate, Audit: n.audit,
 		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,

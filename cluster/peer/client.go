@@ -31,6 +31,7 @@ const (
 	KindWatch                        // a node's traffic and alerts, for the console
 	KindWatchSKU                     // the history of a SKU, for the console
 	KindAudit                        // records of the audit log
+	KindFeed                         // events of the change feed
 )
 
 // Request is a request from one node to another.

@@ -122,6 +122,7 @@ func limitFlags(f *pflag.FlagSet, c *node.Config) {
 	f.IntVar(&c.MaxAdminConns, "max-admin-conns", c.MaxAdminConns, "maximum admin connections")
 	f.IntVar(&c.MaxWaitingRoomConns, "max-waiting-room-conns", c.MaxWaitingRoomConns, "maximum waiting-room connections")
 	f.IntVar(&c.MaxQueuePolls, "max-queue-polls", c.MaxQueuePolls, "maximum queue position polls per second")
+	f.IntVar(&c.MaxFeedWaits, "max-feed-waits", c.MaxFeedWaits, "maximum requests that wait for the change feed")
 	f.Int64Var(&c.MaxBodyBytes, "max-body-bytes", c.MaxBodyBytes, "maximum size of a request body")
 	f.Int64Var(&c.MaxBatchBytes, "max-batch-bytes", c.MaxBatchBytes, "maximum size of a batch request body")
 	f.Int64Var(&c.MaxBodyMemoryBytes, "max-body-memory", c.MaxBodyMemoryBytes, "maximum bytes of all bodies in flight")
