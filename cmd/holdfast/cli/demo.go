@@ -23,8 +23,8 @@ func (a *app) demoCommand() *cobra.Command {
 		Long: `Start a temporary cluster and sell 1,000 units to 20,000 buyers over HTTP. Buyers double-click,
 cancel and abandon their holds. Midway, the leader is killed with SIGKILL and later restarted.
 
-The demo then compares the buyers' replies with each node's log and SQLite database, and exits with
-code 98 if they disagree.
+The demo then compares the buyers' replies with each node's log, SQLite database and change feed,
+and exits with code 98 if they disagree.
 
 On a terminal, the demo prints the addresses of a shop page and of the web console, and opens the
 sale on Enter or after 20 seconds. Holds then last 15 seconds by default, and the cluster keeps
@@ -114,9 +114,9 @@ Try it:
 Serving until Ctrl-C.`
 
 func (a *app) printDemo(r demo.Result) error {
-	t := newTable("CHECK", "CLIENTS", "LOG", "SQLITE", "RESULT")
+	t := newTable("CHECK", "CLIENTS", "LOG", "SQLITE", "FEED", "RESULT")
 	for _, row := range r.Rows {
-		t.add(row.Check, row.Clients, row.Log, row.SQLite, verdictWord(row.Pass))
+		t.add(row.Check, row.Clients, row.Log, row.SQLite, row.Feed, verdictWord(row.Pass))
 	}
 	a.note("")
 	if err := a.print(r, t); err != nil {
@@ -129,7 +129,7 @@ func (a *app) printDemo(r demo.Result) error {
 		return exitWith(ExitBroken, errors.New("the sale failed verification"))
 	}
 	if a.output == "table" {
-		fmt.Fprintln(a.Out, "\nPASS: nothing oversold, lost or duplicated. Clients, log and SQLite agree on every node.")
+		fmt.Fprintln(a.Out, "\nPASS: nothing oversold, lost or duplicated. Clients, log, SQLite and feed agree on every node.")
 	}
 	return nil
 }

@@ -2,8 +2,8 @@
 // verifies the result.
 //
 // Run starts the nodes as subprocesses and sends a crowd of buyers to them over HTTP. Afterwards it
-// compares three independent records with the checker in bench/sale: the replies that the buyers
-// received, each node's log replayed from disk, and each node's SQLite database.
+// compares four records with the checker in bench/sale: the replies that the buyers received, and
+// each node's log replayed from disk, SQLite database and change feed.
 //
 // With Config.Browser, the sale runs at human speed (browser.go) and has a shop page (shop.go).
 //
@@ -145,14 +145,24 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 		return err
 	}
 
-	d.console.printf("sale finished; comparing the buyers' replies with each node's log and SQLite")
+	d.console.printf("sale finished; comparing the buyers' replies with each node's log, SQLite and feed")
+	// This change has no effect after the sale. Its event marks the end of the feed.
+	if last, err = d.client.UpdateSKU(ctx, sku, client.SKUPatch{LatePaymentMS: new(last.LatePaymentMS + 1)}); err != nil {
+		return fmt.Errorf("mark the end of the sale: %w", err)
+	}
 	e := evidence{units: d.cfg.Units, replies: d.crowd.log}
 	if d.Nodes > 1 {
 		if e.shards, err = awaitHashes(ctx, d.client, d.Nodes, last.Shard, last.AsOfIndex); err != nil {
 			return err
 		}
 	}
-	for _, n := range d.cluster.nodes {
+	feeds := make([]*Feed, d.Nodes)
+	for i, n := range d.cluster.nodes {
+		if feeds[i], err = readFeed(ctx, n, last.AsOfIndex); err != nil {
+			return err
+		}
+	}
+	for i, n := range d.cluster.nodes {
 		if err := n.drain(ctx); err != nil {
 			return err
 		}
@@ -160,6 +170,7 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 		if err != nil {
 			return fmt.Errorf("%s: %w", n.name, err)
 		}
+		files.feed = feeds[i]
 		e.nodes = append(e.nodes, files)
 	}
 	d.LogEntries = e.nodes[0].log.entries

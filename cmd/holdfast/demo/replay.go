@@ -19,6 +19,7 @@ type nodeFiles struct {
 	name   string
 	log    *Replayed
 	sqlite sale.Source
+	feed   *Feed // read before the node stopped
 }
 
 func databasePath(dir string) string { return filepath.Join(dir, "orders.db") }

@@ -17,6 +17,7 @@ type Row struct {
 	Clients string `json:"clients"`
 	Log     string `json:"log"`
 	SQLite  string `json:"sqlite"`
+	Feed    string `json:"feed"`
 	Pass    bool   `json:"pass"`
 }
 
@@ -30,12 +31,13 @@ type evidence struct {
 
 // verify fills in Rows, Findings and Pass. A row also fails if the sale never exercised it.
 func (r *Result) verify(e *evidence) error {
-	var logs, databases []sale.Source
+	var logs, databases, feeds []sale.Source
 	for _, n := range e.nodes {
 		logs, databases = append(logs, n.log.Source("log of "+n.name)), append(databases, n.sqlite)
-		r.Findings = append(r.Findings, n.log.Violations...)
+		feeds = append(feeds, n.feed.Source("feed of "+n.name))
+		r.Findings = slices.Concat(r.Findings, n.log.Violations, n.feed.Violations)
 	}
-	v, err := e.replies.Check(append(logs, databases...)...)
+	v, err := e.replies.Check(slices.Concat(logs, databases, feeds)...)
 	if err != nil {
 		return err
 	}
@@ -49,8 +51,8 @@ func (r *Result) verify(e *evidence) error {
 		for _, s := range v.Sources {
 			cells, ok = append(cells, number(value(s))), ok && value(s) == want
 		}
-		clients := value(v.Clients)
-		return Row{check, number(clients), merge(cells[:len(logs)]), merge(cells[len(logs):]), ok && clients == want}
+		clients, n := value(v.Clients), len(e.nodes)
+		return Row{check, number(clients), merge(cells[:n]), merge(cells[n : 2*n]), merge(cells[2*n:]), ok && clients == want}
 	}
 	sold := func(s sale.Summary) int64 { return s.Units["confirmed"] }
 	released := func(s sale.Summary) int64 { return s.Units["held"] + s.Units["cancelled"] + s.Units["expired"] }
@@ -86,18 +88,21 @@ func (r *Result) verify(e *evidence) error {
 	return nil
 }
 
-func clientRow(check, value string, pass bool) Row { return Row{check, value, "-", "-", pass} }
+func clientRow(check, value string, pass bool) Row { return Row{check, value, "-", "-", "-", pass} }
 
-// peakRow checks the counters after every command in the logs, and the final counters in SQLite.
+// peakRow checks the counters after every command in the logs and after every event in the feeds,
+// and the final counters in SQLite.
 func (e *evidence) peakRow() Row {
 	pass := len(e.nodes) > 0
-	var peaks, stored []string
+	var peaks, stored, published []string
 	for _, n := range e.nodes {
 		c := n.sqlite.Counters[sku]
 		peaks, stored = append(peaks, number(n.log.peak)), append(stored, number(c.Held+c.Sold))
 		pass = pass && n.log.peak == e.units && len(n.log.Violations) == 0 && c.Held+c.Sold == e.units
+		published = append(published, number(n.feed.peak))
+		pass = pass && n.feed.peak == e.units && len(n.feed.Violations) == 0
 	}
-	return Row{"most units held or sold at once", "-", merge(peaks), merge(stored), pass}
+	return Row{"most units held or sold at once", "-", merge(peaks), merge(stored), merge(published), pass}
 }
 
 // hashRow checks the replicas of all shards and shows the hash of the SKU's shard.
@@ -117,7 +122,7 @@ func (r *Result) hashRow(e *evidence) Row {
 		r.Findings = append(r.Findings, err.Error())
 	}
 	pass := err == nil && reported != nil && !slices.Contains(reported, "")
-	return Row{"replica state hash", merge(reported), merge(replayed), "-", pass}
+	return Row{"replica state hash", merge(reported), merge(replayed), "-", "-", pass}
 }
 
 // compareReplicas checks that every log replays to the hashes that the running replicas reported,

@@ -1,12 +1,14 @@
 package demo
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"holdfast/api/client"
 	"holdfast/bench/sale"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
@@ -18,6 +20,8 @@ type fixture struct {
 	evidence
 	log  *Replayed
 	rows []sale.Record
+	// events are the change feed of all nodes.
+	events []client.Event
 }
 
 const testShard = 2
@@ -53,6 +57,7 @@ func newFixture(nodes int, states []stock.State) *fixture {
 	last := orders[len(orders)-1]
 	refunds := []stock.Refund{{Order: last.ID, PaymentID: "again", Reason: stock.RefundDuplicate}}
 	f.replies.Reported(sale.Update{ID: last.ID.String(), Step: sale.Pay, Payment: "again"}, sale.Accepted, "duplicate")
+	f.publish(orders)
 	f.shards = []meta.ShardStatus{{ID: testShard, Leader: "n2"}}
 	for i := range nodes {
 		name := fmt.Sprint("n", i+1)
@@ -60,11 +65,29 @@ func newFixture(nodes int, states []stock.State) *fixture {
 			sku: stock.SKU{Spec: stock.Spec{SKU: sku, Stock: 2}, Sold: 2}, orders: slices.Clone(orders), peak: 2, refunds: slices.Clone(refunds),
 			shard: testShard, hashes: map[uint32][]stateHash{testShard: {{8, 0x99}, {10, 0xaa}, {13, 0xbb}}},
 		}
-		f.nodes = append(f.nodes, nodeFiles{name, f.log, f.log.Source("SQLite")})
+		f.nodes = append(f.nodes, nodeFiles{name, f.log, f.log.Source("SQLite"), nil})
 		f.shards[0].Replicas = append(f.shards[0].Replicas,
 			meta.ReplicaStatus{Node: name, Role: meta.Voter, AppliedIndex: 15, HashIndex: 10, StateHash: "00000000000000aa"})
 	}
 	return f
+}
+
+// publish creates the events of the orders, and the refund of the last order.
+func (f *fixture) publish(orders []stock.Order) {
+	balances := client.Balances{Stock: 2}
+	add := func(kind string, data client.OrderEventData, held, sold int64) {
+		balances.Held, balances.Sold = held, balances.Sold+sold
+		balances.Available = balances.Stock - balances.Held - balances.Sold
+		text, _ := json.Marshal(data)
+		f.events = append(f.events, client.Event{Type: kind, SKU: sku, Stock: balances, Data: text})
+	}
+	var data client.OrderEventData
+	for _, o := range orders {
+		data = client.OrderEventData{Order: o.ID.String(), User: o.User, Qty: 1, PaymentID: o.PaymentID}
+		add("order.held", data, 1, 0)
+		add("order."+o.State.String(), data, 0, unitsIn("confirmed", sale.RecordOf(&o)))
+	}
+	add("payment.refund_due", client.OrderEventData{Order: data.Order, PaymentID: "again", Reason: "duplicate"}, 0, 0)
 }
 
 // expect verifies the sale. failing is the beginning of a row that must fail, or "" if all must
@@ -72,6 +95,14 @@ func newFixture(nodes int, states []stock.State) *fixture {
 func (f *fixture) expect(t *testing.T, failing string) {
 	t.Helper()
 	f.nodes[len(f.nodes)-1].sqlite.Orders = sale.List(f.rows)
+	for i := range f.nodes {
+		f.nodes[i].feed = NewFeed()
+		for _, e := range f.events {
+			if err := f.nodes[i].feed.Apply(e); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
 	if err := f.verify(&f.evidence); err != nil {
 		t.Fatal(err)
 	}
@@ -127,6 +158,10 @@ func TestIncorrectSaleFailsItsRow(t *testing.T) {
 		"refund lost in log":       {"refunds", func(f *fixture) { f.log.refunds = nil }},
 		"refund lost in SQLite":    {"refunds", func(f *fixture) { clear(f.nodes[0].sqlite.Refunds) }},
 		"wrong refund reason":      {"refunds", func(f *fixture) { f.log.refunds[0].Reason++ }},
+		"lost in feed":             {"orders lost", func(f *fixture) { f.events = f.events[2:] }},
+		"expiry missing in feed":   {"most units held", func(f *fixture) { f.events = slices.Delete(f.events, 1, 2) }},
+		"event repeated":           {"most units held", func(f *fixture) { f.events = slices.Insert(f.events, 0, f.events[0]) }},
+		"refund lost in feed":      {"refunds", func(f *fixture) { f.events = f.events[:len(f.events)-1] }},
 		"unresolved outcome":       {"lost responses", func(f *fixture) { f.replies.Placed(sale.Order{SKU: sku}, sale.Reply{}) }},
 		"no response lost":         {"lost responses", func(f *fixture) { f.Retried = 0 }},
 		"no kill":                  {"lost responses", func(f *fixture) { f.Killed = "" }},

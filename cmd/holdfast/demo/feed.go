@@ -1,0 +1,114 @@
+package demo
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"holdfast/api/client"
+	"holdfast/bench/sale"
+)
+
+// Feed rebuilds orders, refunds and counters from the change feed, as a shop would. It must get all
+// events of a SKU, from the first.
+type Feed struct {
+	// Violations lists the events whose balances do not follow from the orders so far.
+	Violations []string
+
+	orders   map[string]sale.Record
+	refunds  sale.Refunds
+	counters map[string]sale.Counters
+	peak     int64 // maximum of held + sold
+}
+
+// NewFeed returns a Feed without events.
+func NewFeed() *Feed {
+	return &Feed{orders: make(map[string]sale.Record), refunds: make(sale.Refunds), counters: make(map[string]sale.Counters)}
+}
+
+// Apply adds the next event.
+func (f *Feed) Apply(e client.Event) error {
+	var data client.OrderEventData
+	if err := json.Unmarshal(e.Data, &data); err != nil {
+		return fmt.Errorf("event %s: %w", e.ID, err)
+	}
+	before := f.orders[data.Order]
+	after := before
+	switch state, _ := strings.CutPrefix(e.Type, "order."); state {
+	case "opened":
+		state = "open"
+		fallthrough
+	case "held":
+		after = sale.Record{ID: data.Order, SKU: e.SKU, User: data.User, Qty: data.Qty, State: state}
+		before = sale.Record{} // A repeated event must break the balances.
+	case "confirmed":
+		after = sale.Record{ID: data.Order, SKU: e.SKU, User: data.User, Qty: data.Qty, State: state, Payment: data.PaymentID}
+	case "cancelled", "expired":
+		after.State = state
+	case "changed":
+		after.Qty = data.Qty
+	case "returned":
+		if after.Returned += data.Qty; after.Returned == after.Qty {
+			after.State = state
+		}
+	case "payment.recorded":
+		after.Payment = data.PaymentID
+	case "payment.refund_due":
+		f.refunds[sale.PaymentKey{Order: data.Order, Payment: data.PaymentID}] = data.Reason
+	}
+	if after.ID != "" {
+		f.orders[after.ID] = after
+	}
+
+	want, got := f.counters[e.SKU], sale.Counters(e.Stock)
+	want.Held += unitsIn("held", after) - unitsIn("held", before)
+	want.Sold += unitsIn("confirmed", after) - unitsIn("confirmed", before)
+	if got.Held != want.Held || got.Sold != want.Sold || got.Available < 0 || got.Available+got.Held+got.Sold != got.Stock {
+		f.Violations = append(f.Violations,
+			fmt.Sprintf("event %s, %s: %+v, but the orders hold %d and bought %d", e.ID, e.Type, got, want.Held, want.Sold))
+	}
+	f.counters[e.SKU], f.peak = got, max(f.peak, got.Held+got.Sold)
+	return nil
+}
+
+func unitsIn(state string, r sale.Record) int64 {
+	if r.State != state {
+		return 0
+	}
+	return r.Qty - r.Returned
+}
+
+// Source returns the orders and counters for sale.Log.Check.
+func (f *Feed) Source(name string) sale.Source {
+	orders := sale.List(slices.Collect(maps.Values(f.orders)))
+	return sale.Source{Name: name, Orders: orders, Payments: true, Refunds: f.refunds, Counters: f.counters}
+}
+
+// readFeed reads the SKU's events through one node, up to the event with the given version.
+func readFeed(ctx context.Context, p *process, version uint64) (*Feed, error) {
+	c, err := client.New(client.Config{AdminAddr: p.admin, Timeout: retryPolicy.AttemptTimeout})
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	f, errDone := NewFeed(), errors.New("done")
+	err = c.Follow(ctx, client.FeedQuery{Cursor: client.FeedStart, SKU: sku}, func(page client.FeedPage) error {
+		for _, e := range page.Events {
+			if err := f.Apply(e); err != nil {
+				return err
+			}
+			if e.Version >= version {
+				return errDone
+			}
+		}
+		return nil
+	})
+	if !errors.Is(err, errDone) {
+		return nil, fmt.Errorf("read the change feed of %s: %w", p.name, err)
+	}
+	return f, nil
+}
