@@ -26,7 +26,7 @@ import (
 
 // The test binary runs main when it is invoked as "holdfast".
 func TestMain(m *testing.M) {
-	testscript.Main(racetest.Children{Tests: m}, map[string]func(){"holdfast": main, ordersProgram: printOrders})
+	testscript.Main(racetest.Children{Tests: m}, map[string]func(){"holdfast": main, ordersProgram: printOrders, "feedconsumer": feedConsumer})
 }
 
 // Each file in testdata/script is one command-line scenario.
