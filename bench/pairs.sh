@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
 # Compares the nodes' CPU time per order of two binaries, in alternating pairs:
 #
-#   [ONLY="single refusals"] [POLLERS=5] bench/pairs.sh OLD NEW [PAIRS]
+#   [ONLY="single refusals"] [POLLERS=5] [NODES=1] [OLD_FLAGS="--feed-bytes 0"] bench/pairs.sh OLD NEW [PAIRS]
 #
 # It prints NEW/OLD for single orders, batches and refusals on three nodes, for the restart of one
 # node, and for a second of idling. OLD generates all load.
 # Needs curl, ports 9611 to 9633 and an otherwise idle machine.
 #
 # ONLY selects measurements; single is the scenario hot, and refusals is soldout. POLLERS is the
-# number of clients that poll /v1/watch during the sales of NEW, spread over the nodes.
+# number of clients that poll /v1/watch during the sales of NEW, spread over the nodes. NODES is 1
+# or 3. OLD_FLAGS are added to the nodes of OLD, so that a binary can be compared with itself.
+# The script fails if a node's change feed has a gap after a sale.
 set -euo pipefail
 (($# >= 2)) || { echo "usage: $0 OLD NEW [PAIRS]" >&2; exit 2; }
 declare -A binary=([old]=$1 [new]=$2)
@@ -17,7 +19,9 @@ read -ra names <<<"${ONLY:-$all}"
 for name in "${names[@]}"; do
 	[[ " $all " == *" $name "* ]] || { echo "ONLY has $name; choose from: $all" >&2; exit 2; }
 done
-pairs=${3:-9} dir=$(mktemp -d) host=127.0.0.1
+pairs=${3:-9} dir=$(mktemp -d) host=127.0.0.1 nodes=${NODES:-3}
+[[ $nodes == [13] ]] || { echo "NODES must be 1 or 3" >&2; exit 2; }
+declare -A flags=([old]=${OLD_FLAGS:-} [new]="")
 
 stop() {
 	jobs -p | xargs -r kill -9 || true
@@ -27,8 +31,10 @@ trap 'stop; rm -rf "$dir"' EXIT
 
 # serve BUILD NUMBER FLAGS...
 serve() {
+	local extra
+	read -ra extra <<<"${flags[$1]}"
 	"${binary[$1]}" serve --node-id "n$2" --data-dir "$dir/n$2" --bootstrap-wait 100ms \
-		--http "$host:96${2}1" --admin "$host:96${2}2" --peer "$host:96${2}3" "${@:3}" &>>"$dir/log" &
+		--http "$host:96${2}1" --admin "$host:96${2}2" --peer "$host:96${2}3" "${extra[@]}" "${@:3}" &>>"$dir/log" &
 }
 
 await() {
@@ -53,12 +59,15 @@ load() {
 }
 decided() { (($(counters "$1" | cut -d' ' -f2) >= $2)); }
 
-# cluster BUILD starts three empty nodes.
+# addresses PREFIX SUFFIX lists one address of each node.
+addresses() { seq -s, -f "$1$host:96%g$2" "$nodes"; }
+
+# cluster BUILD starts empty nodes.
 cluster() {
 	local n
 	rm -rf "$dir"/n?
-	for n in 1 2 3; do serve "$1" $n --join "$host:9613,$host:9623,$host:9633"; done
-	await curl -fs --fail-early "$host:96[1-3]2/readyz"
+	for n in $(seq "$nodes"); do serve "$1" "$n" --join "$(addresses "" 3)"; done
+	await curl -fs --fail-early "$host:96[1-$nodes]2/readyz"
 	await "${binary[old]}" cluster check --admin-addr "http://$host:9612"
 }
 
@@ -68,15 +77,16 @@ sale() {
 	cluster "$1"
 	if [[ $1 == new ]]; then
 		for n in $(seq "${POLLERS:-0}"); do
-			"${binary[new]}" top --admin-addr "http://$host:96$((n % 3 + 1))2" >/dev/null 2>>"$dir/log" &
+			"${binary[new]}" top --admin-addr "http://$host:96$((n % nodes + 1))2" >/dev/null 2>>"$dir/log" &
 			pollers+=($!)
 		done
 	fi
-	load "http://$host:9611,http://$host:9621,http://$host:9631" "${@:3}"
-	await decided 3 5000
-	before=$(counters 3)
+	load "$(addresses http:// 1)" "${@:3}"
+	await decided "$nodes" 5000
+	before=$(counters "$nodes")
 	sleep 4
-	echo "$before $(counters 3)" | awk '{print ($3 - $1) / ($4 - $2)}' >>"$dir/$2.$1"
+	echo "$before $(counters "$nodes")" | awk '{print ($3 - $1) / ($4 - $2)}' >>"$dir/$2.$1"
+	curl -fs "$host:96[1-$nodes]2/metrics" | awk '/^holdfast_feed_gaps_total/ && !/snapshot/ && $2 > 0 {print; gap = 1} END {exit gap}' >&2
 	for n in "${pollers[@]}"; do kill -0 "$n" || { tail "$dir/log" >&2; exit 1; }; done
 	stop
 }
@@ -86,9 +96,9 @@ idle() {
 	local before
 	cluster "$1"
 	sleep 5 # Nodes exchange their status more often after a change.
-	before=$(counters 3)
+	before=$(counters "$nodes")
 	sleep 6
-	echo "$before $(counters 3)" | awk '{print ($3 - $1) / 6 / 3}' >>"$dir/idle.$1"
+	echo "$before $(counters "$nodes")" | awk -v nodes="$nodes" '{print ($3 - $1) / 6 / nodes}' >>"$dir/idle.$1"
 	stop
 }
 

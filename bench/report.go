@@ -43,6 +43,9 @@ func (r *Result) Summary() (rows [][]string) {
 	for _, g := range r.Gaps {
 		add("leader lost", "at %.1f s; no order accepted for %.0f ms", g.AtS, g.GapMS)
 	}
+	if r.FeedGaps != nil {
+		add("change feed", "%s", plural(*r.FeedGaps, "gap"))
+	}
 	if r.Loop == load.Open {
 		add("late", "%s calls by more than 1ms, %s calls queued, %s orders never sent",
 			commas(r.Late), commas(r.Queued), commas(r.Abandoned))

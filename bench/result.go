@@ -75,6 +75,8 @@ type Result struct {
 	Thresholds  []ThresholdResult `json:"thresholds,omitempty"`
 	Findings    []string          `json:"findings,omitempty"`
 	Gaps        []Gap             `json:"gaps,omitempty"`
+	// FeedGaps is nil unless the nodes ran in this process; see target.InProcess.FeedGaps.
+	FeedGaps *int `json:"feed_gaps,omitempty"`
 }
 
 // Fsync is the duration of a durable 4 KiB write before the run, in milliseconds.

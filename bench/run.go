@@ -97,6 +97,9 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 		return errNothingMeasured
 	}
 	r.addVerdict(&verdict)
+	if nodes, ok := t.(*target.InProcess); ok {
+		r.FeedGaps = new(nodes.FeedGaps())
+	}
 	for _, threshold := range cfg.Thresholds {
 		r.Thresholds = append(r.Thresholds, threshold.evaluate(r))
 	}

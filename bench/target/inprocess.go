@@ -195,6 +195,21 @@ func (t *InProcess) About() About {
 	return a
 }
 
+// FeedGaps counts the replicas whose change feed has a gap between its oldest and its newest event.
+// A gap at the beginning does not count, because retention and new replicas cause it.
+func (t *InProcess) FeedGaps() (gaps int) {
+	for i := range t.nodes {
+		if n := t.nodes[i].Load(); n != nil {
+			for shard := range n.Gateway().Replicas() {
+				if b, err := n.Feed().Bounds(shard); err == nil && b.Recent != b.Oldest {
+					gaps++
+				}
+			}
+		}
+	}
+	return gaps
+}
+
 // leader returns nil while the partition has no leader.
 func (t *InProcess) leader(p stock.Partition) *node.Node {
 	for i := range t.nodes {
