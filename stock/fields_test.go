@@ -199,6 +199,7 @@ func FuzzWire(f *testing.F) {
 	golden := wireMessage(f, everyRequest(), everyOutcome())
 	f.Add(golden, uint8(len(everyRequest())))
 	f.Add(wireMessage(f, paymentRequests(), paymentOutcomes()), uint8(len(paymentRequests())))
+	f.Add(wireMessage(f, queueRequests(), queueOutcomes()), uint8(len(queueRequests())))
 	for _, r := range everyRequest() {
 		f.Add(wireMessage(f, []Request{r}, nil), uint8(1))
 	}
@@ -416,7 +417,7 @@ func FuzzDecodeProposal(f *testing.F) {
 	golden := sealed(f, everyCommand())
 	f.Add(golden)
 	f.Add(golden[payloadAt:])
-	for _, c := range slices.Concat(everyCommand().Commands, laterCommands().Commands, paymentCommands()) {
+	for _, c := range slices.Concat(everyCommand().Commands, laterCommands().Commands, paymentCommands(), queueCommands()) {
 		f.Add(sealed(f, Proposal{Header: Header{Term: 1}, Commands: []Command{c, c}})[payloadAt:])
 	}
 	f.Add(framedCommands(1, "\x92\x10\x93\x01\xdd\x7f\xff\xff\xff")[payloadAt:])

@@ -220,9 +220,9 @@ func TestDecodeRefuses(t *testing.T) {
 		{"an unsigned clock", reframed(clockAt-1, mpUint64), ErrMalformed}, {"count too low", reframed(countAt+3, 1), ErrMalformed},
 		{"count too high", reframed(countAt+3, 3), ErrMalformed}, {"count of 2^32-1", framedCommands(-1, place), ErrMalformed},
 		{"kind 0", framedCommands(1, "\x92\x00\xa0"), ErrUnknownCommand}, {"kind 15", framedCommands(1, "\x92\x0f\xa0"), ErrUnknownCommand},
-		{"kind 28", framedCommands(1, "\x92\x1c\xa0"), ErrUnknownCommand}, {"kind 257", framedCommands(1, "\x92\xcd\x01\x01\xa0"), ErrUnknownCommand},
+		{"kind 29", framedCommands(1, "\x92\x1d\xa0"), ErrUnknownCommand}, {"kind 257", framedCommands(1, "\x92\xcd\x01\x01\xa0"), ErrUnknownCommand},
 		{"an epoch beyond its bound", framedCommands(1, "\x92\x1b\x91\xcd\x80\x00"), ErrMalformed},
-		{"a level to come", framedCommands(1, "\x92\x19\x91\x05"), ErrUnknownCommand},
+		{"a level to come", framedCommands(1, "\x92\x19\x91\x06"), ErrUnknownCommand},
 		{"reports out of order", framedCommands(1, "\x92\x1a\x92\x00\x92\x92\xa1b\x00\x92\xa1a\x00"), ErrMalformed},
 		{"a replica's report twice", framedCommands(1, "\x92\x1a\x92\x00\x92\x92\xa1a\x00\x92\xa1a\x01"), ErrMalformed},
 		{"kind 262", framedCommands(1, "\x92\xcd\x01\x06\xa0"), ErrUnknownCommand},
@@ -362,6 +362,7 @@ func TestGoldenProposals(t *testing.T) {
 	golden(t, "codec_v1_level2.hex", laterCommands(), seen)
 	golden(t, "codec_v1_restore.hex", restoredCommands(), seen)
 	golden(t, "codec_v1_level4.hex", Proposal{Header: Header{Term: 1}, Commands: paymentCommands()}, seen)
+	golden(t, "codec_v1_level5.hex", Proposal{Header: Header{Term: 1}, Commands: queueCommands()}, seen)
 	for k := range 256 {
 		isAdmin := constructors[k] != nil && Kind(k) < kindGetOrder
 		if isOrder := k >= int(KindPlace) && k <= int(KindExpire); seen[Kind(k)] != (isAdmin || isOrder) {

@@ -151,7 +151,7 @@ func (a *Admission) ServeQueue(l *Ledger, clock Time) *AdvanceQueue {
 	q := &r.Queue
 	d := demand{claimed: a.reserved.units, retrying: int64(len(s.refused))}
 	if l.selling(clock) {
-		d.available = l.available
+		d.available, s.rule.idleSince = l.available, max(s.rule.idleSince, l.spec.OpensAt)
 	}
 	var users int64
 	s.rule, users = s.rule.next(&r, d, clock)

@@ -276,6 +276,9 @@ func (g *generator) spec(name string) stock.Spec {
 		spec.MaxHoldMS = min(spec.HoldTTLMS*int64(g.roll(3)), stock.MaxHoldTTLMS)
 		spec.LatePaymentMS = oneOf(g, g.oracle.settings.RetentionMS, g.oracle.settings.RetentionMS, 20, 0)
 	}
+	if g.queues() {
+		g.addQueue(&spec)
+	}
 	if g.roll(6) == 5 {
 		spec.Stock = stock.MaxStock - int64(g.roll(2))
 	}

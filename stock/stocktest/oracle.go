@@ -1,6 +1,6 @@
 // Package stocktest tests package stock against an independent implementation of its rules.
 //
-// [Oracle] implements R1 to R8, R22, R27 and R28 with loops over plain slices. It has no indexes
+// [Oracle] implements R1 to R8, R22, and R27 to R29 with loops over plain slices. It has no indexes
 // and shares no logic with package stock. [Random] and [Sequence] generate commands that aim at
 // edge cases, and [Compare] reports the first difference between two outcomes.
 //
@@ -80,6 +80,8 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 		o.mark(at, c)
 	case *stock.Expire:
 		o.expire(at, c)
+	case *stock.AdvanceQueue:
+		o.advanceQueue(c)
 	case *stock.RaiseLevel:
 		if o.level < stock.LevelPayments && c.Level >= stock.LevelPayments {
 			o.forgetSales()

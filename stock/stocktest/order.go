@@ -42,7 +42,7 @@ func replayOriginal(r *row) stock.Outcome {
 
 // refusal checks a Place in the API's order of precedence.
 func (o *Oracle) refusal(s *sku, at stock.Position, c *stock.Place) (no stock.Outcome, refused bool) {
-	spec := &s.row.Spec
+	spec, ticket := &s.row.Spec, s.checkTicket(c.Ticket)
 	switch {
 	case s.row.Frozen || s.row.Broken:
 		return refuse(stock.Frozen), true
@@ -50,6 +50,8 @@ func (o *Oracle) refusal(s *sku, at stock.Position, c *stock.Place) (no stock.Ou
 		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: spec.OpensAt}), true
 	case spec.ClosesAt != 0 && at.Now >= spec.ClosesAt:
 		return refuseWith(stock.Ended, stock.Detail{ClosesAt: spec.ClosesAt}), true
+	case ticket.Code != 0:
+		return ticket, true
 	case c.Qty > spec.MaxQty:
 		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: spec.MaxQty}), true
 	case c.HoldTTLMS != 0 && spec.Mode == stock.ModeOnOrder:
@@ -72,6 +74,8 @@ func (o *Oracle) blocked(s *sku, c *stock.Place) (no stock.Outcome, refused bool
 		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_open_orders_per_sku"}), true
 	case limit > 0 && c.Qty > limit-used:
 		return refuseWith(stock.LimitExceeded, stock.Detail{Limit: limit, Used: used}), true
+	case s.row.MaxUnpaid > 0 && s.unpaid(c.User) >= int64(s.row.MaxUnpaid):
+		return refuseWith(stock.TooManyUnpaid, stock.Detail{Limit: int64(s.row.MaxUnpaid), Used: s.unpaid(c.User)}), true
 	case s.row.Available < c.Qty:
 		return s.outOfStock(), true
 	case c.Qty > math.MaxInt64-used:

@@ -35,10 +35,13 @@ func (s Step) String() string {
 const Start stock.Time = 1_000_000
 
 // Random returns n steps that depend on the seed alone; the first is Init.
-func Random(seed uint64, n int) []Step { return generate(seeded(seed), n, false) }
+func Random(seed uint64, n int) []Step { return generate(seeded(seed), n, 0) }
 
 // RandomPayments is like Random, but soon raises the level and adds the commands of LevelPayments.
-func RandomPayments(seed uint64, n int) []Step { return generate(seeded(seed), n, true) }
+func RandomPayments(seed uint64, n int) []Step { return generate(seeded(seed), n, stock.LevelPayments) }
+
+// RandomQueues is like RandomPayments, but adds the commands of LevelQueue too.
+func RandomQueues(seed uint64, n int) []Step { return generate(seeded(seed), n, stock.LevelQueue) }
 
 func seeded(seed uint64) func(int) int { return rand.New(rand.NewPCG(seed, 0x686f6c6466617374)).IntN }
 
@@ -47,7 +50,7 @@ func seeded(seed uint64) func(int) int { return rand.New(rand.NewPCG(seed, 0x686
 func Sequence(most int) *rapid.Generator[[]Step] {
 	return rapid.Custom(func(t *rapid.T) []Step {
 		roll := func(n int) int { return rapid.IntRange(0, n-1).Draw(t, "roll") }
-		return generate(roll, rapid.IntRange(1, most).Draw(t, "steps"), false)
+		return generate(roll, rapid.IntRange(1, most).Draw(t, "steps"), 0)
 	})
 }
 
@@ -82,13 +85,18 @@ type generator struct {
 	keyed []int
 	// payments enables the commands of LevelPayments.
 	payments bool
+	// level is the level that the sequence soon raises the shard to, or 0.
+	level uint16
 }
 
+// queues reports whether the commands of LevelQueue are enabled.
+func (g *generator) queues() bool { return min(g.level, g.oracle.level) >= stock.LevelQueue }
+
 // generate returns n steps: Init, Open, two Creates, then random commands.
-func generate(roll func(int) int, n int, payments bool) []Step {
+func generate(roll func(int) int, n int, level uint16) []Step {
 	g := &generator{roll: roll, oracle: NewOracle(), at: stock.Position{Index: 1, Now: Start}, steps: make([]Step, 0, n)}
 	opening := []func() stock.Command{g.init, g.open, g.create, g.create}
-	if g.payments = payments; payments && roll(4) != 3 {
+	if g.level, g.payments = level, level >= stock.LevelPayments; g.payments && roll(4) != 3 {
 		opening = []func() stock.Command{g.init, g.raise, g.setSettings, g.create, g.create}
 	}
 	for len(g.steps) < n {
@@ -102,7 +110,7 @@ func generate(roll func(int) int, n int, payments bool) []Step {
 	return g.steps[:n]
 }
 
-func (g *generator) raise() stock.Command { return &stock.RaiseLevel{Level: stock.LevelPayments} }
+func (g *generator) raise() stock.Command { return &stock.RaiseLevel{Level: g.level} }
 
 func (g *generator) setSettings() stock.Command {
 	return &stock.SetSettings{Meta: g.nodeMeta(), Settings: g.settings()}
@@ -120,6 +128,9 @@ func (g *generator) emit(c stock.Command) {
 func (g *generator) any() stock.Command {
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
+	}
+	if g.queues() && g.roll(2) == 0 {
+		return g.queueCommand()
 	}
 	if g.payments && g.roll(5) < 2 {
 		if g.oracle.level >= stock.LevelPayments {

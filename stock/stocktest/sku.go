@@ -23,6 +23,9 @@ type sku struct {
 	refunds  []*stock.Refund
 	// maybeSold is the highest counter whose order may have been sold and evicted.
 	maybeSold uint64
+	queue     *queue
+	// unpaidAfter is the last counter before MaxUnpaid was turned on.
+	unpaidAfter uint64
 }
 
 // row is an order or a fence.
@@ -181,6 +184,7 @@ func (o *Oracle) create(at stock.Position, c *stock.Create) stock.Outcome {
 			return lateAboveRetention()
 		}
 		o.skus = append(o.skus, s)
+		s.switchFeatures(at, &c.Spec)
 		return s.outcome()
 	})
 }
@@ -199,6 +203,9 @@ func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
 		{"hot", spec.Hot == was.Hot},
 		{"max_hold_ms", spec.MaxHoldMS == was.MaxHoldMS || cmp.Or(spec.MaxHoldMS, spec.HoldTTLMS) == cmp.Or(was.MaxHoldMS, was.HoldTTLMS)},
 		{"late_payment_ms", spec.LatePaymentMS == was.LatePaymentMS},
+		{"queue", spec.Queue == was.Queue},
+		{"think_ms", spec.ThinkMS == was.ThinkMS},
+		{"max_unpaid", spec.MaxUnpaid == was.MaxUnpaid},
 	}...)
 	if differs != nil {
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: differs})
@@ -226,14 +233,22 @@ func (s *sku) update(at stock.Position, c *stock.Update, retention int64) stock.
 		set(&spec.Hot, c.Patch.Hot)
 		set(&spec.MaxHoldMS, c.Patch.MaxHoldMS)
 		set(&spec.LatePaymentMS, c.Patch.LatePaymentMS)
+		set(&spec.Queue, c.Patch.Queue)
+		set(&spec.ThinkMS, c.Patch.ThinkMS)
+		set(&spec.MaxUnpaid, c.Patch.MaxUnpaid)
 		switch {
 		case spec.OpensAt != 0 && spec.ClosesAt != 0 && spec.OpensAt >= spec.ClosesAt:
 			return invalidValue("closes_at", "must be after opens_at")
 		case spec.MaxHoldMS != 0 && spec.MaxHoldMS < spec.HoldTTLMS:
 			return invalidValue("max_hold_ms", "must be 0, or hold_ttl_ms to 31536000000")
+		case spec.Queue && spec.LimitPerUser == 0:
+			return invalidValue("queue", "requires limit_per_user")
+		case spec.Queue && spec.Mode == stock.ModeOnPayment:
+			return invalidValue("queue", "is not allowed in mode on_payment")
 		case c.Patch.LatePaymentMS != nil && spec.LatePaymentMS > retention:
 			return lateAboveRetention()
 		}
+		s.switchFeatures(at, &spec)
 		s.row.Spec = spec
 		s.touch(at)
 		return s.outcome()

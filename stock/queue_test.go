@@ -1,0 +1,363 @@
+package stock
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+)
+
+// room is a SKU with a queue, and its leader. Steps are applied at once.
+type room struct {
+	t         testing.TB
+	book      *Book
+	apply     func(Time, Command) Outcome
+	ledger    *Ledger
+	admission Admission
+	keys      int
+}
+
+const opening Time = 100_000
+
+func newRoom(t testing.TB, units int64, change func(*Spec)) *room {
+	r := &room{t: t}
+	r.book, r.apply = shard(t)
+	r.apply(0, &RaiseLevel{Level: Level})
+	c := create("tea", units)
+	c.Spec.Queue, c.Spec.LimitPerUser, c.Spec.OpensAt, c.Spec.HoldTTLMS = true, 5, opening, 60_000
+	if change != nil {
+		change(&c.Spec)
+	}
+	if out := r.apply(1, c); out.Code != OK {
+		t.Fatalf("%v %+v", out.Code, out.Detail)
+	}
+	r.ledger = r.book.slots[0].ledger
+	return r
+}
+
+// do passes a request through admission and the log.
+func (r *room) do(now Time, req Request) Outcome {
+	f := &Flight{Req: req}
+	action, out := r.admission.Admit(r.ledger, now, f)
+	if action == Propose {
+		out = r.apply(now, req.(Command))
+	}
+	r.admission.Finish(f)
+	return out
+}
+
+func (r *room) sync(now Time, draws Sketch) *QueueState {
+	q := &r.ledger.queue.Queue
+	return r.do(now, &SyncQueue{SKU: "tea", Node: "n1", PollRate: 20_000, Queue: q.ID, Cohort: q.Open, Draws: draws}).Queue
+}
+
+// join adds users to the open cohort and returns their positions.
+func (r *room) join(now Time, users int) []QueuePosition {
+	open := r.ledger.queue.Queue.Open
+	rng, positions := rand.New(rand.NewPCG(uint64(now), uint64(open))), make([]QueuePosition, users)
+	var sketch Sketch
+	for i := range positions {
+		positions[i] = QueuePosition{open, rng.Uint64()}
+		sketch.Add(positions[i].Draw)
+	}
+	r.sync(now, sketch)
+	return positions
+}
+
+func (r *room) serve(now Time) *QueueState {
+	if step := r.admission.ServeQueue(r.ledger, now); step != nil {
+		r.apply(now, step)
+	}
+	return r.sync(now, nil)
+}
+
+// serveUntil evaluates the rule at its usual times, from after from to until.
+func (r *room) serveUntil(from, until Time) (s *QueueState) {
+	for now := r.ledger.NextServe(from); now <= until; now = r.ledger.NextServe(now) {
+		s = r.serve(now)
+	}
+	return s
+}
+
+func (r *room) order(user string, p QueuePosition) *Place {
+	r.keys++
+	c := order("tea", user, fmt.Sprint("k", r.keys), 1)
+	c.Ticket = &Ticket{r.ledger.queue.Queue.ID, p}
+	return c
+}
+
+func (r *room) want(now Time, req Request, code Code) Outcome {
+	r.t.Helper()
+	out := r.do(now, req)
+	if out.Code != code {
+		r.t.Fatalf("%+v at %d: %v %+v, want %v", req, now, out.Code, out.Detail, code)
+	}
+	return out
+}
+
+// Draws are uniform, and independent of the order of arrival.
+func TestQueueDrawsAreUniform(t *testing.T) {
+	const users, cells = 64_000, 8
+	var counts [cells][cells]float64 // by arrival and draw
+	for i := range users {
+		counts[i*cells/users][Draw([]byte("key"), "tea", 7, 0, fmt.Sprint("user-", i))>>61]++
+	}
+	chiSquare, expected := 0.0, float64(users)/cells/cells
+	for _, row := range counts {
+		for _, n := range row {
+			chiSquare += (n - expected) * (n - expected) / expected
+		}
+	}
+	if chiSquare > 95 { // the 99.9th percentile for 56 degrees of freedom
+		t.Errorf("chi-square %.0f: %v", chiSquare, counts)
+	}
+	key := []byte("key")
+	distinct := map[uint64]bool{}
+	for _, draw := range []uint64{
+		Draw(key, "tea", 7, 0, "ann"), Draw(key[1:], "tea", 7, 0, "ann"), Draw(key, "cup", 7, 0, "ann"),
+		Draw(key, "tea", 8, 0, "ann"), Draw(key, "tea", 7, 1, "ann"), Draw(key, "tea", 7, 0, "bob"),
+	} {
+		distinct[draw] = true
+	}
+	if len(distinct) != 6 {
+		t.Error("an input has no part in the draw")
+	}
+}
+
+func TestQueueCountsRepeatedJoinsOnce(t *testing.T) {
+	for _, users := range []int{0, 1, SketchSize - 1, 30_000} {
+		r := newRoom(t, 1, nil)
+		var nodes [3]Sketch
+		for i := range 2 * users {
+			nodes[i%3].Add(Draw([]byte("key"), "tea", 3, 0, fmt.Sprint(i/2)))
+		}
+		for _, sketch := range append(nodes[:], nodes[0]) {
+			r.sync(10, sketch)
+		}
+		got, tolerance := r.serve(250).Sizes[0], float64(users/SketchSize*SketchSize)/10
+		if math.Abs(float64(got-int64(users))) > tolerance {
+			t.Errorf("%d users are estimated as %d", users, got)
+		}
+	}
+}
+
+func TestQueueServesCohortsInOrder(t *testing.T) {
+	r := newRoom(t, 100, nil)
+	early := r.join(10, 100_000)
+	if s := r.serveUntil(10, opening-1); s.Open != 0 || s.Serving != (QueuePosition{}) || s.Status(early[0], opening-1, true).Ahead != -1 {
+		t.Fatalf("before the opening: %+v", s)
+	}
+	r.admission.Clear() // The log has the cohort's size, so a new leader does not activate everyone.
+	s := r.serve(opening)
+	if active := r.ledger.queue.Activated; s.Open != 1 || active != 200 {
+		t.Fatalf("%d tickets are active at the opening: %+v", active, s)
+	}
+	late := r.join(opening+1, 10)
+	if s = r.serveUntil(opening, opening+cohortMS); s.Open != 1 {
+		t.Errorf("cohort 1 closed early: %+v", s)
+	}
+	s = r.serveUntil(opening+cohortMS, opening+3*cohortMS)
+	if s.Open != 2 || s.Active(late[0]) || s.Ahead(late[0]) < s.Ahead(QueuePosition{0, math.MaxUint64}) {
+		t.Errorf("cohort 1 is not closed and behind cohort 0: %+v", s)
+	}
+}
+
+func TestQueueWithoutCrowdHasNoWait(t *testing.T) {
+	r := newRoom(t, 10, nil)
+	s := r.serve(opening)
+	for now := opening; now < opening+60_000; now += 7000 {
+		if p := r.join(now, 1)[0]; !s.Active(p) {
+			t.Fatalf("a single user waits at %d: %+v", now, s)
+		} else {
+			r.want(now, r.order(fmt.Sprint(now), p), OK)
+		}
+		s = r.serveUntil(now, now+7000)
+	}
+	// A crowd ends this state at the next step.
+	r.want(opening+63_000, r.order("last", QueuePosition{}), OK)
+	r.join(opening+63_000, 5000)
+	if s = r.serve(opening + 63_250); s.Active(QueuePosition{s.Open, 0}) {
+		t.Errorf("new users are still active at once: %+v", s)
+	}
+}
+
+// Neither refused orders nor their claims end the doubling.
+func TestQueueActivatesEveryoneWhileStockIsIdle(t *testing.T) {
+	r := newRoom(t, 1, nil)
+	r.join(10, 200_000)
+	now := opening
+	for ; r.serve(now).Serving.Cohort == 0; now += ServeIntervalMS {
+		if since := r.admission.IdleStockSince(r.ledger, now); since != opening || now > opening+60_000 {
+			t.Fatalf("at %d, stock is idle since %d: %+v", now, since, r.ledger.queue)
+		}
+		r.admission.reserved.units = 1
+		c := r.order(fmt.Sprint(now), QueuePosition{})
+		c.Qty = 2
+		r.want(now, c, InsufficientStock)
+	}
+	for range 3 {
+		r.join(now, 1000)
+		for until := now + 2*cohortMS; now < until; now += ServeIntervalMS {
+			if s := r.serve(now); s.Serving != s.end() || r.admission.IdleStockSince(r.ledger, now) != 0 {
+				t.Fatalf("later users wait: %+v", s)
+			}
+		}
+	}
+}
+
+func TestQueueKeepsCohortsBounded(t *testing.T) {
+	r := newRoom(t, 0, nil)
+	for i := range Time(maxCohorts + 10) {
+		now := opening + i*2*cohortMS
+		r.join(now, 1)
+		r.serve(now)
+		r.serve(now + cohortMS)
+	}
+	if q := restored(t, r.book).slots[0].ledger.queue.Queue; q.Open != maxCohorts || q.openSize() != 10 {
+		t.Errorf("cohort %d is open, with %d users", q.Open, q.openSize())
+	}
+}
+
+func TestQueueLimitsRetries(t *testing.T) {
+	r := newRoom(t, 1, nil)
+	r.serve(opening)
+	first := r.order("ann", QueuePosition{})
+	held := r.want(opening, first, OK).Order
+	r.want(opening, r.order("bob", QueuePosition{}), SoldOutPending)
+	r.want(opening, r.order("ann", QueuePosition{}), SoldOutPending)
+	r.want(opening+1, first, OK)
+	marked := r.order("bob", QueuePosition{})
+	marked.Retry = true
+	r.want(opening+1, marked, SoldOutPending)
+	r.want(opening+1, &Cancel{Order: held.ID}, OK)
+	r.want(opening+RetryIntervalMS-1, r.order("bob", QueuePosition{}), RateLimited)
+	r.want(opening+RetryIntervalMS, r.order("bob", QueuePosition{}), OK)
+}
+
+func TestQueueStatus(t *testing.T) {
+	const quarter = 1 << 62
+	state := QueueState{
+		Queue:   Queue{ID: 1, Open: 1, Serving: QueuePosition{0, quarter}, Sizes: []int64{4000, 400}},
+		OpensAt: 10_000, ClosesAt: 90_000, Units: 1, Likely: 2000, PollRate: 1000,
+	}
+	for name, c := range map[string]struct {
+		p       QueuePosition
+		now     Time
+		joining bool
+		units   int64
+		want    TicketStatus
+	}{
+		"active":         {QueuePosition{0, quarter - 1}, 10_000, false, 1, TicketStatus{TicketActive, 0, 1000}},
+		"next in line":   {QueuePosition{0, quarter}, 10_000, false, 1, TicketStatus{TicketWaiting, 0, 1000}},
+		"waiting":        {QueuePosition{0, 3 * quarter}, 10_000, false, 1, TicketStatus{TicketWaiting, 2000, 40_000}},
+		"joining":        {QueuePosition{0, 3 * quarter}, 10_000, true, 1, TicketStatus{TicketWaiting, 2000, 2000}},
+		"upcoming":       {QueuePosition{0, 3 * quarter}, 4000, true, 1, TicketStatus{TicketUpcoming, 2000, 8500}},
+		"far off":        {QueuePosition{0, 3 * quarter}, -1e9, true, 1, TicketStatus{TicketUpcoming, 2000, 600_000}},
+		"open, unlikely": {QueuePosition{1, 0}, 10_000, true, 1, TicketStatus{TicketUnlikely, -1, 60_000}},
+		"sold out":       {QueuePosition{}, 10_000, false, 0, TicketStatus{TicketSoldOut, 0, 60_000}},
+		"ended":          {QueuePosition{}, 90_000, false, 0, TicketStatus{TicketEnded, 0, 600_000}},
+	} {
+		state.Units = c.units
+		if got := state.Status(c.p, c.now, c.joining); got != c.want {
+			t.Errorf("%s: %+v, want %+v", name, got, c.want)
+		}
+	}
+}
+
+func queueRequests() []Request {
+	ticket := &Ticket{1 << 40, QueuePosition{300, math.MaxUint64}}
+	return []Request{
+		&Place{SKU: "tea", User: "ann", Qty: 1, Ticket: ticket}, &Place{SKU: "tea", HoldTTLMS: 9, Ticket: ticket},
+		&Create{Spec: Spec{SKU: "tea", Queue: true}}, &Create{Spec: Spec{SKU: "tea", ThinkMS: 1000}},
+		&Create{Spec: Spec{SKU: "tea", MaxHoldMS: 5, MaxUnpaid: 2}},
+		&Update{SKU: "tea", Patch: Patch{Queue: new(false)}}, &Update{SKU: "tea", Patch: Patch{ThinkMS: new(int32(0))}},
+		&Update{SKU: "tea", Patch: Patch{MaxUnpaid: new(int32(3))}},
+		&SyncQueue{"tea", "n1", 5000, 7, 2, Sketch{1, math.MaxUint64}},
+	}
+}
+
+func queueCommands() []Command {
+	all := []Command{&AdvanceQueue{"tea", 7, 2, 1000, true, QueuePosition{1, 1 << 63}}}
+	for _, r := range queueRequests() {
+		if c, ok := r.(Command); ok {
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+func queueOutcomes() []Outcome {
+	return []Outcome{
+		{Code: OK, Queue: &QueueState{Queue{1, 2, QueuePosition{1, 4}, []int64{5, 6}}, 7, 8, 9, 10, 11, 12, 13}},
+		{Code: OK, Queue: &QueueState{}}, {Code: OK, SKU: &SKU{Spec: Spec{Queue: true, ThinkMS: 1000, MaxUnpaid: 2}}},
+		{Code: TicketRequired}, {Code: TicketNotActive, Detail: &Detail{Ahead: 3}}, {Code: TooManyUnpaid}, {Code: RateLimited},
+	}
+}
+
+func TestQueueNeedsItsLevel(t *testing.T) {
+	for _, r := range queueRequests() {
+		_, below := RefuseBelowLevel(r, LevelQueue-1)
+		if _, at := RefuseBelowLevel(r, LevelQueue); !below || at {
+			t.Errorf("%+v: refused below the level: %v, at the level: %v", r, below, at)
+		}
+	}
+}
+
+// queueBook uses every snapshot field of LevelQueue.
+func queueBook(t testing.TB) *Book {
+	r := newRoom(t, 9, func(s *Spec) { s.ThinkMS = 2000 })
+	id := r.ledger.queue.Queue.ID
+	r.apply(opening, &AdvanceQueue{"tea", id, 0, 500, true, QueuePosition{0, 1 << 60}})
+	r.apply(opening, &AdvanceQueue{SKU: "tea", Queue: id, Cohort: 1, Size: 20})
+	r.want(opening, &Cancel{Order: r.want(opening, r.order("ann", QueuePosition{}), OK).Order.ID}, OK)
+	r.want(opening, &Update{Meta: Meta{Key: "u"}, SKU: "tea", Patch: Patch{MaxUnpaid: new(int32(1))}}, OK)
+	r.want(opening, r.order("ann", QueuePosition{}), OK)
+	early := r.order("bob", QueuePosition{1, 0})
+	early.Retry, early.Deadline = true, opening+1000
+	r.want(opening, early, TicketNotActive)
+	return r.book
+}
+
+func TestQueueGoldenFiles(t *testing.T) {
+	wire := wireMessage(t, queueRequests(), queueOutcomes())
+	for name, now := range map[string][]byte{"wire": wire, "snapshot": snapshot(t, restored(t, queueBook(t)))} {
+		path := filepath.Join("testdata", name+"_v1_level5.hex")
+		if *update {
+			if err := os.WriteFile(path, hexLines(now), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if golden, err := os.ReadFile(path); err != nil || !bytes.Equal(golden, hexLines(now)) {
+			t.Errorf("%s changed (%v):\n%s", path, err, hexLines(now))
+		}
+	}
+	rs, outs, err := readWire(wire, len(queueRequests()))
+	if err != nil || !reflect.DeepEqual(rs, queueRequests()) || !reflect.DeepEqual(outs, queueOutcomes()) {
+		t.Errorf("read %+v, %+v, %v", rs, outs, err)
+	}
+	if hash := queueBook(t).Hash(); hash != 0x2e58ec71756e83dc {
+		t.Errorf("the state hash changed to %#x", hash)
+	}
+}
+
+func TestQueueSnapshotIsValidated(t *testing.T) {
+	for name, damage := range map[string]func(*Ledger){
+		"no queue":           func(l *Ledger) { l.queue = nil },
+		"queue without spec": func(l *Ledger) { l.spec.Queue = false },
+		"no sizes":           func(l *Ledger) { l.queue.Queue.Sizes = nil },
+		"negative size":      func(l *Ledger) { l.queue.Queue.Sizes = []int64{-1, 1} },
+		"serving beyond end": func(l *Ledger) { l.queue.Queue.Serving, l.queue.Queue.Sizes = QueuePosition{2, 1}, []int64{1} },
+		"unpaid beyond rows": func(l *Ledger) { l.unpaidAfter = 9 },
+	} {
+		b := queueBook(t)
+		damage(b.slots[0].ledger)
+		if _, err := ReadSnapshot(bytes.NewReader(snapshot(t, b))); !errors.Is(err, ErrMalformed) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,175 @@
+package stock
+
+import (
+	"math/rand/v2"
+	"strconv"
+	"testing"
+
+	"holdfast/internal/longtest"
+)
+
+// saleScenario describes the users of a simulated sale with holds of one minute.
+type saleScenario struct {
+	name         string
+	users, units int
+	// present is the share of users who are there at the opening, and pays the share of paid holds.
+	present, pays float64
+	// newLeaderMS is the interval between leader changes, or 0.
+	newLeaderMS Time
+	// ninetyMS limits the time until 90 % of the units are taken.
+	ninetyMS Time
+}
+
+// No unit stays unsold, stock is never idle for long, and the polls stay below the nodes' rate.
+func TestQueueScenarios(t *testing.T) {
+	for _, s := range []saleScenario{
+		{"1M users", 1e6, 10_000, 0.6, 0.75, 0, 8000},
+		{"10M users", 1e7, 10_000, 0.6, 0.75, 0, 8000},
+		{"1M users, new leader every 4 s", 1e6, 10_000, 0.6, 0.75, 4000, 8000},
+		{"100k users", 1e5, 1000, 0.6, 0.75, 0, 8000},
+		{"100k users, few present", 1e5, 1000, 0.05, 0.75, 0, 35_000},
+		{"100k users, few pay", 1e5, 1000, 0.6, 0.1, 0, 8000},
+	} {
+		t.Run(s.name, func(t *testing.T) {
+			if s.users >= 1e6 && s.newLeaderMS == 0 {
+				longtest.Skip(t, "simulates millions of retries")
+			}
+			x := newSimulatedSale(t, s)
+			x.run()
+			activated, unsold := x.ledger.queue.Activated, int64(s.units)-x.ledger.sold
+			t.Logf("90 %% taken after %d ms, longest idle %d ms, unsold %d, activated %d, peak polls/s %d",
+				x.ninety, x.longestIdle, unsold, activated, x.peakPolls)
+			// If few pay, a few units are still in their sixtieth hold after the hour.
+			if unsold > 0 && s.pays > 0.5 || unsold > int64(s.units/100) || x.longestIdle > 10_000 || x.ninety == 0 || x.ninety > s.ninetyMS {
+				t.Error("the sale was too slow")
+			}
+			// Activating everyone would also sell the units, but to the fastest users.
+			if needed := float64(s.units) / s.present / s.pays; float64(activated) > 4*needed || x.peakPolls > 20_000 {
+				t.Errorf("too many tickets or polls; %.0f tickets are needed", needed)
+			}
+		})
+	}
+}
+
+const (
+	saleTickMS = 50
+	saleMS     = 3_600_000
+)
+
+// simulatedSale runs a real ledger and its leader against simulated users.
+type simulatedSale struct {
+	saleScenario
+	*room
+	rng       *rand.Rand
+	now       Time
+	state     *QueueState // as the nodes see it
+	positions []QueuePosition
+	warned    map[int32]bool // saw the verdict "unlikely" and stayed
+
+	// The calendars list by tick who polls, who orders and which orders are paid.
+	polls, orders [][]int32
+	payments      [][]OrderID
+
+	idleSince, longestIdle, ninety Time
+	pollsInSecond, peakPolls       int
+}
+
+func newSimulatedSale(t *testing.T, s saleScenario) *simulatedSale {
+	const ticks = saleMS / saleTickMS
+	x := &simulatedSale{
+		saleScenario: s, room: newRoom(t, int64(s.units), nil), rng: rand.New(rand.NewPCG(1, 2)), warned: map[int32]bool{},
+		polls: make([][]int32, ticks), orders: make([][]int32, ticks), payments: make([][]OrderID, ticks),
+		now: opening - 1000, idleSince: opening,
+	}
+	x.positions = x.join(x.now, s.users)
+	x.state = x.serve(x.now)
+	for user, p := range x.positions {
+		if x.rng.Float64() < s.present {
+			schedule(x.polls, x.now.Add(x.state.Status(p, x.now, true).PollAfterMS), int32(user))
+		}
+	}
+	return x
+}
+
+func schedule[T any](calendar [][]T, at Time, event T) {
+	if tick := int(at-opening) / saleTickMS; tick < len(calendar) {
+		calendar[tick] = append(calendar[tick], event)
+	}
+}
+
+func (x *simulatedSale) run() {
+	for tick := 0; tick < len(x.polls) && x.ledger.sold < int64(x.units); tick++ {
+		x.now = opening + Time(tick*saleTickMS)
+		x.lead()
+		for _, id := range x.payments[tick] {
+			x.want(x.now, &Confirm{Order: id, PaymentID: "p"}, OK)
+		}
+		if x.now%1000 == 0 {
+			x.pollsInSecond = 0
+		}
+		x.pollsInSecond += len(x.polls[tick])
+		for _, user := range x.polls[tick] {
+			x.poll(user)
+		}
+		for _, user := range x.orders[tick] {
+			x.buy(user)
+		}
+		x.polls[tick] = nil
+		x.measure()
+	}
+}
+
+func (x *simulatedSale) lead() {
+	if x.newLeaderMS > 0 && x.now%x.newLeaderMS == 0 {
+		x.admission.Clear()
+	}
+	for due, ok := x.ledger.NextDue(); ok && due <= x.now; due, ok = x.ledger.NextDue() {
+		x.apply(x.now, &Expire{SKU: "tea"})
+	}
+	if x.now%ServeIntervalMS == 0 {
+		before := x.state.Serving
+		if x.state = x.serve(x.now); x.state.Serving.before(before) {
+			x.t.Fatalf("the serving position went from %v to %v", before, x.state.Serving)
+		}
+	}
+}
+
+// poll makes an active user order after 3.5 s on average. One in ten users stays after "unlikely".
+func (x *simulatedSale) poll(user int32) {
+	status := x.state.Status(x.positions[user], x.now, false)
+	switch status.State {
+	case TicketActive:
+		schedule(x.orders, x.now.Add(1000+int64(2500*x.rng.ExpFloat64())), user)
+		return
+	case TicketUnlikely:
+		if !x.warned[user] && x.rng.Float64() > 0.1 {
+			return
+		}
+		x.warned[user] = true
+	}
+	schedule(x.polls, x.now.Add(status.PollAfterMS+x.rng.Int64N(1000)), user)
+}
+
+// buy takes a unit, or tries again 2 to 3 s later.
+func (x *simulatedSale) buy(user int32) {
+	switch out := x.do(x.now, x.order(strconv.Itoa(int(user)), x.positions[user])); out.Code {
+	case OK:
+		if x.idleSince = x.now; x.rng.Float64() < x.pays {
+			schedule(x.payments, x.now.Add(5000+x.rng.Int64N(54_000)), out.Order.ID)
+		}
+	case SoldOutPending, SoldOut:
+		schedule(x.orders, x.now.Add(RetryIntervalMS+x.rng.Int64N(1000)), user)
+	default:
+		x.t.Fatalf("an active user got %v", out.Code)
+	}
+}
+
+func (x *simulatedSale) measure() {
+	if x.ledger.available == 0 {
+		x.idleSince = x.now
+	}
+	x.longestIdle, x.peakPolls = max(x.longestIdle, x.now-x.idleSince), max(x.peakPolls, x.pollsInSecond)
+	if x.ninety == 0 && x.ledger.available <= int64(x.units/10) {
+		x.ninety = x.now - opening
+	}
+}
