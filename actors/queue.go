@@ -18,7 +18,8 @@ type queueTimer struct {
 	idleSince stock.Time
 }
 
-// serveQueue proposes the queue's next step if one is due, and returns the next wake-up time, if any.
+// serveQueue proposes the queue's next step if one is due, and returns the next wake-up time, if
+// any.
 func (h *skuHandler) serveQueue(clock stock.Time) (at stock.Time, ok bool) {
 	if h.term == 0 || !h.ledger.HasQueue() {
 		h.reportIdleStock(0)

@@ -30,8 +30,8 @@ func (n *node) activeUsers() int64 {
 
 func withQueues(c *ReplicaConfig) { c.FirstLevel = stock.LevelQueue }
 
-// The leader serves the queue without any request: at the opening, after a lost step, in a new term,
-// and after the SKU has changed actors.
+// The leader serves the queue without any request: at the opening, after a lost step, in a new
+// term, and after the SKU has changed actors.
 func TestQueueIsServedByTheLeader(t *testing.T) {
 	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {

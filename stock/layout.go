@@ -12,8 +12,8 @@ import (
 
 // Layout encodes a struct that gained fields at feature levels, for the msgpack library. The fields
 // with the tag "level" come last, sorted by level. The last levels are omitted while all their
-// fields are zero. So a value that does not use them keeps the bytes that older nodes write and read
-// (R1).
+// fields are zero. So a value that does not use them keeps the bytes that older nodes write and
+// read (R1).
 type Layout struct {
 	fields  [][]int // index paths, with embedded structs flattened
 	lengths []int   // number of fields up to each level, ascending

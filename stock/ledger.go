@@ -89,8 +89,8 @@ type tables struct {
 	maybeSold uint64
 	// queue is nil unless Spec.Queue is set.
 	queue *queueRecord
-	// unpaidAfter is the last counter before Spec.MaxUnpaid was turned on. Only later orders count, so
-	// turning it on scans no rows.
+	// unpaidAfter is the last counter before Spec.MaxUnpaid was turned on. Only later orders count,
+	// so turning it on scans no rows.
 	unpaidAfter uint64
 
 	// The remaining fields are derived from the tables above.

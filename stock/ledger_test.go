@@ -279,14 +279,15 @@ func TestCountersAtTheirBounds(t *testing.T) {
 		t.Errorf("%+v", l.View())
 	}
 	// Reservations must not overflow either, or they would look like free stock.
-	w, l := &Admission{}, b.slots[0].ledger
+	apply(4, create("cup", MaxStock))
+	w, l := &Admission{}, b.slots[1].ledger
 	for i := range 3 {
-		f := &Flight{Req: &Place{Meta: Meta{Key: fmt.Sprint("f", i), Retry: true}, SKU: "tea", User: "w", Qty: math.MaxInt64}}
+		f := &Flight{Req: &Place{Meta: Meta{Key: fmt.Sprint("f", i), Retry: true}, SKU: "cup", User: "w", Qty: math.MaxInt64}}
 		if action, _ := w.Admit(l, 4, f); action != Propose || w.reserved.units != math.MaxInt64 {
 			t.Errorf("flight %d: %v, claims %d", i, action, w.reserved.units)
 		}
 	}
-	if action, out := w.Admit(l, 4, &Flight{Req: order("tea", "w", "g", 1)}); action != Park {
+	if action, out := w.Admit(l, 4, &Flight{Req: order("cup", "w", "g", 1)}); action != Park {
 		t.Errorf("%v %v", action, out.Code)
 	}
 }

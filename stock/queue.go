@@ -39,8 +39,8 @@ type Ticket struct {
 	QueuePosition
 }
 
-// Queue is a waiting room. It stores no users: draws are uniform, so the size of a cohort determines
-// how many users precede a draw.
+// Queue is a waiting room. It stores no users: draws are uniform, so the size of a cohort
+// determines how many users precede a draw.
 type Queue struct {
 	// ID is the log index at which the queue was turned on.
 	ID uint64

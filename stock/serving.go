@@ -29,7 +29,8 @@ const (
 	maxStep = (maxCohorts + 1) * maxCohortSize
 )
 
-// servingRule decides how many users to activate. It aims at as many orders as there are free units.
+// servingRule decides how many users to activate. It aims at as many orders as there are free
+// units.
 type servingRule struct {
 	// showUp estimates the share of activated users who order.
 	showUp    float64
@@ -38,8 +39,8 @@ type servingRule struct {
 	orders int64
 	// Since idleSince, stock has been available and no unit was taken.
 	idleSince Time
-	// idleStep is the last step that was made because stock was idle, or 0 after a sale. Normal steps
-	// do not change idleStepAt, because they would postpone the next doubling.
+	// idleStep is the last step that was made because stock was idle, or 0 after a sale. Normal
+	// steps do not change idleStepAt, because they would postpone the next doubling.
 	idleStep   float64
 	idleStepAt Time
 }
@@ -140,8 +141,8 @@ func (a *Admission) leadQueue(l *Ledger, clock Time) *queueLeader {
 	return a.queue
 }
 
-// ServeQueue evaluates the serving rule and returns the step to propose, or nil. The leader calls it
-// at NextServe, with no earlier step in flight. l must have a queue.
+// ServeQueue evaluates the serving rule and returns the step to propose, or nil. The leader calls
+// it at NextServe, with no earlier step in flight. l must have a queue.
 func (a *Admission) ServeQueue(l *Ledger, clock Time) *AdvanceQueue {
 	s, applied := a.leadQueue(l, clock), &l.queue.Queue
 	s.prune(clock)

@@ -13,7 +13,8 @@ type Spec struct {
 	// Stock is the number of units, 0 to MaxStock.
 	Stock int64
 	Mode  Mode
-	// MaxUnpaid bounds a user's open and held orders, counted from when it is set; 0 means no limit.
+	// MaxUnpaid bounds a user's open and held orders, counted from when it is set; 0 means no
+	// limit.
 	MaxUnpaid int32 `level:"5"`
 	// HoldTTLMS is how long an order waits for its payment, 1 to MaxHoldTTLMS milliseconds.
 	HoldTTLMS int64

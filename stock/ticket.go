@@ -11,8 +11,8 @@ import (
 	"slices"
 )
 
-// Draw returns a user's draw in a cohort. It is unpredictable without the key, and the same on every
-// node and for every join.
+// Draw returns a user's draw in a cohort. It is unpredictable without the key, and the same on
+// every node and for every join.
 func Draw(key []byte, sku string, queue uint64, cohort uint32, user string) uint64 {
 	b := append(make([]byte, 0, 2*MaxNameBytes+32), "draw"...)
 	b = append(binary.AppendUvarint(b, uint64(len(sku))), sku...)
@@ -25,8 +25,8 @@ func Draw(key []byte, sku string, queue uint64, cohort uint32, user string) uint
 // SketchSize gives estimates a standard error of about 3 %.
 const SketchSize = 1024
 
-// Sketch holds the SketchSize smallest distinct draws of a cohort, sorted (a KMV sketch). A user who
-// joins repeatedly, on any nodes, counts once.
+// Sketch holds the SketchSize smallest distinct draws of a cohort, sorted (a KMV sketch). A user
+// who joins repeatedly, on any nodes, counts once.
 type Sketch []uint64
 
 // Add adds a draw.
@@ -44,14 +44,16 @@ func (s Sketch) Size() int64 {
 	return int64(min(max(SketchSize, (SketchSize-1)*0x1p64/float64(s[SketchSize-1])), maxCohortSize))
 }
 
-// SyncQueue reports a node's joins to the leader and reads Outcome.Queue. It is idempotent and never
-// enters the log.
+// SyncQueue reports a node's joins to the leader and reads Outcome.Queue. It is idempotent and
+// never enters the log.
 type SyncQueue struct {
 	SKU string
-	// Node identifies the sender, and PollRate is the number of polls per second that it can answer.
+	// Node identifies the sender, and PollRate is the number of polls per second that it can
+	// answer.
 	Node     string
 	PollRate int64
-	// Draws is the sender's whole sketch of a cohort. The leader ignores it unless that cohort is open.
+	// Draws is the sender's whole sketch of a cohort. The leader ignores it unless that cohort is
+	// open.
 	Queue  uint64
 	Cohort uint32
 	Draws  Sketch
@@ -112,8 +114,8 @@ const (
 	pollSlowdown = 20
 )
 
-// Status returns the status of the ticket at p. The first polls follow the order of the queue, so the
-// opening causes no peak. joining is true for the answer to a join.
+// Status returns the status of the ticket at p. The first polls follow the order of the queue, so
+// the opening causes no peak. joining is true for the answer to a join.
 func (s *QueueState) Status(p QueuePosition, now Time, joining bool) TicketStatus {
 	t := TicketStatus{State: TicketWaiting, Ahead: s.Ahead(p)}
 	after := PollAfterMS(t.Ahead, s.PollRate)

@@ -99,6 +99,8 @@ var rules = []rule{
 		when(condition{p99, "holdfast_wal_fsync_seconds", 5 * time.Minute, SlowFsync.Seconds(), ""}), nil},
 	{"HoldfastReleaseLag", ticket, "holds are released late", "Check CPU and commit latency.",
 		when(condition{p99, "holdfast_actors_release_lag_seconds", 5 * time.Minute, 0.1, ""}), nil},
+	{"HoldfastQueueIdleStock", ticket, "users wait while stock is idle", "Check commit latency, or turn the queue off.",
+		when(condition{value, "holdfast_queue_idle_stock_seconds", 0, 60, ""}), nil},
 	{"HoldfastReplicaStalled", ticket, "a follower of this leader is stalled", "Check the follower's disk and restart it.",
 		when(condition{value, "holdfast_cluster_standstill_members", 0, 0, ""}), nil},
 	{"HoldfastSoldOrdersEvicted", ticket, "sold orders left memory early", "Add memory, or shorten the sold retention.",

@@ -14,7 +14,8 @@ import (
 )
 
 // Users join a queue through all nodes and order under random faults. Besides the usual checks, the
-// serving position never decreases, no ticket becomes invalid or inactive, and no unit stays unsold.
+// serving position never decreases, no ticket becomes invalid or inactive, and no unit stays
+// unsold.
 func TestQueue(t *testing.T) {
 	count := uint64(cmp.Or(*seeds, 4))
 	var mu sync.Mutex

@@ -117,6 +117,14 @@ groups:
           summary: "Holdfast {{ $labels.instance }}: holds are released late"
           description: "The p99 of release lag exceeds 100 ms. The promise is 50 ms."
           runbook: docs/monitoring.md#holdfastreleaselag
+      - alert: HoldfastQueueIdleStock
+        expr: max by (job, instance) (holdfast_queue_idle_stock_seconds) > 60
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast {{ $labels.instance }}: users wait while stock is idle"
+          description: "A SKU with a queue has had available units but no sale for over a minute."
+          runbook: docs/monitoring.md#holdfastqueueidlestock
       - alert: HoldfastUnknownOutcomes
         expr: 'sum by (job, instance) (increase(holdfast_api_problems_total{code="outcome_unknown"}[5m])) > 0'
         labels:

@@ -362,6 +362,32 @@ tests:
       - alertname: HoldfastOverloaded
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastQueueIdleStock fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_queue_idle_stock_seconds{job="holdfast", instance="n1", shard="1"}'
+        values: '0+30x40'
+    alert_rule_test:
+      - alertname: HoldfastQueueIdleStock
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+              instance: "n1"
+            exp_annotations:
+              summary: "Holdfast n1: users wait while stock is idle"
+              description: "A SKU with a queue has had available units but no sale for over a minute."
+              runbook: docs/monitoring.md#holdfastqueueidlestock
+  - name: HoldfastQueueIdleStock does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_queue_idle_stock_seconds{job="holdfast", instance="n1", shard="1"}'
+        values: '50+0x40'
+    alert_rule_test:
+      - alertname: HoldfastQueueIdleStock
+        eval_time: 10m
+        exp_alerts: []
   - name: HoldfastReleaseLag fires
     interval: 30s
     input_series:
