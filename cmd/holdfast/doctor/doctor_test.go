@@ -91,6 +91,7 @@ var problems = []struct {
 	{"fsync", Fail, "dmesg", func(f *facts) { f.fsync.err = syscall.EIO }},
 
 	{"open files", Fail, "LimitNOFILE=65536", func(f *facts) { f.system.openFiles = 4096 }},
+	{"open files", Fail, "LimitNOFILE=65536", func(f *facts) { f.system.openFiles, f.cfg.WaitingRoom = 16384, "127.0.0.1:8083" }},
 	{"memory", Fail, "--max-body-memory", func(f *facts) { f.system.memory = 256 << 20 }},
 	{"memory", Warn, "--memory-limit 1717567488", func(f *facts) { f.system.memory, f.cfg.MemoryLimit = 2<<30, 2<<30 }},
 	{"processors", Warn, "CPUQuota", func(f *facts) { f.system.cpuQuota = 0.5 }},

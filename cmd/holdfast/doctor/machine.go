@@ -195,6 +195,9 @@ func (f *facts) checkOpenFiles() Check {
 	const otherFiles = 512 // database, snapshots, peers, audit log
 	have := f.system.openFiles
 	need := int64(f.cfg.MaxConns+f.cfg.MaxAdminConns) + f.cfg.WALHardBytes/f.cfg.WALSegmentBytes + otherFiles
+	if f.cfg.WaitingRoom != "" {
+		need += int64(f.cfg.MaxWaitingRoomConns)
+	}
 	switch {
 	case have == 0:
 		return skipped

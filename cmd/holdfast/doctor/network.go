@@ -34,6 +34,9 @@ type endpoint struct {
 // probePorts holds all listeners at once, so that it detects conflicts between them.
 func probePorts(ctx context.Context, cfg *node.Config) []endpoint {
 	ports := []endpoint{{flag: "--http", addr: cfg.HTTP}, {flag: "--admin", addr: cfg.Admin}, {flag: "--peer", addr: cfg.Peer}}
+	if cfg.WaitingRoom != "" {
+		ports = append(ports, endpoint{flag: "--waiting-room", addr: cfg.WaitingRoom})
+	}
 	for i := range ports {
 		l, err := new(net.ListenConfig).Listen(ctx, "tcp", ports[i].addr)
 		if ports[i].err = err; err == nil {
