@@ -196,6 +196,7 @@ func seedBodies(f *testing.F, add func(c badCase)) {
 func FuzzOrderBody(f *testing.F) {
 	seedBodies(f, func(c badCase) { f.Add([]byte(c.body)) })
 	f.Add([]byte(`{"\u0073ku":"\"\\\/ \u00e9\ud83d\ude00\b\f\n","user":"é😀","qty":12,"client_ref":"\ufffd"}`))
+	f.Add([]byte(`{"sku":"s","user":"u","ticket":"t\n"}`))
 	f.Add([]byte(` { "qty" : 1 , "user":"u" , "sku":"s" } `))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		want, v := refOrder(body)
@@ -240,6 +241,11 @@ func checkBatch(t *testing.T, body []byte) {
 var otherCalls = []struct{ name, body string }{
 	{"confirm", `{"payment_id":"p"}`}, {"cancel", `{"reason":"r"}`}, {"return", `{"qty":1,"restock":false}`},
 	{"create", `{"stock":5,"mode":"on_order","hold_ttl_ms":1,"limit_per_user":0,"max_qty":1,"opens_at":"2026-01-01T00:00:00.5+01:00","closes_at":null,"hot":true,"max_hold_ms":2,"late_payment_ms":1}`},
+	{"create", `{"stock":5,"queue":true,"limit_per_user":1,"think_ms":1000,"max_unpaid":2}`},
+	{"create", `{"stock":5,"queue":true,"think_ms":999}`},
+	{"create", `{"stock":5,"queue":true,"limit_per_user":1,"mode":"on_payment"}`},
+	{"patch", `{"queue":false,"think_ms":1,"max_unpaid":null}`},
+	{"patch", `{"queue":null,"think_ms":3600000,"max_unpaid":4294967297}`},
 	{"patch", `{"hold_ttl_ms":null,"opens_at":null,"closes_at":"2026-01-01T00:00:00Z","hot":null,"max_qty":2,"max_hold_ms":5,"late_payment_ms":0,"reason":"r"}`},
 	{"adjust", `{"delta":-9007199254740991,"reason":""}`}, {"freeze", `{}`},
 }

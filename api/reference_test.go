@@ -455,7 +455,7 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 		if spec.Queue && (spec.LimitPerUser == 0 || spec.Mode == stock.ModeOnPayment) {
 			queue = refInvalid("queue")
 		}
-		return first(refMissing(seen, "stock"), refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold, refThinkTime(&spec.ThinkMS), queue)
+		return first(refMissing(seen, "stock"), refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold, queue, refThinkTime(&spec.ThinkMS))
 	})
 	return spec, v
 }

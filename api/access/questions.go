@@ -26,7 +26,7 @@ func LoadQuestions(path string) ([]Question, error) {
 		return nil, fmt.Errorf("%w: %w", ErrQuestions, err)
 	}
 	var list []map[string]string
-	if yaml.Unmarshal(text, &list) != nil || len(list) == 0 { // The parser's error may quote an answer.
+	if yaml.Unmarshal(text, &list) != nil || len(list) == 0 { // The error may quote an answer.
 		return nil, fmt.Errorf("%w: %s: must be a YAML list of {question, answer}", ErrQuestions, path)
 	}
 	questions := make([]Question, len(list))

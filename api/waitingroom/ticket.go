@@ -100,7 +100,7 @@ func (m *mac) decode(text string) []byte {
 	return m.token[:n]
 }
 
-// Issue returns the user's ticket for the open cohort of q. A repeated call returns the same ticket.
+// Issue returns the user's ticket for the open cohort of q. It is the same for every call.
 func (s *Signer) Issue(sku, user string, q *stock.Queue) (stock.Ticket, string) {
 	t := stock.Ticket{Queue: q.ID}
 	t.Cohort, t.Draw = q.Open, stock.Draw(s.key, sku, q.ID, q.Open, user)
