@@ -22,7 +22,7 @@ import (
 // queueReply has the members of positions, orders and problems that the tests read.
 type queueReply struct{ Ticket, State, Code string }
 
-// callUntil repeats a call such as "GET host:port/path" until the reply has the given state or code.
+// callUntil repeats a call such as "GET host:port/path" until want is the state or the code.
 func callUntil(t testing.TB, want, call, body string, headers ...string) (reply queueReply) {
 	t.Helper()
 	method, target, _ := strings.Cut(call, " ")
