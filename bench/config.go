@@ -11,6 +11,7 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/target"
+	"holdfast/bench/visitors"
 	"holdfast/storage"
 )
 
@@ -34,6 +35,9 @@ type Config struct {
 	SKUs     int     // 0 means the scenario's default
 	Skew     float64 // Zipf exponent
 	Seed     uint64
+	// Buyers and Units are for the queue scenario.
+	Buyers int
+	Units  int64
 
 	Rate             float64 // orders per second; 0 selects a closed loop
 	Clients          int     // concurrent calls in a closed loop
@@ -45,13 +49,15 @@ type Config struct {
 	Progress   *Progress // optional
 
 	skipProbes bool // of the disk and the generator
+	// Tests shorten the queue scenario.
+	queueHoldTTL, queueThink time.Duration
 }
 
 // DefaultConfig returns the defaults of the flags.
 func DefaultConfig() Config {
 	return Config{
 		Target: InProcess, Options: target.Options{Nodes: 3, Sink: "sqlite"},
-		Scenario: hot, Skew: 1.1, Seed: 1,
+		Scenario: hot, Skew: 1.1, Seed: 1, Buyers: 100_000, Units: 1000,
 		Clients: 64, MaxOutstanding: 1024, Batch: 1, Warmup: 2 * time.Second, Duration: 10 * time.Second,
 	}
 }
@@ -93,6 +99,20 @@ func (c *Config) Check() error {
 		return invalidf("--scenario failover needs --nodes 3")
 	case c.Scenario == lifecycle && (kind == kindRedis || kind == kindPostgres):
 		return invalidf("--scenario lifecycle needs payments, which the %s target does not support", kind)
+	case c.Scenario == queue:
+		return c.checkQueue()
+	}
+	return nil
+}
+
+func (c *Config) checkQueue() error {
+	switch {
+	case c.kind() != InProcess:
+		return invalidf("--scenario queue needs --target in-process")
+	case c.Rate > 0 || c.Batch > 1 || c.SKUs > 1 || c.Via != "":
+		return invalidf("--scenario queue has no --rate, --batch, --skus or --via; its visitors determine the load")
+	case c.Units < 1 || int64(c.Buyers)/visitors.MinPerUnit < c.Units:
+		return invalidf("--units must be at least 1, and --buyers at least %d times --units", visitors.MinPerUnit)
 	}
 	return nil
 }

@@ -40,6 +40,11 @@ func (r *Result) Summary() (rows [][]string) {
 	if len(r.Reasons) > 0 {
 		add("reasons", "%s (including the warm-up)", formatReasons(r.Reasons))
 	}
+	if q := r.Queue; q != nil {
+		add("queue", "%s joined (%s/s), %s polls, %s active", commas(q.Joined), formatNumber(q.JoinsPerS),
+			commas(q.Polls), commas(q.Activated))
+		add("  stock", "90 %% taken after %.1f s, idle for at most %.1f s, %s units unsold", q.NinetyS, q.LongestIdleS, commas(q.Unsold))
+	}
 	for _, g := range r.Gaps {
 		add("leader lost", "at %.1f s; no order accepted for %.0f ms", g.AtS, g.GapMS)
 	}
@@ -64,6 +69,9 @@ func (r *Result) Summary() (rows [][]string) {
 }
 
 func (r *Result) loopText() string {
+	if r.Scenario == queue {
+		return "visitors poll and order through " + plural(r.Clients, "client")
+	}
 	if r.Rate > 0 {
 		return fmt.Sprintf("open loop: %s orders/s, at most %d calls in flight, latency from the scheduled start",
 			formatNumber(r.Rate), r.MaxOutstanding)

@@ -16,6 +16,7 @@ import (
 	"holdfast/bench/load"
 	"holdfast/bench/sale"
 	"holdfast/bench/target"
+	"holdfast/bench/visitors"
 )
 
 // Result is one measured run. Counts are orders, and rates exclude the warm-up. The JSON names are
@@ -76,7 +77,8 @@ type Result struct {
 	Findings    []string          `json:"findings,omitempty"`
 	Gaps        []Gap             `json:"gaps,omitempty"`
 	// FeedGaps is nil unless the nodes ran in this process; see target.InProcess.FeedGaps.
-	FeedGaps *int `json:"feed_gaps,omitempty"`
+	FeedGaps *int             `json:"feed_gaps,omitempty"`
+	Queue    *visitors.Report `json:"queue,omitempty"`
 }
 
 // Fsync is the duration of a durable 4 KiB write before the run, in milliseconds.

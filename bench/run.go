@@ -73,13 +73,20 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 	w := newWorkload(cfg, t)
 	r.addTarget(t.About(), len(w.skus))
 	cfg.Progress.Printf("preparing %s", cfg.Scenario)
-	if err := w.createSKUs(ctx); err != nil {
-		return fmt.Errorf("create SKUs: %w", err)
-	}
+	var s scenario = w
+	if cfg.Scenario == queue {
+		if err := runQueue(ctx, w, r); err != nil {
+			return fmt.Errorf("run %s: %w", queue, err)
+		}
+	} else {
+		if err := w.createSKUs(ctx); err != nil {
+			return fmt.Errorf("create SKUs: %w", err)
+		}
 
-	cfg.Progress.Printf("running, %s", r.loopText())
-	s := w.scenario()
-	r.addLoad(load.Run(ctx, cfg.load(), s.call))
+		cfg.Progress.Printf("running, %s", r.loopText())
+		s = w.scenario()
+		r.addLoad(load.Run(ctx, cfg.load(), s.call))
+	}
 
 	cfg.Progress.Printf("auditing")
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)

@@ -23,10 +23,11 @@ const (
 	lifecycle = "lifecycle" // orders are paid, cancelled, returned or left to expire
 	flash     = "flash"     // a burst of users who each order twice
 	failover  = "failover"  // hot, while the leader is killed repeatedly
+	queue     = "queue"     // visitors wait for their turn in a waiting room
 )
 
 // Scenarios lists the valid values of Config.Scenario.
-var Scenarios = []string{hot, soldout, zipf, lifecycle, flash, failover}
+var Scenarios = []string{hot, soldout, zipf, lifecycle, flash, failover, queue}
 
 // scenario is the behavior of the clients during a run.
 type scenario interface {

@@ -210,6 +210,14 @@ func (t *InProcess) FeedGaps() (gaps int) {
 	return gaps
 }
 
+// Addrs returns the addresses of the nodes.
+func (t *InProcess) Addrs() (addrs []node.Addrs) {
+	for i := range t.configs {
+		addrs = append(addrs, node.Addrs{HTTP: t.configs[i].HTTP, Admin: t.configs[i].Admin, Peer: t.configs[i].Peer})
+	}
+	return addrs
+}
+
 // leader returns nil while the partition has no leader.
 func (t *InProcess) leader(p stock.Partition) *node.Node {
 	for i := range t.nodes {

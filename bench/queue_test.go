@@ -1,0 +1,23 @@
+package bench
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+func TestQueueScenarioSellsEveryUnit(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.Scenario, cfg.Buyers, cfg.Units, cfg.Nodes, cfg.Clients = queue, 200, 10, 1, 4
+	cfg.Dir, cfg.SegmentBytes, cfg.skipProbes = t.TempDir(), 1<<20, true
+	cfg.queueHoldTTL, cfg.queueThink = time.Second, time.Millisecond
+	r, err := Run(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The second threshold depends on the machine's speed.
+	if q := r.Queue; !r.Audit.Passed() || !r.Thresholds[0].Passed || q.Joined != 200 || q.NinetyS == 0 || r.Stored < cfg.Units {
+		t.Errorf("%+v, %+v", r, q)
+	}
+	mustContain(t, fmt.Sprint(r.Summary()), "200 joined", "0 units unsold")
+}
