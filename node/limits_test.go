@@ -15,12 +15,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/golang-jwt/jwt/v5"
+
 	"holdfast/api/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
 )
 
 var limitsWithin = flag.Duration("limits-within", 0, "time in which a limit must take effect; 0 only logs the time")
+
+const limitsIdentityKey = "hf_this-key-signs-the-identity-tokens-of-the-test"
 
 // limitedFleet is three nodes with one SKU that does not sell out.
 type limitedFleet struct {
@@ -30,9 +34,17 @@ type limitedFleet struct {
 }
 
 func newLimitedFleet(t *testing.T) *limitedFleet {
-	f := &limitedFleet{fleet: fleetOf(t, 3, nil), clients: make(map[string]*client.Client)}
+	f := &limitedFleet{fleet: fleetOf(t, 3, withWaitingRoom(t, limitsIdentityKey)), clients: make(map[string]*client.Client)}
 	for _, n := range f.running() {
-		f.clients[n.cfg.NodeID] = n.client(t)
+		addrs := n.Addrs()
+		c, err := client.New(client.Config{
+			Addr: addrs.HTTP, AdminAddr: addrs.Admin, APIKey: "shop", Timeout: requestTimeout, DisableGrouping: true,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(c.Close)
+		f.clients[n.cfg.NodeID] = c
 	}
 	if _, err := acrossElections(t, func() (client.SKU, error) {
 		return f.clients["n1"].CreateSKU(t.Context(), client.SKUSpec{SKU: "shoe", Stock: 1 << 30})
@@ -111,6 +123,16 @@ func (f *limitedFleet) pay(ctx context.Context, node string) error {
 	return err
 }
 
+// joinWithOldToken joins until the response has the given code.
+func (f *limitedFleet) joinWithOldToken(node, code string) {
+	claims := jwt.MapClaims{"sub": "ann", "iat": time.Now().Add(-2 * time.Minute).Unix()}
+	token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte(limitsIdentityKey))
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	callUntil(f.t, code, "POST "+f.node(node).Addrs().WaitingRoom+"/v1/queues/shoe/tickets", `{"identity_token":"`+token+`"}`)
+}
+
 func hasBound(bound string) func(*client.Problem) bool {
 	return func(p *client.Problem) bool { return p.Bound == bound }
 }
@@ -131,6 +153,12 @@ func TestLimits(t *testing.T) {
 	f.patch("n3", meta.LimitsPatch{Burst: one, RejectRPS: new(int64(0))})
 	f.expect("limited_rps", meta.LimitsPatch{LimitedRPS: new(int64(0))}, f.lastOfBatch)
 	f.expect("payment_rps", meta.LimitsPatch{PaymentRPS: one}, f.rejects(f.pay, hasBound("payment_rps")))
+
+	f.joinWithOldToken("n1", "invalid_value") // The token is accepted, but the SKU has no queue.
+	f.expect("identity_ttl_ms", meta.LimitsPatch{IdentityTTLMS: new(int64(1000))}, func(node string) error {
+		f.joinWithOldToken(node, "identity_invalid")
+		return nil
+	})
 
 	gateway := newPushgateway(t)
 	f.expect("report_url", meta.LimitsPatch{ReportURL: &gateway.URL, ReportMS: new(int64(3_600_000))}, gateway.received(1))
@@ -199,7 +227,7 @@ func TestLimitsAndTicketKeySurviveConcurrentChangesAndRestart(t *testing.T) {
 		return key != meta.TicketKey{}
 	})
 	f.stop("n1")
-	f.clients["n1"] = f.start("n1").client(t)
+	f.start("n1")
 	for node, c := range f.clients {
 		waittest.UntilNil(t, node+" has all changes", func() error {
 			if got, err := c.Limits(t.Context()); got != want || f.node(node).members.Table().TicketKey != key {
