@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
@@ -36,7 +37,7 @@ func TestScripts(t *testing.T) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits": exits, "makelog": makeLog, "goldenlog": goldenLog, "flip": flip, "tear": tear,
 			"deafserver": deafServer, "shutport": shutPort, "node": runNode, "orderid": orderID, "isjson": isJSON,
-			"fakecluster": fakeCluster, "wasasked": wasAsked, "nothingin": nothingIn,
+			"fakecluster": fakeCluster, "wasasked": wasAsked, "nothingin": nothingIn, "ticket": awaitTicket,
 		},
 		Setup: func(e *testscript.Env) error {
 			e.Values[runningKey{}] = &running{}
@@ -169,6 +170,21 @@ func orderID(ts *testscript.TestScript, _ bool, args []string) {
 	var o client.Order
 	ts.Check(json.Unmarshal([]byte(ts.ReadFile(args[0])), &o))
 	ts.Setenv("ORDER", o.ID)
+}
+
+// ticket SKU USER STATE joins a queue until the ticket has that state, and sets TICKET.
+func awaitTicket(ts *testscript.TestScript, _ bool, args []string) {
+	var joined client.Joined
+	for deadline := time.Now().Add(waittest.Patience); joined.State != args[2]; {
+		err := ts.Exec("holdfast", "queue", "join", args[0], "--user", args[1], "-o", "json")
+		if err == nil {
+			ts.Check(json.Unmarshal([]byte(ts.ReadFile("stdout")), &joined))
+		}
+		if time.Now().After(deadline) {
+			ts.Fatalf("the ticket is %q: %v", joined.State, err)
+		}
+	}
+	ts.Setenv("TICKET", joined.Ticket)
 }
 
 // running holds a script's node and fake cluster.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/bench/visitors"
 	"holdfast/cmd/holdfast/demo"
 )
 
@@ -19,7 +20,7 @@ func (a *app) demoCommand() *cobra.Command {
 	cfg := demo.Config{Log: a.Err, Columns: columns(a.Err)}
 	cmd := &cobra.Command{
 		Use: "demo", Short: "Run a sale on three nodes, kill the leader, and verify the result", Args: exactly(),
-		Example: "  holdfast demo",
+		Example: "  holdfast demo\n  holdfast demo --queue --buyers 100000",
 		Long: `Start a temporary cluster and sell 1,000 units to 20,000 buyers over HTTP. Buyers double-click,
 cancel and abandon their holds. Midway, the leader is killed with SIGKILL and later restarted.
 
@@ -30,7 +31,7 @@ On a terminal, the demo prints the addresses of a shop page and of the web conso
 sale on Enter or after 20 seconds. Holds then last 15 seconds by default, and the cluster keeps
 serving until Ctrl-C.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if isTerminal(a.Out) && isTerminal(a.In) {
+			if isTerminal(a.Out) && isTerminal(a.In) && !cfg.Queue {
 				cfg.Browser = a.browserDemo()
 				if !cmd.Flags().Changed("hold-ttl") {
 					cfg.HoldTTL = browserHoldTTL
@@ -46,6 +47,7 @@ serving until Ctrl-C.`,
 	f.IntVar(&cfg.Callers, "callers", 64, "number of concurrent orders")
 	f.DurationVar(&cfg.HoldTTL, "hold-ttl", 2*time.Second, "time until an unpaid order expires")
 	f.Uint64Var(&cfg.Seed, "seed", 1, "random seed for the buyers' behavior")
+	f.BoolVar(&cfg.Queue, "queue", false, "send the buyers through a waiting room; there is no shop page")
 	f.BoolVar(&cfg.Verbose, "verbose", false, "show the nodes' logs")
 	return cmd
 }
@@ -58,6 +60,8 @@ func (a *app) demo(ctx context.Context, cfg demo.Config) (err error) {
 		return usagef("--hold-ttl must be at least 1ms")
 	case cfg.Units < 1 || cfg.Callers < 1 || int64(cfg.Buyers) < 3*cfg.Units:
 		return usagef("--units and --callers must be at least 1, and --buyers at least three times --units")
+	case cfg.Queue && int64(cfg.Buyers) < visitors.MinPerUnit*cfg.Units:
+		return usagef("with --queue, --buyers must be at least %d times --units", visitors.MinPerUnit)
 	}
 	if cfg.Program, err = os.Executable(); err != nil {
 		return err

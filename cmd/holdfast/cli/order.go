@@ -51,6 +51,7 @@ Without --key, a new key is generated and printed before the request is sent.`,
 	f.StringVar(&order.User, "user", "", "user ID of the buyer (required)")
 	f.Int64Var(&order.Qty, "qty", 1, "number of units")
 	f.StringVar(&order.ClientRef, "client-ref", "", "your own reference, stored with the order")
+	f.StringVar(&order.Ticket, "ticket", "", "queue ticket of the user, for a SKU with a queue")
 	ttl := f.Duration("hold-ttl", 0, "time until this order expires (default: the SKU's)")
 	keyFlag := f.String("key", "", "idempotency key (default: generated)")
 	retry := f.Bool("retry", false, "retry with the same key until the outcome is known or --timeout expires")

@@ -37,8 +37,8 @@ func (a *app) skuCommand() *cobra.Command {
 // skuFlags are the flags shared by sku create and sku update.
 type skuFlags struct {
 	client.SKUSpec
-	ttl, maxHold, latePayment time.Duration
-	opens, closes             string
+	ttl, maxHold, latePayment, think time.Duration
+	opens, closes                    string
 }
 
 // register uses the current values as defaults.
@@ -51,6 +51,9 @@ func (s *skuFlags) register(f *pflag.FlagSet) {
 	f.StringVar(&s.opens, "opens-at", "", "start of the sale, RFC 3339")
 	f.StringVar(&s.closes, "closes-at", "", "end of the sale, RFC 3339")
 	f.BoolVar(&s.Hot, "hot", false, "run the SKU in a dedicated actor, for high demand")
+	f.BoolVar(&s.Queue, "queue", false, "require an active queue ticket for orders; needs --limit-per-user")
+	f.DurationVar(&s.think, "think", 0, "minimum time to join the queue from a browser, at least 1s (0: none)")
+	f.Int64Var(&s.MaxUnpaid, "max-unpaid", 0, "maximum unpaid orders per user (0: no limit)")
 }
 
 // parse converts the time flags into the fields of SKUSpec.
@@ -62,6 +65,9 @@ func (s *skuFlags) parse(f *pflag.FlagSet) (err error) {
 		return err
 	}
 	if s.LatePaymentMS, err = optionalMilliseconds("late-payment", s.latePayment); err != nil {
+		return err
+	}
+	if s.ThinkMS, err = optionalMilliseconds("think", s.think); err != nil {
 		return err
 	}
 	if s.OpensAt, err = optionalTime("opens-at", s.opens); err != nil {
@@ -144,6 +150,9 @@ func (a *app) updateCommand(r *remote) *cobra.Command {
 			LimitPerUser:  ifChanged(f, "limit-per-user", s.LimitPerUser),
 			MaxQty:        ifChanged(f, "max-qty", s.MaxQty),
 			Hot:           ifChanged(f, "hot", s.Hot),
+			Queue:         ifChanged(f, "queue", s.Queue),
+			ThinkMS:       ifChanged(f, "think", s.ThinkMS),
+			MaxUnpaid:     ifChanged(f, "max-unpaid", s.MaxUnpaid),
 			OpensAt:       s.OpensAt,
 			ClosesAt:      s.ClosesAt,
 			ClearOpensAt:  f.Changed("opens-at") && s.opens == "",
@@ -246,5 +255,11 @@ func (a *app) printSKU(s client.SKU, err error) error {
 	if err != nil {
 		return err
 	}
-	return a.print(newSKUJSON(s), skuTable(s))
+	tables := []table{skuTable(s)}
+	if s.Queue || s.ThinkMS > 0 || s.MaxUnpaid > 0 {
+		t := newTable("QUEUE", "THINK", "MAX UNPAID")
+		t.add(s.Queue, fromMS(s.ThinkMS), s.MaxUnpaid)
+		tables = append(tables, t)
+	}
+	return a.print(newSKUJSON(s), tables...)
 }

@@ -10,6 +10,7 @@ import (
 
 	"holdfast/api/client"
 	"holdfast/bench/sale"
+	"holdfast/bench/visitors"
 )
 
 // Counts summarizes what the buyers did.
@@ -30,6 +31,7 @@ type Counts struct {
 
 type buyer struct {
 	name         string
+	ticket       string // empty without a queue
 	visits       int
 	hadHold      bool          // an expired hold may count toward the limit until it is released
 	doubleClicks bool          // sends each order twice, concurrently
@@ -41,7 +43,7 @@ type buyer struct {
 
 func newBuyer(cfg *Config, n int) buyer {
 	r := rand.New(rand.NewPCG(cfg.Seed, uint64(n)))
-	b := buyer{name: fmt.Sprintf("buyer-%05d", n), doubleClicks: r.IntN(10) == 0, greedy: r.IntN(10) == 0}
+	b := buyer{name: visitors.User(n), doubleClicks: r.IntN(10) == 0, greedy: r.IntN(10) == 0}
 	b.think = time.Duration(r.Int64N(int64(min(cfg.HoldTTL/3, time.Second))))
 	switch percent := r.IntN(100); {
 	case percent < 40:
@@ -130,7 +132,7 @@ func (c *crowd) admit(ctx context.Context, n int) int {
 	return len(buyers)
 }
 
-func (c *crowd) visit(ctx context.Context, b buyer) {
+func (c *crowd) visit(ctx context.Context, b buyer) (accepted bool) {
 	if b.visits++; b.visits == 1 {
 		c.count(&c.counts.Buyers)
 	}
@@ -138,9 +140,9 @@ func (c *crowd) visit(ctx context.Context, b buyer) {
 	var second sale.Reply
 	var click sync.WaitGroup
 	if b.doubleClicks {
-		click.Go(func() { second = c.place(ctx, o) })
+		click.Go(func() { second = c.place(ctx, o, b.ticket) })
 	}
-	reply := c.place(ctx, o)
+	reply := c.place(ctx, o, b.ticket)
 	click.Wait()
 	if b.doubleClicks {
 		// One click may be refused just before the other is accepted (R4). Record them in that
@@ -157,13 +159,14 @@ func (c *crowd) visit(ctx context.Context, b buyer) {
 	}
 	if reply.Status == sale.Accepted {
 		c.holders.Go(func() { c.checkOut(ctx, b, o, reply.ID) })
-	} else {
+	} else if !c.cfg.Queue { // A waiting room's visitors return by themselves.
 		c.wait(b)
 	}
+	return reply.Status == sale.Accepted
 }
 
-func (c *crowd) place(ctx context.Context, o sale.Order) sale.Reply {
-	p, err := c.client.PlaceOrder(ctx, o.Key, client.NewOrder{SKU: sku, User: o.User})
+func (c *crowd) place(ctx context.Context, o sale.Order, ticket string) sale.Reply {
+	p, err := c.client.PlaceOrder(ctx, o.Key, client.NewOrder{SKU: sku, User: o.User, Ticket: ticket})
 	switch code := client.CodeOf(err); {
 	case err == nil && p.User == o.User && p.SKU == sku && p.Qty == o.Qty:
 		return sale.Reply{Status: sale.Accepted, ID: p.ID}
@@ -171,6 +174,7 @@ func (c *crowd) place(ctx context.Context, o sale.Order) sale.Reply {
 		c.count(&c.counts.OverLimit)
 		fallthrough
 	case code == "sold_out", code == "sold_out_pending", code == "insufficient_stock",
+		c.cfg.Queue && code == "rate_limited",                         // a double click
 		c.cfg.Browser != nil && (code == "frozen" || code == "ended"): // by a visitor
 		c.count(&c.counts.Refused)
 		return sale.Reply{Status: sale.Refused, Reason: code}
@@ -197,7 +201,7 @@ func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) 
 		// This is accepted only if the first hold has already expired.
 		extra := o
 		extra.Key += "-extra"
-		c.record(extra, c.place(ctx, extra))
+		c.record(extra, c.place(ctx, extra, b.ticket))
 	}
 	sleep(ctx, b.think)
 	for i, step := range b.steps {

@@ -6,6 +6,7 @@
 // each node's log replayed from disk, SQLite database and change feed.
 //
 // With Config.Browser, the sale runs at human speed (browser.go) and has a shop page (shop.go).
+// With Config.Queue, the buyers pass through a waiting room (queue.go).
 //
 // Every step waits for an event instead of a fixed time, so a slow machine only takes longer.
 package demo
@@ -21,6 +22,7 @@ import (
 	"time"
 
 	"holdfast/api/client"
+	"holdfast/bench/visitors"
 )
 
 const (
@@ -45,16 +47,18 @@ type Config struct {
 	Log     io.Writer // progress
 	Columns int       // terminal width of Log, or 0
 	Verbose bool      // copy the nodes' logs to Log
+	Queue   bool      // excludes Browser
 	Browser *Browser  // may be nil
 }
 
 // Result is the outcome of a demo.
 type Result struct {
-	Pass     bool     `json:"pass"`
-	Rows     []Row    `json:"checks"`
-	Findings []string `json:"faults,omitempty"`
-	Nodes    int      `json:"nodes"`
-	Counts   Counts   `json:"tally"`
+	Pass     bool             `json:"pass"`
+	Rows     []Row            `json:"checks"`
+	Findings []string         `json:"faults,omitempty"`
+	Nodes    int              `json:"nodes"`
+	Counts   Counts           `json:"tally"`
+	Queue    *visitors.Report `json:"queue,omitempty"`
 
 	Retried int64 `json:"asked_again"` // requests resent after a lost response
 	// unknown outcomes not caused by a connection to the killed node
@@ -182,8 +186,10 @@ func (d *Demo) sell(ctx context.Context) (last client.SKU, err error) {
 	cfg := &d.cfg
 	spec := client.SKUSpec{SKU: sku, Stock: cfg.Units, HoldTTLMS: cfg.HoldTTL.Milliseconds(), LimitPerUser: limitPerUser, Hot: true}
 	spec.LatePaymentMS = timeLimit.Milliseconds()
-	if _, err := d.client.CreateSKU(ctx, spec); err != nil {
-		return last, fmt.Errorf("create the SKU: %w", err)
+	if !cfg.Queue { // The visitors create a SKU with a queue.
+		if _, err := d.client.CreateSKU(ctx, spec); err != nil {
+			return last, fmt.Errorf("create the SKU: %w", err)
+		}
 	}
 	d.console.printf("selling %s units to %s buyers, one each; unpaid holds expire after %s",
 		number(cfg.Units), number(int64(cfg.Buyers)), cfg.HoldTTL)
@@ -207,12 +213,15 @@ func (d *Demo) sell(ctx context.Context) (last client.SKU, err error) {
 			d.cluster.abortOn(d.restart(ctx, leader, killedAt))
 		})
 	}
-	defer d.console.follow(d.crowd.status)()
+	run, status := d.crowd.run, d.crowd.status
 	if d.shop != nil {
-		last, err = d.shop.runSale(ctx)
-	} else {
-		last, err = d.crowd.run(ctx)
+		run = d.shop.runSale
+	} else if cfg.Queue {
+		q := newQueueCrowd(d.crowd, spec)
+		run, status, d.Queue = q.run, q.status, &q.report
 	}
+	defer d.console.follow(status)()
+	last, err = run(ctx)
 	failover.Wait()
 
 	d.Counts, d.GapMS = d.crowd.counts, longestGap(d.crowd.acceptedAt, killedAt).Milliseconds()

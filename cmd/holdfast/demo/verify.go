@@ -84,6 +84,9 @@ func (r *Result) verify(e *evidence) error {
 				r.GapMS > 0 && r.Successor != "" && r.Successor != r.Killed),
 			r.hashRow(e))
 	}
+	if r.Queue != nil {
+		r.Rows = append(r.Rows, queueRows(r.Queue)...)
+	}
 	r.Pass = !slices.ContainsFunc(r.Rows, func(row Row) bool { return !row.Pass })
 	return nil
 }

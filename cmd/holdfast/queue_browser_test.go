@@ -1,0 +1,124 @@
+package main
+
+import (
+	"crypto/rand"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp/kb"
+	"github.com/golang-jwt/jwt/v5"
+
+	"holdfast/api/access"
+	"holdfast/api/client"
+	"holdfast/cmd/holdfast/child"
+	"holdfast/internal/longtest"
+	"holdfast/internal/waittest"
+)
+
+// queueShop is a node with a waiting room, and the shop's checkout.
+type queueShop struct {
+	node         *child.Node
+	restart      func()
+	client       *client.Client
+	page         string
+	checkoutHost string
+	identityKey  string
+	tickets      chan string // that the checkout received
+}
+
+func newQueueShop(t *testing.T) *queueShop {
+	s := &queueShop{identityKey: "hf_" + rand.Text() + rand.Text(), tickets: make(chan string, 1)}
+	must := func(err error) {
+		if t.Helper(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	checkout := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.PostFormValue("sku") == "sneaker" {
+			s.tickets <- r.PostFormValue("ticket")
+		}
+	}))
+	t.Cleanup(checkout.Close)
+	s.checkoutHost = checkout.Listener.Addr().String()
+	dir, data, adminKey := t.TempDir(), t.TempDir(), "hf_"+rand.Text()
+	admin, err := access.Entry(access.Caller{Name: "ops", Role: access.RoleAdmin}, adminKey)
+	must(err)
+	identity, err := access.Entry(access.Caller{Name: "shop", Role: access.RoleIdentity}, s.identityKey)
+	must(err)
+	keys, questions := filepath.Join(dir, "keys.yaml"), filepath.Join(dir, "questions.yaml")
+	must(os.WriteFile(keys, []byte(admin+"\n"+identity+"\n"), 0o600))
+	must(os.WriteFile(questions, []byte("- question: What colour is snow?\n  answer: white\n"), 0o600))
+	addrs, err := child.FreeAddrs(3)
+	must(err)
+	s.restart = func() {
+		s.node = launch(t, data, "--http", addrs[0], "--admin", addrs[1], "--waiting-room", addrs[2],
+			"--api-keys", keys, "--questions", questions, "--checkout-url", checkout.URL+"/checkout")
+	}
+	s.restart()
+	c, err := client.New(client.Config{Addr: addrs[0], AdminAddr: addrs[1], APIKey: adminKey})
+	must(err)
+	t.Cleanup(c.Close)
+	s.client, s.page = c.Retrying(client.RetryPolicy{}), "http://"+addrs[2]+"/queue/sneaker"
+	_, err = s.client.CreateSKU(waittest.Context(t), client.SKUSpec{
+		SKU: "sneaker", Stock: 1, LimitPerUser: 1, Queue: true, ThinkMS: 1000, OpensAt: new(time.Now().Add(time.Hour).Truncate(time.Second)),
+	})
+	must(err)
+	return s
+}
+
+func (s *queueShop) signIn(b *browser, user string) {
+	claims := jwt.MapClaims{"sub": user, "iat": time.Now().Unix()}
+	token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte(s.identityKey))
+	b.must(err)
+	b.eval("document.cookie = 'holdfast_identity=%s; path=/queue'", token)
+	b.open(s.page)
+}
+
+// shortenPauses makes the page poll each second. It keeps the module's request timeout.
+const shortenPauses = `{
+	const later = setTimeout;
+	window.setTimeout = (f, ms) => later(f, ms === 10000 ? ms : Math.min(ms, 1000));
+}`
+
+// A user answers the question, keeps the ticket across a reload and a crash, and buys with it.
+func TestQueuePageReachesCheckout(t *testing.T) {
+	longtest.Skip(t, needsBrowser)
+	t.Parallel()
+	axe, b, s := axeSource(t), newBrowser(t), newQueueShop(t)
+	b.preload(shortenPauses)
+	b.open(s.page)
+	b.await("h1", "Please sign in")
+	s.signIn(b, "ada")
+	b.await("#prompt", "What colour is snow?")
+	b.typeInto("#answer", "green"+kb.Enter)
+	b.await("h1", "Please try again")
+	b.checkAccessible(axe, "question")
+	b.typeInto("#answer", "white"+kb.Enter)
+	b.await("#caption", "until the opening")
+	b.checkAccessible(axe, "countdown")
+	const storedTicket = "JSON.parse(localStorage['holdfast-ticket:sneaker']).ticket"
+	ticket := b.eval(storedTicket)
+
+	s.signIn(b, "bob")
+	b.await("h1", "One question first") // Another user does not get Ada's ticket.
+	s.signIn(b, "ada")
+	b.await("h1", "The sale opens soon")
+
+	s.node.Kill()
+	b.await("#notice", "Reconnecting")
+	s.restart()
+	b.mu.Lock()
+	b.hosts = append(b.hosts, s.checkoutHost)
+	b.mu.Unlock()
+	_, err := s.client.UpdateSKU(waittest.Context(t), "sneaker", client.SKUPatch{ClearOpensAt: true})
+	b.must(err)
+	if got := waittest.Receive(t, "the checkout gets a ticket", s.tickets); got != ticket {
+		t.Errorf("ticket %q, want %q", got, ticket)
+	}
+	_, err = s.client.PlaceOrder(waittest.Context(t), "cart", client.NewOrder{SKU: "sneaker", User: "ada", Ticket: ticket})
+	b.must(err)
+}
