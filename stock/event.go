@@ -155,7 +155,7 @@ type eventReader struct {
 }
 
 func (r *eventReader) event(e *Event) {
-	e.Type = EventType(r.number())
+	e.Type = EventType(r.byte())
 	e.Available, e.Held, e.Sold = r.number(), r.number(), r.number()
 	e.Stock = e.Available + e.Held + e.Sold
 	switch {
@@ -170,7 +170,7 @@ func (r *eventReader) event(e *Event) {
 		}
 		if spec := r.text(); spec != "" {
 			e.Spec = new(Spec)
-			r.failed = msgpack.Unmarshal([]byte(spec), e.Spec) != nil
+			r.failed = r.failed || msgpack.Unmarshal([]byte(spec), e.Spec) != nil
 		}
 	}
 }
@@ -179,28 +179,37 @@ func (r *eventReader) order(e *Event) {
 	e.Order = OrderID{Epoch: uint16(r.number()), Partition: PartitionOf(e.SKU), SKU: e.Number, Counter: uint64(r.number())}
 	e.Qty, e.Restocked, e.ExpiresAt = r.number(), r.number(), Time(r.number())
 	e.Late = e.Type == EventConfirmed && e.ExpiresAt != 0 && e.Time >= e.ExpiresAt
-	if reason := RefundReason(r.number()); reason != 0 {
+	if reason := RefundReason(r.byte()); reason != 0 {
 		e.Reason = reason.String()
 	}
-	e.User, e.ClientRef, e.Key, e.PaymentID = r.text(), r.text(), r.text(), r.text()
+	e.User, e.Key, e.ClientRef, e.PaymentID = r.text(), r.text(), r.text(), r.text()
 }
 
-func (r *eventReader) number() int64 {
-	v, n := binary.Uvarint([]byte(r.rest[:min(len(r.rest), binary.MaxVarintLen64)]))
-	if n <= 0 {
-		r.failed = true
-		return 0
-	}
-	r.rest = r.rest[n:]
-	return int64(v)
-}
-
-func (r *eventReader) text() (s string) {
-	n := r.number()
-	if uint64(n) > uint64(len(r.rest)) {
+func (r *eventReader) take(n uint64) (s string) {
+	if n > uint64(len(r.rest)) {
 		r.failed = true
 		return ""
 	}
 	s, r.rest = r.rest[:n], r.rest[n:]
 	return s
+}
+
+func (r *eventReader) byte() (b byte) {
+	if s := r.take(1); s != "" {
+		b = s[0]
+	}
+	return b
+}
+
+func (r *eventReader) number() int64 {
+	var b [8]byte
+	copy(b[:], r.take(uint64(r.byte())))
+	return int64(binary.LittleEndian.Uint64(b[:]))
+}
+
+func (r *eventReader) text() string {
+	size, n := binary.Uvarint([]byte(r.rest[:min(len(r.rest), binary.MaxVarintLen16)]))
+	r.take(uint64(max(n, 1)))
+	r.failed = r.failed || n <= 0
+	return r.take(size)
 }

@@ -215,7 +215,7 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	l.addUsed(r.user, c.Qty)
 	l.journal.transitions.Accepted++
 	counter := l.add(&r)
-	l.recordAccepted(counter, &r)
+	l.recordAccepted(c, counter, &r)
 	if r.pending() {
 		l.due.push(queueEntry{r.expires, counter})
 	}

@@ -4,6 +4,7 @@ package stock
 
 import (
 	"encoding/binary"
+	"math/bits"
 	"strings"
 )
 
@@ -13,10 +14,11 @@ import (
 //	run          size and SKU number (uint32, little-endian), epoch, name, events
 //	event        type, available, held, sold, and then by type:
 //	  order.*    epoch, counter, qty, restocked, deadline, refund reason,
-//	  payment.*  user, client ref, key, payment ID
+//	  payment.*  user, key, client ref, payment ID
 //	  sku.*      delta, reason, changed fields, spec in msgpack
 //
-// Numbers are uvarints. A text is its length and its bytes.
+// A number is a count of bytes and then these bytes, little-endian; unlike a varint, that takes no
+// loop. A text is its length as a uvarint and its bytes. Type and refund reason are single bytes.
 type eventBuffer struct {
 	data []byte
 	// The last run starts at data[run] and has this SKU number and epoch. Without a run, number is 0.
@@ -94,18 +96,23 @@ func (e *eventBuffer) close(l *Ledger, b []byte) {
 }
 
 func appendNumber[T ~int64 | ~uint64 | ~uint16](b []byte, v T) []byte {
-	return binary.AppendUvarint(b, uint64(v))
+	n := (bits.Len64(uint64(v)) + 7) / 8
+	return binary.LittleEndian.AppendUint64(append(b, byte(n)), uint64(v))[:len(b)+1+n]
 }
 
 func appendText[T string | []byte](b []byte, s T) []byte {
+	if len(s) == 0 {
+		return append(b, 0)
+	}
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
 // orderChange is the part of an order's event that its row does not determine.
 type orderChange struct {
 	qty, restocked int64
-	key            []byte
-	reason         RefundReason
+	// placed is set for the first event of an order.
+	placed *Place
+	reason RefundReason
 }
 
 // recordOrder creates an event after an order and the balances have changed.
@@ -114,19 +121,23 @@ func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange)
 	if e == nil {
 		return
 	}
-	var user []byte
-	if r.state != 0 {
-		user = l.users.get(uint64(r.user)).name
-	}
 	b := appendNumber(appendNumber(e.open(l, t), r.epoch), counter)
 	b = append(appendNumber(appendNumber(appendNumber(b, c.qty), c.restocked), r.expires), byte(c.reason))
-	e.close(l, appendText(appendText(appendText(appendText(b, user), r.clientRef), c.key), r.paymentID))
+	switch {
+	case c.placed != nil:
+		b = appendText(appendText(b, c.placed.User), c.placed.Key)
+	case r.state != 0:
+		b = appendText(appendText(b, l.users.get(uint64(r.user)).name), "")
+	default:
+		b = appendText(appendText(b, ""), "")
+	}
+	e.close(l, appendText(appendText(b, r.clientRef), r.paymentID))
 }
 
 var firstEvents = [...]EventType{StateOpen: EventOpened, StateHeld: EventHeld, StateConfirmed: EventConfirmed}
 
-func (l *Ledger) recordAccepted(counter uint64, r *row) {
-	l.recordOrder(firstEvents[r.state], counter, r, orderChange{qty: r.qty, key: r.key})
+func (l *Ledger) recordAccepted(c *Place, counter uint64, r *row) {
+	l.recordOrder(firstEvents[r.state], counter, r, orderChange{qty: r.qty, placed: c})
 }
 
 // recordFreed creates the event of an unpaid order that gave up units.
