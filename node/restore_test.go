@@ -144,6 +144,36 @@ func TestASaleIsRestored(t *testing.T) {
 	adopts(t, newCfg, filepath.Join(cfg.DataDir, "orders.db"), len(all)-len(kept))
 }
 
+func TestQueueIsRestored(t *testing.T) {
+	t.Parallel()
+	old := open(t, config(t.TempDir()))
+	spec := client.SKUSpec{SKU: "shoe", Stock: 5, LimitPerUser: 2, Queue: true, MaxUnpaid: 1}
+	if _, err := old.client(t).CreateSKU(t.Context(), spec); err != nil {
+		t.Fatal(err)
+	}
+	var ticket stock.Ticket
+	waittest.Until(t, "the queue is served", func() bool {
+		q := old.gateway.Do(t.Context(), &stock.SyncQueue{SKU: "shoe"}).Queue
+		if q != nil {
+			ticket.Queue = q.ID
+		}
+		return q != nil && q.Active(ticket.QueuePosition)
+	})
+	place := func(n *Node, key string) stock.Code {
+		c := &stock.Place{Meta: stock.Meta{Key: key}, SKU: "shoe", User: "ann", Qty: 1, Ticket: &ticket}
+		return n.forwarder.Do(waittest.Context(t), c).Code
+	}
+	first := place(old, "1")
+	cfg, _ := restored(t, backedUp(t, old))
+	drain(t, old)
+	n := open(t, cfg)
+	defer drain(t, n)
+	// The ticket is checked before the unpaid orders.
+	if second := place(n, "2"); first != stock.OK || second != stock.TooManyUnpaid {
+		t.Errorf("%v before the backup, %v after the restore", first, second)
+	}
+}
+
 // keptOf compares a restored node with the acknowledged orders and returns the surviving orders.
 func keptOf(t *testing.T, n *Node, before, all map[string]string) map[string]bool {
 	t.Helper()

@@ -152,7 +152,7 @@ func TestQueueServesCohortsInOrder(t *testing.T) {
 	if s := r.serveUntil(10, opening-1); s.Open != 0 || s.Serving != (QueuePosition{}) || s.Status(early[0], opening-1, true).Ahead != -1 {
 		t.Fatalf("before the opening: %+v", s)
 	}
-	r.admission.Clear() // The log has the cohort's size, so a new leader does not activate everyone.
+	r.admission.Clear() // A new leader takes the size of the cohort from the log.
 	s := r.serve(opening)
 	if active := r.ledger.queue.Activated; s.Open != 1 || active != 200 {
 		t.Fatalf("%d tickets are active at the opening: %+v", active, s)
