@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/url"
 	"strconv"
 	"strings"
@@ -120,7 +121,11 @@ func (c *Client) Feed(ctx context.Context, q FeedQuery) (FeedPage, error) {
 		policy.AttemptTimeout += q.Wait
 		patient.retry = &policy
 	}
-	return do[FeedPage](ctx, &patient, c.admin.call("GET", "/v1/feed?"+query.Encode(), nil))
+	page, err := do[FeedPage](ctx, &patient, c.admin.call("GET", "/v1/feed?"+query.Encode(), nil))
+	if err == nil && page.NextCursor == "" { // An empty cursor would skip to the end of the feed.
+		err = &NoResponseError{Sent: true, Err: fmt.Errorf("%w: page without next_cursor", ErrNotHoldfast)}
+	}
+	return page, err
 }
 
 // Follow polls the change feed from q.Cursor, and calls apply for each page that moves the cursor.

@@ -21,6 +21,7 @@ func TestFollowResumesUntilTheCursorExpires(t *testing.T) {
 	}{
 		{"cursor=now&types=order%2Cstock", 200, `{"cursor":"a","next_cursor":"a"}`},
 		{"cursor=a&types=order%2Cstock&wait_ms=20000", 503, `{"code":"no_leader"}`},
+		{"cursor=a&types=order%2Cstock&wait_ms=20000", 200, `{}`},
 		{"cursor=a&types=order%2Cstock&wait_ms=20000", 200, `{"cursor":"a","next_cursor":"a"}`},
 		{"cursor=a&types=order%2Cstock&wait_ms=20000", 200, `{"cursor":"a","next_cursor":"b","events":[{"id":"1"}]}`},
 		{"cursor=b&types=order%2Cstock&wait_ms=20000", 410, `{"code":"cursor_expired"}`},
