@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
 # Compares the nodes' CPU time per order of two binaries, in alternating pairs:
 #
-#   [ONLY="single refusals"] [POLLERS=5] [NODES=1] [OLD_FLAGS="--feed-bytes 0"] bench/pairs.sh OLD NEW [PAIRS]
+#   [ONLY="single refusals"] [POLLERS=5] bench/pairs.sh OLD NEW [PAIRS]
+#   NODES=1 ONLY=single OLD_FLAGS="--feed-bytes 0" bench/pairs.sh ./holdfast ./holdfast
 #
-# It prints NEW/OLD for single orders, batches and refusals on three nodes, for the restart of one
+# It prints NEW/OLD for single orders, batches and refusals on NODES nodes, for the restart of one
 # node, and for a second of idling. OLD generates all load.
 # Needs curl, ports 9611 to 9633 and an otherwise idle machine.
 #
 # ONLY selects measurements; single is the scenario hot, and refusals is soldout. POLLERS is the
 # number of clients that poll /v1/watch during the sales of NEW, spread over the nodes. NODES is 1
-# or 3. OLD_FLAGS are added to the nodes of OLD, so that a binary can be compared with itself.
-# The script fails if a node's change feed has a gap after a sale.
+# or 3, the default. OLD_FLAGS are added to the nodes of OLD, so that a binary can be compared
+# with itself. The script fails if a node's change feed has a gap after a sale.
 set -euo pipefail
 (($# >= 2)) || { echo "usage: $0 OLD NEW [PAIRS]" >&2; exit 2; }
 declare -A binary=([old]=$1 [new]=$2)
