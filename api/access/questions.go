@@ -27,7 +27,7 @@ func LoadQuestions(path string) ([]Question, error) {
 	}
 	var list []map[string]string
 	if yaml.Unmarshal(text, &list) != nil || len(list) == 0 { // The error may quote an answer.
-		return nil, fmt.Errorf("%w: %s: must be a YAML list of {question, answer}", ErrQuestions, path)
+		return nil, fmt.Errorf(`%w: %s: must be a YAML list of {question: "...", answer: "..."}`, ErrQuestions, path)
 	}
 	questions := make([]Question, len(list))
 	for i, fields := range list {
