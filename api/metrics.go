@@ -89,7 +89,7 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64, queues *wai
 		panics:        f.counter("panics_total", "Requests whose handler panicked."),
 		suppressed:    f.counter("log_suppressed_total", "Request log records dropped (log-requests-rate)."),
 		inFlight:      f.gauge("in_flight", "Requests in flight."),
-		queuedBatches: f.gauge("waiting_batches", "Batches queued because half of max-pending is in use (max-batch-wait)."),
+		queuedBatches: f.gauge("waiting_batches", "Batches queued because a quarter of max-pending is in use (max-batch-wait)."),
 		draining:      f.gauge("draining", "1 while the node is shutting down and rejects new commands."),
 		certExpiry:    f.gauge("certificate_not_after_timestamp_seconds", "Expiry of the TLS certificate; 0 without TLS."),
 		overloaded:    map[string]prometheus.Counter{},

@@ -325,7 +325,8 @@ func (n *Node) startAPI() (err error) {
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,
 		MaxWaitingRoomConns: c.MaxWaitingRoomConns, MaxQueuePolls: c.MaxQueuePolls,
 		CheckoutURL: c.CheckoutURL, Questions: n.questions,
-		BatchQueueThreshold: max(1, c.MaxPending/2), MaxBatchWait: c.MaxBatchWait,
+		// Batches must start to wait well before one SKU has used up its half.
+		BatchQueueThreshold: max(1, c.MaxPending/4), MaxBatchWait: c.MaxBatchWait,
 		Build: c.Build, Logger: c.Logger, RequestLog: c.RequestLog, Registry: n.registry, Tracer: tracer,
 	})
 	if err != nil {
