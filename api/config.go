@@ -118,7 +118,7 @@ const (
 	DefaultMaxBatchBytes       = 8 << 20
 	DefaultMaxBatchItems       = 8192
 	DefaultMaxBodyMemoryBytes  = 256 << 20
-	DefaultBatchQueueThreshold = 32 << 10
+	DefaultBatchQueueThreshold = 16 << 10
 	DefaultMaxBatchWait        = time.Second
 	DefaultBodyTimeout         = 5 * time.Second
 	DefaultMaxConns            = 10_000
