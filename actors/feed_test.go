@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math"
 	"math/rand/v2"
+	"os"
 	"reflect"
 	"testing"
 	"testing/synctest"
@@ -58,13 +59,26 @@ func (n *node) sameFeedAsReplay(store *feed.Store, after uint64) (events int) {
 	return events
 }
 
+func (n *node) commitEntry(commands []stock.Command) {
+	n.t.Helper()
+	w := stock.NewProposalWriter(0)
+	w.Reset(stock.Header{Term: 1})
+	for _, c := range commands {
+		if err := w.Add(c); err != nil {
+			n.t.Fatal(err)
+		}
+	}
+	if err := n.log.commit(w.Seal(n.replica.clock.now())); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
 // commitRandom commits entries in which SKUs change actors between their orders.
 func (n *node) commitRandom(rng *rand.Rand, entries int) {
 	n.t.Helper()
 	skus := []string{"hat", "shoe", "sock"}
-	w := stock.NewProposalWriter(0)
 	for range entries {
-		w.Reset(stock.Header{Term: 1})
+		var commands []stock.Command
 		for range 1 + rng.IntN(20) {
 			sku, key := skus[rng.IntN(len(skus))], fmt.Sprint(rng.Uint64())
 			var c stock.Command = place(sku, key, key)
@@ -74,13 +88,9 @@ func (n *node) commitRandom(rng *rand.Rand, entries int) {
 			case 1, 2:
 				c = &stock.Update{Meta: stock.Meta{Key: key}, SKU: sku, Patch: stock.Patch{Hot: new(rng.IntN(2) == 0)}}
 			}
-			if err := w.Add(c); err != nil {
-				n.t.Fatal(err)
-			}
+			commands = append(commands, c)
 		}
-		if err := n.log.commit(w.Seal(n.replica.clock.now())); err != nil {
-			n.t.Fatal(err)
-		}
+		n.commitEntry(commands)
 		if rng.IntN(2) == 0 {
 			synctest.Wait() // completes the demotions
 		}
@@ -101,6 +111,31 @@ func TestFeedEventsAcrossPromotionAndDemotion(t *testing.T) {
 	})
 }
 
+// A SKU's actor lives only within one entry, and finishes while the shard actor still applies it.
+func TestFeedEventsAcrossShortPromotion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, withFeed := openFeed(t, t.TempDir())
+		n := start(t, withFeed)
+		defer n.close()
+		n.must(spec("hat", 100, false))
+		n.must(spec("shoe", 1e6, false))
+		for round := range 5 {
+			var commands []stock.Command
+			for _, hot := range []bool{true, false} {
+				key := fmt.Sprint(round, hot)
+				commands = append(commands, place("hat", "u", key),
+					&stock.Update{Meta: stock.Meta{Key: key}, SKU: "hat", Patch: stock.Patch{Hot: &hot}})
+			}
+			for i := range 2000 {
+				commands = append(commands, place("shoe", "u", fmt.Sprint(round, "-", i)))
+			}
+			n.commitEntry(commands)
+			advance(time.Second)
+		}
+		n.sameFeedAsReplay(store, 0)
+	})
+}
+
 // The feed is on disk when a snapshot is complete, because the log may then be truncated (R30).
 func TestFeedEventsAreSyncedBeforeASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -110,9 +145,13 @@ func TestFeedEventsAreSyncedBeforeASnapshot(t *testing.T) {
 		defer n.close()
 		n.commitRandom(rand.New(rand.NewPCG(3, 4)), 10)
 		n.snapshot()
-		store.Close() // drops the events in memory
-		reopened, _ := openFeed(t, dir)
+		crashed := t.TempDir()
+		if err := os.CopyFS(crashed, os.DirFS(dir)); err != nil {
+			t.Fatal(err)
+		}
+		reopened, _ := openFeed(t, crashed)
 		n.sameFeedAsReplay(reopened, 0)
+		store.Close()
 		if cut, err := n.replica.Snapshot(); err != nil {
 			t.Error(err)
 		} else if _, err := cut.WriteTo(t.Output()); !errors.Is(err, feed.ErrNoShard) {

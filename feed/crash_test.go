@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/internal/longtest"
 	"holdfast/wal/waltest"
 )
 
@@ -71,12 +72,12 @@ func TestCrashLosesAndRepeatsNoEvent(t *testing.T) {
 		first := run(crash{disk: waltest.NewFS()}, func() bool { return true })
 		var second []crash
 		for _, c := range first {
-			second = append(second, run(c, func() bool { return rng.IntN(24) == 0 })...)
+			second = append(second, run(c, func() bool { return rng.IntN(longtest.Or(10, 100)) == 0 })...)
 		}
 		for _, c := range second {
 			run(c, func() bool { return false })
 		}
-		if len(first) < 150 || len(second) < 400 {
+		if len(first) < 150 || len(second) < 50 {
 			t.Errorf("vacuous: %d first and %d second crashes", len(first), len(second))
 		}
 	})

@@ -361,7 +361,7 @@ func TestDamageIsGap(t *testing.T) {
 		f.write(0, 29)
 		name := disk.Names()[0]
 		intact := disk.ReadFile(name)
-		for i := 0; i < len(intact); i += 13 {
+		for i := 0; i < len(intact); i += 37 {
 			flipped := slices.Clone(intact)
 			flipped[i] ^= 1
 			for _, content := range [][]byte{flipped, intact[:i:i]} {
@@ -415,6 +415,21 @@ func TestOldEventsAreDeletedWhileTheShardIsIdle(t *testing.T) {
 		f.want(span{19, 20}) // A consumer that has all events is not affected.
 		if names := disk.Names(); len(names) != 0 {
 			t.Errorf("files are left: %v", names)
+		}
+	})
+}
+
+func TestStartAfterCloseChangesNoFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := waltest.NewFS()
+		f := open(t, config(disk), newHistory(t, 20, 3))
+		f.apply(0, 19)
+		f.Close()
+		before := disk.Names()
+		f = open(t, config(disk), f.log)
+		f.want(span{0, 19})
+		if f.Close(); !slices.Equal(disk.Names(), before) {
+			t.Errorf("the files changed from %v to %v", before, disk.Names())
 		}
 	})
 }

@@ -20,7 +20,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -210,18 +209,19 @@ func (s *Store) Remove(shard uint32) {
 	}
 }
 
-// Close stops the writers. It drops the events in memory, which the next replay creates again.
+// Close stops the writers and seals their segments, so the next start has nothing to recover.
 func (s *Store) Close() {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	s.closed = true
-	shards := slices.Collect(maps.Keys(s.writers))
-	s.mu.Unlock()
-	for _, shard := range shards {
-		s.stopWriter(shard)
+	var all sync.WaitGroup
+	for shard := range s.writers {
+		all.Go(func() { s.stopWriter(shard) })
 	}
+	s.mu.Unlock()
+	all.Wait()
 }
 
 func (s *Store) stopWriter(shard uint32) {

@@ -154,12 +154,8 @@ func (w *Writer) run() {
 			}
 			w.store.trim(0)
 		case <-w.stop:
-			for _, b := range w.take() {
-				w.release(b)
-			}
-			if w.file != nil {
-				w.report(w.file.Close())
-			}
+			w.flush()
+			w.rotate(w.active.last)
 			return
 		}
 	}
@@ -172,11 +168,6 @@ func (w *Writer) take() (pending []*batch) {
 	return pending
 }
 
-func (w *Writer) release(b *batch) {
-	w.store.pendingBytes.Add(-int64(len(b.frames)))
-	batches.Put(b)
-}
-
 // flush writes the pending batches and shows them to readers.
 func (w *Writer) flush() {
 	for _, b := range w.take() {
@@ -187,7 +178,8 @@ func (w *Writer) flush() {
 			w.rotate(b.after)
 		}
 		w.write(b.frames, b.last)
-		w.release(b)
+		w.store.pendingBytes.Add(-int64(len(b.frames)))
+		batches.Put(b)
 	}
 }
 

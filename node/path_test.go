@@ -175,9 +175,9 @@ func traceOrder(t *testing.T, hot bool) [][]callStack {
 	})
 }
 
-// counters is the package in which step 1 counts the outcome. The page mentions it below the steps,
-// because counting rarely allocates and is therefore usually invisible to the tracer.
-const counters = "node/monitor"
+// belowSteps maps the packages that the page mentions below the steps to the words before their
+// names. They rarely allocate and are therefore often invisible to the tracer.
+var belowSteps = map[string]string{"node/monitor": "counts the outcome in", "feed": "copies its events to"}
 
 // checkPath requires that the steps ran in the given order, and that they name every package that
 // the order passed through.
@@ -206,7 +206,7 @@ func checkPath(steps callStack, trace [][]callStack) error {
 			continue
 		}
 		for _, at := range stack {
-			if dir := path.Dir(at.file); !steps.enters(dir) && !steps.enters(path.Dir(dir)) && dir != counters {
+			if dir := path.Dir(at.file); !steps.enters(dir) && !steps.enters(path.Dir(dir)) && belowSteps[dir] == "" {
 				return fmt.Errorf("the order passes %v, but no step is in that package", at)
 			}
 		}
@@ -220,8 +220,10 @@ func documentedSteps(t *testing.T) (steps callStack) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(string(page), "counts the outcome in `"+counters+"`") {
-		t.Errorf("the page does not mention %s", counters)
+	for dir, words := range belowSteps {
+		if !strings.Contains(string(page), words+" `"+dir+"`") {
+			t.Errorf("the page does not mention %s", dir)
+		}
 	}
 	row := regexp.MustCompile("(?m)^\\| (\\d+) \\| `(\\S+)` \\| `(\\S+)` \\|")
 	for i, m := range row.FindAllStringSubmatch(string(page), -1) {

@@ -21,7 +21,7 @@ import (
 // loop. A text is its length as a uvarint and its bytes. Type and refund reason are single bytes.
 type eventBuffer struct {
 	data []byte
-	// The last run starts at data[run] and has this SKU number and epoch. Without a run, number is 0.
+	// The last run starts at data[run] and has this number and epoch. Without a run, number is 0.
 	run    int
 	number uint32
 	epoch  uint16

@@ -23,7 +23,7 @@ var layers = []layer{
 	{"stock", []string{"stock"}},
 	{"wal", []string{"wal"}},
 	{"feed/feedtest", []string{"wal", "feed"}},
-	{"feed", []string{"stock", "feed"}},
+	{"feed", []string{"stock", "feed", "wal/waltest"}},
 	{"cluster/meta", []string{"stock", "cluster/meta"}},
 	{"cluster/membership", []string{"stock", "cluster"}},
 	{"cluster/backup", []string{"stock", "wal", "cluster"}},
