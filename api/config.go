@@ -59,7 +59,7 @@ type Config struct {
 	Cluster Cluster
 	// Backup streams a tar of all shards. An incomplete stream ends with an error, not io.EOF.
 	Backup func(ctx context.Context) (io.ReadCloser, error)
-	// Monitor enables /v1/watch and /v1/audit.
+	// Monitor enables /v1/watch, /v1/audit and /v1/explain.
 	Monitor Monitor
 	// Feed enables /v1/feed. At most MaxFeedWaits of its requests wait for events. The lag of a
 	// reader is reported up to FeedAge.
@@ -152,6 +152,7 @@ const (
 	boundAudit      = "audit-log"
 	boundBackup     = "backup"
 	boundFeedWaits  = "max-feed-waits"
+	boundExplain    = "explain"
 
 	boundWaitingRoomConns = "max-waiting-room-conns"
 	boundWaitingRoom      = "waiting-room-requests"

@@ -102,7 +102,7 @@ func (req *request) limitOrder(l *limiter, o *orderBody) (p *problem) {
 		}
 	}
 	if p != nil {
-		req.countOrders([]stock.Request{&o.Place}, []stock.Outcome{{Code: stock.Overloaded}})
+		req.countRejection(o, p)
 	}
 	return p
 }

@@ -53,7 +53,7 @@ var overloadBounds = []string{
 	"max-pending", "max-pending-per-sku", "max-parked", "max-remembered", "max-records-per-caller",
 	"max-forwarded", "max-forwarded-bytes",
 	"max-leaderless", "max_open_orders_per_sku", "max_refunds_per_sku", "wal-soft-bytes", "memory-limit",
-	boundMemory, boundBatchWait, boundAudit, boundBackup, boundLimited, boundReject, boundPayments,
+	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
 	boundWaitingRoom, boundQueuePolls, boundFeedWaits, waitingroom.BoundQueues, "other",
 }
 

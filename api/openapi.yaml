@@ -1007,6 +1007,32 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [cursor_expired, cluster_restored, invalid_state, overloaded, no_leader, draining]
 
+  /v1/explain:
+    parameters: *common
+    get:
+      operationId: explain
+      summary: Explain what happened to an order, or why a user got no unit
+      description: >-
+        Send order, or sku and user, or sku and key. The search ends within Request-Timeout-Ms, and
+        the response then has the facts that were found.
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/explainedOrder'
+        - $ref: '#/components/parameters/explainedSku'
+        - $ref: '#/components/parameters/explainedUser'
+        - $ref: '#/components/parameters/explainedKey'
+      responses:
+        '200':
+          description: The verdict and its facts.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Explanation'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [overloaded]
+
   /livez:
     parameters: *common
     get:
@@ -1225,6 +1251,26 @@ components:
       name: sku
       in: query
       description: The SKU to describe. The default is the first of skus.
+      schema: {type: string}
+    explainedOrder:
+      name: order
+      in: query
+      description: The ID of an order.
+      schema: {type: string}
+    explainedSku:
+      name: sku
+      in: query
+      description: The SKU, together with user or key.
+      schema: {type: string}
+    explainedUser:
+      name: user
+      in: query
+      description: The user whose orders and refusals to find.
+      schema: {type: string}
+    explainedKey:
+      name: key
+      in: query
+      description: The idempotency key of an accepted order. Keys of refused orders are not stored.
       schema: {type: string}
     since:
       name: since
@@ -2191,7 +2237,11 @@ components:
         type:
           type: string
           enum: [leader_elected, node_unreachable, node_rejoined, sale_opened, sale_ended, sold_out,
-                 frozen, unfrozen]
+                 frozen, unfrozen, order.held, order.opened, order.confirmed, order.changed,
+                 order.cancelled, order.expired, order.returned]
+          description: Order events are a sample, and are omitted for the role view.
+        order: {type: string}
+        user: {type: string}
         node: {type: string}
         shard: {$ref: '#/components/schemas/Count'}
         sku: {type: string}
@@ -2259,6 +2309,44 @@ components:
         queue: {type: boolean}
         think_ms: {$ref: '#/components/schemas/Count'}
         max_unpaid: {$ref: '#/components/schemas/Count'}
+    Explanation:
+      type: object
+      required: [verdict, summary, facts, refusals_since, unreachable, warnings]
+      properties:
+        verdict:
+          description: >-
+            The state of an order that is sold or awaits payment. Otherwise the latest outcome: an
+            order's state, a problem code, or not_seen.
+          type: string
+        summary: {type: string, description: English text that may change.}
+        facts: {type: array, items: {$ref: '#/components/schemas/Fact'}, description: Oldest first.}
+        refusals_since: {$ref: '#/components/schemas/Time'}
+        unreachable:
+          description: The nodes whose facts are missing.
+          type: array
+          items: {type: string}
+        warnings:
+          description: The reasons why facts may be missing, apart from refusals_since.
+          type: array
+          items: {type: string}
+    Fact:
+      type: object
+      required: [at, type]
+      properties:
+        at: {$ref: '#/components/schemas/Time'}
+        type: {type: string, description: 'An event type of the change feed, refused, or outcome_unknown.'}
+        node: {type: string, description: The node that sent count responses from first_at to at.}
+        code: {type: string}
+        count: {$ref: '#/components/schemas/Count'}
+        first_at: {$ref: '#/components/schemas/Time'}
+        sku: {type: string}
+        order: {type: string}
+        user: {type: string}
+        qty: {$ref: '#/components/schemas/Count'}
+        expires_at: {$ref: '#/components/schemas/Time'}
+        payment_id: {type: string}
+        late: {type: boolean}
+        reason: {type: string}
     AuditPage:
       type: object
       required: [entries, unreachable]

@@ -72,8 +72,8 @@ func newAttempt(t *testing.T, op operation) *attempt {
 // order points the attempt at a new order of a SKU.
 func (a *attempt) order(sku, key string) string {
 	id := a.s.place(key, `{"sku":"`+sku+`","user":"ann"}`)
-	a.path = strings.NewReplacer("{id}", id, "{sku}", sku, "{key}", key, "{profile}", "cmdline", "{node}", "n3", "{shard}", "1", "{change}", "c1").
-		Replace(a.op.path)
+	a.path = strings.NewReplacer("{id}", id, "{sku}", sku, "{key}", key, "{profile}", "cmdline", "{node}", "n3", "{shard}", "1", "{change}", "c1",
+		"/explain", "/explain?order="+id).Replace(a.op.path)
 	return id
 }
 
@@ -188,6 +188,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.inject(stock.Overloaded)
 		a.s.server.polls.SetBurst(0)
 		a.path, a.s.server.cfg.MaxFeedWaits = strings.Replace(a.path, "/feed", "/feed?wait_ms=1", 1), 0
+		a.s.monitor.Busy = true
 		if a.useProfile("profile") {
 			if err := pprof.StartCPUProfile(io.Discard); err != nil {
 				t.Fatal(err)

@@ -239,6 +239,7 @@ GET /v1/feed?cursor=0&limit=1
 GET /v1/feed?cursor=start
 GET /v1/audit
 GET /v1/audit?limit=1
+GET /v1/explain?sku=sneaker&user=ada
 GET /livez
 GET /readyz
 GET /version

@@ -36,6 +36,7 @@ type request struct {
 	caller   access.Caller // zero without API keys
 	timeout  time.Duration // time left for the Core
 	in, out  []byte        // request body and response body
+	users    []string      // scratch space of recordRefusals
 	reserved int64         // share of Server.bodyMemory
 
 	hasTurn      bool // occupies an element of Server.turns
@@ -91,7 +92,7 @@ func (req *request) finish() {
 	if req.reserved > 0 {
 		s.bodyMemory.Add(-req.reserved)
 	}
-	*req = request{in: reusable(req.in), out: reusable(req.out)}
+	*req = request{in: reusable(req.in), out: reusable(req.out), users: req.users[:0]}
 	requestPool.Put(req)
 }
 

@@ -7,11 +7,13 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
 	"holdfast/api/access"
 	"holdfast/api/audit"
+	"holdfast/api/explain"
 	"holdfast/api/watch"
 	"holdfast/stock"
 )
@@ -22,8 +24,10 @@ type Monitor interface {
 	CountRequests(n int)
 	ObserveLatency(d time.Duration)
 	CountOrders(sku string, code stock.Code, n int)
+	RecordRefusals(sku string, users []string, code string, at stock.Time)
 	Watch(ctx context.Context, sku string, since int64) (*watch.View, error)
 	Audit(ctx context.Context, from audit.Cursor, limit int) audit.Page
+	Explain(ctx context.Context, q explain.Query) (*explain.Explanation, error)
 }
 
 var cacheNever = []string{"no-store"}
@@ -32,6 +36,7 @@ func monitorRoutes() []*route {
 	return []*route{
 		newRoute(query, "GET /v1/watch", (*request).getWatch).allow(access.RoleView),
 		newRoute(query, "GET /v1/audit", (*request).getAudit).allow(access.RoleRead),
+		newRoute(query, "GET /v1/explain", (*request).getExplain).allow(access.RoleRead),
 	}
 }
 
@@ -51,6 +56,9 @@ func (req *request) getWatch() *problem {
 		return &problem{code: stock.Internal}
 	}
 	view.Role = string(cmp.Or(req.caller.Role, access.RoleAdmin))
+	if req.caller.Role == access.RoleView {
+		view.Events = slices.DeleteFunc(view.Events, func(e watch.Event) bool { return e.Order != "" })
+	}
 	body := appendValue(req.out, view)
 	for len(body) > watch.MaxBytes && len(view.Seconds.Orders) > 1 {
 		view.DropOldest(max(1, len(view.Seconds.Orders)/4))
@@ -108,8 +116,8 @@ func (req *request) countRequest(elapsed time.Duration) {
 	}
 }
 
-// countOrders counts the outcomes of orders, but not replays. It reports a run of equal outcomes at
-// once, so that a batch for one SKU costs little more than one order.
+// countOrders counts the outcomes of orders, but not replays, and records the refusals. It counts a
+// run of equal outcomes at once, so that a batch for one SKU costs little more than one order.
 func (req *request) countOrders(orders []stock.Request, outcomes []stock.Outcome) {
 	m := req.server.cfg.Monitor
 	if m == nil || len(outcomes) != len(orders) {
@@ -125,6 +133,31 @@ func (req *request) countOrders(orders []stock.Request, outcomes []stock.Outcome
 		}
 		if first.Code != stock.OK || !first.Replayed {
 			m.CountOrders(sku, first.Code, end-start)
+		}
+		if first.Code != stock.OK {
+			req.recordRefusals(sku, orders[start:end], first.Code)
+		}
+	}
+}
+
+// countRejection counts an order that a limit kept from the Core.
+func (req *request) countRejection(o *orderBody, p *problem) {
+	if m := req.server.cfg.Monitor; m != nil {
+		m.CountOrders(o.SKU, stock.Overloaded, 1)
+		req.recordRefusals(o.SKU, []stock.Request{&o.Place}, p.code)
+	}
+}
+
+// recordRefusals copies the users to a pooled slice. Passing orders to the Monitor would move each
+// caller's slice to the heap.
+func (req *request) recordRefusals(sku string, orders []stock.Request, code stock.Code) {
+	const usersPerCall = 256
+	at := stock.TimeOf(cmp.Or(req.coreEnd, req.start))
+	for i, o := range orders {
+		if req.users = append(req.users, o.(*stock.Place).User); len(req.users) == usersPerCall || i == len(orders)-1 {
+			req.server.cfg.Monitor.RecordRefusals(sku, req.users, problemTypeOf(code).name, at)
+			clear(req.users)
+			req.users = req.users[:0]
 		}
 	}
 }

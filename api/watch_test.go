@@ -15,13 +15,14 @@ import (
 // read-only role can use it, until it is listed here.
 func TestRoles(t *testing.T) {
 	view := []string{"GET /v1/watch", "GET /v1/skus", "GET /v1/skus/{sku}", "GET /v1/cluster", "GET /v1/cluster/shards", "GET /v1/cluster/limits", "GET /metrics", "GET /openapi.json"}
-	granted := map[string][]string{"view": view, "read": append([]string{"GET /v1/feed", "GET /v1/audit"}, view...)}
+	granted := map[string][]string{"view": view, "read": append([]string{"GET /v1/feed", "GET /v1/audit", "GET /v1/explain"}, view...)}
 	s := newFixture(t, withKeys(t, entryOf("shop", "order", "order"), entryOf("wall", "view", "view"),
 		entryOf("support", "read", "read"), entryOf("ops", "admin", "admin")))
 	s.key = "admin"
 	s.sku("shoe", `{"stock":2}`)
 	id := s.place("secret-key", `{"sku":"shoe","user":"secret-user"}`)
-	fill := strings.NewReplacer("{id}", id, "{sku}", "shoe", "{key}", "secret-key", "{profile}", "cmdline", "{node}", "n3", "{shard}", "1", "{change}", "c1")
+	fill := strings.NewReplacer("{id}", id, "{sku}", "shoe", "{key}", "secret-key", "{profile}", "cmdline", "{node}", "n3", "{shard}", "1", "{change}", "c1",
+		"/explain", "/explain?order="+id)
 	for _, role := range []string{"view", "read", "order", "admin"} {
 		for _, rt := range []*router{s.server.public, s.server.admin} {
 			for _, r := range rt.routes {
@@ -48,6 +49,9 @@ func TestRoles(t *testing.T) {
 		if got := s.want(s.admin("GET /v1/watch", ""), 200, "")["role"]; got != role {
 			t.Errorf("%s is reported as %v", role, got)
 		}
+		if a := s.admin("GET /v1/watch", ""); strings.Contains(a.body, `"ada"`) == (role == "view") {
+			t.Errorf("the recent orders of %s: %s", role, a.body)
+		}
 	}
 }
 
@@ -65,7 +69,8 @@ func TestTrafficIsCounted(t *testing.T) {
 	s.want(s.public(postBatch, `{"orders":[`+strings.Join(items, ",")+`]}`), 200, "")
 	s.public("GET /v1/skus/shoe/availability", "")
 	s.public("GET /livez", "")
-	const want = "map[cup ok:1 cup sold_out_pending:1 latencies:3 requests:11 shoe ok:3 shoe sold_out_pending:2]"
+	const want = "map[cup ann sold_out_pending:1 cup ok:1 cup sold_out_pending:1 latencies:3 requests:11 " +
+		"shoe ann sold_out_pending:2 shoe ok:3 shoe sold_out_pending:2]"
 	if got := s.monitor.Counts(); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -99,6 +104,10 @@ func TestInvalidMonitorQueries(t *testing.T) {
 		"watch?since=-1": "since", "watch?since=x": "since", "watch?since=1&since=2": "since", "watch?sku=%00": "sku",
 		"watch?sku=a&sku=b": "sku", "watch?%": "query", "audit?%": "query", "audit?limit=1001": "limit",
 		"audit?cursor=x": "cursor", "audit?cursor=bnVsbA": "cursor",
+		"explain": "query", "explain?%": "query", "explain?sku=a": "query", "explain?user=a": "query",
+		"explain?sku=a&user=b&key=c": "query", "explain?order=000nuB3kQb1&sku=a": "query", "explain?order=x": "order",
+		"explain?sku=a&user=b&user=c": "user", "explain?sku=a&user=%00": "user", "explain?sku=%00&key=k": "sku",
+		"explain?sku=a&key=a+b": "key",
 	} {
 		if got := s.want(s.admin("GET /v1/"+query, ""), 400, "invalid_value")["field"]; got != field {
 			t.Errorf("%s: field %v", query, got)

@@ -178,6 +178,9 @@
 # YAML list of {question, answer} for challenges
 #questions: ''
 
+# refusals kept in memory for explain, 32 bytes each
+#refusal-entries: 1048576
+
 # strict (confirm leadership before refusing) or fast (skip the check)
 #refusals: strict
 

@@ -20,6 +20,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
 	"holdfast/feed"
+	"holdfast/node/monitor"
 	"holdfast/stock"
 	"holdfast/storage"
 	"holdfast/wal"
@@ -83,6 +84,9 @@ type Config struct {
 	SnapshotAge, DiskStallExit                                 time.Duration
 	LogFS                                                      wal.FS
 
+	// RefusalEntries is the number of refusals that GET /v1/explain can find on this node.
+	RefusalEntries int
+
 	// MemoryLimit is in bytes; 0 means no limit. The caller sets the Go runtime's limit itself.
 	MemoryLimit int64
 
@@ -143,7 +147,7 @@ func DefaultConfig() Config {
 		MaxWaitingRoomConns: api.DefaultMaxWaitingRoomConns, MaxQueuePolls: api.DefaultMaxQueuePolls,
 		SnapshotBytes: 256 << 20, SnapshotAge: 10 * time.Minute,
 		WALSegmentBytes: 64 << 20, WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30, DiskStallExit: 3 * time.Second,
-		Logger: slog.New(slog.DiscardHandler),
+		RefusalEntries: monitor.DefaultRefusalEntries, Logger: slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -209,6 +213,8 @@ func (c *Config) check() error {
 			"and a forgotten key takes stock again", c.Retention, minRetention, stock.MaxRetentionMS/3_600_000)
 	case c.FeedBytes != 0 && c.FeedBytes < feed.MinBytes:
 		return configError("--feed-bytes %d: must be 0 or at least %d", c.FeedBytes, feed.MinBytes)
+	case c.RefusalEntries < 0 || c.RefusalEntries > monitor.MaxRefusalEntries:
+		return configError("--refusal-entries %d: must be 1 to %d", c.RefusalEntries, monitor.MaxRefusalEntries)
 	case c.Shards > meta.MaxShards:
 		return configError("--shards %d: at most %d", c.Shards, meta.MaxShards)
 	}

@@ -21,12 +21,7 @@ func (n *Node) openFeedReader() {
 	cfg := reader.Config{
 		NodeID: n.cfg.NodeID, Cluster: clusterTag(n.id.ClusterID), Shards: n.id.Shards, ShardOf: n.ShardOf,
 		Restored: n.id.Epoch > 0, Store: n.feed, Nodes: n.feedNodes,
-		Fault: func(shard uint32) error {
-			if group := n.groups.Group(shard); group != nil {
-				return group.Fault()
-			}
-			return nil
-		},
+		Fault: n.replicaFault,
 		Call: func(ctx context.Context, node string, body []byte) ([]byte, error) {
 			return n.port.Call(ctx, node, n.members.AddressOf(node), peer.Request{Kind: peer.KindFeed, Body: body})
 		},
@@ -103,4 +98,13 @@ func storedIndexes(sink string, table *meta.Table, nodes []membership.NodeReport
 		indexes = append(indexes, slices.Min(flushed))
 	}
 	return indexes, nil
+}
+
+// replicaFault returns why the local replica of a shard has stopped, or nil. The events of a
+// stopped replica may have diverged.
+func (n *Node) replicaFault(shard uint32) error {
+	if group := n.groups.Group(shard); group != nil {
+		return group.Fault()
+	}
+	return nil
 }

@@ -259,6 +259,7 @@ func (n *Node) registerMetrics() {
 		"max-conns": c.MaxConns, "max-admin-conns": c.MaxAdminConns, "max-feed-waits": c.MaxFeedWaits,
 		"max-forwarded": c.MaxForwarded, "max-leaderless": c.MaxLeaderless, "hot-rps": c.HotRPS,
 		"max-waiting-room-conns": c.MaxWaitingRoomConns, "max-queue-polls": c.MaxQueuePolls,
+		"refusal-entries": c.RefusalEntries,
 	})
 	registerLimits(f, "bytes", 1, map[string]int64{
 		"max-body-bytes": c.MaxBodyBytes, "max-batch-bytes": c.MaxBatchBytes, "max-body-memory": c.MaxBodyMemoryBytes,

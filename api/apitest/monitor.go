@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"holdfast/api/audit"
+	"holdfast/api/explain"
 	"holdfast/api/watch"
+	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
 
@@ -16,12 +18,14 @@ import (
 type Monitor struct {
 	// Change, if set, modifies each view.
 	Change func(*watch.View)
+	// Busy makes Explain fail.
+	Busy bool
 
 	mu     sync.Mutex
 	counts map[string]int
 }
 
-// Counts returns the sums for "requests", "latencies" and each "SKU CODE".
+// Counts returns the sums for "requests", "latencies", each "SKU CODE" and each "SKU USER CODE".
 func (m *Monitor) Counts() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -46,6 +50,13 @@ func (m *Monitor) ObserveLatency(time.Duration) { m.count("latencies", 1) }
 // CountOrders implements api.Monitor.
 func (m *Monitor) CountOrders(sku string, code stock.Code, n int) { m.count(sku+" "+code.String(), n) }
 
+// RecordRefusals implements api.Monitor.
+func (m *Monitor) RecordRefusals(sku string, users []string, code string, _ stock.Time) {
+	for _, user := range users {
+		m.count(sku+" "+user+" "+code, 1)
+	}
+}
+
 const sampleView = `{"server_time":"2026-11-11T20:00:16.004Z","node":"n1",
 "seconds":{"from":1794427213,"orders":[5004,5120,4959],"requests":[6100,6204,6198],
   "refusals":{"limit_exceeded":[0,751,743]},"p50_ms":[1,1,1],"p99_ms":[5,5,5]},
@@ -59,7 +70,8 @@ const sampleView = `{"server_time":"2026-11-11T20:00:16.004Z","node":"n1",
   {"id":"n3","state":"unreachable","admin":"10.0.0.3:8081"}],
 "shards":[{"id":1,"leader":"n1","replicas":[{"node":"n1"},{"node":"n3","trailing":7,"down":"its node is unreachable"}]},
   {"id":2,"replicas":[{"node":"n1"}]}],
-"events":[{"at":"2026-11-11T20:00:12.251Z","type":"leader_elected","node":"n1","shard":1},
+"events":[{"at":"2026-11-11T20:00:15.870Z","type":"order.held","sku":"sneaker","order":"000nuB3kQb1","user":"ada"},
+  {"at":"2026-11-11T20:00:12.251Z","type":"leader_elected","node":"n1","shard":1},
   {"at":"2026-11-11T20:00:00.000Z","type":"sale_opened","sku":"sneaker","available":100000}],
 "alerts":[{"name":"HoldfastNodeUnreachable","severity":"ticket","text":"n3 is unreachable","action":"Restart n3."}]}`
 
@@ -85,4 +97,29 @@ func (m *Monitor) Audit(_ context.Context, from audit.Cursor, limit int) audit.P
 		{JSON: []byte(head + `"event":"asked","call":"POST /v1/skus/sneaker/freeze","sku":"sneaker","change":{"reason":"r"}}`)},
 		{JSON: []byte(head + `"event":"refused","listener":"public","call":"GET /","status":403,"code":"forbidden","omitted":2}`)},
 	}}, []string{"n3"}, limit)
+}
+
+// Explain implements api.Monitor. User ada paid late and twice, n1 refused nine more orders, and
+// n3 is unreachable.
+func (m *Monitor) Explain(_ context.Context, q explain.Query) (*explain.Explanation, error) {
+	if m.Busy {
+		return nil, explain.ErrBusy
+	}
+	at := func(second int) meta.Timestamp {
+		return meta.Timestamp{Time: time.Date(2026, 11, 11, 20, 0, second, 0, time.UTC)}
+	}
+	const order = "000nuB3kQb1"
+	q.User = "ada"
+	e := explain.Evidence{
+		Query: q, RefusalsSince: at(0).Time, Unreachable: []string{"n3"},
+		Events: []explain.Fact{
+			{At: at(1), Type: "order.held", SKU: "sneaker", Order: order, User: "ada", Qty: 1, ExpiresAt: new(at(11))},
+			{At: at(11), Type: "order.expired", SKU: "sneaker", Order: order, User: "ada", Qty: 1},
+			{At: at(20), Type: "order.confirmed", SKU: "sneaker", Order: order, User: "ada", Qty: 1, PaymentID: "p1", Late: true},
+			{At: at(25), Type: "payment.refund_due", SKU: "sneaker", Order: order, User: "ada", PaymentID: "p2", Reason: "duplicate"},
+		},
+		Refusals: []explain.Fact{{At: at(31), Type: explain.Refused, Node: "n1", Code: "sold_out_pending", Count: 9, FirstAt: new(at(22))}},
+		Shortage: []explain.Fact{{At: at(21), Type: "stock.depleted", SKU: "sneaker"}},
+	}
+	return e.Explain(at(40).Time), nil
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast/api/explain"
 	"holdfast/api/watch"
 )
 
@@ -48,6 +49,13 @@ func (c *Client) Watch(ctx context.Context, sku string, since int64) (watch.View
 func (c *Client) Audit(ctx context.Context, cursor string, limit int) (AuditPage, error) {
 	query := url.Values{"cursor": {cursor}, "limit": {strconv.Itoa(cmp.Or(limit, 100))}}
 	return do[AuditPage](ctx, c, c.admin.call("GET", "/v1/audit?"+query.Encode(), nil))
+}
+
+// Explain returns what happened to an order, or to the orders of a user. The search uses the time
+// until the call's deadline if necessary.
+func (c *Client) Explain(ctx context.Context, q explain.Query) (explain.Explanation, error) {
+	query := url.Values{"order": {q.Order}, "sku": {q.SKU}, "user": {q.User}, "key": {q.Key}}
+	return do[explain.Explanation](ctx, c, c.admin.call("GET", "/v1/explain?"+query.Encode(), nil))
 }
 
 // WithReason returns a client that shares c's connections. Its Freeze, Unfreeze, UpdateSKU,

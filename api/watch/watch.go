@@ -139,6 +139,10 @@ type Event struct {
 	SKU   string         `json:"sku,omitempty"`
 	// Available is set for SaleOpened.
 	Available *int64 `json:"available,omitempty"`
+	// Order and User are set if Type is an order event of the change feed. The role view gets no
+	// such event.
+	Order string `json:"order,omitempty"`
+	User  string `json:"user,omitempty"`
 }
 
 // Alert is a current problem.

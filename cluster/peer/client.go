@@ -32,6 +32,7 @@ const (
 	KindWatchSKU                     // the history of a SKU, for the console
 	KindAudit                        // records of the audit log
 	KindFeed                         // events of the change feed
+	KindExplain                      // refusals and events for a support query
 )
 
 // Request is a request from one node to another.

@@ -28,6 +28,7 @@ type skuDetail struct {
 	actors.Inspection
 	History series[*watch.Units]
 	Events  []watch.Event
+	Orders  []watch.Event
 }
 
 // localDetail describes a SKU from the local replica, and marks the SKU as watched.
@@ -42,9 +43,11 @@ func (m *Monitor) localDetail(ctx context.Context, _ string, req detailRequest) 
 	}
 	if s := m.skus.track(req.SKU, maxSKUs); s != nil {
 		m.sample()
+		m.sampleOrders(ctx, s, now)
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		s.watchedAt, d.History, d.Events = now, s.history.since(req.Since), slices.Clone(s.events)
+		d.Orders = s.orders
 	}
 	return d, nil
 }
@@ -96,7 +99,7 @@ func (m *Monitor) findDetail(ctx context.Context, shard meta.ShardStatus, req de
 	for _, d := range m.remoteDetails(ctx, shard, req) {
 		best.Leads = best.Leads || d.Leads
 		if d.Found && (!best.Found || d.Index > best.Index) {
-			best.Found, best.Inspection = true, d.Inspection
+			best.Found, best.Inspection, best.Orders = true, d.Inspection, d.Orders
 		}
 		if len(d.Events) > len(best.Events) {
 			best.Events = d.Events
@@ -132,7 +135,7 @@ func (m *Monitor) describeSKU(
 	for second := v.Seconds.From; second < v.Seconds.End(); second++ {
 		v.SKU.History = append(v.SKU.History, d.History.at(second))
 	}
-	v.Events = append(v.Events, d.Events...)
+	v.Events = slices.Concat(v.Events, d.Events, d.Orders)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	last := m.verified[shard.ID].update(shard, v.ServerTime.Time)

@@ -1,4 +1,5 @@
-// Package monitor collects what GET /v1/watch shows, and reads the audit logs of all nodes.
+// Package monitor collects what GET /v1/watch shows, reads the audit logs of all nodes, and gathers
+// the evidence for GET /v1/explain.
 //
 // The API adds each request to atomic counters. Once a second, [Monitor.sample] moves the counters
 // into a history of 15 minutes and records the units of up to 64 SKUs. [Monitor.Watch] adds the
@@ -7,7 +8,7 @@
 // Invariants:
 //
 //   - Nothing here is replicated or influences an outcome, and all memory is bounded.
-//   - Counting an order takes no lock, unless it adds a SKU to the table.
+//   - Counting an order takes no lock, unless it adds a SKU to the table or records a refusal.
 //   - Nodes exchange no messages unless a client polls.
 //   - Seconds that were pulled from a node survive its death. A failing node delays no response.
 package monitor
@@ -25,9 +26,9 @@ import (
 
 	"holdfast/actors"
 	"holdfast/api/audit"
-	"holdfast/api/watch"
 	"holdfast/cluster/membership"
 	"holdfast/cluster/peer"
+	"holdfast/feed"
 	"holdfast/stock"
 )
 
@@ -39,6 +40,12 @@ type Config struct {
 	Port     *peer.Port
 	Audit    *audit.Log
 	Registry *Registry
+	// Feed is nil if the change feed is disabled.
+	Feed *feed.Store
+	// Fault returns an error if the events of a local replica must not be used.
+	Fault func(shard uint32) error
+	// RefusalEntries is the size of the table of refusals.
+	RefusalEntries int
 	// CPUTime returns the processor time that the process has used.
 	CPUTime func() time.Duration
 	// SlowRequest is shown as the limit of the commit latency.
@@ -60,6 +67,10 @@ type Monitor struct {
 
 	skus    skuTable
 	metrics metricHistory
+
+	refusals *refusalTable
+	explains atomic.Int32  // running calls of Explain
+	scanning chan struct{} // held during a scan of the feed
 
 	mu        sync.Mutex // guards the fields below and the sampled fields of each trackedSKU
 	sampledAt time.Time
@@ -120,15 +131,23 @@ func New(cfg Config) *Monitor {
 		cfg: cfg, started: now, sampledAt: now, cpuTime: cfg.CPUTime(),
 		seconds: series[second]{From: now.Unix()}, peers: make(map[string]*peerState),
 		verified: make(map[uint32]verification),
+		refusals: newRefusalTable(cfg.RefusalEntries, stock.TimeOf(now)), scanning: make(chan struct{}, 1),
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.metrics.start(cfg.Registry, now)
 	cfg.Registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "holdfast_api_watch_evictions_total", Help: "SKUs that lost their place among the 64 of the live view.",
 	}, func() float64 { return float64(m.skus.evicted.Load()) }))
+	cfg.Registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "holdfast_api_refusal_evictions_total", Help: "Entries evicted from the table of refusals (refusal-entries).",
+	}, func() float64 {
+		_, evicted := m.refusals.completeness()
+		return float64(evicted)
+	}))
 	cfg.Port.Handle(peer.KindWatch, serve(m.serveReport))
 	cfg.Port.Handle(peer.KindWatchSKU, serve(m.localDetail))
 	cfg.Port.Handle(peer.KindAudit, serve(m.readAudit))
+	cfg.Port.Handle(peer.KindExplain, serve(m.localEvidence))
 	m.wg.Go(m.run)
 	return m
 }
@@ -262,8 +281,8 @@ func (s *series[T]) prepend(older series[T]) {
 	}
 }
 
-// appendEvent keeps the newest limit events.
-func appendEvent(events []watch.Event, limit int, more ...watch.Event) []watch.Event {
-	events = append(events, more...)
-	return events[max(0, len(events)-limit):]
+// appendNewest appends more and keeps the last limit elements.
+func appendNewest[T any](list []T, limit int, more ...T) []T {
+	list = append(list, more...)
+	return list[max(0, len(list)-limit):]
 }

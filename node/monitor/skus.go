@@ -66,6 +66,9 @@ type trackedSKU struct {
 	lastAt  stock.Time
 	history series[*watch.Units]
 	events  []watch.Event // oldest first
+	// orders is the sample of recent orders from the Unix second ordersAt.
+	orders   []watch.Event
+	ordersAt int64
 	// backfilled is set once other nodes have supplied the history before history.From.
 	backfilled bool
 }
@@ -189,7 +192,7 @@ func (s *trackedSKU) recordEvents(a stock.Availability, now stock.Time) {
 			at = now
 		}
 		e := watch.Event{At: meta.Timestamp{Time: at.Std()}, Type: kind, SKU: s.name, Available: available}
-		s.events = appendEvent(s.events, maxSKUEvents, e)
+		s.events = appendNewest(s.events, maxSKUEvents, e)
 	}
 	before := s.last
 	switch {
@@ -227,5 +230,5 @@ func (s *trackedSKU) backfill(d skuDetail) {
 	end := d.History.end()
 	later := slices.DeleteFunc(s.events, func(e watch.Event) bool { return e.At.Unix() <= end })
 	d.History.extend(s.history.since(end))
-	s.history, s.events = d.History, appendEvent(d.Events, maxSKUEvents, later...)
+	s.history, s.events = d.History, appendNewest(d.Events, maxSKUEvents, later...)
 }

@@ -220,7 +220,7 @@ func (m *Monitor) Observe(nodes map[string]membership.NodeReport) {
 	}
 	record := func(at time.Time, e watch.Event) {
 		e.At.Time = at
-		c.events = appendEvent(c.events, maxClusterEvents, e)
+		c.events = appendNewest(c.events, maxClusterEvents, e)
 	}
 	maps.DeleteFunc(c.reachable, func(id string, _ bool) bool { return nodes[id].Node == "" })
 	for id, n := range nodes {

@@ -117,6 +117,7 @@ func limitFlags(f *pflag.FlagSet, c *node.Config) {
 	f.IntVar(&c.MaxForwarded, "max-forwarded", c.MaxForwarded, "maximum forwarded requests in flight per peer")
 	f.Int64Var(&c.MaxForwardedBytes, "max-forwarded-bytes", c.MaxForwardedBytes, "maximum forwarded bytes in flight per peer")
 	f.IntVar(&c.MaxLeaderless, "max-leaderless", c.MaxLeaderless, "maximum requests waiting for a leader")
+	f.IntVar(&c.RefusalEntries, "refusal-entries", c.RefusalEntries, "refusals kept in memory for explain, 32 bytes each")
 
 	f.IntVar(&c.MaxConns, "max-conns", c.MaxConns, "maximum public connections")
 	f.IntVar(&c.MaxAdminConns, "max-admin-conns", c.MaxAdminConns, "maximum admin connections")

@@ -1,0 +1,59 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+
+	"holdfast/api/explain"
+	"holdfast/stock"
+)
+
+func (req *request) getExplain() *problem {
+	q, p := parseExplainQuery(req.r.URL.RawQuery)
+	if p != nil {
+		return p
+	}
+	req.longRunning = true
+	ctx, cancel := req.context()
+	defer cancel()
+	if id, ok := stock.ParseOrderID(q.Order); ok {
+		// The search also works without the user, so it does not wait long for a leader.
+		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
+		defer cancel()
+		if out := req.server.cfg.Core.Do(lookup, &stock.GetOrder{Order: id}); out.Order != nil {
+			q.User = out.Order.User
+		}
+	}
+	x, err := req.server.cfg.Monitor.Explain(ctx, q)
+	if err != nil {
+		return overloaded(boundExplain)
+	}
+	req.w.Header()["Cache-Control"] = cacheNever
+	return req.writeValue(http.StatusOK, x)
+}
+
+func parseExplainQuery(rawQuery string) (q explain.Query, p *problem) {
+	params, err := url.ParseQuery(rawQuery)
+	if err != nil {
+		return q, invalid("query", "is malformed")
+	}
+	for _, name := range []string{"order", "sku", "user", "key"} {
+		if len(params[name]) > 1 {
+			return q, invalid(name, "must be sent only once")
+		}
+	}
+	q = explain.Query{Order: params.Get("order"), SKU: params.Get("sku"), User: params.Get("user"), Key: params.Get("key")}
+	switch _, isID := stock.ParseOrderID(q.Order); {
+	case q.Order != "" && q.SKU+q.User+q.Key != "", q.Order == "" && (q.SKU == "" || (q.User == "") == (q.Key == "")):
+		return q, invalid("query", "must have order, or sku and user, or sku and key")
+	case q.Order != "" && !isID:
+		return q, invalid("order", "is not an order ID")
+	case q.User != "":
+		return q, cmp.Or(invalidIf("sku", stock.CheckSKU(q.SKU)), invalidIf("user", stock.CheckText(q.User, 1, stock.MaxNameBytes)))
+	case q.Key != "":
+		return q, cmp.Or(invalidIf("sku", stock.CheckSKU(q.SKU)), invalidIf("key", stock.CheckKey(q.Key)))
+	}
+	return q, nil
+}

@@ -1,0 +1,302 @@
+// Package explain answers the support question of GET /v1/explain: what happened to an order, or
+// why did a user get no unit?
+//
+// Package monitor collects [Evidence] from all nodes. [Evidence.Explain] turns it into a verdict
+// and a summary. The JSON of [Explanation] is part of the HTTP API.
+//
+// Evidence can be incomplete. The summary therefore describes only what was found, and each reason
+// for missing facts has a warning.
+package explain
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast/cluster/meta"
+)
+
+// ErrBusy means that the node already runs its maximum of queries.
+var ErrBusy = errors.New("explain: too many queries")
+
+// Query has either Order, or SKU and User, or SKU and Key. Inside the cluster, an Order may come
+// with its User, which speeds up the search.
+type Query struct {
+	Order string `json:",omitempty"`
+	SKU   string `json:",omitempty"`
+	User  string `json:",omitempty"`
+	Key   string `json:",omitempty"`
+}
+
+// NotSeen is the verdict without any fact. Other verdicts are the state of an order or a problem
+// code.
+const NotSeen = "not_seen"
+
+// Types of facts that are not events of the change feed.
+const (
+	Refused        = "refused"
+	OutcomeUnknown = "outcome_unknown"
+)
+
+// Explanation is the response of GET /v1/explain.
+type Explanation struct {
+	Verdict string `json:"verdict"`
+	Summary string `json:"summary"`
+	// Facts begins with the oldest fact.
+	Facts meta.List[Fact] `json:"facts"`
+	// RefusalsSince is the time after which all responding nodes have every refusal.
+	RefusalsSince meta.Timestamp `json:"refusals_since"`
+	// Unreachable has the nodes that contributed no facts.
+	Unreachable meta.List[string] `json:"unreachable"`
+	// Warnings has a sentence for each other reason why facts may be missing, and for Unreachable.
+	Warnings meta.List[string] `json:"warnings"`
+}
+
+// Fact is an event of the change feed, or all responses with one code that a node sent to a user.
+type Fact struct {
+	At   meta.Timestamp `json:"at"`
+	Type string         `json:"type"`
+
+	// Count responses were sent from FirstAt to At.
+	Node    string          `json:"node,omitempty"`
+	Code    string          `json:"code,omitempty"`
+	Count   int64           `json:"count,omitempty"`
+	FirstAt *meta.Timestamp `json:"first_at,omitempty"`
+
+	SKU       string          `json:"sku,omitempty"`
+	Order     string          `json:"order,omitempty"`
+	User      string          `json:"user,omitempty"`
+	Qty       int64           `json:"qty,omitempty"`
+	ExpiresAt *meta.Timestamp `json:"expires_at,omitempty"`
+	PaymentID string          `json:"payment_id,omitempty"`
+	Late      bool            `json:"late,omitempty"`
+	Reason    string          `json:"reason,omitempty"`
+}
+
+// Evidence is what the nodes have recorded about a query.
+type Evidence struct {
+	Query
+	// Events are the events of the orders, in log order.
+	Events   []Fact
+	Refusals []Fact
+	// Shortage is the stock.depleted event before SoldOutAt, and the next stock.replenished if
+	// there is one. It may be empty.
+	Shortage      []Fact
+	RefusalsSince time.Time
+	Unreachable   []string
+	Warnings      []string
+}
+
+// SoldOutAt returns the time of the last refusal for lack of units, or the zero time.
+func (e *Evidence) SoldOutAt() (at time.Time) {
+	for _, f := range e.Refusals {
+		if (f.Code == "sold_out" || f.Code == "sold_out_pending") && f.At.After(at) {
+			at = f.At.Time
+		}
+	}
+	return at
+}
+
+// Explain draws the conclusion. Times on the day of now are written without a date.
+func (e *Evidence) Explain(now time.Time) *Explanation {
+	x := &Explanation{
+		Facts: slices.Concat(e.Events, e.Shortage, e.Refusals), RefusalsSince: meta.Timestamp{Time: e.RefusalsSince},
+		Unreachable: e.Unreachable, Warnings: e.Warnings,
+	}
+	slices.SortStableFunc(x.Facts, func(a, b Fact) int { return a.At.Compare(b.At.Time) })
+	if len(e.Unreachable) > 0 {
+		x.Warnings = append(x.Warnings, fmt.Sprintf("The facts of %s are missing: no response.", strings.Join(e.Unreachable, ", ")))
+	}
+	orders, w := replay(e.Events), writer{now: now}
+	x.Verdict = verdict(orders, e.Refusals)
+	if len(orders)+len(e.Refusals) == 0 {
+		w.nothing(e)
+	}
+	w.orders(orders)
+	w.refusals(e, len(orders) > 0)
+	x.Summary = strings.Join(w.sentences, " ")
+	return x
+}
+
+// order is the result of an order's events.
+type order struct {
+	Fact              // the event that set state
+	state      string // empty if only events without a state were found
+	qty        int64  // without returned units
+	expiresAt  *meta.Timestamp
+	refundsDue map[string]string // reasons, by payment ID
+}
+
+var stateAfter = map[string]string{
+	"order.held": "held", "order.opened": "open", "order.confirmed": "confirmed",
+	"order.cancelled": "cancelled", "order.expired": "expired",
+}
+
+// replay returns the orders in the order of their first event.
+func replay(events []Fact) (orders []*order) {
+	byID := make(map[string]*order)
+	for _, f := range events {
+		o := byID[f.Order]
+		if o == nil {
+			o = &order{Fact: f, refundsDue: make(map[string]string)}
+			byID[f.Order], orders = o, append(orders, o)
+		}
+		switch state := stateAfter[f.Type]; {
+		case state != "":
+			o.Fact, o.state, o.qty, o.expiresAt = f, state, f.Qty, f.ExpiresAt
+		case f.Type == "order.changed":
+			o.qty, o.expiresAt = f.Qty, f.ExpiresAt
+		case f.Type == "order.returned" && o.state != "":
+			if o.qty -= f.Qty; o.qty <= 0 {
+				o.Fact, o.state = f, "returned"
+			}
+		case f.Type == "payment.refund_due":
+			o.refundsDue[f.PaymentID] = f.Reason
+		case f.Type == "payment.refunded":
+			delete(o.refundsDue, f.PaymentID)
+		}
+	}
+	return orders
+}
+
+// verdict prefers an order that is sold or can still be paid. Otherwise the latest outcome counts.
+func verdict(orders []*order, refusals []Fact) string {
+	for _, state := range []string{"confirmed", "held", "open"} {
+		if slices.ContainsFunc(orders, func(o *order) bool { return o.state == state }) {
+			return state
+		}
+	}
+	latest, at := NotSeen, time.Time{}
+	for _, o := range orders {
+		if !o.At.Before(at) {
+			latest, at = cmp.Or(o.state, OutcomeUnknown), o.At.Time
+		}
+	}
+	for _, f := range refusals {
+		if f.At.After(at) {
+			latest, at = f.Code, f.At.Time
+		}
+	}
+	return latest
+}
+
+// describedOrders is the number of orders that get a sentence.
+const describedOrders = 3
+
+// writer collects the sentences of a summary.
+type writer struct {
+	now       time.Time
+	sentences []string
+}
+
+func (w *writer) add(format string, args ...any) {
+	w.sentences = append(w.sentences, fmt.Sprintf(format, args...))
+}
+
+func (w *writer) clock(t time.Time) string {
+	if t = t.UTC(); t.Format(time.DateOnly) == w.now.UTC().Format(time.DateOnly) {
+		return t.Format(time.TimeOnly)
+	}
+	return t.Format(time.DateTime)
+}
+
+func (w *writer) at(t time.Time) string { return w.clock(t) + " UTC" }
+
+func (w *writer) period(from, to time.Time) string {
+	if w.clock(from) == w.clock(to) {
+		return "at " + w.at(to)
+	}
+	return "from " + w.clock(from) + " to " + w.at(to)
+}
+
+func plural(n int64, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+func (w *writer) nothing(e *Evidence) {
+	switch {
+	case e.Order != "":
+		w.add("No event of order %s was found.", e.Order)
+	case e.Key != "":
+		w.add("No order with this key was found for %s. The key of a refused order is not stored: search by user.", e.SKU)
+	default:
+		w.add("No order of %s was found for %s, and no refusal since %s.", e.User, e.SKU, w.at(e.RefusalsSince))
+	}
+}
+
+func (w *writer) orders(orders []*order) {
+	if len(orders) > describedOrders {
+		w.add("%d orders were accepted; the last %d follow.", len(orders), describedOrders)
+		orders = orders[len(orders)-describedOrders:]
+	}
+	for _, o := range orders {
+		name, units, at := "Order "+o.Order, plural(o.qty, "unit")+" of "+o.SKU, w.at(o.At.Time)
+		if o.User != "" {
+			name += " of " + o.User
+		}
+		switch {
+		case o.state == "":
+			w.add("%s exists, but the events with its state are missing.", name)
+		case o.state == "held" && o.expiresAt != nil:
+			w.add("%s holds %s until %s.", name, units, w.at(o.expiresAt.Time))
+		case o.state == "open":
+			w.add("%s for %s awaits its payment and holds no stock.", name, units)
+		case o.state == "confirmed" && o.Late:
+			w.add("%s bought %s at %s, with a payment after its deadline.", name, units, at)
+		case o.state == "confirmed":
+			w.add("%s bought %s at %s.", name, units, at)
+		case o.state == "expired":
+			w.add("%s expired unpaid at %s.", name, at)
+		default:
+			w.add("%s was %s at %s.", name, o.state, at)
+		}
+		for _, payment := range slices.Sorted(maps.Keys(o.refundsDue)) {
+			w.add("Payment %s must be refunded (%s).", payment, o.refundsDue[payment])
+		}
+	}
+}
+
+func (w *writer) refusals(e *Evidence, hasOrders bool) {
+	var first, last time.Time
+	var refused, unknown int64
+	counts := make(map[string]int64)
+	for _, f := range e.Refusals {
+		if f.Type == OutcomeUnknown {
+			unknown += f.Count
+			continue
+		}
+		if refused == 0 || f.FirstAt.Before(first) {
+			first = f.FirstAt.Time
+		}
+		if f.At.After(last) {
+			last = f.At.Time
+		}
+		refused += f.Count
+		counts[f.Code] += f.Count
+	}
+	codes := slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
+		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b))
+	})
+	for i := 0; len(codes) > 1 && i < len(codes); i++ {
+		codes[i] = fmt.Sprint(counts[codes[i]], " ", codes[i])
+	}
+	if noun := map[bool]string{false: "order", true: "other order"}[hasOrders]; refused > 0 {
+		w.add("%s sent %s %s, refused with: %s.", e.User, plural(refused, noun), w.period(first, last), strings.Join(codes, ", "))
+	}
+	switch s := e.Shortage; len(s) {
+	case 1:
+		w.add("No unit has been available since %s.", w.at(s[0].At.Time))
+	case 2:
+		w.add("No unit was available %s.", w.period(s[0].At.Time, s[1].At.Time))
+	}
+	if unknown > 0 {
+		w.add("%s of %s got no definite response; an accepted order appears among the facts.", plural(unknown, "request"), e.User)
+	}
+}
