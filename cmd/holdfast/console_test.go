@@ -154,6 +154,30 @@ func TestConsole(t *testing.T) {
 	b.await("tbody tr", "Freeze sneakerbots in the queue✓ doneadmin-key")
 	b.press("#sign-out")
 	checkRoles(b, node)
+	b.press("#sign-out")
+	b.signIn(node.keys[access.RoleRead])
+	b.await("nav", "Explain")
+	checkExplain(b, node)
+}
+
+// checkExplain needs a frozen SKU named sneaker.
+func checkExplain(b *browser, node consoleNode) {
+	if _, err := node.client.PlaceOrder(waittest.Context(b.t), "late", client.NewOrder{SKU: "sneaker", User: "ada"}); client.CodeOf(err) != "frozen" {
+		b.t.Fatal(err)
+	}
+	b.open(node.url + "#explain/sku=sneaker&user=ada")
+	b.await("#verdict", "Sales frozen")
+	b.await(".summary", "ada sent 1 order")
+	_, err := node.client.CreateSKU(waittest.Context(b.t), client.SKUSpec{SKU: "cap", Stock: 1, HoldTTLMS: 3_600_000})
+	b.must(err)
+	b.open(node.url + "#sale/cap")
+	b.await("#equation", "stock 1 =")
+	_, err = node.client.PlaceOrder(waittest.Context(b.t), "cart", client.NewOrder{SKU: "cap", User: "ada"})
+	b.must(err)
+	b.press("nav a[href='#cluster']") // The Sale view hides orders during an alert.
+	b.await(".events", "ada: order held")
+	b.press(".events a")
+	b.await(".summary", "of ada holds 1 unit of cap")
 }
 
 // checkRoles starts on the sign-in page.
@@ -168,7 +192,7 @@ func checkRoles(b *browser, node consoleNode) {
 	b.open(node.url + "#key=" + node.keys[access.RoleView])
 	b.await("#equation", "stock 1,050")
 	if address, header := b.eval("location.href"), b.text("header"); address != node.url+"#sale" ||
-		strings.Contains(header, "Adjust") || strings.Contains(header, "Audit") {
+		strings.Contains(header, "Adjust") || strings.Contains(header, "Audit") || strings.Contains(header, "Explain") {
 		b.t.Errorf("a wall display at %s offers: %s", address, header)
 	}
 }
@@ -207,6 +231,13 @@ func TestConsoleEscapesInput(t *testing.T) {
 	b.await("#state", "frozen")
 	b.press("nav a[href='#audit']")
 	shows("tbody tr", "Freeze "+name+reason)
+	if _, err := c.PlaceOrder(waittest.Context(t), "k", client.NewOrder{SKU: name, User: reason}); client.CodeOf(err) != "frozen" {
+		t.Fatal(err)
+	}
+	b.press("nav a[href='#explain']")
+	b.await("main", "Find out why")
+	b.typeInto("[name=subject]", reason+kb.Enter)
+	shows(".summary", reason+" sent 1 order")
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.failed) > 0 {
@@ -261,6 +292,15 @@ func TestConsoleAccessibility(t *testing.T) {
 	b.press("nav a[href='#audit']")
 	b.await("tbody tr", "delta 5by keyboard✓ done")
 	b.checkAccessible(axe, "Audit log")
+
+	// The sale has ended, so the order is refused.
+	_, _ = c.PlaceOrder(waittest.Context(t), "late", client.NewOrder{SKU: sku, User: "ada"})
+	f.Nodes[2].Kill()
+	b.press("nav a[href='#explain']")
+	b.await("main", "Find out why")
+	b.typeInto("[name=subject]", "ada"+kb.Enter)
+	b.await(".verdict", "The facts of n3 are missing")
+	b.checkAccessible(axe, "Explain")
 }
 
 // submitUntilDone repeats an action, which can time out on a busy machine.

@@ -6,6 +6,7 @@ import { call, consoleURL, storedKey, storeKey } from './api.js';
 import { auditView, loadAudit } from './audit.js';
 import { clusterView, loadCluster } from './cluster.js';
 import { brand, h, render } from './dom.js';
+import { explainView, loadExplain, openExplain } from './explain.js';
 import { clock, moment, number, saleState } from './format.js';
 import { saleView } from './sale.js';
 
@@ -19,6 +20,7 @@ const views = {
   sale: { title: 'Sale', describe: saleView },
   cluster: { title: 'Cluster', describe: clusterView, load: loadCluster },
   audit: { title: 'Audit log', describe: auditView, load: loadAudit },
+  explain: { title: 'Explain', describe: explainView, load: loadExplain },
 };
 
 const initialData = () => ({
@@ -36,12 +38,14 @@ const state = {
   ...initialData(),
   view: 'sale',
   sku: '', // from the URL; empty follows the busiest SKU
+  explain: null, // the query from the URL, and its result
   wallError: null, // why the key in the URL was not used
   signIn: null, // { error } while the form is shown
   candidate: null, // { key, wall }: a key that the node has not accepted yet
   notice: null,
   draw,
   notify,
+  go,
 };
 
 let timer, noticeTimer, loading;
@@ -116,7 +120,7 @@ function signOut(error) {
   clearTimeout(timer);
   storeKey(null);
   document.getElementById('dialog').close();
-  Object.assign(state, initialData(), { signIn: { error }, candidate: null, wallError: null });
+  Object.assign(state, initialData(), { explain: openExplain(state.explain.query), signIn: { error }, candidate: null, wallError: null });
   draw();
   document.getElementById('key').focus();
 }
@@ -153,11 +157,17 @@ function route() {
     state.candidate = { key: wall.get('key'), wall: true };
     history.replaceState(null, '', saleLink(wall.get('sku')));
   }
-  const [, view, sku] = location.hash.match(/^#(cluster|audit|sale)(?:\/(.*))?$/) ?? [];
-  Object.assign(state, { view: view ?? 'sale', viewError: null, audit: null });
-  if (state.view === 'sale') state.sku = decode(sku ?? '');
+  const [, view, rest = ''] = location.hash.match(/^#(cluster|audit|explain|sale)(?:\/(.*))?$/) ?? [];
+  Object.assign(state, { view: view ?? 'sale', viewError: null, audit: null, explain: openExplain(view === 'explain' ? rest : '') });
+  if (state.view === 'sale') state.sku = decode(rest);
   draw();
   poll();
+}
+
+// go opens a link, and reloads the view if the link is already open.
+function go(link) {
+  if (location.hash === link) route();
+  else location.hash = link;
 }
 
 function decode(text) {
@@ -202,7 +212,7 @@ function header() {
     brand(),
     h('div.subject', view === 'sale' && watch ? saleHeading() : h('h1', views[view].title)),
     h('div.actions', view === 'sale' && watch?.role === 'admin' && watch.sku && saleActions(state)),
-    h('nav', tab('sale'), tab('cluster'), watch?.role !== 'view' && tab('audit')),
+    h('nav', tab('sale'), tab('cluster'), watch?.role !== 'view' && [tab('audit'), tab('explain')]),
     h('div.clock', watch && [h('span.pulse'), state.outage && 'offline ', clock(now)]));
 }
 

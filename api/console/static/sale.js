@@ -190,5 +190,6 @@ function attentionPanel({ alerts, events }) {
     alerts.length === 0 && h('p.all-clear', h('b', { 'data-colour': 'good', 'aria-hidden': 'true' }, '✓ '), 'Nothing right now'),
     alerts.slice(0, shownAlerts).map((a, i) => alertItem(a, i === 0)),
     h('h2', 'Recent events'),
-    eventList(events, 8));
+    // An alert leaves room for few events, and orders would hide its cause.
+    eventList(events.filter((e) => !e.order || alerts.length === 0), 8));
 }
