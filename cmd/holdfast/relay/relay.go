@@ -52,8 +52,8 @@ type relay struct {
 	state state
 }
 
-// Run relays events until ctx ends, and then returns nil. It returns an error if the cluster rejects
-// the query, the receiver responds with 410, or the state file is unusable.
+// Run relays events until ctx ends, and then returns nil. It returns an error if the cluster
+// rejects the query, the receiver responds with 410, or the state file is unusable.
 func Run(ctx context.Context, cfg Config) error {
 	lock, err := cfg.FS.Lock(cfg.StateFile + ".lock")
 	if errors.Is(err, wal.ErrLocked) {
