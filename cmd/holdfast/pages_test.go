@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -29,7 +30,10 @@ var testedPages = []struct {
 	databases bool
 	// loose compares only the kinds of lines, because leadership varies between runs.
 	loose bool
+	// example is a package that is built into bin. Its page uses the default addresses.
+	example string
 }{
+	{page: "docs/feed.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, example: "holdfast/docs/tickets"},
 	{page: "docs/operating-cluster.md", needs: [][2]string{{"sed", "sed"}}, loose: true},
 	{page: "docs/start.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}, {"psql", "postgresql-client"},
 		{"prometheus", "prometheus"}, {"promtool", "prometheus"}}, databases: true},
@@ -40,7 +44,7 @@ var bash = [2]string{"bash", "bash"}
 // The commands in the docs print what the docs show, apart from IDs, times and sizes. -args
 // -refresh updates the docs.
 func TestPages(t *testing.T) {
-	longtest.Skip(t, "every command of two pages")
+	longtest.Skip(t, "every command of three pages")
 	for _, w := range testedPages {
 		t.Run(w.page, func(t *testing.T) {
 			for _, program := range append(w.needs, bash) {
@@ -54,6 +58,12 @@ func TestPages(t *testing.T) {
 			h := newPageEnv(t)
 			if w.loose {
 				h.shape, h.retries = kinds, true
+			}
+			if w.example != "" {
+				h.env = append(h.env, h.adapt("HOLDFAST_ADDR=127.0.0.1:8080"), h.adapt("HOLDFAST_ADMIN_ADDR=127.0.0.1:8081"))
+				if out, err := exec.Command("go", "build", "-buildvcs=false", "-o", filepath.Join(h.dir, "bin"), w.example).CombinedOutput(); err != nil {
+					t.Fatalf("%v: %s", err, out)
+				}
 			}
 			if w.databases {
 				h.withPostgres(pgtest.Start(t, "fsync = off"))

@@ -41,6 +41,7 @@ var layers = []layer{
 	{"bench/sale", []string{"stock"}},
 	{"bench", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "bench"}},
 	{"cmd", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "bench", "cmd"}},
+	{example, []string{"api/client"}},
 	{"internal", nil},
 }
 
@@ -52,7 +53,10 @@ type containment struct {
 	code, tests []string
 }
 
-const everywhere = "."
+const (
+	everywhere = "."
+	example    = "docs/tickets" // a shop's program, not a part of Holdfast
+)
 
 var (
 	aboveCore = []string{"wal", "feed", "cluster", "actors", "api", "storage", "node", "bench", "cmd"}
@@ -62,9 +66,9 @@ var (
 
 // contained lists all permitted third-party imports and the restricted standard packages.
 var contained = []containment{
-	{"net/http", serving, aboveCore},
-	{"database/sql", []string{"storage"}, []string{"node", "bench", "cmd"}},
-	{"modernc.org/sqlite", []string{"storage"}, []string{"node", "bench", "cmd"}},
+	{"net/http", append([]string{example}, serving...), aboveCore},
+	{"database/sql", []string{"storage", example}, []string{"node", "bench", "cmd"}},
+	{"modernc.org/sqlite", []string{"storage", example}, []string{"node", "bench", "cmd"}},
 	{"github.com/jackc/pgx/v5", []string{"storage", "bench/target"}, nil},
 	{"github.com/asynkron/protoactor-go", []string{"actors"}, nil},
 	{"github.com/asynkron/protoactor-go/remote", nil, nil},
@@ -95,7 +99,7 @@ var contained = []containment{
 	{"golang.org/x/sync", aboveCore, nil},
 	{"golang.org/x/time", []string{"api"}, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
-	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"cmd"}, nil},
+	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"cmd", example}, nil},
 	{"github.com/chromedp", nil, []string{"cmd"}},
 	{"go.uber.org/goleak", nil, anyTest},
 	{"pgregory.net/rapid", nil, anyTest},
