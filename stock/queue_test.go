@@ -257,6 +257,8 @@ func TestQueueStatus(t *testing.T) {
 		"waiting":        {QueuePosition{0, 3 * quarter}, 10_000, false, 1, TicketStatus{TicketWaiting, 2000, 40_000}},
 		"joining":        {QueuePosition{0, 3 * quarter}, 10_000, true, 1, TicketStatus{TicketWaiting, 2000, 2000}},
 		"upcoming":       {QueuePosition{0, 3 * quarter}, 4000, true, 1, TicketStatus{TicketUpcoming, 2000, 8500}},
+		"early":          {QueuePosition{0, 3 * quarter}, -50_000, true, 1, TicketStatus{TicketUpcoming, 2000, 40_000}},
+		"very early":     {QueuePosition{0, 3 * quarter}, -90_000, true, 1, TicketStatus{TicketUpcoming, 2000, 50_000}},
 		"far off":        {QueuePosition{0, 3 * quarter}, -1e9, true, 1, TicketStatus{TicketUpcoming, 2000, 600_000}},
 		"open, unlikely": {QueuePosition{1, 0}, 10_000, true, 1, TicketStatus{TicketUnlikely, -1, 60_000}},
 		"sold out":       {QueuePosition{}, 10_000, false, 0, TicketStatus{TicketSoldOut, 0, 60_000}},

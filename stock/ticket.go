@@ -126,7 +126,7 @@ func (s *QueueState) Status(p QueuePosition, now Time, joining bool) TicketStatu
 	case s.ClosesAt != 0 && now >= s.ClosesAt:
 		t.State, after = TicketEnded, maxPollMS
 	case now < s.OpensAt:
-		t.State, after = TicketUpcoming, int64(s.OpensAt-now)+openingLagMS+turnMS(t.Ahead, s.PollRate)
+		t.State, after = TicketUpcoming, pollBeforeOpeningMS(int64(s.OpensAt-now), t.Ahead, s.PollRate)
 	case s.Units == 0:
 		t.State, after = TicketSoldOut, max(PollAfterMS(t.Ahead, s.PollRate), slowPollMS)
 	case s.Active(p):
@@ -139,6 +139,16 @@ func (s *QueueState) Status(p QueuePosition, now Time, joining bool) TicketStatu
 	}
 	t.PollAfterMS = min(max(after, minPollMS), maxPollMS)
 	return t
+}
+
+// pollBeforeOpeningMS schedules a poll after the opening, in the order of the queue. While users
+// join, ahead is too low, and early joiners would all poll at once. So a user who seems near the
+// front polls again before the opening, each time after half of the remaining time at the earliest.
+func pollBeforeOpeningMS(remainingMS, ahead, pollRate int64) int64 {
+	if again := max(PollAfterMS(ahead, pollRate), remainingMS/2); again < remainingMS {
+		return again
+	}
+	return remainingMS + openingLagMS + turnMS(ahead, pollRate)
 }
 
 // PollAfterMS returns the delay until a waiting user's next poll. It grows with the distance, so

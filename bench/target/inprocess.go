@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -36,6 +37,9 @@ type InProcess struct {
 	http     *HTTP                       // set if Options.Via is
 	deadline atomic.Pointer[sharedDeadline]
 }
+
+// queuePollsPerCPU leaves most of a processor to orders.
+const queuePollsPerCPU = 1500
 
 // OpenInProcess starts the nodes and waits until every shard has all its replicas.
 func OpenInProcess(ctx context.Context, opts Options) (*InProcess, error) {
@@ -92,6 +96,8 @@ func (t *InProcess) nodeConfig(i int) node.Config {
 	cfg.WALSegmentBytes = cmp.Or(t.opts.SegmentBytes, cfg.WALSegmentBytes)
 	cfg.Sink, cfg.AdoptSink = t.opts.Sink, t.opts.AdoptSink
 	cfg.Unbatched = t.opts.Unbatched
+	// The nodes share the processors with each other and with the buyers.
+	cfg.MaxQueuePolls = min(cfg.MaxQueuePolls, queuePollsPerCPU*runtime.GOMAXPROCS(0)/len(t.nodes))
 	cfg.Logger = slog.New(slog.DiscardHandler)
 	cfg.DiskStallExit = time.Minute // a slow disk should show as latency and not end the run
 	if i > 0 {
