@@ -96,6 +96,7 @@ func (t *InProcess) nodeConfig(i int) node.Config {
 	cfg.WALSegmentBytes = cmp.Or(t.opts.SegmentBytes, cfg.WALSegmentBytes)
 	cfg.Sink, cfg.AdoptSink = t.opts.Sink, t.opts.AdoptSink
 	cfg.Unbatched = t.opts.Unbatched
+	cfg.MaxPending *= 2 // One SKU gets half, and 64 clients may send 1,000 orders each.
 	// The nodes share the processors with each other and with the buyers.
 	cfg.MaxQueuePolls = min(cfg.MaxQueuePolls, queuePollsPerCPU*runtime.GOMAXPROCS(0)/len(t.nodes))
 	cfg.Logger = slog.New(slog.DiscardHandler)
