@@ -58,6 +58,34 @@ func TestOneSKUGetsHalfOfTheTokens(t *testing.T) {
 	})
 }
 
+func TestSKUStaysChargedWhileItHoldsShardTokens(t *testing.T) {
+	r, skus := &Replica{}, make([]directoryEntry, 2)
+	group := newRequestGroup(r, orders("shoe", "", len(skus)))
+	r.tokens.Store(int64(len(skus)))
+	for i := range skus {
+		skus[i].tokens.Store(1)
+		group.requests[i].sku = &skus[i]
+	}
+	var batch batchCompletion
+	for i := range skus {
+		batch.finish(&group.requests[i], stock.Outcome{Code: stock.OK})
+		if held, charged := r.tokens.Load(), skus[0].tokens.Load()+skus[1].tokens.Load(); held > charged {
+			t.Errorf("the SKUs hold %d tokens and are charged for %d", held, charged)
+		}
+	}
+	if batch.end(); r.tokens.Load() != 0 || skus[1].tokens.Load() != 0 {
+		t.Error("a token was not released")
+	}
+}
+
+func TestQueueExchangesLeaveTokensForOperators(t *testing.T) {
+	r := &Replica{cfg: ReplicaConfig{MaxTokens: 10}}
+	r.acquire(1000, &stock.Place{})
+	if r.acquire(1000, &stock.SyncQueue{}) == 0 || r.acquire(1, &stock.Freeze{}) == 0 {
+		t.Error("an exchange or a freeze was rejected on a full shard")
+	}
+}
+
 func TestHotSKUIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, func(c *ReplicaConfig) { c.HotRPS = 40 })

@@ -187,9 +187,12 @@ func (r *Replica) acquirePerSKU(requests []pending) (remaining int) {
 // acquire takes up to n admission tokens for a batch that starts with first.
 func (r *Replica) acquire(n int, first stock.Request) int {
 	limit := r.cfg.MaxTokens
-	// A node issues no tickets without an answer to its SyncQueue.
-	if _, sync := first.(*stock.SyncQueue); sync || changesSKU(first) {
+	if changesSKU(first) {
 		limit += operatorTokens
+	} else if _, sync := first.(*stock.SyncQueue); sync {
+		// A node issues no tickets without an answer. But browsers cause these requests, so they
+		// must leave tokens for operators.
+		limit += operatorTokens / 2
 	}
 	return take(&r.tokens, n, limit)
 }
@@ -353,8 +356,7 @@ func (p *pending) markProposed() bool {
 // finish replies and releases the admission token.
 func (p *pending) finish(out stock.Outcome) {
 	p.setOutcome(out)
-	p.sku.release(1)
-	p.group.answered(1)
+	p.group.answered(p.sku, 1)
 }
 
 func (p *pending) setOutcome(out stock.Outcome) {
@@ -363,40 +365,36 @@ func (p *pending) setOutcome(out stock.Outcome) {
 	}
 }
 
-// answered releases n admission tokens and wakes the caller after the last request.
-func (g *requestGroup) answered(n int64) {
+// answered releases n admission tokens and wakes the caller after the last request. The shard's
+// tokens go first; otherwise the SKU could take its half again while it still holds the other half.
+func (g *requestGroup) answered(sku *directoryEntry, n int64) {
 	g.replica.tokens.Add(-n)
+	sku.release(n)
 	if g.left.Add(-n) == 0 {
 		close(g.done)
 	}
 }
 
-// batchCompletion finishes many requests with one atomic update per group and per run of the same
-// SKU. Call end afterwards.
+// batchCompletion finishes many requests at once if they have the same group and SKU. Call end
+// afterwards.
 type batchCompletion struct {
-	group   *requestGroup
-	sku     *directoryEntry
-	n, nSKU int64
+	group *requestGroup
+	sku   *directoryEntry
+	n     int64
 }
 
 func (b *batchCompletion) finish(p *pending, out stock.Outcome) {
-	if b.group != p.group {
+	if b.group != p.group || b.sku != p.sku {
 		b.end()
-		b.group = p.group
-	}
-	if b.sku != p.sku {
-		b.sku.release(b.nSKU)
-		b.sku, b.nSKU = p.sku, 0
+		b.group, b.sku = p.group, p.sku
 	}
 	p.setOutcome(out)
 	b.n++
-	b.nSKU++
 }
 
 func (b *batchCompletion) end() {
 	if b.n > 0 {
-		b.sku.release(b.nSKU)
-		b.group.answered(b.n)
+		b.group.answered(b.sku, b.n)
 	}
 	*b = batchCompletion{}
 }
