@@ -20,7 +20,7 @@ type metrics struct {
 	parked, hot, broken, unconfirmed                          prometheus.Gauge
 	detected, promotions, demotions, full, voided, applyWaits prometheus.Counter
 	fast, clocks, faults, lost, hashMarks, disagreements      prometheus.Counter
-	activated                                                 prometheus.Counter
+	activated, untracked                                      prometheus.Counter
 	commit, entryCommands, entryBytes, checkSeconds, lag      prometheus.Histogram
 }
 
@@ -96,6 +96,9 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			[]float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 60}),
 		activated: f.NewCounter(prometheus.CounterOpts{
 			Name: "holdfast_queue_activated_total", Help: "Estimated tickets activated by this node as leader.",
+		}),
+		untracked: f.NewCounter(prometheus.CounterOpts{
+			Name: "holdfast_queue_untracked_refusals_total", Help: "Refusals beyond 65,536 retrying users of a SKU.",
 		}),
 		overloaded: make(map[string]prometheus.Counter),
 	}

@@ -32,6 +32,7 @@ func (h *skuHandler) serveQueue(clock stock.Time) (at stock.Time, ok bool) {
 			t.advancing = true
 			h.output.propose(step, nil, h.term)
 		}
+		h.r.metrics.untracked.Add(float64(h.admission.TakeUntracked()))
 		h.reportIdleStock(h.admission.IdleStockSince(h.ledger, clock))
 	}
 	return at, true

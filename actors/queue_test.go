@@ -1,6 +1,7 @@
 package actors
 
 import (
+	"fmt"
 	"math"
 	"testing"
 	"testing/synctest"
@@ -99,6 +100,27 @@ func TestQueueReportsIdleStock(t *testing.T) {
 				t.Errorf("idle for %v s without a queue", idle)
 			}
 		})
+	})
+}
+
+func TestQueueCountsRefusalsBeyondItsBound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, func(c *ReplicaConfig) { c.FirstLevel, c.MaxTokens = stock.LevelQueue, 1<<18 })
+		defer n.close()
+		ticket := &stock.Ticket{Queue: n.crowd(1, true)}
+		advance(2 * time.Second)
+		reqs := make([]stock.Request, 1+65536+3)
+		for i := range reqs {
+			c := place("shoe", fmt.Sprint(i), fmt.Sprint(i))
+			c.Ticket, reqs[i] = ticket, c
+		}
+		n.must(reqs[0])
+		n.gateway.DoAll(t.Context(), reqs[1:])
+		advance(time.Second)
+		synctest.Wait()
+		if got, _ := reading(t, n.gateway.metrics.untracked); got != 3 {
+			t.Errorf("%v refusals were counted, want 3", got)
+		}
 	})
 }
 

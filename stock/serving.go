@@ -111,6 +111,8 @@ type queueLeader struct {
 	nodes  map[string]nodeSync
 	// refused holds each user's last refusal for lack of stock, by the hash of the name.
 	refused map[uint64]Time
+	// untracked counts the refusals beyond maxRetrying since the last TakeUntracked.
+	untracked int64
 	// samples covers the longest hold, oldest first.
 	samples []orderSample
 }
@@ -277,7 +279,18 @@ func (s *queueLeader) retriesTooSoon(user string, now Time) bool {
 
 // noteRefusal counts the user as retrying if the refusal was for lack of stock.
 func (s *queueLeader) noteRefusal(user string, code Code, now Time) {
-	if (code == SoldOut || code == SoldOutPending || code == InsufficientStock) && len(s.refused) < maxRetrying {
+	switch {
+	case code != SoldOut && code != SoldOutPending && code != InsufficientStock:
+	case len(s.refused) < maxRetrying:
 		s.refused[textHash(user)] = now
+	default:
+		s.untracked++
 	}
+}
+
+// TakeUntracked returns and resets the number of refusals that did not limit their user's retries,
+// because too many users were retrying. It must follow ServeQueue.
+func (a *Admission) TakeUntracked() (refusals int64) {
+	refusals, a.queue.untracked = a.queue.untracked, 0
+	return refusals
 }
