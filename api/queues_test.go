@@ -201,14 +201,14 @@ func TestQueueChecksIdentityClaims(t *testing.T) {
 		}{
 			{jwt.MapClaims{"sub": "a", "iat": now - 60, "aud": "shoe", "exp": now + 1}, ""},
 			{jwt.MapClaims{"sub": "b", "iat": now + 60, "aud": []string{"cup", "shoe"}}, ""},
-			{jwt.MapClaims{"sub": "c", "iat": now - 61}, "expired"},
+			{jwt.MapClaims{"sub": "c", "iat": now - 61}, "identity_ttl_ms"},
 			{jwt.MapClaims{"sub": "c", "iat": now, "exp": now}, "expired"},
 			{jwt.MapClaims{"sub": "c", "iat": now * 1000}, "not valid yet"},
 			{jwt.MapClaims{"sub": "c", "iat": now, "nbf": now + 3600}, "not valid yet"},
 			{jwt.MapClaims{"sub": "c", "iat": now, "aud": "cup"}, "another SKU"},
 			{jwt.MapClaims{"sub": "c"}, "needs iat"},
 			{jwt.MapClaims{"sub": long(129), "iat": now}, "valid user"},
-			{jwt.MapClaims{"sub": 7, "iat": now}, "wrong type"},
+			{jwt.MapClaims{"sub": 7, "iat": now}, "sub must be a string"},
 		} {
 			a := s.join(signIdentity(t, identityKey, c.claims))
 			if c.want == "" {

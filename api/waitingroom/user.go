@@ -34,7 +34,7 @@ func VerifyIdentity(token, sku string, keys [][]byte, maxAge time.Duration, now 
 	var c jwt.RegisteredClaims
 	switch _, err := identityParser.ParseWithClaims(token, &c, func(*jwt.Token) (any, error) { return set, nil }); {
 	case errors.Is(err, jwt.ErrTokenMalformed):
-		return "", "The identity token is not a JWT, or a claim has the wrong type."
+		return "", "The identity token is not a JWT, or a claim has the wrong type. sub must be a string."
 	case err != nil:
 		return "", "The identity token has no valid HS256 signature."
 	case stock.CheckText(c.Subject, 1, stock.MaxNameBytes) != "" || c.IssuedAt == nil:
@@ -43,7 +43,9 @@ func VerifyIdentity(token, sku string, keys [][]byte, maxAge time.Duration, now 
 		return "", "The identity token is for another SKU."
 	case c.IssuedAt.Sub(now) > maxIssuerSkew || c.NotBefore != nil && c.NotBefore.Sub(now) > maxIssuerSkew:
 		return "", "The identity token is not valid yet. Its times must be in seconds."
-	case now.Sub(c.IssuedAt.Time) > maxAge || c.ExpiresAt != nil && !now.Before(c.ExpiresAt.Time):
+	case now.Sub(c.IssuedAt.Time) > maxAge:
+		return "", "The identity token has expired: iat is older than identity_ttl_ms."
+	case c.ExpiresAt != nil && !now.Before(c.ExpiresAt.Time):
 		return "", "The identity token has expired."
 	}
 	return c.Subject, ""

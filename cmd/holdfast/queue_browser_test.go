@@ -64,7 +64,7 @@ func newQueueShop(t *testing.T) *queueShop {
 	t.Cleanup(c.Close)
 	s.client, s.page = c.Retrying(client.RetryPolicy{}), "http://"+addrs[2]+"/queue/sneaker"
 	_, err = s.client.CreateSKU(waittest.Context(t), client.SKUSpec{
-		SKU: "sneaker", Stock: 1, LimitPerUser: 1, Queue: true, ThinkMS: 1000, OpensAt: new(time.Now().Add(time.Hour).Truncate(time.Second)),
+		SKU: "sneaker", Stock: 1, LimitPerUser: 1, Queue: true, ThinkMS: 1000, OpensAt: new(time.Now().Add(73 * time.Hour).Truncate(time.Second)),
 	})
 	must(err)
 	return s
@@ -99,6 +99,7 @@ func TestQueuePageReachesCheckout(t *testing.T) {
 	b.checkAccessible(axe, "question")
 	b.typeInto("#answer", "white"+kb.Enter)
 	b.await("#caption", "until the opening")
+	b.await("#number", "3 days")
 	b.checkAccessible(axe, "countdown")
 	const storedTicket = "JSON.parse(localStorage['holdfast-ticket:sneaker']).ticket"
 	ticket := b.eval(storedTicket)

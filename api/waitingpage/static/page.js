@@ -63,6 +63,7 @@ function showPosition({ state, ahead, opens_at, server_time }) {
 
 function duration(ms) {
   const s = Math.ceil(ms / 1000);
+  if (s >= 2 * 86400) return `${Math.floor(s / 86400)} days`;
   const pad = (n) => String(Math.floor(n)).padStart(2, '0');
   return `${s >= 3600 ? `${Math.floor(s / 3600)}:` : ''}${pad(s / 60 % 60)}:${pad(s % 60)}`;
 }
@@ -99,4 +100,7 @@ wait({
   onQuestion: ask,
   onActive: checkOut,
   onRetry: () => setText('notice', 'Reconnecting. There is no need to reload.'),
-}).catch((error) => show(error.code === 'identity_invalid' ? error.code : 'failed'));
+}).catch((error) => {
+  console.error(error); // for the shop's developer
+  show(error.code === 'identity_invalid' ? error.code : 'failed');
+});

@@ -9,7 +9,7 @@ const minPauseMs = 600;
 /** A response that a retry cannot change. code is the problem code, such as identity_invalid. */
 export class QueueError extends Error {
   constructor(problem) {
-    super(problem.detail ?? problem.code);
+    super(problem.field && problem.reason ? `${problem.field} ${problem.reason}` : problem.detail ?? problem.code);
     this.name = 'QueueError';
     this.code = problem.code;
   }
