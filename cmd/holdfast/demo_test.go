@@ -88,7 +88,7 @@ func TestQueueDemo(t *testing.T) {
 	longtest.Skip(t, "buyers wait for the opening and for expired holds")
 	t.Parallel()
 	dir := t.TempDir()
-	cmd := demoCommand(waittest.Context(t), t, dir, "--queue", "--units", "30", "--buyers", "300", "--hold-ttl", "500ms", "-o", "json")
+	cmd := demoCommand(waittest.Context(t), t, dir, "--queue", "--units", "30", "--buyers", "600", "-o", "json")
 	var log bytes.Buffer
 	cmd.Stderr = &log
 	out, err := cmd.Output()
@@ -96,7 +96,7 @@ func TestQueueDemo(t *testing.T) {
 	if err = errors.Join(err, json.Unmarshal(out, &r)); err != nil {
 		t.Fatalf("%v\n%s\n%s", err, &log, out)
 	}
-	if !r.Pass || len(r.Rows) != 16 || r.Queue.Joined != 300 || r.Counts.Paid != 30 {
+	if !r.Pass || len(r.Rows) != 16 || r.Queue.Joined != 600 || r.Counts.Paid != 30 {
 		t.Errorf("%+v, %+v", r, r.Queue)
 	}
 	nothingLeft(t, dir)
