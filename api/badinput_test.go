@@ -396,6 +396,12 @@ func clusterCases() []badCase {
 		adminCase("limits-unknown-degradation", "PATCH /v1/cluster/limits", `{"degradation":"read_only"}`),
 		adminCase("limits-url-with-password", "PATCH /v1/cluster/limits", `{"report_url":"http://a:b@gateway"}`),
 		adminCase("limits-relative-url", "PATCH /v1/cluster/limits", `{"redirect_url":"/sorry"}`),
+		adminCase("queue-without-a-user-limit", putSKU, `{"stock":1,"queue":true}`),
+		adminCase("queue-think-too-short", putSKU, `{"stock":1,"think_ms":999}`),
+		adminCase("queue-negative-max-unpaid", patchSKU, `{"max_unpaid":-1}`),
+		publicCase("join-with-an-empty-user", postJoin, `{"user":""}`),
+		publicCase("position-without-a-ticket", getPosition, ""),
+		order("ticket-wrong-type", `{"sku":"shoe","user":"ann","ticket":7}`),
 	}
 }
 

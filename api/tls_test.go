@@ -83,6 +83,21 @@ func orderOverTLS(t *testing.T, c *tls.Conn, from *bufio.Reader, key string, wan
 	}
 }
 
+func TestWaitingRoomUsesTLS(t *testing.T) {
+	files := newCertFiles(t)
+	files.issue(t, 1, noon)
+	onWire(t, func(w *wire) {
+		c := tls.Client(w.waitingRoomAt.dial(t), &tls.Config{InsecureSkipVerify: true})
+		defer c.NetConn().Close()
+		if _, err := io.WriteString(c, "GET /queue.js HTTP/1.1\r\nHost: h\r\n\r\n"); err != nil {
+			t.Fatal(err)
+		}
+		if r, body := reply(t, bufio.NewReader(c)); r.StatusCode != 200 || !strings.Contains(body, "function wait") {
+			t.Errorf("%d %.200s", r.StatusCode, body)
+		}
+	}, files.load(t))
+}
+
 // An open connection survives a reload. New connections get the new certificate.
 func TestCertificateRotation(t *testing.T) {
 	f := newCertFiles(t)

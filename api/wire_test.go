@@ -59,9 +59,9 @@ func (l *pipes) dial(t *testing.T) net.Conn {
 // wire is a fixture that serves on in-memory listeners.
 type wire struct {
 	*fixture
-	publicAt, adminAt *pipes
-	served            chan error
-	replied           time.Time
+	publicAt, adminAt, waitingRoomAt *pipes
+	served                           chan error
+	replied                          time.Time
 }
 
 // onWire runs test in virtual time and then shuts the server down.
@@ -74,8 +74,8 @@ func onWire(t *testing.T, test func(w *wire), change ...func(*Config)) {
 		if core, ok := s.server.cfg.Core.(*apitest.Core); ok {
 			s.core = core
 		}
-		w := &wire{fixture: s, publicAt: newPipes(), adminAt: newPipes(), served: make(chan error, 1)}
-		go func() { w.served <- s.server.Serve(w.publicAt, w.adminAt, nil) }()
+		w := &wire{fixture: s, publicAt: newPipes(), adminAt: newPipes(), waitingRoomAt: newPipes(), served: make(chan error, 1)}
+		go func() { w.served <- s.server.Serve(w.publicAt, w.adminAt, w.waitingRoomAt) }()
 		synctest.Wait()
 		test(w)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -164,13 +164,22 @@ func TestLimits(t *testing.T) {
 	f.expect("report_url", meta.LimitsPatch{ReportURL: &gateway.URL, ReportMS: new(int64(3_600_000))}, gateway.received(1))
 	f.expect("report_ms", meta.LimitsPatch{ReportMS: new(int64(1000))}, gateway.received(2))
 	waittest.UntilNil(t, "reports repeat", func() error { return gateway.received(3)("n1") })
+	reports := func(node, result string) float64 {
+		return f.node(node).counted(t, "limits_reports_total", result)
+	}
+	waittest.Until(t, "accepted and redirected reports are counted", func() bool {
+		return reports("n1", "ok") > 0 && reports("n2", "failed") > 0
+	})
+	if ok := reports("n2", "ok"); ok > 0 {
+		t.Errorf("%v redirected reports count as accepted", ok)
+	}
 
 	f.expect("degradation", meta.LimitsPatch{Enabled: new(false), Degradation: new(meta.DegradationPaymentsOnly)},
 		f.rejects(priority, func(p *client.Problem) bool { return p.Degradation == "payments_only" }))
 }
 
-// pushgateway counts the reports of each node. It responds with a redirect, which nodes must not
-// follow.
+// pushgateway counts the reports of each node. It accepts those of n1. The others get a redirect,
+// which nodes must not follow.
 type pushgateway struct {
 	*httptest.Server
 	mu      sync.Mutex
@@ -195,7 +204,9 @@ func newPushgateway(t *testing.T) *pushgateway {
 				g.reports[node]++
 			}
 		}
-		http.Redirect(w, r, "/elsewhere", http.StatusTemporaryRedirect)
+		if !strings.Contains(r.URL.Path, "/instance/n1") {
+			http.Redirect(w, r, "/elsewhere", http.StatusTemporaryRedirect)
+		}
 	}))
 	t.Cleanup(g.Close)
 	return g

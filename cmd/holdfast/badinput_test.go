@@ -41,6 +41,8 @@ func TestBadInputOfTheCommandLine(t *testing.T) {
 		{id: "flag-log-bounds", args: []string{"--wal-soft-bytes", "10", "--wal-hard-bytes", "5"}},
 		{id: "flag-address", args: []string{"--http", "nonsense"}},
 		{id: "flag-everywhere", args: []string{"--http", "0.0.0.0:0"}},
+		{id: "flag-waiting-room-everywhere", args: []string{"--waiting-room", "0.0.0.0:0"}},
+		{id: "flag-checkout-url", args: []string{"--checkout-url", "//elsewhere.example"}},
 		{id: "flag-half-a-pair", args: []string{"--tls-cert", "given.yaml"}},
 		{id: "keys-without-a-file", args: []string{"--api-keys", "none.yaml"}},
 		{id: "keys-with-a-key", args: []string{"--api-keys", "given.yaml"}, file: "- {name: shop, role: order, sha256: hf_secret}\n"},
