@@ -141,10 +141,12 @@ func (f *fixture) ranges(limit int) (ranges []span) {
 				continue
 			}
 		}
+		// A page can end inside an entry whose segment is deleted before the next read.
+		got = slices.DeleteFunc(got, func(e stock.Event) bool { return isGap && e.Index == q.From.Index })
 		if last := q.From.Index - 1; last > after {
 			ranges = append(ranges, span{after, last})
 		}
-		if want := f.log.events(after, q.From.Index-1); !reflect.DeepEqual(got, want) {
+		if want := f.log.events(after, q.From.Index-1); len(got)+len(want) > 0 && !reflect.DeepEqual(got, want) {
 			f.t.Fatalf("entries %d to %d: the feed's %d events differ from the log's %d", after+1, q.From.Index-1, len(got), len(want))
 		}
 		if !isGap {
@@ -278,7 +280,7 @@ func TestSnapshotFromLeaderLeavesGap(t *testing.T) {
 		f.write(40, 59)
 		f.want(span{0, 19}, span{40, 59})
 		want := feed.Bounds{Oldest: feed.Position{Index: 1}, Recent: feed.Position{Index: 41}, End: feed.Position{Index: 60}}
-		if got, err := f.Bounds(1); got != want || f.metric("gaps_total", "snapshot") != 1 {
+		if got, err := f.Bounds(1); got != want || f.metric("gaps_total", "snapshot") != 1 || f.Drops() != 0 {
 			t.Errorf("bounds %+v, %v gaps: %v", got, f.metric("gaps_total", "snapshot"), err)
 		}
 		var users []string
@@ -317,7 +319,7 @@ func TestSlowDiskBoundsMemoryAndBlocksNoAppend(t *testing.T) {
 		advance(time.Second)
 		f.write(190, 200)
 		got := f.ranges(0)
-		if len(got) != 2 || got[0].last < 25 || got[1] != (span{189, 200}) || f.metric("gaps_total", "memory") != 1 {
+		if len(got) != 2 || got[0].last < 25 || got[1] != (span{189, 200}) || f.metric("gaps_total", "memory") != 1 || f.Drops() != 1 {
 			t.Errorf("the feed has the entries %v", got)
 		}
 		if pending := f.metric("pending_bytes", ""); pending != 0 {
@@ -345,8 +347,11 @@ func TestFailedWritesLeaveGap(t *testing.T) {
 				disk.SetHook(nil)
 				f.write(30, 39)
 				f.want(span{0, 12}, span{30, 39})
-				if f.metric("gaps_total", "disk") == 0 {
+				if f.metric("gaps_total", "disk") == 0 || f.Drops() == 0 {
 					t.Error("the gap is not counted")
+				}
+				if counted := f.metric("bytes", ""); counted > float64(diskBytes(disk)) {
+					t.Errorf("%v bytes are counted, and the files have %d", counted, diskBytes(disk))
 				}
 				open(t, config(disk.Kill()), f.log).want(span{0, 12}, span{30, 39})
 			})

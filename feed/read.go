@@ -335,7 +335,7 @@ func (r *reader) damaged(g, view *segment, err error) error {
 	g.damaged = true
 	s.mu.Unlock()
 	if !known {
-		s.gaps.WithLabelValues(causeDamage).Inc()
+		s.countGap(causeDamage)
 		s.cfg.Logger.Error("cannot read a feed segment; other replicas serve its events",
 			"shard", view.shard, "first_index", view.after+1, "error", err)
 	}

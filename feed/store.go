@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -75,12 +76,13 @@ type Store struct {
 	cfg          Config
 	segmentBytes int64
 	pendingBytes atomic.Int64
+	drops        atomic.Int64
 	gaps         *prometheus.CounterVec
 
 	mu       sync.Mutex // guards the fields below and those of the segments
 	writers  map[uint32]*Writer
 	segments map[uint32][]*segment // by shard, in log order
-	bytes    int64                 // of all segments
+	bytes    int64                 // of all segments, including writes and deletions in progress
 	changed  chan struct{}         // closed and replaced when a read may advance
 	closed   bool
 }
@@ -110,7 +112,7 @@ func Open(cfg Config) (*Store, error) {
 	if cfg.Bytes == 0 {
 		return nil, nil
 	}
-	s.trim(0)
+	s.trim()
 	s.registerMetrics()
 	return s, nil
 }
@@ -162,11 +164,44 @@ func (s *Store) registerMetrics() {
 		})
 	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "holdfast_feed_pending_bytes", Help: "Events waiting for the disk."},
 		func() float64 { return float64(s.pendingBytes.Load()) })
+	f.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "holdfast_feed_retention_seconds", Help: "Expected lifetime of events (feed-age, feed-bytes).",
+	}, func() float64 { return s.retention().Seconds() })
 	s.gaps = f.NewCounterVec(prometheus.CounterOpts{
 		Name: "holdfast_feed_gaps_total", Help: "Ranges of events that this node's feed lost or never got.",
 	}, []string{"reason"})
 	for _, cause := range []string{causeMemory, causeDisk, causeSnapshot, causeDamage} {
 		s.gaps.WithLabelValues(cause)
+	}
+}
+
+// retention returns twice the time in which the newest half of Config.Bytes was written, and at
+// most Config.Age. A reader that lags by half of the result has used half of one of the limits.
+func (s *Store) retention() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := slices.Concat(slices.Collect(maps.Values(s.segments))...)
+	slices.SortFunc(all, func(a, b *segment) int { return cmp.Compare(b.newest, a.newest) })
+	room := s.cfg.Bytes / 2
+	for _, seg := range all {
+		if room -= seg.bytes; room < 0 {
+			return 2 * min(max(s.cfg.Now().Sub(seg.newest.Std()), 0), s.cfg.Age/2)
+		}
+	}
+	return s.cfg.Age
+}
+
+// Drops returns how often the store has dropped events because its disk was too slow or failed.
+func (s *Store) Drops() int {
+	if s == nil {
+		return 0
+	}
+	return int(s.drops.Load())
+}
+
+func (s *Store) countGap(cause string) {
+	if s.gaps.WithLabelValues(cause).Inc(); cause == causeMemory || cause == causeDisk {
+		s.drops.Add(1)
 	}
 }
 
@@ -242,15 +277,24 @@ func (s *Store) notify() {
 	s.changed = make(chan struct{})
 }
 
-// trim deletes the oldest sealed segments until none is too old and there is room for more bytes.
-func (s *Store) trim(more int64) {
+// addBytes changes the size of the files. A writer calls it before it trims and writes, so that two
+// writers cannot use the same room.
+func (s *Store) addBytes(n int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.bytes += n
+}
+
+// trim deletes the oldest sealed segments until the files are within both limits.
+func (s *Store) trim() {
 	expiry := stock.TimeOf(s.cfg.Now().Add(-s.cfg.Age))
-	for seg := s.takeOldest(more, expiry); seg != nil; seg = s.takeOldest(more, expiry) {
+	for seg := s.takeOldest(expiry); seg != nil; seg = s.takeOldest(expiry) {
 		s.delete(seg)
+		s.addBytes(-seg.bytes)
 	}
 }
 
-func (s *Store) takeOldest(more int64, expiry stock.Time) (oldest *segment) {
+func (s *Store) takeOldest(expiry stock.Time) (oldest *segment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, list := range s.segments {
@@ -258,11 +302,10 @@ func (s *Store) takeOldest(more int64, expiry stock.Time) (oldest *segment) {
 			oldest = list[0]
 		}
 	}
-	if oldest == nil || s.bytes+more <= s.cfg.Bytes && oldest.newest > expiry {
+	if oldest == nil || s.bytes <= s.cfg.Bytes && oldest.newest > expiry {
 		return nil
 	}
 	s.segments[oldest.shard] = s.segments[oldest.shard][1:]
-	s.bytes -= oldest.bytes
 	return oldest
 }
 

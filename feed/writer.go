@@ -152,7 +152,7 @@ func (w *Writer) run() {
 			if w.file != nil && age >= w.store.cfg.Age/segmentsPerLimit {
 				w.rotate(w.active.last)
 			}
-			w.store.trim(0)
+			w.store.trim()
 		case <-w.stop:
 			w.flush()
 			w.rotate(w.active.last)
@@ -174,7 +174,7 @@ func (w *Writer) flush() {
 		if b.after > w.written {
 			w.store.cfg.Logger.Warn("gap in this node's change feed; other replicas serve these events",
 				"shard", w.shard, "first_index", w.written+1, "last_index", b.after, "cause", b.cause)
-			w.store.gaps.WithLabelValues(b.cause).Inc()
+			w.store.countGap(b.cause)
 			w.rotate(b.after)
 		}
 		w.write(b.frames, b.last)
@@ -189,14 +189,14 @@ func (w *Writer) write(frames []byte, last uint64) {
 	for len(frames) > 0 {
 		n, err := w.writeSome(frames)
 		if err != nil {
-			s.gaps.WithLabelValues(causeDisk).Inc()
+			s.countGap(causeDisk)
 			w.report(err)
 			w.rotate(last)
 			break
 		}
 		if frames, w.failing = frames[n:], false; w.active.bytes >= s.segmentBytes {
 			w.rotate(w.active.last)
-			s.trim(0) // One frame can exceed the limit for all files.
+			s.trim() // One frame can exceed the limit for all files.
 		}
 	}
 	s.mu.Lock()
@@ -214,7 +214,14 @@ func (w *Writer) writeSome(frames []byte) (n int, err error) {
 		f.sign()
 		last, n = f.at(), n+f.size()
 	}
-	s.trim(int64(n))
+	size := int64(n)
+	s.addBytes(size)
+	defer func() {
+		if err != nil {
+			s.addBytes(-size)
+		}
+	}()
+	s.trim()
 	if w.file == nil {
 		if w.file, err = s.cfg.FS.Create(s.path(g.openName())); err != nil {
 			return 0, err
@@ -226,8 +233,7 @@ func (w *Writer) writeSome(frames []byte) (n int, err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g.last, g.newest, g.bytes = last.Index, max(g.newest, last.Now), g.bytes+int64(n)
-	s.bytes += int64(n)
+	g.last, g.newest, g.bytes = last.Index, max(g.newest, last.Now), g.bytes+size
 	w.written = last.Index
 	return n, nil
 }

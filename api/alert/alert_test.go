@@ -76,7 +76,7 @@ func TestRulesMatchPrometheusAndRunbooks(t *testing.T) {
 		"HoldfastChangeStuck": "holdfast_control_change_steps_open > 0 unless changes holdfast_control_change_steps_open[10m] > 0",
 		Restarting:            fmt.Sprintf(`changes process_start_time_seconds{job="holdfast"}[%s] > %d`, promDuration(RestartWindow), MaxRestarts),
 
-		"HoldfastFeedReaderBehind": `min by job, reader holdfast_feed_reader_lag_seconds > 0.5 * min by job holdfast_limit_seconds{bound="feed-age"}`,
+		"HoldfastFeedReaderBehind": `min by job, reader holdfast_feed_reader_lag_seconds > 0.5 * min by job holdfast_feed_retention_seconds`,
 	}
 	runbooks, consoleOnly := readFile(t, "docs/monitoring.md"), slices.Clone(rules)
 	for _, p := range file.Groups[0].Rules {

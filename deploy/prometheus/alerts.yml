@@ -159,13 +159,13 @@ groups:
           description: "Clients reject an expired certificate. Replace it and send SIGHUP."
           runbook: docs/monitoring.md#holdfastcertificateexpiring
       - alert: HoldfastFeedReaderBehind
-        expr: 'min by (job, reader) (holdfast_feed_reader_lag_seconds) > on (job) group_left 0.5 * min by (job) (holdfast_limit_seconds{bound="feed-age"})'
+        expr: 'min by (job, reader) (holdfast_feed_reader_lag_seconds) > on (job) group_left 0.5 * min by (job) (holdfast_feed_retention_seconds)'
         for: 5m
         labels:
           severity: ticket
         annotations:
           summary: "Holdfast: {{ $labels.reader }} is far behind the change feed"
-          description: "The reader's lag exceeds half of --feed-age. Its cursor will expire."
+          description: "The reader's lag exceeds half of the feed's retention. Its cursor will expire."
           runbook: docs/monitoring.md#holdfastfeedreaderbehind
       - alert: HoldfastRestarting
         expr: 'changes(process_start_time_seconds{job="holdfast"}[15m]) > 2'

@@ -540,7 +540,7 @@ tests:
     input_series:
       - series: 'holdfast_feed_reader_lag_seconds{job="holdfast", instance="n1", reader="search"}'
         values: '501x40'
-      - series: 'holdfast_limit_seconds{job="holdfast", instance="n1", bound="feed-age"}'
+      - series: 'holdfast_feed_retention_seconds{job="holdfast", instance="n1"}'
         values: '1000x40'
     alert_rule_test:
       - alertname: HoldfastFeedReaderBehind
@@ -552,7 +552,7 @@ tests:
               reader: "search"
             exp_annotations:
               summary: "Holdfast: search is far behind the change feed"
-              description: "The reader's lag exceeds half of --feed-age. Its cursor will expire."
+              description: "The reader's lag exceeds half of the feed's retention. Its cursor will expire."
               runbook: docs/monitoring.md#holdfastfeedreaderbehind
   - name: HoldfastFeedReaderBehind does not fire
     interval: 30s
@@ -561,7 +561,7 @@ tests:
         values: '900x40'
       - series: 'holdfast_feed_reader_lag_seconds{job="holdfast", instance="n2", reader="search"}'
         values: '499x40'
-      - series: 'holdfast_limit_seconds{job="holdfast", instance="n1", bound="feed-age"}'
+      - series: 'holdfast_feed_retention_seconds{job="holdfast", instance="n1"}'
         values: '1000x40'
     alert_rule_test:
       - alertname: HoldfastFeedReaderBehind
