@@ -133,6 +133,9 @@ func (r *Reader) edge(ctx context.Context, oldest bool) ([]feed.Position, error)
 
 func (r *Reader) stored() ([]feed.Position, error) {
 	indexes, err := r.cfg.Stored()
+	if err == nil && len(indexes) != r.cfg.Shards {
+		return nil, fmt.Errorf("%w: this node has no placement table yet", ErrUnavailable)
+	}
 	var positions []feed.Position
 	for _, index := range indexes {
 		positions = append(positions, feed.Position{Index: index + 1})

@@ -198,6 +198,16 @@ func TestUnavailableShardDelaysNoOther(t *testing.T) {
 	}
 }
 
+func TestStoredNeedsAPositionInEveryShard(t *testing.T) {
+	for want, indexes := range map[string][]uint64{"[1:3]": {2, 3}, "unavailable": nil} {
+		r := cluster(2, &replica{last: 3})[0]
+		r.cfg.Stored = func() ([]uint64, error) { return indexes, nil }
+		if got, _ := describePage(t, r, Query{Cursor: Stored, Limit: 9}); got != want {
+			t.Errorf("%v: %s, want %s", indexes, got, want)
+		}
+	}
+}
+
 func TestCursorFromBeforeARestore(t *testing.T) {
 	founder, old := &replica{first: 6, last: 6}, ClusterTag{1}
 	readers := cluster(2, &replica{first: 6, last: 6}, founder)
