@@ -136,7 +136,8 @@ func ReadResult(path string) (*Result, error) {
 	return &r, nil
 }
 
-// Err returns ErrAudit if the audit failed, and otherwise ErrThreshold if a threshold was missed.
+// Err returns ErrAudit if the audit failed, and otherwise ErrThreshold if a threshold was missed or
+// the change feed dropped events.
 func (r *Result) Err() error {
 	if !r.Audit.Passed() {
 		return fmt.Errorf("%w: %v", ErrAudit, r.Audit)
@@ -147,6 +148,9 @@ func (r *Result) Err() error {
 			unit := t.Text[strings.LastIndexAny(t.Text, "0123456789")+1:]
 			missed = append(missed, fmt.Sprintf("%s: measured %.6g%s", t.Text, t.Value, unit))
 		}
+	}
+	if r.FeedGaps != nil && *r.FeedGaps > 0 {
+		missed = append(missed, "the change feed has "+plural(*r.FeedGaps, "gap")+", because the disk was too slow or failed")
 	}
 	if len(missed) > 0 {
 		return fmt.Errorf("%w: %s", ErrThreshold, strings.Join(missed, "; "))

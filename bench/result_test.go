@@ -263,3 +263,11 @@ func setStrings(v reflect.Value, text string) int {
 	}
 	return count
 }
+
+func TestFeedGapFailsTheRun(t *testing.T) {
+	for gaps := range 2 {
+		if err := (&Result{FeedGaps: &gaps}).Err(); errors.Is(err, ErrThreshold) != (gaps > 0) {
+			t.Errorf("%d gaps: %v", gaps, err)
+		}
+	}
+}

@@ -202,16 +202,12 @@ func (t *InProcess) About() About {
 	return a
 }
 
-// FeedGaps counts the replicas whose change feed has a gap between its oldest and its newest event.
-// A gap at the beginning does not count, because retention and new replicas cause it.
+// FeedGaps counts how often the running nodes have dropped events of the change feed. A run with
+// such a gap has skipped work. The gap before a snapshot from the leader does not count.
 func (t *InProcess) FeedGaps() (gaps int) {
 	for i := range t.nodes {
 		if n := t.nodes[i].Load(); n != nil {
-			for shard := range n.Gateway().Replicas() {
-				if b, err := n.Feed().Bounds(shard); err == nil && b.Recent != b.Oldest {
-					gaps++
-				}
-			}
+			gaps += n.Feed().Drops()
 		}
 	}
 	return gaps
