@@ -30,6 +30,13 @@ func (req *request) getExplain() *problem {
 	if err != nil {
 		return overloaded(boundExplain)
 	}
+	if x.Verdict == explain.NotSeen && q.SKU != "" {
+		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
+		defer cancel()
+		if req.server.cfg.Core.Do(lookup, &stock.GetSKU{SKU: q.SKU}).Code == stock.SKUNotFound {
+			x.Warnings = append(x.Warnings, "The SKU does not exist.")
+		}
+	}
 	req.w.Header()["Cache-Control"] = cacheNever
 	return req.writeValue(http.StatusOK, x)
 }

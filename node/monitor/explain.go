@@ -186,6 +186,12 @@ func (m *Monitor) localEvidence(ctx context.Context, _ string, req evidenceReque
 	leader, _, _ := m.cfg.Members.Leader(req.Shard)
 	var err error
 	e.Coverage, err = m.scan(ctx, req.Shard, text, visit)
+	if err == nil && req.Order == "" {
+		err = e.findLateRefunds(func(text string, visit func(*stock.Event) bool) error {
+			_, err := m.scan(ctx, req.Shard, text, visit)
+			return err
+		})
+	}
 	e.Scanned, e.Leads, e.Disabled = err == nil, leader == m.cfg.NodeID, errors.Is(err, feed.ErrDisabled)
 	return e, nil
 }
@@ -247,6 +253,30 @@ func (e *evidence) ordersOf(q explain.Query) func(*stock.Event) bool {
 		}
 		return true
 	}
+}
+
+// findLateRefunds adds the refunds that were paid after their order had left memory. Their events
+// have no user, so a search by user would report these refunds as due.
+func (e *evidence) findLateRefunds(scan func(text string, visit func(*stock.Event) bool) error) error {
+	for _, due := range slices.Clone(e.Events) {
+		settles := func(f locatedFact) bool {
+			return f.Type == stock.EventRefunded.String() && f.Order == due.Order && f.PaymentID == due.PaymentID
+		}
+		if due.Type != stock.EventRefundDue.String() || slices.ContainsFunc(e.Events, settles) {
+			continue
+		}
+		err := scan(due.PaymentID, func(event *stock.Event) bool {
+			if event.Type != stock.EventRefunded || !settles(factOf(event)) {
+				return true
+			}
+			e.Events = append(e.Events, factOf(event))
+			return false
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // shortageAt returns a visitor that keeps the last depletion up to a time, and its replenishment.

@@ -51,6 +51,34 @@ func TestEventsAreMergedAndBounded(t *testing.T) {
 	}
 }
 
+func TestRefundAfterEvictionIsNotReportedAsDue(t *testing.T) {
+	ada, bob := stock.OrderID{Counter: 1}, stock.OrderID{Counter: 2}
+	events := []stock.Event{
+		{Type: stock.EventExpired, Order: ada, User: "ada"},
+		{Type: stock.EventRefundDue, Order: ada, User: "ada", PaymentID: "p1"},
+		{Type: stock.EventRefundDue, Order: ada, User: "ada", PaymentID: "p2"},
+		{Type: stock.EventRefunded, Order: bob, PaymentID: "p2"},
+		{Type: stock.EventRefunded, Order: ada, PaymentID: "p1"},
+	}
+	scan := func(text string, visit func(*stock.Event) bool) error {
+		for i, e := range events {
+			if e.Index, e.SKU = uint64(i), "cup"; (e.User == text || e.PaymentID == text) && !visit(&e) {
+				break
+			}
+		}
+		return nil
+	}
+	var n1 evidence
+	q := explain.Query{SKU: "cup", User: "ada"}
+	if err := errors.Join(scan(q.User, n1.ordersOf(q)), n1.findLateRefunds(scan)); err != nil {
+		t.Fatal(err)
+	}
+	e, _ := combine(q, []string{"n1"}, map[string]evidence{"n1": n1})
+	if s := e.Explain(after(0)).Summary; strings.Contains(s, "Payment p1") || !strings.Contains(s, "Payment p2 must be refunded") {
+		t.Error(s)
+	}
+}
+
 func TestShortageAroundARefusal(t *testing.T) {
 	for at, want := range map[stock.Time]string{5: "[]", 10: "[10 20]", 25: "[10 20]", 35: "[30 40]", 99: "[50]"} {
 		var e evidence
