@@ -111,6 +111,7 @@ func TestFeedRelay(t *testing.T) {
 		}
 		relay = launchRelay(t, dir, n.Ready.Admin, addrs[0])
 	}
+	firstRelay := relay
 	faults := []func(webhookCall){
 		func(c webhookCall) { c.respond <- 500 },
 		func(c webhookCall) { c.respond <- 307 },
@@ -147,6 +148,9 @@ func TestFeedRelay(t *testing.T) {
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got orders %q, want %q", got, want)
+	}
+	if log := firstRelay.log.String(); !strings.Contains(log, "no state file") {
+		t.Errorf("the first start logged: %s", log)
 	}
 	last.respond <- 410
 	if code := relay.end(0); code != 1 || !strings.Contains(relay.log.String(), "410 Gone") {

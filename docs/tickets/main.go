@@ -73,8 +73,11 @@ func apply(db *sql.DB, page client.FeedPage) error {
 	defer tx.Rollback()
 	err = tx.QueryRow(`update position set cursor = $1 where cursor in ($2, 'start') returning 1`,
 		page.NextCursor, page.Cursor).Scan(new(int))
-	if errors.Is(err, sql.ErrNoRows) { // Fail unless the page is a repetition.
-		return tx.QueryRow(`select 1 from position where cursor = $1`, page.NextCursor).Scan(new(int))
+	if errors.Is(err, sql.ErrNoRows) {
+		if tx.QueryRow(`select 1 from position where cursor = $1`, page.NextCursor).Scan(new(int)) != nil {
+			return errors.New("page does not follow the stored cursor")
+		}
+		return nil // a repetition
 	}
 	for _, e := range page.Events {
 		var o client.OrderEventData

@@ -66,7 +66,11 @@ func Run(ctx context.Context, cfg Config) error {
 	if r.state, err = loadState(cfg.FS, cfg.StateFile); err != nil {
 		return err
 	}
-	r.Logger.Info("relay started", "resumed", r.state.Cursor != "", "pending", len(r.state.Pending))
+	if r.state.Cursor == "" {
+		r.Logger.Warn("no state file; starting at --cursor and skipping earlier events", "cursor", cfg.Query.Cursor)
+	} else {
+		r.Logger.Info("resuming from the state file", "pending", len(r.state.Pending))
+	}
 	for err == nil {
 		if len(r.state.Pending) == 0 {
 			err = r.read(ctx)
