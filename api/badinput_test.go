@@ -402,6 +402,11 @@ func clusterCases() []badCase {
 		publicCase("join-with-an-empty-user", postJoin, `{"user":""}`),
 		publicCase("position-without-a-ticket", getPosition, ""),
 		order("ticket-wrong-type", `{"sku":"shoe","user":"ann","ticket":7}`),
+		adminCase("feed-malformed-cursor", "GET /v1/feed?cursor=x", ""),
+		adminCase("feed-unknown-type", "GET /v1/feed?types=orders", ""),
+		adminCase("feed-wait-too-long", "GET /v1/feed?wait_ms=60001", ""),
+		adminCase("explain-only-a-sku", "GET /v1/explain?sku=shoe", ""),
+		adminCase("explain-malformed-order", "GET /v1/explain?order=x", ""),
 	}
 }
 

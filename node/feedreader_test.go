@@ -14,8 +14,10 @@ import (
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
 	"holdfast/feed/reader"
+	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/storage"
+	"holdfast/storage/pgtest"
 )
 
 // followEvents reads from a cursor until it has count events. It returns the cursor after them.
@@ -34,10 +36,16 @@ func followEvents(t *testing.T, n *Node, cursor string, count int) (events []cli
 	return events, next
 }
 
-// feedProblem returns the rejection of a cursor.
+// feedProblem waits for the rejection of a cursor. Pages are empty while a new replica has not
+// reached the cursor.
 func feedProblem(t *testing.T, n *Node, cursor string) *client.Problem {
 	t.Helper()
-	_, err := n.client(t).Retrying(client.RetryPolicy{}).Feed(waittest.Context(t), client.FeedQuery{Cursor: cursor})
+	err := n.client(t).Follow(waittest.Context(t), client.FeedQuery{Cursor: cursor}, func(page client.FeedPage) error {
+		if len(page.Events) > 0 {
+			return fmt.Errorf("events %+v", page.Events)
+		}
+		return nil
+	})
 	p, ok := errors.AsType[*client.Problem](err)
 	if !ok {
 		t.Fatalf("%s accepted the cursor: %v", n.cfg.NodeID, err)
@@ -145,6 +153,40 @@ func TestFeedAfterRestore(t *testing.T) {
 	if want := fmt.Sprintf("1-1-%d-1-0", o.AsOfIndex); events[0].ID != want || events[0].Stock.Held != 2 {
 		t.Errorf("%+v, want the id %s and two held units", events[0], want)
 	}
+}
+
+// Only the leader reports on a shared database. Every node follows its position, which stops while
+// the database is unreachable.
+func TestFeedStoredWithPostgres(t *testing.T) {
+	longtest.Skip(t, "starts PostgreSQL")
+	server := pgtest.Start(t)
+	schema, _ := server.Schema(t)
+	network := pgtest.NewProxy(t, server.Addr())
+	f := fleetOf(t, 3, func(c *Config) {
+		c.Shards, c.Sink = 1, pgtest.At(network.Addr(), "postgres", pgtest.Password, "postgres", "search_path", schema)
+	})
+	expect := func(unstored int) {
+		for _, n := range f.running() {
+			c := n.client(t)
+			waittest.UntilNil(t, "the events after stored are those that the database lacks", func() error {
+				page, err := c.Feed(t.Context(), client.FeedQuery{Cursor: client.FeedStored})
+				if err == nil && len(page.Events) != unstored {
+					err = fmt.Errorf("%s: %d events, want %d", n.cfg.NodeID, len(page.Events), unstored)
+				}
+				return err
+			})
+		}
+	}
+	mustCreateShoe(t, f.node("n1"))
+	for _, n := range f.running() {
+		followEvents(t, n, client.FeedStart, 1)
+	}
+	expect(0)
+	network.Cut()
+	mustPlace(t, f.node("n1"), "shoe/1")
+	expect(1)
+	network.Restore()
+	expect(0)
 }
 
 func TestStoredPositionSkipsOnlyLateDatabases(t *testing.T) {

@@ -37,6 +37,7 @@ func TestBadInputOfTheCommandLine(t *testing.T) {
 		{id: "flag-shards", args: []string{"--shards", "0"}},
 		{id: "flag-bound", args: []string{"--max-conns", "0"}},
 		{id: "flag-no-number", args: []string{"--max-conns", "many"}},
+		{id: "flag-feed-bytes", args: []string{"--feed-bytes", "1000"}},
 		{id: "flag-log-level", args: []string{"--log-level", "loud"}},
 		{id: "flag-log-bounds", args: []string{"--wal-soft-bytes", "10", "--wal-hard-bytes", "5"}},
 		{id: "flag-address", args: []string{"--http", "nonsense"}},

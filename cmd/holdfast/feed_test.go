@@ -7,7 +7,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"net/http"
@@ -18,6 +17,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	_ "modernc.org/sqlite" // the consumer's database
 
@@ -256,7 +256,14 @@ func TestFeedResync(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	load := f.Load(fleettest.LoadConfig{SKUs: skus})
+	// A position at the start of the feed would expire with the next orders.
+	f.Await("the database has caught up", func() error {
+		if page, err := c.Feed(ctx, client.FeedQuery{Cursor: client.FeedStored, Limit: 1}); err != nil || len(page.Events) > 0 {
+			return fmt.Errorf("%+v, %v", page, err)
+		}
+		return nil
+	})
+	load := f.Load(fleettest.LoadConfig{SKUs: skus, Pace: 50 * time.Millisecond})
 	f.AwaitSales(skus, 20)
 	var page client.FeedPage
 	f.Await("the database is within the feed's retention", func() (err error) {
@@ -285,19 +292,20 @@ func TestFeedResync(t *testing.T) {
 	})
 }
 
-// treeBytes measures twice and returns the lower size, because one pass may count both a deleted
-// segment and the segment that took its place.
-func treeBytes(dir string) int64 {
-	var sizes [2]int64
-	for i := range sizes {
-		_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
-			if err == nil && !entry.IsDir() {
-				if info, err := entry.Info(); err == nil {
-					sizes[i] += info.Size()
-				}
-			}
-			return nil
-		})
+// treeBytes returns at most the size that the files had at one moment. They only grow or vanish, so
+// it counts the files that still exist after all were measured.
+func treeBytes(dir string) (total int64) {
+	entries, _ := os.ReadDir(dir)
+	sizes := make(map[string]int64)
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil {
+			sizes[entry.Name()] = info.Size()
+		}
 	}
-	return min(sizes[0], sizes[1])
+	for name, size := range sizes {
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			total += size
+		}
+	}
+	return total
 }
