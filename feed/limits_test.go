@@ -23,7 +23,7 @@ func TestConcurrentWritersKeepTheSizeLimit(t *testing.T) {
 				var stall atomic.Bool
 				disk.SetHook(func(op waltest.Op) error {
 					if op.Kind == kind && stall.Swap(false) {
-						<-time.After(1500 * time.Millisecond)
+						<-time.After(2500 * time.Millisecond)
 					}
 					return nil
 				})
