@@ -242,10 +242,7 @@ var otherCalls = []struct{ name, body string }{
 	{"confirm", `{"payment_id":"p"}`}, {"cancel", `{"reason":"r"}`}, {"return", `{"qty":1,"restock":false}`},
 	{"create", `{"stock":5,"mode":"on_order","hold_ttl_ms":1,"limit_per_user":0,"max_qty":1,"opens_at":"2026-01-01T00:00:00.5+01:00","closes_at":null,"hot":true,"max_hold_ms":2,"late_payment_ms":1}`},
 	{"create", `{"stock":5,"queue":true,"limit_per_user":1,"think_ms":1000,"max_unpaid":2}`},
-	{"create", `{"stock":5,"queue":true,"think_ms":999}`},
-	{"create", `{"stock":5,"queue":true,"limit_per_user":1,"mode":"on_payment"}`},
-	{"patch", `{"queue":false,"think_ms":1,"max_unpaid":null}`},
-	{"patch", `{"queue":null,"think_ms":3600000,"max_unpaid":4294967297}`},
+	{"patch", `{"queue":false,"think_ms":3600000,"max_unpaid":null}`},
 	{"patch", `{"hold_ttl_ms":null,"opens_at":null,"closes_at":"2026-01-01T00:00:00Z","hot":null,"max_qty":2,"max_hold_ms":5,"late_payment_ms":0,"reason":"r"}`},
 	{"adjust", `{"delta":-9007199254740991,"reason":""}`}, {"freeze", `{}`},
 }
@@ -277,6 +274,12 @@ func decodeOther(s *fixture, call string, b []byte) (any, *problem) {
 func FuzzOtherBodies(f *testing.F) {
 	for i, c := range otherCalls {
 		f.Add(byte(i), []byte(c.body))
+		for _, invalid := range []string{
+			`{"stock":5,"queue":true,"think_ms":999}`, `{"stock":5,"queue":true,"limit_per_user":1,"mode":"on_payment"}`,
+			`{"queue":false,"think_ms":1}`, `{"queue":null,"max_unpaid":4294967297}`,
+		} {
+			f.Add(byte(i), []byte(invalid))
+		}
 		for _, reason := range []string{`"r"`, `null`, `"\n","x":1`, `"\n"`, `"` + long(257) + `"`} {
 			f.Add(byte(i), []byte(`{"reason":`+reason+`}`))
 		}

@@ -213,7 +213,7 @@ func TestChecksFindStaleReadsAndIdleRuns(t *testing.T) {
 	if found != 1 {
 		t.Errorf("a read of what was sold before: %d findings", found)
 	}
-	enough := map[string]int{"commands": 60, "leader_changes": 1, "sold_out": 1, "faults": 1}
+	enough := map[string]int{"commands": 60, "leader_changes": 1, "sold_out": 1, "faults": 1, "feed_events": 1}
 	run := stats{virtual: time.Minute, counts: enough}
 	if missing := run.missing(); len(missing) > 0 {
 		t.Errorf("a sufficient run lacks %q", missing)

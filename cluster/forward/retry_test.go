@@ -399,10 +399,12 @@ func TestGeneratedKeysDifferAfterRestart(t *testing.T) {
 
 // An old leader would reject a whole frame for one request that it cannot decode.
 func TestNewCommandsAreNotForwardedBelowTheirLevel(t *testing.T) {
-	f := &Forwarder{cfg: Config{Routes: &node{levelsBehind: 1}}}
-	outs := []stock.Outcome{{}, {}, {}, {Code: stock.OutcomeUnknown}}
+	f := &Forwarder{cfg: Config{Routes: &node{levelsBehind: stock.Level - stock.LevelPayments + 1}}}
+	outs := []stock.Outcome{{}, {}, {}, {Code: stock.OutcomeUnknown}, {}, {}}
 	var open []request
-	for i, r := range []stock.Request{&stock.Place{HoldTTLMS: 1}, &stock.Place{}, &stock.Pay{}, &stock.Pay{}} {
+	for i, r := range []stock.Request{
+		&stock.Place{HoldTTLMS: 1}, &stock.Place{}, &stock.Pay{}, &stock.Pay{}, &stock.Place{Ticket: &stock.Ticket{}}, &stock.SyncQueue{},
+	} {
 		open = append(open, newRequest(r, &outs[i]))
 	}
 	open = f.refuseBelowLevel(open)
