@@ -232,7 +232,8 @@ func (f *Forwarder) forward(ctx context.Context, began stock.Time, open []reques
 
 // refuseBelowLevel finishes the requests that an older leader could not decode, and returns the
 // others. That leader would reject their whole frame (rule R1). A request that the local leader may
-// have proposed proves that the level was raised.
+// have proposed proves that the level was raised. The level is 0 until a starting node has the
+// table; its refusals must not be final.
 func (f *Forwarder) refuseBelowLevel(open []request) []request {
 	level := f.cfg.Routes.Table().Level
 	if level >= stock.Level {
@@ -240,6 +241,9 @@ func (f *Forwarder) refuseBelowLevel(open []request) []request {
 	}
 	return slices.DeleteFunc(open, func(r request) bool {
 		out, refused := stock.RefuseBelowLevel(r.req, level)
+		if level == 0 {
+			out = stock.Outcome{Code: stock.NoLeader}
+		}
 		if refused = refused && r.unresolved == 0; refused {
 			*r.out = out
 		}

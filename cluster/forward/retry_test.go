@@ -412,3 +412,13 @@ func TestNewCommandsAreNotForwardedBelowTheirLevel(t *testing.T) {
 		t.Errorf("%d requests are forwarded; outcomes %+v", len(open), outs)
 	}
 }
+
+// A node that restarts before it has cached the table must not report a missing upgrade: a payment
+// provider does not retry a 400.
+func TestNewCommandsAreRetryableWhileTheLevelIsUnknown(t *testing.T) {
+	f := &Forwarder{cfg: Config{Routes: &node{levelsBehind: stock.Level}}}
+	var out stock.Outcome
+	if open := f.refuseBelowLevel([]request{newRequest(&stock.Pay{}, &out)}); len(open) != 0 || out.Code != stock.NoLeader {
+		t.Errorf("%d requests are forwarded; outcome %+v", len(open), out)
+	}
+}

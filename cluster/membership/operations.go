@@ -169,6 +169,9 @@ func (m *Manager) Abort(ctx context.Context, caller, id string) (meta.ChangeStat
 func (m *Manager) ChangeSettings(ctx context.Context, patch meta.SettingsPatch) (meta.Settings, error) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
+	if !m.Table().Created() {
+		return meta.Settings{}, errNoLeader
+	}
 	if err := patch.CheckLevel(m.Table().Level).Err(); err != nil {
 		return meta.Settings{}, err
 	}
