@@ -32,9 +32,11 @@ func (e *directoryEntry) release(n int64) {
 
 // directory lists the SKUs of a replica. Only its actors write it.
 type directory struct {
-	byName   sync.Map // string -> *directoryEntry
-	byNumber sync.Map // uint32 -> *directoryEntry
-	hot      sync.Map // *directoryEntry -> string, for SKUs with their own actor
+	byName sync.Map // string -> *directoryEntry
+	hot    sync.Map // *directoryEntry -> string, for SKUs with their own actor
+
+	mu       sync.RWMutex      // guards byNumber
+	byNumber []*directoryEntry // SKU numbers are consecutive; an element may be nil
 }
 
 // add returns the entry of a SKU and creates it if necessary.
@@ -44,14 +46,21 @@ func (d *directory) add(name string, number uint32) *directoryEntry {
 	}
 	l := &directoryEntry{}
 	d.byName.Store(name, l)
-	d.byNumber.Store(number, l)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for len(d.byNumber) <= int(number) {
+		d.byNumber = append(d.byNumber, nil)
+	}
+	d.byNumber[number] = l
 	return l
 }
 
 func (d *directory) clear() {
 	d.byName.Clear()
-	d.byNumber.Clear()
 	d.hot.Clear()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.byNumber = nil
 }
 
 func (d *directory) find(name string) *directoryEntry {
@@ -73,8 +82,10 @@ func (d *directory) of(req stock.Request) *directoryEntry {
 		return d.find(q.SKU)
 	}
 	if id, ok := stock.OrderOf(req); ok {
-		if l, ok := d.byNumber.Load(id.SKU); ok {
-			return l.(*directoryEntry)
+		d.mu.RLock()
+		defer d.mu.RUnlock()
+		if int(id.SKU) < len(d.byNumber) {
+			return d.byNumber[id.SKU]
 		}
 	}
 	return nil

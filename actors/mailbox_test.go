@@ -202,7 +202,7 @@ func (n *node) stallAll() (resume func()) {
 	var in sync.WaitGroup
 	n.eachHandler(func(*skuHandler) {}) // the reply to Create precedes the publication of the PID
 	hot := 0
-	n.replica.directory.byNumber.Range(func(_, l any) bool {
+	n.replica.directory.byName.Range(func(_, l any) bool {
 		if l.(*directoryEntry).pid.Load() != nil {
 			hot++
 		}

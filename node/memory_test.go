@@ -3,6 +3,7 @@ package node
 import (
 	"math"
 	"runtime"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -100,4 +101,33 @@ func TestBodiesTakeAShareOfTheMemoryLimit(t *testing.T) {
 			t.Errorf("%+v: %d", row, c.MaxBodyMemoryBytes)
 		}
 	}
+}
+
+// BenchmarkIdleSKU reports the live heap that one more SKU without orders takes. A shard caches the
+// handlers of its first 65,536 SKUs, so use both -benchtime 50000x and 500000x.
+func BenchmarkIdleSKU(b *testing.B) {
+	cfg := config(b.TempDir())
+	cfg.Sink, cfg.Shards, cfg.FeedBytes = "none", 1, 0
+	n := open(b, cfg)
+	defer drain(b, n)
+	heap := func() float64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties the pools
+		runtime.ReadMemStats(&stats)
+		return float64(stats.HeapAlloc)
+	}
+	before := heap()
+	for first := 0; first < b.N; first += 1000 {
+		var creates []stock.Request
+		for i := first; i < min(first+1000, b.N); i++ {
+			creates = append(creates, &stock.Create{Spec: stock.Spec{
+				SKU: "sku-" + strconv.Itoa(i), Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1,
+			}})
+		}
+		waittest.Until(b, "the SKUs exist", func() bool {
+			return !slices.ContainsFunc(n.gateway.DoAll(b.Context(), creates), func(out stock.Outcome) bool { return !out.Code.Executed() })
+		})
+	}
+	b.ReportMetric((heap()-before)/float64(b.N), "B/SKU")
 }
