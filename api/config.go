@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"runtime"
 	"slices"
 	"strconv"
 	"time"
@@ -125,8 +126,11 @@ const (
 	DefaultMaxAdminConns       = 256
 	DefaultMaxFeedWaits        = 64
 	DefaultMaxWaitingRoomConns = 10_000
-	DefaultMaxQueuePolls       = 5000
 )
+
+// DefaultMaxQueuePolls returns 1,500 polls per second and processor. Twice that rate, half of it
+// rejected, still leaves most of the processors to orders (ADR 49).
+func DefaultMaxQueuePolls() int { return 1500 * runtime.GOMAXPROCS(0) }
 
 // Default and maximum of the Request-Timeout-Ms header.
 const (
@@ -188,7 +192,7 @@ func (c *Config) setDefaults() error {
 		setLimit(&c.MaxAdminConns, DefaultMaxAdminConns),
 		setLimit(&c.MaxFeedWaits, DefaultMaxFeedWaits),
 		setLimit(&c.MaxWaitingRoomConns, DefaultMaxWaitingRoomConns),
-		setLimit(&c.MaxQueuePolls, DefaultMaxQueuePolls),
+		setLimit(&c.MaxQueuePolls, DefaultMaxQueuePolls()),
 		setLimit(&c.RequestLog.PerSecond, DefaultLogPerSecond),
 		setLimit(&c.RequestLog.Slow, DefaultSlowRequest),
 	)

@@ -66,7 +66,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	s := &fixture{t: t, clock: c, core: apitest.NewCore(c.log), health: &health{checks: []Check{{Name: "recovered", OK: true}}},
 		cluster: apitest.NewCluster(c.timestamp), monitor: &apitest.Monitor{}, feed: &apitest.Feed{}, reg: prometheus.NewRegistry()}
 	cfg := Config{Core: s.core, Cluster: s.cluster, Monitor: s.monitor, Feed: s.feed, Backup: s.cluster.Backup, Ready: s.health.Ready,
-		Registry: s.reg, Now: c.Now, Build: Build{Version: "1.2.3", Commit: "abc", Go: "go"}}
+		Registry: s.reg, Now: c.Now, Build: Build{Version: "1.2.3", Commit: "abc", Go: "go"}, MaxQueuePolls: 5000}
 	for _, f := range change {
 		f(&cfg)
 	}

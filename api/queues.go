@@ -23,7 +23,7 @@ import (
 const (
 	// maxJoinBytes limits a request body on the waiting-room listener.
 	maxJoinBytes = 4 << 10
-	// maxTurnWait is how long a request of the waiting-room listener waits for its turn.
+	// maxTurnWait is how long a browser's join waits for its turn.
 	maxTurnWait = time.Second
 )
 
@@ -33,7 +33,7 @@ type queueService struct {
 	queues *waitingroom.Queues
 	window waitingroom.Window
 	polls  *rate.Limiter
-	// turns has one element per request that the waiting-room listener is processing. It leaves
+	// turns has one element per join that the waiting-room listener is processing. It leaves
 	// half of the processors to orders.
 	turns chan struct{}
 }
@@ -157,7 +157,7 @@ func (req *request) join(j *waitingroom.Join) *problem {
 }
 
 // getPosition checks the ticket and the user's rate first, so that neither forged tickets nor one
-// user can use up Config.MaxQueuePolls.
+// user can use up Config.MaxQueuePolls. A poll takes no turn: waiting costs more than the answer.
 func (req *request) getPosition(sku string) *problem {
 	s := req.server
 	signer, values := s.signer.Load(), req.r.Header["Queue-Ticket"]
@@ -167,10 +167,6 @@ func (req *request) getPosition(sku string) *problem {
 	case signer == nil:
 		return &problem{code: stock.NoLeader}
 	}
-	if p := req.takeTurn(); p != nil {
-		return p
-	}
-	defer req.endTurn()
 	ticket, user, ok := signer.Verify(sku, values[0])
 	if !ok {
 		return &problem{code: stock.TicketRequired}
@@ -239,12 +235,9 @@ func (req *request) queueState(sku string, maxAge, timeout time.Duration) (*stoc
 	return out.Queue, outcomeProblem(&out, out.Queue != nil)
 }
 
-// takeTurn waits until the waiting-room listener may process the request. Other listeners need no
-// turn. The connection limit bounds the waiting requests.
+// takeTurn waits until the waiting-room listener may process the join. The connection limit bounds
+// the waiting requests.
 func (req *request) takeTurn() *problem {
-	if !req.router.waitingRoom {
-		return nil
-	}
 	select {
 	case req.server.turns <- struct{}{}:
 	default:

@@ -151,8 +151,8 @@
 # maximum pending requests per shard
 #max-pending: 65536
 
-# maximum queue position polls per second
-#max-queue-polls: 5000
+# maximum queue polls per second; 0 is 1500 per processor
+#max-queue-polls: 0
 
 # maximum fences and orders holding no stock, per API key name and SKU; plus 10 per unit of stock
 #max-records-per-caller: 1000000

@@ -144,8 +144,8 @@ func DefaultConfig() Config {
 		MaxBodyMemoryBytes: api.DefaultMaxBodyMemoryBytes, BodyTimeout: api.DefaultBodyTimeout,
 		MaxConns: api.DefaultMaxConns, MaxAdminConns: api.DefaultMaxAdminConns, MaxBatchWait: api.DefaultMaxBatchWait,
 		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour, MaxFeedWaits: api.DefaultMaxFeedWaits,
-		MaxWaitingRoomConns: api.DefaultMaxWaitingRoomConns, MaxQueuePolls: api.DefaultMaxQueuePolls,
-		SnapshotBytes: 256 << 20, SnapshotAge: 10 * time.Minute,
+		MaxWaitingRoomConns: api.DefaultMaxWaitingRoomConns,
+		SnapshotBytes:       256 << 20, SnapshotAge: 10 * time.Minute,
 		WALSegmentBytes: 64 << 20, WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30, DiskStallExit: 3 * time.Second,
 		RefusalEntries: monitor.DefaultRefusalEntries, Logger: slog.New(slog.DiscardHandler),
 	}

@@ -258,8 +258,8 @@ func (n *Node) registerMetrics() {
 		"max-records-per-caller": c.MaxRecords, "apply-backlog": c.ApplyBacklog, "flush-backlog": int(c.FlushBacklog),
 		"max-conns": c.MaxConns, "max-admin-conns": c.MaxAdminConns, "max-feed-waits": c.MaxFeedWaits,
 		"max-forwarded": c.MaxForwarded, "max-leaderless": c.MaxLeaderless, "hot-rps": c.HotRPS,
-		"max-waiting-room-conns": c.MaxWaitingRoomConns, "max-queue-polls": c.MaxQueuePolls,
-		"refusal-entries": c.RefusalEntries,
+		"max-waiting-room-conns": c.MaxWaitingRoomConns, "refusal-entries": c.RefusalEntries,
+		"max-queue-polls": cmp.Or(c.MaxQueuePolls, api.DefaultMaxQueuePolls()),
 	})
 	registerLimits(f, "bytes", 1, map[string]int64{
 		"max-body-bytes": c.MaxBodyBytes, "max-batch-bytes": c.MaxBatchBytes, "max-body-memory": c.MaxBodyMemoryBytes,

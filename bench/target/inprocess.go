@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -16,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/api"
 	"holdfast/api/client"
 	"holdfast/bench/load"
 	"holdfast/cluster/meta"
@@ -37,9 +37,6 @@ type InProcess struct {
 	http     *HTTP                       // set if Options.Via is
 	deadline atomic.Pointer[sharedDeadline]
 }
-
-// queuePollsPerCPU leaves most of a processor to orders.
-const queuePollsPerCPU = 1500
 
 // OpenInProcess starts the nodes and waits until every shard has all its replicas.
 func OpenInProcess(ctx context.Context, opts Options) (*InProcess, error) {
@@ -98,7 +95,7 @@ func (t *InProcess) nodeConfig(i int) node.Config {
 	cfg.Unbatched = t.opts.Unbatched
 	cfg.MaxPending *= 2 // One SKU gets half, and 64 clients may send 1,000 orders each.
 	// The nodes share the processors with each other and with the buyers.
-	cfg.MaxQueuePolls = min(cfg.MaxQueuePolls, queuePollsPerCPU*runtime.GOMAXPROCS(0)/len(t.nodes))
+	cfg.MaxQueuePolls = api.DefaultMaxQueuePolls() / len(t.nodes)
 	cfg.Logger = slog.New(slog.DiscardHandler)
 	cfg.DiskStallExit = time.Minute // a slow disk should show as latency and not end the run
 	if i > 0 {

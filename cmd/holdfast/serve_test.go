@@ -47,7 +47,7 @@ func startNode(ctx context.Context, program, dir string, args ...string) (*child
 	return child.Start(ctx, program, append(serveArgs(dir, "--http", addrs[0], "--admin", addrs[1]), args...), nil)
 }
 
-func clientOf(t *testing.T, n *child.Node) *client.Client {
+func clientOf(t testing.TB, n *child.Node) *client.Client {
 	t.Helper()
 	c, err := client.New(client.Config{Addr: n.Ready.HTTP, AdminAddr: n.Ready.Admin, Timeout: waittest.Patience, DisableGrouping: true})
 	if err != nil {

@@ -122,7 +122,7 @@ func limitFlags(f *pflag.FlagSet, c *node.Config) {
 	f.IntVar(&c.MaxConns, "max-conns", c.MaxConns, "maximum public connections")
 	f.IntVar(&c.MaxAdminConns, "max-admin-conns", c.MaxAdminConns, "maximum admin connections")
 	f.IntVar(&c.MaxWaitingRoomConns, "max-waiting-room-conns", c.MaxWaitingRoomConns, "maximum waiting-room connections")
-	f.IntVar(&c.MaxQueuePolls, "max-queue-polls", c.MaxQueuePolls, "maximum queue position polls per second")
+	f.IntVar(&c.MaxQueuePolls, "max-queue-polls", c.MaxQueuePolls, "maximum queue polls per second; 0 is 1500 per processor")
 	f.IntVar(&c.MaxFeedWaits, "max-feed-waits", c.MaxFeedWaits, "maximum requests that wait for the change feed")
 	f.Int64Var(&c.MaxBodyBytes, "max-body-bytes", c.MaxBodyBytes, "maximum size of a request body")
 	f.Int64Var(&c.MaxBatchBytes, "max-batch-bytes", c.MaxBatchBytes, "maximum size of a batch request body")
@@ -194,7 +194,7 @@ func checkSetting(f *pflag.Flag) error {
 		}
 		return checkChoice(f.Name, value)
 	}
-	zeroAllowed := slices.Contains([]string{"memory-limit", "bootstrap-wait", "hot-rps", "feed-bytes"}, f.Name)
+	zeroAllowed := slices.Contains([]string{"memory-limit", "bootstrap-wait", "hot-rps", "feed-bytes", "max-queue-polls"}, f.Name)
 	if strings.HasPrefix(value, "-") || !zeroAllowed && (value == "0" || value == "0s") {
 		return usagef("--%s must be positive", f.Name)
 	}

@@ -1,8 +1,10 @@
-package node
+package main
 
 import (
 	"bufio"
 	"bytes"
+	"cmp"
+	"flag"
 	"fmt"
 	"net"
 	"strconv"
@@ -12,20 +14,29 @@ import (
 	"time"
 
 	"holdfast/api"
-	"holdfast/api/waitingroom"
-	"holdfast/stock"
+	"holdfast/api/client"
+	"holdfast/cmd/holdfast/child"
+	"holdfast/internal/waittest"
+)
+
+var (
+	nodeCPUs   = flag.String("node-cpus", "", "processors for the node of BenchmarkQueue, as a list for taskset")
+	queuePolls = flag.Int("queue-polls", 0, "--max-queue-polls for the flood of BenchmarkQueue")
 )
 
 const (
 	// queueBenchUsers is so large that no user polls twice within the window.
-	queueBenchUsers = 200_000
+	queueBenchUsers = 100_000
 	queueBenchConns = 64
 	// queueBenchTurn is short, so that both sides of a ratio meet the same noise.
 	queueBenchTurn = 200 * time.Millisecond
 )
 
-// BenchmarkQueue compares two loads on one node over TCP, in alternating turns. The clients run in
-// the same process. Use -benchtime 20x.
+// BenchmarkQueue compares two loads on one node, in alternating turns. Keep the clients off the
+// node's processors:
+//
+//	go test ./cmd/holdfast -exec 'taskset -c 1' -run '^$' -bench Queue -benchtime 50x \
+//		-args -node-cpus 0
 func BenchmarkQueue(b *testing.B) {
 	compare := func(name string, maxPolls int, loads func(*queueBench) (measured, base func() int64)) {
 		b.Run("ratio="+name, func(b *testing.B) {
@@ -44,9 +55,11 @@ func BenchmarkQueue(b *testing.B) {
 	compare("ticket:plain", 1<<30, func(q *queueBench) (_, _ func() int64) {
 		return q.load(q.at.HTTP, "201", 0, q.order("queue")), q.load(q.at.HTTP, "201", 0, q.order("plain"))
 	})
-	compare("flooded:quiet", api.DefaultMaxQueuePolls, func(q *queueBench) (_, _ func() int64) {
+	// The default follows the clients' processors, so the node must have as many.
+	capacity := cmp.Or(*queuePolls, api.DefaultMaxQueuePolls())
+	compare("flooded:quiet", capacity, func(q *queueBench) (_, _ func() int64) {
 		orders := q.load(q.at.HTTP, "201", 0, q.order("plain"))
-		flood := q.load(q.at.WaitingRoom, "", 2*api.DefaultMaxQueuePolls, q.poll)
+		flood := q.load(q.at.WaitingRoom, "", 2*int64(capacity), q.poll)
 		return func() int64 {
 			var wg sync.WaitGroup
 			defer wg.Wait()
@@ -59,27 +72,43 @@ func BenchmarkQueue(b *testing.B) {
 // queueBench is a node with the SKUs queue and plain, and an active ticket for each user.
 type queueBench struct {
 	b       *testing.B
-	at      Addrs
+	at      child.Ready
 	tickets []string
 }
 
 func newQueueBench(b *testing.B, maxPolls int) *queueBench {
-	c := config(b.TempDir())
-	c.WaitingRoom, c.MaxQueuePolls, c.Sink, c.Shards = "127.0.0.1:0", maxPolls, "none", 1
-	n := open(b, c)
-	b.Cleanup(func() { drain(b, n) })
-	q := &queueBench{b: b, at: n.Addrs()}
-	for sku, queue := range map[string]bool{"queue": true, "plain": false} {
-		callUntil(b, "success", "PUT "+q.at.Admin+"/v1/skus/"+sku,
-			fmt.Sprintf(`{"stock":1000000000,"limit_per_user":1000000,"queue":%v}`, queue))
+	args := append([]string{program(b)}, serveArgs(b.TempDir(), "--sink", "none", "--shards", "1",
+		"--waiting-room", anyPort, "--max-queue-polls", strconv.Itoa(maxPolls))...)
+	if *nodeCPUs != "" {
+		args = append([]string{"taskset", "-c", *nodeCPUs}, args...)
 	}
-	first := callUntil(b, "active", "POST "+q.at.HTTP+"/v1/queues/queue/tickets", `{"user":"first"}`).Ticket
-	key := n.members.Table().TicketKey
-	signer := waitingroom.NewSigner(key[:])
-	t, _, _ := signer.Verify("queue", first)
-	for user := range queueBenchUsers {
-		_, text := signer.Issue("queue", strconv.Itoa(user), &stock.Queue{ID: t.Queue, Open: t.Cohort})
-		q.tickets = append(q.tickets, text)
+	ctx := waittest.Context(b)
+	n, err := child.Start(ctx, args[0], args[1:], nil)
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(n.Kill)
+	c := clientOf(b, n)
+	for sku, queue := range map[string]bool{"queue": true, "plain": false} {
+		waittest.UntilNil(b, "the SKU exists", func() error {
+			_, err := c.CreateSKU(ctx, client.SKUSpec{SKU: sku, Stock: 1e9, LimitPerUser: 1e6, Queue: queue, Hot: true})
+			return err
+		})
+	}
+	q := &queueBench{b: b, at: n.Ready, tickets: make([]string, queueBenchUsers)}
+	var joins sync.WaitGroup
+	for first := range queueBenchConns {
+		joins.Go(func() {
+			for user := first; user < queueBenchUsers && ctx.Err() == nil; {
+				if joined, err := c.JoinQueue(ctx, "queue", strconv.Itoa(user)); err == nil && joined.State == "active" {
+					q.tickets[user], user = joined.Ticket, user+queueBenchConns
+				}
+			}
+		})
+	}
+	joins.Wait()
+	if ctx.Err() != nil {
+		b.Fatal("not all users got an active ticket")
 	}
 	return q
 }
