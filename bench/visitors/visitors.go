@@ -53,7 +53,8 @@ type Config struct {
 	Callers  int           // concurrent polls, and concurrent orders
 	Think    time.Duration // mean time from an active ticket to the order
 	Seed     uint64
-	// Order places one order for visitor n. After false, it is called again a little later.
+	// Order places one order for visitor n. After false, it is called again a little later. It
+	// gets the context of Run, so a payment that it starts may outlast the sale.
 	Order func(ctx context.Context, n int, ticket string) (accepted bool)
 }
 
@@ -131,23 +132,24 @@ func (c *Crowd) Run(ctx context.Context) (r Report, err error) {
 	if err := c.prepare(ctx); err != nil {
 		return r, err
 	}
-	g, ctx := errgroup.WithContext(ctx)
+	g, running := errgroup.WithContext(ctx)
+	order := func(_ context.Context, v *visitor) error { return c.order(ctx, v) }
 	for range c.cfg.Callers {
-		g.Go(func() error { return c.work(ctx, c.polls, c.poll) })
-		g.Go(func() error { return c.work(ctx, c.orders, c.order) })
+		g.Go(func() error { return c.work(running, c.polls, c.poll) })
+		g.Go(func() error { return c.work(running, c.orders, order) })
 	}
 	var joining sync.WaitGroup
 	joining.Add(1)
 	g.Go(func() error {
 		defer joining.Done()
-		took, err := c.joinAll(ctx, len(c.visitors), c.join)
+		took, err := c.joinAll(running, len(c.visitors), c.join)
 		r.JoinsPerS = float64(len(c.visitors)) / took.Seconds()
 		return err
 	})
 	g.Go(func() error {
 		defer close(c.stop)
 		defer joining.Wait()
-		return c.watch(ctx, &r)
+		return c.watch(running, &r)
 	})
 	err = g.Wait()
 	for n := range c.visitors {

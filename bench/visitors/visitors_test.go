@@ -76,10 +76,17 @@ func TestCrowdDetectsABrokenQueue(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+				var orderCtx atomic.Pointer[context.Context]
 				r, err := New(Config{
 					Clients: []*client.Client{c}, SKU: client.SKUSpec{SKU: "shoe", Stock: 1}, Visitors: 20, Callers: 4,
-					Order: func(context.Context, int, string) bool { return tc.queue.sold.CompareAndSwap(0, 1) },
+					Order: func(ctx context.Context, _ int, _ string) bool {
+						orderCtx.Store(&ctx)
+						return tc.queue.sold.CompareAndSwap(0, 1)
+					},
 				}).Run(t.Context())
+				if ctx := orderCtx.Load(); ctx != nil && (*ctx).Err() != nil {
+					t.Error("the end of the sale cancels payments in flight")
+				}
 				if err != nil || r.Joined != 20 || (r.Moved > 0) != tc.moved || (r.Stranded > 0) != tc.stranded || (r.Unsold > 0) != tc.unsold {
 					t.Errorf("%+v, %v", r, err)
 				}
