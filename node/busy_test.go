@@ -18,7 +18,7 @@ import (
 
 var (
 	hotLimits = flag.Bool("hot-limits", false, "enforce the time limits of TestHotSKU; needs an idle machine")
-	hotSink   = flag.String("hot-sink", "none", "sink of TestHotSKU")
+	hotSink   = flag.String("hot-sink", DefaultConfig().Sink, "sink of TestHotSKU")
 )
 
 // One SKU gets ten times the requests that its shard can hold. It becomes hot, and no order for
