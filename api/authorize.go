@@ -8,7 +8,7 @@ import (
 	"net/url"
 
 	"holdfast/api/access"
-	"holdfast/api/audit"
+	"holdfast/monitor/audit"
 )
 
 // authorize checks access and writes a denial to the audit log. r is nil if no route matched.

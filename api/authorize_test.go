@@ -19,7 +19,7 @@ import (
 	"testing"
 
 	"holdfast/api/access"
-	"holdfast/api/audit"
+	"holdfast/monitor/audit"
 	"holdfast/stock"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/api/access"
-	"holdfast/api/audit"
+	"holdfast/monitor/audit"
 	"holdfast/stock"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"holdfast/api/explain"
+	"holdfast/monitor/explain"
 	"holdfast/stock"
 )
 

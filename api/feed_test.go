@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/feed/reader"
 	"holdfast/stock"
 )

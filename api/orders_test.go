@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/audit"
+	"holdfast/monitor/audit"
 	"holdfast/stock"
 )
 

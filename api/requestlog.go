@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"holdfast/api/lograte"
+	"holdfast/internal/lograte"
 	"holdfast/stock"
 )
 

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"holdfast/api/access"
-	"holdfast/api/audit"
-	"holdfast/api/explain"
-	"holdfast/api/watch"
+	"holdfast/monitor/audit"
+	"holdfast/monitor/explain"
+	"holdfast/monitor/watch"
 	"holdfast/stock"
 )
 

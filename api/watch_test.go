@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/api/watch"
+	"holdfast/monitor/watch"
 )
 
 // Every route of both listeners is tried with every role. A new route fails this test if a

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"holdfast/bench/load"
-	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/internal/programtest"
+	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 )
 

@@ -10,11 +10,11 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
-	"holdfast/api/client"
 	"holdfast/bench/load"
-	"holdfast/bench/sale"
 	"holdfast/bench/target"
 	"holdfast/bench/visitors"
+	"holdfast/client"
+	"holdfast/internal/sale"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"holdfast/bench/load"
-	"holdfast/bench/sale"
 	"holdfast/bench/target"
+	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 )
 

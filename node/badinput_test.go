@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/badinputtest"
 	"holdfast/internal/waittest"
 )

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/badinputtest"
 	"holdfast/internal/programtest"
 	"holdfast/internal/racetest"

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 )

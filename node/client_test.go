@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/programtest"
 	"holdfast/internal/waittest"
 )
@@ -112,7 +112,7 @@ func TestWildcardAddressIsNoLeaderHint(t *testing.T) {
 }
 
 const javaScriptSale = `
-import { orderClient } from '../docs/orders.mjs';
+import { orderClient } from '../examples/orders.mjs';
 const place = orderClient([process.env.ADDR], '', 50000);
 const results = await Promise.all(Array.from({ length: 100 }, (_, i) => place('k' + i, 'shoe', 'u' + i)));
 const own = results.filter((r, i) => r.order?.user === 'u' + i);
@@ -124,7 +124,7 @@ console.log(own.length, own.filter((r) => r.replayed).length, results.filter((r)
 func TestJavaScriptExampleGroupsAndRetries(t *testing.T) {
 	t.Parallel()
 	program := programtest.Find(t, "node", "nodejs")
-	if text, err := os.ReadFile("../docs/orders.mjs"); err != nil || bytes.Count(text, []byte("\n")) > 60 {
+	if text, err := os.ReadFile("../examples/orders.mjs"); err != nil || bytes.Count(text, []byte("\n")) > 60 {
 		t.Fatalf("the example must have at most 60 lines: %v", err)
 	}
 	f, ctx := fleetOf(t, 1, nil), waittest.Context(t)

@@ -20,7 +20,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
 	"holdfast/feed"
-	"holdfast/node/monitor"
+	"holdfast/monitor"
 	"holdfast/stock"
 	"holdfast/storage"
 	"holdfast/wal"

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"

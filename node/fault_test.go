@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/storage"
 	"holdfast/wal"

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
 	"holdfast/feed/reader"

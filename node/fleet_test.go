@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
 	"holdfast/internal/logtest"

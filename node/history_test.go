@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/node/historytest"
 )

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"

@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"holdfast/api/audit"
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
+	"holdfast/monitor/audit"
 	"holdfast/stock"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
 )

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/monitoring"
 )
 

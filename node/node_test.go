@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/logtest"
 	"holdfast/internal/waittest"
 	"holdfast/storage"

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/backup"
 	"holdfast/cluster/raftgroup"
 	"holdfast/internal/waittest"

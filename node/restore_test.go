@@ -11,7 +11,7 @@ import (
 	"sync"
 	"testing"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/backup"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"

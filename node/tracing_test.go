@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/waittest"
 )
 

@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
-	"holdfast/api/watch"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
+	"holdfast/monitor/watch"
 )
 
 func sumOf(counts []int64) (sum int64) {

@@ -5,7 +5,7 @@ import (
 	"log"
 	"net/http"
 
-	"holdfast/api/client"
+	"holdfast/client"
 )
 
 // Provider is the part of your payment provider's SDK that the handler needs.

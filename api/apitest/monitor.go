@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"holdfast/api/audit"
-	"holdfast/api/explain"
-	"holdfast/api/watch"
 	"holdfast/cluster/meta"
+	"holdfast/monitor/audit"
+	"holdfast/monitor/explain"
+	"holdfast/monitor/watch"
 	"holdfast/stock"
 )
 

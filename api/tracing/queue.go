@@ -13,7 +13,7 @@ import (
 	"go.opentelemetry.io/otel"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
-	"holdfast/api/lograte"
+	"holdfast/internal/lograte"
 )
 
 const (

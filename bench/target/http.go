@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
+	"holdfast/client"
 	"holdfast/cluster/meta"
+	"holdfast/internal/sale"
 	"holdfast/stock"
 )
 
@@ -22,7 +22,7 @@ import (
 // has named that listener. Other calls rotate over the listeners.
 //
 // Unless Options.Via is ViaClient, orders use a minimal HTTP and JSON implementation, because the
-// generator often shares its CPUs with the cluster. All other requests use api/client.
+// generator often shares its CPUs with the cluster. All other requests use client.
 type HTTP struct {
 	about            About
 	storage          string
@@ -266,7 +266,7 @@ func (t *HTTP) Update(ctx context.Context, u sale.Update) sale.Reply {
 	return ReplyOfCall(u.ID, err)
 }
 
-// ReplyOfCall classifies the result of an api/client call about the order with the given ID.
+// ReplyOfCall classifies the result of an client call about the order with the given ID.
 func ReplyOfCall(id string, err error) sale.Reply {
 	switch {
 	case err == nil:

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"holdfast/bench/sale"
+	"holdfast/internal/sale"
 )
 
 var errMalformed = errors.New("malformed response")

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"holdfast/api"
-	"holdfast/api/client"
 	"holdfast/bench/load"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/node"
 	"holdfast/stock"

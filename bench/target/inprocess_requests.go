@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"holdfast/bench/sale"
+	"holdfast/internal/sale"
 	"holdfast/node"
 	"holdfast/stock"
 )

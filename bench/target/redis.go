@@ -18,7 +18,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
 
-	"holdfast/bench/sale"
+	"holdfast/internal/sale"
 )
 
 var (
@@ -336,10 +336,10 @@ func (t *Redis) Close() (err error) {
 	return errors.Join(err, t.client.Close(), t.server.close())
 }
 
-// maxPipeline is the size at which a pipeline leaves without waiting, as in api/client.
+// maxPipeline is the size at which a pipeline leaves without waiting, as in client.
 const maxPipeline = 256
 
-// pipeliner gives Redis the same grouping as api/client: orders gather while a pipeline is in
+// pipeliner gives Redis the same grouping as client: orders gather while a pipeline is in
 // flight, and then leave together. The AutoPipeliner of go-redis would send WAIT on another
 // connection, where it covers none of the orders.
 type pipeliner struct {

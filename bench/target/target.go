@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"holdfast/bench/load"
-	"holdfast/bench/sale"
+	"holdfast/internal/sale"
 	"holdfast/storage"
 )
 
@@ -85,7 +85,7 @@ type Options struct {
 // The values of Options.Via.
 const (
 	ViaHTTP   = "http"   // one HTTP request for each call
-	ViaClient = "client" // api/client, which groups concurrent orders
+	ViaClient = "client" // client, which groups concurrent orders
 )
 
 // MaxBatch is the largest number of orders in one call.

@@ -19,8 +19,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"holdfast/bench/sale"
 	"holdfast/internal/programtest"
+	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 )
 

@@ -20,8 +20,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"holdfast/api/client"
 	"holdfast/bench/load"
+	"holdfast/client"
 )
 
 // MinPerUnit is the number of visitors per unit that sells out although many leave or do not pay.

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 )
 
 // fakeQueue sells one unit. poll computes the response to a poll from the time since the opening.

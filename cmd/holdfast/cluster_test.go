@@ -14,7 +14,7 @@ import (
 
 	"holdfast/api"
 	"holdfast/api/apitest"
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
 	"holdfast/node"

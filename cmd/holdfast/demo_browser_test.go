@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/demo"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"

@@ -13,11 +13,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"holdfast/api/client"
-	"holdfast/api/explain"
 	"holdfast/bench/load"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/waittest"
+	"holdfast/monitor/explain"
 )
 
 var explainBuyers = flag.Int("explain-buyers", 300, "buyers in TestExplainMatchesClients; the demo has 20000")

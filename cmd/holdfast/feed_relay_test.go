@@ -17,7 +17,7 @@ import (
 
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
 )

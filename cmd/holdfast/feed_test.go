@@ -21,11 +21,11 @@ import (
 
 	_ "modernc.org/sqlite" // the consumer's database
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/demo"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
+	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 	"holdfast/storage"
 )

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
 	"holdfast/storage"

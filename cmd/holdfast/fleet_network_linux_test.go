@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
+	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 	"holdfast/node/historytest"
 )

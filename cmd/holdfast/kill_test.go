@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/child"
 	"holdfast/cmd/holdfast/demo"
 	"holdfast/internal/longtest"
+	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 	"holdfast/storage"
 	"holdfast/storage/pgtest"

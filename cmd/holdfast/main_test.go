@@ -18,7 +18,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"holdfast/api/apitest"
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/racetest"
 	"holdfast/internal/waittest"

@@ -33,7 +33,7 @@ var testedPages = []struct {
 	// example is a package that is built into bin. Its page uses the default addresses.
 	example string
 }{
-	{page: "docs/feed.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, example: "holdfast/docs/tickets"},
+	{page: "docs/feed.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, example: "holdfast/examples/tickets"},
 	{page: "docs/operating-cluster.md", needs: [][2]string{{"sed", "sed"}}, loose: true},
 	{page: "docs/start.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}, {"psql", "postgresql-client"},
 		{"prometheus", "prometheus"}, {"promtool", "prometheus"}}, databases: true},

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"holdfast/api"
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
 )

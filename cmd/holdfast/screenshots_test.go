@@ -14,8 +14,8 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"holdfast/api/client"
 	"holdfast/bench/load"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/waittest"
 )

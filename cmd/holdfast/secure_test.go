@@ -25,7 +25,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
 )

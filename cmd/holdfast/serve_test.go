@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
 )

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/internal/programtest"
 	"holdfast/internal/waittest"
 )

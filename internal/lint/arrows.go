@@ -28,20 +28,22 @@ var layers = []layer{
 	{"cluster/membership", []string{"stock", "cluster"}},
 	{"cluster/backup", []string{"stock", "wal", "cluster"}},
 	{"cluster/forward", []string{"stock", "cluster"}},
-	{"cluster/clustertest", []string{"stock", "feed", "wal", "cluster", "actors", "storage", "node", "bench/sale", "internal/clocktest"}},
+	{"node/simtest", []string{"stock", "feed", "wal", "cluster", "actors", "storage", "node", "internal/sale", "internal/clocktest"}},
 	{"cluster", []string{"stock", "wal", "cluster"}},
 	{"actors", []string{"stock", "feed", "actors"}},
-	{"api/client", []string{"stock", "cluster/meta", "api"}},
-	{"api", []string{"stock", "feed", "cluster/meta", "api"}},
+	{"monitor", []string{"stock", "feed", "cluster", "actors", "monitor", "internal/lograte"}},
+	{"client", []string{"stock", "cluster/meta", "api", "monitor"}},
+	{"feed/webhook", []string{"client", "cluster/meta", "wal"}},
+	{"api", []string{"stock", "feed", "cluster/meta", "api", "monitor", "client", "internal/lograte"}},
 	{"storage/pgtest", []string{"internal/programtest", "internal/waittest"}},
 	{"wal/fusetest", []string{"internal/programtest"}},
 	{"storage", []string{"stock", "storage"}},
-	{"node", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node"}},
+	{"node", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "monitor", "client"}},
 	{"bench/load", nil},
-	{"bench/sale", []string{"stock"}},
-	{"bench", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "bench"}},
-	{"cmd", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "bench", "cmd"}},
-	{example, []string{"api/client"}},
+	{"internal/sale", []string{"stock"}},
+	{"bench", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "bench", "monitor", "client", "internal/sale"}},
+	{"cmd", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "bench", "cmd", "monitor", "client", "internal/sale"}},
+	{example, []string{"client"}},
 	{"internal", nil},
 }
 
@@ -55,12 +57,12 @@ type containment struct {
 
 const (
 	everywhere = "."
-	example    = "docs/tickets" // a shop's program, not a part of Holdfast
+	example    = "examples/tickets" // a shop's program, not a part of Holdfast
 )
 
 var (
-	aboveCore = []string{"wal", "feed", "cluster", "actors", "api", "storage", "node", "bench", "cmd"}
-	serving   = []string{"api", "node", "bench", "cmd"}
+	aboveCore = []string{"wal", "feed", "cluster", "actors", "monitor", "client", "api", "storage", "node", "bench", "cmd"}
+	serving   = []string{"client", "feed/webhook", "api", "node", "bench", "cmd"}
 	anyTest   = []string{everywhere}
 )
 

@@ -35,7 +35,7 @@ var domain = []mutant{
 		"stock", "FirstSeedsMatchOracle"},
 	{"admin-duplicate-applied", "a duplicate freeze or update undoes later changes",
 		"stock", "ok { return out } if m.late(l.now)", "ok && !m.Retry { return out }; if m.late(l.now)",
-		"cluster/clustertest", "DuplicateAfterLeaderChanges"},
+		"node/simtest", "DuplicateAfterLeaderChanges"},
 	{"restore-drops-outcomes", "a restore loses the shard's remembered outcomes",
 		"stock", "restore(head.Memory)", "restore(nil)",
 		"stock", "SnapshotThenLog|RestoredShardMatches|Golden"},

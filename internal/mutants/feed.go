@@ -7,7 +7,7 @@ var changeFeed = []mutant{
 	{"events-overtake-at-demotion", "a SKU's events change their order when it changes actors",
 		"actors", "e.collect(s.book.TakeEvents()) h.flush(ctx)", "h.flush(ctx)", "actors", "FeedEventsAcross"},
 	{"snapshot-before-feed", "a power cut after a snapshot loses events",
-		"actors", "if r.cfg.Feed != nil { return", "if false { return", "cluster/clustertest", "FeedSurvivesPowerCut"},
+		"actors", "if r.cfg.Feed != nil { return", "if false { return", "node/simtest", "FeedSurvivesPowerCut"},
 	{"restore-hides-gap", "the feed silently omits the entries in a snapshot from the leader",
 		"actors", "p.feed.Skip(index)", "", "actors", "FeedEventsAfterRestore"},
 	{"replay-repeats-events", "a restart delivers events twice",

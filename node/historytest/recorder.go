@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 )
 
 // Recorder collects the calls of its clients. It is safe for concurrent use.

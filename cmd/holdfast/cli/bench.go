@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/api/client"
 	"holdfast/bench"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/config"
 )
 

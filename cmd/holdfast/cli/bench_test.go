@@ -10,7 +10,7 @@ import (
 
 	"holdfast/bench"
 	"holdfast/bench/load"
-	"holdfast/bench/sale"
+	"holdfast/internal/sale"
 )
 
 func TestBenchRejectsInvalidFlags(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/node"

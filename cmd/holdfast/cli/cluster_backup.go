@@ -16,7 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/backup"
 	"holdfast/cluster/peer"
 	"holdfast/node"

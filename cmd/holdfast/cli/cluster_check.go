@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/api/alert"
-	"holdfast/api/client"
+	"holdfast/client"
+	"holdfast/monitor/alert"
 )
 
 func (a *app) clusterCheckCommand(r *remote) *cobra.Command {

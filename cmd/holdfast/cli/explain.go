@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/api/client"
-	"holdfast/api/explain"
+	"holdfast/client"
+	"holdfast/monitor/explain"
 )
 
 func (a *app) explainCommand() *cobra.Command {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/api/client"
+	"holdfast/client"
 )
 
 func (a *app) feedCommand() *cobra.Command {

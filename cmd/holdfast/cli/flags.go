@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast/api"
-	"holdfast/api/audit"
 	"holdfast/api/tracing"
+	"holdfast/monitor/audit"
 	"holdfast/node"
 	"holdfast/storage"
 )

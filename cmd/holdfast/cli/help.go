@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 
-	"holdfast/api/client"
+	"holdfast/client"
 )
 
 const helpTemplate = `Example:

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/api/client"
+	"holdfast/client"
 )
 
 func (a *app) orderCommand() *cobra.Command {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/api/client"
+	"holdfast/client"
 )
 
 // withPayment makes cmd require --payment-id and pass it to run with the order's ID.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/api/client"
-	"holdfast/cmd/holdfast/relay"
+	"holdfast/client"
+	"holdfast/feed/webhook"
 	"holdfast/wal"
 )
 
@@ -25,7 +25,7 @@ Create a secret with: echo "whsec_$(openssl rand -base64 32)" > hook.secret
 
 The relay exits with 1 if the receiver responds with 410, or if the cluster rejects the cursor.`,
 	}
-	cfg, f := relay.Config{FS: wal.OS{}}, cmd.Flags()
+	cfg, f := webhook.Config{FS: wal.OS{}}, cmd.Flags()
 	url := f.String("url", "", "URL of the receiver: https, or http on loopback (required)")
 	secretFile := f.String("secret-file", "", "file with one whsec_ secret, or two during a rotation (required)")
 	f.StringVar(&cfg.StateFile, "state-file", "", "file in which the relay keeps its position (required)")
@@ -44,7 +44,7 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 		if err != nil {
 			return usagef("--secret-file: %w", err)
 		}
-		if cfg.Receiver, err = relay.NewReceiver(*url, string(secrets)); err != nil {
+		if cfg.Receiver, err = webhook.NewReceiver(*url, string(secrets)); err != nil {
 			return exitWith(ExitUsage, err)
 		}
 		cfg.Logger = slog.New(slog.NewTextHandler(a.Err, nil))
@@ -55,7 +55,7 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 		defer stop()
 		return r.stream(ctx, func(ctx context.Context, c *client.Client) error {
 			cfg.Cluster = c
-			return relay.Run(ctx, cfg)
+			return webhook.Run(ctx, cfg)
 		})
 	}
 	return cmd

@@ -13,7 +13,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cmd/holdfast/config"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"holdfast/api/client"
+	"holdfast/client"
 )
 
 func (a *app) skuCommand() *cobra.Command {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast/api/client"
-	"holdfast/api/watch"
+	"holdfast/client"
+	"holdfast/monitor/watch"
 )
 
 const (

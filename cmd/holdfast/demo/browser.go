@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
+	"holdfast/client"
+	"holdfast/internal/sale"
 )
 
 // Browser turns the demo into a sale at human speed, with a shop page.

@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/child"
 )

@@ -12,7 +12,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"holdfast/api/client"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
 	"holdfast/bench/visitors"
+	"holdfast/client"
+	"holdfast/internal/sale"
 )
 
 // Counts summarizes what the buyers did.

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
+	"holdfast/client"
+	"holdfast/internal/sale"
 )
 
 // Feed rebuilds orders, refunds and counters from the change feed, as a shop would. It must get all

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"holdfast/api/client"
 	"holdfast/bench/visitors"
+	"holdfast/client"
 )
 
 // queueThink is the mean time from an active ticket to the order.

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"holdfast/bench/sale"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/sale"
 	"holdfast/stock"
 	"holdfast/storage"
 	"holdfast/wal"

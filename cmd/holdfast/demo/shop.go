@@ -14,9 +14,9 @@ import (
 	"sync"
 	"time"
 
-	"holdfast/api/client"
 	web "holdfast/api/console"
-	"holdfast/bench/sale"
+	"holdfast/client"
+	"holdfast/internal/sale"
 )
 
 //go:embed static

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
+	"holdfast/client"
 	"holdfast/cluster/meta"
+	"holdfast/internal/sale"
 	"holdfast/stock"
 )
 

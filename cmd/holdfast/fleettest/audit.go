@@ -9,10 +9,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
 	"holdfast/bench/target"
+	"holdfast/client"
 	"holdfast/cluster/meta"
+	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 )
 

@@ -21,10 +21,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/child"
+	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 	"holdfast/storage"

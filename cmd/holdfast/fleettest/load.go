@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"holdfast/api/client"
 	"holdfast/bench/load"
-	"holdfast/bench/sale"
 	"holdfast/bench/target"
+	"holdfast/client"
+	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 )
 

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast/api/client"
-	"holdfast/bench/sale"
+	"holdfast/client"
+	"holdfast/internal/sale"
 )
 
 var shoe = sale.Update{Order: sale.Order{Key: "k", SKU: "shoe", User: "u", Qty: 1}}

@@ -1,0 +1,107 @@
+// Command tickets is the consumer of docs/feed.md. It keeps a table of tickets in shop.db.
+//
+//	tickets follow ADMIN_ADDRESS
+//	tickets receive LISTEN_ADDRESS SECRET_FILE
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"io"
+	"log"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+	_ "modernc.org/sqlite"
+
+	"holdfast/client"
+)
+
+func main() { log.Fatal(run(os.Args[1:])) }
+
+func run(args []string) error {
+	db, err := sql.Open("sqlite", "shop.db?_pragma=busy_timeout(10000)")
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	switch {
+	case len(args) == 2 && args[0] == "follow":
+		return follow(db, args[1])
+	case len(args) == 3 && args[0] == "receive":
+		return serve(db, args[1], args[2])
+	}
+	return errors.New("usage: tickets follow ADMIN_ADDRESS, or tickets receive LISTEN_ADDRESS SECRET_FILE")
+}
+
+func follow(db *sql.DB, address string) error {
+	holdfast, err := client.New(client.Config{AdminAddr: address, APIKey: os.Getenv("HOLDFAST_API_KEY")})
+	if err != nil {
+		return err
+	}
+	var q client.FeedQuery
+	if err := db.QueryRow(`select cursor from position`).Scan(&q.Cursor); err != nil {
+		return err
+	}
+	return holdfast.Follow(context.Background(), q, func(page client.FeedPage) error { return apply(db, page) })
+}
+
+func serve(db *sql.DB, address, secretFile string) error {
+	secret, err := os.ReadFile(secretFile)
+	if err != nil {
+		return err
+	}
+	hook, err := webhooks.NewWebhook(strings.TrimSpace(string(secret)))
+	if err != nil {
+		return err
+	}
+	const maxBodyBytes = 2 << 20
+	handler := http.MaxBytesHandler(receive(db, hook), maxBodyBytes)
+	return (&http.Server{Addr: address, Handler: handler, ReadTimeout: 15 * time.Second}).ListenAndServe()
+}
+
+func apply(db *sql.DB, page client.FeedPage) error {
+	tx, err := db.Begin()
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	err = tx.QueryRow(`update position set cursor = $1 where cursor in ($2, 'start') returning 1`,
+		page.NextCursor, page.Cursor).Scan(new(int))
+	if errors.Is(err, sql.ErrNoRows) {
+		if tx.QueryRow(`select 1 from position where cursor = $1`, page.NextCursor).Scan(new(int)) != nil {
+			return errors.New("page does not follow the stored cursor")
+		}
+		return nil // a repetition
+	}
+	for _, e := range page.Events {
+		var o client.OrderEventData
+		if err == nil && e.Type == "order.confirmed" {
+			if err = json.Unmarshal(e.Data, &o); err == nil {
+				_, err = tx.Exec(`insert into tickets values ($1, $2)`, o.Order, o.User)
+			}
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+func receive(db *sql.DB, hook *webhooks.Webhook) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var message struct{ Data client.FeedPage }
+		body, err := io.ReadAll(r.Body)
+		if err != nil || hook.Verify(body, r.Header) != nil || json.Unmarshal(body, &message) != nil {
+			http.Error(w, "invalid webhook", http.StatusBadRequest)
+		} else if err := apply(db, message.Data); err != nil {
+			log.Print(err)
+			http.Error(w, "try again", http.StatusServiceUnavailable)
+		}
+	}
+}

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+)
+
+// The page shows this program's code. TestPages runs the program against a node.
+func TestPageShowsTheCode(t *testing.T) {
+	page, err1 := os.ReadFile("../../docs/feed.md")
+	source, err2 := os.ReadFile("main.go")
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(string(page), -1)
+	if err := errors.Join(err1, err2); err != nil || len(blocks) == 0 {
+		t.Fatal("no code: ", err)
+	}
+	for _, block := range blocks {
+		if !strings.Contains(string(source), block[1]) {
+			t.Errorf("main.go lacks:\n%s", block[1])
+		}
+	}
+}
+
+func TestReceiverAppliesEachPageOnce(t *testing.T) {
+	db, err := sql.Open("sqlite", filepath.Join(t.TempDir(), "shop.db"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	if _, err := db.Exec(`create table tickets (order_id, buyer); create table position as select 'start' as cursor`); err != nil {
+		t.Fatal(err)
+	}
+	hook, _ := webhooks.NewWebhookRaw([]byte("right"))
+	for _, c := range []struct {
+		from, to, secret string
+		status, tickets  int
+	}{
+		{"a", "b", "wrong", 400, 0}, {"a", "b", "right", 200, 1}, {"a", "b", "right", 200, 1},
+		{"c", "d", "right", 503, 1}, {"b", "c", "right", 200, 2},
+	} {
+		body := fmt.Sprintf(`{"data":{"cursor":%q,"next_cursor":%q,"events":[{"type":"order.confirmed","data":{}}]}}`, c.from, c.to)
+		signer, _ := webhooks.NewWebhookRaw([]byte(c.secret))
+		now, w, r := time.Now(), httptest.NewRecorder(), httptest.NewRequest("POST", "/", strings.NewReader(body))
+		signature, _ := signer.Sign("id", now, []byte(body))
+		r.Header.Set("Webhook-Id", "id")
+		r.Header.Set("Webhook-Timestamp", fmt.Sprint(now.Unix()))
+		r.Header.Set("Webhook-Signature", signature)
+		receive(db, hook)(w, r)
+		var tickets int
+		if err := db.QueryRow(`select count(*) from tickets`).Scan(&tickets); err != nil || w.Code != c.status || tickets != c.tickets {
+			t.Errorf("%+v: status %d, %d tickets, %v", c, w.Code, tickets, err)
+		}
+	}
+}

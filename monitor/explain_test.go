@@ -1,0 +1,108 @@
+package monitor
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"holdfast/feed"
+	"holdfast/monitor/explain"
+	"holdfast/stock"
+)
+
+func TestMissingEvidenceIsReported(t *testing.T) {
+	since := func(second int) feed.Coverage { return feed.Coverage{Since: stock.TimeOf(after(second))} }
+	complete := feed.Coverage{Complete: true}
+	for name, c := range map[string]struct {
+		n1, n2          evidence
+		source, warning string
+	}{
+		"a follower fills the gap": {evidence{Scanned: true, Leads: true, Coverage: since(9)}, evidence{Scanned: true, Coverage: complete}, "n2", ""},
+		"both have gaps":           {evidence{Scanned: true, Coverage: since(9)}, evidence{Scanned: true, Leads: true, Coverage: since(5)}, "n2", "before 2026-11-11 12:00:05"},
+		"one ends with a gap":      {evidence{Scanned: true, Leads: true, Coverage: since(9)}, evidence{Scanned: true}, "n1", "before 2026-11-11 12:00:09"},
+		"all end with a gap":       {evidence{Scanned: true, Leads: true}, evidence{}, "n1", "ends with a gap"},
+		"the leader timed out":     {evidence{Leads: true, Coverage: complete}, evidence{Scanned: true, Coverage: complete}, "n2", "latest events"},
+		"all timed out":            {evidence{Leads: true, Coverage: complete}, evidence{}, "", "longer timeout"},
+		"disabled":                 {evidence{Disabled: true}, evidence{Disabled: true}, "", "disabled"},
+	} {
+		c.n1.RefusalsSince, c.n2.RefusalsSince = stock.TimeOf(after(2)), stock.TimeOf(after(1))
+		e, source := combine(explain.Query{}, []string{"n1", "n2", "n3"}, map[string]evidence{"n1": c.n1, "n2": c.n2})
+		warnings := strings.Join(e.Warnings, "")
+		if source != c.source || !strings.Contains(warnings, c.warning) || (warnings == "") != (c.warning == "") ||
+			fmt.Sprint(e.Unreachable) != "[n3]" || !e.RefusalsSince.Equal(after(2)) {
+			t.Errorf("%s: source %q, %+v", name, source, e)
+		}
+	}
+}
+
+func TestEventsAreMergedAndBounded(t *testing.T) {
+	var n1, n2 evidence
+	q := explain.Query{SKU: "cup", User: "ada"}
+	for i := range uint64(3 * maxEvents) {
+		e := stock.Event{Index: i, SKU: []string{"cup", "cap"}[i%2], User: "ada", Order: stock.OrderID{Counter: 1 + i}, Qty: int64(i)}
+		if n1.ordersOf(q)(&e); i > 2*maxEvents {
+			n2.ordersOf(q)(&e)
+		}
+	}
+	e, _ := combine(q, []string{"n1", "n2"}, map[string]evidence{"n1": n1, "n2": n2})
+	if len(e.Events) != maxEvents || e.Events[0].Qty != maxEvents || !strings.Contains(e.Warnings[0], "newest 500") {
+		t.Errorf("%d events from %+v: %q", len(e.Events), e.Events[0], e.Warnings)
+	}
+}
+
+func TestRefundAfterEvictionIsNotReportedAsDue(t *testing.T) {
+	ada, bob := stock.OrderID{Counter: 1}, stock.OrderID{Counter: 2}
+	events := []stock.Event{
+		{Type: stock.EventExpired, Order: ada, User: "ada"},
+		{Type: stock.EventRefundDue, Order: ada, User: "ada", PaymentID: "p1"},
+		{Type: stock.EventRefundDue, Order: ada, User: "ada", PaymentID: "p2"},
+		{Type: stock.EventRefunded, Order: bob, PaymentID: "p2"},
+		{Type: stock.EventRefunded, Order: ada, PaymentID: "p1"},
+	}
+	scan := func(text string, visit func(*stock.Event) bool) error {
+		for i, e := range events {
+			if e.Index, e.SKU = uint64(i), "cup"; (e.User == text || e.PaymentID == text) && !visit(&e) {
+				break
+			}
+		}
+		return nil
+	}
+	var n1 evidence
+	q := explain.Query{SKU: "cup", User: "ada"}
+	if err := errors.Join(scan(q.User, n1.ordersOf(q)), n1.findLateRefunds(scan)); err != nil {
+		t.Fatal(err)
+	}
+	e, _ := combine(q, []string{"n1"}, map[string]evidence{"n1": n1})
+	if s := e.Explain(after(0)).Summary; strings.Contains(s, "Payment p1") || !strings.Contains(s, "Payment p2 must be refunded") {
+		t.Error(s)
+	}
+}
+
+func TestShortageAroundARefusal(t *testing.T) {
+	for at, want := range map[stock.Time]string{5: "[]", 10: "[10 20]", 25: "[10 20]", 35: "[30 40]", 99: "[50]"} {
+		var e evidence
+		visit := e.shortageAt("cup", at)
+		for i := range stock.Time(5) {
+			kind := []stock.EventType{stock.EventDepleted, stock.EventReplenished}[i%2]
+			if !visit(&stock.Event{SKU: "cap", Type: kind, Time: 10*i + 9}) || !visit(&stock.Event{SKU: "cup", Type: kind, Time: 10*i + 10}) {
+				break
+			}
+		}
+		var got []int64
+		for _, f := range e.Events {
+			got = append(got, f.At.UnixMilli())
+		}
+		if fmt.Sprint(got) != want {
+			t.Errorf("at %d: %v, want %s", at, got, want)
+		}
+	}
+}
+
+func TestQueriesAreBounded(t *testing.T) {
+	var m Monitor
+	m.explains.Store(maxExplains)
+	if _, err := m.Explain(t.Context(), explain.Query{}); !errors.Is(err, explain.ErrBusy) || m.explains.Load() != maxExplains {
+		t.Error(err, m.explains.Load())
+	}
+}

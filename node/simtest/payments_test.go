@@ -1,0 +1,81 @@
+package simtest
+
+import (
+	"cmp"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"holdfast/stock"
+)
+
+// Two late payments compete for one unit, and the leader dies between them, often while the first
+// is in flight. One buys the unit, and the other is due for a refund even after a restock.
+func TestLatePayments(t *testing.T) {
+	var firstWon, secondWon atomic.Int64
+	count := uint64(cmp.Or(*seeds, 20))
+	t.Run("seeds", func(t *testing.T) {
+		for seed := *from; seed < *from+count; seed++ {
+			t.Run(fmt.Sprint(seed), func(t *testing.T) {
+				t.Parallel()
+				simulate(t, seed, 3, nil, func(s *sim) {
+					if raceLatePayments(s) {
+						firstWon.Add(1)
+					} else {
+						secondWon.Add(1)
+					}
+				})
+			})
+		}
+	})
+	t.Logf("the first payment won %d times, the second %d times", firstWon.Load(), secondWon.Load())
+	if count >= 200 && min(firstWon.Load(), secondWon.Load()) == 0 {
+		t.Error("the kill never changed the order of the payments")
+	}
+}
+
+func raceLatePayments(s *sim) (firstWon bool) {
+	c := s.newClient(10)
+	c.must(&stock.Create{Spec: stock.Spec{
+		SKU: "shoe", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 50, MaxQty: 1, LatePaymentMS: 100_000, Hot: c.rng.IntN(2) == 0,
+	}})
+	var orders [2]stock.OrderID
+	for i, user := range []string{"ann", "bob"} {
+		if o := c.must(&stock.Place{Meta: stock.Meta{Key: user}, SKU: "shoe", User: user, Qty: 1}).Order; o != nil {
+			orders[i] = o.ID
+		}
+		s.await("the hold expires", time.Minute, func() bool { return c.view("shoe").Available == 1 })
+	}
+	var leader *member
+	if !s.await("there is a leader", time.Minute, func() bool { leader = s.leader(); return leader != nil }) {
+		return false
+	}
+	pay := func(c *client, i int) stock.Outcome { return c.must(&stock.Pay{Order: orders[i], PaymentID: "p"}) }
+	var outs [2]stock.Outcome
+	var first sync.WaitGroup
+	other := s.newClient(11)
+	first.Go(func() { outs[0] = pay(other, 0) })
+	<-time.After(time.Duration(c.rng.IntN(6000)) * time.Microsecond)
+	leader.kill(c.rng.IntN(2) == 0)
+	leader.start()
+	outs[1] = pay(c, 1)
+	first.Wait()
+
+	firstWon = outs[0].Refund == nil
+	won, lost := 0, 1
+	if !firstWon {
+		won, lost = 1, 0
+	}
+	sale, due := outs[won], outs[lost].Refund
+	if sale.Refund != nil || sale.Order == nil || !sale.Order.PaidLate() || due == nil || due.Reason != stock.RefundSoldOut {
+		s.fail("want one late sale and one refund, got %+v and %+v", outs[0], outs[1])
+		return firstWon
+	}
+	c.must(&stock.Adjust{Meta: stock.Meta{Key: "restock"}, SKU: "shoe", Delta: 1})
+	if again := pay(c, lost).Refund; again == nil || *again != *due || pay(c, won).Refund != nil || c.view("shoe").Sold != 1 {
+		s.fail("a repeated payment changed its result: %+v", c.view("shoe"))
+	}
+	return firstWon
+}

@@ -1,0 +1,310 @@
+// Package simtest runs whole clusters in virtual time (testing/synctest). The nodes are real,
+// from node.Open. The network, disks, clocks and database are simulated.
+//
+// Start reading at simulate. A run sells under random faults, heals them, and waits until the
+// cluster converges. It then replays the committed log into a new stock.Book and compares it with
+// every replica's hash and change feed, with the database, and with the replies that clients
+// received. Every check has a test with a wrong history. A run in which too little happened fails.
+//
+// A seed fixes the random choices but not the goroutine schedule, so a failure may need several
+// runs to reproduce. Each failure writes all faults, warnings and calls to a file.
+package simtest
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"holdfast/cluster/meta"
+	"holdfast/stock"
+)
+
+// simulate runs a scenario on a new cluster and checks all guarantees afterwards.
+func simulate(t *testing.T, seed uint64, nodes int, configure func(*member), scenario func(*sim)) stats {
+	t.Helper()
+	var s *sim
+	var final *finalState
+	inVirtualTime(t, func(t *testing.T) {
+		s = newSim(t, seed, nodes, configure)
+		defer s.close()
+		if s.awaitStable() {
+			scenario(s)
+			final = s.converge()
+		}
+	})
+	defer s.report(t)
+	if final == nil {
+		t.FailNow()
+	}
+	return s.check(final) // in real time, because the linearizability search has a timeout
+}
+
+// simulateRandom derives the cluster size, the workload and the faults from a seed.
+func simulateRandom(t *testing.T, seed uint64, duration time.Duration) stats {
+	rng := rand.New(rand.NewPCG(seed, 6))
+	return simulate(t, seed, pick(rng, []int{3, 3, 3, 5}), nil, func(s *sim) {
+		buyers, pause := 3+rng.IntN(4), millis(rng, 150, 500)
+		background := []func(context.Context){s.newClient(2).operate, s.runRounds, s.watchTerms, s.shortenSoldRetention}
+		if rng.IntN(3) > 0 {
+			background = append(background, s.replaceNodes)
+		}
+		stop := s.startSale(buyers, pause, background...)
+		s.injectFaults(duration)
+		stop()
+	})
+}
+
+// shortenSoldRetention lets a run evict sold orders and refunds. If it fails, they stay in memory.
+func (s *sim) shortenSoldRetention(ctx context.Context) {
+	if n := s.all()[0].node(); n != nil {
+		_, _ = n.Inside().Control.ChangeSettings(ctx, meta.SettingsPatch{SoldRetentionMS: new(int64(180_000))})
+	}
+}
+
+// startSale opens the first round and starts buyers and background tasks. stop waits for them.
+func (s *sim) startSale(buyers int, pause time.Duration, background ...func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	s.openRound(ctx, 0)
+	var all sync.WaitGroup
+	for i := range buyers {
+		c := s.newClient(10 + i)
+		all.Go(func() { c.buy(ctx, pause) })
+	}
+	for _, task := range background {
+		all.Go(func() { task(ctx) })
+	}
+	return func() {
+		cancel()
+		all.Wait()
+	}
+}
+
+// finalState is the state of a converged cluster.
+type finalState struct {
+	index    uint64            // applied by every replica
+	hashes   map[string]uint64 // by node
+	feeds    map[string]replicaFeed
+	database tables
+	elapsed  time.Duration
+}
+
+// converge checks liveness after the last fault: writes commit, and replicas and database catch up.
+func (s *sim) converge() *finalState {
+	s.logf("all faults ended")
+	if !s.awaitStable() {
+		return nil
+	}
+	c := s.newClient(3)
+	ctx, cancel := within(10 * time.Second)
+	defer cancel()
+	if !c.create(ctx, stock.Spec{SKU: "probe", Stock: 1, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 1}) {
+		s.fail("a probe write did not commit")
+	}
+	c.resolveUnknown()
+	c.sweep()
+	final := new(finalState)
+	s.await("all replicas are idle at the same index", 30*time.Second, func() bool { return s.readHashes(final) })
+	s.await("the database has caught up", 30*time.Second, func() bool {
+		// A hold can expire at any time. Read the database first, so that it cannot be ahead.
+		final.database = s.database.backup()
+		return s.readHashes(final) && final.database.index >= final.index
+	})
+	s.readFeeds(final)
+	final.elapsed = s.elapsed()
+	return final
+}
+
+// readHashes reports whether all replicas are at the same index without pending requests.
+func (s *sim) readHashes(final *finalState) bool {
+	final.hashes, final.index = make(map[string]uint64), 0
+	ctx, cancel := within(time.Second)
+	defer cancel()
+	for _, m := range s.all() {
+		n := m.node()
+		if n == nil {
+			return false
+		}
+		if r := n.Replica(dataShard); r != nil {
+			hash, index, err := r.Hash(ctx)
+			if err != nil || final.index != 0 && index != final.index || n.Gateway().Pending() != 0 {
+				return false
+			}
+			final.hashes[m.id], final.index = hash, index
+		}
+	}
+	return len(final.hashes) > 0
+}
+
+func (s *sim) check(final *finalState) stats {
+	fail := func(format string, args ...any) { s.violations.add(fmt.Sprintf(format, args...)) }
+	r := replay{fail: fail, start: stock.TimeOf(s.started), faults: s.faults.all()}
+	r.run(s.raft.log(), final.index)
+	for id, hash := range final.hashes {
+		if hash != r.book.Hash() {
+			fail("%s has state hash %x at index %d, but the log replays to %x", id, hash, final.index, r.book.Hash())
+		}
+	}
+	for id, f := range final.feeds {
+		r.checkFeed(id, f)
+	}
+	products, calls := s.products.all(), s.calls.all()
+	r.checkSale(products, calls)
+	r.checkReturnsAndAdjustments(calls)
+	r.checkDatabase(final.database)
+	checkLinearizable(fail, products, calls)
+
+	r.stats.add(stats{virtual: final.elapsed, counts: map[string]int{
+		"seeds": 1, "faults": len(r.faults), "crashes": int(s.crashes.Load()), "leader_changes": len(r.termStart) - 1,
+		"snapshots": int(s.snapshots.Load()), "installs": s.raft.installs,
+	}})
+	for _, f := range r.faults {
+		r.stats.counts[f.kind]++
+	}
+	for _, c := range calls {
+		switch {
+		case c.out.Code.Executed():
+			r.stats.counts["accepted"]++
+		case c.out.Code == stock.OutcomeUnknown:
+			r.stats.counts["unknown"]++
+		default:
+			r.stats.counts["refused"]++
+		}
+	}
+	return r.stats
+}
+
+// report fails the test if there were violations, and saves the record of the run.
+func (s *sim) report(t *testing.T) {
+	t.Helper()
+	violations := s.violations.all()
+	if len(violations) == 0 {
+		return
+	}
+	t.Errorf("%d violations:\n%s", len(violations), strings.Join(violations[:min(len(violations), 10)], "\n"))
+	f, err := os.CreateTemp("", fmt.Sprintf("holdfast-sim-%d-*.txt", s.seed))
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprintln(f, strings.Join(s.events.all(), "\n"))
+	for _, c := range s.calls.all() {
+		fmt.Fprintf(f, "%v (%T)\n", &c.Op, c.request)
+	}
+	faults := slices.DeleteFunc(slices.Clone(s.events.all()), func(e string) bool { return !strings.Contains(e, "s: fault:") })
+	t.Errorf("the full record is in %s; last faults:\n%s", f.Name(), strings.Join(lastN(faults, 12), "\n"))
+	if err := f.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
+// stats summarizes one or more runs.
+type stats struct {
+	counts                  map[string]int // by event or fault kind
+	virtual, slowestRelease time.Duration
+}
+
+func newStats() stats { return stats{counts: make(map[string]int)} }
+
+func (s *stats) add(other stats) {
+	for name, n := range other.counts {
+		s.counts[name] += n
+	}
+	s.virtual += other.virtual
+	s.slowestRelease = max(s.slowestRelease, other.slowestRelease)
+}
+
+func (s stats) String() string {
+	text := fmt.Sprintf("seeds=%d virtual=%v", s.counts["seeds"], s.virtual.Round(time.Second))
+	for _, name := range []string{"faults", "crashes", "leader_changes", "snapshots", "accepted", "refused", "unknown"} {
+		text += fmt.Sprintf(" %s=%d", name, s.counts[name])
+	}
+	return text
+}
+
+// missing lists the events without which the runs prove too little. Twenty or more runs must also
+// cover the rare events and every fault kind.
+func (s stats) missing() []string {
+	required := []string{"leader_changes", "sold_out", "faults", "feed_events"}
+	if s.counts["seeds"] >= 20 {
+		required = append(required, "unknown", "snapshots", "installs", "feed_gaps", "released", "refunds", "paid_late", membershipChange)
+		required = slices.AppendSeq(required, maps.Keys(faultKinds))
+	}
+	missing := slices.DeleteFunc(required, func(name string) bool { return s.counts[name] > 0 })
+	if s.counts["commands"] < int(s.virtual.Seconds()) {
+		missing = append(missing, "one command per second")
+	}
+	return missing
+}
+
+// drainTime lets the last goroutines exit. Some wait for a Raft timeout.
+const drainTime = time.Minute
+
+// inVirtualTime runs f in a synctest bubble and fails the test if a goroutine leaks.
+func inVirtualTime(t *testing.T, f func(t *testing.T)) {
+	t.Helper()
+	bubble := ""
+	defer func() {
+		p := recover()
+		if p == nil {
+			return
+		}
+		if leaked := leakedIn(bubble, stacks()); bubble == "" || len(leaked) > 0 {
+			t.Errorf("%v: %d goroutines, the first of which is\n%s", p, len(leaked), strings.Join(leaked[:min(1, len(leaked))], ""))
+		}
+	}()
+	synctest.Test(t, func(t *testing.T) {
+		own := make([]byte, 1<<10)
+		bubble = bubbleOf(string(own[:runtime.Stack(own, false)]))
+		f(t)
+		<-time.After(drainTime)
+	})
+}
+
+func stacks() string {
+	b := make([]byte, 64<<20)
+	return string(b[:runtime.Stack(b, true)])
+}
+
+var bubbleName = regexp.MustCompile(`synctest bubble \d+`)
+
+func bubbleOf(stack string) string {
+	head, _, _ := strings.Cut(stack, "\n")
+	return bubbleName.FindString(head)
+}
+
+// knownRaftLeaks are leaks in the Raft library. A leadership transfer can deadlock with the end of
+// replication (raft#696), and shutdown abandons some futures (raft#498).
+var knownRaftLeaks = []string{"raft.(*Raft).leadershipTransfer(", "raft.(*Raft).leaderLoop.func2(", "raft.(*deferError).Error("}
+
+// leakedIn returns the stacks of a bubble's unexpected goroutines.
+func leakedIn(bubble, all string) (leaked []string) {
+	for stack := range strings.SplitSeq(all, "\n\n") {
+		known := slices.ContainsFunc(knownRaftLeaks, func(call string) bool { return strings.Contains(stack, call) })
+		if bubbleOf(stack) == bubble && !known && !strings.Contains(stack, "synctest.Run(") {
+			leaked = append(leaked, stack)
+		}
+	}
+	return leaked
+}
+
+// sleep waits for d and reports whether ctx is still active.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
+
+func within(d time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), d)
+}

@@ -1,0 +1,250 @@
+package simtest
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"runtime/debug"
+	"sync"
+	"testing"
+	"time"
+
+	"holdfast/cluster/raftgroup"
+	"holdfast/stock"
+)
+
+var (
+	seeds = flag.Int("seeds", 0, "number of simulated clusters, five virtual minutes each; 0 runs four for one minute")
+	from  = flag.Uint64("from", 1, "first seed")
+	long  = flag.Duration("long", 0, "virtual time under faults per cluster; overrides the default of -seeds")
+)
+
+// The simulation mostly allocates garbage, so trade memory for speed.
+const garbagePercent = 400
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	debug.SetGCPercent(garbagePercent)
+	os.Exit(m.Run())
+}
+
+func TestSim(t *testing.T) {
+	count, each := *seeds, 5*time.Minute
+	if count == 0 {
+		count, each = 4, time.Minute
+	}
+	if *long != 0 {
+		each = *long
+	}
+	var mu sync.Mutex
+	all := newStats()
+	began := time.Now()
+	t.Run("seeds", func(t *testing.T) {
+		for seed := *from; seed < *from+uint64(count); seed++ {
+			t.Run(fmt.Sprint(seed), func(t *testing.T) {
+				t.Parallel()
+				defer func() {
+					if t.Failed() {
+						t.Logf("run it alone: go test ./node/simtest -run 'TestSim$' -v -args -seeds 1 -from %d -long %v", seed, each)
+					}
+				}()
+				r := simulateRandom(t, seed, each)
+				t.Logf("%v, released=%d slowest=%v", r, r.counts["released"], r.slowestRelease)
+				if missing := r.missing(); len(missing) > 0 {
+					t.Errorf("the run lacks %q", missing)
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				all.add(r)
+			})
+		}
+	})
+	took := time.Since(began)
+	if missing := all.missing(); all.counts["seeds"] > 0 && len(missing) > 0 {
+		t.Errorf("the runs lack %q", missing)
+	}
+	fmt.Printf("%v\ninstalls=%d released=%d slowest_release=%v real=%v virtual/real=%.0f\n",
+		all, all.counts["installs"], all.counts["released"], all.slowestRelease,
+		took.Round(time.Second), all.virtual.Seconds()/took.Seconds())
+}
+
+func (s *sim) changeLeader() {
+	var was *member
+	s.await("there is a leader", time.Minute, func() bool {
+		was = s.leader()
+		return was != nil
+	})
+	s.await("another node leads", time.Minute, func() bool {
+		if l := s.leader(); l != nil && l != was {
+			return true
+		}
+		s.inject("transfer", was, time.Second)
+		return false
+	})
+}
+
+// must sends a request and expects success.
+func (b *client) must(r stock.Request) stock.Outcome {
+	out, _ := b.decide("", r)
+	if out.Code != stock.OK {
+		b.sim.fail("%T: %v %+v", r, out.Code, out.Detail)
+	}
+	return out
+}
+
+// view returns a SKU without its version.
+func (b *client) view(sku string) stock.SKU {
+	k := b.must(&stock.GetSKU{SKU: sku}).SKU
+	if k == nil {
+		return stock.SKU{}
+	}
+	k.Version = 0
+	return *k
+}
+
+// A return, freeze, update or adjustment is repeated two leaders later, after its opposite was
+// acknowledged. The duplicate must succeed and change nothing (R5).
+func TestDuplicateAfterLeaderChangesIsIgnored(t *testing.T) {
+	simulate(t, 1, 3, nil, func(s *sim) {
+		b := s.newClient(10)
+		b.must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 10, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 5}})
+		order := b.must(&stock.Place{Meta: stock.Meta{Key: "three"}, SKU: "shoe", User: "u", Qty: 3}).Order
+		few, many := int64(2), int64(7)
+		until := stock.TimeOf(time.Now().Add(time.Hour))
+		for _, c := range []struct {
+			name     string
+			command  func(m stock.Meta) stock.Request
+			opposite stock.Request
+		}{
+			{"return", func(m stock.Meta) stock.Request {
+				return &stock.Return{Meta: m, Order: order.ID, Qty: 1, Restock: true}
+			},
+				&stock.Place{Meta: stock.Meta{Key: "that one"}, SKU: "shoe", User: "v", Qty: 1}},
+			{"freeze", func(m stock.Meta) stock.Request { return &stock.Freeze{Meta: m, SKU: "shoe", Frozen: true} },
+				&stock.Freeze{Meta: stock.Meta{Key: "go on", Deadline: until}, SKU: "shoe"}},
+			{"change", func(m stock.Meta) stock.Request {
+				return &stock.Update{Meta: m, SKU: "shoe", Patch: stock.Patch{LimitPerUser: &few}}
+			}, &stock.Update{Meta: stock.Meta{Key: "more", Deadline: until}, SKU: "shoe", Patch: stock.Patch{LimitPerUser: &many}}},
+			{"adjustment", func(m stock.Meta) stock.Request { return &stock.Adjust{Meta: m, SKU: "shoe", Delta: 5} },
+				&stock.Adjust{Meta: stock.Meta{Key: "too many"}, SKU: "shoe", Delta: -5}},
+		} {
+			meta := stock.Meta{Key: c.name, Deadline: until}
+			b.must(c.command(meta))
+			s.changeLeader()
+			b.must(c.opposite)
+			s.changeLeader()
+			before := b.view("shoe")
+			meta.Retry = true
+			b.must(c.command(meta))
+			if after := b.view("shoe"); after != before {
+				s.fail("a duplicate %s leaked %+v, want %+v", c.name, after, before)
+			}
+		}
+	})
+}
+
+// Nodes with different flags are upgraded one by one under load, and one is rolled back in between.
+// Snapshots are taken and logs replayed throughout. No binary may receive an entry that it does not
+// support (R1), and the level must rise after the last upgrade.
+func TestRollingUpgradeAndRollback(t *testing.T) {
+	const before = stock.Level - 1
+	old := func(m *member) {
+		number := len(m.sim.members)
+		m.cfg.World.Level = before
+		m.cfg.MaxParked, m.cfg.MaxPending, m.cfg.ApplyBacklog = 10*(number+1), 200*(number+1), 8<<number
+		m.cfg.SnapshotBytes = 4 << 10 << number
+		pass := m.cfg.World.Entries
+		m.cfg.World.Entries = func(shard uint32, replica uint64) func(raftgroup.Entry) raftgroup.Entry {
+			next, level := pass(shard, replica), m.cfg.World.Level
+			return func(e raftgroup.Entry) raftgroup.Entry {
+				if raisesTo(e) > level {
+					m.sim.fail("%s received entry %d, which requires a newer binary", m.id, e.Index)
+				}
+				return next(e)
+			}
+		}
+	}
+	simulate(t, 1, 3, old, func(s *sim) {
+		stop := s.startSale(4, 50*time.Millisecond)
+		run := func(m *member, level uint16) {
+			m.kill(false)
+			m.cfg.World.Level = level
+			<-time.After(time.Second)
+			m.start()
+			s.awaitStable()
+			for _, m := range s.all() {
+				(&fault{target: m, duration: time.Second}).snapshot()
+			}
+			s.inject("replica-fault", s.all()[0], time.Second)
+			s.awaitStable()
+		}
+		nodes := s.all()
+		for _, step := range []struct {
+			node  int
+			level uint16
+		}{{0, stock.Level}, {1, stock.Level}, {0, before}, {0, stock.Level}, {2, stock.Level}} {
+			if level := s.table().Level; level != before {
+				s.fail("the level is %d while a node supports only %d", level, before)
+			}
+			run(nodes[step.node], step.level)
+		}
+		s.await("the level is raised", time.Minute, func() bool { return s.table().Level == stock.Level && s.raised(stock.Level) })
+		stop()
+	})
+}
+
+// raisesTo returns the level that an entry sets or needs, or 0.
+func raisesTo(e raftgroup.Entry) (level uint16) {
+	if e.Data == nil {
+		return 0
+	}
+	p, err := stock.DecodeProposal(e.Data)
+	if err != nil {
+		panic(fmt.Sprintf("entry %d: %v", e.Index, err))
+	}
+	for _, c := range p.Commands {
+		if r, ok := c.(*stock.RaiseLevel); ok {
+			level = max(level, r.Level)
+		} else if _, needs := stock.RefuseBelowLevel(c, stock.Level-1); needs {
+			level = stock.Level
+		}
+	}
+	return level
+}
+
+// raised reports whether the log raises the shard to the level.
+func (s *sim) raised(level uint16) bool {
+	for _, e := range s.raft.log() {
+		if raisesTo(raftgroup.Entry{Index: e.index, Data: e.data}) >= level {
+			return true
+		}
+	}
+	return false
+}
+
+// A replica catches up soon after a long outage, so the shard survives the next failure.
+func TestRestartedReplicaCatchesUpQuickly(t *testing.T) {
+	simulate(t, 1, 3, nil, func(s *sim) {
+		b := s.newClient(10)
+		b.must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 10, Mode: stock.ModeOnOrder, HoldTTLMS: 100_000, MaxQty: 5}})
+		var others []*member
+		for _, m := range s.all() {
+			if m != s.leader() {
+				others = append(others, m)
+			}
+		}
+		others[0].kill(true)
+		<-time.After(9 * time.Second)
+		b.must(&stock.Place{Meta: stock.Meta{Key: "one"}, SKU: "shoe", User: "u", Qty: 1})
+		others[0].start()
+		<-time.After(time.Second)
+		others[1].kill(true)
+		gone := time.Now()
+		b.must(&stock.Place{Meta: stock.Meta{Key: "two"}, SKU: "shoe", User: "u", Qty: 1})
+		if took := time.Since(gone); took > time.Second {
+			t.Errorf("with two of three replicas there, an order took %v", took)
+		}
+		others[1].start()
+		<-time.After(10 * time.Second)
+	})
+}
