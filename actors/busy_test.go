@@ -73,7 +73,8 @@ func TestSKUStaysChargedWhileItHoldsShardTokens(t *testing.T) {
 			t.Errorf("the SKUs hold %d tokens and are charged for %d", held, charged)
 		}
 	}
-	if batch.end(); r.tokens.Load() != 0 || skus[1].tokens.Load() != 0 {
+	batch.end()
+	if r.tokens.Load() != 0 || skus[1].tokens.Load() != 0 {
 		t.Error("a token was not released")
 	}
 }

@@ -134,7 +134,8 @@ func (r *Replica) dispatch(group *requestGroup) {
 		if b == nil || p.sku != sku {
 			sku = p.sku
 			pid := r.target(sku)
-			if b = bundles[pid]; b == nil {
+			b = bundles[pid]
+			if b == nil {
 				b = &bundle{}
 				if len(bundles) == 0 { // Most batches have one target.
 					b.requests = make([]*pending, 0, group.sent)

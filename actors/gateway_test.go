@@ -186,8 +186,11 @@ func TestFullAndDraining(t *testing.T) {
 		for i, out := range g.DoAll(ctx, reqs) {
 			if _, command := reqs[i].(stock.Command); command {
 				want(t, "a command of a batch", out, stock.Overloaded)
-			} else if want(t, "a query of a batch", out, stock.OK); out.Order == nil || out.Order.Key != "1" {
-				t.Errorf("request %d got %+v", i, out)
+			} else {
+				want(t, "a query of a batch", out, stock.OK)
+				if out.Order == nil || out.Order.Key != "1" {
+					t.Errorf("request %d got %+v", i, out)
+				}
 			}
 		}
 	}

@@ -195,7 +195,8 @@ func (l *testLog) replayTo(t testing.TB, b *stock.Book, after, upTo uint64) *sto
 		p := stock.Proposal{Header: stock.Header{Term: l.terms[i]}}
 		if l.entries[i] != nil {
 			var err error
-			if p, err = stock.DecodeProposal(l.entries[i]); err != nil {
+			p, err = stock.DecodeProposal(l.entries[i])
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

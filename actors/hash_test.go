@@ -162,7 +162,8 @@ func TestEqualReplicasPassHashMarks(t *testing.T) {
 		g.pass(2 * hashEvery)
 		marks, last := g.hashMarks(), uint64(0)
 		for _, r := range []*Replica{g.replica, g.followers[0].replica, g.followers[1].replica} {
-			if last = g.identicalAt(r); last == 0 {
+			last = g.identicalAt(r)
+			if last == 0 {
 				t.Error("nothing noted")
 			}
 		}

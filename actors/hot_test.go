@@ -28,7 +28,8 @@ func handOverStorm(t *testing.T, seed int) {
 	proposals := 0
 	n.log.decide(func([]byte) (bool, error) {
 		<-time.After(time.Duration(proposals*(seed+1)%7) * 100 * time.Microsecond)
-		if proposals++; proposals%23 == 0 {
+		proposals++
+		if proposals%23 == 0 {
 			return false, stock.ErrNotExecuted
 		}
 		return true, nil
@@ -374,7 +375,8 @@ func moveAtTheEnd(t *testing.T, end string, hot bool) {
 	codes := make(map[stock.Code]int)
 	for i, answer := range answers {
 		out := <-answer
-		if codes[out.Code]++; out.Code == stock.OutcomeUnknown && end != "close" {
+		codes[out.Code]++
+		if out.Code == stock.OutcomeUnknown && end != "close" {
 			t.Errorf("request %d: %v", i, out.Code)
 		}
 	}

@@ -425,7 +425,8 @@ func TestFastRefusals(t *testing.T) {
 			for name, row := range stateReplies(first) {
 				answer := n.begin(context.Background(), row.req)
 				_, order := row.req.(*stock.Place)
-				if order = order && row.want != stock.OK; decidedYet(t, answer) != order {
+				order = order && row.want != stock.OK
+				if decidedYet(t, answer) != order {
 					t.Errorf("%s: at once: %v", name, !order)
 				}
 				if !order {

@@ -334,7 +334,8 @@ func TestRememberedRefusalsAreBounded(t *testing.T) {
 				p := place("shoe", "u", fmt.Sprint(i))
 				p.Retry = true
 				out := n.do(p)
-				if refusals[out.Code]++; out.Code == stock.Overloaded && out.Detail.Bound != "max-remembered" {
+				refusals[out.Code]++
+				if out.Code == stock.Overloaded && out.Detail.Bound != "max-remembered" {
 					t.Fatalf("%+v", out.Detail)
 				}
 			}

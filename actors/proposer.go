@@ -211,7 +211,8 @@ func (p *proposer) fill() (*batch, []byte) {
 	opening := false
 	for len(p.queue) > 0 {
 		it := p.queue[0]
-		if _, opening = it.cmd.(*stock.OpenTerm); opening && len(b.items) > 0 {
+		_, opening = it.cmd.(*stock.OpenTerm)
+		if opening && len(b.items) > 0 {
 			opening = false
 			break
 		}

@@ -198,7 +198,8 @@ func (s *shardActor) applyEntry(ctx actor.Context, e *entry) {
 			s.fill(before, at, e, i)
 			continue
 		}
-		if before = s.applyCommand(ctx, at, e, i); s.hashes.diverged {
+		before = s.applyCommand(ctx, at, e, i)
+		if s.hashes.diverged {
 			finishItems(e.items[i+1:], stock.Outcome{Code: stock.OutcomeUnknown})
 			break
 		}
@@ -258,7 +259,8 @@ func (s *shardActor) applyCommand(ctx actor.Context, at stock.Position, e *entry
 	} else {
 		out = s.book.Apply(at, it.cmd)
 	}
-	if owner = s.book.Owner(it.cmd); owner.Number == 0 {
+	owner = s.book.Owner(it.cmd)
+	if owner.Number == 0 {
 		s.reply(it, out)
 		return nil
 	}

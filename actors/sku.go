@@ -273,7 +273,8 @@ func (h *skuHandler) expire() (at stock.Time, ok bool) {
 	if !ok || h.term == 0 || h.expiring {
 		return 0, false
 	}
-	if at = max(at, h.retryAt); at > h.r.clock.now() {
+	at = max(at, h.retryAt)
+	if at > h.r.clock.now() {
 		return at, true
 	}
 	h.expiring = true

@@ -40,7 +40,8 @@ func (req *request) checkAccess(role access.Role) *problem {
 	keys := req.server.cfg.Keys
 	if keys != nil {
 		var ok bool
-		if req.caller, ok = keys.Identify(req.r.Header["Authorization"]); !ok {
+		req.caller, ok = keys.Identify(req.r.Header["Authorization"])
+		if !ok {
 			return &problem{code: unauthenticated}
 		}
 	}

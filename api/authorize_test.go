@@ -111,7 +111,8 @@ func TestUnauthorizedCallersAreRejected(t *testing.T) {
 				t.Errorf("%s: %v", call, a.header)
 			}
 			lines := auditLines(t, log)
-			if refusals++; len(lines) != refusals {
+			refusals++
+			if len(lines) != refusals {
 				t.Fatalf("%d lines after %d refusals", len(lines), refusals)
 			}
 			got := lines[len(lines)-1]
@@ -126,7 +127,8 @@ func TestUnauthorizedCallersAreRejected(t *testing.T) {
 			s.key = key
 			s.want(s.public(call, orderText, "Idempotency-Key: k"), 401, "unauthenticated")
 			lines := auditLines(t, log)
-			if refusals++; len(lines) != refusals {
+			refusals++
+			if len(lines) != refusals {
 				t.Fatalf("%d lines after %d refusals", len(lines), refusals)
 			}
 			if got := lines[len(lines)-1]; got.Event != audit.Refused || got.Listener != audit.Public || got.Status != 401 || got.Call != call {
@@ -446,7 +448,8 @@ func TestHostRuleFollowsListenAddress(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got.Body.Close(); got.StatusCode != want {
+			got.Body.Close()
+			if got.StatusCode != want {
 				t.Errorf("under %q: %d", host, got.StatusCode)
 			}
 		}

@@ -48,14 +48,16 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 			o.User, p = s.text(name)
 		case "qty":
 			var fits bool
-			if o.Qty, fits, p = s.integer(name); !fits || o.Qty < 1 {
+			o.Qty, fits, p = s.integer(name)
+			if !fits || o.Qty < 1 {
 				o.rejection = outOfRange(name, 1, math.MaxInt64)
 			}
 		case "client_ref":
 			o.ClientRef, p = s.text(name)
 		case "hold_ttl_ms":
 			var fits bool
-			if o.HoldTTLMS, fits, p = s.integer(name); !fits || o.HoldTTLMS < 1 {
+			o.HoldTTLMS, fits, p = s.integer(name)
+			if !fits || o.HoldTTLMS < 1 {
 				o.rejection = outOfRange(name, 1, math.MaxInt64)
 			}
 		case "ticket":
@@ -108,7 +110,8 @@ func decodeBatch(body []byte, maxItems int) ([]orderBody, *problem) {
 			return p
 		})
 	})
-	switch p = cmp.Or(p, s.end()); {
+	p = cmp.Or(p, s.end())
+	switch {
 	case p != nil:
 		return nil, p
 	case !seen.has(0):
@@ -148,7 +151,8 @@ func decodeFields(body []byte, fields ...field) *problem {
 		names = append(names, f.name)
 	}
 	seen, p := s.object(names, func(i int) *problem { return fields[i].scan(&s) })
-	if p = cmp.Or(p, s.end()); p != nil {
+	p = cmp.Or(p, s.end())
+	if p != nil {
 		return p
 	}
 	for i, f := range fields {

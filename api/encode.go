@@ -154,7 +154,8 @@ func appendRune(b []byte, r rune) []byte {
 func truncate(s string, n int) string {
 	var buf [len(`\u0000`)]byte
 	for i, r := range s {
-		if n -= len(appendRune(buf[:0], r)); n < 0 {
+		n -= len(appendRune(buf[:0], r))
+		if n < 0 {
 			return s[:i] + "..."
 		}
 	}

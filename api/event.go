@@ -67,7 +67,8 @@ func appendEvent(b []byte, shard uint32, e *stock.Event) []byte {
 	b = intField(intField(intField(b, "available", e.Available), "held", e.Held), "sold", e.Sold)
 	b = append(b, `},"data":`...)
 	start := len(b)
-	if b = appendEventData(b, e); len(b) == start {
+	b = appendEventData(b, e)
+	if len(b) == start {
 		return append(b, "{}}"...)
 	}
 	b[start] = '{' // replaces the comma before the first field

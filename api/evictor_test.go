@@ -57,14 +57,16 @@ func TestEvictorMatchesModel(t *testing.T) {
 				if w.add(c, awaitFirstRequest+waitState(draw.IntN(3))) == c.entry.evicted {
 					t.Fatal("add must fail exactly for evicted connections")
 				}
-				if out(c); !c.entry.evicted {
+				out(c)
+				if !c.entry.evicted {
 					model = append(model, c)
 				}
 			case 2:
 				w.remove(c)
 				out(c)
 			case 3:
-				if w.remove(c); draw.IntN(2) == 0 {
+				w.remove(c)
+				if draw.IntN(2) == 0 {
 					w.trust(c)
 				}
 				out(c)
@@ -153,7 +155,8 @@ func TestEvictionsAreBounded(t *testing.T) {
 	if n != maxEvictions {
 		t.Errorf("%d evictions at once", n)
 	}
-	if w.closed(last); w.choose(time.Now(), 0) == nil {
+	w.closed(last)
+	if w.choose(time.Now(), 0) == nil {
 		t.Error("no eviction after an evicted connection closed")
 	}
 }
@@ -292,7 +295,8 @@ func TestReadDeadlineCannotUndoEviction(t *testing.T) {
 		if took := reads(); took != 0 {
 			t.Errorf("it waits for %v more", took)
 		}
-		if connState(c, http.StateActive); reads() != time.Minute {
+		connState(c, http.StateActive)
+		if reads() != time.Minute {
 			t.Error("the deadline of a request does not count")
 		}
 		near.Close()

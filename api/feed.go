@@ -88,7 +88,8 @@ func (req *request) awaitEvents(q feedQuery, page *reader.Page, events *eventBuf
 	defer context.AfterFunc(s.serving, cancel)()
 	req.longRunning = true
 	for len(events.ends) == 0 {
-		if s.cfg.Feed.Wait(ctx, page); ctx.Err() != nil {
+		s.cfg.Feed.Wait(ctx, page)
+		if ctx.Err() != nil {
 			break
 		}
 		q.Cursor = page.Next

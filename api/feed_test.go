@@ -151,7 +151,8 @@ func TestFeedReaderLag(t *testing.T) {
 	expect := func(want string) {
 		t.Helper()
 		_, got, _ := strings.Cut(s.admin("GET /metrics", "").body, "\nholdfast_feed_reader_lag_seconds")
-		if got, _, _ = strings.Cut(got, "\n"); got != want {
+		got, _, _ = strings.Cut(got, "\n")
+		if got != want {
 			t.Errorf("lag %q, want %q", got, want)
 		}
 	}

@@ -71,7 +71,8 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 		f(&cfg)
 	}
 	var err error
-	if s.server, err = New(cfg); err != nil {
+	s.server, err = New(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.server.queues.Close)

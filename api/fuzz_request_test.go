@@ -34,7 +34,8 @@ func referenceRoute(rt *router, method, target string) (pattern string, args []s
 	known := false
 	for _, r := range rt.routes {
 		args, matches := referenceMatch(r.pattern, parts)
-		if known = known || matches; matches && r.method == method {
+		known = known || matches
+		if matches && r.method == method {
 			return strings.Join(r.pattern, "/"), args, ""
 		}
 	}
@@ -193,7 +194,8 @@ func FuzzRequestHead(f *testing.F) {
 			if r.method != http.MethodPost {
 				most = 2
 			}
-			if calls += r.calls; r.calls > most && !bytes.Contains(text, []byte("batch")) {
+			calls += r.calls
+			if r.calls > most && !bytes.Contains(text, []byte("batch")) {
 				t.Errorf("one %s called the Core %d times: %q", r.method, r.calls, text)
 			}
 		}

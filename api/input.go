@@ -85,7 +85,8 @@ func (req *request) isRetry() (bool, *problem) {
 
 // readIdempotencyHeaders sets Key and Retry. Other commands get their key from the Core (R5).
 func (req *request) readIdempotencyHeaders(m *stock.Meta) (p *problem) {
-	if m.Key, p = idempotencyKey(req.r.Header); p == nil {
+	m.Key, p = idempotencyKey(req.r.Header)
+	if p == nil {
 		m.Retry, p = req.isRetry()
 	}
 	return p

@@ -132,7 +132,8 @@ func TestOnlyNewSingleOrdersAreDiverted(t *testing.T) {
 	withLimits(t, l, func(t *testing.T, s *limitedShop) {
 		s.want(s.order(), 201, "")
 		a := s.order()
-		if s.want(a, 307, "diverted"); a.header.Get("Location") != "https://overflow.example/eu/v1/orders" {
+		s.want(a, 307, "diverted")
+		if a.header.Get("Location") != "https://overflow.example/eu/v1/orders" {
 			t.Error(a.header)
 		}
 		s.wantOrders(map[string]int{boundReject: 1}, markedRetry)

@@ -43,7 +43,8 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p
 	rt, _ := s.routerFor(call)
 	req := rt.newRequest(httptest.NewRecorder(), r)
 	defer req.finish()
-	if p = rt.dispatch(req); p.code == stock.NoLeader || p.code == nodeNotFound {
+	p = rt.dispatch(req)
+	if p.code == stock.NoLeader || p.code == nodeNotFound {
 		return decoded, nil
 	}
 	return nil, p
@@ -142,7 +143,8 @@ func withField(object, name, value string) string {
 	if err := json.Unmarshal([]byte(object), &fields); err != nil {
 		panic(err)
 	}
-	if fields[name] = json.RawMessage(value); value == "" {
+	fields[name] = json.RawMessage(value)
+	if value == "" {
 		delete(fields, name)
 	}
 	return string(appendValue(nil, fields))

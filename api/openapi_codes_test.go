@@ -129,7 +129,8 @@ type panickingWriter struct {
 }
 
 func (f *panickingWriter) Header() http.Header {
-	if f.looks++; f.looks == 2 {
+	f.looks++
+	if f.looks == 2 {
 		panic("a bug")
 	}
 	return f.ResponseWriter.Header()
@@ -244,7 +245,8 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.s.place("unpaid", a.body)
 	},
 	stock.RateLimited: func(t *testing.T, a *attempt) {
-		if a.send(t); a.leader == nil {
+		a.send(t)
+		if a.leader == nil {
 			a.inject(stock.RateLimited)
 		}
 	},

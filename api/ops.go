@@ -106,7 +106,8 @@ func appendChecks(b []byte, checks []Check, maxBytes, maxDetailBytes int) []byte
 		if c.Detail != "" {
 			b = stringField(b, "detail", truncate(c.Detail, maxDetailBytes))
 		}
-		if b = append(b, '}'); len(b) > maxBytes {
+		b = append(b, '}')
+		if len(b) > maxBytes {
 			return intField(append(b[:start], ']'), "checks_omitted", int64(len(checks)-i))
 		}
 	}
@@ -134,7 +135,8 @@ func (req *request) getProfile() *problem {
 		serve = pprof.Handler(name).ServeHTTP
 	}
 	w := &delegateWriter{ResponseWriter: req.w, req: req, captureErrors: true}
-	if w.serve(serve, req.r.WithContext(ctx)); w.errorStatus == 0 {
+	w.serve(serve, req.r.WithContext(ctx))
+	if w.errorStatus == 0 {
 		return nil
 	}
 	for _, header := range []string{"X-Go-Pprof", "X-Content-Type-Options", "Content-Disposition"} {

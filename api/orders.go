@@ -79,7 +79,8 @@ func (req *request) hintLeader(sku string) {
 	}
 	shard, leader := cfg.Core.Locate(sku)
 	h, values := req.w.Header(), []string{strconv.Itoa(int(shard)), cfg.PublicAddr(leader)}
-	if h["Holdfast-Shard"] = values[:1:1]; values[1] != "" {
+	h["Holdfast-Shard"] = values[:1:1]
+	if values[1] != "" {
 		h["Holdfast-Leader"] = values[1:]
 	}
 }
@@ -166,7 +167,8 @@ func (req *request) changeOrder(c stock.Request, m *stock.Meta, id *stock.OrderI
 // doOnOrder completes and executes a command for the order in the path. m and id point into c.
 func (req *request) doOnOrder(c stock.Request, m *stock.Meta, id *stock.OrderID) (out stock.Outcome, p *problem) {
 	var ok bool
-	if *id, ok = stock.ParseOrderID(req.params[0]); !ok {
+	*id, ok = stock.ParseOrderID(req.params[0])
+	if !ok {
 		return out, &problem{code: stock.OrderNotFound}
 	}
 	defer req.setServerTiming()
@@ -248,7 +250,8 @@ func (req *request) getAvailability(sku string) *problem {
 		ctx, cancel := req.context()
 		defer cancel()
 		var code stock.Code
-		if a, code = req.server.cfg.Core.RemoteAvailability(ctx, sku); code != stock.OK {
+		a, code = req.server.cfg.Core.RemoteAvailability(ctx, sku)
+		if code != stock.OK {
 			return &problem{code: code}
 		}
 	}

@@ -211,7 +211,8 @@ func TestUnconfirmedRefusals(t *testing.T) {
 	marked := func(a response) bool { return a.header.Get("Holdfast-Refusal") == "unconfirmed" }
 	for _, fast = range []bool{true, false} {
 		a := s.public(postOrder, `{"sku":"shoe","user":"bob"}`, "Idempotency-Key: b")
-		if s.want(a, 409, "sold_out"); marked(a) != fast {
+		s.want(a, 409, "sold_out")
+		if marked(a) != fast {
 			t.Errorf("a refusal, fast %v: %v", fast, a.header)
 		}
 		if a := s.public(postBatch, `{"orders":[{"key":"a","sku":"shoe","user":"ann"},{"key":"b","sku":"shoe","user":"bob"}]}`); a.status != 200 || marked(a) != fast {

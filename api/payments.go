@@ -37,8 +37,11 @@ func appendPayment(b []byte, c *stock.Pay, out *stock.Outcome) []byte {
 	if f := out.Refund; f != nil {
 		b = constField(append(b, `{"result":"refund_due"`...), "reason", f.Reason.String())
 		b = timeField(b, "refunded_at", f.RefundedAt)
-	} else if b = append(b, `{"result":"confirmed"`...); out.Order.PaidLate() {
-		b = append(b, `,"late":true`...)
+	} else {
+		b = append(b, `{"result":"confirmed"`...)
+		if out.Order.PaidLate() {
+			b = append(b, `,"late":true`...)
+		}
 	}
 	b = fieldName(stringField(b, "payment_id", c.PaymentID), "order")
 	if out.Order == nil {

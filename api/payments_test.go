@@ -24,7 +24,8 @@ func TestPaymentResponses(t *testing.T) {
 		{"/payments", "a", `{"result":"confirmed","late":true,`},
 	} {
 		a := s.public(order+c.route, `{"payment_id":"`+c.payment+`"}`)
-		if s.want(a, 200, ""); !strings.HasPrefix(a.body, c.want) {
+		s.want(a, 200, "")
+		if !strings.HasPrefix(a.body, c.want) {
 			t.Errorf("%s %s:\ngot  %s\nwant %s", c.route, c.payment, a.body, c.want)
 		}
 	}

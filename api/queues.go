@@ -113,7 +113,8 @@ func (req *request) joinWithIdentity(sku string) *problem {
 	}
 	var reason string
 	maxAge := time.Duration(req.server.limiter.Load().IdentityTTLMS) * time.Millisecond
-	if j.User, reason = waitingroom.VerifyIdentity(token, sku, identityKeys(req.server.cfg.Keys), maxAge, req.start); reason != "" {
+	j.User, reason = waitingroom.VerifyIdentity(token, sku, identityKeys(req.server.cfg.Keys), maxAge, req.start)
+	if reason != "" {
 		return fieldProblem(identityInvalid, "", reason)
 	}
 	return req.join(j)

@@ -53,7 +53,8 @@ func (l *queueLeader) serve(s *fixture) *queueLeader {
 		case *stock.Place:
 			l.orders = append(l.orders, r)
 		case *stock.SyncQueue:
-			if out.Code = stock.SKUNotFound; l.down {
+			out.Code = stock.SKUNotFound
+			if l.down {
 				out.Code = stock.DeadlineExceeded
 			} else if r.SKU == "shoe" {
 				out.Code, out.Queue = stock.OK, new(l.state)
@@ -213,8 +214,11 @@ func TestQueueChecksIdentityClaims(t *testing.T) {
 			a := s.join(signIdentity(t, identityKey, c.claims))
 			if c.want == "" {
 				s.want(a, 201, "")
-			} else if s.want(a, 401, "identity_invalid"); !strings.Contains(a.body, c.want) {
-				t.Errorf("case %d: %s", i, a.body)
+			} else {
+				s.want(a, 401, "identity_invalid")
+				if !strings.Contains(a.body, c.want) {
+					t.Errorf("case %d: %s", i, a.body)
+				}
 			}
 		}
 		claims := jwt.MapClaims{"sub": "d", "iat": now}
@@ -322,7 +326,8 @@ func TestQueueLimitsUsersAndPolls(t *testing.T) {
 		s.want(s.poll(ticket), 200, "")
 		s.pass(499 * time.Millisecond)
 		for _, a := range []response{s.join(s.identity("ann")), s.poll(ticket), s.poll(ticketIn("shoe", "ann", 0))} {
-			if s.want(a, 429, "rate_limited"); a.header.Get("Retry-After") != "1" {
+			s.want(a, 429, "rate_limited")
+			if a.header.Get("Retry-After") != "1" {
 				t.Error(a.header)
 			}
 		}
@@ -345,7 +350,8 @@ func TestQueueRequestsDoNotDisplaceOrders(t *testing.T) {
 		}
 		waiting := make(chan response)
 		go func() { waiting <- s.join(long(maxJoinBytes / 2)) }()
-		if synctest.Wait(); s.server.bodyMemory.Load() != 0 {
+		synctest.Wait()
+		if s.server.bodyMemory.Load() != 0 {
 			t.Error("a browser uses the body memory of orders")
 		}
 		s.want(s.public(postJoin, `{"user":"ann"}`), 201, "")
@@ -363,7 +369,8 @@ func TestQueueWithSilentLeaderHoldsNoTurn(t *testing.T) {
 		}
 		waiting := make(chan response)
 		go func() { waiting <- s.join(s.identity("ann")) }()
-		if synctest.Wait(); len(s.server.turns) != 0 {
+		synctest.Wait()
+		if len(s.server.turns) != 0 {
 			t.Error("the join holds its turn while it waits")
 		}
 		s.want(<-waiting, 503, "no_leader")

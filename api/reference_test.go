@@ -200,7 +200,8 @@ func refBody(b []byte, names []string, read func(r *refParser, name string) *ref
 		v = within(seen)
 	}
 	if v == nil {
-		if r.space(); len(r.rest) > 0 {
+		r.space()
+		if len(r.rest) > 0 {
 			v = refMalformed()
 		}
 	}
@@ -385,8 +386,11 @@ func refOther(call string, b []byte) (value any, v *refError) {
 		v = refBody(b, []string{"delta", "reason"}, func(r *refParser, name string) (v *refError) {
 			if name == "reason" {
 				a.reason, v = r.text(name)
-			} else if a.delta, v = r.intInRange(name, -most, most); v == nil && a.delta == 0 {
-				v = refInvalid(name)
+			} else {
+				a.delta, v = r.intInRange(name, -most, most)
+				if v == nil && a.delta == 0 {
+					v = refInvalid(name)
+				}
 			}
 			return v
 		}, noCheck, func(seen map[string]bool) *refError {
@@ -426,7 +430,8 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 		switch name {
 		case "mode":
 			var text string
-			if text, v = r.text(name); v == nil && refModes[text] == 0 {
+			text, v = r.text(name)
+			if v == nil && refModes[text] == 0 {
 				v = refInvalid(name)
 			}
 			spec.Mode = refModes[text]

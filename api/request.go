@@ -223,7 +223,8 @@ func weakETag(b []byte) string { return fmt.Sprintf(`W/"%016x"`, xxhash.Sum64(b)
 func (req *request) notModified(etag string) bool {
 	req.w.Header()["Etag"] = []string{etag}
 	for tag := range strings.SplitSeq(strings.Join(req.r.Header["If-None-Match"], ","), ",") {
-		if tag = strings.TrimSpace(tag); tag == "*" || tag == etag || "W/"+tag == etag {
+		tag = strings.TrimSpace(tag)
+		if tag == "*" || tag == etag || "W/"+tag == etag {
 			req.writeHeader(http.StatusNotModified)
 			return true
 		}

@@ -52,7 +52,8 @@ func newRequestLogger(cfg *Config, suppressed prometheus.Counter) *requestLogger
 }
 
 func (l *requestLogger) allow(limiter *lograte.Limiter, now time.Time) (suppressed int64, ok bool) {
-	if suppressed, ok = limiter.Allow(now); !ok {
+	suppressed, ok = limiter.Allow(now)
+	if !ok {
 		l.suppressed.Inc()
 	}
 	return suppressed, ok

@@ -121,7 +121,8 @@ func (rt *router) dispatch(req *request) *problem {
 	if route.kind == command && s.draining.Load() {
 		return &problem{code: stock.Draining, closeConn: true}
 	}
-	if req.timeout, p = requestTimeout(req.r.Header); p != nil {
+	req.timeout, p = requestTimeout(req.r.Header)
+	if p != nil {
 		return p
 	}
 	return route.handle(req)
@@ -194,7 +195,8 @@ func splitPath(u *url.URL, segments []string) (_ []string, clean bool) {
 		segment, path, more = strings.Cut(path, "/")
 		if u.RawPath != "" {
 			var err error
-			if segment, err = url.PathUnescape(segment); err != nil {
+			segment, err = url.PathUnescape(segment)
+			if err != nil {
 				return segments, false
 			}
 		}

@@ -27,7 +27,8 @@ func newScanner(body []byte) (scanner, *problem) {
 		return scanner{}, malformed("the body is not UTF-8")
 	}
 	s := scanner{b: body}
-	if s.skipSpace(); s.peek() != '{' {
+	s.skipSpace()
+	if s.peek() != '{' {
 		return s, malformed("the body must be a JSON object")
 	}
 	return s, nil
@@ -35,7 +36,8 @@ func newScanner(body []byte) (scanner, *problem) {
 
 // end checks that only whitespace remains.
 func (s *scanner) end() *problem {
-	if s.skipSpace(); s.i < len(s.b) {
+	s.skipSpace()
+	if s.i < len(s.b) {
 		return s.syntaxError("after the object")
 	}
 	return nil
@@ -171,7 +173,8 @@ func (s *scanner) restOfString() ([]byte, *problem) {
 			return nil, s.syntaxError("in a string")
 		}
 		var ok bool
-		if unescaped, ok = s.appendEscape(append(unescaped, rest[:n]...)); !ok {
+		unescaped, ok = s.appendEscape(append(unescaped, rest[:n]...))
+		if !ok {
 			return nil, s.syntaxError("in an escape sequence")
 		}
 	}
@@ -191,7 +194,8 @@ func (s *scanner) appendEscape(out []byte) ([]byte, bool) {
 	}
 	if utf16.IsSurrogate(r) {
 		low, _ := s.unicodeEscape()
-		if r = utf16.DecodeRune(r, low); r == utf8.RuneError {
+		r = utf16.DecodeRune(r, low)
+		if r == utf8.RuneError {
 			return append(out, 0xFF), true // invalid UTF-8; see text
 		}
 	}
@@ -228,7 +232,8 @@ func (s *scanner) skipSpace() {
 
 // token skips whitespace and consumes c if it comes next.
 func (s *scanner) token(c byte) bool {
-	if s.skipSpace(); s.peek() != c {
+	s.skipSpace()
+	if s.peek() != c {
 		return false
 	}
 	s.i++

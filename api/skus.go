@@ -165,7 +165,8 @@ func parsePageQuery(rawQuery string) (after string, limit int, p *problem) {
 	limit, p = pageSize(params)
 	if cursor := params.Get("cursor"); cursor != "" && p == nil {
 		name, err := base64.RawURLEncoding.DecodeString(cursor)
-		if after = string(name); err != nil || len(params["cursor"]) > 1 || stock.CheckSKU(after) != "" {
+		after = string(name)
+		if err != nil || len(params["cursor"]) > 1 || stock.CheckSKU(after) != "" {
 			p = invalid("cursor", "must be the next_cursor of a previous page")
 		}
 	}

@@ -74,7 +74,8 @@ func parseWatchQuery(rawQuery string) (sku string, since int64, p *problem) {
 		return "", 0, invalid("query", "is malformed")
 	}
 	since, err = strconv.ParseInt(cmp.Or(params.Get("since"), "0"), 10, 64)
-	switch sku = params.Get("sku"); {
+	sku = params.Get("sku")
+	switch {
 	case err != nil || since < 0 || len(params["since"]) > 1:
 		p = invalid("since", "must be a single Unix time in seconds")
 	case len(params["sku"]) > 1:
@@ -111,7 +112,8 @@ func (req *request) countRequest(elapsed time.Duration) {
 	if m == nil || req.router != req.server.public || req.probe {
 		return
 	}
-	if m.CountRequests(max(1, req.items)); !req.coreEnd.IsZero() {
+	m.CountRequests(max(1, req.items))
+	if !req.coreEnd.IsZero() {
 		m.ObserveLatency(elapsed)
 	}
 }
@@ -154,7 +156,8 @@ func (req *request) recordRefusals(sku string, orders []stock.Request, code stoc
 	const usersPerCall = 256
 	at := stock.TimeOf(cmp.Or(req.coreEnd, req.start))
 	for i, o := range orders {
-		if req.users = append(req.users, o.(*stock.Place).User); len(req.users) == usersPerCall || i == len(orders)-1 {
+		req.users = append(req.users, o.(*stock.Place).User)
+		if len(req.users) == usersPerCall || i == len(orders)-1 {
 			req.server.cfg.Monitor.RecordRefusals(sku, req.users, problemTypeOf(code).name, at)
 			clear(req.users)
 			req.users = req.users[:0]

@@ -459,7 +459,8 @@ func TestDrainFinishesCommandsInFlight(t *testing.T) {
 		w.want(w.public("GET /readyz", ""), 503, "draining")
 		w.want(w.public("GET /livez", ""), 200, "")
 		// Reads also close their connection, so that the next request cannot race with Shutdown.
-		if a = w.public("GET /v1/skus/shoe/availability", ""); a.status != 200 || a.header.Get("Connection") != "close" {
+		a = w.public("GET /v1/skus/shoe/availability", "")
+		if a.status != 200 || a.header.Get("Connection") != "close" {
 			t.Errorf("%d %v", a.status, a.header)
 		}
 		stopped := make(chan error, 1)

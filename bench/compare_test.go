@@ -69,7 +69,8 @@ func TestCompareAlternatesOrderAndPairsRounds(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	headline, _, _ := strings.Cut(c.Text(), "only one copy")
-	if mustContain(t, headline, redisWait, ">= 1, met"); strings.Contains(headline, redisAlone) {
+	mustContain(t, headline, redisWait, ">= 1, met")
+	if strings.Contains(headline, redisAlone) {
 		t.Error(headline)
 	}
 }
@@ -131,7 +132,8 @@ func TestPublishedComparisonRoundTrips(t *testing.T) {
 	text, err := os.ReadFile("results/compare.json")
 	err = errors.Join(err, json.Unmarshal(text, &c), json.Unmarshal(text, &want))
 	text, _ = json.Marshal(c)
-	if err = errors.Join(err, json.Unmarshal(text, &got)); err != nil || !reflect.DeepEqual(got, want) || !c.Audit.Passed() {
+	err = errors.Join(err, json.Unmarshal(text, &got))
+	if err != nil || !reflect.DeepEqual(got, want) || !c.Audit.Passed() {
 		t.Errorf("%v: %s", err, text)
 	}
 }

@@ -59,7 +59,8 @@ func runQueue(ctx context.Context, w *workload, r *Result) (err error) {
 	r.Reasons, r.WarmupS = make(map[string]int64), 0
 	stop := s.showProgress(ctx, crowd)
 	report, err := crowd.Run(ctx)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return err
 	}
 	if report.Moved+report.Stranded > 0 {

@@ -292,7 +292,8 @@ func ParseThreshold(text string) (t Threshold, err error) {
 		text: strings.Join(parts[1:], ""), operator: parts[2],
 		metric: slices.Index(names, name), unit: cmp.Or(unitsInMS[unit], 1),
 	}
-	switch t.limit, err = strconv.ParseFloat(parts[3], 64); {
+	t.limit, err = strconv.ParseFloat(parts[3], 64)
+	switch {
 	case err != nil:
 		return t, invalidf("--threshold %q: the limit is out of range", text)
 	case t.metric < 0:

@@ -62,7 +62,8 @@ func (f *fakeTarget) Place(_ context.Context, orders []sale.Order, replies []sal
 		if !f.inject("lost") {
 			f.orders = append(f.orders, r)
 		}
-		if r.ID += "-again"; f.inject("duplicated") {
+		r.ID += "-again"
+		if f.inject("duplicated") {
 			f.orders = append(f.orders, r)
 		}
 	}

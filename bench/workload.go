@@ -173,7 +173,8 @@ func countReplies(r *load.CallResult, replies []sale.Reply) {
 	var n int64
 	for i := range replies {
 		reply := &replies[i]
-		if n++; i+1 < len(replies) && replies[i+1].Status == reply.Status && replies[i+1].Reason == reply.Reason {
+		n++
+		if i+1 < len(replies) && replies[i+1].Status == reply.Status && replies[i+1].Reason == reply.Reason {
 			continue
 		}
 		switch reply.Status {
@@ -220,7 +221,8 @@ func newZipfTable(n int, skew float64) *zipfTable {
 	}
 	var small, large []uint32
 	for i := range n {
-		if p.keep[i] *= float64(n) / sum; p.keep[i] < 1 {
+		p.keep[i] *= float64(n) / sum
+		if p.keep[i] < 1 {
 			small = append(small, uint32(i))
 		} else {
 			large = append(large, uint32(i))
@@ -230,7 +232,8 @@ func newZipfTable(n int, skew float64) *zipfTable {
 		s, l := small[len(small)-1], large[len(large)-1]
 		small = small[:len(small)-1]
 		p.alias[s] = l
-		if p.keep[l] -= 1 - p.keep[s]; p.keep[l] < 1 {
+		p.keep[l] -= 1 - p.keep[s]
+		if p.keep[l] < 1 {
 			large = large[:len(large)-1]
 			small = append(small, l)
 		}

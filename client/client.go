@@ -220,7 +220,8 @@ func (c *Client) send(ctx context.Context, k *call, timeout time.Duration) (*htt
 		// A custom transport may not call GotConn. Then only a dial error proves nothing was sent.
 		return nil, &NoResponseError{Sent: (connected.Load() || c.transport == nil) && !IsUnreachable(err), Err: err}
 	}
-	if k.header = resp.Header; resp.StatusCode/100 != 2 {
+	k.header = resp.Header
+	if resp.StatusCode/100 != 2 {
 		return nil, readProblem(resp)
 	}
 	return resp, nil
@@ -232,7 +233,8 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	}
 	var body []byte
 	if k.body != nil {
-		if body, err = json.Marshal(k.body); err != nil {
+		body, err = json.Marshal(k.body)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -240,7 +242,8 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	if k.node != nil {
 		base = k.node.endpoint
 	}
-	if req, err = http.NewRequestWithContext(ctx, k.method, string(base)+k.path, bytes.NewReader(body)); err != nil {
+	req, err = http.NewRequestWithContext(ctx, k.method, string(base)+k.path, bytes.NewReader(body))
+	if err != nil {
 		return nil, err
 	}
 	if body != nil {

@@ -150,7 +150,8 @@ func TestSKUs(t *testing.T) {
 		for _, k := range page.SKUs {
 			seen = append(seen, k.SKU)
 		}
-		if cursor = page.NextCursor; cursor == "" {
+		cursor = page.NextCursor
+		if cursor == "" {
 			break
 		}
 	}
@@ -212,7 +213,8 @@ func TestProblem(t *testing.T) {
 		t.Errorf("%+v", err)
 	}
 	for _, name := range []string{"", ".", ".."} {
-		if _, err = c.SKU(ctx, name); client.CodeOf(err) != "bad_path" {
+		_, err = c.SKU(ctx, name)
+		if client.CodeOf(err) != "bad_path" {
 			t.Errorf("%q: %v", name, err)
 		}
 	}

@@ -66,7 +66,8 @@ func scanResults(body []byte, n int) (results []BatchResult, ok bool) {
 		case !s.accepted(item, &results[i]):
 			ok = json.Unmarshal(item, &results[i]) == nil
 		}
-		if previous, rest = rest[:end], rest[end:]; i < n-1 {
+		previous, rest = rest[:end], rest[end:]
+		if i < n-1 {
 			rest = rest[1:]
 		}
 	}

@@ -150,7 +150,8 @@ func (c *Client) Follow(ctx context.Context, q FeedQuery, apply func(FeedPage) e
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil:
-			if failures++; !isTransient(err) || failures == c.retry.Attempts {
+			failures++
+			if !isTransient(err) || failures == c.retry.Attempts {
 				return err
 			}
 			select {

@@ -157,7 +157,8 @@ func (g *grouper) leave(order *queuedOrder) (sent bool) {
 	if order.group == nil {
 		return false
 	}
-	if order.group.callers--; order.group.callers == 0 {
+	order.group.callers--
+	if order.group.callers == 0 {
 		order.group.cancel()
 	}
 	return true

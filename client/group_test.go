@@ -37,7 +37,8 @@ func onWire(t *testing.T, cfg Config, test func(w *wire)) {
 		w := &wire{T: t, requests: make(chan *sentRequest, 100)}
 		cfg.Addr, cfg.HTTP = "a:1", &http.Client{Transport: w}
 		var err error
-		if w.Client, err = New(cfg); err != nil {
+		w.Client, err = New(cfg)
+		if err != nil {
 			t.Fatal(err)
 		}
 		test(w)
@@ -84,7 +85,8 @@ func (w *wire) next(keys string) *sentRequest {
 
 func (w *wire) idle() {
 	w.Helper()
-	if synctest.Wait(); len(w.requests) > 0 {
+	synctest.Wait()
+	if len(w.requests) > 0 {
 		w.Fatalf("unexpected request for %v", (<-w.requests).keys)
 	}
 }
@@ -203,12 +205,14 @@ func TestCallerThatGivesUpDoesNotAffectItsGroup(t *testing.T) {
 		}
 		last, leaveLast := context.WithCancel(w.Context())
 		w.start(last, "last", shoe)
-		if r.accept(); (<-patient).ID != "patient" {
+		r.accept()
+		if (<-patient).ID != "patient" {
 			w.Error("the remaining caller got no order")
 		}
 		r = w.next("[last]")
 		leaveLast()
-		if synctest.Wait(); r.Context().Err() == nil {
+		synctest.Wait()
+		if r.Context().Err() == nil {
 			w.Error("a request outlives its callers")
 		}
 	})
@@ -251,12 +255,14 @@ func TestMarkedRetryTravelsAloneToAnotherNode(t *testing.T) {
 		if retry.Header.Get("Idempotency-Retry") != "true" || retry.URL.Host != "b:1" {
 			w.Errorf("retry to %s with %v", retry.URL, retry.Header)
 		}
-		if retry.accept(); (<-lost).Attempts != 2 {
+		retry.accept()
+		if (<-lost).Attempts != 2 {
 			w.Error("attempts are miscounted")
 		}
 		busy.accept()
 		r := w.next("[new]")
-		if r.accept(); r.Header.Get("Idempotency-Retry") != "" {
+		r.accept()
+		if r.Header.Get("Idempotency-Retry") != "" {
 			w.Error("a first attempt is marked")
 		}
 	})
@@ -308,7 +314,8 @@ func TestBadOrderFailsOnlyItself(t *testing.T) {
 		good := w.order("good")
 		first.accept()
 		w.next("[good]").respond(413, `{"code":"body_too_large"}`)
-		if w.next("good").accept(); (<-good).err != nil {
+		w.next("good").accept()
+		if (<-good).err != nil {
 			w.Error("the size of a group failed its order")
 		}
 	})
@@ -355,7 +362,8 @@ func TestUnreachableLeaderIsAvoidedForLongerEachTime(t *testing.T) {
 		for _, cooldown := range []time.Duration{minCooldown, 2 * minCooldown} {
 			w.at("http://b:1").err <- &net.OpError{Op: "dial", Err: io.EOF}
 			r := w.next("first")
-			if r.accept(leader("b:1")...); r.URL.Host != "a:1" || r.Header.Get("Idempotency-Retry") != "" {
+			r.accept(leader("b:1")...)
+			if r.URL.Host != "a:1" || r.Header.Get("Idempotency-Retry") != "" {
 				w.Errorf("an unsent order went to %s with %v", r.URL, r.Header)
 			}
 			<-time.After(cooldown - 1)

@@ -137,7 +137,8 @@ func (f *fixture) ranges(limit int) (ranges []span) {
 		gap, isGap := errors.AsType[*feed.GapError](err)
 		if !isGap {
 			must(f.t, err)
-			if got, q.From = append(got, page.Events...), page.Next; page.More {
+			got, q.From = append(got, page.Events...), page.Next
+			if page.More {
 				continue
 			}
 		}
@@ -391,7 +392,8 @@ func TestOldestSegmentsOfAllShardsAreDeletedAtTheSizeLimit(t *testing.T) {
 		other, err := f.Writer(2)
 		must(t, err)
 		for i := range uint64(400) {
-			if f.write(i, i+1); i < 100 {
+			f.write(i, i+1)
+			if i < 100 {
 				other.Append(f.log[i].at, f.log[i].data)
 			}
 			advance(time.Second)
@@ -433,7 +435,8 @@ func TestStartAfterCloseChangesNoFile(t *testing.T) {
 		before := disk.Names()
 		f = open(t, config(disk), f.log)
 		f.want(span{0, 19})
-		if f.Close(); !slices.Equal(disk.Names(), before) {
+		f.Close()
+		if !slices.Equal(disk.Names(), before) {
 			t.Errorf("the files changed from %v to %v", before, disk.Names())
 		}
 	})

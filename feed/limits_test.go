@@ -31,7 +31,8 @@ func TestConcurrentWritersKeepTheSizeLimit(t *testing.T) {
 					stall.Store(true)
 					f.writer.Append(e.at, e.data)
 					for range 3 {
-						if advance(time.Second); diskBytes(disk) > 32<<10 {
+						advance(time.Second)
+						if diskBytes(disk) > 32<<10 {
 							t.Fatalf("entry %d: the files have %d bytes", e.at.Index, diskBytes(disk))
 						}
 						other.Append(e.at, e.data)

@@ -216,7 +216,8 @@ func (r *reader) run(ctx context.Context) error {
 				return err
 			}
 		}
-		if r.next = afterEntry(end); !view.sealed {
+		r.next = afterEntry(end)
+		if !view.sealed {
 			return nil
 		}
 	}
@@ -262,7 +263,8 @@ func (r *reader) readSegment(ctx context.Context, g, view *segment) error {
 		if err := frames.next(); err != nil {
 			return r.damaged(g, view, err)
 		}
-		if index = frames.frame.at().Index; frames.offset >= marked.offset+markBytes {
+		index = frames.frame.at().Index
+		if frames.offset >= marked.offset+markBytes {
 			marked = mark{index, frames.offset}
 			r.addMark(g, marked)
 			if err := ctx.Err(); err != nil {
@@ -314,7 +316,8 @@ func (r *reader) readFrame(f frame) error {
 			if e.Number == from.Number && e.Seq < from.Seq {
 				return true
 			}
-			if r.stopped = !r.visit(e); !r.stopped {
+			r.stopped = !r.visit(e)
+			if !r.stopped {
 				r.next = After(e)
 			}
 			return !r.stopped

@@ -62,7 +62,8 @@ func (g *segment) sealedName() string {
 func parseName(name string) *segment {
 	g := new(segment)
 	_, _ = fmt.Sscanf(name, "%d-%d-%d-%d", &g.shard, &g.after, &g.last, &g.newest) // compared below
-	if g.last = max(g.last, g.after); name != g.openName() && name != g.sealedName() {
+	g.last = max(g.last, g.after)
+	if name != g.openName() && name != g.sealedName() {
 		return nil
 	}
 	return g
@@ -77,7 +78,8 @@ func (s *Store) recoverSegment(g *segment, name string) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	g.sealed = true
-	if g.bytes, err = f.Size(); err != nil || name != g.openName() {
+	g.bytes, err = f.Size()
+	if err != nil || name != g.openName() {
 		return err
 	}
 	r := newFrameReader(f, 0, g.bytes)

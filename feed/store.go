@@ -184,7 +184,8 @@ func (s *Store) retention() time.Duration {
 	slices.SortFunc(all, func(a, b *segment) int { return cmp.Compare(b.newest, a.newest) })
 	room := s.cfg.Bytes / 2
 	for _, seg := range all {
-		if room -= seg.bytes; room < 0 {
+		room -= seg.bytes
+		if room < 0 {
 			return 2 * min(max(s.cfg.Now().Sub(seg.newest.Std()), 0), s.cfg.Age/2)
 		}
 	}
@@ -200,7 +201,8 @@ func (s *Store) Drops() int {
 }
 
 func (s *Store) countGap(cause string) {
-	if s.gaps.WithLabelValues(cause).Inc(); cause == causeMemory || cause == causeDisk {
+	s.gaps.WithLabelValues(cause).Inc()
+	if cause == causeMemory || cause == causeDisk {
 		s.drops.Add(1)
 	}
 }

@@ -110,7 +110,8 @@ func (w *Writer) lastBatch(limit int) *batch {
 	}
 	b := batches.Get().(*batch)
 	*b = batch{after: w.accepted, last: w.accepted, frames: b.frames[:0]}
-	if w.pending = append(w.pending, b); len(w.pending) == 1 {
+	w.pending = append(w.pending, b)
+	if len(w.pending) == 1 {
 		select {
 		case w.wake <- struct{}{}:
 		default:
@@ -194,7 +195,8 @@ func (w *Writer) write(frames []byte, last uint64) {
 			w.rotate(last)
 			break
 		}
-		if frames, w.failing = frames[n:], false; w.active.bytes >= s.segmentBytes {
+		frames, w.failing = frames[n:], false
+		if w.active.bytes >= s.segmentBytes {
 			w.rotate(w.active.last)
 			s.trim() // One frame can exceed the limit for all files.
 		}
@@ -223,7 +225,8 @@ func (w *Writer) writeSome(frames []byte) (n int, err error) {
 	}()
 	s.trim()
 	if w.file == nil {
-		if w.file, err = s.cfg.FS.Create(s.path(g.openName())); err != nil {
+		w.file, err = s.cfg.FS.Create(s.path(g.openName()))
+		if err != nil {
 			return 0, err
 		}
 		w.opened = frame(frames).at().Now
@@ -264,7 +267,8 @@ func (w *Writer) rotate(after uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	list := s.segments[w.shard]
-	if old.sealed = true; old.last == old.after {
+	old.sealed = true
+	if old.last == old.after {
 		list = list[:len(list)-1]
 	}
 	w.active = &segment{shard: w.shard, after: after, last: after}

@@ -38,7 +38,8 @@ func (m *Monitor) localDetail(ctx context.Context, _ string, req detailRequest) 
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	now := time.Now()
-	if d.Inspection, d.Found = m.cfg.Gateway.Inspect(ctx, req.SKU, stock.TimeOf(now)); !d.Found {
+	d.Inspection, d.Found = m.cfg.Gateway.Inspect(ctx, req.SKU, stock.TimeOf(now))
+	if !d.Found {
 		return d, nil
 	}
 	if s := m.skus.track(req.SKU, maxSKUs); s != nil {

@@ -76,7 +76,8 @@ func (m *Monitor) Explain(ctx context.Context, q explain.Query) (*explain.Explan
 	req := evidenceRequest{Query: q, Shard: m.cfg.Gateway.ShardOf(partition)}
 	var nodes, reachable []string
 	for _, n := range m.cfg.Members.Nodes() {
-		if nodes = append(nodes, n.Node); n.Reachable {
+		nodes = append(nodes, n.Node)
+		if n.Reachable {
 			reachable = append(reachable, n.Node)
 		}
 	}
@@ -220,7 +221,8 @@ func (m *Monitor) userOfKey(ctx context.Context, req evidenceRequest) string {
 // core.
 func (m *Monitor) scan(ctx context.Context, shard uint32, text string, visit func(*stock.Event) bool) (feed.Coverage, error) {
 	bounds, err := m.cfg.Feed.Bounds(shard)
-	if err = cmp.Or(err, m.cfg.Fault(shard)); err != nil {
+	err = cmp.Or(err, m.cfg.Fault(shard))
+	if err != nil {
 		return feed.Coverage{}, err
 	}
 	waiting, cancel := context.WithTimeout(ctx, feedCatchUp)

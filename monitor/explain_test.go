@@ -41,7 +41,8 @@ func TestEventsAreMergedAndBounded(t *testing.T) {
 	q := explain.Query{SKU: "cup", User: "ada"}
 	for i := range uint64(3 * maxEvents) {
 		e := stock.Event{Index: i, SKU: []string{"cup", "cap"}[i%2], User: "ada", Order: stock.OrderID{Counter: 1 + i}, Qty: int64(i)}
-		if n1.ordersOf(q)(&e); i > 2*maxEvents {
+		n1.ordersOf(q)(&e)
+		if i > 2*maxEvents {
 			n2.ordersOf(q)(&e)
 		}
 	}
@@ -62,7 +63,8 @@ func TestRefundAfterEvictionIsNotReportedAsDue(t *testing.T) {
 	}
 	scan := func(text string, visit func(*stock.Event) bool) error {
 		for i, e := range events {
-			if e.Index, e.SKU = uint64(i), "cup"; (e.User == text || e.PaymentID == text) && !visit(&e) {
+			e.Index, e.SKU = uint64(i), "cup"
+			if (e.User == text || e.PaymentID == text) && !visit(&e) {
 				break
 			}
 		}

@@ -47,7 +47,8 @@ func TestSeriesFollowsTheClock(t *testing.T) {
 	}{
 		{10, "{10 [1]}"}, {11, "{10 [1 1]}"}, {14, "{10 [1 1 0 0 1]}"}, {12, "{10 [1 1 1]}"}, {5, "{5 [1]}"}, {1 << 40, "{1099511627776 [1]}"},
 	} {
-		if s.put(step.second, 1, 0); fmt.Sprint(s) != step.want {
+		s.put(step.second, 1, 0)
+		if fmt.Sprint(s) != step.want {
 			t.Errorf("after second %d: %v", step.second, s)
 		}
 	}
@@ -72,14 +73,16 @@ func TestTableKeepsTheImportantSKUs(t *testing.T) {
 		for client := range 4 {
 			wg.Go(func() {
 				for i := range 200 {
-					if m.CountOrders(fmt.Sprint("rare", second, client, i), stock.OK, 1); second >= 5 {
+					m.CountOrders(fmt.Sprint("rare", second, client, i), stock.OK, 1)
+					if second >= 5 {
 						m.CountOrders("busy", stock.SoldOut, 1)
 					}
 				}
 			})
 		}
 		wg.Wait()
-		if m.skus.sample(local, after(second)); len(m.skus.all()) > keptSKUs {
+		m.skus.sample(local, after(second))
+		if len(m.skus.all()) > keptSKUs {
 			t.Fatalf("%d SKUs", len(m.skus.all()))
 		}
 	}

@@ -175,7 +175,8 @@ func (m *Monitor) pullAll(polled bool) (pending []<-chan struct{}) {
 	defer m.mu.Unlock()
 	for node, p := range m.peers {
 		if table.Node(node) == nil { // The seconds of a removed node stay until they are too old.
-			if p.failing = true; now.Sub(p.pulledAt) > historySeconds*time.Second {
+			p.failing = true
+			if now.Sub(p.pulledAt) > historySeconds*time.Second {
 				delete(m.peers, node)
 			}
 		}
@@ -208,7 +209,8 @@ func (m *Monitor) pull(node string, p *peerState, req reportRequest) {
 	err := m.call(ctx, node, peer.KindWatch, req, &r)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if p.failing = err != nil; err == nil {
+	p.failing = err != nil
+	if err == nil {
 		m.seconds.prepend(r.Returned)
 		p.update(r, m.skus.all(), time.Now())
 	}
@@ -225,7 +227,8 @@ func (p *peerState) update(r report, tracked map[string]*trackedSKU, now time.Ti
 		p.earlier = earlier
 		p.restarts = append(p.restarts[max(0, len(p.restarts)-alert.MaxRestarts):], now)
 	}
-	if p.seconds.extend(r.Seconds); len(p.seconds.Values) == 0 {
+	p.seconds.extend(r.Seconds)
+	if len(p.seconds.Values) == 0 {
 		p.seconds.From = r.Seconds.From
 	}
 	r.Seconds, r.Returned = series[second]{}, series[second]{}
@@ -262,7 +265,8 @@ func (m *Monitor) Audit(ctx context.Context, from audit.Cursor, limit int) audit
 		if from.Exhausted(n.Node) {
 			continue
 		}
-		if nodes = append(nodes, n.Node); n.Reachable {
+		nodes = append(nodes, n.Node)
+		if n.Reachable {
 			reachable = append(reachable, n.Node)
 		}
 	}

@@ -97,7 +97,8 @@ func (t *refusalTable) addLocked(subject uint64, code uint32, at stock.Time) {
 		t.since, t.evicted = max(t.since, e.last), t.evicted+1
 	}
 	*e, *slot = refusal{subject, at, at, 1, code}, recentSlot{tag, uint32(t.next)}
-	if t.next++; t.next == t.size {
+	t.next++
+	if t.next == t.size {
 		t.next = 0
 	}
 }
@@ -129,11 +130,13 @@ func (t *refusalTable) search(chunk int, subject uint64, sums map[string]*explai
 		f := sums[code]
 		if f == nil {
 			f = &explain.Fact{Type: explain.Refused, Code: code, FirstAt: &meta.Timestamp{Time: first}}
-			if sums[code] = f; code == stock.OutcomeUnknown.String() || code == stock.Internal.String() {
+			sums[code] = f
+			if code == stock.OutcomeUnknown.String() || code == stock.Internal.String() {
 				f.Type = explain.OutcomeUnknown
 			}
 		}
-		if f.Count += int64(e.count); first.Before(f.FirstAt.Time) {
+		f.Count += int64(e.count)
+		if first.Before(f.FirstAt.Time) {
 			f.FirstAt.Time = first
 		}
 		if last.After(f.At.Time) {

@@ -47,7 +47,8 @@ func TestRefusalsAreCompleteSince(t *testing.T) {
 
 func TestRetriesDoNotDisplaceOtherUsers(t *testing.T) {
 	table := newRefusalTable(DefaultRefusalEntries, 0)
-	if table.find("cup", "ada"); table.chunks != nil || table.recent != nil || reflect.TypeFor[refusal]().Size() != 32 {
+	table.find("cup", "ada")
+	if table.chunks != nil || table.recent != nil || reflect.TypeFor[refusal]().Size() != 32 {
 		t.Error("an unused table has memory, or an entry has not 32 bytes")
 	}
 	var wg sync.WaitGroup

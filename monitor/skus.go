@@ -117,7 +117,8 @@ func (t *skuTable) sample(local localSKUs, now time.Time) {
 	}
 	listed := 0
 	for name, hot := range local.SKUNames() {
-		if listed++; listed > roomForIdle {
+		listed++
+		if listed > roomForIdle {
 			break
 		}
 		if !hot {

@@ -37,7 +37,8 @@ func (m *Monitor) Watch(ctx context.Context, sku string, since int64) (*watch.Vi
 	m.mu.Lock()
 	reports, firing := map[string]report{m.cfg.NodeID: local}, map[string][]string{m.cfg.NodeID: local.Firing}
 	for node, p := range m.peers {
-		if firing[node] = p.firing(now); p.current(now) {
+		firing[node] = p.firing(now)
+		if p.current(now) {
 			reports[node] = p.report
 		}
 	}
@@ -118,7 +119,8 @@ func percentile(latency []int64, percent int64) float64 {
 		total += n
 	}
 	for i, n := range latency {
-		if below += n; n > 0 && 100*below >= percent*total {
+		below += n
+		if n > 0 && 100*below >= percent*total {
 			return latencyBoundsMS[i]
 		}
 	}

@@ -38,7 +38,8 @@ func Restore(ctx context.Context, archive io.ReadSeeker, cfg Config) (r Restored
 	if err := ensureWritable(dir); err != nil {
 		return r, err
 	}
-	if r.Contents, err = backup.Verify(reader); err != nil {
+	r.Contents, err = backup.Verify(reader)
+	if err != nil {
 		return r, err
 	}
 	if err := cfg.checkFreeSpace(r.Contents.Bytes); err != nil {

@@ -74,7 +74,8 @@ func TestGroupingClientFollowsTheLeaderAndSellsExactlyOnce(t *testing.T) {
 	for caller := range callers {
 		wg.Go(func() {
 			for i := range each {
-				if place(fmt.Sprint(caller, "-", i)); caller == 0 && i == each/2 {
+				place(fmt.Sprint(caller, "-", i))
+				if caller == 0 && i == each/2 {
 					f.kill(leader)
 				}
 			}

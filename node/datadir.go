@@ -162,7 +162,8 @@ func CheckDataDir(cfg Config) (Identity, error) {
 
 func (n *Node) openDataDir() (err error) {
 	dir := n.cfg.DataDir
-	if n.id, err = CheckDataDir(n.cfg); err != nil {
+	n.id, err = CheckDataDir(n.cfg)
+	if err != nil {
 		return err
 	}
 	if err := ensureWritable(dir); err != nil {
@@ -175,7 +176,8 @@ func (n *Node) openDataDir() (err error) {
 	switch n.id.Format {
 	case 0:
 		// A joining node stores its incarnation first, so that it is the same node after a crash.
-		if n.id = newIdentity(n.cfg.NodeID); len(n.cfg.Join) > 0 {
+		n.id = newIdentity(n.cfg.NodeID)
+		if len(n.cfg.Join) > 0 {
 			return n.id.write(dir)
 		}
 	case 1:
@@ -318,7 +320,8 @@ func (m *replicaManifest) set(shard uint32, number uint64) error {
 		return nil
 	}
 	next := maps.Collect(maps.All(m.Replicas))
-	if next[shard] = number; number == 0 {
+	next[shard] = number
+	if number == 0 {
 		delete(next, shard)
 	}
 	if err := writeJSON(m.dir, manifestFile, &replicaManifest{Format: 1, Replicas: next}); err != nil {
@@ -335,7 +338,8 @@ func (n *Node) readTable() *meta.Table {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err = cmp.Or(err, meta.DecodeMessage(b, table)); err == nil && table.ID != n.id.clusterID() {
+	err = cmp.Or(err, meta.DecodeMessage(b, table))
+	if err == nil && table.ID != n.id.clusterID() {
 		err = errors.New("it belongs to another cluster")
 	}
 	if err != nil {
@@ -374,7 +378,8 @@ func writeDurably(path string, content []byte) error {
 		return err
 	}
 	_, err = f.Write(content)
-	if err = cmp.Or(err, f.Sync(), f.Close()); err == nil {
+	err = cmp.Or(err, f.Sync(), f.Close())
+	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {

@@ -25,7 +25,8 @@ func (n *Node) openFeed() (err error) {
 		PendingBytes: min(c.MemoryLimit/8, feed.DefaultPendingBytes),
 		FS:           c.World.FeedFS, Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
 	}
-	if n.feed, err = feed.Open(cfg); err != nil {
+	n.feed, err = feed.Open(cfg)
+	if err != nil {
 		return fmt.Errorf("%w: %w; deleting %s loses only this node's copy of the change feed", ErrDataDir, err, cfg.Dir)
 	}
 	return nil

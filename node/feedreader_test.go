@@ -25,7 +25,8 @@ func followEvents(t *testing.T, n *Node, cursor string, count int) (events []cli
 	t.Helper()
 	c, errEnough := n.client(t), errors.New("enough events")
 	err := c.Follow(waittest.Context(t), client.FeedQuery{Cursor: cursor}, func(page client.FeedPage) error {
-		if events, next = append(events, page.Events...), page.NextCursor; len(events) >= count {
+		events, next = append(events, page.Events...), page.NextCursor
+		if len(events) >= count {
 			return errEnough
 		}
 		return nil
@@ -73,7 +74,8 @@ func mustCreateShoe(t *testing.T, n *Node) {
 func TestFeedThroughAnyNode(t *testing.T) {
 	t.Parallel()
 	f := fleetOf(t, 4, func(c *Config) {
-		if c.Shards = 1; c.NodeID == "n2" {
+		c.Shards = 1
+		if c.NodeID == "n2" {
 			c.FeedBytes = 0
 		}
 	})

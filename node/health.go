@@ -75,7 +75,8 @@ func (n *Node) peersCheck() (api.Check, bool) {
 		if s.Node == n.cfg.NodeID {
 			continue
 		}
-		if others++; !s.Reachable {
+		others++
+		if !s.Reachable {
 			down = append(down, s.Node+" at "+s.Peer)
 		}
 	}
@@ -195,7 +196,8 @@ func MemoryLimit(wanted int64) (limit int64, source string) {
 		lower(int64(machine/5*4), "the machine's memory")
 		lower(int64(group/5*4), "the control group")
 	}
-	if lower(dataLimit(), "ulimit -d"); limit == math.MaxInt64 {
+	lower(dataLimit(), "ulimit -d")
+	if limit == math.MaxInt64 {
 		limit = 0
 	}
 	return limit, source

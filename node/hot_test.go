@@ -293,7 +293,8 @@ func recorded(t *testing.T, n *Node, dir string) *replayed {
 		for _, c := range p.Commands {
 			out := b.Apply(at, c)
 			number := b.Owner(c).Number
-			if asked[group<<16|number]++; asked[group<<16|number] > oracleOrders {
+			asked[group<<16|number]++
+			if asked[group<<16|number] > oracleOrders {
 				continue
 			}
 			want, answered := oracles[group].Apply(at, c)

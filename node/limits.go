@@ -82,7 +82,8 @@ func (f *limitsFollower) scheduleReports() {
 		return
 	}
 	f.stopReports()
-	if f.report = report; report.url != "" {
+	f.report = report
+	if report.url != "" {
 		ctx, cancel := context.WithCancel(f.ctx)
 		f.stopReports = cancel
 		f.wg.Go(func() { f.runReports(ctx, report) })

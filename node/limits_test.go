@@ -70,7 +70,8 @@ func (f *limitedFleet) expect(member string, patch meta.LimitsPatch, effect func
 		waittest.UntilNil(f.t, member+" takes effect on "+node, func() error { return effect(node) })
 	}
 	took := time.Since(start)
-	if f.t.Logf("%s: %v", member, took.Round(time.Millisecond)); *limitsWithin > 0 && took > *limitsWithin {
+	f.t.Logf("%s: %v", member, took.Round(time.Millisecond))
+	if *limitsWithin > 0 && took > *limitsWithin {
 		f.t.Errorf("%s took effect after %v", member, took)
 	}
 }
@@ -103,7 +104,8 @@ func (f *limitedFleet) rejects(call func(context.Context, string) error, match f
 				}
 			})
 		}
-		if wg.Wait(); ctx.Err() == nil {
+		wg.Wait()
+		if ctx.Err() == nil {
 			return fmt.Errorf("results: %v", errs)
 		}
 		return nil

@@ -142,7 +142,8 @@ func (mt *maintainer) seed(shard uint32, sources []string) {
 	mt.shards[shard].source++
 	err := mt.flusher.Seed(mt.ctx, shard, func(ctx context.Context, after string, limit int) (p storage.Page, err error) {
 		for range sources {
-			if p, err = mt.fetchRows(ctx, sources[next%len(sources)], shard, after, limit); err == nil {
+			p, err = mt.fetchRows(ctx, sources[next%len(sources)], shard, after, limit)
+			if err == nil {
 				break
 			}
 			next++

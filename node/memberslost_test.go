@@ -197,7 +197,8 @@ func TestAChangeIsAborted(t *testing.T) {
 	var err error
 	for range 10 {
 		f.kill("n4") // recently enough that the plan still uses it
-		if plan, err = f.begin("n1", meta.Goal{Kind: meta.RemovingNode, Node: "n2"}); err == nil {
+		plan, err = f.begin("n1", meta.Goal{Kind: meta.RemovingNode, Node: "n2"})
+		if err == nil {
 			break
 		}
 		f.start("n4") // on a busy machine it was already marked unreachable

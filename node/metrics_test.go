@@ -58,7 +58,8 @@ func TestMetricsAreDocumented(t *testing.T) {
 		if !ok && ours {
 			t.Errorf("%s (%s) is not in docs/monitoring.md", name, strings.Join(labels, ", "))
 		}
-		if slices.Sort(labels); ok && !slices.Equal(labels, slices.Sorted(slices.Values(row.Labels))) {
+		slices.Sort(labels)
+		if ok && !slices.Equal(labels, slices.Sorted(slices.Values(row.Labels))) {
 			t.Errorf("%s has labels %q, docs/monitoring.md line %d has %q", name, labels, row.Line, row.Labels)
 		}
 		for _, label := range labels {

@@ -181,7 +181,8 @@ func (n *Node) openLog() (err error) {
 	dir := n.cfg.DataDir
 	cfg := n.cfg.logConfig()
 	cfg.ClusterID, cfg.OnFatal, cfg.Registerer = n.id.clusterID(), n.fail, n.registry
-	switch n.log, err = wal.Open(cfg); {
+	n.log, err = wal.Open(cfg)
+	switch {
 	case errors.Is(err, wal.ErrLocked):
 		return dirError(dir, "another process serves from it: stop that process, or change --data-dir: %w", err)
 	case errors.Is(err, wal.ErrOtherCluster):
@@ -197,10 +198,12 @@ func (n *Node) openLog() (err error) {
 // openShards opens the replicas in the manifest. That needs no contact with other nodes.
 func (n *Node) openShards() (err error) {
 	c := &n.cfg
-	if n.manifest, err = readManifest(c.DataDir, &n.id); err != nil {
+	n.manifest, err = readManifest(c.DataDir, &n.id)
+	if err != nil {
 		return err
 	}
-	if n.duplicates, err = newDuplicateDetector(n); err != nil {
+	n.duplicates, err = newDuplicateDetector(n)
+	if err != nil {
 		return err
 	}
 	n.gateway = actors.NewGateway(actors.Config{

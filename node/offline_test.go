@@ -134,7 +134,8 @@ func overwrite(t *testing.T, path string, at int64, b []byte) {
 		t.Fatal(err)
 	}
 	_, err = f.WriteAt(b, at)
-	if err = errors.Join(err, f.Close()); err != nil {
+	err = errors.Join(err, f.Close())
+	if err != nil {
 		t.Fatal(err)
 	}
 }

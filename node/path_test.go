@@ -82,7 +82,8 @@ func (tr *orderTracer) newAllocations() (stacks [][]uintptr) {
 	allocs := make(map[[32]uintptr]int64, n)
 	for i := range records[:n] {
 		r := &records[i]
-		if allocs[r.Stack0] += r.AllocObjects; allocs[r.Stack0] > tr.allocs[r.Stack0] {
+		allocs[r.Stack0] += r.AllocObjects
+		if allocs[r.Stack0] > tr.allocs[r.Stack0] {
 			stacks = append(stacks, slices.Clone(r.Stack()))
 		}
 	}

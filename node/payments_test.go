@@ -136,7 +136,8 @@ type fakeProvider struct {
 }
 
 func (*fakeProvider) Verify(r *http.Request) (orderID, paymentID string, err error) {
-	if paymentID = r.FormValue("payment"); paymentID == "" {
+	paymentID = r.FormValue("payment")
+	if paymentID == "" {
 		err = errors.New("invalid")
 	}
 	return r.FormValue("order"), paymentID, err

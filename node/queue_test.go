@@ -119,7 +119,8 @@ func TestWaitingRoomSettings(t *testing.T) {
 		if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)
 		}
-		if c.Insecure = true; errors.Is(err, api.ErrNotLoopback) && c.Check() != nil {
+		c.Insecure = true
+		if errors.Is(err, api.ErrNotLoopback) && c.Check() != nil {
 			t.Errorf("with --insecure: %v", c.Check())
 		}
 	}

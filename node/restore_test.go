@@ -197,7 +197,8 @@ func keptOf(t *testing.T, n *Node, before, all map[string]string) map[string]boo
 	const enough = 60
 	asked := 0
 	for key, id := range before { // in any order: a sample
-		if asked++; asked > enough {
+		asked++
+		if asked > enough {
 			break
 		}
 		if o, err := placeByKey(c, key); err != nil || o.ID != id {

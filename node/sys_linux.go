@@ -34,7 +34,8 @@ func withSocket(l net.Listener, call func(fd int) error) error {
 	if err == nil {
 		err = raw.Control(func(fd uintptr) { callErr = call(int(fd)) })
 	}
-	if err = cmp.Or(err, callErr); err != nil {
+	err = cmp.Or(err, callErr)
+	if err != nil {
 		return fmt.Errorf("%w: %v: %w", ErrListen, l.Addr(), err)
 	}
 	return nil

@@ -27,7 +27,8 @@ func sumOf(counts []int64) (sum int64) {
 func awaitView(t *testing.T, c *client.Client, sku string, want ...string) (v watch.View) {
 	t.Helper()
 	waittest.UntilNil(t, "the view is as expected", func() (err error) {
-		if v, err = c.Watch(t.Context(), sku, 0); err != nil {
+		v, err = c.Watch(t.Context(), sku, 0)
+		if err != nil {
 			return err
 		}
 		got := describeView(&v)
@@ -205,14 +206,16 @@ func TestAuditLogsOfAllNodesAreMerged(t *testing.T) {
 			if !last.IsZero() && e.Time.After(last) {
 				t.Errorf("%v follows %v", e.Time, last)
 			}
-			if last = e.Time; e.Status == 200 && strings.HasSuffix(e.Call, "/freeze") {
+			last = e.Time
+			if e.Status == 200 && strings.HasSuffix(e.Call, "/freeze") {
 				got = append(got, e.Node+" "+string(e.Change))
 			}
 		}
 		cursor = page.NextCursor
 	}
 	slices.Sort(got)
-	if slices.Sort(want); !slices.Equal(got, want) {
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -25,7 +25,8 @@ func Webhook(holdfast *client.Client, provider Provider) http.HandlerFunc {
 		}
 		p, err := holdfast.ReportPayment(r.Context(), order, payment)
 		if err == nil && p.Result == client.RefundDue && p.RefundedAt == nil {
-			if err = provider.Refund(r.Context(), payment); err == nil {
+			err = provider.Refund(r.Context(), payment)
+			if err == nil {
 				_, err = holdfast.MarkRefunded(r.Context(), order, payment)
 			}
 		}

@@ -174,7 +174,8 @@ func (l *Ledger) evictAdjusts() {
 		l.adjustsHash.shift(l.adjusts[0].hash(), len(l.adjusts))
 		delete(l.adjustAt, adjustKey(l.adjusts[0].Caller, l.adjusts[0].Key))
 		l.adjusts[0] = nil
-		if l.adjusts = l.adjusts[1:]; len(l.adjusts) == 0 {
+		l.adjusts = l.adjusts[1:]
+		if len(l.adjusts) == 0 {
 			l.adjusts = nil
 		}
 	}

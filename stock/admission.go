@@ -386,7 +386,8 @@ func (a *Admission) park(f *Flight, caller string) (Action, Outcome) {
 func (a *Admission) unpark() {
 	a.parkedBy[a.parked[0].Req.(*Place).Caller]--
 	a.parked[0] = nil
-	if a.parked = a.parked[1:]; len(a.parked) == 0 {
+	a.parked = a.parked[1:]
+	if len(a.parked) == 0 {
 		a.parked, a.parkedBy = nil, nil
 	}
 }

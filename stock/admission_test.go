@@ -400,7 +400,8 @@ func (m *admissionModel) again() {
 	if len(keys) > len(m.parked) || !slices.Equal(keys, m.parked[:len(keys)]) {
 		m.rt.Fatalf("%v were decided of %v", keys, m.parked)
 	}
-	if m.parked = m.parked[len(keys):]; len(m.parked) == 0 {
+	m.parked = m.parked[len(keys):]
+	if len(m.parked) == 0 {
 		return
 	}
 	c := m.w.parked[0].Req.(*Place)

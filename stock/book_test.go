@@ -40,7 +40,8 @@ func TestRaisedEpochPreventsIDReuse(t *testing.T) {
 	lost := place("k2")
 
 	var err error
-	if book, err = ReadSnapshot(bytes.NewReader(backup.Bytes())); err != nil {
+	book, err = ReadSnapshot(bytes.NewReader(backup.Bytes()))
+	if err != nil {
 		t.Fatal(err)
 	}
 	hash := book.Hash()
@@ -61,7 +62,8 @@ func TestRaisedEpochPreventsIDReuse(t *testing.T) {
 			t.Errorf("%v: %v, want %v", id, out.Code, want)
 		}
 	}
-	if apply(&RaiseEpoch{Epoch: 1}); book.Epoch() != 2 || place("k4").Epoch != 2 {
+	apply(&RaiseEpoch{Epoch: 1})
+	if book.Epoch() != 2 || place("k4").Epoch != 2 {
 		t.Fatal("the epoch went back")
 	}
 	apply(&Create{Meta: Meta{Key: "c2"}, Spec: Spec{SKU: "pot", Stock: 1, Mode: ModeOnOrder, HoldTTLMS: 1, MaxQty: 1}})
@@ -123,7 +125,8 @@ func TestApplyNoReplyMatchesApply(t *testing.T) {
 				if !noReply && accepted != 6 {
 					t.Fatalf("vacuous: %d accepted, half of them again", accepted)
 				}
-				if hashes[i] = b.Hash(); detached {
+				hashes[i] = b.Hash()
+				if detached {
 					hashes[i] += l.Hash()
 				}
 			}
@@ -271,7 +274,8 @@ func TestOutcomesExpireInBatches(t *testing.T) {
 	}
 	for left := n; left > 0; {
 		m.expire(500)
-		if left -= min(left, expireOutcomes); len(m.list) != left || len(m.index) != left {
+		left -= min(left, expireOutcomes)
+		if len(m.list) != left || len(m.index) != left {
 			t.Fatalf("%d and %d are left, want %d", len(m.list), len(m.index), left)
 		}
 	}

@@ -181,7 +181,8 @@ func (c *Codec) Int(v *int64) {
 
 func (c *Codec) int32(v *int32) {
 	n := int64(*v)
-	if c.Int(&n); c.decoding {
+	c.Int(&n)
+	if c.decoding {
 		*v = int32(n)
 		c.Check(int64(*v) == n, "integer out of range")
 	}
@@ -250,7 +251,8 @@ func (c *Codec) Bool(v *bool) {
 // caller codes the value next. A decoder ignores the argument.
 func (c *Codec) Nil(absent bool) bool {
 	if c.decoding {
-		if absent = c.off < len(c.in) && c.in[c.off] == mpNil; absent {
+		absent = c.off < len(c.in) && c.in[c.off] == mpNil
+		if absent {
 			c.off++
 		}
 	} else if absent {
@@ -411,7 +413,8 @@ func (c *Codec) reflected(v any) {
 	}
 	const maxDepth = 16
 	start := c.off
-	if c.skip(maxDepth); c.err != nil {
+	c.skip(maxDepth)
+	if c.err != nil {
 		return
 	}
 	body := []byte(c.in[start:c.off])

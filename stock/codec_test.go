@@ -55,7 +55,8 @@ func roundTrip[T comparable](t *testing.T, v T, code func(*Codec, *T)) []byte {
 	mustBytes(t, v, enc.Bytes(), marshal(v))
 	var got T
 	dec := NewDecoder(enc.Bytes())
-	if code(dec, &got); got != v || enc.End() != nil || dec.End() != nil {
+	code(dec, &got)
+	if got != v || enc.End() != nil || dec.End() != nil {
 		t.Fatalf("decoded %v, want %v; errors %v, %v", got, v, enc.End(), dec.End())
 	}
 	return enc.Bytes()
@@ -88,7 +89,8 @@ func TestStringsAndArraysMatchLibrary(t *testing.T) {
 			t.Fatalf("an array of %d passed with one byte too few", n)
 		}
 		c := NewDecoder(text)
-		if c.Text(&s, n-1); s != "" || c.err == nil {
+		c.Text(&s, n-1)
+		if s != "" || c.err == nil {
 			t.Fatalf("a string of %d passed a limit of %d", n, n-1)
 		}
 	}
@@ -194,7 +196,8 @@ func FuzzReader(f *testing.F) {
 		for _, b := range types {
 			var v values
 			typ := valueTypes[int(b)%len(valueTypes)]
-			if v.code(dec, typ); dec.err != nil {
+			v.code(dec, typ)
+			if dec.err != nil {
 				return
 			}
 			v.code(enc, typ)

@@ -180,7 +180,8 @@ func (q *deadlineQueue) compact(valid int64, current func(queueEntry) bool) {
 			continue
 		}
 		c.entries = slices.Delete(c.entries, t.entry, t.entry+1)
-		if q.n--; len(c.entries) == 0 {
+		q.n--
+		if len(c.entries) == 0 {
 			q.removeChunk(t.chunk)
 		}
 	}

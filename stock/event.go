@@ -138,7 +138,8 @@ func ReadEvents(data []byte, at Position, from uint32, visit func(*Event) bool) 
 		next.Epoch, next.SKU = uint16(r.number()), r.text()
 		for ; r.rest != "" && !r.failed; next.Seq++ {
 			e = next
-			if r.event(&e); !r.failed && !visit(&e) {
+			r.event(&e)
+			if !r.failed && !visit(&e) {
 				return nil
 			}
 		}

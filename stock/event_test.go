@@ -101,8 +101,11 @@ func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
 	take(-1)
 	if e.Type != stock.EventReturned {
 		o.Qty = e.Qty
-	} else if o.ReturnedQty += e.Qty; o.ReturnedQty == o.Qty {
-		o.State = stock.StateReturned
+	} else {
+		o.ReturnedQty += e.Qty
+		if o.ReturnedQty == o.Qty {
+			o.State = stock.StateReturned
+		}
 	}
 	if state, ok := stateAfter[e.Type]; ok {
 		o.State = state
@@ -200,7 +203,8 @@ func TestFeedEventsAreTheSameOnEveryReplica(t *testing.T) {
 			moving.move()
 			if index == 10 {
 				var err error
-				if plain, err = copyOf(plain); err != nil {
+				plain, err = copyOf(plain)
+				if err != nil {
 					t.Fatal(err)
 				}
 				plain.RecordEvents()

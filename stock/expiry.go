@@ -101,7 +101,8 @@ func (l *Ledger) nextEvictable(now Time, flushed uint64, early bool) *deadlineQu
 		if !early {
 			retention = l.soldRetention()
 		}
-		if sale.at = sale.at.Add(retention); !ok || sale.before(next) {
+		sale.at = sale.at.Add(retention)
+		if !ok || sale.before(next) {
 			q, next, ok = &l.sales, sale, true
 		}
 	}

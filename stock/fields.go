@@ -252,7 +252,8 @@ func (c *Codec) Requests(list []Request) {
 // AppendRequest appends one element of a list of requests. On error it returns b unchanged.
 func AppendRequest(b []byte, r Request) ([]byte, error) {
 	c := NewEncoder(b)
-	if c.message(r); c.err != nil {
+	c.message(r)
+	if c.err != nil {
 		return b, c.err
 	}
 	return c.out, nil
@@ -264,7 +265,8 @@ func (c *Codec) Outcome(o *Outcome) {
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1
-	if Uint(c, &flags, 3); c.decoding {
+	Uint(c, &flags, 3)
+	if c.decoding {
 		o.Replayed, o.Unconfirmed = flags&1 != 0, flags&2 != 0
 	}
 	if present(c, &o.Order) {

@@ -137,7 +137,8 @@ func TestWireRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := NewEncoder(b)
-		if c.Outcome(&full); c.Err() != nil {
+		c.Outcome(&full)
+		if c.Err() != nil {
 			t.Fatal(c.Err())
 		}
 		rs, outs, err := readWire(c.Bytes(), 1)
@@ -181,7 +182,8 @@ func TestEncoderEnforcesDecoderLimits(t *testing.T) {
 		{Code: OK, Detail: &Detail{Reason: long}}, {Code: OK, Detail: &Detail{Differs: make([]string, maxDiffers+1)}},
 	} {
 		c := NewEncoder(nil)
-		if c.Outcome(&o); !errors.Is(c.End(), ErrMalformed) {
+		c.Outcome(&o)
+		if !errors.Is(c.End(), ErrMalformed) {
 			t.Errorf("outcome %d: %v", i, c.End())
 		}
 	}

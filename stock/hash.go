@@ -216,13 +216,16 @@ func (d *digest) detail(x *Detail) {
 
 func (d *digest) outcome(o *Outcome) {
 	d.words(uint64(o.Code), bit(o.Replayed))
-	if d.words(bit(o.Order != nil)); o.Order != nil {
+	d.words(bit(o.Order != nil))
+	if o.Order != nil {
 		d.words(xxhash.Sum64(marshal(o.Order))) // slow, but no remembered outcome has an order
 	}
-	if d.words(bit(o.SKU != nil)); o.SKU != nil {
+	d.words(bit(o.SKU != nil))
+	if o.SKU != nil {
 		d.sku(o.SKU)
 	}
-	if d.words(bit(o.Detail != nil)); o.Detail != nil {
+	d.words(bit(o.Detail != nil))
+	if o.Detail != nil {
 		d.detail(o.Detail)
 	}
 }

@@ -145,7 +145,8 @@ func (p *probe) next() uint32 {
 func (t *indexTable) bucket(at int) *[bucketSlots]uint64 { return (*[bucketSlots]uint64)(t.slots[at:]) }
 
 func (t *indexTable) nextBucket(at int) int {
-	if at += bucketSlots; at == len(t.slots) {
+	at += bucketSlots
+	if at == len(t.slots) {
 		return 0
 	}
 	return at
@@ -339,7 +340,8 @@ func (t *probeTable[T]) scan(at int, hash uint64) int {
 }
 
 func (t *probeTable[T]) after(at int) int {
-	if at++; at == len(t.slots) {
+	at++
+	if at == len(t.slots) {
 		return 0
 	}
 	return at

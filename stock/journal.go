@@ -242,7 +242,8 @@ func (s *changeList) take(from int) []changeRef {
 	s.n = from
 	keep := (end + changeChunkSize - 1) / changeChunkSize
 	clear(s.chunks[keep:])
-	if s.chunks = s.chunks[:keep]; keep > 0 {
+	s.chunks = s.chunks[:keep]
+	if keep > 0 {
 		s.chunks[keep-1] = s.chunks[keep-1][:end-(keep-1)*changeChunkSize]
 	}
 	return tail

@@ -47,7 +47,8 @@ func TestJournalOverflow(t *testing.T) {
 		for _, o := range c.Orders {
 			reported[o.ID.Counter] = true
 		}
-		if since = c.UpTo; since == b.index {
+		since = c.UpTo
+		if since == b.index {
 			break
 		}
 	}
@@ -177,7 +178,8 @@ func TestJournalsMissNothing(t *testing.T) {
 			case 1:
 				flush(1 + rng.IntN(20))
 			case 2:
-				if durable = cursor; rng.IntN(10) == 0 {
+				durable = cursor
+				if rng.IntN(10) == 0 {
 					cursor, durable = cursor/2, cursor/2
 				}
 			case 3:

@@ -348,7 +348,8 @@ func TestSettingsCheck(t *testing.T) {
 			}
 		}
 		*c.value = was
-		if apply(1, &Init{Epoch: 9, Partitions: []Partition{1}, Settings: good}); b.epoch != 0 || !b.Owns(2) {
+		apply(1, &Init{Epoch: 9, Partitions: []Partition{1}, Settings: good})
+		if b.epoch != 0 || !b.Owns(2) {
 			t.Error("a second Init was obeyed")
 		}
 	}

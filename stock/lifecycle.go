@@ -243,7 +243,8 @@ func (l *Ledger) replayReturn(c *Return) (Outcome, bool) {
 	r := l.find(rt.counter)
 	o := l.view(rt.counter, &r)
 	o.State, o.ReturnedQty, o.UpdatedAt, o.Version = rt.state, rt.total, rt.at, rt.version
-	if o.ReturnedAt = 0; rt.state == StateReturned {
+	o.ReturnedAt = 0
+	if rt.state == StateReturned {
 		o.ReturnedAt = rt.at
 	}
 	if !rt.paid {

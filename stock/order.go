@@ -74,7 +74,8 @@ func (id OrderID) String() string {
 	for c := id.Counter; ; {
 		i--
 		buf[i] = base62[c%62]
-		if c /= 62; c == 0 {
+		c /= 62
+		if c == 0 {
 			break
 		}
 	}

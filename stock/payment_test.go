@@ -148,7 +148,8 @@ func TestPaymentForEvictedOrder(t *testing.T) {
 	s.want(3000, &RaiseEpoch{Epoch: 1}, OK)
 	s.want(3000, &Pay{Order: above, PaymentID: "d"}, OrderNotFound)
 	s.want(4000, &MarkRefunded{Order: above, PaymentID: "c"}, OK)
-	if s.flush(13_999); len(s.Refunds()) != 1 {
+	s.flush(13_999)
+	if len(s.Refunds()) != 1 {
 		t.Errorf("refunds %+v, want only the refund that changed last", s.Refunds())
 	}
 }

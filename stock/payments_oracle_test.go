@@ -35,7 +35,8 @@ func comparePayments(t *testing.T, first, n uint64) (reached map[string]int) {
 	for seed := first; seed < first+n; seed++ {
 		steps := stocktest.RandomPayments(seed, 90)
 		diff, _, _ := compareWithOracle(steps, seed%8 == 0, 10)
-		if diff = cmp.Or(diff, auditPayments(steps, reached)); diff != "" {
+		diff = cmp.Or(diff, auditPayments(steps, reached))
+		if diff != "" {
 			t.Fatalf("seed %d: %s\nrun it alone: go test ./stock -run 'TestPayments$' -args -sequences 1 -from %d", seed, diff, seed)
 		}
 	}

@@ -29,7 +29,8 @@ func (l *Ledger) place(c *Place) Outcome {
 	out := l.checkSale(c, l.now)
 	if out.Code == 0 {
 		user, known := l.userAt(c.User)
-		if out = l.checkStockAndLimits(c, user, known); out.Code == 0 {
+		out = l.checkStockAndLimits(c, user, known)
+		if out.Code == 0 {
 			if !known {
 				user = l.newUser(c.User)
 			}
@@ -349,7 +350,8 @@ func (l *Ledger) apply(c Command) Outcome {
 		return Outcome{Code: OK}
 	case *RaiseLevel:
 		was := l.level
-		if l.level = max(was, c.Level); was < LevelPayments {
+		l.level = max(was, c.Level)
+		if was < LevelPayments {
 			l.forgetSales() // lower levels evicted sold orders without a trace
 		}
 		return Outcome{Code: OK}

@@ -90,7 +90,8 @@ func (w *ProposalWriter) Reset(h Header) {
 // proposal is full, ErrMalformed if a field exceeds its limit, or ErrUnknownCommand.
 func (w *ProposalWriter) Add(cmd Command) error {
 	c, before := &w.enc, w.Len()
-	if c.message(cmd); w.Len() > w.maxBytes {
+	c.message(cmd)
+	if w.Len() > w.maxBytes {
 		c.stop(fmt.Errorf("%w: %d bytes, limit %d", ErrTooLarge, w.Len(), w.maxBytes))
 	}
 	if err := c.err; err != nil {

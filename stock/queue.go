@@ -193,12 +193,14 @@ func (l *Ledger) HasQueue() bool { return l.spec.Queue }
 func (l *Ledger) switchFeatures(before *Spec) {
 	if l.spec.Queue != before.Queue {
 		l.allocTables()
-		if l.queue = nil; l.spec.Queue {
+		l.queue = nil
+		if l.spec.Queue {
 			l.queue = &queueRecord{Queue: Queue{ID: l.index, Sizes: []int64{0}}}
 		}
 	}
 	if (l.spec.MaxUnpaid == 0) != (before.MaxUnpaid == 0) && !l.idle() {
-		if l.unpaid, l.unpaidAfter = nil, 0; l.spec.MaxUnpaid != 0 {
+		l.unpaid, l.unpaidAfter = nil, 0
+		if l.spec.MaxUnpaid != 0 {
 			l.unpaidAfter = l.rows.len()
 		}
 	}
@@ -252,7 +254,8 @@ func (l *Ledger) countUnpaid(counter uint64, r *row, n int32) {
 	if l.unpaid == nil {
 		l.unpaid = make(map[uint32]int32)
 	}
-	if l.unpaid[r.user] += n; l.unpaid[r.user] == 0 {
+	l.unpaid[r.user] += n
+	if l.unpaid[r.user] == 0 {
 		delete(l.unpaid, r.user)
 	}
 }

@@ -158,7 +158,8 @@ func TestQueueServesCohortsInOrder(t *testing.T) {
 		t.Fatalf("%d tickets are active at the opening: %+v", active, s)
 	}
 	late := r.join(opening+1, 10)
-	if s = r.serveUntil(opening, opening+cohortMS); s.Open != 1 {
+	s = r.serveUntil(opening, opening+cohortMS)
+	if s.Open != 1 {
 		t.Errorf("cohort 1 closed early: %+v", s)
 	}
 	s = r.serveUntil(opening+cohortMS, opening+3*cohortMS)
@@ -181,7 +182,8 @@ func TestQueueWithoutCrowdHasNoWait(t *testing.T) {
 	// A crowd ends this state at the next step.
 	r.want(opening+63_000, r.order("last", QueuePosition{}), OK)
 	r.join(opening+63_000, 5000)
-	if s = r.serve(opening + 63_250); s.Active(QueuePosition{s.Open, 0}) {
+	s = r.serve(opening + 63_250)
+	if s.Active(QueuePosition{s.Open, 0}) {
 		t.Errorf("new users are still active at once: %+v", s)
 	}
 }

@@ -50,7 +50,8 @@ func (e *eventBuffer) take() []byte {
 		return nil
 	}
 	data := e.data
-	if e.data, e.number = data[:0], 0; cap(data) > maxKeptEventBytes {
+	e.data, e.number = data[:0], 0
+	if cap(data) > maxKeptEventBytes {
 		e.data = nil
 	}
 	return data

@@ -152,7 +152,8 @@ func (s *shares) count(owner string, k *outcomeKey, n int64) {
 	if s.callers == nil {
 		s.callers = make(map[string]int64)
 	}
-	if s.callers[owner] += n; s.callers[owner] == 0 {
+	s.callers[owner] += n
+	if s.callers[owner] == 0 {
 		delete(s.callers, owner)
 	}
 }

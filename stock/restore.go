@@ -158,7 +158,8 @@ func (l *Ledger) readTables(f *frameReader, h *ledgerHead) error {
 		case kind == frameLedgerEnd && len(payload) == 0:
 			return l.finishRestore(h)
 		}
-		if last, err = l.readChunk(kind, payload); err != nil {
+		last, err = l.readChunk(kind, payload)
+		if err != nil {
 			return err
 		}
 	}
@@ -190,7 +191,8 @@ func (l *Ledger) readChunk(kind byte, payload []byte) (rows int, err error) {
 func (l *Ledger) restoreUser(c *Codec, i uint64) {
 	var u userRow
 	c.user(&u)
-	if c.Check(i == l.users.len(), "users not sorted"); c.err == nil {
+	c.Check(i == l.users.len(), "users not sorted")
+	if c.err == nil {
 		l.users.push(userSlot{l.users.names.add(u.name), u.used})
 	}
 }
@@ -199,7 +201,8 @@ func (l *Ledger) restoreRow(c *Codec, i uint64) {
 	var r row
 	c.row(&r)
 	c.Check(i >= l.rows.len(), "orders not sorted")
-	if c.Check(l.validRow(&r), "invalid order"); c.err == nil {
+	c.Check(l.validRow(&r), "invalid order")
+	if c.err == nil {
 		l.rows.extend(i)
 		l.rows.push(&r)
 	}
@@ -239,7 +242,8 @@ func (l *Ledger) restoreReturn(c *Codec, i uint64) {
 	var rt returnRecord
 	c.returnRecord(&rt)
 	c.Check(i >= l.returns.len(), "returns not sorted")
-	if c.Check(l.validReturn(&rt), "invalid return"); c.err == nil {
+	c.Check(l.validReturn(&rt), "invalid return")
+	if c.err == nil {
 		l.returns.extend(i)
 		l.returns.push(rt)
 		l.indexReturn(i, &rt)
@@ -260,7 +264,8 @@ func (l *Ledger) restoreRefund(c *Codec, i uint64) {
 	var f refundRecord
 	c.refundRecord(&f)
 	c.Check(i >= l.refunds.len(), "refunds not sorted")
-	if c.Check(l.validRefund(&f), "invalid refund"); c.err == nil {
+	c.Check(l.validRefund(&f), "invalid refund")
+	if c.err == nil {
 		f.paymentID = strings.Clone(f.paymentID)
 		l.refunds.extend(i)
 		l.indexRefund(l.refunds.push(f), &f)

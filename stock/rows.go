@@ -79,7 +79,8 @@ func (p *rows) store(i uint64, r *row) {
 // erase removes row k from the page and reports whether the order was awaiting payment.
 func (pg *rowPage) erase(k uint64) (waited bool) {
 	old := pg.packed(k)
-	if waited = old.state().pending(); waited {
+	waited = old.state().pending()
+	if waited {
 		pg.pending--
 	}
 	pg.used -= int32(old.size())

@@ -165,7 +165,8 @@ func (a *Admission) ServeQueue(l *Ledger, clock Time) *AdvanceQueue {
 	// A cohort that is served completely closes early if its next users are not needed.
 	c.Close = q.canClose() && (everyone && users == 0 || r.cohortOver(l.spec.OpensAt, clock))
 	r = r.advanced(c, clock)
-	if c.Serving = q.Serving; users > 0 {
+	c.Serving = q.Serving
+	if users > 0 {
 		c.Serving = q.after(users)
 	}
 	if l.broken || !c.Close && c.Size <= applied.openSize() && c.Serving == applied.Serving {

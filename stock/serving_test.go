@@ -128,7 +128,8 @@ func (x *simulatedSale) lead() {
 	}
 	if x.now%ServeIntervalMS == 0 {
 		before := x.state.Serving
-		if x.state = x.serve(x.now); x.state.Serving.before(before) {
+		x.state = x.serve(x.now)
+		if x.state.Serving.before(before) {
 			x.t.Fatalf("the serving position went from %v to %v", before, x.state.Serving)
 		}
 	}
@@ -154,7 +155,8 @@ func (x *simulatedSale) poll(user int32) {
 func (x *simulatedSale) buy(user int32) {
 	switch out := x.do(x.now, x.order(strconv.Itoa(int(user)), x.positions[user])); out.Code {
 	case OK:
-		if x.idleSince = x.now; x.rng.Float64() < x.pays {
+		x.idleSince = x.now
+		if x.rng.Float64() < x.pays {
 			schedule(x.payments, x.now.Add(5000+x.rng.Int64N(54_000)), out.Order.ID)
 		}
 	case SoldOutPending, SoldOut:

@@ -185,7 +185,8 @@ func (c *Cut) WriteTo(w io.Writer) (int64, error) {
 func (c *Cut) writeLedgers(f *frameWriter) error {
 	sum := c.headHash()
 	for i, l := range c.ledgers {
-		if l.yield = c.Yield; l.yield != nil && i%yieldLedgers == yieldLedgers-1 {
+		l.yield = c.Yield
+		if l.yield != nil && i%yieldLedgers == yieldLedgers-1 {
 			l.yield()
 		}
 		hash := l.hash()
@@ -301,7 +302,8 @@ func yielding[T any](all iter.Seq2[uint64, *T], pause func()) iter.Seq2[uint64, 
 			if !yield(i, r) {
 				return
 			}
-			if n++; n%yieldRows == 0 {
+			n++
+			if n%yieldRows == 0 {
 				pause()
 			}
 		}

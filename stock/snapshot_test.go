@@ -322,7 +322,8 @@ func TestRestoredShardMatchesOriginal(t *testing.T) {
 			out, again := lived.Apply(lived.Begin(h, index), c), other.ApplyNoReply(other.Begin(h, index), c)
 			if p, ok := c.(*Place); ok && out.Code == OK && !out.Replayed {
 				f.ids = append(f.ids, out.Order.ID)
-				if again = other.Owner(p).Ledger.Read(&GetOrder{Order: out.Order.ID}); again.Order.Key != p.Key || again.Order.User != p.User {
+				again = other.Owner(p).Ledger.Read(&GetOrder{Order: out.Order.ID})
+				if again.Order.Key != p.Key || again.Order.User != p.User {
 					t.Fatalf("seed %d, step %d: %+v became %+v", seed, step, p, again.Order)
 				}
 			} else if !bytes.Equal(marshal(out), marshal(again)) {
@@ -342,7 +343,8 @@ func TestRestoredShardMatchesOriginal(t *testing.T) {
 					t.Errorf("seed %d, step %d: the cut changed while it was written, %v", seed, step, err)
 				}
 			})
-			if other = restored(t, other); !bytes.Equal(snapshot(t, other), want) {
+			other = restored(t, other)
+			if !bytes.Equal(snapshot(t, other), want) {
 				t.Fatalf("seed %d, step %d: a different snapshot", seed, step)
 			}
 		}

@@ -47,12 +47,14 @@ func beginRead(ctx context.Context, sink, sqliteMode string) (db dialect, err er
 	if isPostgres(sink) {
 		begin = "begin isolation level repeatable read read only"
 		var server *pgx.ConnConfig
-		if server, err = parsePostgres(sink); err == nil {
+		server, err = parsePostgres(sink)
+		if err == nil {
 			db, err = connectPostgres(ctx, server, "holdfast audit")
 		}
 	} else {
 		var file *sqliteFile
-		if file, err = newSQLiteFile(sink); err == nil {
+		file, err = newSQLiteFile(sink)
+		if err == nil {
 			db, err = file.connect(ctx, sqliteMode, 5*time.Second)
 		}
 	}
@@ -189,7 +191,8 @@ func ProbeSQLite(ctx context.Context, path, clusterID string, inUse bool) (SinkR
 	if err != nil {
 		return r, err
 	}
-	if r.SchemaVersion, err = db.schemaVersion(ctx); r.SchemaVersion > 0 {
+	r.SchemaVersion, err = db.schemaVersion(ctx)
+	if r.SchemaVersion > 0 {
 		r.OtherCluster, err = otherCluster(ctx, db, clusterID)
 	}
 	return r, errors.Join(db.wrap("inspect", err), db.Close())
@@ -206,7 +209,8 @@ func ProbeSink(ctx context.Context, sink, clusterID string) (r SinkReport, err e
 		return r, err
 	}
 	r.Where = db.location
-	if err = r.probeServer(ctx, db); err == nil {
+	err = r.probeServer(ctx, db)
+	if err == nil {
 		err = r.probeTables(ctx, db, clusterID)
 	}
 	return r, errors.Join(db.wrap("inspect", err), db.Close())

@@ -227,15 +227,18 @@ func TestProbeSink(t *testing.T) {
 	if err != nil || r.SchemaVersion != postgresSchema || r.OtherCluster != "" || len(r.Missing) > 0 {
 		t.Errorf("its own tables: %+v, %v", r, err)
 	}
-	if r, err = ProbeSink(t.Context(), admin, "another"); err != nil || r.OtherCluster != cfg.ClusterID {
+	r, err = ProbeSink(t.Context(), admin, "another")
+	if err != nil || r.OtherCluster != cfg.ClusterID {
 		t.Errorf("another cluster's tables: %+v, %v", r, err)
 	}
 	run(t, admin, "insert into holdfast_schema (version) values (99)")
-	if _, err = ProbeSink(t.Context(), admin, cfg.ClusterID); !errors.Is(err, ErrNewerSchema) {
+	_, err = ProbeSink(t.Context(), admin, cfg.ClusterID)
+	if !errors.Is(err, ErrNewerSchema) {
 		t.Errorf("a newer build's: %v", err)
 	}
 	run(t, admin, "drop table holdfast_schema")
-	if _, err = ProbeSink(t.Context(), admin, cfg.ClusterID); !errors.Is(err, ErrForeignFile) {
+	_, err = ProbeSink(t.Context(), admin, cfg.ClusterID)
+	if !errors.Is(err, ErrForeignFile) {
 		t.Errorf("another program's: %v", err)
 	}
 }

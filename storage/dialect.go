@@ -123,7 +123,8 @@ var pgxConnectPrefix = regexp.MustCompile("^failed to connect to `[^`]*`: ")
 func (e oneLineError) Error() string {
 	var lines []string
 	for line := range strings.Lines(e.error.Error()) {
-		if line = strings.Join(strings.Fields(line), " "); line != "" && !slices.Contains(lines, line) {
+		line = strings.Join(strings.Fields(line), " ")
+		if line != "" && !slices.Contains(lines, line) {
 			lines = append(lines, line)
 		}
 	}

@@ -135,10 +135,12 @@ type Flusher struct {
 // (ErrForeignFile, ErrNewerSchema, ErrOtherCluster). An unreachable sink is retried instead.
 func Open(c Config) (_ *Flusher, err error) {
 	f := &Flusher{draining: make(chan struct{})}
-	if f.cfg, err = c.withDefaults(); err != nil {
+	f.cfg, err = c.withDefaults()
+	if err != nil {
 		return nil, err
 	}
-	if f.sink, err = newSink(&f.cfg); err != nil {
+	f.sink, err = newSink(&f.cfg)
+	if err != nil {
 		return nil, err
 	}
 	f.metrics = newMetrics(f.Status)

@@ -36,7 +36,8 @@ func (m *memory) Name() string { return "memory" }
 func (m *memory) Connect(context.Context, uint32) (Session, uint64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.connects++; m.refuse != nil {
+	m.connects++
+	if m.refuse != nil {
 		return nil, 0, m.refuse
 	}
 	return m, m.index, nil

@@ -81,7 +81,8 @@ func (m *model) Changes(ctx context.Context, since uint64, limit int) (stock.Cha
 	if limit == 0 {
 		return stock.Changes{UpTo: upTo}, nil
 	}
-	if slices.Sort(versions); len(versions) > limit {
+	slices.Sort(versions)
+	if len(versions) > limit {
 		upTo = versions[limit-1]
 	}
 	ch := stock.Changes{UpTo: upTo}

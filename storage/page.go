@@ -121,7 +121,8 @@ func (p *Page) fields(c *stock.Codec) {
 func (t *table) codeRows(c *stock.Codec, rows *[]row) {
 	for i := range stock.Slice(c, rows, MaxPageRows) {
 		values := stock.Slice(c, (*[]any)(&(*rows)[i]), len(t.columns))
-		if c.Check(len(values) == len(t.columns), "wrong number of columns"); c.Err() != nil {
+		c.Check(len(values) == len(t.columns), "wrong number of columns")
+		if c.Err() != nil {
 			return
 		}
 		for k := range values {
@@ -141,11 +142,13 @@ func (col *column) code(c *stock.Codec, v *any) {
 	case c.Nil(!isText && !isInt):
 		c.Check(col.kind == nullInteger || col.kind == nullText, "unexpected nil")
 	case isText:
-		if c.Text(&s, maxRowText); c.Decoding() {
+		c.Text(&s, maxRowText)
+		if c.Decoding() {
 			*v = s
 		}
 	default:
-		if c.Int(&n); c.Decoding() {
+		c.Int(&n)
+		if c.Decoding() {
 			*v = n
 		}
 	}

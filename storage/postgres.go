@@ -61,7 +61,8 @@ func connectPostgres(ctx context.Context, server *pgx.ConnConfig, application st
 		c.native = native
 		return nil
 	}))
-	if c.conn, err = c.pool.Conn(ctx); err != nil {
+	c.conn, err = c.pool.Conn(ctx)
+	if err != nil {
 		closeSockets()
 		return nil, errors.Join(c.wrap("connect to", err), c.pool.Close())
 	}

@@ -76,7 +76,8 @@ func splitURL(sink string) (u sinkURL, err error) {
 	if strings.ContainsRune(sink, '#') || strings.ContainsRune(hosts+u.path+query, '@') {
 		return sinkURL{}, unreadable
 	}
-	if u.params, err = url.ParseQuery(query); err != nil {
+	u.params, err = url.ParseQuery(query)
+	if err != nil {
 		return sinkURL{}, unreadable
 	}
 	return u, nil

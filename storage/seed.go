@@ -31,7 +31,8 @@ func (f *Flusher) Seed(
 		for ctx.Err() == nil {
 			reported := flusher.currentStatus().Missing
 			seed, err := s.readSeedState(ctx)
-			if err = cmp.Or(err, s.Check(ctx)); err != nil {
+			err = cmp.Or(err, s.Check(ctx))
+			if err != nil {
 				return err
 			}
 			if !seed.missing.Any() {
@@ -151,7 +152,8 @@ func (s *sqlSession) addMissing(ctx context.Context, span Span) error {
 		if seed.missing.Any() {
 			span = Span{min(span.From, seed.missing.From), max(span.To, seed.missing.To)}
 		}
-		if s.missing = span; span == seed.missing {
+		s.missing = span
+		if span == seed.missing {
 			return nil
 		}
 		const replace = "replace into seed (shard, lacks_from, lacks_to, at) values ($1, $2, $3, '')"
@@ -217,7 +219,8 @@ func (s *sqlSession) readOrders(ctx context.Context, p *Page, partitions []stock
 		if err != nil {
 			return err
 		}
-		if p.orders = append(p.orders, rows...); len(p.orders) == limit {
+		p.orders = append(p.orders, rows...)
+		if len(p.orders) == limit {
 			p.Next = orderKey + p.orders[limit-1].key()
 			return nil
 		}
@@ -233,7 +236,8 @@ func (s *sqlSession) readRefunds(ctx context.Context, p *Page, partitions []stoc
 	const where = "(order_id, payment_id) > ($1, $2) order by order_id, payment_id limit $3"
 	order, payment, _ := strings.Cut(after, " ")
 	rows, err := s.selectRows(ctx, refundTable, where, order, payment, limit)
-	if p.Next = skuKey; len(rows) == limit {
+	p.Next = skuKey
+	if len(rows) == limit {
 		p.Next = fmt.Sprint(refundKey, rows[limit-1][0], " ", rows[limit-1][1])
 	}
 	p.refunds = refundTable.keepOwned(rows, partitions)

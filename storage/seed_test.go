@@ -68,7 +68,8 @@ func TestANewReplicaIsSeededFromAPeer(t *testing.T) {
 			m.change(3)
 			least := LeastFlushed(m.history.Mark, sinksOf(peer, f)...)
 			m.evict(least)
-			switch pages++; rng.IntN(5) {
+			pages++
+			switch rng.IntN(5) {
 			case 0:
 				return Page{}, errors.New("peer down")
 			case 1:

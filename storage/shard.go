@@ -136,7 +136,8 @@ func (f *shardFlusher) connect(ctx context.Context) error {
 		return err
 	}
 	f.session, f.indexKnown = session, true
-	if f.sql, _ = session.(*sqlSession); f.sql != nil {
+	f.sql, _ = session.(*sqlSession)
+	if f.sql != nil {
 		f.newCursor = f.newCursor || f.sql.newCursor
 		f.publish(func(s *Status) { s.Missing = f.sql.missing })
 	}
@@ -152,7 +153,8 @@ func (f *shardFlusher) standBy(ctx context.Context) (err error) {
 	f.disconnect()
 	f.backlog.reset(f.index)
 	if !f.contacted {
-		if err = f.sink.Verify(ctx); !permanent(err) {
+		err = f.sink.Verify(ctx)
+		if !permanent(err) {
 			err = nil
 		}
 		f.contacted = true

@@ -73,10 +73,12 @@ func (f *sqliteFile) connect(ctx context.Context, mode string, lockTimeout time.
 	}
 	query := fmt.Sprintf("%s&_pragma=busy_timeout(%d)", mode, lockTimeout.Milliseconds())
 	dsn := url.URL{Scheme: "file", Path: filepath.ToSlash(f.path), RawQuery: query}
-	if c.pool, err = sql.Open("sqlite", dsn.String()); err != nil {
+	c.pool, err = sql.Open("sqlite", dsn.String())
+	if err != nil {
 		return nil, c.wrap("open", err)
 	}
-	if c.conn, err = c.pool.Conn(ctx); err != nil {
+	c.conn, err = c.pool.Conn(ctx)
+	if err != nil {
 		return nil, errors.Join(c.wrap("open", err), c.pool.Close())
 	}
 	return c, nil

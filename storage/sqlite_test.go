@@ -33,7 +33,8 @@ func TestKilledBetweenAnyTwoSteps(t *testing.T) {
 			var seen int
 			sink.hook = func(at step, _ *sqlSession) error {
 				if at == s {
-					if seen++; seen == 4 {
+					seen++
+					if seen == 4 {
 						copyFiles(t, path, left)
 					}
 				}
@@ -65,7 +66,8 @@ func copyFiles(t *testing.T, from, to string) {
 		if err == nil {
 			_, err = io.Copy(out, in)
 		}
-		if err = errors.Join(err, in.Close(), out.Close()); err != nil {
+		err = errors.Join(err, in.Close(), out.Close())
+		if err != nil {
 			t.Error(err)
 		}
 	}
@@ -265,7 +267,8 @@ func TestConcurrentCloseRemovesWALFile(t *testing.T) {
 		}
 		sessions := make([]Session, 8)
 		for i := range sessions {
-			if sessions[i], _, err = sink.Connect(t.Context(), uint32(i+1)); err != nil {
+			sessions[i], _, err = sink.Connect(t.Context(), uint32(i+1))
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -206,7 +206,8 @@ func TestVotesFitAfterACrashAtTheHardBound(t *testing.T) {
 				fs.SetHook(func(op waltest.Op) error {
 					mu.Lock()
 					defer mu.Unlock()
-					if ops++; op.Changes() && ops%5 == 0 && len(forks) < 400 {
+					ops++
+					if op.Changes() && ops%5 == 0 && len(forks) < 400 {
 						forks = append(forks, fs.Crash(rand.New(rand.NewPCG(uint64(ops), 3))))
 					}
 					return nil

@@ -63,7 +63,8 @@ const (
 type yielder struct{ pause int }
 
 func (y *yielder) yield(b *batch) {
-	if y.pause = max(0, y.pause-1); y.pause > 0 || b.groups < 2 {
+	y.pause = max(0, y.pause-1)
+	if y.pause > 0 || b.groups < 2 {
 		return
 	}
 	start := time.Now()
@@ -144,7 +145,8 @@ func (l *Log) makeFit(b *batch) error {
 // commitFrames makes a batch durable, then visible. The batch must fit the active segment.
 func (l *Log) commitFrames(b *batch) (err error) {
 	relocated := len(b.buf) - b.moved
-	if b.buf, err = l.write(b.buf, roleAppend); err != nil {
+	b.buf, err = l.write(b.buf, roleAppend)
+	if err != nil {
 		return err
 	}
 	if l.err() == nil { // the watchdog may have failed the log during the fsync
@@ -337,7 +339,8 @@ func (g *Group) store(logs []*raft.Log) (pending, error) {
 		if err := g.followsLocked(logs[0].Index); err != nil {
 			return pending{}, err // a concurrent call changed the group
 		}
-		if logs = g.fillLocked(b, logs); len(logs) == 0 {
+		logs = g.fillLocked(b, logs)
+		if len(logs) == 0 {
 			return b.pending(), nil
 		}
 		l.committerWork.Signal()

@@ -71,7 +71,8 @@ func (l *Log) compact(source *segment, c *chunk) error {
 	for _, g := range l.sortedGroups() {
 		for from := uint64(0); from != math.MaxUint64; {
 			*c = chunk{source, c.entries[:0], c.frames[:0]}
-			if from = g.collectLive(source, from, l.chunkBytes(), &c.entries); len(c.entries) == 0 {
+			from = g.collectLive(source, from, l.chunkBytes(), &c.entries)
+			if len(c.entries) == 0 {
 				continue
 			}
 			if !l.pinSource(source) {
@@ -100,13 +101,15 @@ func (g *Group) collectLive(source *segment, from uint64, bytes int, to *[]liveE
 	for {
 		g.mu.RLock()
 		x := &g.state.index
-		if from = max(from, x.first); x.empty() || from > x.last {
+		from = max(from, x.first)
+		if x.empty() || from > x.last {
 			g.mu.RUnlock()
 			return math.MaxUint64
 		}
 		for n := 0; n < scanExtents && from <= x.last; n++ {
 			if e := x.extents[from-x.base]; e.seg == source {
-				if bytes -= int(e.bytes); bytes < 0 && len(*to) > 0 {
+				bytes -= int(e.bytes)
+				if bytes < 0 && len(*to) > 0 {
 					g.mu.RUnlock()
 					return from
 				}

@@ -193,7 +193,8 @@ func TestCompactionFailsOnDamage(t *testing.T) {
 			})
 			var err error
 			for i := uint64(1); err == nil && i < 2000; i++ {
-				if err = l.Group(1).StoreLog(entry(1, i, 0, 500)); err == nil && i%10 == 0 {
+				err = l.Group(1).StoreLog(entry(1, i, 0, 500))
+				if err == nil && i%10 == 0 {
 					err = l.Group(1).DeleteRange(1, i-1)
 				}
 			}

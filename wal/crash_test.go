@@ -77,7 +77,8 @@ func (m *model) String() string {
 func modelOf(g *wal.Group) (*model, error) {
 	m := newModel()
 	var err error
-	if m.first, err = g.FirstIndex(); err != nil {
+	m.first, err = g.FirstIndex()
+	if err != nil {
 		return nil, err
 	}
 	last, err := g.LastIndex()
@@ -234,7 +235,8 @@ func TestCrash(t *testing.T) {
 		}
 		fs := waltest.NewFS()
 		for range generations {
-			if fs = x.generation(fs); t.Failed() {
+			fs = x.generation(fs)
+			if t.Failed() {
 				t.Fatalf("seed %d; run it again with -seed", s)
 			}
 		}
@@ -495,7 +497,8 @@ func crashAt(fs *waltest.FS, r *rand.Rand, n int) *waltest.FS {
 		if cut != nil {
 			return power
 		}
-		if n--; op.Changes() && n < 0 {
+		n--
+		if op.Changes() && n < 0 {
 			cut = fs.Crash(r)
 			return power
 		}

@@ -81,7 +81,8 @@ func (m image) laterFrame(from int, seq uint64) (frame, bool) {
 			if !ok {
 				continue
 			}
-			if work -= f.bytes; work < 0 {
+			work -= f.bytes
+			if work < 0 {
 				return frame{}, true
 			}
 			if f.checksumOK(m.buf, m.seed) {
@@ -234,7 +235,8 @@ func (d *loader) addLosses(err error, buf []byte, unread []uint64) error {
 	}
 	for _, seq := range unread { // best effort
 		if seg, err := d.openSegment(seq, ReadOnly); err == nil {
-			if buf, err = readAll(seg, buf); err == nil && len(buf) > headerBytes {
+			buf, err = readAll(seg, buf)
+			if err == nil && len(buf) > headerBytes {
 				s.scan(buf, headerBytes, le.Uint32(buf[headerCRC:]))
 			}
 			_ = seg.close()

@@ -387,7 +387,8 @@ func damageFromTheEnd(t *testing.T, fs *waltest.FS) {
 		for kind := range 3 {
 			bad := slices.Clone(content)
 			for at := from; at < min(end+300, len(bad)); at++ {
-				if bad[at] = 0; kind == 0 || kind == 2 && at/512%2 == 0 {
+				bad[at] = 0
+				if kind == 0 || kind == 2 && at/512%2 == 0 {
 					bad[at] = byte(random.Uint32())
 				}
 			}

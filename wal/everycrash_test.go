@@ -83,7 +83,8 @@ func (x *round) play(steps int) {
 				}
 			})
 		}
-		if all.Wait(); x.t.Failed() {
+		all.Wait()
+		if x.t.Failed() {
 			return
 		}
 	}
@@ -249,7 +250,8 @@ func TestVoteSurvivesSegmentDeletion(t *testing.T) {
 		next := voter{g: after.Group(2), term: v.term, cand: v.cand}
 		elected := next.elect(v.term+1, "node-1")
 		again, err := wal.Open(crashConfig(cut.Crash(r)))
-		if err = errors.Join(elected, err); err != nil {
+		err = errors.Join(elected, err)
+		if err != nil {
 			t.Errorf("an election after %+v: %v", op, err) // Fatal would end a goroutine of the log
 			return nil
 		}
@@ -281,7 +283,8 @@ func TestFullLogStillVotes(t *testing.T) {
 	var err error
 	last := uint64(0)
 	for err == nil {
-		if err = l.Group(1).StoreLog(entry(1, last+1, 0, 800)); err == nil {
+		err = l.Group(1).StoreLog(entry(1, last+1, 0, 800))
+		if err == nil {
 			last++
 		}
 	}
@@ -294,7 +297,8 @@ func TestFullLogStillVotes(t *testing.T) {
 	v := voter{}
 	for term := uint64(1); term <= 40; term++ { // fits the reserved segment
 		l := open(t, cfg(fs))
-		if v.g = l.Group(2); term > 1 {
+		v.g = l.Group(2)
+		if term > 1 {
 			must(t, v.check(v.g))
 		}
 		must(t, v.elect(term, fmt.Sprint("node-", term%3)))

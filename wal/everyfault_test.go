@@ -70,7 +70,8 @@ func (r *faultRun) hook(op waltest.Op) error {
 	if r.only != "" && opClass(op) != r.only {
 		return nil
 	}
-	if r.ops++; r.ops <= r.at {
+	r.ops++
+	if r.ops <= r.at {
 		return nil
 	}
 	faults := faultsOf(op.Kind)

@@ -110,7 +110,8 @@ func TestOpenOnAFailingDisk(t *testing.T) {
 			fs := fs.Kill()
 			at := 0
 			fs.SetHook(func(op waltest.Op) error {
-				if at++; at == n+1 {
+				at++
+				if at == n+1 {
 					return syscall.EIO
 				}
 				return nil
@@ -165,7 +166,8 @@ func TestStall(t *testing.T) {
 			}
 			after := 0
 			fs.SetHook(func(op waltest.Op) error {
-				if after++; after == 1 && op.Kind != kind {
+				after++
+				if after == 1 && op.Kind != kind {
 					after-- // the write before the fsync
 				} else if op.Name == firstSegment && after == 1 {
 					<-time.After(time.Hour)

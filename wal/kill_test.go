@@ -116,7 +116,8 @@ func TestKill(t *testing.T) {
 	// Coverage depends on scheduling, so continue until it is reached.
 	for int(k.generation) < kills || !covered() && k.generation < 500 {
 		k.generation++
-		if k.round(); t.Failed() {
+		k.round()
+		if t.Failed() {
 			return
 		}
 	}

@@ -43,11 +43,13 @@ func load(fs FS, dir string, mode OpenMode, logger *slog.Logger) (*loader, error
 	start, logged := time.Now(), time.Duration(0)
 	var buf []byte
 	for i, seq := range seqs {
-		if buf, err = d.read(seq, mode, buf); err != nil {
+		buf, err = d.read(seq, mode, buf)
+		if err != nil {
 			return d, d.addLosses(err, buf, append(seqs[i+1:], d.beyond...))
 		}
 		d.bytesRead += int64(len(buf))
-		if d.elapsed = time.Since(start); d.elapsed-logged >= time.Second {
+		d.elapsed = time.Since(start)
+		if d.elapsed-logged >= time.Second {
 			logged = d.elapsed
 			logger.Info("reading the log", "dir", dir, "segments", i+1, "of", len(seqs),
 				"bytes", d.bytesRead, "elapsed", d.elapsed)
@@ -92,7 +94,8 @@ func (d *loader) read(seq uint64, mode OpenMode, buf []byte) ([]byte, error) {
 	}
 	at := len(d.segments)
 	d.segments, d.scans = append(d.segments, seg), append(d.scans, segmentScan{end: headerBytes})
-	if buf, err = readAll(seg, buf); err != nil {
+	buf, err = readAll(seg, buf)
+	if err != nil {
 		return buf, err
 	}
 	h, err := decodeHeader(buf, seg.name, seq, seg.size)

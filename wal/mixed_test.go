@@ -248,7 +248,8 @@ func play(l *wal.Log, all []played, seed uint64, version uint32, calls int) {
 			m := newMixer(g.ID(), seed, p.groupContent, version)
 			for range calls {
 				c := m.choose()
-				if p.err = c.do(g); p.err != nil {
+				p.err = c.do(g)
+				if p.err != nil {
 					p.pending = &c
 					break
 				}

@@ -189,7 +189,8 @@ func Inspect(fs FS, dir string, filter Filter, fn func(FrameReport) error) (err 
 	}
 	var buf []byte
 	for i, seg := range d.segments {
-		if buf, err = readAll(seg, buf); err != nil {
+		buf, err = readAll(seg, buf)
+		if err != nil {
 			return err
 		}
 		for at := int(seg.start); at < d.scans[i].end; {
@@ -252,7 +253,8 @@ func OpenReader(dir string) (*Reader, error) {
 		return nil, fmt.Errorf("wal: %w", err)
 	}
 	r := &Reader{lock: lock}
-	if r.log, err = load(OS{}, dir, ReadOnly, discardLog); err == nil {
+	r.log, err = load(OS{}, dir, ReadOnly, discardLog)
+	if err == nil {
 		return r, nil
 	}
 	if !errors.Is(err, ErrCorrupt) {

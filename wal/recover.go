@@ -12,7 +12,8 @@ func (l *Log) recover() (err error) {
 	if err := l.cfg.FS.MkdirAll(l.cfg.Dir); err != nil {
 		return fmt.Errorf("wal: create %s: %w", l.cfg.Dir, err)
 	}
-	if l.lock, err = l.cfg.FS.Lock(filepath.Join(l.cfg.Dir, lockName)); err != nil {
+	l.lock, err = l.cfg.FS.Lock(filepath.Join(l.cfg.Dir, lockName))
+	if err != nil {
 		return fmt.Errorf("wal: %w", err)
 	}
 	defer func() {

@@ -41,7 +41,8 @@ func recycledSample(t testing.TB) *waltest.FS {
 			must(t, a.StoreLogs(entries(1, last+1, last+3, 0, 500)))
 			must(t, b.StoreLog(entry(2, last/3+1, 0, 200)))
 			must(t, b.SetUint64([]byte("CurrentTerm"), last))
-			if last += 3; last > keep && i%4 == 3 {
+			last += 3
+			if last > keep && i%4 == 3 {
 				must(t, a.DeleteRange(1, last-keep))
 				must(t, b.DeleteRange(1, (last-keep)/3))
 			}
@@ -243,7 +244,8 @@ func TestNewSegmentsAreZeroFilled(t *testing.T) {
 					return errors.ErrUnsupported
 				}
 				if op.Kind == waltest.OpWrite && op.Bytes > 500<<10 {
-					if zeros[op.Name] += op.Bytes; large && !tt.without {
+					zeros[op.Name] += op.Bytes
+					if large && !tt.without {
 						t.Errorf("zeros are written beside large batches: %+v", op)
 					}
 				}

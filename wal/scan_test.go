@@ -99,7 +99,8 @@ func reseal(buf []byte, seq uint64, seed uint32) {
 			return
 		}
 		finishFrame(buf[at:], seq, seed)
-		if at += f.bytes; f.kind == kindEnd {
+		at += f.bytes
+		if f.kind == kindEnd {
 			seq++
 		}
 	}

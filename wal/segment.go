@@ -95,7 +95,8 @@ func (l *Log) rotate(entries bool) error {
 	if err != nil {
 		return err
 	}
-	if l.scratch, err = l.write(l.scratch[:0], roleSeal); err != nil {
+	l.scratch, err = l.write(l.scratch[:0], roleSeal)
+	if err != nil {
 		return err
 	}
 	l.active = next

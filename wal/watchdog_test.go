@@ -47,7 +47,8 @@ func TestWatchdogIgnoresProcessPauses(t *testing.T) {
 		d.end(ended)
 		w := d.begin("write", false)
 		before := w.elapsed
-		if d.tick(ended); w.elapsed != before {
+		d.tick(ended)
+		if w.elapsed != before {
 			t.Error("a tick of the previous operation was counted")
 		}
 		d.end(w)

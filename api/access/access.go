@@ -276,7 +276,8 @@ func (e *entry) parse(node *yaml.Node) error {
 func (e *entry) set(field, value string) (err error) {
 	switch field {
 	case "name":
-		if e.Name = value; !validName(value) {
+		e.Name = value
+		if !validName(value) {
 			return ErrName
 		}
 	case "role":

@@ -42,7 +42,8 @@ func (f *Feed) Read(_ context.Context, q reader.Query, visit reader.Visitor) (re
 	next := from
 	for ; next < len(f.events) && q.Limit > 0; next++ {
 		if e := &f.events[next]; q.Types.Has(e.Type) && (q.SKU == "" || q.SKU == e.SKU) {
-			if q.Limit--; !visit(1, e) {
+			q.Limit--
+			if !visit(1, e) {
 				break
 			}
 		}

@@ -84,7 +84,8 @@ func (m *Monitor) Watch(_ context.Context, sku string, _ int64) (*watch.View, er
 	if err := json.Unmarshal([]byte(sampleView), &v); err != nil {
 		return nil, err
 	}
-	if v.SKU.Expiring = make([]int64, stock.ExpiringSeconds); m.Change != nil {
+	v.SKU.Expiring = make([]int64, stock.ExpiringSeconds)
+	if m.Change != nil {
 		m.Change(&v)
 	}
 	return &v, nil

@@ -38,7 +38,8 @@ func (b *body) Read(p []byte) (n int, err error) {
 	if b.left == unknownLength {
 		return n, err
 	}
-	if b.left -= int64(n); b.left == 0 {
+	b.left -= int64(n)
+	if b.left == 0 {
 		c.startWatch()
 	}
 	return n, err

@@ -82,7 +82,8 @@ func (c *conn) serve() {
 			break
 		}
 		c.server.ConnState(c.Conn, http.StateIdle)
-		if c.phase.Store(phaseIdle); c.server.closing.Load() {
+		c.phase.Store(phaseIdle)
+		if c.server.closing.Load() {
 			break
 		}
 	}

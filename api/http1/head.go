@@ -264,7 +264,8 @@ func (f *field) parse(line string) (reason string) {
 	case "Transfer-Encoding":
 		f.kind = fieldEncoding
 	case "Expect":
-		if f.kind = fieldBadExpect; isKeyword(value, "100-continue") {
+		f.kind = fieldBadExpect
+		if isKeyword(value, "100-continue") {
 			f.kind = fieldContinue
 		}
 	case "Connection":

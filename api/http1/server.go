@@ -91,7 +91,8 @@ func (s *Server) startConn(raw net.Conn) {
 func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.conns, c); s.closing.Load() && len(s.conns) == 0 {
+	delete(s.conns, c)
+	if s.closing.Load() && len(s.conns) == 0 {
 		close(s.drained)
 	}
 }

@@ -41,10 +41,12 @@ func newTracedServer(t *testing.T, change ...func(*Config)) *tracedServer {
 		c(&cfg)
 	}
 	var err error
-	if f.exporter, err = Open(cfg); err != nil {
+	f.exporter, err = Open(cfg)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if f.server, err = api.New(api.Config{Core: f.core, Ready: func() []api.Check { return nil }, Tracer: f.exporter}); err != nil {
+	f.server, err = api.New(api.Config{Core: f.core, Ready: func() []api.Check { return nil }, Tracer: f.exporter})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return f

@@ -175,7 +175,8 @@ func (qs *Queues) run(sku string, q *queue) {
 	defer ticker.Stop()
 	var e exchange
 	for idle := 0; idle < idleSyncs && qs.ctx.Err() == nil; idle++ {
-		if e = qs.sync(sku, q); e.state == nil || e.state.ID == 0 {
+		e = qs.sync(sku, q)
+		if e.state == nil || e.state.ID == 0 {
 			break
 		}
 		// A new leader needs the draws of cohort 0, whose users may not poll before the opening.

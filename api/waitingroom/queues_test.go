@@ -68,7 +68,8 @@ func TestExchangesRunOnlyWhileAQueueIsUsed(t *testing.T) {
 				t.Fatalf("%d exchanges in 20 s, or no state", n)
 			}
 		}
-		if l.during(31 * time.Second); qs.Len() != 0 || len(l.during(time.Minute)) != 0 {
+		l.during(31 * time.Second)
+		if qs.Len() != 0 || len(l.during(time.Minute)) != 0 {
 			t.Error("an idle queue is still followed")
 		}
 	})
@@ -101,7 +102,8 @@ func TestAgeCountsFromTheRequest(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *leader, qs *Queues) {
 		l.delay = 600 * time.Millisecond
 		qs.Await(t.Context(), "shoe", time.Now())
-		if l.during(500 * time.Millisecond); qs.Cached("shoe", time.Now().Add(-MaxJoinAge)) != nil {
+		l.during(500 * time.Millisecond)
+		if qs.Cached("shoe", time.Now().Add(-MaxJoinAge)) != nil {
 			t.Error("a state from 1.1 s ago is fresh")
 		}
 	})
@@ -140,7 +142,8 @@ func TestWindowAdmitsEachUserOnce(t *testing.T) {
 			}
 		})
 	}
-	if wg.Wait(); admitted.Load() != 1 || !w.Allow(Joining, "cup", "ann", now) {
+	wg.Wait()
+	if admitted.Load() != 1 || !w.Allow(Joining, "cup", "ann", now) {
 		t.Errorf("%d concurrent joins were admitted, or another SKU was not", admitted.Load())
 	}
 }

@@ -51,7 +51,8 @@ func OpenHTTP(ctx context.Context, addrs []string, opts Options) (*HTTP, error) 
 		if err != nil {
 			return nil, err
 		}
-		if t.about, err = describeCluster(ctx, c); err == nil {
+		t.about, err = describeCluster(ctx, c)
+		if err == nil {
 			t.client, t.retrying = c, c.Retrying(client.RetryPolicy{})
 			return t, nil
 		}

@@ -191,7 +191,8 @@ func parseHead(head []byte) (status, length int, leader []byte) {
 		value = bytes.TrimSpace(value)
 		switch {
 		case equalFold(name, "Content-Length"):
-			if length, err = strconv.Atoi(string(value)); err != nil {
+			length, err = strconv.Atoi(string(value))
+			if err != nil {
 				return 0, -1, nil
 			}
 		case equalFold(name, "Holdfast-Leader"):

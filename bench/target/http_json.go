@@ -145,7 +145,8 @@ func scanObject(b []byte, do func(name, at []byte) (rest []byte, err error)) (re
 		if err != nil || len(name) < 2 || name[0] != '"' {
 			return nil, errMalformed
 		}
-		if rest = skipSpace(rest); len(rest) == 0 || rest[0] != ':' {
+		rest = skipSpace(rest)
+		if len(rest) == 0 || rest[0] != ':' {
 			return nil, errMalformed
 		}
 		return do(name[1:len(name)-1], skipSpace(rest[1:]))
@@ -167,14 +168,17 @@ func scanList(b []byte, open, end byte, do func(item []byte) (rest []byte, err e
 	if len(b) == 0 || b[0] != open {
 		return nil, errMalformed
 	}
-	if b = skipSpace(b[1:]); len(b) > 0 && b[0] == end {
+	b = skipSpace(b[1:])
+	if len(b) > 0 && b[0] == end {
 		return b[1:], nil
 	}
 	for {
-		if b, err = do(b); err != nil {
+		b, err = do(b)
+		if err != nil {
 			return nil, err
 		}
-		if b = skipSpace(b); len(b) == 0 {
+		b = skipSpace(b)
+		if len(b) == 0 {
 			return nil, errMalformed
 		}
 		switch b[0] {
@@ -212,7 +216,8 @@ func scanValue(b []byte) (v, rest []byte, err error) {
 			if depth == 0 {
 				return endLiteral(b, i)
 			}
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return b[:i+1], b[i+1:], nil
 			}
 		case ',', ' ', '\t', '\r', '\n':

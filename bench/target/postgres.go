@@ -86,7 +86,8 @@ func (t *Postgres) open(ctx context.Context, url string, opts Options) (err erro
 		return errReplicasNeedOwnServer
 	}
 	if url == "" {
-		if url, err = t.startServers(ctx, opts); err != nil {
+		url, err = t.startServers(ctx, opts)
+		if err != nil {
 			return err
 		}
 	}
@@ -98,7 +99,8 @@ func (t *Postgres) open(ctx context.Context, url string, opts Options) (err erro
 	cfg.MaxConns = int32(min(opts.Connections, maxPostgresConnections))
 	cfg.MinConns = cfg.MaxConns
 	cfg.ConnConfig.RuntimeParams["search_path"] = schema
-	if t.pool, err = pgxpool.NewWithConfig(ctx, cfg); err != nil {
+	t.pool, err = pgxpool.NewWithConfig(ctx, cfg)
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout) // a commit may wait for a standby
@@ -240,7 +242,8 @@ func placeInTransaction(ctx context.Context, c *pgxpool.Conn, o *sale.Order) sal
 	if err == nil && tag.RowsAffected() == 1 {
 		return commitReply(o, tx.Commit(ctx))
 	}
-	if err = errors.Join(err, tx.Rollback(ctx)); err != nil {
+	err = errors.Join(err, tx.Rollback(ctx))
+	if err != nil {
 		return postgresFailure(err)
 	}
 	return explainRefusal(ctx, c, o)

@@ -92,7 +92,8 @@ func (t *Redis) open(ctx context.Context, url string, opts Options) (err error) 
 			return fmt.Errorf("start replicas: %w", err)
 		}
 	}
-	if t.placeSHA, err = t.client.ScriptLoad(ctx, placeScript).Result(); err != nil {
+	t.placeSHA, err = t.client.ScriptLoad(ctx, placeScript).Result()
+	if err != nil {
 		return fmt.Errorf("load script: %w", err)
 	}
 	if err := t.fillPool(ctx, opts.Connections); err != nil {
@@ -363,7 +364,8 @@ func (p *pipeliner) place(ctx context.Context, o sale.Order) sale.Reply {
 		p.next = &pipeline{done: make(chan struct{})}
 	}
 	own, i := p.next, len(p.next.orders)
-	if own.orders = append(own.orders, o); p.senders == 0 || len(own.orders) == maxPipeline {
+	own.orders = append(own.orders, o)
+	if p.senders == 0 || len(own.orders) == maxPipeline {
 		p.next = nil
 		p.senders++
 		go p.drain(ctx, own)
@@ -381,7 +383,8 @@ func (p *pipeliner) drain(ctx context.Context, next *pipeline) {
 		close(next.done)
 		runtime.Gosched() // lets the woken callers order again
 		p.mu.Lock()
-		if next = nil; p.senders == 1 {
+		next = nil
+		if p.senders == 1 {
 			next, p.next = p.next, nil
 		}
 		if next == nil {

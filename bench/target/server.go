@@ -53,10 +53,12 @@ type server struct {
 // makeDir creates the server's directory. If this process is root and owner is not empty, the
 // server runs as that user.
 func (s *server) makeDir(parent, owner string) (err error) {
-	if parent, err = filepath.Abs(cmp.Or(parent, os.TempDir())); err != nil {
+	parent, err = filepath.Abs(cmp.Or(parent, os.TempDir()))
+	if err != nil {
 		return err
 	}
-	if s.dir, err = os.MkdirTemp(parent, "holdfast-server-"); err != nil || owner == "" || os.Geteuid() != 0 {
+	s.dir, err = os.MkdirTemp(parent, "holdfast-server-")
+	if err != nil || owner == "" || os.Geteuid() != 0 {
 		return err
 	}
 	u, err := user.Lookup(owner)

@@ -114,7 +114,8 @@ func Audit(ctx context.Context, t Target, log *sale.Log, skus []string) (sale.Ve
 		return sale.Verdict{}, fmt.Errorf("resolve unknown outcomes: %w", err)
 	}
 	sources := t.Sources(ctx, skus)
-	if sources[0].Counters, err = readEach(ctx, skus, t.Counters); err != nil {
+	sources[0].Counters, err = readEach(ctx, skus, t.Counters)
+	if err != nil {
 		return sale.Verdict{}, fmt.Errorf("read counters: %w", err)
 	}
 	return log.Check(sources...)
@@ -231,7 +232,8 @@ func waitForSink(ctx context.Context, sink string, skus map[string]position) err
 					return err
 				}
 				now, err := db.Indexes(ctx)
-				if err = errors.Join(err, db.Close()); err != nil {
+				err = errors.Join(err, db.Close())
+				if err != nil {
 					return err
 				}
 				if maps.Equal(now, flushed) {

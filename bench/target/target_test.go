@@ -134,7 +134,8 @@ func testAllRequests(t *testing.T, target Target, update func(context.Context, s
 			r = update(ctx, u)
 			return !undecided(r)
 		})
-		if s.log.Updated(u, r.Status); r.Status != c.want {
+		s.log.Updated(u, r.Status)
+		if r.Status != c.want {
 			t.Fatalf("%+v: %+v", u, r)
 		}
 	}
@@ -144,7 +145,8 @@ func testAllRequests(t *testing.T, target Target, update func(context.Context, s
 	target.Place(ctx, lost[:1], replies[:1])
 	s.log.PlacedBatch(lost, make([]sale.Reply, 2))
 	s.audit(13)
-	if target.Place(ctx, lost[1:], replies[:1]); replies[0] != refused("fenced") {
+	target.Place(ctx, lost[1:], replies[:1])
+	if replies[0] != refused("fenced") {
 		t.Errorf("fenced order: %+v", replies[0])
 	}
 }
@@ -157,7 +159,8 @@ func TestInProcessSalePassesAudit(t *testing.T) {
 	}
 	testAllRequests(t, target, target.Update)
 	s, start := newSale(t, target, sale.SKU{Name: "slow", Stock: 1}), time.Now()
-	if s.sell(1); time.Since(start) < delay {
+	s.sell(1)
+	if time.Since(start) < delay {
 		t.Error("an order was faster than the fsync delay")
 	}
 	if err := target.KillLeader(t.Context(), "shoe"); !errors.Is(err, errQuorum) {
@@ -246,7 +249,8 @@ func TestUnreachableListenerMeansNotExecuted(t *testing.T) {
 	target, err := newHTTP(addrs, Options{})
 	closeAfterTest(t, target, err)
 	replies := make([]sale.Reply, 3)
-	if target.Place(t.Context(), make([]sale.Order, 3), replies); replies[2] != failed("not_sent") {
+	target.Place(t.Context(), make([]sale.Order, 3), replies)
+	if replies[2] != failed("not_sent") {
 		t.Errorf("%+v", replies)
 	}
 	if _, err := OpenHTTP(t.Context(), addrs, Options{AdminAddr: addrs[0]}); err == nil {

@@ -279,7 +279,8 @@ func (r *reader) close() ([]File, error) {
 		return nil, damaged("%d files but %d checksums", len(files), len(c.Files))
 	}
 	for i, f := range c.Files {
-		if f.Index, f.Term = 0, 0; f != files[i] {
+		f.Index, f.Term = 0, 0
+		if f != files[i] {
 			return nil, damaged("wrong checksum of %s", files[i].Name)
 		}
 	}

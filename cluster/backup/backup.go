@@ -220,7 +220,8 @@ func (b *Backups) writeArchive(ctx context.Context, to io.Writer, m *Manifest, f
 		if f.group == uint32(m.Shards) {
 			return w.close()
 		}
-		if f, err = b.fetch(ctx, f.group+1); err != nil {
+		f, err = b.fetch(ctx, f.group+1)
+		if err != nil {
 			return err
 		}
 	}

@@ -57,7 +57,8 @@ func TestLostChunkIsRetriedAndLostNodeFailsBackup(t *testing.T) {
 			if q.Op != opNext {
 				return answer, err
 			}
-			if calls++; calls%3 == 2 || dead && calls > 4 {
+			calls++
+			if calls%3 == 2 || dead && calls > 4 {
 				return nil, fmt.Errorf("%w: lost", stock.ErrUnknown)
 			}
 			if calls%3 == 0 {

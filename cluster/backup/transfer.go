@@ -94,17 +94,20 @@ func (b *Backups) fetch(ctx context.Context, group uint32) (*fetcher, error) {
 }
 
 func (f *fetcher) open() error {
-	if f.node, f.address, _ = f.backups.cfg.Leader(f.group); f.node == "" {
+	f.node, f.address, _ = f.backups.cfg.Leader(f.group)
+	if f.node == "" {
 		return errors.New("the leader is unknown")
 	}
 	response, err := f.call(request{Op: opOpen}, snapshotTimeout)
 	if err != nil {
 		return err
 	}
-	if f.snapshotInfo, err = decodeMessage[snapshotInfo](response); err != nil || f.Bytes <= 0 || f.Term == 0 {
+	f.snapshotInfo, err = decodeMessage[snapshotInfo](response)
+	if err != nil || f.Bytes <= 0 || f.Term == 0 {
 		return errMessage
 	}
-	if err = f.next(); err != nil {
+	err = f.next()
+	if err != nil {
 		f.close()
 	}
 	return err
@@ -126,7 +129,8 @@ func (f *fetcher) next() error {
 	if err != nil {
 		return err
 	}
-	if f.chunk, err = decodeChunk(response); err != nil || int64(len(f.chunk)) > f.Bytes-f.offset {
+	f.chunk, err = decodeChunk(response)
+	if err != nil || int64(len(f.chunk)) > f.Bytes-f.offset {
 		return errMessage
 	}
 	f.offset += int64(len(f.chunk))
@@ -184,7 +188,8 @@ func (b *Backups) ServePeer(ctx context.Context, r peer.Request) (response []byt
 		response, err = b.openRead(ctx, q.Group)
 	case q.Op == opNext:
 		// A delayed duplicate must not close the read, but an unreadable snapshot does.
-		if response, err = b.readChunk(q); err != nil && !errors.Is(err, ErrInterrupted) {
+		response, err = b.readChunk(q)
+		if err != nil && !errors.Is(err, ErrInterrupted) {
 			b.closeRead(q.ReadID)
 		}
 	case q.Op == opDone:

@@ -207,7 +207,8 @@ func undecided(c stock.Code) bool {
 
 // forward runs one shardCall for each shard, in parallel.
 func (f *Forwarder) forward(ctx context.Context, began stock.Time, open []request) {
-	if open = f.refuseBelowLevel(open); len(open) == 0 {
+	open = f.refuseBelowLevel(open)
+	if len(open) == 0 {
 		return
 	}
 	first := f.cfg.Gateway.ShardOf(open[0].req.Partition())
@@ -244,7 +245,8 @@ func (f *Forwarder) refuseBelowLevel(open []request) []request {
 		if level == 0 {
 			out = stock.Outcome{Code: stock.NoLeader}
 		}
-		if refused = refused && r.unresolved == 0; refused {
+		refused = refused && r.unresolved == 0
+		if refused {
 			*r.out = out
 		}
 		return refused

@@ -23,7 +23,8 @@ func (q *requests) encoded(t testing.TB) []byte {
 	b := appendRequestsHead(nil, q.shard, len(q.list))
 	for _, r := range q.list {
 		var err error
-		if b, err = stock.AppendRequest(b, r); err != nil {
+		b, err = stock.AppendRequest(b, r)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

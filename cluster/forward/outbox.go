@@ -149,7 +149,8 @@ func (o *outbox) abandon(b *batch) {
 	case b.frame == nil:
 		o.finishLocked(b, delivery{status: notSent})
 	default:
-		if b.frame.waiting--; b.frame.waiting == 0 {
+		b.frame.waiting--
+		if b.frame.waiting == 0 {
 			b.frame.cancel()
 		}
 		o.finishLocked(b, delivery{status: noResponse})
@@ -199,7 +200,8 @@ func (o *outbox) gather(q *peerQueue) (ctx context.Context, fr *frame, body []by
 		bytes, attempt = bytes+len(b.body), max(attempt, b.attempt)
 	}
 	if fr == nil {
-		if q.senders--; q.senders == 0 {
+		q.senders--
+		if q.senders == 0 {
 			delete(o.queues, q.queueKey)
 		}
 		return nil, nil, nil, 0

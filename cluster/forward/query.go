@@ -19,7 +19,8 @@ import (
 func (f *Forwarder) Locate(sku string) (shard uint32, leader string) {
 	p := stock.PartitionOf(sku)
 	shard = f.cfg.Gateway.ShardOf(p)
-	if leader = f.route(shard).node; leader == f.cfg.NodeID && !f.cfg.Gateway.Leads(p) {
+	leader = f.route(shard).node
+	if leader == f.cfg.NodeID && !f.cfg.Gateway.Leads(p) {
 		leader = ""
 	}
 	return shard, leader
@@ -41,7 +42,8 @@ func (f *Forwarder) SKUs(ctx context.Context, after string, limit int) (skus []s
 		changed := f.cfg.Routes.Changed()
 		var part []stock.SKU
 		part, missing, err = f.listShards(ctx, listRequest{missing, after, limit + 1})
-		if skus = append(skus, part...); len(missing) == 0 {
+		skus = append(skus, part...)
+		if len(missing) == 0 {
 			slices.SortFunc(skus, func(a, b stock.SKU) int { return strings.Compare(a.SKU, b.SKU) })
 			return skus[:min(limit, len(skus))], len(skus) > limit, nil
 		}

@@ -102,7 +102,8 @@ func (c *shardCall) run() {
 		if leader.node != "" && (leader != c.tried || !now.Before(c.retryAt)) {
 			c.sendReady(leader)
 		}
-		if c.countWaiting(); c.open == 0 {
+		c.countWaiting()
+		if c.open == 0 {
 			return
 		}
 		var backoff <-chan time.Time
@@ -203,7 +204,8 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 	for i, req := range copies {
 		var err error
 		// A bug: the API validates input.
-		if b.body, err = stock.AppendRequest(b.body, req); err != nil {
+		b.body, err = stock.AppendRequest(b.body, req)
+		if err != nil {
 			c.f.cfg.Logger.Error("cannot encode a request", "shard", c.shard, "error", err)
 			c.remove(a)
 			for _, r := range a.requests {
@@ -216,7 +218,8 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 	if bound := c.f.outbox.post(queueKey{to.node, to.address, c.shard, callerOf(copies[0])}, b); bound != "" {
 		c.remove(a)
 		for _, r := range a.requests {
-			if c.notExecuted(r, a, stock.DeadlineExceeded); r.unresolved == 0 {
+			c.notExecuted(r, a, stock.DeadlineExceeded)
+			if r.unresolved == 0 {
 				c.finish(r, c.f.metrics.overload(bound))
 			}
 		}

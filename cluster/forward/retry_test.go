@@ -30,7 +30,8 @@ func TestRandomWorldsDetectInjectedBugs(t *testing.T) {
 		"a key for each copy": {func(_ *world, n *int) func(stock.Request) stock.Request {
 			return func(r stock.Request) stock.Request {
 				return altered(r, func(m *stock.Meta) {
-					if *n++; m.Retry {
+					*n++
+					if m.Retry {
 						m.Key += fmt.Sprintf("+%d", *n)
 					}
 				})

@@ -70,7 +70,8 @@ func (m *Manager) serveAdmin(ctx context.Context, _ string, r adminRequest) (res
 	case opTransfer:
 		err = g.Transfer(ctx, r.Node)
 	case opSnapshot:
-		if result.Index, result.Bytes, err = g.Snapshot(ctx); err != nil {
+		result.Index, result.Bytes, err = g.Snapshot(ctx)
+		if err != nil {
 			err = notExecuted(err)
 		}
 	default:
@@ -108,7 +109,8 @@ func (m *Manager) atLeader(ctx context.Context, shard uint32, try func(context.C
 	defer cancel()
 	_ = m.await(ctx, func() bool {
 		leader, _, term := m.Leader(shard)
-		if err = errNoLeader; leader != "" {
+		err = errNoLeader
+		if leader != "" {
 			err = try(ctx, leaderTerm{leader, term})
 		}
 		if !rejectedWith(err, wrongLeader...) {
@@ -149,7 +151,8 @@ func (m *Manager) Transfer(ctx context.Context, shard uint32, to string) (meta.L
 func (m *Manager) transfer(ctx context.Context, shard uint32, to string) (leader string, err error) {
 	var undecided error // of an attempt that may have taken effect
 	err = m.atLeader(ctx, shard, func(ctx context.Context, old leaderTerm) (err error) {
-		if leader = old.node; leader == to {
+		leader = old.node
+		if leader == to {
 			return m.confirmLeader(ctx, shard, leader)
 		}
 		if err := m.checkSuccessor(shard, to); err != nil {
@@ -164,7 +167,8 @@ func (m *Manager) transfer(ctx context.Context, shard uint32, to string) (leader
 		}
 		m.spawn(func() { m.pullStatus(m.ctx, old.node) })
 		m.spawn(func() { m.pullStatus(m.ctx, to) })
-		switch leader, err = m.nextLeader(ctx, shard, old); {
+		leader, err = m.nextLeader(ctx, shard, old)
+		switch {
 		case err != nil:
 			return unknownOutcome(err)
 		case leader == old.node && failed != nil:

@@ -80,7 +80,8 @@ func (w *world) crashNodes(deaths int) {
 	for i := range deaths {
 		var id string
 		w.set(func() {
-			if id = w.groups[0].leader; id == "" || i%2 == 1 {
+			id = w.groups[0].leader
+			if id == "" || i%2 == 1 {
 				id = fmt.Sprintf("n%d", 1+w.rng.IntN(len(w.nodes)))
 			}
 		})

@@ -80,7 +80,8 @@ func (m *Manager) change(ctx context.Context, goal meta.Goal, dryRun bool) (meta
 			return planResult(begin, out)
 		}
 		if begin != nil {
-			if out, err = m.Do(ctx, begin); err != nil {
+			out, err = m.Do(ctx, begin)
+			if err != nil {
 				return meta.PlanResult{}, err
 			}
 		}
@@ -153,7 +154,8 @@ func (m *Manager) Abort(ctx context.Context, caller, id string) (meta.ChangeStat
 		if abort != nil {
 			out, err = m.Do(ctx, abort)
 		}
-		if err = cmp.Or(err, out.Err()); err != nil {
+		err = cmp.Or(err, out.Err())
+		if err != nil {
 			return meta.ChangeStatus{}, err
 		}
 		_ = m.await(ctx, func() bool {
@@ -176,7 +178,8 @@ func (m *Manager) ChangeSettings(ctx context.Context, patch meta.SettingsPatch) 
 		return meta.Settings{}, err
 	}
 	out, err := m.Do(ctx, &meta.SetSettings{Patch: patch})
-	if err = cmp.Or(err, out.Err()); err != nil {
+	err = cmp.Or(err, out.Err())
+	if err != nil {
 		return meta.Settings{}, err
 	}
 	var settings meta.Settings
@@ -224,7 +227,8 @@ func (m *Manager) ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (met
 		return meta.Limits{}, err
 	}
 	out, err := m.Do(ctx, &meta.SetLimits{Patch: patch})
-	if err = cmp.Or(err, out.Err()); err != nil {
+	err = cmp.Or(err, out.Err())
+	if err != nil {
 		return meta.Limits{}, err
 	}
 	m.fetchLeaderTable(ctx) // The caller's next request to this node should see the change.

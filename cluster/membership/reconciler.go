@@ -236,7 +236,8 @@ func (r *reconciler) propose(cmd meta.Command, level slog.Level, event string, g
 	defer cancel()
 	*cmd.Head() = newHeader(r.clock.now(), commandTimeout)
 	out, err := r.m.propose(ctx, cmd)
-	if err = cmp.Or(err, out.Err()); err != nil {
+	err = cmp.Or(err, out.Err())
+	if err != nil {
 		r.m.log.Debug("reconciler command failed", "command", fmt.Sprintf("%T", cmd), "error", err)
 		return
 	}

@@ -262,7 +262,8 @@ func crashAfterStep(t *testing.T, k int) bool {
 	w.onStep = func(_, _ string) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if count++; count == k {
+		count++
+		if count == k {
 			// revive stops the process.
 			w.nodes[w.groups[0].leader].up = false
 			deaths <- w.groups[0].leader

@@ -155,7 +155,8 @@ func TestATransferOfUnknownOutcome(t *testing.T) {
 					g.term += row.stale
 					g.failing = func() error {
 						asked++
-						if row.then(g, voters[1]); g.leader == "" {
+						row.then(g, voters[1])
+						if g.leader == "" {
 							cancel()
 							return fmt.Errorf("%w: %w", stock.ErrNotExecuted, raftgroup.ErrNotLeader)
 						}
@@ -272,7 +273,8 @@ func TestChangeWaitsForPreviousChange(t *testing.T) {
 		}
 		<-time.After(10 * time.Second)
 		began = time.Now()
-		if _, err = c.Balance(t.Context(), false); codeOf(err) != meta.ChangeInProgress || time.Since(began) > time.Second {
+		_, err = c.Balance(t.Context(), false)
+		if codeOf(err) != meta.ChangeInProgress || time.Since(began) > time.Second {
 			t.Errorf("a while after that: %v after %v", err, time.Since(began))
 		}
 	})

@@ -196,7 +196,8 @@ func (m *Manager) Leader(shard uint32) (node, address string, term uint64) {
 	if g := m.group(shard); g != nil {
 		// The term is read first. Otherwise an old leader could be paired with a new term.
 		current := g.Term()
-		if node = g.Leader(); node != "" {
+		node = g.Leader()
+		if node != "" {
 			term = current
 		}
 	}

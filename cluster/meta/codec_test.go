@@ -490,7 +490,8 @@ func TestSoldRetentionNeedsItsLevel(t *testing.T) {
 	}
 	want, got := message{patch, patch.Apply(DefaultSettings())}, message{}
 	data, err := EncodeMessage(want)
-	if err = errors.Join(err, DecodeMessage(data, &got)); err != nil || !reflect.DeepEqual(got, want) || got.Settings.SoldRetentionMS != 90_000 {
+	err = errors.Join(err, DecodeMessage(data, &got))
+	if err != nil || !reflect.DeepEqual(got, want) || got.Settings.SoldRetentionMS != 90_000 {
 		t.Errorf("%+v, %v", got, err)
 	}
 }

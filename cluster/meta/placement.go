@@ -29,7 +29,8 @@ func Partitions(shards int) []uint32 {
 	owners, load := make([]uint32, stock.Partitions), make(map[string]int)
 	for p := range owners {
 		best := slices.MinFunc(names, byWeight(uint32(p)))
-		if load[best]++; load[best] == partitionLimit(shards) {
+		load[best]++
+		if load[best] == partitionLimit(shards) {
 			names = slices.DeleteFunc(names, func(name string) bool { return name == best })
 		}
 		owners[p] = binary.LittleEndian.Uint32([]byte(best))

@@ -85,7 +85,8 @@ func (w *steadyCluster) change(want Goal) {
 	if out.Code != OK {
 		w.t.Fatalf("%+v: %v", want, out.Err())
 	}
-	if out = w.send(p); out.Code == OK {
+	out = w.send(p)
+	if out.Code == OK {
 		out = w.send(&Finish{Change: out.Change})
 	}
 	if out.Code != OK {

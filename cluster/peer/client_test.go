@@ -178,7 +178,8 @@ func (c *cutConn) Write(b []byte) (int, error) {
 		return c.Conn.Write(b)
 	}
 	n, err := c.Conn.Write(b[:min(len(b), c.left)])
-	if c.left -= n; n < len(b) && err == nil {
+	c.left -= n
+	if n < len(b) && err == nil {
 		err = errBroken
 	}
 	return n, err

@@ -178,7 +178,8 @@ func (c *clientConn) writeLoop() {
 			return
 		}
 		var batch []*rpcCall
-		if buf, batch = c.appendBatch(buf); len(buf) == 0 {
+		buf, batch = c.appendBatch(buf)
+		if len(buf) == 0 {
 			continue
 		}
 		_ = c.SetWriteDeadline(time.Now().Add(ioTimeout))

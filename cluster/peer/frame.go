@@ -124,7 +124,8 @@ func (r *frameReader) readBody(f *frame, size int) error {
 		if err != nil {
 			return noEOF(err)
 		}
-		if at += n; at < size {
+		at += n
+		if at < size {
 			b = append(b, make([]byte, min(size-at, at))...)
 		}
 	}

@@ -216,7 +216,8 @@ func (p *Port) handshake(raw net.Conn) {
 	}
 	if v == verdictAccepted {
 		var evicted *peerConn
-		if v, evicted = p.attach(c, h.key); evicted != nil {
+		v, evicted = p.attach(c, h.key)
+		if evicted != nil {
 			evicted.drop(verdictSilent, nil)
 		}
 	}
@@ -309,10 +310,12 @@ func (c *Config) sendHello(raw net.Conn, want string, key streamKey) (conn net.C
 		_, err := conn.Write((&hello{key: key, cluster: c.ClusterID, node: c.NodeID}).append(nil))
 		written <- err
 	}()
-	if node, err = readReply(conn); err != nil {
+	node, err = readReply(conn)
+	if err != nil {
 		_ = raw.Close()
 	}
-	switch err = cmp.Or(err, <-written); {
+	err = cmp.Or(err, <-written)
+	switch {
 	case err != nil:
 		return nil, "", err
 	case want != "" && node != want:

@@ -165,7 +165,8 @@ func (w *certWriter) undo() {
 // issue creates a certificate. If key is nil it generates a key. If ca is nil it self-signs.
 func issue(template *x509.Certificate, key crypto.Signer, ca *tls.Certificate) (pair tls.Certificate, err error) {
 	if key == nil {
-		if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
+		key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+		if err != nil {
 			return pair, err
 		}
 	}

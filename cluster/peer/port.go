@@ -192,7 +192,8 @@ func (p *Port) addInboundLocked(delta int) {
 func (p *Port) attach(c *peerConn, key streamKey) (v verdict, evicted *peerConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c.stream = p.streams[key]; c.stream == nil || p.ctx.Err() != nil {
+	c.stream = p.streams[key]
+	if c.stream == nil || p.ctx.Err() != nil {
 		return verdictStream, nil
 	}
 	var others []*peerConn

@@ -84,7 +84,8 @@ func (c *heldConn) Read(b []byte) (int, error) {
 		c.cond.Wait()
 	}
 	n := copy(b, c.buf)
-	if c.buf = c.buf[n:]; n == 0 {
+	c.buf = c.buf[n:]
+	if n == 0 {
 		return 0, c.err
 	}
 	return n, nil

@@ -88,7 +88,8 @@ func (d shardDir) commit(f wal.File, name string, err error) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if err = cmp.Or(err, f.Close()); err == nil {
+	err = cmp.Or(err, f.Close())
+	if err == nil {
 		err = d.fs.Rename(d.path(name+tempSuffix), d.path(name))
 	}
 	if err != nil {
@@ -155,7 +156,8 @@ func (d shardDir) claim(log Log, number uint64) (m marker, err error) {
 	if err := d.fs.MkdirAll(d.dir); err != nil {
 		return m, err
 	}
-	switch m, err = d.readMarker(); {
+	m, err = d.readMarker()
+	switch {
 	case err != nil:
 		return m, err
 	case m.state == markerMissing:

@@ -152,7 +152,8 @@ type activity struct {
 func (a *activity) add(delta int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.count += delta; a.count == 0 {
+	a.count += delta
+	if a.count == 0 {
 		for _, ch := range a.waiters {
 			close(ch)
 		}

@@ -117,7 +117,8 @@ func (r *replica) countInstall(index uint64) {
 	if index > c.index || delivered != c.delivered {
 		c.index, c.delivered, c.count = max(index, c.index), delivered, 0
 	}
-	if c.count++; c.count == maxInstalls {
+	c.count++
+	if c.count == maxInstalls {
 		r.group.Fail(0, fmt.Errorf("%w: %d times up to index %d", ErrInstalls, c.count, index))
 	}
 }
@@ -150,7 +151,8 @@ func (l *termLimiter) checkRequest(command any) (err error) {
 	if plausible(l.cached, term) {
 		return nil
 	}
-	if l.cached, err = l.stored(); err != nil {
+	l.cached, err = l.stored()
+	if err != nil {
 		return err
 	}
 	if plausible(l.cached, term) || l.cached == 0 && term <= maxFirstTerm {

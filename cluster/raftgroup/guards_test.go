@@ -381,7 +381,8 @@ func TestTrimRemovesOnlyCoveredEntries(t *testing.T) {
 	}
 	otherTerm := &prefixTrimmer{snapshot: func() (uint64, uint64) { return 6, 3 }, log: log}
 	req := &raft.AppendEntriesRequest{PrevLogEntry: 6, PrevLogTerm: 1}
-	if otherTerm.trim(req); req.PrevLogEntry != 6 {
+	otherTerm.trim(req)
+	if req.PrevLogEntry != 6 {
 		t.Error("a leader whose log does not hold the snapshot was believed")
 	}
 }

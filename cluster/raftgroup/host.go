@@ -206,7 +206,8 @@ func (h *Host) RemoveReplica(id uint32) error {
 			err = dir.wipe(h.cfg.Log(id))
 		}
 	}
-	if err = errors.Join(stuck, err); err != nil {
+	err = errors.Join(stuck, err)
+	if err != nil {
 		return fmt.Errorf("cluster: remove the replica of shard %d: %w", id, err)
 	}
 	return nil

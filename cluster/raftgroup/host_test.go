@@ -137,7 +137,8 @@ func TestARemovedReplicaLeavesNothing(t *testing.T) {
 			t.Errorf("it begins with %v in term %d", g.machine(1).applied(), next.Term())
 		}
 		g.close()
-		if c = g.openQuietly(func(c *options) { c.Replicas = map[uint32]uint64{1: 2} }); c.Group(1).Number() != 2 {
+		c = g.openQuietly(func(c *options) { c.Replicas = map[uint32]uint64{1: 2} })
+		if c.Group(1).Number() != 2 {
 			t.Error("it does not open again")
 		}
 		g.close()
@@ -501,7 +502,8 @@ func TestGroupMetricsFollowItsLifetime(t *testing.T) {
 		}
 		// reuses the registry
 		c = g.open(func(c *options) { c.Registerer = registry })
-		if m = c.Group(1).metrics; value(m.snapshotIndex) == 0 || value(m.snapBytes) == 0 {
+		m = c.Group(1).metrics
+		if value(m.snapshotIndex) == 0 || value(m.snapBytes) == 0 {
 			t.Error("after the start the newest snapshot is not shown")
 		}
 		g.close()

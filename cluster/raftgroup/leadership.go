@@ -76,7 +76,8 @@ func (w *watcher) poll() {
 			// Pass the old term: this replica may be about to win the current term.
 			w.fsm.machine.Follow(w.leading)
 		}
-		if w.leading = leading; leading != 0 {
+		w.leading = leading
+		if leading != 0 {
 			w.fsm.machine.Lead(leading)
 		}
 	}
@@ -129,7 +130,8 @@ func (w *watcher) checkStalls() {
 			p = progress{matched: a.matched, since: now}
 		}
 		if now.Sub(p.since) >= stallTimeout {
-			if stalled++; !p.logged {
+			stalled++
+			if !p.logged {
 				p.logged = true
 				w.group.logger.Error("replication to a follower has stalled; restart its node if this persists",
 					"member", string(member.ID), "matched", a.matched, "last", last, "since", p.since)

@@ -232,11 +232,13 @@ func checkTransferred(t *testing.T, f *fleet, outcomes map[string]error) {
 	for data, err := range outcomes {
 		switch {
 		case err == nil:
-			if done++; counts[data] != 3 {
+			done++
+			if counts[data] != 3 {
 				t.Errorf("%s was committed and appears %d times in three logs", data, counts[data])
 			}
 		case isNotExecuted(err):
-			if refused++; counts[data] != 0 {
+			refused++
+			if counts[data] != 0 {
 				t.Errorf("%s was not executed and is there: %v", data, err)
 			}
 		default:

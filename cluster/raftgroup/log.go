@@ -112,7 +112,8 @@ func (l *raftLog) startRaft(cfg *raft.Config, f *fsm, store *snapshotStore, t *t
 		defer close(done)
 		r, err = raft.NewRaft(cfg, f, cache, l, store, t)
 	}()
-	if <-done; r == nil && err == nil {
+	<-done
+	if r == nil && err == nil {
 		err = *l.exitErr.Load()
 	}
 	return r, err
@@ -131,7 +132,8 @@ func termOf(log Log) (uint64, error) {
 type logState struct{ first, last, term uint64 }
 
 func readLogState(log Log) (s logState, err error) {
-	if s.first, err = log.FirstIndex(); err == nil {
+	s.first, err = log.FirstIndex()
+	if err == nil {
 		s.last, err = log.LastIndex()
 	}
 	if err != nil {

@@ -267,7 +267,8 @@ func (g *walRig) logConfig() wal.Config {
 func (g *walRig) start(tb testing.TB, change ...func(*options)) *Host {
 	tb.Helper()
 	var err error
-	if g.log, err = wal.Open(g.logConfig()); err != nil {
+	g.log, err = wal.Open(g.logConfig())
+	if err != nil {
 		tb.Fatal(err)
 	}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

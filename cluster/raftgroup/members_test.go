@@ -176,7 +176,8 @@ func TestChangeOutcomeClassifiesRaftErrors(t *testing.T) {
 		defer g.close()
 		r := c.Group(1).replica.Load()
 		err := r.raft.AddNonvoter("b#2", "at-b", 999, time.Second).Error()
-		if err = changeOutcome(err); !errors.Is(err, ErrStaleConfiguration) || !isNotExecuted(err) {
+		err = changeOutcome(err)
+		if !errors.Is(err, ErrStaleConfiguration) || !isNotExecuted(err) {
 			t.Errorf("a stale configuration: %v", err)
 		}
 	})

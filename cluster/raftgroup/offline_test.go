@@ -177,7 +177,8 @@ func TestSeedRejectsBadInputAndExistingState(t *testing.T) {
 		"no cluster": func(f *SeedConfig) { f.ClusterID = [16]byte{} }, "no first entry": func(f *SeedConfig) { f.First = nil },
 	} {
 		f := seedConfig(g)
-		if spoil(f); !errors.Is(Seed(f, stateOf(70)), ErrConfig) {
+		spoil(f)
+		if !errors.Is(Seed(f, stateOf(70)), ErrConfig) {
 			t.Error(name)
 		}
 	}

@@ -89,7 +89,8 @@ func (g *Group) openReplica() (*replica, error) {
 // openState opens the snapshots, reconciles the log with them, and bootstraps a new group.
 func (r *replica) openState() (err error) {
 	g := r.group
-	if r.store, err = openSnapshotStore(g.dir, r.cfg.Port.ClusterID(), g.logger); err != nil {
+	r.store, err = openSnapshotStore(g.dir, r.cfg.Port.ClusterID(), g.logger)
+	if err != nil {
 		return err
 	}
 	r.store.markNonEmpty = g.markNonEmpty

@@ -190,7 +190,8 @@ type blockReader struct {
 // Read returns only verified bytes, and io.EOF only after it has verified the trailer.
 func (r *blockReader) Read(p []byte) (int, error) {
 	if len(r.unread) == 0 && r.err == nil {
-		if r.err = r.nextBlock(); r.err != nil && r.err != io.EOF {
+		r.err = r.nextBlock()
+		if r.err != nil && r.err != io.EOF {
 			r.err = r.explain(r.err)
 		}
 	}
@@ -219,7 +220,8 @@ func (r *blockReader) nextBlock() error {
 	if _, err := io.ReadFull(r.from, r.block); err != nil {
 		return truncated(err)
 	}
-	if r.sum = crc32.Update(r.sum, castagnoli, r.block); r.sum != binary.LittleEndian.Uint32(header[4:]) {
+	r.sum = crc32.Update(r.sum, castagnoli, r.block)
+	if r.sum != binary.LittleEndian.Uint32(header[4:]) {
 		return fmt.Errorf("%w: wrong block checksum at byte %d of the state", ErrSnapshotCorrupt, r.total)
 	}
 	r.total += int64(length)

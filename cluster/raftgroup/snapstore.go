@@ -215,13 +215,16 @@ func (k *snapshotSink) Close() error {
 		s := k.store
 		s.committing.lock()
 		defer s.committing.unlock()
-		if k.err = k.finish(); k.snap.Index < s.index() {
+		k.err = k.finish()
+		if k.snap.Index < s.index() {
 			k.err = errLate // The leader's snapshot was installed while this one was written.
 		}
-		if k.err = s.commit(k.file, k.ID(), k.err); k.err != nil {
+		k.err = s.commit(k.file, k.ID(), k.err)
+		if k.err != nil {
 			return
 		}
-		if k.err = s.markNonEmpty(); k.err != nil {
+		k.err = s.markNonEmpty()
+		if k.err != nil {
 			return
 		}
 		k.snap.stateBytes = k.total

@@ -309,7 +309,8 @@ func TestOSFileSystemKeepsSnapshots(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if s, err = openSnapshotStore(newShardDir(wal.OS{}, dir, 1), testCluster, discard); err != nil {
+	s, err = openSnapshotStore(newShardDir(wal.OS{}, dir, 1), testCluster, discard)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if index, content, err := state(s); index != 9 || content != "state at 9" || err != nil {

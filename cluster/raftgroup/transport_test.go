@@ -317,7 +317,8 @@ func startMember(t *testing.T, n *peertest.Network, name string, log *memLog, fs
 	}
 	var err error
 	conf := raftConfig(m.port.cfg, raftID(name, firstReplica), newRaftLogger(discard), nil)
-	if m.raft, err = raft.NewRaft(conf, f, m.log, m.log, m.store, m.trans); err != nil {
+	m.raft, err = raft.NewRaft(conf, f, m.log, m.log, m.store, m.trans)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return m

@@ -146,7 +146,8 @@ func TestConsole(t *testing.T) {
 	b.typeInto("[name=delta]", "50")
 	b.typeInto("[name=reason]", "second pallet"+kb.Enter)
 	b.awaitNotice("The stock of sneaker is now")
-	if sku, err = node.client.SKU(waittest.Context(t), "sneaker"); err != nil || sku.Stock != 1050 || !sku.Frozen {
+	sku, err = node.client.SKU(waittest.Context(t), "sneaker")
+	if err != nil || sku.Stock != 1050 || !sku.Frozen {
 		t.Errorf("after a freeze and a retried adjustment by 50: %+v, %v", sku, err)
 	}
 

@@ -93,7 +93,8 @@ func TestQueueDemo(t *testing.T) {
 	cmd.Stderr = &log
 	out, err := cmd.Output()
 	var r demo.Result
-	if err = errors.Join(err, json.Unmarshal(out, &r)); err != nil {
+	err = errors.Join(err, json.Unmarshal(out, &r))
+	if err != nil {
 		t.Fatalf("%v\n%s\n%s", err, &log, out)
 	}
 	if !r.Pass || len(r.Rows) != 16 || r.Queue.Joined != 600 || r.Counts.Paid != 30 {

@@ -32,13 +32,15 @@ type witness struct {
 // order sends one request, and resolves an unknown outcome. The ID is empty without an order.
 func (w *witness) order(ctx context.Context, n *fleettest.Node, key string) (id string, err error) {
 	placed, err := n.Client.PlaceOrder(ctx, key, client.NewOrder{SKU: "sneaker", User: w.name})
-	if id = placed.ID; client.CodeOf(err) != "" {
+	id = placed.ID
+	if client.CodeOf(err) != "" {
 		w.refusals[n.ID+" "+client.CodeOf(err)]++
 		if !client.IsUnknown(err) {
 			return "", nil
 		}
 		var outcome client.Outcome
-		if outcome, err = n.Retrying.Fence(ctx, "sneaker", key); outcome.Order != nil {
+		outcome, err = n.Retrying.Fence(ctx, "sneaker", key)
+		if outcome.Order != nil {
 			id = outcome.Order.ID
 		}
 	}
@@ -102,7 +104,8 @@ func (w *witness) check(ctx context.Context, n *fleettest.Node) error {
 		if err != nil {
 			return err
 		}
-		if verdicts[o.State] = true; o.State == "confirmed" && x.Verdict != o.State {
+		verdicts[o.State] = true
+		if o.State == "confirmed" && x.Verdict != o.State {
 			return fmt.Errorf("%s bought a unit: %+v", w.name, x)
 		}
 		for _, q := range []explain.Query{{Order: id}, {SKU: "sneaker", Key: key}} {

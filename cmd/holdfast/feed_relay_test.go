@@ -139,10 +139,12 @@ func TestFeedRelay(t *testing.T) {
 			got = append(got, o.Order)
 		}
 		faults[page%len(faults)](c)
-		if last = next(); last.id != c.id || last.body != c.body {
+		last = next()
+		if last.id != c.id || last.body != c.body {
 			t.Fatalf("after fault %d, the relay sent %s instead of %s", page, last.id, c.id)
 		}
-		if page++; len(got) < len(want) {
+		page++
+		if len(got) < len(want) {
 			last.respond <- 204
 		}
 	}

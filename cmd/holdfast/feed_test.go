@@ -209,14 +209,16 @@ func awaitOrders(f *fleettest.Fleet, who string, want map[string]storedOrder, re
 		events, err := read()
 		feed, seen := demo.NewFeed(), make(map[string]bool)
 		for _, e := range events {
-			if err = errors.Join(err, feed.Apply(e)); seen[e.ID] {
+			err = errors.Join(err, feed.Apply(e))
+			if seen[e.ID] {
 				return fmt.Errorf("event %s occurs twice", e.ID)
 			}
 			seen[e.ID] = true
 		}
 		orders, equal := 0, 0
 		err = errors.Join(err, feed.Source(who).Orders(func(r sale.Record) {
-			if orders++; want[r.ID].state == r.State {
+			orders++
+			if want[r.ID].state == r.State {
 				equal++
 			}
 		}))
@@ -275,7 +277,8 @@ func TestFeedResync(t *testing.T) {
 	load.Stop()
 	applied := 0
 	f.Await("the consumer's copy equals the database", func() error {
-		if page, err = c.Feed(ctx, client.FeedQuery{Cursor: cursor, Types: []string{"order"}}); err != nil {
+		page, err = c.Feed(ctx, client.FeedQuery{Cursor: cursor, Types: []string{"order"}})
+		if err != nil {
 			t.Fatal(err)
 		}
 		for _, e := range page.Events {
@@ -285,7 +288,8 @@ func TestFeedResync(t *testing.T) {
 				applied++
 			}
 		}
-		if cursor = page.NextCursor; applied < 20 || !maps.Equal(mirror, storedOrders(t, n)) {
+		cursor = page.NextCursor
+		if applied < 20 || !maps.Equal(mirror, storedOrders(t, n)) {
 			return fmt.Errorf("%d orders after %d events", len(mirror), applied)
 		}
 		return nil

@@ -95,7 +95,8 @@ func TestMetaLeaderKilledWhileANodeJoins(t *testing.T) {
 		if err := <-joins; err != nil {
 			t.Fatal(err)
 		}
-		if f.AwaitSettled(); killed > 0 {
+		f.AwaitSettled()
+		if killed > 0 {
 			break
 		}
 	}

@@ -119,7 +119,8 @@ func (s *partitionTest) checkMinorityReply(name string, n *fleettest.Node, op fl
 	if op.Err == nil || client.IsRefused(op.Err) {
 		s.t.Errorf("%s: %s decided a call without a majority: %+v", name, n.ID, op)
 	}
-	if code = client.CodeOf(op.Err); code == "" {
+	code = client.CodeOf(op.Err)
+	if code == "" {
 		return "no answer"
 	}
 	return code

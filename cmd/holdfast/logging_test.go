@@ -38,10 +38,12 @@ func startLogged(t *testing.T, dir string, env []string, args ...string) *logged
 	t.Helper()
 	r := &loggedNode{t: t, cmd: exec.Command(program(t), serveArgs(dir, args...)...)}
 	var err error
-	if r.out, err = r.cmd.StdoutPipe(); err != nil {
+	r.out, err = r.cmd.StdoutPipe()
+	if err != nil {
 		t.Fatal(err)
 	}
-	if r.log.File, err = os.Create(filepath.Join(t.TempDir(), "stderr")); err != nil {
+	r.log.File, err = os.Create(filepath.Join(t.TempDir(), "stderr"))
+	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.log.Close()

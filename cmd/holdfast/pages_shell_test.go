@@ -91,7 +91,8 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 		t.Fatal(err)
 	}
 	s.cmd.Stderr = s.cmd.Stdout
-	if s.in, err = s.cmd.StdinPipe(); err != nil {
+	s.in, err = s.cmd.StdinPipe()
+	if err != nil {
 		t.Fatal(err)
 	}
 	if err := s.cmd.Start(); err != nil {

@@ -33,7 +33,8 @@ type queueShop struct {
 func newQueueShop(t *testing.T) *queueShop {
 	s := &queueShop{identityKey: "hf_" + rand.Text() + rand.Text(), tickets: make(chan string, 1)}
 	must := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -82,7 +82,8 @@ func apply(db *sql.DB, page client.FeedPage) error {
 	for _, e := range page.Events {
 		var o client.OrderEventData
 		if err == nil && e.Type == "order.confirmed" {
-			if err = json.Unmarshal(e.Data, &o); err == nil {
+			err = json.Unmarshal(e.Data, &o)
+			if err == nil {
 				_, err = tx.Exec(`insert into tickets values ($1, $2)`, o.Order, o.User)
 			}
 		}

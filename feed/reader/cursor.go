@@ -86,7 +86,8 @@ func (r *Reader) resolve(ctx context.Context, text string) (c cursor, _ string, 
 	case Stored:
 		c.positions, err = r.stored()
 	default:
-		if c, err = parseCursor(text); err == nil && c.cluster != r.cfg.Cluster {
+		c, err = parseCursor(text)
+		if err == nil && c.cluster != r.cfg.Cluster {
 			err = r.checkRestore(ctx, &c)
 		}
 		if err == nil && len(c.positions) != r.cfg.Shards {

@@ -86,7 +86,8 @@ func (r *Reader) describe() response {
 	resp := response{Bounds: make(map[uint32]feed.Bounds), Origin: r.cfg.Origin}
 	for shard := uint32(1); shard <= uint32(r.cfg.Shards); shard++ {
 		bounds, err := r.cfg.Store.Bounds(shard)
-		if resp.Disabled = errors.Is(err, feed.ErrDisabled); err == nil && r.cfg.Fault(shard) == nil {
+		resp.Disabled = errors.Is(err, feed.ErrDisabled)
+		if err == nil && r.cfg.Fault(shard) == nil {
 			resp.Bounds[shard] = bounds
 		}
 	}

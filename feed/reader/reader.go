@@ -151,7 +151,8 @@ func (r *Reader) Read(ctx context.Context, q Query, visit Visitor) (Page, error)
 			return Page{}, err
 		}
 		c.positions[i], page.More = consume(query, &part, visit)
-		if left -= len(part.Events); page.More || left == 0 {
+		left -= len(part.Events)
+		if page.More || left == 0 {
 			page.More, c.turn = true, (i+1)%len(c.positions)
 		}
 		if source == r.cfg.NodeID {

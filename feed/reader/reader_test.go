@@ -40,7 +40,8 @@ func (r *replica) Read(_ context.Context, q feed.Query) (feed.Page, error) {
 			if (feed.Position{Index: index, Number: 1, Seq: seq}).Compare(q.From) < 0 {
 				continue
 			}
-			if page.More = len(page.Events) == q.Limit; page.More {
+			page.More = len(page.Events) == q.Limit
+			if page.More {
 				return page, nil
 			}
 			e := stock.Event{Type: stock.EventDepleted, Index: index, Number: 1, Seq: seq, SKU: "s"}
@@ -160,13 +161,15 @@ func TestPagesReturnEachEventOnce(t *testing.T) {
 				if count == room {
 					return false
 				}
-				if count++; 2*(e.Index-1)+uint64(e.Seq) != seen[shard] || count > q.Limit {
+				count++
+				if 2*(e.Index-1)+uint64(e.Seq) != seen[shard] || count > q.Limit {
 					t.Fatalf("shard %d: %+v after %d events; event %d of the page", shard, e, seen[shard], count)
 				}
 				seen[shard]++
 				return true
 			})
-			if left -= count; err != nil || pages > 200 || q.Cursor != Start && page.Cursor != q.Cursor {
+			left -= count
+			if err != nil || pages > 200 || q.Cursor != Start && page.Cursor != q.Cursor {
 				t.Fatalf("page %d: %+v, %v", pages, page, err)
 			}
 			q.Cursor = page.Next
@@ -178,7 +181,8 @@ func TestBusyShardStarvesNoOther(t *testing.T) {
 	r, q := cluster(3, &replica{first: 1, last: 100})[0], Query{Cursor: Start, Limit: 2}
 	for _, want := range []string{"[1:1]", "[2:1]", "[3:1]", "[1:2]"} {
 		got, page := describePage(t, r, q)
-		if q.Cursor = page.Next; got != want || !page.More {
+		q.Cursor = page.Next
+		if got != want || !page.More {
 			t.Fatalf("%s, want %s; %+v", got, want, page)
 		}
 	}
@@ -234,7 +238,8 @@ func TestWaitPollsPeersMoreOften(t *testing.T) {
 		for i, r := range cluster(1, &replica{last: 1}, &replica{err: feed.ErrNoShard}) {
 			_, page := describePage(t, r, Query{Cursor: Now, Limit: 1})
 			start := time.Now()
-			if r.Wait(t.Context(), &page); time.Since(start) != []time.Duration{localPollInterval, peerPollInterval}[i] {
+			r.Wait(t.Context(), &page)
+			if time.Since(start) != []time.Duration{localPollInterval, peerPollInterval}[i] {
 				t.Errorf("node %d waited for %v", i, time.Since(start))
 			}
 		}

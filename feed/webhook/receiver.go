@@ -74,7 +74,8 @@ func (r *Receiver) post(ctx context.Context, m message) (status int, retryAfter 
 	}
 	now, signatures := time.Now(), make([]string, len(r.signers))
 	for i, signer := range r.signers {
-		if signatures[i], err = signer.Sign(m.ID, now, []byte(m.Body)); err != nil {
+		signatures[i], err = signer.Sign(m.ID, now, []byte(m.Body))
+		if err != nil {
 			return 0, 0, err
 		}
 	}

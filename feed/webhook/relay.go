@@ -1,4 +1,4 @@
-// Package webhook sends the change feed to a URL as webhooks, signed according to Standard Webhooks.
+// Package webhook sends the change feed to a URL as signed Standard Webhooks.
 //
 // [Run] repeats three steps: read a page from the cluster, store its messages in the state file,
 // and send them until the receiver accepts them. Start reading there.
@@ -63,7 +63,8 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer lock.Close()
 	r := &relay{Config: cfg}
-	if r.state, err = loadState(cfg.FS, cfg.StateFile); err != nil {
+	r.state, err = loadState(cfg.FS, cfg.StateFile)
+	if err != nil {
 		return err
 	}
 	if r.state.Cursor == "" {
@@ -100,7 +101,8 @@ func (r *relay) read(ctx context.Context) error {
 	s.Cursor, s.Chain = page.NextCursor, cmp.Or(s.Chain, page.Cursor)
 	if len(page.Events) > 0 {
 		page.Cursor, s.Chain = s.Chain, page.NextCursor
-		if s.Pending, err = messages(page, r.Single); err != nil {
+		s.Pending, err = messages(page, r.Single)
+		if err != nil {
 			return err
 		}
 	}

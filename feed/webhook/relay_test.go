@@ -31,7 +31,8 @@ type handler http.HandlerFunc
 
 func (h handler) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
-	if h(w, r); r.Context().Err() != nil {
+	h(w, r)
+	if r.Context().Err() != nil {
 		return nil, r.Context().Err()
 	}
 	return w.Result(), nil
@@ -192,7 +193,8 @@ func TestPowerCutAtEveryStep(t *testing.T) {
 		for seed := range uint64(8) {
 			f, left := newFixture(t, "xx..x.xx"), step
 			f.fs.SetHook(func(waltest.Op) error {
-				if left--; left < 0 {
+				left--
+				if left < 0 {
 					return errPower
 				}
 				return nil

@@ -56,7 +56,8 @@ func (s *state) save(files wal.FS, path string) error {
 		return err
 	}
 	_, err = f.WriteAt(content, 0)
-	if err = cmp.Or(err, f.Sync(), f.Close()); err == nil {
+	err = cmp.Or(err, f.Sync(), f.Close())
+	if err == nil {
 		err = files.Rename(path+".tmp", path)
 	}
 	if err != nil {

@@ -83,7 +83,8 @@ func Run(t *testing.T, suite string, cases []Case) {
 func parse(text string) (rows []Row, err error) {
 	suite := ""
 	for line := range strings.Lines(text) {
-		switch line = strings.TrimSpace(line); {
+		line = strings.TrimSpace(line)
+		switch {
 		case line == "" || line[0] == '#':
 		case line[0] == '[':
 			suite = strings.Trim(line, "[]")

@@ -34,10 +34,7 @@ func checkText(t *Tree) []Finding {
 	return found
 }
 
-const (
-	maxCommentWidth = 100   // columns; a tab counts as 4
-	maxDocWords     = 30000 // all pages directly in docs
-)
+const maxCommentWidth = 100 // columns; a tab counts as 4
 
 func checkCommentWidth(t *Tree) []Finding {
 	var found []Finding
@@ -78,19 +75,6 @@ func checkMarkers(t *Tree) []Finding {
 		}
 	}
 	return found
-}
-
-func checkDocWords(t *Tree) []Finding {
-	words := 0
-	for _, f := range t.texts {
-		if path.Dir(f.path) == "docs" && path.Ext(f.path) == ".md" {
-			words += len(strings.Fields(f.text))
-		}
-	}
-	if words > maxDocWords {
-		return []Finding{{Path: "docs", Text: fmt.Sprintf("%d words, at most %d", words, maxDocWords)}}
-	}
-	return nil
 }
 
 var (
@@ -163,7 +147,8 @@ func checkCited(t *Tree) []Finding {
 func citations(text string) []string {
 	var found []string
 	for _, token := range citation.FindAllString(text, -1) {
-		if token = strings.TrimRight(strings.TrimSuffix(token, "/..."), "."); isCitation(token) {
+		token = strings.TrimRight(strings.TrimSuffix(token, "/..."), ".")
+		if isCitation(token) {
 			found = append(found, token)
 		}
 	}

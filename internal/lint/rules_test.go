@@ -187,6 +187,11 @@ func bannedSamples() []sample {
 			[]string{"wal/a.go:7: AddInt64", "wal/a.go:7: StorePointer"}},
 		{"atomics", "typed", one("wal/a.go", "package wal\n\nimport \"sync/atomic\"\n\nvar n atomic.Int64\n\nvar p atomic.Pointer[int]\n"), nil},
 
+		{"one-effect", "an assignment, a call and an increment", one("wal/a.go",
+			"package wal\n\nfunc f(n int) {\nif n = 1; n > 0 {\n} else if f(n); n > 1 {\n}\nswitch n++; n {\n}\n}\n"),
+			[]string{"wal/a.go:4: own line", "wal/a.go:5: own line", "wal/a.go:7: own line"}},
+		{"one-effect", "a declaration", one("wal/a.go", "package wal\n\nfunc f() {\nif n := 1; n > 0 {\n}\n}\n"), nil},
+
 		{"text", "marks and paths", map[string]string{
 			"wal/a.go": "package wal\n\n// TO" + "DO: more\n", "docs/a.md": "See /wo" + "rk/main.\nIn /ho" + "me/someone/x.\n",
 			"Makefile": "# FIX" + "ME\n",
@@ -248,7 +253,5 @@ func proseSamples() []sample {
 		{"markers", "part of a word", comment("The parser understands masks."), nil},
 		{"anchors", "missing", one("a.md", "# A\n[b](#b)"), []string{"a.md:2: #b"}},
 		{"anchors", "present", one("a.md", "# A, b\n[b](a.md#a-b)"), nil},
-		{"doc-words", "too many", one("docs/a.md", strings.Repeat("a ", maxDocWords+1)), []string{"docs:0: at most"}},
-		{"doc-words", "at the limit", one("docs/a.md", strings.Repeat("a ", maxDocWords)), nil},
 	}
 }

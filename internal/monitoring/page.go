@@ -83,7 +83,8 @@ func readRow(line string) (m Metric, is bool, err error) {
 // Find returns the metric that a series belongs to: itself, or the histogram or summary that it is
 // a part of.
 func (c Catalogue) Find(series string) (m Metric, part string, ok bool) {
-	if m, ok = c[series]; ok {
+	m, ok = c[series]
+	if ok {
 		return m, "", m.Type != "histogram" // a histogram has no series of its own name
 	}
 	for _, part := range []string{"_bucket", "_sum", "_count"} {
@@ -121,7 +122,8 @@ func (c Catalogue) Check(expr string) (wrong []string) {
 	expr = variable.ReplaceAllString(expr, "5m")
 	for _, g := range grouping.FindAllStringSubmatch(expr, -1) {
 		for label := range strings.SplitSeq(g[1], ",") {
-			if label = strings.TrimSpace(label); label != "" && label != "le" && !slices.Contains(slices.Concat(AllowedLabels, scraped), label) {
+			label = strings.TrimSpace(label)
+			if label != "" && label != "le" && !slices.Contains(slices.Concat(AllowedLabels, scraped), label) {
 				wrong = append(wrong, fmt.Sprintf("no metric has a label %s", label))
 			}
 		}
@@ -159,7 +161,8 @@ func (c Catalogue) checkMatchers(series, matchers string) (wrong []string) {
 		has = append(has, "quantile")
 	}
 	for one := range strings.SplitSeq(matchers, ",") {
-		if one = strings.TrimSpace(one); one == "" {
+		one = strings.TrimSpace(one)
+		if one == "" {
 			continue
 		}
 		found := matcher.FindStringSubmatch(one)

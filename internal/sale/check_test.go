@@ -319,7 +319,8 @@ func TestLookupsAreBounded(t *testing.T) {
 		storage := Source{Name: "storage", Orders: List(s.orders)}
 		api := Source{Name: "api", MaxLookups: most, Lookup: func(wanted func(string) bool, visit func(Record)) error {
 			for _, o := range s.orders {
-				if o.Key = ""; wanted(o.ID) {
+				o.Key = ""
+				if wanted(o.ID) {
 					visit(o)
 				}
 			}
@@ -331,7 +332,8 @@ func TestLookupsAreBounded(t *testing.T) {
 			t.Errorf("%+v", v)
 		}
 		s.orders = nil
-		if v, _ = s.Check(api, storage); v.Violations != (Violations{Lost: lookups}) {
+		v, _ = s.Check(api, storage)
+		if v.Violations != (Violations{Lost: lookups}) {
 			t.Errorf("%+v", v)
 		}
 	}

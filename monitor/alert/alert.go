@@ -129,7 +129,8 @@ var rules = []rule{
 func Selectors() (selectors []string) {
 	for _, r := range rules {
 		for _, c := range r.when {
-			if selectors = append(selectors, c.metric); c.limit != "" {
+			selectors = append(selectors, c.metric)
+			if c.limit != "" {
 				selectors = append(selectors, c.limit)
 			}
 		}

@@ -89,7 +89,8 @@ func TestRulesMatchPrometheusAndRunbooks(t *testing.T) {
 		consoleOnly = slices.Delete(consoleOnly, i, i+1)
 		var parts []string
 		for _, c := range r.when {
-			if parts = append(parts, c.promQL()); c.function != expiry && c.window > MaxWindow {
+			parts = append(parts, c.promQL())
+			if c.function != expiry && c.window > MaxWindow {
 				t.Errorf("%s looks back further than the history", r.name)
 			}
 		}

@@ -45,7 +45,8 @@ func (l *Log) Read(from Position, limit int) (lines []Line, err error) {
 	seen := make(map[uint64]bool)
 	for n := 0; n < l.cfg.Files && len(lines) < limit && err == nil; n++ {
 		var f *logFile
-		if f, err = openLogFile(l.rotatedPath(n)); errors.Is(err, fs.ErrNotExist) {
+		f, err = openLogFile(l.rotatedPath(n))
+		if errors.Is(err, fs.ErrNotExist) {
 			err = nil
 		}
 		if f == nil {
@@ -167,7 +168,8 @@ func (c Cursor) Merge(logs map[string][]Line, unreachable []string, limit int) P
 	}
 	more := false
 	for node, rest := range logs {
-		if c[node] = exhausted; len(rest) > 0 {
+		c[node] = exhausted
+		if len(rest) > 0 {
 			c[node], more = rest[0].End, true
 		}
 	}

@@ -51,7 +51,8 @@ func TestPagesSurviveRotation(t *testing.T) {
 		lines := make(map[string][]Line)
 		for node, l := range logs {
 			if !cursor.Exhausted(node) {
-				if lines[node], err = l.Read(cursor[node], 7+1); err != nil {
+				lines[node], err = l.Read(cursor[node], 7+1)
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -75,7 +76,8 @@ func TestPagesSurviveRotation(t *testing.T) {
 	if !slices.IsSortedFunc(got, func(a, b string) int { return strings.Compare(b[:1], a[:1]) }) {
 		t.Errorf("not newest first: %q", got)
 	}
-	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+	slices.Sort(got)
+	if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -151,7 +151,8 @@ func replay(events []Fact) (orders []*order) {
 		case f.Type == "order.changed":
 			o.qty, o.expiresAt = f.Qty, f.ExpiresAt
 		case f.Type == "order.returned" && o.state != "":
-			if o.qty -= f.Qty; o.qty <= 0 {
+			o.qty -= f.Qty
+			if o.qty <= 0 {
 				o.Fact, o.state = f, "returned"
 			}
 		case f.Type == "payment.refund_due":
@@ -198,7 +199,8 @@ func (w *writer) add(format string, args ...any) {
 }
 
 func (w *writer) clock(t time.Time) string {
-	if t = t.UTC(); t.Format(time.DateOnly) == w.now.UTC().Format(time.DateOnly) {
+	t = t.UTC()
+	if t.Format(time.DateOnly) == w.now.UTC().Format(time.DateOnly) {
 		return t.Format(time.TimeOnly)
 	}
 	return t.Format(time.DateTime)

@@ -23,7 +23,8 @@ func script(ops ...Op) []Op {
 	for i := range ops {
 		ops[i].SKU = "shoe"
 		ops[i].Call = int64(10 * (i + 1))
-		if ops[i].Return = ops[i].Call + 5; ops[i].Result.unknown() {
+		ops[i].Return = ops[i].Call + 5
+		if ops[i].Result.unknown() {
 			ops[i].Return = Never
 		}
 		if ops[i].Kind == Place {

@@ -248,7 +248,8 @@ func (m changeIndexes) upTo(index uint64) int {
 
 // apply applies a counter change at an index (0 if unknown). It fails if another must come first.
 func (m changeIndexes) apply(s state, index uint64) (state, bool) {
-	if s.inexact = index == 0; s.inexact {
+	s.inexact = index == 0
+	if s.inexact {
 		return s, true
 	}
 	s.index = index

@@ -166,7 +166,8 @@ func (r *replay) apply(e committed) {
 	p := stock.Proposal{Header: stock.Header{Term: e.term}}
 	if e.data != nil {
 		var err error
-		if p, err = stock.DecodeProposal(e.data); err != nil {
+		p, err = stock.DecodeProposal(e.data)
+		if err != nil {
 			r.fail("entry %d: %v", e.index, err)
 		}
 	}

@@ -219,7 +219,8 @@ func TestChecksFindStaleReadsAndIdleRuns(t *testing.T) {
 		t.Errorf("a sufficient run lacks %q", missing)
 	}
 	for name := range enough {
-		if enough[name]--; len(run.missing()) != 1 {
+		enough[name]--
+		if len(run.missing()) != 1 {
 			t.Errorf("too few %s went undetected", name)
 		}
 		enough[name]++

@@ -353,7 +353,8 @@ func (m *member) killLocked(powerCut bool) {
 	if n := p.node.Load(); n != nil {
 		_ = n.Kill() // may fail because its disk is gone
 	}
-	if err = errors.Join(err, files.restore(m.cfg.DataDir)); err != nil {
+	err = errors.Join(err, files.restore(m.cfg.DataDir))
+	if err != nil {
 		m.sim.fail("%s: %v", m.id, err)
 	}
 	m.sim.net.disconnect(m.id, false)

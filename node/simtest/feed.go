@@ -24,7 +24,8 @@ type gapCauses struct {
 // observe sees the operations of the machine's disk.
 func (c *gapCauses) observe(op waltest.Op, err error) {
 	dir, name := filepath.Split(op.Name)
-	switch dir = filepath.Base(dir); {
+	dir = filepath.Base(dir)
+	switch {
 	case dir == "feed" && err != nil:
 		c.syncFailed.Store(true)
 	case dir == "shard-1" && op.Kind == waltest.OpRename && strings.HasSuffix(name, ".snap"):

@@ -30,7 +30,8 @@ func TestFeedCheckFindsWrongFeeds(t *testing.T) {
 		r.run(log, uint64(len(log)))
 		f := replicaFeed{events: slices.Clone(r.events)}
 		c.change(&f)
-		if r.checkFeed("n1", f); !strings.Contains(found, c.found) || (found == "") != (c.found == "") {
+		r.checkFeed("n1", f)
+		if !strings.Contains(found, c.found) || (found == "") != (c.found == "") {
 			t.Errorf("%s: found %q, want %q", name, found, c.found)
 		}
 	}

@@ -222,7 +222,8 @@ func (s *stream) send(data []byte) {
 			m.arrival = m.arrival.Add(time.Duration(n.rng.Int64N(int64(f.jitter))))
 		}
 		if f.loss > 0 && n.rng.IntN(f.loss) == 0 {
-			if m.last = n.rng.IntN(2) == 0; !m.last {
+			m.last = n.rng.IntN(2) == 0
+			if !m.last {
 				s.reset()
 				return
 			}
@@ -242,8 +243,10 @@ func (s *stream) receive(p []byte) int {
 	m := &s.queue[0]
 	n := copy(p, m.data)
 	s.bytes -= n
-	if m.data = m.data[n:]; len(m.data) == 0 {
-		if s.queue = s.queue[1:]; m.last {
+	m.data = m.data[n:]
+	if len(m.data) == 0 {
+		s.queue = s.queue[1:]
+		if m.last {
 			s.reset()
 		}
 	}
@@ -265,7 +268,8 @@ func (w *waiter) expired() bool { return !w.deadline.IsZero() && !time.Now().Bef
 
 // wait releases mu until the given time, the deadline or a wake-up, whichever is first.
 func (w *waiter) wait(mu *sync.Mutex, until time.Time) {
-	if w.until = until; !w.deadline.IsZero() && w.deadline.Before(until) {
+	w.until = until
+	if !w.deadline.IsZero() && w.deadline.Before(until) {
 		w.until = w.deadline
 	}
 	if w.timer == nil {
@@ -355,7 +359,8 @@ func (c *conn) setDeadline(t time.Time, waiters ...*waiter) error {
 	c.in.net.mu.Lock()
 	defer c.in.net.mu.Unlock()
 	for _, w := range waiters {
-		if w.deadline = t; !t.IsZero() {
+		w.deadline = t
+		if !t.IsZero() {
 			w.wakeAt(t)
 		}
 	}

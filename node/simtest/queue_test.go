@@ -72,7 +72,8 @@ func runQueueSale(s *sim) *queueSale {
 		return c.do(context.Background(), queueSKU, &stock.Create{Spec: spec}).Code == stock.OK
 	})
 	s.products.add(product{Spec: spec})
-	if q.state = c.must(&stock.SyncQueue{SKU: queueSKU}).Queue; q.state == nil {
+	q.state = c.must(&stock.SyncQueue{SKU: queueSKU}).Queue
+	if q.state == nil {
 		return q
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -110,7 +111,8 @@ func (q *queueSale) issue(ctx context.Context, m *member, rng *rand.Rand) {
 		sent.Draws = slices.Clone(report.Draws)
 		call, cancel := within(time.Second)
 		state := n.Inside().Forwarder.Do(call, &sent).Queue
-		if cancel(); state == nil {
+		cancel()
+		if state == nil {
 			continue
 		}
 		if state.ID != before.ID || state.Open < before.Open || behind(state, before) {

@@ -205,10 +205,12 @@ func (c *client) retry(ctx context.Context, sku string, command func(stock.Meta)
 func (c *client) decide(sku string, r stock.Request) (out stock.Outcome, waited time.Duration) {
 	for range 100 {
 		start := time.Now()
-		if out = c.do(context.Background(), sku, r); out.Code == stock.OutcomeUnknown {
+		out = c.do(context.Background(), sku, r)
+		if out.Code == stock.OutcomeUnknown {
 			continue
 		}
-		if waited += time.Since(start); statusOf(out) != sale.Failed {
+		waited += time.Since(start)
+		if statusOf(out) != sale.Failed {
 			return out, waited
 		}
 	}
@@ -264,7 +266,8 @@ func (c *client) place(ctx context.Context, sku string) {
 	for attempt, again := 0, true; again && attempt < maxAttempts; attempt++ {
 		m := stock.Meta{Key: key, Retry: attempt > 0}
 		out := c.do(ctx, sku, &stock.Place{Meta: m, SKU: sku, User: user, Qty: qty})
-		if again = out.Code == stock.OutcomeUnknown; out.Code == stock.OK {
+		again = out.Code == stock.OutcomeUnknown
+		if out.Code == stock.OK {
 			c.orders[sku] = append(c.orders[sku], out.Order.ID)
 			again = c.rng.IntN(10) == 0
 		}

@@ -239,7 +239,8 @@ func TestSkippedCommandIsDetected(t *testing.T) {
 			want, _ := whole.Apply(s.At, s.Command)
 			if i == at {
 				_, places := s.Command.(*stock.Place)
-				if effect = places && want.Code == stock.OK && !want.Replayed; !effect {
+				effect = places && want.Code == stock.OK && !want.Replayed
+				if !effect {
 					break
 				}
 				if stocktest.CompareOrders(before, whole.Orders()) == "" {

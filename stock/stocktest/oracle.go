@@ -53,7 +53,8 @@ func (m remembered) replay() stock.Outcome { return cloneOutcome(m.outcome) }
 // cloneOutcome returns a deep copy.
 func cloneOutcome(outcome stock.Outcome) stock.Outcome {
 	outcome.Order, outcome.SKU = clonePointer(outcome.Order), clonePointer(outcome.SKU)
-	if outcome.Detail = clonePointer(outcome.Detail); outcome.Detail != nil {
+	outcome.Detail = clonePointer(outcome.Detail)
+	if outcome.Detail != nil {
 		outcome.Detail.Differs = slices.Clone(outcome.Detail.Differs)
 	}
 	return outcome

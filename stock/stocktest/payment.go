@@ -87,7 +87,8 @@ func (o *Oracle) pay(s *sku, r *row, at stock.Position, c *stock.Pay) stock.Outc
 	reason := stock.RefundTooLate
 	if r != nil {
 		var out stock.Outcome
-		if reason, out = o.payOrder(s, r, at, c.PaymentID); reason == 0 {
+		reason, out = o.payOrder(s, r, at, c.PaymentID)
+		if reason == 0 {
 			return out
 		}
 	}

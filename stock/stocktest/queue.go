@@ -119,7 +119,8 @@ func (g *generator) near(p stock.QueuePosition) stock.QueuePosition {
 // addQueue sets the fields of LevelQueue.
 func (g *generator) addQueue(spec *stock.Spec) {
 	spec.MaxUnpaid = oneOf[int32](g, 1, 0, 2)
-	if spec.Queue = spec.Mode != stock.ModeOnPayment && g.roll(3) != 2; spec.Queue {
+	spec.Queue = spec.Mode != stock.ModeOnPayment && g.roll(3) != 2
+	if spec.Queue {
 		spec.LimitPerUser = cmp.Or(spec.LimitPerUser, 4)
 	}
 }

@@ -96,7 +96,8 @@ func (g *generator) queues() bool { return min(g.level, g.oracle.level) >= stock
 func generate(roll func(int) int, n int, level uint16) []Step {
 	g := &generator{roll: roll, oracle: NewOracle(), at: stock.Position{Index: 1, Now: Start}, steps: make([]Step, 0, n)}
 	opening := []func() stock.Command{g.init, g.open, g.create, g.create}
-	if g.level, g.payments = level, level >= stock.LevelPayments; g.payments && roll(4) != 3 {
+	g.level, g.payments = level, level >= stock.LevelPayments
+	if g.payments && roll(4) != 3 {
 		opening = []func() stock.Command{g.init, g.raise, g.setSettings, g.create, g.create}
 	}
 	for len(g.steps) < n {

@@ -78,7 +78,8 @@ func StopShared() { shared.server.remove() }
 
 func (s *Server) create(t testing.TB, settings ...string) {
 	initdb := find(t, "initdb")
-	if s.uid, s.gid = os.Geteuid(), os.Getegid(); s.uid == 0 {
+	s.uid, s.gid = os.Geteuid(), os.Getegid()
+	if s.uid == 0 {
 		u, err := user.Lookup("postgres")
 		if err != nil {
 			programtest.Missing(t, fmt.Sprintf("PostgreSQL cannot run as root: %v", err))

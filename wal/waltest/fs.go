@@ -249,7 +249,8 @@ func (f *file) errLocked(op string) error {
 
 func (f *file) ReadAt(p []byte, offset int64) (n int, err error) {
 	err = f.run(Op{Kind: OpRead, Offset: offset, Bytes: len(p)}, func(error) error {
-		if n = copy(p, f.node.now[min(int(offset), len(f.node.now)):]); n < len(p) {
+		n = copy(p, f.node.now[min(int(offset), len(f.node.now)):])
+		if n < len(p) {
 			return io.EOF
 		}
 		return nil
@@ -262,7 +263,8 @@ func (f *file) WriteAt(p []byte, offset int64) (n int, err error) {
 		if !f.writable {
 			return fmt.Errorf("write %s: %w", f.node.name, iofs.ErrPermission)
 		}
-		if n = len(p); short != nil {
+		n = len(p)
+		if short != nil {
 			n /= 2
 		}
 		f.node.write(write{offset, slices.Clone(p[:n])})

@@ -105,7 +105,8 @@ func (a *app) prepareBench(b *benchOptions) (err error) {
 	}
 	b.Thresholds = make([]bench.Threshold, len(b.thresholds))
 	for i, text := range b.thresholds {
-		if b.Thresholds[i], err = bench.ParseThreshold(text); err != nil {
+		b.Thresholds[i], err = bench.ParseThreshold(text)
+		if err != nil {
 			return err
 		}
 	}
@@ -115,7 +116,8 @@ func (a *app) prepareBench(b *benchOptions) (err error) {
 	}
 	b.APIKey, b.RootCAs, b.Version = c.APIKey, c.RootCAs, build().Version
 	if b.baselinePath != "" {
-		if b.baseline, err = bench.ReadResult(b.baselinePath); err != nil {
+		b.baseline, err = bench.ReadResult(b.baselinePath)
+		if err != nil {
 			return usagef("--baseline: %w", err)
 		}
 	}

@@ -30,7 +30,8 @@ func (a *app) resolveSettings(cmd *cobra.Command) (err error) {
 	}
 	var file map[string]config.Setting
 	if path := a.configFile(cmd); path != "" {
-		if file, err = config.Read(path, newNodeOptions().flags); err != nil {
+		file, err = config.Read(path, newNodeOptions().flags)
+		if err != nil {
 			return err
 		}
 	}

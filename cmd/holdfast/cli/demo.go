@@ -63,7 +63,8 @@ func (a *app) demo(ctx context.Context, cfg demo.Config) (err error) {
 	case cfg.Queue && int64(cfg.Buyers) < visitors.MinPerUnit*cfg.Units:
 		return usagef("with --queue, --buyers must be at least %d times --units", visitors.MinPerUnit)
 	}
-	if cfg.Program, err = os.Executable(); err != nil {
+	cfg.Program, err = os.Executable()
+	if err != nil {
 		return err
 	}
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)

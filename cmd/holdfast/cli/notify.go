@@ -117,7 +117,8 @@ func (n *notifier) starting() {
 			n.notify(statusLine(*step))
 		}
 		before := used
-		if used = n.cpuTime(); used-before >= startCPU {
+		used = n.cpuTime()
+		if used-before >= startCPU {
 			n.notify(extendLine(startGrace))
 		}
 	})

@@ -57,7 +57,8 @@ Without --key, a new key is generated and printed before the request is sent.`,
 	retry := f.Bool("retry", false, "retry with the same key until the outcome is known or --timeout expires")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
 		var err error
-		switch order.HoldTTLMS, err = optionalMilliseconds("hold-ttl", *ttl); {
+		order.HoldTTLMS, err = optionalMilliseconds("hold-ttl", *ttl)
+		switch {
 		case err != nil:
 			return err
 		case order.User == "":

@@ -38,7 +38,8 @@ func (a *app) payCommand(r *remote) *cobra.Command {
 		Example: "  holdfast order pay 00000G8jPW1 --payment-id pay-1",
 	}, func(ctx context.Context, c *client.Client, id, payment string) error {
 		p, err := c.ReportPayment(ctx, id, payment)
-		if a.adviseRetry(err, ""); err != nil {
+		a.adviseRetry(err, "")
+		if err != nil {
 			return err
 		}
 		t := newTable("RESULT", "REASON", "LATE", "PAYMENT", "REFUNDED", "ID", "STATE")
@@ -53,7 +54,8 @@ func (a *app) refundedCommand(r *remote) *cobra.Command {
 		Example: "  holdfast order refunded 00000G8jPW1 --payment-id pay-2",
 	}, func(ctx context.Context, c *client.Client, id, payment string) error {
 		f, err := c.MarkRefunded(ctx, id, payment)
-		if a.adviseRetry(err, ""); err != nil {
+		a.adviseRetry(err, "")
+		if err != nil {
 			return err
 		}
 		t := newTable("PAYMENT", "REASON", "REFUNDED")

@@ -44,7 +44,8 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 		if err != nil {
 			return usagef("--secret-file: %w", err)
 		}
-		if cfg.Receiver, err = webhook.NewReceiver(*url, string(secrets)); err != nil {
+		cfg.Receiver, err = webhook.NewReceiver(*url, string(secrets))
+		if err != nil {
 			return exitWith(ExitUsage, err)
 		}
 		cfg.Logger = slog.New(slog.NewTextHandler(a.Err, nil))

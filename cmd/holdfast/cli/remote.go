@@ -138,7 +138,8 @@ func (c *credentials) flags(cmd *cobra.Command) {
 
 // apply loads the credentials into cfg. Errors never contain the key.
 func (c *credentials) apply(cfg *client.Config) (err error) {
-	if cfg.APIKey, err = c.key(); err != nil {
+	cfg.APIKey, err = c.key()
+	if err != nil {
 		return usagef("--api-key-file: %w", err)
 	}
 	if c.caFile == "" {

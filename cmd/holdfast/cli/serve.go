@@ -156,7 +156,8 @@ func (a *app) setUpProcess(o *nodeOptions) {
 	slog.SetDefault(o.Logger)
 
 	var source string
-	if o.MemoryLimit, source = node.MemoryLimit(o.MemoryLimit); o.MemoryLimit > 0 {
+	o.MemoryLimit, source = node.MemoryLimit(o.MemoryLimit)
+	if o.MemoryLimit > 0 {
 		debug.SetMemoryLimit(o.MemoryLimit)
 	}
 	o.Logger.Info("memory limit", "bytes", o.MemoryLimit, "from", source)

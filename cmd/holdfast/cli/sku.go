@@ -58,19 +58,24 @@ func (s *skuFlags) register(f *pflag.FlagSet) {
 
 // parse converts the time flags into the fields of SKUSpec.
 func (s *skuFlags) parse(f *pflag.FlagSet) (err error) {
-	if s.HoldTTLMS, err = milliseconds("hold-ttl", s.ttl); err != nil && f.Changed("hold-ttl") {
+	s.HoldTTLMS, err = milliseconds("hold-ttl", s.ttl)
+	if err != nil && f.Changed("hold-ttl") {
 		return err
 	}
-	if s.MaxHoldMS, err = optionalMilliseconds("max-hold", s.maxHold); err != nil {
+	s.MaxHoldMS, err = optionalMilliseconds("max-hold", s.maxHold)
+	if err != nil {
 		return err
 	}
-	if s.LatePaymentMS, err = optionalMilliseconds("late-payment", s.latePayment); err != nil {
+	s.LatePaymentMS, err = optionalMilliseconds("late-payment", s.latePayment)
+	if err != nil {
 		return err
 	}
-	if s.ThinkMS, err = optionalMilliseconds("think", s.think); err != nil {
+	s.ThinkMS, err = optionalMilliseconds("think", s.think)
+	if err != nil {
 		return err
 	}
-	if s.OpensAt, err = optionalTime("opens-at", s.opens); err != nil {
+	s.OpensAt, err = optionalTime("opens-at", s.opens)
+	if err != nil {
 		return err
 	}
 	s.ClosesAt, err = optionalTime("closes-at", s.closes)

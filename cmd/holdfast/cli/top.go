@@ -57,7 +57,8 @@ func (a *app) top(ctx context.Context, c *client.Client, sku string, once bool) 
 		}
 		for reported := false; ; reported = true {
 			<-tick
-			if view, err = c.Watch(ctx, sku, since); err == nil {
+			view, err = c.Watch(ctx, sku, since)
+			if err == nil {
 				break
 			}
 			if !reported {

@@ -55,7 +55,8 @@ func (s *shop) runSale(ctx context.Context) (last client.SKU, err error) {
 	s.demo.console.printf("the sale is open")
 	c.arrive(ctx)
 	for sleep(ctx, min(revisitInterval, c.cfg.HoldTTL/4)) {
-		if last, err = c.client.SKU(ctx, sku); err != nil {
+		last, err = c.client.SKU(ctx, sku)
+		if err != nil {
 			return last, fmt.Errorf("read the SKU: %w", err)
 		}
 		ended := last.ClosesAt != nil

@@ -45,7 +45,8 @@ func newCluster(cfg Config, out *console) (*cluster, error) {
 		return nil, err
 	}
 	c := &cluster{program: cfg.Program}
-	if c.dir, err = os.MkdirTemp("", "holdfast-demo-"); err != nil {
+	c.dir, err = os.MkdirTemp("", "holdfast-demo-")
+	if err != nil {
 		return nil, err
 	}
 	peers := addrs[2*cfg.Nodes:]
@@ -169,7 +170,8 @@ func awaitVoters(ctx context.Context, c *client.Client, nodes int) error {
 func awaitHashes(ctx context.Context, c *client.Client, nodes int, shard uint32, minIndex uint64) ([]meta.ShardStatus, error) {
 	var shards []meta.ShardStatus
 	err := await(ctx, "the replicas' state hashes", func() (err error) {
-		if shards, err = c.Shards(ctx); err != nil {
+		shards, err = c.Shards(ctx)
+		if err != nil {
 			return err
 		}
 		err = inSync(shards, nodes)
@@ -262,7 +264,8 @@ func (b *balancer) pick(host string) (p *process) {
 	}
 	first := int(b.next.Add(1))
 	for i := range b.nodes {
-		if p = b.nodes[(first+i)%len(b.nodes)]; p.running.Load() != nil {
+		p = b.nodes[(first+i)%len(b.nodes)]
+		if p.running.Load() != nil {
 			break
 		}
 	}

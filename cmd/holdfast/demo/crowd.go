@@ -133,7 +133,8 @@ func (c *crowd) admit(ctx context.Context, n int) int {
 }
 
 func (c *crowd) visit(ctx context.Context, b buyer) (accepted bool) {
-	if b.visits++; b.visits == 1 {
+	b.visits++
+	if b.visits == 1 {
 		c.count(&c.counts.Buyers)
 	}
 	o := sale.Order{Key: fmt.Sprint(b.name, "-", b.visits), SKU: sku, User: b.name, Qty: 1}

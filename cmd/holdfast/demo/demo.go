@@ -2,8 +2,8 @@
 // verifies the result.
 //
 // Run starts the nodes as subprocesses and sends a crowd of buyers to them over HTTP. Afterwards it
-// compares four records with the checker in internal/sale: the replies that the buyers received, and
-// each node's log replayed from disk, SQLite database and change feed.
+// compares four records with the checker in internal/sale: the replies that the buyers received,
+// and each node's log replayed from disk, SQLite database and change feed.
 //
 // With Config.Browser, the sale runs at human speed (browser.go) and has a shop page (shop.go).
 // With Config.Queue, the buyers pass through a waiting room (queue.go).
@@ -93,12 +93,14 @@ type Demo struct {
 // succeeds, the caller must call Close.
 func Run(ctx context.Context, cfg Config) (_ *Demo, err error) {
 	d := &Demo{cfg: cfg, console: &console{w: cfg.Log, columns: cfg.Columns, begin: time.Now()}}
-	if d.cluster, err = newCluster(cfg, d.console); err != nil {
+	d.cluster, err = newCluster(cfg, d.console)
+	if err != nil {
 		return nil, err
 	}
 	d.Nodes, d.Addr, d.Database = cfg.Nodes, d.cluster.nodes[0].public, databasePath(d.cluster.nodes[0].dir)
 	if cfg.Browser != nil {
-		if d.shop, err = newShop(d); err != nil {
+		d.shop, err = newShop(d)
+		if err != nil {
 			return nil, errors.Join(err, d.Close())
 		}
 	}
@@ -137,7 +139,8 @@ func (d *Demo) Close() error {
 func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 	d.balancer = newBalancer(d.cluster.nodes, 2*d.cfg.Callers)
 	defer d.balancer.transport.CloseIdleConnections()
-	if d.client, err = d.balancer.client(); err != nil {
+	d.client, err = d.balancer.client()
+	if err != nil {
 		return err
 	}
 	if err := awaitVoters(ctx, d.client, d.Nodes); err != nil {
@@ -151,18 +154,21 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 
 	d.console.printf("sale finished; comparing the buyers' replies with each node's log, SQLite and feed")
 	// This change has no effect after the sale. Its event marks the end of the feed.
-	if last, err = d.client.UpdateSKU(ctx, sku, client.SKUPatch{LatePaymentMS: new(last.LatePaymentMS + 1)}); err != nil {
+	last, err = d.client.UpdateSKU(ctx, sku, client.SKUPatch{LatePaymentMS: new(last.LatePaymentMS + 1)})
+	if err != nil {
 		return fmt.Errorf("mark the end of the sale: %w", err)
 	}
 	e := evidence{units: d.cfg.Units, replies: d.crowd.log}
 	if d.Nodes > 1 {
-		if e.shards, err = awaitHashes(ctx, d.client, d.Nodes, last.Shard, last.AsOfIndex); err != nil {
+		e.shards, err = awaitHashes(ctx, d.client, d.Nodes, last.Shard, last.AsOfIndex)
+		if err != nil {
 			return err
 		}
 	}
 	feeds := make([]*Feed, d.Nodes)
 	for i, n := range d.cluster.nodes {
-		if feeds[i], err = readFeed(ctx, n, last.AsOfIndex); err != nil {
+		feeds[i], err = readFeed(ctx, n, last.AsOfIndex)
+		if err != nil {
 			return err
 		}
 	}
@@ -234,7 +240,8 @@ func (d *Demo) restart(ctx context.Context, killed *process, killedAt time.Time)
 	if d.Nodes > 1 {
 		err := await(ctx, "a new leader", func() error {
 			s, err := d.client.SKU(ctx, sku)
-			if d.Successor = s.Leader; err == nil && (s.Leader == "" || s.Leader == killed.name) {
+			d.Successor = s.Leader
+			if err == nil && (s.Leader == "" || s.Leader == killed.name) {
 				return errors.New("none elected")
 			}
 			return err

@@ -52,7 +52,8 @@ func (f *Feed) Apply(e client.Event) error {
 	case "changed":
 		after.Qty = data.Qty
 	case "returned":
-		if after.Returned += data.Qty; after.Returned == after.Qty {
+		after.Returned += data.Qty
+		if after.Returned == after.Qty {
 			after.State = state
 		}
 	case "payment.recorded":

@@ -32,7 +32,8 @@ func newQueueCrowd(c *crowd, spec client.SKUSpec) *queueCrowd {
 // run returns when all units are paid for, or when nothing has been sold for too long.
 func (q *queueCrowd) run(ctx context.Context) (last client.SKU, err error) {
 	q.report, err = q.visitors.Run(ctx)
-	if q.holders.Wait(); err != nil {
+	q.holders.Wait()
+	if err != nil {
 		return last, err
 	}
 	return q.client.SKU(ctx, sku)

@@ -25,7 +25,8 @@ type nodeFiles struct {
 func databasePath(dir string) string { return filepath.Join(dir, "orders.db") }
 
 func readFiles(ctx context.Context, name, dir string) (f nodeFiles, err error) {
-	if f.log, err = Replay(dir, sku); err != nil {
+	f.log, err = Replay(dir, sku)
+	if err != nil {
 		return f, err
 	}
 	f.sqlite, err = ReadSink(ctx, databasePath(dir))
@@ -87,7 +88,8 @@ func Replay(dir, sku string) (*Replayed, error) {
 		if g.ID == 0 {
 			continue // membership
 		}
-		if books[g.ID], err = r.loadSnapshot(dir, g.ID); err != nil {
+		books[g.ID], err = r.loadSnapshot(dir, g.ID)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -74,7 +74,8 @@ func newShop(d *Demo) (_ *shop, err error) {
 	mux.Handle("POST /api/pay", s.handle(s.order(sale.Pay)))
 	mux.Handle("POST /api/cancel", s.handle(s.order(sale.Cancel)))
 	s.server.Handler, s.server.ReadTimeout = http.NewCrossOriginProtection().Handler(mux), shopReadTimeout
-	if s.listener, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+	s.listener, err = net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
 		return nil, fmt.Errorf("start the shop: %w", err)
 	}
 	return s, nil

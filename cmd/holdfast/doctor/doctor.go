@@ -113,7 +113,8 @@ func Examine(ctx context.Context, cfg node.Config, opts Options) (Report, error)
 func gather(ctx context.Context, cfg node.Config, opts Options) *facts {
 	start := time.Now()
 	f := &facts{cfg: cfg, processors: runtime.GOMAXPROCS(0), settingsErr: cfg.Check(), dir: statDirectory(cfg.DataDir)}
-	if f.identity, f.identityErr = node.CheckDataDir(cfg); f.identityErr == nil {
+	f.identity, f.identityErr = node.CheckDataDir(cfg)
+	if f.identityErr == nil {
 		f.log = readLog(filepath.Join(cfg.DataDir, "wal"), opts.Deep)
 	}
 	f.fsync, f.dir.writeErr = measureFsync(ctx, f.dir.base, opts.DiskTime)

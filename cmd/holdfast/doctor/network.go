@@ -39,7 +39,8 @@ func probePorts(ctx context.Context, cfg *node.Config) []endpoint {
 	}
 	for i := range ports {
 		l, err := new(net.ListenConfig).Listen(ctx, "tcp", ports[i].addr)
-		if ports[i].err = err; err == nil {
+		ports[i].err = err
+		if err == nil {
 			defer l.Close()
 		}
 	}

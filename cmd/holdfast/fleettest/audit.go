@@ -74,7 +74,8 @@ func (f *Fleet) resolve(op *Op, method int) error {
 	const byRetry, byOutcome = 0, 1
 	ctx, c := waittest.Context(f.t), pick(f.Live()).Retrying
 	if op.Step != 0 || method == byRetry {
-		if op.send(ctx, c); op.Step != 0 || !client.IsRefused(op.Err) {
+		op.send(ctx, c)
+		if op.Step != 0 || !client.IsRefused(op.Err) {
 			f.logReply(op)
 			return op.Err
 		}

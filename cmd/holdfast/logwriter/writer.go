@@ -85,7 +85,8 @@ func (w *Writer) run() {
 	defer close(w.done)
 	var lines []byte
 	for {
-		if lines = w.next(lines); len(lines) == 0 {
+		lines = w.next(lines)
+		if len(lines) == 0 {
 			return
 		}
 		var err error
