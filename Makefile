@@ -6,7 +6,7 @@ GO ?= go
 DESTDIR ?=
 PREFIX ?= /usr/local
 
-.PHONY: help build install test race fuzz lint demo bench ci
+.PHONY: help build install test race fuzz lint docs demo bench ci
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -35,6 +35,10 @@ fuzz: ## every fuzz target for a few seconds; FUZZ_SECONDS=600 for all of them t
 
 lint: ## gofmt, vet, staticcheck and the conventions
 	.ci/run gofmt vet staticcheck pins lint
+
+# One package at a time, because several may write to the same page.
+docs: ## rewrite the generated sections of the docs
+	REFRESH_DOCS=1 $(GO) test -p 1 -count 1 -run '^TestDocs' $$(grep -rl --include '*_test.go' '^func TestDocs' . | xargs -n 1 dirname | sort -u)
 
 demo: ## a whole sale with a power cut in the middle, and a proof at the end
 	$(GO) run ./cmd/holdfast demo

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"flag"
 	"fmt"
 	"net"
 	"os"
@@ -14,13 +13,12 @@ import (
 	"time"
 
 	"holdfast/cmd/holdfast/child"
+	"holdfast/internal/docstest"
 	"holdfast/internal/longtest"
 	"holdfast/internal/programtest"
 	"holdfast/internal/waittest"
 	"holdfast/storage/pgtest"
 )
-
-var refresh = flag.Bool("refresh", false, "update the command output in the docs")
 
 // testedPages lists the pages whose commands are run.
 var testedPages = []struct {
@@ -41,19 +39,14 @@ var testedPages = []struct {
 
 var bash = [2]string{"bash", "bash"}
 
-// The commands in the docs print what the docs show, apart from IDs, times and sizes. -args
-// -refresh updates the docs.
+// The commands in the docs print what the docs show, apart from IDs, times and sizes.
+// REFRESH_DOCS=1 updates the docs.
 func TestPages(t *testing.T) {
 	longtest.Skip(t, "every command of three pages")
 	for _, w := range testedPages {
 		t.Run(w.page, func(t *testing.T) {
 			for _, program := range append(w.needs, bash) {
 				programtest.Find(t, program[0], program[1])
-			}
-			path := filepath.Join("..", "..", w.page)
-			text, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
 			}
 			h := newPageEnv(t)
 			if w.loose {
@@ -68,13 +61,13 @@ func TestPages(t *testing.T) {
 			if w.databases {
 				h.withPostgres(pgtest.Start(t, "fsync = off"))
 			}
-			refreshed, wrong := runPage(t, h, strings.Split(string(text), "\n"))
-			if !*refresh {
-				for _, w := range wrong {
-					t.Error(w)
-				}
-			} else if err := os.WriteFile(path, []byte(strings.Join(refreshed, "\n")), 0o644); err != nil {
-				t.Fatal(err)
+			refreshed, wrong := runPage(t, h, strings.Split(docstest.Read(t, w.page), "\n"))
+			if docstest.Refreshing() {
+				docstest.File(t, w.page, strings.Join(refreshed, "\n"))
+				return
+			}
+			for _, w := range wrong {
+				t.Error(w)
 			}
 		})
 	}
@@ -141,11 +134,11 @@ func runPage(t *testing.T, h *pageEnv, page []string) (refreshed, wrong []string
 	return refreshed, wrong
 }
 
-// retry repeats commands until the earlier output plus theirs matches want. With -refresh the
+// retry repeats commands until the earlier output plus theirs matches want. While refreshing, the
 // expected output is outdated, so it gives up sooner.
 func (h *pageEnv) retry(s *shell, commands string, earlier []string, want string) (string, error) {
 	deadline := time.Now().Add(waittest.Patience)
-	if *refresh {
+	if docstest.Refreshing() {
 		deadline = time.Now().Add(20 * time.Second)
 	}
 	for ; ; <-time.After(500 * time.Millisecond) {

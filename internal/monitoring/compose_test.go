@@ -13,6 +13,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"holdfast/internal/docstest"
 	"holdfast/internal/programtest"
 )
 
@@ -127,7 +128,7 @@ func inDeploy(path string) bool {
 }
 
 func TestComposeFile(t *testing.T) {
-	text := read(t, "deploy/compose.yaml")
+	text := docstest.Read(t, "deploy/compose.yaml")
 	c, err := readComposition(text)
 	if err != nil {
 		t.Fatal(err)
@@ -166,14 +167,14 @@ func TestComposeFile(t *testing.T) {
 // Each node advertises its service name, has the same join list and a separate certificate, and is
 // scraped by Prometheus.
 func TestClusterComposeFile(t *testing.T) {
-	c, err := readComposition(read(t, "deploy/compose-cluster.yaml"))
+	c, err := readComposition(docstest.Read(t, "deploy/compose-cluster.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, w := range c.check(inDeploy) {
 		t.Error(w)
 	}
-	prometheus := read(t, "deploy/prometheus/prometheus-cluster.yml")
+	prometheus := docstest.Read(t, "deploy/prometheus/prometheus-cluster.yml")
 	volumes := map[string]string{}
 	for _, name := range []string{"n1", "n2", "n3"} {
 		s, ok := c.Services[name]
@@ -202,11 +203,11 @@ func TestClusterComposeFile(t *testing.T) {
 func TestSecretsScriptCreatesMissingFiles(t *testing.T) {
 	programtest.Find(t, "sh", "dash")
 	programtest.Find(t, "openssl", "openssl")
-	c, err := readComposition(read(t, "deploy/compose.yaml"))
+	c, err := readComposition(docstest.Read(t, "deploy/compose.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	cluster, err := readComposition(read(t, "deploy/compose-cluster.yaml"))
+	cluster, err := readComposition(docstest.Read(t, "deploy/compose-cluster.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +222,7 @@ else
 fi
 `
 	program, script := filepath.Join(dir, "holdfast"), filepath.Join(dir, "secrets.sh")
-	if err := errors.Join(os.WriteFile(program, []byte(keys), 0o700), os.WriteFile(script, []byte(read(t, "deploy/secrets.sh")), 0o700)); err != nil {
+	if err := errors.Join(os.WriteFile(program, []byte(keys), 0o700), os.WriteFile(script, []byte(docstest.Read(t, "deploy/secrets.sh")), 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	run := func(program string) (string, error) {
@@ -270,7 +271,7 @@ func TestVariablesAreFlags(t *testing.T) {
 		source.Write(b)
 	}
 	for _, file := range []string{"deploy/compose.yaml", "deploy/compose-cluster.yaml"} {
-		c, err := readComposition(read(t, file))
+		c, err := readComposition(docstest.Read(t, file))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -296,7 +297,7 @@ func TestVariablesAreFlags(t *testing.T) {
 // Grafana finds the dashboard where the composition puts it, and its datasource by the service's
 // name.
 func TestProvisioning(t *testing.T) {
-	compose := read(t, "deploy/compose.yaml")
+	compose := docstest.Read(t, "deploy/compose.yaml")
 	for _, want := range []struct{ file, text string }{
 		{"deploy/grafana/provisioning/dashboards/holdfast.yaml", "path: /etc/grafana/dashboards\n"},
 		{"deploy/grafana/provisioning/datasources/prometheus.yaml", "url: http://prometheus:9090\n"},
@@ -304,7 +305,7 @@ func TestProvisioning(t *testing.T) {
 		{"deploy/compose.yaml", "./grafana/provisioning:/etc/grafana/provisioning:ro"},
 		{"deploy/prometheus/prometheus.yml", `targets: ["holdfast:8081"]`},
 	} {
-		if !strings.Contains(read(t, want.file), want.text) {
+		if !strings.Contains(docstest.Read(t, want.file), want.text) {
 			t.Errorf("%s does not say %q", want.file, want.text)
 		}
 	}
@@ -312,7 +313,7 @@ func TestProvisioning(t *testing.T) {
 	for file, to := range map[string]*map[string]any{
 		"deploy/grafana/provisioning/dashboards/holdfast.yaml": &provider, "deploy/grafana/provisioning/datasources/prometheus.yaml": &datasources,
 	} {
-		if err := yaml.Unmarshal([]byte(read(t, file)), to); err != nil || (*to)["apiVersion"] != 1 {
+		if err := yaml.Unmarshal([]byte(docstest.Read(t, file)), to); err != nil || (*to)["apiVersion"] != 1 {
 			t.Errorf("%s: %v", file, err)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"holdfast/internal/docstest"
 )
 
 // source is how a panel names its datasource.
@@ -99,7 +101,7 @@ func (p *panel) check(c Catalogue) (wrong []string) {
 }
 
 func TestDashboard(t *testing.T) {
-	text, c := read(t, dashboardPath), table(t)
+	text, c := docstest.Read(t, dashboardPath), table(t)
 	d, err := readDashboard(text)
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +148,7 @@ func (d *dashboard) record() ([]byte, error) {
 }
 
 func TestPromtoolParsesTheDashboard(t *testing.T) {
-	text := read(t, dashboardPath)
+	text := docstest.Read(t, dashboardPath)
 	path := filepath.Join(t.TempDir(), "dashboard.yml")
 	for _, file := range []struct {
 		text string

@@ -2,28 +2,18 @@ package monitoring
 
 import (
 	"errors"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-)
 
-// read returns a file of the repository.
-func read(t testing.TB, path string) string {
-	t.Helper()
-	b, err := os.ReadFile(filepath.Join("..", "..", filepath.FromSlash(path)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(b)
-}
+	"holdfast/internal/docstest"
+)
 
 // table returns the table of the page.
 func table(t testing.TB) Catalogue {
 	t.Helper()
-	c, err := Read(read(t, "docs/monitoring.md"))
+	c, err := Read(docstest.Read(t, "docs/monitoring.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +77,7 @@ var (
 // The page has a row for each flag that sets a bound, with metrics that exist.
 func TestBoundsAreDocumented(t *testing.T) {
 	c, documented := table(t), map[string]bool{}
-	for _, row := range boundRow.FindAllStringSubmatch(read(t, "docs/monitoring.md"), -1) {
+	for _, row := range boundRow.FindAllStringSubmatch(docstest.Read(t, "docs/monitoring.md"), -1) {
 		for _, name := range quoted.FindAllStringSubmatch(row[1], -1) {
 			documented[name[1]] = true
 		}
@@ -97,7 +87,7 @@ func TestBoundsAreDocumented(t *testing.T) {
 			}
 		}
 	}
-	flags := regexp.MustCompile(`Var\(&c\.\w+, "([a-z-]+)"`).FindAllStringSubmatch(read(t, "cmd/holdfast/cli/flags.go"), -1)
+	flags := regexp.MustCompile(`Var\(&c\.\w+, "([a-z-]+)"`).FindAllStringSubmatch(docstest.Read(t, "cmd/holdfast/cli/flags.go"), -1)
 	if len(flags) < 10 {
 		t.Fatalf("vacuous: %d flags", len(flags))
 	}

@@ -11,6 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"holdfast/internal/docstest"
 	"holdfast/internal/programtest"
 )
 
@@ -72,16 +73,16 @@ func checkRules(rules []rule, c Catalogue, page string) (wrong []string) {
 }
 
 func TestRules(t *testing.T) {
-	rules, err := readRules(read(t, "deploy/prometheus/alerts.yml"))
+	rules, err := readRules(docstest.Read(t, "deploy/prometheus/alerts.yml"))
 	if err != nil || len(rules) < 10 {
 		t.Fatalf("%d rules, %v", len(rules), err)
 	}
-	c, page := table(t), read(t, "docs/monitoring.md")
+	c, page := table(t), docstest.Read(t, "docs/monitoring.md")
 	for _, w := range checkRules(rules, c, page) {
 		t.Error(w)
 	}
 	// The check must detect injected mistakes.
-	text := read(t, "deploy/prometheus/alerts.yml")
+	text := docstest.Read(t, "deploy/prometheus/alerts.yml")
 	for spoiled, want := range map[string]string{
 		strings.Replace(text, "holdfast_ready ==", "holdfast_raedy ==", 1):                      "no metric holdfast_raedy",
 		strings.Replace(text, `{code="outcome_unknown"}`, `{cause="outcome_unknown"}`, 1):       "has no label cause",
@@ -120,7 +121,7 @@ func TestEachAlertIsTested(t *testing.T) {
 			} `yaml:"alert_rule_test"`
 		}
 	}
-	if err := yaml.Unmarshal([]byte(read(t, "deploy/prometheus/alerts_test.yml")), &file); err != nil {
+	if err := yaml.Unmarshal([]byte(docstest.Read(t, "deploy/prometheus/alerts_test.yml")), &file); err != nil {
 		t.Fatal(err)
 	}
 	var fires, quiet []string
@@ -133,7 +134,7 @@ func TestEachAlertIsTested(t *testing.T) {
 			}
 		}
 	}
-	rules, err := readRules(read(t, "deploy/prometheus/alerts.yml"))
+	rules, err := readRules(docstest.Read(t, "deploy/prometheus/alerts.yml"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,72 +1,38 @@
 package cli
 
 import (
-	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"holdfast/internal/docstest"
 )
 
-var refresh = flag.Bool("refresh", false, "regenerate the docs derived from the flags")
-
 const (
-	settingsPage = "../../../docs/configuration.md"
-	exampleFile  = "../../../deploy/holdfast.yaml"
+	settingsPage = "docs/configuration.md"
+	exampleFile  = "deploy/holdfast.yaml"
 )
 
 // usualSettings come first in the example file.
 var usualSettings = []string{"node-id", "data-dir", "http", "admin", "peer", "sink", "api-keys", "tls-cert", "tls-key", "log-format"}
 
-// checkGenerated compares a generated file with want, or rewrites it with -refresh.
-func checkGenerated(t *testing.T, path, want string) {
-	t.Helper()
-	if *refresh {
-		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
-	if text, err := os.ReadFile(path); err != nil || string(text) != want {
-		t.Errorf("%s is out of date (%v); run go test ./cmd/holdfast/cli -args -refresh", filepath.Base(path), err)
-	}
-}
-
-// between replaces the lines of a text between two marks.
-func between(t *testing.T, text, name, lines string) string {
-	t.Helper()
-	head, rest, begins := strings.Cut(text, "<!-- "+name+" begins -->\n")
-	_, tail, ends := strings.Cut(rest, "<!-- "+name+" ends -->\n")
-	if !begins || !ends {
-		t.Fatalf("the page has no part %q", name)
-	}
-	return head + "<!-- " + name + " begins -->\n" + lines + "<!-- " + name + " ends -->\n" + tail
-}
-
 // The generated parts of docs/configuration.md are up to date.
-func TestConfigurationPage(t *testing.T) {
-	text, err := os.ReadFile(settingsPage)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var rows strings.Builder
-	rows.WriteString("| setting | default | meaning |\n|---|---|---|\n")
+func TestDocsOfConfiguration(t *testing.T) {
+	var rows [][]string
 	for _, f := range serveSettings(t) {
 		value := ""
 		if f.DefValue != "" {
 			value = "`" + f.DefValue + "`"
 		}
-		fmt.Fprintf(&rows, "| `%s` | %s | %s |\n", f.Name, value, strings.ReplaceAll(f.Usage, "|", `\|`))
+		rows = append(rows, []string{"`" + f.Name + "`", value, f.Usage})
 	}
-	page, err := filepath.Abs(settingsPage)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, block, _ := strings.Cut(string(text), "```yaml\n")
+	docstest.Section(t, settingsPage, "settings", docstest.Table([]string{"setting", "default", "meaning"}, rows))
+
+	_, block, _ := strings.Cut(docstest.Read(t, settingsPage), "```yaml\n")
 	block, _, _ = strings.Cut(block, "```\n")
 	t.Chdir(t.TempDir())
 	if err := os.WriteFile("holdfast.yaml", []byte(block), 0o600); err != nil {
@@ -82,11 +48,11 @@ func TestConfigurationPage(t *testing.T) {
 			kept += line
 		}
 	}
-	checkGenerated(t, page, between(t, between(t, string(text), "settings", rows.String()), "output", kept+"```\n"))
+	docstest.Section(t, settingsPage, "output", kept+"```\n")
 }
 
 // deploy/holdfast.yaml yields the defaults, both as shipped and with every key uncommented.
-func TestExampleFile(t *testing.T) {
+func TestDocsOfTheExampleFile(t *testing.T) {
 	var example strings.Builder
 	example.WriteString("# Settings of 'holdfast serve --config FILE'. Every key is commented out and shows its default.\n" +
 		"# Flags and environment variables override this file. Validate it with 'holdfast config check'.\n")
@@ -109,10 +75,10 @@ func TestExampleFile(t *testing.T) {
 		}
 		fmt.Fprintf(&example, "\n# %s\n#%s: %s\n", f.Usage, f.Name, value)
 	}
-	checkGenerated(t, exampleFile, example.String())
+	docstest.File(t, exampleFile, example.String())
 
 	_, plain, _ := run(nil, "config", "show", "-o", "json")
-	if code, out, errs := run(nil, "config", "show", "-o", "json", "--config", exampleFile); code != ExitOK || out != plain {
+	if code, out, errs := run(nil, "config", "show", "-o", "json", "--config", "../../../"+exampleFile); code != ExitOK || out != plain {
 		t.Errorf("as shipped: exit code %d: %s", code, errs)
 	}
 	var unmarked strings.Builder
