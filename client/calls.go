@@ -10,8 +10,6 @@ import (
 	"net/url"
 	"strconv"
 	"time"
-
-	"holdfast/cluster/meta"
 )
 
 type object = map[string]any
@@ -21,8 +19,6 @@ func orderPath(id string) string { return "/v1/orders/" + url.PathEscape(id) }
 func skuPath(sku string) string { return "/v1/skus/" + url.PathEscape(sku) }
 
 func outcomePath(sku, key string) string { return skuPath(sku) + "/outcomes/" + url.PathEscape(key) }
-
-func shardPath(shard uint32) string { return fmt.Sprint("/v1/cluster/shards/", shard) }
 
 // PlaceOrder places one order with an idempotency key. Concurrent calls may share a request. Each
 // call has its own result, and returns when its own context ends.
@@ -192,71 +188,6 @@ func (c *Client) Version(ctx context.Context) (Version, error) {
 	return do[Version](ctx, c, cmp.Or(c.public, c.admin).call("GET", "/version", nil))
 }
 
-// Cluster returns the node's view of the cluster.
-func (c *Client) Cluster(ctx context.Context) (meta.Overview, error) {
-	return do[meta.Overview](ctx, c, c.admin.call("GET", "/v1/cluster", nil))
-}
-
-// Shards returns the data shards sorted by number.
-func (c *Client) Shards(ctx context.Context) ([]meta.ShardStatus, error) {
-	list, err := do[meta.ShardList](ctx, c, c.admin.call("GET", "/v1/cluster/shards", nil))
-	return list.Shards, err
-}
-
-// AddNode starts adding a node. A dry run only returns the plan.
-func (c *Client) AddNode(ctx context.Context, n meta.NewNode, dryRun bool) (meta.PlanResult, error) {
-	return c.plan(ctx, "POST", "/v1/cluster/nodes", n, dryRun)
-}
-
-// RemoveNode starts moving a node's replicas and removing the node.
-func (c *Client) RemoveNode(ctx context.Context, node string, dryRun bool) (meta.PlanResult, error) {
-	return c.plan(ctx, "DELETE", "/v1/cluster/nodes/"+url.PathEscape(node), nil, dryRun)
-}
-
-// Balance starts rebalancing replicas and leaders.
-func (c *Client) Balance(ctx context.Context, dryRun bool) (meta.PlanResult, error) {
-	return c.plan(ctx, "POST", "/v1/cluster/balance", c.withReason(object{}), dryRun)
-}
-
-// Rebuild starts replacing a shard's replica on node with a fresh copy.
-func (c *Client) Rebuild(ctx context.Context, shard uint32, node string, dryRun bool) (meta.PlanResult, error) {
-	return c.plan(ctx, "POST", shardPath(shard)+"/rebuild", object{"node": node}, dryRun)
-}
-
-func (c *Client) plan(ctx context.Context, method, path string, body any, dryRun bool) (meta.PlanResult, error) {
-	return do[meta.PlanResult](ctx, c, c.admin.call(method, path+"?dry_run="+strconv.FormatBool(dryRun), body))
-}
-
-// AbortChange aborts a membership change without undoing its completed steps.
-func (c *Client) AbortChange(ctx context.Context, change string) (meta.ChangeStatus, error) {
-	return do[meta.ChangeStatus](ctx, c, c.admin.call("DELETE", "/v1/cluster/changes/"+url.PathEscape(change), nil))
-}
-
-// Transfer transfers a shard's leadership. If to is empty, the cluster picks the node.
-func (c *Client) Transfer(ctx context.Context, shard uint32, to string) (meta.Leadership, error) {
-	return do[meta.Leadership](ctx, c, c.admin.call("POST", shardPath(shard)+"/transfer", c.withReason(optional(object{}, "to", to))))
-}
-
-// Snapshot takes a snapshot on a shard's leader.
-func (c *Client) Snapshot(ctx context.Context, shard uint32) (meta.SnapshotResult, error) {
-	return do[meta.SnapshotResult](ctx, c, c.admin.call("POST", shardPath(shard)+"/snapshot", nil))
-}
-
-// UpdateSettings changes cluster-wide settings and returns all settings.
-func (c *Client) UpdateSettings(ctx context.Context, patch meta.SettingsPatch) (meta.Settings, error) {
-	return do[meta.Settings](ctx, c, c.admin.call("PATCH", "/v1/cluster/settings", patch))
-}
-
-// Limits returns the limits that the node enforces.
-func (c *Client) Limits(ctx context.Context) (meta.Limits, error) {
-	return do[meta.Limits](ctx, c, c.admin.call("GET", "/v1/cluster/limits", nil))
-}
-
-// UpdateLimits changes the cluster's limits and returns all limits.
-func (c *Client) UpdateLimits(ctx context.Context, patch meta.LimitsPatch) (meta.Limits, error) {
-	return do[meta.Limits](ctx, c, c.admin.call("PATCH", "/v1/cluster/limits", patch))
-}
-
 // Backup writes a tar of all shards to w and returns its size. Config.Timeout applies only until
 // the stream starts. After an error, the caller must discard the output.
 func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
@@ -270,4 +201,31 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
 		return n, fmt.Errorf("client: backup interrupted after %d bytes: %w", n, err)
 	}
 	return n, nil
+}
+
+// CallAdmin sends a request to the admin listener and decodes the JSON response into result. It
+// serves the routes that have no method here, such as those of cluster management. The path
+// includes the query; body may be nil. Timeouts, retries and errors are those of the other methods.
+func (c *Client) CallAdmin(ctx context.Context, method, path string, body, result any) error {
+	response, err := c.fetch(ctx, c.admin.call(method, path, body))
+	if err != nil {
+		return err
+	}
+	return decode(response, result)
+}
+
+// WithReason returns a client that shares c's connections. Its Freeze, Unfreeze and UpdateSKU
+// send reason for the audit log.
+func (c *Client) WithReason(reason string) *Client {
+	with := *c
+	with.reason = reason
+	return &with
+}
+
+// withReason adds the client's reason to body. An empty body becomes nil.
+func (c *Client) withReason(body object) any {
+	if len(optional(body, "reason", c.reason)) == 0 {
+		return nil
+	}
+	return body
 }

@@ -6,6 +6,8 @@
 //
 // Share one Client among all goroutines. It sends concurrent orders as batches (group.go), and to
 // the leader of their shard if Config.Nodes lists that node (route.go).
+//
+// The package imports nothing of the server. Calls that manage a cluster are in api/operator.
 package client
 
 import (
@@ -89,7 +91,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	c := &Client{public: routes.nodes[0].endpoint, admin: admin, routes: routes, apiKey: cfg.APIKey, http: cfg.HTTP}
 	if !cfg.DisableGrouping {
-		c.grouper = &grouper{queues: make(map[queueKey]*queue)}
+		c.grouper = &grouper{lanes: make(map[laneKey]*lane)}
 	}
 	c.overflow = cfg.Overflow
 	c.timeout = cmp.Or(max(0, cfg.Timeout), DefaultTimeout)

@@ -3,10 +3,8 @@ package client_test
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,210 +12,18 @@ import (
 
 	"go.uber.org/goleak"
 
-	"holdfast/api"
-	"holdfast/api/apitest"
 	"holdfast/client"
-	"holdfast/internal/waittest"
-	"holdfast/stock"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-type health struct{ checks []api.Check }
-
-func (h *health) Ready() []api.Check { return h.checks }
-
-// serve returns a client of a real server over loopback sockets.
-func serve(t *testing.T) (*client.Client, *apitest.Core, *health) {
+func newClient(t *testing.T, cfg client.Config) *client.Client {
 	t.Helper()
-	core := apitest.NewCore(func() stock.Time { return stock.TimeOf(time.Now()) })
-	h := &health{checks: []api.Check{{Name: "recovered", OK: true}}}
-	server, err := api.New(api.Config{Core: core, Ready: h.Ready, Build: api.Build{Version: "1.2.3"}})
+	c, err := client.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	public, admin := listen(t), listen(t)
-	served := make(chan error, 1)
-	go func() { served <- server.Serve(public, admin, nil) }()
-	c, err := client.New(client.Config{Addr: public.Addr().String(), AdminAddr: "http://" + admin.Addr().String() + "/"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		c.Close()
-		if err := errors.Join(server.Shutdown(waittest.Context(t)), <-served); err != nil {
-			t.Error(err)
-		}
-	})
-	return c, core, h
-}
-
-func listen(t *testing.T) net.Listener {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
-}
-
-func ok[T any](t *testing.T) func(T, error) T {
-	return func(v T, err error) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}
-
-func TestOrders(t *testing.T) {
-	c, _, _ := serve(t)
-	ctx := t.Context()
-	const sku = "red/blue %?#"
-	k := ok[client.SKU](t)(c.CreateSKU(ctx, client.SKUSpec{SKU: sku, Stock: 5, MaxQty: 3}))
-	if k.SKU != sku || k.Stock != 5 || k.Available != 5 || k.MaxQty != 3 || k.Mode != "hold" || k.HoldTTLMS != 600_000 || k.Leader != "n1" {
-		t.Errorf("%+v", k)
-	}
-	p := ok[client.Placed](t)(c.PlaceOrder(ctx, "k/1", client.NewOrder{SKU: sku, User: "ann", Qty: 2, ClientRef: "ü"}))
-	if p.State != "held" || p.Qty != 2 || p.ClientRef != "ü" || p.Replayed || p.Attempts != 1 || p.RequestID == "" || p.ExpiresAt == nil {
-		t.Errorf("%+v", p)
-	}
-	again := ok[client.Placed](t)(c.PlaceOrderUntilKnown(ctx, "k/1", client.NewOrder{SKU: sku, User: "ann", Qty: 2, ClientRef: "ü"}))
-	if !again.Replayed || again.ID != p.ID {
-		t.Errorf("%+v", again)
-	}
-	o := ok[client.Order](t)(c.Confirm(ctx, p.ID, "p1"))
-	if o.State != "confirmed" || o.PaymentID != "p1" {
-		t.Errorf("%+v", o)
-	}
-	if o := ok[client.Order](t)(c.Return(ctx, "r1", p.ID, client.ReturnUnits{Qty: 1, Discard: true})); o.ReturnedQty != 1 {
-		t.Errorf("%+v", o)
-	}
-	if o := ok[client.Order](t)(c.Return(ctx, "r2", p.ID, client.ReturnUnits{})); o.State != "returned" {
-		t.Errorf("%+v", o)
-	}
-	p2 := ok[client.Placed](t)(c.PlaceOrder(ctx, "k2", client.NewOrder{SKU: sku, User: "bob"}))
-	if o := ok[client.Order](t)(c.Cancel(ctx, p2.ID, "no")); o.State != "cancelled" {
-		t.Errorf("%+v", o)
-	}
-	if o := ok[client.Order](t)(c.Order(ctx, p2.ID)); o.State != "cancelled" {
-		t.Errorf("%+v", o)
-	}
-	if out := ok[client.Outcome](t)(c.Outcome(ctx, sku, "k/1")); out.Outcome != client.Accepted || out.Order.State != "held" {
-		t.Errorf("%+v", out)
-	}
-	if out := ok[client.Outcome](t)(c.Fence(ctx, sku, "k3")); out.Outcome != client.Fenced || out.Order != nil {
-		t.Errorf("%+v", out)
-	}
-	if a := ok[client.Availability](t)(c.Availability(ctx, sku)); a.SKU != sku || a.Available != 4 || a.State != "open" || a.ServerTime.IsZero() {
-		t.Errorf("%+v", a)
-	}
-}
-
-func TestBatch(t *testing.T) {
-	c, _, _ := serve(t)
-	ok[client.SKU](t)(c.CreateSKU(t.Context(), client.SKUSpec{SKU: "shoe", Stock: 1}))
-	results := ok[[]client.BatchResult](t)(c.PlaceBatch(t.Context(), []client.BatchItem{
-		{Key: "a", SKU: "shoe", User: "ann"}, {Key: "b", SKU: "shoe", User: "bob"}, {Key: "a", SKU: "shoe", User: "ann"}, {Key: "", SKU: "shoe", User: "x"},
-	}))
-	if len(results) != 4 || results[0].Err() != nil || results[0].Order.User != "ann" || !results[2].Replayed {
-		t.Fatalf("%+v", results)
-	}
-	if err := results[1].Err(); client.CodeOf(err) != "sold_out_pending" || !client.IsRefused(err) {
-		t.Errorf("%v", err)
-	}
-	if client.CodeOf(results[3].Err()) != "idempotency_key_invalid" || results[3].Status != 400 {
-		t.Errorf("%+v", results[3])
-	}
-	_, err := c.PlaceBatch(t.Context(), nil)
-	if client.CodeOf(err) != "invalid_value" {
-		t.Errorf("%v", err)
-	}
-}
-
-func TestSKUs(t *testing.T) {
-	c, _, h := serve(t)
-	ctx := t.Context()
-	var want []string
-	for i := range 5 {
-		want = append(want, fmt.Sprint("sku ", i))
-		ok[client.SKU](t)(c.CreateSKU(ctx, client.SKUSpec{SKU: want[i], Stock: 1, Mode: "on_order"}))
-	}
-	var seen []string
-	for cursor := ""; ; {
-		page := ok[client.SKUPage](t)(c.SKUs(ctx, cursor, 2))
-		for _, k := range page.SKUs {
-			seen = append(seen, k.SKU)
-		}
-		cursor = page.NextCursor
-		if cursor == "" {
-			break
-		}
-	}
-	if !slices.Equal(seen, want) {
-		t.Errorf("%q", seen)
-	}
-	opens := time.Now().Add(time.Hour).UTC().Truncate(time.Millisecond)
-	k := ok[client.SKU](t)(c.UpdateSKU(ctx, "sku 0", client.SKUPatch{MaxQty: new(int64(4)), OpensAt: &opens, Hot: new(true)}))
-	if k.MaxQty != 4 || k.OpensAt == nil || !k.OpensAt.Equal(opens) || !k.Hot {
-		t.Errorf("%+v", k)
-	}
-	if k := ok[client.SKU](t)(c.UpdateSKU(ctx, "sku 0", client.SKUPatch{ClearOpensAt: true})); k.OpensAt != nil || k.MaxQty != 4 {
-		t.Errorf("%+v", k)
-	}
-	if k := ok[client.SKU](t)(c.AdjustSKU(ctx, "a1", "sku 0", 9, "found some")); k.Stock != 10 {
-		t.Errorf("%+v", k)
-	}
-	if k := ok[client.SKU](t)(c.Freeze(ctx, "sku 0")); !k.Frozen {
-		t.Errorf("%+v", k)
-	}
-	if k := ok[client.SKU](t)(c.Unfreeze(ctx, "sku 0")); k.Frozen {
-		t.Errorf("%+v", k)
-	}
-	if k := ok[client.SKU](t)(c.SKU(ctx, "sku 0")); k.Sold != 0 || k.Available != 10 {
-		t.Errorf("%+v", k)
-	}
-	if v := ok[client.Version](t)(c.Version(ctx)); v.Version != "1.2.3" {
-		t.Errorf("%+v", v)
-	}
-	if r := ok[client.Readiness](t)(c.Ready(ctx)); !r.Ready || len(r.Checks) != 1 {
-		t.Errorf("%+v", r)
-	}
-	h.checks = append(h.checks, api.Check{Name: "shard 1", Detail: "no leader"})
-	// The public listener hides the details.
-	if r := ok[client.Readiness](t)(c.Ready(ctx)); r.Ready || len(r.Checks) != 2 || r.Checks[0] != (client.Check{Name: "shard 1"}) {
-		t.Errorf("%+v", r)
-	}
-}
-
-func TestProblem(t *testing.T) {
-	c, _, _ := serve(t)
-	ctx := t.Context()
-	opens := time.Now().Add(time.Hour)
-	ok[client.SKU](t)(c.CreateSKU(ctx, client.SKUSpec{SKU: "later", Stock: 1, OpensAt: new(opens.UTC().Truncate(time.Millisecond))}))
-	_, err := c.PlaceOrder(ctx, "k", client.NewOrder{SKU: "later", User: "u"})
-	p, isProblem := errors.AsType[*client.Problem](err)
-	if !isProblem || p.Code != "not_started" || p.Status != 403 || !p.Retryable || p.OpensAt == nil || p.RequestID == "" {
-		t.Fatalf("%+v", err)
-	}
-	if p.RetryAfter <= 0 || p.RetryAfter > time.Hour || !strings.Contains(p.Error(), "not_started (403)") {
-		t.Errorf("%v %v", p.RetryAfter, p)
-	}
-	_, err = c.PlaceOrder(ctx, "a b", client.NewOrder{SKU: "later", User: "u"})
-	if client.CodeOf(err) != "idempotency_key_invalid" || !client.IsRefused(err) || !client.IsNotExecuted(err) || client.IsUnknown(err) {
-		t.Errorf("%v", err)
-	}
-	_, err = c.CreateSKU(ctx, client.SKUSpec{SKU: "later", Stock: 2})
-	if p, _ := errors.AsType[*client.Problem](err); p == nil || !slices.Equal(p.Differs, []string{"stock", "opens_at"}) {
-		t.Errorf("%+v", err)
-	}
-	for _, name := range []string{"", ".", ".."} {
-		_, err = c.SKU(ctx, name)
-		if client.CodeOf(err) != "bad_path" {
-			t.Errorf("%q: %v", name, err)
-		}
-	}
+	return c
 }
 
 func TestAddresses(t *testing.T) {
@@ -226,12 +32,12 @@ func TestAddresses(t *testing.T) {
 			t.Errorf("%q: %v", addr, err)
 		}
 	}
-	c := ok[*client.Client](t)(client.New(client.Config{AdminAddr: "127.0.0.1:1"}))
+	c := newClient(t, client.Config{AdminAddr: "127.0.0.1:1"})
 	_, err := c.PlaceOrder(t.Context(), "k", client.NewOrder{})
 	if !errors.Is(err, client.ErrAddr) || !client.IsNotExecuted(err) || client.IsUnknown(err) {
 		t.Errorf("without an address: %v", err)
 	}
-	c = ok[*client.Client](t)(client.New(client.Config{Addr: "127.0.0.1:1"}))
+	c = newClient(t, client.Config{Addr: "127.0.0.1:1"})
 	_, err = c.PlaceOrder(t.Context(), "k", client.NewOrder{})
 	if !strings.HasPrefix(err.Error(), "client: not sent: ") || !client.IsUnreachable(err) || !client.IsNotExecuted(err) ||
 		client.IsUnknown(err) || client.IsRefused(err) {
@@ -254,9 +60,12 @@ func TestNoSilentResend(t *testing.T) {
 		panic(http.ErrAbortHandler) // the connection breaks, after the order was read
 	}))
 	defer server.Close()
-	c := ok[*client.Client](t)(client.New(client.Config{Addr: server.URL}))
+	c := newClient(t, client.Config{Addr: server.URL})
 	defer c.Close()
-	ok[client.Order](t)(c.Order(t.Context(), "x")) // net/http resends only on a reused connection
+	// net/http resends only on a reused connection.
+	if _, err := c.Order(t.Context(), "x"); err != nil {
+		t.Fatal(err)
+	}
 	_, err := c.PlaceOrder(t.Context(), "k", client.NewOrder{SKU: "s", User: "u"})
 	if !strings.HasPrefix(err.Error(), "client: outcome unknown: ") || orders.Load() != 1 || !client.IsUnknown(err) ||
 		client.IsNotExecuted(err) || client.IsRefused(err) {

@@ -1,35 +1,27 @@
 package client
 
 import (
+	"bytes"
 	"encoding/json"
-	"net/http/httptest"
+	"os"
 	"reflect"
 	"strings"
 	"testing"
-
-	"holdfast/api"
-	"holdfast/api/apitest"
-	"holdfast/stock"
 )
 
-// batchResponse returns the server's response to a batch for a SKU with two units.
-func batchResponse(t testing.TB, orders string) []byte {
-	core := apitest.NewCore(func() stock.Time { return 1_800_000_000_123 })
-	server, err := api.New(api.Config{Core: core, Ready: func() []api.Check { return nil }})
+// serverResponses returns responses to batches. A test in api/clienttest keeps them equal to the
+// server's. The first has an accepted order and its replay.
+func serverResponses(t testing.TB) [][]byte {
+	data, err := os.ReadFile("testdata/batch_responses.jsonl")
 	if err != nil {
 		t.Fatal(err)
 	}
-	core.Do(t.Context(), &stock.Create{Spec: stock.Spec{SKU: "s", Stock: 2, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}})
-	w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "http://localhost/v1/orders:batch", strings.NewReader(`{"orders":[`+orders+`]}`))
-	r.Header.Set("Content-Type", "application/json")
-	server.Public().ServeHTTP(w, r)
-	return w.Body.Bytes()
+	return bytes.Split(bytes.TrimSuffix(data, []byte("\n")), []byte("\n"))
 }
 
 // If the server's layout changes, the client stays correct but becomes slow.
 func TestScannerAcceptsTheServersLayout(t *testing.T) {
-	const order = `{"key":"a","sku":"s","user":"ü","client_ref":"r"}`
-	body := string(batchResponse(t, order+","+order))
+	body := string(serverResponses(t)[0])
 	items := strings.SplitAfter(strings.TrimPrefix(body, `{"results":[`), "}}")
 	for i := range 2 {
 		var r BatchResult
@@ -43,9 +35,8 @@ func TestScannerAcceptsTheServersLayout(t *testing.T) {
 }
 
 func FuzzScanResults(f *testing.F) {
-	for _, user := range []string{`ann`, `\"}}\\`, `}},`, `<ü>`} {
-		order := func(key string) string { return `{"key":"` + key + `","sku":"s","user":"` + user + `"}` }
-		f.Add(batchResponse(f, strings.Join([]string{order("a"), order("a"), order("b"), order("c"), order("d"), order("")}, ",")))
+	for _, body := range serverResponses(f) {
+		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var want struct{ Results []BatchResult }

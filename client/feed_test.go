@@ -36,7 +36,7 @@ func TestFollowResumesUntilTheCursorExpires(t *testing.T) {
 		_, _ = io.WriteString(w, step.body)
 	}))
 	defer server.Close()
-	c := ok[*client.Client](t)(client.New(client.Config{AdminAddr: server.URL, Timeout: time.Minute}))
+	c := newClient(t, client.Config{AdminAddr: server.URL, Timeout: time.Minute})
 	defer c.Close()
 
 	var pages []string

@@ -8,11 +8,9 @@ import (
 	"sync"
 	"time"
 	"unicode/utf8"
-
-	"holdfast/stock"
 )
 
-// maxGroup bounds a queue. A full queue is sent without waiting for the request in flight.
+// maxGroup bounds a lane. A full lane is sent without waiting for the request in flight.
 const maxGroup = 256
 
 // maxTicketBytes exceeds the size of every valid ticket.
@@ -22,8 +20,8 @@ const maxTicketBytes = 512
 var errSendAlone = errors.New("client: group rejected")
 
 // grouper sends concurrent orders as batches, without a timer. An order that finds no request in
-// flight for its shard is sent at once, by its caller. Later orders queue, and leave together when
-// that request ends. Groups therefore grow with the load.
+// flight for its shard is sent at once, by its caller. Later orders wait in a lane, and leave
+// together when that request ends. Groups therefore grow with the load.
 //
 // Invariants:
 //
@@ -33,25 +31,25 @@ var errSendAlone = errors.New("client: group rejected")
 //   - The server's timeout ends before the deadline of every order in the group.
 //   - A group's request is cancelled when its last caller has left, and not earlier.
 type grouper struct {
-	mu     sync.Mutex // guards queues, their contents and group.callers
-	queues map[queueKey]*queue
+	mu    sync.Mutex // guards lanes, their contents and group.callers
+	lanes map[laneKey]*lane
 }
 
-// queueKey is a shard, or a partition whose shard is still unknown.
-type queueKey struct {
+// laneKey is a shard, or a partition whose shard is still unknown.
+type laneKey struct {
 	shard     uint32
-	partition stock.Partition
+	partition int
 }
 
-// queue exists while a request for its key is in flight. The sender of that request owns it.
-type queue struct {
-	key     queueKey
+// lane exists while a request for its key is in flight. The sender of that request owns it.
+type lane struct {
+	key     laneKey
 	sent    time.Time // of the request in flight
-	waiting []*queuedOrder
+	waiting []*pendingOrder
 }
 
-// queuedOrder is one caller's order. The sender writes placed and err, and then closes done.
-type queuedOrder struct {
+// pendingOrder is one caller's order. The sender writes placed and err, and then closes done.
+type pendingOrder struct {
 	item     BatchItem
 	deadline time.Time
 	group    *group // nil until the order is sent
@@ -64,7 +62,7 @@ type queuedOrder struct {
 
 // group is the orders of one batch request.
 type group struct {
-	orders   []*queuedOrder
+	orders   []*pendingOrder
 	callers  int       // that still wait
 	earliest time.Time // deadline
 	ctx      context.Context
@@ -79,19 +77,19 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 	if c.grouper == nil || k.inDoubt || k.priority || !fitsGroup(k.key, &o) || ctx.Err() != nil {
 		return c.placeAlone(ctx, k, o)
 	}
-	key := queueKey{shard: c.routes.shard(o.SKU)}
+	key := laneKey{shard: c.routes.shard(o.SKU)}
 	if key.shard == 0 {
-		key.partition = stock.PartitionOf(o.SKU)
+		key.partition = PartitionOf(o.SKU)
 	}
-	order := &queuedOrder{done: make(chan struct{})}
+	order := &pendingOrder{done: make(chan struct{})}
 	order.item = BatchItem{
 		Key: k.key, SKU: o.SKU, User: o.User, Qty: o.Qty, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Ticket: o.Ticket,
 	}
 	order.deadline, _ = ctx.Deadline()
-	if q := c.enqueue(key, order); q != nil {
+	if l := c.join(key, order); l != nil {
 		defer func() {
-			if !c.grouper.closeIfEmpty(q) {
-				go c.drain(q)
+			if !c.grouper.closeIfEmpty(l) {
+				go c.drain(l)
 			}
 		}()
 		return c.placeAlone(ctx, k, o)
@@ -110,8 +108,8 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 
 // fitsGroup keeps oversized orders from failing the batch of other callers.
 func fitsGroup(key string, o *NewOrder) bool {
-	return stock.CheckKey(key) == "" && max(len(o.SKU), len(o.User)) <= stock.MaxNameBytes &&
-		len(o.ClientRef) <= stock.MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes
+	return ValidKey(key) && max(len(o.SKU), len(o.User)) <= MaxNameBytes &&
+		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes
 }
 
 func (c *Client) placeAlone(ctx context.Context, k *call, o NewOrder) (p Placed, err error) {
@@ -124,23 +122,23 @@ func (c *Client) placeAlone(ctx context.Context, k *call, o NewOrder) (p Placed,
 	return p, decode(body, &p.Order)
 }
 
-// enqueue adds an order to its queue. If no request is in flight, it returns a new, empty queue
-// instead; the caller owns that queue and sends the order itself.
-func (c *Client) enqueue(key queueKey, order *queuedOrder) *queue {
+// join adds an order to its lane. If no request is in flight, it returns a new, empty lane
+// instead; the caller owns that lane and sends the order itself.
+func (c *Client) join(key laneKey, order *pendingOrder) *lane {
 	g, now := c.grouper, time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	q := g.queues[key]
-	if q == nil {
-		g.queues[key] = &queue{key: key, sent: now}
-		return g.queues[key]
+	l := g.lanes[key]
+	if l == nil {
+		g.lanes[key] = &lane{key: key, sent: now}
+		return g.lanes[key]
 	}
-	q.waiting = append(q.waiting, order)
-	if len(q.waiting) == maxGroup || now.Sub(q.sent) >= stallTime {
-		// A new sender takes over. The old sender finds its queue empty.
-		next := &queue{key: key, sent: now}
-		g.queues[key] = next
-		groups := q.take(now)
+	l.waiting = append(l.waiting, order)
+	if len(l.waiting) == maxGroup || now.Sub(l.sent) >= stallTime {
+		// A new sender takes over. The old sender finds its lane empty.
+		next := &lane{key: key, sent: now}
+		g.lanes[key] = next
+		groups := l.take(now)
 		go func() {
 			c.sendGroups(groups)
 			c.drain(next)
@@ -150,7 +148,7 @@ func (c *Client) enqueue(key queueKey, order *queuedOrder) *queue {
 }
 
 // leave withdraws a caller and reports whether its order may have been sent.
-func (g *grouper) leave(order *queuedOrder) (sent bool) {
+func (g *grouper) leave(order *pendingOrder) (sent bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	order.left = true
@@ -164,30 +162,30 @@ func (g *grouper) leave(order *queuedOrder) (sent bool) {
 	return true
 }
 
-func (g *grouper) closeIfEmpty(q *queue) bool {
+func (g *grouper) closeIfEmpty(l *lane) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(q.waiting) == 0 && g.queues[q.key] == q {
-		delete(g.queues, q.key)
+	if len(l.waiting) == 0 && g.lanes[l.key] == l {
+		delete(g.lanes, l.key)
 	}
-	return len(q.waiting) == 0
+	return len(l.waiting) == 0
 }
 
-// drain sends the orders of q until q is empty. It never outlives their callers.
-func (c *Client) drain(q *queue) {
-	for !c.grouper.closeIfEmpty(q) {
+// drain sends the orders of l until l is empty. It never outlives their callers.
+func (c *Client) drain(l *lane) {
+	for !c.grouper.closeIfEmpty(l) {
 		c.grouper.mu.Lock()
-		groups := q.take(time.Now())
+		groups := l.take(time.Now())
 		c.grouper.mu.Unlock()
 		c.sendGroups(groups)
 	}
 }
 
-// take empties the queue. A batch has one timeout, so only orders with similar deadlines share a
+// take empties the lane. A batch has one timeout, so only orders with similar deadlines share a
 // group: each keeps at least three quarters of its remaining time. take requires grouper.mu.
-func (q *queue) take(now time.Time) (groups []*group) {
-	rest := q.waiting
-	q.waiting, q.sent = nil, now
+func (l *lane) take(now time.Time) (groups []*group) {
+	rest := l.waiting
+	l.waiting, l.sent = nil, now
 	for {
 		latest := now
 		for _, o := range rest {
@@ -199,7 +197,7 @@ func (q *queue) take(now time.Time) (groups []*group) {
 			return groups // The remaining callers have left or are about to time out.
 		}
 		cutoff := now.Add(min(latest.Sub(now), maxServerTimeout) * 3 / 4)
-		g := &group{earliest: latest, orders: make([]*queuedOrder, 0, len(rest))}
+		g := &group{earliest: latest, orders: make([]*pendingOrder, 0, len(rest))}
 		g.ctx, g.cancel = context.WithDeadline(context.Background(), latest)
 		later := rest[:0]
 		for _, o := range rest {

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"holdfast/stock"
 )
 
 // wire is a transport whose requests the test receives and answers.
@@ -43,8 +41,8 @@ func onWire(t *testing.T, cfg Config, test func(w *wire)) {
 		}
 		test(w)
 		w.idle()
-		if w.grouper != nil && len(w.grouper.queues) > 0 {
-			t.Errorf("queues remain: %v", w.grouper.queues)
+		if w.grouper != nil && len(w.grouper.lanes) > 0 {
+			t.Errorf("lanes remain: %v", w.grouper.lanes)
 		}
 	})
 }
@@ -118,7 +116,7 @@ type outcome struct {
 	err error
 }
 
-// start returns when the order is sent or queued.
+// start returns when the order is sent or waits in its lane.
 func (w *wire) start(ctx context.Context, key string, o NewOrder) <-chan outcome {
 	done := make(chan outcome, 1)
 	go func() {
@@ -139,7 +137,7 @@ func (w *wire) orderWithin(d time.Duration, key string) <-chan outcome {
 	return w.start(ctx, key, NewOrder{SKU: "shoe", User: "u"})
 }
 
-// occupy sends an order, so that later orders queue until its request is answered.
+// occupy sends an order, so that later orders wait until its request is answered.
 func (w *wire) occupy() *sentRequest {
 	w.order("first")
 	return w.next("first")
@@ -192,10 +190,10 @@ func TestCallerThatGivesUpDoesNotAffectItsGroup(t *testing.T) {
 		first, shoe := w.occupy(), NewOrder{SKU: "shoe", User: "u"}
 		early, leaveEarly := context.WithCancel(w.Context())
 		late, leaveLate := context.WithCancel(w.Context())
-		queued, sent, patient := w.start(early, "queued", shoe), w.start(late, "sent", shoe), w.order("patient")
+		waiting, sent, patient := w.start(early, "waiting", shoe), w.start(late, "sent", shoe), w.order("patient")
 		leaveEarly()
-		if got := <-queued; !IsNotExecuted(got.err) || !errors.Is(got.err, context.Canceled) {
-			w.Errorf("left the queue: %v", got.err)
+		if got := <-waiting; !IsNotExecuted(got.err) || !errors.Is(got.err, context.Canceled) {
+			w.Errorf("left the lane: %v", got.err)
 		}
 		first.accept()
 		r := w.next("[sent patient]")
@@ -268,10 +266,10 @@ func TestMarkedRetryTravelsAloneToAnotherNode(t *testing.T) {
 	})
 }
 
-func TestOrdersQueueOnlyBehindTheirShard(t *testing.T) {
+func TestOrdersWaitOnlyBehindTheirShard(t *testing.T) {
 	onWire(t, Config{}, func(w *wire) {
 		for sku, shard := range map[string]uint32{"shoe": 1, "sock": 1, "hat": 2} {
-			w.routes.shards[stock.PartitionOf(sku)].Store(shard)
+			w.routes.shards[PartitionOf(sku)].Store(shard)
 		}
 		first := w.occupy()
 		for _, sku := range []string{"sock", "hat", "unseen", "shoe"} {
@@ -284,7 +282,7 @@ func TestOrdersQueueOnlyBehindTheirShard(t *testing.T) {
 	})
 }
 
-func TestFullOrStalledQueueOvertakes(t *testing.T) {
+func TestFullOrStalledLaneOvertakes(t *testing.T) {
 	onWire(t, Config{}, func(w *wire) {
 		first := w.occupy()
 		var keys []string

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"holdfast/stock"
 )
 
 const (
@@ -27,8 +25,8 @@ const (
 // A hint selects among the configured nodes and never adds a node. The API key therefore goes only
 // to addresses that the caller configured, with the configured scheme.
 type routes struct {
-	nodes  []*node                         // Config.Addr first; never empty
-	shards [stock.Partitions]atomic.Uint32 // by partition; 0 means unknown
+	nodes  []*node                   // Config.Addr first; never empty
+	shards [Partitions]atomic.Uint32 // by partition; 0 means unknown
 
 	mu      sync.Mutex // guards leaders and the nodes' failures
 	leaders map[uint32]*node
@@ -63,7 +61,7 @@ func newRoutes(addrs []string) (*routes, error) {
 }
 
 // shard returns 0 if the SKU's shard is unknown.
-func (r *routes) shard(sku string) uint32 { return r.shards[stock.PartitionOf(sku)].Load() }
+func (r *routes) shard(sku string) uint32 { return r.shards[PartitionOf(sku)].Load() }
 
 // pick prefers the leader of the SKU, if there is a SKU, and then the first available node. If all
 // nodes have failed, it returns the node whose failure is oldest.
@@ -91,7 +89,7 @@ func (r *routes) learn(sku string, h http.Header) {
 	if err != nil || shard == 0 {
 		return
 	}
-	r.shards[stock.PartitionOf(sku)].Store(uint32(shard))
+	r.shards[PartitionOf(sku)].Store(uint32(shard))
 	var leader *node
 	hint := h.Get("Holdfast-Leader")
 	for _, n := range r.nodes {

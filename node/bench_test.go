@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/stock"
 )
 
@@ -71,7 +72,7 @@ func BenchmarkTransfer(b *testing.B) {
 			for _, to := range []string{"n1", "n2", "n3"} {
 				before, _, _ := f.node("n2").members.Leader(shard)
 				began := time.Now()
-				led, err := f.client("n2").Transfer(b.Context(), shard, to)
+				led, err := operator.Transfer(b.Context(), f.client("n2"), shard, to)
 				if err != nil || led.Leader != to {
 					b.Fatalf("shard %d from %s to %s: %+v %v", shard, before, to, led, err)
 				}

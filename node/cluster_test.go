@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
@@ -300,7 +301,7 @@ func TestACopiedDirectoryIsRefused(t *testing.T) {
 		t.Errorf("a copy still serves: %q", why)
 	}
 	refused("") // either as a second process or as outdated
-	o, err := f.client("n1").Cluster(t.Context())
+	o, err := operator.Cluster(t.Context(), f.client("n1"))
 	if err != nil || o.Nodes[2].Duplicate == "" {
 		t.Errorf("the cluster does not report it: %+v, %v", o.Nodes, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
@@ -137,7 +138,7 @@ func (f *fleet) pick(t *testing.T, leader bool) (node string, shard uint32) {
 
 // replica returns a replica as the first node shows it, nil for none.
 func (f *fleet) replica(node string, shard uint32) *meta.ReplicaStatus {
-	all, err := f.client("n1").Shards(context.Background())
+	all, err := operator.Shards(context.Background(), f.client("n1"))
 	if err != nil {
 		return nil
 	}
@@ -151,7 +152,7 @@ func (f *fleet) replica(node string, shard uint32) *meta.ReplicaStatus {
 
 // alike reports whether all replicas of a shard have the same hash at the same place.
 func (f *fleet) alike(shard uint32) bool {
-	all, err := f.client("n1").Shards(context.Background())
+	all, err := operator.Shards(context.Background(), f.client("n1"))
 	if err != nil || len(all[shard-1].Replicas) != 3 {
 		return false
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
@@ -197,7 +198,7 @@ func (f *fleet) changed(via, change string) meta.ChangeStatus {
 	f.t.Helper()
 	var last meta.ChangeStatus
 	awaitFor(f.t, func() string { return fmt.Sprintf("change %s ends: %+v", change, last) }, func() bool {
-		o, err := f.client(via).Cluster(context.Background())
+		o, err := operator.Cluster(context.Background(), f.client(via))
 		if err != nil {
 			return false
 		}
@@ -217,7 +218,7 @@ func (f *fleet) transfer(via string, shard uint32, to string) {
 	f.t.Helper()
 	c := f.client(via)
 	waittest.UntilNil(f.t, "leadership moves to "+to, func() error {
-		led, err := c.Transfer(f.t.Context(), shard, to)
+		led, err := operator.Transfer(f.t.Context(), c, shard, to)
 		if err == nil && led.Leader != to {
 			return fmt.Errorf("%s leads shard %d", led.Leader, shard)
 		}
@@ -248,9 +249,9 @@ func (f *fleet) begin(via string, goal meta.Goal) (meta.PlanResult, error) {
 	return acrossElections(f.t, func() (plan meta.PlanResult, err error) {
 		switch goal.Kind {
 		case meta.RemovingNode:
-			plan, err = c.RemoveNode(ctx, goal.Node, false)
+			plan, err = operator.RemoveNode(ctx, c, goal.Node, false)
 		case meta.Rebuilding:
-			plan, err = c.Rebuild(ctx, goal.Shard, goal.Node, false)
+			plan, err = operator.Rebuild(ctx, c, goal.Shard, goal.Node, false)
 		default:
 			f.t.Fatalf("unsupported goal %+v", goal)
 		}

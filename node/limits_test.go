@@ -17,6 +17,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
@@ -56,7 +57,7 @@ func newLimitedFleet(t *testing.T) *limitedFleet {
 
 func (f *limitedFleet) patch(via string, patch meta.LimitsPatch) {
 	waittest.UntilNil(f.t, "the limits change", func() error {
-		_, err := f.clients[via].UpdateLimits(f.t.Context(), patch)
+		_, err := operator.UpdateLimits(f.t.Context(), f.clients[via], patch)
 		return err
 	})
 }
@@ -243,7 +244,7 @@ func TestLimitsAndTicketKeySurviveConcurrentChangesAndRestart(t *testing.T) {
 	f.start("n1")
 	for node, c := range f.clients {
 		waittest.UntilNil(t, node+" has all changes", func() error {
-			if got, err := c.Limits(t.Context()); got != want || f.node(node).members.Table().TicketKey != key {
+			if got, err := operator.Limits(t.Context(), c); got != want || f.node(node).members.Table().TicketKey != key {
 				return fmt.Errorf("limits %+v, %v", got, err)
 			}
 			return f.rejects(f.order(false), func(p *client.Problem) bool { return p.Code == "degraded" })(node)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/longtest"
@@ -52,7 +53,7 @@ func TestThreeFiveThreeNodesUnderLoad(t *testing.T) {
 // even requires that the nodes' replica counts differ by at most one.
 func (f *fleet) even(shards int) {
 	f.t.Helper()
-	all, err := f.running()[0].client(f.t).Shards(context.Background())
+	all, err := operator.Shards(context.Background(), f.running()[0].client(f.t))
 	if err != nil || len(all) != shards {
 		f.t.Fatalf("%d shards: %v", len(all), err)
 	}
@@ -149,22 +150,22 @@ func TestInvalidClusterOperationsAreRejected(t *testing.T) {
 	c, ctx := f.client("n2"), t.Context()
 	version := f.node("n1").members.Table().Version
 	for _, shard := range []uint32{0, 5} {
-		_, err := c.Transfer(ctx, shard, "")
+		_, err := operator.Transfer(ctx, c, shard, "")
 		refused(t, fmt.Sprint("transfer of shard ", shard), err, http.StatusNotFound, "shard_not_found", "", "")
-		_, err = c.Snapshot(ctx, shard)
+		_, err = operator.Snapshot(ctx, c, shard)
 		refused(t, fmt.Sprint("snapshot of shard ", shard), err, http.StatusNotFound, "shard_not_found", "", "")
-		_, err = c.Rebuild(ctx, shard, "n3", false)
+		_, err = operator.Rebuild(ctx, c, shard, "n3", false)
 		refused(t, fmt.Sprint("rebuild of shard ", shard), err, http.StatusNotFound, "shard_not_found", "", "")
 	}
-	_, err := c.Transfer(ctx, 1, "n9")
+	_, err := operator.Transfer(ctx, c, 1, "n9")
 	refused(t, "transfer to an unknown node", err, http.StatusNotFound, "node_not_found", "", "n9")
-	_, err = c.RemoveNode(ctx, "n9", false)
+	_, err = operator.RemoveNode(ctx, c, "n9", false)
 	refused(t, "remove an unknown node", err, http.StatusNotFound, "node_not_found", "", "n9")
-	_, err = c.Rebuild(ctx, 1, "n9", false)
+	_, err = operator.Rebuild(ctx, c, 1, "n9", false)
 	refused(t, "rebuild at an unknown node", err, http.StatusNotFound, "node_not_found", "", "n9")
-	_, err = c.AddNode(ctx, meta.NewNode{ID: "n9", Peer: "127.0.0.1:1"}, false)
+	_, err = operator.AddNode(ctx, c, meta.NewNode{ID: "n9", Peer: "127.0.0.1:1"}, false)
 	refused(t, "add a node that never joined", err, http.StatusNotFound, "node_not_found", "", "n9")
-	_, err = c.AbortChange(ctx, "c999")
+	_, err = operator.AbortChange(ctx, c, "c999")
 	refused(t, "abort nothing", err, http.StatusNotFound, "change_not_found", "", "c999")
 	if now := f.node("n1").members.Table().Version; now != version {
 		t.Errorf("the table went from %d to %d", version, now)
@@ -203,13 +204,15 @@ func (f *fleet) sumOfTerms() (sum uint64) {
 // checkDryRuns returns the failures that an election can cause, and reports all others to t.
 func checkDryRuns(t *testing.T, f *fleet) error {
 	c, ctx := f.client("n3"), t.Context()
-	before, _ := c.Shards(ctx)
+	before, _ := operator.Shards(ctx, c)
 	version := f.node("n1").members.Table().Version
 	for what, plan := range map[string]func(bool) (meta.PlanResult, error){
-		"remove":  func(dry bool) (meta.PlanResult, error) { return c.RemoveNode(ctx, "n2", dry) },
-		"rebuild": func(dry bool) (meta.PlanResult, error) { return c.Rebuild(ctx, 1, before[0].Replicas[0].Node, dry) },
+		"remove": func(dry bool) (meta.PlanResult, error) { return operator.RemoveNode(ctx, c, "n2", dry) },
+		"rebuild": func(dry bool) (meta.PlanResult, error) {
+			return operator.Rebuild(ctx, c, 1, before[0].Replicas[0].Node, dry)
+		},
 		"add": func(dry bool) (meta.PlanResult, error) {
-			return c.AddNode(ctx, meta.NewNode{ID: "n9", Peer: "127.0.0.1:1"}, dry)
+			return operator.AddNode(ctx, c, meta.NewNode{ID: "n9", Peer: "127.0.0.1:1"}, dry)
 		},
 	} {
 		p, err := plan(true)
@@ -217,21 +220,21 @@ func checkDryRuns(t *testing.T, f *fleet) error {
 			return fmt.Errorf("%s: %+v %v", what, p, err)
 		}
 	}
-	if p, err := c.Balance(ctx, true); err != nil || p.Change != "" {
+	if p, err := operator.Balance(ctx, c, true); err != nil || p.Change != "" {
 		return fmt.Errorf("balance: %+v %v", p, err)
 	}
 	if now := f.node("n1").members.Table().Version; now != version {
 		t.Errorf("the table went from %d to %d", version, now)
 	}
-	dry, err := c.RemoveNode(ctx, "n2", true)
+	dry, err := operator.RemoveNode(ctx, c, "n2", true)
 	if err != nil {
 		return err
 	}
-	real, err := c.RemoveNode(ctx, "n2", false)
+	real, err := operator.RemoveNode(ctx, c, "n2", false)
 	if err != nil || !slices.Equal(dry.Plan, real.Plan) || real.Change == "" {
 		return fmt.Errorf("shown %q, begun %q: %v", dry.Plan, real.Plan, err)
 	}
-	_, err = c.RemoveNode(ctx, "n4", false)
+	_, err = operator.RemoveNode(ctx, c, "n4", false)
 	if p, ok := err.(*client.Problem); !ok || p.State != "change_under_way" {
 		// The first change may have ended already.
 		t.Logf("a second change: %v", err)
@@ -251,7 +254,7 @@ func TestSettingsReachEveryShard(t *testing.T) {
 	}
 	want, open := int64(7_200_000), int64(3)
 	got, err := acrossElections(t, func() (meta.Settings, error) {
-		return f.client("n2").UpdateSettings(t.Context(), meta.SettingsPatch{RetentionMS: &want, MaxOpenOrders: &open})
+		return operator.UpdateSettings(t.Context(), f.client("n2"), meta.SettingsPatch{RetentionMS: &want, MaxOpenOrders: &open})
 	})
 	if err != nil || got.RetentionMS != want || got.MaxOpenOrders != open {
 		t.Fatalf("%+v %v", got, err)

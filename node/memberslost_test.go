@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
@@ -156,7 +157,7 @@ func TestANodeOfAnotherClusterStaysThere(t *testing.T) {
 		t.Errorf("%+v", n.id)
 	}
 	// Its peer port rejects the other cluster.
-	_, err := f.client("n1").AddNode(t.Context(), meta.NewNode{ID: "x1", Peer: addrs.Peer}, false)
+	_, err := operator.AddNode(t.Context(), f.client("n1"), meta.NewNode{ID: "x1", Peer: addrs.Peer}, false)
 	refused(t, "another cluster's node", err, http.StatusNotFound, "node_not_found", "", "--join")
 }
 
@@ -207,11 +208,11 @@ func TestAChangeIsAborted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = f.client("n1").Balance(t.Context(), false)
+	_, err = operator.Balance(t.Context(), f.client("n1"), false)
 	refused(t, "a second change", err, http.StatusConflict, "invalid_state", "change_under_way", plan.Change)
 	abort := func(via string) (meta.ChangeStatus, error) {
 		c := f.client(via)
-		return acrossElections(t, func() (meta.ChangeStatus, error) { return c.AbortChange(t.Context(), plan.Change) })
+		return acrossElections(t, func() (meta.ChangeStatus, error) { return operator.AbortChange(t.Context(), c, plan.Change) })
 	}
 	stopped, err := abort("n3")
 	if err != nil || stopped.State != meta.Aborted || stopped.ID != plan.Change || stopped.Reason == "" {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
@@ -100,7 +101,7 @@ func TestPaymentsAfterRetention(t *testing.T) {
 	})
 
 	shorter := 2 * minRetention.Milliseconds()
-	if got, err := s.UpdateSettings(ctx, meta.SettingsPatch{SoldRetentionMS: &shorter}); err != nil || got.SoldRetentionMS != shorter {
+	if got, err := operator.UpdateSettings(ctx, s.Client, meta.SettingsPatch{SoldRetentionMS: &shorter}); err != nil || got.SoldRetentionMS != shorter {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	s.ahead.Add(int64(3 * minRetention))

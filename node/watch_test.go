@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
@@ -27,7 +28,7 @@ func sumOf(counts []int64) (sum int64) {
 func awaitView(t *testing.T, c *client.Client, sku string, want ...string) (v watch.View) {
 	t.Helper()
 	waittest.UntilNil(t, "the view is as expected", func() (err error) {
-		v, err = c.Watch(t.Context(), sku, 0)
+		v, err = operator.Watch(t.Context(), c, sku, 0)
 		if err != nil {
 			return err
 		}
@@ -85,10 +86,10 @@ func TestWatchFollowsASale(t *testing.T) {
 	n := open(t, config(t.TempDir()))
 	defer drain(t, n)
 	c := n.client(t)
-	if v, err := c.Watch(t.Context(), "", 0); err != nil || v.SKU != nil || v.Role != "admin" || len(v.Pipeline) != 5 {
+	if v, err := operator.Watch(t.Context(), c, "", 0); err != nil || v.SKU != nil || v.Role != "admin" || len(v.Pipeline) != 5 {
 		t.Fatalf("without a SKU: %+v, %v", v, err)
 	}
-	if _, err := c.Watch(t.Context(), "cup", 0); client.CodeOf(err) != "sku_not_found" {
+	if _, err := operator.Watch(t.Context(), c, "cup", 0); client.CodeOf(err) != "sku_not_found" {
 		t.Fatalf("unknown SKU: %v", err)
 	}
 	createWatched(t, c, client.SKUSpec{SKU: "cap", Stock: 1})
@@ -103,7 +104,7 @@ func TestWatchFollowsASale(t *testing.T) {
 	if sumOf(v.Seconds.Requests) != 8 || slices.Max(v.Seconds.P99MS) == 0 || len(v.SKUs) != 2 || v.Pipeline[0].Value != 1 || v.Pipeline[3].Value == 0 {
 		t.Errorf("%+v", v)
 	}
-	next, err := c.Watch(t.Context(), "cap", v.Seconds.End())
+	next, err := operator.Watch(t.Context(), c, "cap", v.Seconds.End())
 	if err != nil || next.Seconds.From != v.Seconds.End() || sumOf(next.Seconds.Requests) != 0 || len(next.SKU.History) != len(next.Seconds.Orders) {
 		t.Errorf("the next poll: %+v, %v", next, err)
 	}
@@ -141,7 +142,7 @@ func TestWatchSurvivesFailingNodes(t *testing.T) {
 
 	f.kill("n3")
 	awaitView(t, c, "", orders, refusals, "n3 unreachable responds=false", "node_unreachable n3", "leader_elected n", "n3 is unreachable")
-	if page, err := c.Audit(t.Context(), "", 0); err != nil || !slices.Equal(page.Unreachable, []string{"n3"}) {
+	if page, err := operator.Audit(t.Context(), c, "", 0); err != nil || !slices.Equal(page.Unreachable, []string{"n3"}) {
 		t.Errorf("audit log without n3: %+v, %v", page, err)
 	}
 	restarted := time.Now().Unix()
@@ -172,7 +173,7 @@ func TestWatchOnANodeWithoutAReplica(t *testing.T) {
 	orderFrom(t, c, "cup", "k", 7)
 	awaitView(t, c, "", "cup sold_out_pending 6=0+6+0; expiring 0; map[sold_out_pending:1]", "history [0 6 0]")
 	waittest.Until(t, "the leader reports an unknown SKU", func() bool {
-		_, err := c.Watch(t.Context(), "cap", 0)
+		_, err := operator.Watch(t.Context(), c, "cap", 0)
 		return client.CodeOf(err) == "sku_not_found"
 	})
 }
@@ -192,13 +193,13 @@ func TestAuditLogsOfAllNodesAreMerged(t *testing.T) {
 	}
 	c := f.client("n2")
 	awaitFor(t, func() string { return "n2 reaches n1" }, func() bool {
-		o, err := c.Cluster(t.Context())
+		o, err := operator.Cluster(t.Context(), c)
 		return err == nil && len(o.NodesIn(meta.StatusAlive)) == 2
 	})
 	var got []string
 	var last time.Time
 	for cursor, more := "", true; more; more = cursor != "" {
-		page, err := c.Audit(t.Context(), cursor, 5)
+		page, err := operator.Audit(t.Context(), c, cursor, 5)
 		if err != nil || len(page.Unreachable) > 0 {
 			t.Fatal(page, err)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/sale"
@@ -93,7 +94,7 @@ func describeCluster(ctx context.Context, c *client.Client) (About, error) {
 	if err != nil {
 		return About{}, err
 	}
-	overview, err := c.Cluster(ctx)
+	overview, err := operator.Cluster(ctx, c)
 	if err != nil {
 		return About{}, err
 	}
@@ -101,7 +102,7 @@ func describeCluster(ctx context.Context, c *client.Client) (About, error) {
 	if version.Commit != "" {
 		a.Version += " (" + version.Commit + ")"
 	}
-	shards, err := c.Shards(ctx)
+	shards, err := operator.Shards(ctx, c)
 	for _, s := range shards {
 		voters := 0
 		for _, r := range s.Replicas {

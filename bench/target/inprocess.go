@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"holdfast/api"
+	"holdfast/api/operator"
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cluster/meta"
@@ -72,7 +73,7 @@ func (t *InProcess) open(ctx context.Context) error {
 	}
 	// A long run leaves more orders open than any real sale.
 	err := t.retryAdmin(ctx, func(ctx context.Context, c *client.Client) error {
-		_, err := c.UpdateSettings(ctx, meta.SettingsPatch{MaxOpenOrders: new(int64(1 << 40))})
+		_, err := operator.UpdateSettings(ctx, c, meta.SettingsPatch{MaxOpenOrders: new(int64(1 << 40))})
 		return err
 	})
 	if err != nil {
@@ -137,7 +138,7 @@ func (t *InProcess) retryAdmin(ctx context.Context, try func(context.Context, *c
 func (t *InProcess) waitForReplicas(ctx context.Context) error {
 	committed := make(map[uint32]uint64)
 	return t.retryAdmin(ctx, func(ctx context.Context, c *client.Client) error {
-		shards, err := c.Shards(ctx)
+		shards, err := operator.Shards(ctx, c)
 		for _, s := range shards {
 			committed[s.ID] = cmp.Or(committed[s.ID], s.CommitIndex)
 			voters := 0

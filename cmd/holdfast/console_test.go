@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"holdfast/api/access"
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
@@ -280,7 +281,8 @@ func TestConsoleAccessibility(t *testing.T) {
 	b.act("#transfer-1", "by keyboard", "leads shard 1")
 	b.until("the dry run has steps", func() bool {
 		for _, s := range f.Shards() {
-			_, _ = c.Transfer(waittest.Context(t), s.ID, "n1") // repeated if the plan is empty
+			// Repeated if the plan is empty.
+			_, _ = operator.Transfer(waittest.Context(t), c, s.ID, "n1")
 		}
 		inBrowser(b, chromedp.KeyEvent(kb.Escape))
 		b.press("#rebalance")

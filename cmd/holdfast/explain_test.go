@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/api/operator"
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
@@ -53,7 +54,7 @@ func (w *witness) order(ctx context.Context, n *fleettest.Node, key string) (id 
 // explainFully repeats a query that an election or a stalled node left incomplete.
 func explainFully(ctx context.Context, n *fleettest.Node, q explain.Query) (explain.Explanation, error) {
 	for {
-		x, err := n.Retrying.Explain(ctx, q)
+		x, err := operator.Explain(ctx, n.Retrying, q)
 		lacksShortage := strings.HasPrefix(x.Verdict, "sold_out") && !strings.Contains(x.Summary, "No unit")
 		if err != nil || len(x.Warnings) == 0 && !lacksShortage {
 			return x, err

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
@@ -63,7 +64,7 @@ func exists(path string) bool {
 func isMember(t *testing.T, via *fleettest.Node, id string) bool {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	o, err := via.Client.Cluster(ctx)
+	o, err := operator.Cluster(ctx, via.Client)
 	for _, n := range o.Nodes {
 		if err == nil && n.ID == id {
 			return true
@@ -114,7 +115,7 @@ func TestMetaLeaderKilledWhileANodeJoins(t *testing.T) {
 func driverOf(t *testing.T, f *fleettest.Fleet, id string) (driver *fleettest.Node) {
 	about := func(c meta.ChangeStatus) bool { return c.Node == id }
 	f.Await("the change begins", func() error {
-		o, err := f.Nodes[0].Client.Cluster(t.Context())
+		o, err := operator.Cluster(t.Context(), f.Nodes[0].Client)
 		driver = nil
 		switch leader := f.LiveNode(o.Meta.Leader); {
 		case err == nil && slices.ContainsFunc(o.Ended, about):
@@ -168,10 +169,10 @@ func removeNode(t *testing.T, f *fleettest.Fleet, via *fleettest.Node, id string
 	f.Await(id+" is removed", func() error {
 		var requestErr error
 		if !requested {
-			_, requestErr = via.Client.RemoveNode(t.Context(), id, false)
+			_, requestErr = operator.RemoveNode(t.Context(), via.Client, id, false)
 			requested = requestErr == nil
 		}
-		o, err := via.Client.Cluster(t.Context())
+		o, err := operator.Cluster(t.Context(), via.Client)
 		completed := slices.ContainsFunc(o.Ended, func(c meta.ChangeStatus) bool {
 			return c.Node == id && c.Kind == meta.RemovingNode && c.State == meta.Completed
 		})

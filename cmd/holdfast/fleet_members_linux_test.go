@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
@@ -94,7 +95,7 @@ func TestFiveNodesSixteenShards(t *testing.T) {
 	concentrateLeaders(t, f)
 	steps := 0
 	f.Await("leadership is balanced", func() error { // an election can undo a transfer
-		plan, err := f.Nodes[3].Client.Balance(t.Context(), false)
+		plan, err := operator.Balance(t.Context(), f.Nodes[3].Client, false)
 		steps += len(plan.Plan)
 		f.AwaitSettled()
 		_, leaders := imbalance(f)
@@ -123,7 +124,7 @@ func concentrateLeaders(t *testing.T, f *fleettest.Fleet) {
 	for _, s := range f.Shards() {
 		if i := slices.IndexFunc(s.Replicas, func(r meta.ReplicaStatus) bool { return r.Node == "n1" || r.Node == "n2" }); i >= 0 {
 			f.Await("leadership is transferred", func() error {
-				_, err := f.Nodes[2].Client.Transfer(t.Context(), s.ID, s.Replicas[i].Node)
+				_, err := operator.Transfer(t.Context(), f.Nodes[2].Client, s.ID, s.Replicas[i].Node)
 				return err
 			})
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
@@ -114,7 +115,7 @@ func leadAllShards(t *testing.T, f *fleettest.Fleet, n *fleettest.Node) {
 	f.Await(n.ID+" leads all shards", func() (pending error) {
 		for _, s := range f.Shards() {
 			if s.Leader != n.ID {
-				_, err := n.Client.Transfer(t.Context(), s.ID, n.ID)
+				_, err := operator.Transfer(t.Context(), n.Client, s.ID, n.ID)
 				pending = fmt.Errorf("shard %d is led by %q; transfer error: %v", s.ID, s.Leader, err)
 			}
 		}

@@ -22,7 +22,6 @@ import (
 	"time"
 
 	"holdfast/client"
-	"holdfast/cluster/meta"
 	"holdfast/wal"
 )
 
@@ -127,15 +126,18 @@ func (r *relay) fetch(ctx context.Context, q client.FeedQuery) (client.FeedPage,
 	}
 }
 
+// timeLayout is the format of all times in the API: UTC with exactly three decimals.
+const timeLayout = "2006-01-02T15:04:05.000Z"
+
 // messages converts a page that has events.
 func messages(page client.FeedPage, single bool) ([]message, error) {
 	if !single {
 		last := page.Events[len(page.Events)-1]
 		body, err := json.Marshal(struct {
 			Type      string          `json:"type"`
-			Timestamp meta.Timestamp  `json:"timestamp"`
+			Timestamp string          `json:"timestamp"`
 			Data      client.FeedPage `json:"data"`
-		}{"feed.page", meta.Timestamp{Time: last.Timestamp}, page})
+		}{"feed.page", last.Timestamp.UTC().Format(timeLayout), page})
 		return []message{{ID: page.Events[0].ID + "_" + last.ID, Body: string(body)}}, err
 	}
 	var all []message

@@ -89,8 +89,8 @@ func importSamples() []sample {
 		{"arrows", "as drawn", map[string]string{
 			"stock/a_test.go": imports("stock_test", "holdfast/stock", "holdfast/stock/oracle"), "wal/a.go": imports("wal", "holdfast/wal/memfs"),
 			"cluster/a.go": imports("cluster", "holdfast/stock", "holdfast/wal", "holdfast/cluster/meta"),
-			"api/a.go":     imports("api", "holdfast/stock"), "client/a.go": imports("client", "holdfast/api"),
-			"node/a.go": imports("node", "holdfast/actors", "holdfast/api"), "cmd/holdfast/a.go": imports("main", "holdfast/node"),
+			"api/a.go":     imports("api", "holdfast/stock", "holdfast/client"),
+			"node/a.go":    imports("node", "holdfast/actors", "holdfast/api"), "cmd/holdfast/a.go": imports("main", "holdfast/node"),
 			"node/a_test.go": imports("node", "holdfast/internal/poll", "holdfast/wal/waltest"), "wal/waltest/a.go": imports("waltest", "holdfast/wal"),
 		}, nil},
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
@@ -40,7 +41,7 @@ func (a *app) clusterStatusCommand(r *remote) *cobra.Command {
 		Use: "status", Short: "Show the cluster, its settings and its changes", Args: exactly(),
 		Example: "  holdfast cluster status",
 		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			o, err := c.Cluster(ctx)
+			o, err := operator.Cluster(ctx, c)
 			if err != nil {
 				return err
 			}
@@ -86,7 +87,7 @@ func (a *app) clusterNodesCommand(r *remote) *cobra.Command {
 	return &cobra.Command{
 		Use: "nodes", Short: "List the nodes", Args: exactly(), Example: "  holdfast cluster nodes",
 		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			o, err := c.Cluster(ctx)
+			o, err := operator.Cluster(ctx, c)
 			if err != nil {
 				return err
 			}
@@ -108,7 +109,7 @@ func (a *app) clusterShardsCommand(r *remote) *cobra.Command {
 		Use: "shards", Short: "List the shards and their replicas", Args: exactly(), Example: "  holdfast cluster shards",
 		Long: "List one replica per line. HASH is index@hash; replicas at the same index must have the same hash.",
 		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			shards, err := c.Shards(ctx)
+			shards, err := operator.Shards(ctx, c)
 			if err != nil {
 				return err
 			}
@@ -158,7 +159,7 @@ func (a *app) clusterTransferCommand(r *remote) *cobra.Command {
 	}
 	to := cmd.Flags().String("to", "", "new leader (default: the most up-to-date voter)")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
-		result, err := c.Transfer(ctx, shard, *to)
+		result, err := operator.Transfer(ctx, c, shard, *to)
 		if err != nil {
 			return err
 		}
@@ -175,7 +176,7 @@ func (a *app) clusterSnapshotCommand(r *remote) *cobra.Command {
 		Use: "snapshot SHARD", Short: "Take a snapshot of a shard on its leader", Args: shardArg(&shard),
 		Example: "  holdfast cluster snapshot 2",
 		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			result, err := c.Snapshot(ctx, shard)
+			result, err := operator.Snapshot(ctx, c, shard)
 			if err != nil {
 				return err
 			}
@@ -215,7 +216,7 @@ environment variables do not. 'holdfast cluster status' shows the current values
 		case patch == meta.SettingsPatch{}:
 			return usagef("nothing to change: give at least one flag")
 		}
-		settings, err := c.UpdateSettings(ctx, patch)
+		settings, err := operator.UpdateSettings(ctx, c, patch)
 		if err != nil {
 			return err
 		}

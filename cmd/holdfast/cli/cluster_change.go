@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 )
@@ -33,7 +34,7 @@ Use this command to wait for the move, or with --dry-run to see the plan before 
 		if *address == "" {
 			return meta.PlanResult{}, usagef("--peer is missing")
 		}
-		return c.AddNode(ctx, meta.NewNode{ID: cmd.Flags().Arg(0), Peer: *address}, dryRun)
+		return operator.AddNode(ctx, c, meta.NewNode{ID: cmd.Flags().Arg(0), Peer: *address}, dryRun)
 	})
 }
 
@@ -44,7 +45,7 @@ func (a *app) clusterRemoveCommand(r *remote) *cobra.Command {
 		Long:    "Move the replicas off a node and remove it. The node may be down. Its id cannot be used again.",
 	}
 	return a.changeCommand(r, cmd, func(ctx context.Context, c *client.Client, dryRun bool) (meta.PlanResult, error) {
-		return c.RemoveNode(ctx, cmd.Flags().Arg(0), dryRun)
+		return operator.RemoveNode(ctx, c, cmd.Flags().Arg(0), dryRun)
 	})
 }
 
@@ -55,7 +56,7 @@ func (a *app) clusterBalanceCommand(r *remote) *cobra.Command {
 		Long:    "Spread replicas and leaders evenly over the nodes, with as few moves as possible.",
 	}
 	return a.changeCommand(r, cmd, func(ctx context.Context, c *client.Client, dryRun bool) (meta.PlanResult, error) {
-		return c.Balance(ctx, dryRun)
+		return operator.Balance(ctx, c, dryRun)
 	})
 }
 
@@ -71,7 +72,7 @@ func (a *app) clusterRebuildCommand(r *remote) *cobra.Command {
 		if *node == "" {
 			return meta.PlanResult{}, usagef("--node is missing")
 		}
-		return c.Rebuild(ctx, shard, *node, dryRun)
+		return operator.Rebuild(ctx, c, shard, *node, dryRun)
 	})
 }
 
@@ -80,7 +81,7 @@ func (a *app) clusterAbortCommand(r *remote) *cobra.Command {
 		Use: "abort CHANGE", Short: "Stop a running change", Args: exactly("CHANGE"), Example: "  holdfast cluster abort c7",
 		Long: "Stop a running change. Completed moves are kept. 'holdfast cluster status' shows the change's id.",
 		RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
-			change, err := c.AbortChange(ctx, args[0])
+			change, err := operator.AbortChange(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -132,7 +133,7 @@ func (a *app) watchChange(ctx context.Context, r *remote, id string) error {
 	for lastSeen := time.Now(); ; time.Sleep(changePollInterval) {
 		var changes []meta.ChangeStatus
 		err := r.call(ctx, func(ctx context.Context, c *client.Client) error {
-			o, err := c.Cluster(ctx)
+			o, err := operator.Cluster(ctx, c)
 			changes = slices.Concat(o.Changes, o.Ended)
 			return err
 		})

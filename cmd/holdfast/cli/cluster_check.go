@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/monitor/alert"
 )
@@ -25,11 +26,11 @@ unreachable. Some checks fail temporarily while replicas move.`,
 		if limits.FlushLag < 0 || limits.ClockSkew < 0 {
 			return usagef("--max-flush-lag and --max-clock-skew must not be negative")
 		}
-		o, err := c.Cluster(ctx)
+		o, err := operator.Cluster(ctx, c)
 		if err != nil {
 			return err
 		}
-		shards, err := c.Shards(ctx)
+		shards, err := operator.Shards(ctx, c)
 		if err != nil {
 			return err
 		}

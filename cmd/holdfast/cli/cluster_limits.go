@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/config"
@@ -51,9 +52,9 @@ Rates are per node, and 0 means no limit. An empty URL removes the URL.`,
 		case patch.ReportMS != nil && reportErr != nil:
 			return reportErr
 		case patch == meta.LimitsPatch{}:
-			limits, err = c.Limits(ctx)
+			limits, err = operator.Limits(ctx, c)
 		default:
-			limits, err = c.UpdateLimits(ctx, patch)
+			limits, err = operator.UpdateLimits(ctx, c, patch)
 		}
 		if err != nil {
 			return err

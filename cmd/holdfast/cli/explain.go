@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/monitor/explain"
 )
@@ -34,7 +35,7 @@ is enough. Warnings name the facts that may be missing. The search takes at most
 		default:
 			q.Order = args[0]
 		}
-		x, err := c.Explain(ctx, q)
+		x, err := operator.Explain(ctx, c, q)
 		if client.CodeOf(err) == "invalid_value" && q.Order != "" {
 			return usagef("%q is not an order ID; a SKU needs --user or --key", q.Order)
 		} else if err != nil {

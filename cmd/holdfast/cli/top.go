@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/monitor/watch"
 )
@@ -43,7 +44,7 @@ key with the role view is enough. With -o json, print the responses of GET /v1/w
 // top ends only if the first request fails. Later it reports an error and keeps polling, because a
 // node may restart during a sale.
 func (a *app) top(ctx context.Context, c *client.Client, sku string, once bool) error {
-	view, err := c.Watch(ctx, sku, 0)
+	view, err := operator.Watch(ctx, c, sku, 0)
 	if err != nil {
 		return err
 	}
@@ -57,7 +58,7 @@ func (a *app) top(ctx context.Context, c *client.Client, sku string, once bool) 
 		}
 		for reported := false; ; reported = true {
 			<-tick
-			view, err = c.Watch(ctx, sku, since)
+			view, err = operator.Watch(ctx, c, sku, since)
 			if err == nil {
 				break
 			}

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/child"
@@ -150,14 +151,14 @@ func (l *nodeLog) Write(p []byte) (int, error) {
 // awaitVoters waits until every node is a voter of every shard.
 func awaitVoters(ctx context.Context, c *client.Client, nodes int) error {
 	return await(ctx, "the cluster to form", func() error {
-		o, err := c.Cluster(ctx)
+		o, err := operator.Cluster(ctx, c)
 		if err != nil {
 			return err
 		}
 		if len(o.Nodes) < nodes || len(o.Changes) > 0 {
 			return fmt.Errorf("%d of %d nodes, %d membership changes in progress", len(o.Nodes), nodes, len(o.Changes))
 		}
-		shards, err := c.Shards(ctx)
+		shards, err := operator.Shards(ctx, c)
 		if err != nil {
 			return err
 		}
@@ -170,7 +171,7 @@ func awaitVoters(ctx context.Context, c *client.Client, nodes int) error {
 func awaitHashes(ctx context.Context, c *client.Client, nodes int, shard uint32, minIndex uint64) ([]meta.ShardStatus, error) {
 	var shards []meta.ShardStatus
 	err := await(ctx, "the replicas' state hashes", func() (err error) {
-		shards, err = c.Shards(ctx)
+		shards, err = operator.Shards(ctx, c)
 		if err != nil {
 			return err
 		}

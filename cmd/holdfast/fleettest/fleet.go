@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/child"
@@ -167,7 +168,7 @@ func (f *Fleet) Await(event string, check func() error) {
 func (f *Fleet) Shards() (shards []meta.ShardStatus) {
 	f.t.Helper()
 	f.Await("a node lists the shards", func() (err error) {
-		shards, err = pick(f.Live()).Client.Shards(f.t.Context())
+		shards, err = operator.Shards(f.t.Context(), pick(f.Live()).Client)
 		return err
 	})
 	return shards
@@ -234,12 +235,12 @@ func (f *Fleet) AwaitSettled() {
 
 func (f *Fleet) checkSettled(c *client.Client, leaders map[uint32]string) error {
 	ctx := f.t.Context()
-	o, err := c.Cluster(ctx)
+	o, err := operator.Cluster(ctx, c)
 	metaVoters := min(5, len(o.Nodes)-1+len(o.Nodes)%2) // always odd
 	if err != nil || len(o.Changes) > 0 || o.Meta.Leader == "" || len(o.Meta.Voters) != metaVoters {
 		return fmt.Errorf("cluster %+v, error %v", o, err)
 	}
-	shards, err := c.Shards(ctx)
+	shards, err := operator.Shards(ctx, c)
 	if err != nil || len(shards) != f.opts.Shards {
 		return fmt.Errorf("%d shards, error %v", len(shards), err)
 	}

@@ -1,4 +1,4 @@
-package client
+package operator_test
 
 import (
 	"bytes"
@@ -9,11 +9,13 @@ import (
 
 	"holdfast/api"
 	"holdfast/api/apitest"
+	"holdfast/api/operator"
+	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
 
-func clustered(t *testing.T) (*Client, *apitest.Cluster) {
+func clustered(t *testing.T) (*client.Client, *apitest.Cluster) {
 	t.Helper()
 	cluster := apitest.NewCluster(func() meta.Timestamp { return meta.Timestamp{Time: time.UnixMilli(1_800_000_000_000)} })
 	core := apitest.NewCore(func() stock.Time { return 1_800_000_000_000 })
@@ -23,7 +25,7 @@ func clustered(t *testing.T) (*Client, *apitest.Cluster) {
 	}
 	listening := httptest.NewServer(server.Admin())
 	t.Cleanup(listening.Close)
-	c, err := New(Config{AdminAddr: listening.URL})
+	c, err := client.New(client.Config{AdminAddr: listening.URL})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,33 +36,33 @@ func clustered(t *testing.T) (*Client, *apitest.Cluster) {
 func TestClusterCalls(t *testing.T) {
 	c, cluster := clustered(t)
 	ctx := t.Context()
-	o, err := c.Cluster(ctx)
+	o, err := operator.Cluster(ctx, c)
 	if err != nil || len(o.Nodes) != 3 || o.Meta.Leader != "n1" || o.Nodes[1].ClockOffsetMS == nil || *o.Nodes[1].ClockOffsetMS != 2 {
 		t.Errorf("%+v %v", o, err)
 	}
-	if shards, err := c.Shards(ctx); err != nil || len(shards) != 4 || len(shards[0].Replicas) != 3 {
+	if shards, err := operator.Shards(ctx, c); err != nil || len(shards) != 4 || len(shards[0].Replicas) != 3 {
 		t.Errorf("%+v %v", shards, err)
 	}
 	retention := int64(3_600_000)
-	if s, err := c.UpdateSettings(ctx, meta.SettingsPatch{RetentionMS: &retention}); err != nil || s.RetentionMS != retention || s.MaxNodes != 7 {
+	if s, err := operator.UpdateSettings(ctx, c, meta.SettingsPatch{RetentionMS: &retention}); err != nil || s.RetentionMS != retention || s.MaxNodes != 7 {
 		t.Errorf("%+v %v", s, err)
 	}
-	if led, err := c.Transfer(ctx, 2, "n3"); err != nil || led != (meta.Leadership{Shard: 2, Leader: "n3", Term: 6}) {
+	if led, err := operator.Transfer(ctx, c, 2, "n3"); err != nil || led != (meta.Leadership{Shard: 2, Leader: "n3", Term: 6}) {
 		t.Errorf("%+v %v", led, err)
 	}
-	if led, err := c.Transfer(ctx, 1, ""); err != nil || led.Leader == "" {
+	if led, err := operator.Transfer(ctx, c, 1, ""); err != nil || led.Leader == "" {
 		t.Errorf("%+v %v", led, err)
 	}
-	if taken, err := c.Snapshot(ctx, 2); err != nil || taken.Index != 120 {
+	if taken, err := operator.Snapshot(ctx, c, 2); err != nil || taken.Index != 120 {
 		t.Errorf("%+v %v", taken, err)
 	}
 	for _, begin := range []func(dryRun bool) (meta.PlanResult, error){
 		func(dry bool) (meta.PlanResult, error) {
-			return c.AddNode(ctx, meta.NewNode{ID: "n4", Peer: "a:1"}, dry)
+			return operator.AddNode(ctx, c, meta.NewNode{ID: "n4", Peer: "a:1"}, dry)
 		},
-		func(dry bool) (meta.PlanResult, error) { return c.RemoveNode(ctx, "n3", dry) },
-		func(dry bool) (meta.PlanResult, error) { return c.Balance(ctx, dry) },
-		func(dry bool) (meta.PlanResult, error) { return c.Rebuild(ctx, 3, "n2", dry) },
+		func(dry bool) (meta.PlanResult, error) { return operator.RemoveNode(ctx, c, "n3", dry) },
+		func(dry bool) (meta.PlanResult, error) { return operator.Balance(ctx, c, dry) },
+		func(dry bool) (meta.PlanResult, error) { return operator.Rebuild(ctx, c, 3, "n2", dry) },
 	} {
 		dry, err := begin(true)
 		if err != nil || dry.Change != "" || len(dry.Plan) == 0 {
@@ -70,10 +72,10 @@ func TestClusterCalls(t *testing.T) {
 		if err != nil || !slices.Equal(p.Plan, dry.Plan) {
 			t.Errorf("%+v %v", p, err)
 		}
-		if _, err := c.Balance(ctx, false); !IsRefused(err) || CodeOf(err) != "invalid_state" {
+		if _, err := operator.Balance(ctx, c, false); !client.IsRefused(err) || client.CodeOf(err) != "invalid_state" {
 			t.Errorf("a second change: %v", err)
 		}
-		stopped, err := c.AbortChange(ctx, p.Change)
+		stopped, err := operator.AbortChange(ctx, c, p.Change)
 		if err != nil || stopped.State != meta.Aborted || stopped.BeganAt.IsZero() || stopped.EndedAt.IsZero() {
 			t.Errorf("%+v %v", stopped, err)
 		}
@@ -82,7 +84,7 @@ func TestClusterCalls(t *testing.T) {
 	if calls := cluster.Calls(); !slices.Equal(calls, want) {
 		t.Errorf("%q", calls)
 	}
-	if _, err := c.RemoveNode(ctx, "n/9 x", false); CodeOf(err) != "node_not_found" {
+	if _, err := operator.RemoveNode(ctx, c, "n/9 x", false); client.CodeOf(err) != "node_not_found" {
 		t.Errorf("%v", err)
 	}
 }
@@ -100,17 +102,17 @@ func TestBackup(t *testing.T) {
 		t.Errorf("a broken one: %d bytes: %v", n, err)
 	}
 	cluster.Refuse = meta.Refusal{Code: meta.NoLeader}
-	if n, err := c.Backup(t.Context(), &bytes.Buffer{}); n != 0 || CodeOf(err) != "no_leader" || !IsNotExecuted(err) {
+	if n, err := c.Backup(t.Context(), &bytes.Buffer{}); n != 0 || client.CodeOf(err) != "no_leader" || !client.IsNotExecuted(err) {
 		t.Errorf("a refused one: %d bytes: %v", n, err)
 	}
-	unreachable, err := New(Config{AdminAddr: "127.0.0.1:1"})
+	unreachable, err := client.New(client.Config{AdminAddr: "127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := unreachable.Backup(t.Context(), &bytes.Buffer{}); !IsUnreachable(err) || !IsNotExecuted(err) {
+	if _, err := unreachable.Backup(t.Context(), &bytes.Buffer{}); !client.IsUnreachable(err) || !client.IsNotExecuted(err) {
 		t.Errorf("unreachable server: %v", err)
 	}
-	unconfigured, err := New(Config{})
+	unconfigured, err := client.New(client.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

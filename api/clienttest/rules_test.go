@@ -1,0 +1,79 @@
+package clienttest
+
+import (
+	"bytes"
+	"flag"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast/api"
+	"holdfast/api/apitest"
+	"holdfast/client"
+	"holdfast/stock"
+)
+
+var update = flag.Bool("update", false, "rewrite the client's sample responses")
+
+func TestClientHasTheServersRules(t *testing.T) {
+	got := []int{client.Partitions, client.MaxNameBytes, client.MaxKeyBytes, client.MaxClientRefBytes}
+	want := []int{stock.Partitions, stock.MaxNameBytes, stock.MaxKeyBytes, stock.MaxClientRefBytes}
+	if !slices.Equal(got, want) {
+		t.Errorf("the client's limits are %v, the server's %v", got, want)
+	}
+	texts := []string{"", "..", "...", "ü", strings.Repeat("k", stock.MaxKeyBytes), strings.Repeat("k", stock.MaxKeyBytes+1)}
+	for b := range 256 {
+		texts = append(texts, string([]byte{byte(b)}), string([]byte{'k', byte(b)}))
+	}
+	for _, text := range texts {
+		if got, want := client.PartitionOf(text), int(stock.PartitionOf(text)); got != want {
+			t.Errorf("PartitionOf(%q) = %d, want %d", text, got, want)
+		}
+		if got, want := client.ValidKey(text), stock.CheckKey(text) == ""; got != want {
+			t.Errorf("ValidKey(%q) = %t, want %t", text, got, want)
+		}
+	}
+}
+
+// The tests of the client's fast decoder read these samples, so they must be what the server sends.
+func TestClientHasTheServersBatchResponses(t *testing.T) {
+	const file = "../../client/testdata/batch_responses.jsonl"
+	const replayed = `{"key":"a","sku":"s","user":"ü","client_ref":"r"}`
+	responses := [][]byte{batchResponse(t, replayed+","+replayed)}
+	for _, user := range []string{`ann`, `\"}}\\`, `}},`, `<ü>`} {
+		var orders []string
+		for _, key := range []string{"a", "a", "b", "c", "d", ""} {
+			orders = append(orders, `{"key":"`+key+`","sku":"s","user":"`+user+`"}`)
+		}
+		responses = append(responses, batchResponse(t, strings.Join(orders, ",")))
+	}
+	want := append(bytes.Join(responses, []byte("\n")), '\n')
+	if *update {
+		if err := os.WriteFile(file, want, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	got, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Equal(got, want) {
+		t.Errorf("%s is out of date; run this test with -update, then the client's tests. The server sends:\n%s", file, want)
+	}
+}
+
+// batchResponse returns the server's response to a batch for a SKU with two units.
+func batchResponse(t testing.TB, orders string) []byte {
+	core := apitest.NewCore(func() stock.Time { return 1_800_000_000_123 })
+	server, err := api.New(api.Config{Core: core, Ready: func() []api.Check { return nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	core.Do(t.Context(), &stock.Create{Spec: stock.Spec{SKU: "s", Stock: 2, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}})
+	w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "http://localhost/v1/orders:batch", strings.NewReader(`{"orders":[`+orders+`]}`))
+	r.Header.Set("Content-Type", "application/json")
+	server.Public().ServeHTTP(w, r)
+	return w.Body.Bytes()
+}

@@ -1,0 +1,33 @@
+package client
+
+import "github.com/cespare/xxhash/v2"
+
+// This file repeats a few rules of the server, so that the client need not import it.
+// TestClientHasTheServersRules in api/clienttest compares them with the originals.
+
+// The longest texts that the server accepts in an order.
+const (
+	MaxNameBytes      = 128 // of a SKU or a user
+	MaxKeyBytes       = 255
+	MaxClientRefBytes = 128
+)
+
+// Partitions is the number of hash buckets of SKU names.
+const Partitions = 1024
+
+// PartitionOf returns the partition of a SKU. All SKUs of a partition are on the same shard.
+func PartitionOf(sku string) int { return int(xxhash.Sum64String(sku) % Partitions) }
+
+// ValidKey reports whether the server accepts an idempotency key. A key has 1 to MaxKeyBytes
+// visible ASCII characters. It cannot be "." or "..", because it also appears in the path of a URL.
+func ValidKey(key string) bool {
+	if key == "" || len(key) > MaxKeyBytes || key == "." || key == ".." {
+		return false
+	}
+	for i := range len(key) {
+		if key[i] < '!' || key[i] > '~' {
+			return false
+		}
+	}
+	return true
+}
