@@ -67,7 +67,9 @@ func appendEvent(b []byte, shard uint32, e *stock.Event) []byte {
 	b = intField(intField(intField(b, "available", e.Available), "held", e.Held), "sold", e.Sold)
 	b = append(b, `},"data":`...)
 	start := len(b)
-	b = appendEventData(b, e)
+	for _, f := range e.Type.Info().Data {
+		b = appendEventField(b, f, e)
+	}
 	if len(b) == start {
 		return append(b, "{}}"...)
 	}
@@ -75,37 +77,41 @@ func appendEvent(b []byte, shard uint32, e *stock.Event) []byte {
 	return append(b, "}}"...)
 }
 
-// appendEventData appends the fields that depend on the event's type.
-func appendEventData(b []byte, e *stock.Event) []byte {
-	optional := func(b []byte, name, value string) []byte {
-		if value == "" {
-			return b
-		}
-		return stringField(b, name, value)
+// appendEventField appends one member of an event's data. It omits optional members that are empty.
+func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
+	name := string(f)
+	switch f {
+	case stock.FieldOrder:
+		return constField(b, name, e.Order.String())
+	case stock.FieldUser:
+		return stringField(b, name, e.User)
+	case stock.FieldClientRef:
+		return optionalStringField(b, name, e.ClientRef)
+	case stock.FieldQty:
+		return intField(b, name, e.Qty)
+	case stock.FieldExpiresAt:
+		return timeField(b, name, e.ExpiresAt)
+	case stock.FieldPaymentID:
+		return optionalStringField(b, name, e.PaymentID)
+	case stock.FieldLate:
+		return boolField(b, name, e.Late)
+	case stock.FieldRestocked:
+		return intField(b, name, e.Restocked)
+	case stock.FieldReason:
+		return optionalStringField(b, name, e.Reason)
+	case stock.FieldDelta:
+		return intField(b, name, e.Delta)
+	case stock.FieldChanged:
+		return appendValue(fieldName(b, name), append([]string{}, e.Changed...))
+	case stock.FieldSettings:
+		return appendQueueSettings(boolField(appendSettings(b, e.Spec), "hot", e.Spec.Hot), e.Spec)
 	}
-	order := func() []byte { return constField(b, "order", e.Order.String()) }
-	buyer := func() []byte {
-		return intField(optional(stringField(order(), "user", e.User), "client_ref", e.ClientRef), "qty", e.Qty)
+	panic("api: unsupported event field " + name)
+}
+
+func optionalStringField(b []byte, name, value string) []byte {
+	if value == "" {
+		return b
 	}
-	switch e.Type {
-	case stock.EventHeld, stock.EventOpened:
-		return timeField(buyer(), "expires_at", e.ExpiresAt)
-	case stock.EventConfirmed:
-		return boolField(optional(buyer(), "payment_id", e.PaymentID), "late", e.Late)
-	case stock.EventChanged:
-		return timeField(intField(order(), "qty", e.Qty), "expires_at", e.ExpiresAt)
-	case stock.EventCancelled, stock.EventExpired, stock.EventReturned:
-		return intField(intField(order(), "qty", e.Qty), "restocked", e.Restocked)
-	case stock.EventPaymentRecorded, stock.EventRefundDue, stock.EventRefunded:
-		return optional(stringField(order(), "payment_id", e.PaymentID), "reason", e.Reason)
-	case stock.EventCreated, stock.EventUpdated:
-		b = appendQueueSettings(boolField(appendSettings(b, e.Spec), "hot", e.Spec.Hot), e.Spec)
-		if e.Type == stock.EventCreated {
-			return b
-		}
-		return appendValue(fieldName(b, "changed"), append([]string{}, e.Changed...))
-	case stock.EventAdjusted:
-		b = intField(b, "delta", e.Delta)
-	}
-	return optional(b, "reason", e.Reason)
+	return stringField(b, name, value)
 }

@@ -16,7 +16,7 @@ import (
 // everyEventType returns one event of each type, with all fields set.
 func everyEventType() (events []stock.Event) {
 	now := stock.TimeOf(noon)
-	for t := stock.EventHeld; t <= stock.EventUnfrozen; t++ {
+	for _, t := range stock.AllEventTypes() {
 		e := stock.Event{
 			Type: t, Index: 1841, Number: 7, Seq: uint32(len(events)), Time: now, SKU: "sneaker",
 			Stock: 1000, Held: 57, Sold: 943, Order: stock.OrderID{SKU: 7, Counter: 1}, User: "ada", ClientRef: "cart-1",

@@ -303,7 +303,7 @@ func factOf(e *stock.Event) locatedFact {
 		f.Order, f.User, f.Qty = e.Order.String(), strings.Clone(e.User), e.Qty
 		f.PaymentID, f.Reason, f.Late = strings.Clone(e.PaymentID), strings.Clone(e.Reason), e.Late
 	}
-	if e.Type == stock.EventHeld || e.Type == stock.EventOpened || e.Type == stock.EventChanged {
+	if e.Type.Has(stock.FieldExpiresAt) {
 		f.ExpiresAt = timestamp(e.ExpiresAt)
 	}
 	return locatedFact{f, feed.Position{Index: e.Index, Number: e.Number, Seq: e.Seq}}

@@ -1,4 +1,5 @@
-// This file defines the events of the change feed and decodes them. record.go creates them (R30).
+// This file defines the events of the change feed and decodes them. eventtype.go has the table of
+// their types, and record.go creates them.
 
 package stock
 
@@ -11,59 +12,6 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 )
-
-// EventType is the kind of an Event. The numbers are part of the feed's file format.
-type EventType uint8
-
-// The types up to EventRefunded concern an order, the types from EventCreated on a SKU's settings.
-const (
-	EventHeld EventType = iota + 1
-	EventOpened
-	EventConfirmed
-	EventChanged
-	EventCancelled
-	EventExpired
-	EventReturned
-	EventPaymentRecorded
-	EventRefundDue
-	EventRefunded
-	EventDepleted
-	EventReplenished
-	EventCreated
-	EventUpdated
-	EventAdjusted
-	EventFrozen
-	EventUnfrozen
-)
-
-var eventNames = [...]string{
-	EventHeld: "order.held", EventOpened: "order.opened", EventConfirmed: "order.confirmed",
-	EventChanged: "order.changed", EventCancelled: "order.cancelled", EventExpired: "order.expired",
-	EventReturned: "order.returned", EventPaymentRecorded: "payment.recorded",
-	EventRefundDue: "payment.refund_due", EventRefunded: "payment.refunded",
-	EventDepleted: "stock.depleted", EventReplenished: "stock.replenished",
-	EventCreated: "sku.created", EventUpdated: "sku.updated", EventAdjusted: "sku.adjusted",
-	EventFrozen: "sku.frozen", EventUnfrozen: "sku.unfrozen",
-}
-
-// String returns the type's name in the API.
-func (t EventType) String() string { return nameOf(eventNames[:], int(t), "EventType") }
-
-// EventTypes is a set of types. Zero means all types.
-type EventTypes uint32
-
-// EventTypesOf returns the types whose name starts with prefix, or 0 if there is none.
-func EventTypesOf(prefix string) (s EventTypes) {
-	for t, name := range eventNames {
-		if name != "" && strings.HasPrefix(name, prefix) {
-			s |= 1 << t
-		}
-	}
-	return s
-}
-
-// Has reports whether t is in the set.
-func (s EventTypes) Has(t EventType) bool { return s == 0 || s&(1<<t) != 0 }
 
 // Event is one change of a SKU or of one of its orders. Every replica creates the same events.
 type Event struct {
@@ -130,6 +78,7 @@ func ReadEvents(data []byte, at Position, from uint32, visit func(*Event) bool) 
 	}
 	slices.SortStableFunc(runs, func(a, b eventRun) int { return cmp.Compare(a.number, b.number) })
 	var e, next Event
+	var body eventReader
 	for _, run := range runs {
 		if run.number != next.Number {
 			next = Event{Index: at.Index, Time: at.Now, Number: run.number}
@@ -138,8 +87,11 @@ func ReadEvents(data []byte, at Position, from uint32, visit func(*Event) bool) 
 		next.Epoch, next.SKU = uint16(r.number()), r.text()
 		for ; r.rest != "" && !r.failed; next.Seq++ {
 			e = next
-			r.event(&e)
-			if !r.failed && !visit(&e) {
+			body = eventReader{rest: r.take(r.length())}
+			if r.failed || !body.event(&e) {
+				return ErrBadEvents
+			}
+			if !visit(&e) {
 				return nil
 			}
 		}
@@ -150,33 +102,44 @@ func ReadEvents(data []byte, at Position, from uint32, visit func(*Event) bool) 
 	return nil
 }
 
+// eventReader reads the format that eventBuffer describes. After the first failure, its results
+// are meaningless.
 type eventReader struct {
 	rest   string
 	failed bool
 }
 
-func (r *eventReader) event(e *Event) {
+// event reads one event, and reports whether the input was exactly that. An unknown type is an
+// error, because skipping it would leave a gap in the feed that no consumer could notice.
+func (r *eventReader) event(e *Event) bool {
 	e.Type = EventType(r.byte())
 	e.Available, e.Held, e.Sold = r.number(), r.number(), r.number()
 	e.Stock = e.Available + e.Held + e.Sold
-	switch {
-	case e.Type == 0 || int(e.Type) >= len(eventNames):
-		r.failed = true
-	case e.Type <= EventRefunded:
-		r.order(e)
-	case e.Type >= EventCreated:
-		e.Delta, e.Reason = r.number(), r.text()
-		if changed := r.text(); changed != "" {
-			e.Changed = strings.Split(changed, ",")
-		}
-		if spec := r.text(); spec != "" {
-			e.Spec = new(Spec)
-			r.failed = r.failed || msgpack.Unmarshal([]byte(spec), e.Spec) != nil
-		}
+	readPayload := e.Type.Info().payload
+	if readPayload == nil {
+		return false
+	}
+	readPayload(r, e)
+	return !r.failed && r.rest == ""
+}
+
+// noPayload reads the payload of an event that has only its balances.
+func noPayload(*eventReader, *Event) {}
+
+// skuPayload reads what Ledger.recordSKU writes.
+func skuPayload(r *eventReader, e *Event) {
+	e.Delta, e.Reason = r.number(), r.text()
+	if changed := r.text(); changed != "" {
+		e.Changed = strings.Split(changed, ",")
+	}
+	if spec := r.text(); spec != "" {
+		e.Spec = new(Spec)
+		r.failed = r.failed || msgpack.Unmarshal([]byte(spec), e.Spec) != nil
 	}
 }
 
-func (r *eventReader) order(e *Event) {
+// orderPayload reads what Ledger.recordOrder writes.
+func orderPayload(r *eventReader, e *Event) {
 	e.Order = OrderID{Epoch: uint16(r.number()), Partition: PartitionOf(e.SKU), SKU: e.Number, Counter: uint64(r.number())}
 	e.Qty, e.Restocked, e.ExpiresAt = r.number(), r.number(), Time(r.number())
 	e.Late = e.Type == EventConfirmed && e.ExpiresAt != 0 && e.Time >= e.ExpiresAt
@@ -200,6 +163,12 @@ func (r *eventReader) byte() (b byte) {
 		b = s[0]
 	}
 	return b
+}
+
+func (r *eventReader) length() uint64 {
+	var b [eventLengthBytes]byte
+	copy(b[:], r.take(eventLengthBytes))
+	return uint64(binary.LittleEndian.Uint16(b[:]))
 }
 
 func (r *eventReader) number() int64 {

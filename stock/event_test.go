@@ -170,9 +170,12 @@ func TestFeedEventsRebuildTheState(t *testing.T) {
 			})
 		}
 	}
-	for kind := stock.EventHeld; kind <= stock.EventUnfrozen; kind++ {
+	for _, kind := range stock.AllEventTypes() {
 		if !seen[kind] {
-			t.Errorf("vacuous: no %v", kind)
+			t.Errorf("no random sequence creates the event %v", kind)
+		}
+		if got := kind.Info().State; got != stateAfter[kind] {
+			t.Errorf("the table gives %v the state %v, but the consumer %v", kind, got, stateAfter[kind])
 		}
 	}
 }
@@ -247,13 +250,14 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 	for i := range want {
 		e := &want[i]
 		e.Epoch, e.Index, e.Number, e.Seq, e.Time, e.SKU = 2, 7, 1, uint32(i), 100, "hat"
-		if e.Type <= stock.EventRefunded {
+		if e.Type.Has(stock.FieldOrder) {
 			e.Order, e.User, e.ClientRef, e.Qty, e.ExpiresAt = id, "ada", "r", 1, 120
 		}
 	}
-	const golden = "a2000000010000000102036861740d010100000000000d99a368617401011400010000c20e010100000000076d61785f7174790d99a3" +
-		"68617401011400020000c201000101000102010101010001780003616461016b0172000b000101000501010000010201010101010101" +
-		"780003616461000172000c010100000901010000010201010101000178050361646100017201700f01040000010305666f756e640000"
+	const golden = "b20000000100000001020368617416000d010100000000000d99a368617401011400010000c21d000e010100000000076d61785f7174" +
+		"790d99a368617401011400020000c2180001000101000102010101010001780003616461016b01720005000b00010100180005010100" +
+		"000102010101010101017800036164610001720005000c0101000018000901010000010201010101000178050361646100017201700f" +
+		"000f01040000010305666f756e640000"
 	data := b.TakeEvents()
 	if got := fmt.Sprintf("%x", data); got != golden {
 		t.Errorf("the events are encoded as %s", got)
@@ -269,6 +273,34 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 		damaged := slices.Clone(data)
 		damaged[i] ^= 0xff
 		_ = stock.ReadEvents(damaged, at, 0, visit) // must not panic
+	}
+}
+
+func TestFeedEventMustFillItsLength(t *testing.T) {
+	const depleted = byte(stock.EventDepleted)
+	for _, c := range []struct {
+		name  string
+		event []byte
+		want  error
+	}{
+		{"exact", []byte{4, 0, depleted, 0, 0, 0}, nil},
+		{"length too short", []byte{3, 0, depleted, 0, 0, 0}, stock.ErrBadEvents},
+		{"length beyond the run", []byte{5, 0, depleted, 0, 0, 0}, stock.ErrBadEvents},
+		{"unread payload", []byte{5, 0, depleted, 0, 0, 0, 0}, stock.ErrBadEvents},
+		{"missing payload", []byte{4, 0, byte(stock.EventHeld), 0, 0, 0}, stock.ErrBadEvents},
+		{"type 0", []byte{4, 0, 0, 0, 0, 0}, stock.ErrBadEvents},
+		{"unknown type", []byte{4, 0, 255, 0, 0, 0}, stock.ErrBadEvents},
+	} {
+		run := append([]byte{0, 0, 0, 0, 1, 0, 0, 0, 0, 1, 's'}, c.event...)
+		run[0] = byte(len(run))
+		visited := false
+		err := stock.ReadEvents(run, stock.Position{}, 0, func(*stock.Event) bool {
+			visited = true
+			return true
+		})
+		if !errors.Is(err, c.want) || visited != (c.want == nil) {
+			t.Errorf("%s: %v, visited: %v", c.name, err, visited)
+		}
 	}
 }
 

@@ -4,6 +4,7 @@ package stock
 
 import (
 	"encoding/binary"
+	"math"
 	"math/bits"
 	"strings"
 )
@@ -11,11 +12,14 @@ import (
 // eventBuffer holds encoded events until TakeEvents. It is not replicated state. The bytes go to
 // the feed's files unchanged. They consist of runs, each with events of one SKU:
 //
-//	run          size and SKU number (uint32, little-endian), epoch, name, events
-//	event        type, available, held, sold, and then by type:
-//	  order.*    epoch, counter, qty, restocked, deadline, refund reason,
-//	  payment.*  user, key, client ref, payment ID
-//	  sku.*      delta, reason, changed fields, spec in msgpack
+//	run           size and SKU number (uint32, little-endian), epoch, name, events
+//	event         length of the rest (uint16, little-endian), type, available, held, sold, payload
+//	orderPayload  epoch, counter, qty, restocked, deadline, refund reason,
+//	              user, key, client ref, payment ID
+//	skuPayload    delta, reason, changed fields, spec in msgpack
+//
+// The table eventTypes selects the payload. Because of the length, a payload can gain fields at its
+// end: an event that lacks them, for example in a file from before an upgrade, just ends earlier.
 //
 // A number is a count of bytes and then these bytes, little-endian; unlike a varint, that takes no
 // loop. A text is its length as a uvarint and its bytes. Type and refund reason are single bytes.
@@ -25,12 +29,16 @@ type eventBuffer struct {
 	run    int
 	number uint32
 	epoch  uint16
+	// event is the position in data of the length of the last event.
+	event int
 	// available is the balance before the next event of the current command.
 	available int64
 }
 
 const (
 	runHeaderBytes = 8
+	// eventLengthBytes suffices because the limits on client input keep an event far below 64 KiB.
+	eventLengthBytes = 2
 	// maxKeptEventBytes limits the buffer that is reused after a large entry.
 	maxKeptEventBytes = 1 << 20
 )
@@ -80,17 +88,29 @@ func (e *eventBuffer) open(l *Ledger, t EventType) []byte {
 		b = binary.LittleEndian.AppendUint32(append(b, 0, 0, 0, 0), l.number)
 		b = appendText(appendNumber(b, l.epoch), l.spec.SKU)
 	}
-	return appendNumber(appendNumber(appendNumber(append(b, byte(t)), l.available), l.held), l.sold)
+	e.event = len(b)
+	b = append(b, 0, 0, byte(t))
+	return appendNumber(appendNumber(appendNumber(b, l.available), l.held), l.sold)
+}
+
+// finish keeps the event that open began, and fills in its length.
+func (e *eventBuffer) finish(b []byte) {
+	length := len(b) - e.event - eventLengthBytes
+	if length > math.MaxUint16 {
+		panic("stock: an event is too long for its length field")
+	}
+	binary.LittleEndian.PutUint16(b[e.event:], uint16(length))
+	e.data = b
 }
 
 // close completes an event. It adds a second event if the SKU ran out or became available again.
 func (e *eventBuffer) close(l *Ledger, b []byte) {
-	e.data = b
+	e.finish(b)
 	switch {
 	case e.available > 0 && l.available <= 0:
-		e.data = e.open(l, EventDepleted)
+		e.finish(e.open(l, EventDepleted))
 	case e.available <= 0 && l.available > 0:
-		e.data = e.open(l, EventReplenished)
+		e.finish(e.open(l, EventReplenished))
 	}
 	e.available = l.available
 	binary.LittleEndian.PutUint32(e.data[e.run:], uint32(len(e.data)-e.run))
@@ -178,7 +198,7 @@ func (l *Ledger) recordSKU(t EventType, c skuChange) {
 		return
 	}
 	var spec []byte
-	if t == EventCreated || t == EventUpdated {
+	if t.Has(FieldSettings) {
 		spec = marshal(l.spec)
 	}
 	b := appendText(appendNumber(e.open(l, t), c.delta), c.reason)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"holdfast/cluster/meta"
+	"holdfast/stock"
 )
 
 // ErrBusy means that the node already runs its maximum of queries.
@@ -131,9 +132,14 @@ type order struct {
 	refundsDue map[string]string // reasons, by payment ID
 }
 
-var stateAfter = map[string]string{
-	"order.held": "held", "order.opened": "open", "order.confirmed": "confirmed",
-	"order.cancelled": "cancelled", "order.expired": "expired",
+// stateAfter returns the state that an event of the named type gives its order, or "".
+func stateAfter(eventType string) string {
+	for _, t := range stock.AllEventTypes() {
+		if info := t.Info(); info.Name == eventType && info.State != 0 {
+			return info.State.String()
+		}
+	}
+	return ""
 }
 
 // replay returns the orders in the order of their first event.
@@ -145,7 +151,7 @@ func replay(events []Fact) (orders []*order) {
 			o = &order{Fact: f, refundsDue: make(map[string]string)}
 			byID[f.Order], orders = o, append(orders, o)
 		}
-		switch state := stateAfter[f.Type]; {
+		switch state := stateAfter(f.Type); {
 		case state != "":
 			o.Fact, o.state, o.qty, o.expiresAt = f, state, f.Qty, f.ExpiresAt
 		case f.Type == "order.changed":

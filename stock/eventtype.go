@@ -1,0 +1,199 @@
+// This file has the table of event types.
+
+package stock
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// EventType is the kind of an Event. The numbers are stored in the feed's files, so they never
+// change. Their order means nothing.
+type EventType uint8
+
+// The event types. eventTypes describes them.
+const (
+	EventHeld            EventType = 1
+	EventOpened          EventType = 2
+	EventConfirmed       EventType = 3
+	EventChanged         EventType = 4
+	EventCancelled       EventType = 5
+	EventExpired         EventType = 6
+	EventReturned        EventType = 7
+	EventPaymentRecorded EventType = 8
+	EventRefundDue       EventType = 9
+	EventRefunded        EventType = 10
+	EventDepleted        EventType = 11
+	EventReplenished     EventType = 12
+	EventCreated         EventType = 13
+	EventUpdated         EventType = 14
+	EventAdjusted        EventType = 15
+	EventFrozen          EventType = 16
+	EventUnfrozen        EventType = 17
+)
+
+// EventField is a member of an event's data in the API.
+type EventField string
+
+// The members of an event's data. Most are named after their field of Event.
+const (
+	FieldOrder     EventField = "order"
+	FieldUser      EventField = "user"
+	FieldClientRef EventField = "client_ref"
+	FieldQty       EventField = "qty"
+	FieldExpiresAt EventField = "expires_at"
+	FieldPaymentID EventField = "payment_id"
+	FieldLate      EventField = "late"
+	FieldRestocked EventField = "restocked"
+	FieldReason    EventField = "reason"
+	FieldDelta     EventField = "delta"
+	FieldChanged   EventField = "changed"
+	// FieldSettings expands to one member per setting of the SKU.
+	FieldSettings EventField = "the settings"
+)
+
+// EventTypeInfo is a row of the table of event types.
+type EventTypeInfo struct {
+	// Name is the type in the API. Consumers filter by its prefixes.
+	Name string
+	// Help describes what has happened, for the reference.
+	Help string
+	// Data lists the members of the event's data in the API.
+	Data []EventField
+	// State is the state that the event always gives its order, or 0.
+	State State
+	// payload reads what follows the balances in the feed's files. It must match the function in
+	// record.go that writes the event.
+	payload func(*eventReader, *Event)
+}
+
+var eventTypes = [...]EventTypeInfo{
+	EventHeld: {
+		Name: "order.held", payload: orderPayload, State: StateHeld,
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldExpiresAt},
+		Help: "an order holds units until its deadline",
+	},
+	EventOpened: {
+		Name: "order.opened", payload: orderPayload, State: StateOpen,
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldExpiresAt},
+		Help: "an order in mode on_payment awaits its payment and holds no units",
+	},
+	EventConfirmed: {
+		Name: "order.confirmed", payload: orderPayload, State: StateConfirmed,
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldPaymentID, FieldLate},
+		Help: "an order bought its units; in mode on_order, this is its first event",
+	},
+	EventChanged: {
+		Name: "order.changed", payload: orderPayload,
+		Data: []EventField{FieldOrder, FieldQty, FieldExpiresAt},
+		Help: "an unpaid order got a later deadline or a lower quantity",
+	},
+	EventCancelled: {
+		Name: "order.cancelled", payload: orderPayload, State: StateCancelled,
+		Data: []EventField{FieldOrder, FieldQty, FieldRestocked},
+		Help: "an unpaid order was cancelled",
+	},
+	EventExpired: {
+		Name: "order.expired", payload: orderPayload, State: StateExpired,
+		Data: []EventField{FieldOrder, FieldQty, FieldRestocked},
+		Help: "an unpaid order reached its deadline",
+	},
+	EventReturned: {
+		Name: "order.returned", payload: orderPayload,
+		Data: []EventField{FieldOrder, FieldQty, FieldRestocked},
+		Help: "some or all units of a confirmed order were returned",
+	},
+	EventPaymentRecorded: {
+		Name: "payment.recorded", payload: orderPayload,
+		Data: []EventField{FieldOrder, FieldPaymentID},
+		Help: "an order that was already confirmed got its payment ID",
+	},
+	EventRefundDue: {
+		Name: "payment.refund_due", payload: orderPayload,
+		Data: []EventField{FieldOrder, FieldPaymentID, FieldReason},
+		Help: "a payment bought nothing, so the shop must refund it",
+	},
+	EventRefunded: {
+		Name: "payment.refunded", payload: orderPayload,
+		Data: []EventField{FieldOrder, FieldPaymentID, FieldReason},
+		Help: "the shop marked a refund as paid",
+	},
+	EventDepleted: {
+		Name: "stock.depleted", payload: noPayload,
+		Help: "the available units reached 0",
+	},
+	EventReplenished: {
+		Name: "stock.replenished", payload: noPayload,
+		Help: "units are available again",
+	},
+	EventCreated: {
+		Name: "sku.created", payload: skuPayload,
+		Data: []EventField{FieldSettings},
+		Help: "a SKU was created",
+	},
+	EventUpdated: {
+		Name: "sku.updated", payload: skuPayload,
+		Data: []EventField{FieldSettings, FieldChanged},
+		Help: "the settings of a SKU changed",
+	},
+	EventAdjusted: {
+		Name: "sku.adjusted", payload: skuPayload,
+		Data: []EventField{FieldDelta, FieldReason},
+		Help: "units were added to the stock or removed from it",
+	},
+	EventFrozen: {
+		Name: "sku.frozen", payload: skuPayload,
+		Data: []EventField{FieldReason},
+		Help: "the sale was paused; the reason is broken if a violated invariant paused it",
+	},
+	EventUnfrozen: {
+		Name: "sku.unfrozen", payload: skuPayload,
+		Help: "the sale was resumed",
+	},
+}
+
+// AllEventTypes returns the types in the table.
+func AllEventTypes() (all []EventType) {
+	for t, info := range eventTypes {
+		if info.Name != "" {
+			all = append(all, EventType(t))
+		}
+	}
+	return all
+}
+
+// Info returns the type's row, which is zero for an unknown type. Do not change its Data.
+func (t EventType) Info() EventTypeInfo {
+	if int(t) >= len(eventTypes) {
+		return EventTypeInfo{}
+	}
+	return eventTypes[t]
+}
+
+// String returns the type's name in the API.
+func (t EventType) String() string {
+	if name := t.Info().Name; name != "" {
+		return name
+	}
+	return "EventType(" + strconv.Itoa(int(t)) + ")"
+}
+
+// Has reports whether events of this type have the field in their data.
+func (t EventType) Has(f EventField) bool { return slices.Contains(t.Info().Data, f) }
+
+// EventTypes is a set of types, with one bit for each. Zero means all types.
+type EventTypes uint64
+
+// EventTypesOf returns the types whose name starts with prefix, or 0 if there is none.
+func EventTypesOf(prefix string) (s EventTypes) {
+	for t, info := range eventTypes {
+		if info.Name != "" && strings.HasPrefix(info.Name, prefix) {
+			s |= 1 << t
+		}
+	}
+	return s
+}
+
+// Has reports whether t is in the set.
+func (s EventTypes) Has(t EventType) bool { return s == 0 || s&(1<<t) != 0 }
