@@ -24,7 +24,7 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/target"
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 // Errors that determine the exit code of the command.
@@ -122,7 +122,7 @@ func probeDisk(ctx context.Context, parent string) (durations []time.Duration, e
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	f, err := wal.OS{}.Open(filepath.Join(dir, "probe"), wal.Create)
+	f, err := vfs.OS{}.Open(filepath.Join(dir, "probe"), vfs.Create)
 	if err != nil {
 		return nil, err
 	}

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"holdfast/internal/longtest"
-	"holdfast/wal/waltest"
+	"holdfast/internal/vfs/vfstest"
 )
 
 // crash is the disk after a failure, and the index of the newest valid snapshot at that moment.
 type crash struct {
-	disk     *waltest.FS
+	disk     *vfstest.FS
 	snapshot uint64
 }
 
@@ -25,7 +25,7 @@ const crashEntries = 45
 func resume(t *testing.T, log history, from crash, step func(snapshot uint64)) *fixture {
 	var snapshot atomic.Uint64
 	snapshot.Store(from.snapshot)
-	from.disk.SetHook(func(op waltest.Op) error {
+	from.disk.SetHook(func(op vfstest.Op) error {
 		if op.Changes() {
 			step(snapshot.Load())
 		}
@@ -69,7 +69,7 @@ func TestCrashLosesAndRepeatsNoEvent(t *testing.T) {
 			f.want(span{0, crashEntries})
 			return next
 		}
-		first := run(crash{disk: waltest.NewFS()}, func() bool { return true })
+		first := run(crash{disk: vfstest.NewFS()}, func() bool { return true })
 		var second []crash
 		for _, c := range first {
 			second = append(second, run(c, func() bool { return rng.IntN(longtest.Or(10, 100)) == 0 })...)
@@ -89,11 +89,11 @@ func TestCrashAfterFailedSyncLeavesGap(t *testing.T) {
 		log, rng := newHistory(t, crashEntries, 4), rand.New(rand.NewPCG(3, 4))
 		gaps := 0
 		for failing := range int64(6) {
-			disk := waltest.NewFS()
+			disk := vfstest.NewFS()
 			var syncs atomic.Int64
-			disk.SetHook(func(op waltest.Op) error {
-				if op.Kind == waltest.OpSync && syncs.Add(1) == failing+1 {
-					return waltest.ErrForgotten
+			disk.SetHook(func(op vfstest.Op) error {
+				if op.Kind == vfstest.OpSync && syncs.Add(1) == failing+1 {
+					return vfstest.ErrForgotten
 				}
 				return nil
 			})
@@ -117,7 +117,7 @@ func TestCrashAfterFailedSyncLeavesGap(t *testing.T) {
 // A power cut brings back a deleted segment whose entries were written again.
 func TestCrashRestoresOverlappingSegment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log, old, disk := newHistory(t, 30, 4), waltest.NewFS(), waltest.NewFS()
+		log, old, disk := newHistory(t, 30, 4), vfstest.NewFS(), vfstest.NewFS()
 		open(t, config(old), log).write(0, 4)
 		f := open(t, config(disk), log)
 		f.writer.Skip(2)

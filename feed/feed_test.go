@@ -16,9 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/feed"
-	"holdfast/feed/feedtest"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/stock"
-	"holdfast/wal/waltest"
 )
 
 // start is the time at which a synctest bubble begins.
@@ -86,10 +85,10 @@ type fixture struct {
 }
 
 // config gives segments of 1 KiB.
-func config(disk *waltest.FS) feed.Config {
+func config(disk *vfstest.FS) feed.Config {
 	return feed.Config{
 		Dir: "/data/feed", Bytes: feed.MinBytes, Age: time.Hour, Shards: 128,
-		FS: feedtest.FS{FS: disk}, Logger: slog.New(slog.DiscardHandler),
+		FS: disk, Logger: slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -179,7 +178,7 @@ func (f *fixture) metric(name, cause string) float64 {
 	return 0
 }
 
-func diskBytes(disk *waltest.FS) (n int) {
+func diskBytes(disk *vfstest.FS) (n int) {
 	for _, name := range disk.Names() {
 		n += len(disk.ReadFile(name))
 	}
@@ -190,7 +189,7 @@ func TestPagesOfAnySizeReturnEveryEventOnce(t *testing.T) {
 	for name, shards := range map[string]int{"many segments": 128, "one segment": 1} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cfg := config(waltest.NewFS())
+				cfg := config(vfstest.NewFS())
 				cfg.Shards = shards
 				f := open(t, cfg, newHistory(t, 200, 7))
 				f.write(0, 200)
@@ -206,7 +205,7 @@ func TestPagesOfAnySizeReturnEveryEventOnce(t *testing.T) {
 
 func TestFiltersAdvanceTheCursor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := open(t, config(waltest.NewFS()), newHistory(t, 20, 4))
+		f := open(t, config(vfstest.NewFS()), newHistory(t, 20, 4))
 		f.write(0, 20)
 		for name, c := range map[string]struct {
 			query  feed.Query
@@ -228,7 +227,7 @@ func TestFiltersAdvanceTheCursor(t *testing.T) {
 
 func TestReadExaminesBoundedBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := config(waltest.NewFS())
+		cfg := config(vfstest.NewFS())
 		cfg.Bytes, cfg.Shards = 1<<30, 1
 		f := open(t, cfg, nil)
 		data := newHistory(t, 2, 1000)[1].data
@@ -248,7 +247,7 @@ func TestReadExaminesBoundedBytes(t *testing.T) {
 
 func TestWaitEndsWhenAReadWouldAdvance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := open(t, config(waltest.NewFS()), newHistory(t, 10, 1))
+		f := open(t, config(vfstest.NewFS()), newHistory(t, 10, 1))
 		f.write(0, 3)
 		wait := func(index uint64) error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -272,7 +271,7 @@ func TestWaitEndsWhenAReadWouldAdvance(t *testing.T) {
 
 func TestSnapshotFromLeaderLeavesGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := waltest.NewFS()
+		disk := vfstest.NewFS()
 		f := open(t, config(disk), newHistory(t, 60, 3))
 		f.apply(0, 18)
 		f.writer.Skip(12) // a rebuild from the replica's snapshot
@@ -298,13 +297,13 @@ func TestSnapshotFromLeaderLeavesGap(t *testing.T) {
 
 func TestSlowDiskBoundsMemoryAndBlocksNoAppend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk, resume := waltest.NewFS(), make(chan struct{})
+		disk, resume := vfstest.NewFS(), make(chan struct{})
 		cfg := config(disk)
 		cfg.PendingBytes = 4096
 		f := open(t, cfg, newHistory(t, 200, 3))
 		f.write(0, 10)
-		disk.SetHook(func(op waltest.Op) error {
-			if op.Kind == waltest.OpWrite {
+		disk.SetHook(func(op vfstest.Op) error {
+			if op.Kind == vfstest.OpWrite {
 				<-resume
 			}
 			return nil
@@ -330,14 +329,14 @@ func TestSlowDiskBoundsMemoryAndBlocksNoAppend(t *testing.T) {
 }
 
 func TestFailedWritesLeaveGap(t *testing.T) {
-	for name, fault := range map[string]error{"full": syscall.ENOSPC, "short": waltest.ErrShort} {
+	for name, fault := range map[string]error{"full": syscall.ENOSPC, "short": vfstest.ErrShort} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				disk := waltest.NewFS()
+				disk := vfstest.NewFS()
 				f := open(t, config(disk), newHistory(t, 40, 3))
 				f.write(0, 12)
-				disk.SetHook(func(op waltest.Op) error {
-					if op.Kind == waltest.OpWrite {
+				disk.SetHook(func(op vfstest.Op) error {
+					if op.Kind == vfstest.OpWrite {
 						return fault
 					}
 					return nil
@@ -362,7 +361,7 @@ func TestFailedWritesLeaveGap(t *testing.T) {
 
 func TestDamageIsGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := waltest.NewFS()
+		disk := vfstest.NewFS()
 		f := open(t, config(disk), newHistory(t, 30, 3))
 		f.write(0, 29)
 		name := disk.Names()[0]
@@ -385,7 +384,7 @@ func TestDamageIsGap(t *testing.T) {
 
 func TestOldestSegmentsOfAllShardsAreDeletedAtTheSizeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := waltest.NewFS()
+		disk := vfstest.NewFS()
 		cfg := config(disk)
 		cfg.Bytes, cfg.Shards = 32<<10, 2
 		f := open(t, cfg, newHistory(t, 400, 5))
@@ -413,7 +412,7 @@ func TestOldestSegmentsOfAllShardsAreDeletedAtTheSizeLimit(t *testing.T) {
 
 func TestOldEventsAreDeletedWhileTheShardIsIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := waltest.NewFS()
+		disk := vfstest.NewFS()
 		f := open(t, config(disk), newHistory(t, 20, 3))
 		f.write(0, 20)
 		advance(59 * time.Minute)
@@ -428,7 +427,7 @@ func TestOldEventsAreDeletedWhileTheShardIsIdle(t *testing.T) {
 
 func TestStartAfterCloseChangesNoFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := waltest.NewFS()
+		disk := vfstest.NewFS()
 		f := open(t, config(disk), newHistory(t, 20, 3))
 		f.apply(0, 19)
 		f.Close()
@@ -444,7 +443,7 @@ func TestStartAfterCloseChangesNoFile(t *testing.T) {
 
 func TestRemovingAndDisablingDeleteTheFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := waltest.NewFS()
+		disk := vfstest.NewFS()
 		disk.WriteFile("/data/feed/1-notes.v1", []byte("not a segment"))
 		f := open(t, config(disk), newHistory(t, 20, 3))
 		f.write(0, 20)

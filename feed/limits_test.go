@@ -1,27 +1,31 @@
 package feed_test
 
 import (
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"holdfast/wal/waltest"
+	"holdfast/feed"
+	"holdfast/internal/vfs"
+	"holdfast/internal/vfs/vfstest"
 )
 
 // One writer stalls in a write or a deletion. The other writer must not use the same room.
 func TestConcurrentWritersKeepTheSizeLimit(t *testing.T) {
-	for name, kind := range map[string]waltest.OpKind{"write": waltest.OpWrite, "deletion": waltest.OpRemove} {
+	for name, kind := range map[string]vfstest.OpKind{"write": vfstest.OpWrite, "deletion": vfstest.OpRemove} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				disk := waltest.NewFS()
+				disk := vfstest.NewFS()
 				cfg := config(disk)
 				cfg.Bytes, cfg.Shards = 32<<10, 2
 				f := open(t, cfg, newHistory(t, 200, 5))
 				other, err := f.Writer(2)
 				must(t, err)
 				var stall atomic.Bool
-				disk.SetHook(func(op waltest.Op) error {
+				disk.SetHook(func(op vfstest.Op) error {
 					if op.Kind == kind && stall.Swap(false) {
 						<-time.After(2500 * time.Millisecond)
 					}
@@ -46,7 +50,7 @@ func TestConcurrentWritersKeepTheSizeLimit(t *testing.T) {
 // The alert HoldfastFeedReaderBehind compares a reader's lag with half of this metric.
 func TestRetentionFollowsTheTighterLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := config(waltest.NewFS())
+		cfg := config(vfstest.NewFS())
 		cfg.Bytes, cfg.Shards = 32<<10, 1
 		f := open(t, cfg, newHistory(t, 100, 5))
 		expect := func(want time.Duration) {
@@ -62,4 +66,18 @@ func TestRetentionFollowsTheTighterLimit(t *testing.T) {
 		advance(40 * time.Minute)
 		expect(cfg.Age)
 	})
+}
+
+// Something else with the name of a segment must not prevent the node from starting.
+func TestOpenIgnoresWhatIsNotARegularFile(t *testing.T) {
+	cfg := config(nil)
+	cfg.FS, cfg.Dir = vfs.OS{}, t.TempDir()
+	if err := os.Mkdir(filepath.Join(cfg.Dir, "1-0.v1"), 0o750); err != nil {
+		t.Fatal(err)
+	}
+	store, err := feed.Open(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	store.Close()
 }

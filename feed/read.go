@@ -11,6 +11,7 @@ import (
 	"math"
 	"sort"
 
+	"holdfast/internal/vfs"
 	"holdfast/stock"
 )
 
@@ -279,16 +280,16 @@ func (r *reader) readSegment(ctx context.Context, g, view *segment) error {
 }
 
 // open tries both names, because the writer may rename the file at any time.
-func (r *reader) open(g *segment) (File, error) {
+func (r *reader) open(g *segment) (vfs.File, error) {
 	s := r.store
-	f, err := s.cfg.FS.Open(s.path(g.openName()))
+	f, err := s.cfg.FS.Open(s.path(g.openName()), vfs.ReadOnly)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return f, err
 	}
 	s.mu.Lock()
 	name := g.sealedName()
 	s.mu.Unlock()
-	return s.cfg.FS.Open(s.path(name))
+	return s.cfg.FS.Open(s.path(name), vfs.ReadOnly)
 }
 
 func (r *reader) addMark(g *segment, m mark) {

@@ -2,15 +2,14 @@ package feed
 
 import (
 	"bufio"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
-	"os"
 	"slices"
 
+	"holdfast/internal/vfs"
 	"holdfast/stock"
 )
 
@@ -72,7 +71,7 @@ func parseName(name string) *segment {
 // recoverSegment finds the size of a segment and seals it. The range of an open segment ends before
 // the first torn frame. Readers stop at the end of the range, so the torn bytes can stay.
 func (s *Store) recoverSegment(g *segment, name string) (err error) {
-	f, err := s.cfg.FS.Open(s.path(name))
+	f, err := s.cfg.FS.Open(s.path(name), vfs.ReadOnly)
 	if err != nil {
 		return err
 	}
@@ -97,7 +96,7 @@ func (s *Store) recoverSegment(g *segment, name string) (err error) {
 }
 
 // sync makes the content and the name of a file durable.
-func (s *Store) sync(f File) error {
+func (s *Store) sync(f vfs.File) error {
 	if err := f.Sync(); err != nil {
 		return err
 	}
@@ -130,7 +129,7 @@ type frameReader struct {
 	offset, end int64 // of frame, and of the readable bytes
 }
 
-func newFrameReader(f File, offset, end int64) *frameReader {
+func newFrameReader(f vfs.File, offset, end int64) *frameReader {
 	in := bufio.NewReaderSize(io.NewSectionReader(f, offset, end-offset), int(min(end-offset, 64<<10)))
 	return &frameReader{in: in, offset: offset, end: end}
 }
@@ -164,71 +163,3 @@ func (r *frameReader) fill(size int) error {
 	}
 	return err
 }
-
-// FS is the file system of a feed: the operating system's, or feedtest.FS in tests.
-type FS interface {
-	MkdirAll(dir string) error
-	// List returns the base names of the files in dir.
-	List(dir string) ([]string, error)
-	// Open opens a file for reading.
-	Open(name string) (File, error)
-	// Create creates or truncates a file for writing.
-	Create(name string) (File, error)
-	Rename(from, to string) error
-	Remove(name string) error
-	// SyncDir makes creations, renames and removals in dir durable.
-	SyncDir(dir string) error
-}
-
-// File is an open file.
-type File interface {
-	io.ReaderAt
-	io.WriterAt
-	io.Closer
-	Size() (int64, error)
-	Sync() error
-}
-
-type osFS struct{}
-
-// MkdirAll implements FS.
-func (osFS) MkdirAll(dir string) error      { return os.MkdirAll(dir, 0o750) }
-func (osFS) Open(name string) (File, error) { return openFile(name, os.O_RDONLY) }
-func (osFS) Create(name string) (File, error) {
-	return openFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC)
-}
-func (osFS) Rename(from, to string) error { return os.Rename(from, to) }
-func (osFS) Remove(name string) error     { return os.Remove(name) }
-
-// List implements FS. It omits special files, because opening a pipe would block.
-func (osFS) List(dir string) (names []string, err error) {
-	entries, err := os.ReadDir(dir)
-	for _, e := range entries {
-		if e.Type().IsRegular() {
-			names = append(names, e.Name())
-		}
-	}
-	return names, err
-}
-
-// SyncDir implements FS.
-func (osFS) SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return cmp.Or(d.Sync(), d.Close())
-}
-
-type osFile struct{ *os.File }
-
-func openFile(name string, flags int) (File, error) {
-	f, err := os.OpenFile(name, flags, 0o640)
-	if err != nil {
-		return nil, err
-	}
-	return osFile{f}, nil
-}
-
-// Size implements File.
-func (f osFile) Size() (int64, error) { return f.Seek(0, io.SeekEnd) }

@@ -30,6 +30,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"holdfast/internal/vfs"
 	"holdfast/stock"
 )
 
@@ -64,7 +65,7 @@ type Config struct {
 	// PendingBytes limits the events that wait for the disk. Further events become a gap.
 	PendingBytes int64
 
-	FS         FS
+	FS         vfs.FS
 	Now        func() time.Time
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -97,7 +98,7 @@ const (
 
 // Open recovers the files in cfg.Dir. If cfg.Bytes is 0, it deletes them and returns nil.
 func Open(cfg Config) (*Store, error) {
-	cfg.FS, cfg.Logger = cmp.Or[FS](cfg.FS, osFS{}), cmp.Or(cfg.Logger, slog.Default())
+	cfg.FS, cfg.Logger = cmp.Or[vfs.FS](cfg.FS, vfs.OS{}), cmp.Or(cfg.Logger, slog.Default())
 	cfg.PendingBytes = cmp.Or(cfg.PendingBytes, DefaultPendingBytes)
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -134,7 +135,11 @@ func (s *Store) recover() error {
 		case s.cfg.Bytes == 0:
 			s.delete(seg)
 		default:
-			if err := s.recoverSegment(seg, name); err != nil {
+			err := s.recoverSegment(seg, name)
+			if errors.Is(err, vfs.ErrNotRegular) {
+				continue
+			}
+			if err != nil {
 				return err
 			}
 			found = append(found, seg)

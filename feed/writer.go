@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/internal/vfs"
 	"holdfast/stock"
 )
 
@@ -47,7 +48,7 @@ type Writer struct {
 	active  *segment // the shard's last segment
 
 	// The remaining fields belong to run.
-	file    File       // of active; nil until its first frame
+	file    vfs.File   // of active; nil until its first frame
 	opened  stock.Time // time of that frame
 	failing bool       // the last write failed
 }
@@ -225,7 +226,7 @@ func (w *Writer) writeSome(frames []byte) (n int, err error) {
 	}()
 	s.trim()
 	if w.file == nil {
-		w.file, err = s.cfg.FS.Create(s.path(g.openName()))
+		w.file, err = s.cfg.FS.Open(s.path(g.openName()), vfs.Create)
 		if err != nil {
 			return 0, err
 		}

@@ -12,6 +12,7 @@ import (
 	"holdfast/cluster/backup"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/vfs"
 	"holdfast/wal"
 )
 
@@ -137,7 +138,7 @@ func BackupOffline(
 			o.Ancestors = id.Origin.Ancestors
 		}
 		disk, err := raftgroup.OpenDisk(walDir(dir), snapshotDir(dir))
-		if errors.Is(err, wal.ErrLocked) {
+		if errors.Is(err, vfs.ErrLocked) {
 			return nil, dirError(dir, "another process serves from it: stop that process first: %w", err)
 		} else if err != nil {
 			return nil, dirError(dir, "%w", err)

@@ -20,6 +20,7 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
 	"holdfast/feed"
+	"holdfast/internal/vfs"
 	"holdfast/monitor"
 	"holdfast/stock"
 	"holdfast/storage"
@@ -82,7 +83,7 @@ type Config struct {
 	// See raftgroup.Config and wal.Config.
 	SnapshotBytes, WALSegmentBytes, WALSoftBytes, WALHardBytes int64
 	SnapshotAge, DiskStallExit                                 time.Duration
-	LogFS                                                      wal.FS
+	LogFS                                                      vfs.FS
 
 	// RefusalEntries is the number of refusals that GET /v1/explain can find on this node.
 	RefusalEntries int
@@ -117,8 +118,8 @@ type World struct {
 	Dial          func(ctx context.Context, address string, timeout time.Duration) (net.Conn, error)
 	Now           func() time.Time
 	MemoryUsed    func() int64
-	SnapshotFS    wal.FS
-	FeedFS        feed.FS
+	SnapshotFS    vfs.FS
+	FeedFS        vfs.FS
 	LogCacheBytes int64
 	// Database replaces the sink. Config.Sink still determines whether it is shared.
 	Database storage.Sink

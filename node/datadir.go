@@ -17,6 +17,7 @@ import (
 	"sync"
 
 	"holdfast/cluster/meta"
+	"holdfast/internal/vfs"
 	"holdfast/wal"
 )
 
@@ -265,8 +266,8 @@ func SetAddresses(dir string, addresses []string) error {
 	if !id.valid() || id.Format != dirFormat || id.joining() {
 		return dirError(dir, "it does not belong to a cluster member")
 	}
-	lock, err := wal.OS{}.Lock(filepath.Join(walDir(dir), "LOCK"))
-	if errors.Is(err, wal.ErrLocked) {
+	lock, err := vfs.OS{}.Lock(filepath.Join(walDir(dir), "LOCK"))
+	if errors.Is(err, vfs.ErrLocked) {
 		return dirError(dir, "its node is running: stop it first: %w", err)
 	} else if err == nil {
 		defer func() { _ = lock.Close() }()
@@ -385,5 +386,5 @@ func writeDurably(path string, content []byte) error {
 	if err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	return wal.OS{}.SyncDir(filepath.Dir(path))
+	return vfs.OS{}.SyncDir(filepath.Dir(path))
 }

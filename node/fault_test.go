@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/client"
+	"holdfast/internal/vfs"
 	"holdfast/internal/waittest"
 	"holdfast/storage"
 	"holdfast/wal"
@@ -113,7 +114,7 @@ func TestRefusesAWrongClock(t *testing.T) {
 
 func TestExitCodes(t *testing.T) {
 	for err, code := range map[error]int{
-		nil: 0, ErrListen: 1, ErrDataDir: 1, wal.ErrLocked: 1, wal.ErrNewerFormat: 1, errors.Join(ErrDataDir, syscall.ENOSPC): 1, errors.Join(wal.ErrFailed, syscall.ENOSPC): 4,
+		nil: 0, ErrListen: 1, ErrDataDir: 1, vfs.ErrLocked: 1, wal.ErrNewerFormat: 1, errors.Join(ErrDataDir, syscall.ENOSPC): 1, errors.Join(wal.ErrFailed, syscall.ENOSPC): 4,
 		ErrConfig: 2, wal.ErrConfig: 2, wal.ErrFailed: 4, wal.ErrStalled: 4, wal.ErrCorrupt: 4,
 	} {
 		if got := ExitCode(err); got != code {

@@ -19,9 +19,9 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/vfs"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
-	"holdfast/wal"
 )
 
 // freeAddrs reserves loopback addresses for the test. The ports are below the ephemeral range, so
@@ -146,7 +146,7 @@ func TestAllNodesMove(t *testing.T) {
 	f := fleetOf(t, 3, func(c *Config) { c.Shards = 1 })
 	f.settle()
 	ids := []string{"n1", "n2", "n3"}
-	if err := SetAddresses(f.config("n1").DataDir, []string{"127.0.0.1:1"}); !errors.Is(err, wal.ErrLocked) {
+	if err := SetAddresses(f.config("n1").DataDir, []string{"127.0.0.1:1"}); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("SetAddresses for a running node: %v", err)
 	}
 	peers := make(map[string]string)

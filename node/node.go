@@ -34,6 +34,7 @@ import (
 	"holdfast/cluster/raftgroup"
 	"holdfast/feed"
 	"holdfast/feed/reader"
+	"holdfast/internal/vfs"
 	"holdfast/monitor"
 	"holdfast/monitor/audit"
 	"holdfast/stock"
@@ -183,7 +184,7 @@ func (n *Node) openLog() (err error) {
 	cfg.ClusterID, cfg.OnFatal, cfg.Registerer = n.id.clusterID(), n.fail, n.registry
 	n.log, err = wal.Open(cfg)
 	switch {
-	case errors.Is(err, wal.ErrLocked):
+	case errors.Is(err, vfs.ErrLocked):
 		return dirError(dir, "another process serves from it: stop that process, or change --data-dir: %w", err)
 	case errors.Is(err, wal.ErrOtherCluster):
 		return dirError(dir, "its log and node.json belong to different clusters: restore the original files: %w", err)

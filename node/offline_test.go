@@ -13,6 +13,7 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/backup"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/vfs"
 	"holdfast/internal/waittest"
 	"holdfast/wal"
 )
@@ -274,7 +275,7 @@ func TestBackupOfADirectoryIsRefused(t *testing.T) {
 		want error
 		text string
 	}{
-		"a running node":                {[]string{running.cfg.DataDir}, wal.ErrLocked, "stop that process first"},
+		"a running node":                {[]string{running.cfg.DataDir}, vfs.ErrLocked, "stop that process first"},
 		"an empty directory":            {[]string{t.TempDir()}, ErrDataDir, "no log and no snapshots"},
 		"no directory":                  {[]string{filepath.Join(t.TempDir(), "none")}, ErrDataDir, "no log and no snapshots"},
 		"a node before its first start": {[]string{unstarted.DataDir}, backup.ErrNoCluster, "first start"},

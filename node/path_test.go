@@ -17,8 +17,8 @@ import (
 
 	"holdfast/client"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/vfs"
 	"holdfast/internal/waittest"
-	"holdfast/wal"
 )
 
 // site is a function of this module, such as {"actors/sku.go", "skuHandler.admit"}.
@@ -125,11 +125,11 @@ func (tr *orderTracer) now() time.Time {
 }
 
 type tracedFS struct {
-	wal.OS
+	vfs.OS
 	tracer *orderTracer
 }
 
-func (t tracedFS) Open(name string, mode wal.OpenMode) (wal.File, error) {
+func (t tracedFS) Open(name string, mode vfs.OpenMode) (vfs.File, error) {
 	f, err := t.OS.Open(name, mode)
 	if err != nil {
 		return nil, err
@@ -138,7 +138,7 @@ func (t tracedFS) Open(name string, mode wal.OpenMode) (wal.File, error) {
 }
 
 type tracedFile struct {
-	wal.File
+	vfs.File
 	tracer *orderTracer
 }
 

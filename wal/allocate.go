@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+
+	"holdfast/internal/vfs"
 )
 
 // Limits on the segments kept for reuse. Snapshots free many segments at once, and the log then
@@ -163,10 +165,10 @@ var errAbandoned = errors.New("the log is closing")
 func (l *Log) prepareSegment(t task) (*segment, error) {
 	name, counter := segmentName(t.seq), l.metrics.created
 	path := filepath.Join(l.cfg.Dir, name)
-	var file File
+	var file vfs.File
 	var err error
 	if t.dead == nil {
-		file, err = l.cfg.FS.Open(path+tmpSuffix, Create)
+		file, err = l.cfg.FS.Open(path+tmpSuffix, vfs.Create)
 	} else {
 		file, err = l.takeFile(t.dead, path+tmpSuffix)
 		counter = l.metrics.recycled
@@ -188,7 +190,7 @@ func (l *Log) prepareSegment(t task) (*segment, error) {
 }
 
 // takeFile waits for the readers of a dead segment, renames its file and returns it.
-func (l *Log) takeFile(dead *segment, to string) (File, error) {
+func (l *Log) takeFile(dead *segment, to string) (vfs.File, error) {
 	dead.mu.Lock()
 	defer dead.mu.Unlock()
 	err := l.watch.doInBackground("segment rename", func() error {

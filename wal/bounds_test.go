@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 func TestSoftBound(t *testing.T) {
-	cfg := small(waltest.NewFS())
+	cfg := small(vfstest.NewFS())
 	cfg.SoftBytes = 5 * cfg.SegmentBytes
 	l := open(t, cfg)
 	defer closeLog(t, l)
@@ -33,7 +33,7 @@ func TestSoftBound(t *testing.T) {
 
 // The log stays over the soft bound until usage is an eighth below it.
 func TestSoftBoundHasHysteresis(t *testing.T) {
-	cfg := small(waltest.NewFS())
+	cfg := small(vfstest.NewFS())
 	cfg.SoftBytes = 9 * cfg.SegmentBytes
 	l := open(t, cfg)
 	defer closeLog(t, l)
@@ -59,7 +59,7 @@ func TestSoftBoundHasHysteresis(t *testing.T) {
 // Entries fail the log one segment before the hard bound. Terms, votes and truncations still fit
 // after a restart.
 func TestHardBound(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := small(fs)
 	cfg.HardBytes = 6 * cfg.SegmentBytes
 	fatal := make(chan error, 1)
@@ -96,7 +96,7 @@ func TestHardBound(t *testing.T) {
 }
 
 func TestDiskBytesMatchesFiles(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := small(fs)
 	metrics := observe(t, &cfg)
 	l := open(t, cfg)
@@ -113,7 +113,7 @@ func TestDiskBytesMatchesFiles(t *testing.T) {
 }
 
 func TestSegmentsOfAnotherSizeAreNotRecycled(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := small(fs)
 	cfg.SegmentBytes = 32 << 10
 	l := open(t, cfg)
@@ -135,7 +135,7 @@ func TestSegmentsOfAnotherSizeAreNotRecycled(t *testing.T) {
 }
 
 func TestSegmentBytesMayChange(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	next := uint64(1)
 	for _, size := range []int64{16 << 10, 64 << 10, 32 << 10, 16 << 10, 128 << 10} {
 		cfg := small(fs)
@@ -155,14 +155,14 @@ func TestUselessCompactionFailsAtHardBound(t *testing.T) {
 	for _, size := range []int{3800, 4200, 6200, 7900} {
 		for segments := range int64(8) {
 			t.Run(fmt.Sprintf("entry=%d/segments=%d", size, segments+3), func(t *testing.T) {
-				fs := waltest.NewFS()
+				fs := vfstest.NewFS()
 				cfg := small(fs)
 				cfg.DeadBytes, cfg.HardBytes = 1<<40, (segments+3)*cfg.SegmentBytes
 				fatal := make(chan error, 1)
 				cfg.OnFatal = func(err error) { fatal <- err }
 				l := open(t, cfg)
 				var ops atomic.Int64
-				fs.SetHook(func(waltest.Op) error {
+				fs.SetHook(func(vfstest.Op) error {
 					if ops.Add(1) > 10_000 {
 						return endless
 					}
@@ -194,16 +194,16 @@ func TestVotesFitAfterACrashAtTheHardBound(t *testing.T) {
 	for _, size := range []int{500, 1900, 4200} {
 		for _, segments := range []int64{3, 4, 6} {
 			t.Run(fmt.Sprintf("entry=%d/segments=%d", size, segments), func(t *testing.T) {
-				fs := waltest.NewFS()
+				fs := vfstest.NewFS()
 				cfg := crashConfig(fs)
 				cfg.DeadBytes, cfg.HardBytes = 1<<40, segments*cfg.SegmentBytes
 				cfg.OnFatal = func(error) {}
 				l := open(t, cfg)
 				must(t, l.Group(2).StoreLogs(entries(2, 1, 12, 0, 300)))
 				var mu sync.Mutex
-				var forks []*waltest.FS
+				var forks []*vfstest.FS
 				ops := 0
-				fs.SetHook(func(op waltest.Op) error {
+				fs.SetHook(func(op vfstest.Op) error {
 					mu.Lock()
 					defer mu.Unlock()
 					ops++

@@ -6,8 +6,9 @@ import (
 	"syscall"
 	"testing"
 
+	"holdfast/internal/vfs"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 // churn appends to group 1, keeps only its last entries and returns the next index.
@@ -39,7 +40,7 @@ func TestIdleGroupDoesNotPinTheDisk(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			fs := waltest.NewFS()
+			fs := vfstest.NewFS()
 			cfg := small(fs)
 			tt.set(&cfg)
 			l := open(t, cfg)
@@ -78,7 +79,7 @@ func TestIdleGroupDoesNotPinTheDisk(t *testing.T) {
 
 // Even with many old live entries, compaction writes no more than was deleted.
 func TestCompactionWritesAreBounded(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := small(fs)
 	cfg.DeadBytes = 1
 	l := open(t, cfg)
@@ -111,7 +112,7 @@ func TestCompactionWritesAreBounded(t *testing.T) {
 
 // Each segment holds one entry and wastes the rest, so the log cannot shrink.
 func TestCompactionTerminates(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := small(fs)
 	cfg.DeadBytes, cfg.SoftBytes = 1, 8*cfg.SegmentBytes
 	l := open(t, cfg)
@@ -135,7 +136,7 @@ func TestCompactionTerminates(t *testing.T) {
 
 // Entries are truncated and replaced while they are being relocated.
 func TestOldEntriesNeverOverwriteNewOnes(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := small(fs)
 	cfg.DeadBytes, cfg.CacheBytes = 1, -1
 	l := open(t, cfg)
@@ -172,7 +173,7 @@ func TestCompactionFailsOnDamage(t *testing.T) {
 		err  error
 	}{{"a rotten bit", wal.ErrCorrupt}, {"a bad sector", syscall.EIO}} {
 		t.Run(tt.name, func(t *testing.T) {
-			fs := waltest.NewFS()
+			fs := vfstest.NewFS()
 			cfg := small(fs)
 			cfg.DeadBytes = 2 * cfg.SegmentBytes
 			fatal := make(chan error, 1)
@@ -180,13 +181,13 @@ func TestCompactionFailsOnDamage(t *testing.T) {
 			l := open(t, cfg)
 			must(t, l.Group(2).StoreLogs(entries(2, 1, 5, 0, 300)))
 			if tt.err == wal.ErrCorrupt {
-				f, err := fs.Open(firstSegment, wal.ReadWrite)
+				f, err := fs.Open(firstSegment, vfs.ReadWrite)
 				must(t, err)
 				_, err = f.WriteAt([]byte{0xff}, 4096+900)
 				must(t, err)
 			}
-			fs.SetHook(func(op waltest.Op) error {
-				if op.Kind == waltest.OpRead && tt.err == syscall.EIO {
+			fs.SetHook(func(op vfstest.Op) error {
+				if op.Kind == vfstest.OpRead && tt.err == syscall.EIO {
 					return syscall.EIO
 				}
 				return nil
@@ -208,7 +209,7 @@ func TestCompactionFailsOnDamage(t *testing.T) {
 }
 
 func TestSegmentsAreRecycled(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := small(fs)
 	metrics := observe(t, &cfg)
 	l := open(t, cfg)
@@ -226,7 +227,7 @@ func TestSegmentsAreRecycled(t *testing.T) {
 
 // A read during recycling returns the entry or ErrLogNotFound, never other bytes.
 func TestAReaderOutlivesItsSegment(t *testing.T) {
-	cfg := small(waltest.NewFS())
+	cfg := small(vfstest.NewFS())
 	cfg.CacheBytes = -1
 	l := open(t, cfg)
 	stop, done := make(chan struct{}), make(chan struct{})

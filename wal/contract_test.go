@@ -10,8 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 // calls runs calls concurrently and collects their errors.
@@ -54,9 +54,9 @@ func (c *calls) errors() error {
 func TestOnFatalRunsBeforeCallsFail(t *testing.T) {
 	tests := []struct {
 		name string
-		at   waltest.OpKind
+		at   vfstest.OpKind
 		hang bool
-	}{{"write", waltest.OpWrite, false}, {"fsync", waltest.OpSync, false}, {"read", waltest.OpRead, false}, {"stall", waltest.OpSync, true}}
+	}{{"write", vfstest.OpWrite, false}, {"fsync", vfstest.OpSync, false}, {"read", vfstest.OpRead, false}, {"stall", vfstest.OpSync, true}}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { failWithCallers(t, tt.at, tt.hang) })
@@ -64,8 +64,8 @@ func TestOnFatalRunsBeforeCallsFail(t *testing.T) {
 	}
 }
 
-func failWithCallers(t *testing.T, at waltest.OpKind, hang bool) {
-	fs := waltest.NewFS()
+func failWithCallers(t *testing.T, at vfstest.OpKind, hang bool) {
+	fs := vfstest.NewFS()
 	cfg := watched(fs)
 	cfg.CacheBytes = -1
 	decided, hung, reported := make(chan struct{}), make(chan struct{}), make(chan error, 2)
@@ -75,7 +75,7 @@ func failWithCallers(t *testing.T, at waltest.OpKind, hang bool) {
 	}
 	l := open(t, cfg)
 	must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 100)))
-	fs.SetHook(func(op waltest.Op) error {
+	fs.SetHook(func(op vfstest.Op) error {
 		if op.Kind != at {
 			return nil
 		}
@@ -114,15 +114,15 @@ func failWithCallers(t *testing.T, at waltest.OpKind, hang bool) {
 
 func TestAHangingReadEndsTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := waltest.NewFS()
+		fs := vfstest.NewFS()
 		cfg := watched(fs)
 		cfg.CacheBytes = -1
 		reported, hung := make(chan error, 2), make(chan struct{})
 		cfg.OnFatal = func(err error) { reported <- err }
 		l := open(t, cfg)
 		must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 100)))
-		fs.SetHook(func(op waltest.Op) error {
-			if op.Kind == waltest.OpRead {
+		fs.SetHook(func(op vfstest.Op) error {
+			if op.Kind == vfstest.OpRead {
 				<-hung
 			}
 			return nil
@@ -160,14 +160,14 @@ func TestRepeatedDeletionWaitsForDurability(t *testing.T) {
 	for name, f := range remove {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fs := waltest.NewFS()
+				fs := vfstest.NewFS()
 				cfg := watched(fs)
 				cfg.StallWarn, cfg.StallExit = time.Hour, time.Hour
 				l := open(t, cfg)
 				must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 100)))
 				hung := make(chan struct{})
-				fs.SetHook(func(op waltest.Op) error {
-					if op.Kind == waltest.OpSync && op.Name == firstSegment {
+				fs.SetHook(func(op vfstest.Op) error {
+					if op.Kind == vfstest.OpSync && op.Name == firstSegment {
 						<-hung
 					}
 					return nil

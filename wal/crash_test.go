@@ -18,8 +18,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"holdfast/internal/longtest"
+	"holdfast/internal/vfs"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 var (
@@ -37,7 +38,7 @@ type model struct {
 }
 
 // crashConfig triggers compaction early and disables the watchdog.
-func crashConfig(fs wal.FS) wal.Config {
+func crashConfig(fs vfs.FS) wal.Config {
 	c := small(fs)
 	c.DeadBytes, c.StallWarn, c.StallExit = 8<<10, time.Hour, time.Hour
 	return c
@@ -198,7 +199,7 @@ func (w *worker) step() error {
 
 // fork is a crashed disk with the range of permitted states for each group.
 type fork struct {
-	fs           *waltest.FS
+	fs           *vfstest.FS
 	acked, tried [groups]int
 	at           string
 }
@@ -233,7 +234,7 @@ func TestCrash(t *testing.T) {
 			x.workers[i] = &worker{id: uint32(i + 1), m: newModel(), h: new(history), r: rand.New(rand.NewPCG(s, uint64(10+i)))}
 			x.workers[i].h.try(x.workers[i].m.String())
 		}
-		fs := waltest.NewFS()
+		fs := vfstest.NewFS()
 		for range generations {
 			fs = x.generation(fs)
 			if t.Failed() {
@@ -254,11 +255,11 @@ func TestCrash(t *testing.T) {
 }
 
 // generation runs the workload, checks all forks and returns one fork to continue with.
-func (x *round) generation(fs *waltest.FS) *waltest.FS {
+func (x *round) generation(fs *vfstest.FS) *vfstest.FS {
 	var forks []fork
 	var mu sync.Mutex // guards forks and x.r
 	off := false
-	fs.SetHook(func(op waltest.Op) error {
+	fs.SetHook(func(op vfstest.Op) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if off {
@@ -299,7 +300,7 @@ func (x *round) generation(fs *waltest.FS) *waltest.FS {
 	return last.fs
 }
 
-func (x *round) fork(fs *waltest.FS, op waltest.Op) fork {
+func (x *round) fork(fs *vfstest.FS, op vfstest.Op) fork {
 	f := fork{at: fmt.Sprintf("%+v", op)}
 	for i, w := range x.workers {
 		f.acked[i], _ = w.h.bounds()
@@ -347,7 +348,7 @@ func (x *round) check(f *fork) {
 }
 
 // checkShown verifies that the state returned by Open survives another crash.
-func (x *round) checkShown(f *fork, again *waltest.FS, found map[uint32]string) {
+func (x *round) checkShown(f *fork, again *vfstest.FS, found map[uint32]string) {
 	x.shown++
 	l, err := wal.Open(crashConfig(again))
 	if err != nil {
@@ -398,7 +399,7 @@ func (x *round) adopt(w *worker, l *wal.Log) {
 }
 
 func TestCrashCheckerFindsLoss(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	h := new(history)
 	w := &worker{id: 1, g: l.Group(1), m: newModel(), h: h, r: rand.New(rand.NewPCG(1, 2))}
@@ -431,12 +432,12 @@ func TestCrashCheckerFindsLoss(t *testing.T) {
 func TestKillThenPowerCut(t *testing.T) {
 	for s := range uint64(50) {
 		r := rand.New(rand.NewPCG(s, 3))
-		fs := waltest.NewFS()
+		fs := vfstest.NewFS()
 		l := open(t, small(fs))
 		must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 700)))
-		var killed *waltest.FS
-		fs.SetHook(func(op waltest.Op) error {
-			if op.Kind == waltest.OpSync && op.Name == firstSegment && killed == nil {
+		var killed *vfstest.FS
+		fs.SetHook(func(op vfstest.Op) error {
+			if op.Kind == vfstest.OpSync && op.Name == firstSegment && killed == nil {
 				killed = fs.Kill() // written, not yet synced
 			}
 			return nil
@@ -464,12 +465,12 @@ func TestKillThenPowerCut(t *testing.T) {
 func TestCrashWhileRecovering(t *testing.T) {
 	for s := range uint64(100) {
 		r := rand.New(rand.NewPCG(s, 4))
-		fs := waltest.NewFS()
+		fs := vfstest.NewFS()
 		l := open(t, small(fs))
 		must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 100)))
-		var cut *waltest.FS
-		fs.SetHook(func(op waltest.Op) error {
-			if op.Kind == waltest.OpSync && op.Name == firstSegment && cut == nil {
+		var cut *vfstest.FS
+		fs.SetHook(func(op vfstest.Op) error {
+			if op.Kind == vfstest.OpSync && op.Name == firstSegment && cut == nil {
 				cut = fs.Crash(r)
 			}
 			return nil
@@ -489,11 +490,11 @@ func TestCrashWhileRecovering(t *testing.T) {
 }
 
 // crashAt opens a copy of fs and crashes it at the nth change.
-func crashAt(fs *waltest.FS, r *rand.Rand, n int) *waltest.FS {
+func crashAt(fs *vfstest.FS, r *rand.Rand, n int) *vfstest.FS {
 	fs = fs.Kill()
 	power := errors.New("no power")
-	var cut *waltest.FS
-	fs.SetHook(func(op waltest.Op) error {
+	var cut *vfstest.FS
+	fs.SetHook(func(op vfstest.Op) error {
 		if cut != nil {
 			return power
 		}

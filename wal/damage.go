@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"holdfast/internal/vfs"
 )
 
 // CorruptionError locates damage that a crash cannot explain. It matches ErrCorrupt.
@@ -234,7 +236,7 @@ func (d *loader) addLosses(err error, buf []byte, unread []uint64) error {
 		s.scan(buf, from, le.Uint32(buf[headerCRC:]))
 	}
 	for _, seq := range unread { // best effort
-		if seg, err := d.openSegment(seq, ReadOnly); err == nil {
+		if seg, err := d.openSegment(seq, vfs.ReadOnly); err == nil {
 			buf, err = readAll(seg, buf)
 			if err == nil && len(buf) > headerBytes {
 				s.scan(buf, headerBytes, le.Uint32(buf[headerCRC:]))

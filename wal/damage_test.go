@@ -13,17 +13,18 @@ import (
 	"github.com/hashicorp/raft"
 
 	"holdfast/internal/longtest"
+	"holdfast/internal/vfs"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/internal/waittest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 var allBits = flag.Bool("allbits", false, "flip every bit of the log and cut its files at every byte, not at one in some")
 
 // sample returns a log with two groups, two rotations, truncations, a drop and keys.
-func sample(t testing.TB) *waltest.FS {
+func sample(t testing.TB) *vfstest.FS {
 	t.Helper()
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	a, b := l.Group(1), l.Group(2)
 	must(t, a.SetUint64([]byte("CurrentTerm"), 3))
@@ -44,13 +45,13 @@ func sample(t testing.TB) *waltest.FS {
 }
 
 // awaitSpare waits until the allocator has created this many segments.
-func awaitSpare(t testing.TB, fs *waltest.FS, segments int) {
+func awaitSpare(t testing.TB, fs *vfstest.FS, segments int) {
 	t.Helper()
 	waittest.Until(t, fmt.Sprintf("%d segments", segments), func() bool { return len(segmentsOf(fs)) >= segments })
 }
 
 // contents opens a log and formats its whole state.
-func contents(fs *waltest.FS) (string, error) {
+func contents(fs *vfstest.FS) (string, error) {
 	l, err := wal.Open(small(fs))
 	if err != nil {
 		return "", err
@@ -66,12 +67,12 @@ func contents(fs *waltest.FS) (string, error) {
 	return b.String(), l.Close()
 }
 
-func segmentsOf(fs *waltest.FS) []string {
+func segmentsOf(fs *vfstest.FS) []string {
 	return slices.DeleteFunc(fs.Names(), func(n string) bool { return filepath.Ext(n) != ".wal" })
 }
 
 // changed returns a copy of fs with one file replaced.
-func changed(fs *waltest.FS, name string, content []byte) *waltest.FS {
+func changed(fs *vfstest.FS, name string, content []byte) *vfstest.FS {
 	fs = fs.Clone()
 	fs.WriteFile(name, content)
 	return fs
@@ -84,7 +85,7 @@ func TestEveryTruncationIsRefused(t *testing.T) {
 	}
 }
 
-func everyTruncationIsRefused(t *testing.T, fs *waltest.FS) {
+func everyTruncationIsRefused(t *testing.T, fs *vfstest.FS) {
 	count := 0
 	for _, name := range segmentsOf(fs) {
 		content := fs.ReadFile(name)
@@ -113,7 +114,7 @@ func TestSingleBitFlips(t *testing.T) {
 	}
 }
 
-func singleBitFlips(t *testing.T, fs *waltest.FS) {
+func singleBitFlips(t *testing.T, fs *vfstest.FS) {
 	whole, err := contents(fs.Clone())
 	must(t, err)
 	exact, refused, total := 0, 0, 0
@@ -157,7 +158,7 @@ func TestMissingSegments(t *testing.T) {
 	}
 }
 
-func missingSegments(t *testing.T, fs *waltest.FS) {
+func missingSegments(t *testing.T, fs *vfstest.FS) {
 	names := segmentsOf(fs)
 	if len(names) < 3 {
 		t.Fatalf("the sample has only %d segments", len(names))
@@ -194,7 +195,7 @@ func TestDamageBeforeTheEndIsRefused(t *testing.T) {
 	}
 }
 
-func damageBeforeTheEndIsRefused(t *testing.T, fs *waltest.FS) {
+func damageBeforeTheEndIsRefused(t *testing.T, fs *vfstest.FS) {
 	r, err := wal.Verify(fs, dir)
 	must(t, err)
 	for i, s := range r.Segments {
@@ -220,7 +221,7 @@ func damageBeforeTheEndIsRefused(t *testing.T, fs *waltest.FS) {
 }
 
 func TestTornTailIsLocatedAndTruncated(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	must(t, l.Group(1).StoreLogs(entries(1, 1, 5, 0, 100)))
 	closeLog(t, l)
@@ -254,23 +255,23 @@ func TestTornTailIsLocatedAndTruncated(t *testing.T) {
 }
 
 func TestOpenRefuses(t *testing.T) {
-	newer := func(fs *waltest.FS) {
+	newer := func(fs *vfstest.FS) {
 		content := fs.ReadFile(firstSegment)
 		wal.SetVersion(content, 3)
 		fs.WriteFile(firstSegment, content)
 	}
 	tests := []struct {
 		name string
-		do   func(fs *waltest.FS, c *wal.Config)
+		do   func(fs *vfstest.FS, c *wal.Config)
 		err  error
 	}{
-		{"another cluster", func(_ *waltest.FS, c *wal.Config) { c.ClusterID[0]++ }, wal.ErrOtherCluster},
-		{"a newer format", func(fs *waltest.FS, _ *wal.Config) { newer(fs) }, wal.ErrNewerFormat},
-		{"no directory", func(_ *waltest.FS, c *wal.Config) { c.Dir = "" }, wal.ErrConfig},
-		{"tiny segments", func(_ *waltest.FS, c *wal.Config) { c.SegmentBytes = 4096 }, wal.ErrConfig},
-		{"odd segments", func(_ *waltest.FS, c *wal.Config) { c.SegmentBytes = 20_000 }, wal.ErrConfig},
-		{"tiny hard bound", func(_ *waltest.FS, c *wal.Config) { c.HardBytes = 40_000 }, wal.ErrConfig},
-		{"soft above hard", func(_ *waltest.FS, c *wal.Config) { c.SoftBytes, c.HardBytes = 90_000, 80_000 }, wal.ErrConfig},
+		{"another cluster", func(_ *vfstest.FS, c *wal.Config) { c.ClusterID[0]++ }, wal.ErrOtherCluster},
+		{"a newer format", func(fs *vfstest.FS, _ *wal.Config) { newer(fs) }, wal.ErrNewerFormat},
+		{"no directory", func(_ *vfstest.FS, c *wal.Config) { c.Dir = "" }, wal.ErrConfig},
+		{"tiny segments", func(_ *vfstest.FS, c *wal.Config) { c.SegmentBytes = 4096 }, wal.ErrConfig},
+		{"odd segments", func(_ *vfstest.FS, c *wal.Config) { c.SegmentBytes = 20_000 }, wal.ErrConfig},
+		{"tiny hard bound", func(_ *vfstest.FS, c *wal.Config) { c.HardBytes = 40_000 }, wal.ErrConfig},
+		{"soft above hard", func(_ *vfstest.FS, c *wal.Config) { c.SoftBytes, c.HardBytes = 90_000, 80_000 }, wal.ErrConfig},
 	}
 	whole := sample(t)
 	for _, tt := range tests {
@@ -285,7 +286,7 @@ func TestOpenRefuses(t *testing.T) {
 			if !slices.Equal(before, fs.ReadFile(firstSegment)) {
 				t.Error("a log that was refused has been changed")
 			}
-			if _, err := wal.Open(cfg); errors.Is(err, wal.ErrLocked) {
+			if _, err := wal.Open(cfg); errors.Is(err, vfs.ErrLocked) {
 				t.Error("the lock was kept")
 			}
 		})
@@ -293,12 +294,12 @@ func TestOpenRefuses(t *testing.T) {
 }
 
 func TestLocked(t *testing.T) {
-	for name, cfg := range map[string]wal.Config{"memory": small(waltest.NewFS()), "disk": small(nil)} {
+	for name, cfg := range map[string]wal.Config{"memory": small(vfstest.NewFS()), "disk": small(nil)} {
 		if cfg.FS == nil {
 			cfg.Dir = filepath.Join(t.TempDir(), "a", "log")
 		}
 		l := open(t, cfg)
-		if _, err := wal.Open(cfg); !errors.Is(err, wal.ErrLocked) {
+		if _, err := wal.Open(cfg); !errors.Is(err, vfs.ErrLocked) {
 			t.Errorf("%s: the second Open: %v", name, err)
 		}
 		closeLog(t, l)
@@ -308,14 +309,14 @@ func TestLocked(t *testing.T) {
 
 // Bit rot after Open fails the log instead of reaching Raft.
 func TestDamageWhileRunning(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := small(fs)
 	cfg.CacheBytes = -1
 	fatal := make(chan error, 1)
 	cfg.OnFatal = func(err error) { fatal <- err }
 	l := open(t, cfg)
 	must(t, l.Group(1).StoreLogs(entries(1, 1, 5, 0, 100)))
-	f, err := fs.Open(firstSegment, wal.ReadWrite)
+	f, err := fs.Open(firstSegment, vfs.ReadWrite)
 	must(t, err)
 	_, err = f.WriteAt([]byte("rot"), 4096+300)
 	must(t, err)
@@ -332,11 +333,11 @@ func TestDamageWhileRunning(t *testing.T) {
 
 // Overwriting the end of the log yields an earlier state with a warning, or a corruption error.
 func TestDamageFromTheEnd(t *testing.T) {
-	t.Run("fresh", func(t *testing.T) { damageFromTheEnd(t, waltest.NewFS()) })
+	t.Run("fresh", func(t *testing.T) { damageFromTheEnd(t, vfstest.NewFS()) })
 	t.Run("recycled", func(t *testing.T) { damageFromTheEnd(t, recycledSample(t)) })
 }
 
-func activeOf(t *testing.T, fs *waltest.FS) wal.SegmentReport {
+func activeOf(t *testing.T, fs *vfstest.FS) wal.SegmentReport {
 	t.Helper()
 	r, err := wal.Verify(fs, dir)
 	must(t, err)
@@ -344,7 +345,7 @@ func activeOf(t *testing.T, fs *waltest.FS) wal.SegmentReport {
 }
 
 // makeRoom appends until half of the active segment is free.
-func makeRoom(t *testing.T, fs *waltest.FS) {
+func makeRoom(t *testing.T, fs *vfstest.FS) {
 	t.Helper()
 	for i := uint64(1); len(segmentsOf(fs)) > 0 && activeOf(t, fs).UsedBytes > 7<<10; i++ {
 		l := open(t, small(fs))
@@ -353,7 +354,7 @@ func makeRoom(t *testing.T, fs *waltest.FS) {
 	}
 }
 
-func damageFromTheEnd(t *testing.T, fs *waltest.FS) {
+func damageFromTheEnd(t *testing.T, fs *vfstest.FS) {
 	makeRoom(t, fs)
 	l := open(t, small(fs))
 	ends := []int64{0}

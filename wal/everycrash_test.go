@@ -9,8 +9,9 @@ import (
 	"testing"
 
 	"holdfast/internal/longtest"
+	"holdfast/internal/vfs"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 // TestEveryCrashPoint cuts the power before every operation that changes the disk. The workload
@@ -22,11 +23,11 @@ func TestEveryCrashPoint(t *testing.T) {
 		x.workers[i] = &worker{id: uint32(i + 1), m: newModel(), h: new(history), r: rand.New(rand.NewPCG(7, uint64(10+i)))}
 		x.workers[i].h.try(x.workers[i].m.String())
 	}
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	points, again, off := 0, 0, false
-	kinds := map[waltest.OpKind]int{}
+	kinds := map[vfstest.OpKind]int{}
 	var mu sync.Mutex
-	fs.SetHook(func(op waltest.Op) error {
+	fs.SetHook(func(op vfstest.Op) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if off || !op.Changes() {
@@ -92,7 +93,7 @@ func (x *round) play(steps int) {
 
 // A batch cut off at any byte is lost entirely.
 func TestEveryTornPrefix(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 100)))
 	closeLog(t, l)
@@ -126,8 +127,8 @@ func TestEveryTornPrefix(t *testing.T) {
 // A batch of ten pages is all or nothing for each subset of persisted pages.
 func TestEverySubsetOfPages(t *testing.T) {
 	const page, pages = 4096, 10
-	cfg := func(fs wal.FS) wal.Config { c := small(fs); c.SegmentBytes = 128 << 10; return c }
-	fs := waltest.NewFS()
+	cfg := func(fs vfs.FS) wal.Config { c := small(fs); c.SegmentBytes = 128 << 10; return c }
+	fs := vfstest.NewFS()
 	l := open(t, cfg(fs))
 	must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 100)))
 	must(t, l.Group(1).SetUint64([]byte("CurrentTerm"), 5))
@@ -210,7 +211,7 @@ func (v voter) check(found *wal.Group) error {
 }
 
 func TestVoteCheckerFindsLoss(t *testing.T) {
-	l := open(t, small(waltest.NewFS()))
+	l := open(t, small(vfstest.NewFS()))
 	defer closeLog(t, l)
 	v := voter{g: l.Group(1)}
 	if (voter{term: 5, cand: "n1"}).check(v.g) == nil {
@@ -223,14 +224,14 @@ func TestVoteCheckerFindsLoss(t *testing.T) {
 }
 
 func TestVoteSurvivesSegmentDeletion(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, crashConfig(fs))
 	v := voter{g: l.Group(2)}
 	must(t, v.elect(7, "node-3"))
 	r := rand.New(rand.NewPCG(13, 13))
 	var mu sync.Mutex
 	points := 0
-	fs.SetHook(func(op waltest.Op) error {
+	fs.SetHook(func(op vfstest.Op) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if !op.Changes() {
@@ -274,8 +275,8 @@ func TestVoteSurvivesSegmentDeletion(t *testing.T) {
 
 // A follower that hit the hard bound can still vote after a restart, and a truncation frees it.
 func TestFullLogStillVotes(t *testing.T) {
-	fs := waltest.NewFS()
-	cfg := func(fs wal.FS) wal.Config { c := crashConfig(fs); c.HardBytes = 5 * c.SegmentBytes; return c }
+	fs := vfstest.NewFS()
+	cfg := func(fs vfs.FS) wal.Config { c := crashConfig(fs); c.HardBytes = 5 * c.SegmentBytes; return c }
 	full := cfg(fs)
 	fatal := make(chan error, 1)
 	full.OnFatal = func(err error) { fatal <- err }
@@ -325,14 +326,14 @@ func TestFullLogStillVotes(t *testing.T) {
 // A killed process leaves a segment whose name is not durable. The next process must sync the
 // directory before it acknowledges writes to that segment.
 func TestKillBeforeTheNameIsDurable(t *testing.T) {
-	fs := waltest.NewFS()
-	var killed *waltest.FS
+	fs := vfstest.NewFS()
+	var killed *vfstest.FS
 	named, ready := false, make(chan struct{})
-	fs.SetHook(func(op waltest.Op) error {
+	fs.SetHook(func(op vfstest.Op) error {
 		switch {
-		case op.Kind == waltest.OpRename && op.Name == dir+"/0000000000000002.wal":
+		case op.Kind == vfstest.OpRename && op.Name == dir+"/0000000000000002.wal":
 			named = true
-		case op.Kind == waltest.OpSyncDir && named && killed == nil:
+		case op.Kind == vfstest.OpSyncDir && named && killed == nil:
 			killed = fs.Kill()
 			close(ready)
 		}
@@ -347,8 +348,8 @@ func TestKillBeforeTheNameIsDurable(t *testing.T) {
 	from, _ := l.Group(1).LastIndex()
 	held, stored := make(chan struct{}), make(chan struct{})
 	// suspends the allocator
-	killed.SetHook(func(op waltest.Op) error {
-		if op.Kind == waltest.OpSyncDir {
+	killed.SetHook(func(op vfstest.Op) error {
+		if op.Kind == vfstest.OpSyncDir {
 			close(held)
 			<-stored
 		}

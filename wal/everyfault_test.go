@@ -18,15 +18,15 @@ import (
 	"github.com/hashicorp/raft"
 
 	"holdfast/internal/racetest"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
-func faultsOf(kind waltest.OpKind) []error {
+func faultsOf(kind vfstest.OpKind) []error {
 	switch kind {
-	case waltest.OpWrite:
-		return []error{syscall.EIO, syscall.ENOSPC, syscall.EROFS, waltest.ErrShort}
-	case waltest.OpRead:
+	case vfstest.OpWrite:
+		return []error{syscall.EIO, syscall.ENOSPC, syscall.EROFS, vfstest.ErrShort}
+	case vfstest.OpRead:
 		return []error{syscall.EIO}
 	}
 	return []error{syscall.EIO, syscall.ENOSPC}
@@ -35,7 +35,7 @@ func faultsOf(kind waltest.OpKind) []error {
 // faultRun is a workload in which one operation fails.
 type faultRun struct {
 	t  *testing.T
-	fs *waltest.FS
+	fs *vfstest.FS
 	at int // number of the failing operation
 	// only restricts the counting to one opClass.
 	only string
@@ -46,22 +46,22 @@ type faultRun struct {
 
 	mu     sync.Mutex
 	ops    int
-	failed *waltest.Op
+	failed *vfstest.Op
 	err    error
 	bad    []string // later operations on the failed file
 	seen   bool     // a caller has seen the error
 	off    bool
 }
 
-func (r *faultRun) hook(op waltest.Op) error {
+func (r *faultRun) hook(op vfstest.Op) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.off || op.Kind == waltest.OpLock {
+	if r.off || op.Kind == vfstest.OpLock {
 		return nil
 	}
 	if r.failed != nil {
 		// After a failed read, the committer continues until the reader has failed the log.
-		if (r.failed.Kind != waltest.OpRead || r.seen) && op.Name == r.failed.Name && (op.Kind == waltest.OpSync || op.Kind == waltest.OpWrite || op.Kind == waltest.OpSyncDir) {
+		if (r.failed.Kind != vfstest.OpRead || r.seen) && op.Name == r.failed.Name && (op.Kind == vfstest.OpSync || op.Kind == vfstest.OpWrite || op.Kind == vfstest.OpSyncDir) {
 			r.bad = append(r.bad, fmt.Sprintf("%+v", op))
 		}
 		return nil
@@ -80,10 +80,10 @@ func (r *faultRun) hook(op waltest.Op) error {
 	return r.err
 }
 
-func opClass(op waltest.Op) string { return fmt.Sprint(op.Kind, filepath.Ext(op.Name)) }
+func opClass(op vfstest.Op) string { return fmt.Sprint(op.Kind, filepath.Ext(op.Name)) }
 
 func (r *faultRun) cause() error {
-	if errors.Is(r.err, waltest.ErrShort) {
+	if errors.Is(r.err, vfstest.ErrShort) {
 		return io.ErrShortWrite
 	}
 	return r.err
@@ -97,7 +97,7 @@ func TestEveryFault(t *testing.T) {
 	counts, turn := map[string]int{}, map[string]int{}
 	ways := map[string]int{}
 	fails := func(at int, only string) bool {
-		r := &faultRun{t: t, fs: waltest.NewFS(), at: at, only: only, turn: turn, ways: ways}
+		r := &faultRun{t: t, fs: vfstest.NewFS(), at: at, only: only, turn: turn, ways: ways}
 		more := r.run(counts)
 		if t.Failed() {
 			t.Fatalf("operation %d %q: %+v fails with %v", at, only, r.failed, r.err)
@@ -176,7 +176,7 @@ func (r *faultRun) run(counts map[string]int) bool {
 		t.Errorf("a call that met the failure: %v", err)
 	}
 	late := 0
-	if failed.Kind == waltest.OpRead {
+	if failed.Kind == vfstest.OpRead {
 		late = 1 // one operation of the committer may be in flight
 	}
 	if len(fatal) > 0 || len(r.bad) > late {
@@ -201,12 +201,12 @@ func (r *faultRun) work(l *wal.Log, w *worker) error {
 }
 
 func (r *faultRun) name() string {
-	kind := map[waltest.OpKind]string{
-		waltest.OpOpen: "open", waltest.OpWrite: "write", waltest.OpSync: "sync", waltest.OpRead: "read", waltest.OpRename: "rename",
-		waltest.OpRemove: "remove", waltest.OpSyncDir: "syncdir", waltest.OpAllocate: "allocate",
+	kind := map[vfstest.OpKind]string{
+		vfstest.OpOpen: "open", vfstest.OpWrite: "write", vfstest.OpSync: "sync", vfstest.OpRead: "read", vfstest.OpRename: "rename",
+		vfstest.OpRemove: "remove", vfstest.OpSyncDir: "syncdir", vfstest.OpAllocate: "allocate",
 	}[r.failed.Kind]
 	ext := strings.TrimPrefix(filepath.Ext(r.failed.Name), ".")
-	if r.failed.Kind == waltest.OpRename && ext == "wal" {
+	if r.failed.Kind == vfstest.OpRename && ext == "wal" {
 		ext = "tmp to wal"
 	}
 	return fmt.Sprintf("%s %s %v", kind, ext, r.err)
@@ -226,9 +226,9 @@ func (r *faultRun) checkState(w *worker) {
 
 // A stalled allocator fails the log once appends wait for it.
 func TestStallWhilePreparing(t *testing.T) {
-	for _, kind := range []waltest.OpKind{waltest.OpWrite, waltest.OpSync, waltest.OpRename, waltest.OpSyncDir} {
+	for _, kind := range []vfstest.OpKind{vfstest.OpWrite, vfstest.OpSync, vfstest.OpRename, vfstest.OpSyncDir} {
 		synctest.Test(t, func(t *testing.T) {
-			fs := waltest.NewFS()
+			fs := vfstest.NewFS()
 			cfg := watched(fs)
 			fatal := make(chan error, 1)
 			cfg.OnFatal = func(err error) { fatal <- err }
@@ -236,12 +236,12 @@ func TestStallWhilePreparing(t *testing.T) {
 			synctest.Wait()
 			var mu sync.Mutex
 			hung, after := "", 0
-			fs.SetHook(func(op waltest.Op) error {
+			fs.SetHook(func(op vfstest.Op) error {
 				mu.Lock()
-				if hung != "" && (op.Name == hung || op.Kind == waltest.OpSyncDir) && (op.Kind == waltest.OpSync || op.Kind == waltest.OpSyncDir) {
+				if hung != "" && (op.Name == hung || op.Kind == vfstest.OpSyncDir) && (op.Kind == vfstest.OpSync || op.Kind == vfstest.OpSyncDir) {
 					after++
 				}
-				hang := op.Kind == kind && hung == "" && (kind == waltest.OpSyncDir || strings.Contains(op.Name, "3.wal"))
+				hang := op.Kind == kind && hung == "" && (kind == vfstest.OpSyncDir || strings.Contains(op.Name, "3.wal"))
 				if hang {
 					hung = op.Name
 				}
@@ -271,15 +271,15 @@ func TestStallWhilePreparing(t *testing.T) {
 func TestBackgroundStallIsTolerated(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			fs := waltest.NewFS()
+			fs := vfstest.NewFS()
 			cfg := watched(fs)
 			var log bytes.Buffer
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			fatal := make(chan error, 1)
 			cfg.OnFatal = func(err error) { fatal <- err }
 			hung := make(chan struct{})
-			fs.SetHook(func(op waltest.Op) error {
-				if op.Kind == waltest.OpSync && strings.Contains(op.Name, "2.wal") {
+			fs.SetHook(func(op vfstest.Op) error {
+				if op.Kind == vfstest.OpSync && strings.Contains(op.Name, "2.wal") {
 					<-hung
 				}
 				return nil
@@ -314,13 +314,13 @@ func TestBackgroundStallIsTolerated(t *testing.T) {
 
 func TestSlowRecoveryLogsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := waltest.NewFS()
+		fs := vfstest.NewFS()
 		l := open(t, small(fs))
 		must(t, l.Group(1).StoreLogs(entries(1, 1, 120, 0, 500)))
 		closeLog(t, l)
 		segments := len(segmentsOf(fs))
-		fs.SetHook(func(op waltest.Op) error {
-			if op.Kind == waltest.OpRead {
+		fs.SetHook(func(op vfstest.Op) error {
+			if op.Kind == vfstest.OpRead {
 				<-time.After(400 * time.Millisecond)
 			}
 			return nil

@@ -16,24 +16,24 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 // After a failure, OnFatal runs once, all calls return the cause and the committer stops.
 func TestFailStop(t *testing.T) {
 	tests := []struct {
 		name string
-		kind waltest.OpKind
+		kind vfstest.OpKind
 		err  error
 	}{
-		{"write", waltest.OpWrite, syscall.ENOSPC},
-		{"fsync", waltest.OpSync, syscall.EIO},
-		{"read-only", waltest.OpWrite, syscall.EROFS},
+		{"write", vfstest.OpWrite, syscall.ENOSPC},
+		{"fsync", vfstest.OpSync, syscall.EIO},
+		{"read-only", vfstest.OpWrite, syscall.EROFS},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			fs := waltest.NewFS()
+			fs := vfstest.NewFS()
 			cfg := small(fs)
 			var fatals atomic.Int32
 			fatal := make(chan error, 4)
@@ -41,11 +41,11 @@ func TestFailStop(t *testing.T) {
 			l := open(t, cfg)
 			must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 50)))
 			var failed, after atomic.Int32
-			fs.SetHook(func(op waltest.Op) error {
+			fs.SetHook(func(op vfstest.Op) error {
 				if op.Name != firstSegment {
 					return nil
 				}
-				if failed.Load() > 0 && (op.Kind == waltest.OpSync || op.Kind == waltest.OpWrite) {
+				if failed.Load() > 0 && (op.Kind == vfstest.OpSync || op.Kind == vfstest.OpWrite) {
 					after.Add(1)
 				}
 				if op.Kind == tt.kind {
@@ -84,9 +84,9 @@ func TestFailStop(t *testing.T) {
 }
 
 func TestPreparationFails(t *testing.T) {
-	fs := waltest.NewFS()
-	fs.SetHook(func(op waltest.Op) error {
-		if op.Kind == waltest.OpWrite && strings.HasSuffix(op.Name, "2.wal.tmp") {
+	fs := vfstest.NewFS()
+	fs.SetHook(func(op vfstest.Op) error {
+		if op.Kind == vfstest.OpWrite && strings.HasSuffix(op.Name, "2.wal.tmp") {
 			return syscall.ENOSPC
 		}
 		return nil
@@ -105,11 +105,11 @@ func TestPreparationFails(t *testing.T) {
 
 func TestOpenOnAFailingDisk(t *testing.T) {
 	whole := sample(t)
-	for _, fs := range []*waltest.FS{waltest.NewFS(), whole} {
+	for _, fs := range []*vfstest.FS{vfstest.NewFS(), whole} {
 		for n := 0; ; n++ {
 			fs := fs.Kill()
 			at := 0
-			fs.SetHook(func(op waltest.Op) error {
+			fs.SetHook(func(op vfstest.Op) error {
 				at++
 				if at == n+1 {
 					return syscall.EIO
@@ -133,9 +133,9 @@ func TestOpenOnAFailingDisk(t *testing.T) {
 }
 
 func TestStall(t *testing.T) {
-	for _, kind := range []waltest.OpKind{waltest.OpWrite, waltest.OpSync} {
+	for _, kind := range []vfstest.OpKind{vfstest.OpWrite, vfstest.OpSync} {
 		synctest.Test(t, func(t *testing.T) {
-			fs := waltest.NewFS()
+			fs := vfstest.NewFS()
 			var log bytes.Buffer
 			cfg := watched(fs)
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -145,7 +145,7 @@ func TestStall(t *testing.T) {
 			must(t, l.Group(1).StoreLog(entry(1, 1, 0, 10)))
 
 			hang := func(d time.Duration) {
-				fs.SetHook(func(op waltest.Op) error {
+				fs.SetHook(func(op vfstest.Op) error {
 					if op.Kind == kind && op.Name == firstSegment {
 						<-time.After(d)
 					}
@@ -165,7 +165,7 @@ func TestStall(t *testing.T) {
 				t.Errorf("a wait of 2 s was not logged: %s", &log)
 			}
 			after := 0
-			fs.SetHook(func(op waltest.Op) error {
+			fs.SetHook(func(op vfstest.Op) error {
 				after++
 				if after == 1 && op.Kind != kind {
 					after-- // the write before the fsync
@@ -194,13 +194,13 @@ func TestStall(t *testing.T) {
 // All groups that arrive during one fsync share the next fsync.
 func TestGroupCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := waltest.NewFS()
+		fs := vfstest.NewFS()
 		cfg := small(fs)
 		metrics := observe(t, &cfg)
 		l := open(t, cfg)
 		defer closeLog(t, l)
-		fs.SetHook(func(op waltest.Op) error {
-			if op.Kind == waltest.OpSync && op.Name == firstSegment {
+		fs.SetHook(func(op vfstest.Op) error {
+			if op.Kind == vfstest.OpSync && op.Name == firstSegment {
 				<-time.After(time.Millisecond)
 			}
 			return nil
@@ -235,7 +235,7 @@ func TestGroupCommit(t *testing.T) {
 
 func TestCloseCommitsPendingWrites(t *testing.T) {
 	for range 20 {
-		fs := waltest.NewFS()
+		fs := vfstest.NewFS()
 		l := open(t, small(fs))
 		var all sync.WaitGroup
 		var stored [8]atomic.Uint64
@@ -296,14 +296,14 @@ func readBack(t *testing.T, l *wal.Log) string {
 func TestRecoveryIsDurableAfterFailedFsync(t *testing.T) {
 	failures := 0
 	for at := int64(1); ; at++ {
-		fs := waltest.NewFS()
+		fs := vfstest.NewFS()
 		cfg := crashConfig(fs)
 		cfg.OnFatal = func(error) {}
 		l := open(t, cfg)
 		var syncs atomic.Int64
-		fs.SetHook(func(op waltest.Op) error {
-			if op.Kind == waltest.OpSync && syncs.Add(1) == at {
-				return waltest.ErrForgotten
+		fs.SetHook(func(op vfstest.Op) error {
+			if op.Kind == vfstest.OpSync && syncs.Add(1) == at {
+				return vfstest.ErrForgotten
 			}
 			return nil
 		})

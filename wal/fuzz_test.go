@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 // Arbitrary bytes as a segment yield a working log or a known error. fix repairs the header's
@@ -28,7 +28,7 @@ func FuzzOpen(f *testing.F) {
 		if fix && len(content) >= 64 {
 			wal.SetVersion(content, 1+uint32(content[12])%2)
 		}
-		fs := waltest.NewFS()
+		fs := vfstest.NewFS()
 		fs.WriteFile(firstSegment, content)
 		_, verifyErr := wal.Verify(fs, dir)
 		l, err := wal.Open(small(fs))
@@ -67,7 +67,7 @@ func FuzzFrames(f *testing.F) {
 		if len(payload) > 4<<10 {
 			return
 		}
-		fs := waltest.NewFS()
+		fs := vfstest.NewFS()
 		l := open(t, small(fs))
 		must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 20)))
 		closeLog(t, l)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"holdfast/internal/longtest"
+	"holdfast/internal/vfs"
 	"holdfast/wal"
 )
 
@@ -195,7 +196,7 @@ func (k *killer) listen(in io.Reader, lines int, kill func()) {
 
 // examine verifies the log and adopts the outcome of the interrupted calls.
 func (k *killer) examine() {
-	report, err := wal.Verify(wal.OS{}, k.dir)
+	report, err := wal.Verify(vfs.OS{}, k.dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		k.t.Fatalf("generation %d: Verify: %v", k.generation, err)
 	}

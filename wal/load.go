@@ -10,11 +10,13 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"holdfast/internal/vfs"
 )
 
 // loader reads and validates a log directory without changing it.
 type loader struct {
-	fs       FS
+	fs       vfs.FS
 	dir      string
 	segments []*segment // consecutive
 	scans    []segmentScan
@@ -34,8 +36,8 @@ type loader struct {
 }
 
 // load reads all segments in dir. After an error the loader still describes the part it has read.
-func load(fs FS, dir string, mode OpenMode, logger *slog.Logger) (*loader, error) {
-	d := &loader{fs: cmp.Or[FS](fs, OS{}), dir: dir, replay: newReplay(), active: -1, nextBatch: 1}
+func load(fs vfs.FS, dir string, mode vfs.OpenMode, logger *slog.Logger) (*loader, error) {
+	d := &loader{fs: cmp.Or[vfs.FS](fs, vfs.OS{}), dir: dir, replay: newReplay(), active: -1, nextBatch: 1}
 	seqs, err := d.list()
 	if err != nil {
 		return d, err
@@ -87,7 +89,7 @@ func (d *loader) list() ([]uint64, error) {
 }
 
 // read opens and replays one segment. It returns the segment's content, reusing buf.
-func (d *loader) read(seq uint64, mode OpenMode, buf []byte) ([]byte, error) {
+func (d *loader) read(seq uint64, mode vfs.OpenMode, buf []byte) ([]byte, error) {
 	seg, err := d.openSegment(seq, mode)
 	if err != nil {
 		return buf, err
@@ -114,7 +116,7 @@ func (d *loader) read(seq uint64, mode OpenMode, buf []byte) ([]byte, error) {
 	return buf, d.replaySegment(at, h.imageOf(buf))
 }
 
-func (d *loader) openSegment(seq uint64, mode OpenMode) (*segment, error) {
+func (d *loader) openSegment(seq uint64, mode vfs.OpenMode) (*segment, error) {
 	name := segmentName(seq)
 	file, err := d.fs.Open(filepath.Join(d.dir, name), mode)
 	if err != nil {

@@ -14,6 +14,8 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
+
+	"holdfast/internal/vfs"
 )
 
 var discardLog = slog.New(slog.DiscardHandler)
@@ -62,14 +64,14 @@ type TornTail struct {
 
 // Verify checks every byte of a log that is not open, and changes nothing. After an error the
 // report covers the part read so far. Here and in the other offline functions, a nil FS means OS.
-func Verify(fs FS, dir string) (Report, error) {
-	d, err := load(fs, dir, ReadOnly, discardLog)
+func Verify(fs vfs.FS, dir string) (Report, error) {
+	d, err := load(fs, dir, vfs.ReadOnly, discardLog)
 	return d.report(), cmp.Or(err, d.close())
 }
 
 // Read calls fn for every live entry, by group and index, until fn fails. fn may keep the entry.
-func Read(fs FS, dir string, fn func(group uint32, l *raft.Log) error) (err error) {
-	d, err := load(fs, dir, ReadOnly, discardLog)
+func Read(fs vfs.FS, dir string, fn func(group uint32, l *raft.Log) error) (err error) {
+	d, err := load(fs, dir, vfs.ReadOnly, discardLog)
 	defer func() { err = errors.Join(err, d.close()) }()
 	if err != nil {
 		return err
@@ -89,7 +91,7 @@ func Read(fs FS, dir string, fn func(group uint32, l *raft.Log) error) (err erro
 }
 
 // ReadCommands is like Read, but skips Raft's internal entries.
-func ReadCommands(fs FS, dir string, fn func(group uint32, index, term uint64, data []byte) error) error {
+func ReadCommands(fs vfs.FS, dir string, fn func(group uint32, index, term uint64, data []byte) error) error {
 	return Read(fs, dir, func(group uint32, l *raft.Log) error {
 		if l.Type != raft.LogCommand {
 			return nil
@@ -181,8 +183,8 @@ var kindNames = [...]string{
 }
 
 // Inspect verifies the log, then calls fn for each selected frame in write order, until fn fails.
-func Inspect(fs FS, dir string, filter Filter, fn func(FrameReport) error) (err error) {
-	d, err := load(fs, dir, ReadOnly, discardLog)
+func Inspect(fs vfs.FS, dir string, filter Filter, fn func(FrameReport) error) (err error) {
+	d, err := load(fs, dir, vfs.ReadOnly, discardLog)
 	defer func() { err = cmp.Or(err, d.close()) }()
 	if err != nil {
 		return err
@@ -248,12 +250,12 @@ func OpenReader(dir string) (*Reader, error) {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return &Reader{log: &loader{replay: newReplay()}}, nil
 	}
-	lock, err := openLocked(filepath.Join(dir, lockName), os.O_RDONLY)
+	lock, err := vfs.OS{}.LockShared(filepath.Join(dir, lockName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("wal: %w", err)
 	}
 	r := &Reader{lock: lock}
-	r.log, err = load(OS{}, dir, ReadOnly, discardLog)
+	r.log, err = load(vfs.OS{}, dir, vfs.ReadOnly, discardLog)
 	if err == nil {
 		return r, nil
 	}

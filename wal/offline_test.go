@@ -16,8 +16,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/vfs"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 func TestVerifyReports(t *testing.T) {
@@ -96,7 +97,7 @@ func TestReadGivesTheLiveEntries(t *testing.T) {
 }
 
 func TestVerifyEmptyDirectory(t *testing.T) {
-	if r, err := wal.Verify(waltest.NewFS(), dir); err != nil || len(r.Segments) != 0 {
+	if r, err := wal.Verify(vfstest.NewFS(), dir); err != nil || len(r.Segments) != 0 {
 		t.Errorf("an empty directory: %+v, %v", r, err)
 	}
 	if _, err := wal.Verify(nil, filepath.Join(t.TempDir(), "none")); err == nil {
@@ -128,7 +129,7 @@ func TestOnARealDisk(t *testing.T) {
 }
 
 func TestCorruptionErrorListsAffectedEntries(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	for i := uint64(1); i <= 150; i += 3 {
 		must(t, l.Group(1).StoreLogs(entries(1, i, i+2, 0, 200)))
@@ -153,16 +154,16 @@ func TestCorruptionErrorListsAffectedEntries(t *testing.T) {
 	}
 	tests := []struct {
 		name   string
-		damage func(fs *waltest.FS)
+		damage func(fs *vfstest.FS)
 		loss   string
 	}{
-		{"the second segment is missing", func(fs *waltest.FS) { must(t, fs.Remove(names[1])) },
+		{"the second segment is missing", func(fs *vfstest.FS) { must(t, fs.Remove(names[1])) },
 			fmt.Sprintf("entries %d to 150 of group 1, entries %d to 50 of group 2", firstIn(names[1], 1), firstIn(names[1], 2))},
-		{"the header of the second", func(fs *waltest.FS) { flipBit(fs, names[1], 40, 1) },
+		{"the header of the second", func(fs *vfstest.FS) { flipBit(fs, names[1], 40, 1) },
 			fmt.Sprintf("entries %d to 150 of group 1, entries %d to 50 of group 2", firstIn(names[1], 1), firstIn(names[1], 2))},
-		{"an entry of the last batch but one", func(fs *waltest.FS) { flipEntryBit(t, fs, 1, 148) }, "entries 148 to 150 of group 1, entry 50 of group 2"},
-		{"the last entry", func(fs *waltest.FS) { flipEntryBit(t, fs, 2, 50) }, "entry 50 of group 2"},
-		{"the oldest segment is missing", func(fs *waltest.FS) { must(t, fs.Remove(names[0])) },
+		{"an entry of the last batch but one", func(fs *vfstest.FS) { flipEntryBit(t, fs, 1, 148) }, "entries 148 to 150 of group 1, entry 50 of group 2"},
+		{"the last entry", func(fs *vfstest.FS) { flipEntryBit(t, fs, 2, 50) }, "entry 50 of group 2"},
+		{"the oldest segment is missing", func(fs *vfstest.FS) { must(t, fs.Remove(names[0])) },
 			fmt.Sprintf("entries 1 to %d of group 1, entries 1 to %d of group 2", firstIn(names[1], 1)-1, firstIn(names[1], 2)-1)},
 	}
 	for _, tt := range tests {
@@ -181,13 +182,13 @@ func TestCorruptionErrorListsAffectedEntries(t *testing.T) {
 	}
 }
 
-func flipBit(fs *waltest.FS, name string, at int, bit byte) {
+func flipBit(fs *vfstest.FS, name string, at int, bit byte) {
 	content := fs.ReadFile(name)
 	content[at] ^= bit
 	fs.WriteFile(name, content)
 }
 
-func flipEntryBit(t *testing.T, fs *waltest.FS, group uint32, index uint64) {
+func flipEntryBit(t *testing.T, fs *vfstest.FS, group uint32, index uint64) {
 	t.Helper()
 	var at wal.FrameReport
 	must(t, wal.Inspect(fs, dir, wal.Filter{Group: &group, From: index, To: index}, func(f wal.FrameReport) error {
@@ -200,7 +201,7 @@ func flipEntryBit(t *testing.T, fs *waltest.FS, group uint32, index uint64) {
 }
 
 func TestTornTailListsItsEntries(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	must(t, l.Group(3).StoreLogs(entries(3, 1, 4, 0, 100)))
 	must(t, l.Group(3).StoreLogs(entries(3, 5, 9, 0, 100)))
@@ -306,13 +307,13 @@ func TestReaderLocksTheLog(t *testing.T) {
 	must(t, r.Close())
 	log, err := wal.Open(wal.Config{Dir: dir, ClusterID: cluster, SegmentBytes: 16 << 10, StallExit: time.Hour})
 	must(t, err)
-	if _, err := wal.OpenReader(dir); !errors.Is(err, wal.ErrLocked) {
+	if _, err := wal.OpenReader(dir); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("beside a log: %v", err)
 	}
 	must(t, log.Close())
 	r, err = wal.OpenReader(dir)
 	must(t, err)
-	if _, err := wal.Open(wal.Config{Dir: dir, ClusterID: cluster, SegmentBytes: 16 << 10, StallExit: time.Hour}); !errors.Is(err, wal.ErrLocked) {
+	if _, err := wal.Open(wal.Config{Dir: dir, ClusterID: cluster, SegmentBytes: 16 << 10, StallExit: time.Hour}); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("a log beside a reader: %v", err)
 	}
 	must(t, r.Close())
@@ -323,22 +324,22 @@ func TestLockWaitsOnlyForBriefSharedLocks(t *testing.T) {
 		dir := t.TempDir()
 		lock := func(beside string, want error, after time.Duration) io.Closer {
 			start := time.Now()
-			held, err := wal.OS{}.Lock(filepath.Join(dir, "LOCK"))
+			held, err := vfs.OS{}.Lock(filepath.Join(dir, "LOCK"))
 			if took := time.Since(start); !errors.Is(err, want) || took != after {
 				t.Fatalf("beside %s: %v after %v, want %v after %v", beside, err, took, want, after)
 			}
 			return held
 		}
 		held := lock("no lock", nil, 0)
-		lock("an exclusive lock", wal.ErrLocked, 0)
+		lock("an exclusive lock", vfs.ErrLocked, 0)
 		must(t, held.Close())
 
 		reader, err := wal.OpenReader(dir)
 		must(t, err)
-		lock("a lasting shared lock", wal.ErrLocked, 2*time.Second)
+		lock("a lasting shared lock", vfs.ErrLocked, 2*time.Second)
 		time.AfterFunc(995*time.Millisecond, func() { _ = reader.Close() })
 		held = lock("a brief shared lock", nil, time.Second)
-		lock("the lock that waited", wal.ErrLocked, 0)
+		lock("the lock that waited", vfs.ErrLocked, 0)
 		must(t, held.Close())
 	})
 }

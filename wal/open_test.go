@@ -17,8 +17,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
+	"holdfast/internal/vfs"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -31,12 +32,12 @@ var (
 )
 
 // small uses the smallest segments and tolerates a slow machine.
-func small(fs wal.FS) wal.Config {
+func small(fs vfs.FS) wal.Config {
 	return wal.Config{Dir: dir, FS: fs, ClusterID: cluster, SegmentBytes: 16 << 10, CacheBytes: 8 << 10, StallExit: time.Hour, Logger: quiet}
 }
 
 // watched is small with the default stall limit, for tests in virtual time.
-func watched(fs wal.FS) wal.Config {
+func watched(fs vfs.FS) wal.Config {
 	c := small(fs)
 	c.StallExit = 0
 	return c
@@ -126,7 +127,7 @@ func want(t testing.TB, g *wal.Group, logs []*raft.Log) {
 }
 
 func TestEmptyLog(t *testing.T) {
-	l := open(t, small(waltest.NewFS()))
+	l := open(t, small(vfstest.NewFS()))
 	defer closeLog(t, l)
 	g := l.Group(7)
 	if l.Group(7) != g {
@@ -148,7 +149,7 @@ func TestEmptyLog(t *testing.T) {
 }
 
 func TestStoredEntriesSurvive(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	a, b := entries(1, 1, 300, 0, 100), entries(2, 50, 80, 0, 2000)
 	l := open(t, small(fs))
 	for i := 0; i < len(a); i += 7 {
@@ -181,7 +182,7 @@ func TestStoredEntriesSurvive(t *testing.T) {
 }
 
 func TestClosed(t *testing.T) {
-	l := open(t, small(waltest.NewFS()))
+	l := open(t, small(vfstest.NewFS()))
 	g := l.Group(1)
 	must(t, g.StoreLog(entry(1, 1, 0, 10)))
 	closeLog(t, l)
@@ -202,7 +203,7 @@ func TestClosed(t *testing.T) {
 
 func TestGetLogSharesNothing(t *testing.T) {
 	for _, cached := range []int64{-1, 64 << 10} {
-		cfg := small(waltest.NewFS())
+		cfg := small(vfstest.NewFS())
 		cfg.CacheBytes = cached
 		l := open(t, cfg)
 		in := entry(1, 3, 0, 50)
@@ -277,7 +278,7 @@ func goldenLogs() (one, two []*raft.Log) {
 	return append(entries(1, 3, 5, 0, 40), entries(1, 6, 7, 1, 40)...), entries(2, 900, 901, 0, 0)
 }
 
-func writeGolden(t *testing.T, fs *waltest.FS) {
+func writeGolden(t *testing.T, fs *vfstest.FS) {
 	t.Helper()
 	l := open(t, wal.WithSalt(small(fs), 0x0123456789abcdef))
 	a, b := l.Group(1), l.Group(2)
@@ -295,7 +296,7 @@ func writeGolden(t *testing.T, fs *waltest.FS) {
 
 // A format change needs a new version and an additional golden file.
 func TestGolden(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	writeGolden(t, fs)
 	now := fs.ReadFile(firstSegment)
 	if *update {
@@ -315,7 +316,7 @@ func TestGoldenOfEveryVersion(t *testing.T) {
 		t.Run(filepath.Base(name), func(t *testing.T) {
 			old, err := os.ReadFile(name)
 			must(t, err)
-			fs := waltest.NewFS()
+			fs := vfstest.NewFS()
 			fs.WriteFile(firstSegment, old)
 			l := open(t, small(fs))
 			one, two := goldenLogs()
@@ -370,7 +371,7 @@ func observe(t testing.TB, cfg *wal.Config) func() map[string]float64 {
 
 func TestMetricsMatchSpace(t *testing.T) {
 	var got map[string]float64
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := small(fs)
 	cfg.DeadBytes = 2 * cfg.SegmentBytes
 	var s wal.Space

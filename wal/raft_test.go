@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 // adder is a state machine that counts and sums commands.
@@ -86,7 +86,7 @@ func (m *member) stop(t *testing.T) {
 
 func TestRaft(t *testing.T) {
 	const n = 10_000
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := small(fs)
 	cfg.SegmentBytes = 64 << 10
 	snapshots := raft.NewInmemSnapshotStore()
@@ -134,7 +134,7 @@ func TestRaft(t *testing.T) {
 
 // After a restore, Raft deletes the whole log and continues at a higher index.
 func TestRaftRestore(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	snapshots := raft.NewInmemSnapshotStore()
 	l := open(t, small(fs))
 	m := startRaft(t, l.Group(1), snapshots, true)

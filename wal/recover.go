@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+
+	"holdfast/internal/vfs"
 )
 
 // recover locks and loads the directory. It writes only after the whole log has been validated.
@@ -21,7 +23,7 @@ func (l *Log) recover() (err error) {
 			err = errors.Join(err, l.closeFiles())
 		}
 	}()
-	d, err := load(l.cfg.FS, l.cfg.Dir, ReadWrite, l.cfg.Logger)
+	d, err := load(l.cfg.FS, l.cfg.Dir, vfs.ReadWrite, l.cfg.Logger)
 	if err != nil {
 		return errors.Join(err, d.close())
 	}

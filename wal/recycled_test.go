@@ -11,25 +11,25 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/internal/waittest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 // samples returns logs of new files, of recycled files and of format version 1.
-func samples(t testing.TB) map[string]*waltest.FS {
+func samples(t testing.TB) map[string]*vfstest.FS {
 	t.Helper()
 	fresh := sample(t)
 	old := fresh.Clone()
 	for _, name := range segmentsOf(old) {
 		old.WriteFile(name, wal.ToVersion1(old.ReadFile(name)))
 	}
-	return map[string]*waltest.FS{"fresh": fresh, "recycled": recycledSample(t), "version 1": old}
+	return map[string]*vfstest.FS{"fresh": fresh, "recycled": recycledSample(t), "version 1": old}
 }
 
-func recycledSample(t testing.TB) *waltest.FS {
+func recycledSample(t testing.TB) *vfstest.FS {
 	t.Helper()
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	cfg := crashConfig(fs)
 	metrics := observe(t, &cfg)
 	l := open(t, cfg)
@@ -83,17 +83,17 @@ func awaitPreparedSegment(t testing.TB, l *wal.Log) {
 // recycling tracks the acknowledged and the attempted state of one group.
 type recycling struct {
 	t    *testing.T
-	fs   *waltest.FS
+	fs   *vfstest.FS
 	r    *rand.Rand
 	ways int
 
 	mu          sync.Mutex
 	must, might string
-	points      map[waltest.OpKind]int
+	points      map[vfstest.OpKind]int
 	torn        int
 }
 
-func (x *recycling) crash(op waltest.Op) error {
+func (x *recycling) crash(op vfstest.Op) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if !op.Changes() {
@@ -130,7 +130,7 @@ func (x *recycling) step(next *model, call func() error) {
 }
 
 func TestEveryCrashWhileRecycling(t *testing.T) {
-	x := &recycling{t: t, fs: recycledSample(t), r: rand.New(rand.NewPCG(31, 31)), ways: 12, points: make(map[waltest.OpKind]int)}
+	x := &recycling{t: t, fs: recycledSample(t), r: rand.New(rand.NewPCG(31, 31)), ways: 12, points: make(map[vfstest.OpKind]int)}
 	l := open(t, crashConfig(x.fs))
 	g := l.Group(1)
 	m, err := modelOf(g)
@@ -152,7 +152,7 @@ func TestEveryCrashWhileRecycling(t *testing.T) {
 	x.fs.SetHook(nil)
 	closeLog(t, l)
 	t.Logf("%v crash points, %d ways each; %d torn tails", x.points, x.ways, x.torn)
-	if x.points[waltest.OpRename] < 4 || x.torn < 20 {
+	if x.points[vfstest.OpRename] < 4 || x.torn < 20 {
 		t.Error("vacuous: hardly anything was recycled or torn")
 	}
 }
@@ -234,16 +234,16 @@ func TestNewSegmentsAreZeroFilled(t *testing.T) {
 	}{{"small batches", 1, false}, {"large batches", 100, false}, {"no room to reserve", 100, true}}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			fs := waltest.NewFS()
+			fs := vfstest.NewFS()
 			var mu sync.Mutex
 			zeros, large := map[string]int{}, false
-			fs.SetHook(func(op waltest.Op) error {
+			fs.SetHook(func(op vfstest.Op) error {
 				mu.Lock()
 				defer mu.Unlock()
-				if op.Kind == waltest.OpAllocate && tt.without {
+				if op.Kind == vfstest.OpAllocate && tt.without {
 					return errors.ErrUnsupported
 				}
-				if op.Kind == waltest.OpWrite && op.Bytes > 500<<10 {
+				if op.Kind == vfstest.OpWrite && op.Bytes > 500<<10 {
 					zeros[op.Name] += op.Bytes
 					if large && !tt.without {
 						t.Errorf("zeros are written beside large batches: %+v", op)

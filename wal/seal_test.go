@@ -11,22 +11,22 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 // sealing holds copies of a log around the write of a seal.
 type sealing struct {
 	name          string
 	at            int // offset of the seal
-	before, after *waltest.FS
-	next          *waltest.FS // after the next segment's first write
+	before, after *vfstest.FS
+	next          *vfstest.FS // after the next segment's first write
 }
 
 // overwritten returns a log whose active segment is almost empty and full of stale entries.
-func overwritten(t *testing.T) *waltest.FS {
+func overwritten(t *testing.T) *vfstest.FS {
 	t.Helper()
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	g := l.Group(1)
 	for n := uint64(1); n < 1000; n++ {
@@ -48,7 +48,7 @@ func overwritten(t *testing.T) *waltest.FS {
 }
 
 // sealAt fills the active segment up to offset at, then forces a rotation.
-func sealAt(t *testing.T, fs *waltest.FS, at int) sealing {
+func sealAt(t *testing.T, fs *vfstest.FS, at int) sealing {
 	t.Helper()
 	s := sealing{at: at}
 	for used := 0; ; {
@@ -69,14 +69,14 @@ func sealAt(t *testing.T, fs *waltest.FS, at int) sealing {
 	}
 	l := open(t, small(fs))
 	var mu sync.Mutex
-	fs.SetHook(func(op waltest.Op) error {
+	fs.SetHook(func(op vfstest.Op) error {
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
 		case op.Name != s.name || s.after != nil:
-		case op.Kind == waltest.OpWrite && op.Offset == int64(at):
+		case op.Kind == vfstest.OpWrite && op.Offset == int64(at):
 			s.before = fs.Clone()
-		case op.Kind == waltest.OpSync && s.before != nil:
+		case op.Kind == vfstest.OpSync && s.before != nil:
 			s.after = fs.Clone()
 		}
 		return nil
@@ -160,7 +160,7 @@ func TestDataAfterSealIsCorruption(t *testing.T) {
 	}
 }
 
-func wantDataAfterSeal(t *testing.T, s sealing, left *waltest.FS) {
+func wantDataAfterSeal(t *testing.T, s sealing, left *vfstest.FS) {
 	t.Helper()
 	_, err := wal.Verify(left, dir)
 	damage := new(wal.CorruptionError)

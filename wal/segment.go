@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
+
+	"holdfast/internal/vfs"
 )
 
 // segment is one file of the log.
@@ -15,7 +17,7 @@ type segment struct {
 	seq  uint64
 	size int64
 	seed uint32
-	file File
+	file vfs.File
 	// start is the size of the header.
 	start int64
 
@@ -62,7 +64,7 @@ func (s *segment) readEntry(e extent, raw []byte, l *raft.Log) error {
 	return decodeEntry(f, l)
 }
 
-func writeFull(f File, b []byte, offset int64) error {
+func writeFull(f vfs.File, b []byte, offset int64) error {
 	n, err := f.WriteAt(b, offset)
 	if err == nil && n < len(b) {
 		err = io.ErrShortWrite

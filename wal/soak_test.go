@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/vfs"
 	"holdfast/wal"
 )
 
@@ -79,7 +80,7 @@ func (s *soak) round(n uint64, d time.Duration) {
 	wait.Wait()
 	s.appended, s.rewritten = s.appended+l.Space().Appended, s.rewritten+l.Space().Rewritten
 	closeLog(s.t, l)
-	if report, err := wal.Verify(wal.OS{}, s.dir); err != nil || report.TornTail != nil {
+	if report, err := wal.Verify(vfs.OS{}, s.dir); err != nil || report.TornTail != nil {
 		s.t.Errorf("round %d: %+v, %v", n, report, err)
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 func TestDeleteRange(t *testing.T) {
@@ -37,7 +37,7 @@ func TestDeleteRange(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			fs := waltest.NewFS()
+			fs := vfstest.NewFS()
 			l := open(t, small(fs))
 			all := entries(1, 10, 20, 0, 30)
 			must(t, l.Group(1).StoreLogs(all))
@@ -69,7 +69,7 @@ func TestDeleteRange(t *testing.T) {
 }
 
 func TestSuffixIsReplacedByWhatIsStoredAgain(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	g := l.Group(1)
 	must(t, g.StoreLogs(entries(1, 1, 60, 0, 200))) // spans several segments
@@ -87,7 +87,7 @@ func TestSuffixIsReplacedByWhatIsStoredAgain(t *testing.T) {
 }
 
 func TestDropKeepsKeysAndOtherGroups(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	must(t, l.Group(1).SetUint64([]byte("term"), 9))
 	must(t, l.Group(1).StoreLogs(entries(1, 1, 100, 0, 300)))
@@ -125,7 +125,7 @@ func TestRefusedBeforeAnythingIsWritten(t *testing.T) {
 		{"long key", func(g *wal.Group) error { return g.Set(make([]byte, 256), nil) }, wal.ErrTooLarge},
 		{"long value", func(g *wal.Group) error { return g.Set([]byte("k"), make([]byte, 4097)) }, wal.ErrTooLarge},
 	}
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	defer closeLog(t, l)
 	g := l.Group(1)
@@ -150,7 +150,7 @@ func TestRefusedBeforeAnythingIsWritten(t *testing.T) {
 }
 
 func TestKeys(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	g := l.Group(1)
 	must(t, g.Set([]byte("empty"), nil))
@@ -186,7 +186,7 @@ func TestKeys(t *testing.T) {
 }
 
 func TestDeadSegmentsAreReleased(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	g, still := l.Group(1), l.Group(2)
 	must(t, still.SetUint64([]byte("term"), 3))
@@ -213,7 +213,7 @@ func TestDeadSegmentsAreReleased(t *testing.T) {
 }
 
 func TestBytesSince(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	g := l.Group(1)
 	check := func() {

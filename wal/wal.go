@@ -30,6 +30,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"holdfast/internal/vfs"
 )
 
 // Log is the write-ahead log of a node. It runs three goroutines: the committer writes batches
@@ -240,7 +242,7 @@ type Config struct {
 	// the process and must not call the log.
 	OnFatal func(error)
 
-	FS         FS           // default OS
+	FS         vfs.FS       // default OS
 	Logger     *slog.Logger // default slog.Default()
 	Registerer prometheus.Registerer
 
@@ -253,7 +255,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.CacheBytes = max(0, cmp.Or(c.CacheBytes, 32<<20))
 	c.StallWarn = cmp.Or(c.StallWarn, time.Second)
 	c.StallExit = cmp.Or(c.StallExit, 3*time.Second)
-	c.FS = cmp.Or[FS](c.FS, OS{})
+	c.FS = cmp.Or[vfs.FS](c.FS, vfs.OS{})
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.OnFatal == nil {
 		c.OnFatal = func(error) {}
@@ -289,10 +291,9 @@ func (c Config) Check() error {
 	return err
 }
 
-// Errors of Open.
+// Errors of Open. If another process uses the directory, Open returns vfs.ErrLocked.
 var (
 	ErrConfig       = errors.New("wal: bad configuration")
-	ErrLocked       = errors.New("wal: directory is in use")
 	ErrOtherCluster = errors.New("wal: log of another cluster")
 	ErrNewerFormat  = errors.New("wal: newer format")
 	ErrCorrupt      = errors.New("wal: corrupt")

@@ -20,10 +20,10 @@ import (
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cluster/meta"
+	"holdfast/internal/vfs"
 	"holdfast/node"
 	"holdfast/stock"
 	"holdfast/storage"
-	"holdfast/wal"
 )
 
 // InProcess is a cluster of nodes in this process. Orders enter by function call at the leader's
@@ -266,12 +266,12 @@ func (t *InProcess) Heal(ctx context.Context) error {
 
 // slowFS delays every fsync.
 type slowFS struct {
-	wal.OS
+	vfs.OS
 	delay time.Duration
 }
 
-// Open implements wal.FS.
-func (s slowFS) Open(name string, mode wal.OpenMode) (wal.File, error) {
+// Open implements vfs.FS.
+func (s slowFS) Open(name string, mode vfs.OpenMode) (vfs.File, error) {
 	f, err := s.OS.Open(name, mode)
 	if err != nil {
 		return nil, err
@@ -279,18 +279,18 @@ func (s slowFS) Open(name string, mode wal.OpenMode) (wal.File, error) {
 	return slowFile{f, s.delay}, nil
 }
 
-// SyncDir implements wal.FS.
+// SyncDir implements vfs.FS.
 func (s slowFS) SyncDir(dir string) error {
 	time.Sleep(s.delay)
 	return s.OS.SyncDir(dir)
 }
 
 type slowFile struct {
-	wal.File
+	vfs.File
 	delay time.Duration
 }
 
-// Sync implements wal.File.
+// Sync implements vfs.File.
 func (f slowFile) Sync() error {
 	time.Sleep(f.delay)
 	return f.File.Sync()

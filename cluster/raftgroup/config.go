@@ -14,7 +14,7 @@ import (
 
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 const (
@@ -38,9 +38,9 @@ const (
 type Config struct {
 	// Port carries the Raft traffic. The caller closes it after the Host.
 	Port *peer.Port
-	// Dir holds one snapshot directory per shard, on FS. The default FS is wal.OS.
+	// Dir holds one snapshot directory per shard, on FS. The default FS is vfs.OS.
 	Dir string
-	FS  wal.FS
+	FS  vfs.FS
 	// Shards is the number of data shards, which have the ids 1 to Shards. Default 4.
 	Shards int
 	// Replicas maps a shard to the number of the local replica that Open opens.
@@ -91,7 +91,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.rpcTimeout = cmp.Or(c.rpcTimeout, 5*time.Second)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.FS == nil {
-		c.FS = wal.OS{}
+		c.FS = vfs.OS{}
 	}
 	if c.AddressOf == nil {
 		c.AddressOf = func(string) string { return "" }

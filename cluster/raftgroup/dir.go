@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 var (
@@ -36,14 +36,14 @@ const (
 
 // shardDir is the directory that holds a shard's snapshots and its marker.
 type shardDir struct {
-	fs    wal.FS
+	fs    vfs.FS
 	dir   string
 	shard uint32
 }
 
-func newShardDir(fsys wal.FS, parent string, shard uint32) shardDir {
+func newShardDir(fsys vfs.FS, parent string, shard uint32) shardDir {
 	if fsys == nil {
-		fsys = wal.OS{}
+		fsys = vfs.OS{}
 	}
 	return shardDir{fsys, filepath.Join(parent, fmt.Sprintf("shard-%d", shard)), shard}
 }
@@ -78,13 +78,13 @@ func (d shardDir) sync() error {
 }
 
 // createTemp starts an atomic write of the named file. Finish it with commit.
-func (d shardDir) createTemp(name string) (wal.File, error) {
-	return d.fs.Open(d.path(name+tempSuffix), wal.Create)
+func (d shardDir) createTemp(name string) (vfs.File, error) {
+	return d.fs.Open(d.path(name+tempSuffix), vfs.Create)
 }
 
 // commit closes a temporary file and durably renames it. If err is set, it removes the file
 // instead.
-func (d shardDir) commit(f wal.File, name string, err error) error {
+func (d shardDir) commit(f vfs.File, name string, err error) error {
 	if err == nil {
 		err = f.Sync()
 	}
@@ -124,7 +124,7 @@ func (m marker) encode() []byte {
 }
 
 func (d shardDir) readMarker() (m marker, err error) {
-	f, err := d.fs.Open(d.path(markerName), wal.ReadOnly)
+	f, err := d.fs.Open(d.path(markerName), vfs.ReadOnly)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, nil
 	}

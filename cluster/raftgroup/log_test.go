@@ -15,16 +15,17 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"holdfast/internal/vfs"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/internal/waittest"
 	"holdfast/wal"
-	"holdfast/wal/waltest"
 )
 
 // Raft panics if it cannot save its term. The replica must stop cleanly instead.
 func TestAFailedLogDoesNotPanic(t *testing.T) {
-	for _, kind := range []waltest.OpKind{waltest.OpWrite, waltest.OpSync} {
+	for _, kind := range []vfstest.OpKind{vfstest.OpWrite, vfstest.OpSync} {
 		synctest.Test(t, func(t *testing.T) {
-			disk := waltest.NewFS()
+			disk := vfstest.NewFS()
 			var fatal atomic.Int32
 			log, err := wal.Open(wal.Config{Dir: "/data/wal", FS: disk, SegmentBytes: 1 << 20, Logger: discard, OnFatal: func(error) { fatal.Add(1) }})
 			if err != nil {
@@ -34,7 +35,7 @@ func TestAFailedLogDoesNotPanic(t *testing.T) {
 			c := g.open(func(c *options) { c.Log = func(shard uint32) Log { return log.Group(shard) } })
 			s := c.Group(1)
 			g.mustPropose(s, "a")
-			disk.SetHook(func(op waltest.Op) error {
+			disk.SetHook(func(op vfstest.Op) error {
 				if op.Kind == kind {
 					return syscall.EIO
 				}
@@ -323,7 +324,7 @@ func TestGroupsRestartFromRealLog(t *testing.T) {
 	if err := log.Close(); err != nil {
 		t.Fatal(err)
 	}
-	store, err := openSnapshotStore(newShardDir(wal.OS{}, filepath.Join(g.dir, "snapshots"), 2), testCluster, discard)
+	store, err := openSnapshotStore(newShardDir(vfs.OS{}, filepath.Join(g.dir, "snapshots"), 2), testCluster, discard)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,12 +9,12 @@ import (
 	"path/filepath"
 	"sync"
 
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 // memFS is an in-memory file system that tracks which names and contents were synced.
 type memFS struct {
-	wal.FS  // other methods are unused
+	vfs.FS  // other methods are unused
 	mu      sync.Mutex
 	dirs    map[string]bool
 	entries map[string]*memFile // visible now
@@ -30,7 +30,7 @@ type memFile struct {
 }
 
 var (
-	_          wal.FS = (*memFS)(nil)
+	_          vfs.FS = (*memFS)(nil)
 	errPowered        = errors.New("memfs: power is off")
 )
 
@@ -100,7 +100,7 @@ func (m *memFS) List(dir string) ([]string, error) {
 	return names, nil
 }
 
-func (m *memFS) create(name string) (wal.File, error) {
+func (m *memFS) create(name string) (vfs.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.step(); err != nil {
@@ -114,8 +114,8 @@ func (m *memFS) create(name string) (wal.File, error) {
 	return &memWriter{fs: m, file: f}, nil
 }
 
-func (m *memFS) Open(name string, mode wal.OpenMode) (wal.File, error) {
-	if mode == wal.Create {
+func (m *memFS) Open(name string, mode vfs.OpenMode) (vfs.File, error) {
+	if mode == vfs.Create {
 		return m.create(name)
 	}
 	m.mu.Lock()
@@ -181,7 +181,7 @@ func (m *memFS) edit(name string, change func([]byte) []byte) {
 }
 
 type memWriter struct {
-	wal.File // other methods are unused
+	vfs.File // other methods are unused
 	fs       *memFS
 	file     *memFile
 }
@@ -209,7 +209,7 @@ func (w *memWriter) Sync() error {
 func (w *memWriter) Close() error { return nil }
 
 type memReader struct {
-	wal.File // other methods are unused
+	vfs.File // other methods are unused
 	content  []byte
 }
 

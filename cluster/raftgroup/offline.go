@@ -13,6 +13,7 @@ import (
 
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
+	"holdfast/internal/vfs"
 	"holdfast/wal"
 )
 
@@ -31,7 +32,7 @@ type Disk struct {
 }
 
 // OpenDisk opens a node's log and snapshot directories and locks them until Close. It returns
-// wal.ErrLocked while the node runs. A damaged log is not an error; see Disk.Damage.
+// vfs.ErrLocked while the node runs. A damaged log is not an error; see Disk.Damage.
 func OpenDisk(logDir, snapshots string) (*Disk, error) {
 	log, err := wal.OpenReader(logDir)
 	if log == nil {
@@ -143,7 +144,7 @@ func (r *DiskReplica) Voters() (numbers []uint64) {
 
 // ReadSnapshot opens the state in the newest snapshot of a stopped node. It returns nil if there is
 // none. Fsys and dir are as in Config.
-func ReadSnapshot(fsys wal.FS, dir string, shard uint32) (state io.ReadCloser, index uint64, err error) {
+func ReadSnapshot(fsys vfs.FS, dir string, shard uint32) (state io.ReadCloser, index uint64, err error) {
 	d := newShardDir(fsys, dir, shard)
 	snap, err := d.findSnapshot()
 	if snap == nil {
@@ -155,7 +156,7 @@ func ReadSnapshot(fsys wal.FS, dir string, shard uint32) (state io.ReadCloser, i
 
 // Stored returns the last index and the current term of a log before it is opened. The index is 0
 // if the log is empty or ends before the newest snapshot. Fsys and dir are as in Config.
-func Stored(log Log, fsys wal.FS, dir string, shard uint32) (last, term uint64, err error) {
+func Stored(log Log, fsys vfs.FS, dir string, shard uint32) (last, term uint64, err error) {
 	state, logErr := readLogState(log)
 	names, listErr := newShardDir(fsys, dir, shard).list(snapSuffix)
 	if len(names) > 0 && slices.Max(names) > snapName(state.last, math.MaxUint64) {
@@ -169,7 +170,7 @@ type SeedConfig struct {
 	NodeID    string // the only voter
 	ClusterID [16]byte
 	// FS, Dir and Log are as in Config. No Host may be using them.
-	FS  wal.FS
+	FS  vfs.FS
 	Dir string
 	Log Log
 

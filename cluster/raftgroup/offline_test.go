@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"holdfast/cluster/meta"
+	"holdfast/internal/vfs"
 	"holdfast/internal/waittest"
 	"holdfast/wal"
 )
@@ -38,7 +39,7 @@ func diskWith(t *testing.T, first, last, index, term uint64) *Disk {
 		t.Fatal(err)
 	}
 	if index > 0 {
-		store, err := openSnapshotStore(newShardDir(wal.OS{}, snapshots, 1), testCluster, discard)
+		store, err := openSnapshotStore(newShardDir(vfs.OS{}, snapshots, 1), testCluster, discard)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/vmihailenco/msgpack/v5"
 
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 var (
@@ -114,7 +114,7 @@ func encodeTrailer(sum uint32, total int64) []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-func readTrailer(f wal.File, blocksAt int64) (stateBytes int64, err error) {
+func readTrailer(f vfs.File, blocksAt int64) (stateBytes int64, err error) {
 	size, err := f.Size()
 	if err != nil {
 		return 0, err

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 // snapshotStore implements raft.SnapshotStore and offers only the newest snapshot (R23). With
@@ -90,7 +90,7 @@ func (d shardDir) findSnapshot() (*snapshot, error) {
 		return nil, err
 	}
 	name := names[len(names)-1]
-	f, err := d.fs.Open(d.path(name), wal.ReadOnly)
+	f, err := d.fs.Open(d.path(name), vfs.ReadOnly)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (d shardDir) explain(name string, err error) error {
 
 // openState returns a reader that verifies the state block by block.
 func (d shardDir) openState(snap *snapshot) (io.ReadCloser, error) {
-	f, err := d.fs.Open(d.path(snap.name()), wal.ReadOnly)
+	f, err := d.fs.Open(d.path(snap.name()), vfs.ReadOnly)
 	if err != nil {
 		return nil, err
 	}
@@ -201,7 +201,7 @@ type snapshotSink struct {
 	*blockWriter
 	store *snapshotStore
 	snap  *snapshot
-	file  wal.File
+	file  vfs.File
 	once  sync.Once
 	err   error
 }

@@ -15,7 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write golden files anew")
@@ -26,7 +26,7 @@ var (
 	discard     = slog.New(slog.DiscardHandler)
 )
 
-func testStore(t testing.TB, fsys wal.FS) *snapshotStore {
+func testStore(t testing.TB, fsys vfs.FS) *snapshotStore {
 	t.Helper()
 	s, err := openSnapshotStore(newShardDir(fsys, "/data/snapshots", 1), testCluster, discard)
 	if err != nil {
@@ -300,7 +300,7 @@ func TestGoldenSnapshot(t *testing.T) {
 
 func TestOSFileSystemKeepsSnapshots(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "snapshots")
-	s, err := openSnapshotStore(newShardDir(wal.OS{}, dir, 1), testCluster, discard)
+	s, err := openSnapshotStore(newShardDir(vfs.OS{}, dir, 1), testCluster, discard)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -309,7 +309,7 @@ func TestOSFileSystemKeepsSnapshots(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s, err = openSnapshotStore(newShardDir(wal.OS{}, dir, 1), testCluster, discard)
+	s, err = openSnapshotStore(newShardDir(vfs.OS{}, dir, 1), testCluster, discard)
 	if err != nil {
 		t.Fatal(err)
 	}

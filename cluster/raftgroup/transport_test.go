@@ -16,8 +16,8 @@ import (
 
 	"holdfast/cluster/peer"
 	"holdfast/cluster/peer/peertest"
+	"holdfast/internal/vfs"
 	"holdfast/internal/waittest"
-	"holdfast/wal"
 )
 
 // peers returns the connected transports of two nodes.
@@ -298,7 +298,7 @@ type member struct {
 	raft    *raft.Raft
 }
 
-func startMember(t *testing.T, n *peertest.Network, name string, log *memLog, fsys wal.FS, change ...func(*options)) *member {
+func startMember(t *testing.T, n *peertest.Network, name string, log *memLog, fsys vfs.FS, change ...func(*options)) *member {
 	t.Helper()
 	m := &member{name: name, port: testPort(t, n, name, change...), machine: &recorder{}, log: log, store: testStore(t, fsys)}
 	if _, err := reconcile(m.log, m.store); err != nil {

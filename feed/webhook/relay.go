@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"holdfast/client"
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 const (
@@ -42,7 +42,7 @@ type Config struct {
 	Single    bool
 	Receiver  *Receiver
 	StateFile string
-	FS        wal.FS
+	FS        vfs.FS
 	Logger    *slog.Logger
 }
 
@@ -55,7 +55,7 @@ type relay struct {
 // rejects the query, the receiver responds with 410, or the state file is unusable.
 func Run(ctx context.Context, cfg Config) error {
 	lock, err := cfg.FS.Lock(cfg.StateFile + ".lock")
-	if errors.Is(err, wal.ErrLocked) {
+	if errors.Is(err, vfs.ErrLocked) {
 		return fmt.Errorf("another relay uses %s", cfg.StateFile)
 	} else if err != nil {
 		return err

@@ -21,7 +21,7 @@ import (
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"holdfast/client"
-	"holdfast/wal/waltest"
+	"holdfast/internal/vfs/vfstest"
 )
 
 var secrets = []string{"whsec_" + strings.Repeat("A", 32), "whsec_" + strings.Repeat("B", 32)}
@@ -46,7 +46,7 @@ type delivery struct {
 // fixture is a cluster, a disk and a receiver. It ends a run when the relay waits for new events.
 type fixture struct {
 	t  *testing.T
-	fs *waltest.FS
+	fs *vfstest.FS
 	// feed has one character per event: x is selected and . is filtered. A cursor is an offset.
 	feed     string
 	pageSize int
@@ -58,7 +58,7 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T, feed string) *fixture {
-	return &fixture{t: t, fs: waltest.NewFS(), feed: feed, pageSize: 2}
+	return &fixture{t: t, fs: vfstest.NewFS(), feed: feed, pageSize: 2}
 }
 
 func (f *fixture) run(cursor string) error {
@@ -192,7 +192,7 @@ func TestPowerCutAtEveryStep(t *testing.T) {
 	for step, finished := 0, false; !finished; step++ {
 		for seed := range uint64(8) {
 			f, left := newFixture(t, "xx..x.xx"), step
-			f.fs.SetHook(func(waltest.Op) error {
+			f.fs.SetHook(func(vfstest.Op) error {
 				left--
 				if left < 0 {
 					return errPower

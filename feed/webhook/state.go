@@ -9,7 +9,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 // maxStateBytes is well above a page of 1 MiB with two levels of escaping.
@@ -30,8 +30,8 @@ type message struct {
 }
 
 // loadState returns the zero state if the file does not exist.
-func loadState(files wal.FS, path string) (s state, err error) {
-	f, err := files.Open(path, wal.ReadOnly)
+func loadState(files vfs.FS, path string) (s state, err error) {
+	f, err := files.Open(path, vfs.ReadOnly)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
 	} else if err != nil {
@@ -46,12 +46,12 @@ func loadState(files wal.FS, path string) (s state, err error) {
 }
 
 // save replaces the file atomically and durably.
-func (s *state) save(files wal.FS, path string) error {
+func (s *state) save(files vfs.FS, path string) error {
 	content, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
-	f, err := files.Open(path+".tmp", wal.Create)
+	f, err := files.Open(path+".tmp", vfs.Create)
 	if err != nil {
 		return err
 	}

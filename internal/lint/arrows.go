@@ -22,8 +22,7 @@ type layer struct {
 var layers = []layer{
 	{"stock", []string{"stock"}},
 	{"wal", []string{"wal"}},
-	{"feed/feedtest", []string{"wal", "feed"}},
-	{"feed", []string{"stock", "feed", "wal/waltest"}},
+	{"feed", []string{"stock", "feed"}},
 	{"cluster/meta", []string{"stock", "cluster/meta"}},
 	{"cluster/membership", []string{"stock", "cluster"}},
 	{"cluster/backup", []string{"stock", "wal", "cluster"}},
@@ -33,7 +32,7 @@ var layers = []layer{
 	{"actors", []string{"stock", "feed", "actors"}},
 	{"monitor", []string{"stock", "feed", "cluster", "actors", "monitor", "internal/lograte", "api/apitest"}},
 	{"client", nil},
-	{"feed/webhook", []string{"client", "wal"}},
+	{"feed/webhook", []string{"client"}},
 	{"api", []string{"stock", "feed", "cluster/meta", "api", "monitor", "client", "internal/lograte"}},
 	{"storage/pgtest", []string{"internal/programtest", "internal/waittest"}},
 	{"wal/fusetest", []string{"internal/programtest"}},
@@ -124,7 +123,7 @@ func checkArrows(t *Tree) []Finding {
 				found = append(found, Finding{Path: f.path, Line: f.line(spec), Text: text})
 				continue
 			}
-			if !ours || imported == f.dir || slices.ContainsFunc(from.may, func(dir string) bool { return within(imported, dir) }) {
+			if !ours || imported == f.dir || within(imported, "internal/vfs") || slices.ContainsFunc(from.may, func(dir string) bool { return within(imported, dir) }) {
 				continue
 			}
 			if (f.test || servesTests(f.dir)) && within(imported, "internal") {

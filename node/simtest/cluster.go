@@ -17,10 +17,9 @@ import (
 
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
-	"holdfast/feed/feedtest"
 	"holdfast/internal/clocktest"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/node"
-	"holdfast/wal/waltest"
 )
 
 // dataShard is the only data shard of a simulated cluster.
@@ -233,7 +232,7 @@ func (s *sim) addMember() *member {
 		sim: s, id: fmt.Sprint("n", s.lastNode), cfg: node.DefaultConfig(), mu: make(chanMutex, 1),
 		clock: clocktest.New(),
 	}
-	m.disk = newDisk(waltest.NewFS(), time.Duration(100+s.rng.IntN(1500))*time.Microsecond, &s.snapshots, &m.gaps)
+	m.disk = newDisk(vfstest.NewFS(), time.Duration(100+s.rng.IntN(1500))*time.Microsecond, &s.snapshots, &m.gaps)
 	m.skew = millis(s.rng, -150, 150)
 	m.clock.Set(m.skew)
 	address := func(base int) string { return fmt.Sprint("127.0.0.1:", base+s.lastNode) }
@@ -290,7 +289,7 @@ func (m *member) startLocked() {
 	p := &process{cancel: cancel, opened: make(chan struct{})}
 	m.process.Store(p)
 	cfg := m.cfg
-	cfg.LogFS, cfg.World.SnapshotFS, cfg.World.FeedFS = m.disk, m.disk, feedtest.FS{FS: m.disk}
+	cfg.LogFS, cfg.World.SnapshotFS, cfg.World.FeedFS = m.disk, m.disk, m.disk
 	m.sim.running.Go(func() { m.supervise(ctx, p, cfg) })
 }
 

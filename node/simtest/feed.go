@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 
 	"holdfast/feed"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/stock"
-	"holdfast/wal/waltest"
 )
 
 // gapCauses records what entitles a machine's feed to a gap (R30). A crash does not.
@@ -22,13 +22,13 @@ type gapCauses struct {
 }
 
 // observe sees the operations of the machine's disk.
-func (c *gapCauses) observe(op waltest.Op, err error) {
+func (c *gapCauses) observe(op vfstest.Op, err error) {
 	dir, name := filepath.Split(op.Name)
 	dir = filepath.Base(dir)
 	switch {
 	case dir == "feed" && err != nil:
 		c.syncFailed.Store(true)
-	case dir == "shard-1" && op.Kind == waltest.OpRename && strings.HasSuffix(name, ".snap"):
+	case dir == "shard-1" && op.Kind == vfstest.OpRename && strings.HasSuffix(name, ".snap"):
 		digits, _, _ := strings.Cut(name, "-")
 		if index, _ := strconv.ParseUint(digits, 10, 64); index > c.applied.Load() {
 			c.installed.Store(max(index, c.installed.Load()))

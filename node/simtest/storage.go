@@ -13,14 +13,14 @@ import (
 	"time"
 
 	"holdfast/internal/sale"
+	"holdfast/internal/vfs/vfstest"
 	"holdfast/stock"
 	"holdfast/storage"
-	"holdfast/wal/waltest"
 )
 
 // disk holds the log, snapshots and feed of one process. The next process gets a copy of its files.
 type disk struct {
-	*waltest.FS
+	*vfstest.FS
 	syncLatency time.Duration
 	snapshots   *atomic.Int64
 	gaps        *gapCauses
@@ -29,23 +29,23 @@ type disk struct {
 	failSync atomic.Bool
 }
 
-func newDisk(files *waltest.FS, syncLatency time.Duration, snapshots *atomic.Int64, gaps *gapCauses) *disk {
+func newDisk(files *vfstest.FS, syncLatency time.Duration, snapshots *atomic.Int64, gaps *gapCauses) *disk {
 	d := &disk{FS: files, syncLatency: syncLatency, snapshots: snapshots, gaps: gaps}
 	files.SetHook(d.before)
 	return d
 }
 
-func (d *disk) before(op waltest.Op) (err error) {
+func (d *disk) before(op vfstest.Op) (err error) {
 	defer func() { d.gaps.observe(op, err) }()
-	if op.Kind == waltest.OpRename && strings.HasSuffix(op.Name, ".snap") {
+	if op.Kind == vfstest.OpRename && strings.HasSuffix(op.Name, ".snap") {
 		d.snapshots.Add(1)
 	}
-	if stalled := d.stalled.Load(); stalled != nil && (op.Kind == waltest.OpSync || op.Kind == waltest.OpWrite) {
+	if stalled := d.stalled.Load(); stalled != nil && (op.Kind == vfstest.OpSync || op.Kind == vfstest.OpWrite) {
 		<-*stalled
 	}
-	if op.Kind == waltest.OpSync {
+	if op.Kind == vfstest.OpSync {
 		if d.failSync.Swap(false) {
-			return waltest.ErrForgotten
+			return vfstest.ErrForgotten
 		}
 		<-time.After(d.syncLatency)
 	}

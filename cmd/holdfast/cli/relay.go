@@ -11,7 +11,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/feed/webhook"
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 func (a *app) feedRelayCommand() *cobra.Command {
@@ -25,7 +25,7 @@ Create a secret with: echo "whsec_$(openssl rand -base64 32)" > hook.secret
 
 The relay exits with 1 if the receiver responds with 410, or if the cluster rejects the cursor.`,
 	}
-	cfg, f := webhook.Config{FS: wal.OS{}}, cmd.Flags()
+	cfg, f := webhook.Config{FS: vfs.OS{}}, cmd.Flags()
 	url := f.String("url", "", "URL of the receiver: https, or http on loopback (required)")
 	secretFile := f.String("secret-file", "", "file with one whsec_ secret, or two during a rotation (required)")
 	f.StringVar(&cfg.StateFile, "state-file", "", "file in which the relay keeps its position (required)")

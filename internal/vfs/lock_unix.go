@@ -1,6 +1,6 @@
 //go:build unix && !solaris && !aix
 
-package wal
+package vfs
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package waltest_test
+package vfstest_test
 
 import (
 	"errors"
@@ -7,8 +7,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"holdfast/wal"
-	"holdfast/wal/waltest"
+	"holdfast/internal/vfs"
+	"holdfast/internal/vfs/vfstest"
 )
 
 func must(t *testing.T, err error) {
@@ -18,9 +18,9 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func create(t *testing.T, fs *waltest.FS, name, content string) wal.File {
+func create(t *testing.T, fs *vfstest.FS, name, content string) vfs.File {
 	t.Helper()
-	f, err := fs.Open(name, wal.Create)
+	f, err := fs.Open(name, vfs.Create)
 	must(t, err)
 	_, err = f.WriteAt([]byte(content), 0)
 	must(t, err)
@@ -28,7 +28,7 @@ func create(t *testing.T, fs *waltest.FS, name, content string) wal.File {
 }
 
 // crashes counts a file's contents over many crashes. "-" means that the file is missing.
-func crashes(fs *waltest.FS, name string) map[string]int {
+func crashes(fs *vfstest.FS, name string) map[string]int {
 	found := make(map[string]int)
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 1000 {
@@ -43,7 +43,7 @@ func crashes(fs *waltest.FS, name string) map[string]int {
 }
 
 func TestCrash(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	f := create(t, fs, "/d/a", "synced")
 	if found := crashes(fs, "/d/a"); found["-"] == 0 || found["synced"] == 0 || found[""] == 0 {
 		t.Errorf("nothing synced: %v", found)
@@ -80,7 +80,7 @@ func TestCrash(t *testing.T) {
 
 // Each written byte has one bit set, so a tear could lose exactly one bit.
 func TestCrashNeverLosesExactlyOneBit(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	f := create(t, fs, "/d/a", "\x00\x00\x00\x00old")
 	must(t, f.Sync())
 	must(t, fs.SyncDir("/d"))
@@ -100,8 +100,8 @@ func TestCrashNeverLosesExactlyOneBit(t *testing.T) {
 }
 
 func TestAllocatedRoomIsDurableAfterSync(t *testing.T) {
-	fs := waltest.NewFS()
-	f, err := fs.Open("/d/a", wal.Create)
+	fs := vfstest.NewFS()
+	f, err := fs.Open("/d/a", vfs.Create)
 	must(t, err)
 	must(t, fs.SyncDir("/d"))
 	must(t, f.Allocate(3))
@@ -115,7 +115,7 @@ func TestAllocatedRoomIsDurableAfterSync(t *testing.T) {
 }
 
 func TestUnsyncedWritesSurviveKillUntilPowerCut(t *testing.T) {
-	fs := waltest.NewFS()
+	fs := vfstest.NewFS()
 	f := create(t, fs, "/d/a", "old")
 	must(t, f.Sync())
 	must(t, fs.SyncDir("/d"))
@@ -138,8 +138,8 @@ func TestUnsyncedWritesSurviveKillUntilPowerCut(t *testing.T) {
 }
 
 func TestFiles(t *testing.T) {
-	fs := waltest.NewFS()
-	if _, err := fs.Open("/d/none", wal.ReadWrite); !errors.Is(err, iofs.ErrNotExist) {
+	fs := vfstest.NewFS()
+	if _, err := fs.Open("/d/none", vfs.ReadWrite); !errors.Is(err, iofs.ErrNotExist) {
 		t.Errorf("a missing file: %v", err)
 	}
 	f := create(t, fs, "/d/a", "0123456789")
@@ -147,7 +147,7 @@ func TestFiles(t *testing.T) {
 	if n, err := f.ReadAt(p, 8); n != 2 || err != io.EOF {
 		t.Errorf("a read over the end: %d, %v", n, err)
 	}
-	ro, err := fs.Open("/d/a", wal.ReadOnly)
+	ro, err := fs.Open("/d/a", vfs.ReadOnly)
 	must(t, err)
 	if _, err := ro.WriteAt(p, 0); !errors.Is(err, iofs.ErrPermission) {
 		t.Errorf("a write to a file opened for reading: %v", err)
@@ -158,15 +158,15 @@ func TestFiles(t *testing.T) {
 	}
 	lock, err := fs.Lock("/d/LOCK")
 	must(t, err)
-	if _, err := fs.Lock("/d/LOCK"); !errors.Is(err, wal.ErrLocked) {
+	if _, err := fs.Lock("/d/LOCK"); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("locked twice: %v", err)
 	}
 	must(t, lock.Close())
 	_, err = fs.Lock("/d/LOCK")
 	must(t, err)
 	broken := errors.New("broken")
-	fs.SetHook(func(op waltest.Op) error {
-		if op.Kind == waltest.OpRead && op.Name == "/d/a" && op.Offset == 3 && op.Bytes == 4 {
+	fs.SetHook(func(op vfstest.Op) error {
+		if op.Kind == vfstest.OpRead && op.Name == "/d/a" && op.Offset == 3 && op.Bytes == 4 {
 			return broken
 		}
 		return nil

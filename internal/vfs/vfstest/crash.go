@@ -1,4 +1,4 @@
-package waltest
+package vfstest
 
 import (
 	"bytes"

@@ -1,9 +1,9 @@
-// Package waltest provides an in-memory file system for crash tests.
+// Package vfstest provides an in-memory file system for crash tests.
 //
 // Writes are visible at once, but durable only after Sync; names only after SyncDir. [FS.Crash]
 // returns a copy in which any unsynced sector may be lost or torn, and any unsynced name change may
 // be undone. Renames are atomic. [FS.SetHook] injects faults.
-package waltest
+package vfstest
 
 import (
 	"errors"
@@ -15,7 +15,7 @@ import (
 	"slices"
 	"sync"
 
-	"holdfast/wal"
+	"holdfast/internal/vfs"
 )
 
 // OpKind is a kind of operation.
@@ -35,11 +35,11 @@ const (
 )
 
 // ErrShort, returned by a hook, makes a write stop halfway without an error.
-var ErrShort = errors.New("waltest: short write")
+var ErrShort = errors.New("vfstest: short write")
 
 // ErrForgotten, returned by a hook, makes a sync fail as on Linux: the pages stay readable, but no
 // later sync writes them.
-var ErrForgotten = errors.New("waltest: sync failed, written pages are forgotten")
+var ErrForgotten = errors.New("vfstest: sync failed, written pages are forgotten")
 
 // Op describes an operation that is about to run.
 type Op struct {
@@ -52,7 +52,7 @@ type Op struct {
 // Changes reports whether the operation can affect the state after a crash.
 func (o Op) Changes() bool { return o.Kind != OpRead && o.Kind != OpLock }
 
-// FS is an in-memory wal.FS.
+// FS is an in-memory vfs.FS.
 type FS struct {
 	mu       sync.Mutex
 	hook     func(Op) error
@@ -99,10 +99,10 @@ func (s *FS) run(op Op, do func(name string, fault error) error) (err error) {
 	return do(op.Name, err)
 }
 
-// MkdirAll implements wal.FS. Directories are implicit.
+// MkdirAll implements vfs.FS. Directories are implicit.
 func (s *FS) MkdirAll(string) error { return nil }
 
-// List implements wal.FS.
+// List implements vfs.FS.
 func (s *FS) List(dir string) ([]string, error) {
 	var names []string
 	for _, name := range s.Names() {
@@ -113,22 +113,22 @@ func (s *FS) List(dir string) ([]string, error) {
 	return names, nil
 }
 
-// Open implements wal.FS.
-func (s *FS) Open(name string, mode wal.OpenMode) (f wal.File, err error) {
+// Open implements vfs.FS.
+func (s *FS) Open(name string, mode vfs.OpenMode) (f vfs.File, err error) {
 	err = s.run(Op{Kind: OpOpen, Name: name}, func(name string, _ error) error {
-		if mode == wal.Create {
+		if mode == vfs.Create {
 			s.changeLocked(change{to: name, node: &inode{name: name}})
 		}
 		if s.names[name] == nil {
 			return fmt.Errorf("open %s: %w", name, iofs.ErrNotExist)
 		}
-		f = &file{fs: s, node: s.names[name], writable: mode != wal.ReadOnly}
+		f = &file{fs: s, node: s.names[name], writable: mode != vfs.ReadOnly}
 		return nil
 	})
 	return f, err
 }
 
-// Rename implements wal.FS.
+// Rename implements vfs.FS.
 func (s *FS) Rename(from, to string) error {
 	from = filepath.Clean(from)
 	return s.run(Op{Kind: OpRename, Name: to}, func(to string, _ error) error {
@@ -142,7 +142,7 @@ func (s *FS) Rename(from, to string) error {
 	})
 }
 
-// Remove implements wal.FS.
+// Remove implements vfs.FS.
 func (s *FS) Remove(name string) error {
 	return s.run(Op{Kind: OpRemove, Name: name}, func(name string, _ error) error {
 		if s.names[name] == nil {
@@ -167,7 +167,7 @@ func (c change) do(names map[string]*inode) {
 	}
 }
 
-// SyncDir implements wal.FS.
+// SyncDir implements vfs.FS.
 func (s *FS) SyncDir(dir string) error {
 	return s.run(Op{Kind: OpSyncDir, Name: dir}, func(dir string, _ error) error {
 		s.unsynced = slices.DeleteFunc(s.unsynced, func(c change) bool {
@@ -181,11 +181,11 @@ func (s *FS) SyncDir(dir string) error {
 	})
 }
 
-// Lock implements wal.FS. Copies of the file system hold no locks.
+// Lock implements vfs.FS. Copies of the file system hold no locks.
 func (s *FS) Lock(name string) (lock io.Closer, err error) {
 	err = s.run(Op{Kind: OpLock, Name: name}, func(name string, _ error) error {
 		if s.locks[name] {
-			return fmt.Errorf("lock %s: %w", name, wal.ErrLocked)
+			return fmt.Errorf("lock %s: %w", name, vfs.ErrLocked)
 		}
 		s.locks[name], lock = true, &unlock{s, name}
 		return nil

@@ -1,4 +1,9 @@
-package wal
+// Package vfs is the file system of everything that must survive a power cut: the Raft log,
+// snapshots, the change feed and the webhook relay.
+//
+// [FS] has only the operations that those need, and states when each becomes durable. Production
+// uses [OS]. Tests use vfstest.FS, which can fail any operation and lose any write before its sync.
+package vfs
 
 import (
 	"cmp"
@@ -7,6 +12,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+)
+
+var (
+	// ErrLocked means that another process holds a lock.
+	ErrLocked = errors.New("in use by another process")
+	// ErrNotRegular means that a name belongs to a directory, a pipe or a device.
+	ErrNotRegular = fmt.Errorf("%w: not a regular file", errors.ErrUnsupported)
 )
 
 // OpenMode is the mode of FS.Open.
@@ -19,12 +31,13 @@ const (
 	Create // read and write; truncates an existing file
 )
 
-// FS is the file system of a log: OS, or waltest.FS in tests.
+// FS is a file system: OS, or vfstest.FS in tests.
 type FS interface {
 	// MkdirAll durably creates dir and its parents.
 	MkdirAll(dir string) error
 	// List returns the base names of the files in dir.
 	List(dir string) ([]string, error)
+	// Open returns ErrNotRegular for anything but a regular file.
 	Open(name string, mode OpenMode) (File, error)
 	// Rename atomically renames a file within its directory.
 	Rename(from, to string) error
@@ -101,7 +114,7 @@ func (OS) SyncDir(dir string) error {
 // Open implements FS. It accepts only regular files, because opening a pipe would block.
 func (OS) Open(name string, mode OpenMode) (File, error) {
 	if st, err := os.Stat(name); err == nil && !st.Mode().IsRegular() {
-		return nil, fmt.Errorf("open %s: %w: not a regular file but %v", name, errors.ErrUnsupported, st.Mode().Type())
+		return nil, fmt.Errorf("open %s: %w but %v", name, ErrNotRegular, st.Mode().Type())
 	}
 	flags := os.O_RDONLY
 	switch mode {
@@ -119,6 +132,10 @@ func (OS) Open(name string, mode OpenMode) (File, error) {
 
 // Lock implements FS with an advisory lock, which the kernel releases when the process exits.
 func (OS) Lock(name string) (io.Closer, error) { return openLocked(name, os.O_RDWR|os.O_CREATE) }
+
+// LockShared takes a shared lock on an existing file, or returns ErrLocked. It lets tools read a
+// directory side by side, but not while its owner runs.
+func (OS) LockShared(name string) (io.Closer, error) { return openLocked(name, os.O_RDONLY) }
 
 // openLocked takes a shared lock for os.O_RDONLY, and an exclusive lock otherwise.
 func openLocked(name string, flags int) (io.Closer, error) {
