@@ -215,7 +215,7 @@ const (
 	undecided
 )
 
-var resultNames = [endOfResults]string{"answers", "entry", "term_over"}
+var resultNames = [endOfResults]string{"quorum", "entry", "leadership_lost"}
 
 // check waits until a majority acknowledges a message sent after now, or until the term ends.
 func (c *leadershipChecker) check(term uint64) checkResult {

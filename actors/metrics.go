@@ -80,18 +80,18 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		promotions:    counter("promotions_total", "SKUs moved to their own actor."),
 		demotions:     counter("demotions_total", "SKUs moved back to the shard actor."),
 		full:          counter("full_proposals_total", "Proposals that reached the size limit."),
-		voided:        counter("voided_entries_total", "Entries dropped because they were admitted in another term."),
+		voided:        counter("stale_term_entries_total", "Entries dropped because they were admitted in another term."),
 		applyWaits:    counter("apply_waits_total", "Times Raft waited for a full apply backlog (apply-backlog)."),
 		fast:          counter("fast_refusals_total", "Orders refused without a leadership check (refusals)."),
 		clocks:        counter("clock_disagreements_total", "Failed clock checks that kept a term from opening."),
 		faults:        counter("replica_faults_total", "Replicas stopped by a panic, a bad state or a wrong clock."),
-		lost:          counter("lost_messages_total", "Requests rejected because their actor had stopped."),
+		lost:          counter("dead_letters_total", "Requests rejected because their actor had stopped."),
 		hashMarks:     counter("hash_marks_total", "Hash marks applied."),
 		disagreements: counter("hash_disagreements_total", "Hash marks that found diverged replicas."),
 		commit:        histogram("commit_seconds", "Time from proposal to commit.", exponential(100e-6, 2, 17)),
 		entryCommands: histogram("proposal_commands", "Commands per proposal.", exponential(1, 2, 14)),
 		entryBytes:    histogram("proposal_bytes", "Bytes per proposal.", exponential(128, 4, 7)),
-		checkSeconds:  histogram("check_seconds", "Duration of a leadership check.", exponential(50e-6, 2, 16)),
+		checkSeconds:  histogram("leader_check_seconds", "Duration of a leadership check.", exponential(50e-6, 2, 16)),
 		lag: histogram("release_lag_seconds", "Time from the deadline of the oldest due hold to its release.",
 			[]float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 60}),
 		activated: f.NewCounter(prometheus.CounterOpts{
@@ -102,7 +102,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		}),
 		overloaded: make(map[string]prometheus.Counter),
 	}
-	outcomes := counters("outcomes_total", "Outcomes by source (admission or apply) and code.", "from", "code")
+	outcomes := counters("outcomes_total", "Outcomes by stage (admission or apply) and code.", "stage", "code")
 	for i, from := range []string{"admission", "apply"} {
 		for c := stock.OK; c <= stock.MaxCode; c++ {
 			m.outcomes[i][c] = outcomes.WithLabelValues(from, c.String())
@@ -116,7 +116,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	for _, name := range boundNames {
 		m.overloaded[name] = rejected.WithLabelValues(name)
 	}
-	checks := counters("checks_total", "Leadership checks by result.", "result")
+	checks := counters("leader_checks_total", "Leadership checks by result.", "result")
 	for i, name := range resultNames {
 		m.checks[i] = checks.WithLabelValues(name)
 	}

@@ -26,7 +26,7 @@ func (req *request) authorize(r *route) *problem {
 	p.closeConn = req.r.ContentLength != 0
 	if log := req.server.cfg.Audit; log != nil {
 		kind := problemTypeOf(p.code)
-		log.Refuse(req.auditRecord(audit.Refused, kind.status, kind.name))
+		log.Refuse(req.auditRecord(audit.Denied, kind.status, kind.name))
 	}
 	return p
 }
@@ -98,7 +98,7 @@ func (req *request) auditIntent(sku string) *problem {
 	if string(req.in) != "{}" {
 		req.auditChange = req.in
 	}
-	if err := req.server.cfg.Audit.Write(req.auditRecord(audit.Asked, 0, "")); err != nil {
+	if err := req.server.cfg.Audit.Write(req.auditRecord(audit.Request, 0, "")); err != nil {
 		return overloaded(boundAudit)
 	}
 	return nil
@@ -108,7 +108,7 @@ func (req *request) auditIntent(sku string) *problem {
 // already executed, so a write error does not change the response. The audit log reports the error.
 func (req *request) auditResult(status int) {
 	if req.audited {
-		_ = req.server.cfg.Audit.Write(req.auditRecord(audit.Answered, status, req.code))
+		_ = req.server.cfg.Audit.Write(req.auditRecord(audit.Response, status, req.code))
 	}
 }
 

@@ -116,7 +116,7 @@ func TestUnauthorizedCallersAreRejected(t *testing.T) {
 				t.Fatalf("%d lines after %d refusals", len(lines), refusals)
 			}
 			got := lines[len(lines)-1]
-			if got.Event != audit.Refused || got.Listener != "" || got.Status != row.status || got.Code != row.code || got.KeyName != row.name || got.Call != call ||
+			if got.Event != audit.Denied || got.Listener != "" || got.Status != row.status || got.Code != row.code || got.KeyName != row.name || got.Call != call ||
 				got.RequestID != "r-"+row.code || got.Remote == "" || !got.Time.Equal(noon) {
 				t.Errorf("%s with %q: %+v", call, row.key, got)
 			}
@@ -131,7 +131,7 @@ func TestUnauthorizedCallersAreRejected(t *testing.T) {
 			if len(lines) != refusals {
 				t.Fatalf("%d lines after %d refusals", len(lines), refusals)
 			}
-			if got := lines[len(lines)-1]; got.Event != audit.Refused || got.Listener != audit.Public || got.Status != 401 || got.Call != call {
+			if got := lines[len(lines)-1]; got.Event != audit.Denied || got.Listener != audit.Public || got.Status != 401 || got.Call != call {
 				t.Errorf("%s with %q: %+v", call, key, got)
 			}
 		}
@@ -207,7 +207,7 @@ func TestAdminCommandsAreAudited(t *testing.T) {
 				t.Errorf("%+v", r)
 			}
 		}
-		if asked.Event != audit.Asked || asked.Status != 0 || answered.Event != audit.Answered || answered.Status != row.status || answered.Code != row.code {
+		if asked.Event != audit.Request || asked.Status != 0 || answered.Event != audit.Response || answered.Status != row.status || answered.Code != row.code {
 			t.Errorf("%+v %+v", asked, answered)
 		}
 	}
@@ -222,7 +222,7 @@ func TestAdminCommandsAreAudited(t *testing.T) {
 	s.server.Drain()
 	s.want(s.admin("PUT /v1/skus/cup", `{"stock":1}`), 503, "draining")
 	rest := auditLines(t, log)[before:]
-	if len(rest) != 2 || rest[0].Event != audit.Answered || rest[0].Code != "invalid_value" || rest[1].Code != "draining" {
+	if len(rest) != 2 || rest[0].Event != audit.Response || rest[0].Code != "invalid_value" || rest[1].Code != "draining" {
 		t.Errorf("%+v", rest)
 	}
 	text, err := os.ReadFile(log)

@@ -109,7 +109,7 @@ func TestClusterCommandsAreAudited(t *testing.T) {
 			t.Fatalf("%s: %d %s", row.call, a.status, a.body)
 		}
 		lines := auditLines(t, log)[before:]
-		if len(lines) != 2 || lines[0].Event != audit.Asked || lines[1].Event != audit.Answered || lines[1].Status != row.status ||
+		if len(lines) != 2 || lines[0].Event != audit.Request || lines[1].Event != audit.Response || lines[1].Status != row.status ||
 			lines[0].Call != row.call || lines[0].KeyName != "ops" || string(lines[0].Change) != row.body {
 			t.Errorf("%s: %+v", row.call, lines)
 		}

@@ -127,7 +127,7 @@ func TestUntrustedConnectionsAreEvictedFirst(t *testing.T) {
 				<-time.After(evictableAfter + time.Millisecond)
 				another := w.publicAt.dial(t)
 				synctest.Wait()
-				if got := w.counter("connections_ended_total", "reason", "evicted"); got != 1 {
+				if got := w.counter("connections_closed_total", "reason", "evicted"); got != 1 {
 					t.Errorf("%v evicted", got)
 				}
 				go io.WriteString(trusted, c.trusted)
@@ -314,7 +314,7 @@ func TestShortConnectionsLeakNothing(t *testing.T) {
 			c.Close()
 		}
 		synctest.Wait()
-		if open := w.counter("connections", "listener", "public"); open != 0 || w.counter("connections_ended_total") != 0 {
+		if open := w.counter("connections", "listener", "public"); open != 0 || w.counter("connections_closed_total") != 0 {
 			t.Errorf("%v connections are open", open)
 		}
 		w.expectOrderAccepted(t)
@@ -329,7 +329,7 @@ func TestASlowHeadCountsOnce(t *testing.T) {
 			go io.WriteString(c, sent)
 			expectClose(t, c, headerTimeout)
 			synctest.Wait()
-			if got := w.counter("connections_ended_total"); got != 1 {
+			if got := w.counter("connections_closed_total"); got != 1 {
 				t.Errorf("after %q: %v connections ended", sent, got)
 			}
 		})
@@ -360,8 +360,8 @@ func TestDescriptorExhaustionEvicts(t *testing.T) {
 		if _, err := l.Accept(); err == nil {
 			t.Fatal("no error")
 		}
-		if _, err := idle.Read(make([]byte, 1)); err == nil || s.counter("connections_ended_total", "reason", "evicted") != 1 ||
-			s.counter("accept_failures_total", "listener", publicName) != 1 || s.counter("connections_ended_total") != 1 {
+		if _, err := idle.Read(make([]byte, 1)); err == nil || s.counter("connections_closed_total", "reason", "evicted") != 1 ||
+			s.counter("accept_failures_total", "listener", publicName) != 1 || s.counter("connections_closed_total") != 1 {
 			t.Errorf("no connection was evicted: %v", err)
 		}
 		near.Close()

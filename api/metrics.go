@@ -80,7 +80,7 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64, queues *wai
 	m := &metrics{
 		requests: f.counters("requests_total", "Completed requests by route (none if unmatched) and status.",
 			"route", "status"),
-		reloads: f.counters("reloads_total", "Reloads of keys, certificate and audit log, by result.", "what", "result"),
+		reloads: f.counters("reloads_total", "Reloads of keys, certificate and audit log, by result.", "target", "result"),
 		seconds: f.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "request_seconds", Help: "Time from request headers to response, by route.", Buckets: latencyBuckets,
 		}, []string{"route"}),
@@ -88,7 +88,7 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64, queues *wai
 		sent:          f.counter("sent_bytes_total", "Response body bytes written."),
 		panics:        f.counter("panics_total", "Requests whose handler panicked."),
 		suppressed:    f.counter("log_suppressed_total", "Request log records dropped (log-requests-rate)."),
-		inFlight:      f.gauge("in_flight", "Requests in flight."),
+		inFlight:      f.gauge("requests_in_flight", "Requests in flight."),
 		queuedBatches: f.gauge("waiting_batches", "Batches queued because a quarter of max-pending is in use (max-batch-wait)."),
 		draining:      f.gauge("draining", "1 while the node is shutting down and rejects new commands."),
 		certExpiry:    f.gauge("certificate_not_after_timestamp_seconds", "Expiry of the TLS certificate; 0 without TLS."),
@@ -143,24 +143,24 @@ func newQueueMetrics(reg prometheus.Registerer, queues *waitingroom.Queues) queu
 	for state := range stock.NumTicketStates {
 		m.polled[state] = polls.WithLabelValues(state.String())
 	}
-	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "followed", Help: "Queues whose state this node exchanges with a leader."},
+	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "tracked_skus", Help: "Queues whose state this node exchanges with a leader."},
 		func() float64 { return float64(queues.Len()) })
 	return m
 }
 
 func newListenerMetrics(reg prometheus.Registerer) *listenerMetrics {
 	f := metricFactory{promauto.With(reg)}
-	ended := f.counters("connections_ended_total",
-		"Connections closed by the server, by reason: slow_head, idle, unread (response not read) or evicted.", "reason")
+	ended := f.counters("connections_closed_total",
+		"Connections closed by the server, by reason: header_timeout, idle, write_timeout or evicted.", "reason")
 	return &listenerMetrics{
 		open:              f.gauge("connections", "Open connections."),
 		refused:           f.counter("connections_refused_total", "Connections rejected at the connection limit."),
-		malformed:         f.counter("malformed_heads_total", "Requests rejected as malformed HTTP."),
+		malformed:         f.counter("malformed_requests_total", "Requests rejected as malformed HTTP."),
 		handshakeFailures: f.counter("tls_handshake_failures_total", "TLS handshakes that failed or timed out."),
 		acceptFailures:    f.counter("accept_failures_total", "Accept errors, such as running out of file descriptors."),
-		slowHead:          ended.WithLabelValues("slow_head"),
+		slowHead:          ended.WithLabelValues("header_timeout"),
 		idle:              ended.WithLabelValues("idle"),
-		unread:            ended.WithLabelValues("unread"),
+		unread:            ended.WithLabelValues("write_timeout"),
 		evicted:           ended.WithLabelValues("evicted"),
 	}
 }

@@ -2017,7 +2017,7 @@ components:
     Change:
       description: A membership change.
       type: object
-      required: [id, kind, state, began_at, steps_done, steps_total]
+      required: [id, kind, state, started_at, steps_done, steps_total]
       properties:
         id: {type: string}
         kind: {type: string, enum: [add, remove, balance, rebuild]}
@@ -2025,7 +2025,7 @@ components:
         shard: {$ref: '#/components/schemas/Count', description: Only for rebuild.}
         state: {type: string, enum: [running, completed, aborted]}
         reason: {type: string, description: Why the change was aborted.}
-        began_at: {$ref: '#/components/schemas/Time'}
+        started_at: {$ref: '#/components/schemas/Time'}
         ended_at: {$ref: '#/components/schemas/Time'}
         steps_done: {$ref: '#/components/schemas/Count'}
         steps_total: {$ref: '#/components/schemas/Count'}
@@ -2038,7 +2038,7 @@ components:
       required: [step, state]
       properties:
         step: {type: string}
-        state: {type: string, enum: [open, done, failed]}
+        state: {type: string, enum: [pending, done, failed]}
         reason: {type: string, description: Why the step failed. Failed steps are retried.}
     Plan:
       type: object
@@ -2363,7 +2363,7 @@ components:
       properties:
         node: {type: string}
         time: {$ref: '#/components/schemas/Time'}
-        event: {type: string, enum: [asked, answered, refused]}
+        event: {type: string, enum: [request, response, denied]}
         request_id: {type: string}
         key_name: {type: string}
         remote: {type: string}

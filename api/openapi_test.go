@@ -360,9 +360,9 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 // degradeCluster sets the optional status fields that a healthy cluster does not have.
 func (s *fixture) degradeCluster() {
 	s.cluster.Change(func(o *meta.Overview, shards []meta.ShardStatus) {
-		o.Ended = append(o.Ended, meta.ChangeStatus{ID: "c8", Kind: meta.Balancing, State: meta.Completed, BeganAt: s.clock.timestamp(), EndedAt: s.clock.timestamp()})
-		o.Changes = []meta.ChangeStatus{{ID: "c9", Kind: meta.Rebuilding, Node: "n3", Shard: 2, State: meta.Running, BeganAt: s.clock.timestamp(),
-			StepsTotal: 2, Steps: []meta.StepStatus{{Step: "a", State: meta.StepOpen}, {Step: "b", State: meta.StepFailed, Reason: "no answer"}}}}
+		o.Ended = append(o.Ended, meta.ChangeStatus{ID: "c8", Kind: meta.Balancing, State: meta.Completed, StartedAt: s.clock.timestamp(), EndedAt: s.clock.timestamp()})
+		o.Changes = []meta.ChangeStatus{{ID: "c9", Kind: meta.Rebuilding, Node: "n3", Shard: 2, State: meta.Running, StartedAt: s.clock.timestamp(),
+			StepsTotal: 2, Steps: []meta.StepStatus{{Step: "a", State: meta.StepPending}, {Step: "b", State: meta.StepFailed, Reason: "no answer"}}}}
 		o.Nodes[2].State, o.Nodes[2].ClockOffsetMS = meta.StatusUnreachable, nil
 		o.Nodes[2].MemoryUsedBytes, o.Nodes[2].MemoryLimitBytes = 0, 0
 		o.Nodes[1].Duplicate = "another process of the node runs"

@@ -153,7 +153,7 @@ func TestOperations(t *testing.T) {
 		`holdfast_api_request_seconds_count{route="PUT /v1/skus/{sku}"} 1`,
 		`holdfast_api_problems_total{code="sold_out"} 0`,
 		`holdfast_api_received_bytes_total 36`,
-		`holdfast_api_in_flight 1`,
+		`holdfast_api_requests_in_flight 1`,
 	} {
 		if !strings.Contains(a.body, line+"\n") {
 			t.Errorf("/metrics lacks %s", line)
@@ -346,7 +346,7 @@ func TestDrainStopsProfile(t *testing.T) {
 	s := newFixture(t)
 	ended := make(chan response, 1)
 	go func() { ended <- s.admin("GET /debug/pprof/profile?seconds=70", "") }()
-	waittest.Until(t, "the profile begins", func() bool { return s.counter("in_flight") > 0 })
+	waittest.Until(t, "the profile begins", func() bool { return s.counter("requests_in_flight") > 0 })
 	s.server.Drain()
 	if a := waittest.Receive(t, "the profile ends", ended); a.status != 200 || a.body == "" {
 		t.Errorf("%d, %d bytes", a.status, len(a.body))
@@ -380,7 +380,7 @@ func TestProfileErrorsAreProblems(t *testing.T) {
 	go func() { ended <- s.admin("GET /debug/pprof/heap?seconds=70", "") }()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for s.counter("in_flight") == 0 {
+	for s.counter("requests_in_flight") == 0 {
 		<-tick.C
 	}
 	s.server.Drain()

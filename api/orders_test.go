@@ -277,7 +277,7 @@ func TestOrdersBelongToAKeyName(t *testing.T) {
 		t.Fatalf("%d lines in the audit log: %+v", len(lines), lines)
 	}
 	for i, l := range lines {
-		event := []audit.Event{audit.Asked, audit.Answered}[i%2]
+		event := []audit.Event{audit.Request, audit.Response}[i%2]
 		if l.Event != event || l.KeyName != "ops" || l.Listener != audit.Public || l.SKU != "shoe" || !strings.Contains(l.Call, ours) {
 			t.Errorf("line %d: %+v", i, l)
 		}

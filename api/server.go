@@ -170,7 +170,7 @@ func (s *Server) Reload() (errs error) {
 		result := "ok"
 		if err != nil {
 			result = "failed"
-			s.cfg.Logger.Error("reload failed; keeping the previous version", "what", what, "error", err)
+			s.cfg.Logger.Error("reload failed; keeping the previous version", "target", what, "error", err)
 			errs = errors.Join(errs, fmt.Errorf("api: reload: %w", err))
 		}
 		s.metrics.reloads.WithLabelValues(what, result).Inc()

@@ -132,7 +132,7 @@ func TestCoreBugsAreInternalErrors(t *testing.T) {
 	}
 	s.core.Before = func(context.Context, stock.Request) stock.Outcome { panic("a bug") }
 	s.want(s.public(postOrder, `{"sku":"s","user":"u"}`, "Idempotency-Key: k"), 500, "internal")
-	if s.counter("panics_total") != 1 || s.counter("problems_total", "code", "internal") != 3 || s.counter("in_flight") != 0 {
+	if s.counter("panics_total") != 1 || s.counter("problems_total", "code", "internal") != 3 || s.counter("requests_in_flight") != 0 {
 		t.Error("wrong metric values")
 	}
 }

@@ -121,7 +121,7 @@ func TestCertificateRotation(t *testing.T) {
 		if err := w.server.Reload(); !errors.Is(err, access.ErrCertificate) {
 			t.Errorf("%v", err)
 		}
-		if w.counter("reloads_total", "what", "certificate", "result", "ok") != 1 || w.counter("reloads_total", "result", "failed") != 1 {
+		if w.counter("reloads_total", "target", "certificate", "result", "ok") != 1 || w.counter("reloads_total", "result", "failed") != 1 {
 			t.Error("wrong metric values")
 		}
 		orderOverTLS(t, old, from, "k2", 201)
@@ -235,7 +235,7 @@ func TestBadInputOverTLS(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":9}`)
 		r, body := w.send(t, 0, rawOrder("k"))
-		if r.StatusCode != 400 || !strings.Contains(body, "https") || w.counter("malformed_heads_total", "listener", "public") != 1 {
+		if r.StatusCode != 400 || !strings.Contains(body, "https") || w.counter("malformed_requests_total", "listener", "public") != 1 {
 			t.Errorf("%d %s", r.StatusCode, body)
 		}
 		for _, row := range []struct {
@@ -252,7 +252,7 @@ func TestBadInputOverTLS(t *testing.T) {
 			}
 			c.Close()
 		}
-		if got := w.counter("malformed_heads_total", "listener", "public"); got != 4 {
+		if got := w.counter("malformed_requests_total", "listener", "public"); got != 4 {
 			t.Errorf("%v malformed heads", got)
 		}
 		if w.core.Calls() != 1 {

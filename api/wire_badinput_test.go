@@ -94,7 +94,7 @@ func wireCase(id string, do func(t *testing.T, w *wire, r badinputtest.Row), cha
 			}
 			metric, labels := strings.TrimPrefix(r.Metric, "api_"), []string(nil)
 			switch metric {
-			case "connections_ended_total":
+			case "connections_closed_total":
 				labels = []string{"reason", r.Want[0]}
 			case "problems_total":
 				labels = []string{"code", r.Code()}

@@ -41,10 +41,10 @@ type Identity struct {
 	NodeID string `json:"node_id"`
 	// ClusterID is in hex. It is empty until the node has joined or created a cluster.
 	ClusterID string `json:"cluster_id"`
-	// KnownTo names a cluster member that connected while the directory was empty. That indicates a
-	// lost disk, so the node never creates a cluster from this directory.
-	KnownTo string `json:"known_to,omitempty"`
-	Shards  int    `json:"shards"`
+	// ContactedBy names a cluster member that connected while the directory was empty. That
+	// indicates a lost disk, so the node never creates a cluster from this directory.
+	ContactedBy string `json:"contacted_by,omitempty"`
+	Shards      int    `json:"shards"`
 	// Incarnation is random, in hex. It distinguishes directories with the same node id.
 	Incarnation string `json:"incarnation,omitempty"`
 	// Founder is set on the node that created the cluster and bootstrapped its Raft groups.
@@ -121,7 +121,7 @@ func (id *Identity) check(cfg *Config) error {
 		return dirError(dir, "it belongs to node %q: start with --node-id %[1]s, or choose an empty --data-dir", id.NodeID)
 	case !id.valid():
 		return dirError(dir, "node.json is damaged: restore it from a backup")
-	case id.joining() && len(cfg.Join) == 0 && id.KnownTo != "":
+	case id.joining() && len(cfg.Join) == 0 && id.ContactedBy != "":
 		return id.lostDisk(dir)
 	case id.joining() && len(cfg.Join) == 0:
 		return dirError(dir, "its node has not finished joining a cluster: start it with --join, "+
@@ -137,7 +137,7 @@ func (id *Identity) newerFormat(dir string) error {
 func (id *Identity) lostDisk(dir string) error {
 	return fmt.Errorf("%w %s was empty, and %s connected to this node: if the disk of node %s was lost, run "+
 		"'holdfast cluster remove %[4]s' on another node, then start this node with an empty directory, "+
-		"a new --node-id and --join; otherwise correct --data-dir", ErrDataDir, dir, id.KnownTo, id.NodeID)
+		"a new --node-id and --join; otherwise correct --data-dir", ErrDataDir, dir, id.ContactedBy, id.NodeID)
 }
 
 func readIdentity(dir string) (id Identity, err error) {

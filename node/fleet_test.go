@@ -232,7 +232,7 @@ func acrossElections[T any](t testing.TB, call func() (T, error)) (result T, err
 	waittest.UntilNil(t, "an admin call has a definite outcome", func() error {
 		result, err = call()
 		if p, ok := errors.AsType[*client.Problem](err); ok &&
-			(p.Code == "no_leader" || p.Code == "outcome_unknown" || p.State == "shard_unseen") {
+			(p.Code == "no_leader" || p.Code == "outcome_unknown" || p.State == "shard_unreachable") {
 			return err
 		}
 		return nil

@@ -34,21 +34,21 @@ func (n *Node) join(ctx context.Context) error {
 		n.cfg.Logger.Info("empty data directory: creating a cluster unless a member of an existing one connects",
 			"wait", wait.String())
 	}
-	table, knownTo, err := n.discover(ctx, wait)
+	table, contactedBy, err := n.discover(ctx, wait)
 	switch {
 	case errors.Is(err, membership.ErrCreate):
 		return n.createCluster()
 	case errors.Is(err, membership.ErrJoinTimeout):
 		return fmt.Errorf("%w within %v: %w", ErrJoin, n.cfg.JoinTimeout+wait, membership.Plain(err))
 	case errors.Is(err, membership.ErrMemberKnown):
-		n.id.KnownTo = knownTo
+		n.id.ContactedBy = contactedBy
 		return errors.Join(n.id.lostDisk(n.cfg.DataDir), n.id.write(n.cfg.DataDir))
 	case err != nil:
 		return dirError(n.cfg.DataDir, "%w", membership.Plain(err))
 	}
 	n.joined = table
 	n.id.ClusterID, n.id.Shards, n.id.Epoch = fmt.Sprintf("%x", table.ID), len(table.Shards)-1, table.Epoch
-	n.id.Seeds, n.id.KnownTo = nil, ""
+	n.id.Seeds, n.id.ContactedBy = nil, ""
 	for _, member := range table.Nodes {
 		if member.ID != n.id.NodeID {
 			n.id.Seeds = append(n.id.Seeds, member.Peer)
@@ -58,11 +58,11 @@ func (n *Node) join(ctx context.Context) error {
 	return n.id.write(n.cfg.DataDir)
 }
 
-// discover runs the join protocol on a temporary peer port. knownTo names the first cluster member
-// that connected to this node.
-func (n *Node) discover(ctx context.Context, wait time.Duration) (table *meta.Table, knownTo string, err error) {
+// discover runs the join protocol on a temporary peer port. contactedBy names the first cluster
+// member that connected to this node.
+func (n *Node) discover(ctx context.Context, wait time.Duration) (table *meta.Table, contactedBy string, err error) {
 	var member atomic.Value
-	member.Store(n.id.KnownTo)
+	member.Store(n.id.ContactedBy)
 	began := time.Now()
 	request := meta.AddNode{
 		Node: n.cfg.NodeID, Incarnation: n.id.incarnation(), Addresses: n.advertised(), Binary: n.binary(),
@@ -150,11 +150,11 @@ func (n *Node) admits(ctx context.Context, node string) error {
 func (n *Node) serveJoin(ctx context.Context, node string, body []byte) ([]byte, error) {
 	change, _ := json.Marshal(map[string]string{"node": node}) // cannot fail
 	record := audit.Record{
-		Time: time.Now(), Event: audit.Asked, Remote: peer.JoinerAddress(ctx), Call: "JOIN", Route: "JOIN", Change: change,
+		Time: time.Now(), Event: audit.Request, Remote: peer.JoinerAddress(ctx), Call: "JOIN", Route: "JOIN", Change: change,
 	}
 	switch table := n.members.Table(); {
 	case n.cfg.Access.rejectsPeers():
-		record.Status, record.Code = http.StatusForbidden, "unproven"
+		record.Status, record.Code = http.StatusForbidden, "unauthenticated"
 		n.audit.Refuse(record)
 		return nil, fmt.Errorf("%w: %w", stock.ErrNotExecuted, errPeerAuth)
 	case slices.Contains(table.Retired, node):
@@ -168,7 +168,7 @@ func (n *Node) serveJoin(ctx context.Context, node string, body []byte) ([]byte,
 		return nil, fmt.Errorf("%w: the audit log cannot be written: %w", stock.ErrNotExecuted, err)
 	}
 	response, err := n.members.ServeJoin(ctx, node, body)
-	record.Time, record.Event = time.Now(), audit.Answered
+	record.Time, record.Event = time.Now(), audit.Response
 	record.Status, record.Code = joinStatus(response, err)
 	_ = n.audit.Write(record) // Write logs and counts its failures.
 	return response, err

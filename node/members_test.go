@@ -235,7 +235,7 @@ func checkDryRuns(t *testing.T, f *fleet) error {
 		return fmt.Errorf("shown %q, begun %q: %v", dry.Plan, real.Plan, err)
 	}
 	_, err = operator.RemoveNode(ctx, c, "n4", false)
-	if p, ok := err.(*client.Problem); !ok || p.State != "change_under_way" {
+	if p, ok := err.(*client.Problem); !ok || p.State != "change_in_progress" {
 		// The first change may have ended already.
 		t.Logf("a second change: %v", err)
 	}

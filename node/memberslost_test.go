@@ -137,7 +137,7 @@ func TestAClusterKeepsItsQuorum(t *testing.T) {
 	refused(t, "one of two that answer", err, http.StatusConflict, "invalid_state", "quorum_loss", "")
 	t.Log(err)
 	_, err = f.begin("n2", meta.Goal{Kind: meta.Rebuilding, Node: "n3", Shard: 1})
-	refused(t, "rebuild at a node that does not answer", err, http.StatusConflict, "invalid_state", "unreachable", "")
+	refused(t, "rebuild at a node that does not answer", err, http.StatusConflict, "invalid_state", "node_unreachable", "")
 	f.start("n3")
 	f.settle()
 }
@@ -209,7 +209,7 @@ func TestAChangeIsAborted(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = operator.Balance(t.Context(), f.client("n1"), false)
-	refused(t, "a second change", err, http.StatusConflict, "invalid_state", "change_under_way", plan.Change)
+	refused(t, "a second change", err, http.StatusConflict, "invalid_state", "change_in_progress", plan.Change)
 	abort := func(via string) (meta.ChangeStatus, error) {
 		c := f.client(via)
 		return acrossElections(t, func() (meta.ChangeStatus, error) { return operator.AbortChange(t.Context(), c, plan.Change) })

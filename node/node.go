@@ -401,7 +401,7 @@ func (w *waitLog) note(now time.Time, reason string) {
 		w.next = now.Add(3 * time.Second)
 	} else if !now.Before(w.next) {
 		w.next = now.Add(15 * time.Second)
-		w.logger.Warn("not ready yet", "waits_for", reason)
+		w.logger.Warn("not ready yet", "reason", reason)
 	}
 }
 

@@ -333,7 +333,7 @@ func TestSlowStartLogsItsReason(t *testing.T) {
 		w.note(now, "shard 2: no leader has opened")
 		now = now.Add(time.Millisecond)
 	}
-	if got := out.String(); strings.Count(got, "\n") != 2 || !strings.Contains(got, `waits_for="shard 2: no leader has opened"`) {
+	if got := out.String(); strings.Count(got, "\n") != 2 || !strings.Contains(got, `reason="shard 2: no leader has opened"`) {
 		t.Errorf("%s", got)
 	}
 }

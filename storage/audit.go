@@ -90,7 +90,7 @@ func (a *Audit) Close() error { return a.db.Close() }
 func (a *Audit) Orders(ctx context.Context) iter.Seq2[OrderRow, error] {
 	return scanRows(ctx, a.db, func(r *OrderRow) []any {
 		return []any{&r.ID, &r.SKU, &r.User, &r.State, &r.Key, &r.Qty, &r.ReturnedQty, &r.Version}
-	}, "select id, sku, user_id, state, idem_key, qty, returned_qty, version from {schema}.orders order by id")
+	}, "select id, sku, user_id, state, idempotency_key, qty, returned_qty, version from {schema}.orders order by id")
 }
 
 // Totals yields the sums by SKU and state.

@@ -121,11 +121,11 @@ func TestSchema(t *testing.T) {
 	path, m := dbPath(t), newModel(21, 1)
 	mustClose(t, mustOpen(t, config(path, m)))
 	for table, want := range map[string]string{
-		"orders": "id sku user_id qty returned_qty state mode idem_key client_ref payment_id held_at confirmed_at cancelled_at expired_at " +
+		"orders": "id sku user_id qty returned_qty state mode idempotency_key client_ref payment_id created_at confirmed_at cancelled_at expired_at " +
 			"returned_at expires_at owner version",
 		"skus":   "sku stock available held sold mode hold_ttl_ms limit_per_user max_qty opens_at closes_at frozen hot version",
 		"cursor": "shard log_index term cluster_id",
-		"seed":   "shard lacks_from lacks_to at",
+		"seed":   "shard missing_from missing_to next_page",
 	} {
 		var names []string
 		for _, row := range dump(t, path, "", "select name from pragma_table_info('"+table+"') order by cid") {

@@ -270,8 +270,8 @@ func rows(models ...*model) []string {
 }
 
 const (
-	selectOrders = `select id, sku, user_id, qty, returned_qty, state, mode, idem_key, client_ref, payment_id,
-		held_at, confirmed_at, cancelled_at, expired_at, returned_at, expires_at, owner, version from orders`
+	selectOrders = `select id, sku, user_id, qty, returned_qty, state, mode, idempotency_key, client_ref, payment_id,
+		created_at, confirmed_at, cancelled_at, expired_at, returned_at, expires_at, owner, version from orders`
 	selectSKUs = `select sku, stock, available, held, sold, mode, hold_ttl_ms, limit_per_user, max_qty, opens_at, closes_at, frozen, hot, version
 		from skus`
 )

@@ -27,8 +27,8 @@ const (
 var (
 	orderTable = &table{"orders", []column{ // in the order of orderRow
 		{"id", text}, {"sku", text}, {"user_id", text}, {"qty", integer}, {"returned_qty", integer},
-		{"state", text}, {"mode", text}, {"idem_key", text}, {"client_ref", nullText}, {"payment_id", nullText},
-		{"held_at", nullInteger}, {"confirmed_at", nullInteger}, {"cancelled_at", nullInteger},
+		{"state", text}, {"mode", text}, {"idempotency_key", text}, {"client_ref", nullText}, {"payment_id", nullText},
+		{"created_at", nullInteger}, {"confirmed_at", nullInteger}, {"cancelled_at", nullInteger},
 		{"expired_at", nullInteger}, {"returned_at", nullInteger}, {"expires_at", nullInteger},
 		{"owner", nullText}, {"version", integer},
 	}}
@@ -46,7 +46,7 @@ var (
 		{"shard", integer}, {"log_index", integer}, {"term", integer}, {"cluster_id", text},
 	}}
 	seedTable = &table{"seed", []column{ // SQLite only; see seedState
-		{"shard", integer}, {"lacks_from", integer}, {"lacks_to", integer}, {"at", text},
+		{"shard", integer}, {"missing_from", integer}, {"missing_to", integer}, {"next_page", text},
 	}}
 )
 

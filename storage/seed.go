@@ -133,7 +133,7 @@ type seedState struct {
 }
 
 func (s *sqlSession) readSeedState(ctx context.Context) (seed seedState, err error) {
-	const query = "select lacks_from, lacks_to, at from seed where shard = $1"
+	const query = "select missing_from, missing_to, next_page from seed where shard = $1"
 	err = s.db.queryRow(ctx, query, s.shard).Scan(&seed.missing.From, &seed.missing.To, &seed.after)
 	if errors.Is(err, sql.ErrNoRows) {
 		return seed, nil
@@ -156,7 +156,7 @@ func (s *sqlSession) addMissing(ctx context.Context, span Span) error {
 		if span == seed.missing {
 			return nil
 		}
-		const replace = "replace into seed (shard, lacks_from, lacks_to, at) values ($1, $2, $3, '')"
+		const replace = "replace into seed (shard, missing_from, missing_to, next_page) values ($1, $2, $3, '')"
 		return s.db.exec(ctx, replace, s.shard, span.From, span.To)
 	}))
 }
@@ -175,7 +175,7 @@ func (s *sqlSession) writePage(ctx context.Context, p *Page, seed seedState) err
 		if p.Next == "" {
 			return s.db.exec(ctx, "delete from seed where shard = $1", s.shard)
 		}
-		return s.db.exec(ctx, "update seed set at = $1 where shard = $2", p.Next, s.shard)
+		return s.db.exec(ctx, "update seed set next_page = $1 where shard = $2", p.Next, s.shard)
 	})
 	return s.db.wrap("seed", err)
 }

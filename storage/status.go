@@ -188,8 +188,8 @@ var reasons = []struct {
 	err   error
 	label string
 }{
-	{ErrStaleTerm, "stale_term"}, {ErrTermOver, "term_over"}, {ErrCursorMoved, "cursor_moved"},
-	{ErrSinkGone, "sink_gone"}, {ErrForeignFile, "foreign_file"}, {ErrNewerSchema, "newer_schema"},
+	{ErrStaleTerm, "stale_term"}, {ErrTermOver, "leadership_lost"}, {ErrCursorMoved, "cursor_moved"},
+	{ErrSinkGone, "sink_missing"}, {ErrForeignFile, "foreign_file"}, {ErrNewerSchema, "newer_schema"},
 	{ErrOtherCluster, "other_cluster"}, {context.Canceled, "stopped"},
 }
 
@@ -224,14 +224,14 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 		if s.Gap.Missing() {
 			missing = s.Gap.Mark
 		}
-		gauge("index", float64(s.Index), "Log index up to which changes are flushed.")
+		gauge("flushed_index", float64(s.Index), "Log index up to which changes are flushed.")
 		gauge("lag_orders", float64(s.LagOrders), "Unflushed orders, counted up to --flush-backlog.")
 		gauge("lag_seconds", float64(s.LagMS)/1000, "Age of the oldest unflushed change.")
-		gauge("failures_in_a_row", float64(s.failures), "Consecutive failed flush attempts.")
-		gauge("missing_below_index", float64(missing), "Log index up to which evicted orders were found missing, or 0.")
+		gauge("consecutive_failures", float64(s.failures), "Consecutive failed flush attempts.")
+		gauge("missing_up_to_index", float64(missing), "Log index up to which evicted orders were found missing, or 0.")
 		state("failing", s.Err != nil, "1 if the last flush attempt failed or the backlog is full.")
 		state("backlog_full", errors.Is(s.Err, ErrBacklog), "1 if the lag exceeds --flush-backlog or one minute.")
-		state("sessions", s.connected, "1 if the shard is connected to the sink.")
-		state("counts", s.Complete, "1 if this node flushes the shard and its sink needs no seeding.")
+		state("connected", s.connected, "1 if the shard is connected to the sink.")
+		state("complete", s.Complete, "1 if this node flushes the shard and its sink needs no seeding.")
 	}
 }

@@ -331,7 +331,7 @@ func TestSlowRecoveryLogsProgress(t *testing.T) {
 		metrics := observe(t, &cfg)
 		l = open(t, cfg)
 		defer closeLog(t, l)
-		first := fmt.Sprintf("segments=3 of=%d bytes=%d elapsed=1.2s", segments, 3*16<<10)
+		first := fmt.Sprintf("segments=3 total_segments=%d bytes=%d elapsed=1.2s", segments, 3*16<<10)
 		if strings.Count(log.String(), "reading the log") != segments/3 || !strings.Contains(log.String(), first) {
 			t.Errorf("%d segments: %s", segments, &log)
 		}

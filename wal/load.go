@@ -53,7 +53,7 @@ func load(fs vfs.FS, dir string, mode vfs.OpenMode, logger *slog.Logger) (*loade
 		d.elapsed = time.Since(start)
 		if d.elapsed-logged >= time.Second {
 			logged = d.elapsed
-			logger.Info("reading the log", "dir", dir, "segments", i+1, "of", len(seqs),
+			logger.Info("reading the log", "dir", dir, "segments", i+1, "total_segments", len(seqs),
 				"bytes", d.bytesRead, "elapsed", d.elapsed)
 		}
 	}

@@ -123,7 +123,7 @@ func newLog(cfg Config) *Log {
 	l.watch = watchdog{
 		warn: cfg.StallWarn, exit: cfg.StallExit, blocking: l.waitingForAllocator,
 		onWarn: func(op string) {
-			cfg.Logger.Warn("the log's disk is slow", "dir", cfg.Dir, "operation", op, "over", cfg.StallWarn)
+			cfg.Logger.Warn("the log's disk is slow", "dir", cfg.Dir, "operation", op, "threshold", cfg.StallWarn)
 		},
 		onExit: func(op string) { l.fail(fmt.Errorf("%w: %s takes over %v", ErrStalled, op, cfg.StallExit)) },
 	}

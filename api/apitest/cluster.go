@@ -160,7 +160,7 @@ func (c *Cluster) begin(ctx context.Context, op operation, goal meta.Goal, dryRu
 		var steps []meta.StepStatus
 		for _, line := range plans[goal.Kind] {
 			result.Plan = append(result.Plan, fill.Replace(line))
-			steps = append(steps, meta.StepStatus{Step: fill.Replace(line), State: meta.StepOpen})
+			steps = append(steps, meta.StepStatus{Step: fill.Replace(line), State: meta.StepPending})
 		}
 		if dryRun {
 			return result
@@ -171,7 +171,7 @@ func (c *Cluster) begin(ctx context.Context, op operation, goal meta.Goal, dryRu
 		result.Change, c.calls = c.changeID().String(), append(c.calls, op.name)
 		c.overview.Changes = []meta.ChangeStatus{{
 			ID: result.Change, Kind: goal.Kind, Node: goal.Node, Shard: goal.Shard,
-			State: meta.Running, BeganAt: c.now(), StepsTotal: len(steps), Steps: steps,
+			State: meta.Running, StartedAt: c.now(), StepsTotal: len(steps), Steps: steps,
 		}}
 		return result
 	})

@@ -95,8 +95,8 @@ func (m *Monitor) Watch(_ context.Context, sku string, _ int64) (*watch.View, er
 func (m *Monitor) Audit(_ context.Context, from audit.Cursor, limit int) audit.Page {
 	const head = `{"time":"2026-11-11T20:00:16.004Z","request_id":"r","key_name":"ops","remote":"10.0.0.9:4711",`
 	return from.Merge(map[string][]audit.Line{"n1": {
-		{JSON: []byte(head + `"event":"asked","call":"POST /v1/skus/sneaker/freeze","sku":"sneaker","change":{"reason":"r"}}`)},
-		{JSON: []byte(head + `"event":"refused","listener":"public","call":"GET /","status":403,"code":"forbidden","omitted":2}`)},
+		{JSON: []byte(head + `"event":"request","call":"POST /v1/skus/sneaker/freeze","sku":"sneaker","change":{"reason":"r"}}`)},
+		{JSON: []byte(head + `"event":"denied","listener":"public","call":"GET /","status":403,"code":"forbidden","omitted":2}`)},
 	}}, []string{"n3"}, limit)
 }
 

@@ -76,7 +76,7 @@ func TestClusterCalls(t *testing.T) {
 			t.Errorf("a second change: %v", err)
 		}
 		stopped, err := operator.AbortChange(ctx, c, p.Change)
-		if err != nil || stopped.State != meta.Aborted || stopped.BeganAt.IsZero() || stopped.EndedAt.IsZero() {
+		if err != nil || stopped.State != meta.Aborted || stopped.StartedAt.IsZero() || stopped.EndedAt.IsZero() {
 			t.Errorf("%+v %v", stopped, err)
 		}
 	}

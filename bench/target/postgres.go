@@ -25,12 +25,12 @@ create table skus(
 	sku text primary key, stock bigint not null, available bigint not null check (available >= 0),
 	one_per_user boolean not null) with (fillfactor = 50);
 create table orders(
-	sku text, idem_key text, user_id text not null, qty bigint not null, one_per_user boolean not null,
-	fenced boolean not null default false, primary key (sku, idem_key));
+	sku text, idempotency_key text, user_id text not null, qty bigint not null, one_per_user boolean not null,
+	fenced boolean not null default false, primary key (sku, idempotency_key));
 create unique index one_per_user on orders(sku, user_id) where one_per_user;`
 
 	insertOrder = `
-insert into orders(sku, idem_key, user_id, qty, one_per_user)
+insert into orders(sku, idempotency_key, user_id, qty, one_per_user)
 select sku, $2, $3, $4, one_per_user from skus where sku = $1 and not (one_per_user and $4 > 1::bigint)
 on conflict do nothing`
 
@@ -38,10 +38,10 @@ on conflict do nothing`
 with taken as (
 	update skus set available = available - $4
 	where sku = $1 and available >= $4 and not (one_per_user and $4 > 1::bigint)
-		and not exists (select from orders where sku = $1 and idem_key = $2)
+		and not exists (select from orders where sku = $1 and idempotency_key = $2)
 		and not exists (select from orders where sku = $1 and user_id = $3 and one_per_user)
 	returning one_per_user)
-insert into orders(sku, idem_key, user_id, qty, one_per_user) select $1, $2, $3, $4, one_per_user from taken`
+insert into orders(sku, idempotency_key, user_id, qty, one_per_user) select $1, $2, $3, $4, one_per_user from taken`
 
 	// selectOutcome explains why an order took no stock, with the codes and precedence of our API.
 	selectOutcome = `
@@ -55,7 +55,7 @@ select case
 	when s.available = 0 then 'sold_out'
 	when s.available < $4 then 'insufficient_stock'
 	else 'conflict' end
-from (values (1)) request left join skus s on s.sku = $1 left join orders o on o.sku = $1 and o.idem_key = $2`
+from (values (1)) request left join skus s on s.sku = $1 left join orders o on o.sku = $1 and o.idempotency_key = $2`
 )
 
 // maxPostgresConnections bounds concurrent transactions. More would only wait for the hot row.
@@ -315,7 +315,7 @@ func (t *Postgres) Counters(ctx context.Context, sku string) (c sale.Counters, e
 
 // Sources implements Target.
 func (t *Postgres) Sources(ctx context.Context, skus []string) []sale.Source {
-	const query = "select sku, idem_key, user_id, qty from orders where sku = any($1) and not fenced"
+	const query = "select sku, idempotency_key, user_id, qty from orders where sku = any($1) and not fenced"
 	return []sale.Source{{Name: "postgres", Orders: func(visit func(sale.Record)) error {
 		rows, _ := t.pool.Query(ctx, query, skus) // ForEachRow returns the error
 		r := sale.Record{State: "held"}

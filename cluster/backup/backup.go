@@ -103,7 +103,7 @@ func New(cfg Config) *Backups {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	b := &Backups{
 		cfg: cfg, now: time.Now, chunkBytes: 1 << 20, reads: make(map[uint64]*snapshotRead),
-		whole: results("whole"), failed: results("broken_off"),
+		whole: results("ok"), failed: results("failed"),
 		streamLimit: limiter{make(chan struct{}, maxStreams), streams, overloaded("backup-streams")},
 		readLimit:   limiter{make(chan struct{}, maxReads), reads, overloaded("backup-reads")},
 		bytes:       counter("bytes_total", "Bytes of backups sent to clients.")(),

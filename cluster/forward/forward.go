@@ -336,12 +336,12 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	counters := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return f.NewCounterVec(prometheus.CounterOpts{Name: prefix + name, Help: help}, labels)
 	}
-	attempts := counters("attempts_total", "Attempts for forwarded or retried calls, by route.", "route")
+	attempts := counters("attempts_total", "Attempts for forwarded or retried calls, by target.", "target")
 	m := &metrics{
-		local:      attempts.WithLabelValues("here"),
-		remote:     attempts.WithLabelValues("there"),
+		local:      attempts.WithLabelValues("local"),
+		remote:     attempts.WithLabelValues("remote"),
 		resends:    counters("resends_total", "Commands resent while a copy may be in flight.").WithLabelValues(),
-		unknown:    counters("unknown_total", "Commands that ended with an unknown outcome.").WithLabelValues(),
+		unknown:    counters("unknown_outcomes_total", "Commands that ended with an unknown outcome.").WithLabelValues(),
 		frames:     counters("frames_total", "Request frames sent to other nodes.").WithLabelValues(),
 		overloaded: counters("overloaded_total", "Requests rejected as overloaded, by bound.", "bound"),
 		forwarded:  gauge("forwarded_requests", "Requests waiting for another node (max-forwarded, per node)."),
@@ -355,7 +355,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		m.overloaded.WithLabelValues(bound)
 	}
 	served := counters("served_total", "Requests received from other nodes, by result.", "result")
-	for v, result := range []string{"refused", "answered", "no_leader", "clock"} {
+	for v, result := range []string{"rejected", "ok", "no_leader", "clock_skew"} {
 		m.served[v] = served.WithLabelValues(result)
 	}
 	return m

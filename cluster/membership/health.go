@@ -169,18 +169,18 @@ func (m *Manager) logOutages(o *outageLog, leaders map[uint32]leaderTerm) {
 	switch due, ended, lasted := o.leaders.update(leaderless > 0); {
 	case due:
 		m.log.Error("no leader: a shard needs a majority of its replicas",
-			"shards", leaderless, "of", len(leaders), "unreachable", unreachable, "since", lasted)
+			"shards", leaderless, "total_shards", len(leaders), "unreachable", unreachable, "duration", lasted)
 		if unreachable != "" {
 			o.nodes.logged = time.Now() // The message already lists the nodes.
 		}
 	case ended:
-		m.log.Info("every shard has a leader again", "after", lasted)
+		m.log.Info("every shard has a leader again", "duration", lasted)
 	}
 	switch due, ended, lasted := o.nodes.update(unreachable != ""); {
 	case due:
-		m.log.Warn("nodes are unreachable", "unreachable", unreachable, "since", lasted)
+		m.log.Warn("nodes are unreachable", "unreachable", unreachable, "duration", lasted)
 	case ended:
-		m.log.Info("all nodes are reachable again", "after", lasted)
+		m.log.Info("all nodes are reachable again", "duration", lasted)
 	}
 }
 

@@ -231,7 +231,7 @@ func (m *Manager) ServeJoin(ctx context.Context, node string, body []byte) ([]by
 	if out.Code != meta.OK {
 		return meta.EncodeMessage(&joinResponse{Outcome: out})
 	}
-	m.log.Info("node joined", "node", node, "peer", add.Peer, "again", out.Replayed)
+	m.log.Info("node joined", "node", node, "peer", add.Peer, "rejoined", out.Replayed)
 	if err := m.await(ctx, func() bool { return m.Table().Node(node) != nil }); err != nil {
 		return nil, unknownOutcome(err)
 	}

@@ -35,12 +35,12 @@ func (m *Manager) runReplicas() {
 func (m *Manager) replicaChanged(r *replicaID, action string, err error) {
 	m.notify() // also starts the next round
 	if err != nil {
-		m.log.Error("replica could not be "+action, "shard", r.shard, "number", r.number, "error", err)
+		m.log.Error("replica could not be "+action, "shard", r.shard, "replica", r.number, "error", err)
 		m.metrics.replicas.WithLabelValues("failed").Inc()
 		_ = m.sleep(m.ctx, retryInterval, nil)
 		return
 	}
-	m.log.Info("replica "+action, "shard", r.shard, "number", r.number)
+	m.log.Info("replica "+action, "shard", r.shard, "replica", r.number)
 	m.metrics.replicas.WithLabelValues(action).Inc()
 }
 
@@ -59,7 +59,7 @@ func (m *Manager) replicaToOpen(table *meta.Table, observe func() *view, reporte
 			return &id
 		case !reported[id]:
 			reported[id] = true
-			m.log.Error("voting replica is missing on this node; rebuild it", "shard", id.shard, "number", id.number)
+			m.log.Error("voting replica is missing on this node; rebuild it", "shard", id.shard, "replica", id.number)
 		}
 	}
 	return nil

@@ -326,7 +326,7 @@ func (m *Manager) send(ctx context.Context, node, address string, r peer.Request
 	}
 	body, err := host.port.Call(ctx, node, address, r)
 	if errors.Is(err, peer.ErrRemoved) && !m.removed.Swap(true) {
-		m.log.Error("this node was removed from the cluster; its id and data directory cannot be reused", "refused_by", node)
+		m.log.Error("this node was removed from the cluster; its id and data directory cannot be reused", "rejected_by", node)
 		m.notify()
 	}
 	if err != nil {
@@ -359,7 +359,7 @@ type metrics struct {
 }
 
 func newMetrics(registerer prometheus.Registerer) metrics {
-	const prefix = "holdfast_control_"
+	const prefix = "holdfast_membership_"
 	factory := promauto.With(registerer)
 	gauge := func(name, help string) prometheus.Gauge {
 		return factory.NewGauge(prometheus.GaugeOpts{Name: prefix + name, Help: help})
@@ -375,13 +375,13 @@ func newMetrics(registerer prometheus.Registerer) metrics {
 		version:     gauge("table_version", "Version of this node's copy of the cluster table."),
 		unreachable: gauge("nodes_unreachable", "Nodes without a recent status report."),
 		clockOffset: gauge("clock_offset_seconds", "Largest clock offset to another node (max-clock-skew)."),
-		openSteps: gauge("change_steps_open",
+		openSteps: gauge("change_steps_remaining",
 			"Remaining steps of the running change on the meta group's leader; 1 on other nodes; 0 without a change."),
-		exchanges: counter("exchanges_total", "Status exchanges with other nodes.", "result", "done", "failed"),
+		exchanges: counter("exchanges_total", "Status exchanges with other nodes.", "result", "ok", "failed"),
 		commands: counter("commands_total", "Meta group commands submitted on this node.",
 			"result", "ok", "refused", "not_executed", "unknown"),
-		bound:    counter("bound_total", "Commands rejected at a limit.", "bound", "commands"),
-		steps:    counter("steps_total", "Membership steps run by this node.", "result", "done", "failed"),
+		bound:    counter("overloaded_total", "Commands rejected at a limit.", "bound", "commands"),
+		steps:    counter("steps_total", "Membership steps run by this node.", "result", "ok", "failed"),
 		replicas: counter("replicas_total", "Local replicas opened or removed.", "result", "opened", "removed", "failed"),
 	}
 }
@@ -390,5 +390,5 @@ func resultLabel(err error) string {
 	if err != nil {
 		return "failed"
 	}
-	return "done"
+	return "ok"
 }

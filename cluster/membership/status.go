@@ -55,7 +55,7 @@ func (m *Manager) Overview(ctx context.Context) (meta.Overview, error) {
 func changeStatus(c *meta.Change) meta.ChangeStatus {
 	s := meta.ChangeStatus{
 		ID: c.ID.String(), Kind: c.Kind, Node: c.Node, Shard: c.Shard, State: c.State, Reason: c.Reason,
-		BeganAt: meta.Timestamp{Time: c.Began.Std()}, StepsTotal: len(c.Plan),
+		StartedAt: meta.Timestamp{Time: c.Began.Std()}, StepsTotal: len(c.Plan),
 	}
 	if c.State != meta.Running {
 		s.EndedAt.Time = c.Ended.Std()
@@ -77,7 +77,7 @@ func (m *Manager) progress(ctx context.Context, table *meta.Table) meta.ChangeSt
 	}
 	status := changeStatus(change)
 	for _, planned := range change.Plan {
-		s := meta.StepStatus{Step: planned.Step.String(), State: meta.StepOpen}
+		s := meta.StepStatus{Step: planned.Step.String(), State: meta.StepPending}
 		if !remains[planned.Step] && !slices.Contains(work.Unseen, planned.Step.Shard) {
 			s.State = meta.StepDone
 			status.StepsDone++

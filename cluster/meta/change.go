@@ -66,7 +66,7 @@ type Goal struct {
 // PlannedStep is a step of the plan with which a change began.
 type PlannedStep struct {
 	Step Step
-	// Result is StepOpen until the change ends.
+	// Result is StepPending until the change ends.
 	Result StepState
 	// Reserved keeps snapshots of earlier builds readable (ADR 36).
 	Reserved string
@@ -112,7 +112,7 @@ func (c *Begin) apply(t *Table, now stock.Time) Outcome {
 
 	change := Change{ID: t.NextChange, Goal: c.Goal, State: Running, Began: now, Before: t.Shards}
 	for _, step := range c.Steps {
-		change.Plan = append(change.Plan, PlannedStep{Step: step, Result: StepOpen})
+		change.Plan = append(change.Plan, PlannedStep{Step: step, Result: StepPending})
 	}
 	if c.Kind == RemovingNode {
 		t.Node(c.Node).State = Leaving

@@ -292,7 +292,7 @@ func (o *oracle) begin(c *Begin) Outcome {
 	}
 	ch := Change{ID: id, Goal: c.Goal, State: Running}
 	for _, s := range c.Steps {
-		ch.Plan = append(ch.Plan, PlannedStep{s, StepOpen, ""})
+		ch.Plan = append(ch.Plan, PlannedStep{s, StepPending, ""})
 	}
 	o.changes = append(o.changes, ch)
 	return Outcome{Code: OK, Change: id}

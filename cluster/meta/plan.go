@@ -37,7 +37,7 @@ func NewPlan(t *Table, v View, goal Goal) (*Begin, Outcome) {
 	after.Changes = []Change{{Goal: goal, State: Running, Before: t.Shards}}
 	work := Remaining(&after, v)
 	if len(work.Unseen) > 0 {
-		return nil, refuse(ShardUnseen, Detail{Shard: work.Unseen[0]})
+		return nil, refuse(ShardUnreachable, Detail{Shard: work.Unseen[0]})
 	}
 	if out := work.Obstacle(); out != accepted {
 		return nil, out
@@ -172,7 +172,7 @@ func NewAbort(t *Table, v View, id ChangeID, reason string) (*Abort, Outcome) {
 	for _, desired := range t.Shards {
 		g := v.Group(desired.ID)
 		if g == nil {
-			return nil, refuse(ShardUnseen, Detail{Shard: desired.ID})
+			return nil, refuse(ShardUnreachable, Detail{Shard: desired.ID})
 		}
 		kept := Placement{ID: g.Shard}
 		for _, m := range g.Members {

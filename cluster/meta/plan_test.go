@@ -118,7 +118,7 @@ func (w *world) begin(want Goal) bool {
 		w.must(p)
 		return true
 	case LastVoter, UnknownShard:
-	case QuorumLoss, Unreachable, ShardUnseen:
+	case QuorumLoss, Unreachable, ShardUnreachable:
 		if len(v.Reachable) == len(w.state.table.Nodes) && want.Kind != Rebuilding {
 			w.t.Fatalf("%+v with every node up: %v", want, out.Err())
 		}
@@ -210,7 +210,7 @@ func (w *world) abort() bool {
 		return false
 	}
 	a, out := NewAbort(c, w.view(), c.ActiveChange().ID, "enough")
-	if out.Code == ShardUnseen {
+	if out.Code == ShardUnreachable {
 		return false
 	}
 	if out.Code != OK {

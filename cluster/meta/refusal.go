@@ -29,7 +29,7 @@ const (
 	LastVoter
 	QuorumLoss
 	Unreachable
-	ShardUnseen
+	ShardUnreachable
 	ChangeInProgress
 	UnknownChange
 	ChangeEnded
@@ -77,10 +77,10 @@ var codes = [...]struct{ name, text, hint string }{
 		"add a node and wait for its change to end, then try again"},
 	QuorumLoss: {"quorum_loss", "{shard} would not have a reachable majority of voters",
 		"bring a node back or add one, then try again"},
-	Unreachable: {"unreachable", "node {node} is unreachable", "start the node, or remove it first"},
-	ShardUnseen: {"shard_unseen", "no replica of {shard} is reachable",
+	Unreachable: {"node_unreachable", "node {node} is unreachable", "start the node, or remove it first"},
+	ShardUnreachable: {"shard_unreachable", "no replica of {shard} is reachable",
 		"bring a node with a replica back, then try again"},
-	ChangeInProgress: {"change_under_way", "change {change} is in progress", "wait until it has ended, or abort it"},
+	ChangeInProgress: {"change_in_progress", "change {change} is in progress", "wait until it has ended, or abort it"},
 	UnknownChange:    {"unknown_change", "there is no change {change}", seeStatus},
 	ChangeEnded:      {"change_ended", "change {change} has ended", seeStatus},
 	StalePlan:        {"stale_plan", "the cluster changed after the plan was made", tryAgain},
@@ -89,7 +89,7 @@ var codes = [...]struct{ name, text, hint string }{
 	KeyReused:        {"idempotency_key_reused", "the key belongs to another command", "use a new key"},
 	Overloaded:       {"overloaded", "the limit of {limit} commands is reached", tryAgain},
 	DeadlineExceeded: {"deadline_exceeded", "the deadline has passed", "try again with a longer timeout"},
-	NotVoter:         {"learner", "node {node} is not a voter of {shard}", "choose a voter from 'holdfast cluster shards'"},
+	NotVoter:         {"not_voter", "node {node} is not a voter of {shard}", "choose a voter from 'holdfast cluster shards'"},
 	NoLeader:         {"no_leader", "the group has no reachable leader", seeStatus},
 	Draining:         {"draining", "the node is shutting down", "use another node"},
 	OutcomeUnknown:   {"outcome_unknown", "the operation may or may not have taken effect", seeStatus},
@@ -100,7 +100,7 @@ var codes = [...]struct{ name, text, hint string }{
 func Conflicts() []Code {
 	return []Code{
 		NotCreated, AlreadyCreated, OtherCluster, NodeExists, NodeRemoved, NodeLeaving, DuplicateAddress, TooManyNodes,
-		LastVoter, QuorumLoss, Unreachable, ShardUnseen, ChangeInProgress, ChangeEnded, StalePlan, LevelTooLow, NotVoter,
+		LastVoter, QuorumLoss, Unreachable, ShardUnreachable, ChangeInProgress, ChangeEnded, StalePlan, LevelTooLow, NotVoter,
 	}
 }
 
@@ -177,7 +177,7 @@ func NewRefusal(c Code, d Detail) *Refusal {
 	c = c.known()
 	r := &Refusal{Code: c, Detail: d, Text: fill(codes[c].text), Hint: fill(codes[c].hint)}
 	switch c {
-	case QuorumLoss, Unreachable, ShardUnseen, ChangeInProgress, StalePlan,
+	case QuorumLoss, Unreachable, ShardUnreachable, ChangeInProgress, StalePlan,
 		Overloaded, DeadlineExceeded, NoLeader, OutcomeUnknown:
 		r.Retryable = true
 	}

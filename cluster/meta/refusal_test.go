@@ -127,7 +127,7 @@ func TestUnsafePlansAreRefused(t *testing.T) {
 		{"two of three are dead", 3, []string{"n1", "n2"}, false, Goal{Kind: RemovingNode, Node: "n1"}, QuorumLoss, "majority", "bring a node back"},
 		{"the dead one of three", 3, []string{"n2"}, false, Goal{Kind: RemovingNode, Node: "n2"}, OK, "", ""},
 		{"the dead one of five", 5, []string{"n2"}, false, Goal{Kind: RemovingNode, Node: "n2"}, OK, "", ""},
-		{"unseen shard", 3, nil, true, Goal{Kind: Balancing}, ShardUnseen, "no replica of shard 2", "bring a node"},
+		{"unseen shard", 3, nil, true, Goal{Kind: Balancing}, ShardUnreachable, "no replica of shard 2", "bring a node"},
 		{"rebuild nothing", 5, nil, false, Goal{Kind: Rebuilding, Node: "n1", Shard: 9}, UnknownShard, "shard 9", "cluster shards"},
 		{"rebuild the only one", 1, nil, false, Goal{Kind: Rebuilding, Node: "n1", Shard: 1}, LastVoter, "last voter of shard 1", "add a node"},
 		{"rebuild on a dead node", 3, []string{"n2"}, false, Goal{Kind: Rebuilding, Node: "n2", Shard: 1}, Unreachable, "n2", "start the node"},

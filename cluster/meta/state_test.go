@@ -322,7 +322,7 @@ func TestSequencesReachEveryCode(t *testing.T) {
 		"AddNode":         "ok not_created other_cluster node_exists node_removed duplicate_address too_many_nodes invalid_value",
 		"UpdateAddresses": "ok node_exists node_removed unknown_node duplicate_address invalid_value",
 		"UpdateBinary":    "ok node_exists unknown_node invalid_value idempotency_key_reused",
-		"Begin":           "ok change_under_way stale_plan unknown_node unknown_shard last_voter node_leaving invalid_value deadline_exceeded",
+		"Begin":           "ok change_in_progress stale_plan unknown_node unknown_shard last_voter node_leaving invalid_value deadline_exceeded",
 		"obsoleteReport":  "ok", "Finish": "ok unknown_change change_ended",
 		"Abort": "ok unknown_change change_ended invalid_value", "SetSettings": "ok too_many_nodes invalid_value",
 	} {

@@ -114,7 +114,7 @@ type ChangeStatus struct {
 	Shard      uint32      `json:"shard,omitempty"`
 	State      ChangeState `json:"state"`
 	Reason     string      `json:"reason,omitempty"`
-	BeganAt    Timestamp   `json:"began_at"`
+	StartedAt  Timestamp   `json:"started_at"`
 	EndedAt    Timestamp   `json:"ended_at,omitzero"`
 	StepsDone  int         `json:"steps_done"`
 	StepsTotal int         `json:"steps_total"`
@@ -141,7 +141,7 @@ type StepState uint8
 
 // The states of a step. A failed step is retried.
 const (
-	StepOpen StepState = iota + 1
+	StepPending StepState = iota + 1
 	StepDone
 	StepFailed
 )
@@ -201,7 +201,7 @@ var (
 	roles        = enum[Role]{Voter: "voter", Learner: "learner"}
 	changeKinds  = enum[ChangeKind]{AddingNode: "add", RemovingNode: "remove", Balancing: "balance", Rebuilding: "rebuild"}
 	changeStates = enum[ChangeState]{Running: "running", Completed: "completed", Aborted: "aborted"}
-	stepStates   = enum[StepState]{StepOpen: "open", StepDone: "done", StepFailed: "failed"}
+	stepStates   = enum[StepState]{StepPending: "pending", StepDone: "done", StepFailed: "failed"}
 )
 
 // parse decodes an unknown name as 0, so that a client can read the responses of a later build.

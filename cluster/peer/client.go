@@ -91,11 +91,11 @@ func (p *Port) Call(ctx context.Context, node, address string, r Request) (body 
 	result := "failed"
 	switch {
 	case err == nil:
-		result = "done"
+		result = "ok"
 	case errors.Is(err, ErrNotSent):
 		result = "not_sent"
 	case errors.Is(err, ErrRejected):
-		result = "not_taken"
+		result = "rejected"
 	case errors.Is(err, ErrMaybeSent):
 		result = "maybe_sent"
 	}

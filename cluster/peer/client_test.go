@@ -79,7 +79,7 @@ func TestRequestCarriesSenderCallerAndTimeout(t *testing.T) {
 		if answer, err := a.Call(within(t, 2*time.Second), "b", "b", r); err != nil || string(answer) != "a/shop/3/x/2s" {
 			t.Errorf("%q, %v", answer, err)
 		}
-		if value(a.metrics.clientConns) != 1 || value(a.metrics.calls.WithLabelValues("done")) != 1 {
+		if value(a.metrics.clientConns) != 1 || value(a.metrics.calls.WithLabelValues("ok")) != 1 {
 			t.Error("wrong metrics")
 		}
 	})
@@ -120,7 +120,7 @@ func TestCallErrorsSeparateNotExecutedFromUnknown(t *testing.T) {
 			return callPeer(t, a, "b", "b", kindEcho)
 		}, ErrNotSent, "2 requests wait"},
 		{"closed", func(t *testing.T, a, _ *Port) error { a.Close(); return callPeer(t, a, "b", "b", kindEcho) }, ErrNotSent, "closed"},
-		{"no handler", func(t *testing.T, a, _ *Port) error { return callPeer(t, a, "b", "b", kindUnhandled) }, ErrRejected, "unserved"},
+		{"no handler", func(t *testing.T, a, _ *Port) error { return callPeer(t, a, "b", "b", kindUnhandled) }, ErrRejected, "unimplemented"},
 		{"the handler did nothing", func(t *testing.T, a, _ *Port) error { return callPeer(t, a, "b", "b", kindRefuse) }, ErrRejected, "drains"},
 		{"the handler failed", func(t *testing.T, a, _ *Port) error { return callPeer(t, a, "b", "b", kindFail) }, ErrHandlerFailed, "add up"},
 		{"the handler panicked", func(t *testing.T, a, _ *Port) error { return callPeer(t, a, "b", "b", kindPanic) }, ErrHandlerFailed, "panicked"},

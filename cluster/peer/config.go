@@ -142,14 +142,14 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return &metrics{
 		conns:       gauge("connections", "Connections from other nodes."),
 		clientConns: gauge("request_connections", "RPC connections to other nodes."),
-		calling:     gauge("requests_waiting", "Requests to other nodes that are in flight."),
-		serving:     gauge("requests_serving", "Requests from other nodes that are being handled."),
+		calling:     gauge("requests_in_flight", "Requests to other nodes that are in flight."),
+		serving:     gauge("server_requests_in_flight", "Requests from other nodes that are being handled."),
 		certExpiry:  gauge("certificate_not_after_timestamp_seconds", "Expiry of the peer certificate, 0 for none."),
-		dropped:     counter("dropped_total", "Dropped peer connections by reason.", "reason"),
+		dropped:     counter("connections_dropped_total", "Dropped peer connections by reason.", "reason"),
 		reloads:     counter("reloads_total", "Reloads of the peer certificate by result.", "result"),
 		calls:       counter("requests_total", "Requests to other nodes by result.", "result"),
-		served:      counter("answers_total", "Requests from other nodes by result.", "result"),
-		limited:     counter("bound_total", "Requests between nodes that were rejected at a limit.", "bound"),
-		dialsFailed: counter("dials_failed_total", "Failed dials of RPC connections.").WithLabelValues(),
+		served:      counter("responses_total", "Requests from other nodes by result.", "result"),
+		limited:     counter("overloaded_total", "Requests between nodes that were rejected at a limit.", "bound"),
+		dialsFailed: counter("dial_failures_total", "Failed dials of RPC connections.").WithLabelValues(),
 	}
 }

@@ -175,7 +175,7 @@ const (
 	statusClosing
 )
 
-var statusNames = [...]string{"done", "failed", "not_executed", "unserved", "overloaded", "late", "closing"}
+var statusNames = [...]string{"ok", "failed", "not_executed", "unimplemented", "overloaded", "deadline_exceeded", "shutting_down"}
 
 // String returns the name used in metrics and errors.
 func (s rpcStatus) String() string {

@@ -74,8 +74,8 @@ const (
 const lastSent = verdictUnauthenticated
 
 var verdictNames = [...]string{
-	"accepted", "version", "cluster", "stream", "identity", "peer_limit", "not_member", "removed", "unproven",
-	"magic", "malformed", "incomplete", "limit", "frame", "tls", "handshakes", "silent",
+	"accepted", "version", "cluster", "stream", "identity", "peer_limit", "not_member", "removed", "unauthenticated",
+	"magic", "malformed", "incomplete", "limit", "frame", "tls", "handshakes", "timeout",
 }
 
 // verdictReasons explain a refusal to the operator of the dialing node.

@@ -109,7 +109,7 @@ func TestTLSRejectionsAreExplainedOnBothSides(t *testing.T) {
 		{"another node is wanted", func(a, _, _, _ *Identity) end { return end{"a", a, testCluster} }, "c",
 			"expected c, got a certificate of node b", verdictTLS, "error"},
 		{"a claim that the certificate does not bear out", func(a, _, _, _ *Identity) end { return end{"c", a, testCluster} }, "b",
-			"does not name its --node-id", verdictIdentity, "claims_to_be=c error=\"got a certificate of node a\""},
+			"does not name its --node-id", verdictIdentity, "claimed_node=c error=\"got a certificate of node a\""},
 		{"another authority", func(_, s, _, _ *Identity) end { return end{"a", s, testCluster} }, "b",
 			"not in --peer-ca", verdictTLS, "different --peer-ca"},
 		{"an expired certificate", func(_, _, e, _ *Identity) end { return end{"a", e, testCluster} }, "b",
@@ -117,7 +117,7 @@ func TestTLSRejectionsAreExplainedOnBothSides(t *testing.T) {
 		{"no TLS", func(_, _, _, _ *Identity) end { return end{"a", nil, testCluster} }, "b",
 			"", verdictTLS, "does not use TLS"},
 		{"another cluster", func(a, _, _, _ *Identity) end { return end{"a", a, [16]byte{9}} }, "b",
-			"belongs to another cluster", verdictCluster, "claims_to_be=a"},
+			"belongs to another cluster", verdictCluster, "claimed_node=a"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

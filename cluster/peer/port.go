@@ -268,7 +268,7 @@ func (p *Port) dropped(v verdict, conn net.Conn, node string, err error) {
 
 	args := []any{"reason", v.String(), "from", conn.RemoteAddr().String()}
 	if node != "" {
-		args = append(args, "claims_to_be", node)
+		args = append(args, "claimed_node", node)
 	}
 	if err != nil {
 		args = append(args, "error", err)

@@ -171,29 +171,29 @@ func newGroupMetrics(reg prometheus.Registerer, shard uint32) *groupMetrics {
 		return c.WithLabelValues
 	}
 
-	m.leads = gauge("leads", "1 while this node leads the shard.")
+	m.leads = gauge("is_leader", "1 while this node leads the shard.")
 	m.term = gauge("term", "Raft term of the local replica.")
 	m.commitIndex = gauge("commit_index", "Commit index of the local replica.")
-	m.down = gauge("down", "1 while the local replica is stopped after a fault.")
-	m.outstanding = gauge("outstanding", "Proposals in flight.")
-	m.stalled = gauge("standstill_members", "Lagging followers that respond to heartbeats but make no progress.")
+	m.down = gauge("replica_down", "1 while the local replica is stopped after a fault.")
+	m.outstanding = gauge("proposals_pending", "Proposals in flight.")
+	m.stalled = gauge("stalled_followers", "Lagging followers that respond to heartbeats but make no progress.")
 	m.snapshotIndex = gauge("snapshot_index", "Log index of the newest snapshot.")
 	m.snapBytes = gauge("snapshot_bytes", "Size of the state in the newest snapshot.")
 	m.snapshotAt = gauge("snapshot_timestamp_seconds", "Time of the newest snapshot, 0 for none since startup.")
-	m.snapBehind = gauge("snapshot_behind_bytes", "Log bytes after the newest snapshot (snapshot-bytes).")
+	m.snapBehind = gauge("log_since_snapshot_bytes", "Log bytes after the newest snapshot (snapshot-bytes).")
 	m.leaders = counter("leader_changes_total", "Observed leader changes, including the first election.")()
 	m.faults = counter("faults_total", "Faults that stopped the local replica.")()
 	m.logDrops = counter("log_drops_total", "Logs dropped on open because a snapshot superseded them.")()
-	m.lateSnapshots = counter("late_snapshots_total", "Snapshots from a leader that were dropped as outdated.")()
+	m.lateSnapshots = counter("stale_snapshots_total", "Snapshots from a leader that were dropped as outdated.")()
 
 	proposals := counter("proposals_total", "Proposals by outcome.", "outcome")
 	m.committed, m.notExecuted, m.unknown = proposals("committed"), proposals("not_executed"), proposals("unknown")
-	bound := counter("bound_total", "Proposals and Raft messages that were rejected at a limit.", "bound")
-	m.outstandingBound, m.entryBound, m.termBound = bound("outstanding"), bound("entry_bytes"), bound("term_jump")
+	bound := counter("rejected_total", "Proposals and Raft messages that were rejected at a limit.", "bound")
+	m.outstandingBound, m.entryBound, m.termBound = bound("proposals_pending"), bound("entry_bytes"), bound("term_jump")
 	snapshots := counter("snapshots_total", "Snapshots by result.", "result")
 	m.snapshotsTaken, m.snapshotsFailed = snapshots("taken"), snapshots("failed")
-	transfers := counter("transfers_total", "Leadership transfers from this node by result.", "result")
-	m.transfersDone, m.transfersFailed, m.transfersStuck = transfers("done"), transfers("failed"), transfers("stuck")
+	transfers := counter("leader_transfers_total", "Leadership transfers from this node by result.", "result")
+	m.transfersDone, m.transfersFailed, m.transfersStuck = transfers("ok"), transfers("failed"), transfers("stuck")
 	return m
 }
 

@@ -419,7 +419,7 @@ func (n *testNode) oversized(t *testing.T) float64 {
 	}
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
-			if f.GetName() == "holdfast_cluster_peer_dropped_total" && m.GetLabel()[0].GetValue() == "frame" {
+			if f.GetName() == "holdfast_cluster_peer_connections_dropped_total" && m.GetLabel()[0].GetValue() == "frame" {
 				return m.GetCounter().GetValue()
 			}
 		}

@@ -70,7 +70,7 @@ func Open(cfg Config) (*Host, error) {
 	}
 	h := &Host{
 		cfg: cfg, slots: make([]slot, cfg.Shards+1),
-		openSeconds:     newHistogram(cfg.Registerer, "open_seconds", "Time to open and restore a replica."),
+		openSeconds:     newHistogram(cfg.Registerer, "replica_open_seconds", "Time to open and restore a replica."),
 		snapshotSeconds: newHistogram(cfg.Registerer, "snapshot_seconds", "Time to take a snapshot."),
 	}
 	for i := range h.slots {

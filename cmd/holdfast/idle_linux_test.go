@@ -266,7 +266,7 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 			t.Fatalf("buyer %d: %v", i, err)
 		}
 	}
-	if got := gauge(t, node, `holdfast_api_connections_ended_total{listener="public",reason="evicted"}`); got < places/2 {
+	if got := gauge(t, node, `holdfast_api_connections_closed_total{listener="public",reason="evicted"}`); got < places/2 {
 		t.Errorf("%v idle connections were evicted", got)
 	}
 }

@@ -197,14 +197,14 @@ func TestNodeRejectsAndAuditsInvalidKeys(t *testing.T) {
 		t.Errorf("a revoked key: %v", err)
 	}
 	lines := g.audited()
-	if len(lines) != 7 || lines[0]["event"] != "asked" || lines[1]["event"] != "answered" || lines[1]["key_name"] != "ops" || lines[1]["sku"] != "sneaker" {
+	if len(lines) != 7 || lines[0]["event"] != "request" || lines[1]["event"] != "response" || lines[1]["key_name"] != "ops" || lines[1]["sku"] != "sneaker" {
 		t.Fatalf("%v", lines)
 	}
-	if last := lines[6]; last["event"] != "refused" || last["listener"] != "public" || last["status"] != 401.0 || last["call"] != "POST /v1/orders" {
+	if last := lines[6]; last["event"] != "denied" || last["listener"] != "public" || last["status"] != 401.0 || last["call"] != "POST /v1/orders" {
 		t.Errorf("%v", last)
 	}
 	for i, status := range []float64{401, 401, 401, 403} {
-		if line := lines[2+i]; line["event"] != "refused" || line["status"] != status || line["call"] != "GET /v1/skus/sneaker" {
+		if line := lines[2+i]; line["event"] != "denied" || line["status"] != status || line["call"] != "GET /v1/skus/sneaker" {
 			t.Errorf("%v", line)
 		}
 	}

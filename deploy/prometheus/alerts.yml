@@ -13,7 +13,7 @@ groups:
           description: "The node has been unready or unreachable for a minute."
           runbook: docs/monitoring.md#holdfastnotready
       - alert: HoldfastNoLeader
-        expr: sum by (job, shard) (holdfast_cluster_leads) == 0
+        expr: sum by (job, shard) (holdfast_cluster_is_leader) == 0
         for: 30s
         labels:
           severity: page
@@ -22,7 +22,7 @@ groups:
           description: "No node has led the shard for half a minute: its SKUs are not sold. Shard 0 is the meta group: only membership changes are blocked."
           runbook: docs/monitoring.md#holdfastnoleader
       - alert: HoldfastReplicaDown
-        expr: holdfast_cluster_down == 1
+        expr: holdfast_cluster_replica_down == 1
         for: 1m
         labels:
           severity: page
@@ -192,7 +192,7 @@ groups:
           description: "An invariant of a SKU did not hold, and all changes of it are refused. Nothing more of it is sold."
           runbook: docs/monitoring.md#holdfastskubroken
       - alert: HoldfastNodeUnreachable
-        expr: 'max by (job) (holdfast_control_nodes_unreachable) > 0'
+        expr: 'max by (job) (holdfast_membership_nodes_unreachable) > 0'
         for: 2m
         labels:
           severity: ticket
@@ -209,7 +209,7 @@ groups:
           description: "Its state hash differs from the majority. It has stopped serving and stays down until it is rebuilt."
           runbook: docs/monitoring.md#holdfastreplicadiverged
       - alert: HoldfastClocksDisagree
-        expr: 'sum by (job, instance) (increase(holdfast_actors_clock_disagreements_total[5m])) > 0 or max by (job, instance) (abs(holdfast_control_clock_offset_seconds)) > on (job, instance) 0.5 * holdfast_limit_seconds{bound="max-clock-skew"}'
+        expr: 'sum by (job, instance) (increase(holdfast_actors_clock_disagreements_total[5m])) > 0 or max by (job, instance) (abs(holdfast_membership_clock_offset_seconds)) > on (job, instance) 0.5 * holdfast_limit_seconds{bound="max-clock-skew"}'
         labels:
           severity: page
         annotations:
@@ -217,7 +217,7 @@ groups:
           description: "Clocks of the cluster differ by more than half of max-clock-skew, or a leader transferred leadership because of skew within five minutes."
           runbook: docs/monitoring.md#holdfastclocksdisagree
       - alert: HoldfastReplicaStalled
-        expr: 'max by (job, shard) (holdfast_cluster_standstill_members) > 0'
+        expr: 'max by (job, shard) (holdfast_cluster_stalled_followers) > 0'
         for: 1m
         labels:
           severity: ticket
@@ -226,7 +226,7 @@ groups:
           description: "The replica responds to heartbeats but has replicated nothing for a minute."
           runbook: docs/monitoring.md#holdfastreplicastalled
       - alert: HoldfastChangeStuck
-        expr: 'max by (job) (holdfast_control_change_steps_open) > 0 unless max by (job) (changes(holdfast_control_change_steps_open[10m])) > 0'
+        expr: 'max by (job) (holdfast_membership_change_steps_remaining) > 0 unless max by (job) (changes(holdfast_membership_change_steps_remaining[10m])) > 0'
         for: 5m
         labels:
           severity: ticket

@@ -36,7 +36,7 @@ tests:
   - name: HoldfastNoLeader fires
     interval: 30s
     input_series:
-      - series: 'holdfast_cluster_leads{job="holdfast", instance="n1", shard="1"}'
+      - series: 'holdfast_cluster_is_leader{job="holdfast", instance="n1", shard="1"}'
         values: '1x4 0x30'
     alert_rule_test:
       - alertname: HoldfastNoLeader
@@ -53,9 +53,9 @@ tests:
   - name: HoldfastNoLeader does not fire
     interval: 30s
     input_series:
-      - series: 'holdfast_cluster_leads{job="holdfast", instance="n1", shard="1"}'
+      - series: 'holdfast_cluster_is_leader{job="holdfast", instance="n1", shard="1"}'
         values: '0x40'
-      - series: 'holdfast_cluster_leads{job="holdfast", instance="n2", shard="1"}'
+      - series: 'holdfast_cluster_is_leader{job="holdfast", instance="n2", shard="1"}'
         values: '1x40'
     alert_rule_test:
       - alertname: HoldfastNoLeader
@@ -64,7 +64,7 @@ tests:
   - name: HoldfastReplicaDown fires
     interval: 30s
     input_series:
-      - series: 'holdfast_cluster_down{job="holdfast", instance="n1", shard="2"}'
+      - series: 'holdfast_cluster_replica_down{job="holdfast", instance="n1", shard="2"}'
         values: '0x4 1x30'
     alert_rule_test:
       - alertname: HoldfastReplicaDown
@@ -82,7 +82,7 @@ tests:
   - name: HoldfastReplicaDown does not fire
     interval: 30s
     input_series:
-      - series: 'holdfast_cluster_down{job="holdfast", instance="n1", shard="2"}'
+      - series: 'holdfast_cluster_replica_down{job="holdfast", instance="n1", shard="2"}'
         values: '0x17 1 0x20'
     alert_rule_test:
       - alertname: HoldfastReplicaDown
@@ -652,9 +652,9 @@ tests:
   - name: HoldfastNodeUnreachable fires
     interval: 30s
     input_series:
-      - series: 'holdfast_control_nodes_unreachable{job="holdfast", instance="n1"}'
+      - series: 'holdfast_membership_nodes_unreachable{job="holdfast", instance="n1"}'
         values: '0x4 1x30'
-      - series: 'holdfast_control_nodes_unreachable{job="holdfast", instance="n2"}'
+      - series: 'holdfast_membership_nodes_unreachable{job="holdfast", instance="n2"}'
         values: '0x4 1x30'
     alert_rule_test:
       - alertname: HoldfastNodeUnreachable
@@ -670,7 +670,7 @@ tests:
   - name: HoldfastNodeUnreachable does not fire
     interval: 30s
     input_series:
-      - series: 'holdfast_control_nodes_unreachable{job="holdfast", instance="n1"}'
+      - series: 'holdfast_membership_nodes_unreachable{job="holdfast", instance="n1"}'
         values: '0x17 1 1 0x20'
     alert_rule_test:
       - alertname: HoldfastNodeUnreachable
@@ -707,11 +707,11 @@ tests:
     input_series:
       - series: 'holdfast_actors_clock_disagreements_total{job="holdfast", instance="n1"}'
         values: '0x14 1x30'
-      - series: 'holdfast_control_clock_offset_seconds{job="holdfast", instance="n1"}'
+      - series: 'holdfast_membership_clock_offset_seconds{job="holdfast", instance="n1"}'
         values: '0.01x40'
       - series: 'holdfast_limit_seconds{job="holdfast", instance="n1", bound="max-clock-skew"}'
         values: '0.5x40'
-      - series: 'holdfast_control_clock_offset_seconds{job="holdfast", instance="n2"}'
+      - series: 'holdfast_membership_clock_offset_seconds{job="holdfast", instance="n2"}'
         values: '-0.3x40'
       - series: 'holdfast_limit_seconds{job="holdfast", instance="n2", bound="max-clock-skew"}'
         values: '0.5x40'
@@ -740,7 +740,7 @@ tests:
     input_series:
       - series: 'holdfast_actors_clock_disagreements_total{job="holdfast", instance="n1"}'
         values: '2x40'
-      - series: 'holdfast_control_clock_offset_seconds{job="holdfast", instance="n1"}'
+      - series: 'holdfast_membership_clock_offset_seconds{job="holdfast", instance="n1"}'
         values: '0.2x40'
       - series: 'holdfast_limit_seconds{job="holdfast", instance="n1", bound="max-clock-skew"}'
         values: '0.5x40'
@@ -751,9 +751,9 @@ tests:
   - name: HoldfastReplicaStalled fires
     interval: 30s
     input_series:
-      - series: 'holdfast_cluster_standstill_members{job="holdfast", instance="n1", shard="2"}'
+      - series: 'holdfast_cluster_stalled_followers{job="holdfast", instance="n1", shard="2"}'
         values: '0x4 1x30'
-      - series: 'holdfast_cluster_standstill_members{job="holdfast", instance="n2", shard="2"}'
+      - series: 'holdfast_cluster_stalled_followers{job="holdfast", instance="n2", shard="2"}'
         values: '0x40'
     alert_rule_test:
       - alertname: HoldfastReplicaStalled
@@ -770,7 +770,7 @@ tests:
   - name: HoldfastReplicaStalled does not fire
     interval: 30s
     input_series:
-      - series: 'holdfast_cluster_standstill_members{job="holdfast", instance="n1", shard="2"}'
+      - series: 'holdfast_cluster_stalled_followers{job="holdfast", instance="n1", shard="2"}'
         values: '0x19 1 0x20'
     alert_rule_test:
       - alertname: HoldfastReplicaStalled
@@ -779,9 +779,9 @@ tests:
   - name: HoldfastChangeStuck fires
     interval: 30s
     input_series:
-      - series: 'holdfast_control_change_steps_open{job="holdfast", instance="n1"}'
+      - series: 'holdfast_membership_change_steps_remaining{job="holdfast", instance="n1"}'
         values: '0 5 4x40'
-      - series: 'holdfast_control_change_steps_open{job="holdfast", instance="n2"}'
+      - series: 'holdfast_membership_change_steps_remaining{job="holdfast", instance="n2"}'
         values: '0 5 4x40'
     alert_rule_test:
       - alertname: HoldfastChangeStuck
@@ -797,7 +797,7 @@ tests:
   - name: HoldfastChangeStuck does not fire
     interval: 30s
     input_series:
-      - series: 'holdfast_control_change_steps_open{job="holdfast", instance="n1"}'
+      - series: 'holdfast_membership_change_steps_remaining{job="holdfast", instance="n1"}'
         values: '0 40-1x39'
     alert_rule_test:
       - alertname: HoldfastChangeStuck

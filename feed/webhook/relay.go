@@ -171,7 +171,7 @@ func (r *relay) send(ctx context.Context) error {
 			err = fmt.Errorf("status %d", status)
 		}
 		wait := max(jitter(pause), retryAfter)
-		r.Logger.Warn("webhook failed; retrying", "id", m.ID, "attempt", attempt, "error", err, "in", wait.Round(time.Millisecond))
+		r.Logger.Warn("webhook failed; retrying", "id", m.ID, "attempt", attempt, "error", err, "retry_in", wait.Round(time.Millisecond))
 		if err := sleep(ctx, wait); err != nil {
 			return err
 		}

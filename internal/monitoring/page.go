@@ -98,8 +98,8 @@ func (c Catalogue) Find(series string) (m Metric, part string, ok bool) {
 
 // AllowedLabels are the permitted metric labels. All have bounded cardinality.
 var AllowedLabels = []string{
-	"bound", "code", "commit", "event", "from", "goversion", "lane", "listener", "outcome", "reader", "reason", "result", "route", "shard", "sink", "state", "status",
-	"version", "what",
+	"bound", "code", "commit", "event", "goversion", "lane", "listener", "outcome", "reader", "reason", "result", "route", "shard", "sink", "state", "status",
+	"stage", "target", "version",
 }
 
 // scraped are the labels that Prometheus adds.

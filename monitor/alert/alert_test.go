@@ -71,9 +71,9 @@ func TestRulesMatchPrometheusAndRunbooks(t *testing.T) {
 	// These parts of expressions are not evaluated from the metrics of one node.
 	otherwise := map[string]string{
 		"HoldfastNotReady":    `up{job="holdfast"} == 0`,
-		"HoldfastNoLeader":    "holdfast_cluster_leads == 0",
-		nodeUnreachable:       "holdfast_control_nodes_unreachable > 0",
-		"HoldfastChangeStuck": "holdfast_control_change_steps_open > 0 unless changes holdfast_control_change_steps_open[10m] > 0",
+		"HoldfastNoLeader":    "holdfast_cluster_is_leader == 0",
+		nodeUnreachable:       "holdfast_membership_nodes_unreachable > 0",
+		"HoldfastChangeStuck": "holdfast_membership_change_steps_remaining > 0 unless changes holdfast_membership_change_steps_remaining[10m] > 0",
 		Restarting:            fmt.Sprintf(`changes process_start_time_seconds{job="holdfast"}[%s] > %d`, promDuration(RestartWindow), MaxRestarts),
 
 		"HoldfastFeedReaderBehind": `min by job, reader holdfast_feed_reader_lag_seconds > 0.5 * min by job holdfast_feed_retention_seconds`,

@@ -195,7 +195,7 @@ func checkProgress(o meta.Overview, shards []meta.ShardStatus, limits Tolerance)
 		for _, s := range c.Steps {
 			changes.addIf(s.State == meta.StepFailed, "%s: %s: %s", c.ID, s.Step, cmp.Or(s.Reason, "-"))
 		}
-		age := limits.Now.Sub(c.BeganAt.Time)
+		age := limits.Now.Sub(c.StartedAt.Time)
 		changes.addIf(age > stuckChangeAge, "%s has been running for %v", c.ID, age.Round(time.Minute))
 	}
 	return []Finding{

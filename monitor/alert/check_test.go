@@ -69,9 +69,9 @@ func TestClusterCheckDetectsEachProblem(t *testing.T) {
 		"storage behind": {func(_ *meta.Overview, s []meta.ShardStatus) {
 			s[3].Flush[0].LagMS, s[3].Flush[0].LagOrders = 61_000, 7
 		}, "storage keeps up", "shard 4 on n1: 7 orders, 1m1s"},
-		"a change":        {running(meta.ChangeStatus{BeganAt: meta.Timestamp{Time: midnight.Add(45 * time.Minute)}}), "", ""},
-		"a change of old": {running(meta.ChangeStatus{BeganAt: meta.Timestamp{Time: midnight}}), "no change is stuck", "c7 has been running for 1h0m0s"},
-		"a step that failed": {running(meta.ChangeStatus{BeganAt: meta.Timestamp{Time: midnight.Add(59 * time.Minute)},
+		"a change":        {running(meta.ChangeStatus{StartedAt: meta.Timestamp{Time: midnight.Add(45 * time.Minute)}}), "", ""},
+		"a change of old": {running(meta.ChangeStatus{StartedAt: meta.Timestamp{Time: midnight}}), "no change is stuck", "c7 has been running for 1h0m0s"},
+		"a step that failed": {running(meta.ChangeStatus{StartedAt: meta.Timestamp{Time: midnight.Add(59 * time.Minute)},
 			Steps: []meta.StepStatus{{Step: "shard 1: promote", State: meta.StepFailed, Reason: "no answer"}}}), "no change is stuck", "shard 1: promote: no answer"},
 	} {
 		o, shards := clusterWith(t, row.change)

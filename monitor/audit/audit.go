@@ -60,9 +60,9 @@ type Event string
 
 // A command has two records, so that the log also shows commands interrupted by a crash.
 const (
-	Asked    Event = "asked"    // before a command executes
-	Answered Event = "answered" // before its response is sent
-	Refused  Event = "refused"  // access was denied
+	Request  Event = "request"  // before a command executes
+	Response Event = "response" // before its response is sent
+	Denied   Event = "denied"   // access was denied
 )
 
 // Public is the value of Record.Listener for the public listener.
@@ -218,7 +218,7 @@ func (l *Log) Refuse(r Record) {
 		l.omitted.Inc()
 		return
 	}
-	r.Event, r.Omitted = Refused, omitted
+	r.Event, r.Omitted = Denied, omitted
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.writeLocked(r, false) != nil {

@@ -57,18 +57,18 @@ func lines(t testing.TB, path string) []Record {
 func TestRecordFormat(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	l := open(t, Config{Path: path})
-	err := l.Write(Record{Time: noon, Event: Asked, RequestID: "r1", KeyName: "ops", Remote: "127.0.0.1:9", Call: "PUT /v1/skus/shoe", SKU: "shoe",
+	err := l.Write(Record{Time: noon, Event: Request, RequestID: "r1", KeyName: "ops", Remote: "127.0.0.1:9", Call: "PUT /v1/skus/shoe", SKU: "shoe",
 		Change: json.RawMessage("{\n \"stock\": 5\n}")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := l.Write(Record{Time: noon.Truncate(time.Second), Event: Answered, RequestID: "r1", Call: "\n\x00\"", Status: 201}); err != nil {
+	if err := l.Write(Record{Time: noon.Truncate(time.Second), Event: Response, RequestID: "r1", Call: "\n\x00\"", Status: 201}); err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(path)
-	want := `{"time":"2026-11-11T11:00:00.987Z","event":"asked","request_id":"r1","key_name":"ops","remote":"127.0.0.1:9",` +
+	want := `{"time":"2026-11-11T11:00:00.987Z","event":"request","request_id":"r1","key_name":"ops","remote":"127.0.0.1:9",` +
 		`"call":"PUT /v1/skus/shoe","sku":"shoe","change":{"stock":5}}` + "\n" +
-		`{"time":"2026-11-11T11:00:00.000Z","event":"answered","request_id":"r1","key_name":"","remote":"","call":"\n\u0000\"","status":201}` + "\n"
+		`{"time":"2026-11-11T11:00:00.000Z","event":"response","request_id":"r1","key_name":"","remote":"","call":"\n\u0000\"","status":201}` + "\n"
 	if err != nil || string(text) != want {
 		t.Errorf("%v\n%s", err, text)
 	}
@@ -86,7 +86,7 @@ func TestRotation(t *testing.T) {
 	for w := range 4 {
 		wg.Go(func() {
 			for i := range n / 4 {
-				if err := l.Write(Record{Time: noon, Event: Asked, RequestID: fmt.Sprint(w, "-", i)}); err != nil {
+				if err := l.Write(Record{Time: noon, Event: Request, RequestID: fmt.Sprint(w, "-", i)}); err != nil {
 					t.Error(err)
 				}
 			}
@@ -124,7 +124,7 @@ func TestOversizedRecordGetsOwnFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	l := open(t, Config{Path: path, FileBytes: 10, Files: 2})
 	for i := range 3 {
-		if err := l.Write(Record{Event: Asked, RequestID: fmt.Sprint(i)}); err != nil {
+		if err := l.Write(Record{Event: Request, RequestID: fmt.Sprint(i)}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -139,7 +139,7 @@ func TestContinuesAfterACrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := open(t, Config{Path: path})
-	if err := l.Write(Record{Event: Asked, RequestID: "new"}); err != nil {
+	if err := l.Write(Record{Event: Request, RequestID: "new"}); err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(path)
@@ -169,7 +169,7 @@ func TestFullDisk(t *testing.T) {
 		}
 		l.file = full
 	}
-	r := Record{Event: Answered, RequestID: "r1", KeyName: "ops", Call: "PUT /v1/skus/secret-shoe", Route: "PUT /v1/skus/{sku}", SKU: "secret-shoe",
+	r := Record{Event: Response, RequestID: "r1", KeyName: "ops", Call: "PUT /v1/skus/secret-shoe", Route: "PUT /v1/skus/{sku}", SKU: "secret-shoe",
 		Change: json.RawMessage(`{"stock":12345}`), Status: 201}
 	for range 2 {
 		fill()
@@ -179,7 +179,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	fill()
 	l.Refuse(r)
-	for _, part := range []string{"request_id=r1", "key_name=ops", `route="PUT /v1/skus/{sku}"`, "status=201", "event=answered"} {
+	for _, part := range []string{"request_id=r1", "key_name=ops", `route="PUT /v1/skus/{sku}"`, "status=201", "event=response"} {
 		if strings.Count(logged.String(), part) < 2 {
 			t.Errorf("no %s in %s", part, logged.String())
 		}
@@ -187,7 +187,7 @@ func TestFullDisk(t *testing.T) {
 	if text := logged.String(); strings.Contains(text, "secret-shoe") || strings.Contains(text, "12345") {
 		t.Errorf("client data in %s", text)
 	}
-	if err := l.Write(Record{Event: Asked, RequestID: "r", Route: "x"}); err != nil || len(lines(t, path)) != 1 {
+	if err := l.Write(Record{Event: Request, RequestID: "r", Route: "x"}); err != nil || len(lines(t, path)) != 1 {
 		t.Errorf("%v", err)
 	}
 	if got := count(t, reg, "holdfast_audit_failures_total"); got != 3 {
@@ -222,7 +222,7 @@ func TestDenialsAreRateLimited(t *testing.T) {
 	for range refusalBurst + 7 {
 		l.Refuse(Record{Time: now, Status: 401})
 	}
-	if got := lines(t, path); len(got) != refusalBurst || got[0].Event != Refused || count(t, reg, "holdfast_audit_omitted_total") != 7 {
+	if got := lines(t, path); len(got) != refusalBurst || got[0].Event != Denied || count(t, reg, "holdfast_audit_omitted_total") != 7 {
 		t.Fatalf("%d lines", len(got))
 	}
 	now = now.Add(refusalInterval)
@@ -250,7 +250,7 @@ func TestDenialsAreRateLimited(t *testing.T) {
 	if last := got[len(got)-1]; len(got) != before+refusalBurst+1 || last.Listener != Public || last.Omitted != 3 {
 		t.Errorf("%d lines more for another listener, %+v", len(got)-before, last)
 	}
-	if err := l.Write(Record{Event: Asked}); err != nil {
+	if err := l.Write(Record{Event: Request}); err != nil {
 		t.Errorf("changes are not limited: %v", err)
 	}
 }

@@ -28,7 +28,7 @@ func openToRead(t *testing.T, fileBytes int64) *Log {
 // appendRecord writes without a sync.
 func appendRecord(t *testing.T, l *Log, r Record) {
 	t.Helper()
-	r.Event = Asked
+	r.Event = Request
 	if err := l.writeLocked(r, false); err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestReadSkipsDamagedLines(t *testing.T) {
 		t.Fatal(err)
 	}
 	appendRecord(t, l, Record{RequestID: "last"})
-	if _, err := l.file.WriteString(`{"event":"asked"`); err != nil {
+	if _, err := l.file.WriteString(`{"event":"request"`); err != nil {
 		t.Fatal(err)
 	}
 	lines, err := l.Read(Position{}, 10)

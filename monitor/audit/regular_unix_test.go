@@ -34,7 +34,7 @@ func TestRegularFilesOnly(t *testing.T) {
 	}
 	path, kept := filepath.Join(dir, "audit.log"), filepath.Join(dir, "audit.log.old")
 	l := open(t, Config{Path: path})
-	if err := l.Write(Record{Event: Asked, RequestID: "r1"}); err != nil {
+	if err := l.Write(Record{Event: Request, RequestID: "r1"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Rename(path, kept); err != nil {
@@ -46,7 +46,7 @@ func TestRegularFilesOnly(t *testing.T) {
 	if err := l.Reopen(); !errors.Is(err, ErrNotRegular) {
 		t.Errorf("%v", err)
 	}
-	if err := l.Write(Record{Event: Asked, RequestID: "r2"}); err != nil || len(lines(t, kept)) != 2 {
+	if err := l.Write(Record{Event: Request, RequestID: "r2"}); err != nil || len(lines(t, kept)) != 2 {
 		t.Errorf("the old file was not kept: %v", err)
 	}
 	l.mu.Lock()
@@ -55,7 +55,7 @@ func TestRegularFilesOnly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := l.Write(Record{Event: Asked, RequestID: "r3"}); !errors.Is(err, ErrWrite) || !errors.Is(err, ErrNotRegular) {
+	if err := l.Write(Record{Event: Request, RequestID: "r3"}); !errors.Is(err, ErrWrite) || !errors.Is(err, ErrNotRegular) {
 		t.Errorf("after a failure: %v", err)
 	}
 }

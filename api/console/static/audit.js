@@ -41,18 +41,18 @@ export function auditView(state) {
     audit?.next_cursor && h('button.more', { id: 'older', onclick: () => loadOlder(state) }, 'Load older entries')));
 }
 
-// commands merges the two entries of a command, "asked" and "answered", into one.
+// commands merges the two entries of a command, "request" and "response", into one.
 function commands(entries) {
-  const answered = new Map(), merged = [];
+  const responses = new Map(), merged = [];
   for (const e of entries) {
-    const id = JSON.stringify([e.node, e.request_id, e.call]), result = answered.get(id);
-    if (e.event === 'asked' && result) {
+    const id = JSON.stringify([e.node, e.request_id, e.call]), result = responses.get(id);
+    if (e.event === 'request' && result) {
       result.change ??= e.change;
-      answered.delete(id);
+      responses.delete(id);
       continue;
     }
     merged.push({ ...e });
-    if (e.event === 'answered') answered.set(id, merged.at(-1));
+    if (e.event === 'response') responses.set(id, merged.at(-1));
   }
   return merged;
 }
@@ -70,7 +70,7 @@ const actions = [
 
 function row(e, now) {
   const { reason, ...change } = e.change?.constructor === Object ? e.change : {};
-  const [pattern, verb] = (e.event !== 'refused' && actions.find(([p]) => p.test(e.call))) || [];
+  const [pattern, verb] = (e.event !== 'denied' && actions.find(([p]) => p.test(e.call))) || [];
   const action = verb ? [verb, e.call.match(pattern)[1], e.sku].filter(Boolean).join(' ') : e.call;
   const fields = Object.entries(change).map(([name, v]) => `${name} ${typeof v === 'number' ? number(v) : v}`);
   if (e.omitted) fields.push(`${number(e.omitted)} earlier denials omitted`);

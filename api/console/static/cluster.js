@@ -85,7 +85,7 @@ function changePanel({ cluster, now }) {
       const colour = c.state === 'aborted' || step?.state === 'failed' ? 'bad' : c.state === 'running' ? 'available' : 'good';
       return h('div.change',
         h('b', [c.kind, c.node].filter(Boolean).join(' ')),
-        h('span.note', `${c.state} · ${c.steps_done} of ${c.steps_total} steps · ${moment(c.ended_at ?? c.began_at, now)}`),
+        h('span.note', `${c.state} · ${c.steps_done} of ${c.steps_total} steps · ${moment(c.ended_at ?? c.started_at, now)}`),
         meter(c.steps_total ? c.steps_done / c.steps_total : 1, colour),
         h('p.note', [step?.step, step?.reason, c.reason].filter(Boolean).join(': ')));
     }));

@@ -308,5 +308,5 @@ func (a *app) issueCerts(request peer.CertRequest) error {
 		authority = "New"
 	}
 	a.note("%s CA: %s. Its key %s can sign for any node; keep it off the nodes.", authority, issued.CA, issued.CAKey)
-	return a.print(jsonObject{"ca": issued.CA, "ca_key": issued.CAKey, "new_authority": issued.NewAuthority, "nodes": nodes}, t)
+	return a.print(jsonObject{"ca": issued.CA, "ca_key": issued.CAKey, "new_ca": issued.NewAuthority, "nodes": nodes}, t)
 }

@@ -157,7 +157,7 @@ func (a *app) watchChange(ctx context.Context, r *remote, id string) error {
 
 func (a *app) printProgress(c meta.ChangeStatus, printed map[meta.StepStatus]bool) {
 	for i, s := range c.Steps {
-		if s.State != meta.StepOpen && !printed[s] {
+		if s.State != meta.StepPending && !printed[s] {
 			printed[s] = true
 			a.note("[%d/%d] %s", i+1, c.StepsTotal, describeStep(s))
 		}
@@ -171,7 +171,7 @@ func describeStep(s meta.StepStatus) string {
 func changeTable(c meta.ChangeStatus) table {
 	took := ""
 	if !c.EndedAt.IsZero() {
-		took = c.EndedAt.Sub(c.BeganAt.Time).Round(time.Millisecond).String()
+		took = c.EndedAt.Sub(c.StartedAt.Time).Round(time.Millisecond).String()
 	}
 	t := newTable("CHANGE", "KIND", "OF", "STATE", "STEPS", "TOOK", "REASON")
 	t.add(c.ID, c.Kind, c.Subject(), c.State, fmt.Sprintf("%d of %d", c.StepsDone, c.StepsTotal), took, c.Reason)

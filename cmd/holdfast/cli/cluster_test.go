@@ -21,9 +21,9 @@ import (
 func TestProgressIsPrintedOnce(t *testing.T) {
 	var errs bytes.Buffer
 	a, printed := &app{Process: Process{Err: &errs}}, map[meta.StepStatus]bool{}
-	c := meta.ChangeStatus{StepsTotal: 2, Steps: []meta.StepStatus{{Step: "one", State: meta.StepOpen}, {Step: "two", State: meta.StepOpen}}}
+	c := meta.ChangeStatus{StepsTotal: 2, Steps: []meta.StepStatus{{Step: "one", State: meta.StepPending}, {Step: "two", State: meta.StepPending}}}
 	for _, s := range []meta.StepStatus{
-		{Step: "one", State: meta.StepOpen}, {Step: "one", State: meta.StepFailed, Reason: "no answer"},
+		{Step: "one", State: meta.StepPending}, {Step: "one", State: meta.StepFailed, Reason: "no answer"},
 		{Step: "one", State: meta.StepFailed, Reason: "no answer"}, {Step: "one", State: meta.StepFailed, Reason: "no vote"},
 		{Step: "one", State: meta.StepDone}, {Step: "one", State: meta.StepDone},
 	} {
@@ -63,7 +63,7 @@ func TestClusterCerts(t *testing.T) {
 		t.Helper()
 		code, out, errs := run(nil, "cluster", "certs", dir, "--node", node, "-o", "json")
 		var result struct {
-			NewAuthority bool `json:"new_authority"`
+			NewAuthority bool `json:"new_ca"`
 			Nodes        []issuedCert
 		}
 		if err := json.Unmarshal([]byte(out), &result); code != ExitOK || err != nil || len(result.Nodes) != 1 || !strings.Contains(errs, "ca.key") {

@@ -90,7 +90,7 @@ func (a *app) serve(ctx context.Context, o *nodeOptions) (err error) {
 				o.Logger.Info("reload complete")
 			}
 		case <-ctx.Done():
-			o.Logger.Info("draining", "signal", context.Cause(ctx).Error(), "at_most", o.drainTimeout)
+			o.Logger.Info("draining", "signal", context.Cause(ctx).Error(), "timeout", o.drainTimeout)
 			systemd.draining(o.drainTimeout)
 			return drain(n, o)
 		case err := <-n.Fatal():

@@ -60,11 +60,11 @@ type Result struct {
 	Counts   Counts           `json:"tally"`
 	Queue    *visitors.Report `json:"queue,omitempty"`
 
-	Retried int64 `json:"asked_again"` // requests resent after a lost response
+	Retried int64 `json:"retried"` // requests resent after a lost response
 	// unknown outcomes not caused by a connection to the killed node
 	Unknown    int64  `json:"unknown"`
-	Killed     string `json:"led_before"`
-	Successor  string `json:"led_after"`
+	Killed     string `json:"old_leader"`
+	Successor  string `json:"new_leader"`
 	GapMS      int64  `json:"gap_ms"` // longest time without an accepted order around the kill
 	DownMS     int64  `json:"down_ms"`
 	TookMS     int64  `json:"took_ms"`
