@@ -1,4 +1,4 @@
-// Places orders in groups, at the leader. Needs Node.js 18. See api.md.
+// Places orders in groups, at the leader. Needs Node.js 18. See ordering.md.
 //
 //   const place = orderClient(['http://10.0.0.1:8080', 'http://10.0.0.2:8080'], apiKey);
 //   const { status, order, replayed, problem } = await place('cart-7', 'sneaker', 'ann');

@@ -154,10 +154,10 @@ func (p *fakeProvider) Refund(_ context.Context, paymentID string) error {
 func TestDocumentedWebhookHandler(t *testing.T) {
 	t.Parallel()
 	source, err1 := os.ReadFile("webhook_test.go")
-	page, err2 := os.ReadFile("../docs/api.md")
+	page, err2 := os.ReadFile("../docs/payments.md")
 	_, code, _ := strings.Cut(string(source), ")\n\n")
 	if err := errors.Join(err1, err2); err != nil || !strings.Contains(string(page), "```go\n"+code+"```") || strings.Count(code, "\n") > 30 {
-		t.Errorf("docs/api.md must show webhook_test.go, in at most 30 lines: %v", err)
+		t.Errorf("docs/payments.md must show webhook_test.go, in at most 30 lines: %v", err)
 	}
 	s, provider := openTimedNode(t, false), new(fakeProvider)
 	id := s.place("ann", 0)

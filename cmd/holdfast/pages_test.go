@@ -28,10 +28,16 @@ var testedPages = []struct {
 	databases bool
 	// loose compares only the kinds of lines, because leadership varies between runs.
 	loose bool
-	// example is a package that is built into bin. Its page uses the default addresses.
+	// guide marks a page that runs one node, and whose commands use the default addresses.
+	guide bool
+	// example is a package that is built into bin.
 	example string
 }{
-	{page: "docs/feed.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, example: "holdfast/examples/tickets"},
+	{page: "docs/feed.md", needs: [][2]string{{"sqlite3", "sqlite3"}}, guide: true, example: "holdfast/examples/tickets"},
+	{page: "docs/webhooks.md", needs: [][2]string{{"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, guide: true, example: "holdfast/examples/tickets"},
+	{page: "docs/ordering.md", needs: [][2]string{{"curl", "curl"}}, guide: true},
+	{page: "docs/payments.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
+	{page: "docs/waiting-room.md", needs: [][2]string{{"curl", "curl"}, {"sed", "sed"}}, guide: true},
 	{page: "docs/operating-cluster.md", needs: [][2]string{{"sed", "sed"}}, loose: true},
 	{page: "docs/start.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}, {"psql", "postgresql-client"},
 		{"prometheus", "prometheus"}, {"promtool", "prometheus"}}, databases: true},
@@ -42,7 +48,7 @@ var bash = [2]string{"bash", "bash"}
 // The commands in the docs print what the docs show, apart from IDs, times and sizes.
 // REFRESH_DOCS=1 updates the docs.
 func TestPages(t *testing.T) {
-	longtest.Skip(t, "every command of three pages")
+	longtest.Skip(t, "every command of the tutorial and the guides")
 	for _, w := range testedPages {
 		t.Run(w.page, func(t *testing.T) {
 			for _, program := range append(w.needs, bash) {
@@ -52,8 +58,11 @@ func TestPages(t *testing.T) {
 			if w.loose {
 				h.shape, h.retries = kinds, true
 			}
-			if w.example != "" {
+			if w.guide {
 				h.env = append(h.env, h.adapt("HOLDFAST_ADDR=127.0.0.1:8080"), h.adapt("HOLDFAST_ADMIN_ADDR=127.0.0.1:8081"))
+				h.env = append(h.env, "HOLDFAST_BOOTSTRAP_WAIT=1ms")
+			}
+			if w.example != "" {
 				if out, err := exec.Command("go", "build", "-buildvcs=false", "-o", filepath.Join(h.dir, "bin"), w.example).CombinedOutput(); err != nil {
 					t.Fatalf("%v: %s", err, out)
 				}

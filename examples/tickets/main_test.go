@@ -15,12 +15,13 @@ import (
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 )
 
-// The page shows this program's code. TestPages runs the program against a node.
+// The pages show this program's code. TestPages runs the program against a node.
 func TestPageShowsTheCode(t *testing.T) {
-	page, err1 := os.ReadFile("../../docs/feed.md")
-	source, err2 := os.ReadFile("main.go")
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(string(page), -1)
-	if err := errors.Join(err1, err2); err != nil || len(blocks) == 0 {
+	feed, err1 := os.ReadFile("../../docs/feed.md")
+	hooks, err2 := os.ReadFile("../../docs/webhooks.md")
+	source, err3 := os.ReadFile("main.go")
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(string(feed)+string(hooks), -1)
+	if err := errors.Join(err1, err2, err3); err != nil || len(blocks) < 2 {
 		t.Fatal("no code: ", err)
 	}
 	for _, block := range blocks {
