@@ -13,7 +13,9 @@ import (
 // Settled orders leave memory at a flush mark, when they are in storage and past retention (rule
 // R27).
 
-func shortRetention(c *ReplicaConfig) { c.Init.Settings.RetentionMS = 10_000 }
+func shortRetention(c *ReplicaConfig) {
+	c.Init.Settings.RetentionMS, c.Init.Settings.SoldRetentionMS = 10_000, 10_000
+}
 
 func (n *node) marks() int { return n.log.count(n.t, isA[*stock.FlushSpan]) }
 

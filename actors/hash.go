@@ -136,7 +136,7 @@ func (m *hashTracker) due(now stock.Time, diverged bool, missing int, noted, exp
 func (m *hashTracker) note(e *entry) {
 	for i := range e.items {
 		switch e.items[i].cmd.(type) {
-		case *stock.Init, *stock.OpenTerm, *stock.Expire, *stock.FlushMark, *stock.FlushSpan,
+		case *stock.Init, *stock.OpenTerm, *stock.Expire, *stock.FlushSpan,
 			*stock.RaiseLevel, *stock.HashMark:
 		default:
 			m.worked = e.index
@@ -154,7 +154,7 @@ func (r *Replica) expired(index uint64) {
 // proposeHashMark proposes a mark after work or after a mismatch.
 func (s *shardActor) proposeHashMark(now stock.Time) {
 	cfg := &s.r.cfg
-	if cfg.HashEvery < 0 || cfg.Members == nil || s.book.Level() < stock.LevelHashMarks {
+	if cfg.HashEvery < 0 || cfg.Members == nil {
 		return
 	}
 	members := cfg.Members()

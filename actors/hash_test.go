@@ -195,18 +195,10 @@ func TestEqualReplicasPassHashMarks(t *testing.T) {
 	})
 }
 
-// No marks with one voter, below their level, or when they are switched off.
+// No marks with one voter or when they are switched off.
 func TestNoHashMarks(t *testing.T) {
 	for name, change := range map[string]func(*ReplicaConfig){
 		"one voter": func(c *ReplicaConfig) { identified(c, "a#1", "a#1") },
-		"level 1": func(c *ReplicaConfig) {
-			identified(c, "a#1", "a#1", "b#1")
-			c.Level = func() uint16 { return 1 }
-		},
-		"a level to come": func(c *ReplicaConfig) {
-			identified(c, "a#1", "a#1", "b#1")
-			c.Level = func() uint16 { return stock.Level + 1 }
-		},
 		"off": func(c *ReplicaConfig) {
 			identified(c, "a#1", "a#1", "b#1")
 			c.HashEvery = -1

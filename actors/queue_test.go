@@ -29,14 +29,12 @@ func (n *node) activeUsers() int64 {
 	return 1000 - n.queue().Ahead(stock.QueuePosition{Cohort: 1})
 }
 
-func withQueues(c *ReplicaConfig) { c.FirstLevel = stock.LevelQueue }
-
 // The leader serves the queue without any request: at the opening, after a lost step, in a new
 // term, and after the SKU has changed actors.
 func TestQueueIsServedByTheLeader(t *testing.T) {
 	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
-			n := start(t, withQueues)
+			n := start(t, nil)
 			defer n.close()
 			n.crowd(1, hot)
 			advance(1009 * time.Millisecond)
@@ -74,7 +72,7 @@ func TestQueueIsServedByTheLeader(t *testing.T) {
 func TestQueueReportsIdleStock(t *testing.T) {
 	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
-			n := start(t, withQueues)
+			n := start(t, nil)
 			defer n.close()
 			id := n.crowd(1, hot)
 			idleAfter := func(d time.Duration) float64 {
@@ -105,7 +103,7 @@ func TestQueueReportsIdleStock(t *testing.T) {
 
 func TestQueueCountsRefusalsBeyondItsBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := start(t, func(c *ReplicaConfig) { c.FirstLevel, c.MaxTokens = stock.LevelQueue, 1<<18 })
+		n := start(t, func(c *ReplicaConfig) { c.MaxTokens = 1 << 18 })
 		defer n.close()
 		ticket := &stock.Ticket{Queue: n.crowd(1, true)}
 		advance(2 * time.Second)

@@ -42,7 +42,7 @@ func randomMix(t *testing.T, seed uint64) {
 		c.maxJournalRows = 1 + dice.IntN(500)
 		c.Init.Settings.ExpiryBatch = int64(1 + dice.IntN(5))
 		c.Init.Settings.MaxOpenOrders = int64(10 + dice.IntN(100))
-		c.Init.Settings.RetentionMS = 600_000
+		c.Init.Settings.RetentionMS, c.Init.Settings.SoldRetentionMS = 600_000, 600_000
 	})
 	defer n.close()
 	modes := []stock.Mode{stock.ModeHold, stock.ModeHold, stock.ModeOnOrder, stock.ModeOnPayment}

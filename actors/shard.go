@@ -133,14 +133,11 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 
 // admitCreate admits a new SKU, which has no handler yet.
 func (s *shardActor) admitCreate(c *stock.Create, p *pending) {
-	switch out, refused := stock.RefuseBelowLevel(c, s.book.Level()); {
-	case refused:
-		s.output.reply(p, out, s.term)
-	case s.r.noMemoryFor(c):
+	if s.r.noMemoryFor(c) {
 		s.output.reply(p, overloaded(boundMemory), s.term)
-	default:
-		s.output.propose(c, p, s.term)
+		return
 	}
+	s.output.propose(c, p, s.term)
 }
 
 // handler returns the handler of a cold SKU and creates it if necessary.

@@ -112,7 +112,7 @@ func (h *skuHandler) handle(msg any, box *mailbox) {
 		}
 		m.release()
 	case *sweep:
-		to, n, early := h.r.evictTo(), h.ledger.Number(), h.r.evictsEarly(h.ledger.Level())
+		to, n, early := h.r.evictTo(), h.ledger.Number(), h.r.evictsEarly()
 		if h.term != 0 && h.ledger.Evictable(h.r.clock.now(), to, early) {
 			h.output.propose(&stock.FlushSpan{Index: to, First: n, Last: n, Early: early}, nil, h.term)
 		}
@@ -301,9 +301,9 @@ const (
 // SetMemoryPressure selects the commands that the replica refuses at admission.
 func (r *Replica) SetMemoryPressure(p MemoryPressure) { r.pressure.Store(int32(p)) }
 
-// evictsEarly returns FlushSpan.Early for a shard at the given feature level.
-func (r *Replica) evictsEarly(level uint16) bool {
-	return level >= stock.LevelPayments && MemoryPressure(r.pressure.Load()) >= RaisedPressure
+// evictsEarly returns FlushSpan.Early.
+func (r *Replica) evictsEarly() bool {
+	return MemoryPressure(r.pressure.Load()) >= RaisedPressure
 }
 
 // noMemoryFor reports whether a request would add a record that the voters have no memory for.

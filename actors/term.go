@@ -127,7 +127,7 @@ func (s *shardActor) sweep(ctx actor.Context) {
 	if s.term == 0 || now < s.sweeper.at {
 		return
 	}
-	span, next := s.book.Evictable(now, s.r.evictTo(), s.r.evictsEarly(s.book.Level()), s.sweepFrom, sweepLedgers)
+	span, next := s.book.Evictable(now, s.r.evictTo(), s.r.evictsEarly(), s.sweepFrom, sweepLedgers)
 	s.sweepFrom = next
 	if span != nil {
 		s.output.propose(span, nil, s.term)

@@ -66,9 +66,6 @@ const (
 
 // Admit chooses the action for a request from the leader's clock and the applied state.
 func (a *Admission) Admit(l *Ledger, clock Time, f *Flight) (Action, Outcome) {
-	if out, refused := RefuseBelowLevel(f.Req, l.level); refused {
-		return Reply, out
-	}
 	switch q := f.Req.(type) {
 	case *Place:
 		f.keyHash = textHash(q.Key)

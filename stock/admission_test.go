@@ -3,6 +3,7 @@ package stock
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 
@@ -634,8 +635,8 @@ func TestRecordsOfACallerAreBounded(t *testing.T) {
 	if got := again.slots[0].ledger.useOf("partner"); got != full {
 		t.Errorf("after a restart %+v, before %+v", got, full)
 	}
-	d.clock += Time(DefaultSettings().RetentionMS) + 1
-	d.apply(&FlushMark{Index: d.index})
+	d.clock += DefaultSoldRetentionMS + 1
+	d.apply(&FlushSpan{Index: d.index, Last: math.MaxUint32})
 	if got := d.l.useOf("partner"); got != (callerUse{}) {
 		t.Errorf("after the retention %+v", got)
 	}

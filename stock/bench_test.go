@@ -132,7 +132,7 @@ func BenchmarkHashMark(b *testing.B) {
 // BenchmarkLongest reports the slowest apply of the batch commands over 250,000 orders (R3).
 func BenchmarkLongest(b *testing.B) {
 	const orders = 1 << 18
-	mark := func(int) (Time, Command) { return 1e9, &FlushMark{Index: 1 << 40} }
+	mark := func(int) (Time, Command) { return 1e9, &FlushSpan{Index: 1 << 40, Last: math.MaxUint32} }
 	expire := func(int) (Time, Command) { return 5000, &Expire{SKU: "sku-0"} }
 	settings := func(i int) (Time, Command) {
 		return 3, &SetSettings{Meta: Meta{Key: fmt.Sprint(i)}, Settings: DefaultSettings()}

@@ -1,7 +1,6 @@
 package stock
 
 import (
-	"cmp"
 	"fmt"
 )
 
@@ -148,8 +147,6 @@ func (b *Book) Apply(at Position, c Command) Outcome {
 	case *SetSettings:
 		return b.setSettings(at, c)
 	case *OpenTerm, *HashMark:
-	case *FlushMark:
-		b.flushed = max(b.flushed, c.Index)
 	case *FlushSpan:
 		b.flushed = max(b.flushed, c.Index)
 	case *RaiseLevel:
@@ -195,11 +192,9 @@ func (b *Book) ApplyNoReply(at Position, c Command) Outcome {
 
 // IsBroadcast reports whether a command addresses many ledgers; see Reaches.
 func IsBroadcast(c Command) bool {
-	switch c := c.(type) {
-	case *SetSettings, *FlushMark, *FlushSpan, *RaiseEpoch:
+	switch c.(type) {
+	case *SetSettings, *FlushSpan, *RaiseEpoch, *RaiseLevel:
 		return true
-	case *RaiseLevel:
-		return c.Level >= LevelRefusals
 	}
 	return false
 }
@@ -265,11 +260,9 @@ func (b *Book) broadcast(at Position, c Command) {
 }
 
 func (b *Book) create(at Position, c *Create) Outcome {
-	switch out, refused := RefuseBelowLevel(c, b.level); {
+	switch {
 	case !b.Owns(PartitionOf(c.Spec.SKU)):
 		return b.NotFound(c)
-	case refused:
-		return out
 	case c.late(at.Now):
 		return refuse(DeadlineExceeded)
 	}
@@ -350,62 +343,3 @@ func (b *Book) Epoch() uint16 { return b.epoch }
 
 // Partitions returns the shard's fixed partitions. The caller must not modify the slice.
 func (b *Book) Partitions() []Partition { return b.partitions }
-
-// A feature level is a version of the apply rules, including the state hash (R1). RaiseLevel
-// switches a shard at one log index, once every replica supports the new level. A level is never
-// lowered and its behavior never changes.
-const (
-	firstLevel = 1
-	// LevelHashMarks makes replicas compare state hashes (R24).
-	LevelHashMarks = 2
-	// LevelRefusals remembers refusals of retried confirms, returns and adjustments (R4).
-	LevelRefusals = 3
-	// LevelPayments adds payments, refunds, changes to unpaid orders and the sold retention (R28).
-	LevelPayments = 4
-	// LevelQueue adds the cluster's limits and the waiting room (R29).
-	LevelQueue = 5
-	// Level is the highest feature level that this binary supports.
-	Level = LevelQueue
-)
-
-// NeedsUpgrade is the reason for refusing a feature that the current level lacks.
-const NeedsUpgrade = "is not available until all nodes are upgraded"
-
-// RefuseBelowLevel refuses a command that older nodes could not decode. Such a command must be
-// neither proposed nor forwarded.
-func RefuseBelowLevel(request any, level uint16) (out Outcome, refused bool) {
-	field := ""
-	if level < LevelPayments {
-		field = paymentsField(request)
-	}
-	if level < LevelQueue && field == "" {
-		field = queueField(request)
-	}
-	if field == "" {
-		return out, false
-	}
-	return invalid(field, NeedsUpgrade), true
-}
-
-// paymentsField returns the API name of a field that needs LevelPayments, or "".
-func paymentsField(request any) string {
-	var used []string
-	switch c := request.(type) {
-	case *Pay, *MarkRefunded:
-		return "payment_id"
-	case *Amend:
-		return "order"
-	case *Place:
-		used = differing(comparison{"hold_ttl_ms", c.HoldTTLMS == 0})
-	case *Create:
-		used = differing(
-			comparison{"max_hold_ms", c.Spec.MaxHoldMS == 0}, comparison{"late_payment_ms", c.Spec.LatePaymentMS == 0})
-	case *Update:
-		used = differing(
-			comparison{"max_hold_ms", c.Patch.MaxHoldMS == nil}, comparison{"late_payment_ms", c.Patch.LatePaymentMS == nil})
-	}
-	return cmp.Or(used...)
-}
-
-// Level returns the shard's current feature level.
-func (b *Book) Level() uint16 { return b.level }

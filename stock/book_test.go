@@ -138,7 +138,7 @@ func TestApplyNoReplyMatchesApply(t *testing.T) {
 }
 
 // The refusal of a retry also applies to its duplicates until the deadline. That requires
-// Meta.Retry and LevelRefusals (R4).
+// Meta.Retry (R4).
 func TestRefusedRetryBlocksDuplicates(t *testing.T) {
 	const deadline = 1000
 	id := OrderID{Epoch: 1, Partition: PartitionOf("tea"), SKU: 1, Counter: 1}
@@ -168,39 +168,36 @@ func TestRefusedRetryBlocksDuplicates(t *testing.T) {
 		{"return", giveBack(true), giveBack(false), []step{{2, confirm(false), OK}}, nil, InvalidState, OK},
 		{"confirm", confirm(true), confirm(false), []step{{2, freeze(false, "f2"), OK}}, []step{{1, freeze(true, "f1"), OK}}, Frozen, OK},
 	}
-	for _, level := range []uint16{LevelHashMarks, LevelRefusals} {
-		for _, c := range cases {
-			t.Run(c.name, func(t *testing.T) {
-				b := NewBook()
-				index := uint64(0)
-				apply := func(s step) {
-					t.Helper()
-					index++
-					if out := b.Apply(b.Begin(Header{Clock: s.at}, index), s.c); out.Code != s.want {
-						t.Errorf("level %d: %T at %d: %v, want %v", level, s.c, s.at, out.Code, s.want)
-					}
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) {
+			b := NewBook()
+			index := uint64(0)
+			apply := func(s step) {
+				t.Helper()
+				index++
+				if out := b.Apply(b.Begin(Header{Clock: s.at}, index), s.c); out.Code != s.want {
+					t.Errorf("%T at %d: %v, want %v", s.c, s.at, out.Code, s.want)
 				}
-				spec := Spec{SKU: "tea", Stock: 4, Mode: ModeOnPayment, HoldTTLMS: 1 << 30, MaxQty: 4}
-				apply(step{1, &Init{Epoch: 1, Partitions: []Partition{id.Partition}, Settings: DefaultSettings()}, OK})
-				apply(step{1, &RaiseLevel{Level: level}, OK})
-				apply(step{1, &Create{Meta: meta("s", false), Spec: spec}, OK})
-				apply(step{1, &Place{Meta: meta("o", false), SKU: "tea", User: "u", Qty: 2}, OK})
-				for _, s := range append(append(c.before, step{1, c.refuse, c.want}), c.then...) {
-					apply(s)
-				}
-				want := c.again
-				if level >= LevelRefusals && c.refuse.Head().Retry {
-					want = c.want
-				}
-				apply(step{deadline - 1, c.late, want})
-				apply(step{deadline - 1, c.refuse, want})
-				if want == c.want {
-					fresh := c.late
-					fresh.Head().Deadline = 2 * deadline
-					apply(step{deadline, fresh, c.again})
-				}
-			})
-		}
+			}
+			spec := Spec{SKU: "tea", Stock: 4, Mode: ModeOnPayment, HoldTTLMS: 1 << 30, MaxQty: 4}
+			apply(step{1, &Init{Epoch: 1, Partitions: []Partition{id.Partition}, Settings: DefaultSettings()}, OK})
+			apply(step{1, &Create{Meta: meta("s", false), Spec: spec}, OK})
+			apply(step{1, &Place{Meta: meta("o", false), SKU: "tea", User: "u", Qty: 2}, OK})
+			for _, s := range append(append(c.before, step{1, c.refuse, c.want}), c.then...) {
+				apply(s)
+			}
+			want := c.again
+			if c.refuse.Head().Retry {
+				want = c.want
+			}
+			apply(step{deadline - 1, c.late, want})
+			apply(step{deadline - 1, c.refuse, want})
+			if want == c.want {
+				fresh := c.late
+				fresh.Head().Deadline = 2 * deadline
+				apply(step{deadline, fresh, c.again})
+			}
+		})
 	}
 }
 

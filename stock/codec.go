@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
-	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
 )
@@ -81,21 +80,6 @@ func (c *Codec) stop(err error) {
 
 // Array codes the header of an array of exactly n elements.
 func (c *Codec) Array(n int) { c.Check(c.Len(n, n) == n, "wrong array length") }
-
-// Grown codes the header of an array that has n elements, or added more if long is true. It returns
-// the form in use; a decoder ignores long. The caller rejects a long form that adds only zeros.
-func (c *Codec) Grown(n, added int, long bool) bool { return c.form(int(bit(long)), n, n+added) == 1 }
-
-// form is Grown for several levels. It codes the header of an array of lengths[i] elements and
-// returns i.
-func (c *Codec) form(i int, lengths ...int) int {
-	i = slices.Index(lengths, c.Len(lengths[i], lengths[len(lengths)-1]))
-	c.Check(i >= 0, "wrong array length")
-	return max(i, 0)
-}
-
-// shortestForm returns the argument for form, given which of two added levels a value uses.
-func shortestForm(first, second bool) int { return int(max(bit(first), 2*bit(second))) }
 
 // Len codes the header of an array of at most limit elements and returns the length. A decoder
 // ignores n, and never returns more than the number of unread bytes.

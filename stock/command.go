@@ -23,7 +23,6 @@ const (
 	KindAdjust     Kind = 20
 	KindFreeze     Kind = 21
 	KindSettings   Kind = 22
-	KindFlushMark  Kind = 23
 	KindFlushSpan  Kind = 24
 	KindRaiseLevel Kind = 25
 	KindHashMark   Kind = 26
@@ -193,18 +192,14 @@ type SetSettings struct {
 	Settings Settings
 }
 
-// FlushMark records that storage has every change up to Index. Settled orders up to Index are
-// evicted from memory once past retention (R27).
-type FlushMark struct {
-	Index uint64
-}
-
-// FlushSpan is a FlushMark for SKU numbers First to Last, which bounds the work of one apply.
+// FlushSpan is a flush mark: it records that storage has every change up to Index. The SKUs with
+// the numbers First to Last then evict their settled orders up to Index that are past retention
+// (R27). The span bounds the work of one apply.
 type FlushSpan struct {
 	Index       uint64
 	First, Last uint32
 	// Early evicts sold orders after Settings.RetentionMS already, because memory is short.
-	Early bool `level:"4"`
+	Early bool
 }
 
 // Kind returns the command's number in the log.
@@ -221,7 +216,6 @@ func (*Update) Kind() Kind       { return KindUpdate }
 func (*Adjust) Kind() Kind       { return KindAdjust }
 func (*Freeze) Kind() Kind       { return KindFreeze }
 func (*SetSettings) Kind() Kind  { return KindSettings }
-func (*FlushMark) Kind() Kind    { return KindFlushMark }
 func (*FlushSpan) Kind() Kind    { return KindFlushSpan }
 func (*RaiseEpoch) Kind() Kind   { return KindRaiseEpoch }
 func (*HashMark) Kind() Kind     { return KindHashMark }
@@ -234,7 +228,6 @@ func (*Amend) Kind() Kind        { return KindAmend }
 func (*Expire) Head() *Meta     { return nil }
 func (*Init) Head() *Meta       { return nil }
 func (*OpenTerm) Head() *Meta   { return nil }
-func (*FlushMark) Head() *Meta  { return nil }
 func (*FlushSpan) Head() *Meta  { return nil }
 func (*RaiseEpoch) Head() *Meta { return nil }
 func (*HashMark) Head() *Meta   { return nil }
@@ -287,8 +280,7 @@ type RaiseLevel struct {
 const MaxEpoch = 1<<15 - 1
 
 // RaiseEpoch raises the epoch of new order IDs, so that they differ from IDs issued after a backup
-// was taken (R6). A restore writes it as the first entry after the snapshot. It needs no level:
-// only a binary that supports it can create such a log.
+// was taken (R6). A restore writes it as the first entry after the snapshot.
 type RaiseEpoch struct {
 	Epoch uint16
 }

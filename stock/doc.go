@@ -25,6 +25,5 @@
 //
 // Callers validate client input first ([CheckText], [CheckKey], [Spec.Check]), and apply each
 // ledger's commands in log order from one goroutine. Inside the package, a check returns a zero
-// Outcome or Code if it passes. Refusals can be remembered and hashed, so even the wording of a
-// Detail.Reason is replicated state.
+// Outcome or Code if it passes.
 package stock

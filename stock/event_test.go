@@ -227,7 +227,6 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 	updated.MaxQty = 2
 	for _, c := range []stock.Command{
 		&stock.Init{Epoch: 2, Partitions: []stock.Partition{partition}, Settings: stock.DefaultSettings()},
-		&stock.RaiseLevel{Level: stock.LevelPayments},
 		&stock.Create{Meta: stock.Meta{Key: "c"}, Spec: spec},
 		&stock.Update{Meta: stock.Meta{Key: "u"}, SKU: "hat", Patch: stock.Patch{MaxQty: &updated.MaxQty}},
 		&stock.Place{Meta: stock.Meta{Key: "k"}, SKU: "hat", User: "ada", Qty: 1, ClientRef: "r"},
@@ -254,10 +253,10 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 			e.Order, e.User, e.ClientRef, e.Qty, e.ExpiresAt = id, "ada", "r", 1, 120
 		}
 	}
-	const golden = "b20000000100000001020368617416000d010100000000000d99a368617401011400010000c21d000e010100000000076d61785f7174" +
-		"790d99a368617401011400020000c2180001000101000102010101010001780003616461016b01720005000b00010100180005010100" +
-		"000102010101010101017800036164610001720005000c0101000018000901010000010201010101000178050361646100017201700f" +
-		"000f01040000010305666f756e640000"
+	const golden = "bc000000010000000102036861741b000d01010000000000129ea36861740101001400010000c2c200000022000e01010000" +
+		"0000076d61785f717479129ea36861740101001400020000c2c2000000180001000101000102010101010001780003616461" +
+		"016b01720005000b00010100180005010100000102010101010101017800036164610001720005000c010100001800090101" +
+		"0000010201010101000178050361646100017201700f000f01040000010305666f756e640000"
 	data := b.TakeEvents()
 	if got := fmt.Sprintf("%x", data); got != golden {
 		t.Errorf("the events are encoded as %s", got)

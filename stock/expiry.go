@@ -61,7 +61,7 @@ func (l *Ledger) evict(flushed uint64, early bool) Outcome {
 		}
 		e, _ := q.first()
 		q.pop()
-		if q == &l.sales && l.level >= LevelPayments {
+		if q == &l.sales {
 			l.maybeSold = max(l.maybeSold, e.counter)
 			if l.now < e.at.Add(l.soldRetention()) {
 				l.journal.transitions.EvictedEarly++
@@ -75,9 +75,6 @@ func (l *Ledger) evict(flushed uint64, early bool) Outcome {
 
 // soldRetention returns how long sold orders and refunds stay after their last change.
 func (l *Ledger) soldRetention() int64 {
-	if l.level < LevelPayments {
-		return l.settings.RetentionMS
-	}
 	return max(l.settings.RetentionMS, cmp.Or(l.settings.SoldRetentionMS, DefaultSoldRetentionMS))
 }
 

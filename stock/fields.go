@@ -62,7 +62,7 @@ func (c *Codec) message(m any) {
 	case *SyncQueue:
 		c.syncQueue(m)
 	case *Init, *OpenTerm, *Create, *Update, *Adjust, *Freeze, *SetSettings,
-		*FlushMark, *FlushSpan, *RaiseLevel, *HashMark, *RaiseEpoch, *AdvanceQueue:
+		*FlushSpan, *RaiseLevel, *HashMark, *RaiseEpoch, *AdvanceQueue:
 		c.admin(m.(Command))
 	default:
 		c.stop(fmt.Errorf("%w: %T", ErrUnknownCommand, m))
@@ -70,27 +70,16 @@ func (c *Codec) message(m any) {
 }
 
 func (c *Codec) place(m *Place) {
-	const shortHeader = mpFixArray | 9
-	form := shortestForm(m.HoldTTLMS != 0, m.Ticket != nil)
-	if c.off < len(c.in) && c.in[c.off]-shortHeader <= 2 {
-		form = int(c.in[c.off] - shortHeader)
-	}
-	c.keyed(KindPlace, &m.Meta, 4+byte(form))
+	c.keyed(KindPlace, &m.Meta, 6)
 	c.Text(&m.SKU, MaxNameBytes)
 	c.Text(&m.User, MaxNameBytes)
 	c.Int(&m.Qty)
 	c.Text(&m.ClientRef, MaxClientRefBytes)
-	if form == 0 {
-		return
-	}
 	c.Int(&m.HoldTTLMS)
-	if form == 2 && present(c, &m.Ticket) {
+	if present(c, &m.Ticket) {
 		c.ticket(m.Ticket)
 	}
-	c.Check(form == shortestForm(m.HoldTTLMS != 0, m.Ticket != nil), needlessLongForm)
 }
-
-const needlessLongForm = "long form without its fields"
 
 // kind encodes or decodes the start of a message with the given number of fields, at most 14.
 func (c *Codec) kind(k Kind, fields byte) {
@@ -213,7 +202,6 @@ var constructors = [math.MaxUint8 + 1]func() any{
 	KindAdjust:       construct[Adjust],
 	KindFreeze:       construct[Freeze],
 	KindSettings:     construct[SetSettings],
-	KindFlushMark:    construct[FlushMark],
 	KindFlushSpan:    construct[FlushSpan],
 	KindRaiseLevel:   construct[RaiseLevel],
 	KindHashMark:     construct[HashMark],
@@ -261,7 +249,7 @@ func AppendRequest(b []byte, r Request) ([]byte, error) {
 
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
-	form := c.form(shortestForm(o.Refund != nil, o.Queue != nil), 5, 6, 7)
+	c.Array(7)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1
@@ -278,13 +266,12 @@ func (c *Codec) Outcome(o *Outcome) {
 	if present(c, &o.Detail) {
 		c.detail(o.Detail)
 	}
-	if form >= 1 && present(c, &o.Refund) {
+	if present(c, &o.Refund) {
 		c.refund(o.Refund)
 	}
-	if form == 2 && present(c, &o.Queue) {
+	if present(c, &o.Queue) {
 		c.queueState(o.Queue)
 	}
-	c.Check(form == shortestForm(o.Refund != nil, o.Queue != nil), needlessLongForm)
 }
 
 func (c *Codec) refund(f *Refund) {
@@ -327,12 +314,8 @@ func (c *Codec) order(o *Order) {
 	Uint(c, &o.Version, math.MaxUint64)
 }
 
-func (s *Spec) form() int {
-	return shortestForm(s.MaxHoldMS|s.LatePaymentMS != 0, s.Queue || s.ThinkMS|s.MaxUnpaid != 0)
-}
-
 func (c *Codec) sku(s *SKU) {
-	form := c.form(s.form(), 16, 18, 21)
+	c.Array(21)
 	c.Text(&s.SKU, MaxNameBytes)
 	c.Int(&s.Stock)
 	Uint(c, &s.Mode, math.MaxUint8)
@@ -349,22 +332,17 @@ func (c *Codec) sku(s *SKU) {
 	c.Bool(&s.Frozen)
 	c.Bool(&s.Broken)
 	Uint(c, &s.Version, math.MaxUint64)
-	if form >= 1 {
-		c.Int(&s.MaxHoldMS)
-		c.Int(&s.LatePaymentMS)
-	}
-	if form == 2 {
-		c.int32(&s.MaxUnpaid)
-		c.Bool(&s.Queue)
-		c.int32(&s.ThinkMS)
-	}
-	c.Check(form == s.form(), needlessLongForm)
+	c.Int(&s.MaxHoldMS)
+	c.Int(&s.LatePaymentMS)
+	c.int32(&s.MaxUnpaid)
+	c.Bool(&s.Queue)
+	c.int32(&s.ThinkMS)
 }
 
 const maxDiffers = 32
 
 func (c *Codec) detail(d *Detail) {
-	long := c.Grown(16, 1, d.Ahead != 0)
+	c.Array(17)
 	c.Time(&d.OpensAt)
 	c.Time(&d.ClosesAt)
 	c.Int(&d.MaxQty)
@@ -383,14 +361,11 @@ func (c *Codec) detail(d *Detail) {
 	c.Text(&d.Field, MaxNameBytes)
 	c.Text(&d.Reason, MaxReasonBytes)
 	c.Text(&d.Bound, MaxNameBytes)
-	if long {
-		c.Int(&d.Ahead)
-		c.Check(d.Ahead != 0, needlessLongForm)
-	}
+	c.Int(&d.Ahead)
 }
 
 func (c *Codec) row(r *row) {
-	long := c.Grown(15, 2, r.amended())
+	c.Array(17)
 	Uint(c, &r.state, stateFence)
 	Uint(c, &r.epoch, math.MaxUint16)
 	Uint(c, &r.user, math.MaxUint32)
@@ -408,11 +383,9 @@ func (c *Codec) row(r *row) {
 	c.Time(&r.updated)
 	Uint(c, &r.version, math.MaxUint64)
 	Uint(c, &r.firstVersion, math.MaxUint64)
-	if long {
-		c.Int(&r.placedQty)
-		c.Time(&r.placedExpires)
-		c.Check(r.amended(), needlessLongForm)
-	}
+	c.Int(&r.placedQty)
+	c.Time(&r.placedExpires)
+	c.Check(r.amended() || r.placedExpires == 0, "first deadline of an unchanged order")
 }
 
 func (c *Codec) user(u *userRow) {

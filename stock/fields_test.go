@@ -35,19 +35,13 @@ func everyOutcome() (outs []Outcome) {
 	return append(outs, full, Outcome{Code: OK, Order: full.Order}, Outcome{Code: Internal, SKU: full.SKU}, Outcome{Code: Overloaded, Detail: full.Detail})
 }
 
-// fill gives every field a distinct value, to expose omitted or swapped fields. It skips the fields
-// of later levels, which have their own golden files.
+// fill gives every field a distinct value, to expose omitted or swapped fields.
 func fill(v reflect.Value, last *int64) {
 	*last++
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			switch f := v.Type().Field(i); {
-			case f.Name == "Unconfirmed":
-				v.Field(i).SetBool(true)
-			case f.Tag.Get("level") == "":
-				fill(v.Field(i), last)
-			}
+			fill(v.Field(i), last)
 		}
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
@@ -60,6 +54,8 @@ func fill(v reflect.Value, last *int64) {
 		v.SetString(strings.Repeat("x", int(*last%40)) + "é")
 	case reflect.Bool:
 		v.SetBool(true)
+	case reflect.Int32:
+		v.SetInt(-*last)
 	case reflect.Int64:
 		v.SetInt(-1 << (*last % 60))
 	default:
@@ -255,7 +251,7 @@ func drawOrderCommand(t *rapid.T) Command {
 func drawAdminCommand(t *rapid.T) Command {
 	sku := func() string { return drawText(t, "sku", MaxNameBytes) }
 	kinds := []Kind{
-		KindInit, KindOpenTerm, KindCreate, KindUpdate, KindAdjust, KindFreeze, KindSettings, KindFlushMark, KindFlushSpan, KindRaiseLevel, KindHashMark,
+		KindInit, KindOpenTerm, KindCreate, KindUpdate, KindAdjust, KindFreeze, KindSettings, KindFlushSpan, KindRaiseLevel, KindHashMark,
 		KindRaiseEpoch,
 	}
 	kind := rapid.SampledFrom(kinds).Draw(t, "kind")
@@ -292,16 +288,14 @@ func drawLaterCommand(t *rapid.T, kind Kind) Command {
 		return &RaiseLevel{Level: rapid.Uint16Range(0, Level).Draw(t, "level")}
 	case KindRaiseEpoch:
 		return &RaiseEpoch{Epoch: rapid.Uint16Range(0, MaxEpoch).Draw(t, "epoch")}
-	case KindHashMark:
-		names := rapid.SliceOfNDistinct(rapid.StringN(1, -1, MaxReplicaBytes), 0, MaxHashReports, rapid.ID[string]).Draw(t, "replicas")
-		slices.Sort(names)
-		c := &HashMark{Index: rapid.Uint64().Draw(t, "index"), Reports: make([]HashReport, len(names))}
-		for i, name := range names {
-			c.Reports[i] = HashReport{name, rapid.Uint64().Draw(t, "hash")}
-		}
-		return c
 	}
-	return &FlushMark{Index: rapid.Uint64().Draw(t, "index")}
+	names := rapid.SliceOfNDistinct(rapid.StringN(1, -1, MaxReplicaBytes), 0, MaxHashReports, rapid.ID[string]).Draw(t, "replicas")
+	slices.Sort(names)
+	c := &HashMark{Index: rapid.Uint64().Draw(t, "index"), Reports: make([]HashReport, len(names))}
+	for i, name := range names {
+		c.Reports[i] = HashReport{name, rapid.Uint64().Draw(t, "hash")}
+	}
+	return c
 }
 
 func asPartition(n uint16) Partition { return Partition(n) }
@@ -383,7 +377,7 @@ func commandAndValues(k Kind, m Meta, sku, text string, qty int64, id OrderID) (
 	order := []any{uint64(id.Epoch), uint64(id.Partition), uint64(id.SKU), id.Counter}
 	switch k {
 	case KindPlace:
-		return &Place{Meta: m, SKU: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, text, qty, text)
+		return &Place{Meta: m, SKU: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, text, qty, text, int64(0), nil)
 	case KindConfirm:
 		return &Confirm{Meta: m, Order: id, PaymentID: text}, append(values, order, text)
 	case KindCancel:
@@ -419,7 +413,7 @@ func FuzzDecodeProposal(f *testing.F) {
 	golden := sealed(f, everyCommand())
 	f.Add(golden)
 	f.Add(golden[payloadAt:])
-	for _, c := range slices.Concat(everyCommand().Commands, laterCommands().Commands, paymentCommands(), queueCommands()) {
+	for _, c := range slices.Concat(everyCommand().Commands, markCommands().Commands, paymentCommands(), queueCommands()) {
 		f.Add(sealed(f, Proposal{Header: Header{Term: 1}, Commands: []Command{c, c}})[payloadAt:])
 	}
 	f.Add(framedCommands(1, "\x92\x10\x93\x01\xdd\x7f\xff\xff\xff")[payloadAt:])

@@ -1,8 +1,6 @@
 package stock
 
 import (
-	"cmp"
-
 	"github.com/cespare/xxhash/v2"
 )
 
@@ -42,15 +40,13 @@ func (l *Ledger) Hash() uint64 {
 
 // listHashes holds the inputs of a ledger's hash that are not in its head.
 type listHashes struct {
-	// levels counts the levels from LevelRefusals on. Lower levels are not broadcast to ledgers.
-	levels                  uint16
+	level                   uint16
 	adjusts, memory         int
 	adjustsHash, memoryHash chain
 }
 
 func (l *Ledger) listHashes() listHashes {
-	levels := max(l.level, LevelHashMarks) - LevelHashMarks
-	return listHashes{levels, len(l.adjusts), len(l.outcomes.list), l.adjustsHash, l.outcomes.hash}
+	return listHashes{l.level, len(l.adjusts), len(l.outcomes.list), l.adjustsHash, l.outcomes.hash}
 }
 
 func (h *ledgerHead) hash(callers []string, of listHashes) uint64 {
@@ -59,14 +55,13 @@ func (h *ledgerHead) hash(callers []string, of listHashes) uint64 {
 	d.spec(&h.Spec)
 	d.spec(&h.Creation)
 	d.settings(&h.Settings)
-	d.words(bit(h.Frozen), bit(h.Broken), uint64(of.levels))
+	d.words(bit(h.Frozen), bit(h.Broken), uint64(of.level))
 	d.ints(h.Available, h.Held, h.Sold, int64(h.Now), h.Waiting)
 	d.words(h.Index, h.Version, h.Rows, h.Users, h.Returns, h.Tables)
 	d.words(uint64(of.adjusts), uint64(of.adjustsHash), uint64(of.memory), uint64(of.memoryHash))
 	d.words(uint64(len(callers)))
 	d.texts(callers...)
-	d.added(int64(h.Refunds), int64(h.MaybeSold))
-	d.added(int64(h.UnpaidAfter))
+	d.words(h.Refunds, h.MaybeSold, h.UnpaidAfter)
 	if h.Queue != nil {
 		d.queue(h.Queue)
 	}
@@ -102,7 +97,7 @@ func (l *LedgerCut) hash() uint64 {
 	h := l.head
 	h.Tables = l.tablesHash()
 	return h.hash(h.Callers,
-		listHashes{l.lists.levels, len(h.Adjusts), len(h.Memory), chainOf(h.Adjusts), chainOf(h.Memory)})
+		listHashes{l.lists.level, len(h.Adjusts), len(h.Memory), chainOf(h.Adjusts), chainOf(h.Memory)})
 }
 
 func (l *LedgerCut) tablesHash() (sum uint64) {
@@ -134,13 +129,6 @@ func (d *digest) words(values ...uint64) {
 func (d *digest) ints(values ...int64) {
 	for _, v := range values {
 		d.words(uint64(v))
-	}
-}
-
-// added hashes the fields of a later level. While all are zero, the hash stays as it was before.
-func (d *digest) added(values ...int64) {
-	if cmp.Or(values...) != 0 {
-		d.ints(values...)
 	}
 }
 
@@ -190,13 +178,13 @@ func (d *digest) spec(s *Spec) {
 	d.texts(s.SKU)
 	d.ints(s.Stock, int64(s.Mode), s.HoldTTLMS, s.LimitPerUser, s.MaxQty, int64(s.OpensAt), int64(s.ClosesAt))
 	d.words(bit(s.Hot))
-	d.added(s.MaxHoldMS, s.LatePaymentMS)
-	d.added(int64(s.MaxUnpaid), int64(bit(s.Queue)), int64(s.ThinkMS))
+	d.ints(s.MaxHoldMS, s.LatePaymentMS)
+	d.ints(int64(s.MaxUnpaid), int64(bit(s.Queue)), int64(s.ThinkMS))
 }
 
 func (d *digest) settings(s *Settings) {
 	d.ints(s.RetentionMS, s.MaxOpenOrders, s.ExpiryBatch, s.EvictBatch)
-	d.added(s.SoldRetentionMS)
+	d.ints(s.SoldRetentionMS)
 }
 
 func (d *digest) sku(s *SKU) {
@@ -205,13 +193,15 @@ func (d *digest) sku(s *SKU) {
 	d.words(uint64(s.Number), bit(s.Frozen), bit(s.Broken), s.Version)
 }
 
+// detail leaves out Reason. Code and Field identify a refusal, and Reason is only its wording,
+// which may differ between the builds in a cluster.
 func (d *digest) detail(x *Detail) {
 	d.ints(int64(x.OpensAt), int64(x.ClosesAt), x.MaxQty, x.Limit, x.Used, x.Available, x.Held)
 	d.ints(int64(x.NextReleaseAt), int64(x.ExpiredAt), int64(x.State), x.Returnable)
-	d.texts(x.FirstPaymentID, x.Field, x.Reason, x.Bound)
+	d.texts(x.FirstPaymentID, x.Field, x.Bound)
 	d.words(uint64(len(x.Differs)))
 	d.texts(x.Differs...)
-	d.added(x.Ahead)
+	d.ints(x.Ahead)
 }
 
 func (d *digest) outcome(o *Outcome) {

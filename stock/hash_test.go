@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -97,8 +98,13 @@ func TestHashCoversEveryField(t *testing.T) {
 		want, n := c.hash(), 0
 		flips(v, name, func(field string) {
 			n++
-			switch field {
-			case "SKU.Tables": // made from the tables
+			switch {
+			case field == "SKU.Tables": // made from the tables
+				return
+			case strings.HasSuffix(field, "Detail.Reason"):
+				if c.hash() != want {
+					t.Errorf("the wording in %s has a part in the hash", field)
+				}
 				return
 			}
 			if c.hash() == want {
@@ -319,10 +325,12 @@ func TestLevel(t *testing.T) {
 	if b.Level() != 1 {
 		t.Fatalf("a shard begins at level %d", b.Level())
 	}
+	Level++
+	defer func() { Level-- }()
 	first := b.Hash()
-	for _, l := range []uint16{LevelRefusals, LevelHashMarks, 1, 0} {
+	for _, l := range []uint16{2, 1, 0} {
 		apply(0, &RaiseLevel{Level: l})
-		if b.Level() != LevelRefusals || restored(t, b).Level() != LevelRefusals {
+		if b.Level() != 2 || restored(t, b).Level() != 2 {
 			t.Errorf("after %d the level is %d", l, b.Level())
 		}
 	}
@@ -350,7 +358,7 @@ func TestLevel(t *testing.T) {
 
 // Replicas of different versions compare this hash, so it may change only with a new level.
 func TestGoldenStateHash(t *testing.T) {
-	if got := everyState(t, 300).Hash(); got != 0x4625da4b0d12513e {
+	if got := everyState(t, 300).Hash(); got != 0xfcec7a9acc1f7911 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

@@ -3,6 +3,7 @@ package stock
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"testing"
 
@@ -145,7 +146,7 @@ func TestIndexKeepsItsTablesSmall(t *testing.T) {
 func TestKeysThatCollide(t *testing.T) {
 	b, apply := shard(t)
 	settings := DefaultSettings()
-	settings.RetentionMS = 1
+	settings.RetentionMS, settings.SoldRetentionMS = 1, 1
 	apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: settings})
 	apply(1, create("shoe", 1_000_000))
 	type asked struct{ caller, key string }
@@ -180,7 +181,7 @@ func TestKeysThatCollide(t *testing.T) {
 		check(b, p[0], true)
 		check(restored(t, b), p[1], true)
 		b.Apply(b.Begin(Header{}, b.Index()+1), &Cancel{Order: first.Order.ID})
-		b.Apply(b.Begin(Header{Clock: b.Now() + 9}, b.Index()+1), &FlushMark{Index: b.Index()})
+		b.Apply(b.Begin(Header{Clock: b.Now() + 9}, b.Index()+1), &FlushSpan{Index: b.Index(), Last: math.MaxUint32})
 		check(b, p[1], true)
 		check(b, p[0], false)
 	}

@@ -59,9 +59,6 @@ func (l *Ledger) Name() string { return l.spec.SKU }
 // Number returns the SKU's number in its shard.
 func (l *Ledger) Number() uint32 { return l.number }
 
-// Level returns the feature level that the ledger follows. It may be 0 below LevelRefusals.
-func (l *Ledger) Level() uint16 { return l.level }
-
 // Hot reports whether the spec requests a dedicated actor.
 func (l *Ledger) Hot() bool { return l.spec.Hot }
 
@@ -85,7 +82,6 @@ type tables struct {
 
 	adjustsHash chain
 	// maybeSold is the highest counter of an order that may have been sold and is not in memory.
-	// It is 0 below LevelPayments.
 	maybeSold uint64
 	// queue is nil unless Spec.Queue is set.
 	queue *queueRecord

@@ -167,7 +167,7 @@ func TestSnapshotRefusesDamage(t *testing.T) {
 func TestBrokenSKURefusesChanges(t *testing.T) {
 	b, apply := shard(t)
 	settings := DefaultSettings()
-	settings.RetentionMS = 10
+	settings.RetentionMS, settings.SoldRetentionMS = 10, 10
 	apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: settings})
 	apply(1, create("tea", 9))
 	id := func(n uint64) OrderID { return OrderID{Partition: PartitionOf("tea"), SKU: 1, Counter: n} }
@@ -208,7 +208,7 @@ func TestBrokenSKURefusesChanges(t *testing.T) {
 		"unfreeze":                        {&Freeze{Meta: Meta{Key: "f"}, SKU: "tea"}, Frozen},
 		"fence":                           {&Fence{Meta: Meta{Key: "new"}, SKU: "tea"}, Frozen},
 		"expiry":                          {&Expire{SKU: "tea"}, Frozen},
-		"flush mark, past retention":      {&FlushMark{Index: 100}, OK},
+		"flush mark, past retention":      {&FlushSpan{Index: 100, Last: math.MaxUint32}, OK},
 		"flush span, past retention":      {&FlushSpan{Index: 100, First: 1, Last: 9}, OK},
 		"a new place, for one's workload": {&Place{Meta: Meta{Key: "retry", Retry: true, Deadline: 1e6}, SKU: "tea", User: "u", Qty: 1}, Frozen},
 	}
@@ -312,7 +312,7 @@ func TestTimeSaturates(t *testing.T) {
 	if out.Code != OK || out.Order.ExpiresAt != math.MaxInt64 {
 		t.Errorf("%v, %+v", out.Code, out.Order)
 	}
-	apply(math.MaxInt64, &FlushMark{Index: 9})
+	apply(math.MaxInt64, &FlushSpan{Index: 9, Last: math.MaxUint32})
 	if b.slots[0].ledger.Broken() {
 		t.Error("broken")
 	}
@@ -415,7 +415,7 @@ func TestIdleSKUsNeverWriteSharedTables(t *testing.T) {
 	var w Admission
 	for i, ask := range []func(){
 		func() { apply(2, &SetSettings{Meta: Meta{Key: "s"}, Settings: DefaultSettings()}) },
-		func() { apply(3, &FlushMark{Index: b.Index()}) },
+		func() { apply(3, &FlushSpan{Index: b.Index(), Last: math.MaxUint32}) },
 		func() { apply(3, &FlushSpan{Index: b.Index(), First: 1, Last: 2}) },
 		func() { apply(4, &RaiseLevel{Level: Level}); apply(4, &RaiseEpoch{Epoch: 3}) },
 		func() {

@@ -67,7 +67,7 @@ func (l *Ledger) finalConfirm(c *Confirm, r *row) (Outcome, bool) {
 	case r.state == StateExpired:
 		return refuseWith(OrderExpired, Detail{ExpiredAt: r.ended}), true
 	case r.state == StateOpen && l.blockedByRefunds(c.Order, c.PaymentID),
-		r.state == StateReturned && len(r.paymentID) == 0 && l.level >= LevelPayments:
+		r.state == StateReturned && len(r.paymentID) == 0:
 		return refuseWith(InvalidState, Detail{State: r.state}), true
 	case r.pending() || len(r.paymentID) == 0:
 		return Outcome{}, false

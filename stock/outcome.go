@@ -17,9 +17,9 @@ type Outcome struct {
 	// Detail is set for the refusals whose Code mentions it.
 	Detail *Detail
 	// Refund is set by Pay and MarkRefunded. No remembered outcome has a refund.
-	Refund *Refund `msgpack:"-" level:"4"`
+	Refund *Refund `msgpack:"-"`
 	// Queue is set by SyncQueue.
-	Queue *QueueState `msgpack:"-" level:"5"`
+	Queue *QueueState `msgpack:"-"`
 }
 
 // Detail explains a refusal. Each Code documents the fields it sets.
@@ -37,7 +37,7 @@ type Detail struct {
 	Differs           []string
 	Field, Reason     string
 	Bound             string
-	Ahead             int64 `level:"5"`
+	Ahead             int64
 }
 
 func invalid(field, reason string) Outcome {

@@ -3,6 +3,7 @@ package stock
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"testing"
@@ -207,7 +208,7 @@ func TestFirstPageGrows(t *testing.T) {
 func TestCutsAreWrittenDuringApply(t *testing.T) {
 	b, apply := shard(t)
 	settings := DefaultSettings()
-	settings.RetentionMS, settings.EvictBatch = 50, 100
+	settings.RetentionMS, settings.SoldRetentionMS, settings.EvictBatch = 50, 50, 100
 	apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: settings})
 	apply(1, create("shoe", 1_000_000))
 	now := Time(1)
@@ -220,7 +221,7 @@ func TestCutsAreWrittenDuringApply(t *testing.T) {
 		apply(now, &Return{Meta: Meta{Key: fmt.Sprint("r", i)}, Order: id, Restock: true})
 		if i%20 == 0 {
 			apply(now, &Adjust{Meta: Meta{Key: fmt.Sprint("a", i)}, SKU: "shoe", Delta: 1})
-			apply(now, &FlushMark{Index: b.index})
+			apply(now, &FlushSpan{Index: b.index, Last: math.MaxUint32})
 		}
 		if i%500 != 250 {
 			continue

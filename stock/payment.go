@@ -139,7 +139,7 @@ func (l *Ledger) leftUnsold(id OrderID) bool {
 
 // forgetSales makes leftUnsold false for all IDs issued so far.
 func (l *Ledger) forgetSales() {
-	if l.level >= LevelPayments && !l.idle() {
+	if !l.idle() {
 		l.maybeSold = l.rows.len()
 	}
 }

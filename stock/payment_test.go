@@ -2,15 +2,15 @@ package stock
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"reflect"
 	"testing"
 )
 
-// shop is a shard at LevelPayments with one SKU: holds last 1,000 ms and at most 3,000 ms, late
+// shop is a shard with one SKU: holds last 1,000 ms and at most 3,000 ms, late
 // payments 500 ms, the retention 2,000 ms and the sold retention 10,000 ms.
 type shop struct {
 	*Ledger
@@ -25,7 +25,7 @@ func newShop(t testing.TB, mode Mode, stock int64) *shop {
 	settings, c := DefaultSettings(), create("tea", stock)
 	settings.RetentionMS, settings.SoldRetentionMS = 2000, 10_000
 	c.Spec.Mode, c.Spec.MaxHoldMS, c.Spec.LatePaymentMS = mode, 3000, 500
-	for _, c := range []Command{&RaiseLevel{Level: LevelPayments}, &SetSettings{Settings: settings}, c} {
+	for _, c := range []Command{&SetSettings{Settings: settings}, c} {
 		s.want(0, c, OK)
 	}
 	s.Ledger = b.slots[0].ledger
@@ -59,7 +59,7 @@ func (s *shop) pay(now Time, id OrderID, payment string, want RefundReason) Outc
 	return out
 }
 
-func (s *shop) flush(now Time) { s.apply(now, &FlushMark{Index: s.book.index}) }
+func (s *shop) flush(now Time) { s.apply(now, &FlushSpan{Index: s.book.index, Last: math.MaxUint32}) }
 
 func TestChangeHeldOrder(t *testing.T) {
 	s := newShop(t, ModeHold, 9)
@@ -185,20 +185,6 @@ func TestLatePaymentInFlightParksOrders(t *testing.T) {
 	}
 }
 
-func TestPaymentsAreRefusedBelowTheirLevel(t *testing.T) {
-	b, apply := shard(t)
-	apply(0, &RaiseLevel{Level: LevelPayments - 1})
-	apply(0, create("tea", 9))
-	for _, r := range paymentRequests() {
-		_, admitted := new(Admission).Admit(b.slots[0].ledger, 0, &Flight{Req: r})
-		for _, out := range []Outcome{admitted, apply(0, r.(Command))} {
-			if out.Code != InvalidValue || out.Detail.Reason != NeedsUpgrade {
-				t.Errorf("%+v: %v", r, out.Code)
-			}
-		}
-	}
-}
-
 func paymentRequests() []Request {
 	m, id := Meta{Caller: "shop", Key: "k", Deadline: 9000}, OrderID{Partition: PartitionOf("tea"), SKU: 1, Counter: 300}
 	return []Request{
@@ -224,7 +210,7 @@ func paymentOutcomes() []Outcome {
 	}
 }
 
-// paymentsState uses every snapshot field of LevelPayments.
+// paymentsState uses every snapshot field of payments and refunds.
 func paymentsState(t testing.TB) *Book {
 	s := newShop(t, ModeHold, 9)
 	sold, gone := s.place(0, "ann", 1), s.place(0, "bob", 1)
@@ -246,7 +232,7 @@ func TestGoldenPayments(t *testing.T) {
 	b := paymentsState(t)
 	wire := wireMessage(t, paymentRequests(), paymentOutcomes())
 	for name, now := range map[string][]byte{"wire": wire, "snapshot": snapshot(t, restored(t, b))} {
-		path := filepath.Join("testdata", name+"_v1_level4.hex")
+		path := filepath.Join("testdata", name+"_v1_payments.hex")
 		if *update {
 			if err := os.WriteFile(path, hexLines(now), 0o644); err != nil {
 				t.Fatal(err)
@@ -260,18 +246,7 @@ func TestGoldenPayments(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, paymentRequests()) || !reflect.DeepEqual(outs, paymentOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if got := b.Hash(); got != 0xcf44fd322b631bc1 {
+	if got := b.Hash(); got != 0x3f5c038704b945a0 {
 		t.Errorf("state hash changed to %#x", got)
-	}
-}
-
-// A long form whose added field is zero would be a second encoding of the short form.
-func TestNeedlessLongFormIsRejected(t *testing.T) {
-	for _, r := range []Request{&Place{HoldTTLMS: 1}, &Create{Spec: Spec{LatePaymentMS: 1}}} {
-		b := wireMessage(t, []Request{r}, nil)
-		b[len(b)-1] = 0
-		if _, _, err := readWire(b, 1); !errors.Is(err, ErrMalformed) {
-			t.Errorf("%T: %v", r, err)
-		}
 	}
 }

@@ -130,8 +130,7 @@ func (l *Ledger) checkCapacity(c *Place, used int64, f inFlight) Code {
 // full reports whether the SKU has run out of order counters (R8).
 func (l *Ledger) full() bool { return l.rows.len() >= MaxOrders }
 
-// refuseFull reports that the SKU has reached MaxOrders. The text is hashed with remembered
-// refusals, so rewording it requires a new feature level.
+// refuseFull reports that the SKU has reached MaxOrders.
 func refuseFull() Outcome {
 	return invalid("sku", "has had as many orders as one can have")
 }
@@ -298,9 +297,6 @@ func (l *Ledger) ApplyNoReply(at Position, c Command) {
 // applyOnce applies a command unless a retry of it was refused. That refusal is repeated until the
 // deadline, so no duplicate succeeds afterwards (R4). place and administer do this themselves.
 func (l *Ledger) applyOnce(c Command) Outcome {
-	if out, refused := RefuseBelowLevel(c, l.level); refused {
-		return out
-	}
 	m := l.retryMeta(c)
 	if m == nil {
 		return l.apply(c)
@@ -349,11 +345,7 @@ func (l *Ledger) apply(c Command) Outcome {
 		l.settings = c.Settings
 		return Outcome{Code: OK}
 	case *RaiseLevel:
-		was := l.level
-		l.level = max(was, c.Level)
-		if was < LevelPayments {
-			l.forgetSales() // lower levels evicted sold orders without a trace
-		}
+		l.level = max(l.level, c.Level)
 		return Outcome{Code: OK}
 	case *RaiseEpoch:
 		if c.Epoch > l.epoch {
@@ -361,8 +353,6 @@ func (l *Ledger) apply(c Command) Outcome {
 		}
 		l.epoch = max(l.epoch, c.Epoch)
 		return Outcome{Code: OK}
-	case *FlushMark:
-		return l.evict(c.Index, false)
 	case *FlushSpan:
 		return l.evict(c.Index, c.Early)
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"hash/crc32"
+	"math"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -203,7 +204,7 @@ func TestDecodeRefuses(t *testing.T) {
 	good := sealed(t, Proposal{Header: Header{Term: 3, Clock: 5}, Commands: []Command{&Expire{SKU: "sku"}, &OpenTerm{Term: 3}}})
 	change := func(at int, b byte) []byte { d := bytes.Clone(good); d[at] = b; return d }
 	reframed := func(at int, b byte) []byte { return framed(change(at, b)[payloadAt:]) }
-	const place = "\x99\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\x01\xa0"
+	const place = "\x9b\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\x01\xa0\x00\xc0"
 	if _, err := DecodeProposal(framedCommands(1, place)); err != nil {
 		t.Fatalf("the model of the bad ones: %v", err)
 	}
@@ -222,21 +223,21 @@ func TestDecodeRefuses(t *testing.T) {
 		{"kind 0", framedCommands(1, "\x92\x00\xa0"), ErrUnknownCommand}, {"kind 15", framedCommands(1, "\x92\x0f\xa0"), ErrUnknownCommand},
 		{"kind 29", framedCommands(1, "\x92\x1d\xa0"), ErrUnknownCommand}, {"kind 257", framedCommands(1, "\x92\xcd\x01\x01\xa0"), ErrUnknownCommand},
 		{"an epoch beyond its bound", framedCommands(1, "\x92\x1b\x91\xcd\x80\x00"), ErrMalformed},
-		{"a level to come", framedCommands(1, "\x92\x19\x91\x06"), ErrUnknownCommand},
+		{"a level to come", framedCommands(1, "\x92\x19\x91\x02"), ErrUnknownCommand},
 		{"reports out of order", framedCommands(1, "\x92\x1a\x92\x00\x92\x92\xa1b\x00\x92\xa1a\x00"), ErrMalformed},
 		{"a replica's report twice", framedCommands(1, "\x92\x1a\x92\x00\x92\x92\xa1a\x00\x92\xa1a\x01"), ErrMalformed},
 		{"kind 262", framedCommands(1, "\x92\xcd\x01\x06\xa0"), ErrUnknownCommand},
 		{"kind 273, which is 17 in 8 bits", framedCommands(1, "\x92\xcd\x01\x11\x91\x05"), ErrUnknownCommand},
 		{"kind -1", framedCommands(1, "\x92\xff\xa0"), ErrMalformed}, {"a command that is a number", framedCommands(1, "\x01\x01\x01"), ErrMalformed},
 		{"a map", framedCommands(1, "\x81\x06\xa0"), ErrMalformed}, {"no kind", framedCommands(1, "\x90\x90\x90"), ErrMalformed},
-		{"a field less", framedCommands(1, "\x98\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\x01"), ErrMalformed},
-		{"a field more", framedCommands(1, "\x9a"+place[1:]+"\xc0"), ErrMalformed},
-		{"a field less declared", framedCommands(1, "\x98"+place[1:]), ErrMalformed},
-		{"a field more declared", framedCommands(1, "\x9a"+place[1:]), ErrMalformed},
+		{"a field less", framedCommands(1, "\x9a"+place[1:len(place)-1]), ErrMalformed},
+		{"a field more", framedCommands(1, "\x9c"+place[1:]+"\xc0"), ErrMalformed},
+		{"a field less declared", framedCommands(1, "\x9a"+place[1:]), ErrMalformed},
+		{"a field more declared", framedCommands(1, "\x9c"+place[1:]), ErrMalformed},
 		{"an element more declared, of an administrative command", framedCommands(1, "\x93\x11\x91\x05"), ErrMalformed},
 		{"a byte between", framedCommands(1, place+"\xc0"), ErrMalformed},
-		{"qty in a long form", framedCommands(1, "\x99\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xcc\x01\xa0"), ErrMalformed},
-		{"qty of nil", framedCommands(1, "\x99\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xc0\xa0"), ErrMalformed},
+		{"qty in a long form", framedCommands(1, "\x9b\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xcc\x01\xa0\x00\xc0"), ErrMalformed},
+		{"qty of nil", framedCommands(1, "\x9b\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xc0\xa0\x00\xc0"), ErrMalformed},
 		{"a name of 129", framedCommands(1, "\x92\x06\xd9\x81"+strings.Repeat("x", 129)), ErrMalformed},
 		{"partition 1024", framedCommands(1, "\x97\x02\xa0\xa0\x00\xc2\x94\x00\xcd\x04\x00\x00\x01\xa0"), ErrMalformed},
 		{"SKU number -1", framedCommands(1, "\x97\x02\xa0\xa0\x00\xc2\x94\x00\x00\xff\x01\xa0"), ErrMalformed},
@@ -297,7 +298,7 @@ func allocationBound(data []byte) uint64 { return 128*uint64(len(data)) + 128<<1
 
 var update = flag.Bool("update", false, "rewrite the golden files of the present format version")
 
-// everyCommand covers every command of level 1, every field and every encoding width.
+// everyCommand covers the commands of a plain sale, every field and every encoding width.
 func everyCommand() Proposal {
 	meta := func(key string) Meta { return Meta{Caller: "shop", Key: key, Deadline: 1_700_000_005_000} }
 	id := OrderID{Epoch: 2, Partition: 1023, SKU: 70_000, Counter: 1 << 40}
@@ -321,7 +322,7 @@ func everyCommand() Proposal {
 			&Adjust{Meta: meta("k-adjust"), SKU: "sneaker-42", Delta: -1000, Reason: "miscounted"},
 			&Freeze{Meta: meta("k-freeze"), SKU: "sneaker-42", Frozen: true},
 			&SetSettings{Meta: meta("k-set"), Settings: Settings{RetentionMS: 1, MaxOpenOrders: 128, ExpiryBatch: 65_536, EvictBatch: 1 << 33}},
-			&FlushMark{Index: 1<<64 - 1},
+			&FlushSpan{Index: 1<<64 - 1, Last: math.MaxUint32},
 			&FlushSpan{Index: 300, First: 1, Last: 1<<32 - 1},
 			&Place{Meta: meta("k-place"), SKU: "sneaker-42", User: "zoë", Qty: 1, ClientRef: "basket-9"},
 			&Place{Meta: retried, SKU: strings.Repeat("s", MaxNameBytes), User: "u", Qty: 1 << 40},
@@ -335,12 +336,12 @@ func everyCommand() Proposal {
 	}
 }
 
-// laterCommands is a proposal with the commands that came with LevelHashMarks.
-func laterCommands() Proposal {
+// markCommands is a proposal with the commands for levels and hashes.
+func markCommands() Proposal {
 	return Proposal{
 		Header: Header{Term: 8, Clock: 1_700_000_000_123, Incarnation: 0xfeedfacecafebeef, Sequence: 301},
 		Commands: []Command{
-			&RaiseLevel{Level: LevelHashMarks},
+			&RaiseLevel{Level: firstLevel},
 			&HashMark{Index: 1<<64 - 1, Reports: []HashReport{{"n1#1", 1<<64 - 1}, {"n1#300", 0}, {strings.Repeat("n", MaxReplicaBytes), 128}}},
 			&HashMark{},
 		},
@@ -355,14 +356,14 @@ func restoredCommands() Proposal {
 	}
 }
 
-// Every format version must stay readable. There is one golden file per version and level.
+// Every format version must stay readable.
 func TestGoldenProposals(t *testing.T) {
 	seen := map[Kind]bool{}
 	golden(t, "codec_v1.hex", everyCommand(), seen)
-	golden(t, "codec_v1_level2.hex", laterCommands(), seen)
+	golden(t, "codec_v1_marks.hex", markCommands(), seen)
 	golden(t, "codec_v1_restore.hex", restoredCommands(), seen)
-	golden(t, "codec_v1_level4.hex", Proposal{Header: Header{Term: 1}, Commands: paymentCommands()}, seen)
-	golden(t, "codec_v1_level5.hex", Proposal{Header: Header{Term: 1}, Commands: queueCommands()}, seen)
+	golden(t, "codec_v1_payments.hex", Proposal{Header: Header{Term: 1}, Commands: paymentCommands()}, seen)
+	golden(t, "codec_v1_queue.hex", Proposal{Header: Header{Term: 1}, Commands: queueCommands()}, seen)
 	for k := range 256 {
 		isAdmin := constructors[k] != nil && Kind(k) < kindGetOrder
 		if isOrder := k >= int(KindPlace) && k <= int(KindExpire); seen[Kind(k)] != (isAdmin || isOrder) {

@@ -266,29 +266,3 @@ func (l *Ledger) unpaidOrders(user string) int32 {
 	}
 	return 0
 }
-
-// queueField returns the API name of a field that needs LevelQueue, or "".
-func queueField(request any) string {
-	var queue, think, unpaid bool
-	switch c := request.(type) {
-	case *Place:
-		if c.Ticket != nil {
-			return "ticket"
-		}
-	case *SyncQueue, *AdvanceQueue:
-		queue = true
-	case *Create:
-		queue, think, unpaid = c.Spec.Queue, c.Spec.ThinkMS != 0, c.Spec.MaxUnpaid != 0
-	case *Update:
-		queue, think, unpaid = c.Patch.Queue != nil, c.Patch.ThinkMS != nil, c.Patch.MaxUnpaid != nil
-	}
-	switch {
-	case queue:
-		return "queue"
-	case think:
-		return "think_ms"
-	case unpaid:
-		return "max_unpaid"
-	}
-	return ""
-}

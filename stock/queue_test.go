@@ -303,16 +303,7 @@ func queueOutcomes() []Outcome {
 	}
 }
 
-func TestQueueNeedsItsLevel(t *testing.T) {
-	for _, r := range queueRequests() {
-		_, below := RefuseBelowLevel(r, LevelQueue-1)
-		if _, at := RefuseBelowLevel(r, LevelQueue); !below || at {
-			t.Errorf("%+v: refused below the level: %v, at the level: %v", r, below, at)
-		}
-	}
-}
-
-// queueBook uses every snapshot field of LevelQueue.
+// queueBook uses every snapshot field of a waiting room.
 func queueBook(t testing.TB) *Book {
 	r := newRoom(t, 9, func(s *Spec) { s.ThinkMS = 2000 })
 	id := r.ledger.queue.Queue.ID
@@ -330,7 +321,7 @@ func queueBook(t testing.TB) *Book {
 func TestQueueGoldenFiles(t *testing.T) {
 	wire := wireMessage(t, queueRequests(), queueOutcomes())
 	for name, now := range map[string][]byte{"wire": wire, "snapshot": snapshot(t, restored(t, queueBook(t)))} {
-		path := filepath.Join("testdata", name+"_v1_level5.hex")
+		path := filepath.Join("testdata", name+"_v1_queue.hex")
 		if *update {
 			if err := os.WriteFile(path, hexLines(now), 0o644); err != nil {
 				t.Fatal(err)
@@ -344,7 +335,7 @@ func TestQueueGoldenFiles(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, queueRequests()) || !reflect.DeepEqual(outs, queueOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if hash := queueBook(t).Hash(); hash != 0x2e58ec71756e83dc {
+	if hash := queueBook(t).Hash(); hash != 0x2f6d2b73e6ac9439 {
 		t.Errorf("the state hash changed to %#x", hash)
 	}
 }

@@ -186,9 +186,6 @@ func adminKey(m *Meta) outcomeKey { return outcomeKey{Space: spaceAdmin, Caller:
 // retryMeta returns the Meta of a command that applyOnce handles, or nil. OrderNotFound is final
 // and need not be remembered.
 func (l *Ledger) retryMeta(c Command) *Meta {
-	if l.level < LevelRefusals {
-		return nil
-	}
 	switch c.(type) {
 	case *Confirm, *Return, *Pay, *Amend:
 		if id, _ := OrderOf(c); l.order(id).state != 0 {

@@ -56,7 +56,7 @@ func (f *frameReader) value(want byte, v any) error {
 		// The level is the first field in every version of the format.
 		peek := *c
 		peek.Len(0, math.MaxInt)
-		if n := peek.readUint(peek.next(), math.MaxUint64); peek.err == nil && (n < firstLevel || n > Level) {
+		if n := peek.readUint(peek.next(), math.MaxUint64); peek.err == nil && (n < firstLevel || n > uint64(Level)) {
 			return fmt.Errorf("%w: snapshot of level %d", ErrUnknownCommand, n)
 		}
 	}

@@ -15,7 +15,7 @@ type Spec struct {
 	Mode  Mode
 	// MaxUnpaid bounds a user's open and held orders, counted from when it is set; 0 means no
 	// limit.
-	MaxUnpaid int32 `level:"5"`
+	MaxUnpaid int32
 	// HoldTTLMS is how long an order waits for its payment, 1 to MaxHoldTTLMS milliseconds.
 	HoldTTLMS int64
 	// LimitPerUser bounds the units in a user's open, held and confirmed orders; 0 means no limit.
@@ -27,13 +27,13 @@ type Spec struct {
 	// Hot gives the SKU a dedicated actor.
 	Hot bool
 	// Queue requires an active ticket for each order.
-	Queue bool `level:"5"`
+	Queue bool
 	// ThinkMS is the minimum time to join the queue, or 0. The entry node enforces it.
-	ThinkMS int32 `level:"5"`
+	ThinkMS int32
 	// MaxHoldMS bounds the time from an order's creation to its deadline; 0 means HoldTTLMS.
-	MaxHoldMS int64 `level:"4"`
+	MaxHoldMS int64
 	// LatePaymentMS is how long after its expiry a payment can still buy an order.
-	LatePaymentMS int64 `level:"4"`
+	LatePaymentMS int64
 }
 
 // MaxHold returns MaxHoldMS or its default.
@@ -51,12 +51,12 @@ type Patch struct {
 	ClosesAt     *Time
 	Hot          *bool
 
-	MaxHoldMS     *int64 `level:"4"`
-	LatePaymentMS *int64 `level:"4"`
+	MaxHoldMS     *int64
+	LatePaymentMS *int64
 
-	MaxUnpaid *int32 `level:"5"`
-	Queue     *bool  `level:"5"`
-	ThinkMS   *int32 `level:"5"`
+	MaxUnpaid *int32
+	Queue     *bool
+	ThinkMS   *int32
 }
 
 // Settings are shard-wide parameters. Outcomes depend on them, so they are replicated (R1).
@@ -67,11 +67,11 @@ type Settings struct {
 	MaxOpenOrders int64
 	// ExpiryBatch is how many due holds one command releases, 1 to MaxBatch.
 	ExpiryBatch int64
-	// EvictBatch is how many orders, adjustments and refunds, each, one FlushMark evicts per SKU.
+	// EvictBatch is how many orders, adjustments and refunds, each, one FlushSpan evicts per SKU.
 	EvictBatch int64
 	// SoldRetentionMS replaces RetentionMS for sold orders and refunds if it is longer. 0 means
 	// DefaultSoldRetentionMS.
-	SoldRetentionMS int64 `level:"4"`
+	SoldRetentionMS int64
 }
 
 // DefaultSoldRetentionMS is 30 days.

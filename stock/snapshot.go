@@ -73,10 +73,10 @@ type ledgerHead struct {
 	// Tables is the sum of the hashes of all rows, users, returns and refunds.
 	Tables uint64
 	// Refunds is a table length like Rows.
-	Refunds, MaybeSold uint64 `level:"4"`
+	Refunds, MaybeSold uint64
 
-	Queue       *queueRecord `level:"5"`
-	UnpaidAfter uint64       `level:"5"`
+	Queue       *queueRecord
+	UnpaidAfter uint64
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.

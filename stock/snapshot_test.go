@@ -36,7 +36,7 @@ func everyState(t testing.TB, more int) *Book {
 		all[i] = Partition(i)
 	}
 	meta := func(key string) Meta { return Meta{Caller: "shop", Key: key, Deadline: 100_000} }
-	settings := Settings{RetentionMS: 500, MaxOpenOrders: 1000, ExpiryBatch: 2, EvictBatch: 3}
+	settings := Settings{RetentionMS: 500, SoldRetentionMS: 500, MaxOpenOrders: 1000, ExpiryBatch: 2, EvictBatch: 3}
 	for i, c := range []Command{
 		&Init{Epoch: 3, Partitions: all, Settings: settings},
 		&SetSettings{Meta: meta("settings"), Settings: settings},
@@ -65,7 +65,7 @@ func everyState(t testing.TB, more int) *Book {
 		apply(Time(1100+i), &Place{Meta: Meta{Key: key}, SKU: "cup", User: key, Qty: 1})
 	}
 	for range 2 {
-		apply(1603, &FlushMark{Index: index})
+		apply(1603, &FlushSpan{Index: index, Last: math.MaxUint32})
 	}
 	apply(1603, &Expire{SKU: "tea"})
 	b.slots[2].ledger.available++ // a broken SKU is a state like any other
@@ -147,7 +147,7 @@ func sameOrRefused(t *testing.T, b []byte) (read bool) {
 		apply(&Place{Meta: Meta{Key: "zz"}, SKU: s.ledger.Name(), User: "zoë", Qty: 1})
 		apply(&Expire{SKU: s.ledger.Name()})
 	}
-	apply(&FlushMark{Index: index})
+	apply(&FlushSpan{Index: index, Last: math.MaxUint32})
 	snapshot(t, book)
 	return true
 }
@@ -215,10 +215,10 @@ func TestSnapshotFramesInOneOrder(t *testing.T) {
 func TestSnapshotOfAnotherVersion(t *testing.T) {
 	whole := frames(snapshot(t, everyState(t, 300)))
 	head := bytes.Clone(whole[0])
-	head[2] = Level + 1
+	head[2] = byte(Level + 1)
 	for name, payloads := range map[string][][]byte{
 		"level":               append([][]byte{head}, whole[1:]...),
-		"level, other fields": append([][]byte{{frameBook, mpFixArray | 2, Level + 1, mpNil}}, whole[1:]...),
+		"level, other fields": append([][]byte{{frameBook, mpFixArray | 2, byte(Level + 1), mpNil}}, whole[1:]...),
 		"kind of frame":       append([][]byte{whole[0], {lastFrame + 1}}, whole[1:]...),
 	} {
 		if _, err := ReadSnapshot(bytes.NewReader(join(payloads))); !errors.Is(err, ErrUnknownCommand) {
@@ -303,14 +303,14 @@ func (f *workload) command(index uint64) Command {
 	case n < 19 && f.next%4 == 0:
 		return &Update{Meta: meta, SKU: "shoe", Patch: Patch{HoldTTLMS: new(int64(1 + f.r.IntN(2000)))}}
 	}
-	return &FlushMark{Index: index - uint64(f.r.IntN(100))}
+	return &FlushSpan{Index: index - uint64(f.r.IntN(100)), Last: math.MaxUint32}
 }
 
 // Restores and concurrent cuts change no outcome, hash, snapshot or next deadline.
 func TestRestoredShardMatchesOriginal(t *testing.T) {
 	for seed := range uint64(3) {
 		lived, apply := shard(t)
-		apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: Settings{RetentionMS: 300, MaxOpenOrders: 1e6, ExpiryBatch: 7, EvictBatch: 40}})
+		apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: Settings{RetentionMS: 300, SoldRetentionMS: 300, MaxOpenOrders: 1e6, ExpiryBatch: 7, EvictBatch: 40}})
 		apply(1, create("shoe", 1e6))
 		other := restored(t, lived)
 		f := &workload{r: rand.New(rand.NewPCG(seed, 7)), now: 1}

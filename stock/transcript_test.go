@@ -2,6 +2,7 @@ package stock
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -175,7 +176,7 @@ func (a *arguments) command(verb string) Command {
 	case "freeze", "unfreeze":
 		return &Freeze{Meta: a.meta(a.nodeKey()), SKU: a.word(0), Frozen: verb == "freeze"}
 	case "flush":
-		return &FlushMark{Index: uint64(a.value("index", int64(a.s.index)))}
+		return &FlushSpan{Index: uint64(a.value("index", int64(a.s.index))), Last: math.MaxUint32}
 	}
 	return a.administration(verb)
 }
@@ -198,7 +199,7 @@ func (a *arguments) administration(verb string) Command {
 	case "settings":
 		d := DefaultSettings()
 		return &SetSettings{Meta: a.meta(a.nodeKey()), Settings: Settings{
-			RetentionMS: a.value("retention", d.RetentionMS), MaxOpenOrders: a.value("open", d.MaxOpenOrders),
+			RetentionMS: a.value("retention", d.RetentionMS), SoldRetentionMS: 1, MaxOpenOrders: a.value("open", d.MaxOpenOrders),
 			ExpiryBatch: a.value("expiry", d.ExpiryBatch), EvictBatch: a.value("evict", d.EvictBatch),
 		}}
 	}

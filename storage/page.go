@@ -76,7 +76,7 @@ func (t *table) partition(r row) (stock.Partition, bool) {
 // A list of refunds follows only if it is not empty, so older nodes can read all other pages.
 const (
 	pageVersion = 2
-	pageFields  = 9
+	pageFields  = 10
 )
 
 // EncodePage returns the canonical encoding of a page.
@@ -102,7 +102,7 @@ func DecodePage(b []byte) (p Page, err error) {
 
 // fields encodes or decodes the page.
 func (p *Page) fields(c *stock.Codec) {
-	hasRefunds := c.Grown(pageFields, 1, len(p.refunds) > 0)
+	c.Array(pageFields)
 	c.Const(pageVersion)
 	stock.Uint(c, &p.Shard, math.MaxUint32)
 	stock.Uint(c, &p.Epoch, maxEpoch)
@@ -112,10 +112,7 @@ func (p *Page) fields(c *stock.Codec) {
 	c.Text(&p.Next, len(skuKey)+maxRowText)
 	orderTable.codeRows(c, &p.orders)
 	skuTable.codeRows(c, &p.skus)
-	if hasRefunds {
-		refundTable.codeRows(c, &p.refunds)
-		c.Check(len(p.refunds) > 0, "empty list of refunds")
-	}
+	refundTable.codeRows(c, &p.refunds)
 }
 
 func (t *table) codeRows(c *stock.Codec, rows *[]row) {

@@ -31,7 +31,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/cluster/membership"
-	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
 )
@@ -54,7 +53,6 @@ type Routes interface {
 	Changed() <-chan struct{}
 	Nodes() []membership.NodeReport
 	AddressOf(node string) string
-	Table() *meta.Table
 }
 
 // Peers is implemented by *peer.Port.
@@ -207,10 +205,6 @@ func undecided(c stock.Code) bool {
 
 // forward runs one shardCall for each shard, in parallel.
 func (f *Forwarder) forward(ctx context.Context, began stock.Time, open []request) {
-	open = f.refuseBelowLevel(open)
-	if len(open) == 0 {
-		return
-	}
 	first := f.cfg.Gateway.ShardOf(open[0].req.Partition())
 	if len(open) == 1 {
 		f.newShardCall(ctx, began, first, []*request{&open[0]}).run()
@@ -229,28 +223,6 @@ func (f *Forwarder) forward(ctx context.Context, began stock.Time, open []reques
 	}
 	f.newShardCall(ctx, began, first, byShard[first]).run()
 	others.Wait()
-}
-
-// refuseBelowLevel finishes the requests that an older leader could not decode, and returns the
-// others. That leader would reject their whole frame (rule R1). A request that the local leader may
-// have proposed proves that the level was raised. The level is 0 until a starting node has the
-// table; its refusals must not be final.
-func (f *Forwarder) refuseBelowLevel(open []request) []request {
-	level := f.cfg.Routes.Table().Level
-	if level >= stock.Level {
-		return open
-	}
-	return slices.DeleteFunc(open, func(r request) bool {
-		out, refused := stock.RefuseBelowLevel(r.req, level)
-		if level == 0 {
-			out = stock.Outcome{Code: stock.NoLeader}
-		}
-		refused = refused && r.unresolved == 0
-		if refused {
-			*r.out = out
-		}
-		return refused
-	})
 }
 
 // route returns a shard's leader according to the membership manager.

@@ -397,29 +397,3 @@ func TestGeneratedKeysDifferAfterRestart(t *testing.T) {
 		}
 	})
 }
-
-// An old leader would reject a whole frame for one request that it cannot decode.
-func TestNewCommandsAreNotForwardedBelowTheirLevel(t *testing.T) {
-	f := &Forwarder{cfg: Config{Routes: &node{levelsBehind: stock.Level - stock.LevelPayments + 1}}}
-	outs := []stock.Outcome{{}, {}, {}, {Code: stock.OutcomeUnknown}, {}, {}}
-	var open []request
-	for i, r := range []stock.Request{
-		&stock.Place{HoldTTLMS: 1}, &stock.Place{}, &stock.Pay{}, &stock.Pay{}, &stock.Place{Ticket: &stock.Ticket{}}, &stock.SyncQueue{},
-	} {
-		open = append(open, newRequest(r, &outs[i]))
-	}
-	open = f.refuseBelowLevel(open)
-	if len(open) != 2 || open[0].out != &outs[1] || open[1].out != &outs[3] || outs[0].Code != stock.InvalidValue || outs[2].Code != stock.InvalidValue {
-		t.Errorf("%d requests are forwarded; outcomes %+v", len(open), outs)
-	}
-}
-
-// A node that restarts before it has cached the table must not report a missing upgrade: a payment
-// provider does not retry a 400.
-func TestNewCommandsAreRetryableWhileTheLevelIsUnknown(t *testing.T) {
-	f := &Forwarder{cfg: Config{Routes: &node{levelsBehind: stock.Level}}}
-	var out stock.Outcome
-	if open := f.refuseBelowLevel([]request{newRequest(&stock.Pay{}, &out)}); len(open) != 0 || out.Code != stock.NoLeader {
-		t.Errorf("%d requests are forwarded; outcome %+v", len(open), out)
-	}
-}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"holdfast/cluster/membership"
-	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
 )
@@ -62,8 +61,6 @@ type proposal struct {
 
 // node is one node of a world; it is the Gateway, the Routes and the Peers of its Forwarder.
 type node struct {
-	levelsBehind uint16
-
 	w       *world
 	name    string
 	ahead   time.Duration // of its clock
@@ -230,7 +227,6 @@ func (n *node) Availability(string) (stock.Availability, bool) { return stock.Av
 
 func (n *node) Nodes() []membership.NodeReport   { return nil }
 func (n *node) AddressOf(name string) string     { return name }
-func (n *node) Table() *meta.Table               { return &meta.Table{Level: stock.Level - n.levelsBehind} }
 func (n *node) ShardOf(p stock.Partition) uint32 { return n.w.shardOf(p) }
 func (n *node) leads(s *shard) bool              { return s.node == n.name }
 func (n *node) Leads(p stock.Partition) bool     { _, ok := n.Clock(p); return ok }

@@ -174,9 +174,6 @@ func (m *Manager) ChangeSettings(ctx context.Context, patch meta.SettingsPatch) 
 	if !m.Table().Created() {
 		return meta.Settings{}, errNoLeader
 	}
-	if err := patch.CheckLevel(m.Table().Level).Err(); err != nil {
-		return meta.Settings{}, err
-	}
 	out, err := m.Do(ctx, &meta.SetSettings{Patch: patch})
 	err = cmp.Or(err, out.Err())
 	if err != nil {
@@ -222,9 +219,6 @@ func (m *Manager) ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (met
 	defer cancel()
 	if !m.Table().Created() {
 		return meta.Limits{}, errNoLeader
-	}
-	if err := patch.CheckLevel(m.Table().Level).Err(); err != nil {
-		return meta.Limits{}, err
 	}
 	out, err := m.Do(ctx, &meta.SetLimits{Patch: patch})
 	err = cmp.Or(err, out.Err())

@@ -479,11 +479,8 @@ func BenchmarkNewPlan(b *testing.B) {
 	}
 }
 
-func TestSoldRetentionNeedsItsLevel(t *testing.T) {
+func TestSoldRetentionRoundTrips(t *testing.T) {
 	patch := SettingsPatch{SoldRetentionMS: new(int64(90_000))}
-	if patch.CheckLevel(stock.LevelPayments-1).Code != InvalidValue || patch.CheckLevel(stock.LevelPayments).Err() != nil {
-		t.Error("the level is not checked")
-	}
 	type message struct {
 		Patch    SettingsPatch
 		Settings Settings

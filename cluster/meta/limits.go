@@ -130,14 +130,6 @@ func (p LimitsPatch) Apply(l Limits) Limits {
 // Check refuses a patch with an invalid member.
 func (p LimitsPatch) Check() Outcome { return p.Apply(DefaultLimits()).Check() }
 
-// CheckLevel refuses a patch that older nodes could not decode. It must not be proposed (R1).
-func (LimitsPatch) CheckLevel(level uint16) Outcome {
-	if level < stock.LevelQueue {
-		return invalid("limits", stock.NeedsUpgrade)
-	}
-	return accepted
-}
-
 // Limits returns the limits in effect.
 func (t *Table) Limits() Limits { return cmp.Or(t.StoredLimits, DefaultLimits()) }
 
@@ -149,9 +141,6 @@ type SetLimits struct {
 }
 
 func (c *SetLimits) apply(t *Table, _ stock.Time) Outcome {
-	if out := c.Patch.CheckLevel(t.Level); out != accepted {
-		return out
-	}
 	if out := c.Patch.Check(); out != accepted {
 		return out
 	}
@@ -172,10 +161,7 @@ type CreateTicketKey struct {
 }
 
 func (c *CreateTicketKey) apply(t *Table, _ stock.Time) Outcome {
-	switch {
-	case t.Level < stock.LevelQueue:
-		return invalid("ticket_key", stock.NeedsUpgrade)
-	case c.TicketKey == TicketKey{}:
+	if c.TicketKey == (TicketKey{}) {
 		return invalid("ticket_key", "must not be zero")
 	}
 	return assign(&t.TicketKey, cmp.Or(t.TicketKey, c.TicketKey))

@@ -38,7 +38,7 @@ func stateAtLevel(t *testing.T, level uint16) (*State, func(Command) Outcome) {
 }
 
 func TestLimitsPatchKeepsOtherMembers(t *testing.T) {
-	s, apply := stateAtLevel(t, stock.LevelQueue)
+	s, apply := stateAtLevel(t, stock.Level)
 	if s.Table().Limits() != DefaultLimits() {
 		t.Errorf("a new cluster has %+v", s.Table().Limits())
 	}
@@ -77,25 +77,15 @@ func TestLimitsCheck(t *testing.T) {
 	}
 }
 
-func TestLimitsAndTicketKeyNeedTheirLevel(t *testing.T) {
-	s, apply := stateAtLevel(t, stock.LevelQueue-1)
-	before := s.Table()
-	for _, c := range []Command{&SetLimits{Patch: everyLimit()}, &CreateTicketKey{TicketKey: TicketKey{1}}} {
-		if out := apply(c); out.Detail.Reason != stock.NeedsUpgrade || s.Table() != before {
-			t.Errorf("%T: %+v", c, out)
-		}
-	}
-}
-
 func TestFirstTicketKeyStaysAndIsSecret(t *testing.T) {
-	s, apply := stateAtLevel(t, stock.LevelQueue)
+	s, apply := stateAtLevel(t, stock.Level)
 	first := TicketKey{201, 202, 203}
 	apply(&CreateTicketKey{TicketKey: first})
 	apply(&SetLimits{Patch: everyLimit()})
 	if out := apply(&CreateTicketKey{TicketKey: TicketKey{2}}); out.Code != OK || !out.Replayed {
 		t.Errorf("a second key: %+v", out)
 	}
-	restored, err := Restore(bytes.NewReader(golden(t, "snapshot_level5.hex", s.Snapshot())[0]))
+	restored, err := Restore(bytes.NewReader(golden(t, "snapshot_limits.hex", s.Snapshot())[0]))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -341,14 +341,6 @@ type SettingsPatch struct {
 	SoldRetentionMS *int64 `json:"sold_retention_ms,omitempty" level:"4"`
 }
 
-// CheckLevel refuses a patch that older nodes could not decode. It must not be proposed (R1).
-func (p SettingsPatch) CheckLevel(level uint16) Outcome {
-	if p.SoldRetentionMS != nil && level < stock.LevelPayments {
-		return invalid("sold_retention_ms", stock.NeedsUpgrade)
-	}
-	return accepted
-}
-
 // Apply returns s with the patch applied.
 func (p SettingsPatch) Apply(s Settings) Settings {
 	return Settings{

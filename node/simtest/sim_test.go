@@ -11,6 +11,7 @@ import (
 
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
+	"holdfast/stock/stocktest"
 )
 
 var (
@@ -147,7 +148,8 @@ func TestDuplicateAfterLeaderChangesIsIgnored(t *testing.T) {
 // Snapshots are taken and logs replayed throughout. No binary may receive an entry that it does not
 // support (R1), and the level must rise after the last upgrade.
 func TestRollingUpgradeAndRollback(t *testing.T) {
-	const before = stock.Level - 1
+	before := stock.Level
+	stocktest.SupportNextLevel(t)
 	old := func(m *member) {
 		number := len(m.sim.members)
 		m.cfg.World.Level = before
@@ -193,7 +195,7 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 	})
 }
 
-// raisesTo returns the level that an entry sets or needs, or 0.
+// raisesTo returns the level that an entry sets, or 0.
 func raisesTo(e raftgroup.Entry) (level uint16) {
 	if e.Data == nil {
 		return 0
@@ -205,8 +207,6 @@ func raisesTo(e raftgroup.Entry) (level uint16) {
 	for _, c := range p.Commands {
 		if r, ok := c.(*stock.RaiseLevel); ok {
 			level = max(level, r.Level)
-		} else if _, needs := stock.RefuseBelowLevel(c, stock.Level-1); needs {
-			level = stock.Level
 		}
 	}
 	return level

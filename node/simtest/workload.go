@@ -53,7 +53,7 @@ func (s *sim) openRound(ctx context.Context, round int) {
 	}
 	for i := range products {
 		p := &products[i]
-		if t := s.table(); !p.modeled && t != nil && t.Level >= stock.LevelPayments {
+		if !p.modeled {
 			p.MaxHoldMS, p.LatePaymentMS = 2*p.HoldTTLMS, 10_000
 		}
 		if !c.create(ctx, p.Spec) {

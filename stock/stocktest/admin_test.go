@@ -212,7 +212,7 @@ func TestBrokenSKURefusesChanges(t *testing.T) {
 	g.code(g.confirm(sold, "p"), stock.OK)
 	g.refused(g.cancel(sold), stock.InvalidState, stock.Detail{State: stock.StateConfirmed})
 	g.do(&stock.Expire{SKU: "tea"})
-	g.do(&stock.FlushMark{Index: g.at.Index})
+	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	if d := stocktest.CompareSKUs(was, g.o.Counters("tea")) + stocktest.CompareOrders(orders, g.o.Orders()); d != "" {
 		t.Error(d)
 	}

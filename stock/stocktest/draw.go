@@ -44,7 +44,8 @@ func (g *generator) settings() stock.Settings {
 		ExpiryBatch:   oneOf[int64](g, 1024, 1024, 1, 2),
 		EvictBatch:    oneOf[int64](g, 16384, 16384, 1, 2),
 	}
-	if g.oracle.level >= stock.LevelPayments {
+	s.SoldRetentionMS = 1 // sold orders leave memory with the others
+	if g.payments {
 		s.SoldRetentionMS = oneOf[int64](g, 100, 1, 300, 0)
 	}
 	return s
@@ -270,13 +271,13 @@ func (g *generator) spec(name string) stock.Spec {
 		OpensAt:      g.opening(),
 		Hot:          g.roll(2) == 1,
 	}
-	if g.payments && g.oracle.level >= stock.LevelPayments {
+	if g.payments {
 		spec.LimitPerUser = oneOf(g, spec.LimitPerUser, spec.LimitPerUser, 1)
 		spec.HoldTTLMS = oneOf(g, spec.HoldTTLMS, 10)
 		spec.MaxHoldMS = min(spec.HoldTTLMS*int64(g.roll(3)), stock.MaxHoldTTLMS)
 		spec.LatePaymentMS = oneOf(g, g.oracle.settings.RetentionMS, g.oracle.settings.RetentionMS, 20, 0)
 	}
-	if g.queues() {
+	if g.queues {
 		g.addQueue(&spec)
 	}
 	if g.roll(6) == 5 {

@@ -32,7 +32,7 @@ func newFixture(t *testing.T, tea stock.Spec) *fixture {
 	t.Helper()
 	g := &fixture{t: t, o: stocktest.NewOracle(), at: stock.Position{Now: t0}}
 	settings := stock.DefaultSettings()
-	settings.RetentionMS = 100
+	settings.RetentionMS, settings.SoldRetentionMS = 100, 100
 	g.do(&stock.Init{Epoch: 3, Partitions: allPartitions(), Settings: settings})
 	tea.SKU = "tea"
 	g.code(g.do(&stock.Create{Meta: stock.Meta{Key: "c"}, Spec: tea}), stock.OK)
@@ -126,7 +126,7 @@ func (g *fixture) units(available, held, sold int64) {
 func (g *fixture) settings(change func(*stock.Settings)) {
 	g.t.Helper()
 	s := stock.DefaultSettings()
-	s.RetentionMS = 100
+	s.RetentionMS, s.SoldRetentionMS = 100, 100
 	change(&s)
 	g.code(g.do(&stock.SetSettings{Settings: s}), stock.OK)
 }

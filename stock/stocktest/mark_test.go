@@ -1,6 +1,7 @@
 package stocktest_test
 
 import (
+	"math"
 	"testing"
 
 	"holdfast/stock"
@@ -34,16 +35,16 @@ func TestFlushMarkEvictsSettledOrders(t *testing.T) {
 	g.code(g.confirm(a, "p"), stock.OK)
 	settledAt := g.at.Index
 	g.now(t0 + 99)
-	g.do(&stock.FlushMark{Index: g.at.Index})
+	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves(1, 2) // not old enough
 	g.now(t0 + 100)
 	g.update(stock.Patch{ClosesAt: new(t0 + 120)})
-	g.do(&stock.FlushMark{Index: g.at.Index})
+	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves(1, 2) // the sale is not over
 	g.update(stock.Patch{ClosesAt: new(stock.Time(0))})
-	g.do(&stock.FlushMark{Index: settledAt - 1})
+	g.do(&stock.FlushSpan{Index: settledAt - 1, Last: math.MaxUint32})
 	g.leaves(1, 2) // not flushed
-	g.do(&stock.FlushMark{Index: settledAt})
+	g.do(&stock.FlushSpan{Index: settledAt, Last: math.MaxUint32})
 	g.leaves(2) // b is due but not yet released
 
 	g.code(g.o.Read(&stock.GetOrder{Order: a}), stock.OrderNotFound)
@@ -59,7 +60,7 @@ func TestFlushMarkEvictsSettledOrders(t *testing.T) {
 	g.update(stock.Patch{ClosesAt: new(t0 + 101)})
 	g.code(g.cancel(b), stock.InvalidState)
 	g.now(t0 + 200)
-	g.do(&stock.FlushMark{Index: g.at.Index})
+	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves(3)
 }
 
@@ -72,7 +73,7 @@ func TestLimitOutlivesTheOrder(t *testing.T) {
 	g.code(g.giveBack("r", a, 1, true), stock.OK)
 	g.code(g.cancel(b), stock.OK)
 	g.now(t0 + 100)
-	g.do(&stock.FlushMark{Index: g.at.Index})
+	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves()
 	g.refused(g.place("c", "u", 4), stock.LimitExceeded, stock.Detail{Limit: 5, Used: 2})
 	g.buy("c", "u", 3)
@@ -88,10 +89,10 @@ func TestRowsAreEvictedOldestFirst(t *testing.T) {
 	g.now(t0 + 10)
 	g.code(g.giveBack("r", a, 1, true), stock.OK)
 	g.now(t0 + 200)
-	g.do(&stock.FlushMark{Index: g.at.Index})
+	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves(1, 4) // b and the fence
 	g.buy("c", "u", 1)
-	g.do(&stock.FlushMark{Index: g.at.Index})
+	g.do(&stock.FlushSpan{Index: g.at.Index, Last: math.MaxUint32})
 	g.leaves(5)
 	if !g.keyIsFree("r") {
 		t.Error("a return key is forgotten with its order")
@@ -104,7 +105,7 @@ func TestRowsAreEvictedOldestFirst(t *testing.T) {
 	h.buy("b", "u", 1)
 	h.code(h.do(&stock.Fence{Meta: stock.Meta{Key: "g"}, SKU: "tea"}), stock.OutcomeFenced)
 	h.now(t0 + 100)
-	h.do(&stock.FlushMark{Index: flushed})
+	h.do(&stock.FlushSpan{Index: flushed, Last: math.MaxUint32})
 	h.leaves(3)
 	// fences are never stored, so they need no flush
 	h.code(h.o.Read(&stock.GetOutcome{SKU: "tea", Key: "f"}), stock.OutcomeNotSeen)
@@ -124,11 +125,11 @@ func TestAdjustmentKeysAreForgottenAtAMark(t *testing.T) {
 	plus := &stock.Adjust{Meta: stock.Meta{Key: "a"}, SKU: "tea", Delta: 1}
 	first := g.do(plus)
 	g.now(t0 + 99)
-	g.do(&stock.FlushMark{})
+	g.do(&stock.FlushSpan{Last: math.MaxUint32})
 	g.replayed(g.do(plus), first)
 	g.now(t0 + 100)
 	g.replayed(g.do(plus), first) // not before a mark
-	g.do(&stock.FlushMark{})
+	g.do(&stock.FlushSpan{Last: math.MaxUint32})
 	if g.do(plus).Replayed {
 		t.Error("still known")
 	}

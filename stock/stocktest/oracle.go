@@ -4,14 +4,12 @@
 // and shares no logic with package stock. [Random] and [Sequence] generate commands that aim at
 // edge cases, and [Compare] reports the first difference between two outcomes.
 //
-// The oracle assumes commands that passed API validation and that the feature level allows, at
-// positions that never go back.
+// The oracle assumes commands that passed API validation, at positions that never go back.
 package stocktest
 
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"reflect"
 	"slices"
 
@@ -21,7 +19,6 @@ import (
 // Oracle is the state of one shard. The zero value is not usable; see NewOracle.
 type Oracle struct {
 	epoch    uint16
-	level    uint16
 	owned    []stock.Partition
 	settings stock.Settings
 	// skus is indexed by SKU number - 1.
@@ -75,19 +72,12 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 	switch c := c.(type) {
 	case *stock.Init:
 		o.epoch, o.settings, o.owned = c.Epoch, c.Settings, c.Partitions
-	case *stock.FlushMark:
-		o.mark(at, &stock.FlushSpan{Index: c.Index, Last: math.MaxUint32})
 	case *stock.FlushSpan:
 		o.mark(at, c)
 	case *stock.Expire:
 		o.expire(at, c)
 	case *stock.AdvanceQueue:
 		o.advanceQueue(c)
-	case *stock.RaiseLevel:
-		if o.level < stock.LevelPayments && c.Level >= stock.LevelPayments {
-			o.forgetSales()
-		}
-		o.level = max(o.level, c.Level)
 	case *stock.RaiseEpoch:
 		if c.Epoch > o.epoch {
 			o.forgetSales()
@@ -130,7 +120,7 @@ func (o *Oracle) handle(at stock.Position, request stock.Request) stock.Outcome 
 	case *stock.Fence:
 		return o.fence(s, at, c)
 	case *stock.Confirm:
-		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.confirm(r, at, c, o.level) })
+		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.confirm(r, at, c) })
 	case *stock.Amend:
 		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.amend(r, at, c) })
 	case *stock.Cancel:
@@ -165,9 +155,6 @@ func (o *Oracle) resolve(request stock.Request) (*sku, *row, stock.Outcome) {
 
 // unlessRefused runs a command, or repeats the refusal of its retry until the deadline (R4).
 func (o *Oracle) unlessRefused(s *sku, at stock.Position, c stock.Command, run func() stock.Outcome) stock.Outcome {
-	if c.Kind() != stock.KindPlace && o.level < stock.LevelRefusals {
-		return run()
-	}
 	m := c.Head()
 	key := retryKey{c.Kind(), scopeOf(m)}
 	if seen, ok := s.refused[key]; ok && at.Now < seen.until {

@@ -130,7 +130,7 @@ func (o *Oracle) fence(s *sku, at stock.Position, c *stock.Fence) stock.Outcome 
 	return stock.Outcome{Code: stock.OutcomeFenced}
 }
 
-func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm, level uint16) stock.Outcome {
+func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome {
 	paid := r.order.State == stock.StateConfirmed || r.order.State == stock.StateReturned
 	switch {
 	case paid && r.order.PaymentID == c.PaymentID:
@@ -142,7 +142,7 @@ func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm, level uint16)
 	case r.order.State == stock.StateExpired:
 		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.order.ExpiredAt})
 	case s.refund(c.Order, c.PaymentID) != nil, len(s.refundsOf(c.Order)) == stock.MaxOrderRefunds,
-		r.order.State == stock.StateReturned && level >= stock.LevelPayments:
+		r.order.State == stock.StateReturned:
 		return invalidState(r, 0)
 	case s.row.Broken:
 		return refuse(stock.Frozen)

@@ -86,9 +86,7 @@ func TestOnOrderRecordsItsPayment(t *testing.T) {
 
 	returned := g.buy("b", "u", 1)
 	g.code(g.giveBack("r", returned, 0, true), stock.OK)
-	if got := g.confirm(returned, "p"); got.Code != stock.OK || got.Order.State != stock.StateReturned || got.Order.PaymentID != "p" {
-		t.Errorf("paid after its return: %+v", got)
-	}
+	g.refused(g.confirm(returned, "p"), stock.InvalidState, stock.Detail{State: stock.StateReturned})
 }
 
 func TestConfirmOpenTakesStock(t *testing.T) {

@@ -37,7 +37,7 @@ func (o *Oracle) leftUnsold(s *sku, id stock.OrderID) bool {
 	return !inMemory && id.Epoch == o.epoch && s.maybeSold < id.Counter && id.Counter <= s.last
 }
 
-// forgetSales runs when the level or the epoch changes. Earlier orders may have been sold.
+// forgetSales runs when the epoch changes. Earlier orders may have been sold.
 func (o *Oracle) forgetSales() {
 	for _, s := range o.skus {
 		s.maybeSold = s.last
@@ -195,9 +195,6 @@ func (s *sku) amend(r *row, at stock.Position, c *stock.Amend) stock.Outcome {
 }
 
 func (o *Oracle) soldRetention() int64 {
-	if o.level < stock.LevelPayments {
-		return o.settings.RetentionMS
-	}
 	return max(o.settings.RetentionMS, cmp.Or(o.settings.SoldRetentionMS, stock.DefaultSoldRetentionMS))
 }
 
@@ -226,7 +223,7 @@ func (o *Oracle) Refunds() (refunds []stock.Refund) {
 	return refunds
 }
 
-// paymentCommand draws a command of LevelPayments, or a command that prepares for one.
+// paymentCommand draws a payment, a refund or a change, or a command that prepares for one.
 func (g *generator) paymentCommand() stock.Command {
 	switch k := g.roll(40); {
 	case k < 16:

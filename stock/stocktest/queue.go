@@ -84,7 +84,7 @@ func (s *sku) unpaid(user string) (n int64) {
 	return n
 }
 
-// queueCommand draws a command of LevelQueue.
+// queueCommand draws a command for a waiting room or for MaxUnpaid.
 func (g *generator) queueCommand() stock.Command {
 	name := g.sku()
 	q := &queue{id: g.at.Index, sizes: []int64{0}}
@@ -116,7 +116,7 @@ func (g *generator) near(p stock.QueuePosition) stock.QueuePosition {
 	return p
 }
 
-// addQueue sets the fields of LevelQueue.
+// addQueue sets Queue and MaxUnpaid.
 func (g *generator) addQueue(spec *stock.Spec) {
 	spec.MaxUnpaid = oneOf[int32](g, 1, 0, 2)
 	spec.Queue = spec.Mode != stock.ModeOnPayment && g.roll(3) != 2

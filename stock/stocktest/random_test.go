@@ -126,7 +126,7 @@ func TestSequencesReachEveryRule(t *testing.T) {
 		"Adjust":  "ok replayed idempotency_key_reused deadline_exceeded insufficient_stock sku_not_found invalid_value",
 		"Create":  "ok sku_exists deadline_exceeded invalid_value",
 		"Update":  "ok deadline_exceeded sku_not_found invalid_value",
-		"Freeze":  "ok deadline_exceeded sku_not_found invalid_value", "SetSettings": "ok deadline_exceeded", "FlushMark": "evicts",
+		"Freeze":  "ok deadline_exceeded sku_not_found invalid_value", "SetSettings": "ok deadline_exceeded", "FlushSpan": "evicts",
 	} {
 		for what := range strings.FieldsSeq(whats) {
 			if n[name+" "+what] < 20 {

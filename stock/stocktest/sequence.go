@@ -3,6 +3,7 @@ package stocktest
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -35,13 +36,15 @@ func (s Step) String() string {
 const Start stock.Time = 1_000_000
 
 // Random returns n steps that depend on the seed alone; the first is Init.
-func Random(seed uint64, n int) []Step { return generate(seeded(seed), n, 0) }
+func Random(seed uint64, n int) []Step { return generate(seeded(seed), n, mix{}) }
 
-// RandomPayments is like Random, but soon raises the level and adds the commands of LevelPayments.
-func RandomPayments(seed uint64, n int) []Step { return generate(seeded(seed), n, stock.LevelPayments) }
+// RandomPayments is like Random, but adds payments, refunds and changes to unpaid orders.
+func RandomPayments(seed uint64, n int) []Step { return generate(seeded(seed), n, mix{payments: true}) }
 
-// RandomQueues is like RandomPayments, but adds the commands of LevelQueue too.
-func RandomQueues(seed uint64, n int) []Step { return generate(seeded(seed), n, stock.LevelQueue) }
+// RandomQueues is like RandomPayments, but adds waiting rooms too. It draws every command.
+func RandomQueues(seed uint64, n int) []Step {
+	return generate(seeded(seed), n, mix{payments: true, queues: true})
+}
 
 func seeded(seed uint64) func(int) int { return rand.New(rand.NewPCG(seed, 0x686f6c6466617374)).IntN }
 
@@ -50,7 +53,7 @@ func seeded(seed uint64) func(int) int { return rand.New(rand.NewPCG(seed, 0x686
 func Sequence(most int) *rapid.Generator[[]Step] {
 	return rapid.Custom(func(t *rapid.T) []Step {
 		roll := func(n int) int { return rapid.IntRange(0, n-1).Draw(t, "roll") }
-		return generate(roll, rapid.IntRange(1, most).Draw(t, "steps"), 0)
+		return generate(roll, rapid.IntRange(1, most).Draw(t, "steps"), mix{})
 	})
 }
 
@@ -83,23 +86,17 @@ type generator struct {
 	steps  []Step
 	// keyed indexes the steps with a client command, which can be sent again.
 	keyed []int
-	// payments enables the commands of LevelPayments.
-	payments bool
-	// level is the level that the sequence soon raises the shard to, or 0.
-	level uint16
+	mix
 }
 
-// queues reports whether the commands of LevelQueue are enabled.
-func (g *generator) queues() bool { return min(g.level, g.oracle.level) >= stock.LevelQueue }
+// mix selects optional groups of commands. A short sequence reaches the corners of a rule more
+// often if it has fewer kinds of commands.
+type mix struct{ payments, queues bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
-func generate(roll func(int) int, n int, level uint16) []Step {
-	g := &generator{roll: roll, oracle: NewOracle(), at: stock.Position{Index: 1, Now: Start}, steps: make([]Step, 0, n)}
+func generate(roll func(int) int, n int, m mix) []Step {
+	g := &generator{roll: roll, mix: m, oracle: NewOracle(), at: stock.Position{Index: 1, Now: Start}, steps: make([]Step, 0, n)}
 	opening := []func() stock.Command{g.init, g.open, g.create, g.create}
-	g.level, g.payments = level, level >= stock.LevelPayments
-	if g.payments && roll(4) != 3 {
-		opening = []func() stock.Command{g.init, g.raise, g.setSettings, g.create, g.create}
-	}
 	for len(g.steps) < n {
 		if k := len(g.steps); k < len(opening) {
 			g.emit(opening[k]())
@@ -110,8 +107,6 @@ func generate(roll func(int) int, n int, level uint16) []Step {
 	}
 	return g.steps[:n]
 }
-
-func (g *generator) raise() stock.Command { return &stock.RaiseLevel{Level: g.level} }
 
 func (g *generator) setSettings() stock.Command {
 	return &stock.SetSettings{Meta: g.nodeMeta(), Settings: g.settings()}
@@ -130,15 +125,11 @@ func (g *generator) any() stock.Command {
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
 	}
-	if g.queues() && g.roll(2) == 0 {
+	if g.queues && g.roll(2) == 0 {
 		return g.queueCommand()
 	}
 	if g.payments && g.roll(5) < 2 {
-		if g.oracle.level >= stock.LevelPayments {
-			return g.paymentCommand()
-		} else if g.roll(8) == 0 {
-			return g.raise()
-		}
+		return g.paymentCommand()
 	}
 	switch k := g.roll(100); {
 	case k < 32:
@@ -170,7 +161,7 @@ func (g *generator) any() stock.Command {
 		if first := uint32(g.roll(6)); first > 0 {
 			return &stock.FlushSpan{Index: index, First: first, Last: first + uint32(g.roll(4))}
 		}
-		return &stock.FlushMark{Index: index}
+		return &stock.FlushSpan{Index: index, Last: math.MaxUint32}
 	case k < 88:
 		return g.internal()
 	}
@@ -183,7 +174,7 @@ func (g *generator) internal() stock.Command {
 	case 3:
 		return &stock.RaiseEpoch{Epoch: g.oracle.epoch + uint16(g.roll(2))}
 	case 1:
-		return &stock.RaiseLevel{Level: uint16(1 + g.roll(stock.Level))}
+		return &stock.RaiseLevel{Level: stock.Level}
 	case 2:
 		return &stock.HashMark{Index: g.at.Index - 1, Reports: []stock.HashReport{{Replica: "a#1"}, {Replica: "b#1", Hash: 7}}}
 	}

@@ -1,3 +1,6 @@
+// This file holds what a release needs to change the apply rules or a format while older nodes
+// still run in the same cluster.
+
 package stock
 
 import (
@@ -10,10 +13,26 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
+// A feature level is a version of the apply rules, including the state hash, and each release has
+// one. Replicas must compute the same state from the same log (R1), so a shard switches to a new
+// level at one log index, and only after every replica supports it. The behavior of a released
+// level never changes.
+const firstLevel = 1
+
+// Level is the highest feature level that this binary supports. It is a variable only so that tests
+// can play the next release; see stocktest.SupportNextLevel.
+var Level uint16 = firstLevel
+
+// Level returns the shard's current feature level.
+func (b *Book) Level() uint16 { return b.level }
+
 // Layout encodes a struct that gained fields at feature levels, for the msgpack library. The fields
 // with the tag "level" come last, sorted by level. The last levels are omitted while all their
 // fields are zero. So a value that does not use them keeps the bytes that older nodes write and
 // read (R1).
+//
+// No struct has gained a field since level 1. A struct that does needs the methods
+// EncodeMsgpack and DecodeMsgpack, which call its Layout; TestLayout shows how.
 type Layout struct {
 	fields  [][]int // index paths, with embedded structs flattened
 	lengths []int   // number of fields up to each level, ascending
@@ -77,31 +96,3 @@ func (l *Layout) Decode(d *msgpack.Decoder, pointer any) error {
 	}
 	return err
 }
-
-var (
-	specLayout     = LayoutOf[Spec]()
-	skuLayout      = LayoutOf[SKU]()
-	patchLayout    = LayoutOf[Patch]()
-	settingsLayout = LayoutOf[Settings]()
-	spanLayout     = LayoutOf[FlushSpan]()
-	detailLayout   = LayoutOf[Detail]()
-	headLayout     = LayoutOf[ledgerHead]()
-)
-
-// EncodeMsgpack implements msgpack.CustomEncoder.
-func (s Spec) EncodeMsgpack(e *msgpack.Encoder) error       { return specLayout.Encode(e, s) }
-func (s SKU) EncodeMsgpack(e *msgpack.Encoder) error        { return skuLayout.Encode(e, s) }
-func (p Patch) EncodeMsgpack(e *msgpack.Encoder) error      { return patchLayout.Encode(e, p) }
-func (s Settings) EncodeMsgpack(e *msgpack.Encoder) error   { return settingsLayout.Encode(e, s) }
-func (c FlushSpan) EncodeMsgpack(e *msgpack.Encoder) error  { return spanLayout.Encode(e, c) }
-func (x Detail) EncodeMsgpack(e *msgpack.Encoder) error     { return detailLayout.Encode(e, x) }
-func (h ledgerHead) EncodeMsgpack(e *msgpack.Encoder) error { return headLayout.Encode(e, h) }
-
-// DecodeMsgpack implements msgpack.CustomDecoder.
-func (s *Spec) DecodeMsgpack(d *msgpack.Decoder) error       { return specLayout.Decode(d, s) }
-func (s *SKU) DecodeMsgpack(d *msgpack.Decoder) error        { return skuLayout.Decode(d, s) }
-func (p *Patch) DecodeMsgpack(d *msgpack.Decoder) error      { return patchLayout.Decode(d, p) }
-func (s *Settings) DecodeMsgpack(d *msgpack.Decoder) error   { return settingsLayout.Decode(d, s) }
-func (c *FlushSpan) DecodeMsgpack(d *msgpack.Decoder) error  { return spanLayout.Decode(d, c) }
-func (x *Detail) DecodeMsgpack(d *msgpack.Decoder) error     { return detailLayout.Decode(d, x) }
-func (h *ledgerHead) DecodeMsgpack(d *msgpack.Decoder) error { return headLayout.Decode(d, h) }
