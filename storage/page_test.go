@@ -89,7 +89,7 @@ func TestInvalidPagesAreRejected(t *testing.T) {
 		"cut short":            good[:len(good)-1],
 		"something follows":    append(bytes.Clone(good), 0),
 		"another form":         append([]byte{good[0], 1}, good[2:]...),
-		"another length":       append([]byte{0x9a}, good[1:]...),
+		"another length":       append([]byte{0x9b}, good[1:]...),
 		"not the shortest":     append([]byte{good[0], 2, 0xcc, 4}, good[3:]...),
 		"a column too few":     changed(func(p *Page) { p.orders[0] = p.orders[0][1:] }),
 		"no id":                changed(func(p *Page) { p.orders[0][0] = "?" }),
