@@ -95,6 +95,7 @@ func TestVariablesSetFlagsOrAreRejected(t *testing.T) {
 		"not ours":              {[]string{"HOLDFASTER=1", "PATH=/bin"}, []string{"version"}, ExitOK, "VERSION"},
 		"unknown":               {[]string{"HOLDFAST_NODEID=n7"}, []string{"version"}, ExitUsage, "unknown environment variable HOLDFAST_NODEID; did you mean HOLDFAST_NODE_ID"},
 		"wrong case":            {[]string{"HOLDFAST_node_id=n7"}, []string{"version"}, ExitUsage, "HOLDFAST_node_id"},
+		"no help-all variable":  {[]string{"HOLDFAST_HELP_ALL=true"}, []string{"version"}, ExitUsage, "HOLDFAST_HELP_ALL"},
 		"no help by variable":   {[]string{"HOLDFAST_HELP=true"}, []string{"version"}, ExitUsage, "HOLDFAST_HELP"},
 		"invalid value":         {[]string{"HOLDFAST_SHARDS=many"}, []string{"serve"}, ExitUsage, `HOLDFAST_SHARDS: expected an integer, got "many"`},
 		"a value out of bounds": {[]string{"HOLDFAST_SHARDS=0"}, []string{"serve"}, ExitUsage, "--shards"},

@@ -73,7 +73,7 @@ func knownVariables(root *cobra.Command) []string {
 	known := []string{keyVariable}
 	walk(root, func(cmd *cobra.Command) {
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			if f.Name != "help" {
+			if f.Name != "help" && f.Name != helpAllFlag {
 				known = append(known, config.Variable(f.Name))
 			}
 		})

@@ -99,7 +99,7 @@ func TestEverySettingFollowsPrecedence(t *testing.T) {
 		}
 	}
 	find(t, "serve").LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if newNodeOptions().flags.Lookup(f.Name) == nil && !slices.Contains([]string{configFlag, "help", "output"}, f.Name) {
+		if newNodeOptions().flags.Lookup(f.Name) == nil && !slices.Contains([]string{configFlag, "help", helpAllFlag, "output"}, f.Name) {
 			t.Errorf("--%s of serve is not a setting", f.Name)
 		}
 	})

@@ -27,50 +27,93 @@ type nodeOptions struct {
 	flags *pflag.FlagSet
 }
 
+// flagGroup is a section of the help, the man page and the reference. Every setting is in one.
+type flagGroup struct {
+	title string
+	// tuning groups are shown only by --help-all, because most nodes keep their defaults.
+	tuning bool
+	define func(*nodeOptions, *pflag.FlagSet)
+}
+
+// flagGroups defines all settings. A flag may bound admission and local resources, but it must not
+// affect an outcome, because replicas with different flags would diverge (R1).
+//
+// The bounds are the flags that are defined through c. Tests require a holdfast_limit_* metric and
+// a row in docs/monitoring.md for each.
+var flagGroups = []flagGroup{
+	{title: "Node", define: (*nodeOptions).nodeFlags},
+	{title: "Addresses", define: (*nodeOptions).addressFlags},
+	{title: "Cluster", define: (*nodeOptions).clusterFlags},
+	{title: "Database and change feed", define: (*nodeOptions).storageFlags},
+	{title: "Security", define: (*nodeOptions).accessFlags},
+	{title: "Waiting room", define: (*nodeOptions).waitingRoomFlags},
+	{title: "Logging", define: (*nodeOptions).logFlags},
+	{title: "Tuning admission", tuning: true, define: (*nodeOptions).admissionFlags},
+	{title: "Tuning HTTP", tuning: true, define: (*nodeOptions).httpLimitFlags},
+	{title: "Tuning the cluster", tuning: true, define: (*nodeOptions).clusterTuningFlags},
+	{title: "Tuning the disk", tuning: true, define: (*nodeOptions).diskFlags},
+	{title: "Tuning diagnostics", tuning: true, define: (*nodeOptions).diagnosticFlags},
+}
+
+// flags returns the group's flags with their defaults, in the order of their definition.
+func (g flagGroup) flags() *pflag.FlagSet {
+	f := pflag.NewFlagSet(g.title, pflag.ContinueOnError)
+	f.SortFlags = false
+	g.define(&nodeOptions{Config: node.DefaultConfig()}, f)
+	return f
+}
+
 func newNodeOptions() *nodeOptions {
 	o := &nodeOptions{Config: node.DefaultConfig(), flags: pflag.NewFlagSet("node", pflag.ContinueOnError)}
-	o.generalFlags(o.flags)
-	o.accessFlags(o.flags)
-	o.waitingRoomFlags(o.flags)
-	o.logFlags(o.flags)
-	limitFlags(o.flags, &o.Config)
+	for _, group := range flagGroups {
+		group.define(o, o.flags)
+	}
 	return o
 }
 
-// attach adds the settings and --config to cmd.
+// attach adds the settings, --config and --help-all to cmd.
 func (o *nodeOptions) attach(cmd *cobra.Command) *cobra.Command {
-	cmd.Flags().AddFlagSet(o.flags)
-	cmd.Flags().String(configFlag, "", "YAML configuration file; its keys are the names of these flags")
+	f := cmd.Flags()
+	f.AddFlagSet(o.flags)
+	f.String(configFlag, "", "YAML configuration file; its keys are the names of the flags below")
+	f.BoolFunc(helpAllFlag, "help including the tuning flags", func(value string) error { return f.Set("help", value) })
+	cmd.SetUsageFunc(groupedUsage)
 	return cmd
 }
 
-func (o *nodeOptions) generalFlags(f *pflag.FlagSet) {
+func (o *nodeOptions) nodeFlags(f *pflag.FlagSet) {
+	c := &o.Config
 	f.StringVar(&o.NodeID, "node-id", o.NodeID, "name of this node")
-	f.StringVar(&o.DataDir, "data-dir", o.DataDir, "directory for the log, snapshots and SQLite database")
+	f.StringVar(&o.DataDir, "data-dir", o.DataDir, "directory for the log, snapshots, change feed and SQLite database")
+	f.Int64Var(&c.MemoryLimit, "memory-limit", c.MemoryLimit,
+		"memory limit in bytes; new orders are rejected at 90% (default: GOMEMLIMIT, else 80% of the machine's or cgroup's memory)")
+	f.DurationVar(&o.drainTimeout, "drain-timeout", 20*time.Second, "time limit for a graceful shutdown")
+}
+
+func (o *nodeOptions) addressFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.HTTP, "http", o.HTTP, "public listen address; port 0 picks a free port")
 	f.StringVar(&o.Admin, "admin", o.Admin, "admin listen address")
 	f.StringVar(&o.Peer, "peer", o.Peer, "listen address for other nodes")
 	f.StringVar(&o.AdvertiseHTTP, "advertise-http", o.AdvertiseHTTP, "advertised public address (default: --http)")
 	f.StringVar(&o.AdvertiseAdmin, "advertise-admin", o.AdvertiseAdmin, "advertised admin address (default: --admin)")
 	f.StringVar(&o.AdvertisePeer, "advertise-peer", o.AdvertisePeer, "advertised peer address (default: --peer)")
+}
 
-	f.Var((*addressList)(&o.Join), "join", "comma-separated peer addresses of all nodes; identical on every node")
-	f.DurationVar(&o.JoinTimeout, "join-timeout", o.JoinTimeout, "time limit for joining or creating a cluster")
-	f.DurationVar(&o.BootstrapWait, "bootstrap-wait", o.BootstrapWait,
-		"time an empty node waits for an existing cluster before creating a new one")
+func (o *nodeOptions) clusterFlags(f *pflag.FlagSet) {
+	f.Var((*addressList)(&o.Join), "join",
+		"comma-separated peer addresses of the cluster; identical on all nodes that create it")
 	f.IntVar(&o.Shards, "shards", o.Shards, "number of shards; fixed when the cluster is created")
 	f.DurationVar(&o.Retention, "retention", o.Retention,
 		"initial retention of settled orders and their keys; change it with 'cluster set'")
+	f.BoolVar(&o.AcceptClock, "accept-clock", o.AcceptClock, "start even if the clock disagrees with log time")
+}
 
+func (o *nodeOptions) storageFlags(f *pflag.FlagSet) {
+	c := &o.Config
 	f.StringVar(&o.Sink, "sink", o.Sink, "order database: sqlite, none or postgres://USER@HOST:PORT/DATABASE")
 	f.BoolVar(&o.AdoptSink, "adopt-sink", o.AdoptSink, "take over a database written by another cluster")
-	f.StringVar(&o.Refusals, "refusals", o.Refusals, "strict (confirm leadership before refusing) or fast (skip the check)")
-	f.BoolVar(&o.AcceptClock, "accept-clock", o.AcceptClock, "start even if the clock disagrees with log time")
-	f.DurationVar(&o.MaxClockSkew, "max-clock-skew", o.MaxClockSkew,
-		"maximum clock lag behind log time at startup, and skew between a leader and a majority")
-	f.DurationVar(&o.MaxDowntime, "max-downtime", o.MaxDowntime, "maximum clock lead over log time at startup")
-	f.DurationVar(&o.HashEvery, "hash-every", o.HashEvery, "interval at which active replicas compare state hashes")
-	f.DurationVar(&o.drainTimeout, "drain-timeout", 20*time.Second, "time limit for a graceful shutdown")
+	f.Int64Var(&c.FeedBytes, "feed-bytes", c.FeedBytes, "maximum size of the change feed's files; 0 disables and deletes the feed")
+	f.DurationVar(&c.FeedAge, "feed-age", c.FeedAge, "retention of events in the change feed")
 }
 
 // accessFlags name files instead of secrets, because every local user can read a command line.
@@ -84,9 +127,8 @@ func (o *nodeOptions) accessFlags(f *pflag.FlagSet) {
 	f.StringVar(&a.PeerKey, "peer-key", "", "PEM private key for --peer-cert")
 	f.StringVar(&a.PeerCA, "peer-ca", "", "PEM CA certificates for verifying peers")
 	f.StringVar(&a.JoinToken, "join-token-file", "", "shared secret that replaces peer certificates; reloaded on SIGHUP")
-	f.StringVar(&a.AuditLog, "audit-log", "", "audit log file (default: audit.log in the data directory)")
-	f.Int64Var(&a.AuditFileBytes, "audit-file-bytes", audit.DefaultFileBytes, "size at which the audit log rotates")
-	f.IntVar(&a.AuditFiles, "audit-files", audit.DefaultFiles, "number of audit log files, including the current file")
+	f.StringVar(&a.AuditLog, "audit-log", "",
+		"audit log file; reopened on SIGHUP (default: audit.log in the data directory)")
 }
 
 func (o *nodeOptions) waitingRoomFlags(f *pflag.FlagSet) {
@@ -99,26 +141,28 @@ func (o *nodeOptions) logFlags(f *pflag.FlagSet) {
 	r := &o.RequestLog
 	f.StringVar(&o.logLevel, "log-level", "info", "log level: debug, info, warn or error")
 	f.StringVar(&o.logFormat, "log-format", "text", "log format: text or json")
-	f.StringVar(&r.Mode, "log-requests", api.LogErrors, "requests to log besides 500, 504 and slow ones: off, errors or all")
-	f.IntVar(&r.PerSecond, "log-requests-rate", api.DefaultLogPerSecond, "maximum request log records per second")
-	f.DurationVar(&r.Slow, "slow-request", api.DefaultSlowRequest, "duration above which a request is logged as slow")
+	f.StringVar(&r.Mode, "log-requests", api.LogErrors,
+		"requests to log besides 500, 504 and slow ones: off, errors (every 5xx) or all")
 }
 
-// limitFlags bound admission and local resources. Limits that affect an outcome are replicated
-// state instead (R1).
-func limitFlags(f *pflag.FlagSet, c *node.Config) {
-	f.IntVar(&c.MaxPending, "max-pending", c.MaxPending, "maximum pending requests per shard")
+func (o *nodeOptions) admissionFlags(f *pflag.FlagSet) {
+	c := &o.Config
+	f.StringVar(&o.Refusals, "refusals", o.Refusals,
+		"strict confirms leadership before refusing an order; fast skips that and may be stale")
 	f.IntVar(&c.HotRPS, "hot-rps", c.HotRPS, "requests per second above which a SKU becomes hot; 0 disables detection")
+	f.IntVar(&c.MaxPending, "max-pending", c.MaxPending, "maximum pending requests per shard; one SKU may use half")
+	f.DurationVar(&c.MaxBatchWait, "max-batch-wait", c.MaxBatchWait,
+		"time a batch may wait while batches use a quarter of --max-pending")
 	f.IntVar(&c.MaxParked, "max-parked", c.MaxParked, "maximum orders per SKU waiting for units in flight")
-	f.IntVar(&c.MaxRemembered, "max-remembered", c.MaxRemembered, "maximum remembered refusals of retries per SKU")
+	f.IntVar(&c.MaxRemembered, "max-remembered", c.MaxRemembered,
+		"maximum outcomes per SKU remembered until their deadline, such as refusals of retries")
 	f.IntVar(&c.MaxRecords, "max-records-per-caller", c.MaxRecords,
 		"maximum fences and orders holding no stock, per API key name and SKU; plus 10 per unit of stock")
 	f.IntVar(&c.ApplyBacklog, "apply-backlog", c.ApplyBacklog, "maximum committed but unapplied entries per shard")
-	f.IntVar(&c.MaxForwarded, "max-forwarded", c.MaxForwarded, "maximum forwarded requests in flight per peer")
-	f.Int64Var(&c.MaxForwardedBytes, "max-forwarded-bytes", c.MaxForwardedBytes, "maximum forwarded bytes in flight per peer")
-	f.IntVar(&c.MaxLeaderless, "max-leaderless", c.MaxLeaderless, "maximum requests waiting for a leader")
-	f.IntVar(&c.RefusalEntries, "refusal-entries", c.RefusalEntries, "refusals kept in memory for explain, 32 bytes each")
+}
 
+func (o *nodeOptions) httpLimitFlags(f *pflag.FlagSet) {
+	c := &o.Config
 	f.IntVar(&c.MaxConns, "max-conns", c.MaxConns, "maximum public connections")
 	f.IntVar(&c.MaxAdminConns, "max-admin-conns", c.MaxAdminConns, "maximum admin connections")
 	f.IntVar(&c.MaxWaitingRoomConns, "max-waiting-room-conns", c.MaxWaitingRoomConns, "maximum waiting-room connections")
@@ -126,21 +170,48 @@ func limitFlags(f *pflag.FlagSet, c *node.Config) {
 	f.IntVar(&c.MaxFeedWaits, "max-feed-waits", c.MaxFeedWaits, "maximum requests that wait for the change feed")
 	f.Int64Var(&c.MaxBodyBytes, "max-body-bytes", c.MaxBodyBytes, "maximum size of a request body")
 	f.Int64Var(&c.MaxBatchBytes, "max-batch-bytes", c.MaxBatchBytes, "maximum size of a batch request body")
-	f.Int64Var(&c.MaxBodyMemoryBytes, "max-body-memory", c.MaxBodyMemoryBytes, "maximum bytes of all bodies in flight")
+	f.Int64Var(&c.MaxBodyMemoryBytes, "max-body-memory", c.MaxBodyMemoryBytes,
+		"maximum bytes of all bodies and batch responses in flight; lowered by a small --memory-limit")
 	f.DurationVar(&c.BodyTimeout, "body-timeout", c.BodyTimeout, "time limit for reading a request body")
-	f.DurationVar(&c.MaxBatchWait, "max-batch-wait", c.MaxBatchWait, "time a batch may wait while --max-pending is half used")
+}
 
+func (o *nodeOptions) clusterTuningFlags(f *pflag.FlagSet) {
+	c := &o.Config
+	f.DurationVar(&o.JoinTimeout, "join-timeout", o.JoinTimeout,
+		"time limit for joining or creating a cluster, on top of --bootstrap-wait")
+	f.DurationVar(&o.BootstrapWait, "bootstrap-wait", o.BootstrapWait,
+		"time an empty node waits for an existing cluster before creating a new one")
+	f.IntVar(&c.MaxForwarded, "max-forwarded", c.MaxForwarded, "maximum forwarded requests in flight per peer")
+	f.Int64Var(&c.MaxForwardedBytes, "max-forwarded-bytes", c.MaxForwardedBytes, "maximum forwarded bytes in flight per peer")
+	f.IntVar(&c.MaxLeaderless, "max-leaderless", c.MaxLeaderless, "maximum requests waiting for a leader")
+	f.DurationVar(&o.MaxClockSkew, "max-clock-skew", o.MaxClockSkew,
+		"maximum clock lag behind log time at startup, and skew between a leader and a majority")
+	f.DurationVar(&o.MaxDowntime, "max-downtime", o.MaxDowntime, "maximum clock lead over log time at startup")
+	f.DurationVar(&o.HashEvery, "hash-every", o.HashEvery, "minimum interval at which active replicas compare state hashes")
+}
+
+func (o *nodeOptions) diskFlags(f *pflag.FlagSet) {
+	c := &o.Config
 	f.Int64Var(&c.SnapshotBytes, "snapshot-bytes", c.SnapshotBytes, "log growth after which a shard takes a snapshot")
 	f.DurationVar(&c.SnapshotAge, "snapshot-age", c.SnapshotAge, "maximum snapshot age of a shard with new entries")
-	f.DurationVar(&c.DiskStallExit, "disk-stall-exit", c.DiskStallExit, "write or fsync duration at which the node exits")
 	f.Int64Var(&c.WALSegmentBytes, "wal-segment-bytes", c.WALSegmentBytes, "size of a log segment")
 	f.Int64Var(&c.WALSoftBytes, "wal-soft-bytes", c.WALSoftBytes, "log size above which new commands are rejected")
 	f.Int64Var(&c.WALHardBytes, "wal-hard-bytes", c.WALHardBytes, "log size at which the node shuts down")
-	f.Int64Var(&c.MemoryLimit, "memory-limit", c.MemoryLimit,
-		"memory limit in bytes; new orders are rejected at 90% (default: GOMEMLIMIT, else 80% of available memory)")
-	f.Int64Var(&c.FeedBytes, "feed-bytes", c.FeedBytes, "maximum size of the change feed's files; 0 disables and deletes the feed")
-	f.DurationVar(&c.FeedAge, "feed-age", c.FeedAge, "retention of events in the change feed")
-	f.Int64Var(&c.FlushBacklog, "flush-backlog", c.FlushBacklog, "number of unflushed orders reported as a backlog")
+	f.DurationVar(&c.DiskStallExit, "disk-stall-exit", c.DiskStallExit, "write or fsync duration at which the node exits")
+}
+
+func (o *nodeOptions) diagnosticFlags(f *pflag.FlagSet) {
+	a := &o.Access
+	c := &o.Config
+	r := &o.RequestLog
+	f.DurationVar(&r.Slow, "slow-request", api.DefaultSlowRequest, "duration above which a request is logged as slow")
+	f.IntVar(&r.PerSecond, "log-requests-rate", api.DefaultLogPerSecond,
+		"maximum request log records per second; 500, 504 and slow ones count separately")
+	f.Int64Var(&a.AuditFileBytes, "audit-file-bytes", audit.DefaultFileBytes, "size at which the audit log rotates")
+	f.IntVar(&a.AuditFiles, "audit-files", audit.DefaultFiles, "number of audit log files, including the current file")
+	f.IntVar(&c.RefusalEntries, "refusal-entries", c.RefusalEntries, "refusals kept in memory for explain, 32 bytes each")
+	f.Int64Var(&c.FlushBacklog, "flush-backlog", c.FlushBacklog,
+		"unflushed orders per shard above which the node reports a backlog")
 }
 
 // addressList is a comma-separated pflag.Value. Unlike pflag's slices, it prints as it parses.

@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
+	"github.com/spf13/pflag"
 
 	"holdfast/client"
 )
@@ -34,6 +37,52 @@ Flags:
 Inherited flags:
 {{.InheritedFlags.FlagUsages | trimTrailingWhitespaces}}
 {{end}}`
+
+const helpAllFlag = "help-all"
+
+// groupedUsage replaces usageTemplate for the commands that take a node's settings.
+func groupedUsage(cmd *cobra.Command) error {
+	settings := newNodeOptions().flags
+	own := pflag.NewFlagSet(cmd.Name(), pflag.ContinueOnError)
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if settings.Lookup(f.Name) == nil {
+			own.AddFlag(f)
+		}
+	})
+	all := cmd.Flags().Changed(helpAllFlag)
+
+	var text strings.Builder
+	fmt.Fprintf(&text, "Usage:\n  %s\n\nFlags:\n%s", cmd.UseLine(), own.FlagUsages())
+	for _, group := range flagGroups {
+		if all || !group.tuning {
+			fmt.Fprintf(&text, "\n%s:\n%s", group.title, group.flags().FlagUsages())
+		}
+	}
+	fmt.Fprintf(&text, "\nInherited flags:\n%s", cmd.InheritedFlags().FlagUsages())
+	if !all {
+		fmt.Fprintf(&text, "\nSee '%s --%s' for limits, timeouts and other tuning flags.\n", cmd.CommandPath(), helpAllFlag)
+	}
+	_, err := io.WriteString(cmd.OutOrStderr(), text.String())
+	return err
+}
+
+// groupForManPage moves a node's settings from the flags of cmd into its description, as Markdown.
+// Cobra itself prints all flags as one sorted list.
+func groupForManPage(cmd *cobra.Command) {
+	if cmd.Flags().Lookup(helpAllFlag) == nil {
+		return
+	}
+	var text strings.Builder
+	text.WriteString("\n\n# SETTINGS\n")
+	for _, group := range flagGroups {
+		fmt.Fprintf(&text, "\n## %s\n", group.title)
+		group.flags().VisitAll(func(f *pflag.Flag) {
+			fmt.Fprintf(&text, "\n**--%s**=%s\n\t%s\n", f.Name, cmp.Or(f.DefValue, `""`), f.Usage)
+			cmd.Flags().Lookup(f.Name).Hidden = true
+		})
+	}
+	cmd.Long += text.String()
+}
 
 // flagChoices lists the values of enumerated flags, for validation and shell completion.
 var flagChoices = map[string][]string{
@@ -127,6 +176,7 @@ func (a *app) writeManPages(root *cobra.Command, dir string) error {
 		return err
 	}
 	root.DisableAutoGenTag = true
+	walk(root, groupForManPage)
 	if err := doc.GenManTree(root, &doc.GenManHeader{Source: "holdfast " + release, Manual: "Holdfast"}, dir); err != nil {
 		return fmt.Errorf("write man pages: %w", err)
 	}

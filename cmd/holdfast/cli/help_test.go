@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -79,6 +81,61 @@ func TestCompletionScriptsArePrinted(t *testing.T) {
 	for shell, want := range map[string]string{"bash": "__start_holdfast", "zsh": "#compdef holdfast", "fish": "complete -c holdfast"} {
 		if code, out, errs := run(nil, "completion", shell); code != ExitOK || !strings.Contains(out, want) || errs != "" {
 			t.Errorf("%s: exit code %d: %s", shell, code, errs)
+		}
+	}
+}
+
+// listedUnder maps each flag in a text to the headings above it. The pattern captures a heading or
+// a flag.
+func listedUnder(text, pattern string) map[string][]string {
+	listed := make(map[string][]string)
+	var heading string
+	for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		if match[1] != "" {
+			heading = match[1]
+		} else {
+			listed[match[2]] = append(listed[match[2]], heading)
+		}
+	}
+	return listed
+}
+
+func TestEverySettingIsListedInItsGroup(t *testing.T) {
+	const inHelp, inManPage = `(?m)^(\w[\w ]+):$|^ {6}--([a-z-]+) `, `(?m)^\.S[SH] (.+)$|^\\fB--([a-z-]+)\\fP`
+	groups := make(map[string]flagGroup)
+	for _, group := range flagGroups {
+		group.flags().VisitAll(func(f *pflag.Flag) { groups[f.Name] = group })
+	}
+	find(t, "serve").LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if _, ok := groups[f.Name]; !ok && f.Name != configFlag && f.Name != helpAllFlag {
+			t.Errorf("--%s is in none of flagGroups", f.Name)
+		}
+	})
+
+	dir := t.TempDir()
+	if code, _, errs := run(nil, "man", dir); code != ExitOK {
+		t.Fatal(errs)
+	}
+	for _, command := range []string{"serve", "doctor", "config show", "config check"} {
+		help := func(flag string) map[string][]string {
+			_, out, _ := run(nil, strings.Fields(command+" "+flag)...)
+			_, usage, _ := strings.Cut(out, "\nUsage:")
+			return listedUnder(usage, inHelp)
+		}
+		short, all := help("--help"), help("--help-all")
+		page := filepath.Join(dir, "holdfast-"+strings.ReplaceAll(command, " ", "-")+".1")
+		man := listedUnder(string(readFile(t, page)), inManPage)
+		for name, group := range groups {
+			want := []string{group.title}
+			if !slices.Equal(all[name], want) || !slices.Equal(man[name], want) {
+				t.Errorf("%s --%s: under %q in --help-all and %q in the man page, want %q", command, name, all[name], man[name], want)
+			}
+			if group.tuning {
+				want = nil
+			}
+			if !slices.Equal(short[name], want) {
+				t.Errorf("%s --%s: under %q in --help, want %q", command, name, short[name], want)
+			}
 		}
 	}
 }

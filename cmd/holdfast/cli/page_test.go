@@ -1,9 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 
@@ -17,20 +17,21 @@ const (
 	exampleFile  = "deploy/holdfast.yaml"
 )
 
-// usualSettings come first in the example file.
-var usualSettings = []string{"node-id", "data-dir", "http", "admin", "peer", "sink", "api-keys", "tls-cert", "tls-key", "log-format"}
-
 // The generated parts of docs/configuration.md are up to date.
 func TestDocsOfConfiguration(t *testing.T) {
-	var rows [][]string
-	for _, f := range serveSettings(t) {
-		value := ""
-		if f.DefValue != "" {
-			value = "`" + f.DefValue + "`"
-		}
-		rows = append(rows, []string{"`" + f.Name + "`", value, f.Usage})
+	var reference strings.Builder
+	for _, group := range flagGroups {
+		var rows [][]string
+		group.flags().VisitAll(func(f *pflag.Flag) {
+			value := ""
+			if f.DefValue != "" {
+				value = "`" + f.DefValue + "`"
+			}
+			rows = append(rows, []string{"`" + f.Name + "`", value, f.Usage})
+		})
+		fmt.Fprintf(&reference, "\n### %s\n\n%s", group.title, docstest.Table([]string{"setting", "default", "meaning"}, rows))
 	}
-	docstest.Section(t, settingsPage, "settings", docstest.Table([]string{"setting", "default", "meaning"}, rows))
+	docstest.Section(t, settingsPage, "settings", reference.String()+"\n")
 
 	_, block, _ := strings.Cut(docstest.Read(t, settingsPage), "```yaml\n")
 	block, _, _ = strings.Cut(block, "```\n")
@@ -56,24 +57,11 @@ func TestDocsOfTheExampleFile(t *testing.T) {
 	var example strings.Builder
 	example.WriteString("# Settings of 'holdfast serve --config FILE'. Every key is commented out and shows its default.\n" +
 		"# Flags and environment variables override this file. Validate it with 'holdfast config check'.\n")
-	byName := make(map[string]*pflag.Flag)
-	var rest []string
-	for _, f := range serveSettings(t) {
-		byName[f.Name] = f
-		if !slices.Contains(usualSettings, f.Name) {
-			rest = append(rest, f.Name)
-		}
-	}
-	for _, name := range append(usualSettings, rest...) {
-		f := byName[name]
-		if f == nil {
-			t.Fatalf("there is no setting %s", name)
-		}
-		value := f.DefValue
-		if value == "" {
-			value = "''"
-		}
-		fmt.Fprintf(&example, "\n# %s\n#%s: %s\n", f.Usage, f.Name, value)
+	for _, group := range flagGroups {
+		fmt.Fprintf(&example, "\n# --- %s ---\n", group.title)
+		group.flags().VisitAll(func(f *pflag.Flag) {
+			fmt.Fprintf(&example, "\n# %s\n#%s: %s\n", f.Usage, f.Name, cmp.Or(f.DefValue, "''"))
+		})
 	}
 	docstest.File(t, exampleFile, example.String())
 
