@@ -344,7 +344,7 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 	}
 	for name, schema := range spec().Components.Schemas {
 		if name == "Problem" || validBodies[name] != "" {
-			continue // see TestCodeTable and TestDecodersMatchSchemas
+			continue // see TestDocsOfCodes and TestDecodersMatchSchemas
 		}
 		for field := range schema.Value.Properties {
 			if !seen[occurrence{schema.Value, field, true}] {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,9 +11,9 @@ import (
 	"log/slog"
 	"math"
 	"net/http/httptest"
-	"os"
 	"regexp"
 	"runtime/pprof"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +22,7 @@ import (
 
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
+	"holdfast/internal/docstest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
@@ -262,12 +264,9 @@ func TestConfigValidationAndDefaults(t *testing.T) {
 	}
 }
 
-// Every error code has a problem type, and docs/api.md lists its status, fields and retryability.
-func TestCodeTable(t *testing.T) {
-	page, err := os.ReadFile("../docs/api.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+// Every error code has a complete problem type, and the reference in docs/api.md is up to date.
+func TestDocsOfCodes(t *testing.T) {
+	var rows [][]string
 	full := &stock.Detail{Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1}
 	fieldNames := regexp.MustCompile(`,"(\w+)":`)
 	for code := range numCodes {
@@ -279,7 +278,7 @@ func TestCodeTable(t *testing.T) {
 			}
 			continue
 		}
-		if kind.title == "" || !isProblem(kind.status) || codeNamed(kind.name) != code || code <= stock.Internal && kind.name != code.String() {
+		if kind.title == "" || kind.next == "" || !isProblem(kind.status) || codeNamed(kind.name) != code || code <= stock.Internal && kind.name != code.String() {
 			t.Errorf("code %d: %+v", code, kind)
 		}
 		if err := spec().validate(spec().Components.Schemas["Problem"].Value, problemText(p)); err != nil {
@@ -289,12 +288,13 @@ func TestCodeTable(t *testing.T) {
 		for _, match := range fieldNames.FindAllSubmatch(appendProblemFields(nil, p), -1) {
 			fields = append(fields, "`"+string(match[1])+"`")
 		}
-		retryable := map[bool]string{true: "*"}[p.retryable()]
-		row := fmt.Sprintf("\n| %d%s | `%s` | %s |", kind.status, retryable, kind.name, strings.Join(fields, ", "))
-		if !strings.Contains(string(page), row) {
-			t.Errorf("docs/api.md lacks the row %s", row)
-		}
+		retryable := map[bool]string{true: "yes", false: "no"}[p.retryable()]
+		meaning := cmp.Or(kind.detail, kind.title+".")
+		rows = append(rows, []string{fmt.Sprint(kind.status), "`" + kind.name + "`", meaning, retryable, kind.next, strings.Join(fields, ", ")})
 	}
+	slices.SortFunc(rows, slices.Compare)
+	header := []string{"status", "code", "meaning", "retryable", "next step", "extra fields"}
+	docstest.Section(t, "docs/api.md", "codes", docstest.Table(header, rows))
 }
 
 func TestProblemSizeIsBounded(t *testing.T) {
