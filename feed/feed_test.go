@@ -492,15 +492,3 @@ func TestReadersRaceWithRotation(t *testing.T) {
 		}
 	}
 }
-
-func TestPageSurvivesEncoding(t *testing.T) {
-	want := feed.Page{Events: newHistory(t, 2, 2).events(0, 2), Next: feed.Position{Index: 3, Number: 2, Seq: 1}, More: true}
-	b, err := want.Encode()
-	must(t, err)
-	if got, err := feed.DecodePage(b); err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, want %+v: %v", got, want, err)
-	}
-	if _, err := feed.DecodePage(b[:len(b)-1]); err == nil {
-		t.Error("a truncated page was accepted")
-	}
-}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/gob"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -93,21 +92,6 @@ type Page struct {
 	Next Position
 	// More is false if the page ends with the last written entry.
 	More bool
-}
-
-// Encode returns the page in the form in which it travels between nodes.
-func (p *Page) Encode() ([]byte, error) {
-	var b bytes.Buffer
-	err := gob.NewEncoder(&b).Encode(p)
-	return b.Bytes(), err
-}
-
-// DecodePage is the inverse of Encode. It ignores fields that a newer node added.
-func DecodePage(b []byte) (p Page, err error) {
-	if err := gob.NewDecoder(bytes.NewReader(b)).Decode(&p); err != nil {
-		return Page{}, fmt.Errorf("feed: malformed page: %w", err)
-	}
-	return p, nil
 }
 
 const (

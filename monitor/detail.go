@@ -63,9 +63,10 @@ func (m *Monitor) remoteDetails(ctx context.Context, shard meta.ShardStatus, req
 		}
 	}
 	m.mu.Unlock()
-	return slices.Collect(maps.Values(callAll(ctx, nodes, peerWait, func(ctx context.Context, node string, d *skuDetail) error {
-		return m.call(ctx, node, peer.KindWatchSKU, req, d)
-	})))
+	details := peer.CallAll(ctx, nodes, peerWait, func(ctx context.Context, node string) (skuDetail, error) {
+		return detailMethod.Call(ctx, m.cfg.Port.Call, node, m.cfg.Members.AddressOf(node), req)
+	})
+	return slices.Collect(maps.Values(details))
 }
 
 // backfill fetches, once per tracked SKU, what other replicas recorded before this node did.

@@ -102,12 +102,11 @@ func (m *Monitor) Explain(ctx context.Context, q explain.Query) (*explain.Explan
 func (m *Monitor) gather(ctx context.Context, nodes []string, req evidenceRequest) map[string]evidence {
 	deadline, _ := ctx.Deadline()
 	req.Budget = time.Until(deadline) / 2
-	return callAll(ctx, nodes, req.Budget*6/5, func(ctx context.Context, node string, e *evidence) (err error) {
-		if node != m.cfg.NodeID {
-			return m.call(ctx, node, peer.KindExplain, req, e)
+	return peer.CallAll(ctx, nodes, req.Budget*6/5, func(ctx context.Context, node string) (evidence, error) {
+		if node == m.cfg.NodeID {
+			return m.localEvidence(ctx, node, req)
 		}
-		*e, err = m.localEvidence(ctx, node, req)
-		return err
+		return evidenceMethod.Call(ctx, m.cfg.Port.Call, node, m.cfg.Members.AddressOf(node), req)
 	})
 }
 

@@ -144,10 +144,10 @@ func New(cfg Config) *Monitor {
 		_, evicted := m.refusals.completeness()
 		return float64(evicted)
 	}))
-	cfg.Port.Handle(peer.KindWatch, serve(m.serveReport))
-	cfg.Port.Handle(peer.KindWatchSKU, serve(m.localDetail))
-	cfg.Port.Handle(peer.KindAudit, serve(m.readAudit))
-	cfg.Port.Handle(peer.KindExplain, serve(m.localEvidence))
+	cfg.Port.Handle(reportMethod.Kind, reportMethod.Handler(m.serveReport))
+	cfg.Port.Handle(detailMethod.Kind, detailMethod.Handler(m.localDetail))
+	cfg.Port.Handle(auditMethod.Kind, auditMethod.Handler(m.readAudit))
+	cfg.Port.Handle(evidenceMethod.Kind, evidenceMethod.Handler(m.localEvidence))
 	m.wg.Go(m.run)
 	return m
 }

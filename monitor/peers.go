@@ -2,11 +2,8 @@ package monitor
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"holdfast/cluster/peer"
@@ -16,7 +13,13 @@ import (
 	"holdfast/stock"
 )
 
-// The messages in this file are JSON, so nodes of different versions can ignore unknown fields.
+// The requests that monitors send to each other.
+var (
+	reportMethod   = peer.Method[reportRequest, report]{Kind: peer.KindWatch, Encoding: peer.JSON}
+	detailMethod   = peer.Method[detailRequest, skuDetail]{Kind: peer.KindWatchSKU, Encoding: peer.JSON}
+	auditMethod    = peer.Method[auditRequest, []audit.Line]{Kind: peer.KindAudit, Encoding: peer.JSON}
+	evidenceMethod = peer.Method[evidenceRequest, evidence]{Kind: peer.KindExplain, Encoding: peer.JSON}
+)
 
 const (
 	// peerWait limits how long a poll waits for other nodes. A slower pull serves the next poll.
@@ -75,55 +78,6 @@ func (p *peerState) current(now time.Time) bool {
 // responsive reports whether the node is worth waiting for.
 func (p *peerState) responsive(now time.Time) bool {
 	return !p.failing && (p.pulling == nil || now.Sub(p.pulledAt) < peerWait)
-}
-
-// serve adapts a function to the peer port.
-func serve[In, Out any](handle func(ctx context.Context, from string, in In) (Out, error)) peer.Handler {
-	return func(ctx context.Context, r peer.Request) ([]byte, error) {
-		var in In
-		if err := json.Unmarshal(r.Body, &in); err != nil {
-			return nil, fmt.Errorf("%w: monitor: %w", stock.ErrNotExecuted, err)
-		}
-		out, err := handle(ctx, r.From, in)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(out)
-	}
-}
-
-func (m *Monitor) call(ctx context.Context, node string, kind peer.Kind, in, out any) error {
-	body, err := json.Marshal(in)
-	if err == nil {
-		body, err = m.cfg.Port.Call(ctx, node, m.cfg.Members.AddressOf(node), peer.Request{Kind: kind, Body: body})
-	}
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(body, out)
-}
-
-// callAll runs call for all nodes concurrently and returns the results that arrive within timeout.
-func callAll[T any](
-	ctx context.Context, nodes []string, timeout time.Duration, call func(context.Context, string, *T) error,
-) map[string]T {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	results := make(map[string]T)
-	for _, node := range nodes {
-		wg.Go(func() {
-			var result T
-			if call(ctx, node, &result) == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				results[node] = result
-			}
-		})
-	}
-	wg.Wait()
-	return results
 }
 
 // localReport describes this node, without seconds.
@@ -205,8 +159,7 @@ func (m *Monitor) pullAll(polled bool) (pending []<-chan struct{}) {
 func (m *Monitor) pull(node string, p *peerState, req reportRequest) {
 	ctx, cancel := context.WithTimeout(m.ctx, pullTimeout)
 	defer cancel()
-	var r report
-	err := m.call(ctx, node, peer.KindWatch, req, &r)
+	r, err := reportMethod.Call(ctx, m.cfg.Port.Call, node, m.cfg.Members.AddressOf(node), req)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p.failing = err != nil
@@ -270,13 +223,12 @@ func (m *Monitor) Audit(ctx context.Context, from audit.Cursor, limit int) audit
 			reachable = append(reachable, n.Node)
 		}
 	}
-	logs := callAll(ctx, reachable, auditTimeout, func(ctx context.Context, node string, lines *[]audit.Line) (err error) {
+	logs := peer.CallAll(ctx, reachable, auditTimeout, func(ctx context.Context, node string) ([]audit.Line, error) {
 		req := auditRequest{from[node], limit + 1}
-		if node != m.cfg.NodeID {
-			return m.call(ctx, node, peer.KindAudit, req, lines)
+		if node == m.cfg.NodeID {
+			return m.readAudit(ctx, node, req)
 		}
-		*lines, err = m.readAudit(ctx, node, req)
-		return err
+		return auditMethod.Call(ctx, m.cfg.Port.Call, node, m.cfg.Members.AddressOf(node), req)
 	})
 	missing := slices.DeleteFunc(nodes, func(node string) bool {
 		_, ok := logs[node]

@@ -10,10 +10,8 @@ import (
 	"time"
 
 	"holdfast/cluster/membership"
-	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
-	"holdfast/stock"
 )
 
 // duplicateDetector stops a process that runs from a copied data directory. Raft is unsafe if the
@@ -55,6 +53,8 @@ type presenceReply struct {
 	Process uint64 // of the replying node
 	Refused string // the reason for a rejection, or ""
 }
+
+var presenceMethod = peer.Method[presence, presenceReply]{Kind: peer.KindProcess, Encoding: peer.Strict}
 
 type rejection struct {
 	reason string
@@ -116,29 +116,18 @@ func (d *duplicateDetector) present(node string, self presence) error {
 		"run 'holdfast cluster remove %s' first", ErrDuplicate, node, reply.Refused, d.n.cfg.DataDir, d.n.cfg.NodeID)
 }
 
-func (d *duplicateDetector) call(ctx context.Context, node, address string, self presence) (r presenceReply, err error) {
+func (d *duplicateDetector) call(ctx context.Context, node, address string, self presence) (presenceReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.n.cfg.World.PresenceTimeout)
 	defer cancel()
-	body, err := meta.EncodeMessage(&self)
-	if err == nil {
-		body, err = d.n.port.Call(ctx, node, address, peer.Request{Kind: peer.KindProcess, Body: body})
-	}
-	if err == nil {
-		err = meta.DecodeMessage(body, &r)
-	}
-	return r, err
+	return presenceMethod.Call(ctx, d.n.port.Call, node, address, self)
 }
 
-func (d *duplicateDetector) serve(ctx context.Context, r peer.Request) ([]byte, error) {
-	var p presence
-	if err := meta.DecodeMessage(r.Body, &p); err != nil {
-		return nil, fmt.Errorf("%w: %w", stock.ErrNotExecuted, err)
-	}
+func (d *duplicateDetector) serve(ctx context.Context, from string, p presence) (presenceReply, error) {
 	reply := presenceReply{Process: d.self.Process}
-	if r.From != d.n.cfg.NodeID {
-		reply.Refused = d.check(ctx, r.From, &p)
+	if from != d.n.cfg.NodeID {
+		reply.Refused = d.check(ctx, from, &p)
 	}
-	return meta.EncodeMessage(&reply)
+	return reply, nil
 }
 
 // check returns the reason to reject a process of another node, or "".

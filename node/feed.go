@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"encoding/hex"
 	"fmt"
 	"path/filepath"
@@ -10,10 +9,8 @@ import (
 
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
-	"holdfast/cluster/peer"
 	"holdfast/feed"
 	"holdfast/feed/reader"
-	"holdfast/stock"
 	"holdfast/storage"
 )
 
@@ -42,9 +39,7 @@ func (n *Node) openFeedReader() {
 		NodeID: n.cfg.NodeID, Cluster: clusterTag(n.id.ClusterID), Shards: n.id.Shards, ShardOf: n.ShardOf,
 		Restored: n.id.Epoch > 0, Store: n.feed, Nodes: n.feedNodes,
 		Fault: n.replicaFault,
-		Call: func(ctx context.Context, node string, body []byte) ([]byte, error) {
-			return n.port.Call(ctx, node, n.members.AddressOf(node), peer.Request{Kind: peer.KindFeed, Body: body})
-		},
+		Send:  n.port.Call, AddressOf: n.members.AddressOf,
 		Stored: func() ([]uint64, error) {
 			return storedIndexes(n.cfg.Sink, n.members.Table(), n.members.Nodes(), started)
 		},
@@ -53,13 +48,9 @@ func (n *Node) openFeedReader() {
 		cfg.Origin = &reader.Origin{Cluster: clusterTag(o.Ancestors[0]), Indexes: o.Indexes}
 	}
 	n.reader = reader.New(cfg)
-	n.port.Handle(peer.KindFeed, func(ctx context.Context, r peer.Request) ([]byte, error) {
-		body, err := n.reader.Serve(ctx, r.Body)
-		if err != nil {
-			return nil, fmt.Errorf("%w: %w", stock.ErrNotExecuted, err)
-		}
-		return body, nil
-	})
+	for kind, handler := range n.reader.Handlers() {
+		n.port.Handle(kind, handler)
+	}
 }
 
 func clusterTag(id string) (tag reader.ClusterTag) {

@@ -293,7 +293,7 @@ func (n *Node) startCluster() error {
 	}
 	n.port.Handle(peer.KindSnapshot, n.backups.ServePeer)
 	n.port.Handle(peer.KindSinkRows, n.serveRows)
-	n.port.Handle(peer.KindProcess, n.duplicates.serve)
+	n.port.Handle(presenceMethod.Kind, presenceMethod.Handler(n.duplicates.serve))
 	n.members.Start(n.groups, n.id.Shards)
 	n.monitor = monitor.New(monitor.Config{
 		NodeID: c.NodeID, Gateway: n.gateway, Members: n.members, Port: n.port, Audit: n.audit, Registry: n.registry,

@@ -49,8 +49,7 @@ func (m *Manager) admin(ctx context.Context, leader string, r adminRequest) (res
 	if leader == m.cfg.NodeID {
 		return m.serveAdmin(ctx, leader, r)
 	}
-	err = m.call(ctx, leader, m.AddressOf(leader), peer.KindShardAdmin, r, &result)
-	return result, err
+	return adminMethod.Call(ctx, m.send, leader, m.AddressOf(leader), r)
 }
 
 func (m *Manager) serveAdmin(ctx context.Context, _ string, r adminRequest) (result meta.SnapshotResult, err error) {

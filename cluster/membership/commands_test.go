@@ -317,9 +317,9 @@ func FuzzMessages(f *testing.F) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // Without a leader, commands would wait.
 		r := peer.Request{From: "n2", Body: body}
-		handlers := []peer.Handler{serve(c.serveStatus), serve(c.serveTable), serve(c.serveAdmin), c.serveCommand, func(ctx context.Context, r peer.Request) ([]byte, error) {
+		handlers := []peer.Handler{statusMethod.Handler(c.serveStatus), tableMethod.Handler(c.serveTable), adminMethod.Handler(c.serveAdmin), c.serveCommand, func(ctx context.Context, r peer.Request) ([]byte, error) {
 			return c.ServeJoin(ctx, r.From, r.Body)
-		}, serve(c.serveFailures)}
+		}, failuresMethod.Handler(c.serveFailures)}
 		answer, err := handlers[int(kind)%len(handlers)](ctx, r)
 		switch {
 		case err != nil && !errors.Is(err, stock.ErrNotExecuted):

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"holdfast/cluster/meta"
-	"holdfast/cluster/peer"
 )
 
 // Every node exchanges status reports with every other node. Request and response both carry one.
@@ -191,9 +190,9 @@ func (m *Manager) pullStatuses(ctx context.Context, nodes []string, enough func(
 func (m *Manager) exchange(ctx context.Context, node, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
-	var status statusMessage
 	sent := m.cfg.Now()
-	if err := m.call(ctx, node, address, peer.KindStatus, m.ownStatus(), &status); err != nil {
+	status, err := statusMethod.Call(ctx, m.send, node, address, m.ownStatus())
+	if err != nil {
 		m.log.Debug("status exchange failed", "node", node, "address", address, "error", err)
 		return err
 	}
@@ -270,8 +269,8 @@ type (
 func (m *Manager) fetchTable(ctx context.Context, node, address string) {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
-	var response tableResponse
-	if err := m.call(ctx, node, address, peer.KindMetaState, tableRequest{m.Table().Version}, &response); err != nil {
+	response, err := tableMethod.Call(ctx, m.send, node, address, tableRequest{m.Table().Version})
+	if err != nil {
 		m.log.Debug("cannot fetch the cluster table", "node", node, "address", address, "error", err)
 	} else if response.Table != nil && response.Table.ID == m.cfg.ClusterID {
 		m.publish(response.Table)
@@ -304,8 +303,8 @@ func (m *Manager) runDiscovery() {
 func (m *Manager) discover(address string) {
 	ctx, cancel := context.WithTimeout(m.ctx, exchangeTimeout)
 	defer cancel()
-	var status statusMessage
-	if m.call(ctx, "", address, peer.KindStatus, m.ownStatus(), &status) != nil {
+	status, err := statusMethod.Call(ctx, m.send, "", address, m.ownStatus())
+	if err != nil {
 		return
 	}
 	m.host.Load().port.Forget("", address)

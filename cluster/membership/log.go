@@ -95,8 +95,14 @@ func (m *Manager) attempt(ctx context.Context, cmd meta.Command, r peer.Request)
 	case leader == m.cfg.NodeID:
 		return m.propose(ctx, cmd)
 	default:
-		err = m.send(ctx, leader, address, r, &out)
-		return out, err
+		body, err := m.send(ctx, leader, address, r)
+		if err != nil {
+			return out, err
+		}
+		if err := meta.DecodeMessage(body, &out); err != nil {
+			return out, unknownOutcome(err)
+		}
+		return out, nil
 	}
 }
 

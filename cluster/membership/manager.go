@@ -187,13 +187,21 @@ func (m *Manager) start(host *localHost) {
 	}
 }
 
+// The requests that managers send to each other, besides the entries for the meta group's log.
+var (
+	statusMethod   = peer.Method[statusMessage, statusMessage]{Kind: peer.KindStatus, Encoding: peer.Strict}
+	tableMethod    = peer.Method[tableRequest, tableResponse]{Kind: peer.KindMetaState, Encoding: peer.Strict}
+	adminMethod    = peer.Method[adminRequest, meta.SnapshotResult]{Kind: peer.KindShardAdmin, Encoding: peer.Strict}
+	failuresMethod = peer.Method[meta.ChangeID, []stepFailure]{Kind: peer.KindStepFailures, Encoding: peer.Strict}
+)
+
 func (m *Manager) handlers() map[peer.Kind]peer.Handler {
 	return map[peer.Kind]peer.Handler{
-		peer.KindMetaCommand:  m.serveCommand,
-		peer.KindStatus:       serve(m.serveStatus),
-		peer.KindMetaState:    serve(m.serveTable),
-		peer.KindShardAdmin:   serve(m.serveAdmin),
-		peer.KindStepFailures: serve(m.serveFailures),
+		peer.KindMetaCommand: m.serveCommand,
+		statusMethod.Kind:    statusMethod.Handler(m.serveStatus),
+		tableMethod.Kind:     tableMethod.Handler(m.serveTable),
+		adminMethod.Kind:     adminMethod.Handler(m.serveAdmin),
+		failuresMethod.Kind:  failuresMethod.Handler(m.serveFailures),
 	}
 }
 
@@ -310,47 +318,19 @@ func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFun
 	return context.WithTimeout(ctx, commandTimeout)
 }
 
-// call sends a message to a node and decodes the response. An empty node ID accepts any member.
-func (m *Manager) call(ctx context.Context, node, address string, kind peer.Kind, request, response any) error {
-	body, err := meta.EncodeMessage(request)
-	if err != nil {
-		return notExecuted(err)
-	}
-	return m.send(ctx, node, address, peer.Request{Kind: kind, Body: body}, response)
-}
-
-func (m *Manager) send(ctx context.Context, node, address string, r peer.Request, response any) error {
+// send is the port's Call, and also notices that this node was removed from the cluster. An empty
+// node ID accepts any member.
+func (m *Manager) send(ctx context.Context, node, address string, r peer.Request) ([]byte, error) {
 	host := m.host.Load()
 	if host == nil || address == "" {
-		return notExecuted(fmt.Errorf("no address for node %q", node))
+		return nil, notExecuted(fmt.Errorf("no address for node %q", node))
 	}
 	body, err := host.port.Call(ctx, node, address, r)
 	if errors.Is(err, peer.ErrRemoved) && !m.removed.Swap(true) {
 		m.log.Error("this node was removed from the cluster; its id and data directory cannot be reused", "rejected_by", node)
 		m.notify()
 	}
-	if err != nil {
-		return err
-	}
-	if err := meta.DecodeMessage(body, response); err != nil {
-		return unknownOutcome(err)
-	}
-	return nil
-}
-
-// serve is the receiving side of call.
-func serve[Req, Resp any](handle func(ctx context.Context, from string, request Req) (Resp, error)) peer.Handler {
-	return func(ctx context.Context, r peer.Request) ([]byte, error) {
-		var request Req
-		if err := meta.DecodeMessage(r.Body, &request); err != nil {
-			return nil, notExecuted(err)
-		}
-		response, err := handle(ctx, r.From, request)
-		if err != nil {
-			return nil, err
-		}
-		return meta.EncodeMessage(&response)
-	}
+	return body, err
 }
 
 type metrics struct {

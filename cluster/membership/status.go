@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"holdfast/cluster/meta"
-	"holdfast/cluster/peer"
 )
 
 // Overview describes the cluster from this node's table and the latest status reports.
@@ -109,8 +108,8 @@ func (m *Manager) stepFailures(ctx context.Context, id meta.ChangeID) (failures 
 	defer cancel()
 	if leader, address, _ := m.Leader(0); leader == m.cfg.NodeID {
 		failures, _ = m.serveFailures(ctx, leader, id)
-	} else if m.call(ctx, leader, address, peer.KindStepFailures, id, &failures) != nil {
-		return nil
+	} else {
+		failures, _ = failuresMethod.Call(ctx, m.send, leader, address, id)
 	}
 	return failures
 }

@@ -33,6 +33,7 @@ const (
 	KindAudit                        // records of the audit log
 	KindFeed                         // events of the change feed
 	KindExplain                      // refusals and events for a support query
+	KindFeedBounds                   // the range of events that a node has
 )
 
 // Request is a request from one node to another.

@@ -1,14 +1,16 @@
 package reader
 
 import (
+	"bytes"
 	"context"
-	"encoding/json"
+	"encoding/gob"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
+	"holdfast/cluster/peer"
 	"holdfast/feed"
+	"holdfast/stock"
 )
 
 // peerTimeout limits one request to a peer, so that another replica can still be tried.
@@ -16,44 +18,62 @@ const peerTimeout = 2 * time.Second
 
 var errUnreachable = errors.New("the node is unreachable")
 
-// request and response are JSON, so nodes of different versions can ignore unknown fields.
-type request struct {
-	// Query is nil in a request for Bounds and Origin.
-	Query *feed.Query `json:",omitempty"`
+// The requests that readers send to each other.
+var (
+	readMethod     = peer.Method[feed.Query, readResult]{Kind: peer.KindFeed, Encoding: gobEncoding}
+	describeMethod = peer.Method[struct{}, description]{Kind: peer.KindFeedBounds, Encoding: peer.JSON}
+)
+
+// gobEncoding carries pages. Like JSON, it ignores the fields that a newer node added. Unlike JSON,
+// it neither repeats field names nor escapes text, so MaxLimit events stay below the frame limit.
+var gobEncoding = peer.Encoding{
+	Marshal: func(message any) ([]byte, error) {
+		var b bytes.Buffer
+		err := gob.NewEncoder(&b).Encode(message)
+		return b.Bytes(), err
+	},
+	Unmarshal: func(data []byte, message any) error {
+		return gob.NewDecoder(bytes.NewReader(data)).Decode(message)
+	},
 }
 
-type response struct {
-	// The response to a query has one of these four.
-	Page     []byte         `json:",omitempty"`
-	Gap      *feed.GapError `json:",omitempty"`
-	Disabled bool           `json:",omitempty"`
-	NoShard  bool           `json:",omitempty"`
-
-	Bounds map[uint32]feed.Bounds `json:",omitempty"`
-	Origin *Origin                `json:",omitempty"`
+// readResult is a page, or one of the three errors that the caller must tell from a failure.
+type readResult struct {
+	Page              feed.Page
+	Gap               *feed.GapError
+	Disabled, NoShard bool
 }
 
-// Serve answers the Reader of another node from the local store.
-func (r *Reader) Serve(ctx context.Context, body []byte) ([]byte, error) {
-	var req request
-	if err := json.Unmarshal(body, &req); err != nil {
-		return nil, fmt.Errorf("feed: decode request: %w", err)
+// description is what a node has of the feed.
+type description struct {
+	Bounds   map[uint32]feed.Bounds
+	Origin   *Origin
+	Disabled bool
+}
+
+// Handlers returns the handlers that answer the readers of other nodes from the local store.
+func (r *Reader) Handlers() map[peer.Kind]peer.Handler {
+	return map[peer.Kind]peer.Handler{
+		readMethod.Kind:     readMethod.Handler(r.serveRead),
+		describeMethod.Kind: describeMethod.Handler(r.serveDescription),
 	}
-	if req.Query == nil {
-		return json.Marshal(r.describe())
+}
+
+func (r *Reader) serveRead(ctx context.Context, _ string, q feed.Query) (readResult, error) {
+	q.Limit = min(max(q.Limit, 1), MaxLimit)
+	page, err := r.readLocal(ctx, q)
+	gap, isGap := errors.AsType[*feed.GapError](err)
+	switch {
+	case err == nil:
+		return readResult{Page: page}, nil
+	case isGap:
+		return readResult{Gap: gap}, nil
+	case errors.Is(err, feed.ErrDisabled):
+		return readResult{Disabled: true}, nil
+	case errors.Is(err, feed.ErrNoShard):
+		return readResult{NoShard: true}, nil
 	}
-	req.Query.Limit = min(max(req.Query.Limit, 1), MaxLimit)
-	page, err := r.readLocal(ctx, *req.Query)
-	resp := response{Disabled: errors.Is(err, feed.ErrDisabled), NoShard: errors.Is(err, feed.ErrNoShard)}
-	if err == nil {
-		resp.Page, err = page.Encode()
-	} else if errors.As(err, &resp.Gap) || resp.Disabled || resp.NoShard {
-		err = nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(resp)
+	return readResult{}, fmt.Errorf("%w: %w", stock.ErrNotExecuted, err)
 }
 
 func (r *Reader) readLocal(ctx context.Context, q feed.Query) (feed.Page, error) {
@@ -68,65 +88,53 @@ func (r *Reader) readFrom(ctx context.Context, node *Node, q feed.Query) (feed.P
 	if node.ID == r.cfg.NodeID {
 		return r.readLocal(ctx, q)
 	}
-	switch resp, err := r.call(ctx, node, request{Query: &q}); {
-	case err != nil:
-		return feed.Page{}, err
-	case resp.Gap != nil:
-		return feed.Page{}, resp.Gap
-	case resp.Disabled:
-		return feed.Page{}, feed.ErrDisabled
-	case resp.NoShard:
-		return feed.Page{}, feed.ErrNoShard
-	default:
-		return feed.DecodePage(resp.Page)
-	}
-}
-
-func (r *Reader) describe() response {
-	resp := response{Bounds: make(map[uint32]feed.Bounds), Origin: r.cfg.Origin}
-	for shard := uint32(1); shard <= uint32(r.cfg.Shards); shard++ {
-		bounds, err := r.cfg.Store.Bounds(shard)
-		resp.Disabled = errors.Is(err, feed.ErrDisabled)
-		if err == nil && r.cfg.Fault(shard) == nil {
-			resp.Bounds[shard] = bounds
-		}
-	}
-	return resp
-}
-
-// describeAll returns the description of each node that responded.
-func (r *Reader) describeAll(ctx context.Context, nodes []Node) map[string]response {
-	responses := map[string]response{r.cfg.NodeID: r.describe()}
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, node := range nodes {
-		if node.ID == r.cfg.NodeID {
-			continue
-		}
-		wg.Go(func() {
-			if resp, err := r.call(ctx, &node, request{}); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				responses[node.ID] = resp
-			}
-		})
-	}
-	wg.Wait()
-	return responses
-}
-
-func (r *Reader) call(ctx context.Context, node *Node, req request) (resp response, err error) {
 	if !node.Reachable {
-		return resp, errUnreachable
+		return feed.Page{}, errUnreachable
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
-	body, err := json.Marshal(req)
-	if err == nil {
-		body, err = r.cfg.Call(ctx, node.ID, body)
+	result, err := readMethod.Call(ctx, r.cfg.Send, node.ID, r.cfg.AddressOf(node.ID), q)
+	switch {
+	case err != nil:
+		return feed.Page{}, err
+	case result.Gap != nil:
+		return feed.Page{}, result.Gap
+	case result.Disabled:
+		return feed.Page{}, feed.ErrDisabled
+	case result.NoShard:
+		return feed.Page{}, feed.ErrNoShard
 	}
-	if err == nil {
-		err = json.Unmarshal(body, &resp)
+	return result.Page, nil
+}
+
+func (r *Reader) serveDescription(context.Context, string, struct{}) (description, error) {
+	return r.describe(), nil
+}
+
+func (r *Reader) describe() description {
+	d := description{Bounds: make(map[uint32]feed.Bounds), Origin: r.cfg.Origin}
+	for shard := uint32(1); shard <= uint32(r.cfg.Shards); shard++ {
+		bounds, err := r.cfg.Store.Bounds(shard)
+		d.Disabled = errors.Is(err, feed.ErrDisabled)
+		if err == nil && r.cfg.Fault(shard) == nil {
+			d.Bounds[shard] = bounds
+		}
 	}
-	return resp, err
+	return d
+}
+
+// describeAll returns the description of this node and of each node that responded.
+func (r *Reader) describeAll(ctx context.Context, nodes []Node) map[string]description {
+	var others []string
+	for _, node := range nodes {
+		if node.ID != r.cfg.NodeID && node.Reachable {
+			others = append(others, node.ID)
+		}
+	}
+	local := r.describe()
+	all := peer.CallAll(ctx, others, peerTimeout, func(ctx context.Context, node string) (description, error) {
+		return describeMethod.Call(ctx, r.cfg.Send, node, r.cfg.AddressOf(node), struct{}{})
+	})
+	all[r.cfg.NodeID] = local
+	return all
 }

@@ -21,6 +21,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast/cluster/peer"
 	"holdfast/feed"
 	"holdfast/stock"
 )
@@ -83,8 +84,9 @@ type Config struct {
 	Fault func(shard uint32) error
 	// Nodes returns all members, including this node.
 	Nodes func() []Node
-	// Call sends a request to Reader.Serve on another node.
-	Call func(ctx context.Context, node string, request []byte) ([]byte, error)
+	// Send and AddressOf reach the Reader.Handlers of another node.
+	Send      peer.SendFunc
+	AddressOf func(node string) string
 	// Stored returns the log index that all databases have reached, shard 1 first. Its errors wrap
 	// ErrNoDatabase or ErrUnavailable.
 	Stored func() ([]uint64, error)

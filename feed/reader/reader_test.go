@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"reflect"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"holdfast/cluster/peer"
 	"holdfast/feed"
 	"holdfast/stock"
 )
@@ -68,15 +70,15 @@ func cluster(shards int, replicas ...*replica) (readers []*Reader) {
 		}
 		return all
 	}
-	call := func(ctx context.Context, node string, body []byte) ([]byte, error) {
+	send := func(ctx context.Context, node, _ string, r peer.Request) ([]byte, error) {
 		if i := node[0] - '0'; !replicas[i].down {
-			return readers[i].Serve(ctx, body)
+			return readers[i].Handlers()[r.Kind](ctx, r)
 		}
 		return nil, errors.New("connection refused")
 	}
 	for i, r := range replicas {
 		readers = append(readers, New(Config{
-			NodeID: fmt.Sprint(i), Shards: shards, Store: r, Nodes: nodes, Call: call,
+			NodeID: fmt.Sprint(i), Shards: shards, Store: r, Nodes: nodes, Send: send, AddressOf: func(string) string { return "" },
 			ShardOf: func(string) uint32 { return uint32(shards) }, Fault: func(uint32) error { return r.fault },
 		}))
 	}
@@ -267,5 +269,28 @@ func TestCursorOfTheLargestClusterFits(t *testing.T) {
 	c := cursor{positions: slices.Repeat([]feed.Position{position}, stock.Partitions/2)}
 	if _, err := parseCursor(c.String()); err != nil {
 		t.Errorf("%d bytes: %v", len(c.String()), err)
+	}
+}
+
+func TestReadResultSurvivesEncoding(t *testing.T) {
+	events := []stock.Event{
+		{Index: 1, SKU: "s", Stock: 5, Spec: &stock.Spec{SKU: "s", Stock: 5, Hot: true}, Changed: []string{"hot"}},
+		{Index: 2, Number: 2, SKU: "s", Order: stock.OrderID{SKU: 2, Counter: 1}, User: "\"ü", Qty: 1, Late: true},
+	}
+	for name, want := range map[string]readResult{
+		"page":             {Page: feed.Page{Events: events, Next: feed.Position{Index: 3, Number: 2, Seq: 1}, More: true}},
+		"gap at the start": {Gap: &feed.GapError{}},
+	} {
+		b, err := readMethod.Encoding.Marshal(&want)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got readResult
+		if err := readMethod.Encoding.Unmarshal(b, &got); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %+v, want %+v: %v", name, got, want, err)
+		}
+		if readMethod.Encoding.Unmarshal(b[:len(b)-1], new(readResult)) == nil {
+			t.Errorf("%s: a truncated result was accepted", name)
+		}
 	}
 }

@@ -22,6 +22,7 @@ type layer struct {
 var layers = []layer{
 	{"stock", []string{"stock"}},
 	{"wal", []string{"wal"}},
+	{"feed/reader", []string{"stock", "feed", "cluster/peer"}},
 	{"feed", []string{"stock", "feed"}},
 	{"cluster/meta", []string{"stock", "cluster/meta"}},
 	{"cluster/membership", []string{"stock", "cluster"}},
