@@ -13,7 +13,7 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/target"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 // Names of the contestants in results.

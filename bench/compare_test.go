@@ -14,8 +14,8 @@ import (
 	"holdfast/bench/load"
 	"holdfast/bench/target"
 	"holdfast/internal/programtest"
-	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
+	"holdfast/stock/sale"
 )
 
 // scripted holds each contestant's rate by round. A rate of 0 means that its server is missing,

@@ -14,7 +14,7 @@ import (
 	"holdfast/bench/target"
 	"holdfast/bench/visitors"
 	"holdfast/client"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"holdfast/bench/load"
 	"holdfast/bench/target"
 	"holdfast/bench/visitors"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 // Result is one measured run. Counts are orders, and rates exclude the warm-up. The JSON names are

@@ -17,7 +17,7 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/target"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 const goldenResult = "testdata/result.golden.json"

@@ -19,7 +19,7 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/target"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

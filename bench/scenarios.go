@@ -9,7 +9,7 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/target"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 // updater is a target that supports payments, cancellations and returns.

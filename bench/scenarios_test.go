@@ -12,8 +12,8 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/target"
-	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
+	"holdfast/stock/sale"
 )
 
 func testWorkload(scenario string, seed uint64, t target.Target) *workload {

@@ -12,7 +12,7 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/target"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 // The scenarios. All SKUs are in hold mode with a limit of one unit per user.

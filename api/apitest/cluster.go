@@ -14,6 +14,7 @@ import (
 	"testing/iotest"
 
 	"holdfast/cluster/meta"
+	"holdfast/cluster/meta/metatest"
 )
 
 // Cluster is an in-memory api.Cluster with fixed plans. Each call of Overview completes one step.
@@ -37,31 +38,8 @@ type Cluster struct {
 
 // NewCluster returns a healthy cluster of three nodes and four shards.
 func NewCluster(now func() meta.Timestamp) *Cluster {
-	c := &Cluster{now: now, number: 13, limits: meta.DefaultLimits(), overview: meta.Overview{
-		ClusterID: "8c2f6f0e5d1b4a7e9f3c2b1a0d4e5f60", Node: "n1", Epoch: 1, Level: 1,
-		Meta:     meta.GroupStatus{Leader: "n1", Term: 3, Voters: []string{"n1", "n2", "n3"}},
-		Settings: meta.Settings{RetentionMS: 86400000, MaxOpenOrders: 10000000, MaxNodes: 7}.WithDefaults(),
-	}}
-	for i, offset := range []int64{0, 2, -1} {
-		host := fmt.Sprint("10.0.0.", i+1)
-		c.overview.Nodes = append(c.overview.Nodes, meta.NodeStatus{
-			ID: fmt.Sprint("n", i+1), Peer: host + ":8082", HTTP: host + ":8080", Admin: host + ":8081",
-			State: meta.StatusAlive, Version: "1.2.3", ClockOffsetMS: &offset,
-			MemoryUsedBytes: 300 << 20, MemoryLimitBytes: 1638 << 20,
-		})
-	}
-	for id := range uint32(4) {
-		s := meta.ShardStatus{ID: id + 1, Leader: c.overview.Nodes[id%3].ID, Term: 5, CommitIndex: 120}
-		c.overview.Nodes[id%3].ShardsLed++
-		for _, n := range c.overview.Nodes {
-			s.Replicas = append(s.Replicas, meta.ReplicaStatus{
-				Node: n.ID, Role: meta.Voter, AppliedIndex: 120, HashIndex: 100, StateHash: "0f1e2d3c4b5a6978",
-			})
-			s.Flush = append(s.Flush, meta.FlushStatus{Node: n.ID, Sink: "sqlite", Index: 120})
-		}
-		c.shards = append(c.shards, s)
-	}
-	return c
+	overview, shards := metatest.HealthyCluster()
+	return &Cluster{now: now, number: 13, limits: meta.DefaultLimits(), overview: overview, shards: shards}
 }
 
 // Change lets a test modify the cluster.

@@ -15,8 +15,8 @@ import (
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/internal/sale"
 	"holdfast/stock"
+	"holdfast/stock/sale"
 )
 
 // HTTP is a running Holdfast cluster. A call goes to the leader of its first order if a response

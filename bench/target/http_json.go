@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 var errMalformed = errors.New("malformed response")

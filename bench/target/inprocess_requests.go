@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"holdfast/internal/sale"
 	"holdfast/node"
 	"holdfast/stock"
+	"holdfast/stock/sale"
 )
 
 // sharedDeadline is the context of all calls that start within one second. A context and a timer

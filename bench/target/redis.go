@@ -18,7 +18,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
 
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 var (

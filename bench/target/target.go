@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"holdfast/bench/load"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 	"holdfast/storage"
 )
 

@@ -20,8 +20,8 @@ import (
 	"go.uber.org/goleak"
 
 	"holdfast/internal/programtest"
-	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
+	"holdfast/stock/sale"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

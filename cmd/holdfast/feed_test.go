@@ -25,8 +25,8 @@ import (
 	"holdfast/cmd/holdfast/demo"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
-	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
+	"holdfast/stock/sale"
 	"holdfast/storage"
 )
 

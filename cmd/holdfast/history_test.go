@@ -11,9 +11,9 @@ import (
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
-	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 	"holdfast/node/historytest"
+	"holdfast/stock/sale"
 )
 
 var historyKills = flag.Int("historykills", 2, "how often TestHistoriesOfKilledLeaders kills or stops a leader")

@@ -16,8 +16,8 @@ import (
 	"holdfast/cmd/holdfast/child"
 	"holdfast/cmd/holdfast/demo"
 	"holdfast/internal/longtest"
-	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
+	"holdfast/stock/sale"
 	"holdfast/storage"
 	"holdfast/storage/pgtest"
 )

@@ -10,41 +10,66 @@ import (
 // module is the path of our own module: every import below it is ours.
 const module = "holdfast"
 
-// layer lists the packages of this module that a directory may import. The longest matching
-// directory applies. Tests may also import internal. Only tests may import packages whose name ends
-// in "test".
-type layer struct {
-	dir string
-	may []string
+// folders orders the top-level folders, lowest first. No file may import a package of a later
+// folder, and that includes tests and test support. So the folders cannot form a cycle, whatever
+// the other tables allow. A test that needs two folders belongs to the higher one.
+var folders = []string{
+	"internal", // tools that know nothing of orders or clusters
+	"client",   // below the server, because feed/webhook and the server's tests use it
+	"stock",
+	"wal",
+	"storage",
+	"cluster",
+	"feed",
+	"actors",
+	"monitor",
+	"api",
+	"node",
+	"bench",
+	"cmd",
+	"examples",
 }
 
-// layers are listed bottom-up.
-var layers = []layer{
+// libraries are the packages of internal that production code may import. The others serve tests.
+var libraries = []string{"internal/lograte", "internal/vfs"}
+
+// standalone packages import nothing of this module, not even a library. Shops compile the client,
+// and the libraries have clocks and files, which the state machine must not use (R1).
+var standalone = map[string]bool{"client": true, "stock": true}
+
+// restriction narrows what a directory may import from its own and lower folders. The longest
+// matching directory applies. Imports of internal are not affected.
+type restriction struct {
+	dir  string
+	only []string
+}
+
+// restrictions keep packages apart that the order of the folders would allow to meet. A directory
+// without a row may import all of its own and lower folders.
+var restrictions = []restriction{
 	{"stock", []string{"stock"}},
-	{"wal", []string{"wal"}},
-	{"feed/reader", []string{"stock", "feed", "cluster/peer"}},
-	{"feed", []string{"stock", "feed"}},
+	{"wal", []string{"wal"}}, // The log stores bytes and knows no orders.
+	{"storage", []string{"stock", "storage"}},
+	{"storage/pgtest", nil},
+	{"wal/fusetest", nil},
+
+	{"cluster", []string{"stock", "wal", "cluster"}},
 	{"cluster/meta", []string{"stock", "cluster/meta"}},
 	{"cluster/membership", []string{"stock", "cluster"}},
-	{"cluster/backup", []string{"stock", "wal", "cluster"}},
 	{"cluster/forward", []string{"stock", "cluster"}},
-	{"node/simtest", []string{"stock", "feed", "wal", "cluster", "actors", "storage", "node", "internal/sale", "internal/clocktest"}},
-	{"cluster", []string{"stock", "wal", "cluster"}},
-	{"actors", []string{"stock", "feed", "actors"}},
-	{"monitor", []string{"stock", "feed", "cluster", "actors", "monitor", "internal/lograte", "api/apitest"}},
-	{"client", nil},
-	{"feed/webhook", []string{"client"}},
-	{"api", []string{"stock", "feed", "cluster/meta", "api", "monitor", "client", "internal/lograte"}},
-	{"storage/pgtest", []string{"internal/programtest", "internal/waittest"}},
-	{"wal/fusetest", []string{"internal/programtest"}},
-	{"storage", []string{"stock", "storage"}},
-	{"node", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "monitor", "client"}},
+
+	{"feed", []string{"stock", "feed"}},
+	{"feed/reader", []string{"stock", "cluster/peer", "feed"}},
+	{"feed/webhook", []string{"client"}}, // The relay is an ordinary consumer of the HTTP API.
+
+	{"actors", []string{"stock", "feed", "actors"}}, // Raft is behind the interface actors.Log.
+	{"monitor", []string{"stock", "cluster", "feed", "actors", "monitor"}},
+	// The API takes only types from below. The node passes in the implementations.
+	{"api", []string{"client", "stock", "cluster/meta", "feed", "monitor/audit", "monitor/explain", "monitor/watch", "api"}},
+
+	{"node/simtest", []string{"stock", "wal", "storage", "cluster", "feed", "actors", "node"}},
 	{"bench/load", nil},
-	{"internal/sale", []string{"stock"}},
-	{"bench", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "bench", "monitor", "client", "internal/sale"}},
-	{"cmd", []string{"stock", "feed", "wal", "cluster", "actors", "api", "storage", "node", "bench", "cmd", "monitor", "client", "internal/sale"}},
-	{example, []string{"client"}},
-	{"internal", nil},
+	{"examples", []string{"client"}},
 }
 
 // containment restricts an external import to some directories and their subdirectories.
@@ -112,29 +137,53 @@ var contained = []containment{
 func checkArrows(t *Tree) []Finding {
 	var found []Finding
 	for _, f := range t.files {
-		from, known := layerOf(f.dir)
-		if !known {
-			found = append(found, Finding{Path: f.path, Text: "package " + f.dir + " has no place in the table of layers"})
+		if rankOf(f.dir) < 0 {
+			found = append(found, Finding{Path: f.path, Text: "package " + f.dir + " has no place in the order of folders"})
 			continue
 		}
 		for _, spec := range f.ast.Imports {
 			imported, ours := strings.CutPrefix(importPath(spec), module+"/")
-			if ours && servesTests(imported) && !f.test && !servesTests(f.dir) {
-				text := fmt.Sprintf("%s serves tests; %s may not import it", imported, f.dir)
+			if !ours {
+				continue
+			}
+			if reason := forbids(f, imported); reason != "" {
+				text := fmt.Sprintf("%s may not import %s: %s", f.dir, imported, reason)
 				found = append(found, Finding{Path: f.path, Line: f.line(spec), Text: text})
-				continue
 			}
-			if !ours || imported == f.dir || within(imported, "internal/vfs") || slices.ContainsFunc(from.may, func(dir string) bool { return within(imported, dir) }) {
-				continue
-			}
-			if (f.test || servesTests(f.dir)) && within(imported, "internal") {
-				continue
-			}
-			text := fmt.Sprintf("%s may not import %s", f.dir, imported)
-			found = append(found, Finding{Path: f.path, Line: f.line(spec), Text: text})
 		}
 	}
 	return found
+}
+
+// forbids returns why f may not import a package of this module, or "".
+func forbids(f *goFile, imported string) string {
+	production := !f.test && !servesTests(f.dir)
+	switch {
+	case imported == f.dir: // an external test
+		return ""
+	case rankOf(imported) > rankOf(f.dir):
+		return "the import runs upwards"
+	case production && standalone[f.dir]:
+		return "the package stands alone"
+	case production && servesTests(imported):
+		return "it serves tests"
+	case within(imported, "internal"):
+		if production && !slices.Contains(libraries, imported) {
+			return "it serves tests"
+		}
+		return ""
+	}
+	row, restricted := restrictionOf(f.dir)
+	if restricted && !slices.ContainsFunc(row.only, func(dir string) bool { return within(imported, dir) }) {
+		return "see the restriction of " + row.dir
+	}
+	return ""
+}
+
+// rankOf returns the index of a directory's top-level folder in folders, or -1.
+func rankOf(dir string) int {
+	folder, _, _ := strings.Cut(dir, "/")
+	return slices.Index(folders, folder)
 }
 
 func checkContained(t *Tree) []Finding {
@@ -171,11 +220,11 @@ func escapes(f *goFile, spec *ast.ImportSpec) string {
 	return fmt.Sprintf("%s may not import %s", f.dir, imported)
 }
 
-func layerOf(dir string) (layer, bool) {
-	best, known := layer{}, false
-	for _, l := range layers {
-		if within(dir, l.dir) && len(l.dir) > len(best.dir) {
-			best, known = l, true
+func restrictionOf(dir string) (restriction, bool) {
+	best, known := restriction{}, false
+	for _, r := range restrictions {
+		if within(dir, r.dir) && len(r.dir) > len(best.dir) {
+			best, known = r, true
 		}
 	}
 	return best, known

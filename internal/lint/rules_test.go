@@ -70,6 +70,17 @@ func imports(pkg string, paths ...string) string {
 	return "package " + pkg + "\n\nimport (\n\t_ \"" + strings.Join(paths, "\"\n\t_ \"") + "\"\n)\n"
 }
 
+// A row that names a higher folder would suggest an import that the order forbids.
+func TestRestrictionsOnlyNarrowTheOrder(t *testing.T) {
+	for _, row := range restrictions {
+		for _, dir := range row.only {
+			if rankOf(dir) < 0 || rankOf(dir) > rankOf(row.dir) {
+				t.Errorf("the row of %s allows %s, which is not in the same or a lower folder", row.dir, dir)
+			}
+		}
+	}
+}
+
 func importSamples() []sample {
 	return []sample{
 		{"arrows", "the domain imports nothing of ours", one("stock/a.go", imports("stock", "holdfast/wal")),
@@ -81,17 +92,24 @@ func importSamples() []sample {
 		{"arrows", "upwards", one("cluster/a.go", imports("cluster", "holdfast/wal", "holdfast/node")), []string{"cluster/a.go:5: import node"}},
 		{"arrows", "upwards from below", one("storage/sub/a.go", imports("sub", "holdfast/cmd/holdfast")),
 			[]string{"storage/sub/a.go:4: import cmd/holdfast"}},
+		{"arrows", "upwards in a test", one("node/a_test.go", imports("node", "holdfast/bench")), []string{"node/a_test.go:4: upwards"}},
+		{"arrows", "upwards in test support",
+			one("internal/xtest/a.go", imports("xtest", "holdfast/stock")), []string{"internal/xtest/a.go:4: upwards"}},
+		{"arrows", "the client's tests import no server",
+			one("client/a_test.go", imports("client_test", "holdfast/api/apitest")), []string{"client/a_test.go:4: upwards"}},
+		{"arrows", "the client imports no library of ours",
+			one("client/a.go", imports("client", "holdfast/internal/vfs")), []string{"client/a.go:4: stands alone"}},
 		{"arrows", "internal outside tests",
 			one("node/a.go", imports("node", "holdfast/internal/poll")), []string{"node/a.go:4: import internal/poll"}},
-		{"arrows", "a test's package in the product", one("node/a.go", imports("node", "holdfast/wal/waltest")), []string{"node/a.go:4: serves tests"}},
+		{"arrows", "a test's package in the product", one("node/a.go", imports("node", "holdfast/wal/disktest")), []string{"node/a.go:4: serves tests"}},
 		{"arrows", "an unlisted package", one("misc/a.go", "package misc\n"), []string{"misc/a.go:0: no place"}},
 		{"arrows", "a similar name is another package", one("stocks/a.go", "package stocks\n"), []string{"stocks/a.go:0: no place"}},
 		{"arrows", "as drawn", map[string]string{
-			"stock/a_test.go": imports("stock_test", "holdfast/stock", "holdfast/stock/oracle"), "wal/a.go": imports("wal", "holdfast/wal/memfs"),
+			"stock/a_test.go": imports("stock_test", "holdfast/stock", "holdfast/stock/oracle"), "wal/a.go": imports("wal", "holdfast/wal/memfs", "holdfast/internal/vfs"),
 			"cluster/a.go": imports("cluster", "holdfast/stock", "holdfast/wal", "holdfast/cluster/meta"),
 			"api/a.go":     imports("api", "holdfast/stock", "holdfast/client"),
 			"node/a.go":    imports("node", "holdfast/actors", "holdfast/api"), "cmd/holdfast/a.go": imports("main", "holdfast/node"),
-			"node/a_test.go": imports("node", "holdfast/internal/poll", "holdfast/wal/waltest"), "wal/waltest/a.go": imports("waltest", "holdfast/wal"),
+			"node/a_test.go": imports("node", "holdfast/internal/poll", "holdfast/wal/disktest"), "wal/disktest/a.go": imports("disktest", "holdfast/wal"),
 		}, nil},
 
 		{"contained", "actors' library",

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/api/apitest"
 	"holdfast/cluster/meta"
+	"holdfast/cluster/meta/metatest"
 )
 
 var midnight = time.Date(2026, 11, 11, 0, 0, 0, 0, time.UTC)
@@ -74,7 +74,7 @@ func TestClusterCheckDetectsEachProblem(t *testing.T) {
 		"a step that failed": {running(meta.ChangeStatus{StartedAt: meta.Timestamp{Time: midnight.Add(59 * time.Minute)},
 			Steps: []meta.StepStatus{{Step: "shard 1: promote", State: meta.StepFailed, Reason: "no answer"}}}), "no change is stuck", "shard 1: promote: no answer"},
 	} {
-		o, shards := clusterWith(t, row.change)
+		o, shards := clusterWith(row.change)
 		fails, details := failing(t, Check(o, shards, within))
 		if fails != row.fails || !strings.Contains(details, row.detail) {
 			t.Errorf("%s: %q fails: %s", name, fails, details)
@@ -83,7 +83,7 @@ func TestClusterCheckDetectsEachProblem(t *testing.T) {
 }
 
 func TestClusterCheckDetectsFullMemory(t *testing.T) {
-	o, shards := clusterWith(t, func(o *meta.Overview, _ []meta.ShardStatus) {
+	o, shards := clusterWith(func(o *meta.Overview, _ []meta.ShardStatus) {
 		o.Nodes[0].MemoryUsedBytes, o.Nodes[0].MemoryLimitBytes = 91_000, 0
 		o.Nodes[1].MemoryUsedBytes, o.Nodes[1].MemoryLimitBytes = 91_000, 100_000
 		o.Nodes[2].MemoryUsedBytes, o.Nodes[2].MemoryLimitBytes = 89_000, 100_000
@@ -107,15 +107,9 @@ func failing(t *testing.T, found []Finding) (fails, details string) {
 	return strings.TrimPrefix(fails, ","), details
 }
 
-func clusterWith(t *testing.T, change func(o *meta.Overview, shards []meta.ShardStatus)) (meta.Overview, []meta.ShardStatus) {
-	t.Helper()
-	c := apitest.NewCluster(func() meta.Timestamp { return meta.Timestamp{Time: midnight} })
-	c.Change(change)
-	o, r := c.Overview(t.Context())
-	shards, more := c.Shards(t.Context())
-	if r != nil || more != nil {
-		t.Fatal(r, more)
-	}
+func clusterWith(change func(o *meta.Overview, shards []meta.ShardStatus)) (meta.Overview, []meta.ShardStatus) {
+	o, shards := metatest.HealthyCluster()
+	change(&o, shards)
 	return o, shards
 }
 
@@ -125,7 +119,7 @@ func TestExpectedVotersFollowClusterSize(t *testing.T) {
 			t.Errorf("%d nodes: %d", n, got)
 		}
 	}
-	one, shards := clusterWith(t, func(o *meta.Overview, shards []meta.ShardStatus) {
+	one, shards := clusterWith(func(o *meta.Overview, shards []meta.ShardStatus) {
 		o.Nodes, o.Meta.Voters = o.Nodes[:1], o.Meta.Voters[:1]
 		for i := range shards {
 			shards[i].Leader, shards[i].Replicas, shards[i].Flush = "n1", shards[i].Replicas[:1], shards[i].Flush[:1]

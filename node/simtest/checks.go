@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"holdfast/cluster/raftgroup"
-	"holdfast/internal/sale"
 	"holdfast/node/historytest"
 	"holdfast/stock"
+	"holdfast/stock/sale"
 )
 
 const (

@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"holdfast/internal/sale"
 	"holdfast/internal/vfs/vfstest"
 	"holdfast/stock"
+	"holdfast/stock/sale"
 	"holdfast/storage"
 )
 

@@ -6,10 +6,10 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"holdfast/internal/sale"
 	"holdfast/node"
 	"holdfast/node/historytest"
 	"holdfast/stock"
+	"holdfast/stock/sale"
 )
 
 // The workload runs in rounds with new SKUs, which keeps each SKU's history short.

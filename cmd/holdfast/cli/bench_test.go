@@ -10,7 +10,7 @@ import (
 
 	"holdfast/bench"
 	"holdfast/bench/load"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 func TestBenchRejectsInvalidFlags(t *testing.T) {

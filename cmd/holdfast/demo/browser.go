@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast/client"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 // Browser turns the demo into a sale at human speed, with a shop page.

@@ -10,7 +10,7 @@ import (
 
 	"holdfast/bench/visitors"
 	"holdfast/client"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 // Counts summarizes what the buyers did.

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"holdfast/client"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 // Feed rebuilds orders, refunds and counters from the change feed, as a shop would. It must get all

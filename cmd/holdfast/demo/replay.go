@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"holdfast/cluster/raftgroup"
-	"holdfast/internal/sale"
 	"holdfast/stock"
+	"holdfast/stock/sale"
 	"holdfast/storage"
 	"holdfast/wal"
 )

@@ -16,7 +16,7 @@ import (
 
 	web "holdfast/api/console"
 	"holdfast/client"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 //go:embed static

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"holdfast/cluster/meta"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 // Row is one check, with its value according to each record. If nodes disagree, the cell lists

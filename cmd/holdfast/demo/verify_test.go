@@ -10,8 +10,8 @@ import (
 
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/internal/sale"
 	"holdfast/stock"
+	"holdfast/stock/sale"
 )
 
 // fixture is a correct sale of two units. Tests falsify the last node's log and rows.

@@ -12,8 +12,8 @@ import (
 	"holdfast/bench/target"
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
+	"holdfast/stock/sale"
 )
 
 const (

@@ -25,9 +25,9 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cmd/holdfast/child"
-	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/sale"
 	"holdfast/storage"
 )
 

@@ -16,8 +16,8 @@ import (
 	"holdfast/bench/load"
 	"holdfast/bench/target"
 	"holdfast/client"
-	"holdfast/internal/sale"
 	"holdfast/internal/waittest"
+	"holdfast/stock/sale"
 )
 
 // LoadConfig describes a group of clients. Only SKUs is required.

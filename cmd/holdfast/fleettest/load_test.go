@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"holdfast/client"
-	"holdfast/internal/sale"
+	"holdfast/stock/sale"
 )
 
 var shoe = sale.Update{Order: sale.Order{Key: "k", SKU: "shoe", User: "u", Qty: 1}}
