@@ -28,11 +28,11 @@ func (req *request) placeBatch() *problem {
 	if p := req.readBody(cfg.MaxBatchBytes, requiredBody); p != nil {
 		return p
 	}
-	queued := time.Now()
+	arrived := time.Now()
 	if !req.server.batches.wait(req.r.Context().Done(), min(cfg.MaxBatchWait, req.timeout/2)) {
 		return overloaded(boundBatchWait)
 	}
-	req.timeout -= time.Since(queued)
+	req.timeout -= time.Since(arrived)
 	items, p := decodeBatch(req.in, cfg.MaxBatchItems)
 	if p != nil {
 		return p
@@ -130,13 +130,13 @@ func (req *request) appendItemProblem(b []byte, p *problem) []byte {
 	return append(appendProblem(fieldName(b, "problem"), p, req.id), '}')
 }
 
-// batchQueue delays the decoding of batches while many orders are in flight. Decoding and rejecting
+// batchGate delays the decoding of batches while many orders are in flight. Decoding and rejecting
 // a batch costs a quarter as much as executing it, and rejected clients retry immediately. Without
-// the queue, an overloaded node would spend most of its time on rejections.
-type batchQueue struct {
+// the gate, an overloaded node would spend most of its time on rejections.
+type batchGate struct {
 	threshold int64
 	inFlight  atomic.Int64 // orders, not batches
-	queued    prometheus.Gauge
+	waiting   prometheus.Gauge
 	// finished admits the oldest waiting batch each time a batch completes.
 	finished chan struct{}
 	// idle admits one batch at a time when the CPU has no other work. Otherwise the orders of one
@@ -144,26 +144,26 @@ type batchQueue struct {
 	idle chan struct{}
 }
 
-func newBatchQueue(threshold int, queued prometheus.Gauge) *batchQueue {
-	return &batchQueue{
-		threshold: int64(threshold), queued: queued,
+func newBatchGate(threshold int, waiting prometheus.Gauge) *batchGate {
+	return &batchGate{
+		threshold: int64(threshold), waiting: waiting,
 		finished: make(chan struct{}), idle: make(chan struct{}, 1),
 	}
 }
 
 // wait blocks until a batch may be decoded. It returns false on cancellation or timeout.
-func (q *batchQueue) wait(cancelled <-chan struct{}, timeout time.Duration) bool {
-	if q.inFlight.Load() <= q.threshold {
+func (g *batchGate) wait(cancelled <-chan struct{}, timeout time.Duration) bool {
+	if g.inFlight.Load() <= g.threshold {
 		return true
 	}
-	q.queued.Inc()
-	defer q.queued.Dec()
+	g.waiting.Inc()
+	defer g.waiting.Dec()
 	select {
-	case <-q.finished:
+	case <-g.finished:
 		return true
-	case q.idle <- struct{}{}:
+	case g.idle <- struct{}{}:
 		runtime.Gosched() // returns after the other runnable goroutines have run
-		<-q.idle
+		<-g.idle
 		return true
 	case <-time.After(timeout):
 	case <-cancelled:
@@ -171,12 +171,12 @@ func (q *batchQueue) wait(cancelled <-chan struct{}, timeout time.Duration) bool
 	return false
 }
 
-func (q *batchQueue) enter(orders int) { q.inFlight.Add(int64(orders)) }
+func (g *batchGate) enter(orders int) { g.inFlight.Add(int64(orders)) }
 
-func (q *batchQueue) leave(orders int) {
-	if q.inFlight.Add(-int64(orders)) <= q.threshold {
+func (g *batchGate) leave(orders int) {
+	if g.inFlight.Add(-int64(orders)) <= g.threshold {
 		select {
-		case q.finished <- struct{}{}:
+		case g.finished <- struct{}{}:
 		default:
 		}
 	}

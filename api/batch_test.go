@@ -121,30 +121,30 @@ func TestIdempotencyRetry(t *testing.T) {
 	}
 }
 
-// fullQueue returns a queue above its threshold whose CPU is never idle.
-func fullQueue() *batchQueue {
-	l := newBatchQueue(9, prometheus.NewGauge(prometheus.GaugeOpts{}))
+// closedGate returns a queue above its threshold whose CPU is never idle.
+func closedGate() *batchGate {
+	l := newBatchGate(9, prometheus.NewGauge(prometheus.GaugeOpts{}))
 	l.enter(5)
 	l.enter(5)
 	l.idle <- struct{}{}
 	return l
 }
 
-func TestBatchQueueAdmitsOrTimesOut(t *testing.T) {
+func TestBatchGateAdmitsOrTimesOut(t *testing.T) {
 	for name, c := range map[string]struct {
-		meanwhile func(l *batchQueue, cancel func())
+		meanwhile func(l *batchGate, cancel func())
 		in        bool
 		after     time.Duration
 	}{
-		"a batch completes":         {func(l *batchQueue, _ func()) { l.leave(5) }, true, time.Second},
-		"cancelled":                 {func(_ *batchQueue, cancel func()) { cancel() }, false, time.Second},
-		"idle CPU":                  {func(l *batchQueue, _ func()) { <-l.idle }, true, time.Second},
-		"timeout":                   {func(*batchQueue, func()) {}, false, time.Minute},
-		"still above the threshold": {func(l *batchQueue, _ func()) { l.enter(5); l.leave(5) }, false, time.Minute},
+		"a batch completes":         {func(l *batchGate, _ func()) { l.leave(5) }, true, time.Second},
+		"cancelled":                 {func(_ *batchGate, cancel func()) { cancel() }, false, time.Second},
+		"idle CPU":                  {func(l *batchGate, _ func()) { <-l.idle }, true, time.Second},
+		"timeout":                   {func(*batchGate, func()) {}, false, time.Minute},
+		"still above the threshold": {func(l *batchGate, _ func()) { l.enter(5); l.leave(5) }, false, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l, began := fullQueue(), time.Now()
+				l, began := closedGate(), time.Now()
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				time.AfterFunc(time.Second, func() { c.meanwhile(l, cancel) })
@@ -156,9 +156,9 @@ func TestBatchQueueAdmitsOrTimesOut(t *testing.T) {
 	}
 }
 
-func TestBatchQueueIsFIFO(t *testing.T) {
+func TestBatchGateIsFIFO(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := fullQueue()
+		l := closedGate()
 		var in []int
 		for i := range 3 {
 			go func() {
@@ -181,7 +181,7 @@ func TestBatchQueueIsFIFO(t *testing.T) {
 
 func TestStalledShardBlocksNoBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, func(c *Config) { c.BatchQueueThreshold = 1; c.MaxBatchWait = time.Hour })
+		s := newFixture(t, func(c *Config) { c.BatchGateThreshold = 1; c.MaxBatchWait = time.Hour })
 		s.sku("shoe", `{"stock":2}`)
 		s.server.batches.enter(1000)
 		s.want(s.public(postBatch, `{"orders":[{"key":"k","sku":"shoe","user":"ann"}]}`, "Request-Timeout-Ms: 2000"), 200, "")
@@ -192,10 +192,10 @@ func TestStalledShardBlocksNoBatch(t *testing.T) {
 }
 
 // A batch waits for at most half of its timeout. The Core gets the remaining time.
-func TestQueueTimeCountsAgainstTimeout(t *testing.T) {
+func TestBatchWaitCountsAgainstTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, func(c *Config) { c.BatchQueueThreshold = 1; c.MaxBatchWait = time.Hour })
-		s.server.batches = fullQueue()
+		s := newFixture(t, func(c *Config) { c.BatchGateThreshold = 1; c.MaxBatchWait = time.Hour })
+		s.server.batches = closedGate()
 		began := time.Now()
 		const batch = `{"orders":[{"key":"k","sku":"shoe","user":"ann"}]}`
 		m := s.want(s.public(postBatch, batch, "Request-Timeout-Ms: 3000"), 503, "overloaded")

@@ -79,10 +79,10 @@ type Config struct {
 	MaxBatchItems               int
 	// MaxBodyMemoryBytes limits the total size of the bodies and batch responses in flight.
 	MaxBodyMemoryBytes int64
-	// While more than BatchQueueThreshold batched orders are in flight, a new batch waits for at
+	// While more than BatchGateThreshold batched orders are in flight, a new batch waits for at
 	// most MaxBatchWait.
-	BatchQueueThreshold int
-	MaxBatchWait        time.Duration
+	BatchGateThreshold int
+	MaxBatchWait       time.Duration
 	// BodyTimeout limits the time to receive a request body.
 	BodyTimeout                                  time.Duration
 	MaxConns, MaxAdminConns, MaxWaitingRoomConns int
@@ -119,7 +119,7 @@ const (
 	DefaultMaxBatchBytes       = 8 << 20
 	DefaultMaxBatchItems       = 8192
 	DefaultMaxBodyMemoryBytes  = 256 << 20
-	DefaultBatchQueueThreshold = 16 << 10
+	DefaultBatchGateThreshold  = 16 << 10
 	DefaultMaxBatchWait        = time.Second
 	DefaultBodyTimeout         = 5 * time.Second
 	DefaultMaxConns            = 10_000
@@ -185,7 +185,7 @@ func (c *Config) setDefaults() error {
 		setLimit(&c.MaxBatchBytes, DefaultMaxBatchBytes),
 		setLimit(&c.MaxBatchItems, DefaultMaxBatchItems),
 		setLimit(&c.MaxBodyMemoryBytes, DefaultMaxBodyMemoryBytes),
-		setLimit(&c.BatchQueueThreshold, DefaultBatchQueueThreshold),
+		setLimit(&c.BatchGateThreshold, DefaultBatchGateThreshold),
 		setLimit(&c.MaxBatchWait, DefaultMaxBatchWait),
 		setLimit(&c.BodyTimeout, DefaultBodyTimeout),
 		setLimit(&c.MaxConns, DefaultMaxConns),

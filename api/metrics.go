@@ -15,14 +15,14 @@ import (
 
 // metrics creates all known label values at startup, so that alerts see the first increment.
 type metrics struct {
-	requests, reloads                             *prometheus.CounterVec
-	seconds                                       *prometheus.HistogramVec
-	received, sent, panics, suppressed            prometheus.Counter
-	unrecordedRefunds                             prometheus.Counter
-	inFlight, queuedBatches, draining, certExpiry prometheus.Gauge
-	problems                                      [numCodes]prometheus.Counter
-	overloaded                                    map[string]prometheus.Counter // by bound
-	listeners                                     map[string]*listenerMetrics
+	requests, reloads                              *prometheus.CounterVec
+	seconds                                        *prometheus.HistogramVec
+	received, sent, panics, suppressed             prometheus.Counter
+	unrecordedRefunds                              prometheus.Counter
+	inFlight, waitingBatches, draining, certExpiry prometheus.Gauge
+	problems                                       [numCodes]prometheus.Counter
+	overloaded                                     map[string]prometheus.Counter // by bound
+	listeners                                      map[string]*listenerMetrics
 	limitMetrics
 	queueMetrics
 }
@@ -84,18 +84,18 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64, queues *wai
 		seconds: f.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "request_seconds", Help: "Time from request headers to response, by route.", Buckets: latencyBuckets,
 		}, []string{"route"}),
-		received:      f.counter("received_bytes_total", "Request body bytes read."),
-		sent:          f.counter("sent_bytes_total", "Response body bytes written."),
-		panics:        f.counter("panics_total", "Requests whose handler panicked."),
-		suppressed:    f.counter("log_suppressed_total", "Request log records dropped (log-requests-rate)."),
-		inFlight:      f.gauge("requests_in_flight", "Requests in flight."),
-		queuedBatches: f.gauge("waiting_batches", "Batches queued because a quarter of max-pending is in use (max-batch-wait)."),
-		draining:      f.gauge("draining", "1 while the node is shutting down and rejects new commands."),
-		certExpiry:    f.gauge("certificate_not_after_timestamp_seconds", "Expiry of the TLS certificate; 0 without TLS."),
-		overloaded:    map[string]prometheus.Counter{},
-		listeners:     map[string]*listenerMetrics{},
-		limitMetrics:  limits,
-		queueMetrics:  queue,
+		received:       f.counter("received_bytes_total", "Request body bytes read."),
+		sent:           f.counter("sent_bytes_total", "Response body bytes written."),
+		panics:         f.counter("panics_total", "Requests whose handler panicked."),
+		suppressed:     f.counter("log_suppressed_total", "Request log records dropped (log-requests-rate)."),
+		inFlight:       f.gauge("requests_in_flight", "Requests in flight."),
+		waitingBatches: f.gauge("waiting_batches", "Batches that wait because a quarter of max-pending is in use (max-batch-wait)."),
+		draining:       f.gauge("draining", "1 while the node is shutting down and rejects new commands."),
+		certExpiry:     f.gauge("certificate_not_after_timestamp_seconds", "Expiry of the TLS certificate; 0 without TLS."),
+		overloaded:     map[string]prometheus.Counter{},
+		listeners:      map[string]*listenerMetrics{},
+		limitMetrics:   limits,
+		queueMetrics:   queue,
 	}
 	m.unrecordedRefunds = f.counter("unrecorded_refunds_total", "Refunds due beyond the 16 that an order records.")
 	f.NewGaugeFunc(prometheus.GaugeOpts{

@@ -44,7 +44,7 @@ type Server struct {
 	metrics                    *metrics
 	public, admin, waitingRoom *router
 	requestLog                 *requestLogger
-	batches                    *batchQueue
+	batches                    *batchGate
 	limiter                    atomic.Pointer[limiter]
 	*queueService
 	// bodyMemory is the sum of request.reserved over all requests in flight.
@@ -69,7 +69,7 @@ func New(cfg Config) (*Server, error) {
 	s.queueService = newQueueService(&s.cfg)
 	s.metrics = newMetrics(cfg.Registry, &s.bodyMemory, s.queues)
 	s.limiter.Store(&limiter{Limits: meta.DefaultLimits()})
-	s.batches = newBatchQueue(cfg.BatchQueueThreshold, s.metrics.queuedBatches)
+	s.batches = newBatchGate(cfg.BatchGateThreshold, s.metrics.waitingBatches)
 	s.requestLog = newRequestLogger(&cfg, s.metrics.suppressed)
 	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 	s.public = s.newRouter(publicName, slices.Concat(orderRoutes(), queueRoutes((*request).joinAsUser), commonRoutes()))

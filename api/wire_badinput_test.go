@@ -70,7 +70,7 @@ func TestBadInputOnTheWire(t *testing.T) {
 		wireCase("dns-name-on-loopback", dnsRebinding),
 		wireCase("idle-at-connection-limit", evictIdle, func(c *Config) { c.MaxConns = 2 }),
 		wireCase("bodies-beyond-memory", bodyMemoryLimit, func(c *Config) { c.MaxBodyMemoryBytes = 70_000 }),
-		wireCase("batch-queue-timeout", batchQueueTimeout),
+		wireCase("batch-gate-timeout", batchGateTimeout),
 		wireCase("tls-plain", plainToTLS, f.load(t)), wireCase("tls-nothing", silent, f.load(t)),
 		wireCase("tls-half-a-record", halfRecord, f.load(t)), wireCase("tls-old", unsupportedHello(&tls.Config{
 			InsecureSkipVerify: true, MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11}), f.load(t)),
@@ -277,8 +277,8 @@ func bodyMemoryLimit(t *testing.T, w *wire, r badinputtest.Row) {
 	slow.Close()
 }
 
-func batchQueueTimeout(t *testing.T, w *wire, r badinputtest.Row) {
-	w.server.batches = fullQueue()
+func batchGateTimeout(t *testing.T, w *wire, r badinputtest.Row) {
+	w.server.batches = closedGate()
 	const body = `{"orders":[{"key":"k","sku":"shoe","user":"ann"}]}`
 	a := w.public(postBatch, body)
 	expectRow(t, r, a.status, a.header.Get("Content-Type"), a.body)

@@ -52,8 +52,8 @@ func (r *Result) Summary() (rows [][]string) {
 		add("change feed", "%s", plural(*r.FeedGaps, "gap"))
 	}
 	if r.Loop == load.Open {
-		add("late", "%s calls by more than 1ms, %s calls queued, %s orders never sent",
-			commas(r.Late), commas(r.Queued), commas(r.Abandoned))
+		add("late", "%s calls by more than 1ms, %s calls found all clients busy, %s orders never sent",
+			commas(r.Late), commas(r.Delayed), commas(r.Abandoned))
 		add("  lag", "%s", formatPercentiles(r.Lag))
 	}
 	add("generator", "at most %s orders/s", formatNumber(r.CeilingPerS))

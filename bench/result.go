@@ -58,7 +58,7 @@ type Result struct {
 	RefusedLatency load.Percentiles `json:"refused_latency_ms"`
 	Reasons        map[string]int64 `json:"reasons,omitempty"`
 	Late           uint64           `json:"missed"`
-	Queued         uint64           `json:"full"`
+	Delayed        uint64           `json:"full"`
 	Abandoned      uint64           `json:"abandoned"`
 	MaxOutstanding int              `json:"max_outstanding"`
 	Interrupted    bool             `json:"interrupted"`
@@ -196,7 +196,7 @@ func (r *Result) addLoad(m *load.Report) {
 	r.RefusedPerS = math.Round(10*r.perSecond(m.Within.Refused)) / 10
 	r.Latency, r.RefusedLatency = load.PercentilesOf(m.Latency), load.PercentilesOf(m.Refusals)
 	r.FailedLatency, r.Lag = load.PercentilesOf(m.Failures), load.PercentilesOf(m.Lag)
-	r.Reasons, r.Late, r.Queued, r.Abandoned = m.Reasons, m.Late, m.Queued, m.Abandoned
+	r.Reasons, r.Late, r.Delayed, r.Abandoned = m.Reasons, m.Late, m.Delayed, m.Abandoned
 	if m.Latency.TotalCount() > 0 {
 		for _, q := range quantiles {
 			latency := time.Duration(m.Latency.ValueAtPercentile(100 * q))

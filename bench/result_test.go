@@ -41,7 +41,7 @@ func sampleResult(t *testing.T) *Result {
 			Totals:  load.Counts{Calls: 100, Accepted: 900, Refused: 90, Failed: 9, Unknown: 1},
 			Latency: h, Refusals: h, Failures: empty, Lag: empty,
 		},
-		Within: load.Counts{Accepted: 899, Refused: 90}, Window: 10 * time.Second, Late: 3, Queued: 2, Abandoned: 1,
+		Within: load.Counts{Accepted: 899, Refused: 90}, Window: 10 * time.Second, Late: 3, Delayed: 2, Abandoned: 1,
 		Reasons: map[string]int64{"sold_out": 90, "overloaded": 9},
 		Intervals: []load.Interval{
 			{Phase: load.Warming, At: -2 * time.Second},
@@ -111,7 +111,7 @@ func TestReportShowsFiguresAndConditions(t *testing.T) {
 		"AUDIT FAILED", "order 1 of thing is lost", "zipf, 1 SKU, 10 orders per call, seed 1", "INTERRUPTED",
 		"open loop: 1,000 orders/s, at most 1024 calls", "3 replicas, fsync on 2 of 3 nodes, version 0.1.0, sink sqlite",
 		"89.9 orders/s (900)", "p50 5ms  p90 9ms", "sold_out 90, overloaded 9", "9 not executed, 1 with an unknown",
-		"no order accepted for 1180 ms", "3 calls by more than 1ms, 2 calls queued, 1 orders never sent", "1,234,568",
+		"no order accepted for 1180 ms", "3 calls by more than 1ms, 2 calls found all clients busy, 1 orders never sent", "1,234,568",
 		"p50 99us, p99 1ms, max 2ms; 1ms added", "commit 0123456789ab-dirty", "900 orders checked, 900 in storage",
 		"FAIL p99&lt;5ms", "2026-11-11T00:00:00Z", "<td>899</td>", "<td>0.9999</td>", "0 worse", "failed its audit")
 	mustContain(t, page(t, &Result{}, nil), "Audit passed", "closed loop")

@@ -331,7 +331,7 @@ func (n *Node) startAPI() (err error) {
 		MaxWaitingRoomConns: c.MaxWaitingRoomConns, MaxQueuePolls: c.MaxQueuePolls,
 		CheckoutURL: c.CheckoutURL, Questions: n.questions,
 		// Batches must start to wait well before one SKU has used up its half.
-		BatchQueueThreshold: max(1, c.MaxPending/4), MaxBatchWait: c.MaxBatchWait,
+		BatchGateThreshold: max(1, c.MaxPending/4), MaxBatchWait: c.MaxBatchWait,
 		Build: c.Build, Logger: c.Logger, RequestLog: c.RequestLog, Registry: n.registry, Tracer: tracer,
 	})
 	if err != nil {

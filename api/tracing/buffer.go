@@ -21,9 +21,9 @@ const (
 	maxErrorBytes = 300         // errors contain the collector's response
 )
 
-// queue wraps the SDK's batch processor, which drops spans silently when it is full. queue enforces
-// the same limit first, so that every lost span is counted.
-type queue struct {
+// spanBuffer wraps the SDK's batch processor, which drops spans silently when it is full. It
+// enforces the same limit first, so that every lost span is counted.
+type spanBuffer struct {
 	sdktrace.SpanProcessor
 	cfg                       Config
 	size                      int64
@@ -32,47 +32,47 @@ type queue struct {
 	exported, dropped, failed prometheus.Counter
 }
 
-// newQueue returns a queue that exports to client. Cancelling ctx aborts the exports.
-func newQueue(ctx context.Context, cfg Config, client sdktrace.SpanExporter) *queue {
+// newSpanBuffer returns a buffer that exports to client. Cancelling ctx aborts the exports.
+func newSpanBuffer(ctx context.Context, cfg Config, client sdktrace.SpanExporter) *spanBuffer {
 	size, options := batching(os.Getenv)
 	metrics := promauto.With(cfg.Registerer)
 	spans := metrics.NewCounterVec(prometheus.CounterOpts{
 		Name: "holdfast_tracing_spans_total",
-		Help: "Spans by result: exported, dropped (queue full, OTEL_BSP_MAX_QUEUE_SIZE) or failed.",
+		Help: "Spans by result: exported, dropped (buffer full, OTEL_BSP_MAX_QUEUE_SIZE) or failed.",
 	}, []string{"result"}).WithLabelValues
-	q := &queue{
+	b := &spanBuffer{
 		cfg: cfg, size: int64(size), lossLog: lograte.New(1, lossInterval),
 		exported: spans("exported"), dropped: spans("dropped"), failed: spans("failed"),
 	}
-	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "holdfast_tracing_queued_spans", Help: "Spans waiting for export."},
-		func() float64 { return float64(min(q.waiting.Load(), q.size)) })
-	q.SpanProcessor = sdktrace.NewBatchSpanProcessor(&sender{client, q, ctx}, options...)
-	return q
+	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "holdfast_tracing_buffered_spans", Help: "Spans waiting for export."},
+		func() float64 { return float64(min(b.waiting.Load(), b.size)) })
+	b.SpanProcessor = sdktrace.NewBatchSpanProcessor(&sender{client, b, ctx}, options...)
+	return b
 }
 
-func (q *queue) OnEnd(s sdktrace.ReadOnlySpan) {
+func (b *spanBuffer) OnEnd(s sdktrace.ReadOnlySpan) {
 	switch {
 	case !s.SpanContext().IsSampled():
-	case q.waiting.Add(1) > q.size:
-		q.waiting.Add(-1)
-		q.countLost(q.dropped, 1, "the queue is full")
+	case b.waiting.Add(1) > b.size:
+		b.waiting.Add(-1)
+		b.countLost(b.dropped, 1, "the buffer is full")
 	default:
-		q.SpanProcessor.OnEnd(s)
+		b.SpanProcessor.OnEnd(s)
 	}
 }
 
-func (q *queue) countLost(counter prometheus.Counter, n int, reason string) {
+func (b *spanBuffer) countLost(counter prometheus.Counter, n int, reason string) {
 	counter.Add(float64(n))
-	q.lossLog.AddSuppressed(int64(n - 1)) // Allow accounts for the last span
-	if earlier, ok := q.lossLog.Allow(q.cfg.Now()); ok {
-		q.cfg.Logger.Warn("spans were lost; orders are not affected", "spans", earlier+1, "error", truncate(reason))
+	b.lossLog.AddSuppressed(int64(n - 1)) // Allow accounts for the last span
+	if earlier, ok := b.lossLog.Allow(b.cfg.Now()); ok {
+		b.cfg.Logger.Warn("spans were lost; orders are not affected", "spans", earlier+1, "error", truncate(reason))
 	}
 }
 
 // sender counts the spans that leave the batch processor.
 type sender struct {
 	sdktrace.SpanExporter
-	queue   *queue
+	buffer  *spanBuffer
 	running context.Context
 }
 
@@ -81,11 +81,11 @@ func (s *sender) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.running, cancel)()
-	defer s.queue.waiting.Add(-int64(len(spans)))
+	defer s.buffer.waiting.Add(-int64(len(spans)))
 	if err := s.SpanExporter.ExportSpans(ctx, spans); err != nil {
-		s.queue.countLost(s.queue.failed, len(spans), err.Error())
+		s.buffer.countLost(s.buffer.failed, len(spans), err.Error())
 	} else {
-		s.queue.exported.Add(float64(len(spans)))
+		s.buffer.exported.Add(float64(len(spans)))
 	}
 	return nil
 }

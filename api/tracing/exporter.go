@@ -1,7 +1,7 @@
 // Package tracing exports API requests as OpenTelemetry spans over OTLP/HTTP. The standard OTEL_
 // environment variables configure it.
 //
-// Spans are built after the response from recorded timestamps, then enter a bounded queue. A slow
+// Spans are built after the response from recorded timestamps, then enter a bounded buffer. A slow
 // or failing collector loses spans but never delays a request. A process can have only one Exporter
 // at a time, because the SDK's logger is global.
 package tracing
@@ -73,7 +73,7 @@ func Open(cfg Config) (*Exporter, error) {
 	if cfg.Secure {
 		e.scheme = "https"
 	}
-	e.provider = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(newQueue(ctx, cfg, client)),
+	e.provider = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(newSpanBuffer(ctx, cfg, client)),
 		sdktrace.WithIDGenerator(ids{}), sdktrace.WithResource(newResource(cfg)))
 	e.tracer = e.provider.Tracer("holdfast/api",
 		trace.WithInstrumentationVersion(cfg.Version), trace.WithSchemaURL(semconv.SchemaURL))
@@ -89,7 +89,7 @@ func newResource(cfg Config) *resource.Resource {
 	return r
 }
 
-// Close exports the queued spans and stops. If ctx ends first, the remaining spans count as failed.
+// Close exports the buffered spans and stops. If ctx ends first, the remaining spans count as failed.
 func (e *Exporter) Close(ctx context.Context) error {
 	defer e.abort()
 	stop := context.AfterFunc(ctx, e.abort)
@@ -106,13 +106,13 @@ const (
 	envTracesEndpoint = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
 	envExporter       = "OTEL_TRACES_EXPORTER"
 	envDisabled       = "OTEL_SDK_DISABLED"
-	envQueue          = "OTEL_BSP_MAX_QUEUE_SIZE"
+	envBufferSize     = "OTEL_BSP_MAX_QUEUE_SIZE"
 	envBatch          = "OTEL_BSP_MAX_EXPORT_BATCH_SIZE"
 	envDelay          = "OTEL_BSP_SCHEDULE_DELAY"
 )
 
-// maxQueue caps OTEL_BSP_MAX_QUEUE_SIZE.
-const maxQueue = 1 << 20
+// maxBufferSize caps OTEL_BSP_MAX_QUEUE_SIZE.
+const maxBufferSize = 1 << 20
 
 // Enabled reports whether the environment sets an OTLP endpoint and does not disable the export.
 func Enabled(env func(string) string) bool {
@@ -134,10 +134,10 @@ func Check(env func(string) string) error {
 	return nil
 }
 
-// batching returns the queue size and the batch options. It replaces values below 1, which would
+// batching returns the buffer size and the batch options. It replaces values below 1, which would
 // make the SDK panic or spin.
 func batching(env func(string) string) (size int, options []sdktrace.BatchSpanProcessorOption) {
-	size = min(positiveOr(env(envQueue), sdktrace.DefaultMaxQueueSize), maxQueue)
+	size = min(positiveOr(env(envBufferSize), sdktrace.DefaultMaxQueueSize), maxBufferSize)
 	batch := min(positiveOr(env(envBatch), sdktrace.DefaultMaxExportBatchSize), size)
 	delay := positiveOr(env(envDelay), sdktrace.DefaultScheduleDelay)
 	return size, []sdktrace.BatchSpanProcessorOption{

@@ -121,7 +121,7 @@ func TestSpansOfOrders(t *testing.T) {
 			t.Errorf("a span contains client data: %v", s)
 		}
 	}
-	if n := metric(t, f.reg, "spans_total", "exported"); n != 13 || metric(t, f.reg, "queued_spans", "") != 0 {
+	if n := metric(t, f.reg, "spans_total", "exported"); n != 13 || metric(t, f.reg, "buffered_spans", "") != 0 {
 		t.Errorf("%v spans exported", n)
 	}
 	if f.log.String() != "" {
@@ -217,7 +217,7 @@ func TestBadEnvironment(t *testing.T) {
 	t.Setenv("OTEL_TRACES_SAMPLER", "sometimes")
 	t.Setenv("OTEL_RESOURCE_ATTRIBUTES", "name-without-a-value")
 	t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc")
-	for _, name := range []string{envQueue, envBatch, envDelay} {
+	for _, name := range []string{envBufferSize, envBatch, envDelay} {
 		t.Setenv(name, "-1")
 	}
 	f := newTracedServer(t)
@@ -241,7 +241,7 @@ func TestHangingCollectorBlocksNothing(t *testing.T) {
 		case <-r.Context().Done():
 		}
 	})
-	t.Setenv(envQueue, "64")
+	t.Setenv(envBufferSize, "64")
 	t.Setenv("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "16")
 	// If a request waited for the collector, the test would time out.
 	t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "3600000")
@@ -253,9 +253,9 @@ func TestHangingCollectorBlocksNothing(t *testing.T) {
 			t.Fatal(got)
 		}
 	}
-	dropped, queued := metric(t, f.reg, "spans_total", "dropped"), metric(t, f.reg, "queued_spans", "")
-	if dropped+queued != requests || queued > 64 {
-		t.Errorf("%v dropped, %v queued", dropped, queued)
+	dropped, buffered := metric(t, f.reg, "spans_total", "dropped"), metric(t, f.reg, "buffered_spans", "")
+	if dropped+buffered != requests || buffered > 64 {
+		t.Errorf("%v dropped, %v buffered", dropped, buffered)
 	}
 	if got := f.log.Records(t, "lost"); len(got) != 1 {
 		t.Errorf("%v", got)
@@ -263,7 +263,7 @@ func TestHangingCollectorBlocksNothing(t *testing.T) {
 	if err := f.close(50 * time.Millisecond); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
 	}
-	if lost := metric(t, f.reg, "spans_total", "failed"); dropped+lost != requests || metric(t, f.reg, "queued_spans", "") != 0 {
+	if lost := metric(t, f.reg, "spans_total", "failed"); dropped+lost != requests || metric(t, f.reg, "buffered_spans", "") != 0 {
 		t.Errorf("%v failed", lost)
 	}
 	c.CloseClientConnections()

@@ -29,9 +29,9 @@ const (
 	// backoff delays a closed-loop client after a failed call. Immediate retries can starve a
 	// leader election.
 	backoff = 10 * time.Millisecond
-	// queueLength bounds the calls that are due and wait for a client. Later calls stay in the
+	// backlogLength bounds the calls that are due and wait for a client. Later calls stay in the
 	// schedule and keep their scheduled start.
-	queueLength = 1 << 14
+	backlogLength = 1 << 14
 	// Calls that are due within minSleep start together. A timer for each would cost more than
 	// the calls.
 	minSleep = 100 * time.Microsecond
@@ -84,7 +84,7 @@ type generator struct {
 	results   []CallResult // by client
 	recorders []recorder
 
-	queued, abandoned atomic.Uint64
+	delayed, abandoned atomic.Uint64
 }
 
 // Run generates load and returns when all calls have ended. If ctx ends early, Run starts no more
@@ -179,12 +179,12 @@ func (g *generator) closedLoop(ctx context.Context) {
 
 func (g *generator) openLoop(ctx context.Context) {
 	var clients sync.WaitGroup
-	var pending atomic.Int64 // calls in the queue or in flight
-	queue := make(chan time.Duration, queueLength)
+	var pending atomic.Int64 // calls in the backlog or in flight
+	backlog := make(chan time.Duration, backlogLength)
 	var idle clientStack
 	for range g.Clients {
 		clients.Go(func() {
-			for due := range queue {
+			for due := range backlog {
 				if ctx.Err() != nil || g.callCtx.Err() != nil {
 					g.abandon(due)
 				} else {
@@ -210,14 +210,14 @@ func (g *generator) openLoop(ctx context.Context) {
 			break
 		}
 		if pending.Add(1) > int64(g.Clients) && due >= g.Warmup {
-			g.queued.Add(1)
+			g.delayed.Add(1)
 		}
-		queue <- due
+		backlog <- due
 		if g.dropBacklog && g.elapsed() > g.end() {
 			break
 		}
 	}
-	close(queue)
+	close(backlog)
 	clients.Wait()
 }
 

@@ -84,8 +84,8 @@ func TestCallsInFlightAreBounded(t *testing.T) {
 		if most.Load() != 2 {
 			t.Errorf("%d calls in flight", most.Load())
 		}
-		if p := p99(r); p < 700*time.Millisecond || r.Queued < 400 || r.Late < 400 || r.Totals.Calls != r.Latency.TotalCount() {
-			t.Errorf("p99 %v, %d found it full, %d missed, %d of %d measured", p, r.Queued, r.Late, r.Latency.TotalCount(), r.Totals.Calls)
+		if p := p99(r); p < 700*time.Millisecond || r.Delayed < 400 || r.Late < 400 || r.Totals.Calls != r.Latency.TotalCount() {
+			t.Errorf("p99 %v, %d found it full, %d missed, %d of %d measured", p, r.Delayed, r.Late, r.Latency.TotalCount(), r.Totals.Calls)
 		}
 		if got := float64(r.Within.Accepted) / r.Window.Seconds(); got < 195 || got > 200 {
 			t.Errorf("%v orders/s were answered within the time", got)
@@ -248,9 +248,9 @@ func TestDrainTimeoutCancelsCalls(t *testing.T) {
 	})
 }
 
-func TestBacklogBeyondTheQueueIsCounted(t *testing.T) {
+func TestCallsBeyondTheBacklogAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := Config{Rate: 4 * queueLength, Clients: 1, Duration: time.Second}
+		cfg := Config{Rate: 4 * backlogLength, Clients: 1, Duration: time.Second}
 		r := run(t.Context(), cfg, func(_ context.Context, _ int, r *CallResult) {
 			sleep(time.Millisecond)
 			r.Accepted = 1

@@ -18,7 +18,7 @@ type Report struct {
 
 	// The remaining fields describe an open loop. All of these waits count as latency.
 	Late      uint64 // calls that started more than a millisecond late
-	Queued    uint64 // calls that were due while all clients were busy
+	Delayed   uint64 // calls that were due while all clients were busy
 	Abandoned uint64 // orders that were due but never sent
 }
 
@@ -209,7 +209,7 @@ func (g *generator) collectIntervals(done <-chan struct{}) (intervals []Interval
 func (g *generator) report(intervals []Interval) *Report {
 	r := &Report{
 		Stats: newStats(), Window: max(g.end()-g.Warmup, 0), Reasons: make(map[string]int64),
-		Intervals: intervals, Queued: g.queued.Load(), Abandoned: g.abandoned.Load(),
+		Intervals: intervals, Delayed: g.delayed.Load(), Abandoned: g.abandoned.Load(),
 	}
 	r.Interrupted = r.Window < g.Duration
 	for i := range g.recorders {

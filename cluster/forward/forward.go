@@ -77,7 +77,7 @@ type Config struct {
 	Registerer prometheus.Registerer
 
 	// Tests lower these limits.
-	maxFrames        int // in flight for each peer queue
+	maxFrames        int // in flight for each lane
 	maxFrameRequests int
 }
 
@@ -120,7 +120,7 @@ func New(cfg Config) *Forwarder {
 		cfg: cfg, metrics: newMetrics(cfg.Registerer), prefix: "via-" + strconv.FormatUint(rand.Uint64(), 36) + "-",
 		hints: make(map[uint32]route), hinted: make(chan struct{}),
 	}
-	f.outbox = &outbox{f: f, queues: make(map[queueKey]*peerQueue), loads: make(map[string]load)}
+	f.outbox = &outbox{f: f, lanes: make(map[laneKey]*lane), loads: make(map[string]load)}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }

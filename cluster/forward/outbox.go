@@ -32,7 +32,7 @@ type batch struct {
 	// Guarded by outbox.mu.
 	node  string
 	done  bool
-	frame *frame // nil while queued
+	frame *frame // nil until it is sent
 }
 
 // delivery is the result of an attempt. The response is zero unless status is responded.
@@ -51,17 +51,17 @@ const (
 	noResponse // maybe executed; the leader may still hold the requests
 )
 
-// queueKey separates shards, so that a stalled shard delays no other. It separates callers because
+// laneKey separates shards, so that a stalled shard delays no other. It separates callers because
 // a frame has one authenticated caller.
-type queueKey struct {
+type laneKey struct {
 	node, address string
 	shard         uint32
 	caller        caller
 }
 
-// peerQueue exists while it has a sender goroutine. Invariant: 0 < senders <= maxFrames
-type peerQueue struct {
-	queueKey
+// lane exists while it has a sender goroutine. Invariant: 0 < senders <= maxFrames
+type lane struct {
+	laneKey
 	batches []*batch
 	senders int
 }
@@ -74,24 +74,24 @@ type frame struct {
 	cancel   context.CancelFunc
 }
 
-// load counts the queued and in-flight requests for one node.
+// load counts the unsent and in-flight requests for one node.
 type load struct {
 	requests int
 	bytes    int64
 }
 
-// outbox combines batches into frames. A batch leaves at once if its queue has fewer than maxFrames
+// outbox combines batches into frames. A batch leaves at once if its lane has fewer than maxFrames
 // frames in flight. Otherwise it joins the frame that follows the next response.
 type outbox struct {
 	f *Forwarder
 
-	mu     sync.Mutex // acquired before Forwarder.mu
-	queues map[queueKey]*peerQueue
-	loads  map[string]load
+	mu    sync.Mutex // acquired before Forwarder.mu
+	lanes map[laneKey]*lane
+	loads map[string]load
 }
 
-// post queues a batch, or returns the name of the bound that it would exceed.
-func (o *outbox) post(key queueKey, b *batch) (bound string) {
+// post adds a batch to its lane, or returns the name of the bound that it would exceed.
+func (o *outbox) post(key laneKey, b *batch) (bound string) {
 	limit := load{o.f.cfg.MaxForwarded, o.f.cfg.MaxForwardedBytes}
 	if b.operator {
 		limit.requests += operatorRequests
@@ -107,19 +107,19 @@ func (o *outbox) post(key queueKey, b *batch) (bound string) {
 	}
 	b.node = key.node
 	o.addLoadLocked(b.node, b.count, len(b.body))
-	q := o.queues[key]
-	if q == nil {
-		q = &peerQueue{queueKey: key}
+	l := o.lanes[key]
+	if l == nil {
+		l = &lane{laneKey: key}
 	}
-	if q.senders < o.f.cfg.maxFrames {
-		if !o.f.start(func() { o.sendLoop(q) }) {
+	if l.senders < o.f.cfg.maxFrames {
+		if !o.f.start(func() { o.sendLoop(l) }) {
 			o.finishLocked(b, delivery{status: notSent})
 			return ""
 		}
-		q.senders++
-		o.queues[key] = q
+		l.senders++
+		o.lanes[key] = l
 	}
-	q.batches = append(q.batches, b)
+	l.batches = append(l.batches, b)
 	return ""
 }
 
@@ -140,7 +140,7 @@ func (o *outbox) finishLocked(b *batch, d delivery) {
 	}
 }
 
-// abandon finishes a batch at once. A batch that is still queued will never be sent.
+// abandon finishes a batch at once. A batch that is still in its lane will never be sent.
 func (o *outbox) abandon(b *batch) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -157,16 +157,16 @@ func (o *outbox) abandon(b *batch) {
 	}
 }
 
-func (o *outbox) sendLoop(q *peerQueue) {
+func (o *outbox) sendLoop(l *lane) {
 	for {
-		ctx, fr, body, attempt := o.gather(q)
+		ctx, fr, body, attempt := o.gather(l)
 		if fr == nil {
 			return
 		}
 		o.f.metrics.frames.Inc()
 		o.f.metrics.frameRequests.Observe(float64(fr.requests))
-		d := o.call(ctx, q, fr.requests, peer.Request{
-			Kind: peer.KindRequests, Caller: q.caller.name, Admin: q.caller.admin, Attempt: attempt, Body: body,
+		d := o.call(ctx, l, fr.requests, peer.Request{
+			Kind: peer.KindRequests, Caller: l.caller.name, Admin: l.caller.admin, Attempt: attempt, Body: body,
 		})
 		fr.cancel()
 		o.deliver(fr, d)
@@ -175,14 +175,14 @@ func (o *outbox) sendLoop(q *peerQueue) {
 
 // gather builds the next frame, or retires the sender and returns nil. A frame has the earliest
 // deadline of its batches, so it only combines deadlines within an eighth of the remaining time.
-func (o *outbox) gather(q *peerQueue) (ctx context.Context, fr *frame, body []byte, attempt uint16) {
+func (o *outbox) gather(l *lane) (ctx context.Context, fr *frame, body []byte, attempt uint16) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var earliest time.Time
 	var tolerance time.Duration
 	bytes := 0
-	for ; len(q.batches) > 0; q.batches[0], q.batches = nil, q.batches[1:] {
-		b := q.batches[0]
+	for ; len(l.batches) > 0; l.batches[0], l.batches = nil, l.batches[1:] {
+		b := l.batches[0]
 		if b.done {
 			continue
 		}
@@ -200,14 +200,14 @@ func (o *outbox) gather(q *peerQueue) (ctx context.Context, fr *frame, body []by
 		bytes, attempt = bytes+len(b.body), max(attempt, b.attempt)
 	}
 	if fr == nil {
-		q.senders--
-		if q.senders == 0 {
-			delete(o.queues, q.queueKey)
+		l.senders--
+		if l.senders == 0 {
+			delete(o.lanes, l.laneKey)
 		}
 		return nil, nil, nil, 0
 	}
 	fr.waiting = len(fr.batches)
-	body = appendRequestsHead(make([]byte, 0, bytes+requestsHeadroom), q.shard, fr.requests)
+	body = appendRequestsHead(make([]byte, 0, bytes+requestsHeadroom), l.shard, fr.requests)
 	for _, b := range fr.batches {
 		body = append(body, b.body...)
 	}
@@ -217,8 +217,8 @@ func (o *outbox) gather(q *peerQueue) (ctx context.Context, fr *frame, body []by
 	return ctx, fr, body, attempt
 }
 
-func (o *outbox) call(ctx context.Context, q *peerQueue, count int, r peer.Request) delivery {
-	body, err := o.f.cfg.Peers.Call(ctx, q.node, q.address, r)
+func (o *outbox) call(ctx context.Context, l *lane, count int, r peer.Request) delivery {
+	body, err := o.f.cfg.Peers.Call(ctx, l.node, l.address, r)
 	switch {
 	case errors.Is(err, stock.ErrNotExecuted):
 		return delivery{status: notSent}
@@ -232,7 +232,7 @@ func (o *outbox) call(ctx context.Context, q *peerQueue, count int, r peer.Reque
 		err = fmt.Errorf("%w: %d outcomes for %d requests", errFrame, len(resp.outcomes), count)
 	}
 	if err != nil {
-		o.f.cfg.Logger.Error("invalid response from a peer", "node", q.node, "shard", q.shard, "error", err)
+		o.f.cfg.Logger.Error("invalid response from a peer", "node", l.node, "shard", l.shard, "error", err)
 		return delivery{status: noResponse}
 	}
 	return delivery{response: resp}

@@ -20,8 +20,8 @@ func TestFramesCombineSimilarDeadlines(t *testing.T) {
 		defer w.close()
 		o := w.nodes["n1"].forward.outbox
 		now := time.Now()
-		l := &peerQueue{queueKey: queueKey{node: "n2", shard: 1}, senders: 1}
-		o.queues[l.queueKey] = l
+		l := &lane{laneKey: laneKey{node: "n2", shard: 1}, senders: 1}
+		o.lanes[l.laneKey] = l
 		for _, p := range []struct {
 			after time.Duration
 			count int
@@ -38,7 +38,7 @@ func TestFramesCombineSimilarDeadlines(t *testing.T) {
 		}{{3, 7*time.Second - maxReplyTime}, {1, 7*time.Second - maxReplyTime}, {1, time.Second - maxReplyTime}, {1, 20*time.Second - maxReplyTime}, {0, 0}} {
 			ctx, fr, _, attempt := o.gather(l)
 			if fr == nil {
-				if want.batches != 0 || l.senders != 0 || o.queues[l.queueKey] != nil {
+				if want.batches != 0 || l.senders != 0 || o.lanes[l.laneKey] != nil {
 					t.Errorf("frame %d: none, want %d batches; %d senders", i, want.batches, l.senders)
 				}
 				return
@@ -56,9 +56,9 @@ func TestOperatorRequestsPassFullOutbox(t *testing.T) {
 	w := newWorld(t, 1, 1, func(c *Config) { c.MaxForwarded = 2 })
 	defer w.close()
 	o := w.nodes["n1"].forward.outbox
-	key := queueKey{node: "n2", shard: 1}
-	l := &peerQueue{queueKey: key, senders: o.f.cfg.maxFrames}
-	o.queues[key] = l
+	key := laneKey{node: "n2", shard: 1}
+	l := &lane{laneKey: key, senders: o.f.cfg.maxFrames}
+	o.lanes[key] = l
 	for i, row := range []struct {
 		operator bool
 		bound    string

@@ -215,7 +215,7 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 		}
 		b.attempt = max(b.attempt, uint16(min(a.requests[i].unresolved, math.MaxUint16)))
 	}
-	if bound := c.f.outbox.post(queueKey{to.node, to.address, c.shard, callerOf(copies[0])}, b); bound != "" {
+	if bound := c.f.outbox.post(laneKey{to.node, to.address, c.shard, callerOf(copies[0])}, b); bound != "" {
 		c.remove(a)
 		for _, r := range a.requests {
 			c.notExecuted(r, a, stock.DeadlineExceeded)

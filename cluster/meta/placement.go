@@ -194,19 +194,19 @@ func (n network) connect(from, to, capacity int, cost int64) {
 // calls produce a maximum flow of minimum cost (Busacker and Gowen, 1960).
 func (n network) augment(source, sink int) bool {
 	distance := slices.Repeat([]int64{1 << 62}, len(n))
-	via, queued := make([]*edge, len(n)), make([]bool, len(n))
+	via, listed := make([]*edge, len(n)), make([]bool, len(n))
 	distance[source] = 0
-	for queue := []int{source}; len(queue) > 0; queue = queue[1:] {
-		v := queue[0]
-		queued[v] = false
+	for worklist := []int{source}; len(worklist) > 0; worklist = worklist[1:] {
+		v := worklist[0]
+		listed[v] = false
 		for _, e := range n[v] {
 			if e.capacity == 0 || distance[v]+e.cost >= distance[e.to] {
 				continue
 			}
 			distance[e.to], via[e.to] = distance[v]+e.cost, e
-			if !queued[e.to] {
-				queued[e.to] = true
-				queue = append(queue, e.to)
+			if !listed[e.to] {
+				listed[e.to] = true
+				worklist = append(worklist, e.to)
 			}
 		}
 	}

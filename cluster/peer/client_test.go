@@ -209,7 +209,7 @@ func TestPartialWriteReportsUnsentRequests(t *testing.T) {
 			calls := make([]*rpcCall, 3)
 			for i := range calls { // Queuing before the writer starts forces a single write.
 				calls[i] = &rpcCall{request: &Request{Kind: kindEcho, Body: fmt.Append(nil, i)}, done: make(chan struct{})}
-				if err := conn.enqueue(calls[i]); err != nil {
+				if err := conn.submit(calls[i]); err != nil {
 					t.Fatal(err)
 				}
 			}

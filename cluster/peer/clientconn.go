@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// clientConn is an outbound RPC connection with one writer and one reader. A request is queued (no
+// clientConn is an outbound RPC connection with one writer and one reader. A request is unsent (no
 // byte has left), sent (it may have arrived) or finished. All transitions happen under mu, so
 // ErrNotSent is never reported for a request that may have arrived.
 type clientConn struct {
@@ -17,8 +17,8 @@ type clientConn struct {
 
 	mu      sync.Mutex // guards the fields below
 	lastID  uint64
-	pending map[uint64]*rpcCall // queued or sent
-	queue   []*rpcCall
+	pending map[uint64]*rpcCall // unsent or sent
+	unsent  []*rpcCall
 	cancels []uint64 // ids for cancel frames
 	dead    error    // why the connection ended
 	retired bool
@@ -61,7 +61,7 @@ func (c *clientConn) load() (pending int, dead bool) {
 func (c *clientConn) call(ctx context.Context, r *Request) ([]byte, error) {
 	call := &rpcCall{request: r, done: make(chan struct{})}
 	call.deadline, _ = ctx.Deadline()
-	if err := c.enqueue(call); err != nil {
+	if err := c.submit(call); err != nil {
 		return nil, notSent(err)
 	}
 	select {
@@ -72,7 +72,7 @@ func (c *clientConn) call(ctx context.Context, r *Request) ([]byte, error) {
 	return call.body, call.err
 }
 
-func (c *clientConn) enqueue(call *rpcCall) error {
+func (c *clientConn) submit(call *rpcCall) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.dead != nil {
@@ -85,7 +85,7 @@ func (c *clientConn) enqueue(call *rpcCall) error {
 	c.lastID++
 	call.id = c.lastID
 	c.pending[call.id] = call
-	c.queue = append(c.queue, call)
+	c.unsent = append(c.unsent, call)
 	c.wakeWriter()
 	return nil
 }
@@ -147,7 +147,7 @@ func (c *clientConn) killLocked(cause error) {
 	for _, call := range c.pending {
 		c.failLocked(call, cause)
 	}
-	c.queue, c.cancels = nil, nil
+	c.unsent, c.cancels = nil, nil
 }
 
 func (c *clientConn) retire() {
@@ -159,7 +159,7 @@ func (c *clientConn) retire() {
 	}
 }
 
-// writeLoop writes queued requests, and pings to detect a dead peer.
+// writeLoop writes unsent requests, and pings to detect a dead peer.
 func (c *clientConn) writeLoop() {
 	pings := time.NewTicker(pingInterval)
 	defer pings.Stop()
@@ -195,7 +195,7 @@ func (c *clientConn) writeLoop() {
 	}
 }
 
-// appendBatch encodes queued frames and marks the requests as sent.
+// appendBatch encodes unsent frames and marks the requests as sent.
 func (c *clientConn) appendBatch(buf []byte) (_ []byte, batch []*rpcCall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -203,9 +203,9 @@ func (c *clientConn) appendBatch(buf []byte) (_ []byte, batch []*rpcCall) {
 		buf = (&frame{typ: frameCancel, id: id}).append(buf)
 	}
 	c.cancels = c.cancels[:0]
-	for len(c.queue) > 0 && len(buf) < writeBatchBytes {
-		call := c.queue[0]
-		c.queue[0], c.queue = nil, c.queue[1:]
+	for len(c.unsent) > 0 && len(buf) < writeBatchBytes {
+		call := c.unsent[0]
+		c.unsent[0], c.unsent = nil, c.unsent[1:]
 		if c.pending[call.id] == nil {
 			continue // abandoned
 		}
@@ -225,7 +225,7 @@ func (c *clientConn) appendBatch(buf []byte) (_ []byte, batch []*rpcCall) {
 			attempt: r.Attempt, admin: r.Admin, caller: r.Caller, body: r.Body,
 		}).append(buf)
 	}
-	if len(c.queue) > 0 {
+	if len(c.unsent) > 0 {
 		c.wakeWriter()
 	}
 	return buf, batch

@@ -68,7 +68,7 @@ type serverConn struct {
 
 	mu      sync.Mutex                    // guards the fields below
 	serving map[uint64]context.CancelFunc // by request id
-	// goroutines also counts finished handlers that wait to queue their response.
+	// goroutines also counts finished handlers that wait to hand over their response.
 	// Invariant: len(serving) <= goroutines <= 2*maxInFlight
 	goroutines int
 }

@@ -129,7 +129,7 @@ func TestStandardErrorContainsOnlyLogRecords(t *testing.T) {
 		for _, addr := range []string{r.ready.HTTP, r.ready.Admin, r.ready.Peer} {
 			sendGarbage(t, addr)
 		}
-		// Logging is asynchronous, and SIGKILL discards queued lines.
+		// Logging is asynchronous, and SIGKILL discards buffered lines.
 		waittest.Until(t, "both requests are logged", func() bool { return strings.Count(r.log.String(), `"msg":"request"`) >= 2 })
 		r.end(with)
 		found := r.records("serving", "request", "opentelemetry", "raft", "draining", "drained")

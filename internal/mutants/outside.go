@@ -31,8 +31,8 @@ var storageAndAPI = []mutant{
 	{"relay-sends-before-sync", "after a power cut the relay sends a page that overlaps the previous page",
 		"feed/webhook", "return files.SyncDir(filepath.Dir(path))", "return files.MkdirAll(filepath.Dir(path))",
 		"feed/webhook", "PowerCutAtEveryStep"},
-	{"batch-queue-disabled", "an overloaded node decodes every batch and starves accepted orders",
-		"api", "q.inFlight.Load() <= q.threshold", "q.inFlight.Load() >= 0", "api", "TestBatchQueueAdmitsOrTimesOut"},
+	{"batch-gate-disabled", "an overloaded node decodes every batch and starves accepted orders",
+		"api", "g.inFlight.Load() <= g.threshold", "g.inFlight.Load() >= 0", "api", "TestBatchGateAdmitsOrTimesOut"},
 	{"stalled-shard-blocks-batches", "one stalled shard blocks the batches of all shards",
 		"api", "idle: make(chan struct{}, 1)", "idle: make(chan struct{})", "api", "StalledShardBlocksNoBatch"},
 }

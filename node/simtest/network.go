@@ -194,7 +194,7 @@ type stream struct {
 	link
 	net            *network
 	reverse        *stream
-	queue          []message
+	inTransit      []message
 	bytes          int
 	closed, broken bool
 	reader, writer waiter
@@ -208,7 +208,7 @@ func (s *stream) wake() {
 // reset breaks both directions and discards their data.
 func (s *stream) reset() {
 	for _, s := range []*stream{s, s.reverse} {
-		s.broken, s.queue = true, nil
+		s.broken, s.inTransit = true, nil
 		delete(s.net.streams, s)
 		s.wake()
 	}
@@ -233,19 +233,19 @@ func (s *stream) send(data []byte) {
 			n.lastTrickle[node] = m.arrival
 		}
 	}
-	s.queue, s.bytes = append(s.queue, m), s.bytes+len(data)
-	if len(s.queue) == 1 && !n.blocked[s.link] {
+	s.inTransit, s.bytes = append(s.inTransit, m), s.bytes+len(data)
+	if len(s.inTransit) == 1 && !n.blocked[s.link] {
 		s.reader.wakeAt(m.arrival)
 	}
 }
 
 func (s *stream) receive(p []byte) int {
-	m := &s.queue[0]
+	m := &s.inTransit[0]
 	n := copy(p, m.data)
 	s.bytes -= n
 	m.data = m.data[n:]
 	if len(m.data) == 0 {
-		s.queue = s.queue[1:]
+		s.inTransit = s.inTransit[1:]
 		if m.last {
 			s.reset()
 		}
@@ -305,12 +305,12 @@ func (c *conn) Read(p []byte) (int, error) {
 			return 0, errReset
 		case s.reader.expired():
 			return 0, os.ErrDeadlineExceeded
-		case len(s.queue) == 0 && s.closed:
+		case len(s.inTransit) == 0 && s.closed:
 			return 0, io.EOF
-		case len(s.queue) == 0 || s.net.blocked[s.link]:
+		case len(s.inTransit) == 0 || s.net.blocked[s.link]:
 			s.reader.wait(&s.net.mu, never)
-		case time.Now().Before(s.queue[0].arrival):
-			s.reader.wait(&s.net.mu, s.queue[0].arrival)
+		case time.Now().Before(s.inTransit[0].arrival):
+			s.reader.wait(&s.net.mu, s.inTransit[0].arrival)
 		default:
 			return s.receive(p), nil
 		}
@@ -342,7 +342,7 @@ func (c *conn) Close() error {
 	n := c.in.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	c.out.closed, c.in.closed, c.in.queue, c.in.bytes = true, true, nil, 0
+	c.out.closed, c.in.closed, c.in.inTransit, c.in.bytes = true, true, nil, 0
 	delete(n.streams, c.in)
 	c.in.wake()
 	c.out.wake()

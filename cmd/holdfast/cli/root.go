@@ -62,7 +62,7 @@ type app struct {
 	output   string
 	settings map[string]config.Setting // by flag name
 	started  bool                      // parsing succeeded and the command is running
-	streams  []*logwriter.Writer       // queues in front of Out and Err; serve only
+	streams  []*logwriter.Writer       // buffers in front of Out and Err; serve only
 }
 
 // Run executes the command in p.Args and returns its exit code.

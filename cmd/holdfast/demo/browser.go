@@ -62,7 +62,7 @@ func (s *shop) runSale(ctx context.Context) (last client.SKU, err error) {
 		ended := last.ClosesAt != nil
 		s.demo.Changed = s.demo.Changed || ended || last.Stock != c.cfg.Units
 		if last.Held == 0 {
-			c.holders.Wait() // A late payer may be about to queue again.
+			c.holders.Wait() // A late payer may be about to return.
 		}
 		if (ended || c.admit(ctx, 2*int(min(last.Available, int64(c.cfg.Buyers)))) == 0) && last.Held == 0 {
 			return last, nil

@@ -96,7 +96,7 @@ func (c *crowd) run(ctx context.Context) (client.SKU, error) {
 			return s, fmt.Errorf("read the SKU: %w", err)
 		}
 		if s.Held == 0 {
-			c.holders.Wait() // A late payer may be about to queue again.
+			c.holders.Wait() // A late payer may be about to return.
 		}
 		// Two buyers compete for each released unit.
 		if c.admit(ctx, 2*int(max(0, s.Available))) == 0 && s.Held == 0 {

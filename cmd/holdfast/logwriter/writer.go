@@ -1,4 +1,4 @@
-// Package logwriter keeps logging from harming a node. Writer queues lines for a background
+// Package logwriter keeps logging from harming a node. Writer buffers lines for a background
 // goroutine, so a slow reader or a full disk only loses lines. LimitRepeats keeps a persistent
 // condition from flooding the log.
 package logwriter
@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// MaxQueuedBytes bounds the queue. Further lines are dropped.
-const MaxQueuedBytes = 1 << 20
+// MaxBufferedBytes bounds the buffer. Further lines are dropped.
+const MaxBufferedBytes = 1 << 20
 
 // Writer is an io.Writer whose Write neither blocks nor fails. Each Write must consist of whole
 // lines.
@@ -25,10 +25,10 @@ type Writer struct {
 	// remainder is the rest of a partially written line. Only run uses it.
 	remainder []byte
 
-	mu     sync.Mutex // guards the fields below
-	wake   sync.Cond  // signals a change of queued or closed
-	queued []byte
-	closed bool
+	mu       sync.Mutex // guards the fields below
+	wake     sync.Cond  // signals a change of buffered or closed
+	buffered []byte
+	closed   bool
 	// reported <= dropped
 	dropped, reported uint64
 }
@@ -45,12 +45,12 @@ func New(to io.Writer, resumed func(dropped uint64)) *Writer {
 	return w
 }
 
-// Write queues lines, or drops them when the queue is full. It always returns len(lines) and nil.
+// Write buffers lines, or drops them when the buffer is full. It always returns len(lines) and nil.
 func (w *Writer) Write(lines []byte) (int, error) {
 	w.mu.Lock()
-	full := len(w.queued)+len(lines) > MaxQueuedBytes
+	full := len(w.buffered)+len(lines) > MaxBufferedBytes
 	if !full {
-		w.queued = append(w.queued, lines...)
+		w.buffered = append(w.buffered, lines...)
 		w.wake.Signal()
 	}
 	w.mu.Unlock()
@@ -67,7 +67,7 @@ func (w *Writer) Dropped() uint64 {
 	return w.dropped
 }
 
-// Close flushes the queue, waiting at most atMost. A blocked output leaks the goroutine.
+// Close flushes the buffer, waiting at most atMost. A blocked output leaks the goroutine.
 func (w *Writer) Close(atMost time.Duration) {
 	w.mu.Lock()
 	w.closed = true
@@ -102,15 +102,15 @@ func (w *Writer) run() {
 }
 
 // next waits for lines and swaps them for a buffer. It returns none when the writer is closed and
-// the queue is empty.
+// the buffer is empty.
 func (w *Writer) next(buffer []byte) []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for len(w.queued) == 0 && !w.closed {
+	for len(w.buffered) == 0 && !w.closed {
 		w.wake.Wait()
 	}
-	lines := w.queued
-	w.queued = buffer[:0]
+	lines := w.buffered
+	w.buffered = buffer[:0]
 	return lines
 }
 
@@ -141,11 +141,11 @@ func (w *Writer) drop(lines []byte) {
 	w.dropped += uint64(max(1, bytes.Count(lines, []byte{'\n'})))
 }
 
-// report calls resumed once the queue is empty.
+// report calls resumed once the buffer is empty.
 func (w *Writer) report() {
 	w.mu.Lock()
 	lost := w.dropped - w.reported
-	if len(w.queued) > 0 {
+	if len(w.buffered) > 0 {
 		lost = 0
 	}
 	w.reported += lost
