@@ -14,7 +14,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"holdfast/api/access"
-	"holdfast/api/waitingpage"
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
@@ -73,7 +72,7 @@ func queueRoutes(join func(req *request, sku string) *problem) []*route {
 }
 
 func waitingRoomRoutes(checkoutURL string) []*route {
-	page := delegateTo(waitingpage.New(checkoutURL).ServeHTTP)
+	page := delegateTo(waitingroom.NewPage(checkoutURL).ServeHTTP)
 	return append(queueRoutes((*request).joinWithIdentity),
 		newRoute(query, "GET /queue/{sku}", page),
 		newRoute(query, "GET /queue.js", page),

@@ -3,6 +3,7 @@
 //
 // A join passes four steps. VerifyIdentity names the user, Window limits the user's rate, Queues
 // supplies the open cohort, and Signer signs the ticket. A challenge may precede the last step.
+// page.go serves the page and the script with which browsers join and poll.
 //
 // Invariants:
 //

@@ -1,12 +1,13 @@
-// Package waitingpage serves the browser's side of the waiting room: the module /queue.js, and the
-// page /queue/{sku}, which uses that module. Start reading at static/queue.js.
+// This file serves the browser's side of the waiting room: the module /queue.js, and the page
+// /queue/{sku}, which uses that module. Start reading at static/queue.js.
 //
 // Invariants:
 //
 //   - The page is the same for all SKUs and users, so a CDN may cache it.
 //   - The page posts a ticket only to the configured checkout URL, never to a URL from the request.
 //   - Data reaches the page only as text nodes. The content security policy allows no other host.
-package waitingpage
+
+package waitingroom
 
 import (
 	"bytes"
@@ -31,12 +32,12 @@ var (
 	style string
 )
 
-// New returns the handler for GET /queue.js and GET /queue/{sku}. Without a checkout URL it serves
-// only the module.
-func New(checkoutURL string) http.Handler {
+// NewPage returns the handler for GET /queue.js and GET /queue/{sku}. Without a checkout URL it
+// serves only the module.
+func NewPage(checkoutURL string) http.Handler {
 	fill := strings.NewReplacer("{{checkout}}", html.EscapeString(checkoutURL), "{{script}}", script, "{{style}}", style)
 	page := newFile("text/html; charset=utf-8", fill.Replace(markup))
-	queue := newFile("text/javascript; charset=utf-8", module)
+	moduleFile := newFile("text/javascript; charset=utf-8", module)
 	// There is no form-action: it would also block the checkout's redirect to a login or payment.
 	policy := "default-src 'none'; script-src 'self' 'sha256-" + digest(script) + "'; style-src 'sha256-" + digest(style) +
 		"'; connect-src 'self'; img-src data:; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
@@ -47,7 +48,7 @@ func New(checkoutURL string) http.Handler {
 		h.Set("Referrer-Policy", "strict-origin") // The checkout may check the Origin header.
 		switch {
 		case r.URL.Path == "/queue.js":
-			queue.serve(w, r)
+			moduleFile.serve(w, r)
 		case checkoutURL == "":
 			http.Error(w, "The waiting page needs --checkout-url.", http.StatusNotFound)
 		default:

@@ -1,4 +1,4 @@
-package waitingpage
+package waitingroom
 
 import (
 	"net/http"
@@ -16,7 +16,7 @@ func get(h http.Handler, target, etag string) *httptest.ResponseRecorder {
 }
 
 func TestPageDependsOnlyOnTheCheckoutURL(t *testing.T) {
-	h := New(`https://shop.example/pay?a=1&b="{{script}}`)
+	h := NewPage(`https://shop.example/pay?a=1&b="{{script}}`)
 	page := get(h, "/queue/shoe", "")
 	if want := `action="https://shop.example/pay?a=1&amp;b=&#34;{{script}}"`; !strings.Contains(page.Body.String(), want) {
 		t.Errorf("the page lacks %s", want)
@@ -30,7 +30,7 @@ func TestPageDependsOnlyOnTheCheckoutURL(t *testing.T) {
 }
 
 func TestPolicyAllowsTheInlineParts(t *testing.T) {
-	page := get(New("/checkout"), "/queue/shoe", "")
+	page := get(NewPage("/checkout"), "/queue/shoe", "")
 	parts := regexp.MustCompile(`(?s)<(?:style|script type="module")>(.*?)</`).FindAllStringSubmatch(page.Body.String(), -1)
 	if len(parts) != 2 {
 		t.Fatalf("%d inline parts", len(parts))
@@ -43,7 +43,7 @@ func TestPolicyAllowsTheInlineParts(t *testing.T) {
 }
 
 func TestOnlyThePageNeedsACheckoutURL(t *testing.T) {
-	h := New("")
+	h := NewPage("")
 	if got := get(h, "/queue/shoe", ""); got.Code != http.StatusNotFound {
 		t.Errorf("page: status %d", got.Code)
 	}
