@@ -89,7 +89,7 @@ func newResource(cfg Config) *resource.Resource {
 	return r
 }
 
-// Close exports the buffered spans and stops. If ctx ends first, the remaining spans count as failed.
+// Close exports the buffered spans and stops. If ctx ends first, the rest count as failed.
 func (e *Exporter) Close(ctx context.Context) error {
 	defer e.abort()
 	stop := context.AfterFunc(ctx, e.abort)

@@ -27,8 +27,8 @@ type Encoding struct {
 }
 
 var (
-	// Strict accepts only the bytes that the receiver would have written itself. Use it for messages
-	// that decide something, where a field that is silently dropped would do harm.
+	// Strict accepts only the bytes that the receiver would have written itself. It is for
+	// messages that decide something, where a silently dropped field would do harm.
 	Strict = Encoding{meta.EncodeMessage, meta.DecodeMessage}
 	// JSON ignores unknown fields, so nodes of different versions can exchange reports.
 	JSON = Encoding{json.Marshal, json.Unmarshal}

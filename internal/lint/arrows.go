@@ -14,7 +14,7 @@ const module = "holdfast"
 // folder, and that includes tests and test support. So the folders cannot form a cycle, whatever
 // the other tables allow. A test that needs two folders belongs to the higher one.
 var folders = []string{
-	"internal", // tools that know nothing of orders or clusters
+	"internal", // tools that do not depend on orders or clusters
 	"client",   // below the server, because feed/webhook and the server's tests use it
 	"stock",
 	"wal",
@@ -48,7 +48,7 @@ type restriction struct {
 // without a row may import all of its own and lower folders.
 var restrictions = []restriction{
 	{"stock", []string{"stock"}},
-	{"wal", []string{"wal"}}, // The log stores bytes and knows no orders.
+	{"wal", []string{"wal"}}, // The log stores opaque entries.
 	{"storage", []string{"stock", "storage"}},
 	{"storage/pgtest", nil},
 	{"wal/fusetest", nil},
