@@ -4,16 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
@@ -320,4 +324,31 @@ func TestACopiedDirectoryIsRefused(t *testing.T) {
 	f.kill("n3")
 	refused("its log of shard 1 ends at entry")
 	f.start("n3")
+}
+
+// After a failed dial the peer port backs off, as it does while the original restarts. The check
+// for a second process must dial anyway.
+func TestACopyIsRefusedDuringTheRedialBackoff(t *testing.T) {
+	t.Parallel()
+	var down atomic.Bool
+	f := fleetOf(t, 2, func(c *Config) {
+		c.Shards, c.World.PresenceTimeout = 1, waittest.Patience
+		c.World.Dial = func(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {
+			if down.Load() {
+				return nil, syscall.ECONNREFUSED
+			}
+			return (&net.Dialer{Timeout: timeout}).DialContext(ctx, "tcp", address)
+		}
+	})
+	n1, original := f.node("n1"), f.node("n2").Addrs().Peer
+	down.Store(true)
+	n1.port.Forget("n2", original)
+	if _, err := n1.port.Call(t.Context(), "n2", original, peer.Request{Kind: peer.KindProcess}); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Fatalf("the dial did not fail: %v", err)
+	}
+	down.Store(false)
+	clone := presence{Process: 1, Peer: "127.0.0.1:1", Starting: true}
+	if why := n1.duplicates.check(t.Context(), "n2", &clone); !strings.Contains(why, "another process runs as node n2") {
+		t.Errorf("the copy is accepted: %q", why)
+	}
 }

@@ -144,6 +144,9 @@ func (d *duplicateDetector) check(ctx context.Context, node string, p *presence)
 	}
 	// No other process can listen at the address that a starting process has just bound.
 	if reason == "" && address != "" && !(p.Starting && address == p.Peer) {
+		// A failed call counts as "no other process". So it must not fail merely because of a dial
+		// from before the original restarted: the copy would be accepted in the original's place.
+		d.n.port.ResetBackoff(node, address)
 		if other, err := d.call(ctx, node, address, d.self); err == nil && other.Process != p.Process {
 			reason = "another process runs as node " + node + " at " + address
 		}

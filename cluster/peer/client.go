@@ -157,6 +157,18 @@ func (p *Port) Forget(node, address string) {
 	}
 }
 
+// ResetBackoff lets the next Call to a node dial at once. Otherwise a Call can return the error of
+// an earlier dial for up to maxRedialDelay, although the node is up again.
+func (p *Port) ResetBackoff(node, address string) {
+	p.rpcMu.Lock()
+	defer p.rpcMu.Unlock()
+	if c := p.clients[DialTarget(node, address)]; c != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.nextDial = time.Time{}
+	}
+}
+
 // client is the connection pool for one node. Limits and backoff are per client, so a slow or dead
 // node does not delay requests to other nodes.
 type client struct {

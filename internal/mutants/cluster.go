@@ -27,6 +27,8 @@ var cluster = []mutant{
 		"cluster/meta", "cmp.Or(t.TicketKey, c.TicketKey)", "c.TicketKey", "cluster/meta", "FirstTicketKey"},
 	{"order-in-doubt-diverted", "an order that one cluster may have accepted is also sent to the overflow cluster",
 		"client", "c.overflow != nil && !k.inDoubt &&", "c.overflow != nil &&", "client", "InDoubtIsNotDiverted"},
+	{"old-dial-error-admits-copy", "a copied directory is accepted while the original's restart is not noticed yet",
+		"cluster/peer", "$c.nextDial = time.Time{}", "", "node", "DuringTheRedialBackoff"},
 	{"learners-count", "a learner's ack confirms leadership",
 		"cluster/raftgroup", "if member.Suffrage != raft.Voter { continue } voters++",
 		"voters++",
