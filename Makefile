@@ -6,7 +6,7 @@ GO ?= go
 DESTDIR ?=
 PREFIX ?= /usr/local
 
-.PHONY: help build install test race fuzz lint docs demo bench ci
+.PHONY: help build install test race fuzz lint docs demo bench ci extended
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -48,3 +48,6 @@ bench: ## one iteration of every benchmark, to see that they run
 
 ci: ## everything the merge gate does
 	.ci/run
+
+extended: ## fuzzing, all mutants and 200 simulated clusters
+	.ci/run extended
