@@ -4,9 +4,10 @@
 // hand-picked mutants: each is a plausible mistake that breaks a guarantee. Sources are never
 // modified; the compiler reads the mutated file through "go test -overlay".
 //
-// A plain test run checks only that every mutant still matches. To kill them all:
+// A plain test run checks only that every mutant still matches. ".ci/run mutants" kills them all.
+// To kill one:
 //
-//	go test ./internal/mutants -v -run TestMutants -timeout 1h -args -kill
+//	go test ./internal/mutants -v -run TestMutants/NAME -args -kill
 package mutants
 
 import (
@@ -20,6 +21,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 var (
@@ -115,8 +117,8 @@ func (m mutant) apply(root string) (path, mutated string, err error) {
 }
 
 // kill runs the mutant's tests with the bug injected and returns the first test that failed or
-// hung. root is the module's absolute path, scratch an empty directory.
-func (m mutant) kill(ctx context.Context, root, scratch string) (string, error) {
+// was still running after timeout. root is the module's absolute path, scratch an empty directory.
+func (m mutant) kill(ctx context.Context, root, scratch string, timeout time.Duration) (string, error) {
 	path, mutated, err := m.apply(root)
 	if err != nil {
 		return "", err
@@ -127,7 +129,7 @@ func (m mutant) kill(ctx context.Context, root, scratch string) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	out, err := m.runTests(ctx, root, "-overlay", overlay)
+	out, err := runTests(ctx, root, m.testDir, m.tests, "-overlay", overlay, "-timeout", timeout.String())
 	if err == nil {
 		return "", fmt.Errorf("%w: %s: %s", errSurvived, m.name, m.effect)
 	}
@@ -137,8 +139,9 @@ func (m mutant) kill(ctx context.Context, root, scratch string) (string, error) 
 	return "", fmt.Errorf("%w %s: %w: %s", errInvalid, m.name, err, out)
 }
 
-func (m mutant) runTests(ctx context.Context, root string, flags ...string) (string, error) {
-	args := []string{"test", "./" + m.testDir, "-v", "-vet=off", "-failfast", "-timeout=90s", "-run", m.tests}
+// runTests runs the tests of dir that match a pattern, up to the first failure.
+func runTests(ctx context.Context, root, dir, pattern string, flags ...string) (string, error) {
+	args := []string{"test", "./" + dir, "-v", "-vet=off", "-count=1", "-failfast", "-run", pattern}
 	cmd := exec.CommandContext(ctx, "go", append(args, flags...)...)
 	cmd.Dir = root
 	cmd.Env = append(cmd.Environ(), "LONG_TESTS=1")

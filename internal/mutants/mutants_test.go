@@ -1,6 +1,7 @@
 package mutants
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"os"
@@ -8,7 +9,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
+
+	"holdfast/internal/waittest"
 )
 
 var (
@@ -24,7 +29,7 @@ func TestMutants(t *testing.T) {
 	if len(all()) < 65 {
 		t.Errorf("only %d mutants", len(all()))
 	}
-	names := map[string]bool{}
+	names, baselines := map[string]bool{}, map[string]*baseline{}
 	for _, m := range all() {
 		if names[m.name] {
 			t.Errorf("duplicate mutant %s", m.name)
@@ -43,16 +48,44 @@ func TestMutants(t *testing.T) {
 			if !*kill || t.Failed() {
 				return
 			}
-			if out, err := m.runTests(t.Context(), absolute(t)); err != nil {
-				t.Fatalf("the tests fail without the mutant: %s", out)
-			}
-			test, err := m.kill(t.Context(), absolute(t), t.TempDir())
+			b := cmp.Or(baselines[m.testDir], &baseline{dir: m.testDir})
+			b.patterns = append(b.patterns, m.tests)
+			baselines[m.testDir] = b
+			t.Parallel() // returns when all selected mutants have added their patterns
+			test, err := m.kill(t.Context(), absolute(t), t.TempDir(), b.timeout(t))
 			if err != nil {
 				t.Fatal(err)
 			}
 			t.Log("killed by", test)
 		})
 	}
+}
+
+// baseline is one run of a package's tests without a bug, for all mutants that need them.
+type baseline struct {
+	dir      string
+	patterns []string
+
+	once sync.Once
+	took time.Duration
+	out  string
+	err  error
+}
+
+// timeout requires that the tests pass, and returns after which time a mutant's tests count as
+// hanging. That follows the baseline's duration, so that a slow machine does not kill a mutant.
+func (b *baseline) timeout(t *testing.T) time.Duration {
+	t.Helper()
+	module := absolute(t)
+	b.once.Do(func() {
+		began := time.Now()
+		b.out, b.err = runTests(t.Context(), module, b.dir, strings.Join(b.patterns, "|"))
+		b.took = time.Since(began)
+	})
+	if b.err != nil {
+		t.Fatalf("the tests fail without a mutant: %v: %s", b.err, b.out)
+	}
+	return time.Minute + b.took
 }
 
 var declaration = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
@@ -107,7 +140,7 @@ func TestFirstFailure(t *testing.T) {
 func TestKillDistinguishesSurvivedInvalidAndKilled(t *testing.T) {
 	for to, want := range map[string]error{"return $f[0+1]": errSurvived, "return func": errInvalid, "return $f[0]": nil} {
 		m := mutant{dir: "internal/mutants", from: "return $f[1]", to: to, testDir: "internal/mutants", tests: "TestFirstFailure"}
-		test, err := m.kill(t.Context(), absolute(t), t.TempDir())
+		test, err := m.kill(t.Context(), absolute(t), t.TempDir(), waittest.Patience)
 		if !errors.Is(err, want) || err == nil && test != m.tests {
 			t.Errorf("%s: killed by %q, error %v, want %v", to, test, err, want)
 		}
