@@ -62,6 +62,7 @@ func TestCheck(t *testing.T) {
 
 // After cluster creation, different --shards and --retention values are ignored and logged.
 func TestIgnoredSettingsAreLogged(t *testing.T) {
+	t.Parallel()
 	cfg := config(t.TempDir())
 	var logged logtest.Journal
 	cfg.Logger = logged.Logger()
@@ -161,6 +162,7 @@ func TestAccessIsCheckedFirst(t *testing.T) {
 
 // With certificates the peer port may be public. The certificate must name this node.
 func TestPeerCertificates(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	made, err := peer.IssueCerts(peer.CertRequest{Dir: dir, Nodes: []string{"n1", "n2"}, Days: 1})
 	if err != nil {
@@ -207,6 +209,7 @@ func TestPeerCertificates(t *testing.T) {
 }
 
 func TestAuditLogIsNeeded(t *testing.T) {
+	t.Parallel()
 	cfg := config(t.TempDir())
 	cfg.Access.AuditLog = filepath.Join(cfg.DataDir, "none", "audit.log")
 	if n, err := Open(t.Context(), cfg); n != nil || ExitCode(err) != 1 || !strings.Contains(err.Error(), "--audit-log") {
@@ -216,6 +219,7 @@ func TestAuditLogIsNeeded(t *testing.T) {
 
 // CheckDataDir returns the same errors as Open and changes nothing.
 func TestCheckDataDirMatchesOpen(t *testing.T) {
+	t.Parallel()
 	const identity = `{"format":1,"node_id":"n2","cluster_id":"00112233445566778899aabbccddeeff","shards":4}`
 	for name, c := range map[string]struct {
 		prepare func(dir string) error
@@ -267,6 +271,7 @@ func TestCheckDataDirMatchesOpen(t *testing.T) {
 
 // Open reports its steps, CheckDataDir reads the new identity, and the actors respond to Pulse.
 func TestOpeningIdentityAndPulse(t *testing.T) {
+	t.Parallel()
 	var steps []string
 	cfg := config(t.TempDir())
 	cfg.Opening = func(step string) { steps = append(steps, step) }

@@ -62,6 +62,7 @@ func skuOfShard(t testing.TB, n *Node, shard uint32) string {
 
 // A failed replica is rebuilt from snapshot and log with the same state.
 func TestReplicaIsRebuilt(t *testing.T) {
+	t.Parallel()
 	n := open(t, config(t.TempDir()))
 	defer drain(t, n)
 	ctx := context.Background()

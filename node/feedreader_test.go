@@ -161,6 +161,7 @@ func TestFeedAfterRestore(t *testing.T) {
 // the database is unreachable.
 func TestFeedStoredWithPostgres(t *testing.T) {
 	longtest.Skip(t, "starts PostgreSQL")
+	t.Parallel()
 	server := pgtest.Start(t)
 	schema, _ := server.Schema(t)
 	network := pgtest.NewProxy(t, server.Addr())

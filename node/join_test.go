@@ -180,6 +180,7 @@ func TestAllNodesMove(t *testing.T) {
 
 // A rejected node leaves node.json behind. The error must not advise reusing its id.
 func TestDirectoryOfRefusedNodeIsToBeDeleted(t *testing.T) {
+	t.Parallel()
 	id := Identity{Format: dirFormat, NodeID: "n3", Incarnation: "0000000000000001"}
 	err := id.check(&Config{NodeID: "n4", DataDir: "data", Join: []string{"n1:1"}})
 	if !errors.Is(err, ErrDataDir) || !strings.Contains(err.Error(), "delete the directory") {

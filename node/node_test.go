@@ -19,9 +19,20 @@ import (
 
 	"holdfast/client"
 	"holdfast/internal/logtest"
+	"holdfast/internal/racetest"
 	"holdfast/internal/waittest"
 	"holdfast/storage"
 )
+
+// The parallel tests mostly wait for elections and status reports. Tests that keep a core busy are
+// not parallel, because they would delay the heartbeats of the other tests' clusters. Under the
+// race detector every test is of that kind.
+func TestMain(m *testing.M) {
+	if !racetest.Detector {
+		waittest.Overlap(6)
+	}
+	m.Run()
+}
 
 // requestTimeout outlasts stalls and elections on a busy machine.
 const requestTimeout = 50 * time.Second
@@ -146,7 +157,6 @@ func placeConcurrently(t testing.TB, c *client.Client, sku, name string, n int) 
 // 3,000 orders, up to 250 at once, for 500 units: exactly 500 acceptances; cancels and expiries
 // make exactly that many available again.
 func TestConcurrentBuyersGetExactlyTheStock(t *testing.T) {
-	t.Parallel()
 	for _, hot := range []bool{false, true} {
 		t.Run(fmt.Sprintf("hot=%v", hot), func(t *testing.T) {
 			t.Parallel()
@@ -350,6 +360,7 @@ func removeDB(t *testing.T, dir string) {
 // A deleted orders.db is refilled and reported once, in the log and in /readyz. A first start
 // reports nothing, and a corrupt file fails the start.
 func TestDeletedDatabaseIsRefilled(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	journal := func() (*Node, *logtest.Journal) {
 		var j logtest.Journal

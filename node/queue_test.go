@@ -73,6 +73,7 @@ func withWaitingRoom(t *testing.T, identityKey string) func(*Config) {
 
 // The node that issued the ticket also led the SKU's shard, so the sketch dies with it.
 func TestTicketSurvivesNodeLoss(t *testing.T) {
+	t.Parallel()
 	const identityKey = "hf_the-shop-signs-identity-tokens-with-this-key"
 	f := fleetOf(t, 3, withWaitingRoom(t, identityKey))
 	admin := f.node("n1").Addrs().Admin

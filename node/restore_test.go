@@ -270,6 +270,7 @@ func TestThreeNodesAreBackedUp(t *testing.T) {
 
 // A failed restore leaves the directory unchanged.
 func TestARestoreIsRefused(t *testing.T) {
+	t.Parallel()
 	n := open(t, config(t.TempDir()))
 	archive := backedUp(t, n)
 	drain(t, n)

@@ -83,6 +83,7 @@ func createWatched(t *testing.T, c *client.Client, spec client.SKUSpec) client.S
 }
 
 func TestWatchFollowsASale(t *testing.T) {
+	t.Parallel()
 	n := open(t, config(t.TempDir()))
 	defer drain(t, n)
 	c := n.client(t)
@@ -115,6 +116,7 @@ func TestWatchFollowsASale(t *testing.T) {
 
 // The expiring holds come from the shard actor or from the SKU's own actor.
 func TestWatchShowsExpiringHolds(t *testing.T) {
+	t.Parallel()
 	n := open(t, config(t.TempDir()))
 	defer drain(t, n)
 	c := n.client(t)
@@ -127,6 +129,7 @@ func TestWatchShowsExpiringHolds(t *testing.T) {
 
 func TestWatchSurvivesFailingNodes(t *testing.T) {
 	longtest.Skip(t, "waits until a node counts as unreachable")
+	t.Parallel()
 	f := fleetOf(t, 3, func(c *Config) { c.HashEvery = 200 * time.Millisecond })
 	sku := createWatched(t, f.client("n1"), client.SKUSpec{SKU: "cup", Stock: 6, HoldTTLMS: 3_600_000})
 	f.transfer("n1", uint32(sku.Shard), "n3")
@@ -166,6 +169,7 @@ func TestWatchSurvivesFailingNodes(t *testing.T) {
 
 func TestWatchOnANodeWithoutAReplica(t *testing.T) {
 	longtest.Skip(t, "starts four nodes")
+	t.Parallel()
 	f := fleetOf(t, 4, func(c *Config) { c.Shards = 1 })
 	createWatched(t, f.client("n1"), client.SKUSpec{SKU: "cup", Stock: 6, HoldTTLMS: 3_600_000})
 	i := slices.IndexFunc(f.running(), func(n *Node) bool { return n.Replica(1) == nil })
@@ -179,6 +183,7 @@ func TestWatchOnANodeWithoutAReplica(t *testing.T) {
 }
 
 func TestAuditLogsOfAllNodesAreMerged(t *testing.T) {
+	t.Parallel()
 	f := fleetOf(t, 2, func(c *Config) { c.Shards, c.Access.AuditFileBytes, c.Access.AuditFiles = 1, 1000, 100 })
 	createWatched(t, f.client("n1"), client.SKUSpec{SKU: "cup", Stock: 6})
 	var want []string

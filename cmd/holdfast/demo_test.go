@@ -49,6 +49,7 @@ func nothingLeft(t *testing.T, dir string) {
 
 // A small demo passes on one node and on three, and leaves no files or processes.
 func TestDemo(t *testing.T) {
+	t.Parallel()
 	for nodes, rows := range map[int]int{1: 11, 3: 14} {
 		t.Run(fmt.Sprintf("nodes=%d", nodes), func(t *testing.T) {
 			if nodes > 1 {
@@ -104,6 +105,7 @@ func TestQueueDemo(t *testing.T) {
 }
 
 func TestInterruptedDemoCleansUp(t *testing.T) {
+	t.Parallel()
 	ctx := waittest.Context(t)
 	dir := t.TempDir()
 	cmd := demoCommand(ctx, t, dir, "--hold-ttl", "1m")

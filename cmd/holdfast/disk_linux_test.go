@@ -70,6 +70,7 @@ func TestDiskGetsFull(t *testing.T) {
 
 // If only one log segment fits on the disk, the start fails with exit code 1 and advice.
 func TestStartOnANearlyFullDisk(t *testing.T) {
+	t.Parallel()
 	for _, size := range []string{"6m", "7m", "7900k"} {
 		for try := range 3 {
 			data := filepath.Join(mounted(t, "size="+size), "data")

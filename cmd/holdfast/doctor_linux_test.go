@@ -74,6 +74,7 @@ func mounted(t *testing.T, options string) (dir string) {
 }
 
 func TestDoctorOnASmallDisk(t *testing.T) {
+	t.Parallel()
 	dir := mounted(t, "size=16m,nr_inodes=50")
 	_, found := runDoctor(t, "--data-dir", filepath.Join(dir, "data"))
 	expect(t, found["file system"], doctor.Fail, "tmpfs", "--data-dir")
@@ -87,6 +88,7 @@ func TestDoctorOnASmallDisk(t *testing.T) {
 }
 
 func TestDoctorOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	dir := mounted(t, "size=1m")
 	if err := os.WriteFile(filepath.Join(dir, "ballast"), make([]byte, 1<<20), 0o600); err != nil {
 		t.Fatal(err)
@@ -96,6 +98,7 @@ func TestDoctorOnAFullDisk(t *testing.T) {
 }
 
 func TestDoctorOnAReadOnlyDirectory(t *testing.T) {
+	t.Parallel()
 	dir := mounted(t, "size=16m")
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)
@@ -107,6 +110,7 @@ func TestDoctorOnAReadOnlyDirectory(t *testing.T) {
 }
 
 func TestDoctorOnAnExpiredCertificate(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -148,6 +152,7 @@ func TestDoctorOnAnExpiredCertificate(t *testing.T) {
 
 // The doctor creates no tables and never prints the password.
 func TestDoctorOnPostgres(t *testing.T) {
+	t.Parallel()
 	server := pgtest.Start(t)
 	dir := filepath.Join(t.TempDir(), "data")
 	_, found := runDoctor(t, "--data-dir", dir, "--sink", server.URL("postgres"))
@@ -169,6 +174,7 @@ func TestDoctorOnPostgres(t *testing.T) {
 
 // Ctrl-C in the middle of the measurement leaves nothing behind.
 func TestDoctorInterrupted(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	// This database never responds, so the doctor is still running if the test misses the
 	// measurement.
@@ -219,6 +225,7 @@ func holdsFileIn(pid int, dir string) bool {
 }
 
 func TestDoctorBesideANodeOnSQLite(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	n := launch(t, dir)
 	waittest.UntilNil(t, "the tables exist", func() error {

@@ -123,6 +123,7 @@ func (w *witness) check(ctx context.Context, n *fleettest.Node) error {
 
 // Every buyer's explanation, from any node, has exactly the responses that the buyer got.
 func TestExplainMatchesClients(t *testing.T) {
+	t.Parallel()
 	f := fleettest.Start(t, fleettest.Options{})
 	ctx, c := t.Context(), f.Nodes[0].Retrying
 	spec := client.SKUSpec{SKU: "sneaker", Stock: int64(*explainBuyers / 20), HoldTTLMS: 1000, LimitPerUser: 1, Hot: true}

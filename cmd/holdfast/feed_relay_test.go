@@ -97,6 +97,7 @@ func (p *relayProcess) end(signal syscall.Signal) int {
 // A receiver that fails, redirects, hangs and restarts gets all pages in order. Package relay tests
 // the timeout and the pauses in virtual time.
 func TestFeedRelay(t *testing.T) {
+	t.Parallel()
 	addrs, err := child.FreeAddrs(1)
 	if err != nil {
 		t.Fatal(err)

@@ -252,6 +252,7 @@ func slowBody(addr string, i int, quit <-chan struct{}) bool {
 }
 
 func TestIdleConnectionsAreEvicted(t *testing.T) {
+	t.Parallel()
 	const places = 64
 	node := launch(t, filepath.Join(t.TempDir(), "node"), "--max-conns", strconv.Itoa(places), "--sink", "none")
 	if _, err := clientOf(t, node).CreateSKU(t.Context(), client.SKUSpec{SKU: "shoe", Stock: 1000}); err != nil {

@@ -38,6 +38,7 @@ const (
 // After each SIGKILL under load, every unknown outcome can be resolved by its key, and SQLite
 // converges to exactly the acknowledged orders. The scarce SKU sells exactly its stock.
 func TestKilledUnderLoad(t *testing.T) {
+	t.Parallel()
 	r := newKillRun(t, "")
 	for r.nextRound() {
 		r.loadAndKill(func() {})
@@ -51,6 +52,7 @@ func TestKilledUnderLoad(t *testing.T) {
 // The same holds for PostgreSQL, which is killed too. The node starts and sells while it is down.
 func TestKilledWithPostgres(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
+	t.Parallel()
 	server := pgtest.Start(t)
 	_, sink := server.Schema(t)
 	r, killed := newKillRun(t, sink), 0

@@ -27,11 +27,15 @@ import (
 
 // The test binary runs main when it is invoked as "holdfast".
 func TestMain(m *testing.M) {
+	if !racetest.Detector {
+		waittest.Overlap(4) // with more clusters, two cores would delay their heartbeats
+	}
 	testscript.Main(racetest.Children{Tests: m}, map[string]func(){"holdfast": main, ordersProgram: printOrders, "feedconsumer": feedConsumer})
 }
 
 // Each file in testdata/script is one command-line scenario.
 func TestScripts(t *testing.T) {
+	t.Parallel()
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script",
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){

@@ -49,8 +49,10 @@ var bash = [2]string{"bash", "bash"}
 // REFRESH_DOCS=1 updates the docs.
 func TestPages(t *testing.T) {
 	longtest.Skip(t, "every command of the tutorial and the guides")
+	t.Parallel()
 	for _, w := range testedPages {
 		t.Run(w.page, func(t *testing.T) {
+			t.Parallel()
 			for _, program := range append(w.needs, bash) {
 				programtest.Find(t, program[0], program[1])
 			}

@@ -159,6 +159,7 @@ func (g *secureNode) audited() (lines []map[string]any) {
 // Missing, wrong and revoked keys get 401, and an order key gets 403 on the admin listener. Each
 // rejection is audited, and no log contains a key.
 func TestNodeRejectsAndAuditsInvalidKeys(t *testing.T) {
+	t.Parallel()
 	g := launchSecure(t)
 	ctx := t.Context()
 	if _, err := g.with(g.adminKey).CreateSKU(ctx, client.SKUSpec{SKU: "sneaker", Stock: 10}); err != nil {
@@ -227,6 +228,7 @@ func TestNodeRejectsAndAuditsInvalidKeys(t *testing.T) {
 
 // SIGHUP changes the certificate for new connections without disturbing a request in flight.
 func TestCertificateIsReloaded(t *testing.T) {
+	t.Parallel()
 	g := launchSecure(t)
 	var reused []bool
 	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { reused = append(reused, c.Reused) }}
@@ -282,6 +284,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 
 // Commands connect over TLS with a key from a file or the environment.
 func TestCommandsOverTLS(t *testing.T) {
+	t.Parallel()
 	g := launchSecure(t)
 	adminKey, shopKey := filepath.Join(g.dir, "adminKey.key"), "HOLDFAST_API_KEY="+g.shopKey
 	g.write(adminKey, g.adminKey+"\n")
@@ -322,6 +325,7 @@ func TestCommandsOverTLS(t *testing.T) {
 
 // Non-loopback addresses require both TLS and API keys.
 func TestNonLoopbackAddressesRequireTLSAndKeys(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	keys := filepath.Join(dir, "keys.yaml")
 	entry := "- {name: a, role: admin, sha256: " + strings.Repeat("0", 64) + "}\n"

@@ -121,6 +121,7 @@ func TestReadyLineAndDrain(t *testing.T) {
 }
 
 func TestOrderSurvivesRepeatedKills(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "node")
 	n := launch(t, dir)
 	c := clientOf(t, n)
@@ -147,6 +148,7 @@ func TestOrderSurvivesRepeatedKills(t *testing.T) {
 }
 
 func TestFailedStartHasItsExitCode(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "node")
 	n := launch(t, dir)
 	t.Run("a directory in use", func(t *testing.T) {
@@ -207,6 +209,7 @@ func corrupt(t *testing.T, paths []string) {
 
 // A request that gets no response from a draining node was not executed.
 func TestDrainCompletesAdmittedRequests(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "node")
 	n := launch(t, dir, "--drain-timeout", "2m")
 	c := clientOf(t, n)

@@ -9,6 +9,9 @@ package waittest
 import (
 	"context"
 	"errors"
+	"flag"
+	"runtime"
+	"strconv"
 	"testing"
 	"time"
 )
@@ -69,4 +72,13 @@ func Context(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	t.Cleanup(cancel)
 	return ctx
+}
+
+// Overlap lets at least n parallel tests run at a time, unless -parallel is given. The default is
+// the number of cores, which leaves a small machine idle if the tests mostly wait. Call it from
+// TestMain.
+func Overlap(n int) {
+	if err := flag.Set("test.parallel", strconv.Itoa(max(n, runtime.GOMAXPROCS(0)))); err != nil {
+		panic(err) // called before the testing package has registered its flags
+	}
 }

@@ -285,6 +285,7 @@ func (n *Node) Args() []string {
 		"--http", n.Addrs[0], "--admin", n.Addrs[1], "--peer", n.Addrs[2],
 		"--join", strings.Join(n.join, ","), "--bootstrap-wait", "0s",
 		"--hash-every", "500ms", // shortens the audit
+		"--wal-segment-bytes", "4194304", // a node fills its segments with zeros
 		"--disk-stall-exit", "1m", // tolerates a busy test machine
 	}, n.fleet.opts.Args...)
 }
