@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"holdfast/internal/longtest"
 	"holdfast/stock"
 )
 
@@ -229,6 +230,7 @@ func compareWithOracle(t *rapid.T, s *State, o *oracle) {
 }
 
 func TestTheStateAgreesWithTheOracle(t *testing.T) {
+	longtest.FewChecks(t, 20)
 	rapid.Check(t, func(t *rapid.T) {
 		entries, commands, clocks := sequence(t, 60)
 		s, o := New(), newOracle()
@@ -254,6 +256,7 @@ func TestTheStateAgreesWithTheOracle(t *testing.T) {
 }
 
 func TestReplayFromEverySnapshotIsIdentical(t *testing.T) {
+	longtest.FewChecks(t, 20)
 	rapid.Check(t, func(t *rapid.T) {
 		entries, _, _ := sequence(t, 28)
 		s := New()
@@ -264,6 +267,7 @@ func TestReplayFromEverySnapshotIsIdentical(t *testing.T) {
 			_, out, _ := s.Apply(data)
 			outcomes = append(outcomes, out)
 		}
+		final := s.Snapshot()
 		for at, cut := range cuts {
 			r, err := Restore(bytes.NewReader(cut))
 			if err != nil {
@@ -274,7 +278,7 @@ func TestReplayFromEverySnapshotIsIdentical(t *testing.T) {
 					t.Fatalf("cut %d, entry %d: %+v, %v; first %+v", at, i, out, err, outcomes[i])
 				}
 			}
-			if string(r.Snapshot()) != string(s.Snapshot()) || !bytes.Equal(r.Snapshot(), s.Snapshot()) {
+			if !bytes.Equal(r.Snapshot(), final) {
 				t.Fatalf("cut %d: another state", at)
 			}
 		}
@@ -282,6 +286,7 @@ func TestReplayFromEverySnapshotIsIdentical(t *testing.T) {
 }
 
 func TestDuplicatesChangeNothing(t *testing.T) {
+	longtest.FewChecks(t, 20)
 	rapid.Check(t, func(t *rapid.T) {
 		entries, commands, clocks := sequence(t, 40)
 		s := New()

@@ -3,7 +3,9 @@
 package longtest
 
 import (
+	"flag"
 	"os"
+	"strconv"
 	"testing"
 )
 
@@ -26,3 +28,20 @@ func Or[T any](long, short T) T {
 }
 
 func enabled() bool { return os.Getenv("LONG_TESTS") == "1" }
+
+// FewChecks lowers the number of random cases in the property tests of t, unless LONG_TESTS=1 or
+// -rapid.checks is set. The setting is global, so t must not be parallel.
+func FewChecks(t testing.TB, few int) {
+	t.Helper()
+	checks := flag.Lookup("rapid.checks")
+	if enabled() || checks.Value.String() != checks.DefValue {
+		return
+	}
+	set := func(value string) {
+		if err := checks.Value.Set(value); err != nil {
+			t.Fatal(err)
+		}
+	}
+	set(strconv.Itoa(few))
+	t.Cleanup(func() { set(checks.DefValue) })
+}
