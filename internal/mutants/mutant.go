@@ -64,7 +64,12 @@ func tokenize(source string) (tokens []token) {
 
 // mutations returns one mutated copy of source for each match of from.
 func mutations(source, from, to string) (copies []string) {
-	tokens, pattern := tokenize(source), tokenize(from)
+	pattern := tokenize(from)
+	lacks := func(t token) bool { return t.text[0] != '$' && !strings.Contains(source, t.text) }
+	if slices.ContainsFunc(pattern, lacks) {
+		return nil // Tokenizing every file for every mutant would take seconds.
+	}
+	tokens := tokenize(source)
 	bound := map[string]string{}
 	matches := func(want, have token) bool {
 		name, wildcard := strings.CutPrefix(want.text, "$")

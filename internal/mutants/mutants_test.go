@@ -88,8 +88,6 @@ func (b *baseline) timeout(t *testing.T) time.Duration {
 	return time.Minute + b.took
 }
 
-var declaration = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
-
 // tested reports whether each part of a mutant's pattern names a test of its package.
 func tested(t *testing.T, m mutant) bool {
 	t.Helper()
@@ -103,8 +101,9 @@ func tested(t *testing.T, m mutant) bool {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, found := range declaration.FindAllStringSubmatch(string(text), -1) {
-			tests = append(tests, found[1])
+		for _, rest := range strings.Split(string(text), "\nfunc Test")[1:] {
+			name, _, _ := strings.Cut(rest, "(")
+			tests = append(tests, "Test"+name)
 		}
 	}
 	for part := range strings.SplitSeq(m.tests, "|") {
