@@ -1,126 +1,13 @@
 package api
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
-	"math"
 	"regexp"
 	"time"
 
 	"holdfast/stock"
 )
-
-// orderBody is a decoded order. Orders are the hot path, so they have their own decoder. All other
-// bodies use request.decode.
-type orderBody struct {
-	stock.Place
-	ticket string // not yet verified
-	// rejection reports the first value that is out of range, or a limit. In a batch it fails only
-	// this order.
-	rejection *problem
-}
-
-var (
-	orderFields     = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket"}
-	batchItemFields = []string{"sku", "user", "qty", "client_ref", "key", "hold_ttl_ms", "ticket"}
-)
-
-func decodeOrder(body []byte, o *orderBody) *problem {
-	s, p := newScanner(body)
-	if p != nil {
-		return p
-	}
-	if p := o.scan(&s, orderFields); p != nil {
-		return p
-	}
-	return cmp.Or(s.end(), o.rejection)
-}
-
-// scan reads one order. It returns structural errors and stores range errors in o.rejection.
-func (o *orderBody) scan(s *scanner, names []string) *problem {
-	o.Qty = 1
-	seen, p := s.object(names, func(i int) (p *problem) {
-		switch name := names[i]; name {
-		case "sku":
-			o.SKU, p = s.text(name)
-		case "user":
-			o.User, p = s.text(name)
-		case "qty":
-			var fits bool
-			o.Qty, fits, p = s.integer(name)
-			if !fits || o.Qty < 1 {
-				o.rejection = outOfRange(name, 1, math.MaxInt64)
-			}
-		case "client_ref":
-			o.ClientRef, p = s.text(name)
-		case "hold_ttl_ms":
-			var fits bool
-			o.HoldTTLMS, fits, p = s.integer(name)
-			if !fits || o.HoldTTLMS < 1 {
-				o.rejection = outOfRange(name, 1, math.MaxInt64)
-			}
-		case "ticket":
-			o.ticket, p = s.text(name)
-		case "key":
-			o.Key, p = s.text(name)
-		}
-		return p
-	})
-	if p != nil {
-		return p
-	}
-	for i, name := range names {
-		if !seen.has(i) && (name == "sku" || name == "user" || name == "key") {
-			return fieldProblem(missingField, name, "")
-		}
-		if name == "key" && o.rejection == nil {
-			o.rejection = checkKey(name, o.Key)
-		}
-	}
-	o.rejection = cmp.Or(o.rejection,
-		invalidIf("sku", stock.CheckSKU(o.SKU)),
-		invalidIf("user", stock.CheckText(o.User, 1, stock.MaxNameBytes)),
-		invalidIf("client_ref", stock.CheckText(o.ClientRef, 0, stock.MaxClientRefBytes)))
-	return nil
-}
-
-func decodeBatch(body []byte, maxItems int) ([]orderBody, *problem) {
-	s, p := newScanner(body)
-	if p != nil {
-		return nil, p
-	}
-	const minItemBytes = len(`{"key":"","sku":"","user":""}`)
-	items := make([]orderBody, 0, min(maxItems, len(body)/minItemBytes, bytes.Count(body, []byte("{"))))
-	seen, p := s.object([]string{"orders"}, func(int) *problem {
-		return s.array("orders", func() *problem {
-			i := len(items)
-			if i == maxItems {
-				return &problem{code: batchTooLarge, detail: &stock.Detail{Limit: int64(maxItems)}}
-			}
-			items = append(items, orderBody{})
-			p := items[i].scan(&s, batchItemFields)
-			if p != nil {
-				path := fmt.Sprintf("orders[%d]", i)
-				if p.detail.Field != "" {
-					path += "." + p.detail.Field
-				}
-				p.detail.Field = path
-			}
-			return p
-		})
-	})
-	p = cmp.Or(p, s.end())
-	switch {
-	case p != nil:
-		return nil, p
-	case !seen.has(0):
-		return nil, fieldProblem(missingField, "orders", "")
-	case len(items) == 0:
-		return nil, invalid("orders", "must not be empty")
-	}
-	return items, nil
-}
 
 // field binds a member of a JSON object to a variable.
 type field struct {

@@ -124,6 +124,41 @@ func BenchmarkDecodeOrder(b *testing.B) {
 	})
 }
 
+func BenchmarkEncodeOrder(b *testing.B) {
+	now := stock.TimeOf(noon)
+	o := &stock.Order{
+		ID: stock.OrderID{Partition: 7, SKU: 3, Counter: 123456}, SKU: "shoe-42-black", User: "user-000123", Qty: 1,
+		State: stock.StateHeld, Mode: stock.ModeHold, CreatedAt: now, UpdatedAt: now, ExpiresAt: now + 600_000, Version: 99,
+	}
+	b.Run("by=append", func(b *testing.B) {
+		b.ReportAllocs()
+		var buf []byte
+		for b.Loop() {
+			buf = appendOrder(buf[:0], o)
+		}
+	})
+	b.Run("by=encoding_json", func(b *testing.B) {
+		b.ReportAllocs()
+		var buf bytes.Buffer
+		encoder := json.NewEncoder(&buf)
+		for b.Loop() {
+			buf.Reset()
+			err := encoder.Encode(&struct {
+				ID, SKU, User, State, Mode      string
+				Qty                             int64
+				ExpiresAt, CreatedAt, UpdatedAt time.Time
+				Version                         uint64
+			}{
+				o.ID.String(), o.SKU, o.User, o.State.String(), o.Mode.String(), o.Qty,
+				o.ExpiresAt.Std(), o.CreatedAt.Std(), o.UpdatedAt.Std(), o.Version,
+			})
+			if err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+}
+
 func BenchmarkAppendTime(b *testing.B) {
 	var buf []byte
 	b.Run("by=parts", func(b *testing.B) {

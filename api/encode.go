@@ -10,31 +10,6 @@ import (
 	"holdfast/stock"
 )
 
-// appendOrder is deterministic, so a replayed response is byte-identical to the first response.
-func appendOrder(b []byte, o *stock.Order) []byte {
-	b = append(b, `{"id":"`...)
-	b = append(append(b, o.ID.String()...), '"')
-	b = stringField(b, "sku", o.SKU)
-	b = stringField(b, "user", o.User)
-	b = intField(b, "qty", o.Qty)
-	b = constField(b, "state", o.State.String())
-	b = constField(b, "mode", o.Mode.String())
-	if o.ClientRef != "" {
-		b = stringField(b, "client_ref", o.ClientRef)
-	}
-	if o.PaymentID != "" {
-		b = stringField(b, "payment_id", o.PaymentID)
-	}
-	b = timeField(b, "expires_at", o.ExpiresAt)
-	if o.ReturnedQty != 0 {
-		b = intField(b, "returned_qty", o.ReturnedQty)
-	}
-	b = appendTime(fieldName(b, "created_at"), o.CreatedAt)
-	b = appendTime(fieldName(b, "updated_at"), o.UpdatedAt)
-	b = strconv.AppendUint(fieldName(b, "as_of_index"), o.Version, 10)
-	return append(b, '}')
-}
-
 func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
 	shard, leader := req.server.cfg.Core.Locate(k.SKU)
 	b = appendString(append(b, `{"sku":`...), k.SKU)

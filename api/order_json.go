@@ -1,0 +1,152 @@
+// This file holds the JSON of an order, in both directions. It is written by hand because it runs
+// once per order (ADR 58); all other request bodies use request.decode. To add a field, follow
+// docs/recipes/order-field.md.
+
+package api
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+
+	"holdfast/stock"
+)
+
+// orderBody is a decoded order.
+type orderBody struct {
+	stock.Place
+	ticket string // not yet verified
+	// rejection reports the first value that is out of range, or a limit. In a batch it fails only
+	// this order.
+	rejection *problem
+}
+
+var (
+	orderFields = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket"}
+	// A single order has its key in a header.
+	batchItemFields = slices.Concat(orderFields, []string{"key"})
+)
+
+func decodeOrder(body []byte, o *orderBody) *problem {
+	s, p := newScanner(body)
+	if p != nil {
+		return p
+	}
+	if p := o.scan(&s, orderFields); p != nil {
+		return p
+	}
+	return cmp.Or(s.end(), o.rejection)
+}
+
+// scan reads one order. It returns structural errors and stores range errors in o.rejection.
+func (o *orderBody) scan(s *scanner, names []string) *problem {
+	o.Qty = 1
+	seen, p := s.object(names, func(i int) (p *problem) {
+		switch name := names[i]; name {
+		case "sku":
+			o.SKU, p = s.text(name)
+		case "user":
+			o.User, p = s.text(name)
+		case "qty":
+			var fits bool
+			o.Qty, fits, p = s.integer(name)
+			if !fits || o.Qty < 1 {
+				o.rejection = outOfRange(name, 1, math.MaxInt64)
+			}
+		case "client_ref":
+			o.ClientRef, p = s.text(name)
+		case "hold_ttl_ms":
+			var fits bool
+			o.HoldTTLMS, fits, p = s.integer(name)
+			if !fits || o.HoldTTLMS < 1 {
+				o.rejection = outOfRange(name, 1, math.MaxInt64)
+			}
+		case "ticket":
+			o.ticket, p = s.text(name)
+		case "key":
+			o.Key, p = s.text(name)
+		}
+		return p
+	})
+	if p != nil {
+		return p
+	}
+	for i, name := range names {
+		if !seen.has(i) && (name == "sku" || name == "user" || name == "key") {
+			return fieldProblem(missingField, name, "")
+		}
+		if name == "key" && o.rejection == nil {
+			o.rejection = checkKey(name, o.Key)
+		}
+	}
+	o.rejection = cmp.Or(o.rejection,
+		invalidIf("sku", stock.CheckSKU(o.SKU)),
+		invalidIf("user", stock.CheckText(o.User, 1, stock.MaxNameBytes)),
+		invalidIf("client_ref", stock.CheckText(o.ClientRef, 0, stock.MaxClientRefBytes)))
+	return nil
+}
+
+func decodeBatch(body []byte, maxItems int) ([]orderBody, *problem) {
+	s, p := newScanner(body)
+	if p != nil {
+		return nil, p
+	}
+	const minItemBytes = len(`{"key":"","sku":"","user":""}`)
+	items := make([]orderBody, 0, min(maxItems, len(body)/minItemBytes, bytes.Count(body, []byte("{"))))
+	seen, p := s.object([]string{"orders"}, func(int) *problem {
+		return s.array("orders", func() *problem {
+			i := len(items)
+			if i == maxItems {
+				return &problem{code: batchTooLarge, detail: &stock.Detail{Limit: int64(maxItems)}}
+			}
+			items = append(items, orderBody{})
+			p := items[i].scan(&s, batchItemFields)
+			if p != nil {
+				path := fmt.Sprintf("orders[%d]", i)
+				if p.detail.Field != "" {
+					path += "." + p.detail.Field
+				}
+				p.detail.Field = path
+			}
+			return p
+		})
+	})
+	p = cmp.Or(p, s.end())
+	switch {
+	case p != nil:
+		return nil, p
+	case !seen.has(0):
+		return nil, fieldProblem(missingField, "orders", "")
+	case len(items) == 0:
+		return nil, invalid("orders", "must not be empty")
+	}
+	return items, nil
+}
+
+// appendOrder is deterministic, so a replayed response is byte-identical to the first response.
+func appendOrder(b []byte, o *stock.Order) []byte {
+	b = append(b, `{"id":"`...)
+	b = append(append(b, o.ID.String()...), '"')
+	b = stringField(b, "sku", o.SKU)
+	b = stringField(b, "user", o.User)
+	b = intField(b, "qty", o.Qty)
+	b = constField(b, "state", o.State.String())
+	b = constField(b, "mode", o.Mode.String())
+	if o.ClientRef != "" {
+		b = stringField(b, "client_ref", o.ClientRef)
+	}
+	if o.PaymentID != "" {
+		b = stringField(b, "payment_id", o.PaymentID)
+	}
+	b = timeField(b, "expires_at", o.ExpiresAt)
+	if o.ReturnedQty != 0 {
+		b = intField(b, "returned_qty", o.ReturnedQty)
+	}
+	b = appendTime(fieldName(b, "created_at"), o.CreatedAt)
+	b = appendTime(fieldName(b, "updated_at"), o.UpdatedAt)
+	b = strconv.AppendUint(fieldName(b, "as_of_index"), o.Version, 10)
+	return append(b, '}')
+}
