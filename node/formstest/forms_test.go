@@ -1,0 +1,354 @@
+package formstest
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"database/sql"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"holdfast/api"
+	"holdfast/api/apitest"
+	"holdfast/client"
+	"holdfast/internal/waittest"
+	"holdfast/stock"
+	"holdfast/storage"
+)
+
+// TestNoFormForgetsAField follows an order through its forms. Each step starts from a value with
+// all fields set, so a failure names the form and the field. A form that omits a field on purpose
+// lists it in a call of without, with the reason.
+func TestNoFormForgetsAField(t *testing.T) {
+	t.Run("request", testRequest)
+	t.Run("log", testLog)
+	t.Run("row", testRow)
+	t.Run("reused key", testReusedKey)
+	t.Run("snapshot", testSnapshot)
+	t.Run("hash", testHash)
+	t.Run("forwarded outcome", testForwardedOutcome)
+	t.Run("response", testResponse)
+	t.Run("SQL", testSQL)
+}
+
+func testRequest(t *testing.T) {
+	sent := filled[client.NewOrder]()
+	sent.Ticket = ""      // only a signed ticket passes; TestGroupedOrdersKeepAllFields covers it
+	sent.Priority = false // a header, which prevents grouping
+	for _, e := range placeAloneAndGrouped(t, sent, filled[stock.Order]()) {
+		want := fieldsOf(sent).without("Ticket", "Priority")
+		mustKeep(t, "stock.Place from "+e.path, want, fieldsOf(&e.command))
+		got := fieldsOf(&e.command).without("Ticket").without(fieldsOf(&stock.Meta{}).names()...)
+		mustSet(t, "a request to "+e.path, got)
+	}
+}
+
+func testLog(t *testing.T) {
+	c := filled[stock.Place]()
+	w := stock.NewProposalWriter(stock.MaxProposalBytes)
+	w.Reset(stock.Header{Term: 1})
+	must(t, w.Add(c))
+	p, err := stock.DecodeProposal(w.Seal(1))
+	must(t, err)
+	want := fieldsOf(c).without("Admin") // only admission reads it
+	mustKeep(t, "the log entry", want, fieldsOf(p.Commands[0]))
+}
+
+func testRow(t *testing.T) {
+	c := newPlace()
+	s := newShard(t, c.SKU)
+	reply := s.apply(c).Order
+	mustKeep(t, "the first reply", storedFields(c), fieldsOf(reply))
+	mustKeep(t, "the row", storedFields(c), fieldsOf(&ordersOf(s.book)[0]))
+	mustKeep(t, "the replayed reply", fieldsOf(reply), fieldsOf(s.apply(c).Order))
+
+	seen := fields{}
+	for _, o := range ordersOf(endOrdersInEveryWay(t)) {
+		for name, value := range fieldsOf(&o) {
+			seen[name] = cmp.Or(seen[name], value)
+		}
+	}
+	mustSet(t, "the view of a row", seen)
+}
+
+func testReusedKey(t *testing.T) {
+	c := newPlace()
+	s := newShard(t, c.SKU)
+	s.apply(c)
+	compared := storedFields(c).without("SKU", "Caller", "Key") // these identify the order
+	for _, name := range compared.names() {
+		out := s.try(changed(c, name))
+		if out.Code != stock.IdempotencyKeyReused {
+			t.Errorf("a retry with another %s is not refused", name)
+		} else if d := out.Detail.Differs; len(d) != 1 || !sameName(d[0], name) {
+			t.Errorf("a retry with another %s differs in %q", name, d)
+		}
+	}
+}
+
+func testSnapshot(t *testing.T) {
+	book := endOrdersInEveryWay(t)
+	var snapshot bytes.Buffer
+	_, err := book.Cut().WriteTo(&snapshot)
+	must(t, err)
+	restored, err := stock.ReadSnapshot(&snapshot)
+	must(t, err) // a hash mismatch means that the snapshot loses a field that the hash covers
+	got := ordersOf(restored)
+	for i, want := range ordersOf(book) {
+		mustKeep(t, "the snapshot", fieldsOf(&want), fieldsOf(&got[i]))
+	}
+}
+
+func testHash(t *testing.T) {
+	hashAfter := func(c *stock.Place) uint64 {
+		s := newShard(t, c.SKU)
+		s.apply(c)
+		return s.book.Hash()
+	}
+	c := newPlace()
+	for _, name := range storedFields(c).names() {
+		if hashAfter(c) == hashAfter(changed(c, name)) {
+			t.Errorf("the state hash ignores %s", name)
+		}
+	}
+}
+
+func testForwardedOutcome(t *testing.T) {
+	sent := stock.Outcome{Code: stock.OK, Order: filled[stock.Order]()}
+	encoder := stock.NewEncoder(nil)
+	encoder.Outcome(&sent)
+	must(t, encoder.End())
+	var got stock.Outcome
+	decoder := stock.NewDecoder(encoder.Bytes())
+	decoder.Outcome(&got)
+	must(t, decoder.End())
+	mustKeep(t, "the forwarded outcome", fieldsOf(sent.Order), fieldsOf(got.Order))
+}
+
+func testResponse(t *testing.T) {
+	paid := filled[stock.Order]()
+	// The client has a faster decoder for the new orders of a batch.
+	unpaid := filled[stock.Order]()
+	unpaid.PaymentID, unpaid.ReturnedQty = "", 0
+	for _, o := range []*stock.Order{paid, unpaid} {
+		for _, e := range placeAloneAndGrouped(t, &client.NewOrder{SKU: "shoe", User: "ann"}, o) {
+			want := fieldsOf(o).renamed("Version", "AsOfIndex").
+				without("Caller", "Key").                                        // the caller has sent them
+				without("ConfirmedAt", "CancelledAt", "ExpiredAt", "ReturnedAt") // only in SQL
+			mustKeep(t, "client.Order from "+e.path, want, fieldsOf(&e.result))
+			if o == paid {
+				mustSet(t, "the response of "+e.path, fieldsOf(&e.result))
+			}
+		}
+	}
+}
+
+func testSQL(t *testing.T) {
+	o := filled[stock.Order]()
+	o.ID.Epoch = 0 // so that the column version is the log index
+	path := filepath.Join(t.TempDir(), "orders.db")
+	flusher, err := storage.Open(storage.Config{
+		Path: path, ClusterID: "cluster", Term: func(uint32) uint64 { return 1 },
+		Shards: []storage.ShardConfig{{ID: 1, Source: oneOrder{o}, Partitions: []stock.Partition{o.ID.Partition}}},
+	})
+	must(t, err)
+	must(t, flusher.Close(waittest.Context(t)))
+	want := fieldsOf(o).renamed("User", "user_id").renamed("Key", "idempotency_key").renamed("Caller", "owner").
+		without("UpdatedAt") // each state has its own time instead
+	mustKeep(t, "the table orders", want, selectOrder(t, path))
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newPlace returns an order that a new shard accepts.
+func newPlace() *stock.Place {
+	c := filled[stock.Place]()
+	c.Meta, c.Ticket = stock.Meta{Caller: c.Caller, Key: c.Key}, nil
+	return c
+}
+
+// storedFields returns the fields of c that become fields of the order.
+func storedFields(c *stock.Place) fields {
+	return fieldsOf(c).
+		without("Deadline", "Retry", "Admin", "Ticket"). // these belong to one attempt
+		without("HoldTTLMS")                             // becomes ExpiresAt
+}
+
+// shard is a book with one SKU.
+type shard struct {
+	t    *testing.T
+	book *stock.Book
+	now  stock.Time
+}
+
+func newShard(t *testing.T, sku string) *shard {
+	s := &shard{t: t, book: stock.NewBook(), now: 1_800_000_000_000}
+	s.apply(&stock.Init{Partitions: []stock.Partition{stock.PartitionOf(sku)}, Settings: stock.DefaultSettings()})
+	spec := stock.Spec{SKU: sku, Stock: 10_000, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1000}
+	s.apply(&stock.Create{Meta: stock.Meta{Key: "create"}, Spec: spec})
+	return s
+}
+
+func (s *shard) try(c stock.Command) stock.Outcome {
+	return s.book.Apply(s.book.Begin(stock.Header{Clock: s.now}, s.book.Index()+1), c)
+}
+
+func (s *shard) apply(c stock.Command) stock.Outcome {
+	s.t.Helper()
+	out := s.try(c)
+	if out.Code != stock.OK {
+		s.t.Fatalf("%T is refused: %v %+v", c, out.Code, out.Detail)
+	}
+	return out
+}
+
+func ordersOf(b *stock.Book) (orders []stock.Order) {
+	b.Each(func(l *stock.Ledger) { orders = append(orders, l.Orders()...) })
+	return orders
+}
+
+// endOrdersInEveryWay returns a book in which each field of stock.Order is set in some order. A
+// field that a later command sets needs that command here.
+func endOrdersInEveryWay(t *testing.T) *stock.Book {
+	c := newPlace()
+	s := newShard(t, c.SKU)
+	meta := func(key string) stock.Meta { return stock.Meta{Caller: c.Caller, Key: key} }
+	place := func(key string) stock.OrderID {
+		c.Meta = meta(key)
+		return s.apply(c).Order.ID
+	}
+	returned := place("returned")
+	s.apply(&stock.Confirm{Meta: meta("confirm"), Order: returned, PaymentID: "payment"})
+	s.apply(&stock.Return{Meta: meta("return"), Order: returned})
+	s.apply(&stock.Cancel{Meta: meta("cancel"), Order: place("cancelled")})
+	place("expired")
+	s.now = s.now.Add(c.HoldTTLMS)
+	s.apply(&stock.Expire{SKU: c.SKU})
+	return s.book
+}
+
+// exchange is one order on its way from the client to the core and back.
+type exchange struct {
+	path    string
+	command stock.Place
+	result  client.Order
+}
+
+// placeAloneAndGrouped sends an order twice through the real client and API, to a core that replies
+// with the given order. The second call starts while the first is in flight, so it is grouped.
+func placeAloneAndGrouped(t *testing.T, sent *client.NewOrder, reply *stock.Order) []*exchange {
+	exchanges := []*exchange{{path: "/v1/orders"}, {path: "/v1/orders:batch"}}
+	core := apitest.NewCore(func() stock.Time { return 1 })
+	core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
+		c := r.(*stock.Place)
+		exchanges[slices.IndexFunc(exchanges, func(e *exchange) bool { return e.path == c.Key })].command = *c
+		return stock.Outcome{Code: stock.OK, Order: reply}
+	}
+	server, err := api.New(api.Config{Core: core, Ready: func() []api.Check { return nil }})
+	must(t, err)
+	synctest.Test(t, func(t *testing.T) {
+		transport := &heldTransport{handler: server.Public(), release: make(chan struct{})}
+		c, err := client.New(client.Config{Addr: "localhost:80", HTTP: &http.Client{Transport: transport}})
+		must(t, err)
+		var calls sync.WaitGroup
+		for _, e := range exchanges {
+			calls.Go(func() {
+				placed, err := c.PlaceOrder(t.Context(), e.path, *sent) // the key identifies the exchange
+				if err != nil {
+					t.Errorf("%s: %v", e.path, err)
+				}
+				e.result = placed.Order
+			})
+			synctest.Wait()
+		}
+		close(transport.release)
+		calls.Wait()
+		if !slices.Equal(transport.paths, []string{exchanges[0].path, exchanges[1].path}) {
+			t.Errorf("the client sent %q, want a single order and a batch", transport.paths)
+		}
+	})
+	return exchanges
+}
+
+// heldTransport passes requests to a handler once release is closed, one at a time.
+type heldTransport struct {
+	handler http.Handler
+	release chan struct{}
+
+	mu    sync.Mutex // guards paths
+	paths []string
+}
+
+func (h *heldTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	<-h.release
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.paths = append(h.paths, r.URL.Path)
+	// Parsing the request gives its headers their canonical names.
+	var wire bytes.Buffer
+	if err := r.Write(&wire); err != nil {
+		return nil, err
+	}
+	received, err := http.ReadRequest(bufio.NewReader(&wire))
+	if err != nil {
+		return nil, err
+	}
+	w := httptest.NewRecorder()
+	h.handler.ServeHTTP(w, received)
+	return w.Result(), nil
+}
+
+// oneOrder is a storage.Source whose only change is one order.
+type oneOrder struct{ order *stock.Order }
+
+func (s oneOrder) Changes(_ context.Context, since uint64, limit int) (stock.Changes, error) {
+	changes := stock.Changes{UpTo: s.order.Version}
+	if since < changes.UpTo && limit > 0 {
+		changes.Orders = []stock.Order{*s.order}
+	}
+	return changes, nil
+}
+
+func (oneOrder) Flushed(uint64) {}
+
+func (oneOrder) FlushMark(context.Context) (uint64, error) { return 0, nil }
+
+func (s oneOrder) History(context.Context) (mark, index uint64, known bool, err error) {
+	return 0, s.order.Version, true, nil
+}
+
+// selectOrder returns the columns of the only order in a SQLite file.
+func selectOrder(t *testing.T, path string) fields {
+	db, err := sql.Open("sqlite", path)
+	must(t, err)
+	defer func() { must(t, db.Close()) }()
+	rows, err := db.QueryContext(t.Context(), "select * from orders")
+	must(t, err)
+	defer func() { must(t, rows.Close()) }()
+	if !rows.Next() {
+		t.Fatalf("the order is not stored: %v", rows.Err())
+	}
+	names, err := rows.Columns()
+	must(t, err)
+	values := make([]any, len(names))
+	for i := range values {
+		values[i] = new(sql.NullString)
+	}
+	must(t, rows.Scan(values...))
+	columns := fields{}
+	for i, name := range names {
+		columns[name] = values[i].(*sql.NullString).String
+	}
+	return columns
+}
