@@ -355,10 +355,25 @@ func BenchmarkParseBatch(b *testing.B) {
 	}
 	body = append(body, `]}`...)
 	replies := make([]sale.Reply, orders)
-	for b.Loop() {
-		if err := parseBatch(body, replies); err != nil {
-			b.Fatal(err)
-		}
+	for name, parse := range map[string]func() error{
+		"by=scanner": func() error { return parseBatch(body, replies) },
+		"by=encoding_json": func() error {
+			var response struct {
+				Results []struct {
+					Status         int
+					Order, Problem struct{ ID, Code string }
+				}
+			}
+			return json.Unmarshal(body, &response)
+		},
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if err := parse(); err != nil {
+					b.Fatal(err)
+				}
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/orders, "ns/order")
+		})
 	}
-	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/orders, "ns/order")
 }
