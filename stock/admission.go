@@ -110,8 +110,9 @@ func (a *Admission) byKey(hash uint64, caller, key string) *Flight {
 // join makes a duplicate wait for the first order. A different body is refused immediately, because
 // the key is reused whatever the first outcome is (ADR 14).
 func (first *Flight) join(f *Flight, c *Place) (Action, Outcome) {
-	p := first.Req.(*Place)
-	if d := differs(c, p.User, p.Qty, p.ClientRef); d != nil {
+	var undecided Order
+	first.Req.(*Place).copyTo(&undecided)
+	if d := c.differs(&undecided); d != nil {
 		return Reply, refuseWith(IdempotencyKeyReused, Detail{Differs: d})
 	}
 	first.joined = append(first.joined, f)

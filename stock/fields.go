@@ -291,29 +291,6 @@ func bit(v bool) uint64 {
 	return 0
 }
 
-func (c *Codec) order(o *Order) {
-	c.Array(19)
-	c.orderID(&o.ID)
-	c.Text(&o.SKU, MaxNameBytes)
-	c.Text(&o.User, MaxNameBytes)
-	c.Text(&o.Caller, MaxNameBytes)
-	c.Text(&o.Key, MaxKeyBytes)
-	c.Text(&o.ClientRef, MaxClientRefBytes)
-	c.Text(&o.PaymentID, MaxNameBytes)
-	c.Int(&o.Qty)
-	c.Int(&o.ReturnedQty)
-	Uint(c, &o.State, math.MaxUint8)
-	Uint(c, &o.Mode, math.MaxUint8)
-	c.Time(&o.CreatedAt)
-	c.Time(&o.ConfirmedAt)
-	c.Time(&o.CancelledAt)
-	c.Time(&o.ExpiredAt)
-	c.Time(&o.ReturnedAt)
-	c.Time(&o.ExpiresAt)
-	c.Time(&o.UpdatedAt)
-	Uint(c, &o.Version, math.MaxUint64)
-}
-
 func (c *Codec) sku(s *SKU) {
 	c.Array(21)
 	c.Text(&s.SKU, MaxNameBytes)
@@ -362,30 +339,6 @@ func (c *Codec) detail(d *Detail) {
 	c.Text(&d.Reason, MaxReasonBytes)
 	c.Text(&d.Bound, MaxNameBytes)
 	c.Int(&d.Ahead)
-}
-
-func (c *Codec) row(r *row) {
-	c.Array(17)
-	Uint(c, &r.state, stateFence)
-	Uint(c, &r.epoch, math.MaxUint16)
-	Uint(c, &r.user, math.MaxUint32)
-	Uint(c, &r.caller, math.MaxUint32)
-	c.textBytes(&r.key, MaxKeyBytes)
-	c.textBytes(&r.clientRef, MaxClientRefBytes)
-	c.textBytes(&r.paymentID, MaxNameBytes)
-	c.Int(&r.qty)
-	c.Int(&r.returned)
-	c.Time(&r.created)
-	c.Time(&r.confirmed)
-	c.Time(&r.ended)
-	c.Time(&r.expires)
-	c.Array(2) // the last change
-	c.Time(&r.updated)
-	Uint(c, &r.version, math.MaxUint64)
-	Uint(c, &r.firstVersion, math.MaxUint64)
-	c.Int(&r.placedQty)
-	c.Time(&r.placedExpires)
-	c.Check(r.amended() || r.placedExpires == 0, "first deadline of an unchanged order")
 }
 
 func (c *Codec) user(u *userRow) {

@@ -118,12 +118,7 @@ func TestHashCoversEveryField(t *testing.T) {
 }
 
 // Rows have fields that reflection may read but not set.
-func TestHashCoversEveryRow(t *testing.T) {
-	order := func(change func(*row)) uint64 {
-		r := row{key: []byte("k"), clientRef: []byte("c"), paymentID: []byte("p"), qty: 9, returned: 1, state: StateHeld, placedQty: 9}
-		change(&r)
-		return r.hash(1)
-	}
+func TestHashCoversUsersAndReturns(t *testing.T) {
 	user := func(change func(*userRow)) uint64 {
 		p := userRow{name: []byte("u"), used: 4}
 		change(&p)
@@ -134,14 +129,6 @@ func TestHashCoversEveryRow(t *testing.T) {
 		change(&r)
 		return r.hash(1)
 	}
-	rows := []func(*row){
-		func(*row) {}, func(r *row) { r.key = []byte("l") }, func(r *row) { r.clientRef = []byte("d") }, func(r *row) { r.clientRef = nil },
-		func(r *row) { r.paymentID = []byte("q") }, func(r *row) { r.qty++ }, func(r *row) { r.returned++ }, func(r *row) { r.created++ },
-		func(r *row) { r.confirmed++ }, func(r *row) { r.ended++ }, func(r *row) { r.expires++ }, func(r *row) { r.updated++ },
-		func(r *row) { r.firstVersion++ }, func(r *row) { r.version++ }, func(r *row) { r.user++ }, func(r *row) { r.caller++ },
-		func(r *row) { r.epoch++ }, func(r *row) { r.state = StateExpired },
-		func(r *row) { r.placedQty++ }, func(r *row) { r.placedExpires++ },
-	}
 	users := []func(*userRow){func(*userRow) {}, func(p *userRow) { p.name = []byte("v") }, func(p *userRow) { p.used++ }}
 	returns := []func(*returnRecord){
 		func(*returnRecord) {}, func(r *returnRecord) { r.key = "l" }, func(r *returnRecord) { r.caller++ }, func(r *returnRecord) { r.restock = true },
@@ -149,7 +136,6 @@ func TestHashCoversEveryRow(t *testing.T) {
 		func(r *returnRecord) { r.counter++ }, func(r *returnRecord) { r.previous++ }, func(r *returnRecord) { r.total++ }, func(r *returnRecord) { r.at++ },
 		func(r *returnRecord) { r.version++ },
 	}
-	distinct(t, "row", rows, order, reflect.TypeFor[row]().NumField()+2)
 	distinct(t, "user", users, user, reflect.TypeFor[userRow]().NumField()+1)
 	distinct(t, "return", returns, back, reflect.TypeFor[returnRecord]().NumField()+1)
 }

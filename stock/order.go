@@ -154,6 +154,7 @@ func (t Time) Add(dMS int64) Time {
 }
 
 // Order is an order as clients and storage see it. The time of an event is zero until it happens.
+// To add a field, follow docs/recipes/order-field.md.
 type Order struct {
 	ID          OrderID
 	SKU         string
@@ -177,3 +178,27 @@ type Order struct {
 
 // PaidLate reports whether the order was confirmed after it had expired.
 func (o *Order) PaidLate() bool { return o.ExpiresAt != 0 && o.ConfirmedAt >= o.ExpiresAt }
+
+// order encodes or decodes the order in a forwarded outcome.
+func (c *Codec) order(o *Order) {
+	c.Array(19)
+	c.orderID(&o.ID)
+	c.Text(&o.SKU, MaxNameBytes)
+	c.Text(&o.User, MaxNameBytes)
+	c.Text(&o.Caller, MaxNameBytes)
+	c.Text(&o.Key, MaxKeyBytes)
+	c.Text(&o.ClientRef, MaxClientRefBytes)
+	c.Text(&o.PaymentID, MaxNameBytes)
+	c.Int(&o.Qty)
+	c.Int(&o.ReturnedQty)
+	Uint(c, &o.State, math.MaxUint8)
+	Uint(c, &o.Mode, math.MaxUint8)
+	c.Time(&o.CreatedAt)
+	c.Time(&o.ConfirmedAt)
+	c.Time(&o.CancelledAt)
+	c.Time(&o.ExpiredAt)
+	c.Time(&o.ReturnedAt)
+	c.Time(&o.ExpiresAt)
+	c.Time(&o.UpdatedAt)
+	Uint(c, &o.Version, math.MaxUint64)
+}

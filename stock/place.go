@@ -57,19 +57,24 @@ func (l *Ledger) replayOrder(c *Place) (Outcome, bool) {
 	if r.state == stateFence {
 		return refuse(Fenced), true
 	}
-	qty, _ := r.asPlaced()
-	if d := differs(c, string(l.users.get(uint64(r.user)).name), qty, string(r.clientRef)); d != nil {
+	first := l.viewAsPlaced(counter, &r)
+	if d := c.differs(first); d != nil {
 		return refuseWith(IdempotencyKeyReused, Detail{Differs: d}), true
 	}
-	return Outcome{Code: OK, Replayed: true, Order: l.viewAsPlaced(counter, &r)}, true
+	return Outcome{Code: OK, Replayed: true, Order: first}, true
 }
 
 // differs lists the fields in which c differs from the first order with its key.
-func differs(c *Place, user string, qty int64, clientRef string) []string {
+func (c *Place) differs(first *Order) []string {
 	return differing(
-		comparison{"user", c.User == user},
-		comparison{"qty", c.Qty == qty},
-		comparison{"client_ref", c.ClientRef == clientRef})
+		comparison{"user", c.User == first.User},
+		comparison{"qty", c.Qty == first.Qty},
+		comparison{"client_ref", c.ClientRef == first.ClientRef})
+}
+
+// copyTo sets the fields of o that the client chooses.
+func (c *Place) copyTo(o *Order) {
+	o.User, o.Key, o.Qty, o.ClientRef = c.User, c.Key, c.Qty, c.ClientRef
 }
 
 // checkSale checks the rules that depend on neither stock nor the user's other orders.
@@ -223,7 +228,7 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 		return Outcome{Code: OK}
 	}
 	o := l.baseView(counter, &r)
-	o.User, o.Key, o.ClientRef = c.User, c.Key, c.ClientRef
+	c.copyTo(o)
 	return Outcome{Code: OK, Order: o}
 }
 

@@ -208,36 +208,6 @@ func (l *Ledger) restoreRow(c *Codec, i uint64) {
 	}
 }
 
-func (l *Ledger) validRow(r *row) bool {
-	if int(r.caller) >= len(l.callers) || r.version > l.index || r.firstVersion > r.version ||
-		r.updated > l.now || r.created > r.updated {
-		return false
-	}
-	if r.created < 0 || r.pending() && r.expires < r.created {
-		return false
-	}
-	if r.amended() && (r.placedQty < r.qty || r.placedExpires <= r.created || r.placedExpires > r.expires) {
-		return false
-	}
-	if r.state == stateFence {
-		return r.qty == 0 && r.returned == 0 && r.user == 0 && len(r.clientRef) == 0 && len(r.paymentID) == 0
-	}
-	if uint64(r.user) >= l.users.len() || r.qty < 1 || r.qty > MaxStock || r.returned < 0 || r.returned > r.qty {
-		return false
-	}
-	switch r.state {
-	case StateOpen, StateHeld:
-		return r.state == l.initialState() && r.returned == 0
-	case StateCancelled, StateExpired:
-		return l.spec.Mode != ModeOnOrder && r.returned == 0
-	case StateConfirmed:
-		return r.returnable() > 0
-	case StateReturned:
-		return r.returnable() == 0
-	}
-	return false
-}
-
 func (l *Ledger) restoreReturn(c *Codec, i uint64) {
 	var rt returnRecord
 	c.returnRecord(&rt)

@@ -389,3 +389,31 @@ func (t *stringArena) at(place uint64) []byte {
 }
 
 func (t *stringArena) cut() stringArena { return stringArena{append([][]byte(nil), t.chunks...)} }
+
+func (p *userRow) hash(i uint64) uint64 { return mixBytes(mix(i, uint64(p.used)), p.name) }
+
+// returnRecord is an accepted Return, kept so that a retry gets the same outcome.
+type returnRecord struct {
+	key      string
+	caller   uint32
+	restock  bool
+	paid     bool
+	state    State
+	qty      int64 // as requested; 0 means all remaining units
+	counter  uint64
+	previous uint64 // position + 1 of the order's previous return
+	total    int64  // the order's returned units, including this return
+	at       Time
+	version  uint64
+}
+
+func (r *returnRecord) hash(i uint64) uint64 {
+	if r.counter == 0 {
+		return 0
+	}
+	d := digest(i)
+	d.words(uint64(r.state) | bit(r.restock)<<8 | bit(r.paid)<<9 | uint64(r.caller)<<32)
+	d.texts(r.key)
+	d.words(uint64(r.qty), r.counter, r.previous, uint64(r.total), uint64(r.at), r.version)
+	return uint64(d)
+}

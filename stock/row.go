@@ -1,0 +1,202 @@
+// This file holds an order as a ledger stores it: the row, its encoding in snapshots, its hash, and
+// the Order that clients see. packed.go has its encoding in memory. To add a field, follow
+// docs/recipes/order-field.md.
+
+package stock
+
+import (
+	"math"
+	"strings"
+)
+
+// stateFence marks a row that only blocks a fenced key.
+const stateFence = StateReturned + 1
+
+// row is an unpacked order or fence, stored at position counter-1. State 0 means no row.
+type row struct {
+	key, clientRef, paymentID []byte
+	qty, returned             int64
+
+	created, confirmed, ended, expires, updated Time
+
+	// placedQty and placedExpires are zero until an Amend changes qty or expires.
+	placedQty     int64
+	placedExpires Time
+
+	firstVersion, version uint64
+	user, caller          uint32
+	epoch                 uint16
+	state                 State
+}
+
+func (r *row) pending() bool { return r.state.pending() }
+
+func (s State) pending() bool { return s == StateOpen || s == StateHeld }
+
+func (r *row) settled() bool { return r.state >= StateConfirmed }
+
+func (r *row) sold() bool { return r.state == StateConfirmed || r.state == StateReturned }
+
+func (r *row) amended() bool { return r.placedQty != 0 }
+
+// asPlaced returns the quantity and deadline of the original reply.
+func (r *row) asPlaced() (qty int64, expires Time) {
+	if r.amended() {
+		return r.placedQty, r.placedExpires
+	}
+	return r.qty, r.expires
+}
+
+func (r *row) returnable() int64 { return r.qty - r.returned }
+
+// row encodes or decodes a row of a snapshot.
+func (c *Codec) row(r *row) {
+	c.Array(17)
+	Uint(c, &r.state, stateFence)
+	Uint(c, &r.epoch, math.MaxUint16)
+	Uint(c, &r.user, math.MaxUint32)
+	Uint(c, &r.caller, math.MaxUint32)
+	c.textBytes(&r.key, MaxKeyBytes)
+	c.textBytes(&r.clientRef, MaxClientRefBytes)
+	c.textBytes(&r.paymentID, MaxNameBytes)
+	c.Int(&r.qty)
+	c.Int(&r.returned)
+	c.Time(&r.created)
+	c.Time(&r.confirmed)
+	c.Time(&r.ended)
+	c.Time(&r.expires)
+	c.Array(2) // the last change
+	c.Time(&r.updated)
+	Uint(c, &r.version, math.MaxUint64)
+	Uint(c, &r.firstVersion, math.MaxUint64)
+	c.Int(&r.placedQty)
+	c.Time(&r.placedExpires)
+	c.Check(r.amended() || r.placedExpires == 0, "first deadline of an unchanged order")
+}
+
+// validRow reports whether a row of a snapshot is consistent with the ledger.
+func (l *Ledger) validRow(r *row) bool {
+	if int(r.caller) >= len(l.callers) || r.version > l.index || r.firstVersion > r.version ||
+		r.updated > l.now || r.created > r.updated {
+		return false
+	}
+	if r.created < 0 || r.pending() && r.expires < r.created {
+		return false
+	}
+	if r.amended() && (r.placedQty < r.qty || r.placedExpires <= r.created || r.placedExpires > r.expires) {
+		return false
+	}
+	if r.state == stateFence {
+		return r.qty == 0 && r.returned == 0 && r.user == 0 && len(r.clientRef) == 0 && len(r.paymentID) == 0
+	}
+	if uint64(r.user) >= l.users.len() || r.qty < 1 || r.qty > MaxStock || r.returned < 0 || r.returned > r.qty {
+		return false
+	}
+	switch r.state {
+	case StateOpen, StateHeld:
+		return r.state == l.initialState() && r.returned == 0
+	case StateCancelled, StateExpired:
+		return l.spec.Mode != ModeOnOrder && r.returned == 0
+	case StateConfirmed:
+		return r.returnable() > 0
+	case StateReturned:
+		return r.returnable() == 0
+	}
+	return false
+}
+
+// hash returns the row's share of the state hash (R24). It runs for every change of an order, so it
+// mixes the fields directly instead of hashing their encoding.
+func (r *row) hash(counter uint64) uint64 {
+	if r.state == 0 {
+		return 0
+	}
+	h := mix(counter, uint64(r.state)|uint64(r.epoch)<<8|uint64(r.user)<<32)
+	h = mixBytes(h, r.key)
+	if len(r.clientRef) > 0 {
+		h = mixBytes(mix(h, 1), r.clientRef)
+	}
+	if len(r.paymentID) > 0 {
+		h = mixBytes(mix(h, 2), r.paymentID)
+	}
+	if r.amended() {
+		h = mix(mix(mix(h, 3), uint64(r.placedQty)), uint64(r.placedExpires))
+	}
+	h = mix(mix(h, uint64(r.qty)), uint64(r.returned))
+	h = mix(mix(mix(h, uint64(r.created)), uint64(r.confirmed)), uint64(r.ended))
+	h = mix(mix(h, uint64(r.expires)), uint64(r.updated))
+	return mix(mix(mix(h, r.firstVersion), r.version), uint64(r.caller))
+}
+
+// view returns the current state of the order.
+func (l *Ledger) view(counter uint64, r *row) *Order {
+	o := l.viewAsPlaced(counter, r)
+	o.PaymentID, o.ReturnedQty, o.State = string(r.paymentID), r.returned, r.state
+	o.Qty, o.ExpiresAt = r.qty, r.expires
+	o.ConfirmedAt, o.UpdatedAt, o.Version = r.confirmed, r.updated, r.version
+	switch r.state {
+	case StateCancelled:
+		o.CancelledAt = r.ended
+	case StateExpired:
+		o.ExpiredAt = r.ended
+	case StateReturned:
+		o.ReturnedAt = r.ended
+	}
+	return o
+}
+
+// viewAsPlaced returns the order as the original reply showed it.
+func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
+	o := l.baseView(counter, r)
+	o.Qty, o.ExpiresAt = r.asPlaced()
+	user := l.users.get(uint64(r.user)).name
+	var texts strings.Builder // one allocation for all of them
+	texts.Grow(len(user) + len(r.key) + len(r.clientRef))
+	o.User = copyText(&texts, user)
+	o.Key = copyText(&texts, r.key)
+	o.ClientRef = copyText(&texts, r.clientRef)
+	return o
+}
+
+// copyText appends text to b and returns the copy.
+func copyText(b *strings.Builder, text []byte) string {
+	from := b.Len()
+	b.Write(text)
+	return b.String()[from:]
+}
+
+// baseView is viewAsPlaced for a new order, without its texts. The first reply takes these from the
+// command, which saves an allocation.
+func (l *Ledger) baseView(counter uint64, r *row) *Order {
+	o := l.newOrder()
+	*o = Order{
+		ID:  OrderID{Epoch: r.epoch, Partition: l.partition, SKU: l.number, Counter: counter},
+		SKU: l.spec.SKU, Caller: l.callers[r.caller], Qty: r.qty, State: l.initialState(), Mode: l.spec.Mode,
+		CreatedAt: r.created, ExpiresAt: r.expires, UpdatedAt: r.created, Version: r.firstVersion,
+	}
+	if o.State == StateConfirmed {
+		o.ConfirmedAt = r.created
+	}
+	return o
+}
+
+// Preallocate allocates the Order values of the next n outcomes together, so keeping one retains
+// all. Zero releases the unused values.
+func (l *Ledger) Preallocate(n int) {
+	switch {
+	case n > 0:
+		l.allocTables()
+		l.orderSlab = make([]Order, n)
+	case len(l.orderSlab) > 0:
+		l.orderSlab = nil
+	}
+}
+
+func (l *Ledger) newOrder() *Order {
+	if len(l.orderSlab) == 0 {
+		return new(Order)
+	}
+	o := &l.orderSlab[0]
+	l.orderSlab = l.orderSlab[1:]
+	return o
+}

@@ -1,0 +1,92 @@
+package stock
+
+import (
+	"reflect"
+	"testing"
+	"unsafe"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// rowField returns field i of r in a form that can be set, although the field is not exported.
+func rowField(r *row, i int) reflect.Value {
+	f := reflect.ValueOf(r).Elem().Field(i)
+	return reflect.NewAt(f.Type(), unsafe.Pointer(f.UnsafeAddr())).Elem()
+}
+
+func setRowField(r *row, i, n int) {
+	switch f := rowField(r, i); {
+	case f.CanInt():
+		f.SetInt(int64(n))
+	case f.CanUint():
+		f.SetUint(uint64(n))
+	case f.Kind() == reflect.Bool:
+		f.SetBool(!f.Bool())
+	default:
+		f.SetBytes([]byte{byte(n)})
+	}
+}
+
+// TestNoFormForgetsAField in node/formstest follows the fields that clients see. This test also
+// covers those that only the ledger uses.
+func TestEveryFormOfARowKeepsEveryField(t *testing.T) {
+	fields := reflect.VisibleFields(reflect.TypeFor[row]())
+	var full row
+	for i := range fields {
+		setRowField(&full, i, 10+i)
+	}
+	full.state = StateHeld
+
+	var unpacked, decoded row
+	packedRow(appendPacked(nil, &rowBase{}, &full)).unpack(&rowBase{}, &unpacked)
+	encoder := NewEncoder(nil)
+	encoder.row(&full)
+	decoder := NewDecoder(encoder.Bytes())
+	decoder.row(&decoded)
+	if err := decoder.End(); err != nil {
+		t.Fatal(err)
+	}
+	hashes := map[uint64]string{full.hash(1): "no change"}
+	for i, f := range fields {
+		for form, got := range map[string]*row{"the packed row": &unpacked, "the snapshot": &decoded} {
+			if !reflect.DeepEqual(rowField(got, i).Interface(), rowField(&full, i).Interface()) {
+				t.Errorf("%s loses %s", form, f.Name)
+			}
+		}
+		other, cleared := full, full
+		setRowField(&other, i, 1)
+		rowField(&cleared, i).SetZero()
+		if same, ok := hashes[other.hash(1)]; ok {
+			t.Errorf("a change of %s hashes like %s", f.Name, same)
+		}
+		hashes[other.hash(1)] = "a change of " + f.Name
+		if cleared.hash(1) == full.hash(1) {
+			t.Errorf("the hash is the same without %s", f.Name)
+		}
+	}
+}
+
+// BenchmarkOrderForms compares the hand-written forms with their generic replacements (ADR 58).
+func BenchmarkOrderForms(b *testing.B) {
+	book, apply := shard(b)
+	const now = 1_800_000_000_000
+	apply(now, create("shoe", 1))
+	o := apply(now, order("shoe", "user-00000123", "key-00000123", 1)).Order
+	var r row
+	book.Each(func(l *Ledger) { r = l.find(1) })
+	c := NewEncoder(nil)
+	for name, form := range map[string]func(){
+		"form=hash/by=fields":        func() { r.hash(1) },
+		"form=hash/by=encoding":      func() { c.row(&r); xxhash.Sum64(c.out) },
+		"form=outcome/by=fields":     func() { c.order(o) },
+		"form=outcome/by=reflection": func() { c.reflected(o) },
+	} {
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				c.out = c.out[:0]
+				form()
+			}
+		})
+	}
+}
