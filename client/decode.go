@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 // decode parses the body of a successful response.
@@ -85,33 +84,6 @@ type orderScanner struct {
 type cachedTime struct {
 	text string
 	time time.Time
-}
-
-// accepted returns false, and leaves r unchanged, if item has any other layout or escapes.
-func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
-	rest, ok := bytes.CutPrefix(item, []byte(`{"status":201`))
-	if !ok || bytes.IndexByte(rest, '\\') >= 0 || !utf8.Valid(rest) {
-		return false
-	}
-	s.rest, s.failed = string(rest), false // The order's strings share this copy.
-	replayed := s.skip(`,"replayed":true`)
-	o := &Order{
-		ID: s.text(`,"order":{"id":"`), SKU: s.text(`,"sku":"`), User: s.text(`,"user":"`),
-		Qty: s.number(`,"qty":`), State: s.text(`,"state":"`), Mode: s.text(`,"mode":"`),
-	}
-	if s.skip(`,"client_ref":"`) {
-		o.ClientRef = s.text("")
-	}
-	if s.skip(`,"expires_at":"`) {
-		o.ExpiresAt = new(s.time("", &s.expires))
-	}
-	o.CreatedAt, o.UpdatedAt = s.time(`,"created_at":"`, &s.created), s.time(`,"updated_at":"`, &s.created)
-	o.AsOfIndex = uint64(s.number(`,"as_of_index":`))
-	if s.failed || s.rest != "}}" {
-		return false
-	}
-	*r = BatchResult{Status: 201, Order: o, Replayed: replayed}
-	return true
 }
 
 func (s *orderScanner) skip(prefix string) (found bool) {

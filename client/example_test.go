@@ -84,8 +84,8 @@ func ExampleClient_PlaceBatch() {
 	defer c.Close()
 
 	results, err := c.PlaceBatch(context.Background(), []client.BatchItem{
-		{Key: "checkout-1017", SKU: "sneaker", User: "ann"},
-		{Key: "checkout-1018", SKU: "sneaker", User: "bob"},
+		{Key: "checkout-1017", NewOrder: client.NewOrder{SKU: "sneaker", User: "ann"}},
+		{Key: "checkout-1018", NewOrder: client.NewOrder{SKU: "sneaker", User: "bob"}},
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -7,14 +7,10 @@ import (
 	"runtime"
 	"sync"
 	"time"
-	"unicode/utf8"
 )
 
 // maxGroup bounds a lane. A full lane is sent without waiting for the request in flight.
 const maxGroup = 256
-
-// maxTicketBytes exceeds the size of every valid ticket.
-const maxTicketBytes = 512
 
 // errSendAlone makes a caller send its order as a plain request. The order was not executed.
 var errSendAlone = errors.New("client: group rejected")
@@ -71,7 +67,7 @@ type group struct {
 
 // placeOnce makes one attempt to place the order of k.
 func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, error) {
-	if !utf8.ValidString(o.SKU) || !utf8.ValidString(o.User) || !utf8.ValidString(o.ClientRef) {
+	if !o.validUTF8() {
 		return Placed{}, &NoResponseError{Err: ErrNotUTF8, permanent: true}
 	}
 	if c.grouper == nil || k.inDoubt || k.priority || !fitsGroup(k.key, &o) || ctx.Err() != nil {
@@ -81,10 +77,7 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 	if key.shard == 0 {
 		key.partition = PartitionOf(o.SKU)
 	}
-	order := &pendingOrder{done: make(chan struct{})}
-	order.item = BatchItem{
-		Key: k.key, SKU: o.SKU, User: o.User, Qty: o.Qty, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Ticket: o.Ticket,
-	}
+	order := &pendingOrder{item: BatchItem{Key: k.key, NewOrder: o}, done: make(chan struct{})}
 	order.deadline, _ = ctx.Deadline()
 	if l := c.join(key, order); l != nil {
 		defer func() {
@@ -104,12 +97,6 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 		return c.placeAlone(ctx, k, o)
 	}
 	return order.placed, order.err
-}
-
-// fitsGroup keeps oversized orders from failing the batch of other callers.
-func fitsGroup(key string, o *NewOrder) bool {
-	return ValidKey(key) && max(len(o.SKU), len(o.User)) <= MaxNameBytes &&
-		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes
 }
 
 func (c *Client) placeAlone(ctx context.Context, k *call, o NewOrder) (p Placed, err error) {

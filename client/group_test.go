@@ -174,11 +174,12 @@ func TestGroupedCallersGetTheirOwnResults(t *testing.T) {
 func TestGroupedOrdersKeepAllFields(t *testing.T) {
 	onWire(t, Config{}, func(w *wire) {
 		first := w.occupy()
-		w.start(context.Background(), "a", NewOrder{SKU: "shoe", User: "ann", Qty: 2, ClientRef: "r", HoldTTLMS: 5000, Ticket: "t"})
+		order := NewOrder{SKU: "shoe", User: "ann", Qty: 2, ClientRef: "r", HoldTTLMS: 5000, Ticket: "t"}
+		w.start(context.Background(), "a", order)
 		w.order("b")
 		first.accept()
 		r := w.next("[a b]")
-		if want := (BatchItem{"a", "shoe", "ann", 2, "r", 5000, "t"}); r.items[0] != want || r.items[1].HoldTTLMS != 0 {
+		if want := (BatchItem{"a", order}); r.items[0] != want || r.items[1].HoldTTLMS != 0 {
 			w.Errorf("sent %+v", r.items)
 		}
 		r.accept()

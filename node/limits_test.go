@@ -81,7 +81,7 @@ func (f *limitedFleet) expect(member string, patch meta.LimitsPatch, effect func
 func (f *limitedFleet) lastOfBatch(node string) error {
 	items := make([]client.BatchItem, 50)
 	for i := range items {
-		items[i] = client.BatchItem{Key: fmt.Sprint(f.keys.Add(1)), SKU: "shoe", User: "ann"}
+		items[i] = client.BatchItem{Key: fmt.Sprint(f.keys.Add(1)), NewOrder: client.NewOrder{SKU: "shoe", User: "ann"}}
 	}
 	results, err := f.clients[node].PlaceBatch(f.t.Context(), items)
 	if err != nil {

@@ -116,7 +116,10 @@ func TestBatch(t *testing.T) {
 	c, _, _ := serve(t)
 	ok[client.SKU](t)(c.CreateSKU(t.Context(), client.SKUSpec{SKU: "shoe", Stock: 1}))
 	results := ok[[]client.BatchResult](t)(c.PlaceBatch(t.Context(), []client.BatchItem{
-		{Key: "a", SKU: "shoe", User: "ann"}, {Key: "b", SKU: "shoe", User: "bob"}, {Key: "a", SKU: "shoe", User: "ann"}, {Key: "", SKU: "shoe", User: "x"},
+		{Key: "a", NewOrder: client.NewOrder{SKU: "shoe", User: "ann"}},
+		{Key: "b", NewOrder: client.NewOrder{SKU: "shoe", User: "bob"}},
+		{Key: "a", NewOrder: client.NewOrder{SKU: "shoe", User: "ann"}},
+		{Key: "", NewOrder: client.NewOrder{SKU: "shoe", User: "x"}},
 	}))
 	if len(results) != 4 || results[0].Err() != nil || results[0].Order.User != "ann" || !results[2].Replayed {
 		t.Fatalf("%+v", results)

@@ -168,7 +168,7 @@ func (t *HTTP) placeViaClient(ctx context.Context, orders []sale.Order, replies 
 	}
 	items := make([]client.BatchItem, len(orders))
 	for i, o := range orders {
-		items[i] = client.BatchItem{Key: o.Key, SKU: o.SKU, User: o.User, Qty: o.Qty}
+		items[i] = client.BatchItem{Key: o.Key, NewOrder: client.NewOrder{SKU: o.SKU, User: o.User, Qty: o.Qty}}
 	}
 	results, err := t.orders.PlaceBatch(ctx, items)
 	if err != nil {

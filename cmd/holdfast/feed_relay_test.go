@@ -170,7 +170,7 @@ func sellTickets(t *testing.T, c *client.Client, units int) (ids []string) {
 	}
 	items := make([]client.BatchItem, units)
 	for i := range items {
-		items[i] = client.BatchItem{Key: fmt.Sprint(i), SKU: "concert", User: fmt.Sprint("user-", i)}
+		items[i] = client.BatchItem{Key: fmt.Sprint(i), NewOrder: client.NewOrder{SKU: "concert", User: fmt.Sprint("user-", i)}}
 	}
 	waittest.UntilNil(t, "all orders are accepted", func() error {
 		results, err := c.PlaceBatch(ctx, items)

@@ -244,7 +244,7 @@ func TestFeedResync(t *testing.T) {
 		items := make([]client.BatchItem, 200)
 		for i := range items {
 			key := fmt.Sprint(batch, "-", i, strings.Repeat("x", 100))
-			items[i] = client.BatchItem{Key: key, SKU: skus[i%2], User: key, ClientRef: key}
+			items[i] = client.BatchItem{Key: key, NewOrder: client.NewOrder{SKU: skus[i%2], User: key, ClientRef: key}}
 		}
 		if _, err := c.PlaceBatch(ctx, items); err != nil {
 			t.Fatal(err)

@@ -77,7 +77,7 @@ func rush(ctx context.Context, c *client.Client, start time.Time, buyers *sync.W
 		items := make([]client.BatchItem, size)
 		for i := range items {
 			key := fmt.Sprint(batch, "-", i)
-			items[i] = client.BatchItem{Key: key, SKU: "sneaker", User: key}
+			items[i] = client.BatchItem{Key: key, NewOrder: client.NewOrder{SKU: "sneaker", User: key}}
 			if i >= size-batch*7%31 {
 				items[i].User = fmt.Sprint(batch-100, "-", size-i)
 			}
