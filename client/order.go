@@ -91,8 +91,9 @@ func (r BatchResult) Err() error {
 	return r.Problem
 }
 
-// accepted reads the result of a new order in a batch; see scanResults. It returns false, and leaves
-// r unchanged, if item has escapes or any other layout. So an unknown field is slow, but not lost.
+// accepted reads the result of a new order in a batch; see scanResults. It returns false, and
+// leaves r unchanged, if item has escapes or any other layout. So a field that is missing here is
+// slow, but not lost.
 func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	rest, ok := bytes.CutPrefix(item, []byte(`{"status":201`))
 	if !ok || bytes.IndexByte(rest, '\\') >= 0 || !utf8.Valid(rest) {

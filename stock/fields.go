@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// This file lists the fields of everything that is serialized per order: commands in the log,
-// requests and outcomes between nodes, and rows in snapshots. Each list both encodes and decodes
-// (see Codec). Changing a list changes stored bytes: follow docs/changing-an-order.md.
+// This file lists the fields of commands in the log, and of requests and outcomes between nodes.
+// The lists of an order are beside their types, in order.go and row.go. Each list both encodes and
+// decodes (see Codec), so changing a list changes stored bytes.
 
 // message encodes or decodes a command or query as [kind, fields...]. Administrative commands are
 // rare, so they use reflection instead of a list: [kind, [struct fields...]].

@@ -28,7 +28,7 @@ func setRowField(r *row, i, n int) {
 }
 
 // TestNoFormForgetsAField in node/formstest follows the fields that clients see. This test also
-// covers those that only the ledger uses.
+// covers the fields that only the ledger uses.
 func TestEveryFormOfARowKeepsEveryField(t *testing.T) {
 	fields := reflect.VisibleFields(reflect.TypeFor[row]())
 	var full row

@@ -138,9 +138,10 @@ func testResponse(t *testing.T) {
 	unpaid.PaymentID, unpaid.ReturnedQty = "", 0
 	for _, o := range []*stock.Order{paid, unpaid} {
 		for _, e := range placeAloneAndGrouped(t, &client.NewOrder{SKU: "shoe", User: "ann"}, o) {
-			want := fieldsOf(o).renamed("Version", "AsOfIndex").
-				without("Caller", "Key").                                        // the caller has sent them
-				without("ConfirmedAt", "CancelledAt", "ExpiredAt", "ReturnedAt") // only in SQL
+			want := fieldsOf(o).renamed("Version", "AsOfIndex")
+			want.without("Caller", "Key") // the caller has sent them
+			// Only SQL has the time of each state.
+			want.without("ConfirmedAt", "CancelledAt", "ExpiredAt", "ReturnedAt")
 			mustKeep(t, "client.Order from "+e.path, want, fieldsOf(&e.result))
 			if o == paid {
 				mustSet(t, "the response of "+e.path, fieldsOf(&e.result))
@@ -238,9 +239,9 @@ func endOrdersInEveryWay(t *testing.T) *stock.Book {
 	return s.book
 }
 
-// exchange is one order on its way from the client to the core and back.
+// exchange is what the core and the client received for one order.
 type exchange struct {
-	path    string
+	path    string // also the idempotency key
 	command stock.Place
 	result  client.Order
 }
@@ -264,7 +265,7 @@ func placeAloneAndGrouped(t *testing.T, sent *client.NewOrder, reply *stock.Orde
 		var calls sync.WaitGroup
 		for _, e := range exchanges {
 			calls.Go(func() {
-				placed, err := c.PlaceOrder(t.Context(), e.path, *sent) // the key identifies the exchange
+				placed, err := c.PlaceOrder(t.Context(), e.path, *sent)
 				if err != nil {
 					t.Errorf("%s: %v", e.path, err)
 				}
