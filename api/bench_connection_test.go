@@ -25,7 +25,7 @@ func BenchmarkConnection(b *testing.B) {
 			b.Run(fmt.Sprintf("stack=%s/callers=%d", stack, callers), func(b *testing.B) {
 				s := newFixture(b)
 				s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SoldOut})
-				own := s.server.newHTTPServer(s.server.public, publicName)
+				own := s.server.newHTTP1Server(s.server.public, publicName, s.server.public.http2)
 				std := &http.Server{
 					Handler: own.Handler, ConnState: own.ConnState, ConnContext: own.ConnContext,
 					ReadHeaderTimeout: own.ReadHeaderTimeout, WriteTimeout: own.WriteTimeout, IdleTimeout: own.IdleTimeout,

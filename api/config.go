@@ -145,6 +145,9 @@ const (
 	idleTimeout    = 2 * time.Minute
 	// discardTimeout limits how long the server reads a body that it does not need.
 	discardTimeout = time.Second
+	// rejectionTimeout limits the write to a client that has lost its slot or found none, so that
+	// it cannot delay the next client.
+	rejectionTimeout = 50 * time.Millisecond
 )
 
 // Values of "bound" in an overloaded problem. Most are flag names.

@@ -10,14 +10,14 @@ const (
 	// evictableAfter gives a new client time to send its request, so that the clients of a burst
 	// do not evict each other.
 	evictableAfter = time.Second
-	// maxEvictions limits the evicted connections that are not closed yet.
+	// maxEvictions limits the evicted slots that are not released yet.
 	maxEvictions = 64
 )
 
 // past is a deadline that makes reads fail immediately.
 var past = time.Unix(1, 0)
 
-// waitState is the input that a connection is waiting for.
+// waitState is the input that the holder of a slot is waiting for.
 type waitState uint8
 
 const (
@@ -27,137 +27,156 @@ const (
 	awaitBody
 )
 
-// evictor tracks the connections that are waiting for client input, and picks the connection to
-// drop when the listener is full.
+// evictor tracks the slots whose holders are waiting for client input, and picks the one to drop
+// when the listener is full.
 //
-// Idle trusted connections are evicted last, and only while at least half of all connections are
-// trusted. Silent clients therefore cannot displace a shop's connection pool.
+// Idle trusted connections are evicted last, and only while trusted connections hold at least half
+// of all slots. Silent clients therefore cannot displace a shop's connection pool.
 //
 // Eviction expires the read deadline instead of closing the connection. If a request arrived at the
 // same moment, it is still answered; closing could lose the response to an executed order. The
 // deadline is set under mu, so markBusy always clears it afterwards.
 type evictor struct {
-	mu                  sync.Mutex // also guards every evictorEntry
-	idleTrusted, others connQueue
-	evicting, trusted   int // numbers of open connections
+	mu                  sync.Mutex // also guards every slot
+	idleTrusted, others slotQueue
+	evicting, trusted   int // numbers of slots that are not released
 }
 
-// connQueue is an intrusive list, oldest first. container/list would allocate for every request.
-type connQueue struct{ first, last *boundedConn }
+// slotQueue is an intrusive list, oldest first. container/list would allocate for every request.
+type slotQueue struct{ first, last *slot }
 
-// evictorEntry is the evictor's state for one connection.
-type evictorEntry struct {
+// slot is one unit of a listener's connection limit. Every connection holds one, which covers one
+// request at a time. Each further concurrent HTTP/2 stream holds its own.
+type slot struct {
+	// holder is a *boundedConn or a *stream. interrupt makes its reads fail and does not block.
+	holder     interface{ interrupt() }
 	state      waitState
 	since      time.Time
-	queue      *connQueue
-	prev, next *boundedConn
+	queue      *slotQueue
+	prev, next *slot
 	evicted    bool
-	// trusted is written only by the connection's goroutine, which may read it without the lock.
-	trusted bool
+	// released guards against late calls: HTTP/2 handlers can outlive their connection.
+	released bool
+	// trusted is read without the lock.
+	trusted atomic.Bool
 	// interrupted is true from eviction until a request arrives. It is read without the lock.
 	interrupted atomic.Bool
 }
 
-// add makes c a candidate for eviction. It returns false if c is already evicted.
-func (e *evictor) add(c *boundedConn, state waitState) bool {
+// add makes s a candidate for eviction. It returns false if s is already evicted or released.
+func (e *evictor) add(s *slot, state waitState) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if c.entry.evicted {
+	if s.evicted || s.released {
 		return false
 	}
-	c.entry.unlink()
+	s.unlink()
 	q := &e.others
-	if c.entry.trusted && state == awaitNextRequest {
+	if s.trusted.Load() && state == awaitNextRequest {
 		q = &e.idleTrusted
 	}
-	c.entry.state, c.entry.since, c.entry.queue, c.entry.prev = state, time.Now(), q, q.last
+	s.state, s.since, s.queue, s.prev = state, time.Now(), q, q.last
 	if q.last != nil {
-		q.last.entry.next = c
+		q.last.next = s
 	} else {
-		q.first = c
+		q.first = s
 	}
-	q.last = c
+	q.last = s
 	return true
 }
 
-func (n *evictorEntry) unlink() {
-	if n.state == notWaiting {
+func (s *slot) unlink() {
+	if s.state == notWaiting {
 		return
 	}
-	if n.prev != nil {
-		n.prev.entry.next = n.next
+	if s.prev != nil {
+		s.prev.next = s.next
 	} else {
-		n.queue.first = n.next
+		s.queue.first = s.next
 	}
-	if n.next != nil {
-		n.next.entry.prev = n.prev
+	if s.next != nil {
+		s.next.prev = s.prev
 	} else {
-		n.queue.last = n.prev
+		s.queue.last = s.prev
 	}
-	n.state, n.queue, n.prev, n.next = notWaiting, nil, nil, nil
+	s.state, s.queue, s.prev, s.next = notWaiting, nil, nil, nil
 }
 
-// remove takes c out of the candidates. If interrupted is true, the caller must clear the deadline.
-func (e *evictor) remove(c *boundedConn) (interrupted bool) {
+// remove takes s out of the candidates. If interrupted is true, the read deadline has expired.
+func (e *evictor) remove(s *slot) (interrupted bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	c.entry.unlink()
-	return c.entry.interrupted.Swap(false)
+	s.unlink()
+	return s.interrupted.Swap(false)
 }
 
-func (e *evictor) trust(c *boundedConn) {
-	if c.entry.trusted {
+func (e *evictor) trust(s *slot) {
+	if s.trusted.Load() {
 		return
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	c.entry.trusted = true
+	if s.released || s.trusted.Load() {
+		return
+	}
+	s.trusted.Store(true)
 	e.trusted++
 }
 
-func (e *evictor) stateOf(c *boundedConn) waitState {
+func (e *evictor) stateOf(s *slot) waitState {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return c.entry.state
+	return s.state
 }
 
-func (e *evictor) closed(c *boundedConn) {
+// idleFor returns how long s has been waiting for its next request, or 0 if it is not waiting for
+// one.
+func (e *evictor) idleFor(s *slot) time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	c.entry.unlink()
-	if c.entry.evicted {
+	if s.state != awaitNextRequest {
+		return 0
+	}
+	return time.Since(s.since)
+}
+
+func (e *evictor) release(s *slot) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s.unlink()
+	s.released = true
+	if s.evicted {
 		e.evicting--
 	}
-	if c.entry.trusted {
+	if s.trusted.Load() {
 		e.trusted--
 	}
 }
 
-// chooseLocked marks and returns the connection to evict, or nil. open includes the new connection.
-func (e *evictor) chooseLocked(cutoff time.Time, open int64) *boundedConn {
-	oldEnough := func(c *boundedConn) bool { return c != nil && !c.entry.since.After(cutoff) }
-	c := e.others.first
-	if !oldEnough(c) && 2*int64(e.trusted) >= open {
-		c = e.idleTrusted.first
+// chooseLocked marks and returns the slot to evict, or nil. open includes the new slot.
+func (e *evictor) chooseLocked(cutoff time.Time, open int64) *slot {
+	oldEnough := func(s *slot) bool { return s != nil && !s.since.After(cutoff) }
+	s := e.others.first
+	if !oldEnough(s) && 2*int64(e.trusted) >= open {
+		s = e.idleTrusted.first
 	}
-	if !oldEnough(c) || e.evicting >= maxEvictions {
+	if !oldEnough(s) || e.evicting >= maxEvictions {
 		return nil
 	}
-	c.entry.unlink()
-	c.entry.evicted = true
-	c.entry.interrupted.Store(true)
+	s.unlink()
+	s.evicted = true
+	s.interrupted.Store(true)
 	e.evicting++
-	return c
+	return s
 }
 
-// evict drops one connection that has been waiting since cutoff or longer, and reports success.
+// evict drops one holder that has been waiting since cutoff or longer, and reports success.
 func (l *boundedListener) evict(cutoff time.Time) bool {
 	l.evictor.mu.Lock()
 	defer l.evictor.mu.Unlock()
-	c := l.evictor.chooseLocked(cutoff, l.open.Load())
-	if c != nil {
-		l.metrics.evicted.Inc()
-		_ = c.Conn.SetReadDeadline(past) // fails only if the connection is already closed
+	s := l.evictor.chooseLocked(cutoff, l.open.Load())
+	if s != nil {
+		s.holder.interrupt()
 	}
-	return c != nil
+	return s != nil
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // choose marks a connection as evicted without interrupting its read.
-func (w *evictor) choose(since time.Time, open int64) *boundedConn {
+func (w *evictor) choose(since time.Time, open int64) *slot {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.chooseLocked(since, open)
@@ -32,17 +32,17 @@ func TestEvictorMatchesModel(t *testing.T) {
 		const long = 200 * time.Millisecond
 		draw := rand.New(rand.NewPCG(1, 2))
 		var w evictor
-		conns := make([]*boundedConn, 20)
+		conns := make([]*slot, 20)
 		for i := range conns {
-			conns[i] = &boundedConn{}
+			conns[i] = &slot{}
 		}
-		var model []*boundedConn
-		out := func(c *boundedConn) {
-			model = slices.DeleteFunc(model, func(other *boundedConn) bool { return other == c })
+		var model []*slot
+		out := func(c *slot) {
+			model = slices.DeleteFunc(model, func(other *slot) bool { return other == c })
 		}
-		next := func(kept bool) *boundedConn {
+		next := func(kept bool) *slot {
 			for _, c := range model {
-				if (c.entry.trusted && c.entry.state == awaitNextRequest) == kept && time.Since(c.entry.since) >= long {
+				if (c.trusted.Load() && c.state == awaitNextRequest) == kept && time.Since(c.since) >= long {
 					return c
 				}
 			}
@@ -54,11 +54,11 @@ func TestEvictorMatchesModel(t *testing.T) {
 			c := conns[draw.IntN(len(conns))]
 			switch draw.IntN(5) {
 			case 0, 1:
-				if w.add(c, awaitFirstRequest+waitState(draw.IntN(3))) == c.entry.evicted {
+				if w.add(c, awaitFirstRequest+waitState(draw.IntN(3))) == c.evicted {
 					t.Fatal("add must fail exactly for evicted connections")
 				}
 				out(c)
-				if !c.entry.evicted {
+				if !c.evicted {
 					model = append(model, c)
 				}
 			case 2:
@@ -83,9 +83,9 @@ func TestEvictorMatchesModel(t *testing.T) {
 					continue
 				}
 				out(got)
-				evictions[got.entry.trusted]++
-				w.closed(got)
-				conns[slices.Index(conns, got)] = &boundedConn{}
+				evictions[got.trusted.Load()]++
+				w.release(got)
+				conns[slices.Index(conns, got)] = &slot{}
 			}
 		}
 		if evictions[true] < 100 || evictions[false] < 100 || w.evicting != 0 {
@@ -145,17 +145,17 @@ func TestUntrustedConnectionsAreEvictedFirst(t *testing.T) {
 func TestEvictionsAreBounded(t *testing.T) {
 	var w evictor
 	for range 2 * maxEvictions {
-		w.add(&boundedConn{}, awaitFirstRequest)
+		w.add(&slot{}, awaitFirstRequest)
 	}
 	n := 0
-	var last *boundedConn
+	var last *slot
 	for c := w.choose(time.Now(), 0); c != nil; c = w.choose(time.Now(), 0) {
 		n, last = n+1, c
 	}
 	if n != maxEvictions {
 		t.Errorf("%d evictions at once", n)
 	}
-	w.closed(last)
+	w.release(last)
 	if w.choose(time.Now(), 0) == nil {
 		t.Error("no eviction after an evicted connection closed")
 	}
@@ -166,7 +166,7 @@ func TestEvictedWhileAnswering(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":5}`)
 		var l *boundedListener
-		w.server.public.httpServer.ConnState = func(c net.Conn, state http.ConnState) {
+		w.server.public.http1.ConnState = func(c net.Conn, state http.ConnState) {
 			l = c.(*boundedConn).listener
 			connState(c, state)
 		}
@@ -237,7 +237,7 @@ func TestEvictedWhileARequestArrives(t *testing.T) {
 		return stock.Outcome{Code: stock.OrderNotFound}
 	}
 	listeners := make(chan *boundedListener, 1)
-	s.server.public.httpServer.ConnState = func(c net.Conn, state http.ConnState) {
+	s.server.public.http1.ConnState = func(c net.Conn, state http.ConnState) {
 		if state == http.StateNew {
 			listeners <- c.(*boundedConn).listener
 		}
@@ -277,7 +277,7 @@ func TestReadDeadlineCannotUndoEviction(t *testing.T) {
 		s := newFixture(t)
 		l := s.server.newListener(newPipes(), publicName, 10, boundConns)
 		near, far := net.Pipe()
-		c := &boundedConn{Conn: far, listener: l}
+		c := l.newConn(far)
 		connState(c, http.StateNew)
 		if !l.evict(time.Now()) {
 			t.Fatal("no connection is evictable")
@@ -355,7 +355,7 @@ func TestDescriptorExhaustionEvicts(t *testing.T) {
 		s := newFixture(t)
 		l := s.server.newListener(&exhausted{pipes: newPipes(), failures: 1}, publicName, 10, boundConns)
 		near, far := net.Pipe()
-		idle := &boundedConn{Conn: far, listener: l}
+		idle := l.newConn(far)
 		connState(idle, http.StateNew)
 		if _, err := l.Accept(); err == nil {
 			t.Fatal("no error")

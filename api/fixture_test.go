@@ -76,7 +76,9 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.server.queues.Close)
-	s.server.public.httpServer.Handler, s.server.admin.httpServer.Handler = contractHandler{t, s.server.public}, contractHandler{t, s.server.admin}
+	for _, rt := range []*router{s.server.public, s.server.admin} {
+		rt.http1.Handler, rt.http2.handler = contractHandler{t, rt}, contractHandler{t, rt}
+	}
 	return s
 }
 

@@ -129,8 +129,8 @@ func (h *recordingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func sendRaw(t *testing.T, text []byte) (seen []seenRequest, reply []byte, took time.Duration) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":1000}`)
-		h := &recordingHandler{Handler: w.server.public.httpServer.Handler, shop: w.fixture}
-		w.server.public.httpServer.Handler = h
+		h := &recordingHandler{Handler: w.server.public.http1.Handler, shop: w.fixture}
+		w.server.public.http1.Handler = h
 		c := w.publicAt.dial(t)
 		began := time.Now()
 		go func() { _, _ = c.Write(text) }() // the server may close first

@@ -182,8 +182,8 @@ func (req *request) receive(limit int64) *problem {
 			return &problem{code: bodyTimeout, closeConn: true}
 		case err != nil:
 			return malformed("the body is truncated or has malformed chunks").closing()
-		case !evictable && req.conn != nil:
-			evictable = req.conn.listener.evictor.add(req.conn, awaitBody)
+		case !evictable && req.conn != nil && req.r.ProtoMajor == 1: // for HTTP/2, see streamBody
+			evictable = req.conn.listener.evictor.add(&req.conn.slot, awaitBody)
 		}
 	}
 	if evictable {

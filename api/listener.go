@@ -17,24 +17,26 @@ import (
 	"time"
 )
 
-// boundedListener limits the number of open connections. At the limit, a new connection evicts an
-// idle connection or is rejected with 503.
+// boundedListener limits the number of open connections and HTTP/2 streams; see slot. At the limit,
+// a newcomer evicts an idle or slow client, or is rejected with 503.
 type boundedListener struct {
 	net.Listener
-	open      atomic.Int64
+	open      atomic.Int64 // slots in use
+	slotless  atomic.Int64 // HTTP/2 streams without a slot; see floodGuard
 	limit     int64
 	evictor   evictor
 	tls       *tls.Config // nil without TLS
-	rejection []byte      // complete HTTP response for a connection over the limit
+	problem   []byte      // response body for a connection or stream over the limit
+	rejection []byte      // complete HTTP/1 response with that body
 	metrics   *listenerMetrics
 	logger    *slog.Logger
 }
 
 func (s *Server) newListener(inner net.Listener, name string, limit int, bound string) *boundedListener {
 	l := &boundedListener{Listener: inner, limit: int64(limit), metrics: s.metrics.listeners[name], logger: s.cfg.Logger}
-	body := appendProblem(nil, overloaded(bound), "")
+	l.problem = appendProblem(nil, overloaded(bound), "")
 	l.rejection = fmt.Appendf(nil, "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/problem+json\r\n"+
-		"Retry-After: 1\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
+		"Retry-After: 1\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(l.problem), l.problem)
 	if s.cfg.Certificate != nil {
 		l.tls = s.cfg.Certificate.ServerConfig()
 	}
@@ -54,21 +56,42 @@ func (l *boundedListener) Accept() (net.Conn, error) {
 			l.logger.Warn("cannot accept connection", "error", err, "open", l.open.Load(), "evicted", evicted)
 			return nil, err
 		}
-		if l.open.Add(1) <= l.limit || l.evict(time.Now().Add(-evictableAfter)) {
-			l.metrics.open.Inc()
+		if l.acquire(l.limit) {
 			if l.tls != nil {
 				c = tls.Server(c, l.tls)
 			}
-			return &boundedConn{Conn: c, listener: l, needsHandshake: l.tls != nil}, nil
+			return l.newConn(c), nil
 		}
-		l.open.Add(-1)
 		l.metrics.refused.Inc()
 		// A TLS client gets no response, because the handshake is too expensive under overload.
-		if l.tls == nil && c.SetWriteDeadline(time.Now().Add(50*time.Millisecond)) == nil {
+		if l.tls == nil && c.SetWriteDeadline(time.Now().Add(rejectionTimeout)) == nil {
 			_, _ = c.Write(l.rejection)
 		}
 		_ = c.Close()
 	}
+}
+
+// acquire takes a slot if fewer than limit are in use, or if it can evict another.
+func (l *boundedListener) acquire(limit int64) bool {
+	if l.open.Add(1) > limit && !l.evict(time.Now().Add(-evictableAfter)) {
+		l.open.Add(-1)
+		return false
+	}
+	l.metrics.open.Inc()
+	return true
+}
+
+// release returns a slot that acquire took.
+func (l *boundedListener) release(s *slot) {
+	l.evictor.release(s)
+	l.open.Add(-1)
+	l.metrics.open.Dec()
+}
+
+func (l *boundedListener) newConn(raw net.Conn) *boundedConn {
+	c := &boundedConn{Conn: raw, listener: l, needsHandshake: l.tls != nil}
+	c.slot.holder = c
+	return c
 }
 
 // boundedConn is a connection of a boundedListener. It supports eviction, limits the duration of
@@ -76,7 +99,7 @@ func (l *boundedListener) Accept() (net.Conn, error) {
 type boundedConn struct {
 	net.Conn
 	listener *boundedListener
-	entry    evictorEntry
+	slot     slot
 	release  sync.Once
 
 	// Owned by the reading goroutine.
@@ -96,16 +119,16 @@ func withConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// connState is the ConnState hook. It keeps the evictor up to date.
+// connState is the ConnState hook of HTTP/1. It keeps the evictor up to date.
 func connState(conn net.Conn, state http.ConnState) {
 	switch c := conn.(*boundedConn); state {
 	case http.StateNew:
-		c.listener.evictor.add(c, awaitFirstRequest)
+		c.listener.evictor.add(&c.slot, awaitFirstRequest)
 	case http.StateActive:
 		c.markBusy()
 	case http.StateIdle:
 		c.requestStarted = false
-		if !c.listener.evictor.add(c, awaitNextRequest) {
+		if !c.listener.evictor.add(&c.slot, awaitNextRequest) {
 			_ = c.Conn.Close() // evicted while its last request was arriving
 		}
 	}
@@ -113,17 +136,18 @@ func connState(conn net.Conn, state http.ConnState) {
 
 // markBusy protects the connection from eviction until its request is answered.
 func (c *boundedConn) markBusy() {
-	if interrupted := c.listener.evictor.remove(c); interrupted {
+	if interrupted := c.listener.evictor.remove(&c.slot); interrupted {
 		_ = c.Conn.SetReadDeadline(time.Time{})
 	}
 }
 
+func (c *boundedConn) interrupt() {
+	c.listener.metrics.evicted.Inc()
+	_ = c.Conn.SetReadDeadline(past) // fails only if the connection is already closed
+}
+
 func (c *boundedConn) Close() error {
-	c.release.Do(func() {
-		c.listener.evictor.closed(c)
-		c.listener.open.Add(-1)
-		c.listener.metrics.open.Dec()
-	})
+	c.release.Do(func() { c.listener.release(&c.slot) })
 	return c.Conn.Close()
 }
 
@@ -131,7 +155,7 @@ func (c *boundedConn) Close() error {
 // deadline, so either that deadline is set last or this method sees the flag.
 func (c *boundedConn) SetReadDeadline(t time.Time) error {
 	err := c.Conn.SetReadDeadline(t)
-	if err == nil && c.entry.interrupted.Load() {
+	if err == nil && c.slot.interrupted.Load() {
 		err = c.Conn.SetReadDeadline(past)
 	}
 	return err
@@ -150,7 +174,7 @@ func (c *boundedConn) Read(b []byte) (int, error) {
 	if err == nil {
 		c.requestStarted = true
 	} else if errors.Is(err, os.ErrDeadlineExceeded) && !c.readTimedOut {
-		state := c.listener.evictor.stateOf(c)
+		state := c.listener.evictor.stateOf(&c.slot)
 		c.readTimedOut = state == awaitFirstRequest || state == awaitNextRequest
 		if state == awaitNextRequest && !c.requestStarted {
 			c.listener.metrics.idle.Inc()

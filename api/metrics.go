@@ -41,7 +41,12 @@ type listenerMetrics struct {
 	open                                                  prometheus.Gauge
 	refused, malformed, handshakeFailures, acceptFailures prometheus.Counter
 	// Connections closed by the server, by reason.
-	slowHead, idle, unread, evicted prometheus.Counter
+	slowHead, idle, unread, evicted, flooded prometheus.Counter
+
+	streams     prometheus.Gauge
+	http2Errors prometheus.Counter
+	// HTTP/2 streams closed by the server, by reason.
+	streamsRefused, streamsUnread, streamsEvicted prometheus.Counter
 }
 
 var latencyBuckets = []float64{
@@ -151,9 +156,11 @@ func newQueueMetrics(reg prometheus.Registerer, queues *waitingroom.Queues) queu
 func newListenerMetrics(reg prometheus.Registerer) *listenerMetrics {
 	f := metricFactory{promauto.With(reg)}
 	ended := f.counters("connections_closed_total",
-		"Connections closed by the server, by reason: header_timeout, idle, write_timeout or evicted.", "reason")
+		"Connections closed by the server, by reason: header_timeout, idle, write_timeout, evicted or stream_flood.", "reason")
+	streamsClosed := f.counters("streams_closed_total",
+		"HTTP/2 streams closed by the server, by reason: refused (connection limit), write_timeout or evicted.", "reason")
 	return &listenerMetrics{
-		open:              f.gauge("connections", "Open connections."),
+		open:              f.gauge("connections", "Open connections, plus their concurrent HTTP/2 streams beyond the first."),
 		refused:           f.counter("connections_refused_total", "Connections rejected at the connection limit."),
 		malformed:         f.counter("malformed_requests_total", "Requests rejected as malformed HTTP."),
 		handshakeFailures: f.counter("tls_handshake_failures_total", "TLS handshakes that failed or timed out."),
@@ -162,6 +169,12 @@ func newListenerMetrics(reg prometheus.Registerer) *listenerMetrics {
 		idle:              ended.WithLabelValues("idle"),
 		unread:            ended.WithLabelValues("write_timeout"),
 		evicted:           ended.WithLabelValues("evicted"),
+		flooded:           ended.WithLabelValues("stream_flood"),
+		streams:           f.gauge("streams", "HTTP/2 requests in flight."),
+		http2Errors:       f.counter("http2_errors_total", "HTTP/2 protocol errors that ended a stream or a connection."),
+		streamsRefused:    streamsClosed.WithLabelValues("refused"),
+		streamsUnread:     streamsClosed.WithLabelValues("write_timeout"),
+		streamsEvicted:    streamsClosed.WithLabelValues("evicted"),
 	}
 }
 

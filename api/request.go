@@ -78,7 +78,7 @@ func (req *request) finish() {
 	s.metrics.inFlight.Dec()
 	if req.status != 0 {
 		if req.conn != nil && req.earnsTrust() {
-			req.conn.listener.evictor.trust(req.conn)
+			req.conn.listener.evictor.trust(&req.conn.slot)
 		}
 		now := s.cfg.Now()
 		req.route.observe(req.status, now.Sub(req.start))
@@ -200,7 +200,8 @@ func (req *request) writeProblem(p *problem) {
 	if p.unconfirmed {
 		h["Holdfast-Refusal"] = valueUnconfirmed
 	}
-	if p.closeConn {
+	// HTTP/2 can drop the rest of one body, and its connection may carry other clients' requests.
+	if p.closeConn && req.r.ProtoMajor == 1 {
 		h["Connection"] = valueClose
 	}
 	req.out = appendProblem(req.out[:0], p, req.id)

@@ -55,7 +55,8 @@ func (r *route) allow(role access.Role) *route {
 // 404 and 405 as plain text.
 type router struct {
 	server      *Server
-	httpServer  *http1.Server
+	http1       *http1.Server
+	http2       *http2Server
 	admin       bool
 	waitingRoom bool        // the callers are browsers without API keys
 	loopback    atomic.Bool // the listener is bound to a loopback address
@@ -72,7 +73,8 @@ func (s *Server) newRouter(listener string, routes []*route) *router {
 	for _, r := range routes {
 		r.metrics = s.metrics.route(r.name)
 	}
-	rt.httpServer = s.newHTTPServer(rt, listener)
+	rt.http2 = s.newHTTP2Server(rt, listener)
+	rt.http1 = s.newHTTP1Server(rt, listener, rt.http2)
 	rt.openAPI = sync.OnceValue(rt.buildOpenAPI)
 	return rt
 }

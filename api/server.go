@@ -4,13 +4,14 @@
 //
 // Start reading at router.ServeHTTP. It finds the route, authorizes the caller and calls a handler
 // such as request.placeOrder. A handler decodes the input, calls the Core and encodes the outcome.
-// To fail a request, the handler returns a *problem and ServeHTTP writes it.
+// To fail a request, the handler returns a *problem and ServeHTTP writes it. Package http1 reads
+// HTTP/1 requests, and http2Server uses net/http for HTTP/2; both call the same router.
 //
 // Invariants:
 //
 //   - 2xx means executed. 307, 4xx and 503 mean not executed. After 500 and 504 it is unknown.
 //   - Malformed input never reaches the Core, and every rejection is counted in a metric.
-//   - Headers, bodies, total body memory, connections and waiting times are all bounded.
+//   - Headers, bodies, total body memory, connections, streams and waiting times are all bounded.
 //   - Logs and spans never contain SKUs, users, keys or request bodies.
 package api
 
@@ -24,6 +25,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
@@ -86,11 +88,18 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-func (s *Server) newHTTPServer(handler http.Handler, listener string) *http1.Server {
+// responseTimeout is the longest time that a request needs to be received, executed and answered.
+func (s *Server) responseTimeout() time.Duration {
+	return s.cfg.BodyTimeout + MaxTimeout + writeTimeout
+}
+
+// newHTTP1Server returns the server that reads every new connection. It passes HTTP/2 on to next.
+func (s *Server) newHTTP1Server(handler http.Handler, listener string, next *http2Server) *http1.Server {
 	return &http1.Server{
 		Handler:           handler,
+		ServeHTTP2:        next.takeOver,
 		ReadHeaderTimeout: headerTimeout,
-		WriteTimeout:      s.cfg.BodyTimeout + MaxTimeout + writeTimeout,
+		WriteTimeout:      s.responseTimeout(),
 		IdleTimeout:       idleTimeout,
 		MaxHeadBytes:      maxHeaderBytes,
 		ConnState:         connState,
@@ -123,8 +132,7 @@ func (s *Server) Serve(public, admin, waitingRoom net.Listener) error {
 		if listeners[rt] == nil {
 			return nil
 		}
-		rt.loopback.Store(isLoopback(listeners[rt].Addr()))
-		return rt.httpServer.Serve(listeners[rt])
+		return rt.serve(listeners[rt])
 	})
 }
 
@@ -141,7 +149,7 @@ func (s *Server) Drain() {
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.Drain()
 	defer s.queues.Close()
-	return s.onAllListeners("shutdown", func(rt *router) error { return rt.httpServer.Shutdown(ctx) })
+	return s.onAllListeners("shutdown", func(rt *router) error { return rt.shutdown(ctx) })
 }
 
 // onAllListeners runs f concurrently for each listener. If f fails, all connections are closed.
@@ -154,13 +162,37 @@ func (s *Server) onAllListeners(op string, f func(*router) error) error {
 			if err := f(rt); err != nil && !errors.Is(err, http.ErrServerClosed) {
 				errs[i] = fmt.Errorf("api: %s: %w", op, err)
 				for _, rt := range routers {
-					rt.httpServer.Close()
+					rt.close()
 				}
 			}
 		})
 	}
 	wg.Wait()
 	return cmp.Or(errs[:]...)
+}
+
+// serve serves both protocols until l is closed or fails.
+func (rt *router) serve(l *boundedListener) error {
+	rt.loopback.Store(isLoopback(l.Addr()))
+	var wg sync.WaitGroup
+	wg.Go(rt.http2.serve)
+	err := rt.http1.Serve(l)
+	rt.http2.stopAccepting()
+	wg.Wait()
+	return err
+}
+
+// shutdown stops the HTTP/1 server first, because it passes connections to the HTTP/2 server.
+func (rt *router) shutdown(ctx context.Context) error {
+	if err := rt.http1.Shutdown(ctx); err != nil {
+		return err
+	}
+	return rt.http2.shutdown(ctx)
+}
+
+func (rt *router) close() {
+	rt.http1.Close()
+	rt.http2.close()
 }
 
 // Reload rereads the API keys and the certificate and reopens the audit log. If a file is invalid,

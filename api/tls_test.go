@@ -68,7 +68,7 @@ func (f certFiles) load(t testing.TB) func(*Config) {
 // dialTLS skips certificate verification, which the process tests cover.
 func (w *wire) dialTLS(t *testing.T) *tls.Conn {
 	t.Helper()
-	return tls.Client(w.publicAt.dial(t), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2", "http/1.1"}})
+	return tls.Client(w.publicAt.dial(t), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}})
 }
 
 func orderOverTLS(t *testing.T, c *tls.Conn, from *bufio.Reader, key string, want int) {
@@ -261,7 +261,7 @@ func TestBadInputOverTLS(t *testing.T) {
 	}, f.load(t))
 }
 
-// Old TLS versions, weak ciphers and HTTP/2-only clients fail. A connection over the limit is
+// Old TLS versions, weak ciphers and unknown protocols fail. A connection over the limit is
 // closed without a response.
 func TestHandshakesRefused(t *testing.T) {
 	f := newCertFiles(t)
@@ -269,7 +269,7 @@ func TestHandshakesRefused(t *testing.T) {
 	onWire(t, func(w *wire) {
 		for _, config := range []*tls.Config{
 			{InsecureSkipVerify: true, MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11},
-			{InsecureSkipVerify: true, NextProtos: []string{"h2"}},
+			{InsecureSkipVerify: true, NextProtos: []string{"spdy/3"}},
 			{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA}},
 		} {
 			c := tls.Client(w.publicAt.dial(t), config)

@@ -44,7 +44,7 @@ func rawCases() map[string]string {
 		"another-transfer-encoding":    orderHead + "Transfer-Encoding: gzip\r\n\r\n",
 		"unsupported-http-version":     "GET /livez HTTP/3.0\r\nHost: h\r\n\r\n",
 		"http-1-2":                     strings.Replace(orderHead, "1.1", "1.2", 1) + "Content-Length: 27\r\n\r\n" + orderText,
-		"http-2-preface":               "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+		"a-wrong-http-2-preface":       "PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n",
 		"no-http":                      "\x16\x03\x01\x02\x00\x01\x00\r\n\r\n",
 		"no-host":                      "GET /livez HTTP/1.1\r\n\r\n",
 		"a-broken-escape":              get("/v1/skus/%zz/availability"),
@@ -74,8 +74,9 @@ func TestBadInputOnTheWire(t *testing.T) {
 		wireCase("tls-plain", plainToTLS, f.load(t)), wireCase("tls-nothing", silent, f.load(t)),
 		wireCase("tls-half-a-record", halfRecord, f.load(t)), wireCase("tls-old", unsupportedHello(&tls.Config{
 			InsecureSkipVerify: true, MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11}), f.load(t)),
-		wireCase("tls-http-2-only", unsupportedHello(&tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}), f.load(t)),
+		wireCase("tls-another-protocol", unsupportedHello(&tls.Config{InsecureSkipVerify: true, NextProtos: []string{"spdy/3"}}), f.load(t)),
 	}
+	cases = append(cases, http2Cases()...)
 	for id, text := range rawCases() {
 		cases = append(cases, wireCase(id, raw(text)))
 	}
@@ -94,7 +95,7 @@ func wireCase(id string, do func(t *testing.T, w *wire, r badinputtest.Row), cha
 			}
 			metric, labels := strings.TrimPrefix(r.Metric, "api_"), []string(nil)
 			switch metric {
-			case "connections_closed_total":
+			case "connections_closed_total", "streams_closed_total":
 				labels = []string{"reason", r.Want[0]}
 			case "problems_total":
 				labels = []string{"code", r.Code()}

@@ -342,8 +342,8 @@ func (c *Certificate) NotAfter() time.Time { return c.current.Load().Leaf.NotAft
 // Exposed reports whether the private key was group-writable or world-accessible when it was read.
 func (c *Certificate) Exposed() bool { return c.exposed.Load() }
 
-// ServerConfig allows TLS 1.2 and 1.3 with forward secrecy and AEAD ciphers. HTTP/2 is disabled
-// because its streams would bypass the connection limit.
+// ServerConfig allows TLS 1.2 and 1.3 with forward secrecy and AEAD ciphers. It prefers HTTP/2 to
+// HTTP/1.1.
 func (c *Certificate) ServerConfig() *tls.Config {
 	return &tls.Config{
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.current.Load(), nil },
@@ -353,7 +353,7 @@ func (c *Certificate) ServerConfig() *tls.Config {
 			tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
 			tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 		},
-		NextProtos: []string{"http/1.1"},
+		NextProtos: []string{"h2", "http/1.1"},
 	}
 }
 

@@ -73,6 +73,10 @@ func (c *conn) serve() {
 		if err != nil || !c.phase.CompareAndSwap(phase, phaseBusy) {
 			break
 		}
+		if v == isHTTP2 {
+			c.server.ServeHTTP2(c.Conn, c.buf[c.r:c.w])
+			return
+		}
 		c.server.ConnState(c.Conn, http.StateActive)
 		if v == rejected {
 			c.reject()
@@ -104,7 +108,7 @@ func (c *conn) readHead(idle bool) (parseResult, error) {
 			c.skipEmptyLines()
 		}
 		if unread := c.buf[c.r:c.w]; len(unread) > 0 {
-			n, v := c.head.parse(unread)
+			n, v := c.parseHead(unread, idle)
 			if limit := c.server.MaxHeadBytes; n > limit || v == incomplete && len(unread) >= limit {
 				return c.head.reject(http.StatusRequestHeaderFieldsTooLarge, "headers too large"), nil
 			}
@@ -121,6 +125,13 @@ func (c *conn) readHead(idle bool) (parseResult, error) {
 			return incomplete, err
 		}
 	}
+}
+
+func (c *conn) parseHead(b []byte, idle bool) (int, parseResult) {
+	if idle {
+		return c.head.parse(b)
+	}
+	return c.head.parseFirst(b)
 }
 
 // skipEmptyLines skips the CRLF that old clients send after a body (RFC 9112, section 2.2).

@@ -15,12 +15,13 @@ const (
 	incomplete parseResult = iota
 	accepted
 	rejected
+	isHTTP2
 )
 
-const (
-	maxFields    = 128
-	http2Preface = "PRI * HTTP/2.0"
-)
+const maxFields = 128
+
+// http2Preface starts every HTTP/2 connection, with or without TLS (RFC 9113, section 3.4).
+const http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 // head holds a request line and its headers. It is reused for all requests of a connection. Clients
 // repeat most lines, so an unchanged line is neither parsed nor copied again.
@@ -41,6 +42,20 @@ type head struct {
 	// status and reason describe a rejection.
 	status int
 	reason string
+}
+
+// parseFirst is parse for the first bytes of a connection, which may be the HTTP/2 preface.
+// Anywhere else the preface is rejected, so a request cannot switch a proxy's shared connection to
+// HTTP/2.
+func (h *head) parseFirst(b []byte) (int, parseResult) {
+	n := min(len(b), len(http2Preface))
+	switch {
+	case string(b[:n]) != http2Preface[:n]:
+		return h.parse(b)
+	case n < len(http2Preface):
+		return 0, incomplete
+	}
+	return 0, isHTTP2
 }
 
 // parse parses the head at the start of b and returns its length if it is accepted.
@@ -101,7 +116,6 @@ func (h *head) parseRequestLine(line string) parseResult {
 	switch {
 	case !ok || !isToken(method) || err != nil:
 		return h.reject(http.StatusBadRequest, "malformed request line")
-	case line == http2Preface: // passed to the handler like HTTP/1.0, so the connection closes
 	case major != 1:
 		return h.reject(http.StatusHTTPVersionNotSupported, "unsupported protocol version")
 	case minor > 1:

@@ -39,7 +39,7 @@ var headCases = map[string]struct {
 	"another path":                 {"GET /livez HTTP/1.1\r\nHost: h\r\n\r\n", accepted},
 	"another method":               {"PUT /v1/ping HTTP/1.1\r\nHost: h\r\n\r\n", accepted},
 	"CONNECT":                      {"CONNECT g:80 HTTP/1.1\r\nHost: g:80\r\n\r\n", accepted},
-	"HTTP/2 preface":               {http2Preface + "\r\n\r\nSM\r\n\r\n", accepted},
+	"HTTP/2 preface":               {http2Preface, rejected},
 	"HEAD":                         {"HEAD /v1/ping HTTP/1.1\r\nHost: h\r\n\r\n", accepted},
 	"HTTP/1.0":                     {"GET /v1/ping HTTP/1.0\r\n\r\n", accepted},
 	"HTTP/1.0 keep-alive":          {"GET /v1/ping HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", accepted},
@@ -116,7 +116,7 @@ func sameRequest(t *testing.T, h *head, text []byte) (rest []byte, more bool) {
 	if v != accepted || h.chunked && h.header["Trailer"] != nil { // net/http removes this header
 		return nil, false
 	}
-	if h.method == http.MethodConnect || h.line == http2Preface {
+	if h.method == http.MethodConnect {
 		if !h.closeConn {
 			t.Fatalf("%q switches protocols but keeps the connection open", text)
 		}

@@ -1,5 +1,6 @@
 // Package http1 is a strict HTTP/1.1 and HTTP/1.0 server that costs less per request than net/http.
-// Start reading at conn.serve. A "head" is the request line plus the headers.
+// Start reading at conn.serve. A "head" is the request line plus the headers. A connection that
+// starts as HTTP/2 is passed to Server.ServeHTTP2. ADR 54 has the comparison with net/http.
 //
 // To prevent request smuggling, the server accepts only requests that every RFC 9112 parser reads
 // the same way (FuzzHead). An ambiguous or unsupported head gets a plain-text error and closes the
@@ -30,6 +31,9 @@ type Server struct {
 	MaxHeadBytes                                 int
 	ConnState                                    func(net.Conn, http.ConnState)
 	ConnContext                                  func(context.Context, net.Conn) context.Context
+	// ServeHTTP2 takes ownership of a connection that starts with the HTTP/2 preface. buffered is
+	// the input that was already read, including the preface.
+	ServeHTTP2 func(c net.Conn, buffered []byte)
 	// OnReject is called for each request that is rejected before it reaches Handler.
 	OnReject func()
 	Logger   *slog.Logger

@@ -146,6 +146,39 @@ func withServer(t *testing.T, handler http.HandlerFunc, test func(t *testing.T, 
 	})
 }
 
+// Only the first bytes of a connection can switch it to HTTP/2.
+func TestHTTP2Preface(t *testing.T) {
+	withServer(t, echo, func(t *testing.T, s *Server, l *pipes) {
+		handedOver := make(chan string, 1)
+		s.ServeHTTP2 = func(c net.Conn, buffered []byte) {
+			handedOver <- string(buffered)
+			_ = c.Close()
+		}
+		c := l.dial(t)
+		for _, part := range []string{"P", "RI * HTTP/2.0\r\n\r\n", "SM\r\n\r\nframes"} {
+			c.send(part)
+			synctest.Wait()
+		}
+		if got := <-handedOver; got != http2Preface+"frames" {
+			t.Errorf("handed over with %q", got)
+		}
+		c.expectClose(0)
+
+		c = l.dial(t)
+		c.send("GET / HTTP/1.1\r\nHost: h\r\n\r\n" + http2Preface)
+		for _, want := range []int{http.StatusOK, http.StatusHTTPVersionNotSupported} {
+			r, err := http.ReadResponse(c.from, nil)
+			if err != nil || r.StatusCode != want {
+				t.Fatalf("%v %v, want %d", r, err, want)
+			}
+			if _, err := io.Copy(io.Discard, r.Body); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.expectClose(0)
+	})
+}
+
 func echo(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	text := fmt.Sprintf("%s %s %s %v", r.Method, r.URL.Path, body, err)

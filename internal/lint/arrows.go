@@ -123,6 +123,7 @@ var contained = []containment{
 	{"github.com/hanwen/go-fuse/v2", nil, []string{"wal"}},
 	{"github.com/getkin/kin-openapi", nil, []string{"api"}},
 	{"golang.org/x/sys", []string{"wal", "storage", "node", "cmd"}, aboveCore},
+	{"golang.org/x/net/http2", nil, []string{"api"}},
 	{"golang.org/x/sync", aboveCore, nil},
 	{"golang.org/x/time", []string{"api"}, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},

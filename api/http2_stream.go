@@ -1,0 +1,162 @@
+package api
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"time"
+)
+
+// ServeHTTP serves one stream. The stream uses its connection's slot if that is free, and otherwise
+// needs its own. A request therefore counts towards the connection limit as it does in HTTP/1.
+func (h *http2Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	h.handlers.add(1)
+	defer h.handlers.add(-1)
+	if r.Context().Err() != nil { // the stream was reset or its connection closed
+		panic(http.ErrAbortHandler)
+	}
+	c := r.Context().Value(http2ConnKey{}).(*http2Conn)
+	l := c.listener
+	if c.evicted.Load() {
+		w.Header()["Connection"] = valueClose // net/http sends GOAWAY instead
+	}
+	s := &stream{
+		ResponseWriter: w, control: http.NewResponseController(w), listener: l,
+		writeTimeout: writeTimeout, responseTimeout: h.responseTimeout,
+	}
+	switch {
+	case !hasValidLength(r):
+		l.metrics.malformed.Inc()
+		http.Error(w, "400 Bad Request: invalid Content-Length", http.StatusBadRequest)
+		return
+	case c.slotInUse.CompareAndSwap(false, true):
+		// This stream cannot be evicted, because that would not free the slot.
+		defer c.slotInUse.Store(false)
+	case l.acquire(c.streamLimit()):
+		defer l.release(&s.slot)
+		s.slot.holder = s
+		r.Body = &streamBody{ReadCloser: r.Body, stream: s, left: r.ContentLength}
+	default:
+		refuseStream(w, l)
+		return
+	}
+	c.guard.add(-1)
+	l.metrics.streams.Inc()
+	defer l.metrics.streams.Dec()
+	s.resetAfter(s.responseTimeout)
+	h.handler.ServeHTTP(s, r)
+	s.flush()
+}
+
+// hasValidLength rejects a repeated or malformed Content-Length. net/http would use the first value
+// or 0, and a command would execute without the body that its client sent.
+func hasValidLength(r *http.Request) bool {
+	values := r.Header["Content-Length"]
+	if len(values) == 0 {
+		return true
+	}
+	n, err := strconv.ParseUint(values[0], 10, 63)
+	return len(values) == 1 && err == nil && int64(n) == r.ContentLength
+}
+
+// streamLimit returns the number of slots in use at which c's streams are refused. A trusted
+// connection may exceed the listener's limit by half. It returns its slots after each request,
+// unlike a pool of HTTP/1 connections, so strangers could otherwise take all of them.
+func (c *http2Conn) streamLimit() int64 {
+	limit := c.listener.limit
+	if c.slot.trusted.Load() {
+		return limit + limit/2
+	}
+	return limit
+}
+
+func refuseStream(w http.ResponseWriter, l *boundedListener) {
+	l.metrics.streamsRefused.Inc()
+	w.Header()["Content-Type"] = contentProblem
+	w.Header().Set("Retry-After", "1")
+	w.WriteHeader(http.StatusServiceUnavailable)
+	_, _ = w.Write(l.problem) // buffered, so it cannot fail
+}
+
+// stream is the http.ResponseWriter of an HTTP/2 request. It limits the duration of each write.
+// boundedConn cannot do that: a client can keep reading the connection, but withhold the stream's
+// flow-control window.
+type stream struct {
+	http.ResponseWriter
+	control  *http.ResponseController
+	listener *boundedListener
+	slot     slot // unused if the stream uses the connection's slot
+
+	writeTimeout, responseTimeout time.Duration
+	writeTimedOut                 bool
+}
+
+// resetAfter sets the write deadline. It is a timer that resets the stream even between writes.
+func (s *stream) resetAfter(d time.Duration) {
+	_ = s.control.SetWriteDeadline(time.Now().Add(d)) // never fails for HTTP/2
+}
+
+func (s *stream) Write(b []byte) (int, error) {
+	s.beginWrite()
+	n, err := s.ResponseWriter.Write(b)
+	s.countTimeout(err)
+	s.resetAfter(s.responseTimeout)
+	return n, err
+}
+
+// flush sends the rest of the response while the stream still holds its slot.
+func (s *stream) flush() {
+	s.beginWrite()
+	s.countTimeout(s.control.Flush())
+}
+
+func (s *stream) beginWrite() {
+	if s.slot.holder != nil {
+		s.listener.evictor.remove(&s.slot) // The handler may have left a part of the body unread.
+	}
+	s.resetAfter(s.writeTimeout)
+}
+
+func (s *stream) countTimeout(err error) {
+	if errors.Is(err, os.ErrDeadlineExceeded) && !s.writeTimedOut {
+		s.writeTimedOut = true
+		s.listener.metrics.streamsUnread.Inc()
+	}
+}
+
+func (s *stream) interrupt() {
+	s.listener.metrics.streamsEvicted.Inc()
+	_ = s.control.SetReadDeadline(past) // never fails for HTTP/2
+}
+
+// Unwrap supports http.ResponseController.
+func (s *stream) Unwrap() http.ResponseWriter { return s.ResponseWriter }
+
+// streamBody makes its stream evictable from the first read until the body is complete.
+type streamBody struct {
+	io.ReadCloser
+	stream  *stream
+	left    int64 // negative if the length is unknown
+	started bool
+}
+
+func (b *streamBody) Read(p []byte) (int, error) {
+	s := b.stream
+	if !b.started {
+		b.started = true
+		s.listener.evictor.add(&s.slot, awaitBody)
+	}
+	n, err := b.ReadCloser.Read(p)
+	b.left -= int64(n)
+	complete := err == io.EOF || b.left == 0 && n > 0
+	if !complete && err == nil {
+		return n, nil
+	}
+	if interrupted := s.listener.evictor.remove(&s.slot); interrupted && !complete {
+		// Only maxEvictions can be pending, so an unread response would block further evictions.
+		s.writeTimeout = rejectionTimeout
+	}
+	return n, err
+}
