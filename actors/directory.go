@@ -73,20 +73,17 @@ func (d *directory) find(name string) *directoryEntry {
 // of returns the entry for a request about orders. It returns nil for an unknown SKU and for an
 // operator's request, which must succeed even if the SKU has used up its tokens.
 func (d *directory) of(req stock.Request) *directoryEntry {
-	switch q := req.(type) {
-	case *stock.Place:
-		return d.find(q.SKU)
-	case *stock.Fence:
-		return d.find(q.SKU)
-	case *stock.GetOutcome:
-		return d.find(q.SKU)
+	if stock.TraitsOf(req).Class != stock.Client {
+		return nil
 	}
-	if id, ok := stock.OrderOf(req); ok {
-		d.mu.RLock()
-		defer d.mu.RUnlock()
-		if int(id.SKU) < len(d.byNumber) {
-			return d.byNumber[id.SKU]
-		}
+	target := req.Target()
+	if target.IsSKU() {
+		return d.find(target.SKU)
+	}
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	if int(target.Order.SKU) < len(d.byNumber) {
+		return d.byNumber[target.Order.SKU]
 	}
 	return nil
 }

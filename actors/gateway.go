@@ -30,7 +30,7 @@ func (g *Gateway) DoAll(ctx context.Context, reqs []stock.Request) []stock.Outco
 		}
 		return outs
 	}
-	logFull := g.cfg.LogFull != nil && g.cfg.LogFull() && !changesSKU(reqs[0])
+	logFull := g.cfg.LogFull != nil && g.cfg.LogFull() && stock.TraitsOf(reqs[0]).Class != stock.Operator
 	if r := g.commonLeader(reqs); r != nil && !logFull {
 		g.launch(ctx, r, reqs).wait(ctx, outs)
 	} else {
@@ -40,7 +40,7 @@ func (g *Gateway) DoAll(ctx context.Context, reqs []stock.Request) []stock.Outco
 }
 
 // sameSKU reports whether a and b are orders for the same SKU. It saves a lookup in batches.
-func sameSKU(a, b any) bool {
+func sameSKU(a, b stock.Request) bool {
 	p, ok := a.(*stock.Place)
 	if !ok {
 		return false
@@ -63,7 +63,7 @@ func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stoc
 			g.metrics.overloaded[boundLog].Inc()
 			continue
 		}
-		r := g.leader(req.Partition())
+		r := g.leader(req.Target().Partition())
 		if r == nil {
 			outs[i].Code = stock.NoLeader
 			continue
@@ -153,15 +153,6 @@ func (r *Replica) dispatch(group *requestGroup) {
 // operatorTokens is the number of extra admission tokens for changes of a SKU and for queue state.
 const operatorTokens = 64
 
-// changesSKU reports whether r is an operator's change, which must succeed even under overload.
-func changesSKU(r stock.Request) bool {
-	switch r.(type) {
-	case *stock.Update, *stock.Adjust, *stock.Freeze:
-		return true
-	}
-	return false
-}
-
 // acquirePerSKU charges the requests to their SKUs and rejects those above a SKU's share of the
 // admission tokens. It returns the number of remaining requests.
 func (r *Replica) acquirePerSKU(requests []pending) (remaining int) {
@@ -187,14 +178,7 @@ func (r *Replica) acquirePerSKU(requests []pending) (remaining int) {
 
 // acquire takes up to n admission tokens for a batch that starts with first.
 func (r *Replica) acquire(n int, first stock.Request) int {
-	limit := r.cfg.MaxTokens
-	if changesSKU(first) {
-		limit += operatorTokens
-	} else if _, sync := first.(*stock.SyncQueue); sync {
-		// A node issues no tickets without an answer. But browsers cause these requests, so they
-		// must leave tokens for operators.
-		limit += operatorTokens / 2
-	}
+	limit := r.cfg.MaxTokens + stock.TraitsOf(first).Class.Reserved(operatorTokens)
 	return take(&r.tokens, n, limit)
 }
 
@@ -229,9 +213,9 @@ func (g *Gateway) setDeadlineAndKey(req stock.Request, deadline stock.Time) {
 
 // commonLeader returns the local leader for reqs if they all have the same leader, or nil.
 func (g *Gateway) commonLeader(reqs []stock.Request) *Replica {
-	first := g.leader(reqs[0].Partition())
+	first := g.leader(reqs[0].Target().Partition())
 	for i := 1; i < len(reqs); i++ {
-		if !sameSKU(reqs[i-1], reqs[i]) && g.leader(reqs[i].Partition()) != first {
+		if !sameSKU(reqs[i-1], reqs[i]) && g.leader(reqs[i].Target().Partition()) != first {
 			return nil
 		}
 	}

@@ -135,10 +135,7 @@ func (m *hashTracker) due(now stock.Time, diverged bool, missing int, noted, exp
 // note records client work. It ignores the leader's own commands, so an idle shard writes no marks.
 func (m *hashTracker) note(e *entry) {
 	for i := range e.items {
-		switch e.items[i].cmd.(type) {
-		case *stock.Init, *stock.OpenTerm, *stock.Expire, *stock.FlushSpan,
-			*stock.RaiseLevel, *stock.HashMark:
-		default:
+		if !stock.TraitsOf(e.items[i].cmd).Housekeeping {
 			m.worked = e.index
 			return
 		}

@@ -118,7 +118,7 @@ func (s *shardActor) attachLedger(ctx actor.Context, m *returnedLedger) {
 	s.r.metrics.hot.Dec()
 	s.r.metrics.demotions.Inc()
 	handler.output = &s.output
-	handler.expiring = false
+	handler.expiry = nil
 	for _, msg := range h.buffered {
 		handler.handle(msg, s.box)
 	}

@@ -156,7 +156,7 @@ func TestDemotedActorsStopAfterCooldown(t *testing.T) {
 		n.setHot("shoe", false)
 		synctest.Wait()
 		send := func(key string) stock.Outcome {
-			n.replica.acquire(1, nil)
+			n.replica.acquire(1, &stock.Place{})
 			g := newRequestGroup(n.replica, []stock.Request{place("shoe", "u", key)})
 			n.replica.system.Root.Send(stale, &g.requests[0])
 			outs := []stock.Outcome{{}}

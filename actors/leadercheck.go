@@ -22,7 +22,7 @@ func (b *outputBuffer) reply(p *pending, out stock.Outcome, term uint64) {
 	r := p.group.replica
 	_, order := p.flight.Req.(*stock.Place)
 	switch {
-	case !dependsOnState(out.Code):
+	case !out.Code.DependsOnState():
 		r.metrics.refused(out)
 		p.finish(out)
 	case r.cfg.FastRefusals && order && !out.Code.Executed():
@@ -37,10 +37,6 @@ func (b *outputBuffer) reply(p *pending, out stock.Outcome, term uint64) {
 		}
 		b.unconfirmed = append(b.unconfirmed, unconfirmedReply{p, out, term})
 	}
-}
-
-func dependsOnState(c stock.Code) bool {
-	return c < stock.Overloaded || c > stock.Internal && c != stock.RateLimited
 }
 
 // isRetry reports whether another copy of the request may be in flight (rule R4).

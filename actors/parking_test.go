@@ -377,7 +377,7 @@ func TestMemoryPressureRefusesNewRecords(t *testing.T) {
 				}
 			}
 
-			n.replica.SetMemoryPressure(HighPressure)
+			n.replica.SetMemoryPressure(stock.HighPressure)
 			want(t, "a payment", n.do(&stock.Confirm{Order: orders[0], PaymentID: "p"}), stock.OK)
 			want(t, "a cancellation", n.do(&stock.Cancel{Order: orders[1]}), stock.OK)
 			refused("a new order", place("shoe", "b", "new"))
@@ -391,13 +391,13 @@ func TestMemoryPressureRefusesNewRecords(t *testing.T) {
 			want(t, "a new SKU", n.do(spec("hat", 1, hot)), stock.OK)
 			want(t, "a read", n.do(&stock.GetSKU{SKU: "shoe"}), stock.OK)
 
-			n.replica.SetMemoryPressure(CriticalPressure)
+			n.replica.SetMemoryPressure(stock.CriticalPressure)
 			refused("a new SKU at the limit", spec("cap", 1, hot))
 			refused("a return at the limit", &stock.Return{Meta: stock.Meta{Key: "r2"}, Order: orders[0], Qty: 1})
 			want(t, "a cancellation at the limit", n.do(&stock.Cancel{Order: orders[2]}), stock.OK)
 			want(t, "a change at the limit", n.do(&stock.Freeze{SKU: "gone"}), stock.OK)
 
-			n.replica.SetMemoryPressure(NoPressure)
+			n.replica.SetMemoryPressure(stock.NoPressure)
 			want(t, "the refused order, with room again", n.do(place("shoe", "b", "new")), stock.OK)
 		})
 	})
@@ -415,7 +415,7 @@ func TestMemoryPressureRefusesParkedOrders(t *testing.T) {
 			return false, stock.ErrNotExecuted
 		})
 		answers := n.inOrder(context.Background(), place("shoe", "a", "first"), place("shoe", "b", "parked"), place("shoe", "b", "parked"))
-		n.replica.SetMemoryPressure(HighPressure)
+		n.replica.SetMemoryPressure(stock.HighPressure)
 		close(gate)
 		want(t, "the claim that was lost", <-answers[0], stock.NoLeader)
 		want(t, "the parked order", <-answers[1], stock.Overloaded)
@@ -437,14 +437,14 @@ func TestRaisedMemoryPressureLimitsEachCaller(t *testing.T) {
 			for i := range 10 {
 				want(t, "a fence", n.do(fence("partner", i)), stock.OutcomeFenced)
 			}
-			n.replica.SetMemoryPressure(RaisedPressure)
+			n.replica.SetMemoryPressure(stock.RaisedPressure)
 			out := n.do(fence("partner", 10))
 			want(t, "one fence too many", out, stock.Overloaded)
 			if out.Detail.Bound != "max-records-per-caller" {
 				t.Errorf("bound %s", out.Detail.Bound)
 			}
 			want(t, "a fence of another caller", n.do(fence("shop", 0)), stock.OutcomeFenced)
-			n.replica.SetMemoryPressure(NoPressure)
+			n.replica.SetMemoryPressure(stock.NoPressure)
 			want(t, "a fence, with room again", n.do(fence("partner", 10)), stock.OutcomeFenced)
 		})
 	})

@@ -45,7 +45,7 @@ type proposer struct {
 	box  *mailbox
 	term uint64 // 0 while closed
 
-	queue []item
+	backlog []item
 	// waiting publishes len(queue) for metrics.
 	waiting  atomic.Int64
 	sequence uint64
@@ -99,13 +99,13 @@ func (p *proposer) Receive(ctx actor.Context) {
 			p.handle(msg)
 		}
 		p.propose()
-		p.waiting.Store(int64(len(p.queue)))
+		p.waiting.Store(int64(len(p.backlog)))
 	case *actor.Stopped:
 		if p.retry != nil {
 			p.retry.Stop()
 		}
 		undeliverableAll(p.box.close())
-		finishItems(p.queue, stock.Outcome{Code: stock.NoLeader})
+		finishItems(p.backlog, stock.Outcome{Code: stock.NoLeader})
 	}
 }
 
@@ -117,7 +117,7 @@ func (p *proposer) handle(msg any) {
 		p.lead(m.term)
 	case *reopen:
 		if m.term == p.term && p.r.log.Leads(p.term) {
-			p.queue = append(p.queue, item{cmd: &stock.OpenTerm{Term: p.term}, term: p.term})
+			p.backlog = append(p.backlog, item{cmd: &stock.OpenTerm{Term: p.term}, term: p.term})
 		}
 	case *termClosed:
 		if m.term >= p.term {
@@ -131,10 +131,10 @@ func (p *proposer) handle(msg any) {
 // collect queues the items of the current term and rejects the rest.
 func (p *proposer) collect(items []item) {
 	var late []item
-	p.queue = slices.Grow(p.queue, len(items))
+	p.backlog = slices.Grow(p.backlog, len(items))
 	for _, it := range items {
 		if it.term == p.term {
-			p.queue = append(p.queue, it)
+			p.backlog = append(p.backlog, it)
 		} else {
 			late = append(late, it)
 		}
@@ -154,13 +154,13 @@ func (p *proposer) lead(term uint64) {
 	}
 	p.close()
 	p.term = term
-	p.queue = append(p.queue, item{cmd: &stock.OpenTerm{Term: term}, term: term})
+	p.backlog = append(p.backlog, item{cmd: &stock.OpenTerm{Term: term}, term: term})
 }
 
 func (p *proposer) close() {
 	p.term, p.lastSize = 0, 0
-	p.r.fail(p.queue, stock.Outcome{Code: stock.NoLeader})
-	p.queue = nil
+	p.r.fail(p.backlog, stock.Outcome{Code: stock.NoLeader})
+	p.backlog = nil
 }
 
 func (p *proposer) propose() {
@@ -190,7 +190,7 @@ const largeBatch = 256
 // shouldPropose allows a second entry in flight only if it is no smaller than the first. Each entry
 // costs every replica an fsync regardless of size, so many small entries would raise latency.
 func (p *proposer) shouldPropose() bool {
-	return len(p.queue) > 0 && (p.inFlight == 0 || len(p.queue) >= min(p.lastSize, largeBatch))
+	return len(p.backlog) > 0 && (p.inFlight == 0 || len(p.backlog) >= min(p.lastSize, largeBatch))
 }
 
 // typicalMaxItems is about the number of orders in a full entry.
@@ -202,15 +202,15 @@ func (p *proposer) fill() (*batch, []byte) {
 	p.r.issued.Store(p.sequence)
 	h := stock.Header{Term: p.term, Incarnation: p.r.incarnation, Sequence: p.sequence}
 	p.writer.Reset(h)
-	limit := len(p.queue)
+	limit := len(p.backlog)
 	if p.r.cfg.Unbatched {
 		limit = 1
 	}
 	b := &batch{sequence: p.sequence, term: p.term, items: make([]item, 0, min(limit, typicalMaxItems))}
 	var left []item
 	opening := false
-	for len(p.queue) > 0 {
-		it := p.queue[0]
+	for len(p.backlog) > 0 {
+		it := p.backlog[0]
 		_, opening = it.cmd.(*stock.OpenTerm)
 		if opening && len(b.items) > 0 {
 			opening = false
@@ -218,7 +218,7 @@ func (p *proposer) fill() (*batch, []byte) {
 		}
 		if it.p != nil && !it.p.markProposed() {
 			left = append(left, it)
-			p.queue = p.queue[1:]
+			p.backlog = p.backlog[1:]
 			continue
 		}
 		if err := p.writer.Add(it.cmd); errors.Is(err, stock.ErrTooLarge) && len(b.items) > 0 {
@@ -226,11 +226,11 @@ func (p *proposer) fill() (*batch, []byte) {
 			break
 		} else if err != nil {
 			p.refuse(it, err)
-			p.queue = p.queue[1:]
+			p.backlog = p.backlog[1:]
 			continue
 		}
 		b.items = append(b.items, it)
-		p.queue = p.queue[1:]
+		p.backlog = p.backlog[1:]
 		if opening || len(b.items) == limit {
 			break
 		}
@@ -250,7 +250,7 @@ func (p *proposer) fill() (*batch, []byte) {
 
 // refuse rejects a command that cannot be encoded, which indicates a validation bug.
 func (p *proposer) refuse(it item, err error) {
-	p.r.logger.Error("cannot encode a command", "kind", it.cmd.Kind(), "error", err)
+	p.r.logger.Error("cannot encode a command", "kind", it.cmd.Kind().String(), "error", err)
 	p.r.fail([]item{it}, stock.Outcome{Code: stock.Internal})
 }
 
@@ -275,8 +275,7 @@ const reopenAfter = 20 * time.Millisecond
 // openAgain retries a lost OpenTerm or Init. Otherwise admission would stay closed for the whole
 // term.
 func (p *proposer) openAgain(b *batch) {
-	switch b.items[0].cmd.(type) {
-	case *stock.OpenTerm, *stock.Init:
+	if stock.TraitsOf(b.items[0].cmd).OpensTerm {
 		if p.retry != nil {
 			p.retry.Stop()
 		}

@@ -12,8 +12,8 @@ import (
 type queueTimer struct {
 	// next is the time of the next evaluation.
 	next stock.Time
-	// advancing is set while a step is in flight. The rule must see its result first.
-	advancing bool
+	// step is the step in flight, or nil. The rule must see its result first.
+	step stock.Command
 	// idleSince is the SKU's entry in Replica.idleStock, or 0.
 	idleSince stock.Time
 }
@@ -26,10 +26,10 @@ func (h *skuHandler) serveQueue(clock stock.Time) (at stock.Time, ok bool) {
 		return 0, false
 	}
 	at = h.ledger.NextServe(clock)
-	if t := &h.queue; clock >= t.next && !t.advancing {
+	if t := &h.queue; clock >= t.next && t.step == nil {
 		t.next = at
 		if step := h.admission.ServeQueue(h.ledger, clock); step != nil {
-			t.advancing = true
+			t.step = step
 			h.output.propose(step, nil, h.term)
 		}
 		h.r.metrics.untracked.Add(float64(h.admission.TakeUntracked()))

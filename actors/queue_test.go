@@ -125,7 +125,7 @@ func TestQueueCountsRefusalsBeyondItsBound(t *testing.T) {
 // These replies depend on state that a newer leader may have changed (rule R9).
 func TestQueueRepliesNeedALeadershipCheck(t *testing.T) {
 	for _, code := range []stock.Code{stock.TicketRequired, stock.TicketNotActive, stock.TooManyUnpaid, stock.HoldAboveMax} {
-		if !dependsOnState(code) {
+		if !code.DependsOnState() {
 			t.Errorf("%v is sent without a check", code)
 		}
 	}

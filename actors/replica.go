@@ -318,3 +318,54 @@ func (r *Replica) Close() {
 		}
 	})
 }
+
+// Apply queues a committed entry for the actors (rule R13). The caller passes entries one at a
+// time, in log order. data is nil for Raft's internal entries.
+func (r *Replica) Apply(index, term uint64, data []byte) error {
+	e := &entry{index: index, term: term, replica: r, header: stock.Header{Term: term}}
+	e.holders.Store(1)
+	if data != nil {
+		if err := r.decode(e, data); err != nil {
+			return fmt.Errorf("actors: entry %d of shard %d: %w", index, r.shard, err)
+		}
+	}
+	if e.header.Incarnation == r.incarnation && e.header.Term == term {
+		r.checker.committed(term, e.header.Sequence)
+	}
+	if !r.takeSlot() {
+		finishItems(e.items, stock.Outcome{Code: stock.OutcomeUnknown})
+		return ErrClosed
+	}
+	r.progress.mu.Lock()
+	r.progress.queued = append(r.progress.queued, e)
+	r.progress.mu.Unlock()
+	r.send(e)
+	return nil
+}
+
+// decode fills e with the commands of an entry. If incarnation, sequence and checksum match a
+// retained batch, it uses that batch, whose items link to the waiting requests (rule R1).
+func (r *Replica) decode(e *entry, data []byte) error {
+	h, checksum, err := stock.PeekHeader(data)
+	if err != nil {
+		return err
+	}
+	if h.Incarnation == r.incarnation {
+		if b := r.retained.take(h.Sequence); b != nil {
+			if b.checksum == checksum && b.term == h.Term {
+				e.header, e.items = h, b.items
+				return nil
+			}
+			r.fail(b.items, stock.Outcome{Code: stock.OutcomeUnknown})
+		}
+	}
+	p, err := stock.DecodeProposal(data)
+	if err != nil {
+		return err
+	}
+	e.header, e.items = p.Header, make([]item, len(p.Commands))
+	for i, c := range p.Commands {
+		e.items[i].cmd = c
+	}
+	return nil
+}

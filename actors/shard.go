@@ -1,13 +1,11 @@
-// Step 9 of an order: the entry is committed. Replica.Apply links it to the waiting callers and
-// queues it for applyEntry. A cold SKU's command reaches Ledger.Apply (step 10) through Book.Apply.
-// A hot SKU's command goes through that SKU's mailbox and skuHandler.apply. Step 11 follows in the
-// same actor.
+// Step 9 of an order: the entry is committed. Replica.Apply has linked it to the waiting callers
+// and sent it to applyEntry. A cold SKU's command reaches Ledger.Apply (step 10) through
+// Book.Apply. A hot SKU's command goes through that SKU's mailbox and skuHandler.apply. Step 11
+// follows in the same actor.
 
 package actors
 
 import (
-	"fmt"
-
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
@@ -37,7 +35,6 @@ type shardActor struct {
 	hashes         hashTracker
 	stopping       bool
 	term           uint64 // for which admission is open; 0 while closed
-	opening        uint64 // term that waits for the shard to be initialized
 	awaitingClocks uint64 // term that waits for the clocks to agree
 	lastClosed     uint64
 	index          uint64
@@ -113,7 +110,6 @@ func (s *shardActor) handlePriority(ctx actor.Context, msg any) {
 // request admits a request for a cold or unknown SKU, or passes it to the hot SKU's actor.
 func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 	owner := s.book.Owner(p.flight.Req)
-	create, isCreate := p.flight.Req.(*stock.Create)
 	switch {
 	case owner.Detached():
 		s.hot[owner.Number].forward(ctx, p)
@@ -124,16 +120,16 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		s.dropIdle(handler)
 	case s.term == 0:
 		p.finish(stock.Outcome{Code: stock.NoLeader})
-	case !isCreate:
+	case !stock.TraitsOf(p.flight.Req).CreatesSKU():
 		s.output.reply(p, s.book.NotFound(p.flight.Req), s.term)
 	default:
-		s.admitCreate(create, p)
+		s.admitCreate(p.flight.Req.(stock.Command), p)
 	}
 }
 
 // admitCreate admits a new SKU, which has no handler yet.
-func (s *shardActor) admitCreate(c *stock.Create, p *pending) {
-	if s.r.noMemoryFor(c) {
+func (s *shardActor) admitCreate(c stock.Command, p *pending) {
+	if s.r.memoryPressure().Refuses(c, nil) {
 		s.output.reply(p, overloaded(boundMemory), s.term)
 		return
 	}
@@ -227,22 +223,8 @@ func (s *shardActor) dropEntry(ctx actor.Context, e *entry) {
 // applyCommand applies command i, or adds it to a hot SKU's part and returns that SKU.
 func (s *shardActor) applyCommand(ctx actor.Context, at stock.Position, e *entry, i int) *hotSKU {
 	it := e.items[i]
-	switch c := it.cmd.(type) {
-	case *stock.OpenTerm:
-		s.book.Apply(at, c)
-		s.open(ctx, c.Term)
-		return nil
-	case *stock.Init:
-		s.book.Apply(at, c)
-		s.open(ctx, s.opening)
-		return nil
-	case *stock.HashMark:
-		s.book.Apply(at, c)
-		s.applyHashMark(ctx, e, c)
-		return nil
-	}
-	if stock.IsBroadcast(it.cmd) {
-		s.broadcast(at, e, it)
+	if stock.TraitsOf(it.cmd).ForShard() {
+		s.applyToShard(ctx, at, e, it)
 		return nil
 	}
 	owner := s.book.Owner(it.cmd)
@@ -279,17 +261,23 @@ func (s *shardActor) reply(it item, out stock.Outcome) {
 	}
 }
 
-// broadcast applies a command to all affected ledgers, cold and hot.
-func (s *shardActor) broadcast(at stock.Position, e *entry, it item) {
-	if s.book.WillBroadcast(at, it.cmd) {
-		for _, h := range s.hot {
-			if stock.Reaches(it.cmd, h.number) {
-				p := s.skuEntry(h, at, e)
-				p.items, p.next = append(p.items, item{cmd: it.cmd}), 0
-			}
+// applyToShard applies a command for the whole shard, and passes it to the hot SKUs that it
+// reaches.
+func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry, it item) {
+	reach := s.book.Reach(at, it.cmd)
+	for _, h := range s.hot {
+		if reach.Contains(h.number) {
+			p := s.skuEntry(h, at, e)
+			p.items, p.next = append(p.items, item{cmd: it.cmd}), 0
 		}
 	}
 	s.reply(it, s.book.Apply(at, it.cmd))
+	if stock.TraitsOf(it.cmd).OpensTerm {
+		s.open(ctx, e.term)
+	}
+	if mark, ok := it.cmd.(*stock.HashMark); ok {
+		s.applyHashMark(ctx, e, mark)
+	}
 }
 
 // routeToHot adds a command to a hot SKU's part. A command that makes the SKU cold demotes it first
@@ -369,55 +357,4 @@ func (s *shardActor) failed(ctx actor.Context, m *failed) {
 	if expiries {
 		s.retryExpiryAt = s.r.clock.now().Add(expiryRetryMS)
 	}
-}
-
-// Apply queues a committed entry for the actors (rule R13). The caller passes entries one at a
-// time, in log order. data is nil for Raft's internal entries.
-func (r *Replica) Apply(index, term uint64, data []byte) error {
-	e := &entry{index: index, term: term, replica: r, header: stock.Header{Term: term}}
-	e.holders.Store(1)
-	if data != nil {
-		if err := r.decode(e, data); err != nil {
-			return fmt.Errorf("actors: entry %d of shard %d: %w", index, r.shard, err)
-		}
-	}
-	if e.header.Incarnation == r.incarnation && e.header.Term == term {
-		r.checker.committed(term, e.header.Sequence)
-	}
-	if !r.takeSlot() {
-		finishItems(e.items, stock.Outcome{Code: stock.OutcomeUnknown})
-		return ErrClosed
-	}
-	r.progress.mu.Lock()
-	r.progress.queued = append(r.progress.queued, e)
-	r.progress.mu.Unlock()
-	r.send(e)
-	return nil
-}
-
-// decode fills e with the commands of an entry. If incarnation, sequence and checksum match a
-// retained batch, it uses that batch, whose items link to the waiting requests (rule R1).
-func (r *Replica) decode(e *entry, data []byte) error {
-	h, checksum, err := stock.PeekHeader(data)
-	if err != nil {
-		return err
-	}
-	if h.Incarnation == r.incarnation {
-		if b := r.retained.take(h.Sequence); b != nil {
-			if b.checksum == checksum && b.term == h.Term {
-				e.header, e.items = h, b.items
-				return nil
-			}
-			r.fail(b.items, stock.Outcome{Code: stock.OutcomeUnknown})
-		}
-	}
-	p, err := stock.DecodeProposal(data)
-	if err != nil {
-		return err
-	}
-	e.header, e.items = p.Header, make([]item, len(p.Commands))
-	for i, c := range p.Commands {
-		e.items[i].cmd = c
-	}
-	return nil
 }

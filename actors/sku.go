@@ -17,11 +17,11 @@ type skuHandler struct {
 	dirEntry  *directoryEntry
 	// term is the term for which admission is open, or 0.
 	term uint64
-	// expiring is set while an Expire is in flight. A lost Expire is proposed again at retryAt.
-	expiring bool
-	retryAt  stock.Time
-	replies  []reply
-	touched  bool // listed in shardActor.touched
+	// expiry is the Expire in flight, or nil. A lost Expire is proposed again at retryAt.
+	expiry  stock.Command
+	retryAt stock.Time
+	replies []reply
+	touched bool // listed in shardActor.touched
 	// requests counts the requests of a cold SKU in the window that ends at windowEnd.
 	requests  int32
 	windowEnd stock.Time
@@ -66,7 +66,7 @@ func (h *skuHandler) admit(p *pending, clock stock.Time) {
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 		return
 	}
-	h.admission.MemoryShort = MemoryPressure(h.r.pressure.Load()) >= RaisedPressure
+	h.admission.MemoryShort = h.r.memoryPressure() >= stock.RaisedPressure
 	action, out := h.admission.Admit(h.ledger, clock, &p.flight)
 	h.dispatch(&p.flight, action, out)
 }
@@ -77,7 +77,7 @@ func (h *skuHandler) dispatch(f *stock.Flight, action stock.Action, out stock.Ou
 	case stock.Reply:
 		h.output.reply(p, out, h.term)
 	case stock.Propose:
-		if h.r.noMemoryFor(f.Req) && !h.ledger.PaysPendingOrder(f.Req) {
+		if h.r.memoryPressure().Refuses(f.Req, h.ledger) {
 			joined, out := h.admission.Finish(f), overloaded(boundMemory)
 			h.output.reply(p, out, h.term)
 			h.replyToDuplicates(joined, out)
@@ -156,16 +156,16 @@ func (h *skuHandler) prefetch(prefetcher *stock.Prefetcher, items []item) {
 	h.ledger.Preallocate(answers)
 }
 
-// addReply buffers an outcome until publishAndReply.
+// addReply buffers an outcome until publishAndReply, or notes that the handler's own command is no
+// longer in flight.
 func (h *skuHandler) addReply(it item, out stock.Outcome) {
-	switch it.cmd.(type) {
-	case *stock.Expire:
-		h.expiring = false
-	case *stock.AdvanceQueue:
-		h.queue.advancing = false
-	}
-	if it.p != nil {
+	switch {
+	case it.p != nil:
 		h.replies = append(h.replies, reply{it.p, out})
+	case it.cmd == h.expiry:
+		h.expiry = nil
+	case it.cmd == h.queue.step:
+		h.queue.step = nil
 	}
 }
 
@@ -240,7 +240,7 @@ func (h *skuHandler) abandoned(f *stock.Flight) bool { return f.Owner.(*pending)
 
 func (h *skuHandler) failed(m *failed) {
 	for _, it := range m.items {
-		if _, ok := it.cmd.(*stock.Expire); ok {
+		if it.cmd == h.expiry {
 			h.retryAt = h.r.clock.now().Add(expiryRetryMS)
 		}
 		h.addReply(it, m.out)
@@ -249,8 +249,8 @@ func (h *skuHandler) failed(m *failed) {
 }
 
 func (h *skuHandler) open(term uint64) {
-	h.term, h.expiring, h.retryAt = term, false, 0
-	h.queue.next, h.queue.advancing = 0, false
+	h.term, h.expiry, h.retryAt = term, nil, 0
+	h.queue.next, h.queue.step = 0, nil
 	h.publish()
 }
 
@@ -267,58 +267,16 @@ func (h *skuHandler) close() {
 	}
 }
 
-// expire proposes the release of due holds (rule R3) and returns the next wake-up time, if any.
-func (h *skuHandler) expire() (at stock.Time, ok bool) {
-	at, ok = h.ledger.NextDue()
-	if !ok || h.term == 0 || h.expiring {
-		return 0, false
-	}
-	at = max(at, h.retryAt)
-	if at > h.r.clock.now() {
-		return at, true
-	}
-	h.expiring = true
-	h.output.propose(&stock.Expire{SKU: h.ledger.Name()}, nil, h.term)
-	return 0, false
-}
-
-// MemoryPressure is how near the voters of a shard are to their memory limits.
-type MemoryPressure int32
-
-const (
-	// NoPressure admits every command.
-	NoPressure MemoryPressure = iota
-	// RaisedPressure limits each caller's records that take no stock, such as fences, so that one
-	// caller cannot cause HighPressure (stock.Admission.MemoryShort). It also evicts sold orders
-	// early.
-	RaisedPressure
-	// HighPressure refuses new orders and fences.
-	HighPressure
-	// CriticalPressure also refuses returns, new SKUs and payments for settled orders.
-	CriticalPressure
-)
-
 // SetMemoryPressure selects the commands that the replica refuses at admission.
-func (r *Replica) SetMemoryPressure(p MemoryPressure) { r.pressure.Store(int32(p)) }
+func (r *Replica) SetMemoryPressure(p stock.MemoryPressure) { r.pressure.Store(int32(p)) }
+
+func (r *Replica) memoryPressure() stock.MemoryPressure {
+	return stock.MemoryPressure(r.pressure.Load())
+}
 
 // evictsEarly returns FlushSpan.Early.
 func (r *Replica) evictsEarly() bool {
-	return MemoryPressure(r.pressure.Load()) >= RaisedPressure
-}
-
-// noMemoryFor reports whether a request would add a record that the voters have no memory for.
-func (r *Replica) noMemoryFor(req stock.Request) bool {
-	p := MemoryPressure(r.pressure.Load())
-	if p < HighPressure {
-		return false
-	}
-	switch req.(type) {
-	case *stock.Place, *stock.Fence:
-		return true
-	case *stock.Return, *stock.Create, *stock.Pay:
-		return p >= CriticalPressure
-	}
-	return false
+	return r.memoryPressure() >= stock.RaisedPressure
 }
 
 // outputBuffer collects an actor's commands and replies during one message batch.

@@ -186,12 +186,9 @@ func (req *request) doOnOrder(c stock.Request, m *stock.Meta, id *stock.OrderID)
 func (req *request) auditForeignOrder(c stock.Request, id stock.OrderID) *problem {
 	found := req.do(&stock.GetOrder{Order: id})
 	req.timeout -= req.coreEnd.Sub(req.coreStart)
-	switch c.(type) {
-	case *stock.Pay, *stock.MarkRefunded:
-		if found.Code == stock.OrderNotFound { // a refund can outlive its order
-			req.audited = true
-			return req.auditIntent("")
-		}
+	if found.Code == stock.OrderNotFound && c.Target().OutlivesOrder() {
+		req.audited = true
+		return req.auditIntent("")
 	}
 	if p := outcomeProblem(&found, found.Order != nil); p != nil {
 		return p

@@ -120,13 +120,11 @@ func (req *request) doSKU(sku string, r stock.Request) *problem {
 	if p := outcomeProblem(&out, out.SKU != nil); p != nil {
 		return p
 	}
-	status := http.StatusOK
-	switch r.(type) {
-	case *stock.Create:
-		if !out.Replayed {
-			status = http.StatusCreated
-		}
-	case *stock.Adjust:
+	status, traits := http.StatusOK, stock.TraitsOf(r)
+	if traits.CreatesSKU() && !out.Replayed {
+		status = http.StatusCreated
+	}
+	if traits.Replays {
 		req.markReplay(&out)
 	}
 	return req.writeJSON(status, req.appendSKU(req.out, out.SKU))

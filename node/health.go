@@ -20,6 +20,7 @@ import (
 	"holdfast/actors"
 	"holdfast/api"
 	"holdfast/cluster/membership"
+	"holdfast/stock"
 )
 
 // Ready returns the readiness checks. Advisory checks do not make the node unready.
@@ -156,9 +157,9 @@ func (n *Node) memoryCheck() api.Check {
 	switch pressure := pressureOf(m); {
 	case m.Limit <= 0:
 		c.Detail = fmt.Sprintf("%d bytes, no limit", m.Used)
-	case pressure == actors.RaisedPressure:
+	case pressure == stock.RaisedPressure:
 		c.OK, c.Detail = false, c.Detail+": records per caller are limited"
-	case pressure > actors.RaisedPressure:
+	case pressure > stock.RaisedPressure:
 		c.OK, c.Detail = false, c.Detail+": no new orders are admitted"
 	}
 	return c
@@ -223,16 +224,16 @@ func (n *Node) memory() membership.Memory {
 	return membership.Memory{Used: n.cfg.World.MemoryUsed(), Limit: n.cfg.MemoryLimit}
 }
 
-func pressureOf(m membership.Memory) actors.MemoryPressure {
+func pressureOf(m membership.Memory) stock.MemoryPressure {
 	switch percent := m.Limit / 100; {
 	case m.Limit <= 0 || m.Used < 80*percent:
-		return actors.NoPressure
+		return stock.NoPressure
 	case m.Used < 90*percent:
-		return actors.RaisedPressure
+		return stock.RaisedPressure
 	case m.Used < 95*percent:
-		return actors.HighPressure
+		return stock.HighPressure
 	}
-	return actors.CriticalPressure
+	return stock.CriticalPressure
 }
 
 // registerMetrics registers the metrics of the process and the configured limits.

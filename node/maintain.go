@@ -78,7 +78,7 @@ func (n *Node) nodeReports() map[string]membership.NodeReport {
 func (mt *maintainer) maintainShard(
 	r *actors.Replica, members []meta.Member, local storage.Status, nodes map[string]membership.NodeReport,
 ) {
-	pressure := actors.NoPressure
+	pressure := stock.NoPressure
 	sinks := make(map[string]storage.SinkIndex)
 	var sources []string
 	for _, m := range members {

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"holdfast/actors"
 	"holdfast/cluster/membership"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
@@ -52,11 +51,11 @@ func TestNoNewOrdersWhileAVoterIsShortOfMemory(t *testing.T) {
 func TestMemoryPressure(t *testing.T) {
 	for _, row := range []struct {
 		used, limit int64
-		want        actors.MemoryPressure
+		want        stock.MemoryPressure
 	}{
-		{math.MaxInt64, 0, actors.NoPressure}, {0, 1000, actors.NoPressure}, {799, 1000, actors.NoPressure},
-		{800, 1000, actors.RaisedPressure}, {899, 1000, actors.RaisedPressure}, {900, 1000, actors.HighPressure},
-		{949, 1000, actors.HighPressure}, {950, 1000, actors.CriticalPressure}, {math.MaxInt64, math.MaxInt64, actors.CriticalPressure},
+		{math.MaxInt64, 0, stock.NoPressure}, {0, 1000, stock.NoPressure}, {799, 1000, stock.NoPressure},
+		{800, 1000, stock.RaisedPressure}, {899, 1000, stock.RaisedPressure}, {900, 1000, stock.HighPressure},
+		{949, 1000, stock.HighPressure}, {950, 1000, stock.CriticalPressure}, {math.MaxInt64, math.MaxInt64, stock.CriticalPressure},
 	} {
 		if got := pressureOf(membership.Memory{Used: row.used, Limit: row.limit}); got != row.want {
 			t.Errorf("%d of %d: %v, want %v", row.used, row.limit, got, row.want)

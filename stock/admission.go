@@ -66,35 +66,31 @@ const (
 
 // Admit chooses the action for a request from the leader's clock and the applied state.
 func (a *Admission) Admit(l *Ledger, clock Time, f *Flight) (Action, Outcome) {
-	switch q := f.Req.(type) {
-	case *Place:
-		f.keyHash = textHash(q.Key)
-		if first := a.byKey(f.keyHash, q.Caller, q.Key); first != nil {
-			return first.join(f, q)
-		}
-		action, out := a.admitPlace(l, clock, f, len(a.parked) > 0)
-		switch action {
-		case Park:
-			return a.park(f, q.Caller)
-		case Propose:
-			a.keys.add(f.keyHash, f)
-			a.reserveOrder(l, f, q)
-		}
-		return action, out
-	case *GetOutcome:
-		if first := a.byKey(textHash(q.Key), q.Caller, q.Key); first != nil {
-			first.joined = append(first.joined, f)
-			return Join, Outcome{}
-		}
-		return Reply, l.Read(q)
-	case *GetOrder, *GetSKU:
-		return Reply, l.Read(q)
-	case *SyncQueue:
-		return Reply, a.syncQueue(l, clock, q)
-	case Command:
-		return a.admitOther(l, clock, f, q)
+	if order, ok := f.Req.(*Place); ok {
+		return a.admitOrder(l, clock, f, order)
 	}
-	return Reply, refuse(Internal)
+	if q, ok := f.Req.(query); ok {
+		return q.answer(a, l, clock, f)
+	}
+	return a.admitCommand(l, clock, f, f.Req.(Command))
+}
+
+// admitOrder admits a new order. Only orders wait for each other, because only they arrive in
+// crowds that exceed the stock.
+func (a *Admission) admitOrder(l *Ledger, clock Time, f *Flight, c *Place) (Action, Outcome) {
+	f.keyHash = textHash(c.Key)
+	if first := a.byKey(f.keyHash, c.Caller, c.Key); first != nil {
+		return first.join(f, c)
+	}
+	action, out := a.decideOrder(l, clock, f, len(a.parked) > 0)
+	switch action {
+	case Park:
+		return a.park(f, c.Caller)
+	case Propose:
+		a.keys.add(f.keyHash, f)
+		a.reserveOrder(l, f, c)
+	}
+	return action, out
 }
 
 // byKey returns the undecided order with the key, or nil.
@@ -119,7 +115,7 @@ func (first *Flight) join(f *Flight, c *Place) (Action, Outcome) {
 	return Join, Outcome{}
 }
 
-func (a *Admission) admitPlace(l *Ledger, clock Time, f *Flight, behind bool) (Action, Outcome) {
+func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (Action, Outcome) {
 	c := f.Req.(*Place)
 	if out, known := l.replayOrder(c); known {
 		return Reply, out
@@ -211,112 +207,66 @@ func (a *Admission) reserve(f *Flight) {
 	a.reserved.waiting += f.waiting
 }
 
-// admitOther admits every command except Place.
-func (a *Admission) admitOther(l *Ledger, clock Time, f *Flight, c Command) (Action, Outcome) {
-	if out, final := l.preview(c); final {
-		return Reply, out
+// admitCommand admits every client command except Place.
+func (a *Admission) admitCommand(l *Ledger, clock Time, f *Flight, c Command) (Action, Outcome) {
+	m := c.Head()
+	if !l.mayAddress(m, c.Target()) {
+		return Reply, refuse(OrderNotFound)
 	}
-	if m := c.Head(); m != nil && m.late(clock) {
+	if p, ok := c.(previewer); ok {
+		if out, final := p.preview(l); final {
+			return Reply, out
+		}
+	}
+	if m.late(clock) {
 		return Reply, refuse(DeadlineExceeded)
 	}
-	if out := a.checkLimits(l, clock, c); out.Code != 0 {
+	need := claimOf(c, l, clock)
+	if out := a.checkLimits(l, clock, c, need); out.Code != 0 {
 		return Reply, out
 	}
-	switch c := c.(type) {
-	case *Confirm:
-		if r := l.order(c.Order); r.state == StateOpen {
-			f.units = r.qty
-		}
-	case *Pay:
-		if r := l.order(c.Order); l.paymentTakesStock(&r, clock) {
-			f.units = r.qty
-		}
-	case *Adjust:
-		f.units = max(0, -max(c.Delta, -MaxStock))
-	}
+	f.units = need.units
 	a.reserve(f)
 	return Propose, Outcome{}
 }
 
-// checkLimits refuses a command that would exceed a memory limit.
-func (a *Admission) checkLimits(l *Ledger, clock Time, c Command) Outcome {
-	keeps := l.mayRemember(c)
-	switch c := c.(type) {
-	case *Create, *Update, *Freeze, *Adjust:
-		keeps = keeps || c.Kind() != KindAdjust
-		if keeps && l.outcomes.adminFull(orDefault(a.MaxRemembered, DefaultMaxRemembered), clock) {
-			return tooManyRemembered()
-		}
-		return Outcome{}
-	case *Fence:
-		if a.recordsFull(l, l.useOf(c.Caller)) {
-			return tooManyRecords()
-		}
-	case *Confirm:
-		r := l.order(c.Order)
-		keeps = keeps || r.state == StateOpen && l.checkStock(r.qty, 0) != 0
+// mayAddress is the ownership check of all commands. The order of another caller looks like an
+// order that does not exist. An owner never changes, so apply need not check again (ADR 31).
+func (l *Ledger) mayAddress(m *Meta, t Target) bool {
+	if !t.IsOrder() {
+		return true
 	}
-	if keeps && a.outcomesFull(l, clock, c.Head().Caller) {
-		return tooManyRemembered()
+	if r := l.order(t.Order); r.state != 0 {
+		return l.owns(m, r.caller)
 	}
-	return Outcome{}
-}
-
-// ownedOrder is like order, but hides the orders of other callers. The owner never changes, so only
-// admission checks it (ADR 31).
-func (l *Ledger) ownedOrder(id OrderID, m *Meta) row {
-	if r := l.order(id); r.state != 0 && l.owns(m, r.caller) {
-		return r
+	// A payment can arrive after its order has left memory. Its refund then has the owner.
+	if t.scope != scopePayment {
+		return false
 	}
-	return row{}
+	refund, _ := l.findRefund(t.Order, t.paymentID)
+	return refund == nil || l.owns(m, refund.caller)
 }
 
 func (l *Ledger) owns(m *Meta, owner uint32) bool { return m.Admin || l.callers[owner] == m.Caller }
 
-// preview returns the outcome of a command that can change nothing in the applied state.
-func (l *Ledger) preview(c Command) (Outcome, bool) {
-	switch c := c.(type) {
-	case *Confirm:
-		r := l.ownedOrder(c.Order, &c.Meta)
-		return l.finalConfirm(c, &r)
-	case *Cancel:
-		r := l.ownedOrder(c.Order, &c.Meta)
-		if r.state == 0 {
-			return refuse(OrderNotFound), true
-		}
-		if !r.pending() {
-			return l.cancel(c), true // does not change a settled order
-		}
-	case *Amend:
-		r := l.ownedOrder(c.Order, &c.Meta)
-		if r.state == 0 {
-			return refuse(OrderNotFound), true
-		}
-		if !r.pending() {
-			return l.amend(c), true // does not change a settled order
-		}
-	case *Pay:
-		if l.foreignPayment(c.Order, c.PaymentID, &c.Meta) {
-			return refuse(OrderNotFound), true
-		}
-		r := l.order(c.Order)
-		return l.finalPayment(c, &r)
-	case *MarkRefunded:
-		if l.foreignPayment(c.Order, c.PaymentID, &c.Meta) {
-			return refuse(OrderNotFound), true
-		}
-		return l.finalRefund(c)
-	case *Return:
-		if r := l.ownedOrder(c.Order, &c.Meta); r.state == 0 {
-			return refuse(OrderNotFound), true
-		}
-		return l.replayReturn(c)
-	case *Fence:
-		out, known := l.outcome(c.Caller, c.Key)
-		out.Replayed = out.Code == OK
-		return out, known
+// checkLimits refuses a command that would exceed a memory limit.
+func (a *Admission) checkLimits(l *Ledger, clock Time, c Command, need claim) Outcome {
+	m, traits := c.Head(), TraitsOf(c)
+	if need.record && a.recordsFull(l, l.useOf(m.Caller)) {
+		return tooManyRecords()
 	}
-	return Outcome{}, false
+	remembers := need.outcome || traits.duplicates == rememberOutcome || m.Retry && l.remembersRefusal(c)
+	if !remembers {
+		return Outcome{}
+	}
+	full := a.outcomesFull(l, clock, m.Caller)
+	if traits.Class != Client {
+		full = l.outcomes.adminFull(orDefault(a.MaxRemembered, DefaultMaxRemembered), clock)
+	}
+	if full {
+		return tooManyRemembered()
+	}
+	return Outcome{}
 }
 
 // Finish releases a flight that was applied or not executed, and returns its joined flights.
@@ -355,7 +305,7 @@ func (a *Admission) Reconsider(l *Ledger, clock Time, gone func(*Flight) bool, d
 			decided(f, 0, Outcome{})
 			continue
 		}
-		action, out := a.admitPlace(l, clock, f, false)
+		action, out := a.decideOrder(l, clock, f, false)
 		if action == Park {
 			return
 		}
@@ -404,65 +354,4 @@ func (a *Admission) Clear() (parked []*Flight) {
 // Idle reports whether nothing is in flight and nothing parked.
 func (a *Admission) Idle() bool {
 	return a.reserved == inFlight{} && a.keys.n == 0 && len(a.parked) == 0
-}
-
-// callerUse counts a caller's rows in one SKU. Only admission reads the counters, so they affect no
-// applied outcome (R1) and are in neither snapshot nor hash.
-type callerUse struct {
-	// open counts orders in StateOpen.
-	open int64
-	// records counts fences, returns, and orders that are neither held nor confirmed.
-	records int64
-}
-
-// countRow adds n, 1 or -1, to the derived counters. The stock bounds held and sold orders.
-func (l *Ledger) countRow(r *row, n int64) {
-	if r.state == StateHeld {
-		l.expiring.add(r.expires, n*r.qty)
-	}
-	if r.state != StateHeld && r.state != StateConfirmed {
-		l.uses[r.caller].records += n
-	}
-	if r.state == StateOpen {
-		l.uses[r.caller].open += n
-	}
-}
-
-// DefaultMaxRecords is the default limit of records without stock (100 to 400 bytes each) per
-// caller and SKU. Each unit of stock allows recordsPerUnit more.
-const DefaultMaxRecords = 1_000_000
-
-// recordsPerUnit allows for a sale in which most holds expire or are cancelled.
-const recordsPerUnit = 10
-
-func (a *Admission) recordsFull(l *Ledger, use callerUse) bool {
-	limit := int64(orDefault(a.MaxRecords, DefaultMaxRecords))
-	if a.MemoryShort {
-		limit = 0
-	}
-	return use.records >= limit+recordsPerUnit*l.spec.Stock
-}
-
-func tooManyRecords() Outcome {
-	return refuseWith(Overloaded, Detail{Bound: "max-records-per-caller"})
-}
-
-// openFull reports whether a caller's share of the open orders of a SKU is used up.
-func (l *Ledger) openFull(caller string, use callerUse) bool {
-	return l.spec.Mode == ModeOnPayment && ShareUsed(caller, use.open, l.waiting, l.settings.MaxOpenOrders)
-}
-
-func (l *Ledger) useOf(caller string) callerUse {
-	if i, ok := l.findCaller(caller); ok {
-		return l.uses[i]
-	}
-	return callerUse{}
-}
-
-// ShareUsed reports whether a caller has exhausted its share of a common limit. A caller may use as
-// much as is still free, so one caller gets at most half and others always find room. The anonymous
-// caller "" may use the whole limit.
-func ShareUsed(caller string, used, total, limit int64) bool {
-	free := limit - total
-	return free <= 0 || caller != "" && used >= free
 }

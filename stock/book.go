@@ -2,6 +2,7 @@ package stock
 
 import (
 	"fmt"
+	"math"
 )
 
 // Book is the state of a shard: partitions, settings, log time and one Ledger per SKU. The ledger
@@ -21,7 +22,7 @@ type Book struct {
 	slots  []*slot // by SKU number - 1
 	byName map[string]*slot
 	// (earliest deadline, SKU number); may hold stale entries
-	due     deadlineQueue
+	due     deadlineIndex
 	journal *Journal
 
 	// sum == the sum of cachedHash over all slots. Hash refreshes the dirty slots (R24).
@@ -81,34 +82,14 @@ type Owner struct {
 // Detached reports whether a hot SKU actor owns the ledger.
 func (o Owner) Detached() bool { return o.Ledger == nil && o.Number != 0 }
 
-// Owner looks up the SKU of a command or query.
-func (b *Book) Owner(r any) Owner {
-	switch r := r.(type) {
-	case *Place:
-		return b.ownerOfSKU(r.SKU)
-	case *Fence:
-		return b.ownerOfSKU(r.SKU)
-	case *Expire:
-		return b.ownerOfSKU(r.SKU)
-	case *Create:
-		return b.ownerOfSKU(r.Spec.SKU)
-	case *Update:
-		return b.ownerOfSKU(r.SKU)
-	case *Adjust:
-		return b.ownerOfSKU(r.SKU)
-	case *Freeze:
-		return b.ownerOfSKU(r.SKU)
-	case *GetOutcome:
-		return b.ownerOfSKU(r.SKU)
-	case *AdvanceQueue:
-		return b.ownerOfSKU(r.SKU)
-	case *SyncQueue:
-		return b.ownerOfSKU(r.SKU)
-	case *GetSKU:
-		return b.ownerOfSKU(r.SKU)
-	}
-	if id, ok := OrderOf(r); ok {
-		return b.ownerOfOrder(id)
+// Owner looks up the SKU that a command or query addresses.
+func (b *Book) Owner(r Request) Owner {
+	target := r.Target()
+	switch {
+	case target.IsOrder():
+		return b.ownerOfOrder(target.Order)
+	case target.IsSKU():
+		return b.ownerOfSKU(target.SKU)
 	}
 	return Owner{}
 }
@@ -128,46 +109,61 @@ func (b *Book) ownerOfOrder(id OrderID) Owner {
 }
 
 // NotFound returns the refusal for a request that has no Owner.
-func (b *Book) NotFound(r any) Outcome {
-	if q, ok := r.(Request); ok && !b.Owns(q.Partition()) {
+func (b *Book) NotFound(r Request) Outcome {
+	target := r.Target()
+	switch {
+	case !b.Owns(target.Partition()):
 		return invalid("sku", "wrong shard")
-	}
-	if _, ok := OrderOf(r); ok {
+	case target.IsOrder():
 		return refuse(OrderNotFound)
 	}
 	return refuse(SKUNotFound)
 }
 
 // Apply applies the next command of the log. It panics if the command's ledger is detached. The
-// caller passes broadcast commands to detached ledgers; see WillBroadcast.
-func (b *Book) Apply(at Position, c Command) Outcome {
-	switch c := c.(type) {
-	case *Init:
-		return b.init(c)
-	case *SetSettings:
-		return b.setSettings(at, c)
-	case *OpenTerm, *HashMark:
-	case *FlushSpan:
-		b.flushed = max(b.flushed, c.Index)
-	case *RaiseLevel:
-		b.level = max(b.level, c.Level)
-	case *RaiseEpoch:
-		b.epoch = max(b.epoch, c.Epoch)
-	default:
-		return b.applyToSKU(at, c, false)
+// caller passes broadcast commands to detached ledgers; see Book.Reach.
+func (b *Book) Apply(at Position, c Command) Outcome { return b.apply(at, c, false) }
+
+// ApplyNoReply is like Apply, but omits Outcome.Order for a new order.
+func (b *Book) ApplyNoReply(at Position, c Command) Outcome { return b.apply(at, c, true) }
+
+func (b *Book) apply(at Position, c Command, noReply bool) Outcome {
+	if !TraitsOf(c).ForShard() {
+		return b.applyToSKU(at, c, noReply)
 	}
-	if IsBroadcast(c) {
-		b.broadcast(at, c)
+	reach := b.Reach(at, c)
+	out := c.(shardCommand).applyToShard(b, at)
+	last := min(int(reach.Last), len(b.slots))
+	for number := max(int(reach.First), 1); number <= last; number++ {
+		if s := b.slots[number-1]; s.ledger != nil {
+			b.markDirty(s)
+			s.ledger.Apply(at, c)
+		}
 	}
-	return Outcome{Code: OK}
+	return out
+}
+
+// Reach is a range of SKU numbers, from First to Last. The zero value contains no SKU.
+type Reach struct{ First, Last uint32 }
+
+var allSKUs = Reach{First: 1, Last: math.MaxUint32}
+
+// Contains reports whether the SKU number is in the range.
+func (r Reach) Contains(number uint32) bool { return r.First <= number && number <= r.Last }
+
+// Reach returns the SKUs that must apply a command for the shard too. Call it before Apply.
+func (b *Book) Reach(at Position, c Command) Reach {
+	if !TraitsOf(c).Broadcast() {
+		return Reach{}
+	}
+	return c.(broadcastCommand).reach(b, at)
 }
 
 func (b *Book) applyToSKU(at Position, c Command, noReply bool) Outcome {
 	o := b.Owner(c)
-	if create, ok := c.(*Create); ok && o.Number == 0 {
-		return b.create(at, create)
-	}
 	switch {
+	case o.Number == 0 && TraitsOf(c).CreatesSKU():
+		return c.(shardCommand).applyToShard(b, at)
 	case o.Number == 0:
 		return b.NotFound(c)
 	case o.Ledger == nil:
@@ -182,107 +178,12 @@ func (b *Book) applyToSKU(at Position, c Command, noReply bool) Outcome {
 	return out
 }
 
-// ApplyNoReply is like Apply, but omits Outcome.Order for a new order.
-func (b *Book) ApplyNoReply(at Position, c Command) Outcome {
-	if _, ok := c.(*Place); ok {
-		return b.applyToSKU(at, c, true)
-	}
-	return b.Apply(at, c)
-}
-
-// IsBroadcast reports whether a command addresses many ledgers; see Reaches.
-func IsBroadcast(c Command) bool {
-	switch c.(type) {
-	case *SetSettings, *FlushSpan, *RaiseEpoch, *RaiseLevel:
-		return true
-	}
-	return false
-}
-
-// init ignores a second Init, which a leader may propose before the first is applied.
-func (b *Book) init(c *Init) Outcome {
-	if b.Initialized() {
-		return Outcome{Code: OK}
-	}
-	if out := c.Settings.refusal(); out.Code != 0 {
-		return out
-	}
-	b.epoch, b.settings = c.Epoch, c.Settings
-	b.setPartitions(c.Partitions)
-	return Outcome{Code: OK}
-}
-
 func (b *Book) setPartitions(partitions []Partition) {
 	b.partitions = partitions
 	b.owned = [Partitions]bool{}
 	for _, p := range partitions {
 		b.owned[p%Partitions] = true
 	}
-}
-
-// setSettings is the only writer of b.outcomes, which must not depend on which ledgers are
-// detached.
-func (b *Book) setSettings(at Position, c *SetSettings) Outcome {
-	b.outcomes.expire(at.Now)
-	if out := b.checkSettings(at, c); out.Code != 0 {
-		return out
-	}
-	b.settings = c.Settings
-	b.broadcast(at, c)
-	out := Outcome{Code: OK}
-	b.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
-	return out
-}
-
-// checkSettings returns the outcome of a duplicate, late or invalid command, or else zero.
-func (b *Book) checkSettings(at Position, c *SetSettings) Outcome {
-	if out, ok := b.outcomes.get(adminKey(&c.Meta), at.Now); ok {
-		return out
-	}
-	if c.late(at.Now) {
-		return refuse(DeadlineExceeded)
-	}
-	return c.Settings.refusal()
-}
-
-func (b *Book) broadcast(at Position, c Command) {
-	slots := b.slots
-	if span, ok := c.(*FlushSpan); ok {
-		last := min(int(span.Last), len(slots))
-		slots = slots[min(max(int(span.First), 1)-1, last):last]
-	}
-	for _, s := range slots {
-		if s.ledger != nil {
-			b.markDirty(s)
-			s.ledger.Apply(at, c)
-		}
-	}
-}
-
-func (b *Book) create(at Position, c *Create) Outcome {
-	switch {
-	case !b.Owns(PartitionOf(c.Spec.SKU)):
-		return b.NotFound(c)
-	case c.late(at.Now):
-		return refuse(DeadlineExceeded)
-	}
-	if field, reason := c.Spec.Check(); field != "" {
-		return invalid(field, reason)
-	}
-	if c.Spec.LatePaymentMS > b.settings.RetentionMS {
-		return invalid("late_payment_ms", lateRange)
-	}
-	l := newLedger(c.Spec, uint32(len(b.slots)+1), b.epoch, b.settings, b.journal)
-	l.level, l.now, l.index = b.level, at.Now, at.Index
-	l.switchFeatures(&Spec{})
-	l.touch()
-	b.journal.events.begin(l)
-	l.recordSKU(EventCreated, skuChange{})
-	b.slots = append(b.slots, nil)
-	b.insert(l)
-	out := Outcome{Code: OK, SKU: l.View()}
-	l.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
-	return out
 }
 
 func (b *Book) insert(l *Ledger) {
@@ -320,22 +221,6 @@ func (b *Book) Each(visit func(*Ledger)) {
 			visit(s.ledger)
 		}
 	}
-}
-
-// Reaches reports whether a broadcast command applies to the SKU number.
-func Reaches(c Command, number uint32) bool {
-	span, ok := c.(*FlushSpan)
-	return !ok || span.First <= number && number <= span.Last
-}
-
-// WillBroadcast reports whether detached ledgers must apply the command too. That excludes a
-// SetSettings that will not take effect. Call it before Apply.
-func (b *Book) WillBroadcast(at Position, c Command) bool {
-	set, ok := c.(*SetSettings)
-	if !ok {
-		return IsBroadcast(c)
-	}
-	return b.checkSettings(at, set).Code == 0
 }
 
 // Epoch returns the epoch of new order IDs.

@@ -12,7 +12,7 @@ import (
 
 // Codec encodes or decodes canonical msgpack. Each method takes a pointer: an encoder appends the
 // value and never writes through the pointer, a decoder stores the next value there. So one list of
-// calls describes a type in both directions; fields.go has the lists of this package.
+// calls describes a type in both directions.
 //
 // Every value has exactly one encoding, the shortest, and a decoder rejects all others. Both
 // directions enforce the same limits, so an entry that no replica could read never enters the log.
@@ -28,7 +28,8 @@ type Codec struct {
 	off int
 	err error
 
-	slabs commandSlabs
+	// places holds orders that are allocated but not yet decoded.
+	places []Place
 }
 
 // NewEncoder returns a Codec that appends to b.

@@ -1,59 +1,129 @@
+// This file defines what a command is. Each command is one type, in a file with its encoding and
+// its rule, and one row in the table in kinds.go. See docs/recipes/command.md.
+
 package stock
 
-// Kind identifies a command type in the log. Numbers are never reused.
-type Kind uint8
-
-// Order commands have numbers below KindInit. The numbers are part of the log format.
-const (
-	KindPlace   Kind = 1
-	KindConfirm Kind = 2
-	KindCancel  Kind = 3
-	KindReturn  Kind = 4
-	KindFence   Kind = 5
-	KindExpire  Kind = 6
-
-	KindPay          Kind = 7
-	KindMarkRefunded Kind = 8
-	KindAmend        Kind = 9
-
-	KindInit       Kind = 16
-	KindOpenTerm   Kind = 17
-	KindCreate     Kind = 18
-	KindUpdate     Kind = 19
-	KindAdjust     Kind = 20
-	KindFreeze     Kind = 21
-	KindSettings   Kind = 22
-	KindFlushSpan  Kind = 24
-	KindRaiseLevel Kind = 25
-	KindHashMark   Kind = 26
-	KindRaiseEpoch Kind = 27
-
-	KindAdvanceQueue Kind = 28
-
-	// Queries travel between nodes but never enter the log.
-	kindGetOrder   Kind = 101
-	kindGetOutcome Kind = 102
-	kindGetSKU     Kind = 103
-	kindSyncQueue  Kind = 104
-)
-
-// Position is where in the log a command is applied.
-type Position struct {
-	Index uint64
-	// Now is log time: max(the proposal's clock, the previous log time).
-	Now Time
+// Request is a command or a query.
+type Request interface {
+	// Kind returns the number of the type, which selects its [Traits].
+	Kind() Kind
+	// Target returns what the request addresses.
+	Target() Target
+	// fields encodes or decodes the request.
+	fields(*Codec)
 }
 
 // Command is one change in the log. Its outcome depends only on the state and the command (R1).
 type Command interface {
-	Kind() Kind
-	// Head returns the client's metadata, or nil for an internal command.
+	Request
+	// Head returns the metadata with the idempotency key, or nil for a command without a key.
 	Head() *Meta
 }
 
-// Request is a client's command or query. It is routed by partition.
-type Request interface {
-	Partition() Partition
+// ledgerCommand changes one SKU.
+type ledgerCommand interface {
+	Command
+	// apply is the command's rule. It runs on every replica, after the commit.
+	apply(*Ledger) Outcome
+}
+
+// shardCommand changes the state of the shard itself.
+type shardCommand interface {
+	Command
+	applyToShard(*Book, Position) Outcome
+}
+
+// broadcastCommand changes the shard, and then each SKU in its reach.
+type broadcastCommand interface {
+	ledgerCommand
+	shardCommand
+	reach(*Book, Position) Reach
+}
+
+// query reads one SKU on the leader.
+type query interface {
+	Request
+	// answer returns Reply with the outcome, or Join after attaching the flight to another.
+	answer(*Admission, *Ledger, Time, *Flight) (Action, Outcome)
+}
+
+// previewer is a command that can save its log entry. The method is optional, because apply reaches
+// the same outcome.
+type previewer interface {
+	// preview returns true and the outcome if the command can never change anything, for example
+	// because it repeats an earlier command. The caller has passed the ownership check.
+	preview(*Ledger) (Outcome, bool)
+}
+
+// claimer is a command that needs stock or memory.
+type claimer interface {
+	// claim returns what the command would use if it were applied at the leader's clock.
+	claim(l *Ledger, clock Time) claim
+}
+
+// claim is what admission checks and reserves for a command while it is in flight.
+type claim struct {
+	// units are taken from the available stock. Orders that need them wait for the outcome (R10).
+	units int64
+	// record is set if the command stores a row that takes no stock; see Admission.MaxRecords.
+	record bool
+	// outcome is set if the rule itself remembers a refusal; see Admission.MaxRemembered.
+	outcome bool
+	// settles is set if the command completes an unpaid order. It passes under any memory pressure.
+	settles bool
+}
+
+func claimOf(r Request, l *Ledger, clock Time) claim {
+	if c, ok := r.(claimer); ok {
+		return c.claim(l, clock)
+	}
+	return claim{}
+}
+
+// Target is what a request addresses: a SKU, an order or, if it is zero, a whole shard. Routing,
+// the ownership check and a SKU's share of the admission tokens all follow from it.
+type Target struct {
+	// SKU is valid if IsSKU, and Order if IsOrder.
+	SKU   string
+	Order OrderID
+
+	paymentID string
+	scope     scope
+}
+
+type scope uint8
+
+const (
+	scopeSKU scope = iota + 1
+	scopeOrder
+	scopePayment
+)
+
+func skuTarget(name string) Target { return Target{scope: scopeSKU, SKU: name} }
+
+// orderTarget addresses an order in memory. Only its owner or an administrator may change it.
+func orderTarget(id OrderID) Target { return Target{scope: scopeOrder, Order: id} }
+
+// paymentTarget is like orderTarget, but the order may have left memory.
+func paymentTarget(id OrderID, paymentID string) Target {
+	return Target{scope: scopePayment, Order: id, paymentID: paymentID}
+}
+
+// IsSKU reports whether the request addresses a SKU by its name.
+func (t Target) IsSKU() bool { return t.scope == scopeSKU }
+
+// IsOrder reports whether the request addresses an order or one of its payments.
+func (t Target) IsOrder() bool { return t.scope == scopeOrder || t.scope == scopePayment }
+
+// OutlivesOrder reports whether the request is also valid for an order that has left memory.
+func (t Target) OutlivesOrder() bool { return t.scope == scopePayment }
+
+// Partition returns the partition of the SKU or order, which determines the shard.
+func (t Target) Partition() Partition {
+	if t.IsOrder() {
+		return t.Order.Partition
+	}
+	return PartitionOf(t.SKU)
 }
 
 // Meta is the metadata of every client command.
@@ -75,234 +145,23 @@ type Meta struct {
 // Head returns m.
 func (m *Meta) Head() *Meta { return m }
 
-// Place claims Qty units of a SKU for a user.
-type Place struct {
-	Meta
-	SKU       string
-	User      string
-	Qty       int64
-	ClientRef string
-	// HoldTTLMS replaces Spec.HoldTTLMS for this order, unless it is 0.
-	HoldTTLMS int64
-	// Ticket is nil unless the entry node verified a ticket for this SKU and user.
-	Ticket *Ticket
-}
-
-// Confirm records the payment of an order.
-type Confirm struct {
-	Meta
-	Order     OrderID
-	PaymentID string
-}
-
-// Pay reports money that has arrived. The outcome is OK for either decision: the order is
-// confirmed, or Outcome.Refund is due. Outcome.Order is nil if the order has left memory.
-type Pay struct {
-	Meta
-	Order     OrderID
-	PaymentID string
-}
-
-// MarkRefunded records that a refund was paid.
-type MarkRefunded struct {
-	Meta
-	Order     OrderID
-	PaymentID string
-}
-
-// Amend extends the deadline or lowers the quantity of an unpaid order. A zero field, an earlier
-// deadline and a higher quantity change nothing, so a delayed duplicate is harmless.
-type Amend struct {
-	Meta
-	Order     OrderID
-	ExpiresAt Time
-	Qty       int64
-}
-
-// Cancel cancels an unpaid order. Reason is stored only in the log.
-type Cancel struct {
-	Meta
-	Order  OrderID
-	Reason string
-}
-
-// Return refunds units of a sold order; Qty 0 means all remaining units. With Restock the units
-// become available again, otherwise they leave the stock.
-type Return struct {
-	Meta
-	Order   OrderID
-	Qty     int64
-	Restock bool
-}
-
-// Fence blocks an unused idempotency key, so that a delayed order with that key is refused.
-type Fence struct {
-	Meta
-	SKU string
-}
-
-// Expire releases up to Settings.ExpiryBatch due holds of a SKU. The leader proposes it.
-type Expire struct {
-	SKU string
-}
-
-// Init is the first command in a shard's log.
-type Init struct {
-	Epoch      uint16
-	Partitions []Partition
-	Settings   Settings
-}
-
-// OpenTerm starts a term. The leader admits orders only after applying it (R14).
-type OpenTerm struct {
-	Term uint64
-}
-
-// Create creates a SKU.
-type Create struct {
-	Meta
-	Spec Spec
-}
-
-// Update changes a SKU's spec. Existing orders are not affected (R7).
-type Update struct {
-	Meta
-	SKU   string
-	Patch Patch
-}
-
-// Adjust adds Delta units to a SKU's stock. A negative Delta removes only available units.
-type Adjust struct {
-	Meta
-	SKU    string
-	Delta  int64
-	Reason string
-}
-
-// Freeze stops (or, with Frozen false, resumes) the sale of a SKU.
-type Freeze struct {
-	Meta
-	SKU    string
-	Frozen bool
-}
-
-// SetSettings replaces the shard's settings.
-type SetSettings struct {
-	Meta
-	Settings Settings
-}
-
-// FlushSpan is a flush mark: it records that storage has every change up to Index. The SKUs with
-// the numbers First to Last then evict their settled orders up to Index that are past retention
-// (R27). The span bounds the work of one apply.
-type FlushSpan struct {
-	Index       uint64
-	First, Last uint32
-	// Early evicts sold orders after Settings.RetentionMS already, because memory is short.
-	Early bool
-}
-
-// Kind returns the command's number in the log.
-func (*Place) Kind() Kind        { return KindPlace }
-func (*Confirm) Kind() Kind      { return KindConfirm }
-func (*Cancel) Kind() Kind       { return KindCancel }
-func (*Return) Kind() Kind       { return KindReturn }
-func (*Fence) Kind() Kind        { return KindFence }
-func (*Expire) Kind() Kind       { return KindExpire }
-func (*Init) Kind() Kind         { return KindInit }
-func (*OpenTerm) Kind() Kind     { return KindOpenTerm }
-func (*Create) Kind() Kind       { return KindCreate }
-func (*Update) Kind() Kind       { return KindUpdate }
-func (*Adjust) Kind() Kind       { return KindAdjust }
-func (*Freeze) Kind() Kind       { return KindFreeze }
-func (*SetSettings) Kind() Kind  { return KindSettings }
-func (*FlushSpan) Kind() Kind    { return KindFlushSpan }
-func (*RaiseEpoch) Kind() Kind   { return KindRaiseEpoch }
-func (*HashMark) Kind() Kind     { return KindHashMark }
-func (*RaiseLevel) Kind() Kind   { return KindRaiseLevel }
-func (*Pay) Kind() Kind          { return KindPay }
-func (*MarkRefunded) Kind() Kind { return KindMarkRefunded }
-func (*Amend) Kind() Kind        { return KindAmend }
-
-// Head returns nil for internal commands.
-func (*Expire) Head() *Meta     { return nil }
-func (*Init) Head() *Meta       { return nil }
-func (*OpenTerm) Head() *Meta   { return nil }
-func (*FlushSpan) Head() *Meta  { return nil }
-func (*RaiseEpoch) Head() *Meta { return nil }
-func (*HashMark) Head() *Meta   { return nil }
-func (*RaiseLevel) Head() *Meta { return nil }
-
-// Partition returns the partition of the command's SKU.
-func (c *Place) Partition() Partition        { return PartitionOf(c.SKU) }
-func (c *Confirm) Partition() Partition      { return c.Order.Partition }
-func (c *Cancel) Partition() Partition       { return c.Order.Partition }
-func (c *Return) Partition() Partition       { return c.Order.Partition }
-func (c *Pay) Partition() Partition          { return c.Order.Partition }
-func (c *MarkRefunded) Partition() Partition { return c.Order.Partition }
-func (c *Amend) Partition() Partition        { return c.Order.Partition }
-func (c *Fence) Partition() Partition        { return PartitionOf(c.SKU) }
-func (c *Create) Partition() Partition       { return PartitionOf(c.Spec.SKU) }
-func (c *Update) Partition() Partition       { return PartitionOf(c.SKU) }
-func (c *Adjust) Partition() Partition       { return PartitionOf(c.SKU) }
-func (c *Freeze) Partition() Partition       { return PartitionOf(c.SKU) }
-
-// OrderOf returns the order that a command or query addresses, if any.
-func OrderOf(r any) (OrderID, bool) {
-	switch r := r.(type) {
-	case *Confirm:
-		return r.Order, true
-	case *Cancel:
-		return r.Order, true
-	case *Return:
-		return r.Order, true
-	case *Pay:
-		return r.Order, true
-	case *MarkRefunded:
-		return r.Order, true
-	case *Amend:
-		return r.Order, true
-	case *GetOrder:
-		return r.Order, true
-	}
-	return OrderID{}, false
-}
-
 func (m *Meta) late(now Time) bool { return m.Deadline != 0 && now >= m.Deadline }
 
-// RaiseLevel raises the shard's feature level. A binary that does not support the level fails to
-// decode the command and stops its replica.
-type RaiseLevel struct {
-	Level uint16
+// CallerOf returns the key name that a request is made with, and whether it may change the orders
+// of others. Both are zero if the outcome does not depend on the caller.
+func CallerOf(r Request) (name string, admin bool) {
+	if c, ok := r.(Command); ok && c.Head() != nil {
+		return c.Head().Caller, c.Head().Admin
+	}
+	if q, ok := r.(interface{ caller() string }); ok {
+		return q.caller(), false
+	}
+	return "", false
 }
 
-// MaxEpoch is the highest epoch.
-const MaxEpoch = 1<<15 - 1
-
-// RaiseEpoch raises the epoch of new order IDs, so that they differ from IDs issued after a backup
-// was taken (R6). A restore writes it as the first entry after the snapshot.
-type RaiseEpoch struct {
-	Epoch uint16
+// Position is where in the log a command is applied.
+type Position struct {
+	Index uint64
+	// Now is log time: max(the proposal's clock, the previous log time).
+	Now Time
 }
-
-// GetOrder reads an order.
-type GetOrder struct {
-	Order OrderID
-}
-
-// GetOutcome reads the outcome of an idempotency key. It waits while the key is undecided.
-type GetOutcome struct {
-	SKU    string
-	Caller string
-	Key    string
-}
-
-// GetSKU reads a SKU.
-type GetSKU struct {
-	SKU string
-}
-
-// Partition returns the partition of the query's SKU.
-func (q *GetOrder) Partition() Partition   { return q.Order.Partition }
-func (q *GetOutcome) Partition() Partition { return PartitionOf(q.SKU) }
-func (q *GetSKU) Partition() Partition     { return PartitionOf(q.SKU) }

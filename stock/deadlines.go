@@ -5,57 +5,57 @@ import (
 	"sort"
 )
 
-type queueEntry struct {
+type deadlineEntry struct {
 	at      Time
 	counter uint64
 }
 
-func (a queueEntry) before(b queueEntry) bool {
+func (a deadlineEntry) before(b deadlineEntry) bool {
 	return a.at < b.at || a.at == b.at && a.counter < b.counter
 }
 
-// deadlineQueue is a sorted set of (time, counter) in pointer-free chunks, 8 bytes per entry. Most
+// deadlineIndex is a sorted set of (time, counter) in pointer-free chunks, 8 bytes per entry. Most
 // entries arrive in order and are appended. No operation moves more than one chunk of entries.
-type deadlineQueue struct {
-	chunks []*queueChunk
+type deadlineIndex struct {
+	chunks []*deadlineChunk
 	n      int
 	cursor compactCursor
 }
 
-// queueChunk holds ascending entries of the form (time-base)<<32 | counter.
-type queueChunk struct {
+// deadlineChunk holds ascending entries of the form (time-base)<<32 | counter.
+type deadlineChunk struct {
 	base    Time
 	entries []uint64
 }
 
-const queueChunkSize = 512
+const deadlineChunkSize = 512
 
-// newQueueChunk returns a chunk for times within 24 days of at.
-func newQueueChunk(at Time, size int) *queueChunk {
-	return &queueChunk{base: at - 1<<31, entries: make([]uint64, 0, size)}
+// newDeadlineChunk returns a chunk for times within 24 days of at.
+func newDeadlineChunk(at Time, size int) *deadlineChunk {
+	return &deadlineChunk{base: at - 1<<31, entries: make([]uint64, 0, size)}
 }
 
 // pack encodes e. It fails if the time is outside the chunk's range.
-func (c *queueChunk) pack(e queueEntry) (packed uint64, ok bool) {
+func (c *deadlineChunk) pack(e deadlineEntry) (packed uint64, ok bool) {
 	d := uint64(e.at - c.base)
 	return d<<32 | uint64(uint32(e.counter)), d < 1<<32
 }
 
-func (c *queueChunk) at(i int) queueEntry {
-	return queueEntry{c.base + Time(c.entries[i]>>32), c.entries[i] & (1<<32 - 1)}
+func (c *deadlineChunk) at(i int) deadlineEntry {
+	return deadlineEntry{c.base + Time(c.entries[i]>>32), c.entries[i] & (1<<32 - 1)}
 }
 
-func (q *deadlineQueue) len() int { return q.n }
+func (q *deadlineIndex) len() int { return q.n }
 
-func (q *deadlineQueue) first() (queueEntry, bool) {
+func (q *deadlineIndex) first() (deadlineEntry, bool) {
 	if q.n == 0 {
-		return queueEntry{}, false
+		return deadlineEntry{}, false
 	}
 	return q.chunks[0].at(0), true
 }
 
 // firstCurrent is like first, but drops stale entries before it.
-func (q *deadlineQueue) firstCurrent(current func(queueEntry) bool) (queueEntry, bool) {
+func (q *deadlineIndex) firstCurrent(current func(deadlineEntry) bool) (deadlineEntry, bool) {
 	for {
 		if e, ok := q.first(); !ok || current(e) {
 			return e, ok
@@ -64,7 +64,7 @@ func (q *deadlineQueue) firstCurrent(current func(queueEntry) bool) (queueEntry,
 	}
 }
 
-func (q *deadlineQueue) pop() {
+func (q *deadlineIndex) pop() {
 	c := q.chunks[0]
 	c.entries = c.entries[1:]
 	q.n--
@@ -76,7 +76,7 @@ func (q *deadlineQueue) pop() {
 	}
 }
 
-func (q *deadlineQueue) removeChunk(k int) {
+func (q *deadlineIndex) removeChunk(k int) {
 	switch {
 	case len(q.chunks) == 1:
 		q.chunks, q.cursor = nil, compactCursor{}
@@ -95,7 +95,7 @@ func (q *deadlineQueue) removeChunk(k int) {
 }
 
 // push inserts e unless it is present.
-func (q *deadlineQueue) push(e queueEntry) {
+func (q *deadlineIndex) push(e deadlineEntry) {
 	// Find the last chunk that starts at or before e.
 	k := len(q.chunks) - 1
 	if k > 0 && e.before(q.chunks[k].at(0)) {
@@ -103,7 +103,7 @@ func (q *deadlineQueue) push(e queueEntry) {
 	}
 	k = max(k, 0)
 	if len(q.chunks) == 0 {
-		q.insertChunk(0, newQueueChunk(e.at, 0))
+		q.insertChunk(0, newDeadlineChunk(e.at, 0))
 	}
 	c := q.chunks[k]
 	packed, near := c.pack(e)
@@ -111,7 +111,7 @@ func (q *deadlineQueue) push(e queueEntry) {
 		if !e.before(c.at(0)) {
 			k++
 		}
-		q.insertChunk(k, newQueueChunk(e.at, 0))
+		q.insertChunk(k, newDeadlineChunk(e.at, 0))
 		c = q.chunks[k]
 		packed, _ = c.pack(e)
 	}
@@ -120,7 +120,7 @@ func (q *deadlineQueue) push(e queueEntry) {
 		return
 	}
 	q.n++
-	if len(c.entries) < queueChunkSize {
+	if len(c.entries) < deadlineChunkSize {
 		c.entries = slices.Insert(c.entries, i, packed)
 		return
 	}
@@ -128,18 +128,18 @@ func (q *deadlineQueue) push(e queueEntry) {
 }
 
 // overflow inserts e at position i of the full chunk k.
-func (q *deadlineQueue) overflow(k, i int, e queueEntry) {
+func (q *deadlineIndex) overflow(k, i int, e deadlineEntry) {
 	c := q.chunks[k]
 	packed, _ := c.pack(e)
-	if i == queueChunkSize && k == len(q.chunks)-1 {
-		next := newQueueChunk(max(e.at, c.base+1<<31), queueChunkSize)
+	if i == deadlineChunkSize && k == len(q.chunks)-1 {
+		next := newDeadlineChunk(max(e.at, c.base+1<<31), deadlineChunkSize)
 		packed, _ = next.pack(e)
 		next.entries = append(next.entries, packed)
 		q.insertChunk(k+1, next)
 		return
 	}
-	half := queueChunkSize / 2
-	q.insertChunk(k+1, &queueChunk{base: c.base, entries: slices.Clone(c.entries[half:])})
+	half := deadlineChunkSize / 2
+	q.insertChunk(k+1, &deadlineChunk{base: c.base, entries: slices.Clone(c.entries[half:])})
 	c.entries = slices.Clone(c.entries[:half])
 	if i >= half {
 		k, i = k+1, i-half
@@ -147,7 +147,7 @@ func (q *deadlineQueue) overflow(k, i int, e queueEntry) {
 	q.chunks[k].entries = slices.Insert(q.chunks[k].entries, i, packed)
 }
 
-func (q *deadlineQueue) insertChunk(k int, c *queueChunk) {
+func (q *deadlineIndex) insertChunk(k int, c *deadlineChunk) {
 	q.chunks = slices.Insert(q.chunks, k, c)
 	if q.cursor.chunk >= k {
 		q.cursor = compactCursor{}
@@ -164,7 +164,7 @@ const (
 )
 
 // compact incrementally removes stale entries, which could otherwise stay queued for a year.
-func (q *deadlineQueue) compact(valid int64, current func(queueEntry) bool) {
+func (q *deadlineIndex) compact(valid int64, current func(deadlineEntry) bool) {
 	for n := 0; n < compactSteps && int64(q.n) > 2*valid+compactSlack; n++ {
 		t := &q.cursor
 		if t.chunk >= len(q.chunks) {
@@ -188,11 +188,11 @@ func (q *deadlineQueue) compact(valid int64, current func(queueEntry) bool) {
 }
 
 // nextChunk advances the cursor, and shrinks or merges the finished chunk if it is half empty.
-func (q *deadlineQueue) nextChunk() {
+func (q *deadlineIndex) nextChunk() {
 	t := &q.cursor
 	c := q.chunks[t.chunk]
 	t.chunk, t.entry = t.chunk+1, 0
-	if len(c.entries) > queueChunkSize/2 {
+	if len(c.entries) > deadlineChunkSize/2 {
 		return
 	}
 	if t.chunk < 2 || !q.mergeChunks(q.chunks[t.chunk-2], c) {
@@ -204,10 +204,10 @@ func (q *deadlineQueue) nextChunk() {
 }
 
 // mergeChunks appends the entries of from to its predecessor if they fit.
-func (q *deadlineQueue) mergeChunks(to, from *queueChunk) bool {
+func (q *deadlineIndex) mergeChunks(to, from *deadlineChunk) bool {
 	shift := uint64(from.base - to.base)
 	last := len(from.entries) - 1
-	if len(to.entries)+len(from.entries) > queueChunkSize/2 ||
+	if len(to.entries)+len(from.entries) > deadlineChunkSize/2 ||
 		from.base < to.base || shift+from.entries[last]>>32 >= 1<<32 {
 		return false
 	}

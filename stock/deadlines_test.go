@@ -9,18 +9,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// queueModel runs random operations on a deadlineQueue and on a sorted slice.
+// queueModel runs random operations on a deadlineIndex and on a sorted slice.
 type queueModel struct {
 	t    *rapid.T
-	got  deadlineQueue
-	want []queueEntry
+	got  deadlineIndex
+	want []deadlineEntry
 	now  Time
 	next uint64
 }
 
-func (m *queueModel) push(e queueEntry) {
+func (m *queueModel) push(e deadlineEntry) {
 	m.got.push(e)
-	i, found := slices.BinarySearchFunc(m.want, e, func(a, b queueEntry) int {
+	i, found := slices.BinarySearchFunc(m.want, e, func(a, b deadlineEntry) int {
 		switch {
 		case a.before(b):
 			return -1
@@ -40,14 +40,14 @@ func (m *queueModel) some(n int) {
 	for i := range n {
 		m.now += step
 		m.next++
-		m.push(queueEntry{max(0, m.now-back*Time(i%7)), m.next})
+		m.push(deadlineEntry{max(0, m.now-back*Time(i%7)), m.next})
 	}
 }
 
 // compact compacts with a random share of stale entries.
 func (m *queueModel) compact(rounds int) {
 	keep := rapid.Uint64Range(1, 20).Draw(m.t, "keep")
-	is := func(e queueEntry) bool { return e.counter%keep == 0 }
+	is := func(e deadlineEntry) bool { return e.counter%keep == 0 }
 	before := m.got.len()
 	for range rounds {
 		m.got.compact(0, is)
@@ -56,14 +56,14 @@ func (m *queueModel) compact(rounds int) {
 		m.t.Logf("nothing was out of date")
 	}
 	left := m.all()
-	gone := slices.DeleteFunc(slices.Clone(m.want), func(e queueEntry) bool { return slices.Contains(left, e) })
+	gone := slices.DeleteFunc(slices.Clone(m.want), func(e deadlineEntry) bool { return slices.Contains(left, e) })
 	if slices.ContainsFunc(gone, is) {
 		m.t.Fatal("an entry that is not out of date was taken out")
 	}
-	m.want = slices.DeleteFunc(m.want, func(e queueEntry) bool { return slices.Contains(gone, e) })
+	m.want = slices.DeleteFunc(m.want, func(e deadlineEntry) bool { return slices.Contains(gone, e) })
 }
 
-func (m *queueModel) all() (all []queueEntry) {
+func (m *queueModel) all() (all []deadlineEntry) {
 	for _, c := range m.got.chunks {
 		for i := range c.entries {
 			all = append(all, c.at(i))
@@ -77,7 +77,7 @@ func (m *queueModel) check() {
 		m.t.Fatalf("%d entries, reported as %d, want %d", len(all), m.got.len(), len(m.want))
 	}
 	for _, c := range m.got.chunks {
-		if len(c.entries) == 0 || len(c.entries) > queueChunkSize {
+		if len(c.entries) == 0 || len(c.entries) > deadlineChunkSize {
 			m.t.Fatalf("a chunk of %d", len(c.entries))
 		}
 	}
@@ -89,9 +89,9 @@ func TestDeadlineQueueMatchesSlice(t *testing.T) {
 		for range rapid.IntRange(1, 12).Draw(t, "steps") {
 			switch rapid.IntRange(0, 5).Draw(t, "what") {
 			case 0, 1, 2:
-				m.some(rapid.SampledFrom([]int{1, 10, queueChunkSize, 2*queueChunkSize + 1}).Draw(t, "entries"))
+				m.some(rapid.SampledFrom([]int{1, 10, deadlineChunkSize, 2*deadlineChunkSize + 1}).Draw(t, "entries"))
 			case 3, 4:
-				for range min(len(m.want), rapid.SampledFrom([]int{1, 100, queueChunkSize + 3}).Draw(t, "pops")) {
+				for range min(len(m.want), rapid.SampledFrom([]int{1, 100, deadlineChunkSize + 3}).Draw(t, "pops")) {
 					if e, ok := m.got.first(); !ok || e != m.want[0] {
 						t.Fatalf("first is %v, want %v", e, m.want[0])
 					}
@@ -108,11 +108,11 @@ func TestDeadlineQueueMatchesSlice(t *testing.T) {
 
 // Deadlines saturate at the maximum time and must still sort last.
 func TestDeadlineQueueAtMaxTime(t *testing.T) {
-	var a deadlineQueue
+	var a deadlineIndex
 	for i, at := range []Time{math.MaxInt64, 5, math.MaxInt64 - 1, 0, math.MaxInt64} {
-		a.push(queueEntry{at, uint64(i + 1)})
+		a.push(deadlineEntry{at, uint64(i + 1)})
 	}
-	for _, want := range []queueEntry{{0, 4}, {5, 2}, {math.MaxInt64 - 1, 3}, {math.MaxInt64, 1}, {math.MaxInt64, 5}} {
+	for _, want := range []deadlineEntry{{0, 4}, {5, 2}, {math.MaxInt64 - 1, 3}, {math.MaxInt64, 1}, {math.MaxInt64, 5}} {
 		if e, ok := a.first(); !ok || e != want {
 			t.Errorf("%v, want %v", e, want)
 		}
@@ -125,24 +125,24 @@ func TestDeadlineQueueAtMaxTime(t *testing.T) {
 
 // Sorted input costs 8 bytes per entry, and compaction releases unused capacity.
 func TestDeadlineQueueIsCompact(t *testing.T) {
-	var a deadlineQueue
+	var a deadlineIndex
 	const n = 100_000
 	for i := range uint64(n) {
-		a.push(queueEntry{Time(i / 3), i + 1})
+		a.push(deadlineEntry{Time(i / 3), i + 1})
 	}
-	if a.capacity() > n+queueChunkSize {
+	if a.capacity() > n+deadlineChunkSize {
 		t.Errorf("%d entries have the room of %d", n, a.capacity())
 	}
-	is := func(e queueEntry) bool { return e.counter%50 == 0 }
+	is := func(e deadlineEntry) bool { return e.counter%50 == 0 }
 	for range n {
 		a.compact(n/50, is)
 	}
-	if a.len() > 2*n/50+compactSlack || a.capacity() > 3*a.len()+2*queueChunkSize {
+	if a.len() > 2*n/50+compactSlack || a.capacity() > 3*a.len()+2*deadlineChunkSize {
 		t.Errorf("%d entries are left, with the room of %d in %d chunks", a.len(), a.capacity(), len(a.chunks))
 	}
 }
 
-func (a *deadlineQueue) capacity() (n int) {
+func (a *deadlineIndex) capacity() (n int) {
 	for _, c := range a.chunks {
 		n += cap(c.entries)
 	}

@@ -10,6 +10,9 @@
 //  3. After the commit, [Ledger.Apply] decides it on every replica. Start reading at place.go,
 //     where stock is checked and deducted.
 //
+// Every other command takes the same path. A command is one type, in one file with its encoding and
+// its rule (cancel.go is the shortest), and one row in the table in kinds.go.
+//
 // Later, [Book.Changes] feeds changed rows to storage and [Book.Cut] takes snapshots.
 // [Book.TakeEvents] returns every single change, for the change feed.
 //

@@ -18,8 +18,8 @@ import (
 // everyRequest holds each kind of request; the commands are those of the proposals' golden file.
 func everyRequest() (rs []Request) {
 	for _, c := range everyCommand().Commands {
-		if r, ok := c.(Request); ok {
-			rs = append(rs, r)
+		if TraitsOf(c).Class != Leader {
+			rs = append(rs, c)
 		}
 	}
 	id := OrderID{Epoch: 2, Partition: 1023, SKU: 70_000, Counter: 1 << 40}
@@ -91,7 +91,7 @@ func readWire(message []byte, requests int) (rs []Request, outs []Outcome, err e
 
 func appendCommand(b []byte, cmd Command) ([]byte, error) {
 	c := NewEncoder(b)
-	c.message(cmd)
+	cmd.fields(c)
 	return c.Bytes(), c.End()
 }
 
@@ -146,7 +146,7 @@ func TestWireRoundTrip(t *testing.T) {
 
 func drawRequest(t *rapid.T) Request {
 	for {
-		if r, ok := drawCommand(t).(Request); ok {
+		if r := drawCommand(t); TraitsOf(r).Class != Leader {
 			return r
 		}
 		switch rapid.IntRange(0, 3).Draw(t, "query") {

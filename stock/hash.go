@@ -6,7 +6,7 @@ import (
 
 // A shard's hash is the hash of its head plus the sum of its ledgers' hashes (R24). Every change
 // updates the hashes of tables and lists incrementally, and every snapshot recomputes them. Indexes
-// and queues are derived data and are not hashed. Changing a hash requires a new feature level.
+// are derived data and are not hashed. Changing a hash requires a new feature level.
 
 // Hash returns the incremental hash of the shard; add the hashes of detached ledgers to it. The
 // cost is proportional to the number of SKUs changed since the last call.
@@ -145,7 +145,7 @@ func mix(h, v uint64) uint64 {
 
 func mixBytes(h uint64, b []byte) uint64 { return mix(h, xxhash.Sum64(b)) }
 
-// chain is a rolling hash of a queue of n elements: the sum of hash(i) * chainBase^(n-1-i).
+// chain is a rolling hash of a list of n elements: the sum of hash(i) * chainBase^(n-1-i).
 type chain uint64
 
 const chainBase = 0x9E3779B97F4A7C15
@@ -239,54 +239,4 @@ func (a *adjustment) hash() uint64 {
 	d.words(uint64(a.At))
 	d.sku(&a.SKU)
 	return uint64(d)
-}
-
-const (
-	// MaxHashReports bounds the reports of one hash mark.
-	MaxHashReports = 9
-	// MaxReplicaBytes bounds the name of a replica in a report.
-	MaxReplicaBytes = 160
-)
-
-// HashMark makes every replica record its state hash after this entry, and carries the hashes
-// reported for an earlier mark (R24). It does not change the state.
-type HashMark struct {
-	// Index is the log index of the earlier mark, or 0.
-	Index uint64
-	// Reports is sorted by Replica, without duplicates.
-	Reports []HashReport
-}
-
-// HashReport is a replica's state hash at a mark.
-type HashReport struct {
-	// Replica is the Raft server ID.
-	Replica string
-	Hash    uint64
-}
-
-// Diverged returns the replicas that must stop because their hash is not shared by a majority of
-// the reports. Without a majority, that is every replica that reported.
-func (c *HashMark) Diverged() (replicas []string) {
-	votes := make(map[uint64]int)
-	for _, r := range c.Reports {
-		votes[r.Hash]++
-	}
-	for _, r := range c.Reports {
-		if 2*votes[r.Hash] <= len(c.Reports) {
-			replicas = append(replicas, r.Replica)
-		}
-	}
-	return replicas
-}
-
-func (c *HashMark) valid() bool {
-	if len(c.Reports) > MaxHashReports {
-		return false
-	}
-	for i, r := range c.Reports {
-		if r.Replica == "" || len(r.Replica) > MaxReplicaBytes || (i > 0 && r.Replica <= c.Reports[i-1].Replica) {
-			return false
-		}
-	}
-	return true
 }

@@ -1,7 +1,6 @@
 package stock
 
 import (
-	"fmt"
 	"strings"
 )
 
@@ -101,10 +100,10 @@ type tables struct {
 	liveRefunds int64
 	unpaid      map[uint32]int32 // user number -> open and held orders, for Spec.MaxUnpaid
 	// due sorts pending orders by deadline. sales sorts confirmed and returned orders by last
-	// change, and settled the other rows. All may hold stale entries; see compactQueues.
-	due, sales, settled deadlineQueue
+	// change, and settled the other rows. All may hold stale entries; see compactDeadlines.
+	due, sales, settled deadlineIndex
 	// orphans sorts the refunds whose order has left memory by last change, as position + 1.
-	orphans  deadlineQueue
+	orphans  deadlineIndex
 	expiring expiringUnits
 	// buf is scratch space for one command.
 	buf []byte
@@ -143,23 +142,6 @@ func (l *Ledger) keepCreation() {
 	if l.creation == nil {
 		l.creation = new(l.spec)
 	}
-}
-
-// Read answers a query from the applied state.
-func (l *Ledger) Read(q Request) Outcome {
-	switch q := q.(type) {
-	case *GetOrder:
-		if r := l.order(q.Order); r.state != 0 {
-			return Outcome{Code: OK, Order: l.view(q.Order.Counter, &r)}
-		}
-		return refuse(OrderNotFound)
-	case *GetOutcome:
-		out, _ := l.outcome(q.Caller, q.Key)
-		return out
-	case *GetSKU:
-		return Outcome{Code: OK, SKU: l.View()}
-	}
-	panic(fmt.Sprintf("stock: %T is not a query", q))
 }
 
 // Live returns how many orders and fences are in memory.

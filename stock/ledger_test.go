@@ -506,3 +506,9 @@ func TestRestoreCopiesCreationSpec(t *testing.T) {
 		t.Errorf("the creation is %+v, part of a head: %v", *l.created(), l.created() == &h.Creation)
 	}
 }
+
+// Read answers a query from the applied state.
+func (l *Ledger) Read(q Request) Outcome {
+	_, out := q.(query).answer(new(Admission), l, l.now, nil)
+	return out
+}

@@ -26,6 +26,40 @@ var Level uint16 = firstLevel
 // Level returns the shard's current feature level.
 func (b *Book) Level() uint16 { return b.level }
 
+// RaiseLevel raises the shard's feature level. A binary that does not support the level fails to
+// decode the command and stops its replica.
+type RaiseLevel struct {
+	Level uint16
+}
+
+// Kind implements [Request].
+func (*RaiseLevel) Kind() Kind { return KindRaiseLevel }
+
+// Target implements [Request].
+func (*RaiseLevel) Target() Target { return Target{} }
+
+// Head implements [Command].
+func (*RaiseLevel) Head() *Meta { return nil }
+
+func (c *RaiseLevel) fields(codec *Codec) {
+	codec.byReflection(c)
+	if c.Level > Level {
+		codec.stop(fmt.Errorf("%w: level %d", ErrUnknownCommand, c.Level))
+	}
+}
+
+func (c *RaiseLevel) applyToShard(b *Book, _ Position) Outcome {
+	b.level = max(b.level, c.Level)
+	return Outcome{Code: OK}
+}
+
+func (*RaiseLevel) reach(*Book, Position) Reach { return allSKUs }
+
+func (c *RaiseLevel) apply(l *Ledger) Outcome {
+	l.level = max(l.level, c.Level)
+	return Outcome{Code: OK}
+}
+
 // Layout encodes a struct that gained fields at feature levels, for the msgpack library. The fields
 // with the tag "level" come last, sorted by level. The last levels are omitted while all their
 // fields are zero. So a value that does not use them keeps the bytes that older nodes write and

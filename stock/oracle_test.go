@@ -154,11 +154,11 @@ type replica struct {
 // apply routes a command to the book, a detached ledger, or all of them.
 func (p *replica) apply(h stock.Header, index uint64, c stock.Command) stock.Outcome {
 	at := p.book.Begin(h, index)
-	if stock.IsBroadcast(c) {
-		everyone := p.book.WillBroadcast(at, c)
+	if stock.TraitsOf(c).Broadcast() {
+		reach := p.book.Reach(at, c)
 		out := p.book.Apply(at, c)
 		for _, l := range p.detached {
-			if everyone && stock.Reaches(c, l.Number()) {
+			if reach.Contains(l.Number()) {
 				l.Apply(at, c)
 			}
 		}

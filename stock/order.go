@@ -39,7 +39,7 @@ var stateNames = [...]string{
 func (s State) String() string { return nameOf(stateNames[:], int(s), "State") }
 
 // Settled reports whether the order no longer awaits payment.
-func (s State) Settled() bool { return s >= StateConfirmed }
+func (s State) Settled() bool { return s != 0 && !s.pending() }
 
 func nameOf(names []string, i int, kind string) string {
 	if i < 0 || i >= len(names) || names[i] == "" {

@@ -1,6 +1,10 @@
 package stock
 
-import "errors"
+import (
+	"errors"
+	"math"
+	"strconv"
+)
 
 // Outcome is the result of a request. A refusal is a value, not an error. Order and SKU are set if
 // the request created, changed or read one.
@@ -63,7 +67,8 @@ func refuse(c Code) Outcome { return Outcome{Code: c} }
 
 func refuseWith(c Code, d Detail) Outcome { return Outcome{Code: c, Detail: &d} }
 
-// Code classifies an outcome. The numbers are serialized.
+// Code classifies an outcome. The numbers are serialized, so a new code goes last. What a code
+// means is in the table codes, and never follows from its number.
 type Code uint8
 
 const (
@@ -135,30 +140,80 @@ const (
 	// RateLimited: the user repeated a request too soon; not executed.
 	RateLimited
 
+	endOfCodes
 	// MaxCode is the highest code.
-	MaxCode = RateLimited
+	MaxCode = endOfCodes - 1
 )
 
-var codeNames = [...]string{
-	OK: "ok", OutcomeFenced: "outcome_fenced",
-	SKUNotFound: "sku_not_found", OrderNotFound: "order_not_found", OutcomeNotSeen: "outcome_not_seen",
-	IdempotencyKeyReused: "idempotency_key_reused", Fenced: "fenced", Frozen: "frozen",
-	NotStarted: "not_started", Ended: "ended",
-	QtyAboveMax: "qty_above_max", LimitExceeded: "limit_exceeded", SoldOut: "sold_out", SoldOutPending: "sold_out_pending",
-	InsufficientStock: "insufficient_stock", OrderExpired: "order_expired", InvalidState: "invalid_state",
-	DuplicatePayment: "duplicate_payment", SKUExists: "sku_exists", InvalidValue: "invalid_value",
-	Overloaded: "overloaded", NoLeader: "no_leader", Draining: "draining", DeadlineExceeded: "deadline_exceeded",
-	OutcomeUnknown: "outcome_unknown", Internal: "internal",
-	HoldAboveMax: "hold_above_max", RefundNotFound: "refund_not_found",
-	TicketRequired: "ticket_required", TicketNotActive: "ticket_not_active", TooManyUnpaid: "too_many_unpaid",
-	RateLimited: "rate_limited",
+// effect is what an outcome proves about its request.
+type effect uint8
+
+const (
+	executed    effect = iota + 1 // it succeeded
+	refused                       // the state of the SKU forbids it
+	notExecuted                   // it was not decided, and this attempt changed nothing
+	unknown                       // it may have succeeded
+)
+
+// codes has a row for each Code. It covers all bytes, so that no number needs a range check.
+var codes = [math.MaxUint8 + 1]struct {
+	// name is the code in the API.
+	name   string
+	effect effect
+	// resend is set if the cause is the leader's, so that the next leader can decide the request.
+	resend bool
+}{
+	OK:                   {name: "ok", effect: executed},
+	OutcomeFenced:        {name: "outcome_fenced", effect: executed},
+	SKUNotFound:          {name: "sku_not_found", effect: refused},
+	OrderNotFound:        {name: "order_not_found", effect: refused},
+	OutcomeNotSeen:       {name: "outcome_not_seen", effect: refused},
+	IdempotencyKeyReused: {name: "idempotency_key_reused", effect: refused},
+	Fenced:               {name: "fenced", effect: refused},
+	Frozen:               {name: "frozen", effect: refused},
+	NotStarted:           {name: "not_started", effect: refused},
+	Ended:                {name: "ended", effect: refused},
+	QtyAboveMax:          {name: "qty_above_max", effect: refused},
+	LimitExceeded:        {name: "limit_exceeded", effect: refused},
+	SoldOut:              {name: "sold_out", effect: refused},
+	SoldOutPending:       {name: "sold_out_pending", effect: refused},
+	InsufficientStock:    {name: "insufficient_stock", effect: refused},
+	OrderExpired:         {name: "order_expired", effect: refused},
+	InvalidState:         {name: "invalid_state", effect: refused},
+	DuplicatePayment:     {name: "duplicate_payment", effect: refused},
+	SKUExists:            {name: "sku_exists", effect: refused},
+	InvalidValue:         {name: "invalid_value", effect: refused},
+	Overloaded:           {name: "overloaded", effect: notExecuted},
+	NoLeader:             {name: "no_leader", effect: notExecuted, resend: true},
+	Draining:             {name: "draining", effect: notExecuted, resend: true},
+	DeadlineExceeded:     {name: "deadline_exceeded", effect: notExecuted},
+	OutcomeUnknown:       {name: "outcome_unknown", effect: unknown, resend: true},
+	Internal:             {name: "internal", effect: unknown},
+	HoldAboveMax:         {name: "hold_above_max", effect: refused},
+	RefundNotFound:       {name: "refund_not_found", effect: refused},
+	TicketRequired:       {name: "ticket_required", effect: refused},
+	TicketNotActive:      {name: "ticket_not_active", effect: refused},
+	TooManyUnpaid:        {name: "too_many_unpaid", effect: refused},
+	RateLimited:          {name: "rate_limited", effect: notExecuted},
 }
 
 // String returns the code's name in the API.
-func (c Code) String() string { return nameOf(codeNames[:], int(c), "Code") }
+func (c Code) String() string {
+	if name := codes[c].name; name != "" {
+		return name
+	}
+	return "Code(" + strconv.Itoa(int(c)) + ")"
+}
 
 // Executed reports whether the request succeeded, now or as an earlier duplicate.
-func (c Code) Executed() bool { return c == OK || c == OutcomeFenced }
+func (c Code) Executed() bool { return codes[c].effect == executed }
+
+// DependsOnState reports whether the outcome was decided from the state of a SKU. A deposed
+// leader's state may be stale, so such an outcome needs a log entry or a leadership check (R9).
+func (c Code) DependsOnState() bool { return c.Executed() || codes[c].effect == refused }
+
+// NextLeaderMayDecide reports whether the request should be sent to the shard's next leader.
+func (c Code) NextLeaderMayDecide() bool { return codes[c].resend }
 
 var (
 	// ErrNotExecuted means that a proposal definitely did not enter the log.

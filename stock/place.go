@@ -1,19 +1,49 @@
 // Step 10 of an order: the order is committed, and the SKU's earlier commands are applied.
-// Ledger.Apply calls place, which decides the order and takes the stock. Every replica computes the
-// same outcome. The actor replies with it in step 11.
+// Ledger.Apply calls Place.apply, which decides the order and takes the stock. Every replica
+// computes the same outcome. The actor replies with it in step 11.
 
 package stock
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 )
 
-// place accepts or refuses an order. Stock cannot go negative: accept runs only after
+// Place claims Qty units of a SKU for a user.
+type Place struct {
+	Meta
+	SKU       string
+	User      string
+	Qty       int64
+	ClientRef string
+	// HoldTTLMS replaces Spec.HoldTTLMS for this order, unless it is 0.
+	HoldTTLMS int64
+	// Ticket is nil unless the entry node verified a ticket for this SKU and user.
+	Ticket *Ticket
+}
+
+// Kind implements [Request].
+func (*Place) Kind() Kind { return KindPlace }
+
+// Target implements [Request].
+func (c *Place) Target() Target { return skuTarget(c.SKU) }
+
+func (c *Place) fields(codec *Codec) {
+	codec.keyed(KindPlace, &c.Meta, 6)
+	codec.Text(&c.SKU, MaxNameBytes)
+	codec.Text(&c.User, MaxNameBytes)
+	codec.Int(&c.Qty)
+	codec.Text(&c.ClientRef, MaxClientRefBytes)
+	codec.Int(&c.HoldTTLMS)
+	if present(codec, &c.Ticket) {
+		codec.ticket(c.Ticket)
+	}
+}
+
+// apply accepts or refuses an order. Stock cannot go negative: accept runs only after
 // checkStockAndLimits has found enough available units, and one goroutine applies all commands of
 // the SKU. The order of the checks is the API's precedence of refusals.
-func (l *Ledger) place(c *Place) Outcome {
+func (c *Place) apply(l *Ledger) Outcome {
 	if out, known := l.replayOrder(c); known {
 		return out
 	}
@@ -222,7 +252,7 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	counter := l.add(&r)
 	l.recordAccepted(c, counter, &r)
 	if r.pending() {
-		l.due.push(queueEntry{r.expires, counter})
+		l.due.push(deadlineEntry{r.expires, counter})
 	}
 	if l.noReply {
 		return Outcome{Code: OK}
@@ -230,40 +260,6 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	o := l.baseView(counter, &r)
 	c.copyTo(o)
 	return Outcome{Code: OK, Order: o}
-}
-
-// fence blocks a key, or returns the order that already uses it.
-func (l *Ledger) fence(c *Fence) Outcome {
-	if out, known := l.outcome(c.Caller, c.Key); known {
-		out.Replayed = out.Code == OK
-		return out
-	}
-	switch {
-	case c.late(l.now):
-		return refuse(DeadlineExceeded)
-	case l.broken:
-		return refuse(Frozen)
-	case l.full():
-		return refuseFull()
-	}
-	l.add(&row{
-		key: l.scratch(c.Key), created: l.now, firstVersion: l.index,
-		caller: l.internCaller(c.Caller), epoch: l.epoch, state: stateFence,
-	})
-	return Outcome{Code: OutcomeFenced}
-}
-
-// outcome returns the original outcome of a key.
-func (l *Ledger) outcome(caller, key string) (Outcome, bool) {
-	counter, ok := l.counterByKey(caller, key)
-	if !ok {
-		return refuse(OutcomeNotSeen), false
-	}
-	r := l.find(counter)
-	if r.state == stateFence {
-		return Outcome{Code: OutcomeFenced}, true
-	}
-	return Outcome{Code: OK, Order: l.viewAsPlaced(counter, &r)}, true
 }
 
 func (l *Ledger) initialState() State {
@@ -274,108 +270,4 @@ func (l *Ledger) initialState() State {
 		return StateOpen
 	}
 	return StateHeld
-}
-
-// Apply applies the SKU's next command in log order.
-func (l *Ledger) Apply(at Position, c Command) Outcome {
-	l.now, l.index = at.Now, at.Index
-	l.outcomes.expire(at.Now)
-	l.journal.events.begin(l)
-	if !l.idle() {
-		l.buf = l.buf[:0]
-	} else if !IsBroadcast(c) {
-		l.allocTables()
-	}
-	out := l.applyOnce(c)
-	l.checkInvariants()
-	l.compactQueues()
-	return out
-}
-
-// ApplyNoReply is like Apply, but saves building the outcome of a new order, as on a follower.
-func (l *Ledger) ApplyNoReply(at Position, c Command) {
-	l.noReply = true
-	l.Apply(at, c)
-	l.noReply = false
-}
-
-// applyOnce applies a command unless a retry of it was refused. That refusal is repeated until the
-// deadline, so no duplicate succeeds afterwards (R4). place and administer do this themselves.
-func (l *Ledger) applyOnce(c Command) Outcome {
-	m := l.retryMeta(c)
-	if m == nil {
-		return l.apply(c)
-	}
-	key := outcomeKey{Space: spaceRetries, Caller: m.Caller, Counter: uint64(c.Kind()), Key: m.Key}
-	if out, refused := l.outcomes.get(key, l.now); refused {
-		if m.Retry {
-			l.outcomes.extend(key, m.Deadline)
-		}
-		return out
-	}
-	out := l.apply(c)
-	if m.Retry && !out.Code.Executed() && out.Code != DeadlineExceeded {
-		l.outcomes.remember(key, m.Deadline, l.now, out)
-	}
-	return out
-}
-
-func (l *Ledger) apply(c Command) Outcome {
-	switch c := c.(type) {
-	case *Place:
-		return l.place(c)
-	case *Confirm:
-		return l.confirm(c)
-	case *Cancel:
-		return l.cancel(c)
-	case *Return:
-		return l.applyReturn(c)
-	case *Pay:
-		return l.pay(c)
-	case *MarkRefunded:
-		return l.markRefunded(c)
-	case *Amend:
-		return l.amend(c)
-	case *Fence:
-		return l.fence(c)
-	case *Expire:
-		return l.expire()
-	case *AdvanceQueue:
-		return l.advanceQueue(c)
-	case *Create, *Update, *Freeze:
-		return l.administer(c)
-	case *Adjust:
-		return l.adjust(c)
-	case *SetSettings:
-		l.settings = c.Settings
-		return Outcome{Code: OK}
-	case *RaiseLevel:
-		l.level = max(l.level, c.Level)
-		return Outcome{Code: OK}
-	case *RaiseEpoch:
-		if c.Epoch > l.epoch {
-			l.forgetSales()
-		}
-		l.epoch = max(l.epoch, c.Epoch)
-		return Outcome{Code: OK}
-	case *FlushSpan:
-		return l.evict(c.Index, c.Early)
-	}
-	panic(fmt.Sprintf("stock: %T does not belong to a ledger", c))
-}
-
-// checkInvariants runs after every command. A broken ledger refuses all further changes (R8).
-func (l *Ledger) checkInvariants() {
-	if !l.broken && !l.balanced() {
-		l.broken = true
-		l.touch()
-		l.recordSKU(EventFrozen, skuChange{reason: "broken"})
-	}
-}
-
-// balanced checks the counters. The MaxStock bound rules out overflow in the sum.
-func (l *Ledger) balanced() bool {
-	stock := l.spec.Stock
-	return min(l.available, l.held, l.sold, l.waiting) >= 0 && max(stock, l.available, l.held, l.sold) <= MaxStock &&
-		stock == l.available+l.held+l.sold
 }

@@ -87,10 +87,11 @@ func (w *ProposalWriter) Reset(h Header) {
 }
 
 // Add appends a command, or leaves the proposal unchanged and returns an error: ErrTooLarge if the
-// proposal is full, ErrMalformed if a field exceeds its limit, or ErrUnknownCommand.
+// proposal is full, ErrMalformed if a field exceeds its limit, or ErrUnknownCommand for a level
+// that this binary does not support.
 func (w *ProposalWriter) Add(cmd Command) error {
 	c, before := &w.enc, w.Len()
-	c.message(cmd)
+	cmd.fields(c)
 	if w.Len() > w.maxBytes {
 		c.stop(fmt.Errorf("%w: %d bytes, limit %d", ErrTooLarge, w.Len(), w.maxBytes))
 	}
@@ -163,8 +164,12 @@ func DecodeProposal(data []byte) (Proposal, error) {
 		p.Commands = make([]Command, count)
 	}
 	for i := 0; i < len(p.Commands) && c.err == nil; i++ {
-		p.Commands[i], _ = c.peekMessage(len(p.Commands) - i).(Command) // message rejects nil
-		c.message(p.Commands[i])
+		r := c.decodeRequest(len(p.Commands) - i)
+		command, ok := r.(Command)
+		if !ok {
+			c.stop(fmt.Errorf("%w: a query in the log", ErrUnknownCommand))
+		}
+		p.Commands[i] = command
 	}
 	if err := c.End(); err != nil {
 		return Proposal{}, err

@@ -109,7 +109,7 @@ func TestFailedAddLeavesProposalUnchanged(t *testing.T) {
 		{"key of settings", &SetSettings{Meta: Meta{Key: long}}, ErrMalformed},
 		{"a partition too high", &Init{Partitions: []Partition{0, Partitions}}, ErrMalformed},
 		{"too many partitions", &Init{Partitions: make([]Partition, Partitions+1)}, ErrMalformed},
-		{"a foreign type", foreign{}, ErrUnknownCommand}, {"nothing", nil, ErrUnknownCommand},
+		{"a level to come", &RaiseLevel{Level: Level + 1}, ErrUnknownCommand},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := NewProposalWriter(128)
@@ -129,11 +129,6 @@ func TestFailedAddLeavesProposalUnchanged(t *testing.T) {
 		})
 	}
 }
-
-type foreign struct{}
-
-func (foreign) Kind() Kind  { return KindPlace }
-func (foreign) Head() *Meta { return nil }
 
 func TestWriterStopsAtItsBound(t *testing.T) {
 	w := NewProposalWriter(0)
@@ -364,10 +359,9 @@ func TestGoldenProposals(t *testing.T) {
 	golden(t, "codec_v1_restore.hex", restoredCommands(), seen)
 	golden(t, "codec_v1_payments.hex", Proposal{Header: Header{Term: 1}, Commands: paymentCommands()}, seen)
 	golden(t, "codec_v1_queue.hex", Proposal{Header: Header{Term: 1}, Commands: queueCommands()}, seen)
-	for k := range 256 {
-		isAdmin := constructors[k] != nil && Kind(k) < kindGetOrder
-		if isOrder := k >= int(KindPlace) && k <= int(KindExpire); seen[Kind(k)] != (isAdmin || isOrder) {
-			t.Errorf("kind %d is known or in a golden file, not both", k)
+	for k, traits := range Kinds() {
+		if _, command := traits.New().(Command); command && !seen[k] {
+			t.Errorf("%v is in no golden file; add it to everyCommand", k)
 		}
 	}
 }

@@ -136,11 +136,31 @@ type AdvanceQueue struct {
 	Serving QueuePosition
 }
 
-// Kind returns the command's number in the log.
+// Kind implements [Request].
 func (*AdvanceQueue) Kind() Kind { return KindAdvanceQueue }
 
-// Head returns nil, because the command is internal.
+// Target implements [Request].
+func (c *AdvanceQueue) Target() Target { return skuTarget(c.SKU) }
+
+// Head implements [Command].
 func (*AdvanceQueue) Head() *Meta { return nil }
+
+func (c *AdvanceQueue) fields(codec *Codec) {
+	codec.byReflection(c)
+	codec.Check(len(c.SKU) <= MaxNameBytes, "SKU too long")
+}
+
+func (c *AdvanceQueue) apply(l *Ledger) Outcome {
+	if l.broken {
+		return refuse(Frozen)
+	}
+	if r := l.queue; r != nil && r.Queue.ID == c.Queue {
+		before := r.Activated
+		*r = r.advanced(c, l.now)
+		l.journal.transitions.Activated += r.Activated - before
+	}
+	return Outcome{Code: OK}
+}
 
 // advanced returns the record after a step. Users who joined in front of the serving position count
 // as activated, too.
@@ -173,36 +193,18 @@ func (r queueRecord) advanced(c *AdvanceQueue, now Time) queueRecord {
 	return r
 }
 
-func (l *Ledger) advanceQueue(c *AdvanceQueue) Outcome {
-	if l.broken {
-		return refuse(Frozen)
-	}
-	if r := l.queue; r != nil && r.Queue.ID == c.Queue {
-		before := r.Activated
-		*r = r.advanced(c, l.now)
-		l.journal.transitions.Activated += r.Activated - before
-	}
-	return Outcome{Code: OK}
-}
-
 // HasQueue reports whether orders need a ticket.
 func (l *Ledger) HasQueue() bool { return l.spec.Queue }
 
-// switchFeatures creates or drops the state of the queue and of the unpaid limit when the spec has
-// turned them on or off.
-func (l *Ledger) switchFeatures(before *Spec) {
-	if l.spec.Queue != before.Queue {
-		l.allocTables()
-		l.queue = nil
-		if l.spec.Queue {
-			l.queue = &queueRecord{Queue: Queue{ID: l.index, Sizes: []int64{0}}}
-		}
+// switchQueue creates or drops the queue when the spec has turned it on or off.
+func (l *Ledger) switchQueue(before *Spec) {
+	if l.spec.Queue == before.Queue {
+		return
 	}
-	if (l.spec.MaxUnpaid == 0) != (before.MaxUnpaid == 0) && !l.idle() {
-		l.unpaid, l.unpaidAfter = nil, 0
-		if l.spec.MaxUnpaid != 0 {
-			l.unpaidAfter = l.rows.len()
-		}
+	l.allocTables()
+	l.queue = nil
+	if l.spec.Queue {
+		l.queue = &queueRecord{Queue: Queue{ID: l.index, Sizes: []int64{0}}}
 	}
 }
 
@@ -244,25 +246,4 @@ func (h *ledgerHead) validQueue() bool {
 	}
 	return r.Queue.valid() && r.Queue.ID <= h.Index && len(r.Recent) <= maxActivations &&
 		min(r.Activated, r.Orders, r.Units, r.Released) >= 0 && max(r.Activated, r.Units) <= MaxStock
-}
-
-// countUnpaid adds n, 1 or -1, to the unpaid orders of a row's user.
-func (l *Ledger) countUnpaid(counter uint64, r *row, n int32) {
-	if l.spec.MaxUnpaid == 0 || counter <= l.unpaidAfter || !r.pending() {
-		return
-	}
-	if l.unpaid == nil {
-		l.unpaid = make(map[uint32]int32)
-	}
-	l.unpaid[r.user] += n
-	if l.unpaid[r.user] == 0 {
-		delete(l.unpaid, r.user)
-	}
-}
-
-func (l *Ledger) unpaidOrders(user string) int32 {
-	if i, ok := l.userAt(user); ok {
-		return l.unpaid[i]
-	}
-	return 0
 }

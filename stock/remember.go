@@ -47,7 +47,7 @@ type remembered struct {
 }
 
 func (k *outcomeKey) isAdmin() bool {
-	return k.Space == spaceAdmin || k.Space == spaceRetries && k.Counter == uint64(KindAdjust)
+	return k.Space == spaceAdmin || k.Space == spaceRetries && kinds[Kind(k.Counter)].Class != Client
 }
 
 // get returns an outcome that has not expired.
@@ -182,23 +182,3 @@ func (m *outcomeCache) restore(list []*remembered) error {
 }
 
 func adminKey(m *Meta) outcomeKey { return outcomeKey{Space: spaceAdmin, Caller: m.Caller, Key: m.Key} }
-
-// retryMeta returns the Meta of a command that applyOnce handles, or nil. OrderNotFound is final
-// and need not be remembered.
-func (l *Ledger) retryMeta(c Command) *Meta {
-	switch c.(type) {
-	case *Confirm, *Return, *Pay, *Amend:
-		if id, _ := OrderOf(c); l.order(id).state != 0 {
-			return c.Head()
-		}
-	case *Adjust:
-		return c.Head()
-	}
-	return nil
-}
-
-// mayRemember reports whether applyOnce would remember a refusal of c.
-func (l *Ledger) mayRemember(c Command) bool {
-	m := l.retryMeta(c)
-	return m != nil && m.Retry
-}

@@ -248,7 +248,7 @@ func (l *Ledger) validRefund(f *refundRecord) bool {
 		!l.blockedByRefunds(l.viewRefund(f).Order, f.paymentID)
 }
 
-// finishRestore rebuilds the indexes and queues, and checks the tables against the head. A checksum
+// finishRestore rebuilds the indexes, and checks the tables against the head. A checksum
 // proves only that the bytes are unchanged.
 func (l *Ledger) finishRestore(h *ledgerHead) error {
 	if h.Rows < l.rows.len() || h.Users != l.users.len() || h.Returns < l.returns.len() ||
@@ -305,9 +305,9 @@ func (l *Ledger) indexRows() (rowSums, error) {
 		}
 		l.keys.add(hash, uint32(i+1))
 		if r.pending() {
-			l.due.push(queueEntry{r.expires, i + 1})
+			l.due.push(deadlineEntry{r.expires, i + 1})
 		} else {
-			l.evictionQueue(r).push(queueEntry{r.updated, i + 1})
+			l.evictionIndex(r).push(deadlineEntry{r.updated, i + 1})
 		}
 		sums.add(r)
 		l.countRow(r, 1)

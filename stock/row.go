@@ -33,7 +33,7 @@ func (r *row) pending() bool { return r.state.pending() }
 
 func (s State) pending() bool { return s == StateOpen || s == StateHeld }
 
-func (r *row) settled() bool { return r.state >= StateConfirmed }
+func (r *row) settled() bool { return r.state.Settled() }
 
 func (r *row) sold() bool { return r.state == StateConfirmed || r.state == StateReturned }
 

@@ -6,7 +6,6 @@ package stock
 import (
 	"maps"
 	"math"
-	"strings"
 )
 
 const (
@@ -240,30 +239,6 @@ func (s *queueLeader) likely(l *Ledger, now Time) int64 {
 	r := l.queue
 	showUp := min(1, float64(r.Orders+int64(len(s.refused))+5)/float64(r.Activated+20))
 	return int64(min(float64(2*(l.available+l.held)+30)/(showUp*s.paidShare(l, now)), maxStep))
-}
-
-// syncQueue merges a node's report and returns the state of the queue.
-func (a *Admission) syncQueue(l *Ledger, clock Time, c *SyncQueue) Outcome {
-	state := &QueueState{
-		ThinkMS: l.spec.ThinkMS, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Units: l.available + l.held, Now: clock,
-	}
-	if l.queue == nil {
-		return Outcome{Code: OK, Queue: state}
-	}
-	s := a.leadQueue(l, clock)
-	if c.Queue == s.id && c.Cohort == s.cohort {
-		for _, draw := range c.Draws {
-			s.sketch.Add(draw)
-		}
-	}
-	if _, known := s.nodes[c.Node]; known || len(s.nodes) < maxSyncNodes {
-		s.nodes[strings.Clone(c.Node)] = nodeSync{clock, min(max(c.PollRate, 0), math.MaxInt32)}
-	}
-	for _, n := range s.nodes {
-		state.PollRate += n.pollRate
-	}
-	state.Queue, state.Likely = l.queue.Queue, s.likely(l, clock)
-	return Outcome{Code: OK, Queue: state}
 }
 
 // retriesTooSoon reports whether the user was refused for lack of stock within RetryIntervalMS.

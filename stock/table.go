@@ -62,7 +62,7 @@ func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 	l.countRow(r, 1)
 	l.countUnpaid(counter, r, 1)
 	if r.settled() {
-		l.evictionQueue(r).push(queueEntry{l.now, counter})
+		l.evictionIndex(r).push(deadlineEntry{l.now, counter})
 	}
 	if r.state != stateFence && !journaled {
 		l.journal.record(l.index, l.number, counter)

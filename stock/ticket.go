@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+	"strings"
 )
 
 // Draw returns a user's draw in a cohort. It is unpredictable without the key, and the same on
@@ -59,8 +60,47 @@ type SyncQueue struct {
 	Draws  Sketch
 }
 
-// Partition returns the partition of the query's SKU.
-func (q *SyncQueue) Partition() Partition { return PartitionOf(q.SKU) }
+// Kind implements [Request].
+func (*SyncQueue) Kind() Kind { return kindSyncQueue }
+
+// Target implements [Request].
+func (q *SyncQueue) Target() Target { return skuTarget(q.SKU) }
+
+func (q *SyncQueue) fields(codec *Codec) {
+	codec.kind(kindSyncQueue, 6)
+	codec.Text(&q.SKU, MaxNameBytes)
+	codec.Text(&q.Node, MaxNameBytes)
+	codec.Int(&q.PollRate)
+	Uint(codec, &q.Queue, math.MaxUint64)
+	Uint(codec, &q.Cohort, math.MaxUint32)
+	for i := range Slice(codec, (*[]uint64)(&q.Draws), SketchSize) {
+		Uint(codec, &q.Draws[i], math.MaxUint64)
+	}
+}
+
+// answer merges a node's report and returns the state of the queue.
+func (q *SyncQueue) answer(a *Admission, l *Ledger, clock Time, _ *Flight) (Action, Outcome) {
+	state := &QueueState{
+		ThinkMS: l.spec.ThinkMS, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Units: l.available + l.held, Now: clock,
+	}
+	if l.queue == nil {
+		return Reply, Outcome{Code: OK, Queue: state}
+	}
+	s := a.leadQueue(l, clock)
+	if q.Queue == s.id && q.Cohort == s.cohort {
+		for _, draw := range q.Draws {
+			s.sketch.Add(draw)
+		}
+	}
+	if _, known := s.nodes[q.Node]; known || len(s.nodes) < maxSyncNodes {
+		s.nodes[strings.Clone(q.Node)] = nodeSync{clock, min(max(q.PollRate, 0), math.MaxInt32)}
+	}
+	for _, n := range s.nodes {
+		state.PollRate += n.pollRate
+	}
+	state.Queue, state.Likely = l.queue.Queue, s.likely(l, clock)
+	return Reply, Outcome{Code: OK, Queue: state}
+}
 
 // QueueState is the leader's answer to a SyncQueue. ID is 0 if the SKU has no queue.
 type QueueState struct {
@@ -171,18 +211,6 @@ func (c *Codec) ticket(t *Ticket) {
 	c.Array(3)
 	Uint(c, &t.Queue, math.MaxUint64)
 	c.queuePosition(&t.QueuePosition)
-}
-
-func (c *Codec) syncQueue(q *SyncQueue) {
-	c.kind(kindSyncQueue, 6)
-	c.Text(&q.SKU, MaxNameBytes)
-	c.Text(&q.Node, MaxNameBytes)
-	c.Int(&q.PollRate)
-	Uint(c, &q.Queue, math.MaxUint64)
-	Uint(c, &q.Cohort, math.MaxUint32)
-	for i := range Slice(c, (*[]uint64)(&q.Draws), SketchSize) {
-		Uint(c, &q.Draws[i], math.MaxUint64)
-	}
 }
 
 func (c *Codec) queueState(s *QueueState) {

@@ -67,10 +67,7 @@ func (c *Core) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	if isCommand {
 		return c.apply(command)
 	}
-	if _, ok := r.(*stock.GetOrder); ok {
-		return stock.Outcome{Code: stock.OrderNotFound}
-	}
-	return stock.Outcome{Code: stock.SKUNotFound}
+	return c.book.NotFound(r)
 }
 
 // DoAll implements api.Core.

@@ -59,7 +59,7 @@ func (t *InProcess) Place(ctx context.Context, orders []sale.Order, replies []sa
 	for i := range places {
 		requests[i] = &places[i]
 	}
-	if leader := t.leader(places[0].Partition()); leader != nil && (oneSKU || len(t.nodes) == 1) {
+	if leader := t.leader(places[0].Target().Partition()); leader != nil && (oneSKU || len(t.nodes) == 1) {
 		outs := leader.Gateway().DoAll(ctx, requests)
 		for i := range outs {
 			replies[i] = sale.ReplyOf(&outs[i])
@@ -70,7 +70,7 @@ func (t *InProcess) Place(ctx context.Context, orders []sale.Order, replies []sa
 }
 
 func (t *InProcess) do(ctx context.Context, r stock.Request) sale.Reply {
-	leader := t.leader(r.Partition())
+	leader := t.leader(r.Target().Partition())
 	if leader == nil {
 		return failed(stock.NoLeader.String())
 	}
@@ -82,7 +82,7 @@ func (t *InProcess) do(ctx context.Context, r stock.Request) sale.Reply {
 func (t *InProcess) scatter(ctx context.Context, requests []stock.Request, done func(i int, out *stock.Outcome)) {
 	byLeader := make(map[*node.Node][]int, len(t.nodes))
 	for i, r := range requests {
-		if leader := t.leader(r.Partition()); leader != nil {
+		if leader := t.leader(r.Target().Partition()); leader != nil {
 			byLeader[leader] = append(byLeader[leader], i)
 		} else {
 			done(i, &stock.Outcome{Code: stock.NoLeader})

@@ -155,7 +155,7 @@ func (f *Forwarder) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	}
 	began := f.now()
 	out := f.cfg.Gateway.Do(ctx, r)
-	if !undecided(out.Code) || ctx.Err() != nil {
+	if !out.Code.NextLeaderMayDecide() || ctx.Err() != nil {
 		return out
 	}
 	outs := []stock.Outcome{out}
@@ -179,7 +179,7 @@ func (f *Forwarder) DoAll(ctx context.Context, rs []stock.Request) (outs []stock
 		outs = f.cfg.Gateway.DoAll(ctx, rs)
 	}
 	for i := range outs {
-		if remote || undecided(outs[i].Code) && ctx.Err() == nil {
+		if remote || outs[i].Code.NextLeaderMayDecide() && ctx.Err() == nil {
 			open = append(open, newRequest(rs[i], &outs[i]))
 		}
 	}
@@ -189,7 +189,9 @@ func (f *Forwarder) DoAll(ctx context.Context, rs []stock.Request) (outs []stock
 	return outs
 }
 
-func (f *Forwarder) isRemote(r stock.Request) bool { return !f.cfg.Gateway.Leads(r.Partition()) }
+func (f *Forwarder) isRemote(r stock.Request) bool {
+	return !f.cfg.Gateway.Leads(r.Target().Partition())
+}
 
 func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, bounded := ctx.Deadline(); bounded {
@@ -198,21 +200,16 @@ func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, defaultTimeout)
 }
 
-// undecided reports whether another leader may still decide a request with this outcome.
-func undecided(c stock.Code) bool {
-	return c == stock.NoLeader || c == stock.Draining || c == stock.OutcomeUnknown
-}
-
 // forward runs one shardCall for each shard, in parallel.
 func (f *Forwarder) forward(ctx context.Context, began stock.Time, open []request) {
-	first := f.cfg.Gateway.ShardOf(open[0].req.Partition())
+	first := f.cfg.Gateway.ShardOf(open[0].req.Target().Partition())
 	if len(open) == 1 {
 		f.newShardCall(ctx, began, first, []*request{&open[0]}).run()
 		return
 	}
 	byShard := make(map[uint32][]*request)
 	for i := range open {
-		shard := f.cfg.Gateway.ShardOf(open[i].req.Partition())
+		shard := f.cfg.Gateway.ShardOf(open[i].req.Target().Partition())
 		byShard[shard] = append(byShard[shard], &open[i])
 	}
 	var others sync.WaitGroup

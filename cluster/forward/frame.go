@@ -206,7 +206,7 @@ func (f *Forwarder) validate(q *requests, by caller) error {
 	}
 	for _, r := range q.list {
 		switch c, isCommand := r.(stock.Command); {
-		case f.cfg.Gateway.ShardOf(r.Partition()) != q.shard:
+		case f.cfg.Gateway.ShardOf(r.Target().Partition()) != q.shard:
 			return fmt.Errorf("%w: %T does not belong to shard %d", errFrame, r, q.shard)
 		case callerOf(r).name != by.name:
 			return fmt.Errorf("%w: %T from another caller", errFrame, r)
@@ -223,7 +223,7 @@ func (f *Forwarder) validate(q *requests, by caller) error {
 // An early deadline would cost the caller half of its time. A late deadline could outlive the
 // remembered refusal of another copy, and the refused order would then succeed.
 func (f *Forwarder) execute(ctx context.Context, rs []stock.Request) response {
-	clock, leads := f.cfg.Gateway.Clock(rs[0].Partition())
+	clock, leads := f.cfg.Gateway.Clock(rs[0].Target().Partition())
 	if !leads {
 		return response{verdict: verdictNoLeader}
 	}

@@ -26,7 +26,7 @@ type batch struct {
 	count    int
 	deadline time.Time
 	attempt  uint16
-	operator bool           // may use the room of operatorRequests
+	reserve  int            // its part of operatorRequests
 	onDone   func(delivery) // called once, with outbox.mu held; must not block
 
 	// Guarded by outbox.mu.
@@ -93,10 +93,8 @@ type outbox struct {
 // post adds a batch to its lane, or returns the name of the bound that it would exceed.
 func (o *outbox) post(key laneKey, b *batch) (bound string) {
 	limit := load{o.f.cfg.MaxForwarded, o.f.cfg.MaxForwardedBytes}
-	if b.operator {
-		limit.requests += operatorRequests
-		limit.bytes += operatorRequests * MaxRequestBytes
-	}
+	limit.requests += b.reserve
+	limit.bytes += int64(b.reserve) * MaxRequestBytes
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch used := o.loads[key.node]; {

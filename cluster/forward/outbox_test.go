@@ -60,10 +60,13 @@ func TestOperatorRequestsPassFullOutbox(t *testing.T) {
 	l := &lane{laneKey: key, senders: o.f.cfg.maxFrames}
 	o.lanes[key] = l
 	for i, row := range []struct {
-		operator bool
-		bound    string
-	}{{false, ""}, {false, ""}, {false, boundForwarded}, {true, ""}, {false, boundForwarded}, {true, ""}} {
-		p := &batch{count: 1, operator: row.operator, onDone: func(delivery) {}}
+		class stock.Class
+		bound string
+	}{
+		{stock.Client, ""}, {stock.Client, ""}, {stock.Client, boundForwarded}, {stock.WaitingRoom, ""},
+		{stock.WaitingRoom, boundForwarded}, {stock.Operator, ""}, {stock.Client, boundForwarded}, {stock.Operator, boundForwarded},
+	} {
+		p := &batch{count: 1, reserve: row.class.Reserved(2), onDone: func(delivery) {}}
 		if bound := o.post(key, p); bound != row.bound {
 			t.Errorf("request %d: bound %q, want %q", i, bound, row.bound)
 		}

@@ -10,7 +10,6 @@ package forward
 
 import (
 	"context"
-	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -47,7 +46,7 @@ func newRequest(req stock.Request, out *stock.Outcome) request {
 	}
 	if out.Code == stock.OutcomeUnknown && !r.query {
 		r.unresolved = 1
-	} else if undecided(out.Code) {
+	} else if out.Code.NextLeaderMayDecide() {
 		r.lastCode = stock.NoLeader
 	}
 	return r
@@ -97,7 +96,7 @@ func (c *shardCall) run() {
 	defer c.cancelAttempts()
 	for {
 		changed := c.f.cfg.Routes.Changed()
-		leader, hinted := c.f.leader(c.requests[0].req.Partition())
+		leader, hinted := c.f.leader(c.requests[0].req.Target().Partition())
 		now := time.Now() // Read once, so the backoff cannot end between the two checks below.
 		if leader.node != "" && (leader != c.tried || !now.Before(c.retryAt)) {
 			c.sendReady(leader)
@@ -178,12 +177,12 @@ func (c *shardCall) nextCopy(r *request) stock.Request {
 		r.key = c.f.prefix + strconv.FormatUint(c.f.keys.Add(1), 36)
 	}
 	if r.unresolved == 0 || r.deadline == 0 {
-		r.deadline = c.f.deadline(r.req.Partition(), time.Until(c.until))
+		r.deadline = c.f.deadline(r.req.Target().Partition(), time.Until(c.until))
 	}
 	if r.unresolved > 0 {
 		c.f.metrics.resends.Inc()
 	}
-	next := clone(r.req) // An actor may still read the previous copy.
+	next := stock.Clone(r.req) // An actor may still read the previous copy.
 	m := next.(stock.Command).Head()
 	m.Key, m.Deadline, m.Retry = r.key, r.deadline, r.callerRetry || r.unresolved > 0
 	return next
@@ -197,10 +196,7 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 		onDone: func(d delivery) { c.report(a, d) },
 	}
 	a.batch = b
-	switch copies[0].(type) {
-	case *stock.Update, *stock.Adjust, *stock.Freeze, *stock.SyncQueue:
-		b.operator = true
-	}
+	b.reserve = stock.TraitsOf(copies[0]).Class.Reserved(operatorRequests)
 	for i, req := range copies {
 		var err error
 		// A bug: the API validates input.
@@ -284,19 +280,11 @@ func (c *shardCall) handleOutcome(r *request, a *attempt, out stock.Outcome) {
 // replaysOwnCopy reports whether a replayed outcome most likely stems from another copy that this
 // node sent. The caller sent the request once and should not see it as a replay.
 func (c *shardCall) replaysOwnCopy(r *request, o *stock.Order) bool {
-	if r.unresolved == 1 || r.callerRetry {
+	if r.unresolved == 1 || r.callerRetry || !stock.TraitsOf(r.req).Replays {
 		return false
 	}
 	earliest := c.began.Add(-2 * c.f.cfg.MaxClockSkew.Milliseconds())
-	switch r.req.(type) {
-	case *stock.Place:
-		return o == nil || o.CreatedAt >= earliest
-	case *stock.Return:
-		return o == nil || o.UpdatedAt >= earliest
-	case *stock.Adjust:
-		return true
-	}
-	return false
+	return o == nil || o.UpdatedAt >= earliest // a replay shows the order as the command left it
 }
 
 // notExecuted records that an attempt was not executed and never will be.
@@ -399,41 +387,6 @@ type caller struct {
 }
 
 func callerOf(r stock.Request) caller {
-	switch r := r.(type) {
-	case stock.Command:
-		return caller{r.Head().Caller, r.Head().Admin}
-	case *stock.GetOutcome:
-		return caller{name: r.Caller}
-	}
-	return caller{}
-}
-
-func clone(r stock.Request) stock.Request {
-	switch c := r.(type) {
-	case *stock.Place:
-		return new(*c)
-	case *stock.Confirm:
-		return new(*c)
-	case *stock.Cancel:
-		return new(*c)
-	case *stock.Return:
-		return new(*c)
-	case *stock.Pay:
-		return new(*c)
-	case *stock.MarkRefunded:
-		return new(*c)
-	case *stock.Amend:
-		return new(*c)
-	case *stock.Fence:
-		return new(*c)
-	case *stock.Create:
-		return new(*c)
-	case *stock.Update:
-		return new(*c)
-	case *stock.Adjust:
-		return new(*c)
-	case *stock.Freeze:
-		return new(*c)
-	}
-	panic(fmt.Sprintf("forward: %T is not a client command", r))
+	name, admin := stock.CallerOf(r)
+	return caller{name, admin}
 }

@@ -16,7 +16,7 @@ func altered(r stock.Request, change func(m *stock.Meta)) stock.Request {
 	if _, ok := r.(stock.Command); !ok {
 		return r
 	}
-	r = clone(r)
+	r = stock.Clone(r)
 	change(r.(stock.Command).Head())
 	return r
 }

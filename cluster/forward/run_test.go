@@ -109,7 +109,7 @@ func (c *client) run(calls int) {
 				break
 			}
 			pass(c.w.between(0, 4*time.Second))
-			again := clone(r)
+			again := stock.Clone(r)
 			again.(stock.Command).Head().Retry = retry
 			out = c.ask(again, key)
 		}

@@ -274,7 +274,7 @@ func (n *node) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
 
 // decide admits and proposes one request.
 func (n *node) decide(ctx context.Context, r stock.Request) stock.Outcome {
-	id := n.w.shardOf(r.Partition())
+	id := n.w.shardOf(r.Target().Partition())
 	n.turn[id] <- struct{}{}
 	defer func() { <-n.turn[id] }()
 	n.waitWhileStalled()
@@ -397,7 +397,7 @@ func (w *world) must(c stock.Command) {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	s := w.shards[w.shardOf(c.(stock.Request).Partition())]
+	s := w.shards[w.shardOf(c.Target().Partition())]
 	if out := w.append(s, c, stock.TimeOf(time.Now())); out.Code != stock.OK {
 		w.t.Fatalf("%T: %v", c, out.Code)
 	}

@@ -46,6 +46,7 @@ var rules = []rule{
 	{"sleep", checkSleep},
 	{"atomics", checkAtomics},
 	{"one-effect", checkOneEffect},
+	{"command-table", checkCommandTable},
 	{"text", checkText},
 	{"comment-width", checkCommentWidth},
 	{"markers", checkMarkers},

@@ -24,7 +24,7 @@ func one(path, text string) map[string]string { return map[string]string{path: t
 // Every rule needs a passing and a failing sample.
 func TestRules(t *testing.T) {
 	seen := map[string][2]int{}
-	for _, s := range slices.Concat(importSamples(), groupSamples(), shapeSamples(), bannedSamples(), pageSamples(), proseSamples()) {
+	for _, s := range slices.Concat(importSamples(), groupSamples(), shapeSamples(), bannedSamples(), pageSamples(), proseSamples(), commandSamples()) {
 		counts := seen[s.rule]
 		if len(s.want) > 0 {
 			counts[0]++
@@ -271,5 +271,23 @@ func proseSamples() []sample {
 		{"markers", "part of a word", comment("The parser understands masks."), nil},
 		{"anchors", "missing", one("a.md", "# A\n[b](#b)"), []string{"a.md:2: #b"}},
 		{"anchors", "present", one("a.md", "# A, b\n[b](a.md#a-b)"), nil},
+	}
+}
+
+func commandSamples() []sample {
+	const types = "package stock\n\nfunc (*Pay) Kind() Kind { return KindPay }\nfunc (*Cancel) Kind() Kind { return KindCancel }\n"
+	function := func(path, pkg, body string) map[string]string {
+		return map[string]string{"stock/pay.go": types, path: "package " + pkg + "\n\nfunc f(c any) {\n" + body + "\n}\n"}
+	}
+	const typeSwitch = "switch c.(type) {\ncase *stock.Pay:\n}"
+	return []sample{
+		{"command-table", "a type switch", function("actors/a.go", "actors", typeSwitch), []string{"actors/a.go:3: Pay"}},
+		{"command-table", "two assertions", function("stock/a.go", "stock", "_ = c.(*Pay)\n_ = c.(*Cancel)"),
+			[]string{"stock/a.go:3: Cancel, Pay"}},
+		{"command-table", "two kinds", function("api/a.go", "api", "_ = k == stock.KindPay || k == stock.KindCancel"),
+			[]string{"api/a.go:3: Cancel, Pay"}},
+		{"command-table", "one assertion", function("actors/a.go", "actors", "_ = c.(*stock.Pay)"), nil},
+		{"command-table", "the oracle", function("stock/stocktest/a.go", "stocktest", typeSwitch), nil},
+		{"command-table", "another package's type", function("api/a.go", "api", "switch c.(type) {\ncase *Pay:\n}"), nil},
 	}
 }

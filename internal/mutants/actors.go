@@ -24,8 +24,8 @@ var actors = []mutant{
 		"actors", "if $e.term != $e.header.Term {", "if false {",
 		"actors", "BatchOfAnotherTermIsVoid"},
 	{"unchecked-refusal", "a deposed leader reports sold out",
-		"actors", "case !dependsOnState(out.Code):",
-		"case !dependsOnState(out.Code) || !out.Code.Executed():",
+		"actors", "case !out.Code.DependsOnState():",
+		"case !out.Code.DependsOnState() || !out.Code.Executed():",
 		"actors", "RefusalsWait|DeposedLeader"},
 	{"old-acks-confirm", "a leadership check counts acknowledgements of earlier messages",
 		"actors", "log.Confirmed(mark, term)", "log.Confirmed(0, term)",
@@ -50,6 +50,6 @@ var actors = []mutant{
 		"actors", "&& !$s.hashes.diverged", "",
 		"actors", "StoppedReplica"},
 	{"hot-holds-never-expire", "unpaid holds of a hot SKU are not released",
-		"actors", "$h.output.propose(&stock.Expire{SKU: $h.ledger.Name()}, nil, $h.term)", "",
+		"actors", "$h.output.propose($h.expiry, nil, $h.term)", "",
 		"actors", "HoldIsReleased|HoldsAreReleased|FallDue"},
 }

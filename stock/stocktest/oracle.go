@@ -94,7 +94,8 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 		return o.handlePayment(at, c, c.Order, c.PaymentID), true
 	case *stock.MarkRefunded:
 		return o.handlePayment(at, c, c.Order, c.PaymentID), true
-	case stock.Request:
+	case *stock.OpenTerm, *stock.HashMark, *stock.RaiseLevel: // no effect on outcomes
+	default:
 		return o.handle(at, c), true
 	}
 	return stock.Outcome{}, false

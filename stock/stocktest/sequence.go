@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"reflect"
 	"slices"
 
 	"pgregory.net/rapid"
@@ -239,7 +238,7 @@ func (g *generator) repeat() stock.Command {
 		return g.place()
 	}
 	i := len(g.keyed) - 1 - g.roll(min(len(g.keyed), 20))
-	c := clone(g.steps[g.keyed[i]].Command)
+	c := stock.Clone(g.steps[g.keyed[i]].Command).(stock.Command)
 	switch g.roll(4) {
 	case 2:
 		c.Head().Deadline, c.Head().Retry = g.deadline(), true
@@ -283,10 +282,4 @@ func (g *generator) alter(c stock.Command) {
 			c.Delta, c.Reason = 1, c.Reason+"x"
 		}
 	}
-}
-
-func clone(c stock.Command) stock.Command {
-	v := reflect.New(reflect.TypeOf(c).Elem())
-	v.Elem().Set(reflect.ValueOf(c).Elem())
-	return v.Interface().(stock.Command)
 }

@@ -1,0 +1,49 @@
+// This file wakes the leader when a hold is due, and proposes its release. Holds expire through the
+// log, so that all replicas release them at the same index (rule R3).
+
+package actors
+
+import "holdfast/stock"
+
+// expiryRetryMS delays the retry of a lost Expire, to avoid a busy loop while Raft rejects it.
+const expiryRetryMS = 10
+
+// expire proposes the release of due holds of cold SKUs (rule R3) and the due steps of their
+// queues. It sets the next alarm.
+func (s *shardActor) expire() {
+	if s.term == 0 {
+		s.alarm.stop()
+		return
+	}
+	now := s.r.clock.now()
+	if s.retryExpiryAt != 0 && s.retryExpiryAt <= now {
+		s.retryExpiryAt = 0
+		s.book.ResetDue()
+	}
+	for _, l := range s.book.TakeDue(now) {
+		s.output.propose(&stock.Expire{SKU: l.Name()}, nil, s.term)
+	}
+	at, ok := s.book.NextDue()
+	if s.retryExpiryAt != 0 && (!ok || s.retryExpiryAt < at) {
+		at, ok = s.retryExpiryAt, true
+	}
+	if next, serving := s.serveQueues(now); serving && (!ok || next < at) {
+		at, ok = next, true
+	}
+	s.alarm.set(&s.r.clock, at, ok, s.box)
+}
+
+// expire proposes the release of due holds (rule R3) and returns the next wake-up time, if any.
+func (h *skuHandler) expire() (at stock.Time, ok bool) {
+	at, ok = h.ledger.NextDue()
+	if !ok || h.term == 0 || h.expiry != nil {
+		return 0, false
+	}
+	at = max(at, h.retryAt)
+	if at > h.r.clock.now() {
+		return at, true
+	}
+	h.expiry = &stock.Expire{SKU: h.ledger.Name()}
+	h.output.propose(h.expiry, nil, h.term)
+	return 0, false
+}

@@ -1,0 +1,101 @@
+package stock
+
+import "strings"
+
+// Adjust adds Delta units to a SKU's stock. A negative Delta removes only available units.
+type Adjust struct {
+	Meta
+	SKU    string
+	Delta  int64
+	Reason string
+}
+
+// Kind implements [Request].
+func (*Adjust) Kind() Kind { return KindAdjust }
+
+// Target implements [Request].
+func (c *Adjust) Target() Target { return skuTarget(c.SKU) }
+
+func (c *Adjust) fields(codec *Codec) {
+	codec.byReflection(c)
+	codec.Check(len(c.SKU) <= MaxNameBytes, "SKU too long")
+	codec.Check(len(c.Reason) <= MaxReasonBytes, "reason too long")
+}
+
+func (c *Adjust) apply(l *Ledger) Outcome {
+	if a := l.adjustAt[adjustKey(c.Caller, c.Key)]; a != nil {
+		return a.replay(c)
+	}
+	switch {
+	case l.broken:
+		return refuse(Frozen)
+	case c.late(l.now):
+		return refuse(DeadlineExceeded)
+	case c.Delta > MaxStock-l.spec.Stock:
+		return invalid("delta", "overflows a counter")
+	}
+	for n := int64(0); l.available+c.Delta < 0; n++ {
+		if n >= l.settings.ExpiryBatch || l.held == 0 || !l.releaseOne() {
+			return refuseWith(InsufficientStock, Detail{Available: l.available})
+		}
+	}
+	l.available += c.Delta
+	l.keepCreation()
+	l.spec.Stock += c.Delta
+	l.touch()
+	l.recordSKU(EventAdjusted, skuChange{delta: c.Delta, reason: c.Reason})
+	l.addAdjustment(&adjustment{
+		Caller: strings.Clone(c.Caller), Key: strings.Clone(c.Key), Delta: c.Delta,
+		Reason: strings.Clone(c.Reason), At: l.now, SKU: *l.View(),
+	})
+	return Outcome{Code: OK, SKU: l.View()}
+}
+
+// claim covers the units that a negative Delta removes.
+func (c *Adjust) claim(*Ledger, Time) claim { return claim{units: max(0, -max(c.Delta, -MaxStock))} }
+
+// adjustment is an accepted Adjust, kept so that a retry gets the same outcome.
+type adjustment struct {
+	Caller, Key string
+	Delta       int64
+	Reason      string
+	At          Time
+	SKU         SKU
+}
+
+func adjustKey(caller, key string) outcomeKey { return outcomeKey{Caller: caller, Key: key} }
+
+func (l *Ledger) addAdjustment(a *adjustment) {
+	l.adjusts = append(l.adjusts, a)
+	l.adjustsHash.push(a.hash())
+	if l.adjustAt == nil {
+		l.adjustAt = make(map[outcomeKey]*adjustment)
+	}
+	l.adjustAt[adjustKey(a.Caller, a.Key)] = a
+}
+
+func (a *adjustment) replay(c *Adjust) Outcome {
+	d := differing(comparison{"delta", c.Delta == a.Delta}, comparison{"reason", c.Reason == a.Reason})
+	if d != nil {
+		return refuseWith(IdempotencyKeyReused, Detail{Differs: d})
+	}
+	sku := a.SKU
+	return Outcome{Code: OK, Replayed: true, SKU: &sku}
+}
+
+// evictAdjusts drops adjustments past retention. The list is sorted by time.
+func (l *Ledger) evictAdjusts() {
+	for n := int64(0); n < l.settings.EvictBatch && l.adjustExpired(l.now); n++ {
+		l.adjustsHash.shift(l.adjusts[0].hash(), len(l.adjusts))
+		delete(l.adjustAt, adjustKey(l.adjusts[0].Caller, l.adjusts[0].Key))
+		l.adjusts[0] = nil
+		l.adjusts = l.adjusts[1:]
+		if len(l.adjusts) == 0 {
+			l.adjusts = nil
+		}
+	}
+}
+
+func (l *Ledger) adjustExpired(now Time) bool {
+	return len(l.adjusts) > 0 && l.adjusts[0].At.Add(l.settings.RetentionMS) <= now
+}

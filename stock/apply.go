@@ -1,0 +1,103 @@
+// This file applies one committed command to a ledger. It does what all commands have in common,
+// and calls the command's own rule.
+
+package stock
+
+// Apply applies the SKU's next command in log order.
+func (l *Ledger) Apply(at Position, c Command) Outcome {
+	l.now, l.index = at.Now, at.Index
+	l.outcomes.expire(at.Now)
+	l.journal.events.begin(l)
+	if !l.idle() {
+		l.buf = l.buf[:0]
+	} else if !TraitsOf(c).Broadcast() {
+		l.allocTables()
+	}
+	out := l.applyOnce(c)
+	l.checkInvariants()
+	l.compactDeadlines()
+	return out
+}
+
+// ApplyNoReply is like Apply, but saves building the outcome of a new order, as on a follower.
+func (l *Ledger) ApplyNoReply(at Position, c Command) {
+	l.noReply = true
+	l.Apply(at, c)
+	l.noReply = false
+}
+
+// applyOnce calls the command's rule, unless an earlier copy of the command has decided its
+// outcome.
+func (l *Ledger) applyOnce(c Command) Outcome {
+	if order, ok := c.(*Place); ok { // the fast path
+		return order.apply(l)
+	}
+	rule := c.(ledgerCommand)
+	switch {
+	case TraitsOf(c).duplicates == rememberOutcome:
+		return l.rememberingOutcome(rule)
+	case l.remembersRefusal(c):
+		return l.rememberingRefusal(rule)
+	}
+	return rule.apply(l)
+}
+
+// rememberingOutcome repeats any outcome until the deadline. So a delayed copy of a freeze cannot
+// stop a sale that was resumed in the meantime (R5).
+func (l *Ledger) rememberingOutcome(c ledgerCommand) Outcome {
+	m := c.Head()
+	key := adminKey(m)
+	if out, ok := l.outcomes.get(key, l.now); ok {
+		return out
+	}
+	if m.late(l.now) {
+		return refuse(DeadlineExceeded)
+	}
+	out := c.apply(l)
+	l.outcomes.remember(key, m.Deadline, l.now, out)
+	return out
+}
+
+// remembersRefusal reports whether a refusal of c is remembered if c is a retry. A command for an
+// order that is not in memory needs no record, because that order cannot come back.
+func (l *Ledger) remembersRefusal(c Command) bool {
+	if TraitsOf(c).duplicates != rememberRefusal || c.Head() == nil {
+		return false
+	}
+	target := c.Target()
+	return !target.IsOrder() || l.order(target.Order).state != 0
+}
+
+// rememberingRefusal repeats the refusal of a retry until the deadline, so that no other copy
+// succeeds after the client has seen the refusal (R4).
+func (l *Ledger) rememberingRefusal(c ledgerCommand) Outcome {
+	m := c.Head()
+	key := outcomeKey{Space: spaceRetries, Caller: m.Caller, Counter: uint64(c.Kind()), Key: m.Key}
+	if out, refused := l.outcomes.get(key, l.now); refused {
+		if m.Retry {
+			l.outcomes.extend(key, m.Deadline)
+		}
+		return out
+	}
+	out := c.apply(l)
+	if m.Retry && !out.Code.Executed() && out.Code != DeadlineExceeded {
+		l.outcomes.remember(key, m.Deadline, l.now, out)
+	}
+	return out
+}
+
+// checkInvariants runs after every command. A broken ledger refuses all further changes (R8).
+func (l *Ledger) checkInvariants() {
+	if !l.broken && !l.balanced() {
+		l.broken = true
+		l.touch()
+		l.recordSKU(EventFrozen, skuChange{reason: "broken"})
+	}
+}
+
+// balanced checks the counters. The MaxStock bound rules out overflow in the sum.
+func (l *Ledger) balanced() bool {
+	stock := l.spec.Stock
+	return min(l.available, l.held, l.sold, l.waiting) >= 0 && max(stock, l.available, l.held, l.sold) <= MaxStock &&
+		stock == l.available+l.held+l.sold
+}

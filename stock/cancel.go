@@ -1,0 +1,73 @@
+package stock
+
+// Cancel cancels an unpaid order. Reason is stored only in the log.
+type Cancel struct {
+	Meta
+	Order  OrderID
+	Reason string
+}
+
+// Kind implements [Request].
+func (*Cancel) Kind() Kind { return KindCancel }
+
+// Target implements [Request].
+func (c *Cancel) Target() Target { return orderTarget(c.Order) }
+
+func (c *Cancel) fields(codec *Codec) {
+	codec.keyed(KindCancel, &c.Meta, 2)
+	codec.orderID(&c.Order)
+	codec.Text(&c.Reason, MaxReasonBytes)
+}
+
+func (c *Cancel) apply(l *Ledger) Outcome {
+	r := l.order(c.Order)
+	switch {
+	case r.state == 0:
+		return refuse(OrderNotFound)
+	case r.state == StateCancelled:
+		return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
+	case !r.pending():
+		return refuseWith(InvalidState, Detail{State: r.state})
+	case l.broken:
+		return refuse(Frozen)
+	case c.late(l.now):
+		return refuse(DeadlineExceeded)
+	case r.expires <= l.now:
+		l.expireOrder(c.Order.Counter)
+		return refuseWith(InvalidState, Detail{State: StateExpired})
+	}
+	l.edit(c.Order.Counter, &r)
+	l.release(&r, StateCancelled, l.now)
+	l.journal.transitions.Cancelled++
+	l.save(c.Order.Counter, &r)
+	l.recordFreed(EventCancelled, c.Order.Counter, &r)
+	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
+}
+
+// preview answers for a settled order, which apply does not change.
+func (c *Cancel) preview(l *Ledger) (Outcome, bool) {
+	if l.order(c.Order).state.pending() {
+		return Outcome{}, false
+	}
+	return c.apply(l), true
+}
+
+// release frees the units of a pending order. Call it between edit and save.
+func (l *Ledger) release(r *row, s State, ended Time) {
+	l.free(r, r.qty)
+	r.state, r.ended = s, ended
+	l.waiting--
+	if l.queue != nil {
+		l.queue.Released++
+	}
+}
+
+// free returns units of a pending order to the stock and to the user's limit.
+func (l *Ledger) free(r *row, units int64) {
+	if r.state == StateHeld {
+		l.held -= units
+		l.available += units
+		l.version = l.index
+	}
+	l.addUsed(r.user, -units)
+}

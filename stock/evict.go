@@ -1,0 +1,197 @@
+// This file removes settled orders from memory once storage has them (R27).
+
+package stock
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// FlushSpan is a flush mark: it records that storage has every change up to Index. The SKUs with
+// the numbers First to Last then evict their settled orders up to Index that are past retention
+// (R27). The span bounds the work of one apply.
+type FlushSpan struct {
+	Index       uint64
+	First, Last uint32
+	// Early evicts sold orders after Settings.RetentionMS already, because memory is short.
+	Early bool
+}
+
+// Kind implements [Request].
+func (*FlushSpan) Kind() Kind { return KindFlushSpan }
+
+// Target implements [Request].
+func (*FlushSpan) Target() Target { return Target{} }
+
+// Head implements [Command].
+func (*FlushSpan) Head() *Meta { return nil }
+
+func (c *FlushSpan) fields(codec *Codec) {
+	codec.byReflection(c)
+}
+
+func (c *FlushSpan) applyToShard(b *Book, _ Position) Outcome {
+	b.flushed = max(b.flushed, c.Index)
+	return Outcome{Code: OK}
+}
+
+func (c *FlushSpan) reach(*Book, Position) Reach { return Reach{c.First, c.Last} }
+
+// apply drops settled orders and refunds that are flushed and past their retention (R27). The SKU's
+// counters and the users' totals stay.
+func (c *FlushSpan) apply(l *Ledger) Outcome {
+	if l.broken {
+		return refuse(Frozen)
+	}
+	l.evictAdjusts()
+	for n := int64(0); n < l.settings.EvictBatch; n++ {
+		q := l.nextEvictable(l.now, c.Index, c.Early)
+		if q == nil {
+			break
+		}
+		e, _ := q.first()
+		q.pop()
+		if q == &l.sales {
+			l.maybeSold = max(l.maybeSold, e.counter)
+			if l.now < e.at.Add(l.soldRetention()) {
+				l.journal.transitions.EvictedEarly++
+			}
+		}
+		l.drop(e.counter)
+	}
+	l.evictRefunds(c.Index)
+	return Outcome{Code: OK}
+}
+
+// soldRetention returns how long sold orders and refunds stay after their last change.
+func (l *Ledger) soldRetention() int64 {
+	return max(l.settings.RetentionMS, cmp.Or(l.settings.SoldRetentionMS, DefaultSoldRetentionMS))
+}
+
+func (l *Ledger) evictionIndex(r *row) *deadlineIndex {
+	if r.sold() {
+		return &l.sales
+	}
+	return &l.settled
+}
+
+// nextEvictable finds the settled order whose retention ends first. If that order can be evicted,
+// it returns the index that starts with it, and otherwise nil.
+func (l *Ledger) nextEvictable(now Time, flushed uint64, early bool) *deadlineIndex {
+	if l.spec.ClosesAt != 0 && now < l.spec.ClosesAt {
+		return nil
+	}
+	q, retention := &l.settled, l.settings.RetentionMS
+	next, ok := q.firstCurrent(l.stillSettled)
+	next.at = next.at.Add(retention)
+	if sale, found := l.sales.firstCurrent(l.stillSold); found {
+		if !early {
+			retention = l.soldRetention()
+		}
+		sale.at = sale.at.Add(retention)
+		if !ok || sale.before(next) {
+			q, next, ok = &l.sales, sale, true
+		}
+	}
+	if !ok || next.at > now {
+		return nil
+	}
+	if r := l.find(next.counter); r.version <= flushed || r.state == stateFence {
+		return q
+	}
+	return nil
+}
+
+// Evictable reports whether a FlushSpan would evict an order, an adjustment or a refund.
+func (l *Ledger) Evictable(now Time, flushed uint64, early bool) bool {
+	if l.broken {
+		return false
+	}
+	_, refund := l.nextEvictableRefund(now, flushed)
+	return refund || l.nextEvictable(now, flushed, early) != nil || l.adjustExpired(now)
+}
+
+// drop removes a row, its key and the keys of its returns.
+func (l *Ledger) drop(counter uint64) {
+	r := l.find(counter)
+	l.edit(counter, &r)
+	l.keys.remove(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
+	for next := l.lastReturn[counter]; next != 0; {
+		i := next - 1
+		rt := l.returns.at(i)
+		next = rt.previous
+		l.hash -= rt.hash(i)
+		l.uses[rt.caller].records--
+		delete(l.returnKeys, scopedKey{rt.caller, rt.key})
+		l.returns.drop(i)
+	}
+	delete(l.lastReturn, counter)
+	l.rows.drop(counter - 1)
+	for _, i := range l.refundsOf[counter] {
+		l.scheduleRefund(i)
+	}
+}
+
+func (l *Ledger) stillSettled(e deadlineEntry) bool {
+	r := l.find(e.counter)
+	return r.state != 0 && !r.sold() && r.updated == e.at
+}
+
+func (l *Ledger) stillSold(e deadlineEntry) bool {
+	r := l.find(e.counter)
+	return r.sold() && r.updated == e.at
+}
+
+// nextEvictableRefund returns the position of the oldest refund without an order, if it is flushed
+// and past the sold retention.
+func (l *Ledger) nextEvictableRefund(now Time, flushed uint64) (i uint64, ok bool) {
+	e, ok := l.orphans.firstCurrent(func(e deadlineEntry) bool {
+		f := l.refunds.at(e.counter - 1)
+		return f != nil && f.counter != 0 && f.updated() == e.at
+	})
+	return e.counter - 1, ok && e.at.Add(l.soldRetention()) <= now && l.refunds.at(e.counter-1).version <= flushed
+}
+
+func (l *Ledger) evictRefunds(flushed uint64) {
+	for range l.settings.EvictBatch {
+		i, ok := l.nextEvictableRefund(l.now, flushed)
+		if !ok {
+			return
+		}
+		l.orphans.pop()
+		f := l.refunds.at(i)
+		l.hash -= f.hash(i)
+		l.refundsOf[f.counter] = slices.DeleteFunc(l.refundsOf[f.counter], func(k uint64) bool { return k == i })
+		if len(l.refundsOf[f.counter]) == 0 {
+			delete(l.refundsOf, f.counter)
+		}
+		l.liveRefunds--
+		l.refunds.drop(i)
+	}
+}
+
+// evictOrders is a soft limit on the orders that one FlushSpan evicts.
+const evictOrders = 8192
+
+// Evictable scans up to limit ledgers after SKU number start. It returns the span of ledgers with
+// evictable orders, or nil, and the start of the next scan, which wraps to 0.
+func (b *Book) Evictable(now Time, flushed uint64, early bool, start uint32, limit int) (span *FlushSpan, next uint32) {
+	n, orders := uint32(len(b.slots)), int64(0)
+	for i := start; i < n; i++ {
+		if int(i-start) == limit || orders >= evictOrders {
+			return span, i
+		}
+		l := b.slots[i].ledger
+		if l == nil || !l.Evictable(now, flushed, early) {
+			continue
+		}
+		if span == nil {
+			span = &FlushSpan{Index: flushed, First: i + 1, Early: early}
+		}
+		span.Last = i + 1
+		orders += min(int64(l.settled.len()+l.sales.len()+l.orphans.len()), l.settings.EvictBatch)
+	}
+	return span, 0
+}

@@ -1,0 +1,92 @@
+// This file settles what happened to an idempotency key, for a client that got no reply.
+
+package stock
+
+// Fence blocks an unused idempotency key, so that a delayed order with that key is refused.
+type Fence struct {
+	Meta
+	SKU string
+}
+
+// Kind implements [Request].
+func (*Fence) Kind() Kind { return KindFence }
+
+// Target implements [Request].
+func (c *Fence) Target() Target { return skuTarget(c.SKU) }
+
+func (c *Fence) fields(codec *Codec) {
+	codec.keyed(KindFence, &c.Meta, 1)
+	codec.Text(&c.SKU, MaxNameBytes)
+}
+
+// apply blocks a key, or returns the order that already uses it.
+func (c *Fence) apply(l *Ledger) Outcome {
+	if out, known := c.preview(l); known {
+		return out
+	}
+	switch {
+	case c.late(l.now):
+		return refuse(DeadlineExceeded)
+	case l.broken:
+		return refuse(Frozen)
+	case l.full():
+		return refuseFull()
+	}
+	l.add(&row{
+		key: l.scratch(c.Key), created: l.now, firstVersion: l.index,
+		caller: l.internCaller(c.Caller), epoch: l.epoch, state: stateFence,
+	})
+	return Outcome{Code: OutcomeFenced}
+}
+
+func (c *Fence) preview(l *Ledger) (Outcome, bool) {
+	out, known := l.outcome(c.Caller, c.Key)
+	out.Replayed = out.Code == OK
+	return out, known
+}
+
+func (*Fence) claim(*Ledger, Time) claim { return claim{record: true} }
+
+// GetOutcome reads the outcome of an idempotency key. It waits while the key is undecided.
+type GetOutcome struct {
+	SKU    string
+	Caller string
+	Key    string
+}
+
+// Kind implements [Request].
+func (*GetOutcome) Kind() Kind { return kindGetOutcome }
+
+// Target implements [Request].
+func (q *GetOutcome) Target() Target { return skuTarget(q.SKU) }
+
+func (q *GetOutcome) fields(codec *Codec) {
+	codec.kind(kindGetOutcome, 3)
+	codec.Text(&q.SKU, MaxNameBytes)
+	codec.Text(&q.Caller, MaxNameBytes)
+	codec.Text(&q.Key, MaxKeyBytes)
+}
+
+func (q *GetOutcome) caller() string { return q.Caller }
+
+func (q *GetOutcome) answer(a *Admission, l *Ledger, _ Time, f *Flight) (Action, Outcome) {
+	if first := a.byKey(textHash(q.Key), q.Caller, q.Key); first != nil {
+		first.joined = append(first.joined, f)
+		return Join, Outcome{}
+	}
+	out, _ := l.outcome(q.Caller, q.Key)
+	return Reply, out
+}
+
+// outcome returns the original outcome of a key.
+func (l *Ledger) outcome(caller, key string) (Outcome, bool) {
+	counter, ok := l.counterByKey(caller, key)
+	if !ok {
+		return refuse(OutcomeNotSeen), false
+	}
+	r := l.find(counter)
+	if r.state == stateFence {
+		return Outcome{Code: OutcomeFenced}, true
+	}
+	return Outcome{Code: OK, Order: l.viewAsPlaced(counter, &r)}, true
+}

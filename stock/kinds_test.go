@@ -1,0 +1,247 @@
+package stock_test
+
+import (
+	"reflect"
+	"slices"
+	"strconv"
+	"testing"
+
+	"holdfast/stock"
+	"holdfast/stock/stocktest"
+)
+
+// TestEveryKind checks each row of the table. It has no list of commands: reflection finds their
+// fields, and the oracle's generator supplies realistic values. So it covers a new command as soon
+// as that has a row.
+func TestEveryKind(t *testing.T) {
+	seen := observeCommands()
+	for kind, traits := range stock.Kinds() {
+		t.Run(traits.Name, func(t *testing.T) {
+			r := traits.New()
+			fillDistinct(reflect.ValueOf(r).Elem(), new(int))
+			if r.Kind() != kind || traits.Class == 0 {
+				t.Fatalf("row %d has a type of kind %d and the class %d", kind, r.Kind(), traits.Class)
+			}
+			checkCodec(t, r)
+			checkClone(t, r)
+			checkTarget(t, r)
+			if c, ok := r.(stock.Command); ok {
+				seen.of(kind).check(t, c)
+			}
+		})
+	}
+}
+
+// fillDistinct gives every encoded field another small value, starting at 1.
+func fillDistinct(v reflect.Value, last *int) {
+	switch {
+	case v.Kind() == reflect.Struct:
+		for i := range v.NumField() {
+			if v.Type().Field(i).Tag.Get("msgpack") != "-" {
+				fillDistinct(v.Field(i), last)
+			}
+		}
+		return
+	case v.Kind() == reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fillDistinct(v.Elem(), last)
+		return
+	case v.Kind() == reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		fillDistinct(v.Index(0), last)
+		return
+	}
+	*last++
+	switch {
+	case v.CanInt():
+		v.SetInt(int64(*last))
+	case v.CanUint():
+		v.SetUint(uint64(*last))
+	case v.Kind() == reflect.Bool:
+		v.SetBool(true)
+	default:
+		v.SetString("text" + strconv.Itoa(*last))
+	}
+}
+
+func checkCodec(t *testing.T, r stock.Request) {
+	encoded, err := stock.AppendRequest(nil, r)
+	if err != nil {
+		t.Fatalf("codec: %v", err)
+	}
+	if err := stock.ScanWire(encoded, 8); err != nil {
+		t.Errorf("codec: fields declares a wrong number of fields: %v", err)
+	}
+	decoder, got := stock.NewDecoder(encoded), make([]stock.Request, 1)
+	decoder.Requests(got)
+	if own := stock.TraitsOf(r).Class == stock.Leader; own != (decoder.End() != nil) {
+		t.Errorf("codec: forwarding gives %v; only a leader's own command must fail", decoder.End())
+	}
+	if !reflect.DeepEqual(got[0], r) {
+		t.Errorf("codec: fields loses a field:\nwrote %+v\n read %+v", r, got[0])
+	}
+}
+
+func checkClone(t *testing.T, r stock.Request) {
+	if clone := stock.Clone(r); clone == r || !reflect.DeepEqual(clone, r) {
+		t.Errorf("the clone of %+v is %+v", r, clone)
+	}
+}
+
+// orderField returns the first field that names an order.
+func orderField(r stock.Request) (stock.OrderID, bool) {
+	for _, field := range reflect.ValueOf(r).Elem().Fields() {
+		if id, ok := field.Interface().(stock.OrderID); ok {
+			return id, true
+		}
+	}
+	return stock.OrderID{}, false
+}
+
+func checkTarget(t *testing.T, r stock.Request) {
+	target, traits := r.Target(), stock.TraitsOf(r)
+	if id, ok := orderField(r); ok != target.IsOrder() || id != target.Order {
+		t.Errorf("ownership: Target must return the order in %+v, or nothing checks its owner", r)
+	}
+	if traits.ForShard() != (target == stock.Target{}) {
+		t.Errorf("the target %+v does not match the row's function", target)
+	}
+	if c, ok := r.(stock.Command); ok && traits.Class != stock.Leader && c.Head() == nil {
+		t.Error("a client's command must embed Meta")
+	}
+}
+
+// observation counts what the commands of one kind did in the generated sequences.
+type observation struct {
+	drawn, differsFromOracle            int
+	ownerAdmitted, strangerAdmitted     int
+	addedRecord, refusedByPressure      int
+	refusedEarly, succeededAfterRefusal int
+}
+
+type observations map[stock.Kind]*observation
+
+func (all observations) of(k stock.Kind) *observation {
+	if all[k] == nil {
+		all[k] = new(observation)
+	}
+	return all[k]
+}
+
+func (o *observation) check(t *testing.T, c stock.Command) {
+	if o.drawn == 0 {
+		t.Fatal("oracle: the generator in stocktest never draws this command")
+	}
+	if o.differsFromOracle > 0 {
+		t.Errorf("oracle: %d of %d outcomes differ; does stocktest.Oracle implement the command?", o.differsFromOracle, o.drawn)
+	}
+	if _, ok := orderField(c); ok && (o.ownerAdmitted == 0 || o.strangerAdmitted > 0) {
+		t.Errorf("ownership: the owner passed %d times, another caller %d times", o.ownerAdmitted, o.strangerAdmitted)
+	}
+	if (o.addedRecord > 0) != (o.refusedByPressure > 0) || o.refusedEarly > 0 {
+		t.Errorf("memory: it added %d records, and RefusedFrom refused %d commands, %d too early",
+			o.addedRecord, o.refusedByPressure, o.refusedEarly)
+	}
+	if o.succeededAfterRefusal > 0 {
+		t.Errorf("duplicates: %d copies succeeded after their retry was refused (R4)", o.succeededAfterRefusal)
+	}
+}
+
+func observeCommands() observations {
+	all := observations{}
+	for seed := range uint64(200) {
+		steps := stocktest.RandomQueues(seed, 90)
+		book, oracle := stock.NewBook(), stocktest.NewOracle()
+		for _, s := range steps {
+			o := all.of(s.Command.Kind())
+			o.drawn++
+			at := book.Begin(stock.Header{Clock: s.At.Now}, s.At.Index)
+			o.admit(book, s.Command)
+			records := book.Records()
+			got := book.Apply(at, s.Command)
+			if book.Records() > records {
+				o.addedRecord++
+			}
+			if want, meaningful := oracle.Apply(s.At, s.Command); meaningful && stocktest.Compare(want, got) != "" {
+				o.differsFromOracle++
+			}
+		}
+		all.delayCopies(steps)
+	}
+	return all
+}
+
+// admit offers the command to admission, from its order's owner and from a stranger.
+func (o *observation) admit(book *stock.Book, c stock.Command) {
+	ledger := book.Owner(c).Ledger
+	from := stock.TraitsOf(c).RefusedFrom
+	if from.Refuses(c, ledger) {
+		o.refusedByPressure++
+	}
+	if from > stock.NoPressure && (from-1).Refuses(c, ledger) {
+		o.refusedEarly++
+	}
+	id, ok := orderField(c)
+	if !ok || ledger == nil {
+		return
+	}
+	order := ledger.Read(&stock.GetOrder{Order: id}).Order
+	if order == nil {
+		return
+	}
+	passes := func(caller string) bool {
+		sent := stock.Clone(c).(stock.Command)
+		sent.Head().Caller = caller
+		_, out := new(stock.Admission).Admit(ledger, book.Now(), &stock.Flight{Req: sent})
+		return out.Code != stock.OrderNotFound
+	}
+	if passes(order.Caller) {
+		o.ownerAdmitted++
+	}
+	if passes("stranger") {
+		o.strangerAdmitted++
+	}
+}
+
+// delayCopies replays a sequence with every command marked as a retry. After each step, it applies
+// a delayed copy of each refused command. A refusal for something that does not exist is not
+// remembered, because there is no record to attach it to.
+func (all observations) delayCopies(steps []stocktest.Step) {
+	const timeoutMS = 20
+	missing := []stock.Code{stock.SKUNotFound, stock.OrderNotFound, stock.RefundNotFound}
+	book := stock.NewBook()
+	var refused []stock.Command
+	for i, s := range steps {
+		at := book.Begin(stock.Header{Clock: s.At.Now}, s.At.Index)
+		c := stock.Clone(s.Command).(stock.Command)
+		m := c.Head()
+		if m != nil {
+			m.Key, m.Deadline, m.Retry = strconv.Itoa(i), at.Now+timeoutMS, true
+		}
+		code := book.Apply(at, c).Code
+		refused = slices.DeleteFunc(refused, func(c stock.Command) bool { return c.Head().Deadline <= at.Now })
+		for _, delayed := range refused {
+			if book.Apply(at, delayed).Code.Executed() {
+				all.of(delayed.Kind()).succeededAfterRefusal++
+			}
+		}
+		if m != nil && !code.Executed() && !slices.Contains(missing, code) {
+			m.Retry = false
+			refused = append(refused, c)
+		}
+	}
+}
+
+func TestEveryCodeHasARow(t *testing.T) {
+	names := map[string]bool{}
+	for code := stock.OK; code <= stock.MaxCode; code++ {
+		name := code.String()
+		if names[name] || name == "Code("+strconv.Itoa(int(code))+")" {
+			t.Errorf("code %d has the name %s", code, name)
+		}
+		names[name] = true
+		if code.NextLeaderMayDecide() && code.DependsOnState() {
+			t.Errorf("%v is a decision, but would be sent to the next leader", code)
+		}
+	}
+}

@@ -1,0 +1,94 @@
+// This file limits what callers can keep in memory. Only admission enforces these limits, so they
+// may differ between nodes without making replicas diverge (R1).
+
+package stock
+
+// MemoryPressure is how near the voters of a shard are to their memory limits. Each value includes
+// the measures of the lower values.
+type MemoryPressure int32
+
+const (
+	// NoPressure admits every command.
+	NoPressure MemoryPressure = iota
+	// RaisedPressure limits each caller's records that take no stock, such as fences, so that one
+	// caller cannot cause HighPressure (Admission.MemoryShort). It also evicts sold orders early.
+	RaisedPressure
+	// HighPressure refuses new orders and fences.
+	HighPressure
+	// CriticalPressure also refuses returns, new SKUs and payments for settled orders.
+	CriticalPressure
+)
+
+// Refuses reports whether a request would add a record that the voters have no memory for. l is nil
+// if the request's SKU does not exist yet.
+func (p MemoryPressure) Refuses(r Request, l *Ledger) bool {
+	if p == NoPressure {
+		return false
+	}
+	from := TraitsOf(r).RefusedFrom
+	if from == NoPressure || p < from {
+		return false
+	}
+	return l == nil || !claimOf(r, l, l.now).settles
+}
+
+// callerUse counts a caller's rows in one SKU. Only admission reads the counters, so they affect no
+// applied outcome (R1) and are in neither snapshot nor hash.
+type callerUse struct {
+	// open counts orders in StateOpen.
+	open int64
+	// records counts fences, returns, and orders that are neither held nor confirmed.
+	records int64
+}
+
+// countRow adds n, 1 or -1, to the derived counters. The stock bounds held and sold orders.
+func (l *Ledger) countRow(r *row, n int64) {
+	if r.state == StateHeld {
+		l.expiring.add(r.expires, n*r.qty)
+	}
+	if r.state != StateHeld && r.state != StateConfirmed {
+		l.uses[r.caller].records += n
+	}
+	if r.state == StateOpen {
+		l.uses[r.caller].open += n
+	}
+}
+
+// DefaultMaxRecords is the default limit of records without stock (100 to 400 bytes each) per
+// caller and SKU. Each unit of stock allows recordsPerUnit more.
+const DefaultMaxRecords = 1_000_000
+
+// recordsPerUnit allows for a sale in which most holds expire or are cancelled.
+const recordsPerUnit = 10
+
+func (a *Admission) recordsFull(l *Ledger, use callerUse) bool {
+	limit := int64(orDefault(a.MaxRecords, DefaultMaxRecords))
+	if a.MemoryShort {
+		limit = 0
+	}
+	return use.records >= limit+recordsPerUnit*l.spec.Stock
+}
+
+func tooManyRecords() Outcome {
+	return refuseWith(Overloaded, Detail{Bound: "max-records-per-caller"})
+}
+
+// openFull reports whether a caller's share of the open orders of a SKU is used up.
+func (l *Ledger) openFull(caller string, use callerUse) bool {
+	return l.spec.Mode == ModeOnPayment && ShareUsed(caller, use.open, l.waiting, l.settings.MaxOpenOrders)
+}
+
+func (l *Ledger) useOf(caller string) callerUse {
+	if i, ok := l.findCaller(caller); ok {
+		return l.uses[i]
+	}
+	return callerUse{}
+}
+
+// ShareUsed reports whether a caller has exhausted its share of a common limit. A caller may use as
+// much as is still free, so one caller gets at most half and others always find room. The anonymous
+// caller "" may use the whole limit.
+func ShareUsed(caller string, used, total, limit int64) bool {
+	free := limit - total
+	return free <= 0 || caller != "" && used >= free
+}

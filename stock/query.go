@@ -1,0 +1,48 @@
+// This file has the queries for orders and SKUs. A query reads the leader's applied state and never
+// enters the log.
+
+package stock
+
+// GetOrder reads an order.
+type GetOrder struct {
+	Order OrderID
+}
+
+// Kind implements [Request].
+func (*GetOrder) Kind() Kind { return kindGetOrder }
+
+// Target implements [Request].
+func (q *GetOrder) Target() Target { return orderTarget(q.Order) }
+
+func (q *GetOrder) fields(codec *Codec) {
+	codec.kind(kindGetOrder, 1)
+	codec.orderID(&q.Order)
+}
+
+func (q *GetOrder) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action, Outcome) {
+	r := l.order(q.Order)
+	if r.state == 0 {
+		return Reply, refuse(OrderNotFound)
+	}
+	return Reply, Outcome{Code: OK, Order: l.view(q.Order.Counter, &r)}
+}
+
+// GetSKU reads a SKU.
+type GetSKU struct {
+	SKU string
+}
+
+// Kind implements [Request].
+func (*GetSKU) Kind() Kind { return kindGetSKU }
+
+// Target implements [Request].
+func (q *GetSKU) Target() Target { return skuTarget(q.SKU) }
+
+func (q *GetSKU) fields(codec *Codec) {
+	codec.kind(kindGetSKU, 1)
+	codec.Text(&q.SKU, MaxNameBytes)
+}
+
+func (*GetSKU) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action, Outcome) {
+	return Reply, Outcome{Code: OK, SKU: l.View()}
+}
