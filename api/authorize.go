@@ -113,6 +113,7 @@ func (req *request) auditResult(status int) {
 }
 
 func (req *request) auditRecord(event audit.Event, status int, code string) audit.Record {
+	// maxPathBytes keeps a client from filling the audit log with long paths.
 	const maxPathBytes = 512
 	r := audit.Record{
 		Time: req.server.cfg.Now(), Event: event, RequestID: req.id, KeyName: req.caller.Name, Remote: req.r.RemoteAddr,

@@ -38,8 +38,10 @@ type Cluster interface {
 const (
 	// minRetentionMS exceeds MaxTimeout plus the clock skew, so that no attempt of a request can
 	// outlive the record of its outcome (R5).
-	minRetentionMS   = 61_000
-	maxRefusalBytes  = 400
+	minRetentionMS = 61_000
+	// maxRefusalBytes leaves room for the other fields within maxProblemBytes.
+	maxRefusalBytes = 400
+	// backupChunkBytes is all that the handler holds of a backup, which can be larger than memory.
 	backupChunkBytes = 64 << 10
 )
 

@@ -31,8 +31,9 @@ var (
 // Core executes requests. A node uses *forward.Forwarder; tests use *apitest.Core.
 type Core interface {
 	// Do executes one command or query. If ctx ends first, the outcome is DeadlineExceeded when
-	// nothing entered the log, and OutcomeUnknown otherwise. Do sets Meta.Deadline, and Meta.Key if
-	// it is empty (R4, R5).
+	// nothing entered the log, and OutcomeUnknown otherwise. Do sets Meta.Deadline, after which no
+	// copy of the command executes (R4), and Meta.Key if it is empty, because every mutation needs
+	// a key (R5).
 	Do(ctx context.Context, r stock.Request) stock.Outcome
 	// DoAll executes independent requests and returns their outcomes in the same order.
 	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
@@ -115,16 +116,32 @@ type Config struct {
 
 // Defaults for Config.
 const (
-	DefaultMaxBodyBytes        = 64 << 10
-	DefaultMaxBatchBytes       = 8 << 20
-	DefaultMaxBatchItems       = 8192
-	DefaultMaxBodyMemoryBytes  = 256 << 20
-	DefaultBatchGateThreshold  = 16 << 10
-	DefaultMaxBatchWait        = time.Second
-	DefaultBodyTimeout         = 5 * time.Second
-	DefaultMaxConns            = 10_000
-	DefaultMaxAdminConns       = 256
-	DefaultMaxFeedWaits        = 64
+	// DefaultMaxBodyBytes is far above any single order or SKU.
+	DefaultMaxBodyBytes = 64 << 10
+	// DefaultMaxBatchBytes allows 1 KiB for each order of the largest batch.
+	DefaultMaxBatchBytes = 8 << 20
+	// DefaultMaxBatchItems bounds the work and the response of one request.
+	DefaultMaxBatchItems = 8192
+	// DefaultMaxBodyMemoryBytes bounds the sum, because the limit per body times the connections
+	// would exceed most machines' memory.
+	DefaultMaxBodyMemoryBytes = 256 << 20
+	// DefaultBatchGateThreshold is a quarter of the default --max-pending, so that batches wait
+	// well before one SKU has used its half (ADR 29).
+	DefaultBatchGateThreshold = 16 << 10
+	// DefaultMaxBatchWait slows down clients that retry at once. Refusing their batches immediately
+	// would take the processors from the batches that sell (ADR 29).
+	DefaultMaxBatchWait = time.Second
+	// DefaultBodyTimeout keeps a slow sender from holding reserved memory for long.
+	DefaultBodyTimeout = 5 * time.Second
+	// DefaultMaxConns bounds file descriptors, goroutines and buffers.
+	DefaultMaxConns = 10_000
+	// DefaultMaxAdminConns is a separate budget, so that operators can connect while the public
+	// listener is full.
+	DefaultMaxAdminConns = 256
+	// DefaultMaxFeedWaits is small because each waiting request polls the shards.
+	DefaultMaxFeedWaits = 64
+	// DefaultMaxWaitingRoomConns is a separate budget, so that browsers cannot displace the shop's
+	// connections.
 	DefaultMaxWaitingRoomConns = 10_000
 )
 
@@ -134,16 +151,25 @@ func DefaultMaxQueuePolls() int { return 1500 * runtime.GOMAXPROCS(0) }
 
 // Default and maximum of the Request-Timeout-Ms header.
 const (
+	// DefaultTimeout outlasts an election, so that a failover is normally invisible to clients.
 	DefaultTimeout = 5 * time.Second
-	MaxTimeout     = 60 * time.Second
+	// MaxTimeout bounds how long a copy of a request can execute, and thus how long its outcome
+	// must be remembered.
+	MaxTimeout = 60 * time.Second
 )
 
 const (
+	// maxHeaderBytes bounds the memory that a client can occupy before it is authenticated.
 	maxHeaderBytes = 20 << 10
-	headerTimeout  = 5 * time.Second // includes the TLS handshake
-	writeTimeout   = 15 * time.Second
-	idleTimeout    = 2 * time.Minute
-	// discardTimeout limits how long the server reads a body that it does not need.
+	// headerTimeout includes the TLS handshake. It frees the connections of clients that send
+	// slowly.
+	headerTimeout = 5 * time.Second
+	// writeTimeout frees the connection and the buffer of a client that does not read.
+	writeTimeout = 15 * time.Second
+	// idleTimeout is long enough for a pool to keep its connections between bursts.
+	idleTimeout = 2 * time.Minute
+	// discardTimeout limits how long the server reads a body that it does not need. Closing at once
+	// could reset the connection before the client has read the response.
 	discardTimeout = time.Second
 	// rejectionTimeout limits the write to a client that has lost its slot or found none, so that
 	// it cannot delay the next client.

@@ -28,8 +28,11 @@ type Feed interface {
 }
 
 const (
+	// defaultFeedLimit spreads the cost of a request over many events, and usually fits a page.
 	defaultFeedLimit = 1000
-	maxFeedWait      = time.Minute
+	// maxFeedWait equals MaxTimeout, for which the server's write timeout leaves room.
+	maxFeedWait = time.Minute
+	// maxFeedPageBytes lets a consumer size its buffers regardless of the events' sizes.
 	maxFeedPageBytes = 1 << 20
 	// maxFeedEventsBytes leaves room for both cursors and the member names.
 	maxFeedEventsBytes = maxFeedPageBytes - 2*reader.MaxCursorBytes - 128

@@ -16,6 +16,7 @@ import (
 )
 
 const (
+	// maxRequestIDBytes bounds a client's text that is repeated in responses and logs.
 	maxRequestIDBytes = 128
 	// firstReadBytes is the size of the first read of a body. It fits almost every order.
 	firstReadBytes = 4 << 10
@@ -83,7 +84,8 @@ func (req *request) isRetry() (bool, *problem) {
 	return boolParam("Idempotency-Retry", req.r.Header["Idempotency-Retry"])
 }
 
-// readIdempotencyHeaders sets Key and Retry. Other commands get their key from the Core (R5).
+// readIdempotencyHeaders sets Key and Retry. Every mutation needs a key (R5); other commands get
+// theirs from the Core.
 func (req *request) readIdempotencyHeaders(m *stock.Meta) (p *problem) {
 	m.Key, p = idempotencyKey(req.r.Header)
 	if p == nil {

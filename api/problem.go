@@ -42,9 +42,10 @@ const (
 
 const (
 	// typeURN prefixes the "type" of a problem. Unlike a URL, a URN needs no server behind it.
-	typeURN         = "urn:holdfast:problem:"
+	typeURN = "urn:holdfast:problem:"
+	// maxProblemBytes lets a batch reserve the memory for its response before it executes.
 	maxProblemBytes = 1024
-	// Limits for variable text inside a problem.
+	// Variable text is cut to these sizes, so that a problem fits maxProblemBytes.
 	maxFieldBytes  = 64
 	maxReasonBytes = 128
 )

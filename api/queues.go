@@ -20,9 +20,11 @@ import (
 )
 
 const (
-	// maxJoinBytes limits a request body on the waiting-room listener.
+	// maxJoinBytes limits a request body on the waiting-room listener. It is small because that
+	// listener has no API keys; it must fit an identity token.
 	maxJoinBytes = 4 << 10
-	// maxTurnWait is how long a browser's join waits for its turn.
+	// maxTurnWait is how long a browser's join waits for its turn. After that it is rejected, so
+	// that a flood of joins cannot build an endless backlog.
 	maxTurnWait = time.Second
 )
 

@@ -19,7 +19,8 @@ import (
 	"holdfast/stock"
 )
 
-// maxPooledBytes is the size of the largest buffer that is reused for another request.
+// maxPooledBytes is the size of the largest buffer that is reused for another request. Otherwise
+// one large batch would pin its memory in the pool.
 const maxPooledBytes = 64 << 10
 
 // request holds the state of one HTTP request and its response. Requests are pooled, so nothing may

@@ -33,9 +33,12 @@ const (
 	LogErrors = "errors" // every 5xx
 	LogAll    = "all"
 
+	// DefaultLogPerSecond keeps logging cheap under overload, when most requests fail.
 	DefaultLogPerSecond = 100
-	DefaultSlowRequest  = time.Second
-	MaxLogPerSecond     = 1_000_000
+	// DefaultSlowRequest is far above a normal commit, so it marks elections and stalls.
+	DefaultSlowRequest = time.Second
+	// MaxLogPerSecond keeps the interval between two records well above zero.
+	MaxLogPerSecond = 1_000_000
 )
 
 type requestLogger struct {

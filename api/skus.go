@@ -13,7 +13,8 @@ import (
 	"holdfast/stock"
 )
 
-// Page sizes of GET /v1/skus and GET /v1/audit.
+// Page sizes of GET /v1/skus and GET /v1/audit. A page is merged from several nodes in memory, so
+// its size is bounded.
 const (
 	defaultPageSize = 100
 	maxPageSize     = 1000

@@ -153,6 +153,7 @@ func (req *request) countRejection(o *orderBody, p *problem) {
 // recordRefusals copies the users to a pooled slice. Passing orders to the Monitor would move each
 // caller's slice to the heap.
 func (req *request) recordRefusals(sku string, orders []stock.Request, code stock.Code) {
+	// Each call takes a lock. Groups share its cost, and keep the pooled slice small.
 	const usersPerCall = 256
 	at := stock.TimeOf(cmp.Or(req.coreEnd, req.start))
 	for i, o := range orders {

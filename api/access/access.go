@@ -36,7 +36,10 @@ var (
 )
 
 const (
-	maxKeys             = 1000 // every request is compared with every key
+	// maxKeys is small because every request is compared with every key.
+	maxKeys = 1000
+	// maxTokenBytes bounds what an unauthenticated request can make the node hash. A generated key
+	// has 46 bytes.
 	maxTokenBytes       = 256
 	maxIdentityKeys     = 8  // a forged token is checked against each
 	minIdentityKeyBytes = 32 // RFC 7518, section 3.2
@@ -357,6 +360,7 @@ func (c *Certificate) ServerConfig() *tls.Config {
 	}
 }
 
+// maxFileBytes keeps a wrong path from loading a large file into memory.
 const maxFileBytes = 1 << 20
 
 var errNotRegular = errors.New("not a regular file")

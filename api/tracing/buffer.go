@@ -17,8 +17,11 @@ import (
 )
 
 const (
-	lossInterval  = time.Minute // between log records about lost spans
-	maxErrorBytes = 300         // errors contain the collector's response
+	// lossInterval separates log records about lost spans, so that a dead collector cannot flood
+	// the log.
+	lossInterval = time.Minute
+	// maxErrorBytes cuts errors, because they contain the collector's response.
+	maxErrorBytes = 300
 )
 
 // spanBuffer wraps the SDK's batch processor, which drops spans silently when it is full. It

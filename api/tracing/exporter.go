@@ -111,7 +111,7 @@ const (
 	envDelay          = "OTEL_BSP_SCHEDULE_DELAY"
 )
 
-// maxBufferSize caps OTEL_BSP_MAX_QUEUE_SIZE.
+// maxBufferSize caps OTEL_BSP_MAX_QUEUE_SIZE. The SDK allocates room for that many spans at once.
 const maxBufferSize = 1 << 20
 
 // Enabled reports whether the environment sets an OTLP endpoint and does not disable the export.

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// MaxQueues limits the queues that one node follows at the same time.
+	// MaxQueues limits the queues that one node follows at the same time. Each has a goroutine and
+	// regular exchanges with its leader.
 	MaxQueues = 1024
 	// BoundQueues is Detail.Bound of the outcome for one queue too many.
 	BoundQueues = "queues"
@@ -23,8 +24,10 @@ const (
 	// position never decreases, but it keeps users waiting while another node could serve them.
 	MaxPollAge = 5 * time.Second
 
+	// syncInterval is a quarter of MaxJoinAge, so that one lost exchange does not delay joins.
 	syncInterval = 250 * time.Millisecond
-	// idleSyncs is the number of exchanges without a request after which a node drops a queue.
+	// idleSyncs is the number of exchanges without a request after which a node drops a queue. It
+	// spans 30 s, so that short pauses in the traffic do not cost a new first exchange.
 	idleSyncs = 120
 )
 

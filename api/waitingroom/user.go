@@ -13,7 +13,8 @@ import (
 	"holdfast/stock"
 )
 
-// maxIssuerSkew is how far the shop's clock may be ahead.
+// maxIssuerSkew is how far the shop's clock may be ahead. Without it, a slightly fast clock would
+// make fresh tokens invalid.
 const maxIssuerSkew = time.Minute
 
 // identityParser checks only the signature. VerifyIdentity checks the claims, so that it can name
@@ -51,12 +52,15 @@ func VerifyIdentity(token, sku string, keys [][]byte, maxAge time.Duration, now 
 	return c.Subject, ""
 }
 
-// WindowMS is the minimum time between two joins, or two polls, of a user.
+// WindowMS is the minimum time between two joins, or two polls, of a user. It keeps one script from
+// using up the node's budget.
 const WindowMS = 500
 
 // A slot of a Window holds the top bits of a user's hash, and the low bits of a time in
 // milliseconds.
 const (
+	// windowSlots fixes the memory at 8 MiB for any number of users. A collision only admits an
+	// extra request (ADR 48).
 	windowSlots = 1 << 20
 	timeMask    = 1<<32 - 1
 )
