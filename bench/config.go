@@ -67,6 +67,7 @@ func (c *Config) Check() error {
 	if err := c.checkTarget(); err != nil {
 		return err
 	}
+	// The limit is unreachable; it only rejects infinite and absurd values.
 	const maxRate = 1e12
 	switch kind := c.kind(); {
 	case !slices.Contains(Scenarios, c.Scenario):

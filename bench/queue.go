@@ -22,7 +22,8 @@ const (
 	ninetyWithinS = 15
 	// No hold expires within that time.
 	queueHoldTTL = ninetyWithinS * time.Second
-	queueThink   = 3500 * time.Millisecond
+	// queueThink is the mean time from an active ticket to the order. It simulates a person.
+	queueThink = 3500 * time.Millisecond
 )
 
 // queueSale is the queue scenario: visitors order through a waiting room, and three of four pay.

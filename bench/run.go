@@ -36,6 +36,7 @@ var (
 
 var errNothingMeasured = errors.New("interrupted during the warm-up; nothing was measured")
 
+// auditTimeout only ends an audit that hangs. Reading every order of a long run is slow.
 const auditTimeout = 10 * time.Minute
 
 // Run measures one sale. If ctx ends during the load, Run still audits the sale and marks the

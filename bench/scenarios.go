@@ -60,6 +60,7 @@ func (s *lifecycleScenario) call(ctx context.Context, client int, r *load.CallRe
 }
 
 func (s *lifecycleScenario) sendUpdates(ctx context.Context, client int, r *load.CallResult) {
+	// The updates of a batch are single calls. In sequence, each would wait for its own commit.
 	const maxWorkers = 16
 	due, rest := s.planned[client][:s.cfg.Batch], s.planned[client][s.cfg.Batch:]
 	replies := s.clients[client].replies
@@ -101,6 +102,7 @@ func (s *lifecycleScenario) finish(ctx context.Context, _ *Result) error {
 }
 
 const (
+	// retryInterval is short because it adds to the measured gap of a failover.
 	retryInterval = 5 * time.Millisecond
 	killInterval  = 5 * time.Second // from a full recovery to the next kill
 	killMargin    = 2 * time.Second // load that must remain after a kill for its gap to be visible

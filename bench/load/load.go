@@ -24,7 +24,8 @@ const (
 )
 
 const (
-	// drainTimeout is how long calls may continue after the measured time ends.
+	// drainTimeout is how long calls may continue after the measured time ends. It is generous, so
+	// that slow calls are counted instead of cut off.
 	drainTimeout = 30 * time.Second
 	// backoff delays a closed-loop client after a failed call. Immediate retries can starve a
 	// leader election.

@@ -81,6 +81,7 @@ func Milliseconds(d time.Duration) float64 {
 	return float64(d.Round(time.Microsecond)) / float64(time.Millisecond)
 }
 
+// maxLatency is the histograms' range. It exceeds every timeout, so no latency is clipped.
 const maxLatency = time.Hour
 
 func newStats() Stats {

@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	dialTimeout  = 5 * time.Second  // includes the TLS handshake
-	idleTimeout  = 30 * time.Second // shorter than the server's
+	dialTimeout = 5 * time.Second  // includes the TLS handshake
+	idleTimeout = 30 * time.Second // shorter than the server's
+	// These limits only guard against a broken server; no valid response reaches them.
 	maxBodyBytes = 64 << 20
 	maxHeadBytes = 64 << 10
 )

@@ -88,7 +88,7 @@ const (
 	ViaClient = "client" // client, which groups concurrent orders
 )
 
-// MaxBatch is the largest number of orders in one call.
+// MaxBatch is the largest number of orders in one call. It is the server's limit.
 const MaxBatch = 8192
 
 const (

@@ -4,9 +4,9 @@
 // leave. The others behave like browsers with the waiting page: they poll when poll_after_ms is
 // over, order when their ticket is active, and retry while no unit is available.
 //
-// The crowd also checks what a user can observe of rule R29: a position never changes, and no user
-// is kept waiting while stock is idle. A waiting visitor is a timer, not a goroutine, so a million
-// visitors fit in memory.
+// The crowd also checks what a user can observe of the waiting room's rule (R29): a position never
+// changes, and no user is kept waiting while stock is idle. A waiting visitor is a timer, not a
+// goroutine, so a million visitors fit in memory.
 package visitors
 
 import (
@@ -36,7 +36,8 @@ const (
 	// giveUpIdle, when even visitors with the verdict unlikely have polled again.
 	maxIdle, giveUpIdle = time.Minute, 150 * time.Second
 	// maxStale is far above the age of the queue state with which a node responds.
-	maxStale      = 10 * time.Second
+	maxStale = 10 * time.Second
+	// watchInterval is the resolution of the measured times of the sale.
 	watchInterval = 50 * time.Millisecond
 	// The first joins measure the rate, which determines the opening time.
 	sampleJoins = 5000
