@@ -31,11 +31,13 @@ import (
 	"time"
 )
 
-// DefaultTimeout is the default for Config.Timeout.
+// DefaultTimeout is the default for Config.Timeout. It outlasts an election, so that a failover
+// normally needs no retry.
 const DefaultTimeout = 10 * time.Second
 
 const (
 	maxResponseBytes = 64 << 20 // well above the largest batch response
+	// maxServerTimeout is the highest Request-Timeout-Ms that the server accepts.
 	maxServerTimeout = time.Minute
 )
 

@@ -19,7 +19,8 @@ const (
 	FeedStored = "stored" // the position that all databases have reached
 )
 
-// followWait is the default for FeedQuery.Wait in Follow.
+// followWait is the default for FeedQuery.Wait in Follow. It is below the idle timeout of common
+// proxies.
 const followWait = 20 * time.Second
 
 // FeedQuery selects a page of the change feed. The zero value returns the current end.

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// maxGroup bounds a lane. A full lane is sent without waiting for the request in flight.
+// maxGroup bounds a lane. A full lane is sent without waiting for the request in flight. A group is
+// answered as a whole, so a larger one would delay its first orders.
 const maxGroup = 256
 
 // errSendAlone makes a caller send its order as a plain request. The order was not executed.
