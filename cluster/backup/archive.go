@@ -39,10 +39,13 @@ const (
 	manifestName  = "manifest.json"
 	checksumsName = "checksums.json"
 
-	blockBytes   = 512
-	endBytes     = 2 * blockBytes
+	blockBytes = 512
+	endBytes   = 2 * blockBytes
+	// maxJSONBytes bounds what a corrupt archive can make the reader allocate.
 	maxJSONBytes = 1 << 20
+	// maxMetaBytes is the largest snapshot of the meta group, plus room for its header.
 	maxMetaBytes = meta.MaxSnapshotBytes + 1<<10
+	// maxAncestors bounds the manifest, which gains an ancestor with every restore.
 	maxAncestors = 64
 )
 

@@ -42,13 +42,20 @@ var (
 )
 
 const (
-	maxStreams = 2 // concurrent backups on a node
+	// maxStreams limits the concurrent backups on a node, because each makes every leader take a
+	// snapshot.
+	maxStreams = 2
 	maxReads   = 4 // open snapshots on a node; each holds a file and a chunk
 
-	snapshotTimeout = 2 * time.Minute  // for a leader to take a snapshot
-	retryTimeout    = 15 * time.Second // for finding a leader, or for one chunk
-	retryDelay      = 100 * time.Millisecond
-	idleTimeout     = time.Minute // until an abandoned read is closed
+	// snapshotTimeout is long because the leader writes its whole state before it responds.
+	snapshotTimeout = 2 * time.Minute
+	// retryTimeout applies to finding a leader, or to one chunk. It spans several elections.
+	retryTimeout = 15 * time.Second
+	// retryDelay keeps retries during an election from spinning.
+	retryDelay = 100 * time.Millisecond
+	// idleTimeout closes an abandoned read, which would occupy one of maxReads. It exceeds
+	// retryTimeout.
+	idleTimeout = time.Minute
 )
 
 // Config configures Backups.

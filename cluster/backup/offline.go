@@ -275,7 +275,8 @@ func (s *shardReplay) restore(from io.Reader) (err error) {
 	return err
 }
 
-// apply drops a proposal whose term differs from its entry's term, as the actors do (R14).
+// apply drops a proposal whose term differs from its entry's term, as the actors do: its requests
+// were reported as not executed (R14).
 func (s *shardReplay) apply(e raftgroup.Entry) error {
 	if e.Data == nil {
 		return nil
@@ -298,9 +299,9 @@ func (s *shardReplay) apply(e raftgroup.Entry) error {
 	return nil
 }
 
-// compare checks the hash at an earlier mark against the replicas' reports (R24). A replica that
-// was stopped as diverged is usable if its replay matches the majority: only its memory was
-// corrupt.
+// compare checks the hash at an earlier mark against the replicas' reports, of which the majority
+// counts as correct (R24). A replica that was stopped as diverged is usable if its replay matches
+// the majority: only its memory was corrupt.
 func (s *shardReplay) compare(m *stock.HashMark) {
 	diverged := m.Diverged()
 	if len(m.Reports) < 2 {

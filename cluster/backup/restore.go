@@ -172,8 +172,8 @@ type Destination struct {
 }
 
 // Restore rereads an archive that Verify summarized as c, and durably seeds each shard from it.
-// Each log starts with an entry that raises the epoch (R6). The meta group stays empty. After an
-// error, discard the destination.
+// Each log starts with an entry that raises the epoch, so that order ids never repeat (R6). The
+// meta group stays empty. After an error, discard the destination.
 func Restore(from io.Reader, c *Contents, to *Destination) error {
 	epoch, err := c.NextEpoch()
 	if err != nil {

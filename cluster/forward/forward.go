@@ -85,9 +85,11 @@ const (
 	// MaxRequestBytes is an upper bound for the size of one encoded request. Only a stock.SyncQueue
 	// is larger, up to 10 KiB; it uses the room of operatorRequests.
 	MaxRequestBytes = 2048
-	// defaultTimeout applies to a context without a deadline.
+	// defaultTimeout applies to a context without a deadline. Every command needs one, because its
+	// outcome is remembered only that long.
 	defaultTimeout = time.Minute
-	// The pause before a retry at the same leader doubles from minBackoff to maxBackoff.
+	// The pause before a retry at the same leader doubles from minBackoff to maxBackoff. The
+	// maximum is below an election timeout, so it adds little to a failover.
 	minBackoff, maxBackoff = 10 * time.Millisecond, 200 * time.Millisecond
 )
 
@@ -97,7 +99,7 @@ type Forwarder struct {
 	metrics *metrics
 	outbox  *outbox
 
-	prefix     string // of generated idempotency keys; unique to this process (rule R5)
+	prefix     string // of the keys that every mutation needs (R5); unique to this process
 	keys       atomic.Uint64
 	ahead      atomic.Int64 // the leaders' clocks minus Config.Now in ms; 0 within the skew
 	leaderless atomic.Int64
@@ -114,7 +116,10 @@ type Forwarder struct {
 
 // New returns a Forwarder. The caller registers its Handlers with the peer port.
 func New(cfg Config) *Forwarder {
+	// A few frames in flight overlap their round trips. Further requests wait and share the next
+	// frame.
 	cfg.maxFrames = cmp.Or(cfg.maxFrames, 4)
+	// A frame is answered as a whole, so a larger one would delay its first requests.
 	cfg.maxFrameRequests = cmp.Or(cfg.maxFrameRequests, 2048)
 	f := &Forwarder{
 		cfg: cfg, metrics: newMetrics(cfg.Registerer), prefix: "via-" + strconv.FormatUint(rand.Uint64(), 36) + "-",
@@ -256,7 +261,8 @@ func (f *Forwarder) addHint(shard uint32, r route) {
 	}
 }
 
-// now estimates the leaders' clocks. They agree within the skew (rule R2); this node's need not.
+// now estimates the leaders' clocks. A node leads only if its clock agrees with a majority (R2);
+// this node's need not.
 func (f *Forwarder) now() stock.Time { return stock.TimeOf(f.cfg.Now()).Add(f.ahead.Load()) }
 
 // deadline converts the remaining time to log time and adds the skew.

@@ -20,12 +20,15 @@ import (
 //	list response  [1, [outcome with a SKU...]]
 const frameVersion = 1
 
-// The decoder enforces these limits regardless of the sender's configuration.
+// The decoder enforces these limits regardless of the sender's configuration, so that a corrupt
+// length cannot cause a large allocation.
 const (
-	maxFrameItems    = 8192
-	maxNodeBytes     = 64
-	maxAddressBytes  = 512
-	maxListedSKUs    = 1001
+	maxFrameItems   = 8192
+	maxNodeBytes    = 64
+	maxAddressBytes = 512
+	// maxListedSKUs is the API's largest page, plus one to detect that more follow.
+	maxListedSKUs = 1001
+	// requestsHeadroom is preallocated for the head of a frame.
 	requestsHeadroom = 16
 )
 

@@ -15,7 +15,7 @@ import (
 )
 
 // Locate returns a SKU's shard and its leader, or "" for none. This node counts as the leader only
-// after it has opened admission (rule R14).
+// after it has applied all earlier entries and opened admission (R14).
 func (f *Forwarder) Locate(sku string) (shard uint32, leader string) {
 	p := stock.PartitionOf(sku)
 	shard = f.cfg.Gateway.ShardOf(p)

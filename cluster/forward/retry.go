@@ -81,6 +81,9 @@ type shardCall struct {
 	backoff time.Duration
 }
 
+// maxAttemptsInFlight is the capacity of completed, so that no attempt blocks when it reports. It
+// is ample: apart from the parts of a large call, each further attempt needs a new leader or
+// connection.
 const maxAttemptsInFlight = 64
 
 func (f *Forwarder) newShardCall(ctx context.Context, began stock.Time, shard uint32, rs []*request) *shardCall {
@@ -189,6 +192,7 @@ func (c *shardCall) nextCopy(r *request) stock.Request {
 }
 
 func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
+	// typicalRequestBytes exceeds most encoded requests, so that a batch's buffer rarely grows.
 	const typicalRequestBytes = 192
 	c.f.metrics.remote.Add(float64(len(copies)))
 	b := &batch{

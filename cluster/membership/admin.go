@@ -14,7 +14,8 @@ import (
 	"holdfast/stock"
 )
 
-// lateElection is how long after a failed transfer the successor may still win its election.
+// lateElection is how long after a failed transfer the successor may still win its election. Its
+// disk, or a voter's, may be slow.
 const lateElection = 3 * time.Second
 
 // adminRequest is an operation for the leader of a Raft group.

@@ -12,12 +12,18 @@ import (
 
 // Every node exchanges status reports with every other node. Request and response both carry one.
 const (
-	idleExchange    = time.Second
-	activeExchange  = 250 * time.Millisecond // during a change, and for activePeriod after an event
-	activePeriod    = 5 * time.Second
+	// idleExchange is long because n nodes exchange n² reports, even in an idle cluster.
+	idleExchange = time.Second
+	// activeExchange applies during a change, whose steps wait for reports, and for activePeriod
+	// after an event.
+	activeExchange = 250 * time.Millisecond
+	activePeriod   = 5 * time.Second
+	// exchangeTimeout lets a hanging exchange end before the next idle one is due.
 	exchangeTimeout = time.Second
-	nodeTimeout     = 3 * time.Second // without a report, until a node is unreachable
-	statusVersion   = 2
+	// nodeTimeout without a report makes a node unreachable. It spans three idle exchanges, so one
+	// lost report does not.
+	nodeTimeout   = 3 * time.Second
+	statusVersion = 2
 )
 
 // statusMessage is the wire form of a NodeReport.

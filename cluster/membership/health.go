@@ -14,15 +14,18 @@ import (
 )
 
 const (
+	// maxSampleAge discards old measurements of a clock, which may have been changed since.
 	maxSampleAge = 5 * time.Second
-	maxSamples   = 8
+	// maxSamples of a peer's clock are kept, because a single slow round trip is imprecise.
+	maxSamples = 8
 )
 
 // ErrClocks is returned by ClocksAgree.
 var ErrClocks = errors.New("membership: a majority does not confirm the clock of this node")
 
-// ClocksAgree returns nil if the local wall clock is within skew of a majority of a shard's voters
-// (R2). It measures missing offsets, and waits for slow nodes only while it lacks a majority.
+// ClocksAgree returns nil if the local wall clock is within skew of a majority of a shard's voters.
+// A leader with a wrong clock would expire holds early (R2). It measures missing offsets, and waits
+// for slow nodes only while it lacks a majority.
 func (m *Manager) ClocksAgree(ctx context.Context, shard uint32, skew time.Duration) error {
 	voters := m.votersOf(shard)
 	if len(voters) == 0 {

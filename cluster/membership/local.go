@@ -124,7 +124,8 @@ func (m *Manager) register(cmd meta.Command) meta.Code {
 	}
 }
 
-// Admits decides whether a node may open Raft and request streams to this node (R22).
+// Admits decides whether a node may open Raft and request streams to this node. A removed node
+// never may (R22).
 //
 // A removed ID is rejected however old the table is. An unknown node may be missing because the
 // table is behind. If the meta group has a leader, Admits waits for a newer table until ctx ends.

@@ -19,7 +19,10 @@ import (
 )
 
 const (
-	maxCommands    = 256 // waiting for an outcome on one node
+	// maxCommands bounds the commands that wait for an outcome on one node, and thus their memory
+	// while there is no leader.
+	maxCommands = 256
+	// attemptTimeout leaves time within commandTimeout to try another leader.
 	attemptTimeout = 2 * time.Second
 	// deadlineSlack extends the deadline of a command, because the clocks of two nodes differ.
 	deadlineSlack = time.Minute
@@ -30,9 +33,9 @@ var errBusy = &meta.Refusal{
 }
 
 // Do sends a command to the meta group's leader and retries under the same key until there is an
-// outcome (R5). It fills in an empty header. A refusal is an outcome, not an error. Errors wrap
-// stock.ErrNotExecuted or stock.ErrUnknown; after the latter, repeat the call with the same
-// command.
+// outcome; a key takes effect once (R5). It fills in an empty header. A refusal is an outcome, not
+// an error. Errors wrap stock.ErrNotExecuted or stock.ErrUnknown; after the latter, repeat the call
+// with the same command.
 func (m *Manager) Do(ctx context.Context, cmd meta.Command) (meta.Outcome, error) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
@@ -186,7 +189,8 @@ func (m *Manager) deliver(h *meta.Header, out meta.Outcome) {
 	}
 }
 
-// termClock is the clock of the meta group's leader. It is monotonic within a term (R2).
+// termClock is the clock of the meta group's leader. It is monotonic within a term, because log
+// time never goes back (R2).
 type termClock struct {
 	term   uint64
 	start  stock.Time
@@ -197,7 +201,8 @@ func (c *termClock) now() stock.Time { return c.start.Add(time.Since(c.opened).M
 
 // openTerm prepares a new leader to accept commands. It commits an entry of the new term, which
 // proves that all earlier entries are applied. It then compares the wall clock with a majority and
-// transfers leadership if they disagree (R2).
+// transfers leadership if they disagree, because log time could never recover from a clock that is
+// far ahead (R2).
 func (m *Manager) openTerm(group raftGroup, term uint64) error {
 	if clock := m.clock.Load(); clock != nil && clock.term == term {
 		return nil

@@ -36,9 +36,13 @@ import (
 )
 
 const (
-	pollInterval   = 100 * time.Millisecond
-	retryInterval  = 250 * time.Millisecond
-	commandTimeout = 10 * time.Second // unless the caller's context has a deadline
+	// pollInterval is well below an election timeout, so that polling adds little to a failover.
+	pollInterval = 100 * time.Millisecond
+	// retryInterval keeps retries from spinning while an election runs.
+	retryInterval = 250 * time.Millisecond
+	// commandTimeout applies unless the caller's context has a deadline. It spans several
+	// elections.
+	commandTimeout = 10 * time.Second
 )
 
 var (
@@ -74,7 +78,8 @@ type Config struct {
 	// Duplicate returns meta.NodeStatus.Duplicate for a node.
 	Duplicate func(node string) string
 
-	// MaxClockSkew is the limit for the meta group's leader (R2). Default: 500 ms.
+	// MaxClockSkew is how far the clock of the meta group's leader may differ from a majority (R2).
+	// Default: 500 ms.
 	MaxClockSkew time.Duration
 	// Now is the wall clock. Default: time.Now.
 	Now        func() time.Time

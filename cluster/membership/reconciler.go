@@ -15,8 +15,11 @@ import (
 )
 
 const (
+	// maxConcurrentSteps bounds the groups that change at once, because a new replica copies a
+	// whole snapshot.
 	maxConcurrentSteps = 8
-	stepTimeout        = 10 * time.Second
+	// stepTimeout lets a step at a stalled leader fail, so that it is retried.
+	stepTimeout = 10 * time.Second
 	// After maxFailures, a step is shown as failed. It is still retried unless it is optional.
 	maxFailures = 3
 	// changeDeadline counts from the beginning of a change in log time, so it survives crashes.
@@ -24,9 +27,11 @@ const (
 	changeDeadline = 5 * time.Minute
 	// joinDelay lets nodes that start together join in one change.
 	joinDelay = time.Second
-	// stuckTimeout is how long a change may be blocked while a lost replica needs a repair.
+	// stuckTimeout is how long a change may be blocked while a lost replica needs a repair. Only
+	// one change runs at a time, so the blocked one is then aborted.
 	stuckTimeout = 30 * time.Second
-	// idleInterval is the time between rounds when the previous round found no work.
+	// idleInterval is the time between rounds when the previous round found no work. It keeps an
+	// idle cluster from planning all the time.
 	idleInterval = 5 * time.Second
 )
 

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// catchUpEntries is how far a replica may trail its leader and still count as caught up.
+	// catchUpEntries is how far a replica may trail its leader and still count as caught up. Under
+	// load, a replica is never exactly level.
 	catchUpEntries = 64
 	// seedTimeout limits the wait for a new replica's sink, whose database may be down.
 	seedTimeout = 2 * time.Minute
@@ -65,9 +66,10 @@ func (r *ReplicaReport) DecodeMsgpack(d *msgpack.Decoder) error { return reportL
 // ReplicaProgress is the part of a ReplicaReport that comes from the actors and the flusher.
 type ReplicaProgress struct {
 	Shard uint32
-	// Applied is the last index that the actors have applied (R13).
+	// Applied is the last index that the actors have applied. Raft's own index only means "queued"
+	// (R13).
 	Applied uint64
-	// Hash is the state hash at HashIndex (R24).
+	// Hash is the state hash at HashIndex, which replicas compare to detect divergence (R24).
 	HashIndex, Hash uint64
 	// Sink is the kind of storage, or "". It is complete up to the index Flushed.
 	Sink      string
@@ -277,7 +279,7 @@ type replicaID struct {
 }
 
 // seeded reports whether a learner's sink is complete or seedTimeout has passed. The replica that
-// the learner replaces may have the last sink with some rows (R27).
+// the learner replaces may have the last sink with the rows of evicted orders (R27).
 func (m *Manager) seeded(node string, r *ReplicaReport) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

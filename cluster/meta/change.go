@@ -8,8 +8,11 @@ import (
 )
 
 const (
-	maxSteps    = 8192
-	keptChanges = 16 // ended changes in the table
+	// maxSteps bounds the plan that a change stores in the table, and thus the snapshot.
+	maxSteps = 8192
+	// keptChanges is the number of ended changes in the table, so that a waiting client still finds
+	// its result.
+	keptChanges = 16
 )
 
 // ChangeKind is the purpose of a change.

@@ -31,7 +31,8 @@ const (
 	MaxSnapshotBytes = 16 << 20
 )
 
-// Errors of encoding and decoding. In an entry or a snapshot they stop the replica (R1).
+// Errors of encoding and decoding. In an entry or a snapshot they stop the replica, because another
+// replica may have executed what it cannot read (R1).
 var (
 	ErrUnknownCommand = errors.New("meta: unknown command or version")
 	ErrUnknownLevel   = errors.New("meta: unsupported feature level")
@@ -61,7 +62,8 @@ func newCommand(kind uint8) Command {
 	return reflect.New(reflect.TypeOf(commandKinds[kind]).Elem()).Interface().(Command)
 }
 
-// EncodeEntry returns the log entry for a command and the leader's clock reading (R2).
+// EncodeEntry returns the log entry for a command and the leader's clock reading, from which all
+// replicas derive the same log time (R2).
 func EncodeEntry(clock stock.Time, c Command) ([]byte, error) {
 	if oversized(c) {
 		return nil, fmt.Errorf("%w: a field of %T exceeds its limit", ErrMalformed, c)

@@ -22,7 +22,7 @@ var commandKinds = []Command{
 	12: &SetLimits{}, 13: &CreateTicketKey{},
 }
 
-// Header makes a command idempotent (R5).
+// Header makes a command idempotent: the outcome for its key is remembered until its deadline (R5).
 type Header struct {
 	// Caller is the scope of Key. It is empty for keys that nodes generate.
 	Caller string
@@ -31,7 +31,8 @@ type Header struct {
 	Deadline stock.Time
 }
 
-// MaxDeadlineMS limits how far a deadline may be ahead of log time.
+// MaxDeadlineMS limits how far a deadline may be ahead of log time. An outcome is remembered until
+// its deadline, and must not stay forever.
 const MaxDeadlineMS = 3_600_000
 
 // Head returns h.
@@ -41,7 +42,8 @@ func (h *Header) Head() *Header { return h }
 type Create struct {
 	Header
 	ClusterID [16]byte
-	// Epoch is 0, or greater than the epoch of the restored backup (R6).
+	// Epoch is 0, or greater than the epoch of the restored backup, so that order ids never repeat
+	// (R6).
 	Epoch       uint16
 	Level       uint16
 	Node        string
@@ -222,7 +224,7 @@ func (c *RaiseLevel) apply(t *Table, _ stock.Time) Outcome {
 	return assign(&t.Level, c.Level)
 }
 
-// RaiseEpoch raises the cluster's epoch (R6).
+// RaiseEpoch raises the cluster's epoch, which is part of every new order id (R6).
 type RaiseEpoch struct {
 	Header
 	Epoch uint16

@@ -12,14 +12,18 @@ import (
 
 // Ranges of the members of Limits.
 const (
-	MaxRate            = 100_000_000 // of the rates and of Burst
-	MinLimitIntervalMS = 1000        // of IdentityTTLMS and ReportMS
+	// MaxRate applies to the rates and to Burst. No node reaches it; it only rejects absurd values.
+	MaxRate = 100_000_000
+	// MinLimitIntervalMS applies to IdentityTTLMS and ReportMS. It catches seconds given as
+	// milliseconds.
+	MinLimitIntervalMS = 1000
 	MaxLimitIntervalMS = 30 * 86_400_000
 	MaxURLBytes        = 512 // a rejection contains the URL and has at most 1 KiB
 )
 
 // Limits protect the nodes from overload. The cluster stores one value, and each node enforces it
-// on the requests that enter there. No outcome in a shard's log depends on it (R1).
+// on the requests that enter there. No outcome in a shard's log depends on it, because apply may
+// read only the shard's own state (R1).
 //
 // A rate is per node and second, and 0 means no limit. An empty URL means none.
 type Limits struct {

@@ -12,7 +12,7 @@ import (
 	"holdfast/stock"
 )
 
-// MaxShards limits the data shards of a cluster.
+// MaxShards limits the data shards of a cluster. Each then owns at least two partitions.
 const MaxShards = stock.Partitions / 2
 
 // Partitions maps every partition to a shard from 1 to shards. It uses rendezvous hashing with a

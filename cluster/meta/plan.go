@@ -6,9 +6,11 @@ import (
 )
 
 const (
-	// ReplicationFactor is the number of replicas of a data shard, given enough nodes.
+	// ReplicationFactor is the number of replicas of a data shard, given enough nodes. Three is the
+	// smallest group that survives the loss of a replica.
 	ReplicationFactor = 3
-	// MaxMetaVoters limits the voters of the meta group. The other nodes are learners.
+	// MaxMetaVoters limits the voters of the meta group. The other nodes are learners. Five survive
+	// two failures; more would only enlarge the quorum.
 	MaxMetaVoters = 5
 )
 

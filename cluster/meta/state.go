@@ -11,6 +11,7 @@ import (
 )
 
 // maxRemembered limits the stored outcomes. At the limit, commands are refused as Overloaded.
+// Dropping an outcome early could execute its command twice.
 const maxRemembered = 4096
 
 // State is the state machine of the meta group. It is not safe for concurrent use.

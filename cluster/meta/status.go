@@ -88,7 +88,7 @@ type ReplicaStatus struct {
 	AppliedIndex uint64 `json:"applied_index"`
 	// Trailing is the number of committed entries that the actors have not applied.
 	Trailing uint64 `json:"trailing"`
-	// Replicas with the same HashIndex must have the same StateHash (R24).
+	// Replicas with the same HashIndex must have the same StateHash, or one has diverged (R24).
 	HashIndex uint64 `json:"hash_index"`
 	StateHash string `json:"state_hash"`
 	// Down is the reason why the replica does not serve.

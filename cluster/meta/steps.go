@@ -362,7 +362,8 @@ type Member struct {
 	Node   string
 	Number uint64
 	Role   Role
-	// CaughtUp is set in a View if the member's actors are close behind the leader's (R13).
+	// CaughtUp is set in a View if the member's actors are close behind the leader's. Raft's
+	// indexes only mean "queued" (R13).
 	CaughtUp bool
 }
 

@@ -24,15 +24,18 @@ import (
 	"holdfast/stock"
 )
 
-// Limits of a table.
+// Limits of a table. Every node stores and snapshots the whole table, so each part is bounded.
 const (
 	MaxNodeIDBytes  = 64
 	MaxAddressBytes = 255
-	// MaxNodesLimit is the highest value of Settings.MaxNodes.
+	// MaxNodesLimit is the highest value of Settings.MaxNodes. Each node has a replica of the meta
+	// group and exchanges reports with every other node.
 	MaxNodesLimit = 64
 
 	maxVersionBytes = 64
-	maxRetired      = 1024
+	// maxRetired is the number of removed ids that are kept, so that their old disks cannot return
+	// (ADR 23).
+	maxRetired = 1024
 )
 
 // Table is the desired state of a cluster. A table that State has returned is immutable.
@@ -170,7 +173,8 @@ type Addresses struct {
 // Binary describes the build that a node runs.
 type Binary struct {
 	Version string
-	// Level is the highest feature level that the build supports (R1).
+	// Level is the highest feature level that the build supports. New behaviour starts only when
+	// all members support it (R1).
 	Level uint16
 }
 

@@ -13,7 +13,7 @@ type TicketKey [32]byte
 func (TicketKey) String() string { return "[secret]" }
 
 // CreateTicketKey stores the ticket key unless the cluster has one. The key never changes, because
-// queue positions depend on it (R29).
+// queue positions, which decide who may order, depend on it (R29).
 type CreateTicketKey struct {
 	Header
 	TicketKey TicketKey

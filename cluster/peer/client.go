@@ -45,7 +45,8 @@ type Request struct {
 	Caller string
 	// Admin is set if Caller may change the orders of any owner.
 	Admin bool
-	// Attempt numbers the copies of a request, starting at 1 (R4).
+	// Attempt numbers the copies of a request, starting at 1. A later copy is a retry, whose
+	// refusal must be remembered (R4).
 	Attempt uint16
 	Body    []byte
 }

@@ -19,11 +19,16 @@ import (
 const MaxRaftMessageBytes = 32 << 20
 
 const (
-	maxNodeIDBytes   = 64
+	maxNodeIDBytes = 64
+	// handshakeTimeout is short because unauthenticated connections compete for few handshake
+	// slots.
 	handshakeTimeout = 3 * time.Second
-	ioTimeout        = 5 * time.Second // for one write, or for the rest of a partly read frame
-	pingInterval     = time.Second
-	pingTimeout      = 4 * pingInterval
+	// ioTimeout applies to one write, or to the rest of a partly read frame. Without it, a stalled
+	// peer would hold buffers forever.
+	ioTimeout = 5 * time.Second
+	// Pings detect a dead peer long before TCP would. One late ping does not close the connection.
+	pingInterval = time.Second
+	pingTimeout  = 4 * pingInterval
 
 	// The delay after a failed dial doubles up to maxRedialDelay. Members must reach a node that
 	// lost its disk before that node creates a new cluster (node.Config.BootstrapWait, 5 s).
@@ -87,14 +92,22 @@ type Config struct {
 
 func (c *Config) setDefaults() {
 	groups := c.Shards + 1
+	// Raft opens its own connections for each group, so the connection limits grow with the groups.
+	// The limit per node keeps one peer from taking all of them.
 	c.maxConns = cmp.Or(c.maxConns, 256+32*groups)
+	// Anyone who reaches the port can start a handshake, so these have their own small limit.
 	c.maxHandshakes = cmp.Or(c.maxHandshakes, 64)
 	c.maxConnsPerNode = cmp.Or(c.maxConnsPerNode, 16+8*groups)
 	c.maxFrameBytes = cmp.Or(c.maxFrameBytes, 9<<20) // above the largest batch of orders
+	// Several of the largest frames fit, but peers cannot exhaust the memory.
 	c.maxServingBytes = cmp.Or(c.maxServingBytes, 64<<20)
+	// The limit bounds the goroutines that one connection causes at the server.
 	c.maxInFlight = cmp.Or(c.maxInFlight, 1024)
+	// Requests are multiplexed; a second connection opens only when the first is half full.
 	c.maxClientConns = cmp.Or(c.maxClientConns, 2)
+	// A cluster has at most 64 nodes.
 	c.maxClients = cmp.Or(c.maxClients, 64)
+	// Joins are rare, and come from nodes that are not members yet.
 	c.maxJoins = cmp.Or(c.maxJoins, 4)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.Dial == nil {

@@ -215,7 +215,8 @@ func (f *frame) result() ([]byte, error) {
 	return nil, fmt.Errorf("%w: %w: %v: %.512s", stock.ErrUnknown, ErrHandlerFailed, status, f.body)
 }
 
-// writeBatchBytes is the size at which a writer stops adding frames to one write.
+// writeBatchBytes is the size at which a writer stops adding frames to one write. Small frames
+// share a system call, and the buffer stays small.
 const writeBatchBytes = 256 << 10
 
 // resetBuffer empties a write buffer. It frees a buffer that grew for a rare large frame.

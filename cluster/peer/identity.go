@@ -113,9 +113,12 @@ func loadCerts(node, certFile, keyFile, caFile string) (*credentials, error) {
 }
 
 const (
-	tokenPrefix       = "hfjoin_"
-	tokenBytes        = 32
-	maxTokens         = 8
+	tokenPrefix = "hfjoin_"
+	// tokenBytes of randomness cannot be guessed.
+	tokenBytes = 32
+	// maxTokens allows for a rotation, during which the file lists the old and the new token.
+	maxTokens = 8
+	// maxTokenFileBytes keeps a wrong path from loading a large file.
 	maxTokenFileBytes = 4 << 10
 )
 

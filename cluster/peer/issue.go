@@ -22,9 +22,11 @@ import (
 
 const (
 	// MaxCertDays is the longest lifetime of a certificate, and the lifetime of a new CA.
-	MaxCertDays  = 3650
+	MaxCertDays = 3650
+	// maxCertNodes exceeds the largest cluster.
 	maxCertNodes = 100
-	backdate     = time.Hour // tolerates clock skew
+	// backdate makes a new certificate valid on a node whose clock is behind.
+	backdate = time.Hour
 )
 
 var (

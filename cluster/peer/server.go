@@ -231,8 +231,10 @@ func (s *serverConn) writeLoop() {
 // A joining node has no cluster id yet. It uses the join stream, the only stream that accepts a
 // cluster id of zero, and sends one request per connection.
 const (
+	// maxJoinBytes is small because the sender is no member yet, and only describes itself.
 	maxJoinBytes = 64 << 10
-	joinTimeout  = 30 * time.Second
+	// joinTimeout keeps a join from holding one of the few slots while the cluster has no leader.
+	joinTimeout = 30 * time.Second
 )
 
 // JoinHandler handles a request from a node that is not a member yet. It must be idempotent. Its

@@ -24,7 +24,8 @@ type Stream struct {
 	cancel   context.CancelFunc
 }
 
-// acceptBacklog is the number of connections that can wait for Stream.Accept.
+// acceptBacklog is the number of connections that can wait for Stream.Accept. Raft accepts at once,
+// so a few suffice; a further handshake waits for room.
 const acceptBacklog = 16
 
 // serve opens the RPC or join stream. It is called before the port accepts connections.

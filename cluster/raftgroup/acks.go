@@ -8,10 +8,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ackTracker supports the leadership check of rule R9, which resembles Raft's ReadIndex. Every
-// append and heartbeat takes a sequence number before it is sent, and its response counts for that
-// number. So a response that was already in flight cannot confirm a later decision. Raft's
-// VerifyLeader counts such responses. The tracker outlives replicas, so numbers never restart.
+// ackTracker supports the leadership check that precedes refusals and reads (R9). It resembles
+// Raft's ReadIndex. Every append and heartbeat takes a sequence number before it is sent, and its
+// response counts for that number. So a response that was already in flight cannot confirm a later
+// decision. Raft's VerifyLeader counts such responses. The tracker outlives replicas, so numbers
+// never restart.
 type ackTracker struct {
 	sent atomic.Uint64 // the last sequence number
 

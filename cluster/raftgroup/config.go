@@ -19,18 +19,31 @@ import (
 
 const (
 	// maxAppendEntries limits the entries per message; 1,024 was measured to be 30 % slower.
-	// Invariant: maxAppendEntries*maxEntryBytes < peer.MaxRaftMessageBytes (R21)
+	// Invariant: maxAppendEntries*maxEntryBytes < peer.MaxRaftMessageBytes, so that a lagging
+	// follower can always catch up (R21).
 	maxAppendEntries = 64
-	maxEntryBytes    = 256 << 10
+	// maxEntryBytes is half of the size that the Raft library suggests as a maximum. Larger entries
+	// delay heartbeats.
+	maxEntryBytes = 256 << 10
 	// maxOutstanding limits a group's proposals in flight. Raft's queue holds as many, so Propose
 	// never blocks.
 	maxOutstanding = maxAppendEntries
 
-	stopGrace     = 250 * time.Millisecond // for proposals in flight when a replica stops
-	stopTimeout   = 10 * time.Second       // for the goroutines of a stopping replica
-	rebuildDelay  = 100 * time.Millisecond // first backoff after a fault that no entry caused
-	stallTimeout  = 10 * time.Second       // until a follower without progress is reported
-	snapshotPoll  = time.Second
+	// stopGrace lets proposals in flight get a definite outcome when a replica stops.
+	stopGrace = 250 * time.Millisecond
+	// stopTimeout applies to the goroutines of a stopping replica, which a hung disk can block
+	// forever.
+	stopTimeout = 10 * time.Second
+	// rebuildDelay is the first backoff after a fault that no entry caused, so that a lasting fault
+	// does not spin.
+	rebuildDelay = 100 * time.Millisecond
+	// stallTimeout is the time until a follower without progress is reported. It is far above a
+	// slow fsync.
+	stallTimeout = 10 * time.Second
+	// snapshotPoll can be coarse, because the thresholds for a snapshot are not hard limits.
+	snapshotPoll = time.Second
+	// snapshotRetry is long because the usual cause of a failure, a full disk, does not pass
+	// quickly.
 	snapshotRetry = 30 * time.Second
 )
 
@@ -83,9 +96,14 @@ type Config struct {
 
 func (c Config) withDefaults() (Config, error) {
 	c.Shards = cmp.Or(c.Shards, 4)
+	// A shorter timeout would shorten a failover, but heartbeats wait behind a slow fsync, which
+	// would then cause elections.
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, 500*time.Millisecond)
+	// The two thresholds bound the log that a restart replays. Each snapshot writes the whole
+	// state.
 	c.SnapshotAge = cmp.Or(c.SnapshotAge, 10*time.Minute)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 256<<20)
+	// This uses less idle CPU than 20 ms. Followers apply the end of a burst up to 200 ms late.
 	c.commitTimeout = cmp.Or(c.commitTimeout, 100*time.Millisecond)
 	c.pollInterval = cmp.Or(c.pollInterval, 250*time.Millisecond)
 	c.rpcTimeout = cmp.Or(c.rpcTimeout, 5*time.Second)
@@ -119,7 +137,8 @@ func raftConfig(c *Config, id raft.ServerID, logger hclog.Logger, notify chan<- 
 	rc := raft.DefaultConfig()
 	rc.LocalID, rc.Logger, rc.NotifyCh = id, logger, notify
 	rc.HeartbeatTimeout, rc.ElectionTimeout = c.HeartbeatTimeout, c.HeartbeatTimeout
-	// The lease is two heartbeat intervals. Safety does not depend on it (R9).
+	// The lease is two heartbeat intervals. Safety does not depend on it, because refusals and
+	// reads wait for a majority to confirm the leader (R9).
 	rc.LeaderLeaseTimeout = c.HeartbeatTimeout * 4 / 5
 	rc.CommitTimeout = c.commitTimeout
 	rc.MaxAppendEntries = maxAppendEntries

@@ -18,7 +18,8 @@ import (
 var (
 	// ErrStateLost reports a replica that lost acknowledged entries. It must not vote again.
 	ErrStateLost = errors.New("cluster: log and snapshots are gone")
-	// ErrReplicaGone reports a replica number that was removed from this node (R22).
+	// ErrReplicaGone reports a replica number that was removed from this node. It never returns,
+	// because its votes are lost (R22).
 	ErrReplicaGone = errors.New("cluster: the replica was removed")
 	// ErrReplicaOther reports that a directory, a running group or a response has another number.
 	ErrReplicaOther = errors.New("cluster: found a different replica")

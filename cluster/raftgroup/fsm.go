@@ -17,10 +17,11 @@ import (
 // from one goroutine, Lead and Follow from another.
 type Machine interface {
 	// Apply receives committed entries in log order. Data is nil for Raft's own entries. It may
-	// queue the entry, and block while its queue is full (R13). An error stops the replica (R1,
-	// R17).
+	// queue the entry, and block while its queue is full (R13). An error stops the replica, because
+	// skipping an entry would make it diverge (R1, R17).
 	Apply(index, term uint64, data []byte) error
-	// Snapshot returns an immutable view of the state after the last entry passed to Apply (R23).
+	// Snapshot returns an immutable view of the state after the last entry passed to Apply. It is
+	// written while later entries are applied (R23).
 	Snapshot() (io.WriterTo, error)
 	// Restore replaces the state. After an error the machine is discarded.
 	Restore(r io.Reader) error
@@ -46,8 +47,8 @@ func entryOf(l *raft.Log) Entry {
 }
 
 // fsm adapts a Machine to Raft. After an error or panic it reports the entry and applies nothing
-// more (R17). It implements raft.BatchingFSM, because otherwise Raft cannot snapshot a group whose
-// last entry is a configuration change.
+// more, because no entry may be skipped (R17). It implements raft.BatchingFSM, because otherwise
+// Raft cannot snapshot a group whose last entry is a configuration change.
 type fsm struct {
 	machine   Machine
 	filter    func(Entry) Entry // from Config.Entries; may be nil

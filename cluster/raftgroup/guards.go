@@ -107,6 +107,8 @@ type installCounter struct {
 	count     int        // snapshots since the last progress
 }
 
+// maxInstalls snapshots without progress mean that Raft resends the snapshot forever, which a
+// rebuild of the replica ends. A single repetition can be a harmless duplicate.
 const maxInstalls = 3
 
 // countInstall counts an installed or late snapshot.

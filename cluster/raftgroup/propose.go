@@ -28,8 +28,8 @@ type proposal struct{ done func(error) }
 
 // Propose appends an entry to the Raft log without blocking, and takes ownership of data. It calls
 // done exactly once, from another goroutine, and done must not block. The argument is nil if the
-// entry was committed and passed to the machine (R13), stock.ErrNotExecuted if it never entered a
-// log, and stock.ErrUnknown otherwise.
+// entry was committed and passed to the machine, which may only have queued it (R13),
+// stock.ErrNotExecuted if it never entered a log, and stock.ErrUnknown otherwise.
 func (g *Group) Propose(data []byte, done func(err error)) {
 	r, p, err := g.replica.Load(), &proposal{done}, ErrDown
 	if r != nil {
