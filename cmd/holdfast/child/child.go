@@ -120,6 +120,7 @@ func (n *Node) Stop(ctx context.Context) (int, error) {
 	}
 }
 
+// maxTailBytes of a child's standard error are kept, to show why it exited.
 const maxTailBytes = 32 << 10
 
 // tail keeps the last maxTailBytes written to it.

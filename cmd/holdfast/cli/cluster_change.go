@@ -16,6 +16,7 @@ import (
 )
 
 const (
+	// changePollInterval is about the interval at which nodes report progress during a change.
 	changePollInterval = 200 * time.Millisecond
 	// changeGrace is how long a new change may be missing on a node behind a load balancer.
 	changeGrace = 5 * time.Second

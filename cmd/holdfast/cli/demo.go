@@ -85,7 +85,9 @@ func (a *app) demo(ctx context.Context, cfg demo.Config) (err error) {
 }
 
 const (
-	browserWait    = 20 * time.Second
+	// browserWait gives the user time to open the links before the sale starts.
+	browserWait = 20 * time.Second
+	// browserHoldTTL is long enough to pay by hand, and short enough to watch a hold expire.
 	browserHoldTTL = 15 * time.Second
 )
 

@@ -21,7 +21,8 @@ import (
 	"holdfast/node"
 )
 
-// flushTimeout is how long an exiting node waits for the reader of each standard stream.
+// flushTimeout is how long an exiting node waits for the reader of each standard stream. The last
+// lines explain the exit, but a stuck reader must not prevent it.
 const flushTimeout = 2 * time.Second
 
 func (a *app) serveCommand() *cobra.Command {

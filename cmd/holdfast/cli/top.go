@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// trendSeconds is the period from which top estimates when a SKU runs out.
+	// trendSeconds is the period from which top estimates when a SKU runs out. It is short because
+	// the rate of a sale changes within seconds.
 	trendSeconds = 5
 	clearScreen  = "\x1b[H\x1b[J"
 )

@@ -17,9 +17,12 @@ import (
 )
 
 const (
+	// maxFileBytes keeps a wrong path, such as a device, from being read without end.
 	maxFileBytes = 1 << 20
-	maxErrors    = 10 // reported per file
-	pipeTimeout  = 30 * time.Second
+	// maxErrors are reported per file, so that a wrong file does not fill the screen.
+	maxErrors = 10
+	// pipeTimeout keeps a pipe whose writer hangs from blocking the start forever.
+	pipeTimeout = 30 * time.Second
 )
 
 // Read parses a configuration file: one flat YAML mapping from the names of flags to scalars. It

@@ -146,8 +146,8 @@ func (c *crowd) visit(ctx context.Context, b buyer) (accepted bool) {
 	reply := c.place(ctx, o, b.ticket)
 	click.Wait()
 	if b.doubleClicks {
-		// One click may be refused just before the other is accepted (R4). Record them in that
-		// order.
+		// One click may be refused just before the other is accepted, because refusals are not
+		// remembered (R4). Record them in that order.
 		if second.Status == sale.Accepted {
 			reply, second = second, reply
 		}

@@ -28,10 +28,12 @@ import (
 const (
 	sku          = "sneaker"
 	limitPerUser = 1
-	// The leader is killed once this share of the stock has been ordered.
+	// The leader is killed once this share of the stock has been ordered. Orders are then in
+	// flight, and enough stock remains for the next leader.
 	killAtPercent = 40
 	// timeLimit only stops a demo that hangs.
-	timeLimit    = 15 * time.Minute
+	timeLimit = 15 * time.Minute
+	// pollInterval is small compared with the times that the demo prints.
 	pollInterval = 20 * time.Millisecond
 )
 

@@ -23,6 +23,7 @@ import (
 var static embed.FS
 
 const (
+	// The shop serves a person with a browser, so its limits are small.
 	shopConns       = 16
 	maxVisitBytes   = 1024
 	maxListedCalls  = 20                     // per action; an election can cause many retries

@@ -229,7 +229,7 @@ func (f *facts) checkLog() Check {
 	return c.pass("%s, intact", size(f.log.bytes))
 }
 
-// checkLogTime applies rule R2.
+// checkLogTime reports a wall clock so far from log time that the node would refuse to start (R2).
 func (f *facts) checkLogTime() Check {
 	const c check = "log time"
 	switch err := actors.CheckClock(f.now, f.log.last, f.cfg.MaxClockSkew, f.cfg.MaxDowntime); {

@@ -133,6 +133,8 @@ type fsyncTimes struct {
 // measureFsync overwrites blocks of a preallocated file, as the log does. It returns an error if
 // dir is not writable.
 func measureFsync(ctx context.Context, dir string, limit time.Duration) (m fsyncTimes, _ error) {
+	// The samples suffice for a 99th percentile. The file has its full length first, like a log
+	// segment.
 	const blockBytes, blocks, maxSamples = 4096, 512, 2000
 	file, err := anonymousFile(dir)
 	if err != nil {
@@ -210,6 +212,7 @@ func (f *facts) checkOpenFiles() Check {
 
 func (f *facts) checkMemory() Check {
 	const c check = "memory"
+	// idleBytes allows for a node without orders.
 	const idleBytes = 128 << 20
 	switch have, need := f.system.memory, f.cfg.MaxBodyMemoryBytes+idleBytes; {
 	case have == 0:

@@ -20,8 +20,10 @@ import (
 )
 
 const (
+	// The timeouts turn an unreachable address into a finding instead of a hang.
 	dialTimeout = 2 * time.Second
 	sinkTimeout = 15 * time.Second
+	// renewBefore warns earlier than the alert, which fires two weeks before the expiry.
 	renewBefore = 30 * 24 * time.Hour
 )
 

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// MaxBufferedBytes bounds the buffer. Further lines are dropped.
+// MaxBufferedBytes bounds the buffer. Further lines are dropped, because a slow reader must neither
+// block the node nor exhaust its memory.
 const MaxBufferedBytes = 1 << 20
 
 // Writer is an io.Writer whose Write neither blocks nor fails. Each Write must consist of whole
@@ -156,10 +157,12 @@ func (w *Writer) report() {
 }
 
 const (
-	// Each message has a token bucket of maxRepeats records that gains one token per repeatEvery.
+	// Each message has a token bucket of maxRepeats records that gains one token per repeatEvery. A
+	// burst is visible, but a lasting failure cannot flood the log.
 	maxRepeats  = 10
 	repeatEvery = time.Minute
-	// maxMessages bounds the number of buckets.
+	// maxMessages bounds the number of buckets, in case a library puts variable text into its
+	// messages.
 	maxMessages = 1024
 )
 
