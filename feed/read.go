@@ -96,7 +96,8 @@ type Page struct {
 
 const (
 	defaultLimit = 1000
-	// maxReadBytes is a soft limit on the frames that one Read examines.
+	// maxReadBytes is a soft limit on the frames that one Read examines. Without it, a filter that
+	// matches nothing would scan the whole feed in one call.
 	maxReadBytes = 4 << 20
 )
 

@@ -43,7 +43,9 @@ type mark struct {
 
 const (
 	frameHeaderBytes = 24
-	markBytes        = 16 << 10
+	// markBytes is the distance between remembered offsets. A read starts at the nearest one
+	// instead of scanning the segment, and the offsets take little memory.
+	markBytes = 16 << 10
 )
 
 var (

@@ -44,13 +44,17 @@ var (
 )
 
 const (
-	// MinBytes is the lowest Config.Bytes of an enabled feed.
+	// MinBytes is the lowest Config.Bytes of an enabled feed. It is divided among shards and
+	// segments.
 	MinBytes = 1 << 20
-	// DefaultPendingBytes is the default of Config.PendingBytes.
+	// DefaultPendingBytes is the default of Config.PendingBytes. It lets the feed outlast a slow
+	// disk. Beyond it the feed gets a gap, because no order may wait for the feed.
 	DefaultPendingBytes = 256 << 20
 
+	// maxSegmentBytes keeps the steps of retention small in a large feed.
 	maxSegmentBytes = 64 << 20
-	// A shard starts a new segment after this fraction of its share of Bytes, or of Age.
+	// A shard starts a new segment after this fraction of its share of Bytes, or of Age. Retention
+	// deletes whole segments, so the fraction is its precision.
 	segmentsPerLimit = 8
 )
 

@@ -14,8 +14,10 @@ const (
 	// writeDelay is how long events wait in memory, so that many entries share one write.
 	writeDelay = 25 * time.Millisecond
 	// batchBytes is the size at which Append starts a new batch instead of growing the last one.
+	// Growing would copy the events again.
 	batchBytes = 256 << 10
-	// ageChecks is how often per Config.Age an idle writer applies that limit.
+	// ageChecks is how often per Config.Age an idle writer applies that limit. Events then outlive
+	// the limit only by a small fraction.
 	ageChecks = 64
 )
 
@@ -121,8 +123,8 @@ func (w *Writer) lastBatch(limit int) *batch {
 	return b
 }
 
-// Sync returns when every appended entry is durable or in a gap (R30). It fails only if the writer
-// has stopped.
+// Sync returns when every appended entry is durable or in a gap. A snapshot waits for that, because
+// the entries before it are never replayed (R30). It fails only if the writer has stopped.
 func (w *Writer) Sync() error {
 	done := make(chan struct{})
 	select {

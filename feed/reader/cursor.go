@@ -19,7 +19,8 @@ const (
 	Stored = "stored" // the position that all databases have reached
 )
 
-// MaxCursorBytes bounds the text of a cursor.
+// MaxCursorBytes bounds the text of a cursor. A cursor comes from the client, and grows with the
+// number of shards.
 const MaxCursorBytes = 8 << 10
 
 const cursorFormat = 1

@@ -7,7 +7,8 @@
 //
 // Invariants:
 //
-//   - A position advances only over events that a replica has returned or filtered (R30).
+//   - A position advances only over events that a replica has returned or filtered, so it never
+//     passes a gap (R30).
 //   - A cursor is expired only if every replica of a shard has reported that it lacks the position.
 //   - The reader keeps no state about cursors or consumers.
 package reader
@@ -50,7 +51,9 @@ const MaxLimit = 5000
 // Peers do not announce new events, so Wait polls them. It also polls while it watches only local
 // replicas, because one of them may have been cut off from its leader.
 const (
-	peerPollInterval  = 100 * time.Millisecond
+	// peerPollInterval adds to the delay of an event, and each poll costs a request.
+	peerPollInterval = 100 * time.Millisecond
+	// localPollInterval can be long, because local replicas announce their events.
 	localPollInterval = time.Second
 )
 

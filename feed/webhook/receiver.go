@@ -17,12 +17,15 @@ import (
 )
 
 const (
+	// sendTimeout ends a delivery to a hanging receiver, which blocks all later webhooks.
 	sendTimeout = 15 * time.Second
 	// maxRetryAfter keeps a mistaken header from stopping the relay until its cursor expires.
 	maxRetryAfter = time.Hour
 	// Standard Webhooks defines the size of a secret.
 	minSecretBytes, maxSecretBytes = 24, 64
-	maxDiscardedBytes              = 64 << 10
+	// maxDiscardedBytes of a response are read so that the connection can be reused. Beyond that, a
+	// new connection is cheaper.
+	maxDiscardedBytes = 64 << 10
 )
 
 // ErrGone means that the receiver wants no more webhooks.

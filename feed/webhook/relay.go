@@ -26,9 +26,12 @@ import (
 )
 
 const (
+	// pageEvents bounds the work that a receiver must finish within sendTimeout.
 	pageEvents = 200
-	feedWait   = 20 * time.Second
-	// The pause after a failure doubles from the first to the maximum.
+	// feedWait is below the idle timeout of common proxies.
+	feedWait = 20 * time.Second
+	// The pause after a failure doubles from the first to the maximum. A receiver can be down for
+	// hours, while the cluster usually recovers within an election.
 	firstSendPause, maxSendPause = time.Second, 5 * time.Minute
 	firstReadPause, maxReadPause = 100 * time.Millisecond, 10 * time.Second
 )
