@@ -20,11 +20,14 @@ import (
 )
 
 const (
-	// maxExplains limits the queries that clients run through this node.
+	// maxExplains limits the queries that clients run through this node. It is small because each
+	// query scans the feed and the refusals (ADR 51).
 	maxExplains = 8
-	// maxEvents is the number of events in an explanation. The newest are kept.
+	// maxEvents is the number of events in an explanation. The newest are kept. The limit bounds
+	// the response for a user who ordered in a loop.
 	maxEvents = 500
-	// feedCatchUp limits the wait for events that are applied but not yet readable.
+	// feedCatchUp limits the wait for events that are applied but not yet readable. They normally
+	// become readable within the feed's write delay.
 	feedCatchUp = 500 * time.Millisecond
 	// shortageTimeout limits the search for a shortage, which decodes all events of the SKU and
 	// only adds context.
@@ -308,7 +311,8 @@ func factOf(e *stock.Event) locatedFact {
 	return locatedFact{f, feed.Position{Index: e.Index, Number: e.Number, Seq: e.Seq}}
 }
 
-// The recent orders of a watched SKU are a sample from the newest log entries.
+// The recent orders of a watched SKU are a sample from the newest log entries. It is small because
+// every poll reads it.
 const (
 	recentOrders       = 2
 	recentOrderEntries = 64

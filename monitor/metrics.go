@@ -25,7 +25,8 @@ const (
 	lagSeconds     = "holdfast_storage_lag_seconds"
 )
 
-// readingInterval is the resolution of the metric history.
+// readingInterval is the resolution of the metric history. It is fine enough for the rules, whose
+// windows are minutes.
 const readingInterval = 10 * time.Second
 
 // selectors has the metrics that a reading keeps, and families has their names.

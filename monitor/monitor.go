@@ -226,7 +226,8 @@ func (m *Monitor) sample() {
 	m.skus.sample(m.cfg.Gateway, now)
 }
 
-// historySeconds is the length of every history.
+// historySeconds is the length of every history. It covers the rush of a sale; longer trends belong
+// in Prometheus.
 const historySeconds = 15 * 60
 
 // series holds one value for each second from From on, at most historySeconds.

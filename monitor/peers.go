@@ -23,11 +23,13 @@ var (
 
 const (
 	// peerWait limits how long a poll waits for other nodes. A slower pull serves the next poll.
-	peerWait    = 500 * time.Millisecond
+	peerWait = 500 * time.Millisecond
+	// pullTimeout exceeds peerWait, so that a slow node's data still arrives for the next poll.
 	pullTimeout = 2 * time.Second
 	// maxLagSeconds limits how long a second waits for a slow node before it counts as complete.
 	maxLagSeconds = 3
-	auditTimeout  = 2 * time.Second
+	// auditTimeout keeps one hanging node from blocking a page of the audit log.
+	auditTimeout = 2 * time.Second
 )
 
 type reportRequest struct {

@@ -13,8 +13,10 @@ import (
 
 // Limits of Config.RefusalEntries.
 const (
+	// DefaultRefusalEntries takes 32 MiB, and holds a million refused users (ADR 51).
 	DefaultRefusalEntries = 1 << 20
-	MaxRefusalEntries     = 1 << 28
+	// MaxRefusalEntries takes 8 GiB, all of which a search reads.
+	MaxRefusalEntries = 1 << 28
 )
 
 const (

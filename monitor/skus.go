@@ -22,15 +22,20 @@ const (
 	roomForIdle      = 32
 	keptSKUs         = 52
 	roomForRequested = 60
-	maxSKUs          = 64 // the room for watched and hot SKUs
+	// maxSKUs is the room for watched and hot SKUs. It is small because each SKU has a history that
+	// nodes exchange.
+	maxSKUs = 64
 )
 
 const (
-	// watchedFor is how long a SKU counts as watched after a poll.
+	// watchedFor is how long a SKU counts as watched after a poll. A short pause of the console
+	// then does not lose the SKU's history.
 	watchedFor = time.Minute
-	// activityDecay is the share of a SKU's activity that remains after a second.
+	// activityDecay is the share of a SKU's activity that remains after a second. It halves in
+	// about 14 s, so one quiet second does not evict a busy SKU.
 	activityDecay = 0.95
-	maxSKUEvents  = 16
+	// maxSKUEvents bounds a list that is part of every view.
+	maxSKUEvents = 16
 	// soldOutQuiet suppresses repeated sold_out events while expired holds are sold again.
 	soldOutQuiet = time.Minute
 )

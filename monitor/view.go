@@ -15,6 +15,7 @@ import (
 )
 
 const (
+	// The lists are short because the console polls the whole view every second.
 	listedSKUs       = 20
 	maxClusterEvents = 32
 )

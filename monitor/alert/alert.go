@@ -23,8 +23,10 @@ const (
 
 // Thresholds that the console also shows as limits.
 const (
+	// SlowFsync matters because every order waits for an fsync.
 	SlowFsync = 50 * time.Millisecond
-	FlushLag  = time.Minute
+	// FlushLag is the age at which storage reports a backlog.
+	FlushLag = time.Minute
 )
 
 // Restarting fires if a node starts more than MaxRestarts times within RestartWindow. A process
@@ -36,10 +38,12 @@ const (
 )
 
 const (
+	// maxAlerts keeps the view small. The rules are sorted by urgency.
 	maxAlerts       = 5
 	nodeUnreachable = "HoldfastNodeUnreachable"
 	maxClockSkew    = `holdfast_limit_seconds{bound="max-clock-skew"}`
-	twoWeeks        = 14 * 24 * time.Hour
+	// twoWeeks leaves time to renew a certificate.
+	twoWeeks = 14 * 24 * time.Hour
 )
 
 // rule fires if one of its conditions holds on a node, or if one of its checks fails.

@@ -11,6 +11,7 @@ import (
 )
 
 const (
+	// stuckChangeAge is generous because a change may copy large replicas.
 	stuckChangeAge = 30 * time.Minute
 	// fullMemoryPercent is the memory use at which a node stops admitting orders.
 	fullMemoryPercent = 90

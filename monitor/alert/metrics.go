@@ -39,7 +39,8 @@ func (h Histogram) Quantile(q float64) (estimate, upperBound float64) {
 	return below.UpperBound + share*(h[i].UpperBound-below.UpperBound), h[i].UpperBound
 }
 
-// MaxWindow is the longest period that a rule looks back.
+// MaxWindow is the longest period that a rule looks back. The monitor keeps its readings for that
+// long.
 const MaxWindow = time.Hour
 
 // History holds readings, oldest first. The last is the current reading. A process starts with an

@@ -31,7 +31,7 @@ var (
 	ErrClosed     = errors.New("audit: closed")
 )
 
-// Defaults for Config.
+// Defaults for Config. Together they bound the audit log's share of the data disk.
 const (
 	DefaultFileBytes = 16 << 20
 	DefaultFiles     = 10

@@ -20,6 +20,7 @@ import (
 var ErrCursor = errors.New("audit: invalid cursor")
 
 const (
+	// readChunkBytes lets a page be read from the end of a file without loading all of it.
 	readChunkBytes = 64 << 10
 	// fileIDBytes covers the time and the request ID of a file's first record.
 	fileIDBytes = 200

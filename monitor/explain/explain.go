@@ -191,7 +191,7 @@ func verdict(orders []*order, refusals []Fact) string {
 	return latest
 }
 
-// describedOrders is the number of orders that get a sentence.
+// describedOrders is the number of orders that get a sentence. More would bury the answer.
 const describedOrders = 3
 
 // writer collects the sentences of a summary.

@@ -10,7 +10,8 @@ import (
 	"holdfast/cluster/meta"
 )
 
-// MaxBytes limits the JSON of a View. A larger view loses its oldest seconds.
+// MaxBytes limits the JSON of a View. A larger view loses its oldest seconds. The console polls
+// every second, so a view must stay cheap.
 const MaxBytes = 128 << 10
 
 // ErrUnknownSKU means that the requested SKU does not exist.
