@@ -82,7 +82,8 @@ func (n *Node) fail(err error) {
 const (
 	// drainGrace lets requests that are just arriving get "not executed" instead of a reset.
 	drainGrace = 200 * time.Millisecond
-	// externalGrace limits the wait for a failing database and for the trace collector.
+	// externalGrace limits the wait for a failing database and for the trace collector. They must
+	// not hold up a shutdown; the next start flushes the remaining orders.
 	externalGrace = 2 * time.Second
 )
 

@@ -56,7 +56,7 @@ type Config struct {
 	Sink         string // "sqlite", "none" or a postgres:// URL, which may contain a password
 	AdoptSink    bool   // take over a sink that another cluster wrote
 	FlushBacklog int64  // unflushed orders above which the node reports a backlog
-	Refusals     string // "strict", or "fast" to skip the leadership check (rule R9)
+	Refusals     string // "strict", or "fast" to refuse without a leadership check (R9)
 
 	// See feed.Config. FeedBytes 0 disables the change feed.
 	FeedBytes int64
@@ -131,23 +131,38 @@ type World struct {
 	Level uint16
 }
 
-// DefaultConfig returns the defaults of holdfast serve.
+// DefaultConfig returns the defaults of holdfast serve. Defaults that another package also has,
+// such as those of the log, have their reasons there.
 func DefaultConfig() Config {
 	return Config{
 		NodeID: "n1", DataDir: "holdfast-data", HTTP: "127.0.0.1:8080", Admin: "127.0.0.1:8081", Peer: "127.0.0.1:8082",
-		JoinTimeout: time.Minute, BootstrapWait: 5 * time.Second,
-		Shards: 4, Retention: 24 * time.Hour, Sink: "sqlite", FlushBacklog: 1_000_000, Refusals: "strict",
-		MaxPending: 65536, MaxParked: stock.DefaultMaxParked, MaxRemembered: stock.DefaultMaxRemembered,
-		MaxRecords: stock.DefaultMaxRecords, ApplyBacklog: 64, HotRPS: 2000,
-		MaxClockSkew: 500 * time.Millisecond, MaxDowntime: 7 * 24 * time.Hour, HashEvery: 10 * time.Second,
+		// The nodes of a new cluster need not start at the same time.
+		JoinTimeout: time.Minute,
+		// Members redial a node that lost its disk several times within this wait (ADR 30).
+		BootstrapWait: 5 * time.Second,
+		// Several shards spread the leaders over the nodes, but each has its own idle traffic.
+		Shards: 4,
+		// A client can retry for a day. Orders within the retention must fit in memory.
+		Retention: 24 * time.Hour,
+		// A SKU this busy gets its own actor, so that it does not delay the shard's other SKUs.
+		HotRPS: 2000,
+		// A consumer can be down for days, unless a large sale fills the files first.
+		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour,
+		// These bound the memory of waiting requests. A node may forward all that a shard admits.
 		MaxForwarded: 65536, MaxForwardedBytes: 64 << 20, MaxLeaderless: 65536,
+		// Above the soft bound, the log has room for the entries of other leaders.
+		WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30,
+
+		Sink: "sqlite", FlushBacklog: 1_000_000, Refusals: "strict",
+		MaxPending: 65536, MaxParked: stock.DefaultMaxParked, MaxRemembered: stock.DefaultMaxRemembered,
+		MaxRecords: stock.DefaultMaxRecords, ApplyBacklog: 64,
+		MaxClockSkew: 500 * time.Millisecond, MaxDowntime: 7 * 24 * time.Hour, HashEvery: 10 * time.Second,
 		MaxBodyBytes: api.DefaultMaxBodyBytes, MaxBatchBytes: api.DefaultMaxBatchBytes,
 		MaxBodyMemoryBytes: api.DefaultMaxBodyMemoryBytes, BodyTimeout: api.DefaultBodyTimeout,
 		MaxConns: api.DefaultMaxConns, MaxAdminConns: api.DefaultMaxAdminConns, MaxBatchWait: api.DefaultMaxBatchWait,
-		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour, MaxFeedWaits: api.DefaultMaxFeedWaits,
-		MaxWaitingRoomConns: api.DefaultMaxWaitingRoomConns,
-		SnapshotBytes:       256 << 20, SnapshotAge: 10 * time.Minute,
-		WALSegmentBytes: 64 << 20, WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30, DiskStallExit: 3 * time.Second,
+		MaxFeedWaits: api.DefaultMaxFeedWaits, MaxWaitingRoomConns: api.DefaultMaxWaitingRoomConns,
+		SnapshotBytes: 256 << 20, SnapshotAge: 10 * time.Minute,
+		WALSegmentBytes: 64 << 20, DiskStallExit: 3 * time.Second,
 		RefusalEntries: monitor.DefaultRefusalEntries, Logger: slog.New(slog.DiscardHandler),
 	}
 }

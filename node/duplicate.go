@@ -31,8 +31,10 @@ type duplicateDetector struct {
 }
 
 const (
+	// presenceInterval is how long a second process with this node's id can go unnoticed (ADR 32).
 	presenceInterval = time.Second
-	// rejectionTTL is how long 'holdfast cluster check' reports a rejected process.
+	// rejectionTTL is how long 'holdfast cluster check' reports a rejected process. That process
+	// has exited, so an operator needs time to notice it.
 	rejectionTTL = 10 * time.Minute
 )
 

@@ -81,9 +81,9 @@ func isAssigned(p *meta.Placement, node string) bool {
 	return slices.ContainsFunc(p.Replicas, func(r meta.Replica) bool { return r.Node == node })
 }
 
-// storedIndexes returns the log index that all databases have reached in each data shard. As in
-// rule R27, a database does not count if it has been behind or unreachable for sinkTimeout. An old
-// report only makes the result lower.
+// storedIndexes returns the log index that all databases have reached in each data shard. As for
+// the eviction of orders (R27), a database does not count if it has been behind or unreachable for
+// sinkTimeout. An old report only makes the result lower.
 func storedIndexes(sink string, table *meta.Table, nodes []membership.NodeReport, started time.Time) ([]uint64, error) {
 	if sink == "none" {
 		return nil, reader.ErrNoDatabase

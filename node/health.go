@@ -88,7 +88,8 @@ func (n *Node) peersCheck() (api.Check, bool) {
 	return c, others > 0
 }
 
-// shardCheck requires a reachable leader. A local leader must have opened admission (rule R13).
+// shardCheck requires a reachable leader. A local leader must have opened admission, because Raft's
+// "applied" only means "queued" for the actors (R13).
 func (n *Node) shardCheck(id uint32) api.Check {
 	c := api.Check{Name: fmt.Sprint("shard ", id), Detail: "no leader is ready"}
 	leader, address, term := n.members.Leader(id)

@@ -13,6 +13,7 @@ import (
 )
 
 const (
+	// reportTimeout keeps a hanging Pushgateway from stopping later reports.
 	reportTimeout = 10 * time.Second
 	// maxReportResponseBytes limits the Pushgateway's response, which the log quotes.
 	maxReportResponseBytes = 1024

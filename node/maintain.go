@@ -22,12 +22,15 @@ import (
 )
 
 const (
+	// maintenanceInterval matches the fastest exchange of status reports, which are its input.
 	maintenanceInterval = 250 * time.Millisecond
 	// sinkTimeout is how long eviction waits for a lagging sink, which must then be seeded by a
-	// peer.
+	// peer. It trades memory for a copy of the database: a restart fits, a long outage does not.
 	sinkTimeout = 10 * time.Minute
+	// pageTimeout lets seeding move on from a peer that hangs.
 	pageTimeout = 10 * time.Second
-	// A failed task waits this long before it may start again.
+	// A failed task waits this long before it may start again, so that a lasting failure does not
+	// repeat at every round.
 	seedBackoff, raiseBackoff = 2 * time.Second, 10 * time.Second
 )
 
@@ -73,8 +76,9 @@ func (n *Node) nodeReports() map[string]membership.NodeReport {
 	return byID
 }
 
-// maintainShard passes the members' memory pressure, state hashes (rule R24) and flush positions
-// (rule R27) to the local replica.
+// maintainShard passes the members' memory pressure, state hashes and flush positions to the local
+// replica. The hashes reveal a diverged replica (R24), and the positions decide which orders may
+// leave memory (R27).
 func (mt *maintainer) maintainShard(
 	r *actors.Replica, members []meta.Member, local storage.Status, nodes map[string]membership.NodeReport,
 ) {

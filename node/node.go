@@ -356,6 +356,7 @@ func (n *Node) publicAddr(id string) string {
 	return ""
 }
 
+// pollInterval is short because it adds directly to the time of a start.
 const pollInterval = 2 * time.Millisecond
 
 func (n *Node) awaitReady(ctx context.Context) error {

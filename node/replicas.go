@@ -97,7 +97,8 @@ func (n *Node) firstLevel() uint16 {
 	return n.members.Table().Level
 }
 
-// clocksAgree compares the local clock with the other voters of a group (rule R2).
+// clocksAgree compares the local clock with the other voters of a group. A leader with a wrong
+// clock would expire holds early (R2).
 func (n *Node) clocksAgree(ctx context.Context, group *raftgroup.Group) error {
 	if config, _ := group.Configuration(); slices.Equal(config.Voters(), []string{n.cfg.NodeID}) {
 		return nil
