@@ -13,7 +13,9 @@ import (
 )
 
 const (
-	maxOrders   = 4 << 20 // orders kept individually, in equal shares
+	// maxOrders are kept individually, in equal shares. The limit bounds the memory of a long
+	// benchmark.
+	maxOrders   = 4 << 20
 	minPerShare = 512
 )
 
@@ -314,6 +316,7 @@ func hash(s string) uint64 { return xxhash.Sum64String(s) }
 
 func sampled(hash uint64, bits uint32) bool { return hash>>(64-bits) == 0 }
 
+// maxFindings keeps the report readable when one bug affects every order.
 const maxFindings = 20
 
 // findings is a bounded list of messages.
