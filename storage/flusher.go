@@ -6,7 +6,7 @@
 // in one transaction (sqlSession.Write). The SQL sink has two dialects: a SQLite file per node, or
 // one PostgreSQL database that each shard's leader writes.
 //
-// Invariants (R26, R27):
+// Invariants (R26: rows and cursor share a transaction; R27: only flushed orders leave memory):
 //   - The sink contains every change at or below its cursor, except for a reported Gap.
 //   - A row is only replaced by a higher version, so any batch can be repeated.
 //   - A lower term, another cluster or a build with an older schema cannot write to the sink.
@@ -81,14 +81,20 @@ func (c Config) withDefaults() (Config, error) {
 	c.BacklogOrders = cmp.Or(c.BacklogOrders, 1_000_000)
 	c.Registerer = cmp.Or[prometheus.Registerer](c.Registerer, prometheus.NewRegistry())
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	// Rows share the cost of a commit, while a transaction stays short.
 	c.batchRows = cmp.Or(c.batchRows, 4096)
+	// The pause lets changes gather into a batch. It grows while idle, to save CPU.
 	c.pollInterval = cmp.Or(c.pollInterval, 50*time.Millisecond)
 	c.idleInterval = cmp.Or(c.idleInterval, 500*time.Millisecond)
+	// A brief failure is retried at once, and flushing resumes within seconds after an outage.
 	c.retryMin = cmp.Or(c.retryMin, 50*time.Millisecond)
 	c.retryMax = cmp.Or(c.retryMax, 2*time.Second)
 	c.backlogAge = cmp.Or(c.backlogAge, time.Minute)
+	// The timeout is short, so that a blocked shard reports the reason.
 	c.lockTimeout = cmp.Or(c.lockTimeout, 250*time.Millisecond)
+	// The timeout releases the locks of a dead client. It is far above the time of a batch.
 	c.statementTimeout = cmp.Or(c.statementTimeout, 30*time.Second)
+	// A node must start and sell even if its database is down.
 	c.openTimeout = cmp.Or(c.openTimeout, 2*time.Second)
 	c.closeGrace = cmp.Or(c.closeGrace, c.lockTimeout+time.Second)
 	if c.Now == nil {

@@ -10,7 +10,9 @@ import (
 
 // Limits of a page and of its encoding.
 const (
-	MaxPageRows  = 1024
+	// MaxPageRows keeps a page's transaction short, because flushing continues beside it.
+	MaxPageRows = 1024
+	// maxPageBytes fits MaxPageRows of the longest rows, and is below the peer port's frame limit.
 	maxPageBytes = 3 << 20
 	maxRowText   = stock.MaxKeyBytes
 )

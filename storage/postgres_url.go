@@ -34,6 +34,7 @@ func parsePostgres(sink string) (*pgx.ConnConfig, error) {
 		// Do not wrap err: it contains the URL.
 		return nil, fmt.Errorf("%w: the URL of the PostgreSQL sink: %s", ErrConfig, hideSecrets(sink, err.Error()))
 	}
+	// Without a timeout, a database that drops packets would block the flusher for minutes.
 	cfg.ConnectTimeout = cmp.Or(cfg.ConnectTimeout, 5*time.Second)
 	return cfg, nil
 }

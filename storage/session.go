@@ -218,10 +218,12 @@ const (
 	stepCommitted
 )
 
-// fullScanFactor extends the timeout of the transaction that scans all orders after a restore.
+// fullScanFactor extends the timeout of the transaction that scans all orders after a restore. That
+// scan grows with the table, not with the batch.
 const fullScanFactor = 100
 
-// Write locks the cursor, upserts the rows, moves the cursor and commits (R26).
+// Write locks the cursor, upserts the rows, moves the cursor and commits. Rows and cursor share the
+// transaction, so a crash cannot separate them (R26).
 func (s *sqlSession) Write(ctx context.Context, b Batch) error {
 	timeout := s.cfg.statementTimeout
 	if b.lostAfter > 0 {

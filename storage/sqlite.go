@@ -177,7 +177,8 @@ func (c *sqliteConn) checkFiles() error {
 }
 
 const (
-	// groupRows is the number of rows in a multi-row statement.
+	// groupRows is the number of rows in a multi-row statement. They share the cost of a call into
+	// SQLite, and equal values are bound once.
 	groupRows = 32
 	// maxStatements bounds the prepared statements of a connection. Beyond it, a new shape binds
 	// every value.
