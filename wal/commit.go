@@ -53,8 +53,11 @@ func (l *Log) commitLoop() {
 }
 
 const (
-	maxYield   = 100 * time.Microsecond
-	yieldAgain = 256 // batches
+	// A yield longer than maxYield indicates busy processors, on which yielding delays the batch
+	// more than it gains.
+	maxYield = 100 * time.Microsecond
+	// yieldAgain is the number of batches until the next try, so that slow yields stay rare.
+	yieldAgain = 256
 )
 
 // yielder lets the woken callers append again before the next batch is taken. Otherwise the fastest

@@ -19,7 +19,8 @@ import (
 // minChunkBytes is small because a chunk delays every caller in its batch.
 const minChunkBytes = 128 << 10
 
-// scanExtents bounds the entries examined while holding a group's lock.
+// scanExtents bounds the entries examined while holding a group's lock. Appends of that group wait
+// meanwhile.
 const scanExtents = 4096
 
 type liveEntry struct {

@@ -61,7 +61,8 @@ func (m image) diagnose(bad *badBatch, seq uint64) (reason string, flipped int) 
 	return "", 0
 }
 
-// maxScanPasses bounds the checksum work of laterFrame, in multiples of the segment size.
+// maxScanPasses bounds the checksum work of laterFrame, in multiples of the segment size. A torn
+// tail needs little, but bytes that resemble frames could make the search quadratic.
 const maxScanPasses = 64
 
 // laterFrame searches the touched pages, starting at from, for a valid frame of a batch after seq.

@@ -104,7 +104,8 @@ func (x *index) keep(first, last uint64) error {
 	return nil
 }
 
-// keptExtents is the capacity up to which shift always reuses an array.
+// keptExtents is the capacity up to which shift always reuses an array. Only larger arrays waste
+// enough memory to be worth a new allocation.
 const keptExtents = 64 << 10
 
 // shift drops the first n extents. It moves a short remainder to the front, so that appends do not

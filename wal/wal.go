@@ -4,7 +4,7 @@
 // Start reading at Group.StoreLogs and commitLoop, which explains group commit. FORMAT.md describes
 // the files and recovery.
 //
-// Guarantees (R25):
+// Guarantees (R25: a batch is written only after the previous fsync):
 //   - A write is durable before its call returns and before any reader sees it.
 //   - Open truncates a torn tail. It reports all other damage as a [CorruptionError].
 //   - A failed or stalled disk operation is never retried. It stops the log; see Config.OnFatal.
@@ -209,10 +209,15 @@ func (l *Log) conds() []*sync.Cond {
 }
 
 const (
+	// minSegmentBytes leaves room for a header, a checkpoint and a batch.
 	minSegmentBytes = 16 << 10
+	// maxSegmentBytes is bounded because recovery reads a whole segment at once.
 	maxSegmentBytes = 1 << 30
-	maxBatchBytes   = 8 << 20
+	// maxBatchBytes bounds the write and fsync that all callers of a batch wait for.
+	maxBatchBytes = 8 << 20
 
+	// Keys and values are small because every segment begins with a copy of all of them. Raft
+	// stores only terms and votes.
 	maxKeyBytes   = 255
 	maxValueBytes = 4096
 )
@@ -250,10 +255,15 @@ type Config struct {
 }
 
 func (c Config) withDefaults() (Config, error) {
+	// Larger segments need fewer files, but space is freed in whole segments.
 	c.SegmentBytes = cmp.Or(c.SegmentBytes, 64<<20)
+	// Compaction writes live entries again, so it waits until it can free several segments.
 	c.DeadBytes = cmp.Or(c.DeadBytes, 4*c.SegmentBytes)
+	// Followers are normally close behind, so the cache saves the leader's disk reads.
 	c.CacheBytes = max(0, cmp.Or(c.CacheBytes, 32<<20))
 	c.StallWarn = cmp.Or(c.StallWarn, time.Second)
+	// A leader with a stalled disk stays leader and blocks its shards. Exiting lets another node
+	// lead.
 	c.StallExit = cmp.Or(c.StallExit, 3*time.Second)
 	c.FS = cmp.Or[vfs.FS](c.FS, vfs.OS{})
 	c.Logger = cmp.Or(c.Logger, slog.Default())
