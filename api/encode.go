@@ -19,30 +19,10 @@ func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
 	b = intField(b, "sold", k.Sold)
 	b = appendSettings(b, &k.Spec)
 	b = strconv.AppendBool(fieldName(b, "frozen"), k.Frozen || k.Broken)
-	b = strconv.AppendBool(fieldName(b, "hot"), k.Hot)
-	b = appendQueueSettings(b, &k.Spec)
 	b = intField(b, "shard", int64(shard))
 	b = stringField(b, "leader", leader)
 	b = strconv.AppendUint(fieldName(b, "as_of_index"), k.Version, 10)
 	return append(b, '}')
-}
-
-// appendSettings appends the fields that a SKU shares with its events.
-func appendSettings(b []byte, k *stock.Spec) []byte {
-	b = constField(b, "mode", k.Mode.String())
-	b = intField(b, "hold_ttl_ms", k.HoldTTLMS)
-	b = intField(b, "max_hold_ms", k.MaxHold())
-	b = intField(b, "late_payment_ms", k.LatePaymentMS)
-	b = intField(b, "limit_per_user", k.LimitPerUser)
-	b = intField(b, "max_qty", k.MaxQty)
-	b = nullableTimeField(b, "opens_at", k.OpensAt)
-	return nullableTimeField(b, "closes_at", k.ClosesAt)
-}
-
-func appendQueueSettings(b []byte, k *stock.Spec) []byte {
-	b = boolField(b, "queue", k.Queue)
-	b = intField(b, "think_ms", int64(k.ThinkMS))
-	return intField(b, "max_unpaid", int64(k.MaxUnpaid))
 }
 
 // beginAvailability leaves the object open for server_time.

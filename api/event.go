@@ -104,7 +104,7 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 	case stock.FieldChanged:
 		return appendValue(fieldName(b, name), append([]string{}, e.Changed...))
 	case stock.FieldSettings:
-		return appendQueueSettings(boolField(appendSettings(b, e.Spec), "hot", e.Spec.Hot), e.Spec)
+		return appendSettings(b, e.Spec)
 	}
 	panic("api: unsupported event field " + name)
 }

@@ -52,10 +52,13 @@ func checkEventData(t *testing.T, of stock.EventType, data []byte) {
 	}
 	var want []string
 	for _, f := range of.Info().Data {
-		if f == stock.FieldSettings {
-			return
+		if f != stock.FieldSettings {
+			want = append(want, string(f))
+			continue
 		}
-		want = append(want, string(f))
+		for _, s := range stock.SKUSettings() {
+			want = append(want, s.Name)
+		}
 	}
 	slices.Sort(want)
 	if got := slices.Sorted(maps.Keys(members)); !slices.Equal(got, want) {

@@ -34,22 +34,8 @@ func skuRoutes() []*route {
 }
 
 func (req *request) createSKU(sku string) *problem {
-	spec := stock.Spec{SKU: sku, Mode: stock.ModeHold, HoldTTLMS: stock.DefaultHoldTTLMS, MaxQty: 1}
-	if p := req.decode(requiredBody,
-		field{name: "stock", dst: &spec.Stock, max: stock.MaxStock, required: true},
-		field{name: "mode", dst: &spec.Mode},
-		field{name: "hold_ttl_ms", dst: &spec.HoldTTLMS, min: 1, max: stock.MaxHoldTTLMS},
-		field{name: "max_hold_ms", dst: &spec.MaxHoldMS, max: stock.MaxHoldTTLMS},
-		field{name: "late_payment_ms", dst: &spec.LatePaymentMS, max: stock.MaxRetentionMS},
-		field{name: "limit_per_user", dst: &spec.LimitPerUser, max: stock.MaxStock},
-		field{name: "max_qty", dst: &spec.MaxQty, min: 1, max: stock.MaxStock},
-		field{name: "opens_at", dst: &spec.OpensAt},
-		field{name: "closes_at", dst: &spec.ClosesAt},
-		field{name: "hot", dst: &spec.Hot},
-		field{name: "queue", dst: &spec.Queue},
-		field{name: "think_ms", dst: &spec.ThinkMS, max: stock.MaxThinkMS},
-		field{name: "max_unpaid", dst: &spec.MaxUnpaid, max: stock.MaxUnpaidLimit},
-	); p != nil {
+	spec := stock.DefaultSpec(sku)
+	if p := req.decode(requiredBody, createFields(&spec)...); p != nil {
 		return p
 	}
 	if p := invalidIf(spec.Check()); p != nil {
@@ -60,29 +46,11 @@ func (req *request) createSKU(sku string) *problem {
 
 func (req *request) updateSKU(sku string) *problem {
 	var patch stock.Patch
-	if p := req.decode(requiredBody,
-		field{name: "hold_ttl_ms", dst: &patch.HoldTTLMS, min: 1, max: stock.MaxHoldTTLMS},
-		field{name: "max_hold_ms", dst: &patch.MaxHoldMS, max: stock.MaxHoldTTLMS},
-		field{name: "late_payment_ms", dst: &patch.LatePaymentMS, max: stock.MaxRetentionMS},
-		field{name: "limit_per_user", dst: &patch.LimitPerUser, max: stock.MaxStock},
-		field{name: "max_qty", dst: &patch.MaxQty, min: 1, max: stock.MaxStock},
-		field{name: "opens_at", dst: &patch.OpensAt},
-		field{name: "closes_at", dst: &patch.ClosesAt},
-		field{name: "hot", dst: &patch.Hot},
-		field{name: "queue", dst: &patch.Queue},
-		field{name: "think_ms", dst: &patch.ThinkMS, max: stock.MaxThinkMS},
-		field{name: "max_unpaid", dst: &patch.MaxUnpaid, max: stock.MaxUnpaidLimit},
-		reasonField(),
-		field{name: "stock"}, field{name: "mode"}, field{name: "sku"},
-	); p != nil {
+	if p := req.decode(requiredBody, patchFields(&patch)...); p != nil {
 		return p
 	}
-	// If the patch has only one of the times, the ledger compares it with the stored time.
-	if opens, closes := patch.OpensAt, patch.ClosesAt; opens != nil && closes != nil && *closes != 0 && *opens >= *closes {
-		return invalid("closes_at", "must be after opens_at")
-	}
-	if think := patch.ThinkMS; think != nil && *think != 0 && *think < stock.MinThinkMS {
-		return invalid("think_ms", stock.ThinkMSRange)
+	if p := invalidIf(patch.Check()); p != nil {
+		return p
 	}
 	return req.doSKU(sku, &stock.Update{Meta: req.commandMeta(), SKU: sku, Patch: patch})
 }

@@ -126,24 +126,7 @@ func (c *Client) CreateSKU(ctx context.Context, spec SKUSpec) (SKU, error) {
 
 // UpdateSKU changes a SKU's settings for future orders.
 func (c *Client) UpdateSKU(ctx context.Context, sku string, p SKUPatch) (SKU, error) {
-	body := object{}
-	optional(body, "hold_ttl_ms", p.HoldTTLMS)
-	optional(body, "max_hold_ms", p.MaxHoldMS)
-	optional(body, "late_payment_ms", p.LatePaymentMS)
-	optional(body, "limit_per_user", p.LimitPerUser)
-	optional(body, "max_qty", p.MaxQty)
-	optional(body, "hot", p.Hot)
-	optional(body, "queue", p.Queue)
-	optional(body, "think_ms", p.ThinkMS)
-	optional(body, "max_unpaid", p.MaxUnpaid)
-	optional(body, "reason", c.reason)
-	if p.OpensAt != nil || p.ClearOpensAt {
-		body["opens_at"] = p.OpensAt
-	}
-	if p.ClosesAt != nil || p.ClearClosesAt {
-		body["closes_at"] = p.ClosesAt
-	}
-	return do[SKU](ctx, c, c.admin.call("PATCH", skuPath(sku), body))
+	return do[SKU](ctx, c, c.admin.call("PATCH", skuPath(sku), p.body(c.reason)))
 }
 
 // AdjustSKU adds delta units to the stock. A negative delta removes available units.

@@ -87,12 +87,39 @@ type SKUSpec struct {
 
 // SKUPatch changes the non-nil settings. ClearOpensAt and ClearClosesAt remove a time.
 type SKUPatch struct {
-	HoldTTLMS, LimitPerUser, MaxQty *int64
-	MaxHoldMS, LatePaymentMS        *int64
-	OpensAt, ClosesAt               *time.Time
-	ClearOpensAt, ClearClosesAt     bool
-	Hot, Queue                      *bool
-	ThinkMS, MaxUnpaid              *int64
+	HoldTTLMS     *int64     `json:"hold_ttl_ms,omitempty"`
+	MaxHoldMS     *int64     `json:"max_hold_ms,omitempty"`
+	LatePaymentMS *int64     `json:"late_payment_ms,omitempty"`
+	LimitPerUser  *int64     `json:"limit_per_user,omitempty"`
+	MaxQty        *int64     `json:"max_qty,omitempty"`
+	OpensAt       *time.Time `json:"opens_at,omitempty"`
+	ClosesAt      *time.Time `json:"closes_at,omitempty"`
+	ClearOpensAt  bool       `json:"-"`
+	ClearClosesAt bool       `json:"-"`
+	Hot           *bool      `json:"hot,omitempty"`
+	Queue         *bool      `json:"queue,omitempty"`
+	ThinkMS       *int64     `json:"think_ms,omitempty"`
+	MaxUnpaid     *int64     `json:"max_unpaid,omitempty"`
+}
+
+// patchBody is the request of UpdateSKU. Its times hide those of the patch, because they can also
+// be null.
+type patchBody struct {
+	SKUPatch
+	OpensAt  any    `json:"opens_at,omitempty"`
+	ClosesAt any    `json:"closes_at,omitempty"`
+	Reason   string `json:"reason,omitempty"`
+}
+
+func (p SKUPatch) body(reason string) patchBody {
+	body := patchBody{SKUPatch: p, Reason: reason}
+	if p.OpensAt != nil || p.ClearOpensAt {
+		body.OpensAt = p.OpensAt
+	}
+	if p.ClosesAt != nil || p.ClearClosesAt {
+		body.ClosesAt = p.ClosesAt
+	}
+	return body
 }
 
 // SKU is the administrative view of a SKU. Stock == Available + Held + Sold.

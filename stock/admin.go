@@ -77,18 +77,7 @@ func (c *Update) apply(l *Ledger) Outcome {
 	if l.broken {
 		return refuse(Frozen)
 	}
-	next := l.spec
-	set(&next.HoldTTLMS, c.Patch.HoldTTLMS)
-	set(&next.LimitPerUser, c.Patch.LimitPerUser)
-	set(&next.MaxQty, c.Patch.MaxQty)
-	set(&next.OpensAt, c.Patch.OpensAt)
-	set(&next.ClosesAt, c.Patch.ClosesAt)
-	set(&next.Hot, c.Patch.Hot)
-	set(&next.MaxHoldMS, c.Patch.MaxHoldMS)
-	set(&next.LatePaymentMS, c.Patch.LatePaymentMS)
-	set(&next.Queue, c.Patch.Queue)
-	set(&next.ThinkMS, c.Patch.ThinkMS)
-	set(&next.MaxUnpaid, c.Patch.MaxUnpaid)
+	next := c.Patch.applyTo(l.spec)
 	if field, reason := next.Check(); field != "" {
 		return invalid(field, reason)
 	}
@@ -138,27 +127,4 @@ func (c *Freeze) apply(l *Ledger) Outcome {
 	l.frozen = c.Frozen
 	l.touch()
 	return Outcome{Code: OK, SKU: l.View()}
-}
-
-func differsSpec(a, b *Spec) []string {
-	return differing(
-		comparison{"stock", a.Stock == b.Stock},
-		comparison{"mode", a.Mode == b.Mode},
-		comparison{"hold_ttl_ms", a.HoldTTLMS == b.HoldTTLMS},
-		comparison{"limit_per_user", a.LimitPerUser == b.LimitPerUser},
-		comparison{"max_qty", a.MaxQty == b.MaxQty},
-		comparison{"opens_at", a.OpensAt == b.OpensAt},
-		comparison{"closes_at", a.ClosesAt == b.ClosesAt},
-		comparison{"hot", a.Hot == b.Hot},
-		comparison{"max_hold_ms", a.MaxHoldMS == b.MaxHoldMS || a.MaxHold() == b.MaxHold()},
-		comparison{"late_payment_ms", a.LatePaymentMS == b.LatePaymentMS},
-		comparison{"queue", a.Queue == b.Queue},
-		comparison{"think_ms", a.ThinkMS == b.ThinkMS},
-		comparison{"max_unpaid", a.MaxUnpaid == b.MaxUnpaid})
-}
-
-func set[T any](field *T, to *T) {
-	if to != nil {
-		*field = *to
-	}
 }

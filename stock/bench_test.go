@@ -80,6 +80,30 @@ func BenchmarkSnapshot(b *testing.B) {
 	})
 }
 
+// BenchmarkSnapshotOfManySKUs writes and reads 20,000 SKUs without orders.
+func BenchmarkSnapshotOfManySKUs(b *testing.B) {
+	book, apply := shard(b)
+	for i := range 20_000 {
+		apply(1, create(fmt.Sprint("sku-", i), 100))
+	}
+	var buf bytes.Buffer
+	b.Run("work=write", func(b *testing.B) {
+		for b.Loop() {
+			buf.Reset()
+			if _, err := book.Cut().WriteTo(&buf); err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+	b.Run("work=read", func(b *testing.B) {
+		for b.Loop() {
+			if _, err := ReadSnapshot(bytes.NewReader(buf.Bytes())); err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+}
+
 // BenchmarkShard measures one order through a Book with many SKUs.
 func BenchmarkShard(b *testing.B) {
 	for _, skus := range []int{1, 1000} {

@@ -9,8 +9,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // Event is one change of a SKU or of one of its orders. Every replica creates the same events.
@@ -134,7 +132,7 @@ func skuPayload(r *eventReader, e *Event) {
 	}
 	if spec := r.text(); spec != "" {
 		e.Spec = new(Spec)
-		r.failed = r.failed || msgpack.Unmarshal([]byte(spec), e.Spec) != nil
+		r.failed = r.failed || decodeWith((*Codec).spec, []byte(spec), e.Spec) != nil
 	}
 }
 

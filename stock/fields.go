@@ -59,31 +59,6 @@ func bit(v bool) uint64 {
 	return 0
 }
 
-func (c *Codec) sku(s *SKU) {
-	c.Array(21)
-	c.Text(&s.SKU, MaxNameBytes)
-	c.Int(&s.Stock)
-	Uint(c, &s.Mode, math.MaxUint8)
-	c.Int(&s.HoldTTLMS)
-	c.Int(&s.LimitPerUser)
-	c.Int(&s.MaxQty)
-	c.Time(&s.OpensAt)
-	c.Time(&s.ClosesAt)
-	c.Bool(&s.Hot)
-	Uint(c, &s.Number, math.MaxUint32)
-	c.Int(&s.Available)
-	c.Int(&s.Held)
-	c.Int(&s.Sold)
-	c.Bool(&s.Frozen)
-	c.Bool(&s.Broken)
-	Uint(c, &s.Version, math.MaxUint64)
-	c.Int(&s.MaxHoldMS)
-	c.Int(&s.LatePaymentMS)
-	c.int32(&s.MaxUnpaid)
-	c.Bool(&s.Queue)
-	c.int32(&s.ThinkMS)
-}
-
 const maxDiffers = 32
 
 func (c *Codec) detail(d *Detail) {

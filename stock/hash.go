@@ -35,7 +35,7 @@ func (b *Book) markDirty(s *slot) {
 // Hash returns the incremental hash of the ledger.
 func (l *Ledger) Hash() uint64 {
 	head := l.scalars()
-	return head.hash(l.callers, l.listHashes())
+	return head.hash(specsHash(&l.spec, l.created()), l.callers, l.listHashes())
 }
 
 // listHashes holds the inputs of a ledger's hash that are not in its head.
@@ -49,11 +49,11 @@ func (l *Ledger) listHashes() listHashes {
 	return listHashes{l.level, len(l.adjusts), len(l.outcomes.list), l.adjustsHash, l.outcomes.hash}
 }
 
-func (h *ledgerHead) hash(callers []string, of listHashes) uint64 {
-	var d digest
+// hash takes the result of specsHash instead of calling it, because a pointer that passes through
+// the table of settings would move each caller's copy of the head to the heap.
+func (h *ledgerHead) hash(specs digest, callers []string, of listHashes) uint64 {
+	d := specs
 	d.words(uint64(h.Number) | uint64(h.Epoch)<<32)
-	d.spec(&h.Spec)
-	d.spec(&h.Creation)
 	d.settings(&h.Settings)
 	d.words(bit(h.Frozen), bit(h.Broken), uint64(of.level))
 	d.ints(h.Available, h.Held, h.Sold, int64(h.Now), h.Waiting)
@@ -96,7 +96,7 @@ func (c *Cut) headHash() uint64 {
 func (l *LedgerCut) hash() uint64 {
 	h := l.head
 	h.Tables = l.tablesHash()
-	return h.hash(h.Callers,
+	return h.hash(specsHash(&l.head.Spec, &l.head.Creation), h.Callers,
 		listHashes{l.lists.level, len(h.Adjusts), len(h.Memory), chainOf(h.Adjusts), chainOf(h.Memory)})
 }
 
@@ -172,14 +172,6 @@ func chainOf[T interface{ hash() uint64 }](list []T) (c chain) {
 		c.push(e.hash())
 	}
 	return c
-}
-
-func (d *digest) spec(s *Spec) {
-	d.texts(s.SKU)
-	d.ints(s.Stock, int64(s.Mode), s.HoldTTLMS, s.LimitPerUser, s.MaxQty, int64(s.OpensAt), int64(s.ClosesAt))
-	d.words(bit(s.Hot))
-	d.ints(s.MaxHoldMS, s.LatePaymentMS)
-	d.ints(int64(s.MaxUnpaid), int64(bit(s.Queue)), int64(s.ThinkMS))
 }
 
 func (d *digest) settings(s *Settings) {

@@ -344,7 +344,7 @@ func TestLevel(t *testing.T) {
 
 // Replicas of different versions compare this hash, so it may change only with a new level.
 func TestGoldenStateHash(t *testing.T) {
-	if got := everyState(t, 300).Hash(); got != 0xfcec7a9acc1f7911 {
+	if got := everyState(t, 300).Hash(); got != 0xc4ffa4a8d9591e07 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

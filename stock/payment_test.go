@@ -246,7 +246,7 @@ func TestGoldenPayments(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, paymentRequests()) || !reflect.DeepEqual(outs, paymentOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if got := b.Hash(); got != 0x3f5c038704b945a0 {
+	if got := b.Hash(); got != 0xb4f50de2ad8c7aa2 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

@@ -335,7 +335,7 @@ func TestQueueGoldenFiles(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, queueRequests()) || !reflect.DeepEqual(outs, queueOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if hash := queueBook(t).Hash(); hash != 0x2f6d2b73e6ac9439 {
+	if hash := queueBook(t).Hash(); hash != 0x825db76c88abf3ab {
 		t.Errorf("the state hash changed to %#x", hash)
 	}
 }

@@ -199,7 +199,7 @@ func (l *Ledger) recordSKU(t EventType, c skuChange) {
 	}
 	var spec []byte
 	if t.Has(FieldSettings) {
-		spec = marshal(l.spec)
+		spec = encodeWith((*Codec).spec, &l.spec)
 	}
 	b := appendText(appendNumber(e.open(l, t), c.delta), c.reason)
 	e.close(l, appendText(appendText(b, strings.Join(c.changed, ",")), spec))

@@ -6,59 +6,6 @@ import (
 	"unicode/utf8"
 )
 
-// Spec is the configuration of a SKU. The 32-bit fields fill padding, which keeps a Ledger small.
-type Spec struct {
-	// SKU is the name, 1 to MaxNameBytes bytes.
-	SKU string
-	// Stock is the number of units, 0 to MaxStock.
-	Stock int64
-	Mode  Mode
-	// MaxUnpaid bounds a user's open and held orders, counted from when it is set; 0 means no
-	// limit.
-	MaxUnpaid int32
-	// HoldTTLMS is how long an order waits for its payment, 1 to MaxHoldTTLMS milliseconds.
-	HoldTTLMS int64
-	// LimitPerUser bounds the units in a user's open, held and confirmed orders; 0 means no limit.
-	LimitPerUser int64
-	// MaxQty bounds the units of one order, at least 1.
-	MaxQty int64
-	// OpensAt and ClosesAt bound the sale, opens_at <= t < closes_at; zero means unbounded.
-	OpensAt, ClosesAt Time
-	// Hot gives the SKU a dedicated actor.
-	Hot bool
-	// Queue requires an active ticket for each order.
-	Queue bool
-	// ThinkMS is the minimum time to join the queue, or 0. The entry node enforces it.
-	ThinkMS int32
-	// MaxHoldMS bounds the time from an order's creation to its deadline; 0 means HoldTTLMS.
-	MaxHoldMS int64
-	// LatePaymentMS is how long after its expiry a payment can still buy an order.
-	LatePaymentMS int64
-}
-
-// MaxHold returns MaxHoldMS or its default.
-func (s *Spec) MaxHold() int64 { return max(s.MaxHoldMS, s.HoldTTLMS) }
-
-// DefaultHoldTTLMS is the default payment period: ten minutes.
-const DefaultHoldTTLMS = 600_000
-
-// Patch changes the fields that are set; a zero time clears it.
-type Patch struct {
-	HoldTTLMS    *int64
-	LimitPerUser *int64
-	MaxQty       *int64
-	OpensAt      *Time
-	ClosesAt     *Time
-	Hot          *bool
-
-	MaxHoldMS     *int64
-	LatePaymentMS *int64
-
-	MaxUnpaid *int32
-	Queue     *bool
-	ThinkMS   *int32
-}
-
 // Settings are shard-wide parameters. Outcomes depend on them, so they are replicated (R1).
 type Settings struct {
 	// RetentionMS is how long an order and its key stay in memory after their last change.
@@ -191,47 +138,6 @@ func CheckKey(s string) string {
 	}
 	return ""
 }
-
-// Check returns the first invalid field and the reason, or two empty strings.
-func (s *Spec) Check() (field, reason string) {
-	switch {
-	case CheckSKU(s.SKU) != "":
-		return "sku", CheckSKU(s.SKU)
-	case s.Stock < 0 || s.Stock > MaxStock:
-		return "stock", "must be 0 to 9007199254740991"
-	case s.Mode < ModeHold || s.Mode > ModeOnPayment:
-		return "mode", "must be hold, on_order or on_payment"
-	case s.HoldTTLMS < 1 || s.HoldTTLMS > MaxHoldTTLMS:
-		return "hold_ttl_ms", "must be 1 to 31536000000"
-	case s.LimitPerUser < 0 || s.LimitPerUser > MaxStock:
-		return "limit_per_user", "must be 0 to 9007199254740991"
-	case s.MaxQty < 1 || s.MaxQty > MaxStock:
-		return "max_qty", "must be 1 to 9007199254740991"
-	case s.OpensAt != 0 && s.ClosesAt != 0 && s.OpensAt >= s.ClosesAt:
-		return "closes_at", "must be after opens_at"
-	case s.MaxHoldMS != 0 && (s.MaxHoldMS < s.HoldTTLMS || s.MaxHoldMS > MaxHoldTTLMS):
-		return "max_hold_ms", "must be 0, or hold_ttl_ms to 31536000000"
-	case s.LatePaymentMS < 0 || s.LatePaymentMS > MaxRetentionMS:
-		return "late_payment_ms", lateRange
-	case s.Queue && s.LimitPerUser == 0:
-		return "queue", "requires limit_per_user"
-	case s.Queue && s.Mode == ModeOnPayment:
-		return "queue", "is not allowed in mode on_payment"
-	case s.ThinkMS != 0 && (s.ThinkMS < MinThinkMS || s.ThinkMS > MaxThinkMS):
-		return "think_ms", ThinkMSRange
-	case s.MaxUnpaid < 0 || s.MaxUnpaid > MaxUnpaidLimit:
-		return "max_unpaid", MaxUnpaidRange
-	}
-	return "", ""
-}
-
-// Reasons for values that are out of range.
-const (
-	ThinkMSRange   = "must be 0, or 1000 to 3600000"
-	MaxUnpaidRange = "must be 0 to 1000000"
-)
-
-const lateRange = "must be 0 to retention_ms"
 
 // Check returns the first invalid setting and the reason, or two empty strings.
 func (s *Settings) Check() (field, reason string) {

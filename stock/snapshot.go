@@ -190,7 +190,8 @@ func (c *Cut) writeLedgers(f *frameWriter) error {
 			l.yield()
 		}
 		hash := l.hash()
-		if hash != l.head.hash(l.head.Callers, l.lists) || !l.detached && hash != l.cachedHash {
+		incremental := l.head.hash(specsHash(&l.head.Spec, &l.head.Creation), l.head.Callers, l.lists)
+		if hash != incremental || !l.detached && hash != l.cachedHash {
 			return fmt.Errorf("%w: hash mismatch in SKU number %d", ErrCorrupt, l.head.Number)
 		}
 		if !l.detached {

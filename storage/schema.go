@@ -32,12 +32,6 @@ var (
 		{"expired_at", nullInteger}, {"returned_at", nullInteger}, {"expires_at", nullInteger},
 		{"owner", nullText}, {"version", integer},
 	}}
-	skuTable = &table{"skus", []column{ // in the order of skuRow
-		{"sku", text}, {"stock", integer}, {"available", integer}, {"held", integer}, {"sold", integer},
-		{"mode", text}, {"hold_ttl_ms", integer}, {"limit_per_user", integer}, {"max_qty", integer},
-		{"opens_at", nullInteger}, {"closes_at", nullInteger}, {"frozen", integer}, {"hot", integer},
-		{"version", integer},
-	}}
 	refundTable = &table{"refunds", []column{ // in the order of refundRow
 		{"order_id", text}, {"payment_id", text}, {"reason", text}, {"due_at", integer}, {"refunded_at", nullInteger},
 		{"version", integer},
@@ -65,15 +59,6 @@ func orderRow(r row, epoch uint16, o *stock.Order) row {
 		nullTime(o.CreatedAt), nullTime(o.ConfirmedAt), nullTime(o.CancelledAt),
 		nullTime(o.ExpiredAt), nullTime(o.ReturnedAt), nullTime(o.ExpiresAt),
 		nullIfZero(o.Caller), int64(versionOf(max(epoch, o.ID.Epoch), o.Version)))
-}
-
-// skuRow appends a SKU's values to r.
-func skuRow(r row, epoch uint16, s *stock.SKU) row {
-	return append(r,
-		s.SKU, s.Stock, s.Available, s.Held, s.Sold,
-		s.Mode.String(), s.HoldTTLMS, s.LimitPerUser, s.MaxQty,
-		nullTime(s.OpensAt), nullTime(s.ClosesAt), boolToInt(s.Frozen || s.Broken), boolToInt(s.Hot),
-		int64(versionOf(epoch, s.Version)))
 }
 
 // refundRow appends a refund's values to r.

@@ -119,6 +119,7 @@ func (g *generator) near(p stock.QueuePosition) stock.QueuePosition {
 // addQueue sets Queue and MaxUnpaid.
 func (g *generator) addQueue(spec *stock.Spec) {
 	spec.MaxUnpaid = oneOf[int32](g, 1, 0, 2)
+	spec.ThinkMS = stock.MinThinkMS * spec.MaxUnpaid // any valid value: the ledger only stores it
 	spec.Queue = spec.Mode != stock.ModeOnPayment && g.roll(3) != 2
 	if spec.Queue {
 		spec.LimitPerUser = cmp.Or(spec.LimitPerUser, 4)

@@ -34,54 +34,6 @@ func (a *app) skuCommand() *cobra.Command {
 	return cmd
 }
 
-// skuFlags are the flags shared by sku create and sku update.
-type skuFlags struct {
-	client.SKUSpec
-	ttl, maxHold, latePayment, think time.Duration
-	opens, closes                    string
-}
-
-// register uses the current values as defaults.
-func (s *skuFlags) register(f *pflag.FlagSet) {
-	f.DurationVar(&s.ttl, "hold-ttl", s.ttl, "time until an unpaid order expires")
-	f.DurationVar(&s.maxHold, "max-hold", 0, "longest hold that an order may request (0: --hold-ttl)")
-	f.DurationVar(&s.latePayment, "late-payment", 0, "time in which a payment can still buy an expired order")
-	f.Int64Var(&s.LimitPerUser, "limit-per-user", 0, "maximum units per user (0: no limit)")
-	f.Int64Var(&s.MaxQty, "max-qty", s.MaxQty, "maximum units per order")
-	f.StringVar(&s.opens, "opens-at", "", "start of the sale, RFC 3339")
-	f.StringVar(&s.closes, "closes-at", "", "end of the sale, RFC 3339")
-	f.BoolVar(&s.Hot, "hot", false, "run the SKU in a dedicated actor, for high demand")
-	f.BoolVar(&s.Queue, "queue", false, "require an active queue ticket for orders; needs --limit-per-user")
-	f.DurationVar(&s.think, "think", 0, "minimum time to join the queue from a browser, at least 1s (0: none)")
-	f.Int64Var(&s.MaxUnpaid, "max-unpaid", 0, "maximum unpaid orders per user (0: no limit)")
-}
-
-// parse converts the time flags into the fields of SKUSpec.
-func (s *skuFlags) parse(f *pflag.FlagSet) (err error) {
-	s.HoldTTLMS, err = milliseconds("hold-ttl", s.ttl)
-	if err != nil && f.Changed("hold-ttl") {
-		return err
-	}
-	s.MaxHoldMS, err = optionalMilliseconds("max-hold", s.maxHold)
-	if err != nil {
-		return err
-	}
-	s.LatePaymentMS, err = optionalMilliseconds("late-payment", s.latePayment)
-	if err != nil {
-		return err
-	}
-	s.ThinkMS, err = optionalMilliseconds("think", s.think)
-	if err != nil {
-		return err
-	}
-	s.OpensAt, err = optionalTime("opens-at", s.opens)
-	if err != nil {
-		return err
-	}
-	s.ClosesAt, err = optionalTime("closes-at", s.closes)
-	return err
-}
-
 func milliseconds(flag string, d time.Duration) (int64, error) {
 	if d < time.Millisecond || d%time.Millisecond != 0 {
 		return 0, usagef("--%s must be a positive number of whole milliseconds, not %s", flag, d)
@@ -114,22 +66,19 @@ func (a *app) createCommand(r *remote) *cobra.Command {
   holdfast sku create ticket --stock 20000 --hold-ttl 10m --opens-at 2030-01-01T10:00:00Z --hot`,
 		Long: "Create a SKU. Repeating the command has no effect.",
 	}
-	s := skuFlags{SKUSpec: client.SKUSpec{MaxQty: 1}, ttl: 10 * time.Minute}
 	f := cmd.Flags()
-	s.register(f)
-	f.Int64Var(&s.Stock, "stock", 0, "number of units (required)")
-	f.StringVar(&s.Mode, "mode", "hold", "when an order takes stock: hold, on_order or on_payment")
+	units := f.Int64("stock", 0, "number of units (required)")
+	flags := createFlags(f)
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
-		switch err := s.parse(f); {
-		case err != nil:
+		body, err := givenSettings(f, flags)
+		if err != nil {
 			return err
-		case !f.Changed("stock") || s.Stock < 0:
-			return usagef("--stock is missing or negative")
-		case s.MaxQty < 1:
-			return usagef("--max-qty must be at least 1")
 		}
-		s.SKU = args[0]
-		return a.printSKU(c.CreateSKU(ctx, s.SKUSpec))
+		if !f.Changed("stock") || *units < 0 {
+			return usagef("--stock is missing or negative")
+		}
+		body["stock"] = *units
+		return a.printSKU(sendSettings(ctx, c, "PUT", args[0], body))
 	})
 	return cmd
 }
@@ -141,32 +90,17 @@ func (a *app) updateCommand(r *remote) *cobra.Command {
   holdfast sku update sneaker --closes-at ""`,
 		Long: "Change the given settings for future orders. An empty --opens-at or --closes-at removes that time.",
 	}
-	var s skuFlags
 	f := cmd.Flags()
-	s.register(f)
+	flags := updateFlags(f)
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
-		if err := s.parse(f); err != nil {
+		body, err := givenSettings(f, flags)
+		if err != nil {
 			return err
 		}
-		patch := client.SKUPatch{
-			HoldTTLMS:     ifChanged(f, "hold-ttl", s.HoldTTLMS),
-			MaxHoldMS:     ifChanged(f, "max-hold", s.MaxHoldMS),
-			LatePaymentMS: ifChanged(f, "late-payment", s.LatePaymentMS),
-			LimitPerUser:  ifChanged(f, "limit-per-user", s.LimitPerUser),
-			MaxQty:        ifChanged(f, "max-qty", s.MaxQty),
-			Hot:           ifChanged(f, "hot", s.Hot),
-			Queue:         ifChanged(f, "queue", s.Queue),
-			ThinkMS:       ifChanged(f, "think", s.ThinkMS),
-			MaxUnpaid:     ifChanged(f, "max-unpaid", s.MaxUnpaid),
-			OpensAt:       s.OpensAt,
-			ClosesAt:      s.ClosesAt,
-			ClearOpensAt:  f.Changed("opens-at") && s.opens == "",
-			ClearClosesAt: f.Changed("closes-at") && s.closes == "",
-		}
-		if patch == (client.SKUPatch{}) {
+		if len(body) == 0 {
 			return usagef("nothing to change: pass at least one flag")
 		}
-		return a.printSKU(c.UpdateSKU(ctx, args[0], patch))
+		return a.printSKU(sendSettings(ctx, c, "PATCH", args[0], body))
 	})
 	return cmd
 }
@@ -260,11 +194,13 @@ func (a *app) printSKU(s client.SKU, err error) error {
 	if err != nil {
 		return err
 	}
+	other, err := otherSettings(s)
+	if err != nil {
+		return err
+	}
 	tables := []table{skuTable(s)}
-	if s.Queue || s.ThinkMS > 0 || s.MaxUnpaid > 0 {
-		t := newTable("QUEUE", "THINK", "MAX UNPAID")
-		t.add(s.Queue, fromMS(s.ThinkMS), s.MaxUnpaid)
-		tables = append(tables, t)
+	if len(other.head) > 0 {
+		tables = append(tables, other)
 	}
 	return a.print(newSKUJSON(s), tables...)
 }

@@ -1,0 +1,98 @@
+package api
+
+import (
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"testing"
+
+	"holdfast/client"
+	"holdfast/stock"
+	"holdfast/stock/stocktest"
+)
+
+// settingsOf returns the settings of spec as members of a JSON object.
+func settingsOf(t *testing.T, spec stock.Spec) (members jsonObject) {
+	t.Helper()
+	text := append(appendSettings(nil, &spec), '}')
+	text[0] = '{'
+	if err := json.Unmarshal(text, &members); err != nil {
+		t.Fatal(err)
+	}
+	return members
+}
+
+// openapi.yaml is written by hand, so a new row of the table of settings is missing there at first.
+func TestOpenAPIHasEverySetting(t *testing.T) {
+	schemas, defaults := spec().Components.Schemas, settingsOf(t, stock.DefaultSpec(""))
+	for _, s := range stock.SKUSettings() {
+		for name, want := range map[string]bool{"CreateSku": true, "UpdateSku": s.Mutable(), "Sku": true, "FeedEventData": true} {
+			if listed := schemas[name].Value.Properties[s.Name] != nil; listed != want {
+				t.Errorf("%s lists %s: %v, want %v", name, s.Name, listed, want)
+			}
+		}
+		if !slices.Contains(schemas["Sku"].Value.Required, s.Name) {
+			t.Errorf("Sku does not require %s", s.Name)
+		}
+		// TestDecodersMatchSchemas compares the ranges.
+		if p := schemas["CreateSku"].Value.Properties[s.Name]; p != nil && p.Value.Default != nil && p.Value.Default != defaults[s.Name] {
+			t.Errorf("the default of %s is %v, want %v", s.Name, p.Value.Default, defaults[s.Name])
+		}
+	}
+}
+
+// through decodes members into one of the client's types and encodes them again.
+func through(t *testing.T, typed any, members jsonObject) (kept jsonObject) {
+	t.Helper()
+	if err := json.Unmarshal(appendValue(nil, members), typed); err != nil {
+		t.Fatal(err)
+	}
+	if err := json.Unmarshal(appendValue(nil, typed), &kept); err != nil {
+		t.Fatal(err)
+	}
+	return kept
+}
+
+// The client does not import the table of settings, so its types are written by hand.
+func TestClientHasEverySetting(t *testing.T) {
+	members := settingsOf(t, stocktest.EverySetting("shoe"))
+	for _, typed := range []any{new(client.SKUSpec), new(client.SKUPatch), new(client.SKU)} {
+		kept := through(t, typed, members)
+		_, isPatch := typed.(*client.SKUPatch)
+		for _, s := range stock.SKUSettings() {
+			if want := !isPatch || s.Mutable(); (kept[s.Name] != nil) != want {
+				t.Errorf("%T has %s: %v, want %v", typed, s.Name, !want, want)
+			}
+		}
+	}
+}
+
+func TestEverySettingIsCreatedPatchedAndRead(t *testing.T) {
+	s := newFixture(t)
+	want := settingsOf(t, stocktest.EverySetting("shoe"))
+	all, immutable, mutable := maps.Clone(want), jsonObject{"stock": 1}, jsonObject{}
+	all["stock"] = 1
+	for _, setting := range stock.SKUSettings() {
+		if setting.Mutable() {
+			mutable[setting.Name] = want[setting.Name]
+		} else {
+			immutable[setting.Name] = want[setting.Name]
+		}
+	}
+	body := func(members jsonObject) string { return string(appendValue(nil, members)) }
+	s.sku("hat", body(immutable))
+	for call, got := range map[string]jsonObject{
+		"PUT":   s.want(s.admin("PUT /v1/skus/shoe", body(all)), 201, ""),
+		"PATCH": s.want(s.admin("PATCH /v1/skus/hat", body(mutable)), 200, ""),
+	} {
+		for name := range want {
+			if got[name] != want[name] {
+				t.Errorf("%s: %s is %v, want %v", call, name, got[name], want[name])
+			}
+		}
+	}
+	if n := len(patchFields(new(stock.Patch))); n > reflect.TypeFor[fieldSet]().Bits() {
+		t.Errorf("a patch has %d members; widen fieldSet", n)
+	}
+}

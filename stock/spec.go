@@ -1,0 +1,178 @@
+// This file has the settings of a SKU and their table. To add a setting, follow
+// docs/recipes/sku-setting.md. setting.go has the code that the table drives.
+
+package stock
+
+// Spec is the configuration of a SKU: its name, its stock, and one field for each row of
+// skuSettings. Rules read the fields directly. Every SKU keeps a Spec in memory, so the fields are
+// arranged to leave little padding.
+type Spec struct {
+	// SKU is the name, 1 to MaxNameBytes bytes.
+	SKU string
+	// Stock is the number of units, 0 to MaxStock.
+	Stock int64
+	Mode  Mode
+	// MaxUnpaid bounds a user's open and held orders, counted from when it is set; 0 means no
+	// limit.
+	MaxUnpaid int32
+	// HoldTTLMS is how long an order waits for its payment.
+	HoldTTLMS int64
+	// LimitPerUser bounds the units in a user's open, held and confirmed orders; 0 means no limit.
+	LimitPerUser int64
+	// MaxQty bounds the units of one order.
+	MaxQty int64
+	// OpensAt and ClosesAt bound the sale, opens_at <= t < closes_at; zero means unbounded.
+	OpensAt, ClosesAt Time
+	// Hot gives the SKU a dedicated actor.
+	Hot bool
+	// Queue requires an active ticket for each order.
+	Queue bool
+	// ThinkMS is the minimum time to join the queue, or 0. The entry node enforces it.
+	ThinkMS int32
+	// MaxHoldMS bounds the time from an order's creation to its deadline; 0 means HoldTTLMS.
+	MaxHoldMS int64
+	// LatePaymentMS is how long after its expiry a payment can still buy an order.
+	LatePaymentMS int64
+}
+
+// Patch changes the settings whose fields are not nil. A zero time clears its setting.
+type Patch struct {
+	HoldTTLMS     *int64
+	LimitPerUser  *int64
+	MaxQty        *int64
+	OpensAt       *Time
+	ClosesAt      *Time
+	Hot           *bool
+	MaxHoldMS     *int64
+	LatePaymentMS *int64
+	Queue         *bool
+	ThinkMS       *int32
+	MaxUnpaid     *int32
+}
+
+// DefaultHoldTTLMS is the default payment period: ten minutes.
+const DefaultHoldTTLMS = 600_000
+
+// skuSettings is the table of settings. A row's position is part of the stored formats and of the
+// state hash, so new rows go at the end.
+var skuSettings = []*SKUSetting{
+	{
+		Name: "mode", Default: ModeHold, Column: true,
+		Help:  "when an order takes stock: hold, on_order or on_payment",
+		field: immutable(func(s *Spec) *Mode { return &s.Mode }),
+		check: checkMode,
+	},
+	{
+		Name: "hold_ttl_ms", Min: 1, Max: MaxHoldTTLMS, Default: int64(DefaultHoldTTLMS), Column: true,
+		Help:  "time until an unpaid order expires",
+		field: mutable(func(s *Spec) *int64 { return &s.HoldTTLMS }, func(p *Patch) **int64 { return &p.HoldTTLMS }),
+	},
+	{
+		Name: "limit_per_user", Max: MaxStock, Column: true,
+		Help:  "maximum units in a user's open, held and confirmed orders (0: no limit)",
+		field: mutable(func(s *Spec) *int64 { return &s.LimitPerUser }, func(p *Patch) **int64 { return &p.LimitPerUser }),
+	},
+	{
+		Name: "max_qty", Min: 1, Max: MaxStock, Default: int64(1), Column: true,
+		Help:  "maximum units per order",
+		field: mutable(func(s *Spec) *int64 { return &s.MaxQty }, func(p *Patch) **int64 { return &p.MaxQty }),
+	},
+	{
+		Name: "opens_at", Column: true,
+		Help:  "start of the sale, RFC 3339",
+		field: mutable(func(s *Spec) *Time { return &s.OpensAt }, func(p *Patch) **Time { return &p.OpensAt }),
+	},
+	{
+		Name: "closes_at", Column: true,
+		Help:  "time from which orders are refused, RFC 3339",
+		field: mutable(func(s *Spec) *Time { return &s.ClosesAt }, func(p *Patch) **Time { return &p.ClosesAt }),
+		check: checkClosesAt, checksPatch: true,
+	},
+	{
+		Name: "hot", Column: true,
+		Help:  "run the SKU in a dedicated actor, for high demand",
+		field: mutable(func(s *Spec) *bool { return &s.Hot }, func(p *Patch) **bool { return &p.Hot }),
+	},
+	{
+		Name: "max_hold_ms", Max: MaxHoldTTLMS,
+		Help:  "longest hold that an order may request, at least the hold TTL (0: the hold TTL)",
+		field: mutable(func(s *Spec) *int64 { return &s.MaxHoldMS }, func(p *Patch) **int64 { return &p.MaxHoldMS }),
+		check: checkMaxHold,
+	},
+	{
+		Name: "late_payment_ms", Max: MaxRetentionMS,
+		Help:  "time in which a payment can still buy an expired order, at most the retention",
+		field: mutable(func(s *Spec) *int64 { return &s.LatePaymentMS }, func(p *Patch) **int64 { return &p.LatePaymentMS }),
+	},
+	{
+		Name:  "queue",
+		Help:  "require an active queue ticket for orders; needs a limit per user",
+		field: mutable(func(s *Spec) *bool { return &s.Queue }, func(p *Patch) **bool { return &p.Queue }),
+		check: checkQueue,
+	},
+	{
+		Name: "think_ms", Max: MaxThinkMS,
+		Help:  "minimum time to join the queue from a browser, at least 1s (0: none)",
+		field: mutable(func(s *Spec) *int32 { return &s.ThinkMS }, func(p *Patch) **int32 { return &p.ThinkMS }),
+		check: checkThink, checksPatch: true,
+	},
+	{
+		Name: "max_unpaid", Max: MaxUnpaidLimit,
+		Help:  "maximum open and held orders per user (0: no limit)",
+		field: mutable(func(s *Spec) *int32 { return &s.MaxUnpaid }, func(p *Patch) **int32 { return &p.MaxUnpaid }),
+	},
+}
+
+func checkMode(s *Spec) string {
+	switch s.Mode {
+	case ModeHold, ModeOnOrder, ModeOnPayment:
+		return ""
+	}
+	return "must be hold, on_order or on_payment"
+}
+
+func checkClosesAt(s *Spec) string {
+	if s.OpensAt != 0 && s.ClosesAt != 0 && s.OpensAt >= s.ClosesAt {
+		return "must be after opens_at"
+	}
+	return ""
+}
+
+func checkMaxHold(s *Spec) string {
+	if s.MaxHoldMS != 0 && (s.MaxHoldMS < s.HoldTTLMS || s.MaxHoldMS > MaxHoldTTLMS) {
+		return "must be 0, or hold_ttl_ms to 31536000000"
+	}
+	return ""
+}
+
+func checkQueue(s *Spec) string {
+	switch {
+	case s.Queue && s.LimitPerUser == 0:
+		return "requires limit_per_user"
+	case s.Queue && s.Mode == ModeOnPayment:
+		return "is not allowed in mode on_payment"
+	}
+	return ""
+}
+
+func checkThink(s *Spec) string {
+	if s.ThinkMS != 0 && (s.ThinkMS < MinThinkMS || s.ThinkMS > MaxThinkMS) {
+		return "must be 0, or 1000 to 3600000"
+	}
+	return ""
+}
+
+// lateRange is the reason for a late_payment_ms above the shard's retention. The table cannot check
+// that, because the retention is not part of the Spec and may be lowered later.
+const lateRange = "must be 0 to retention_ms"
+
+// MaxHold returns MaxHoldMS or its default.
+func (s *Spec) MaxHold() int64 { return max(s.MaxHoldMS, s.HoldTTLMS) }
+
+// Effective returns the spec as clients see it: a setting whose zero means "follow another setting"
+// has that setting's value.
+func (s *Spec) Effective() Spec {
+	effective := *s
+	effective.MaxHoldMS = s.MaxHold()
+	return effective
+}
