@@ -38,12 +38,12 @@ const (
 // deadline is set under mu, so markBusy always clears it afterwards.
 type evictor struct {
 	mu                  sync.Mutex // also guards every slot
-	idleTrusted, others slotQueue
+	idleTrusted, others slotList
 	evicting, trusted   int // numbers of slots that are not released
 }
 
-// slotQueue is an intrusive list, oldest first. container/list would allocate for every request.
-type slotQueue struct{ first, last *slot }
+// slotList is an intrusive list, oldest first. container/list would allocate for every request.
+type slotList struct{ first, last *slot }
 
 // slot is one unit of a listener's connection limit. Every connection holds one, which covers one
 // request at a time. Each further concurrent HTTP/2 stream holds its own.
@@ -52,7 +52,7 @@ type slot struct {
 	holder     interface{ interrupt() }
 	state      waitState
 	since      time.Time
-	queue      *slotQueue
+	list       *slotList
 	prev, next *slot
 	evicted    bool
 	// released guards against late calls: HTTP/2 handlers can outlive their connection.
@@ -71,17 +71,17 @@ func (e *evictor) add(s *slot, state waitState) bool {
 		return false
 	}
 	s.unlink()
-	q := &e.others
+	list := &e.others
 	if s.trusted.Load() && state == awaitNextRequest {
-		q = &e.idleTrusted
+		list = &e.idleTrusted
 	}
-	s.state, s.since, s.queue, s.prev = state, time.Now(), q, q.last
-	if q.last != nil {
-		q.last.next = s
+	s.state, s.since, s.list, s.prev = state, time.Now(), list, list.last
+	if list.last != nil {
+		list.last.next = s
 	} else {
-		q.first = s
+		list.first = s
 	}
-	q.last = s
+	list.last = s
 	return true
 }
 
@@ -92,14 +92,14 @@ func (s *slot) unlink() {
 	if s.prev != nil {
 		s.prev.next = s.next
 	} else {
-		s.queue.first = s.next
+		s.list.first = s.next
 	}
 	if s.next != nil {
 		s.next.prev = s.prev
 	} else {
-		s.queue.last = s.prev
+		s.list.last = s.prev
 	}
-	s.state, s.queue, s.prev, s.next = notWaiting, nil, nil, nil
+	s.state, s.list, s.prev, s.next = notWaiting, nil, nil, nil
 }
 
 // remove takes s out of the candidates. If interrupted is true, the read deadline has expired.
