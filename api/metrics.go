@@ -29,7 +29,7 @@ type metrics struct {
 
 type queueMetrics struct {
 	tickets prometheus.Counter
-	polled  [stock.NumTicketStates]prometheus.Counter
+	polled  [waitingroom.NumTicketStates]prometheus.Counter
 }
 
 type limitMetrics struct {
@@ -145,7 +145,7 @@ func newQueueMetrics(reg prometheus.Registerer, queues *waitingroom.Queues) queu
 	f := metricFactory{promauto.With(reg)}
 	m := queueMetrics{tickets: f.counter("tickets_total", "Tickets issued, including repeated joins.")}
 	polls := f.counters("polls_total", "Position polls answered, by the ticket's state.", "state")
-	for state := range stock.NumTicketStates {
+	for state := range waitingroom.NumTicketStates {
 		m.polled[state] = polls.WithLabelValues(state.String())
 	}
 	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "tracked_skus", Help: "Queues whose state this node exchanges with a leader."},

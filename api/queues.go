@@ -154,7 +154,7 @@ func (req *request) join(j *waitingroom.Join) *problem {
 	s.queues.Joined(j.SKU, ticket)
 	s.metrics.tickets.Inc()
 	now := stock.TimeOf(s.cfg.Now())
-	b := req.beginPosition(j.SKU, state, state.Status(ticket.QueuePosition, now, true), now)
+	b := req.beginPosition(j.SKU, state, waitingroom.StatusOf(state, ticket.QueuePosition, now, true), now)
 	return req.writeJSON(http.StatusCreated, append(constField(b, "ticket", text), '}'))
 }
 
@@ -191,12 +191,12 @@ func (req *request) writePosition(sku string, ticket stock.Ticket) *problem {
 		return p
 	}
 	now := stock.TimeOf(req.server.cfg.Now())
-	var status stock.TicketStatus
+	var status waitingroom.TicketStatus
 	switch state.ID {
 	case ticket.Queue:
-		status = state.Status(ticket.QueuePosition, now, false)
+		status = waitingroom.StatusOf(state, ticket.QueuePosition, now, false)
 	case 0: // The queue was turned off, so every user may order.
-		status = stock.TicketStatus{State: stock.TicketActive, PollAfterMS: stock.PollAfterMS(0, 1)}
+		status = waitingroom.TicketStatus{State: waitingroom.TicketActive, PollAfterMS: waitingroom.PollAfterMS(0, 1)}
 	default:
 		return &problem{code: stock.TicketRequired}
 	}
@@ -205,7 +205,7 @@ func (req *request) writePosition(sku string, ticket stock.Ticket) *problem {
 }
 
 // beginPosition leaves the object open for the ticket.
-func (req *request) beginPosition(sku string, q *stock.QueueState, status stock.TicketStatus, now stock.Time) []byte {
+func (req *request) beginPosition(sku string, q *stock.QueueState, status waitingroom.TicketStatus, now stock.Time) []byte {
 	req.w.Header()["Cache-Control"] = cacheNever
 	b := constField(appendString(append(req.out, `{"sku":`...), sku), "state", status.State.String())
 	if status.Ahead >= 0 {
@@ -294,5 +294,5 @@ func (req *request) queueRetryAfterMS(p *problem) int64 {
 	if p.code == stock.RateLimited {
 		return cmp.Or(p.details().Limit, stock.RetryIntervalMS)
 	}
-	return stock.PollAfterMS(p.details().Ahead, int64(req.server.cfg.MaxQueuePolls))
+	return waitingroom.PollAfterMS(p.details().Ahead, int64(req.server.cfg.MaxQueuePolls))
 }

@@ -386,7 +386,7 @@ func TestQueueTicketReachesTheCoreOnlyIfValid(t *testing.T) {
 			s.want(s.orderWith(user, ticket), 201, "")
 			s.want(s.public(postBatch, fmt.Sprintf(`{"orders":[{"key":"b%s","sku":"shoe","user":%[1]q,"ticket":%q}]}`, user, ticket)), 200, "")
 		}
-		want := stock.Ticket{Queue: 7, QueuePosition: stock.QueuePosition{Cohort: 3, Draw: stock.Draw(ticketKey, "shoe", 7, 3, "ann")}}
+		want := stock.Ticket{Queue: 7, QueuePosition: stock.QueuePosition{Cohort: 3, Draw: waitingroom.Draw(ticketKey, "shoe", 7, 3, "ann")}}
 		for _, o := range s.leader.orders {
 			if (o.Ticket != nil) != (o.User == "ann") || o.Ticket != nil && *o.Ticket != want {
 				t.Errorf("%s: %+v", o.User, o.Ticket)

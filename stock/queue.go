@@ -1,5 +1,5 @@
 // This file holds the replicated state of a SKU's waiting room (R29). serving.go decides how far
-// the serving position moves, and ticket.go answers the users. Apply uses integers only, because
+// the serving position moves, and queuesync.go tells the nodes. Apply uses integers only, because
 // floating-point results differ between architectures.
 
 package stock

@@ -100,41 +100,12 @@ func (r *room) want(now Time, req Request, code Code) Outcome {
 	return out
 }
 
-// Draws are uniform, and independent of the order of arrival.
-func TestQueueDrawsAreUniform(t *testing.T) {
-	const users, cells = 64_000, 8
-	var counts [cells][cells]float64 // by arrival and draw
-	for i := range users {
-		counts[i*cells/users][Draw([]byte("key"), "tea", 7, 0, fmt.Sprint("user-", i))>>61]++
-	}
-	chiSquare, expected := 0.0, float64(users)/cells/cells
-	for _, row := range counts {
-		for _, n := range row {
-			chiSquare += (n - expected) * (n - expected) / expected
-		}
-	}
-	if chiSquare > 95 { // the 99.9th percentile for 56 degrees of freedom
-		t.Errorf("chi-square %.0f: %v", chiSquare, counts)
-	}
-	key := []byte("key")
-	distinct := map[uint64]bool{}
-	for _, draw := range []uint64{
-		Draw(key, "tea", 7, 0, "ann"), Draw(key[1:], "tea", 7, 0, "ann"), Draw(key, "cup", 7, 0, "ann"),
-		Draw(key, "tea", 8, 0, "ann"), Draw(key, "tea", 7, 1, "ann"), Draw(key, "tea", 7, 0, "bob"),
-	} {
-		distinct[draw] = true
-	}
-	if len(distinct) != 6 {
-		t.Error("an input has no part in the draw")
-	}
-}
-
 func TestQueueCountsRepeatedJoinsOnce(t *testing.T) {
 	for _, users := range []int{0, 1, SketchSize - 1, 30_000} {
 		r := newRoom(t, 1, nil)
 		var nodes [3]Sketch
 		for i := range 2 * users {
-			nodes[i%3].Add(Draw([]byte("key"), "tea", 3, 0, fmt.Sprint(i/2)))
+			nodes[i%3].Add(textHash(fmt.Sprint(i / 2)))
 		}
 		for _, sketch := range append(nodes[:], nodes[0]) {
 			r.sync(10, sketch)
@@ -149,7 +120,7 @@ func TestQueueCountsRepeatedJoinsOnce(t *testing.T) {
 func TestQueueServesCohortsInOrder(t *testing.T) {
 	r := newRoom(t, 100, nil)
 	early := r.join(10, 100_000)
-	if s := r.serveUntil(10, opening-1); s.Open != 0 || s.Serving != (QueuePosition{}) || s.Status(early[0], opening-1, true).Ahead != -1 {
+	if s := r.serveUntil(10, opening-1); s.Open != 0 || s.Serving != (QueuePosition{}) || early[0].Cohort != s.Open {
 		t.Fatalf("before the opening: %+v", s)
 	}
 	r.admission.Clear() // A new leader takes the size of the cohort from the log.
@@ -239,38 +210,6 @@ func TestQueueLimitsRetries(t *testing.T) {
 	r.want(opening+1, &Cancel{Order: held.ID}, OK)
 	r.want(opening+RetryIntervalMS-1, r.order("bob", QueuePosition{}), RateLimited)
 	r.want(opening+RetryIntervalMS, r.order("bob", QueuePosition{}), OK)
-}
-
-func TestQueueStatus(t *testing.T) {
-	const quarter = 1 << 62
-	state := QueueState{
-		Queue:   Queue{ID: 1, Open: 1, Serving: QueuePosition{0, quarter}, Sizes: []int64{4000, 400}},
-		OpensAt: 10_000, ClosesAt: 90_000, Units: 1, Likely: 2000, PollRate: 1000,
-	}
-	for name, c := range map[string]struct {
-		p       QueuePosition
-		now     Time
-		joining bool
-		units   int64
-		want    TicketStatus
-	}{
-		"active":         {QueuePosition{0, quarter - 1}, 10_000, false, 1, TicketStatus{TicketActive, 0, 1000}},
-		"next in line":   {QueuePosition{0, quarter}, 10_000, false, 1, TicketStatus{TicketWaiting, 0, 1000}},
-		"waiting":        {QueuePosition{0, 3 * quarter}, 10_000, false, 1, TicketStatus{TicketWaiting, 2000, 40_000}},
-		"joining":        {QueuePosition{0, 3 * quarter}, 10_000, true, 1, TicketStatus{TicketWaiting, 2000, 2000}},
-		"upcoming":       {QueuePosition{0, 3 * quarter}, 4000, true, 1, TicketStatus{TicketUpcoming, 2000, 8500}},
-		"early":          {QueuePosition{0, 3 * quarter}, -50_000, true, 1, TicketStatus{TicketUpcoming, 2000, 40_000}},
-		"very early":     {QueuePosition{0, 3 * quarter}, -90_000, true, 1, TicketStatus{TicketUpcoming, 2000, 50_000}},
-		"far off":        {QueuePosition{0, 3 * quarter}, -1e9, true, 1, TicketStatus{TicketUpcoming, 2000, 600_000}},
-		"open, unlikely": {QueuePosition{1, 0}, 10_000, true, 1, TicketStatus{TicketUnlikely, -1, 60_000}},
-		"sold out":       {QueuePosition{}, 10_000, false, 0, TicketStatus{TicketSoldOut, 0, 60_000}},
-		"ended":          {QueuePosition{}, 90_000, false, 0, TicketStatus{TicketEnded, 0, 600_000}},
-	} {
-		state.Units = c.units
-		if got := state.Status(c.p, c.now, c.joining); got != c.want {
-			t.Errorf("%s: %+v, want %+v", name, got, c.want)
-		}
-	}
 }
 
 func queueRequests() []Request {

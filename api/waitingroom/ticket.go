@@ -3,7 +3,7 @@
 //
 // A join passes four steps. VerifyIdentity names the user, Window limits the user's rate, Queues
 // supplies the open cohort, and Signer signs the ticket. A challenge may precede the last step.
-// page.go serves the page and the script with which browsers join and poll.
+// StatusOf answers a poll. page.go serves the page with which browsers join and poll.
 //
 // Invariants:
 //
@@ -101,10 +101,21 @@ func (m *mac) decode(text string) []byte {
 	return m.token[:n]
 }
 
+// Draw returns a user's draw in a cohort. It is unpredictable without the key, and the same on
+// every node and for every join.
+func Draw(key []byte, sku string, queue uint64, cohort uint32, user string) uint64 {
+	b := append(make([]byte, 0, 2*stock.MaxNameBytes+32), "draw"...)
+	b = append(binary.AppendUvarint(b, uint64(len(sku))), sku...)
+	b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, queue), cohort)
+	mac := hmac.New(sha256.New, key)
+	mac.Write(append(b, user...))
+	return binary.BigEndian.Uint64(mac.Sum(b[:0]))
+}
+
 // Issue returns the user's ticket for the open cohort of q. It is the same for every call.
 func (s *Signer) Issue(sku, user string, q *stock.Queue) (stock.Ticket, string) {
 	t := stock.Ticket{Queue: q.ID}
-	t.Cohort, t.Draw = q.Open, stock.Draw(s.key, sku, q.ID, q.Open, user)
+	t.Cohort, t.Draw = q.Open, Draw(s.key, sku, q.ID, q.Open, user)
 	m := s.tickets.Get().(*mac)
 	defer s.tickets.Put(m)
 	b := binary.BigEndian.AppendUint64(m.token[:signatureBytes], t.Queue)

@@ -67,7 +67,7 @@ var restrictions = []restriction{
 	// The API takes only types from below. The node passes in the implementations.
 	{"api", []string{"client", "stock", "cluster/meta", "feed", "monitor/audit", "monitor/explain", "monitor/watch", "api"}},
 
-	{"node/simtest", []string{"stock", "wal", "storage", "cluster", "feed", "actors", "node"}},
+	{"node/simtest", []string{"stock", "wal", "storage", "cluster", "feed", "actors", "api/waitingroom", "node"}},
 	{"bench/load", nil},
 	{"examples", []string{"client"}},
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/api/waitingroom"
 	"holdfast/stock"
 )
 
@@ -122,7 +123,7 @@ func (q *queueSale) issue(ctx context.Context, m *member, rng *rand.Rand) {
 			report.Queue, report.Cohort, report.Draws = state.ID, state.Open, nil
 		}
 		user := fmt.Sprint("u", rng.IntN(queueUsers))
-		p := stock.QueuePosition{Cohort: state.Open, Draw: stock.Draw([]byte("key"), queueSKU, state.ID, state.Open, user)}
+		p := stock.QueuePosition{Cohort: state.Open, Draw: waitingroom.Draw([]byte("key"), queueSKU, state.ID, state.Open, user)}
 		report.Draws.Add(p.Draw)
 		q.add(state, queueTicket{user, stock.Ticket{Queue: state.ID, QueuePosition: p}})
 	}

@@ -1,0 +1,94 @@
+// This file answers a poll from the node's copy of the queue's state, without asking the leader.
+
+package waitingroom
+
+import (
+	"math"
+
+	"holdfast/stock"
+)
+
+// TicketState is the verdict for a ticket.
+type TicketState uint8
+
+// The states of a ticket. Only TicketActive permits an order.
+const (
+	TicketUpcoming TicketState = iota
+	TicketWaiting
+	TicketUnlikely
+	TicketActive
+	TicketSoldOut
+	TicketEnded
+	NumTicketStates
+)
+
+var ticketStateNames = [NumTicketStates]string{"upcoming", "waiting", "unlikely", "active", "sold_out", "ended"}
+
+// String returns the state's name in the API.
+func (s TicketState) String() string { return ticketStateNames[s] }
+
+// TicketStatus is the answer to a join or a poll.
+type TicketStatus struct {
+	State TicketState
+	// Ahead is an estimate. It is -1 for a user who waits in the open cohort, which may still grow.
+	Ahead       int64
+	PollAfterMS int64
+}
+
+const (
+	minPollMS, maxPollMS = 1000, 600_000
+	// slowPollMS is the shortest delay for a user who will probably get no unit.
+	slowPollMS = 60_000
+	// openingLagMS lets the first step reach the nodes before the first poll.
+	openingLagMS = 2 * stock.ServeIntervalMS
+	// pollSlowdown keeps the sum of all users' rates below the poll rate: it exceeds ln(users).
+	pollSlowdown = 20
+)
+
+// StatusOf returns the status of the ticket at p. The first polls follow the order of the queue,
+// so the opening causes no peak. joining is true for the answer to a join.
+func StatusOf(s *stock.QueueState, p stock.QueuePosition, now stock.Time, joining bool) TicketStatus {
+	t := TicketStatus{State: TicketWaiting, Ahead: s.Ahead(p)}
+	after := PollAfterMS(t.Ahead, s.PollRate)
+	if joining {
+		after = turnMS(t.Ahead, s.PollRate)
+	}
+	switch {
+	case s.ClosesAt != 0 && now >= s.ClosesAt:
+		t.State, after = TicketEnded, maxPollMS
+	case now < s.OpensAt:
+		t.State, after = TicketUpcoming, pollBeforeOpeningMS(int64(s.OpensAt-now), t.Ahead, s.PollRate)
+	case s.Units == 0:
+		t.State, after = TicketSoldOut, max(PollAfterMS(t.Ahead, s.PollRate), slowPollMS)
+	case s.Active(p):
+		t.State = TicketActive
+	case t.Ahead > s.Likely:
+		t.State, after = TicketUnlikely, max(PollAfterMS(t.Ahead, s.PollRate), slowPollMS)
+	}
+	if p.Cohort >= s.Open && !s.Active(p) {
+		t.Ahead = -1
+	}
+	t.PollAfterMS = min(max(after, minPollMS), maxPollMS)
+	return t
+}
+
+// pollBeforeOpeningMS schedules a poll after the opening, in the order of the queue. While users
+// join, ahead is too low, and early joiners would all poll at once. So a user who seems near the
+// front polls again before the opening, each time after half of the remaining time at the earliest.
+func pollBeforeOpeningMS(remainingMS, ahead, pollRate int64) int64 {
+	if again := max(PollAfterMS(ahead, pollRate), remainingMS/2); again < remainingMS {
+		return again
+	}
+	return remainingMS + openingLagMS + turnMS(ahead, pollRate)
+}
+
+// PollAfterMS returns the delay until a waiting user's next poll. It grows with the distance, so
+// users next in line poll often enough to take a returned unit.
+func PollAfterMS(ahead, pollRate int64) int64 {
+	return max(minPollMS, turnMS(pollSlowdown*min(ahead, math.MaxInt64/pollSlowdown), pollRate))
+}
+
+// turnMS returns the time in which the nodes answer n polls, at most maxPollMS.
+func turnMS(n, pollRate int64) int64 {
+	return int64(min(1000*float64(n)/float64(max(pollRate, 1)), maxPollMS))
+}
