@@ -39,7 +39,8 @@ import (
 )
 
 var (
-	// ErrClock means that the wall clock is too far from log time (rule R2).
+	// ErrClock means that the wall clock is too far from log time. It would expire every hold or
+	// stop log time (R2).
 	ErrClock = errors.New("actors: the clock does not match the last log entry")
 	// ErrPanic means that an actor panicked. The replica is rebuilt from snapshot and log (rule
 	// R17).

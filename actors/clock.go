@@ -77,7 +77,8 @@ func (a *alarmClock) stop() {
 	}
 }
 
-// clockRetry is the interval between clock checks after a failure.
+// clockRetry is the interval between clock checks after a failure. Each check sends requests to the
+// other voters, and a clock is not corrected faster.
 const clockRetry = time.Second
 
 // flapWindow prevents leadership from flapping when no voter has a usable clock. A replica that is

@@ -118,7 +118,8 @@ func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit
 	for _, name := range names[:len(skus)] {
 		reqs = append(reqs, &stock.GetSKU{SKU: name})
 	}
-	// Forces a leadership check even in a shard that lists nothing (rule R9).
+	// Forces a leadership check even in a shard that lists nothing: a deposed leader could miss new
+	// SKUs (R9).
 	for r := range terms {
 		reqs = append(reqs, &stock.GetSKU{SKU: g.impossibleName(r.shard)})
 	}

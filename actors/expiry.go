@@ -8,8 +8,8 @@ import "holdfast/stock"
 // expiryRetryMS delays the retry of a lost Expire, to avoid a busy loop while Raft rejects it.
 const expiryRetryMS = 10
 
-// expire proposes the release of due holds of cold SKUs (rule R3) and the due steps of their
-// queues. It sets the next alarm.
+// expire proposes the release of due holds of cold SKUs, because a ledger sees time only in
+// commands (R3), and the due steps of their queues. It sets the next alarm.
 func (s *shardActor) expire() {
 	if s.term == 0 {
 		s.alarm.stop()
@@ -33,7 +33,8 @@ func (s *shardActor) expire() {
 	s.alarm.set(&s.r.clock, at, ok, s.box)
 }
 
-// expire proposes the release of due holds (rule R3) and returns the next wake-up time, if any.
+// expire proposes the release of due holds, because a ledger sees time only in commands (R3). It
+// returns the next wake-up time, if any.
 func (h *skuHandler) expire() (at stock.Time, ok bool) {
 	at, ok = h.ledger.NextDue()
 	if !ok || h.term == 0 || h.expiry != nil {

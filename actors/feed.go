@@ -1,6 +1,6 @@
-// This file passes events from the ledgers to the change feed (rule R30). Each actor adds the
-// events of its SKUs to the log entry. When all actors have applied the entry, it goes to the
-// feed's writer, in log order. So a SKU that changes actors takes no events with it.
+// This file passes events from the ledgers to the change feed, for which no order waits (R30). Each
+// actor adds the events of its SKUs to the log entry. When all actors have applied the entry, it
+// goes to the feed's writer, in log order. So a SKU that changes actors takes no events with it.
 
 package actors
 

@@ -151,6 +151,7 @@ func (r *Replica) dispatch(group *requestGroup) {
 }
 
 // operatorTokens is the number of extra admission tokens for changes of a SKU and for queue state.
+// With them, an operator can still freeze a SKU when orders have taken all other tokens.
 const operatorTokens = 64
 
 // acquirePerSKU charges the requests to their SKUs and rejects those above a SKU's share of the
@@ -196,7 +197,8 @@ func take(tokens *atomic.Int64, n, limit int) int {
 	}
 }
 
-// setDeadlineAndKey fills in missing values only, so all copies of a command stay equal (R4, R5).
+// setDeadlineAndKey fills in missing values only, so all copies of a command have the same key and
+// deadline, and take effect at most once (R4, R5).
 func (g *Gateway) setDeadlineAndKey(req stock.Request, deadline stock.Time) {
 	c, ok := req.(stock.Command)
 	if !ok {

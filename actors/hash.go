@@ -28,6 +28,8 @@ type hashReports struct {
 
 type hashReport struct{ index, hash uint64 }
 
+// maxReporters bounds the stored reports. A shard has only a few replicas, but every replacement
+// has a new name.
 const maxReporters = 64
 
 // MarkedHash returns the newest hash mark since the last start or restore, and its state hash.

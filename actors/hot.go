@@ -50,10 +50,14 @@ func (h *hotSKU) forward(ctx actor.Context, p *pending) {
 }
 
 const (
+	// hotWindowMS is the period in which requests are counted. It is short, so that a SKU gets its
+	// own actor early in a rush.
 	hotWindowMS = 250
-	// maxHotDetected is the number of hot SKUs in a shard at which detection stops.
+	// maxHotDetected is the number of hot SKUs in a shard at which detection stops. The limit keeps
+	// a client that orders many SKUs from creating ever more actors.
 	maxHotDetected = 256
-	// promotionTimeoutMS is the time after which a lost promotion is proposed again.
+	// promotionTimeoutMS is the time after which a lost promotion is proposed again. It is far
+	// above a commit, so that a slow promotion is not proposed twice.
 	promotionTimeoutMS = 5000
 )
 
@@ -181,6 +185,7 @@ func (s *shardActor) abandonAll() {
 }
 
 // cooldownPeriod is the idle time after which a demoted actor stops forwarding requests and exits.
+// Requests that were sent to its old address arrive long before.
 const cooldownPeriod = time.Second
 
 // hotActor runs the handler of one hot SKU, in parallel with the rest of its shard.

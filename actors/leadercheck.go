@@ -39,7 +39,8 @@ func (b *outputBuffer) reply(p *pending, out stock.Outcome, term uint64) {
 	}
 }
 
-// isRetry reports whether another copy of the request may be in flight (rule R4).
+// isRetry reports whether another copy of the request may be in flight. Only the log may then
+// refuse it (R4).
 func (p *pending) isRetry() bool {
 	c, ok := p.flight.Req.(stock.Command)
 	return ok && c.Head() != nil && c.Head().Retry

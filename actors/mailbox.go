@@ -13,7 +13,8 @@ import (
 // maxBatchRequests limits a message batch, so that committed entries never wait long.
 const maxBatchRequests = 1024
 
-// messageBatch is valid during one Receive. The actor handles priority first (rule R15).
+// messageBatch is valid during one Receive. The actor handles priority first, so that requests
+// never delay committed entries (R15).
 type messageBatch struct {
 	priority []any // committed entries, control messages, and commands for the proposer
 	requests []*pending
@@ -185,6 +186,7 @@ type panicked struct {
 // String returns the reason and the stack.
 func (p *panicked) String() string { return fmt.Sprintf("%v\n%s", p.reason, p.stack) }
 
+// maxIdleWorkers bounds the stacks that stay allocated after a burst.
 const maxIdleWorkers = 256
 
 // workers is a goroutine pool for mailboxes. Reuse avoids growing a new stack at each wake-up.

@@ -75,7 +75,8 @@ type failed struct {
 	out   stock.Outcome
 }
 
-// demotion is the last committed message that a hot SKU's actor receives (rule R16).
+// demotion is the last committed message that a hot SKU's actor receives, so the SKU changes actors
+// at a log index (R16).
 type demotion struct{ of *hotSKU }
 
 // returnedLedger is the reply to demotion.
@@ -117,7 +118,8 @@ func undeliverableAll(priority []any, requests []*pending) {
 	}
 }
 
-// undeliverable finishes the requests in a message whose actor has stopped (rule R16).
+// undeliverable finishes the requests in a message whose actor has stopped. They count as not
+// executed (R16).
 func undeliverable(msg any) {
 	switch m := msg.(type) {
 	case *pending:

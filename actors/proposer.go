@@ -26,7 +26,7 @@ type Log interface {
 	// Leads reports whether this replica is still the leader of term.
 	Leads(term uint64) bool
 	// Sent returns the current value of the counter that numbers appends and heartbeats. Every
-	// later message has a higher number (rule R9).
+	// later message has a higher number, and only its response can confirm the leader (R9).
 	Sent() (mark uint64)
 	// Confirmed reports whether a majority of voters acknowledged a message above mark in term. For
 	// a sole voter this is true for every mark.
@@ -184,7 +184,7 @@ func (p *proposer) propose() {
 	}
 }
 
-// largeBatch commands always justify their own entry.
+// A batch of largeBatch commands always justifies its own entry, because they share the fsync.
 const largeBatch = 256
 
 // shouldPropose allows a second entry in flight only if it is no smaller than the first. Each entry
@@ -193,7 +193,7 @@ func (p *proposer) shouldPropose() bool {
 	return len(p.backlog) > 0 && (p.inFlight == 0 || len(p.backlog) >= min(p.lastSize, largeBatch))
 }
 
-// typicalMaxItems is about the number of orders in a full entry.
+// typicalMaxItems is about the number of orders in a full entry. It only sizes buffers.
 const typicalMaxItems = 4096
 
 // fill encodes one entry. It skips abandoned requests and puts OpenTerm in an entry by itself.
@@ -270,6 +270,8 @@ func (p *proposer) resolved(m *resolved) {
 	p.openAgain(b)
 }
 
+// reopenAfter is short because the shard sells nothing until its term opens, but avoids a busy
+// loop.
 const reopenAfter = 20 * time.Millisecond
 
 // openAgain retries a lost OpenTerm or Init. Otherwise admission would stay closed for the whole

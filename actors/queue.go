@@ -1,4 +1,5 @@
-// The leader evaluates the serving rule of each queue in the actor that owns the SKU (rule R29).
+// The leader evaluates the serving rule of each queue in the actor that owns the SKU. A step takes
+// effect only through the log (R29).
 
 package actors
 

@@ -66,7 +66,7 @@ type ReplicaConfig struct {
 	Shard uint32
 	ID    string // in the Raft group; hash marks refer to it
 	Log   Log
-	// Feed, if set, receives the events of every applied entry (rule R30).
+	// Feed, if set, receives the events of every applied entry. No order waits for it (R30).
 	Feed *feed.Writer
 	// Init and FirstLevel are proposed by the shard's first leader. All members must support
 	// FirstLevel.
@@ -100,7 +100,8 @@ type ReplicaConfig struct {
 	Members func() []string
 	// Settings, if set, returns the desired settings and their version, which is 0 while unknown.
 	Settings func(current stock.Settings) (want stock.Settings, version uint64)
-	// Level, if set, returns the highest feature level that all members support (rule R1).
+	// Level, if set, returns the highest feature level that all members support. A higher level
+	// would stop the older replicas (R1).
 	Level func() uint16
 	// OnFault is called once, on a new goroutine, when the replica fails at an entry.
 	OnFault func(index uint64, err error)
@@ -116,15 +117,22 @@ type ReplicaConfig struct {
 }
 
 func (c *ReplicaConfig) defaults() {
+	// Tokens bound the memory of waiting requests. More would only lengthen the queue.
 	c.MaxTokens = cmp.Or(c.MaxTokens, 65536)
 	c.maxTokensPerSKU = cmp.Or(c.maxTokensPerSKU, max(1, c.MaxTokens/2))
 	c.MaxParked = cmp.Or(c.MaxParked, stock.DefaultMaxParked)
 	c.MaxRemembered = cmp.Or(c.MaxRemembered, stock.DefaultMaxRemembered)
 	c.MaxRecords = cmp.Or(c.MaxRecords, stock.DefaultMaxRecords)
+	// The backlog lets Raft run ahead of the actors, and bounds the memory of decoded entries.
 	c.ApplyBacklog = cmp.Or(c.ApplyBacklog, 64)
+	// Each mark is a log entry. The interval bounds how long a divergence goes unnoticed.
 	c.HashEvery = cmp.Or(c.HashEvery, 10*time.Second)
+	// Synchronized clocks differ by far less, and holds last far longer.
 	c.MaxClockSkew = cmp.Or(c.MaxClockSkew, 500*time.Millisecond)
+	// A longer pause is more likely a wrong clock, which would expire every hold.
 	c.MaxDowntime = cmp.Or(c.MaxDowntime, 7*24*time.Hour)
+	// One entry is replicated while the next is written. More would make entries smaller, and each
+	// costs an fsync.
 	c.maxOutstanding = cmp.Or(c.maxOutstanding, 2)
 	if c.Unbatched {
 		c.maxOutstanding = 60 // just below the limit of the Raft group
@@ -319,8 +327,8 @@ func (r *Replica) Close() {
 	})
 }
 
-// Apply queues a committed entry for the actors (rule R13). The caller passes entries one at a
-// time, in log order. data is nil for Raft's internal entries.
+// Apply queues a committed entry for the actors, which apply it and respond later (R13). The caller
+// passes entries one at a time, in log order. data is nil for Raft's internal entries.
 func (r *Replica) Apply(index, term uint64, data []byte) error {
 	e := &entry{index: index, term: term, replica: r, header: stock.Header{Term: term}}
 	e.holders.Store(1)
@@ -344,7 +352,8 @@ func (r *Replica) Apply(index, term uint64, data []byte) error {
 }
 
 // decode fills e with the commands of an entry. If incarnation, sequence and checksum match a
-// retained batch, it uses that batch, whose items link to the waiting requests (rule R1).
+// retained batch, it uses that batch, whose items link to the waiting requests. The match ensures
+// that the leader applies the same commands as its followers (R1).
 func (r *Replica) decode(e *entry, data []byte) error {
 	h, checksum, err := stock.PeekHeader(data)
 	if err != nil {

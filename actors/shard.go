@@ -11,7 +11,8 @@ import (
 	"holdfast/stock"
 )
 
-// maxIdleHandlers limits the cached handlers of idle cold SKUs.
+// maxIdleHandlers limits the cached handlers of idle cold SKUs. Otherwise their memory would grow
+// with every SKU that was ever ordered.
 const maxIdleHandlers = 65536
 
 // shardActor owns the cold SKUs of a shard. It receives committed entries in log order and passes

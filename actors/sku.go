@@ -169,7 +169,8 @@ func (h *skuHandler) addReply(it item, out stock.Outcome) {
 	}
 }
 
-// publishAndReply publishes availability, then replies (rule R12), then retries parked requests.
+// publishAndReply publishes availability, then replies, then retries parked requests. So a client
+// that has its response also sees the change (R12).
 func (h *skuHandler) publishAndReply() {
 	h.publish()
 	var all batchCompletion
@@ -254,7 +255,8 @@ func (h *skuHandler) open(term uint64) {
 	h.publish()
 }
 
-// close rejects the parked requests. The proposer resolves proposed requests (rules R11, R14).
+// close rejects the parked requests. The proposer resolves proposed requests, so a closed term
+// leaves nothing in flight (R11, R14).
 func (h *skuHandler) close() {
 	h.term = 0
 	h.reportIdleStock(0)

@@ -63,7 +63,8 @@ func (r *Replica) Ping(ctx context.Context) error { return r.visit(ctx, &visitor
 // of the writer's core to orders.
 const snapshotPause = 3
 
-// Snapshot returns a copy-on-write view of the state after the last call of Apply (rule R23).
+// Snapshot returns a copy-on-write view of the state after the last call of Apply. The actors
+// continue while it is written (R23).
 func (r *Replica) Snapshot() (io.WriterTo, error) {
 	var mu sync.Mutex
 	var cut *stock.Cut
@@ -162,7 +163,8 @@ func (r *Replica) Changes(ctx context.Context, since uint64, limit int) (stock.C
 // evictionBound is valid in one term only: another leader may add a replica with fewer rows.
 type evictionBound struct{ term, index uint64 }
 
-// FlushedEverywhere records that all required sinks have the rows up to index (rule R27).
+// FlushedEverywhere records that all required sinks have the rows up to index. Only such orders may
+// leave memory (R27).
 func (r *Replica) FlushedEverywhere(term, index uint64) {
 	r.evictable.Store(&evictionBound{term, index})
 }

@@ -12,10 +12,12 @@ import (
 )
 
 const (
+	// sweepEveryMS can be coarse, because no request waits for eviction.
 	sweepEveryMS = 1000
-	// sweepResumeMS is the pause between the parts of a large eviction.
+	// sweepResumeMS is the pause between the parts of a large eviction. Orders pass in between.
 	sweepResumeMS = 50
-	// sweepLedgers limits the cold ledgers that one sweep inspects.
+	// sweepLedgers limits the cold ledgers that one sweep inspects. The shard actor serves no
+	// orders meanwhile.
 	sweepLedgers = 4096
 )
 
@@ -52,6 +54,8 @@ func (s *shardActor) sweep(ctx actor.Context) {
 	}
 }
 
+// idleWritesPerDowntime keeps idle time to a quarter of MaxDowntime, which leaves the rest for real
+// downtime.
 const idleWritesPerDowntime = 4
 
 // advanceIdleTime proposes a no-op in an idle shard. Without it, the next leader would mistake an
@@ -65,6 +69,8 @@ func (s *shardActor) advanceIdleTime(now stock.Time) {
 // reconcileSettings proposes the cluster's feature level and settings if the shard has different
 // values.
 func (s *shardActor) reconcileSettings(now stock.Time) {
+	// The outcome is remembered until the deadline. It is far above a commit, so the command does
+	// not expire in flight.
 	const timeoutMS = 60_000
 	cfg := &s.r.cfg
 	if cfg.Level != nil {

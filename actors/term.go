@@ -1,4 +1,5 @@
-// This file opens and closes admission when this replica gains or loses leadership (rule R14).
+// This file opens and closes admission when this replica gains or loses leadership. Every admitted
+// command belongs to one term (R14).
 
 package actors
 
