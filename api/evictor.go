@@ -10,7 +10,8 @@ const (
 	// evictableAfter gives a new client time to send its request, so that the clients of a burst
 	// do not evict each other.
 	evictableAfter = time.Second
-	// maxEvictions limits the evicted slots that are not released yet.
+	// maxEvictions limits the evicted slots that are not released yet. They still hold file
+	// descriptors beyond the listener's limit.
 	maxEvictions = 64
 )
 

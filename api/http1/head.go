@@ -18,6 +18,7 @@ const (
 	isHTTP2
 )
 
+// maxFields is far above what clients send, and bounds the work for one request head.
 const maxFields = 128
 
 // http2Preface starts every HTTP/2 connection, with or without TLS (RFC 9113, section 3.4).

@@ -36,8 +36,11 @@ type TicketStatus struct {
 }
 
 const (
+	// Users at the front notice their turn within a second. Users far behind still poll, because
+	// the queue can jump ahead.
 	minPollMS, maxPollMS = 1000, 600_000
-	// slowPollMS is the shortest delay for a user who will probably get no unit.
+	// slowPollMS is the shortest delay for a user who will probably get no unit. Most of a large
+	// crowd is in that state, so it determines the load.
 	slowPollMS = 60_000
 	// openingLagMS lets the first step reach the nodes before the first poll.
 	openingLagMS = 2 * stock.ServeIntervalMS
