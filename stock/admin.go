@@ -55,7 +55,7 @@ func (c *Create) apply(l *Ledger) Outcome {
 	return Outcome{Code: OK, Replayed: true, SKU: l.View()}
 }
 
-// Update changes a SKU's spec. Existing orders are not affected (R7).
+// Update changes a SKU's spec. Existing orders keep the terms of their acceptance (R7).
 type Update struct {
 	Meta
 	SKU   string

@@ -29,13 +29,15 @@ type Admission struct {
 	queue *queueLeader
 }
 
-// DefaultMaxParked is the default limit of parked orders per SKU.
+// DefaultMaxParked is the default limit of parked orders per SKU. A parked order holds a request
+// and its admission token.
 const DefaultMaxParked = 65536
 
 // generation is compared by address, so its size must not be zero.
 type generation struct{ _ byte }
 
-// DefaultMaxRemembered is the default limit of remembered outcomes (240 bytes each) per SKU.
+// DefaultMaxRemembered is the default limit of remembered outcomes (240 bytes each) per SKU. That
+// bounds what a client can occupy by marking every request as a retry.
 const DefaultMaxRemembered = 65536
 
 // Flight is a request in flight, with its reservations.
@@ -120,7 +122,8 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	if out, known := l.replayOrder(c); known {
 		return Reply, out
 	}
-	// A retry with a later deadline goes through the log to extend the refusal (R4).
+	// A retry with a later deadline goes through the log to extend the refusal, which must outlast
+	// every copy (R4).
 	if out, until := l.outcomes.lookup(refusalKey(&c.Meta)); clock < until && (!c.Retry || c.Deadline <= until) {
 		return Reply, out
 	}
@@ -294,8 +297,8 @@ func (a *Admission) removeKey(f *Flight) {
 	}
 }
 
-// Reconsider admits parked orders in FIFO order until one must keep waiting (R10), and calls
-// decided for each. An order whose caller is gone gets Action 0.
+// Reconsider admits parked orders in FIFO order until one must keep waiting, so that large orders
+// do not starve (R10). It calls decided for each. An order whose caller is gone gets Action 0.
 func (a *Admission) Reconsider(l *Ledger, clock Time, gone func(*Flight) bool, decided func(*Flight, Action, Outcome)) {
 	for len(a.parked) > 0 {
 		f := a.parked[0]
@@ -343,8 +346,8 @@ func (a *Admission) unpark() {
 // Parked returns the number of parked orders.
 func (a *Admission) Parked() int { return len(a.parked) }
 
-// Clear drops all reservations (R11) and returns the parked flights. The caller must reply to these
-// and to the proposed flights.
+// Clear drops all reservations, because they belong to one term (R11), and returns the parked
+// flights. The caller must reply to these and to the proposed flights.
 func (a *Admission) Clear() (parked []*Flight) {
 	parked = a.parked
 	*a = Admission{MaxParked: a.MaxParked, MaxRemembered: a.MaxRemembered, MaxRecords: a.MaxRecords}

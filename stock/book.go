@@ -25,7 +25,8 @@ type Book struct {
 	due     deadlineIndex
 	journal *Journal
 
-	// sum == the sum of cachedHash over all slots. Hash refreshes the dirty slots (R24).
+	// sum == the sum of cachedHash over all slots. Hash refreshes the dirty slots when replicas
+	// compare their state (R24).
 	sum   uint64
 	dirty []*slot
 }

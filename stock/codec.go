@@ -396,6 +396,7 @@ func (c *Codec) reflected(v any) {
 		c.out = append(c.out, marshal(v)...)
 		return
 	}
+	// The depth bounds the library's recursion. Real values nest far less.
 	const maxDepth = 16
 	start := c.off
 	c.skip(maxDepth)

@@ -107,7 +107,8 @@ func (l *Ledger) finalConfirm(c *Confirm, r *row) (Outcome, bool) {
 	return refuseWith(DuplicatePayment, Detail{FirstPaymentID: string(r.paymentID)}), true
 }
 
-// checkOpenOrder refuses the confirm of an open order that cannot get its units now (R7).
+// checkOpenOrder refuses the confirm of an open order that cannot get its units now. The order
+// stays open (R7).
 func (l *Ledger) checkOpenOrder(c *Confirm, r *row) Outcome {
 	if l.frozen {
 		return refuse(Frozen)

@@ -28,6 +28,7 @@ type deadlineChunk struct {
 	entries []uint64
 }
 
+// deadlineChunkSize bounds the entries that an insertion moves, so that every apply stays short.
 const deadlineChunkSize = 512
 
 // newDeadlineChunk returns a chunk for times within 24 days of at.
@@ -157,7 +158,8 @@ func (q *deadlineIndex) insertChunk(k int, c *deadlineChunk) {
 type compactCursor struct{ chunk, entry int }
 
 const (
-	// compactSlack is the number of stale entries tolerated, plus one per valid entry.
+	// compactSlack is the number of stale entries tolerated, plus one per valid entry. It spares
+	// small SKUs all compaction.
 	compactSlack = 1024
 	// compactSteps is the entries examined per command. A command adds at most one.
 	compactSteps = 4

@@ -172,7 +172,8 @@ func (l *Ledger) evictRefunds(flushed uint64) {
 	}
 }
 
-// evictOrders is a soft limit on the orders that one FlushSpan evicts.
+// evictOrders is a soft limit on the orders that one FlushSpan evicts. It keeps the apply short,
+// during which the shard sells nothing (ADR 17).
 const evictOrders = 8192
 
 // Evictable scans up to limit ledgers after SKU number start. It returns the span of ledgers with

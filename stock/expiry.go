@@ -19,7 +19,7 @@ func (c *Expire) fields(codec *Codec) {
 	codec.Text(&c.SKU, MaxNameBytes)
 }
 
-// apply releases a batch of due holds (R3).
+// apply releases a batch of due holds. The batch is bounded, so that every apply is short (R3).
 func (*Expire) apply(l *Ledger) Outcome {
 	if l.broken {
 		return refuse(Frozen)

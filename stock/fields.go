@@ -59,6 +59,7 @@ func bit(v bool) uint64 {
 	return 0
 }
 
+// maxDiffers exceeds the fields of any request, and bounds what the decoder allocates.
 const maxDiffers = 32
 
 func (c *Codec) detail(d *Detail) {

@@ -4,9 +4,10 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// A shard's hash is the hash of its head plus the sum of its ledgers' hashes (R24). Every change
-// updates the hashes of tables and lists incrementally, and every snapshot recomputes them. Indexes
-// are derived data and are not hashed. Changing a hash requires a new feature level.
+// A shard's hash is the hash of its head plus the sum of its ledgers' hashes. Replicas compare it
+// to detect divergence (R24). Every change updates the hashes of tables and lists incrementally,
+// and every snapshot recomputes them. Indexes are derived data and are not hashed. Changing a hash
+// requires a new feature level.
 
 // Hash returns the incremental hash of the shard; add the hashes of detached ledgers to it. The
 // cost is proportional to the number of SKUs changed since the last call.

@@ -1,14 +1,16 @@
 package stock
 
 const (
-	// MaxHashReports bounds the reports of one hash mark.
+	// MaxHashReports bounds the reports of one hash mark. It leaves room for learners beside the
+	// three voters.
 	MaxHashReports = 9
 	// MaxReplicaBytes bounds the name of a replica in a report.
 	MaxReplicaBytes = 160
 )
 
 // HashMark makes every replica record its state hash after this entry, and carries the hashes
-// reported for an earlier mark (R24). It does not change the state.
+// reported for an earlier mark, so that all replicas reach the same verdict (R24). It does not
+// change the state.
 type HashMark struct {
 	// Index is the log index of the earlier mark, or 0.
 	Index uint64

@@ -30,10 +30,12 @@ type indexTable struct {
 }
 
 const (
+	// bucketSlots fit one cache line, so a lookup normally costs one miss (ADR 26).
 	bucketSlots = 8
-	// indexSlots is the size at which a table splits.
+	// indexSlots is the size at which a table splits. Small tables grow in short steps; growing one
+	// large table blocked apply for 20 to 30 ms (ADR 25).
 	indexSlots = 1024
-	// indexDepth bounds the directory.
+	// indexDepth bounds the directory, which doubles with each level.
 	indexDepth = 24
 	// indexSparse is the minimum number of entries per directory slot after a doubling. Random
 	// hashes have hundreds; without a minimum, adversarial keys could exhaust memory.
@@ -308,6 +310,7 @@ type probeSlot[T any] struct {
 	value T
 }
 
+// minProbeSlots is small because most SKUs have few commands in flight.
 const minProbeSlots = 8
 
 // textHash never returns 0.

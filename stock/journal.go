@@ -6,7 +6,8 @@ import (
 	"sort"
 )
 
-// DefaultJournalRows is the default limit of journal entries, 16 bytes each.
+// DefaultJournalRows is the default limit of journal entries, 16 bytes each. It bounds the memory
+// at 64 MiB while the database is down.
 const DefaultJournalRows = 4 << 20
 
 // Journal records which rows changed at which log index, so that a flush need not scan all rows. It

@@ -33,7 +33,8 @@ type Ledger struct {
 	*tables
 	outcomes outcomeCache
 
-	// hash is the incremental sum of the hashes of all rows, users, returns and refunds (R24).
+	// hash is the incremental sum of the hashes of all rows, users, returns and refunds. Replicas
+	// compare it to detect divergence (R24).
 	hash    uint64
 	journal *Journal
 }

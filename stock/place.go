@@ -162,7 +162,8 @@ func (l *Ledger) checkCapacity(c *Place, used int64, f inFlight) Code {
 	return 0
 }
 
-// full reports whether the SKU has run out of order counters (R8).
+// full reports whether the SKU has run out of order counters. Apply refuses an order instead of
+// overflowing (R8).
 func (l *Ledger) full() bool { return l.rows.len() >= MaxOrders }
 
 // refuseFull reports that the SKU has reached MaxOrders.

@@ -18,7 +18,7 @@ type Header struct {
 	// Term is the Raft term of admission. Apply drops the proposal if the entry's term differs
 	// (R14).
 	Term uint64
-	// Clock is the leader's clock when it proposed (R2).
+	// Clock is the leader's clock when it proposed. Log time is the highest such value so far (R2).
 	Clock Time
 	// Incarnation is random per process start, and Sequence counts the proposals of the process.
 	// Together with the checksum they let a leader recognize its own batch.
@@ -123,7 +123,8 @@ func (w *ProposalWriter) Seal(clock Time) []byte {
 }
 
 // PeekHeader returns the header and checksum of a proposal. It verifies only version and length, so
-// trust the result only if it matches a proposal that this process sealed (R1).
+// trust the result only if it matches a proposal that this process sealed. Every replica must apply
+// exactly the logged commands (R1).
 func PeekHeader(data []byte) (h Header, checksum uint32, err error) {
 	switch {
 	case len(data) > 0 && data[0] != proposalVersion:

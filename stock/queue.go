@@ -1,6 +1,6 @@
-// This file holds the replicated state of a SKU's waiting room (R29). serving.go decides how far
-// the serving position moves, and queuesync.go tells the nodes. Apply uses integers only, because
-// floating-point results differ between architectures.
+// This file holds the replicated state of a SKU's waiting room, because the log decides who may
+// order (R29). serving.go decides how far the serving position moves, and queuesync.go tells the
+// nodes. Apply uses integers only, because floating-point results differ between architectures.
 
 package stock
 
@@ -16,7 +16,8 @@ const (
 	maxCohorts = 1024
 	// maxCohortSize rules out overflow in sums of sizes.
 	maxCohortSize = 1 << 40
-	// arrivalWindowMS is how long an activated user is expected to order.
+	// arrivalWindowMS is how long an activated user is expected to order. Until then the user
+	// counts against the free units, so that slow buyers are not outrun by the next step.
 	arrivalWindowMS = 10_000
 	// maxActivations exceeds the number of steps in arrivalWindowMS.
 	maxActivations = 64

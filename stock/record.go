@@ -1,4 +1,5 @@
-// This file encodes the events of the change feed while commands are applied (R30).
+// This file encodes the events of the change feed while commands are applied, so every replica
+// creates the same events (R30).
 
 package stock
 
@@ -39,7 +40,8 @@ const (
 	runHeaderBytes = 8
 	// eventLengthBytes suffices because the limits on client input keep an event far below 64 KiB.
 	eventLengthBytes = 2
-	// maxKeptEventBytes limits the buffer that is reused after a large entry.
+	// maxKeptEventBytes limits the buffer that is reused after a large entry. Otherwise one burst
+	// would pin its memory.
 	maxKeptEventBytes = 1 << 20
 )
 

@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// MaxOrderRefunds bounds the refunds of one order ID.
+	// MaxOrderRefunds bounds the refunds of one order ID. A client could otherwise fill the memory
+	// with invented payments for one order.
 	MaxOrderRefunds = 16
 	// MaxRefunds bounds the refunds of one SKU in memory.
 	MaxRefunds = 1_000_000

@@ -98,7 +98,8 @@ func (m *outcomeCache) add(owner string, r *remembered) {
 	}
 }
 
-// fewRemembered is the longest list that is searched linearly.
+// fewRemembered is the longest list that is searched linearly. Most SKUs stay below it, and need no
+// index.
 const fewRemembered = 8
 
 func (m *outcomeCache) last(k outcomeKey) *remembered {

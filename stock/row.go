@@ -105,8 +105,8 @@ func (l *Ledger) validRow(r *row) bool {
 	return false
 }
 
-// hash returns the row's share of the state hash (R24). It runs for every change of an order, so it
-// mixes the fields directly instead of hashing their encoding.
+// hash returns the row's share of the state hash, which replicas compare (R24). It runs for every
+// change of an order, so it mixes the fields directly instead of hashing their encoding.
 func (r *row) hash(counter uint64) uint64 {
 	if r.state == 0 {
 		return 0

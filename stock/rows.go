@@ -28,6 +28,7 @@ type rowPage struct {
 	used, live, pending int32
 }
 
+// minRowBytes is a page's first capacity. It is small because most SKUs have few orders.
 const minRowBytes = 48
 
 // len includes dropped rows.
@@ -218,6 +219,8 @@ func (p *rows) extend(n uint64) {
 	}
 }
 
+// pageRows is the unit of copying after a snapshot's cut, and of compaction. Both must keep an
+// apply short (ADR 25).
 const pageRows = 256
 
 // pages is a copy-on-write table. Another goroutine can read a cut without locks while the owner

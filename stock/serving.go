@@ -9,20 +9,29 @@ import (
 )
 
 const (
-	// ServeIntervalMS is how often the leader evaluates the serving rule.
+	// ServeIntervalMS is how often the leader evaluates the serving rule. A queue therefore writes
+	// at most four log entries a second (ADR 49).
 	ServeIntervalMS = 250
-	// RetryIntervalMS is how long a user must wait after a refusal for lack of stock.
+	// RetryIntervalMS is how long a user must wait after a refusal for lack of stock. It keeps a
+	// script that retries in a loop from taking every returned unit.
 	RetryIntervalMS = 2000
 
+	// cohortMS is how long a cohort stays open after its first join. Within it the draw decides,
+	// not the speed of a device; beyond it, earlier users come first.
 	cohortMS = 5000
-	// idleLimitMS is how long stock may be available without a sale before the step doubles.
+	// idleLimitMS is how long stock may be available without a sale before the step doubles. It
+	// gives the last step's users time to poll, and still reaches the end of any queue quickly.
 	idleLimitMS = 2000
-	// retryingMS is how long a refused user is expected to order again.
+	// retryingMS is how long a refused user is expected to order again. It exceeds RetryIntervalMS,
+	// so that a user who waits as required still counts.
 	retryingMS = 3000
 	// maxRetrying bounds the refused users per SKU. Further users are neither counted nor limited.
+	// The limit bounds the leader's memory.
 	maxRetrying = 65536
-	// A node's poll rate counts for syncExpiryMS after its last SyncQueue.
+	// A node's poll rate counts for syncExpiryMS after its last SyncQueue. That spans several
+	// exchanges, so only a node that has left drops out.
 	syncExpiryMS = 2000
+	// maxSyncNodes is far above the size of a cluster; it only bounds the map.
 	maxSyncNodes = 1024
 	// maxStep exceeds the users of any queue.
 	maxStep = (maxCohorts + 1) * maxCohortSize
@@ -83,6 +92,9 @@ func (s *servingRule) expected(r *queueRecord, now Time) (users float64) {
 
 // learn updates showUp once a second, when enough users have had time to order.
 func (s *servingRule) learn(r *queueRecord, retrying int64, now Time) {
+	// Users count only after settleMS, because the first seconds would make the share look too low.
+	// The share of minSettled users or fewer is noise. The floor minShowUp bounds a step, which is
+	// divided by the share. With this weight, the estimate follows a change within a few seconds.
 	const settleMS, minSettled, minShowUp, weight = 5000, 20, 1.0 / 1024, 0.2
 	if now < s.learnedAt.Add(1000) {
 		return
@@ -228,16 +240,22 @@ func (s *queueLeader) paidShare(l *Ledger, now Time) float64 {
 		return 1
 	}
 	if len(s.samples) == 0 || s.samples[0].orders == 0 || now < s.samples[0].at.Add(l.spec.MaxHold()) {
+		// No hold has run out yet. With a low guess, few users are wrongly advised to leave.
 		return 0.1
 	}
 	over := s.samples[0].orders
+	// The 5 of 20 are a prior, so that the first few orders do not swing the share. The floor keeps
+	// the divisor in likely positive.
 	return max(0.01, float64(over-l.queue.Released+5)/float64(over+20))
 }
 
 // likely returns how many users may be ahead of a user who still has a fair chance.
 func (s *queueLeader) likely(l *Ledger, now Time) int64 {
 	r := l.queue
+	// The 5 of 20 are a prior, as in paidShare.
 	showUp := min(1, float64(r.Orders+int64(len(s.refused))+5)/float64(r.Activated+20))
+	// The factor 2 and the 30 extra units are a margin for chance and for errors of the estimates.
+	// A user who leaves too early loses more than a user who waits in vain.
 	return int64(min(float64(2*(l.available+l.held)+30)/(showUp*s.paidShare(l, now)), maxStep))
 }
 

@@ -11,7 +11,8 @@ import (
 	"slices"
 )
 
-// Cut is an immutable, copy-on-write view of a shard's state at one log index (R23).
+// Cut is an immutable, copy-on-write view of a shard's state at one log index. It can be written
+// while later entries are applied (R23).
 type Cut struct {
 	// OnCorrupt, if set, is called when WriteTo fails with ErrCorrupt.
 	OnCorrupt func(err error)
@@ -158,7 +159,8 @@ const (
 	frameHeadBytes = 8
 	// maxFrameBytes bounds what a reader allocates for one frame.
 	maxFrameBytes = 64 << 20
-	chunkRows     = 256
+	// chunkRows share a frame, so that neither writer nor reader buffers a whole SKU.
+	chunkRows = 256
 )
 
 // WriteTo writes the snapshot, while the ledgers may keep applying commands. It recomputes all
@@ -286,7 +288,8 @@ func (f *frameWriter) endChunk() {
 	}
 }
 
-// The work between two calls of Cut.Yield.
+// The work between two calls of Cut.Yield. It is small, so that the writer never keeps a processor
+// from orders for long.
 const (
 	yieldRows    = 2048
 	yieldLedgers = 128

@@ -97,7 +97,8 @@ func (l *Ledger) newUser(name string) uint32 {
 	return i
 }
 
-// fewCallers is the longest list of callers that is searched linearly.
+// fewCallers is the longest list of callers that is searched linearly. Most SKUs have one or two,
+// and need no index.
 const fewCallers = 8
 
 func (l *Ledger) findCaller(name string) (uint32, bool) {
