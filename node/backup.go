@@ -36,11 +36,11 @@ func Restore(ctx context.Context, archive io.ReadSeeker, cfg Config) (r Restored
 	} else if name != "" {
 		return r, dirError(dir, "it is not empty (%s): a restore creates a new cluster; choose an empty --data-dir", name)
 	}
-	if err := ensureWritable(dir); err != nil {
-		return r, err
-	}
 	r.Contents, err = backup.Verify(reader)
 	if err != nil {
+		return r, err
+	}
+	if err := ensureWritable(dir); err != nil {
 		return r, err
 	}
 	if err := cfg.checkFreeSpace(r.Contents.Bytes); err != nil {
@@ -130,10 +130,8 @@ func BackupOffline(
 	}()
 	for _, dir := range dirs {
 		switch id, err := readIdentity(dir); {
-		case errors.Is(err, fs.ErrPermission):
+		case errors.Is(err, fs.ErrPermission), errors.Is(err, errDirFormat):
 			return nil, err
-		case err == nil && id.Format > dirFormat:
-			return nil, id.newerFormat(dir)
 		case err == nil && len(id.Origin.Ancestors) > 0:
 			o.Ancestors = id.Origin.Ancestors
 		}

@@ -147,7 +147,7 @@ func unusable(t *testing.T, prepare func(d *damaged)) *damaged {
 }
 
 func identityText(format int, node string) string {
-	return fmt.Sprintf(`{"format":%d,"node_id":"%s","cluster_id":"00112233445566778899aabbccddeeff","shards":4}`, format, node)
+	return fmt.Sprintf(`{"format":%d,"node_id":"%s","cluster_id":"00112233445566778899aabbccddeeff","shards":4,"incarnation":"0000000000000001"}`, format, node)
 }
 
 // Damage on disk fails the start with an exit code, a location and advice. A torn tail is
@@ -157,7 +157,7 @@ func TestBadInputOnDisk(t *testing.T) {
 	t.Parallel()
 	cases := map[string]func(t *testing.T) *damaged{
 		"dir-of-another-node": func(t *testing.T) *damaged {
-			return unusable(t, func(d *damaged) { d.write("node.json", identityText(1, "n2")) })
+			return unusable(t, func(d *damaged) { d.write("node.json", identityText(dirFormat, "n2")) })
 		},
 		"dir-of-a-newer-format": func(t *testing.T) *damaged {
 			return unusable(t, func(d *damaged) { d.write("node.json", identityText(dirFormat+1, "n1")) })

@@ -54,7 +54,7 @@ func ExitCode(err error) int {
 	switch {
 	case err == nil:
 		return 0
-	case is(ErrDataDir, ErrDuplicate, ErrListen, wal.ErrNewerFormat, wal.ErrOtherCluster, vfs.ErrLocked,
+	case is(ErrDataDir, ErrDuplicate, ErrListen, wal.ErrNewerFormat, wal.ErrOldFormat, wal.ErrOtherCluster, vfs.ErrLocked,
 		raftgroup.ErrSnapshotVersion, raftgroup.ErrSnapshotForeign, actors.ErrClock):
 		return exitUnusable
 	case is(wal.ErrFailed, wal.ErrCorrupt, wal.ErrStalled, wal.ErrHardBound, actors.ErrPanic,

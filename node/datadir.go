@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// dirFormat is the version of the data directory. Format 1 supported a single node only.
-	dirFormat = 2
+	// dirFormat is the version of the data directory. Development builds wrote lower versions.
+	dirFormat = 3
 
 	identityFile = "node.json"
 	manifestFile = "replicas.json"
@@ -31,6 +31,9 @@ const (
 	// authoritative. Like that log, the file contains the ticket key.
 	tableFile = "cluster.table"
 )
+
+// errDirFormat comes with ErrDataDir if this build cannot read the directory.
+var errDirFormat = errors.New("unsupported format")
 
 func walDir(dataDir string) string      { return filepath.Join(dataDir, "wal") }
 func snapshotDir(dataDir string) string { return filepath.Join(dataDir, "snapshots") }
@@ -46,7 +49,7 @@ type Identity struct {
 	ContactedBy string `json:"contacted_by,omitempty"`
 	Shards      int    `json:"shards"`
 	// Incarnation is random, in hex. It distinguishes directories with the same node id.
-	Incarnation string `json:"incarnation,omitempty"`
+	Incarnation string `json:"incarnation"`
 	// Founder is set on the node that created the cluster and bootstrapped its Raft groups.
 	Founder bool `json:"founder,omitempty"`
 	// Epoch increases with each restore. Origin is set on the founder of a restored cluster.
@@ -58,13 +61,12 @@ type Identity struct {
 
 // origin describes the backup from which a cluster was restored.
 type origin struct {
-	Ancestors     []string          `json:"ancestors"` // cluster ids, newest first
-	Indexes       map[uint32]uint64 `json:"indexes"`   // last log index, by shard
-	RetentionMS   int64             `json:"retention_ms"`
-	MaxOpenOrders int64             `json:"max_open_orders_per_sku"`
-	MaxNodes      int64             `json:"max_nodes"`
-
-	SoldRetentionMS int64 `json:"sold_retention_ms,omitempty"`
+	Ancestors       []string          `json:"ancestors"` // cluster ids, newest first
+	Indexes         map[uint32]uint64 `json:"indexes"`   // last log index, by shard
+	RetentionMS     int64             `json:"retention_ms"`
+	MaxOpenOrders   int64             `json:"max_open_orders_per_sku"`
+	MaxNodes        int64             `json:"max_nodes"`
+	SoldRetentionMS int64             `json:"sold_retention_ms"`
 }
 
 func newIdentity(node string) Identity {
@@ -82,7 +84,8 @@ func (id *Identity) found(shards int) {
 	id.ClusterID, id.Shards, id.Founder = randomHex(16), shards, true
 }
 
-func (id *Identity) joining() bool { return id.ClusterID == "" && id.Format > 1 }
+// joining reports whether the node has an identity but no cluster yet.
+func (id *Identity) joining() bool { return id.ClusterID == "" && id.Format != 0 }
 
 func (id *Identity) clusterID() (cluster [16]byte) {
 	raw, _ := hex.DecodeString(id.ClusterID) // checked by valid
@@ -99,7 +102,7 @@ func (id *Identity) incarnation() uint64 {
 }
 
 func (id *Identity) valid() bool {
-	if id.Format < 1 || id.Format > 1 && id.incarnation() == 0 {
+	if id.Format != dirFormat || id.incarnation() == 0 {
 		return false
 	}
 	if id.joining() {
@@ -112,8 +115,6 @@ func (id *Identity) valid() bool {
 // check returns an error if the configured node must not start from this directory.
 func (id *Identity) check(cfg *Config) error {
 	switch dir := cfg.DataDir; {
-	case id.Format > dirFormat:
-		return id.newerFormat(dir)
 	case id.NodeID != cfg.NodeID && id.joining():
 		return dirError(dir, "node %q created it and never joined a cluster: delete the directory to start node %q",
 			id.NodeID, cfg.NodeID)
@@ -130,19 +131,26 @@ func (id *Identity) check(cfg *Config) error {
 	return nil
 }
 
-func (id *Identity) newerFormat(dir string) error {
-	return dirError(dir, "it has format %d and this build supports up to %d: use a newer build", id.Format, dirFormat)
-}
-
 func (id *Identity) lostDisk(dir string) error {
 	return fmt.Errorf("%w %s was empty, and %s connected to this node: if the disk of node %s was lost, run "+
 		"'holdfast cluster remove %[4]s' on another node, then start this node with an empty directory, "+
 		"a new --node-id and --join; otherwise correct --data-dir", ErrDataDir, dir, id.ContactedBy, id.NodeID)
 }
 
+// readIdentity is the first access of every command to a data directory. So a directory of another
+// format is refused before anything in it changes.
 func readIdentity(dir string) (id Identity, err error) {
-	err = readJSON(dir, identityFile, &id)
-	return id, err
+	switch err := readJSON(dir, identityFile, &id); {
+	case err != nil:
+		return id, err
+	case id.Format > dirFormat:
+		return Identity{}, dirError(dir, "%w %d: this build supports up to %d, so use a newer build",
+			errDirFormat, id.Format, dirFormat)
+	case id.Format > 0 && id.Format < dirFormat:
+		return Identity{}, dirError(dir, "%w %d: a development build wrote it: use that build, or an empty --data-dir",
+			errDirFormat, id.Format)
+	}
+	return id, nil
 }
 
 func (id *Identity) write(dir string) error { return writeJSON(dir, identityFile, id) }
@@ -174,15 +182,12 @@ func (n *Node) openDataDir() (err error) {
 		n.cfg.Logger.Info("the number of shards was fixed when the cluster was created",
 			"shards", n.id.Shards, "ignored", n.cfg.Shards)
 	}
-	switch n.id.Format {
-	case 0:
-		// A joining node stores its incarnation first, so that it is the same node after a crash.
-		n.id = newIdentity(n.cfg.NodeID)
-		if len(n.cfg.Join) > 0 {
-			return n.id.write(dir)
-		}
-	case 1:
-		n.id.Format, n.id.Founder, n.id.Incarnation = dirFormat, true, randomHex(8)
+	if n.id.Format != 0 {
+		return nil
+	}
+	// A joining node stores its incarnation first, so that it is the same node after a crash.
+	n.id = newIdentity(n.cfg.NodeID)
+	if len(n.cfg.Join) > 0 {
 		return n.id.write(dir)
 	}
 	return nil
@@ -263,7 +268,7 @@ func SetAddresses(dir string, addresses []string) error {
 	if err != nil {
 		return err
 	}
-	if !id.valid() || id.Format != dirFormat || id.joining() {
+	if !id.valid() || id.joining() {
 		return dirError(dir, "it does not belong to a cluster member")
 	}
 	lock, err := vfs.OS{}.Lock(filepath.Join(walDir(dir), "LOCK"))

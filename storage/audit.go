@@ -256,15 +256,13 @@ func (r *SinkReport) probeTables(ctx context.Context, db *postgresConn, clusterI
 			grants = append(grants, grant{privilege, "table", db.schema + "." + name, db.schema + "." + name})
 		}
 	}
-	switch hasRefunds, err := db.hasRefunds(ctx); {
-	case err != nil:
-		return err
+	switch {
 	case unreadable:
 		onTable("holdfast_schema", "select")
-	case r.SchemaVersion == 0 || !hasRefunds:
+	case r.SchemaVersion == 0:
 		grants = append(grants, grant{"create", "schema", r.Schema, "schema " + db.schema})
 	default:
-		for _, t := range []*table{orderTable, skuTable, cursorTable, refundTable} {
+		for _, t := range postgresTables {
 			onTable(t.name, "select", "insert", "update")
 		}
 	}

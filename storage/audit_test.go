@@ -139,7 +139,7 @@ func TestSchema(t *testing.T) {
 			t.Errorf("%s has primary key %v, want %s", table, key, names[0])
 		}
 	}
-	for pragma, want := range map[string]string{"journal_mode": "[wal]", "user_version": "[3]"} {
+	for pragma, want := range map[string]string{"journal_mode": "[wal]", "user_version": "[4]"} {
 		if have := dump(t, path, "", "pragma "+pragma); !slices.Equal(have, []string{want}) {
 			t.Errorf("%s is %v, want %s", pragma, have, want)
 		}
@@ -176,38 +176,6 @@ func TestCommitsAreSynced(t *testing.T) {
 	}
 }
 
-func TestOwnersAreAddedToTablesOfAnEarlierBuild(t *testing.T) {
-	for name, tc := range map[string]struct {
-		sink   string
-		revert []string
-	}{
-		"SQLite":     {dbPath(t), []string{"alter table orders drop column owner", "pragma user_version = 2"}},
-		"PostgreSQL": {schemaURL(t), []string{"alter table orders drop column owner"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			m := newModel(81, 1)
-			f := mustOpen(t, config(tc.sink, m))
-			m.change(5)
-			flushedAll(t, f, m)
-			mustClose(t, f)
-			run(t, tc.sink, tc.revert...)
-			m.mu.Lock()
-			for _, o := range m.orders {
-				o.Caller = "" // An order gets its owner when it is written again.
-			}
-			m.mu.Unlock()
-			m.change(20)
-			f = mustOpen(t, config(tc.sink, m))
-			flushedAll(t, f, m)
-			mustClose(t, f)
-			requireSame(t, tc.sink, m)
-			if owners := dump(t, tc.sink, "", "select count(*) from orders where owner is not null"); owners[0] == "[0]" {
-				t.Error("no order has an owner")
-			}
-		})
-	}
-}
-
 func TestProbeSink(t *testing.T) {
 	server := pgtest.Shared(t)
 	name, admin := server.Schema(t)
@@ -224,7 +192,7 @@ func TestProbeSink(t *testing.T) {
 	cfg := config(admin, newModel(6, 1))
 	mustClose(t, mustOpen(t, cfg))
 	r, err = ProbeSink(t.Context(), admin, cfg.ClusterID)
-	if err != nil || r.SchemaVersion != postgresSchema || r.OtherCluster != "" || len(r.Missing) > 0 {
+	if err != nil || r.SchemaVersion != currentSchema || r.OtherCluster != "" || len(r.Missing) > 0 {
 		t.Errorf("its own tables: %+v, %v", r, err)
 	}
 	r, err = ProbeSink(t.Context(), admin, "another")

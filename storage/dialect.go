@@ -14,10 +14,11 @@ import (
 
 // dialect is a connection to SQLite (sqliteConn) or PostgreSQL (postgresConn).
 type dialect interface {
-	// schemaVersion returns 0 if the tables do not exist yet. It returns ErrForeignFile or
-	// ErrNewerSchema if the database must not be used. Call it, or setUp, before using a table.
+	// schemaVersion returns 0 if the tables do not exist yet. It returns ErrForeignFile,
+	// ErrNewerSchema or ErrOldSchema if the database must not be used. Call it, or setUp, before
+	// using a table.
 	schemaVersion(ctx context.Context) (int, error)
-	// setUp configures the connection for writing. It then creates or upgrades the tables and calls
+	// setUp configures the connection for writing. It then creates missing tables and calls
 	// claim, in one transaction that excludes other calls of setUp.
 	setUp(ctx context.Context, cfg *Config, claim func() error) error
 	// transaction commits durably if do returns nil.

@@ -138,7 +138,8 @@ type Flusher struct {
 }
 
 // Open starts flushing. It fails if the configuration is invalid or the sink must not be written
-// (ErrForeignFile, ErrNewerSchema, ErrOtherCluster). An unreachable sink is retried instead.
+// (ErrForeignFile, ErrNewerSchema, ErrOldSchema, ErrOtherCluster). An unreachable sink is retried
+// instead.
 func Open(c Config) (_ *Flusher, err error) {
 	f := &Flusher{draining: make(chan struct{})}
 	f.cfg, err = c.withDefaults()

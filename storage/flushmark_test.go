@@ -129,7 +129,7 @@ func fillAndWipe(t *testing.T, sink string, m *model) {
 	mustClose(t, mustOpen(t, config(sink, m)))
 	requireSame(t, sink, m)
 	if isPostgres(sink) {
-		run(t, sink, "drop table orders, skus, cursor, holdfast_schema")
+		run(t, sink, "drop table orders, skus, refunds, cursor, holdfast_schema")
 		return
 	}
 	for _, suffix := range []string{"", "-wal", "-shm"} {

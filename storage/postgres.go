@@ -16,7 +16,8 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 )
 
-const postgresSchema = 1
+// postgresTables are the tables of a schema, besides holdfast_schema.
+var postgresTables = []*table{orderTable, skuTable, refundTable, cursorTable}
 
 // SQLSTATE codes.
 const (
@@ -73,7 +74,7 @@ func connectPostgres(ctx context.Context, server *pgx.ConnConfig, application st
 func (c *postgresConn) schemaVersion(ctx context.Context) (int, error) {
 	const query = `select coalesce(current_schema(), ''), current_setting('search_path'),
 			count(*) filter (where relname = 'holdfast_schema') > 0,
-			count(*) filter (where relname in ('orders', 'skus', 'cursor'))
+			count(*) filter (where relname in ('orders', 'skus', 'refunds', 'cursor'))
 		from pg_class where relnamespace = (select oid from pg_namespace where nspname = current_schema())`
 	var name, searchPath string
 	var versioned bool
@@ -85,13 +86,11 @@ func (c *postgresConn) schemaVersion(ctx context.Context) (int, error) {
 	if name == "" {
 		return 0, fmt.Errorf("no schema of the search_path %q exists, or the role lacks the usage privilege", searchPath)
 	}
-	switch _, err := c.hasRefunds(ctx); {
-	case err != nil:
-		return 0, err
+	switch {
 	case !versioned && tables == 0:
 		return 0, nil
 	case !versioned:
-		return 0, fmt.Errorf("%w: schema %q already uses %d of the names orders, skus and cursor; "+
+		return 0, fmt.Errorf("%w: schema %q already uses %d of the names orders, skus, refunds and cursor; "+
 			"select another schema with ?search_path=", ErrForeignFile, name, tables)
 	}
 	err := c.queryRow(ctx, "select coalesce(max(version), 0)::bigint from {schema}.holdfast_schema").Scan(&schema)
@@ -100,26 +99,17 @@ func (c *postgresConn) schemaVersion(ctx context.Context) (int, error) {
 		return 0, fmt.Errorf("%w: %w", ErrForeignFile, err)
 	case err != nil:
 		return 0, err
-	case schema > postgresSchema:
-		return 0, fmt.Errorf("%w: schema %d, supported up to %d", ErrNewerSchema, schema, postgresSchema)
-	case schema < 1 || tables != 3:
-		return 0, fmt.Errorf("%w: schema %q has version %d and %d of the tables orders, skus and cursor",
-			ErrForeignFile, name, schema, tables)
+	case schema < 1:
+		return 0, fmt.Errorf("%w: the table holdfast_schema of schema %q has no version", ErrForeignFile, name)
+	}
+	if err := checkSchema(schema); err != nil {
+		return 0, err
+	}
+	if tables != len(postgresTables) {
+		return 0, fmt.Errorf("%w: schema %q has only %d of the tables orders, skus, refunds and cursor",
+			ErrForeignFile, name, tables)
 	}
 	return schema, nil
-}
-
-// hasRefunds reports whether the refunds table exists. Earlier builds did not reserve the name, so
-// the table may belong to the shop.
-func (c *postgresConn) hasRefunds(ctx context.Context) (bool, error) {
-	const query = `select count(*), count(*) filter (where attname::text = any(string_to_array($2, ', ')))
-		from pg_attribute where attrelid = to_regclass($1) and attnum > 0`
-	var columns, ours int
-	err := c.queryRow(ctx, query, c.schema+".refunds", refundTable.columnList()).Scan(&columns, &ours)
-	if err == nil && columns > 0 && ours != len(refundTable.columns) {
-		err = fmt.Errorf("%w: schema %s has another table named refunds; rename that table", ErrForeignFile, c.schema)
-	}
-	return columns > 0, err
 }
 
 func (c *postgresConn) setUp(ctx context.Context, cfg *Config, claim func() error) error {
@@ -130,7 +120,7 @@ func (c *postgresConn) setUp(ctx context.Context, cfg *Config, claim func() erro
 		if err := c.lockSchema(ctx); err != nil {
 			return fmt.Errorf("wait for another session: %w", err)
 		}
-		if err := c.migrate(ctx); err != nil {
+		if err := c.createTables(ctx); err != nil {
 			return err
 		}
 		if err := claim(); err != nil {
@@ -180,39 +170,19 @@ func (c *postgresConn) lockSchema(ctx context.Context) error {
 		set local lock_timeout = '%s'`, applicationID, timeout))
 }
 
-// migrate creates or upgrades the tables. A new table or nullable column does not change the schema
-// version, because older nodes keep writing during a rolling upgrade.
-func (c *postgresConn) migrate(ctx context.Context) error {
-	schema, err := c.schemaVersion(ctx)
-	if err != nil {
+// createTables creates the tables in an empty schema.
+func (c *postgresConn) createTables(ctx context.Context) error {
+	if schema, err := c.schemaVersion(ctx); err != nil || schema != 0 {
 		return err
 	}
-	exists, err := c.hasRefunds(ctx)
-	if err == nil && !exists {
-		err = c.exec(ctx, refundTable.createSQL("bigint"))
+	script := []string{
+		"create table {schema}.holdfast_schema (version bigint primary key)",
+		fmt.Sprintf("insert into {schema}.holdfast_schema (version) values (%d)", currentSchema),
 	}
-	if err != nil {
-		return err
+	for _, t := range postgresTables {
+		script = append(script, t.createSQL("bigint"))
 	}
-	if schema == 0 {
-		return c.exec(ctx, strings.Join([]string{
-			orderTable.createSQL("bigint"), skuTable.createSQL("bigint"), cursorTable.createSQL("bigint"),
-			"create table {schema}.holdfast_schema (version bigint primary key)",
-			fmt.Sprintf("insert into {schema}.holdfast_schema (version) values (%d)", postgresSchema),
-		}, "; "))
-	}
-	return c.addOrderColumn(ctx, "owner", addOwnerColumn)
-}
-
-// addOrderColumn runs alter unless the orders table has the column. "add column if not exists"
-// would always require ownership of the table.
-func (c *postgresConn) addOrderColumn(ctx context.Context, name, alter string) error {
-	const query = "select exists (select from pg_attribute where attrelid = to_regclass($1) and attname = $2)"
-	var exists bool
-	if err := c.queryRow(ctx, query, c.schema+".orders", name).Scan(&exists); err != nil || exists {
-		return err
-	}
-	return c.exec(ctx, alter)
+	return c.exec(ctx, strings.Join(script, "; "))
 }
 
 // transaction uses read committed, whatever the server's default: an update that waited for the

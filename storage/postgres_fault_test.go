@@ -131,7 +131,7 @@ func TestPostgresStatementsCancelled(t *testing.T) {
 	admin := pgtest.Connect(t, server.URL("postgres"))
 	for _, how := range []string{"pg_cancel_backend", "pg_terminate_backend"} {
 		t.Run(how, func(t *testing.T) {
-			run(t, sink, "drop table if exists orders, skus, cursor, holdfast_schema")
+			run(t, sink, "drop table if exists orders, skus, refunds, cursor, holdfast_schema")
 			m := newModel(32, 1)
 			c := config(sink+"&application_name=victim", m)
 			f := mustOpen(t, c)

@@ -49,12 +49,9 @@ func requireRefunds(t *testing.T, sink string, want []RefundRow) {
 	}
 }
 
-// The tables of an earlier build gain the refunds table.
 func TestRefundsAreFlushed(t *testing.T) {
 	overSinks(t, func(t *testing.T, sink string) {
 		m := newModel(90, 1)
-		mustClose(t, mustOpen(t, config(sink, m)))
-		run(t, sink, "drop table refunds")
 		f := mustOpen(t, config(sink, m))
 		m.addRefunds(100)
 		flushedAll(t, f, m)

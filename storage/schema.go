@@ -44,8 +44,20 @@ var (
 	}}
 )
 
-// addOwnerColumn upgrades the orders table of an earlier build.
-const addOwnerColumn = "alter table {schema}.orders add column owner text"
+// currentSchema is the version of the tables, in both dialects. Development builds wrote lower
+// versions.
+const currentSchema = 4
+
+// checkSchema returns an error unless this build can use tables of the given version.
+func checkSchema(version int) error {
+	switch {
+	case version > currentSchema:
+		return fmt.Errorf("%w: schema %d, supported up to %d", ErrNewerSchema, version, currentSchema)
+	case version < currentSchema:
+		return ErrOldSchema
+	}
+	return nil
+}
 
 // row holds one value per column: a string, an int64 or nil.
 type row []any

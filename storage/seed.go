@@ -93,7 +93,7 @@ func (f *Flusher) withFile(ctx context.Context, shard uint32, do func(*shardFlus
 		return err
 	}
 	s, err := sink.open(ctx, shard, func(s *sqlSession, ctx context.Context) error {
-		if schema, err := s.db.schemaVersion(ctx); schema != sqliteSchema {
+		if schema, err := s.db.schemaVersion(ctx); schema != currentSchema {
 			return errors.Join(ErrSinkGone, err)
 		}
 		return errors.Join(s.file.configure(ctx), s.file.checkFiles())
@@ -225,9 +225,8 @@ func (s *sqlSession) readOrders(ctx context.Context, p *Page, partitions []stock
 			return nil
 		}
 	}
-	// Older nodes reject refundKey. They are all gone once a refund exists.
-	const next = "select case when exists (select 1 from refunds) then $1 else $2 end"
-	return s.db.queryRow(ctx, next, refundKey, skuKey).Scan(&p.Next)
+	p.Next = refundKey
+	return nil
 }
 
 // readRefunds scans the refunds of all shards, because they are few. A space separates the parts of

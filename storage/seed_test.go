@@ -317,7 +317,7 @@ func TestSeedingEndsWithItsShard(t *testing.T) {
 	}
 }
 
-func TestSharedAndUpgradedSinksNeedNoSeeding(t *testing.T) {
+func TestSharedSinkNeedsNoSeeding(t *testing.T) {
 	sink, m := schemaURL(t), newModel(78, 1)
 	f := mustOpen(t, config(sink, m))
 	waittest.Until(t, "complete", func() bool { return f.Status()[0].Complete })
@@ -328,18 +328,6 @@ func TestSharedAndUpgradedSinksNeedNoSeeding(t *testing.T) {
 		t.Errorf("rows of a shared database: %v", err)
 	}
 	mustClose(t, f)
-
-	path := dbPath(t)
-	mustClose(t, mustOpen(t, config(path, m)))
-	run(t, path, "drop table seed", "alter table orders drop column owner", "pragma user_version = 1")
-	m.change(20)
-	f = mustOpen(t, config(path, m))
-	waittest.Until(t, "complete", func() bool { return f.Status()[0].Complete })
-	if err := f.Seed(t.Context(), 1, nil); err != nil {
-		t.Error(err)
-	}
-	mustClose(t, f)
-	requireSame(t, path, m)
 }
 
 // This happens when a replica installs a snapshot.

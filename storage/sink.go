@@ -14,6 +14,7 @@ var (
 	ErrUnknownSink  = errors.New("storage: unknown sink")
 	ErrForeignFile  = errors.New("storage: not a Holdfast database")
 	ErrNewerSchema  = errors.New("storage: the sink has a newer schema than this build supports")
+	ErrOldSchema    = errors.New("storage: a development build wrote this database: use that build, or an empty database")
 	ErrOtherCluster = errors.New("storage: the sink belongs to another cluster")
 )
 
@@ -39,7 +40,8 @@ var (
 
 // permanent reports whether err needs a decision by the operator.
 func permanent(err error) bool {
-	return errors.Is(err, ErrForeignFile) || errors.Is(err, ErrNewerSchema) || errors.Is(err, ErrOtherCluster)
+	return errors.Is(err, ErrForeignFile) || errors.Is(err, ErrNewerSchema) || errors.Is(err, ErrOldSchema) ||
+		errors.Is(err, ErrOtherCluster)
 }
 
 // Source provides the changes of one shard.

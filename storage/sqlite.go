@@ -17,10 +17,7 @@ import (
 	sqlite3 "modernc.org/sqlite/lib"
 )
 
-const (
-	applicationID = 0x484f4c44 // "HOLD"
-	sqliteSchema  = 3
-)
+const applicationID = 0x484f4c44 // "HOLD"
 
 // Modes of sqliteFile.connect.
 const (
@@ -91,10 +88,11 @@ func (c *sqliteConn) schemaVersion(ctx context.Context) (int, error) {
 	switch err := c.queryRow(ctx, query).Scan(&id, &schema, &objects); {
 	case err != nil, id == 0 && schema == 0 && objects == 0:
 		return 0, err
-	case id == applicationID && schema > sqliteSchema:
-		return 0, fmt.Errorf("%w: schema %d, supported up to %d", ErrNewerSchema, schema, sqliteSchema)
 	case id != applicationID || schema < 1 || objects == 0:
 		return 0, fmt.Errorf("%w (application id %#x, schema %d, %d tables and indexes)", ErrForeignFile, id, schema, objects)
+	}
+	if err := checkSchema(schema); err != nil {
+		return 0, err
 	}
 	return schema, nil
 }
@@ -110,7 +108,7 @@ func (c *sqliteConn) setUp(ctx context.Context, _ *Config, claim func() error) e
 		return err
 	}
 	return c.transaction(ctx, func() error {
-		if err := c.migrate(ctx); err != nil {
+		if err := c.createTables(ctx); err != nil {
 			return err
 		}
 		return claim()
@@ -131,26 +129,18 @@ func (c *sqliteConn) configure(ctx context.Context) error {
 		pragma cache_size = -8192; pragma wal_autocheckpoint = 8000; pragma journal_size_limit = 67108864`)
 }
 
-// migrate creates the tables or upgrades them from an earlier schema. The refunds table does not
-// change the schema version, so a node can be downgraded until the feature level is raised.
-func (c *sqliteConn) migrate(ctx context.Context) error {
-	schema, err := c.schemaVersion(ctx)
-	if err != nil {
+// createTables creates the tables in an empty database.
+func (c *sqliteConn) createTables(ctx context.Context) error {
+	if schema, err := c.schemaVersion(ctx); err != nil || schema != 0 {
 		return err
 	}
-	// Clustering by primary key writes 50% faster than a rowid with a separate index.
-	create := func(t *table) string { return t.createSQL("integer") + " strict, without rowid" }
-	err = c.exec(ctx, strings.Replace(create(refundTable), "table", "table if not exists", 1))
-	if err != nil || schema == sqliteSchema {
-		return err
+	var script []string
+	for _, t := range []*table{orderTable, skuTable, refundTable, cursorTable, seedTable} {
+		// Clustering by primary key writes 50% faster than a rowid with a separate index.
+		script = append(script, t.createSQL("integer")+" strict, without rowid")
 	}
-	script := [sqliteSchema][]string{
-		0: {create(orderTable), create(skuTable), create(cursorTable), create(seedTable)},
-		1: {create(seedTable), addOwnerColumn},
-		2: {addOwnerColumn},
-	}[schema]
 	return c.exec(ctx, fmt.Sprintf("%s; pragma application_id = %d; pragma user_version = %d",
-		strings.Join(script, "; "), applicationID, sqliteSchema))
+		strings.Join(script, "; "), applicationID, currentSchema))
 }
 
 func (c *sqliteConn) transaction(ctx context.Context, do func() error) error {

@@ -194,8 +194,12 @@ func TestForeignFilesAreLeftAlone(t *testing.T) {
 		}, ErrForeignFile},
 		{"newer schema", func(t *testing.T, path string) {
 			mustClose(t, mustOpen(t, config(path, newModel(1, 1))))
-			run(t, path, fmt.Sprintf("pragma user_version = %d", sqliteSchema+1), "pragma journal_mode = delete")
+			run(t, path, fmt.Sprintf("pragma user_version = %d", currentSchema+1), "pragma journal_mode = delete")
 		}, ErrNewerSchema},
+		{"a development build", func(t *testing.T, path string) {
+			mustClose(t, mustOpen(t, config(path, newModel(1, 1))))
+			run(t, path, "pragma user_version = 3")
+		}, ErrOldSchema},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			path := dbPath(t)

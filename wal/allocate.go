@@ -176,7 +176,7 @@ func (l *Log) prepareSegment(t task) (*segment, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create segment %s: %w", name, err)
 	}
-	start := int64(headerLength(formatVersion, l.cfg.SegmentBytes))
+	start := int64(headerLength(l.cfg.SegmentBytes))
 	seg := &segment{name: name, seq: t.seq, size: l.cfg.SegmentBytes, file: file, start: start, end: start}
 	if err := l.initSegment(seg, t.dead != nil); err != nil {
 		_ = file.Close()
@@ -217,7 +217,7 @@ func (l *Log) initSegment(seg *segment, recycled bool) error {
 		return err
 	}
 	header := segmentHeader{
-		version: formatVersion, cluster: l.cfg.ClusterID, seq: seg.seq, bytes: seg.size, salt: l.cfg.salt(),
+		cluster: l.cfg.ClusterID, seq: seg.seq, bytes: seg.size, salt: l.cfg.salt(),
 	}
 	header.encode(page)
 	seg.seed = header.seed

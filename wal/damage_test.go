@@ -255,9 +255,9 @@ func TestTornTailIsLocatedAndTruncated(t *testing.T) {
 }
 
 func TestOpenRefuses(t *testing.T) {
-	newer := func(fs *vfstest.FS) {
+	setVersion := func(fs *vfstest.FS, version uint32) {
 		content := fs.ReadFile(firstSegment)
-		wal.SetVersion(content, 3)
+		wal.SetVersion(content, version)
 		fs.WriteFile(firstSegment, content)
 	}
 	tests := []struct {
@@ -266,7 +266,8 @@ func TestOpenRefuses(t *testing.T) {
 		err  error
 	}{
 		{"another cluster", func(_ *vfstest.FS, c *wal.Config) { c.ClusterID[0]++ }, wal.ErrOtherCluster},
-		{"a newer format", func(fs *vfstest.FS, _ *wal.Config) { newer(fs) }, wal.ErrNewerFormat},
+		{"a newer format", func(fs *vfstest.FS, _ *wal.Config) { setVersion(fs, wal.FormatVersion+1) }, wal.ErrNewerFormat},
+		{"a development build", func(fs *vfstest.FS, _ *wal.Config) { setVersion(fs, 2) }, wal.ErrOldFormat},
 		{"no directory", func(_ *vfstest.FS, c *wal.Config) { c.Dir = "" }, wal.ErrConfig},
 		{"tiny segments", func(_ *vfstest.FS, c *wal.Config) { c.SegmentBytes = 4096 }, wal.ErrConfig},
 		{"odd segments", func(_ *vfstest.FS, c *wal.Config) { c.SegmentBytes = 20_000 }, wal.ErrConfig},

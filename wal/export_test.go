@@ -1,7 +1,6 @@
 package wal
 
 import (
-	"bytes"
 	"hash/crc32"
 )
 
@@ -11,10 +10,13 @@ func WithSalt(c Config, salt uint64) Config {
 	return c
 }
 
+// FormatVersion is the version that the log writes.
+const FormatVersion = formatVersion
+
 // SetVersion changes a header's version and updates its checksums.
 func SetVersion(page []byte, version uint32) {
 	le.PutUint32(page[8:], version)
-	if n := headerLength(version, int64(len(page))); version > 1 && n <= len(page) {
+	if n := headerLength(int64(len(page))); n <= len(page) {
 		le.PutUint32(page[headerSums:], crc32.Checksum(page[headerUsed:n], castagnoli))
 	}
 	le.PutUint32(page[headerCRC:], crc32.Checksum(page[:headerCRC], castagnoli))
@@ -38,26 +40,6 @@ func AddBatch(content []byte, kind, role uint8, group uint32, payload []byte) {
 
 // PageEnd rounds up to whole pages.
 var PageEnd = pageEnd
-
-// ToVersion1 converts a segment that is not recycled to format version 1.
-func ToVersion1(content []byte) []byte {
-	old := bytes.Clone(content)
-	h, err := decodeHeader(old, "", le.Uint64(old[32:]), int64(len(old)))
-	if err != nil || h.start() != headerBytes {
-		panic("not a segment that version 1 could have written")
-	}
-	clear(old[headerUsed:headerBytes])
-	seed := h.seed
-	h.version, h.sums = 1, 0
-	h.encode(old)
-	for at := headerBytes; ; {
-		f, ok := frameAt(old, at)
-		if !ok || !f.checksumOK(old, seed) {
-			return old
-		}
-		at += finishFrame(old[at:], f.batch, h.seed)
-	}
-}
 
 // Groups returns the sorted ids of the groups that have entries or keys.
 func (l *Log) Groups() []uint32 {

@@ -26,14 +26,15 @@ func FuzzOpen(f *testing.F) {
 			return
 		}
 		if fix && len(content) >= 64 {
-			wal.SetVersion(content, 1+uint32(content[12])%2)
+			wal.SetVersion(content, wal.FormatVersion)
 		}
 		fs := vfstest.NewFS()
 		fs.WriteFile(firstSegment, content)
 		_, verifyErr := wal.Verify(fs, dir)
 		l, err := wal.Open(small(fs))
 		if err != nil {
-			if !errors.Is(err, wal.ErrCorrupt) && !errors.Is(err, wal.ErrOtherCluster) && !errors.Is(err, wal.ErrNewerFormat) && !errors.Is(err, wal.ErrConfig) {
+			if !errors.Is(err, wal.ErrCorrupt) && !errors.Is(err, wal.ErrOtherCluster) && !errors.Is(err, wal.ErrNewerFormat) &&
+				!errors.Is(err, wal.ErrOldFormat) && !errors.Is(err, wal.ErrConfig) {
 				t.Errorf("an error of no known kind: %v", err)
 			}
 			return

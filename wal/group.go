@@ -189,7 +189,7 @@ func (g *Group) reserveLocked() error {
 	return nil
 }
 
-// Get returns the value of a key, or an error with the text "not found".
+// Get returns the value of a key, or ErrKeyNotFound.
 func (g *Group) Get(key []byte) ([]byte, error) {
 	if err := g.log.err(); err != nil {
 		return nil, err
@@ -198,7 +198,7 @@ func (g *Group) Get(key []byte) ([]byte, error) {
 	defer g.mu.RUnlock()
 	value, ok := g.state.keys[string(key)]
 	if !ok {
-		return nil, errNotFound
+		return nil, ErrKeyNotFound
 	}
 	return slices.Clone(value), nil
 }

@@ -11,8 +11,9 @@ import (
 
 // Layout of the segment header. FORMAT.md has the diagram.
 const (
-	formatVersion = 2
-	headerBytes   = pageBytes // minimum; exact in version 1
+	// formatVersion is the version of the first release. Development builds wrote lower versions.
+	formatVersion = 3
+	headerBytes   = pageBytes // minimum; see headerLength
 	headerUsed    = 64        // offset of the page checksums
 	headerSums    = 56
 	headerCRC     = 60
@@ -28,34 +29,26 @@ var (
 )
 
 // headerLength is a whole number of pages, so an append never rewrites the header.
-func headerLength(version uint32, size int64) int {
-	if version < 2 {
-		return headerBytes
-	}
-	return int(pageEnd(headerUsed + size/pageBytes*4))
-}
+func headerLength(size int64) int { return int(pageEnd(headerUsed + size/pageBytes*4)) }
 
 type segmentHeader struct {
-	version uint32
 	cluster [16]byte
 	seq     uint64
 	bytes   int64  // file size
 	salt    uint64 // random for each use of the file
-	sums    uint32 // CRC of the page checksums and padding; 0 in version 1
+	sums    uint32 // CRC of the page checksums and padding
 	seed    uint32 // CRC of the header, and initial value of each frame's CRC
 }
 
 // start returns the offset of the first batch.
-func (h *segmentHeader) start() int { return headerLength(h.version, h.bytes) }
+func (h *segmentHeader) start() int { return headerLength(h.bytes) }
 
 // encode writes the fields. page must already contain the page checksums.
 func (h *segmentHeader) encode(page []byte) {
 	clear(page[:headerUsed])
-	if h.version > 1 {
-		h.sums = crc32.Checksum(page[headerUsed:h.start()], castagnoli)
-	}
+	h.sums = crc32.Checksum(page[headerUsed:h.start()], castagnoli)
 	copy(page, magic[:])
-	le.PutUint32(page[8:], h.version)
+	le.PutUint32(page[8:], formatVersion)
 	copy(page[16:32], h.cluster[:])
 	le.PutUint64(page[32:], h.seq)
 	le.PutUint64(page[40:], uint64(h.bytes))
@@ -66,7 +59,7 @@ func (h *segmentHeader) encode(page []byte) {
 }
 
 // decodeHeader validates a header against the file's name and size. It checks the CRC before the
-// version, so a flipped bit is never reported as a newer format.
+// version, so a flipped bit is never reported as another format.
 func decodeHeader(page []byte, name string, seq uint64, size int64) (segmentHeader, error) {
 	corrupt := func(offset int, format string, args ...any) (segmentHeader, error) {
 		return segmentHeader{}, corruption(name, offset, format, args...)
@@ -78,35 +71,30 @@ func decodeHeader(page []byte, name string, seq uint64, size int64) (segmentHead
 		return corrupt(0, "not a segment: wrong magic number")
 	}
 	h := segmentHeader{
-		version: le.Uint32(page[8:]),
-		seq:     le.Uint64(page[32:]),
-		bytes:   int64(le.Uint64(page[40:])),
-		salt:    le.Uint64(page[48:]),
-		sums:    le.Uint32(page[headerSums:]),
-		seed:    crc32.Checksum(page[:headerCRC], castagnoli),
+		seq:   le.Uint64(page[32:]),
+		bytes: int64(le.Uint64(page[40:])),
+		salt:  le.Uint64(page[48:]),
+		sums:  le.Uint32(page[headerSums:]),
+		seed:  crc32.Checksum(page[:headerCRC], castagnoli),
 	}
 	copy(h.cluster[:], page[16:32])
 	if le.Uint32(page[headerCRC:]) != h.seed {
 		return corrupt(0, "the header's checksum does not match")
 	}
-	if h.version > formatVersion {
+	switch version := le.Uint32(page[8:]); {
+	case version > formatVersion:
 		return h, fmt.Errorf("%w: segment %s has version %d, this build supports up to %d",
-			ErrNewerFormat, name, h.version, formatVersion)
-	}
-	if h.version == 0 || le.Uint32(page[12:]) != 0 || h.version == 1 && h.sums != 0 {
+			ErrNewerFormat, name, version, formatVersion)
+	case version == 0 || le.Uint32(page[12:]) != 0:
 		return corrupt(8, "invalid version or reserved field in the header")
-	}
-	if h.version == 1 && !allZero(page[headerUsed:headerBytes]) {
-		return corrupt(headerUsed, "the header's padding is not zero")
+	case version < formatVersion:
+		return h, ErrOldFormat
 	}
 	if h.seq != seq {
 		return corrupt(32, "the header is for segment %d, the file name for %d", h.seq, seq)
 	}
 	if h.bytes != size {
 		return corrupt(int(min(size, h.bytes)), "the file has %d bytes, its header specifies %d", size, h.bytes)
-	}
-	if h.version == 1 {
-		return h, nil
 	}
 	if h.bytes%pageBytes != 0 || h.start() > len(page) {
 		return corrupt(40, "invalid segment size %d", h.bytes)
@@ -118,11 +106,8 @@ func decodeHeader(page []byte, name string, seq uint64, size int64) (segmentHead
 }
 
 func (h *segmentHeader) imageOf(buf []byte) image {
-	m := image{buf: buf, seed: h.seed, start: h.start()}
-	if h.version > 1 {
-		m.sums = pageSums(buf[headerUsed : headerUsed+h.bytes/pageBytes*4])
-	}
-	return m
+	sums := pageSums(buf[headerUsed : headerUsed+h.bytes/pageBytes*4])
+	return image{buf: buf, seed: h.seed, start: h.start(), sums: sums}
 }
 
 func segmentName(seq uint64) string { return fmt.Sprintf("%016x%s", seq, segmentSuffix) }
@@ -156,7 +141,7 @@ func padded(buf []byte, at, size int64) []byte {
 
 var zeroPage = crc32.Checksum(zeros[:pageBytes], castagnoli)
 
-// pageSums holds a CRC32C for each page of a segment. It is nil in version 1.
+// pageSums holds a CRC32C for each page of a segment.
 type pageSums []byte
 
 // add records the pages of buf, which was read at offset at.
@@ -181,12 +166,11 @@ type image struct {
 	sums  pageSums
 }
 
-// page returns page n. In version 1 the last page can be short.
-func (m image) page(n int) []byte { return m.buf[n*pageBytes : min((n+1)*pageBytes, len(m.buf))] }
+func (m image) page(n int) []byte { return m.buf[n*pageBytes : (n+1)*pageBytes] }
 
 func (m image) untouched(n int) bool {
 	p := m.page(n)
-	return allZero(p) || m.sums != nil && crc32.Checksum(p, castagnoli) == le.Uint32(m.sums[n*4:])
+	return allZero(p) || crc32.Checksum(p, castagnoli) == le.Uint32(m.sums[n*4:])
 }
 
 // used returns the offset after the last nonzero byte of the last touched page.
@@ -203,8 +187,7 @@ func (m image) used() int {
 // [start, end). This requires that the batch was the first write to its last page.
 func (m image) tornPadding(start, end, used int) bool {
 	last := (end - 1) / pageBytes
-	return m.sums != nil && start <= last*pageBytes && used <= (last+1)*pageBytes &&
-		le.Uint32(m.sums[last*4:]) != zeroPage
+	return start <= last*pageBytes && used <= (last+1)*pageBytes && le.Uint32(m.sums[last*4:]) != zeroPage
 }
 
 // firstTouched returns the offset of the first touched page, or -1.

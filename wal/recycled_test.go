@@ -16,15 +16,10 @@ import (
 	"holdfast/wal"
 )
 
-// samples returns logs of new files, of recycled files and of format version 1.
+// samples returns logs of new files and of recycled files.
 func samples(t testing.TB) map[string]*vfstest.FS {
 	t.Helper()
-	fresh := sample(t)
-	old := fresh.Clone()
-	for _, name := range segmentsOf(old) {
-		old.WriteFile(name, wal.ToVersion1(old.ReadFile(name)))
-	}
-	return map[string]*vfstest.FS{"fresh": fresh, "recycled": recycledSample(t), "version 1": old}
+	return map[string]*vfstest.FS{"fresh": sample(t), "recycled": recycledSample(t)}
 }
 
 func recycledSample(t testing.TB) *vfstest.FS {

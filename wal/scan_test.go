@@ -13,7 +13,8 @@ import (
 // segmentBytes builds a segment with one entry per batch.
 func segmentBytes(seq, salt, batch uint64, entries int) []byte {
 	buf := make([]byte, 64<<10)
-	h := segmentHeader{version: 1, seq: seq, bytes: int64(len(buf)), salt: salt}
+	h := segmentHeader{seq: seq, bytes: int64(len(buf)), salt: salt}
+	h.imageOf(buf).sums.fill()
 	h.encode(buf)
 	at := headerBytes
 	put := func(frames []byte, role uint8) {
@@ -48,7 +49,8 @@ func TestStaleFramesBehindATornTail(t *testing.T) {
 			for tear := 0; tear < 440; tear += 8 {
 				newer := segmentBytes(9, 222, 1000, newEntries)
 				seed := le.Uint32(newer[headerCRC:])
-				clean, err := scanSegment("x", image{buf: newer, seed: seed, start: headerBytes}, 1000, func(uint8, frame) error { return nil })
+				m := (&segmentHeader{bytes: int64(len(newer)), seed: seed}).imageOf(newer)
+				clean, err := scanSegment("x", m, 1000, func(uint8, frame) error { return nil })
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -62,7 +64,7 @@ func TestStaleFramesBehindATornTail(t *testing.T) {
 				copy(newer[clean.end:], torn[:tear])
 				copy(newer[clean.end+tear:], old)
 				planted++
-				scan, err := scanSegment("x", image{buf: newer, seed: seed, start: headerBytes}, 1000, func(_ uint8, f frame) error {
+				scan, err := scanSegment("x", m, 1000, func(_ uint8, f frame) error {
 					if f.kind == kindEntry && f.payload[entryFixedBytes] != 9 {
 						t.Fatalf("torn after %d bytes: a stale frame at %d was taken", tear, f.offset)
 					}
@@ -109,17 +111,15 @@ func reseal(buf []byte, seq uint64, seed uint32) {
 // A header either round-trips or fails with a known error.
 func FuzzHeader(f *testing.F) {
 	page := make([]byte, headerBytes)
-	(&segmentHeader{version: 1, seq: 9, bytes: 16384, salt: 5}).encode(page)
-	f.Add(bytes.Clone(page), uint64(9), int64(16384))
 	pageSums(page[headerUsed:][:16]).fill()
-	(&segmentHeader{version: 2, seq: 9, bytes: 16384, salt: 5}).encode(page)
+	(&segmentHeader{seq: 9, bytes: 16384, salt: 5}).encode(page)
 	f.Add(bytes.Clone(page), uint64(9), int64(16384))
 	f.Add(page[:100], uint64(9), int64(16384))
 	f.Add([]byte("HOLDFWAL"), uint64(1), int64(8))
 	f.Fuzz(func(t *testing.T, page []byte, seq uint64, size int64) {
 		h, err := decodeHeader(page, "x", seq, size)
 		if err != nil {
-			if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNewerFormat) {
+			if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNewerFormat) && !errors.Is(err, ErrOldFormat) {
 				t.Errorf("an error of no known kind: %v", err)
 			}
 			return
@@ -135,7 +135,7 @@ func FuzzHeader(f *testing.F) {
 
 // Decoding arbitrary bytes must not panic, read out of bounds or allocate more than the input.
 func FuzzDecode(f *testing.F) {
-	if content, err := os.ReadFile("testdata/v1.wal"); err == nil {
+	if content, err := os.ReadFile("testdata/v3.wal"); err == nil {
 		f.Add(content[headerBytes:headerBytes+1500], uint32(0), 0)
 		f.Add(content[headerBytes:headerBytes+1500], le.Uint32(content[headerCRC:]), 328)
 	}

@@ -132,17 +132,8 @@ func TestStaleBytesNeverLookValid(t *testing.T) {
 
 func TestHeader(t *testing.T) {
 	page := make([]byte, headerBytes)
-	for version := uint32(1); version <= formatVersion; version++ {
-		testHeader(t, page, version)
-	}
-}
-
-func testHeader(t *testing.T, page []byte, version uint32) {
-	t.Helper()
-	h := segmentHeader{version: version, cluster: [16]byte{1, 2, 3}, seq: 9, bytes: 16384, salt: 5}
-	if version > 1 {
-		pageSums(page[headerUsed:][:16]).fill()
-	}
+	h := segmentHeader{cluster: [16]byte{1, 2, 3}, seq: 9, bytes: 16384, salt: 5}
+	pageSums(page[headerUsed:][:16]).fill()
 	h.encode(page)
 	got, err := decodeHeader(page, "x", 9, 16384)
 	if err != nil || got != h {

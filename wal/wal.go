@@ -292,7 +292,7 @@ func (c Config) withDefaults() (Config, error) {
 func (c Config) maxCheckpoint() int { return int(c.SegmentBytes/4) - endFrameBytes }
 
 func (c Config) maxBatch() int {
-	return min(maxBatchBytes, int(c.SegmentBytes/4*3)-headerLength(formatVersion, c.SegmentBytes)-2*endFrameBytes)
+	return min(maxBatchBytes, int(c.SegmentBytes/4*3)-headerLength(c.SegmentBytes)-2*endFrameBytes)
 }
 
 // Check validates c without accessing the disk.
@@ -306,6 +306,7 @@ var (
 	ErrConfig       = errors.New("wal: bad configuration")
 	ErrOtherCluster = errors.New("wal: log of another cluster")
 	ErrNewerFormat  = errors.New("wal: newer format")
+	ErrOldFormat    = errors.New("wal: a development build wrote this log: read it with that build")
 	ErrCorrupt      = errors.New("wal: corrupt")
 )
 
@@ -325,8 +326,8 @@ var (
 	ErrMiddle     = errors.New("wal: range is in the middle of the log")
 )
 
-// Raft recognizes a missing key by this exact text.
-var errNotFound = errors.New("not found")
+// ErrKeyNotFound reports a missing key of the stable store. Raft recognizes it by this exact text.
+var ErrKeyNotFound = errors.New("not found")
 
 // assert panics on a bug, never on a disk fault. Format arguments would allocate for every entry.
 func assert(ok bool, broken string) {

@@ -22,7 +22,7 @@ var (
 	// ErrDamaged reports a file that is truncated, modified or not a backup.
 	ErrDamaged = errors.New("backup: the archive is damaged")
 	// ErrFormat reports an archive or a state of a version that this build does not support.
-	ErrFormat = errors.New("backup: the archive has an unknown format")
+	ErrFormat = errors.New("backup: the archive has an unsupported format")
 )
 
 // The archive is a standard tar file:
@@ -35,7 +35,7 @@ var (
 // Headers, padding and JSON are canonical. The reader encodes them again and compares, so that
 // every byte is checked.
 const (
-	formatVersion = 1
+	formatVersion = 2 // development builds wrote format 1
 	manifestName  = "manifest.json"
 	checksumsName = "checksums.json"
 
@@ -198,7 +198,11 @@ func newReader(from io.Reader) (*reader, error) {
 func (r *reader) readManifest(from io.Reader) error {
 	b, _ := io.ReadAll(from) // file reports read errors
 	var version struct{ Format int }
-	if json.Unmarshal(b, &version) == nil && version.Format != formatVersion {
+	switch err := json.Unmarshal(b, &version); {
+	case err != nil: // decodeJSON reports the damage
+	case version.Format == 1:
+		return fmt.Errorf("%w: a development build wrote it: restore it with that build", ErrFormat)
+	case version.Format != formatVersion:
 		return fmt.Errorf("%w: %d, this build supports %d", ErrFormat, version.Format, formatVersion)
 	}
 	if err := decodeJSON(bytes.NewReader(b), &r.manifest); err != nil {

@@ -27,7 +27,7 @@ func TestBackupContainsEveryLeadersSnapshot(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := Manifest{
-			Format: 1, ClusterID: fmt.Sprintf("%x", oldID), Ancestors: []string{fmt.Sprintf("%032x", 9)}, Epoch: 3, Level: 1, Shards: 2, Node: "a",
+			Format: formatVersion, ClusterID: fmt.Sprintf("%x", oldID), Ancestors: []string{fmt.Sprintf("%032x", 9)}, Epoch: 3, Level: 1, Shards: 2, Node: "a",
 			Version: "1.2.3", TakenAt: taken,
 		}
 		if fmt.Sprint(c.Manifest) != fmt.Sprint(want) || c.Settings.RetentionMS != 90_000_000 {
@@ -160,7 +160,7 @@ func TestInconsistentArchiveIsRejected(t *testing.T) {
 	}
 	m := good.Manifest
 	newer, epoch, shards := m, m, m
-	newer.Format, epoch.Epoch, shards.Shards = 2, 4, 3
+	newer.Format, epoch.Epoch, shards.Shards = formatVersion+1, 4, 3
 	zone := m
 	zone.TakenAt = m.TakenAt.In(time.FixedZone("elsewhere", 3600))
 	newMeta := bytes.Clone(w.states[0])
@@ -201,11 +201,18 @@ func TestSumsSaturateAndNewerStatesAreRecognized(t *testing.T) {
 	}
 }
 
-var update = flag.Bool("update", false, "rewrite the golden archive; never for a released format")
+var update = flag.Bool("update", false, "rewrite the golden archive")
 
-// goldenArchive returns a backup of newWorld that an earlier build wrote.
+// goldenArchive returns a stored backup of newWorld. The archive of a release must stay readable,
+// so after a release a format change needs a new version and an additional file.
 func goldenArchive(t *testing.T) []byte {
-	b, err := os.ReadFile("testdata/backup-v1.tar")
+	const path = "testdata/backup-v2.tar"
+	if *update {
+		if err := os.WriteFile(path, newWorld(t, "a").archive(), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,11 +220,6 @@ func goldenArchive(t *testing.T) []byte {
 }
 
 func TestArchiveMatchesGoldenFile(t *testing.T) {
-	if *update {
-		if err := os.WriteFile("testdata/backup-v1.tar", newWorld(t, "a").archive(), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 	if !bytes.Equal(newWorld(t, "a").archive(), goldenArchive(t)) {
 		t.Error("the archive format changed")
 	}

@@ -24,7 +24,6 @@ const (
 	KindSinkRows                     // database rows, to fill the database of a new replica
 	KindSnapshot                     // a snapshot for a backup
 	KindShardAdmin                   // change members, transfer leadership or snapshot
-	KindRebuild                      // reserved
 	KindAvailability                 // the availability of a SKU
 	KindProcess                      // detect two processes with the same node id
 	KindStepFailures                 // the failing steps of a membership change

@@ -28,7 +28,7 @@ import (
 // A refusal is only the verdict byte, in every version of the protocol.
 const (
 	peerMagic   = "HFPP"
-	peerVersion = 2
+	peerVersion = 3 // development builds used lower versions
 	helloBytes  = 32
 	replyBytes  = 6
 )
@@ -80,7 +80,7 @@ var verdictNames = [...]string{
 
 // verdictReasons explain a refusal to the operator of the dialing node.
 var verdictReasons = map[verdict]string{
-	verdictVersion:   "it uses another protocol version",
+	verdictVersion:   "it uses another protocol version, as development builds do: run the same release on both nodes",
 	verdictCluster:   "it belongs to another cluster",
 	verdictStream:    "it has no replica of that shard, or not yet",
 	verdictIdentity:  "this node's certificate does not name its --node-id",

@@ -3,6 +3,7 @@ package raftgroup
 import (
 	"errors"
 	"fmt"
+	"holdfast/wal"
 	"io"
 	"runtime"
 	"sync/atomic"
@@ -122,7 +123,7 @@ func (l *raftLog) startRaft(cfg *raft.Config, f *fsm, store *snapshotStore, t *t
 // termOf returns the stored term, or 0 for none.
 func termOf(log Log) (uint64, error) {
 	term, err := log.GetUint64(keyCurrentTerm)
-	if err != nil && err.Error() != "not found" {
+	if err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return 0, fmt.Errorf("cluster: read the term: %w", err)
 	}
 	return term, nil

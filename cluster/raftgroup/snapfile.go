@@ -20,7 +20,7 @@ var (
 	// ErrSnapshotCorrupt reports that the newest snapshot failed verification (R23).
 	ErrSnapshotCorrupt = errors.New("cluster: snapshot is corrupt")
 	// ErrSnapshotVersion reports an unsupported file format.
-	ErrSnapshotVersion = errors.New("cluster: snapshot has an unknown version")
+	ErrSnapshotVersion = errors.New("cluster: snapshot has an unsupported version")
 	// ErrSnapshotForeign reports a snapshot of another cluster or shard.
 	ErrSnapshotForeign = errors.New("cluster: snapshot belongs to another cluster or shard")
 )
@@ -36,7 +36,7 @@ var (
 // far, so a single pass detects missing and reordered blocks before their bytes are decoded.
 const (
 	snapMagic        = "HFSS"
-	snapVersion      = 1
+	snapVersion      = 2 // development builds wrote version 1
 	snapHeaderBytes  = 16
 	snapMaxMeta      = 1 << 20
 	snapBlockHeader  = 8
@@ -76,6 +76,8 @@ func readHeader(f io.ReaderAt) (*snapshot, error) {
 	switch version := binary.LittleEndian.Uint16(header[4:]); {
 	case string(header[:4]) != snapMagic:
 		return nil, fmt.Errorf("%w: wrong magic number", ErrSnapshotCorrupt)
+	case version == 1:
+		return nil, fmt.Errorf("%w: a development build wrote it: read it with that build", ErrSnapshotVersion)
 	case version != snapVersion:
 		return nil, fmt.Errorf("%w: %d, this build supports %d", ErrSnapshotVersion, version, snapVersion)
 	case length > snapMaxMeta:

@@ -92,9 +92,9 @@ func makeLog(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(log.Close())
 }
 
-// goldenlog DIR copies a log with two groups, written by an earlier build.
+// goldenlog DIR copies the golden log, which has two groups.
 func goldenLog(ts *testscript.TestScript, _ bool, args []string) {
-	content, err := os.ReadFile(filepath.Join(golden, "v1.wal"))
+	content, err := os.ReadFile(filepath.Join(golden, "v3.wal"))
 	ts.Check(err)
 	ts.Check(os.MkdirAll(ts.MkAbs(args[0]), 0o750))
 	ts.Check(os.WriteFile(filepath.Join(ts.MkAbs(args[0]), "0000000000000001.wal"), content, 0o640))

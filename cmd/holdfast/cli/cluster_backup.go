@@ -34,7 +34,7 @@ func (a *app) clusterBackupCommand(r *remote) *cobra.Command {
 complete and on disk.
 
 --verify checks the checksums and invariants of an existing FILE, offline. The exit code is 4 if
-FILE is damaged, and 1 if it is unreadable or from a newer version.
+FILE is damaged, and 1 if it is unreadable or has an unsupported format.
 
 --from reads the data directories of stopped nodes without changing them, and uses the newest
 replica of each shard. COMPLETE is yes if no acknowledged order can be missing. The exit code is 4

@@ -118,6 +118,7 @@ var problems = []struct {
 
 	{"sink", Fail, "holdfast:xxxxx@h", func(f *facts) { f.sinkErr = syscall.ECONNREFUSED }},
 	{"sink", Fail, "upgrade", func(f *facts) { f.sinkErr = storage.ErrNewerSchema }},
+	{"sink", Fail, "empty database", func(f *facts) { f.sinkErr = storage.ErrOldSchema }},
 	{"sink", Fail, "read-write", func(f *facts) { f.sink.ReadOnly = true }},
 	{"sink", Fail, "grant a; grant b", func(f *facts) { f.sink.Missing = []string{"grant a", "grant b"} }},
 	{"sink", Fail, "--adopt-sink", func(f *facts) { f.sink.OtherCluster = "x" }},

@@ -187,6 +187,8 @@ func (f *facts) checkSink() []Check {
 		return nil
 	case errors.Is(f.sinkErr, storage.ErrNewerSchema):
 		return []Check{sinkCheck.fail("upgrade holdfast", "%v", f.sinkErr)}
+	case errors.Is(f.sinkErr, storage.ErrOldSchema):
+		return []Check{sinkCheck.fail("use an empty database", "%v", f.sinkErr)}
 	case r.OtherCluster != "" && !f.cfg.AdoptSink:
 		const fix = "use another database or schema, or --adopt-sink"
 		return []Check{sinkCheck.fail(fix, "%s was written by cluster %s", r.Where, r.OtherCluster)}
