@@ -202,7 +202,7 @@ func (c *boundedConn) handshake() error {
 	if ok && bad.Conn != nil && slices.Contains(plainHTTPPrefixes, string(bad.RecordHeader[:])) {
 		c.listener.metrics.malformed.Inc()
 		_, _ = io.WriteString(bad.Conn, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n"+
-			"Connection: close\r\n\r\n400 Bad Request: this listener requires TLS, use https")
+			"Holdfast-Requires-Tls: true\r\nConnection: close\r\n\r\n400 Bad Request: this listener requires TLS, use https")
 	}
 	return io.EOF
 }

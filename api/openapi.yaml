@@ -2098,6 +2098,7 @@ components:
         hash_index: {$ref: '#/components/schemas/Count'}
         state_hash: {type: string}
         down: {type: string, description: Why the replica is not serving.}
+        diverged: {type: boolean, description: The state of the replica is wrong. Rebuild it.}
     Flush:
       description: Progress of a node's storage sink.
       type: object

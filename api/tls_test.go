@@ -235,7 +235,8 @@ func TestBadInputOverTLS(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":9}`)
 		r, body := w.send(t, 0, rawOrder("k"))
-		if r.StatusCode != 400 || !strings.Contains(body, "https") || w.counter("malformed_requests_total", "listener", "public") != 1 {
+		if r.StatusCode != 400 || !strings.Contains(body, "https") || r.Header.Get("Holdfast-Requires-Tls") == "" ||
+			w.counter("malformed_requests_total", "listener", "public") != 1 {
 			t.Errorf("%d %s", r.StatusCode, body)
 		}
 		for _, row := range []struct {

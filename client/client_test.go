@@ -94,19 +94,20 @@ func TestProblemText(t *testing.T) {
 }
 
 func TestPlainHTTPToTLSListenerIsNotExecuted(t *testing.T) {
-	for text, sent := range map[string]bool{
-		"400 Bad Request: this listener requires TLS, use https": false,
-		"400 Bad Request: this listener speaks TLS, use https":   false, // older nodes
-		"400 Bad Request": true,
-	} {
-		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, text, http.StatusBadRequest) }))
+	for _, sent := range []bool{false, true} {
+		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if !sent {
+				w.Header().Set("Holdfast-Requires-Tls", "true")
+			}
+			http.Error(w, "400 Bad Request", http.StatusBadRequest)
+		}))
 		c, err := client.New(client.Config{Addr: s.URL})
 		if err != nil {
 			t.Fatal(err)
 		}
 		_, err = c.PlaceOrder(t.Context(), "k", client.NewOrder{SKU: "shoe", User: "ann"})
 		if client.IsUnknown(err) != sent || client.IsNotExecuted(err) == sent || strings.Contains(err.Error(), "use https") == sent {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("sent=%v: %v", sent, err)
 		}
 		c.Close()
 		s.Close()

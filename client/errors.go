@@ -1,7 +1,6 @@
 package client
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -176,8 +175,9 @@ func CodeOf(err error) string {
 	return ""
 }
 
-// useHTTPS ends a TLS listener's response to a plain HTTP request, which it did not execute.
-const useHTTPS = "TLS, use https"
+// requiresTLSHeader marks a TLS listener's response to a plain HTTP request, which it did not
+// execute.
+const requiresTLSHeader = "Holdfast-Requires-Tls"
 
 // isBusinessRefusal reports whether a leader refused the request after checking its key.
 func isBusinessRefusal(err error) bool {
@@ -213,8 +213,8 @@ func readProblem(resp *http.Response) error {
 	}
 	p := &Problem{}
 	if err := json.Unmarshal(body, p); err != nil || p.Code == "" {
-		if resp.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte(useHTTPS)) {
-			return &NoResponseError{Err: errors.New("this listener requires " + useHTTPS)}
+		if resp.StatusCode == http.StatusBadRequest && resp.Header.Get(requiresTLSHeader) != "" {
+			return &NoResponseError{Err: errors.New("this listener requires TLS, use https")}
 		}
 		return &NoResponseError{Sent: true, Err: fmt.Errorf("%w: status %d", ErrNotHoldfast, resp.StatusCode)}
 	}

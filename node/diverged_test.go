@@ -82,7 +82,7 @@ func diverge(t *testing.T, leader bool) {
 	_, _ = f.client("n1").PlaceOrder(t.Context(), "odd", client.NewOrder{SKU: "sku-0", User: "odd"})
 	awaitFor(t, func() string { return victim + " is found out" }, func() bool {
 		r := f.replica(victim, shard)
-		return r != nil && strings.HasPrefix(r.Down, "diverged")
+		return r != nil && r.Diverged && strings.HasPrefix(r.Down, "diverged")
 	})
 	said := ""
 	for _, check := range f.node(victim).Ready() {

@@ -22,6 +22,7 @@ import (
 	"holdfast/internal/vfs"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/stock/stocktest"
 )
 
 // freeAddrs reserves loopback addresses for the test. The ports are below the ephemeral range, so
@@ -264,6 +265,7 @@ func TestRemovedNodeCannotFillTheAuditLog(t *testing.T) {
 
 // A founder may crash before it initializes its shards, and restart with a newer binary.
 func TestRestartedFounderTakesFeatureLevelFromTable(t *testing.T) {
+	stocktest.SupportNextLevel(t)
 	for _, restarted := range []bool{false, true} {
 		cfg := config(t.TempDir())
 		cfg.Shards = 1

@@ -54,7 +54,8 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	first := stock.Init{Epoch: n.id.Epoch, Partitions: n.partitions(id), Settings: stock.DefaultSettings()}
+	first := stock.Init{Epoch: n.id.Epoch, Partitions: n.partitions(id)}
+	first.Settings = meta.DefaultSettings().ForShard(stock.DefaultSettings())
 	first.Settings.RetentionMS = c.Retention.Milliseconds()
 	return n.gateway.NewReplica(actors.ReplicaConfig{
 		Shard: id, ID: meta.RaftID(c.NodeID, group.Number()), Log: group, Feed: events,
@@ -177,7 +178,7 @@ func (n *Node) report() (all []membership.ReplicaProgress) {
 			}
 		}
 		if err := group.Fault(); errors.Is(err, actors.ErrDiverged) || errors.Is(err, actors.ErrDamaged) {
-			p.Down = "diverged: " + err.Error()
+			p.Down, p.Diverged = "diverged: "+err.Error(), true
 		} else if err != nil {
 			p.Down = err.Error()
 		}

@@ -73,9 +73,8 @@ func (t *table) partition(r row) (stock.Partition, bool) {
 
 // A page is encoded as a MessagePack array. Each row is an array of its table's columns.
 //
-//	[version, shard, epoch, index, missing from, missing to, next, [order, ...], [SKU, ...]]
-//
-// A list of refunds follows only if it is not empty, so older nodes can read all other pages.
+//	[version, shard, epoch, index, missing from, missing to, next, [order, ...], [SKU, ...],
+//	 [refund, ...]]
 const (
 	pageVersion = 2
 	pageFields  = 10

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"holdfast/cluster/meta"
@@ -45,15 +44,66 @@ var stepOps = map[meta.StepKind]adminOp{
 	meta.Remove: opRemove, meta.Transfer: opTransfer,
 }
 
-// admin runs a request on a node. Errors wrap stock.ErrNotExecuted or stock.ErrUnknown.
-func (m *Manager) admin(ctx context.Context, leader string, r adminRequest) (result meta.SnapshotResult, err error) {
-	if leader == m.cfg.NodeID {
-		return m.serveAdmin(ctx, leader, r)
-	}
-	return adminMethod.Call(ctx, m.send, leader, m.AddressOf(leader), r)
+// adminResponse is the response to an adminRequest that succeeded or was rejected.
+type adminResponse struct {
+	Snapshot meta.SnapshotResult
+	// Rejection is an index of rejections, or 0 after a success. Message describes the rejection.
+	Rejection uint8
+	Message   string
 }
 
-func (m *Manager) serveAdmin(ctx context.Context, _ string, r adminRequest) (result meta.SnapshotResult, err error) {
+// rejections holds the errors that the sender of an adminRequest must tell apart. They cross the
+// network as their index, so new errors go last. Other errors arrive only as executed or not.
+var rejections = []error{
+	1: errNoLeader, 2: raftgroup.ErrNotLeader, 3: raftgroup.ErrTransferring, 4: raftgroup.ErrDown,
+	5: raftgroup.ErrNoSuccessor,
+}
+
+// remoteRejection is a rejection by another node.
+type remoteRejection adminResponse
+
+func (r *remoteRejection) Error() string { return r.Message }
+
+// Is matches stock.ErrNotExecuted, and the cause unless only a later release defines it.
+func (r *remoteRejection) Is(target error) bool {
+	return target == stock.ErrNotExecuted || int(r.Rejection) < len(rejections) && target == rejections[r.Rejection]
+}
+
+// admin runs a request on a node. Errors wrap stock.ErrNotExecuted or stock.ErrUnknown.
+func (m *Manager) admin(ctx context.Context, leader string, r adminRequest) (meta.SnapshotResult, error) {
+	if leader == m.cfg.NodeID {
+		return m.runAdmin(ctx, r)
+	}
+	response, err := adminMethod.Call(ctx, m.send, leader, m.AddressOf(leader), r)
+	if err != nil {
+		return meta.SnapshotResult{}, err
+	}
+	return response.result()
+}
+
+func (m *Manager) serveAdmin(ctx context.Context, _ string, r adminRequest) (adminResponse, error) {
+	return newAdminResponse(m.runAdmin(ctx, r))
+}
+
+// newAdminResponse converts a rejection to its code, and passes other errors on.
+func newAdminResponse(result meta.SnapshotResult, err error) (adminResponse, error) {
+	for code := 1; code < len(rejections); code++ {
+		if rejectedWith(err, rejections[code]) {
+			return adminResponse{Rejection: uint8(code), Message: truncate(err.Error())}, nil
+		}
+	}
+	return adminResponse{Snapshot: result}, err
+}
+
+// result is the inverse of newAdminResponse.
+func (r adminResponse) result() (meta.SnapshotResult, error) {
+	if r.Rejection != 0 {
+		return meta.SnapshotResult{}, (*remoteRejection)(&r)
+	}
+	return r.Snapshot, nil
+}
+
+func (m *Manager) runAdmin(ctx context.Context, r adminRequest) (result meta.SnapshotResult, err error) {
 	g := m.group(r.Shard)
 	if g == nil || r.Op != opSnapshot && !g.Leads(g.Term()) {
 		return result, errNoLeader
@@ -80,21 +130,10 @@ func (m *Manager) serveAdmin(ctx context.Context, _ string, r adminRequest) (res
 	return result, err
 }
 
-// formerTexts holds the wording of earlier builds, which peers send during a rolling upgrade.
-var formerTexts = map[error][]string{
-	errNoLeader:               {"the group has no leader that answers", "there is no replica of the shard here"},
-	raftgroup.ErrNotLeader:    {"this replica does not lead"},
-	raftgroup.ErrTransferring: {"leadership is being handed over already"},
-	raftgroup.ErrNoSuccessor:  {"nobody to hand leadership to"},
-}
-
-// rejectedWith reports whether a request was not executed because of one of the causes. The error
-// of another node arrives as text.
+// rejectedWith reports whether a request was not executed because of one of the causes.
 func rejectedWith(err error, causes ...error) bool {
-	received := func(text string) bool { return errors.Is(err, peer.ErrRejected) && strings.Contains(err.Error(), text) }
-	return errors.Is(err, stock.ErrNotExecuted) && slices.ContainsFunc(causes, func(cause error) bool {
-		return errors.Is(err, cause) || received(cause.Error()) || slices.ContainsFunc(formerTexts[cause], received)
-	})
+	is := func(cause error) bool { return errors.Is(err, cause) }
+	return is(stock.ErrNotExecuted) && slices.ContainsFunc(causes, is)
 }
 
 // wrongLeader holds the errors after which another leader may accept the request.

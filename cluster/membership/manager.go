@@ -196,7 +196,7 @@ func (m *Manager) start(host *localHost) {
 var (
 	statusMethod   = peer.Method[statusMessage, statusMessage]{Kind: peer.KindStatus, Encoding: peer.Strict}
 	tableMethod    = peer.Method[tableRequest, tableResponse]{Kind: peer.KindMetaState, Encoding: peer.Strict}
-	adminMethod    = peer.Method[adminRequest, meta.SnapshotResult]{Kind: peer.KindShardAdmin, Encoding: peer.Strict}
+	adminMethod    = peer.Method[adminRequest, adminResponse]{Kind: peer.KindShardAdmin, Encoding: peer.Strict}
 	failuresMethod = peer.Method[meta.ChangeID, []stepFailure]{Kind: peer.KindStepFailures, Encoding: peer.Strict}
 )
 

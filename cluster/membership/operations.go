@@ -191,7 +191,7 @@ func (m *Manager) ChangeSettings(ctx context.Context, patch meta.SettingsPatch) 
 	if err != nil {
 		return meta.Settings{}, unknownOutcome(err)
 	}
-	return settings.WithDefaults(), nil
+	return settings, nil
 }
 
 func (m *Manager) shardsApplied(s meta.Settings) bool {

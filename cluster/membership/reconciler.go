@@ -56,7 +56,8 @@ type reconciler struct {
 
 	idleUntil, nextPlan     time.Time
 	joining, damaged, stuck stopwatch
-	blockedBy, planRefusal  string
+	blockedBy               string
+	planRefusal             meta.Outcome
 
 	mu       sync.Mutex      // guards the fields below
 	inFlight map[uint32]bool // by shard
@@ -206,10 +207,10 @@ func (r *reconciler) beginIfNeeded(table *meta.Table, v *view, repairs []meta.Go
 	r.nextPlan = time.Now().Add(time.Second)
 	begin, out := meta.NewPlan(table, v.View, goal)
 	if err := out.Err(); err == nil {
-		r.planRefusal, r.damaged = "", stopwatch{}
+		r.planRefusal, r.damaged = meta.Outcome{}, stopwatch{}
 		r.propose(begin, slog.LevelInfo, "membership change started", goal)
-	} else if err.Error() != r.planRefusal {
-		r.planRefusal = err.Error()
+	} else if out != r.planRefusal {
+		r.planRefusal = out
 		r.m.log.Warn("cannot start a required membership change", "kind", goal.Kind.String(), "node", goal.Node, "error", err)
 	}
 }

@@ -14,7 +14,7 @@ func (m *Manager) Overview(ctx context.Context) (meta.Overview, error) {
 	table, nodes := m.Table(), m.Nodes()
 	o := meta.Overview{
 		ClusterID: fmt.Sprintf("%x", m.cfg.ClusterID), Node: m.cfg.NodeID,
-		Epoch: table.Epoch, Level: table.Level, Settings: table.Settings.WithDefaults(),
+		Epoch: table.Epoch, Level: table.Level, Settings: table.Settings,
 	}
 	led := make(map[string]int)
 	for _, p := range table.Shards {
@@ -158,7 +158,7 @@ func (m *Manager) shardStatus(shard uint32, nodes []NodeReport) meta.ShardStatus
 		replica := meta.ReplicaStatus{Node: member.Node, Role: member.Role, Down: "not reported by its node"}
 		if r := n.Replica(shard); r != nil && r.Number == member.Number {
 			replica.AppliedIndex, replica.Trailing = r.Applied, s.CommitIndex-min(s.CommitIndex, r.Applied)
-			replica.Down = cmp.Or(r.Down, r.Fault)
+			replica.Down, replica.Diverged = cmp.Or(r.Down, r.Fault), r.Diverged
 			if !n.Reachable {
 				replica.Down = cmp.Or(replica.Down, "its node is unreachable")
 			}

@@ -172,36 +172,46 @@ func TestATransferOfUnknownOutcome(t *testing.T) {
 	}
 }
 
-func TestRemoteErrorsAreRecognizedByText(t *testing.T) {
-	for _, cause := range append([]error{raftgroup.ErrNoSuccessor}, wrongLeader...) {
-		err := notExecuted(fmt.Errorf("%w: %s", peer.ErrRejected, notExecuted(cause)))
-		if !rejectedWith(err, cause) || rejectedWith(err, wrongLeader...) == (cause == raftgroup.ErrNoSuccessor) {
-			t.Errorf("%v is misclassified", err)
-		}
+// overNetwork returns the error that the sender of an adminRequest gets if its handler returns err.
+func overNetwork(t *testing.T, err error) error {
+	t.Helper()
+	response, err := newAdminResponse(meta.SnapshotResult{}, err)
+	if errors.Is(err, stock.ErrNotExecuted) { // The peer port transmits only the text.
+		return notExecuted(fmt.Errorf("%w: %s", peer.ErrRejected, err))
+	} else if err != nil {
+		return unknownOutcome(fmt.Errorf("%w: %s", peer.ErrHandlerFailed, err))
 	}
-	for _, err := range []error{
-		notExecuted(fmt.Errorf("%w: another reason", peer.ErrRejected)),
-		unknownOutcome(fmt.Errorf("%w: %w", peer.ErrHandlerFailed, raftgroup.ErrNotLeader)),
-	} {
-		if rejectedWith(err, wrongLeader...) {
-			t.Errorf("%v would be retried", err)
-		}
+	var received adminResponse
+	body, err := meta.EncodeMessage(&response)
+	if err := errors.Join(err, meta.DecodeMessage(body, &received)); err != nil {
+		t.Fatal(err)
 	}
+	_, err = received.result()
+	return err
 }
 
-func TestErrorsOfEarlierBuildsAreRecognized(t *testing.T) {
-	for text, retried := range map[string]bool{
-		"control: the group has no leader that answers":    true,
-		"control: there is no replica of the shard here":   true,
-		"cluster: this replica does not lead":              true,
-		"cluster: leadership is being handed over already": true,
-		"cluster: replica is down":                         true,
-		"cluster: nobody to hand leadership to":            false,
+func TestRemoteErrorsAreClassifiedByCode(t *testing.T) {
+	for cause, retried := range map[error]bool{
+		errNoLeader: true, raftgroup.ErrNotLeader: true, raftgroup.ErrTransferring: true, raftgroup.ErrDown: true,
+		raftgroup.ErrNoSuccessor: false,
 	} {
-		err := notExecuted(fmt.Errorf("%w: %s", peer.ErrRejected, text))
-		if rejectedWith(err, wrongLeader...) != retried || rejectedWith(err, raftgroup.ErrNoSuccessor) == retried {
-			t.Errorf("%v is misclassified", err)
+		sent := notExecuted(fmt.Errorf("%w: a detail", cause))
+		err := overNetwork(t, sent)
+		if !rejectedWith(err, cause) || rejectedWith(err, wrongLeader...) != retried || err.Error() != sent.Error() {
+			t.Errorf("%v arrives as %v", sent, err)
 		}
+	}
+	for name, sent := range map[string]error{
+		"the text of a cause": notExecuted(errors.New(raftgroup.ErrNotLeader.Error())),
+		"an unknown outcome":  unknownOutcome(raftgroup.ErrNotLeader),
+	} {
+		if err := overNetwork(t, sent); err == nil || rejectedWith(err, wrongLeader...) {
+			t.Errorf("%s arrives as %v", name, err)
+		}
+	}
+	_, err := adminResponse{Rejection: 200}.result()
+	if !errors.Is(err, stock.ErrNotExecuted) || rejectedWith(err, wrongLeader...) {
+		t.Errorf("the code of a later release arrives as %v", err)
 	}
 }
 

@@ -5,10 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/vmihailenco/msgpack/v5"
-
 	"holdfast/cluster/meta"
-	"holdfast/stock"
 )
 
 const (
@@ -55,14 +52,6 @@ type ReplicaReport struct {
 	Fault string
 }
 
-var reportLayout = stock.LayoutOf[ReplicaReport]()
-
-// EncodeMsgpack implements msgpack.CustomEncoder.
-func (r ReplicaReport) EncodeMsgpack(e *msgpack.Encoder) error { return reportLayout.Encode(e, r) }
-
-// DecodeMsgpack implements msgpack.CustomDecoder.
-func (r *ReplicaReport) DecodeMsgpack(d *msgpack.Decoder) error { return reportLayout.Decode(d, r) }
-
 // ReplicaProgress is the part of a ReplicaReport that comes from the actors and the flusher.
 type ReplicaProgress struct {
 	Shard uint32
@@ -79,10 +68,11 @@ type ReplicaProgress struct {
 	// Seeding is set while the sink is copied from another node.
 	Seeding bool
 	// These are the settings that the shard has applied.
-	RetentionMS, MaxOpenOrders int64
-	SoldRetentionMS            int64 `level:"4"`
+	RetentionMS, SoldRetentionMS, MaxOpenOrders int64
 	// Down is the reason why the replica does not serve.
 	Down string
+	// Diverged is set if that reason is a wrong state (R24), which only a rebuild repairs.
+	Diverged bool
 }
 
 func (n *NodeReport) update(s statusMessage, now time.Time) {

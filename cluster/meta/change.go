@@ -71,8 +71,6 @@ type PlannedStep struct {
 	Step Step
 	// Result is StepPending until the change ends.
 	Result StepState
-	// Reserved keeps snapshots of earlier builds readable (ADR 36).
-	Reserved string
 }
 
 // Begin starts a change. It carries the result of NewPlan, and apply only validates that result.
@@ -262,17 +260,4 @@ func (t *Table) reflects(s Step) bool {
 		return s.Kind == AddLearner || s.Kind == Demote
 	}
 	return s.Kind == Remove
-}
-
-// obsoleteReport is a progress report in the log of an earlier build. It has no effect (ADR 36).
-type obsoleteReport struct {
-	Header
-	Change ChangeID
-	Step   Step
-	State  StepState
-	Reason string
-}
-
-func (c *obsoleteReport) apply(*Table, stock.Time) Outcome {
-	return Outcome{Code: OK, Replayed: true, Change: c.Change}
 }

@@ -21,7 +21,7 @@ import (
 //	| 1 byte  | uint32 | uint32 | msgpack |   snapshot: [log time, table, remembered outcomes]
 //	+---------+--------+--------+---------+
 //
-// Structs are encoded as arrays, so a new field requires a new version or a stock.Layout.
+// Structs are encoded as arrays, so after a release a new field requires a stock.Layout.
 const (
 	frameVersion   = 1
 	frameHeadBytes = 9
@@ -151,22 +151,6 @@ func unmarshal(payload []byte, v any) error {
 	return nil
 }
 
-var (
-	settingsLayout = stock.LayoutOf[Settings]()
-	patchLayout    = stock.LayoutOf[SettingsPatch]()
-	tableLayout    = stock.LayoutOf[Table]()
-)
-
-// EncodeMsgpack implements msgpack.CustomEncoder.
-func (s Settings) EncodeMsgpack(e *msgpack.Encoder) error      { return settingsLayout.Encode(e, s) }
-func (p SettingsPatch) EncodeMsgpack(e *msgpack.Encoder) error { return patchLayout.Encode(e, p) }
-func (t Table) EncodeMsgpack(e *msgpack.Encoder) error         { return tableLayout.Encode(e, t) }
-
-// DecodeMsgpack implements msgpack.CustomDecoder.
-func (s *Settings) DecodeMsgpack(d *msgpack.Decoder) error      { return settingsLayout.Decode(d, s) }
-func (p *SettingsPatch) DecodeMsgpack(d *msgpack.Decoder) error { return patchLayout.Decode(d, p) }
-func (t *Table) DecodeMsgpack(d *msgpack.Decoder) error         { return tableLayout.Decode(d, t) }
-
 // oversized reports whether a field of a command is too large to store. Apply checks the values.
 func oversized(c Command) bool {
 	if h := c.Head(); len(h.Caller) > stock.MaxNameBytes || len(h.Key) > stock.MaxKeyBytes {
@@ -183,8 +167,6 @@ func oversized(c Command) bool {
 		return oversizedNode(c.Node, Addresses{}, c.Binary)
 	case *Begin:
 		return len(c.Node) > MaxNodeIDBytes || oversizedShards(c.Shards) || oversizedSteps(c.Steps)
-	case *obsoleteReport:
-		return len(c.Reason) > stock.MaxReasonBytes || oversizedSteps([]Step{c.Step})
 	case *Abort:
 		return len(c.Reason) > stock.MaxReasonBytes || oversizedShards(c.Shards)
 	case *SetLimits:

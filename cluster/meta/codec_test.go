@@ -53,10 +53,9 @@ func everyCommand() []Command {
 			Steps: []Step{{Transfer, 1, "n2", 1 << 40}, {Remove, 1, "n3", 129}, {Kind: Forget, Node: "n3"}},
 		},
 		&Begin{Header: keyed("k-rebuild"), Goal: Goal{Rebuilding, "n3", 512}, Base: 1},
-		&obsoleteReport{Header: keyed("k-report"), Change: 7, Step: Step{Promote, 3, "n2", 5}, State: StepFailed, Reason: "no answer in 5 s"},
 		&Finish{Header: keyed("k-finish"), Change: 7},
 		&Abort{Header: keyed("k-abort"), Change: 8, Reason: "the node burnt down", Shards: shards},
-		&SetSettings{Header: keyed("k-set"), Patch: SettingsPatch{RetentionMS: &ttl, MaxOpenOrders: &open, MaxNodes: &nodes}},
+		&SetSettings{Header: keyed("k-set"), Patch: SettingsPatch{RetentionMS: &ttl, MaxOpenOrders: &open, MaxNodes: &nodes, SoldRetentionMS: &ttl}},
 		&SetSettings{Header: keyed("k-none")},
 		&RaiseLevel{Header: keyed("k-level"), Level: 1},
 		&RaiseEpoch{Header: keyed("k-epoch"), Epoch: 65535},
@@ -116,7 +115,7 @@ func golden(t *testing.T, name string, values ...[]byte) [][]byte {
 	return kept
 }
 
-// Every format version must stay readable and has its own golden file.
+// The format of every release must stay readable and has its own golden file.
 func TestGoldenEntries(t *testing.T) {
 	var values [][]byte
 	seen := map[uint8]bool{}
@@ -179,8 +178,6 @@ func drawCommand(t *rapid.T) Command {
 	case *Begin:
 		c.Kind, c.Node, c.Shard, c.Base, c.Shards = ChangeKind(born), node, uint32(born), born, drawShards(t)
 		c.Steps = rapid.SliceOfN(rapid.Custom(drawStep), 0, 5).Draw(t, "steps")
-	case *obsoleteReport:
-		c.Change, c.Step, c.State, c.Reason = ChangeID(born), drawStep(t), StepState(born), drawName(t, "reason", stock.MaxReasonBytes)
 	case *Finish:
 		c.Change = ChangeID(born)
 	case *Abort:
@@ -264,8 +261,7 @@ func TestEncodeRejectsOversizedFields(t *testing.T) {
 		&Begin{Shards: []Placement{{Replicas: make([]Replica, MaxNodesLimit+1)}}},
 		&Begin{Shards: make([]Placement, MaxShards+2)},
 		&Abort{Shards: []Placement{{Replicas: []Replica{{Node: long}}}}},
-		&obsoleteReport{Reason: long, Step: Step{Kind: Remove}},
-		&obsoleteReport{Step: Step{Kind: 99}},
+		&Abort{Reason: long},
 		&Create{Partitions: make([]uint32, stock.Partitions+1)},
 	} {
 		if _, err := EncodeEntry(0, c); !errors.Is(err, ErrMalformed) {
@@ -382,18 +378,12 @@ func fullState(t *testing.T) *State {
 	if out.Code != OK {
 		t.Fatal(out.Err())
 	}
-	id := w.send(p).Change
-	w.send(&obsoleteReport{Change: id, Step: p.Steps[0], State: StepDone})
-	w.send(&obsoleteReport{Change: id, Step: p.Steps[1], State: StepFailed, Reason: "no answer"})
-	// The build that wrote the golden file stored both reports.
-	plan, memory := w.state.table.ActiveChange().Plan, w.state.memory[len(w.state.memory)-2:]
-	plan[0].Result, plan[1].Result, plan[1].Reserved = StepDone, StepFailed, "no answer"
-	memory[0].Outcome.Replayed, memory[1].Outcome.Replayed = false, false
+	w.send(p)
 	w.send(joining("n2"))
 	return w.state
 }
 
-// Every format version must stay readable and has its own golden file.
+// The format of every release must stay readable and has its own golden file.
 func TestGoldenSnapshot(t *testing.T) {
 	s := fullState(t)
 	kept := golden(t, "snapshot_v1.hex", s.Snapshot())
@@ -476,19 +466,5 @@ func BenchmarkNewPlan(b *testing.B) {
 				}
 			}
 		})
-	}
-}
-
-func TestSoldRetentionRoundTrips(t *testing.T) {
-	patch := SettingsPatch{SoldRetentionMS: new(int64(90_000))}
-	type message struct {
-		Patch    SettingsPatch
-		Settings Settings
-	}
-	want, got := message{patch, patch.Apply(DefaultSettings())}, message{}
-	data, err := EncodeMessage(want)
-	err = errors.Join(err, DecodeMessage(data, &got))
-	if err != nil || !reflect.DeepEqual(got, want) || got.Settings.SoldRetentionMS != 90_000 {
-		t.Errorf("%+v, %v", got, err)
 	}
 }

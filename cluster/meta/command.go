@@ -17,9 +17,9 @@ type Command interface {
 // commandKinds is indexed by the number that identifies a command type in the log.
 var commandKinds = []Command{
 	1: &Create{}, 2: &AddNode{}, 3: &UpdateAddresses{}, 4: &UpdateBinary{},
-	5: &Begin{}, 6: &obsoleteReport{}, 7: &Finish{}, 8: &Abort{},
-	9: &SetSettings{}, 10: &RaiseLevel{}, 11: &RaiseEpoch{},
-	12: &SetLimits{}, 13: &CreateTicketKey{},
+	5: &Begin{}, 6: &Finish{}, 7: &Abort{},
+	8: &SetSettings{}, 9: &RaiseLevel{}, 10: &RaiseEpoch{},
+	11: &SetLimits{}, 12: &CreateTicketKey{},
 }
 
 // Header makes a command idempotent: the outcome for its key is remembered until its deadline (R5).

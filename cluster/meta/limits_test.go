@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"holdfast/stock"
 )
 
 func everyLimit() LimitsPatch {
@@ -17,8 +15,8 @@ func everyLimit() LimitsPatch {
 	}
 }
 
-// stateAtLevel returns a new cluster and a function that applies a command to it.
-func stateAtLevel(t *testing.T, level uint16) (*State, func(Command) Outcome) {
+// createdState returns a new cluster and a function that applies a command to it.
+func createdState(t *testing.T) (*State, func(Command) Outcome) {
 	s, keys := New(), 0
 	apply := func(c Command) Outcome {
 		keys++
@@ -29,16 +27,14 @@ func stateAtLevel(t *testing.T, level uint16) (*State, func(Command) Outcome) {
 		}
 		return out
 	}
-	create := everyCommand()[0].(*Create)
-	create.Level, create.Binary.Level = level, stock.Level
-	if err := apply(create).Err(); err != nil {
+	if err := apply(everyCommand()[0]).Err(); err != nil {
 		t.Fatal(err)
 	}
 	return s, apply
 }
 
 func TestLimitsPatchKeepsOtherMembers(t *testing.T) {
-	s, apply := stateAtLevel(t, stock.Level)
+	s, apply := createdState(t)
 	if s.Table().Limits() != DefaultLimits() {
 		t.Errorf("a new cluster has %+v", s.Table().Limits())
 	}
@@ -78,7 +74,7 @@ func TestLimitsCheck(t *testing.T) {
 }
 
 func TestFirstTicketKeyStaysAndIsSecret(t *testing.T) {
-	s, apply := stateAtLevel(t, stock.Level)
+	s, apply := createdState(t)
 	first := TicketKey{201, 202, 203}
 	apply(&CreateTicketKey{TicketKey: first})
 	apply(&SetLimits{Patch: everyLimit()})

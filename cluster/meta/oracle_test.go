@@ -95,8 +95,6 @@ func (o *oracle) decide(c Command) Outcome {
 		return o.announce(c)
 	case *Begin:
 		return o.begin(c)
-	case *obsoleteReport:
-		return Outcome{Code: OK, Replayed: true, Change: c.Change}
 	case *Finish:
 		return o.finish(c)
 	case *Abort:
@@ -292,7 +290,7 @@ func (o *oracle) begin(c *Begin) Outcome {
 	}
 	ch := Change{ID: id, Goal: c.Goal, State: Running}
 	for _, s := range c.Steps {
-		ch.Plan = append(ch.Plan, PlannedStep{s, StepPending, ""})
+		ch.Plan = append(ch.Plan, PlannedStep{s, StepPending})
 	}
 	o.changes = append(o.changes, ch)
 	return Outcome{Code: OK, Change: id}

@@ -12,6 +12,7 @@ import (
 
 	"holdfast/internal/longtest"
 	"holdfast/stock"
+	"holdfast/stock/stocktest"
 )
 
 // generator draws colliding commands: few nodes, keys and addresses, and slightly damaged plans.
@@ -26,6 +27,14 @@ type generator struct {
 func (w *generator) roll(n int) int { return rapid.IntRange(0, n-1).Draw(w.t, "roll") }
 
 func (w *generator) node() string { return fmt.Sprintf("n%d", 1+w.roll(5)) }
+
+// nodeOrRemoved prefers a removed node, because few sequences have one.
+func (w *generator) nodeOrRemoved() string {
+	if retired := w.state.table.Retired; len(retired) > 0 && w.roll(2) == 0 {
+		return retired[0]
+	}
+	return w.node()
+}
 
 func (w *generator) head() Header {
 	w.keys++
@@ -52,7 +61,7 @@ func (w *generator) addresses() Addresses {
 func (w *generator) create() Command {
 	c := &Create{
 		Header: w.head(), ClusterID: [16]byte{1}, Epoch: uint16(1 + w.roll(2)), Level: 1, Node: "n1", Incarnation: 1,
-		Addresses: Addresses{Peer: "h1:1"}, Binary: Binary{"0.1.0", 1}, Shards: 2, Partitions: Partitions(2), Settings: DefaultSettings(),
+		Addresses: Addresses{Peer: "h1:1"}, Binary: Binary{"0.2.0", 2}, Shards: 2, Partitions: Partitions(2), Settings: DefaultSettings(),
 	}
 	c.Settings.MaxNodes = 4
 	if w.roll(10) == 0 {
@@ -62,7 +71,7 @@ func (w *generator) create() Command {
 }
 
 func (w *generator) add() Command {
-	c := &AddNode{Header: w.head(), Node: w.node(), Incarnation: 1, Addresses: w.addresses(), Binary: Binary{"0.1.0", 1}}
+	c := &AddNode{Header: w.head(), Node: w.node(), Incarnation: 1, Addresses: w.addresses(), Binary: Binary{"0.2.0", 2}}
 	switch w.roll(12) {
 	case 0:
 		c.ClusterID = [16]byte{2}
@@ -70,6 +79,8 @@ func (w *generator) add() Command {
 		c.Incarnation = 2
 	case 2:
 		c.Binary.Level = 0
+	case 3, 4:
+		c.Binary = Binary{"0.1.0", 1}
 	}
 	return c
 }
@@ -129,10 +140,6 @@ func (w *generator) abort() Command {
 	return a
 }
 
-func (w *generator) report() Command {
-	return &obsoleteReport{Header: w.head(), Change: w.change(), Step: Step{Promote, 1, w.node(), 2}, State: StepState(2 + w.roll(2))}
-}
-
 func (w *generator) any() Command {
 	if !w.state.table.Created() && w.roll(3) > 0 {
 		return w.create()
@@ -143,13 +150,13 @@ func (w *generator) any() Command {
 	case k < 22:
 		return w.add()
 	case k < 28:
-		return &UpdateAddresses{Header: w.head(), Node: w.node(), Incarnation: uint64(1 + w.roll(5)/4), Addresses: w.addresses()}
+		return &UpdateAddresses{Header: w.head(), Node: w.nodeOrRemoved(), Incarnation: uint64(1 + w.roll(5)/4), Addresses: w.addresses()}
 	case k < 32:
 		return &UpdateBinary{Header: w.head(), Node: w.node(), Incarnation: uint64(1 + w.roll(5)/4), Binary: Binary{"0.2.0", uint16(w.roll(5))}}
 	case k < 54:
 		return w.plan()
-	case k < 64:
-		return w.report()
+	case k < 62:
+		return &RaiseLevel{Header: w.head(), Level: uint16(w.roll(3))}
 	case k < 80:
 		return &Finish{Header: w.head(), Change: w.change()}
 	case k < 86:
@@ -157,8 +164,6 @@ func (w *generator) any() Command {
 	case k < 90:
 		n := int64(w.roll(7))
 		return &SetSettings{Header: w.head(), Patch: SettingsPatch{MaxNodes: &n}}
-	case k < 92:
-		return &RaiseLevel{Header: w.head(), Level: uint16(w.roll(2))}
 	case k < 94:
 		return &RaiseEpoch{Header: w.head(), Epoch: uint16(w.roll(4))}
 	}
@@ -168,7 +173,8 @@ func (w *generator) any() Command {
 	return w.create()
 }
 
-// sequence draws n entries.
+// sequence draws n entries. They mix two feature levels, so the test must call
+// stocktest.SupportNextLevel.
 func sequence(t *rapid.T, n int) (entries [][]byte, commands []Command, clocks []stock.Time) {
 	w := &generator{t: t, state: New(), clock: startMS}
 	for range n {
@@ -231,6 +237,7 @@ func compareWithOracle(t *rapid.T, s *State, o *oracle) {
 
 func TestTheStateAgreesWithTheOracle(t *testing.T) {
 	longtest.FewChecks(t, 20)
+	stocktest.SupportNextLevel(t)
 	rapid.Check(t, func(t *rapid.T) {
 		entries, commands, clocks := sequence(t, 60)
 		s, o := New(), newOracle()
@@ -257,6 +264,7 @@ func TestTheStateAgreesWithTheOracle(t *testing.T) {
 
 func TestReplayFromEverySnapshotIsIdentical(t *testing.T) {
 	longtest.FewChecks(t, 20)
+	stocktest.SupportNextLevel(t)
 	rapid.Check(t, func(t *rapid.T) {
 		entries, _, _ := sequence(t, 28)
 		s := New()
@@ -287,6 +295,7 @@ func TestReplayFromEverySnapshotIsIdentical(t *testing.T) {
 
 func TestDuplicatesChangeNothing(t *testing.T) {
 	longtest.FewChecks(t, 20)
+	stocktest.SupportNextLevel(t)
 	rapid.Check(t, func(t *rapid.T) {
 		entries, commands, clocks := sequence(t, 40)
 		s := New()
@@ -310,6 +319,7 @@ func TestDuplicatesChangeNothing(t *testing.T) {
 }
 
 func TestSequencesReachEveryCode(t *testing.T) {
+	stocktest.SupportNextLevel(t)
 	reached := map[string]int{}
 	drawn := rapid.Custom(func(t *rapid.T) [][]byte {
 		entries, _, _ := sequence(t, 60)
@@ -323,13 +333,13 @@ func TestSequencesReachEveryCode(t *testing.T) {
 		}
 	}
 	for name, codes := range map[string]string{
-		"Create": "ok already_created invalid_value", "RaiseLevel": "ok invalid_value", "RaiseEpoch": "ok invalid_value",
-		"AddNode":         "ok not_created other_cluster node_exists node_removed duplicate_address too_many_nodes invalid_value",
+		"Create": "ok already_created invalid_value", "RaiseLevel": "ok invalid_value level_too_low", "RaiseEpoch": "ok invalid_value",
+		"AddNode":         "ok not_created other_cluster node_exists node_removed duplicate_address too_many_nodes invalid_value level_too_low",
 		"UpdateAddresses": "ok node_exists node_removed unknown_node duplicate_address invalid_value",
-		"UpdateBinary":    "ok node_exists unknown_node invalid_value idempotency_key_reused",
+		"UpdateBinary":    "ok node_exists unknown_node invalid_value idempotency_key_reused level_too_low",
 		"Begin":           "ok change_in_progress stale_plan unknown_node unknown_shard last_voter node_leaving invalid_value deadline_exceeded",
-		"obsoleteReport":  "ok", "Finish": "ok unknown_change change_ended",
-		"Abort": "ok unknown_change change_ended invalid_value", "SetSettings": "ok too_many_nodes invalid_value",
+		"Finish":          "ok unknown_change change_ended",
+		"Abort":           "ok unknown_change change_ended invalid_value", "SetSettings": "ok too_many_nodes invalid_value",
 	} {
 		for code := range strings.FieldsSeq(codes) {
 			if reached[name+" "+code] < 3 {

@@ -93,6 +93,8 @@ type ReplicaStatus struct {
 	StateHash string `json:"state_hash"`
 	// Down is the reason why the replica does not serve.
 	Down string `json:"down,omitempty"`
+	// Diverged is set if that reason is a wrong state, which only a rebuild repairs.
+	Diverged bool `json:"diverged,omitempty"`
 }
 
 // FlushStatus describes how far a node has written a shard to its sink.

@@ -62,9 +62,9 @@ type Table struct {
 	// Changes holds the recent changes, oldest first. Only the last change can be running.
 	Changes []Change
 	// StoredLimits is zero until the limits are changed. See Limits.
-	StoredLimits Limits `level:"5"`
+	StoredLimits Limits
 	// TicketKey is zero until it is created. It must not appear in any response or log.
-	TicketKey TicketKey `level:"5" json:"-"`
+	TicketKey TicketKey `json:"-"`
 }
 
 // find returns the first element that matches, or nil.
@@ -298,15 +298,8 @@ type Settings struct {
 	// MaxOpenOrders limits the open and held orders of one SKU.
 	MaxOpenOrders int64 `json:"max_open_orders_per_sku"`
 	MaxNodes      int64 `json:"max_nodes"`
-	// SoldRetentionMS is how long sold orders and refunds are kept. In a table, 0 means the
-	// default.
-	SoldRetentionMS int64 `json:"sold_retention_ms" level:"4"`
-}
-
-// WithDefaults returns the settings as operators see them.
-func (s Settings) WithDefaults() Settings {
-	s.SoldRetentionMS = cmp.Or(s.SoldRetentionMS, stock.DefaultSoldRetentionMS)
-	return s
+	// SoldRetentionMS is how long sold orders and refunds are kept.
+	SoldRetentionMS int64 `json:"sold_retention_ms"`
 }
 
 // ForShard returns a shard's settings with the cluster's values.
@@ -318,7 +311,10 @@ func (s Settings) ForShard(shard stock.Settings) stock.Settings {
 // DefaultSettings returns the settings of a new cluster.
 func DefaultSettings() Settings {
 	shard := stock.DefaultSettings()
-	return Settings{RetentionMS: shard.RetentionMS, MaxOpenOrders: shard.MaxOpenOrders, MaxNodes: 7}
+	return Settings{
+		RetentionMS: shard.RetentionMS, SoldRetentionMS: stock.DefaultSoldRetentionMS,
+		MaxOpenOrders: shard.MaxOpenOrders, MaxNodes: 7,
+	}
 }
 
 // Check returns an InvalidValue outcome for the first setting that is out of range.
@@ -330,7 +326,7 @@ func (s Settings) Check() Outcome {
 		return outOfRange("max_open_orders_per_sku", stock.MaxStock)
 	case s.MaxNodes < 1 || s.MaxNodes > MaxNodesLimit:
 		return outOfRange("max_nodes", MaxNodesLimit)
-	case s.SoldRetentionMS < 0 || s.SoldRetentionMS > stock.MaxRetentionMS:
+	case s.SoldRetentionMS < 1 || s.SoldRetentionMS > stock.MaxRetentionMS:
 		return outOfRange("sold_retention_ms", stock.MaxRetentionMS)
 	}
 	return accepted
@@ -338,20 +334,18 @@ func (s Settings) Check() Outcome {
 
 // SettingsPatch changes the settings whose fields are not nil.
 type SettingsPatch struct {
-	RetentionMS   *int64 `json:"retention_ms,omitempty"`
-	MaxOpenOrders *int64 `json:"max_open_orders_per_sku,omitempty"`
-	MaxNodes      *int64 `json:"max_nodes,omitempty"`
-
-	SoldRetentionMS *int64 `json:"sold_retention_ms,omitempty" level:"4"`
+	RetentionMS     *int64 `json:"retention_ms,omitempty"`
+	MaxOpenOrders   *int64 `json:"max_open_orders_per_sku,omitempty"`
+	MaxNodes        *int64 `json:"max_nodes,omitempty"`
+	SoldRetentionMS *int64 `json:"sold_retention_ms,omitempty"`
 }
 
 // Apply returns s with the patch applied.
 func (p SettingsPatch) Apply(s Settings) Settings {
 	return Settings{
-		RetentionMS:   *cmp.Or(p.RetentionMS, &s.RetentionMS),
-		MaxOpenOrders: *cmp.Or(p.MaxOpenOrders, &s.MaxOpenOrders),
-		MaxNodes:      *cmp.Or(p.MaxNodes, &s.MaxNodes),
-
+		RetentionMS:     *cmp.Or(p.RetentionMS, &s.RetentionMS),
+		MaxOpenOrders:   *cmp.Or(p.MaxOpenOrders, &s.MaxOpenOrders),
+		MaxNodes:        *cmp.Or(p.MaxNodes, &s.MaxNodes),
 		SoldRetentionMS: *cmp.Or(p.SoldRetentionMS, &s.SoldRetentionMS),
 	}
 }

@@ -3,12 +3,13 @@ package raftgroup
 import (
 	"errors"
 	"fmt"
-	"holdfast/wal"
 	"io"
 	"runtime"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+
+	"holdfast/wal"
 )
 
 // ErrLogGap reports that the log starts later than the entry after the snapshot.

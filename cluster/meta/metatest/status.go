@@ -12,7 +12,7 @@ func HealthyCluster() (meta.Overview, []meta.ShardStatus) {
 	overview := meta.Overview{
 		ClusterID: "8c2f6f0e5d1b4a7e9f3c2b1a0d4e5f60", Node: "n1", Epoch: 1, Level: 1,
 		Meta:     meta.GroupStatus{Leader: "n1", Term: 3, Voters: []string{"n1", "n2", "n3"}},
-		Settings: meta.Settings{RetentionMS: 86400000, MaxOpenOrders: 10000000, MaxNodes: 7}.WithDefaults(),
+		Settings: meta.DefaultSettings(),
 	}
 	for i, offset := range []int64{0, 2, -1} {
 		host := fmt.Sprint("10.0.0.", i+1)

@@ -178,7 +178,7 @@ func awaitHashes(ctx context.Context, c *client.Client, nodes int, shard uint32,
 		err = inSync(shards, nodes)
 		for _, s := range shards {
 			for _, r := range s.Replicas {
-				if strings.HasPrefix(r.Down, "diverged") {
+				if r.Diverged {
 					return nil
 				}
 				if s.ID == shard && (r.HashIndex < minIndex || r.HashIndex != s.Replicas[0].HashIndex) {

@@ -58,7 +58,7 @@ func TestAwaitHashesEndsOnAgreementOrDivergence(t *testing.T) {
 	for name, changes := range map[string][]func(s *meta.ShardStatus){
 		"they catch up":   {func(s *meta.ShardStatus) { s.Replicas[2].AppliedIndex-- }, func(*meta.ShardStatus) {}},
 		"they hash":       {func(s *meta.ShardStatus) { s.Replicas[0].HashIndex = 3 }, func(s *meta.ShardStatus) { s.Replicas[1].HashIndex++ }, func(*meta.ShardStatus) {}},
-		"one is diverged": {func(s *meta.ShardStatus) { s.Replicas[1].Down, s.Replicas[1].HashIndex = "diverged: entry 8", 0 }},
+		"one is diverged": {func(s *meta.ShardStatus) { s.Replicas[1].Diverged, s.Replicas[1].HashIndex = true, 0 }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			polls := 0
