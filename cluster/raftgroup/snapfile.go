@@ -17,7 +17,8 @@ import (
 )
 
 var (
-	// ErrSnapshotCorrupt reports that the newest snapshot failed verification (R23).
+	// ErrSnapshotCorrupt reports that the newest snapshot failed verification. An older snapshot is
+	// no substitute, because it would lose orders (R23).
 	ErrSnapshotCorrupt = errors.New("cluster: snapshot is corrupt")
 	// ErrSnapshotVersion reports an unsupported file format.
 	ErrSnapshotVersion = errors.New("cluster: snapshot has an unsupported version")
@@ -38,9 +39,9 @@ const (
 	snapMagic        = "HFSS"
 	snapVersion      = 2 // development builds wrote version 1
 	snapHeaderBytes  = 16
-	snapMaxMeta      = 1 << 20
+	snapMaxMeta      = 1 << 20 // bounds what a corrupt header can make the reader allocate
 	snapBlockHeader  = 8
-	snapBlockBytes   = 256 << 10
+	snapBlockBytes   = 256 << 10 // buffered by the reader, which verifies before it decodes
 	snapTrailerBytes = 20
 )
 
