@@ -74,6 +74,7 @@ func batchResponse(t testing.TB, orders string) []byte {
 	core.Do(t.Context(), &stock.Create{Spec: stock.Spec{SKU: "s", Stock: 2, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}})
 	w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "http://localhost/v1/orders:batch", strings.NewReader(`{"orders":[`+orders+`]}`))
 	r.Header.Set("Content-Type", "application/json")
+	r.Header.Set("X-Request-Id", "sample") // Problems contain it, and the default is random.
 	server.Public().ServeHTTP(w, r)
 	return w.Body.Bytes()
 }
