@@ -6,9 +6,11 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"sync"
 	"testing"
@@ -27,6 +29,7 @@ import (
 // lists it in a call of without, with the reason.
 func TestNoFormForgetsAField(t *testing.T) {
 	t.Run("request", testRequest)
+	t.Run("invalid text", testInvalidText)
 	t.Run("log", testLog)
 	t.Run("row", testRow)
 	t.Run("reused key", testReusedKey)
@@ -46,6 +49,28 @@ func testRequest(t *testing.T) {
 		mustKeep(t, "stock.Place from "+e.path, want, fieldsOf(&e.command))
 		got := fieldsOf(&e.command).without("Ticket").without(fieldsOf(&stock.Meta{}).names()...)
 		mustSet(t, "a request to "+e.path, got)
+	}
+}
+
+func testInvalidText(t *testing.T) {
+	released := make(chan struct{})
+	close(released)
+	c := newClient(t, &heldTransport{handler: newAPI(t, nil), release: released})
+	// The API checks the signature of a ticket instead of its text.
+	for _, name := range fieldsOf(&client.NewOrder{}).without("Ticket").names() {
+		order := client.NewOrder{SKU: "shoe", User: "ann"}
+		field := reflect.ValueOf(&order).Elem().FieldByName(name)
+		if field.Kind() != reflect.String {
+			continue
+		}
+		field.SetString("\xff")
+		if _, err := c.PlaceOrder(t.Context(), "key", order); !errors.Is(err, client.ErrNotUTF8) {
+			t.Errorf("the client sends a %s that is not UTF-8: %v", name, err)
+		}
+		field.SetString("\x00")
+		if _, err := c.PlaceOrder(t.Context(), "key", order); client.CodeOf(err) != "invalid_value" {
+			t.Errorf("the API does not check the text of %s: %v", name, err)
+		}
 	}
 }
 
@@ -250,18 +275,14 @@ type exchange struct {
 // with the given order. The second call starts while the first is in flight, so it is grouped.
 func placeAloneAndGrouped(t *testing.T, sent *client.NewOrder, reply *stock.Order) []*exchange {
 	exchanges := []*exchange{{path: "/v1/orders"}, {path: "/v1/orders:batch"}}
-	core := apitest.NewCore(func() stock.Time { return 1 })
-	core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
+	handler := newAPI(t, func(_ context.Context, r stock.Request) stock.Outcome {
 		c := r.(*stock.Place)
 		exchanges[slices.IndexFunc(exchanges, func(e *exchange) bool { return e.path == c.Key })].command = *c
 		return stock.Outcome{Code: stock.OK, Order: reply}
-	}
-	server, err := api.New(api.Config{Core: core, Ready: func() []api.Check { return nil }})
-	must(t, err)
+	})
 	synctest.Test(t, func(t *testing.T) {
-		transport := &heldTransport{handler: server.Public(), release: make(chan struct{})}
-		c, err := client.New(client.Config{Addr: "localhost:80", HTTP: &http.Client{Transport: transport}})
-		must(t, err)
+		transport := &heldTransport{handler: handler, release: make(chan struct{})}
+		c := newClient(t, transport)
 		var calls sync.WaitGroup
 		for _, e := range exchanges {
 			calls.Go(func() {
@@ -280,6 +301,21 @@ func placeAloneAndGrouped(t *testing.T, sent *client.NewOrder, reply *stock.Orde
 		}
 	})
 	return exchanges
+}
+
+// newAPI returns the public listener's handler. Its core has no SKUs; reply, if set, replaces it.
+func newAPI(t *testing.T, reply func(context.Context, stock.Request) stock.Outcome) http.Handler {
+	core := apitest.NewCore(func() stock.Time { return 1 })
+	core.Before = reply
+	server, err := api.New(api.Config{Core: core, Ready: func() []api.Check { return nil }})
+	must(t, err)
+	return server.Public()
+}
+
+func newClient(t *testing.T, transport http.RoundTripper) *client.Client {
+	c, err := client.New(client.Config{Addr: "localhost:80", HTTP: &http.Client{Transport: transport}})
+	must(t, err)
+	return c
 }
 
 // heldTransport passes requests to a handler once release is closed, one at a time.
