@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"reflect"
 	"sync/atomic"
@@ -219,6 +220,22 @@ func TestNoHashMarks(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A replica that proposed a level above its own could not decode that entry, and would stop.
+func TestLeaderProposesOnlyALevelThatItSupports(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, func(c *ReplicaConfig) { c.Level = func() uint16 { return stock.Level + 1 } })
+		defer n.close()
+		var log bytes.Buffer
+		n.replica.logger = slog.New(slog.NewTextHandler(&log, nil))
+		n.must(spec("shoe", 10, false))
+		entries := n.log.length()
+		advance(time.Minute)
+		if n.log.length() != entries || log.Len() > 0 {
+			t.Errorf("%d new entries; log: %s", n.log.length()-entries, &log)
+		}
+	})
 }
 
 // After a bit flip the minority replica stops, even the leader. Without a majority, all reporters
