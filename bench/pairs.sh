@@ -69,7 +69,7 @@ cluster() {
 	rm -rf "$dir"/n?
 	for n in $(seq "$nodes"); do serve "$1" "$n" --join "$(addresses "" 3)"; done
 	await curl -fs --fail-early "$host:96[1-$nodes]2/readyz"
-	await "${binary[old]}" cluster check --admin-addr "http://$host:9612"
+	await "${binary[$1]}" cluster check --admin-addr "http://$host:9612"
 }
 
 # sale BUILD NAME FLAGS... samples a running sale, which leaves out its setup and its audit.
@@ -103,23 +103,34 @@ idle() {
 	stop
 }
 
-# restart BUILD replays a log of about a million orders that OLD wrote.
-restart() {
-	rm -rf "$dir"/n?
-	cp -a "$dir/killed" "$dir/n1"
+# record BUILD leaves the directory of a node that was killed after about a million orders. Each
+# build writes its own, because it may not read the other's format.
+declare -A recorded
+record() {
 	serve "$1" 1 --sink none
 	await curl -fs "$host:9612/readyz"
-	counters 1 | cut -d' ' -f1 >>"$dir/restart.$1"
+	load "http://$host:9611" --batch 100
+	await decided 1 1000000
+	kill -9 $!
+	sleep 1 # The orders in flight are decided.
+	recorded[$1]=$(counters 1 | cut -d' ' -f2)
+	stop
+	mv "$dir/n1" "$dir/killed.$1"
+}
+
+# restart BUILD replays the recorded log, and measures the CPU time per order.
+restart() {
+	rm -rf "$dir"/n?
+	cp -a "$dir/killed.$1" "$dir/n1"
+	serve "$1" 1 --sink none
+	await curl -fs "$host:9612/readyz"
+	counters 1 | awk -v orders="${recorded[$1]}" '{print $1 / orders}' >>"$dir/restart.$1"
 	stop
 }
 
 if [[ ${names[*]} == *restart* ]]; then
-	serve old 1 --sink none
-	await curl -fs "$host:9612/readyz"
-	load "http://$host:9611" --batch 100
-	await decided 1 1000000
-	stop
-	mv "$dir/n1" "$dir/killed"
+	record old
+	record new
 fi
 
 order=(old new)
