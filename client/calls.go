@@ -198,12 +198,15 @@ func (c *Client) CallAdmin(ctx context.Context, method, path string, body, resul
 }
 
 // WithReason returns a client that shares c's connections. Its Freeze, Unfreeze and UpdateSKU
-// send reason for the audit log.
+// send reason for the audit log, as do transfers of leadership and rebalancing.
 func (c *Client) WithReason(reason string) *Client {
 	with := *c
 	with.reason = reason
 	return &with
 }
+
+// Reason returns the reason that WithReason has set, for calls that are made with CallAdmin.
+func (c *Client) Reason() string { return c.reason }
 
 // withReason adds the client's reason to body. An empty body becomes nil.
 func (c *Client) withReason(body object) any {

@@ -21,6 +21,12 @@ func call[T any](ctx context.Context, c *client.Client, method, path string, bod
 	return result, err
 }
 
+// audited is the body of the calls that send the client's reason for the audit log.
+type audited struct {
+	To     string `json:"to,omitempty"`
+	Reason string `json:"reason,omitempty"`
+}
+
 func shardPath(shard uint32) string { return fmt.Sprint("/v1/cluster/shards/", shard) }
 
 // Cluster returns the node's view of the cluster.
@@ -46,7 +52,7 @@ func RemoveNode(ctx context.Context, c *client.Client, node string, dryRun bool)
 
 // Balance starts rebalancing replicas and leaders.
 func Balance(ctx context.Context, c *client.Client, dryRun bool) (meta.PlanResult, error) {
-	return plan(ctx, c, "POST", "/v1/cluster/balance", nil, dryRun)
+	return plan(ctx, c, "POST", "/v1/cluster/balance", audited{Reason: c.Reason()}, dryRun)
 }
 
 // Rebuild starts replacing a shard's replica on node with a fresh copy.
@@ -65,10 +71,7 @@ func AbortChange(ctx context.Context, c *client.Client, change string) (meta.Cha
 
 // Transfer transfers a shard's leadership. If to is empty, the cluster picks the node.
 func Transfer(ctx context.Context, c *client.Client, shard uint32, to string) (meta.Leadership, error) {
-	var body any
-	if to != "" {
-		body = map[string]string{"to": to}
-	}
+	body := audited{To: to, Reason: c.Reason()}
 	return call[meta.Leadership](ctx, c, "POST", shardPath(shard)+"/transfer", body)
 }
 

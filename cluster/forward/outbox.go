@@ -15,7 +15,7 @@ const (
 	// maxFrameBytes keeps a frame from occupying the connection that all shards share.
 	maxFrameBytes = 512 << 10
 	// operatorRequests is the extra room for changes of a SKU and for queue state, which must pass
-	// even under overload.
+	// even under overload. stock.Class.Reserved divides it.
 	operatorRequests = 64
 	// maxReplyTime limits the part of a deadline that is reserved for the response. With that
 	// reserve, the leader's "not executed" can arrive before the caller gives up with "unknown".
