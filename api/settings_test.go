@@ -42,6 +42,22 @@ func TestOpenAPIHasEverySetting(t *testing.T) {
 	}
 }
 
+// The fuzz tests compare the decoders with hand-written references, but rarely guess a new name.
+func TestReferenceDecodersHaveEverySetting(t *testing.T) {
+	want := stocktest.EverySetting("cup")
+	members := settingsOf(t, want)
+	for _, s := range stock.SKUSettings() {
+		patch, refused := refPatch(appendValue(nil, jsonObject{s.Name: members[s.Name]}))
+		if decoded := refused == nil && patch != (stock.Patch{}); decoded != s.Mutable() {
+			t.Errorf("refPatch decodes %s: %v, want %v", s.Name, decoded, s.Mutable())
+		}
+	}
+	members["stock"] = want.Stock
+	if got, refused := refCreate(appendValue(nil, members)); refused != nil || got != want {
+		t.Errorf("refCreate returns %+v, %+v; want %+v", got, refused, want)
+	}
+}
+
 // through decodes members into one of the client's types and encodes them again.
 func through(t *testing.T, typed any, members jsonObject) (kept jsonObject) {
 	t.Helper()
