@@ -11,7 +11,7 @@
 //     where stock is checked and deducted.
 //
 // Every other command takes the same path. A command is one type, in one file with its encoding and
-// its rule (cancel.go is the shortest), and one row in the table in kinds.go.
+// its rule (cancel.go is a short one), and one row in the table in kinds.go.
 //
 // Later, [Book.Changes] feeds changed rows to storage and [Book.Cut] takes snapshots.
 // [Book.TakeEvents] returns every single change, for the change feed.

@@ -116,7 +116,8 @@ type observation struct {
 	drawn, differsFromOracle            int
 	ownerAdmitted, strangerAdmitted     int
 	addedRecord, refusedByPressure      int
-	refusedEarly, succeededAfterRefusal int
+	refusedEarly                        int
+	succeededAfterRefusal, appliedTwice int
 }
 
 type observations map[stock.Kind]*observation
@@ -145,6 +146,9 @@ func (o *observation) check(t *testing.T, c stock.Command) {
 	if o.succeededAfterRefusal > 0 {
 		t.Errorf("duplicates: %d copies succeeded after their retry was refused (R4)", o.succeededAfterRefusal)
 	}
+	if o.appliedTwice > 0 {
+		t.Errorf("duplicates: %d copies of a successful command changed the state again (R5)", o.appliedTwice)
+	}
 }
 
 func observeCommands() observations {
@@ -164,6 +168,7 @@ func observeCommands() observations {
 			}
 			if want, meaningful := oracle.Apply(s.At, s.Command); meaningful && stocktest.Compare(want, got) != "" {
 				o.differsFromOracle++
+				break // later differences would only follow from this one
 			}
 		}
 		all.delayCopies(steps)
@@ -204,14 +209,22 @@ func (o *observation) admit(book *stock.Book, c stock.Command) {
 }
 
 // delayCopies replays a sequence with every command marked as a retry. After each step, it applies
-// a delayed copy of each refused command. A refusal for something that does not exist is not
+// a delayed copy of each earlier command. A refusal for something that does not exist is not
 // remembered, because there is no record to attach it to.
 func (all observations) delayCopies(steps []stocktest.Step) {
 	const timeoutMS = 20
 	missing := []stock.Code{stock.SKUNotFound, stock.OrderNotFound, stock.RefundNotFound}
+	type delayed struct {
+		stock.Command
+		executed bool
+	}
+	var copies []delayed
 	book := stock.NewBook()
-	var refused []stock.Command
+	book.RecordEvents()
 	for i, s := range steps {
+		if s.Command.Kind() == stock.KindFlushSpan {
+			continue // unlike a real retention, the generated one can be shorter than the timeout
+		}
 		at := book.Begin(stock.Header{Clock: s.At.Now}, s.At.Index)
 		c := stock.Clone(s.Command).(stock.Command)
 		m := c.Head()
@@ -219,15 +232,21 @@ func (all observations) delayCopies(steps []stocktest.Step) {
 			m.Key, m.Deadline, m.Retry = strconv.Itoa(i), at.Now+timeoutMS, true
 		}
 		code := book.Apply(at, c).Code
-		refused = slices.DeleteFunc(refused, func(c stock.Command) bool { return c.Head().Deadline <= at.Now })
-		for _, delayed := range refused {
-			if book.Apply(at, delayed).Code.Executed() {
-				all.of(delayed.Kind()).succeededAfterRefusal++
+		book.TakeEvents()
+		copies = slices.DeleteFunc(copies, func(d delayed) bool { return d.Head().Deadline <= at.Now })
+		for _, d := range copies {
+			executed := book.Apply(at, d.Command).Code.Executed()
+			changed := len(book.TakeEvents()) > 0
+			switch {
+			case executed && !d.executed:
+				all.of(d.Kind()).succeededAfterRefusal++
+			case executed && changed:
+				all.of(d.Kind()).appliedTwice++
 			}
 		}
-		if m != nil && !code.Executed() && !slices.Contains(missing, code) {
+		if m != nil && !slices.Contains(missing, code) {
 			m.Retry = false
-			refused = append(refused, c)
+			copies = append(copies, delayed{c, code.Executed()})
 		}
 	}
 }
