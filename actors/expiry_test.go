@@ -106,6 +106,7 @@ func TestLoadedHoldsAreReleasedAtTheirDeadlines(t *testing.T) {
 
 // 50,000 holds with one deadline expire in batches, without blocking other requests.
 func TestManyHoldsFallDueAtOnce(t *testing.T) {
+	t.Parallel()
 	forColdAndHot(t, func(t *testing.T, hot bool) {
 		synctest.Test(t, func(t *testing.T) {
 			const holds = 50_000

@@ -160,6 +160,7 @@ func TestColdSKUsShareOneFlushMark(t *testing.T) {
 
 // Evicting from 10,000 SKUs uses spans that are bounded in SKUs and orders.
 func TestLargeFlushMarkIsSplit(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const skus, orders = 10_000, 4
 		n := start(t, shortRetention)

@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
@@ -411,7 +412,10 @@ func forColdAndHot(t *testing.T, test func(t *testing.T, hot bool)) {
 	t.Run("hot", func(t *testing.T) { test(t, true) })
 }
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	goleak.VerifyTestMain(m)
+}
 
 // newGateway returns a gateway with a single shard.
 func newGateway(cfg Config) *Gateway {

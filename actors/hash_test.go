@@ -412,6 +412,7 @@ func TestReportsOutliveTheLeader(t *testing.T) {
 
 // Amid handoffs, snapshots and load, each recorded hash matches a plain replay.
 func TestHashMarksDuringHandoffs(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(*seeds) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { markMoves(t, seed) })

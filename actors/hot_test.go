@@ -14,6 +14,7 @@ import (
 // A busy SKU changes actors every few commands, amid duplicates, parked orders, cancels, confirms,
 // expiries, snapshots, lost proposals and leader changes (rule R16).
 func TestHandoffUnderLoadAndFaults(t *testing.T) {
+	t.Parallel()
 	for seed := range 3 {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { handOverStorm(t, seed) })

@@ -81,6 +81,7 @@ func eachFinding(t *testing.T, test func(t *testing.T, n *node, p *peers, req st
 
 // Only acknowledgements of messages sent after the decision release a reply.
 func TestReadsAndRefusalsWaitForLeadershipCheck(t *testing.T) {
+	t.Parallel()
 	eachFinding(t, func(t *testing.T, n *node, p *peers, req stock.Request, code stock.Code) {
 		early, before := p.send(), p.prompted()
 		answer := n.begin(context.Background(), req)
@@ -100,6 +101,7 @@ func TestReadsAndRefusalsWaitForLeadershipCheck(t *testing.T) {
 
 // If the term ends first, with or without a signal, the request is not executed.
 func TestTermEndsBeforeTheCheck(t *testing.T) {
+	t.Parallel()
 	for _, signal := range []bool{true, false} {
 		t.Run(fmt.Sprintf("signal=%v", signal), func(t *testing.T) {
 			eachFinding(t, func(t *testing.T, n *node, p *peers, req stock.Request, _ stock.Code) {
@@ -364,6 +366,7 @@ func TestPausedLeader(t *testing.T) {
 // The deadline races the end of the check or term. The caller gets one reply and one token is
 // freed.
 func TestDeadlineRacesTheCheck(t *testing.T) {
+	t.Parallel()
 	codes := make(map[stock.Code]int)
 	for i := range 60 {
 		synctest.Test(t, func(t *testing.T) {

@@ -22,6 +22,7 @@ var (
 // leader: in the end every acceptance is in the log, no refused key is, and the state is that of a
 // plain replay.
 func TestRandomMixes(t *testing.T) {
+	t.Parallel()
 	for i := range uint64(*seeds) {
 		seed := *from + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

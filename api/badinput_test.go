@@ -15,6 +15,7 @@ func handlerCases() []badCase {
 // Each bad input gets its status and code, is counted, and does not reach the Core. A valid order
 // succeeds afterwards.
 func TestBadInput(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	s.sku("shoe", `{"stock":1000,"max_qty":5}`)
 	var cases []badinputtest.Case

@@ -15,10 +15,14 @@ import (
 
 	"holdfast/api/apitest"
 	"holdfast/cluster/meta"
+	"holdfast/internal/longtest"
 	"holdfast/stock"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	goleak.VerifyTestMain(m)
+}
 
 var (
 	_ Core    = (*apitest.Core)(nil)

@@ -52,6 +52,7 @@ func (tr transcript) blocks() (blocks []string) {
 // The golden file pins status, headers and body of every route, problem code and bad input.
 func TestResponsesMatchGoldenFile(t *testing.T) {
 	racetest.Skip(t, "sequential requests")
+	t.Parallel()
 	tr := transcript{}
 	tr.addScenario(t)
 	tr.addBadInputs(t)

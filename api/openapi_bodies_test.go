@@ -107,6 +107,7 @@ func TestDecodersMatchSchemasForRandomBodies(t *testing.T) {
 }
 
 func TestWrongSchemaIsDetected(t *testing.T) {
+	t.Parallel()
 	s := newFixture(t)
 	for _, c := range []struct{ route, from, to string }{
 		{"POST /v1/orders/{id}/confirm", "x-max-bytes: 128", "x-max-bytes: 129"},

@@ -377,6 +377,7 @@ func freezeFor(t *testing.T, a *attempt) {
 // Every documented code can be provoked. checkContract ensures that no other code is returned.
 func TestEveryDocumentedCode(t *testing.T) {
 	racetest.Skip(t, "sequential requests")
+	t.Parallel()
 	documented := map[stock.Code]bool{methodNotAllowed: true}
 	for _, op := range servedOperations(t) {
 		for _, code := range op.codes() {

@@ -139,8 +139,10 @@ func TestPublishedComparisonRoundTrips(t *testing.T) {
 }
 
 func TestContestantsPassTheAudit(t *testing.T) {
+	t.Parallel()
 	for name, batch := range map[string]int{holdfastHTTP: 20, oneNodeClient: 1, redisAlone: 20, redisWaitAuto: 1} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			cfg := CompareConfig{Sink: "none", Dir: t.TempDir(), Duration: 300 * time.Millisecond}
 			run := cfg.runConfig(&Match{Batch: batch, Clients: 8}, name, 0)
 			run.Scenario, run.SegmentBytes = soldout, 4<<20

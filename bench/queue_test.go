@@ -7,6 +7,7 @@ import (
 )
 
 func TestQueueScenarioSellsEveryUnit(t *testing.T) {
+	t.Parallel()
 	cfg := DefaultConfig()
 	cfg.Scenario, cfg.Buyers, cfg.Units, cfg.Nodes, cfg.Clients = queue, 200, 10, 1, 4
 	cfg.Dir, cfg.SegmentBytes, cfg.skipProbes = t.TempDir(), 1<<20, true

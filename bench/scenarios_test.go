@@ -116,6 +116,7 @@ func playUntil(t *testing.T, w *workload, done func(scenario, *load.CallResult) 
 }
 
 func TestScenariosPassTheAudit(t *testing.T) {
+	t.Parallel()
 	cluster := openNodes(t, 1)
 	decided := func(_ scenario, sum *load.CallResult) bool { return sum.Accepted+sum.Refused >= 1000 }
 	for name, c := range map[string]struct {
@@ -144,6 +145,7 @@ func TestScenariosPassTheAudit(t *testing.T) {
 }
 
 func TestFailoverRetriesOrdersAndMeasuresTheGap(t *testing.T) {
+	t.Parallel()
 	w := testWorkload(failover, 1, openNodes(t, 3))
 	w.cfg.Warmup, w.cfg.Duration = 0, time.Second
 	r, _ := playUntil(t, w, func(s scenario, _ *load.CallResult) bool { return len(s.(*failoverScenario).stopped) > 0 })

@@ -19,6 +19,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/internal/logtest"
+	"holdfast/internal/longtest"
 	"holdfast/internal/racetest"
 	"holdfast/internal/waittest"
 	"holdfast/storage"
@@ -31,6 +32,7 @@ func TestMain(m *testing.M) {
 	if !racetest.Detector {
 		waittest.Overlap(6)
 	}
+	longtest.RelaxGC()
 	m.Run()
 }
 

@@ -300,6 +300,7 @@ func TestAdmissionPrecedence(t *testing.T) {
 
 // Random requests, applies and leader changes, checked against recounted reservations.
 func TestAdmissionMatchesModel(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		spec := tea(rapid.SampledFrom([]Mode{ModeHold, ModeOnOrder, ModeOnPayment}).Draw(rt, "mode"), rapid.Int64Range(1, 12).Draw(rt, "stock"))
 		spec.LimitPerUser = rapid.Int64Range(0, 5).Draw(rt, "limit")

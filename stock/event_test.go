@@ -146,6 +146,7 @@ func (c *consumer) compare(l *stock.Ledger) error {
 
 // Each event follows from the previous event, and together they lead to the ledger's state.
 func TestFeedEventsRebuildTheState(t *testing.T) {
+	t.Parallel()
 	seen := make(map[stock.EventType]bool)
 	for seed := range uint64(300) {
 		c := consumer{

@@ -9,6 +9,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"pgregory.net/rapid"
+
+	"holdfast/internal/longtest"
 )
 
 // A uniform hash, and hashes that collide in all bits or in the bits that the index uses.
@@ -82,6 +84,7 @@ func (m *indexModel) check() {
 }
 
 func TestIndexAgainstAMap(t *testing.T) {
+	longtest.FewChecks(t, 25)
 	for name, hash := range testHashes {
 		t.Run(name, func(t *testing.T) {
 			most := 20_000

@@ -145,6 +145,7 @@ func TestBrokenInvariantFreezes(t *testing.T) {
 }
 
 func TestSnapshotRefusesDamage(t *testing.T) {
+	t.Parallel()
 	b, apply := shard(t)
 	apply(1, create("shoe", 5))
 	apply(2, order("shoe", "u", "k1", 1))

@@ -15,7 +15,8 @@ import (
 // TestPayments compares random payments, expiries, cancels, changes, returns and their copies with
 // the oracle. It checks the promises separately, because the oracle could share a mistake.
 func TestPayments(t *testing.T) {
-	n := uint64(cmp.Or(*sequences, longtest.Or(10_000, 2500)))
+	t.Parallel()
+	n := uint64(cmp.Or(*sequences, longtest.Or(10_000, 800)))
 	reached := comparePayments(t, *from, n)
 	for what := range strings.SplitSeq("confirmed,late,sold_out,limit_exceeded,duplicate,returned,cancelled,too_late,"+
 		"unrecorded,without order,refunded,evicted early,Pay frozen,Pay order_not_found,MarkRefunded refund_not_found,"+

@@ -11,6 +11,7 @@ import (
 
 // Tickets, steps and the limit of unpaid orders match the oracle, also after a snapshot.
 func TestQueueMatchesOracle(t *testing.T) {
+	t.Parallel()
 	n := uint64(cmp.Or(*sequences, longtest.Or(5000, 600)))
 	reached := map[stock.Code]int{}
 	for seed := *from; seed < *from+n; seed++ {

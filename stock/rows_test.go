@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"holdfast/internal/longtest"
 )
 
 // drawRow draws arbitrary field values, because packing must be lossless for all of them.
@@ -195,6 +197,7 @@ func (m *rowsModel) rewrite() {
 }
 
 func TestRowsAgainstAMap(t *testing.T) {
+	longtest.FewChecks(t, 25)
 	rapid.Check(t, func(t *rapid.T) {
 		m := &rowsModel{t: t, want: make(map[uint64]row), errs: make(chan string, 1000)}
 		size := rapid.SampledFrom([]int{1, 3, pageRows/2 - 1, pageRows, 2*pageRows + 1})

@@ -155,6 +155,7 @@ func sameOrRefused(t *testing.T, b []byte) (read bool) {
 // With repaired checksums, a corrupt byte is rejected or round-trips. The table hash catches all
 // changes to rows, so only head fields can pass.
 func TestCorruptSnapshotWithValidChecksums(t *testing.T) {
+	t.Parallel()
 	corruptEveryFrame(t, everyState(t, 300))
 	corruptEveryFrame(t, paymentsState(t))
 }
@@ -308,6 +309,7 @@ func (f *workload) command(index uint64) Command {
 
 // Restores and concurrent cuts change no outcome, hash, snapshot or next deadline.
 func TestRestoredShardMatchesOriginal(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(3) {
 		lived, apply := shard(t)
 		apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: Settings{RetentionMS: 300, SoldRetentionMS: 300, MaxOpenOrders: 1e6, ExpiryBatch: 7, EvictBatch: 40}})

@@ -15,6 +15,7 @@ import (
 
 // Totals and rows of one audit agree, whatever is committed meanwhile.
 func TestAuditReadsWhileItIsWritten(t *testing.T) {
+	t.Parallel()
 	overSinks(t, func(t *testing.T, sink string) {
 		m := newModel(20, 1)
 		f := mustOpen(t, config(sink, m))

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"holdfast/internal/longtest"
 	"holdfast/internal/racetest"
 	"holdfast/storage/pgtest"
 )
@@ -22,7 +23,10 @@ func (s suite) Run() int {
 	return s.M.Run()
 }
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(suite{m}) }
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	goleak.VerifyTestMain(suite{m})
+}
 
 // The property tests are not concurrent, so few runs suffice under the race detector.
 func init() { racetest.Checks("20") }

@@ -91,6 +91,7 @@ func TestErrorsFitOneLine(t *testing.T) {
 }
 
 func TestSSLModeIsHonoured(t *testing.T) {
+	t.Parallel()
 	server := pgtest.Start(t)
 	cert, key := certificate(t)
 	other, _ := certificate(t)

@@ -255,6 +255,7 @@ func TestSeedRejectsUnsuitablePages(t *testing.T) {
 }
 
 func TestPagesHoldTheRowsOfOneShard(t *testing.T) {
+	t.Parallel()
 	path, one, two := dbPath(t), newModel(75, 1), newModel(76, 2)
 	f := mustOpen(t, config(path, one, two))
 	one.change(100)

@@ -16,6 +16,7 @@ import (
 )
 
 func TestAddAndRemoveShardWhileFlushing(t *testing.T) {
+	t.Parallel()
 	overSinks(t, func(t *testing.T, sink string) {
 		steady, guest := newModel(50, 1), newModel(51, 2)
 		c := config(sink, steady)

@@ -13,11 +13,13 @@ import (
 
 	"pgregory.net/rapid"
 
+	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
 
 func TestFlushesToExactlyTheRowsOfItsShards(t *testing.T) {
+	t.Parallel()
 	overSinks(t, func(t *testing.T, sink string) {
 		models := []*model{newModel(1, 1), newModel(2, 2), newModel(3, 3), newModel(4, 4)}
 		f := mustOpen(t, config(sink, models...))
@@ -51,6 +53,7 @@ func sinkName(sink string) string {
 }
 
 func TestRandomStreamsConverge(t *testing.T) {
+	longtest.FewChecks(t, 25)
 	fresh := map[string]func(rt *rapid.T) string{
 		"postgres": func(*rapid.T) string { return schemaURL(t) },
 		"sqlite": func(rt *rapid.T) string {
@@ -85,6 +88,7 @@ func TestRandomStreamsConverge(t *testing.T) {
 }
 
 func TestFailureBetweenAnyTwoSteps(t *testing.T) {
+	t.Parallel()
 	overSinks(t, func(t *testing.T, sink string) {
 		for cut := range 2 {
 			for at := range stepCommitted + 1 {

@@ -151,6 +151,7 @@ func TestSegmentBytesMayChange(t *testing.T) {
 // These entry sizes waste much of each segment, so compaction frees nothing. The log must fail
 // instead of compacting forever.
 func TestUselessCompactionFailsAtHardBound(t *testing.T) {
+	t.Parallel()
 	endless := errors.New("rewriting does not end")
 	for _, size := range []int{3800, 4200, 6200, 7900} {
 		for segments := range int64(8) {
@@ -191,6 +192,7 @@ func TestUselessCompactionFailsAtHardBound(t *testing.T) {
 
 // A crash can interrupt compaction into the reserved segment. Votes must still fit afterwards.
 func TestVotesFitAfterACrashAtTheHardBound(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{500, 1900, 4200} {
 		for _, segments := range []int64{3, 4, 6} {
 			t.Run(fmt.Sprintf("entry=%d/segments=%d", size, segments), func(t *testing.T) {

@@ -224,6 +224,7 @@ type round struct {
 // TestCrash cuts the power at random points of a random workload. Every acknowledged write must
 // survive, and nothing unwritten may appear. Each generation continues on a crashed disk.
 func TestCrash(t *testing.T) {
+	t.Parallel()
 	total, torn, beyond := 0, 0, 0
 	for s := range uint64(seedCount()) {
 		if *seed != 0 && s != *seed {

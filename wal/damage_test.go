@@ -109,6 +109,7 @@ func everyTruncationIsRefused(t *testing.T, fs *vfstest.FS) {
 
 // After any single bit flip, the log is either recovered exactly or rejected.
 func TestSingleBitFlips(t *testing.T) {
+	t.Parallel()
 	for name, fs := range samples(t) {
 		t.Run(name, func(t *testing.T) { singleBitFlips(t, fs) })
 	}
@@ -334,6 +335,7 @@ func TestDamageWhileRunning(t *testing.T) {
 
 // Overwriting the end of the log yields an earlier state with a warning, or a corruption error.
 func TestDamageFromTheEnd(t *testing.T) {
+	t.Parallel()
 	t.Run("fresh", func(t *testing.T) { damageFromTheEnd(t, vfstest.NewFS()) })
 	t.Run("recycled", func(t *testing.T) { damageFromTheEnd(t, recycledSample(t)) })
 }

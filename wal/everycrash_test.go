@@ -17,6 +17,7 @@ import (
 // TestEveryCrashPoint cuts the power before every operation that changes the disk. The workload
 // covers rotation, recycling, deletion and compaction. Some disks crash again during recovery.
 func TestEveryCrashPoint(t *testing.T) {
+	t.Parallel()
 	ways := longtest.Or(4, 1)
 	x := &round{t: t, r: rand.New(rand.NewPCG(7, 7)), changed: make(map[int]int)}
 	for i := range x.workers {
@@ -93,6 +94,7 @@ func (x *round) play(steps int) {
 
 // A batch cut off at any byte is lost entirely.
 func TestEveryTornPrefix(t *testing.T) {
+	t.Parallel()
 	fs := vfstest.NewFS()
 	l := open(t, small(fs))
 	must(t, l.Group(1).StoreLogs(entries(1, 1, 3, 0, 100)))

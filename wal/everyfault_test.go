@@ -94,6 +94,7 @@ func (r *faultRun) cause() error {
 // writes.
 func TestEveryFault(t *testing.T) {
 	racetest.Skip(t, "TestFaultsThroughTheKernel has the same faults beside more callers")
+	t.Parallel()
 	counts, turn := map[string]int{}, map[string]int{}
 	ways := map[string]int{}
 	fails := func(at int, only string) bool {

@@ -294,6 +294,7 @@ func readBack(t *testing.T, l *wal.Log) string {
 // After a failed fsync, Linux keeps the pages readable but never writes them. The state that the
 // next process recovers must still survive a power failure.
 func TestRecoveryIsDurableAfterFailedFsync(t *testing.T) {
+	t.Parallel()
 	failures := 0
 	for at := int64(1); ; at++ {
 		fs := vfstest.NewFS()

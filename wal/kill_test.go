@@ -107,6 +107,7 @@ func writeUntilKilled(g *wal.Group, seed uint64, generation uint32, pipe io.Writ
 // TestKill repeatedly sends SIGKILL to a writer on the real file system. Every acknowledged entry,
 // term and vote must survive, and nothing unwritten may appear.
 func TestKill(t *testing.T) {
+	t.Parallel()
 	seed, kills := *killSeed, cmp.Or(*kills, longtest.Or(40, 15))
 	if seed == 0 {
 		seed = rand.Uint64()

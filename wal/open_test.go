@@ -17,12 +17,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
+	"holdfast/internal/longtest"
 	"holdfast/internal/vfs"
 	"holdfast/internal/vfs/vfstest"
 	"holdfast/wal"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	goleak.VerifyTestMain(m)
+}
 
 const dir = "/log"
 

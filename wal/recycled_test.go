@@ -125,6 +125,7 @@ func (x *recycling) step(next *model, call func() error) {
 }
 
 func TestEveryCrashWhileRecycling(t *testing.T) {
+	t.Parallel()
 	x := &recycling{t: t, fs: recycledSample(t), r: rand.New(rand.NewPCG(31, 31)), ways: 12, points: make(map[vfstest.OpKind]int)}
 	l := open(t, crashConfig(x.fs))
 	g := l.Group(1)

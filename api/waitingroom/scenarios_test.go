@@ -23,6 +23,7 @@ type saleScenario struct {
 
 // No unit stays unsold, stock is never idle for long, and the polls stay below the nodes' rate.
 func TestQueueScenarios(t *testing.T) {
+	t.Parallel()
 	for _, s := range []saleScenario{
 		{"1M users", 1e6, 10_000, 0.6, 0.75, 0, 8000},
 		{"10M users", 1e7, 10_000, 0.6, 0.75, 0, 8000},

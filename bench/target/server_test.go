@@ -48,6 +48,7 @@ func TestRedisSellsCorrectlyAndCleansUp(t *testing.T) {
 }
 
 func TestPostgresSellsCorrectlyAndCleansUp(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	host, err := OpenPostgres(ctx, "", Options{Connections: 8})
 	closeAfterTest(t, host, err)
@@ -83,6 +84,7 @@ func TestRedisAcknowledgesOnlyReplicatedOrders(t *testing.T) {
 }
 
 func TestPostgresWaitsForItsStandby(t *testing.T) {
+	t.Parallel()
 	target, err := OpenPostgres(t.Context(), "", Options{Connections: 8, Replicated: true, OneStatement: true})
 	closeAfterTest(t, target, err)
 	countsUnits(t, shop{t, target, ""})

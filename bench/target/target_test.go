@@ -224,6 +224,7 @@ func TestUnbatchedNodeWritesOneEntryPerOrder(t *testing.T) {
 }
 
 func TestSaleSurvivesKilledLeader(t *testing.T) {
+	t.Parallel()
 	target := openNodes(t, Options{Nodes: 3})
 	var skus []sale.SKU
 	for i := range 12 {

@@ -14,11 +14,15 @@ import (
 	"go.uber.org/goleak"
 
 	"holdfast/cluster/peer"
+	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	goleak.VerifyTestMain(m)
+}
 
 // loopback calls peers over real connections.
 type loopback struct {

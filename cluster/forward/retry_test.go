@@ -23,6 +23,7 @@ func altered(r stock.Request, change func(m *stock.Meta)) stock.Request {
 
 // Each case breaks rule R4, R5 or R18 and names the violation that must be reported.
 func TestRandomWorldsDetectInjectedBugs(t *testing.T) {
+	t.Parallel()
 	for name, row := range map[string]struct {
 		broken func(w *world, n *int) func(stock.Request) stock.Request
 		found  string

@@ -234,6 +234,7 @@ func runWorld(t *testing.T, seed uint64, break_ func(*world)) (wrong []string, c
 
 // Under random faults, a key takes effect at most once and every outcome matches the log.
 func TestRandomWorlds(t *testing.T) {
+	t.Parallel()
 	seen := make(map[stock.Code]int)
 	for i := range uint64(*seeds) {
 		seed := *first + i

@@ -17,6 +17,7 @@ var seeds = flag.Int("seeds", 3, "how many seeded runs of each fault test")
 // Messages are lost and nodes crash while nodes join and leave. The model in world_test.go checks
 // majorities, Raft IDs and promotions at every step.
 func TestMembershipChangeConvergesUnderFaults(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(*seeds) {
 		synctest.Test(t, func(t *testing.T) { runUnderFaults(t, seed) })
 		if t.Failed() {
@@ -258,6 +259,7 @@ func TestFailingOptionalStepIsSkippedAfterRetries(t *testing.T) {
 
 // The transfer succeeds, but leadership returns at once, as it does from a node with a wrong clock.
 func TestIneffectiveOptionalStepEndsAtDeadline(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeNodes(t, 2)
 		defer w.close()
@@ -275,6 +277,7 @@ func TestIneffectiveOptionalStepEndsAtDeadline(t *testing.T) {
 }
 
 func TestFailingRequiredStepIsShownOnEveryNodeAndRetried(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeNodes(t, 2)
 		defer w.close()

@@ -24,12 +24,14 @@ import (
 	"holdfast/cluster/peer"
 	"holdfast/cluster/peer/peertest"
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 )
 
 var idle = flag.Duration("idle", 0, "how long five nodes with 16 shards are left idle to see what that costs")
 
 func TestMain(m *testing.M) {
+	longtest.RelaxGC()
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/raft.(*deferError).Error"))
 }
 

@@ -172,6 +172,7 @@ func newThreeNodes(t *testing.T, shards int) *world {
 }
 
 func TestNodesJoin(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4, 1)
 		defer w.close()
@@ -241,6 +242,7 @@ func TestNodesJoin(t *testing.T) {
 
 // For every k, the meta group's leader crashes after step k and restarts later.
 func TestChangeContinuesAfterReconcilerCrash(t *testing.T) {
+	t.Parallel()
 	for k := 1; ; k++ {
 		died := false
 		synctest.Test(t, func(t *testing.T) { died = crashAfterStep(t, k) })

@@ -434,6 +434,7 @@ func FuzzRestore(f *testing.F) {
 }
 
 func TestTheLargestClusterFits(t *testing.T) {
+	t.Parallel()
 	w := newSteadyCluster(t, MaxShards, 6)
 	w.send(joining("n7"))
 	w.syncView()

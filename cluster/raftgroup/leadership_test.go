@@ -383,6 +383,7 @@ func (l *refusingLog) StoreLogs(entries []*raft.Log) error {
 func (l *refusingLog) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
 func TestStalledFollowerIsReported(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
 		log := &refusingLog{memLog: newMemLog()}

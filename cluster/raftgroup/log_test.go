@@ -292,6 +292,7 @@ func (g *walRig) stop(tb testing.TB) {
 
 // Restarts with only a log, with a snapshot and a log, and with a superseded log.
 func TestGroupsRestartFromRealLog(t *testing.T) {
+	t.Parallel()
 	g := &walRig{rig: newRig(t), dir: t.TempDir()}
 	want := make(map[uint32][]string)
 	live := func(life int) {

@@ -114,6 +114,7 @@ func TestPreVoteIsSupported(t *testing.T) {
 
 // If the largest append did not fit, a lagging follower could never catch up (R21).
 func TestAppendSizeLimitIsEnforced(t *testing.T) {
+	t.Parallel()
 	entries := func(n, size int) *raft.AppendEntriesRequest {
 		req := *heartbeat
 		for i := range n {

@@ -5,6 +5,7 @@ package longtest
 import (
 	"flag"
 	"os"
+	"runtime/debug"
 	"strconv"
 	"testing"
 )
@@ -44,4 +45,15 @@ func FewChecks(t testing.TB, few int) {
 	}
 	set(strconv.Itoa(few))
 	t.Cleanup(func() { set(checks.DefValue) })
+}
+
+// RelaxGC trades memory for speed. Random tests allocate much and keep little, so by default they
+// spend up to a third of their time collecting garbage. Benchmarks keep the default, which is what
+// a node runs with. Call it from TestMain.
+func RelaxGC() {
+	const garbagePercent = 400
+	flag.Parse()
+	if flag.Lookup("test.bench").Value.String() == "" {
+		debug.SetGCPercent(garbagePercent)
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"holdfast/internal/docstest"
+	"holdfast/internal/longtest"
 	"holdfast/internal/programtest"
 )
 
@@ -103,11 +104,18 @@ func TestRules(t *testing.T) {
 
 func TestPromtoolAcceptsTheRules(t *testing.T) {
 	for _, args := range [][]string{
-		{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}, {"check", "config", "--syntax-only", "prometheus.yml"},
+		{"check", "rules", "alerts.yml"}, {"check", "config", "--syntax-only", "prometheus.yml"},
 	} {
 		if out, err := promtool(t, args...); err != nil {
 			t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
 		}
+	}
+}
+
+func TestAlertsFireAsSpecified(t *testing.T) {
+	longtest.Skip(t, "promtool evaluates every rule for every case")
+	if out, err := promtool(t, "test", "rules", "alerts_test.yml"); err != nil {
+		t.Errorf("%v\n%s", err, out)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/longtest"
 	"holdfast/stock"
 )
 
@@ -15,7 +16,7 @@ import (
 // is in flight. One buys the unit, and the other is due for a refund even after a restock.
 func TestLatePayments(t *testing.T) {
 	var firstWon, secondWon atomic.Int64
-	count := uint64(cmp.Or(*seeds, 20))
+	count := uint64(cmp.Or(*seeds, longtest.Or(20, 6)))
 	t.Run("seeds", func(t *testing.T) {
 		for seed := *from; seed < *from+count; seed++ {
 			t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -3,13 +3,12 @@ package simtest
 import (
 	"flag"
 	"fmt"
-	"os"
-	"runtime/debug"
 	"sync"
 	"testing"
 	"time"
 
 	"holdfast/cluster/raftgroup"
+	"holdfast/internal/longtest"
 	"holdfast/stock"
 	"holdfast/stock/stocktest"
 )
@@ -20,13 +19,9 @@ var (
 	long  = flag.Duration("long", 0, "virtual time under faults per cluster; overrides the default of -seeds")
 )
 
-// The simulation mostly allocates garbage, so trade memory for speed.
-const garbagePercent = 400
-
 func TestMain(m *testing.M) {
-	flag.Parse()
-	debug.SetGCPercent(garbagePercent)
-	os.Exit(m.Run())
+	longtest.RelaxGC()
+	m.Run()
 }
 
 func TestSim(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"holdfast/internal/longtest"
 	"holdfast/stock"
 	"holdfast/stock/stocktest"
 )
@@ -38,7 +39,8 @@ func follow(steps []stocktest.Step) string {
 }
 
 func TestRandomSequencesKeepThePromises(t *testing.T) {
-	for seed := range uint64(3000) {
+	t.Parallel()
+	for seed := range longtest.Or[uint64](3000, 1000) {
 		if why := follow(stocktest.Random(seed, 60)); why != "" {
 			t.Fatalf("seed %d, %s", seed, why)
 		}
@@ -115,6 +117,7 @@ func remembered(o *stocktest.Oracle, c stock.Command, out stock.Outcome) bool {
 }
 
 func TestSequencesReachEveryRule(t *testing.T) {
+	t.Parallel()
 	n := reached(4000)
 	for name, whats := range map[string]string{
 		"Place": "ok replayed idempotency_key_reused fenced deadline_exceeded frozen not_started ended qty_above_max overloaded limit_exceeded " +

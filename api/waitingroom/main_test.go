@@ -1,0 +1,12 @@
+package waitingroom
+
+import (
+	"testing"
+
+	"holdfast/internal/longtest"
+)
+
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	m.Run()
+}
