@@ -19,7 +19,6 @@ import (
 
 	"holdfast/client"
 	"holdfast/internal/logtest"
-	"holdfast/internal/longtest"
 	"holdfast/internal/racetest"
 	"holdfast/internal/waittest"
 	"holdfast/storage"
@@ -32,7 +31,6 @@ func TestMain(m *testing.M) {
 	if !racetest.Detector {
 		waittest.Overlap(6)
 	}
-	longtest.RelaxGC()
 	m.Run()
 }
 
