@@ -32,6 +32,15 @@ func TestFlippedBitIsFoundByItsSyndrome(t *testing.T) {
 	}
 }
 
+// freshImage returns a segment that held only zeros before content was written to it.
+func freshImage(content []byte, seed uint32, start int) image {
+	buf := make([]byte, pageEnd(int64(len(content))))
+	copy(buf, content)
+	sums := make(pageSums, len(buf)/pageBytes*4)
+	sums.fill()
+	return image{buf: buf, seed: seed, start: start, sums: sums}
+}
+
 func TestDiagnoseSeparatesTornFromCorrupt(t *testing.T) {
 	const seed = 77
 	two := func() []byte {
@@ -65,16 +74,16 @@ func TestDiagnoseSeparatesTornFromCorrupt(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			buf := tt.change(two())
-			was := bytes.Clone(buf)
-			_, bad := readBatch(buf, 0, seed, 5)
+			m := freshImage(tt.change(two()), seed, 0)
+			was := bytes.Clone(m.buf)
+			_, bad := readBatch(m.buf, 0, seed, 5)
 			if bad == nil {
 				t.Fatal("the batch is whole")
 			}
-			if reason, _ := (image{buf: buf, seed: seed}).diagnose(bad, 5); (reason != "") != tt.corrupt {
+			if reason, _ := m.diagnose(bad, 5); (reason != "") != tt.corrupt {
 				t.Errorf("diagnosis: %q", reason)
 			}
-			if !bytes.Equal(was, buf) {
+			if !bytes.Equal(was, m.buf) {
 				t.Error("the bytes were changed")
 			}
 		})
@@ -93,7 +102,7 @@ func TestDiagnoseBoundsItsWork(t *testing.T) {
 		le.PutUint64(buf[at+8:], 6)
 		le.PutUint64(buf[at+16:], 1|kindEntry<<32)
 	}
-	m := image{buf: buf, seed: seed}
+	m := freshImage(buf, seed, 0)
 	if reason, _ := m.diagnose(&badBatch{start: 0, frame: 0, reason: "test"}, 5); !bytes.Contains([]byte(reason), []byte("too many apparent frames")) {
 		t.Errorf("diagnosis: %q", reason)
 	}
@@ -324,7 +333,7 @@ func TestReplayWithoutTheOldestSegments(t *testing.T) {
 			}
 			buf = append(buf, finishBatch(frames, 41, 9, roleAppend)...)
 			r := newReplay()
-			_, err := scanSegment("x", image{buf: buf, seed: 9, start: headerBytes}, 0, r.visitor(&segment{name: "x"}))
+			_, err := scanSegment("x", freshImage(buf, 9, headerBytes), 0, r.visitor(&segment{name: "x"}))
 			if err == nil && len(r.finish()) > 0 {
 				err = ErrCorrupt
 			}
