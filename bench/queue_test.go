@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"holdfast/internal/longtest"
 )
 
 func TestQueueScenarioSellsEveryUnit(t *testing.T) {
+	longtest.Skip(t, "visitors wait for the opening and between polls")
 	t.Parallel()
 	cfg := DefaultConfig()
 	cfg.Scenario, cfg.Buyers, cfg.Units, cfg.Nodes, cfg.Clients = queue, 200, 10, 1, 4

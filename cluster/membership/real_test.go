@@ -291,6 +291,7 @@ func (f *fleet) settled() bool {
 
 // The meta group's leader restarts, a node joins, leadership moves and a node is removed.
 func TestRealCluster(t *testing.T) {
+	t.Parallel()
 	f := newFleet(t, 3, 2)
 	defer func() { f.close() }()
 	f.wait("three nodes", f.settled)
