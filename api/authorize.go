@@ -44,6 +44,7 @@ func (req *request) checkAccess(role access.Role) *problem {
 		if !ok {
 			return &problem{code: unauthenticated}
 		}
+		req.trustConnection()
 	}
 	switch {
 	case keys != nil && !req.caller.Role.Includes(role):

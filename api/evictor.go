@@ -26,6 +26,8 @@ const (
 	awaitFirstRequest
 	awaitNextRequest
 	awaitBody
+	// awaitWindow: an untrusted HTTP/2 client does not take a response.
+	awaitWindow
 )
 
 // evictor tracks the slots whose holders are waiting for client input, and picks the one to drop
@@ -56,6 +58,8 @@ type slot struct {
 	list       *slotList
 	prev, next *slot
 	evicted    bool
+	// writes counts the writes between beginWrite and endWrite.
+	writes int
 	// released guards against late calls: HTTP/2 handlers can outlive their connection.
 	released bool
 	// trusted is read without the lock.
@@ -68,6 +72,10 @@ type slot struct {
 func (e *evictor) add(s *slot, state waitState) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	return e.addLocked(s, state)
+}
+
+func (e *evictor) addLocked(s *slot, state waitState) bool {
 	if s.evicted || s.released {
 		return false
 	}
@@ -111,6 +119,40 @@ func (e *evictor) remove(s *slot) (interrupted bool) {
 	return s.interrupted.Swap(false)
 }
 
+// beginWrite makes an HTTP/2 connection a candidate until all its writes have ended. In HTTP/1, a
+// small response fits into the socket's buffer, but in HTTP/2 a client can block it for free.
+func (e *evictor) beginWrite(s *slot) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s.writes++
+	if s.state == notWaiting {
+		e.addLocked(s, awaitWindow)
+	}
+}
+
+func (e *evictor) endWrite(s *slot) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s.writes--
+	if s.writes == 0 && s.state == awaitWindow {
+		s.unlink()
+	}
+}
+
+// dropBlockedWriters interrupts all holders that have been in awaitWindow since cutoff or longer.
+func (e *evictor) dropBlockedWriters(cutoff time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for s := e.others.first; s != nil && !s.since.After(cutoff); {
+		next := s.next
+		if s.state == awaitWindow {
+			e.markLocked(s)
+			s.holder.interrupt()
+		}
+		s = next
+	}
+}
+
 func (e *evictor) trust(s *slot) {
 	if s.trusted.Load() {
 		return
@@ -122,6 +164,9 @@ func (e *evictor) trust(s *slot) {
 	}
 	s.trusted.Store(true)
 	e.trusted++
+	if s.state == awaitWindow {
+		s.unlink()
+	}
 }
 
 func (e *evictor) stateOf(s *slot) waitState {
@@ -164,11 +209,15 @@ func (e *evictor) chooseLocked(cutoff time.Time, open int64) *slot {
 	if !oldEnough(s) || e.evicting >= maxEvictions {
 		return nil
 	}
+	e.markLocked(s)
+	return s
+}
+
+func (e *evictor) markLocked(s *slot) {
 	s.unlink()
 	s.evicted = true
 	s.interrupted.Store(true)
 	e.evicting++
-	return s
 }
 
 // evict drops one holder that has been waiting since cutoff or longer, and reports success.

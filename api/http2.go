@@ -36,6 +36,7 @@ type http2Server struct {
 	handler         http.Handler
 	responseTimeout time.Duration
 	conns           *handoverListener
+	listener        atomic.Pointer[boundedListener] // nil before the first connection
 	closing         atomic.Bool
 	handlers        handlerCount
 }
@@ -82,7 +83,11 @@ func (h *http2Server) stopAccepting() { _ = h.conns.Close() }
 // takeOver implements http1.Server.ServeHTTP2.
 func (h *http2Server) takeOver(c net.Conn, buffered []byte) {
 	conn := &http2Conn{boundedConn: c.(*boundedConn), buffered: buffered}
-	conn.guard = floodGuard{listener: conn.listener, skip: prefaceBytes, most: h.server.HTTP2.MaxConcurrentStreams}
+	conn.guard = floodGuard{
+		listener: conn.listener, skip: prefaceBytes, fewer: make(chan struct{}, 1),
+		most: h.server.HTTP2.MaxConcurrentStreams,
+	}
+	h.listener.Store(conn.listener)
 	select {
 	case h.conns.conns <- conn:
 	case <-h.conns.closed:
@@ -94,6 +99,11 @@ func (h *http2Server) takeOver(c net.Conn, buffered []byte) {
 // returned, or until ctx ends.
 func (h *http2Server) shutdown(ctx context.Context) error {
 	h.closing.Store(true)
+	var dropper sync.WaitGroup
+	defer dropper.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	dropper.Go(func() { h.dropBlockedStrangers(ctx) })
 	if err := h.server.Shutdown(ctx); err != nil {
 		return err
 	}
@@ -102,6 +112,20 @@ func (h *http2Server) shutdown(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
+	}
+}
+
+// dropBlockedStrangers keeps a stranger who does not take a response from delaying the shutdown.
+func (h *http2Server) dropBlockedStrangers(ctx context.Context) {
+	for {
+		if l := h.listener.Load(); l != nil {
+			l.evictor.dropBlockedWriters(time.Now().Add(-evictableAfter))
+		}
+		select {
+		case <-time.After(evictableAfter):
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 
@@ -193,7 +217,12 @@ func (c *http2Conn) Read(b []byte) (int, error) {
 	if c.slot.trusted.Load() {
 		return n, err
 	}
-	if opened := c.guard.newStreams(b[:n]); opened > 0 && c.guard.add(opened) {
+	opened := c.guard.newStreams(b[:n])
+	if opened == 0 {
+		return n, err
+	}
+	admitted := c.guard.admit(opened)
+	if !admitted && !c.slot.trusted.Load() { // a key may have been verified during the wait
 		c.listener.metrics.flooded.Inc()
 		return 0, errStreamFlood
 	}

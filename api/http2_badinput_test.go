@@ -43,6 +43,8 @@ func http2Cases() []badinputtest.Case {
 		wireCase("h2-a-signed-length", badStream(func(f *frameClient) uint32 {
 			return f.openOrder("k", "content-length: +27")
 		})),
+		wireCase("h2-two-hosts", badStream(func(f *frameClient) uint32 { return f.open("GET /livez", "host: other") })),
+		wireCase("h2-a-host-in-the-path", badStream(func(f *frameClient) uint32 { return f.open("GET http://other/livez") })),
 		wireCase("h2-one-stream-too-many", tooManyStreams),
 		wireCase("h2-stream-flood", streamFlood, func(c *Config) { c.MaxConns = floodLimit }),
 		wireCase("h2-data-without-a-stream", dataWithoutStream),
@@ -153,6 +155,7 @@ func streamFlood(t *testing.T, w *wire, _ badinputtest.Row) {
 	browser.Close()
 	const startOfHeaders = "\x00\x00\x01\x01\x05\x00\x00\x01\x01"
 	go io.WriteString(second, startOfHeaders)
+	<-time.After(evictableAfter)
 	if !second.connection().closed {
 		t.Error("the connection stays open")
 	}

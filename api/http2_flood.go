@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"sync"
+	"time"
 )
 
 // The framing of HTTP/2 (RFC 9113, sections 3.4 and 4.1).
@@ -30,6 +31,9 @@ type floodGuard struct {
 	skip   int    // bytes before the next frame header
 	header []byte // the part of a frame header that has arrived
 	lastID uint32
+
+	// fewer is signalled when slotless has decreased. Its capacity is 1.
+	fewer chan struct{}
 
 	mu sync.Mutex
 	// 0 <= slotless <= most. listener.slotless is the sum over all its connections.
@@ -68,7 +72,34 @@ func (g *floodGuard) add(delta int) (flooded bool) {
 	before := g.slotless
 	g.slotless = min(max(before+delta, 0), g.most)
 	total := g.listener.slotless.Add(int64(g.slotless - before))
+	if g.slotless < before {
+		select {
+		case g.fewer <- struct{}{}:
+		default:
+		}
+	}
 	return g.slotless > fewStreams && total > g.listener.limit
+}
+
+// admit counts new streams. If the connection is flooding, admit waits for its streams to get
+// slots, and returns false if they do not. A burst of valid requests is ahead of its handlers only
+// for a moment, so it survives even while others keep the listener's count above the limit.
+func (g *floodGuard) admit(streams int) bool {
+	if flooded := g.add(streams); !flooded {
+		return true
+	}
+	patience := time.NewTimer(evictableAfter)
+	defer patience.Stop()
+	for {
+		select {
+		case <-g.fewer:
+		case <-patience.C:
+			return false
+		}
+		if flooded := g.add(0); !flooded {
+			return true
+		}
+	}
 }
 
 func (g *floodGuard) reset() { g.add(-maxStreams) }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -23,19 +24,20 @@ func (h *http2Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Connection"] = valueClose // net/http sends GOAWAY instead
 	}
 	s := &stream{
-		ResponseWriter: w, control: http.NewResponseController(w), listener: l,
+		ResponseWriter: w, control: http.NewResponseController(w), listener: l, conn: &c.slot,
 		writeTimeout: writeTimeout, responseTimeout: h.responseTimeout,
 	}
-	switch {
-	case !hasValidLength(r):
+	trusted := c.slot.trusted.Load()
+	switch flaw := flawOf(r); {
+	case flaw != "":
 		l.metrics.malformed.Inc()
-		http.Error(w, "400 Bad Request: invalid Content-Length", http.StatusBadRequest)
+		http.Error(w, "400 Bad Request: "+flaw, http.StatusBadRequest)
 		return
 	case c.slotInUse.CompareAndSwap(false, true):
 		// This stream cannot be evicted, because that would not free the slot.
 		defer c.slotInUse.Store(false)
-	case l.acquire(c.streamLimit()):
-		defer l.release(&s.slot)
+	case l.acquireForStream(trusted):
+		defer l.releaseForStream(&s.slot, trusted)
 		s.slot.holder = s
 		r.Body = &streamBody{ReadCloser: r.Body, stream: s, left: r.ContentLength}
 	default:
@@ -50,6 +52,19 @@ func (h *http2Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.flush()
 }
 
+// flawOf returns why a request that net/http has accepted is ambiguous, or "". The HTTP/1 server
+// rejects the same, so that a proxy and the node cannot disagree about a request.
+func flawOf(r *http.Request) string {
+	otherHost := func(host string) bool { return host != r.Host }
+	switch {
+	case !hasValidLength(r):
+		return "invalid Content-Length"
+	case r.Host == "", r.URL.Host != "", slices.ContainsFunc(r.Header["Host"], otherHost):
+		return "exactly one host is required, in :authority"
+	}
+	return ""
+}
+
 // hasValidLength rejects a repeated or malformed Content-Length. net/http would use the first value
 // or 0, and a command would execute without the body that its client sent.
 func hasValidLength(r *http.Request) bool {
@@ -61,15 +76,29 @@ func hasValidLength(r *http.Request) bool {
 	return len(values) == 1 && err == nil && int64(n) == r.ContentLength
 }
 
-// streamLimit returns the number of slots in use at which c's streams are refused. A trusted
-// connection may exceed the listener's limit by half. It returns its slots after each request,
-// unlike a pool of HTTP/1 connections, so strangers could otherwise take all of them.
-func (c *http2Conn) streamLimit() int64 {
-	limit := c.listener.limit
-	if c.slot.trusted.Load() {
-		return limit + limit/2
+// acquireForStream takes a slot for a further stream of a connection.
+//
+// A trusted connection may exceed the listener's limit by half. It returns its slots after each
+// request, unlike a pool of HTTP/1 connections, so strangers could otherwise take all of them. The
+// streams of all untrusted connections get at most half of the limit, because a stream costs its
+// client only a few bytes, and a new client needs a slot before it can show its key.
+func (l *boundedListener) acquireForStream(trusted bool) bool {
+	if trusted {
+		return l.acquire(l.limit + l.limit/2)
 	}
-	return limit
+	strangers := l.strangers.Add(1)
+	if strangers <= (l.limit+1)/2 && l.acquire(l.limit) {
+		return true
+	}
+	l.strangers.Add(-1)
+	return false
+}
+
+func (l *boundedListener) releaseForStream(s *slot, trusted bool) {
+	l.release(s)
+	if !trusted {
+		l.strangers.Add(-1)
+	}
 }
 
 func refuseStream(w http.ResponseWriter, l *boundedListener) {
@@ -87,10 +116,13 @@ type stream struct {
 	http.ResponseWriter
 	control  *http.ResponseController
 	listener *boundedListener
+	conn     *slot
 	slot     slot // unused if the stream uses the connection's slot
 
 	writeTimeout, responseTimeout time.Duration
 	writeTimedOut                 bool
+	// evictable is set during a write that lets the evictor drop the connection.
+	evictable bool
 }
 
 // resetAfter sets the write deadline. It is a timer that resets the stream even between writes.
@@ -101,7 +133,7 @@ func (s *stream) resetAfter(d time.Duration) {
 func (s *stream) Write(b []byte) (int, error) {
 	s.beginWrite()
 	n, err := s.ResponseWriter.Write(b)
-	s.countTimeout(err)
+	s.endWrite(err)
 	s.resetAfter(s.responseTimeout)
 	return n, err
 }
@@ -109,7 +141,7 @@ func (s *stream) Write(b []byte) (int, error) {
 // flush sends the rest of the response while the stream still holds its slot.
 func (s *stream) flush() {
 	s.beginWrite()
-	s.countTimeout(s.control.Flush())
+	s.endWrite(s.control.Flush())
 }
 
 func (s *stream) beginWrite() {
@@ -117,9 +149,16 @@ func (s *stream) beginWrite() {
 		s.listener.evictor.remove(&s.slot) // The handler may have left a part of the body unread.
 	}
 	s.resetAfter(s.writeTimeout)
+	s.evictable = !s.conn.trusted.Load()
+	if s.evictable {
+		s.listener.evictor.beginWrite(s.conn)
+	}
 }
 
-func (s *stream) countTimeout(err error) {
+func (s *stream) endWrite(err error) {
+	if s.evictable {
+		s.listener.evictor.endWrite(s.conn)
+	}
 	if errors.Is(err, os.ErrDeadlineExceeded) && !s.writeTimedOut {
 		s.writeTimedOut = true
 		s.listener.metrics.streamsUnread.Inc()

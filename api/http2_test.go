@@ -137,7 +137,7 @@ func TestStreamsCountTowardsConnectionLimit(t *testing.T) {
 	}, func(c *Config) { c.MaxConns = 4 })
 }
 
-// Strangers hold all slots with responses that they do not read, which cannot be evicted.
+// Strangers hold all slots with responses that they do not read, too briefly to be evicted.
 func TestStrangersCannotTakeTheStreamsOfAShop(t *testing.T) {
 	const limit, key = 10, "authorization: Bearer one"
 	onWire(t, func(w *wire) {
@@ -146,6 +146,12 @@ func TestStrangersCannotTakeTheStreamsOfAShop(t *testing.T) {
 		shop.expect(shop.order("k", key), 409, "sold_out")
 		for range limit + 1 {
 			stranger.result(stranger.open("GET /livez"))
+		}
+		if got := w.counter("connections"); got != 2+limit/2 {
+			t.Errorf("%v slots in use; the streams of strangers get half", got)
+		}
+		for range limit/2 - 2 {
+			dialHTTP2(t, w.publicAt)
 		}
 		if got := w.counter("connections"); got != limit {
 			t.Errorf("%v slots in use", got)
@@ -164,6 +170,60 @@ func TestStrangersCannotTakeTheStreamsOfAShop(t *testing.T) {
 			t.Errorf("a refused stream stays open: %+v", got)
 		}
 	}, withKeys(t, entryOf("shop", "order", "one")), func(c *Config) { c.MaxConns = limit })
+}
+
+// Every connection is busy with a response that its client does not take.
+func TestStrangersWithoutAWindowAreEvicted(t *testing.T) {
+	const limit = 4
+	onWire(t, func(w *wire) {
+		w.core.Before = fixedOutcome(stock.Outcome{Code: stock.SoldOut})
+		shop := dialHTTP2(t, w.publicAt, noWindow)
+		shop.order("k", "authorization: Bearer one")
+		for range limit - 1 {
+			stranger := dialHTTP2(t, w.publicAt, noWindow)
+			stranger.result(stranger.open("GET /livez"))
+		}
+		<-time.After(evictableAfter)
+		for range limit - 1 {
+			next := dialHTTP2(t, w.publicAt)
+			next.expect(next.open("GET /livez"), 200, "live")
+		}
+		if r, body := w.send(t, 0); r.StatusCode != 503 || shop.connection().closed {
+			t.Errorf("the response to an order was dropped: %d %s", r.StatusCode, body)
+		}
+		shop.Close()
+	}, withKeys(t, entryOf("shop", "order", "one")), func(c *Config) { c.MaxConns = limit })
+}
+
+func TestStrangerWithoutAWindowDoesNotDelayShutdown(t *testing.T) {
+	onWire(t, func(w *wire) {
+		stranger := dialHTTP2(t, w.publicAt, noWindow)
+		stranger.result(stranger.open("GET /livez"))
+		began := time.Now()
+		stranger.must(w.server.Shutdown(w.t.Context()))
+		if took := time.Since(began); took > 3*evictableAfter {
+			t.Errorf("the shutdown took %v", took)
+		}
+	}, withKeys(t, entryOf("shop", "order", "one")))
+}
+
+// Streams that never open keep the listener's count above its limit. The guard must then slow a
+// burst of valid requests down, and not reject it.
+func TestFloodGuardWaitsForTheHandlers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &boundedListener{limit: 10}
+		l.slotless.Store(l.limit + 1)
+		g := floodGuard{listener: l, most: maxStreams, fewer: make(chan struct{}, 1)}
+		for i := range maxStreams {
+			if !g.admit(1) {
+				t.Fatalf("stream %d was rejected", i)
+			}
+			time.AfterFunc(time.Millisecond, func() { g.add(-1) }) // its handler takes a slot
+		}
+		if g.admit(2 * fewStreams) {
+			t.Error("streams that never get a slot were admitted")
+		}
+	})
 }
 
 func TestSlowStreamIsEvicted(t *testing.T) {

@@ -23,6 +23,7 @@ type boundedListener struct {
 	net.Listener
 	open      atomic.Int64 // slots in use
 	slotless  atomic.Int64 // HTTP/2 streams without a slot; see floodGuard
+	strangers atomic.Int64 // slots of the streams of untrusted connections
 	limit     int64
 	evictor   evictor
 	tls       *tls.Config // nil without TLS

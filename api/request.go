@@ -78,8 +78,8 @@ func (req *request) finish() {
 	s := req.server
 	s.metrics.inFlight.Dec()
 	if req.status != 0 {
-		if req.conn != nil && req.earnsTrust() {
-			req.conn.listener.evictor.trust(&req.conn.slot)
+		if req.earnsTrustWithoutKey() {
+			req.trustConnection()
 		}
 		now := s.cfg.Now()
 		req.route.observe(req.status, now.Sub(req.start))
@@ -104,12 +104,17 @@ func reusable(b []byte) []byte {
 	return b[:0]
 }
 
-// earnsTrust reports whether the request came from a real client, which the evictor should protect.
-func (req *request) earnsTrust() bool {
-	if req.server.cfg.Keys != nil {
-		return req.caller.Name != ""
+// trustConnection marks the connection as a real client's, which the evictor should protect.
+func (req *request) trustConnection() {
+	if req.conn != nil {
+		req.conn.listener.evictor.trust(&req.conn.slot)
 	}
-	return req.status < http.StatusBadRequest || !req.coreEnd.IsZero()
+}
+
+// earnsTrustWithoutKey reports whether a request to a node without API keys looks like a real
+// client's. With keys, only a valid key earns trust.
+func (req *request) earnsTrustWithoutKey() bool {
+	return req.server.cfg.Keys == nil && (req.status < http.StatusBadRequest || !req.coreEnd.IsZero())
 }
 
 // handlePanic logs only the type of a panic value, because its text could contain client data.
