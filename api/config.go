@@ -240,7 +240,7 @@ func setLimit[T int | int64 | time.Duration](limit *T, fallback T) error {
 func CheckListenAddr(addr string, allowRemote bool) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return fmt.Errorf("%w %q: %w", ErrAddress, addr, err)
+		return fmt.Errorf("%w %q: must be HOST:PORT, such as 127.0.0.1:8080", ErrAddress, addr)
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fmt.Errorf("%w %q: port must be 0 to 65535", ErrAddress, addr)

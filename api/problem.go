@@ -71,7 +71,7 @@ var problemTypes = [numCodes]problemType{
 		"Remove `field`, or correct its spelling."},
 	missingField: {400, "missing_field", "Missing field", "A required field is missing.",
 		"Add `field`."},
-	stock.InvalidValue: {400, "invalid_value", "Invalid value", "A value has the wrong type or is out of range.",
+	stock.InvalidValue: {400, "invalid_value", "Invalid value", "The request has an invalid value.",
 		"Correct `field` as `reason` describes."},
 	badPath: {400, "bad_path", "Bad path", "The path has an empty, . or .. segment.",
 		"Remove the segment."},
@@ -96,9 +96,12 @@ var problemTypes = [numCodes]problemType{
 	challengeRequired: {403, "challenge_required", "Challenge required",
 		"Join again with the challenge, and the answer to any question, after wait_ms.",
 		"Show the user any `question`."},
-	stock.TicketRequired: {403, "ticket_required", "Ticket required", "Join the queue to get a ticket for this SKU and user.",
-		"Send the ticket with the order."},
-	stock.TicketNotActive: {403, "ticket_not_active", "Ticket not active", "Other users are ahead in the queue.",
+	stock.TicketRequired: {403, "ticket_required", "Ticket required",
+		"The ticket is missing, damaged, or for another user or queue. " +
+			"Send it in the body of an order as the field ticket, and with a poll as the header Queue-Ticket.",
+		"Join the queue to get a ticket for this SKU and user."},
+	stock.TicketNotActive: {403, "ticket_not_active", "Ticket not active",
+		"The ticket is not active yet. Tickets are activated in order, and only while units are available.",
 		"Poll the position, and order when the ticket is active."},
 	stock.TooManyUnpaid: {409, "too_many_unpaid", "Too many unpaid orders", "The user must pay or cancel an order first.",
 		"Retry after that; the limit is `max_unpaid`."},
@@ -106,7 +109,7 @@ var problemTypes = [numCodes]problemType{
 		"Retry after `Retry-After`."},
 
 	routeNotFound: {404, "route_not_found", "Route not found", "This listener does not serve this path.",
-		"Check the path, and whether it belongs to the public or the admin listener."},
+		"Check the path, and whether it belongs to the public, the admin or the waiting-room listener."},
 	stock.SKUNotFound: {404, "sku_not_found", "SKU not found", "The SKU does not exist.",
 		"Check the name, or create the SKU."},
 	stock.OrderNotFound: {404, "order_not_found", "Order not found", "The order does not exist.",
@@ -286,7 +289,7 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 		b = stringField(b, "detail", cmp.Or(refusalDetail(p.cluster), kind.detail))
 	case p.feed != nil && p.feed.text != "":
 		b = constField(b, "detail", p.feed.text)
-	case kind.detail == "":
+	case kind.detail == "", p.code == routeNotFound && p.detail != nil:
 		b = stringField(b, "detail", truncate(p.details().Reason, maxReasonBytes))
 	default:
 		b = constField(b, "detail", kind.detail)

@@ -431,3 +431,19 @@ func TestQueuePageIsServedOnlyToBrowsers(t *testing.T) {
 		}
 	}
 }
+
+func TestDetailsExplainTheWaitingRoom(t *testing.T) {
+	rt := &router{}
+	for path, want := range map[string]string{
+		"/queue/shoe": "waiting-room listener", "/queue.js": "waiting-room listener", "/queues": "does not serve this path",
+	} {
+		_, p := rt.find(httptest.NewRequest("GET", path, nil), new([2]string))
+		if body := string(appendProblem(nil, p, "id")); p.code != routeNotFound || !strings.Contains(body, want) {
+			t.Errorf("%s: %s", path, body)
+		}
+	}
+	// With ahead 0, the user waits for units and not for other users.
+	if body := string(appendProblem(nil, &problem{code: stock.TicketNotActive}, "id")); !strings.Contains(body, "while units are available") {
+		t.Error(body)
+	}
+}

@@ -163,6 +163,8 @@ func (rt *router) find(r *http.Request, params *[2]string) (*route, *problem) {
 		return nil, &problem{code: methodNotAllowed, allow: strings.Join(allow, ", ")}
 	case !clean:
 		return nil, &problem{code: badPath}
+	case !rt.waitingRoom && (strings.HasPrefix(r.URL.Path, "/queue/") || r.URL.Path == "/queue.js"):
+		return nil, fieldProblem(routeNotFound, "", "The waiting page is served by the waiting-room listener; see --waiting-room.")
 	}
 	return nil, &problem{code: routeNotFound}
 }

@@ -43,7 +43,7 @@
 # number of shards; fixed when the cluster is created
 #shards: 4
 
-# initial retention of settled orders and their keys; change it with 'cluster set'
+# initial retention of settled orders and their keys; change it, and the separate retention of sold orders, with 'cluster set'
 #retention: 24h0m0s
 
 # start even if the clock disagrees with log time

@@ -31,6 +31,9 @@ const (
 // ErrGone means that the receiver wants no more webhooks.
 var ErrGone = errors.New("the receiver responded with 410 Gone")
 
+// ErrSecret means that the content of the secret file is invalid.
+var ErrSecret = errors.New("invalid secret")
+
 // Receiver is the destination of the webhooks.
 type Receiver struct {
 	url       string
@@ -42,18 +45,18 @@ type Receiver struct {
 func NewReceiver(address, secrets string) (*Receiver, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Hostname() == "" || u.User != nil {
-		return nil, errors.New("the URL must have the form https://HOST/PATH")
+		return nil, errors.New("--url must have the form https://HOST/PATH; on loopback, http://127.0.0.1:PORT/PATH is allowed too")
 	}
 	ip, _ := netip.ParseAddr(u.Hostname())
 	if loopback := u.Hostname() == "localhost" || ip.IsLoopback(); u.Scheme != "https" && (u.Scheme != "http" || !loopback) {
-		return nil, errors.New("the URL must use https, or http with a loopback address")
+		return nil, errors.New("--url must use https, or http with a loopback address")
 	}
 	r := &Receiver{url: address, transport: http.DefaultTransport}
 	for secret := range strings.FieldsSeq(secrets) {
 		encoded, ok := strings.CutPrefix(secret, "whsec_")
 		key, err := base64.StdEncoding.DecodeString(encoded)
 		if !ok || err != nil || len(key) < minSecretBytes || len(key) > maxSecretBytes {
-			return nil, fmt.Errorf("a secret must be whsec_ and %d to %d bytes in base64", minSecretBytes, maxSecretBytes)
+			return nil, fmt.Errorf("%w: it must be whsec_ and %d to %d bytes in base64", ErrSecret, minSecretBytes, maxSecretBytes)
 		}
 		signer, err := webhooks.NewWebhookRaw(key)
 		if err != nil {
@@ -62,7 +65,7 @@ func NewReceiver(address, secrets string) (*Receiver, error) {
 		r.signers = append(r.signers, signer)
 	}
 	if len(r.signers) != 1 && len(r.signers) != 2 {
-		return nil, errors.New("the secret file must have one secret, or two during a rotation")
+		return nil, fmt.Errorf("%w: the file must have one secret, or two during a rotation", ErrSecret)
 	}
 	return r, nil
 }

@@ -16,9 +16,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"math/rand/v2"
 	"net/http"
+	"path/filepath"
 	"time"
 
 	"holdfast/client"
@@ -41,12 +43,16 @@ type Config struct {
 	Cluster *client.Client
 	// Query selects the events. Its Cursor applies only if there is no state file.
 	Query client.FeedQuery
+	// ExplicitCursor is set if the operator chose Query.Cursor, and so expects it to apply.
+	ExplicitCursor bool
 	// Single sends each event as a message, instead of each page.
 	Single    bool
 	Receiver  *Receiver
 	StateFile string
 	FS        vfs.FS
 	Logger    *slog.Logger
+	// WithHint adds the next step to an error of Cluster before it is logged. It is required.
+	WithHint func(error) error
 }
 
 type relay struct {
@@ -60,6 +66,8 @@ func Run(ctx context.Context, cfg Config) error {
 	lock, err := cfg.FS.Lock(cfg.StateFile + ".lock")
 	if errors.Is(err, vfs.ErrLocked) {
 		return fmt.Errorf("another relay uses %s", cfg.StateFile)
+	} else if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("--state-file: create the directory %s first: %w", filepath.Dir(cfg.StateFile), err)
 	} else if err != nil {
 		return err
 	}
@@ -69,11 +77,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	if r.state.Cursor == "" {
-		r.Logger.Warn("no state file; starting at --cursor and skipping earlier events", "cursor", cfg.Query.Cursor)
-	} else {
-		r.Logger.Info("resuming from the state file", "pending", len(r.state.Pending))
-	}
+	r.logStart()
 	for err == nil {
 		if len(r.state.Pending) == 0 {
 			err = r.read(ctx)
@@ -85,6 +89,20 @@ func Run(ctx context.Context, cfg Config) error {
 		return nil
 	}
 	return err
+}
+
+func (r *relay) logStart() {
+	switch resuming := r.state.Cursor != ""; {
+	case resuming && r.ExplicitCursor:
+		r.Logger.Warn("resuming from the state file and ignoring --cursor; to apply it, stop the relay and delete the file",
+			"file", r.StateFile, "pending", len(r.state.Pending))
+	case resuming:
+		r.Logger.Info("resuming from the state file", "pending", len(r.state.Pending))
+	case r.Query.Cursor == client.FeedStart:
+		r.Logger.Info("no state file; starting at the oldest event")
+	default:
+		r.Logger.Warn("no state file; starting at --cursor and skipping earlier events", "cursor", r.Query.Cursor)
+	}
 }
 
 // read stores the messages of the next page.
@@ -122,7 +140,7 @@ func (r *relay) fetch(ctx context.Context, q client.FeedQuery) (client.FeedPage,
 		case client.IsRefused(err) || errors.Is(err, client.ErrAddr):
 			return page, err
 		}
-		r.Logger.Warn("cannot read the feed; retrying", "error", err)
+		r.Logger.Warn("cannot read the feed; retrying", "error", r.WithHint(err))
 		if err := sleep(ctx, jitter(pause)); err != nil {
 			return page, err
 		}

@@ -55,6 +55,9 @@ type fixture struct {
 	responses []http.HandlerFunc
 	single    bool
 	got       []delivery
+	// explicit is Config.ExplicitCursor.
+	explicit bool
+	log      strings.Builder
 }
 
 func newFixture(t *testing.T, feed string) *fixture {
@@ -73,7 +76,8 @@ func (f *fixture) run(cursor string) error {
 	receiver.transport = handler(f.receive)
 	return Run(ctx, Config{
 		Cluster: cluster, Query: client.FeedQuery{Cursor: cursor}, Single: f.single, Receiver: receiver,
-		StateFile: "dir/state", FS: f.fs, Logger: slog.New(slog.DiscardHandler),
+		StateFile: "dir/state", FS: f.fs, Logger: slog.New(slog.NewTextHandler(&f.log, nil)), ExplicitCursor: f.explicit,
+		WithHint: func(err error) error { return fmt.Errorf("%w; a hint", err) },
 	})
 }
 
@@ -234,6 +238,33 @@ func TestSingleResumesInsideAPage(t *testing.T) {
 	}
 	if !slices.Equal(ids, []string{"e0", "e1", "e1", "e2"}) {
 		t.Error(ids)
+	}
+}
+
+func TestLogExplainsTheStartAndFailedReads(t *testing.T) {
+	for _, c := range []struct {
+		name, cursor     string
+		resume, explicit bool
+		problems         []int
+		want             string
+	}{
+		{name: "now", cursor: client.FeedNow, want: "skipping earlier events"},
+		{name: "start", cursor: client.FeedStart, explicit: true, want: "starting at the oldest event"},
+		{name: "restart", cursor: client.FeedNow, resume: true, want: `"resuming from the state file"`},
+		{name: "restart with a cursor", cursor: client.FeedNow, resume: true, explicit: true, want: "ignoring --cursor"},
+		{name: "failed read", cursor: client.FeedNow, problems: slices.Repeat([]int{500}, 20), want: "; a hint"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t, "x")
+			if c.resume {
+				f.mustRun(client.FeedNow)
+			}
+			f.explicit, f.problems = c.explicit, c.problems
+			f.mustRun(c.cursor)
+			if !strings.Contains(f.log.String(), c.want) {
+				t.Errorf("%s: %q is missing in %s", c.name, c.want, &f.log)
+			}
+		})
 	}
 }
 

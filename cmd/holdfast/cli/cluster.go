@@ -195,7 +195,7 @@ func (a *app) clusterSetCommand(r *remote) *cobra.Command {
 		Long: `Change settings on all shards while the cluster serves. Only command-line flags have an effect,
 environment variables do not. 'holdfast cluster status' shows the current values.`,
 	}
-	retention := cmd.Flags().Duration("retention", 0, "time for which the idempotency key of a settled order is kept")
+	retention := cmd.Flags().Duration("retention", 0, "time for which the idempotency key of a settled order is kept; for sold orders, see --sold-retention")
 	soldRetention := cmd.Flags().Duration("sold-retention", 0, "time for which sold orders and refunds are kept")
 	maxOpen := cmd.Flags().Int64("max-open-orders-per-sku", 0, "maximum number of open and held orders per SKU")
 	maxNodes := cmd.Flags().Int64("max-nodes", 0, "maximum number of nodes")

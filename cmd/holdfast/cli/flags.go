@@ -104,7 +104,7 @@ func (o *nodeOptions) clusterFlags(f *pflag.FlagSet) {
 		"comma-separated peer addresses of the cluster; identical on all nodes that create it")
 	f.IntVar(&o.Shards, "shards", o.Shards, "number of shards; fixed when the cluster is created")
 	f.DurationVar(&o.Retention, "retention", o.Retention,
-		"initial retention of settled orders and their keys; change it with 'cluster set'")
+		"initial retention of settled orders and their keys; change it, and the separate retention of sold orders, with 'cluster set'")
 	f.BoolVar(&o.AcceptClock, "accept-clock", o.AcceptClock, "start even if the clock disagrees with log time")
 }
 

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"os/signal"
@@ -25,7 +26,7 @@ Create a secret with: echo "whsec_$(openssl rand -base64 32)" > hook.secret
 
 The relay exits with 1 if the receiver responds with 410, or if the cluster rejects the cursor.`,
 	}
-	cfg, f := webhook.Config{FS: vfs.OS{}}, cmd.Flags()
+	cfg, f := webhook.Config{FS: vfs.OS{}, WithHint: r.withHint}, cmd.Flags()
 	url := f.String("url", "", "URL of the receiver: https, or http on loopback (required)")
 	secretFile := f.String("secret-file", "", "file with one whsec_ secret, or two during a rotation (required)")
 	f.StringVar(&cfg.StateFile, "state-file", "", "file in which the relay keeps its position (required)")
@@ -45,9 +46,12 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 			return usagef("--secret-file: %w", err)
 		}
 		cfg.Receiver, err = webhook.NewReceiver(*url, string(secrets))
-		if err != nil {
+		if errors.Is(err, webhook.ErrSecret) {
+			return usagef(`--secret-file %s: %w; create one with: echo "whsec_$(openssl rand -base64 32)" > FILE`, *secretFile, err)
+		} else if err != nil {
 			return exitWith(ExitUsage, err)
 		}
+		cfg.ExplicitCursor = f.Changed("cursor")
 		cfg.Logger = slog.New(slog.NewTextHandler(a.Err, nil))
 		if a.output == "json" {
 			cfg.Logger = slog.New(slog.NewJSONHandler(a.Err, nil))

@@ -84,6 +84,8 @@ func (r *remote) withHint(err error) error {
 	switch _, untrusted := errors.AsType[x509.UnknownAuthorityError](err); {
 	case untrusted:
 		return fmt.Errorf("%w; pass the CA certificate with --ca FILE", err)
+	case client.CodeOf(err) == "unauthenticated":
+		return fmt.Errorf("%w Pass the key with --api-key-file FILE or in %s", err, keyVariable)
 	case client.CodeOf(err) != "route_not_found":
 		return err
 	case r.adminAddr != "":
