@@ -24,7 +24,7 @@ var cluster = []mutant{
 		"node", "{ return $n.members.Table().Level", "{ return stock.Level",
 		"node/simtest", "RollingUpgrade"},
 	{"ticket-key-replaced", "a second meta leader replaces the ticket key, and all tickets become invalid",
-		"cluster/meta", "cmp.Or(t.TicketKey, c.TicketKey)", "c.TicketKey", "cluster/meta", "FirstTicketKey"},
+		"cluster/meta", "cmp.Or(t.TicketKey, c.TicketKey)", "cmp.Or(c.TicketKey, t.TicketKey)", "cluster/meta", "FirstTicketKey"},
 	{"order-in-doubt-diverted", "an order that one cluster may have accepted is also sent to the overflow cluster",
 		"client", "c.overflow != nil && !k.inDoubt &&", "c.overflow != nil &&", "client", "InDoubtIsNotDiverted"},
 	{"old-dial-error-admits-copy", "a copied directory is accepted while the original's restart is not noticed yet",
