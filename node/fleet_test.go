@@ -182,13 +182,15 @@ func (f *fleet) unsettled() string {
 	return ""
 }
 
-// awaitFor waits for an event whose description changes.
+// awaitFor waits for an event whose description changes. It polls slowly, because its checks ask
+// whole clusters and would take processor time from the elections that they wait for.
 func awaitFor(t testing.TB, what func() string, ok func() bool) {
 	t.Helper()
 	waittest.UntilNil(t, "event", func() error {
 		if ok() {
 			return nil
 		}
+		<-time.After(20 * time.Millisecond)
 		return errors.New(what())
 	})
 }
@@ -197,8 +199,10 @@ func awaitFor(t testing.TB, what func() string, ok func() bool) {
 func (f *fleet) changed(via, change string) meta.ChangeStatus {
 	f.t.Helper()
 	var last meta.ChangeStatus
+	admin := f.client(via)
+	defer admin.Close()
 	awaitFor(f.t, func() string { return fmt.Sprintf("change %s ends: %+v", change, last) }, func() bool {
-		o, err := operator.Cluster(context.Background(), f.client(via))
+		o, err := operator.Cluster(context.Background(), admin)
 		if err != nil {
 			return false
 		}

@@ -26,10 +26,11 @@ import (
 
 // The parallel tests mostly wait for elections and status reports. Tests that keep a core busy are
 // not parallel, because they would delay the heartbeats of the other tests' clusters. Under the
-// race detector every test is of that kind.
+// race detector every test is of that kind. With six clusters at a time, a busy two-core machine
+// could not keep their leaders.
 func TestMain(m *testing.M) {
 	if !racetest.Detector {
-		waittest.Overlap(6)
+		waittest.Overlap(4)
 	}
 	m.Run()
 }
