@@ -53,7 +53,17 @@ func TestEveryCrashPoint(t *testing.T) {
 	for _, w := range x.workers {
 		x.adopt(w, l)
 	}
+	// How soon a segment is recycled depends on the scheduler, so play on until enough has happened.
+	covered := func() bool {
+		mu.Lock()
+		torn := x.torn
+		mu.Unlock()
+		return torn > 0 && metrics()["segments_recycled_total"] >= 10 && l.Space().Rewritten >= 10_000
+	}
 	x.play(30 * seedCount())
+	for extra := 0; extra < 20 && !covered() && !t.Failed(); extra++ {
+		x.play(50)
+	}
 	mu.Lock()
 	off = true
 	mu.Unlock()
@@ -62,7 +72,7 @@ func TestEveryCrashPoint(t *testing.T) {
 	t.Logf("%d crash points (%v), %d crashes checked, %d of them twice; %d had a torn tail; "+
 		"%d segments made, %d recycled, %d removed; %d of %d bytes rewritten", points, kinds, x.forks, again, x.torn,
 		int(metrics()["segments_prepared_total"]), int(metrics()["segments_recycled_total"]), int(metrics()["segments_removed_total"]), s.Rewritten, s.Appended)
-	if x.torn == 0 || int(metrics()["segments_recycled_total"]) < 10 || s.Rewritten < 10_000 {
+	if !covered() {
 		t.Error("vacuous: no torn tail, or hardly anything recycled or rewritten")
 	}
 }
