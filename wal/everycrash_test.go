@@ -53,7 +53,8 @@ func TestEveryCrashPoint(t *testing.T) {
 	for _, w := range x.workers {
 		x.adopt(w, l)
 	}
-	// How soon a segment is recycled depends on the scheduler, so play on until enough has happened.
+	// How soon a segment is recycled depends on the scheduler, so play on until enough has
+	// happened.
 	covered := func() bool {
 		mu.Lock()
 		torn := x.torn

@@ -299,6 +299,7 @@ func TestReaderHasTheLiveEntries(t *testing.T) {
 }
 
 func TestReaderLocksTheLog(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	r, err := wal.OpenReader(filepath.Join(dir, "none"))
 	if err != nil || !r.Empty() {

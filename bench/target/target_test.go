@@ -24,7 +24,10 @@ import (
 	"holdfast/stock/sale"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	waittest.Overlap(3) // the tests mostly wait for elections and databases
+	goleak.VerifyTestMain(m)
+}
 
 func closeAfterTest(t *testing.T, target Target, openErr error) {
 	t.Helper()
@@ -152,6 +155,7 @@ func testAllRequests(t *testing.T, target Target, update func(context.Context, s
 }
 
 func TestInProcessSalePassesAudit(t *testing.T) {
+	t.Parallel()
 	const delay = 5 * time.Millisecond
 	target := openNodes(t, Options{Nodes: 1, FsyncDelay: delay})
 	if a := target.About(); a.Replicas != 1 || a.Sink != "sqlite" || !strings.Contains(a.Durability, "5ms slower") {
@@ -196,11 +200,13 @@ func TestOrdersFollowLeaderHintsToListedNodes(t *testing.T) {
 }
 
 func TestClientSalePassesAudit(t *testing.T) {
+	t.Parallel()
 	target := openNodes(t, Options{Nodes: 1, Via: ViaClient})
 	testAllRequests(t, target, target.Update)
 }
 
 func TestHTTPSalePassesAudit(t *testing.T) {
+	t.Parallel()
 	n := openNodes(t, Options{Nodes: 1}).configs[0]
 	target, err := OpenHTTP(t.Context(), []string{"http://" + n.HTTP, "http://" + n.HTTP + "/"}, Options{
 		AdminAddr: "127.0.0.1:1," + n.Admin, Storage: filepath.Join(n.DataDir, "orders.db"), Connections: 1,
@@ -213,6 +219,7 @@ func TestHTTPSalePassesAudit(t *testing.T) {
 }
 
 func TestUnbatchedNodeWritesOneEntryPerOrder(t *testing.T) {
+	t.Parallel()
 	const orders = 300
 	target := openNodes(t, Options{Nodes: 1, Unbatched: true})
 	s := newSale(t, target, sale.SKU{Name: "shoe", Stock: orders})

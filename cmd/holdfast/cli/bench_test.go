@@ -134,6 +134,7 @@ func TestBenchReportLeavesNoTemporaryFile(t *testing.T) {
 }
 
 func TestBenchMeasuresOneNode(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	page := filepath.Join(dir, "sale.html")
 	args := []string{"bench", "--nodes", "1", "--sink", "none", "--batch", "10", "--clients", "4", "--warmup", "0s", "--duration", "200ms", "--dir", dir}

@@ -167,6 +167,7 @@ func TestNotifyFailureIsLoggedOnce(t *testing.T) {
 }
 
 func TestStuckServiceManagerDoesNotBlock(t *testing.T) {
+	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "n")
 	conn, err := net.ListenPacket("unixgram", socket)
 	if err != nil {
