@@ -104,7 +104,7 @@ func (g *floodGuard) admit(streams int) bool {
 
 func (g *floodGuard) reset() { g.add(-maxStreams) }
 
-// close resets the count for good, because a read may still be in progress.
+// close resets the count permanently, because a read may still be in progress.
 func (g *floodGuard) close() {
 	g.mu.Lock()
 	g.most = 0

@@ -31,6 +31,7 @@ const (
 // queueService is the part of a Server that issues tickets and answers polls.
 type queueService struct {
 	signer atomic.Pointer[waitingroom.Signer] // nil until the cluster has a ticket key
+	hasKey chan struct{}                      // closed when signer is set
 	queues *waitingroom.Queues
 	window waitingroom.Window
 	polls  *rate.Limiter
@@ -42,15 +43,40 @@ type queueService struct {
 func newQueueService(cfg *Config) *queueService {
 	do := func(ctx context.Context, r stock.Request) stock.Outcome { return cfg.Core.Do(ctx, r) }
 	return &queueService{
+		hasKey: make(chan struct{}),
 		queues: waitingroom.NewQueues(do, cfg.MaxQueuePolls),
 		polls:  newBucket(int64(cfg.MaxQueuePolls), int64(cfg.MaxQueuePolls)),
 		turns:  make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 	}
 }
 
-// SetTicketKey sets the cluster's key for tickets and challenges. Until then, requests that need
-// the key get 503 no_leader.
-func (s *Server) SetTicketKey(key []byte) { s.signer.Store(waitingroom.NewSigner(key)) }
+// SetTicketKey sets the cluster's key for tickets and challenges. Until then, joins wait, and
+// other requests that need the key get 503 no_leader.
+func (s *Server) SetTicketKey(key []byte) {
+	previous := s.signer.Swap(waitingroom.NewSigner(key))
+	if previous == nil {
+		close(s.hasKey)
+	}
+}
+
+// awaitSigner returns the signer, or nil if the request times out first. A new cluster creates its
+// ticket key a moment after its nodes have become ready.
+func (req *request) awaitSigner() *waitingroom.Signer {
+	s := req.server
+	if signer := s.signer.Load(); signer != nil {
+		return signer
+	}
+	req.endTurn()
+	start := time.Now()
+	ctx, cancel := req.context()
+	defer cancel()
+	select {
+	case <-s.hasKey:
+	case <-ctx.Done():
+	}
+	req.timeout -= time.Since(start)
+	return s.signer.Load()
+}
 
 // CheckCheckoutURL accepts an empty URL, an absolute path, and an http or https URL.
 func CheckCheckoutURL(text string) error {
@@ -131,7 +157,7 @@ func identityKeys(keys *access.Keys) [][]byte {
 // join issues a ticket for the open cohort.
 func (req *request) join(j *waitingroom.Join) *problem {
 	s := req.server
-	signer := s.signer.Load()
+	signer := req.awaitSigner()
 	if signer == nil {
 		return &problem{code: stock.NoLeader}
 	}

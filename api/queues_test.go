@@ -45,7 +45,7 @@ func newQueueLeader() *queueLeader {
 }
 
 func (l *queueLeader) serve(s *fixture) *queueLeader {
-	s.server.SetTicketKey(ticketKey)
+	defer s.server.SetTicketKey(ticketKey) // last, because it wakes waiting joins
 	s.core.Before = func(_ context.Context, r stock.Request) (out stock.Outcome) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -358,6 +358,18 @@ func TestQueueRequestsDoNotDisplaceOrders(t *testing.T) {
 		if m := s.want(<-waiting, 503, "overloaded"); m["bound"] != boundWaitingRoom {
 			t.Error(m)
 		}
+	})
+}
+
+func TestJoinWaitsForTheTicketKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t)
+		s.want(s.public(postJoin, `{"user":"ann"}`), 503, "no_leader")
+		waiting := make(chan response)
+		go func() { waiting <- s.public(postJoin, `{"user":"ann"}`) }()
+		synctest.Wait()
+		newQueueLeader().serve(s)
+		s.want(<-waiting, 201, "")
 	})
 }
 
