@@ -80,6 +80,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.server.queues.Close)
+	s.server.SetTicketKey(ticketKey)
 	for _, rt := range []*router{s.server.public, s.server.admin} {
 		rt.http1.Handler, rt.http2.handler = contractHandler{t, rt}, contractHandler{t, rt}
 	}

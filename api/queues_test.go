@@ -45,7 +45,6 @@ func newQueueLeader() *queueLeader {
 }
 
 func (l *queueLeader) serve(s *fixture) *queueLeader {
-	defer s.server.SetTicketKey(ticketKey) // last, because it wakes waiting joins
 	s.core.Before = func(_ context.Context, r stock.Request) (out stock.Outcome) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -364,11 +363,14 @@ func TestQueueRequestsDoNotDisplaceOrders(t *testing.T) {
 func TestJoinWaitsForTheTicketKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t)
+		newQueueLeader().serve(s)
+		s.server.signer.Store(nil)
+		s.server.hasKey = make(chan struct{})
 		s.want(s.public(postJoin, `{"user":"ann"}`), 503, "no_leader")
 		waiting := make(chan response)
 		go func() { waiting <- s.public(postJoin, `{"user":"ann"}`) }()
 		synctest.Wait()
-		newQueueLeader().serve(s)
+		s.server.SetTicketKey(ticketKey)
 		s.want(<-waiting, 201, "")
 	})
 }

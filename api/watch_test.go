@@ -28,7 +28,7 @@ func TestRoles(t *testing.T) {
 			for _, r := range rt.routes {
 				want := r.kind == probe || role == "admin" || role == "order" && !rt.admin || rt.admin && slices.Contains(granted[role], r.name)
 				calls := s.core.Calls() + int64(len(s.cluster.Calls()))
-				a := serveRequest(t, rt, fill.Replace(r.name), "", "Authorization: Bearer "+role, "Queue-Ticket: t")
+				a := serveRequest(t, rt, fill.Replace(r.name), "", "Authorization: Bearer "+role, "Queue-Ticket: "+ticketIn("shoe", role, 0))
 				switch {
 				case want == (a.status == 403):
 					t.Errorf("%s, admin listener %t, %s: status %d", role, rt.admin, r.name, a.status)
