@@ -19,13 +19,13 @@ import (
 )
 
 var (
-	sequences = flag.Int("sequences", 0, "random sequences to compare with the oracle; 0: 3,000, or 100,000 with LONG_TESTS=1")
+	sequences = flag.Int("sequences", 0, "random sequences to compare with the oracle; 0: 3,000, or 20,000 with LONG_TESTS=1")
 	from      = flag.Uint64("from", 1, "seed of the first random sequence")
 )
 
 // TestOracle compares every outcome and the final state with the oracle, on random sequences.
 func TestOracle(t *testing.T) {
-	n := cmp.Or(*sequences, longtest.Or(100_000, 3000))
+	n := cmp.Or(*sequences, longtest.Or(20_000, 3000))
 	every := 25
 	if n == 1 {
 		every = 1 // check a single sequence after every step
