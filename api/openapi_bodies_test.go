@@ -44,7 +44,7 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p
 	req := rt.newRequest(httptest.NewRecorder(), r)
 	defer req.finish()
 	p = rt.dispatch(req)
-	if p.code == stock.NoLeader || p.code == nodeNotFound || p.code == stock.RateLimited { // all follow the decoding
+	if p.code == stock.NoLeader || p.code == nodeNotFound || p.code == stock.RateLimited {
 		return decoded, nil
 	}
 	return nil, p
