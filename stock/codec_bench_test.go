@@ -20,6 +20,8 @@ type libraryPlace struct {
 	User     string
 	Qty      int64
 	Ref      string
+	HoldTTL  int64
+	Ticket   *Ticket
 }
 
 const (
