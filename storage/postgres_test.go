@@ -110,6 +110,7 @@ func TestOnlyTheFirstSchemaOfThePathIsWritten(t *testing.T) {
 func TestAnEncodingThatCannotHoldNamesIsRefused(t *testing.T) {
 	server := pgtest.Shared(t)
 	run(t, server.URL("postgres"), "create database latin encoding 'LATIN1' template template0")
+	defer run(t, server.URL("postgres"), "drop database latin with (force)")
 	f := mustOpen(t, config(server.URL("latin"), newModel(5, 1)))
 	defer abandon(f)
 	waittest.Until(t, "reported", func() bool { return f.Status()[0].Err != nil })
@@ -149,6 +150,7 @@ func TestLeastPrivileges(t *testing.T) {
 func TestARoleWithASchemaOfItsOwn(t *testing.T) {
 	server := pgtest.Shared(t)
 	run(t, server.URL("postgres"), "create role seller login password 'p/w?#@'", "create schema authorization seller")
+	defer run(t, server.URL("postgres"), "drop owned by seller cascade", "drop role seller")
 	m := newModel(7, 1)
 	m.change(100)
 	// relies on "$user" in the search path
