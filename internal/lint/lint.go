@@ -55,6 +55,7 @@ var rules = []rule{
 	{"cited", checkCited},
 	{"cited-tests", checkCitedTests},
 	{"promises", checkPromises},
+	{"shared-resources", checkSharedResources},
 }
 
 // Check returns the findings of all rules, ordered by rule, path and line.

@@ -270,3 +270,29 @@ func checkAnchors(t *Tree) []Finding {
 	})
 	return found
 }
+
+const resourcePage = "docs/security.md"
+
+// checkSharedResources requires each row of the table of shared resources to name a test.
+// checkCitedTests requires that test to exist.
+func checkSharedResources(t *Tree) []Finding {
+	const headerRows = 2
+	var found []Finding
+	inSection, rows := false, 0
+	eachLine(t, func(f textFile, n int, line string) {
+		switch {
+		case f.path != resourcePage:
+		case strings.HasPrefix(line, "#"):
+			inSection = line == "## Shared resources"
+		case inSection && strings.HasPrefix(line, "|"):
+			rows++
+			if rows > headerRows && !testName.MatchString(line) {
+				found = append(found, Finding{Path: f.path, Line: n, Text: "the shared resource names no test"})
+			}
+		}
+	})
+	if rows <= headerRows {
+		found = append(found, Finding{Path: resourcePage, Text: "the table of shared resources is missing"})
+	}
+	return found
+}

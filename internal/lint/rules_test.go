@@ -219,6 +219,7 @@ func bannedSamples() []sample {
 }
 
 func pageSamples() []sample {
+	const resources = "## Shared resources\n\n| resource | test |\n|---|---|\n| memory | `TestMemory` |\n"
 	code := map[string]string{
 		"stock/ledger.go": "package stock\n", "docs/other.md": "",
 		"stock/ledger_test.go": "package stock\n\nfunc TestSellsExactlyN() {}\n",
@@ -235,6 +236,10 @@ func pageSamples() []sample {
 			return page + "\n## Not a promise\n\n`TestNone`\n"
 		}), []string{"docs/guarantees.md:0: promise 3 names no test", "docs/guarantees.md:0: promise 4 has 2", "docs/guarantees.md:0: promise 5 has 0"}},
 		{"promises", "ten", promises(func(page string) string { return page }), nil},
+
+		{"shared-resources", "a row without a test", one(resourcePage, resources+"| disk | none |\n"), []string{"docs/security.md:6: names no test"}},
+		{"shared-resources", "no table", one(resourcePage, "# Security\n"), []string{"docs/security.md:0: is missing"}},
+		{"shared-resources", "another table", one(resourcePage, resources+"\n## Other\n\n| disk | none |\n"), nil},
 
 		{"links", "nowhere", page("[a](missing.md) and [b](../absent)\n\n[c](/docs/other.md)\n"),
 			[]string{"docs/a.md:1: missing.md", "docs/a.md:1: ../absent", "docs/a.md:3: /docs/other.md"}},
