@@ -187,8 +187,8 @@ func bodyCases() []badCase {
 		order("sku-dot", `{"sku":".","user":"ann"}`),
 		order("sku-dot-dot", `{"sku":"..","user":"ann"}`),
 		order("user-empty", `{"sku":"shoe","user":""}`),
-		order("user-too-long", `{"sku":"shoe","user":"`+long(129)+`"}`),
-		order("client-ref-too-long", `{"sku":"shoe","user":"ann","client_ref":"`+long(129)+`"}`),
+		order("user-too-long", `{"sku":"shoe","user":"`+long(256)+`"}`),
+		order("client-ref-too-long", `{"sku":"shoe","user":"ann","client_ref":"`+long(256)+`"}`),
 	}
 }
 
@@ -286,7 +286,7 @@ func callCases() []badCase {
 		publicCase("confirm-without-a-body", confirm, ""),
 		publicCase("confirm-without-a-payment", confirm, "{}"),
 		publicCase("confirm-with-an-empty-payment", confirm, `{"payment_id":""}`),
-		publicCase("confirm-with-a-long-payment", confirm, `{"payment_id":"`+long(129)+`"}`),
+		publicCase("confirm-with-a-long-payment", confirm, `{"payment_id":"`+long(256)+`"}`),
 		publicCase("confirm-with-null", confirm, `{"payment_id":null}`),
 		publicCase("payment-without-an-id", "POST /v1/orders/"+someID+"/payments", "{}"),
 		publicCase("patch-order-to-nothing", "PATCH /v1/orders/"+someID, `{"qty":0}`),

@@ -118,8 +118,9 @@ type Config struct {
 const (
 	// DefaultMaxBodyBytes is far above any single order or SKU.
 	DefaultMaxBodyBytes = 64 << 10
-	// DefaultMaxBatchBytes allows 1 KiB for each order of the largest batch.
-	DefaultMaxBatchBytes = 8 << 20
+	// DefaultMaxBatchBytes allows 1.5 KiB for each order of the largest batch. That fits an order
+	// with the longest texts and a ticket.
+	DefaultMaxBatchBytes = 12 << 20
 	// DefaultMaxBatchItems bounds the work and the response of one request.
 	DefaultMaxBatchItems = 8192
 	// DefaultMaxBodyMemoryBytes bounds the sum, because the limit per body times the connections

@@ -23,7 +23,7 @@ func TestValidOrdersDecode(t *testing.T) {
 		{`{"sku":"shoe","user":"ann","qty":7,"client_ref":"x"}`, orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 7, ClientRef: "x"}}},
 		{`{"sku":"shoe","user":"ann","qty":9223372036854775807,"client_ref":""}`, orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: math.MaxInt64}}},
 		{`{"\u0073ku":"\"\\\/ \u00e9\ud83d\ude00","user":"é😀"}`, orderBody{Place: stock.Place{SKU: `"\/ é😀`, User: "é😀", Qty: 1}}},
-		{`{"sku":" ","user":"` + long(128) + `"}`, orderBody{Place: stock.Place{SKU: " ", User: long(128), Qty: 1}}},
+		{`{"sku":" ","user":"` + long(255) + `"}`, orderBody{Place: stock.Place{SKU: " ", User: long(255), Qty: 1}}},
 		{`{"sku":"\uFFFD","user":"...", "client_ref":"a/b"}`, orderBody{Place: stock.Place{SKU: "\uFFFD", User: "...", Qty: 1, ClientRef: "a/b"}}},
 	} {
 		var got orderBody

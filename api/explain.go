@@ -58,7 +58,7 @@ func parseExplainQuery(rawQuery string) (q explain.Query, p *problem) {
 	case q.Order != "" && !isID:
 		return q, invalid("order", "is not an order ID")
 	case q.User != "":
-		return q, cmp.Or(invalidIf("sku", stock.CheckSKU(q.SKU)), invalidIf("user", stock.CheckText(q.User, 1, stock.MaxNameBytes)))
+		return q, cmp.Or(invalidIf("sku", stock.CheckSKU(q.SKU)), invalidIf("user", stock.CheckText(q.User, 1, stock.MaxUserBytes)))
 	case q.Key != "":
 		return q, cmp.Or(invalidIf("sku", stock.CheckSKU(q.SKU)), invalidIf("key", stock.CheckKey(q.Key)))
 	}

@@ -1410,13 +1410,13 @@ components:
     Name:
       type: string
       minLength: 1
-      maxLength: 128
-      x-max-bytes: 128
+      maxLength: 255
+      x-max-bytes: 255
       pattern: *noControlCharacters
     ClientRef:
       type: string
-      maxLength: 128
-      x-max-bytes: 128
+      maxLength: 255
+      x-max-bytes: 255
       pattern: *noControlCharacters
     Reason:
       type: string

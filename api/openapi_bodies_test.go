@@ -110,7 +110,7 @@ func TestWrongSchemaIsDetected(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t)
 	for _, c := range []struct{ route, from, to string }{
-		{"POST /v1/orders/{id}/confirm", "x-max-bytes: 128", "x-max-bytes: 129"},
+		{"POST /v1/orders/{id}/confirm", "x-max-bytes: 255", "x-max-bytes: 256"},
 		{"POST /v1/orders/{id}/cancel", "x-max-bytes: 256", "x-max-bytes: 255"},
 		{"POST /v1/orders/{id}/return", "restock", "put_back"},
 		{"PUT /v1/skus/{sku}", "9007199254740991", "9007199254740992"},

@@ -259,7 +259,7 @@ func TestConfigValidationAndDefaults(t *testing.T) {
 		}
 	}
 	s, err := New(Config{Core: good.Core, Ready: good.Ready})
-	if err != nil || s.cfg.Now == nil || s.cfg.MaxBodyBytes != 65536 || s.cfg.MaxBatchBytes != 8388608 || s.cfg.MaxBatchItems != 8192 {
+	if err != nil || s.cfg.Now == nil || s.cfg.MaxBodyBytes != 65536 || s.cfg.MaxBatchBytes != 12<<20 || s.cfg.MaxBatchItems != 8192 {
 		t.Errorf("defaults: %+v %v", s.cfg, err)
 	}
 }

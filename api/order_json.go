@@ -84,7 +84,7 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 	}
 	o.rejection = cmp.Or(o.rejection,
 		invalidIf("sku", stock.CheckSKU(o.SKU)),
-		invalidIf("user", stock.CheckText(o.User, 1, stock.MaxNameBytes)),
+		invalidIf("user", stock.CheckText(o.User, 1, stock.MaxUserBytes)),
 		invalidIf("client_ref", stock.CheckText(o.ClientRef, 0, stock.MaxClientRefBytes)))
 	return nil
 }

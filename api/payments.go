@@ -8,7 +8,7 @@ import (
 )
 
 func paymentField(dst *string) field {
-	return field{name: "payment_id", dst: dst, min: 1, max: stock.MaxNameBytes, required: true}
+	return field{name: "payment_id", dst: dst, min: 1, max: stock.MaxPaymentIDBytes, required: true}
 }
 
 // reportPayment responds with 200 to either decision, so that a payment provider stops retrying.

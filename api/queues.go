@@ -113,7 +113,7 @@ func waitingRoomRoutes(checkoutURL string) []*route {
 func (req *request) joinAsUser(sku string) *problem {
 	j := &waitingroom.Join{SKU: sku}
 	if p := req.decode(requiredBody,
-		field{name: "user", dst: &j.User, min: 1, max: stock.MaxNameBytes, required: true},
+		field{name: "user", dst: &j.User, min: 1, max: stock.MaxUserBytes, required: true},
 	); p != nil {
 		return p
 	}

@@ -207,7 +207,7 @@ func TestQueueChecksIdentityClaims(t *testing.T) {
 			{jwt.MapClaims{"sub": "c", "iat": now, "nbf": now + 3600}, "not valid yet"},
 			{jwt.MapClaims{"sub": "c", "iat": now, "aud": "cup"}, "another SKU"},
 			{jwt.MapClaims{"sub": "c"}, "needs iat"},
-			{jwt.MapClaims{"sub": long(129), "iat": now}, "valid user"},
+			{jwt.MapClaims{"sub": long(256), "iat": now}, "valid user"},
 			{jwt.MapClaims{"sub": 7, "iat": now}, "sub must be a string"},
 		} {
 			a := s.join(signIdentity(t, identityKey, c.claims))

@@ -284,7 +284,7 @@ func lateOrder(o *orderBody, bad *refError, withKey bool) *refError {
 	if bad == nil && withKey && !refKey(o.Key) {
 		bad = &refError{"idempotency_key_invalid", "key"}
 	}
-	return first(bad, refName("sku", o.SKU), refText("user", o.User, 1, 128), refText("client_ref", o.ClientRef, 0, 128))
+	return first(bad, refName("sku", o.SKU), refText("user", o.User, 1, 255), refText("client_ref", o.ClientRef, 0, 255))
 }
 
 func refOrder(b []byte) (o orderBody, v *refError) {
@@ -358,7 +358,7 @@ func refOther(call string, b []byte) (value any, v *refError) {
 		var id string
 		v = refBody(b, []string{"payment_id"}, func(r *refParser, name string) (v *refError) { id, v = r.text(name); return v }, noCheck,
 			func(seen map[string]bool) *refError {
-				return first(refMissing(seen, "payment_id"), refText("payment_id", id, 1, 128))
+				return first(refMissing(seen, "payment_id"), refText("payment_id", id, 1, 255))
 			})
 		return id, v
 	case "cancel", "freeze":

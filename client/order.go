@@ -40,7 +40,7 @@ const maxTicketBytes = 512
 
 // fitsGroup keeps oversized orders from failing the batch of other callers.
 func fitsGroup(key string, o *NewOrder) bool {
-	return ValidKey(key) && max(len(o.SKU), len(o.User)) <= MaxNameBytes &&
+	return ValidKey(key) && len(o.SKU) <= MaxNameBytes && len(o.User) <= MaxUserBytes &&
 		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes
 }
 

@@ -7,9 +7,10 @@ import "github.com/cespare/xxhash/v2"
 
 // The longest texts that the server accepts in an order.
 const (
-	MaxNameBytes      = 128 // of a SKU or a user
+	MaxNameBytes      = 128 // of a SKU
+	MaxUserBytes      = 255
 	MaxKeyBytes       = 255
-	MaxClientRefBytes = 128
+	MaxClientRefBytes = 255
 )
 
 // Partitions is the number of hash buckets of SKU names.

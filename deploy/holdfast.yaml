@@ -161,7 +161,7 @@
 #max-body-bytes: 65536
 
 # maximum size of a batch request body
-#max-batch-bytes: 8388608
+#max-batch-bytes: 12582912
 
 # maximum bytes of all bodies and batch responses in flight; lowered by a small --memory-limit
 #max-body-memory: 268435456

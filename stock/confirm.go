@@ -16,7 +16,7 @@ func (c *Confirm) Target() Target { return orderTarget(c.Order) }
 func (c *Confirm) fields(codec *Codec) {
 	codec.keyed(KindConfirm, &c.Meta, 2)
 	codec.orderID(&c.Order)
-	codec.Text(&c.PaymentID, MaxNameBytes)
+	codec.Text(&c.PaymentID, MaxPaymentIDBytes)
 }
 
 // apply records a payment. It never confirms a hold past its deadline, released or not (R3).

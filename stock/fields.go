@@ -45,7 +45,7 @@ func (c *Codec) Outcome(o *Outcome) {
 func (c *Codec) refund(f *Refund) {
 	c.Array(6)
 	c.orderID(&f.Order)
-	c.Text(&f.PaymentID, MaxNameBytes)
+	c.Text(&f.PaymentID, MaxPaymentIDBytes)
 	Uint(c, &f.Reason, math.MaxUint8)
 	c.Time(&f.DueAt)
 	c.Time(&f.RefundedAt)
@@ -75,7 +75,7 @@ func (c *Codec) detail(d *Detail) {
 	c.Time(&d.ExpiredAt)
 	Uint(c, &d.State, math.MaxUint8)
 	c.Int(&d.Returnable)
-	c.Text(&d.FirstPaymentID, MaxNameBytes)
+	c.Text(&d.FirstPaymentID, MaxPaymentIDBytes)
 	for i := range Slice(c, &d.Differs, maxDiffers) {
 		c.Text(&d.Differs[i], MaxNameBytes)
 	}
@@ -87,7 +87,7 @@ func (c *Codec) detail(d *Detail) {
 
 func (c *Codec) user(u *userRow) {
 	c.Array(2)
-	c.textBytes(&u.name, MaxNameBytes)
+	c.textBytes(&u.name, MaxUserBytes)
 	c.Int(&u.used)
 }
 
@@ -110,7 +110,7 @@ func (c *Codec) refundRecord(f *refundRecord) {
 	c.Array(8)
 	Uint(c, &f.epoch, math.MaxUint16)
 	Uint(c, &f.counter, MaxOrders)
-	c.Text(&f.paymentID, MaxNameBytes)
+	c.Text(&f.paymentID, MaxPaymentIDBytes)
 	Uint(c, &f.caller, math.MaxUint32)
 	Uint(c, &f.reason, RefundTooLate)
 	c.Time(&f.due)

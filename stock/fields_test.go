@@ -231,11 +231,11 @@ func drawOrderCommand(t *rapid.T) Command {
 	switch rapid.SampledFrom([]Kind{KindPlace, KindConfirm, KindCancel, KindReturn, KindFence, KindExpire}).Draw(t, "kind") {
 	case KindPlace:
 		return &Place{
-			Meta: drawMeta(t), SKU: drawText(t, "sku", MaxNameBytes), User: drawText(t, "user", MaxNameBytes),
+			Meta: drawMeta(t), SKU: drawText(t, "sku", MaxNameBytes), User: drawText(t, "user", MaxUserBytes),
 			Qty: rapid.Int64().Draw(t, "qty"), ClientRef: drawText(t, "client ref", MaxClientRefBytes),
 		}
 	case KindConfirm:
-		return &Confirm{Meta: drawMeta(t), Order: drawOrderID(t), PaymentID: drawText(t, "payment", MaxNameBytes)}
+		return &Confirm{Meta: drawMeta(t), Order: drawOrderID(t), PaymentID: drawText(t, "payment", MaxPaymentIDBytes)}
 	case KindCancel:
 		return &Cancel{Meta: drawMeta(t), Order: drawOrderID(t), Reason: drawText(t, "reason", MaxReasonBytes)}
 	case KindReturn:

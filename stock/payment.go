@@ -25,7 +25,7 @@ func (c *Pay) Target() Target { return paymentTarget(c.Order, c.PaymentID) }
 func (c *Pay) fields(codec *Codec) {
 	codec.keyed(KindPay, &c.Meta, 2)
 	codec.orderID(&c.Order)
-	codec.Text(&c.PaymentID, MaxNameBytes)
+	codec.Text(&c.PaymentID, MaxPaymentIDBytes)
 }
 
 // apply confirms the order or records a refund. Either decision is final.

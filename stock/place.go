@@ -31,7 +31,7 @@ func (c *Place) Target() Target { return skuTarget(c.SKU) }
 func (c *Place) fields(codec *Codec) {
 	codec.keyed(KindPlace, &c.Meta, 6)
 	codec.Text(&c.SKU, MaxNameBytes)
-	codec.Text(&c.User, MaxNameBytes)
+	codec.Text(&c.User, MaxUserBytes)
 	codec.Int(&c.Qty)
 	codec.Text(&c.ClientRef, MaxClientRefBytes)
 	codec.Int(&c.HoldTTLMS)

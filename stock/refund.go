@@ -166,7 +166,7 @@ func (c *MarkRefunded) Target() Target { return paymentTarget(c.Order, c.Payment
 func (c *MarkRefunded) fields(codec *Codec) {
 	codec.keyed(KindMarkRefunded, &c.Meta, 2)
 	codec.orderID(&c.Order)
-	codec.Text(&c.PaymentID, MaxNameBytes)
+	codec.Text(&c.PaymentID, MaxPaymentIDBytes)
 }
 
 func (c *MarkRefunded) apply(l *Ledger) Outcome {

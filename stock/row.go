@@ -58,7 +58,7 @@ func (c *Codec) row(r *row) {
 	Uint(c, &r.caller, math.MaxUint32)
 	c.textBytes(&r.key, MaxKeyBytes)
 	c.textBytes(&r.clientRef, MaxClientRefBytes)
-	c.textBytes(&r.paymentID, MaxNameBytes)
+	c.textBytes(&r.paymentID, MaxPaymentIDBytes)
 	c.Int(&r.qty)
 	c.Int(&r.returned)
 	c.Time(&r.created)

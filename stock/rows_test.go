@@ -26,7 +26,7 @@ func drawRow(t *rapid.T) row {
 	}
 	moment := func(name string) Time { return Time(number.Draw(t, name)) }
 	return row{
-		key: text(MaxKeyBytes), clientRef: text(MaxClientRefBytes), paymentID: text(MaxNameBytes), qty: number.Draw(t, "qty"),
+		key: text(MaxKeyBytes), clientRef: text(MaxClientRefBytes), paymentID: text(MaxPaymentIDBytes), qty: number.Draw(t, "qty"),
 		returned: number.Draw(t, "returned"), created: moment("created"), confirmed: moment("confirmed"), ended: moment("ended"),
 		expires: moment("expires"), updated: moment("updated"), firstVersion: uint64(number.Draw(t, "first")),
 		version: uint64(number.Draw(t, "version")), user: rapid.Uint32().Draw(t, "user"), caller: rapid.Uint32Range(0, 300).Draw(t, "caller"),

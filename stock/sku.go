@@ -71,12 +71,16 @@ func (a Availability) State(now Time) string {
 	return "sold_out"
 }
 
-// Limits on client input. MaxNameBytes applies to SKUs, users, callers and payment IDs.
+// Limits on client input. MaxNameBytes applies to SKUs and callers.
 const (
-	MaxNameBytes      = 128
-	MaxKeyBytes       = 255
-	MaxClientRefBytes = 128
-	MaxReasonBytes    = 256
+	MaxNameBytes   = 128
+	MaxKeyBytes    = 255
+	MaxReasonBytes = 256
+	// A shop often cannot choose the next three values. Payment providers and OpenID Connect
+	// reserve 255 characters for their IDs.
+	MaxUserBytes      = 255
+	MaxClientRefBytes = 255
+	MaxPaymentIDBytes = 255
 	// MaxStock is the largest integer that every JSON parser represents exactly.
 	MaxStock = 1<<53 - 1
 	// MaxOrders bounds a SKU's orders and fences, and its returns: positions have 32 bits.

@@ -14,7 +14,7 @@ const (
 	MaxPageRows = 1024
 	// maxPageBytes fits MaxPageRows of the longest rows, and is below the peer port's frame limit.
 	maxPageBytes = 3 << 20
-	maxRowText   = stock.MaxKeyBytes
+	maxRowText   = max(stock.MaxKeyBytes, stock.MaxUserBytes, stock.MaxClientRefBytes, stock.MaxPaymentIDBytes)
 )
 
 // Page is a consistent read of consecutive rows of one shard, sent to a peer for seeding.

@@ -30,13 +30,13 @@ import (
 
 // A ticket is the base64url encoding of these bytes. The signature also covers the SKU.
 //
-//	signature (16) | queue id (8) | cohort (4) | draw (8) | user (1 to 128)
+//	signature (16) | queue id (8) | cohort (4) | draw (8) | user (1 to 255)
 //
 // In a challenge, the signature is followed by the time from which it is valid (8).
 const (
 	signatureBytes = 16
 	positionBytes  = 8 + 4 + 8
-	maxTicketBytes = signatureBytes + positionBytes + stock.MaxNameBytes
+	maxTicketBytes = signatureBytes + positionBytes + stock.MaxUserBytes
 	challengeBytes = signatureBytes + 8
 )
 
@@ -104,7 +104,7 @@ func (m *mac) decode(text string) []byte {
 // Draw returns a user's draw in a cohort. It is unpredictable without the key, and the same on
 // every node and for every join.
 func Draw(key []byte, sku string, queue uint64, cohort uint32, user string) uint64 {
-	b := append(make([]byte, 0, 2*stock.MaxNameBytes+32), "draw"...)
+	b := append(make([]byte, 0, stock.MaxNameBytes+stock.MaxUserBytes+32), "draw"...)
 	b = append(binary.AppendUvarint(b, uint64(len(sku))), sku...)
 	b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, queue), cohort)
 	mac := hmac.New(sha256.New, key)

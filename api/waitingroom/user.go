@@ -38,7 +38,7 @@ func VerifyIdentity(token, sku string, keys [][]byte, maxAge time.Duration, now 
 		return "", "The identity token is not a JWT, or a claim has the wrong type. sub must be a string."
 	case err != nil:
 		return "", "The identity token has no valid HS256 signature."
-	case stock.CheckText(c.Subject, 1, stock.MaxNameBytes) != "" || c.IssuedAt == nil:
+	case stock.CheckText(c.Subject, 1, stock.MaxUserBytes) != "" || c.IssuedAt == nil:
 		return "", "The identity token needs iat, and a valid user as sub."
 	case len(c.Audience) > 0 && !slices.Contains(c.Audience, sku):
 		return "", "The identity token is for another SKU."
