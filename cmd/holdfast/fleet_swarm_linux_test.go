@@ -5,13 +5,15 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
-	"holdfast/internal/waittest"
 )
 
 var (
@@ -24,8 +26,15 @@ const (
 	swarmKinds = 5 * time.Minute
 	// swarmBytesPerOrder bounds a node's memory growth, including the garbage collector's overhead.
 	swarmBytesPerOrder = 1200
-	// swarmFiles bounds the growth of open files, measured without clients.
-	swarmFiles = 40
+	// swarmFiles bounds the growth of open files other than sockets, such as new log segments.
+	swarmFiles              = 20
+	swarmNodes, swarmShards = 3, 4
+	// swarmSockets bounds a node's sockets when it has no clients. Elections fill the connection
+	// pools, which never shrink, so the bound is their capacity and not a multiple of the first
+	// measurement. Each term counts both directions.
+	swarmSockets = 2*(swarmNodes-1)*(swarmShards+1)*3 + // Raft: three per peer and group
+		2*swarmNodes*2 + // RPC: two per node, including the node itself
+		3 + 1 // the listeners and the test's scrape of the metrics
 )
 
 // swarm injects random faults into a fleet.
@@ -83,7 +92,7 @@ func (s *swarm) sleepUpTo(most time.Duration) {
 // injectFault prefers the busiest leader.
 func (s *swarm) injectFault() {
 	kinds := slices.Sorted(maps.Keys(faults))
-	kind, node := kinds[s.random.IntN(len(kinds))], s.fleet.Nodes[s.random.IntN(3)]
+	kind, node := kinds[s.random.IntN(len(kinds))], s.fleet.Nodes[s.random.IntN(swarmNodes)]
 	if leader, _ := s.fleet.BusiestLeader(s.skus); s.random.IntN(3) > 0 {
 		node = leader
 	}
@@ -91,18 +100,33 @@ func (s *swarm) injectFault() {
 	faults[kind](s, node)
 }
 
-type usage struct{ bytes, files float64 }
+type usage struct {
+	bytes          float64
+	files, sockets int
+}
 
+// usage returns the highest values of all nodes.
 func (s *swarm) usage() (most usage) {
 	for _, n := range s.fleet.Nodes {
 		most.bytes = max(most.bytes, gauge(s.t, n.Process(), "process_resident_memory_bytes"))
-		most.files = max(most.files, gauge(s.t, n.Process(), "process_open_fds"))
+		descriptors, err := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", n.Process().PID()))
+		if err != nil || len(descriptors) == 0 {
+			s.t.Fatalf("cannot list the descriptors of %s: %v", n.ID, err)
+		}
+		sockets := 0
+		for _, descriptor := range descriptors {
+			target, err := os.Readlink(descriptor)
+			if err == nil && strings.HasPrefix(target, "socket:") {
+				sockets++
+			}
+		}
+		most.files, most.sockets = max(most.files, len(descriptors)-sockets), max(most.sockets, sockets)
 	}
 	return most
 }
 
 // After a sequence of random faults under load, the audit must pass, and no node may have leaked
-// memory or files.
+// memory, files or sockets.
 func TestSwarmOfFaults(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
 	t.Parallel()
@@ -110,8 +134,10 @@ func TestSwarmOfFaults(t *testing.T) {
 		*swarmSeed = uint64(time.Now().UnixNano())
 	}
 	t.Logf("again: go test ./cmd/holdfast -v -run TestSwarmOfFaults -args -swarm %v -swarm-seed %d", *swarmFor, *swarmSeed)
-	s := &swarm{t: t, random: rand.New(rand.NewPCG(*swarmSeed, 1)), net: newNetwork(t, 3), done: make(map[string]int)}
-	s.fleet = fleettest.Start(t, fleettest.Options{Args: []string{"--insecure"}, Configure: s.net.configure})
+	s := &swarm{t: t, random: rand.New(rand.NewPCG(*swarmSeed, 1)), net: newNetwork(t, swarmNodes), done: make(map[string]int)}
+	s.fleet = fleettest.Start(t, fleettest.Options{
+		Nodes: swarmNodes, Shards: swarmShards, Args: []string{"--insecure"}, Configure: s.net.configure,
+	})
 	s.skus = s.fleet.CreateSKUs(8, ampleStock)
 	before, injected := s.usage(), 0
 	load := s.fleet.Load(fleettest.LoadConfig{SKUs: s.skus, Clients: 32 * len(s.skus), Pace: 80 * time.Millisecond})
@@ -134,12 +160,15 @@ func (s *swarm) check(before usage, injected int, orders int64) {
 	if *swarmFor >= swarmKinds && len(s.done) < len(faults) || injected == 0 || orders < 100 {
 		s.t.Errorf("vacuous: %d orders, %d faults: %v", orders, injected, s.done)
 	}
-	s.t.Logf("%d faults: %s; memory %.0f to %.0f MiB, files %.0f to %.0f", injected, fmt.Sprint(s.done), before.bytes/(1<<20), after.bytes/(1<<20),
+	s.t.Logf("%d faults: %s; memory %.0f to %.0f MiB, files %d to %d", injected, fmt.Sprint(s.done), before.bytes/(1<<20), after.bytes/(1<<20),
 		before.files, after.files)
 	for _, n := range s.fleet.Nodes {
 		n.Client.Close()
 	}
-	waittest.Until(s.t, fmt.Sprintf("%v files or fewer are open when the clients have gone", before.files+swarmFiles), func() bool {
-		return s.usage().files <= before.files+swarmFiles
+	s.fleet.Await("no descriptor has leaked when the clients have gone", func() error {
+		if now := s.usage(); now.files > before.files+swarmFiles || now.sockets > swarmSockets {
+			return fmt.Errorf("%d files (at most %d) and %d sockets (at most %d)", now.files, before.files+swarmFiles, now.sockets, swarmSockets)
+		}
+		return nil
 	})
 }
