@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,9 +42,7 @@ type RefundRow struct {
 
 // beginRead starts a read-only transaction on a SQLite path or a postgres:// URL.
 func beginRead(ctx context.Context, sink, sqliteMode string) (db dialect, err error) {
-	begin := "begin"
 	if isPostgres(sink) {
-		begin = "begin isolation level repeatable read read only"
 		var server *pgx.ConnConfig
 		server, err = parsePostgres(sink)
 		if err == nil {
@@ -61,7 +58,7 @@ func beginRead(ctx context.Context, sink, sqliteMode string) (db dialect, err er
 	if err != nil {
 		return nil, err
 	}
-	if err := db.exec(ctx, begin); err != nil {
+	if err := db.beginSnapshot(ctx); err != nil {
 		return nil, errors.Join(db.wrap("read", err), db.Close())
 	}
 	return db, nil
@@ -209,7 +206,10 @@ func ProbeSink(ctx context.Context, sink, clusterID string) (r SinkReport, err e
 		return r, err
 	}
 	r.Where = db.location
-	err = r.probeServer(ctx, db)
+	err = db.beginSnapshot(ctx)
+	if err == nil {
+		err = r.probeServer(ctx, db)
+	}
 	if err == nil {
 		err = r.probeTables(ctx, db, clusterID)
 	}
@@ -243,13 +243,22 @@ func (r *SinkReport) probeServer(ctx context.Context, db *postgresConn) error {
 }
 
 func (r *SinkReport) probeTables(ctx context.Context, db *postgresConn, clusterID string) (err error) {
+	if err := db.exec(ctx, "savepoint probe"); err != nil {
+		return err
+	}
 	r.SchemaVersion, err = db.schemaVersion(ctx)
 	unreadable := hasSQLState(err, insufficientPrivilege)
-	if err != nil && !unreadable {
+	if unreadable {
+		err = db.exec(ctx, "rollback to savepoint probe") // the error has aborted the transaction
+	}
+	if err != nil {
 		return err
 	}
 	type grant struct{ privilege, kind, name, on string }
-	database := cmp.Or(db.native.Config().Database, r.Role)
+	var database string // the name in the URL may be a pooler's alias
+	if err := db.queryRow(ctx, "select current_database()").Scan(&database); err != nil {
+		return err
+	}
 	grants := []grant{{"temporary", "database", database, "database " + pgx.Identifier{database}.Sanitize()}}
 	onTable := func(name string, privileges ...string) {
 		for _, privilege := range privileges {

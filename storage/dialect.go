@@ -15,14 +15,16 @@ import (
 // dialect is a connection to SQLite (sqliteConn) or PostgreSQL (postgresConn).
 type dialect interface {
 	// schemaVersion returns 0 if the tables do not exist yet. It returns ErrForeignFile,
-	// ErrNewerSchema or ErrOldSchema if the database must not be used. Call it, or setUp, before
-	// using a table.
+	// ErrNewerSchema or ErrOldSchema if the database must not be used. Call it in a transaction,
+	// or call setUp, before using a table.
 	schemaVersion(ctx context.Context) (int, error)
 	// setUp configures the connection for writing. It then creates missing tables and calls
 	// claim, in one transaction that excludes other calls of setUp.
 	setUp(ctx context.Context, cfg *Config, claim func() error) error
 	// transaction commits durably if do returns nil.
 	transaction(ctx context.Context, do func() error) error
+	// beginSnapshot starts a read-only transaction that lasts until Close.
+	beginSnapshot(ctx context.Context) error
 	// upsert writes n rows over lower versions. rowAt may reuse the slice that it returns.
 	upsert(ctx context.Context, t *table, n int, rowAt func(i int) ([]any, error)) error
 	// reusableAfter reports whether a failed transaction may be retried on this connection.

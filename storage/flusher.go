@@ -61,6 +61,7 @@ type Config struct {
 	idleInterval       time.Duration // longest pause of an idle shard
 	retryMin, retryMax time.Duration
 	backlogAge         time.Duration // like BacklogOrders, for the age of the oldest change
+	maxWALBytes        int64         // SQLite only; see sqliteConn.limitWAL
 	lockTimeout        time.Duration
 	statementTimeout   time.Duration // PostgreSQL only; also bounds a whole transaction
 	openTimeout        time.Duration // how long Open waits for the first contact with the sink
@@ -90,6 +91,8 @@ func (c Config) withDefaults() (Config, error) {
 	c.retryMin = cmp.Or(c.retryMin, 50*time.Millisecond)
 	c.retryMax = cmp.Or(c.retryMax, 2*time.Second)
 	c.backlogAge = cmp.Or(c.backlogAge, time.Minute)
+	// Without readers, SQLite reuses its -wal file after about 32 MiB and trims it to 64 MiB.
+	c.maxWALBytes = cmp.Or(c.maxWALBytes, 96<<20)
 	// The timeout is short, so that a blocked shard reports the reason.
 	c.lockTimeout = cmp.Or(c.lockTimeout, 250*time.Millisecond)
 	// The timeout releases the locks of a dead client. It is far above the time of a batch.

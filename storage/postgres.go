@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -34,9 +35,17 @@ func hasSQLState(err error, codes ...string) bool {
 }
 
 // postgresConn is the PostgreSQL dialect.
+//
+// A connection pooler may run each transaction on another server connection, which other clients
+// use in between. So no transaction relies on what an earlier one left in the session, and none
+// leaves a setting or a prepared statement there.
 type postgresConn struct {
 	sqlConn
 	native *pgx.Conn // the connection below sqlConn, for COPY
+	// prologue is the statements that follow each begin, each after a semicolon.
+	prologue string
+	// settings are the server parameters of the URL, such as search_path.
+	settings map[string]string
 	// closeSockets ends the background cleanup of a failed connection, which can take pgx 15
 	// seconds.
 	closeSockets context.CancelFunc
@@ -47,7 +56,9 @@ func connectPostgres(ctx context.Context, server *pgx.ConnConfig, application st
 	c := &postgresConn{closeSockets: closeSockets}
 	c.location = "postgres://" + net.JoinHostPort(server.Host, strconv.Itoa(int(server.Port))) + "/" + server.Database
 	cfg := server.Copy()
-	cfg.RuntimeParams["application_name"] = cmp.Or(cfg.RuntimeParams["application_name"], application)
+	cfg.RuntimeParams, c.settings = splitParameters(cfg.RuntimeParams, application)
+	c.prologue = setLocally(c.settings)
+	cfg.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // uses only the unnamed statement
 	cfg.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -68,6 +79,31 @@ func connectPostgres(ctx context.Context, server *pgx.ConnConfig, application st
 		return nil, errors.Join(c.wrap("connect to", err), c.pool.Close())
 	}
 	return c, nil
+}
+
+// splitParameters separates the parameters of the startup packet from the settings of each
+// transaction. A pooler closes a connection whose startup packet has an untracked parameter.
+func splitParameters(all map[string]string, application string) (startup, settings map[string]string) {
+	startup = map[string]string{"application_name": cmp.Or(all["application_name"], application), "client_encoding": "UTF8"}
+	if options := all["options"]; options != "" { // exists only in the startup packet
+		startup["options"] = options
+	}
+	settings = maps.Clone(all)
+	maps.DeleteFunc(settings, func(name, _ string) bool { return startup[name] != "" || name == "options" })
+	return startup, settings
+}
+
+// setLocally returns statements that apply settings until the transaction ends.
+func setLocally(settings map[string]string) (script string) {
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		script += fmt.Sprintf("; select set_config(%s, %s, true)", literal(name), literal(settings[name]))
+	}
+	return script
+}
+
+// literal quotes a string. The E form does not depend on standard_conforming_strings.
+func literal(s string) string {
+	return "E'" + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(s) + "'"
 }
 
 // schemaVersion also selects the schema: the first existing schema of the search path.
@@ -123,12 +159,7 @@ func (c *postgresConn) setUp(ctx context.Context, cfg *Config, claim func() erro
 		if err := c.createTables(ctx); err != nil {
 			return err
 		}
-		if err := claim(); err != nil {
-			return err
-		}
-		return c.exec(ctx, `create temporary table holdfast_orders (like {schema}.orders) on commit delete rows;
-			create temporary table holdfast_skus (like {schema}.skus) on commit delete rows;
-			create temporary table holdfast_refunds (like {schema}.refunds) on commit delete rows`)
+		return claim()
 	})
 }
 
@@ -138,24 +169,30 @@ func (c *postgresConn) configure(ctx context.Context, cfg *Config) error {
 	if encoding := c.native.PgConn().ParameterStatus("server_encoding"); encoding != "UTF8" {
 		return fmt.Errorf("the database has the encoding %s; SKU and user names require UTF8", encoding)
 	}
-	// Flushed orders may be evicted from memory, so a commit must be durable.
-	script := "select set_config('synchronous_commit', 'local', false) where current_setting('synchronous_commit') = 'off'"
-	fromURL := c.native.Config().RuntimeParams
 	// The timeouts make the server release the locks of a dead client.
-	for name, value := range map[string]string{
+	settings := map[string]string{
 		"lock_timeout":                        milliseconds(cfg.lockTimeout),
 		"statement_timeout":                   milliseconds(cfg.statementTimeout),
 		"idle_in_transaction_session_timeout": milliseconds(cfg.statementTimeout),
-		"tcp_keepalives_idle":                 "60",
-		"tcp_keepalives_interval":             "10",
-		"tcp_keepalives_count":                "3",
-		"client_encoding":                     "UTF8",
-	} {
-		if _, set := fromURL[name]; !set {
-			script += fmt.Sprintf("; set %s = '%s'", name, value)
-		}
+		"client_min_messages":                 "warning", // see upsert
 	}
-	return c.exec(ctx, script)
+	maps.Copy(settings, c.settings)
+	// Flushed orders may be evicted from memory, so a commit must be durable.
+	c.prologue = setLocally(settings) +
+		"; select set_config('synchronous_commit', 'local', true) where current_setting('synchronous_commit') = 'off'"
+	return c.enableKeepalives(ctx)
+}
+
+// enableKeepalives makes the server close the idle connection of a dead client. It does nothing
+// behind a pooler, which is recognized because it reports a process id of its own.
+func (c *postgresConn) enableKeepalives(ctx context.Context) error {
+	var calls []string
+	for name, value := range map[string]string{
+		"tcp_keepalives_idle": "60", "tcp_keepalives_interval": "10", "tcp_keepalives_count": "3",
+	} {
+		calls = append(calls, fmt.Sprintf("set_config('%s', %s, false)", name, literal(cmp.Or(c.settings[name], value))))
+	}
+	return c.exec(ctx, fmt.Sprintf("select %s where pg_backend_pid() = %d", strings.Join(calls, ", "), c.native.PgConn().PID()))
 }
 
 // lockSchema serializes setUp across all nodes. Creating the tables can be slow, so lock_timeout
@@ -188,16 +225,26 @@ func (c *postgresConn) createTables(ctx context.Context) error {
 // transaction uses read committed, whatever the server's default: an update that waited for the
 // cursor's row lock must evaluate the term again.
 func (c *postgresConn) transaction(ctx context.Context, do func() error) error {
-	return c.runTransaction(ctx, "begin isolation level read committed read write", do)
+	return c.runTransaction(ctx, "begin isolation level read committed read write"+c.prologue, do)
+}
+
+func (c *postgresConn) beginSnapshot(ctx context.Context) error {
+	return c.exec(ctx, "begin isolation level repeatable read read only"+c.prologue)
 }
 
 // upsert copies the rows to a temporary table and merges them from there. Merging in key order
-// prevents deadlocks.
+// prevents deadlocks. The temporary table is created once per server connection, because creating
+// it per batch would bloat the catalogue. Its name has the schema version, because nodes of two
+// releases may share a pooler.
 func (c *postgresConn) upsert(ctx context.Context, t *table, n int, rowAt func(int) ([]any, error)) error {
 	if n == 0 {
 		return nil
 	}
-	staging, key := pgx.Identifier{"pg_temp", "holdfast_" + t.name}, t.key()
+	staging, key := pgx.Identifier{"pg_temp", fmt.Sprintf("holdfast_%s_%d", t.name, currentSchema)}, t.key()
+	const create = "create temporary table if not exists %s (like {schema}.%s) on commit delete rows"
+	if err := c.exec(ctx, fmt.Sprintf(create, staging.Sanitize(), t.name)); err != nil {
+		return fmt.Errorf("create a temporary table: %w", err)
+	}
 	if _, err := c.native.CopyFrom(ctx, staging, t.names(), pgx.CopyFromSlice(n, rowAt)); err != nil {
 		return fmt.Errorf("copy: %w", err)
 	}

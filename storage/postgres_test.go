@@ -316,12 +316,18 @@ func cutAll(t *testing.T, sink string) {
 	run(t, sink, "select pg_terminate_backend(pid) from pg_stat_activity where application_name like 'holdfast shard %'")
 }
 
+// setting returns the value of a server parameter in a transaction of s.
+func setting(ctx context.Context, s Session, name string) (value string, err error) {
+	db := s.(*sqlSession).db
+	err = db.transaction(ctx, func() error { return db.queryRow(ctx, "show "+name).Scan(&value) })
+	return value, err
+}
+
 // Only synchronous_commit = off is overridden.
 func TestPostgresCommitsAreSynced(t *testing.T) {
 	for set, want := range map[string]string{"off": "local", "local": "local", "on": "on", "remote_apply": "remote_apply"} {
 		s, _ := session(t, config(schemaURL(t)+"&synchronous_commit="+set, newModel(23, 1)))
-		var level string
-		if err := s.(*sqlSession).db.queryRow(t.Context(), "show synchronous_commit").Scan(&level); err != nil || level != want {
+		if level, err := setting(t.Context(), s, "synchronous_commit"); err != nil || level != want {
 			t.Errorf("synchronous_commit=%s is %s (%v), want %s", set, level, err, want)
 		}
 	}
@@ -334,8 +340,7 @@ func TestSessionSetsServerTimeouts(t *testing.T) {
 	for name, want := range map[string]string{
 		"statement_timeout": "7s", "lock_timeout": "300ms", "idle_in_transaction_session_timeout": "9s", "tcp_keepalives_idle": "60",
 	} {
-		var have string
-		if err := s.(*sqlSession).db.queryRow(t.Context(), "show "+name).Scan(&have); err != nil || have != want {
+		if have, err := setting(t.Context(), s, name); err != nil || have != want {
 			t.Errorf("%s is %s (%v), want %s", name, have, err, want)
 		}
 	}
@@ -464,7 +469,7 @@ func TestSessionsWaitForTableCreation(t *testing.T) {
 			}
 			if err == nil {
 				var patience string
-				err = s.(*sqlSession).db.queryRow(context.WithoutCancel(t.Context()), "show lock_timeout").Scan(&patience)
+				patience, err = setting(context.WithoutCancel(t.Context()), s, "lock_timeout")
 				if err == nil && patience != "1ms" {
 					err = fmt.Errorf("lock_timeout is %s afterwards", patience)
 				}

@@ -58,6 +58,9 @@ func (k *sqlSink) Connect(ctx context.Context, shard uint32) (Session, uint64, e
 
 func (k *sqlSink) Verify(ctx context.Context) error {
 	s, err := k.open(ctx, 0, func(s *sqlSession, ctx context.Context) error {
+		if err := s.db.beginSnapshot(ctx); err != nil {
+			return err
+		}
 		schema, err := s.db.schemaVersion(ctx)
 		if err == nil && schema > 0 {
 			_, err = s.clusterToAdopt(ctx)
@@ -344,10 +347,13 @@ func (s *sqlSession) Check(ctx context.Context) error {
 	}
 	ctx, cancel := s.withTimeout(ctx, s.cfg.statementTimeout)
 	defer cancel()
-	at, err := s.readCursor(ctx)
-	if err == nil && at != s.cursor {
-		err = fmt.Errorf("%w: at %d, expected %d", ErrCursorMoved, at.index(), s.cursor.index())
-	}
+	err := s.db.transaction(ctx, func() error {
+		at, err := s.readCursor(ctx)
+		if err == nil && at != s.cursor {
+			return fmt.Errorf("%w: at %d, expected %d", ErrCursorMoved, at.index(), s.cursor.index())
+		}
+		return err
+	})
 	return s.db.wrap("check", withCause(ctx, err))
 }
 

@@ -24,6 +24,7 @@ var (
 	ErrTermOver    = errors.New("storage: this node no longer leads the shard")
 	ErrCursorMoved = errors.New("storage: the sink's cursor moved")
 	ErrSinkGone    = errors.New("storage: the sink's file or tables are gone")
+	ErrOpenReader  = errors.New("storage: another program keeps a read transaction open")
 	ErrBacklog     = errors.New("storage: flush backlog exceeds its limit")
 )
 

@@ -21,7 +21,7 @@ const applicationID = 0x484f4c44 // "HOLD"
 
 // Modes of sqliteFile.connect.
 const (
-	readWrite = "mode=rwc"
+	readWrite = "mode=rw"
 	readOnly  = "mode=ro"
 	immutable = "mode=ro&immutable=1" // does not create the -shm file, and ignores the -wal file
 )
@@ -31,9 +31,9 @@ type sqliteFile struct {
 	path string // absolute
 	// writer is a cancellable mutex. SQLite permits one writer and would make the others poll.
 	writer chan struct{}
-	// closing serializes Close. The last connection checkpoints and deletes the -wal file, but of
-	// two concurrent calls neither would be the last.
-	closing sync.Mutex
+	// mu serializes create and Close. The last connection checkpoints and deletes the -wal file,
+	// but of two concurrent calls of Close neither would be the last.
+	mu sync.Mutex
 }
 
 func newSQLiteFile(path string) (*sqliteFile, error) {
@@ -42,6 +42,22 @@ func newSQLiteFile(path string) (*sqliteFile, error) {
 	}
 	path, err := filepath.Abs(path)
 	return &sqliteFile{path: path, writer: make(chan struct{}, 1)}, err
+}
+
+// create creates a missing file so that other users cannot read it. SQLite would use mode 0644, and
+// gives the -wal and -shm files the mode of the database. An existing file must not be opened here,
+// because closing any descriptor of a file releases the process's locks on it.
+func (f *sqliteFile) create() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	file, err := os.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
+	if errors.Is(err, os.ErrExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return file.Close()
 }
 
 func (f *sqliteFile) asWriter(ctx context.Context, do func() error) error {
@@ -60,6 +76,8 @@ type sqliteConn struct {
 	file    *sqliteFile
 	upserts map[shape]*sql.Stmt
 	opened  [2]os.FileInfo // the database and its -wal file; see checkFiles
+	// maxWALBytes is the size of the -wal file above which transactions wait for readers.
+	maxWALBytes int64
 }
 
 func (f *sqliteFile) connect(ctx context.Context, mode string, lockTimeout time.Duration) (_ *sqliteConn, err error) {
@@ -67,6 +85,11 @@ func (f *sqliteFile) connect(ctx context.Context, mode string, lockTimeout time.
 		// The driver starts a goroutine per cancellable statement, which is too slow for writes.
 		sqlConn: sqlConn{location: f.path, schema: "main", uninterruptible: mode == readWrite},
 		file:    f, upserts: map[shape]*sql.Stmt{},
+	}
+	if mode == readWrite {
+		if err := f.create(); err != nil {
+			return nil, c.wrap("create", err)
+		}
 	}
 	query := fmt.Sprintf("%s&_pragma=busy_timeout(%d)", mode, lockTimeout.Milliseconds())
 	dsn := url.URL{Scheme: "file", Path: filepath.ToSlash(f.path), RawQuery: query}
@@ -97,7 +120,8 @@ func (c *sqliteConn) schemaVersion(ctx context.Context) (int, error) {
 	return schema, nil
 }
 
-func (c *sqliteConn) setUp(ctx context.Context, _ *Config, claim func() error) error {
+func (c *sqliteConn) setUp(ctx context.Context, cfg *Config, claim func() error) error {
+	c.maxWALBytes = cfg.maxWALBytes
 	err := c.file.asWriter(ctx, func() error {
 		if _, err := c.schemaVersion(ctx); err != nil {
 			return err // configure would modify a foreign file
@@ -144,10 +168,35 @@ func (c *sqliteConn) createTables(ctx context.Context) error {
 }
 
 func (c *sqliteConn) transaction(ctx context.Context, do func() error) error {
-	if err := c.file.asWriter(ctx, func() error { return c.runTransaction(ctx, "begin immediate", do) }); err != nil {
+	err := c.file.asWriter(ctx, func() error {
+		if err := c.limitWAL(ctx); err != nil {
+			return err
+		}
+		return c.runTransaction(ctx, "begin immediate", do)
+	})
+	if err != nil {
 		return err
 	}
 	return c.checkFiles()
+}
+
+func (c *sqliteConn) beginSnapshot(ctx context.Context) error { return c.exec(ctx, "begin") }
+
+// limitWAL empties a -wal file that has grown too large, or returns ErrOpenReader. SQLite cannot
+// reuse that file while another program keeps a read transaction open. It would then fill the disk
+// that it shares with the Raft log, and stop the node. A paused flush loses nothing.
+func (c *sqliteConn) limitWAL(ctx context.Context) error {
+	info, err := os.Stat(c.file.path + "-wal")
+	if err != nil || info.Size() <= c.maxWALBytes {
+		return nil // checkFiles reports a missing file
+	}
+	var blocked bool
+	err = c.queryRow(ctx, "pragma wal_checkpoint(truncate)").Scan(&blocked, new(int64), new(int64))
+	if err == nil && blocked {
+		return fmt.Errorf("%w: %s has reached %d MiB; flushing resumes when that reader ends its transaction",
+			ErrOpenReader, info.Name(), info.Size()>>20)
+	}
+	return err
 }
 
 // checkFiles returns ErrSinkGone if the files were deleted or replaced since the first call.
@@ -296,8 +345,8 @@ func (c *sqliteConn) Close() (err error) {
 	for _, stmt := range c.upserts {
 		err = errors.Join(err, stmt.Close())
 	}
-	c.file.closing.Lock()
-	defer c.file.closing.Unlock()
+	c.file.mu.Lock()
+	defer c.file.mu.Unlock()
 	return errors.Join(err, c.sqlConn.Close())
 }
 

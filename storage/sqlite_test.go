@@ -348,3 +348,33 @@ func TestGroupedUpsertWritesEveryValue(t *testing.T) {
 		t.Errorf("%d prepared statements, limit %d", n, maxStatements)
 	}
 }
+
+func TestAnOpenReaderPausesTheFlushBeforeTheDiskIsFull(t *testing.T) {
+	path, m := dbPath(t), newModel(12, 1)
+	c := config(path, m)
+	c.maxWALBytes = 256 << 10
+	f := mustOpen(t, c)
+	m.change(50)
+	waittest.Until(t, "flushed", func() bool { return m.lastFlushed() == m.at() })
+	reader, err := OpenAudit(t.Context(), path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocked := func() bool { return errors.Is(f.Status()[0].Err, ErrOpenReader) }
+	for round := 0; !blocked(); round++ {
+		if round == 200 {
+			t.Fatal("the reader is not reported")
+		}
+		m.change(20)
+		waittest.Until(t, "flushed or blocked", func() bool { return m.lastFlushed() == m.at() || blocked() })
+	}
+	if info, err := os.Stat(path + "-wal"); err != nil || info.Size() > 2*c.maxWALBytes {
+		t.Errorf("the -wal file: %v, %v", info, err)
+	}
+	if err := reader.Close(); err != nil {
+		t.Fatal(err)
+	}
+	waittest.Until(t, "flushed again", func() bool { return m.lastFlushed() == m.at() && f.Status()[0].Err == nil })
+	requireSame(t, path, m)
+	mustClose(t, f)
+}

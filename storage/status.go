@@ -190,7 +190,7 @@ var reasons = []struct {
 }{
 	{ErrStaleTerm, "stale_term"}, {ErrTermOver, "leadership_lost"}, {ErrCursorMoved, "cursor_moved"},
 	{ErrSinkGone, "sink_missing"}, {ErrForeignFile, "foreign_file"}, {ErrNewerSchema, "newer_schema"},
-	{ErrOldSchema, "old_schema"},
+	{ErrOldSchema, "old_schema"}, {ErrOpenReader, "open_reader"},
 	{ErrOtherCluster, "other_cluster"}, {context.Canceled, "stopped"},
 }
 

@@ -13,6 +13,9 @@ func Find(t testing.TB, program, debian string) string {
 	t.Helper()
 	path, err := exec.LookPath(program)
 	if err != nil {
+		path, err = exec.LookPath("/usr/sbin/" + program) // not in a normal user's PATH
+	}
+	if err != nil {
 		Missing(t, program+" is not installed (Debian: "+debian+")")
 	}
 	return path

@@ -87,9 +87,7 @@ func (s *Server) create(t testing.TB, settings ...string) {
 		_, err = fmt.Sscan(u.Uid+" "+u.Gid, &s.uid, &s.gid)
 		must(t, err)
 	}
-	var err error
-	s.dir, err = os.MkdirTemp("", "holdfast-postgres-") // another user cannot enter t.TempDir
-	must(t, errors.Join(err, os.Chown(s.dir, s.uid, s.gid)))
+	s.makeDir(t)
 	cmd := s.command(initdb, "--username", "postgres", "--pwfile", s.WriteFile(t, "password", []byte(Password)),
 		"--auth", "scram-sha-256", "--encoding", "UTF8", "--no-locale", "--no-sync")
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -100,6 +98,12 @@ func (s *Server) create(t testing.TB, settings ...string) {
 	}
 	s.WriteFile(t, "data/postgresql.auto.conf", []byte(strings.Join(append(defaults, settings...), "\n")))
 	s.Start(t)
+}
+
+func (s *Server) makeDir(t testing.TB) {
+	var err error
+	s.dir, err = os.MkdirTemp("", "holdfast-postgres-") // another user cannot enter t.TempDir
+	must(t, errors.Join(err, os.Chown(s.dir, s.uid, s.gid)))
 }
 
 // find searches PATH, then Debian's directories, newest version first.
@@ -126,32 +130,44 @@ func (s *Server) command(path string, args ...string) *exec.Cmd {
 func (s *Server) Start(t testing.TB) {
 	t.Helper()
 	anyPort := s.port == ""
-	s.launch(t, anyPort)
-	waittest.UntilNil(t, "PostgreSQL is ready", func() error {
-		// Connecting would not prove that the port belongs to this server.
-		log, _ := os.ReadFile(s.Dir("log"))
-		if strings.Contains(string(log), "ready to accept connections") {
-			return nil
+	launch := func() {
+		if anyPort {
+			s.port = freePort(t)
 		}
-		select {
-		case <-s.exited:
-			s.launch(t, anyPort)
-		case <-time.After(20 * time.Millisecond):
-		}
-		return errors.New(string(log))
-	})
+		s.spawn(t, find(t, "postgres"), "-p", s.port)
+	}
+	launch()
+	waittest.UntilNil(t, "PostgreSQL is ready", func() error { return s.logged("ready to accept connections", launch) })
 }
 
-func (s *Server) launch(t testing.TB, anyPort bool) {
-	if anyPort {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
-		s.port = strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
-		must(t, l.Close())
+// logged returns nil once the log has the given text. It calls relaunch if the process has exited,
+// because another process may have taken its port. Connecting would not prove that the port belongs
+// to this process.
+func (s *Server) logged(text string, relaunch func()) error {
+	log, _ := os.ReadFile(s.Dir("log"))
+	if strings.Contains(string(log), text) {
+		return nil
 	}
+	select {
+	case <-s.exited:
+		relaunch()
+	case <-time.After(20 * time.Millisecond):
+	}
+	return errors.New(string(log))
+}
+
+func freePort(t testing.TB) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	must(t, l.Close())
+	return strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
+}
+
+// spawn starts the server's process.
+func (s *Server) spawn(t testing.TB, program string, args ...string) {
 	log, err := os.Create(s.Dir("log"))
 	must(t, err)
-	cmd := s.command(find(t, "postgres"), "-p", s.port)
+	cmd := s.command(program, args...)
 	cmd.Stdout, cmd.Stderr = log, log
 	started, exited := make(chan error), make(chan struct{})
 	go func() {
