@@ -95,7 +95,7 @@ const (
 	postBatch = "POST /v1/orders:batch"
 	putSKU    = "PUT /v1/skus/cup"
 	patchSKU  = "PATCH /v1/skus/shoe"
-	someID    = "00000000001"
+	someID    = "h0000000101"
 )
 
 // badCase is the input for the badinputtest row with the same id.

@@ -19,6 +19,7 @@ func (req *request) getExplain() *problem {
 	ctx, cancel := req.context()
 	defer cancel()
 	if id, ok := stock.ParseOrderID(q.Order); ok {
+		q.Order = id.String() // in lower case
 		// The search also works without the user, so it does not wait long for a leader.
 		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
 		defer cancel()

@@ -76,7 +76,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Order'}
               example:
-                {id: '000nuB3kQb1', sku: sneaker, user: ann, qty: 2, state: held, mode: hold,
+                {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2, state: held, mode: hold,
                  client_ref: 'basket 7', expires_at: '2026-11-11T12:02:00.000Z',
                  created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
                  as_of_index: 4}
@@ -122,7 +122,7 @@ paths:
                 results:
                   - status: 201
                     order:
-                      {id: '000nuB3kQb2', sku: sneaker, user: bob, qty: 1, state: held, mode: hold,
+                      {id: 'hmmk7m2q112', sku: sneaker, user: bob, qty: 1, state: held, mode: hold,
                        expires_at: '2026-11-11T12:02:00.000Z', as_of_index: 8,
                        created_at: '2026-11-11T12:00:00.000Z',
                        updated_at: '2026-11-11T12:00:00.000Z'}
@@ -154,7 +154,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Order'}
               example:
-                {id: '000nuB3kQb1', sku: sneaker, user: ann, qty: 2, state: held, mode: hold,
+                {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2, state: held, mode: hold,
                  client_ref: 'basket 7', expires_at: '2026-11-11T12:02:00.000Z',
                  created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
                  as_of_index: 4}
@@ -183,7 +183,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Order'}
               example:
-                {id: '000nuB3kQb4', sku: sneaker, user: joe, qty: 1, state: held, mode: hold,
+                {id: 'hmmk7m2q114', sku: sneaker, user: joe, qty: 1, state: held, mode: hold,
                  expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
                  updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 24}
         default: {$ref: '#/components/responses/Problem'}
@@ -215,7 +215,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Order'}
               example:
-                {id: '000nuB3kQb1', sku: sneaker, user: ann, qty: 2, state: confirmed, mode: hold,
+                {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2, state: confirmed, mode: hold,
                  client_ref: 'basket 7', payment_id: pay-1, expires_at: '2026-11-11T12:02:00.000Z',
                  created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
                  as_of_index: 6}
@@ -251,7 +251,7 @@ paths:
               schema: {$ref: '#/components/schemas/Payment'}
               example:
                 {result: refund_due, reason: cancelled, payment_id: pay-2,
-                 order: {id: '000nuB3kQb2', sku: sneaker, user: bob, qty: 1, state: cancelled,
+                 order: {id: 'hmmk7m2q112', sku: sneaker, user: bob, qty: 1, state: cancelled,
                          mode: hold, expires_at: '2026-11-11T12:02:00.000Z', as_of_index: 10,
                          created_at: '2026-11-11T12:00:00.000Z',
                          updated_at: '2026-11-11T12:00:00.000Z'}}
@@ -313,7 +313,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Order'}
               example:
-                {id: '000nuB3kQb2', sku: sneaker, user: bob, qty: 1, state: cancelled, mode: hold,
+                {id: 'hmmk7m2q112', sku: sneaker, user: bob, qty: 1, state: cancelled, mode: hold,
                  expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
                  updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 10}
         default: {$ref: '#/components/responses/Problem'}
@@ -348,7 +348,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Order'}
               example:
-                {id: '000nuB3kQb1', sku: sneaker, user: ann, qty: 2, state: confirmed, mode: hold,
+                {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2, state: confirmed, mode: hold,
                  client_ref: 'basket 7', payment_id: pay-1, expires_at: '2026-11-11T12:02:00.000Z',
                  returned_qty: 1, created_at: '2026-11-11T12:00:00.000Z',
                  updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 7}
@@ -375,7 +375,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Outcome'}
               example:
-                {outcome: accepted, order: {id: '000nuB3kQb1', sku: sneaker, user: ann, qty: 2,
+                {outcome: accepted, order: {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2,
                  state: held, mode: hold, client_ref: 'basket 7',
                  expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
                  updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 4}}
@@ -1157,8 +1157,8 @@ components:
       name: id
       in: path
       required: true
-      description: Order ID.
-      schema: {$ref: '#/components/schemas/OrderId'}
+      description: Order ID, in either letter case.
+      schema: {type: string, pattern: '^[0-9A-Za-z]{1,29}$'}
     sku:
       name: sku
       in: path
@@ -1307,7 +1307,7 @@ components:
     Location:
       description: Path of the order.
       required: true
-      schema: {type: string, pattern: '^/v1/orders/[0-9A-Za-z]{1,26}$'}
+      schema: {type: string, pattern: '^/v1/orders/[0-9a-z]{1,29}$'}
     Idempotent-Replayed:
       description: Present if this response repeats the original response for the key.
       schema: {type: boolean, enum: [true]}
@@ -1441,7 +1441,7 @@ components:
       maxLength: 255
       pattern: '^[\x21-\x7e]*$'
       not: {enum: ['.', '..']}
-    OrderId: {type: string, pattern: '^[0-9A-Za-z]{1,26}$'}
+    OrderId: {type: string, pattern: '^[0-9a-z]{1,29}$'}
     Count: {type: integer, format: int64, minimum: 0}
     LogIndex: {type: integer, format: int64, minimum: 0, description: Log index of the last change.}
     HoldTtl:

@@ -202,14 +202,14 @@ GET /v1/skus/sneaker
 GET /v1/skus?limit=100&cursor=
 POST /v1/orders, Idempotency-Key: cart-7
 POST /v1/orders, Idempotency-Key: cart-7
-GET /v1/orders/000nuB3kQb1
+GET /v1/orders/hmmk7m2q111
 GET /v1/skus/sneaker/outcomes/cart-7
 GET /v1/skus/sneaker/availability
 GET /v1/skus/sneaker/availability, If-None-Match: *
-POST /v1/orders/000nuB3kQb1/confirm
-POST /v1/orders/000nuB3kQb1/return, Idempotency-Key: back-1
+POST /v1/orders/hmmk7m2q111/confirm
+POST /v1/orders/hmmk7m2q111/return, Idempotency-Key: back-1
 POST /v1/orders:batch, X-Request-Id: 01a200df-81e4-74f8-bd9f-114a0df800e2
-POST /v1/orders/000nuB3kQb2/cancel
+POST /v1/orders/hmmk7m2q112/cancel
 POST /v1/skus/sneaker/outcomes/cart-10/fence
 PATCH /v1/skus/sneaker
 POST /v1/skus/sneaker/adjustments, Idempotency-Key: found-1
@@ -279,9 +279,9 @@ func runScenario(t *testing.T) (all []exchange) {
 	do("GET /v1/cluster", "")
 	do("GET /v1/cluster", "")
 	do("GET /v1/cluster/shards", "")
-	do("POST /v1/orders/000nuB3kQb2/payments", "")
-	do("POST /v1/orders/000nuB3kQb2/refunds", "")
-	do("POST /v1/orders/000nuB3kQb2/payments", "")
+	do("POST /v1/orders/hmmk7m2q112/payments", "")
+	do("POST /v1/orders/hmmk7m2q112/refunds", "")
+	do("POST /v1/orders/hmmk7m2q112/payments", "")
 	do("PATCH /v1/skus/sneaker", `{"max_qty":2,"late_payment_ms":60000}`)
 	do(postOrder, `{"sku":"sneaker","user":"joe","qty":2}`, "Idempotency-Key: late")
 	late := "/v1/orders/" + all[len(all)-1].json(t)["id"].(string)

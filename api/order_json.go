@@ -129,7 +129,7 @@ func decodeBatch(body []byte, maxItems int) ([]orderBody, *problem) {
 // appendOrder is deterministic, so a replayed response is byte-identical to the first response.
 func appendOrder(b []byte, o *stock.Order) []byte {
 	b = append(b, `{"id":"`...)
-	b = append(append(b, o.ID.String()...), '"')
+	b = append(o.ID.Append(b), '"')
 	b = stringField(b, "sku", o.SKU)
 	b = stringField(b, "user", o.User)
 	b = intField(b, "qty", o.Qty)

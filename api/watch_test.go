@@ -105,7 +105,7 @@ func TestInvalidMonitorQueries(t *testing.T) {
 		"watch?sku=a&sku=b": "sku", "watch?%": "query", "audit?%": "query", "audit?limit=1001": "limit",
 		"audit?cursor=x": "cursor", "audit?cursor=bnVsbA": "cursor",
 		"explain": "query", "explain?%": "query", "explain?sku=a": "query", "explain?user=a": "query",
-		"explain?sku=a&user=b&key=c": "query", "explain?order=000nuB3kQb1&sku=a": "query", "explain?order=x": "order",
+		"explain?sku=a&user=b&key=c": "query", "explain?order=hmmk7m2q111&sku=a": "query", "explain?order=x": "order",
 		"explain?sku=a&user=b&user=c": "user", "explain?sku=a&user=%00": "user", "explain?sku=%00&key=k": "sku",
 		"explain?sku=a&key=a+b": "key",
 	} {

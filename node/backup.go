@@ -7,12 +7,14 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	"holdfast/cluster/backup"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/raftgroup"
 	"holdfast/internal/vfs"
+	"holdfast/stock"
 	"holdfast/wal"
 )
 
@@ -72,6 +74,9 @@ func (c *Config) checkFreeSpace(snapshotBytes int64) error {
 func restoredIdentity(node string, c *backup.Contents) (id Identity, err error) {
 	id = newIdentity(node)
 	id.found(c.Manifest.Shards)
+	for slices.ContainsFunc(c.Lineage(), id.sharesIssuer) {
+		id.found(c.Manifest.Shards)
+	}
 	id.Origin = origin{
 		Ancestors: c.Lineage(), Indexes: make(map[uint32]uint64),
 		RetentionMS: c.Settings.RetentionMS, MaxOpenOrders: c.Settings.MaxOpenOrders, MaxNodes: c.Settings.MaxNodes,
@@ -82,6 +87,12 @@ func restoredIdentity(node string, c *backup.Contents) (id Identity, err error) 
 	}
 	id.Epoch, err = c.NextEpoch()
 	return id, err
+}
+
+// sharesIssuer reports whether the other cluster issues the same order IDs (R6).
+func (id *Identity) sharesIssuer(clusterID string) bool {
+	other := Identity{ClusterID: clusterID}
+	return stock.IssuerOf(id.clusterID()) == stock.IssuerOf(other.clusterID())
 }
 
 // restore writes node.json last, so that no node starts from an unfinished directory.

@@ -122,7 +122,7 @@ func (f *limitedFleet) order(priority bool) func(context.Context, string) error 
 }
 
 func (f *limitedFleet) pay(ctx context.Context, node string) error {
-	_, err := f.clients[node].ReportPayment(ctx, "000nuB3kQb1", "p")
+	_, err := f.clients[node].ReportPayment(ctx, "hmmk7m2q111", "p")
 	return err
 }
 

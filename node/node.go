@@ -412,6 +412,9 @@ func (n *Node) Addrs() Addrs { return n.addrs }
 // Reload rereads the API keys and certificates. An invalid file leaves its old content in effect.
 func (n *Node) Reload() error { return errors.Join(n.server.Reload(), n.port.ReloadIdentity()) }
 
+// Issuer returns the issuer in the IDs of new orders.
+func (n *Node) Issuer() stock.Issuer { return stock.IssuerOf(n.id.clusterID()) }
+
 // Gateway gives in-process callers access to the shards that this node leads.
 func (n *Node) Gateway() *actors.Gateway { return n.gateway }
 

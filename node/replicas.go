@@ -54,7 +54,7 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	first := stock.Init{Epoch: n.id.Epoch, Partitions: n.partitions(id)}
+	first := stock.Init{Epoch: n.id.Epoch, Issuer: n.Issuer(), Partitions: n.partitions(id)}
 	first.Settings = meta.DefaultSettings().ForShard(stock.DefaultSettings())
 	first.Settings.RetentionMS = c.Retention.Milliseconds()
 	return n.gateway.NewReplica(actors.ReplicaConfig{

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/cryptotest"
 
 	"holdfast/client"
 	"holdfast/cluster/backup"
@@ -142,6 +143,71 @@ func TestASaleIsRestored(t *testing.T) {
 	}
 	drain(t, n)
 	adopts(t, newCfg, filepath.Join(cfg.DataDir, "orders.db"), len(all)-len(kept))
+}
+
+// Two clusters with the same configuration, and two restores of one backup, count their orders
+// alike. Each of them finds only its own orders and those in its backup.
+func TestClustersIssueDifferentOrderIDs(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1) // Two random issuers are equal once in 33 million runs.
+	do := func(n *Node, r stock.Request) stock.Outcome { return n.forwarder.Do(waittest.Context(t), r) }
+	place := func(n *Node, key string) stock.OrderID {
+		out := do(n, &stock.Place{Meta: stock.Meta{Key: key}, SKU: "shoe", User: "ann", Qty: 1})
+		if out.Order == nil {
+			t.Fatalf("order %s: %v", key, out.Code)
+		}
+		return out.Order.ID
+	}
+	var nodes []*Node
+	var first []stock.OrderID
+	for range 2 {
+		n := open(t, config(t.TempDir()))
+		defer drain(t, n)
+		if _, err := n.client(t).CreateSKU(t.Context(), client.SKUSpec{SKU: "shoe", Stock: 5}); err != nil {
+			t.Fatal(err)
+		}
+		nodes, first = append(nodes, n), append(first, place(n, "first"))
+	}
+	archive := backedUp(t, nodes[0])
+	for range 2 {
+		cfg, _ := restored(t, archive)
+		n := open(t, cfg)
+		defer drain(t, n)
+		nodes = append(nodes, n)
+	}
+	var second []stock.OrderID
+	for _, n := range nodes {
+		second = append(second, place(n, "second"))
+	}
+	for i, n := range nodes {
+		found := map[stock.OrderID]bool{first[0]: i != 1, first[1]: i == 1}
+		for j, id := range second {
+			found[id] = i == j
+		}
+		if len(found) != len(first)+len(second) {
+			t.Fatalf("an ID repeats in %v and %v", first, second)
+		}
+		for id, want := range found {
+			out := do(n, &stock.Pay{Order: id, PaymentID: "p"})
+			if want && out.Code != stock.OK || !want && out.Code != stock.OrderNotFound || out.Refund != nil {
+				t.Errorf("cluster %d, payment for %v: %+v", i, id, out)
+			}
+		}
+	}
+}
+
+func TestRestoreAvoidsTheIssuersOfItsAncestors(t *testing.T) {
+	draw := func(ancestor string) Identity {
+		cryptotest.SetGlobalRandom(t, 1)
+		id, err := restoredIdentity("n1", &backup.Contents{Manifest: backup.Manifest{Ancestors: []string{ancestor}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return id
+	}
+	ancestor := draw("").ClusterID[:8] + strings.Repeat("0", 24)
+	if id := draw(ancestor); id.ClusterID[:6] == ancestor[:6] {
+		t.Errorf("cluster %s descends from %s", id.ClusterID, ancestor)
+	}
 }
 
 func TestQueueIsRestored(t *testing.T) {

@@ -33,7 +33,7 @@ func (c *Create) applyToShard(b *Book, at Position) Outcome {
 	if c.Spec.LatePaymentMS > b.settings.RetentionMS {
 		return invalid("late_payment_ms", lateRange)
 	}
-	l := newLedger(c.Spec, uint32(len(b.slots)+1), b.epoch, b.settings, b.journal)
+	l := newLedger(c.Spec, uint32(len(b.slots)+1), b.epoch, b.issuer, b.settings, b.journal)
 	l.level, l.now, l.index = b.level, at.Now, at.Index
 	l.switchQueue(&Spec{})
 	l.switchUnpaid(&Spec{})

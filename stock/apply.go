@@ -21,9 +21,9 @@ func (l *Ledger) Apply(at Position, c Command) Outcome {
 
 // ApplyNoReply is like Apply, but saves building the outcome of a new order, as on a follower.
 func (l *Ledger) ApplyNoReply(at Position, c Command) {
-	l.noReply = true
+	l.journal.noReply = true
 	l.Apply(at, c)
-	l.noReply = false
+	l.journal.noReply = false
 }
 
 // applyOnce calls the command's rule, unless an earlier copy of the command has decided its

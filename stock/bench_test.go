@@ -43,7 +43,7 @@ func bigLedger() *Ledger {
 	spec := Spec{SKU: "shoe", Stock: MaxStock, Mode: ModeHold, HoldTTLMS: MaxHoldTTLMS, LimitPerUser: 1, MaxQty: 1}
 	settings := DefaultSettings()
 	settings.MaxOpenOrders = math.MaxInt64
-	return newLedger(spec, 1, 0, settings, NewBook().journal)
+	return newLedger(spec, 1, 0, MaxIssuer, settings, NewBook().journal)
 }
 
 func heap() int64 {

@@ -11,6 +11,7 @@ import (
 type Book struct {
 	level      uint16
 	epoch      uint16
+	issuer     Issuer // of new orders
 	partitions []Partition
 	owned      [Partitions]bool
 	settings   Settings
@@ -172,9 +173,9 @@ func (b *Book) applyToSKU(at Position, c Command, noReply bool) Outcome {
 	}
 	s := b.slots[o.Number-1]
 	b.markDirty(s)
-	o.Ledger.noReply = noReply
+	b.journal.noReply = noReply
 	out := o.Ledger.Apply(at, c)
-	o.Ledger.noReply = false
+	b.journal.noReply = false
 	b.reschedule(s)
 	return out
 }
@@ -224,7 +225,7 @@ func (b *Book) Each(visit func(*Ledger)) {
 	}
 }
 
-// Epoch returns the epoch of new order IDs.
+// Epoch returns the number of restores in the shard's history.
 func (b *Book) Epoch() uint16 { return b.epoch }
 
 // Partitions returns the shard's fixed partitions. The caller must not modify the slice.

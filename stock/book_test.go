@@ -30,7 +30,7 @@ func TestRaisedEpochPreventsIDReuse(t *testing.T) {
 		}
 		return out.Order.ID
 	}
-	apply(&Init{Epoch: 1, Partitions: all, Settings: DefaultSettings()})
+	apply(&Init{Epoch: 1, Issuer: 1, Partitions: all, Settings: DefaultSettings()})
 	apply(&Create{Meta: Meta{Key: "c"}, Spec: Spec{SKU: "cup", Stock: 10, Mode: ModeOnOrder, HoldTTLMS: 1, MaxQty: 1}})
 	before := place("k1")
 	var backup bytes.Buffer
@@ -45,12 +45,12 @@ func TestRaisedEpochPreventsIDReuse(t *testing.T) {
 		t.Fatal(err)
 	}
 	hash := book.Hash()
-	apply(&RaiseEpoch{Epoch: 2})
+	apply(&RaiseEpoch{Epoch: 2, Issuer: 2})
 	if book.Hash() == hash || book.Epoch() != 2 {
 		t.Fatalf("epoch %d, and the state has the hash it had", book.Epoch())
 	}
 	after := place("k3")
-	if lost.Counter != after.Counter || lost == after || after.Epoch != 2 {
+	if lost.Counter != after.Counter || lost == after || after.Issuer != 2 {
 		t.Fatalf("the lost order is %v and the next one %v", lost, after)
 	}
 	if again := place("k1"); again != before {
@@ -62,19 +62,19 @@ func TestRaisedEpochPreventsIDReuse(t *testing.T) {
 			t.Errorf("%v: %v, want %v", id, out.Code, want)
 		}
 	}
-	apply(&RaiseEpoch{Epoch: 1})
-	if book.Epoch() != 2 || place("k4").Epoch != 2 {
+	apply(&RaiseEpoch{Epoch: 1, Issuer: 1})
+	if book.Epoch() != 2 || place("k4").Issuer != 2 {
 		t.Fatal("the epoch went back")
 	}
 	apply(&Create{Meta: Meta{Key: "c2"}, Spec: Spec{SKU: "pot", Stock: 1, Mode: ModeOnOrder, HoldTTLMS: 1, MaxQty: 1}})
-	if out := apply(&Place{Meta: Meta{Key: "p"}, SKU: "pot", User: "u", Qty: 1}); out.Order == nil || out.Order.ID.Epoch != 2 {
+	if out := apply(&Place{Meta: Meta{Key: "p"}, SKU: "pot", User: "u", Qty: 1}); out.Order == nil || out.Order.ID.Issuer != 2 {
 		t.Fatalf("an order of a SKU of this epoch: %+v", out)
 	}
 	var next bytes.Buffer
 	if _, err := book.Cut().WriteTo(&next); err != nil {
 		t.Fatal(err)
 	}
-	if again, err := ReadSnapshot(&next); err != nil || again.Epoch() != 2 || again.Hash() != book.Hash() {
+	if again, err := ReadSnapshot(&next); err != nil || again.Epoch() != 2 || again.issuer != 2 || again.Hash() != book.Hash() {
 		t.Fatalf("the next snapshot: %v", err)
 	}
 }
@@ -141,7 +141,7 @@ func TestApplyNoReplyMatchesApply(t *testing.T) {
 // Meta.Retry (R4).
 func TestRefusedRetryBlocksDuplicates(t *testing.T) {
 	const deadline = 1000
-	id := OrderID{Epoch: 1, Partition: PartitionOf("tea"), SKU: 1, Counter: 1}
+	id := OrderID{Issuer: 1, Partition: PartitionOf("tea"), SKU: 1, Counter: 1}
 	meta := func(key string, retry bool) Meta { return Meta{Key: key, Deadline: deadline, Retry: retry} }
 	type step struct {
 		at   Time
@@ -180,7 +180,7 @@ func TestRefusedRetryBlocksDuplicates(t *testing.T) {
 				}
 			}
 			spec := Spec{SKU: "tea", Stock: 4, Mode: ModeOnPayment, HoldTTLMS: 1 << 30, MaxQty: 4}
-			apply(step{1, &Init{Epoch: 1, Partitions: []Partition{id.Partition}, Settings: DefaultSettings()}, OK})
+			apply(step{1, &Init{Epoch: 1, Issuer: 1, Partitions: []Partition{id.Partition}, Settings: DefaultSettings()}, OK})
 			apply(step{1, &Create{Meta: meta("s", false), Spec: spec}, OK})
 			apply(step{1, &Place{Meta: meta("o", false), SKU: "tea", User: "u", Qty: 2}, OK})
 			for _, s := range append(append(c.before, step{1, c.refuse, c.want}), c.then...) {

@@ -100,9 +100,13 @@ func TestOrderIDEncoding(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) { roundTrip(t, drawOrderID(rt), (*Codec).orderID) })
 }
 
+func drawIssuer(t *rapid.T) Issuer {
+	return Issuer(rapid.Uint32Range(0, uint32(MaxIssuer)).Draw(t, "issuer"))
+}
+
 func drawOrderID(t *rapid.T) OrderID {
 	return OrderID{
-		Epoch:     rapid.Uint16().Draw(t, "epoch"),
+		Issuer:    drawIssuer(t),
 		Partition: Partition(rapid.Uint16Range(0, Partitions-1).Draw(t, "partition")),
 		SKU:       rapid.Uint32().Draw(t, "sku number"),
 		Counter:   rapid.Uint64().Draw(t, "counter"),
@@ -164,7 +168,7 @@ func TestDecoderRejectsNonCanonicalInput(t *testing.T) {
 		{"15 in the 16-bit form", "array", "\xdc\x00\x0f" + strings.Repeat("\x00", 15)}, {"map", "array", "\x80"},
 		{"too short", "array of 2", "\x91\x00"}, {"too long", "array of 2", "\x93\x00\x00\x00"},
 		{"number for a truth value", "bool", "\x01"}, {"byte follows", "bool", "\xc2\x00"},
-		{"partition 1024", "order id", "\x94\x00\xcd\x04\x00\x00\x01"}, {"epoch 65536", "order id", "\x94\xce\x00\x01\x00\x00\x00\x00\x01"},
+		{"partition 1024", "order id", "\x94\x00\xcd\x04\x00\x00\x01"}, {"issuer 2^25", "order id", "\x94\xce\x02\x00\x00\x00\x00\x00\x01"},
 	} {
 		t.Run(c.reader+"/"+c.name, func(t *testing.T) {
 			r := NewDecoder([]byte(c.in))

@@ -138,7 +138,7 @@ func skuPayload(r *eventReader, e *Event) {
 
 // orderPayload reads what Ledger.recordOrder writes.
 func orderPayload(r *eventReader, e *Event) {
-	e.Order = OrderID{Epoch: uint16(r.number()), Partition: PartitionOf(e.SKU), SKU: e.Number, Counter: uint64(r.number())}
+	e.Order = OrderID{Issuer: Issuer(r.number()), Partition: PartitionOf(e.SKU), SKU: e.Number, Counter: uint64(r.number())}
 	e.Qty, e.Restocked, e.ExpiresAt = r.number(), r.number(), Time(r.number())
 	e.Late = e.Type == EventConfirmed && e.ExpiresAt != 0 && e.Time >= e.ExpiresAt
 	if reason := RefundReason(r.byte()); reason != 0 {

@@ -222,12 +222,12 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 	b, at := stock.NewBook(), stock.Position{Index: 7, Now: 100}
 	b.RecordEvents()
 	partition := stock.PartitionOf("hat")
-	id := stock.OrderID{Epoch: 2, Partition: partition, SKU: 1, Counter: 1}
+	id := stock.OrderID{Issuer: 2, Partition: partition, SKU: 1, Counter: 1}
 	spec := stock.Spec{SKU: "hat", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 20, MaxQty: 1}
 	updated := spec
 	updated.MaxQty = 2
 	for _, c := range []stock.Command{
-		&stock.Init{Epoch: 2, Partitions: []stock.Partition{partition}, Settings: stock.DefaultSettings()},
+		&stock.Init{Epoch: 2, Issuer: 2, Partitions: []stock.Partition{partition}, Settings: stock.DefaultSettings()},
 		&stock.Create{Meta: stock.Meta{Key: "c"}, Spec: spec},
 		&stock.Update{Meta: stock.Meta{Key: "u"}, SKU: "hat", Patch: stock.Patch{MaxQty: &updated.MaxQty}},
 		&stock.Place{Meta: stock.Meta{Key: "k"}, SKU: "hat", User: "ada", Qty: 1, ClientRef: "r"},

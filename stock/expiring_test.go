@@ -19,7 +19,7 @@ func TestExpiringUnitsMatchTheOrders(t *testing.T) {
 		c := f.command(b.Index() + 1)
 		if _, placed := c.(*Place); apply(f.now, c).Code == OK && placed {
 			l := b.slots[0].ledger
-			f.ids = append(f.ids, OrderID{Epoch: l.epoch, Partition: l.partition, SKU: l.number, Counter: l.rows.len()})
+			f.ids = append(f.ids, OrderID{Issuer: l.issuer, Partition: l.partition, SKU: l.number, Counter: l.rows.len()})
 		}
 		if step%50 != 0 {
 			continue

@@ -34,7 +34,7 @@ func (c *Fence) apply(l *Ledger) Outcome {
 	}
 	l.add(&row{
 		key: l.scratch(c.Key), created: l.now, firstVersion: l.index,
-		caller: l.internCaller(c.Caller), epoch: l.epoch, state: stateFence,
+		caller: l.internCaller(c.Caller), issuer: l.issuer, state: stateFence,
 	})
 	return Outcome{Code: OutcomeFenced}
 }

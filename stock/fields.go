@@ -9,7 +9,7 @@ import (
 
 func (c *Codec) orderID(id *OrderID) {
 	c.Array(4)
-	Uint(c, &id.Epoch, math.MaxUint16)
+	Uint(c, &id.Issuer, MaxIssuer)
 	Uint(c, &id.Partition, Partitions-1)
 	Uint(c, &id.SKU, math.MaxUint32)
 	Uint(c, &id.Counter, math.MaxUint64)
@@ -108,7 +108,7 @@ func (c *Codec) returnRecord(r *returnRecord) {
 
 func (c *Codec) refundRecord(f *refundRecord) {
 	c.Array(8)
-	Uint(c, &f.epoch, math.MaxUint16)
+	Uint(c, &f.issuer, MaxIssuer)
 	Uint(c, &f.counter, MaxOrders)
 	c.Text(&f.paymentID, MaxPaymentIDBytes)
 	Uint(c, &f.caller, math.MaxUint32)

@@ -22,7 +22,7 @@ func everyRequest() (rs []Request) {
 			rs = append(rs, c)
 		}
 	}
-	id := OrderID{Epoch: 2, Partition: 1023, SKU: 70_000, Counter: 1 << 40}
+	id := OrderID{Issuer: 2, Partition: 1023, SKU: 70_000, Counter: 1 << 40}
 	return append(rs, &GetOrder{Order: id}, &GetOutcome{SKU: "sneaker-42", Caller: "shop", Key: "k"}, &GetSKU{SKU: "sneaker-42"})
 }
 
@@ -259,6 +259,7 @@ func drawAdminCommand(t *rapid.T) Command {
 	case KindInit:
 		return &Init{
 			Epoch:      rapid.Uint16().Draw(t, "epoch"),
+			Issuer:     drawIssuer(t),
 			Partitions: rapid.SliceOfN(rapid.Map(rapid.Uint16Range(0, Partitions-1), asPartition), 0, Partitions).Draw(t, "partitions"),
 			Settings:   drawSettings(t),
 		}
@@ -287,7 +288,7 @@ func drawLaterCommand(t *rapid.T, kind Kind) Command {
 	case KindRaiseLevel:
 		return &RaiseLevel{Level: rapid.Uint16Range(0, Level).Draw(t, "level")}
 	case KindRaiseEpoch:
-		return &RaiseEpoch{Epoch: rapid.Uint16Range(0, MaxEpoch).Draw(t, "epoch")}
+		return &RaiseEpoch{Epoch: rapid.Uint16Range(0, MaxEpoch).Draw(t, "epoch"), Issuer: drawIssuer(t)}
 	}
 	names := rapid.SliceOfNDistinct(rapid.StringN(1, -1, MaxReplicaBytes), 0, MaxHashReports, rapid.ID[string]).Draw(t, "replicas")
 	slices.Sort(names)
@@ -352,7 +353,7 @@ func FuzzOrderCommandBytes(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, kind uint8, caller, key string, deadline int64, retry bool, sku, text string, qty int64, place, counter uint64) {
 		meta := Meta{Caller: caller, Key: key, Deadline: Time(deadline), Retry: retry}
-		id := OrderID{Epoch: uint16(place >> 42), Partition: Partition(place >> 32 & 1023), SKU: uint32(place), Counter: counter}
+		id := OrderID{Issuer: Issuer(place >> 42), Partition: Partition(place >> 32 & 1023), SKU: uint32(place), Counter: counter}
 		c, values := commandAndValues(Kind(kind), meta, sku, text, qty, id)
 		got, err := appendCommand(nil, c)
 		if errors.Is(err, ErrMalformed) {
@@ -374,7 +375,7 @@ func FuzzOrderCommandBytes(f *testing.F) {
 // commandAndValues returns an order command and the same as a list of plain values.
 func commandAndValues(k Kind, m Meta, sku, text string, qty int64, id OrderID) (Command, []any) {
 	values := []any{uint64(k), m.Caller, m.Key, int64(m.Deadline), m.Retry}
-	order := []any{uint64(id.Epoch), uint64(id.Partition), uint64(id.SKU), id.Counter}
+	order := []any{uint64(id.Issuer), uint64(id.Partition), uint64(id.SKU), id.Counter}
 	switch k {
 	case KindPlace:
 		return &Place{Meta: m, SKU: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, text, qty, text, int64(0), nil)

@@ -54,7 +54,7 @@ func (l *Ledger) listHashes() listHashes {
 // the table of settings would move each caller's copy of the head to the heap.
 func (h *ledgerHead) hash(specs digest, callers []string, of listHashes) uint64 {
 	d := specs
-	d.words(uint64(h.Number) | uint64(h.Epoch)<<32)
+	d.words(uint64(h.Number)|uint64(h.Epoch)<<32, uint64(h.Issuer))
 	d.settings(&h.Settings)
 	d.words(bit(h.Frozen), bit(h.Broken), uint64(of.level))
 	d.ints(h.Available, h.Held, h.Sold, int64(h.Now), h.Waiting)
@@ -71,7 +71,7 @@ func (h *ledgerHead) hash(specs digest, callers []string, of listHashes) uint64 
 
 func (h *bookHead) hash(outcomes uint64, outcomesHash chain) uint64 {
 	var d digest
-	d.words(uint64(h.Level)|uint64(h.Epoch)<<16, uint64(len(h.Partitions)))
+	d.words(uint64(h.Level)|uint64(h.Epoch)<<16|uint64(h.Issuer)<<32, uint64(len(h.Partitions)))
 	for _, p := range h.Partitions {
 		d.words(uint64(p))
 	}

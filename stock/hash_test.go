@@ -144,7 +144,7 @@ func TestHashCoversEveryRefund(t *testing.T) {
 	type record = refundRecord
 	changes := []func(*record){
 		func(*record) {}, func(f *record) { f.paymentID = "q" }, func(f *record) { f.counter++ }, func(f *record) { f.due++ },
-		func(f *record) { f.refunded++ }, func(f *record) { f.version++ }, func(f *record) { f.caller++ }, func(f *record) { f.epoch++ },
+		func(f *record) { f.refunded++ }, func(f *record) { f.version++ }, func(f *record) { f.caller++ }, func(f *record) { f.issuer++ },
 		func(f *record) { f.reason++ },
 	}
 	distinct(t, "refund", changes, func(change func(*record)) uint64 {
@@ -225,7 +225,7 @@ func TestSnapshotNoticesDamage(t *testing.T) {
 			apply := func(c Command) { b.Apply(b.Begin(Header{}, b.Index()+1), c) }
 			apply(&Adjust{Meta: Meta{Key: "late"}, SKU: "tea", Delta: 9})
 			apply(&Place{Meta: Meta{Key: "late"}, SKU: "cup", User: "ida", Qty: 2})
-			apply(&Return{Meta: Meta{Key: "late"}, Order: OrderID{Epoch: 3, Partition: PartitionOf("cup"), SKU: 2, Counter: 301}, Qty: 1})
+			apply(&Return{Meta: Meta{Key: "late"}, Order: OrderID{Issuer: 3, Partition: PartitionOf("cup"), SKU: 2, Counter: 301}, Qty: 1})
 			cut := b.Cut()
 			if cut.Hash() != b.Hash() {
 				t.Fatal("the hash from scratch differs")
@@ -344,7 +344,7 @@ func TestLevel(t *testing.T) {
 
 // Replicas of different versions compare this hash, so it may change only with a new level.
 func TestGoldenStateHash(t *testing.T) {
-	if got := everyState(t, 300).Hash(); got != 0xc4ffa4a8d9591e07 {
+	if got := everyState(t, 300).Hash(); got != 0x83ba78abf19c96b0 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

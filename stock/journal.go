@@ -20,6 +20,8 @@ type Journal struct {
 	transitions Transitions
 	resets      int
 	events      *eventBuffer // nil without a change feed
+	// noReply is set during ApplyNoReply.
+	noReply bool
 	// In a detached ledger's journal: the log index and the parent's resets at the fork.
 	forkIndex  uint64
 	forkResets int

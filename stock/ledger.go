@@ -15,13 +15,12 @@ type Ledger struct {
 	settings Settings
 	level    uint16
 
-	number    uint32
 	epoch     uint16
+	issuer    Issuer // of new orders
+	number    uint32
 	partition Partition
 	frozen    bool
-	// noReply is set during ApplyNoReply.
-	noReply bool
-	broken  bool
+	broken    bool
 
 	// now and index belong to the last command; version is the index of the last change.
 	now            Time
@@ -44,11 +43,11 @@ type scopedKey struct {
 	key    string
 }
 
-func newLedger(spec Spec, number uint32, epoch uint16, settings Settings, journal *Journal) *Ledger {
+func newLedger(spec Spec, number uint32, epoch uint16, issuer Issuer, settings Settings, journal *Journal) *Ledger {
 	spec.SKU = strings.Clone(spec.SKU)
 	return &Ledger{
 		spec: spec, available: spec.Stock, settings: settings, tables: noTables,
-		number: number, epoch: epoch, partition: PartitionOf(spec.SKU),
+		number: number, epoch: epoch, issuer: issuer, partition: PartitionOf(spec.SKU),
 		journal: journal,
 	}
 }

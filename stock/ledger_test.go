@@ -349,7 +349,7 @@ func TestSettingsCheck(t *testing.T) {
 			}
 		}
 		*c.value = was
-		apply(1, &Init{Epoch: 9, Partitions: []Partition{1}, Settings: good})
+		apply(1, &Init{Epoch: 9, Issuer: 9, Partitions: []Partition{1}, Settings: good})
 		if b.epoch != 0 || !b.Owns(2) {
 			t.Error("a second Init was obeyed")
 		}
@@ -418,7 +418,7 @@ func TestIdleSKUsNeverWriteSharedTables(t *testing.T) {
 		func() { apply(2, &SetSettings{Meta: Meta{Key: "s"}, Settings: DefaultSettings()}) },
 		func() { apply(3, &FlushSpan{Index: b.Index(), Last: math.MaxUint32}) },
 		func() { apply(3, &FlushSpan{Index: b.Index(), First: 1, Last: 2}) },
-		func() { apply(4, &RaiseLevel{Level: Level}); apply(4, &RaiseEpoch{Epoch: 3}) },
+		func() { apply(4, &RaiseLevel{Level: Level}); apply(4, &RaiseEpoch{Epoch: 3, Issuer: 3}) },
 		func() {
 			l.Read(&GetOrder{Order: id})
 			l.Read(&GetOutcome{SKU: "sku-0", Key: "k"})
@@ -499,7 +499,7 @@ func TestRestoreCopiesCreationSpec(t *testing.T) {
 	apply(1, create("tea", 9))
 	apply(2, &Adjust{Meta: Meta{Key: "a"}, SKU: "tea", Delta: 3})
 	h := b.slots[0].ledger.head()
-	l := newLedger(h.Spec, h.Number, h.Epoch, h.Settings, nil)
+	l := newLedger(h.Spec, h.Number, h.Epoch, h.Issuer, h.Settings, nil)
 	if err := l.restore(&h); err != nil {
 		t.Fatal(err)
 	}

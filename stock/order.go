@@ -3,8 +3,6 @@ package stock
 import (
 	"fmt"
 	"math"
-	"math/bits"
-	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -46,75 +44,6 @@ func nameOf(names []string, i int, kind string) string {
 		return fmt.Sprintf("%s(%d)", kind, i)
 	}
 	return names[i]
-}
-
-// OrderID identifies an order. It is derived from replicated state, so it is the same on every
-// replica, and it locates the shard and SKU without an index (R6).
-type OrderID struct {
-	// Epoch is raised by every restore, so IDs never repeat.
-	Epoch     uint16
-	Partition Partition
-	// SKU is the SKU's number in its shard.
-	SKU uint32
-	// Counter numbers the orders of the SKU from 1.
-	Counter uint64
-}
-
-const (
-	base62      = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
-	prefixChars = 10 // epoch, partition and SKU number: 58 bits in 10 digits
-	// MaxOrderIDChars is the length of the longest id.
-	MaxOrderIDChars = prefixChars + 11
-)
-
-// String returns the ID in base 62: a prefix of 10 characters, then 1 to 11 for the counter.
-func (id OrderID) String() string {
-	var buf [MaxOrderIDChars]byte
-	i := len(buf)
-	for c := id.Counter; ; {
-		i--
-		buf[i] = base62[c%62]
-		c /= 62
-		if c == 0 {
-			break
-		}
-	}
-	prefix := uint64(id.Epoch)<<42 | uint64(id.Partition)<<32 | uint64(id.SKU)
-	for range prefixChars {
-		i--
-		buf[i] = base62[prefix%62]
-		prefix /= 62
-	}
-	return string(buf[i:])
-}
-
-// ParseOrderID accepts exactly the strings that String returns.
-func ParseOrderID(s string) (id OrderID, ok bool) {
-	if len(s) <= prefixChars || len(s) > MaxOrderIDChars || (s[prefixChars] == '0' && len(s) > prefixChars+1) {
-		return OrderID{}, false
-	}
-	prefix, ok1 := parse62(s[:prefixChars])
-	counter, ok2 := parse62(s[prefixChars:])
-	if !ok1 || !ok2 || prefix>>58 != 0 {
-		return OrderID{}, false
-	}
-	return OrderID{
-		Epoch: uint16(prefix >> 42), Partition: Partition(prefix >> 32 & (1<<10 - 1)),
-		SKU: uint32(prefix), Counter: counter,
-	}, true
-}
-
-func parse62(s string) (n uint64, ok bool) {
-	for i := range len(s) {
-		d := strings.IndexByte(base62, s[i])
-		hi, lo := bits.Mul64(n, 62)
-		sum, carry := bits.Add64(lo, uint64(d), 0)
-		if d < 0 || hi != 0 || carry != 0 {
-			return 0, false
-		}
-		n = sum
-	}
-	return n, true
 }
 
 // Partitions is the number of partitions of a cluster, fixed forever.

@@ -22,7 +22,7 @@ import (
 //	[updated]        delta from lastChange
 //	first version    delta from rowBase.version
 //	[version]        delta from the first version
-//	[epoch]          uvarint; the default is rowBase.epoch
+//	[issuer]         uvarint; the default is rowBase.issuer
 //	[placed]         the original qty, and the original deadline as a delta from created
 type packedRow []byte
 
@@ -31,11 +31,11 @@ type rowBase struct {
 	created Time
 	ttl     Time
 	version uint64
-	epoch   uint16
+	issuer  Issuer
 }
 
 func baseOf(r *row) rowBase {
-	base := rowBase{created: r.created, version: r.firstVersion, epoch: r.epoch}
+	base := rowBase{created: r.created, version: r.firstVersion, issuer: r.issuer}
 	if r.expires != 0 {
 		base.ttl = r.expires - r.created
 	}
@@ -55,7 +55,7 @@ const (
 	packedEnded
 	packedUpdated
 	packedVersion
-	packedEpoch
+	packedIssuer
 	packedPlaced
 )
 
@@ -71,7 +71,7 @@ func (r *row) packedHead(base *rowBase) (head uint16) {
 		{r.caller != 0, packedCaller}, {len(r.clientRef) > 0, packedRef}, {len(r.paymentID) > 0, packedPayment},
 		{r.qty != 1, packedQty}, {r.returned != 0, packedReturned}, {r.expires != 0, packedExpires},
 		{r.confirmed != 0, packedConfirmed}, {r.ended != 0, packedEnded}, {r.updated != r.lastChange(), packedUpdated},
-		{r.version != r.firstVersion, packedVersion}, {r.epoch != base.epoch, packedEpoch},
+		{r.version != r.firstVersion, packedVersion}, {r.issuer != base.issuer, packedIssuer},
 	} {
 		if m.there {
 			head |= m.bit
@@ -112,8 +112,8 @@ func appendPacked(b []byte, base *rowBase, r *row) []byte {
 			b = binary.AppendVarint(b, n.v)
 		}
 	}
-	if head&packedEpoch != 0 {
-		b = binary.AppendUvarint(b, uint64(r.epoch))
+	if head&packedIssuer != 0 {
+		b = binary.AppendUvarint(b, uint64(r.issuer))
 	}
 	if head&packedPlaced != 0 {
 		b = binary.AppendVarint(binary.AppendVarint(b, r.placedQty), int64(r.placedExpires-r.created))
@@ -224,9 +224,9 @@ func (b packedRow) unpack(base *rowBase, r *row) {
 	r.updated = r.lastChange() + Time(u.varint(packedUpdated))
 	r.firstVersion = base.version + uint64(u.varint(0))
 	r.version = r.firstVersion + uint64(u.varint(packedVersion))
-	r.epoch = base.epoch
-	if u.head&packedEpoch != 0 {
-		r.epoch = uint16(u.uvarint())
+	r.issuer = base.issuer
+	if u.head&packedIssuer != 0 {
+		r.issuer = Issuer(u.uvarint())
 	}
 	if u.head&packedPlaced != 0 {
 		r.placedQty = u.varint(0)

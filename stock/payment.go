@@ -94,7 +94,7 @@ func (l *Ledger) paymentOutcome(counter uint64, r *row, refund *Refund) Outcome 
 
 // leftUnsold reports whether the ID was issued, is not in memory, and was certainly never sold.
 func (l *Ledger) leftUnsold(id OrderID) bool {
-	return l.issues(id) && id.Epoch == l.epoch &&
+	return l.issues(id) && id.Issuer == l.issuer &&
 		id.Counter > l.maybeSold && id.Counter <= l.rows.len() && l.rows.state(id.Counter-1) == 0
 }
 

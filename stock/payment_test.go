@@ -145,7 +145,7 @@ func TestPaymentForEvictedOrder(t *testing.T) {
 	s.want(3000, &Pay{Order: below, PaymentID: "b"}, OrderNotFound)
 	s.pay(3000, below, "a", RefundTooLate)
 	s.pay(3000, above, "c", RefundTooLate)
-	s.want(3000, &RaiseEpoch{Epoch: 1}, OK)
+	s.want(3000, &RaiseEpoch{Epoch: 1, Issuer: 1}, OK)
 	s.want(3000, &Pay{Order: above, PaymentID: "d"}, OrderNotFound)
 	s.want(4000, &MarkRefunded{Order: above, PaymentID: "c"}, OK)
 	s.flush(13_999)
@@ -246,7 +246,7 @@ func TestGoldenPayments(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, paymentRequests()) || !reflect.DeepEqual(outs, paymentOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if got := b.Hash(); got != 0xb4f50de2ad8c7aa2 {
+	if got := b.Hash(); got != 0xc210a2d5fa87a63b {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

@@ -229,7 +229,7 @@ func (l *Ledger) explain(code Code, user string) Outcome {
 func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	r := row{
 		key: l.scratch(c.Key), clientRef: l.scratch(c.ClientRef), qty: c.Qty, created: l.now, firstVersion: l.index,
-		user: user, caller: l.internCaller(c.Caller), epoch: l.epoch, state: l.initialState(),
+		user: user, caller: l.internCaller(c.Caller), issuer: l.issuer, state: l.initialState(),
 	}
 	switch r.state {
 	case StateHeld:
@@ -255,7 +255,7 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	if r.pending() {
 		l.due.push(deadlineEntry{r.expires, counter})
 	}
-	if l.noReply {
+	if l.journal.noReply {
 		return Outcome{Code: OK}
 	}
 	o := l.baseView(counter, &r)

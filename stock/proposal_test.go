@@ -176,7 +176,7 @@ func TestSealedBytesAreNotReused(t *testing.T) {
 }
 
 func TestAddDoesNotAllocate(t *testing.T) {
-	id := OrderID{Epoch: 1, Partition: 1023, SKU: 70000, Counter: 1 << 40}
+	id := OrderID{Issuer: 1, Partition: 1023, SKU: 70000, Counter: 1 << 40}
 	meta := Meta{Caller: "shop", Key: "0123456789abcdef", Deadline: 1 << 40}
 	w := NewProposalWriter(0)
 	for _, c := range []Command{
@@ -217,7 +217,8 @@ func TestDecodeRefuses(t *testing.T) {
 		{"count too high", reframed(countAt+3, 3), ErrMalformed}, {"count of 2^32-1", framedCommands(-1, place), ErrMalformed},
 		{"kind 0", framedCommands(1, "\x92\x00\xa0"), ErrUnknownCommand}, {"kind 15", framedCommands(1, "\x92\x0f\xa0"), ErrUnknownCommand},
 		{"kind 29", framedCommands(1, "\x92\x1d\xa0"), ErrUnknownCommand}, {"kind 257", framedCommands(1, "\x92\xcd\x01\x01\xa0"), ErrUnknownCommand},
-		{"an epoch beyond its bound", framedCommands(1, "\x92\x1b\x91\xcd\x80\x00"), ErrMalformed},
+		{"an epoch beyond its bound", framedCommands(1, "\x92\x1b\x92\xcd\x80\x00\x00"), ErrMalformed},
+		{"an issuer beyond its bound", framedCommands(1, "\x92\x1b\x92\x01\xce\x02\x00\x00\x00"), ErrMalformed},
 		{"a level to come", framedCommands(1, "\x92\x19\x91\x02"), ErrUnknownCommand},
 		{"reports out of order", framedCommands(1, "\x92\x1a\x92\x00\x92\x92\xa1b\x00\x92\xa1a\x00"), ErrMalformed},
 		{"a replica's report twice", framedCommands(1, "\x92\x1a\x92\x00\x92\x92\xa1a\x00\x92\xa1a\x01"), ErrMalformed},
@@ -296,7 +297,7 @@ var update = flag.Bool("update", false, "rewrite the golden files of the present
 // everyCommand covers the commands of a plain sale, every field and every encoding width.
 func everyCommand() Proposal {
 	meta := func(key string) Meta { return Meta{Caller: "shop", Key: key, Deadline: 1_700_000_005_000} }
-	id := OrderID{Epoch: 2, Partition: 1023, SKU: 70_000, Counter: 1 << 40}
+	id := OrderID{Issuer: 2, Partition: 1023, SKU: 70_000, Counter: 1 << 40}
 	ttl, limit, opens, clears, hot := int64(60_000), int64(-1), Time(1_700_000_000_000), Time(0), true
 	settings := Settings{RetentionMS: 24 * 3600 * 1000, MaxOpenOrders: 10_000_000, ExpiryBatch: 1024, EvictBatch: 16384}
 	retried := meta("k-retried")
@@ -304,7 +305,7 @@ func everyCommand() Proposal {
 	return Proposal{
 		Header: Header{Term: 7, Clock: 1_700_000_000_123, Incarnation: 0xfeedfacecafebeef, Sequence: 300},
 		Commands: []Command{
-			&Init{Epoch: 2, Partitions: []Partition{0, 127, 128, 255, 256, 1023}, Settings: settings},
+			&Init{Epoch: 2, Issuer: 2, Partitions: []Partition{0, 127, 128, 255, 256, 1023}, Settings: settings},
 			&OpenTerm{Term: 7},
 			&Create{Meta: meta("k-create"), Spec: Spec{
 				SKU: "sneaker-42", Stock: MaxStock, Mode: ModeOnPayment, HoldTTLMS: DefaultHoldTTLMS, LimitPerUser: 2, MaxQty: 1,
@@ -347,7 +348,7 @@ func markCommands() Proposal {
 func restoredCommands() Proposal {
 	return Proposal{
 		Header:   Header{Term: 9, Clock: 1_700_000_000_124},
-		Commands: []Command{&RaiseEpoch{Epoch: 2}, &RaiseEpoch{Epoch: MaxEpoch}},
+		Commands: []Command{&RaiseEpoch{Epoch: 2, Issuer: 2}, &RaiseEpoch{Epoch: MaxEpoch}},
 	}
 }
 

@@ -274,7 +274,7 @@ func TestQueueGoldenFiles(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, queueRequests()) || !reflect.DeepEqual(outs, queueOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if hash := queueBook(t).Hash(); hash != 0x825db76c88abf3ab {
+	if hash := queueBook(t).Hash(); hash != 0xc91f9a971419eabc {
 		t.Errorf("the state hash changed to %#x", hash)
 	}
 }

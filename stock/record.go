@@ -15,7 +15,7 @@ import (
 //
 //	run           size and SKU number (uint32, little-endian), epoch, name, events
 //	event         length of the rest (uint16, little-endian), type, available, held, sold, payload
-//	orderPayload  epoch, counter, qty, restocked, deadline, refund reason,
+//	orderPayload  issuer, counter, qty, restocked, deadline, refund reason,
 //	              user, key, client ref, payment ID
 //	skuPayload    delta, reason, changed fields, spec in msgpack
 //
@@ -118,7 +118,7 @@ func (e *eventBuffer) close(l *Ledger, b []byte) {
 	binary.LittleEndian.PutUint32(e.data[e.run:], uint32(len(e.data)-e.run))
 }
 
-func appendNumber[T ~int64 | ~uint64 | ~uint16](b []byte, v T) []byte {
+func appendNumber[T ~int64 | ~uint64 | ~uint32 | ~uint16](b []byte, v T) []byte {
 	n := (bits.Len64(uint64(v)) + 7) / 8
 	return binary.LittleEndian.AppendUint64(append(b, byte(n)), uint64(v))[:len(b)+1+n]
 }
@@ -144,7 +144,7 @@ func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange)
 	if e == nil {
 		return
 	}
-	b := appendNumber(appendNumber(e.open(l, t), r.epoch), counter)
+	b := appendNumber(appendNumber(e.open(l, t), r.issuer), counter)
 	b = append(appendNumber(appendNumber(appendNumber(b, c.qty), c.restocked), r.expires), byte(c.reason))
 	switch {
 	case c.placed != nil:
@@ -183,7 +183,7 @@ func (l *Ledger) recordRefund(t EventType, f *refundRecord) {
 		return
 	}
 	r := l.order(l.viewRefund(f).Order)
-	r.epoch, r.paymentID = f.epoch, l.scratch(f.paymentID)
+	r.issuer, r.paymentID = f.issuer, l.scratch(f.paymentID)
 	l.recordOrder(t, f.counter, &r, orderChange{qty: r.qty, reason: f.reason})
 }
 

@@ -63,7 +63,7 @@ type refundRecord struct {
 	version       uint64
 	// caller owns the refund: the order's owner, or the reporter if the order had left memory.
 	caller uint32
-	epoch  uint16
+	issuer Issuer
 	reason RefundReason
 }
 
@@ -75,7 +75,7 @@ func (f *refundRecord) hash(i uint64) uint64 {
 	}
 	d := digest(i)
 	d.texts(f.paymentID)
-	d.words(uint64(f.reason) | uint64(f.epoch)<<8 | uint64(f.caller)<<32)
+	d.words(uint64(f.reason) | uint64(f.issuer)<<7 | uint64(f.caller)<<32)
 	d.words(f.counter, uint64(f.due), uint64(f.refunded), f.version)
 	return uint64(d)
 }
@@ -85,7 +85,7 @@ func (l *Ledger) addRefund(c *Pay, r *row, reason RefundReason) Outcome {
 		return refuseWith(Overloaded, Detail{Bound: "max_refunds_per_sku"})
 	}
 	f := refundRecord{
-		paymentID: strings.Clone(c.PaymentID), counter: c.Order.Counter, epoch: c.Order.Epoch,
+		paymentID: strings.Clone(c.PaymentID), counter: c.Order.Counter, issuer: c.Order.Issuer,
 		caller: r.caller, reason: reason, due: l.now, version: l.index,
 	}
 	if r.state == 0 {
@@ -120,7 +120,7 @@ func (l *Ledger) scheduleRefund(i uint64) {
 // findRefund returns the refund of a payment and its position, or nil.
 func (l *Ledger) findRefund(id OrderID, paymentID string) (*refundRecord, uint64) {
 	for _, i := range l.refundsOf[id.Counter] {
-		if f := l.refunds.at(i); f.paymentID == paymentID && f.epoch == id.Epoch && l.issues(id) {
+		if f := l.refunds.at(i); f.paymentID == paymentID && f.issuer == id.Issuer && l.issues(id) {
 			return f, i
 		}
 	}
@@ -135,7 +135,7 @@ func (l *Ledger) blockedByRefunds(id OrderID, paymentID string) bool {
 
 func (l *Ledger) viewRefund(f *refundRecord) *Refund {
 	return &Refund{
-		Order:     OrderID{Epoch: f.epoch, Partition: l.partition, SKU: l.number, Counter: f.counter},
+		Order:     OrderID{Issuer: f.issuer, Partition: l.partition, SKU: l.number, Counter: f.counter},
 		PaymentID: f.paymentID, Reason: f.reason, DueAt: f.due, RefundedAt: f.refunded, Version: f.version,
 	}
 }

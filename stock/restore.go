@@ -20,7 +20,7 @@ func ReadSnapshot(r io.Reader) (*Book, error) {
 		return nil, err
 	}
 	b := NewBook()
-	b.level, b.epoch, b.settings = head.Level, head.Epoch, head.Settings
+	b.level, b.epoch, b.issuer, b.settings = head.Level, head.Epoch, head.Issuer, head.Settings
 	b.now, b.index, b.flushed = head.Now, head.Index, head.Flushed
 	b.setPartitions(head.Partitions)
 	if field, reason := b.settings.Check(); field != "" || !validPartitions(head.Partitions) {
@@ -98,7 +98,7 @@ func readLedger(f *frameReader) (*Ledger, error) {
 	if err := f.value(frameLedger, &h); err != nil {
 		return nil, err
 	}
-	l := newLedger(h.Spec, h.Number, h.Epoch, h.Settings, nil)
+	l := newLedger(h.Spec, h.Number, h.Epoch, h.Issuer, h.Settings, nil)
 	err := l.restore(&h)
 	if err == nil {
 		err = l.readTables(f, &h)

@@ -25,7 +25,7 @@ type row struct {
 
 	firstVersion, version uint64
 	user, caller          uint32
-	epoch                 uint16
+	issuer                Issuer
 	state                 State
 }
 
@@ -53,7 +53,7 @@ func (r *row) returnable() int64 { return r.qty - r.returned }
 func (c *Codec) row(r *row) {
 	c.Array(17)
 	Uint(c, &r.state, stateFence)
-	Uint(c, &r.epoch, math.MaxUint16)
+	Uint(c, &r.issuer, MaxIssuer)
 	Uint(c, &r.user, math.MaxUint32)
 	Uint(c, &r.caller, math.MaxUint32)
 	c.textBytes(&r.key, MaxKeyBytes)
@@ -111,7 +111,7 @@ func (r *row) hash(counter uint64) uint64 {
 	if r.state == 0 {
 		return 0
 	}
-	h := mix(counter, uint64(r.state)|uint64(r.epoch)<<8|uint64(r.user)<<32)
+	h := mix(counter, uint64(r.state)|uint64(r.issuer)<<7|uint64(r.user)<<32)
 	h = mixBytes(h, r.key)
 	if len(r.clientRef) > 0 {
 		h = mixBytes(mix(h, 1), r.clientRef)
@@ -170,7 +170,7 @@ func copyText(b *strings.Builder, text []byte) string {
 func (l *Ledger) baseView(counter uint64, r *row) *Order {
 	o := l.newOrder()
 	*o = Order{
-		ID:  OrderID{Epoch: r.epoch, Partition: l.partition, SKU: l.number, Counter: counter},
+		ID:  OrderID{Issuer: r.issuer, Partition: l.partition, SKU: l.number, Counter: counter},
 		SKU: l.spec.SKU, Caller: l.callers[r.caller], Qty: r.qty, State: l.initialState(), Mode: l.spec.Mode,
 		CreatedAt: r.created, ExpiresAt: r.expires, UpdatedAt: r.created, Version: r.firstVersion,
 	}

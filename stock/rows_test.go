@@ -30,7 +30,7 @@ func drawRow(t *rapid.T) row {
 		returned: number.Draw(t, "returned"), created: moment("created"), confirmed: moment("confirmed"), ended: moment("ended"),
 		expires: moment("expires"), updated: moment("updated"), firstVersion: uint64(number.Draw(t, "first")),
 		version: uint64(number.Draw(t, "version")), user: rapid.Uint32().Draw(t, "user"), caller: rapid.Uint32Range(0, 300).Draw(t, "caller"),
-		epoch: rapid.Uint16().Draw(t, "epoch"), state: State(rapid.Uint8Range(1, uint8(stateFence)).Draw(t, "state")),
+		issuer: drawIssuer(t), state: State(rapid.Uint8Range(1, uint8(stateFence)).Draw(t, "state")),
 	}
 }
 
@@ -109,7 +109,7 @@ func (m *rowsModel) fresh() row {
 	n := m.next
 	return row{
 		key: fmt.Appendf(nil, "key-%d", n), paymentID: bytes.Repeat([]byte("p"), int(n%97)), qty: n%5 - 1, created: Time(n), updated: Time(n * 3),
-		version: uint64(n), user: uint32(n), caller: uint32(n % 3), epoch: uint16(n / 1000), state: State(n%int64(stateFence) + 1),
+		version: uint64(n), user: uint32(n), caller: uint32(n % 3), issuer: Issuer(n / 1000), state: State(n%int64(stateFence) + 1),
 	}
 }
 

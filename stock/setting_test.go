@@ -156,7 +156,7 @@ func TestSettingsHaveOneEncoding(t *testing.T) {
 
 // A hash mark hashes every changed SKU while its actor waits.
 func TestHashOfALedgerDoesNotAllocate(t *testing.T) {
-	l := newLedger(DefaultSpec("tea"), 1, 1, DefaultSettings(), nil)
+	l := newLedger(DefaultSpec("tea"), 1, 1, MaxIssuer, DefaultSettings(), nil)
 	if n := testing.AllocsPerRun(10, func() { l.Hash() }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}

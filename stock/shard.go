@@ -7,6 +7,7 @@ import "slices"
 // Init is the first command in a shard's log.
 type Init struct {
 	Epoch      uint16
+	Issuer     Issuer
 	Partitions []Partition
 	Settings   Settings
 }
@@ -23,6 +24,7 @@ func (*Init) Head() *Meta { return nil }
 func (c *Init) fields(codec *Codec) {
 	codec.byReflection(c)
 	codec.Check(validPartitions(c.Partitions), "invalid partitions")
+	codec.Check(c.Issuer <= MaxIssuer, "issuer out of range")
 }
 
 // applyToShard ignores a second Init, which a leader may propose before the first is applied.
@@ -33,7 +35,7 @@ func (c *Init) applyToShard(b *Book, _ Position) Outcome {
 	if out := c.Settings.refusal(); out.Code != 0 {
 		return out
 	}
-	b.epoch, b.settings = c.Epoch, c.Settings
+	b.epoch, b.issuer, b.settings = c.Epoch, c.Issuer, c.Settings
 	b.setPartitions(c.Partitions)
 	return Outcome{Code: OK}
 }
@@ -118,10 +120,12 @@ func (b *Book) checkSettings(at Position, c *SetSettings) Outcome {
 // MaxEpoch is the highest epoch.
 const MaxEpoch = 1<<15 - 1
 
-// RaiseEpoch raises the epoch of new order IDs, so that they differ from IDs issued after a backup
-// was taken (R6). A restore writes it as the first entry after the snapshot.
+// RaiseEpoch hands a restored shard to its new cluster. New orders get that cluster's issuer, so
+// their IDs differ from the IDs in the old cluster and in other restores of the backup (R6).
+// A restore writes it as the first entry after the snapshot.
 type RaiseEpoch struct {
-	Epoch uint16
+	Epoch  uint16
+	Issuer Issuer
 }
 
 // Kind implements [Request].
@@ -136,10 +140,13 @@ func (*RaiseEpoch) Head() *Meta { return nil }
 func (c *RaiseEpoch) fields(codec *Codec) {
 	codec.byReflection(c)
 	codec.Check(c.Epoch <= MaxEpoch, "epoch out of range")
+	codec.Check(c.Issuer <= MaxIssuer, "issuer out of range")
 }
 
 func (c *RaiseEpoch) applyToShard(b *Book, _ Position) Outcome {
-	b.epoch = max(b.epoch, c.Epoch)
+	if c.Epoch > b.epoch {
+		b.epoch, b.issuer = c.Epoch, c.Issuer
+	}
 	return Outcome{Code: OK}
 }
 
@@ -148,7 +155,7 @@ func (*RaiseEpoch) reach(*Book, Position) Reach { return allSKUs }
 func (c *RaiseEpoch) apply(l *Ledger) Outcome {
 	if c.Epoch > l.epoch {
 		l.forgetSales()
+		l.epoch, l.issuer = c.Epoch, c.Issuer
 	}
-	l.epoch = max(l.epoch, c.Epoch)
 	return Outcome{Code: OK}
 }

@@ -45,6 +45,7 @@ type LedgerCut struct {
 type bookHead struct {
 	Level      uint16
 	Epoch      uint16
+	Issuer     Issuer
 	Partitions []Partition
 	Settings   Settings
 	Now        Time
@@ -62,6 +63,7 @@ type ledgerHead struct {
 	Available, Held, Sold int64
 	Number                uint32
 	Epoch                 uint16
+	Issuer                Issuer
 	Frozen, Broken        bool
 	Now                   Time
 	Index, Version        uint64
@@ -102,7 +104,7 @@ func (c *Cut) Add(l *LedgerCut) {
 
 func (b *Book) scalars() bookHead {
 	return bookHead{
-		Level: b.level, Epoch: b.epoch, Partitions: b.partitions, Settings: b.settings,
+		Level: b.level, Epoch: b.epoch, Issuer: b.issuer, Partitions: b.partitions, Settings: b.settings,
 		Now: b.now, Index: b.index, Flushed: b.flushed,
 		Ledgers: uint64(len(b.slots)),
 	}
@@ -130,7 +132,7 @@ func (l *Ledger) head() ledgerHead {
 func (l *Ledger) scalars() ledgerHead {
 	return ledgerHead{
 		Spec: l.spec, Creation: *l.created(), Settings: l.settings, Available: l.available, Held: l.held, Sold: l.sold,
-		Number: l.number, Epoch: l.epoch, Frozen: l.frozen, Broken: l.broken,
+		Number: l.number, Epoch: l.epoch, Issuer: l.issuer, Frozen: l.frozen, Broken: l.broken,
 		Now: l.now, Index: l.index, Version: l.version,
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.len(), Tables: l.hash,
 		Refunds: l.refunds.len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter,

@@ -29,7 +29,7 @@ func everyState(t testing.TB, more int) *Book {
 		return b.Apply(b.Begin(Header{Clock: now}, index), c)
 	}
 	id := func(sku string, number uint32, counter uint64) OrderID {
-		return OrderID{Epoch: 3, Partition: PartitionOf(sku), SKU: number, Counter: counter}
+		return OrderID{Issuer: 3, Partition: PartitionOf(sku), SKU: number, Counter: counter}
 	}
 	all := make([]Partition, Partitions)
 	for i := range all {
@@ -38,7 +38,7 @@ func everyState(t testing.TB, more int) *Book {
 	meta := func(key string) Meta { return Meta{Caller: "shop", Key: key, Deadline: 100_000} }
 	settings := Settings{RetentionMS: 500, SoldRetentionMS: 500, MaxOpenOrders: 1000, ExpiryBatch: 2, EvictBatch: 3}
 	for i, c := range []Command{
-		&Init{Epoch: 3, Partitions: all, Settings: settings},
+		&Init{Epoch: 3, Issuer: 3, Partitions: all, Settings: settings},
 		&SetSettings{Meta: meta("settings"), Settings: settings},
 		&Create{Meta: meta("1"), Spec: Spec{SKU: "tea", Stock: 9, Mode: ModeHold, HoldTTLMS: 50, LimitPerUser: 6, MaxQty: 5, ClosesAt: 90_000}},
 		&Create{Meta: meta("2"), Spec: Spec{SKU: "cup", Stock: 500, Mode: ModeOnOrder, HoldTTLMS: 50, MaxQty: 5, OpensAt: 1, Hot: true}},
@@ -138,7 +138,7 @@ func sameOrRefused(t *testing.T, b []byte) (read bool) {
 	apply := func(c Command) { index++; book.Apply(book.Begin(Header{Clock: book.Now() + 1000}, index), c) }
 	for _, s := range book.slots {
 		for counter := range min(s.ledger.rows.len(), 400) {
-			id := OrderID{Epoch: s.ledger.epoch, Partition: s.ledger.partition, SKU: s.number, Counter: counter + 1}
+			id := OrderID{Issuer: s.ledger.issuer, Partition: s.ledger.partition, SKU: s.number, Counter: counter + 1}
 			apply(&Confirm{Meta: Meta{Key: "z"}, Order: id, PaymentID: "z"})
 			apply(&Amend{Meta: Meta{Key: "z"}, Order: id, Qty: 1})
 			apply(&Pay{Meta: Meta{Key: "z"}, Order: id, PaymentID: "y"})

@@ -30,7 +30,7 @@ func (l *Ledger) order(id OrderID) row {
 		return row{}
 	}
 	r := l.find(id.Counter)
-	if r.state == stateFence || id.Epoch != r.epoch {
+	if r.state == stateFence || id.Issuer != r.issuer {
 		return row{}
 	}
 	return r

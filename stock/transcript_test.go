@@ -288,7 +288,7 @@ func (s *script) released(before map[OrderID]Order) (lines []string) {
 	after := s.states()
 	s.book.Each(func(l *Ledger) {
 		for counter := range l.rows.len() {
-			id := OrderID{Epoch: l.epoch, Partition: l.partition, SKU: l.number, Counter: counter + 1}
+			id := OrderID{Issuer: l.issuer, Partition: l.partition, SKU: l.number, Counter: counter + 1}
 			was, known := before[id]
 			now, still := after[id]
 			switch {

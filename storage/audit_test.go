@@ -161,11 +161,9 @@ func TestRowsOfStoppedSKUsAndRestoredOrders(t *testing.T) {
 			t.Errorf("%s: frozen is %v, want %d", tc.name, have, tc.want)
 		}
 	}
-	for _, tc := range []struct{ id, cluster, want uint16 }{{0, 0, 0}, {0, 2, 2}, {2, 2, 2}} {
-		row := orderRow(nil, tc.cluster, &stock.Order{ID: stock.OrderID{Epoch: tc.id}, Version: 9})
-		if have := row[len(row)-1]; have != int64(tc.want)<<48+9 {
-			t.Errorf("an order of epoch %d in epoch %d has version %v", tc.id, tc.cluster, have)
-		}
+	row := orderRow(nil, 2, &stock.Order{Version: 9})
+	if have := row[len(row)-1]; have != int64(2)<<48+9 {
+		t.Errorf("an order in epoch 2 has version %v", have)
 	}
 }
 

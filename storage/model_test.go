@@ -205,7 +205,7 @@ func (m *model) changeAt(now time.Time, n int) {
 func (m *model) place(s *stock.SKU) {
 	number := uint64(len(m.orders) + len(m.gone) + 1)
 	o := &stock.Order{
-		ID:  stock.OrderID{Epoch: m.epoch, Partition: stock.PartitionOf(s.SKU), SKU: s.Number, Counter: number},
+		ID:  stock.OrderID{Issuer: stock.Issuer(m.epoch), Partition: stock.PartitionOf(s.SKU), SKU: s.Number, Counter: number},
 		SKU: s.SKU, User: fmt.Sprintf("user-%d", number), Key: fmt.Sprintf("key-%d", number), Qty: 1 + m.rng.Int64N(5),
 		State: stock.StateHeld, Mode: s.Mode, CreatedAt: m.clock, UpdatedAt: m.clock, ExpiresAt: m.clock + 1000, Version: m.index,
 	}

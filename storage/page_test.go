@@ -19,7 +19,7 @@ var refreshGolden = flag.Bool("refresh", false, "write the golden files again")
 // samplePage covers every column, NULLs, and all widths of numbers and strings.
 func samplePage() Page {
 	full := stock.Order{
-		ID: stock.OrderID{Epoch: 1, Partition: 1023, SKU: 7, Counter: 300}, SKU: "tea", User: strings.Repeat("u", stock.MaxUserBytes),
+		ID: stock.OrderID{Issuer: 1, Partition: 1023, SKU: 7, Counter: 300}, SKU: "tea", User: strings.Repeat("u", stock.MaxUserBytes),
 		Key: strings.Repeat("k", stock.MaxKeyBytes), ClientRef: "ref", Caller: "shop", PaymentID: "pay", Qty: stock.MaxStock, ReturnedQty: 200, State: stock.StateReturned,
 		Mode: stock.ModeHold, CreatedAt: 1_700_000_000_000, ConfirmedAt: 70_000, CancelledAt: 5, ExpiredAt: 1 << 31, ReturnedAt: 129, ExpiresAt: 127, Version: 1 << 40,
 	}

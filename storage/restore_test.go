@@ -169,18 +169,18 @@ func TestRestoreReportsGapOfLaggingSink(t *testing.T) {
 	})
 }
 
-func TestSQLDecodesIDPrefix(t *testing.T) {
-	overSinks(t, func(t *testing.T, sink string) {
-		mustClose(t, mustOpen(t, config(sink, newModel(83, 1))))
-		find := map[bool]string{true: "strpos", false: "instr"}[isPostgres(sink)]
-		for _, id := range []stock.OrderID{
-			{}, {Epoch: maxEpoch, Partition: stock.Partitions - 1, SKU: 1<<32 - 1, Counter: 1<<64 - 1}, {Partition: 700, SKU: 61, Counter: 62},
-		} {
-			place := uint64(id.Epoch)<<42 | uint64(id.Partition)<<32 | uint64(id.SKU)
-			have := dump(t, sink, "", fmt.Sprintf("select %s from (select '%s' as id) as one", idPrefixSQL("id", find), id))
-			if want := []string{fmt.Sprintf("[%d]", place)}; !slices.Equal(have, want) {
-				t.Errorf("%+v is at %v, want %v", id, have, want)
+func TestIDRangesContainExactlyTheirPartitions(t *testing.T) {
+	owned := []stock.Partition{1023, 0, 31, 32, 33, 35, 700}
+	ranges := idRanges(owned)
+	if len(ranges) != 5 {
+		t.Errorf("adjacent partitions do not share a range: %v", ranges)
+	}
+	for p := range stock.Partition(stock.Partitions) {
+		for _, id := range []stock.OrderID{{Partition: p}, {Issuer: stock.MaxIssuer, Partition: p, SKU: 1<<32 - 1, Counter: 1<<64 - 1}} {
+			inside := slices.ContainsFunc(ranges, func(r idRange) bool { return r.from < id.String() && id.String() < r.to })
+			if inside != slices.Contains(owned, p) {
+				t.Errorf("%v of partition %d is in a range: %t", id, p, inside)
 			}
 		}
-	})
+	}
 }

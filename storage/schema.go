@@ -70,13 +70,13 @@ func orderRow(r row, epoch uint16, o *stock.Order) row {
 		o.State.String(), o.Mode.String(), o.Key, nullIfZero(o.ClientRef), nullIfZero(o.PaymentID),
 		nullTime(o.CreatedAt), nullTime(o.ConfirmedAt), nullTime(o.CancelledAt),
 		nullTime(o.ExpiredAt), nullTime(o.ReturnedAt), nullTime(o.ExpiresAt),
-		nullIfZero(o.Caller), int64(versionOf(max(epoch, o.ID.Epoch), o.Version)))
+		nullIfZero(o.Caller), int64(versionOf(epoch, o.Version)))
 }
 
 // refundRow appends a refund's values to r.
 func refundRow(r row, epoch uint16, f *stock.Refund) row {
 	return append(r, f.Order.String(), f.PaymentID, f.Reason.String(), int64(f.DueAt), nullTime(f.RefundedAt),
-		int64(versionOf(max(epoch, f.Order.Epoch), f.Version)))
+		int64(versionOf(epoch, f.Version)))
 }
 
 func nullIfZero[T string | int64](v T) any {
@@ -158,41 +158,18 @@ func versionOf(epoch uint16, index uint64) version {
 func (v version) epoch() uint16 { return uint16(v >> indexBits) }
 func (v version) index() uint64 { return uint64(v) & maxIndex }
 
-// idPrefixLen is the number of base-62 digits of an order id that encode
-// epoch<<42 | partition<<32 | SKU number. The digits sort like the number.
-const idPrefixLen = 10
-
-// idPrefixSQL returns an expression that decodes this number from a column. find is the dialect's
-// function for the position of a substring.
-func idPrefixSQL(column, find string) string {
-	const digits = "'0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz'"
-	terms, weight := make([]string, idPrefixLen), int64(1)
-	for i := idPrefixLen; i > 0; i-- {
-		terms[i-1] = fmt.Sprintf("(%s(%s, substr(%s, %d, 1)) - 1) * cast(%d as bigint)", find, digits, column, i, weight)
-		weight *= 62
-	}
-	return "(" + strings.Join(terms, " + ") + ")"
-}
-
-// idRange is the range [from, to) of order ids.
+// idRange is the range (from, to) of order ids. Neither bound is an id.
 type idRange struct{ from, to string }
 
-// idRanges returns the sorted id ranges of the partitions in all epochs up to lastEpoch.
-func idRanges(partitions []stock.Partition, lastEpoch uint16) (ranges []idRange) {
+// idRanges returns the sorted id ranges of the partitions.
+func idRanges(partitions []stock.Partition) (ranges []idRange) {
+	const aboveAllDigits = "~"
 	sorted := slices.Compact(slices.Sorted(slices.Values(partitions)))
-	for epoch := range lastEpoch + 1 {
-		for _, p := range sorted {
-			first, next := stock.OrderID{Epoch: epoch, Partition: p}, stock.OrderID{Epoch: epoch, Partition: p + 1}
-			if next.Partition >= stock.Partitions {
-				next = stock.OrderID{Epoch: epoch + 1}
-			}
-			r := idRange{first.String()[:idPrefixLen], next.String()[:idPrefixLen]}
-			if n := len(ranges); n > 0 && ranges[n-1].to == r.from {
-				ranges[n-1].to = r.to
-			} else {
-				ranges = append(ranges, r)
-			}
+	for i, p := range sorted {
+		if i == 0 || sorted[i-1] != p-1 {
+			ranges = append(ranges, idRange{from: p.IDPrefix()})
 		}
+		ranges[len(ranges)-1].to = p.IDPrefix() + aboveAllDigits
 	}
 	return ranges
 }

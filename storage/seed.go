@@ -209,7 +209,7 @@ func (s *sqlSession) readPage(ctx context.Context, partitions []stock.Partition,
 }
 
 func (s *sqlSession) readOrders(ctx context.Context, p *Page, partitions []stock.Partition, after string, limit int) error {
-	for _, r := range idRanges(partitions, s.cfg.Epoch) {
+	for _, r := range idRanges(partitions) {
 		if r.to <= after {
 			continue
 		}

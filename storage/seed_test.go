@@ -224,7 +224,7 @@ func TestSeedRejectsUnsuitablePages(t *testing.T) {
 		t.Fatal(err)
 	}
 	foreign := slices.Clone(good.orders[0])
-	foreign[0] = "00000000001"
+	foreign[0] = "h0000000101"
 	lacks := f.Status()[0].Missing
 	for _, tc := range []struct {
 		name   string

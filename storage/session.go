@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -310,22 +309,20 @@ const lostInRestore = "lost_in_restore"
 // markLost marks the shard's rows that an earlier epoch wrote after the backup's last index. It
 // runs once the restored state is flushed, so restored rows already carry the current epoch.
 func (s *sqlSession) markLost(ctx context.Context, after uint64, partitions []stock.Partition) error {
-	find := "instr"
 	if s.file == nil {
-		find = "strpos"
 		timeout := fullScanFactor * s.cfg.statementTimeout
 		if err := s.db.exec(ctx, "set local statement_timeout = "+milliseconds(timeout)); err != nil {
 			return err
 		}
 	}
-	owned := []string{"-1"} // a SQL list must not be empty
+	owned := []string{"''"} // a SQL list must not be empty
 	for _, p := range partitions {
-		owned = append(owned, strconv.Itoa(int(p)))
+		owned = append(owned, "'"+p.IDPrefix()+"'")
 	}
 	lost := fmt.Sprintf("version < %d and (version & %d) > %d", s.epochStart(), int64(maxIndex), after)
 	for _, t := range []struct{ name, marked, id string }{{"orders", "state", "id"}, {"refunds", "reason", "order_id"}} {
-		mark := fmt.Sprintf("update {schema}.%s set %s = $1 where %s and ((%s >> 32) & %d) in (%s)",
-			t.name, t.marked, lost, idPrefixSQL(t.id, find), stock.Partitions-1, strings.Join(owned, ", "))
+		mark := fmt.Sprintf("update {schema}.%s set %s = $1 where %s and substr(%s, 1, %d) in (%s)",
+			t.name, t.marked, lost, t.id, stock.IDPrefixChars, strings.Join(owned, ", "))
 		if err := s.db.exec(ctx, mark, lostInRestore); err != nil {
 			return err
 		}

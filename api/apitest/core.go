@@ -23,6 +23,9 @@ type Core struct {
 	calls atomic.Int64
 }
 
+// issuer is that of the order IDs in the documentation.
+const issuer = 20_172_887
+
 // NewCore returns a core without SKUs whose log time is now().
 func NewCore(now func() stock.Time) *Core {
 	c := &Core{book: stock.NewBook(), now: now}
@@ -30,7 +33,7 @@ func NewCore(now func() stock.Time) *Core {
 	for i := range all {
 		all[i] = stock.Partition(i)
 	}
-	c.apply(&stock.Init{Partitions: all, Settings: stock.DefaultSettings()})
+	c.apply(&stock.Init{Issuer: issuer, Partitions: all, Settings: stock.DefaultSettings()})
 	c.book.Apply(stock.Position{Index: c.index, Now: c.book.Now()}, &stock.RaiseLevel{Level: stock.Level})
 	return c
 }

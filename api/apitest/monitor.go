@@ -70,7 +70,7 @@ const sampleView = `{"server_time":"2026-11-11T20:00:16.004Z","node":"n1",
   {"id":"n3","state":"unreachable","admin":"10.0.0.3:8081"}],
 "shards":[{"id":1,"leader":"n1","replicas":[{"node":"n1"},{"node":"n3","trailing":7,"down":"its node is unreachable"}]},
   {"id":2,"replicas":[{"node":"n1"}]}],
-"events":[{"at":"2026-11-11T20:00:15.870Z","type":"order.held","sku":"sneaker","order":"000nuB3kQb1","user":"ada"},
+"events":[{"at":"2026-11-11T20:00:15.870Z","type":"order.held","sku":"sneaker","order":"hmmk7m2q111","user":"ada"},
   {"at":"2026-11-11T20:00:12.251Z","type":"leader_elected","node":"n1","shard":1},
   {"at":"2026-11-11T20:00:00.000Z","type":"sale_opened","sku":"sneaker","available":100000}],
 "alerts":[{"name":"HoldfastNodeUnreachable","severity":"ticket","text":"n3 is unreachable","action":"Restart n3."}]}`
@@ -109,7 +109,7 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) (*explain.Explanat
 	at := func(second int) meta.Timestamp {
 		return meta.Timestamp{Time: time.Date(2026, 11, 11, 20, 0, second, 0, time.UTC)}
 	}
-	const order = "000nuB3kQb1"
+	const order = "hmmk7m2q111"
 	q.User = "ada"
 	e := explain.Evidence{
 		Query: q, RefusalsSince: at(0).Time, Unreachable: []string{"n3"},

@@ -229,6 +229,16 @@ func (t *InProcess) leader(p stock.Partition) *node.Node {
 	return nil
 }
 
+// issuer returns the issuer of the cluster's order IDs, or 0 if all nodes are down.
+func (t *InProcess) issuer() stock.Issuer {
+	for i := range t.nodes {
+		if n := t.nodes[i].Load(); n != nil {
+			return n.Issuer()
+		}
+	}
+	return 0
+}
+
 var errQuorum = errors.New("killing a node would lose the quorum")
 
 // KillLeader stops the leader of a SKU without a leadership transfer or a flush. Unlike kill -9,

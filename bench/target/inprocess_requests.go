@@ -219,10 +219,10 @@ func (t *InProcess) readOrders(ctx context.Context, sku string, visit func(sale.
 	if err != nil {
 		return err
 	}
-	partition := stock.PartitionOf(sku)
+	issuer, partition := t.issuer(), stock.PartitionOf(sku)
 	for first, n := 1, 16; ; first, n = first+n, min(4*n, 4096) {
 		outs, err := t.retryAll(ctx, n, func(i int) stock.Request {
-			return &stock.GetOrder{Order: stock.OrderID{Partition: partition, SKU: s.Number, Counter: uint64(first + i)}}
+			return &stock.GetOrder{Order: stock.OrderID{Issuer: issuer, Partition: partition, SKU: s.Number, Counter: uint64(first + i)}}
 		})
 		if err != nil {
 			return err

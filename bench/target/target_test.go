@@ -358,7 +358,7 @@ func BenchmarkParseBatch(b *testing.B) {
 		if i > 0 {
 			body = append(body, ',')
 		}
-		body = fmt.Appendf(body, `{"status":201,"order":{"id":"000nuB3kQb%d","sku":"sneaker","user":"bob","qty":1,"state":"held","mode":"hold",`+
+		body = fmt.Appendf(body, `{"status":201,"order":{"id":"hmmk7m2q11%d","sku":"sneaker","user":"bob","qty":1,"state":"held","mode":"hold",`+
 			`"expires_at":"2026-11-11T11:21:11.000Z","created_at":"2026-11-11T11:11:11.000Z","updated_at":"2026-11-11T11:11:11.000Z","as_of_index":8}}`, i)
 	}
 	body = append(body, `]}`...)

@@ -328,6 +328,7 @@ func (s *shardReplay) suspect() error { return s.diverged }
 func emptyShard(table *meta.Table, shard uint32) *stock.Book {
 	settings := table.Settings.ForShard(stock.DefaultSettings())
 	book := stock.NewBook()
-	book.Apply(book.Begin(stock.Header{}, 1), &stock.Init{Epoch: table.Epoch, Partitions: table.Owned(shard), Settings: settings})
+	first := &stock.Init{Epoch: table.Epoch, Issuer: stock.IssuerOf(table.ID), Partitions: table.Owned(shard), Settings: settings}
+	book.Apply(book.Begin(stock.Header{}, 1), first)
 	return book
 }

@@ -172,8 +172,9 @@ type Destination struct {
 }
 
 // Restore rereads an archive that Verify summarized as c, and durably seeds each shard from it.
-// Each log starts with an entry that raises the epoch, so that order ids never repeat (R6). The
-// meta group stays empty. After an error, discard the destination.
+// Each log starts with an entry that raises the epoch and sets the new cluster's issuer, so that
+// order ids never repeat (R6). The meta group stays empty. After an error, discard the
+// destination.
 func Restore(from io.Reader, c *Contents, to *Destination) error {
 	epoch, err := c.NextEpoch()
 	if err != nil {
@@ -192,7 +193,7 @@ func Restore(from io.Reader, c *Contents, to *Destination) error {
 		}
 		s, first := c.Shards[group-1], stock.NewProposalWriter(0)
 		first.Reset(stock.Header{Term: s.Term})
-		if err := first.Add(&stock.RaiseEpoch{Epoch: epoch}); err != nil {
+		if err := first.Add(&stock.RaiseEpoch{Epoch: epoch, Issuer: stock.IssuerOf(to.ClusterID)}); err != nil {
 			return err
 		}
 		return raftgroup.Seed(&raftgroup.SeedConfig{

@@ -93,7 +93,7 @@ func target(dir string) (*Destination, map[uint32]memLog) {
 	}}, logs
 }
 
-// The golden archive restores with its orders and keys. The next epoch gives a new order a
+// The golden archive restores with its orders and keys. The new issuer gives a new order a
 // different id than the lost order in its place.
 func TestGoldenArchiveRestoresInNextEpoch(t *testing.T) {
 	b := goldenArchive(t)
@@ -139,11 +139,11 @@ func TestGoldenArchiveRestoresInNextEpoch(t *testing.T) {
 		t.Error(err)
 	}
 	for id := uint32(1); id <= testShards; id++ {
-		checkRestored(t, id, machines[id])
+		checkRestored(t, id, machines[id], stock.IssuerOf(to.ClusterID))
 	}
 }
 
-func checkRestored(t *testing.T, id uint32, k *bookMachine) {
+func checkRestored(t *testing.T, id uint32, k *bookMachine, issuer stock.Issuer) {
 	first, raised := k.first.(*stock.RaiseEpoch)
 	if !raised || first.Epoch != 4 || k.book.Index() != 71+uint64(id) || k.book.Now() != 6_000 {
 		t.Errorf("shard %d begins with %+v at index %d, log time %d", id, k.first, k.book.Index(), k.book.Now())
@@ -154,9 +154,9 @@ func checkRestored(t *testing.T, id uint32, k *bookMachine) {
 		Meta: stock.Meta{Key: "x"}, Order: of[0].Order.ID,
 	})
 	switch {
-	case !out[0].Replayed || out[0].Order.ID.Epoch != 3:
+	case !out[0].Replayed || out[0].Order.ID.Issuer != 3:
 		t.Errorf("shard %d: the key of before: %+v", id, out[0])
-	case out[1].Order.ID.Epoch != 4 || out[1].Order.ID.Counter != of[0].Order.ID.Counter || out[1].Order.ID == of[0].Order.ID:
+	case out[1].Order.ID.Issuer != issuer || out[1].Order.ID.Counter != of[0].Order.ID.Counter || out[1].Order.ID == of[0].Order.ID:
 		t.Errorf("shard %d: the order in the place of the lost one %+v is %+v", id, of[0].Order.ID, out[1].Order.ID)
 	case out[2].Code != stock.OrderNotFound:
 		t.Errorf("shard %d: the lost order: %+v", id, out[2])

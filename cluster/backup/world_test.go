@@ -185,7 +185,7 @@ func bookOf(t testing.TB, id uint32, epoch uint16) *stock.Book {
 	cup, pot := skuOf(id, 1), skuOf(id, 2)
 	spec := stock.Spec{SKU: cup, Stock: 30, Mode: stock.ModeHold, HoldTTLMS: 60_000, MaxQty: 5}
 	out := run(book, 1, 5_000,
-		&stock.Init{Epoch: epoch, Partitions: owned(id), Settings: stock.DefaultSettings()}, &stock.OpenTerm{Term: 1},
+		&stock.Init{Epoch: epoch, Issuer: stock.Issuer(epoch), Partitions: owned(id), Settings: stock.DefaultSettings()}, &stock.OpenTerm{Term: 1},
 		&stock.Create{Meta: stock.Meta{Key: "c1"}, Spec: spec}, place(cup, "k1", 3))
 	spec.SKU, spec.Stock, spec.Mode = pot, 10, stock.ModeOnOrder
 	out = append(out, run(book, 5, 6_000, &stock.Create{Meta: stock.Meta{Key: "c2"}, Spec: spec}, place(pot, "k2", 1))...)

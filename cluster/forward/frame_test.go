@@ -44,7 +44,7 @@ func must(t testing.TB) func([]byte, error) []byte {
 // goldenFrames are one frame of each kind.
 func goldenFrames() (requests, response, listRequest, []stock.SKU) {
 	m := stock.Meta{Caller: "shop", Key: "k-1", Deadline: 1_700_000_005_500, Retry: true}
-	id := stock.OrderID{Epoch: 1, Partition: 7, SKU: 3, Counter: 9}
+	id := stock.OrderID{Issuer: 1, Partition: 7, SKU: 3, Counter: 9}
 	sku := stock.SKU{Spec: stock.Spec{SKU: "shoe", Stock: 5, Mode: stock.ModeHold, HoldTTLMS: 1, MaxQty: 1}, Number: 3, Available: 5, Version: 17}
 	return requests{shard: 3, list: []stock.Request{
 			&stock.Place{Meta: m, SKU: "shoe", User: "zoë", Qty: 1}, &stock.Freeze{Meta: m, SKU: "shoe", Frozen: true},

@@ -87,7 +87,7 @@ func newWorld(t testing.TB, seed uint64, nodes int, change ...func(*Config)) *wo
 				ps = append(ps, p)
 			}
 		}
-		w.append(s, &stock.Init{Epoch: 1, Partitions: ps, Settings: stock.DefaultSettings()}, stock.TimeOf(time.Now()))
+		w.append(s, &stock.Init{Epoch: 1, Issuer: 1, Partitions: ps, Settings: stock.DefaultSettings()}, stock.TimeOf(time.Now()))
 		w.append(s, &stock.RaiseLevel{Level: stock.Level}, stock.TimeOf(time.Now()))
 	}
 	for i := range nodes {

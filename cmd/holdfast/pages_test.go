@@ -261,7 +261,7 @@ var differs = []struct {
 	{regexp.MustCompile(`\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:?\d\d)?`), "TIME"},
 	{regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}`), "REQUEST"},
 	{regexp.MustCompile(`\b[0-9a-f]{32,64}\b`), "HEX"},
-	{regexp.MustCompile(`\b000[0-9A-Za-z]{8}\b`), "ORDER"},
+	{regexp.MustCompile(`\bh[0-9a-z]{7}1[0-9a-z]{2}\b`), "ORDER"},
 	{regexp.MustCompile(`hf_[0-9A-Za-z_-]{43}`), "KEY"},
 	{regexp.MustCompile(`\bgo1\.\d+(\.\d+)?\b`), "GO"},
 	{regexp.MustCompile(`@\[[\d.]+\]`), "@[AT]"},

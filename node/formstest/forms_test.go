@@ -177,7 +177,6 @@ func testResponse(t *testing.T) {
 
 func testSQL(t *testing.T) {
 	o := filled[stock.Order]()
-	o.ID.Epoch = 0 // so that the column version is the log index
 	path := filepath.Join(t.TempDir(), "orders.db")
 	flusher, err := storage.Open(storage.Config{
 		Path: path, ClusterID: "cluster", Term: func(uint32) uint64 { return 1 },

@@ -221,8 +221,8 @@ func TestBrokenSKURefusesChanges(t *testing.T) {
 func TestWrongShard(t *testing.T) {
 	o := stocktest.NewOracle()
 	here := []stock.Partition{stock.PartitionOf("tea")}
-	far := stock.OrderID{Epoch: 1, Partition: stock.PartitionOf("cup"), SKU: 1, Counter: 1}
-	o.Apply(stock.Position{Index: 1, Now: t0}, &stock.Init{Epoch: 1, Partitions: here, Settings: stock.DefaultSettings()})
+	far := stock.OrderID{Issuer: 1, Partition: stock.PartitionOf("cup"), SKU: 1, Counter: 1}
+	o.Apply(stock.Position{Index: 1, Now: t0}, &stock.Init{Epoch: 1, Issuer: 1, Partitions: here, Settings: stock.DefaultSettings()})
 	want := stock.Outcome{Code: stock.InvalidValue, Detail: &stock.Detail{Field: "sku", Reason: "wrong shard"}}
 	for _, c := range []stock.Command{
 		&stock.Place{SKU: "cup"}, &stock.Fence{SKU: "cup"}, &stock.Create{Spec: stock.Spec{SKU: "cup"}}, &stock.Update{SKU: "cup"},

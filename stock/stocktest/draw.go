@@ -32,7 +32,8 @@ func oneOf[T any](g *generator, values ...T) T { return values[g.roll(len(values
 func (g *generator) numbered(prefix string, n int) string { return prefix + strconv.Itoa(n) }
 
 func (g *generator) init() stock.Command {
-	return &stock.Init{Epoch: uint16(1 + g.roll(2)), Partitions: home, Settings: g.settings()}
+	epoch := uint16(1 + g.roll(2))
+	return &stock.Init{Epoch: epoch, Issuer: issuerIn(epoch), Partitions: home, Settings: g.settings()}
 }
 
 func (g *generator) open() stock.Command { return &stock.OpenTerm{Term: uint64(1 + g.roll(3))} }
@@ -132,21 +133,24 @@ func (g *generator) orders(match func(*stock.Order) bool) []stock.OrderID {
 	return ids
 }
 
+// issuerIn returns a different issuer for each epoch.
+func issuerIn(epoch uint16) stock.Issuer { return stock.MaxIssuer - stock.Issuer(epoch) }
+
 // order draws an order ID: usually of a matching order, sometimes evicted or invalid.
 func (g *generator) order(match func(*stock.Order) bool) stock.OrderID {
 	if ids := g.orders(match); len(ids) > 0 && g.roll(5) != 4 {
 		return oneOf(g, ids...)
 	}
 	if len(g.oracle.skus) == 0 {
-		return stock.OrderID{Epoch: 1, SKU: 1, Counter: 1}
+		return stock.OrderID{Issuer: issuerIn(1), SKU: 1, Counter: 1}
 	}
 	s := oneOf(g, g.oracle.skus...)
 	id := stock.OrderID{
-		Epoch: g.oracle.epoch, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: 1 + uint64(g.roll(int(s.last)+1)),
+		Issuer: g.oracle.issuer, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: 1 + uint64(g.roll(int(s.last)+1)),
 	}
 	switch g.roll(20) {
 	case 16:
-		id.Epoch++
+		id.Issuer = issuerIn(g.oracle.epoch + 1)
 	case 17:
 		id.Partition = stock.PartitionOf(noSKU)
 	case 18:

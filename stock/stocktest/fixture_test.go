@@ -33,7 +33,7 @@ func newFixture(t *testing.T, tea stock.Spec) *fixture {
 	g := &fixture{t: t, o: stocktest.NewOracle(), at: stock.Position{Now: t0}}
 	settings := stock.DefaultSettings()
 	settings.RetentionMS, settings.SoldRetentionMS = 100, 100
-	g.do(&stock.Init{Epoch: 3, Partitions: allPartitions(), Settings: settings})
+	g.do(&stock.Init{Epoch: 3, Issuer: 3, Partitions: allPartitions(), Settings: settings})
 	tea.SKU = "tea"
 	g.code(g.do(&stock.Create{Meta: stock.Meta{Key: "c"}, Spec: tea}), stock.OK)
 	return g

@@ -19,6 +19,7 @@ import (
 // Oracle is the state of one shard. The zero value is not usable; see NewOracle.
 type Oracle struct {
 	epoch    uint16
+	issuer   stock.Issuer
 	owned    []stock.Partition
 	settings stock.Settings
 	// skus is indexed by SKU number - 1.
@@ -71,7 +72,7 @@ func NewOracle() *Oracle { return &Oracle{done: map[scope]remembered{}} }
 func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool) {
 	switch c := c.(type) {
 	case *stock.Init:
-		o.epoch, o.settings, o.owned = c.Epoch, c.Settings, c.Partitions
+		o.epoch, o.issuer, o.settings, o.owned = c.Epoch, c.Issuer, c.Settings, c.Partitions
 	case *stock.FlushSpan:
 		o.mark(at, c)
 	case *stock.Expire:
@@ -80,6 +81,7 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 		o.advanceQueue(c)
 	case *stock.RaiseEpoch:
 		if c.Epoch > o.epoch {
+			o.issuer = c.Issuer
 			o.forgetSales()
 		}
 		o.epoch = max(o.epoch, c.Epoch)

@@ -18,7 +18,7 @@ func (o *Oracle) place(s *sku, at stock.Position, c *stock.Place) stock.Outcome 
 		if no, refused := o.refusal(s, at, c); refused {
 			return no
 		}
-		return s.accept(o.epoch, at, c)
+		return s.accept(o.issuer, at, c)
 	})
 }
 
@@ -90,7 +90,7 @@ func invalidValue(field, reason string) stock.Outcome {
 	return refuseWith(stock.InvalidValue, stock.Detail{Field: field, Reason: reason})
 }
 
-func (s *sku) accept(epoch uint16, at stock.Position, c *stock.Place) stock.Outcome {
+func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *stock.Place) stock.Outcome {
 	order := stock.Order{
 		SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef, Qty: c.Qty,
 		Mode: s.row.Mode, CreatedAt: at.Now, UpdatedAt: at.Now, Version: at.Index,
@@ -110,7 +110,7 @@ func (s *sku) accept(epoch uint16, at stock.Position, c *stock.Place) stock.Outc
 	case stock.ModeOnPayment:
 		order.State, order.ExpiresAt = stock.StateOpen, expires
 	}
-	return s.add(epoch, order, false).outcome()
+	return s.add(issuer, order, false).outcome()
 }
 
 func (o *Oracle) fence(s *sku, at stock.Position, c *stock.Fence) stock.Outcome {
@@ -126,7 +126,7 @@ func (o *Oracle) fence(s *sku, at stock.Position, c *stock.Fence) stock.Outcome 
 	case s.row.Broken:
 		return refuse(stock.Frozen)
 	}
-	s.add(o.epoch, stock.Order{Caller: c.Caller, Key: c.Key, UpdatedAt: at.Now, Version: at.Index}, true)
+	s.add(o.issuer, stock.Order{Caller: c.Caller, Key: c.Key, UpdatedAt: at.Now, Version: at.Index}, true)
 	return stock.Outcome{Code: stock.OutcomeFenced}
 }
 

@@ -52,7 +52,7 @@ func TestConfirmRefusals(t *testing.T) {
 	g.code(g.cancel(id), stock.OK)
 	g.refused(g.confirm(id, "p"), stock.InvalidState, stock.Detail{State: stock.StateCancelled})
 	for name, change := range map[string]func(*stock.OrderID){
-		"epoch": func(id *stock.OrderID) { id.Epoch++ }, "partition": func(id *stock.OrderID) { id.Partition++ },
+		"issuer": func(id *stock.OrderID) { id.Issuer++ }, "partition": func(id *stock.OrderID) { id.Partition++ },
 		"sku": func(id *stock.OrderID) { id.SKU++ }, "counter": func(id *stock.OrderID) { id.Counter++ },
 	} {
 		other := id

@@ -34,7 +34,7 @@ func (o *Oracle) handlePayment(at stock.Position, c stock.Command, id stock.Orde
 
 func (o *Oracle) leftUnsold(s *sku, id stock.OrderID) bool {
 	inMemory := slices.ContainsFunc(s.rows, func(r *row) bool { return r.order.ID.Counter == id.Counter })
-	return !inMemory && id.Epoch == o.epoch && s.maybeSold < id.Counter && id.Counter <= s.last
+	return !inMemory && id.Issuer == o.issuer && s.maybeSold < id.Counter && id.Counter <= s.last
 }
 
 // forgetSales runs when the epoch changes. Earlier orders may have been sold.

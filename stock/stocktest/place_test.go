@@ -24,7 +24,7 @@ func TestPlaceTakesStockByMode(t *testing.T) {
 			g := newFixture(t, tea(tc.mode, 5))
 			got := g.do(&stock.Place{Meta: stock.Meta{Caller: "shop", Key: "k"}, SKU: "tea", User: "u", Qty: 2, ClientRef: "ref"})
 			g.same(got, stock.Outcome{Code: stock.OK, Order: &stock.Order{
-				ID:  stock.OrderID{Epoch: 3, Partition: stock.PartitionOf("tea"), SKU: 1, Counter: 1},
+				ID:  stock.OrderID{Issuer: 3, Partition: stock.PartitionOf("tea"), SKU: 1, Counter: 1},
 				SKU: "tea", User: "u", Caller: "shop", Key: "k", ClientRef: "ref", Qty: 2, State: tc.state, Mode: tc.mode,
 				CreatedAt: t0, UpdatedAt: t0, ConfirmedAt: tc.confirmed, ExpiresAt: tc.expires, Version: 3,
 			}})

@@ -171,7 +171,8 @@ func (g *generator) any() stock.Command {
 func (g *generator) internal() stock.Command {
 	switch g.roll(4) {
 	case 3:
-		return &stock.RaiseEpoch{Epoch: g.oracle.epoch + uint16(g.roll(2))}
+		epoch := g.oracle.epoch + uint16(g.roll(2))
+		return &stock.RaiseEpoch{Epoch: epoch, Issuer: issuerIn(epoch)}
 	case 1:
 		return &stock.RaiseLevel{Level: stock.Level}
 	case 2:

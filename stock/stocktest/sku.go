@@ -48,9 +48,9 @@ type adjustment struct {
 	sku     stock.SKU
 }
 
-func (s *sku) add(epoch uint16, o stock.Order, fence bool) *row {
+func (s *sku) add(issuer stock.Issuer, o stock.Order, fence bool) *row {
 	s.last++
-	o.ID = stock.OrderID{Epoch: epoch, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: s.last}
+	o.ID = stock.OrderID{Issuer: issuer, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: s.last}
 	r := &row{fence: fence, first: o, order: o, refused: map[string]remembered{}}
 	s.rows = append(s.rows, r)
 	return r

@@ -18,7 +18,7 @@ func (a *app) explainCommand() *cobra.Command {
 		Use: "explain ORDER|SKU", Short: "Show what happened to an order, or why a user got no unit", Args: exactly("ORDER or SKU"),
 		Example: `  holdfast explain sneaker --user ada
   holdfast explain sneaker --key cart-1
-  holdfast explain 00000G8jPW1`,
+  holdfast explain hmmk7m2q111`,
 		Long: `Combine the change feed with the refusals that the nodes keep in memory. A key with the role read
 is enough. Warnings name the facts that may be missing. The search takes at most --timeout.`,
 	}

@@ -15,7 +15,7 @@ func (a *app) orderCommand() *cobra.Command {
 		a.cancelCommand(r), a.returnCommand(r))
 	cmd.AddCommand(&cobra.Command{
 		Use: "get ID", Short: "Show an order", Args: exactly("ID"),
-		Example: "  holdfast order get 00000G8jPW1",
+		Example: "  holdfast order get hmmk7m2q111",
 		RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
 			return a.printOrder(c.Order(ctx, args[0]))
 		}),
@@ -97,7 +97,7 @@ func (a *app) explainUnknownOrder(r *remote, sku, key string) {
 func (a *app) orderUpdateCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "update ID", Short: "Extend the deadline or lower the quantity of an unpaid order", Args: exactly("ID"),
-		Example: "  holdfast order update 00000G8jPW1 --qty 1",
+		Example: "  holdfast order update hmmk7m2q111 --qty 1",
 	}
 	var patch client.OrderPatch
 	f := cmd.Flags()
@@ -124,7 +124,7 @@ func (a *app) orderUpdateCommand(r *remote) *cobra.Command {
 func (a *app) cancelCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cancel ID", Short: "Cancel an unpaid order", Args: exactly("ID"),
-		Example: `  holdfast order cancel 00000G8jPW1 --reason "changed my mind"`,
+		Example: `  holdfast order cancel hmmk7m2q111 --reason "changed my mind"`,
 	}
 	reason := cmd.Flags().String("reason", "", "reason, recorded in the log")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
@@ -138,8 +138,8 @@ func (a *app) cancelCommand(r *remote) *cobra.Command {
 func (a *app) returnCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "return ID", Short: "Return units of a confirmed order", Args: exactly("ID"),
-		Example: `  holdfast order return 00000G8jPW1
-  holdfast order return 00000G8jPW1 --qty 1 --discard --key rma-7`,
+		Example: `  holdfast order return hmmk7m2q111
+  holdfast order return hmmk7m2q111 --qty 1 --discard --key rma-7`,
 	}
 	var units client.ReturnUnits
 	f := cmd.Flags()

@@ -24,7 +24,7 @@ func withPayment(r *remote, cmd *cobra.Command, run func(ctx context.Context, c 
 func (a *app) confirmCommand(r *remote) *cobra.Command {
 	return withPayment(r, &cobra.Command{
 		Use: "confirm ID", Short: "Record the payment of an order",
-		Example: "  holdfast order confirm 00000G8jPW1 --payment-id pay-1",
+		Example: "  holdfast order confirm hmmk7m2q111 --payment-id pay-1",
 	}, func(ctx context.Context, c *client.Client, id, payment string) error {
 		o, err := c.Confirm(ctx, id, payment)
 		a.adviseRetry(err, "")
@@ -35,7 +35,7 @@ func (a *app) confirmCommand(r *remote) *cobra.Command {
 func (a *app) payCommand(r *remote) *cobra.Command {
 	return withPayment(r, &cobra.Command{
 		Use: "pay ID", Short: "Report a payment, which buys the order or is due for a refund",
-		Example: "  holdfast order pay 00000G8jPW1 --payment-id pay-1",
+		Example: "  holdfast order pay hmmk7m2q111 --payment-id pay-1",
 	}, func(ctx context.Context, c *client.Client, id, payment string) error {
 		p, err := c.ReportPayment(ctx, id, payment)
 		a.adviseRetry(err, "")
@@ -51,7 +51,7 @@ func (a *app) payCommand(r *remote) *cobra.Command {
 func (a *app) refundedCommand(r *remote) *cobra.Command {
 	return withPayment(r, &cobra.Command{
 		Use: "refunded ID", Short: "Record that a refund was paid",
-		Example: "  holdfast order refunded 00000G8jPW1 --payment-id pay-2",
+		Example: "  holdfast order refunded hmmk7m2q111 --payment-id pay-2",
 	}, func(ctx context.Context, c *client.Client, id, payment string) error {
 		f, err := c.MarkRefunded(ctx, id, payment)
 		a.adviseRetry(err, "")
