@@ -1,5 +1,3 @@
-import { wait } from '/queue.js';
-
 const $ = (id) => document.getElementById(id);
 const sku = decodeURIComponent(location.pathname.split('/').pop());
 
@@ -93,14 +91,16 @@ function checkOut(ticket) {
   if (performance.getEntriesByType('navigation')[0]?.type !== 'back_forward') form.submit();
 }
 
-wait({
+// The path is relative, so that the page works below a proxy's prefix. The import is dynamic, so
+// that the page shows an error if the module cannot be loaded.
+import('../queue.js').then(({ wait }) => wait({
   sku,
   identity: () => document.cookie.match(/(?:^|; )holdfast_identity=([^;]*)/)?.[1],
   onPosition: showPosition,
   onQuestion: ask,
   onActive: checkOut,
   onRetry: () => setText('notice', 'Reconnecting. There is no need to reload.'),
-}).catch((error) => {
+})).catch((error) => {
   console.error(error); // for the shop's developer
   show(error.code === 'identity_invalid' ? error.code : 'failed');
 });

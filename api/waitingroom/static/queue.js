@@ -5,6 +5,8 @@ const timeoutMs = 10_000;
 const maxBackoffMs = 30_000;
 // Nodes accept one join and one poll per user in 500 ms.
 const minPauseMs = 600;
+// The API is beside this module, also below a proxy's prefix.
+const base = new URL('.', import.meta.url);
 
 /** A response that a retry cannot change. code is the problem code, such as identity_invalid. */
 export class QueueError extends Error {
@@ -84,7 +86,7 @@ async function join(options) {
 // call returns a successful response or the expected problem. It retries while nodes are
 // unreachable or overloaded, which is safe because joins and polls are idempotent.
 async function call({ sku, signal, onRetry }, action, init, expected) {
-  const url = new URL(`/v1/queues/${encodeURIComponent(sku)}/${action}`, import.meta.url);
+  const url = new URL(`v1/queues/${encodeURIComponent(sku)}/${action}`, base);
   for (let backoffMs = 1000; ; backoffMs = Math.min(2 * backoffMs, maxBackoffMs)) {
     signal?.throwIfAborted();
     let response, body;
@@ -109,7 +111,7 @@ async function call({ sku, signal, onRetry }, action, init, expected) {
 // ticketStore keeps the ticket across reloads: a new join would be in a later cohort. Without an
 // identity token, the stored ticket is used, because tokens can expire during the wait.
 function ticketStore(sku, user) {
-  const key = `holdfast-ticket:${sku}`;
+  const key = `holdfast-ticket:${base.pathname.slice(1)}${sku}`; // Each prefix may be another cluster.
   const attempt = (action) => {
     try {
       return action();
