@@ -41,6 +41,9 @@ func (req *request) checkAccess(role access.Role) *problem {
 	if keys != nil {
 		var ok bool
 		req.caller, ok = keys.Identify(req.r.Header["Authorization"])
+		if len(req.r.Header["Authorization"]) > 1 {
+			return fieldProblem(unauthenticated, "", "Authorization was sent more than once. A proxy must replace it, not add to it.")
+		}
 		if !ok {
 			return &problem{code: unauthenticated}
 		}
@@ -49,14 +52,29 @@ func (req *request) checkAccess(role access.Role) *problem {
 	switch {
 	case keys != nil && !req.caller.Role.Includes(role):
 		return fieldProblem(forbidden, "", fmt.Sprintf("This request needs a key with the %s role.", role))
-	case crossOrigin.Check(req.r) != nil, keys == nil && hasRebindableOrigin(req.r):
-		return fieldProblem(forbidden, "", "Cross-site browser requests are not allowed.")
+	case crossOrigin.Check(req.r) != nil:
+		return crossSiteProblem(req.r)
+	case keys == nil && hasRebindableOrigin(req.r):
+		return fieldProblem(forbidden, "", "Without API keys, Origin must be an IP address or localhost. "+useKeys)
 	case keys == nil && req.router.loopback.Load() && isRebindable(req.r.Host):
 		// Browsers send no Origin with a same-origin GET, so only Host reveals DNS rebinding.
 		// Other listeners may be behind a proxy that forwards legitimate host names.
-		return fieldProblem(forbidden, "", "Without API keys, use an IP address or localhost as Host.")
+		return fieldProblem(forbidden, "", "Without API keys, use an IP address or localhost as Host. "+useKeys)
 	}
 	return nil
+}
+
+const useKeys = "To use a host name, start the node with --api-keys."
+
+// crossSiteProblem names the header that decided. Browsers omit Sec-Fetch-Site on plain HTTP, and
+// then a proxy that replaces Host makes the shop's own page look like another site.
+func crossSiteProblem(r *http.Request) *problem {
+	if r.Header.Get("Sec-Fetch-Site") == "" {
+		return fieldProblem(forbidden, "",
+			"Origin differs from Host, and cross-site requests are not allowed. A proxy must pass on the browser's Host, with its port.")
+	}
+	return fieldProblem(forbidden, "",
+		"Cross-site browser requests are not allowed. Send the request from your server, or from a page of the same origin.")
 }
 
 func (req *request) isAdmin() bool {
@@ -117,7 +135,7 @@ func (req *request) auditRecord(event audit.Event, status int, code string) audi
 	// maxPathBytes keeps a client from filling the audit log with long paths.
 	const maxPathBytes = 512
 	r := audit.Record{
-		Time: req.server.cfg.Now(), Event: event, RequestID: req.id, KeyName: req.caller.Name, Remote: req.r.RemoteAddr,
+		Time: req.server.cfg.Now(), Event: event, RequestID: req.id, KeyName: req.caller.Name, Remote: req.remote(),
 		Call:  truncate(req.r.Method, maxFieldBytes) + " " + truncate(req.r.URL.EscapedPath(), maxPathBytes),
 		Route: req.route.name, SKU: req.auditSKU, Change: req.auditChange, Status: status, Code: code,
 	}

@@ -204,7 +204,7 @@ func quantityCases() []badCase {
 func headerCases() []badCase {
 	return []badCase{
 		headerCase("key-missing"),
-		headerCase("two-keys", "Idempotency-Key: k", "Idempotency-Key: k"),
+		headerCase("two-keys", "Idempotency-Key: k", "Idempotency-Key: other"),
 		headerCase("key-too-long", "Idempotency-Key: "+long(256)),
 		headerCase("key-with-a-space", "Idempotency-Key: a b"),
 		headerCase("key-not-ascii", "Idempotency-Key: ä"),
@@ -215,6 +215,7 @@ func headerCases() []badCase {
 		headerCase("a-form", "Idempotency-Key: k", "Content-Type", "Content-Type: application/x-www-form-urlencoded"),
 		headerCase("similar-content-type", "Idempotency-Key: k", "Content-Type", "Content-Type: application/jsonl"),
 		headerCase("two-content-types", "Idempotency-Key: k", "Content-Type: text/plain"),
+		headerCase("compressed-body", "Idempotency-Key: k", "Content-Encoding: gzip"),
 		headerCase("timeout-0", "Idempotency-Key: k", "Request-Timeout-Ms: 0"),
 		headerCase("timeout-too-long", "Idempotency-Key: k", "Request-Timeout-Ms: 60001"),
 		headerCase("timeout-no-number", "Idempotency-Key: k", "Request-Timeout-Ms: 5s"),
@@ -373,7 +374,7 @@ func clusterCases() []badCase {
 		adminCase("add-with-a-nul", "POST /v1/cluster/nodes", `{"id":"n4","peer":"a\u0000:1"}`),
 		adminCase("add-unknown-field", "POST /v1/cluster/nodes", `{"id":"n4","peer":"a:1","voter":true}`),
 		adminCase("add-invalid-dry-run", "POST /v1/cluster/nodes?dry_run=maybe", `{"id":"n4","peer":"a:1"}`),
-		adminCase("remove-invalid-dry-run", "DELETE /v1/cluster/nodes/n1?dry_run=1", ""),
+		adminCase("remove-invalid-dry-run", "DELETE /v1/cluster/nodes/n1?dry_run=2", ""),
 		adminCase("remove-malformed-id", "DELETE /v1/cluster/nodes/a%00b", ""),
 		adminCase("remove-empty-id", "DELETE /v1/cluster/nodes/", ""),
 		adminCase("transfer-non-numeric-shard", "POST /v1/cluster/shards/one/transfer", ""),

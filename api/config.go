@@ -90,6 +90,11 @@ type Config struct {
 	// MaxQueuePolls limits the position polls per second, on all listeners together.
 	MaxQueuePolls int
 
+	// IdleTimeout closes a connection that has had no request for so long.
+	IdleTimeout time.Duration
+	// TrustedProxies may name the client in X-Forwarded-For.
+	TrustedProxies Proxies
+
 	// CheckoutURL receives active tickets from the waiting page; see CheckCheckoutURL.
 	CheckoutURL string
 	// Questions are added to the challenges of SKUs with think_ms.
@@ -134,6 +139,8 @@ const (
 	DefaultMaxBatchWait = time.Second
 	// DefaultBodyTimeout keeps a slow sender from holding reserved memory for long.
 	DefaultBodyTimeout = 5 * time.Second
+	// DefaultIdleTimeout is long enough for a pool to keep its connections between bursts.
+	DefaultIdleTimeout = 2 * time.Minute
 	// DefaultMaxConns bounds file descriptors, goroutines and buffers.
 	DefaultMaxConns = 10_000
 	// DefaultMaxAdminConns is a separate budget, so that operators can connect while the public
@@ -167,8 +174,6 @@ const (
 	headerTimeout = 5 * time.Second
 	// writeTimeout frees the connection and the buffer of a client that does not read.
 	writeTimeout = 15 * time.Second
-	// idleTimeout is long enough for a pool to keep its connections between bursts.
-	idleTimeout = 2 * time.Minute
 	// discardTimeout limits how long the server reads a body that it does not need. Closing at once
 	// could reset the connection before the client has read the response.
 	discardTimeout = time.Second
@@ -218,6 +223,7 @@ func (c *Config) setDefaults() error {
 		setLimit(&c.BatchGateThreshold, DefaultBatchGateThreshold),
 		setLimit(&c.MaxBatchWait, DefaultMaxBatchWait),
 		setLimit(&c.BodyTimeout, DefaultBodyTimeout),
+		setLimit(&c.IdleTimeout, DefaultIdleTimeout),
 		setLimit(&c.MaxConns, DefaultMaxConns),
 		setLimit(&c.MaxAdminConns, DefaultMaxAdminConns),
 		setLimit(&c.MaxFeedWaits, DefaultMaxFeedWaits),

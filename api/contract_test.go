@@ -192,6 +192,9 @@ func (c *contract) checkHeaders(documented *openapi3.Response, a response) error
 			}
 		}
 	}
+	if len(a.header.Values("Cache-Control")) != 1 {
+		return errors.New("not exactly one Cache-Control")
+	}
 	if a.status == http.StatusServiceUnavailable && a.header.Get("Retry-After") == "" {
 		return errors.New("503 without Retry-After")
 	}

@@ -362,6 +362,8 @@ func FuzzIdempotencyKey(f *testing.F) {
 	for _, key := range []string{"k", "", ".", "..", "...", long(255), long(256), "a b", "ä", "\x00", "~!", "\x7f", "%2e"} {
 		f.Add(key, "", false)
 		f.Add(key, key, true)
+		f.Add(key, "other", true)
+		f.Add(key+", "+key, "", false)
 	}
 	f.Fuzz(func(t *testing.T, key, second string, twice bool) {
 		h := map[string][]string{"Idempotency-Key": {key}}
@@ -369,7 +371,10 @@ func FuzzIdempotencyKey(f *testing.F) {
 			h["Idempotency-Key"] = append(h["Idempotency-Key"], second)
 		}
 		got, p := idempotencyKey(h)
-		if good := refKey(key) && !twice; good != (p == nil) || good && got != key {
+		first, _, _ := strings.Cut(key, ", ")
+		all := strings.Join(h["Idempotency-Key"], ", ") + ", "
+		onlyRepeats := all == strings.Repeat(first+", ", strings.Count(all, ", "))
+		if good := refKey(first) && onlyRepeats; good != (p == nil) || good && got != first {
 			t.Fatalf("%q %q: %q %+v", key, second, got, p)
 		}
 		if p != nil && p.code != keyInvalid || stock.CheckKey(key) == "" != refKey(key) {

@@ -38,7 +38,6 @@ func (req *request) getExplain() *problem {
 			x.Warnings = append(x.Warnings, "The SKU does not exist.")
 		}
 	}
-	req.w.Header()["Cache-Control"] = cacheNever
 	return req.writeValue(http.StatusOK, x)
 }
 

@@ -72,7 +72,6 @@ func (req *request) getFeed() *problem {
 	b = stringField(b, "next_cursor", page.Next)
 	b = boolField(b, "more", page.More)
 	b = events.appendTo(fieldName(b, "events"), q.latest)
-	req.w.Header()["Cache-Control"] = cacheNever
 	return req.writeJSON(http.StatusOK, append(b, '}'))
 }
 

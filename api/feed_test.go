@@ -74,7 +74,7 @@ func TestInvalidFeedQueries(t *testing.T) {
 	for query, field := range map[string]string{
 		"%zz": "query", "cursor=x": "cursor", "cursor=now&cursor=now": "cursor", "limit=0": "limit", "limit=5001": "limit",
 		"wait_ms=-1": "wait_ms", "wait_ms=60001": "wait_ms", "sku=%00": "sku", "types=orders": "types", "types=order,": "types",
-		"latest=1": "latest",
+		"latest=2": "latest",
 	} {
 		if got := s.want(s.admin("GET /v1/feed?"+query, ""), 400, "invalid_value")["field"]; got != field {
 			t.Errorf("%s: field %v, want %s", query, got, field)

@@ -202,7 +202,7 @@ func FuzzRequestHead(f *testing.F) {
 		if calls > 0 && twoFramings(text) {
 			t.Errorf("the Core was called by a request with two framings: %q", text)
 		}
-		if most := headerTimeout + idleTimeout + DefaultBodyTimeout*time.Duration(1+len(seen)); took > most {
+		if most := headerTimeout + DefaultIdleTimeout + DefaultBodyTimeout*time.Duration(1+len(seen)); took > most {
 			t.Errorf("after %v: %q", took, text)
 		}
 		wellFormed(t, text, reply, seen)

@@ -33,6 +33,9 @@ func (tr transcript) add(request string, a response) {
 	text := fmt.Sprintln(a.status)
 	for _, name := range slices.Sorted(maps.Keys(a.header)) {
 		value := strings.Join(a.header[name], ", ")
+		if name == "Cache-Control" && value == "no-store" {
+			continue // the default; checkContract requires the header
+		}
 		if name == "X-Request-Id" || name == "Content-Length" || opaque && name == "Etag" {
 			value = "*"
 		}

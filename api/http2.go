@@ -64,7 +64,7 @@ func (s *Server) newHTTP2Server(handler http.Handler, listener string) *http2Ser
 		},
 		// This ends the streams that hold no slot. All others extend their deadline.
 		WriteTimeout:                 headerTimeout,
-		IdleTimeout:                  idleTimeout,
+		IdleTimeout:                  s.cfg.IdleTimeout,
 		MaxHeaderBytes:               maxHeaderBytes,
 		DisableGeneralOptionsHandler: true,
 		ConnState:                    h.connState,
@@ -82,7 +82,7 @@ func (h *http2Server) stopAccepting() { _ = h.conns.Close() }
 
 // takeOver implements http1.Server.ServeHTTP2.
 func (h *http2Server) takeOver(c net.Conn, buffered []byte) {
-	conn := &http2Conn{boundedConn: c.(*boundedConn), buffered: buffered}
+	conn := &http2Conn{boundedConn: c.(*boundedConn), buffered: buffered, idleTimeout: h.server.IdleTimeout}
 	conn.guard = floodGuard{
 		listener: conn.listener, skip: prefaceBytes, fewer: make(chan struct{}, 1),
 		most: h.server.HTTP2.MaxConcurrentStreams,
@@ -196,6 +196,8 @@ type http2Conn struct {
 	buffered []byte // input that the HTTP/1 server has read; owned by the reading goroutine
 	started  bool   // owned by connState
 	guard    floodGuard
+
+	idleTimeout time.Duration
 	// slotInUse is true while a stream uses the connection's slot.
 	slotInUse atomic.Bool
 	// evicted is true if the connection stays open only for the streams that raced with its
@@ -241,7 +243,7 @@ func (c *http2Conn) readInput(b []byte) (int, error) {
 
 // Close counts an idle timeout, which net/http does not report.
 func (c *http2Conn) Close() error {
-	if c.listener.evictor.idleFor(&c.slot) >= idleTimeout {
+	if c.listener.evictor.idleFor(&c.slot) >= c.idleTimeout {
 		c.listener.metrics.idle.Inc()
 	}
 	c.guard.close()

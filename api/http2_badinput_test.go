@@ -71,7 +71,7 @@ func trickledPreface(t *testing.T, w *wire, _ badinputtest.Row) {
 func idleHTTP2(t *testing.T, w *wire, _ badinputtest.Row) {
 	f := dialHTTP2(t, w.publicAt)
 	f.expect(f.open("GET /livez"), 200, "live")
-	<-time.After(idleTimeout - time.Second)
+	<-time.After(DefaultIdleTimeout - time.Second)
 	f.must(f.framer.WritePing(false, [8]byte{})) // is not a request
 	if got := f.connection(); got.goAway {
 		t.Errorf("too early: %+v", got)

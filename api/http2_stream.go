@@ -31,6 +31,7 @@ func (h *http2Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch flaw := flawOf(r); {
 	case flaw != "":
 		l.metrics.malformed.Inc()
+		w.Header()["Cache-Control"] = cacheNever
 		http.Error(w, "400 Bad Request: "+flaw, http.StatusBadRequest)
 		return
 	case c.slotInUse.CompareAndSwap(false, true):
@@ -104,6 +105,7 @@ func (l *boundedListener) releaseForStream(s *slot, trusted bool) {
 func refuseStream(w http.ResponseWriter, l *boundedListener) {
 	l.metrics.streamsRefused.Inc()
 	w.Header()["Content-Type"] = contentProblem
+	w.Header()["Cache-Control"] = cacheNever
 	w.Header().Set("Retry-After", "1")
 	w.WriteHeader(http.StatusServiceUnavailable)
 	_, _ = w.Write(l.problem) // buffered, so it cannot fail

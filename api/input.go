@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,10 +23,24 @@ const (
 	firstReadBytes = 4 << 10
 )
 
+// withoutRepeats reduces the values of a header to one if they are all equal. A proxy or a
+// middleware may add a header that the client has already sent, as another line or after a comma.
+func withoutRepeats(values []string) []string {
+	if len(values) == 0 || len(values) == 1 && strings.IndexByte(values[0], ',') < 0 {
+		return values
+	}
+	const comma = ", " // A comma without a space can be part of an idempotency key.
+	parts := slices.Compact(strings.Split(strings.Join(values, comma), comma))
+	if len(parts) > 1 {
+		return values
+	}
+	return parts
+}
+
 // requestID returns the client's X-Request-Id if it is safe to log, and a new UUID otherwise.
 func requestID(h http.Header) string {
 	invisible := func(c rune) bool { return c < '!' || c > '~' }
-	ids := h["X-Request-Id"]
+	ids := withoutRepeats(h["X-Request-Id"])
 	if len(ids) == 1 && ids[0] != "" && len(ids[0]) <= maxRequestIDBytes && !strings.ContainsFunc(ids[0], invisible) {
 		return ids[0]
 	}
@@ -33,7 +48,7 @@ func requestID(h http.Header) string {
 }
 
 func requestTimeout(h http.Header) (time.Duration, *problem) {
-	values := h["Request-Timeout-Ms"]
+	values := withoutRepeats(h["Request-Timeout-Ms"])
 	if len(values) == 0 {
 		return DefaultTimeout, nil
 	}
@@ -50,20 +65,24 @@ func intParam(name string, values []string, limit uint64) (int, *problem) {
 	return int(n), nil
 }
 
+// booleans has the ways in which languages and RFC 9651 print a boolean, in lower case.
+var booleans = map[string]bool{"true": true, "1": true, "?1": true, "false": false, "0": false, "?0": false}
+
 // boolParam parses an optional header or query parameter.
 func boolParam(name string, values []string) (bool, *problem) {
-	switch {
-	case len(values) == 0:
+	if len(values) == 0 {
 		return false, nil
-	case len(values) > 1 || values[0] != "true" && values[0] != "false":
+	}
+	value, known := booleans[strings.ToLower(values[0])]
+	if !known || len(values) > 1 {
 		return false, invalid(name, "must be a single value, true or false")
 	}
-	return values[0] == "true", nil
+	return value, nil
 }
 
 func idempotencyKey(h http.Header) (string, *problem) {
 	const name = "Idempotency-Key"
-	switch keys := h[name]; len(keys) {
+	switch keys := withoutRepeats(h[name]); len(keys) {
 	case 0:
 		return "", &problem{code: keyMissing}
 	case 1:
@@ -81,7 +100,7 @@ func checkKey(field, key string) *problem {
 
 // isRetry reports whether the client declared that an earlier attempt may still be in flight.
 func (req *request) isRetry() (bool, *problem) {
-	return boolParam("Idempotency-Retry", req.r.Header["Idempotency-Retry"])
+	return boolParam("Idempotency-Retry", withoutRepeats(req.r.Header["Idempotency-Retry"]))
 }
 
 // readIdempotencyHeaders sets Key and Retry. Every mutation needs a key (R5); other commands get
@@ -105,12 +124,35 @@ func withSKU(handle func(req *request, sku string) *problem) handler {
 }
 
 func isJSON(h http.Header) bool {
-	values := h["Content-Type"]
+	values := withoutRepeats(h["Content-Type"])
 	if len(values) != 1 {
 		return false
 	}
 	media, _, _ := strings.Cut(values[0], ";")
 	return media == "application/json" || strings.EqualFold(strings.TrimSpace(media), "application/json")
+}
+
+// wrongContentType repeats the header, because many HTTP libraries choose it by themselves.
+func wrongContentType(h http.Header) *problem {
+	got := "missing"
+	if values := h["Content-Type"]; len(values) > 0 {
+		got = truncate(strings.Join(values, ", "), maxFieldBytes)
+	}
+	return fieldProblem(unsupportedMediaType, "", "Content-Type is "+got+". Send JSON, with Content-Type: application/json.")
+}
+
+// isEncoded reports whether the body has a content coding. The node decompresses nothing (ADR 72).
+func isEncoded(h http.Header) bool {
+	return slices.ContainsFunc(h["Content-Encoding"], func(coding string) bool {
+		return coding != "" && !strings.EqualFold(coding, "identity")
+	})
+}
+
+func (req *request) rejectEncoding() *problem {
+	req.w.Header().Set("Accept-Encoding", "identity") // RFC 9110, section 15.5.16
+	coding := truncate(strings.Join(req.r.Header["Content-Encoding"], ", "), maxFieldBytes/2)
+	return fieldProblem(unsupportedMediaType, "",
+		"Content-Encoding "+coding+" is not supported. Send the body uncompressed, without that header.")
 }
 
 // setBodyDeadline limits the time to receive the body. An unneeded body gets less time, because the
@@ -147,7 +189,9 @@ func (req *request) readBody(limit int64, rule bodyRule) *problem {
 		req.in = append(req.in, "{}"...)
 		return nil
 	case !isJSON(req.r.Header):
-		return &problem{code: unsupportedMediaType}
+		return wrongContentType(req.r.Header)
+	case isEncoded(req.r.Header):
+		return req.rejectEncoding()
 	case size > limit:
 		return &problem{code: bodyTooLarge, detail: &stock.Detail{Limit: limit}, closeConn: true}
 	case chunked:

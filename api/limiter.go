@@ -110,8 +110,8 @@ func (req *request) limitOrder(l *limiter, o *orderBody) (p *problem) {
 // hasPriority ignores other values of Order-Priority. An error would first appear during a sale,
 // when limits are turned on.
 func (req *request) hasPriority(o *orderBody) bool {
-	values := req.r.Header["Order-Priority"]
-	return o.Retry || len(values) == 1 && values[0] == "high" || req.hasActiveTicket(o)
+	values := withoutRepeats(req.r.Header["Order-Priority"])
+	return o.Retry || len(values) == 1 && strings.EqualFold(values[0], "high") || req.hasActiveTicket(o)
 }
 
 // limitSingleOrder is limitOrder for an order that may go to the overflow cluster. A marked retry

@@ -85,7 +85,7 @@ func TestFloodDoesNotDisplacePriorityOrders(t *testing.T) {
 		s.wantOrders(map[string]int{"ok": 4, boundLimited: 30})
 		s.wantOrders(map[string]int{boundLimited: 1}, "Priority: u=0", "Order-Priority: low")
 		s.wantOrders(map[string]int{"ok": 2}, markedRetry)
-		s.wantOrders(map[string]int{"ok": 2, boundReject: 3}, highPriority)
+		s.wantOrders(map[string]int{"ok": 2, boundReject: 3}, "Order-Priority: High", "Order-Priority: High")
 		if got := s.core.Calls() - calls; got != 18 {
 			t.Errorf("%d orders reached the core, want 18", got)
 		}

@@ -37,7 +37,7 @@ func (s *Server) newListener(inner net.Listener, name string, limit int, bound s
 	l := &boundedListener{Listener: inner, limit: int64(limit), metrics: s.metrics.listeners[name], logger: s.cfg.Logger}
 	l.problem = appendProblem(nil, overloaded(bound), "")
 	l.rejection = fmt.Appendf(nil, "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/problem+json\r\n"+
-		"Retry-After: 1\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(l.problem), l.problem)
+		"Cache-Control: no-store\r\nRetry-After: 1\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(l.problem), l.problem)
 	if s.cfg.Certificate != nil {
 		l.tls = s.cfg.Certificate.ServerConfig()
 	}
@@ -203,7 +203,8 @@ func (c *boundedConn) handshake() error {
 	if ok && bad.Conn != nil && slices.Contains(plainHTTPPrefixes, string(bad.RecordHeader[:])) {
 		c.listener.metrics.malformed.Inc()
 		_, _ = io.WriteString(bad.Conn, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n"+
-			"Holdfast-Requires-Tls: true\r\nConnection: close\r\n\r\n400 Bad Request: this listener requires TLS, use https")
+			"Cache-Control: no-store\r\nHoldfast-Requires-Tls: true\r\nConnection: close\r\n\r\n"+
+			"400 Bad Request: this listener requires TLS, use https")
 	}
 	return io.EOF
 }

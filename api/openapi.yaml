@@ -28,6 +28,8 @@ info:
     - With Idempotency-Key: idempotency_key_missing, idempotency_key_invalid.
     - With `x-needs-leader`: overloaded, no_leader, draining, deadline_exceeded, outcome_unknown.
 
+    Every response has Cache-Control. It is no-store, except for availability and this document.
+
     Malformed HTTP is rejected in plain text.
 servers:
   - {url: /, description: The listener that served this document.}
@@ -423,7 +425,6 @@ paths:
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             ETag: {$ref: '#/components/headers/ETag'}
-            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Availability'}
@@ -458,7 +459,6 @@ paths:
           description: The ticket and its position. Within a cohort, a user gets the same ticket.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
-            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Position'}
@@ -482,7 +482,6 @@ paths:
           description: The position. If the queue was turned off, every ticket is active.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
-            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Position'}
@@ -936,7 +935,6 @@ paths:
           description: The view, at most 128 KiB. A larger view loses its oldest seconds.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
-            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Watch'}
@@ -957,7 +955,6 @@ paths:
           description: A page of records, newest first.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
-            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/AuditPage'}
@@ -1000,7 +997,6 @@ paths:
           description: A page of at most 1 MiB. It may be empty although more is true.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
-            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/FeedPage'}
@@ -1026,7 +1022,6 @@ paths:
           description: The verdict and its facts.
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
-            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Explanation'}
@@ -1103,7 +1098,6 @@ paths:
           headers:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             ETag: {$ref: '#/components/headers/ETag'}
-            Cache-Control: {$ref: '#/components/headers/Cache-Control'}
           content:
             application/json:
               schema: {type: object}
@@ -1209,7 +1203,7 @@ components:
     Order-Priority:
       name: Order-Priority
       in: header
-      description: With the value high, orders pass limited_rps and priority_only.
+      description: With the value high, in any letter case, orders pass limited_rps and priority_only.
       schema: {type: string}
     Queue-Ticket:
       name: Queue-Ticket
@@ -1318,10 +1312,6 @@ components:
       description: Validator for If-None-Match.
       required: true
       schema: {type: string, pattern: '^W/"[0-9a-f]{16}"$'}
-    Cache-Control:
-      description: How long the response may be cached.
-      required: true
-      schema: {type: string}
     Holdfast-Shard:
       description: Shard of the order's SKU. For a batch, the shard of its first order.
       schema: {type: integer, minimum: 1}
@@ -1375,7 +1365,6 @@ components:
       headers:
         X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
         ETag: {$ref: '#/components/headers/ETag'}
-        Cache-Control: {$ref: '#/components/headers/Cache-Control'}
     Sku:
       description: The current state of the SKU.
       headers:

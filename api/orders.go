@@ -254,7 +254,7 @@ func (req *request) getAvailability(sku string) *problem {
 	}
 	now := stock.TimeOf(req.server.cfg.Now())
 	req.out = beginAvailability(req.out, &a, now)
-	req.w.Header()["Cache-Control"] = req.server.limiter.Load().availabilityCacheControl()
+	req.allowCaching(req.server.limiter.Load().availabilityCacheControl())
 	if req.notModified(weakETag(req.out)) { // the ETag excludes server_time
 		return nil
 	}

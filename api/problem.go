@@ -134,8 +134,8 @@ var problemTypes = [numCodes]problemType{
 		"Send at most `limit_bytes`."},
 	batchTooLarge: {413, "batch_too_large", "Batch too large", "The batch has too many orders.",
 		"Split it into batches of at most `limit` orders."},
-	unsupportedMediaType: {415, "unsupported_media_type", "Unsupported media type", "The body must be application/json.",
-		"Correct the `Content-Type` header."},
+	unsupportedMediaType: {415, "unsupported_media_type", "Unsupported media type", "",
+		"Send uncompressed JSON with `Content-Type: application/json`; `detail` has the cause."},
 
 	stock.SoldOut: {409, "sold_out", "Sold out", "Every unit is sold.",
 		"Tell the user."},
@@ -289,7 +289,7 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 		b = stringField(b, "detail", cmp.Or(refusalDetail(p.cluster), kind.detail))
 	case p.feed != nil && p.feed.text != "":
 		b = constField(b, "detail", p.feed.text)
-	case kind.detail == "", p.code == routeNotFound && p.detail != nil:
+	case kind.detail == "", (p.code == routeNotFound || p.code == unauthenticated) && p.detail != nil:
 		b = stringField(b, "detail", truncate(p.details().Reason, maxReasonBytes))
 	default:
 		b = constField(b, "detail", kind.detail)

@@ -188,7 +188,7 @@ func (req *request) join(j *waitingroom.Join) *problem {
 // user can use up Config.MaxQueuePolls. A poll takes no turn: waiting costs more than the answer.
 func (req *request) getPosition(sku string) *problem {
 	s := req.server
-	signer, values := s.signer.Load(), req.r.Header["Queue-Ticket"]
+	signer, values := s.signer.Load(), withoutRepeats(req.r.Header["Queue-Ticket"])
 	switch {
 	case len(values) != 1:
 		return &problem{code: stock.TicketRequired}
@@ -232,7 +232,6 @@ func (req *request) writePosition(sku string, ticket stock.Ticket) *problem {
 
 // beginPosition leaves the object open for the ticket.
 func (req *request) beginPosition(sku string, q *stock.QueueState, status waitingroom.TicketStatus, now stock.Time) []byte {
-	req.w.Header()["Cache-Control"] = cacheNever
 	b := constField(appendString(append(req.out, `{"sku":`...), sku), "state", status.State.String())
 	if status.Ahead >= 0 {
 		b = intField(b, "ahead", status.Ahead)

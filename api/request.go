@@ -146,6 +146,8 @@ var (
 	valueTrue        = []string{"true"}
 	valueUnconfirmed = []string{"unconfirmed"}
 	valueClose       = []string{"close"}
+	varyByKey        = []string{"Authorization"}
+	cacheNever       = []string{"no-store"}
 	cacheOneSecond   = []string{"max-age=1"}
 	cacheFiveSeconds = []string{"max-age=5"}
 )
@@ -223,6 +225,16 @@ func (req *request) setServerTiming() {
 }
 
 func millis(from, to time.Time) float64 { return float64(to.Sub(from).Microseconds()) / 1000 }
+
+// allowCaching replaces the default, no-store. Some caches also keep the responses to authenticated
+// requests, so Vary prevents them from serving those to callers without the key.
+func (req *request) allowCaching(cacheControl []string) {
+	h := req.w.Header()
+	h["Cache-Control"] = cacheControl
+	if req.server.cfg.Keys != nil {
+		h["Vary"] = varyByKey
+	}
+}
 
 func weakETag(b []byte) string { return fmt.Sprintf(`W/"%016x"`, xxhash.Sum64(b)) }
 

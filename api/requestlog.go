@@ -91,6 +91,7 @@ func (l *requestLogger) log(req *request, end time.Time) {
 	}
 	addIf(req.code != "", slog.String("code", req.code))
 	attrs = append(attrs, slog.Float64("took_ms", millis(req.start, end)))
+	attrs = append(attrs, slog.String("remote", withoutPort(req.remote())))
 	addIf(req.bound != "", slog.String("bound", req.bound))
 	addIf(req.code == stock.Internal.String(), slog.Int("outcome", int(req.outcome)))
 	addIf(!req.coreEnd.IsZero(), slog.Float64("admit_ms", millis(req.start, req.coreStart)),

@@ -94,7 +94,9 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}()
 	req.id = requestID(r.Header)
-	w.Header()["X-Request-Id"] = []string{req.id}
+	h := w.Header()
+	h["X-Request-Id"] = []string{req.id}
+	h["Cache-Control"] = cacheNever // A handler whose response may be cached replaces it.
 	if p := rt.dispatch(req); p != nil {
 		req.writeProblem(p)
 	}

@@ -22,16 +22,32 @@ func newScanner(body []byte) (scanner, *problem) {
 	case len(body) == 0:
 		return scanner{}, malformed("the body is empty")
 	case bytes.HasPrefix(body, []byte("\uFEFF")):
-		return scanner{}, malformed("the body starts with a byte order mark")
-	case !utf8.Valid(body):
-		return scanner{}, malformed("the body is not UTF-8")
+		return scanner{}, malformed("the body starts with a byte order mark; send UTF-8 without one")
+	case !utf8.Valid(body), len(body) > 1 && (body[0] == 0 || body[1] == 0):
+		return scanner{}, malformed(whyNotUTF8(body))
 	}
 	s := scanner{b: body}
 	s.skipSpace()
 	if s.peek() != '{' {
-		return s, malformed("the body must be a JSON object")
+		return s, malformed("the body must be a JSON object; do not send form fields, an array, or JSON inside a string")
 	}
 	return s, nil
+}
+
+// whyNotUTF8 recognizes the usual mistakes by the first bytes of a body.
+func whyNotUTF8(body []byte) string {
+	start := string(body[:min(len(body), 4)])
+	switch {
+	case strings.HasPrefix(start, "\x1F\x8B"):
+		return "the body is compressed with gzip; send it uncompressed"
+	case start == "\x28\xB5\x2F\xFD":
+		return "the body is compressed with zstd; send it uncompressed"
+	case strings.HasPrefix(start, "\x78"):
+		return "the body is not UTF-8, and may be compressed with deflate; send it uncompressed"
+	case strings.Contains(start, "\x00"):
+		return "the body looks like UTF-16 or UTF-32; encode it as UTF-8"
+	}
+	return "the body is not UTF-8; send it uncompressed and as UTF-8, whatever charset Content-Type names"
 }
 
 // end checks that only whitespace remains.

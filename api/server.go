@@ -100,7 +100,7 @@ func (s *Server) newHTTP1Server(handler http.Handler, listener string, next *htt
 		ServeHTTP2:        next.takeOver,
 		ReadHeaderTimeout: headerTimeout,
 		WriteTimeout:      s.responseTimeout(),
-		IdleTimeout:       idleTimeout,
+		IdleTimeout:       s.cfg.IdleTimeout,
 		MaxHeadBytes:      maxHeaderBytes,
 		ConnState:         connState,
 		ConnContext:       withConn,

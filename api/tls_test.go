@@ -236,6 +236,7 @@ func TestBadInputOverTLS(t *testing.T) {
 		w.sku("shoe", `{"stock":9}`)
 		r, body := w.send(t, 0, rawOrder("k"))
 		if r.StatusCode != 400 || !strings.Contains(body, "https") || r.Header.Get("Holdfast-Requires-Tls") == "" ||
+			r.Header.Get("Cache-Control") != "no-store" ||
 			w.counter("malformed_requests_total", "listener", "public") != 1 {
 			t.Errorf("%d %s", r.StatusCode, body)
 		}

@@ -30,8 +30,6 @@ type Monitor interface {
 	Explain(ctx context.Context, q explain.Query) (*explain.Explanation, error)
 }
 
-var cacheNever = []string{"no-store"}
-
 func monitorRoutes() []*route {
 	return []*route{
 		newRoute(query, "GET /v1/watch", (*request).getWatch).allow(access.RoleView),
@@ -64,7 +62,6 @@ func (req *request) getWatch() *problem {
 		view.DropOldest(max(1, len(view.Seconds.Orders)/4))
 		body = appendValue(body[:0], view)
 	}
-	req.w.Header()["Cache-Control"] = cacheNever
 	return req.writeJSON(http.StatusOK, body)
 }
 
@@ -101,7 +98,6 @@ func (req *request) getAudit() *problem {
 	}
 	ctx, cancel := req.context()
 	defer cancel()
-	req.w.Header()["Cache-Control"] = cacheNever
 	return req.writeValue(http.StatusOK, req.server.cfg.Monitor.Audit(ctx, from, limit))
 }
 

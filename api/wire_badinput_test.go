@@ -223,7 +223,7 @@ func idleConnection(t *testing.T, w *wire, _ badinputtest.Row) {
 	from := bufio.NewReader(c)
 	go io.WriteString(c, "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n")
 	reply(t, from)
-	expectClose(t, c, idleTimeout)
+	expectClose(t, c, DefaultIdleTimeout)
 }
 
 func unreadResponses(t *testing.T, w *wire, _ badinputtest.Row) {
@@ -245,7 +245,7 @@ func connectionLimit(t *testing.T, w *wire, r badinputtest.Row) {
 	first, second := w.publicAt.dial(t), w.publicAt.dial(t)
 	got, body := w.send(t, 0)
 	expectRow(t, r, got.StatusCode, got.Header.Get("Content-Type"), body)
-	if got.Header.Get("Retry-After") != "1" || !got.Close {
+	if got.Header.Get("Retry-After") != "1" || got.Header.Get("Cache-Control") != "no-store" || !got.Close {
 		t.Errorf("%v", got.Header)
 	}
 	first.Close()

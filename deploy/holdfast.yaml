@@ -89,6 +89,9 @@
 # shared secret that replaces peer certificates; reloaded on SIGHUP
 #join-token-file: ''
 
+# comma-separated addresses or networks of proxies whose X-Forwarded-For names the client
+#trusted-proxies: ''
+
 # audit log file; reopened on SIGHUP (default: audit.log in the data directory)
 #audit-log: ''
 
@@ -168,6 +171,9 @@
 
 # time limit for reading a request body
 #body-timeout: 5s
+
+# time after which an idle connection is closed; must exceed the idle timeout of a proxy
+#idle-timeout: 2m0s
 
 # --- Tuning the cluster ---
 

@@ -48,6 +48,8 @@ type Config struct {
 	Access Access
 	// Insecure allows non-loopback listeners without TLS and authentication.
 	Insecure bool
+	// TrustedProxies lists addresses and networks; see api.ParseProxies.
+	TrustedProxies []string
 
 	// Shards and Retention apply only when the cluster is created.
 	Shards    int
@@ -76,7 +78,7 @@ type Config struct {
 	MaxBodyBytes, MaxBatchBytes, MaxBodyMemoryBytes int64
 	MaxConns, MaxAdminConns, MaxFeedWaits           int
 	MaxWaitingRoomConns, MaxQueuePolls              int
-	BodyTimeout, MaxBatchWait                       time.Duration
+	BodyTimeout, IdleTimeout, MaxBatchWait          time.Duration
 	RequestLog                                      api.RequestLog
 	Build                                           api.Build
 
@@ -161,6 +163,7 @@ func DefaultConfig() Config {
 		MaxBodyMemoryBytes: api.DefaultMaxBodyMemoryBytes, BodyTimeout: api.DefaultBodyTimeout,
 		MaxConns: api.DefaultMaxConns, MaxAdminConns: api.DefaultMaxAdminConns, MaxBatchWait: api.DefaultMaxBatchWait,
 		MaxFeedWaits: api.DefaultMaxFeedWaits, MaxWaitingRoomConns: api.DefaultMaxWaitingRoomConns,
+		IdleTimeout:   api.DefaultIdleTimeout,
 		SnapshotBytes: 256 << 20, SnapshotAge: 10 * time.Minute,
 		WALSegmentBytes: 64 << 20, DiskStallExit: 3 * time.Second,
 		RefusalEntries: monitor.DefaultRefusalEntries, Logger: slog.New(slog.DiscardHandler),
@@ -236,6 +239,9 @@ func (c *Config) check() error {
 	}
 	if err := peer.CheckNodeID(c.NodeID); err != nil {
 		return configError("--node-id: %w", err)
+	}
+	if _, err := api.ParseProxies(c.TrustedProxies); err != nil {
+		return configError("--trusted-proxies: %w", err)
 	}
 	if c.Tracing {
 		if err := tracing.Check(os.Getenv); err != nil {

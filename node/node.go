@@ -322,6 +322,7 @@ func (n *Node) startAPI() (err error) {
 		}
 		tracer = n.tracing
 	}
+	proxies, _ := api.ParseProxies(c.TrustedProxies) // validated by check
 	n.server, err = api.New(api.Config{
 		Core: n.forwarder, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready, PublicAddr: n.publicAddr,
 		Feed: n.reader, MaxFeedWaits: c.MaxFeedWaits, FeedAge: c.FeedAge,
@@ -329,6 +330,7 @@ func (n *Node) startAPI() (err error) {
 		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,
 		MaxWaitingRoomConns: c.MaxWaitingRoomConns, MaxQueuePolls: c.MaxQueuePolls,
+		IdleTimeout: c.IdleTimeout, TrustedProxies: proxies,
 		CheckoutURL: c.CheckoutURL, Questions: n.questions,
 		// Batches must start to wait well before one SKU has used up its half.
 		BatchGateThreshold: max(1, c.MaxPending/4), MaxBatchWait: c.MaxBatchWait,

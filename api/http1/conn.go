@@ -21,9 +21,10 @@ const (
 	initialBufferBytes = 2 << 10
 	// discardTimeout limits how long unneeded input is read.
 	discardTimeout = 500 * time.Millisecond
-	// idleSlack lets an idle connection close slightly early, which avoids setting a deadline for
-	// every request.
-	idleSlack = time.Second
+	// A connection may time out early by 1/slackDivisor of IdleTimeout, up to maxSlack. That avoids
+	// setting a deadline for every request.
+	slackDivisor = 60
+	maxSlack     = time.Second
 )
 
 // Connection phases. Shutdown closes only idle connections. New and busy connections close
@@ -153,7 +154,8 @@ func (c *conn) fill() error {
 		}
 		c.r, c.w, c.buf = 0, copy(buf, c.buf[c.r:c.w]), buf
 	}
-	if late := c.headDeadline.Sub(c.readDeadline); late < 0 || late > idleSlack {
+	slack := min(maxSlack, c.server.IdleTimeout/slackDivisor)
+	if late := c.headDeadline.Sub(c.readDeadline); late < 0 || late > slack {
 		c.readUntil(c.headDeadline)
 	}
 	n, err := c.Read(c.buf[c.w:])
@@ -230,7 +232,8 @@ func (c *conn) callHandler(w *response) (done bool) {
 func (c *conn) reject() {
 	c.server.OnReject()
 	status := fmt.Sprint(c.head.status, " ", http.StatusText(c.head.status))
-	const format = "HTTP/1.1 %s\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n%[1]s: %s"
+	const format = "HTTP/1.1 %s\r\nContent-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n" +
+		"Connection: close\r\n\r\n%[1]s: %s"
 	if _, err := fmt.Fprintf(c.Conn, format, status, c.head.reason); err == nil {
 		c.closeGracefully()
 	}

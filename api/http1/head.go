@@ -179,7 +179,7 @@ func (h *head) interpret(n int) parseResult {
 		return h.reject(http.StatusBadRequest, reason)
 	}
 	if encodings > 0 && !h.chunked {
-		return h.reject(http.StatusNotImplemented, "unsupported transfer encoding")
+		return h.reject(http.StatusNotImplemented, "Transfer-Encoding must be chunked; send the body uncompressed")
 	}
 	if badExpect {
 		return h.reject(http.StatusExpectationFailed, "unsupported expectation")

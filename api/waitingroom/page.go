@@ -10,14 +10,13 @@
 package waitingroom
 
 import (
-	"bytes"
 	"crypto/sha256"
 	_ "embed" // for the files below
 	"encoding/base64"
 	"html"
 	"net/http"
+	"strconv"
 	"strings"
-	"time"
 )
 
 var (
@@ -71,7 +70,12 @@ func (f *file) serve(w http.ResponseWriter, r *http.Request) {
 	h.Set("Content-Type", f.contentType)
 	h.Set("Cache-Control", "public, max-age=60")
 	h.Set("Etag", f.etag)
-	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(f.body))
+	if strings.Contains(r.Header.Get("If-None-Match"), f.etag) {
+		w.WriteHeader(http.StatusNotModified)
+		return
+	}
+	h.Set("Content-Length", strconv.Itoa(len(f.body)))
+	_, _ = w.Write(f.body) // fails only if the client has left
 }
 
 func digest(text string) string {

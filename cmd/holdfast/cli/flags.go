@@ -127,6 +127,8 @@ func (o *nodeOptions) accessFlags(f *pflag.FlagSet) {
 	f.StringVar(&a.PeerKey, "peer-key", "", "PEM private key for --peer-cert")
 	f.StringVar(&a.PeerCA, "peer-ca", "", "PEM CA certificates for verifying peers")
 	f.StringVar(&a.JoinToken, "join-token-file", "", "shared secret that replaces peer certificates; reloaded on SIGHUP")
+	f.Var((*addressList)(&o.TrustedProxies), "trusted-proxies",
+		"comma-separated addresses or networks of proxies whose X-Forwarded-For names the client")
 	f.StringVar(&a.AuditLog, "audit-log", "",
 		"audit log file; reopened on SIGHUP (default: audit.log in the data directory)")
 }
@@ -173,6 +175,8 @@ func (o *nodeOptions) httpLimitFlags(f *pflag.FlagSet) {
 	f.Int64Var(&c.MaxBodyMemoryBytes, "max-body-memory", c.MaxBodyMemoryBytes,
 		"maximum bytes of all bodies and batch responses in flight; lowered by a small --memory-limit")
 	f.DurationVar(&c.BodyTimeout, "body-timeout", c.BodyTimeout, "time limit for reading a request body")
+	f.DurationVar(&o.IdleTimeout, "idle-timeout", o.IdleTimeout,
+		"time after which an idle connection is closed; must exceed the idle timeout of a proxy")
 }
 
 func (o *nodeOptions) clusterTuningFlags(f *pflag.FlagSet) {

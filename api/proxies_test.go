@@ -1,0 +1,209 @@
+package api
+
+import (
+	"bufio"
+	"io"
+	"net/http"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/internal/logtest"
+	"holdfast/stock"
+)
+
+func TestClientBehindProxies(t *testing.T) {
+	t.Parallel()
+	proxies, err := ParseProxies([]string{"10.0.0.0/24", " 10.9.9.9", "fd00::/8"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const proxy = "10.0.0.1:7"
+	for name, c := range map[string]struct {
+		peer         string
+		forwardedFor []string
+		want         string
+	}{
+		"a stranger's header":    {"10.0.1.1:7", []string{"192.0.2.1"}, "10.0.1.1:7"},
+		"no header":              {proxy, nil, proxy},
+		"one proxy":              {proxy, []string{"192.0.2.1"}, "192.0.2.1"},
+		"two proxies":            {proxy, []string{"192.0.2.1,10.9.9.9"}, "192.0.2.1"},
+		"a forged entry":         {proxy, []string{"192.0.2.66, 192.0.2.1"}, "192.0.2.1"},
+		"a forged proxy":         {proxy, []string{"192.0.2.66, 10.0.0.2, 192.0.2.1"}, "192.0.2.1"},
+		"a forged line":          {proxy, []string{"192.0.2.66", "192.0.2.1"}, "192.0.2.1"},
+		"only proxies":           {proxy, []string{"10.0.0.3, 10.0.0.2"}, "10.0.0.3"},
+		"a malformed entry":      {proxy, []string{"192.0.2.66, unknown, 10.0.0.2"}, "10.0.0.2"},
+		"an empty entry":         {proxy, []string{"192.0.2.66,"}, proxy},
+		"ports":                  {"[fd00::1]:7", []string{"[2001:db8::1]:9, 10.0.0.2:9"}, "2001:db8::1"},
+		"a zone":                 {proxy, []string{"fe80::1%any text"}, "fe80::1"},
+		"a dual-stack listener":  {"[::ffff:10.0.0.1]:7", []string{"::ffff:192.0.2.1"}, "192.0.2.1"},
+		"a peer without address": {"pipe", []string{"192.0.2.1"}, "pipe"},
+	} {
+		if got := proxies.client(c.peer, c.forwardedFor); got != c.want {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+	for _, text := range []string{"", "proxy.example", "10.0.0.1:80", "10.0.0.0/33", "0.0.0.0/0", "::/0", "::ffff:10.0.0.0/120"} {
+		if _, err := ParseProxies([]string{text}); err == nil {
+			t.Errorf("%q was accepted", text)
+		}
+	}
+}
+
+func TestLogsNameTheClientBehindATrustedProxy(t *testing.T) {
+	t.Parallel()
+	// Package httptest sends from 192.0.2.1:1234.
+	for trusted, want := range map[string][2]string{
+		"192.0.2.1": {"198.51.100.7", "198.51.100.7"}, "192.0.2.2": {"192.0.2.1:1234", "192.0.2.1"},
+	} {
+		path, journal := filepath.Join(t.TempDir(), "audit.log"), &logtest.Journal{}
+		s := newFixture(t, withAudit(t, path), logging(journal, RequestLog{Mode: LogAll}), func(c *Config) {
+			c.TrustedProxies, _ = ParseProxies([]string{trusted})
+		})
+		s.want(s.admin("PUT /v1/skus/shoe", `{"stock":1}`, "X-Forwarded-For: 203.0.113.9, 198.51.100.7"), 201, "")
+		if got := [2]any{auditLines(t, path)[0].Remote, journal.Records(t, "request")[0]["remote"]}; got != [2]any{want[0], want[1]} {
+			t.Errorf("trusting %s, the audit log and the request log have %v, want %v", trusted, got, want)
+		}
+	}
+}
+
+func TestIdleTimeoutIsConfigurable(t *testing.T) {
+	t.Parallel()
+	for _, timeout := range []time.Duration{time.Second, time.Hour} {
+		onWire(t, func(w *wire) {
+			c, f := w.publicAt.dial(t), dialHTTP2(t, w.publicAt)
+			from := bufio.NewReader(c)
+			for range 3 {
+				_, err := io.WriteString(c, "GET /livez HTTP/1.1\r\nHost: h\r\n\r\n")
+				f.must(err)
+				reply(t, from)
+				f.expect(f.open("GET /livez"), 200, "live")
+				<-time.After(timeout * 9 / 10)
+			}
+			<-time.After(timeout/10 + 2*time.Second) // GOAWAY precedes the close by a second
+			if got := w.counter("connections_closed_total", "reason", "idle"); got != 2 {
+				t.Errorf("--idle-timeout %v closed %v connections", timeout, got)
+			}
+		}, func(c *Config) { c.IdleTimeout = timeout })
+	}
+}
+
+// cacheable lists every successful response that a cache may keep, with Cache-Control and Vary.
+var cacheable = map[string]string{
+	"GET /v1/skus/{sku}/availability": "max-age=1 Authorization",
+	"GET /openapi.json":               "no-cache Accept-Encoding",
+	"GET /queue/{sku}":                "public, max-age=60 ",
+	"GET /queue.js":                   "public, max-age=60 ",
+	"console":                         "no-cache ",
+}
+
+// The test calls every route of every listener, in ways that succeed and in ways that fail. The
+// successes of commands need a scenario; checkContract and the golden file cover those.
+func TestEveryResponseHasCacheControl(t *testing.T) {
+	t.Parallel()
+	onWire(t, func(w *wire) {
+		w.key = "key"
+		w.sku("shoe", `{"stock":5}`)
+		fill := strings.NewReplacer("{id}", w.place("shoe", orderText), "{profile}", "cmdline")
+		parameter, seen := regexp.MustCompile(`\{\w+\}`), map[string]bool{}
+		const key = "Authorization: Bearer key"
+		for _, rt := range []*router{w.server.public, w.server.admin, w.server.waitingRoom} {
+			calls := map[string]string{"GET /none": "", "GET //": ""}
+			for _, r := range rt.routes {
+				calls[parameter.ReplaceAllString(fill.Replace(r.name), "shoe")] = r.name
+				calls["OPTIONS /"+parameter.ReplaceAllString(strings.Join(r.pattern, "/"), "shoe")] = ""
+			}
+			for path := range consoleFiles() {
+				calls["GET "+path] = "console"
+			}
+			for call, name := range calls {
+				for _, headers := range [][]string{
+					nil, {key}, {key, "If-None-Match: *"}, {key, `If-Match: "x"`}, {key, "Range: bytes=99999999-"},
+				} {
+					a := serveRequest(t, http.HandlerFunc(rt.ServeHTTP), call, "", headers...)
+					got, want := a.header.Get("Cache-Control"), "no-store"
+					if a.status < 400 && cacheable[name] != "" {
+						got, want, seen[name] = got+" "+a.header.Get("Vary"), cacheable[name], true
+					}
+					if got != want {
+						t.Errorf("%s %q: %d with %q, want %q", call, headers, a.status, got, want)
+					}
+				}
+			}
+		}
+		if len(seen) != len(cacheable) {
+			t.Errorf("only these were cacheable: %v", seen)
+		}
+		for _, malformed := range []string{"GET / HTTP/1.1\r\n\r\n", "GET / HTTP/3.0\r\n", orderHead + "Transfer-Encoding: gzip\r\n\r\n"} {
+			if r, _ := w.send(t, 0, malformed); r.Header.Get("Cache-Control") != "no-store" {
+				t.Errorf("%q: %d with %v", malformed, r.StatusCode, r.Header)
+			}
+		}
+	}, withKeys(t, entryOf("ops", "admin", "key")), func(c *Config) { c.CheckoutURL = "/checkout" })
+}
+
+func TestHeadersAsClientsAndProxiesSendThem(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t, withKeys(t, entryOf("ops", "admin", "key")))
+	s.key = "key"
+	s.sku("shoe", `{"stock":5}`)
+	s.key = ""
+	for retry, want := range map[string]bool{
+		"True": true, "TRUE": true, "1": true, "?1": true, "true, true": true, "False": false, "0": false, "?0": false,
+	} {
+		var got []*stock.Meta
+		s.core.Before = recordMeta(&got)
+		twice := slices.Repeat([]string{
+			"Idempotency-Key: a,a", "Idempotency-Retry: " + retry, "Request-Timeout-Ms: 60000", "X-Request-Id: r",
+			"Content-Type: application/json", "Content-Encoding: Identity",
+		}, 2)
+		a := s.public(postOrder, orderText, append(twice, "Authorization: bEARER key")...)
+		s.want(a, 201, "")
+		if got[0].Retry != want || got[0].Key != "a,a" || a.header.Get("X-Request-Id") != "r" {
+			t.Errorf("Idempotency-Retry %q: %+v, %v", retry, got[0], a.header)
+		}
+	}
+	s.key = "key"
+	s.want(s.public(postOrder, orderText, "Idempotency-Key: k", "Idempotency-Retry: true, false"), 400, "invalid_value")
+	s.want(s.public(postOrder, orderText, "Idempotency-Key: k", "Content-Type", "Content-Type: Application/JSON; charset=ISO-8859-1"), 201, "")
+	if a := s.public(postOrder, orderText, "Authorization: Bearer other"); a.status != 401 || !strings.Contains(a.body, "more than once") {
+		t.Errorf("two API keys: %d %s", a.status, a.body)
+	}
+}
+
+func TestProblemsNameTheMistakeOfAClientOrProxy(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t)
+	const gzipped, form = "\x1F\x8B\x08\x00", "sku=shoe&user=ann"
+	for name, c := range map[string]struct {
+		body    string
+		headers []string
+		status  int
+		detail  string
+	}{
+		"gzip":                    {gzipped, []string{"Content-Encoding: gzip"}, 415, "Content-Encoding gzip is"},
+		"brotli":                  {"\x0B", []string{"Content-Encoding: identity", "Content-Encoding: br"}, 415, "br is not"},
+		"gzip without a header":   {gzipped, nil, 400, "gzip"},
+		"zstd without a header":   {"\x28\xB5\x2F\xFD\x00", nil, 400, "zstd"},
+		"deflate without header":  {"\x78\x9C\xAB", nil, 400, "deflate"},
+		"UTF-16":                  {"\xFF\xFE{\x00}\x00", nil, 400, "UTF-16"},
+		"UTF-16LE without a mark": {"{\x00}\x00", nil, 400, "UTF-16"},
+		"UTF-16BE without a mark": {"\x00{\x00}", nil, 400, "UTF-16"},
+		"byte order mark":         {"\uFEFF{}", nil, 400, "UTF-8 without"},
+		"Latin-1":                 {"{\"user\":\"\xE4\"}", nil, 400, "charset"},
+		"a form":                  {form, []string{"Content-Type", "Content-Type: application/x-www-form-urlencoded"}, 415, "is application/x-www"},
+		"a form declared as JSON": {form, nil, 400, "form fields"},
+		"no Content-Type":         {orderText, []string{"Content-Type"}, 415, "is missing"},
+		"a proxy and no keys":     {orderText, []string{"Origin: https://shop.example", "Sec-Fetch-Site: same-origin"}, 403, "--api-keys."},
+		"a proxy's own Host":      {orderText, []string{"Origin: http://shop.example"}, 403, "browser's Host, with its port."},
+		"another site":            {orderText, []string{"Sec-Fetch-Site: cross-site"}, 403, "of the same origin."},
+	} {
+		a := s.public(postOrder, c.body, append(c.headers, "Idempotency-Key: k")...)
+		if detail, _ := a.json(t)["detail"].(string); a.status != c.status || !strings.Contains(detail, c.detail) {
+			t.Errorf("%s: %d %q, want %d with %q", name, a.status, detail, c.status, c.detail)
+		}
+	}
+}
