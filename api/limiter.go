@@ -1,13 +1,10 @@
 package api
 
 import (
-	"context"
 	"strings"
-	"sync"
 	"time"
 
-	"golang.org/x/time/rate"
-
+	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
@@ -20,84 +17,66 @@ const (
 )
 
 // maxPaymentWait is the longest time that a payment waits in the leaky bucket. The bucket therefore
-// holds at most payment_rps calls.
+// holds about payment_rps calls.
 const maxPaymentWait = time.Second
 
 // limiter enforces one value of meta.Limits on this node (ADR 48). Its fields never change;
 // SetLimits replaces the whole limiter.
 type limiter struct {
 	meta.Limits
-	orders   *orderBuckets // nil without a threshold
-	payments *rate.Limiter // nil without payment_rps
+	limited, reject, payments *fairBucket // nil without the rate
 }
 
-// SetLimits applies l to all later requests. A bucket keeps its tokens unless its rate or capacity
+// SetLimits applies l to all later requests. A bucket keeps its level unless its rate or capacity
 // changes. Calls must not overlap.
 func (s *Server) SetLimits(l meta.Limits) {
 	if !l.Enabled {
 		l.LimitedRPS, l.RejectRPS, l.PaymentRPS = 0, 0, 0
 	}
 	old := s.limiter.Load()
-	next := &limiter{Limits: l, orders: old.orders, payments: old.payments}
+	next := &limiter{Limits: l, limited: old.limited, reject: old.reject, payments: old.payments}
 	if l.LimitedRPS != old.LimitedRPS || l.RejectRPS != old.RejectRPS || l.Burst != old.Burst {
-		next.orders = newOrderBuckets(&l)
+		next.limited, next.reject = newBucket(l.LimitedRPS), newBucket(l.RejectRPS)
 	}
 	if l.PaymentRPS != old.PaymentRPS {
-		next.payments = newBucket(l.PaymentRPS, 1)
+		next.payments = newBucket(l.PaymentRPS)
 	}
 	s.limiter.Store(next)
 	s.metrics.degradation.Set(float64(l.Degradation))
 }
 
-// newBucket returns a full bucket, or nil if the rate is unlimited.
-func newBucket(perSecond, capacity int64) *rate.Limiter {
-	if perSecond == 0 {
-		return nil
-	}
-	return rate.NewLimiter(rate.Limit(perSecond), int(capacity))
-}
-
-// orderBuckets are the token buckets of the limited and the reject threshold. Either may be nil.
-type orderBuckets struct {
-	// mu orders the clock readings. A rate.Limiter refills twice if its time goes backwards.
-	mu              sync.Mutex
-	limited, reject *rate.Limiter
-}
-
-func newOrderBuckets(l *meta.Limits) *orderBuckets {
-	if l.LimitedRPS == 0 && l.RejectRPS == 0 {
-		return nil
-	}
-	return &orderBuckets{limited: newBucket(l.LimitedRPS, l.Burst), reject: newBucket(l.RejectRPS, l.Burst)}
-}
-
-// take takes the tokens for one order. It returns the bound that rejects the order, or "".
+// admitOrder counts one order. It returns the bound that rejects the order, or "".
 //
-// A priority order takes a token of the first bucket too, but passes without it. An order that the
-// first bucket rejects takes no token of the second, so a flood cannot displace priority orders.
-func (b *orderBuckets) take(priority bool) (bound string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	switch now := time.Now(); {
-	case b.limited != nil && !b.limited.AllowN(now, 1) && !priority:
+// A priority order counts in the first bucket too, but passes if that is full. An order that the
+// first bucket rejects does not count in the second, so a flood cannot displace priority orders.
+func (l *limiter) admitOrder(from sender, priority bool) (bound string) {
+	switch {
+	case l.limited != nil && !l.limited.allow(from, l.Burst) && !priority:
 		return boundLimited
-	case b.reject != nil && !b.reject.AllowN(now, 1):
+	case l.reject != nil && !l.reject.allow(from, l.Burst):
 		return boundReject
 	}
 	return ""
 }
 
 func (l *limiter) restrictsOrders() bool {
-	return l.orders != nil || l.Degradation >= meta.DegradationPriorityOnly
+	return l.limited != nil || l.reject != nil || l.Degradation >= meta.DegradationPriorityOnly
+}
+
+// sender records an action of a user, or on an order, and returns its origin for a fairBucket.
+func (req *request) sender(action waitingroom.Action, subject string) sender {
+	who := waitingroom.Subject{Caller: req.caller.Name, Name: subject}
+	return sender{req.caller.Name, !req.server.window.Allow(action, who, stock.TimeOf(req.start))}
 }
 
 // limitOrder returns the rejection of an order, or nil. It requires l.restrictsOrders.
 func (req *request) limitOrder(l *limiter, o *orderBody) (p *problem) {
-	switch priority := req.hasPriority(o); {
+	from := req.sender(waitingroom.Ordering, o.User)
+	switch priority := req.hasPriority(o, from); {
 	case l.Degradation == meta.DegradationPaymentsOnly, l.Degradation == meta.DegradationPriorityOnly && !priority:
 		p = req.rejectDegraded(l)
-	case l.orders != nil:
-		if bound := l.orders.take(priority); bound != "" {
+	default:
+		if bound := l.admitOrder(from, priority); bound != "" {
 			p = req.rejectAboveRate(l, bound)
 		}
 	}
@@ -108,10 +87,12 @@ func (req *request) limitOrder(l *limiter, o *orderBody) (p *problem) {
 }
 
 // hasPriority ignores other values of Order-Priority. An error would first appear during a sale,
-// when limits are turned on.
-func (req *request) hasPriority(o *orderBody) bool {
+// when limits are turned on. A ticket gives a repeated order no priority, because an order does not
+// use its ticket up.
+func (req *request) hasPriority(o *orderBody, from sender) bool {
 	values := withoutRepeats(req.r.Header["Order-Priority"])
-	return o.Retry || len(values) == 1 && strings.EqualFold(values[0], "high") || req.hasActiveTicket(o)
+	high := len(values) == 1 && strings.EqualFold(values[0], "high")
+	return o.Retry || high || !from.repeated && req.hasActiveTicket(o)
 }
 
 // limitSingleOrder is limitOrder for an order that may go to the overflow cluster. A marked retry
@@ -132,15 +113,22 @@ func (req *request) pacePayment() *problem {
 	if l.payments == nil {
 		return nil
 	}
-	req.server.metrics.waitingPayments.Inc()
-	defer req.server.metrics.waitingPayments.Dec()
-	start := time.Now()
-	ctx, cancel := context.WithTimeout(req.r.Context(), min(maxPaymentWait, req.timeout/2))
-	defer cancel()
-	if l.payments.Wait(ctx) != nil { // fails immediately if the wait would be too long
+	id, ok := stock.ParseOrderID(req.params[0])
+	if !ok {
+		return nil // The handler rejects it without calling the Core.
+	}
+	delay, ok := l.payments.schedule(req.sender(waitingroom.Paying, id.String()), min(maxPaymentWait, req.timeout/2))
+	if !ok {
 		return req.rejectAboveRate(l, boundPayments)
 	}
-	req.timeout -= time.Since(start)
+	req.server.metrics.waitingPayments.Inc()
+	defer req.server.metrics.waitingPayments.Dec()
+	select {
+	case <-time.After(delay):
+	case <-req.r.Context().Done():
+		return req.rejectAboveRate(l, boundPayments)
+	}
+	req.timeout -= delay
 	return nil
 }
 

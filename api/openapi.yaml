@@ -443,7 +443,8 @@ paths:
       summary: Join a SKU's queue
       description: |
         On the waiting-room listener, the body is `x-waiting-room-body`, at most 4 KiB. Only that
-        listener returns identity_invalid and challenge_required.
+        listener returns identity_invalid and challenge_required. It never returns sku_not_found: an
+        unknown SKU gets invalid_value, like a SKU without a queue.
       tags: [queues]
       parameters:
         - $ref: '#/components/parameters/sku'

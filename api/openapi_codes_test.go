@@ -187,7 +187,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	},
 	stock.Overloaded: func(t *testing.T, a *attempt) {
 		a.inject(stock.Overloaded)
-		a.s.server.polls.SetBurst(0)
+		a.s.server.cfg.MaxQueuePolls = 0
 		a.path, a.s.server.cfg.MaxFeedWaits = strings.Replace(a.path, "/feed", "/feed?wait_ms=1", 1), 0
 		a.s.monitor.Busy = true
 		if a.useProfile("profile") {

@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"holdfast/api/access"
 	"holdfast/api/waitingroom"
 	"holdfast/cluster/meta"
@@ -34,7 +32,7 @@ type queueService struct {
 	hasKey chan struct{}                      // closed when signer is set
 	queues *waitingroom.Queues
 	window waitingroom.Window
-	polls  *rate.Limiter
+	polls  *fairBucket
 	// turns has one element per join that the waiting-room listener is processing. It leaves
 	// half of the processors to orders.
 	turns chan struct{}
@@ -45,7 +43,7 @@ func newQueueService(cfg *Config) *queueService {
 	return &queueService{
 		hasKey: make(chan struct{}),
 		queues: waitingroom.NewQueues(do, cfg.MaxQueuePolls),
-		polls:  newBucket(int64(cfg.MaxQueuePolls), int64(cfg.MaxQueuePolls)),
+		polls:  newBucket(int64(cfg.MaxQueuePolls)),
 		turns:  make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 	}
 }
@@ -161,15 +159,9 @@ func (req *request) join(j *waitingroom.Join) *problem {
 	if signer == nil {
 		return &problem{code: stock.NoLeader}
 	}
-	if p := req.limitUser(waitingroom.Joining, j.SKU, j.User); p != nil {
-		return p
-	}
-	state, p := req.queueState(j.SKU, waitingroom.MaxJoinAge, req.timeout)
+	state, p := req.queueToJoin(j)
 	if p != nil {
 		return p
-	}
-	if state.ID == 0 {
-		return invalid("sku", "has no queue")
 	}
 	if req.router.waitingRoom {
 		if c := signer.Challenge(j, state, s.cfg.Questions, stock.TimeOf(req.start)); c != nil {
@@ -179,9 +171,28 @@ func (req *request) join(j *waitingroom.Join) *problem {
 	ticket, text := signer.Issue(j.SKU, j.User, &state.Queue)
 	s.queues.Joined(j.SKU, ticket)
 	s.metrics.tickets.Inc()
+	req.endTurn() // A browser that does not read can delay the write.
 	now := stock.TimeOf(s.cfg.Now())
 	b := req.beginPosition(j.SKU, state, waitingroom.StatusOf(state, ticket.QueuePosition, now, true), now)
 	return req.writeJSON(http.StatusCreated, append(constField(b, "ticket", text), '}'))
+}
+
+// queueToJoin limits the user's rate and returns the queue. A browser can name any SKU, and each
+// name costs a request to a leader, so its limit covers all SKUs together. A browser also must not
+// learn that a SKU without a queue exists.
+func (req *request) queueToJoin(j *waitingroom.Join) (*stock.QueueState, *problem) {
+	browser, limitedSKU := req.router.waitingRoom, j.SKU
+	if browser {
+		limitedSKU = ""
+	}
+	if p := req.limitUser(waitingroom.Joining, limitedSKU, j.User); p != nil {
+		return nil, p
+	}
+	state, p := req.queueState(j.SKU, waitingroom.MaxJoinAge, req.timeout)
+	if p == nil && state.ID == 0 || browser && p != nil && p.code == stock.SKUNotFound {
+		return nil, invalid("sku", "has no queue; check its name and its setting queue")
+	}
+	return state, p
 }
 
 // getPosition checks the ticket and the user's rate first, so that neither forged tickets nor one
@@ -202,7 +213,7 @@ func (req *request) getPosition(sku string) *problem {
 	if p := req.limitUser(waitingroom.Polling, sku, user); p != nil {
 		return p
 	}
-	if !s.polls.Allow() {
+	if !s.polls.allow(req.sender(waitingroom.Polling, user), int64(s.cfg.MaxQueuePolls)) {
 		return overloaded(boundQueuePolls)
 	}
 	return req.writePosition(sku, ticket)
@@ -241,7 +252,8 @@ func (req *request) beginPosition(sku string, q *stock.QueueState, status waitin
 }
 
 func (req *request) limitUser(action waitingroom.Action, sku, user string) *problem {
-	if req.server.window.Allow(action, sku, user, stock.TimeOf(req.start)) {
+	who := waitingroom.Subject{Caller: req.caller.Name, SKU: sku, Name: user}
+	if req.server.window.Allow(action, who, stock.TimeOf(req.start)) {
 		return nil
 	}
 	return &problem{code: stock.RateLimited, detail: &stock.Detail{Limit: waitingroom.WindowMS}}
@@ -257,7 +269,7 @@ func (req *request) queueState(sku string, maxAge, timeout time.Duration) (*stoc
 	req.endTurn()
 	ctx, cancel := context.WithTimeout(req.r.Context(), timeout)
 	defer cancel()
-	out := req.server.queues.Await(ctx, sku, start.Add(-maxAge))
+	out := req.server.queues.Await(ctx, req.caller.Name, sku, start.Add(-maxAge))
 	req.timeout -= time.Since(start)
 	return out.Queue, outcomeProblem(&out, out.Queue != nil)
 }

@@ -42,8 +42,11 @@ type Queues struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu    sync.RWMutex // guards bySKU, and orders cancel and wg.Go
+	mu    sync.RWMutex // guards the fields below, and orders cancel and wg.Go
 	bySKU map[string]*queue
+	// lookups counts, by key name, the entries of bySKU whose first exchange has not ended. They may
+	// name no queue at all, so a key name gets only as many as are still free.
+	lookups map[string]int
 }
 
 // queue is this node's side of one SKU's queue.
@@ -71,7 +74,9 @@ type exchange struct {
 // NewQueues returns an empty set. do executes a request on its leader. pollRate is the number of
 // polls per second that this node can answer.
 func NewQueues(do func(context.Context, stock.Request) stock.Outcome, pollRate int) *Queues {
-	qs := &Queues{do: do, node: rand.Text(), pollRate: int64(pollRate), bySKU: map[string]*queue{}}
+	qs := &Queues{
+		do: do, node: rand.Text(), pollRate: int64(pollRate), bySKU: map[string]*queue{}, lookups: map[string]int{},
+	}
 	qs.ctx, qs.cancel = context.WithCancel(context.Background())
 	return qs
 }
@@ -119,8 +124,9 @@ func (e *exchange) confirmed(since time.Time) *stock.QueueState {
 
 // Await is like Cached, but starts to follow the queue and waits for the leader. The code is OK,
 // SKUNotFound, InvalidValue, Overloaded or NoLeader. A SKU without a queue has a state with ID 0.
-func (qs *Queues) Await(ctx context.Context, sku string, since time.Time) stock.Outcome {
-	q, failure := qs.follow(sku)
+// caller is the request's key name.
+func (qs *Queues) Await(ctx context.Context, caller, sku string, since time.Time) stock.Outcome {
+	q, failure := qs.follow(caller, sku)
 	if q == nil {
 		return failure
 	}
@@ -140,7 +146,7 @@ func (qs *Queues) Await(ctx context.Context, sku string, since time.Time) stock.
 	}
 }
 
-func (qs *Queues) follow(sku string) (_ *queue, failure stock.Outcome) {
+func (qs *Queues) follow(caller, sku string) (_ *queue, failure stock.Outcome) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	switch q := qs.bySKU[sku]; {
@@ -148,14 +154,24 @@ func (qs *Queues) follow(sku string) (_ *queue, failure stock.Outcome) {
 		return q, failure
 	case qs.ctx.Err() != nil:
 		return nil, stock.Outcome{Code: stock.NoLeader}
-	case len(qs.bySKU) >= MaxQueues:
+	case qs.lookups[caller] >= MaxQueues-len(qs.bySKU):
 		return nil, stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: BoundQueues}}
 	}
 	q, name := &queue{}, strings.Clone(sku) // sku may be part of a large request line
 	q.latest.Store(&exchange{replaced: make(chan struct{})})
 	qs.bySKU[name] = q
-	qs.wg.Go(func() { qs.run(name, q) })
+	qs.lookups[caller]++
+	qs.wg.Go(func() { qs.run(name, q, sync.OnceFunc(func() { qs.endLookup(caller) })) })
 	return q, failure
+}
+
+func (qs *Queues) endLookup(caller string) {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	qs.lookups[caller]--
+	if qs.lookups[caller] == 0 {
+		delete(qs.lookups, caller)
+	}
 }
 
 // Joined adds a ticket to the sketch from which the leader estimates the size of the open cohort.
@@ -173,12 +189,13 @@ func (qs *Queues) Joined(sku string, t stock.Ticket) {
 
 // run exchanges the state until the queue is idle. A SKU without a queue gets only one exchange, so
 // that requests for arbitrary names cannot occupy the table.
-func (qs *Queues) run(sku string, q *queue) {
+func (qs *Queues) run(sku string, q *queue, endLookup func()) {
 	ticker := time.NewTicker(syncInterval)
 	defer ticker.Stop()
 	var e exchange
 	for idle := 0; idle < idleSyncs && qs.ctx.Err() == nil; idle++ {
 		e = qs.sync(sku, q)
+		endLookup()
 		if e.state == nil || e.state.ID == 0 {
 			break
 		}

@@ -61,7 +61,7 @@ func ticket(cohort uint32, draw uint64) stock.Ticket {
 
 func TestExchangesRunOnlyWhileAQueueIsUsed(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *leader, qs *Queues) {
-		qs.Await(t.Context(), "shoe", time.Now())
+		qs.Await(t.Context(), "", "shoe", time.Now())
 		l.during(0)
 		for range 3 {
 			if n := len(l.during(20 * time.Second)); n != 80 || qs.Cached("shoe", time.Now()) == nil {
@@ -78,7 +78,7 @@ func TestExchangesRunOnlyWhileAQueueIsUsed(t *testing.T) {
 func TestSketchHoldsTheDrawsOfTheOpenCohort(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *leader, qs *Queues) {
 		l.state.OpensAt = 1
-		qs.Await(t.Context(), "shoe", time.Now())
+		qs.Await(t.Context(), "", "shoe", time.Now())
 		for _, draw := range []uint64{9, 4, 9} {
 			qs.Joined("shoe", ticket(0, draw))
 		}
@@ -101,7 +101,7 @@ func TestSketchHoldsTheDrawsOfTheOpenCohort(t *testing.T) {
 func TestAgeCountsFromTheRequest(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *leader, qs *Queues) {
 		l.delay = 600 * time.Millisecond
-		qs.Await(t.Context(), "shoe", time.Now())
+		qs.Await(t.Context(), "", "shoe", time.Now())
 		l.during(500 * time.Millisecond)
 		if qs.Cached("shoe", time.Now().Add(-MaxJoinAge)) != nil {
 			t.Error("a state from 1.1 s ago is fresh")
@@ -114,14 +114,36 @@ func TestOnlyRealQueuesFillTheTable(t *testing.T) {
 		for _, id := range []uint64{0, 7} {
 			l.change(func() { l.state.ID = id })
 			for i := range MaxQueues {
-				if out := qs.Await(t.Context(), fmt.Sprint(i), time.Now()); out.Code != stock.OK || out.Queue.ID != id {
+				if out := qs.Await(t.Context(), "", fmt.Sprint(i), time.Now()); out.Code != stock.OK || out.Queue.ID != id {
 					t.Fatalf("queue id %d, SKU %d: %+v", id, i, out)
 				}
 			}
-			if out := qs.Await(t.Context(), "shoe", time.Now()); (out.Code == stock.Overloaded) != (id != 0) {
+			if out := qs.Await(t.Context(), "", "shoe", time.Now()); (out.Code == stock.Overloaded) != (id != 0) {
 				t.Errorf("queue id %d: %+v", id, out)
 			}
 		}
+	})
+}
+
+func TestLookupsOfOneCallerLeaveRoomInTheTable(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *leader, qs *Queues) {
+		l.delay = time.Second / 2
+		var wg sync.WaitGroup
+		for i := range MaxQueues {
+			wg.Go(func() { qs.Await(t.Context(), "partner", fmt.Sprint("guess-", i), time.Now()) })
+		}
+		synctest.Wait()
+		if qs.Len() != MaxQueues/2 {
+			t.Errorf("one caller has %d entries", qs.Len())
+		}
+		if out := qs.Await(t.Context(), "", "shoe", time.Now()); out.Code != stock.OK {
+			t.Errorf("a browser: %+v", out)
+		}
+		wg.Wait()
+		if out := qs.Await(t.Context(), "partner", "cup", time.Now()); out.Code != stock.OK {
+			t.Errorf("after its lookups have ended: %+v", out)
+		}
+		l.change(func() { l.delay = 0 })
 	})
 }
 
@@ -129,7 +151,7 @@ func TestWindowAdmitsEachUserOnce(t *testing.T) {
 	const users, now = 20_000, 1 << 40 // enough users to share slots
 	var w Window
 	for user := range users {
-		if !w.Allow(Polling, "shoe", fmt.Sprint(user), now) {
+		if !w.Allow(Polling, Subject{Name: fmt.Sprint(user)}, now) {
 			t.Fatalf("the first poll of user %d was rejected", user)
 		}
 	}
@@ -137,13 +159,13 @@ func TestWindowAdmitsEachUserOnce(t *testing.T) {
 	var admitted atomic.Int64
 	for i := range stock.Time(8) {
 		wg.Go(func() {
-			if w.Allow(Joining, "shoe", "ann", now-4+i) {
+			if w.Allow(Joining, Subject{SKU: "shoe", Name: "ann"}, now-4+i) {
 				admitted.Add(1)
 			}
 		})
 	}
 	wg.Wait()
-	if admitted.Load() != 1 || !w.Allow(Joining, "cup", "ann", now) {
+	if admitted.Load() != 1 || !w.Allow(Joining, Subject{SKU: "cup", Name: "ann"}, now) {
 		t.Errorf("%d concurrent joins were admitted, or another SKU was not", admitted.Load())
 	}
 }

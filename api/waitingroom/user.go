@@ -72,9 +72,20 @@ type Action uint8
 const (
 	Joining Action = iota
 	Polling
+	Ordering
+	Paying
 )
 
-// Window is a sliding window that admits one request per user, SKU and action. Users that share a
+// Subject is the user, or the order, whose requests a Window limits.
+type Subject struct {
+	// Caller is the key name, so that one caller cannot use up the window of another's user.
+	Caller string
+	// SKU is empty if the limit applies to all SKUs together.
+	SKU  string
+	Name string
+}
+
+// Window is a sliding window that admits one request per subject and action. Users that share a
 // slot overwrite each other, so a full window admits too much and rejects no innocent user. The
 // hash is keyed, so clients cannot choose a slot.
 //
@@ -86,13 +97,13 @@ type Window struct {
 }
 
 // Allow records a request, unless the previous recorded request is less than WindowMS away.
-func (w *Window) Allow(action Action, sku, user string, now stock.Time) bool {
+func (w *Window) Allow(action Action, who Subject, now stock.Time) bool {
 	w.once.Do(func() { w.seed, w.slots = maphash.MakeSeed(), new([windowSlots]atomic.Uint64) })
 	type key struct {
-		action    Action
-		sku, user string
+		action Action
+		who    Subject
 	}
-	hash := maphash.Comparable(w.seed, key{action, sku, user})
+	hash := maphash.Comparable(w.seed, key{action, who})
 	slot, entry := &w.slots[hash%windowSlots], hash&^timeMask|uint64(now)&timeMask
 	for {
 		old := slot.Load()

@@ -18,6 +18,8 @@ var storageAndAPI = []mutant{
 		"api", "stock.Meta{Caller: req.caller.Name}", "stock.Meta{}", "api", "ScopeOfIdempotencyKeys"},
 	{"retry-diverted", "a retry goes to the overflow cluster, so one idempotency key buys twice",
 		"api", `l.DivertURL == "" || o.Retry`, `l.DivertURL == ""`, "api", "TestOnlyNewSingleOrdersAreDiverted"},
+	{"rate-not-shared", "one key name uses up a rate for all others",
+		"api", "ahead += min(l.all, rounds)", "ahead += max(l.all, rounds)", "api", "TestBucketDividesItsRate"},
 	{"ticket-of-another-user", "one active ticket lets any number of users order",
 		"api", "ok && user == o.User", `ok && user != ""`, "api", "TestQueueTicketReachesTheCoreOnlyIfValid"},
 	{"cursor-expires-in-doubt", "a cursor expires although an unreachable replica may have its events",

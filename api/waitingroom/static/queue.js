@@ -3,7 +3,7 @@
 
 const timeoutMs = 10_000;
 const maxBackoffMs = 30_000;
-// Nodes accept one join and one poll per user in 500 ms.
+// Nodes accept one join and one poll per user in 500 ms. The limit on joins covers all SKUs.
 const minPauseMs = 600;
 // The API is beside this module, also below a proxy's prefix.
 const base = new URL('.', import.meta.url);
