@@ -33,6 +33,7 @@ type Cluster interface {
 	ChangeSettings(ctx context.Context, patch meta.SettingsPatch) (meta.Settings, error)
 	Limits(ctx context.Context) (meta.Limits, error)
 	ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (meta.Limits, error)
+	RotateTicketKey(ctx context.Context, revoke bool) (meta.Rotation, error)
 }
 
 const (
@@ -52,6 +53,7 @@ func clusterRoutes() []*route {
 		newRoute(command, "PATCH /v1/cluster/settings", (*request).updateSettings),
 		newRoute(query, "GET /v1/cluster/limits", (*request).getLimits).allow(access.RoleView),
 		newRoute(command, "PATCH /v1/cluster/limits", (*request).updateLimits),
+		newRoute(command, "POST /v1/cluster/ticket-key/rotate", (*request).rotateTicketKey),
 		newRoute(command, "POST /v1/cluster/nodes", (*request).addNode),
 		newRoute(command, "DELETE /v1/cluster/nodes/{node}", (*request).removeNode),
 		newRoute(command, "POST /v1/cluster/balance", (*request).balance),
@@ -121,6 +123,14 @@ func (req *request) updateLimits() *problem {
 		return clusterProblem(err)
 	}
 	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return c.ChangeLimits(ctx, patch) })
+}
+
+func (req *request) rotateTicketKey() *problem {
+	var revoke bool
+	if p := req.decode(optionalBody, field{name: "revoke", dst: &revoke}, reasonField()); p != nil {
+		return p
+	}
+	return req.doCluster(func(ctx context.Context, c Cluster) (any, error) { return c.RotateTicketKey(ctx, revoke) })
 }
 
 func (req *request) addNode() *problem {

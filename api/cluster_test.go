@@ -95,6 +95,7 @@ func TestClusterCommandsAreAudited(t *testing.T) {
 	}{
 		{"PATCH /v1/cluster/settings", `{"max_nodes":9,"retention_ms":null}`, 200},
 		{"PATCH /v1/cluster/limits", `{"degradation":"none","divert_url":null}`, 200},
+		{"POST /v1/cluster/ticket-key/rotate", `{"revoke":true,"reason":"leak"}`, 200},
 		{"POST /v1/cluster/nodes", `{"id":"n4","peer":"a:1"}`, 202},
 		{"POST /v1/cluster/balance", ``, 409},
 		{"DELETE /v1/cluster/changes/c1", ``, 200},
@@ -128,7 +129,7 @@ func TestClusterCommandsAreAudited(t *testing.T) {
 			t.Errorf("the audit log has a password: %s", line.Change)
 		}
 	}
-	want := []string{"settings", "limits", "add n4 a:1", "remove n3", "transfer 2 n2", "snapshot 2", "backup"}
+	want := []string{"settings", "limits", "rotate true", "add n4 a:1", "remove n3", "transfer 2 n2", "snapshot 2", "backup"}
 	if calls := s.cluster.Calls(); !reflect.DeepEqual(calls, want) {
 		t.Errorf("%q", calls)
 	}

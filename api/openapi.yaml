@@ -762,6 +762,31 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
 
+  /v1/cluster/ticket-key/rotate:
+    parameters: *common
+    post:
+      operationId: rotateTicketKey
+      summary: Replace the key that signs queue tickets
+      description: |
+        Tickets of the replaced key stay valid until the next rotation, unless `revoke` is set.
+        Without `revoke`, a call within ten minutes of the last rotation changes nothing.
+      tags: [cluster]
+      requestBody:
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/RotateTicketKey'}
+            example: {revoke: true}
+      responses:
+        '200':
+          description: The last rotation, after it is committed.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Rotation'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+
   /v1/cluster/nodes:
     parameters: *common
     post:
@@ -1654,6 +1679,12 @@ components:
       properties:
         to: {$ref: '#/components/schemas/NodeId'}
         reason: {$ref: '#/components/schemas/Reason'}
+    RotateTicketKey:
+      type: object
+      additionalProperties: false
+      properties:
+        revoke: {type: boolean, description: Makes all tickets invalid.}
+        reason: {$ref: '#/components/schemas/Reason'}
     RebuildReplica:
       type: object
       additionalProperties: false
@@ -2109,6 +2140,12 @@ components:
         shard: {$ref: '#/components/schemas/Count'}
         leader: {type: string}
         term: {$ref: '#/components/schemas/Count'}
+    Rotation:
+      type: object
+      required: [rotated_at, revoked]
+      properties:
+        rotated_at: {$ref: '#/components/schemas/Time'}
+        revoked: {type: boolean, description: Tickets from before rotated_at are invalid.}
     Snapshot:
       type: object
       required: [index, bytes]

@@ -42,7 +42,7 @@ var validBodies = map[string]string{
 	"UpdateOrder": `{"qty":1}`, "CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
 	"BatchItem": `{"key":"b","sku":"shoe","user":"bob"}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
 	"AdjustSku": `{"delta":1,"reason":"r"}`, "AddNode": `{"id":"n4","peer":"a:1"}`, "TransferShard": `{"to":"n2"}`, "RebuildReplica": `{"node":"n2"}`,
-	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`,
+	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`, "RotateTicketKey": `{"revoke":true}`,
 	"JoinAsUser": `{"user":"bob"}`, "JoinWithIdentity": `{"identity_token":"t"}`, "UpdateLimits": `{"burst":9}`,
 }
 

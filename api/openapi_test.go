@@ -220,6 +220,7 @@ GET /v1/cluster/shards
 PATCH /v1/cluster/settings
 GET /v1/cluster/limits
 PATCH /v1/cluster/limits
+POST /v1/cluster/ticket-key/rotate
 POST /v1/cluster/nodes?dry_run=true
 POST /v1/cluster/nodes
 DELETE /v1/cluster/changes/c1

@@ -115,7 +115,13 @@ func appendChecks(b []byte, checks []Check, maxBytes, maxDetailBytes int) []byte
 }
 
 var specialProfiles = map[string]http.HandlerFunc{
-	"cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
+	"cmdline": serveProgramName, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
+}
+
+// serveProgramName replaces pprof.Cmdline, because --sink can contain the database's password.
+func serveProgramName(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	_, _ = w.Write([]byte("holdfast"))
 }
 
 // getProfile serves a pprof profile and converts pprof's plain-text errors to problems.

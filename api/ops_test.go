@@ -147,6 +147,9 @@ func TestOperations(t *testing.T) {
 			t.Errorf("%s: %d", call, a.status)
 		}
 	}
+	if a := s.admin("GET /debug/pprof/cmdline", ""); a.body != "holdfast" {
+		t.Errorf("the arguments are shown: %q", a.body)
+	}
 	s.sku("shoe", `{"stock":1}`)
 	s.place("k", `{"sku":"shoe","user":"u"}`)
 	a := s.admin("GET /metrics", "")

@@ -49,9 +49,14 @@ func newQueueService(cfg *Config) *queueService {
 }
 
 // SetTicketKey sets the cluster's key for tickets and challenges. Until then, joins wait, and
-// other requests that need the key get 503 no_leader.
-func (s *Server) SetTicketKey(key []byte) {
-	previous := s.signer.Swap(waitingroom.NewSigner(key))
+// other requests that need the key get 503 no_leader. rotations are the keys that have replaced the
+// first key, oldest first; see waitingroom.Signer.Rotate.
+func (s *Server) SetTicketKey(key []byte, rotations ...[]byte) {
+	signer := waitingroom.NewSigner(key)
+	for _, next := range rotations {
+		signer = signer.Rotate(next)
+	}
+	previous := s.signer.Swap(signer)
 	if previous == nil {
 		close(s.hasKey)
 	}

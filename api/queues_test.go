@@ -375,6 +375,26 @@ func TestJoinWaitsForTheTicketKey(t *testing.T) {
 	})
 }
 
+func TestRotationKeepsPositionsAndRetiresOlderKeys(t *testing.T) {
+	inRoom(t, func(t *testing.T, s *room) {
+		join := func() string { return s.want(s.join(s.identity("ann")), 201, "")["ticket"].(string) }
+		second, third := []byte("the second key"), []byte("the third key")
+		first := join()
+		s.server.SetTicketKey(ticketKey, ticketKey, second)
+		s.pass(time.Second)
+		s.want(s.poll(first), 200, "")
+		again := join()
+		before, _, _ := waitingroom.NewSigner(ticketKey).Verify("shoe", first)
+		if after, _, ok := waitingroom.NewSigner(second).Verify("shoe", again); !ok || after != before {
+			t.Errorf("the position %+v became %+v; signed with the new key: %v", before, after, ok)
+		}
+		s.server.SetTicketKey(ticketKey, second, third)
+		s.pass(time.Second)
+		s.want(s.poll(first), 403, "ticket_required")
+		s.want(s.poll(again), 200, "")
+	})
+}
+
 func TestQueueWithSilentLeaderHoldsNoTurn(t *testing.T) {
 	inRoom(t, func(t *testing.T, s *room) {
 		s.core.Before = func(ctx context.Context, _ stock.Request) stock.Outcome {

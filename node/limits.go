@@ -24,7 +24,7 @@ const (
 type limitsFollower struct {
 	*Node
 	limits      meta.Limits
-	ticketKey   meta.TicketKey
+	ticketKeys  meta.TicketKeys
 	report      reportConfig
 	stopReports context.CancelFunc
 	reports     *prometheus.CounterVec
@@ -66,9 +66,9 @@ func (f *limitsFollower) apply() <-chan struct{} {
 		f.server.SetLimits(limits)
 		f.scheduleReports()
 	}
-	if table.TicketKey != f.ticketKey {
-		f.ticketKey = table.TicketKey
-		f.server.SetTicketKey(f.ticketKey[:])
+	if keys := table.TicketKeys; keys != f.ticketKeys {
+		f.ticketKeys = keys
+		f.server.SetTicketKey(keys.Draw[:], keys.Previous[:], keys.Current[:])
 	}
 	return changed
 }

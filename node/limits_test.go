@@ -237,14 +237,14 @@ func TestLimitsAndTicketKeySurviveConcurrentChangesAndRestart(t *testing.T) {
 	wg.Wait()
 	var key meta.TicketKey
 	waittest.Until(t, "the ticket key exists", func() bool {
-		key = f.node("n1").members.Table().TicketKey
+		key = f.node("n1").members.Table().TicketKeys.Current
 		return key != meta.TicketKey{}
 	})
 	f.stop("n1")
 	f.start("n1")
 	for node, c := range f.clients {
 		waittest.UntilNil(t, node+" has all changes", func() error {
-			if got, err := operator.Limits(t.Context(), c); got != want || f.node(node).members.Table().TicketKey != key {
+			if got, err := operator.Limits(t.Context(), c); got != want || f.node(node).members.Table().TicketKeys.Current != key {
 				return fmt.Errorf("limits %+v, %v", got, err)
 			}
 			return f.rejects(f.order(false), func(p *client.Problem) bool { return p.Code == "degraded" })(node)

@@ -205,7 +205,7 @@ func (mt *maintainer) raiseLevel() {
 // createTicketKey makes the meta leader propose the ticket key. The first committed key stays.
 func (mt *maintainer) createTicketKey() {
 	group, table := mt.groups.Group(metaGroup), mt.members.Table()
-	if table.Level == 0 || table.TicketKey != (meta.TicketKey{}) || group == nil || !group.Leads(group.Term()) {
+	if table.Level == 0 || table.TicketKeys != (meta.TicketKeys{}) || group == nil || !group.Leads(group.Term()) {
 		return
 	}
 	mt.startOnce(&mt.raising, func() {

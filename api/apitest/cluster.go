@@ -232,6 +232,13 @@ func (c *Cluster) ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (met
 	})
 }
 
+// RotateTicketKey records the call.
+func (c *Cluster) RotateTicketKey(ctx context.Context, revoke bool) (meta.Rotation, error) {
+	return run(ctx, c, operation{name: fmt.Sprint("rotate ", revoke)}, func() meta.Rotation {
+		return meta.Rotation{RotatedAt: c.now(), Revoked: revoke}
+	})
+}
+
 // Backup returns the archive.
 func (c *Cluster) Backup(ctx context.Context) (io.ReadCloser, error) {
 	return run(ctx, c, operation{name: "backup"}, func() io.ReadCloser {

@@ -24,6 +24,7 @@ func call[T any](ctx context.Context, c *client.Client, method, path string, bod
 // audited is the body of the calls that send the client's reason for the audit log.
 type audited struct {
 	To     string `json:"to,omitempty"`
+	Revoke bool   `json:"revoke,omitempty"`
 	Reason string `json:"reason,omitempty"`
 }
 
@@ -93,4 +94,11 @@ func Limits(ctx context.Context, c *client.Client) (meta.Limits, error) {
 // UpdateLimits changes the cluster's limits and returns all limits.
 func UpdateLimits(ctx context.Context, c *client.Client, patch meta.LimitsPatch) (meta.Limits, error) {
 	return call[meta.Limits](ctx, c, "PATCH", "/v1/cluster/limits", patch)
+}
+
+// RotateTicketKey replaces the key that signs queue tickets. With revoke, all tickets become
+// invalid.
+func RotateTicketKey(ctx context.Context, c *client.Client, revoke bool) (meta.Rotation, error) {
+	body := audited{Revoke: revoke, Reason: c.Reason()}
+	return call[meta.Rotation](ctx, c, "POST", "/v1/cluster/ticket-key/rotate", body)
 }

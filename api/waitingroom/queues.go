@@ -44,8 +44,8 @@ type Queues struct {
 
 	mu    sync.RWMutex // guards the fields below, and orders cancel and wg.Go
 	bySKU map[string]*queue
-	// lookups counts, by key name, the entries of bySKU whose first exchange has not ended. They may
-	// name no queue at all, so a key name gets only as many as are still free.
+	// lookups counts, by key name, the entries of bySKU whose first exchange has not ended. They
+	// may name no queue at all, so a key name gets only as many as are still free.
 	lookups map[string]int
 }
 

@@ -48,8 +48,10 @@ var encoding = base64.RawURLEncoding.Strict()
 
 // Signer signs and verifies tickets and challenges. It is safe for concurrent use.
 type Signer struct {
-	key                 []byte
+	key, drawKey        []byte
 	tickets, challenges sync.Pool // of *mac
+	// previous verifies the tickets from before the last rotation. It may be nil.
+	previous *Signer
 }
 
 // mac is an HMAC with its buffers. Every order with a ticket needs one, so they are reused.
@@ -62,9 +64,20 @@ type mac struct {
 
 // NewSigner returns a signer for the cluster's ticket key.
 func NewSigner(key []byte) *Signer {
-	s := &Signer{key: slices.Clone(key)}
+	s := &Signer{key: slices.Clone(key), drawKey: slices.Clone(key)}
 	s.tickets.New, s.challenges.New = newMACs(key, "ticket"), newMACs(key, "challenge")
 	return s
+}
+
+// Rotate returns a signer that signs with key. It has the same draws as s, and also accepts the
+// tickets that s has signed.
+func (s *Signer) Rotate(key []byte) *Signer {
+	if hmac.Equal(key, s.key) {
+		return s
+	}
+	next := NewSigner(key)
+	next.drawKey, next.previous = s.drawKey, NewSigner(s.key)
+	return next
 }
 
 // newMACs derives a key for each purpose, so that no signature is valid for another purpose, and
@@ -115,7 +128,7 @@ func Draw(key []byte, sku string, queue uint64, cohort uint32, user string) uint
 // Issue returns the user's ticket for the open cohort of q. It is the same for every call.
 func (s *Signer) Issue(sku, user string, q *stock.Queue) (stock.Ticket, string) {
 	t := stock.Ticket{Queue: q.ID}
-	t.Cohort, t.Draw = q.Open, Draw(s.key, sku, q.ID, q.Open, user)
+	t.Cohort, t.Draw = q.Open, Draw(s.drawKey, sku, q.ID, q.Open, user)
 	m := s.tickets.Get().(*mac)
 	defer s.tickets.Put(m)
 	b := binary.BigEndian.AppendUint64(m.token[:signatureBytes], t.Queue)
@@ -127,6 +140,14 @@ func (s *Signer) Issue(sku, user string, q *stock.Queue) (stock.Ticket, string) 
 
 // Verify returns the content of a ticket, if this cluster issued it for the SKU.
 func (s *Signer) Verify(sku, ticket string) (t stock.Ticket, user string, ok bool) {
+	t, user, ok = s.verifyOwn(sku, ticket)
+	if !ok && s.previous != nil {
+		return s.previous.verifyOwn(sku, ticket)
+	}
+	return t, user, ok
+}
+
+func (s *Signer) verifyOwn(sku, ticket string) (t stock.Ticket, user string, ok bool) {
 	m := s.tickets.Get().(*mac)
 	defer s.tickets.Put(m)
 	b := m.decode(ticket)

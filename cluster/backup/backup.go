@@ -10,6 +10,7 @@
 package backup
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -23,6 +24,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
@@ -217,21 +219,39 @@ func (b *Backups) addStream() error {
 
 // writeArchive writes f, the snapshot of the meta group, and then fetches and writes each shard.
 func (b *Backups) writeArchive(ctx context.Context, to io.Writer, m *Manifest, f *fetcher) error {
+	var snapshot bytes.Buffer // at most about meta.MaxSnapshotBytes
+	_, err := f.WriteTo(&snapshot)
+	f.close()
+	if err != nil {
+		return err
+	}
+	state, _, _, err := membership.ReadState(&snapshot)
+	if err != nil {
+		return fmt.Errorf("backup: %s: %w", stateName(0), err)
+	}
 	w := newWriter(to, m)
-	for {
-		err := w.file(File{Name: stateName(f.group), Index: f.Index, Term: f.Term, Bytes: f.Bytes}, f)
+	if err := w.metaFile(state, f.Index, f.Term); err != nil {
+		return err
+	}
+	for group := uint32(1); group <= uint32(m.Shards); group++ {
+		f, err = b.fetch(ctx, group)
+		if err != nil {
+			return err
+		}
+		err = w.file(File{Name: stateName(group), Index: f.Index, Term: f.Term, Bytes: f.Bytes}, f)
 		f.close()
 		if err != nil {
 			return err
 		}
-		if f.group == uint32(m.Shards) {
-			return w.close()
-		}
-		f, err = b.fetch(ctx, f.group+1)
-		if err != nil {
-			return err
-		}
 	}
+	return w.close()
+}
+
+// metaFile writes the state of the meta group. Its secrets are left out, because they are still in
+// use, and backups are often kept with less care than a data directory.
+func (w *writer) metaFile(state *meta.State, index, term uint64) error {
+	content := membership.EncodeState(state.WithoutSecrets(), index, term)
+	return w.file(File{Name: stateName(0), Index: index, Term: term, Bytes: int64(len(content))}, bytes.NewReader(content))
 }
 
 type stream struct {

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -80,9 +79,7 @@ func (o *Offline) Write(ctx context.Context, to io.Writer) ([]Source, error) {
 		return nil, err
 	}
 	w := newWriter(to, newManifest(table, o.Ancestors, nodeOf(table, root.replica.Number), o.Version, o.Now))
-	content := membership.EncodeState(state, root.replica.Index, root.replica.Term)
-	file := File{Name: stateName(0), Index: root.replica.Index, Term: root.replica.Term, Bytes: int64(len(content))}
-	if err := w.file(file, bytes.NewReader(content)); err != nil {
+	if err := w.metaFile(state, root.replica.Index, root.replica.Term); err != nil {
 		return nil, err
 	}
 	var sources []Source

@@ -52,7 +52,7 @@ func newWorld(t testing.TB, nodes ...string) *world {
 	}
 	state := metaState(t, oldID, 3)
 	w.table = state.Table()
-	w.states[0], w.index[0] = metaSnapshot(state), 2
+	w.states[0], w.index[0] = metaSnapshot(state.WithoutSecrets()), 2
 	for id := uint32(1); id <= testShards; id++ {
 		w.states[id], w.index[id] = snapshotOf(t, bookOf(t, id, 3)), 70+uint64(id)
 	}

@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"reflect"
 	"slices"
 
@@ -227,4 +228,30 @@ func (m *Manager) ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (met
 	}
 	m.fetchLeaderTable(ctx) // The caller's next request to this node should see the change.
 	return patch.Apply(m.Table().Limits()), nil
+}
+
+// RotateTicketKey commits a new key for queue tickets. Like ChangeLimits, it does not wait for
+// other nodes.
+func (m *Manager) RotateTicketKey(ctx context.Context, revoke bool) (meta.Rotation, error) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	if !m.Table().Created() {
+		return meta.Rotation{}, errNoLeader
+	}
+	rotate := &meta.RotateTicketKey{Revoke: revoke}
+	_, _ = rand.Read(rotate.TicketKey[:]) // never fails
+	out, err := m.Do(ctx, rotate)
+	err = cmp.Or(err, out.Err())
+	if err != nil {
+		return meta.Rotation{}, err
+	}
+	m.fetchLeaderTable(ctx)
+	err = m.await(ctx, func() bool {
+		keys := m.Table().TicketKeys
+		return keys.Current == rotate.TicketKey || out.Replayed && !revoke && keys.RotatedAt != 0
+	})
+	if err != nil {
+		return meta.Rotation{}, unknownOutcome(err)
+	}
+	return m.Table().TicketKeys.LastRotation(), nil
 }

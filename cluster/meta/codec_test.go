@@ -61,6 +61,7 @@ func everyCommand() []Command {
 		&RaiseEpoch{Header: keyed("k-epoch"), Epoch: 65535},
 		&SetLimits{Header: keyed("k-limits"), Patch: everyLimit()},
 		&CreateTicketKey{Header: keyed("k-ticket"), TicketKey: TicketKey{1, 31: 0xff}},
+		&RotateTicketKey{Header: keyed("k-rotate"), TicketKey: TicketKey{2, 31: 0xfe}, Revoke: true},
 	}
 }
 
@@ -193,6 +194,8 @@ func drawCommand(t *rapid.T) Command {
 		c.Patch = LimitsPatch{Burst: rapid.Ptr(rapid.Int64(), true).Draw(t, "burst"), DivertURL: &at.HTTP}
 	case *CreateTicketKey:
 		c.TicketKey = TicketKey{byte(born)}
+	case *RotateTicketKey:
+		c.TicketKey, c.Revoke = TicketKey{byte(born)}, rapid.Bool().Draw(t, "revoke")
 	}
 	return c
 }

@@ -19,7 +19,7 @@ var commandKinds = []Command{
 	1: &Create{}, 2: &AddNode{}, 3: &UpdateAddresses{}, 4: &UpdateBinary{},
 	5: &Begin{}, 6: &Finish{}, 7: &Abort{},
 	8: &SetSettings{}, 9: &RaiseLevel{}, 10: &RaiseEpoch{},
-	11: &SetLimits{}, 12: &CreateTicketKey{},
+	11: &SetLimits{}, 12: &CreateTicketKey{}, 13: &RotateTicketKey{},
 }
 
 // Header makes a command idempotent: the outcome for its key is remembered until its deadline (R5).

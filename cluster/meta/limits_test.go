@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"holdfast/stock"
 )
 
 func everyLimit() LimitsPatch {
@@ -86,11 +88,32 @@ func TestFirstTicketKeyStaysAndIsSecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	table := restored.Table()
-	if table.TicketKey != first || table.Limits() != s.Table().Limits() {
-		t.Errorf("restored key %d, limits %+v", table.TicketKey, table.Limits())
+	if table.TicketKeys.Current != first || table.Limits() != s.Table().Limits() {
+		t.Errorf("restored key %d, limits %+v", table.TicketKeys, table.Limits())
 	}
 	asJSON, _ := json.Marshal(table)
 	if text := fmt.Sprintf("%+v %s", table, asJSON); strings.Contains(text, "201 202") || strings.Contains(text, "201,202") {
 		t.Errorf("the key is shown: %s", text)
+	}
+}
+
+func TestRotationKeepsTicketsAndRevocationDoesNot(t *testing.T) {
+	a, b, c, d := TicketKey{1}, TicketKey{2}, TicketKey{3}, TicketKey{4}
+	const later = 5 + minRotationIntervalMS
+	table := &Table{}
+	for i, step := range []struct {
+		now     stock.Time
+		command Command
+		want    TicketKeys
+	}{
+		{1, &CreateTicketKey{TicketKey: a}, TicketKeys{a, a, a, 0}},
+		{5, &RotateTicketKey{TicketKey: b}, TicketKeys{a, a, b, 5}},
+		{later - 1, &RotateTicketKey{TicketKey: c}, TicketKeys{a, a, b, 5}},
+		{later, &RotateTicketKey{TicketKey: c}, TicketKeys{a, b, c, later}},
+		{later, &RotateTicketKey{TicketKey: d, Revoke: true}, TicketKeys{d, d, d, later}},
+	} {
+		if out := step.command.apply(table, step.now); out.Code != OK || table.TicketKeys != step.want {
+			t.Errorf("step %d: %+v, keys %d", i, out, table.TicketKeys)
+		}
 	}
 }

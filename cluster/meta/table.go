@@ -63,8 +63,8 @@ type Table struct {
 	Changes []Change
 	// StoredLimits is zero until the limits are changed. See Limits.
 	StoredLimits Limits
-	// TicketKey is zero until it is created. It must not appear in any response or log.
-	TicketKey TicketKey `json:"-"`
+	// TicketKeys is zero until it is created. It must not appear in any response, log or backup.
+	TicketKeys TicketKeys `json:"-"`
 }
 
 // find returns the first element that matches, or nil.

@@ -45,7 +45,7 @@ export async function wait(options) {
       ticket = store.get() ?? store.set(position.ticket);
       if (ticket !== position.ticket) continue;
     }
-    if (position.code) { // The ticket belongs to an earlier queue or cluster.
+    if (position.code) { // The ticket belongs to an earlier queue or cluster, or was revoked.
       store.remove(ticket);
       await sleep(jitter(2 * minPauseMs), signal);
       ticket = store.get();

@@ -26,7 +26,7 @@ func (a *app) clusterCommand() *cobra.Command {
 		a.clusterStatusCommand(r), a.clusterNodesCommand(r), a.clusterShardsCommand(r), a.clusterCheckCommand(r),
 		a.clusterAddCommand(r), a.clusterRemoveCommand(r), a.clusterBalanceCommand(r), a.clusterRebuildCommand(r),
 		a.clusterAbortCommand(r), a.clusterTransferCommand(r), a.clusterSnapshotCommand(r), a.clusterSetCommand(r),
-		a.clusterLimitsCommand(r), a.clusterBackupCommand(r))
+		a.clusterLimitsCommand(r), a.clusterRotateCommand(r), a.clusterBackupCommand(r))
 	for _, sub := range cmd.Commands() {
 		r.admin(sub)
 		sub.PersistentFlags().Lookup("timeout").DefValue = clusterTimeout.String()
@@ -185,6 +185,26 @@ func (a *app) clusterSnapshotCommand(r *remote) *cobra.Command {
 			return a.print(result, t)
 		}),
 	}
+}
+
+func (a *app) clusterRotateCommand(r *remote) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "rotate-ticket-key", Short: "Replace the key that signs queue tickets", Args: exactly(),
+		Example: "  holdfast cluster rotate-ticket-key\n  holdfast cluster rotate-ticket-key --revoke",
+		Long: `Replace the key that signs queue tickets. Existing tickets stay valid until the next rotation, so
+a repetition within ten minutes changes nothing. If the key has leaked, use --revoke.`,
+	}
+	revoke := cmd.Flags().Bool("revoke", false, "make all tickets invalid; waiting users lose their place")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
+		result, err := operator.RotateTicketKey(ctx, c, *revoke)
+		if err != nil {
+			return err
+		}
+		t := newTable("ROTATED", "REVOKED")
+		t.add(&result.RotatedAt.Time, result.Revoked)
+		return a.print(result, t)
+	})
+	return cmd
 }
 
 func (a *app) clusterSetCommand(r *remote) *cobra.Command {
