@@ -1,7 +1,6 @@
 package api
 
 import (
-	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
@@ -41,17 +40,14 @@ func (req *request) checkAccess(role access.Role) *problem {
 	if keys != nil {
 		var ok bool
 		req.caller, ok = keys.Identify(req.r.Header["Authorization"])
-		if len(req.r.Header["Authorization"]) > 1 {
-			return fieldProblem(unauthenticated, "", "Authorization was sent more than once. A proxy must replace it, not add to it.")
-		}
 		if !ok {
-			return &problem{code: unauthenticated}
+			return noValidKey(req.r.Header["Authorization"])
 		}
 		req.trustConnection()
 	}
 	switch {
 	case keys != nil && !req.caller.Role.Includes(role):
-		return fieldProblem(forbidden, "", fmt.Sprintf("This request needs a key with the %s role.", role))
+		return wrongRole(req.caller.Role, role)
 	case crossOrigin.Check(req.r) != nil:
 		return crossSiteProblem(req.r)
 	case keys == nil && hasRebindableOrigin(req.r):

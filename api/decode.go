@@ -13,12 +13,15 @@ import (
 type field struct {
 	name string
 	// dst points to the variable; its type selects the JSON type. A pointer to a pointer is a field
-	// of a merge patch. A nil dst marks a field that cannot be changed.
+	// of a merge patch. A dst of type rejected marks a field that the call does not take.
 	dst any
 	// min and max bound an integer, or the length of a string in bytes.
 	min, max          int64
 	required, nonzero bool
 }
+
+// rejected is the reason for rejecting a field that callers often send. It names the call to use.
+type rejected string
 
 // decode reads the request body, which must be one object with only the given fields.
 func (req *request) decode(rule bodyRule, fields ...field) *problem {
@@ -94,8 +97,8 @@ func (f *field) scan(s *scanner) (p *problem) {
 			*dst = new(string)
 			**dst, p = s.text(f.name)
 		}
-	case nil:
-		p = invalid(f.name, "cannot be changed")
+	case rejected:
+		p = invalid(f.name, string(dst))
 	default:
 		panic("api: unsupported type of field " + f.name)
 	}
@@ -134,8 +137,9 @@ func (f *field) scanTime(s *scanner) (stock.Time, *problem) {
 	}
 	text, p := s.text(f.name)
 	t, ok := parseTime(text)
-	if p == nil && !ok {
-		p = invalid(f.name, "must be an RFC 3339 time with at most 3 decimals, after 1970 and before the year 10000 in UTC")
+	if !ok && (p == nil || p.code == stock.InvalidValue) {
+		p = invalid(f.name, "must be an RFC 3339 time with a zone, such as 2030-01-31T10:00:00Z, "+
+			"with at most 3 decimals, in the years 1970 to 9999")
 	}
 	return t, p
 }

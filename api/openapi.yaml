@@ -132,7 +132,7 @@ paths:
                     problem:
                       {type: 'urn:holdfast:problem:qty_above_max', code: qty_above_max, status: 422,
                        title: 'Quantity above the maximum', retryable: false, max_qty: 2,
-                       detail: 'The quantity exceeds the maximum per order.',
+                       detail: "The quantity exceeds the SKU's setting max_qty. Order fewer units, or raise the setting.",
                        request_id: '01a200df-81e4-74f8-bd9f-114a0df800e2'}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [batch_too_large, draining]

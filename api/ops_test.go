@@ -292,7 +292,9 @@ func TestDocsOfCodes(t *testing.T) {
 			fields = append(fields, "`"+string(match[1])+"`")
 		}
 		retryable := map[bool]string{true: "yes", false: "no"}[p.retryable()]
-		meaning := cmp.Or(kind.detail, kind.title+".")
+		// The rest of a detail is the next step, which has its own column.
+		meaning, _, _ := strings.Cut(cmp.Or(kind.detail, kind.title)+" ", ". ")
+		meaning = strings.TrimSpace(meaning) + "."
 		rows = append(rows, []string{fmt.Sprint(kind.status), "`" + kind.name + "`", meaning, retryable, kind.next, strings.Join(fields, ", ")})
 	}
 	slices.SortFunc(rows, slices.Compare)

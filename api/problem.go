@@ -73,17 +73,20 @@ var problemTypes = [numCodes]problemType{
 		"Add `field`."},
 	stock.InvalidValue: {400, "invalid_value", "Invalid value", "The request has an invalid value.",
 		"Correct `field` as `reason` describes."},
-	badPath: {400, "bad_path", "Bad path", "The path has an empty, . or .. segment.",
+	badPath: {400, "bad_path", "Bad path",
+		"The path has an empty segment or a dot segment. Look for a trailing slash, a doubled slash or an empty id.",
 		"Remove the segment."},
 
-	keyMissing: {400, "idempotency_key_missing", "Idempotency key missing", "The Idempotency-Key header is required.",
+	keyMissing: {400, "idempotency_key_missing", "Idempotency key missing",
+		"The Idempotency-Key header is required. Send a new UUID for each operation, and the same for its retries.",
 		"Create one key per operation, and reuse it for retries."},
 	keyInvalid: {400, "idempotency_key_invalid", "Idempotency key invalid",
 		"Send exactly one idempotency key of 1 to 255 visible ASCII characters.",
 		"Correct the key as `reason` describes; `.` and `..` are not allowed."},
 
-	unauthenticated: {401, "unauthenticated", "Unauthenticated", "Send a valid API key as Authorization: Bearer.",
-		"Check that the node's `--api-keys` file has the key."},
+	unauthenticated: {401, "unauthenticated", "Unauthenticated",
+		"The request has no API key. Send the header Authorization: Bearer KEY.",
+		"Send a key that the node's `--api-keys` file has; `detail` has the cause."},
 	forbidden: {403, "forbidden", "Forbidden", "",
 		"Use a key with the required role, and follow the [browser rules](security.md#browsers)."},
 	stock.NotStarted: {403, "not_started", "The sale has not started", "The sale opens later.",
@@ -108,11 +111,14 @@ var problemTypes = [numCodes]problemType{
 	stock.RateLimited: {429, "rate_limited", "Too many requests", "The user's previous request was too recent.",
 		"Retry after `Retry-After`."},
 
-	routeNotFound: {404, "route_not_found", "Route not found", "This listener does not serve this path.",
+	routeNotFound: {404, "route_not_found", "Route not found",
+		"No route has this path. GET /openapi.json lists the routes. Write a slash inside a name as %2F.",
 		"Check the path, and whether it belongs to the public, the admin or the waiting-room listener."},
-	stock.SKUNotFound: {404, "sku_not_found", "SKU not found", "The SKU does not exist.",
+	stock.SKUNotFound: {404, "sku_not_found", "SKU not found", "The SKU does not exist. Names are case-sensitive.",
 		"Check the name, or create the SKU."},
-	stock.OrderNotFound: {404, "order_not_found", "Order not found", "The order does not exist.",
+	stock.OrderNotFound: {404, "order_not_found", "Order not found",
+		"This cluster has no such order for this API key. It may belong to another key name or cluster, " +
+			"or have left memory after its retention.",
 		"Check the id and the API key: another owner's orders and those past retention are not found."},
 	nodeNotFound: {404, "node_not_found", "Node not found", "The node is not a member of the cluster.",
 		"Check the name with `holdfast cluster nodes`."},
@@ -132,7 +138,7 @@ var problemTypes = [numCodes]problemType{
 		"Retry, and send the body within `--body-timeout`."},
 	bodyTooLarge: {413, "body_too_large", "Body too large", "The body exceeds the size limit.",
 		"Send at most `limit_bytes`."},
-	batchTooLarge: {413, "batch_too_large", "Batch too large", "The batch has too many orders.",
+	batchTooLarge: {413, "batch_too_large", "Batch too large", "The batch has too many orders. Split it; see limit.",
 		"Split it into batches of at most `limit` orders."},
 	unsupportedMediaType: {415, "unsupported_media_type", "Unsupported media type", "",
 		"Send uncompressed JSON with `Content-Type: application/json`; `detail` has the cause."},
@@ -145,15 +151,18 @@ var problemTypes = [numCodes]problemType{
 		"Order at most `available` units, or retry later."},
 	stock.LimitExceeded: {409, "limit_exceeded", "Limit per user exceeded", "The order would exceed the user's limit.",
 		"Order at most `limit` minus `used` units."},
-	stock.Fenced: {409, "fenced", "Key fenced", "The key is fenced and cannot be used for an order.",
+	stock.Fenced: {409, "fenced", "Key fenced", "The key is fenced and cannot be used for an order. Use a new key.",
 		"Use a new key for a new order."},
-	stock.OrderExpired: {409, "order_expired", "Order expired", "The order expired before it was paid.",
+	stock.OrderExpired: {409, "order_expired", "Order expired",
+		"The order expired before it was paid. If the user has paid, use POST /v1/orders/{id}/payments.",
 		"If the user has paid, [report the payment](payments.md); otherwise place a new order."},
 	stock.InvalidState: {409, "invalid_state", "Invalid state", "The current state does not allow this operation.",
 		"Read the order or the [cluster](#cluster) state. A cluster call may be `retryable`."},
 	stock.DuplicatePayment: {409, "duplicate_payment", "Already paid", "The order was paid with another payment.",
 		"Refund this payment, not `first_payment_id`."},
-	stock.SKUExists: {409, "sku_exists", "SKU exists", "A SKU with this name already exists with different settings.",
+	stock.SKUExists: {409, "sku_exists", "SKU exists",
+		"The SKU exists with other values, and PUT does not change it. Change its settings with PATCH, " +
+			"and its stock with POST /v1/skus/{sku}/adjustments.",
 		"Use another name, or update the SKU; `differs` lists the settings."},
 
 	clusterRestored: {409, "cluster_restored", "Cluster restored",
@@ -163,22 +172,26 @@ var problemTypes = [numCodes]problemType{
 		"Read the database again, or accept the loss and continue at `oldest_cursor`."},
 
 	stock.IdempotencyKeyReused: {422, "idempotency_key_reused", "Idempotency key reused",
-		"The key was already used with a different request body.",
+		"The key was already used with a different request body. Use a new key for a new operation.",
 		"Send the original body, or use a new key for a new operation."},
-	stock.QtyAboveMax: {422, "qty_above_max", "Quantity above the maximum", "The quantity exceeds the maximum per order.",
+	stock.QtyAboveMax: {422, "qty_above_max", "Quantity above the maximum",
+		"The quantity exceeds the SKU's setting max_qty. Order fewer units, or raise the setting.",
 		"Order at most `max_qty` units."},
-	stock.HoldAboveMax: {422, "hold_above_max", "Hold above the maximum", "The hold would last longer than the SKU allows.",
+	stock.HoldAboveMax: {422, "hold_above_max", "Hold above the maximum",
+		"The hold would last longer than the SKU's setting max_hold_ms. Shorten it, or raise the setting.",
 		"Stay within `max_hold_ms`."},
-	stock.Frozen: {423, "frozen", "Frozen", "The SKU is frozen.",
+	stock.Frozen: {423, "frozen", "Frozen", "The SKU is frozen. An operator must unfreeze it.",
 		"Retry after an operator has resumed it. A SKU with a failed invariant stays frozen."},
 
 	stock.Internal: {500, "internal", "Internal error", "The outcome is unknown. Retry with the same key.",
 		"Report the bug with `request_id` and the node's log."},
-	stock.Overloaded: {503, "overloaded", "Overloaded", "A limit was reached. Nothing was executed.",
+	stock.Overloaded: {503, "overloaded", "Overloaded",
+		"The limit named in bound was reached. Nothing was executed. Retry after Retry-After.",
 		"Retry after `Retry-After`; `bound` names the limit."},
-	stock.NoLeader: {503, "no_leader", "No leader", "No leader is available. Nothing was executed.",
+	stock.NoLeader: {503, "no_leader", "No leader",
+		"No leader is available. Nothing was executed. If retries fail too, check that most nodes are up.",
 		"Retry after `Retry-After`."},
-	stock.Draining: {503, "draining", "Draining", "This node is shutting down. Nothing was executed.",
+	stock.Draining: {503, "draining", "Draining", "This node is shutting down. Nothing was executed. Retry on another node.",
 		"Retry on another node."},
 	stock.DeadlineExceeded: {503, "deadline_exceeded", "Deadline exceeded", "The request timed out. Nothing was executed.",
 		"Retry; raise `Request-Timeout-Ms` if it recurs."},
@@ -208,6 +221,8 @@ type problem struct {
 	challenge *waitingroom.Challenge
 	feed      *feedDetail
 	allow     string // Allow header of a 405
+	// explanation replaces the general detail of the code; see explained.
+	explanation string
 	// unconfirmed marks a refusal that skipped the leadership check (--refusals fast).
 	unconfirmed bool
 	// closeConn closes the connection after the response, usually because the body is unread.
@@ -285,11 +300,15 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 	b = constField(b, "title", kind.title)
 	b = intField(b, "status", int64(kind.status))
 	switch {
+	case p.explanation != "":
+		b = stringField(b, "detail", p.explanation)
 	case p.cluster != nil:
 		b = stringField(b, "detail", cmp.Or(refusalDetail(p.cluster), kind.detail))
 	case p.feed != nil && p.feed.text != "":
 		b = constField(b, "detail", p.feed.text)
-	case kind.detail == "", (p.code == routeNotFound || p.code == unauthenticated) && p.detail != nil:
+	case p.code == stock.InvalidState:
+		b = constField(b, "detail", cmp.Or(stateAdvice(p.details()), kind.detail))
+	case kind.detail == "":
 		b = stringField(b, "detail", truncate(p.details().Reason, maxReasonBytes))
 	default:
 		b = constField(b, "detail", kind.detail)

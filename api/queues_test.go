@@ -467,9 +467,9 @@ func TestQueuePageIsServedOnlyToBrowsers(t *testing.T) {
 }
 
 func TestDetailsExplainTheWaitingRoom(t *testing.T) {
-	rt := &router{}
+	rt := newFixture(t).server.public
 	for path, want := range map[string]string{
-		"/queue/shoe": "waiting-room listener", "/queue.js": "waiting-room listener", "/queues": "does not serve this path",
+		"/queue/shoe": "waiting-room listener", "/queue.js": "waiting-room listener", "/queues": "No route has this path",
 	} {
 		_, p := rt.find(httptest.NewRequest("GET", path, nil), new([2]string))
 		if body := string(appendProblem(nil, p, "id")); p.code != routeNotFound || !strings.Contains(body, want) {

@@ -152,7 +152,7 @@ func (rt *router) find(r *http.Request, params *[2]string) (*route, *problem) {
 		if !route.match(segments, params) {
 			continue
 		}
-		if route.method == r.Method || route.method == http.MethodGet && r.Method == http.MethodHead {
+		if route.serves(r.Method) {
 			return route, nil
 		}
 		allow = append(allow, route.method)
@@ -162,13 +162,15 @@ func (rt *router) find(r *http.Request, params *[2]string) (*route, *problem) {
 	}
 	switch {
 	case len(allow) > 0:
-		return nil, &problem{code: methodNotAllowed, allow: strings.Join(allow, ", ")}
+		return nil, wrongMethod(allow)
 	case !clean:
 		return nil, &problem{code: badPath}
-	case !rt.waitingRoom && (strings.HasPrefix(r.URL.Path, "/queue/") || r.URL.Path == "/queue.js"):
-		return nil, fieldProblem(routeNotFound, "", "The waiting page is served by the waiting-room listener; see --waiting-room.")
 	}
-	return nil, &problem{code: routeNotFound}
+	return nil, rt.noRoute(r, segments)
+}
+
+func (r *route) serves(method string) bool {
+	return r.method == method || r.method == http.MethodGet && method == http.MethodHead
 }
 
 func (r *route) match(segments []string, params *[2]string) bool {

@@ -29,7 +29,7 @@ func newScanner(body []byte) (scanner, *problem) {
 	s := scanner{b: body}
 	s.skipSpace()
 	if s.peek() != '{' {
-		return s, malformed("the body must be a JSON object; do not send form fields, an array, or JSON inside a string")
+		return s, notAnObject(s.peek())
 	}
 	return s, nil
 }
@@ -92,7 +92,7 @@ func (s *scanner) object(names []string, value func(i int) *problem) (seen field
 // name reads a field name and its colon, and returns the name's index.
 func (s *scanner) name(names []string) (int, *problem) {
 	if !s.token('"') {
-		return 0, s.syntaxError("instead of a field name")
+		return 0, s.syntaxError("instead of a field name in double quotes")
 	}
 	text, p := s.restOfString()
 	if p != nil {
@@ -107,7 +107,7 @@ func (s *scanner) name(names []string) (int, *problem) {
 			return i, nil
 		}
 	}
-	return 0, fieldProblem(unknownField, string(text), "")
+	return 0, unknownName(string(text), names)
 }
 
 // array reads an array and calls element to read each element.
@@ -129,7 +129,7 @@ func (s *scanner) array(field string, element func() *problem) *problem {
 // text reads a string. A lone surrogate yields invalid UTF-8, which field validation rejects.
 func (s *scanner) text(field string) (string, *problem) {
 	if !s.token('"') {
-		return "", s.typeError(field, "must be a string")
+		return "", s.typeError(field, "must be a string in double quotes")
 	}
 	b, p := s.restOfString()
 	return string(b), p
@@ -147,12 +147,12 @@ func (s *scanner) integer(field string) (n int64, fits bool, p *problem) {
 	case s.i == digits && negative:
 		return 0, false, s.syntaxError("in a number")
 	case s.i == digits:
-		return 0, false, s.typeError(field, "must be an integer")
+		return 0, false, s.typeError(field, "must be an integer without quotes")
 	case s.b[digits] == '0' && s.i > digits+1:
 		s.i = digits + 1
 		return 0, false, s.syntaxError("after a leading zero")
 	case c == '.' || c == 'e' || c == 'E':
-		return 0, false, invalid(field, "must be a plain integer")
+		return 0, false, invalid(field, "must be an integer without a decimal point or an exponent")
 	case s.i-digits > len("9223372036854775807"):
 		return 0, false, nil
 	}
@@ -269,7 +269,7 @@ func (s *scanner) literal(text string) bool {
 func (s *scanner) typeError(field, reason string) *problem {
 	switch {
 	case s.literal("null"):
-		return invalid(field, "must not be null")
+		return invalid(field, "must not be null; leave out a field that has no value")
 	case strings.IndexByte(`"{[-0123456789`, s.peek()) >= 0, s.literal("true"), s.literal("false"):
 		return invalid(field, reason)
 	}

@@ -2,7 +2,11 @@
 
 package api
 
-import "holdfast/stock"
+import (
+	"cmp"
+
+	"holdfast/stock"
+)
 
 // createFields binds the body of a creation to spec.
 func createFields(spec *stock.Spec) []field {
@@ -13,12 +17,17 @@ func createFields(spec *stock.Spec) []field {
 	return fields
 }
 
-// patchFields binds the body of an update to patch. What cannot be changed has a field without a
-// destination, so that the error gives that reason instead of calling the member unknown.
+// patchFields binds the body of an update to patch. It rejects what an update cannot change with
+// the call that can, instead of calling the member unknown.
 func patchFields(patch *stock.Patch) []field {
-	fields := []field{reasonField(), {name: "sku"}, {name: "stock"}}
+	const fixed = rejected("cannot be changed; create another SKU")
+	fields := []field{
+		reasonField(), {name: "sku", dst: fixed},
+		{name: "stock", dst: rejected("is not a setting; add or remove units with POST /v1/skus/{sku}/adjustments")},
+		{name: "frozen", dst: rejected("is not a setting; use POST /v1/skus/{sku}/freeze or /unfreeze")},
+	}
 	for _, s := range stock.SKUSettings() {
-		fields = append(fields, field{name: s.Name, dst: s.InPatch(patch), min: s.Min, max: s.Max})
+		fields = append(fields, field{name: s.Name, dst: cmp.Or[any](s.InPatch(patch), fixed), min: s.Min, max: s.Max})
 	}
 	return fields
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"holdfast/actors"
@@ -29,6 +30,19 @@ var (
 	// ErrListen means that an address cannot be bound.
 	ErrListen = errors.New("node: cannot listen")
 )
+
+// listenAdvice returns the next step for the usual causes of ErrListen.
+func listenAdvice(err error) string {
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		return "; stop the process that uses the port, or choose another port"
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		return "; this machine does not have that address, so use one of its own, or 0.0.0.0 for all"
+	case errors.Is(err, syscall.EACCES):
+		return "; a port below 1024 needs the capability CAP_NET_BIND_SERVICE"
+	}
+	return ""
+}
 
 func configError(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, args...))

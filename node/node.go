@@ -166,7 +166,7 @@ func (n *Node) listen() error {
 		}
 		listener, err := n.cfg.World.Listen(l.addr)
 		if err != nil {
-			return fmt.Errorf("%w on --%s %s: %w", ErrListen, l.flag, l.addr, err)
+			return fmt.Errorf("%w on --%s %s: %w%s", ErrListen, l.flag, l.addr, err, listenAdvice(err))
 		}
 		*l.listener, *l.bound = listener, listener.Addr().String()
 		if l.flag != "peer" && !ephemeral(l.addr) { // A pause would release an ephemeral port.

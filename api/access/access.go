@@ -161,7 +161,7 @@ func identityKeys(entries []entry) (keys [][]byte) {
 
 // Identify returns the caller for the Authorization headers of a request, if the key is valid.
 func (k *Keys) Identify(authorization []string) (Caller, bool) {
-	key, ok := bearer(authorization)
+	key, ok := Bearer(authorization)
 	if !ok {
 		return Caller{}, false
 	}
@@ -182,8 +182,8 @@ func identify(entries []entry, key string) (Caller, bool) {
 	return entries[found].Caller, true
 }
 
-// bearer returns the token if there is exactly one valid header "Bearer TOKEN" (RFC 6750).
-func bearer(headers []string) (token string, ok bool) {
+// Bearer returns the token if there is exactly one valid header "Bearer TOKEN" (RFC 6750).
+func Bearer(headers []string) (token string, ok bool) {
 	if len(headers) != 1 {
 		return "", false
 	}

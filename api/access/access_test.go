@@ -168,7 +168,7 @@ func TestBearer(t *testing.T) {
 		{[]string{"Bearer abc", "Bearer abc"}, ""},
 		{[]string{"Bearer " + strings.Repeat("a", 256)}, strings.Repeat("a", 256)}, {[]string{"Bearer " + strings.Repeat("a", 257)}, ""},
 	} {
-		if token, ok := bearer(row.headers); ok != (row.token != "") || ok && token != row.token {
+		if token, ok := Bearer(row.headers); ok != (row.token != "") || ok && token != row.token {
 			t.Errorf("%q: %q %v", row.headers, token, ok)
 		}
 	}
@@ -185,7 +185,7 @@ func FuzzBearer(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, header string) {
-		token, ok := bearer([]string{header})
+		token, ok := Bearer([]string{header})
 		if !ok {
 			return
 		}

@@ -192,6 +192,12 @@ type reader struct {
 
 func newReader(from io.Reader) (*reader, error) {
 	r := &reader{from: bufio.NewReaderSize(from, 1<<16), sum: sha256.New()}
+	// A tar file starts with the name of its first member. Other errors surface when it is read.
+	start, _ := r.from.Peek(len(manifestName))
+	if !bytes.HasPrefix([]byte(manifestName), start) {
+		return r, damaged("it does not start like a backup; decompress it first, or check that " +
+			"'holdfast cluster backup' wrote it")
+	}
 	return r, r.file(manifestName, maxJSONBytes, r.readManifest)
 }
 

@@ -285,6 +285,9 @@ func (c *Config) dial(ctx context.Context, target string, key streamKey, timeout
 		err = fmt.Errorf("closed without a reply; the port is not a peer port, it is full, "+
 			"or only one of the two has --peer-cert or --join-token-file: %w", err)
 	}
+	if key.kind == streamJoin && errors.Is(err, os.ErrDeadlineExceeded) {
+		err = fmt.Errorf("connected, but got no reply; --join needs the node's --peer port, not an HTTP port: %w", err)
+	}
 	if err != nil {
 		_ = raw.Close()
 		return nil, "", fmt.Errorf("cluster: dial %s: %w", target, explainTLS(c.Identity, err))

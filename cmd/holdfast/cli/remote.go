@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/google/uuid"
@@ -81,17 +83,27 @@ func (r *remote) stream(ctx context.Context, do func(context.Context, *client.Cl
 
 // withHint names the flag that most likely caused err.
 func (r *remote) withHint(err error) error {
+	flag, addr, listener := "--addr", r.addr, "public"
+	if r.adminAddr != "" {
+		flag, addr, listener = "--admin-addr", r.adminAddr, "admin"
+	}
 	switch _, untrusted := errors.AsType[x509.UnknownAuthorityError](err); {
 	case untrusted:
 		return fmt.Errorf("%w; pass the CA certificate with --ca FILE", err)
 	case client.CodeOf(err) == "unauthenticated":
 		return fmt.Errorf("%w Pass the key with --api-key-file FILE or in %s", err, keyVariable)
-	case client.CodeOf(err) != "route_not_found":
-		return err
-	case r.adminAddr != "":
-		return fmt.Errorf("%w Is %s the admin listener? Check --admin-addr", err, r.adminAddr)
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return fmt.Errorf("%w; this listener has no TLS, so use http:// in %s", err, flag)
+	case client.IsUnreachable(err):
+		return fmt.Errorf("%w; start the node, or pass the HOST:PORT of its %s listener with %s", err, listener, flag)
+	case errors.Is(err, client.ErrNotHoldfast), errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF):
+		return fmt.Errorf("%w; if the node is running, check that %s %s is its %s listener", err, flag, addr, listener)
+	case client.CodeOf(err) == "route_not_found":
+		return fmt.Errorf("%w Is %s the %s listener? Check %s", err, addr, listener, flag)
+	case client.CodeOf(err) == "sku_exists":
+		return fmt.Errorf("%w Use 'holdfast sku update' or 'holdfast sku adjust'", err)
 	}
-	return fmt.Errorf("%w Is %s the public listener? Check --addr", err, r.addr)
+	return err
 }
 
 // remoteError attaches an exit code to a client error. ExitUnreachable guarantees that nothing was
@@ -173,7 +185,8 @@ func (c *credentials) key() (string, error) {
 	}
 	words := strings.Fields(string(text))
 	if len(words) != 1 {
-		return "", fmt.Errorf("%s must contain one key and nothing else", c.keyFile)
+		return "", fmt.Errorf("%s must contain one key and nothing else; 'holdfast keys new --key-file' writes such a file",
+			c.keyFile)
 	}
 	return words[0], nil
 }

@@ -146,6 +146,15 @@ func exactly(names ...string) cobra.PositionalArgs {
 	}
 }
 
+// flagHints explain flags that users expect a command to have.
+var flagHints = map[string]string{
+	"holdfast sku update --stock": "the stock is not a setting; add or remove units with 'holdfast sku adjust'",
+	"holdfast sku update --mode":  "the mode cannot be changed; create another SKU",
+	"holdfast sku adjust --stock": "pass the change of the stock with --delta",
+}
+
+var otherAddrFlag = map[string]string{"addr": "admin-addr", "admin-addr": "addr"}
+
 // flagError adds a suggestion to an unknown flag and the expected type to an invalid value.
 func flagError(cmd *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
@@ -154,6 +163,15 @@ func flagError(cmd *cobra.Command, err error) error {
 			if sub.Name() == name {
 				return fmt.Errorf("%w; did you mean '%s'?", err, sub.CommandPath())
 			}
+		}
+		if hint := flagHints[cmd.CommandPath()+" --"+name]; hint != "" {
+			return fmt.Errorf("%w; %s", err, hint)
+		}
+		if other := otherAddrFlag[name]; other != "" && cmd.Flags().Lookup(other) != nil {
+			return fmt.Errorf("%w; this command calls another listener, whose address is --%s", err, other)
+		}
+		if unknown.GetSpecifiedShortnames() != "" && strings.ContainsAny(name, "0123456789") {
+			return fmt.Errorf("%w; a negative number must follow its flag, as in --delta -3", err)
 		}
 		var flags []string
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { flags = append(flags, "--"+f.Name) })

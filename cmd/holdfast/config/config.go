@@ -105,12 +105,15 @@ var typeNames = map[string]string{
 	"uint64":   "a non-negative integer",
 	"float64":  "a number",
 	"bool":     "true or false",
-	"duration": "a duration such as 20s",
+	"duration": "a duration such as 20s (units: ms, s, m, h)",
 }
 
 // InvalidValue returns the error for a value that f does not accept.
 func InvalidValue(f *pflag.Flag, text string) error {
 	if want := typeNames[f.Value.Type()]; want != "" {
+		if f.Value.Type() == "int64" && strings.HasSuffix(strings.ToUpper(text), "B") {
+			want += ", in bytes and without a unit"
+		}
 		return fmt.Errorf("expected %s, got %s", want, quote(text))
 	}
 	return fmt.Errorf("invalid value %s", quote(text))

@@ -1,0 +1,117 @@
+// This file explains the usual mistakes. One problem code can have several causes, and a detail
+// that names the wrong cause sends the reader to the wrong place. TestUsualMistakes lists them.
+
+package api
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+
+	"holdfast/api/access"
+	"holdfast/stock"
+)
+
+// explained returns a problem whose detail replaces the code's general one. The text must not
+// contain input, so that its size is known and no secret is repeated.
+func explained(code stock.Code, text string) *problem { return &problem{code: code, explanation: text} }
+
+// noRoute explains a path that this listener does not serve.
+func (rt *router) noRoute(r *http.Request, segments []string) *problem {
+	if rt.waitingRoom {
+		return explained(routeNotFound, "This is the waiting-room listener, which serves only queues and their page.")
+	}
+	if text := rt.otherListener(r, segments); text != "" {
+		return explained(routeNotFound, text)
+	}
+	return &problem{code: routeNotFound}
+}
+
+// otherListener names the listener that has a route for r, or returns "".
+func (rt *router) otherListener(r *http.Request, segments []string) string {
+	for _, other := range []struct {
+		*router
+		text string
+	}{
+		{rt.server.public, "This route is on the public listener, which has another port; see --http."},
+		{rt.server.admin, "This route is on the admin listener, which has another port; see --admin."},
+		{rt.server.waitingRoom, "This route is on the waiting-room listener, which has another port; see --waiting-room."},
+	} {
+		for _, route := range other.routes {
+			if other.router != rt && route.serves(r.Method) && route.match(segments, new([2]string)) {
+				return other.text
+			}
+		}
+	}
+	return ""
+}
+
+func wrongMethod(allowed []string) *problem {
+	allow := strings.Join(allowed, ", ")
+	p := explained(methodNotAllowed, "This path takes only "+allow+". GET /openapi.json describes all routes.")
+	p.allow = allow
+	return p
+}
+
+// noValidKey explains why the Authorization headers of a request identify no caller.
+func noValidKey(authorization []string) *problem {
+	if len(authorization) == 0 {
+		return &problem{code: unauthenticated}
+	}
+	if len(authorization) > 1 {
+		return explained(unauthenticated, "Authorization was sent more than once. A proxy must replace it, not add to it.")
+	}
+	if _, wellFormed := access.Bearer(authorization); !wellFormed {
+		return explained(unauthenticated, "Authorization must have the word Bearer, a space and the API key.")
+	}
+	return explained(unauthenticated, "This node does not accept the API key. Send the secret, not its sha256 or an "+
+		"identity key. After a change of the --api-keys file, each node needs SIGHUP.")
+}
+
+func wrongRole(have, need access.Role) *problem {
+	text := fmt.Sprintf("This request needs a key with the %s role, and this key has the %s role.", need, have)
+	if have == access.RoleOrder {
+		text += " This is the admin listener; order keys work only on the public listener."
+	}
+	return explained(forbidden, text)
+}
+
+// unknownName lists the fields that the object may have.
+func unknownName(name string, known []string) *problem {
+	text := "This call takes no fields."
+	if len(known) > 0 {
+		text = "The field is not supported here. The fields are: " + strings.Join(known, ", ") + "."
+	}
+	p := fieldProblem(unknownField, name, "")
+	p.explanation = text
+	return p
+}
+
+// notAnObject explains a body that starts with the given byte.
+func notAnObject(first byte) *problem {
+	switch first {
+	case '"':
+		return malformed("the body must be a JSON object, but is a string; it may have been encoded twice")
+	case '\'':
+		return malformed("the body must be a JSON object, but starts with a single quote; check the quoting of your shell")
+	case '[':
+		return malformed(`the body must be a JSON object, but starts with [; a batch has the form {"orders": [...]}`)
+	}
+	return malformed("the body must be a JSON object, not form fields or other text")
+}
+
+// stateAdvice names the call that fits an order's state. It returns "" if there is no such state.
+func stateAdvice(d *stock.Detail) string {
+	switch {
+	case d.Returnable > 0:
+		return "The order has fewer units left than this return names; see returnable."
+	case d.State == stock.StateConfirmed:
+		return "The order is paid. To take units back, use POST /v1/orders/{id}/return."
+	case d.State.Settled():
+		return "The order has ended; see state. Place a new order, or report a payment that arrived anyway " +
+			"with POST /v1/orders/{id}/payments."
+	case d.State != 0:
+		return "The order is not paid. To give its units up, cancel it or lower its qty."
+	}
+	return ""
+}
