@@ -84,7 +84,7 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 	case stock.FieldOrder:
 		return constField(b, name, e.Order.String())
 	case stock.FieldUser:
-		return stringField(b, name, e.User)
+		return optionalStringField(b, name, e.User)
 	case stock.FieldClientRef:
 		return optionalStringField(b, name, e.ClientRef)
 	case stock.FieldQty:

@@ -65,6 +65,9 @@ func checkEventData(t *testing.T, of stock.EventType, data []byte) {
 		t.Errorf("the data has %v, want %v", got, want)
 	}
 	if of.Has(stock.FieldOrder) {
+		if members["user"] == nil || members["client_ref"] == nil {
+			t.Errorf("an event about an order needs user and client_ref: %s", data)
+		}
 		decoder := json.NewDecoder(bytes.NewReader(data))
 		decoder.DisallowUnknownFields()
 		if err := decoder.Decode(new(client.OrderEventData)); err != nil {

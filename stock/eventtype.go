@@ -86,37 +86,37 @@ var eventTypes = [...]EventTypeInfo{
 	},
 	EventChanged: {
 		Name: "order.changed", payload: orderPayload,
-		Data: []EventField{FieldOrder, FieldQty, FieldExpiresAt},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldExpiresAt},
 		Help: "an unpaid order got a later deadline or a lower quantity",
 	},
 	EventCancelled: {
 		Name: "order.cancelled", payload: orderPayload, State: StateCancelled,
-		Data: []EventField{FieldOrder, FieldQty, FieldRestocked},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldRestocked},
 		Help: "an unpaid order was cancelled",
 	},
 	EventExpired: {
 		Name: "order.expired", payload: orderPayload, State: StateExpired,
-		Data: []EventField{FieldOrder, FieldQty, FieldRestocked},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldRestocked},
 		Help: "an unpaid order reached its deadline",
 	},
 	EventReturned: {
 		Name: "order.returned", payload: orderPayload,
-		Data: []EventField{FieldOrder, FieldQty, FieldRestocked},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldRestocked},
 		Help: "some or all units of a confirmed order were returned",
 	},
 	EventPaymentRecorded: {
 		Name: "payment.recorded", payload: orderPayload,
-		Data: []EventField{FieldOrder, FieldPaymentID},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID},
 		Help: "an order that was already confirmed got its payment ID",
 	},
 	EventRefundDue: {
 		Name: "payment.refund_due", payload: orderPayload,
-		Data: []EventField{FieldOrder, FieldPaymentID, FieldReason},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID, FieldReason},
 		Help: "a payment bought nothing, so the shop must refund it",
 	},
 	EventRefunded: {
 		Name: "payment.refunded", payload: orderPayload,
-		Data: []EventField{FieldOrder, FieldPaymentID, FieldReason},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID, FieldReason},
 		Help: "the shop marked a refund as paid",
 	},
 	EventDepleted: {
