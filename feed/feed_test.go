@@ -382,6 +382,30 @@ func TestDamageIsGap(t *testing.T) {
 	})
 }
 
+func TestFailedReadIsNoGap(t *testing.T) {
+	for kind, cause := range map[vfstest.OpKind]error{vfstest.OpOpen: syscall.EMFILE, vfstest.OpRead: syscall.EIO} {
+		synctest.Test(t, func(t *testing.T) {
+			disk := vfstest.NewFS()
+			f := open(t, config(disk), newHistory(t, 30, 3))
+			f.write(0, 29)
+			disk.SetHook(func(op vfstest.Op) error {
+				if op.Kind == kind {
+					return cause
+				}
+				return nil
+			})
+			if _, err := f.Read(t.Context(), feed.Query{Shard: 1}); !errors.Is(err, cause) || errors.Is(err, feed.ErrGap) {
+				t.Errorf("a read that fails with %q returns %v", cause, err)
+			}
+			disk.SetHook(nil)
+			f.want(span{0, 29})
+			if gaps := f.metric("gaps_total", "damage"); gaps != 0 {
+				t.Errorf("%q counts as %v gaps", cause, gaps)
+			}
+		})
+	}
+}
+
 func TestOldestSegmentsOfAllShardsAreDeletedAtTheSizeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := vfstest.NewFS()

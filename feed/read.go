@@ -237,7 +237,7 @@ func (r *reader) readSegment(ctx context.Context, g, view *segment) error {
 	if errors.Is(err, fs.ErrNotExist) { // deleted in the meantime
 		return &GapError{afterEntry(view.last)}
 	} else if err != nil {
-		return fmt.Errorf("feed: %w", err)
+		return r.failed(g, view, err)
 	}
 	defer func() { _ = f.Close() }() // read-only
 	var marked mark
@@ -246,8 +246,10 @@ func (r *reader) readSegment(ctx context.Context, g, view *segment) error {
 	}
 	frames := newFrameReader(f, marked.offset, view.bytes)
 	for index := view.after; index < view.last && !r.stopped; {
-		if err := frames.next(); err != nil {
+		if err := frames.next(); errors.Is(err, errDamaged) {
 			return r.damaged(g, view, err)
+		} else if err != nil {
+			return r.failed(g, view, err)
 		}
 		index = frames.frame.at().Index
 		if frames.offset >= marked.offset+markBytes {
@@ -316,7 +318,22 @@ func (r *reader) readFrame(f frame) error {
 	return nil
 }
 
-// damaged turns the unreadable rest of a segment into a gap.
+// failed reports an error of the operating system, such as EIO or EMFILE. It is no gap, because the
+// next read may succeed, and a gap would make the consumer give up events that still exist.
+func (r *reader) failed(g, view *segment, err error) error {
+	s := r.store
+	s.mu.Lock()
+	known := g.failed
+	g.failed = true
+	s.mu.Unlock()
+	if !known {
+		s.cfg.Logger.Warn("cannot read a feed segment; readers retry or use another replica; if this lasts, check the disk",
+			"shard", view.shard, "first_index", view.after+1, "error", err)
+	}
+	return fmt.Errorf("feed: %w", err)
+}
+
+// damaged turns the rest of a segment, whose bytes are wrong, into a gap.
 func (r *reader) damaged(g, view *segment, err error) error {
 	s := r.store
 	s.mu.Lock()
@@ -325,7 +342,7 @@ func (r *reader) damaged(g, view *segment, err error) error {
 	s.mu.Unlock()
 	if !known {
 		s.countGap(causeDamage)
-		s.cfg.Logger.Error("cannot read a feed segment; other replicas serve its events",
+		s.cfg.Logger.Error("a feed segment is damaged; other replicas serve its events",
 			"shard", view.shard, "first_index", view.after+1, "error", err)
 	}
 	return &GapError{afterEntry(view.last)}

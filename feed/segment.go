@@ -31,7 +31,8 @@ type segment struct {
 	newest      stock.Time // of all frames
 	bytes       int64
 	sealed      bool
-	damaged     bool // a read has failed
+	damaged     bool // a read has found wrong bytes
+	failed      bool // an I/O error has been logged
 	// marks are some frames in file order, at least markBytes apart. Readers add them.
 	marks []mark
 }
