@@ -8,8 +8,10 @@ import (
 	"hash/crc32"
 	"math"
 	"slices"
+	"strings"
 
 	"holdfast/feed"
+	"holdfast/stock"
 )
 
 // Names that a query accepts instead of a cursor.
@@ -50,10 +52,44 @@ func (c *cursor) String() string {
 	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b)))
 }
 
-func parseCursor(text string) (c cursor, err error) {
+// parseCursor accepts the text of a cursor with two optional suffixes:
+//
+//	CURSOR [.EVENT-ID]... [~LABEL]
+//
+// An event's ID moves the position in its shard past that event, so that the webhook relay can
+// name a place inside a page. The label is ignored; it gives one position several names.
+func parseCursor(text string) (cursor, error) {
+	if len(text) > MaxCursorBytes {
+		return cursor{}, ErrCursor
+	}
+	text, _, _ = strings.Cut(text, "~")
+	parts := strings.Split(text, ".")
+	c, err := decodeCursor(parts[0])
+	if err != nil {
+		return c, err
+	}
+	for _, id := range parts[1:] {
+		const format = "%d-%d-%d-%d-%d"
+		var e stock.Event
+		var shard int
+		_, _ = fmt.Sscanf(id, format, &e.Epoch, &shard, &e.Index, &e.Number, &e.Seq) // see below
+		if id != fmt.Sprintf(format, e.Epoch, shard, e.Index, e.Number, e.Seq) {
+			return c, ErrCursor
+		}
+		if shard < 1 || shard > len(c.positions) || e.Index > math.MaxInt64 {
+			return c, ErrCursor
+		}
+		if after := feed.After(&e); after.Compare(c.positions[shard-1]) > 0 {
+			c.positions[shard-1] = after
+		}
+	}
+	return c, nil
+}
+
+func decodeCursor(text string) (c cursor, err error) {
 	const headBytes, sumBytes = 1 + len(c.cluster), 4
 	b, err := base64.RawURLEncoding.DecodeString(text)
-	if err != nil || len(b) < headBytes+sumBytes || len(text) > MaxCursorBytes {
+	if err != nil || len(b) < headBytes+sumBytes {
 		return c, ErrCursor
 	}
 	c.cluster, b = ClusterTag(b[1:]), b[headBytes:len(b)-sumBytes]

@@ -209,7 +209,7 @@ func (r *Reader) readShard(ctx context.Context, nodes []Node, q feed.Query) (_ f
 			}
 		case errors.Is(err, feed.ErrDisabled):
 			disabled++
-		default: // includes feed.ErrNoShard, because a node that starts or stops may have the events
+		default: // includes feed.ErrNoShard, because a starting node may have the events
 			unavailable = fmt.Errorf("%w: shard %d on %s: %w", ErrUnavailable, q.Shard, node.ID, err)
 		}
 	}
