@@ -58,6 +58,63 @@ func TestOneSKUGetsHalfOfTheTokens(t *testing.T) {
 	})
 }
 
+func TestOneCallerLeavesTokensForOthers(t *testing.T) {
+	for bound, skus := range map[string][]string{boundPendingPerSKU: {"shoe"}, boundPending: {"hat", "cap", "shoe"}} {
+		synctest.Test(t, func(t *testing.T) {
+			n := start(t, func(c *ReplicaConfig) { c.MaxTokens = 64 })
+			defer n.close()
+			for _, sku := range skus {
+				n.must(spec(sku, 1000, false))
+			}
+			send := func(caller, sku string, count int) <-chan []stock.Outcome {
+				reqs, answers := orders(sku, "", count), make(chan []stock.Outcome, 1)
+				for _, r := range reqs {
+					r.(*stock.Place).Caller = caller
+				}
+				go func() { answers <- n.gateway.DoAll(t.Context(), reqs) }()
+				synctest.Wait()
+				return answers
+			}
+			release, _ := n.log.hold()
+			var flood <-chan []stock.Outcome
+			for _, sku := range skus {
+				flood = send("partner", sku, 100)
+			}
+			shop := send("shop", "shoe", 2)
+			release()
+			firstRejected := map[string]int{boundPendingPerSKU: 28, boundPending: 0}[bound]
+			if out := (<-flood)[firstRejected]; out.Code != stock.Overloaded || out.Detail.Bound != bound {
+				t.Errorf("the flood ends with %v %+v, want %s", out.Code, out.Detail, bound)
+			}
+			for _, out := range <-shop {
+				want(t, "the shop's order beside "+bound, out, stock.OK)
+			}
+			synctest.Wait()
+			if held := n.replica.shareOf("partner").held.Load(); held != 0 {
+				t.Errorf("the partner keeps %d tokens", held)
+			}
+		})
+	}
+}
+
+// A key with the role view causes up to 1,000 reads with each listing.
+func TestReadsLeaveTokensForOrders(t *testing.T) {
+	r := &Replica{cfg: ReplicaConfig{MaxTokens: 64}}
+	acquire := func(req stock.Request) int { return r.acquire(1000, req, r.shareOf(stock.PartyOf(req))) }
+	order, lookup := &stock.Place{Meta: stock.Meta{Caller: "shop"}}, &stock.GetOrder{Caller: "partner"}
+	got := [...]int{acquire(&stock.GetSKU{}), acquire(lookup), acquire(lookup), acquire(order)}
+	if got != [...]int{56, 4, 0, 2} {
+		t.Errorf("listings, two floods of lookups, and orders got %v tokens", got)
+	}
+}
+
+func TestShareOfACallerCostsNoAllocation(t *testing.T) {
+	r, order := &Replica{}, &stock.Place{Meta: stock.Meta{Caller: "shop"}}
+	if n := testing.AllocsPerRun(100, func() { r.shareOf(stock.PartyOf(order)) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
 func TestSKUStaysChargedWhileItHoldsShardTokens(t *testing.T) {
 	r, skus := &Replica{}, make([]directoryEntry, 2)
 	group := newRequestGroup(r, orders("shoe", "", len(skus)))
@@ -81,8 +138,8 @@ func TestSKUStaysChargedWhileItHoldsShardTokens(t *testing.T) {
 
 func TestQueueExchangesLeaveTokensForOperators(t *testing.T) {
 	r := &Replica{cfg: ReplicaConfig{MaxTokens: 10}}
-	r.acquire(1000, &stock.Place{})
-	if r.acquire(1000, &stock.SyncQueue{}) == 0 || r.acquire(1, &stock.Freeze{}) == 0 {
+	r.acquire(1000, &stock.Place{}, nil)
+	if r.acquire(1000, &stock.SyncQueue{}, nil) == 0 || r.acquire(1, &stock.Freeze{}, nil) == 0 {
 		t.Error("an exchange or a freeze was rejected on a full shard")
 	}
 }

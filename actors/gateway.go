@@ -87,10 +87,12 @@ func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stoc
 	}
 }
 
-// launch sends the requests that get admission tokens to the actors, and rejects the others.
+// launch sends the requests that get admission tokens to the actors, and rejects the others. The
+// first request determines the class and the party of all.
 func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []stock.Request) *requestGroup {
 	group := newRequestGroup(r, reqs)
-	tokens := r.acquire(r.acquirePerSKU(group.requests), reqs[0])
+	group.share = r.shareOf(stock.PartyOf(reqs[0]))
+	tokens := r.acquire(r.acquirePerSKU(group.requests, group.share), reqs[0], group.share)
 	group.setSent(tokens)
 	var deadline stock.Time // in log time
 	if d, ok := ctx.Deadline(); ok {
@@ -150,53 +152,6 @@ func (r *Replica) dispatch(group *requestGroup) {
 	}
 }
 
-// operatorTokens is the number of extra admission tokens for changes of a SKU and for queue state.
-// With them, an operator can still freeze a SKU when orders have taken all other tokens.
-const operatorTokens = 64
-
-// acquirePerSKU charges the requests to their SKUs and rejects those above a SKU's share of the
-// admission tokens. It returns the number of remaining requests.
-func (r *Replica) acquirePerSKU(requests []pending) (remaining int) {
-	for len(requests) > 0 {
-		n := 1
-		for n < len(requests) && sameSKU(requests[0].flight.Req, requests[n].flight.Req) {
-			n++
-		}
-		sku, taken := r.directory.of(requests[0].flight.Req), n
-		if sku != nil {
-			taken = take(&sku.tokens, n, r.cfg.maxTokensPerSKU)
-		}
-		for i := range taken {
-			requests[i].sku = sku
-		}
-		for i := taken; i < n; i++ {
-			r.reject(&requests[i], boundPendingPerSKU)
-		}
-		remaining, requests = remaining+taken, requests[n:]
-	}
-	return remaining
-}
-
-// acquire takes up to n admission tokens for a batch that starts with first.
-func (r *Replica) acquire(n int, first stock.Request) int {
-	limit := r.cfg.MaxTokens + stock.TraitsOf(first).Class.Reserved(operatorTokens)
-	return take(&r.tokens, n, limit)
-}
-
-// take adds up to n to a counter without exceeding limit, and returns the amount added.
-func take(tokens *atomic.Int64, n, limit int) int {
-	for {
-		used := tokens.Load()
-		free := min(int64(n), int64(limit)-used)
-		if free <= 0 {
-			return 0
-		}
-		if tokens.CompareAndSwap(used, used+free) {
-			return int(free)
-		}
-	}
-}
-
 // setDeadlineAndKey fills in missing values only, so all copies of a command have the same key and
 // deadline, and take effect at most once (R4, R5).
 func (g *Gateway) setDeadlineAndKey(req stock.Request, deadline stock.Time) {
@@ -247,6 +202,7 @@ func (r *Replica) target(sku *directoryEntry) *actor.PID {
 type requestGroup struct {
 	replica  *Replica
 	requests []pending
+	share    *tokenShare // is charged for the tokens; may be nil
 	// sent counts the requests that got a token, and left those of them without an outcome.
 	sent int
 	left atomic.Int64
@@ -357,6 +313,7 @@ func (p *pending) setOutcome(out stock.Outcome) {
 func (g *requestGroup) answered(sku *directoryEntry, n int64) {
 	g.replica.tokens.Add(-n)
 	sku.release(n)
+	g.share.add(-n)
 	if g.left.Add(-n) == 0 {
 		close(g.done)
 	}

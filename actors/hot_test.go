@@ -157,7 +157,7 @@ func TestDemotedActorsStopAfterCooldown(t *testing.T) {
 		n.setHot("shoe", false)
 		synctest.Wait()
 		send := func(key string) stock.Outcome {
-			n.replica.acquire(1, &stock.Place{})
+			n.replica.acquire(1, &stock.Place{}, nil)
 			g := newRequestGroup(n.replica, []stock.Request{place("shoe", "u", key)})
 			n.replica.system.Root.Send(stale, &g.requests[0])
 			outs := []stock.Outcome{{}}

@@ -197,7 +197,7 @@ func TestUnconfirmedRepliesAreBounded(t *testing.T) {
 		defer n.close()
 		p.mute(true)
 		a := n.inOrder(context.Background(), place("shoe", "b", "1"), place("shoe", "b", "2"), place("shoe", "b", "3"))
-		if used := n.replica.tokens.Load(); n.replica.acquire(1, &stock.Freeze{SKU: "shoe"}) != 1 {
+		if used := n.replica.tokens.Load(); n.replica.acquire(1, &stock.Freeze{SKU: "shoe"}, nil) != 1 {
 			t.Errorf("an operator has no room beside %d requests", used)
 		} else {
 			n.replica.tokens.Add(-1)

@@ -42,6 +42,7 @@ type Replica struct {
 
 	term      atomic.Uint64 // for which admission is open; 0 while closed
 	tokens    atomic.Int64  // admission tokens in use
+	shares    sync.Map      // stock.Party -> *tokenShare; one for each key name that was used
 	pressure  atomic.Int32  // a MemoryPressure
 	issued    atomic.Uint64 // sequence number of the newest proposal
 	applying  atomic.Uint64 // last entry that the shard actor started

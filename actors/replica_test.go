@@ -186,7 +186,7 @@ func TestOwnBatchIsRecognized(t *testing.T) {
 				t.Fatal(err)
 			}
 			b.checksum += checksum
-			r.acquire(1, &stock.Place{})
+			r.acquire(1, &stock.Place{}, nil)
 			mine := place("shoe", "u", "k")
 			g := newRequestGroup(r, []stock.Request{mine})
 			p := &g.requests[0]

@@ -23,7 +23,7 @@ func (req *request) getExplain() *problem {
 		// The search also works without the user, so it does not wait long for a leader.
 		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
 		defer cancel()
-		if out := req.server.cfg.Core.Do(lookup, &stock.GetOrder{Order: id}); out.Order != nil {
+		if out := req.server.cfg.Core.Do(lookup, &stock.GetOrder{Order: id, Caller: req.caller.Name}); out.Order != nil {
 			q.User = out.Order.User
 		}
 	}

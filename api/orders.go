@@ -93,7 +93,7 @@ func (req *request) getOrder() *problem {
 	if !ok {
 		return &problem{code: stock.OrderNotFound}
 	}
-	out := req.do(&stock.GetOrder{Order: id})
+	out := req.do(&stock.GetOrder{Order: id, Caller: req.caller.Name})
 	if out.Order != nil && !req.isAdmin() && out.Order.Caller != req.caller.Name {
 		out = stock.Outcome{Code: stock.OrderNotFound}
 	}
@@ -184,7 +184,7 @@ func (req *request) doOnOrder(c stock.Request, m *stock.Meta, id *stock.OrderID)
 // auditForeignOrder audits an administrator's change to another owner's order. Owners never change,
 // so there is no race.
 func (req *request) auditForeignOrder(c stock.Request, id stock.OrderID) *problem {
-	found := req.do(&stock.GetOrder{Order: id})
+	found := req.do(&stock.GetOrder{Order: id, Caller: req.caller.Name})
 	req.timeout -= req.coreEnd.Sub(req.coreStart)
 	if found.Code == stock.OrderNotFound && c.Target().OutlivesOrder() {
 		req.audited = true

@@ -555,6 +555,21 @@ func TestCallersShareTheBoundsOfASKU(t *testing.T) {
 			t.Errorf("%d changes of the SKU are remembered", n)
 		}
 	})
+	t.Run("parked orders", func(t *testing.T) {
+		d := newLeader(t, tea(ModeHold, 1), DefaultSettings())
+		d.w.MaxParked = 16
+		d.want(orderOf("shop", "in flight"), Propose, 0)
+		parked := func(caller string) int {
+			for i := 0; ; i++ {
+				if _, action, _ := d.admit(orderOf(caller, fmt.Sprint(i))); action != Park {
+					return i
+				}
+			}
+		}
+		if a, b := parked("partner"), parked("shop"); a != 8 || b != 4 {
+			t.Errorf("%d and %d orders are parked", a, b)
+		}
+	})
 	t.Run("open orders", func(t *testing.T) {
 		settings := DefaultSettings()
 		settings.MaxOpenOrders = 16

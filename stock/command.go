@@ -148,7 +148,7 @@ func (m *Meta) Head() *Meta { return m }
 func (m *Meta) late(now Time) bool { return m.Deadline != 0 && now >= m.Deadline }
 
 // CallerOf returns the key name that a request is made with, and whether it may change the orders
-// of others. Both are zero if the outcome does not depend on the caller.
+// of others. Both are zero for a request that names no caller.
 func CallerOf(r Request) (name string, admin bool) {
 	if c, ok := r.(Command); ok && c.Head() != nil {
 		return c.Head().Caller, c.Head().Admin

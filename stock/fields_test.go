@@ -23,7 +23,7 @@ func everyRequest() (rs []Request) {
 		}
 	}
 	id := OrderID{Issuer: 2, Partition: 1023, SKU: 70_000, Counter: 1 << 40}
-	return append(rs, &GetOrder{Order: id}, &GetOutcome{SKU: "sneaker-42", Caller: "shop", Key: "k"}, &GetSKU{SKU: "sneaker-42"})
+	return append(rs, &GetOrder{Order: id, Caller: "shop"}, &GetOutcome{SKU: "sneaker-42", Caller: "shop", Key: "k"}, &GetSKU{SKU: "sneaker-42"})
 }
 
 // everyOutcome fills each field and every form an outcome can have.

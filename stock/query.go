@@ -6,6 +6,8 @@ package stock
 // GetOrder reads an order.
 type GetOrder struct {
 	Order OrderID
+	// Caller selects only the share of the requests in flight; see PartyOf.
+	Caller string
 }
 
 // Kind implements [Request].
@@ -15,9 +17,12 @@ func (*GetOrder) Kind() Kind { return kindGetOrder }
 func (q *GetOrder) Target() Target { return orderTarget(q.Order) }
 
 func (q *GetOrder) fields(codec *Codec) {
-	codec.kind(kindGetOrder, 1)
+	codec.kind(kindGetOrder, 2)
 	codec.orderID(&q.Order)
+	codec.Text(&q.Caller, MaxNameBytes)
 }
+
+func (q *GetOrder) caller() string { return q.Caller }
 
 func (q *GetOrder) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action, Outcome) {
 	r := l.order(q.Order)

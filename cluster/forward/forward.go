@@ -98,12 +98,13 @@ type Forwarder struct {
 	cfg     Config
 	metrics *metrics
 	outbox  *outbox
+	// listings has one element per listing in progress.
+	listings chan struct{}
 
-	prefix     string // of the keys that every mutation needs (R5); unique to this process
-	keys       atomic.Uint64
-	ahead      atomic.Int64 // the leaders' clocks minus Config.Now in ms; 0 within the skew
-	leaderless atomic.Int64
-	draining   atomic.Bool
+	prefix   string // of the keys that every mutation needs (R5); unique to this process
+	keys     atomic.Uint64
+	ahead    atomic.Int64 // the leaders' clocks minus Config.Now in ms; 0 within the skew
+	draining atomic.Bool
 
 	ctx    context.Context // cancelled by Close
 	cancel context.CancelFunc
@@ -112,6 +113,11 @@ type Forwarder struct {
 	mu     sync.Mutex       // guards the fields below and orders cancel with wg.Go
 	hints  map[uint32]route // the newest leader of each shard according to other nodes
 	hinted chan struct{}    // closed when hints changes
+	// leaderless counts the requests that wait for a leader, and is the sum of leaderlessBy.
+	leaderless   int64
+	leaderlessBy map[stock.Party]load
+	// lookups counts the availability queries in flight, by node.
+	lookups map[string]load
 }
 
 // New returns a Forwarder. The caller registers its Handlers with the peer port.
@@ -123,9 +129,10 @@ func New(cfg Config) *Forwarder {
 	cfg.maxFrameRequests = cmp.Or(cfg.maxFrameRequests, 2048)
 	f := &Forwarder{
 		cfg: cfg, metrics: newMetrics(cfg.Registerer), prefix: "via-" + strconv.FormatUint(rand.Uint64(), 36) + "-",
-		hints: make(map[uint32]route), hinted: make(chan struct{}),
+		hints: make(map[uint32]route), hinted: make(chan struct{}), listings: make(chan struct{}, maxListings),
+		leaderlessBy: make(map[stock.Party]load), lookups: make(map[string]load),
 	}
-	f.outbox = &outbox{f: f, lanes: make(map[laneKey]*lane), loads: make(map[string]load)}
+	f.outbox = &outbox{f: f, lanes: make(map[laneKey]*lane), loads: make(map[string]load), parts: make(map[loadKey]load)}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }
@@ -291,6 +298,7 @@ const (
 	boundForwarded      = "max-forwarded"
 	boundForwardedBytes = "max-forwarded-bytes"
 	boundLeaderless     = "max-leaderless"
+	boundLookups        = "availability-lookups" // has no flag; see maxLookups
 )
 
 type metrics struct {
@@ -326,7 +334,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 			Name: prefix + "frame_requests", Help: "Requests per frame.", Buckets: prometheus.ExponentialBuckets(1, 2, 14),
 		}),
 	}
-	for _, bound := range []string{boundForwarded, boundForwardedBytes, boundLeaderless} {
+	for _, bound := range []string{boundForwarded, boundForwardedBytes, boundLeaderless, boundLookups} {
 		m.overloaded.WithLabelValues(bound)
 	}
 	served := counters("served_total", "Requests received from other nodes, by result.", "result")

@@ -28,11 +28,10 @@ type batch struct {
 	count    int
 	deadline time.Time
 	attempt  uint16
-	reserve  int            // its part of operatorRequests
 	onDone   func(delivery) // called once, with outbox.mu held; must not block
 
 	// Guarded by outbox.mu.
-	node  string
+	owner loadKey
 	done  bool
 	frame *frame // nil until it is sent
 }
@@ -54,11 +53,14 @@ const (
 )
 
 // laneKey separates shards, so that a stalled shard delays no other. It separates callers because
-// a frame has one authenticated caller.
+// a frame has one authenticated caller. It separates classes and parties because the leader admits
+// a whole frame like its first request.
 type laneKey struct {
 	node, address string
 	shard         uint32
 	caller        caller
+	class         stock.Class
+	party         stock.Party
 }
 
 // lane exists while it has a sender goroutine. Invariant: 0 < senders <= maxFrames
@@ -76,10 +78,15 @@ type frame struct {
 	cancel   context.CancelFunc
 }
 
-// load counts the unsent and in-flight requests for one node.
+// loadKey names one party's part of the load for a node.
+type loadKey struct {
+	node  string
+	party stock.Party
+}
+
+// load counts unsent and in-flight requests.
 type load struct {
-	requests int
-	bytes    int64
+	requests, bytes int64
 }
 
 // outbox combines batches into frames. A batch leaves at once if its lane has fewer than maxFrames
@@ -89,24 +96,24 @@ type outbox struct {
 
 	mu    sync.Mutex // acquired before Forwarder.mu
 	lanes map[laneKey]*lane
-	loads map[string]load
+	loads map[string]load // by node
+	parts map[loadKey]load
 }
 
 // post adds a batch to its lane, or returns the name of the bound that it would exceed.
 func (o *outbox) post(key laneKey, b *batch) (bound string) {
-	limit := load{o.f.cfg.MaxForwarded, o.f.cfg.MaxForwardedBytes}
-	limit.requests += b.reserve
-	limit.bytes += int64(b.reserve) * MaxRequestBytes
+	owner, reserve := loadKey{key.node, key.party}, int64(key.class.Reserved(operatorRequests))
+	maxRequests, maxBytes := int64(o.f.cfg.MaxForwarded)+reserve, o.f.cfg.MaxForwardedBytes+reserve*MaxRequestBytes
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	switch used := o.loads[key.node]; {
-	case used.requests+b.count > limit.requests:
+	switch used, own := o.loads[key.node], o.parts[owner]; {
+	case used.requests+int64(b.count) > key.party.Ceiling(own.requests, used.requests, maxRequests):
 		return boundForwarded
-	case used.bytes+int64(len(b.body)) > limit.bytes:
+	case used.bytes+int64(len(b.body)) > key.party.Ceiling(own.bytes, used.bytes, maxBytes):
 		return boundForwardedBytes
 	}
-	b.node = key.node
-	o.addLoadLocked(b.node, b.count, len(b.body))
+	b.owner = owner
+	o.addLoadLocked(owner, b.count, len(b.body))
 	l := o.lanes[key]
 	if l == nil {
 		l = &lane{laneKey: key}
@@ -123,19 +130,24 @@ func (o *outbox) post(key laneKey, b *batch) (bound string) {
 	return ""
 }
 
-func (o *outbox) addLoadLocked(node string, requests, bytes int) {
-	used := o.loads[node]
-	o.loads[node] = load{used.requests + requests, used.bytes + int64(bytes)}
-	if used.requests+requests == 0 {
-		delete(o.loads, node)
-	}
+func (o *outbox) addLoadLocked(owner loadKey, requests, bytes int) {
+	addLoad(o.loads, owner.node, requests, bytes)
+	addLoad(o.parts, owner, requests, bytes)
 	o.f.metrics.forwarded.Add(float64(requests))
+}
+
+func addLoad[K comparable](loads map[K]load, key K, requests, bytes int) {
+	sum := load{loads[key].requests + int64(requests), loads[key].bytes + int64(bytes)}
+	loads[key] = sum
+	if sum.requests == 0 {
+		delete(loads, key)
+	}
 }
 
 func (o *outbox) finishLocked(b *batch, d delivery) {
 	if !b.done {
 		b.done = true
-		o.addLoadLocked(b.node, -b.count, -len(b.body))
+		o.addLoadLocked(b.owner, -b.count, -len(b.body))
 		b.onDone(d)
 	}
 }

@@ -2,6 +2,7 @@ package forward
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -56,21 +57,117 @@ func TestOperatorRequestsPassFullOutbox(t *testing.T) {
 	w := newWorld(t, 1, 1, func(c *Config) { c.MaxForwarded = 2 })
 	defer w.close()
 	o := w.nodes["n1"].forward.outbox
-	key := laneKey{node: "n2", shard: 1}
-	l := &lane{laneKey: key, senders: o.f.cfg.maxFrames}
-	o.lanes[key] = l
+	const half = operatorRequests / 2
 	for i, row := range []struct {
 		class stock.Class
+		count int
 		bound string
 	}{
-		{stock.Client, ""}, {stock.Client, ""}, {stock.Client, boundForwarded}, {stock.WaitingRoom, ""},
-		{stock.WaitingRoom, boundForwarded}, {stock.Operator, ""}, {stock.Client, boundForwarded}, {stock.Operator, boundForwarded},
+		{stock.Client, 2, ""}, {stock.Client, 1, boundForwarded}, {stock.Catalogue, 1, boundForwarded},
+		{stock.WaitingRoom, half, ""}, {stock.WaitingRoom, 1, boundForwarded},
+		{stock.Operator, half, ""}, {stock.Client, 1, boundForwarded}, {stock.Operator, 1, boundForwarded},
 	} {
-		p := &batch{count: 1, reserve: row.class.Reserved(2), onDone: func(delivery) {}}
-		if bound := o.post(key, p); bound != row.bound {
+		key := laneKey{node: "n2", shard: 1, class: row.class}
+		o.lanes[key] = &lane{laneKey: key, senders: o.f.cfg.maxFrames}
+		if bound := o.post(key, &batch{count: row.count, onDone: func(delivery) {}}); bound != row.bound {
 			t.Errorf("request %d: bound %q, want %q", i, bound, row.bound)
 		}
 	}
+}
+
+func TestOneCallerLeavesRoomInTheForwarder(t *testing.T) {
+	for bound, change := range map[string]func(*Config){
+		boundForwarded:      func(c *Config) { c.MaxForwarded = 32 },
+		boundForwardedBytes: func(c *Config) { c.MaxForwardedBytes = 4 * MaxRequestBytes },
+		boundLeaderless:     func(c *Config) { c.MaxLeaderless = 32 },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1, 2, change)
+			defer w.close()
+			w.create("shoe", 1000)
+			if bound != boundLeaderless {
+				w.lead(w.shardOfSKU("shoe"), "n2")
+				w.nodes["n2"].stop()
+			}
+			send := func(caller string, i int) chan stock.Outcome {
+				c, answer := order(fmt.Sprint("k", i), 1), make(chan stock.Outcome, 1)
+				c.Caller = caller
+				w.wg.Go(func() { answer <- w.nodes["n1"].do(time.Minute, c) })
+				synctest.Wait()
+				return answer
+			}
+			flood := send("partner", 0)
+			for i := 1; len(flood) == 0; i++ {
+				flood = send("partner", i)
+			}
+			if out := <-flood; out.Code != stock.Overloaded || out.Detail.Bound != bound {
+				t.Errorf("the flood ends with %+v, want %s", out, bound)
+			}
+			shop := send("shop", 1000)
+			w.nodes["n2"].resume()
+			w.lead(w.shardOfSKU("shoe"), "n2")
+			if out := <-shop; out.Code != stock.OK {
+				t.Errorf("%s: the shop's order: %+v", bound, out)
+			}
+		})
+	}
+}
+
+// heldPeers records the calls and answers none.
+type heldPeers struct{ calls chan peer.Request }
+
+func (p heldPeers) Call(ctx context.Context, _, _ string, r peer.Request) ([]byte, error) {
+	p.calls <- r
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// withHeldPeers gives test the node n1, while n2 leads every shard and is silent.
+func withHeldPeers(t *testing.T, test func(t *testing.T, w *world, n *node, calls chan peer.Request)) {
+	synctest.Test(t, func(t *testing.T) {
+		peers := heldPeers{make(chan peer.Request, 4*maxLookups)}
+		w := newWorld(t, 1, 2, func(c *Config) { c.Peers = peers })
+		defer w.close()
+		for shard := range w.shards {
+			w.lead(shard, "n2")
+		}
+		test(t, w, w.nodes["n1"], peers.calls)
+	})
+}
+
+// The leader admits a frame like its first request, so each class needs its own frames.
+func TestReadsDoNotDelayReservedRequests(t *testing.T) {
+	withHeldPeers(t, func(t *testing.T, w *world, n *node, calls chan peer.Request) {
+		for range n.forward.cfg.maxFrames + 1 {
+			w.wg.Go(func() { n.do(time.Second, &stock.GetSKU{SKU: "shoe"}) })
+			synctest.Wait()
+		}
+		for _, r := range []stock.Request{&stock.SyncQueue{SKU: "shoe"}, &stock.Freeze{SKU: "shoe"}} {
+			before := len(calls)
+			w.wg.Go(func() { n.do(time.Second, r) })
+			synctest.Wait()
+			if len(calls) != before+1 {
+				t.Errorf("%T waits for a frame of reads", r)
+			}
+		}
+	})
+}
+
+func TestListingsAndLookupsLeavePeerCalls(t *testing.T) {
+	withHeldPeers(t, func(t *testing.T, w *world, n *node, calls chan peer.Request) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		for range maxLookups + 10 {
+			w.wg.Go(func() { n.forward.RemoteAvailability(ctx, "guess") })
+		}
+		for range maxListings + 10 {
+			w.wg.Go(func() { _, _, _ = n.forward.SKUs(ctx, "", 10) })
+		}
+		synctest.Wait()
+		if len(calls) != maxLookups+maxListings {
+			t.Errorf("%d calls are in flight, want %d", len(calls), maxLookups+maxListings)
+		}
+	})
 }
 
 func TestSurplusOutcomesOfRejectedFrameAreIgnored(t *testing.T) {

@@ -14,6 +14,16 @@ import (
 	"holdfast/stock"
 )
 
+// Listings and availability queries are one peer call each, and any key of the right role can cause
+// them. These bounds keep them from using up the calls that orders and operators need.
+const (
+	// maxListings also bounds the admission tokens of listings, which take one for each SKU.
+	// Further listings wait.
+	maxListings = 4
+	// maxLookups applies to each other node. Further queries try the next replica.
+	maxLookups = 512
+)
+
 // Locate returns a SKU's shard and its leader, or "" for none. This node counts as the leader only
 // after it has applied all earlier entries and opened admission (R14).
 func (f *Forwarder) Locate(sku string) (shard uint32, leader string) {
@@ -61,6 +71,12 @@ func (f *Forwarder) SKUs(ctx context.Context, after string, limit int) (skus []s
 
 // listShards queries each leader once, in parallel. It returns the failed shards and one reason.
 func (f *Forwarder) listShards(ctx context.Context, l listRequest) (skus []stock.SKU, failed []uint32, reason error) {
+	select {
+	case f.listings <- struct{}{}:
+		defer func() { <-f.listings }()
+	case <-ctx.Done():
+		return nil, l.shards, errors.New("other listings are in progress")
+	}
 	byNode := make(map[route][]uint32)
 	for _, shard := range l.shards {
 		at := f.route(shard)
@@ -158,9 +174,7 @@ func (f *Forwarder) queryReplicas(ctx context.Context, sku string) availabilityR
 		if node == "" || node == f.cfg.NodeID {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, time.Second)
-		body, err := f.cfg.Peers.Call(ctx, node, f.cfg.Routes.AddressOf(node), req)
-		cancel()
+		body, err := f.lookUp(ctx, node, req)
 		var reply availabilityReply
 		if err == nil {
 			err = meta.DecodeMessage(body, &reply)
@@ -172,6 +186,27 @@ func (f *Forwarder) queryReplicas(ctx context.Context, sku string) availabilityR
 		}
 	}
 	return availabilityReply{}
+}
+
+var errLookups = errors.New("forward: too many availability queries in flight")
+
+func (f *Forwarder) lookUp(ctx context.Context, node string, req peer.Request) ([]byte, error) {
+	inFlight := f.countLookups(node, 1)
+	defer f.countLookups(node, -1)
+	if inFlight > maxLookups {
+		f.metrics.overloaded.WithLabelValues(boundLookups).Inc()
+		return nil, errLookups
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	return f.cfg.Peers.Call(ctx, node, f.cfg.Routes.AddressOf(node), req)
+}
+
+func (f *Forwarder) countLookups(node string, n int) (inFlight int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	addLoad(f.lookups, node, n, 0)
+	return f.lookups[node].requests
 }
 
 func (f *Forwarder) serveAvailability(_ context.Context, r peer.Request) ([]byte, error) {

@@ -200,7 +200,6 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 		onDone: func(d delivery) { c.report(a, d) },
 	}
 	a.batch = b
-	b.reserve = stock.TraitsOf(copies[0]).Class.Reserved(operatorRequests)
 	for i, req := range copies {
 		var err error
 		// A bug: the API validates input.
@@ -215,7 +214,9 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 		}
 		b.attempt = max(b.attempt, uint16(min(a.requests[i].unresolved, math.MaxUint16)))
 	}
-	if bound := c.f.outbox.post(laneKey{to.node, to.address, c.shard, callerOf(copies[0])}, b); bound != "" {
+	first := copies[0]
+	key := laneKey{to.node, to.address, c.shard, callerOf(first), stock.TraitsOf(first).Class, stock.PartyOf(first)}
+	if bound := c.f.outbox.post(key, b); bound != "" {
 		c.remove(a)
 		for _, r := range a.requests {
 			c.notExecuted(r, a, stock.DeadlineExceeded)
@@ -336,7 +337,7 @@ func (c *shardCall) countWaiting() {
 	}
 	c.waiting += added
 	c.f.metrics.leaderless.Add(float64(added))
-	if c.f.leaderless.Add(int64(added)) <= int64(c.f.cfg.MaxLeaderless) || added <= 0 {
+	if added == 0 || c.f.addLeaderless(c.requests[0].req, added) {
 		return
 	}
 	for _, r := range c.requests {
@@ -345,6 +346,18 @@ func (c *shardCall) countWaiting() {
 		}
 	}
 	c.countWaiting()
+}
+
+// addLeaderless counts n more waiting requests like r. It returns false if they exceed their
+// party's part of MaxLeaderless. n may be negative.
+func (f *Forwarder) addLeaderless(r stock.Request, n int) bool {
+	party, limit := stock.PartyOf(r), f.cfg.MaxLeaderless+stock.TraitsOf(r).Class.Reserved(operatorRequests)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	ceiling := party.Ceiling(f.leaderlessBy[party].requests, f.leaderless, int64(limit))
+	f.leaderless += int64(n)
+	addLoad(f.leaderlessBy, party, n, 0)
+	return n < 0 || f.leaderless <= ceiling
 }
 
 // timeOut cancels the attempts, collects their results and gives up on the remaining requests.
@@ -384,7 +397,7 @@ func (c *shardCall) finish(r *request, out stock.Outcome) {
 	c.open--
 }
 
-// caller is the authenticated sender of a request. It is zero if the outcome does not depend on it.
+// caller is the authenticated sender of a request. It is zero if the request names none.
 type caller struct {
 	name  string
 	admin bool

@@ -1,0 +1,88 @@
+// This file hands out admission tokens. A request is charged to its SKU, its shard and its party,
+// so that neither one SKU nor one caller can take all tokens.
+
+package actors
+
+import (
+	"strings"
+	"sync/atomic"
+
+	"holdfast/stock"
+)
+
+// operatorTokens is the number of extra admission tokens for changes of a SKU and for queue state.
+// With them, an operator can still freeze a SKU when orders have taken all other tokens.
+const operatorTokens = 64
+
+// tokenShare counts one party's part of Replica.tokens. It is nil for stock.Unlimited.
+type tokenShare struct {
+	party stock.Party
+	held  atomic.Int64
+}
+
+func (r *Replica) shareOf(party stock.Party) *tokenShare {
+	if party == stock.Unlimited {
+		return nil
+	}
+	share, ok := r.shares.Load(party)
+	if !ok {
+		name := stock.Party(strings.Clone(string(party))) // party may be part of a large frame
+		share, _ = r.shares.LoadOrStore(name, &tokenShare{party: name})
+	}
+	return share.(*tokenShare)
+}
+
+func (s *tokenShare) add(n int64) {
+	if s != nil {
+		s.held.Add(n)
+	}
+}
+
+// take adds up to n to a counter without exceeding the party's part of limit, and returns the
+// amount added. claimed counts the earlier requests of the same batch, which held lacks.
+func (s *tokenShare) take(tokens *atomic.Int64, n, limit, claimed int) int {
+	for {
+		used, ceiling := tokens.Load(), int64(limit)
+		if s != nil {
+			ceiling = s.party.Ceiling(s.held.Load()+int64(claimed), used, ceiling)
+		}
+		free := min(int64(n), ceiling-used)
+		if free <= 0 {
+			return 0
+		}
+		if tokens.CompareAndSwap(used, used+free) {
+			return int(free)
+		}
+	}
+}
+
+// acquirePerSKU charges the requests to their SKUs and rejects those above a SKU's share of the
+// admission tokens. It returns the number of remaining requests.
+func (r *Replica) acquirePerSKU(requests []pending, share *tokenShare) (remaining int) {
+	for len(requests) > 0 {
+		n := 1
+		for n < len(requests) && sameSKU(requests[0].flight.Req, requests[n].flight.Req) {
+			n++
+		}
+		sku, taken := r.directory.of(requests[0].flight.Req), n
+		if sku != nil {
+			taken = share.take(&sku.tokens, n, r.cfg.maxTokensPerSKU, remaining)
+		}
+		for i := range taken {
+			requests[i].sku = sku
+		}
+		for i := taken; i < n; i++ {
+			r.reject(&requests[i], boundPendingPerSKU)
+		}
+		remaining, requests = remaining+taken, requests[n:]
+	}
+	return remaining
+}
+
+// acquire takes up to n admission tokens for a batch that starts with first.
+func (r *Replica) acquire(n int, first stock.Request, share *tokenShare) int {
+	limit := r.cfg.MaxTokens + stock.TraitsOf(first).Class.Reserved(operatorTokens)
+	taken := share.take(&r.tokens, n, limit, 0)
+	share.add(int64(taken))
+	return taken
+}
