@@ -184,7 +184,7 @@ var (
 	descClock     = shardDesc("clock_ahead_seconds", "Log time minus wall clock, on the leader (max-clock-skew).")
 	descHash      = shardDesc("hash_index", "Log index of the newest recorded state hash; 0 for none.")
 	descIdleStock = prometheus.NewDesc("holdfast_queue_idle_stock_seconds",
-		"Longest time without a sale of a SKU with available units and waiting users.", []string{"shard"}, nil)
+		"Longest time without a lasting order of a SKU with available units and waiting users.", []string{"shard"}, nil)
 )
 
 // Describe implements prometheus.Collector.

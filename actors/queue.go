@@ -52,7 +52,7 @@ func (h *skuHandler) reportIdleStock(since stock.Time) {
 }
 
 // idleStockSeconds returns the longest time for which a SKU has had available units and waiting
-// users, but no sale.
+// users, but no progress.
 func (r *Replica) idleStockSeconds() (longest float64) {
 	for _, since := range r.idleStock.Range {
 		longest = max(longest, float64(r.clock.now()-since.(stock.Time))/1000)

@@ -17,7 +17,7 @@ func (n *node) crowd(units int64, hot bool) (id uint64) {
 	n.must(c)
 	join := &stock.SyncQueue{SKU: "shoe", Queue: n.queue().ID}
 	for i := range uint64(1000) {
-		join.Draws.Add(i * (math.MaxUint64 / 1000))
+		join.Users.Add(i * (math.MaxUint64 / 1000))
 	}
 	return n.must(join).Queue.ID
 }
@@ -124,7 +124,7 @@ func TestQueueCountsRefusalsBeyondItsBound(t *testing.T) {
 
 // These replies depend on state that a newer leader may have changed (rule R9).
 func TestQueueRepliesNeedALeadershipCheck(t *testing.T) {
-	for _, code := range []stock.Code{stock.TicketRequired, stock.TicketNotActive, stock.TooManyUnpaid, stock.HoldAboveMax} {
+	for _, code := range []stock.Code{stock.TicketRequired, stock.TicketNotActive, stock.TicketUsed, stock.TooManyUnpaid, stock.HoldAboveMax} {
 		if !code.DependsOnState() {
 			t.Errorf("%v is sent without a check", code)
 		}

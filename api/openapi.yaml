@@ -87,7 +87,7 @@ paths:
       x-problem-codes:
         [sku_not_found, idempotency_key_reused, fenced, frozen, not_started, ended, qty_above_max,
          hold_above_max, limit_exceeded, sold_out, sold_out_pending, insufficient_stock, degraded,
-         diverted, ticket_required, ticket_not_active, too_many_unpaid, rate_limited]
+         diverted, ticket_required, ticket_not_active, ticket_used, too_many_unpaid, rate_limited]
 
   /v1/orders:batch:
     servers: *public
@@ -1924,7 +1924,7 @@ components:
              cursor_expired, cluster_restored,
              overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
              identity_invalid, challenge_required, ticket_required, ticket_not_active,
-             too_many_unpaid, rate_limited,
+             ticket_used, too_many_unpaid, rate_limited,
              refund_not_found, diverted, degraded]
         retryable: {type: boolean, description: Whether the same request may succeed later.}
         request_id: {type: string}

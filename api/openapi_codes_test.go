@@ -240,6 +240,9 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	stock.TicketNotActive: func(_ *testing.T, a *attempt) {
 		a.s.core.Before = fixedOutcome(stock.Outcome{Code: stock.TicketNotActive, Detail: &stock.Detail{Ahead: 21000}})
 	},
+	stock.TicketUsed: func(_ *testing.T, a *attempt) {
+		a.s.core.Before = fixedOutcome(stock.Outcome{Code: stock.TicketUsed})
+	},
 	stock.TooManyUnpaid: func(_ *testing.T, a *attempt) {
 		a.s.want(a.s.admin("PATCH /v1/skus/shoe", `{"max_unpaid":1}`), 200, "")
 		a.s.place("unpaid", a.body)

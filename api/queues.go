@@ -174,7 +174,7 @@ func (req *request) join(j *waitingroom.Join) *problem {
 		}
 	}
 	ticket, text := signer.Issue(j.SKU, j.User, &state.Queue)
-	s.queues.Joined(j.SKU, ticket)
+	s.queues.Joined(j.SKU, ticket, signer.UserHash(j.SKU, j.User, state.ID))
 	s.metrics.tickets.Inc()
 	req.endTurn() // A browser that does not read can delay the write.
 	now := stock.TimeOf(s.cfg.Now())
@@ -237,6 +237,9 @@ func (req *request) writePosition(sku string, ticket stock.Ticket) *problem {
 	switch state.ID {
 	case ticket.Queue:
 		status = waitingroom.StatusOf(state, ticket.QueuePosition, now, false)
+		if !state.Active(ticket.QueuePosition) {
+			req.server.queues.Polled(sku, ticket)
+		}
 	case 0: // The queue was turned off, so every user may order.
 		status = waitingroom.TicketStatus{State: waitingroom.TicketActive, PollAfterMS: waitingroom.PollAfterMS(0, 1)}
 	default:

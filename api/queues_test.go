@@ -35,6 +35,9 @@ type queueLeader struct {
 	state  stock.QueueState
 	down   bool
 	orders []*stock.Place
+	// joined and polling are the reports of all nodes.
+	joined  stock.Sketch
+	polling []stock.QueuePosition
 }
 
 // newQueueLeader returns a queue with a closed cohort of 1,000 users, of whom none is active.
@@ -52,6 +55,10 @@ func (l *queueLeader) serve(s *fixture) *queueLeader {
 		case *stock.Place:
 			l.orders = append(l.orders, r)
 		case *stock.SyncQueue:
+			for _, user := range r.Users {
+				l.joined.Add(user)
+			}
+			l.polling = append(l.polling, r.Polling...)
 			out.Code = stock.SKUNotFound
 			if l.down {
 				out.Code = stock.DeadlineExceeded
@@ -167,6 +174,26 @@ func TestQueueGivesAUserOneTicketOnEveryNode(t *testing.T) {
 		if s.counter("holdfast_queue_tickets_total") != 1 || other.counter("holdfast_queue_polls_total", "state", "active") != 1 {
 			t.Error("a join or a poll was not counted")
 		}
+	})
+}
+
+// A user has one hash in all cohorts, and each poll of a waiting user is reported once.
+func TestQueueReportsJoinsAndPollsToTheLeader(t *testing.T) {
+	inRoom(t, func(t *testing.T, s *room) {
+		s.leader.state.Serving.Draw = math.MaxUint64
+		waiting := s.want(s.join(s.identity("ann")), 201, "")["ticket"].(string)
+		s.want(s.poll(waiting), 200, "")
+		s.want(s.poll(ticketIn("shoe", "bob", 0)), 200, "")
+		s.pass(time.Second)
+		s.leader.change(func() { s.leader.state.Open, s.leader.state.Sizes = 2, []int64{1000, 1, 0} })
+		s.pass(time.Second)
+		s.want(s.join(s.identity("ann")), 201, "")
+		s.pass(time.Second)
+		s.leader.change(func() {
+			if l := s.leader; len(l.joined) != 1 || len(l.polling) != 1 || l.polling[0].Cohort != 1 {
+				t.Errorf("joined %v, polling %v", l.joined, l.polling)
+			}
+		})
 	})
 }
 

@@ -101,7 +101,7 @@ func (s *queueSale) order(ctx context.Context, n int, ticket string) (accepted b
 	reply := sale.Reply{Status: sale.Accepted, ID: placed.ID}
 	switch code := client.CodeOf(err); {
 	case err == nil:
-	case code == "ticket_required", code == "ticket_not_active":
+	case code == "ticket_required", code == "ticket_not_active", code == "ticket_used":
 		s.log.Contradict("the active ticket of %s was refused: %v", o.User, err)
 		fallthrough
 	case client.IsRefused(err):

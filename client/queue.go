@@ -37,7 +37,7 @@ type Joined struct {
 func queuePath(sku string) string { return "/v1/queues/" + url.PathEscape(sku) }
 
 // JoinQueue returns a ticket for a user. Keep the first ticket: a later call may return a position
-// in a later cohort.
+// in a later cohort. Join again only after an order is refused with ticket_used or ticket_required.
 func (c *Client) JoinQueue(ctx context.Context, sku, user string) (Joined, error) {
 	return do[Joined](ctx, c, c.public.call("POST", queuePath(sku)+"/tickets", object{"user": user}))
 }

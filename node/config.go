@@ -301,6 +301,23 @@ func (c *Config) checkListeners() error {
 	return nil
 }
 
+// incompleteWaitingRoom returns why browsers cannot join although a part of the waiting room is
+// configured, or "". That is no error: a reload can add the key, and other nodes may have the
+// listener. keys may be nil.
+func (c *Config) incompleteWaitingRoom(keys *access.Keys) string {
+	hasKey := keys != nil && len(keys.IdentityKeys()) > 0
+	switch {
+	case c.WaitingRoom != "" && !hasKey:
+		return "--waiting-room is set, but no key has the role identity, so every join gets identity_invalid; " +
+			"add one to --api-keys with 'holdfast keys new --role identity'"
+	case c.WaitingRoom == "" && hasKey:
+		return "a key has the role identity, but browsers cannot reach this node; set --waiting-room"
+	case c.WaitingRoom == "" && (c.CheckoutURL != "" || c.Questions != ""):
+		return "--checkout-url and --questions have no effect; set --waiting-room"
+	}
+	return ""
+}
+
 // checkWaitingRoom requires only TLS for a remote listener, because browsers have no API key.
 func (c *Config) checkWaitingRoom() error {
 	if err := api.CheckCheckoutURL(c.CheckoutURL); err != nil {
@@ -404,6 +421,9 @@ func (n *Node) loadCredentials() (err error) {
 	}
 	if err != nil {
 		return configError("%w", err)
+	}
+	if problem := n.cfg.incompleteWaitingRoom(n.keys); problem != "" {
+		n.cfg.Logger.Warn("the waiting room is only partly configured", "problem", problem)
 	}
 	return nil
 }

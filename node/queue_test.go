@@ -16,6 +16,7 @@ import (
 	"holdfast/api"
 	"holdfast/api/access"
 	"holdfast/cluster/peer"
+	"holdfast/internal/logtest"
 	"holdfast/internal/waittest"
 )
 
@@ -123,6 +124,30 @@ func TestWaitingRoomSettings(t *testing.T) {
 		c.Insecure = true
 		if errors.Is(err, api.ErrNotLoopback) && c.Check() != nil {
 			t.Errorf("with --insecure: %v", c.Check())
+		}
+	}
+}
+
+func TestIncompleteWaitingRoomIsLogged(t *testing.T) {
+	t.Parallel()
+	keys := filepath.Join(t.TempDir(), "keys.yaml")
+	entry := "- {name: shop, role: identity, key: hf_the-shop-signs-identity-tokens-with-this-key}\n"
+	if err := os.WriteFile(keys, []byte(entry), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct{ listener, keys, checkout, want string }{
+		"nothing":       {},
+		"complete":      {listener: "127.0.0.1:0", keys: keys},
+		"no key":        {listener: "127.0.0.1:0", want: "--role identity"},
+		"no listener":   {keys: keys, want: "set --waiting-room"},
+		"only the page": {checkout: "/checkout", want: "set --waiting-room"},
+	} {
+		var logged logtest.Journal
+		n := &Node{cfg: config(t.TempDir())}
+		n.cfg.WaitingRoom, n.cfg.Access.APIKeys, n.cfg.CheckoutURL, n.cfg.Logger = c.listener, c.keys, c.checkout, logged.Logger()
+		err := n.loadCredentials()
+		if got := logged.String(); err != nil || (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: %v, logged %q", name, err, got)
 		}
 	}
 }

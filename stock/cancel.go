@@ -58,7 +58,8 @@ func (l *Ledger) release(r *row, s State, ended Time) {
 	r.state, r.ended = s, ended
 	l.waiting--
 	if l.queue != nil {
-		l.queue.Released++
+		l.useUpTickets(r.user)
+		l.queue.countEnd(r)
 	}
 }
 

@@ -86,9 +86,10 @@ func (c *Codec) detail(d *Detail) {
 }
 
 func (c *Codec) user(u *userRow) {
-	c.Array(2)
+	c.Array(3)
 	c.textBytes(&u.name, MaxUserBytes)
 	c.Int(&u.used)
+	Uint(c, &u.validFrom, math.MaxUint64)
 }
 
 func (c *Codec) returnRecord(r *returnRecord) {

@@ -129,7 +129,9 @@ func TestHashCoversUsersAndReturns(t *testing.T) {
 		change(&r)
 		return r.hash(1)
 	}
-	users := []func(*userRow){func(*userRow) {}, func(p *userRow) { p.name = []byte("v") }, func(p *userRow) { p.used++ }}
+	users := []func(*userRow){
+		func(*userRow) {}, func(p *userRow) { p.name = []byte("v") }, func(p *userRow) { p.used++ }, func(p *userRow) { p.validFrom++ },
+	}
 	returns := []func(*returnRecord){
 		func(*returnRecord) {}, func(r *returnRecord) { r.key = "l" }, func(r *returnRecord) { r.caller++ }, func(r *returnRecord) { r.restock = true },
 		func(r *returnRecord) { r.paid = true }, func(r *returnRecord) { r.state = StateConfirmed }, func(r *returnRecord) { r.qty++ },

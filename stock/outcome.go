@@ -139,6 +139,8 @@ const (
 	TooManyUnpaid
 	// RateLimited: the user repeated a request too soon; not executed.
 	RateLimited
+	// TicketUsed: the user has given an order back since the ticket's cohort closed.
+	TicketUsed
 
 	endOfCodes
 	// MaxCode is the highest code.
@@ -193,6 +195,7 @@ var codes = [math.MaxUint8 + 1]struct {
 	RefundNotFound:       {name: "refund_not_found", effect: refused},
 	TicketRequired:       {name: "ticket_required", effect: refused},
 	TicketNotActive:      {name: "ticket_not_active", effect: refused},
+	TicketUsed:           {name: "ticket_used", effect: refused},
 	TooManyUnpaid:        {name: "too_many_unpaid", effect: refused},
 	RateLimited:          {name: "rate_limited", effect: notExecuted},
 }

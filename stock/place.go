@@ -143,9 +143,12 @@ type inFlight struct {
 	waiting int64
 }
 
-// checkCapacity checks the open-order limit, the user's limits and the stock.
+// checkCapacity checks what the release of a due hold can change: whether the ticket is used up,
+// the open-order limit, the user's limits and the stock. checkSale must have passed.
 func (l *Ledger) checkCapacity(c *Place, used int64, f inFlight) Code {
 	switch {
+	case l.spec.Queue && l.ticketUsed(c):
+		return TicketUsed
 	case l.spec.Mode != ModeOnOrder && l.waiting+f.waiting >= l.settings.MaxOpenOrders:
 		return Overloaded
 	case l.spec.LimitPerUser > 0 && c.Qty > l.spec.LimitPerUser-used:

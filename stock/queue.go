@@ -1,10 +1,12 @@
 // This file holds the replicated state of a SKU's waiting room, because the log decides who may
-// order (R29). serving.go decides how far the serving position moves, and queuesync.go tells the
-// nodes. Apply uses integers only, because floating-point results differ between architectures.
+// order (R29). serving.go decides how far the serving position moves, queueleader.go supplies its
+// inputs, and queuesync.go tells the nodes. Apply uses integers only, because floating-point
+// results differ between architectures.
 
 package stock
 
 import (
+	"cmp"
 	"math"
 	"math/bits"
 	"slices"
@@ -21,6 +23,9 @@ const (
 	arrivalWindowMS = 10_000
 	// maxActivations exceeds the number of steps in arrivalWindowMS.
 	maxActivations = 64
+	// An order that is cancelled or returned within withdrawalMS shows no demand, so the serving
+	// rule does not count it.
+	withdrawalMS = 20_000
 )
 
 // QueuePosition orders the users of a queue: first by cohort, then by draw.
@@ -33,6 +38,18 @@ func (p QueuePosition) before(o QueuePosition) bool {
 	return p.Cohort < o.Cohort || p.Cohort == o.Cohort && p.Draw < o.Draw
 }
 
+func (p QueuePosition) compare(o QueuePosition) int {
+	return cmp.Or(cmp.Compare(p.Cohort, o.Cohort), cmp.Compare(p.Draw, o.Draw))
+}
+
+// next returns the first position after p.
+func (p QueuePosition) next() QueuePosition {
+	if p.Draw == math.MaxUint64 {
+		return QueuePosition{Cohort: p.Cohort + 1}
+	}
+	return QueuePosition{p.Cohort, p.Draw + 1}
+}
+
 // Ticket is the content of a queue ticket whose signature the entry node has verified.
 type Ticket struct {
 	// Queue is the Queue.ID at the time of joining.
@@ -43,7 +60,7 @@ type Ticket struct {
 // Queue is a waiting room. It stores no users: draws are uniform, so the size of a cohort
 // determines how many users precede a draw.
 type Queue struct {
-	// ID is the log index at which the queue was turned on.
+	// ID is the log index at which the queue was turned on or started again.
 	ID uint64
 	// Open is the cohort that users join now.
 	Open uint32
@@ -63,6 +80,9 @@ func (q *Queue) Ahead(p QueuePosition) int64 { return max(0, q.rank(p)-q.rank(q.
 
 // end is the serving position at which every user is active, including those who join Open later.
 func (q *Queue) end() QueuePosition { return QueuePosition{Cohort: q.Open + 1} }
+
+// begun reports whether a later join could be behind an earlier one, whatever its draw.
+func (q *Queue) begun() bool { return q.Open > 0 || q.Serving != QueuePosition{} }
 
 func (q *Queue) firstCohort() uint32 { return q.Open + 1 - uint32(len(q.Sizes)) }
 
@@ -116,7 +136,8 @@ type queueRecord struct {
 	FirstJoin Time
 	// Recent holds the activations of the last arrivalWindowMS. The elements are immutable.
 	Recent []activation
-	// Totals since the queue was turned on. Released counts cancelled and expired orders.
+	// Totals since the start of the queue. Orders and Units leave out the orders that ended within
+	// withdrawalMS. Released counts the other cancelled orders, and the expired ones.
 	Activated, Orders, Units, Released int64
 }
 
@@ -155,9 +176,14 @@ func (c *AdvanceQueue) apply(l *Ledger) Outcome {
 	if l.broken {
 		return refuse(Frozen)
 	}
+	step := *c
+	if l.now < l.spec.OpensAt {
+		// The opening was postponed while the step was in flight.
+		step.Close, step.Serving = false, QueuePosition{}
+	}
 	if r := l.queue; r != nil && r.Queue.ID == c.Queue {
 		before := r.Activated
-		*r = r.advanced(c, l.now)
+		*r = r.advanced(&step, l.now)
 		l.journal.transitions.Activated += r.Activated - before
 	}
 	return Outcome{Code: OK}
@@ -197,9 +223,12 @@ func (r queueRecord) advanced(c *AdvanceQueue, now Time) queueRecord {
 // HasQueue reports whether orders need a ticket.
 func (l *Ledger) HasQueue() bool { return l.spec.Queue }
 
-// switchQueue creates or drops the queue when the spec has turned it on or off.
+// switchQueue creates or drops the queue when the spec has turned it on or off. It replaces a queue
+// that has begun when the spec has set a new opening, because everyone who joins before an opening
+// must have the same chance.
 func (l *Ledger) switchQueue(before *Spec) {
-	if l.spec.Queue == before.Queue {
+	reopens := before.Queue && l.now < l.spec.OpensAt && l.queue.Queue.begun()
+	if l.spec.Queue == before.Queue && !reopens {
 		return
 	}
 	l.allocTables()
@@ -221,11 +250,46 @@ func (q *Queue) refuseTicket(t *Ticket) Outcome {
 	return refuseWith(TicketNotActive, Detail{Ahead: q.Ahead(t.QueuePosition)})
 }
 
+// cohortKey numbers the cohorts of all queues of a SKU in the order of time. A queue closes at most
+// one cohort per log entry, so the ID of the next queue is not below any of its keys.
+func cohortKey(queue uint64, cohort uint32) uint64 { return queue + uint64(cohort) }
+
+// useUpTickets sends a user who has given an order back to the end of the queue. Only tickets of
+// the open cohort and of later ones stay valid, so tickets collected in advance are used up too.
+func (l *Ledger) useUpTickets(user uint32) {
+	a := l.users.mut(uint64(user))
+	p := l.users.resolve(a)
+	l.hash -= p.hash(uint64(user))
+	p.validFrom = cohortKey(l.queue.Queue.ID, l.queue.Queue.Open)
+	a.validFrom = p.validFrom
+	l.hash += p.hash(uint64(user))
+}
+
+// ticketUsed reports whether useUpTickets has invalidated the order's ticket, which is not nil.
+func (l *Ledger) ticketUsed(c *Place) bool {
+	user, known := l.userAt(c.User)
+	return known && cohortKey(c.Ticket.Queue, c.Ticket.Cohort) < l.users.at(uint64(user)).validFrom
+}
+
 // countOrder ignores a nil record.
 func (r *queueRecord) countOrder(qty int64) {
 	if r != nil {
 		r.Orders++
 		r.Units += min(qty, MaxStock-r.Units)
+	}
+}
+
+// countEnd updates the totals after a cancellation, an expiry or a return.
+func (r *queueRecord) countEnd(order *row) {
+	switch {
+	case order.firstVersion <= r.Queue.ID: // The order precedes this queue.
+	case order.state == StateConfirmed: // A partial return does not end the order.
+	case order.state != StateExpired && order.ended < order.created.Add(withdrawalMS):
+		qty, _ := order.asPlaced()
+		r.Orders--
+		r.Units = max(r.Units-qty, r.Orders)
+	case order.state != StateReturned:
+		r.Released++
 	}
 }
 

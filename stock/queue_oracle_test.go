@@ -32,6 +32,9 @@ func TestQueueMatchesOracle(t *testing.T) {
 			t.Errorf("%v: %d times", code, reached[code])
 		}
 	}
+	if n >= 600 && reached[stock.TicketUsed] < 10 {
+		t.Errorf("%v: %d times", stock.TicketUsed, reached[stock.TicketUsed])
+	}
 }
 
 func TestQueueSurvivesPromotion(t *testing.T) { checkPlacement(t, 100, stocktest.RandomQueues) }

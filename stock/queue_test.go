@@ -53,7 +53,7 @@ func (r *room) do(now Time, req Request) Outcome {
 
 func (r *room) sync(now Time, draws Sketch) *QueueState {
 	q := &r.ledger.queue.Queue
-	return r.do(now, &SyncQueue{SKU: "tea", Node: "n1", PollRate: 20_000, Queue: q.ID, Cohort: q.Open, Draws: draws}).Queue
+	return r.do(now, &SyncQueue{SKU: "tea", Node: "n1", PollRate: 20_000, Queue: q.ID, Cohort: q.Open, Users: draws}).Queue
 }
 
 // join adds users to the open cohort and returns their positions.
@@ -212,6 +212,70 @@ func TestQueueLimitsRetries(t *testing.T) {
 	r.want(opening+RetryIntervalMS, r.order("bob", QueuePosition{}), OK)
 }
 
+// A user who gives an order back goes to the end of the queue, behind Bob.
+func TestQueueTicketIsUsedUp(t *testing.T) {
+	const later = opening + 60_000 // when the hold expires
+	for name, giveBack := range map[string]func(*room, OrderID){
+		"cancel": func(r *room, id OrderID) { r.want(opening, &Cancel{Order: id}, OK) },
+		"expire": func(r *room, _ OrderID) { r.apply(later, &Expire{SKU: "tea"}) },
+		"return": func(r *room, id OrderID) {
+			r.want(opening, &Confirm{Order: id, PaymentID: "p"}, OK)
+			r.want(opening, &Return{Meta: Meta{Key: "r"}, Order: id, Restock: true}, OK)
+		},
+		"expire during the next order": func(*room, OrderID) {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRoom(t, 1, nil)
+			id := r.ledger.queue.Queue.ID
+			r.apply(opening, &AdvanceQueue{"tea", id, 0, 2, true, QueuePosition{2, 0}})
+			r.apply(opening, &AdvanceQueue{"tea", id, 1, 1, true, QueuePosition{2, 0}})
+			first := r.order("ann", QueuePosition{})
+			giveBack(r, r.want(opening, first, OK).Order.ID)
+			for cohort := range uint32(2) {
+				if out := r.apply(later, r.order("ann", QueuePosition{cohort, 0})); out.Code != TicketUsed {
+					t.Fatalf("the ticket of cohort %d: %v", cohort, out.Code)
+				}
+			}
+			r.want(later, first, OK) // A retry still gets its order.
+			r.want(later, r.order("ann", QueuePosition{2, 0}), TicketNotActive)
+			r.want(later, &Cancel{Order: r.want(later, r.order("bob", QueuePosition{}), OK).Order.ID}, OK)
+			r.apply(later, &AdvanceQueue{SKU: "tea", Queue: id, Cohort: 2, Serving: QueuePosition{3, 0}})
+			r.want(later, &Cancel{Order: r.want(later, r.order("ann", QueuePosition{2, 0}), OK).Order.ID}, OK)
+
+			// In a new queue, the user starts afresh.
+			r.want(later, &Update{Meta: Meta{Key: "u"}, SKU: "tea", Patch: Patch{OpensAt: new(later + 1)}}, OK)
+			r.apply(later+1, &AdvanceQueue{SKU: "tea", Queue: r.ledger.queue.Queue.ID, Serving: QueuePosition{1, 0}})
+			r.want(later+1, r.order("ann", QueuePosition{}), OK)
+		})
+	}
+}
+
+func TestQueueKeepsItsDrawUntilItOpens(t *testing.T) {
+	r := newRoom(t, 1, nil)
+	id := r.ledger.queue.Queue.ID
+	r.join(10, 100)
+	r.serve(250)
+	step := r.admission.ServeQueue(r.ledger, opening)
+	r.want(opening, &Update{Meta: Meta{Key: "u"}, SKU: "tea", Patch: Patch{OpensAt: new(2 * opening)}}, OK)
+	r.apply(opening, step)
+	if q := &r.ledger.queue.Queue; !step.Close || q.ID != id || q.begun() || q.openSize() != 100 {
+		t.Errorf("after a postponed opening and the step %+v: %+v", step, q)
+	}
+}
+
+func TestQueueKeepsCountedUsersBounded(t *testing.T) {
+	r := newRoom(t, 0, nil)
+	for i := range Time(maxCounted/SketchSize + 2) {
+		now := opening + i*2*cohortMS
+		r.join(now, SketchSize)
+		r.serve(now)
+		r.serve(now + cohortMS)
+	}
+	if n := len(r.admission.queue.counted); n != maxCounted {
+		t.Errorf("%d users are remembered", n)
+	}
+}
+
 func queueRequests() []Request {
 	ticket := &Ticket{1 << 40, QueuePosition{300, math.MaxUint64}}
 	return []Request{
@@ -220,7 +284,7 @@ func queueRequests() []Request {
 		&Create{Spec: Spec{SKU: "tea", MaxHoldMS: 5, MaxUnpaid: 2}},
 		&Update{SKU: "tea", Patch: Patch{Queue: new(false)}}, &Update{SKU: "tea", Patch: Patch{ThinkMS: new(int32(0))}},
 		&Update{SKU: "tea", Patch: Patch{MaxUnpaid: new(int32(3))}},
-		&SyncQueue{"tea", "n1", 5000, 7, 2, Sketch{1, math.MaxUint64}},
+		&SyncQueue{"tea", "n1", 5000, 7, 2, Sketch{1, math.MaxUint64}, Front{{1, 2}}},
 	}
 }
 
@@ -236,9 +300,10 @@ func queueCommands() []Command {
 
 func queueOutcomes() []Outcome {
 	return []Outcome{
-		{Code: OK, Queue: &QueueState{Queue{1, 2, QueuePosition{1, 4}, []int64{5, 6}}, 7, 8, 9, 10, 11, 12, 13}},
+		{Code: OK, Queue: &QueueState{Queue{1, 2, QueuePosition{1, 4}, []int64{5, 6}}, 7, 8, 9, 10, 11, 12, 13, 14}},
 		{Code: OK, Queue: &QueueState{}}, {Code: OK, SKU: &SKU{Spec: Spec{Queue: true, ThinkMS: 1000, MaxUnpaid: 2}}},
 		{Code: TicketRequired}, {Code: TicketNotActive, Detail: &Detail{Ahead: 3}}, {Code: TooManyUnpaid}, {Code: RateLimited},
+		{Code: TicketUsed},
 	}
 }
 
@@ -248,12 +313,16 @@ func queueBook(t testing.TB) *Book {
 	id := r.ledger.queue.Queue.ID
 	r.apply(opening, &AdvanceQueue{"tea", id, 0, 500, true, QueuePosition{0, 1 << 60}})
 	r.apply(opening, &AdvanceQueue{SKU: "tea", Queue: id, Cohort: 1, Size: 20})
-	r.want(opening, &Cancel{Order: r.want(opening, r.order("ann", QueuePosition{}), OK).Order.ID}, OK)
+	r.want(opening, &Cancel{Order: r.want(opening, r.order("eve", QueuePosition{}), OK).Order.ID}, OK)
+	brief := r.order("joe", QueuePosition{})
+	brief.HoldTTLMS = 1
+	r.want(opening, brief, OK)
 	r.want(opening, &Update{Meta: Meta{Key: "u"}, SKU: "tea", Patch: Patch{MaxUnpaid: new(int32(1))}}, OK)
 	r.want(opening, r.order("ann", QueuePosition{}), OK)
 	early := r.order("bob", QueuePosition{1, 0})
 	early.Retry, early.Deadline = true, opening+1000
 	r.want(opening, early, TicketNotActive)
+	r.apply(opening+1, &Expire{SKU: "tea"})
 	return r.book
 }
 
@@ -274,7 +343,7 @@ func TestQueueGoldenFiles(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, queueRequests()) || !reflect.DeepEqual(outs, queueOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if hash := queueBook(t).Hash(); hash != 0xc91f9a971419eabc {
+	if hash := queueBook(t).Hash(); hash != 0xfad5b6f3cb58ac12 {
 		t.Errorf("the state hash changed to %#x", hash)
 	}
 }

@@ -193,7 +193,7 @@ func (l *Ledger) restoreUser(c *Codec, i uint64) {
 	c.user(&u)
 	c.Check(i == l.users.len(), "users not sorted")
 	if c.err == nil {
-		l.users.push(userSlot{l.users.names.add(u.name), u.used})
+		l.users.push(userSlot{l.users.names.add(u.name), u.used, u.validFrom})
 	}
 }
 

@@ -64,6 +64,10 @@ func (c *Return) apply(l *Ledger) Outcome {
 		r.state, r.ended = StateReturned, l.now
 	}
 	l.addUsed(r.user, -qty)
+	if l.queue != nil {
+		l.useUpTickets(r.user)
+		l.queue.countEnd(&r)
+	}
 	l.journal.transitions.Returned++
 	l.save(c.Order.Counter, &r)
 	l.addReturn(c, &r)

@@ -345,20 +345,25 @@ type userTable struct {
 
 // userSlot is the pointer-free form of a userRow.
 type userSlot struct {
-	name uint64 // position in userTable.names
-	used int64
+	name      uint64 // position in userTable.names
+	used      int64
+	validFrom uint64
 }
 
 type userRow struct {
 	name []byte
 	// used counts the units in open, held and confirmed orders, minus returned units.
 	used int64
+	// validFrom is the cohortKey of the user's first valid queue ticket; see useUpTickets.
+	validFrom uint64
 }
 
 // get returns user i. The name is immutable.
 func (p *userTable) get(i uint64) userRow { return p.resolve(p.at(i)) }
 
-func (p *userTable) resolve(a *userSlot) userRow { return userRow{p.names.at(a.name), a.used} }
+func (p *userTable) resolve(a *userSlot) userRow {
+	return userRow{p.names.at(a.name), a.used, a.validFrom}
+}
 
 func (p *userTable) cut() userTable { return userTable{p.pages.cut(), p.names.cut()} }
 
@@ -393,7 +398,9 @@ func (t *stringArena) at(place uint64) []byte {
 
 func (t *stringArena) cut() stringArena { return stringArena{append([][]byte(nil), t.chunks...)} }
 
-func (p *userRow) hash(i uint64) uint64 { return mixBytes(mix(i, uint64(p.used)), p.name) }
+func (p *userRow) hash(i uint64) uint64 {
+	return mixBytes(mix(i, uint64(p.used))+p.validFrom, p.name)
+}
 
 // returnRecord is an accepted Return, kept so that a retry gets the same outcome.
 type returnRecord struct {

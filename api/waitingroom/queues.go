@@ -54,10 +54,11 @@ type queue struct {
 	latest atomic.Pointer[exchange]
 	used   atomic.Bool // by a request since the last exchange
 
-	mu     sync.Mutex // guards the sketch and the queue id and cohort that it belongs to
-	id     uint64
-	cohort uint32
-	draws  stock.Sketch
+	mu      sync.Mutex // guards the next report, and the queue id and cohort that it belongs to
+	id      uint64
+	cohort  uint32
+	users   stock.Sketch
+	polling stock.Front
 }
 
 // exchange is the immutable result of the exchanges so far.
@@ -174,8 +175,9 @@ func (qs *Queues) endLookup(caller string) {
 	}
 }
 
-// Joined adds a ticket to the sketch from which the leader estimates the size of the open cohort.
-func (qs *Queues) Joined(sku string, t stock.Ticket) {
+// Joined adds the user of a ticket to the sketch from which the leader estimates the size of the
+// open cohort. user is the result of Signer.UserHash.
+func (qs *Queues) Joined(sku string, t stock.Ticket, user uint64) {
 	q := qs.use(sku)
 	if q == nil {
 		return
@@ -183,7 +185,20 @@ func (qs *Queues) Joined(sku string, t stock.Ticket) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if t.Queue == q.id && t.Cohort == q.cohort {
-		q.draws.Add(t.Draw)
+		q.users.Add(user)
+	}
+}
+
+// Polled reports the user of a ticket that is not active as present.
+func (qs *Queues) Polled(sku string, t stock.Ticket) {
+	q := qs.use(sku)
+	if q == nil {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if t.Queue == q.id {
+		q.polling.Add(t.QueuePosition)
 	}
 }
 
@@ -199,8 +214,8 @@ func (qs *Queues) run(sku string, q *queue, endLookup func()) {
 		if e.state == nil || e.state.ID == 0 {
 			break
 		}
-		// A new leader needs the draws of cohort 0, whose users may not poll before the opening.
-		if hasDraws := q.openCohort(&e.state.Queue); q.used.Swap(false) || hasDraws && e.state.Now < e.state.OpensAt {
+		// A new leader needs the sketch of cohort 0, whose users may not poll before the opening.
+		if hasUsers := q.openCohort(&e.state.Queue); q.used.Swap(false) || hasUsers && e.state.Now < e.state.OpensAt {
 			idle = 0
 		}
 		q.publish(e)
@@ -218,12 +233,14 @@ func (qs *Queues) run(sku string, q *queue, endLookup func()) {
 	q.publish(e)
 }
 
-// sync sends the whole sketch, because a new leader starts without draws.
+// sync sends the whole sketch, because a new leader starts without users.
 func (qs *Queues) sync(sku string, q *queue) exchange {
 	q.mu.Lock()
 	r := &stock.SyncQueue{
-		SKU: sku, Node: qs.node, PollRate: qs.pollRate, Queue: q.id, Cohort: q.cohort, Draws: slices.Clone(q.draws),
+		SKU: sku, Node: qs.node, PollRate: qs.pollRate, Queue: q.id, Cohort: q.cohort, Users: slices.Clone(q.users),
+		Polling: q.polling,
 	}
+	q.polling = nil
 	q.mu.Unlock()
 	ctx, cancel := context.WithTimeout(qs.ctx, MaxJoinAge)
 	defer cancel()
@@ -239,14 +256,17 @@ func (qs *Queues) sync(sku string, q *queue) exchange {
 }
 
 // openCohort starts a new sketch if the open cohort has changed. It reports whether the sketch has
-// draws.
+// users.
 func (q *queue) openCohort(state *stock.Queue) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if state.ID != q.id || state.Open != q.cohort {
-		q.id, q.cohort, q.draws = state.ID, state.Open, nil
+	if state.ID != q.id {
+		q.polling = nil
 	}
-	return len(q.draws) > 0
+	if state.ID != q.id || state.Open != q.cohort {
+		q.id, q.cohort, q.users = state.ID, state.Open, nil
+	}
+	return len(q.users) > 0
 }
 
 func (q *queue) publish(e exchange) {

@@ -55,8 +55,8 @@ func withLeader(t *testing.T, test func(*testing.T, *leader, *Queues)) {
 	})
 }
 
-func ticket(cohort uint32, draw uint64) stock.Ticket {
-	return stock.Ticket{Queue: 7, QueuePosition: stock.QueuePosition{Cohort: cohort, Draw: draw}}
+func ticket(cohort uint32) stock.Ticket {
+	return stock.Ticket{Queue: 7, QueuePosition: stock.QueuePosition{Cohort: cohort}}
 }
 
 func TestExchangesRunOnlyWhileAQueueIsUsed(t *testing.T) {
@@ -75,23 +75,23 @@ func TestExchangesRunOnlyWhileAQueueIsUsed(t *testing.T) {
 	})
 }
 
-func TestSketchHoldsTheDrawsOfTheOpenCohort(t *testing.T) {
+func TestSketchHoldsTheUsersOfTheOpenCohort(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *leader, qs *Queues) {
 		l.state.OpensAt = 1
 		qs.Await(t.Context(), "", "shoe", time.Now())
-		for _, draw := range []uint64{9, 4, 9} {
-			qs.Joined("shoe", ticket(0, draw))
+		for _, user := range []uint64{9, 4, 9} {
+			qs.Joined("shoe", ticket(0), user)
 		}
-		// Before the opening, the node keeps its draws for a new leader, even without requests.
+		// Before the opening, the node keeps its sketch for a new leader, even without requests.
 		l.during(time.Hour)
-		if r := l.during(syncInterval); len(r) != 1 || r[0].Queue != 7 || !slices.Equal(r[0].Draws, stock.Sketch{4, 9}) {
+		if r := l.during(syncInterval); len(r) != 1 || r[0].Queue != 7 || !slices.Equal(r[0].Users, stock.Sketch{4, 9}) {
 			t.Fatalf("%+v", r)
 		}
 		l.change(func() { l.state.Open = 1 })
 		l.during(syncInterval)
-		qs.Joined("shoe", ticket(0, 1))
-		qs.Joined("shoe", ticket(1, 5))
-		if r := l.during(syncInterval)[0]; r.Cohort != 1 || !slices.Equal(r.Draws, stock.Sketch{5}) {
+		qs.Joined("shoe", ticket(0), 1)
+		qs.Joined("shoe", ticket(1), 5)
+		if r := l.during(syncInterval)[0]; r.Cohort != 1 || !slices.Equal(r.Users, stock.Sketch{5}) {
 			t.Errorf("%+v", r)
 		}
 	})

@@ -132,9 +132,7 @@ func (x *simulatedSale) lead() {
 	if x.newLeaderMS > 0 && x.now%x.newLeaderMS == 0 {
 		x.admission.Clear()
 	}
-	for due, ok := x.ledger.NextDue(); ok && due <= x.now; due, ok = x.ledger.NextDue() {
-		x.apply(x.now, &stock.Expire{SKU: "tea"})
-	}
+	x.expire(x.now)
 	if x.now%stock.ServeIntervalMS == 0 {
 		old := x.state
 		x.state = x.serve(x.now)
@@ -146,7 +144,7 @@ func (x *simulatedSale) lead() {
 
 // poll makes an active user order after 3.5 s on average. One in ten users stays after "unlikely".
 func (x *simulatedSale) poll(user int32) {
-	status := StatusOf(x.state, x.positions[user], x.now, false)
+	status := x.answerPoll(x.state, x.positions[user], x.now)
 	switch status.State {
 	case TicketActive:
 		schedule(x.orders, x.now.Add(1000+int64(2500*x.rng.ExpFloat64())), user)
@@ -195,13 +193,16 @@ type room struct {
 	admission stock.Admission
 	queue     uint64
 	keys      int
+	// polling is the next report of polls.
+	polling  stock.Front
+	pollRate int64
 }
 
 func newRoom(t *testing.T, units int64) *room {
-	r := &room{t: t, book: stock.NewBook()}
+	r := &room{t: t, book: stock.NewBook(), pollRate: 20_000}
 	r.apply(0, &stock.Init{Partitions: []stock.Partition{stock.PartitionOf("tea")}, Settings: stock.DefaultSettings()})
 	spec := stock.Spec{
-		SKU: "tea", Stock: units, Mode: stock.ModeHold, HoldTTLMS: 60_000, MaxQty: 1, LimitPerUser: 5, Queue: true, OpensAt: opening,
+		SKU: "tea", Stock: units, Mode: stock.ModeHold, HoldTTLMS: 60_000, MaxQty: 3, LimitPerUser: 5, Queue: true, OpensAt: opening,
 	}
 	if out := r.apply(1, &stock.Create{Spec: spec}); out.Code != stock.OK {
 		t.Fatalf("%v %+v", out.Code, out.Detail)
@@ -235,9 +236,18 @@ func (r *room) must(now stock.Time, req stock.Request) stock.Outcome {
 	return out
 }
 
-// sync reports draws of the first cohort, which all simulated users join.
-func (r *room) sync(now stock.Time, draws stock.Sketch) *stock.QueueState {
-	return r.must(now, &stock.SyncQueue{SKU: "tea", Node: "n1", PollRate: 20_000, Queue: r.queue, Draws: draws}).Queue
+// sync reports users of the first cohort.
+func (r *room) sync(now stock.Time, users stock.Sketch) *stock.QueueState {
+	report := &stock.SyncQueue{SKU: "tea", Node: "n1", PollRate: r.pollRate, Queue: r.queue, Users: users, Polling: r.polling}
+	r.polling = nil
+	return r.must(now, report).Queue
+}
+
+func (r *room) answerPoll(s *stock.QueueState, p stock.QueuePosition, now stock.Time) TicketStatus {
+	if !s.Active(p) {
+		r.polling.Add(p)
+	}
+	return StatusOf(s, p, now, false)
 }
 
 // join adds users to the first cohort and returns their positions.
@@ -251,6 +261,12 @@ func (r *room) join(now stock.Time, users int) []stock.QueuePosition {
 	}
 	r.sync(now, sketch)
 	return positions
+}
+
+func (r *room) expire(now stock.Time) {
+	for due, ok := r.ledger.NextDue(); ok && due <= now; due, ok = r.ledger.NextDue() {
+		r.apply(now, &stock.Expire{SKU: "tea"})
+	}
 }
 
 func (r *room) serve(now stock.Time) *stock.QueueState {

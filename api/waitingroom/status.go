@@ -39,13 +39,8 @@ const (
 	// Users at the front notice their turn within a second. Users far behind still poll, because
 	// the queue can jump ahead.
 	minPollMS, maxPollMS = 1000, 600_000
-	// slowPollMS is the shortest delay for a user who will probably get no unit. Most of a large
-	// crowd is in that state, so it determines the load.
-	slowPollMS = 60_000
 	// openingLagMS lets the first step reach the nodes before the first poll.
 	openingLagMS = 2 * stock.ServeIntervalMS
-	// pollSlowdown keeps the sum of all users' rates below the poll rate: it exceeds ln(users).
-	pollSlowdown = 20
 )
 
 // StatusOf returns the status of the ticket at p. The first polls follow the order of the queue,
@@ -61,12 +56,14 @@ func StatusOf(s *stock.QueueState, p stock.QueuePosition, now stock.Time, joinin
 		t.State, after = TicketEnded, maxPollMS
 	case now < s.OpensAt:
 		t.State, after = TicketUpcoming, pollBeforeOpeningMS(int64(s.OpensAt-now), t.Ahead, s.PollRate)
+	case s.Units == 0 && s.Active(p):
+		t.State, after = TicketSoldOut, s.SoldOutPollMS
 	case s.Units == 0:
-		t.State, after = TicketSoldOut, max(PollAfterMS(t.Ahead, s.PollRate), slowPollMS)
+		t.State, after = TicketSoldOut, PollAfterMS(t.Ahead, s.PollRate)
 	case s.Active(p):
 		t.State = TicketActive
 	case t.Ahead > s.Likely:
-		t.State, after = TicketUnlikely, max(PollAfterMS(t.Ahead, s.PollRate), slowPollMS)
+		t.State, after = TicketUnlikely, PollAfterMS(t.Ahead, s.PollRate)
 	}
 	if p.Cohort >= s.Open && !s.Active(p) {
 		t.Ahead = -1
@@ -77,18 +74,19 @@ func StatusOf(s *stock.QueueState, p stock.QueuePosition, now stock.Time, joinin
 
 // pollBeforeOpeningMS schedules a poll after the opening, in the order of the queue. While users
 // join, ahead is too low, and early joiners would all poll at once. So a user who seems near the
-// front polls again before the opening, each time after half of the remaining time at the earliest.
+// front keeps polling before the opening, and thereby also notices if the opening is moved forward.
 func pollBeforeOpeningMS(remainingMS, ahead, pollRate int64) int64 {
-	if again := max(PollAfterMS(ahead, pollRate), remainingMS/2); again < remainingMS {
+	if again := PollAfterMS(ahead, pollRate); again < remainingMS {
 		return again
 	}
 	return remainingMS + openingLagMS + turnMS(ahead, pollRate)
 }
 
 // PollAfterMS returns the delay until a waiting user's next poll. It grows with the distance, so
-// users next in line poll often enough to take a returned unit.
+// users next in line poll often enough to take a returned unit. No state may have a longer delay,
+// because the leader activates users at the speed at which they poll (ADR 69).
 func PollAfterMS(ahead, pollRate int64) int64 {
-	return max(minPollMS, turnMS(pollSlowdown*min(ahead, math.MaxInt64/pollSlowdown), pollRate))
+	return max(minPollMS, turnMS(stock.PollSlowdown*min(ahead, math.MaxInt64/stock.PollSlowdown), pollRate))
 }
 
 // turnMS returns the time in which the nodes answer n polls, at most maxPollMS.

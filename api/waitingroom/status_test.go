@@ -40,7 +40,7 @@ func TestQueueStatus(t *testing.T) {
 	const quarter = 1 << 62
 	state := stock.QueueState{
 		Queue:   stock.Queue{ID: 1, Open: 1, Serving: stock.QueuePosition{Cohort: 0, Draw: quarter}, Sizes: []int64{4000, 400}},
-		OpensAt: 10_000, ClosesAt: 90_000, Units: 1, Likely: 2000, PollRate: 1000,
+		OpensAt: 10_000, ClosesAt: 90_000, Units: 1, Likely: 2000, PollRate: 1000, SoldOutPollMS: 2000,
 	}
 	at := func(cohort uint32, draw uint64) stock.QueuePosition {
 		return stock.QueuePosition{Cohort: cohort, Draw: draw}
@@ -58,10 +58,12 @@ func TestQueueStatus(t *testing.T) {
 		"joining":        {at(0, 3*quarter), 10_000, true, 1, TicketStatus{TicketWaiting, 2000, 2000}},
 		"upcoming":       {at(0, 3*quarter), 4000, true, 1, TicketStatus{TicketUpcoming, 2000, 8500}},
 		"early":          {at(0, 3*quarter), -50_000, true, 1, TicketStatus{TicketUpcoming, 2000, 40_000}},
-		"very early":     {at(0, 3*quarter), -90_000, true, 1, TicketStatus{TicketUpcoming, 2000, 50_000}},
-		"far off":        {at(0, 3*quarter), -1e9, true, 1, TicketStatus{TicketUpcoming, 2000, 600_000}},
+		"very early":     {at(0, 3*quarter), -90_000, true, 1, TicketStatus{TicketUpcoming, 2000, 40_000}},
+		"far off":        {at(0, 3*quarter), -1e9, true, 1, TicketStatus{TicketUpcoming, 2000, 40_000}},
+		"unlikely":       {at(0, 3*quarter+quarter/2), 10_000, false, 1, TicketStatus{TicketUnlikely, 2500, 50_000}},
 		"open, unlikely": {at(1, 0), 10_000, true, 1, TicketStatus{TicketUnlikely, -1, 60_000}},
-		"sold out":       {at(0, 0), 10_000, false, 0, TicketStatus{TicketSoldOut, 0, 60_000}},
+		"sold out":       {at(0, 0), 10_000, false, 0, TicketStatus{TicketSoldOut, 0, 2000}},
+		"sold out, next": {at(0, quarter), 10_000, false, 0, TicketStatus{TicketSoldOut, 0, 1000}},
 		"ended":          {at(0, 0), 90_000, false, 0, TicketStatus{TicketEnded, 0, 600_000}},
 	} {
 		state.Units = c.units

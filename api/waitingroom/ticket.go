@@ -20,6 +20,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"hash"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -123,6 +124,12 @@ func Draw(key []byte, sku string, queue uint64, cohort uint32, user string) uint
 	mac := hmac.New(sha256.New, key)
 	mac.Write(append(b, user...))
 	return binary.BigEndian.Uint64(mac.Sum(b[:0]))
+}
+
+// UserHash returns the value with which a user counts in the sketches of a queue. It is the draw in
+// a cohort that never opens, so no ticket reveals it and no choice of names can bias a sketch.
+func (s *Signer) UserHash(sku, user string, queue uint64) uint64 {
+	return Draw(s.drawKey, sku, queue, math.MaxUint32, user)
 }
 
 // Issue returns the user's ticket for the open cohort of q. It is the same for every call.

@@ -86,6 +86,7 @@ const shortenPauses = `{
 }`
 
 // A user answers the question, keeps the ticket across a reload and a crash, and buys with it.
+// After a cancellation, the user joins again.
 func TestQueuePageReachesCheckout(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
 	t.Parallel()
@@ -121,6 +122,20 @@ func TestQueuePageReachesCheckout(t *testing.T) {
 	if got := waittest.Receive(t, "the checkout gets a ticket", s.tickets); got != ticket {
 		t.Errorf("ticket %q, want %q", got, ticket)
 	}
-	_, err = s.client.PlaceOrder(waittest.Context(t), "cart", client.NewOrder{SKU: "sneaker", User: "ada", Ticket: ticket})
+	order := client.NewOrder{SKU: "sneaker", User: "ada", Ticket: ticket}
+	placed, err := s.client.PlaceOrder(waittest.Context(t), "cart", order)
 	b.must(err)
+
+	waittest.Until(t, "the ticket's cohort is closed", func() bool {
+		joined, err := s.client.JoinQueue(waittest.Context(t), "sneaker", "ada")
+		return err == nil && joined.Ticket != ticket
+	})
+	_, err = s.client.Cancel(waittest.Context(t), placed.ID, "")
+	b.must(err)
+	_, err = s.client.PlaceOrder(waittest.Context(t), "second-cart", order)
+	if client.CodeOf(err) != "ticket_used" {
+		t.Fatalf("a second order with the ticket: %v", err)
+	}
+	b.open(s.page + "#used=" + ticket)
+	b.await("h1", "One question first")
 }

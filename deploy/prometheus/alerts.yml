@@ -123,7 +123,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Holdfast {{ $labels.instance }}: users wait while stock is idle"
-          description: "A SKU with a queue has had available units but no sale for over a minute."
+          description: "A SKU with a queue has had available units but no lasting order for over a minute."
           runbook: docs/monitoring.md#holdfastqueueidlestock
       - alert: HoldfastUnknownOutcomes
         expr: 'sum by (job, instance) (increase(holdfast_api_problems_total{code="outcome_unknown"}[5m])) > 0'

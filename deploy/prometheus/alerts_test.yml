@@ -377,7 +377,7 @@ tests:
               instance: "n1"
             exp_annotations:
               summary: "Holdfast n1: users wait while stock is idle"
-              description: "A SKU with a queue has had available units but no sale for over a minute."
+              description: "A SKU with a queue has had available units but no lasting order for over a minute."
               runbook: docs/monitoring.md#holdfastqueueidlestock
   - name: HoldfastQueueIdleStock does not fire
     interval: 30s

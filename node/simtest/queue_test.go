@@ -15,8 +15,8 @@ import (
 )
 
 // Users join a queue through all nodes and order under random faults. Besides the usual checks, the
-// serving position never decreases, no ticket becomes invalid or inactive, and no unit stays
-// unsold.
+// serving position never decreases, no ticket becomes invalid or inactive, a user who has cancelled
+// cannot order again with a ticket of a closed cohort, and no unit stays unsold.
 func TestQueue(t *testing.T) {
 	count := uint64(cmp.Or(*seeds, 4))
 	var mu sync.Mutex
@@ -34,8 +34,9 @@ func TestQueue(t *testing.T) {
 			})
 		}
 	})
-	t.Logf("%v tickets=%d cohorts=%d not_active=%d", all, all.counts["tickets"], all.counts["cohorts"], all.counts["ticket_not_active"])
-	for _, event := range []string{"faults", "leader_changes", "sold_out", "tickets", "cohorts", "ticket_not_active"} {
+	t.Logf("%v tickets=%d cohorts=%d not_active=%d used=%d", all, all.counts["tickets"], all.counts["cohorts"],
+		all.counts["ticket_not_active"], all.counts["ticket_used"])
+	for _, event := range []string{"faults", "leader_changes", "sold_out", "tickets", "cohorts", "ticket_not_active", "ticket_used"} {
 		if !t.Failed() && all.counts[event] == 0 {
 			t.Errorf("the runs lack %q", event)
 		}
@@ -102,14 +103,15 @@ func runQueueSale(s *sim) *queueSale {
 // state is fresh. A restart loses the sketch.
 func (q *queueSale) issue(ctx context.Context, m *member, rng *rand.Rand) {
 	report := stock.SyncQueue{SKU: queueSKU, Node: m.id, PollRate: 1000}
+	signer := waitingroom.NewSigner([]byte("key"))
 	for sleep(ctx, stock.ServeIntervalMS*time.Millisecond) {
 		n := m.node()
 		if n == nil {
-			report.Draws = nil
+			report.Users = nil
 			continue
 		}
 		before, sent := q.newest(), report
-		sent.Draws = slices.Clone(report.Draws)
+		sent.Users = slices.Clone(report.Users)
 		call, cancel := within(time.Second)
 		state := n.Inside().Forwarder.Do(call, &sent).Queue
 		cancel()
@@ -120,12 +122,12 @@ func (q *queueSale) issue(ctx context.Context, m *member, rng *rand.Rand) {
 			q.sim.fail("%s got the queue %+v after %+v", m.id, state.Queue, before.Queue)
 		}
 		if report.Queue != state.ID || report.Cohort != state.Open {
-			report.Queue, report.Cohort, report.Draws = state.ID, state.Open, nil
+			report.Queue, report.Cohort, report.Users = state.ID, state.Open, nil
 		}
 		user := fmt.Sprint("u", rng.IntN(queueUsers))
-		p := stock.QueuePosition{Cohort: state.Open, Draw: waitingroom.Draw([]byte("key"), queueSKU, state.ID, state.Open, user)}
-		report.Draws.Add(p.Draw)
-		q.add(state, queueTicket{user, stock.Ticket{Queue: state.ID, QueuePosition: p}})
+		ticket, _ := signer.Issue(queueSKU, user, &state.Queue)
+		report.Users.Add(signer.UserHash(queueSKU, user, state.ID))
+		q.add(state, queueTicket{user, ticket})
 	}
 }
 
@@ -160,7 +162,8 @@ func (q *queueSale) pick(rng *rand.Rand) (t queueTicket, active bool) {
 	return t, active
 }
 
-// buy orders with a ticket that any node issued, and pays for one hold in three.
+// buy orders with a ticket that any node issued, and pays for one hold in three. Of the other
+// holds, it cancels one in three.
 func (q *queueSale) buy(ctx context.Context, c *client) {
 	t, active := q.pick(c.rng)
 	if t.user == "" {
@@ -182,6 +185,19 @@ func (q *queueSale) buy(ctx context.Context, c *client) {
 		q.sim.fail("the ticket %+v bought a unit before its turn", t)
 	case c.rng.IntN(3) == 0:
 		c.do(ctx, queueSKU, &stock.Confirm{Order: out.Order.ID, PaymentID: "pay-" + out.Order.ID.String()})
+	case c.rng.IntN(3) == 0:
+		q.cancelAndOrderAgain(ctx, c, t, out.Order.ID)
+	}
+}
+
+func (q *queueSale) cancelAndOrderAgain(ctx context.Context, c *client, t queueTicket, id stock.OrderID) {
+	closed := t.Cohort < q.newest().Open
+	if c.do(ctx, queueSKU, &stock.Cancel{Order: id}).Code != stock.OK || !closed {
+		return
+	}
+	again := &stock.Place{Meta: stock.Meta{Key: c.newKey()}, SKU: queueSKU, User: t.user, Qty: 1, Ticket: &t.Ticket}
+	if c.do(ctx, queueSKU, again).Code == stock.OK {
+		q.sim.fail("the ticket %+v took a second hold after a cancellation", t)
 	}
 }
 

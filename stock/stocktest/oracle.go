@@ -78,7 +78,7 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 	case *stock.Expire:
 		o.expire(at, c)
 	case *stock.AdvanceQueue:
-		o.advanceQueue(c)
+		o.advanceQueue(at, c)
 	case *stock.RaiseEpoch:
 		if c.Epoch > o.epoch {
 			o.issuer = c.Issuer

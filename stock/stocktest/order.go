@@ -70,6 +70,8 @@ func (o *Oracle) refusal(s *sku, at stock.Position, c *stock.Place) (no stock.Ou
 func (o *Oracle) blocked(s *sku, c *stock.Place) (no stock.Outcome, refused bool) {
 	limit, used := s.row.LimitPerUser, s.used(c.User)
 	switch {
+	case s.queue != nil && int(c.Ticket.Cohort) < s.queue.gaveBack[c.User]:
+		return refuse(stock.TicketUsed), true
 	case s.row.Mode != stock.ModeOnOrder && s.waiting() >= o.settings.MaxOpenOrders:
 		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_open_orders_per_sku"}), true
 	case limit > 0 && c.Qty > limit-used:
@@ -209,6 +211,7 @@ func (s *sku) cancel(r *row, at stock.Position, c *stock.Cancel) stock.Outcome {
 		return invalidState(r, 0)
 	}
 	s.freeUnits(r, at)
+	s.giveBack(r.order.User)
 	r.order.State, r.order.CancelledAt = stock.StateCancelled, at.Now
 	r.touch(at)
 	return r.outcome()
@@ -240,6 +243,7 @@ func (s *sku) applyReturn(r *row, at stock.Position, c *stock.Return) stock.Outc
 		s.row.Stock -= qty
 	}
 	s.touch(at)
+	s.giveBack(r.order.User)
 	r.order.ReturnedQty += qty
 	if qty == left {
 		r.order.State, r.order.ReturnedAt = stock.StateReturned, at.Now

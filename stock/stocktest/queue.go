@@ -13,6 +13,8 @@ type queue struct {
 	id      uint64
 	sizes   []int64
 	serving stock.QueuePosition
+	// gaveBack holds, for each user who gave an order back, the cohort that was then open.
+	gaveBack map[string]int
 }
 
 func comparePositions(a, b stock.QueuePosition) int {
@@ -21,30 +23,31 @@ func comparePositions(a, b stock.QueuePosition) int {
 
 // switchFeatures runs before the SKU's spec becomes next.
 func (s *sku) switchFeatures(at stock.Position, next *stock.Spec) {
-	if !next.Queue {
+	switch q := s.queue; {
+	case !next.Queue:
 		s.queue = nil
-	} else if s.queue == nil {
-		s.queue = &queue{id: at.Index, sizes: []int64{0}}
+	case q == nil, at.Now < next.OpensAt && (len(q.sizes) > 1 || q.serving != stock.QueuePosition{}):
+		s.queue = &queue{id: at.Index, sizes: []int64{0}, gaveBack: map[string]int{}}
 	}
 	if s.row.MaxUnpaid == 0 {
 		s.unpaidAfter = s.last
 	}
 }
 
-func (o *Oracle) advanceQueue(c *stock.AdvanceQueue) {
+func (o *Oracle) advanceQueue(at stock.Position, c *stock.AdvanceQueue) {
 	s, _ := o.find(c.SKU)
 	if s == nil || s.row.Broken || s.queue == nil || s.queue.id != c.Queue {
 		return
 	}
-	q := s.queue
+	q, opened := s.queue, at.Now >= s.row.OpensAt
 	if int(c.Cohort) == len(q.sizes)-1 {
 		q.sizes[c.Cohort] = max(q.sizes[c.Cohort], c.Size)
-		if c.Close {
+		if c.Close && opened {
 			q.sizes = append(q.sizes, 0)
 		}
 	}
 	end := stock.QueuePosition{Cohort: uint32(len(q.sizes))}
-	if comparePositions(q.serving, c.Serving) < 0 && comparePositions(c.Serving, end) <= 0 {
+	if opened && comparePositions(q.serving, c.Serving) < 0 && comparePositions(c.Serving, end) <= 0 {
 		q.serving = c.Serving
 	}
 }
@@ -72,6 +75,13 @@ func (s *sku) checkTicket(t *stock.Ticket) stock.Outcome {
 		return refuseWith(stock.TicketNotActive, stock.Detail{Ahead: q.rank(t.QueuePosition) - q.rank(q.serving)})
 	}
 	return stock.Outcome{}
+}
+
+// giveBack records a cancellation, an expiry or a return.
+func (s *sku) giveBack(user string) {
+	if s.queue != nil {
+		s.queue.gaveBack[user] = len(s.queue.sizes) - 1
+	}
 }
 
 // unpaid counts the user's open and held orders since MaxUnpaid was turned on.

@@ -96,6 +96,7 @@ function checkOut(ticket) {
 import('../queue.js').then(({ wait }) => wait({
   sku,
   identity: () => document.cookie.match(/(?:^|; )holdfast_identity=([^;]*)/)?.[1],
+  used: new URLSearchParams(location.hash.slice(1)).get('used'),
   onPosition: showPosition,
   onQuestion: ask,
   onActive: checkOut,

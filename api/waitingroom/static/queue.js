@@ -29,11 +29,14 @@ export class QueueError extends Error {
  * @param {function(string, boolean): (string | Promise<string>)} [options.onQuestion] Returns the
  *     user's answer. The second argument is true if the previous answer was not accepted.
  * @param {function(string)} [options.onRetry] Receives the problem code, or "unreachable".
+ * @param {string} [options.used] A ticket that an order refused with ticket_used. Polls do not
+ *     detect that, so the module must be told to discard the ticket and to join again.
  * @param {AbortSignal} [options.signal]
  */
 export async function wait(options) {
   const { sku, signal, onPosition, onActive } = options;
   const store = ticketStore(sku, userOf(await identityOf(options)));
+  if (options.used) store.remove(options.used);
   let ticket = store.get();
   for (;;) {
     let position;

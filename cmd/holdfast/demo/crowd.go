@@ -176,6 +176,7 @@ func (c *crowd) place(ctx context.Context, o sale.Order, ticket string) sale.Rep
 		fallthrough
 	case code == "sold_out", code == "sold_out_pending", code == "insufficient_stock",
 		c.cfg.Queue && code == "rate_limited",                         // a double click
+		c.cfg.Queue && code == "ticket_used",                          // after an expired hold
 		c.cfg.Browser != nil && (code == "frozen" || code == "ended"): // by a visitor
 		c.count(&c.counts.Refused)
 		return sale.Reply{Status: sale.Refused, Reason: code}
