@@ -100,6 +100,9 @@ func TestSameKeyTwiceInABatch(t *testing.T) {
 		if outs[0].Code != stock.OK || outs[1].Code != stock.OK || outs[0].Replayed || !outs[1].Replayed || *outs[0].Order != *outs[1].Order {
 			t.Errorf("%+v\n%+v", outs[0], outs[1])
 		}
+		if outs[1].Current != outs[0].Order.State {
+			t.Errorf("the duplicate has the current state %v", outs[1].Current)
+		}
 		want(t, "another body", outs[2], stock.IdempotencyKeyReused)
 		want(t, "another key", outs[3], stock.OK)
 		if a := n.available("shoe"); a.Held != 2 {

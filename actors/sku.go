@@ -7,7 +7,11 @@
 
 package actors
 
-import "holdfast/stock"
+import (
+	"cmp"
+
+	"holdfast/stock"
+)
 
 // skuHandler admits, applies and replies for one SKU. One actor owns it at a time.
 type skuHandler struct {
@@ -211,7 +215,7 @@ func (h *skuHandler) replyToDuplicates(joined []*stock.Flight, out stock.Outcome
 		// An acceptance stays valid under any leader.
 		case out.Code == stock.OK:
 			same := out
-			same.Replayed = true
+			same.Replayed, same.Current = true, cmp.Or(out.Current, out.Order.State)
 			p.finish(same)
 		// The refusal may be older than this duplicate, so it needs a leadership check.
 		default:

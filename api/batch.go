@@ -72,6 +72,10 @@ func (req *request) doAll(orders []stock.Request) (outcomes []stock.Outcome) {
 	defer cancel()
 	s.batches.enter(len(orders))
 	defer s.batches.leave(len(orders))
+	if s.limiter.Load().DivertURL != "" {
+		s.diversion.count(1, orders...)
+		defer s.diversion.count(-1, orders...)
+	}
 	req.coreStart = s.cfg.Now()
 	if len(orders) > 0 {
 		outcomes = s.cfg.Core.DoAll(ctx, orders)
@@ -110,6 +114,7 @@ func (req *request) appendItem(b []byte, out *stock.Outcome) []byte {
 	if out.Replayed {
 		b = append(b, `,"replayed":true`...)
 	}
+	b = appendCurrentState(b, out)
 	return append(appendOrder(fieldName(b, "order"), out.Order), '}')
 }
 

@@ -95,17 +95,6 @@ func (req *request) hasPriority(o *orderBody, from sender) bool {
 	return o.Retry || high || !from.repeated && req.hasActiveTicket(o)
 }
 
-// limitSingleOrder is limitOrder for an order that may go to the overflow cluster. A marked retry
-// stays here, because this cluster may have accepted its first copy. A ticket is valid only here.
-func (req *request) limitSingleOrder(l *limiter, o *orderBody) *problem {
-	p := req.limitOrder(l, o)
-	if p == nil || p.code != stock.Overloaded || l.DivertURL == "" || o.Retry || o.ticket != "" {
-		return p
-	}
-	req.w.Header()["Location"] = []string{strings.TrimRight(l.DivertURL, "/") + "/v1/orders"}
-	return &problem{code: diverted}
-}
-
 // pacePayment delays a payment until the leaky bucket releases it. The payment keeps at least half
 // of its timeout for the Core.
 func (req *request) pacePayment() *problem {

@@ -35,6 +35,7 @@ type queueMetrics struct {
 type limitMetrics struct {
 	limited                      map[string]prometheus.Counter // by reason
 	degradation, waitingPayments prometheus.Gauge
+	notDiverted                  prometheus.Counter
 }
 
 type listenerMetrics struct {
@@ -133,6 +134,7 @@ func newLimitMetrics(reg prometheus.Registerer) limitMetrics {
 		limited:         map[string]prometheus.Counter{},
 		degradation:     f.gauge("degradation", "Degradation level, from 0 (none) to 3 (payments_only)."),
 		waitingPayments: f.gauge("waiting_payments", "Payments delayed by payment_rps."),
+		notDiverted:     f.counter("not_diverted_total", "Orders rejected instead of diverted, because their key may be in use."),
 	}
 	rejected := f.counters("rejected_total", "Requests and batch items rejected or diverted, by limit.", "reason")
 	for _, reason := range []string{boundLimited, boundReject, boundPayments, reasonDegraded} {

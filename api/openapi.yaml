@@ -74,6 +74,7 @@ paths:
             Location: {$ref: '#/components/headers/Location'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
             Idempotent-Replayed: {$ref: '#/components/headers/Idempotent-Replayed'}
+            Holdfast-Order-State: {$ref: '#/components/headers/Holdfast-Order-State'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Order'}
@@ -346,6 +347,7 @@ paths:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
             Idempotent-Replayed: {$ref: '#/components/headers/Idempotent-Replayed'}
+            Holdfast-Order-State: {$ref: '#/components/headers/Holdfast-Order-State'}
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Order'}
@@ -377,7 +379,8 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Outcome'}
               example:
-                {outcome: accepted, order: {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2,
+                {outcome: accepted, current_state: held,
+                 order: {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2,
                  state: held, mode: hold, client_ref: 'basket 7',
                  expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
                  updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 4}}
@@ -1331,6 +1334,9 @@ components:
     Idempotent-Replayed:
       description: Present if this response repeats the original response for the key.
       schema: {type: boolean, enum: [true]}
+    Holdfast-Order-State:
+      description: The current state of the order. Present if the body repeats an earlier response.
+      schema: {$ref: '#/components/schemas/OrderState'}
     Server-Timing:
       description: Milliseconds to read the request (admit) and to execute it (commit).
       schema: {type: string, pattern: '^admit;dur=[0-9.]+, commit;dur=[0-9.]+$'}
@@ -1456,6 +1462,7 @@ components:
       maxLength: 255
       pattern: '^[\x21-\x7e]*$'
       not: {enum: ['.', '..']}
+    OrderState: {type: string, enum: [open, held, confirmed, cancelled, expired, returned]}
     OrderId: {type: string, pattern: '^[0-9a-z]{1,29}$'}
     Count: {type: integer, format: int64, minimum: 0}
     LogIndex: {type: integer, format: int64, minimum: 0, description: Log index of the last change.}
@@ -1784,7 +1791,7 @@ components:
         sku: {type: string}
         user: {type: string}
         qty: {$ref: '#/components/schemas/Count'}
-        state: {type: string, enum: [open, held, confirmed, cancelled, expired, returned]}
+        state: {$ref: '#/components/schemas/OrderState'}
         mode: {$ref: '#/components/schemas/Mode'}
         client_ref: {type: string}
         payment_id: {type: string}
@@ -1887,6 +1894,7 @@ components:
       required: [outcome]
       properties:
         outcome: {type: string, enum: [accepted, fenced]}
+        current_state: {$ref: '#/components/schemas/OrderState'}
         order: {$ref: '#/components/schemas/Order'}
     BatchResults:
       type: object
@@ -1900,6 +1908,9 @@ components:
       properties:
         status: {type: integer}
         replayed: {type: boolean, enum: [true]}
+        current_state:
+          $ref: '#/components/schemas/OrderState'
+          description: Present if order repeats an earlier response, and so may be outdated.
         order: {$ref: '#/components/schemas/Order'}
         problem: {$ref: '#/components/schemas/Problem'}
     Problem:

@@ -50,6 +50,10 @@ func (req *request) placeOrder() *problem {
 		if p := req.limitSingleOrder(l, o); p != nil {
 			return p
 		}
+		if l.DivertURL != "" {
+			req.server.diversion.count(1, &o.Place)
+			defer req.server.diversion.count(-1, &o.Place)
+		}
 	}
 	out := req.do(&o.Place)
 	req.countOrders([]stock.Request{&o.Place}, []stock.Outcome{out})
@@ -197,7 +201,13 @@ func (req *request) auditForeignOrder(c stock.Request, id stock.OrderID) *proble
 	return req.auditIntent(found.Order.SKU)
 }
 
+// markReplay sets the headers of a repeated response. Its body is the original one, so the current
+// state needs a header. The forwarder does not report the replay of its own copy of a request, but
+// that body can be outdated too.
 func (req *request) markReplay(out *stock.Outcome) {
+	if out.Current != 0 {
+		req.w.Header()["Holdfast-Order-State"] = []string{out.Current.String()}
+	}
 	if out.Replayed && out.Code == stock.OK {
 		req.w.Header()["Idempotent-Replayed"] = valueTrue
 	}
@@ -237,8 +247,16 @@ func (req *request) writeKeyOutcome(out stock.Outcome) *problem {
 	if p := outcomeProblem(&out, out.Order != nil); p != nil {
 		return p
 	}
-	b := appendOrder(append(req.out, `{"outcome":"accepted","order":`...), out.Order)
-	return req.writeJSON(http.StatusOK, append(b, '}'))
+	b := appendCurrentState(append(req.out, `{"outcome":"accepted"`...), &out)
+	return req.writeJSON(http.StatusOK, append(appendOrder(fieldName(b, "order"), out.Order), '}'))
+}
+
+// appendCurrentState appends current_state if the outcome shows its order as it was placed.
+func appendCurrentState(b []byte, out *stock.Outcome) []byte {
+	if out.Current == 0 {
+		return b
+	}
+	return constField(b, "current_state", out.Current.String())
 }
 
 func (req *request) getAvailability(sku string) *problem {

@@ -180,7 +180,7 @@ func TestOutcomesAndFence(t *testing.T) {
 	s.want(first, 201, "")
 	for _, call := range []string{"GET " + path + "a%2Fb%25", "POST " + path + "a%2Fb%25/fence"} {
 		a := s.public(call, "")
-		if want := `{"outcome":"accepted","order":` + first.body + `}`; a.status != 200 || a.body != want {
+		if want := `{"outcome":"accepted","current_state":"held","order":` + first.body + `}`; a.status != 200 || a.body != want {
 			t.Errorf("%s: %d %s", call, a.status, a.body)
 		}
 	}

@@ -47,6 +47,7 @@ type Server struct {
 	public, admin, waitingRoom *router
 	requestLog                 *requestLogger
 	batches                    *batchGate
+	diversion                  *diversion
 	limiter                    atomic.Pointer[limiter]
 	*queueService
 	// bodyMemory is the sum of request.reserved over all requests in flight.
@@ -71,6 +72,7 @@ func New(cfg Config) (*Server, error) {
 	s.queueService = newQueueService(&s.cfg)
 	s.metrics = newMetrics(cfg.Registry, &s.bodyMemory, s.queues)
 	s.limiter.Store(&limiter{Limits: meta.DefaultLimits()})
+	s.diversion = newDiversion()
 	s.batches = newBatchGate(cfg.BatchGateThreshold, s.metrics.waitingBatches)
 	s.requestLog = newRequestLogger(&cfg, s.metrics.suppressed)
 	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})

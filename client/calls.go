@@ -48,7 +48,8 @@ func (c *Client) PlaceOrderUntilKnown(ctx context.Context, key string, o NewOrde
 }
 
 // PlaceBatch places up to 8,192 independent orders and returns their results in the same order. A
-// retrying client retries a failed request, but not failed items.
+// retrying client retries a failed request, but not failed items. If an item has text that is not
+// UTF-8, PlaceBatch sends nothing and returns ErrNotUTF8.
 func (c *Client) PlaceBatch(ctx context.Context, items []BatchItem) ([]BatchResult, error) {
 	body, err := c.fetch(ctx, c.batchCall(items))
 	if err != nil {

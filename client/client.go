@@ -29,6 +29,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 )
 
 // DefaultTimeout is the default for Config.Timeout. It outlasts an election, so that a failover
@@ -237,6 +238,9 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	}
 	var body []byte
 	if k.body != nil {
+		if err := checkUTF8(k.body); err != nil {
+			return nil, err
+		}
 		body, err = json.Marshal(k.body)
 		if err != nil {
 			return nil, err
@@ -274,6 +278,30 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	timeout = min(timeout-min(timeout/10, 100*time.Millisecond), maxServerTimeout)
 	req.Header.Set("Request-Timeout-Ms", strconv.FormatInt(max(1, timeout.Milliseconds()), 10))
 	return req, nil
+}
+
+// checkUTF8 rejects a body that would not arrive unchanged. encoding/json replaces invalid bytes,
+// so two different users or payments could get the same name.
+func checkUTF8(body any) error {
+	switch body := body.(type) {
+	case string:
+		if !utf8.ValidString(body) {
+			return ErrNotUTF8
+		}
+	case []BatchItem:
+		for i := range body {
+			if !body[i].validUTF8() {
+				return fmt.Errorf("%w in item %d", ErrNotUTF8, i)
+			}
+		}
+	case object:
+		for name, value := range body {
+			if err := checkUTF8(value); err != nil {
+				return fmt.Errorf("%w (%s)", err, name)
+			}
+		}
+	}
+	return nil
 }
 
 func readAndClose(resp *http.Response) ([]byte, error) {

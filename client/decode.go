@@ -36,9 +36,12 @@ func decodeResults(body []byte, n int) ([]BatchResult, error) {
 	if len(results) != n {
 		return nil, notHoldfast(fmt.Errorf("%d results for %d orders", len(results), n))
 	}
-	for _, r := range results {
+	for i, r := range results {
 		if (r.Order == nil) == (r.Problem == nil) || r.Problem != nil && r.Problem.Status < 400 {
 			return nil, notHoldfast(errors.New("a result needs either an order or a problem"))
+		}
+		if r.Order != nil && r.CurrentState == "" {
+			results[i].CurrentState = r.Order.State
 		}
 	}
 	return results, nil

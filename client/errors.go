@@ -17,7 +17,7 @@ var (
 	ErrAddr = errors.New("client: address")
 	// ErrNotHoldfast is the cause of a NoResponseError if the response was not Holdfast's JSON.
 	ErrNotHoldfast = errors.New("client: not a Holdfast response")
-	// ErrNotUTF8 is the cause of a NoResponseError if PlaceOrder got text that JSON cannot carry.
+	// ErrNotUTF8 is the cause of a NoResponseError if a call got text that JSON cannot carry.
 	ErrNotUTF8 = errors.New("client: text is not valid UTF-8")
 )
 

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -107,7 +108,9 @@ func (c *Client) placeAlone(ctx context.Context, k *call, o NewOrder) (p Placed,
 		return p, err
 	}
 	p.Replayed, p.RequestID = k.header.Get("Idempotent-Replayed") == "true", k.header.Get("X-Request-Id")
-	return p, decode(body, &p.Order)
+	err = decode(body, &p.Order)
+	p.CurrentState = cmp.Or(k.header.Get("Holdfast-Order-State"), p.State)
+	return p, err
 }
 
 // join adds an order to its lane. If no request is in flight, it returns a new, empty lane
@@ -246,7 +249,8 @@ func (c *Client) sendGroup(g *group) {
 		case results[i].Problem != nil:
 			o.err = withRetryAfter(results[i].Problem)
 		default:
-			o.placed = Placed{Order: *results[i].Order, Replayed: results[i].Replayed, RequestID: id}
+			r := &results[i]
+			o.placed = Placed{Order: *r.Order, Replayed: r.Replayed, CurrentState: r.CurrentState, RequestID: id}
 		}
 		close(o.done)
 	}

@@ -302,6 +302,40 @@ func TestFullOrStalledLaneOvertakes(t *testing.T) {
 	})
 }
 
+func TestPlacedOrderHasItsCurrentState(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		const order = `{"id":"h0000000111","state":"held"}`
+		alone := w.order("a")
+		first := w.next("a")
+		replayed, placed := w.order("b"), w.order("c")
+		first.respond(201, order, "Idempotent-Replayed", "true", "Holdfast-Order-State", "expired")
+		w.next("[b c]").respond(200, `{"results":[{"status":201,"replayed":true,"current_state":"cancelled","order":`+order+
+			`},{"status":201,"order":`+order+`}]}`)
+		if a, b, c := <-alone, <-replayed, <-placed; a.CurrentState != "expired" || b.CurrentState != "cancelled" || c.CurrentState != "held" {
+			w.Errorf("alone %+v, grouped %+v and %+v", a, b, c)
+		}
+	})
+}
+
+func TestInvalidUTF8IsNotSent(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		const bad = "\xff"
+		ctx, errs := w.Context(), map[string]error{}
+		for name, o := range map[string]NewOrder{"sku": {SKU: bad}, "user": {User: bad}, "client_ref": {ClientRef: bad}} {
+			_, errs["batch with "+name] = w.PlaceBatch(ctx, []BatchItem{{Key: "a"}, {Key: "b", NewOrder: o}})
+		}
+		_, errs["confirm"] = w.Confirm(ctx, "id", bad)
+		_, errs["payment"] = w.ReportPayment(ctx, "id", bad)
+		_, errs["refund"] = w.MarkRefunded(ctx, "id", bad)
+		_, errs["join"] = w.JoinQueue(ctx, "shoe", bad)
+		for name, err := range errs {
+			if !errors.Is(err, ErrNotUTF8) || !IsNotExecuted(err) {
+				w.Errorf("%s: %v", name, err)
+			}
+		}
+	})
+}
+
 func TestBadOrderFailsOnlyItself(t *testing.T) {
 	onWire(t, Config{}, func(w *wire) {
 		first := w.occupy()

@@ -29,8 +29,7 @@ type BatchItem struct {
 	NewOrder
 }
 
-// validUTF8 reports whether the order arrives unchanged. encoding/json replaces invalid bytes, so
-// two different users could get the same name.
+// validUTF8 reports whether the order arrives unchanged; see checkUTF8.
 func (o *NewOrder) validUTF8() bool {
 	return utf8.ValidString(o.SKU) && utf8.ValidString(o.User) && utf8.ValidString(o.ClientRef)
 }
@@ -67,6 +66,9 @@ type Placed struct {
 	Order
 	// Replayed is true if the key was known. Order is then the order as originally placed.
 	Replayed bool
+	// CurrentState is the state of the order now. After a replay it can differ from State, for
+	// example if the order was cancelled. Check it before you ask the user to pay.
+	CurrentState string
 	// RequestID is shared by the orders that were sent together.
 	RequestID string
 	Attempts  int
@@ -77,10 +79,12 @@ type Placed struct {
 
 // BatchResult is the result of one batch item. It has either an Order or a Problem.
 type BatchResult struct {
-	Status   int      `json:"status"`
-	Order    *Order   `json:"order,omitempty"`
-	Replayed bool     `json:"replayed,omitempty"`
-	Problem  *Problem `json:"problem,omitempty"`
+	Status   int    `json:"status"`
+	Order    *Order `json:"order,omitempty"`
+	Replayed bool   `json:"replayed,omitempty"`
+	// CurrentState is as in Placed. It is set for every accepted order.
+	CurrentState string   `json:"current_state,omitempty"`
+	Problem      *Problem `json:"problem,omitempty"`
 }
 
 // Err returns the problem, or nil if the order was accepted.
@@ -101,6 +105,10 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	}
 	s.rest, s.failed = string(rest), false // The order's strings share this copy.
 	replayed := s.skip(`,"replayed":true`)
+	var current string
+	if s.skip(`,"current_state":"`) {
+		current = s.text("")
+	}
 	o := &Order{
 		ID: s.text(`,"order":{"id":"`), SKU: s.text(`,"sku":"`), User: s.text(`,"user":"`),
 		Qty: s.number(`,"qty":`), State: s.text(`,"state":"`), Mode: s.text(`,"mode":"`),
@@ -116,6 +124,6 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	if s.failed || s.rest != "}}" {
 		return false
 	}
-	*r = BatchResult{Status: 201, Order: o, Replayed: replayed}
+	*r = BatchResult{Status: 201, Order: o, Replayed: replayed, CurrentState: current}
 	return true
 }

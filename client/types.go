@@ -46,6 +46,8 @@ type ReturnUnits struct {
 type Outcome struct {
 	Outcome string `json:"outcome"`
 	Order   *Order `json:"order,omitempty"`
+	// CurrentState is the state of that order now.
+	CurrentState string `json:"current_state,omitempty"`
 }
 
 // The values of Outcome.Outcome.

@@ -1,9 +1,9 @@
 // Places orders in groups, at the leader. Needs Node.js 18. See ordering.md.
 //
 //   const place = orderClient(['http://10.0.0.1:8080', 'http://10.0.0.2:8080'], apiKey);
-//   const { status, order, replayed, problem } = await place('cart-7', 'sneaker', 'ann');
+//   const { status, order, replayed, current_state, problem } = await place('cart-7', 'sneaker', 'ann');
 //
-// Status 504 means that the outcome is still unknown.
+// Status 504 means that the outcome is still unknown. A replayed order is now in current_state.
 export function orderClient(nodes, apiKey, timeoutMs = 5000, attempts = 5) {
   const queues = new Map(); // by SKU, while a request is in flight
   const leaders = new Map(); // by SKU

@@ -118,7 +118,7 @@ const place = orderClient([process.env.ADDR], '', 50000);
 const results = await Promise.all(Array.from({ length: 100 }, (_, i) => place('k' + i, 'shoe', 'u' + i)));
 const own = results.filter((r, i) => r.order?.user === 'u' + i);
 const bad = await place('bad', 'shoe', '\ud800');
-console.log(own.length, own.filter((r) => r.replayed).length, results.filter((r) => r.status === 409).length, bad.problem.code);
+console.log(own.length, own.filter((r) => r.replayed && r.current_state === 'held').length, results.filter((r) => r.status === 409).length, bad.problem.code);
 `
 
 // The first order leaves alone and the other 99 leave together. Their response is lost.

@@ -90,6 +90,39 @@ func (f *limitedFleet) lastOfBatch(node string) error {
 	return results[len(results)-1].Err()
 }
 
+// Two of the three nodes must forward the request to learn what has happened to a key.
+func TestEveryNodeKnowsAKey(t *testing.T) {
+	t.Parallel()
+	f, ctx := newLimitedFleet(t), waittest.Context(t)
+	order := client.NewOrder{SKU: "shoe", User: "ann"}
+	first, err := f.clients["n1"].PlaceOrderUntilKnown(ctx, "k", order)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := f.clients["n1"].Retrying(client.RetryPolicy{}).Cancel(ctx, first.ID, ""); err != nil {
+		t.Fatal(err)
+	}
+	for node, c := range f.clients {
+		if p, err := c.PlaceOrderUntilKnown(ctx, "k", order); err != nil || p.State != "held" || p.CurrentState != "cancelled" {
+			t.Errorf("replay on %s: %+v, %v", node, p, err)
+		}
+	}
+	f.patch("n1", meta.LimitsPatch{Enabled: new(true), RejectRPS: new(int64(1)), Burst: new(int64(1)), DivertURL: new("http://overflow.example")})
+	for node, c := range f.clients {
+		waittest.Until(t, node+" diverts only the unused key", func() bool {
+			_, unused := c.PlaceOrder(ctx, fmt.Sprint(f.keys.Add(1)), order)
+			if client.CodeOf(unused) != "diverted" {
+				return false
+			}
+			_, known := c.PlaceOrder(ctx, "k", order)
+			if client.CodeOf(known) == "diverted" {
+				t.Fatalf("%s diverted a known key", node)
+			}
+			return known != nil
+		})
+	}
+}
+
 // rejects returns an effect: one of eight concurrent calls gets a problem that matches.
 func (f *limitedFleet) rejects(call func(context.Context, string) error, match func(*client.Problem) bool) func(string) error {
 	return func(node string) error {

@@ -52,6 +52,8 @@ type GetOutcome struct {
 	SKU    string
 	Caller string
 	Key    string
+	// Refusals also reads the remembered refusal of a retry (R4).
+	Refusals bool
 }
 
 // Kind implements [Request].
@@ -61,20 +63,26 @@ func (*GetOutcome) Kind() Kind { return kindGetOutcome }
 func (q *GetOutcome) Target() Target { return skuTarget(q.SKU) }
 
 func (q *GetOutcome) fields(codec *Codec) {
-	codec.kind(kindGetOutcome, 3)
+	codec.kind(kindGetOutcome, 4)
 	codec.Text(&q.SKU, MaxNameBytes)
 	codec.Text(&q.Caller, MaxNameBytes)
 	codec.Text(&q.Key, MaxKeyBytes)
+	codec.Bool(&q.Refusals)
 }
 
 func (q *GetOutcome) caller() string { return q.Caller }
 
-func (q *GetOutcome) answer(a *Admission, l *Ledger, _ Time, f *Flight) (Action, Outcome) {
+func (q *GetOutcome) answer(a *Admission, l *Ledger, clock Time, f *Flight) (Action, Outcome) {
 	if first := a.byKey(textHash(q.Key), q.Caller, q.Key); first != nil {
 		first.joined = append(first.joined, f)
 		return Join, Outcome{}
 	}
-	out, _ := l.outcome(q.Caller, q.Key)
+	out, known := l.outcome(q.Caller, q.Key)
+	if !known && q.Refusals {
+		if refusal, ok := l.outcomes.get(refusalKey(&Meta{Caller: q.Caller, Key: q.Key}), clock); ok {
+			return Reply, refusal
+		}
+	}
 	return Reply, out
 }
 
@@ -88,5 +96,5 @@ func (l *Ledger) outcome(caller, key string) (Outcome, bool) {
 	if r.state == stateFence {
 		return Outcome{Code: OutcomeFenced}, true
 	}
-	return Outcome{Code: OK, Order: l.viewAsPlaced(counter, &r)}, true
+	return Outcome{Code: OK, Current: r.state, Order: l.viewAsPlaced(counter, &r)}, true
 }

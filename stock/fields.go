@@ -20,10 +20,10 @@ func (c *Codec) Outcome(o *Outcome) {
 	c.Array(7)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
-	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1
-	Uint(c, &flags, 3)
+	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1 | uint64(o.Current)<<2
+	Uint(c, &flags, 3|uint64(StateReturned)<<2)
 	if c.decoding {
-		o.Replayed, o.Unconfirmed = flags&1 != 0, flags&2 != 0
+		o.Replayed, o.Unconfirmed, o.Current = flags&1 != 0, flags&2 != 0, State(flags>>2)
 	}
 	if present(c, &o.Order) {
 		c.order(o.Order)

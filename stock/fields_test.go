@@ -154,7 +154,8 @@ func drawRequest(t *rapid.T) Request {
 			return &GetOrder{Order: drawOrderID(t)}
 		case 1:
 			return &GetOutcome{
-				SKU: drawText(t, "sku", MaxNameBytes), Caller: drawText(t, "caller", MaxNameBytes), Key: drawText(t, "key", MaxKeyBytes),
+				Refusals: rapid.Bool().Draw(t, "refusals"),
+				SKU:      drawText(t, "sku", MaxNameBytes), Caller: drawText(t, "caller", MaxNameBytes), Key: drawText(t, "key", MaxKeyBytes),
 			}
 		case 2:
 			return &GetSKU{SKU: drawText(t, "sku", MaxNameBytes)}

@@ -16,8 +16,11 @@ type Outcome struct {
 	// Unconfirmed marks a refusal sent without a leadership check; a newer leader might have
 	// decided differently. Apply never sets it.
 	Unconfirmed bool `msgpack:"-"`
-	Order       *Order
-	SKU         *SKU
+	// Current is the state of the order now. It is set if Order shows the order as an earlier
+	// command left it. No remembered outcome has an order.
+	Current State `msgpack:"-"`
+	Order   *Order
+	SKU     *SKU
 	// Detail is set for the refusals whose Code mentions it.
 	Detail *Detail
 	// Refund is set by Pay and MarkRefunded. No remembered outcome has a refund.

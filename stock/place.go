@@ -91,7 +91,7 @@ func (l *Ledger) replayOrder(c *Place) (Outcome, bool) {
 	if d := c.differs(first); d != nil {
 		return refuseWith(IdempotencyKeyReused, Detail{Differs: d}), true
 	}
-	return Outcome{Code: OK, Replayed: true, Order: first}, true
+	return Outcome{Code: OK, Replayed: true, Current: r.state, Order: first}, true
 }
 
 // differs lists the fields in which c differs from the first order with its key.

@@ -103,7 +103,7 @@ func (c *Return) preview(l *Ledger) (Outcome, bool) {
 	if !rt.paid {
 		o.PaymentID = ""
 	}
-	return Outcome{Code: OK, Replayed: true, Order: o}, true
+	return Outcome{Code: OK, Replayed: true, Current: r.state, Order: o}, true
 }
 
 func (l *Ledger) addReturn(c *Return, r *row) {

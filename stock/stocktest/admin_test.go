@@ -248,6 +248,7 @@ func TestReads(t *testing.T) {
 	g := newFixture(t, tea(stock.ModeHold, 5))
 	first := g.place("k", "u", 1)
 	g.code(g.confirm(first.Order.ID, "p"), stock.OK)
+	first.Current = stock.StateConfirmed
 	g.same(g.o.Read(&stock.GetOutcome{SKU: "tea", Key: "k"}), first)
 	g.code(g.o.Read(&stock.GetOutcome{SKU: "tea", Key: "k", Caller: "shop"}), stock.OutcomeNotSeen)
 	g.code(g.o.Read(&stock.GetOutcome{SKU: "cup", Key: "k"}), stock.SKUNotFound)

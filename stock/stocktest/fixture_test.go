@@ -114,6 +114,13 @@ func (g *fixture) replayed(got, before stock.Outcome) {
 	g.same(got, before)
 }
 
+// replayedOrder is replayed for an order that is now in the given state.
+func (g *fixture) replayedOrder(got, before stock.Outcome, current stock.State) {
+	g.t.Helper()
+	before.Current = current
+	g.replayed(got, before)
+}
+
 // units expects the counters of tea.
 func (g *fixture) units(available, held, sold int64) {
 	g.t.Helper()

@@ -254,7 +254,7 @@ func (s *sku) keyOutcome(key scope) stock.Outcome {
 	case r.fence:
 		return stock.Outcome{Code: stock.OutcomeFenced}
 	}
-	return stock.Outcome{Code: stock.OK, Order: new(r.first)}
+	return stock.Outcome{Code: stock.OK, Current: r.order.State, Order: new(r.first)}
 }
 
 // Counters returns a SKU, or the zero SKU if it does not exist.
@@ -286,6 +286,9 @@ func Compare(want, got stock.Outcome) string {
 	}
 	if want.Replayed != got.Replayed {
 		return fmt.Sprintf("Replayed: want %v, got %v", want.Replayed, got.Replayed)
+	}
+	if want.Current != got.Current {
+		return fmt.Sprintf("Current: want %v, got %v", want.Current, got.Current)
 	}
 	var none stock.Detail
 	return cmp.Or(

@@ -37,7 +37,7 @@ func replay(r *row, c *stock.Place) stock.Outcome {
 }
 
 func replayOriginal(r *row) stock.Outcome {
-	return stock.Outcome{Code: stock.OK, Replayed: true, Order: new(r.first)}
+	return stock.Outcome{Code: stock.OK, Replayed: true, Current: r.order.State, Order: new(r.first)}
 }
 
 // refusal checks a Place in the API's order of precedence.
@@ -219,7 +219,7 @@ func (s *sku) cancel(r *row, at stock.Position, c *stock.Cancel) stock.Outcome {
 
 func (s *sku) applyReturn(r *row, at stock.Position, c *stock.Return) stock.Outcome {
 	if known := s.returnByKey(scopeOf(&c.Meta)); known != nil {
-		return known.replay(c)
+		return known.replay(c, r.order.State)
 	}
 	left := r.order.Qty - r.order.ReturnedQty
 	qty := c.Qty
@@ -264,7 +264,7 @@ func (s *sku) returnByKey(k scope) *returnRecord {
 	return nil
 }
 
-func (g *returnRecord) replay(c *stock.Return) stock.Outcome {
+func (g *returnRecord) replay(c *stock.Return, current stock.State) stock.Outcome {
 	differs := differing(
 		field{"order", c.Order == g.command.Order},
 		field{"qty", c.Qty == g.command.Qty},
@@ -272,5 +272,5 @@ func (g *returnRecord) replay(c *stock.Return) stock.Outcome {
 	if differs != nil {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: differs})
 	}
-	return stock.Outcome{Code: stock.OK, Replayed: true, Order: new(g.order)}
+	return stock.Outcome{Code: stock.OK, Replayed: true, Current: current, Order: new(g.order)}
 }

@@ -171,8 +171,8 @@ func TestReturn(t *testing.T) {
 	g.units(4, 0, 0)
 	g.refused(g.giveBack("d", id, 1, true), stock.InvalidState, stock.Detail{State: stock.StateReturned})
 
-	g.replayed(g.do(&stock.Return{Meta: stock.Meta{Key: "a", Deadline: t0}, Order: id, Qty: 1, Restock: true}), first)
-	g.replayed(g.giveBack("c", id, 0, true), all)
+	g.replayedOrder(g.do(&stock.Return{Meta: stock.Meta{Key: "a", Deadline: t0}, Order: id, Qty: 1, Restock: true}), first, stock.StateReturned)
+	g.replayedOrder(g.giveBack("c", id, 0, true), all, stock.StateReturned)
 	g.refused(g.giveBack("c", id, 2, true), stock.IdempotencyKeyReused, stock.Detail{Differs: []string{"qty"}})
 	g.freeze(false)
 	other := g.buy("b", "u", 1)

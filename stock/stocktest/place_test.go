@@ -108,7 +108,7 @@ func TestKnownKeyIsAnsweredFirst(t *testing.T) {
 	g.code(g.giveBack("r", id, 0, false), stock.OK)
 	g.freeze(true)
 	again := &stock.Place{Meta: stock.Meta{Key: "k", Deadline: t0 - 1}, SKU: "tea", User: "u", Qty: 1}
-	g.replayed(g.do(again), first)
+	g.replayedOrder(g.do(again), first, stock.StateReturned)
 
 	again.User, again.Qty, again.ClientRef = "v", 2, "x"
 	g.refused(g.do(again), stock.IdempotencyKeyReused, stock.Detail{Differs: []string{"user", "qty", "client_ref"}})
@@ -241,7 +241,7 @@ func TestFence(t *testing.T) {
 	fence := func(key string) stock.Outcome { return g.do(&stock.Fence{Meta: stock.Meta{Key: key}, SKU: "tea"}) }
 	first := g.place("a", "u", 1)
 	g.code(g.cancel(first.Order.ID), stock.OK)
-	g.replayed(fence("a"), first)
+	g.replayedOrder(fence("a"), first, stock.StateCancelled)
 
 	g.freeze(true)
 	g.same(fence("b"), stock.Outcome{Code: stock.OutcomeFenced})

@@ -78,7 +78,10 @@ Without --key, a new key is generated and printed before the request is sent.`,
 		if err != nil {
 			return err
 		}
-		return a.print(placedJSON{key, got.Replayed, newOrderJSON(got.Order)}, orderTable(got.Order))
+		if got.CurrentState != got.State {
+			a.note("The key had already placed this order. It is shown as it was placed, and is now %s.", got.CurrentState)
+		}
+		return a.print(placedJSON{key, got.Replayed, got.CurrentState, newOrderJSON(got.Order)}, orderTable(got.Order))
 	})
 	return cmd
 }
@@ -171,14 +174,16 @@ func newOrderJSON(o client.Order) orderJSON {
 }
 
 type placedJSON struct {
-	Key      string `json:"key"`
-	Replayed bool   `json:"replayed"`
+	Key          string `json:"key"`
+	Replayed     bool   `json:"replayed"`
+	CurrentState string `json:"current_state"`
 	orderJSON
 }
 
 type outcomeJSON struct {
-	Outcome string     `json:"outcome"`
-	Order   *orderJSON `json:"order,omitempty"`
+	Outcome      string     `json:"outcome"`
+	CurrentState string     `json:"current_state,omitempty"`
+	Order        *orderJSON `json:"order,omitempty"`
 }
 
 func orderTable(o client.Order) table {
@@ -199,12 +204,12 @@ func (a *app) printOutcome(outcome client.Outcome, err error) error {
 		return err
 	}
 	var o client.Order
-	result := outcomeJSON{Outcome: outcome.Outcome}
+	result := outcomeJSON{Outcome: outcome.Outcome, CurrentState: outcome.CurrentState}
 	if outcome.Order != nil {
 		o = *outcome.Order
 		result.Order = new(newOrderJSON(o))
 	}
-	t := newTable("OUTCOME", "ID", "SKU", "USER", "FIRST STATE")
-	t.add(outcome.Outcome, o.ID, o.SKU, o.User, o.State)
+	t := newTable("OUTCOME", "ID", "SKU", "USER", "FIRST STATE", "CURRENT STATE")
+	t.add(outcome.Outcome, o.ID, o.SKU, o.User, o.State, outcome.CurrentState)
 	return a.print(result, t)
 }

@@ -1,0 +1,99 @@
+// This file diverts orders above a rate to the overflow cluster. That cluster does not share the
+// idempotency keys of this one, so only an order with an unused key may go there (ADR 61).
+
+package api
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"time"
+
+	"holdfast/stock"
+)
+
+const (
+	// maxKeyLookups limits a node's concurrent lookups. They take admission tokens at the leader,
+	// so an unlimited flood would displace the orders and payments that the rate protects.
+	maxKeyLookups = 256
+	// keyLookupTimeout keeps a shard without a leader from occupying the lookups for long.
+	keyLookupTimeout = time.Second
+)
+
+// limitSingleOrder is limitOrder for an order that may go to the overflow cluster. A marked retry
+// stays here, because this cluster may have accepted its first copy. A ticket is valid only here.
+func (req *request) limitSingleOrder(l *limiter, o *orderBody) *problem {
+	p := req.limitOrder(l, o)
+	if p == nil || p.code != stock.Overloaded || l.DivertURL == "" || o.Retry || o.ticket != "" {
+		return p
+	}
+	if !req.keyIsUnused(&o.Place) {
+		req.server.metrics.notDiverted.Inc()
+		return p
+	}
+	req.w.Header()["Location"] = []string{strings.TrimRight(l.DivertURL, "/") + "/v1/orders"}
+	return &problem{code: diverted}
+}
+
+// keyIsUnused reports whether the leader has no order, fence or remembered refusal with the key of
+// o. The leader first waits for an undecided order with that key. In doubt, the result is false.
+func (req *request) keyIsUnused(o *stock.Place) bool {
+	d := req.server.diversion
+	if !d.beginLookup(o) {
+		return false
+	}
+	defer d.endLookup(o)
+	ctx, cancel := context.WithTimeout(req.r.Context(), min(req.timeout, keyLookupTimeout))
+	defer cancel()
+	out := req.server.cfg.Core.Do(ctx, &stock.GetOutcome{SKU: o.SKU, Caller: o.Caller, Key: o.Key, Refusals: true})
+	return out.Code == stock.OutcomeNotSeen || out.Code == stock.SKUNotFound
+}
+
+// diversion counts the lookups of a node, and its orders that wait for their outcome. A lookup
+// could overtake such an order before it reaches the leader, for example during an election.
+type diversion struct {
+	mu        sync.Mutex // guards the fields below
+	lookups   int64
+	lookupsBy map[string]int64 // by key name
+	undecided map[orderKey]int // only while there is a divert_url
+}
+
+func newDiversion() *diversion {
+	return &diversion{lookupsBy: make(map[string]int64), undecided: make(map[orderKey]int)}
+}
+
+type orderKey struct{ sku, caller, key string }
+
+func keyOf(o *stock.Place) orderKey { return orderKey{o.SKU, o.Caller, o.Key} }
+
+// beginLookup reports whether the key of o may be looked up. If so, endLookup must follow.
+func (d *diversion) beginLookup(o *stock.Place) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.undecided[keyOf(o)] > 0 || stock.ShareUsed(o.Caller, d.lookupsBy[o.Caller], d.lookups, maxKeyLookups) {
+		return false
+	}
+	d.lookups++
+	d.lookupsBy[o.Caller]++
+	return true
+}
+
+func (d *diversion) endLookup(o *stock.Place) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.lookups--
+	d.lookupsBy[o.Caller]--
+}
+
+// count adds delta to the undecided orders with the key of each given order.
+func (d *diversion) count(delta int, orders ...stock.Request) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, o := range orders {
+		key := keyOf(o.(*stock.Place))
+		d.undecided[key] += delta
+		if d.undecided[key] == 0 {
+			delete(d.undecided, key)
+		}
+	}
+}
