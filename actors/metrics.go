@@ -55,7 +55,7 @@ const (
 
 var boundNames = []string{
 	boundPending, boundPendingPerSKU, boundLog, boundMemory, otherBound,
-	"max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku", "max_refunds_per_sku",
+	"max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku",
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {

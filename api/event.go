@@ -99,6 +99,8 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 		return intField(b, name, e.Restocked)
 	case stock.FieldReason:
 		return optionalStringField(b, name, e.Reason)
+	case stock.FieldOwner:
+		return optionalStringField(b, name, e.Owner)
 	case stock.FieldDelta:
 		return intField(b, name, e.Delta)
 	case stock.FieldChanged:

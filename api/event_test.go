@@ -26,7 +26,7 @@ func TestEveryEventType(t *testing.T) {
 			if got := stock.EventTypesOf(info.Name); got == 0 || got != 1<<e.Type {
 				t.Errorf("a filter by this name selects the set %b, want only type %d", got, e.Type)
 			}
-			e.Reason = "why"
+			e.Reason, e.Owner = "why", "shop"
 			encoded := appendEvent(nil, 1, &e)
 			if err := spec().validate(schemas["FeedEvent"].Value, string(encoded)); err != nil {
 				t.Errorf("openapi.yaml rejects %s: %v", encoded, err)

@@ -20,7 +20,7 @@ func everyEventType() (events []stock.Event) {
 		e := stock.Event{
 			Type: t, Index: 1841, Number: 7, Seq: uint32(len(events)), Time: now, SKU: "sneaker",
 			Stock: 1000, Held: 57, Sold: 943, Order: stock.OrderID{SKU: 7, Counter: 1}, User: "ada", ClientRef: "cart-1",
-			Key: "secret-key", PaymentID: "p1", Qty: 2, Restocked: 1, ExpiresAt: now + 120_000, Delta: -3,
+			Key: "secret-key", PaymentID: "p1", Owner: "shop", Qty: 2, Restocked: 1, ExpiresAt: now + 120_000, Delta: -3,
 			Spec: &stock.Spec{Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 2}, Changed: []string{"max_qty"},
 		}
 		if t == stock.EventRefundDue || t == stock.EventAdjusted {

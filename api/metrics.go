@@ -18,7 +18,6 @@ type metrics struct {
 	requests, reloads                              *prometheus.CounterVec
 	seconds                                        *prometheus.HistogramVec
 	received, sent, panics, suppressed             prometheus.Counter
-	unrecordedRefunds                              prometheus.Counter
 	inFlight, waitingBatches, draining, certExpiry prometheus.Gauge
 	problems                                       [numCodes]prometheus.Counter
 	overloaded                                     map[string]prometheus.Counter // by bound
@@ -58,7 +57,7 @@ var latencyBuckets = []float64{
 var overloadBounds = []string{
 	"max-pending", "max-pending-per-sku", "max-parked", "max-remembered", "max-records-per-caller",
 	"max-forwarded", "max-forwarded-bytes",
-	"max-leaderless", "max_open_orders_per_sku", "max_refunds_per_sku", "wal-soft-bytes", "memory-limit",
+	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit",
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
 	boundWaitingRoom, boundQueuePolls, boundFeedWaits, waitingroom.BoundQueues, "other",
 }
@@ -103,7 +102,6 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64, queues *wai
 		limitMetrics:   limits,
 		queueMetrics:   queue,
 	}
-	m.unrecordedRefunds = f.counter("unrecorded_refunds_total", "Refunds due beyond the 16 that an order records.")
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "body_memory_bytes", Help: "Memory reserved for request bodies and batch responses (max-body-memory).",
 	}, func() float64 { return float64(bodyMemory.Load()) })

@@ -226,7 +226,7 @@ paths:
       x-needs-leader: true
       x-problem-codes:
         [order_not_found, frozen, order_expired, invalid_state, duplicate_payment, sold_out,
-         insufficient_stock]
+         insufficient_stock, payment_refused, too_many_refunds]
 
   /v1/orders/{id}/payments:
     servers: *public
@@ -260,14 +260,14 @@ paths:
                          updated_at: '2026-11-11T12:00:00.000Z'}}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [order_not_found, frozen]
+      x-problem-codes: [order_not_found, frozen, too_many_refunds]
 
   /v1/orders/{id}/refunds:
     servers: *public
     parameters: *common
     post:
       operationId: markRefunded
-      summary: Record that a refund was paid
+      summary: Record that a payment was paid back, so that it cannot buy the order
       tags: [orders]
       parameters:
         - $ref: '#/components/parameters/id'
@@ -290,7 +290,7 @@ paths:
                 {payment_id: pay-2, reason: cancelled, refunded_at: '2026-11-11T12:00:00.000Z'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [order_not_found, refund_not_found, frozen]
+      x-problem-codes: [order_not_found, payment_bought_order, too_many_refunds, frozen]
 
   /v1/orders/{id}/cancel:
     servers: *public
@@ -1476,7 +1476,7 @@ components:
       type: string
     RefundReason:
       type: string
-      enum: [sold_out, limit_exceeded, duplicate, returned, cancelled, too_late]
+      enum: [sold_out, limit_exceeded, duplicate, returned, cancelled, too_late, unreported]
     Mode:
       description: When an order takes stock.
       type: string
@@ -1773,7 +1773,7 @@ components:
           format: int64
           minimum: 61000
           maximum: 315360000000
-          description: Replaces retention_ms for sold orders and refunds if it is longer.
+          description: Replaces retention_ms for sold orders and paid refunds if it is longer.
         max_open_orders_per_sku:
           type: [integer, 'null']
           format: int64
@@ -1936,7 +1936,7 @@ components:
              overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
              identity_invalid, challenge_required, ticket_required, ticket_not_active,
              ticket_used, too_many_unpaid, rate_limited,
-             refund_not_found, diverted, degraded]
+             payment_refused, payment_bought_order, too_many_refunds, diverted, degraded]
         retryable: {type: boolean, description: Whether the same request may succeed later.}
         request_id: {type: string}
         field: {type: string}
@@ -2331,6 +2331,7 @@ components:
         qty: {$ref: '#/components/schemas/Count'}
         expires_at: {$ref: '#/components/schemas/Time'}
         payment_id: {type: string}
+        owner: {type: string, description: The key name that a refund belongs to.}
         late: {type: boolean}
         restocked: {$ref: '#/components/schemas/Count'}
         reason: {type: string}
@@ -2384,6 +2385,7 @@ components:
         qty: {$ref: '#/components/schemas/Count'}
         expires_at: {$ref: '#/components/schemas/Time'}
         payment_id: {type: string}
+        owner: {type: string, description: The key name that a refund belongs to.}
         late: {type: boolean}
         reason: {type: string}
     AuditPage:

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path"
 	"runtime/pprof"
 	"strings"
 	"testing"
@@ -293,9 +294,15 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 			"placeOrder": `{"sku":"shoe","user":"bob","hold_ttl_ms":1001}`, "updateOrder": `{"expires_at":"2030-01-01T00:00:00Z"}`,
 		}[a.op.OperationID]
 	},
-	stock.RefundNotFound: func(*testing.T, *attempt) {},
-	stock.LimitExceeded:  func(_ *testing.T, a *attempt) { a.body = `{"sku":"shoe","user":"ann","qty":5}` },
-	stock.SoldOut:        func(_ *testing.T, a *attempt) { a.limitStock(0, 0) },
+	stock.PaymentBoughtOrder: func(_ *testing.T, a *attempt) { a.confirm("p") },
+	stock.PaymentRefused:     func(_ *testing.T, a *attempt) { a.refund("p") },
+	stock.TooManyRefunds: func(_ *testing.T, a *attempt) {
+		for i := range stock.MaxOrderRefunds {
+			a.refund(strings.Repeat("q", i+1))
+		}
+	},
+	stock.LimitExceeded: func(_ *testing.T, a *attempt) { a.body = `{"sku":"shoe","user":"ann","qty":5}` },
+	stock.SoldOut:       func(_ *testing.T, a *attempt) { a.limitStock(0, 0) },
 	stock.SoldOutPending: func(_ *testing.T, a *attempt) {
 		a.limitStock(0, 1)
 	},
@@ -335,6 +342,10 @@ func (l unlistableCore) SKUs(ctx context.Context, _ string, _ int) ([]stock.SKU,
 }
 
 // confirm pays the attempt's order.
+func (a *attempt) refund(payment string) {
+	a.s.want(a.s.public("POST "+path.Dir(a.path)+"/refunds", `{"payment_id":"`+payment+`"}`), 200, "")
+}
+
 func (a *attempt) confirm(payment string) {
 	order := a.path[:strings.LastIndex(a.path, "/")]
 	a.s.want(a.s.public("POST "+order+"/confirm", `{"payment_id":"`+payment+`"}`), 200, "")

@@ -112,7 +112,11 @@ func (req *request) confirmOrder() *problem {
 	if p := req.pacePayment(); p != nil {
 		return p
 	}
-	return req.changeOrder(c, &c.Meta, &c.Order)
+	p := req.changeOrder(c, &c.Meta, &c.Order)
+	if p != nil && p.code == stock.InsufficientStock {
+		p.final = true // new stock does not help this payment (R28)
+	}
+	return p
 }
 
 func (req *request) amendOrder() *problem {

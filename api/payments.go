@@ -1,7 +1,6 @@
 package api
 
 import (
-	"log/slog"
 	"net/http"
 
 	"holdfast/stock"
@@ -27,9 +26,6 @@ func (req *request) reportPayment() *problem {
 	if p != nil {
 		return p
 	}
-	if out.Refund != nil && !out.Refund.Recorded() {
-		req.reportUnrecorded(out.Refund)
-	}
 	return req.writeJSON(http.StatusOK, appendPayment(req.out, c, &out))
 }
 
@@ -50,16 +46,8 @@ func appendPayment(b []byte, c *stock.Pay, out *stock.Outcome) []byte {
 	return append(appendOrder(b, out.Order), '}')
 }
 
-// reportUnrecorded leaves the only trace of a refund that has no row, so it logs the payment ID.
-func (req *request) reportUnrecorded(f *stock.Refund) {
-	s := req.server
-	s.metrics.unrecordedRefunds.Inc()
-	if _, ok := s.requestLog.allow(s.requestLog.severe, s.cfg.Now()); ok {
-		req.log(slog.LevelWarn, "refund due but not recorded: the order has too many refunds",
-			slog.String("order", f.Order.String()), slog.String("payment_id", f.PaymentID))
-	}
-}
-
+// markRefunded is subject to neither the payment rate nor a degradation level, because the money
+// has already been paid back.
 func (req *request) markRefunded() *problem {
 	c := &stock.MarkRefunded{Meta: req.commandMeta()}
 	if p := req.decode(requiredBody, paymentField(&c.PaymentID)); p != nil {

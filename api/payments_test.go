@@ -21,6 +21,8 @@ func TestPaymentResponses(t *testing.T) {
 		{"/refunds", "b", `{"payment_id":"b","reason":"duplicate",` + refunded + `}`},
 		{"/refunds", "b", `{"payment_id":"b","reason":"duplicate",` + refunded + `}`},
 		{"/payments", "b", `{"result":"refund_due","reason":"duplicate",` + refunded + `,"payment_id":"b",`},
+		{"/refunds", "c", `{"payment_id":"c","reason":"unreported",` + refunded + `}`},
+		{"/payments", "c", `{"result":"refund_due","reason":"unreported",` + refunded},
 		{"/payments", "a", `{"result":"confirmed","late":true,`},
 	} {
 		a := s.public(order+c.route, `{"payment_id":"`+c.payment+`"}`)
@@ -29,13 +31,32 @@ func TestPaymentResponses(t *testing.T) {
 			t.Errorf("%s %s:\ngot  %s\nwant %s", c.route, c.payment, a.body, c.want)
 		}
 	}
-	s.want(s.public(order+"/refunds", `{"payment_id":"a"}`), 404, "refund_not_found")
-	for i := range stock.MaxOrderRefunds {
+	m := s.want(s.public(order+"/refunds", `{"payment_id":"a"}`), 409, "payment_bought_order")
+	if !strings.Contains(m["detail"].(string), "/return") || m["returnable"] != 1.0 {
+		t.Errorf("the refund of the order's own payment: %v", m)
+	}
+	for i := range stock.MaxOrderRefunds - 2 {
 		s.want(s.public(order+"/payments", fmt.Sprintf(`{"payment_id":"%d"}`, i)), 200, "")
 	}
-	if n := s.counter("unrecorded_refunds_total"); n != 1 {
-		t.Errorf("%v unrecorded refunds, want 1", n)
+	s.want(s.public(order+"/payments", `{"payment_id":"one more"}`), 409, "too_many_refunds")
+}
+
+func TestConfirmRefusesAPaymentForGood(t *testing.T) {
+	s := newFixture(t)
+	s.sku("shoe", `{"stock":2,"max_qty":2,"mode":"on_payment"}`)
+	ann := "POST /v1/orders/" + s.place("a", `{"sku":"shoe","user":"ann","qty":2}`)
+	bob := "POST /v1/orders/" + s.place("b", `{"sku":"shoe","user":"bob"}`)
+	const payment = `{"payment_id":"p"}`
+	s.want(s.public(bob+"/confirm", payment), 200, "")
+	if m := s.want(s.public(ann+"/confirm", payment), 409, "insufficient_stock"); m["retryable"] != false {
+		t.Errorf("the refusal invites a retry: %v", m)
 	}
+	s.want(s.public(bob+"/return", "{}", "Idempotency-Key: r"), 200, "")
+	s.want(s.public(ann+"/confirm", payment), 409, "payment_refused")
+	if m := s.want(s.public(ann+"/payments", payment), 200, ""); m["reason"] != "sold_out" {
+		t.Errorf("the refused payment: %v", m)
+	}
+	s.want(s.public(ann+"/confirm", `{"payment_id":"new"}`), 200, "")
 }
 
 func TestOrderSetsAndChangesItsHold(t *testing.T) {

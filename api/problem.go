@@ -129,8 +129,6 @@ var problemTypes = [numCodes]problemType{
 		"Check the shard with `holdfast cluster status`."},
 	changeNotFound: {404, "change_not_found", "Change not found", "The change is unknown or no longer recorded.",
 		"Check the id with `holdfast cluster status`."},
-	stock.RefundNotFound: {404, "refund_not_found", "Refund not found", "No refund is recorded for this payment.",
-		"Check the ids of the order and the payment."},
 	stock.OutcomeNotSeen: {404, "outcome_not_seen", "No outcome for this key",
 		"No order or fence is recorded for this key. An order may still be in flight; fence the key to prevent it.",
 		"Repeat the order with its key, or fence the key."},
@@ -157,12 +155,21 @@ var problemTypes = [numCodes]problemType{
 	stock.Fenced: {409, "fenced", "Key fenced", "The key is fenced and cannot be used for an order. Use a new key.",
 		"Use a new key for a new order."},
 	stock.OrderExpired: {409, "order_expired", "Order expired",
-		"The order expired before it was paid. If the user has paid, use POST /v1/orders/{id}/payments.",
-		"If the user has paid, [report the payment](payments.md); otherwise place a new order."},
+		"The order expired, so this payment can no longer buy it. Void the payment, or record its refund with POST /v1/orders/{id}/payments.",
+		"Void the payment, or [report it](payments.md) and refund it. Then place a new order."},
 	stock.InvalidState: {409, "invalid_state", "Invalid state", "The current state does not allow this operation.",
 		"Read the order or the [cluster](#cluster) state. A cluster call may be `retryable`."},
 	stock.DuplicatePayment: {409, "duplicate_payment", "Already paid", "The order was paid with another payment.",
 		"Refund this payment, not `first_payment_id`."},
+	stock.PaymentRefused: {409, "payment_refused", "Payment refused",
+		"This payment was refused or refunded before, so it can no longer buy the order.",
+		"Void or refund it. The user can pay again with a new payment."},
+	stock.PaymentBoughtOrder: {409, "payment_bought_order", "Payment bought the order",
+		"This payment bought the order. To take units back, call POST /v1/orders/{id}/return.",
+		"Return the refunded units. If `returnable` is 0, nothing is left to do."},
+	stock.TooManyRefunds: {409, "too_many_refunds", "Too many refunds",
+		"The order has 16 refused payments. This payment is not recorded, and can never buy the order.",
+		"Refund it, and keep your own record."},
 	stock.SKUExists: {409, "sku_exists", "SKU exists",
 		"The SKU exists with other values, and PUT does not change it. Change its settings with PATCH, " +
 			"and its stock with POST /v1/skus/{sku}/adjustments.",
@@ -228,6 +235,8 @@ type problem struct {
 	explanation string
 	// unconfirmed marks a refusal that skipped the leadership check (--refusals fast).
 	unconfirmed bool
+	// final marks a refusal that lasts although its cause may pass.
+	final bool
 	// closeConn closes the connection after the response, usually because the body is unread.
 	closeConn bool
 }
@@ -277,7 +286,7 @@ func (p *problem) retryable() bool {
 	switch p.code {
 	case stock.NotStarted, stock.SoldOutPending, stock.InsufficientStock, stock.Frozen, bodyTimeout,
 		stock.TicketNotActive, stock.TooManyUnpaid, stock.RateLimited:
-		return true
+		return !p.final
 	case stock.InvalidState:
 		return p.cluster != nil && p.cluster.Retryable
 	}
@@ -349,6 +358,8 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		return intField(intField(b, "limit", d.Limit), "used", d.Used)
 	case stock.DuplicatePayment:
 		return stringField(b, "first_payment_id", d.FirstPaymentID)
+	case stock.PaymentBoughtOrder:
+		return intField(b, "returnable", d.Returnable)
 	case stock.SKUExists, stock.IdempotencyKeyReused:
 		return appendValue(fieldName(b, "differs"), append([]string{}, d.Differs...))
 	case stock.SoldOutPending:

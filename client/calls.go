@@ -63,7 +63,7 @@ func (c *Client) Order(ctx context.Context, id string) (Order, error) {
 	return do[Order](ctx, c, c.public.call("GET", orderPath(id), nil))
 }
 
-// Confirm records the payment of an order.
+// Confirm records the payment of an order. After a 409, that payment can never buy the order.
 func (c *Client) Confirm(ctx context.Context, id, paymentID string) (Order, error) {
 	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/confirm", object{"payment_id": paymentID}))
 }
@@ -74,7 +74,8 @@ func (c *Client) ReportPayment(ctx context.Context, id, paymentID string) (Payme
 	return do[Payment](ctx, c, c.public.call("POST", orderPath(id)+"/payments", object{"payment_id": paymentID}))
 }
 
-// MarkRefunded records that the refund of a payment was paid.
+// MarkRefunded records that a payment was paid back, even before it was reported. For the payment
+// that bought the order, it fails with payment_bought_order; use Return instead.
 func (c *Client) MarkRefunded(ctx context.Context, id, paymentID string) (Refund, error) {
 	return do[Refund](ctx, c, c.public.call("POST", orderPath(id)+"/refunds", object{"payment_id": paymentID}))
 }

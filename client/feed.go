@@ -96,9 +96,11 @@ type OrderEventData struct {
 	Qty       int64      `json:"qty,omitempty"`
 	ExpiresAt *time.Time `json:"expires_at,omitempty"`
 	PaymentID string     `json:"payment_id,omitempty"`
-	Late      bool       `json:"late,omitempty"`
-	Restocked int64      `json:"restocked,omitempty"`
-	Reason    string     `json:"reason,omitempty"`
+	// Owner is the key name that a refund belongs to.
+	Owner     string `json:"owner,omitempty"`
+	Late      bool   `json:"late,omitempty"`
+	Restocked int64  `json:"restocked,omitempty"`
+	Reason    string `json:"reason,omitempty"`
 }
 
 // Feed returns one page of the change feed. Config.Timeout starts when q.Wait has passed.

@@ -159,7 +159,8 @@ type Coverage struct {
 }
 
 // Scan visits the events of a shard, oldest first, and skips gaps. It also skips the log entries
-// whose events do not contain text, such as a user's name, without decoding them. It reuses the
+// whose events do not contain text, such as a user's name, without decoding them. It never skips
+// an event whose order had left memory, because that has no user to search for. It reuses the
 // Event, and stops when visit returns false.
 func (s *Store) Scan(ctx context.Context, shard uint32, text string, visit func(*stock.Event) bool) (Coverage, error) {
 	r := reader{store: s, shard: shard, text: []byte(text), budget: math.MaxInt64, visit: visit}
@@ -299,7 +300,7 @@ func (r *reader) readFrame(f frame) error {
 		from = Position{Index: at.Index}
 	}
 	r.since, r.budget = cmp.Or(r.since, at.Now), r.budget-int64(len(f))
-	if bytes.Contains(f.events(), r.text) {
+	if bytes.Contains(f.events(), r.text) || bytes.Contains(f.events(), []byte(stock.EvictedOrderMark)) {
 		err := stock.ReadEvents(f.events(), at, from.Number, func(e *stock.Event) bool {
 			if e.Number == from.Number && e.Seq < from.Seq {
 				return true

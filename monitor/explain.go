@@ -189,12 +189,6 @@ func (m *Monitor) localEvidence(ctx context.Context, _ string, req evidenceReque
 	leader, _, _ := m.cfg.Members.Leader(req.Shard)
 	var err error
 	e.Coverage, err = m.scan(ctx, req.Shard, text, visit)
-	if err == nil && req.Order == "" {
-		err = e.findLateRefunds(func(text string, visit func(*stock.Event) bool) error {
-			_, err := m.scan(ctx, req.Shard, text, visit)
-			return err
-		})
-	}
 	e.Scanned, e.Leads, e.Disabled = err == nil, leader == m.cfg.NodeID, errors.Is(err, feed.ErrDisabled)
 	return e, nil
 }
@@ -251,36 +245,16 @@ func (e *evidence) ordersOf(q explain.Query) func(*stock.Event) bool {
 		if q.Key != "" && event.Key == q.Key && event.SKU == q.SKU {
 			orders = appendNewest(orders, maxEvents, event.Order)
 		}
-		selected := q.Order == "" && q.User != "" && event.User == q.User && event.SKU == q.SKU
-		if selected || event.Order.Counter != 0 && slices.Contains(orders, event.Order) {
+		// The refund of an order that has left memory has no user, so it is found by its order.
+		ofUser := q.Order == "" && q.User != "" && event.User == q.User && event.SKU == q.SKU
+		if ofUser && !slices.Contains(orders, event.Order) {
+			orders = appendNewest(orders, maxEvents, event.Order)
+		}
+		if event.Order.Counter != 0 && slices.Contains(orders, event.Order) {
 			e.Events = appendNewest(e.Events, maxEvents+1, factOf(event))
 		}
 		return true
 	}
-}
-
-// findLateRefunds adds the refunds that were paid after their order had left memory. Their events
-// have no user, so a search by user would report these refunds as due.
-func (e *evidence) findLateRefunds(scan func(text string, visit func(*stock.Event) bool) error) error {
-	for _, due := range slices.Clone(e.Events) {
-		settles := func(f locatedFact) bool {
-			return f.Type == stock.EventRefunded.String() && f.Order == due.Order && f.PaymentID == due.PaymentID
-		}
-		if due.Type != stock.EventRefundDue.String() || slices.ContainsFunc(e.Events, settles) {
-			continue
-		}
-		err := scan(due.PaymentID, func(event *stock.Event) bool {
-			if event.Type != stock.EventRefunded || !settles(factOf(event)) {
-				return true
-			}
-			e.Events = append(e.Events, factOf(event))
-			return false
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // shortageAt returns a visitor that keeps the last depletion up to a time, and its replenishment.
@@ -304,6 +278,7 @@ func factOf(e *stock.Event) locatedFact {
 	if e.Order.Counter != 0 {
 		f.Order, f.User, f.Qty = e.Order.String(), strings.Clone(e.User), e.Qty
 		f.PaymentID, f.Reason, f.Late = strings.Clone(e.PaymentID), strings.Clone(e.Reason), e.Late
+		f.Owner = strings.Clone(e.Owner)
 	}
 	if e.Type.Has(stock.FieldExpiresAt) {
 		f.ExpiresAt = timestamp(e.ExpiresAt)

@@ -52,31 +52,27 @@ func TestEventsAreMergedAndBounded(t *testing.T) {
 	}
 }
 
-func TestRefundAfterEvictionIsNotReportedAsDue(t *testing.T) {
+func TestRefundsOfEvictedOrdersAreExplained(t *testing.T) {
 	ada, bob := stock.OrderID{Counter: 1}, stock.OrderID{Counter: 2}
-	events := []stock.Event{
-		{Type: stock.EventExpired, Order: ada, User: "ada"},
-		{Type: stock.EventRefundDue, Order: ada, User: "ada", PaymentID: "p1"},
-		{Type: stock.EventRefundDue, Order: ada, User: "ada", PaymentID: "p2"},
-		{Type: stock.EventRefunded, Order: bob, PaymentID: "p2"},
-		{Type: stock.EventRefunded, Order: ada, PaymentID: "p1"},
-	}
-	scan := func(text string, visit func(*stock.Event) bool) error {
-		for i, e := range events {
-			e.Index, e.SKU = uint64(i), "cup"
-			if (e.User == text || e.PaymentID == text) && !visit(&e) {
-				break
-			}
-		}
-		return nil
-	}
-	var n1 evidence
 	q := explain.Query{SKU: "cup", User: "ada"}
-	if err := errors.Join(scan(q.User, n1.ordersOf(q)), n1.findLateRefunds(scan)); err != nil {
-		t.Fatal(err)
+	var n1 evidence
+	visit := n1.ordersOf(q)
+	for i, e := range []stock.Event{
+		{Type: stock.EventExpired, Order: ada, User: "ada"},
+		{Type: stock.EventRefundDue, Order: ada, User: "ada", PaymentID: "p1", Owner: "shop"},
+		{Type: stock.EventRefundDue, Order: ada, User: "ada", PaymentID: "p2", Owner: "shop"},
+		{Type: stock.EventRefunded, Order: bob, PaymentID: "p2", Owner: "shop"},
+		{Type: stock.EventRefunded, Order: ada, PaymentID: "p1", Owner: "shop"},
+		{Type: stock.EventRefundDue, Order: ada, PaymentID: "p3", Owner: "shop"},
+		{Type: stock.EventRefunded, Order: ada, PaymentID: "p3", Owner: "partner"},
+		{Type: stock.EventRefundDue, Order: bob, PaymentID: "p4", Owner: "shop"},
+	} {
+		e.Index, e.SKU, e.Reason = uint64(i), "cup", "too_late"
+		visit(&e)
 	}
 	e, _ := combine(q, []string{"n1"}, map[string]evidence{"n1": n1})
-	if s := e.Explain(after(0)).Summary; strings.Contains(s, "Payment p1") || !strings.Contains(s, "Payment p2 must be refunded") {
+	const want = "UTC. Payment p2 must be refunded (too_late). Payment p3, reported by key shop, must be refunded (too_late)."
+	if s := e.Explain(after(0)).Summary; !strings.HasSuffix(s, want) {
 		t.Error(s)
 	}
 }

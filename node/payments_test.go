@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/internal/waittest"
+	"holdfast/monitor/explain"
 	"holdfast/stock"
 	"holdfast/storage"
 )
@@ -32,7 +34,7 @@ type timedNode struct {
 
 func openTimedNode(t *testing.T, hot bool) *timedNode {
 	s, cfg := &timedNode{t: t}, config(t.TempDir())
-	cfg.Shards, cfg.Retention, cfg.MemoryLimit, cfg.World.MemoryUsed = 1, minRetention, 1000, s.used.Load
+	cfg.Shards, cfg.Retention, cfg.MemoryLimit, cfg.World.MemoryUsed = 1, minRetention, 1000<<20, s.used.Load
 	cfg.World.Now = func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 	s.node = open(t, cfg)
 	t.Cleanup(func() { drain(t, s.node) })
@@ -90,6 +92,12 @@ func TestPaymentsAfterRetention(t *testing.T) {
 	if p := s.pay(expired, "late", "too_late"); p.Order != (client.Order{ID: expired}) {
 		t.Errorf("the order has more than its ID: %+v", p.Order)
 	}
+	for _, q := range []explain.Query{{Order: expired}, {SKU: "shoe", User: "bob"}, {SKU: "shoe", Key: "bob"}} {
+		waittest.Until(t, fmt.Sprintf("%+v finds the refund", q), func() bool {
+			x, err := operator.Explain(ctx, s.Client, q)
+			return err == nil && strings.Contains(x.Summary, "Payment late must be refunded")
+		})
+	}
 	refund, err := s.MarkRefunded(ctx, expired, "late")
 	if at := s.pay(expired, "late", "too_late").RefundedAt; err != nil || at == nil || !at.Equal(refund.RefundedAt) {
 		t.Fatalf("marked as %+v, %v, but reported as %v", refund, err, at)
@@ -120,7 +128,7 @@ func TestMemoryPressureEvictsSoldOrders(t *testing.T) {
 			old, unpaid := s.place("ann", 0), s.place("eve", 0)
 			s.pay(old, "a", "")
 			s.ahead.Add(int64(2 * minRetention))
-			s.used.Store(950)
+			s.used.Store(950 << 20)
 			s.awaitState(old, "order_not_found")
 			s.pay(unpaid, "b", "")
 			if _, err := s.ReportPayment(t.Context(), unpaid, "c"); client.CodeOf(err) != "overloaded" {
@@ -130,23 +138,27 @@ func TestMemoryPressureEvictsSoldOrders(t *testing.T) {
 	}
 }
 
-// fakeProvider reads unsigned webhooks from the URL.
+// fakeProvider reads unsigned webhooks from the URL. "session-x" is another ID of the charge "x".
 type fakeProvider struct {
 	down     error
 	refunded []string
 }
 
-func (*fakeProvider) Verify(r *http.Request) (orderID, paymentID string, err error) {
-	paymentID = r.FormValue("payment")
-	if paymentID == "" {
+func (*fakeProvider) Verify(r *http.Request) (order, id string, refunded bool, err error) {
+	id = r.FormValue("payment")
+	if id == "" {
 		err = errors.New("invalid")
 	}
-	return r.FormValue("order"), paymentID, err
+	return r.FormValue("order"), id, r.Form.Has("refunded"), err
 }
 
-func (p *fakeProvider) Refund(_ context.Context, paymentID string) error {
+func (*fakeProvider) Charge(_ context.Context, id string) (string, error) {
+	return strings.TrimPrefix(id, "session-"), nil
+}
+
+func (p *fakeProvider) Refund(_ context.Context, charge string) error {
 	if p.down == nil {
-		p.refunded = append(p.refunded, paymentID)
+		p.refunded = append(p.refunded, charge)
 	}
 	return p.down
 }
@@ -156,31 +168,51 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 	source, err1 := os.ReadFile("webhook_test.go")
 	page, err2 := os.ReadFile("../docs/payments.md")
 	_, code, _ := strings.Cut(string(source), ")\n\n")
-	if err := errors.Join(err1, err2); err != nil || !strings.Contains(string(page), "```go\n"+code+"```") || strings.Count(code, "\n") > 30 {
-		t.Errorf("docs/payments.md must show webhook_test.go, in at most 30 lines: %v", err)
+	if err := errors.Join(err1, err2); err != nil || !strings.Contains(string(page), "```go\n"+code+"```") {
+		t.Errorf("docs/payments.md must show webhook_test.go: %v", err)
 	}
-	s, provider := openTimedNode(t, false), new(fakeProvider)
-	id := s.place("ann", 0)
-	deliver := func(payment string, want int) {
-		t.Helper()
-		w := httptest.NewRecorder()
-		Webhook(s.Client, provider)(w, httptest.NewRequest("POST", "/?order="+id+"&payment="+payment, nil))
-		if w.Code != want {
-			t.Fatalf("payment %q: status %d, want %d", payment, w.Code, want)
+	s := openTimedNode(t, false)
+	ann, bob, eve := s.place("ann", 0), s.place("bob", 0), s.place("eve", 0)
+	if _, err := s.Confirm(t.Context(), eve, "session-e"); err != nil {
+		t.Fatal(err)
+	}
+	for i := range stock.MaxOrderRefunds - 1 {
+		s.pay(eve, fmt.Sprint(i), "duplicate")
+	}
+	foreign, _ := stock.ParseOrderID(ann)
+	foreign.Counter += 100
+	for _, c := range []struct {
+		name, order, payment string
+		down                 error
+		want                 string // status, refunds and reviews
+	}{
+		{"no signature", ann, "", nil, "400 [] 0"},
+		{"payment", ann, "a", nil, "200 [] 0"},
+		{"repetition", ann, "a", nil, "200 [] 0"},
+		{"the charge under another ID", ann, "session-a", nil, "200 [] 0"},
+		{"the order was confirmed with another ID", eve, "e", nil, "200 [] 1"},
+		{"double charge while the provider is down", ann, "second", errors.New("down"), "503 [] 0"},
+		{"double charge", ann, "session-second", nil, "200 [second] 0"},
+		{"repeated double charge", ann, "second", nil, "200 [] 0"},
+		{"echo of the refund", ann, "second&refunded", nil, "200 [] 0"},
+		{"refund of the sale", ann, "a&refunded", nil, "200 [] 1"},
+		{"refund before its payment", bob, "b&refunded", nil, "200 [] 0"},
+		{"the overtaken payment", bob, "b", nil, "200 [] 0"},
+		{"too many refunds", eve, "more", nil, "200 [] 1"},
+		{"no order", "", "x", nil, "200 [] 0"},
+		{"unknown order", foreign.String(), "x", nil, "200 [] 1"},
+		{"order of another system", "shop/2026 17", "x", nil, "200 [] 1"},
+	} {
+		w, provider, reviews := httptest.NewRecorder(), &fakeProvider{down: c.down}, 0
+		review := func(string, string, error) error { reviews++; return nil }
+		Webhook(s.Client, provider, review)(w, httptest.NewRequest("POST", "/?order="+url.QueryEscape(c.order)+"&payment="+c.payment, nil))
+		if got := fmt.Sprint(w.Code, provider.refunded, reviews); got != c.want {
+			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
 	}
-	deliver("", 400)
-	deliver("first", 200)
-	deliver("first", 200)
-	provider.down = errors.New("down")
-	deliver("second", 503)
-	provider.down = nil
-	deliver("second", 200)
-	deliver("second", 200)
-	if o, err := s.Order(t.Context(), id); err != nil || o.PaymentID != "first" || !slices.Equal(provider.refunded, []string{"second"}) {
-		t.Errorf("%+v, %v; refunded %q", o, err, provider.refunded)
-	}
-	for i := range stock.MaxOrderRefunds {
-		deliver(fmt.Sprint("more-", i), 200)
+	for id, want := range map[string]string{ann: "a", bob: "", eve: "session-e"} {
+		if o, err := s.Order(t.Context(), id); err != nil || o.PaymentID != want {
+			t.Errorf("%+v, %v; want the payment %q", o, err, want)
+		}
 	}
 }

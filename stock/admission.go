@@ -21,7 +21,8 @@ type Admission struct {
 	// MaxRemembered limits the outcomes remembered until a deadline. Callers share it (see
 	// ShareUsed); administrative commands have a separate budget of the same size.
 	MaxRemembered int
-	// MaxRecords limits a caller's records without stock; see DefaultMaxRecords.
+	// MaxRecords limits a caller's records without stock and, separately, its refund records; see
+	// DefaultMaxRecords.
 	MaxRecords int
 	// MemoryShort lowers MaxRecords to zero.
 	MemoryShort bool
@@ -239,15 +240,13 @@ func (l *Ledger) mayAddress(m *Meta, t Target) bool {
 	if !t.IsOrder() {
 		return true
 	}
-	if r := l.order(t.Order); r.state != 0 {
-		return l.owns(m, r.caller)
-	}
-	// A payment can arrive after its order has left memory. Its refund then has the owner.
-	if t.scope != scopePayment {
+	r := l.order(t.Order)
+	if r.state == 0 && !t.OutlivesOrder() {
 		return false
 	}
-	refund, _ := l.findRefund(t.Order, t.paymentID)
-	return refund == nil || l.owns(m, refund.caller)
+	// If the owner is forgotten, the caller reaches only its own refunds; see payment.owner.
+	owner, known := l.ownerOf(t.Order, &r)
+	return !known || l.owns(m, owner)
 }
 
 func (l *Ledger) owns(m *Meta, owner uint32) bool { return m.Admin || l.callers[owner] == m.Caller }
@@ -255,10 +254,10 @@ func (l *Ledger) owns(m *Meta, owner uint32) bool { return m.Admin || l.callers[
 // checkLimits refuses a command that would exceed a memory limit.
 func (a *Admission) checkLimits(l *Ledger, clock Time, c Command, need claim) Outcome {
 	m, traits := c.Head(), TraitsOf(c)
-	if need.record && a.recordsFull(l, l.useOf(m.Caller)) {
+	if need.record && a.recordsFull(l, l.useOf(m.Caller)) || need.refunds > a.recordLimit(l) {
 		return tooManyRecords()
 	}
-	remembers := need.outcome || traits.duplicates == rememberOutcome || m.Retry && l.remembersRefusal(c)
+	remembers := traits.duplicates == rememberOutcome || m.Retry && l.remembersRefusal(c)
 	if !remembers {
 		return Outcome{}
 	}

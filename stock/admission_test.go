@@ -483,13 +483,7 @@ func TestAdmissionLimitsRememberedOutcomes(t *testing.T) {
 	if out, _ := d.decide(); out.Code != OK {
 		t.Fatal(out.Code)
 	}
-	pay := func(id string) *Confirm {
-		return &Confirm{Meta: Meta{Key: id, Deadline: 2000}, Order: open.ID, PaymentID: id}
-	}
-	d.want(&Cancel{Meta: Meta{Key: "c"}, Order: d.apply(buy("c", "gone", 1)).Order.ID}, Propose, 0)
-	d.decide()
-	d.apply(&Adjust{Meta: Meta{Key: "none left"}, SKU: "tea", Delta: -1})
-	full(pay("p1"))
+	full(&Confirm{Meta: Meta{Key: "p", Deadline: 2000, Retry: true}, Order: open.ID, PaymentID: "p"})
 	d.clock = 2000 // all outcomes have expired
 	again := retried("more", 2, 3000)
 	d.want(again, Propose, 0)

@@ -67,9 +67,11 @@ type claim struct {
 	units int64
 	// record is set if the command stores a row that takes no stock; see Admission.MaxRecords.
 	record bool
-	// outcome is set if the rule itself remembers a refusal; see Admission.MaxRemembered.
-	outcome bool
-	// settles is set if the command completes an unpaid order. It passes under any memory pressure.
+	// refunds is the number of refund records that the owner would have after the command, or 0 if
+	// the command adds none; see Admission.MaxRecords.
+	refunds int64
+	// settles is set if the command completes an unpaid order or refund. It passes under any memory
+	// pressure.
 	settles bool
 }
 
@@ -87,8 +89,7 @@ type Target struct {
 	SKU   string
 	Order OrderID
 
-	paymentID string
-	scope     scope
+	scope scope
 }
 
 type scope uint8
@@ -105,9 +106,7 @@ func skuTarget(name string) Target { return Target{scope: scopeSKU, SKU: name} }
 func orderTarget(id OrderID) Target { return Target{scope: scopeOrder, Order: id} }
 
 // paymentTarget is like orderTarget, but the order may have left memory.
-func paymentTarget(id OrderID, paymentID string) Target {
-	return Target{scope: scopePayment, Order: id, paymentID: paymentID}
-}
+func paymentTarget(id OrderID) Target { return Target{scope: scopePayment, Order: id} }
 
 // IsSKU reports whether the request addresses a SKU by its name.
 func (t Target) IsSKU() bool { return t.scope == scopeSKU }
@@ -138,7 +137,7 @@ type Meta struct {
 	// Retry marks a command that may have a duplicate in flight. Its refusal goes through the log
 	// and is remembered until Deadline, so the duplicate cannot succeed later (R4).
 	Retry bool
-	// Admin allows changing the orders of other callers. Only admission reads it.
+	// Admin allows changing the orders of other callers. Only MarkRefunded carries it into the log.
 	Admin bool `msgpack:"-"`
 }
 

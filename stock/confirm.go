@@ -1,6 +1,7 @@
 package stock
 
-// Confirm records the payment of an order.
+// Confirm records the payment of an order. A payment that it refuses for the order's state or for
+// lack of stock can never buy the order, because the shop may then void or refund it (R28).
 type Confirm struct {
 	Meta
 	Order     OrderID
@@ -21,10 +22,11 @@ func (c *Confirm) fields(codec *Codec) {
 
 // apply records a payment. It never confirms a hold past its deadline, released or not (R3).
 func (c *Confirm) apply(l *Ledger) Outcome {
-	r := l.order(c.Order)
-	if out, final := l.finalConfirm(c, &r); final {
+	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	if out, final := l.finalConfirm(&p); final {
 		return out
 	}
+	r := &p.row
 	switch {
 	case l.broken:
 		return refuse(Frozen)
@@ -32,28 +34,44 @@ func (c *Confirm) apply(l *Ledger) Outcome {
 		return refuse(DeadlineExceeded)
 	case r.pending() && r.expires <= l.now:
 		l.expireOrder(c.Order.Counter)
-		return refuseWith(OrderExpired, Detail{ExpiredAt: r.expires})
-	case r.state == StateOpen:
-		if out := l.checkOpenOrder(c, &r); out.Code != 0 {
-			return out
-		}
+		*r = l.find(c.Order.Counter)
 	}
-	return l.sell(c.Order.Counter, &r, c.PaymentID)
+	switch {
+	case r.state == StateExpired:
+		return l.refuseConfirm(&p, RefundTooLate, refuseWith(OrderExpired, Detail{ExpiredAt: r.ended}))
+	case r.state == StateOpen && l.frozen:
+		return refuse(Frozen)
+	case r.state == StateOpen && r.qty > l.available: // the order stays open (R7)
+		return l.refuseConfirm(&p, RefundSoldOut, l.explain(l.checkStock(r.qty, 0), ""))
+	}
+	return l.sell(c.Order.Counter, r, c.PaymentID)
+}
+
+// refuseConfirm records a refusal whose cause can pass, through a late payment or new stock.
+func (l *Ledger) refuseConfirm(p *payment, reason RefundReason, refusal Outcome) Outcome {
+	ok := l.decline(p, reason)
+	if !ok {
+		return refundsExhausted()
+	}
+	return refusal
 }
 
 func (c *Confirm) preview(l *Ledger) (Outcome, bool) {
-	r := l.order(c.Order)
-	return l.finalConfirm(c, &r)
+	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	return l.finalConfirm(&p)
 }
 
-// claim covers an open order, which takes its units only now. If they are missing, checkOpenOrder
-// remembers the refusal.
+// claim covers an open order, which takes its units only now, and the record of a refusal.
 func (c *Confirm) claim(l *Ledger, _ Time) claim {
-	r := l.order(c.Order)
-	if r.state != StateOpen {
-		return claim{}
+	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	need := claim{settles: p.row.state != StateExpired}
+	if p.row.state == StateOpen {
+		need.units = p.row.qty
 	}
-	return claim{units: r.qty, outcome: l.checkStock(r.qty, 0) != 0}
+	if p.row.state == StateExpired || need.units > l.available {
+		need.refunds = l.refundsWith(&p)
+	}
+	return need
 }
 
 // sell records the payment of an order. For an open or expired order, the caller has checked that
@@ -86,42 +104,24 @@ func (l *Ledger) sell(counter uint64, r *row, paymentID string) Outcome {
 	return Outcome{Code: OK, Order: l.view(counter, r)}
 }
 
-// finalConfirm returns the outcome of a confirm if the order's state already determines it. An
-// order sold in ModeOnOrder still accepts its first payment ID.
-func (l *Ledger) finalConfirm(c *Confirm, r *row) (Outcome, bool) {
-	switch {
+// finalConfirm returns the outcome of a confirm that changes nothing. An order sold in ModeOnOrder
+// still accepts its first payment ID.
+func (l *Ledger) finalConfirm(p *payment) (Outcome, bool) {
+	switch r := &p.row; {
 	case r.state == 0:
 		return refuse(OrderNotFound), true
-	case r.state == StateCancelled:
+	case p.boughtOrder():
+		return l.paymentOutcome(p), true
+	case len(r.paymentID) > 0:
+		return refuseWith(DuplicatePayment, Detail{FirstPaymentID: string(r.paymentID)}), true
+	case r.state == StateCancelled, r.state == StateReturned:
 		return refuseWith(InvalidState, Detail{State: r.state}), true
+	case !p.recorded() && !p.full:
+		return Outcome{}, false
 	case r.state == StateExpired:
 		return refuseWith(OrderExpired, Detail{ExpiredAt: r.ended}), true
-	case r.state == StateOpen && l.blockedByRefunds(c.Order, c.PaymentID),
-		r.state == StateReturned && len(r.paymentID) == 0:
-		return refuseWith(InvalidState, Detail{State: r.state}), true
-	case r.pending() || len(r.paymentID) == 0:
-		return Outcome{}, false
-	case string(r.paymentID) == c.PaymentID:
-		return Outcome{Code: OK, Order: l.view(c.Order.Counter, r)}, true
+	case p.recorded():
+		return refuse(PaymentRefused), true
 	}
-	return refuseWith(DuplicatePayment, Detail{FirstPaymentID: string(r.paymentID)}), true
-}
-
-// checkOpenOrder refuses the confirm of an open order that cannot get its units now. The order
-// stays open (R7).
-func (l *Ledger) checkOpenOrder(c *Confirm, r *row) Outcome {
-	if l.frozen {
-		return refuse(Frozen)
-	}
-	key := outcomeKey{Space: spacePayments, Counter: c.Order.Counter, Key: c.PaymentID}
-	if out, ok := l.outcomes.get(key, l.now); ok {
-		return out
-	}
-	code := l.checkStock(r.qty, 0)
-	if code == 0 {
-		return Outcome{}
-	}
-	out := l.explain(code, "")
-	l.outcomes.rememberFor(c.Caller, key, c.Deadline, l.now, out)
-	return out
+	return refuse(TooManyRefunds), true
 }

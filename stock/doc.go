@@ -24,7 +24,7 @@
 //   - An idempotency key has deducted stock at most once.
 //   - No accepted order exceeded its user's limit.
 //   - Order states have only moved forward.
-//   - A payment has one result: it bought its order, or a refund is due.
+//   - A payment has one result: it bought its order, or it never will.
 //
 // Callers validate client input first ([CheckText], [CheckKey], [Spec.Check]), and apply each
 // ledger's commands in log order from one goroutine. Inside the package, a check returns a zero

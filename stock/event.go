@@ -31,6 +31,8 @@ type Event struct {
 	Key string
 	// PaymentID is the order's payment, or the payment of a refund.
 	PaymentID string
+	// Owner is the key name that a refund belongs to.
+	Owner string
 	// Qty is the order's quantity, or the units of a return. Restocked units became available.
 	Qty, Restocked int64
 	ExpiresAt      Time
@@ -145,6 +147,13 @@ func orderPayload(r *eventReader, e *Event) {
 		e.Reason = reason.String()
 	}
 	e.User, e.Key, e.ClientRef, e.PaymentID = r.text(), r.text(), r.text(), r.text()
+}
+
+// refundPayload reads what Ledger.recordRefund writes.
+func refundPayload(r *eventReader, e *Event) {
+	orderPayload(r, e)
+	e.Owner = r.text()
+	r.text() // EvictedOrderMark
 }
 
 func (r *eventReader) take(n uint64) (s string) {

@@ -50,10 +50,14 @@ func (c *consumer) apply(e *stock.Event) error {
 	case stock.EventFrozen, stock.EventUnfrozen:
 		s.Frozen = !s.Frozen
 	case stock.EventRefundDue:
-		c.refunds[fmt.Sprint(e.Order, e.PaymentID)] = stock.Refund{DueAt: e.Time}
+		c.refunds[fmt.Sprint(e.Order, e.PaymentID, e.Owner)] = stock.Refund{DueAt: e.Time}
 	case stock.EventRefunded:
-		key := fmt.Sprint(e.Order, e.PaymentID)
-		c.refunds[key] = stock.Refund{DueAt: c.refunds[key].DueAt, RefundedAt: e.Time}
+		key := fmt.Sprint(e.Order, e.PaymentID, e.Owner)
+		due := e.Time // if the payment was never reported
+		if f, known := c.refunds[key]; known && f.RefundedAt == 0 {
+			due = f.DueAt
+		}
+		c.refunds[key] = stock.Refund{DueAt: due, RefundedAt: e.Time}
 	default:
 		if e.Order.Counter != 0 {
 			if err := c.applyToOrder(s, e); err != nil {
@@ -137,7 +141,7 @@ func (c *consumer) compare(l *stock.Ledger) error {
 		}
 	}
 	for _, f := range l.Refunds() {
-		if got := c.refunds[fmt.Sprint(f.Order, f.PaymentID)]; got.DueAt != f.DueAt || got.RefundedAt != f.RefundedAt {
+		if got := c.refunds[fmt.Sprint(f.Order, f.PaymentID, f.Owner)]; got.DueAt != f.DueAt || got.RefundedAt != f.RefundedAt {
 			return fmt.Errorf("the events lead to %+v, the ledger has %+v", got, f)
 		}
 	}
@@ -254,10 +258,10 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 			e.Order, e.User, e.ClientRef, e.Qty, e.ExpiresAt = id, "ada", "r", 1, 120
 		}
 	}
-	const golden = "ae0000000100000001020368617414000d010100000000000b93a36861740194011400011b000e010100000000076d61785f7174790b" +
-		"93a3686174019401140002180001000101000102010101010001780003616461016b01720005000b0001010018000501010000010201" +
-		"0101010101017800036164610001720005000c0101000018000901010000010201010101000178050361646100017201700f000f0104" +
-		"0000010305666f756e640000"
+	const golden = "b00000000100000001020368617414000d010100000000000b93a36861740194011400011b000e010100000000076d61785f717479" +
+		"0b93a3686174019401140002180001000101000102010101010001780003616461016b01720005000b00010100180005010100000102" +
+		"010101010101017800036164610001720005000c010100001a0009010100000102010101010001780503616461000172017000000f00" +
+		"0f01040000010305666f756e640000"
 	data := b.TakeEvents()
 	if got := fmt.Sprintf("%x", data); got != golden {
 		t.Errorf("the events are encoded as %s", got)

@@ -47,6 +47,7 @@ const (
 	FieldLate      EventField = "late"
 	FieldRestocked EventField = "restocked"
 	FieldReason    EventField = "reason"
+	FieldOwner     EventField = "owner"
 	FieldDelta     EventField = "delta"
 	FieldChanged   EventField = "changed"
 	// FieldSettings expands to one member per setting of the SKU.
@@ -110,13 +111,13 @@ var eventTypes = [...]EventTypeInfo{
 		Help: "an order that was already confirmed got its payment ID",
 	},
 	EventRefundDue: {
-		Name: "payment.refund_due", payload: orderPayload,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID, FieldReason},
+		Name: "payment.refund_due", payload: refundPayload,
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID, FieldReason, FieldOwner},
 		Help: "a payment bought nothing, so the shop must refund it",
 	},
 	EventRefunded: {
-		Name: "payment.refunded", payload: orderPayload,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID, FieldReason},
+		Name: "payment.refunded", payload: refundPayload,
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldPaymentID, FieldReason, FieldOwner},
 		Help: "the shop marked a refund as paid",
 	},
 	EventDepleted: {

@@ -39,8 +39,8 @@ func (c *FlushSpan) applyToShard(b *Book, _ Position) Outcome {
 
 func (c *FlushSpan) reach(*Book, Position) Reach { return Reach{c.First, c.Last} }
 
-// apply drops settled orders and refunds that are flushed and past their retention (R27). The SKU's
-// counters and the users' totals stay.
+// apply drops settled orders and paid refunds that are flushed and past their retention (R27). The
+// SKU's counters and the users' totals stay.
 func (c *FlushSpan) apply(l *Ledger) Outcome {
 	if l.broken {
 		return refuse(Frozen)
@@ -65,7 +65,7 @@ func (c *FlushSpan) apply(l *Ledger) Outcome {
 	return Outcome{Code: OK}
 }
 
-// soldRetention returns how long sold orders and refunds stay after their last change.
+// soldRetention returns how long sold orders and paid refunds stay after their last change.
 func (l *Ledger) soldRetention() int64 {
 	return max(l.settings.RetentionMS, cmp.Or(l.settings.SoldRetentionMS, DefaultSoldRetentionMS))
 }
@@ -113,7 +113,7 @@ func (l *Ledger) Evictable(now Time, flushed uint64, early bool) bool {
 	return refund || l.nextEvictable(now, flushed, early) != nil || l.adjustExpired(now)
 }
 
-// drop removes a row, its key and the keys of its returns.
+// drop removes a row, its key, the keys of its returns, and its declined payments.
 func (l *Ledger) drop(counter uint64) {
 	r := l.find(counter)
 	l.edit(counter, &r)
@@ -129,8 +129,12 @@ func (l *Ledger) drop(counter uint64) {
 	}
 	delete(l.lastReturn, counter)
 	l.rows.drop(counter - 1)
-	for _, i := range l.refundsOf[counter] {
-		l.scheduleRefund(i)
+	for _, i := range slices.Clone(l.refundsOf[counter]) {
+		if l.refunds.at(i).declined() {
+			l.dropRefund(i)
+		} else {
+			l.scheduleRefund(i)
+		}
 	}
 }
 
@@ -144,8 +148,8 @@ func (l *Ledger) stillSold(e deadlineEntry) bool {
 	return r.sold() && r.updated == e.at
 }
 
-// nextEvictableRefund returns the position of the oldest refund without an order, if it is flushed
-// and past the sold retention.
+// nextEvictableRefund returns the position of the oldest paid refund without an order, if it is
+// flushed and past the sold retention.
 func (l *Ledger) nextEvictableRefund(now Time, flushed uint64) (i uint64, ok bool) {
 	e, ok := l.orphans.firstCurrent(func(e deadlineEntry) bool {
 		f := l.refunds.at(e.counter - 1)
@@ -161,14 +165,7 @@ func (l *Ledger) evictRefunds(flushed uint64) {
 			return
 		}
 		l.orphans.pop()
-		f := l.refunds.at(i)
-		l.hash -= f.hash(i)
-		l.refundsOf[f.counter] = slices.DeleteFunc(l.refundsOf[f.counter], func(k uint64) bool { return k == i })
-		if len(l.refundsOf[f.counter]) == 0 {
-			delete(l.refundsOf, f.counter)
-		}
-		l.liveRefunds--
-		l.refunds.drop(i)
+		l.dropRefund(i)
 	}
 }
 

@@ -43,9 +43,10 @@ func (c *Codec) Outcome(o *Outcome) {
 }
 
 func (c *Codec) refund(f *Refund) {
-	c.Array(6)
+	c.Array(7)
 	c.orderID(&f.Order)
 	c.Text(&f.PaymentID, MaxPaymentIDBytes)
+	c.Text(&f.Owner, MaxNameBytes)
 	Uint(c, &f.Reason, math.MaxUint8)
 	c.Time(&f.DueAt)
 	c.Time(&f.RefundedAt)
@@ -108,12 +109,13 @@ func (c *Codec) returnRecord(r *returnRecord) {
 }
 
 func (c *Codec) refundRecord(f *refundRecord) {
-	c.Array(8)
+	c.Array(9)
 	Uint(c, &f.issuer, MaxIssuer)
 	Uint(c, &f.counter, MaxOrders)
 	c.Text(&f.paymentID, MaxPaymentIDBytes)
 	Uint(c, &f.caller, math.MaxUint32)
-	Uint(c, &f.reason, RefundTooLate)
+	c.Bool(&f.ownsOrder)
+	Uint(c, &f.reason, RefundUnreported)
 	c.Time(&f.due)
 	c.Time(&f.refunded)
 	Uint(c, &f.version, math.MaxUint64)

@@ -54,12 +54,12 @@ const (
 var kinds = [math.MaxUint8 + 1]Traits{
 	KindPlace:        forLedger[Place](Traits{Class: Client, RefusedFrom: HighPressure, Replays: true, duplicates: byRule}),
 	KindFence:        forLedger[Fence](Traits{Class: Client, RefusedFrom: HighPressure, duplicates: byRule}),
-	KindConfirm:      forLedger[Confirm](Traits{Class: Client}),
+	KindConfirm:      forLedger[Confirm](Traits{Class: Client, RefusedFrom: CriticalPressure}),
 	KindAmend:        forLedger[Amend](Traits{Class: Client}),
 	KindCancel:       forLedger[Cancel](Traits{Class: Client, duplicates: byRule}),
 	KindReturn:       forLedger[Return](Traits{Class: Client, RefusedFrom: CriticalPressure, Replays: true}),
 	KindPay:          forLedger[Pay](Traits{Class: Client, RefusedFrom: CriticalPressure}),
-	KindMarkRefunded: forLedger[MarkRefunded](Traits{Class: Client, duplicates: byRule}),
+	KindMarkRefunded: forLedger[MarkRefunded](Traits{Class: Client, RefusedFrom: CriticalPressure, duplicates: byRule}),
 
 	KindCreate: forNewSKU[Create](Traits{Class: Catalogue, RefusedFrom: CriticalPressure, duplicates: rememberOutcome}),
 	KindUpdate: forLedger[Update](Traits{Class: Operator, duplicates: rememberOutcome}),

@@ -196,7 +196,7 @@ func (o *observation) admit(book *stock.Book, c stock.Command) {
 	}
 	passes := func(caller string) bool {
 		sent := stock.Clone(c).(stock.Command)
-		sent.Head().Caller = caller
+		sent.Head().Caller, sent.Head().Admin = caller, false
 		_, out := new(stock.Admission).Admit(ledger, book.Now(), &stock.Flight{Req: sent})
 		return out.Code != stock.OrderNotFound
 	}
@@ -213,7 +213,7 @@ func (o *observation) admit(book *stock.Book, c stock.Command) {
 // remembered, because there is no record to attach it to.
 func (all observations) delayCopies(steps []stocktest.Step) {
 	const timeoutMS = 20
-	missing := []stock.Code{stock.SKUNotFound, stock.OrderNotFound, stock.RefundNotFound}
+	missing := []stock.Code{stock.SKUNotFound, stock.OrderNotFound}
 	type delayed struct {
 		stock.Command
 		executed bool

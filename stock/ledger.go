@@ -89,20 +89,19 @@ type tables struct {
 	unpaidAfter uint64
 
 	// The remaining fields are derived from the tables above.
-	keys        index                // (caller, key) -> counter
-	names       index                // user name -> user number + 1
-	returnKeys  map[scopedKey]uint64 // (caller, key) -> position in returns
-	lastReturn  map[uint64]uint64    // counter -> position in returns + 1
-	adjustAt    map[outcomeKey]*adjustment
-	callerAt    map[string]uint32   // nil up to fewCallers
-	uses        []callerUse         // by caller
-	refundsOf   map[uint64][]uint64 // counter -> ascending positions in refunds
-	liveRefunds int64
-	unpaid      map[uint32]int32 // user number -> open and held orders, for Spec.MaxUnpaid
+	keys       index                // (caller, key) -> counter
+	names      index                // user name -> user number + 1
+	returnKeys map[scopedKey]uint64 // (caller, key) -> position in returns
+	lastReturn map[uint64]uint64    // counter -> position in returns + 1
+	adjustAt   map[outcomeKey]*adjustment
+	callerAt   map[string]uint32   // nil up to fewCallers
+	uses       []callerUse         // by caller
+	refundsOf  map[uint64][]uint64 // counter -> ascending positions in refunds
+	unpaid     map[uint32]int32    // user number -> open and held orders, for Spec.MaxUnpaid
 	// due sorts pending orders by deadline. sales sorts confirmed and returned orders by last
 	// change, and settled the other rows. All may hold stale entries; see compactDeadlines.
 	due, sales, settled deadlineIndex
-	// orphans sorts the refunds whose order has left memory by last change, as position + 1.
+	// orphans sorts the paid refunds whose order has left memory by last change, as position + 1.
 	orphans  deadlineIndex
 	expiring expiringUnits
 	// buf is scratch space for one command.

@@ -15,7 +15,7 @@ const (
 	RaisedPressure
 	// HighPressure refuses new orders and fences.
 	HighPressure
-	// CriticalPressure also refuses returns, new SKUs and payments for settled orders.
+	// CriticalPressure also refuses returns, new SKUs and new refund records of settled orders.
 	CriticalPressure
 )
 
@@ -39,6 +39,9 @@ type callerUse struct {
 	open int64
 	// records counts fences, returns, and orders that are neither held nor confirmed.
 	records int64
+	// refunds counts declined payments and refunds. They have their own count, so that a flood of
+	// cancelled orders cannot keep a refund from being recorded.
+	refunds int64
 }
 
 // countRow adds n, 1 or -1, to the derived counters. The stock bounds held and sold orders.
@@ -62,11 +65,15 @@ const DefaultMaxRecords = 1_000_000
 const recordsPerUnit = 10
 
 func (a *Admission) recordsFull(l *Ledger, use callerUse) bool {
+	return use.records >= a.recordLimit(l)
+}
+
+func (a *Admission) recordLimit(l *Ledger) int64 {
 	limit := int64(orDefault(a.MaxRecords, DefaultMaxRecords))
 	if a.MemoryShort {
 		limit = 0
 	}
-	return use.records >= limit+recordsPerUnit*l.spec.Stock
+	return limit + recordsPerUnit*l.spec.Stock
 }
 
 func tooManyRecords() Outcome {

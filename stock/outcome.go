@@ -131,8 +131,9 @@ const (
 
 	// HoldAboveMax: the order would wait for longer than Detail.Limit milliseconds.
 	HoldAboveMax
-	// RefundNotFound: no refund is recorded for the payment.
-	RefundNotFound
+	// PaymentBoughtOrder: the payment has no refund, because it bought the order, of which
+	// Detail.Returnable units are not returned.
+	PaymentBoughtOrder
 
 	// TicketRequired: the SKU has a queue, and the order has no ticket for it.
 	TicketRequired
@@ -144,6 +145,11 @@ const (
 	RateLimited
 	// TicketUsed: the user has given an order back since the ticket's cohort closed.
 	TicketUsed
+
+	// PaymentRefused: the payment was refused or refunded before, and cannot buy the order.
+	PaymentRefused
+	// TooManyRefunds: the order has MaxOrderRefunds records. The payment can never buy it.
+	TooManyRefunds
 
 	endOfCodes
 	// MaxCode is the highest code.
@@ -195,12 +201,14 @@ var codes = [math.MaxUint8 + 1]struct {
 	OutcomeUnknown:       {name: "outcome_unknown", effect: unknown, resend: true},
 	Internal:             {name: "internal", effect: unknown},
 	HoldAboveMax:         {name: "hold_above_max", effect: refused},
-	RefundNotFound:       {name: "refund_not_found", effect: refused},
+	PaymentBoughtOrder:   {name: "payment_bought_order", effect: refused},
 	TicketRequired:       {name: "ticket_required", effect: refused},
 	TicketNotActive:      {name: "ticket_not_active", effect: refused},
 	TicketUsed:           {name: "ticket_used", effect: refused},
 	TooManyUnpaid:        {name: "too_many_unpaid", effect: refused},
 	RateLimited:          {name: "rate_limited", effect: notExecuted},
+	PaymentRefused:       {name: "payment_refused", effect: refused},
+	TooManyRefunds:       {name: "too_many_refunds", effect: refused},
 }
 
 // String returns the code's name in the API.

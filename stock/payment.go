@@ -20,7 +20,7 @@ type Pay struct {
 func (*Pay) Kind() Kind { return KindPay }
 
 // Target implements [Request].
-func (c *Pay) Target() Target { return paymentTarget(c.Order, c.PaymentID) }
+func (c *Pay) Target() Target { return paymentTarget(c.Order) }
 
 func (c *Pay) fields(codec *Codec) {
 	codec.keyed(KindPay, &c.Meta, 2)
@@ -30,8 +30,8 @@ func (c *Pay) fields(codec *Codec) {
 
 // apply confirms the order or records a refund. Either decision is final.
 func (c *Pay) apply(l *Ledger) Outcome {
-	r := l.order(c.Order)
-	if out, final := l.finalPayment(c, &r); final {
+	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	if out, final := l.finalPayment(&p); final {
 		return out
 	}
 	switch {
@@ -39,55 +39,76 @@ func (c *Pay) apply(l *Ledger) Outcome {
 		return refuse(Frozen)
 	case c.late(l.now):
 		return refuse(DeadlineExceeded)
-	case r.pending() && r.expires <= l.now:
+	case p.recorded(): // Confirm declined the payment, but the money has arrived
+		return l.oweRefund(&p)
+	case p.row.pending() && p.row.expires <= l.now:
 		l.expireOrder(c.Order.Counter)
-		r = l.find(c.Order.Counter)
+		p.row = l.find(c.Order.Counter)
 	}
-	if l.frozen && l.paymentTakesStock(&r, l.now) {
+	if l.frozen && l.paymentTakesStock(&p.row, l.now) {
 		return refuse(Frozen)
 	}
-	if reason := l.refundReason(&r); reason != 0 {
-		return l.addRefund(c, &r, reason)
+	reason := l.refundReason(&p.row)
+	if reason == 0 {
+		return l.sell(c.Order.Counter, &p.row, c.PaymentID)
 	}
-	return l.sell(c.Order.Counter, &r, c.PaymentID)
+	ok := l.decline(&p, reason)
+	if !ok {
+		return refundsExhausted()
+	}
+	return l.oweRefund(&p)
+}
+
+func (l *Ledger) oweRefund(p *payment) Outcome {
+	l.advanceRefund(p.records[0], EventRefundDue)
+	return l.paymentOutcome(p)
 }
 
 func (c *Pay) preview(l *Ledger) (Outcome, bool) {
-	r := l.order(c.Order)
-	return l.finalPayment(c, &r)
+	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	return l.finalPayment(&p)
 }
 
+// claim includes no record if the payment is likely to buy its order, so that an owner with too
+// many refunds can still sell.
 func (c *Pay) claim(l *Ledger, clock Time) claim {
-	r := l.order(c.Order)
+	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	r := &p.row
 	need := claim{settles: r.pending()}
-	if l.paymentTakesStock(&r, clock) {
+	switch {
+	case p.recorded(), r.state == StateHeld, r.state == StateConfirmed && len(r.paymentID) == 0:
+		return need
+	case l.paymentTakesStock(r, clock):
 		need.units = r.qty
+	}
+	if need.units == 0 || need.units > l.available {
+		need.refunds = l.refundsWith(&p)
 	}
 	return need
 }
 
-// finalPayment returns the outcome of a payment that needs no new decision.
-func (l *Ledger) finalPayment(c *Pay, r *row) (Outcome, bool) {
-	var refund *Refund
-	switch f, _ := l.findRefund(c.Order, c.PaymentID); {
-	case f != nil:
-		refund = l.viewRefund(f)
-	case r.state == 0 && !l.leftUnsold(c.Order):
-		return refuse(OrderNotFound), true
-	case len(r.paymentID) > 0 && string(r.paymentID) == c.PaymentID:
-	case len(l.refundsOf[c.Order.Counter]) >= MaxOrderRefunds:
-		last := l.refunds.at(l.refundsOf[c.Order.Counter][MaxOrderRefunds-1])
-		refund = &Refund{Order: c.Order, PaymentID: c.PaymentID, Reason: last.reason}
-	default:
+// finalPayment returns the outcome of a payment that changes nothing.
+func (l *Ledger) finalPayment(p *payment) (Outcome, bool) {
+	switch {
+	case p.recorded() && l.refunds.at(p.records[0]).declined():
 		return Outcome{}, false
+	case p.recorded(), p.boughtOrder():
+		return l.paymentOutcome(p), true
+	case p.row.state == 0 && !l.leftUnsold(p.order):
+		return refuse(OrderNotFound), true
+	case p.full:
+		return refuse(TooManyRefunds), true
 	}
-	return l.paymentOutcome(c.Order.Counter, r, refund), true
+	return Outcome{}, false
 }
 
-func (l *Ledger) paymentOutcome(counter uint64, r *row, refund *Refund) Outcome {
-	out := Outcome{Code: OK, Refund: refund}
-	if r.state != 0 {
-		out.Order = l.view(counter, r)
+func (l *Ledger) paymentOutcome(p *payment) Outcome {
+	out := Outcome{Code: OK}
+	if p.recorded() {
+		out.Refund = l.viewRefund(l.refunds.at(p.records[0]))
+	}
+	if p.row.state != 0 {
+		out.Order = l.view(p.order.Counter, &p.row)
 	}
 	return out
 }

@@ -111,24 +111,6 @@ func TestLatePaymentIsDecidedOnce(t *testing.T) {
 	s.pay(1499, ann, "d", RefundDuplicate)
 }
 
-func TestRefundsAreBounded(t *testing.T) {
-	s := newShop(t, ModeOnPayment, 1)
-	ann, bob := s.place(0, "ann", 1), s.place(0, "bob", 1)
-	s.pay(1, bob, "bob", 0)
-	for i := range MaxOrderRefunds {
-		s.pay(2, ann, fmt.Sprint(i), RefundSoldOut)
-	}
-	s.want(3, &Adjust{SKU: "tea", Delta: 1}, OK)
-	s.want(4, &Confirm{Order: ann, PaymentID: "new"}, InvalidState)
-	if s.pay(4, ann, "new", RefundSoldOut).Refund.Recorded() || len(s.Refunds()) != MaxOrderRefunds {
-		t.Errorf("%d refunds", len(s.Refunds()))
-	}
-	s.liveRefunds = MaxRefunds - 1
-	s.pay(5, bob, "second", RefundDuplicate)
-	s.want(5, &Pay{Order: bob, PaymentID: "third"}, Overloaded)
-	s.pay(5, bob, "second", RefundDuplicate)
-}
-
 // An order that may have been sold must never get a refund for being absent.
 func TestPaymentForEvictedOrder(t *testing.T) {
 	s := newShop(t, ModeHold, 9)
@@ -147,10 +129,12 @@ func TestPaymentForEvictedOrder(t *testing.T) {
 	s.pay(3000, above, "c", RefundTooLate)
 	s.want(3000, &RaiseEpoch{Epoch: 1, Issuer: 1}, OK)
 	s.want(3000, &Pay{Order: above, PaymentID: "d"}, OrderNotFound)
-	s.want(4000, &MarkRefunded{Order: above, PaymentID: "c"}, OK)
-	s.flush(13_999)
-	if len(s.Refunds()) != 1 {
-		t.Errorf("refunds %+v, want only the refund that changed last", s.Refunds())
+	s.want(4000, &MarkRefunded{Meta{Caller: "shop"}, above, "c"}, OK)
+	for now, want := range []int{2, 1} {
+		s.flush(13_999 + Time(now))
+		if all := s.Refunds(); len(all) != want || all[0].RefundedAt != 0 {
+			t.Errorf("refunds %+v, want %d: only the paid refund is evicted, after its retention", all, want)
+		}
 	}
 }
 
@@ -164,6 +148,7 @@ func TestPaymentsBelongToTheOwner(t *testing.T) {
 	for m, visible := range map[Meta]bool{{Caller: "shop"}: true, {Caller: "other"}: false, {Caller: "root", Admin: true}: true} {
 		for _, r := range []Request{
 			&Pay{m, held, "p"}, &MarkRefunded{m, held, "p"}, &Amend{m, held, 0, 1}, &Pay{m, evicted, "p"}, &MarkRefunded{m, evicted, "p"},
+			&Pay{m, evicted, "other"}, &MarkRefunded{m, evicted, "other"},
 		} {
 			if _, out := new(Admission).Admit(s.Ledger, 3000, &Flight{Req: r}); (out.Code != OrderNotFound) != visible {
 				t.Errorf("%+v: %v", r, out.Code)
@@ -189,7 +174,8 @@ func paymentRequests() []Request {
 	m, id := Meta{Caller: "shop", Key: "k", Deadline: 9000}, OrderID{Partition: PartitionOf("tea"), SKU: 1, Counter: 300}
 	return []Request{
 		&Place{Meta: m, SKU: "tea", User: "ann", Qty: 2, HoldTTLMS: 70_000},
-		&Pay{m, id, "pay"}, &MarkRefunded{m, id, "paid"}, &Amend{m, id, 8000, 3},
+		&Pay{m, id, "pay"}, &MarkRefunded{m, id, "paid"}, &MarkRefunded{Meta{Key: "k", Admin: true}, id, "paid"},
+		&Amend{m, id, 8000, 3},
 		&Create{m, Spec{SKU: "cup", MaxHoldMS: 5, LatePaymentMS: 6}},
 		&Update{m, "tea", Patch{MaxHoldMS: new(int64(0))}}, &Update{m, "tea", Patch{LatePaymentMS: new(int64(7))}},
 	}
@@ -205,8 +191,8 @@ func paymentCommands() []Command {
 
 func paymentOutcomes() []Outcome {
 	return []Outcome{
-		{Code: OK, Refund: &Refund{OrderID{1, 2, 3, 4}, "pay", RefundTooLate, 7, 8, 9}},
-		{Code: OK, SKU: &SKU{Spec: Spec{MaxHoldMS: 5, LatePaymentMS: 6}}}, {Code: HoldAboveMax}, {Code: RefundNotFound},
+		{Code: OK, Refund: &Refund{OrderID{1, 2, 3, 4}, "pay", "shop", RefundTooLate, 7, 8, 9}},
+		{Code: OK, SKU: &SKU{Spec: Spec{MaxHoldMS: 5, LatePaymentMS: 6}}}, {Code: HoldAboveMax}, {Code: PaymentBoughtOrder},
 	}
 }
 
@@ -215,13 +201,14 @@ func paymentsState(t testing.TB) *Book {
 	s := newShop(t, ModeHold, 9)
 	sold, gone := s.place(0, "ann", 1), s.place(0, "bob", 1)
 	s.pay(1, sold, "p", 0)
-	s.pay(2, sold, "evicted", RefundDuplicate)
+	s.want(2, &MarkRefunded{Order: sold, PaymentID: "evicted"}, OK)
 	s.want(1000, &Expire{SKU: "tea"}, OK)
 	s.flush(10_002)
 	s.pay(10_003, gone, "a", RefundTooLate)
-	s.want(10_004, &MarkRefunded{Order: gone, PaymentID: "a"}, OK)
+	s.want(10_004, &MarkRefunded{Meta{Caller: "shop"}, gone, "a"}, OK)
 	late, amended := s.place(10_005, "eve", 1), s.place(10_500, "joe", 3)
 	s.want(10_600, &Amend{Order: amended, ExpiresAt: 13_000, Qty: 2}, OK)
+	s.want(11_100, &Confirm{Order: late, PaymentID: "declined"}, OrderExpired)
 	s.pay(11_100, late, "b", 0)
 	s.pay(11_200, late, "c", RefundDuplicate)
 	s.want(11_300, &Adjust{Meta: Meta{Key: "more"}, SKU: "tea", Delta: 1}, OK)
@@ -246,7 +233,7 @@ func TestGoldenPayments(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, paymentRequests()) || !reflect.DeepEqual(outs, paymentOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if got := b.Hash(); got != 0xc210a2d5fa87a63b {
+	if got := b.Hash(); got != 0x4d2225008074673f {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

@@ -19,7 +19,8 @@ func TestPayments(t *testing.T) {
 	n := uint64(cmp.Or(*sequences, longtest.Or(10_000, 800)))
 	reached := comparePayments(t, *from, n)
 	for what := range strings.SplitSeq("confirmed,late,sold_out,limit_exceeded,duplicate,returned,cancelled,too_late,"+
-		"unrecorded,without order,refunded,evicted early,Pay frozen,Pay order_not_found,MarkRefunded refund_not_found,"+
+		"unreported,without order,refunded,evicted early,Pay frozen,Pay order_not_found,Pay too_many_refunds,"+
+		"MarkRefunded payment_bought_order,Confirm payment_refused,"+
 		"Amend ok,Amend hold_above_max,Amend invalid_state,Place hold_above_max", ",") {
 		if n >= 2500 && reached[what] < 10 {
 			t.Errorf("%s: %d times", what, reached[what])
@@ -51,17 +52,22 @@ type paymentKey struct {
 	id    string
 }
 
+type refundKey struct {
+	paymentKey
+	owner string
+}
+
 // paymentAudit sees only what clients and storage see.
 type paymentAudit struct {
 	reached map[string]int
 	bought  map[paymentKey]bool // the first result of each payment
 	orders  map[stock.OrderID]stock.Order
-	refunds map[paymentKey]stock.Refund
+	refunds map[refundKey]stock.Refund
 }
 
 // auditPayments returns the first broken promise, or "". It counts the cases in reached.
 func auditPayments(steps []stocktest.Step, reached map[string]int) string {
-	a := paymentAudit{reached, map[paymentKey]bool{}, map[stock.OrderID]stock.Order{}, map[paymentKey]stock.Refund{}}
+	a := paymentAudit{reached, map[paymentKey]bool{}, map[stock.OrderID]stock.Order{}, map[refundKey]stock.Refund{}}
 	b := stock.NewBook()
 	for i, s := range steps {
 		out := b.Apply(b.Begin(stock.Header{Clock: s.At.Now}, s.At.Index), s.Command)
@@ -99,7 +105,7 @@ func (a *paymentAudit) checkRows(changes stock.Changes) string {
 		a.orders[o.ID] = o
 	}
 	for _, f := range changes.Refunds {
-		a.refunds[paymentKey{f.Order, f.PaymentID}] = f
+		a.refunds[refundKey{paymentKey{f.Order, f.PaymentID}, f.Owner}] = f
 	}
 	for _, s := range changes.SKUs {
 		units := map[stock.State]int64{}
@@ -125,6 +131,12 @@ func (a *paymentAudit) checkResult(command stock.Command, out stock.Outcome) str
 	case *stock.MarkRefunded:
 		key = paymentKey{c.Order, c.PaymentID}
 	}
+	if _, confirm := command.(*stock.Confirm); confirm && refusesForGood(out.Code) || out.Code == stock.TooManyRefunds {
+		if a.bought[key] {
+			return "the payment bought its order, and was then refused"
+		}
+		a.bought[key] = false
+	}
 	if key.id == "" || out.Code != stock.OK {
 		return ""
 	}
@@ -135,11 +147,15 @@ func (a *paymentAudit) checkResult(command stock.Command, out stock.Outcome) str
 		return "the payment has two results"
 	case (f == nil) != (a.orders[key.order].PaymentID == key.id):
 		return fmt.Sprintf("storage has order %+v", a.orders[key.order])
-	case f != nil && f.Recorded() && a.refunds[key] != *f:
-		return fmt.Sprintf("storage has refund %+v, not %+v", a.refunds[key], *f)
+	case f != nil && a.refunds[refundKey{key, f.Owner}] != *f:
+		return fmt.Sprintf("storage has refund %+v, not %+v", a.refunds[refundKey{key, f.Owner}], *f)
 	}
 	a.bought[key] = f == nil
 	return ""
+}
+
+func refusesForGood(code stock.Code) bool {
+	return code.DependsOnState() && !code.Executed() && code != stock.Frozen && code != stock.OrderNotFound
 }
 
 func (a *paymentAudit) count(out stock.Outcome) {
@@ -148,8 +164,8 @@ func (a *paymentAudit) count(out stock.Outcome) {
 		a.reached["late"]++
 	case f == nil:
 		a.reached["confirmed"]++
-	case !f.Recorded():
-		a.reached["unrecorded"]++
+	case f.Reason == stock.RefundUnreported:
+		a.reached["unreported"]++
 	case f.RefundedAt != 0:
 		a.reached["refunded"]++
 	case out.Order == nil:

@@ -17,6 +17,7 @@ import (
 //	event         length of the rest (uint16, little-endian), type, available, held, sold, payload
 //	orderPayload  issuer, counter, qty, restocked, deadline, refund reason,
 //	              user, key, client ref, payment ID
+//	refundPayload orderPayload, owner, EvictedOrderMark or an empty text
 //	skuPayload    delta, reason, changed fields, spec in msgpack
 //
 // The table eventTypes selects the payload. Because of the length, a payload can gain fields at its
@@ -135,7 +136,9 @@ type orderChange struct {
 	qty, restocked int64
 	// placed is set for the first event of an order.
 	placed *Place
+	// reason and owner are set for a refund.
 	reason RefundReason
+	owner  string
 }
 
 // recordOrder creates an event after an order and the balances have changed.
@@ -154,8 +157,19 @@ func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange)
 	default:
 		b = appendText(appendText(b, ""), "")
 	}
-	e.close(l, appendText(appendText(b, r.clientRef), r.paymentID))
+	b = appendText(appendText(b, r.clientRef), r.paymentID)
+	switch {
+	case c.reason != 0 && r.state == 0:
+		b = appendText(appendText(b, c.owner), EvictedOrderMark)
+	case c.reason != 0:
+		b = appendText(appendText(b, c.owner), "")
+	}
+	e.close(l, b)
 }
+
+// EvictedOrderMark is in the bytes of each event whose order has left memory. Such an event has no
+// user, so a search for a user's name must look for the mark too.
+const EvictedOrderMark = "\xffevicted"
 
 var firstEvents = [...]EventType{StateOpen: EventOpened, StateHeld: EventHeld, StateConfirmed: EventConfirmed}
 
@@ -182,9 +196,9 @@ func (l *Ledger) recordRefund(t EventType, f *refundRecord) {
 	if l.journal.events == nil {
 		return
 	}
-	r := l.order(l.viewRefund(f).Order)
+	r := l.order(l.orderOfRefund(f))
 	r.issuer, r.paymentID = f.issuer, l.scratch(f.paymentID)
-	l.recordOrder(t, f.counter, &r, orderChange{qty: r.qty, reason: f.reason})
+	l.recordOrder(t, f.counter, &r, orderChange{qty: r.qty, reason: f.reason, owner: l.callers[f.caller]})
 }
 
 // skuChange describes an event of the SKU itself.

@@ -1,19 +1,20 @@
-// This file keeps the refunds that are due. A refund record answers every repetition of its
-// payment, so that a payment is decided once (R28).
+// This file keeps a record of each payment that can never buy its order. The record answers every
+// repetition of the payment, by any command, so that a payment is decided once (R28). It only moves
+// forward, and can begin at any step:
+//
+//	declined by Confirm -> due, by Pay -> paid, by MarkRefunded
 
 package stock
 
 import (
+	"slices"
 	"strings"
 )
 
-const (
-	// MaxOrderRefunds bounds the refunds of one order ID. A client could otherwise fill the memory
-	// with invented payments for one order.
-	MaxOrderRefunds = 16
-	// MaxRefunds bounds the refunds of one SKU in memory.
-	MaxRefunds = 1_000_000
-)
+// MaxOrderRefunds bounds the records of one owner for one order, because each payment searches
+// them. An order that has reached the bound can no longer be bought, so a payment without a record
+// is still refused for good.
+const MaxOrderRefunds = 16
 
 // RefundReason is why a payment bought nothing. The numbers are serialized.
 type RefundReason uint8
@@ -31,11 +32,14 @@ const (
 	RefundCancelled
 	// RefundTooLate: the order expired too long ago, or left memory unsold.
 	RefundTooLate
+	// RefundUnreported: the payment was refunded before it was reported.
+	RefundUnreported
 )
 
 var refundReasonNames = [...]string{
 	RefundSoldOut: "sold_out", RefundLimitExceeded: "limit_exceeded", RefundDuplicate: "duplicate",
 	RefundReturned: "returned", RefundCancelled: "cancelled", RefundTooLate: "too_late",
+	RefundUnreported: "unreported",
 }
 
 // String returns the reason's name in the API.
@@ -45,27 +49,31 @@ func (r RefundReason) String() string { return nameOf(refundReasonNames[:], int(
 type Refund struct {
 	Order     OrderID
 	PaymentID string
-	Reason    RefundReason
+	// Owner is the key name of the order, or of the reporter if the order's owner was not known.
+	Owner  string
+	Reason RefundReason
 	// RefundedAt is zero until MarkRefunded.
 	DueAt, RefundedAt Time
 	// Version is the log index of the last change.
 	Version uint64
 }
 
-// Recorded is false for a refund beyond MaxOrderRefunds, which is in neither memory nor storage.
-func (f *Refund) Recorded() bool { return f.Version != 0 }
-
-// refundRecord is a stored Refund. Counter 0 means no record.
+// refundRecord is a stored Refund, or a declined payment. Counter 0 means no record.
 type refundRecord struct {
 	paymentID     string
 	counter       uint64
 	due, refunded Time
-	version       uint64
-	// caller owns the refund: the order's owner, or the reporter if the order had left memory.
-	caller uint32
-	issuer Issuer
-	reason RefundReason
+	// version is 0 while the payment is only declined, which keeps the record out of storage.
+	version uint64
+	caller  uint32
+	issuer  Issuer
+	reason  RefundReason
+	// ownsOrder is set if caller is known to be the order's owner. All records of an order agree.
+	ownsOrder bool
 }
+
+// declined reports whether Confirm refused the payment, and no money is known to have arrived.
+func (f *refundRecord) declined() bool { return f.version == 0 }
 
 func (f *refundRecord) updated() Time { return max(f.due, f.refunded) }
 
@@ -75,29 +83,126 @@ func (f *refundRecord) hash(i uint64) uint64 {
 	}
 	d := digest(i)
 	d.texts(f.paymentID)
-	d.words(uint64(f.reason) | uint64(f.issuer)<<7 | uint64(f.caller)<<32)
+	d.words(uint64(f.reason) | bit(f.ownsOrder)<<6 | uint64(f.issuer)<<7 | uint64(f.caller)<<32)
 	d.words(f.counter, uint64(f.due), uint64(f.refunded), f.version)
 	return uint64(d)
 }
 
-func (l *Ledger) addRefund(c *Pay, r *row, reason RefundReason) Outcome {
-	if l.liveRefunds >= MaxRefunds || l.refunds.len() >= MaxOrders {
-		return refuseWith(Overloaded, Detail{Bound: "max_refunds_per_sku"})
+func (l *Ledger) orderOfRefund(f *refundRecord) OrderID {
+	return OrderID{Issuer: f.issuer, Partition: l.partition, SKU: l.number, Counter: f.counter}
+}
+
+// refundsFor returns the positions of an order's records.
+func (l *Ledger) refundsFor(id OrderID) []uint64 {
+	all := l.refundsOf[id.Counter]
+	if len(all) == 0 || l.orderOfRefund(l.refunds.at(all[0])) != id {
+		return nil
+	}
+	return all
+}
+
+// ownerOf returns the owner of an order, if its row r or one of its records still has it.
+func (l *Ledger) ownerOf(id OrderID, r *row) (caller uint32, known bool) {
+	if r.state != 0 {
+		return r.caller, true
+	}
+	all := l.refundsFor(id)
+	if len(all) == 0 {
+		return 0, false
+	}
+	f := l.refunds.at(all[0])
+	return f.caller, f.ownsOrder
+}
+
+// payment is what the ledger has about one payment, within the scope of one key name.
+type payment struct {
+	id    string
+	order OrderID
+	// row is zero if the order is not in memory.
+	row row
+	// owner is the scope: the order's owner if ownsOrder, and otherwise the caller. Any caller can
+	// name an order whose owner is forgotten, so each gets its own records and its own bounds.
+	owner     string
+	ownsOrder bool
+	// records has the position of the payment's record, if there is one.
+	records []uint64
+	// full is set if the owner has MaxOrderRefunds records for the order.
+	full bool
+}
+
+func (l *Ledger) findPayment(caller string, order OrderID, id string) payment {
+	p := payment{id: id, order: order, row: l.order(order), owner: caller}
+	if owner, known := l.ownerOf(order, &p.row); known {
+		p.owner, p.ownsOrder = l.callers[owner], true
+	}
+	owned := 0
+	for _, i := range l.refundsFor(order) {
+		f := l.refunds.at(i)
+		if l.callers[f.caller] != p.owner {
+			continue
+		}
+		owned++
+		if f.paymentID == id {
+			p.records = append(p.records, i)
+		}
+	}
+	p.full = owned >= MaxOrderRefunds
+	return p
+}
+
+func (p *payment) recorded() bool { return len(p.records) > 0 }
+
+func (p *payment) boughtOrder() bool {
+	return len(p.row.paymentID) > 0 && string(p.row.paymentID) == p.id
+}
+
+// refundsWith returns how many records the owner would have with a record of p, or 0 if it has one.
+func (l *Ledger) refundsWith(p *payment) int64 {
+	if p.recorded() {
+		return 0
+	}
+	return l.useOf(p.owner).refunds + 1
+}
+
+// decline gives a payment a record unless it has one. It returns false if the table is at its end.
+func (l *Ledger) decline(p *payment, reason RefundReason) (ok bool) {
+	if p.recorded() {
+		return true
+	}
+	if l.refunds.len() >= MaxOrders {
+		return false
 	}
 	f := refundRecord{
-		paymentID: strings.Clone(c.PaymentID), counter: c.Order.Counter, issuer: c.Order.Issuer,
-		caller: r.caller, reason: reason, due: l.now, version: l.index,
-	}
-	if r.state == 0 {
-		f.caller = l.internCaller(c.Caller)
+		paymentID: strings.Clone(p.id), counter: p.order.Counter, issuer: p.order.Issuer,
+		caller: l.internCaller(p.owner), ownsOrder: p.ownsOrder, reason: reason,
 	}
 	i := l.refunds.push(f)
 	l.hash += f.hash(i)
 	l.indexRefund(i, &f)
+	p.records = append(p.records, i)
+	return true
+}
+
+func refundsExhausted() Outcome { return invalid("sku", "has had as many refunds as one can have") }
+
+// advanceRefund makes a record due or paid; event is EventRefundDue or EventRefunded. A record that
+// skips being due has no such event, because a consumer of the feed would pay it again.
+func (l *Ledger) advanceRefund(i uint64, event EventType) {
+	f := l.refunds.mut(i)
+	l.hash -= f.hash(i)
+	if f.declined() {
+		f.due = l.now
+	}
+	if event == EventRefunded {
+		f.refunded = l.now
+	} else {
+		l.journal.transitions.RefundsDue++
+	}
+	f.version = l.index
+	l.hash += f.hash(i)
+	l.scheduleRefund(i)
 	l.journal.record(l.index, l.number, f.counter)
-	l.journal.transitions.RefundsDue++
-	l.recordRefund(EventRefundDue, &f)
-	return l.paymentOutcome(f.counter, r, l.viewRefund(&f))
+	l.recordRefund(event, f)
 }
 
 func (l *Ledger) indexRefund(i uint64, f *refundRecord) {
@@ -105,52 +210,48 @@ func (l *Ledger) indexRefund(i uint64, f *refundRecord) {
 		l.refundsOf = make(map[uint64][]uint64)
 	}
 	l.refundsOf[f.counter] = append(l.refundsOf[f.counter], i)
-	l.liveRefunds++
+	l.uses[f.caller].refunds++
 	l.scheduleRefund(i)
 }
 
-// scheduleRefund makes a refund evictable if its order has left memory. Evicting it earlier would
-// let a repeated payment confirm the order.
+// scheduleRefund makes a refund evictable if it is paid and its order has left memory. An unpaid
+// refund must remain to be marked. And without its record, a payment could buy an order in memory.
 func (l *Ledger) scheduleRefund(i uint64) {
-	if f := l.refunds.at(i); l.rows.state(f.counter-1) == 0 {
+	if f := l.refunds.at(i); f.refunded != 0 && l.rows.state(f.counter-1) == 0 {
 		l.orphans.push(deadlineEntry{f.updated(), i + 1})
 	}
 }
 
-// findRefund returns the refund of a payment and its position, or nil.
-func (l *Ledger) findRefund(id OrderID, paymentID string) (*refundRecord, uint64) {
-	for _, i := range l.refundsOf[id.Counter] {
-		if f := l.refunds.at(i); f.paymentID == paymentID && f.issuer == id.Issuer && l.issues(id) {
-			return f, i
-		}
+func (l *Ledger) dropRefund(i uint64) {
+	f := l.refunds.at(i)
+	l.hash -= f.hash(i)
+	l.refundsOf[f.counter] = slices.DeleteFunc(l.refundsOf[f.counter], func(k uint64) bool { return k == i })
+	if len(l.refundsOf[f.counter]) == 0 {
+		delete(l.refundsOf, f.counter)
 	}
-	return nil, 0
-}
-
-// blockedByRefunds reports whether a payment that is not the order's own can never confirm it.
-func (l *Ledger) blockedByRefunds(id OrderID, paymentID string) bool {
-	f, _ := l.findRefund(id, paymentID)
-	return f != nil || len(l.refundsOf[id.Counter]) >= MaxOrderRefunds
+	l.uses[f.caller].refunds--
+	l.refunds.drop(i)
 }
 
 func (l *Ledger) viewRefund(f *refundRecord) *Refund {
 	return &Refund{
-		Order:     OrderID{Issuer: f.issuer, Partition: l.partition, SKU: l.number, Counter: f.counter},
-		PaymentID: f.paymentID, Reason: f.reason, DueAt: f.due, RefundedAt: f.refunded, Version: f.version,
+		Order: l.orderOfRefund(f), PaymentID: f.paymentID, Owner: l.callers[f.caller],
+		Reason: f.reason, DueAt: f.due, RefundedAt: f.refunded, Version: f.version,
 	}
 }
 
-// Refunds returns every refund in memory, oldest first.
+// Refunds returns every due or paid refund in memory, in the order of their records.
 func (l *Ledger) Refunds() (refunds []Refund) {
 	for _, f := range l.refunds.all() {
-		if f.counter != 0 {
+		if f.counter != 0 && !f.declined() {
 			refunds = append(refunds, *l.viewRefund(f))
 		}
 	}
 	return refunds
 }
 
-// MarkRefunded records that a refund was paid.
+// MarkRefunded records that a payment was paid back. If the payment was never reported, for example
+// because the provider's webhooks changed places, it can no longer buy its order.
 type MarkRefunded struct {
 	Meta
 	Order     OrderID
@@ -161,42 +262,75 @@ type MarkRefunded struct {
 func (*MarkRefunded) Kind() Kind { return KindMarkRefunded }
 
 // Target implements [Request].
-func (c *MarkRefunded) Target() Target { return paymentTarget(c.Order, c.PaymentID) }
+func (c *MarkRefunded) Target() Target { return paymentTarget(c.Order) }
 
 func (c *MarkRefunded) fields(codec *Codec) {
-	codec.keyed(KindMarkRefunded, &c.Meta, 2)
+	codec.keyed(KindMarkRefunded, &c.Meta, 3)
 	codec.orderID(&c.Order)
 	codec.Text(&c.PaymentID, MaxPaymentIDBytes)
+	codec.Bool(&c.Admin)
 }
 
+// find gives an administrator the payment's records of all key names. So a refund can be marked
+// even if the key that reported it no longer exists.
+func (c *MarkRefunded) find(l *Ledger) payment {
+	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
+	if c.Admin {
+		other := func(i uint64) bool { return l.refunds.at(i).paymentID != c.PaymentID }
+		p.records = slices.DeleteFunc(slices.Clone(l.refundsFor(c.Order)), other)
+	}
+	return p
+}
+
+// apply marks an existing refund even on a broken SKU, because that builds on no counter (R8).
 func (c *MarkRefunded) apply(l *Ledger) Outcome {
-	if out, final := c.preview(l); final {
+	p := c.find(l)
+	if out, final := l.finalMark(&p); final {
 		return out
 	}
 	switch {
-	case l.broken:
+	case l.broken && !p.recorded():
 		return refuse(Frozen)
 	case c.late(l.now):
 		return refuse(DeadlineExceeded)
 	}
-	_, i := l.findRefund(c.Order, c.PaymentID)
-	f := l.refunds.mut(i)
-	l.hash -= f.hash(i)
-	f.refunded, f.version = l.now, l.index
-	l.hash += f.hash(i)
-	l.scheduleRefund(i)
-	l.journal.record(l.index, l.number, f.counter)
-	l.recordRefund(EventRefunded, f)
-	return Outcome{Code: OK, Refund: l.viewRefund(f)}
+	ok := l.decline(&p, RefundUnreported)
+	if !ok {
+		return refundsExhausted()
+	}
+	for _, i := range p.records {
+		if l.refunds.at(i).refunded == 0 {
+			l.advanceRefund(i, EventRefunded)
+		}
+	}
+	return Outcome{Code: OK, Refund: l.viewRefund(l.refunds.at(p.records[0]))}
 }
 
-// preview returns the outcome of a MarkRefunded that changes nothing.
 func (c *MarkRefunded) preview(l *Ledger) (Outcome, bool) {
-	switch f, _ := l.findRefund(c.Order, c.PaymentID); {
-	case f != nil:
-		return Outcome{Code: OK, Refund: l.viewRefund(f)}, f.refunded != 0
-	case l.order(c.Order).state == 0 && !l.leftUnsold(c.Order):
+	p := c.find(l)
+	return l.finalMark(&p)
+}
+
+// claim is empty for a refund that has a record, so no limit keeps it from being marked.
+func (c *MarkRefunded) claim(l *Ledger, _ Time) claim {
+	p := c.find(l)
+	return claim{refunds: l.refundsWith(&p), settles: p.recorded()}
+}
+
+// finalMark returns the outcome of a MarkRefunded that changes nothing.
+func (l *Ledger) finalMark(p *payment) (Outcome, bool) {
+	unpaid := func(i uint64) bool { return l.refunds.at(i).refunded == 0 }
+	switch {
+	case slices.ContainsFunc(p.records, unpaid):
+		return Outcome{}, false
+	case p.recorded():
+		return Outcome{Code: OK, Refund: l.viewRefund(l.refunds.at(p.records[0]))}, true
+	case p.row.state == 0 && !l.leftUnsold(p.order):
 		return refuse(OrderNotFound), true
+	case p.boughtOrder():
+		return refuseWith(PaymentBoughtOrder, Detail{Returnable: p.row.returnable()}), true
+	case p.full:
+		return refuse(TooManyRefunds), true
 	}
-	return refuse(RefundNotFound), true
+	return Outcome{}, false
 }

@@ -36,7 +36,6 @@ type outcomeKey struct {
 const (
 	spaceRefusals uint8 = iota + 1
 	spaceAdmin
-	spacePayments
 	spaceRetries
 )
 

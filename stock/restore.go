@@ -243,9 +243,15 @@ func (l *Ledger) restoreRefund(c *Codec, i uint64) {
 }
 
 func (l *Ledger) validRefund(f *refundRecord) bool {
-	return f.counter != 0 && f.reason != 0 && int(f.caller) < len(l.callers) &&
-		f.version != 0 && f.version <= l.index && min(f.due, f.refunded) >= 0 && f.updated() <= l.now &&
-		!l.blockedByRefunds(l.viewRefund(f).Order, f.paymentID)
+	if f.counter == 0 || f.reason == 0 || int(f.caller) >= len(l.callers) ||
+		f.version > l.index || min(f.due, f.refunded) < 0 || f.updated() > l.now {
+		return false
+	}
+	p := l.findPayment(l.callers[f.caller], l.orderOfRefund(f), f.paymentID)
+	if f.declined() && (p.row.state == 0 || f.updated() != 0) {
+		return false
+	}
+	return !p.recorded() && !p.full && p.owner == l.callers[f.caller]
 }
 
 // finishRestore rebuilds the indexes, and checks the tables against the head. A checksum

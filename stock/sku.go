@@ -16,8 +16,8 @@ type Settings struct {
 	ExpiryBatch int64
 	// EvictBatch is how many orders, adjustments and refunds, each, one FlushSpan evicts per SKU.
 	EvictBatch int64
-	// SoldRetentionMS replaces RetentionMS for sold orders and refunds if it is longer. 0 means
-	// DefaultSoldRetentionMS.
+	// SoldRetentionMS replaces RetentionMS for sold orders and paid refunds if it is longer. 0
+	// means DefaultSoldRetentionMS.
 	SoldRetentionMS int64
 }
 

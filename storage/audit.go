@@ -36,8 +36,8 @@ type SKURow struct {
 
 // RefundRow is a stored refund. RefundedAt is 0 while it is due.
 type RefundRow struct {
-	OrderID, PaymentID, Reason string
-	RefundedAt                 int64
+	OrderID, PaymentID, Owner, Reason string
+	RefundedAt                        int64
 }
 
 // beginRead starts a read-only transaction on a SQLite path or a postgres:// URL.
@@ -105,11 +105,11 @@ func (a *Audit) SKUs(ctx context.Context) iter.Seq2[SKURow, error] {
 	}, "select sku, stock, available, held, sold, version from {schema}.skus order by sku")
 }
 
-// Refunds yields all refunds, sorted by order and payment.
+// Refunds yields all refunds, sorted by order, payment and owner.
 func (a *Audit) Refunds(ctx context.Context) iter.Seq2[RefundRow, error] {
 	return scanRows(ctx, a.db, func(r *RefundRow) []any {
-		return []any{&r.OrderID, &r.PaymentID, &r.Reason, &r.RefundedAt}
-	}, "select order_id, payment_id, reason, coalesce(refunded_at, 0) from {schema}.refunds order by 1, 2")
+		return []any{&r.OrderID, &r.PaymentID, &r.Owner, &r.Reason, &r.RefundedAt}
+	}, "select order_id, payment_id, owner, reason, coalesce(refunded_at, 0) from {schema}.refunds order by 1, 2, 3")
 }
 
 // Indexes returns the flushed log index of each shard.

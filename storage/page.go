@@ -15,6 +15,8 @@ const (
 	// maxPageBytes fits MaxPageRows of the longest rows, and is below the peer port's frame limit.
 	maxPageBytes = 3 << 20
 	maxRowText   = max(stock.MaxKeyBytes, stock.MaxUserBytes, stock.MaxClientRefBytes, stock.MaxPaymentIDBytes)
+	// maxNextBytes fits the longest primary key, which has the three columns of a refund.
+	maxNextBytes = 3 * maxRowText
 )
 
 // Page is a consistent read of consecutive rows of one shard, sent to a peer for seeding.
@@ -110,7 +112,7 @@ func (p *Page) fields(c *stock.Codec) {
 	stock.Uint(c, &p.Index, maxIndex)
 	stock.Uint(c, &p.Missing.From, maxIndex)
 	stock.Uint(c, &p.Missing.To, maxIndex)
-	c.Text(&p.Next, len(skuKey)+maxRowText)
+	c.Text(&p.Next, maxNextBytes)
 	orderTable.codeRows(c, &p.orders)
 	skuTable.codeRows(c, &p.skus)
 	refundTable.codeRows(c, &p.refunds)

@@ -10,7 +10,8 @@ import (
 	"holdfast/stock"
 )
 
-// addRefunds records n refunds, three for each order.
+// addRefunds records n refunds, three for each order. Pairs of them differ only in the owner, and
+// the payment IDs have the greatest length.
 func (m *model) addRefunds(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -19,7 +20,8 @@ func (m *model) addRefunds(n int) {
 		k := len(m.refunds)
 		m.refunds = append(m.refunds, stock.Refund{
 			Order:     stock.OrderID{Partition: stock.PartitionOf(m.skus[0].SKU), Counter: uint64(60 + k/3)},
-			PaymentID: fmt.Sprint("pay ", k), Reason: stock.RefundDuplicate, DueAt: m.clock, Version: m.index,
+			PaymentID: fmt.Sprintf("pay %0*d", stock.MaxPaymentIDBytes-4, k/2), Owner: []string{"", "shop"}[k%2],
+			Reason: stock.RefundDuplicate, DueAt: m.clock, Version: m.index,
 		})
 	}
 }
@@ -33,7 +35,7 @@ func (m *model) markRefunded(i int) {
 
 func refundRows(refunds []stock.Refund) (rows []RefundRow) {
 	for _, f := range refunds {
-		rows = append(rows, RefundRow{f.Order.String(), f.PaymentID, f.Reason.String(), int64(f.RefundedAt)})
+		rows = append(rows, RefundRow{f.Order.String(), f.PaymentID, f.Owner, f.Reason.String(), int64(f.RefundedAt)})
 	}
 	return rows
 }
@@ -42,7 +44,7 @@ func requireRefunds(t *testing.T, sink string, want []RefundRow) {
 	t.Helper()
 	got, err := ReadRefunds(t.Context(), sink)
 	for _, rows := range [][]RefundRow{got, want} {
-		slices.SortFunc(rows, func(a, b RefundRow) int { return strings.Compare(a.PaymentID, b.PaymentID) })
+		slices.SortFunc(rows, func(a, b RefundRow) int { return strings.Compare(a.PaymentID+a.Owner, b.PaymentID+b.Owner) })
 	}
 	if err != nil || !slices.Equal(got, want) {
 		t.Fatalf("%v\nstored %v\nwant   %v", err, got, want)
@@ -99,7 +101,7 @@ func TestEvictedRefundsAreSeeded(t *testing.T) {
 	peer, f := mustOpen(t, config(theirs, m, other)), mustOpen(t, config(ours, m))
 	flushedAll(t, f, m)
 	requireRefunds(t, ours, nil)
-	if err := f.Seed(t.Context(), 1, fetchFrom(t, peer, 4)); err != nil {
+	if err := f.Seed(t.Context(), 1, fetchFrom(t, peer, 3)); err != nil {
 		t.Error(err)
 	}
 	mustClose(t, f)

@@ -33,8 +33,8 @@ var (
 		{"owner", nullText}, {"version", integer},
 	}}
 	refundTable = &table{"refunds", []column{ // in the order of refundRow
-		{"order_id", text}, {"payment_id", text}, {"reason", text}, {"due_at", integer}, {"refunded_at", nullInteger},
-		{"version", integer},
+		{"order_id", text}, {"payment_id", text}, {"owner", text},
+		{"reason", text}, {"due_at", integer}, {"refunded_at", nullInteger}, {"version", integer},
 	}}
 	cursorTable = &table{"cursor", []column{
 		{"shard", integer}, {"log_index", integer}, {"term", integer}, {"cluster_id", text},
@@ -75,7 +75,7 @@ func orderRow(r row, epoch uint16, o *stock.Order) row {
 
 // refundRow appends a refund's values to r.
 func refundRow(r row, epoch uint16, f *stock.Refund) row {
-	return append(r, f.Order.String(), f.PaymentID, f.Reason.String(), int64(f.DueAt), nullTime(f.RefundedAt),
+	return append(r, f.Order.String(), f.PaymentID, f.Owner, f.Reason.String(), int64(f.DueAt), nullTime(f.RefundedAt),
 		int64(versionOf(epoch, f.Version)))
 }
 
@@ -108,7 +108,7 @@ func (t *table) columnList() string { return strings.Join(t.names(), ", ") }
 // key returns the columns of the primary key.
 func (t *table) key() string {
 	if t == refundTable {
-		return "order_id, payment_id"
+		return "order_id, payment_id, owner"
 	}
 	return t.columns[0].name
 }

@@ -229,15 +229,17 @@ func (s *sqlSession) readOrders(ctx context.Context, p *Page, partitions []stock
 	return nil
 }
 
-// readRefunds scans the refunds of all shards, because they are few. A space separates the parts of
-// the key; it sorts before every character of an order id.
+// readRefunds scans the refunds of all shards, because they are few. Spaces separate the parts of
+// the key. The payment ID comes last, because only it can contain a space.
 func (s *sqlSession) readRefunds(ctx context.Context, p *Page, partitions []stock.Partition, after string, limit int) error {
-	const where = "(order_id, payment_id) > ($1, $2) order by order_id, payment_id limit $3"
-	order, payment, _ := strings.Cut(after, " ")
-	rows, err := s.selectRows(ctx, refundTable, where, order, payment, limit)
+	const where = "(order_id, payment_id, owner) > ($1, $2, $3) order by order_id, payment_id, owner limit $4"
+	order, rest, _ := strings.Cut(after, " ")
+	owner, payment, _ := strings.Cut(rest, " ")
+	rows, err := s.selectRows(ctx, refundTable, where, order, payment, owner, limit)
 	p.Next = skuKey
 	if len(rows) == limit {
-		p.Next = fmt.Sprint(refundKey, rows[limit-1][0], " ", rows[limit-1][1])
+		last := rows[limit-1]
+		p.Next = fmt.Sprint(refundKey, last[0], " ", last[2], " ", last[1])
 	}
 	p.refunds = refundTable.keepOwned(rows, partitions)
 	return err

@@ -117,7 +117,7 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) (*explain.Explanat
 			{At: at(1), Type: "order.held", SKU: "sneaker", Order: order, User: "ada", Qty: 1, ExpiresAt: new(at(11))},
 			{At: at(11), Type: "order.expired", SKU: "sneaker", Order: order, User: "ada", Qty: 1},
 			{At: at(20), Type: "order.confirmed", SKU: "sneaker", Order: order, User: "ada", Qty: 1, PaymentID: "p1", Late: true},
-			{At: at(25), Type: "payment.refund_due", SKU: "sneaker", Order: order, User: "ada", PaymentID: "p2", Reason: "duplicate"},
+			{At: at(25), Type: "payment.refund_due", SKU: "sneaker", Order: order, User: "ada", PaymentID: "p2", Owner: "shop", Reason: "duplicate"},
 		},
 		Refusals: []explain.Fact{{At: at(31), Type: explain.Refused, Node: "n1", Code: "sold_out_pending", Count: 9, FirstAt: new(at(22))}},
 		Shortage: []explain.Fact{{At: at(21), Type: "stock.depleted", SKU: "sneaker"}},

@@ -298,7 +298,7 @@ type Settings struct {
 	// MaxOpenOrders limits the open and held orders of one SKU.
 	MaxOpenOrders int64 `json:"max_open_orders_per_sku"`
 	MaxNodes      int64 `json:"max_nodes"`
-	// SoldRetentionMS is how long sold orders and refunds are kept.
+	// SoldRetentionMS is how long sold orders and paid refunds are kept.
 	SoldRetentionMS int64 `json:"sold_retention_ms"`
 }
 

@@ -74,6 +74,7 @@ type Fact struct {
 	Qty       int64           `json:"qty,omitempty"`
 	ExpiresAt *meta.Timestamp `json:"expires_at,omitempty"`
 	PaymentID string          `json:"payment_id,omitempty"`
+	Owner     string          `json:"owner,omitempty"`
 	Late      bool            `json:"late,omitempty"`
 	Reason    string          `json:"reason,omitempty"`
 }
@@ -129,7 +130,7 @@ type order struct {
 	state      string // empty if only events without a state were found
 	qty        int64  // without returned units
 	expiresAt  *meta.Timestamp
-	refundsDue map[string]string // reasons, by payment ID
+	refundsDue []Fact
 }
 
 // stateAfter returns the state that an event of the named type gives its order, or "".
@@ -148,7 +149,7 @@ func replay(events []Fact) (orders []*order) {
 	for _, f := range events {
 		o := byID[f.Order]
 		if o == nil {
-			o = &order{Fact: f, refundsDue: make(map[string]string)}
+			o = &order{Fact: f}
 			byID[f.Order], orders = o, append(orders, o)
 		}
 		switch state := stateAfter(f.Type); {
@@ -162,9 +163,11 @@ func replay(events []Fact) (orders []*order) {
 				o.Fact, o.state = f, "returned"
 			}
 		case f.Type == "payment.refund_due":
-			o.refundsDue[f.PaymentID] = f.Reason
+			o.refundsDue = append(o.refundsDue, f)
 		case f.Type == "payment.refunded":
-			delete(o.refundsDue, f.PaymentID)
+			o.refundsDue = slices.DeleteFunc(o.refundsDue, func(due Fact) bool {
+				return due.PaymentID == f.PaymentID && due.Owner == f.Owner
+			})
 		}
 	}
 	return orders
@@ -265,8 +268,12 @@ func (w *writer) orders(orders []*order) {
 		default:
 			w.add("%s was %s at %s.", name, o.state, at)
 		}
-		for _, payment := range slices.Sorted(maps.Keys(o.refundsDue)) {
-			w.add("Payment %s must be refunded (%s).", payment, o.refundsDue[payment])
+		for _, f := range o.refundsDue {
+			if f.User == "" && f.Owner != "" { // any key can name an order that has left memory
+				w.add("Payment %s, reported by key %s, must be refunded (%s).", f.PaymentID, f.Owner, f.Reason)
+			} else {
+				w.add("Payment %s must be refunded (%s).", f.PaymentID, f.Reason)
+			}
 		}
 	}
 }

@@ -273,7 +273,10 @@ func (r *replay) checkSale(products []product, calls []call) {
 func logReplies(log *sale.Log, calls []call) {
 	placed := make(map[stock.OrderID]sale.Order)
 	for _, c := range calls {
-		reply := sale.ReplyOf(&c.out)
+		reply, reason := sale.ReplyOf(&c.out), ""
+		if f := c.out.Refund; f != nil {
+			reason = f.Reason.String()
+		}
 		switch q := c.request.(type) {
 		case *stock.Place:
 			order := sale.Order{Key: q.Key, SKU: q.SKU, User: q.User, Qty: q.Qty}
@@ -290,11 +293,12 @@ func logReplies(log *sale.Log, calls []call) {
 			}
 		case *stock.Confirm:
 			log.Updated(sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Pay, Payment: q.PaymentID}, reply.Status)
-		case *stock.Pay:
-			reason := ""
-			if f := c.out.Refund; f != nil {
-				reason = f.Reason.String()
+			if reply.Status == sale.Refused && c.out.Code != stock.Frozen && c.out.Code != stock.OrderNotFound {
+				log.Declined(sale.PaymentKey{Order: q.Order.String(), Payment: q.PaymentID})
 			}
+		case *stock.MarkRefunded:
+			log.Refunded(sale.PaymentKey{Order: q.Order.String(), Payment: q.PaymentID}, reply.Status, reason)
+		case *stock.Pay:
 			u := sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Pay, Payment: q.PaymentID}
 			log.Reported(u, reply.Status, reason)
 		case *stock.Cancel:

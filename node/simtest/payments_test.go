@@ -37,6 +37,32 @@ func TestLatePayments(t *testing.T) {
 	}
 }
 
+// A refusal by confirm and an early refund outlast the leader that responded with them.
+func TestRefusedPaymentsSurviveTheLeader(t *testing.T) {
+	t.Parallel()
+	simulate(t, 1, 3, nil, func(s *sim) {
+		c := s.newClient(10)
+		c.must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 50, MaxQty: 1, LatePaymentMS: 100_000}})
+		id := c.must(&stock.Place{Meta: stock.Meta{Key: "ann"}, SKU: "shoe", User: "ann", Qty: 1}).Order.ID
+		s.await("the hold expires", time.Minute, func() bool { return c.view("shoe").Available == 1 })
+		if out, _ := c.decide("shoe", &stock.Confirm{Order: id, PaymentID: "declined"}); out.Code != stock.OrderExpired {
+			s.fail("confirm: %v", out.Code)
+		}
+		c.must(&stock.MarkRefunded{Order: id, PaymentID: "refunded"})
+		var leader *member
+		if !s.await("there is a leader", time.Minute, func() bool { leader = s.leader(); return leader != nil }) {
+			return
+		}
+		leader.kill(true)
+		for _, payment := range []string{"declined", "refunded", "new"} {
+			if out := c.must(&stock.Pay{Order: id, PaymentID: payment}); (out.Refund == nil) != (payment == "new") {
+				s.fail("payment %s: %+v", payment, out)
+			}
+		}
+		leader.start()
+	})
+}
+
 func raceLatePayments(s *sim) (firstWon bool) {
 	c := s.newClient(10)
 	c.must(&stock.Create{Spec: stock.Spec{

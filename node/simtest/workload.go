@@ -254,6 +254,9 @@ func (c *client) payOrExtend(ctx context.Context, p product, id stock.OrderID) {
 		return
 	}
 	payment := pick(c.rng, []string{"pay-", "again-"}) + id.String()
+	if id.Counter%8 == 0 { // the provider's refund overtakes the payment
+		c.do(ctx, p.SKU, &stock.MarkRefunded{Order: id, PaymentID: payment})
+	}
 	if out := c.do(ctx, p.SKU, &stock.Pay{Order: id, PaymentID: payment}); out.Refund != nil && c.rng.IntN(2) == 0 {
 		c.do(ctx, p.SKU, &stock.MarkRefunded{Order: id, PaymentID: payment})
 	}

@@ -369,6 +369,7 @@ func (s *scan) visit(r Record) {
 	if sku := s.byName[r.SKU]; sku != nil {
 		s.count(sku, &r)
 	}
+	s.checkPayment(&r)
 	switch i, logged := s.byID[hash(r.ID)]; {
 	case !logged:
 		s.checkUnlogged(&r)

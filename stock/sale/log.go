@@ -36,6 +36,7 @@ type Log struct {
 	ids            map[uint64]orderKey // orders accepted through Placed, by ID hash
 	updates        map[uint64]updateLog
 	payments       map[PaymentKey]paymentLog
+	declined       map[PaymentKey]bool
 	contradictions int64
 	findings       findings
 }
@@ -92,6 +93,7 @@ func NewLog(clients int) *Log {
 		ids:      make(map[uint64]orderKey),
 		updates:  make(map[uint64]updateLog),
 		payments: make(map[PaymentKey]paymentLog),
+		declined: make(map[PaymentKey]bool),
 	}
 }
 

@@ -33,9 +33,26 @@ func (l *Log) Reported(u Update, status Status, reason string) (first bool) {
 		u.mayBeLate = true
 		l.Updated(u, status)
 	}
+	return l.decide(PaymentKey{u.ID, u.Payment}, status, reason)
+}
+
+// Refunded records the reply to marking a payment as refunded. reason is that of the refund.
+func (l *Log) Refunded(key PaymentKey, status Status, reason string) {
+	if status == Accepted || status == Unknown {
+		l.decide(key, status, reason)
+	}
+}
+
+// Declined records that a confirm refused a payment, which therefore must never buy its order.
+func (l *Log) Declined(key PaymentKey) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	key := PaymentKey{u.ID, u.Payment}
+	l.declined[key] = true
+}
+
+func (l *Log) decide(key PaymentKey, status Status, reason string) (first bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	before := l.payments[key]
 	if !before.decided {
 		l.payments[key] = paymentLog{status == Accepted, reason}
@@ -43,6 +60,15 @@ func (l *Log) Reported(u Update, status Status, reason string) (first bool) {
 		l.contradict("payment %+v had the refund reason %q and then %q", key, before.reason, reason)
 	}
 	return status == Accepted && !before.decided
+}
+
+// checkPayment requires that no route has refused the payment that bought an order (R28).
+func (s *scan) checkPayment(r *Record) {
+	key := PaymentKey{r.ID, r.Payment}
+	if s.declined[key] || s.src.Refunds[key] != "" {
+		s.sum.Different++
+		s.findings.add("%s: payment %+v was refused or refunded, but bought its order", s.src.Name, key)
+	}
 }
 
 func (l *Log) refundsDue() (n int64) {

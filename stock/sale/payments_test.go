@@ -16,6 +16,14 @@ func TestWrongPaymentsAreDetected(t *testing.T) {
 			pay(l, "third", Unknown, "")
 			r[PaymentKey{"1", "third"}] = "duplicate"
 		}, true},
+		"refund before its payment": {func(l *Log, r Refunds) {
+			l.Declined(second)
+			l.Refunded(PaymentKey{"1", "third"}, Accepted, "unreported")
+			r[PaymentKey{"1", "third"}] = "unreported"
+		}, true},
+		"lost early refund":     {func(l *Log, _ Refunds) { l.Refunded(PaymentKey{"1", "third"}, Accepted, "unreported") }, false},
+		"declined and sold":     {func(l *Log, _ Refunds) { l.Declined(PaymentKey{"1", "late"}) }, false},
+		"marked and sold":       {func(l *Log, _ Refunds) { l.Refunded(PaymentKey{"1", "late"}, Accepted, "unreported") }, false},
 		"lost refund":           {func(_ *Log, r Refunds) { delete(r, second) }, false},
 		"wrong reason":          {func(_ *Log, r Refunds) { r[second] = "too_late" }, false},
 		"unreported refund":     {func(_ *Log, r Refunds) { r[PaymentKey{"1", "third"}] = "duplicate" }, false},

@@ -1,9 +1,7 @@
 package stocktest
 
 import (
-	"maps"
 	"math"
-	"slices"
 	"strconv"
 
 	"holdfast/stock"
@@ -187,13 +185,16 @@ func (g *generator) short(o *stock.Order) bool {
 	return open(o) && (o.Qty > g.oracle.Counters(o.SKU).Available || g.refused(o.ID) != nil)
 }
 
-// refused lists the order's payment IDs with a remembered refusal.
-func (g *generator) refused(id stock.OrderID) []string {
-	_, r, _ := g.oracle.findOrder(id)
-	if r == nil {
+// refused lists the payment IDs that cannot buy the order.
+func (g *generator) refused(id stock.OrderID) (payments []string) {
+	s, _, _ := g.oracle.findOrder(id)
+	if s == nil {
 		return nil
 	}
-	return slices.Sorted(maps.Keys(r.refused))
+	for _, f := range s.refundsOf(id) {
+		payments = append(payments, f.PaymentID)
+	}
+	return payments
 }
 
 func (g *generator) cancel() stock.Command {

@@ -133,19 +133,21 @@ func (o *Oracle) fence(s *sku, at stock.Position, c *stock.Fence) stock.Outcome 
 }
 
 func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome {
+	p := s.payment(r, c.Caller, c.Order, c.PaymentID)
 	paid := r.order.State == stock.StateConfirmed || r.order.State == stock.StateReturned
 	switch {
 	case paid && r.order.PaymentID == c.PaymentID:
 		return r.outcome()
 	case paid && r.order.PaymentID != "":
 		return refuseWith(stock.DuplicatePayment, stock.Detail{FirstPaymentID: r.order.PaymentID})
-	case r.order.State == stock.StateCancelled:
+	case r.order.State == stock.StateCancelled, r.order.State == stock.StateReturned:
 		return invalidState(r, 0)
-	case r.order.State == stock.StateExpired:
+	case r.order.State == stock.StateExpired && (len(p.known) > 0 || p.full):
 		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.order.ExpiredAt})
-	case s.refund(c.Order, c.PaymentID) != nil, len(s.refundsOf(c.Order)) == stock.MaxOrderRefunds,
-		r.order.State == stock.StateReturned:
-		return invalidState(r, 0)
+	case len(p.known) > 0:
+		return refuse(stock.PaymentRefused)
+	case p.full:
+		return refuse(stock.TooManyRefunds)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
@@ -156,32 +158,28 @@ func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome
 		return r.outcome()
 	case r.due(at.Now):
 		s.release(r, at)
+		fallthrough
+	case r.order.State == stock.StateExpired:
+		s.decline(p, stock.RefundTooLate)
 		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.order.ExpiredAt})
 	case r.order.State == stock.StateOpen:
-		return s.payOpen(r, at, c)
+		return s.payOpen(r, p, at)
 	}
 	s.row.Held -= r.order.Qty
 	return s.sell(r, at, c.PaymentID)
 }
 
-// payOpen takes stock for an open order, or refuses and remembers the refusal under the payment id
-// (R7).
-func (s *sku) payOpen(r *row, at stock.Position, c *stock.Confirm) stock.Outcome {
+// payOpen takes stock for an open order, or declines the payment for good (R7).
+func (s *sku) payOpen(r *row, p payment, at stock.Position) stock.Outcome {
 	if s.row.Frozen {
 		return refuse(stock.Frozen)
 	}
-	if m, ok := r.refused[c.PaymentID]; ok && at.Now < m.until {
-		return m.replay()
-	}
 	if s.row.Available < r.order.Qty {
-		no := s.outOfStock()
-		if c.Deadline != 0 {
-			r.refused[c.PaymentID] = remember(no, c.Deadline)
-		}
-		return no
+		s.decline(p, stock.RefundSoldOut)
+		return s.outOfStock()
 	}
 	s.row.Available -= r.order.Qty
-	return s.sell(r, at, c.PaymentID)
+	return s.sell(r, at, p.blank.PaymentID)
 }
 
 func (s *sku) sell(r *row, at stock.Position, payment string) stock.Outcome {

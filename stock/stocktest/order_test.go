@@ -115,12 +115,11 @@ func TestRefusedPaymentIsRemembered(t *testing.T) {
 	g.refused(g.confirm(b, "no deadline"), stock.SoldOut, stock.Detail{})
 	g.code(g.giveBack("r", a, 0, true), stock.OK)
 
-	g.now(t0 + 9)
-	g.refused(g.confirm(b, "p"), stock.SoldOut, stock.Detail{})
 	g.now(t0 + 10)
-	g.code(g.do(pay), stock.DeadlineExceeded)
-	g.code(g.confirm(b, "no deadline"), stock.OK) // without a deadline nothing is remembered
-	g.refused(g.confirm(b, "p"), stock.DuplicatePayment, stock.Detail{FirstPaymentID: "no deadline"})
+	g.code(g.do(pay), stock.PaymentRefused)
+	g.code(g.confirm(b, "no deadline"), stock.PaymentRefused)
+	g.code(g.confirm(b, "new"), stock.OK)
+	g.refused(g.confirm(b, "p"), stock.DuplicatePayment, stock.Detail{FirstPaymentID: "new"})
 }
 
 func TestCancel(t *testing.T) {

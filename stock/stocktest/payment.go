@@ -19,17 +19,20 @@ func (o *Oracle) handlePayment(at stock.Position, c stock.Command, id stock.Orde
 	if s == nil {
 		return no
 	}
-	known := s.refund(id, payment)
+	p := s.payment(r, c.Head().Caller, id, payment)
 	pay, isPay := c.(*stock.Pay)
+	if !isPay && c.Head().Admin {
+		p.known = slices.DeleteFunc(s.refundsOf(id), func(f *refund) bool { return f.PaymentID != payment })
+	}
 	switch {
-	case r == nil && known == nil && !o.leftUnsold(s, id):
+	case r == nil && len(p.known) == 0 && !o.leftUnsold(s, id):
 		return no
 	case !isPay:
-		return s.markRefunded(known, at, c.Head())
+		return s.markRefunded(r, p, at, c.Head())
 	case r == nil:
-		return o.pay(s, r, at, pay)
+		return o.pay(s, r, p, at, pay)
 	}
-	return o.unlessRefused(s, at, c, func() stock.Outcome { return o.pay(s, r, at, pay) })
+	return o.unlessRefused(s, at, c, func() stock.Outcome { return o.pay(s, r, p, at, pay) })
 }
 
 func (o *Oracle) leftUnsold(s *sku, id stock.OrderID) bool {
@@ -44,7 +47,16 @@ func (o *Oracle) forgetSales() {
 	}
 }
 
-func (s *sku) refundsOf(id stock.OrderID) (all []*stock.Refund) {
+// refund is a payment that cannot buy its order.
+type refund struct {
+	stock.Refund
+	// declined means that only a Confirm has named the payment.
+	declined bool
+	// ownsOrder means that Owner also placed the order.
+	ownsOrder bool
+}
+
+func (s *sku) refundsOf(id stock.OrderID) (all []*refund) {
 	for _, f := range s.refunds {
 		if f.Order == id {
 			all = append(all, f)
@@ -53,17 +65,43 @@ func (s *sku) refundsOf(id stock.OrderID) (all []*stock.Refund) {
 	return all
 }
 
-func (s *sku) refund(id stock.OrderID, payment string) *stock.Refund {
-	for _, f := range s.refundsOf(id) {
-		if f.PaymentID == payment {
-			return f
-		}
-	}
-	return nil
+// payment is one key name's view of a payment.
+type payment struct {
+	// blank is the record that the payment would get.
+	blank refund
+	known []*refund
+	full  bool
 }
 
-func refundDue(r *row, f stock.Refund) stock.Outcome {
-	out := stock.Outcome{Code: stock.OK, Refund: &f}
+// payment looks a payment up for the order's owner, or for the caller if no record names the owner.
+func (s *sku) payment(r *row, caller string, id stock.OrderID, paymentID string) payment {
+	blank := refund{Refund: stock.Refund{Order: id, PaymentID: paymentID, Owner: caller}, declined: true}
+	if r != nil {
+		blank.Owner, blank.ownsOrder = r.order.Caller, true
+	}
+	for _, f := range s.refundsOf(id) {
+		if f.ownsOrder {
+			blank.Owner, blank.ownsOrder = f.Owner, true
+		}
+	}
+	owned := slices.DeleteFunc(s.refundsOf(id), func(f *refund) bool { return f.Owner != blank.Owner })
+	full := len(owned) == stock.MaxOrderRefunds
+	return payment{blank, slices.DeleteFunc(owned, func(f *refund) bool { return f.PaymentID != paymentID }), full}
+}
+
+func (s *sku) decline(p payment, reason stock.RefundReason) *refund {
+	f := p.blank
+	f.Reason = reason
+	s.refunds = append(s.refunds, &f)
+	return &f
+}
+
+// refundDue reports a refund, which is due from now on if it was only declined.
+func refundDue(r *row, f *refund, at stock.Position) stock.Outcome {
+	if f.declined {
+		f.declined, f.DueAt, f.Version = false, at.Now, at.Index
+	}
+	out := stock.Outcome{Code: stock.OK, Refund: new(f.Refund)}
 	if r != nil {
 		out.Order = new(r.order)
 	}
@@ -71,18 +109,20 @@ func refundDue(r *row, f stock.Refund) stock.Outcome {
 }
 
 // pay decides a payment. r is nil if the order has left memory.
-func (o *Oracle) pay(s *sku, r *row, at stock.Position, c *stock.Pay) stock.Outcome {
-	switch known, all := s.refund(c.Order, c.PaymentID), s.refundsOf(c.Order); {
-	case known != nil:
-		return refundDue(r, *known)
+func (o *Oracle) pay(s *sku, r *row, p payment, at stock.Position, c *stock.Pay) stock.Outcome {
+	switch {
+	case len(p.known) > 0 && !p.known[0].declined:
+		return refundDue(r, p.known[0], at)
 	case r != nil && r.order.PaymentID == c.PaymentID:
 		return r.outcome()
-	case len(all) == stock.MaxOrderRefunds:
-		return refundDue(r, stock.Refund{Order: c.Order, PaymentID: c.PaymentID, Reason: all[len(all)-1].Reason})
+	case len(p.known) == 0 && p.full:
+		return refuse(stock.TooManyRefunds)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
+	case len(p.known) > 0:
+		return refundDue(r, p.known[0], at)
 	}
 	reason := stock.RefundTooLate
 	if r != nil {
@@ -92,9 +132,7 @@ func (o *Oracle) pay(s *sku, r *row, at stock.Position, c *stock.Pay) stock.Outc
 			return out
 		}
 	}
-	f := stock.Refund{Order: c.Order, PaymentID: c.PaymentID, Reason: reason, DueAt: at.Now, Version: at.Index}
-	s.refunds = append(s.refunds, &f)
-	return refundDue(r, f)
+	return refundDue(r, s.decline(p, reason), at)
 }
 
 // payOrder returns either the reason for a refund or the outcome.
@@ -145,19 +183,31 @@ func (s *sku) shortage(r *row) stock.RefundReason {
 	return 0
 }
 
-func (s *sku) markRefunded(f *stock.Refund, at stock.Position, m *stock.Meta) stock.Outcome {
+func (s *sku) markRefunded(r *row, p payment, at stock.Position, m *stock.Meta) stock.Outcome {
 	switch {
-	case f == nil:
-		return refuse(stock.RefundNotFound)
-	case f.RefundedAt != 0:
+	case r != nil && r.order.PaymentID == p.blank.PaymentID:
+		return refuseWith(stock.PaymentBoughtOrder, stock.Detail{Returnable: r.order.Qty - r.order.ReturnedQty})
+	case len(p.known) > 0:
+	case p.full:
+		return refuse(stock.TooManyRefunds)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
 	case late(m, at.Now):
 		return refuse(stock.DeadlineExceeded)
 	default:
+		p.known = []*refund{s.decline(p, stock.RefundUnreported)}
+	}
+	for _, f := range p.known {
+		if f.RefundedAt != 0 {
+			continue
+		}
+		if late(m, at.Now) {
+			return refuse(stock.DeadlineExceeded)
+		}
+		refundDue(nil, f, at)
 		f.RefundedAt, f.Version = at.Now, at.Index
 	}
-	return stock.Outcome{Code: stock.OK, Refund: new(*f)}
+	return refundDue(nil, p.known[0], at)
 }
 
 func (s *sku) maxHold() int64 { return cmp.Or(s.row.MaxHoldMS, s.row.HoldTTLMS) }
@@ -198,26 +248,29 @@ func (o *Oracle) soldRetention() int64 {
 	return max(o.settings.RetentionMS, cmp.Or(o.settings.SoldRetentionMS, stock.DefaultSoldRetentionMS))
 }
 
-// evictRefunds drops the oldest refunds whose order has left memory.
+// evictRefunds drops the declined payments and the oldest paid refunds whose order has left memory.
 func (o *Oracle) evictRefunds(s *sku, now stock.Time, flushed uint64) {
-	changed := func(f *stock.Refund) stock.Time { return max(f.DueAt, f.RefundedAt) }
-	orphans := slices.DeleteFunc(slices.Clone(s.refunds), func(f *stock.Refund) bool {
+	inMemory := func(f *refund) bool {
 		return slices.ContainsFunc(s.rows, func(r *row) bool { return r.order.ID == f.Order })
-	})
-	slices.SortStableFunc(orphans, func(a, b *stock.Refund) int { return cmp.Compare(changed(a), changed(b)) })
-	for n, f := range orphans {
-		if int64(n) >= o.settings.EvictBatch || f.Version > flushed || changed(f).Add(o.soldRetention()) > now {
+	}
+	s.refunds = slices.DeleteFunc(s.refunds, func(f *refund) bool { return f.declined && !inMemory(f) })
+	paid := slices.DeleteFunc(slices.Clone(s.refunds), func(f *refund) bool { return f.RefundedAt == 0 || inMemory(f) })
+	slices.SortStableFunc(paid, func(a, b *refund) int { return cmp.Compare(a.RefundedAt, b.RefundedAt) })
+	for n, f := range paid {
+		if int64(n) >= o.settings.EvictBatch || f.Version > flushed || f.RefundedAt.Add(o.soldRetention()) > now {
 			return
 		}
-		s.refunds = slices.DeleteFunc(s.refunds, func(other *stock.Refund) bool { return other == f })
+		s.refunds = slices.DeleteFunc(s.refunds, func(other *refund) bool { return other == f })
 	}
 }
 
-// Refunds returns the refunds in memory, by SKU number and then oldest first.
+// Refunds returns the due and paid refunds in memory, by SKU number and then oldest first.
 func (o *Oracle) Refunds() (refunds []stock.Refund) {
 	for _, s := range o.skus {
 		for _, f := range s.refunds {
-			refunds = append(refunds, *f)
+			if !f.declined {
+				refunds = append(refunds, f.Refund)
+			}
 		}
 	}
 	return refunds
@@ -256,9 +309,13 @@ func (g *generator) aboutRefund() stock.Command {
 	if all := g.oracle.Refunds(); len(all) > 0 && g.roll(6) != 5 {
 		f = oneOf(g, all...)
 	}
-	switch g.roll(5) {
+	switch g.roll(6) {
+	case 5: // a refund that overtakes its payment
+		f = stock.Refund{Order: g.order(pending), PaymentID: g.numbered("p", g.roll(3))}
 	case 2:
-		return &stock.Pay{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
+		c := &stock.Pay{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
+		c.Caller = oneOf(g, f.Owner, "partner")
+		return c
 	case 3:
 		return &stock.Confirm{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
 	case 4:
@@ -266,7 +323,9 @@ func (g *generator) aboutRefund() stock.Command {
 			g.emit(&stock.Pay{Meta: g.nodeMeta(), Order: f.Order, PaymentID: g.numbered("q", len(g.steps))})
 		}
 	}
-	return &stock.MarkRefunded{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
+	c := &stock.MarkRefunded{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
+	c.Caller, c.Admin = oneOf(g, f.Owner, f.Owner, "partner"), g.roll(3) == 2
+	return c
 }
 
 func (g *generator) amend() stock.Command {

@@ -106,14 +106,8 @@ func remembered(o *stocktest.Oracle, c stock.Command, out stock.Outcome) bool {
 	if out.Code != stock.SoldOut && out.Code != stock.SoldOutPending && out.Code != stock.InsufficientStock {
 		return false
 	}
-	switch c := c.(type) {
-	case *stock.Place:
-		return o.Counters(c.SKU).Available >= c.Qty
-	case *stock.Confirm:
-		order := o.Read(&stock.GetOrder{Order: c.Order}).Order
-		return o.Counters(order.SKU).Available >= order.Qty
-	}
-	return false
+	order, ok := c.(*stock.Place)
+	return ok && o.Counters(order.SKU).Available >= order.Qty
 }
 
 func TestSequencesReachEveryRule(t *testing.T) {
@@ -139,7 +133,7 @@ func TestSequencesReachEveryRule(t *testing.T) {
 	}
 	for _, what := range []string{
 		"Place expires held", "Place expires open", "Adjust expires held", "Confirm expires held", "Confirm expires open",
-		"Place remembered", "Confirm remembered", "Cancel expires held", "Cancel expires open", "Expire expires held", "Expire expires open",
+		"Place remembered", "Confirm payment_refused", "Cancel expires held", "Cancel expires open", "Expire expires held", "Expire expires open",
 	} {
 		if n[what] < 10 {
 			t.Errorf("%s: %d times", what, n[what])

@@ -20,7 +20,7 @@ type sku struct {
 	refused  map[retryKey]remembered
 	done     map[scope]remembered
 	adjusted []adjustment
-	refunds  []*stock.Refund
+	refunds  []*refund
 	// maybeSold is the highest counter whose order may have been sold and evicted.
 	maybeSold uint64
 	queue     *queue
@@ -32,9 +32,7 @@ type sku struct {
 type row struct {
 	fence        bool
 	first, order stock.Order // as placed, and current
-	// refused remembers refusals of Confirm by payment id.
-	refused map[string]remembered
-	returns []returnRecord
+	returns      []returnRecord
 }
 
 type returnRecord struct {
@@ -51,7 +49,7 @@ type adjustment struct {
 func (s *sku) add(issuer stock.Issuer, o stock.Order, fence bool) *row {
 	s.last++
 	o.ID = stock.OrderID{Issuer: issuer, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: s.last}
-	r := &row{fence: fence, first: o, order: o, refused: map[string]remembered{}}
+	r := &row{fence: fence, first: o, order: o}
 	s.rows = append(s.rows, r)
 	return r
 }

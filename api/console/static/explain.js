@@ -99,7 +99,8 @@ function row(f, now) {
   const details = f.code
     ? [refusal(f.code), f.count > 1 && `${number(f.count)} times since ${moment(f.first_at, now)}`, `on ${f.node}`]
     : [f.qty && plural(f.qty, 'unit'), f.expires_at && `until ${moment(f.expires_at, now)}`,
-      f.payment_id && `payment ${f.payment_id}`, f.late && 'late', f.reason && words(f.reason)];
+      f.payment_id && `payment ${f.payment_id}`, f.owner && `key ${f.owner}`,
+      f.late && 'late', f.reason && words(f.reason)];
   return h('tr',
     h('td.when', moment(f.at, now), h('small', `.${f.at.slice(-4, -1)}`)),
     h('td.result', { 'data-colour': colour }, label),

@@ -82,6 +82,9 @@ func factDetail(f explain.Fact) string {
 	if f.PaymentID != "" {
 		parts = append(parts, "payment "+f.PaymentID)
 	}
+	if f.Owner != "" {
+		parts = append(parts, "key "+f.Owner)
+	}
 	if f.Late {
 		parts = append(parts, "late")
 	}

@@ -58,7 +58,7 @@ func (f *Feed) Apply(e client.Event) error {
 		}
 	case "payment.recorded":
 		after.Payment = data.PaymentID
-	case "payment.refund_due":
+	case "payment.refund_due", "payment.refunded":
 		f.refunds[sale.PaymentKey{Order: data.Order, Payment: data.PaymentID}] = data.Reason
 	}
 	if after.ID != "" {

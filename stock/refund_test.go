@@ -1,0 +1,223 @@
+package stock
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// orderings calls visit with every sequence of n of the steps. A step can repeat, as a retry does.
+func orderings(steps []string, n int, prefix []string, visit func([]string)) {
+	if len(prefix) == n {
+		visit(prefix)
+		return
+	}
+	for _, step := range steps {
+		orderings(steps, n, append(slices.Clip(prefix), step), visit)
+	}
+}
+
+// paymentWalk sends one payment through the routes, and records what the shop learns about it.
+type paymentWalk struct {
+	*shop
+	id  OrderID
+	now Time
+	// refused is set once a response has allowed the shop to void or refund the payment.
+	bought, refused, paidBack bool
+}
+
+// step passes a command through admission, as a leader does. Other steps change the circumstances.
+func (w *paymentWalk) step(name string) (broken string) {
+	w.now++
+	m := Meta{Caller: "shop", Key: fmt.Sprint("step-", w.now), Deadline: w.now + 1, Retry: w.now%2 == 0}
+	switch name {
+	case "expire":
+		w.now = max(w.now, 1000)
+		w.apply(w.now, &Expire{SKU: "tea"})
+	case "restock":
+		w.apply(w.now, &Adjust{Meta: m, SKU: "tea", Delta: 1})
+	case "return":
+		w.apply(w.now, &Return{Meta: m, Order: w.id, Restock: true})
+	case "confirm":
+		out := w.send(&Confirm{m, w.id, "p"})
+		w.bought, w.refused = w.bought || out.Code == OK, w.refused || out.Code != OK
+	case "payments":
+		out := w.send(&Pay{m, w.id, "p"})
+		if out.Code != OK || out.Refund != nil && !slices.Contains(w.Refunds(), *out.Refund) {
+			return "the payment has no recorded result"
+		}
+		if w.paidBack && (out.Refund == nil || out.Refund.RefundedAt == 0) {
+			return "the refund is forgotten"
+		}
+		w.bought, w.refused = w.bought || out.Refund == nil, w.refused || out.Refund != nil
+	case "refunds":
+		out := w.send(&MarkRefunded{m, w.id, "p"})
+		if w.bought && out.Code != PaymentBoughtOrder || !w.bought && out.Code != OK {
+			return "the refund got " + out.Code.String()
+		}
+		w.paidBack, w.refused = !w.bought, w.refused || !w.bought
+	}
+	if r := w.order(w.id); w.bought && w.refused || w.bought != (string(r.paymentID) == "p") {
+		return "the payment has two results"
+	}
+	return ""
+}
+
+func (w *paymentWalk) send(c Command) Outcome {
+	if action, out := new(Admission).Admit(w.Ledger, w.now, &Flight{Req: c}); action == Reply {
+		return out
+	}
+	return w.apply(w.now, c)
+}
+
+// Whatever the order of the routes, a payment never both buys its order and is refused (R28).
+func TestOneDecisionOnAllRoutes(t *testing.T) {
+	t.Parallel()
+	steps := []string{"confirm", "payments", "refunds", "return", "expire", "restock"}
+	for _, mode := range []Mode{ModeHold, ModeOnOrder, ModeOnPayment} {
+		var bought, refused int
+		orderings(steps, 4, nil, func(sequence []string) {
+			w := &paymentWalk{shop: newShop(t, mode, 1)}
+			w.id = w.place(0, "ann", 1)
+			if mode == ModeOnPayment {
+				w.pay(0, w.place(0, "bob", 1), "the last unit", 0)
+			}
+			for _, name := range slices.Concat(sequence, []string{"payments"}) {
+				if broken := w.step(name); broken != "" {
+					t.Fatalf("%v: %s: at %s, %s", mode, strings.Join(sequence, ", "), name, broken)
+				}
+			}
+			bought, refused = bought+int(bit(w.bought)), refused+int(bit(w.refused))
+		})
+		if bought == 0 || refused == 0 {
+			t.Errorf("%v: vacuous: %d bought and %d refused", mode, bought, refused)
+		}
+	}
+}
+
+// A shop that voids a declined payment owes nothing, and has nothing to mark.
+func TestDeclinedPaymentLeavesWithItsOrder(t *testing.T) {
+	s := newShop(t, ModeHold, 1)
+	id := s.place(0, "ann", 1)
+	s.want(1000, &Confirm{Order: id, PaymentID: "p"}, OrderExpired)
+	if stored := s.book.Changes(Span{Limit: 100}).Refunds; len(stored) > 0 || s.useOf("shop").refunds != 1 {
+		t.Errorf("storage got %+v, and memory has %+v", stored, s.useOf("shop"))
+	}
+	s.flush(3000)
+	if s.useOf("shop").refunds != 0 || s.book.Hash() != s.book.Cut().Hash() {
+		t.Errorf("after the eviction: %+v", s.useOf("shop"))
+	}
+}
+
+func TestRefundIsDueOnlyIfRecorded(t *testing.T) {
+	s := newShop(t, ModeOnPayment, 1)
+	ann, bob := s.place(0, "ann", 1), s.place(0, "bob", 1)
+	s.pay(1, bob, "bob", 0)
+	for i := range MaxOrderRefunds {
+		s.pay(2, ann, fmt.Sprint(i), RefundSoldOut)
+	}
+	s.want(3, &Adjust{SKU: "tea", Delta: 1}, OK)
+	for _, c := range []Command{&Confirm{Meta{}, ann, "new"}, &Pay{Meta{}, ann, "new"}, &MarkRefunded{Meta{}, ann, "new"}} {
+		s.want(4, c, TooManyRefunds)
+	}
+	s.want(4, &MarkRefunded{Order: ann, PaymentID: "15"}, OK)
+	if len(s.Refunds()) != MaxOrderRefunds {
+		t.Errorf("%d refunds", len(s.Refunds()))
+	}
+}
+
+// evictedOrders returns orders of "shop" that have left memory unsold at time 3,000.
+func (s *shop) evictedOrders(n int) (ids []OrderID) {
+	for range n {
+		id := s.place(0, "ann", 1)
+		s.want(0, &Cancel{Order: id}, OK)
+		ids = append(ids, id)
+	}
+	s.flush(3000)
+	return ids
+}
+
+func TestRefundsOfEvictedOrdersAreScoped(t *testing.T) {
+	s := newShop(t, ModeHold, 1)
+	id, partner := s.evictedOrders(1)[0], Meta{Caller: "partner"}
+	for i := range MaxOrderRefunds {
+		s.want(3000, &Pay{partner, id, fmt.Sprint(i)}, OK)
+	}
+	s.want(3000, &Pay{partner, id, "more"}, TooManyRefunds)
+	s.want(3001, &MarkRefunded{partner, id, "0"}, OK)
+	if f := s.pay(3002, id, "0", RefundTooLate).Refund; f.Owner != "shop" || f.DueAt != 3002 || f.RefundedAt != 0 {
+		t.Errorf("the shop got the partner's refund: %+v", f)
+	}
+	s.pay(3002, id, "1", RefundTooLate)
+	s.pay(3002, id, "2", RefundTooLate)
+	s.want(3003, &MarkRefunded{partner, id, "1"}, OK)
+	s.want(3004, &MarkRefunded{Meta{Caller: "ops", Admin: true}, id, "2"}, OK)
+	paid := map[string]Time{}
+	for _, f := range restored(t, s.book).slots[0].ledger.Refunds() {
+		if f.RefundedAt != 0 {
+			paid[f.Owner+" "+f.PaymentID] = f.RefundedAt
+		}
+	}
+	if got := fmt.Sprint(paid); got != "map[partner 0:3001 partner 1:3003 partner 2:3004 shop 2:3004]" {
+		t.Errorf("paid refunds: %s", got)
+	}
+}
+
+func TestRefundsOfACallerAreBounded(t *testing.T) {
+	s := newShop(t, ModeHold, 1)
+	ids, a := s.evictedOrders(3), Admission{MaxRecords: 10}
+	send := func(c Command) Outcome {
+		if action, out := a.Admit(s.Ledger, 3000, &Flight{Req: c}); action == Reply {
+			return out
+		}
+		return s.apply(3000, c)
+	}
+	partner := Meta{Caller: "partner"}
+	for i := range 45 {
+		send(&Pay{partner, ids[i%3], fmt.Sprint(i)})
+	}
+	if n := len(s.Refunds()); n != a.MaxRecords+recordsPerUnit {
+		t.Errorf("the partner has %d refunds", n)
+	}
+	held := s.want(3000, &Place{Meta: partner, SKU: "tea", User: "eve", Qty: 1}, OK).Order.ID
+	for _, c := range []struct {
+		name    string
+		command Command
+		want    Code
+	}{
+		{"another payment", &Pay{partner, ids[0], "more"}, Overloaded},
+		{"an unreported refund", &MarkRefunded{partner, ids[0], "more"}, Overloaded},
+		{"a recorded refund", &MarkRefunded{partner, ids[0], "0"}, OK},
+		{"a sale", &Pay{partner, held, "sale"}, OK},
+		{"the shop's payment", &Pay{Meta{Caller: "shop"}, ids[0], "real"}, OK},
+	} {
+		if out := send(c.command); out.Code != c.want {
+			t.Errorf("%s: %v, want %v", c.name, out.Code, c.want)
+		}
+	}
+}
+
+// All obstacles apply at once: age, eviction, a restore, a freeze, a broken invariant, full tables
+// and memory pressure.
+func TestUnpaidRefundCanAlwaysBeMarked(t *testing.T) {
+	s := newShop(t, ModeHold, 1)
+	id := s.evictedOrders(1)[0]
+	for i := range MaxOrderRefunds {
+		s.pay(3000, id, fmt.Sprint(i), RefundTooLate)
+	}
+	const years = 1 << 40
+	s.want(years, &FlushSpan{Index: s.book.index, First: 1, Last: 1, Early: true}, OK)
+	s.want(years, &RaiseEpoch{Epoch: 1, Issuer: 1}, OK)
+	s.want(years, &Freeze{SKU: "tea", Frozen: true}, OK)
+	l := restored(t, s.book).slots[0].ledger
+	l.broken = true
+	c := &MarkRefunded{Meta{Caller: "shop", Key: "k", Deadline: years + 1, Retry: true}, id, "0"}
+	a := Admission{MemoryShort: true, MaxRemembered: 1}
+	if action, out := a.Admit(l, years, &Flight{Req: c}); action != Propose || CriticalPressure.Refuses(c, l) {
+		t.Fatalf("not admitted: %v", out.Code)
+	}
+	if out := l.Apply(Position{Index: s.book.index + 1, Now: years}, c); out.Code != OK || out.Refund.RefundedAt != years {
+		t.Errorf("%v, %+v", out.Code, out.Refund)
+	}
+}
