@@ -20,9 +20,13 @@ install: ## the binary, the unit and its files, as root; DESTDIR=/tmp/image for 
 	install -d -m 0755 $(DESTDIR)/etc/systemd/system
 	sed 's|/usr/local/|$(PREFIX)/|' deploy/holdfast.service >$(DESTDIR)/etc/systemd/system/holdfast.service
 	chmod 0644 $(DESTDIR)/etc/systemd/system/holdfast.service
+	install -m 0644 docs/webhooks.md $(DESTDIR)$(PREFIX)/share/doc/holdfast/webhooks.md
+	sed 's|/usr/local/|$(PREFIX)/|' deploy/holdfast-relay.service >$(DESTDIR)/etc/systemd/system/holdfast-relay.service
+	chmod 0644 $(DESTDIR)/etc/systemd/system/holdfast-relay.service
 	install -D -m 0644 deploy/holdfast.sysusers $(DESTDIR)/etc/sysusers.d/holdfast.conf
 	install -d -m 0755 $(DESTDIR)/etc/holdfast
 	test -e $(DESTDIR)/etc/holdfast/holdfast.env || install -m 0640 deploy/holdfast.env $(DESTDIR)/etc/holdfast/holdfast.env
+	test -e $(DESTDIR)/etc/holdfast/relay.env || install -m 0600 deploy/relay.env $(DESTDIR)/etc/holdfast/relay.env
 
 test: ## every test but the long ones (LONG_TESTS=1 for those)
 	$(GO) test ./...

@@ -3,10 +3,13 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +17,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
@@ -72,13 +76,14 @@ type relayProcess struct {
 	log bytes.Buffer
 }
 
-func launchRelay(t *testing.T, dir, admin, receiver string) *relayProcess {
+func launchRelay(t testing.TB, dir, admin, url string, args ...string) *relayProcess {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(dir, "secret"), []byte(hookSecret+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	p := &relayProcess{Cmd: exec.CommandContext(waittest.Context(t), program(t), "feed", "relay", "--admin-addr", admin,
-		"--url", "http://"+receiver+"/hooks", "--secret-file", "secret", "--state-file", "state", "--cursor", "start", "--types", "order")}
+		"--url", url, "--secret-file", "secret", "--state-file", "state", "--cursor", "start", "--types", "order")}
+	p.Args = append(p.Args, args...)
 	p.Dir, p.Stderr = dir, &p.log
 	if err := p.Start(); err != nil {
 		t.Fatal(err)
@@ -94,8 +99,8 @@ func (p *relayProcess) end(signal syscall.Signal) int {
 	return p.ProcessState.ExitCode()
 }
 
-// A receiver that fails, redirects, hangs and restarts gets all pages in order. Package relay tests
-// the timeout and the pauses in virtual time.
+// A receiver that fails, redirects, hangs and restarts gets all pages in order. Package webhook
+// tests the timeout and the pauses in virtual time.
 func TestFeedRelay(t *testing.T) {
 	t.Parallel()
 	addrs, err := child.FreeAddrs(1)
@@ -105,12 +110,15 @@ func TestFeedRelay(t *testing.T) {
 	dir, n, calls := t.TempDir(), launch(t, t.TempDir()), make(chan webhookCall)
 	want := sellTickets(t, clientOf(t, n).Retrying(client.RetryPolicy{}), 900)
 	stopReceiver := webhookReceiver(t, addrs[0], calls)
-	relay := launchRelay(t, dir, n.Ready.Admin, addrs[0])
+	startRelay := func() *relayProcess {
+		return launchRelay(t, dir, n.Ready.Admin, "http://"+addrs[0]+"/hooks", "--max-page-events", "200", "--receiver-timeout", "10m")
+	}
+	relay := startRelay()
 	restartRelay := func(signal syscall.Signal, wantCode int) {
 		if code := relay.end(signal); code != wantCode {
 			t.Fatalf("exit code %d after signal %d: %s", code, signal, &relay.log)
 		}
-		relay = launchRelay(t, dir, n.Ready.Admin, addrs[0])
+		relay = startRelay()
 	}
 	firstRelay := relay
 	faults := []func(webhookCall){
@@ -159,6 +167,80 @@ func TestFeedRelay(t *testing.T) {
 	if code := relay.end(0); code != 1 || !strings.Contains(relay.log.String(), "410 Gone") {
 		t.Errorf("exit code %d after 410: %s", code, &relay.log)
 	}
+}
+
+// The relay's first node is down, and its receiver has a private CA.
+func TestFeedRelayFlags(t *testing.T) {
+	t.Parallel()
+	addrs, err := child.FreeAddrs(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir, n, receiver := t.TempDir(), launch(t, t.TempDir()), httptest.NewTLSServer(&pageReceiver{})
+	t.Cleanup(receiver.Close)
+	sellTickets(t, clientOf(t, n).Retrying(client.RetryPolicy{}), 3)
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: receiver.Certificate().Raw})
+	if err := os.WriteFile(filepath.Join(dir, "ca.pem"), ca, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, flag := range []string{"--receiver-ca", "--ca"} {
+		relay := launchRelay(t, dir, addrs[0]+","+n.Ready.Admin, receiver.URL,
+			flag, "ca.pem", "--metrics-addr", addrs[1], "--state-file", "state"+flag)
+		waittest.Until(t, "the metrics count three events with "+flag, func() bool {
+			resp, err := http.Get("http://" + addrs[1] + "/metrics")
+			if err != nil {
+				return false
+			}
+			defer resp.Body.Close()
+			text, _ := io.ReadAll(resp.Body)
+			return bytes.Contains(text, []byte("\nholdfast_relay_events_total 3\n"))
+		})
+		relay.end(syscall.SIGTERM)
+	}
+}
+
+// BenchmarkRelay measures a relay process that sends b.N events of one SKU from a node process. The
+// receiver verifies and decodes each page, and adds a round trip of 50 ms. The time includes the
+// relay's start and the growth of its pages, so use -benchtime 400000x.
+func BenchmarkRelay(b *testing.B) {
+	const roundTrip, batch = 50 * time.Millisecond, 1000
+	n := launch(b, b.TempDir(), "--sink", "none")
+	c := clientOf(b, n).Retrying(client.RetryPolicy{})
+	if _, err := c.CreateSKU(b.Context(), client.SKUSpec{SKU: "concert", Stock: int64(b.N), Mode: "on_order"}); err != nil {
+		b.Fatal(err)
+	}
+	items := make([]client.BatchItem, b.N)
+	for i := range items {
+		order := client.NewOrder{SKU: "concert", User: fmt.Sprintf("%036d", i), ClientRef: fmt.Sprintf("%036d", i)}
+		items[i] = client.BatchItem{Key: fmt.Sprint(i), NewOrder: order}
+	}
+	for part := range slices.Chunk(items, batch) {
+		if _, err := c.PlaceBatch(b.Context(), part); err != nil {
+			b.Fatal(err)
+		}
+	}
+	hook, _ := webhooks.NewWebhook(hookSecret)
+	counts := make(chan int, b.N)
+	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		var message struct {
+			Data struct{ Events []struct{ ID string } }
+		}
+		body, err := io.ReadAll(r.Body)
+		if err := errors.Join(err, hook.Verify(body, r.Header), json.Unmarshal(body, &message)); err != nil {
+			b.Error(err)
+		}
+		<-time.After(roundTrip)
+		counts <- len(message.Data.Events)
+	}))
+	b.Cleanup(receiver.Close)
+	b.ResetTimer()
+	launchRelay(b, b.TempDir(), n.Ready.Admin, receiver.URL)
+	pages := 0
+	for events := 0; events < b.N; pages++ {
+		events += waittest.Receive(b, "a webhook", counts)
+	}
+	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "events/s")
+	b.ReportMetric(float64(pages), "pages")
 }
 
 // sellTickets sells out a new SKU, and returns the IDs of its orders in log order.

@@ -20,7 +20,7 @@ import (
 )
 
 // launch runs a node on dir and free ports until the test ends.
-func launch(t *testing.T, dir string, args ...string) *child.Node {
+func launch(t testing.TB, dir string, args ...string) *child.Node {
 	t.Helper()
 	n, err := startNode(waittest.Context(t), program(t), dir, args...)
 	if err != nil {

@@ -97,7 +97,7 @@ func TestSystemdIsNotifiedOfEachState(t *testing.T) {
 // By default Go turns the watchdog's SIGABRT into exit code 2, after which the unit does not
 // restart. The unit's environment must prevent that.
 func TestWatchdogEndsWithASignal(t *testing.T) {
-	_, unit := unitFile(t, "")
+	_, unit := unitFile(t, "holdfast.service", "")
 	for _, line := range regexp.MustCompile(`(?m)^Environment=(\w+)=(.*)$`).FindAllStringSubmatch(unit, -1) {
 		t.Setenv(line[1], line[2])
 	}
@@ -152,9 +152,9 @@ func systemdAnalyze(t *testing.T) string {
 }
 
 // unitFile copies the unit and points it at the test binary, which systemd-analyze must find.
-func unitFile(t *testing.T, dropIn string) (path, text string) {
+func unitFile(t *testing.T, name, dropIn string) (path, text string) {
 	t.Helper()
-	b, err := os.ReadFile("../../deploy/holdfast.service")
+	b, err := os.ReadFile("../../deploy/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -163,7 +163,7 @@ func unitFile(t *testing.T, dropIn string) (path, text string) {
 		t.Fatalf("the unit does not start %s", installed)
 	}
 	text = strings.ReplaceAll(string(b), installed, program(t))
-	path = filepath.Join(t.TempDir(), "holdfast.service")
+	path = filepath.Join(t.TempDir(), name)
 	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -180,17 +180,19 @@ func unitFile(t *testing.T, dropIn string) (path, text string) {
 	return path, text
 }
 
-// The unit is valid and hardened, with and without the drop-in.
+// The units are valid and hardened, with and without the drop-in.
 func TestUnit(t *testing.T) {
 	analyze := systemdAnalyze(t)
-	for _, dropIn := range []string{"", "credentials.conf"} {
-		unit, _ := unitFile(t, dropIn)
+	for _, c := range []struct{ name, dropIn string }{
+		{"holdfast.service", ""}, {"holdfast.service", "credentials.conf"}, {"holdfast-relay.service", ""},
+	} {
+		unit, _ := unitFile(t, c.name, c.dropIn)
 		for _, args := range [][]string{
 			{"verify", "--man=no", "--recursive-errors=no", unit}, {"security", "--no-pager", "--offline=yes", "--threshold=" + maxExposure, unit},
 		} {
 			out, err := exec.Command(analyze, args...).CombinedOutput()
-			if err != nil || args[0] == "verify" && strings.Contains(string(out), "holdfast.service:") {
-				t.Errorf("%s, with %q: %v\n%s", args[0], dropIn, err, out)
+			if err != nil || args[0] == "verify" && strings.Contains(string(out), c.name+":") {
+				t.Errorf("%s of %+v: %v\n%s", args[0], c, err, out)
 			}
 		}
 	}
@@ -198,7 +200,7 @@ func TestUnit(t *testing.T) {
 
 func TestUnitCheckDetectsATypo(t *testing.T) {
 	analyze := systemdAnalyze(t)
-	path, text := unitFile(t, "")
+	path, text := unitFile(t, "holdfast.service", "")
 	if err := os.WriteFile(path, []byte(strings.Replace(text, "ProtectHome=yes", "ProtectHme=yes", 1)), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -224,7 +226,7 @@ func TestUnitSettings(t *testing.T) {
 			t.Setenv(e[1], e[2])
 		}
 	}
-	_, unit := unitFile(t, "")
+	_, unit := unitFile(t, "holdfast.service", "")
 	start := regexp.MustCompile(`(?m)^ExecStart=\S+ (.*)$`).FindStringSubmatch(unit)
 	if start == nil {
 		t.Fatal("no ExecStart")
@@ -235,5 +237,26 @@ func TestUnitSettings(t *testing.T) {
 	}
 	if !strings.Contains(unit, "\nTimeoutStopSec=60\n") || !strings.Contains(unit, "\nRestartPreventExitStatus=2 4\n") {
 		t.Error("the stop timeout or the exit codes differ from docs/operating.md")
+	}
+}
+
+// The relay's flags and example variables exist: it fails only on the missing secret.
+func TestRelayUnitSettings(t *testing.T) {
+	env, err := os.ReadFile("../../deploy/relay.env")
+	if err != nil {
+		t.Fatal(err)
+	}
+	examples := regexp.MustCompile(`(?m)^#(HOLDFAST_[A-Z_]+)=(.*)$`).FindAllStringSubmatch(string(env), -1)
+	if len(examples) < 7 {
+		t.Fatalf("%q", examples)
+	}
+	for _, e := range examples {
+		t.Setenv(e[1], e[2])
+	}
+	_, unit := unitFile(t, "holdfast-relay.service", "")
+	_, start, _ := strings.Cut(unit, "\nExecStart=")
+	start, _, _ = strings.Cut(start, "\n")
+	if code, text := runFailing(t, strings.Fields(start)[1:]...); code != 2 || !strings.Contains(text, "open %d/hook.secret") {
+		t.Errorf("exit code %d: %s", code, text)
 	}
 }

@@ -60,8 +60,8 @@ func serve(db *sql.DB, address, secretFile string) error {
 	if err != nil {
 		return err
 	}
-	// maxBodyBytes leaves room above the feed's largest page of 1 MiB.
-	const maxBodyBytes = 2 << 20
+	// maxBodyBytes leaves room above the relay's largest page, which is 4 MiB by default.
+	const maxBodyBytes = 8 << 20
 	handler := http.MaxBytesHandler(receive(db, hook), maxBodyBytes)
 	return (&http.Server{Addr: address, Handler: handler, ReadTimeout: 15 * time.Second}).ListenAndServe()
 }

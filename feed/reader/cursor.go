@@ -52,7 +52,7 @@ func (c *cursor) String() string {
 	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b)))
 }
 
-// parseCursor accepts the text of a cursor with two optional suffixes:
+// parseCursor accepts the text of a cursor with two optional suffixes (ADR 70):
 //
 //	CURSOR [.EVENT-ID]... [~LABEL]
 //

@@ -1,31 +1,38 @@
 package webhook
 
 import (
+	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"net/netip"
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 )
 
 const (
-	// sendTimeout ends a delivery to a hanging receiver, which blocks all later webhooks.
-	sendTimeout = 15 * time.Second
+	// DefaultTimeout is the lowest timeout that Standard Webhooks recommends.
+	DefaultTimeout = 15 * time.Second
 	// maxRetryAfter keeps a mistaken header from stopping the relay until its cursor expires.
 	maxRetryAfter = time.Hour
 	// Standard Webhooks defines the size of a secret.
 	minSecretBytes, maxSecretBytes = 24, 64
-	// maxDiscardedBytes of a response are read so that the connection can be reused. Beyond that, a
-	// new connection is cheaper.
-	maxDiscardedBytes = 64 << 10
+	// The status decides a delivery. The response's body is read only so that the connection can be
+	// reused, and beyond these limits a new connection is cheaper.
+	maxBodyBytes, maxBodyWait = 64 << 10, 100 * time.Millisecond
+	// maxLoggedBytes of an error's body or location are logged.
+	maxLoggedBytes = 200
 )
 
 // ErrGone means that the receiver wants no more webhooks.
@@ -34,25 +41,45 @@ var ErrGone = errors.New("the receiver responded with 410 Gone")
 // ErrSecret means that the content of the secret file is invalid.
 var ErrSecret = errors.New("invalid secret")
 
+// ReceiverConfig configures a Receiver.
+type ReceiverConfig struct {
+	URL string
+	// Secrets is the content of the secret file.
+	Secrets string
+	// Timeout ends a request to a hanging receiver, which blocks later webhooks. It is required.
+	Timeout time.Duration
+	// RootCAs verify the receiver. The default is the system pool.
+	RootCAs *x509.CertPool
+	// AllowHTTP permits plain HTTP to other hosts than loopback.
+	AllowHTTP bool
+}
+
 // Receiver is the destination of the webhooks.
 type Receiver struct {
 	url       string
+	timeout   time.Duration
 	signers   []*webhooks.Webhook
-	transport http.RoundTripper // Unlike an http.Client, it follows no redirects.
+	transport *http.Transport // Unlike an http.Client, it follows no redirects.
 }
 
-// NewReceiver validates a URL and the content of a secret file. Errors contain neither.
-func NewReceiver(address, secrets string) (*Receiver, error) {
-	u, err := url.Parse(address)
-	if err != nil || u.Hostname() == "" || u.User != nil {
+// NewReceiver validates the URL and the secrets. Errors contain neither.
+func NewReceiver(cfg ReceiverConfig) (*Receiver, error) {
+	u, err := url.Parse(cfg.URL)
+	if err != nil || u.Hostname() == "" || u.User != nil || u.Scheme != "https" && u.Scheme != "http" {
 		return nil, errors.New("--url must have the form https://HOST/PATH; on loopback, http://127.0.0.1:PORT/PATH is allowed too")
 	}
 	ip, _ := netip.ParseAddr(u.Hostname())
-	if loopback := u.Hostname() == "localhost" || ip.IsLoopback(); u.Scheme != "https" && (u.Scheme != "http" || !loopback) {
-		return nil, errors.New("--url must use https, or http with a loopback address")
+	if loopback := u.Hostname() == "localhost" || ip.IsLoopback(); u.Scheme == "http" && !loopback && !cfg.AllowHTTP {
+		return nil, errors.New("--url must use https, because events contain user names; in a private network, add --allow-http")
 	}
-	r := &Receiver{url: address, transport: http.DefaultTransport}
-	for secret := range strings.FieldsSeq(secrets) {
+	// This transport uses HTTP/1.1. One request is in flight at a time, so HTTP/2 would gain
+	// nothing, and its flow control would cost a large page several round trips.
+	transport := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: cfg.RootCAs, MinVersion: tls.VersionTLS12},
+		TLSHandshakeTimeout: cfg.Timeout, IdleConnTimeout: 90 * time.Second, MaxResponseHeaderBytes: maxBodyBytes,
+	}
+	r := &Receiver{url: cfg.URL, timeout: cfg.Timeout, transport: transport}
+	for secret := range strings.FieldsSeq(cfg.Secrets) {
 		encoded, ok := strings.CutPrefix(secret, "whsec_")
 		key, err := base64.StdEncoding.DecodeString(encoded)
 		if !ok || err != nil || len(key) < minSecretBytes || len(key) > maxSecretBytes {
@@ -70,37 +97,68 @@ func NewReceiver(address, secrets string) (*Receiver, error) {
 	return r, nil
 }
 
-// post sends m once, signed with the current time. The status is 0 after an error.
-func (r *Receiver) post(ctx context.Context, m message) (status int, retryAfter time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+// post sends m once.
+func (r *Receiver) post(ctx context.Context, m *message) response {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url, strings.NewReader(m.Body))
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	req, err := r.newRequest(httptrace.WithClientTrace(ctx, trace), m)
 	if err != nil {
-		return 0, 0, err
+		return response{err: err}
+	}
+	resp, err := r.transport.RoundTrip(req)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("no response within %v: %w", r.timeout, err)
+	}
+	if err != nil {
+		return response{connected: connected.Load(), err: err}
+	}
+	defer resp.Body.Close()
+	defer time.AfterFunc(maxBodyWait, cancel).Stop()
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxBodyBytes))
+	return response{status: resp.StatusCode, header: resp.Header, connected: true, err: statusError(resp, body)}
+}
+
+// newRequest signs m with the current time.
+func (r *Receiver) newRequest(ctx context.Context, m *message) (*http.Request, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url, bytes.NewReader(m.body))
+	if err != nil {
+		return nil, err
 	}
 	now, signatures := time.Now(), make([]string, len(r.signers))
 	for i, signer := range r.signers {
-		signatures[i], err = signer.Sign(m.ID, now, []byte(m.Body))
+		signatures[i], err = signer.Sign(m.id, now, m.body)
 		if err != nil {
-			return 0, 0, err
+			return nil, err
 		}
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "holdfast-relay")
-	req.Header.Set(webhooks.HeaderWebhookID, m.ID)
+	req.Header.Set(webhooks.HeaderWebhookID, m.id)
 	req.Header.Set(webhooks.HeaderWebhookTimestamp, strconv.FormatInt(now.Unix(), 10))
 	req.Header.Set(webhooks.HeaderWebhookSignature, strings.Join(signatures, " "))
-	resp, err := r.transport.RoundTrip(req)
-	if err != nil {
-		return 0, 0, err
-	}
-	defer resp.Body.Close()
-	_, _ = io.CopyN(io.Discard, resp.Body, maxDiscardedBytes) // lets the connection be reused
-	return resp.StatusCode, parseRetryAfter(resp.Header.Get("Retry-After")), nil
+	return req, nil
 }
 
-// parseRetryAfter accepts seconds or a date. The result is 0 or negative for any other value.
-func parseRetryAfter(value string) time.Duration {
+// statusError returns nil for 2xx.
+func statusError(resp *http.Response, body []byte) error {
+	text := strings.Join(strings.Fields(string(body)), " ")
+	switch location, err := resp.Location(); {
+	case resp.StatusCode/100 == 2:
+		return nil
+	case resp.StatusCode/100 == 3 && err == nil:
+		location.User, location.RawQuery = nil, "" // Either can repeat a token from --url.
+		text = "location " + location.String()
+	case text == "":
+		text = http.StatusText(resp.StatusCode)
+	}
+	return fmt.Errorf("status %d: %.*s", resp.StatusCode, maxLoggedBytes, text)
+}
+
+// retryAfter accepts seconds or a date. The result is 0 or negative for any other value.
+func (r *response) retryAfter() time.Duration {
+	value := r.header.Get("Retry-After")
 	if at, err := http.ParseTime(value); err == nil {
 		return min(time.Until(at), maxRetryAfter)
 	}

@@ -1,63 +1,88 @@
 // Package webhook sends the change feed to a URL as signed Standard Webhooks.
 //
-// [Run] repeats three steps: read a page from the cluster, store its messages in the state file,
-// and send them until the receiver accepts them. Start reading there.
+// One goroutine reads the feed ahead (read.go). [Run] appends its events to the state file
+// (state.go), and sends the first of them as one page (message.go) until the receiver accepts it
+// (send.go). Pages grow while the receiver is quick, and are divided when it fails (size.go,
+// failure.go). Only an operator can set an event aside (skip.go). Start reading at relay.step.
 //
 // Invariants:
 //
-//   - A message is durable before it is sent, so a retry or a restart sends the same ID and body.
-//   - One message is in flight at a time, and no message is skipped.
-//   - The cursor of a page is the next_cursor of the page that was sent before.
+//   - A message is durable before it is sent, so a retry or a restart can repeat its ID and body.
+//   - One message is in flight at a time. Throughput comes from the size of a page (ADR 70).
+//   - The cursor of a page is the next_cursor of the page that was accepted before.
+//   - An event leaves the state file only when it is accepted, or durable in a file of its own.
 package webhook
 
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"math/rand/v2"
-	"net/http"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/client"
 	"holdfast/internal/vfs"
 )
 
 const (
-	// pageEvents bounds the work that a receiver must finish within sendTimeout.
-	pageEvents = 200
-	// feedWait is below the idle timeout of common proxies.
-	feedWait = 20 * time.Second
-	// The pause after a failure doubles from the first to the maximum. A receiver can be down for
-	// hours, while the cluster usually recovers within an election.
-	firstSendPause, maxSendPause = time.Second, 5 * time.Minute
-	firstReadPause, maxReadPause = 100 * time.Millisecond, 10 * time.Second
+	// DefaultPageEvents and DefaultPageBytes allow 40,000 events per second as long as one request
+	// takes less than 250 ms.
+	DefaultPageEvents, DefaultPageBytes = 10_000, 4 << 20
+	// MaxPageBytes is the highest Config.MaxBytes. It bounds the memory and the state file.
+	MaxPageBytes = 16 << 20
+	// DefaultHeartbeat is far below the time for which a busy node keeps its events.
+	DefaultHeartbeat = time.Minute
 )
 
-// Config configures a relay.
+// Config configures a relay. Only ExplicitCursor, Single, Heartbeat and Registerer are optional.
 type Config struct {
-	Cluster *client.Client
+	// Nodes are clients of one cluster. The relay reads from one of them until that one fails.
+	Nodes []*client.Client
 	// Query selects the events. Its Cursor applies only if there is no state file.
 	Query client.FeedQuery
 	// ExplicitCursor is set if the operator chose Query.Cursor, and so expects it to apply.
 	ExplicitCursor bool
-	// Single sends each event as a message, instead of each page.
-	Single    bool
-	Receiver  *Receiver
-	StateFile string
-	FS        vfs.FS
-	Logger    *slog.Logger
-	// WithHint adds the next step to an error of Cluster before it is logged. It is required.
+	// Single sends each event as a message, instead of pages.
+	Single bool
+	// MaxEvents and MaxBytes limit a page. An event that alone exceeds MaxBytes is still sent.
+	MaxEvents, MaxBytes int
+	// Heartbeat is the time without a page after which a moved cursor is sent in an empty page.
+	Heartbeat  time.Duration
+	Receiver   *Receiver
+	StateFile  string
+	FS         vfs.FS
+	Logger     *slog.Logger
+	Registerer prometheus.Registerer
+	// WithHint adds the next step to an error of a node before it is logged.
 	WithHint func(error) error
+	// SkipCommand returns the command line that calls Skip for an event.
+	SkipCommand func(id string) string
 }
 
 type relay struct {
 	Config
-	state state
+	metrics metrics
+
+	pages     chan readResult
+	readLimit atomic.Int64 // events per page of the feed
+	node      int          // index in Nodes; only the reader uses it
+
+	state    state
+	unsaved  bool  // state differs from the file
+	readErr  error // ends the relay after the pending events
+	size     pageSize
+	failures failures
+	// repeat is the number of entries in the next page, or 0 if size determines it.
+	repeat                     int
+	lastAccepted, lastRequests time.Time
 }
 
 // Run relays events until ctx ends, and then returns nil. It returns an error if the cluster
@@ -72,23 +97,42 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer lock.Close()
-	r := &relay{Config: cfg}
-	r.state, err = loadState(cfg.FS, cfg.StateFile)
+	r, err := openRelay(cfg)
 	if err != nil {
 		return err
 	}
+	defer cfg.Receiver.transport.CloseIdleConnections()
 	r.logStart()
+
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	readCtx, stopReading := context.WithCancel(ctx)
+	defer stopReading()
+	cursor := r.state.Cursor
+	reader.Go(func() { r.read(readCtx, cursor) })
 	for err == nil {
-		if len(r.state.Pending) == 0 {
-			err = r.read(ctx)
-		} else {
-			err = r.send(ctx)
-		}
+		err = r.step(ctx)
 	}
 	if ctx.Err() != nil {
-		return nil
+		return r.save()
 	}
 	return err
+}
+
+func openRelay(cfg Config) (*relay, error) {
+	s, err := loadState(cfg.FS, cfg.StateFile)
+	if err != nil {
+		return nil, err
+	}
+	r := &relay{
+		Config: cfg, metrics: newMetrics(cfg.Registerer), pages: make(chan readResult, readAhead), state: s,
+		size: pageSize{bytes: min(firstPageBytes, cfg.MaxBytes), max: cfg.MaxBytes}, lastAccepted: time.Now(),
+	}
+	if len(s.Cuts) > 0 && s.fit(cfg.MaxEvents, cfg.MaxBytes) >= s.Cuts[0] {
+		r.repeat = s.Cuts[0]
+	}
+	r.publish()
+	return r, cfg.FS.MkdirAll(skippedDir(cfg.StateFile))
 }
 
 func (r *relay) logStart() {
@@ -105,108 +149,106 @@ func (r *relay) logStart() {
 	}
 }
 
-// read stores the messages of the next page.
-func (r *relay) read(ctx context.Context) error {
-	q := r.Query
-	q.Limit = pageEvents
-	// The first request does not wait, so that "now" is resolved and stored at once.
-	if r.state.Cursor != "" {
-		q.Cursor, q.Wait = r.state.Cursor, feedWait
-	}
-	page, err := r.fetch(ctx, q)
-	if err != nil || page.NextCursor == r.state.Cursor {
+// step sends one message, or waits for something to send.
+func (r *relay) step(ctx context.Context) error {
+	s := &r.state
+	if _, err := r.serveRequests(); err != nil {
 		return err
 	}
-	s := &r.state
-	s.Cursor, s.Chain = page.NextCursor, cmp.Or(s.Chain, page.Cursor)
-	if len(page.Events) > 0 {
-		page.Cursor, s.Chain = s.Chain, page.NextCursor
-		s.Pending, err = messages(page, r.Single)
-		if err != nil {
+	for r.failures.count == 0 && len(r.pages) > 0 && !r.pageIsFull() {
+		r.receive(<-r.pages)
+	}
+	if len(s.Pending) == 0 && r.heartbeatIsDue() {
+		s.Pending, r.unsaved = append(s.Pending, entry{Time: time.Now().UnixMilli(), Next: s.Cursor}), true
+	}
+	r.passEmptyPage()
+	r.publish()
+	switch {
+	case r.readErr != nil && s.firstEvent() < 0:
+		return cmp.Or(r.save(), r.readErr)
+	case len(s.Pending) > 0:
+		return r.send(ctx)
+	}
+	return r.wait(ctx, requestInterval)
+}
+
+func (r *relay) pageIsFull() bool {
+	pending := r.state.Pending
+	return r.Single && len(pending) > 0 || len(pending) >= r.MaxEvents || eventBytes(pending) >= r.size.bytes
+}
+
+func (r *relay) heartbeatIsDue() bool {
+	moved := r.state.Chain != r.state.Cursor
+	return moved && !r.Single && r.Heartbeat > 0 && time.Since(r.lastAccepted) >= r.Heartbeat
+}
+
+// receive takes a result of the reader.
+func (r *relay) receive(result readResult) {
+	switch {
+	case result.err != nil:
+		r.readErr = result.err
+	case result.page.NextCursor != r.state.Cursor:
+		r.state.add(&result.page)
+		r.unsaved = true
+	}
+}
+
+// publish passes the current state to the reader and to the metrics.
+func (r *relay) publish() {
+	limit := minReadEvents
+	if !r.Single {
+		limit = max(limit, min(r.size.bytes/smallEventBytes, r.MaxEvents, maxReadEvents))
+	}
+	r.readLimit.Store(int64(limit))
+	oldest := 0.0
+	if i := r.state.firstEvent(); i >= 0 {
+		oldest = float64(r.state.Pending[i].Time) / 1000
+	}
+	r.metrics.oldest.Set(oldest)
+	r.metrics.pageBytes.Set(float64(r.size.bytes))
+}
+
+// wait saves the state and pauses. An operator's request ends the pause early, and so does an event
+// if none was pending.
+func (r *relay) wait(ctx context.Context, pause time.Duration) error {
+	done, requests := time.After(pause), time.Tick(requestInterval)
+	var pages chan readResult
+	if r.state.firstEvent() < 0 {
+		pages = r.pages
+	}
+	for {
+		if err := r.save(); err != nil {
 			return err
 		}
-	}
-	return s.save(r.FS, r.StateFile)
-}
-
-func (r *relay) fetch(ctx context.Context, q client.FeedQuery) (client.FeedPage, error) {
-	for pause := firstReadPause; ; pause = min(2*pause, maxReadPause) {
-		page, err := r.Cluster.Feed(ctx, q)
-		switch code := client.CodeOf(err); {
-		case err == nil || ctx.Err() != nil:
-			return page, err
-		case code == "cursor_expired" || code == "cluster_restored":
-			return page, fmt.Errorf("%w; resynchronize the receiver, delete %s and start with --cursor", err, r.StateFile)
-		case client.IsRefused(err) || errors.Is(err, client.ErrAddr):
-			return page, err
-		}
-		r.Logger.Warn("cannot read the feed; retrying", "error", r.WithHint(err))
-		if err := sleep(ctx, jitter(pause)); err != nil {
-			return page, err
-		}
-	}
-}
-
-// timeLayout is the format of all times in the API: UTC with exactly three decimals.
-const timeLayout = "2006-01-02T15:04:05.000Z"
-
-// messages converts a page that has events.
-func messages(page client.FeedPage, single bool) ([]message, error) {
-	if !single {
-		last := page.Events[len(page.Events)-1]
-		body, err := json.Marshal(struct {
-			Type      string          `json:"type"`
-			Timestamp string          `json:"timestamp"`
-			Data      client.FeedPage `json:"data"`
-		}{"feed.page", last.Timestamp.UTC().Format(timeLayout), page})
-		return []message{{ID: page.Events[0].ID + "_" + last.ID, Body: string(body)}}, err
-	}
-	var all []message
-	for _, e := range page.Events {
-		body, err := json.Marshal(e)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, message{ID: e.ID, Body: string(body)})
-	}
-	return all, nil
-}
-
-// send delivers the first pending message and removes it from the state.
-func (r *relay) send(ctx context.Context) error {
-	m := r.state.Pending[0]
-	for attempt, pause := 1, firstSendPause; ; attempt, pause = attempt+1, min(2*pause, maxSendPause) {
-		status, retryAfter, err := r.Receiver.post(ctx, m)
-		switch {
-		case status/100 == 2:
-			if attempt > 1 {
-				r.Logger.Info("webhook delivered", "id", m.ID, "attempt", attempt)
+		select {
+		case result := <-pages:
+			r.receive(result)
+			if r.readErr != nil || len(result.page.Events) > 0 {
+				return nil
 			}
-			r.state.Pending = r.state.Pending[1:]
-			return r.state.save(r.FS, r.StateFile)
-		case ctx.Err() != nil:
+		case <-requests:
+			served, err := r.serveRequests()
+			if served || err != nil {
+				return err
+			}
+		case <-done:
+			return nil
+		case <-ctx.Done():
 			return ctx.Err()
-		case status == http.StatusGone:
-			return fmt.Errorf("%w; the next start sends %s again", ErrGone, m.ID)
-		case err == nil:
-			err = fmt.Errorf("status %d", status)
-		}
-		wait := max(jitter(pause), retryAfter)
-		r.Logger.Warn("webhook failed; retrying", "id", m.ID, "attempt", attempt, "error", err, "retry_in", wait.Round(time.Millisecond))
-		if err := sleep(ctx, wait); err != nil {
-			return err
 		}
 	}
+}
+
+// save writes the state file if the state has changed. An accepted page is removed from the file by
+// the write that stores the next page, so a page costs one write.
+func (r *relay) save() error {
+	if !r.unsaved {
+		return nil
+	}
+	err := r.state.save(r.FS, r.StateFile)
+	r.unsaved = err != nil
+	return err
 }
 
 // jitter returns 75 to 100 % of d.
 func jitter(d time.Duration) time.Duration { return d - rand.N(d/4) }
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}

@@ -1,247 +1,253 @@
 package webhook
 
 import (
-	"cmp"
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
-
 	"holdfast/client"
 	"holdfast/internal/vfs/vfstest"
 )
 
-var secrets = []string{"whsec_" + strings.Repeat("A", 32), "whsec_" + strings.Repeat("B", 32)}
-
-// handler serves requests without a network, so that tests run in virtual time.
-type handler http.HandlerFunc
-
-func (h handler) RoundTrip(r *http.Request) (*http.Response, error) {
-	w := httptest.NewRecorder()
-	h(w, r)
-	if r.Context().Err() != nil {
-		return nil, r.Context().Err()
-	}
-	return w.Result(), nil
-}
-
-type delivery struct {
-	message
-	at time.Time
-}
-
-// fixture is a cluster, a disk and a receiver. It ends a run when the relay waits for new events.
-type fixture struct {
-	t  *testing.T
-	fs *vfstest.FS
-	// feed has one character per event: x is selected and . is filtered. A cursor is an offset.
-	feed     string
-	pageSize int
-	problems []int // statuses of the next reads
-	// responses answer the next webhooks. Later webhooks get 200.
-	responses []http.HandlerFunc
-	single    bool
-	got       []delivery
-	// explicit is Config.ExplicitCursor.
-	explicit bool
-	log      strings.Builder
-}
-
-func newFixture(t *testing.T, feed string) *fixture {
-	return &fixture{t: t, fs: vfstest.NewFS(), feed: feed, pageSize: 2}
-}
-
-func (f *fixture) run(cursor string) error {
-	ctx, stop := context.WithCancel(f.t.Context())
-	defer stop()
-	serve := func(w http.ResponseWriter, r *http.Request) { f.serveFeed(w, r, stop) }
-	cluster, err1 := client.New(client.Config{AdminAddr: "node:1", HTTP: &http.Client{Transport: handler(serve)}})
-	receiver, err2 := NewReceiver("https://shop.example/hooks", strings.Join(secrets, "\n"))
-	if err := errors.Join(err1, err2); err != nil {
-		f.t.Fatal(err)
-	}
-	receiver.transport = handler(f.receive)
-	return Run(ctx, Config{
-		Cluster: cluster, Query: client.FeedQuery{Cursor: cursor}, Single: f.single, Receiver: receiver,
-		StateFile: "dir/state", FS: f.fs, Logger: slog.New(slog.NewTextHandler(&f.log, nil)), ExplicitCursor: f.explicit,
-		WithHint: func(err error) error { return fmt.Errorf("%w; a hint", err) },
-	})
-}
-
-func (f *fixture) mustRun(cursor string) {
-	f.t.Helper()
-	if err := f.run(cursor); err != nil {
-		f.t.Fatal(err)
-	}
-}
-
-func (f *fixture) serveFeed(w http.ResponseWriter, r *http.Request, stop func()) {
-	if len(f.problems) > 0 {
-		w.WriteHeader(f.problems[0])
-		fmt.Fprintf(w, `{"code":%q}`, cmp.Or(map[int]string{409: "cluster_restored", 410: "cursor_expired"}[f.problems[0]], "other"))
-		f.problems = f.problems[1:]
-		return
-	}
-	from, err := strconv.Atoi(r.FormValue("cursor"))
-	if err != nil {
-		from = len(f.feed)
-	}
-	if from == len(f.feed) && r.FormValue("wait_ms") != "" {
-		stop()
-	}
-	to := min(from+f.pageSize, len(f.feed))
-	page := client.FeedPage{Cursor: fmt.Sprint(from), NextCursor: fmt.Sprint(to)}
-	for i := from; i < to; i++ {
-		if f.feed[i] == 'x' {
-			page.Events = append(page.Events, client.Event{ID: fmt.Sprint("e", i), Data: []byte(`{"user":"<ada>"}`)})
-		}
-	}
-	_ = json.NewEncoder(w).Encode(page)
-}
-
-func (f *fixture) receive(w http.ResponseWriter, r *http.Request) {
-	body, _ := io.ReadAll(r.Body)
-	for _, secret := range secrets {
-		if verifier, _ := webhooks.NewWebhook(secret); verifier.Verify(body, r.Header) != nil {
-			f.t.Errorf("invalid signature or timestamp: %v", r.Header)
-		}
-	}
-	f.got = append(f.got, delivery{message{r.Header.Get("Webhook-Id"), string(body)}, time.Now()})
-	if len(f.responses) > 0 {
-		f.responses[0](w, r)
-		f.responses = f.responses[1:]
-	}
-}
-
-// pages returns the cursors and events of the deliveries, without exact repetitions.
-func (f *fixture) pages() (pages []string) {
-	for _, d := range slices.CompactFunc(slices.Clone(f.got), func(a, b delivery) bool { return a.message == b.message }) {
-		var body struct {
-			Type string
-			Data client.FeedPage
-		}
-		if err := json.Unmarshal([]byte(d.Body), &body); err != nil || body.Type != "feed.page" {
-			f.t.Fatalf("%s: %v", d.Body, err)
-		}
-		page := body.Data.Cursor
-		for _, e := range body.Data.Events {
-			page += " " + e.ID
-		}
-		pages = append(pages, page+" "+body.Data.NextCursor)
-	}
-	return pages
-}
-
-func respond(status int, retryAfter string) http.HandlerFunc {
-	return func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Retry-After", retryAfter)
-		w.WriteHeader(status)
-	}
-}
-
 func TestCursorsChainAcrossFilteredEventsAndRestarts(t *testing.T) {
-	f := newFixture(t, "xx")
-	f.mustRun(client.FeedNow)
-	for _, more := range []string{"..x.", "....", "..xx.x"} {
-		f.feed += more
-		f.mustRun(client.FeedNow)
-	}
-	if got, want := f.pages(), []string{"2 e4 6", "6 e12 e13 14", "14 e15 16"}; !slices.Equal(got, want) || len(f.got) != len(want) {
-		t.Errorf("%d deliveries %q, want %q", len(f.got), got, want)
-	}
-}
-
-func TestRetriesBackOffAndRepeatTheMessage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, "xxx")
-		f.problems = []int{503, 500}
-		f.responses = []http.HandlerFunc{
-			func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
-			respond(307, ""), respond(429, "600"), respond(503, "99999999999"),
-			func(w http.ResponseWriter, r *http.Request) {
-				respond(503, time.Now().Add(time.Minute).UTC().Format(http.TimeFormat))(w, r)
-			},
+		f := newFixture(t, "xx")
+		f.cfg.Query.Cursor, f.cfg.Heartbeat = client.FeedNow, 0
+		for _, more := range []string{"", "..x.", "....", "..xx.x"} {
+			f.feed += more
+			f.mustRun(5 * time.Minute)
 		}
-		f.responses = append(f.responses, slices.Repeat([]http.HandlerFunc{respond(400, "soon")}, 6)...)
-		f.mustRun("0")
-		for i, want := range [][2]float64{
-			{15.75, 16}, {1.5, 2}, {600, 600}, {3600, 3600}, {59, 60}, {24, 32}, {48, 64}, {96, 128}, {192, 256}, {225, 300}, {225, 300}, {0, 0},
-		} {
-			if gap := f.got[i+1].at.Sub(f.got[i].at).Seconds(); gap < want[0] || gap > want[1] {
-				t.Errorf("%v s after delivery %d, want %v", gap, i, want)
-			}
-		}
-		if got := f.pages(); !slices.Equal(got, []string{"0 e0 e1 2", "2 e2 3"}) {
+		if got := f.pages(); !slices.Equal(got, []string{"2 [4] 6", "6 [12 13 15] 16"}) {
 			t.Errorf("%q", got)
 		}
 	})
 }
 
-// After a restart, the cluster cuts its pages differently. The receiver must not notice.
+func TestHeartbeatMovesTheCursorOfAFilteredReceiver(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "....")
+		f.mustRun(DefaultHeartbeat - time.Second)
+		if len(f.got) > 0 {
+			t.Errorf("before the interval: %q", f.pages())
+		}
+		f.mustRun(10 * DefaultHeartbeat)
+		if got := f.pages(); !slices.Equal(got, []string{"0 [] 4"}) {
+			t.Errorf("%q", got)
+		}
+	})
+}
+
+func TestRejectedHeartbeatBlocksNoEvent(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "....")
+		f.behave = when(func(d *delivery) bool { return len(d.events) == 0 }, respond(500))
+		f.mustRun(10 * DefaultHeartbeat)
+		f.feed += "xx"
+		f.mustRun(DefaultHeartbeat)
+		f.wantApplied(4, 5)
+		f.wantLog("--heartbeat 0")
+	})
+}
+
+func TestRetriesBackOffAndRepeatTheMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "x")
+		f.problems = []int{503, 500}
+		script := []behavior{
+			hang, respond(307), respond(429, "Retry-After", "600"), respond(503, "Retry-After", "99999999999"),
+			func(w http.ResponseWriter, d *delivery) {
+				respond(503, "Retry-After", time.Now().Add(time.Minute).UTC().Format(http.TimeFormat))(w, d)
+			},
+		}
+		script = append(script, slices.Repeat([]behavior{respond(400, "Retry-After", "soon")}, 6)...)
+		script = append(script, accept)
+		f.behave = func(w http.ResponseWriter, d *delivery) { script[d.number](w, d) }
+		f.mustRun(100 * time.Minute)
+		for i, want := range [][2]float64{
+			{15.75, 16}, {1.5, 2}, {600, 600}, {3600, 3600}, {59, 60}, {24, 32}, {48, 64}, {96, 128}, {192, 256}, {225, 300}, {225, 300},
+		} {
+			d := f.got[i+1]
+			if gap := d.at.Sub(f.got[i].at).Seconds(); gap < want[0] || gap > want[1] || d.id != f.got[0].id || d.body != f.got[0].body {
+				t.Errorf("%s %v s after delivery %d, want the same message after %v", d.id, gap, i, want)
+			}
+		}
+		f.wantApplied(0)
+	})
+}
+
+// The receiver makes the relay divide a page, skip an event and resend it. After a restart, the
+// cluster cuts its pages differently. The receiver must still apply each event exactly once.
 func TestPowerCutAtEveryStep(t *testing.T) {
+	t.Parallel()
 	errPower := errors.New("power cut")
 	for step, finished := 0, false; !finished; step++ {
-		for seed := range uint64(8) {
-			f, left := newFixture(t, "xx..x.xx"), step
-			f.fs.SetHook(func(vfstest.Op) error {
-				left--
-				if left < 0 {
-					return errPower
+		for seed := range uint64(3) {
+			synctest.Test(t, func(t *testing.T) {
+				f, left := newFixture(t, "xx..x.xx"), step
+				f.pageEvents, f.cfg.MaxEvents = 5, 3
+				f.fs.SetHook(func(vfstest.Op) error {
+					left--
+					if left < 0 {
+						return errPower
+					}
+					return nil
+				})
+				// do repeats a step after the power cut, as an operator would.
+				do := func(action func() error) {
+					if errors.Is(action(), errPower) {
+						f.fs, f.pageEvents = f.fs.Crash(rand.New(rand.NewPCG(seed, 0))), 3
+						_ = action() // If it fails, events are missing below.
+					}
 				}
-				return nil
+				run := func() error { return f.run(15 * time.Second) }
+				f.behave = when(has(1), respond(422))
+				do(run)
+				do(func() error { return Skip(f.fs, stateFile, eventID(1)) })
+				do(run)
+				f.behave = accept
+				do(func() error { return Resend(f.fs, stateFile, eventID(1)) })
+				do(run)
+				f.wantApplied(0, 4, 6, 7, 1)
+				finished = left >= 0
 			})
-			finished = f.run("0") == nil
-			f.fs, f.pageSize = f.fs.Crash(rand.New(rand.NewPCG(seed, 0))), 3
-			f.mustRun("0")
-			cursor, events := "0", ""
-			for _, page := range f.pages() {
-				words := strings.Fields(page)
-				if words[0] != cursor {
-					t.Fatalf("step %d, seed %d: %q", step, seed, f.pages())
-				}
-				cursor, events = words[len(words)-1], events+strings.Join(words[1:len(words)-1], "")
-			}
-			if events != "e0e1e4e6e7" {
-				t.Fatalf("step %d, seed %d: %q", step, seed, f.pages())
+			if t.Failed() {
+				t.Fatalf("step %d, seed %d", step, seed)
 			}
 		}
 	}
 }
 
 func TestSingleResumesInsideAPage(t *testing.T) {
-	f := newFixture(t, "xxx")
-	f.single, f.responses = true, []http.HandlerFunc{respond(204, ""), respond(410, "")}
-	if err := f.run("0"); !errors.Is(err, ErrGone) {
-		t.Fatal(err)
-	}
-	f.mustRun("0")
-	var ids []string
-	for _, d := range f.got {
-		var e client.Event
-		if err := json.Unmarshal([]byte(d.Body), &e); err != nil || e.ID != d.ID {
-			t.Errorf("%+v: %v", d, err)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "xxx")
+		f.cfg.Single, f.behave = true, when(func(d *delivery) bool { return d.number == 1 }, respond(410))
+		if err := f.run(time.Minute); !errors.Is(err, ErrGone) {
+			t.Fatal(err)
 		}
-		ids = append(ids, d.ID)
-	}
-	if !slices.Equal(ids, []string{"e0", "e1", "e1", "e2"}) {
-		t.Error(ids)
+		f.mustRun(time.Minute)
+		f.wantApplied(0, 1, 2)
+		if len(f.got) != 4 || f.got[2].id != eventID(1) {
+			t.Errorf("%q", f.pages())
+		}
+	})
+}
+
+func TestPendingPageFollowsTheFlagsOfARestart(t *testing.T) {
+	t.Parallel()
+	const small = 1500
+	for name, c := range map[string]struct {
+		change  func(*Config)
+		refused int
+	}{
+		"same flags":        {func(*Config) {}, 2},
+		"--single":          {func(c *Config) { c.Single = true }, 0},
+		"--max-page-bytes":  {func(c *Config) { c.MaxBytes = small }, 0},
+		"--max-page-events": {func(c *Config) { c.MaxEvents = 3 }, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t, strings.Repeat("x", 12))
+			f.behave = respond(404)
+			f.mustRun(time.Minute)
+			c.change(&f.cfg)
+			f.log.Reset()
+			f.behave = when(larger(small), respond(413))
+			f.mustRun(time.Minute)
+			f.wantAllApplied()
+			if refused := strings.Count(f.log.String(), "too_large"); refused != c.refused {
+				t.Errorf("%s: %d pages were too large, want %d", name, refused, c.refused)
+			}
+		})
 	}
 }
 
+// The state file is lost while the receiver is inside a page of the feed.
+func TestReceiversCursorContinuesInsideAPage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "xxxxxxx")
+		f.cfg.MaxEvents, f.behave = 2, when(has(4), respond(404))
+		f.mustRun(time.Minute)
+		if want := "0." + eventID(3); f.cursor != want {
+			t.Errorf("the receiver is at %s, want %s", f.cursor, want)
+		}
+		f.fs, f.cfg.Query.Cursor, f.behave = vfstest.NewFS(), f.cursor, accept
+		f.mustRun(time.Minute)
+		f.wantAllApplied()
+	})
+}
+
+func TestCursorAfterNamesTheLastEventOfEachShard(t *testing.T) {
+	entries := []entry{{ID: "0-2-7-1-0"}, {ID: "0-2-8-1-0"}, {ID: "0-1-3-1-0"}, {ID: "0-1-4-1-0", Next: "B"}, {ID: "0-2-9-1-0"}}
+	want := []string{"A.0-2-7-1-0", "A.0-2-8-1-0", "A.0-2-8-1-0.0-1-3-1-0", "B", "B.0-2-9-1-0"}
+	stepwise := "A~1"
+	for i := range entries {
+		stepwise = cursorAfter(stepwise, entries[i:i+1])
+		if atOnce := cursorAfter("A~1", entries[:i+1]); atOnce != want[i] || stepwise != want[i] {
+			t.Errorf("%s at once and %s step by step, want %s", atOnce, stepwise, want[i])
+		}
+	}
+}
+
+// The clock is virtual, so this counts round trips. BenchmarkRelay in cmd/holdfast adds the work.
+func TestPagesGrowUntilRoundTripsDoNotLimitTheRate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip, rate = 50 * time.Millisecond, 40_000
+		f := newFixture(t, strings.Repeat("x", 16_000))
+		f.behave = slow(func(*delivery) time.Duration { return roundTrip })
+		f.mustRun(time.Duration(len(f.feed)) * time.Second / rate)
+		f.wantAllApplied()
+	})
+}
+
+func TestPagesGrowBack(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, strings.Repeat("x", 1500))
+		tooLarge := func(d *delivery) bool { return d.number < 10 && larger(5000)(d) }
+		f.behave = func(w http.ResponseWriter, d *delivery) {
+			<-time.After(time.Second)
+			when(tooLarge, respond(413))(w, d)
+		}
+		f.mustRun(5 * time.Minute)
+		f.wantAllApplied()
+		if !slices.ContainsFunc(f.got[10:], larger(firstPageBytes)) {
+			t.Errorf("%d pages, and none grew beyond the first", len(f.got))
+		}
+	})
+}
+
+func TestCommandsNameTheMistake(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "xx")
+		f.behave = when(has(1), respond(400))
+		f.mustRun(time.Minute)
+		for want, err := range map[string]error{
+			"the first pending event is " + eventID(1): Skip(f.fs, stateFile, eventID(0)),
+			"pass the --state-file of the relay":       Skip(f.fs, "dir/other", eventID(1)),
+			"has not been skipped":                     Resend(f.fs, stateFile, eventID(1)),
+		} {
+			if !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%v, want %q", err, want)
+			}
+		}
+	})
+}
+
 func TestLogExplainsTheStartAndFailedReads(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name, cursor     string
 		resume, explicit bool
@@ -252,15 +258,15 @@ func TestLogExplainsTheStartAndFailedReads(t *testing.T) {
 		{name: "start", cursor: client.FeedStart, explicit: true, want: "starting at the oldest event"},
 		{name: "restart", cursor: client.FeedNow, resume: true, want: `"resuming from the state file"`},
 		{name: "restart with a cursor", cursor: client.FeedNow, resume: true, explicit: true, want: "ignoring --cursor"},
-		{name: "failed read", cursor: client.FeedNow, problems: slices.Repeat([]int{500}, 20), want: "; a hint"},
+		{name: "failed read", cursor: client.FeedNow, problems: []int{500, 429}, want: "; a hint"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t, "x")
 			if c.resume {
-				f.mustRun(client.FeedNow)
+				f.mustRun(time.Minute)
 			}
-			f.explicit, f.problems = c.explicit, c.problems
-			f.mustRun(c.cursor)
+			f.cfg.Query.Cursor, f.cfg.ExplicitCursor, f.problems = c.cursor, c.explicit, c.problems
+			f.mustRun(time.Minute)
 			if !strings.Contains(f.log.String(), c.want) {
 				t.Errorf("%s: %q is missing in %s", c.name, c.want, &f.log)
 			}
@@ -276,11 +282,13 @@ func TestErrorsThatEndTheRelay(t *testing.T) {
 		"not the state file":               func(f *fixture) { f.fs.WriteFile("dir/state", []byte("{}")) },
 		"another relay":                    func(f *fixture) { _, _ = f.fs.Lock("dir/state.lock") },
 	} {
-		f := newFixture(t, "x")
-		prepare(f)
-		if err := f.run("0"); err == nil || !strings.Contains(err.Error(), want) || len(f.got) > 0 {
-			t.Errorf("%v after %d deliveries, want %q", err, len(f.got), want)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t, "x")
+			prepare(f)
+			if err := f.run(time.Minute); err == nil || !strings.Contains(err.Error(), want) || len(f.got) > 0 {
+				t.Errorf("%v after %d deliveries, want %q", err, len(f.got), want)
+			}
+		})
 	}
 }
 
@@ -293,7 +301,7 @@ func TestReceiverIsValidated(t *testing.T) {
 		{https, "", "one secret"}, {https, strings.Repeat(secrets[0]+"\n", 3), "one secret"},
 		{https, "whsec_AAAA", "24 to 64"}, {https, secrets[0][6:], "whsec_"}, {https, secrets[0] + "!", "base64"},
 	} {
-		if _, err := NewReceiver(c.url, c.secrets); (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
+		if _, err := NewReceiver(ReceiverConfig{URL: c.url, Secrets: c.secrets}); (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%q with %q: %v", c.url, c.secrets, err)
 		}
 	}

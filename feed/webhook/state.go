@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -8,49 +9,145 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
+	"slices"
 
+	"holdfast/client"
 	"holdfast/internal/vfs"
 )
 
-// maxStateBytes is well above a page of 1 MiB with two levels of escaping.
-const maxStateBytes = 32 << 20
+// maxFileBytes is well above the pending events, which exceed MaxPageBytes by one page of the feed.
+const maxFileBytes = 4 * MaxPageBytes
 
-// state is the content of the state file.
+// state is the content of the state file. The first line has the exported fields, and each further
+// line has the event of one pending entry. So the events are written without encoding them again.
 type state struct {
-	// Cursor is the position after the pending messages. It is empty before the first read.
-	Cursor string `json:"cursor"`
-	// Chain is the cursor of the next page to send. It trails Cursor after pages without events.
-	Chain   string    `json:"chain"`
-	Pending []message `json:"pending"`
+	// Chain is the next_cursor of the last accepted page, and so the cursor of the next page.
+	Chain string `json:"chain"`
+	// Cursor is the feed's position after Pending. It is empty before the first read.
+	Cursor  string  `json:"cursor"`
+	Pending []entry `json:"pending"`
+	// Cuts are the places in Pending at which a sent page has ended, in ascending order. The
+	// receiver may have committed any of those pages, even if its response was an error.
+	//
+	// Invariant: the receiver is at Chain, or after Pending[:n] for an n in Cuts.
+	Cuts []int `json:"cuts"`
+	// Resent counts the resent events. It gives each of them a cursor of its own.
+	Resent int `json:"resent"`
 }
 
-type message struct {
-	ID   string `json:"id"`
-	Body string `json:"body"`
+// entry is one step of the receiver's cursor.
+type entry struct {
+	ID   string `json:"id,omitempty"` // empty for a heartbeat
+	Time int64  `json:"time"`         // in Unix milliseconds
+	// Next and More are set on the last entry of a page of the feed.
+	Next string `json:"next,omitempty"`
+	More bool   `json:"more,omitempty"`
+
+	event []byte // JSON in one line; empty for a heartbeat and for a skipped event
+}
+
+func (e entry) hasEvent() bool { return len(e.event) > 0 }
+
+// newEntry takes an event that was decoded from JSON.
+func newEntry(e *client.Event) entry {
+	event, _ := e.MarshalJSON() // returns the bytes as received
+	// A line break in JSON is never a part of a string.
+	return entry{ID: e.ID, Time: e.Timestamp.UnixMilli(), event: bytes.ReplaceAll(event, []byte("\n"), nil)}
+}
+
+// add appends the events of a page of the feed.
+func (s *state) add(page *client.FeedPage) {
+	for i := range page.Events {
+		e := newEntry(&page.Events[i])
+		if i == len(page.Events)-1 {
+			e.Next, e.More = page.NextCursor, page.More
+		}
+		s.Pending = append(s.Pending, e)
+	}
+	s.Cursor, s.Chain = page.NextCursor, cmp.Or(s.Chain, page.Cursor)
+}
+
+// addCut reports whether the cut is new.
+func (s *state) addCut(n int) bool {
+	i, found := slices.BinarySearch(s.Cuts, n)
+	if !found {
+		s.Cuts = slices.Insert(s.Cuts, i, n)
+	}
+	return !found
+}
+
+// remove drops the first n entries, which the receiver has accepted. Later cuts stay, so that the
+// parts of a divided page end where that page ended.
+func (s *state) remove(n int) {
+	s.Chain = cursorAfter(s.Chain, s.Pending[:n])
+	s.Pending = slices.Delete(s.Pending, 0, n)
+	s.Cuts = slices.DeleteFunc(s.Cuts, func(cut int) bool { return cut <= n })
+	for i := range s.Cuts {
+		s.Cuts[i] -= n
+	}
+}
+
+// firstEvent returns the index of the first pending entry with an event, or -1.
+func (s *state) firstEvent() int { return slices.IndexFunc(s.Pending, entry.hasEvent) }
+
+// find returns the index of a pending event, or -1.
+func (s *state) find(id string) int {
+	return slices.IndexFunc(s.Pending, func(e entry) bool { return e.ID == id && e.hasEvent() })
 }
 
 // loadState returns the zero state if the file does not exist.
 func loadState(files vfs.FS, path string) (s state, err error) {
-	f, err := files.Open(path, vfs.ReadOnly)
+	content, err := readFile(files, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
 	} else if err != nil {
 		return s, err
 	}
-	defer f.Close()
-	content, err := io.ReadAll(io.NewSectionReader(f, 0, maxStateBytes))
-	if err == nil && (json.Unmarshal(content, &s) != nil || s.Cursor == "" || s.Chain == "") {
-		err = fmt.Errorf("%s is not the state file of a relay; delete it and start with the receiver's --cursor", path)
+	if !s.decode(content) {
+		return s, fmt.Errorf("%s is not the state file of a relay; delete it and start with the receiver's --cursor", path)
 	}
-	return s, err
+	return s, nil
 }
 
-// save replaces the file atomically and durably.
+func (s *state) decode(content []byte) (ok bool) {
+	lines := bytes.Split(content, []byte("\n"))
+	if json.Unmarshal(lines[0], s) != nil || s.Cursor == "" || s.Chain == "" || len(lines) != len(s.Pending)+2 {
+		return false
+	}
+	for i := range s.Pending {
+		e := &s.Pending[i]
+		e.event = lines[i+1]
+		if e.hasEvent() && !json.Valid(e.event) {
+			return false
+		}
+	}
+	outside := func(cut int) bool { return cut < 1 || cut > len(s.Pending) }
+	return slices.IsSorted(s.Cuts) && !slices.ContainsFunc(s.Cuts, outside)
+}
+
 func (s *state) save(files vfs.FS, path string) error {
 	content, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
+	content = append(slices.Grow(content, eventBytes(s.Pending)+1), '\n')
+	for _, e := range s.Pending {
+		content = append(append(content, e.event...), '\n')
+	}
+	return replaceFile(files, path, content)
+}
+
+func readFile(files vfs.FS, path string) ([]byte, error) {
+	f, err := files.Open(path, vfs.ReadOnly)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.NewSectionReader(f, 0, maxFileBytes))
+}
+
+// replaceFile writes a file atomically and durably.
+func replaceFile(files vfs.FS, path string, content []byte) error {
 	f, err := files.Open(path+".tmp", vfs.Create)
 	if err != nil {
 		return err

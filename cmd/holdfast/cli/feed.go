@@ -10,7 +10,8 @@ import (
 )
 
 func (a *app) feedCommand() *cobra.Command {
-	return groupCommand("feed", "Read the change feed", "  holdfast feed tail --sku sneaker", a.feedTailCommand(), a.feedRelayCommand())
+	return groupCommand("feed", "Read the change feed", "  holdfast feed tail --sku sneaker",
+		a.feedTailCommand(), a.feedRelayCommand(), a.feedSkipCommand(), a.feedResendCommand())
 }
 
 func (a *app) feedTailCommand() *cobra.Command {

@@ -2,12 +2,22 @@ package cli
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net"
+	"net/http"
 	"os"
 	"os/signal"
+	"path/filepath"
+	"strings"
+	"sync"
 	"syscall"
+	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
 	"holdfast/client"
@@ -15,53 +25,201 @@ import (
 	"holdfast/internal/vfs"
 )
 
+// relayOptions holds the flags of "feed relay".
+type relayOptions struct {
+	remote
+	relay                               webhook.Config
+	receiver                            webhook.ReceiverConfig
+	secretFile, receiverCA, metricsAddr string
+}
+
 func (a *app) feedRelayCommand() *cobra.Command {
-	r := &remote{credentials: credentials{env: a.Env}}
 	cmd := &cobra.Command{
 		Use: "relay", Short: "Send events to a URL as signed webhooks", Args: exactly(),
 		Example: "  holdfast feed relay --url https://shop.example/hooks --secret-file hook.secret --state-file hook.state",
-		Long: `Send pages of up to 200 events in order and at least once, signed according to Standard Webhooks.
-A page is retried until the receiver responds with 2xx. A key with the role read is enough.
+		Long: `Send pages of events in order and at least once, signed according to Standard Webhooks. Events are
+retried until the receiver responds with 2xx. Pages grow while the receiver is quick, and shrink
+when it fails. A key with the role read is enough.
 Create a secret with: echo "whsec_$(openssl rand -base64 32)" > hook.secret
 
 The relay exits with 1 if the receiver responds with 410, or if the cluster rejects the cursor.`,
 	}
-	cfg, f := webhook.Config{FS: vfs.OS{}, WithHint: r.withHint}, cmd.Flags()
-	url := f.String("url", "", "URL of the receiver: https, or http on loopback (required)")
-	secretFile := f.String("secret-file", "", "file with one whsec_ secret, or two during a rotation (required)")
-	f.StringVar(&cfg.StateFile, "state-file", "", "file in which the relay keeps its position (required)")
-	f.StringVar(&cfg.Query.Cursor, "cursor", client.FeedNow, "position to start at without a state file: a cursor, start, now or stored")
-	f.StringVar(&cfg.Query.SKU, "sku", "", "SKU whose events to send (default: all SKUs)")
-	f.StringSliceVar(&cfg.Query.Types, "types", nil, "prefixes of the event types to send (default: all types)")
-	f.BoolVar(&cfg.Single, "single", false, "send one event per request instead of pages")
-	r.admin(cmd)
+	o, f := &relayOptions{remote: remote{credentials: credentials{env: a.Env}}}, cmd.Flags()
+	f.StringVar(&o.receiver.URL, "url", "", "URL of the receiver: https, or http on loopback (required)")
+	f.BoolVar(&o.receiver.AllowHTTP, "allow-http", false, "allow http for any host; only for a private network, because events contain user names")
+	f.DurationVar(&o.receiver.Timeout, "receiver-timeout", webhook.DefaultTimeout, "time in which the receiver must respond")
+	f.StringVar(&o.receiverCA, "receiver-ca", "", "PEM CA certificates for verifying the receiver (default: system CAs and --ca)")
+	f.StringVar(&o.secretFile, "secret-file", "", "file with one whsec_ secret, or two during a rotation (required)")
+	f.StringVar(&o.relay.StateFile, "state-file", "", "file in which the relay keeps its position (required)")
+	f.StringVar(&o.relay.Query.Cursor, "cursor", client.FeedNow, "position to start at without a state file: a cursor, start, now or stored")
+	f.StringVar(&o.relay.Query.SKU, "sku", "", "SKU whose events to send (default: all SKUs)")
+	f.StringSliceVar(&o.relay.Query.Types, "types", nil, "prefixes of the event types to send (default: all types)")
+	f.BoolVar(&o.relay.Single, "single", false, "send one event per request instead of pages")
+	f.IntVar(&o.relay.MaxEvents, "max-page-events", webhook.DefaultPageEvents, "maximum number of events in a page")
+	f.IntVar(&o.relay.MaxBytes, "max-page-bytes", webhook.DefaultPageBytes, "maximum size of a page's body")
+	f.DurationVar(&o.relay.Heartbeat, "heartbeat", webhook.DefaultHeartbeat,
+		"time without a page after which an empty page moves the receiver's cursor; 0 disables it")
+	f.StringVar(&o.metricsAddr, "metrics-addr", "", "host:port on which to serve /metrics, without authentication (default: none)")
+	o.admin(cmd)
+	cmd.Flag("admin-addr").Usage = "addresses of the nodes' admin listeners, separated by commas"
+	cmd.Flag("timeout").Usage = "timeout of a request to a node"
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		for _, name := range []string{"url", "secret-file", "state-file"} {
 			if f.Lookup(name).Value.String() == "" {
 				return usagef("--%s is missing", name)
 			}
 		}
-		secrets, err := os.ReadFile(*secretFile)
-		if err != nil {
-			return usagef("--secret-file: %w", err)
+		if err := o.checkLimits(); err != nil {
+			return err
 		}
-		cfg.Receiver, err = webhook.NewReceiver(*url, string(secrets))
-		if errors.Is(err, webhook.ErrSecret) {
-			return usagef(`--secret-file %s: %w; create one with: echo "whsec_$(openssl rand -base64 32)" > FILE`, *secretFile, err)
-		} else if err != nil {
-			return exitWith(ExitUsage, err)
-		}
-		cfg.ExplicitCursor = f.Changed("cursor")
-		cfg.Logger = slog.New(slog.NewTextHandler(a.Err, nil))
+		o.relay.ExplicitCursor = f.Changed("cursor")
+		o.relay.Logger = slog.New(slog.NewTextHandler(a.Err, nil))
 		if a.output == "json" {
-			cfg.Logger = slog.New(slog.NewJSONHandler(a.Err, nil))
+			o.relay.Logger = slog.New(slog.NewJSONHandler(a.Err, nil))
 		}
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
-		return r.stream(ctx, func(ctx context.Context, c *client.Client) error {
-			cfg.Cluster = c
-			return webhook.Run(ctx, cfg)
-		})
+		return o.runRelay(ctx)
+	}
+	return cmd
+}
+
+func (o *relayOptions) checkLimits() error {
+	const minPageBytes = 1 << 10 // Below it, the value was probably meant as KB.
+	switch {
+	case o.relay.MaxEvents < 1:
+		return usagef("--max-page-events must be positive")
+	case o.relay.MaxBytes < minPageBytes || o.relay.MaxBytes > webhook.MaxPageBytes:
+		return usagef("--max-page-bytes must be between %d and %d", minPageBytes, webhook.MaxPageBytes)
+	case o.receiver.Timeout <= 0:
+		return usagef("--receiver-timeout must be positive")
+	case o.relay.Heartbeat != 0 && o.relay.Heartbeat < time.Second:
+		return usagef("--heartbeat must be at least 1s, or 0 to disable it")
+	}
+	return nil
+}
+
+func (o *relayOptions) runRelay(ctx context.Context) (err error) {
+	cfg := o.relay
+	cfg.FS, cfg.WithHint = vfs.OS{}, o.withHint
+	cfg.Receiver, err = o.newReceiver()
+	if err != nil {
+		return err
+	}
+	stateFile, err := filepath.Abs(cfg.StateFile)
+	if err != nil {
+		return err
+	}
+	cfg.SkipCommand = func(id string) string {
+		return fmt.Sprintf("holdfast feed skip %s --state-file %s", shellWord(id), shellWord(stateFile))
+	}
+	for addr := range strings.SplitSeq(o.adminAddr, ",") {
+		node, err := o.newClient(strings.TrimSpace(addr))
+		if err != nil {
+			return err
+		}
+		defer node.Close()
+		cfg.Nodes = append(cfg.Nodes, node)
+	}
+	if o.metricsAddr != "" {
+		registry := prometheus.NewRegistry()
+		cfg.Registerer = registry
+		stop, err := serveMetrics(o.metricsAddr, registry)
+		if err != nil {
+			return fmt.Errorf("--metrics-addr: %w", err)
+		}
+		defer stop()
+	}
+	return remoteError(o.withHint(webhook.Run(ctx, cfg)))
+}
+
+func (o *relayOptions) newReceiver() (*webhook.Receiver, error) {
+	secrets, err := os.ReadFile(o.secretFile)
+	if err != nil {
+		return nil, usagef("--secret-file: %w", err)
+	}
+	cfg := o.receiver
+	cfg.Secrets = string(secrets)
+	cfg.RootCAs, err = o.receiverCAs()
+	if err != nil {
+		return nil, err
+	}
+	receiver, err := webhook.NewReceiver(cfg)
+	if errors.Is(err, webhook.ErrSecret) {
+		return nil, usagef(`--secret-file %s: %w; create one with: echo "whsec_$(openssl rand -base64 32)" > FILE`, o.secretFile, err)
+	} else if err != nil {
+		return nil, exitWith(ExitUsage, err)
+	}
+	return receiver, nil
+}
+
+// receiverCAs returns nil for the system's CAs alone.
+func (o *relayOptions) receiverCAs() (*x509.CertPool, error) {
+	pool := x509.NewCertPool()
+	switch {
+	case o.receiverCA != "":
+		return pool, addCertificates(pool, "--receiver-ca", o.receiverCA)
+	case o.caFile == "":
+		return nil, nil
+	}
+	if system, err := x509.SystemCertPool(); err == nil { // A container may have none.
+		pool = system
+	}
+	return pool, addCertificates(pool, "--ca", o.caFile)
+}
+
+// serveMetrics serves /metrics until stop is called.
+func serveMetrics(addr string, registry *prometheus.Registry) (stop func(), err error) {
+	const timeout = 10 * time.Second // Prometheus gives up after it by default.
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	server := &http.Server{Handler: mux, ReadTimeout: timeout, WriteTimeout: timeout}
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(listener) }) // returns after Close
+	return func() {
+		_ = server.Close()
+		serving.Wait()
+	}, nil
+}
+
+func (a *app) feedSkipCommand() *cobra.Command {
+	return a.relayRequestCommand(webhook.Skip, &cobra.Command{
+		Use: "skip EVENT", Short: "Set aside an event that blocks a relay",
+		Example: "  holdfast feed skip 0-2-907-1-0 --state-file hook.state",
+		Long: `Make a relay continue without an event that its receiver rejects. The relay's log names the event.
+The relay keeps the event in a file until "holdfast feed resend". A running relay acts within a
+second or after its current request, and a stopped relay at its next start.`,
+	})
+}
+
+func (a *app) feedResendCommand() *cobra.Command {
+	return a.relayRequestCommand(webhook.Resend, &cobra.Command{
+		Use: "resend EVENT", Short: "Send a skipped event again",
+		Example: "  holdfast feed resend 0-2-907-1-0 --state-file hook.state",
+		Long: `Make a relay send an event that "holdfast feed skip" has set aside. The event arrives after later
+events of its SKU. The skipped events are the files in the directory STATE-FILE.skipped.`,
+	})
+}
+
+// relayRequestCommand completes a command that leaves a request for a relay.
+func (a *app) relayRequestCommand(request func(files vfs.FS, stateFile, id string) error, cmd *cobra.Command) *cobra.Command {
+	stateFile := cmd.Flags().String("state-file", "", "state file of the relay (required)")
+	cmd.Args = exactly("EVENT")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *stateFile == "" {
+			return usagef("--state-file is missing")
+		}
+		id, file := args[0], webhook.SkippedFile(*stateFile, args[0])
+		if err := request(vfs.OS{}, *stateFile, id); err != nil {
+			return err
+		}
+		t := newTable("EVENT", "REQUESTED", "FILE")
+		t.add(id, cmd.Name(), file)
+		return a.print(map[string]string{"event": id, "requested": cmd.Name(), "file": file}, t)
 	}
 	return cmd
 }

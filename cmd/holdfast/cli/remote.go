@@ -66,19 +66,27 @@ func (r *remote) call(ctx context.Context, do func(context.Context, *client.Clie
 
 // stream is like call, but --timeout does not limit the total duration.
 func (r *remote) stream(ctx context.Context, do func(context.Context, *client.Client) error) error {
-	if r.timeout <= 0 {
-		return usagef("--timeout must be positive")
-	}
-	cfg := client.Config{Addr: r.addr, AdminAddr: r.adminAddr, MaxConns: 1, Timeout: r.timeout}
-	if err := r.apply(&cfg); err != nil {
-		return err
-	}
-	c, err := client.New(cfg)
+	c, err := r.newClient(r.adminAddr)
 	if err != nil {
-		return exitWith(ExitUsage, err)
+		return err
 	}
 	defer c.Close()
 	return remoteError(r.withHint(do(ctx, c)))
+}
+
+func (r *remote) newClient(adminAddr string) (*client.Client, error) {
+	if r.timeout <= 0 {
+		return nil, usagef("--timeout must be positive")
+	}
+	cfg := client.Config{Addr: r.addr, AdminAddr: adminAddr, MaxConns: 1, Timeout: r.timeout}
+	if err := r.apply(&cfg); err != nil {
+		return nil, err
+	}
+	c, err := client.New(cfg)
+	if err != nil {
+		return nil, exitWith(ExitUsage, err)
+	}
+	return c, nil
 }
 
 // withHint names the flag that most likely caused err.
@@ -159,13 +167,18 @@ func (c *credentials) apply(cfg *client.Config) (err error) {
 	if c.caFile == "" {
 		return nil
 	}
-	pem, err := os.ReadFile(c.caFile)
-	if err != nil {
-		return usagef("--ca: %w", err)
-	}
 	cfg.RootCAs = x509.NewCertPool()
-	if !cfg.RootCAs.AppendCertsFromPEM(pem) {
-		return usagef("--ca: no certificate found in %s", c.caFile)
+	return addCertificates(cfg.RootCAs, "--ca", c.caFile)
+}
+
+// addCertificates adds the certificates in the file that a flag names.
+func addCertificates(pool *x509.CertPool, flag, file string) error {
+	pem, err := os.ReadFile(file)
+	if err != nil {
+		return usagef("%s: %w", flag, err)
+	}
+	if !pool.AppendCertsFromPEM(pem) {
+		return usagef("%s: no certificate found in %s", flag, file)
 	}
 	return nil
 }

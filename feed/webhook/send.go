@@ -1,0 +1,162 @@
+package webhook
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+)
+
+const (
+	// The pause after a failure doubles from the first to the maximum, because a receiver can be
+	// down for hours.
+	firstSendPause, maxSendPause = time.Second, 5 * time.Minute
+	// dividePause precedes a smaller page. It is short, because finding one event among 10,000
+	// takes 14 divisions.
+	dividePause = 100 * time.Millisecond
+)
+
+// failures describes the attempts since the last accepted message.
+type failures struct {
+	count   int
+	pause   time.Duration // the last backoff
+	entries []int         // the lengths of the failed messages, each once
+	// timedOut is the length of the shortest message that timed out, or 0.
+	timedOut int
+}
+
+// blameSize reports whether the pages probably failed because of their size, now that m has been
+// accepted. Otherwise the receiver was down, and the next pages need not be small.
+func (f *failures) blameSize(m *message) bool {
+	// After a timeout, a repetition may be quick only because the first attempt did the work.
+	if f.timedOut > 0 {
+		return f.timedOut > 1
+	}
+	return f.count > 0 && !slices.Contains(f.entries, m.entries) && !slices.Contains(f.entries, 1)
+}
+
+// send makes one attempt to deliver pending entries, and waits if it fails.
+func (r *relay) send(ctx context.Context) error {
+	if r.Single && !r.state.Pending[0].hasEvent() { // The receiver has no cursor to move.
+		r.state.remove(1)
+		r.unsaved = true
+		return nil
+	}
+	m := r.nextMessage()
+	isNew := r.state.addCut(m.entries)
+	r.unsaved = r.unsaved || isNew
+	if err := r.save(); err != nil {
+		return err
+	}
+	start := time.Now()
+	resp := r.Receiver.post(ctx, &m)
+	switch {
+	case resp.err == nil:
+		r.accepted(&m, time.Since(start))
+		return nil
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case resp.status == http.StatusGone:
+		return fmt.Errorf("%w; the next start sends %s again", ErrGone, m.id)
+	}
+	cause := resp.cause()
+	pause := max(r.planRetry(&m, cause), resp.retryAfter())
+	r.logFailure(&m, &resp, pause)
+	r.metrics.failures.WithLabelValues(cause.name).Inc()
+	return r.wait(ctx, pause)
+}
+
+func (r *relay) nextMessage() message {
+	s := &r.state
+	switch {
+	case r.Single:
+		return s.single()
+	case r.repeat > 0:
+		return s.page(r.repeat)
+	case len(s.Cuts) > 0:
+		return s.page(s.fit(min(r.MaxEvents, s.Cuts[0]), r.size.bytes))
+	}
+	return s.page(s.fit(r.MaxEvents, r.size.bytes))
+}
+
+func (r *relay) accepted(m *message, took time.Duration) {
+	failed := r.failures
+	if failed.count > 0 {
+		r.Logger.Info("webhook delivered", "id", m.id, "events", len(m.events), "attempt", failed.count+1)
+	}
+	switch {
+	case failed.blameSize(m):
+		r.size.keep()
+	case failed.count > 0:
+		r.size.release()
+	case took < r.Receiver.timeout/4: // Twice the size then still leaves a margin.
+		r.size.grow(len(m.body))
+	}
+	r.state.remove(m.entries)
+	r.unsaved, r.failures, r.repeat, r.lastAccepted = true, failures{}, 0, time.Now()
+	r.metrics.events.Add(float64(len(m.events)))
+}
+
+// planRetry chooses the next message after m has failed, and returns the pause before it.
+//
+// The relay first divides the page until one event is left. If that fails too, the receiver may
+// have committed a larger page whose response was lost, and then rejects every other page because
+// of its cursor. So the relay goes through all cuts, the largest first, until one is accepted.
+func (r *relay) planRetry(m *message, cause *cause) time.Duration {
+	s, f := &r.state, &r.failures
+	f.count++
+	if !slices.Contains(f.entries, m.entries) {
+		f.entries = append(f.entries, m.entries)
+	}
+	if cause == causeTimeout {
+		f.timedOut = min(cmp.Or(f.timedOut, m.entries), m.entries)
+		r.size.shrink(len(m.body))
+	}
+	i := slices.Index(s.Cuts, m.entries)
+	// Most failures pass, so an undivided page is first repeated with the same ID.
+	repeatFirst := f.count == 1 && len(s.Cuts) == 1 && cause != causeTooLarge
+	switch {
+	case r.Single:
+	case i > 0 && cause.content:
+		r.repeat = s.Cuts[i-1]
+		return dividePause
+	case i > 0:
+		r.repeat = s.Cuts[i-1]
+	case cause.content && m.entries > 1 && !repeatFirst:
+		r.size.shrink(len(m.body))
+		r.repeat = 0
+		return dividePause
+	default:
+		r.repeat = s.Cuts[len(s.Cuts)-1]
+	}
+	f.pause = min(max(2*f.pause, firstSendPause), maxSendPause)
+	return jitter(f.pause)
+}
+
+// passEmptyPage plans a page that ends with the first event, if only pages without events have
+// failed so far. A receiver that rejects those pages still gets its events.
+func (r *relay) passEmptyPage() {
+	s := &r.state
+	if first := s.firstEvent(); r.failures.count > 0 && first > 0 && !slices.Contains(s.Cuts, first+1) {
+		r.repeat = first + 1
+	}
+}
+
+func (r *relay) logFailure(m *message, resp *response, pause time.Duration) {
+	cause := resp.cause()
+	log := r.Logger.With("id", m.id, "events", len(m.events), "bytes", len(m.body), "attempt", r.failures.count,
+		"reason", cause.name, "error", resp.err, "retry_in", pause.Round(time.Millisecond), "advice", cause.advice)
+	switch {
+	case cause.content && len(m.events) == 1:
+		log.Error("webhook failed; retrying; later events wait, so if only this event fails, skip it",
+			"event", m.events[0], "command", r.SkipCommand(m.events[0]))
+	case cause.content && len(m.events) == 0:
+		log.Warn("webhook failed; retrying; if the receiver rejects pages without events, correct it or pass --heartbeat 0")
+	case r.repeat == 0 && !r.Single:
+		log.Warn("webhook failed; sending a smaller page")
+	default:
+		log.Warn("webhook failed; retrying")
+	}
+}
