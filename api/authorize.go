@@ -20,7 +20,7 @@ func (req *request) authorize(r *route) *problem {
 	}
 	p := req.checkAccess(role)
 	if p == nil {
-		return nil
+		return req.trustConnection()
 	}
 	p.closeConn = req.r.ContentLength != 0
 	if log := req.server.cfg.Audit; log != nil {
@@ -43,7 +43,6 @@ func (req *request) checkAccess(role access.Role) *problem {
 		if !ok {
 			return noValidKey(req.r.Header["Authorization"])
 		}
-		req.trustConnection()
 	}
 	switch {
 	case keys != nil && !req.caller.Role.Includes(role):
@@ -71,6 +70,29 @@ func crossSiteProblem(r *http.Request) *problem {
 	}
 	return fieldProblem(forbidden, "",
 		"Cross-site browser requests are not allowed. Send the request from your server, or from a page of the same origin.")
+}
+
+// trustConnection gives the slots of an authorized request to its caller. It rejects the request if
+// the caller has used up its share of the listener.
+func (req *request) trustConnection() *problem {
+	if req.conn == nil {
+		return nil
+	}
+	l := req.conn.listener
+	trusted := l.evictor.trust(&req.conn.slot, req.caller.Name)
+	if body, ownsSlot := req.r.Body.(*streamBody); ownsSlot && trusted {
+		trusted = l.evictor.trust(&body.stream.slot, req.caller.Name)
+	}
+	if !trusted {
+		return overloaded(l.bound).closing()
+	}
+	return nil
+}
+
+// isAnonymous reports whether anyone could have sent the request although the listener needs keys
+// or is meant for browsers.
+func (req *request) isAnonymous() bool {
+	return req.router.waitingRoom || req.server.cfg.Keys != nil && req.caller.Name == ""
 }
 
 func (req *request) isAdmin() bool {

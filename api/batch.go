@@ -119,7 +119,7 @@ func (req *request) appendItem(b []byte, out *stock.Outcome) []byte {
 }
 
 func (req *request) appendItemProblem(b []byte, p *problem) []byte {
-	req.server.metrics.countProblem(p)
+	req.countProblem(p)
 	if p.unconfirmed {
 		req.w.Header()["Holdfast-Refusal"] = valueUnconfirmed
 	}

@@ -78,7 +78,8 @@ type Config struct {
 	// MaxBodyBytes and MaxBatchBytes limit one request body.
 	MaxBodyBytes, MaxBatchBytes int64
 	MaxBatchItems               int
-	// MaxBodyMemoryBytes limits the total size of the bodies and batch responses in flight.
+	// MaxBodyMemoryBytes limits the total size of the large bodies, batch responses and pages in
+	// flight.
 	MaxBodyMemoryBytes int64
 	// While more than BatchGateThreshold batched orders are in flight, a new batch waits for at
 	// most MaxBatchWait.
@@ -152,6 +153,10 @@ const (
 	// connections.
 	DefaultMaxWaitingRoomConns = 10_000
 )
+
+// SpareFiles is the number of file descriptors that a listener needs beyond its connection limit:
+// its own, those of evicted connections, and that of a connection that it is rejecting.
+const SpareFiles = maxEvictions + 2
 
 // DefaultMaxQueuePolls returns 1,500 polls per second and processor. Twice that rate, half of it
 // rejected, still leaves most of the processors to orders (ADR 49).

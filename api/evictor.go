@@ -1,22 +1,30 @@
 package api
 
 import (
+	"container/list"
+	"net"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"holdfast/internal/share"
 )
 
 const (
-	// evictableAfter gives a new client time to send its request, so that the clients of a burst
-	// do not evict each other.
+	// evictableAfter gives a client time to send its request, so that the clients of a burst do not
+	// evict each other.
 	evictableAfter = time.Second
+	// gracePerSlot replaces evictableAfter if no older slot can be evicted. A full listener of any
+	// size therefore accepts 10,000 connections per second, and a slower flood blocks no client.
+	gracePerSlot = 100 * time.Microsecond
 	// maxEvictions limits the evicted slots that are not released yet. They still hold file
 	// descriptors beyond the listener's limit.
 	maxEvictions = 64
+	// A source is crowded if its anonymous connections exceed both minCrowd and the listener's
+	// limit divided by crowdDivisor. A browser stays below minCrowd.
+	minCrowd, crowdDivisor = 16, 16
 )
-
-// past is a deadline that makes reads fail immediately.
-var past = time.Unix(1, 0)
 
 // waitState is the input that the holder of a slot is waiting for.
 type waitState uint8
@@ -26,76 +34,265 @@ const (
 	awaitFirstRequest
 	awaitNextRequest
 	awaitBody
-	// awaitWindow: an untrusted HTTP/2 client does not take a response.
-	awaitWindow
 )
 
-// evictor tracks the slots whose holders are waiting for client input, and picks the one to drop
-// when the listener is full.
+// evictor divides the slots of a listener among its clients (ADR 64).
 //
-// Idle trusted connections are evicted last, and only while trusted connections hold at least half
-// of all slots. Silent clients therefore cannot displace a shop's connection pool.
+// A slot is anonymous until a request on it is authorized. Then it is trusted, and belongs to the
+// party of that request's key name. Two rules keep clients from locking each other out:
+//
+//   - An anonymous connection can be evicted whatever it is doing, because it executes no orders.
+//     See victimLocked.
+//   - A trusted slot can be evicted only while it waits for input, but its party gets only a share
+//     of the slots. See trust.
 //
 // Eviction expires the read deadline instead of closing the connection. If a request arrived at the
 // same moment, it is still answered; closing could lose the response to an executed order. The
 // deadline is set under mu, so markBusy always clears it afterwards.
 type evictor struct {
-	mu                  sync.Mutex // also guards every slot
-	idleTrusted, others slotList
-	evicting, trusted   int // numbers of slots that are not released
+	limit int
+
+	mu sync.Mutex // guards the fields below, and every slot, party and source
+	// open counts the slots that are not released, and evicting those of them that are evicted. Of
+	// the rest, trusted counts those with a party, and anonymousStreams the streams without one.
+	open, evicting, trusted, anonymousStreams int
+
+	parties   map[string]*party // by key name; each has a slot
+	anonymous list.List         // the anonymous connections, in the order of their arrival
+	sources   map[netip.Addr]*source
+	// largest is the source that had the most connections when it last gained one, or nil.
+	largest *source
 }
 
-// slotList is an intrusive list, oldest first. container/list would allocate for every request.
-type slotList struct{ first, last *slot }
+// party holds the trusted slots of one key name.
+type party struct {
+	name  string
+	slots int
+	// slow has the slots in awaitBody, and idle those in awaitNextRequest.
+	slow, idle slotList
+}
+
+// source holds the anonymous connections from one address.
+type source struct {
+	addr  netip.Addr
+	conns list.List // in the order of their arrival
+}
+
+// sourceOf returns the IP address of a client, or for IPv6 its /64 network, which one client can
+// usually use completely.
+func sourceOf(remote net.Addr) netip.Addr {
+	tcp, _ := remote.(*net.TCPAddr)
+	addr := tcp.AddrPort().Addr().Unmap()
+	if addr.Is6() {
+		return netip.PrefixFrom(addr, 64).Masked().Addr()
+	}
+	return addr
+}
 
 // slot is one unit of a listener's connection limit. Every connection holds one, which covers one
 // request at a time. Each further concurrent HTTP/2 stream holds its own.
 type slot struct {
 	// holder is a *boundedConn or a *stream. interrupt makes its reads fail and does not block.
-	holder     interface{ interrupt() }
-	state      waitState
-	since      time.Time
+	holder interface{ interrupt() }
+	state  waitState
+	since  time.Time // of the state
+
+	// A trusted slot has a party, and is in one of its lists while it is slow or idle.
+	party      *party
 	list       *slotList
 	prev, next *slot
-	evicted    bool
-	// writes counts the writes between beginWrite and endWrite.
-	writes int
-	// released guards against late calls: HTTP/2 handlers can outlive their connection.
-	released bool
+	// An anonymous connection has a source. An anonymous stream has neither party nor source.
+	source                *source
+	arrived               time.Time
+	inAnonymous, inSource *list.Element
+
+	// An evicted or released slot has neither party nor source. released guards against late calls:
+	// HTTP/2 handlers can outlive their connection.
+	evicted, released bool
 	// trusted is read without the lock.
 	trusted atomic.Bool
 	// interrupted is true from eviction until a request arrives. It is read without the lock.
 	interrupted atomic.Bool
 }
 
-// add makes s a candidate for eviction. It returns false if s is already evicted or released.
-func (e *evictor) add(s *slot, state waitState) bool {
+// slotList is an intrusive list, oldest first. container/list would allocate for every request.
+type slotList struct{ first, last *slot }
+
+// admitConn takes a slot for a new connection, and reports success.
+func (e *evictor) admitConn(s *slot, from netip.Addr) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.addLocked(s, state)
+	if !e.takeLocked(e.limit, e.sources[from]) {
+		return false
+	}
+	if e.sources == nil {
+		e.sources = make(map[netip.Addr]*source)
+	}
+	if e.sources[from] == nil {
+		e.sources[from] = &source{addr: from}
+	}
+	s.source, s.arrived = e.sources[from], time.Now()
+	s.inAnonymous, s.inSource = e.anonymous.PushBack(s), s.source.conns.PushBack(s)
+	if s.source.size() > e.largest.size() {
+		e.largest = s.source
+	}
+	return true
 }
 
-func (e *evictor) addLocked(s *slot, state waitState) bool {
+// admitStream takes a slot for a further stream of a connection, and reports success.
+//
+// A trusted connection may exceed the listener's limit by half. It returns its slots after each
+// request, unlike a pool of HTTP/1 connections, so strangers could otherwise take all of them. The
+// streams of all anonymous connections get at most half of the limit, because a stream costs its
+// client only a few bytes, and a new client needs a slot before it can show its key.
+func (e *evictor) admitStream(s, conn *slot) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if conn.party == nil {
+		admitted := 2*e.anonymousStreams < e.limit && e.takeLocked(e.limit, conn.source)
+		if admitted {
+			e.anonymousStreams++
+		}
+		return admitted
+	}
+	name := conn.party.name
+	admitted := e.claimShareLocked(name) && e.takeLocked(e.limit+e.limit/2, nil)
+	if admitted {
+		e.joinLocked(s, name)
+	}
+	return admitted
+}
+
+// takeLocked counts a new slot if fewer than limit are open, or if it can evict another.
+func (e *evictor) takeLocked(limit int, from *source) bool {
+	if e.open >= limit && !e.evictLocked(e.victimLocked(from, time.Now())) {
+		return false
+	}
+	e.open++
+	return true
+}
+
+// trust gives an anonymous slot to a party. It returns false if the party has used up its share, or
+// if the slot has been evicted. The request must then not execute.
+func (e *evictor) trust(s *slot, name string) bool {
+	if s.trusted.Load() {
+		return true
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if s.trusted.Load() {
+		return true
+	}
+	if s.evicted || s.released || !e.claimShareLocked(name) {
+		return false
+	}
+	e.leaveLocked(s)
+	e.joinLocked(s, name)
+	return true
+}
+
+// claimShareLocked reports whether a party may have one more slot. Beyond its share, it must evict
+// a waiting slot of its own or of a larger party.
+func (e *evictor) claimShareLocked(name string) bool {
+	p := e.parties[name]
+	if name == "" || p == nil || share.Allows(name, int64(p.slots), int64(e.limit-e.trusted), 1) {
+		return true
+	}
+	return e.evictLocked(e.waitingLocked(p.slots, time.Now().Add(-evictableAfter)))
+}
+
+func (e *evictor) joinLocked(s *slot, name string) {
+	if e.parties == nil {
+		e.parties = make(map[string]*party)
+	}
+	if e.parties[name] == nil {
+		e.parties[name] = &party{name: name}
+	}
+	s.party = e.parties[name]
+	s.party.slots++
+	e.trusted++
+	s.trusted.Store(true)
+	s.link()
+}
+
+// leaveLocked takes a slot that is neither evicted nor released from its party or source.
+func (e *evictor) leaveLocked(s *slot) {
+	switch {
+	case s.party != nil:
+		s.unlink()
+		e.trusted--
+		s.party.slots--
+		if s.party.slots == 0 {
+			delete(e.parties, s.party.name)
+		}
+	case s.source != nil:
+		e.anonymous.Remove(s.inAnonymous)
+		s.source.conns.Remove(s.inSource)
+		if s.source.size() == 0 {
+			delete(e.sources, s.source.addr)
+		}
+	default:
+		e.anonymousStreams--
+	}
+	s.party, s.source, s.inAnonymous, s.inSource = nil, nil, nil, nil
+}
+
+func (e *evictor) release(s *slot) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if s.evicted {
+		e.evicting--
+	} else {
+		e.leaveLocked(s)
+	}
+	s.state, s.released = notWaiting, true
+	e.open--
+}
+
+// await records what the holder of s waits for. It returns false if s is evicted or released.
+func (e *evictor) await(s *slot, state waitState) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	if s.evicted || s.released {
 		return false
 	}
 	s.unlink()
-	list := &e.others
-	if s.trusted.Load() && state == awaitNextRequest {
-		list = &e.idleTrusted
-	}
-	s.state, s.since, s.list, s.prev = state, time.Now(), list, list.last
-	if list.last != nil {
-		list.last.next = s
-	} else {
-		list.first = s
-	}
-	list.last = s
+	s.state, s.since = state, time.Now()
+	s.link()
 	return true
 }
 
+// resume records that the input has arrived. If it returns true, a trusted slot was evicted at the
+// same moment, and its holder must extend the read deadline to answer the request.
+func (e *evictor) resume(s *slot) (interrupted bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s.unlink()
+	s.state = notWaiting
+	return s.trusted.Load() && s.interrupted.Swap(false)
+}
+
+// link appends a trusted slot to the list for its state, if there is one.
+func (s *slot) link() {
+	switch {
+	case s.party != nil && s.state == awaitNextRequest:
+		s.list = &s.party.idle
+	case s.party != nil && s.state == awaitBody:
+		s.list = &s.party.slow
+	default:
+		return
+	}
+	s.prev = s.list.last
+	if s.prev != nil {
+		s.prev.next = s
+	} else {
+		s.list.first = s
+	}
+	s.list.last = s
+}
+
 func (s *slot) unlink() {
-	if s.state == notWaiting {
+	if s.list == nil {
 		return
 	}
 	if s.prev != nil {
@@ -108,65 +305,7 @@ func (s *slot) unlink() {
 	} else {
 		s.list.last = s.prev
 	}
-	s.state, s.list, s.prev, s.next = notWaiting, nil, nil, nil
-}
-
-// remove takes s out of the candidates. If interrupted is true, the read deadline has expired.
-func (e *evictor) remove(s *slot) (interrupted bool) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	s.unlink()
-	return s.interrupted.Swap(false)
-}
-
-// beginWrite makes an HTTP/2 connection a candidate until all its writes have ended. In HTTP/1, a
-// small response fits into the socket's buffer, but in HTTP/2 a client can block it for free.
-func (e *evictor) beginWrite(s *slot) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	s.writes++
-	if s.state == notWaiting {
-		e.addLocked(s, awaitWindow)
-	}
-}
-
-func (e *evictor) endWrite(s *slot) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	s.writes--
-	if s.writes == 0 && s.state == awaitWindow {
-		s.unlink()
-	}
-}
-
-// dropBlockedWriters interrupts all holders that have been in awaitWindow since cutoff or longer.
-func (e *evictor) dropBlockedWriters(cutoff time.Time) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for s := e.others.first; s != nil && !s.since.After(cutoff); {
-		next := s.next
-		if s.state == awaitWindow {
-			e.markLocked(s)
-			s.holder.interrupt()
-		}
-		s = next
-	}
-}
-
-func (e *evictor) trust(s *slot) {
-	if s.trusted.Load() {
-		return
-	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if s.released || s.trusted.Load() {
-		return
-	}
-	s.trusted.Store(true)
-	e.trusted++
-	if s.state == awaitWindow {
-		s.unlink()
-	}
+	s.list, s.prev, s.next = nil, nil, nil
 }
 
 func (e *evictor) stateOf(s *slot) waitState {
@@ -186,47 +325,98 @@ func (e *evictor) idleFor(s *slot) time.Duration {
 	return time.Since(s.since)
 }
 
-func (e *evictor) release(s *slot) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	s.unlink()
-	s.released = true
-	if s.evicted {
-		e.evicting--
+// victimLocked returns the slot to evict for a newcomer, or nil. from is nil if the newcomer's
+// address has no anonymous connections. The first of these that exists is chosen:
+//
+//  1. The oldest connection of a crowded source; at any age if the newcomer's is much smaller.
+//  2. The oldest anonymous connection, after evictableAfter.
+//  3. A waiting slot of a party that has more slots than all anonymous clients together.
+//  4. The oldest anonymous connection, after a shorter grace. A crowded source evicts its own.
+func (e *evictor) victimLocked(from *source, now time.Time) *slot {
+	crowd, cutoff := max(minCrowd, e.limit/crowdDivisor), now.Add(-evictableAfter)
+	crowded := from.size() > crowd
+	if crowded && e.evicting >= maxEvictions/2 {
+		return nil // A flood must leave evictions for other clients.
 	}
-	if s.trusted.Load() {
-		e.trusted--
+	if e.largest.size() > crowd {
+		if e.largest.size() > 2*from.size() {
+			return oldest(&e.largest.conns, now)
+		}
+		if s := oldest(&e.largest.conns, cutoff); s != nil {
+			return s
+		}
 	}
+	if s := oldest(&e.anonymous, cutoff); s != nil {
+		return s
+	}
+	anonymous := e.anonymous.Len() + e.anonymousStreams
+	if s := e.waitingLocked(anonymous+1, cutoff); s != nil {
+		return s
+	}
+	cutoff = now.Add(-time.Duration(e.limit) * gracePerSlot)
+	if crowded {
+		return oldest(&from.conns, cutoff)
+	}
+	return oldest(&e.anonymous, cutoff)
 }
 
-// chooseLocked marks and returns the slot to evict, or nil. open includes the new slot.
-func (e *evictor) chooseLocked(cutoff time.Time, open int64) *slot {
-	oldEnough := func(s *slot) bool { return s != nil && !s.since.After(cutoff) }
-	s := e.others.first
-	if !oldEnough(s) && 2*int64(e.trusted) >= open {
-		s = e.idleTrusted.first
+func (s *source) size() int {
+	if s == nil {
+		return 0
 	}
-	if !oldEnough(s) || e.evicting >= maxEvictions {
-		return nil
-	}
-	e.markLocked(s)
-	return s
+	return s.conns.Len()
 }
 
-func (e *evictor) markLocked(s *slot) {
-	s.unlink()
-	s.evicted = true
+// oldest returns the first of some anonymous connections if it had arrived by cutoff, or nil.
+func oldest(conns *list.List, cutoff time.Time) *slot {
+	if first := conns.Front(); first != nil && !first.Value.(*slot).arrived.After(cutoff) {
+		return first.Value.(*slot)
+	}
+	return nil
+}
+
+// waitingLocked returns a slot that has been waiting since cutoff, or nil. It chooses the largest
+// party that has one and holds at least minSlots, and prefers a slow body to an idle connection.
+func (e *evictor) waitingLocked(minSlots int, cutoff time.Time) (victim *slot) {
+	for _, p := range e.parties {
+		for _, s := range []*slot{p.slow.first, p.idle.first} {
+			if s != nil && p.slots >= minSlots && !s.since.After(cutoff) {
+				victim, minSlots = s, p.slots+1
+			}
+		}
+	}
+	return victim
+}
+
+// evictLocked evicts s unless it is nil or too many evictions are pending, and reports success.
+func (e *evictor) evictLocked(s *slot) bool {
+	if s == nil || e.evicting >= maxEvictions {
+		return false
+	}
+	e.interruptLocked(s)
+	return true
+}
+
+func (e *evictor) interruptLocked(s *slot) {
+	e.leaveLocked(s)
+	s.state, s.evicted = notWaiting, true
 	s.interrupted.Store(true)
 	e.evicting++
+	s.holder.interrupt()
 }
 
-// evict drops one holder that has been waiting since cutoff or longer, and reports success.
-func (l *boundedListener) evict(cutoff time.Time) bool {
-	l.evictor.mu.Lock()
-	defer l.evictor.mu.Unlock()
-	s := l.evictor.chooseLocked(cutoff, l.open.Load())
-	if s != nil {
-		s.holder.interrupt()
+// evictAny evicts one slot regardless of its age, and reports success.
+func (e *evictor) evictAny() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.evictLocked(e.victimLocked(nil, time.Now().Add(evictableAfter)))
+}
+
+// evictAnonymous evicts all anonymous connections.
+func (e *evictor) evictAnonymous() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for e.anonymous.Len() > 0 {
+		e.interruptLocked(e.anonymous.Front().Value.(*slot))
 	}
-	return s != nil
 }

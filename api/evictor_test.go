@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -20,78 +21,108 @@ import (
 	"holdfast/stock"
 )
 
-// choose marks a connection as evicted without interrupting its read.
-func (w *evictor) choose(since time.Time, open int64) *slot {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.chooseLocked(since, open)
+type inertHolder struct{}
+
+func (inertHolder) interrupt() {}
+
+// arrive returns the slot of a new connection, or nil if it is rejected.
+func arrive(e *evictor, from string) *slot {
+	s := &slot{holder: inertHolder{}}
+	if !e.admitConn(s, sourceOf(&net.TCPAddr{IP: net.ParseIP(from)})) {
+		return nil
+	}
+	return s
 }
 
-func TestEvictorMatchesModel(t *testing.T) {
+func TestEvictorKeepsItsInvariants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const long = 200 * time.Millisecond
 		draw := rand.New(rand.NewPCG(1, 2))
-		var w evictor
-		conns := make([]*slot, 20)
-		for i := range conns {
-			conns[i] = &slot{}
-		}
-		var model []*slot
-		out := func(c *slot) {
-			model = slices.DeleteFunc(model, func(other *slot) bool { return other == c })
-		}
-		next := func(kept bool) *slot {
-			for _, c := range model {
-				if (c.trusted.Load() && c.state == awaitNextRequest) == kept && time.Since(c.since) >= long {
-					return c
+		e := &evictor{limit: 40}
+		var conns, slots []*slot
+		evictions := map[bool]int{} // by trust
+		for range 10_000 {
+			<-time.After(20 * time.Millisecond)
+			var s *slot
+			if len(slots) > 0 {
+				s = slots[draw.IntN(len(slots))]
+			}
+			busy := slices.DeleteFunc(slices.Clone(slots), func(s *slot) bool { return s.party == nil || s.state != notWaiting })
+			switch action := draw.IntN(8); {
+			case action < 2 || s == nil:
+				if c := arrive(e, fmt.Sprint("192.0.2.", draw.IntN(2))); c != nil {
+					conns, slots = append(conns, c), append(slots, c)
+				}
+			case action == 2:
+				if stream := (&slot{holder: inertHolder{}}); e.admitStream(stream, conns[len(conns)-1]) {
+					slots = append(slots, stream)
+				}
+			case action == 3:
+				e.await(s, awaitFirstRequest+waitState(draw.IntN(3)))
+			case action == 4:
+				e.await(s, awaitNextRequest)
+			case action == 5:
+				e.trust(s, fmt.Sprint("key", draw.IntN(2)))
+			case action == 6 && draw.IntN(4) == 0:
+				e.resume(s)
+			case action == 7:
+				e.release(s)
+			}
+			if slices.ContainsFunc(busy, func(s *slot) bool { return s.evicted }) {
+				t.Fatal("a busy trusted slot was evicted")
+			}
+			for _, s := range slots {
+				if s.evicted {
+					evictions[s.trusted.Load()]++
+					e.release(s)
 				}
 			}
-			return nil
-		}
-		evictions := map[bool]int{}
-		for range 20_000 {
-			<-time.After(10 * time.Millisecond)
-			c := conns[draw.IntN(len(conns))]
-			switch draw.IntN(5) {
-			case 0, 1:
-				if w.add(c, awaitFirstRequest+waitState(draw.IntN(3))) == c.evicted {
-					t.Fatal("add must fail exactly for evicted connections")
-				}
-				out(c)
-				if !c.evicted {
-					model = append(model, c)
-				}
-			case 2:
-				w.remove(c)
-				out(c)
-			case 3:
-				w.remove(c)
-				if draw.IntN(2) == 0 {
-					w.trust(c)
-				}
-				out(c)
-			case 4:
-				want := next(false)
-				if want == nil && 2*w.trusted >= len(conns) {
-					want = next(true)
-				}
-				got := w.choose(time.Now().Add(-long), int64(len(conns)))
-				if got != want {
-					t.Fatal("the wrong connection was evicted")
-				}
-				if got == nil {
-					continue
-				}
-				out(got)
-				evictions[got.trusted.Load()]++
-				w.release(got)
-				conns[slices.Index(conns, got)] = &slot{}
+			slots = slices.DeleteFunc(slots, func(s *slot) bool { return s.released })
+			if e.open != len(slots) || e.open != e.trusted+e.anonymous.Len()+e.anonymousStreams || e.open > e.limit*3/2 {
+				t.Fatalf("%d slots; open %d, trusted %d, anonymous %d and %d", len(slots), e.open, e.trusted, e.anonymous.Len(), e.anonymousStreams)
 			}
 		}
-		if evictions[true] < 100 || evictions[false] < 100 || w.evicting != 0 {
-			t.Errorf("%v evictions, %d still open", evictions, w.evicting)
+		for _, s := range slots {
+			e.release(s)
+		}
+		if evictions[true] < 20 || evictions[false] < 20 || e.evicting+len(e.parties)+len(e.sources) != 0 {
+			t.Errorf("%v evictions; %d pending, parties %v, sources %v", evictions, e.evicting, e.parties, e.sources)
 		}
 	})
+}
+
+// However fast a flood is, a client at another address has time for its TLS handshake and request.
+func TestFloodEvictsOnlyItsOwnConnections(t *testing.T) {
+	for name, from := range map[string]func(int) string{
+		"one address":      func(int) string { return "192.0.2.1" },
+		"four addresses":   func(i int) string { return fmt.Sprint("192.0.2.", i%4) },
+		"one IPv6 network": func(i int) string { return fmt.Sprintf("2001:db8::%x", i) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				e := &evictor{limit: DefaultMaxAdminConns}
+				var flood []*slot
+				var operator *slot
+				for i := range 5000 {
+					if s := arrive(e, from(i)); s != nil {
+						flood = append(flood, s)
+					}
+					if i == 2*e.limit {
+						operator = arrive(e, "198.51.100.1")
+					}
+					for _, s := range flood {
+						if s.evicted {
+							e.release(s)
+						}
+					}
+					flood = slices.DeleteFunc(flood, func(s *slot) bool { return s.released })
+					<-time.After(gracePerSlot / 2)
+				}
+				if operator == nil || !e.trust(operator, "ops") {
+					t.Error("the operator was rejected or evicted")
+				}
+			})
+		})
+	}
 }
 
 func TestUntrustedConnectionsAreEvictedFirst(t *testing.T) {
@@ -143,53 +174,59 @@ func TestUntrustedConnectionsAreEvictedFirst(t *testing.T) {
 }
 
 func TestEvictionsAreBounded(t *testing.T) {
-	var w evictor
-	for range 2 * maxEvictions {
-		w.add(&slot{}, awaitFirstRequest)
+	e := &evictor{limit: 2 * maxEvictions}
+	first := arrive(e, "192.0.2.1")
+	for range e.limit - 1 {
+		arrive(e, "192.0.2.1")
 	}
 	n := 0
-	var last *slot
-	for c := w.choose(time.Now(), 0); c != nil; c = w.choose(time.Now(), 0) {
-		n, last = n+1, c
+	for e.evictAny() {
+		n++
 	}
 	if n != maxEvictions {
 		t.Errorf("%d evictions at once", n)
 	}
-	w.release(last)
-	if w.choose(time.Now(), 0) == nil {
+	e.release(first)
+	if !e.evictAny() {
 		t.Error("no eviction after an evicted connection closed")
 	}
 }
 
-// A connection that is evicted as its request arrives responds before it closes.
+// A connection that is evicted as its request arrives responds before it closes. The request
+// executes only if the connection is trusted.
 func TestEvictedWhileAnswering(t *testing.T) {
-	onWire(t, func(w *wire) {
-		w.sku("shoe", `{"stock":5}`)
-		var l *boundedListener
-		w.server.public.http1.ConnState = func(c net.Conn, state http.ConnState) {
-			l = c.(*boundedConn).listener
-			connState(c, state)
-		}
-		c := w.publicAt.dial(t)
-		synctest.Wait()
-		chosen := l.evictor.choose(time.Now(), 0)
-		if chosen == nil {
-			t.Fatal("no connection is evictable")
-		}
-		go io.WriteString(c, rawOrder("k"))
-		from := bufio.NewReader(c)
-		if r, body := reply(t, from); r.StatusCode != 201 {
-			t.Errorf("%d %s", r.StatusCode, body)
-		}
-		if rest, err := io.ReadAll(from); err != nil || len(rest) > 0 {
-			t.Errorf("the connection stays open: %q %v", rest, err)
-		}
-		c.Close()
-		synctest.Wait()
-		if l.evictor.evicting != 0 || l.open.Load() != 0 {
-			t.Errorf("%d are being evicted, %d are open", l.evictor.evicting, l.open.Load())
-		}
-	})
+	for trusted, want := range map[bool]int{true: 201, false: 503} {
+		onWire(t, func(w *wire) {
+			w.sku("shoe", `{"stock":5}`)
+			var e *evictor
+			w.server.public.http1.ConnState = func(conn net.Conn, state http.ConnState) {
+				if c := conn.(*boundedConn); state == http.StateActive && c.slot.trusted.Load() == trusted {
+					e = &c.listener.evictor
+					e.evictAny()
+				}
+				connState(conn, state)
+			}
+			c := w.publicAt.dial(t)
+			from := bufio.NewReader(c)
+			if trusted {
+				go io.WriteString(c, rawOrder("first"))
+				reply(t, from)
+			}
+			calls := w.core.Calls()
+			go io.WriteString(c, rawOrder("k"))
+			if r, body := reply(t, from); r.StatusCode != want || (w.core.Calls() > calls) != trusted {
+				t.Errorf("trusted %t: %d %s", trusted, r.StatusCode, body)
+			}
+			if rest, err := io.ReadAll(from); err != nil || len(rest) > 0 {
+				t.Errorf("the connection stays open: %q %v", rest, err)
+			}
+			c.Close()
+			synctest.Wait()
+			if e.evicting != 0 || e.open != 0 {
+				t.Errorf("%d are being evicted, %d are open", e.evicting, e.open)
+			}
+		})
+	}
 }
 
 // stalled delays the evictor's SetReadDeadline until the request is received, and then until the
@@ -238,8 +275,10 @@ func TestEvictedWhileARequestArrives(t *testing.T) {
 	}
 	listeners := make(chan *boundedListener, 1)
 	s.server.public.http1.ConnState = func(c net.Conn, state http.ConnState) {
-		if state == http.StateNew {
-			listeners <- c.(*boundedConn).listener
+		if conn := c.(*boundedConn); state == http.StateNew { // as if it had been used before
+			conn.listener.evictor.trust(&conn.slot, "")
+			listeners <- conn.listener
+			state = http.StateIdle
 		}
 		connState(c, state)
 	}
@@ -251,7 +290,7 @@ func TestEvictedWhileARequestArrives(t *testing.T) {
 	public.conns <- slow
 	l, evicted := <-listeners, make(chan bool, 1)
 	<-slow.reading
-	go func() { evicted <- l.evict(time.Now()) }()
+	go func() { evicted <- l.evictor.evictAny() }()
 	<-slow.evicting
 	if _, err := io.WriteString(near, "GET /v1/orders/"+someID+" HTTP/1.1\r\nRequest-Timeout-Ms: 60000\r\nHost: h\r\n\r\n"); err != nil {
 		t.Fatal(err)
@@ -277,9 +316,10 @@ func TestReadDeadlineCannotUndoEviction(t *testing.T) {
 		s := newFixture(t)
 		l := s.server.newListener(newPipes(), publicName, 10, boundConns)
 		near, far := net.Pipe()
-		c := l.newConn(far)
-		connState(c, http.StateNew)
-		if !l.evict(time.Now()) {
+		c := l.admit(far)
+		l.evictor.trust(&c.slot, "")
+		connState(c, http.StateIdle)
+		if !l.evictor.evictAny() {
 			t.Fatal("no connection is evictable")
 		}
 		reads := func() time.Duration {
@@ -355,7 +395,7 @@ func TestDescriptorExhaustionEvicts(t *testing.T) {
 		s := newFixture(t)
 		l := s.server.newListener(&exhausted{pipes: newPipes(), failures: 1}, publicName, 10, boundConns)
 		near, far := net.Pipe()
-		idle := l.newConn(far)
+		idle := l.admit(far)
 		connState(idle, http.StateNew)
 		if _, err := l.Accept(); err == nil {
 			t.Fatal("no error")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
@@ -45,7 +44,7 @@ func (s *Server) enableFeed() *route {
 	s.feedReaders = &feedReaders{now: s.cfg.Now, maxLag: s.cfg.FeedAge, reached: make(map[string]time.Time)}
 	s.cfg.Registry.MustRegister(s.feedReaders, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "holdfast_api_feed_waits", Help: "Requests that wait for events (max-feed-waits).",
-	}, func() float64 { return float64(s.feedWaits.Load()) }))
+	}, func() float64 { return float64(s.feedWaits.Used()) }))
 	return newRoute(query, "GET /v1/feed", (*request).getFeed).allow(access.RoleRead)
 }
 
@@ -72,7 +71,7 @@ func (req *request) getFeed() *problem {
 	b = stringField(b, "next_cursor", page.Next)
 	b = boolField(b, "more", page.More)
 	b = events.appendTo(fieldName(b, "events"), q.latest)
-	return req.writeJSON(http.StatusOK, append(b, '}'))
+	return req.writePage(append(b, '}'))
 }
 
 // awaitEvents extends an empty page until it has events, the wait is over, or the node drains.
@@ -81,10 +80,10 @@ func (req *request) awaitEvents(q feedQuery, page *reader.Page, events *eventBuf
 	if s.draining.Load() { // An immediate empty page would make the client spin.
 		return &problem{code: stock.Draining, closeConn: true}
 	}
-	defer s.feedWaits.Add(-1)
-	if s.feedWaits.Add(1) > int64(s.cfg.MaxFeedWaits) {
+	if !s.feedWaits.Take(req.caller.Name, 1, int64(s.cfg.MaxFeedWaits)) {
 		return overloaded(boundFeedWaits)
 	}
+	defer s.feedWaits.Return(req.caller.Name, 1)
 	ctx, cancel := context.WithTimeout(req.r.Context(), q.wait)
 	defer cancel()
 	defer context.AfterFunc(s.serving, cancel)()

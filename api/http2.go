@@ -103,7 +103,7 @@ func (h *http2Server) shutdown(ctx context.Context) error {
 	defer dropper.Wait()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	dropper.Go(func() { h.dropBlockedStrangers(ctx) })
+	dropper.Go(func() { h.dropStrangers(ctx) })
 	if err := h.server.Shutdown(ctx); err != nil {
 		return err
 	}
@@ -115,17 +115,14 @@ func (h *http2Server) shutdown(ctx context.Context) error {
 	}
 }
 
-// dropBlockedStrangers keeps a stranger who does not take a response from delaying the shutdown.
-func (h *http2Server) dropBlockedStrangers(ctx context.Context) {
-	for {
+// dropStrangers keeps a stranger who does not take a response from delaying the shutdown.
+func (h *http2Server) dropStrangers(ctx context.Context) {
+	select {
+	case <-time.After(evictableAfter):
 		if l := h.listener.Load(); l != nil {
-			l.evictor.dropBlockedWriters(time.Now().Add(-evictableAfter))
+			l.evictor.evictAnonymous()
 		}
-		select {
-		case <-time.After(evictableAfter):
-		case <-ctx.Done():
-			return
-		}
+	case <-ctx.Done():
 	}
 }
 
@@ -138,7 +135,7 @@ func (h *http2Server) connState(conn net.Conn, state http.ConnState) {
 	switch {
 	case state == http.StateIdle:
 		c.guard.reset()
-		c.listener.evictor.add(&c.slot, awaitNextRequest)
+		c.listener.evictor.await(&c.slot, awaitNextRequest)
 	case state == http.StateActive && !c.started:
 		c.started = true
 		if h.closing.Load() {
@@ -147,9 +144,9 @@ func (h *http2Server) connState(conn net.Conn, state http.ConnState) {
 		}
 	case state == http.StateActive:
 		// net/http does not read the next frame before this returns, so a stream that arrives
-		// together with an eviction is still answered. The connection then gets GOAWAY, and the
-		// deadline in case the client ignores that.
-		if interrupted := c.listener.evictor.remove(&c.slot); interrupted {
+		// together with the eviction of a trusted connection is still answered. The connection
+		// then gets GOAWAY, and the deadline in case the client ignores that.
+		if interrupted := c.listener.evictor.resume(&c.slot); interrupted {
 			c.evicted.Store(true)
 			_ = c.SetReadDeadline(time.Now().Add(h.responseTimeout)) // Read reports any error
 		}
@@ -213,7 +210,7 @@ func withHTTP2Conn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(withConn(ctx, c.boundedConn), http2ConnKey{}, c)
 }
 
-// Read fails if an untrusted client floods the listener with streams. net/http then closes c.
+// Read fails if an anonymous client floods the listener with streams. net/http then closes c.
 func (c *http2Conn) Read(b []byte) (int, error) {
 	n, err := c.readInput(b)
 	if c.slot.trusted.Load() {

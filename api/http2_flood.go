@@ -78,7 +78,7 @@ func (g *floodGuard) add(delta int) (flooded bool) {
 		default:
 		}
 	}
-	return g.slotless > fewStreams && total > g.listener.limit
+	return g.slotless > fewStreams && total > int64(g.listener.evictor.limit)
 }
 
 // admit counts new streams. If the connection is flooding, admit waits for its streams to get

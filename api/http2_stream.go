@@ -24,10 +24,10 @@ func (h *http2Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Connection"] = valueClose // net/http sends GOAWAY instead
 	}
 	s := &stream{
-		ResponseWriter: w, control: http.NewResponseController(w), listener: l, conn: &c.slot,
+		ResponseWriter: w, control: http.NewResponseController(w), listener: l,
 		writeTimeout: writeTimeout, responseTimeout: h.responseTimeout,
 	}
-	trusted := c.slot.trusted.Load()
+	s.slot.holder = s
 	switch flaw := flawOf(r); {
 	case flaw != "":
 		l.metrics.malformed.Inc()
@@ -37,9 +37,9 @@ func (h *http2Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case c.slotInUse.CompareAndSwap(false, true):
 		// This stream cannot be evicted, because that would not free the slot.
 		defer c.slotInUse.Store(false)
-	case l.acquireForStream(trusted):
-		defer l.releaseForStream(&s.slot, trusted)
-		s.slot.holder = s
+	case l.evictor.admitStream(&s.slot, &c.slot):
+		l.metrics.open.Inc()
+		defer l.release(&s.slot)
 		r.Body = &streamBody{ReadCloser: r.Body, stream: s, left: r.ContentLength}
 	default:
 		refuseStream(w, l)
@@ -77,31 +77,6 @@ func hasValidLength(r *http.Request) bool {
 	return len(values) == 1 && err == nil && int64(n) == r.ContentLength
 }
 
-// acquireForStream takes a slot for a further stream of a connection.
-//
-// A trusted connection may exceed the listener's limit by half. It returns its slots after each
-// request, unlike a pool of HTTP/1 connections, so strangers could otherwise take all of them. The
-// streams of all untrusted connections get at most half of the limit, because a stream costs its
-// client only a few bytes, and a new client needs a slot before it can show its key.
-func (l *boundedListener) acquireForStream(trusted bool) bool {
-	if trusted {
-		return l.acquire(l.limit + l.limit/2)
-	}
-	strangers := l.strangers.Add(1)
-	if strangers <= (l.limit+1)/2 && l.acquire(l.limit) {
-		return true
-	}
-	l.strangers.Add(-1)
-	return false
-}
-
-func (l *boundedListener) releaseForStream(s *slot, trusted bool) {
-	l.release(s)
-	if !trusted {
-		l.strangers.Add(-1)
-	}
-}
-
 func refuseStream(w http.ResponseWriter, l *boundedListener) {
 	l.metrics.streamsRefused.Inc()
 	w.Header()["Content-Type"] = contentProblem
@@ -118,13 +93,10 @@ type stream struct {
 	http.ResponseWriter
 	control  *http.ResponseController
 	listener *boundedListener
-	conn     *slot
 	slot     slot // unused if the stream uses the connection's slot
 
 	writeTimeout, responseTimeout time.Duration
-	writeTimedOut                 bool
-	// evictable is set during a write that lets the evictor drop the connection.
-	evictable bool
+	awaitsBody, writeTimedOut     bool
 }
 
 // resetAfter sets the write deadline. It is a timer that resets the stream even between writes.
@@ -147,20 +119,14 @@ func (s *stream) flush() {
 }
 
 func (s *stream) beginWrite() {
-	if s.slot.holder != nil {
-		s.listener.evictor.remove(&s.slot) // The handler may have left a part of the body unread.
+	if s.awaitsBody { // The handler has left a part of the body unread.
+		s.awaitsBody = false
+		s.listener.evictor.resume(&s.slot)
 	}
 	s.resetAfter(s.writeTimeout)
-	s.evictable = !s.conn.trusted.Load()
-	if s.evictable {
-		s.listener.evictor.beginWrite(s.conn)
-	}
 }
 
 func (s *stream) endWrite(err error) {
-	if s.evictable {
-		s.listener.evictor.endWrite(s.conn)
-	}
 	if errors.Is(err, os.ErrDeadlineExceeded) && !s.writeTimedOut {
 		s.writeTimedOut = true
 		s.listener.metrics.streamsUnread.Inc()
@@ -175,7 +141,8 @@ func (s *stream) interrupt() {
 // Unwrap supports http.ResponseController.
 func (s *stream) Unwrap() http.ResponseWriter { return s.ResponseWriter }
 
-// streamBody makes its stream evictable from the first read until the body is complete.
+// streamBody is the body of a stream with its own slot. It makes a trusted stream evictable from
+// the first read until the body is complete.
 type streamBody struct {
 	io.ReadCloser
 	stream  *stream
@@ -186,8 +153,8 @@ type streamBody struct {
 func (b *streamBody) Read(p []byte) (int, error) {
 	s := b.stream
 	if !b.started {
-		b.started = true
-		s.listener.evictor.add(&s.slot, awaitBody)
+		b.started, s.awaitsBody = true, true
+		s.listener.evictor.await(&s.slot, awaitBody)
 	}
 	n, err := b.ReadCloser.Read(p)
 	b.left -= int64(n)
@@ -195,9 +162,21 @@ func (b *streamBody) Read(p []byte) (int, error) {
 	if !complete && err == nil {
 		return n, nil
 	}
-	if interrupted := s.listener.evictor.remove(&s.slot); interrupted && !complete {
+	s.awaitsBody = false
+	if interrupted := s.listener.evictor.resume(&s.slot); interrupted && !complete {
 		// Only maxEvictions can be pending, so an unread response would block further evictions.
 		s.writeTimeout = rejectionTimeout
 	}
 	return n, err
+}
+
+// discardStreamBody reads the body of an HTTP/2 query. All streams of a connection share one
+// flow-control window, so the unread body of a long poll would block their uploads.
+func (req *request) discardStreamBody() {
+	if _, err := io.CopyN(io.Discard, req.r.Body, maxUnreadBytes); err != nil {
+		return // The body has ended, or its deadline has passed.
+	}
+	// After the deadline, the server drops new data itself, and only the buffered data remains.
+	_ = http.NewResponseController(req.w).SetReadDeadline(past) // never fails for HTTP/2
+	_, _ = io.Copy(io.Discard, req.r.Body)
 }

@@ -114,13 +114,14 @@ func TestStreamLimitOfEachListener(t *testing.T) {
 	})
 }
 
+// A trusted connection may exceed the limit by half.
 func TestStreamsCountTowardsConnectionLimit(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":9}`)
 		other, f := dialHTTP2(t, w.publicAt), dialHTTP2(t, w.publicAt)
-		admitted := []uint32{f.openOrder("k1"), f.openOrder("k2"), f.openOrder("k3")}
+		admitted := []uint32{f.openOrder("k1"), f.openOrder("k2"), f.openOrder("k3"), f.openOrder("k5"), f.openOrder("k6")}
 		f.expect(f.order("refused"), 503, `"bound":"max-conns"`)
-		if w.counter("connections") != 4 || w.counter("streams") != 3 || w.counter("streams_closed_total", "reason", "refused") != 1 {
+		if w.counter("connections") != 6 || w.counter("streams") != 5 || w.counter("streams_closed_total", "reason", "refused") != 1 {
 			t.Error("wrong metric values")
 		}
 		if r, body := w.send(t, 0); r.StatusCode != 503 {
@@ -131,7 +132,7 @@ func TestStreamsCountTowardsConnectionLimit(t *testing.T) {
 			f.finishOrder(id)
 			f.expect(id, 201, "")
 		}
-		if w.counter("connections") != 2 || w.core.Calls() != 5 {
+		if w.counter("connections") != 2 || w.core.Calls() != 7 {
 			t.Errorf("%v slots in use after %d calls", w.counter("connections"), w.core.Calls())
 		}
 	}, func(c *Config) { c.MaxConns = 4 })
@@ -211,8 +212,8 @@ func TestStrangerWithoutAWindowDoesNotDelayShutdown(t *testing.T) {
 // burst of valid requests down, and not reject it.
 func TestFloodGuardWaitsForTheHandlers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &boundedListener{limit: 10}
-		l.slotless.Store(l.limit + 1)
+		l := &boundedListener{evictor: evictor{limit: 10}}
+		l.slotless.Store(11)
 		g := floodGuard{listener: l, most: maxStreams, fewer: make(chan struct{}, 1)}
 		for i := range maxStreams {
 			if !g.admit(1) {
@@ -236,7 +237,7 @@ func TestSlowStreamIsEvicted(t *testing.T) {
 				first, executing, slow := f.openOrder("k1"), f.order("k2", "content-length: 27"), f.openOrder("k3")
 				<-time.After(evictableAfter)
 				next := dialHTTP2(t, w.publicAt)
-				next.expect(next.open("GET /livez"), 200, "live")
+				next.expect(next.open("GET /v1/skus/shoe/availability"), 200, "shoe")
 				<-time.After(rejectionTimeout)
 				if got := f.result(slow); got.status != 408 || w.counter("connections") != 3 || w.counter("streams_closed_total", "reason", "evicted") != 1 {
 					t.Errorf("%+v, %v slots in use", got, w.counter("connections"))
@@ -255,7 +256,7 @@ func TestSlowStreamIsEvicted(t *testing.T) {
 	}
 }
 
-// A connection that is evicted as a stream arrives responds before it closes.
+// A trusted connection that is evicted as a stream arrives responds before it closes.
 func TestEvictedWhileAStreamArrives(t *testing.T) {
 	onWire(t, func(w *wire) {
 		w.sku("shoe", `{"stock":5}`)
@@ -263,15 +264,16 @@ func TestEvictedWhileAStreamArrives(t *testing.T) {
 		h := w.server.public.http2
 		var l *boundedListener
 		h.server.ConnState = func(conn net.Conn, state http.ConnState) {
-			if c := conn.(*http2Conn); state == http.StateActive && c.started {
+			if c := conn.(*http2Conn); state == http.StateActive && c.slot.trusted.Load() {
 				l = c.listener
-				if !l.evict(time.Now()) {
+				if !l.evictor.evictAny() {
 					t.Error("no connection is evictable")
 				}
 			}
 			h.connState(conn, state)
 		}
 		f := dialHTTP2(t, w.publicAt)
+		f.expect(f.open("GET /v1/skus/shoe/availability"), 200, "shoe")
 		id := f.order("k")
 		<-time.After(2 * time.Second)
 		release()
@@ -285,11 +287,10 @@ func TestEvictedWhileAStreamArrives(t *testing.T) {
 
 // A handler that outlives its connection must not leave it in the evictor.
 func TestClosedConnectionIsForgotten(t *testing.T) {
-	var e evictor
-	var s slot
-	e.release(&s)
-	e.trust(&s)
-	if e.add(&s, awaitNextRequest) || e.trusted != 0 || e.choose(time.Now(), 0) != nil {
+	e := &evictor{limit: 1}
+	s := arrive(e, "192.0.2.1")
+	e.release(s)
+	if e.trust(s, "shop") || e.await(s, awaitNextRequest) || e.trusted != 0 || e.evictAny() {
 		t.Errorf("%d trusted", e.trusted)
 	}
 }
@@ -484,7 +485,7 @@ func TestDrainWithOpenStreams(t *testing.T) {
 func TestShutdownDeadlineClosesStreams(t *testing.T) {
 	onWire(t, func(w *wire) {
 		f := dialHTTP2(t, w.publicAt, noWindow)
-		f.result(f.open("GET /livez"))
+		f.result(f.open("GET /v1/skus/shoe/availability"))
 		ctx, cancel := context.WithTimeout(w.t.Context(), time.Second)
 		defer cancel()
 		if err := w.server.Shutdown(ctx); !errors.Is(err, context.DeadlineExceeded) {

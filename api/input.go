@@ -155,8 +155,8 @@ func (req *request) rejectEncoding() *problem {
 		"Content-Encoding "+coding+" is not supported. Send the body uncompressed, without that header.")
 }
 
-// setBodyDeadline limits the time to receive the body. An unneeded body gets less time, because the
-// connection cannot be evicted while the server discards the body.
+// setBodyDeadline limits the time to receive the body. An unneeded body gets less time, because it
+// only occupies the connection.
 func (req *request) setBodyDeadline(needed bool) {
 	timeout := req.server.cfg.BodyTimeout
 	if !needed {
@@ -204,12 +204,14 @@ func (req *request) readBody(limit int64, rule bodyRule) *problem {
 
 // receive reads up to limit bytes of the body. It reserves memory as data arrives, not by
 // Content-Length. Otherwise a few clients could exhaust the memory limit without sending any data.
+//
+// A body within firstReadBytes reserves nothing, so batches cannot displace single orders or an
+// operator's commands. Like the headers, it is bounded by the connection limit.
 func (req *request) receive(limit int64) *problem {
-	evictable := false
 	for have, room := int64(0), int64(0); have < limit; {
 		if have == room {
 			room = min(limit, have+max(have, firstReadBytes))
-			if !req.reserve(room - have) {
+			if room > firstReadBytes && !req.reserve(room-req.reserved) {
 				return overloaded(boundMemory).closing()
 			}
 			if int64(cap(req.in)) < room {
@@ -228,25 +230,22 @@ func (req *request) receive(limit int64) *problem {
 			return &problem{code: bodyTimeout, closeConn: true}
 		case err != nil:
 			return malformed("the body is truncated or has malformed chunks").closing()
-		case !evictable && req.conn != nil && req.r.ProtoMajor == 1: // for HTTP/2, see streamBody
-			evictable = req.conn.listener.evictor.add(&req.conn.slot, awaitBody)
 		}
 	}
-	if evictable {
+	if req.conn != nil && req.conn.awaitsBody { // for HTTP/2, see streamBody
 		req.conn.markBusy()
 	}
 	return nil
 }
 
-// reserve takes n bytes of Config.MaxBodyMemoryBytes until the request finishes.
+// reserve takes n bytes of the caller's share of the body memory until the request finishes.
 // Anonymous callers must not use up the memory of orders, so the waiting room is exempt. Its
 // connection limit and maxJoinBytes bound its bodies.
 func (req *request) reserve(n int64) bool {
 	if req.router.waitingRoom {
 		return true
 	}
-	if s := req.server; s.bodyMemory.Add(n) > s.cfg.MaxBodyMemoryBytes {
-		s.bodyMemory.Add(-n)
+	if !req.server.bodyMemory.Take(req.caller.Name, n, req.server.cfg.MaxBodyMemoryBytes) {
 		return false
 	}
 	req.reserved += n

@@ -15,26 +15,33 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"holdfast/internal/lograte"
 )
 
 // boundedListener limits the number of open connections and HTTP/2 streams; see slot. At the limit,
-// a newcomer evicts an idle or slow client, or is rejected with 503.
+// a newcomer evicts an anonymous, idle or slow client, or is rejected with 503.
 type boundedListener struct {
 	net.Listener
-	open      atomic.Int64 // slots in use
 	slotless  atomic.Int64 // HTTP/2 streams without a slot; see floodGuard
-	strangers atomic.Int64 // slots of the streams of untrusted connections
-	limit     int64
 	evictor   evictor
 	tls       *tls.Config // nil without TLS
+	bound     string      // the name of the limit
 	problem   []byte      // response body for a connection or stream over the limit
 	rejection []byte      // complete HTTP/1 response with that body
 	metrics   *listenerMetrics
 	logger    *slog.Logger
+	acceptLog *lograte.Limiter
 }
 
+// past is a deadline that makes reads and writes fail immediately.
+var past = time.Unix(1, 0)
+
 func (s *Server) newListener(inner net.Listener, name string, limit int, bound string) *boundedListener {
-	l := &boundedListener{Listener: inner, limit: int64(limit), metrics: s.metrics.listeners[name], logger: s.cfg.Logger}
+	l := &boundedListener{
+		Listener: inner, evictor: evictor{limit: limit}, bound: bound,
+		metrics: s.metrics.listeners[name], logger: s.cfg.Logger, acceptLog: newAnonymousLogLimiter(),
+	}
 	l.problem = appendProblem(nil, overloaded(bound), "")
 	l.rejection = fmt.Appendf(nil, "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/problem+json\r\n"+
 		"Cache-Control: no-store\r\nRetry-After: 1\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(l.problem), l.problem)
@@ -52,16 +59,15 @@ func (l *boundedListener) Accept() (net.Conn, error) {
 		}
 		if err != nil {
 			// Free a file descriptor if necessary. The HTTP server retries after a pause.
-			evicted := (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && l.evict(time.Now())
+			evicted := (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && l.evictor.evictAny()
 			l.metrics.acceptFailures.Inc()
-			l.logger.Warn("cannot accept connection", "error", err, "open", l.open.Load(), "evicted", evicted)
+			if suppressed, ok := l.acceptLog.Allow(time.Now()); ok {
+				l.logger.Warn("cannot accept connection", "error", err, "evicted", evicted, "suppressed", suppressed)
+			}
 			return nil, err
 		}
-		if l.acquire(l.limit) {
-			if l.tls != nil {
-				c = tls.Server(c, l.tls)
-			}
-			return l.newConn(c), nil
+		if conn := l.admit(c); conn != nil {
+			return conn, nil
 		}
 		l.metrics.refused.Inc()
 		// A TLS client gets no response, because the handshake is too expensive under overload.
@@ -72,33 +78,31 @@ func (l *boundedListener) Accept() (net.Conn, error) {
 	}
 }
 
-// acquire takes a slot if fewer than limit are in use, or if it can evict another.
-func (l *boundedListener) acquire(limit int64) bool {
-	if l.open.Add(1) > limit && !l.evict(time.Now().Add(-evictableAfter)) {
-		l.open.Add(-1)
-		return false
+// admit gives a new connection a slot. It returns nil if there is none.
+func (l *boundedListener) admit(raw net.Conn) *boundedConn {
+	c := &boundedConn{Conn: raw, raw: raw, listener: l}
+	if l.tls != nil {
+		c.Conn, c.needsHandshake = tls.Server(raw, l.tls), true
+	}
+	c.slot.holder = c
+	if !l.evictor.admitConn(&c.slot, sourceOf(raw.RemoteAddr())) {
+		return nil
 	}
 	l.metrics.open.Inc()
-	return true
+	return c
 }
 
-// release returns a slot that acquire took.
+// release returns the slot of a connection or stream.
 func (l *boundedListener) release(s *slot) {
 	l.evictor.release(s)
-	l.open.Add(-1)
 	l.metrics.open.Dec()
-}
-
-func (l *boundedListener) newConn(raw net.Conn) *boundedConn {
-	c := &boundedConn{Conn: raw, listener: l, needsHandshake: l.tls != nil}
-	c.slot.holder = c
-	return c
 }
 
 // boundedConn is a connection of a boundedListener. It supports eviction, limits the duration of
 // each write, and counts timeouts.
 type boundedConn struct {
 	net.Conn
+	raw      net.Conn // Conn without TLS
 	listener *boundedListener
 	slot     slot
 	release  sync.Once
@@ -106,6 +110,7 @@ type boundedConn struct {
 	// Owned by the reading goroutine.
 	needsHandshake bool
 	requestStarted bool
+	awaitsBody     bool
 	readTimedOut   bool
 
 	// Owned by the writing goroutine.
@@ -124,32 +129,58 @@ func withConn(ctx context.Context, c net.Conn) context.Context {
 func connState(conn net.Conn, state http.ConnState) {
 	switch c := conn.(*boundedConn); state {
 	case http.StateNew:
-		c.listener.evictor.add(&c.slot, awaitFirstRequest)
+		c.listener.evictor.await(&c.slot, awaitFirstRequest)
 	case http.StateActive:
 		c.markBusy()
 	case http.StateIdle:
-		c.requestStarted = false
-		if !c.listener.evictor.add(&c.slot, awaitNextRequest) {
-			_ = c.Conn.Close() // evicted while its last request was arriving
+		c.requestStarted, c.awaitsBody = false, false
+		if !c.listener.evictor.await(&c.slot, awaitNextRequest) {
+			_ = c.Close() // evicted while its last request was arriving
 		}
 	}
 }
 
-// markBusy protects the connection from eviction until its request is answered.
+// AwaitBody implements http1.BodyAwaiter. It makes a trusted connection evictable until markBusy.
+func (c *boundedConn) AwaitBody() {
+	if !c.awaitsBody {
+		c.awaitsBody = true
+		c.listener.evictor.await(&c.slot, awaitBody)
+	}
+}
+
+// markBusy protects a trusted connection from eviction until its request is answered.
 func (c *boundedConn) markBusy() {
-	if interrupted := c.listener.evictor.remove(&c.slot); interrupted {
+	if interrupted := c.listener.evictor.resume(&c.slot); interrupted {
 		_ = c.Conn.SetReadDeadline(time.Time{})
 	}
 }
 
+// interrupt also closes an anonymous connection after a moment, because it may not be reading: its
+// client may not take a response, for example. No order can be lost that way; see evictor.trust.
 func (c *boundedConn) interrupt() {
 	c.listener.metrics.evicted.Inc()
 	_ = c.Conn.SetReadDeadline(past) // fails only if the connection is already closed
+	if !c.slot.trusted.Load() {
+		time.AfterFunc(rejectionTimeout, func() {
+			_ = c.raw.Close()
+			c.releaseSlot()
+		})
+	}
 }
 
+// Close releases the slot last, so that the slots bound the file descriptors.
 func (c *boundedConn) Close() error {
-	c.release.Do(func() { c.listener.release(&c.slot) })
+	defer c.releaseSlot()
+	defer c.limitCloseAlert().Stop()
 	return c.Conn.Close()
+}
+
+func (c *boundedConn) releaseSlot() { c.release.Do(func() { c.listener.release(&c.slot) }) }
+
+// limitCloseAlert keeps a client that does not read from delaying the end of its connection. TLS
+// would wait five seconds to send its last message.
+func (c *boundedConn) limitCloseAlert() *time.Timer {
+	return time.AfterFunc(rejectionTimeout, func() { _ = c.raw.SetWriteDeadline(past) })
 }
 
 // SetReadDeadline cannot undo an eviction. The evictor sets interrupted before it sets its
@@ -234,6 +265,7 @@ func (c *boundedConn) Write(b []byte) (int, error) {
 // CloseWrite half-closes, so that a client that is still sending can read the response.
 func (c *boundedConn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		defer c.limitCloseAlert().Stop()
 		return half.CloseWrite()
 	}
 	return errors.ErrUnsupported

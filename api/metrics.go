@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/api/waitingroom"
+	"holdfast/internal/share"
 	"holdfast/stock"
 )
 
@@ -57,6 +58,7 @@ var latencyBuckets = []float64{
 var overloadBounds = []string{
 	"max-pending", "max-pending-per-sku", "max-parked", "max-remembered", "max-records-per-caller",
 	"max-forwarded", "max-forwarded-bytes",
+	boundConns, boundAdminConns,
 	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit",
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
 	boundWaitingRoom, boundQueuePolls, boundFeedWaits, waitingroom.BoundQueues, "other",
@@ -77,7 +79,7 @@ func (f metricFactory) gauge(name, help string) prometheus.Gauge {
 	return f.NewGauge(prometheus.GaugeOpts{Name: name, Help: help})
 }
 
-func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64, queues *waitingroom.Queues) *metrics {
+func newMetrics(reg prometheus.Registerer, bodyMemory *share.Pool, queues *waitingroom.Queues) *metrics {
 	limits := newLimitMetrics(prometheus.WrapRegistererWithPrefix("holdfast_limits_", reg))
 	queue := newQueueMetrics(prometheus.WrapRegistererWithPrefix("holdfast_queue_", reg), queues)
 	reg = prometheus.WrapRegistererWithPrefix("holdfast_api_", reg)
@@ -103,8 +105,8 @@ func newMetrics(reg prometheus.Registerer, bodyMemory *atomic.Int64, queues *wai
 		queueMetrics:   queue,
 	}
 	f.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "body_memory_bytes", Help: "Memory reserved for request bodies and batch responses (max-body-memory).",
-	}, func() float64 { return float64(bodyMemory.Load()) })
+		Name: "body_memory_bytes", Help: "Memory reserved for large request bodies, batch responses and pages (max-body-memory).",
+	}, func() float64 { return float64(bodyMemory.Used()) })
 	problems := f.counters("problems_total", "Error responses and failed batch items, by problem code.", "code")
 	for code := range numCodes {
 		m.problems[code] = problems.WithLabelValues(problemTypeOf(code).name)

@@ -988,6 +988,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/AuditPage'}
         default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [overloaded]
 
   /v1/feed:
     parameters: *common

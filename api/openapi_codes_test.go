@@ -198,7 +198,10 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 			t.Cleanup(pprof.StopCPUProfile)
 		}
 		if !a.op.callsCoreDo() {
-			a.s.server.bodyMemory.Store(DefaultMaxBodyMemoryBytes)
+			a.s.server.bodyMemory.Take("", DefaultMaxBodyMemoryBytes, DefaultMaxBodyMemoryBytes)
+			if a.body != "" && !a.browser {
+				a.body += strings.Repeat(" ", firstReadBytes)
+			}
 		}
 	},
 	stock.NoLeader: func(_ *testing.T, a *attempt) {

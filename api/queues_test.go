@@ -377,7 +377,7 @@ func TestQueueRequestsDoNotDisplaceOrders(t *testing.T) {
 		waiting := make(chan response)
 		go func() { waiting <- s.join(long(maxJoinBytes / 2)) }()
 		synctest.Wait()
-		if s.server.bodyMemory.Load() != 0 {
+		if s.server.bodyMemory.Used() != 0 {
 			t.Error("a browser uses the body memory of orders")
 		}
 		s.want(s.public(postJoin, `{"user":"ann"}`), 201, "")

@@ -43,8 +43,9 @@ type request struct {
 	hasTurn      bool // occupies an element of Server.turns
 	awaitedQueue bool // has waited for the state of a queue
 
-	status  int  // 0 until the response starts
-	aborted bool // a streamed response failed part-way
+	status       int  // 0 until the response starts
+	aborted      bool // a streamed response failed part-way
+	clientClosed bool // see statusClientClosed
 
 	audited     bool // the result goes to the audit log
 	auditSKU    string
@@ -78,20 +79,20 @@ func (req *request) finish() {
 	s := req.server
 	s.metrics.inFlight.Dec()
 	if req.status != 0 {
-		if req.earnsTrustWithoutKey() {
-			req.trustConnection()
+		if req.clientClosed {
+			req.status, req.failed, req.unknown = statusClientClosed, 0, 0
 		}
 		now := s.cfg.Now()
 		req.route.observe(req.status, now.Sub(req.start))
 		req.countRequest(now.Sub(req.start))
 		s.requestLog.log(req, now)
-		if s.cfg.Tracer != nil {
+		if s.cfg.Tracer != nil && (!req.isAnonymous() || s.anonymousSpans.AllowN(now, 1)) {
 			s.cfg.Tracer.Record(req.span(now))
 		}
 	}
 	s.metrics.sent.Add(float64(req.sent))
 	if req.reserved > 0 {
-		s.bodyMemory.Add(-req.reserved)
+		s.bodyMemory.Return(req.caller.Name, req.reserved)
 	}
 	*req = request{in: reusable(req.in), out: reusable(req.out), users: req.users[:0]}
 	requestPool.Put(req)
@@ -104,17 +105,23 @@ func reusable(b []byte) []byte {
 	return b[:0]
 }
 
-// trustConnection marks the connection as a real client's, which the evictor should protect.
-func (req *request) trustConnection() {
-	if req.conn != nil {
-		req.conn.listener.evictor.trust(&req.conn.slot)
-	}
+// statusClientClosed replaces the status in logs, spans and metrics if a request fails because its
+// client has left. It is the value that nginx uses, and is never sent.
+const statusClientClosed = 499
+
+// abandoned reports whether code is only the result of a reset stream or a broken connection.
+func (req *request) abandoned(code stock.Code) bool {
+	return (code == stock.OutcomeUnknown || code == stock.DeadlineExceeded) && req.r.Context().Err() == context.Canceled
 }
 
-// earnsTrustWithoutKey reports whether a request to a node without API keys looks like a real
-// client's. With keys, only a valid key earns trust.
-func (req *request) earnsTrustWithoutKey() bool {
-	return req.server.cfg.Keys == nil && (req.status < http.StatusBadRequest || !req.coreEnd.IsZero())
+// countProblem counts the problem of a request or a batch item, unless the client caused it by
+// leaving.
+func (req *request) countProblem(p *problem) {
+	if req.abandoned(p.code) {
+		req.clientClosed = true
+		return
+	}
+	req.server.metrics.countProblem(p)
 }
 
 // handlePanic logs only the type of a panic value, because its text could contain client data.
@@ -122,7 +129,7 @@ func (req *request) earnsTrustWithoutKey() bool {
 func (req *request) handlePanic(cause any) {
 	s := req.server
 	s.metrics.panics.Inc()
-	if _, ok := s.requestLog.allow(s.requestLog.severe, s.cfg.Now()); ok {
+	if _, ok := s.requestLog.allow(req, severeRecord, s.cfg.Now()); ok {
 		text := fmt.Sprintf("%T", cause)
 		if err, ok := cause.(runtime.Error); ok {
 			text = err.Error()
@@ -181,6 +188,15 @@ func (req *request) writeJSON(status int, body []byte) *problem {
 	return nil
 }
 
+// writePage is writeJSON for a page of a list. A page can be large, and a client that does not read
+// it keeps it in memory, so it counts as body memory.
+func (req *request) writePage(body []byte) *problem {
+	if !req.reserve(int64(len(body))) {
+		return overloaded(boundMemory)
+	}
+	return req.writeJSON(http.StatusOK, body)
+}
+
 // writeValue sends v encoded by reflection. The order path uses the append functions instead.
 func (req *request) writeValue(status int, v any) *problem {
 	return req.writeJSON(status, appendValue(req.out, v))
@@ -189,7 +205,7 @@ func (req *request) writeValue(status int, v any) *problem {
 func (req *request) writeProblem(p *problem) {
 	kind := problemTypeOf(p.code)
 	req.code, req.outcome, req.bound = kind.name, p.code, p.details().Bound
-	req.server.metrics.countProblem(p)
+	req.countProblem(p)
 	h := req.w.Header()
 	switch {
 	case kind.status == http.StatusServiceUnavailable:

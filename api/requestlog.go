@@ -21,7 +21,7 @@ import (
 type RequestLog struct {
 	// Mode is LogOff, LogErrors (the default) or LogAll.
 	Mode string
-	// PerSecond limits the rate of records.
+	// PerSecond limits the rate of records of each key name.
 	PerSecond int
 	// Slow is the duration from which a request counts as slow.
 	Slow time.Duration
@@ -41,21 +41,54 @@ const (
 	MaxLogPerSecond = 1_000_000
 )
 
+// Anyone can send anonymous requests, so their records and spans are only samples. The metrics
+// count all of them.
+const (
+	anonymousLogBurst       = 10
+	anonymousLogInterval    = time.Minute
+	anonymousSpansPerSecond = 10
+)
+
+func newAnonymousLogLimiter() *lograte.Limiter {
+	return lograte.New(anonymousLogBurst, anonymousLogInterval)
+}
+
+// recordClass separates the rate limits, so that a flood of routine records cannot hide severe
+// ones.
+type recordClass uint8
+
+const (
+	routineRecord recordClass = iota
+	severeRecord
+)
+
+// logBudget identifies a rate limit. Each party has its own, so none can suppress another's
+// records.
+type logBudget struct {
+	caller    string
+	anonymous bool
+	class     recordClass
+}
+
 type requestLogger struct {
 	RequestLog
-	// Severe records have their own limit, so that a flood of routine records cannot hide them.
-	severe, routine *lograte.Limiter
-	suppressed      prometheus.Counter
+	limiters   lograte.Group[logBudget]
+	suppressed prometheus.Counter
 }
 
 func newRequestLogger(cfg *Config, suppressed prometheus.Counter) *requestLogger {
-	n := cfg.RequestLog.PerSecond
-	interval := time.Second / time.Duration(n)
-	return &requestLogger{cfg.RequestLog, lograte.New(n, interval), lograte.New(n, interval), suppressed}
+	l := &requestLogger{RequestLog: cfg.RequestLog, suppressed: suppressed}
+	l.limiters.New = func(b logBudget) *lograte.Limiter {
+		if b.anonymous && (l.Mode != LogAll || b.class == severeRecord) {
+			return newAnonymousLogLimiter()
+		}
+		return lograte.New(l.PerSecond, time.Second/time.Duration(l.PerSecond))
+	}
+	return l
 }
 
-func (l *requestLogger) allow(limiter *lograte.Limiter, now time.Time) (suppressed int64, ok bool) {
-	suppressed, ok = limiter.Allow(now)
+func (l *requestLogger) allow(req *request, class recordClass, now time.Time) (suppressed int64, ok bool) {
+	suppressed, ok = l.limiters.For(logBudget{req.caller.Name, req.isAnonymous(), class}).Allow(now)
 	if !ok {
 		l.suppressed.Inc()
 	}
@@ -65,12 +98,14 @@ func (l *requestLogger) allow(limiter *lograte.Limiter, now time.Time) (suppress
 // log writes the record of a completed request, if the mode and the rate limit allow it.
 func (l *requestLogger) log(req *request, end time.Time) {
 	slow := end.Sub(req.start) >= l.Slow && !req.longRunning
-	level, limiter := slog.LevelInfo, l.routine
+	level, class := slog.LevelInfo, routineRecord
 	switch {
 	case req.status == http.StatusInternalServerError:
-		level, limiter = slog.LevelError, l.severe
+		level, class = slog.LevelError, severeRecord
+	case slow && req.isAnonymous(): // A stranger can be slow on purpose.
+		level = slog.LevelWarn
 	case req.status == http.StatusGatewayTimeout || req.unknown > 0 || slow:
-		level, limiter = slog.LevelWarn, l.severe
+		level, class = slog.LevelWarn, severeRecord
 	case (req.status >= 500 || req.failed > 0) && l.Mode != LogOff:
 		level = slog.LevelWarn
 	case l.Mode != LogAll:
@@ -79,7 +114,7 @@ func (l *requestLogger) log(req *request, end time.Time) {
 	if !req.server.cfg.Logger.Enabled(context.Background(), level) {
 		return
 	}
-	suppressed, ok := l.allow(limiter, end)
+	suppressed, ok := l.allow(req, class, end)
 	if !ok {
 		return
 	}
@@ -159,9 +194,14 @@ type TraceContext struct {
 	TraceState string
 }
 
-// traceContext is lazy because most requests are neither logged nor traced.
+// traceContext is lazy because most requests are neither logged nor traced. It ignores the headers
+// of an anonymous client, which could otherwise force sampling or add spans to another's trace.
 func (req *request) traceContext() *TraceContext {
-	if req.trace.SpanID == [8]byte{} {
+	switch {
+	case req.trace.SpanID != [8]byte{}:
+	case req.isAnonymous():
+		req.trace = newTraceContext(nil)
+	default:
 		req.trace = newTraceContext(req.r.Header)
 	}
 	return &req.trace

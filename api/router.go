@@ -121,6 +121,9 @@ func (rt *router) dispatch(req *request) *problem {
 	if p != nil {
 		return p
 	}
+	if req.r.ProtoMajor == 2 && req.r.ContentLength != 0 && route.kind != command {
+		req.discardStreamBody()
+	}
 	req.audited = route.kind == command && rt.admin && s.cfg.Audit != nil
 	if route.kind == command && s.draining.Load() {
 		return &problem{code: stock.Draining, closeConn: true}

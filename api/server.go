@@ -28,9 +28,11 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"golang.org/x/time/rate"
 
 	"holdfast/api/http1"
 	"holdfast/cluster/meta"
+	"holdfast/internal/share"
 )
 
 // Values of the "listener" metric label.
@@ -46,16 +48,17 @@ type Server struct {
 	metrics                    *metrics
 	public, admin, waitingRoom *router
 	requestLog                 *requestLogger
+	anonymousSpans             *rate.Limiter
 	batches                    *batchGate
 	diversion                  *diversion
 	limiter                    atomic.Pointer[limiter]
 	*queueService
 	// bodyMemory is the sum of request.reserved over all requests in flight.
-	bodyMemory atomic.Int64
+	bodyMemory share.Pool
 	backingUp  atomic.Bool
 	draining   atomic.Bool
 	// feedWaits counts the requests that wait for events.
-	feedWaits   atomic.Int64
+	feedWaits   share.Pool
 	feedReaders *feedReaders
 	// serving is cancelled by Drain to stop backups, profiles and waits for events.
 	serving     context.Context
@@ -75,6 +78,7 @@ func New(cfg Config) (*Server, error) {
 	s.diversion = newDiversion()
 	s.batches = newBatchGate(cfg.BatchGateThreshold, s.metrics.waitingBatches)
 	s.requestLog = newRequestLogger(&cfg, s.metrics.suppressed)
+	s.anonymousSpans = rate.NewLimiter(anonymousSpansPerSecond, anonymousSpansPerSecond)
 	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 	s.public = s.newRouter(publicName, slices.Concat(orderRoutes(), queueRoutes((*request).joinAsUser), commonRoutes()))
 	admin := slices.Concat(skuRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape))

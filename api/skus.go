@@ -121,7 +121,7 @@ func (req *request) listSKUs() *problem {
 	if more && len(skus) > 0 {
 		b = stringField(b, "next_cursor", base64.RawURLEncoding.EncodeToString([]byte(skus[len(skus)-1].SKU)))
 	}
-	return req.writeJSON(http.StatusOK, append(b, '}'))
+	return req.writePage(append(b, '}'))
 }
 
 func parsePageQuery(rawQuery string) (after string, limit int, p *problem) {

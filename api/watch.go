@@ -98,7 +98,7 @@ func (req *request) getAudit() *problem {
 	}
 	ctx, cancel := req.context()
 	defer cancel()
-	return req.writeValue(http.StatusOK, req.server.cfg.Monitor.Audit(ctx, from, limit))
+	return req.writePage(appendValue(req.out, req.server.cfg.Monitor.Audit(ctx, from, limit)))
 }
 
 // countRequest counts a completed request of the public listener. Only requests that reached the

@@ -166,7 +166,7 @@
 # maximum size of a batch request body
 #max-batch-bytes: 12582912
 
-# maximum bytes of all bodies and batch responses in flight; lowered by a small --memory-limit
+# maximum bytes of large bodies, batch responses and pages in flight; lowered by a small --memory-limit
 #max-body-memory: 268435456
 
 # time limit for reading a request body
@@ -226,7 +226,7 @@
 # duration above which a request is logged as slow
 #slow-request: 1s
 
-# maximum request log records per second; 500, 504 and slow ones count separately
+# maximum request log records per second and key name; 500, 504 and slow ones count separately
 #log-requests-rate: 100
 
 # size at which the audit log rotates

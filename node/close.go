@@ -68,6 +68,8 @@ func ExitCode(err error) int {
 	switch {
 	case err == nil:
 		return 0
+	case isOutOfFiles(err): // The data is intact, even if the log has stopped.
+		return exitUnusable
 	case is(ErrDataDir, ErrDuplicate, ErrListen, wal.ErrNewerFormat, wal.ErrOldFormat, wal.ErrOtherCluster, vfs.ErrLocked,
 		raftgroup.ErrSnapshotVersion, raftgroup.ErrSnapshotForeign, actors.ErrClock):
 		return exitUnusable
@@ -88,7 +90,7 @@ func (n *Node) Fatal() <-chan error { return n.fatal }
 
 func (n *Node) fail(err error) {
 	select {
-	case n.fatal <- err:
+	case n.fatal <- explainOpenFiles(err):
 	default:
 	}
 }

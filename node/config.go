@@ -120,6 +120,7 @@ type World struct {
 	Dial          func(ctx context.Context, address string, timeout time.Duration) (net.Conn, error)
 	Now           func() time.Time
 	MemoryUsed    func() int64
+	OpenFiles     int64 // the limit of the process; 0 if it is unknown
 	SnapshotFS    vfs.FS
 	FeedFS        vfs.FS
 	LogCacheBytes int64
@@ -177,11 +178,12 @@ func (c Config) withDefaults() Config {
 	defaults.DroppedLogLines = func() uint64 { return 0 }
 	fillZeroFields(&c, defaults)
 	fillZeroFields(&c.World, World{
-		Now: time.Now, MemoryUsed: usedMemory, Level: stock.Level, PresenceTimeout: time.Second,
+		Now: time.Now, MemoryUsed: usedMemory, OpenFiles: openFileLimit(), Level: stock.Level, PresenceTimeout: time.Second,
 		Listen: func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
 	})
-	if c.MemoryLimit > 0 { // Bodies get an eighth, but at least one batch and its response.
-		c.MaxBodyMemoryBytes = min(c.MaxBodyMemoryBytes, max(c.MemoryLimit/8, 2*c.MaxBatchBytes))
+	if c.MemoryLimit > 0 {
+		// Bodies get an eighth, but one caller's share must hold a batch and its response.
+		c.MaxBodyMemoryBytes = min(c.MaxBodyMemoryBytes, max(c.MemoryLimit/8, c.MaxBatchBytes*5/2))
 	}
 	return c
 }

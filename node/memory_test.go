@@ -93,7 +93,7 @@ func TestMemoryLimit(t *testing.T) {
 // Large request bodies cannot use up the memory that records need.
 func TestBodiesTakeAShareOfTheMemoryLimit(t *testing.T) {
 	for _, row := range []struct{ limit, wanted, want int64 }{
-		{0, 0, 256 << 20}, {8 << 30, 0, 256 << 20}, {400 << 20, 0, 50 << 20}, {400 << 20, 20 << 20, 20 << 20}, {1 << 20, 0, 24 << 20},
+		{0, 0, 256 << 20}, {8 << 30, 0, 256 << 20}, {400 << 20, 0, 50 << 20}, {400 << 20, 20 << 20, 20 << 20}, {1 << 20, 0, 30 << 20},
 	} {
 		c := Config{MemoryLimit: row.limit, MaxBodyMemoryBytes: row.wanted}.withDefaults()
 		if c.MaxBodyMemoryBytes != row.want {

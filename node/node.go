@@ -113,6 +113,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		{"binding the ports", n.listen},
 		// the log needs the cluster id
 		{"joining the cluster", func() error { return n.join(ctx) }},
+		{"checking the open-file limit", n.budgetOpenFiles}, // needs the number of shards
 		{"recovering the log", n.openLog},
 		{"opening the change feed", n.openFeed},
 		{"restoring the shards", n.openShards},
@@ -125,7 +126,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	} {
 		n.cfg.Opening(step.name)
 		if err := step.run(); err != nil {
-			return nil, errors.Join(n.explainFullDisk(err), n.Close())
+			return nil, errors.Join(explainOpenFiles(n.explainFullDisk(err)), n.Close())
 		}
 	}
 	if retention := time.Duration(n.members.Table().Settings.RetentionMS) * time.Millisecond; retention != cfg.Retention {

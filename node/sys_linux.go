@@ -69,6 +69,16 @@ func dataLimit() int64 {
 	return max(1, (int64(limit.Cur)-outsideGo-threadReserve)/5*4)
 }
 
+// openFileLimit returns the limit on open files, or 0 if there is none. The Go runtime has already
+// raised it to the hard limit.
+func openFileLimit() int64 {
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil || limit.Cur >= math.MaxInt32 {
+		return 0
+	}
+	return int64(limit.Cur)
+}
+
 // cpuTime returns the processor time that the process has used, or 0 if it is unknown.
 func cpuTime() time.Duration {
 	var usage unix.Rusage

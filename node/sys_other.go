@@ -14,4 +14,5 @@ func pauseAccept(net.Listener) error  { return nil }
 func resumeAccept(net.Listener) error { return nil }
 func freeBytes(string) uint64         { return math.MaxUint64 }
 func dataLimit() int64                { return 0 }
+func openFileLimit() int64            { return 0 }
 func cpuTime() time.Duration          { return 0 }

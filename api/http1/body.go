@@ -14,6 +14,12 @@ import (
 // unknownLength is the value of body.left until a chunked body ends.
 const unknownLength = math.MaxInt64
 
+// BodyAwaiter is a connection that needs to know when its client is slow to send a body.
+type BodyAwaiter interface {
+	// AwaitBody is called before each read of body data that did not arrive with the head.
+	AwaitBody()
+}
+
 // body reads a request body, first from the buffer and then from the connection.
 type body struct {
 	c        *conn
@@ -47,6 +53,9 @@ func (b *body) Read(p []byte) (n int, err error) {
 
 func (b *body) receive(p []byte) (int, error) {
 	c := b.c
+	if awaiter, ok := c.Conn.(BodyAwaiter); ok {
+		awaiter.AwaitBody()
+	}
 	if c.expectsContinue {
 		c.expectsContinue = false
 		if _, err := io.WriteString(c.Conn, "HTTP/1.1 100 Continue\r\n\r\n"); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"os"
-	"sync/atomic"
 	"time"
 
 	"github.com/go-logr/logr"
@@ -14,6 +13,7 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
 	"holdfast/internal/lograte"
+	"holdfast/internal/share"
 )
 
 const (
@@ -25,12 +25,13 @@ const (
 )
 
 // spanBuffer wraps the SDK's batch processor, which drops spans silently when it is full. It
-// enforces the same limit first, so that every lost span is counted.
+// enforces the same limit first, so that every lost span is counted, and each caller gets only
+// a share of the buffer.
 type spanBuffer struct {
 	sdktrace.SpanProcessor
 	cfg                       Config
 	size                      int64
-	waiting                   atomic.Int64 // spans accepted and not yet exported
+	waiting                   share.Pool // spans accepted and not yet exported
 	lossLog                   *lograte.Limiter
 	exported, dropped, failed prometheus.Counter
 }
@@ -48,7 +49,7 @@ func newSpanBuffer(ctx context.Context, cfg Config, client sdktrace.SpanExporter
 		exported: spans("exported"), dropped: spans("dropped"), failed: spans("failed"),
 	}
 	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "holdfast_tracing_buffered_spans", Help: "Spans waiting for export."},
-		func() float64 { return float64(min(b.waiting.Load(), b.size)) })
+		func() float64 { return float64(b.waiting.Used()) })
 	b.SpanProcessor = sdktrace.NewBatchSpanProcessor(&sender{client, b, ctx}, options...)
 	return b
 }
@@ -56,12 +57,20 @@ func newSpanBuffer(ctx context.Context, cfg Config, client sdktrace.SpanExporter
 func (b *spanBuffer) OnEnd(s sdktrace.ReadOnlySpan) {
 	switch {
 	case !s.SpanContext().IsSampled():
-	case b.waiting.Add(1) > b.size:
-		b.waiting.Add(-1)
+	case !b.waiting.Take(callerOf(s), 1, b.size):
 		b.countLost(b.dropped, 1, "the buffer is full")
 	default:
 		b.SpanProcessor.OnEnd(s)
 	}
+}
+
+func callerOf(s sdktrace.ReadOnlySpan) string {
+	for _, a := range s.Attributes() {
+		if a.Key == callerKey {
+			return a.Value.AsString()
+		}
+	}
+	return ""
 }
 
 func (b *spanBuffer) countLost(counter prometheus.Counter, n int, reason string) {
@@ -84,7 +93,11 @@ func (s *sender) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.running, cancel)()
-	defer s.buffer.waiting.Add(-int64(len(spans)))
+	defer func() {
+		for _, span := range spans {
+			s.buffer.waiting.Return(callerOf(span), 1)
+		}
+	}()
 	if err := s.SpanExporter.ExportSpans(ctx, spans); err != nil {
 		s.buffer.countLost(s.buffer.failed, len(spans), err.Error())
 	} else {

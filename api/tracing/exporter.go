@@ -185,14 +185,17 @@ func (e *Exporter) Record(s api.Span) {
 	}
 	if !s.CoreEnd.IsZero() {
 		childCtx := trace.ContextWithSpan(context.Background(), server)
-		e.childSpan(childCtx, "admit", s.Start, s.CoreStart)
-		e.childSpan(childCtx, "commit", s.CoreStart, s.CoreEnd)
+		e.childSpan(childCtx, "admit", s.Caller, s.Start, s.CoreStart)
+		e.childSpan(childCtx, "commit", s.Caller, s.CoreStart, s.CoreEnd)
 	}
 	server.End(trace.WithTimestamp(s.End))
 }
 
-func (e *Exporter) childSpan(ctx context.Context, name string, from, to time.Time) {
+func (e *Exporter) childSpan(ctx context.Context, name, caller string, from, to time.Time) {
 	_, span := e.tracer.Start(ctx, name, trace.WithTimestamp(from))
+	if caller != "" {
+		span.SetAttributes(callerKey.String(caller))
+	}
 	span.End(trace.WithTimestamp(to))
 }
 

@@ -270,6 +270,30 @@ func TestHangingCollectorBlocksNothing(t *testing.T) {
 	waitForGoroutines(t, before+8)
 }
 
+func TestOneKeyCannotFillTheSpanBuffer(t *testing.T) {
+	newCollector(t, nil)
+	t.Setenv(envBufferSize, "100")
+	t.Setenv(envDelay, "3600000") // Nothing is exported before Close.
+	f := newTracedServer(t)
+	order := func(caller string) float64 { // three spans
+		now := time.Now()
+		f.exporter.Record(api.Span{
+			TraceContext: api.TraceContext{TraceID: [16]byte{1}, SpanID: [8]byte{1}}, Caller: caller,
+			Start: now, CoreStart: now, CoreEnd: now, End: now,
+		})
+		return metric(t, f.reg, "buffered_spans", "")
+	}
+	for range 100 {
+		order("hog")
+	}
+	if hog, both := order("hog"), order("shop"); hog != 80 || both != 83 {
+		t.Errorf("%v spans of one key, %v with another", hog, both)
+	}
+	if err := f.close(time.Hour); err != nil || metric(t, f.reg, "buffered_spans", "") != 0 {
+		t.Errorf("spans are left: %v", err)
+	}
+}
+
 func waitForGoroutines(t *testing.T, most int) {
 	t.Helper()
 	waittest.Until(t, fmt.Sprintf("at most %d goroutines", most), func() bool { return runtime.NumGoroutine() <= most })

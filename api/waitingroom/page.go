@@ -65,6 +65,8 @@ func newFile(contentType, body string) file {
 	return file{contentType, `"` + digest(body) + `"`, []byte(body)}
 }
 
+// serve ignores Range, unlike http.ServeContent. One header can request thousands of parts, which
+// would cost a thousand times as much as the whole file.
 func (f *file) serve(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Type", f.contentType)

@@ -90,11 +90,14 @@ type Config struct {
 	maxJoins        int   // concurrent join requests
 }
 
+// MaxConns returns the limit on the inbound connections of a node.
+func MaxConns(shards int) int { return 256 + 32*(shards+1) }
+
 func (c *Config) setDefaults() {
 	groups := c.Shards + 1
 	// Raft opens its own connections for each group, so the connection limits grow with the groups.
 	// The limit per node keeps one peer from taking all of them.
-	c.maxConns = cmp.Or(c.maxConns, 256+32*groups)
+	c.maxConns = cmp.Or(c.maxConns, MaxConns(c.Shards))
 	// Anyone who reaches the port can start a handshake, so these have their own small limit.
 	c.maxHandshakes = cmp.Or(c.maxHandshakes, 64)
 	c.maxConnsPerNode = cmp.Or(c.maxConnsPerNode, 16+8*groups)

@@ -265,6 +265,45 @@ func TestAFloodOfHandshakesLeavesRoomForNodes(t *testing.T) {
 	})
 }
 
+// connFrom is a connection with a given remote host.
+type connFrom struct {
+	net.Conn
+	host byte
+}
+
+func (c connFrom) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, c.host)} }
+
+// A node's handshake may take longer than many of a stranger's, and its drop is still logged.
+func TestAFloodEvictsOnlyItsOwnHandshakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := &logBuffer{}
+		p := testPort(t, peertest.NewNetwork(), "b", func(c *Config) {
+			c.maxHandshakes, c.Logger = 8, slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		})
+		connect := func(host byte) net.Conn {
+			near, far := net.Pipe()
+			p.startHandshake(connFrom{far, host})
+			return near
+		}
+		node := connect(1)
+		for range 100 {
+			connect(2)
+			pass(handshakeTimeout / 120)
+		}
+		_, err := node.Write((&hello{key: streamKey{kind: streamRaft, shard: 99}, cluster: testCluster, node: "a"}).append(nil))
+		if err == nil {
+			_, err = readReply(node)
+		}
+		if !errors.Is(err, ErrNotReady) {
+			t.Errorf("the node's handshake ended with %v", err)
+		}
+		synctest.Wait()
+		if text := log.String(); strings.Count(text, "192.0.2.2") != 1 || strings.Count(text, "claimed_node=a") != 1 {
+			t.Error(text)
+		}
+	})
+}
+
 // At the limit, only an idle connection is evicted.
 func TestConnectionsOfOneNodeAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

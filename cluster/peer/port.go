@@ -21,10 +21,13 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"holdfast/internal/lograte"
 )
 
 // Port accepts connections from other nodes and sends requests to them.
@@ -39,6 +42,7 @@ type Port struct {
 	servingBytes atomic.Int64 // inbound requests in memory
 	joinHandler  atomic.Pointer[JoinHandler]
 	joinSlots    chan struct{}
+	dropLog      lograte.Group[dropBudget]
 
 	// Lock order: rpcMu, client.mu, clientConn.mu, mu.
 	rpcMu    sync.Mutex // guards the next two fields
@@ -50,10 +54,20 @@ type Port struct {
 	conns      map[*peerConn]struct{} // established, in either direction
 	handshakes []net.Conn             // inbound, oldest first
 	inbound    int                    // established or in their handshake
-	dropLog    [len(verdictNames)]struct {
-		last    time.Time
-		omitted int
+}
+
+// dropBudget identifies a rate limit of the log. A connection is identified if its hello named a
+// node, which with TLS needs a valid certificate. Strangers therefore cannot hide a node's drops.
+type dropBudget struct {
+	reason     verdict
+	identified bool
+}
+
+func newDropLimiter(b dropBudget) *lograte.Limiter {
+	if b.identified {
+		return lograte.New(1, time.Second)
 	}
+	return lograte.New(1, time.Minute)
 }
 
 // Open starts to serve cfg.Listener.
@@ -76,6 +90,7 @@ func newPort(cfg Config) *Port {
 		handlers: make(map[Kind]Handler), clients: make(map[string]*client),
 		streams: make(map[streamKey]*Stream), conns: make(map[*peerConn]struct{}),
 	}
+	p.dropLog.New = newDropLimiter
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.ServeJoin(cfg.OnJoin)
 	p.serve(streamJoin, p.serveJoin)
@@ -152,7 +167,7 @@ func (p *Port) accept() {
 }
 
 // startHandshake enforces the connection limits. At the handshake limit it evicts the oldest
-// handshake: real nodes finish within milliseconds, so idle clients cannot lock them out.
+// handshake of the host that has the most, so that a flood cannot lock real nodes out.
 func (p *Port) startHandshake(conn net.Conn) {
 	p.mu.Lock()
 	if p.ctx.Err() != nil || p.inbound >= p.cfg.maxConns {
@@ -163,12 +178,26 @@ func (p *Port) startHandshake(conn net.Conn) {
 	}
 	defer p.mu.Unlock()
 	if len(p.handshakes) >= p.cfg.maxHandshakes {
-		_ = p.handshakes[0].Close()
-		p.handshakes = slices.Delete(p.handshakes, 0, 1)
+		i := firstOfBusiestHost(p.handshakes)
+		_ = p.handshakes[i].Close()
+		p.handshakes = slices.Delete(p.handshakes, i, i+1)
 	}
 	p.handshakes = append(p.handshakes, conn)
 	p.addInboundLocked(1)
 	p.wg.Go(func() { p.handshake(conn) })
+}
+
+// firstOfBusiestHost returns the index of the first connection among those whose remote host has
+// the most connections.
+func firstOfBusiestHost(conns []net.Conn) int {
+	hosts, counts := make([]netip.Addr, len(conns)), make(map[netip.Addr]int)
+	for i, conn := range conns {
+		remote, _ := conn.RemoteAddr().(*net.TCPAddr)
+		hosts[i] = remote.AddrPort().Addr()
+		counts[hosts[i]]++
+	}
+	busiest := slices.MaxFunc(hosts, func(a, b netip.Addr) int { return cmp.Compare(counts[a], counts[b]) })
+	return slices.Index(hosts, busiest)
 }
 
 // endHandshake reports whether the handshake was evicted.
@@ -251,21 +280,16 @@ func (p *Port) Recheck() {
 	}
 }
 
-// dropped counts a dropped connection. It logs at most one line per second and reason, so that
-// unauthenticated clients cannot flood the log.
+// dropped counts a dropped connection, and logs it within the rate limit.
 func (p *Port) dropped(v verdict, conn net.Conn, node string, err error) {
 	p.metrics.dropped.WithLabelValues(v.String()).Inc()
-	p.mu.Lock()
-	entry := &p.dropLog[v]
-	if p.ctx.Err() != nil || time.Since(entry.last) < time.Second {
-		entry.omitted++
-		p.mu.Unlock()
+	if p.ctx.Err() != nil {
 		return
 	}
-	omitted := entry.omitted
-	entry.last, entry.omitted = time.Now(), 0
-	p.mu.Unlock()
-
+	omitted, ok := p.dropLog.For(dropBudget{v, node != ""}).Allow(time.Now())
+	if !ok {
+		return
+	}
 	args := []any{"reason", v.String(), "from", conn.RemoteAddr().String()}
 	if node != "" {
 		args = append(args, "claimed_node", node)

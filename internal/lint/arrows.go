@@ -31,7 +31,7 @@ var folders = []string{
 }
 
 // libraries are the packages of internal that production code may import. The others serve tests.
-var libraries = []string{"internal/lograte", "internal/vfs"}
+var libraries = []string{"internal/lograte", "internal/share", "internal/vfs"}
 
 // standalone packages import nothing of this module, not even a library. Shops compile the client,
 // and the libraries have clocks and files, which the state machine must not use (R1).

@@ -42,3 +42,27 @@ func (l *Limiter) AddSuppressed(n int64) {
 	defer l.mu.Unlock()
 	l.suppressed += n
 }
+
+// Group has one Limiter per key, so that the records of one key cannot suppress those of another.
+// It never forgets a key, so clients must not be able to choose keys. It is safe for concurrent
+// use.
+type Group[K comparable] struct {
+	// New returns the limiter for a key that is used for the first time.
+	New func(K) *Limiter
+
+	mu       sync.Mutex
+	limiters map[K]*Limiter
+}
+
+// For returns the limiter of a key.
+func (g *Group[K]) For(key K) *Limiter {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.limiters == nil {
+		g.limiters = make(map[K]*Limiter)
+	}
+	if g.limiters[key] == nil {
+		g.limiters[key] = g.New(key)
+	}
+	return g.limiters[key]
+}

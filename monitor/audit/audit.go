@@ -37,11 +37,23 @@ const (
 	DefaultFiles     = 10
 )
 
-// Rate limit for the denials of one listener. At this rate the default files last over a month.
+// Rate limits for the denials of one party on one listener. At these rates the default files last
+// over a month.
 const (
-	refusalBurst    = 100
-	refusalInterval = time.Minute
+	refusalBurst       = 100
+	refusalInterval    = time.Minute // of all requests without a valid key
+	keyRefusalInterval = time.Hour   // of each key name
 )
+
+// denialBudget identifies a rate limit, so that strangers cannot hide the misuse of a key.
+type denialBudget struct{ listener, keyName string }
+
+func newDenialLimiter(b denialBudget) *lograte.Limiter {
+	if b.keyName == "" {
+		return lograte.New(refusalBurst, refusalInterval)
+	}
+	return lograte.New(refusalBurst, keyRefusalInterval)
+}
 
 // Config configures a Log. Only Path is required.
 type Config struct {
@@ -106,7 +118,7 @@ func (r Record) line() ([]byte, error) {
 // Log is the audit log. It is safe for concurrent use.
 type Log struct {
 	cfg                                 Config
-	adminDenials, publicDenials         *lograte.Limiter
+	denials                             lograte.Group[denialBudget]
 	lines, failures, omitted, rotations prometheus.Counter
 
 	mu     sync.Mutex // guards the fields below and the files
@@ -130,13 +142,12 @@ func Open(cfg Config) (*Log, error) {
 		return promauto.With(cfg.Registerer).NewCounter(prometheus.CounterOpts{Name: "holdfast_audit_" + name, Help: help})
 	}
 	l := &Log{
-		cfg:           cfg,
-		adminDenials:  lograte.New(refusalBurst, refusalInterval),
-		publicDenials: lograte.New(refusalBurst, refusalInterval),
-		lines:         counter("lines_total", "Audit records written."),
-		failures:      counter("failures_total", "Failed audit writes. Audited commands are rejected while writes fail."),
-		omitted:       counter("omitted_total", "Denied requests not recorded because of the rate limit."),
-		rotations:     counter("rotations_total", "Audit log rotations."),
+		cfg:       cfg,
+		denials:   lograte.Group[denialBudget]{New: newDenialLimiter},
+		lines:     counter("lines_total", "Audit records written."),
+		failures:  counter("failures_total", "Failed audit writes. Audited commands are rejected while writes fail."),
+		omitted:   counter("omitted_total", "Denied requests not recorded because of the rate limit."),
+		rotations: counter("rotations_total", "Audit log rotations."),
 	}
 	if err := l.openLocked(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrWrite, err)
@@ -206,13 +217,10 @@ func (l *Log) Write(r Record) error {
 	return l.writeLocked(r, true)
 }
 
-// Refuse records a denied request, subject to the listener's rate limit. It does not sync, and it
+// Refuse records a denied request, subject to its sender's rate limit. It does not sync, and it
 // only logs and counts a failure.
 func (l *Log) Refuse(r Record) {
-	limiter := l.adminDenials
-	if r.Listener == Public {
-		limiter = l.publicDenials
-	}
+	limiter := l.denials.For(denialBudget{r.Listener, r.KeyName})
 	omitted, ok := limiter.Allow(l.cfg.Now())
 	if !ok {
 		l.omitted.Inc()

@@ -255,14 +255,28 @@ func TestDenialsAreRateLimited(t *testing.T) {
 	}
 }
 
-// A month of maximum-size denials on both listeners fits into the default files.
+func TestNoPartyHidesTheDenialsOfAnother(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "audit.log")
+	l := open(t, Config{Path: path, Now: func() time.Time { return noon }})
+	for range 2 * refusalBurst {
+		l.Refuse(Record{})
+		l.Refuse(Record{KeyName: "hog"})
+	}
+	l.Refuse(Record{KeyName: "shop"})
+	if got := lines(t, path); len(got) != 2*refusalBurst+1 || got[len(got)-1].KeyName != "shop" {
+		t.Errorf("%d lines, the last is %+v", len(got), got[len(got)-1])
+	}
+}
+
+// A month of maximum-size denials on both listeners, from strangers and from ten keys, fits into
+// the default files.
 func TestDenialsCannotDisplaceHistory(t *testing.T) {
 	longest, err := Record{KeyName: strings.Repeat("k", 64), RequestID: strings.Repeat("<", 128), Call: strings.Repeat("&", 576), Listener: Public}.line()
 	if err != nil {
 		t.Fatal(err)
 	}
 	const month = 30 * 24 * time.Hour
-	if taken := 2 * int(month/refusalInterval) * len(longest); taken > (DefaultFiles-1)*DefaultFileBytes {
+	if taken := 2 * int(month/refusalInterval+10*month/keyRefusalInterval) * len(longest); taken > (DefaultFiles-1)*DefaultFileBytes {
 		t.Errorf("%d MiB of lines of %d bytes in a month", taken>>20, len(longest))
 	}
 }

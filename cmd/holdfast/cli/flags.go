@@ -173,7 +173,7 @@ func (o *nodeOptions) httpLimitFlags(f *pflag.FlagSet) {
 	f.Int64Var(&c.MaxBodyBytes, "max-body-bytes", c.MaxBodyBytes, "maximum size of a request body")
 	f.Int64Var(&c.MaxBatchBytes, "max-batch-bytes", c.MaxBatchBytes, "maximum size of a batch request body")
 	f.Int64Var(&c.MaxBodyMemoryBytes, "max-body-memory", c.MaxBodyMemoryBytes,
-		"maximum bytes of all bodies and batch responses in flight; lowered by a small --memory-limit")
+		"maximum bytes of large bodies, batch responses and pages in flight; lowered by a small --memory-limit")
 	f.DurationVar(&c.BodyTimeout, "body-timeout", c.BodyTimeout, "time limit for reading a request body")
 	f.DurationVar(&o.IdleTimeout, "idle-timeout", o.IdleTimeout,
 		"time after which an idle connection is closed; must exceed the idle timeout of a proxy")
@@ -210,7 +210,7 @@ func (o *nodeOptions) diagnosticFlags(f *pflag.FlagSet) {
 	r := &o.RequestLog
 	f.DurationVar(&r.Slow, "slow-request", api.DefaultSlowRequest, "duration above which a request is logged as slow")
 	f.IntVar(&r.PerSecond, "log-requests-rate", api.DefaultLogPerSecond,
-		"maximum request log records per second; 500, 504 and slow ones count separately")
+		"maximum request log records per second and key name; 500, 504 and slow ones count separately")
 	f.Int64Var(&a.AuditFileBytes, "audit-file-bytes", audit.DefaultFileBytes, "size at which the audit log rotates")
 	f.IntVar(&a.AuditFiles, "audit-files", audit.DefaultFiles, "number of audit log files, including the current file")
 	f.IntVar(&c.RefusalEntries, "refusal-entries", c.RefusalEntries, "refusals kept in memory for explain, 32 bytes each")

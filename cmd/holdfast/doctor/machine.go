@@ -194,12 +194,7 @@ func (f *facts) checkFsync() Check {
 // descriptor for the next log segment.
 func (f *facts) checkOpenFiles() Check {
 	const c check = "open files"
-	const otherFiles = 512 // database, snapshots, peers, audit log
-	have := f.system.openFiles
-	need := int64(f.cfg.MaxConns+f.cfg.MaxAdminConns) + f.cfg.WALHardBytes/f.cfg.WALSegmentBytes + otherFiles
-	if f.cfg.WaitingRoom != "" {
-		need += int64(f.cfg.MaxWaitingRoomConns)
-	}
+	have, need := f.system.openFiles, f.cfg.OpenFilesNeeded()
 	switch {
 	case have == 0:
 		return skipped

@@ -1,0 +1,61 @@
+// Package share divides a bounded resource among parties, so that none of them can use it up.
+//
+// A party is the name of an API key. It may hold four times as much as it leaves free. The first
+// party can therefore take four fifths of the resource, the second four fifths of the rest, and so
+// on. A node without API keys has only one party, with the empty name, which can take everything.
+package share
+
+import "sync"
+
+// heldPerFree is high because most nodes have one busy caller, which should get most of a limit.
+const heldPerFree = 4
+
+// Allows reports whether a party that holds some units may take n of the free units. It rounds in
+// the party's favour, so that a limit of a few units can be used completely.
+func Allows(party string, held, free, n int64) bool {
+	return n <= free && (party == "" || held+n <= heldPerFree*(free-n+1))
+}
+
+// Pool counts the units that each party holds. The zero value is ready to use, and safe for
+// concurrent use.
+type Pool struct {
+	mu   sync.Mutex
+	used int64            // the sum of held
+	held map[string]int64 // has no zero values
+}
+
+// Take takes n of the limit's units for a party, and reports whether its share allowed that.
+func (p *Pool) Take(party string, n, limit int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !Allows(party, p.held[party], limit-p.used, n) {
+		return false
+	}
+	p.addLocked(party, n)
+	return true
+}
+
+// Return gives back n units that the party has taken.
+func (p *Pool) Return(party string, n int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.addLocked(party, -n)
+}
+
+func (p *Pool) addLocked(party string, n int64) {
+	if p.held == nil {
+		p.held = make(map[string]int64)
+	}
+	p.used += n
+	p.held[party] += n
+	if p.held[party] == 0 {
+		delete(p.held, party)
+	}
+}
+
+// Used returns the units that all parties hold together.
+func (p *Pool) Used() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.used
+}
