@@ -54,9 +54,11 @@ type fault struct {
 	target   *member
 	duration time.Duration
 	rng      *rand.Rand
+	backlog  time.Duration // for which messages stay delayed after the fault was lifted
 }
 
-// faultSpan records when a fault was active.
+// faultSpan records when a fault was active. That lasts until the messages that it delayed are due,
+// which can be long after the next fault has begun.
 type faultSpan struct {
 	kind     string
 	from, to time.Duration
@@ -98,8 +100,16 @@ func (s *sim) injectFaults(total time.Duration) {
 func (s *sim) inject(kind string, target *member, duration time.Duration) {
 	from := s.elapsed()
 	s.logf("fault: %s on %s for %v", kind, target.id, duration)
-	faultKinds[kind](&fault{s, target, duration, s.newRand()})
-	s.faults.add(faultSpan{kind, from, s.elapsed()})
+	f := &fault{sim: s, target: target, duration: duration, rng: s.newRand()}
+	faultKinds[kind](f)
+	s.faults.add(faultSpan{kind, from, s.elapsed() + f.backlog})
+}
+
+// awaitFaultsOver waits for the end of every fault that was injected.
+func (s *sim) awaitFaultsOver() {
+	for _, f := range s.faults.all() {
+		<-time.After(f.to - s.elapsed())
+	}
 }
 
 // isolate delays all inbound or outbound traffic of the target until d has passed.
@@ -130,7 +140,12 @@ func (f *fault) flap() {
 func (f *fault) degrade(faults linkFaults) {
 	f.sim.net.setFaults(f.target.id, faults)
 	<-time.After(2 * f.duration)
+	f.liftLinkFaults()
+}
+
+func (f *fault) liftLinkFaults() {
 	f.sim.net.setFaults(f.target.id, linkFaults{})
+	f.backlog = f.sim.net.backlog(f.target.id)
 }
 
 // duplicate breaks connections between a request and its reply, so the sender retries.
@@ -148,7 +163,7 @@ func (f *fault) lateReplies() {
 	f.sim.net.setFaults(f.target.id, linkFaults{trickle: true})
 	<-time.After(time.Second)
 	f.isolate(f.duration, false, true)
-	f.sim.net.setFaults(f.target.id, linkFaults{})
+	f.liftLinkFaults()
 }
 
 func (m *member) restart(powerCut bool, downtime time.Duration) {
@@ -183,9 +198,12 @@ func (f *fault) stallDisk() {
 	d.resume()
 }
 
+// failSync has no effect on an idle disk, whose next sync could be long after the last fault.
 func (f *fault) failSync() {
-	f.target.currentDisk().failSync.Store(true)
+	d := f.target.currentDisk()
+	d.failSync.Store(true)
 	<-time.After(f.duration)
+	d.failSync.Store(false)
 }
 
 // jumpClock temporarily shifts the wall clock by between 200 ms and 11 weeks.

@@ -38,6 +38,7 @@ type network struct {
 	down        map[string]bool // nodes that cannot dial
 	faults      map[string]linkFaults
 	lastTrickle map[string]time.Time
+	lastArrival map[string]time.Time // of the messages that a node's faults have delayed
 }
 
 // link is one direction between two nodes.
@@ -55,6 +56,7 @@ func newNetwork(seed uint64) *network {
 		rng:       rand.New(rand.NewPCG(seed, 1)),
 		listeners: map[string]*listener{}, streams: map[*stream]bool{}, blocked: map[link]bool{},
 		down: map[string]bool{}, faults: map[string]linkFaults{}, lastTrickle: map[string]time.Time{},
+		lastArrival: map[string]time.Time{},
 	}
 }
 
@@ -70,6 +72,14 @@ func (n *network) update(change func()) {
 
 func (n *network) setFaults(node string, f linkFaults) {
 	n.update(func() { n.faults[node], n.lastTrickle[node] = f, time.Now() })
+}
+
+// backlog returns the time until all messages that a node's faults have delayed are due. They stay
+// delayed when a fault is lifted: after one second of trickling, for ten seconds and more.
+func (n *network) backlog(node string) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return max(0, time.Until(n.lastArrival[node]))
 }
 
 // disconnect breaks a node's connections. If down is set, the node cannot dial until the next call.
@@ -231,6 +241,9 @@ func (s *stream) send(data []byte) {
 		if f.trickle && node == s.to {
 			m.arrival = m.arrival.Add(max(0, n.lastTrickle[node].Sub(m.arrival)) + trickleInterval)
 			n.lastTrickle[node] = m.arrival
+		}
+		if f != (linkFaults{}) && m.arrival.After(n.lastArrival[node]) {
+			n.lastArrival[node] = m.arrival
 		}
 	}
 	s.inTransit, s.bytes = append(s.inTransit, m), s.bytes+len(data)

@@ -98,8 +98,15 @@ type finalState struct {
 	elapsed  time.Duration
 }
 
+// timeoutsExpire outlasts what the nodes began during a fault, and what can still depose a leader: a
+// Raft RPC such as the one that transfers leadership (5 s), the clock samples (5 s), the backoff
+// before a replica is rebuilt (6.4 s), and the election after any of them.
+const timeoutsExpire = 10 * time.Second
+
 // converge checks liveness after the last fault: writes commit, and replicas and database catch up.
+// Once the nodes' timeouts have expired, no order may wait and no group may lose its leader.
 func (s *sim) converge() *finalState {
+	s.awaitFaultsOver()
 	s.logf("all faults ended")
 	if !s.awaitStable() {
 		return nil
@@ -111,6 +118,8 @@ func (s *sim) converge() *finalState {
 		s.fail("a probe write did not commit")
 	}
 	c.resolveUnknown()
+	<-time.After(timeoutsExpire)
+	leaders := s.leaders()
 	c.sweep()
 	final := new(finalState)
 	s.await("all replicas are idle at the same index", 30*time.Second, func() bool { return s.readHashes(final) })
@@ -120,8 +129,27 @@ func (s *sim) converge() *finalState {
 		return s.readHashes(final) && final.database.index >= final.index
 	})
 	s.readFeeds(final)
+	s.checkLeadersKept(leaders)
 	final.elapsed = s.elapsed()
 	return final
+}
+
+// leaders describes the leader and the term of each group, as each replica has them.
+func (s *sim) leaders() (views []string) {
+	for _, m := range s.all() {
+		for shard := range uint32(dataShard + 1) {
+			if g := m.group(shard); g != nil {
+				views = append(views, fmt.Sprintf("%s: %q leads shard %d in term %d", m.id, g.Leader(), shard, g.Term()))
+			}
+		}
+	}
+	return views
+}
+
+func (s *sim) checkLeadersKept(before []string) {
+	if after := s.leaders(); !slices.Equal(before, after) {
+		s.fail("a leader changed without a fault, from %v to %v", before, after)
+	}
 }
 
 // readHashes reports whether all replicas are at the same index without pending requests.

@@ -81,7 +81,7 @@ func (s *sim) changeLeader() {
 
 // must sends a request and expects success.
 func (b *client) must(r stock.Request) stock.Outcome {
-	out, _ := b.decide("", r)
+	out := b.decide("", r)
 	if out.Code != stock.OK {
 		b.sim.fail("%T: %v %+v", r, out.Code, out.Detail)
 	}

@@ -200,22 +200,16 @@ func (c *client) retry(ctx context.Context, sku string, command func(stock.Meta)
 	}
 }
 
-// decide repeats a request until it is accepted or refused, and returns the time spent. Attempts
-// with an unknown outcome are not timed: they were proposed at once and then lost their leader.
-func (c *client) decide(sku string, r stock.Request) (out stock.Outcome, waited time.Duration) {
+// decide repeats a request until it is accepted or refused.
+func (c *client) decide(sku string, r stock.Request) (out stock.Outcome) {
 	for range 100 {
-		start := time.Now()
 		out = c.do(context.Background(), sku, r)
-		if out.Code == stock.OutcomeUnknown {
-			continue
-		}
-		waited += time.Since(start)
-		if statusOf(out) != sale.Failed {
-			return out, waited
+		if out.Code != stock.OutcomeUnknown && statusOf(out) != sale.Failed {
+			return out
 		}
 	}
 	c.sim.fail("%T was never decided: %v", r, out.Code)
-	return out, waited
+	return out
 }
 
 // buy sends random buyer requests until ctx ends, with the given mean pause.
@@ -314,8 +308,8 @@ func (c *client) resolveUnknown() {
 			if code != stock.OutcomeUnknown {
 				continue
 			}
-			fenced, _ := c.decide(p.SKU, &stock.Fence{Meta: stock.Meta{Key: key}, SKU: p.SKU})
-			read, _ := c.decide(p.SKU, &stock.GetOutcome{SKU: p.SKU, Key: key})
+			fenced := c.decide(p.SKU, &stock.Fence{Meta: stock.Meta{Key: key}, SKU: p.SKU})
+			read := c.decide(p.SKU, &stock.GetOutcome{SKU: p.SKU, Key: key})
 			if a, b := sale.ReplyOf(&fenced), sale.ReplyOf(&read); a != b {
 				c.sim.fail("key %s of %s: the fence returned %+v, the read %+v", key, p.SKU, a, b)
 			}
@@ -324,14 +318,16 @@ func (c *client) resolveUnknown() {
 	}
 }
 
-// sweep orders one unit of every SKU in stock. A leaked reservation would block the order.
+// sweep orders one unit of every SKU in stock, with a single attempt. A leaked reservation would
+// block the order.
 func (c *client) sweep() {
 	for _, p := range c.sim.onSale(activeRounds) {
-		if out, _ := c.decide(p.SKU, &stock.GetSKU{SKU: p.SKU}); out.SKU == nil || out.SKU.Available == 0 || out.SKU.Frozen {
+		if out := c.decide(p.SKU, &stock.GetSKU{SKU: p.SKU}); out.SKU == nil || out.SKU.Available == 0 || out.SKU.Frozen {
 			continue
 		}
-		out, waited := c.decide(p.SKU, &stock.Place{Meta: stock.Meta{Key: "sweep"}, SKU: p.SKU, User: "sweep", Qty: 1})
-		if out.Code != stock.OK || waited > time.Second {
+		start := time.Now()
+		out := c.do(context.Background(), p.SKU, &stock.Place{Meta: stock.Meta{Key: "sweep"}, SKU: p.SKU, User: "sweep", Qty: 1})
+		if waited := time.Since(start); out.Code != stock.OK || waited > time.Second {
 			c.sim.fail("%s is in stock, but an order returned %v after %v", p.SKU, out.Code, waited)
 		}
 	}
