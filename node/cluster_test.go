@@ -285,12 +285,17 @@ func TestACopiedDirectoryIsRefused(t *testing.T) {
 	original := f.config("n3")
 	f.stop("n3")
 	clone := original
-	clone.DataDir, clone.Peer, clone.HTTP, clone.Admin = filepath.Join(t.TempDir(), "clone"), "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-	if err := os.CopyFS(clone.DataDir, os.DirFS(original.DataDir)); err != nil {
+	clone.Peer, clone.HTTP, clone.Admin = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+	saved := t.TempDir()
+	if err := os.CopyFS(saved, os.DirFS(original.DataDir)); err != nil {
 		t.Fatal(err)
 	}
 	refused := func(why string) {
 		t.Helper()
+		clone.DataDir = t.TempDir() // A refusal marks the directory.
+		if err := os.CopyFS(clone.DataDir, os.DirFS(saved)); err != nil {
+			t.Fatal(err)
+		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		n, err := Open(ctx, clone)
@@ -300,8 +305,11 @@ func TestACopiedDirectoryIsRefused(t *testing.T) {
 	}
 	f.start("n3")
 	// A copy that passed the startup check is rejected by the periodic check.
+	waittest.Until(t, "n1 has accepted the new process", func() bool {
+		return f.node("n1").duplicates.processOf("n3") == f.node("n3").duplicates.self.Process
+	})
 	running := presence{Process: 1, Peer: "127.0.0.1:1"}
-	if why := f.node("n1").duplicates.check(t.Context(), "n3", &running); !strings.Contains(why, "another process runs as node n3") {
+	if why := f.node("n1").duplicates.check(t.Context(), "n3", &running).Refused; !strings.Contains(why, "another process runs as node n3") {
 		t.Errorf("a copy still serves: %q", why)
 	}
 	refused("") // either as a second process or as outdated
@@ -348,7 +356,7 @@ func TestACopyIsRefusedDuringTheRedialBackoff(t *testing.T) {
 	}
 	down.Store(false)
 	clone := presence{Process: 1, Peer: "127.0.0.1:1", Starting: true}
-	if why := n1.duplicates.check(t.Context(), "n2", &clone); !strings.Contains(why, "another process runs as node n2") {
+	if why := n1.duplicates.check(t.Context(), "n2", &clone).Refused; !strings.Contains(why, "another process runs as node n2") {
 		t.Errorf("the copy is accepted: %q", why)
 	}
 }

@@ -30,6 +30,8 @@ const (
 	// tableFile caches the cluster's table as a hint for the next start. The meta group's log is
 	// authoritative. Like that log, the file contains the ticket key.
 	tableFile = "cluster.table"
+	// peersFile records how far the logs of the other nodes have been; see duplicateDetector.
+	peersFile = "peers.json"
 )
 
 // errDirFormat comes with ErrDataDir if this build cannot read the directory.
@@ -47,7 +49,10 @@ type Identity struct {
 	// ContactedBy names a cluster member that connected while the directory was empty. That
 	// indicates a lost disk, so the node never creates a cluster from this directory.
 	ContactedBy string `json:"contacted_by,omitempty"`
-	Shards      int    `json:"shards"`
+	// Outdated is the reason for which a member refused this directory as an old copy. The node
+	// never starts from it again, because that member may be down the next time.
+	Outdated string `json:"outdated,omitempty"`
+	Shards   int    `json:"shards"`
 	// Incarnation is random, in hex. It distinguishes directories with the same node id.
 	Incarnation string `json:"incarnation"`
 	// Founder is set on the node that created the cluster and bootstrapped its Raft groups.
@@ -122,6 +127,8 @@ func (id *Identity) check(cfg *Config) error {
 		return dirError(dir, "it belongs to node %q: start with --node-id %[1]s, or choose an empty --data-dir", id.NodeID)
 	case !id.valid():
 		return dirError(dir, "node.json is damaged: restore it from a backup")
+	case id.Outdated != "":
+		return id.outdatedError(dir)
 	case id.joining() && len(cfg.Join) == 0 && id.ContactedBy != "":
 		return id.lostDisk(dir)
 	case id.joining() && len(cfg.Join) == 0:
@@ -135,6 +142,12 @@ func (id *Identity) lostDisk(dir string) error {
 	return fmt.Errorf("%w %s was empty, and %s connected to this node: if the disk of node %s was lost, run "+
 		"'holdfast cluster remove %[4]s' on another node, then start this node with an empty directory, "+
 		"a new --node-id and --join; otherwise correct --data-dir", ErrDataDir, dir, id.ContactedBy, id.NodeID)
+}
+
+func (id *Identity) outdatedError(dir string) error {
+	return fmt.Errorf("%w: %s: the cluster could lose orders if this node ran from %s: start it from its newest directory; "+
+		"if that is lost, run 'holdfast cluster remove %s' on another node, "+
+		"and start with an empty --data-dir, a new --node-id and --join", ErrDuplicate, id.Outdated, dir, id.NodeID)
 }
 
 // readIdentity is the first access of every command to a data directory. So a directory of another

@@ -197,7 +197,8 @@ func (n *Node) openLog() (err error) {
 	return err
 }
 
-// openShards opens the replicas in the manifest. That needs no contact with other nodes.
+// openShards opens the replicas in the manifest. That needs no contact with other nodes. Their Raft
+// traffic waits for the check for duplicate processes, which runs meanwhile.
 func (n *Node) openShards() (err error) {
 	c := &n.cfg
 	n.manifest, err = readManifest(c.DataDir, &n.id)
@@ -213,7 +214,7 @@ func (n *Node) openShards() (err error) {
 		Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
 	})
 	n.members = membership.New(membership.Config{
-		NodeID: c.NodeID, Incarnation: n.id.incarnation(), ClusterID: n.id.clusterID(),
+		NodeID: c.NodeID, Incarnation: n.id.incarnation(), ClusterID: n.id.clusterID(), Process: n.duplicates.self.Process,
 		Addresses: n.advertised(), Binary: n.binary(), Seeds: slices.Concat(c.Join, n.id.Seeds),
 		Create: n.createCommand(), Table: cmp.Or(n.joined, n.readTable()),
 		Replicas: n, Report: n.report, Memory: n.memory, Duplicate: n.duplicates.recentRejection,
@@ -221,13 +222,14 @@ func (n *Node) openShards() (err error) {
 	})
 	n.port, err = peer.Open(peer.Config{
 		NodeID: c.NodeID, ClusterID: n.id.clusterID(), Shards: n.id.Shards, Identity: n.peerCert, Admits: n.admits,
-		Listener: n.listeners.peer, Advertise: n.advertised().Peer, Dial: c.World.Dial,
+		Listener: n.listeners.peer, Advertise: n.advertised().Peer, Dial: c.World.Dial, RaftGate: n.duplicates,
 		Logger: c.Logger, Registerer: n.registry,
 	})
 	n.listeners.peer = nil // peer.Open owns it, even after an error.
 	if err != nil {
 		return err
 	}
+	n.duplicates.start()
 	n.groups, err = raftgroup.Open(raftgroup.Config{
 		Shards: n.id.Shards, Replicas: n.manifest.all(), Bootstrap: n.id.Founder, NewMachine: n.newMachine,
 		Port: n.port, AddressOf: n.members.AddressOf, Entries: c.World.Entries, Logger: c.Logger, Registerer: n.registry,
@@ -294,7 +296,6 @@ func (n *Node) startCluster() error {
 	}
 	n.port.Handle(peer.KindSnapshot, n.backups.ServePeer)
 	n.port.Handle(peer.KindSinkRows, n.serveRows)
-	n.port.Handle(presenceMethod.Kind, presenceMethod.Handler(n.duplicates.serve))
 	n.members.Start(n.groups, n.id.Shards)
 	n.monitor = monitor.New(monitor.Config{
 		NodeID: c.NodeID, Gateway: n.gateway, Members: n.members, Port: n.port, Audit: n.audit, Registry: n.registry,

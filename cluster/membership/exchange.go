@@ -31,6 +31,7 @@ type statusMessage struct {
 	Version      uint64
 	Node         string
 	Incarnation  uint64
+	Process      uint64
 	Addresses    meta.Addresses
 	Binary       meta.Binary
 	WallNS       int64
@@ -224,7 +225,7 @@ func (m *Manager) serveStatus(_ context.Context, from string, status statusMessa
 
 func (m *Manager) ownStatus() statusMessage {
 	return statusMessage{
-		Version: statusVersion, Node: m.cfg.NodeID, Incarnation: m.cfg.Incarnation,
+		Version: statusVersion, Node: m.cfg.NodeID, Incarnation: m.cfg.Incarnation, Process: m.cfg.Process,
 		Addresses: m.cfg.Addresses, Binary: m.cfg.Binary, WallNS: m.cfg.Now().UnixNano(),
 		TableVersion: m.Table().Version, Memory: m.cfg.Memory(), Replicas: m.ownReplicas(),
 	}

@@ -59,6 +59,8 @@ type Config struct {
 	NodeID      string
 	Incarnation uint64
 	ClusterID   [16]byte
+	// Process is passed to the other nodes as NodeReport.Process.
+	Process uint64
 	// Addresses and Binary are written to the table if it has other values for this node.
 	Addresses meta.Addresses
 	Binary    meta.Binary

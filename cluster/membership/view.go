@@ -20,6 +20,8 @@ const (
 type NodeReport struct {
 	Node        string
 	Incarnation uint64
+	// Process distinguishes the runs of a node.
+	Process uint64
 	meta.Addresses
 	meta.Binary
 	Reachable bool
@@ -77,7 +79,7 @@ type ReplicaProgress struct {
 
 func (n *NodeReport) update(s statusMessage, now time.Time) {
 	n.Incarnation, n.Addresses, n.Binary, n.TableVersion = s.Incarnation, s.Addresses, s.Binary, s.TableVersion
-	n.Heard, n.Reachable, n.Memory, n.Replicas = now, true, s.Memory, s.Replicas
+	n.Process, n.Heard, n.Reachable, n.Memory, n.Replicas = s.Process, now, true, s.Memory, s.Replicas
 }
 
 // Replica returns the node's replica of a shard, or nil.

@@ -69,6 +69,9 @@ type Config struct {
 	// ErrRemoved or ErrUnauthenticated. For an unknown node it may wait until ctx ends. Default:
 	// all nodes are admitted.
 	Admits func(ctx context.Context, node string) error
+	// RaftGate decides which processes may exchange Raft messages with this one. Either all nodes
+	// of a cluster have one, or none.
+	RaftGate RaftGate
 	// OnJoin handles join requests until ServeJoin replaces it.
 	OnJoin JoinHandler
 	// OnMember is called when a member of a cluster other than ClusterID connects. It must not

@@ -333,7 +333,8 @@ var (
 	// ErrRefused reports that the other node refused the handshake.
 	ErrRefused = errors.New("cluster: handshake refused")
 	// ErrNotReady comes with ErrRefused if the other node has not yet opened the replica or learned
-	// of this node. Both are normal while a node starts or joins.
+	// of this node. It comes alone if a connection did not pass the RaftGate. All of these are
+	// normal while a node starts or joins.
 	ErrNotReady = errors.New("cluster: not ready")
 	// ErrWrongNode reports that an address or a certificate belongs to a different node.
 	ErrWrongNode = errors.New("wrong node")

@@ -39,6 +39,10 @@ func (p *Port) serve(kind streamKind, handle func(*peerConn)) *Stream {
 func (p *Port) RaftStream(shard uint32) (*Stream, error) {
 	s := &Stream{port: p, key: streamKey{streamRaft, shard}, incoming: make(chan net.Conn, acceptBacklog)}
 	s.handle = func(c *peerConn) {
+		if c.passGate(handshakeTimeout) != nil { // The gate reports the processes that it refuses.
+			_ = c.Close()
+			return
+		}
 		select {
 		case s.incoming <- c:
 		case <-s.ctx.Done(): // Close closes the connection.
@@ -88,6 +92,10 @@ func (s *Stream) Dial(target raft.ServerAddress, timeout time.Duration) (net.Con
 	c, err := s.dial(string(target), timeout)
 	if err != nil {
 		return nil, err
+	}
+	if err := c.passGate(timeout); err != nil {
+		_ = c.Close()
+		return nil, fmt.Errorf("%w: dial %s: %w", ErrNotReady, target, err)
 	}
 	return c, nil
 }
@@ -147,6 +155,8 @@ type peerConn struct {
 	stream  *Stream
 	node    string // the remote node
 	inbound bool
+	// introduction identifies the remote process of a Raft connection. Port.mu guards it.
+	introduction string
 
 	closed       atomic.Bool
 	lastRead     atomic.Int64 // Unix nanoseconds

@@ -32,6 +32,7 @@ type Group struct {
 	logger     *slog.Logger
 	metrics    *groupMetrics
 	acks       *ackTracker
+	positions  positionTracker
 	callbacks  activity                // running proposal callbacks
 	replica    atomic.Pointer[replica] // nil while stopped
 

@@ -93,7 +93,7 @@ func logOf(t *testing.T, spans ...span) *memLog {
 
 // After a crash between "snapshot installed" and "old log removed", the end of the old log is not
 // the state of the replica.
-func TestStoredIgnoresALogBehindItsSnapshot(t *testing.T) {
+func TestStoredCountsTheSnapshotAndSkipsARemovedReplica(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Mkdir(newShardDir(nil, dir, 1).dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -101,13 +101,19 @@ func TestStoredIgnoresALogBehindItsSnapshot(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(newShardDir(nil, dir, 1).dir, snapName(9, 2)), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for last, want := range map[uint64]uint64{8: 0, 9: 9, 10: 10} {
-		if got, _, err := Stored(logOf(t, span{5, last, 2}), nil, dir, 1); got != want || err != nil {
+	for last, want := range map[uint64]uint64{8: 9, 9: 9, 10: 10} {
+		if got, err := Stored(logOf(t, span{5, last, 2}), nil, dir, 1); got.Last != want || err != nil {
 			t.Errorf("the log ends at %d: %d, %v", last, got, err)
 		}
 	}
-	if got, _, err := Stored(logOf(t, span{1, 3, 2}), nil, dir, 2); got != 3 || err != nil {
+	if got, err := Stored(logOf(t, span{1, 3, 2}), nil, dir, 2); got.Last != 3 || err != nil {
 		t.Errorf("without a snapshot: %d, %v", got, err)
+	}
+	if err := newShardDir(nil, dir, 1).writeMarker(marker{markerGone, 1}); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := Stored(logOf(t, span{5, 8, 2}), nil, dir, 1); !errors.Is(err, ErrReplicaGone) {
+		t.Errorf("during a removal: %d, %v", got, err)
 	}
 }
 

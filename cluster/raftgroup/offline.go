@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math"
-	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -154,15 +152,22 @@ func ReadSnapshot(fsys vfs.FS, dir string, shard uint32) (state io.ReadCloser, i
 	return state, snap.Index, err
 }
 
-// Stored returns the last index and the current term of a log before it is opened. The index is 0
-// if the log is empty or ends before the newest snapshot. Fsys and dir are as in Config.
-func Stored(log Log, fsys vfs.FS, dir string, shard uint32) (last, term uint64, err error) {
-	state, logErr := readLogState(log)
-	names, listErr := newShardDir(fsys, dir, shard).list(snapSuffix)
-	if len(names) > 0 && slices.Max(names) > snapName(state.last, math.MaxUint64) {
-		state.last = 0
+// Stored returns the position of a replica before it is opened. Its newest snapshot counts as part
+// of the log. It returns ErrReplicaGone if the removal of the replica has begun. Fsys and dir are
+// as in Config.
+func Stored(log Log, fsys vfs.FS, dir string, shard uint32) (Position, error) {
+	files := newShardDir(fsys, dir, shard)
+	if m, _ := files.readMarker(); m.state == markerGone { // Open reports a damaged marker.
+		return Position{}, ErrReplicaGone
 	}
-	return state.last, state.term, errors.Join(logErr, listErr)
+	state, logErr := readLogState(log)
+	names, listErr := files.list(snapSuffix)
+	for _, name := range names {
+		var index uint64
+		_, _ = fmt.Sscanf(name, "%d-", &index) // Open reports a name that snapName did not write.
+		state.last = max(state.last, index)
+	}
+	return Position{state.term, state.last}, errors.Join(logErr, listErr)
 }
 
 // SeedConfig describes the first replica of a group that is restored from a backup.

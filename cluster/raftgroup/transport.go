@@ -20,6 +20,7 @@ type transport struct {
 	*raft.NetworkTransport
 	addressOf func(node string) string
 	acks      *ackTracker
+	positions *positionTracker
 	members   *configTracker
 	late      *lateSnapshots
 	prefix    *prefixTrimmer
@@ -48,7 +49,8 @@ func newTransport(s *peer.Stream, cfg *Config, logger hclog.Logger) *transport {
 			// package peer.
 			MaxRPCsInFlight: 1,
 		}),
-		addressOf: cfg.AddressOf, acks: newAckTracker(), rpcs: make(chan raft.RPC), stop: make(chan struct{}),
+		addressOf: cfg.AddressOf, acks: newAckTracker(), positions: new(positionTracker),
+		rpcs: make(chan raft.RPC), stop: make(chan struct{}),
 		heartbeatInterval: cfg.HeartbeatTimeout * 2 / 5,
 	}
 }
@@ -86,6 +88,7 @@ func (t *transport) AppendEntries(id raft.ServerID, at raft.ServerAddress,
 		} else {
 			sentAt = time.Time{} // A rejected append does not reset the member's election timer.
 		}
+		t.positions.raise(id, Position{req.Term, matched})
 		t.acks.record(id, req.Term, sequence, matched, sentAt)
 	}
 	return err
@@ -128,7 +131,11 @@ func (t *transport) awaitHeartbeat(id raft.ServerID, term uint64) {
 func (t *transport) RequestVote(id raft.ServerID, at raft.ServerAddress,
 	req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	err := t.NetworkTransport.RequestVote(id, t.target(id, at), req, resp)
-	return t.checkTerm(checkResponder(err, id, resp), req.Term, &resp.Term)
+	err = t.checkTerm(checkResponder(err, id, resp), req.Term, &resp.Term)
+	if err == nil && resp.Granted {
+		t.positions.raise(id, Position{Term: req.Term})
+	}
+	return err
 }
 
 // RequestPreVote implements raft.WithPreVote.
@@ -225,6 +232,9 @@ func (t *transport) filter(rpc *raft.RPC) bool {
 			req.ID = []byte(voters[0].ID)
 		}
 	case *raft.AppendEntriesRequest:
+		if t.members != nil {
+			t.recordLeader(req)
+		}
 		if t.prefix != nil {
 			t.prefix.trim(req)
 		}

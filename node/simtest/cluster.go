@@ -310,6 +310,9 @@ func (m *member) supervise(ctx context.Context, p *process, cfg node.Config) {
 	defer m.mu.Unlock()
 	if m.process.Load() == p {
 		m.sim.logf("%s: process exited: %v", m.id, err)
+		if errors.Is(err, node.ErrDuplicate) {
+			m.sim.fail("%s was taken for a copy: %v", m.id, err)
+		}
 		m.sim.crashes.Add(1)
 		m.killLocked(false)
 		<-time.After(500 * time.Millisecond)
