@@ -74,6 +74,7 @@ func (s *sim) injectFaults(total time.Duration) {
 			kinds = append(kinds, slices.Repeat([]string{kind}, 1+rng.IntN(4))...)
 		}
 	}
+	before := lastN(s.raft.log(), 1) // A leader may have changed already, while the cluster formed.
 	var active sync.WaitGroup
 	for end := time.Now().Add(total); time.Now().Before(end); <-time.After(millis(rng, 0, 2500)) {
 		if rng.IntN(12) == 0 {
@@ -92,7 +93,7 @@ func (s *sim) injectFaults(total time.Duration) {
 	}
 	active.Wait()
 	// Every run must include a leader change, which the random faults do not guarantee.
-	if log := s.raft.log(); len(log) > 0 && log[0].term == log[len(log)-1].term {
+	if log := s.raft.log(); len(before) > 0 && before[0].term == log[len(log)-1].term {
 		s.inject("restart-all", s.all()[0], time.Second)
 	}
 }
