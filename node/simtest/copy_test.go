@@ -73,7 +73,7 @@ func (s *sim) orderShoe() {
 	s.newClient(11).must(&stock.Place{Meta: stock.Meta{Key: "one"}, SKU: "shoe", User: "u", Qty: 1})
 }
 
-// expectNoLeader watches the cluster for five election timeouts, which is less than a dial may take.
+// expectNoLeader watches a node for five election timeouts, which is less than a dial may take.
 func (s *sim) expectNoLeader(of *member) {
 	for range 50 {
 		<-time.After(50 * time.Millisecond)

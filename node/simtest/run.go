@@ -98,9 +98,9 @@ type finalState struct {
 	elapsed  time.Duration
 }
 
-// timeoutsExpire outlasts what the nodes began during a fault, and what can still depose a leader: a
-// Raft RPC such as the one that transfers leadership (5 s), the clock samples (5 s), the backoff
-// before a replica is rebuilt (6.4 s), and the election after any of them.
+// timeoutsExpire outlasts what the nodes began during a fault and can still change a leader: a Raft
+// RPC that transfers leadership (5 s), the clock samples (5 s), the backoff before a replica is
+// rebuilt (6.4 s), and the election after any of them.
 const timeoutsExpire = 10 * time.Second
 
 // converge checks liveness after the last fault: writes commit, and replicas and database catch up.
