@@ -45,7 +45,7 @@ func TestRefusedPaymentsSurviveTheLeader(t *testing.T) {
 		c.must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 50, MaxQty: 1, LatePaymentMS: 100_000}})
 		id := c.must(&stock.Place{Meta: stock.Meta{Key: "ann"}, SKU: "shoe", User: "ann", Qty: 1}).Order.ID
 		s.await("the hold expires", time.Minute, func() bool { return c.view("shoe").Available == 1 })
-		if out, _ := c.decide("shoe", &stock.Confirm{Order: id, PaymentID: "declined"}); out.Code != stock.OrderExpired {
+		if out := c.decide("shoe", &stock.Confirm{Order: id, PaymentID: "declined"}); out.Code != stock.OrderExpired {
 			s.fail("confirm: %v", out.Code)
 		}
 		c.must(&stock.MarkRefunded{Order: id, PaymentID: "refunded"})
