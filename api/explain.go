@@ -10,11 +10,19 @@ import (
 	"holdfast/stock"
 )
 
+// maxExplains limits the queries that clients run through this node. It is small because each query
+// scans the feed and the refusals (ADR 51).
+const maxExplains = 8
+
 func (req *request) getExplain() *problem {
 	q, p := parseExplainQuery(req.r.URL.RawQuery)
 	if p != nil {
 		return p
 	}
+	if !req.server.explains.Take(req.caller.Name, 1, maxExplains) {
+		return overloaded(boundExplain)
+	}
+	defer req.server.explains.Return(req.caller.Name, 1)
 	req.longRunning = true
 	ctx, cancel := req.context()
 	defer cancel()
@@ -27,10 +35,7 @@ func (req *request) getExplain() *problem {
 			q.User = out.Order.User
 		}
 	}
-	x, err := req.server.cfg.Monitor.Explain(ctx, q)
-	if err != nil {
-		return overloaded(boundExplain)
-	}
+	x := req.server.cfg.Monitor.Explain(ctx, q)
 	if x.Verdict == explain.NotSeen && q.SKU != "" {
 		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
 		defer cancel()

@@ -36,7 +36,6 @@ type http2Server struct {
 	handler         http.Handler
 	responseTimeout time.Duration
 	conns           *handoverListener
-	listener        atomic.Pointer[boundedListener] // nil before the first connection
 	closing         atomic.Bool
 	handlers        handlerCount
 }
@@ -87,7 +86,6 @@ func (h *http2Server) takeOver(c net.Conn, buffered []byte) {
 		listener: conn.listener, skip: prefaceBytes, fewer: make(chan struct{}, 1),
 		most: h.server.HTTP2.MaxConcurrentStreams,
 	}
-	h.listener.Store(conn.listener)
 	select {
 	case h.conns.conns <- conn:
 	case <-h.conns.closed:
@@ -99,11 +97,6 @@ func (h *http2Server) takeOver(c net.Conn, buffered []byte) {
 // returned, or until ctx ends.
 func (h *http2Server) shutdown(ctx context.Context) error {
 	h.closing.Store(true)
-	var dropper sync.WaitGroup
-	defer dropper.Wait()
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	dropper.Go(func() { h.dropStrangers(ctx) })
 	if err := h.server.Shutdown(ctx); err != nil {
 		return err
 	}
@@ -112,17 +105,6 @@ func (h *http2Server) shutdown(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	}
-}
-
-// dropStrangers keeps a stranger who does not take a response from delaying the shutdown.
-func (h *http2Server) dropStrangers(ctx context.Context) {
-	select {
-	case <-time.After(evictableAfter):
-		if l := h.listener.Load(); l != nil {
-			l.evictor.evictAnonymous()
-		}
-	case <-ctx.Done():
 	}
 }
 

@@ -196,10 +196,13 @@ func TestStrangersWithoutAWindowAreEvicted(t *testing.T) {
 	}, withKeys(t, entryOf("shop", "order", "one")), func(c *Config) { c.MaxConns = limit })
 }
 
-func TestStrangerWithoutAWindowDoesNotDelayShutdown(t *testing.T) {
+func TestStrangersDoNotDelayShutdown(t *testing.T) {
 	onWire(t, func(w *wire) {
 		stranger := dialHTTP2(t, w.publicAt, noWindow)
 		stranger.result(stranger.open("GET /livez"))
+		go io.WriteString(w.publicAt.dial(t), liveRequest)
+		go io.WriteString(w.waitingRoomAt.dial(t), "GET /li")
+		synctest.Wait()
 		began := time.Now()
 		stranger.must(w.server.Shutdown(w.t.Context()))
 		if took := time.Since(began); took > 3*evictableAfter {

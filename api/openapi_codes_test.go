@@ -190,7 +190,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.inject(stock.Overloaded)
 		a.s.server.cfg.MaxQueuePolls = 0
 		a.path, a.s.server.cfg.MaxFeedWaits = strings.Replace(a.path, "/feed", "/feed?wait_ms=1", 1), 0
-		a.s.monitor.Busy = true
+		a.s.server.explains.Take("", maxExplains, maxExplains)
 		if a.useProfile("profile") {
 			if err := pprof.StartCPUProfile(io.Discard); err != nil {
 				t.Fatal(err)

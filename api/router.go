@@ -58,8 +58,9 @@ type router struct {
 	http1       *http1.Server
 	http2       *http2Server
 	admin       bool
-	waitingRoom bool        // the callers are browsers without API keys
-	loopback    atomic.Bool // the listener is bound to a loopback address
+	waitingRoom bool                            // the callers are browsers without API keys
+	loopback    atomic.Bool                     // the listener is bound to a loopback address
+	listener    atomic.Pointer[boundedListener] // nil before serve
 	routes      []*route
 	unmatched   *routeMetrics
 	openAPI     func() openAPIDocument

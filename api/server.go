@@ -55,6 +55,7 @@ type Server struct {
 	*queueService
 	// bodyMemory is the sum of request.reserved over all requests in flight.
 	bodyMemory share.Pool
+	explains   share.Pool // the running calls of Monitor.Explain
 	backingUp  atomic.Bool
 	draining   atomic.Bool
 	// feedWaits counts the requests that wait for events.
@@ -180,6 +181,7 @@ func (s *Server) onAllListeners(op string, f func(*router) error) error {
 // serve serves both protocols until l is closed or fails.
 func (rt *router) serve(l *boundedListener) error {
 	rt.loopback.Store(isLoopback(l.Addr()))
+	rt.listener.Store(l)
 	var wg sync.WaitGroup
 	wg.Go(rt.http2.serve)
 	err := rt.http1.Serve(l)
@@ -190,6 +192,10 @@ func (rt *router) serve(l *boundedListener) error {
 
 // shutdown stops the HTTP/1 server first, because it passes connections to the HTTP/2 server.
 func (rt *router) shutdown(ctx context.Context) error {
+	if l := rt.listener.Load(); l != nil {
+		// A stranger who sends slowly or does not take a response must not delay the shutdown.
+		defer time.AfterFunc(evictableAfter, l.evictor.evictAnonymous).Stop()
+	}
 	if err := rt.http1.Shutdown(ctx); err != nil {
 		return err
 	}

@@ -203,6 +203,26 @@ func TestOneKeyCannotHoldAllFeedWaits(t *testing.T) {
 	}, withParties(t), func(c *Config) { c.MaxFeedWaits = 10 })
 }
 
+func TestOneKeyCannotRunAllExplains(t *testing.T) {
+	onWire(t, func(w *wire) {
+		w.core.Before = func(context.Context, stock.Request) stock.Outcome {
+			<-time.After(time.Second)
+			return stock.Outcome{Code: stock.OrderNotFound}
+		}
+		f, call := dialHTTP2(t, w.adminAt), "GET /v1/explain?order="+someID
+		for range maxExplains - 1 {
+			f.result(f.open(call, "authorization: Bearer hog"))
+		}
+		f.expect(f.open(call, "authorization: Bearer hog"), 503, `"bound":"explain"`)
+		other := f.open(call, "authorization: Bearer ops")
+		<-time.After(time.Second)
+		f.expect(other, 200, "")
+		if used := w.server.explains.Used(); used != 0 {
+			t.Errorf("%d queries still count", used)
+		}
+	}, withParties(t))
+}
+
 func TestOneKeyCannotHoldAllBodyMemory(t *testing.T) {
 	const memory, size, head = 160 << 10, 8 << 10, "POST /v1/orders:batch HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n"
 	spaces := strings.Repeat(" ", size-1)

@@ -27,7 +27,7 @@ type Monitor interface {
 	RecordRefusals(sku string, users []string, code string, at stock.Time)
 	Watch(ctx context.Context, sku string, since int64) (*watch.View, error)
 	Audit(ctx context.Context, from audit.Cursor, limit int) audit.Page
-	Explain(ctx context.Context, q explain.Query) (*explain.Explanation, error)
+	Explain(ctx context.Context, q explain.Query) *explain.Explanation
 }
 
 func monitorRoutes() []*route {

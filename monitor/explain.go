@@ -20,9 +20,6 @@ import (
 )
 
 const (
-	// maxExplains limits the queries that clients run through this node. It is small because each
-	// query scans the feed and the refusals (ADR 51).
-	maxExplains = 8
 	// maxEvents is the number of events in an explanation. The newest are kept. The limit bounds
 	// the response for a user who ordered in a loop.
 	maxEvents = 500
@@ -66,12 +63,7 @@ type locatedFact struct {
 }
 
 // Explain queries all nodes, and returns before the deadline of ctx with the facts it has by then.
-// The only error is explain.ErrBusy.
-func (m *Monitor) Explain(ctx context.Context, q explain.Query) (*explain.Explanation, error) {
-	defer m.explains.Add(-1)
-	if m.explains.Add(1) > maxExplains {
-		return nil, explain.ErrBusy
-	}
+func (m *Monitor) Explain(ctx context.Context, q explain.Query) *explain.Explanation {
 	partition := stock.PartitionOf(q.SKU)
 	if id, ok := stock.ParseOrderID(q.Order); ok {
 		partition = id.Partition
@@ -98,7 +90,7 @@ func (m *Monitor) Explain(ctx context.Context, q explain.Query) (*explain.Explan
 			}
 		}
 	}
-	return e.Explain(time.Now()), nil
+	return e.Explain(time.Now())
 }
 
 // gather gives the scans half of the time until the deadline, and the responses another tenth.

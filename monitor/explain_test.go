@@ -1,7 +1,6 @@
 package monitor
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -94,13 +93,5 @@ func TestShortageAroundARefusal(t *testing.T) {
 		if fmt.Sprint(got) != want {
 			t.Errorf("at %d: %v, want %s", at, got, want)
 		}
-	}
-}
-
-func TestQueriesAreBounded(t *testing.T) {
-	var m Monitor
-	m.explains.Store(maxExplains)
-	if _, err := m.Explain(t.Context(), explain.Query{}); !errors.Is(err, explain.ErrBusy) || m.explains.Load() != maxExplains {
-		t.Error(err, m.explains.Load())
 	}
 }

@@ -69,7 +69,6 @@ type Monitor struct {
 	metrics metricHistory
 
 	refusals *refusalTable
-	explains atomic.Int32  // running calls of Explain
 	scanning chan struct{} // held during a scan of the feed
 
 	mu        sync.Mutex // guards the fields below and the sampled fields of each trackedSKU

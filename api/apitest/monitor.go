@@ -18,8 +18,6 @@ import (
 type Monitor struct {
 	// Change, if set, modifies each view.
 	Change func(*watch.View)
-	// Busy makes Explain fail.
-	Busy bool
 
 	mu     sync.Mutex
 	counts map[string]int
@@ -102,10 +100,7 @@ func (m *Monitor) Audit(_ context.Context, from audit.Cursor, limit int) audit.P
 
 // Explain implements api.Monitor. User ada paid late and twice, n1 refused nine more orders, and
 // n3 is unreachable.
-func (m *Monitor) Explain(_ context.Context, q explain.Query) (*explain.Explanation, error) {
-	if m.Busy {
-		return nil, explain.ErrBusy
-	}
+func (m *Monitor) Explain(_ context.Context, q explain.Query) *explain.Explanation {
 	at := func(second int) meta.Timestamp {
 		return meta.Timestamp{Time: time.Date(2026, 11, 11, 20, 0, second, 0, time.UTC)}
 	}
@@ -122,5 +117,5 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) (*explain.Explanat
 		Refusals: []explain.Fact{{At: at(31), Type: explain.Refused, Node: "n1", Code: "sold_out_pending", Count: 9, FirstAt: new(at(22))}},
 		Shortage: []explain.Fact{{At: at(21), Type: "stock.depleted", SKU: "sneaker"}},
 	}
-	return e.Explain(at(40).Time), nil
+	return e.Explain(at(40).Time)
 }

@@ -10,7 +10,6 @@ package explain
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,9 +19,6 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/stock"
 )
-
-// ErrBusy means that the node already runs its maximum of queries.
-var ErrBusy = errors.New("explain: too many queries")
 
 // Query has either Order, or SKU and User, or SKU and Key. Inside the cluster, an Order may come
 // with its User, which speeds up the search.
