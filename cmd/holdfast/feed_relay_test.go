@@ -126,7 +126,7 @@ func TestFeedRelay(t *testing.T) {
 		func(c webhookCall) { c.respond <- 307 },
 		func(webhookCall) { stopReceiver(); stopReceiver = webhookReceiver(t, addrs[0], calls) },
 		func(webhookCall) { restartRelay(syscall.SIGKILL, -1) },
-		func(webhookCall) { restartRelay(syscall.SIGTERM, 0) },
+		func(webhookCall) { _ = relay.Process.Signal(syscall.SIGHUP); restartRelay(syscall.SIGTERM, 0) },
 	}
 	var got []string
 	var last webhookCall

@@ -133,12 +133,11 @@ func isDefaultListener(target string) bool {
 }
 
 func (a *app) runBench(ctx context.Context, b *benchOptions) error {
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	defer stop()
+	ctx, release := a.stopOnSignal(ctx, false)
+	defer release()
 	b.Progress = bench.NewProgress(a.Err, columns(a.Err))
 	unwatch := context.AfterFunc(ctx, func() {
 		b.Progress.Printf("interrupted: stopping the load and auditing; interrupt again to exit immediately")
-		stop()
 	})
 	r, err := bench.Run(ctx, b.Config)
 	unwatch()

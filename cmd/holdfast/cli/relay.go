@@ -77,8 +77,11 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 		if a.output == "json" {
 			o.relay.Logger = slog.New(slog.NewJSONHandler(a.Err, nil))
 		}
-		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
-		defer stop()
+		hangupStops := a.hangupIsTerminal()
+		// Neither a SIGHUP that is meant for the nodes nor a closed log reader may kill the relay.
+		signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
+		ctx, release := a.stopOnSignal(cmd.Context(), hangupStops)
+		defer release()
 		return o.runRelay(ctx)
 	}
 	return cmd
@@ -177,7 +180,11 @@ func serveMetrics(addr string, registry *prometheus.Registry) (stop func(), err 
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-	server := &http.Server{Handler: mux, ReadTimeout: timeout, WriteTimeout: timeout}
+	uncached := func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Control", "no-store")
+		mux.ServeHTTP(w, r)
+	}
+	server := &http.Server{Handler: http.HandlerFunc(uncached), ReadTimeout: timeout, WriteTimeout: timeout}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listener) }) // returns after Close
 	return func() {

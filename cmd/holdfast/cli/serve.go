@@ -36,8 +36,9 @@ func (a *app) serveCommand() *cobra.Command {
 		Long: `Run a node. Once ready, it prints its addresses as one line of JSON. Logs go to standard error.
 Use the same command line for the first start and for restarts.
 
-SIGTERM and SIGINT drain the node; a second signal stops it immediately. SIGHUP reloads API keys
-and certificates. A flag overrides its environment variable, which overrides the --config file.
+SIGTERM and SIGINT drain the node. Another SIGINT (Ctrl-C), a second or more later, stops it
+immediately. SIGHUP reloads API keys and certificates.
+A flag overrides its environment variable, which overrides the --config file.
 
 Exit codes: 1 unusable port or data directory, 2 invalid settings, 3 cannot join or create a
 cluster, 4 corrupt data or disk failure.`,
@@ -52,17 +53,14 @@ cluster, 4 corrupt data or disk failure.`,
 
 // serve runs a node until a signal or a fatal error stops it.
 func (a *app) serve(ctx context.Context, o *nodeOptions) (err error) {
-	stops, reloads := make(chan os.Signal, 2), make(chan os.Signal, 1)
-	defer signal.Stop(reloads)
-	signal.Notify(stops, os.Interrupt, syscall.SIGTERM)
-	if f := o.Access; f.APIKeys+f.TLSCert+f.PeerCert+f.JoinToken == "" && isTerminal(a.Err) {
-		// With nothing to reload, it means that the terminal closed.
-		signal.Notify(stops, syscall.SIGHUP)
-	} else {
-		signal.Notify(reloads, syscall.SIGHUP)
+	f := o.Access
+	hangupStops := f.APIKeys+f.TLSCert+f.PeerCert+f.JoinToken == "" && a.hangupIsTerminal()
+	reloads := make(chan os.Signal, 1)
+	if !hangupStops {
+		signal.Notify(reloads, syscall.SIGHUP) // never stopped, or a late SIGHUP would kill the node
 	}
 	a.setUpProcess(o)
-	ctx, release := a.stopOnSignal(ctx, stops)
+	ctx, release := a.stopOnSignal(ctx, hangupStops)
 	defer release()
 
 	systemd := newNotifier(a.Env, o.Logger)
@@ -100,30 +98,6 @@ func (a *app) serve(ctx context.Context, o *nodeOptions) (err error) {
 			}
 			return exitWith(node.ExitCode(err), errors.Join(err, n.Close()))
 		}
-	}
-}
-
-// stopOnSignal cancels the returned context on the first signal and exits on the second. Exiting is
-// always safe, because every acknowledged order is in the log.
-func (a *app) stopOnSignal(ctx context.Context, signals chan os.Signal) (_ context.Context, release func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for sig := range signals {
-			if ctx.Err() != nil {
-				slog.Warn("second signal received; exiting immediately", "signal", sig.String())
-				a.flushStreams()
-				os.Exit(ExitFailed)
-			}
-			cancel(errors.New(sig.String()))
-		}
-	}()
-	return ctx, func() {
-		signal.Stop(signals)
-		close(signals)
-		<-done
-		cancel(nil)
 	}
 }
 
