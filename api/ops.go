@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 	"net/http/pprof"
@@ -203,7 +202,7 @@ func (w *delegateWriter) Write(b []byte) (int, error) {
 	if w.errorStatus != 0 {
 		return w.errorText.Write(b)
 	}
-	w.req.status = cmp.Or(w.req.status, http.StatusOK)
+	w.WriteHeader(http.StatusOK) // does nothing if the response has started
 	n, err := w.ResponseWriter.Write(b)
 	w.req.sent += n
 	return n, err

@@ -2,13 +2,16 @@ package api
 
 import (
 	"bufio"
+	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"holdfast/internal/logtest"
@@ -206,4 +209,56 @@ func TestProblemsNameTheMistakeOfAClientOrProxy(t *testing.T) {
 			t.Errorf("%s: %d %q, want %d with %q", name, a.status, detail, c.status, c.detail)
 		}
 	}
+}
+
+// A pool that keeps using its connections gets a response on each, however long that takes.
+func TestDrainAnswersKeptConnections(t *testing.T) {
+	t.Parallel()
+	const grace = time.Second
+	onWire(t, func(w *wire) {
+		call := func(c net.Conn, request string) *http.Response {
+			if _, err := io.WriteString(c, request); err != nil {
+				t.Fatal(err)
+			}
+			r, _ := reply(t, bufio.NewReader(c))
+			return r
+		}
+		const get = "GET %s HTTP/1.1\r\nHost: h\r\n%s\r\n"
+		kept := []struct {
+			conn    net.Conn
+			request string
+			status  int
+		}{
+			{w.publicAt.dial(t), rawOrder("k"), 503},
+			{w.publicAt.dial(t), fmt.Sprintf(get, "/openapi.json", "If-None-Match: *\r\n"), 304},
+			{w.adminAt.dial(t), fmt.Sprintf(get, "/metrics", ""), 200},
+			{w.waitingRoomAt.dial(t), fmt.Sprintf(get, "/queue.js", ""), 200},
+			{conn: w.publicAt.dial(t)}, // is never used again
+		}
+		for _, k := range kept {
+			call(k.conn, fmt.Sprintf(get, "/livez", ""))
+		}
+		synctest.Wait()
+		w.server.Drain()
+		stopped := make(chan error, 1)
+		go func() {
+			w.server.AwaitKeptConns(w.t.Context(), grace)
+			stopped <- w.server.Shutdown(w.t.Context())
+		}()
+		for _, k := range kept[:len(kept)-1] {
+			<-time.After(grace * 9 / 10)
+			if r := call(k.conn, k.request); r.StatusCode != k.status || !r.Close {
+				t.Errorf("%q: %d, closes the connection: %t", k.request, r.StatusCode, r.Close)
+			}
+		}
+		began := time.Now()
+		if err := <-stopped; err != nil || time.Since(began) > 2*grace {
+			t.Errorf("the unused connection delayed the shutdown by %v: %v", time.Since(began), err)
+		}
+		began = time.Now()
+		w.server.AwaitKeptConns(w.t.Context(), grace)
+		if took := time.Since(began); took > 0 {
+			t.Errorf("waited %v without any connection", took)
+		}
+	})
 }

@@ -165,9 +165,6 @@ func (req *request) write(status int, contentType []string, body []byte) {
 	req.auditResult(status)
 	h["Content-Type"] = contentType
 	h["Content-Length"] = []string{strconv.Itoa(len(body))}
-	if req.server.draining.Load() {
-		h["Connection"] = valueClose
-	}
 	req.writeHeader(status)
 	n, err := req.w.Write(body)
 	req.sent += n
@@ -177,6 +174,9 @@ func (req *request) write(status int, contentType []string, body []byte) {
 }
 
 func (req *request) writeHeader(status int) {
+	if req.server.draining.Load() {
+		req.w.Header()["Connection"] = valueClose // HTTP/2 sends GOAWAY instead
+	}
 	req.status = status
 	req.w.WriteHeader(status)
 }

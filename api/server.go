@@ -151,6 +151,29 @@ func (s *Server) Drain() {
 	s.metrics.draining.Set(1)
 }
 
+// AwaitKeptConns lets the clients of a draining server retire their idle HTTP/1 connections. If
+// Shutdown closed one just as a request was sent on it, the client could not know the outcome. So
+// each connection gets the chance to carry one more request, whose response closes it.
+// AwaitKeptConns returns when none is left, when none has been used for grace, or when ctx ends.
+// HTTP/2 needs no wait, because GOAWAY tells the client which requests were not executed.
+func (s *Server) AwaitKeptConns(ctx context.Context, grace time.Duration) {
+	const pollsPerGrace = 50
+	for before, quiet := 0, 0; quiet < pollsPerGrace; quiet++ {
+		idle := s.public.http1.IdleConns() + s.admin.http1.IdleConns() + s.waitingRoom.http1.IdleConns()
+		if idle == 0 {
+			return
+		}
+		if idle != before {
+			before, quiet = idle, 0
+		}
+		select {
+		case <-time.After(grace / pollsPerGrace):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
 // Shutdown drains, closes the listeners and waits for requests in flight. If ctx ends first,
 // Shutdown closes their connections and returns the context's error.
 func (s *Server) Shutdown(ctx context.Context) error {

@@ -96,8 +96,10 @@ func (n *Node) fail(err error) {
 }
 
 const (
-	// drainGrace lets requests that are just arriving get "not executed" instead of a reset.
-	drainGrace = 200 * time.Millisecond
+	// acceptGrace is how long a drained node still accepts connections, so that probes see it drain.
+	acceptGrace = 200 * time.Millisecond
+	// handshakeGrace lets TCP handshakes that have begun reach the listener's backlog.
+	handshakeGrace = 50 * time.Millisecond
 	// externalGrace limits the wait for a failing database and for the trace collector. They must
 	// not hold up a shutdown; the next start flushes the remaining orders.
 	externalGrace = 2 * time.Second
@@ -115,10 +117,29 @@ func (n *Node) Drain(ctx context.Context) error {
 	for n.gateway.Pending() > 0 && ctx.Err() == nil {
 		sleep(ctx, pollInterval)
 	}
-	sleep(ctx, drainGrace)
+	n.releaseClients(ctx)
 	half, cancel := withShare(ctx, 2) // Slow clients must leave time for the flush.
 	defer cancel()
 	return errors.Join(n.server.Shutdown(half), n.close(ctx))
+}
+
+// releaseClients ends the traffic so that every client gets either a response or a refused
+// connection, and therefore knows that its request was not executed (ADR 73).
+func (n *Node) releaseClients(ctx context.Context) {
+	ctx, cancel := withShare(ctx, 4)
+	defer cancel()
+	sleep(ctx, acceptGrace)
+	for _, l := range n.serving {
+		if err := refuseNewConns(l); err != nil {
+			n.cfg.Logger.Debug("connections that arrive during the shutdown may be reset", "error", err)
+		}
+	}
+	sleep(ctx, handshakeGrace)
+	n.server.AwaitKeptConns(ctx, n.cfg.DrainGrace)
+	// Closing a listener resets its backlog, whose clients may have sent a request.
+	for slices.ContainsFunc(n.serving, hasBacklog) && ctx.Err() == nil {
+		sleep(ctx, pollInterval)
+	}
 }
 
 // transferLeadership hands over the meta group last, because the other nodes route by it.

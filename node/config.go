@@ -28,7 +28,7 @@ import (
 )
 
 // Config configures a node. Most fields match a flag of holdfast serve; see docs/configuration.md.
-// Zero values take the defaults of DefaultConfig, except BootstrapWait and FeedBytes.
+// Zero values take the defaults of DefaultConfig, except BootstrapWait, DrainGrace and FeedBytes.
 type Config struct {
 	NodeID, DataDir string
 	// HTTP, Admin and Peer are listen addresses. Port 0 selects a free port.
@@ -44,6 +44,9 @@ type Config struct {
 	JoinTimeout time.Duration
 	// BootstrapWait is how long an empty node waits for an existing cluster before it creates one.
 	BootstrapWait time.Duration
+
+	// DrainGrace is how long Drain keeps idle connections open after the last one was used.
+	DrainGrace time.Duration
 
 	Access Access
 	// Insecure allows non-loopback listeners without TLS and authentication.
@@ -143,6 +146,8 @@ func DefaultConfig() Config {
 		JoinTimeout: time.Minute,
 		// Members redial a node that lost its disk several times within this wait (ADR 30).
 		BootstrapWait: 5 * time.Second,
+		// A pool that sends nothing for a second is unlikely to send at the instant of the close.
+		DrainGrace: time.Second,
 		// Several shards spread the leaders over the nodes, but each has its own idle traffic.
 		Shards: 4,
 		// A client can retry for a day. Orders within the retention must fit in memory.
@@ -173,7 +178,7 @@ func DefaultConfig() Config {
 
 func (c Config) withDefaults() Config {
 	defaults := DefaultConfig()
-	defaults.BootstrapWait, defaults.FeedBytes = 0, 0
+	defaults.BootstrapWait, defaults.DrainGrace, defaults.FeedBytes = 0, 0, 0
 	defaults.Opening = func(string) {}
 	defaults.DroppedLogLines = func() uint64 { return 0 }
 	fillZeroFields(&c, defaults)

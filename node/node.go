@@ -60,6 +60,7 @@ type Node struct {
 
 	// The components, in order of opening. A listener becomes nil when a component takes it over.
 	listeners  struct{ http, admin, peer, waitingRoom net.Listener }
+	serving    []net.Listener // the listeners that server has taken over
 	log        *wal.Log
 	feed       *feed.Store // nil if disabled
 	duplicates *duplicateDetector
@@ -348,6 +349,7 @@ func (n *Node) startAPI() (err error) {
 		return err
 	}
 	n.listeners.http, n.listeners.admin, n.listeners.waitingRoom = nil, nil, nil
+	n.serving = []net.Listener{public, admin, waitingRoom}
 	go func() { n.served <- n.server.Serve(public, admin, waitingRoom) }()
 	return nil
 }

@@ -44,6 +44,7 @@ func config(dir string) Config {
 	cfg.WALSegmentBytes = 4 << 20
 	cfg.DiskStallExit = time.Minute // disk speed is not under test
 	cfg.JoinTimeout = waittest.Patience
+	cfg.DrainGrace = 0
 	cfg.HotRPS = 0 // cold SKUs stay cold
 	return cfg
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"net"
@@ -22,6 +23,27 @@ func pauseAccept(l net.Listener) error {
 func resumeAccept(l net.Listener) error {
 	const backlog = 1 << 16 // The kernel lowers it to somaxconn.
 	return withSocket(l, func(fd int) error { return unix.Listen(fd, backlog) })
+}
+
+// refuseNewConns makes a listener refuse connections. Unlike pauseAccept, it keeps those in the
+// backlog. Linux has no call for that, but a socket that is bound to a network interface that does
+// not exist matches no new connection. It needs no privilege since Linux 5.7.
+func refuseNewConns(l net.Listener) error {
+	const noInterface = math.MaxInt32
+	return withSocket(l, func(fd int) error {
+		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX, noInterface)
+	})
+}
+
+// hasBacklog reports whether a connection is waiting to be accepted.
+func hasBacklog(l net.Listener) bool {
+	fds := []unix.PollFd{{Events: unix.POLLIN}}
+	err := withSocket(l, func(fd int) error {
+		fds[0].Fd = int32(fd)
+		_, err := unix.Poll(fds, 0)
+		return err
+	})
+	return errors.Is(err, unix.EINTR) || fds[0].Revents&unix.POLLIN != 0
 }
 
 func withSocket(l net.Listener, call func(fd int) error) error {

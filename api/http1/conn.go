@@ -71,7 +71,10 @@ func (c *conn) serve() {
 	c.server.ConnState(c.Conn, http.StateNew)
 	for phase := phaseNew; ; phase = phaseIdle {
 		v, err := c.readHead(phase == phaseIdle)
-		if err != nil || !c.phase.CompareAndSwap(phase, phaseBusy) {
+		if err != nil {
+			break
+		}
+		if before := c.phase.Swap(phaseBusy); before == phaseClosed {
 			break
 		}
 		if v == isHTTP2 {
@@ -119,6 +122,7 @@ func (c *conn) readHead(idle bool) (parseResult, error) {
 			}
 			if !begun {
 				begun = true
+				c.phase.CompareAndSwap(phaseIdle, phaseBusy) // Shutdown waits for the rest.
 				c.headDeadline = time.Now().Add(c.server.ReadHeaderTimeout)
 			}
 		}

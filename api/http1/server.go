@@ -44,7 +44,9 @@ type Server struct {
 	mu       sync.Mutex // guards the fields below
 	listener net.Listener
 	conns    map[*conn]struct{}
-	// drained is created by the first stop and closed when no connections are left.
+	// accepting is true while Serve may start a connection. aborted is set by Close.
+	accepting, aborted bool
+	// drained is created by the first stop and closed when no connection is left or can start.
 	drained chan struct{}
 }
 
@@ -53,7 +55,9 @@ func (s *Server) Serve(l net.Listener) error {
 	defer l.Close()
 	s.mu.Lock()
 	s.listener, s.conns = l, map[*conn]struct{}{}
+	s.accepting = !s.closing.Load()
 	s.mu.Unlock()
+	defer s.stopAccepting()
 	for backoff := minBackoff; !s.closing.Load(); {
 		var cause interface{ Temporary() bool }
 		switch raw, err := l.Accept(); {
@@ -81,7 +85,7 @@ func (s *Server) startConn(raw net.Conn) {
 	c := newConn(s, raw)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closing.Load() {
+	if s.aborted {
 		_ = raw.Close()
 		return
 	}
@@ -96,9 +100,34 @@ func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.conns, c)
-	if s.closing.Load() && len(s.conns) == 0 {
+	s.checkDrainedLocked()
+}
+
+func (s *Server) stopAccepting() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.accepting {
+		s.accepting = false
+		s.checkDrainedLocked()
+	}
+}
+
+func (s *Server) checkDrainedLocked() {
+	if s.closing.Load() && !s.accepting && len(s.conns) == 0 {
 		close(s.drained)
 	}
+}
+
+// IdleConns returns the number of connections that Shutdown would close at once.
+func (s *Server) IdleConns() (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
+		if c.phase.Load() == phaseIdle {
+			n++
+		}
+	}
+	return n
 }
 
 // stop closes the listener and either the idle connections or all connections.
@@ -107,10 +136,9 @@ func (s *Server) stop(all bool) {
 	defer s.mu.Unlock()
 	if !s.closing.Swap(true) {
 		s.drained = make(chan struct{})
-		if len(s.conns) == 0 {
-			close(s.drained)
-		}
+		s.checkDrainedLocked()
 	}
+	s.aborted = s.aborted || all
 	if s.listener != nil {
 		_ = s.listener.Close()
 	}

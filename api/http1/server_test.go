@@ -370,7 +370,8 @@ func TestOnlyResetCancelsRequest(t *testing.T) {
 	})
 }
 
-// Shutdown closes idle connections at once. Busy and new connections get one response.
+// Shutdown closes idle connections at once. The others get one response, even if only a part of
+// their request has arrived.
 func TestShutdownFinishesRequestsInFlight(t *testing.T) {
 	var release chan struct{} // created inside the synctest bubble
 	handler := func(w http.ResponseWriter, r *http.Request) {
@@ -381,7 +382,9 @@ func TestShutdownFinishesRequestsInFlight(t *testing.T) {
 	}
 	withServer(t, handler, func(t *testing.T, s *Server, l *pipes) {
 		release = make(chan struct{})
-		idle, working, fresh := l.dial(t), l.dial(t), l.dial(t)
+		idle, working, fresh, begun := l.dial(t), l.dial(t), l.dial(t), l.dial(t)
+		begun.send(ping + ping[:5])
+		begun.expect(200, "GET /v1/ping  <nil>")
 		idle.send(ping)
 		idle.expect(200, "GET /v1/ping  <nil>")
 		working.send(postWithBody("x"))
@@ -394,6 +397,9 @@ func TestShutdownFinishesRequestsInFlight(t *testing.T) {
 			t.Error("missing Connection: close")
 		}
 		fresh.expectClose(0)
+		begun.send(ping[5:])
+		begun.expect(200, "GET /v1/ping  <nil>")
+		begun.expectClose(0)
 		select {
 		case err := <-stopped:
 			t.Errorf("before the last answer: %v", err)
@@ -404,6 +410,39 @@ func TestShutdownFinishesRequestsInFlight(t *testing.T) {
 		working.expectClose(0)
 		if err := <-stopped; err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// lateListener returns its connection only after it has been closed.
+type lateListener struct {
+	*pipes
+	conn net.Conn
+}
+
+func (l lateListener) Accept() (net.Conn, error) {
+	<-l.done
+	return l.conn, nil
+}
+
+func TestShutdownAnswersAConnectionThatWasJustAccepted(t *testing.T) {
+	withServer(t, echo, func(t *testing.T, model *Server, _ *pipes) {
+		s := &Server{
+			Handler: model.Handler, ReadHeaderTimeout: headTime, MaxHeadBytes: model.MaxHeadBytes,
+			ConnState: model.ConnState, ConnContext: model.ConnContext,
+		}
+		near, far := net.Pipe()
+		defer near.Close()
+		go func() { _ = s.Serve(lateListener{&pipes{done: make(chan struct{})}, far}) }()
+		synctest.Wait()
+		stopped := make(chan error, 1)
+		go func() { stopped <- s.Shutdown(t.Context()) }()
+		synctest.Wait()
+		if _, err := io.WriteString(near, ping); err != nil || len(stopped) > 0 {
+			t.Fatalf("%v; shut down: %t", err, len(stopped) > 0)
+		}
+		if got, err := io.ReadAll(near); !strings.HasPrefix(string(got), "HTTP/1.1 200") || <-stopped != nil {
+			t.Errorf("%q, %v", got, err)
 		}
 	})
 }

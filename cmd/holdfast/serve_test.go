@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"holdfast/client"
@@ -34,7 +35,7 @@ func launch(t testing.TB, dir string, args ...string) *child.Node {
 func serveArgs(dir string, args ...string) []string {
 	return append([]string{
 		"serve", "--data-dir", dir, "--http", anyPort, "--admin", anyPort, "--peer", anyPort,
-		"--disk-stall-exit", "2m", "--body-timeout", "1m", "--wal-segment-bytes", "4194304",
+		"--disk-stall-exit", "2m", "--body-timeout", "1m", "--wal-segment-bytes", "4194304", "--drain-grace", "0s",
 	}, args...)
 }
 
@@ -243,7 +244,18 @@ func TestDrainCompletesAdmittedRequests(t *testing.T) {
 			t.Fatal(e.err)
 		}
 	}
-	stop(t, n)
+	waittest.Until(t, "the node exits under repeated signals", func() bool {
+		select {
+		case <-n.Done():
+			return true
+		default:
+			_ = errors.Join(syscall.Kill(n.PID(), syscall.SIGTERM), syscall.Kill(n.PID(), syscall.SIGHUP))
+			return false
+		}
+	})
+	if n.ExitCode() != 0 {
+		t.Fatalf("exit code %d\n%s", n.ExitCode(), n.Log())
+	}
 	if conn, err := net.Dial("tcp", n.Ready.HTTP); err == nil {
 		_ = conn.Close()
 		t.Error("the port is still open")

@@ -177,6 +177,8 @@ func (o *nodeOptions) httpLimitFlags(f *pflag.FlagSet) {
 	f.DurationVar(&c.BodyTimeout, "body-timeout", c.BodyTimeout, "time limit for reading a request body")
 	f.DurationVar(&o.IdleTimeout, "idle-timeout", o.IdleTimeout,
 		"time after which an idle connection is closed; must exceed the idle timeout of a proxy")
+	f.DurationVar(&o.DrainGrace, "drain-grace", o.DrainGrace,
+		"time without a request after which a draining node closes idle connections")
 }
 
 func (o *nodeOptions) clusterTuningFlags(f *pflag.FlagSet) {
@@ -269,7 +271,7 @@ func checkSetting(f *pflag.Flag) error {
 		}
 		return checkChoice(f.Name, value)
 	}
-	zeroAllowed := slices.Contains([]string{"memory-limit", "bootstrap-wait", "hot-rps", "feed-bytes", "max-queue-polls"}, f.Name)
+	zeroAllowed := slices.Contains([]string{"memory-limit", "bootstrap-wait", "drain-grace", "hot-rps", "feed-bytes", "max-queue-polls"}, f.Name)
 	if strings.HasPrefix(value, "-") || !zeroAllowed && (value == "0" || value == "0s") {
 		return usagef("--%s must be positive", f.Name)
 	}

@@ -61,7 +61,7 @@ func newCluster(cfg Config, out *console) (*cluster, error) {
 			"--hash-every", "1s", "--snapshot-age", "1h",
 			// All nodes and buyers share one machine, which may be busy.
 			"--wal-segment-bytes", "8388608", "--disk-stall-exit", "2m",
-			"--join-timeout", "5m", "--drain-timeout", "1m", "--body-timeout", "1m",
+			"--join-timeout", "5m", "--drain-timeout", "1m", "--body-timeout", "1m", "--drain-grace", "0s",
 		}
 		if cfg.Verbose {
 			p.log = &nodeLog{console: out, name: name}
