@@ -3,6 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -118,6 +122,21 @@ func (b *browser) open(address string) {
 		inBrowser(b, chromedp.Navigate("about:blank"))
 	}
 	inBrowser(b, chromedp.Navigate(address))
+}
+
+// belowPrefix starts a proxy that serves target only below a path prefix. It returns that address,
+// with a trailing slash.
+func belowPrefix(t *testing.T, prefix, target string) string {
+	t.Helper()
+	u, err := url.Parse(target)
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := httputil.NewSingleHostReverseProxy(u)
+	proxy.ErrorLog = log.New(t.Output(), "", 0)
+	server := httptest.NewServer(http.StripPrefix(prefix, proxy))
+	t.Cleanup(server.Close)
+	return server.URL + prefix + "/"
 }
 
 // preload runs a script before the scripts of every page that is opened later.

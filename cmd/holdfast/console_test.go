@@ -110,7 +110,7 @@ const loseResponse = `(() => {
 func TestConsole(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
 	b, node := newBrowser(t), launchConsole(t)
-	b.open(node.url)
+	b.open(belowPrefix(t, "/ops", node.url))
 	b.signIn("hf_wrong")
 	b.await(".error", "does not accept this key")
 	b.signIn(node.keys[access.RoleAdmin])

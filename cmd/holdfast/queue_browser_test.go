@@ -19,7 +19,7 @@ import (
 	"holdfast/internal/waittest"
 )
 
-// queueShop is a node with a waiting room, and the shop's checkout.
+// queueShop is a node with a waiting room below a path prefix, and the shop's checkout.
 type queueShop struct {
 	node         *child.Node
 	restart      func()
@@ -63,7 +63,7 @@ func newQueueShop(t *testing.T) *queueShop {
 	c, err := client.New(client.Config{Addr: addrs[0], AdminAddr: addrs[1], APIKey: adminKey})
 	must(err)
 	t.Cleanup(c.Close)
-	s.client, s.page = c.Retrying(client.RetryPolicy{}), "http://"+addrs[2]+"/queue/sneaker"
+	s.client, s.page = c.Retrying(client.RetryPolicy{}), belowPrefix(t, "/drop", "http://"+addrs[2])+"queue/sneaker"
 	_, err = s.client.CreateSKU(waittest.Context(t), client.SKUSpec{
 		SKU: "sneaker", Stock: 1, LimitPerUser: 1, Queue: true, ThinkMS: 1000, OpensAt: new(time.Now().Add(73 * time.Hour).Truncate(time.Second)),
 	})
@@ -75,7 +75,7 @@ func (s *queueShop) signIn(b *browser, user string) {
 	claims := jwt.MapClaims{"sub": user, "iat": time.Now().Unix()}
 	token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte(s.identityKey))
 	b.must(err)
-	b.eval("document.cookie = 'holdfast_identity=%s; path=/queue'", token)
+	b.eval("document.cookie = 'holdfast_identity=%s; path=/drop/queue'", token)
 	b.open(s.page)
 }
 
@@ -103,7 +103,7 @@ func TestQueuePageReachesCheckout(t *testing.T) {
 	b.await("#caption", "until the opening")
 	b.await("#number", "3 days")
 	b.checkAccessible(axe, "countdown")
-	const storedTicket = "JSON.parse(localStorage['holdfast-ticket:sneaker']).ticket"
+	const storedTicket = "JSON.parse(localStorage['holdfast-ticket:drop/sneaker']).ticket"
 	ticket := b.eval(storedTicket)
 
 	s.signIn(b, "bob")

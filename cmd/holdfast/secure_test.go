@@ -41,11 +41,18 @@ type secureNode struct {
 	shopKey, rotatedKey, app, adminKey string
 }
 
-func launchSecure(t *testing.T) *secureNode {
+// newCertificate returns a secureNode that has only its certificate.
+func newCertificate(t *testing.T) *secureNode {
 	t.Helper()
 	dir := t.TempDir()
 	g := &secureNode{t: t, dir: dir, cert: filepath.Join(dir, "cert.pem"), secret: filepath.Join(dir, "secret.pem"), keys: filepath.Join(dir, "keys.yaml")}
 	g.certify(1)
+	return g
+}
+
+func launchSecure(t *testing.T) *secureNode {
+	t.Helper()
+	g := newCertificate(t)
 	var entries []string
 	for _, k := range []struct {
 		name, role string
@@ -59,7 +66,7 @@ func launchSecure(t *testing.T) *secureNode {
 		*k.key, entries = key, append(entries, entry)
 	}
 	g.write(g.keys, strings.Join(entries, ""))
-	g.Node = launch(t, filepath.Join(dir, "data"), "--http", "0.0.0.0:0", "--admin", "0.0.0.0:0", "--tls-cert", g.cert, "--tls-key", g.secret,
+	g.Node = launch(t, filepath.Join(g.dir, "data"), "--http", "0.0.0.0:0", "--admin", "0.0.0.0:0", "--tls-cert", g.cert, "--tls-key", g.secret,
 		"--api-keys", g.keys)
 	g.public, g.admin = g.url(g.Ready.HTTP), g.url(g.Ready.Admin)
 	return g
