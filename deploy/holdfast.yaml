@@ -175,6 +175,9 @@
 # time after which an idle connection is closed; must exceed the idle timeout of a proxy
 #idle-timeout: 2m0s
 
+# time without a request after which a draining node closes idle connections
+#drain-grace: 1s
+
 # --- Tuning the cluster ---
 
 # time limit for joining or creating a cluster, on top of --bootstrap-wait

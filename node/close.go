@@ -96,7 +96,7 @@ func (n *Node) fail(err error) {
 }
 
 const (
-	// acceptGrace is how long a drained node still accepts connections, so that probes see it drain.
+	// acceptGrace is how long the listeners still accept connections, so that probes see the drain.
 	acceptGrace = 200 * time.Millisecond
 	// handshakeGrace lets TCP handshakes that have begun reach the listener's backlog.
 	handshakeGrace = 50 * time.Millisecond
@@ -124,7 +124,7 @@ func (n *Node) Drain(ctx context.Context) error {
 }
 
 // releaseClients ends the traffic so that every client gets either a response or a refused
-// connection, and therefore knows that its request was not executed (ADR 73).
+// connection. Neither leaves the outcome of its request unknown (ADR 73).
 func (n *Node) releaseClients(ctx context.Context) {
 	ctx, cancel := withShare(ctx, 4)
 	defer cancel()

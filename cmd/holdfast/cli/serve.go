@@ -57,7 +57,7 @@ func (a *app) serve(ctx context.Context, o *nodeOptions) (err error) {
 	hangupStops := f.APIKeys+f.TLSCert+f.PeerCert+f.JoinToken == "" && a.hangupIsTerminal()
 	reloads := make(chan os.Signal, 1)
 	if !hangupStops {
-		signal.Notify(reloads, syscall.SIGHUP) // never stopped, or a late SIGHUP would kill the node
+		signal.Notify(reloads, syscall.SIGHUP) // never stopped, or a late one would kill the node
 	}
 	a.setUpProcess(o)
 	ctx, release := a.stopOnSignal(ctx, hangupStops)
