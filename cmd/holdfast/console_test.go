@@ -110,7 +110,8 @@ const loseResponse = `(() => {
 func TestConsole(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
 	b, node := newBrowser(t), launchConsole(t)
-	b.open(belowPrefix(t, "/ops", node.url))
+	node.url = belowPrefix(t, "/ops", node.url)
+	b.open(node.url)
 	b.signIn("hf_wrong")
 	b.await(".error", "does not accept this key")
 	b.signIn(node.keys[access.RoleAdmin])
