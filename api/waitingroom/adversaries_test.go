@@ -303,7 +303,7 @@ func TestScriptsDoNotOvertakeActiveUsersOfASoldOutSKU(t *testing.T) {
 	x.wantHonestBuyers(3)
 }
 
-// What a script does with an order, 1.5 s after it has placed it.
+// What a script does with an order, shortly after it has placed it.
 var abuses = map[string]func(*line, *lineUser){
 	"cancel":     func(x *line, u *lineUser) { x.must(x.now, &stock.Cancel{Order: u.held.ID}) },
 	"let expire": func(*line, *lineUser) {},
@@ -354,18 +354,27 @@ func TestOneScriptCannotStallTheLine(t *testing.T) {
 // The accounts have kept their active tickets, and use them one by one to feign sales.
 func TestManyAccountsCannotStallTheLineOrHideTheStall(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"cancel", "pay and return"} {
+	for name, c := range map[string]struct {
+		abuse string
+		qty   int64
+		// stall is the least value of the gauge. While all units are held, no stock is idle.
+		stall stock.Time
+	}{
+		"cancel":           {"cancel", 1, 20_000},
+		"pay and return":   {"pay and return", 1, 20_000},
+		"cancel all units": {"cancel", 3, 0},
+	} {
 		t.Run(name, func(t *testing.T) {
-			x, scripts, ann := behindScripts(t, 60, 2000)
-			start := x.now
+			x, scripts, ann := behindScripts(t, 60, 5000)
 			for _, u := range scripts[:40] {
-				if ann.held == nil && x.buy(u, 1) {
-					x.run(1500, nil)
-					abuses[name](x, u)
+				if ann.held == nil && x.buy(u, c.qty) {
+					x.run(1000, nil)
+					abuses[c.abuse](x, u)
+					x.run(500, nil)
 				}
 			}
-			if ann.held == nil || x.longestStall < 10_000 {
-				t.Errorf("after %d ms, Ann is %+v, and the gauge has reached %d ms", x.now-start, x.status(ann), x.longestStall)
+			if !x.state.Active(ann.tickets[0].QueuePosition) || x.longestStall < c.stall {
+				t.Errorf("after a minute, Ann is %+v, and the gauge has reached %d ms", x.status(ann), x.longestStall)
 			}
 		})
 	}
