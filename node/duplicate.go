@@ -44,8 +44,12 @@ type duplicateDetector struct {
 	peers   map[string]*peerHistory
 }
 
-// presenceInterval is how long a refused process can keep running, without Raft traffic.
-const presenceInterval = time.Second
+const (
+	// presenceInterval is how long a refused process can keep running.
+	presenceInterval = time.Second
+	// electionSpread is long against a round of votes, and short against an election timeout.
+	electionSpread = 100 * time.Millisecond
+)
 
 // presence, logEnd and presenceReply are wire formats.
 type presence struct {
@@ -142,8 +146,13 @@ func (d *duplicateDetector) checkAtStart() error {
 
 // Introduce implements peer.RaftGate.
 func (d *duplicateDetector) Introduce(ctx context.Context) ([]byte, error) {
+	began := time.Now()
 	select {
 	case <-d.passed:
+		// Candidates that have waited here would continue at the same moment, and split the vote.
+		if time.Since(began) > electionSpread {
+			sleep(ctx, rand.N(electionSpread))
+		}
 		if d.refused.Load() {
 			return nil, ErrDuplicate
 		}

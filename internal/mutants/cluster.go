@@ -32,7 +32,7 @@ var cluster = []mutant{
 	{"old-dial-error-admits-copy", "a copied directory is accepted while the original's restart is not noticed yet",
 		"cluster/peer", "$c.nextDial = time.Time{}", "", "node", "DuringTheRedialBackoff"},
 	{"raft-before-the-copy-check", "an outdated copy votes before a member has refused it",
-		"node", "case <-$d.passed: if $d.refused.Load()", "case <-time.After(0): if $d.refused.Load()",
+		"node", "case <-$d.passed: if time.Since(", "case <-time.After(0): if time.Since(",
 		"node/simtest", "CopyDoesNotVote"},
 	{"raft-with-a-refused-process", "a member counts the votes and acknowledgements of a copy that it has refused",
 		"node", `reply.Refused != "" { return fmt.Errorf("refused a process`, `reply.Process == 0 { return fmt.Errorf("refused a process`,
