@@ -78,11 +78,18 @@ type source struct {
 	conns list.List // in the order of their arrival
 }
 
+// proxySource is the source of the connections from trusted proxies. It is never crowded, because
+// it carries the requests of many clients. Otherwise one direct client could evict them all.
+var proxySource = netip.IPv4Unspecified()
+
 // sourceOf returns the IP address of a client, or for IPv6 its /64 network, which one client can
 // usually use completely.
-func sourceOf(remote net.Addr) netip.Addr {
+func sourceOf(remote net.Addr, proxies Proxies) netip.Addr {
 	tcp, _ := remote.(*net.TCPAddr)
 	addr := tcp.AddrPort().Addr().Unmap()
+	if proxies.contains(addr.WithZone("")) {
+		return proxySource
+	}
 	if addr.Is6() {
 		return netip.PrefixFrom(addr, 64).Masked().Addr()
 	}
@@ -228,7 +235,7 @@ func (e *evictor) leaveLocked(s *slot) {
 	case s.source != nil:
 		e.anonymous.Remove(s.inAnonymous)
 		s.source.conns.Remove(s.inSource)
-		if s.source.size() == 0 {
+		if s.source.conns.Len() == 0 {
 			delete(e.sources, s.source.addr)
 		}
 	default:
@@ -360,8 +367,9 @@ func (e *evictor) victimLocked(from *source, now time.Time) *slot {
 	return oldest(&e.anonymous, cutoff)
 }
 
+// size returns the number of connections that count towards a crowd.
 func (s *source) size() int {
-	if s == nil {
+	if s == nil || s.addr == proxySource {
 		return 0
 	}
 	return s.conns.Len()

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -26,9 +27,9 @@ type inertHolder struct{}
 func (inertHolder) interrupt() {}
 
 // arrive returns the slot of a new connection, or nil if it is rejected.
-func arrive(e *evictor, from string) *slot {
+func arrive(e *evictor, from string, proxies ...netip.Prefix) *slot {
 	s := &slot{holder: inertHolder{}}
-	if !e.admitConn(s, sourceOf(&net.TCPAddr{IP: net.ParseIP(from)})) {
+	if !e.admitConn(s, sourceOf(&net.TCPAddr{IP: net.ParseIP(from)}, proxies)) {
 		return nil
 	}
 	return s
@@ -88,6 +89,28 @@ func TestEvictorKeepsItsInvariants(t *testing.T) {
 			t.Errorf("%v evictions; %d pending, parties %v, sources %v", evictions, e.evicting, e.parties, e.sources)
 		}
 	})
+}
+
+func TestTrustedProxyIsNotTakenForAFlood(t *testing.T) {
+	for network, wantEvicted := range map[string]bool{"192.0.2.0/24": false, "203.0.113.0/24": true} {
+		synctest.Test(t, func(t *testing.T) {
+			e, trusted := &evictor{limit: 40}, netip.MustParsePrefix(network)
+			var viaProxy []*slot
+			for range e.limit {
+				viaProxy = append(viaProxy, arrive(e, "192.0.2.1", trusted))
+			}
+			arrive(e, "198.51.100.1", trusted)
+			if viaProxy[0].evicted != wantEvicted {
+				t.Errorf("trusting %s: evicted %t", network, viaProxy[0].evicted)
+			}
+			for _, s := range viaProxy[1:] {
+				e.release(s)
+			}
+			if !wantEvicted && e.sources[proxySource].conns.Len() != 1 {
+				t.Errorf("sources %v", e.sources)
+			}
+		})
+	}
 }
 
 // However fast a flood is, a client at another address has time for its TLS handshake and request.

@@ -25,6 +25,7 @@ type boundedListener struct {
 	net.Listener
 	slotless  atomic.Int64 // HTTP/2 streams without a slot; see floodGuard
 	evictor   evictor
+	proxies   Proxies
 	tls       *tls.Config // nil without TLS
 	bound     string      // the name of the limit
 	problem   []byte      // response body for a connection or stream over the limit
@@ -39,7 +40,7 @@ var past = time.Unix(1, 0)
 
 func (s *Server) newListener(inner net.Listener, name string, limit int, bound string) *boundedListener {
 	l := &boundedListener{
-		Listener: inner, evictor: evictor{limit: limit}, bound: bound,
+		Listener: inner, evictor: evictor{limit: limit}, bound: bound, proxies: s.cfg.TrustedProxies,
 		metrics: s.metrics.listeners[name], logger: s.cfg.Logger, acceptLog: newAnonymousLogLimiter(),
 	}
 	l.problem = appendProblem(nil, overloaded(bound), "")
@@ -85,7 +86,7 @@ func (l *boundedListener) admit(raw net.Conn) *boundedConn {
 		c.Conn, c.needsHandshake = tls.Server(raw, l.tls), true
 	}
 	c.slot.holder = c
-	if !l.evictor.admitConn(&c.slot, sourceOf(raw.RemoteAddr())) {
+	if !l.evictor.admitConn(&c.slot, sourceOf(raw.RemoteAddr(), l.proxies)) {
 		return nil
 	}
 	l.metrics.open.Inc()
