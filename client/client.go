@@ -45,7 +45,7 @@ const (
 // Config configures a Client.
 type Config struct {
 	// Addr and AdminAddr are the public and the admin listener, as a URL or as host:port for plain
-	// HTTP. An address that the caller does not use may be empty.
+	// HTTP. A URL may have a proxy's path prefix. An address that is not used may be empty.
 	Addr, AdminAddr string
 	// Nodes lists the public listeners of the cluster's nodes, with the host and port that each
 	// advertises. The client sends orders to the leader if it is listed, and avoids failed nodes.
@@ -134,11 +134,14 @@ func parseEndpoint(addr string) (endpoint, error) {
 		addr = "http://" + addr
 	}
 	u, err := url.Parse(addr)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" ||
-		strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" {
 		return "", fmt.Errorf("%w: %q is not http://host:port", ErrAddr, addr)
 	}
-	return endpoint(u.Scheme + "://" + u.Host), nil
+	prefix := strings.TrimRight(u.EscapedPath(), "/")
+	if strings.HasPrefix(prefix, "/v1/") || strings.HasSuffix(prefix, "/v1") {
+		return "", fmt.Errorf("%w: %q must end before /v1, which the client appends", ErrAddr, addr)
+	}
+	return endpoint(u.Scheme + "://" + u.Host + prefix), nil
 }
 
 // call is one request with the state of its attempts.

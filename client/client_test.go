@@ -27,7 +27,7 @@ func newClient(t *testing.T, cfg client.Config) *client.Client {
 }
 
 func TestAddresses(t *testing.T) {
-	for _, addr := range []string{"ftp://x", "http://", "http://x/path", "http://x?q", "http://[::1", "::"} {
+	for _, addr := range []string{"ftp://x", "http://", "http://x/v1/orders", "http://x/shop/v1/", "http://x?q", "http://[::1", "::"} {
 		if _, err := client.New(client.Config{Addr: addr}); !errors.Is(err, client.ErrAddr) {
 			t.Errorf("%q: %v", addr, err)
 		}

@@ -122,7 +122,7 @@ func launchBehindNginx(t *testing.T) (p *nginx, g *secureNode, second *child.Nod
 	args := []string{
 		"--tls-cert", g.cert, "--tls-key", g.secret, "--api-keys", g.keys, "--join-token-file", token, "--shards", "1",
 		"--trusted-proxies", "127.0.0.1", "--waiting-room", anyPort, "--checkout-url", "/checkout",
-		"--drain-grace", "1m", "--drain-timeout", "10m",
+		"--drain-grace", "1m", "--drain-timeout", "10m", "--bootstrap-wait", "0s",
 	}
 	g.Node = launch(t, filepath.Join(g.dir, "data"), append(args, "--peer", addrs[0])...)
 	second = launch(t, t.TempDir(), append(args, "--node-id", "n2", "--peer", addrs[1], "--join", addrs[0])...)
@@ -172,6 +172,13 @@ func TestNginxInFrontOfNodes(t *testing.T) {
 	p.call(ok, "POST", api+"/orders:batch", `{"orders":[{"key":"b","sku":"eu/shoe","user":"ann"}]}`+strings.Repeat(" ", 2<<20))
 
 	p.checkPages()
+
+	g.public, g.admin = p.staff+"/holdfast", p.staff+"/ops/"
+	c := g.with(nginxKey).Retrying(client.RetryPolicy{})
+	_, orderErr := c.PlaceOrder(waittest.Context(t), "c", client.NewOrder{SKU: "eu/shoe", User: "ann"})
+	if sku, err := c.SKU(waittest.Context(t), "eu/shoe"); orderErr != nil || err != nil || sku.Held != 3 {
+		t.Errorf("the Go client: %+v, %v, %v", sku, orderErr, err)
+	}
 
 	// During a drain, every order is placed or certainly not executed. A 502 would be unknown.
 	var buyers sync.WaitGroup
