@@ -59,6 +59,7 @@ type evictor struct {
 
 	parties   map[string]*party // by key name; each has a slot
 	anonymous list.List         // the anonymous connections, in the order of their arrival
+	leaving   list.List         // the evicted ones that are not released, oldest first
 	sources   map[netip.Addr]*source
 	// largest is the source that had the most connections when it last gained one, or nil.
 	largest *source
@@ -112,6 +113,7 @@ type slot struct {
 	source                *source
 	arrived               time.Time
 	inAnonymous, inSource *list.Element
+	inLeaving             *list.Element // set when it is evicted
 
 	// An evicted or released slot has neither party nor source. released guards against late calls:
 	// HTTP/2 handlers can outlive their connection.
@@ -252,6 +254,9 @@ func (e *evictor) release(s *slot) {
 	} else {
 		e.leaveLocked(s)
 	}
+	if s.inLeaving != nil {
+		e.leaving.Remove(s.inLeaving)
+	}
 	s.state, s.released = notWaiting, true
 	e.open--
 }
@@ -341,10 +346,6 @@ func (e *evictor) idleFor(s *slot) time.Duration {
 //  4. The oldest anonymous connection, after a shorter grace. A crowded source evicts its own.
 func (e *evictor) victimLocked(from *source, now time.Time) *slot {
 	crowd, cutoff := max(minCrowd, e.limit/crowdDivisor), now.Add(-evictableAfter)
-	crowded := from.size() > crowd
-	if crowded && e.evicting >= maxEvictions/2 {
-		return nil // A flood must leave evictions for other clients.
-	}
 	if e.largest.size() > crowd {
 		if e.largest.size() > 2*from.size() {
 			return oldest(&e.largest.conns, now)
@@ -361,7 +362,7 @@ func (e *evictor) victimLocked(from *source, now time.Time) *slot {
 		return s
 	}
 	cutoff = now.Add(-time.Duration(e.limit) * gracePerSlot)
-	if crowded {
+	if from.size() > crowd {
 		return oldest(&from.conns, cutoff)
 	}
 	return oldest(&e.anonymous, cutoff)
@@ -406,11 +407,25 @@ func (e *evictor) evictLocked(s *slot) bool {
 }
 
 func (e *evictor) interruptLocked(s *slot) {
+	if s.source != nil {
+		s.inLeaving = e.leaving.PushBack(s)
+	}
 	e.leaveLocked(s)
 	s.state, s.evicted = notWaiting, true
 	s.interrupted.Store(true)
 	e.evicting++
 	s.holder.interrupt()
+}
+
+// overdue returns an evicted anonymous connection that must close at once, or nil. A flood evicts
+// faster than connections close by themselves, and would otherwise use up maxEvictions.
+func (e *evictor) overdue() *slot {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.leaving.Len() < maxEvictions/2 {
+		return nil
+	}
+	return e.leaving.Front().Value.(*slot)
 }
 
 // evictAny evicts one slot regardless of its age, and reports success.

@@ -81,6 +81,9 @@ func (l *boundedListener) Accept() (net.Conn, error) {
 
 // admit gives a new connection a slot. It returns nil if there is none.
 func (l *boundedListener) admit(raw net.Conn) *boundedConn {
+	for s := l.evictor.overdue(); s != nil; s = l.evictor.overdue() {
+		s.holder.(*boundedConn).abort()
+	}
 	c := &boundedConn{Conn: raw, raw: raw, listener: l}
 	if l.tls != nil {
 		c.Conn, c.needsHandshake = tls.Server(raw, l.tls), true
@@ -162,11 +165,14 @@ func (c *boundedConn) interrupt() {
 	c.listener.metrics.evicted.Inc()
 	_ = c.Conn.SetReadDeadline(past) // fails only if the connection is already closed
 	if !c.slot.trusted.Load() {
-		time.AfterFunc(rejectionTimeout, func() {
-			_ = c.raw.Close()
-			c.releaseSlot()
-		})
+		time.AfterFunc(rejectionTimeout, c.abort)
 	}
+}
+
+// abort closes the connection without waiting for its goroutine.
+func (c *boundedConn) abort() {
+	_ = c.raw.Close()
+	c.releaseSlot()
 }
 
 // Close releases the slot last, so that the slots bound the file descriptors.

@@ -109,6 +109,23 @@ func TestStrangersCannotHoldAllConnections(t *testing.T) {
 	}
 }
 
+// Connections that are blocked in a write do not close as soon as they are evicted.
+func TestFloodCannotUseUpTheEvictions(t *testing.T) {
+	onWire(t, func(w *wire) {
+		var held []net.Conn
+		for range 2 * maxEvictions {
+			c := w.publicAt.dial(t)
+			go io.WriteString(c, liveRequest)
+			held = append(held, c)
+			<-time.After(gracePerSlot)
+		}
+		if open, status := w.counter("connections"), statusAt(t, w.publicAt, liveRequest); status != 200 || open > 1+maxEvictions {
+			t.Errorf("status %d with %v connections", status, open)
+		}
+		closeAll(held)
+	}, func(c *Config) { c.MaxConns = 1 })
+}
+
 func TestUnfinishedHandshakesAreEvicted(t *testing.T) {
 	files := newCertFiles(t)
 	files.issue(t, 1, noon)

@@ -150,8 +150,8 @@ func TestClientDataIsNotLogged(t *testing.T) {
 		if r.RequestID == "" || len(r.TraceID) != 32 || len(r.SpanID) != 16 || r.Route == "" {
 			t.Errorf("%s", line)
 		}
-		if r.RequestID == "the-id" && r.TraceID != aTrace {
-			t.Errorf("not the caller's trace: %s", line)
+		if r.RequestID == "the-id" && (r.TraceID == aTrace) != (r.Caller != "") {
+			t.Errorf("only a caller with a key may choose the trace: %s", line)
 		}
 	}
 	if requests < 30 || !strings.Contains(text, `"caller":"ops"`) || !strings.Contains(text, `"route":"POST /v1/orders/{id}/confirm"`) {
