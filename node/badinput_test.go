@@ -181,7 +181,7 @@ func TestBadInputOfState(t *testing.T) {
 
 // throughTheLog lists the cases that apply decides. Each costs one entry and has no visible effect.
 var throughTheLog = []string{"return-held", "return-too-much", "admin-adjust-below-zero", "admin-adjust-beyond-all", "admin-created-otherwise",
-	"admin-opens-after-it-closes"}
+	"admin-opens-after-it-closes", "confirm-after-expiry"}
 
 // view is what callers can read of the state, without the position in the log.
 func (s *store) view(t *testing.T) (all string) {

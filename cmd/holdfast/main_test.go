@@ -259,7 +259,7 @@ func TestEveryCommandPrintsJSON(t *testing.T) {
 	held := 0
 	for _, page := range pages {
 		name := strings.TrimSuffix(page.Name(), ".1")
-		command := strings.ReplaceAll(name, "-", " ")
+		command := strings.Replace(name, "-", " ", 2) // a dash after the group belongs to the name
 		group := func() bool {
 			for _, other := range pages {
 				if strings.HasPrefix(other.Name(), name+"-") {
