@@ -204,7 +204,7 @@ func manyOrders(b *testing.B, mode Mode, skus, orders int, paid bool) func(Time,
 	}
 	for i := 0; paid && i < orders; i++ {
 		if i%100 != 0 {
-			id := OrderID{Partition: book.slots[0].ledger.partition, SKU: 1, Counter: uint64(i + 1)}
+			id := OrderID{Issuer: book.issuer, Partition: book.slots[0].ledger.partition, SKU: 1, Counter: uint64(i + 1)}
 			apply(2, &Confirm{Order: id, PaymentID: "p"})
 		}
 	}
@@ -267,7 +267,7 @@ func filledLedger(b *testing.B, orders int, paid bool) *Ledger {
 		l.Apply(Position{Index: uint64(i + 1), Now: Time(i)}, order("shoe", fmt.Sprintf("user-%08d", i), fmt.Sprintf("key-%08d", i), 1))
 	}
 	for i := 0; paid && i < orders; i++ {
-		id := OrderID{Partition: l.partition, SKU: l.number, Counter: uint64(i + 1)}
+		id := OrderID{Issuer: l.issuer, Partition: l.partition, SKU: l.number, Counter: uint64(i + 1)}
 		out := l.Apply(Position{Index: uint64(orders + i + 1), Now: Time(i + 60_000)}, &Confirm{Order: id, PaymentID: fmt.Sprintf("pay-%08d", i)})
 		if out.Code != OK {
 			b.Fatal(out)
