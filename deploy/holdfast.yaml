@@ -137,7 +137,7 @@
 # maximum outcomes per SKU remembered until their deadline, such as refusals of retries
 #max-remembered: 65536
 
-# maximum fences and orders holding no stock, per API key name and SKU; plus 10 per unit of stock
+# maximum records holding no stock, and refunds, per key name and SKU; plus 10 per unit of stock
 #max-records-per-caller: 1000000
 
 # maximum committed but unapplied entries per shard

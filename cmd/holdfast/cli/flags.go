@@ -159,7 +159,7 @@ func (o *nodeOptions) admissionFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.MaxRemembered, "max-remembered", c.MaxRemembered,
 		"maximum outcomes per SKU remembered until their deadline, such as refusals of retries")
 	f.IntVar(&c.MaxRecords, "max-records-per-caller", c.MaxRecords,
-		"maximum fences and orders holding no stock, per API key name and SKU; plus 10 per unit of stock")
+		"maximum records holding no stock, and refunds, per key name and SKU; plus 10 per unit of stock")
 	f.IntVar(&c.ApplyBacklog, "apply-backlog", c.ApplyBacklog, "maximum committed but unapplied entries per shard")
 }
 
