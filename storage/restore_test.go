@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -42,12 +43,20 @@ func (m *model) create() {
 }
 
 // afterRestore returns the expected rows: restored rows, rows evicted before the backup, and all
-// later rows marked as lost.
+// later rows marked as lost. A restored order keeps a payment from after the backup.
 func afterRestore(lost, restored *model) []string {
-	all, known := rows(restored), make(map[string]bool)
+	payments := make(map[stock.OrderID]string)
+	for _, o := range slices.Concat(lost.orders, lost.gone) {
+		payments[o.ID] = o.PaymentID
+	}
+	kept, known := &model{epoch: restored.epoch, skus: restored.skus}, make(map[string]bool)
 	for _, o := range restored.orders {
 		known[o.ID.String()] = true
+		copied := *o
+		copied.PaymentID = cmp.Or(o.PaymentID, payments[o.ID])
+		kept.orders = append(kept.orders, &copied)
 	}
+	all := rows(kept)
 	for _, s := range restored.skus {
 		known[s.SKU] = true
 	}
@@ -145,6 +154,34 @@ func TestRestoreMarksRowsNewerThanBackup(t *testing.T) {
 		c = config(sink, lost)
 		if _, err := Open(c); !errors.Is(err, ErrOtherCluster) {
 			t.Errorf("the lost cluster: %v, want ErrOtherCluster", err)
+		}
+	})
+}
+
+// The row is the only record of a payment from after the backup. It must survive the expiry of the
+// restored order, and a second restore of the same backup.
+func TestRestoreKeepsPayments(t *testing.T) {
+	overSinks(t, func(t *testing.T, sink string) {
+		lost := newModel(83, 1)
+		lost.change(1)
+		restores := []*model{lost.restored(), lost.restored()}
+		lost.index++
+		paid := lost.orders[0]
+		paid.State, paid.PaymentID, paid.Version = stock.StateConfirmed, "pay-after-backup", lost.index
+		mustClose(t, mustOpen(t, config(sink, lost)))
+		for i, restored := range restores {
+			restored.index++
+			restored.orders[0].State, restored.orders[0].Version = stock.StateExpired, restored.index
+			c := config(sink, restored)
+			c.ClusterID, c.Epoch, c.Ancestors, c.AdoptSink = fmt.Sprint("restore-", i), 1, []string{"cluster-a"}, true
+			mustClose(t, mustOpen(t, c))
+			have := stored(t, sink)
+			kept := func(row string) bool {
+				return strings.Contains(row, " expired ") && strings.Contains(row, paid.PaymentID)
+			}
+			if !slices.ContainsFunc(have, kept) {
+				t.Errorf("restore %d erased the payment: %q", i, have)
+			}
 		}
 	})
 }

@@ -126,8 +126,9 @@ func (t *table) upsertSQL(source string) string {
 	var updates []string
 	for _, c := range t.columns[1:] {
 		value := "excluded." + c.name
-		if c.name == "refunded_at" { // a restore must not make a paid refund look due
-			value = "coalesce(excluded.refunded_at, kept.refunded_at)"
+		// Only a restore clears these columns, and the money has moved all the same.
+		if c.name == "payment_id" || c.name == "refunded_at" {
+			value = fmt.Sprintf("coalesce(%s, kept.%s)", value, c.name)
 		}
 		updates = append(updates, c.name+" = "+value)
 	}

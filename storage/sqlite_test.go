@@ -317,10 +317,16 @@ func TestGroupedUpsertWritesEveryValue(t *testing.T) {
 			rows = append(rows, r)
 		}
 	}
-	rows = rows[:len(rows)-3] // a partial group
+	rows = rows[:len(rows)-3]                                 // a partial group
+	payment := slices.Index(orderTable.names(), "payment_id") // an upsert never clears it
 	for _, r := range rows {
-		if kept := want[r[0]]; kept == nil || r[last].(int64) > kept[last].(int64) {
-			want[r[0]] = r
+		kept := want[r[0]]
+		if kept != nil && r[last].(int64) <= kept[last].(int64) {
+			continue
+		}
+		want[r[0]] = slices.Clone(r)
+		if kept != nil && r[payment] == nil {
+			want[r[0]][payment] = kept[payment]
 		}
 	}
 	if err := conn.transaction(t.Context(), func() error {

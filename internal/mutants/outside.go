@@ -4,6 +4,8 @@ package mutants
 var storageAndAPI = []mutant{
 	{"older-row-wins", "an order in the database goes back to an earlier state",
 		"storage", "where excluded.version > kept.version", "where true", "storage", "StaleVersionNeverOverwrites"},
+	{"restore-erases-payment", "a restore erases the only record of a payment from after the backup",
+		"storage", `c.name == "payment_id" || `, "", "storage", "RestoreKeepsPayments"},
 	{"cursor-without-rows", "the cursor moves although the rows of a batch are missing",
 		"storage", "orderTable, len(b.Orders), order)", "orderTable, len(b.Orders)/2, order)", "storage", "FlushesToExactly|RandomStreams"},
 	{"old-leader-writes", "a leader that was replaced writes to the shared database",
