@@ -202,6 +202,8 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 		{"no order", "", "x", nil, "200 [] 0"},
 		{"unknown order", foreign.String(), "x", nil, "200 [] 1"},
 		{"order of another system", "shop/2026 17", "x", nil, "200 [] 1"},
+		{"order that is not a path segment", ".", "x", nil, "200 [] 1"},
+		{"payment ID that is too long", bob, strings.Repeat("x", stock.MaxPaymentIDBytes+1), nil, "200 [] 1"},
 	} {
 		w, provider, reviews := httptest.NewRecorder(), &fakeProvider{down: c.down}, 0
 		review := func(string, string, error) error { reviews++; return nil }

@@ -13,6 +13,7 @@ import (
 // Provider is the part of your payment provider's SDK that the handler needs.
 type Provider interface {
 	// Verify checks the signature. order is the ID that you set at checkout, or "" without one.
+	// refunded means that the whole charge was paid back; return no order for a partial refund.
 	Verify(r *http.Request) (order, id string, refunded bool, err error)
 	// Charge maps any ID of a payment, such as that of its checkout session, to that of the charge.
 	Charge(ctx context.Context, id string) (string, error)
@@ -32,7 +33,7 @@ func Webhook(holdfast *client.Client, provider Provider, review func(order, id s
 			return // the payment is for something else
 		}
 		err = settle(r.Context(), holdfast, provider, order, id, refunded)
-		final := []string{"order_not_found", "payment_bought_order", "too_many_refunds"}
+		final := []string{"order_not_found", "payment_bought_order", "too_many_refunds", "invalid_value", "bad_path"}
 		if errors.Is(err, errSameCharge) || slices.Contains(final, client.CodeOf(err)) {
 			err = review(order, id, err) // a retry would get the same response
 		}
