@@ -57,7 +57,7 @@ func (l *Ledger) release(r *row, s State, ended Time) {
 	l.free(r, r.qty)
 	r.state, r.ended = s, ended
 	l.waiting--
-	if l.queue != nil {
+	if l.queue.covers(r) {
 		l.useUpTickets(r.user)
 		l.queue.countEnd(r)
 	}

@@ -254,6 +254,10 @@ func (q *Queue) refuseTicket(t *Ticket) Outcome {
 // one cohort per log entry, so the ID of the next queue is not below any of its keys.
 func cohortKey(queue uint64, cohort uint32) uint64 { return queue + uint64(cohort) }
 
+// covers reports whether the order was placed with a ticket of this queue. The end of any other
+// order, such as a return from an earlier sale, must not cost its user a place. r may be nil.
+func (r *queueRecord) covers(order *row) bool { return r != nil && order.firstVersion > r.Queue.ID }
+
 // useUpTickets sends a user who has given an order back to the end of the queue. Only tickets of
 // the open cohort and of later ones stay valid, so tickets collected in advance are used up too.
 func (l *Ledger) useUpTickets(user uint32) {
@@ -282,7 +286,6 @@ func (r *queueRecord) countOrder(qty int64) {
 // countEnd updates the totals after a cancellation, an expiry or a return.
 func (r *queueRecord) countEnd(order *row) {
 	switch {
-	case order.firstVersion <= r.Queue.ID: // The order precedes this queue.
 	case order.state == StateConfirmed: // A partial return does not end the order.
 	case order.state != StateExpired && order.ended < order.created.Add(withdrawalMS):
 		qty, _ := order.asPlaced()

@@ -250,6 +250,28 @@ func TestQueueTicketIsUsedUp(t *testing.T) {
 	}
 }
 
+func TestOrderOfAnEarlierQueueUsesUpNoTicket(t *testing.T) {
+	const reopening, later = opening + 1, opening + 60_000 // The hold expires at later.
+	for name, giveBack := range map[string]func(*room, OrderID){
+		"cancel": func(r *room, id OrderID) { r.want(reopening, &Cancel{Order: id}, OK) },
+		"expire": func(r *room, _ OrderID) { r.apply(later, &Expire{SKU: "tea"}) },
+		"return": func(r *room, id OrderID) {
+			r.want(reopening, &Confirm{Order: id, PaymentID: "p"}, OK)
+			r.want(reopening, &Return{Meta: Meta{Key: "r"}, Order: id, Restock: true}, OK)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRoom(t, 1, nil)
+			r.apply(opening, &AdvanceQueue{"tea", r.ledger.queue.Queue.ID, 0, 1, true, QueuePosition{1, 0}})
+			earlier := r.want(opening, r.order("ann", QueuePosition{}), OK).Order.ID
+			r.want(opening, &Update{Meta: Meta{Key: "u"}, SKU: "tea", Patch: Patch{OpensAt: new(reopening)}}, OK)
+			r.apply(reopening, &AdvanceQueue{"tea", r.ledger.queue.Queue.ID, 0, 1, true, QueuePosition{1, 0}})
+			giveBack(r, earlier)
+			r.want(later, r.order("ann", QueuePosition{}), OK)
+		})
+	}
+}
+
 func TestQueueKeepsItsDrawUntilItOpens(t *testing.T) {
 	r := newRoom(t, 1, nil)
 	id := r.ledger.queue.Queue.ID

@@ -64,7 +64,7 @@ func (c *Return) apply(l *Ledger) Outcome {
 		r.state, r.ended = StateReturned, l.now
 	}
 	l.addUsed(r.user, -qty)
-	if l.queue != nil {
+	if l.queue.covers(&r) {
 		l.useUpTickets(r.user)
 		l.queue.countEnd(&r)
 	}

@@ -209,7 +209,7 @@ func (s *sku) cancel(r *row, at stock.Position, c *stock.Cancel) stock.Outcome {
 		return invalidState(r, 0)
 	}
 	s.freeUnits(r, at)
-	s.giveBack(r.order.User)
+	s.giveBack(r)
 	r.order.State, r.order.CancelledAt = stock.StateCancelled, at.Now
 	r.touch(at)
 	return r.outcome()
@@ -241,7 +241,7 @@ func (s *sku) applyReturn(r *row, at stock.Position, c *stock.Return) stock.Outc
 		s.row.Stock -= qty
 	}
 	s.touch(at)
-	s.giveBack(r.order.User)
+	s.giveBack(r)
 	r.order.ReturnedQty += qty
 	if qty == left {
 		r.order.State, r.order.ReturnedAt = stock.StateReturned, at.Now

@@ -13,6 +13,8 @@ type queue struct {
 	id      uint64
 	sizes   []int64
 	serving stock.QueuePosition
+	// after is the counter of the last order before this queue.
+	after uint64
 	// gaveBack holds, for each user who gave an order back, the cohort that was then open.
 	gaveBack map[string]int
 }
@@ -27,7 +29,7 @@ func (s *sku) switchFeatures(at stock.Position, next *stock.Spec) {
 	case !next.Queue:
 		s.queue = nil
 	case q == nil, at.Now < next.OpensAt && (len(q.sizes) > 1 || q.serving != stock.QueuePosition{}):
-		s.queue = &queue{id: at.Index, sizes: []int64{0}, gaveBack: map[string]int{}}
+		s.queue = &queue{id: at.Index, sizes: []int64{0}, after: s.last, gaveBack: map[string]int{}}
 	}
 	if s.row.MaxUnpaid == 0 {
 		s.unpaidAfter = s.last
@@ -78,9 +80,9 @@ func (s *sku) checkTicket(t *stock.Ticket) stock.Outcome {
 }
 
 // giveBack records a cancellation, an expiry or a return.
-func (s *sku) giveBack(user string) {
-	if s.queue != nil {
-		s.queue.gaveBack[user] = len(s.queue.sizes) - 1
+func (s *sku) giveBack(r *row) {
+	if s.queue != nil && r.order.ID.Counter > s.queue.after {
+		s.queue.gaveBack[r.order.User] = len(s.queue.sizes) - 1
 	}
 }
 

@@ -106,7 +106,7 @@ func (s *sku) releaseNext(at stock.Position) bool {
 
 func (s *sku) release(r *row, at stock.Position) {
 	s.freeUnits(r, at)
-	s.giveBack(r.order.User)
+	s.giveBack(r)
 	r.order.State = stock.StateExpired
 	r.order.ExpiredAt = r.order.ExpiresAt
 	r.touch(at)
