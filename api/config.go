@@ -70,6 +70,8 @@ type Config struct {
 	FeedAge      time.Duration
 	// Ready returns the node's readiness checks.
 	Ready func() []Check
+	// CutOff reports whether the node may have missed a change of the ticket key. It may be nil.
+	CutOff func() bool
 	// PublicAddr returns the host and port at which clients reach a node, or "". If it is nil,
 	// responses have no leader hints.
 	PublicAddr func(node string) string

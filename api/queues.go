@@ -212,7 +212,11 @@ func (req *request) getPosition(sku string) *problem {
 		return &problem{code: stock.NoLeader}
 	}
 	ticket, user, ok := signer.Verify(sku, values[0])
-	if !ok {
+	switch {
+	case !ok && s.cfg.CutOff != nil && s.cfg.CutOff():
+		// A newer key may have signed the ticket, and a browser discards a refused ticket.
+		return &problem{code: stock.NoLeader}
+	case !ok:
 		return &problem{code: stock.TicketRequired}
 	}
 	if p := req.limitUser(waitingroom.Polling, sku, user); p != nil {

@@ -120,6 +120,13 @@ func (n *Node) fault(id uint32) string {
 
 func (n *Node) reaches(node string) bool { return n.nodeReports()[node].Reachable }
 
+// cutOff reports whether the node cannot reach a leader of the meta group, so that its table may be
+// outdated.
+func (n *Node) cutOff() bool {
+	leader, _, _ := n.members.Leader(0)
+	return leader != n.cfg.NodeID && !n.reaches(leader)
+}
+
 func (n *Node) storageCheck() api.Check {
 	c := api.Check{Name: "storage", OK: true, Advisory: true, Detail: "flushed"}
 	for _, st := range n.flusher.Status() {

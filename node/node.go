@@ -328,7 +328,7 @@ func (n *Node) startAPI() (err error) {
 	proxies, _ := api.ParseProxies(c.TrustedProxies) // validated by check
 	n.server, err = api.New(api.Config{
 		Core: n.forwarder, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready, PublicAddr: n.publicAddr,
-		Feed: n.reader, MaxFeedWaits: c.MaxFeedWaits, FeedAge: c.FeedAge,
+		CutOff: n.cutOff, Feed: n.reader, MaxFeedWaits: c.MaxFeedWaits, FeedAge: c.FeedAge,
 		Keys: n.keys, Certificate: n.certificate, Audit: n.audit,
 		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,

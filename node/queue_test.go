@@ -15,9 +15,11 @@ import (
 
 	"holdfast/api"
 	"holdfast/api/access"
+	"holdfast/api/waitingroom"
 	"holdfast/cluster/peer"
 	"holdfast/internal/logtest"
 	"holdfast/internal/waittest"
+	"holdfast/stock"
 )
 
 // queueReply has the members of positions, orders and problems that the tests read.
@@ -105,6 +107,19 @@ func TestTicketSurvivesNodeLoss(t *testing.T) {
 	callUntil(t, "held", "POST "+a.HTTP+"/v1/orders", fmt.Sprintf(order, "ann"), "Idempotency-Key: k")
 	// The leader looks up the key before the ticket, and does not compare the ticket.
 	callUntil(t, "held", "POST "+b.HTTP+"/v1/orders", `{"sku":"shoe","user":"ann"}`, "Idempotency-Key: k")
+}
+
+// The other nodes may have rotated the key, and the page discards a ticket that is refused.
+func TestCutOffNodeDoesNotRefuseUnknownTickets(t *testing.T) {
+	t.Parallel()
+	f := fleetOf(t, 3, withWaitingRoom(t, "hf_the-shop-signs-identity-tokens-with-this-key"))
+	_, ticket := waitingroom.NewSigner([]byte("a newer key")).Issue("shoe", "ann", &stock.Queue{ID: 7})
+	poll := "GET " + f.node("n1").Addrs().WaitingRoom + "/v1/queues/shoe/position"
+	callUntil(t, "ticket_required", poll, "", "Queue-Ticket: "+ticket)
+	f.kill("n2")
+	f.kill("n3")
+	waittest.Until(t, "n1 notices that it is alone", f.node("n1").cutOff)
+	callUntil(t, "no_leader", poll, "", "Queue-Ticket: "+ticket)
 }
 
 func TestWaitingRoomSettings(t *testing.T) {
