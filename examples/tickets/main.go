@@ -66,6 +66,8 @@ func serve(db *sql.DB, address, secretFile string) error {
 	return (&http.Server{Addr: address, Handler: handler, ReadTimeout: 15 * time.Second}).ListenAndServe()
 }
 
+var errCursor = errors.New("page does not follow the stored cursor")
+
 func apply(db *sql.DB, page client.FeedPage) error {
 	tx, err := db.Begin()
 	if err != nil {
@@ -76,7 +78,7 @@ func apply(db *sql.DB, page client.FeedPage) error {
 		page.NextCursor, page.Cursor).Scan(new(int))
 	if errors.Is(err, sql.ErrNoRows) {
 		if tx.QueryRow(`select 1 from position where cursor = $1`, page.NextCursor).Scan(new(int)) != nil {
-			return errors.New("page does not follow the stored cursor")
+			return errCursor
 		}
 		return nil // a repetition
 	}
@@ -101,9 +103,10 @@ func receive(db *sql.DB, hook *webhooks.Webhook) http.HandlerFunc {
 		body, err := io.ReadAll(r.Body)
 		if err != nil || hook.Verify(body, r.Header) != nil || json.Unmarshal(body, &message) != nil {
 			http.Error(w, "invalid webhook", http.StatusBadRequest)
-		} else if err := apply(db, message.Data); err != nil {
-			log.Print(err)
-			http.Error(w, "try again", http.StatusServiceUnavailable)
+		} else if err := apply(db, message.Data); errors.Is(err, errCursor) {
+			http.Error(w, err.Error(), http.StatusConflict)
+		} else if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
 	}
 }

@@ -46,7 +46,7 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 		status, tickets  int
 	}{
 		{"a", "b", "wrong", 400, 0}, {"a", "b", "right", 200, 1}, {"a", "b", "right", 200, 1},
-		{"c", "d", "right", 503, 1}, {"b", "c", "right", 200, 2},
+		{"c", "d", "right", 409, 1}, {"b", "c", "right", 200, 2},
 	} {
 		body := fmt.Sprintf(`{"data":{"cursor":%q,"next_cursor":%q,"events":[{"type":"order.confirmed","data":{}}]}}`, c.from, c.to)
 		signer, _ := webhooks.NewWebhookRaw([]byte(c.secret))

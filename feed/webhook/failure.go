@@ -32,6 +32,9 @@ var (
 	causeTimeout   = &cause{"timeout", true, "if the receiver needs more time, raise --receiver-timeout and its proxy's timeout"}
 	causeClosed    = &cause{"closed", true, "the receiver closed the connection; see its log, and its limit for a body"}
 	causeRejected  = &cause{"rejected", true, "see the receiver's log; if it rejects every page, check its secret"}
+	// The relay still divides the page, because that is how it goes through the cuts.
+	causeCursor = &cause{"cursor", true, "if this persists, the page does not follow the receiver's cursor: " +
+		"stop all its relays, move the state file away, and start one relay with --cursor set to the receiver's cursor"}
 )
 
 // response is the result of one request.
@@ -52,6 +55,8 @@ func (r *response) cause() *cause {
 		return causeForbidden
 	case http.StatusNotFound, http.StatusMethodNotAllowed:
 		return causeWrongPath
+	case http.StatusConflict:
+		return causeCursor
 	case http.StatusRequestEntityTooLarge:
 		return causeTooLarge
 	case http.StatusRequestTimeout, http.StatusGatewayTimeout:

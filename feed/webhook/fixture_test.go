@@ -149,8 +149,8 @@ func (f *fixture) RoundTrip(r *http.Request) (*http.Response, error) {
 		return w.Result(), nil
 	}
 	cursor := r.FormValue("cursor")
-	from, err := strconv.Atoi(cursor)
-	if _, id, inside := strings.Cut(cursor, "."); inside {
+	from, err := strconv.Atoi(withoutLabel(cursor))
+	if _, id, inside := strings.Cut(withoutLabel(cursor), "."); inside {
 		from = offsetOf(id) + 1
 	} else if err != nil {
 		from, cursor = len(f.feed), fmt.Sprint(len(f.feed))
@@ -234,7 +234,7 @@ func (d *delivery) commit() int {
 	case f.cursor == "" || f.cursor == d.cursor:
 		f.cursor, f.applied = d.next, append(f.applied, d.events...)
 	case f.cursor != d.next:
-		return http.StatusServiceUnavailable
+		return http.StatusConflict
 	}
 	return http.StatusOK
 }

@@ -97,8 +97,7 @@ func cursorAfter(start string, entries []entry) string {
 	if len(entries) == 0 {
 		return start
 	}
-	start, _, _ = strings.Cut(start, "~")
-	parts := strings.Split(start, ".")
+	parts := strings.Split(withoutLabel(start), ".")
 	for _, e := range entries {
 		if last := len(parts) - 1; last > 0 && shardOf(parts[last]) == shardOf(e.ID) {
 			parts[last] = e.ID
@@ -107,6 +106,12 @@ func cursorAfter(start string, entries []entry) string {
 		}
 	}
 	return strings.Join(parts, ".")
+}
+
+// withoutLabel removes the suffix that a cursor has after a resent event.
+func withoutLabel(cursor string) string {
+	position, _, _ := strings.Cut(cursor, "~")
+	return position
 }
 
 // shardOf takes an event's ID, which begins with EPOCH-SHARD-.

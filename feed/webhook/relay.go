@@ -178,7 +178,9 @@ func (r *relay) pageIsFull() bool {
 }
 
 func (r *relay) heartbeatIsDue() bool {
-	moved := r.state.Chain != r.state.Cursor
+	// A heartbeat that only removed a label would return the receiver to the cursor before a resent
+	// event, and a delayed copy of that page would be applied again.
+	moved := withoutLabel(r.state.Chain) != withoutLabel(r.state.Cursor)
 	return moved && !r.Single && r.Heartbeat > 0 && time.Since(r.lastAccepted) >= r.Heartbeat
 }
 
@@ -246,8 +248,11 @@ func (r *relay) save() error {
 		return nil
 	}
 	err := r.state.save(r.FS, r.StateFile)
-	r.unsaved = err != nil
-	return err
+	if err != nil {
+		return fmt.Errorf("cannot write the state file: %w; keep the file, free or repair its disk, and start the relay again", err)
+	}
+	r.unsaved = false
+	return nil
 }
 
 // jitter returns 75 to 100 % of d.

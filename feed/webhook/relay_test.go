@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -182,6 +183,78 @@ func TestReceiversCursorContinuesInsideAPage(t *testing.T) {
 			t.Errorf("the receiver is at %s, want %s", f.cursor, want)
 		}
 		f.fs, f.cfg.Query.Cursor, f.behave = vfstest.NewFS(), f.cursor, accept
+		f.mustRun(time.Minute)
+		f.wantAllApplied()
+	})
+}
+
+// An old state file, a second relay and a restored receiver all look like this.
+func TestReceiverAtAnotherCursorIsNotMistakenForARejectedEvent(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "xxxxxx")
+		f.cursor = "4"
+		f.mustRun(time.Minute)
+		f.wantLog("reason=cursor", "skipping does not help", "--cursor set to the receiver's cursor")
+		if strings.Contains(f.log.String(), "command=") {
+			t.Errorf("the log suggests a skip: %.3000s", &f.log)
+		}
+		f.loseStateFile()
+		f.mustRun(time.Minute)
+		f.wantApplied(4, 5)
+	})
+}
+
+// loseStateFile makes the next relay start at the receiver's cursor.
+func (f *fixture) loseStateFile() {
+	if err := f.fs.Remove(stateFile); err != nil {
+		f.t.Fatal(err)
+	}
+	f.cfg.Query.Cursor = f.cursor
+}
+
+// If the receiver returned to a cursor, it would apply a late copy of the page that starts there.
+func TestResentEventsNeverReuseACursor(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "..x")
+		f.mustRun(time.Minute)
+		for offset := range 2 {
+			id := eventID(offset)
+			f.fs.WriteFile(SkippedFile(stateFile, id), fmt.Appendf(nil, `{"id":%q}`, id))
+			if err := Resend(f.fs, stateFile, id); err != nil {
+				t.Fatal(err)
+			}
+			f.mustRun(3 * DefaultHeartbeat)
+			f.loseStateFile()
+		}
+		f.wantApplied(2, 0, 1)
+		seen := map[string]bool{}
+		for _, d := range f.got {
+			if seen[d.next] {
+				t.Fatalf("the receiver returns to %s: %q", d.next, f.pages())
+			}
+			seen[d.next] = true
+		}
+	})
+}
+
+func TestFullDiskNamesTheNextStepAndLosesNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "xx")
+		f.mustRun(time.Minute)
+		f.feed += "xx"
+		f.fs.SetHook(func(op vfstest.Op) error {
+			if op.Kind == vfstest.OpWrite {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		if err := f.run(time.Minute); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "keep the file") {
+			t.Errorf("got %v", err)
+		}
+		f.fs.SetHook(nil)
 		f.mustRun(time.Minute)
 		f.wantAllApplied()
 	})

@@ -62,8 +62,11 @@ func (r *relay) send(ctx context.Context) error {
 		return fmt.Errorf("%w; the next start sends %s again", ErrGone, m.id)
 	}
 	cause := resp.cause()
+	if cause == causeCursor && r.Single { // The receiver has no cursor.
+		cause = causeRejected
+	}
 	pause := max(r.planRetry(&m, cause), resp.retryAfter())
-	r.logFailure(&m, &resp, pause)
+	r.logFailure(&m, cause, resp.err, pause)
 	r.metrics.failures.WithLabelValues(cause.name).Inc()
 	return r.wait(ctx, pause)
 }
@@ -144,11 +147,12 @@ func (r *relay) passEmptyPage() {
 	}
 }
 
-func (r *relay) logFailure(m *message, resp *response, pause time.Duration) {
-	cause := resp.cause()
+func (r *relay) logFailure(m *message, cause *cause, err error, pause time.Duration) {
 	log := r.Logger.With("id", m.id, "events", len(m.events), "bytes", len(m.body), "attempt", r.failures.count,
-		"reason", cause.name, "error", resp.err, "retry_in", pause.Round(time.Millisecond), "advice", cause.advice)
+		"reason", cause.name, "error", err, "retry_in", pause.Round(time.Millisecond), "advice", cause.advice)
 	switch {
+	case cause == causeCursor && len(m.events) <= 1:
+		log.Error("webhook failed; retrying; the receiver is at another cursor, so skipping does not help")
 	case cause.content && len(m.events) == 1:
 		log.Error("webhook failed; retrying; later events wait, so if only this event fails, skip it",
 			"event", m.events[0], "command", r.SkipCommand(m.events[0]))

@@ -77,6 +77,7 @@ func misbehaviors() map[string]misbehavior {
 		"crash on one event":    {behave: when(has(poison), reset), poisoned: true},
 		"hang on one event":     {behave: when(has(poison), hang), poisoned: true},
 		"one event with single": {behave: when(has(poison), respond(400)), poisoned: true, prepare: func(f *fixture) { f.cfg.Single = true }},
+		"409 with single":       {behave: when(has(poison), respond(409)), poisoned: true, prepare: func(f *fixture) { f.cfg.Single = true }},
 
 		"429 with Retry-After": {behave: when(early, respond(429, "Retry-After", "90")), log: []string{"reason=busy", "retry_in=1m30s"}},
 		"503 with Retry-After": {behave: when(early, respond(503, "Retry-After", "90")), log: []string{"reason=busy", "retry_in=1m30s"}},

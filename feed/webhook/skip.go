@@ -137,8 +137,8 @@ func (r *relay) resend(id string) error {
 	if s.find(id) < 0 {
 		e := newEntry(&event)
 		s.Resent++
-		position, _, _ := strings.Cut(s.Cursor, "~")
-		e.Next = fmt.Sprintf("%s~%d", position, s.Resent)
+		// The counter begins again when the state file is lost, so it is not unique without the ID.
+		e.Next = fmt.Sprintf("%s~%d-%s", withoutLabel(s.Cursor), s.Resent, id)
 		s.Pending, r.unsaved = append(s.Pending, e), true
 	}
 	if err := r.save(); err != nil {

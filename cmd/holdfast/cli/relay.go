@@ -69,7 +69,7 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 				return usagef("--%s is missing", name)
 			}
 		}
-		if err := o.checkLimits(); err != nil {
+		if err := o.checkValues(); err != nil {
 			return err
 		}
 		o.relay.ExplicitCursor = f.Changed("cursor")
@@ -87,9 +87,11 @@ The relay exits with 1 if the receiver responds with 410, or if the cluster reje
 	return cmd
 }
 
-func (o *relayOptions) checkLimits() error {
+func (o *relayOptions) checkValues() error {
 	const minPageBytes = 1 << 10 // Below it, the value was probably meant as KB.
 	switch {
+	case o.relay.Query.Cursor == "": // A failed command substitution must not mean "now".
+		return usagef("--cursor is empty; pass the receiver's cursor, start, now or stored")
 	case o.relay.MaxEvents < 1:
 		return usagef("--max-page-events must be positive")
 	case o.relay.MaxBytes < minPageBytes || o.relay.MaxBytes > webhook.MaxPageBytes:
@@ -208,7 +210,8 @@ func (a *app) feedResendCommand() *cobra.Command {
 		Use: "resend EVENT", Short: "Send a skipped event again",
 		Example: "  holdfast feed resend 0-2-907-1-0 --state-file hook.state",
 		Long: `Make a relay send an event that "holdfast feed skip" has set aside. The event arrives after later
-events of its SKU. The skipped events are the files in the directory STATE-FILE.skipped.`,
+events of its SKU. The skipped events are the files in the directory STATE-FILE.skipped.
+Check first that the receiver does not have the event, because its cursor cannot detect that.`,
 	})
 }
 
