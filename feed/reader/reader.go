@@ -214,6 +214,10 @@ func (r *Reader) readShard(ctx context.Context, nodes []Node, q feed.Query) (_ f
 		}
 	}
 	switch {
+	case atEnd != nil && r.reachesMinority(replicas):
+		// The other replicas may be committing events. After an empty page, the consumer would stay
+		// at this node and wait for as long as it is cut off.
+		err = fmt.Errorf("%w: most replicas of shard %d are unreachable from %s", ErrUnavailable, q.Shard, r.cfg.NodeID)
 	case atEnd != nil:
 		return feed.Page{Next: q.From}, atEnd.ID, nil
 	case unavailable != nil:
@@ -226,6 +230,17 @@ func (r *Reader) readShard(ctx context.Context, nodes []Node, q feed.Query) (_ f
 		err = fmt.Errorf("%w: shard %d has no replica", ErrUnavailable, q.Shard)
 	}
 	return feed.Page{}, "", err
+}
+
+// reachesMinority reports whether more than half of the replicas are unreachable.
+func (r *Reader) reachesMinority(replicas []Node) bool {
+	unreachable := 0
+	for _, node := range replicas {
+		if node.ID != r.cfg.NodeID && !node.Reachable {
+			unreachable++
+		}
+	}
+	return 2*unreachable > len(replicas)
 }
 
 // replicasOf returns the nodes with a replica of a shard: this node, and then the furthest first.

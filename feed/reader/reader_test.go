@@ -23,6 +23,7 @@ type replica struct {
 	first, last uint64
 	err         error // of every read
 	down        bool  // calls fail, but the node counts as reachable
+	unreachable bool
 	fault       error
 }
 
@@ -63,7 +64,7 @@ func (r *replica) Wait(ctx context.Context, _ map[uint32]feed.Position) error {
 func cluster(shards int, replicas ...*replica) (readers []*Reader) {
 	nodes := func() (all []Node) {
 		for i, r := range replicas {
-			all = append(all, Node{ID: fmt.Sprint(i), Reachable: true, Applied: make(map[uint32]uint64)})
+			all = append(all, Node{ID: fmt.Sprint(i), Reachable: !r.unreachable, Applied: make(map[uint32]uint64)})
 			for shard := range uint32(shards) {
 				all[i].Applied[shard+1] = r.last
 			}
@@ -128,6 +129,9 @@ func TestChoiceOfReplica(t *testing.T) {
 		"local replica behind":    {at3, []*replica{{last: 1}, {last: 3}}, "[1:3]"},
 		"local replica diverged":  {at3, []*replica{{last: 9, fault: errBroken}, {last: 3}}, "[1:3]"},
 		"all behind":              {at3, []*replica{{last: 1}, {last: 2}, {last: 3, down: true}}, "[]"},
+		"at the end, one is away": {at3, []*replica{{last: 2}, {last: 2}, {last: 2, unreachable: true}}, "[]"},
+		"at the end, cut off":     {at3, []*replica{{last: 2}, {last: 2, unreachable: true}, {last: 2, unreachable: true}}, "unavailable"},
+		"cut off, with events":    {at3, []*replica{{last: 3}, {last: 2, unreachable: true}, {last: 2, unreachable: true}}, "[1:3]"},
 		"deleted everywhere":      {at3, []*replica{{first: 6, last: 9}, {first: 5, last: 9}, {err: feed.ErrDisabled}}, "expired until 5"},
 		"deleted, a peer is down": {at3, []*replica{{first: 6, last: 9}, {last: 9, down: true}}, "unavailable"},
 		"deleted, a peer fails":   {at3, []*replica{{first: 6, last: 9}, {last: 9, err: errBroken}}, "unavailable"},
