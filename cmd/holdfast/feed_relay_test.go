@@ -169,6 +169,15 @@ func TestFeedRelay(t *testing.T) {
 	}
 }
 
+// The cursor is empty if the command that should print the receiver's cursor has failed.
+func TestFeedRelayRefusesAnEmptyCursor(t *testing.T) {
+	t.Parallel()
+	relay := launchRelay(t, t.TempDir(), "127.0.0.1:1", "http://127.0.0.1:1/", "--cursor", "")
+	if code := relay.end(0); code != 2 || !bytes.Contains(relay.log.Bytes(), []byte("--cursor is empty")) {
+		t.Errorf("exit code %d: %s", code, &relay.log)
+	}
+}
+
 // The relay's first node is down, and its receiver has a private CA.
 func TestFeedRelayFlags(t *testing.T) {
 	t.Parallel()
