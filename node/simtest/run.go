@@ -104,7 +104,7 @@ type finalState struct {
 const timeoutsExpire = 10 * time.Second
 
 // converge checks liveness after the last fault: writes commit, and replicas and database catch up.
-// Once the nodes' timeouts have expired, no order may wait and no group may lose its leader.
+// No order may wait. Once the nodes' timeouts have expired, no group may change its leader either.
 func (s *sim) converge() *finalState {
 	s.awaitFaultsOver()
 	s.logf("all faults ended")
@@ -118,9 +118,10 @@ func (s *sim) converge() *finalState {
 		s.fail("a probe write did not commit")
 	}
 	c.resolveUnknown()
+	c.sweep("first-sweep")
 	<-time.After(timeoutsExpire)
 	leaders := s.leaders()
-	c.sweep()
+	c.sweep("second-sweep")
 	final := new(finalState)
 	s.await("all replicas are idle at the same index", 30*time.Second, func() bool { return s.readHashes(final) })
 	s.await("the database has caught up", 30*time.Second, func() bool {

@@ -319,14 +319,14 @@ func (c *client) resolveUnknown() {
 }
 
 // sweep orders one unit of every SKU in stock, with a single attempt. A leaked reservation would
-// block the order.
-func (c *client) sweep() {
+// block the order. name is the user and the key.
+func (c *client) sweep(name string) {
 	for _, p := range c.sim.onSale(activeRounds) {
 		if out := c.decide(p.SKU, &stock.GetSKU{SKU: p.SKU}); out.SKU == nil || out.SKU.Available == 0 || out.SKU.Frozen {
 			continue
 		}
 		start := time.Now()
-		out := c.do(context.Background(), p.SKU, &stock.Place{Meta: stock.Meta{Key: "sweep"}, SKU: p.SKU, User: "sweep", Qty: 1})
+		out := c.do(context.Background(), p.SKU, &stock.Place{Meta: stock.Meta{Key: name}, SKU: p.SKU, User: name, Qty: 1})
 		if waited := time.Since(start); out.Code != stock.OK || waited > time.Second {
 			c.sim.fail("%s is in stock, but an order returned %v after %v", p.SKU, out.Code, waited)
 		}
