@@ -21,6 +21,9 @@ const (
 	initialBufferBytes = 2 << 10
 	// discardTimeout limits how long unneeded input is read.
 	discardTimeout = 500 * time.Millisecond
+	// maxLingerBytes limits the input discarded before a close. It exceeds the default limit
+	// of a batch, because nginx takes a reset during an upload for a failure of the node.
+	maxLingerBytes = 16 << 20
 	// A connection may time out early by 1/slackDivisor of IdleTimeout, up to maxSlack. That avoids
 	// setting a deadline for every request.
 	slackDivisor = 60
@@ -250,7 +253,7 @@ func (c *conn) closeGracefully() {
 		_ = half.CloseWrite() // if the connection is broken, the read below fails too
 	}
 	c.readUntil(time.Now().Add(discardTimeout))
-	_, _ = io.CopyN(io.Discard, c.Conn, maxDiscardBytes)
+	_, _ = io.CopyN(io.Discard, c.Conn, maxLingerBytes)
 }
 
 // watchAfter delays the watcher, because watching costs as much as serving a request: a goroutine,

@@ -332,6 +332,22 @@ func TestUnreadBodyIsDiscarded(t *testing.T) {
 	})
 }
 
+// A proxy may send the whole body before it reads the response.
+func TestRefusedUploadCanFinish(t *testing.T) {
+	handler := func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "0") }
+	withServer(t, handler, func(t *testing.T, _ *Server, l *pipes) {
+		for size, finishes := range map[int]bool{13 << 20: true, maxLingerBytes + 1: false} {
+			c := l.dial(t)
+			c.send(fmt.Sprintf("POST /v1/x HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n", size))
+			c.expect(200, "")
+			if _, err := c.Write(make([]byte, size)); (err == nil) != finishes {
+				t.Errorf("an upload of %d bytes: %v", size, err)
+			}
+			c.expectClose(discardTimeout)
+		}
+	})
+}
+
 // Pipelining and half-closing do not cancel a request, and every request is answered.
 func TestOnlyResetCancelsRequest(t *testing.T) {
 	var gone chan error // created inside the synctest bubble

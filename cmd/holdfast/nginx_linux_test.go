@@ -20,6 +20,7 @@ import (
 	"syscall"
 	"testing"
 
+	"holdfast/api"
 	"holdfast/api/access"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/child"
@@ -278,4 +279,35 @@ func TestNginxKeepsConnectionsAndRepeatsNoCommand(t *testing.T) {
 		t.Errorf("the first part of a stream: %v", err)
 	}
 	close(firstPartRead)
+}
+
+func TestNginxLimitsBodiesJustAboveTheNode(t *testing.T) {
+	t.Parallel()
+	g := newCertificate(t)
+	p := launchNginx(t, g, func(string) string { return "127.0.0.1:1" })
+	// nginx checks the declared length before it responds with 100 Continue.
+	for _, c := range []struct {
+		url    string
+		length int64
+		status string
+	}{
+		{p.buyers + "/drop/", 4 << 10, "100"},
+		{p.buyers + "/drop/", 64 << 10, "413"},
+		{p.staff + "/holdfast/", api.DefaultMaxBatchBytes + 1, "100"},
+		{p.staff + "/holdfast/", 16 << 20, "413"},
+	} {
+		r, _ := http.NewRequest("POST", c.url, nil)
+		conn, err := tls.Dial("tcp", r.Host, &tls.Config{RootCAs: g.authorities()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		const head = "POST %s HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n"
+		var version, status string
+		_, writeErr := fmt.Fprintf(conn, head, r.URL.Path, c.length)
+		_, readErr := fmt.Fscan(conn, &version, &status)
+		if err := cmp.Or(writeErr, readErr); err != nil || status != c.status {
+			t.Errorf("%d bytes to %s: %s, %v; want %s", c.length, r.URL.Path, status, err, c.status)
+		}
+		_ = conn.Close()
+	}
 }
