@@ -131,6 +131,13 @@ func (e oneLineError) Error() string {
 			lines = append(lines, line)
 		}
 	}
+	// With sslmode=prefer, a server without TLS is not the cause: the next attempt shows that.
+	for i := len(lines) - 2; i >= 0; i-- {
+		address, refused := strings.CutSuffix(lines[i], "tls error: server refused TLS connection")
+		if refused && strings.HasPrefix(lines[i+1], address) {
+			lines = slices.Delete(lines, i, i+1)
+		}
+	}
 	return pgxConnectPrefix.ReplaceAllString(strings.Join(lines, " "), "")
 }
 

@@ -76,6 +76,10 @@ func connectPostgres(ctx context.Context, server *pgx.ConnConfig, application st
 	c.conn, err = c.pool.Conn(ctx)
 	if err != nil {
 		closeSockets()
+		if server.Password == "" && strings.Contains(err.Error(), "failed SASL auth") {
+			const hint = "%w; no password was found: PGPASSFILE must name a readable file with a line for %s:%d:%s:%s"
+			err = fmt.Errorf(hint, err, server.Host, server.Port, server.Database, server.User)
+		}
 		return nil, errors.Join(c.wrap("connect to", err), c.pool.Close())
 	}
 	return c, nil

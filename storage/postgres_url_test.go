@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -15,6 +16,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"holdfast/internal/waittest"
 	"holdfast/storage/pgtest"
@@ -162,4 +166,49 @@ func certificate(t *testing.T) (cert, key []byte) {
 		t.Fatal(err)
 	}
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})
+}
+
+func TestRefusedTLSIsReportedOnlyAsTheCause(t *testing.T) {
+	const refused = "a:1: tls error: server refused TLS connection"
+	for text, want := range map[string]string{
+		refused:                               refused,
+		refused + "\n\ta:1: no such database": "a:1: no such database",
+		refused + "\n\tb:1: timeout":          refused + " b:1: timeout",
+	} {
+		if got := (oneLineError{errors.New(text)}).Error(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestMissingPasswordIsNamed(t *testing.T) {
+	t.Parallel()
+	for password, named := range map[string]bool{"": true, "wrong": false} {
+		server, err := pgx.ParseConfig("postgres://ann@127.0.0.1:6432/shop?sslmode=disable")
+		if err != nil {
+			t.Fatal(err)
+		}
+		server.Password = password
+		server.DialFunc = func(context.Context, string, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			go refusePassword(far)
+			return near, nil
+		}
+		_, err = connectPostgres(waittest.Context(t), server, "test")
+		if err == nil || strings.Contains(err.Error(), "a line for 127.0.0.1:6432:shop:ann") != named {
+			t.Errorf("password %q: %v", password, err)
+		}
+	}
+}
+
+// refusePassword responds as PgBouncer does. The client reports any failure.
+func refusePassword(conn net.Conn) {
+	defer conn.Close()
+	backend := pgproto3.NewBackend(conn, conn)
+	_, _ = backend.ReceiveStartupMessage()
+	backend.Send(&pgproto3.AuthenticationSASL{AuthMechanisms: []string{"SCRAM-SHA-256"}})
+	_ = backend.Flush()
+	_, _ = backend.Receive()
+	backend.Send(&pgproto3.ErrorResponse{Severity: "FATAL", Code: "08P01", Message: "SASL authentication failed"})
+	_ = backend.Flush()
 }
