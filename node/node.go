@@ -274,7 +274,8 @@ func (n *Node) openAudit() (err error) {
 		FileBytes: a.AuditFileBytes, Files: a.AuditFiles, Logger: n.cfg.Logger, Registerer: n.registry,
 	})
 	if err != nil {
-		return fmt.Errorf("node: the audit log cannot be written: free some space, or change --audit-log: %w", err)
+		const advice = "check its owner and the free space, or change --audit-log"
+		return fmt.Errorf("node: the audit log cannot be written: %s: %w", advice, err)
 	}
 	return nil
 }

@@ -118,6 +118,7 @@ func gather(ctx context.Context, cfg node.Config, opts Options) *facts {
 		f.log = readLog(filepath.Join(cfg.DataDir, "wal"), opts.Deep)
 	}
 	f.fsync, f.dir.writeErr = measureFsync(ctx, f.dir.base, opts.DiskTime)
+	f.dir.denied = firstDenied(&cfg, mayWrite)
 	f.system = readSystem(f.dir.base)
 	f.cfg.MemoryLimit, _ = node.MemoryLimit(cfg.MemoryLimit)
 	f.ports = probePorts(ctx, &cfg)

@@ -71,6 +71,7 @@ var problems = []struct {
 	{"data directory", Fail, "free some space", func(f *facts) { f.dir.writeErr = syscall.ENOSPC }},
 	{"data directory", Fail, "free some space", func(f *facts) { f.dir.writeErr = syscall.EDQUOT }},
 	{"data directory", Fail, "install -d", func(f *facts) { f.dir.writeErr = syscall.EACCES }},
+	{"data directory", Fail, "chown -R", func(f *facts) { f.dir.denied = "feed" }},
 	{"data directory", Fail, "--data-dir", func(f *facts) { f.dir.writeErr = syscall.ENOTDIR }},
 	{"data directory", Pass, "", func(f *facts) { f.dir.base, f.dir.mode = "/", 0o755 }},
 	{"data directory", Warn, "chmod 0750 /d", func(f *facts) { f.dir.mode = 0o770 }},

@@ -212,3 +212,20 @@ func TestLowestCPUQuotaApplies(t *testing.T) {
 		}
 	}
 }
+
+// Root may write everything, so the test decides what is denied.
+func TestFilesOfAnotherUserAreNamed(t *testing.T) {
+	dir := makeNode(t)
+	for _, name := range []string{"orders.db", "audit.log", "snapshots/shard-1", "feed"} {
+		if got := firstDenied(onDir(dir), func(path string) bool { return path != filepath.Join(dir, name) }); got != name {
+			t.Errorf("got %q, want %q", got, name)
+		}
+	}
+	if got := firstDenied(onDir(dir), mayWrite); got != "" {
+		t.Errorf("the node's own file %s is denied", got)
+	}
+	f := facts{sinkErr: errors.New("unable to open database file"), dir: directory{denied: "orders.db"}}
+	if got := f.checkSQLite(); got != f.dir.failDenied(sinkCheck) {
+		t.Errorf("an intact database of another user: %+v", got)
+	}
+}

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"holdfast/node"
 )
 
 // system is what the kernel reports. A zero value means unknown.
@@ -36,6 +38,7 @@ type directory struct {
 	mode     fs.FileMode
 	foreign  bool // owned by another user
 	writeErr error
+	denied   string // a path in the directory that this user cannot read and write
 }
 
 func statDirectory(path string) directory {
@@ -50,6 +53,32 @@ func statDirectory(path string) directory {
 	return d
 }
 
+// firstDenied returns the first file or directory that the node must write but may not, for example
+// after a restore as root. The log has its own check.
+func firstDenied(cfg *node.Config, mayWrite func(path string) bool) string {
+	patterns := []string{"snapshots", "snapshots/shard-*", "feed"}
+	if cfg.Sink == "sqlite" {
+		patterns = append([]string{"orders.db", "orders.db-wal", "orders.db-shm"}, patterns...)
+	}
+	if cfg.Access.AuditLog == "" {
+		patterns = append(patterns, "audit.log")
+	}
+	for _, pattern := range patterns {
+		names, _ := fs.Glob(os.DirFS(cfg.DataDir), pattern) // the patterns are valid
+		for _, name := range names {
+			if !mayWrite(filepath.Join(cfg.DataDir, name)) {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+func (d *directory) failDenied(c check) Check {
+	return c.fail("give "+d.path+" to the node's user with chown -R, and run doctor as that user",
+		"this user cannot read and write %s", filepath.Join(d.path, d.denied))
+}
+
 func (f *facts) checkDirectory() Check {
 	const c check = "data directory"
 	switch d := f.dir; {
@@ -61,6 +90,8 @@ func (f *facts) checkDirectory() Check {
 		return c.fail("sudo install -d -m 0750 -o $USER "+d.path, "%s is not writable", d.base)
 	case d.writeErr != nil:
 		return c.fail("use another --data-dir", "%v", d.writeErr)
+	case d.denied != "":
+		return d.failDenied(c)
 	case d.base != d.path:
 		return c.pass("%s can be created", d.path)
 	case d.mode&0o027 != 0:

@@ -92,6 +92,10 @@ func ownedByOther(info fs.FileInfo) bool {
 	return int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid()
 }
 
+func mayWrite(path string) bool {
+	return !errors.Is(unix.Access(path, unix.R_OK|unix.W_OK), unix.EACCES)
+}
+
 // LogInUse reports whether a node has locked the log in dir. It briefly takes a shared lock.
 func LogInUse(dir string) bool {
 	file, err := os.Open(filepath.Join(dir, "LOCK"))

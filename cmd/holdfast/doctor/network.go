@@ -211,6 +211,8 @@ func (f *facts) checkSQLite() Check {
 		return c.warn("restore orders.db from a copy", "orders.db is missing or empty; only orders in memory can be rewritten")
 	case errors.Is(f.sinkErr, fs.ErrPermission):
 		return c.warn("run doctor as the node's user", "%v", f.sinkErr)
+	case f.sinkErr != nil && strings.HasPrefix(f.dir.denied, "orders.db"):
+		return f.dir.failDenied(c)
 	case f.sinkErr != nil:
 		return c.fail("restore orders.db from a copy, or move it away to rewrite the orders in memory", "%v", f.sinkErr)
 	case f.sink.SchemaVersion == 0:
