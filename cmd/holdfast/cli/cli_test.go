@@ -175,3 +175,10 @@ func TestJSONOutputMatchesTheAPI(t *testing.T) {
 		}
 	}
 }
+
+func TestForeignResponseSuggestsThePathPrefix(t *testing.T) {
+	r := remote{adminAddr: "https://shop.example"}
+	if text := r.withHint(client.ErrNotHoldfast).Error(); !strings.Contains(text, "path prefix of your proxy") {
+		t.Error(text)
+	}
+}

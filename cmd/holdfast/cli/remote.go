@@ -104,7 +104,10 @@ func (r *remote) withHint(err error) error {
 		return fmt.Errorf("%w; this listener has no TLS, so use http:// in %s", err, flag)
 	case client.IsUnreachable(err):
 		return fmt.Errorf("%w; start the node, or pass the HOST:PORT of its %s listener with %s", err, listener, flag)
-	case errors.Is(err, client.ErrNotHoldfast), errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF):
+	case errors.Is(err, client.ErrNotHoldfast):
+		const hint = "%w; check that %s %s is the node's %s listener, or has the scheme and path prefix of your proxy"
+		return fmt.Errorf(hint, err, flag, addr, listener)
+	case errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF):
 		return fmt.Errorf("%w; if the node is running, check that %s %s is its %s listener", err, flag, addr, listener)
 	case client.CodeOf(err) == "route_not_found":
 		return fmt.Errorf("%w Is %s the %s listener? Check %s", err, addr, listener, flag)
