@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
@@ -96,6 +97,11 @@ func (c *conn) serve() {
 		c.phase.Store(phaseIdle)
 		if c.server.closing.Load() {
 			break
+		}
+		if c.r < c.w {
+			// A client that pipelines never makes this goroutine wait. Each such connection would
+			// keep a processor for a whole time slice of 10 ms, while all others wait.
+			runtime.Gosched()
 		}
 	}
 	c.server.ConnState(c.Conn, http.StateClosed)

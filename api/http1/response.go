@@ -171,7 +171,7 @@ func (w *response) flush() {
 }
 
 func (w *response) send(b []byte) {
-	if w.err == nil {
+	if w.err == nil && len(b) > 0 {
 		_, w.err = w.c.Write(b)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -144,6 +145,37 @@ func withServer(t *testing.T, handler http.HandlerFunc, test func(t *testing.T, 
 			t.Errorf("serve: %v", err)
 		}
 	})
+}
+
+// greedyConn has all its input at once, and never blocks a write.
+type greedyConn struct {
+	eofConn
+	input io.Reader
+}
+
+func (c greedyConn) Read(b []byte) (int, error)     { return c.input.Read(b) }
+func (greedyConn) SetWriteDeadline(time.Time) error { return nil }
+func (greedyConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (greedyConn) Close() error                     { return nil }
+
+func TestPipeliningLeavesTheProcessorToOthers(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	var others atomic.Int64
+	var seenByLast int64
+	var wg sync.WaitGroup
+	s := &Server{
+		Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			seenByLast = others.Load()
+			wg.Go(func() { others.Add(1) })
+		}),
+		ReadHeaderTimeout: headTime, IdleTimeout: idleTime, MaxHeadBytes: 12 << 10, ConnState: func(net.Conn, http.ConnState) {},
+		ConnContext: func(ctx context.Context, _ net.Conn) context.Context { return ctx },
+	}
+	newConn(s, greedyConn{input: strings.NewReader(strings.Repeat("GET / HTTP/1.1\r\nHost: h\r\n\r\n", 20))}).serve()
+	wg.Wait()
+	if seenByLast == 0 {
+		t.Error("no other goroutine ran between 20 requests")
+	}
 }
 
 // Only the first bytes of a connection can switch it to HTTP/2.
