@@ -89,6 +89,23 @@ func (req *request) trustConnection() *problem {
 	return nil
 }
 
+// closeIfKeyIsGone makes the first request after a reload of the keys the last of a trusted
+// connection, unless it has a valid key of the connection's party. Otherwise the holder of a leaked
+// key could keep the name's whole share with health probes, and lock out the key that replaces it.
+func (req *request) closeIfKeyIsGone() {
+	c, reloads := req.conn, req.server.keyReloads.Load()
+	if c == nil || c.keyReloads.Load() == reloads {
+		return
+	}
+	if name := c.listener.evictor.partyOf(&c.slot); name != "" {
+		if caller, _ := req.server.cfg.Keys.Identify(req.r.Header["Authorization"]); caller.Name != name {
+			req.w.Header()["Connection"] = valueClose // HTTP/2 sends GOAWAY instead
+			return
+		}
+	}
+	c.keyReloads.Store(reloads)
+}
+
 // isAnonymous reports whether anyone could have sent the request although the listener needs keys
 // or is meant for browsers.
 func (req *request) isAnonymous() bool {

@@ -199,6 +199,7 @@ const (
 	boundBackup     = "backup"
 	boundFeedWaits  = "max-feed-waits"
 	boundExplain    = "explain"
+	boundAdminReads = "admin-reads"
 
 	boundWaitingRoomConns = "max-waiting-room-conns"
 	boundWaitingRoom      = "waiting-room-requests"

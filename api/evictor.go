@@ -320,6 +320,16 @@ func (s *slot) unlink() {
 	s.list, s.prev, s.next = nil, nil, nil
 }
 
+// partyOf returns the key name to which s belongs, or "".
+func (e *evictor) partyOf(s *slot) string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if s.party == nil {
+		return ""
+	}
+	return s.party.name
+}
+
 func (e *evictor) stateOf(s *slot) waitState {
 	e.mu.Lock()
 	defer e.mu.Unlock()

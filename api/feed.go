@@ -108,7 +108,11 @@ func (req *request) readFeed(q reader.Query, events *eventBuffer) (reader.Page, 
 	s := req.server
 	ctx, cancel := context.WithTimeout(req.r.Context(), min(req.timeout, maxFeedRead))
 	defer cancel()
-	page, err := s.cfg.Feed.Read(ctx, q, events.add)
+	var page reader.Page
+	var err error
+	if p := req.inTurn(ctx, func() { page, err = s.cfg.Feed.Read(ctx, q, events.add) }); p != nil {
+		return page, p
+	}
 	switch name := cmp.Or(req.caller.Name, "anonymous"); {
 	case err != nil:
 		return page, req.feedProblem(err)

@@ -110,6 +110,8 @@ type boundedConn struct {
 	listener *boundedListener
 	slot     slot
 	release  sync.Once
+	// keyReloads is the value of Server.keyReloads at which the slot's party was last verified.
+	keyReloads atomic.Int64
 
 	// Owned by the reading goroutine.
 	needsHandshake bool

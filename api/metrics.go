@@ -61,7 +61,7 @@ var overloadBounds = []string{
 	boundConns, boundAdminConns,
 	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit",
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
-	boundWaitingRoom, boundQueuePolls, boundFeedWaits, waitingroom.BoundQueues, "other",
+	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, waitingroom.BoundQueues, "other",
 }
 
 // metricFactory creates and registers metrics.

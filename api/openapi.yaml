@@ -968,7 +968,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Watch'}
         default: {$ref: '#/components/responses/Problem'}
-      x-problem-codes: [sku_not_found]
+      x-problem-codes: [sku_not_found, overloaded]
 
   /v1/audit:
     parameters: *common
@@ -1147,6 +1147,7 @@ paths:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
           content: {'text/plain': {}}
         default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [overloaded]
 
   /debug/pprof/{profile}:
     parameters: *common

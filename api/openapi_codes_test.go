@@ -191,6 +191,9 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.s.server.cfg.MaxQueuePolls = 0
 		a.path, a.s.server.cfg.MaxFeedWaits = strings.Replace(a.path, "/feed", "/feed?wait_ms=1", 1), 0
 		a.s.server.explains.Take("", maxExplains, maxExplains)
+		if a.op.OperationID == "watch" || a.op.OperationID == "getMetrics" {
+			a.useUpReadTurns()
+		}
 		if a.useProfile("profile") {
 			if err := pprof.StartCPUProfile(io.Discard); err != nil {
 				t.Fatal(err)
@@ -373,6 +376,14 @@ func (a *attempt) limitStock(available, held int) {
 	if held > 0 {
 		a.s.place("held", `{"sku":"rare","user":"eve"}`)
 	}
+}
+
+// useUpReadTurns makes the attempt wait for a turn in vain.
+func (a *attempt) useUpReadTurns() {
+	for range halfOfProcessors() {
+		a.s.server.readTurns.of(turnKey{route: a.op.name()}) <- struct{}{}
+	}
+	a.header.Set("Request-Timeout-Ms", "100")
 }
 
 // freezeFor freezes the SKU. Some operations fail only on a broken SKU, so their code is injected.

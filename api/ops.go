@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"net/http"
 	"net/http/pprof"
@@ -25,11 +26,39 @@ func commonRoutes() []*route {
 
 func diagnosticRoutes(scrape http.Handler) []*route {
 	return []*route{
-		newRoute(query, "GET /metrics", delegateTo(scrape.ServeHTTP)).allow(access.RoleView),
+		newRoute(query, "GET /metrics", serveMetrics(scrape)).allow(access.RoleView),
 		newRoute(query, "GET /debug/pprof/", delegateTo(pprof.Index)),
 		newRoute(query, "GET /debug/pprof/{profile}", rejectedFrom(meta.DegradationReduced, (*request).getProfile)),
 	}
 }
+
+// serveMetrics encodes the whole response before it sends any, so that a client that does not read
+// keeps neither a turn nor the gathered metrics. The response needs no body memory, because the
+// metrics matter most when that has run out.
+func serveMetrics(scrape http.Handler) handler {
+	return func(req *request) *problem {
+		ctx, cancel := req.context()
+		defer cancel()
+		req.longRunning = true
+		w := &bufferedWriter{header: req.w.Header(), status: http.StatusOK}
+		if p := req.inTurn(ctx, func() { scrape.ServeHTTP(w, req.r) }); p != nil {
+			return p
+		}
+		req.write(w.status, w.header["Content-Type"], w.Bytes())
+		return nil
+	}
+}
+
+// bufferedWriter stores the response of a library handler.
+type bufferedWriter struct {
+	bytes.Buffer
+	header http.Header
+	status int
+}
+
+func (w *bufferedWriter) Header() http.Header { return w.header }
+
+func (w *bufferedWriter) WriteHeader(status int) { w.status = status }
 
 func (req *request) getLive() *problem {
 	return req.writeJSON(http.StatusOK, append(req.out, `{"live":true}`...))

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -44,7 +43,7 @@ func newQueueService(cfg *Config) *queueService {
 		hasKey: make(chan struct{}),
 		queues: waitingroom.NewQueues(do, cfg.MaxQueuePolls),
 		polls:  newBucket(int64(cfg.MaxQueuePolls)),
-		turns:  make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		turns:  make(chan struct{}, halfOfProcessors()),
 	}
 }
 

@@ -98,6 +98,7 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h["X-Request-Id"] = []string{req.id}
 	h["Cache-Control"] = cacheNever // A handler whose response may be cached replaces it.
+	req.closeIfKeyIsGone()
 	if p := rt.dispatch(req); p != nil {
 		req.writeProblem(p)
 	}

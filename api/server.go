@@ -56,8 +56,11 @@ type Server struct {
 	// bodyMemory is the sum of request.reserved over all requests in flight.
 	bodyMemory share.Pool
 	explains   share.Pool // the running calls of Monitor.Explain
+	readTurns  readTurns
 	backingUp  atomic.Bool
 	draining   atomic.Bool
+	// keyReloads counts the reloads of the API keys; see request.closeIfKeyIsGone.
+	keyReloads atomic.Int64
 	// feedWaits counts the requests that wait for events.
 	feedWaits   share.Pool
 	feedReaders *feedReaders
@@ -244,6 +247,7 @@ func (s *Server) Reload() (errs error) {
 	}
 	if s.cfg.Keys != nil {
 		record("keys", s.cfg.Keys.Reload())
+		s.keyReloads.Add(1)
 	}
 	if s.cfg.Certificate != nil {
 		record("certificate", s.cfg.Certificate.Reload())

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -173,6 +174,59 @@ func TestOneKeyCannotHoldAllConnections(t *testing.T) {
 				release()
 				closeAll(held)
 			}, withParties(t), func(c *Config) { c.MaxConns = limit })
+		})
+	}
+}
+
+func TestRevokedKeyLosesItsConnections(t *testing.T) {
+	const limit, share, request = 11, 9, "GET /openapi.json HTTP/1.1\r\nHost: h\r\n\r\n"
+	for name, hold := range map[string]func(*testing.T, *wire) net.Conn{
+		"HTTP/1": func(t *testing.T, w *wire) net.Conn {
+			c := w.publicAt.dial(t)
+			go func() {
+				_, _ = io.WriteString(c, signedBy("leaked", request))
+				keepBusy(c, liveRequest)
+			}()
+			go io.Copy(io.Discard, c)
+			return c
+		},
+		"HTTP/2": func(t *testing.T, w *wire) net.Conn {
+			f := dialHTTP2(t, w.publicAt)
+			f.result(f.open("GET /v1/orders/"+someID, "authorization: Bearer leaked"))
+			return f
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			path := filepath.Join(t.TempDir(), "keys.yaml")
+			writeKeys(t, path, entryOf("shop", "order", "leaked"), entryOf("partner", "order", "partner"))
+			onWire(t, func(w *wire) {
+				var held []net.Conn
+				for range share {
+					held = append(held, hold(t, w))
+					synctest.Wait()
+				}
+				partner := w.publicAt.dial(t)
+				go keepBusy(partner, signedBy("partner", "GET /v1/orders/"+someID+" HTTP/1.1\r\nHost: h\r\n\r\n"))
+				synctest.Wait()
+				writeKeys(t, path, entryOf("shop", "order", "new"), entryOf("partner", "order", "partner"))
+				if err := w.server.Reload(); err != nil {
+					t.Fatal(err)
+				}
+				for _, c := range held {
+					if f, ok := c.(*frameClient); ok {
+						f.open("GET /livez")
+					}
+				}
+				<-time.After(2 * time.Second)
+				if open := w.counter("connections"); open != 1 {
+					t.Errorf("%v connections are open, want only the partner's", open)
+				}
+				if status := statusAt(t, w.publicAt, signedBy("new", request)); status != 200 {
+					t.Errorf("the new key: %d", status)
+				}
+				closeAll(append(held, partner))
+			}, withKeysFile(t, path), func(c *Config) { c.MaxConns = limit })
 		})
 	}
 }

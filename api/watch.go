@@ -45,7 +45,11 @@ func (req *request) getWatch() *problem {
 	}
 	ctx, cancel := req.context()
 	defer cancel()
-	view, err := req.server.cfg.Monitor.Watch(ctx, sku, since)
+	var view *watch.View
+	var err error
+	if p := req.inTurn(ctx, func() { view, err = req.server.cfg.Monitor.Watch(ctx, sku, since) }); p != nil {
+		return p
+	}
 	switch {
 	case errors.Is(err, watch.ErrUnknownSKU):
 		return &problem{code: stock.SKUNotFound}
@@ -98,7 +102,11 @@ func (req *request) getAudit() *problem {
 	}
 	ctx, cancel := req.context()
 	defer cancel()
-	return req.writePage(appendValue(req.out, req.server.cfg.Monitor.Audit(ctx, from, limit)))
+	var body []byte
+	if p := req.inTurn(ctx, func() { body = appendValue(req.out, req.server.cfg.Monitor.Audit(ctx, from, limit)) }); p != nil {
+		return p
+	}
+	return req.writePage(body)
 }
 
 // countRequest counts a completed request of the public listener. Only requests that reached the

@@ -1,0 +1,52 @@
+package api
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"time"
+)
+
+// readTurns limits the processors that one key name can occupy with the expensive reads of the
+// admin listener. One such read takes milliseconds, so a few hundred at once would make every step
+// of an order wait for a second.
+//
+// Each key name has its own turns for each route, so a read that waits for a slow peer delays
+// neither other keys nor other routes. The zero value is ready to use.
+type readTurns struct {
+	byReader sync.Map // of turnKey to a channel with one element per running read
+}
+
+type turnKey struct{ keyName, route string }
+
+// halfOfProcessors is the number of turns for work that must leave room for orders.
+func halfOfProcessors() int { return max(1, runtime.GOMAXPROCS(0)/2) }
+
+func (t *readTurns) of(key turnKey) chan struct{} {
+	turns, ok := t.byReader.Load(key)
+	if !ok {
+		turns, _ = t.byReader.LoadOrStore(key, make(chan struct{}, halfOfProcessors()))
+	}
+	return turns.(chan struct{})
+}
+
+// inTurn runs read when the caller has a turn. It leaves half of the time until the deadline of ctx
+// to read. read must not write the response, because a slow client would keep the turn.
+func (req *request) inTurn(ctx context.Context, read func()) *problem {
+	turns := req.server.readTurns.of(turnKey{req.caller.Name, req.route.name})
+	select {
+	case turns <- struct{}{}:
+	default:
+		deadline, _ := ctx.Deadline()
+		select {
+		case turns <- struct{}{}:
+		case <-time.After(time.Until(deadline) / 2):
+			return overloaded(boundAdminReads)
+		case <-ctx.Done():
+			return overloaded(boundAdminReads)
+		}
+	}
+	defer func() { <-turns }()
+	read()
+	return nil
+}
