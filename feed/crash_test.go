@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -126,5 +127,53 @@ func TestCrashRestoresOverlappingSegment(t *testing.T) {
 			disk.WriteFile(name, old.ReadFile(name))
 		}
 		open(t, config(disk.Clone()), log).want(span{2, 29})
+	})
+}
+
+// outOfFiles fails one kind of operation for a while.
+func outOfFiles(disk *vfstest.FS, kind vfstest.OpKind, cause error, d time.Duration) {
+	end := time.Now().Add(d)
+	disk.SetHook(func(op vfstest.Op) error {
+		if op.Kind == kind && time.Now().Before(end) {
+			return cause
+		}
+		return nil
+	})
+}
+
+func TestBriefLackOfDescriptorsLeavesNoGap(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []vfstest.OpKind{vfstest.OpOpen, vfstest.OpSyncDir} {
+		for _, cause := range []error{syscall.EMFILE, syscall.ENFILE} {
+			synctest.Test(t, func(t *testing.T) {
+				disk := vfstest.NewFS()
+				f := open(t, config(disk), newHistory(t, 30, 3))
+				f.write(0, 10)
+				outOfFiles(disk, kind, cause, 10*time.Second)
+				f.write(10, 20)
+				f.apply(20, 29)
+				must(t, f.writer.Sync())
+				f.want(span{0, 29})
+				for seed := range uint64(5) {
+					open(t, config(disk.Crash(rand.New(rand.NewPCG(seed, 0)))), f.log).want(span{0, 29})
+				}
+			})
+		}
+	}
+}
+
+func TestLastingLackOfDescriptorsBlocksNoSnapshot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfstest.NewFS()
+		f := open(t, config(disk), newHistory(t, 30, 3))
+		outOfFiles(disk, vfstest.OpOpen, syscall.EMFILE, 45*time.Second)
+		for i := uint64(0); i < 20; i += 5 {
+			f.apply(i, i+5)
+			must(t, f.writer.Sync())
+		}
+		disk.SetHook(nil)
+		f.write(20, 29)
+		f.want(span{20, 29})
 	})
 }

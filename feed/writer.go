@@ -19,6 +19,9 @@ const (
 	// ageChecks is how often per Config.Age an idle writer applies that limit. Events then outlive
 	// the limit only by a small fraction.
 	ageChecks = 64
+	// Without a free file descriptor, the writer retries at this interval. It gives up after
+	// maxDescriptorWait, because a snapshot waits for it.
+	descriptorPause, maxDescriptorWait = 100 * time.Millisecond, 30 * time.Second
 )
 
 // batch holds the frames of the log entries in (after, last]. If after is above the last entry of
@@ -228,7 +231,10 @@ func (w *Writer) writeSome(frames []byte) (n int, err error) {
 	}()
 	s.trim()
 	if w.file == nil {
-		w.file, err = s.cfg.FS.Open(s.path(g.openName()), vfs.Create)
+		err = w.withDescriptor(func() (err error) {
+			w.file, err = s.cfg.FS.Open(s.path(g.openName()), vfs.Create)
+			return err
+		})
 		if err != nil {
 			return 0, err
 		}
@@ -254,7 +260,7 @@ func (w *Writer) sync() {
 		return
 	}
 	// After an error, any part of the file may be lost later. Readers would then report a gap.
-	if err := w.store.sync(w.file); err != nil {
+	if err := w.syncFile(); err != nil {
 		w.report(err)
 		w.rotate(w.active.last)
 	}
@@ -283,10 +289,32 @@ func (w *Writer) seal(g *segment) error {
 	if g.last == g.after {
 		return errors.Join(w.file.Close(), s.cfg.FS.Remove(s.path(g.openName())))
 	}
-	if err := errors.Join(s.sync(w.file), w.file.Close()); err != nil {
+	if err := errors.Join(w.syncFile(), w.file.Close()); err != nil {
 		return err // The next start checks the file, because it keeps its name.
 	}
 	return s.cfg.FS.Rename(s.path(g.openName()), s.path(g.sealedName()))
+}
+
+// syncFile needs a descriptor for the directory.
+func (w *Writer) syncFile() error {
+	return w.withDescriptor(func() error { return w.store.sync(w.file) })
+}
+
+// withDescriptor repeats an operation while it fails for lack of a file descriptor. New events wait
+// in memory, as they do for a slow disk. A writer that has given up once does not wait again until
+// a write succeeds.
+func (w *Writer) withDescriptor(operation func() error) error {
+	for waited := time.Duration(0); ; waited += descriptorPause {
+		err := operation()
+		if !vfs.IsOutOfFiles(err) || w.failing || waited >= maxDescriptorWait {
+			return err
+		}
+		select {
+		case <-time.After(descriptorPause):
+		case <-w.stop:
+			return err
+		}
+	}
 }
 
 // report logs the first of consecutive errors.

@@ -68,7 +68,7 @@ func ExitCode(err error) int {
 	switch {
 	case err == nil:
 		return 0
-	case isOutOfFiles(err): // The data is intact, even if the log has stopped.
+	case vfs.IsOutOfFiles(err): // The data is intact, even if the log has stopped.
 		return exitUnusable
 	case is(ErrDataDir, ErrDuplicate, ErrListen, wal.ErrNewerFormat, wal.ErrOldFormat, wal.ErrOtherCluster, vfs.ErrLocked,
 		raftgroup.ErrSnapshotVersion, raftgroup.ErrSnapshotForeign, actors.ErrClock):

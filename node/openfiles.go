@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"syscall"
 
 	"holdfast/api"
 	"holdfast/cluster/peer"
+	"holdfast/internal/vfs"
 )
 
 const (
@@ -83,11 +83,7 @@ func (n *Node) budgetOpenFiles() error {
 	return nil
 }
 
-func isOutOfFiles(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
-}
-
-// openFilesError adds the next step to an error that isOutOfFiles.
+// openFilesError adds the next step to an error that vfs.IsOutOfFiles.
 type openFilesError struct{ error }
 
 func (e openFilesError) Error() string {
@@ -97,9 +93,9 @@ func (e openFilesError) Error() string {
 
 func (e openFilesError) Unwrap() error { return e.error }
 
-// explainOpenFiles wraps an error that isOutOfFiles, unless it is already wrapped.
+// explainOpenFiles wraps an error that vfs.IsOutOfFiles, unless it is already wrapped.
 func explainOpenFiles(err error) error {
-	if _, explained := errors.AsType[openFilesError](err); explained || !isOutOfFiles(err) {
+	if _, explained := errors.AsType[openFilesError](err); explained || !vfs.IsOutOfFiles(err) {
 		return err
 	}
 	return openFilesError{err}

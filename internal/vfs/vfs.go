@@ -12,6 +12,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 )
 
 var (
@@ -20,6 +21,12 @@ var (
 	// ErrNotRegular means that a name belongs to a directory, a pipe or a device.
 	ErrNotRegular = fmt.Errorf("%w: not a regular file", errors.ErrUnsupported)
 )
+
+// IsOutOfFiles reports whether the process or the system had no free file descriptor. Such an error
+// has damaged nothing, and ends when any file or connection is closed.
+func IsOutOfFiles(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+}
 
 // OpenMode is the mode of FS.Open.
 type OpenMode int
