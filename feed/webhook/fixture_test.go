@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -41,6 +40,8 @@ type fixture struct {
 	feed       string
 	pageEvents int
 	problems   []int // statuses of the next reads
+	// delays has one entry for each node, which responds that much later.
+	delays []time.Duration
 
 	// down makes the receiver refuse connections.
 	down bool
@@ -55,7 +56,7 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T, feed string) *fixture {
-	f := &fixture{t: t, fs: vfstest.NewFS(), feed: feed, pageEvents: 3000, behave: accept}
+	f := &fixture{t: t, fs: vfstest.NewFS(), feed: feed, pageEvents: 3000, delays: []time.Duration{0}, behave: accept}
 	f.cfg = Config{
 		Query: client.FeedQuery{Cursor: "0"}, MaxEvents: DefaultPageEvents, MaxBytes: DefaultPageBytes, Heartbeat: DefaultHeartbeat,
 		StateFile: stateFile, Logger: slog.New(slog.NewTextHandler(&f.log, nil)),
@@ -70,11 +71,17 @@ func (f *fixture) run(d time.Duration) error {
 	ctx, stop := context.WithTimeout(f.t.Context(), d)
 	defer stop()
 	cfg := f.cfg
-	node, err1 := client.New(client.Config{AdminAddr: "node:1", HTTP: &http.Client{Transport: f}})
-	receiver, err2 := NewReceiver(ReceiverConfig{
+	for port := range f.delays {
+		node, err := client.New(client.Config{AdminAddr: fmt.Sprint("node:", port+1), HTTP: &http.Client{Transport: f}})
+		if err != nil {
+			f.t.Fatal(err)
+		}
+		cfg.Nodes = append(cfg.Nodes, node)
+	}
+	receiver, err := NewReceiver(ReceiverConfig{
 		URL: "http://shop.example/hooks", AllowHTTP: true, Secrets: strings.Join(secrets, "\n"), Timeout: DefaultTimeout,
 	})
-	if err := errors.Join(err1, err2); err != nil {
+	if err != nil {
 		f.t.Fatal(err)
 	}
 	conns := &pipes{make(chan net.Conn), make(chan struct{})}
@@ -89,7 +96,7 @@ func (f *fixture) run(d time.Duration) error {
 		}
 		return conns.dial()
 	}
-	cfg.Nodes, cfg.Receiver, cfg.FS = []*client.Client{node}, receiver, f.fs
+	cfg.Receiver, cfg.FS = receiver, f.fs
 	return Run(ctx, cfg)
 }
 
@@ -141,6 +148,12 @@ func offsetOf(id string) int {
 
 // RoundTrip serves the feed. An event has about 300 bytes, as in a real sale.
 func (f *fixture) RoundTrip(r *http.Request) (*http.Response, error) {
+	port, _ := strconv.Atoi(r.URL.Port())
+	select {
+	case <-time.After(f.delays[port-1]):
+	case <-r.Context().Done():
+		return nil, r.Context().Err()
+	}
 	w := httptest.NewRecorder()
 	if len(f.problems) > 0 {
 		w.WriteHeader(f.problems[0])

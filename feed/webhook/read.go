@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// feedWait is below the idle timeout of common proxies.
-	feedWait = 20 * time.Second
+	// A frozen node looks like a node that waits for events. So the wait is short, and the relay
+	// tries another node after failoverTimeout.
+	feedWait, failoverTimeout = time.Second, 4 * time.Second
 	// The pause after a failure doubles. The cluster usually recovers within an election.
 	firstReadPause, maxReadPause = 100 * time.Millisecond, 10 * time.Second
 	// readAhead pages of at most 1 MiB wait for the sender. Then the reader stops, so the nodes
@@ -41,9 +42,6 @@ func (r *relay) read(ctx context.Context, cursor string) {
 		if cursor != "" {
 			q.Cursor, q.Wait = cursor, feedWait
 		}
-		if cursor != "" && r.Heartbeat > 0 {
-			q.Wait = min(feedWait, r.Heartbeat)
-		}
 		page, err := r.fetch(ctx, q)
 		select {
 		case r.pages <- readResult{page, err}:
@@ -60,7 +58,7 @@ func (r *relay) read(ctx context.Context, cursor string) {
 // fetch retries temporary failures, each time at the next node.
 func (r *relay) fetch(ctx context.Context, q client.FeedQuery) (client.FeedPage, error) {
 	for pause := firstReadPause; ; pause = min(2*pause, maxReadPause) {
-		page, err := r.Nodes[r.node].Feed(ctx, q)
+		page, err := r.request(ctx, q, pause == firstReadPause)
 		problem, _ := errors.AsType[*client.Problem](err)
 		switch code := client.CodeOf(err); {
 		case err == nil || ctx.Err() != nil:
@@ -80,4 +78,15 @@ func (r *relay) fetch(ctx context.Context, q client.FeedQuery) (client.FeedPage,
 			return page, ctx.Err()
 		}
 	}
+}
+
+// request reads a page from the current node. Only the first attempt ends at failoverTimeout, so
+// that the relay still advances if all nodes are slower than that.
+func (r *relay) request(ctx context.Context, q client.FeedQuery, first bool) (client.FeedPage, error) {
+	if first && len(r.Nodes) > 1 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, failoverTimeout)
+		defer cancel()
+	}
+	return r.Nodes[r.node].Feed(ctx, q)
 }

@@ -347,6 +347,28 @@ func TestLogExplainsTheStartAndFailedReads(t *testing.T) {
 	}
 }
 
+func TestSlowNodesDelayEventsOnlyBriefly(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		delays []time.Duration
+		within time.Duration
+	}{
+		"one is frozen":        {[]time.Duration{time.Hour, 0}, 5 * time.Second},
+		"all are slow":         {[]time.Duration{6 * time.Second, 6 * time.Second}, 11 * time.Second},
+		"the only one is slow": {[]time.Duration{6 * time.Second}, 7 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t, "x")
+				f.mustRun(time.Minute)
+				f.feed, f.delays = "xx", c.delays
+				f.mustRun(c.within)
+				f.wantAllApplied()
+			})
+		})
+	}
+}
+
 func TestErrorsThatEndTheRelay(t *testing.T) {
 	for want, prepare := range map[string]func(*fixture){
 		"cursor_expired (410): ; resync":   func(f *fixture) { f.problems = []int{410} },
