@@ -25,6 +25,6 @@ func newMetrics(registerer prometheus.Registerer) metrics {
 		}, []string{"reason"}),
 		oldest:    gauge("holdfast_relay_pending_timestamp_seconds", "Time of the first pending event, or 0 if there is none."),
 		pageBytes: gauge("holdfast_relay_page_bytes", "Current limit for the body of a page (max-page-bytes)."),
-		skipped:   gauge("holdfast_relay_skipped_events", "Events that were skipped and not resent."),
+		skipped:   gauge("holdfast_relay_skipped_events", "Skipped events that the receiver has not accepted yet."),
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast/client"
+	"holdfast/internal/vfs"
 	"holdfast/internal/vfs/vfstest"
 )
 
@@ -237,6 +238,40 @@ func TestResentEventsNeverReuseACursor(t *testing.T) {
 			seen[d.next] = true
 		}
 	})
+}
+
+func TestResentEventKeepsItsFileUntilItIsAccepted(t *testing.T) {
+	t.Parallel()
+	for name, interrupt := range map[string]func(*fixture){
+		"lost state file": (*fixture).loseStateFile,
+		"skipped again":   func(f *fixture) { f.request(Skip, 1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t, "xxx")
+				f.behave = when(has(1), respond(422))
+				f.mustRun(time.Minute)
+				f.request(Skip, 1)
+				f.request(Resend, 1)
+				interrupt(f)
+				f.behave = accept
+				f.request(Resend, 1)
+				f.wantApplied(0, 2, 1)
+				if left, _ := f.fs.List(skippedDir(stateFile)); len(left) > 0 {
+					t.Errorf("files are left: %q", left)
+				}
+			})
+		})
+	}
+}
+
+// request calls Skip or Resend for an event, and runs the relay.
+func (f *fixture) request(command func(vfs.FS, string, string) error, event int) {
+	f.t.Helper()
+	if err := command(f.fs, stateFile, eventID(event)); err != nil {
+		f.t.Fatal(err)
+	}
+	f.mustRun(time.Minute)
 }
 
 func TestFullDiskNamesTheNextStepAndLosesNothing(t *testing.T) {

@@ -54,8 +54,8 @@ func (r *relay) send(ctx context.Context) error {
 	resp := r.Receiver.post(ctx, &m)
 	switch {
 	case resp.err == nil:
-		r.accepted(&m, time.Since(start))
-		return nil
+		r.adaptSize(&m, time.Since(start))
+		return r.accepted(&m)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case resp.status == http.StatusGone:
@@ -84,22 +84,30 @@ func (r *relay) nextMessage() message {
 	return s.page(s.fit(r.MaxEvents, r.size.bytes))
 }
 
-func (r *relay) accepted(m *message, took time.Duration) {
-	failed := r.failures
-	if failed.count > 0 {
-		r.Logger.Info("webhook delivered", "id", m.id, "events", len(m.events), "attempt", failed.count+1)
-	}
+// adaptSize sets the size of the next pages after the receiver has responded to m with 2xx.
+func (r *relay) adaptSize(m *message, took time.Duration) {
 	switch {
-	case failed.blameSize(m):
+	case r.failures.blameSize(m):
 		r.size.keep()
-	case failed.count > 0:
+	case r.failures.count > 0:
 		r.size.release()
 	case took < r.Receiver.timeout/4: // Twice the size then still leaves a margin.
 		r.size.grow(len(m.body))
 	}
+}
+
+// accepted removes the entries of a message that the receiver has committed.
+func (r *relay) accepted(m *message) error {
+	if r.failures.count > 0 {
+		r.Logger.Info("webhook delivered", "id", m.id, "events", len(m.events), "attempt", r.failures.count+1)
+	}
+	if err := r.removeFiles(r.state.Pending[:m.entries]); err != nil {
+		return err
+	}
 	r.state.remove(m.entries)
 	r.unsaved, r.failures, r.repeat, r.lastAccepted = true, failures{}, 0, time.Now()
 	r.metrics.events.Add(float64(len(m.events)))
+	return nil
 }
 
 // planRetry chooses the next message after m has failed, and returns the pause before it.

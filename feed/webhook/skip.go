@@ -1,7 +1,6 @@
 package webhook
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -93,8 +92,7 @@ func (r *relay) serveRequests() (served bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		err = cmp.Or(r.FS.Remove(filepath.Join(dir, name)), r.FS.SyncDir(dir))
-		if err != nil {
+		if err := removeFile(r.FS, filepath.Join(dir, name)); err != nil {
 			return false, err
 		}
 		served = true
@@ -121,7 +119,7 @@ func (r *relay) skip(id string) error {
 	return r.save()
 }
 
-// resend moves an event from its file to the end of the pending entries. The entry gets a new name
+// resend copies an event from its file to the end of the pending entries. The entry gets a new name
 // for the current position, because a receiver detects a repetition only if the cursor moves.
 func (r *relay) resend(id string) error {
 	s, file := &r.state, SkippedFile(r.StateFile, id)
@@ -139,11 +137,21 @@ func (r *relay) resend(id string) error {
 		s.Resent++
 		// The counter begins again when the state file is lost, so it is not unique without the ID.
 		e.Next = fmt.Sprintf("%s~%d-%s", withoutLabel(s.Cursor), s.Resent, id)
-		s.Pending, r.unsaved = append(s.Pending, e), true
+		s.Pending = append(s.Pending, e)
 	}
-	if err := r.save(); err != nil {
-		return err
-	}
+	s.Pending[s.find(id)].HasFile, r.unsaved = true, true
 	r.Logger.Info("resending a skipped event", "event", id)
-	return r.FS.Remove(file)
+	return r.save()
+}
+
+// removeFiles deletes the files of the resent events among accepted entries.
+func (r *relay) removeFiles(accepted []entry) error {
+	for _, e := range accepted {
+		if e.HasFile && e.hasEvent() { // Otherwise it has been skipped again.
+			if err := removeFile(r.FS, SkippedFile(r.StateFile, e.ID)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

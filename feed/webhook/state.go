@@ -42,6 +42,8 @@ type entry struct {
 	// Next and More are set on the last entry of a page of the feed.
 	Next string `json:"next,omitempty"`
 	More bool   `json:"more,omitempty"`
+	// HasFile is set for a resent event. Its file stays until the receiver has accepted it.
+	HasFile bool `json:"has_file,omitempty"`
 
 	event []byte // JSON in one line; empty for a heartbeat and for a skipped event
 }
@@ -161,4 +163,15 @@ func replaceFile(files vfs.FS, path string, content []byte) error {
 		return err
 	}
 	return files.SyncDir(filepath.Dir(path))
+}
+
+// removeFile deletes a file durably, if it exists.
+func removeFile(files vfs.FS, path string) error {
+	if err := files.Remove(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	dir := filepath.Dir(path)
+	return files.SyncDir(dir)
 }
