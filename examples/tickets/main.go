@@ -104,6 +104,10 @@ func receive(db *sql.DB, hook *webhooks.Webhook) http.HandlerFunc {
 		if err != nil || hook.Verify(body, r.Header) != nil || json.Unmarshal(body, &message) != nil {
 			http.Error(w, "invalid webhook", http.StatusBadRequest)
 		} else if err := apply(db, message.Data); errors.Is(err, errCursor) {
+			var stored string
+			if db.QueryRow(`select cursor from position`).Scan(&stored) == nil {
+				w.Header().Set("Holdfast-Cursor", stored)
+			}
 			http.Error(w, err.Error(), http.StatusConflict)
 		} else if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)

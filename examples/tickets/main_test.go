@@ -56,6 +56,9 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 		r.Header.Set("Webhook-Timestamp", fmt.Sprint(now.Unix()))
 		r.Header.Set("Webhook-Signature", signature)
 		receive(db, hook)(w, r)
+		if stored := w.Header().Get("Holdfast-Cursor"); w.Code == 409 && stored != "b" {
+			t.Errorf("%+v: the response reports the cursor %q", c, stored)
+		}
 		var tickets int
 		if err := db.QueryRow(`select count(*) from tickets`).Scan(&tickets); err != nil || w.Code != c.status || tickets != c.tickets {
 			t.Errorf("%+v: status %d, %d tickets, %v", c, w.Code, tickets, err)

@@ -244,6 +244,8 @@ func (d *delivery) commit() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
+	case d.next == "": // a single event
+		f.applied = append(f.applied, d.events...)
 	case f.cursor == "" || f.cursor == d.cursor:
 		f.cursor, f.applied = d.next, append(f.applied, d.events...)
 	case f.cursor != d.next:
@@ -256,6 +258,15 @@ func (d *delivery) commit() int {
 type behavior func(http.ResponseWriter, *delivery)
 
 func accept(w http.ResponseWriter, d *delivery) { w.WriteHeader(d.commit()) }
+
+// acceptOrReport also reports the stored cursor, as the receiver of docs/webhooks.md does.
+func acceptOrReport(w http.ResponseWriter, d *delivery) {
+	status := d.commit()
+	if status == http.StatusConflict {
+		w.Header().Set("Holdfast-Cursor", d.f.cursor)
+	}
+	w.WriteHeader(status)
+}
 
 func hang(_ http.ResponseWriter, d *delivery) { <-d.ctx.Done() }
 

@@ -34,7 +34,7 @@ func (s *state) page(n int) message {
 	next := cursorAfter(s.Chain, entries)
 	m := message{entries: n, body: make([]byte, 0, s.pageBytes(n))}
 	timestamp := time.UnixMilli(last.Time).UTC().Format(timeLayout)
-	m.body = fmt.Appendf(m.body, pageHead, timestamp, s.Chain, next, last.More || last.Next == "")
+	m.body = fmt.Appendf(m.body, pageHead, timestamp, s.pageCursor(), next, last.More || last.Next == "")
 	for _, e := range entries {
 		if !e.hasEvent() {
 			continue
@@ -46,7 +46,7 @@ func (s *state) page(n int) message {
 	}
 	m.body = append(m.body, pageTail...)
 	if len(m.events) == 0 {
-		m.id = fmt.Sprintf("heartbeat_%.12x", sha256.Sum256([]byte(s.Chain+" "+next)))
+		m.id = fmt.Sprintf("heartbeat_%.12x", sha256.Sum256([]byte(s.pageCursor()+" "+next)))
 	} else {
 		m.id = m.events[0] + "_" + m.events[len(m.events)-1]
 	}
@@ -74,7 +74,7 @@ func (s *state) fit(maxEntries, maxBytes int) int {
 
 // pageBytes returns an upper bound for the body with the first n pending entries.
 func (s *state) pageBytes(n int) int {
-	return envelopeBytes + len(s.Chain) + len(cursorAfter(s.Chain, s.Pending[:n])) + eventBytes(s.Pending[:n])
+	return envelopeBytes + len(s.pageCursor()) + len(cursorAfter(s.Chain, s.Pending[:n])) + eventBytes(s.Pending[:n])
 }
 
 // eventBytes includes one separator for each entry.

@@ -33,6 +33,8 @@ const (
 	maxBodyBytes, maxBodyWait = 64 << 10, 100 * time.Millisecond
 	// maxLoggedBytes of an error's body or location are logged.
 	maxLoggedBytes = 200
+	// cursorHeader is optional in a response with 409, and has the receiver's stored cursor.
+	cursorHeader = "Holdfast-Cursor"
 )
 
 // ErrGone means that the receiver wants no more webhooks.
@@ -155,6 +157,9 @@ func statusError(resp *http.Response, body []byte) error {
 	}
 	return fmt.Errorf("status %d: %.*s", resp.StatusCode, maxLoggedBytes, text)
 }
+
+// cursor returns the receiver's cursor, or "" if the response does not have it.
+func (r *response) cursor() string { return r.header.Get(cursorHeader) }
 
 // retryAfter accepts seconds or a date. The result is 0 or negative for any other value.
 func (r *response) retryAfter() time.Duration {

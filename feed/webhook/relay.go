@@ -180,7 +180,7 @@ func (r *relay) pageIsFull() bool {
 func (r *relay) heartbeatIsDue() bool {
 	// A heartbeat that only removed a label would return the receiver to the cursor before a resent
 	// event, and a delayed copy of that page would be applied again.
-	moved := withoutLabel(r.state.Chain) != withoutLabel(r.state.Cursor)
+	moved := withoutLabel(r.state.pageCursor()) != withoutLabel(r.state.Cursor)
 	return moved && !r.Single && r.Heartbeat > 0 && time.Since(r.lastAccepted) >= r.Heartbeat
 }
 

@@ -194,15 +194,48 @@ func TestReceiverAtAnotherCursorIsNotMistakenForARejectedEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, "xxxxxx")
-		f.cursor = "4"
+		f.cursor, f.behave = "4", acceptOrReport
 		f.mustRun(time.Minute)
-		f.wantLog("reason=cursor", "skipping does not help", "--cursor set to the receiver's cursor")
+		f.wantLog("reason=cursor", "receiver_cursor=4", "skipping does not help", "--cursor set to the receiver's cursor")
 		if strings.Contains(f.log.String(), "command=") {
 			t.Errorf("the log suggests a skip: %.3000s", &f.log)
 		}
 		f.loseStateFile()
 		f.mustRun(time.Minute)
 		f.wantApplied(4, 5)
+	})
+}
+
+// The committed page can never be repeated, so only the receiver's cursor shows that it arrived.
+func TestLostResponseAndLoweredLimitBlockNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, strings.Repeat("x", sentEvents))
+		f.behave = func(w http.ResponseWriter, d *delivery) {
+			switch {
+			case d.number == 0:
+				d.commit()
+				reset(w, d)
+			case larger(limit)(d):
+				w.WriteHeader(http.StatusRequestEntityTooLarge)
+			default:
+				acceptOrReport(w, d)
+			}
+		}
+		f.mustRun(time.Minute)
+		f.wantAllApplied()
+	})
+}
+
+func TestPagesContinueAfterSingleEvents(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, "")
+		for _, single := range []bool{false, true, true, false, false, true, false} {
+			f.feed, f.cfg.Single = f.feed+"xx", single
+			f.mustRun(time.Minute)
+		}
+		f.wantAllApplied()
 	})
 }
 

@@ -40,7 +40,7 @@ func (f *failures) blameSize(m *message) bool {
 // send makes one attempt to deliver pending entries, and waits if it fails.
 func (r *relay) send(ctx context.Context) error {
 	if r.Single && !r.state.Pending[0].hasEvent() { // The receiver has no cursor to move.
-		r.state.remove(1)
+		r.state.remove(1, true)
 		r.unsaved = true
 		return nil
 	}
@@ -65,8 +65,13 @@ func (r *relay) send(ctx context.Context) error {
 	if cause == causeCursor && r.Single { // The receiver has no cursor.
 		cause = causeRejected
 	}
+	if n := r.state.cutAt(resp.cursor()); cause == causeCursor && n > 0 {
+		// The receiver has committed that page, and its response was lost.
+		committed := r.state.page(n)
+		return r.accepted(&committed)
+	}
 	pause := max(r.planRetry(&m, cause), resp.retryAfter())
-	r.logFailure(&m, cause, resp.err, pause)
+	r.logFailure(&m, cause, &resp, pause)
 	r.metrics.failures.WithLabelValues(cause.name).Inc()
 	return r.wait(ctx, pause)
 }
@@ -104,7 +109,7 @@ func (r *relay) accepted(m *message) error {
 	if err := r.removeFiles(r.state.Pending[:m.entries]); err != nil {
 		return err
 	}
-	r.state.remove(m.entries)
+	r.state.remove(m.entries, r.Single)
 	r.unsaved, r.failures, r.repeat, r.lastAccepted = true, failures{}, 0, time.Now()
 	r.metrics.events.Add(float64(len(m.events)))
 	return nil
@@ -155,12 +160,13 @@ func (r *relay) passEmptyPage() {
 	}
 }
 
-func (r *relay) logFailure(m *message, cause *cause, err error, pause time.Duration) {
+func (r *relay) logFailure(m *message, cause *cause, resp *response, pause time.Duration) {
 	log := r.Logger.With("id", m.id, "events", len(m.events), "bytes", len(m.body), "attempt", r.failures.count,
-		"reason", cause.name, "error", err, "retry_in", pause.Round(time.Millisecond), "advice", cause.advice)
+		"reason", cause.name, "error", resp.err, "retry_in", pause.Round(time.Millisecond), "advice", cause.advice)
 	switch {
 	case cause == causeCursor && len(m.events) <= 1:
-		log.Error("webhook failed; retrying; the receiver is at another cursor, so skipping does not help")
+		log.Error("webhook failed; retrying; the receiver is at another cursor, so skipping does not help",
+			"receiver_cursor", cmp.Or(resp.cursor(), "unknown; send it in the header "+cursorHeader))
 	case cause.content && len(m.events) == 1:
 		log.Error("webhook failed; retrying; later events wait, so if only this event fails, skip it",
 			"event", m.events[0], "command", r.SkipCommand(m.events[0]))

@@ -21,15 +21,18 @@ const maxFileBytes = 4 * MaxPageBytes
 // state is the content of the state file. The first line has the exported fields, and each further
 // line has the event of one pending entry. So the events are written without encoding them again.
 type state struct {
-	// Chain is the next_cursor of the last accepted page, and so the cursor of the next page.
+	// Chain is the feed's position before Pending: the next_cursor of the last accepted page.
 	Chain string `json:"chain"`
+	// BeforeSingle is where the receiver's cursor has stayed while single events moved Chain. It is
+	// empty again after the next accepted page.
+	BeforeSingle string `json:"before_single,omitempty"`
 	// Cursor is the feed's position after Pending. It is empty before the first read.
 	Cursor  string  `json:"cursor"`
 	Pending []entry `json:"pending"`
 	// Cuts are the places in Pending at which a sent page has ended, in ascending order. The
 	// receiver may have committed any of those pages, even if its response was an error.
 	//
-	// Invariant: the receiver is at Chain, or after Pending[:n] for an n in Cuts.
+	// Invariant: the receiver is at pageCursor(), or after Pending[:n] for an n in Cuts.
 	Cuts []int `json:"cuts"`
 	// Resent counts the resent events. It gives each of them a cursor of its own.
 	Resent int `json:"resent"`
@@ -78,9 +81,27 @@ func (s *state) addCut(n int) bool {
 	return !found
 }
 
-// remove drops the first n entries, which the receiver has accepted. Later cuts stay, so that the
-// parts of a divided page end where that page ended.
-func (s *state) remove(n int) {
+// pageCursor returns the cursor of the next page.
+func (s *state) pageCursor() string { return cmp.Or(s.BeforeSingle, s.Chain) }
+
+// cutAt returns the cut whose page has this next_cursor, or 0.
+func (s *state) cutAt(cursor string) int {
+	for _, n := range s.Cuts {
+		if cursorAfter(s.Chain, s.Pending[:n]) == cursor {
+			return n
+		}
+	}
+	return 0
+}
+
+// remove drops the first n entries, which the receiver has accepted as a page or as a single event.
+// Later cuts stay, so that the parts of a divided page end where that page ended.
+func (s *state) remove(n int, single bool) {
+	if single {
+		s.BeforeSingle = s.pageCursor()
+	} else {
+		s.BeforeSingle = ""
+	}
 	s.Chain = cursorAfter(s.Chain, s.Pending[:n])
 	s.Pending = slices.Delete(s.Pending, 0, n)
 	s.Cuts = slices.DeleteFunc(s.Cuts, func(cut int) bool { return cut <= n })
