@@ -87,7 +87,7 @@ func apply(db *sql.DB, page client.FeedPage) error {
 		if err == nil && e.Type == "order.confirmed" {
 			err = json.Unmarshal(e.Data, &o)
 			if err == nil {
-				_, err = tx.Exec(`insert into tickets values ($1, $2)`, o.Order, o.User)
+				_, err = tx.Exec(`insert into tickets values ($1, $2) on conflict do nothing`, o.Order, o.User)
 			}
 		}
 	}

@@ -37,18 +37,22 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	if _, err := db.Exec(`create table tickets (order_id, buyer); create table position as select 'start' as cursor`); err != nil {
+	if _, err := db.Exec(`create table tickets (order_id primary key, buyer); create table position as select 'start' as cursor`); err != nil {
 		t.Fatal(err)
 	}
 	hook, _ := webhooks.NewWebhookRaw([]byte("right"))
 	for _, c := range []struct {
-		from, to, secret string
-		status, tickets  int
+		from, to, order, secret string
+		status, tickets         int
 	}{
-		{"a", "b", "wrong", 400, 0}, {"a", "b", "right", 200, 1}, {"a", "b", "right", 200, 1},
-		{"c", "d", "right", 409, 1}, {"b", "c", "right", 200, 2},
+		{"a", "b", "1", "wrong", 400, 0}, {"a", "b", "1", "right", 200, 1},
+		{"a", "b", "other", "right", 200, 1}, // The cursors alone mark a repeated page.
+		{"c", "d", "3", "right", 409, 1}, {"b", "c", "2", "right", 200, 2},
+		{"c", "c~1", "1", "right", 200, 2}, // a resent event that had been committed
+		{"c~1", "d", "3", "right", 200, 3},
 	} {
-		body := fmt.Sprintf(`{"data":{"cursor":%q,"next_cursor":%q,"events":[{"type":"order.confirmed","data":{}}]}}`, c.from, c.to)
+		body := fmt.Sprintf(`{"data":{"cursor":%q,"next_cursor":%q,"events":[{"type":"order.confirmed","data":{"order":%q}}]}}`,
+			c.from, c.to, c.order)
 		signer, _ := webhooks.NewWebhookRaw([]byte(c.secret))
 		now, w, r := time.Now(), httptest.NewRecorder(), httptest.NewRequest("POST", "/", strings.NewReader(body))
 		signature, _ := signer.Sign("id", now, []byte(body))

@@ -211,7 +211,7 @@ func (a *app) feedResendCommand() *cobra.Command {
 		Example: "  holdfast feed resend 0-2-907-1-0 --state-file hook.state",
 		Long: `Make a relay send an event that "holdfast feed skip" has set aside. The event arrives after later
 events of its SKU. The skipped events are the files in the directory STATE-FILE.skipped.
-Check first that the receiver does not have the event, because its cursor cannot detect that.`,
+The event has a new cursor, so a receiver that already has it must detect that by a unique key.`,
 	})
 }
 
