@@ -7,8 +7,8 @@
 //
 // Invariants:
 //
-//   - A position advances only over events that a replica has returned or filtered, so it never
-//     passes a gap (R30).
+//   - A position advances only over events that a replica has returned, or that the filter
+//     excludes. So it never passes a gap that can have a selected event (R30).
 //   - A cursor is expired only if every replica of a shard has reported that it lacks the position.
 //   - The reader keeps no state about cursors or consumers.
 package reader
@@ -105,7 +105,7 @@ func New(cfg Config) *Reader { return &Reader{cfg} }
 type Query struct {
 	Cursor string // or Start, Now, Stored
 	Limit  int    // events, 1 to MaxLimit
-	// Optional filters. With SKU, the positions in the other shards do not advance.
+	// Optional filters. With SKU, the other shards are passed without reading them.
 	SKU   string
 	Types stock.EventTypes
 }
@@ -142,6 +142,7 @@ func (r *Reader) Read(ctx context.Context, q Query, visit Visitor) (Page, error)
 		i := (c.turn + step) % len(c.positions)
 		shard := uint32(i + 1)
 		if q.SKU != "" && shard != r.cfg.ShardOf(q.SKU) {
+			c.positions[i] = passShard(nodes, shard, c.positions[i])
 			continue
 		}
 		query := feed.Query{Shard: shard, From: c.positions[i], Limit: left, SKU: q.SKU, Types: q.Types}
@@ -171,6 +172,18 @@ func (r *Reader) Read(ctx context.Context, q Query, visit Visitor) (Page, error)
 	}
 	page.Next, page.More = c.String(), page.More || unavailable != nil
 	return page, nil
+}
+
+// passShard returns the position after the entries that a shard is known to have applied. A filter
+// for a SKU of another shard selects none of them. If the position stayed, the cursor would return
+// old events, or would have expired, as soon as the consumer changed its filter.
+func passShard(nodes []Node, shard uint32, p feed.Position) feed.Position {
+	for _, node := range nodes {
+		if applied := node.Applied[shard]; applied > 0 && applied >= p.Index {
+			p = feed.Position{Index: applied + 1}
+		}
+	}
+	return p
 }
 
 // consume visits the events of one shard and returns the position after the last accepted event.

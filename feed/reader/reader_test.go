@@ -203,6 +203,20 @@ func TestBusyShardStarvesNoOther(t *testing.T) {
 	}
 }
 
+func TestFilterForOneSKUAdvancesAllShards(t *testing.T) {
+	store := &replica{first: 5, last: 6}
+	r := cluster(3, store, &replica{first: 5, last: 5})[0]
+	// Shard 1 has deleted the position, and no node has reported the position in shard 2 yet.
+	got, page := describePage(t, r, Query{Cursor: cursorAt(ClusterTag{}, 1, 8, 6), Limit: 100, SKU: "s"})
+	if got != "[3:6]" {
+		t.Errorf("with the filter: %s", got)
+	}
+	store.last = 8
+	if got, _ := describePage(t, r, Query{Cursor: page.Next, Limit: 100}); got != "[1:7 1:8 2:8 3:7 3:8]" {
+		t.Errorf("without the filter: %s", got)
+	}
+}
+
 func TestUnavailableShardDelaysNoOther(t *testing.T) {
 	r := cluster(2, &replica{first: 5, last: 5}, &replica{last: 5, down: true})[0]
 	got, page := describePage(t, r, Query{Cursor: cursorAt(ClusterTag{}, 1, 5), Limit: 9})
