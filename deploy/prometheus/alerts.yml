@@ -242,3 +242,21 @@ groups:
           summary: "Holdfast {{ $labels.instance }}: its peer certificate expires within two weeks"
           description: "Peers reject an expired certificate. Replace it and send SIGHUP."
           runbook: docs/monitoring.md#holdfastpeercertificateexpiring
+      - alert: HoldfastRelayStalled
+        expr: 'up{job="holdfast-relay"} == 0 or time() - (holdfast_relay_pending_timestamp_seconds > 0) > 60 or sum by (job, instance) (increase(holdfast_relay_failures_total{reason="feed"}[2m])) > 5'
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "Holdfast relay {{ $labels.instance }}: webhooks do not arrive"
+          description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
+          runbook: docs/monitoring.md#holdfastrelaystalled
+      - alert: HoldfastRelaySkippedEvents
+        expr: holdfast_relay_skipped_events > 0
+        for: 1h
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast relay {{ $labels.instance }}: skipped events have not been delivered"
+          description: "An event was set aside more than an hour ago. Resend it, or delete its file."
+          runbook: docs/monitoring.md#holdfastrelayskippedevents

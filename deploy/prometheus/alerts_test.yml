@@ -831,3 +831,83 @@ tests:
       - alertname: HoldfastPeerCertificateExpiring
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastRelayStalled fires
+    interval: 30s
+    input_series:
+      - series: 'up{job="holdfast-relay", instance="down"}'
+        values: '0x40'
+      - series: 'holdfast_relay_pending_timestamp_seconds{job="holdfast-relay", instance="blocked"}'
+        values: '1x40'
+      - series: 'holdfast_relay_failures_total{job="holdfast-relay", instance="alone", reason="feed"}'
+        values: '0+2x40'
+    alert_rule_test:
+      - alertname: HoldfastRelayStalled
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              severity: "page"
+              job: "holdfast-relay"
+              instance: "down"
+            exp_annotations:
+              summary: "Holdfast relay down: webhooks do not arrive"
+              description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
+              runbook: docs/monitoring.md#holdfastrelaystalled
+          - exp_labels:
+              severity: "page"
+              job: "holdfast-relay"
+              instance: "blocked"
+            exp_annotations:
+              summary: "Holdfast relay blocked: webhooks do not arrive"
+              description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
+              runbook: docs/monitoring.md#holdfastrelaystalled
+          - exp_labels:
+              severity: "page"
+              job: "holdfast-relay"
+              instance: "alone"
+            exp_annotations:
+              summary: "Holdfast relay alone: webhooks do not arrive"
+              description: "For five minutes, the relay has been down, more than a minute behind, or unable to read the feed."
+              runbook: docs/monitoring.md#holdfastrelaystalled
+  - name: HoldfastRelayStalled does not fire
+    interval: 30s
+    input_series:
+      - series: 'up{job="holdfast-relay", instance="idle"}'
+        values: '1x40'
+      - series: 'holdfast_relay_pending_timestamp_seconds{job="holdfast-relay", instance="idle"}'
+        values: '0x40'
+      - series: 'holdfast_relay_pending_timestamp_seconds{job="holdfast-relay", instance="busy"}'
+        values: '1+30x40'
+      - series: 'holdfast_relay_failures_total{job="holdfast-relay", instance="busy", reason="too_large"}'
+        values: '0+9x40'
+      - series: 'holdfast_relay_failures_total{job="holdfast-relay", instance="idle", reason="feed"}'
+        values: '0x8 9x32'
+    alert_rule_test:
+      - alertname: HoldfastRelayStalled
+        eval_time: 10m
+        exp_alerts: []
+  - name: HoldfastRelaySkippedEvents fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_relay_skipped_events{job="holdfast-relay", instance="r1"}'
+        values: '1x130'
+    alert_rule_test:
+      - alertname: HoldfastRelaySkippedEvents
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast-relay"
+              instance: "r1"
+            exp_annotations:
+              summary: "Holdfast relay r1: skipped events have not been delivered"
+              description: "An event was set aside more than an hour ago. Resend it, or delete its file."
+              runbook: docs/monitoring.md#holdfastrelayskippedevents
+  - name: HoldfastRelaySkippedEvents does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_relay_skipped_events{job="holdfast-relay", instance="r1"}'
+        values: '1x100 0x30'
+    alert_rule_test:
+      - alertname: HoldfastRelaySkippedEvents
+        eval_time: 61m
+        exp_alerts: []

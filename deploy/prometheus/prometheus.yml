@@ -23,6 +23,11 @@ scrape_configs:
     static_configs:
       - targets: ["holdfast:8081"]
 
+  # The --metrics-addr of each webhook relay. HoldfastRelayStalled needs this job name.
+  # - job_name: holdfast-relay
+  #   static_configs:
+  #     - targets: ["relay:8083"]
+
   - job_name: prometheus
     static_configs:
       - targets: ["localhost:9090"]

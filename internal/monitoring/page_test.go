@@ -10,10 +10,10 @@ import (
 	"holdfast/internal/docstest"
 )
 
-// table returns the table of the page.
+// table returns the metrics of a node and of the webhook relay.
 func table(t testing.TB) Catalogue {
 	t.Helper()
-	c, err := Read(docstest.Read(t, "docs/monitoring.md"))
+	c, err := Read(docstest.Read(t, "docs/monitoring.md") + docstest.Read(t, "docs/webhooks.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
