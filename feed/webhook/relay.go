@@ -5,6 +5,9 @@
 // (send.go). Pages grow while the receiver is quick, and are divided when it fails (size.go,
 // failure.go). Only an operator can set an event aside (skip.go). Start reading at relay.step.
 //
+// An entry is a pending event or heartbeat. A cut is a number of entries that was sent as one page.
+// The relay keeps the cuts because a failed request may still have been committed.
+//
 // Invariants:
 //
 //   - A message is durable before it is sent, so a retry or a restart can repeat its ID and body.
@@ -76,13 +79,13 @@ type relay struct {
 	node      int          // index in Nodes; only the reader uses it
 
 	state    state
-	unsaved  bool  // state differs from the file
 	readErr  error // ends the relay after the pending events
 	size     pageSize
 	failures failures
 	// repeat is the number of entries in the next page, or 0 if size determines it.
-	repeat                     int
-	lastAccepted, lastRequests time.Time
+	repeat       int
+	lastAccepted time.Time // for the heartbeat
+	lastRequests time.Time // when serveRequests last listed the directory
 }
 
 // Run relays events until ctx ends, and then returns nil. It returns an error if the cluster
@@ -128,6 +131,7 @@ func openRelay(cfg Config) (*relay, error) {
 		Config: cfg, metrics: newMetrics(cfg.Registerer), pages: make(chan readResult, readAhead), state: s,
 		size: pageSize{bytes: min(firstPageBytes, cfg.MaxBytes), max: cfg.MaxBytes}, lastAccepted: time.Now(),
 	}
+	// A restart repeats the last page with the same ID, unless the limits have been lowered.
 	if len(s.Cuts) > 0 && s.fit(cfg.MaxEvents, cfg.MaxBytes) >= s.Cuts[0] {
 		r.repeat = s.Cuts[0]
 	}
@@ -159,7 +163,7 @@ func (r *relay) step(ctx context.Context) error {
 		r.receive(<-r.pages)
 	}
 	if len(s.Pending) == 0 && r.heartbeatIsDue() {
-		s.Pending, r.unsaved = append(s.Pending, entry{Time: time.Now().UnixMilli(), Next: s.Cursor}), true
+		s.addHeartbeat(time.Now())
 	}
 	r.passEmptyPage()
 	r.publish()
@@ -191,7 +195,6 @@ func (r *relay) receive(result readResult) {
 		r.readErr = result.err
 	case result.page.NextCursor != r.state.Cursor:
 		r.state.add(&result.page)
-		r.unsaved = true
 	}
 }
 
@@ -241,17 +244,10 @@ func (r *relay) wait(ctx context.Context, pause time.Duration) error {
 	}
 }
 
-// save writes the state file if the state has changed. An accepted page is removed from the file by
-// the write that stores the next page, so a page costs one write.
 func (r *relay) save() error {
-	if !r.unsaved {
-		return nil
-	}
-	err := r.state.save(r.FS, r.StateFile)
-	if err != nil {
+	if err := r.state.save(r.FS, r.StateFile); err != nil {
 		return fmt.Errorf("cannot write the state file: %w; keep the file, free or repair its disk, and start the relay again", err)
 	}
-	r.unsaved = false
 	return nil
 }
 

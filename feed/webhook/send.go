@@ -27,6 +27,22 @@ type failures struct {
 	timedOut int
 }
 
+func (f *failures) add(m *message, cause *cause) {
+	f.count++
+	if !slices.Contains(f.entries, m.entries) {
+		f.entries = append(f.entries, m.entries)
+	}
+	if cause == causeTimeout && (f.timedOut == 0 || m.entries < f.timedOut) {
+		f.timedOut = m.entries
+	}
+}
+
+// backOff returns a pause that is twice as long as the last one.
+func (f *failures) backOff() time.Duration {
+	f.pause = min(max(2*f.pause, firstSendPause), maxSendPause)
+	return jitter(f.pause)
+}
+
 // blameSize reports whether the pages probably failed because of their size, now that m has been
 // accepted. Otherwise the receiver was down, and the next pages need not be small.
 func (f *failures) blameSize(m *message) bool {
@@ -41,12 +57,10 @@ func (f *failures) blameSize(m *message) bool {
 func (r *relay) send(ctx context.Context) error {
 	if r.Single && !r.state.Pending[0].hasEvent() { // The receiver has no cursor to move.
 		r.state.remove(1, true)
-		r.unsaved = true
 		return nil
 	}
 	m := r.nextMessage()
-	isNew := r.state.addCut(m.entries)
-	r.unsaved = r.unsaved || isNew
+	r.state.addCut(m.entries)
 	if err := r.save(); err != nil {
 		return err
 	}
@@ -61,6 +75,11 @@ func (r *relay) send(ctx context.Context) error {
 	case resp.status == http.StatusGone:
 		return fmt.Errorf("%w; the next start sends %s again", ErrGone, m.id)
 	}
+	return r.failed(ctx, &m, &resp)
+}
+
+// failed plans the next attempt and waits for it, unless the response shows that none is needed.
+func (r *relay) failed(ctx context.Context, m *message, resp *response) error {
 	cause := resp.cause()
 	if cause == causeCursor && r.Single { // The receiver has no cursor.
 		cause = causeRejected
@@ -70,8 +89,8 @@ func (r *relay) send(ctx context.Context) error {
 		committed := r.state.page(n)
 		return r.accepted(&committed)
 	}
-	pause := max(r.planRetry(&m, cause), resp.retryAfter())
-	r.logFailure(&m, cause, &resp, pause)
+	pause := max(r.planRetry(m, cause), resp.retryAfter())
+	r.logFailure(m, cause, resp, pause)
 	r.metrics.failures.WithLabelValues(cause.name).Inc()
 	return r.wait(ctx, pause)
 }
@@ -110,7 +129,7 @@ func (r *relay) accepted(m *message) error {
 		return err
 	}
 	r.state.remove(m.entries, r.Single)
-	r.unsaved, r.failures, r.repeat, r.lastAccepted = true, failures{}, 0, time.Now()
+	r.failures, r.repeat, r.lastAccepted = failures{}, 0, time.Now()
 	r.metrics.events.Add(float64(len(m.events)))
 	return nil
 }
@@ -121,34 +140,30 @@ func (r *relay) accepted(m *message) error {
 // have committed a larger page whose response was lost, and then rejects every other page because
 // of its cursor. So the relay goes through all cuts, the largest first, until one is accepted.
 func (r *relay) planRetry(m *message, cause *cause) time.Duration {
-	s, f := &r.state, &r.failures
-	f.count++
-	if !slices.Contains(f.entries, m.entries) {
-		f.entries = append(f.entries, m.entries)
-	}
+	cuts, f := r.state.Cuts, &r.failures
+	f.add(m, cause)
 	if cause == causeTimeout {
-		f.timedOut = min(cmp.Or(f.timedOut, m.entries), m.entries)
 		r.size.shrink(len(m.body))
 	}
-	i := slices.Index(s.Cuts, m.entries)
+	if r.Single {
+		return f.backOff()
+	}
+	if i := slices.Index(cuts, m.entries); i > 0 { // Go on to the next smaller cut.
+		r.repeat = cuts[i-1]
+		if cause.content {
+			return dividePause
+		}
+		return f.backOff()
+	}
 	// Most failures pass, so an undivided page is first repeated with the same ID.
-	repeatFirst := f.count == 1 && len(s.Cuts) == 1 && cause != causeTooLarge
-	switch {
-	case r.Single:
-	case i > 0 && cause.content:
-		r.repeat = s.Cuts[i-1]
-		return dividePause
-	case i > 0:
-		r.repeat = s.Cuts[i-1]
-	case cause.content && m.entries > 1 && !repeatFirst:
+	repeatFirst := f.count == 1 && len(cuts) == 1 && cause != causeTooLarge
+	if cause.content && m.entries > 1 && !repeatFirst { // Divide the smallest cut.
 		r.size.shrink(len(m.body))
 		r.repeat = 0
 		return dividePause
-	default:
-		r.repeat = s.Cuts[len(s.Cuts)-1]
 	}
-	f.pause = min(max(2*f.pause, firstSendPause), maxSendPause)
-	return jitter(f.pause)
+	r.repeat = cuts[len(cuts)-1] // Begin again with the largest cut.
+	return f.backOff()
 }
 
 // passEmptyPage plans a page that ends with the first event, if only pages without events have

@@ -101,28 +101,27 @@ func (r *relay) serveRequests() (served bool, err error) {
 	return served, nil
 }
 
-// skip moves an event into its file. Its entry stays, so that the cuts keep their cursors.
+// skip moves an event into its file.
 func (r *relay) skip(id string) error {
 	i := r.state.find(id)
 	if i < 0 {
 		r.Logger.Info("nothing to skip; the event is no longer pending", "event", id)
 		return nil
 	}
-	e, file := &r.state.Pending[i], SkippedFile(r.StateFile, id)
-	if err := replaceFile(r.FS, file, slices.Concat(e.event, []byte("\n"))); err != nil {
+	file := SkippedFile(r.StateFile, id)
+	if err := replaceFile(r.FS, file, slices.Concat(r.state.Pending[i].event, []byte("\n"))); err != nil {
 		return err
 	}
-	e.event = nil
-	r.unsaved, r.failures, r.repeat = true, failures{}, 0
+	r.state.dropEvent(i)
+	r.failures, r.repeat = failures{}, 0
 	r.size.release()
 	r.Logger.Warn("event skipped; holdfast feed resend sends it again", "event", id, "file", file)
 	return r.save()
 }
 
-// resend copies an event from its file to the end of the pending entries. The entry gets a new name
-// for the current position, because a receiver detects a repetition only if the cursor moves.
+// resend copies an event from its file to the end of the pending entries.
 func (r *relay) resend(id string) error {
-	s, file := &r.state, SkippedFile(r.StateFile, id)
+	file := SkippedFile(r.StateFile, id)
 	content, err := readFile(r.FS, file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -132,14 +131,7 @@ func (r *relay) resend(id string) error {
 		r.Logger.Error("cannot resend an event; check its file, and repeat the command", "event", id, "file", file, "error", err)
 		return nil
 	}
-	if s.find(id) < 0 {
-		e := newEntry(&event)
-		s.Resent++
-		// The counter begins again when the state file is lost, so it is not unique without the ID.
-		e.Next = fmt.Sprintf("%s~%d-%s", withoutLabel(s.Cursor), s.Resent, id)
-		s.Pending = append(s.Pending, e)
-	}
-	s.Pending[s.find(id)].HasFile, r.unsaved = true, true
+	r.state.addResent(&event)
 	r.Logger.Info("resending a skipped event", "event", id)
 	return r.save()
 }

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"holdfast/client"
 	"holdfast/internal/vfs"
@@ -36,6 +37,10 @@ type state struct {
 	Cuts []int `json:"cuts"`
 	// Resent counts the resent events. It gives each of them a cursor of its own.
 	Resent int `json:"resent"`
+
+	// unsaved is set if the state differs from the file. Only the methods in this file change the
+	// state, and each of them sets it.
+	unsaved bool
 }
 
 // entry is one step of the receiver's cursor.
@@ -70,15 +75,41 @@ func (s *state) add(page *client.FeedPage) {
 		s.Pending = append(s.Pending, e)
 	}
 	s.Cursor, s.Chain = page.NextCursor, cmp.Or(s.Chain, page.Cursor)
+	s.unsaved = true
 }
 
-// addCut reports whether the cut is new.
-func (s *state) addCut(n int) bool {
-	i, found := slices.BinarySearch(s.Cuts, n)
-	if !found {
-		s.Cuts = slices.Insert(s.Cuts, i, n)
+// addHeartbeat appends an entry that only moves the receiver's cursor.
+func (s *state) addHeartbeat(now time.Time) {
+	s.Pending = append(s.Pending, entry{Time: now.UnixMilli(), Next: s.Cursor})
+	s.unsaved = true
+}
+
+// addResent appends a skipped event, unless it is pending. Its entry gets a new name for the
+// current position, because a receiver detects a repetition only if the cursor moves.
+func (s *state) addResent(event *client.Event) {
+	if s.find(event.ID) < 0 {
+		e := newEntry(event)
+		s.Resent++
+		// The counter begins again when the state file is lost, so it is not unique without the ID.
+		e.Next = fmt.Sprintf("%s~%d-%s", withoutLabel(s.Cursor), s.Resent, event.ID)
+		s.Pending = append(s.Pending, e)
 	}
-	return !found
+	s.Pending[s.find(event.ID)].HasFile = true
+	s.unsaved = true
+}
+
+// dropEvent empties an entry. The entry stays, so that the cuts keep their cursors.
+func (s *state) dropEvent(i int) {
+	s.Pending[i].event = nil
+	s.unsaved = true
+}
+
+// addCut records that a page with the first n entries is about to be sent.
+func (s *state) addCut(n int) {
+	if i, found := slices.BinarySearch(s.Cuts, n); !found {
+		s.Cuts = slices.Insert(s.Cuts, i, n)
+		s.unsaved = true
+	}
 }
 
 // pageCursor returns the cursor of the next page.
@@ -108,6 +139,7 @@ func (s *state) remove(n int, single bool) {
 	for i := range s.Cuts {
 		s.Cuts[i] -= n
 	}
+	s.unsaved = true
 }
 
 // firstEvent returns the index of the first pending entry with an event, or -1.
@@ -148,7 +180,12 @@ func (s *state) decode(content []byte) (ok bool) {
 	return slices.IsSorted(s.Cuts) && !slices.ContainsFunc(s.Cuts, outside)
 }
 
+// save writes the file if the state has changed. An accepted page is removed from the file by the
+// write that stores the next page, so a page costs one write.
 func (s *state) save(files vfs.FS, path string) error {
+	if !s.unsaved {
+		return nil
+	}
 	content, err := json.Marshal(s)
 	if err != nil {
 		return err
@@ -157,7 +194,9 @@ func (s *state) save(files vfs.FS, path string) error {
 	for _, e := range s.Pending {
 		content = append(append(content, e.event...), '\n')
 	}
-	return replaceFile(files, path, content)
+	err = replaceFile(files, path, content)
+	s.unsaved = err != nil
+	return err
 }
 
 func readFile(files vfs.FS, path string) ([]byte, error) {

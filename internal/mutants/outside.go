@@ -39,7 +39,7 @@ var storageAndAPI = []mutant{
 	{"read-error-is-gap", "an I/O error makes a consumer give up events that still exist",
 		"feed", "frames.next(); errors.Is(err, errDamaged)", "frames.next(); err != nil", "feed", "FailedReadIsNoGap"},
 	{"relay-forgets-cuts", "a receiver that committed a page without responding rejects all its parts for ever",
-		"feed/webhook", "r.repeat = s.Cuts[len(s.Cuts)-1]", "r.repeat = s.Cuts[0]", "feed/webhook", "MisbehavingReceivers"},
+		"feed/webhook", "r.repeat = cuts[len(cuts)-1]", "r.repeat = cuts[0]", "feed/webhook", "MisbehavingReceivers"},
 	{"relay-sends-before-sync", "after a power cut the relay sends a page that overlaps the previous page",
 		"feed/webhook", "return files.SyncDir(filepath.Dir(path))", "return files.MkdirAll(filepath.Dir(path))",
 		"feed/webhook", "PowerCutAtEveryStep"},
