@@ -106,7 +106,7 @@ func (l *LedgerCut) tablesHash() (sum uint64) {
 		sum += r.hash(i + 1)
 	}
 	for i, a := range yielding(l.users.all(), l.yield) {
-		p := l.users.resolve(a)
+		p := l.users.resolve(i, a)
 		sum += p.hash(i)
 	}
 	for i, r := range yielding(l.returns.all(), l.yield) {

@@ -261,18 +261,17 @@ func (r *queueRecord) covers(order *row) bool { return r != nil && order.firstVe
 // useUpTickets sends a user who has given an order back to the end of the queue. Only tickets of
 // the open cohort and of later ones stay valid, so tickets collected in advance are used up too.
 func (l *Ledger) useUpTickets(user uint32) {
-	a := l.users.mut(uint64(user))
-	p := l.users.resolve(a)
+	p := l.users.get(uint64(user))
 	l.hash -= p.hash(uint64(user))
 	p.validFrom = cohortKey(l.queue.Queue.ID, l.queue.Queue.Open)
-	a.validFrom = p.validFrom
+	l.users.validFrom.set(uint64(user), p.validFrom)
 	l.hash += p.hash(uint64(user))
 }
 
 // ticketUsed reports whether useUpTickets has invalidated the order's ticket, which is not nil.
 func (l *Ledger) ticketUsed(c *Place) bool {
 	user, known := l.userAt(c.User)
-	return known && cohortKey(c.Ticket.Queue, c.Ticket.Cohort) < l.users.at(uint64(user)).validFrom
+	return known && cohortKey(c.Ticket.Queue, c.Ticket.Cohort) < l.users.get(uint64(user)).validFrom
 }
 
 // countOrder ignores a nil record.

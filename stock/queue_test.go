@@ -250,6 +250,35 @@ func TestQueueTicketIsUsedUp(t *testing.T) {
 	}
 }
 
+// The used tickets are written out of order, before and after a cut, and into two of three pages.
+func TestUsedTicketsAreSparseAndCopiedOnWrite(t *testing.T) {
+	const users = 2*pageRows + 2
+	r := newRoom(t, users, nil)
+	r.apply(opening, &AdvanceQueue{"tea", r.ledger.queue.Queue.ID, 0, users, true, QueuePosition{1, 0}})
+	var orders []OrderID
+	for user := range users {
+		orders = append(orders, r.want(opening, r.order(fmt.Sprint(user), QueuePosition{}), OK).Order.ID)
+	}
+	r.want(opening, &Cancel{Order: orders[users-1]}, OK)
+	before, cut := snapshot(t, r.book), r.book.Cut()
+	r.want(opening, &Cancel{Order: orders[users-2]}, OK)
+	r.want(opening, &Cancel{Order: orders[0]}, OK)
+	var written bytes.Buffer
+	if _, err := cut.WriteTo(&written); err != nil || !bytes.Equal(written.Bytes(), before) {
+		t.Errorf("later cancellations changed the cut: %v", err)
+	}
+	for _, l := range []*Ledger{r.ledger, restored(t, r.book).slots[0].ledger} {
+		for user := range users {
+			if used := l.ticketUsed(r.order(fmt.Sprint(user), QueuePosition{})); used != (user == 0 || user >= users-2) {
+				t.Fatalf("the ticket of user %d is used: %t", user, used)
+			}
+		}
+		if l.users.validFrom.at(pageRows) != nil {
+			t.Error("a page without a used ticket is allocated")
+		}
+	}
+}
+
 func TestOrderOfAnEarlierQueueUsesUpNoTicket(t *testing.T) {
 	const reopening, later = opening + 1, opening + 60_000 // The hold expires at later.
 	for name, giveBack := range map[string]func(*room, OrderID){

@@ -153,7 +153,7 @@ func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange)
 	case c.placed != nil:
 		b = appendText(appendText(b, c.placed.User), c.placed.Key)
 	case r.state != 0:
-		b = appendText(appendText(b, l.users.get(uint64(r.user)).name), "")
+		b = appendText(appendText(b, l.users.name(uint64(r.user))), "")
 	default:
 		b = appendText(appendText(b, ""), "")
 	}

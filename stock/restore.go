@@ -192,8 +192,12 @@ func (l *Ledger) restoreUser(c *Codec, i uint64) {
 	var u userRow
 	c.user(&u)
 	c.Check(i == l.users.len(), "users not sorted")
-	if c.err == nil {
-		l.users.push(userSlot{l.users.names.add(u.name), u.used, u.validFrom})
+	if c.err != nil {
+		return
+	}
+	l.users.push(userSlot{l.users.names.add(u.name), u.used})
+	if u.validFrom != 0 {
+		l.users.validFrom.set(i, u.validFrom)
 	}
 }
 
@@ -291,7 +295,7 @@ type rowSums struct {
 func (l *Ledger) indexUsers() (ok bool) {
 	l.names.reserve(int(l.users.len()))
 	for i, a := range l.users.all() {
-		name := l.users.resolve(a).name
+		name := l.users.names.at(a.name)
 		hash := nameHash(xxhash.Sum64(name))
 		if _, duplicate := l.findUser(hash, name); duplicate {
 			return false

@@ -149,7 +149,7 @@ func (l *Ledger) view(counter uint64, r *row) *Order {
 func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
 	o := l.baseView(counter, r)
 	o.Qty, o.ExpiresAt = r.asPlaced()
-	user := l.users.get(uint64(r.user)).name
+	user := l.users.name(uint64(r.user))
 	var texts strings.Builder // one allocation for all of them
 	texts.Grow(len(user) + len(r.key) + len(r.clientRef))
 	o.User = copyText(&texts, user)

@@ -286,6 +286,19 @@ func (p *pages[T]) push(row T) uint64 {
 	return i
 }
 
+// set writes any row of a sparse table, and allocates only that row's page. A table uses either set
+// or push.
+func (p *pages[T]) set(i uint64, row T) {
+	for p.n <= i {
+		p.pages = append(p.pages, nil)
+		p.n += pageRows
+	}
+	if k := i / pageRows; p.pages[k] == nil {
+		p.pages[k] = &page[T]{rows: make([]T, pageRows), cut: p.cuts}
+	}
+	*p.mut(i) = row
+}
+
 // drop clears row i, and frees a full page once all its rows are dropped.
 func (p *pages[T]) drop(i uint64) {
 	pg := p.writable(i / pageRows)
@@ -341,13 +354,14 @@ func (p *pages[T]) extend(n uint64) {
 type userTable struct {
 	pages[userSlot]
 	names stringArena
+	// validFrom is sparse, because only users who have used up a queue ticket need it.
+	validFrom pages[uint64]
 }
 
-// userSlot is the pointer-free form of a userRow.
+// userSlot is the part of a userRow that every user needs. It has no pointers.
 type userSlot struct {
-	name      uint64 // position in userTable.names
-	used      int64
-	validFrom uint64
+	name uint64 // position in userTable.names
+	used int64
 }
 
 type userRow struct {
@@ -359,13 +373,22 @@ type userRow struct {
 }
 
 // get returns user i. The name is immutable.
-func (p *userTable) get(i uint64) userRow { return p.resolve(p.at(i)) }
+func (p *userTable) get(i uint64) userRow { return p.resolve(i, p.at(i)) }
 
-func (p *userTable) resolve(a *userSlot) userRow {
-	return userRow{p.names.at(a.name), a.used, a.validFrom}
+// resolve is like get for a caller that has the slot of user i.
+func (p *userTable) resolve(i uint64, a *userSlot) userRow {
+	u := userRow{name: p.names.at(a.name), used: a.used}
+	if from := p.validFrom.at(i); from != nil {
+		u.validFrom = *from
+	}
+	return u
 }
 
-func (p *userTable) cut() userTable { return userTable{p.pages.cut(), p.names.cut()} }
+func (p *userTable) name(i uint64) []byte { return p.names.at(p.at(i).name) }
+
+func (p *userTable) cut() userTable {
+	return userTable{p.pages.cut(), p.names.cut(), p.validFrom.cut()}
+}
 
 // stringArena is an append-only store of length-prefixed strings in pointer-free chunks.
 type stringArena struct {

@@ -244,7 +244,7 @@ func (f *frameWriter) flush() {
 
 func (f *frameWriter) tables(l *LedgerCut) {
 	for i, a := range yielding(l.users.all(), l.yield) {
-		u := l.users.resolve(a)
+		u := l.users.resolve(i, a)
 		f.beginRow(frameUsers, i)
 		f.c.user(&u)
 	}

@@ -71,7 +71,7 @@ func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 
 func (l *Ledger) addUsed(user uint32, delta int64) {
 	a := l.users.mut(uint64(user))
-	p := l.users.resolve(a)
+	p := l.users.resolve(uint64(user), a)
 	l.hash -= p.hash(uint64(user))
 	p.used += delta
 	a.used = p.used
@@ -150,7 +150,7 @@ func (l *Ledger) counterByKey(caller, key string) (uint64, bool) {
 func (l *Ledger) findUser(hash uint32, name []byte) (uint32, bool) {
 	p := l.names.seek(hash)
 	for i := p.next(); i != 0; i = p.next() {
-		if bytes.Equal(l.users.get(uint64(i-1)).name, name) {
+		if bytes.Equal(l.users.name(uint64(i-1)), name) {
 			return i - 1, true
 		}
 	}
