@@ -39,7 +39,10 @@ func (p QueuePosition) before(o QueuePosition) bool {
 }
 
 func (p QueuePosition) compare(o QueuePosition) int {
-	return cmp.Or(cmp.Compare(p.Cohort, o.Cohort), cmp.Compare(p.Draw, o.Draw))
+	if p.Cohort != o.Cohort {
+		return cmp.Compare(p.Cohort, o.Cohort)
+	}
+	return cmp.Compare(p.Draw, o.Draw)
 }
 
 // next returns the first position after p.

@@ -39,7 +39,10 @@ type Front []QueuePosition
 
 // Add adds a position.
 func (f *Front) Add(p QueuePosition) {
-	if i, found := slices.BinarySearchFunc(*f, p, QueuePosition.compare); !found && i < FrontSize {
+	if len(*f) == FrontSize && !p.before((*f)[FrontSize-1]) {
+		return // In a long queue, this holds for most polls.
+	}
+	if i, found := slices.BinarySearchFunc(*f, p, QueuePosition.compare); !found {
 		*f = slices.Insert((*f)[:min(len(*f), FrontSize-1)], i, p)
 	}
 }

@@ -66,8 +66,8 @@ type simulatedSale struct {
 	now       stock.Time
 	state     *stock.QueueState // as the nodes see it
 	positions []stock.QueuePosition
-	joined    int64          // as the leader estimates it
-	warned    map[int32]bool // saw the verdict "unlikely" and stayed
+	joined    int64  // as the leader estimates it
+	warned    []bool // by user: saw the verdict "unlikely" and stayed
 
 	// The calendars list by tick who polls, who orders and which orders are paid.
 	polls, orders [][]int32
@@ -80,7 +80,7 @@ type simulatedSale struct {
 func newSimulatedSale(t *testing.T, s saleScenario) *simulatedSale {
 	const ticks = saleMS / saleTickMS
 	x := &simulatedSale{
-		saleScenario: s, room: newRoom(t, int64(s.units)), rng: rand.New(rand.NewPCG(1, 2)), warned: map[int32]bool{},
+		saleScenario: s, room: newRoom(t, int64(s.units)), rng: rand.New(rand.NewPCG(1, 2)), warned: make([]bool, s.users),
 		polls: make([][]int32, ticks), orders: make([][]int32, ticks), payments: make([][]stock.OrderID, ticks),
 		now: opening - 1000, idleSince: opening,
 	}
