@@ -107,7 +107,7 @@ var problemTypes = [numCodes]problemType{
 		"The ticket is not active yet. Tickets are activated in order, and only while units are available.",
 		"Poll the position, and order when the ticket is active."},
 	stock.TicketUsed: {403, "ticket_used", "Ticket used",
-		"An order of this user was cancelled, has expired or was returned, which uses up the user's tickets. Join the queue again.",
+		"An order of this user was cancelled, lowered or returned, or has expired, which uses up the user's tickets. Join the queue again.",
 		"Discard the ticket. The new one is at the end of the queue."},
 	stock.TooManyUnpaid: {409, "too_many_unpaid", "Too many unpaid orders", "The user must pay or cancel an order first.",
 		"Retry after that; the limit is `max_unpaid`."},

@@ -58,12 +58,12 @@ func (l *Ledger) release(r *row, s State, ended Time) {
 	r.state, r.ended = s, ended
 	l.waiting--
 	if l.queue.covers(r) {
-		l.useUpTickets(r.user)
 		l.queue.countEnd(r)
 	}
 }
 
-// free returns units of a pending order to the stock and to the user's limit.
+// free returns units of a pending order to the stock and to the user's limit. It ends the
+// user's turn in the queue, or the user could order the same units again with a new deadline.
 func (l *Ledger) free(r *row, units int64) {
 	if r.state == StateHeld {
 		l.held -= units
@@ -71,4 +71,7 @@ func (l *Ledger) free(r *row, units int64) {
 		l.version = l.index
 	}
 	l.addUsed(r.user, -units)
+	if l.queue.covers(r) {
+		l.useUpTickets(r.user)
+	}
 }

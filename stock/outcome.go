@@ -143,7 +143,7 @@ const (
 	TooManyUnpaid
 	// RateLimited: the user repeated a request too soon; not executed.
 	RateLimited
-	// TicketUsed: the user has given an order back since the ticket's cohort closed.
+	// TicketUsed: the user has given units back since the ticket's cohort closed.
 	TicketUsed
 
 	// PaymentRefused: the payment was refused or refunded before, and cannot buy the order.

@@ -81,7 +81,7 @@ func (c *Pay) claim(l *Ledger, clock Time) claim {
 	case l.paymentTakesStock(r, clock):
 		need.units = r.qty
 	}
-	if need.units == 0 || need.units > l.available {
+	if need.units == 0 || need.units > l.spareUnits() {
 		need.refunds = l.refundsWith(&p)
 	}
 	return need
@@ -152,14 +152,15 @@ func (l *Ledger) refundReason(r *row) RefundReason {
 }
 
 // checkLatePayment returns 0 if an expired order fits the user's limit and the stock again. Like a
-// new order, it first releases the due holds that it needs (R3).
+// new order, it first releases the due holds that it needs (R3). The order's turn in a queue is
+// over, so the users who wait come first (R29).
 func (l *Ledger) checkLatePayment(r *row) (reason RefundReason) {
 	limit := cmp.Or(l.spec.LimitPerUser, math.MaxInt64)
 	for released := int64(0); ; released++ {
 		switch {
 		case r.qty > limit-l.users.at(uint64(r.user)).used:
 			reason = RefundLimitExceeded
-		case r.qty > l.available:
+		case r.qty > l.spareUnits():
 			reason = RefundSoldOut
 		default:
 			return 0

@@ -261,8 +261,8 @@ func cohortKey(queue uint64, cohort uint32) uint64 { return queue + uint64(cohor
 // order, such as a return from an earlier sale, must not cost its user a place. r may be nil.
 func (r *queueRecord) covers(order *row) bool { return r != nil && order.firstVersion > r.Queue.ID }
 
-// useUpTickets sends a user who has given an order back to the end of the queue. Only tickets of
-// the open cohort and of later ones stay valid, so tickets collected in advance are used up too.
+// useUpTickets sends a user who has given units back to the end of the queue. Only tickets of the
+// open cohort and of later ones stay valid, so tickets collected in advance are used up too.
 func (l *Ledger) useUpTickets(user uint32) {
 	p := l.users.get(uint64(user))
 	l.hash -= p.hash(uint64(user))
@@ -275,6 +275,14 @@ func (l *Ledger) useUpTickets(user uint32) {
 func (l *Ledger) ticketUsed(c *Place) bool {
 	user, known := l.userAt(c.User)
 	return known && cohortKey(c.Ticket.Queue, c.Ticket.Cohort) < l.users.get(uint64(user)).validFrom
+}
+
+// spareUnits returns the available units less one for each user who waits. It may be negative.
+func (l *Ledger) spareUnits() int64 {
+	if l.queue == nil {
+		return l.available
+	}
+	return l.available - l.queue.Queue.Ahead(l.queue.Queue.end())
 }
 
 // countOrder ignores a nil record.

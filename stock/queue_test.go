@@ -250,6 +250,40 @@ func TestQueueTicketIsUsedUp(t *testing.T) {
 	}
 }
 
+func TestLoweringUsesUpTheTicketAndExtendingDoesNot(t *testing.T) {
+	r := newRoom(t, 5, func(s *Spec) { s.MaxQty, s.MaxHoldMS = 2, 120_000 })
+	r.apply(opening, &AdvanceQueue{"tea", r.ledger.queue.Queue.ID, 0, 1, true, QueuePosition{1, 0}})
+	first := r.order("ann", QueuePosition{})
+	first.Qty = 2
+	id := r.want(opening, first, OK).Order.ID
+	r.want(opening, &Amend{Order: id, ExpiresAt: opening + 90_000}, OK)
+	r.want(opening, r.order("ann", QueuePosition{}), OK)
+	r.want(opening, &Amend{Order: id, Qty: 1}, OK)
+	r.want(opening, r.order("ann", QueuePosition{}), TicketUsed)
+	r.want(opening, &Confirm{Order: id, PaymentID: "p"}, OK)
+}
+
+// Ann's turn ended with her hold. Three units are available when her payment arrives.
+func TestLatePaymentLeavesAUnitForEachWaitingUser(t *testing.T) {
+	for waiting, wantRefund := range []bool{false, false, false, true, true} {
+		r := newRoom(t, 3, func(s *Spec) { s.LatePaymentMS = 1000 })
+		queue := r.ledger.queue.Queue.ID
+		r.apply(opening, &AdvanceQueue{"tea", queue, 0, 1, true, QueuePosition{1, 0}})
+		held := r.want(opening, r.order("ann", QueuePosition{}), OK).Order
+		r.apply(opening, &AdvanceQueue{SKU: "tea", Queue: queue, Cohort: 1, Size: int64(waiting)})
+		r.apply(held.ExpiresAt, &Expire{SKU: "tea"})
+		pay := &Pay{Order: held.ID, PaymentID: "p"}
+		if claimed := pay.claim(r.ledger, held.ExpiresAt).refunds > 0; claimed != wantRefund {
+			t.Errorf("%d users wait, and admission expects a refund: %t", waiting, claimed)
+		}
+		out := r.want(held.ExpiresAt, pay, OK)
+		refunded := out.Refund != nil && out.Refund.Reason == RefundSoldOut
+		if refunded != wantRefund || (out.Order.State == StateConfirmed) == wantRefund {
+			t.Errorf("%d users wait: %+v, %+v", waiting, out.Order, out.Refund)
+		}
+	}
+}
+
 // The used tickets are written out of order, before and after a cut, and into two of three pages.
 func TestUsedTicketsAreSparseAndCopiedOnWrite(t *testing.T) {
 	const users = 2*pageRows + 2

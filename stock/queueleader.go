@@ -59,7 +59,7 @@ type queueLeader struct {
 	paced   bool
 	opensAt Time
 	// reservedUntil is when the users who were active while the SKU was sold out have had time to
-	// poll and to order.
+	// poll and to order. takeOver also sets it.
 	reservedUntil Time
 	// refused holds each user's last refusal for lack of stock, by the hash of the name.
 	refused map[uint64]Time
@@ -91,11 +91,22 @@ func (a *Admission) leadQueue(l *Ledger, clock Time) *queueLeader {
 			},
 			counted: make(map[uint64]uint32), nodes: make(map[string]nodeSync), refused: make(map[uint64]Time),
 		}
+		a.queue.takeOver(l, clock)
 	}
 	if a.queue.cohort != q.Open {
 		a.queue.closeCohort(q)
 	}
 	return a.queue
+}
+
+// takeOver assumes that the previous leader was pacing, unless no user waits or the first users of
+// an opening are still arriving. It then activates no user for one head start: the previous
+// leader may have begun one, and the nodes must first report who polls.
+func (s *queueLeader) takeOver(l *Ledger, now Time) {
+	q := &l.queue.Queue
+	if q.begun() && q.Serving != q.end() && now >= l.spec.OpensAt.Add(arrivalWindowMS) {
+		s.paced, s.reservedUntil = true, now.Add(headStartMS)
+	}
 }
 
 // closeCohort moves the users of the sketch to counted, and drops the users who have been served.

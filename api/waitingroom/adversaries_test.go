@@ -132,6 +132,12 @@ func (x *line) freeze(frozen bool) {
 	x.must(x.now, &stock.Freeze{Meta: x.meta(), SKU: "tea", Frozen: frozen})
 }
 
+// changeLeader also loses the polls that the nodes were about to report.
+func (x *line) changeLeader() {
+	x.admission.Clear()
+	x.polling = nil
+}
+
 // honest obeys poll_after_ms, and needs one to two seconds to order.
 func honest(x *line, u *lineUser) int64 {
 	status := x.status(u)
@@ -156,6 +162,9 @@ func pollsFast(x *line, u *lineUser) int64 {
 	}
 	return 0
 }
+
+// onlyPolls never orders.
+func onlyPolls(x *line, u *lineUser) int64 { return x.status(u).PollAfterMS }
 
 // joinsAgain collects a ticket in every cohort, and otherwise behaves like act.
 func joinsAgain(act behavior) behavior {
@@ -263,6 +272,46 @@ func TestAccountsThatOnlyPollCannotStallTheLine(t *testing.T) {
 	}
 }
 
+// Holdfast cannot tell these accounts from slow buyers, so each head start that they waste doubles
+// the next. That one includes as many users behind Ann as there are such accounts, but no more.
+func TestAccountsThatOnlyPollWidenTheHeadStart(t *testing.T) {
+	t.Parallel()
+	for _, accounts := range []int{1, 3, 7} {
+		x := newLine(t, 2)
+		x.sellOut(true)
+		x.add(accounts, onlyPolls)
+		x.add(1, honest)
+		x.add(accounts, onlyPolls)
+		x.add(30, pollsFast)
+		x.restock(1)
+		x.wantHonestBuyers(1)
+	}
+}
+
+// The leader changes before the units come back, in the same moment, or during a head start.
+func TestScriptsDoNotOvertakeAfterALeaderChange(t *testing.T) {
+	t.Parallel()
+	for _, gone := range []int{0, 15} {
+		for changeMS := int64(-1000); changeMS <= 8000; changeMS += 500 {
+			x := newLine(t, 2)
+			x.sellOut(true)
+			x.add(gone, nil)
+			x.add(2, honest)
+			x.add(30, pollsFast)
+			if changeMS < 0 {
+				x.changeLeader()
+				x.run(-changeMS, nil)
+			}
+			x.restock(2)
+			if changeMS >= 0 {
+				x.run(changeMS, nil)
+				x.changeLeader()
+			}
+			x.wantHonestBuyers(2)
+		}
+	}
+}
+
 // The last of the honest users polls every 20 s, and the scripts are right behind that user.
 func TestScriptsDoNotOvertakeUsersWithLongPauses(t *testing.T) {
 	t.Parallel()
@@ -272,6 +321,16 @@ func TestScriptsDoNotOvertakeUsersWithLongPauses(t *testing.T) {
 		x.add(3000, honest)
 		x.add(30, pollsFast)
 		x.restock(2000)
+		x.wantHonestBuyers(2000)
+	})
+	t.Run("new leader during a restock", func(t *testing.T) {
+		x := newLine(t, 2)
+		x.sellOut(true)
+		x.add(3000, honest)
+		x.add(30, pollsFast)
+		x.restock(2000)
+		x.run(6000, nil)
+		x.changeLeader()
 		x.wantHonestBuyers(2000)
 	})
 	t.Run("opening moved to now", func(t *testing.T) {
@@ -349,6 +408,23 @@ func TestOneScriptCannotStallTheLine(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Just before its hold ends, the script gives two of three units back and orders them again.
+func TestLoweringGivesNoSecondHold(t *testing.T) {
+	t.Parallel()
+	x := newLine(t, 3)
+	script := x.add(1, nil)[0]
+	if !x.buy(script, 3) {
+		t.Fatal("a user of an empty queue cannot order")
+	}
+	x.run(1000, nil)
+	x.add(3, honest)
+	x.run(50_000, nil)
+	abuses["lower"](x, script)
+	script.script, x.buyers = true, nil
+	x.buy(script, 2)
+	x.wantHonestBuyers(3)
 }
 
 // The accounts have kept their active tickets, and use them one by one to feign sales.

@@ -177,7 +177,7 @@ func (s *sku) shortage(r *row) stock.RefundReason {
 	switch limit := cmp.Or(s.row.LimitPerUser, math.MaxInt64); {
 	case !r.pending() && r.order.Qty > limit-s.used(r.order.User):
 		return stock.RefundLimitExceeded
-	case s.row.Available < r.order.Qty:
+	case s.row.Available < r.order.Qty+s.queue.waiting():
 		return stock.RefundSoldOut
 	}
 	return 0
@@ -238,6 +238,7 @@ func (s *sku) amend(r *row, at stock.Position, c *stock.Amend) stock.Outcome {
 		s.row.Held -= freed
 		s.row.Available += freed
 		s.touch(at)
+		s.giveBack(r)
 	}
 	r.order = next
 	r.touch(at)

@@ -15,7 +15,7 @@ type queue struct {
 	serving stock.QueuePosition
 	// after is the counter of the last order before this queue.
 	after uint64
-	// gaveBack holds, for each user who gave an order back, the cohort that was then open.
+	// gaveBack holds, for each user who gave units back, the cohort that was then open.
 	gaveBack map[string]int
 }
 
@@ -67,6 +67,14 @@ func (q *queue) rank(p stock.QueuePosition) (users int64) {
 	return users
 }
 
+// waiting counts the users who are not active. q may be nil.
+func (q *queue) waiting() int64 {
+	if q == nil {
+		return 0
+	}
+	return q.rank(stock.QueuePosition{Cohort: uint32(len(q.sizes))}) - q.rank(q.serving)
+}
+
 // checkTicket returns the zero Outcome if the order may proceed.
 func (s *sku) checkTicket(t *stock.Ticket) stock.Outcome {
 	switch q := s.queue; {
@@ -79,7 +87,7 @@ func (s *sku) checkTicket(t *stock.Ticket) stock.Outcome {
 	return stock.Outcome{}
 }
 
-// giveBack records a cancellation, an expiry or a return.
+// giveBack records a cancellation, an expiry, a return or a lower quantity.
 func (s *sku) giveBack(r *row) {
 	if s.queue != nil && r.order.ID.Counter > s.queue.after {
 		s.queue.gaveBack[r.order.User] = len(s.queue.sizes) - 1
