@@ -267,7 +267,10 @@ func (g *generator) alter(c stock.Command) {
 			c.SKU = g.sku()
 		}
 	case *stock.Confirm:
-		c.PaymentID = g.numbered("p", g.roll(3))
+		// A node creates the key of a confirm, so another payment never has the same key.
+		if other := g.numbered("p", g.roll(3)); other != c.PaymentID {
+			c.PaymentID, c.Key = other, c.Key+"/"+other
+		}
 	case *stock.Return:
 		switch g.roll(3) {
 		case 0:
