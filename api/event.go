@@ -53,8 +53,8 @@ func (buf *eventBuffer) appendTo(b []byte, latest bool) []byte {
 }
 
 func appendEvent(b []byte, shard uint32, e *stock.Event) []byte {
-	b = append(b, `{"id":"`...)
-	for _, n := range [...]uint64{uint64(e.Epoch), uint64(shard), e.Index, uint64(e.Number), uint64(e.Seq)} {
+	b = append(e.Issuer.Append(append(b, `{"id":"`...)), '-')
+	for _, n := range [...]uint64{uint64(shard), e.Index, uint64(e.Number), uint64(e.Seq)} {
 		b = append(strconv.AppendUint(b, n, 10), '-')
 	}
 	b[len(b)-1] = '"'

@@ -18,7 +18,7 @@ func everyEventType() (events []stock.Event) {
 	now := stock.TimeOf(noon)
 	for _, t := range stock.AllEventTypes() {
 		e := stock.Event{
-			Type: t, Index: 1841, Number: 7, Seq: uint32(len(events)), Time: now, SKU: "sneaker",
+			Type: t, Issuer: 20_172_887, Index: 1841, Number: 7, Seq: uint32(len(events)), Time: now, SKU: "sneaker",
 			Stock: 1000, Held: 57, Sold: 943, Order: stock.OrderID{SKU: 7, Counter: 1}, User: "ada", ClientRef: "cart-1",
 			Key: "secret-key", PaymentID: "p1", Owner: "shop", Qty: 2, Restocked: 1, ExpiresAt: now + 120_000, Delta: -3,
 			Spec: &stock.Spec{Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 2}, Changed: []string{"max_qty"},

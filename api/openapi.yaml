@@ -2307,7 +2307,7 @@ components:
       type: object
       required: [id, type, timestamp, version, sku, stock, data]
       properties:
-        id: {type: string, description: 'Epoch, shard, log index, SKU number and position.'}
+        id: {type: string, description: 'Issuer, shard, log index, SKU number and position. It differs between clusters.'}
         type: {type: string, description: 'Such as order.held. New types may be added.'}
         timestamp: {$ref: '#/components/schemas/Time'}
         version: {$ref: '#/components/schemas/Count', description: As in the database tables.}

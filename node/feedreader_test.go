@@ -87,7 +87,7 @@ func TestFeedThroughAnyNode(t *testing.T) {
 		for _, other := range f.running() {
 			var events []client.Event
 			events, next = followEvents(t, other, cursor, 1)
-			if e := events[0]; e.ID != fmt.Sprintf("0-1-%d-1-0", o.AsOfIndex) || !strings.Contains(string(e.Data), o.ID) {
+			if e := events[0]; e.ID != fmt.Sprintf("%v-1-%d-1-0", n.Issuer(), o.AsOfIndex) || !strings.Contains(string(e.Data), o.ID) {
 				t.Errorf("%s: %+v for the order %+v", other.cfg.NodeID, e, o)
 			}
 		}
@@ -152,7 +152,7 @@ func TestFeedAfterRestore(t *testing.T) {
 			return row.ID == o.ID && uint64(row.Version) == events[0].Version
 		})
 	})
-	if want := fmt.Sprintf("1-1-%d-1-0", o.AsOfIndex); events[0].ID != want || events[0].Stock.Held != 2 {
+	if want := fmt.Sprintf("%v-1-%d-1-0", founder.Issuer(), o.AsOfIndex); events[0].ID != want || events[0].Stock.Held != 2 {
 		t.Errorf("%+v, want the id %s and two held units", events[0], want)
 	}
 }

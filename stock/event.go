@@ -14,11 +14,13 @@ import (
 // Event is one change of a SKU or of one of its orders. Every replica creates the same events.
 type Event struct {
 	Type EventType
-	// Epoch, the shard, Index, Number and Seq identify the event. Number is the SKU's number. Seq
-	// counts the SKU's events in the log entry, from 0.
-	Epoch       uint16
+	// Issuer, the shard, Index, Number and Seq identify the event. Issuer is that of the cluster
+	// that created the event. Number is the SKU's number. Seq counts the SKU's events in the log
+	// entry, from 0.
+	Issuer      Issuer
 	Index       uint64
 	Number, Seq uint32
+	Epoch       uint16
 	Time        Time
 	SKU         string
 	// The balances are those directly after the event.
@@ -84,7 +86,7 @@ func ReadEvents(data []byte, at Position, from uint32, visit func(*Event) bool) 
 			next = Event{Index: at.Index, Time: at.Now, Number: run.number}
 		}
 		r := eventReader{rest: string(run.data)}
-		next.Epoch, next.SKU = uint16(r.number()), r.text()
+		next.Epoch, next.Issuer, next.SKU = uint16(r.number()), Issuer(r.number()), r.text()
 		for ; r.rest != "" && !r.failed; next.Seq++ {
 			e = next
 			body = eventReader{rest: r.take(r.length())}

@@ -253,12 +253,12 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 	}
 	for i := range want {
 		e := &want[i]
-		e.Epoch, e.Index, e.Number, e.Seq, e.Time, e.SKU = 2, 7, 1, uint32(i), 100, "hat"
+		e.Epoch, e.Issuer, e.Index, e.Number, e.Seq, e.Time, e.SKU = 2, 2, 7, 1, uint32(i), 100, "hat"
 		if e.Type.Has(stock.FieldOrder) {
 			e.Order, e.User, e.ClientRef, e.Qty, e.ExpiresAt = id, "ada", "r", 1, 120
 		}
 	}
-	const golden = "b00000000100000001020368617414000d010100000000000b93a36861740194011400011b000e010100000000076d61785f717479" +
+	const golden = "b200000001000000010201020368617414000d010100000000000b93a36861740194011400011b000e010100000000076d61785f717479" +
 		"0b93a3686174019401140002180001000101000102010101010001780003616461016b01720005000b00010100180005010100000102" +
 		"010101010101017800036164610001720005000c010100001a0009010100000102010101010001780503616461000172017000000f00" +
 		"0f01040000010305666f756e640000"
@@ -295,7 +295,7 @@ func TestFeedEventMustFillItsLength(t *testing.T) {
 		{"type 0", []byte{4, 0, 0, 0, 0, 0}, stock.ErrBadEvents},
 		{"unknown type", []byte{4, 0, 255, 0, 0, 0}, stock.ErrBadEvents},
 	} {
-		run := append([]byte{0, 0, 0, 0, 1, 0, 0, 0, 0, 1, 's'}, c.event...)
+		run := append([]byte{0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1, 's'}, c.event...)
 		run[0] = byte(len(run))
 		visited := false
 		err := stock.ReadEvents(run, stock.Position{}, 0, func(*stock.Event) bool {

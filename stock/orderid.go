@@ -34,6 +34,18 @@ func IssuerOf(cluster [16]byte) Issuer {
 	return Issuer(binary.BigEndian.Uint32(cluster[:]) >> (32 - issuerBits))
 }
 
+// String returns the issuer as it appears in the IDs of orders and events.
+func (i Issuer) String() string { return string(i.Append(nil)) }
+
+// Append appends the result of String to b.
+func (i Issuer) Append(b []byte) []byte { return appendDigits(b, uint64(i), IssuerChars) }
+
+// ParseIssuer accepts exactly the strings that String returns.
+func ParseIssuer(s string) (_ Issuer, ok bool) {
+	i := Issuer(parseDigits(s))
+	return i, i.String() == s
+}
+
 // The text of an ID is the letter h, followed by numbers in base 32. For example, h3vk7m2q119 is:
 //
 //	h   3v          k7m2q    1                        1            9
@@ -47,12 +59,13 @@ const (
 	idDigits        = "0123456789abcdefghjkmnpqrstvwxyz"
 	digitBits       = 5
 	partitionDigits = 2
-	issuerDigits    = issuerBits / digitBits
 
+	// IssuerChars is the length of Issuer.String.
+	IssuerChars = issuerBits / digitBits
 	// IDPrefixChars is the length of Partition.IDPrefix.
 	IDPrefixChars = 1 + partitionDigits
 	// skuAt is the position of the SKU number, after the digit with its length.
-	skuAt = IDPrefixChars + issuerDigits + 1
+	skuAt = IDPrefixChars + IssuerChars + 1
 	// MaxOrderIDChars is the length of the longest ID, with a SKU number of 32 bits and a counter
 	// of 64 bits.
 	MaxOrderIDChars = skuAt + 7 + 13
@@ -69,7 +82,7 @@ func (id OrderID) String() string { return string(id.Append(make([]byte, 0, MaxO
 func (id OrderID) Append(b []byte) []byte {
 	skuDigits := countDigits(uint64(id.SKU))
 	b = appendDigits(append(b, idLetter), uint64(id.Partition), partitionDigits)
-	b = appendDigits(b, uint64(id.Issuer), issuerDigits)
+	b = id.Issuer.Append(b)
 	b = appendDigits(append(b, idDigits[skuDigits]), uint64(id.SKU), skuDigits)
 	return appendDigits(b, id.Counter, countDigits(id.Counter))
 }

@@ -13,7 +13,7 @@ import (
 // eventBuffer holds encoded events until TakeEvents. It is not replicated state. The bytes go to
 // the feed's files unchanged. They consist of runs, each with events of one SKU:
 //
-//	run           size and SKU number (uint32, little-endian), epoch, name, events
+//	run           size and SKU number (uint32, little-endian), epoch, issuer, name, events
 //	event         length of the rest (uint16, little-endian), type, available, held, sold, payload
 //	orderPayload  issuer, counter, qty, restocked, deadline, refund reason,
 //	              user, key, client ref, payment ID
@@ -89,7 +89,7 @@ func (e *eventBuffer) open(l *Ledger, t EventType) []byte {
 	if e.number != l.number || e.epoch != l.epoch {
 		e.run, e.number, e.epoch = len(b), l.number, l.epoch
 		b = binary.LittleEndian.AppendUint32(append(b, 0, 0, 0, 0), l.number)
-		b = appendText(appendNumber(b, l.epoch), l.spec.SKU)
+		b = appendText(appendNumber(appendNumber(b, l.epoch), l.issuer), l.spec.SKU)
 	}
 	e.event = len(b)
 	b = append(b, 0, 0, byte(t))

@@ -42,7 +42,7 @@ func (h *Header) Head() *Header { return h }
 type Create struct {
 	Header
 	ClusterID [16]byte
-	// Epoch is 0, or greater than the epoch of the restored backup, so that event ids never repeat.
+	// Epoch is 0, or greater than the epoch of the restored backup, so that versions only increase.
 	Epoch       uint16
 	Level       uint16
 	Node        string
@@ -223,7 +223,7 @@ func (c *RaiseLevel) apply(t *Table, _ stock.Time) Outcome {
 	return assign(&t.Level, c.Level)
 }
 
-// RaiseEpoch raises the cluster's epoch, which is part of every new event id.
+// RaiseEpoch raises the cluster's epoch, which is part of every new version.
 type RaiseEpoch struct {
 	Header
 	Epoch uint16

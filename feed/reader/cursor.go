@@ -58,32 +58,56 @@ func (c *cursor) String() string {
 //
 // An event's ID moves the position in its shard past that event, so that the webhook relay can
 // name a place inside a page. The label is ignored; it gives one position several names.
-func parseCursor(text string) (cursor, error) {
+func parseCursor(text string) (c cursor, events []eventID, err error) {
 	if len(text) > MaxCursorBytes {
-		return cursor{}, ErrCursor
+		return c, nil, ErrCursor
 	}
 	text, _, _ = strings.Cut(text, "~")
 	parts := strings.Split(text, ".")
-	c, err := decodeCursor(parts[0])
+	c, err = decodeCursor(parts[0])
 	if err != nil {
-		return c, err
+		return c, nil, err
 	}
-	for _, id := range parts[1:] {
-		const format = "%d-%d-%d-%d-%d"
-		var e stock.Event
-		var shard int
-		_, _ = fmt.Sscanf(id, format, &e.Epoch, &shard, &e.Index, &e.Number, &e.Seq) // see below
-		if id != fmt.Sprintf(format, e.Epoch, shard, e.Index, e.Number, e.Seq) {
-			return c, ErrCursor
+	for _, part := range parts[1:] {
+		id, ok := parseEventID(part)
+		if !ok || id.shard < 1 || id.shard > len(c.positions) {
+			return c, nil, ErrCursor
 		}
-		if shard < 1 || shard > len(c.positions) || e.Index > math.MaxInt64 {
-			return c, ErrCursor
-		}
-		if after := feed.After(&e); after.Compare(c.positions[shard-1]) > 0 {
-			c.positions[shard-1] = after
+		events = append(events, id)
+	}
+	return c, events, nil
+}
+
+// eventID is the parsed ID of an event.
+type eventID struct {
+	issuer stock.Issuer
+	shard  int
+	after  feed.Position
+}
+
+func parseEventID(text string) (id eventID, ok bool) {
+	const format = "%d-%d-%d-%d"
+	issuer, numbers, _ := strings.Cut(text, "-")
+	var e stock.Event
+	_, _ = fmt.Sscanf(numbers, format, &id.shard, &e.Index, &e.Number, &e.Seq) // compared below
+	id.after = feed.After(&e)
+	id.issuer, ok = stock.ParseIssuer(issuer)
+	return id, ok && e.Index <= math.MaxInt64 && numbers == fmt.Sprintf(format, id.shard, e.Index, e.Number, e.Seq)
+}
+
+// advance moves the cursor past the events of its own cluster, and returns the other events.
+func (c *cursor) advance(events []eventID) (others []eventID) {
+	var cluster [16]byte
+	copy(cluster[:], c.cluster[:])
+	for _, id := range events {
+		switch {
+		case id.issuer != stock.IssuerOf(cluster):
+			others = append(others, id)
+		case id.after.Compare(c.positions[id.shard-1]) > 0:
+			c.positions[id.shard-1] = id.after
 		}
 	}
-	return c, nil
+	return others
 }
 
 func decodeCursor(text string) (c cursor, err error) {
@@ -123,18 +147,37 @@ func (r *Reader) resolve(ctx context.Context, text string) (c cursor, _ string, 
 	case Stored:
 		c.positions, err = r.stored()
 	default:
-		c, err = parseCursor(text)
-		if err == nil && c.cluster != r.cfg.Cluster {
-			err = r.checkRestore(ctx, &c)
-		}
-		if err == nil && len(c.positions) != r.cfg.Shards {
-			err = ErrCursor
-		}
-		c.cluster = r.cfg.Cluster
+		c, err = r.accept(ctx, text)
 		return c, text, err
 	}
 	c.cluster = r.cfg.Cluster
 	return c, c.String(), err
+}
+
+// accept returns a cursor's positions in this cluster. The first page after a restore starts at a
+// cursor of the old cluster, so the events after that cursor can belong to either cluster.
+func (r *Reader) accept(ctx context.Context, text string) (cursor, error) {
+	c, events, err := parseCursor(text)
+	if err != nil {
+		return c, err
+	}
+	events = c.advance(events)
+	if c.cluster != r.cfg.Cluster {
+		if err := r.checkRestore(ctx, &c); err != nil {
+			return c, err
+		}
+	}
+	c.cluster = r.cfg.Cluster
+	foreign := c.advance(events)
+	switch {
+	case len(c.positions) != r.cfg.Shards:
+		return c, ErrCursor
+	case len(foreign) > 0 && r.cfg.Restored: // for example, of another restore of the same backup
+		return c, &RestoredError{}
+	case len(foreign) > 0:
+		return c, ErrOtherCluster
+	}
+	return c, nil
 }
 
 // edge returns the oldest or the newest position of each shard. It queries all reachable nodes,

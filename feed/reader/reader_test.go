@@ -104,7 +104,7 @@ func describePage(t *testing.T, r *Reader, q Query) (string, Page) {
 		return true
 	})
 	if expired, ok := errors.AsType[*ExpiredError](err); ok {
-		c, _ := parseCursor(expired.Oldest)
+		c, _, _ := parseCursor(expired.Oldest)
 		return fmt.Sprint("expired until ", c.positions[0].Index), page
 	} else if restored, ok := errors.AsType[*RestoredError](err); ok {
 		return fmt.Sprint("restored ", restored.LostAfter), page
@@ -141,11 +141,13 @@ func TestChoiceOfReplica(t *testing.T) {
 		"start":                   {Start, []*replica{{first: 6, last: 9}, {first: 2, last: 3}}, "[1:2 1:3]"},
 		"now on a new replica":    {Now, []*replica{{}, {first: 6, last: 9}}, "[]"},
 		"now without a replica":   {Now, []*replica{{err: feed.ErrDisabled}, {last: 9, down: true}}, "unavailable"},
-		"after an event":          {at3 + ".0-1-4-1-1", []*replica{{last: 6}}, "[1:5 1:6]"},
-		"after an earlier event":  {at3 + ".0-1-1-1-0", []*replica{{last: 4}}, "[1:3 1:4]"},
-		"after an event, labeled": {at3 + ".0-1-4-1-1~7", []*replica{{last: 5}}, "[1:5]"},
-		"event of no shard":       {at3 + ".0-2-4-1-1", []*replica{{last: 6}}, ErrCursor.Error()},
-		"truncated event":         {at3 + ".0-1-4-1", []*replica{{last: 6}}, ErrCursor.Error()},
+		"after an event":          {at3 + ".00000-1-4-1-1", []*replica{{last: 6}}, "[1:5 1:6]"},
+		"after an earlier event":  {at3 + ".00000-1-1-1-0", []*replica{{last: 4}}, "[1:3 1:4]"},
+		"after an event, labeled": {at3 + ".00000-1-4-1-1~7", []*replica{{last: 5}}, "[1:5]"},
+		"event of no shard":       {at3 + ".00000-2-4-1-1", []*replica{{last: 6}}, ErrCursor.Error()},
+		"truncated event":         {at3 + ".00000-1-4-1", []*replica{{last: 6}}, ErrCursor.Error()},
+		"short issuer":            {at3 + ".0-1-4-1-1", []*replica{{last: 6}}, ErrCursor.Error()},
+		"event of other cluster":  {at3 + ".k7m2q-1-4-1-1", []*replica{{last: 6}}, ErrOtherCluster.Error()},
 		"other cluster":           {cursorAt(ClusterTag{1}, 3), []*replica{{last: 4}}, ErrOtherCluster.Error()},
 		"other number of shards":  {cursorAt(ClusterTag{}, 3, 3), []*replica{{last: 4}}, ErrCursor.Error()},
 	} {
@@ -253,6 +255,9 @@ func TestCursorFromBeforeARestore(t *testing.T) {
 	expect(cursorAt(old, 5, 6), "expired until 6")
 	expect(cursorAt(old, 5, 7), "restored map[2:5]")
 	expect(cursorAt(ClusterTag{2}, 6, 6), "restored map[]")
+	expect(cursorAt(old, 6, 6)+".00000-1-6-1-1", "[2:6]") // an event of this cluster
+	expect(cursorAt(old, 6, 6)+".04000-1-6-1-1", "restored map[1:5]")
+	expect(cursorAt(old, 6, 6)+".k7m2q-1-6-1-1", "restored map[]") // of another restore
 	founder.down = true
 	expect(cursorAt(old, 6, 6), "unavailable")
 	founder.down, readers[1].cfg.Origin = false, nil
@@ -274,14 +279,14 @@ func TestWaitPollsPeersMoreOften(t *testing.T) {
 
 func TestDamagedCursorIsRejected(t *testing.T) {
 	text := cursorAt(ClusterTag{7}, 1841, math.MaxInt64)
-	if c, err := parseCursor(text); err != nil || c.positions[0].Index != 1841 {
+	if c, _, err := parseCursor(text); err != nil || c.positions[0].Index != 1841 {
 		t.Fatal(c, err)
 	}
 	for i := range text {
 		changed := []byte(text)
 		changed[i] ^= 1
 		for _, damaged := range []string{text[:i], string(changed), text + text[i:]} {
-			if _, err := parseCursor(damaged); !errors.Is(err, ErrCursor) {
+			if _, _, err := parseCursor(damaged); !errors.Is(err, ErrCursor) {
 				t.Errorf("%s: %v", damaged, err)
 			}
 		}
@@ -291,7 +296,7 @@ func TestDamagedCursorIsRejected(t *testing.T) {
 func TestCursorOfTheLargestClusterFits(t *testing.T) {
 	position := feed.Position{Index: 1<<42 - 1, Number: 1<<21 - 1, Seq: 1<<14 - 1}
 	c := cursor{positions: slices.Repeat([]feed.Position{position}, stock.Partitions/2)}
-	if _, err := parseCursor(c.String()); err != nil {
+	if _, _, err := parseCursor(c.String()); err != nil {
 		t.Errorf("%d bytes: %v", len(c.String()), err)
 	}
 }

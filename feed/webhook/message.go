@@ -114,7 +114,7 @@ func withoutLabel(cursor string) string {
 	return position
 }
 
-// shardOf takes an event's ID, which begins with EPOCH-SHARD-.
+// shardOf takes an event's ID, which begins with ISSUER-SHARD-.
 func shardOf(id string) string {
 	_, rest, _ := strings.Cut(id, "-")
 	shard, _, _ := strings.Cut(rest, "-")

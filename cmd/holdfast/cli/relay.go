@@ -198,7 +198,7 @@ func serveMetrics(addr string, registry *prometheus.Registry) (stop func(), err 
 func (a *app) feedSkipCommand() *cobra.Command {
 	return a.relayRequestCommand(webhook.Skip, &cobra.Command{
 		Use: "skip EVENT", Short: "Set aside an event that blocks a relay",
-		Example: "  holdfast feed skip 0-2-907-1-0 --state-file hook.state",
+		Example: "  holdfast feed skip k7m2q-2-907-1-0 --state-file hook.state",
 		Long: `Make a relay continue without an event that its receiver rejects. The relay's log names the event.
 The relay keeps the event in a file until "holdfast feed resend". A running relay acts within a
 second or after its current request, and a stopped relay at its next start.`,
@@ -208,7 +208,7 @@ second or after its current request, and a stopped relay at its next start.`,
 func (a *app) feedResendCommand() *cobra.Command {
 	return a.relayRequestCommand(webhook.Resend, &cobra.Command{
 		Use: "resend EVENT", Short: "Send a skipped event again",
-		Example: "  holdfast feed resend 0-2-907-1-0 --state-file hook.state",
+		Example: "  holdfast feed resend k7m2q-2-907-1-0 --state-file hook.state",
 		Long: `Make a relay send an event that "holdfast feed skip" has set aside. The event arrives after later
 events of its SKU. The skipped events are the files in the directory STATE-FILE.skipped.
 The event has a new cursor, so a receiver that already has it must detect that by a unique key.`,
