@@ -186,6 +186,65 @@ func TestRestoreKeepsPayments(t *testing.T) {
 	})
 }
 
+// Both restores have the same epoch, and the first one has reached higher log indexes.
+func TestSecondRestoreMarksRowsOfTheFirst(t *testing.T) {
+	overSinks(t, func(t *testing.T, sink string) {
+		original := newModel(84, 1)
+		original.change(100)
+		mustClose(t, mustOpen(t, config(sink, original)))
+		if original.evict(original.at()-20) == 0 {
+			t.Fatal("no order left memory")
+		}
+		first, second := original.restored(), original.restored()
+		adopt := func(m *model, id string) {
+			c := config(sink, m)
+			c.ClusterID, c.Epoch, c.Ancestors, c.AdoptSink = id, 1, []string{"00000000"}, true
+			f := mustOpen(t, c)
+			flushedAll(t, f, m)
+			if g := f.Status()[0].Gap; g.Missing() {
+				t.Errorf("%s reports %+v", id, g)
+			}
+			mustClose(t, f)
+		}
+		first.create()
+		first.change(100)
+		first.addRefunds(1)
+		adopt(first, "00000080") // issuer 1, as in the model
+		second.change(10)
+		for _, o := range second.orders[len(original.orders):] {
+			o.ID.Issuer = 2
+		}
+		adopt(second, "00000100")
+
+		lost := &model{skus: first.skus[len(second.skus):], orders: first.orders[len(original.orders):]}
+		for _, s := range lost.skus {
+			s.Version = maxIndex
+		}
+		for _, o := range lost.orders {
+			o.Version = maxIndex
+		}
+		lost.gone = original.gone
+		want, have := afterRestore(lost, second), stored(t, sink)
+		// Restored orders keep the payments of the first restore, so only count their rows.
+		paidInFirst := func(row string) bool {
+			return slices.ContainsFunc(first.orders[:len(original.orders)], func(o *stock.Order) bool {
+				return o.PaymentID != "" && strings.Contains(row, o.ID.String()+" ") && !strings.Contains(row, lostInRestore)
+			})
+		}
+		if len(have) != len(want) || len(lost.orders) == 0 {
+			t.Fatalf("%d rows, want %d with %d lost orders", len(have), len(want), len(lost.orders))
+		}
+		for i := range want {
+			if have[i] != want[i] && !paidInFirst(have[i]) {
+				t.Fatalf("row %d:\nstored %s\nwant   %s", i, have[i], want[i])
+			}
+		}
+		refunds := refundRows(first.refunds)
+		refunds[0].Reason = lostInRestore
+		requireRefunds(t, sink, refunds)
+	})
+}
+
 func TestRestoreReportsGapOfLaggingSink(t *testing.T) {
 	overSinks(t, func(t *testing.T, sink string) {
 		m := newModel(82, 1)

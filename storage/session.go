@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"database/sql"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -181,15 +182,60 @@ func (s *sqlSession) adopt(ctx context.Context) error {
 		if err != nil || other == "" {
 			return err
 		}
-		if slices.Contains(s.cfg.Ancestors, other) {
-			err = s.db.exec(ctx, "update {schema}.cursor set cluster_id = $1 where cluster_id = $2", s.cfg.ClusterID, other)
-		} else {
-			err = s.resetVersions(ctx)
-		}
-		if err != nil {
+		if err := s.takeOver(ctx, other); err != nil {
 			return fmt.Errorf("adopt: %w", err)
 		}
 	}
+}
+
+func (s *sqlSession) takeOver(ctx context.Context, other string) error {
+	if slices.Contains(s.cfg.Ancestors, other) {
+		return s.db.exec(ctx, "update {schema}.cursor set cluster_id = $1 where cluster_id = $2", s.cfg.ClusterID, other)
+	}
+	if len(s.cfg.Ancestors) == 0 {
+		return s.resetVersions(ctx)
+	}
+	// Another restore has left its epoch in a cursor, or at least the orders of a common ancestor.
+	query := fmt.Sprintf("select exists (select 1 from {schema}.cursor where log_index > %d) "+
+		"or exists (select 1 from {schema}.orders where %s)", int64(maxIndex), s.issuedInLineage("id"))
+	var related bool
+	if err := s.db.queryRow(ctx, query).Scan(&related); err != nil {
+		return err
+	}
+	if related {
+		return s.supersedeRestore(ctx)
+	}
+	return s.resetVersions(ctx)
+}
+
+// issuedInLineage returns the SQL condition that this cluster or an ancestor issued an order ID.
+func (s *sqlSession) issuedInLineage(column string) string {
+	var issuers []string
+	for _, id := range append([]string{s.cfg.ClusterID}, s.cfg.Ancestors...) {
+		var cluster [16]byte
+		decoded, _ := hex.DecodeString(id) // the node has validated it
+		copy(cluster[:], decoded)
+		issuers = append(issuers, "'"+stock.IssuerOf(cluster).String()+"'")
+	}
+	return fmt.Sprintf("substr(%s, %d, %d) in (%s)",
+		column, stock.IDPrefixChars+1, stock.IssuerChars, strings.Join(issuers, ", "))
+}
+
+// supersedeRestore takes over from another restore, which may have used this cluster's epoch. Its
+// rows move to epoch 0, so this cluster overwrites them. They get the highest index, so markLost
+// marks the remaining rows. An ancestor's order keeps its index, because the backup may have
+// evicted it. The cursors come first, as in resetVersions.
+func (s *sqlSession) supersedeRestore(ctx context.Context) error {
+	cursors := fmt.Sprintf("update {schema}.cursor set cluster_id = $1, log_index = log_index & %d, term = 0", int64(maxIndex))
+	if err := s.db.exec(ctx, cursors, s.cfg.ClusterID); err != nil {
+		return err
+	}
+	const script = `update {schema}.orders set version = %[1]d where version > 0 and not %[3]s;
+		update {schema}.orders set version = version & %[1]d where version >= %[2]d;
+		update {schema}.refunds set version = %[1]d where version >= %[2]d or version > 0 and not %[4]s;
+		update {schema}.skus set version = %[1]d where version > 0`
+	return s.db.exec(ctx, fmt.Sprintf(script,
+		int64(maxIndex), s.epochStart(), s.issuedInLineage("id"), s.issuedInLineage("order_id")))
 }
 
 // resetVersions lets this cluster overwrite the rows of an unrelated cluster. It updates the

@@ -6,6 +6,8 @@ var storageAndAPI = []mutant{
 		"storage", "where excluded.version > kept.version", "where true", "storage", "StaleVersionNeverOverwrites"},
 	{"restore-erases-payment", "a restore erases the only record of a payment from after the backup",
 		"storage", `c.name == "payment_id" || `, "", "storage", "RestoreKeepsPayments"},
+	{"first-restore-stays-live", "a second restore leaves the orders of the first one unmarked",
+		"storage", "if related {", "if related && false {", "storage", "SecondRestore"},
 	{"cursor-without-rows", "the cursor moves although the rows of a batch are missing",
 		"storage", "orderTable, len(b.Orders), order)", "orderTable, len(b.Orders)/2, order)", "storage", "FlushesToExactly|RandomStreams"},
 	{"old-leader-writes", "a leader that was replaced writes to the shared database",
