@@ -137,7 +137,7 @@ type Meta struct {
 	// Retry marks a command that may have a duplicate in flight. Its refusal goes through the log
 	// and is remembered until Deadline, so the duplicate cannot succeed later (R4).
 	Retry bool
-	// Admin allows changing the orders of other callers. Only MarkRefunded carries it into the log.
+	// Admin allows changing the orders of other callers. Only Pay and MarkRefunded log it.
 	Admin bool `msgpack:"-"`
 }
 

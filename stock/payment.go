@@ -23,15 +23,16 @@ func (*Pay) Kind() Kind { return KindPay }
 func (c *Pay) Target() Target { return paymentTarget(c.Order) }
 
 func (c *Pay) fields(codec *Codec) {
-	codec.keyed(KindPay, &c.Meta, 2)
+	codec.keyed(KindPay, &c.Meta, 3)
 	codec.orderID(&c.Order)
 	codec.Text(&c.PaymentID, MaxPaymentIDBytes)
+	codec.Bool(&c.Admin)
 }
 
 // apply confirms the order or records a refund. Either decision is final.
 func (c *Pay) apply(l *Ledger) Outcome {
 	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
-	if out, final := l.finalPayment(&p); final {
+	if out, final := l.finalPayment(&p, c.Admin); final {
 		return out
 	}
 	switch {
@@ -66,7 +67,7 @@ func (l *Ledger) oweRefund(p *payment) Outcome {
 
 func (c *Pay) preview(l *Ledger) (Outcome, bool) {
 	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
-	return l.finalPayment(&p)
+	return l.finalPayment(&p, c.Admin)
 }
 
 // claim includes no record if the payment is likely to buy its order, so that an owner with too
@@ -88,12 +89,15 @@ func (c *Pay) claim(l *Ledger, clock Time) claim {
 }
 
 // finalPayment returns the outcome of a payment that changes nothing.
-func (l *Ledger) finalPayment(p *payment) (Outcome, bool) {
+func (l *Ledger) finalPayment(p *payment, admin bool) (Outcome, bool) {
 	switch {
 	case p.recorded() && l.refunds.at(p.records[0]).declined():
 		return Outcome{}, false
 	case p.recorded(), p.boughtOrder():
 		return l.paymentOutcome(p), true
+	case admin && len(l.recordsOfAllOwners(p)) > 0:
+		// A new record could be paid twice, and the other one could be a stranger's (ADR 63).
+		return invalid("payment_id", "has a refund under another key name; see the refunds table, or report it with the shop's key"), true
 	case p.row.state == 0 && !l.leftUnsold(p.order):
 		return refuse(OrderNotFound), true
 	case p.full:

@@ -150,6 +150,12 @@ func (l *Ledger) findPayment(caller string, order OrderID, id string) payment {
 	return p
 }
 
+// recordsOfAllOwners returns the positions of the payment's records, whatever their key name.
+func (l *Ledger) recordsOfAllOwners(p *payment) []uint64 {
+	other := func(i uint64) bool { return l.refunds.at(i).paymentID != p.id }
+	return slices.DeleteFunc(slices.Clone(l.refundsFor(p.order)), other)
+}
+
 func (p *payment) recorded() bool { return len(p.records) > 0 }
 
 func (p *payment) boughtOrder() bool {
@@ -276,8 +282,7 @@ func (c *MarkRefunded) fields(codec *Codec) {
 func (c *MarkRefunded) find(l *Ledger) payment {
 	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
 	if c.Admin {
-		other := func(i uint64) bool { return l.refunds.at(i).paymentID != c.PaymentID }
-		p.records = slices.DeleteFunc(slices.Clone(l.refundsFor(c.Order)), other)
+		p.records = l.recordsOfAllOwners(&p)
 	}
 	return p
 }

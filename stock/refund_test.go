@@ -108,6 +108,9 @@ func TestDeclinedPaymentLeavesWithItsOrder(t *testing.T) {
 	if s.useOf("shop").refunds != 0 || s.book.Hash() != s.book.Cut().Hash() {
 		t.Errorf("after the eviction: %+v", s.useOf("shop"))
 	}
+	s.want(3000, &Confirm{Order: id, PaymentID: "p"}, OrderNotFound)
+	s.pay(3000, id, "p", RefundTooLate)
+	s.want(3000, &Confirm{Order: id, PaymentID: "p"}, OrderNotFound)
 }
 
 func TestRefundIsDueOnlyIfRecorded(t *testing.T) {
@@ -161,6 +164,24 @@ func TestRefundsOfEvictedOrdersAreScoped(t *testing.T) {
 	}
 	if got := fmt.Sprint(paid); got != "map[partner 0:3001 partner 1:3003 partner 2:3004 shop 2:3004]" {
 		t.Errorf("paid refunds: %s", got)
+	}
+}
+
+func TestAdminGetsNoSecondRefund(t *testing.T) {
+	s := newShop(t, ModeHold, 1)
+	id, ops := s.evictedOrders(1)[0], Meta{Caller: "ops", Admin: true}
+	s.pay(3000, id, "p", RefundTooLate)
+	s.want(3001, &Pay{ops, id, "p"}, InvalidValue)
+	s.want(3002, &MarkRefunded{Meta{Caller: "shop"}, id, "p"}, OK)
+	s.want(3003, &Pay{ops, id, "p"}, InvalidValue)
+	if all := s.Refunds(); len(all) != 1 {
+		t.Errorf("one payment has the refunds %+v", all)
+	}
+	// Another key cannot take the refund of an admin key that has reported it.
+	s.want(3004, &Pay{ops, id, "q"}, OK)
+	s.want(3005, &MarkRefunded{Meta{Caller: "partner"}, id, "q"}, OK)
+	if f := s.want(3006, &Pay{ops, id, "q"}, OK).Refund; f.Owner != "ops" || f.RefundedAt != 0 {
+		t.Errorf("the admin key got %+v", f)
 	}
 }
 

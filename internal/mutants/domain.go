@@ -51,6 +51,8 @@ var domain = []mutant{
 	{"order-ids-repeat", "an order after a restore reuses the ID of a lost order",
 		"stock", "l.epoch, l.issuer = c.Epoch, c.Issuer", "l.epoch = c.Epoch",
 		"stock", "Epoch"},
+	{"admin-gets-second-refund", "an admin key is told to refund a payment that the shop has refunded",
+		"stock", "case admin && len(", "case false && admin && len(", "stock", "AdminGetsNoSecondRefund"},
 	{"foreign-order-id", "a payment for another cluster's order buys an order of this cluster",
 		"stock", "r.state == stateFence || id.Issuer != r.issuer", "r.state == stateFence",
 		"stock", "ForeignOrderID"},

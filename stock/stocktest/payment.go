@@ -21,10 +21,13 @@ func (o *Oracle) handlePayment(at stock.Position, c stock.Command, id stock.Orde
 	}
 	p := s.payment(r, c.Head().Caller, id, payment)
 	pay, isPay := c.(*stock.Pay)
+	ofAllOwners := slices.DeleteFunc(s.refundsOf(id), func(f *refund) bool { return f.PaymentID != payment })
 	if !isPay && c.Head().Admin {
-		p.known = slices.DeleteFunc(s.refundsOf(id), func(f *refund) bool { return f.PaymentID != payment })
+		p.known = ofAllOwners
 	}
 	switch {
+	case c.Head().Admin && len(p.known) == 0 && len(ofAllOwners) > 0:
+		return invalidValue("payment_id", "has a refund under another key name; see the refunds table, or report it with the shop's key")
 	case r == nil && len(p.known) == 0 && !o.leftUnsold(s, id):
 		return no
 	case !isPay:
@@ -316,6 +319,7 @@ func (g *generator) aboutRefund() stock.Command {
 	case 2:
 		c := &stock.Pay{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
 		c.Caller = oneOf(g, f.Owner, "partner")
+		c.Admin = g.roll(3) == 2
 		return c
 	case 3:
 		return &stock.Confirm{Meta: g.nodeMeta(), Order: f.Order, PaymentID: f.PaymentID}
