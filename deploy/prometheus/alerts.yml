@@ -242,6 +242,9 @@ groups:
           summary: "Holdfast {{ $labels.instance }}: its peer certificate expires within two weeks"
           description: "Peers reject an expired certificate. Replace it and send SIGHUP."
           runbook: docs/monitoring.md#holdfastpeercertificateexpiring
+  # The relay is a separate process, so the console does not show these alerts.
+  - name: holdfast-relay
+    rules:
       - alert: HoldfastRelayStalled
         expr: 'up{job="holdfast-relay"} == 0 or time() - (holdfast_relay_pending_timestamp_seconds > 0) > 60 or sum by (job, instance) (increase(holdfast_relay_failures_total{reason="feed"}[2m])) > 5'
         for: 5m
