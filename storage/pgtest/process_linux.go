@@ -21,6 +21,7 @@ func (s *Server) processAttributes() *syscall.SysProcAttr {
 func SmallDisk(t testing.TB, server *Server, dir string) (grow func()) {
 	t.Helper()
 	must(t, os.Mkdir(dir, 0o700))
+	t.Cleanup(func() { _ = os.Remove(dir) }) // after the unmount; a shared server outlives the test
 	programtest.Disk(t, dir, "size=4m")
 	must(t, os.Chown(dir, server.uid, server.gid))
 	return func() { must(t, syscall.Mount("tmpfs", dir, "tmpfs", syscall.MS_REMOUNT, "size=64m")) }
