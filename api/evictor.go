@@ -200,8 +200,9 @@ func (e *evictor) trust(s *slot, name string) bool {
 	return true
 }
 
-// claimShareLocked reports whether a party may have one more slot. Beyond its share, it must evict
-// a waiting slot of its own or of a larger party.
+// claimShareLocked reports whether a party may have one more slot. A party that has used up its
+// share must first evict a waiting slot. That slot comes from the party with the most slots, which
+// may be the same party.
 func (e *evictor) claimShareLocked(name string) bool {
 	p := e.parties[name]
 	if name == "" || p == nil || share.Allows(name, int64(p.slots), int64(e.limit-e.trusted), 1) {

@@ -206,8 +206,8 @@ func (req *request) auditForeignOrder(c stock.Request, id stock.OrderID) *proble
 }
 
 // markReplay sets the headers of a repeated response. Its body is the original one, so the current
-// state needs a header. The forwarder does not report the replay of its own copy of a request, but
-// that body can be outdated too.
+// state needs a header. If the forwarder resent the request after a leader change, the response
+// is not marked as a replay, but its body can be outdated too.
 func (req *request) markReplay(out *stock.Outcome) {
 	if out.Current != 0 {
 		req.w.Header()["Holdfast-Order-State"] = []string{out.Current.String()}

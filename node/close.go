@@ -37,7 +37,7 @@ func listenAdvice(err error) string {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return "; stop the process that uses the port, or choose another port"
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return "; this machine does not have that address, so use one of its own, or 0.0.0.0 for all"
+		return "; this machine does not have that address, so use one of the machine's addresses, or 0.0.0.0 for all"
 	case errors.Is(err, syscall.EACCES):
 		return "; a port below 1024 needs the capability CAP_NET_BIND_SERVICE"
 	}

@@ -188,7 +188,8 @@ func (c *postgresConn) configure(ctx context.Context, cfg *Config) error {
 }
 
 // enableKeepalives makes the server close the idle connection of a dead client. It does nothing
-// behind a pooler, which is recognized because it reports a process id of its own.
+// behind a pooler, which it detects because the process id that a pooler reports is not the
+// server's.
 func (c *postgresConn) enableKeepalives(ctx context.Context) error {
 	var calls []string
 	for name, value := range map[string]string{

@@ -254,7 +254,7 @@ func TestScriptsDoNotOvertakeBehindUsersWhoHaveLeft(t *testing.T) {
 	}
 }
 
-// Each account polls only when it is next, so that it gets a head start of its own.
+// Each account polls only when it is next, so that each account gets a separate head start.
 func TestAccountsThatOnlyPollCannotStallTheLine(t *testing.T) {
 	t.Parallel()
 	x := newLine(t, 2)

@@ -95,7 +95,8 @@ func parseEventID(text string) (id eventID, ok bool) {
 	return id, ok && e.Index <= math.MaxInt64 && numbers == fmt.Sprintf(format, id.shard, e.Index, e.Number, e.Seq)
 }
 
-// advance moves the cursor past the events of its own cluster, and returns the other events.
+// advance moves the cursor past the events that the cursor's cluster issued. It returns the other
+// events.
 func (c *cursor) advance(events []eventID) (others []eventID) {
 	var cluster [16]byte
 	copy(cluster[:], c.cluster[:])

@@ -53,7 +53,7 @@ func (s *state) page(n int) message {
 	return m
 }
 
-// single returns the first pending event as a message of its own.
+// single returns a message that contains only the first pending event.
 func (s *state) single() message {
 	e := s.Pending[0]
 	return message{id: e.ID, body: e.event, entries: 1, events: []string{e.ID}}

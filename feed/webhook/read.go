@@ -33,7 +33,7 @@ type readResult struct {
 }
 
 // read passes the pages after cursor to r.pages, so that reading overlaps with sending. It runs in
-// a goroutine of its own. The cursor is empty if there is no state file.
+// a separate goroutine. The cursor is empty if there is no state file.
 func (r *relay) read(ctx context.Context, cursor string) {
 	for {
 		q := r.Query

@@ -13,7 +13,7 @@
 //   - A message is durable before it is sent, so a retry or a restart can repeat its ID and body.
 //   - One message is in flight at a time. Throughput comes from the size of a page (ADR 70).
 //   - The cursor of a page is the next_cursor of the page that was accepted before.
-//   - An event leaves the state file only when it is accepted, or durable in a file of its own.
+//   - An event leaves the state file only after it was accepted, or was synced to a separate file.
 package webhook
 
 import (

@@ -35,7 +35,7 @@ type state struct {
 	//
 	// Invariant: the receiver is at pageCursor(), or after Pending[:n] for an n in Cuts.
 	Cuts []int `json:"cuts"`
-	// Resent counts the resent events. It gives each of them a cursor of its own.
+	// Resent counts the resent events. The count makes the cursor of each resent event unique.
 	Resent int `json:"resent"`
 
 	// unsaved is set if the state differs from the file. Only the methods in this file change the
