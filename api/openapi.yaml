@@ -499,6 +499,12 @@ paths:
       summary: List SKUs
       tags: [skus]
       parameters:
+        - name: prefix
+          in: query
+          description: >-
+            Lists only the names that start with these bytes. Send it with every page. The last
+            page may be empty.
+          schema: {type: string, maxLength: 128}
         - $ref: '#/components/parameters/limit'
         - $ref: '#/components/parameters/cursor'
       responses:

@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/url"
+	"slices"
+	"strings"
 
 	"holdfast/api/access"
 	"holdfast/cluster/meta"
@@ -101,13 +104,13 @@ func (req *request) doSKU(sku string, r stock.Request) *problem {
 
 // listSKUs returns one page. The cursor is the last SKU name, encoded to keep it opaque.
 func (req *request) listSKUs() *problem {
-	after, limit, p := parsePageQuery(req.r.URL.RawQuery)
+	q, p := parsePageQuery(req.r.URL.RawQuery)
 	if p != nil {
 		return p
 	}
 	ctx, cancel := req.context()
 	defer cancel()
-	skus, more, err := req.server.cfg.Core.SKUs(ctx, after, limit)
+	skus, more, err := req.server.cfg.Core.SKUs(ctx, max(q.after, lastBefore(q.prefix)), q.limit)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return &problem{code: stock.DeadlineExceeded}
@@ -117,6 +120,10 @@ func (req *request) listSKUs() *problem {
 		req.log(slog.LevelError, "cannot list SKUs", slog.Any("error", err))
 		return &problem{code: stock.Internal}
 	}
+	// The names with a prefix are adjacent, so the first other name ends the listing.
+	if end := slices.IndexFunc(skus, func(s stock.SKU) bool { return !strings.HasPrefix(s.SKU, q.prefix) }); end >= 0 {
+		skus, more = skus[:end], false
+	}
 	b := appendArray(append(req.out, `{"skus":`...), skus, req.appendSKU)
 	if more && len(skus) > 0 {
 		b = stringField(b, "next_cursor", base64.RawURLEncoding.EncodeToString([]byte(skus[len(skus)-1].SKU)))
@@ -124,20 +131,44 @@ func (req *request) listSKUs() *problem {
 	return req.writePage(append(b, '}'))
 }
 
-func parsePageQuery(rawQuery string) (after string, limit int, p *problem) {
+// lastBefore returns a string that is below prefix, but not below any name that is below prefix.
+// It relies on names being UTF-8, which never has the byte 0xFF.
+func lastBefore(prefix string) string {
+	if prefix == "" {
+		return ""
+	}
+	b := []byte(prefix)
+	b[len(b)-1]--
+	if len(b) < stock.MaxNameBytes {
+		b = append(b, 0xFF)
+	}
+	return string(b)
+}
+
+// pageQuery selects up to limit names that start with prefix and are above after.
+type pageQuery struct {
+	prefix, after string
+	limit         int
+}
+
+func parsePageQuery(rawQuery string) (q pageQuery, p *problem) {
 	params, err := url.ParseQuery(rawQuery)
 	if err != nil {
-		return "", 0, invalid("query", "is malformed")
+		return q, invalid("query", "is malformed")
 	}
-	limit, p = pageSize(params)
+	q.prefix = params.Get("prefix")
+	if len(q.prefix) > stock.MaxNameBytes || len(params["prefix"]) > 1 {
+		return q, invalid("prefix", fmt.Sprintf("must be given once, with at most %d bytes", stock.MaxNameBytes))
+	}
+	q.limit, p = pageSize(params)
 	if cursor := params.Get("cursor"); cursor != "" && p == nil {
 		name, err := base64.RawURLEncoding.DecodeString(cursor)
-		after = string(name)
-		if err != nil || len(params["cursor"]) > 1 || stock.CheckSKU(after) != "" {
+		q.after = string(name)
+		if err != nil || len(params["cursor"]) > 1 || stock.CheckSKU(q.after) != "" {
 			p = invalid("cursor", "must be the next_cursor of a previous page")
 		}
 	}
-	return after, limit, p
+	return q, p
 }
 
 func pageSize(params url.Values) (int, *problem) {

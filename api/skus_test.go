@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
+	"slices"
 	"strings"
 	"testing"
 
@@ -117,6 +119,32 @@ func TestSKUPaginationPreservesNames(t *testing.T) {
 	if a := newFixture(t).admin("GET /v1/skus", ""); a.body != `{"skus":[]}` {
 		t.Errorf("no SKU: %s", a.body)
 	}
+}
+
+func TestSKUsAreListedByPrefix(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t)
+	names := []string{"a", "a b", "aa", "aaz", "aaé", "ab", "ab-1", "ab-2", "ab-3", "ac", "b", long(127), long(128), "è", "é", "éa"}
+	slices.Sort(names)
+	for _, name := range names {
+		s.sku(url.PathEscape(name), `{"stock":1}`)
+	}
+	for _, prefix := range append([]string{"", "ab-", "\xC3", "\x00", "a\xFF", "A", "zz"}, names...) {
+		var got []string
+		for cursor, more := "", true; more; {
+			m := s.want(s.admin("GET /v1/skus?limit=2&prefix="+url.QueryEscape(prefix)+"&cursor="+cursor, ""), 200, "")
+			for _, k := range m["skus"].([]any) {
+				got = append(got, k.(map[string]any)["sku"].(string))
+			}
+			cursor, more = m["next_cursor"].(string)
+		}
+		want := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !strings.HasPrefix(name, prefix) })
+		if !slices.Equal(got, want) {
+			t.Errorf("prefix %q: got %q, want %q", prefix, got, want)
+		}
+	}
+	s.want(s.admin("GET /v1/skus?prefix="+long(129), ""), 400, "invalid_value")
+	s.want(s.admin("GET /v1/skus?prefix=a&prefix=b", ""), 400, "invalid_value")
 }
 
 // Bugs in the Core yield 500 and are counted.

@@ -154,7 +154,15 @@ func (c *Client) SKU(ctx context.Context, sku string) (SKU, error) {
 
 // SKUs returns a page of SKUs sorted by name. Zero arguments select the first page and 100 SKUs.
 func (c *Client) SKUs(ctx context.Context, cursor string, limit int) (SKUPage, error) {
+	return c.SKUsWithPrefix(ctx, "", cursor, limit)
+}
+
+// SKUsWithPrefix is like SKUs, but returns only the SKUs whose names start with prefix.
+func (c *Client) SKUsWithPrefix(ctx context.Context, prefix, cursor string, limit int) (SKUPage, error) {
 	query := url.Values{"cursor": {cursor}, "limit": {strconv.Itoa(cmp.Or(limit, 100))}}
+	if prefix != "" {
+		query.Set("prefix", prefix)
+	}
 	return do[SKUPage](ctx, c, c.admin.call("GET", "/v1/skus?"+query.Encode(), nil))
 }
 

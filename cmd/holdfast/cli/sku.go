@@ -140,16 +140,21 @@ func (a *app) skuListCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{Use: "list", Short: "List SKUs by name", Example: "  holdfast sku list --limit 20", Args: exactly()}
 	limit := cmd.Flags().Int("limit", 100, "page size, 1 to 1000")
 	cursor := cmd.Flags().String("cursor", "", "cursor printed with the previous page")
+	prefix := cmd.Flags().String("prefix", "", "list only the names that start with this text")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
 		if *limit < 1 {
 			return usagef("--limit must be 1 to 1000, not %d", *limit)
 		}
-		page, err := c.SKUs(ctx, *cursor, *limit)
+		page, err := c.SKUsWithPrefix(ctx, *prefix, *cursor, *limit)
 		if err != nil {
 			return err
 		}
 		if page.NextCursor != "" {
-			a.note("Next page: --cursor %s", shellWord(page.NextCursor))
+			next := "--cursor " + shellWord(page.NextCursor)
+			if *prefix != "" {
+				next = "--prefix " + shellWord(*prefix) + " " + next
+			}
+			a.note("Next page: %s", next)
 		}
 		return a.print(newSKUPageJSON(page), skuTable(page.SKUs...))
 	})

@@ -1,0 +1,97 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+	"unicode/utf8"
+)
+
+// MaxBatchSKUs is the most items that UpsertSKUs can send at once.
+const MaxBatchSKUs = 1000
+
+// SKUItem creates a SKU, or updates it if it exists.
+type SKUItem struct {
+	SKU string
+	// Stock is the stock of a new SKU, and is ignored for an existing SKU. If it is nil, an unknown
+	// name gets sku_not_found.
+	Stock *int64
+	// Count is applied to an existing SKU. A new SKU only stores it as its last count.
+	Count *Count
+	// Mode may be empty. An existing SKU with another mode gets sku_exists.
+	Mode string
+	// SKUPatch has the settings to apply. A new SKU gets the server's defaults for the others.
+	SKUPatch
+}
+
+// Count is an absolute stock count.
+type Count struct {
+	// OnHand is the units that belong to no sale known to the counter, held units included.
+	OnHand int64 `json:"on_hand"`
+	// SoldSeen is the part of the SKU's sold_total that the counter had booked by then.
+	SoldSeen  int64     `json:"sold_seen"`
+	CountedAt time.Time `json:"counted_at"`
+}
+
+// SKUResult is the result of one SKUItem. It has either a Result or a Problem.
+type SKUResult struct {
+	Status  int      `json:"status"`
+	Result  string   `json:"result,omitempty"`
+	Problem *Problem `json:"problem,omitempty"`
+}
+
+// The values of SKUResult.Result.
+const (
+	Created   = "created"
+	Updated   = "updated"
+	Unchanged = "unchanged"
+)
+
+// skuItemBody is an item in the request of UpsertSKUs.
+type skuItemBody struct {
+	SKU   string `json:"sku"`
+	Stock *int64 `json:"stock,omitempty"`
+	Count *Count `json:"count,omitempty"`
+	Mode  string `json:"mode,omitempty"`
+	patchBody
+}
+
+// UpsertSKUs creates or updates up to MaxBatchSKUs independent SKUs, and returns their results in
+// the same order. With dryRun, it returns the results and changes nothing.
+//
+// A retrying client retries a failed request, but not failed items. An item with a status of 500
+// or more can be sent again, because a repetition never adds stock. If a name is not UTF-8,
+// UpsertSKUs sends nothing and returns ErrNotUTF8.
+func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) ([]SKUResult, error) {
+	bodies := make([]skuItemBody, len(items))
+	for i, item := range items {
+		if !utf8.ValidString(item.SKU) {
+			return nil, &NoResponseError{Err: fmt.Errorf("%w in item %d", ErrNotUTF8, i), permanent: true}
+		}
+		bodies[i] = skuItemBody{SKU: item.SKU, Stock: item.Stock, Mode: item.Mode, patchBody: item.body("")}
+		if item.Count != nil {
+			count := *item.Count
+			// The API rejects more decimals.
+			count.CountedAt = count.CountedAt.Truncate(time.Millisecond)
+			bodies[i].Count = &count
+		}
+	}
+	path := "/v1/skus:batch"
+	if dryRun {
+		path += "?dry_run=true"
+	}
+	response, err := do[struct{ Results []SKUResult }](ctx, c, c.admin.call("POST", path, object{"skus": bodies}))
+	if err != nil {
+		return nil, err
+	}
+	if len(response.Results) != len(items) {
+		return nil, notHoldfast(fmt.Errorf("%d results for %d SKUs", len(response.Results), len(items)))
+	}
+	for _, r := range response.Results {
+		if (r.Result == "") == (r.Problem == nil) {
+			return nil, notHoldfast(errors.New("an item needs either a result or a problem"))
+		}
+	}
+	return response.Results, nil
+}
