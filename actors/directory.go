@@ -32,8 +32,9 @@ func (e *directoryEntry) release(n int64) {
 
 // directory lists the SKUs of a replica. Only its actors write it.
 type directory struct {
-	byName sync.Map // string -> *directoryEntry
-	hot    sync.Map // *directoryEntry -> string, for SKUs with their own actor
+	byName sync.Map    // string -> *directoryEntry
+	hot    sync.Map    // *directoryEntry -> string, for SKUs with their own actor
+	sorted sortedNames // the keys of byName
 
 	mu       sync.RWMutex      // guards byNumber
 	byNumber []*directoryEntry // SKU numbers are consecutive; an element may be nil
@@ -46,6 +47,7 @@ func (d *directory) add(name string, number uint32) *directoryEntry {
 	}
 	l := &directoryEntry{}
 	d.byName.Store(name, l)
+	d.sorted.note(name)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for len(d.byNumber) <= int(number) {
@@ -57,6 +59,7 @@ func (d *directory) add(name string, number uint32) *directoryEntry {
 
 func (d *directory) clear() {
 	d.byName.Clear()
+	d.sorted.clear()
 	d.hot.Clear()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -88,16 +91,6 @@ func (d *directory) of(req stock.Request) *directoryEntry {
 	return nil
 }
 
-// names returns the SKU names above after, unsorted.
-func (d *directory) names(after string) (names []string) {
-	for key := range d.byName.Range {
-		if name := key.(string); name > after {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
 // List returns up to limit SKUs of the given shards with names above after, in byte order. It
 // returns ErrUnavailable unless this node leads all these shards throughout the call.
 func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit int) ([]stock.SKU, error) {
@@ -106,7 +99,7 @@ func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit
 	for shard, r := range g.Replicas() {
 		if term := r.Term(); term != 0 && slices.Contains(shards, shard) {
 			terms[r] = term
-			names = append(names, r.directory.names(after)...)
+			names = append(names, r.directory.sorted.page(&r.directory.byName, after, limit)...)
 		}
 	}
 	if len(terms) != len(shards) {
