@@ -8,7 +8,7 @@ info:
   license: {name: Apache License 2.0, identifier: Apache-2.0}
   description: |
     The public listener serves orders. The admin listener serves SKUs and cluster operations.
-    The waiting-room listener serves /v1/queues to browsers, without API keys.
+    The waiting-room listener serves queues and availability to browsers, without API keys.
     See docs/api.md in the repository for a guide.
 
     2xx means executed and durable. 307, 4xx and 503 mean not executed. After 500, 504 or a lost
@@ -418,6 +418,11 @@ paths:
     get:
       operationId: getAvailability
       summary: Get the available stock
+      description: |
+        The waiting-room listener serves SKUs with the setting `public` to any origin, without an
+        API key. Its response is `x-waiting-room-response`. Other SKUs get sku_not_found there, like
+        unknown names. A node without a replica of the SKU can also return overloaded.
+      x-waiting-room-response: {$ref: '#/components/schemas/PublicAvailability'}
       tags: [orders]
       parameters:
         - $ref: '#/components/parameters/sku'
@@ -520,7 +525,7 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, shard: 1, leader: n1, as_of_index: 2}]}
+                 max_unpaid: 0, public: false, shard: 1, leader: n1, as_of_index: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [no_leader, deadline_exceeded, degraded]
 
@@ -552,7 +557,7 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, shard: 1, leader: n1, as_of_index: 2}
+                 max_unpaid: 0, public: false, shard: 1, leader: n1, as_of_index: 2}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_exists]
@@ -615,7 +620,7 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, shard: 1, leader: n1, as_of_index: 13}
+                 max_unpaid: 0, public: false, shard: 1, leader: n1, as_of_index: 13}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_not_found, idempotency_key_reused, insufficient_stock, frozen]
@@ -1640,6 +1645,10 @@ components:
           maximum: 1000000
           default: 0
           description: Maximum open and held orders per user. 0 is unlimited.
+        public:
+          type: boolean
+          default: false
+          description: The waiting-room listener serves the availability, without an API key.
     UpdateSku:
       description: See CreateSku. null clears a time and leaves any other field unchanged.
       type: object
@@ -1660,6 +1669,7 @@ components:
         queue: {type: [boolean, 'null']}
         think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000, not: *belowOneSecond}
         max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
+        public: {type: [boolean, 'null']}
         reason: {$ref: '#/components/schemas/Reason'}
     AdjustSku:
       type: object
@@ -1838,7 +1848,7 @@ components:
       required:
         [sku, stock, available, held, sold, mode, hold_ttl_ms, max_hold_ms, late_payment_ms,
          limit_per_user, max_qty, opens_at, closes_at, frozen, hot, queue, think_ms, max_unpaid,
-         shard, leader, as_of_index]
+         public, shard, leader, as_of_index]
       properties:
         sku: {type: string}
         stock: {$ref: '#/components/schemas/Count'}
@@ -1858,6 +1868,7 @@ components:
         queue: {type: boolean}
         think_ms: {$ref: '#/components/schemas/Count'}
         max_unpaid: {$ref: '#/components/schemas/Count'}
+        public: {type: boolean}
         shard: {$ref: '#/components/schemas/Count'}
         leader: {type: string, description: Node ID. Empty if there is no leader.}
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
@@ -1872,7 +1883,7 @@ components:
       required: [sku, state, available, held, sold, server_time, as_of_index]
       properties:
         sku: {type: string}
-        state:
+        state: &saleState
           type: string
           enum: [frozen, ended, upcoming, open, sold_out_pending, sold_out]
           description: The first value that applies.
@@ -1883,6 +1894,13 @@ components:
         closes_at: {$ref: '#/components/schemas/Time'}
         server_time: {$ref: '#/components/schemas/Time'}
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
+    PublicAvailability:
+      type: object
+      required: [sku, state, available]
+      properties:
+        sku: {type: string}
+        state: *saleState
+        available: {$ref: '#/components/schemas/Count'}
     Position:
       type: object
       required: [sku, state, poll_after_ms, server_time]
@@ -2357,6 +2375,7 @@ components:
         queue: {type: boolean}
         think_ms: {$ref: '#/components/schemas/Count'}
         max_unpaid: {$ref: '#/components/schemas/Count'}
+        public: {type: boolean}
     Explanation:
       type: object
       required: [verdict, summary, facts, refusals_since, unreachable, warnings]

@@ -426,7 +426,7 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	numbers := map[string]*int64{"stock": &spec.Stock, "hold_ttl_ms": &spec.HoldTTLMS, "limit_per_user": &spec.LimitPerUser, "max_qty": &spec.MaxQty}
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &spec.MaxHoldMS, &spec.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
-	v = refBody(b, append(names, "queue", "think_ms", "max_unpaid"), func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "mode":
 			var text string
@@ -443,6 +443,8 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 			spec.Hot, v = r.boolean(name)
 		case "queue":
 			spec.Queue, v = r.boolean(name)
+		case "public":
+			spec.Public, v = r.boolean(name)
 		case "think_ms":
 			spec.ThinkMS, v = r.smallInt(name)
 		case "max_unpaid":
@@ -488,10 +490,10 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	numbers := map[string]**int64{"hold_ttl_ms": &patch.HoldTTLMS, "limit_per_user": &patch.LimitPerUser, "max_qty": &patch.MaxQty}
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &patch.MaxHoldMS, &patch.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "sku"}
-	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue}
+	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue, "public": &patch.Public}
 	small := map[string]**int32{"think_ms": &patch.ThinkMS, "max_unpaid": &patch.MaxUnpaid}
 	var reason string
-	v = refBody(b, append(names, "reason", "queue", "think_ms", "max_unpaid"), func(r *refParser, name string) (v *refError) {
+	v = refBody(b, append(names, "reason", "queue", "think_ms", "max_unpaid", "public"), func(r *refParser, name string) (v *refError) {
 		if name == "reason" {
 			reason, v = r.text(name)
 			return v

@@ -85,6 +85,7 @@ type SKUSpec struct {
 	Queue         bool       `json:"queue,omitempty"`
 	ThinkMS       int64      `json:"think_ms,omitempty"`
 	MaxUnpaid     int64      `json:"max_unpaid,omitempty"`
+	Public        bool       `json:"public,omitempty"`
 }
 
 // SKUPatch changes the non-nil settings. ClearOpensAt and ClearClosesAt remove a time.
@@ -102,6 +103,7 @@ type SKUPatch struct {
 	Queue         *bool      `json:"queue,omitempty"`
 	ThinkMS       *int64     `json:"think_ms,omitempty"`
 	MaxUnpaid     *int64     `json:"max_unpaid,omitempty"`
+	Public        *bool      `json:"public,omitempty"`
 }
 
 // patchBody is the request of UpdateSKU. Its times hide those of the patch, because they can also
@@ -144,6 +146,7 @@ type SKU struct {
 	Queue         bool       `json:"queue"`
 	ThinkMS       int64      `json:"think_ms"`
 	MaxUnpaid     int64      `json:"max_unpaid"`
+	Public        bool       `json:"public"`
 	Shard         uint32     `json:"shard"`
 	// Leader is a node ID, or "" if the shard has no leader.
 	Leader    string `json:"leader"`

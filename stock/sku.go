@@ -47,7 +47,7 @@ type SKU struct {
 // Availability is the public state of a SKU. It is read without going through an actor.
 type Availability struct {
 	SKU                   string
-	Frozen                bool
+	Frozen, Public        bool
 	Available, Held, Sold int64
 	OpensAt, ClosesAt     Time
 	// Index is the log index of the last change.

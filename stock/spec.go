@@ -27,6 +27,8 @@ type Spec struct {
 	Hot bool
 	// Queue requires an active ticket for each order.
 	Queue bool
+	// Public lets callers without an API key read the availability.
+	Public bool
 	// ThinkMS is the minimum time to join the queue, or 0. The entry node enforces it.
 	ThinkMS int32
 	// MaxHoldMS bounds the time from an order's creation to its deadline; 0 means HoldTTLMS.
@@ -48,6 +50,7 @@ type Patch struct {
 	Queue         *bool
 	ThinkMS       *int32
 	MaxUnpaid     *int32
+	Public        *bool
 }
 
 // DefaultHoldTTLMS is the default payment period: ten minutes.
@@ -120,6 +123,11 @@ var skuSettings = []*SKUSetting{
 		Name: "max_unpaid", Max: MaxUnpaidLimit,
 		Help:  "maximum open and held orders per user (0: no limit)",
 		field: mutable(func(s *Spec) *int32 { return &s.MaxUnpaid }, func(p *Patch) **int32 { return &p.MaxUnpaid }),
+	},
+	{
+		Name:  "public",
+		Help:  "show the availability to browsers, without an API key, on the waiting-room listener",
+		field: mutable(func(s *Spec) *bool { return &s.Public }, func(p *Patch) **bool { return &p.Public }),
 	},
 }
 

@@ -276,6 +276,7 @@ func (g *generator) spec(name string) stock.Spec {
 		OpensAt:      g.opening(),
 		Hot:          g.roll(2) == 1,
 	}
+	spec.Public = spec.Stock%2 == 1
 	if g.payments {
 		spec.LimitPerUser = oneOf(g, spec.LimitPerUser, spec.LimitPerUser, 1)
 		spec.HoldTTLMS = oneOf(g, spec.HoldTTLMS, 10)
@@ -311,6 +312,7 @@ func (g *generator) update() stock.Command {
 		p.LimitPerUser = new(oneOf[int64](g, 0, 1, 3))
 	case 2:
 		p.HoldTTLMS = new(1 + int64(g.roll(50)))
+		p.Public = new(*p.HoldTTLMS%2 == 1)
 	case 3:
 		p.OpensAt = new(g.opening())
 		p.Hot = new(g.roll(2) == 1)

@@ -205,6 +205,7 @@ func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
 		{"queue", spec.Queue == was.Queue},
 		{"think_ms", spec.ThinkMS == was.ThinkMS},
 		{"max_unpaid", spec.MaxUnpaid == was.MaxUnpaid},
+		{"public", spec.Public == was.Public},
 	}...)
 	if differs != nil {
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: differs})
@@ -235,6 +236,7 @@ func (s *sku) update(at stock.Position, c *stock.Update, retention int64) stock.
 		set(&spec.Queue, c.Patch.Queue)
 		set(&spec.ThinkMS, c.Patch.ThinkMS)
 		set(&spec.MaxUnpaid, c.Patch.MaxUnpaid)
+		set(&spec.Public, c.Patch.Public)
 		switch {
 		case spec.OpensAt != 0 && spec.ClosesAt != 0 && spec.OpensAt >= spec.ClosesAt:
 			return invalidValue("closes_at", "must be after opens_at")

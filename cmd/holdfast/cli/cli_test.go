@@ -165,7 +165,7 @@ func TestJSONOutputMatchesTheAPI(t *testing.T) {
 			Key: "k", Replayed: true, CurrentState: "cancelled", orderJSON: newOrderJSON(order)},
 		`{"outcome":"fenced"}`: outcomeJSON{Outcome: "fenced"},
 		`{"skus":[{"sku":"s","stock":1,"available":0,"held":0,"sold":0,"mode":"","hold_ttl_ms":0,"max_hold_ms":0,"late_payment_ms":0,"limit_per_user":0,"max_qty":0,"frozen":false,` +
-			`"hot":false,"queue":false,"think_ms":0,"max_unpaid":0,"shard":0,"leader":"","as_of_index":0,"opens_at":"2026-11-22T04:00:16.730Z","closes_at":null}]}`: newSKUPageJSON(
+			`"hot":false,"queue":false,"think_ms":0,"max_unpaid":0,"public":false,"shard":0,"leader":"","as_of_index":0,"opens_at":"2026-11-22T04:00:16.730Z","closes_at":null}]}`: newSKUPageJSON(
 			client.SKUPage{SKUs: []client.SKU{{SKU: "s", Stock: 1, OpensAt: &at}}}),
 		`{"skus":[]}`: newSKUPageJSON(client.SKUPage{}),
 	} {
