@@ -1982,6 +1982,9 @@ components:
         returnable: {$ref: '#/components/schemas/Count'}
         state: {type: string, description: The conflicting state of the order or cluster.}
         first_payment_id: {type: string}
+        order_id:
+          type: string
+          description: The user's newest order, if it is unpaid and belongs to this API key's name.
         oldest_cursor: {type: string, description: The cursor behind the deleted events.}
         lost_after:
           description: The last log index that survived the restore, by shard. Null if unknown.

@@ -270,7 +270,7 @@ func TestConfigValidationAndDefaults(t *testing.T) {
 // Every error code has a complete problem type, and the reference in docs/api.md is up to date.
 func TestDocsOfCodes(t *testing.T) {
 	var rows [][]string
-	full := &stock.Detail{Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1}
+	full := &stock.Detail{Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1, Order: stock.OrderID{Counter: 1}}
 	fieldNames := regexp.MustCompile(`,"(\w+)":`)
 	for code := range numCodes {
 		kind, p := problemTypes[code], &problem{code: code, detail: full, limits: &meta.Limits{RedirectURL: "u"}}

@@ -110,7 +110,7 @@ var problemTypes = [numCodes]problemType{
 		"An order of this user was cancelled, lowered or returned, or has expired, which uses up the user's tickets. Join the queue again.",
 		"Discard the ticket. The new one is at the end of the queue."},
 	stock.TooManyUnpaid: {409, "too_many_unpaid", "Too many unpaid orders", "The user must pay or cancel an order first.",
-		"Retry after that; the limit is `max_unpaid`."},
+		"Pay or cancel `order_id` or an older order; the limit is `max_unpaid`."},
 	stock.RateLimited: {429, "rate_limited", "Too many requests", "The user's previous request was too recent.",
 		"Retry after `Retry-After`."},
 
@@ -151,7 +151,7 @@ var problemTypes = [numCodes]problemType{
 	stock.InsufficientStock: {409, "insufficient_stock", "Not enough stock", "Fewer units are available than requested.",
 		"Order at most `available` units, or retry later."},
 	stock.LimitExceeded: {409, "limit_exceeded", "Limit per user exceeded", "The order would exceed the user's limit.",
-		"Order at most `limit` minus `used` units."},
+		"Order at most `limit` minus `used` units, or resume the unpaid order `order_id`."},
 	stock.Fenced: {409, "fenced", "Key fenced", "The key is fenced and cannot be used for an order. Use a new key.",
 		"Use a new key for a new order."},
 	stock.OrderExpired: {409, "order_expired", "Order expired",
@@ -355,7 +355,10 @@ func appendProblemFields(b []byte, p *problem) []byte {
 	case challengeRequired:
 		return appendChallenge(b, cmp.Or(p.challenge, &waitingroom.Challenge{}))
 	case stock.LimitExceeded, stock.TooManyUnpaid:
-		return intField(intField(b, "limit", d.Limit), "used", d.Used)
+		b = intField(intField(b, "limit", d.Limit), "used", d.Used)
+		if d.Order.Counter != 0 {
+			b = stringField(b, "order_id", d.Order.String())
+		}
 	case stock.DuplicatePayment:
 		return stringField(b, "first_payment_id", d.FirstPaymentID)
 	case stock.PaymentBoughtOrder:

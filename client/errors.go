@@ -48,6 +48,7 @@ type Problem struct {
 	State          string     `json:"state,omitempty"`
 	Returnable     int64      `json:"returnable,omitempty"`
 	FirstPaymentID string     `json:"first_payment_id,omitempty"`
+	OrderID        string     `json:"order_id,omitempty"`
 	Bound          string     `json:"bound,omitempty"`
 	Ahead          int64      `json:"ahead,omitempty"`
 	RedirectURL    string     `json:"redirect_url,omitempty"`
@@ -100,6 +101,7 @@ func (p *Problem) extraFields() string {
 	at("next_release_at", p.NextReleaseAt)
 	add(p.Limit > 0, "limit", p.Limit)
 	add(p.Code == "limit_exceeded" || p.Used > 0, "used", p.Used)
+	add(p.OrderID != "", "order_id", p.OrderID)
 	add(p.MaxQty > 0, "max_qty", p.MaxQty)
 	add(p.MaxHoldMS > 0, "max_hold_ms", p.MaxHoldMS)
 	add(p.LimitBytes > 0, "limit_bytes", p.LimitBytes)

@@ -149,7 +149,8 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	case l.spec.Queue && a.leadQueue(l, clock).retriesTooSoon(c.User, clock):
 		return Reply, refuse(RateLimited)
 	}
-	used := l.used(c.User)
+	user, known := l.userAt(c.User)
+	used := l.usedBy(user, known)
 	if code := l.checkCapacity(c, used, inFlight{}); code != 0 {
 		if due, ok := l.NextDue(); ok && due <= clock && code != InvalidValue {
 			return Park, Outcome{}
@@ -157,7 +158,7 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 		if l.spec.Queue {
 			a.queue.noteRefusal(c.User, code, clock)
 		}
-		return Reply, l.explain(code, c.User)
+		return Reply, l.explain(code, c, user, known)
 	}
 	// The user's own orders in flight do not count; apply decides that case. Parking this order
 	// would delay the orders of all other users by one commit.
@@ -165,7 +166,7 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 		return Park, Outcome{}
 	}
 	if l.openFull(c.Caller, use) {
-		return Reply, l.explain(Overloaded, c.User)
+		return Reply, tooManyOpen()
 	}
 	return Propose, Outcome{}
 }
@@ -179,7 +180,7 @@ func (a *Admission) admitRetry(l *Ledger, clock Time, c *Place, use callerUse) (
 	case refused && a.outcomesFull(l, clock, c.Caller):
 		return Reply, tooManyRemembered()
 	case !refused && l.openFull(c.Caller, use):
-		return Reply, l.explain(Overloaded, c.User)
+		return Reply, tooManyOpen()
 	}
 	return Propose, Outcome{}
 }

@@ -242,8 +242,9 @@ func BenchmarkMemory(b *testing.B) {
 		name, unit string
 		fill       func(b *testing.B) any
 	}{
-		{"state=open", "B/order", func(b *testing.B) any { return filledLedger(b, many, false) }},
-		{"state=settled", "B/order", func(b *testing.B) any { return filledLedger(b, many, true) }},
+		{"state=open", "B/order", func(b *testing.B) any { return filledLedger(b, many, 1, false) }},
+		{"state=open-two-per-user", "B/order", func(b *testing.B) any { return filledLedger(b, many, 2, false) }},
+		{"state=settled", "B/order", func(b *testing.B) any { return filledLedger(b, many, 1, true) }},
 		{"state=idle-sku", "B/sku", func(b *testing.B) any { return idleBook(b, many) }},
 	} {
 		b.Run(c.name, func(b *testing.B) {
@@ -259,12 +260,13 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
-// filledLedger has one order per user, optionally paid a minute later.
-func filledLedger(b *testing.B, orders int, paid bool) *Ledger {
+// filledLedger has perUser orders of each user, optionally paid a minute later.
+func filledLedger(b *testing.B, orders, perUser int, paid bool) *Ledger {
 	b.Helper()
 	l := bigLedger()
+	l.spec.LimitPerUser = int64(perUser)
 	for i := range orders {
-		l.Apply(Position{Index: uint64(i + 1), Now: Time(i)}, order("shoe", fmt.Sprintf("user-%08d", i), fmt.Sprintf("key-%08d", i), 1))
+		l.Apply(Position{Index: uint64(i + 1), Now: Time(i)}, order("shoe", fmt.Sprintf("user-%08d", i/perUser), fmt.Sprintf("key-%08d", i), 1))
 	}
 	for i := 0; paid && i < orders; i++ {
 		id := OrderID{Issuer: l.issuer, Partition: l.partition, SKU: l.number, Counter: uint64(i + 1)}

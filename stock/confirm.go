@@ -42,7 +42,7 @@ func (c *Confirm) apply(l *Ledger) Outcome {
 	case r.state == StateOpen && l.frozen:
 		return refuse(Frozen)
 	case r.state == StateOpen && r.qty > l.available: // the order stays open (R7)
-		return l.refuseConfirm(&p, RefundSoldOut, l.explain(l.checkStock(r.qty, 0), ""))
+		return l.refuseConfirm(&p, RefundSoldOut, l.explainStock(l.checkStock(r.qty, 0)))
 	}
 	return l.sell(c.Order.Counter, r, c.PaymentID)
 }

@@ -128,6 +128,9 @@ func (l *Ledger) drop(counter uint64) {
 		l.returns.drop(i)
 	}
 	delete(l.lastReturn, counter)
+	if r.state != stateFence {
+		l.unlinkOrder(r.user, uint32(counter))
+	}
 	l.rows.drop(counter - 1)
 	for _, i := range slices.Clone(l.refundsOf[counter]) {
 		if l.refunds.at(i).declined() {

@@ -64,7 +64,7 @@ func bit(v bool) uint64 {
 const maxDiffers = 32
 
 func (c *Codec) detail(d *Detail) {
-	c.Array(17)
+	c.Array(18)
 	c.Time(&d.OpensAt)
 	c.Time(&d.ClosesAt)
 	c.Int(&d.MaxQty)
@@ -84,6 +84,7 @@ func (c *Codec) detail(d *Detail) {
 	c.Text(&d.Reason, MaxReasonBytes)
 	c.Text(&d.Bound, MaxNameBytes)
 	c.Int(&d.Ahead)
+	c.orderID(&d.Order)
 }
 
 func (c *Codec) user(u *userRow) {

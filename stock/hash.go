@@ -195,6 +195,7 @@ func (d *digest) detail(x *Detail) {
 	d.words(uint64(len(x.Differs)))
 	d.texts(x.Differs...)
 	d.ints(x.Ahead)
+	d.words(uint64(x.Order.Issuer), uint64(x.Order.Partition), uint64(x.Order.SKU), x.Order.Counter)
 }
 
 func (d *digest) outcome(o *Outcome) {

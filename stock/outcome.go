@@ -45,6 +45,9 @@ type Detail struct {
 	Field, Reason     string
 	Bound             string
 	Ahead             int64
+	// Order is set for LimitExceeded and TooManyUnpaid if the user's newest order is unpaid and
+	// belongs to the caller.
+	Order OrderID
 }
 
 func invalid(field, reason string) Outcome {

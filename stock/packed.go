@@ -161,6 +161,15 @@ func (b packedRow) caller() uint32 {
 	return uint32(v)
 }
 
+func (b packedRow) issuer(base *rowBase) Issuer {
+	if b[1]&(packedIssuer>>8) == 0 {
+		return base.issuer
+	}
+	var r row
+	b.unpack(base, &r)
+	return r.issuer
+}
+
 // uvarintAt returns the value at b[at:] and the offset after it.
 func uvarintAt(b []byte, at int) (uint64, int) {
 	if v := b[at]; v < 1<<7 {

@@ -191,34 +191,44 @@ func (l *Ledger) checkStock(qty, inFlight int64) Code {
 // releases due holds until the order fits (R3). The user number is valid only if known is true.
 func (l *Ledger) checkStockAndLimits(c *Place, user uint32, known bool) Outcome {
 	for released := int64(0); ; released++ {
-		used := int64(0)
-		if known {
-			used = l.users.at(uint64(user)).used
-		}
-		code := l.checkCapacity(c, used, inFlight{})
+		code := l.checkCapacity(c, l.usedBy(user, known), inFlight{})
 		if code == 0 {
 			return Outcome{}
 		}
 		if code == InvalidValue || released >= l.settings.ExpiryBatch || !l.releaseOne() {
-			return l.explain(code, c.User)
+			return l.explain(code, c, user, known)
 		}
 	}
 }
 
-// explain adds the details to a refusal.
-func (l *Ledger) explain(code Code, user string) Outcome {
+// explain adds the details to the refusal of an order. The user number is valid only if known is
+// true.
+func (l *Ledger) explain(code Code, c *Place, user uint32, known bool) Outcome {
 	switch code {
 	case Overloaded:
-		return refuseWith(code, Detail{Bound: "max_open_orders_per_sku"})
+		return tooManyOpen()
 	case InvalidValue:
 		if l.full() {
 			return refuseFull()
 		}
 		return refuseWith(code, Detail{Field: "qty", Reason: "overflows a counter"})
 	case LimitExceeded:
-		return refuseWith(code, Detail{Limit: l.spec.LimitPerUser, Used: l.used(user)})
+		d := &Detail{Limit: l.spec.LimitPerUser}
+		if known {
+			d.Used, d.Order = l.users.at(uint64(user)).used, l.newestUnpaid(user, c.Caller)
+		}
+		return Outcome{Code: code, Detail: d}
 	case TooManyUnpaid:
-		return refuseWith(code, Detail{Limit: int64(l.spec.MaxUnpaid), Used: int64(l.unpaidOrders(user))})
+		return refuseWith(code, Detail{
+			Limit: int64(l.spec.MaxUnpaid), Used: int64(l.unpaid[user]), Order: l.newestUnpaid(user, c.Caller),
+		})
+	}
+	return l.explainStock(code)
+}
+
+// explainStock adds the details to a result of checkStock.
+func (l *Ledger) explainStock(code Code) Outcome {
+	switch code {
 	case InsufficientStock:
 		return refuseWith(code, Detail{Available: l.available})
 	case SoldOutPending:
@@ -227,6 +237,8 @@ func (l *Ledger) explain(code Code, user string) Outcome {
 	}
 	return refuse(code)
 }
+
+func tooManyOpen() Outcome { return refuseWith(Overloaded, Detail{Bound: "max_open_orders_per_sku"}) }
 
 // accept deducts the stock and stores the order.
 func (l *Ledger) accept(c *Place, user uint32) Outcome {
@@ -254,6 +266,7 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	l.addUsed(r.user, c.Qty)
 	l.journal.transitions.Accepted++
 	counter := l.add(&r)
+	l.linkOrder(user, uint32(counter))
 	l.recordAccepted(c, counter, &r)
 	if r.pending() {
 		l.due.push(deadlineEntry{r.expires, counter})

@@ -196,6 +196,7 @@ func (l *Ledger) restoreUser(c *Codec, i uint64) {
 		return
 	}
 	l.users.push(userSlot{l.users.names.add(u.name), u.used})
+	l.users.newest.push(0)
 	if u.validFrom != 0 {
 		l.users.validFrom.set(i, u.validFrom)
 	}
@@ -314,6 +315,9 @@ func (l *Ledger) indexRows() (rowSums, error) {
 			return sums, fmt.Errorf("%w: duplicate idempotency key", ErrMalformed)
 		}
 		l.keys.add(hash, uint32(i+1))
+		if r.state != stateFence {
+			l.linkOrder(r.user, uint32(i+1))
+		}
 		if r.pending() {
 			l.due.push(deadlineEntry{r.expires, i + 1})
 		} else {

@@ -22,8 +22,10 @@ type rows struct {
 type rowPage struct {
 	at   []uint32 // offset + 1 of each row in data; 0 if dropped
 	data []byte
-	base rowBase
-	cut  uint64
+	// links is parallel to at, but ends early if the remaining orders have no neighbours.
+	links []orderLink
+	base  rowBase
+	cut   uint64
 	// used counts the bytes of current rows, live the rows, and pending the unpaid orders.
 	used, live, pending int32
 }
@@ -356,6 +358,9 @@ type userTable struct {
 	names stringArena
 	// validFrom is sparse, because only users who have used up a queue ticket need it.
 	validFrom pages[uint64]
+	// newest is the counter of each user's newest order in memory, or 0. It is derived, so a cut
+	// omits it.
+	newest pages[uint32]
 }
 
 // userSlot is the part of a userRow that every user needs. It has no pointers.
@@ -387,7 +392,7 @@ func (p *userTable) resolve(i uint64, a *userSlot) userRow {
 func (p *userTable) name(i uint64) []byte { return p.names.at(p.at(i).name) }
 
 func (p *userTable) cut() userTable {
-	return userTable{p.pages.cut(), p.names.cut(), p.validFrom.cut()}
+	return userTable{pages: p.pages.cut(), names: p.names.cut(), validFrom: p.validFrom.cut()}
 }
 
 // stringArena is an append-only store of length-prefixed strings in pointer-free chunks.

@@ -78,9 +78,12 @@ func (l *Ledger) addUsed(user uint32, delta int64) {
 	l.hash += p.hash(uint64(user))
 }
 
-func (l *Ledger) used(user string) int64 {
-	if i, ok := l.userAt(user); ok {
-		return l.users.at(uint64(i)).used
+func (l *Ledger) used(user string) int64 { return l.usedBy(l.userAt(user)) }
+
+// usedBy is used for the results of userAt.
+func (l *Ledger) usedBy(user uint32, known bool) int64 {
+	if known {
+		return l.users.at(uint64(user)).used
 	}
 	return 0
 }

@@ -11,7 +11,7 @@ var actors = []mutant{
 		"actors", "AvailabilityIsPublished"},
 	{"sold-out-too-soon", "an order is refused because of reservations in flight",
 		"stock", "l.checkCapacity(c, used, a.reserved) != 0 {",
-		"l.checkCapacity(c, used, a.reserved) != 0 { if !behind { return Reply, l.explain(SoldOut, c.User) }",
+		"l.checkCapacity(c, used, a.reserved) != 0 { if !behind { return Reply, refuse(SoldOut) }",
 		"actors", "TailIsParked"},
 	{"parked-not-retried", "parked orders are not retried after a claim fails",
 		"actors", "clear($h.replies)\n$h.replies = $h.replies[:0]\n$h.retryParked()",

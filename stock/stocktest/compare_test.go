@@ -38,7 +38,13 @@ func eachField(t *testing.T, v reflect.Value, visit func(name string)) int {
 		case !field.CanSet():
 			continue
 		case field.Kind() == reflect.Struct:
-			n += eachField(t, field, visit)
+			n += eachField(t, field, func(inner string) {
+				if v.Type().Field(i).Anonymous {
+					visit(inner)
+				} else {
+					visit(name)
+				}
+			})
 			continue
 		}
 		was := reflect.New(field.Type()).Elem()

@@ -3,6 +3,7 @@ package stocktest
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"holdfast/stock"
 )
@@ -75,15 +76,31 @@ func (o *Oracle) blocked(s *sku, c *stock.Place) (no stock.Outcome, refused bool
 	case s.row.Mode != stock.ModeOnOrder && s.waiting() >= o.settings.MaxOpenOrders:
 		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_open_orders_per_sku"}), true
 	case limit > 0 && c.Qty > limit-used:
-		return refuseWith(stock.LimitExceeded, stock.Detail{Limit: limit, Used: used}), true
+		return refuseWith(stock.LimitExceeded, stock.Detail{Limit: limit, Used: used, Order: s.newestUnpaid(c)}), true
 	case s.row.MaxUnpaid > 0 && s.unpaid(c.User) >= int64(s.row.MaxUnpaid):
-		return refuseWith(stock.TooManyUnpaid, stock.Detail{Limit: int64(s.row.MaxUnpaid), Used: s.unpaid(c.User)}), true
+		return refuseWith(stock.TooManyUnpaid, stock.Detail{
+			Limit: int64(s.row.MaxUnpaid), Used: s.unpaid(c.User), Order: s.newestUnpaid(c),
+		}), true
 	case s.row.Available < c.Qty:
 		return s.outOfStock(), true
 	case c.Qty > math.MaxInt64-used:
 		return overflow("qty"), true
 	}
 	return stock.Outcome{}, false
+}
+
+// newestUnpaid returns the ID of the user's newest order if it is unpaid and the caller's.
+func (s *sku) newestUnpaid(c *stock.Place) (id stock.OrderID) {
+	for _, r := range slices.Backward(s.rows) {
+		if r.fence || r.order.User != c.User {
+			continue
+		}
+		if r.pending() && r.order.Caller == c.Caller {
+			id = r.order.ID
+		}
+		break
+	}
+	return id
 }
 
 func overflow(field string) stock.Outcome { return invalidValue(field, "overflows a counter") }

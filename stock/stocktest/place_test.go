@@ -42,7 +42,7 @@ func TestPlacePrecedence(t *testing.T) {
 	spec.LimitPerUser, spec.MaxQty = 2, 2
 	g := newFixture(t, spec)
 	g.settings(func(s *stock.Settings) { s.MaxOpenOrders = 1 })
-	g.buy("first", "u", 2)
+	first := g.buy("first", "u", 2)
 	g.freeze(true)
 	g.update(stock.Patch{OpensAt: new(t0 + 10), ClosesAt: new(t0 + 20)})
 
@@ -61,7 +61,7 @@ func TestPlacePrecedence(t *testing.T) {
 	c.Qty = 2
 	g.refused(g.do(c), stock.Overloaded, stock.Detail{Bound: "max_open_orders_per_sku"})
 	g.settings(func(s *stock.Settings) { s.MaxOpenOrders = 2 })
-	g.refused(g.do(c), stock.LimitExceeded, stock.Detail{Limit: 2, Used: 2})
+	g.refused(g.do(c), stock.LimitExceeded, stock.Detail{Limit: 2, Used: 2, Order: first})
 	c.User = "v"
 	g.refused(g.do(c), stock.InsufficientStock, stock.Detail{Available: 1})
 	c.Qty = 1
@@ -175,7 +175,7 @@ func TestPlaceReleasesForLimitAndBound(t *testing.T) {
 			spec.LimitPerUser = 1
 			g := newFixture(t, spec)
 			first := g.buy("a", "u", 1)
-			g.refused(g.place("b", "u", 1), stock.LimitExceeded, stock.Detail{Limit: 1, Used: 1})
+			g.refused(g.place("b", "u", 1), stock.LimitExceeded, stock.Detail{Limit: 1, Used: 1, Order: first})
 			g.now(t0 + 50)
 			second := g.buy("b", "u", 1)
 			g.settings(func(s *stock.Settings) { s.MaxOpenOrders = 1 })
@@ -212,16 +212,16 @@ func TestLimitCountsWhatTheUserHolds(t *testing.T) {
 	spec.LimitPerUser = 3
 	g := newFixture(t, spec)
 	a, b := g.buy("a", "u", 2), g.buy("b", "u", 1)
-	g.refused(g.place("c", "u", 1), stock.LimitExceeded, stock.Detail{Limit: 3, Used: 3})
+	g.refused(g.place("c", "u", 1), stock.LimitExceeded, stock.Detail{Limit: 3, Used: 3, Order: b})
 	g.buy("other user", "v", 3)
 	g.code(g.cancel(b), stock.OK)
 	g.buy("c", "u", 1)
 	g.code(g.confirm(a, "p"), stock.OK)
 	g.code(g.place("d", "u", 1), stock.LimitExceeded)
 	g.code(g.giveBack("r", a, 1, true), stock.OK)
-	g.buy("d", "u", 1)
+	newest := g.buy("d", "u", 1)
 	g.update(stock.Patch{LimitPerUser: new(int64(1))})
-	g.refused(g.place("e", "u", 1), stock.LimitExceeded, stock.Detail{Limit: 1, Used: 3})
+	g.refused(g.place("e", "u", 1), stock.LimitExceeded, stock.Detail{Limit: 1, Used: 3, Order: newest})
 }
 
 func TestUsedUnitsDoNotOverflow(t *testing.T) {

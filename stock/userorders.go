@@ -1,0 +1,73 @@
+// This file indexes the orders of each user (ADR 81). The index is derived from the rows, so it is
+// in neither snapshot nor hash, and a restore rebuilds it.
+//
+// A user's orders in memory form a doubly linked list in the order of their counters, which starts
+// at userTable.newest. So adding or evicting an order takes constant time, even if one user has a
+// million orders. Most users have one order, which needs no link.
+
+package stock
+
+// orderLink holds the counters of the same user's adjacent orders in memory, or 0 for none.
+type orderLink struct{ older, newer uint32 }
+
+// link returns the neighbours of an order in memory.
+func (p *rows) link(counter uint32) orderLink {
+	links, k := p.pages[(counter-1)/pageRows].links, int((counter-1)%pageRows)
+	if k >= len(links) {
+		return orderLink{}
+	}
+	return links[k]
+}
+
+// mutLink is link for writing. A cut may share the links, but never reads them.
+func (p *rows) mutLink(counter uint32) *orderLink {
+	pg, k := p.writable(uint64(counter-1)/pageRows), int((counter-1)%pageRows)
+	if k >= len(pg.links) {
+		links := make([]orderLink, min(cap(pg.at), pageRows))
+		copy(links, pg.links)
+		pg.links = links
+	}
+	return &pg.links[k]
+}
+
+// linkOrder makes an order the newest of its user.
+func (l *Ledger) linkOrder(user, counter uint32) {
+	if uint64(user) == l.users.newest.len() {
+		l.users.newest.push(counter)
+		return
+	}
+	newest := l.users.newest.mut(uint64(user))
+	if *newest != 0 {
+		l.rows.mutLink(*newest).newer = counter
+		l.rows.mutLink(counter).older = *newest
+	}
+	*newest = counter
+}
+
+// unlinkOrder must be called before an order is evicted.
+func (l *Ledger) unlinkOrder(user, counter uint32) {
+	link := l.rows.link(counter)
+	if link.older != 0 {
+		l.rows.mutLink(link.older).newer = link.newer
+	}
+	if link.newer != 0 {
+		l.rows.mutLink(link.newer).older = link.older
+	} else {
+		*l.users.newest.mut(uint64(user)) = link.older
+	}
+}
+
+// newestOrder returns the counter of a user's newest order in memory, or 0. The link of each order
+// leads to the next older one.
+func (l *Ledger) newestOrder(user uint32) uint32 { return *l.users.newest.at(uint64(user)) }
+
+// newestUnpaid returns the ID of a user's newest order if that order is unpaid and belongs to the
+// caller, and otherwise the zero ID.
+func (l *Ledger) newestUnpaid(user uint32, caller string) OrderID {
+	counter := uint64(l.newestOrder(user))
+	b, pg := l.rows.packed(counter - 1)
+	if b == nil || !b.state().pending() || l.callers[b.caller()] != caller {
+		return OrderID{}
+	}
+	return OrderID{Issuer: b.issuer(&pg.base), Partition: l.partition, SKU: l.number, Counter: counter}
+}
