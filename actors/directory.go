@@ -153,11 +153,22 @@ func (r *Replica) Availability(sku string) (stock.Availability, bool) {
 
 // Availability returns what a healthy local replica, leader or follower, last published for a SKU.
 func (g *Gateway) Availability(sku string) (stock.Availability, bool) {
-	r := g.Replica(g.ShardOf(stock.PartitionOf(sku)))
-	if r == nil || r.faulted.Load() || r.isClosed() {
+	r := g.healthyReplica(sku)
+	if r == nil {
 		return stock.Availability{}, false
 	}
 	return r.Availability(sku)
+}
+
+// HasReplica reports whether this node has a healthy replica of the shard that a name belongs to.
+func (g *Gateway) HasReplica(sku string) bool { return g.healthyReplica(sku) != nil }
+
+func (g *Gateway) healthyReplica(sku string) *Replica {
+	r := g.Replica(g.ShardOf(stock.PartitionOf(sku)))
+	if r == nil || r.faulted.Load() || r.isClosed() {
+		return nil
+	}
+	return r
 }
 
 // SKUNames iterates over the SKUs of the local replicas and whether each is hot, hot SKUs first.

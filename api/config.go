@@ -41,6 +41,10 @@ type Core interface {
 	Availability(sku string) (stock.Availability, bool)
 	// RemoteAvailability queries other nodes. The code is OK, SKUNotFound or NoLeader.
 	RemoteAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code)
+	// HasReplica reports whether Availability would find the SKU, if it existed.
+	HasReplica(sku string) bool
+	// PublicAvailability is like RemoteAvailability, but a follower may decide SKUNotFound.
+	PublicAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code)
 	// SKUs returns up to limit SKUs after the given name, in byte order.
 	SKUs(ctx context.Context, after string, limit int) (skus []stock.SKU, more bool, err error)
 	// Locate returns a SKU's shard and the ID of its leader, or "" if it has no leader.

@@ -343,6 +343,9 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 			visit(media.Schema.Value, e.json(t))
 		}
 	}
+	s := newFixture(t)
+	s.sku("cap", `{"stock":1,"public":true}`)
+	visit(spec().Components.Schemas["PublicAvailability"].Value, (&room{fixture: s}).visit("GET", "cap").json(t))
 	for name, schema := range spec().Components.Schemas {
 		if name == "Problem" || validBodies[name] != "" {
 			continue // see TestDocsOfCodes and TestDecodersMatchSchemas

@@ -131,6 +131,9 @@ func TestEveryResponseHasCacheControl(t *testing.T) {
 					if a.status < 400 && cacheable[name] != "" {
 						got, want, seen[name] = got+" "+a.header.Get("Vary"), cacheable[name], true
 					}
+					if rt.waitingRoom && name == "GET /v1/skus/{sku}/availability" {
+						want = publicCaching // also for the 404 of this private SKU
+					}
 					if got != want {
 						t.Errorf("%s %q: %d with %q, want %q", call, headers, a.status, got, want)
 					}

@@ -91,9 +91,7 @@ func (c *Core) Availability(sku string) (stock.Availability, bool) {
 	if owner.Ledger == nil {
 		return stock.Availability{}, false
 	}
-	k := owner.Ledger.View()
-	return stock.Availability{SKU: sku, Frozen: k.Frozen, Available: k.Available, Held: k.Held, Sold: k.Sold,
-		OpensAt: k.OpensAt, ClosesAt: k.ClosesAt, Index: k.Version}, true
+	return owner.Ledger.Availability(), true
 }
 
 // RemoteAvailability implements api.Core.
@@ -102,6 +100,14 @@ func (c *Core) RemoteAvailability(_ context.Context, sku string) (stock.Availabi
 		return a, stock.OK
 	}
 	return stock.Availability{}, stock.SKUNotFound
+}
+
+// HasReplica implements api.Core.
+func (c *Core) HasReplica(string) bool { return true }
+
+// PublicAvailability implements api.Core.
+func (c *Core) PublicAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code) {
+	return c.RemoteAvailability(ctx, sku)
 }
 
 // SKUs implements api.Core.

@@ -42,6 +42,7 @@ type Gateway interface {
 	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
 	List(ctx context.Context, shards []uint32, after string, limit int) ([]stock.SKU, error)
 	Availability(sku string) (stock.Availability, bool)
+	HasReplica(sku string) bool
 	ShardOf(p stock.Partition) uint32
 	Leads(p stock.Partition) bool
 	Clock(p stock.Partition) (stock.Time, bool)

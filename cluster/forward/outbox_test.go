@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
 )
@@ -168,6 +169,51 @@ func TestListingsAndLookupsLeavePeerCalls(t *testing.T) {
 			t.Errorf("%d calls are in flight, want %d", len(calls), maxLookups+maxListings)
 		}
 	})
+}
+
+func TestBrowsersLeaveLookupsToKeys(t *testing.T) {
+	withHeldPeers(t, func(t *testing.T, w *world, n *node, calls chan peer.Request) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		for range maxLookups {
+			w.wg.Go(func() { n.forward.PublicAvailability(ctx, "guess") })
+		}
+		synctest.Wait()
+		w.wg.Go(func() { n.forward.RemoteAvailability(ctx, "shoe") })
+		synctest.Wait()
+		if len(calls) != maxPublicLookups+1 {
+			t.Errorf("%d calls are in flight, want %d", len(calls), maxPublicLookups+1)
+		}
+	})
+}
+
+// fixedReply answers every call with the same availability.
+type fixedReply availabilityReply
+
+func (r fixedReply) Call(context.Context, string, string, peer.Request) ([]byte, error) {
+	return meta.EncodeMessage(new(availabilityReply(r)))
+}
+
+func TestAnyReplicaDecidesPublicAvailability(t *testing.T) {
+	for name, c := range map[string]struct {
+		reply         fixedReply
+		public, keyed stock.Code
+	}{
+		"a follower with the SKU":    {fixedReply{HasReplica: true, Known: true}, stock.OK, stock.OK},
+		"a follower without the SKU": {fixedReply{HasReplica: true}, stock.SKUNotFound, stock.NoLeader},
+		"a node without a replica":   {fixedReply{}, stock.NoLeader, stock.NoLeader},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1, 2, func(config *Config) { config.Peers = c.reply })
+			defer w.close()
+			w.lead(w.shardOfSKU("shoe"), "n2")
+			_, public := w.nodes["n1"].forward.PublicAvailability(t.Context(), "shoe")
+			_, keyed := w.nodes["n1"].forward.RemoteAvailability(t.Context(), "shoe")
+			if public != c.public || keyed != c.keyed {
+				t.Errorf("%s: %v without a key and %v with a key", name, public, keyed)
+			}
+		})
+	}
 }
 
 func TestSurplusOutcomesOfRejectedFrameAreIgnored(t *testing.T) {

@@ -22,6 +22,8 @@ const (
 	maxListings = 4
 	// maxLookups applies to each other node. Further queries try the next replica.
 	maxLookups = 512
+	// maxPublicLookups is the part of maxLookups that callers without an API key can take.
+	maxPublicLookups = maxLookups / 2
 )
 
 // Locate returns a SKU's shard and its leader, or "" for none. This node counts as the leader only
@@ -132,11 +134,14 @@ func (f *Forwarder) Availability(sku string) (stock.Availability, bool) {
 	return f.cfg.Gateway.Availability(sku)
 }
 
+// HasReplica reports whether this node has a healthy replica of the shard that a name belongs to.
+func (f *Forwarder) HasReplica(sku string) bool { return f.cfg.Gateway.HasReplica(sku) }
+
 // availabilityReply is a wire format. Final means that it comes from the leader, so an unknown SKU
 // does not exist.
 type availabilityReply struct {
-	Known, Final bool
-	Availability stock.Availability
+	Known, Final, HasReplica bool
+	Availability             stock.Availability
 }
 
 // RemoteAvailability finds a SKU that is not published locally. It queries the leader first and
@@ -144,7 +149,7 @@ type availabilityReply struct {
 func (f *Forwarder) RemoteAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code) {
 	reply := f.localAvailability(sku)
 	if !reply.Known && !reply.Final {
-		reply = f.queryReplicas(ctx, sku)
+		reply = f.queryReplicas(ctx, sku, maxLookups, func(r *availabilityReply) bool { return r.Known || r.Final })
 	}
 	switch {
 	case reply.Known:
@@ -155,13 +160,30 @@ func (f *Forwarder) RemoteAvailability(ctx context.Context, sku string) (stock.A
 	return stock.Availability{}, stock.NoLeader
 }
 
+// PublicAvailability is RemoteAvailability for callers without an API key. The first replica that
+// responds decides, even if it is a follower that does not have the SKU. Otherwise, during an
+// election, NoLeader would distinguish unknown names from private SKUs.
+func (f *Forwarder) PublicAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code) {
+	reply := f.queryReplicas(ctx, sku, maxPublicLookups, func(r *availabilityReply) bool { return r.HasReplica })
+	switch {
+	case reply.Known:
+		return reply.Availability, stock.OK
+	case reply.HasReplica:
+		return stock.Availability{}, stock.SKUNotFound
+	}
+	return stock.Availability{}, stock.NoLeader
+}
+
 func (f *Forwarder) localAvailability(sku string) (r availabilityReply) {
 	r.Final = f.cfg.Gateway.Leads(stock.PartitionOf(sku)) // First, as the term may open in between.
+	r.HasReplica = f.cfg.Gateway.HasReplica(sku)
 	r.Availability, r.Known = f.cfg.Gateway.Availability(sku)
 	return r
 }
 
-func (f *Forwarder) queryReplicas(ctx context.Context, sku string) availabilityReply {
+// queryReplicas returns the first reply that decides. It skips a node that has limit queries in
+// flight.
+func (f *Forwarder) queryReplicas(ctx context.Context, sku string, limit int64, decides func(*availabilityReply) bool) availabilityReply {
 	shard, leader := f.Locate(sku)
 	nodes := []string{leader}
 	for _, s := range f.cfg.Routes.Nodes() {
@@ -174,14 +196,14 @@ func (f *Forwarder) queryReplicas(ctx context.Context, sku string) availabilityR
 		if node == "" || node == f.cfg.NodeID {
 			continue
 		}
-		body, err := f.lookUp(ctx, node, req)
+		body, err := f.lookUp(ctx, node, req, limit)
 		var reply availabilityReply
 		if err == nil {
 			err = meta.DecodeMessage(body, &reply)
 		}
 		if err != nil {
 			f.cfg.Logger.Debug("availability query failed", "node", node, "shard", shard, "error", err)
-		} else if reply.Known || reply.Final {
+		} else if decides(&reply) {
 			return reply
 		}
 	}
@@ -190,10 +212,10 @@ func (f *Forwarder) queryReplicas(ctx context.Context, sku string) availabilityR
 
 var errLookups = errors.New("forward: too many availability queries in flight")
 
-func (f *Forwarder) lookUp(ctx context.Context, node string, req peer.Request) ([]byte, error) {
+func (f *Forwarder) lookUp(ctx context.Context, node string, req peer.Request, limit int64) ([]byte, error) {
 	inFlight := f.countLookups(node, 1)
 	defer f.countLookups(node, -1)
-	if inFlight > maxLookups {
+	if inFlight > limit {
 		f.metrics.overloaded.WithLabelValues(boundLookups).Inc()
 		return nil, errLookups
 	}

@@ -225,6 +225,7 @@ func (n *node) waitWhileStalled() {
 
 func (n *node) Availability(string) (stock.Availability, bool) { return stock.Availability{}, false }
 
+func (n *node) HasReplica(string) bool           { return false }
 func (n *node) Nodes() []membership.NodeReport   { return nil }
 func (n *node) AddressOf(name string) string     { return name }
 func (n *node) ShardOf(p stock.Partition) uint32 { return n.w.shardOf(p) }

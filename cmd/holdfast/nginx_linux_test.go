@@ -2,10 +2,12 @@ package main
 
 import (
 	"cmp"
+	"crypto/rand"
 	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -14,11 +16,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"holdfast/api"
 	"holdfast/api/access"
@@ -28,32 +32,35 @@ import (
 	"holdfast/internal/waittest"
 )
 
-// nginx runs deploy/nginx.conf.
+// nginx runs deploy/nginx.conf and deploy/nginx/availability.conf together.
 type nginx struct {
-	t             *testing.T
-	buyers, staff string // base URLs of the two servers
-	client        *http.Client
+	t                    *testing.T
+	buyers, staff, stock string // base URLs of the three servers
+	client               *http.Client
 }
 
 // The client connects from its own address, because nginx's is trusted.
 const nginxClient, nginxKey = "127.0.0.2", "hf_an-admin-key-for-the-test-of-nginx"
 
-// launchNginx replaces only the recipe's addresses, its certificates and one timeout. upstream
-// maps an address of the recipe to a real one.
+// launchNginx replaces only the recipes' addresses, paths and timeouts. upstream maps an address of
+// a recipe to a real one.
 func launchNginx(t *testing.T, g *secureNode, upstream func(address string) string) *nginx {
 	t.Helper()
 	path, _ := exec.LookPath("nginx")
 	path = programtest.Find(t, cmp.Or(path, "/usr/sbin/nginx"), "nginx")
 	recipe, err := os.ReadFile("../../deploy/nginx.conf")
-	addrs, addrsErr := child.FreeAddrs(2)
-	if err := cmp.Or(err, addrsErr); err != nil {
+	cache, cacheErr := os.ReadFile("../../deploy/nginx/availability.conf")
+	addrs, addrsErr := child.FreeAddrs(3)
+	if err := cmp.Or(err, cacheErr, addrsErr); err != nil {
 		t.Fatal(err)
 	}
+	recipes := string(recipe) + strings.Replace(string(cache), "listen 443", "listen "+addrs[2], 1)
 	servers := strings.NewReplacer(
 		"listen 443", "listen "+addrs[0], "listen 8443", "listen "+addrs[1], "nodes.shop.example", "test",
 		"/etc/nginx/tls/shop.pem", g.cert, "/etc/nginx/tls/shop.key", g.secret, "/etc/nginx/tls/nodes-ca.pem", g.cert,
-		"proxy_connect_timeout 2s", "proxy_connect_timeout 60s",
-	).Replace(regexp.MustCompile(`10\.0\.0\.\d:\d+`).ReplaceAllStringFunc(string(recipe), upstream))
+		"proxy_connect_timeout 2s", "proxy_connect_timeout 60s", "/var/cache/nginx-holdfast", "cache",
+		"proxy_cache_lock_timeout 5s", "proxy_cache_lock_timeout 60s", "proxy_cache_lock_age 5s", "proxy_cache_lock_age 60s",
+	).Replace(regexp.MustCompile(`10\.0\.0\.\d:\d+`).ReplaceAllStringFunc(recipes, upstream))
 	config := filepath.Join(g.dir, "nginx.conf")
 	g.write(config, `daemon off; master_process off; pid nginx.pid; error_log stderr; events {}
 		http { access_log off; client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path unused;
@@ -68,7 +75,7 @@ func launchNginx(t *testing.T, g *secureNode, upstream func(address string) stri
 		_ = cmd.Wait() // reports the signal
 	})
 	waittest.UntilNil(t, "nginx listens", func() error {
-		c, err := net.Dial("tcp", addrs[1])
+		c, err := net.Dial("tcp", addrs[2])
 		if err != nil {
 			return err
 		}
@@ -79,7 +86,7 @@ func launchNginx(t *testing.T, g *secureNode, upstream func(address string) stri
 		TLSClientConfig: &tls.Config{RootCAs: g.authorities()}, MaxIdleConnsPerHost: 8,
 	}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &nginx{t: t, buyers: "https://" + addrs[0], staff: "https://" + addrs[1], client: &http.Client{
+	return &nginx{t: t, buyers: "https://" + addrs[0], staff: "https://" + addrs[1], stock: "https://" + addrs[2], client: &http.Client{
 		Transport: transport, Timeout: waittest.Patience,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
@@ -309,5 +316,81 @@ func TestNginxLimitsBodiesJustAboveTheNode(t *testing.T) {
 			t.Errorf("%d bytes to %s: %s, %v; want %s", c.length, r.URL.Path, status, err, c.status)
 		}
 		_ = conn.Close()
+	}
+}
+
+// launchBehindCache starts one node, and returns the URL of its admin listener too.
+func launchBehindCache(t *testing.T) (p *nginx, admin string) {
+	g := newCertificate(t)
+	entry, err := access.Entry(access.Caller{Name: "ops", Role: access.RoleAdmin}, nginxKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.write(g.keys, entry+"\n")
+	g.Node = launch(t, filepath.Join(g.dir, "data"), "--tls-cert", g.cert, "--tls-key", g.secret, "--api-keys", g.keys,
+		"--shards", "1", "--waiting-room", anyPort)
+	return launchNginx(t, g, func(string) string { return g.Ready.WaitingRoom }), g.url(g.Ready.Admin)
+}
+
+// availabilityRequests returns how many reads of availability the node has answered with a status.
+func (p *nginx) availabilityRequests(admin, status string) int {
+	_, text := p.call([]int{200}, "GET", admin+"/metrics", "")
+	found := regexp.MustCompile(`_requests_total\{route="GET [^"]*/availability",status="` + status + `"\} (\d+)`).FindStringSubmatch(text)
+	if found == nil {
+		return 0
+	}
+	n, _ := strconv.Atoi(found[1])
+	return n
+}
+
+// The flood lasts until it has seen a change of the stock, so the cache has expired at least once.
+func TestAvailabilityBehindNginx(t *testing.T) {
+	t.Parallel()
+	p, admin := launchBehindCache(t)
+	ok, notFound := []int{200}, []int{404}
+	shoe, secret := p.stock+"/v1/skus/eu%2Fshoe/availability", p.stock+"/v1/skus/secret/availability"
+	p.call([]int{201}, "PUT", admin+"/v1/skus/eu%2Fshoe", `{"stock":5,"public":true}`)
+	p.call([]int{201}, "PUT", admin+"/v1/skus/secret", `{"stock":5}`)
+
+	start, ctx := time.Now(), waittest.Context(t)
+	var flood sync.WaitGroup
+	var rounds atomic.Int64
+	for range 4 {
+		flood.Go(func() {
+			for text := ""; !strings.Contains(text, `"available":7`) && !t.Failed() && ctx.Err() == nil; {
+				_, text = p.call(ok, "GET", shoe+"?"+rand.Text(), "", "Cache-Control", "no-cache", "Cookie", "id="+rand.Text())
+				p.call(ok, "HEAD", shoe, "")
+				p.call(notFound, "GET", secret+"?t="+rand.Text(), "")
+				if rounds.Add(1) == 50 {
+					p.call(ok, "POST", admin+"/v1/skus/eu%2Fshoe/adjustments", `{"delta":2,"reason":"found"}`, "Idempotency-Key", "k")
+				}
+			}
+		})
+	}
+	flood.Wait()
+	seconds := int(math.Ceil(time.Since(start).Seconds()))
+	for _, status := range []string{"200", "404"} {
+		n := p.availabilityRequests(admin, status)
+		t.Logf("%d rounds in %d s caused %d requests with status %s", rounds.Load(), seconds, n, status)
+		if n == 0 || n > seconds+2 {
+			t.Errorf("want 1 to %d", seconds+2)
+		}
+	}
+
+	h, text := p.call(ok, "GET", shoe, "")
+	if text != `{"sku":"eu/shoe","state":"open","available":7}` || h.Get("Access-Control-Allow-Origin") != "*" {
+		t.Errorf("%s %v", text, h)
+	}
+	p.call([]int{304}, "GET", shoe, "", "If-None-Match", h.Get("Etag"))
+	p.call([]int{403}, "POST", shoe, "{}")
+	p.call(notFound, "GET", p.stock+"/v1/skus/eu/shoe/availability", "")
+	p.call(notFound, "GET", p.stock+"/readyz", "")
+
+	// nginx normalizes both paths to the same $uri. As the key, that would give cap the 404.
+	p.call([]int{201}, "PUT", admin+"/v1/skus/cap", `{"stock":1,"public":true}`)
+	p.call(notFound, "GET", p.stock+"/v1/skus/x%2F..%2Fcap/availability", "")
+	h, _ = p.call(ok, "GET", p.stock+"/v1/skus/cap/availability", "", "X-Request-Id", "chosen-by-a-visitor")
+	if h.Get("X-Request-Id") == "chosen-by-a-visitor" {
+		t.Error("a visitor's header is in the shared response")
 	}
 }

@@ -1,0 +1,65 @@
+// This file serves the availability of public SKUs to browsers, on the waiting-room listener.
+//
+// Invariants:
+//
+//   - The response to a private SKU equals the response to an unknown name, and costs the same.
+//   - 200 and 404 depend only on the SKU's name, so a shared cache may serve them to everyone.
+//   - No request enters a mailbox, and a node with a replica calls no other node.
+
+package api
+
+import (
+	"net/http"
+
+	"holdfast/stock"
+)
+
+var (
+	cachePublic = []string{"public, max-age=1, s-maxage=1, stale-while-revalidate=5"}
+	anyOrigin   = []string{"*"}
+)
+
+// getPublicAvailability omits the counters held and sold, which would publish the shop's sales.
+func (req *request) getPublicAvailability() *problem {
+	h := req.w.Header()
+	h["Access-Control-Allow-Origin"] = anyOrigin // also for errors, so that a page can read them
+	a, p := req.findForBrowser(req.params[0])
+	if p != nil {
+		return p
+	}
+	h["Cache-Control"] = cachePublic
+	if !a.Public {
+		return explained(stock.SKUNotFound, "No public SKU has this name. Check the name, and the SKU's setting public.")
+	}
+	b := appendString(append(req.out, `{"sku":`...), a.SKU)
+	b = constField(b, "state", a.State(stock.TimeOf(req.server.cfg.Now())))
+	req.out = append(intField(b, "available", a.Available), '}')
+	if req.notModified(weakETag(req.out)) {
+		return nil
+	}
+	return req.writeJSON(http.StatusOK, req.out)
+}
+
+// findForBrowser returns the zero value for an unknown name. A replica that lags may not have a new
+// SKU yet. It decides anyway, because otherwise each invented name would cost a call to the leader.
+func (req *request) findForBrowser(sku string) (stock.Availability, *problem) {
+	s := req.server
+	if stock.CheckSKU(sku) != "" {
+		return stock.Availability{}, nil
+	}
+	a, found := s.cfg.Core.Availability(sku)
+	if found || s.cfg.Core.HasReplica(sku) {
+		return a, nil
+	}
+	// Anyone can send these requests, so they get only the rate that holders of tickets leave.
+	if !s.polls.allow(sender{repeated: true}, int64(s.cfg.MaxQueuePolls)) {
+		return stock.Availability{}, overloaded(boundQueuePolls)
+	}
+	ctx, cancel := req.context()
+	defer cancel()
+	a, code := s.cfg.Core.PublicAvailability(ctx, sku)
+	if code != stock.OK && code != stock.SKUNotFound {
+		return stock.Availability{}, &problem{code: code}
+	}
+	return a, nil
+}
