@@ -121,20 +121,21 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		s.dropIdle(handler)
 	case s.term == 0:
 		p.finish(stock.Outcome{Code: stock.NoLeader})
-	case !stock.TraitsOf(p.flight.Req).CreatesSKU():
-		s.output.reply(p, s.book.NotFound(p.flight.Req), s.term)
 	default:
-		s.admitCreate(p.flight.Req.(stock.Command), p)
+		s.admitNew(p, clock)
 	}
 }
 
-// admitCreate admits a new SKU, which has no handler yet.
-func (s *shardActor) admitCreate(c stock.Command, p *pending) {
-	if s.r.memoryPressure().Refuses(c, nil) {
+// admitNew admits a request for an unknown SKU, which has no handler yet.
+func (s *shardActor) admitNew(p *pending, clock stock.Time) {
+	switch action, out := s.book.AdmitNew(p.flight.Req, clock); {
+	case action == stock.Reply:
+		s.output.reply(p, out, s.term)
+	case s.r.memoryPressure().Refuses(p.flight.Req, nil):
 		s.output.reply(p, overloaded(boundMemory), s.term)
-		return
+	default:
+		s.output.propose(p.flight.Req.(stock.Command), p, s.term)
 	}
-	s.output.propose(c, p, s.term)
 }
 
 // handler returns the handler of a cold SKU and creates it if necessary.
@@ -284,7 +285,7 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry
 // routeToHot adds a command to a hot SKU's part. A command that makes the SKU cold demotes it first
 // and is applied after the ledger has returned.
 func (s *shardActor) routeToHot(ctx actor.Context, at stock.Position, e *entry, i int, h *hotSKU) {
-	if u, ok := e.items[i].cmd.(*stock.Update); ok && u.Patch.Hot != nil && !*u.Patch.Hot && !h.handoffPending {
+	if stock.Demotes(e.items[i].cmd) && !h.handoffPending {
 		e.collect(s.book.TakeEvents()) // The SKU may have been cold earlier in this entry.
 		h.flush(ctx)
 		s.demote(ctx, h)

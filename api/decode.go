@@ -130,9 +130,9 @@ func (f *field) scanMode(s *scanner) (stock.Mode, *problem) {
 	return mode, p
 }
 
-// scanTime returns the zero time for null.
+// scanTime returns the zero time for null, unless the field is nonzero.
 func (f *field) scanTime(s *scanner) (stock.Time, *problem) {
-	if s.literal("null") {
+	if !f.nonzero && s.literal("null") {
 		return 0, nil
 	}
 	text, p := s.text(f.name)

@@ -103,6 +103,8 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 		return optionalStringField(b, name, e.Owner)
 	case stock.FieldDelta:
 		return intField(b, name, e.Delta)
+	case stock.FieldShortfall:
+		return intField(b, name, e.Shortfall)
 	case stock.FieldChanged:
 		return appendValue(fieldName(b, name), append([]string{}, e.Changed...))
 	case stock.FieldSettings:

@@ -522,6 +522,7 @@ paths:
               schema: {$ref: '#/components/schemas/SkuPage'}
               example:
                 {skus: [{sku: sneaker, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
+                 sold_total: 0, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
@@ -554,6 +555,7 @@ paths:
               schema: {$ref: '#/components/schemas/Sku'}
               example:
                 {sku: sneaker, stock: 3, available: 3, held: 0, sold: 0, mode: hold,
+                 sold_total: 0, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
@@ -617,6 +619,7 @@ paths:
               schema: {$ref: '#/components/schemas/Sku'}
               example:
                 {sku: sneaker, stock: 8, available: 7, held: 0, sold: 1, mode: hold,
+                 sold_total: 2, shortfall: 0, counted_at: '2026-11-11T12:00:00.000Z',
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
@@ -624,6 +627,29 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_not_found, idempotency_key_reused, insufficient_stock, frozen]
+
+  /v1/skus/{sku}/counts:
+    parameters: *common
+    post:
+      operationId: countSku
+      summary: Set the stock from an absolute count
+      description: >
+        available becomes on_hand - (sold_total - sold_seen) - held. A negative result becomes the
+        shortfall. The later count wins, and a repetition of the last count changes nothing.
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/CountSku'}
+            example: {on_hand: 80, sold_seen: 1, counted_at: '2026-11-11T12:00:30Z'}
+      responses:
+        '200': {$ref: '#/components/responses/Sku'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, stale_count, frozen]
 
   /v1/skus/{sku}/freeze:
     parameters: *common
@@ -1671,6 +1697,28 @@ components:
         max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
         public: {type: [boolean, 'null']}
         reason: {$ref: '#/components/schemas/Reason'}
+    CountSku:
+      type: object
+      additionalProperties: false
+      required: [on_hand, sold_seen, counted_at]
+      properties:
+        on_hand:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 9007199254740991
+          description: The units that belong to no sale known to the sender, held units included.
+        sold_seen:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 9007199254740991
+          description: The part of sold_total that the sender had booked when it counted.
+        counted_at:
+          type: string
+          format: date-time
+          pattern: '^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?(Z|[+-]\d\d:\d\d)$'
+          description: When the sender counted. At most 60 s in the future.
     AdjustSku:
       type: object
       additionalProperties: false
@@ -1848,13 +1896,16 @@ components:
       required:
         [sku, stock, available, held, sold, mode, hold_ttl_ms, max_hold_ms, late_payment_ms,
          limit_per_user, max_qty, opens_at, closes_at, frozen, hot, queue, think_ms, max_unpaid,
-         public, shard, leader, as_of_index]
+         public, sold_total, shortfall, counted_at, shard, leader, as_of_index]
       properties:
         sku: {type: string}
         stock: {$ref: '#/components/schemas/Count'}
         available: {$ref: '#/components/schemas/Count'}
         held: {$ref: '#/components/schemas/Count'}
         sold: {$ref: '#/components/schemas/Count'}
+        sold_total: {$ref: '#/components/schemas/Count', description: Units ever sold. Returns do not lower it.}
+        shortfall: {$ref: '#/components/schemas/Count', description: Units that the last count did not cover.}
+        counted_at: {$ref: '#/components/schemas/Time', description: A new count must be later.}
         mode: {$ref: '#/components/schemas/Mode'}
         hold_ttl_ms: {$ref: '#/components/schemas/Count'}
         max_hold_ms: {$ref: '#/components/schemas/Count'}
@@ -1958,7 +2009,7 @@ components:
              body_too_large, batch_too_large, unsupported_media_type, sold_out, sold_out_pending,
              insufficient_stock, limit_exceeded, fenced, order_expired, invalid_state,
              duplicate_payment, sku_exists, idempotency_key_reused, qty_above_max, frozen, internal,
-             cursor_expired, cluster_restored,
+             cursor_expired, cluster_restored, stale_count,
              overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
              identity_invalid, challenge_required, ticket_required, ticket_not_active,
              ticket_used, too_many_unpaid, rate_limited,
@@ -1971,6 +2022,7 @@ components:
         opens_at: {$ref: '#/components/schemas/Time'}
         closes_at: {$ref: '#/components/schemas/Time'}
         expired_at: {$ref: '#/components/schemas/Time'}
+        counted_at: {$ref: '#/components/schemas/Time'}
         next_release_at: {$ref: '#/components/schemas/Time'}
         available: {$ref: '#/components/schemas/Count'}
         held: {$ref: '#/components/schemas/Count'}
@@ -2365,6 +2417,7 @@ components:
         restocked: {$ref: '#/components/schemas/Count'}
         reason: {type: string}
         delta: {type: integer, format: int64}
+        shortfall: {$ref: '#/components/schemas/Count'}
         changed: {type: array, items: {type: string}, description: The settings that changed.}
         mode: {type: string}
         hold_ttl_ms: {$ref: '#/components/schemas/Count'}

@@ -43,6 +43,7 @@ var validBodies = map[string]string{
 	"UpdateOrder": `{"qty":1}`, "CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
 	"BatchItem": `{"key":"b","sku":"shoe","user":"bob"}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
 	"AdjustSku": `{"delta":1,"reason":"r"}`, "AddNode": `{"id":"n4","peer":"a:1"}`, "TransferShard": `{"to":"n2"}`, "RebuildReplica": `{"node":"n2"}`,
+	"CountSku":       `{"on_hand":8,"sold_seen":0,"counted_at":"2026-11-11T12:00:01Z"}`,
 	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`, "RotateTicketKey": `{"revoke":true}`,
 	"JoinAsUser": `{"user":"bob"}`, "JoinWithIdentity": `{"identity_token":"t"}`, "UpdateLimits": `{"burst":9}`,
 }
@@ -283,6 +284,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		}
 		a.body = strings.NewReplacer("bob", "eve", `"qty":1`, `"qty":2`, `"delta":1`, `"delta":2`).Replace(a.body)
 	},
+	stock.StaleCount: func(_ *testing.T, a *attempt) { a.body = strings.Replace(a.body, "T12:", "T11:", 1) },
 	stock.Fenced: func(_ *testing.T, a *attempt) {
 		a.s.public("POST /v1/skus/shoe/outcomes/new/fence", "")
 	},

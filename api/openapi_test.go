@@ -289,6 +289,7 @@ func runScenario(t *testing.T) (all []exchange) {
 	do("PATCH "+late, "")
 	s.clock.advance(2 * time.Minute)
 	do("POST "+late+"/payments", "")
+	do("POST /v1/skus/sneaker/counts", "")
 	leader := newQueueLeader().serve(s)
 	do(postJoin, "")
 	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "bob", 0))

@@ -172,8 +172,11 @@ var problemTypes = [numCodes]problemType{
 		"Refund it, and keep your own record."},
 	stock.SKUExists: {409, "sku_exists", "SKU exists",
 		"The SKU exists with other values, and PUT does not change it. Change its settings with PATCH, " +
-			"and its stock with POST /v1/skus/{sku}/adjustments.",
+			"and its stock with POST /v1/skus/{sku}/counts or POST /v1/skus/{sku}/adjustments.",
 		"Use another name, or update the SKU; `differs` lists the settings."},
+	stock.StaleCount: {409, "stale_count", "Stale count",
+		"The SKU was created, adjusted or counted at counted_at, and this count is not later. Count again.",
+		"Drop this count, or count again with a time after `counted_at`."},
 
 	clusterRestored: {409, "cluster_restored", "Cluster restored",
 		"The cluster was restored from a backup older than the cursor. Undo the lost events and resynchronize.",
@@ -346,6 +349,8 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		return timeField(b, "closes_at", d.ClosesAt)
 	case stock.OrderExpired:
 		return timeField(b, "expired_at", d.ExpiredAt)
+	case stock.StaleCount:
+		return timeField(b, "counted_at", d.CountedAt)
 	case bodyTooLarge:
 		return intField(b, "limit_bytes", d.Limit)
 	case batchTooLarge:
@@ -385,18 +390,24 @@ func appendProblemFields(b []byte, p *problem) []byte {
 	case clusterRestored:
 		return appendValue(fieldName(b, "lost_after"), cmp.Or(p.feed, &feedDetail{}).lostAfter)
 	case stock.InvalidState:
-		if p.feed != nil {
-			return constField(b, "state", p.feed.state)
-		}
-		if p.cluster != nil {
-			return stringField(b, "state", p.cluster.Code.String())
-		}
-		if d.State != 0 {
-			b = constField(b, "state", d.State.String())
-		}
-		if d.Returnable > 0 {
-			b = intField(b, "returnable", d.Returnable)
-		}
+		return appendConflictingState(b, p)
+	}
+	return b
+}
+
+func appendConflictingState(b []byte, p *problem) []byte {
+	if p.feed != nil {
+		return constField(b, "state", p.feed.state)
+	}
+	if p.cluster != nil {
+		return stringField(b, "state", p.cluster.Code.String())
+	}
+	d := p.details()
+	if d.State != 0 {
+		b = constField(b, "state", d.State.String())
+	}
+	if d.Returnable > 0 {
+		b = intField(b, "returnable", d.Returnable)
 	}
 	return b
 }

@@ -23,7 +23,7 @@ func patchFields(patch *stock.Patch) []field {
 	const fixed = rejected("cannot be changed; create another SKU")
 	fields := []field{
 		reasonField(), {name: "sku", dst: fixed},
-		{name: "stock", dst: rejected("is not a setting; add or remove units with POST /v1/skus/{sku}/adjustments")},
+		{name: "stock", dst: rejected("is not a setting; set it with POST /v1/skus/{sku}/counts, or add units with POST /v1/skus/{sku}/adjustments")},
 		{name: "frozen", dst: rejected("is not a setting; use POST /v1/skus/{sku}/freeze or /unfreeze")},
 	}
 	for _, s := range stock.SKUSettings() {

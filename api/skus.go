@@ -31,6 +31,7 @@ func skuRoutes() []*route {
 		newRoute(query, "GET /v1/skus", rejectedFrom(meta.DegradationReduced, (*request).listSKUs)).
 			allow(access.RoleView),
 		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU),
+		newRoute(command, "POST /v1/skus/{sku}/counts", withSKU((*request).countSKU)),
 		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)),
 		newRoute(command, "POST /v1/skus/{sku}/unfreeze", setFrozen(false)),
 	}
@@ -93,7 +94,7 @@ func (req *request) doSKU(sku string, r stock.Request) *problem {
 		return p
 	}
 	status, traits := http.StatusOK, stock.TraitsOf(r)
-	if traits.CreatesSKU() && !out.Replayed {
+	if r.Kind() == stock.KindCreate && !out.Replayed {
 		status = http.StatusCreated
 	}
 	if traits.Replays {

@@ -37,6 +37,7 @@ type Problem struct {
 	OpensAt        *time.Time `json:"opens_at,omitempty"`
 	ClosesAt       *time.Time `json:"closes_at,omitempty"`
 	ExpiredAt      *time.Time `json:"expired_at,omitempty"`
+	CountedAt      *time.Time `json:"counted_at,omitempty"`
 	NextReleaseAt  *time.Time `json:"next_release_at,omitempty"`
 	Available      int64      `json:"available,omitempty"`
 	Held           int64      `json:"held,omitempty"`

@@ -128,11 +128,17 @@ func (p SKUPatch) body(reason string) patchBody {
 
 // SKU is the administrative view of a SKU. Stock == Available + Held + Sold.
 type SKU struct {
-	SKU           string     `json:"sku"`
-	Stock         int64      `json:"stock"`
-	Available     int64      `json:"available"`
-	Held          int64      `json:"held"`
-	Sold          int64      `json:"sold"`
+	SKU       string `json:"sku"`
+	Stock     int64  `json:"stock"`
+	Available int64  `json:"available"`
+	Held      int64  `json:"held"`
+	Sold      int64  `json:"sold"`
+	// SoldTotal is the units ever sold. Returns do not lower it.
+	SoldTotal int64 `json:"sold_total"`
+	// Shortfall is the held and sold units that the last count did not cover.
+	Shortfall int64 `json:"shortfall"`
+	// CountedAt is the latest time of the creation, an adjustment or a count.
+	CountedAt     time.Time  `json:"counted_at"`
 	Mode          string     `json:"mode"`
 	HoldTTLMS     int64      `json:"hold_ttl_ms"`
 	MaxHoldMS     int64      `json:"max_hold_ms"`

@@ -39,9 +39,14 @@ func (c *Adjust) apply(l *Ledger) Outcome {
 			return refuseWith(InsufficientStock, Detail{Available: l.available})
 		}
 	}
-	l.available += c.Delta
-	l.keepCreation()
-	l.spec.Stock += c.Delta
+	l.addStock(c.Delta)
+	if c.Delta > 0 {
+		l.restock(c.Delta)
+	} else {
+		l.available += c.Delta
+	}
+	// An earlier count does not know these units, and would undo the adjustment.
+	l.counts.CountedAt = max(l.counts.CountedAt, l.now)
 	l.touch()
 	l.recordSKU(EventAdjusted, skuChange{delta: c.Delta, reason: c.Reason})
 	l.addAdjustment(&adjustment{

@@ -21,20 +21,37 @@ func (c *Create) fields(codec *Codec) {
 
 // applyToShard creates the SKU. Book.Apply calls it only if the name is unused.
 func (c *Create) applyToShard(b *Book, at Position) Outcome {
+	if out := b.checkCreation(c, &c.Spec, at.Now); out.Code != 0 {
+		return out
+	}
+	l := b.create(c.Spec, at)
+	out := Outcome{Code: OK, SKU: l.View()}
+	l.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
+	return out
+}
+
+// checkCreation returns the refusal of a command that would create a SKU with the spec, or zero.
+func (b *Book) checkCreation(c Command, spec *Spec, now Time) Outcome {
 	switch {
-	case !b.Owns(PartitionOf(c.Spec.SKU)):
+	case !b.Owns(PartitionOf(spec.SKU)):
 		return b.NotFound(c)
-	case c.late(at.Now):
+	case c.Head().late(now):
 		return refuse(DeadlineExceeded)
 	}
-	if field, reason := c.Spec.Check(); field != "" {
+	if field, reason := spec.Check(); field != "" {
 		return invalid(field, reason)
 	}
-	if c.Spec.LatePaymentMS > b.settings.RetentionMS {
+	if spec.LatePaymentMS > b.settings.RetentionMS {
 		return invalid("late_payment_ms", lateRange)
 	}
-	l := newLedger(c.Spec, uint32(len(b.slots)+1), b.epoch, b.issuer, b.settings, b.journal)
+	return Outcome{}
+}
+
+// create adds the ledger of a new SKU.
+func (b *Book) create(spec Spec, at Position) *Ledger {
+	l := newLedger(spec, uint32(len(b.slots)+1), b.epoch, b.issuer, b.settings, b.journal)
 	l.level, l.now, l.index = b.level, at.Now, at.Index
+	l.counts.CountedAt = at.Now
 	l.switchQueue(&Spec{})
 	l.switchUnpaid(&Spec{})
 	l.touch()
@@ -42,9 +59,7 @@ func (c *Create) applyToShard(b *Book, at Position) Outcome {
 	l.recordSKU(EventCreated, skuChange{})
 	b.slots = append(b.slots, nil)
 	b.insert(l)
-	out := Outcome{Code: OK, SKU: l.View()}
-	l.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
-	return out
+	return l
 }
 
 // apply handles a Create for an existing SKU. It succeeds if the spec matches the original.
@@ -77,13 +92,27 @@ func (c *Update) apply(l *Ledger) Outcome {
 	if l.broken {
 		return refuse(Frozen)
 	}
-	next := c.Patch.applyTo(l.spec)
+	next, refusal := l.patched(&c.Patch)
+	if refusal.Code != 0 {
+		return refusal
+	}
+	l.setSpec(next)
+	return Outcome{Code: OK, SKU: l.View()}
+}
+
+// patched returns the spec after a patch, and a refusal if that spec is invalid.
+func (l *Ledger) patched(p *Patch) (Spec, Outcome) {
+	next := p.applyTo(l.spec)
 	if field, reason := next.Check(); field != "" {
-		return invalid(field, reason)
+		return next, invalid(field, reason)
 	}
-	if c.Patch.LatePaymentMS != nil && next.LatePaymentMS > l.settings.RetentionMS {
-		return invalid("late_payment_ms", lateRange)
+	if p.LatePaymentMS != nil && next.LatePaymentMS > l.settings.RetentionMS {
+		return next, invalid("late_payment_ms", lateRange)
 	}
+	return next, Outcome{}
+}
+
+func (l *Ledger) setSpec(next Spec) {
 	l.keepCreation()
 	before := l.spec
 	l.spec = next
@@ -93,8 +122,18 @@ func (c *Update) apply(l *Ledger) Outcome {
 	if next != before {
 		l.recordSKU(EventUpdated, skuChange{changed: differsSpec(&before, &next)})
 	}
-	return Outcome{Code: OK, SKU: l.View()}
 }
+
+// Demotes reports whether a command may clear Spec.Hot. The SKU's actor must return the ledger to
+// the shard before such a command is applied (R16).
+func Demotes(c Command) bool {
+	d, ok := c.(interface{ demotes() bool })
+	return ok && d.demotes()
+}
+
+func (c *Update) demotes() bool { return c.Patch.clearsHot() }
+
+func (p *Patch) clearsHot() bool { return p.Hot != nil && !*p.Hot }
 
 // Freeze stops (or, with Frozen false, resumes) the sale of a SKU.
 type Freeze struct {

@@ -218,6 +218,11 @@ func (a *Admission) admitCommand(l *Ledger, clock Time, f *Flight, c Command) (A
 	if !l.mayAddress(m, c.Target()) {
 		return Reply, refuse(OrderNotFound)
 	}
+	if u, ok := c.(*Upsert); ok {
+		if out, final := u.previewAt(l, clock); final {
+			return Reply, out
+		}
+	}
 	if p, ok := c.(previewer); ok {
 		if out, final := p.preview(l); final {
 			return Reply, out

@@ -54,7 +54,7 @@ func (c *Amend) apply(l *Ledger) Outcome {
 		r.qty = c.Qty
 	}
 	l.save(c.Order.Counter, &r)
-	l.recordFreed(EventChanged, c.Order.Counter, &r)
+	l.recordFreed(EventChanged, c.Order.Counter, &r, r.qty)
 	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
 }
 

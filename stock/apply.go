@@ -10,7 +10,7 @@ func (l *Ledger) Apply(at Position, c Command) Outcome {
 	l.journal.events.begin(l)
 	if !l.idle() {
 		l.buf = l.buf[:0]
-	} else if !TraitsOf(c).Broadcast() {
+	} else if traits := TraitsOf(c); !traits.Broadcast() && !traits.rowless {
 		l.allocTables()
 	}
 	out := l.applyOnce(c)
@@ -35,7 +35,7 @@ func (l *Ledger) applyOnce(c Command) Outcome {
 	rule := c.(ledgerCommand)
 	switch {
 	case TraitsOf(c).duplicates == rememberOutcome:
-		return l.rememberingOutcome(rule)
+		return l.withSKU(l.rememberingOutcome(rule))
 	case l.remembersRefusal(c):
 		return l.rememberingRefusal(rule)
 	}
@@ -99,5 +99,5 @@ func (l *Ledger) checkInvariants() {
 func (l *Ledger) balanced() bool {
 	stock := l.spec.Stock
 	return min(l.available, l.held, l.sold, l.waiting) >= 0 && max(stock, l.available, l.held, l.sold) <= MaxStock &&
-		stock == l.available+l.held+l.sold
+		stock == l.available+l.held+l.sold && l.countsBalanced()
 }

@@ -40,7 +40,7 @@ func (c *Cancel) apply(l *Ledger) Outcome {
 	l.release(&r, StateCancelled, l.now)
 	l.journal.transitions.Cancelled++
 	l.save(c.Order.Counter, &r)
-	l.recordFreed(EventCancelled, c.Order.Counter, &r)
+	l.recordFreed(EventCancelled, c.Order.Counter, &r, r.qty)
 	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
 }
 
@@ -67,7 +67,7 @@ func (l *Ledger) release(r *row, s State, ended Time) {
 func (l *Ledger) free(r *row, units int64) {
 	if r.state == StateHeld {
 		l.held -= units
-		l.available += units
+		l.restock(units)
 		l.version = l.index
 	}
 	l.addUsed(r.user, -units)

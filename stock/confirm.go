@@ -93,7 +93,7 @@ func (l *Ledger) sell(counter uint64, r *row, paymentID string) Outcome {
 	event := EventPaymentRecorded
 	if !r.sold() {
 		event = EventConfirmed
-		l.sold += r.qty
+		l.addSold(r.qty)
 		l.version = l.index
 		r.state, r.confirmed = StateConfirmed, l.now
 		l.journal.transitions.Confirmed++

@@ -24,7 +24,7 @@ type Event struct {
 	Time        Time
 	SKU         string
 	// The balances are those directly after the event.
-	Stock, Available, Held, Sold int64
+	Stock, Available, Held, Sold, Shortfall int64
 
 	Order OrderID
 	// User and ClientRef are empty for a refund whose order has left memory.
@@ -43,7 +43,7 @@ type Event struct {
 	// Reason is that of a refund or an adjustment. It is "broken" if an invariant froze the SKU.
 	Reason string
 
-	// Delta is the change of the stock by an adjustment.
+	// Delta is the change of the stock by a count, or the units of an adjustment.
 	Delta int64
 	// Spec is the spec after a creation or an update. Changed lists the updated fields by API name.
 	Spec    *Spec
@@ -115,7 +115,8 @@ type eventReader struct {
 // error, because skipping it would leave a gap in the feed that no consumer could notice.
 func (r *eventReader) event(e *Event) bool {
 	e.Type = EventType(r.byte())
-	e.Available, e.Held, e.Sold = r.number(), r.number(), r.number()
+	net := r.number()
+	e.Available, e.Shortfall, e.Held, e.Sold = max(0, net), max(0, -net), r.number(), r.number()
 	e.Stock = e.Available + e.Held + e.Sold
 	readPayload := e.Type.Info().payload
 	if readPayload == nil {

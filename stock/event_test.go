@@ -47,6 +47,11 @@ func (c *consumer) apply(e *stock.Event) error {
 		s.Spec = *e.Spec
 	case stock.EventAdjusted:
 		s.Stock, s.Available = s.Stock+e.Delta, s.Available+e.Delta
+	case stock.EventCounted:
+		if e.Delta == 0 && e.Shortfall == s.Shortfall {
+			return errors.New("the count changed nothing")
+		}
+		s.Stock, s.Available, s.Shortfall = s.Stock+e.Delta, s.Available+e.Delta, e.Shortfall
 	case stock.EventFrozen, stock.EventUnfrozen:
 		s.Frozen = !s.Frozen
 	case stock.EventRefundDue:
@@ -65,15 +70,21 @@ func (c *consumer) apply(e *stock.Event) error {
 			}
 		}
 	}
+	coverShortfall(s)
 	if was > 0 && s.Available == 0 {
 		c.due[e.SKU] = stock.EventDepleted
 	} else if was == 0 && s.Available > 0 {
 		c.due[e.SKU] = stock.EventReplenished
 	}
-	if e.Stock != s.Stock || e.Available != s.Available || e.Held != s.Held || e.Sold != s.Sold {
+	if e.Stock != s.Stock || e.Available != s.Available || e.Held != s.Held || e.Sold != s.Sold || e.Shortfall != s.Shortfall {
 		return fmt.Errorf("the previous events lead to %+v", *s)
 	}
 	return nil
+}
+
+func coverShortfall(s *stock.SKU) {
+	n := min(s.Available, s.Shortfall)
+	s.Stock, s.Available, s.Shortfall = s.Stock-n, s.Available-n, s.Shortfall-n
 }
 
 var stateAfter = map[stock.EventType]stock.State{
@@ -116,9 +127,13 @@ func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
 	}
 	o.PaymentID, o.ExpiresAt, o.UpdatedAt, o.Version = e.PaymentID, e.ExpiresAt, e.Time, e.Index
 	take(1)
-	if e.Type == stock.EventReturned && e.Restocked == 0 {
+	if e.Type == stock.EventReturned && e.Restocked == 0 && e.Shortfall == s.Shortfall {
 		s.Stock, s.Available = s.Stock-e.Qty, s.Available-e.Qty
 	}
+	if e.Type == stock.EventConfirmed {
+		s.SoldTotal = min(s.SoldTotal+e.Qty, stock.MaxStock)
+	}
+	coverShortfall(s)
 	if e.Restocked != max(0, s.Available-was) {
 		return fmt.Errorf("%d units became available", s.Available-was)
 	}
@@ -127,7 +142,7 @@ func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
 
 func (c *consumer) compare(l *stock.Ledger) error {
 	want := *l.View()
-	want.Version = 0
+	want.Version, want.CountedAt = 0, 0
 	if got := c.skus[l.Name()]; *got != want || c.due[l.Name()] != 0 {
 		return fmt.Errorf("the events lead to %+v and lack %v, the ledger has %+v", *got, c.due[l.Name()], want)
 	}
@@ -159,7 +174,7 @@ func TestFeedEventsRebuildTheState(t *testing.T) {
 		}
 		b := stock.NewBook()
 		b.RecordEvents()
-		for i, s := range stocktest.RandomPayments(seed, 100) {
+		for i, s := range stocktest.RandomCounts(seed, 100) {
 			at := b.Begin(stock.Header{Clock: s.At.Now}, s.At.Index)
 			b.Apply(at, s.Command)
 			for _, e := range decodeEvents(t, b.TakeEvents(), at) {

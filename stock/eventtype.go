@@ -31,6 +31,7 @@ const (
 	EventAdjusted        EventType = 15
 	EventFrozen          EventType = 16
 	EventUnfrozen        EventType = 17
+	EventCounted         EventType = 18
 )
 
 // EventField is a member of an event's data in the API.
@@ -49,6 +50,7 @@ const (
 	FieldReason    EventField = "reason"
 	FieldOwner     EventField = "owner"
 	FieldDelta     EventField = "delta"
+	FieldShortfall EventField = "shortfall"
 	FieldChanged   EventField = "changed"
 	// FieldSettings expands to one member per setting of the SKU.
 	FieldSettings EventField = "the settings"
@@ -142,6 +144,11 @@ var eventTypes = [...]EventTypeInfo{
 		Name: "sku.adjusted", payload: skuPayload,
 		Data: []EventField{FieldDelta, FieldReason},
 		Help: "units were added to the stock or removed from it",
+	},
+	EventCounted: {
+		Name: "sku.counted", payload: skuPayload,
+		Data: []EventField{FieldDelta, FieldShortfall},
+		Help: "a count changed the stock or the shortfall",
 	},
 	EventFrozen: {
 		Name: "sku.frozen", payload: skuPayload,

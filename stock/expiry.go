@@ -57,7 +57,7 @@ func (l *Ledger) expireOrder(counter uint64) {
 	l.release(&r, StateExpired, r.expires)
 	l.journal.transitions.expire(r.expires)
 	l.save(counter, &r)
-	l.recordFreed(EventExpired, counter, &r)
+	l.recordFreed(EventExpired, counter, &r, r.qty)
 }
 
 // compactDeadlines keeps each deadline index below about twice its rows, plus compactSlack. The two

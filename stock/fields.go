@@ -20,10 +20,11 @@ func (c *Codec) Outcome(o *Outcome) {
 	c.Array(7)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
-	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1 | uint64(o.Current)<<2
-	Uint(c, &flags, 3|uint64(StateReturned)<<2)
+	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1 | uint64(o.Result)<<2 | uint64(o.Current)<<4
+	Uint(c, &flags, 15|uint64(StateReturned)<<4)
 	if c.decoding {
-		o.Replayed, o.Unconfirmed, o.Current = flags&1 != 0, flags&2 != 0, State(flags>>2)
+		o.Replayed, o.Unconfirmed = flags&1 != 0, flags&2 != 0
+		o.Result, o.Current = Result(flags>>2&3), State(flags>>4)
 	}
 	if present(c, &o.Order) {
 		c.order(o.Order)
@@ -64,7 +65,7 @@ func bit(v bool) uint64 {
 const maxDiffers = 32
 
 func (c *Codec) detail(d *Detail) {
-	c.Array(18)
+	c.Array(19)
 	c.Time(&d.OpensAt)
 	c.Time(&d.ClosesAt)
 	c.Int(&d.MaxQty)
@@ -85,6 +86,7 @@ func (c *Codec) detail(d *Detail) {
 	c.Text(&d.Bound, MaxNameBytes)
 	c.Int(&d.Ahead)
 	c.orderID(&d.Order)
+	c.Time(&d.CountedAt)
 }
 
 func (c *Codec) user(u *userRow) {

@@ -31,7 +31,7 @@ func everyOutcome() (outs []Outcome) {
 	outs = append(outs, Outcome{Code: SoldOut})
 	var full Outcome
 	fill(reflect.ValueOf(&full).Elem(), new(int64))
-	full.Code = InvalidState
+	full.Code, full.Result = InvalidState, Unchanged
 	return append(outs, full, Outcome{Code: OK, Order: full.Order}, Outcome{Code: Internal, SKU: full.SKU}, Outcome{Code: Overloaded, Detail: full.Detail})
 }
 

@@ -58,6 +58,7 @@ func (h *ledgerHead) hash(specs digest, callers []string, of listHashes) uint64 
 	d.settings(&h.Settings)
 	d.words(bit(h.Frozen), bit(h.Broken), uint64(of.level))
 	d.ints(h.Available, h.Held, h.Sold, int64(h.Now), h.Waiting)
+	d.ints(h.Counts.SoldTotal, h.Counts.Shortfall, int64(h.Counts.CountedAt), int64(h.Counts.LastAt), h.Counts.LastUnits)
 	d.words(h.Index, h.Version, h.Rows, h.Users, h.Returns, h.Tables)
 	d.words(uint64(of.adjusts), uint64(of.adjustsHash), uint64(of.memory), uint64(of.memoryHash))
 	d.words(uint64(len(callers)))
@@ -182,7 +183,7 @@ func (d *digest) settings(s *Settings) {
 
 func (d *digest) sku(s *SKU) {
 	d.spec(&s.Spec)
-	d.ints(s.Available, s.Held, s.Sold)
+	d.ints(s.Available, s.Held, s.Sold, s.SoldTotal, s.Shortfall, int64(s.CountedAt))
 	d.words(uint64(s.Number), bit(s.Frozen), bit(s.Broken), s.Version)
 }
 
@@ -194,12 +195,12 @@ func (d *digest) detail(x *Detail) {
 	d.texts(x.FirstPaymentID, x.Field, x.Bound)
 	d.words(uint64(len(x.Differs)))
 	d.texts(x.Differs...)
-	d.ints(x.Ahead)
 	d.words(uint64(x.Order.Issuer), uint64(x.Order.Partition), uint64(x.Order.SKU), x.Order.Counter)
+	d.ints(x.Ahead, int64(x.CountedAt))
 }
 
 func (d *digest) outcome(o *Outcome) {
-	d.words(uint64(o.Code), bit(o.Replayed))
+	d.words(uint64(o.Code), bit(o.Replayed), uint64(o.Result))
 	d.words(bit(o.Order != nil))
 	if o.Order != nil {
 		d.words(xxhash.Sum64(marshal(o.Order))) // slow, but no remembered outcome has an order

@@ -346,7 +346,7 @@ func TestLevel(t *testing.T) {
 
 // Replicas of different versions compare this hash, so it may change only with a new level.
 func TestGoldenStateHash(t *testing.T) {
-	if got := everyState(t, 300).Hash(); got != 0x50e9631d20d3e1c6 {
+	if got := everyState(t, 300).Hash(); got != 0x20b1d1a4c4e5f5cc {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

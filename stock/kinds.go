@@ -38,6 +38,7 @@ const (
 	KindHashMark     Kind = 26
 	KindRaiseEpoch   Kind = 27
 	KindAdvanceQueue Kind = 28
+	KindUpsert       Kind = 29
 )
 
 // The queries. They travel between nodes but never enter the log.
@@ -62,6 +63,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindMarkRefunded: forLedger[MarkRefunded](Traits{Class: Client, RefusedFrom: CriticalPressure, duplicates: byRule}),
 
 	KindCreate: forNewSKU[Create](Traits{Class: Catalogue, RefusedFrom: CriticalPressure, duplicates: rememberOutcome}),
+	KindUpsert: forNewSKU[Upsert](Traits{Class: Catalogue, RefusedFrom: CriticalPressure, duplicates: rememberOutcome, rowless: true}),
 	KindUpdate: forLedger[Update](Traits{Class: Operator, duplicates: rememberOutcome}),
 	KindFreeze: forLedger[Freeze](Traits{Class: Operator, duplicates: rememberOutcome}),
 	KindAdjust: forLedger[Adjust](Traits{Class: Operator, Replays: true}),
@@ -99,6 +101,8 @@ type Traits struct {
 	OpensTerm bool
 
 	duplicates duplicates
+	// rowless is set if the rule writes to no table, so that an idle ledger stays small.
+	rowless bool
 
 	// The row's function, such as forLedger, sets the remaining fields.
 
@@ -137,7 +141,7 @@ type Class uint8
 const (
 	// Client requests concern orders. They count towards their SKU's share of the admission tokens.
 	Client Class = iota + 1
-	// Catalogue requests create and read SKUs. They pass even if a SKU has used up its share.
+	// Catalogue requests create, count and read SKUs. They pass even if the SKU's share is used up.
 	Catalogue
 	// Operator requests change a running sale. They must pass under overload and with a full log,
 	// because they may be the remedy.

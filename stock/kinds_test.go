@@ -213,7 +213,6 @@ func (o *observation) admit(book *stock.Book, c stock.Command) {
 // remembered, because there is no record to attach it to.
 func (all observations) delayCopies(steps []stocktest.Step) {
 	const timeoutMS = 20
-	missing := []stock.Code{stock.SKUNotFound, stock.OrderNotFound}
 	type delayed struct {
 		stock.Command
 		executed bool
@@ -244,7 +243,8 @@ func (all observations) delayCopies(steps []stocktest.Step) {
 				all.of(d.Kind()).appliedTwice++
 			}
 		}
-		if m != nil && !slices.Contains(missing, code) {
+		missing := code == stock.OrderNotFound || c.Target().IsSKU() && book.Owner(c).Number == 0
+		if m != nil && !missing {
 			m.Retry = false
 			copies = append(copies, delayed{c, code.Executed()})
 		}

@@ -10,6 +10,7 @@ type Ledger struct {
 	// Invariant: spec.Stock == available + held + sold, and none of them is negative.
 	spec                  Spec
 	available, held, sold int64
+	counts                counts
 	// creation is the original spec, for recognizing a repeated Create; nil while it equals spec.
 	creation *Spec
 	settings Settings
@@ -161,6 +162,7 @@ func (l *Ledger) Orders() []Order {
 func (l *Ledger) View() *SKU {
 	return &SKU{
 		Spec: l.spec, Number: l.number, Available: l.available, Held: l.held, Sold: l.sold,
+		SoldTotal: l.counts.SoldTotal, Shortfall: l.counts.Shortfall, CountedAt: l.counts.CountedAt,
 		Frozen: l.frozen || l.broken, Broken: l.broken, Version: l.version,
 	}
 }

@@ -19,8 +19,10 @@ type Outcome struct {
 	// Current is the state of the order now. It is set if Order shows the order as an earlier
 	// command left it. No remembered outcome has an order.
 	Current State `msgpack:"-"`
-	Order   *Order
-	SKU     *SKU
+	// Result is set by a successful Upsert.
+	Result Result
+	Order  *Order
+	SKU    *SKU
 	// Detail is set for the refusals whose Code mentions it.
 	Detail *Detail
 	// Refund is set by Pay and MarkRefunded. No remembered outcome has a refund.
@@ -47,7 +49,8 @@ type Detail struct {
 	Ahead             int64
 	// Order is set for LimitExceeded and TooManyUnpaid if the user's newest order is unpaid and
 	// belongs to the caller.
-	Order OrderID
+	Order     OrderID
+	CountedAt Time
 }
 
 func invalid(field, reason string) Outcome {
@@ -154,6 +157,9 @@ const (
 	// TooManyRefunds: the order has MaxOrderRefunds records. The payment can never buy it.
 	TooManyRefunds
 
+	// StaleCount: the count is not later than Detail.CountedAt.
+	StaleCount
+
 	endOfCodes
 	// MaxCode is the highest code.
 	MaxCode = endOfCodes - 1
@@ -212,6 +218,7 @@ var codes = [math.MaxUint8 + 1]struct {
 	RateLimited:          {name: "rate_limited", effect: notExecuted},
 	PaymentRefused:       {name: "payment_refused", effect: refused},
 	TooManyRefunds:       {name: "too_many_refunds", effect: refused},
+	StaleCount:           {name: "stale_count", effect: refused},
 }
 
 // String returns the code's name in the API.

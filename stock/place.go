@@ -252,7 +252,7 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 		l.held += c.Qty
 	case StateConfirmed:
 		l.available -= c.Qty
-		l.sold += c.Qty
+		l.addSold(c.Qty)
 		r.confirmed = l.now
 	}
 	if r.state != StateOpen {

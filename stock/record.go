@@ -14,11 +14,13 @@ import (
 // the feed's files unchanged. They consist of runs, each with events of one SKU:
 //
 //	run           size and SKU number (uint32, little-endian), epoch, issuer, name, events
-//	event         length of the rest (uint16, little-endian), type, available, held, sold, payload
+//	event         length of the rest (uint16, little-endian), type, net, held, sold, payload
 //	orderPayload  issuer, counter, qty, restocked, deadline, refund reason,
 //	              user, key, client ref, payment ID
 //	refundPayload orderPayload, owner, EvictedOrderMark or an empty text
 //	skuPayload    delta, reason, changed fields, spec in msgpack
+//
+// Net is the available units or, if it is negative, the shortfall.
 //
 // The table eventTypes selects the payload. Because of the length, a payload can gain fields at its
 // end: an event that lacks them, for example in a file from before an upgrade, just ends earlier.
@@ -93,7 +95,7 @@ func (e *eventBuffer) open(l *Ledger, t EventType) []byte {
 	}
 	e.event = len(b)
 	b = append(b, 0, 0, byte(t))
-	return appendNumber(appendNumber(appendNumber(b, l.available), l.held), l.sold)
+	return appendNumber(appendNumber(appendNumber(b, l.net()), l.held), l.sold)
 }
 
 // finish keeps the event that open began, and fills in its length.
@@ -177,19 +179,11 @@ func (l *Ledger) recordAccepted(c *Place, counter uint64, r *row) {
 	l.recordOrder(firstEvents[r.state], counter, r, orderChange{qty: r.qty, placed: c})
 }
 
-// recordFreed creates the event of an unpaid order that gave up units.
-func (l *Ledger) recordFreed(t EventType, counter uint64, r *row) {
+// recordFreed creates the event of an order that gave up units.
+func (l *Ledger) recordFreed(t EventType, counter uint64, r *row, qty int64) {
 	if e := l.journal.events; e != nil {
-		l.recordOrder(t, counter, r, orderChange{qty: r.qty, restocked: l.available - e.available})
+		l.recordOrder(t, counter, r, orderChange{qty: qty, restocked: l.available - e.available})
 	}
-}
-
-func (l *Ledger) recordReturn(c *Return, r *row, qty int64) {
-	change := orderChange{qty: qty}
-	if c.Restock {
-		change.restocked = qty
-	}
-	l.recordOrder(EventReturned, c.Order.Counter, r, change)
 }
 
 func (l *Ledger) recordRefund(t EventType, f *refundRecord) {

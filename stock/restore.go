@@ -111,7 +111,7 @@ func readLedger(f *frameReader) (*Ledger, error) {
 }
 
 func (l *Ledger) restore(h *ledgerHead) error {
-	l.available, l.held, l.sold = h.Available, h.Held, h.Sold
+	l.available, l.held, l.sold, l.counts = h.Available, h.Held, h.Sold, h.Counts
 	if h.Creation != h.Spec {
 		l.creation = new(h.Creation) // a copy, so that the head can be collected
 	}

@@ -54,10 +54,9 @@ func (c *Return) apply(l *Ledger) Outcome {
 	l.sold -= qty
 	l.version = l.index
 	if c.Restock {
-		l.available += qty
+		l.restock(qty)
 	} else {
-		l.keepCreation()
-		l.spec.Stock -= qty
+		l.addStock(-qty)
 	}
 	r.returned += qty
 	if r.returnable() == 0 {
@@ -71,7 +70,7 @@ func (c *Return) apply(l *Ledger) Outcome {
 	l.journal.transitions.Returned++
 	l.save(c.Order.Counter, &r)
 	l.addReturn(c, &r)
-	l.recordReturn(c, &r, qty)
+	l.recordFreed(EventReturned, c.Order.Counter, &r, qty)
 	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
 }
 

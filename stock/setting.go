@@ -286,12 +286,15 @@ func (c *Codec) patch(p *Patch) {
 }
 
 func (c *Codec) sku(s *SKU) {
-	c.Array(8)
+	c.Array(11)
 	c.spec(&s.Spec)
 	Uint(c, &s.Number, math.MaxUint32)
 	c.Int(&s.Available)
 	c.Int(&s.Held)
 	c.Int(&s.Sold)
+	c.Int(&s.SoldTotal)
+	c.Int(&s.Shortfall)
+	c.Time(&s.CountedAt)
 	c.Bool(&s.Frozen)
 	c.Bool(&s.Broken)
 	Uint(c, &s.Version, math.MaxUint64)

@@ -37,6 +37,14 @@ type SKU struct {
 	Available int64
 	Held      int64
 	Sold      int64
+	// SoldTotal is the units ever sold. Returns do not lower it.
+	SoldTotal int64
+	// Shortfall is the held and sold units that the last count did not cover. While it is positive,
+	// Available is 0.
+	Shortfall int64
+	// CountedAt is the latest time of the creation, an adjustment or a count. A new count must be
+	// later. It can rise without a new Version.
+	CountedAt Time
 	Frozen    bool
 	// Broken means that an invariant was violated and every change is refused.
 	Broken bool

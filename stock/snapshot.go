@@ -80,6 +80,7 @@ type ledgerHead struct {
 
 	Queue       *queueRecord
 	UnpaidAfter uint64
+	Counts      counts
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
@@ -135,7 +136,7 @@ func (l *Ledger) scalars() ledgerHead {
 		Number: l.number, Epoch: l.epoch, Issuer: l.issuer, Frozen: l.frozen, Broken: l.broken,
 		Now: l.now, Index: l.index, Version: l.version,
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.len(), Tables: l.hash,
-		Refunds: l.refunds.len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter,
+		Refunds: l.refunds.len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter, Counts: l.counts,
 	}
 }
 

@@ -3,7 +3,7 @@ package mutants
 // changeFeed lists the bugs between a change and its consumer (R30).
 var changeFeed = []mutant{
 	{"expiry-without-event", "a consumer never learns that a hold expired",
-		"stock", "l.recordFreed(EventExpired, counter, &r)", "", "stock", "FeedEventsRebuild"},
+		"stock", "l.recordFreed(EventExpired, counter, &r, r.qty)", "", "stock", "FeedEventsRebuild"},
 	{"events-overtake-at-demotion", "a SKU's events change their order when it changes actors",
 		"actors", "e.collect(s.book.TakeEvents()) h.flush(ctx)", "h.flush(ctx)", "actors", "FeedEventsAcross"},
 	{"snapshot-before-feed", "a power cut after a snapshot loses events",

@@ -92,6 +92,8 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 		}), true
 	case *stock.Create:
 		return o.create(at, c), true
+	case *stock.Upsert:
+		return o.upsert(at, c), true
 	case *stock.Pay:
 		return o.handlePayment(at, c, c.Order, c.PaymentID), true
 	case *stock.MarkRefunded:
@@ -289,6 +291,9 @@ func Compare(want, got stock.Outcome) string {
 	}
 	if want.Current != got.Current {
 		return fmt.Sprintf("Current: want %v, got %v", want.Current, got.Current)
+	}
+	if want.Result != got.Result {
+		return fmt.Sprintf("Result: want %v, got %v", want.Result, got.Result)
 	}
 	var none stock.Detail
 	return cmp.Or(

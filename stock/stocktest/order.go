@@ -124,7 +124,7 @@ func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *stock.Place) sto
 	case stock.ModeOnOrder:
 		order.State, order.ConfirmedAt = stock.StateConfirmed, at.Now
 		s.row.Available -= c.Qty
-		s.row.Sold += c.Qty
+		s.addSold(c.Qty)
 		s.touch(at)
 	case stock.ModeOnPayment:
 		order.State, order.ExpiresAt = stock.StateOpen, expires
@@ -200,7 +200,7 @@ func (s *sku) payOpen(r *row, p payment, at stock.Position) stock.Outcome {
 }
 
 func (s *sku) sell(r *row, at stock.Position, payment string) stock.Outcome {
-	s.row.Sold += r.order.Qty
+	s.addSold(r.order.Qty)
 	s.touch(at)
 	r.order.State, r.order.PaymentID, r.order.ConfirmedAt = stock.StateConfirmed, payment, at.Now
 	r.touch(at)
@@ -254,6 +254,7 @@ func (s *sku) applyReturn(r *row, at stock.Position, c *stock.Return) stock.Outc
 	s.row.Sold -= qty
 	if c.Restock {
 		s.row.Available += qty
+		s.coverShortfall()
 	} else {
 		s.row.Stock -= qty
 	}

@@ -240,6 +240,7 @@ func (s *sku) amend(r *row, at stock.Position, c *stock.Amend) stock.Outcome {
 	if freed := r.order.Qty - next.Qty; freed > 0 && next.State == stock.StateHeld {
 		s.row.Held -= freed
 		s.row.Available += freed
+		s.coverShortfall()
 		s.touch(at)
 		s.giveBack(r)
 	}

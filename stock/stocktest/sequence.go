@@ -40,9 +40,9 @@ func Random(seed uint64, n int) []Step { return generate(seeded(seed), n, mix{})
 // RandomPayments is like Random, but adds payments, refunds and changes to unpaid orders.
 func RandomPayments(seed uint64, n int) []Step { return generate(seeded(seed), n, mix{payments: true}) }
 
-// RandomQueues is like RandomPayments, but adds waiting rooms too. It draws every command.
+// RandomQueues is like RandomPayments, but adds waiting rooms and counts. It draws every command.
 func RandomQueues(seed uint64, n int) []Step {
-	return generate(seeded(seed), n, mix{payments: true, queues: true})
+	return generate(seeded(seed), n, mix{payments: true, queues: true, counts: true})
 }
 
 func seeded(seed uint64) func(int) int { return rand.New(rand.NewPCG(seed, 0x686f6c6466617374)).IntN }
@@ -90,7 +90,7 @@ type generator struct {
 
 // mix selects optional groups of commands. A short sequence reaches the corners of a rule more
 // often if it has fewer kinds of commands.
-type mix struct{ payments, queues bool }
+type mix struct{ payments, queues, counts bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
@@ -126,6 +126,9 @@ func (g *generator) any() stock.Command {
 	}
 	if g.queues && g.roll(2) == 0 {
 		return g.queueCommand()
+	}
+	if g.counts && g.roll(7) == 6 {
+		return g.upsert()
 	}
 	if g.payments && g.roll(5) < 2 {
 		return g.paymentCommand()

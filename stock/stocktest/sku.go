@@ -26,6 +26,7 @@ type sku struct {
 	queue     *queue
 	// unpaidAfter is the last counter before MaxUnpaid was turned on.
 	unpaidAfter uint64
+	lastCount   stock.Count
 }
 
 // row is an order or a fence.
@@ -117,6 +118,7 @@ func (s *sku) freeUnits(r *row, at stock.Position) {
 	if r.order.State == stock.StateHeld {
 		s.row.Held -= r.order.Qty
 		s.row.Available += r.order.Qty
+		s.coverShortfall()
 		s.touch(at)
 	}
 }
@@ -176,7 +178,7 @@ func (o *Oracle) create(at stock.Position, c *stock.Create) stock.Outcome {
 	}
 	s = &sku{
 		creation: c.Spec, evictedUnits: map[string]int64{}, refused: map[retryKey]remembered{}, done: map[scope]remembered{},
-		row: stock.SKU{Spec: c.Spec, Number: uint32(len(o.skus) + 1), Available: c.Spec.Stock, Version: at.Index},
+		row: stock.SKU{Spec: c.Spec, Number: uint32(len(o.skus) + 1), Available: c.Spec.Stock, CountedAt: at.Now, Version: at.Index},
 	}
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
 		if c.Spec.LatePaymentMS > o.settings.RetentionMS {
@@ -224,36 +226,44 @@ func (s *sku) update(at stock.Position, c *stock.Update, retention int64) stock.
 		if s.row.Broken {
 			return refuse(stock.Frozen)
 		}
-		spec := s.row.Spec
-		set(&spec.HoldTTLMS, c.Patch.HoldTTLMS)
-		set(&spec.LimitPerUser, c.Patch.LimitPerUser)
-		set(&spec.MaxQty, c.Patch.MaxQty)
-		set(&spec.OpensAt, c.Patch.OpensAt)
-		set(&spec.ClosesAt, c.Patch.ClosesAt)
-		set(&spec.Hot, c.Patch.Hot)
-		set(&spec.MaxHoldMS, c.Patch.MaxHoldMS)
-		set(&spec.LatePaymentMS, c.Patch.LatePaymentMS)
-		set(&spec.Queue, c.Patch.Queue)
-		set(&spec.ThinkMS, c.Patch.ThinkMS)
-		set(&spec.MaxUnpaid, c.Patch.MaxUnpaid)
-		set(&spec.Public, c.Patch.Public)
-		switch {
-		case spec.OpensAt != 0 && spec.ClosesAt != 0 && spec.OpensAt >= spec.ClosesAt:
-			return invalidValue("closes_at", "must be after opens_at")
-		case spec.MaxHoldMS != 0 && spec.MaxHoldMS < spec.HoldTTLMS:
-			return invalidValue("max_hold_ms", "must be 0, or hold_ttl_ms to 31536000000")
-		case spec.Queue && spec.LimitPerUser == 0:
-			return invalidValue("queue", "requires limit_per_user")
-		case spec.Queue && spec.Mode == stock.ModeOnPayment:
-			return invalidValue("queue", "is not allowed in mode on_payment")
-		case c.Patch.LatePaymentMS != nil && spec.LatePaymentMS > retention:
-			return lateAboveRetention()
+		spec, no := patched(s.row.Spec, &c.Patch, retention)
+		if no.Code != 0 {
+			return no
 		}
 		s.switchFeatures(at, &spec)
 		s.row.Spec = spec
 		s.touch(at)
 		return s.outcome()
 	})
+}
+
+// patched returns the spec after a patch, and a refusal if that spec is invalid.
+func patched(spec stock.Spec, p *stock.Patch, retention int64) (stock.Spec, stock.Outcome) {
+	set(&spec.HoldTTLMS, p.HoldTTLMS)
+	set(&spec.LimitPerUser, p.LimitPerUser)
+	set(&spec.MaxQty, p.MaxQty)
+	set(&spec.OpensAt, p.OpensAt)
+	set(&spec.ClosesAt, p.ClosesAt)
+	set(&spec.Hot, p.Hot)
+	set(&spec.MaxHoldMS, p.MaxHoldMS)
+	set(&spec.LatePaymentMS, p.LatePaymentMS)
+	set(&spec.Queue, p.Queue)
+	set(&spec.ThinkMS, p.ThinkMS)
+	set(&spec.MaxUnpaid, p.MaxUnpaid)
+	set(&spec.Public, p.Public)
+	switch {
+	case spec.OpensAt != 0 && spec.ClosesAt != 0 && spec.OpensAt >= spec.ClosesAt:
+		return spec, invalidValue("closes_at", "must be after opens_at")
+	case spec.MaxHoldMS != 0 && spec.MaxHoldMS < spec.HoldTTLMS:
+		return spec, invalidValue("max_hold_ms", "must be 0, or hold_ttl_ms to 31536000000")
+	case spec.Queue && spec.LimitPerUser == 0:
+		return spec, invalidValue("queue", "requires limit_per_user")
+	case spec.Queue && spec.Mode == stock.ModeOnPayment:
+		return spec, invalidValue("queue", "is not allowed in mode on_payment")
+	case p.LatePaymentMS != nil && spec.LatePaymentMS > retention:
+		return spec, lateAboveRetention()
+	}
+	return spec, stock.Outcome{}
 }
 
 func set[T any](field, value *T) {
@@ -293,6 +303,8 @@ func (o *Oracle) adjust(s *sku, at stock.Position, c *stock.Adjust) stock.Outcom
 	}
 	s.row.Available += c.Delta
 	s.row.Stock += c.Delta
+	s.coverShortfall()
+	s.row.CountedAt = max(s.row.CountedAt, at.Now)
 	s.touch(at)
 	s.adjusted = append(s.adjusted, adjustment{*c, at.Now, s.row})
 	return s.outcome()

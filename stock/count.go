@@ -1,0 +1,136 @@
+// This file applies absolute stock counts, and keeps the shortfall that a low count leaves.
+
+package stock
+
+// Count is an absolute number of units from a system that books the sales too, such as an ERP.
+// Sales go on while it counts, so the count names the sales that it has booked.
+type Count struct {
+	// OnHand is the units that belong to no sale known to the sender. It includes held units.
+	OnHand int64
+	// SoldSeen is the part of SKU.SoldTotal that the sender had booked when it counted.
+	SoldSeen int64
+	// At is when the sender counted. The later count wins.
+	At Time
+}
+
+// MaxCountAheadMS is how far the time of a count may be ahead of log time. Without a limit, one
+// wrong date would make all counts before that date stale.
+const MaxCountAheadMS = 60_000
+
+func (c *Codec) count(n *Count) {
+	c.Array(3)
+	c.Int(&n.OnHand)
+	c.Int(&n.SoldSeen)
+	c.Time(&n.At)
+}
+
+// counts is the part of a ledger's state that counts need.
+type counts struct {
+	// SoldTotal is the units ever sold. It stops at MaxStock, where checkCount refuses all counts.
+	SoldTotal int64
+	// Shortfall is the held and sold units that the last count did not cover.
+	// Invariant: Shortfall > 0 implies available == 0.
+	Shortfall int64
+	// CountedAt is the latest time of the creation, an adjustment or a count.
+	CountedAt Time
+	// LastAt and LastUnits, which is OnHand + SoldSeen, identify the last count. Both are zero
+	// before the first count.
+	LastAt    Time
+	LastUnits int64
+}
+
+// check runs the checks that need no SKU. It returns a refusal or zero.
+func (c *Count) check(now Time) Outcome {
+	switch {
+	case c.OnHand < 0 || c.OnHand > MaxStock:
+		return invalid("on_hand", "must be 0 to 9007199254740991")
+	case c.SoldSeen < 0 || c.SoldSeen > MaxStock:
+		return invalid("sold_seen", "must be 0 to 9007199254740991")
+	case c.At <= 0:
+		return invalid("counted_at", "must be after 1970")
+	case c.At > now.Add(MaxCountAheadMS):
+		return invalid("counted_at", "is more than 60 s in the future; check the sender's clock and time zone")
+	}
+	return Outcome{}
+}
+
+// repeatsLastCount compares the sum, because booking a sale moves units from OnHand to SoldSeen.
+func (l *Ledger) repeatsLastCount(c *Count) bool {
+	return c.At > 0 && c.At == l.counts.LastAt && c.OnHand+c.SoldSeen == l.counts.LastUnits
+}
+
+// checkCount returns the refusal of a new count, or zero.
+func (l *Ledger) checkCount(c *Count, now Time) Outcome {
+	if out := c.check(now); out.Code != 0 {
+		return out
+	}
+	switch net := l.netAfter(c); {
+	case c.SoldSeen > l.counts.SoldTotal:
+		return invalid("sold_seen", "is above the SKU's sold_total; read sold_total again before you count")
+	case c.At <= l.counts.CountedAt:
+		return refuseWith(StaleCount, Detail{CountedAt: l.counts.CountedAt})
+	case l.counts.SoldTotal == MaxStock:
+		return invalid("sku", "has sold more units than sold_total can count")
+	case net < -MaxStock || net > MaxStock-l.held-l.sold:
+		return invalid("on_hand", "overflows a counter")
+	}
+	return Outcome{}
+}
+
+// net returns the available units or, as a negative number, the shortfall.
+func (l *Ledger) net() int64 { return l.available - l.counts.Shortfall }
+
+// netAfter returns what net would be after the count. No term exceeds MaxStock, so the sum cannot
+// overflow.
+func (l *Ledger) netAfter(c *Count) int64 {
+	return c.OnHand - (l.counts.SoldTotal - c.SoldSeen) - l.held
+}
+
+// applyCount replaces the available units and the shortfall. An ERP sends mostly counts that change
+// neither, so these write no row and no event.
+func (l *Ledger) applyCount(c *Count) {
+	l.noteCount(c)
+	net := l.netAfter(c)
+	if net == l.net() {
+		return
+	}
+	delta := max(0, net) - l.available
+	l.available += delta
+	l.counts.Shortfall = max(0, -net)
+	l.addStock(delta)
+	l.touch()
+	l.recordSKU(EventCounted, skuChange{delta: delta})
+}
+
+func (l *Ledger) noteCount(c *Count) {
+	l.counts.CountedAt = max(l.counts.CountedAt, c.At)
+	l.counts.LastAt, l.counts.LastUnits = c.At, c.OnHand+c.SoldSeen
+}
+
+// restock makes units available. It is the only way to do so besides a count. Units first lower the
+// shortfall and leave the stock, because the last count has shown that they do not exist.
+func (l *Ledger) restock(units int64) {
+	missing := min(units, l.counts.Shortfall)
+	l.available += units - missing
+	if missing > 0 {
+		l.counts.Shortfall -= missing
+		l.addStock(-missing)
+	}
+}
+
+func (l *Ledger) addStock(delta int64) {
+	l.keepCreation()
+	l.spec.Stock += delta
+}
+
+// addSold counts a sale. The caller has taken the units from available or held.
+func (l *Ledger) addSold(units int64) {
+	l.sold += units
+	l.counts.SoldTotal = min(l.counts.SoldTotal+units, MaxStock)
+}
+
+// countsBalanced is the part of Ledger.balanced for the counts.
+func (l *Ledger) countsBalanced() bool {
+	shortfall := l.counts.Shortfall
+	return l.sold <= l.counts.SoldTotal && (shortfall == 0 || shortfall > 0 && l.available == 0)
+}

@@ -1,0 +1,194 @@
+// This file has the command behind an item of a SKU batch and behind a stock count. count.go has
+// the rule for the count itself.
+
+package stock
+
+import "cmp"
+
+// Upsert creates a SKU, or applies settings and a count to the existing SKU. It changes everything
+// or nothing. A success has Outcome.Result and, except in the dry run of a creation, the current
+// SKU.
+type Upsert struct {
+	Meta
+	SKU string
+	// Stock is the stock of a new SKU; without it, no SKU is created. An existing SKU ignores it,
+	// so a repeated import cannot refill a sale.
+	Stock *int64
+	// Mode is the mode of a new SKU, and must match that of an existing SKU. Zero omits it.
+	Mode Mode
+	// Patch has the other settings. A new SKU gets the defaults for the rest.
+	Patch Patch
+	// Count is optional. A new SKU only stores it as its last count.
+	Count *Count
+	// DryRun returns the outcome without a change. Admission answers it, so it needs no log entry.
+	DryRun bool
+}
+
+// Result is what a successful Upsert did.
+type Result uint8
+
+const (
+	// Created means that the SKU is new.
+	Created Result = iota + 1
+	// Updated means that a setting, a balance or the shortfall changed.
+	Updated
+	// Unchanged means that at most the time of the last count changed.
+	Unchanged
+)
+
+var resultNames = [...]string{Created: "created", Updated: "updated", Unchanged: "unchanged"}
+
+// String returns the result's name in the API.
+func (r Result) String() string { return nameOf(resultNames[:], int(r), "Result") }
+
+// Kind implements [Request].
+func (*Upsert) Kind() Kind { return KindUpsert }
+
+// Target implements [Request].
+func (c *Upsert) Target() Target { return skuTarget(c.SKU) }
+
+func (c *Upsert) fields(codec *Codec) {
+	codec.keyed(KindUpsert, &c.Meta, 6)
+	codec.Text(&c.SKU, MaxNameBytes)
+	if present(codec, &c.Stock) {
+		codec.Int(c.Stock)
+	}
+	codec.setting(&c.Mode)
+	codec.patch(&c.Patch)
+	if present(codec, &c.Count) {
+		codec.count(c.Count)
+	}
+	codec.Bool(&c.DryRun)
+}
+
+// applyToShard creates the SKU. Book.Apply calls it only if the name is unused.
+func (c *Upsert) applyToShard(b *Book, at Position) Outcome {
+	spec, out := c.planCreation(b, at.Now)
+	if out.Code != OK || c.DryRun {
+		return out
+	}
+	l := b.create(spec, at)
+	if c.Count != nil {
+		l.noteCount(c.Count)
+	}
+	l.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
+	return l.withSKU(out)
+}
+
+// planCreation returns the spec of the new SKU and the outcome. It changes nothing.
+func (c *Upsert) planCreation(b *Book, now Time) (Spec, Outcome) {
+	if c.Stock == nil {
+		return Spec{}, b.NotFound(c)
+	}
+	spec := c.Patch.applyTo(DefaultSpec(c.SKU))
+	spec.Stock, spec.Mode = *c.Stock, cmp.Or(c.Mode, spec.Mode)
+	out := b.checkCreation(c, &spec, now)
+	if out.Code == 0 && c.Count != nil {
+		out = c.Count.check(now)
+	}
+	if out.Code != 0 {
+		return spec, out
+	}
+	return spec, Outcome{Code: OK, Result: Created}
+}
+
+// upsertPlan is what an Upsert would do to an existing SKU.
+type upsertPlan struct {
+	out Outcome
+	// spec is nil if no setting changes. count is nil unless it becomes the last count.
+	spec  *Spec
+	count *Count
+}
+
+// plan decides the command without changing the ledger. Apply, admission and the dry run all use
+// it, so they cannot disagree.
+func (c *Upsert) plan(l *Ledger, now Time) upsertPlan {
+	switch {
+	case l.broken:
+		return upsertPlan{out: refuse(Frozen)}
+	case c.Mode != 0 && c.Mode != l.spec.Mode:
+		return upsertPlan{out: refuseWith(SKUExists, Detail{Differs: []string{"mode"}})}
+	}
+	next, refusal := l.patched(&c.Patch)
+	if refusal.Code != 0 {
+		return upsertPlan{out: refusal}
+	}
+	p := upsertPlan{out: Outcome{Code: OK, Result: Unchanged}}
+	if differsSpec(&l.spec, &next) != nil {
+		p.spec, p.out.Result = &next, Updated
+	}
+	if c.Count == nil || l.repeatsLastCount(c.Count) {
+		return p
+	}
+	if refusal := l.checkCount(c.Count, now); refusal.Code != 0 {
+		return upsertPlan{out: refusal}
+	}
+	p.count = c.Count
+	if l.netAfter(c.Count) != l.net() {
+		p.out.Result = Updated
+	}
+	return p
+}
+
+// apply returns no SKU, so that the ledger remembers only the result. See Ledger.withSKU.
+func (c *Upsert) apply(l *Ledger) Outcome {
+	p := c.plan(l, l.now)
+	if c.DryRun {
+		return p.out
+	}
+	if p.spec != nil {
+		l.setSpec(*p.spec)
+	}
+	if p.count != nil {
+		l.applyCount(p.count)
+	}
+	return p.out
+}
+
+// withSKU adds the current SKU to the outcome of a successful Upsert.
+func (l *Ledger) withSKU(out Outcome) Outcome {
+	if out.Result != 0 {
+		out.SKU = l.View()
+	}
+	return out
+}
+
+// previewAt is like previewer.preview, but needs the leader's clock for the time of the count.
+//
+// A retry goes through the log even if it changes nothing. Its first copy may still be in flight,
+// and only a remembered outcome keeps that copy from undoing a later change (R5).
+func (c *Upsert) previewAt(l *Ledger, clock Time) (Outcome, bool) {
+	if out, known := l.outcomes.get(adminKey(&c.Meta), clock); known {
+		return l.withSKU(out), true
+	}
+	p := c.plan(l, clock)
+	changes := p.spec != nil || p.count != nil
+	if !c.DryRun && (changes || c.Retry) {
+		return Outcome{}, false
+	}
+	return l.withSKU(p.out), true
+}
+
+// claim covers the available units that the count removes.
+func (c *Upsert) claim(l *Ledger, clock Time) claim {
+	count := c.plan(l, clock).count
+	if count == nil {
+		return claim{}
+	}
+	return claim{units: max(0, l.available-max(0, l.netAfter(count)))}
+}
+
+func (c *Upsert) demotes() bool { return c.Patch.clearsHot() }
+
+// AdmitNew chooses the action, Reply or Propose, for a request that has no Owner.
+func (b *Book) AdmitNew(r Request, clock Time) (Action, Outcome) {
+	if !TraitsOf(r).CreatesSKU() {
+		return Reply, b.NotFound(r)
+	}
+	if c, ok := r.(*Upsert); ok {
+		if _, out := c.planCreation(b, clock); out.Code != OK || c.DryRun {
+			return Reply, out
+		}
+	}
+	return Propose, Outcome{}
+}
