@@ -29,6 +29,9 @@ func (r replica) Availability(sku string) (stock.Availability, bool) {
 	return a, ok
 }
 
+// HasReplica returns false for SKUs on other nodes, which are all but those named "local".
+func (r replica) HasReplica(sku string) bool { return strings.HasPrefix(sku, "local") }
+
 func (r replica) SKUNames() iter.Seq2[string, bool] {
 	return func(yield func(string, bool) bool) {
 		for _, name := range slices.Sorted(maps.Keys(r)) {
@@ -89,6 +92,20 @@ func TestTableKeepsTheImportantSKUs(t *testing.T) {
 	all := m.skus.all()
 	if all["watched"] == nil || all["hot"] == nil || all["busy"] == nil || all["busy"].Refusals["sold_out"] != 25*800 {
 		t.Errorf("watched %v, hot %v, busy %v", all["watched"], all["hot"], all["busy"])
+	}
+}
+
+func TestDeletedSKUsLeaveTheTable(t *testing.T) {
+	var table skuTable
+	local := replica{}
+	for i := range roomForIdle {
+		local[fmt.Sprint("local", i)] = stock.Availability{}
+	}
+	table.sample(local, after(0))
+	table.track("remote", maxSKUs)
+	table.sample(replica{"local-new": {}}, after(1))
+	if names := slices.Sorted(maps.Keys(table.all())); !slices.Equal(names, []string{"local-new", "remote"}) {
+		t.Errorf("the table has %q", names)
 	}
 }
 

@@ -113,12 +113,17 @@ func (t *skuTable) change(edit func(map[string]*trackedSKU)) {
 type localSKUs interface {
 	SKUNames() iter.Seq2[string, bool]
 	Availability(sku string) (stock.Availability, bool)
+	HasReplica(sku string) bool
 }
 
 // sample completes the second before now for all SKUs, and evicts the least important SKUs.
 func (t *skuTable) sample(local localSKUs, now time.Time) {
-	for _, s := range t.all() {
+	for name, s := range t.all() {
 		s.Hot = false
+		// A deleted SKU would keep its room, and pass its history on to a new SKU with its name.
+		if _, exists := local.Availability(name); !exists && local.HasReplica(name) {
+			t.change(func(all map[string]*trackedSKU) { delete(all, name) })
+		}
 	}
 	listed := 0
 	for name, hot := range local.SKUNames() {

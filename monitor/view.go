@@ -3,6 +3,7 @@ package monitor
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -49,11 +50,15 @@ func (m *Monitor) Watch(ctx context.Context, sku string, since int64) (*watch.Vi
 
 	v.Pipeline, v.Alerts = worstStages(local, reports), alert.List(overview, shards, firing, now)
 	v.Nodes, v.Shards = describeNodes(overview, reports), describeShards(shards)
-	if sku == "" && len(v.SKUs) > 0 {
+	followsBusiest := sku == ""
+	if followsBusiest && len(v.SKUs) > 0 {
 		sku = v.SKUs[0].SKU
 	}
 	if sku != "" {
-		if err := m.describeSKU(ctx, v, sku, local.SKUs[sku].Refusals, shards); err != nil {
+		err := m.describeSKU(ctx, v, sku, local.SKUs[sku].Refusals, shards)
+		// The last report of another node can still list a SKU that has just been deleted.
+		justDeleted := followsBusiest && errors.Is(err, watch.ErrUnknownSKU)
+		if err != nil && !justDeleted {
 			return nil, err
 		}
 	}
@@ -148,13 +153,18 @@ func (m *Monitor) busiestSKUs(reports map[string]report, now stock.Time) (list [
 		return cmp.Or(cmp.Compare(b.Orders, a.Orders), cmp.Compare(b.Refused, a.Refused),
 			cmp.Compare(b.LastOrder, a.LastOrder), trueFirst(a.Hot, b.Hot), cmp.Compare(x, y))
 	})
-	for _, name := range names[:min(len(names), listedSKUs)] {
+	for _, name := range names {
+		if len(list) == listedSKUs {
+			break
+		}
 		a, ok := m.cfg.Gateway.Availability(name)
 		if remote := sums[name].Availability; !ok && remote != nil {
 			a, ok = *remote, true
 		}
-		if !ok {
+		if !ok && len(unknown) < listedSKUs {
 			unknown = append(unknown, name)
+		}
+		if !ok {
 			continue
 		}
 		list = append(list, watch.SKUSummary{
