@@ -56,6 +56,7 @@ const (
 var boundNames = []string{
 	boundPending, boundPendingPerSKU, boundLog, boundMemory, otherBound,
 	"max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku",
+	"max_pending_erasures",
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {

@@ -32,6 +32,8 @@ type shardActor struct {
 	// touched and filled are the cold and hot SKUs that the current entry affects.
 	touched []*skuHandler
 	filled  []*hotSKU
+	// replies holds the outcomes of the current entry's commands for the whole shard.
+	replies []reply
 
 	hashes         hashTracker
 	stopping       bool
@@ -121,6 +123,8 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		s.dropIdle(handler)
 	case s.term == 0:
 		p.finish(stock.Outcome{Code: stock.NoLeader})
+	case stock.TraitsOf(p.flight.Req).Broadcast():
+		s.output.propose(p.flight.Req.(stock.Command), p, s.term)
 	default:
 		s.admitNew(p, clock)
 	}
@@ -207,6 +211,11 @@ func (s *shardActor) applyEntry(ctx actor.Context, e *entry) {
 		h.flush(ctx)
 	}
 	s.filled = s.filled[:0]
+	// The hot SKUs have their parts now, and apply them before any request that follows a reply.
+	for _, r := range s.replies {
+		s.reply(item{p: r.p}, r.out)
+	}
+	s.replies = nil
 	if s.hashes.marked == e.index && !s.hashes.diverged {
 		s.recordHash(ctx, e.index)
 	}
@@ -273,7 +282,10 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry
 			p.items, p.next = append(p.items, item{cmd: it.cmd}), 0
 		}
 	}
-	s.reply(it, s.book.Apply(at, it.cmd))
+	out := s.book.Apply(at, it.cmd)
+	if it.p != nil {
+		s.replies = append(s.replies, reply{it.p, out})
+	}
 	if stock.TraitsOf(it.cmd).OpensTerm {
 		s.open(ctx, e.term)
 	}

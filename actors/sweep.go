@@ -30,7 +30,7 @@ func (s *shardActor) armSweep(resume bool) {
 }
 
 // sweep runs the leader's periodic tasks. It proposes flush marks in small spans, which keeps each
-// apply short, and only if they evict orders (rule R27).
+// apply short, and only if they evict orders or drop pending erasures (rule R27).
 func (s *shardActor) sweep(ctx actor.Context) {
 	now := s.r.clock.now()
 	if s.term == 0 || now < s.sweeper.at {
@@ -38,6 +38,9 @@ func (s *shardActor) sweep(ctx actor.Context) {
 	}
 	span, next := s.book.Evictable(now, s.r.evictTo(), s.r.evictsEarly(), s.sweepFrom, sweepLedgers)
 	s.sweepFrom = next
+	if span == nil {
+		span = s.book.ErasureMark(s.r.evictTo())
+	}
 	if span != nil {
 		s.output.propose(span, nil, s.term)
 	}

@@ -47,6 +47,8 @@ type Core interface {
 	PublicAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code)
 	// SKUs returns up to limit SKUs after the given name, in byte order.
 	SKUs(ctx context.Context, after string, limit int) (skus []stock.SKU, more bool, err error)
+	// Shards returns one partition of each shard, for requests that address a whole shard.
+	Shards() []stock.Partition
 	// Locate returns a SKU's shard and the ID of its leader, or "" if it has no leader.
 	Locate(sku string) (shard uint32, leader string)
 }

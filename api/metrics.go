@@ -59,7 +59,7 @@ var overloadBounds = []string{
 	"max-pending", "max-pending-per-sku", "max-parked", "max-remembered", "max-records-per-caller",
 	"max-forwarded", "max-forwarded-bytes",
 	boundConns, boundAdminConns,
-	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit",
+	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit", "max_pending_erasures",
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
 	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, waitingroom.BoundQueues, "other",
 }

@@ -681,6 +681,34 @@ paths:
       x-needs-leader: true
       x-problem-codes: [sku_not_found, frozen]
 
+  /v1/users:erase:
+    parameters: *common
+    post:
+      operationId: eraseUser
+      summary: Erase a user's name from all orders
+      description: >-
+        The orders remain, with an empty `user`, and the user's limits start again. The database
+        follows with its next flush. After any error, some shards may have erased the name and
+        others not, so repeat the call. The audit log records the call without the name.
+      tags: [skus]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/EraseUser'}
+            example: {user: zoe}
+      responses:
+        '200':
+          description: Every shard has applied the erasure, whether or not it knew the name.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {type: object, additionalProperties: false}
+              example: {}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+
   /v1/cluster:
     parameters: *common
     get:
@@ -1571,6 +1599,12 @@ components:
       required: [user]
       properties:
         user: {$ref: '#/components/schemas/Name'}
+    EraseUser:
+      type: object
+      additionalProperties: false
+      required: [user]
+      properties:
+        user: {$ref: '#/components/schemas/Name'}
     JoinWithIdentity:
       type: object
       additionalProperties: false
@@ -1855,7 +1889,7 @@ components:
       properties:
         id: {$ref: '#/components/schemas/OrderId'}
         sku: {type: string}
-        user: {type: string}
+        user: {type: string, description: Empty if the user was erased.}
         qty: {$ref: '#/components/schemas/Count'}
         state: {$ref: '#/components/schemas/OrderState'}
         mode: {$ref: '#/components/schemas/Mode'}

@@ -295,6 +295,7 @@ func runScenario(t *testing.T) (all []exchange) {
 	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "bob", 0))
 	leader.change(func() { leader.state.OpensAt, leader.state.Open = stock.TimeOf(noon.Add(time.Hour)), 2 })
 	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "eve", 2))
+	do("POST /v1/users:erase", "")
 	return all
 }
 

@@ -166,6 +166,13 @@ func (c *Client) SKUsWithPrefix(ctx context.Context, prefix, cursor string, limi
 	return do[SKUPage](ctx, c, c.admin.call("GET", "/v1/skus?"+query.Encode(), nil))
 }
 
+// EraseUser empties a user's name in all orders. After an error, some shards may have erased the
+// name and others not, so repeat the call.
+func (c *Client) EraseUser(ctx context.Context, user string) error {
+	_, err := c.fetch(ctx, c.admin.call("POST", "/v1/users:erase", object{"user": user}))
+	return err
+}
+
 // Ready returns the node's readiness; an unready node is not an error. The checks have details only
 // if Config.Addr is empty, because Ready prefers the public listener.
 func (c *Client) Ready(ctx context.Context) (Readiness, error) {

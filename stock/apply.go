@@ -5,6 +5,9 @@ package stock
 
 // Apply applies the SKU's next command in log order.
 func (l *Ledger) Apply(at Position, c Command) Outcome {
+	if erase, ok := c.(*EraseUser); ok {
+		return erase.apply(l) // leaves the ledger's time alone, so that Book.Apply may skip it
+	}
 	l.now, l.index = at.Now, at.Index
 	l.outcomes.expire(at.Now)
 	l.journal.events.begin(l)

@@ -19,6 +19,8 @@ type Book struct {
 	index      uint64
 	flushed    uint64
 	outcomes   outcomeCache
+	// erasures waits for a flush mark, in log order. The elements are immutable.
+	erasures []Erasure
 
 	slots  []*slot // by SKU number - 1
 	byName map[string]*slot
@@ -137,7 +139,7 @@ func (b *Book) apply(at Position, c Command, noReply bool) Outcome {
 	out := c.(shardCommand).applyToShard(b, at)
 	last := min(int(reach.Last), len(b.slots))
 	for number := max(int(reach.First), 1); number <= last; number++ {
-		if s := b.slots[number-1]; s.ledger != nil {
+		if s := b.slots[number-1]; s.ledger != nil && s.ledger.changedBy(c) {
 			b.markDirty(s)
 			s.ledger.Apply(at, c)
 		}

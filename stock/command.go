@@ -82,14 +82,16 @@ func claimOf(r Request, l *Ledger, clock Time) claim {
 	return claim{}
 }
 
-// Target is what a request addresses: a SKU, an order or, if it is zero, a whole shard. Routing,
-// the ownership check and a SKU's share of the admission tokens all follow from it.
+// Target is what a request addresses: a SKU, an order or a whole shard. Routing, the ownership
+// check and a SKU's share of the admission tokens all follow from it. It is zero for a command that
+// the shard's leader proposes itself.
 type Target struct {
 	// SKU is valid if IsSKU, and Order if IsOrder.
 	SKU   string
 	Order OrderID
 
-	scope scope
+	scope     scope
+	partition Partition // of scopeShard
 }
 
 type scope uint8
@@ -98,6 +100,7 @@ const (
 	scopeSKU scope = iota + 1
 	scopeOrder
 	scopePayment
+	scopeShard
 )
 
 func skuTarget(name string) Target { return Target{scope: scopeSKU, SKU: name} }
@@ -107,6 +110,9 @@ func orderTarget(id OrderID) Target { return Target{scope: scopeOrder, Order: id
 
 // paymentTarget is like orderTarget, but the order may have left memory.
 func paymentTarget(id OrderID) Target { return Target{scope: scopePayment, Order: id} }
+
+// shardTarget addresses the shard that has the partition.
+func shardTarget(p Partition) Target { return Target{scope: scopeShard, partition: p} }
 
 // IsSKU reports whether the request addresses a SKU by its name.
 func (t Target) IsSKU() bool { return t.scope == scopeSKU }
@@ -121,6 +127,9 @@ func (t Target) OutlivesOrder() bool { return t.scope == scopePayment }
 func (t Target) Partition() Partition {
 	if t.IsOrder() {
 		return t.Order.Partition
+	}
+	if t.scope == scopeShard {
+		return t.partition
 	}
 	return PartitionOf(t.SKU)
 }

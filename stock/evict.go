@@ -34,6 +34,7 @@ func (c *FlushSpan) fields(codec *Codec) {
 
 func (c *FlushSpan) applyToShard(b *Book, _ Position) Outcome {
 	b.flushed = max(b.flushed, c.Index)
+	b.dropErasures(c.Index)
 	return Outcome{Code: OK}
 }
 

@@ -78,6 +78,10 @@ func (h *bookHead) hash(outcomes uint64, outcomesHash chain) uint64 {
 	}
 	d.settings(&h.Settings)
 	d.words(uint64(h.Now), h.Index, h.Flushed, h.Ledgers, outcomes, uint64(outcomesHash))
+	for _, e := range h.Erasures {
+		d.texts(e.User)
+		d.words(e.Index)
+	}
 	return uint64(d)
 }
 

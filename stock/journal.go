@@ -169,6 +169,8 @@ type Changes struct {
 	Orders  []Order
 	SKUs    []SKU
 	Refunds []Refund
+	// Erasures apply to the stored orders after these rows are written.
+	Erasures []Erasure
 }
 
 // Rows returns the number of rows.
@@ -177,7 +179,9 @@ func (c *Changes) Rows() int { return len(c.Orders) + len(c.SKUs) + len(c.Refund
 // Changes returns the changed rows of the attached ledgers.
 func (b *Book) Changes(s Span) Changes {
 	s.Applied = b.index
-	return b.journal.Changes(s, func(n uint32) *Ledger { return b.slots[n-1].ledger }, b.Each)
+	changes := b.journal.Changes(s, func(n uint32) *Ledger { return b.slots[n-1].ledger }, b.Each)
+	changes.Erasures = b.erasuresIn(s.Since, changes.UpTo)
+	return changes
 }
 
 // Changes returns the changed rows of a detached ledger. The caller sets s.Applied.

@@ -39,6 +39,7 @@ const (
 	KindRaiseEpoch   Kind = 27
 	KindAdvanceQueue Kind = 28
 	KindUpsert       Kind = 29
+	KindEraseUser    Kind = 30
 )
 
 // The queries. They travel between nodes but never enter the log.
@@ -67,6 +68,8 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindUpdate: forLedger[Update](Traits{Class: Operator, duplicates: rememberOutcome}),
 	KindFreeze: forLedger[Freeze](Traits{Class: Operator, duplicates: rememberOutcome}),
 	KindAdjust: forLedger[Adjust](Traits{Class: Operator, Replays: true}),
+
+	KindEraseUser: forAll[EraseUser](Traits{Class: Catalogue, duplicates: byRule}),
 
 	KindExpire:       forLedger[Expire](Traits{Class: Leader, Housekeeping: true}),
 	KindAdvanceQueue: forLedger[AdvanceQueue](Traits{Class: Leader}),

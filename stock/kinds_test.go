@@ -103,7 +103,7 @@ func checkTarget(t *testing.T, r stock.Request) {
 	if id, ok := orderField(r); ok != target.IsOrder() || id != target.Order {
 		t.Errorf("ownership: Target must return the order in %+v, or nothing checks its owner", r)
 	}
-	if traits.ForShard() != (target == stock.Target{}) {
+	if traits.ForShard() != (!target.IsSKU() && !target.IsOrder()) {
 		t.Errorf("the target %+v does not match the row's function", target)
 	}
 	if c, ok := r.(stock.Command); ok && traits.Class != stock.Leader && c.Head() == nil {

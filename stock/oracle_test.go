@@ -139,6 +139,9 @@ func compareState(o *stocktest.Oracle, b *stock.Book) string {
 	if diff == "" && !slices.Equal(o.Refunds(), refunds) {
 		diff = fmt.Sprintf("refunds: want %+v, got %+v", o.Refunds(), refunds)
 	}
+	if pending := b.Erasures(); diff == "" && !slices.Equal(o.Erasures(), pending) {
+		diff = fmt.Sprintf("erasures: want %+v, got %+v", o.Erasures(), pending)
+	}
 	if diff == "" {
 		diff = stocktest.CompareOrders(o.Orders(), got)
 	}

@@ -329,6 +329,7 @@ func everyCommand() Proposal {
 			&Cancel{Meta: meta("k-cancel"), Order: OrderID{Counter: 1}, Reason: strings.Repeat("r", MaxReasonBytes)},
 			&Return{Meta: meta("k-return"), Order: id, Qty: 2, Restock: true},
 			&Fence{Meta: meta("k-fence"), SKU: "sneaker-42"},
+			&EraseUser{Meta: meta("k-erase"), Partition: 1023, User: "zoë"},
 			&Expire{SKU: "sneaker-42"},
 		},
 	}

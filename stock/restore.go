@@ -26,6 +26,10 @@ func ReadSnapshot(r io.Reader) (*Book, error) {
 	if field, reason := b.settings.Check(); field != "" || !validPartitions(head.Partitions) {
 		return nil, fmt.Errorf("%w: invalid shard settings or partitions: %s %s", ErrMalformed, field, reason)
 	}
+	if !head.validErasures() {
+		return nil, fmt.Errorf("%w: invalid pending erasures", ErrMalformed)
+	}
+	b.erasures = head.Erasures
 	if err := b.outcomes.restore(head.Memory); err != nil {
 		return nil, err
 	}
@@ -297,6 +301,9 @@ func (l *Ledger) indexUsers() (ok bool) {
 	l.names.reserve(int(l.users.len()))
 	for i, a := range l.users.all() {
 		name := l.users.names.at(a.name)
+		if len(name) == 0 { // erased
+			continue
+		}
 		hash := nameHash(xxhash.Sum64(name))
 		if _, duplicate := l.findUser(hash, name); duplicate {
 			return false

@@ -352,7 +352,8 @@ func (p *pages[T]) extend(n uint64) {
 	}
 }
 
-// userTable holds a SKU's users by number. Users are never evicted.
+// userTable holds a SKU's users by number. Users are never evicted, but an erased user has an
+// empty name.
 type userTable struct {
 	pages[userSlot]
 	names stringArena
@@ -395,7 +396,7 @@ func (p *userTable) cut() userTable {
 	return userTable{pages: p.pages.cut(), names: p.names.cut(), validFrom: p.validFrom.cut()}
 }
 
-// stringArena is an append-only store of length-prefixed strings in pointer-free chunks.
+// stringArena is a store of length-prefixed strings in pointer-free chunks.
 type stringArena struct {
 	chunks [][]byte
 }
@@ -422,6 +423,16 @@ func (t *stringArena) add(s []byte) uint64 {
 func (t *stringArena) at(place uint64) []byte {
 	n, at := uvarintAt(t.chunks[place>>32], int(uint32(place)))
 	return t.chunks[place>>32][at : at+int(n) : at+int(n)]
+}
+
+// erase zeroes a string and its length, so that it reads as empty. It writes to a copy of the
+// chunk, because another goroutine may be reading a cut (R23).
+func (t *stringArena) erase(place uint64) {
+	k, start := place>>32, int(uint32(place))
+	chunk := append(make([]byte, 0, cap(t.chunks[k])), t.chunks[k]...)
+	n, at := uvarintAt(chunk, start)
+	clear(chunk[start : at+int(n)])
+	t.chunks[k] = chunk
 }
 
 func (t *stringArena) cut() stringArena { return stringArena{append([][]byte(nil), t.chunks...)} }

@@ -80,8 +80,8 @@ func (c *SetSettings) fields(codec *Codec) {
 	codec.byReflection(c)
 }
 
-// applyToShard is the only writer of b.outcomes, which must not depend on which ledgers are
-// detached.
+// applyToShard remembers the outcome in b.outcomes. Only commands for the shard write it, because
+// it must not depend on which ledgers are detached.
 func (c *SetSettings) applyToShard(b *Book, at Position) Outcome {
 	b.outcomes.expire(at.Now)
 	if out := b.checkSettings(at, c); out.Code != 0 {

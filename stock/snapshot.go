@@ -52,6 +52,7 @@ type bookHead struct {
 	Index      uint64
 	Flushed    uint64
 	Memory     []*remembered
+	Erasures   []Erasure
 	Ledgers    uint64
 }
 
@@ -106,7 +107,7 @@ func (c *Cut) Add(l *LedgerCut) {
 func (b *Book) scalars() bookHead {
 	return bookHead{
 		Level: b.level, Epoch: b.epoch, Issuer: b.issuer, Partitions: b.partitions, Settings: b.settings,
-		Now: b.now, Index: b.index, Flushed: b.flushed,
+		Now: b.now, Index: b.index, Flushed: b.flushed, Erasures: b.erasures,
 		Ledgers: uint64(len(b.slots)),
 	}
 }

@@ -94,7 +94,9 @@ func (l *Ledger) userAt(name string) (uint32, bool) {
 
 func (l *Ledger) newUser(name string) uint32 {
 	i := uint32(l.users.push(userSlot{name: l.users.names.add([]byte(name))}))
-	l.names.add(nameHash(xxhash.Sum64String(name)), i+1)
+	if name != "" { // the index has no empty name, as after an erasure
+		l.names.add(nameHash(xxhash.Sum64String(name)), i+1)
+	}
 	p := l.users.get(uint64(i))
 	l.hash += p.hash(uint64(i))
 	return i

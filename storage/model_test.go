@@ -32,6 +32,7 @@ type model struct {
 	// refunds[:goneRefunds] are evicted.
 	refunds     []stock.Refund
 	goneRefunds int
+	erasures    []stock.Erasure
 	flushed     []uint64
 	broken      error
 	history     history
@@ -99,6 +100,11 @@ func (m *model) Changes(ctx context.Context, since uint64, limit int) (stock.Cha
 	for _, f := range m.refunds[m.goneRefunds:] {
 		if f.Version > since && f.Version <= upTo {
 			ch.Refunds = append(ch.Refunds, f)
+		}
+	}
+	for _, e := range m.erasures {
+		if e.Index > max(since, m.history.Mark) && e.Index <= upTo {
+			ch.Erasures = append(ch.Erasures, e)
 		}
 	}
 	slices.SortFunc(ch.Orders, func(a, b stock.Order) int { return cmp.Compare(a.Version, b.Version) })

@@ -41,6 +41,7 @@ var (
 	}}
 	seedTable = &table{"seed", []column{ // SQLite only; see seedState
 		{"shard", integer}, {"missing_from", integer}, {"missing_to", integer}, {"next_page", text},
+		{"erased_to", integer},
 	}}
 )
 

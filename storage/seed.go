@@ -119,9 +119,9 @@ func (f *shardFlusher) checkPage(p *Page, seed seedState) error {
 		return fmt.Errorf("%w: it belongs to shard %d in epoch %d", ErrBadPage, p.Shard, p.Epoch)
 	case p.Next != "" && p.Next <= seed.after:
 		return fmt.Errorf("%w: next key %q is not after %q", ErrBadPage, p.Next, seed.after)
-	case p.Index < seed.missing.To || p.Missing.overlaps(seed.missing):
+	case p.Index < seed.needed().To || p.Missing.overlaps(seed.needed()):
 		return fmt.Errorf("%w: shard %d needs %+v; the peer is at index %d and lacks %+v",
-			ErrPeerIncomplete, p.Shard, seed.missing, p.Index, p.Missing)
+			ErrPeerIncomplete, p.Shard, seed.needed(), p.Index, p.Missing)
 	}
 	return p.check(f.Partitions)
 }
@@ -130,11 +130,17 @@ func (f *shardFlusher) checkPage(p *Page, seed seedState) error {
 type seedState struct {
 	missing Span
 	after   string // Next of the last written page
+	// erasedTo is the index of the last erasure that was flushed while rows were missing, or 0.
+	erasedTo uint64
 }
 
+// needed returns the span that a peer must have. It includes the erasures since the gap, because
+// the rows of a peer without them would bring the names back.
+func (s seedState) needed() Span { return Span{s.missing.From, max(s.missing.To, s.erasedTo)} }
+
 func (s *sqlSession) readSeedState(ctx context.Context) (seed seedState, err error) {
-	const query = "select missing_from, missing_to, next_page from seed where shard = $1"
-	err = s.db.queryRow(ctx, query, s.shard).Scan(&seed.missing.From, &seed.missing.To, &seed.after)
+	const query = "select missing_from, missing_to, next_page, erased_to from seed where shard = $1"
+	err = s.db.queryRow(ctx, query, s.shard).Scan(&seed.missing.From, &seed.missing.To, &seed.after, &seed.erasedTo)
 	if errors.Is(err, sql.ErrNoRows) {
 		return seed, nil
 	}
@@ -156,8 +162,8 @@ func (s *sqlSession) addMissing(ctx context.Context, span Span) error {
 		if span == seed.missing {
 			return nil
 		}
-		const replace = "replace into seed (shard, missing_from, missing_to, next_page) values ($1, $2, $3, '')"
-		return s.db.exec(ctx, replace, s.shard, span.From, span.To)
+		const replace = "replace into seed (shard, missing_from, missing_to, next_page, erased_to) values ($1, $2, $3, '', $4)"
+		return s.db.exec(ctx, replace, s.shard, span.From, span.To, seed.erasedTo)
 	}))
 }
 
@@ -171,6 +177,9 @@ func (s *sqlSession) writePage(ctx context.Context, p *Page, seed seedState) err
 			if err := s.db.upsert(ctx, t, len(rows), func(i int) ([]any, error) { return rows[i], nil }); err != nil {
 				return err
 			}
+		}
+		if err := s.copyErasures(ctx, p.orders); err != nil {
+			return err
 		}
 		if p.Next == "" {
 			return s.db.exec(ctx, "delete from seed where shard = $1", s.shard)

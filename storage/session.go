@@ -266,15 +266,15 @@ const (
 	stepCommitted
 )
 
-// fullScanFactor extends the timeout of the transaction that scans all orders after a restore. That
-// scan grows with the table, not with the batch.
+// fullScanFactor extends the timeout of a transaction that scans all orders, after a restore or an
+// erasure. That scan grows with the table, not with the batch.
 const fullScanFactor = 100
 
 // Write locks the cursor, upserts the rows, moves the cursor and commits. Rows and cursor share the
 // transaction, so a crash cannot separate them (R26).
 func (s *sqlSession) Write(ctx context.Context, b Batch) error {
 	timeout := s.cfg.statementTimeout
-	if b.lostAfter > 0 {
+	if b.lostAfter > 0 || len(b.Erasures) > 0 {
 		timeout *= fullScanFactor
 	}
 	ctx, cancel := s.withTimeout(ctx, timeout)
@@ -340,12 +340,32 @@ func (s *sqlSession) writeRows(ctx context.Context, b *Batch) error {
 	if err := s.db.upsert(ctx, refundTable, len(b.Refunds), refund); err != nil {
 		return fmt.Errorf("refunds: %w", err)
 	}
+	if err := s.erase(ctx, b.Erasures, b.partitions); err != nil {
+		return fmt.Errorf("erase users: %w", err)
+	}
 	if b.lostAfter > 0 {
 		if err := s.markLost(ctx, b.lostAfter, b.partitions); err != nil {
 			return fmt.Errorf("mark lost rows: %w", err)
 		}
 	}
 	return errors.Join(s.sink.hook(stepSKUs, s), b.checkLeader())
+}
+
+// allowFullScan extends the server's timeout for the rest of the transaction.
+func (s *sqlSession) allowFullScan(ctx context.Context) error {
+	if s.file != nil {
+		return nil
+	}
+	return s.db.exec(ctx, "set local statement_timeout = "+milliseconds(fullScanFactor*s.cfg.statementTimeout))
+}
+
+// inPartitions returns the SQL condition that an order ID belongs to one of the partitions.
+func inPartitions(column string, partitions []stock.Partition) string {
+	owned := []string{"''"} // a SQL list must not be empty
+	for _, p := range partitions {
+		owned = append(owned, "'"+p.IDPrefix()+"'")
+	}
+	return fmt.Sprintf("substr(%s, 1, %d) in (%s)", column, stock.IDPrefixChars, strings.Join(owned, ", "))
 }
 
 // lostInRestore replaces the state of an order, the reason of a refund or the mode of a SKU that
@@ -355,20 +375,12 @@ const lostInRestore = "lost_in_restore"
 // markLost marks the shard's rows that an earlier epoch wrote after the backup's last index. It
 // runs once the restored state is flushed, so restored rows already carry the current epoch.
 func (s *sqlSession) markLost(ctx context.Context, after uint64, partitions []stock.Partition) error {
-	if s.file == nil {
-		timeout := fullScanFactor * s.cfg.statementTimeout
-		if err := s.db.exec(ctx, "set local statement_timeout = "+milliseconds(timeout)); err != nil {
-			return err
-		}
-	}
-	owned := []string{"''"} // a SQL list must not be empty
-	for _, p := range partitions {
-		owned = append(owned, "'"+p.IDPrefix()+"'")
+	if err := s.allowFullScan(ctx); err != nil {
+		return err
 	}
 	lost := fmt.Sprintf("version < %d and (version & %d) > %d", s.epochStart(), int64(maxIndex), after)
 	for _, t := range []struct{ name, marked, id string }{{"orders", "state", "id"}, {"refunds", "reason", "order_id"}} {
-		mark := fmt.Sprintf("update {schema}.%s set %s = $1 where %s and substr(%s, 1, %d) in (%s)",
-			t.name, t.marked, lost, t.id, stock.IDPrefixChars, strings.Join(owned, ", "))
+		mark := fmt.Sprintf("update {schema}.%s set %s = $1 where %s and %s", t.name, t.marked, lost, inPartitions(t.id, partitions))
 		if err := s.db.exec(ctx, mark, lostInRestore); err != nil {
 			return err
 		}

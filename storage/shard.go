@@ -190,6 +190,7 @@ func (f *shardFlusher) read(ctx context.Context) (stock.Changes, error) {
 		}
 		all.SKUs, all.UpTo = append(all.SKUs, chunk.SKUs...), chunk.UpTo
 		all.Refunds = append(all.Refunds, chunk.Refunds...)
+		all.Erasures = append(all.Erasures, chunk.Erasures...)
 		if last || all.Rows() >= f.cfg.batchRows {
 			return all, nil
 		}
@@ -197,12 +198,12 @@ func (f *shardFlusher) read(ctx context.Context) (stock.Changes, error) {
 }
 
 func (f *shardFlusher) write(ctx context.Context, term uint64, changes stock.Changes) error {
-	b := Batch{Term: term, Since: f.index, Changes: changes}
+	b := Batch{Term: term, Since: f.index, Changes: changes, partitions: f.Partitions}
 	if SharedSink(f.cfg.Sink) {
 		b.StillLeader = func() bool { return f.cfg.Term(f.ID) == term }
 	}
 	if b.Since < f.Restored && f.Restored <= b.UpTo {
-		b.lostAfter, b.partitions = f.Restored, f.Partitions
+		b.lostAfter = f.Restored
 	}
 	start := f.cfg.Now()
 	if err := f.session.Write(ctx, b); err != nil {

@@ -130,6 +130,9 @@ func (c *Core) SKUs(ctx context.Context, after string, limit int) (skus []stock.
 	return skus, false, nil
 }
 
+// Shards implements api.Core.
+func (c *Core) Shards() []stock.Partition { return []stock.Partition{0} }
+
 // Locate returns shard 1 and node n1 for every SKU.
 func (c *Core) Locate(string) (shard uint32, leader string) { return 1, "n1" }
 

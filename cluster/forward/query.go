@@ -38,6 +38,18 @@ func (f *Forwarder) Locate(sku string) (shard uint32, leader string) {
 	return shard, leader
 }
 
+// Shards returns the first partition of each shard.
+func (f *Forwarder) Shards() (first []stock.Partition) {
+	seen := make(map[uint32]bool)
+	for p := range stock.Partition(stock.Partitions) {
+		if shard := f.cfg.Gateway.ShardOf(p); !seen[shard] {
+			seen[shard] = true
+			first = append(first, p)
+		}
+	}
+	return first
+}
+
 // SKUs returns up to limit SKUs with names above after, in byte order. It never returns a partial
 // page: if a shard stays unavailable until ctx ends, the error wraps stock.ErrNotExecuted.
 func (f *Forwarder) SKUs(ctx context.Context, after string, limit int) (skus []stock.SKU, more bool, err error) {
@@ -45,10 +57,8 @@ func (f *Forwarder) SKUs(ctx context.Context, after string, limit int) (skus []s
 	defer cancel()
 	limit = min(max(limit, 1), maxListedSKUs-1)
 	var missing []uint32
-	for p := range stock.Partition(stock.Partitions) {
-		if shard := f.cfg.Gateway.ShardOf(p); !slices.Contains(missing, shard) {
-			missing = append(missing, shard)
-		}
+	for _, p := range f.Shards() {
+		missing = append(missing, f.cfg.Gateway.ShardOf(p))
 	}
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		changed := f.cfg.Routes.Changed()

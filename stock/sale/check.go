@@ -248,7 +248,7 @@ func (c *checker) checkLimits(source string, users map[skuUser]int64) (most int6
 	var excess int64
 	for u, units := range users {
 		s := c.skus[u.sku]
-		if s.LimitPerUser == 0 || s.Mutable {
+		if s.LimitPerUser == 0 || s.Mutable || c.erased[u.user] {
 			continue
 		}
 		most = max(most, units)
@@ -428,7 +428,8 @@ func (s *scan) matches(e *entry, r *Record) bool {
 	if paid := s.updates[e.id].payment; paid != 0 && state&(confirmed|returned) != 0 {
 		wantPayment = paid
 	}
-	return r.SKU == sku.Name && hash(r.User) == e.user && r.Qty == e.qty && state&s.statesOf(e) != 0 &&
+	sameUser := hash(r.User) == e.user || r.User == "" && s.erased[e.user]
+	return r.SKU == sku.Name && sameUser && r.Qty == e.qty && state&s.statesOf(e) != 0 &&
 		(r.Key == "" || uint32(hash(r.Key)) == e.key) &&
 		(sku.Mutable || r.Returned == wantReturned) &&
 		(!s.src.Payments || hash(r.Payment) == wantPayment)

@@ -352,3 +352,13 @@ func TestUnreadableSourceIsAnError(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestOnlyErasedUsersLackTheirNames(t *testing.T) {
+	s := newShop(shoe, false).sell(5)
+	s.orders[1].User, s.orders[2].User = "", ""
+	s.Erased("user-1")
+	s.buy(order("again", "user-1"))
+	s.check(t, Violations{Lost: 1})
+	s.Erased("user-2")
+	s.check(t, Violations{})
+}

@@ -37,6 +37,7 @@ type Log struct {
 	updates        map[uint64]updateLog
 	payments       map[PaymentKey]paymentLog
 	declined       map[PaymentKey]bool
+	erased         map[uint64]bool // by hash of the user
 	contradictions int64
 	findings       findings
 }
@@ -291,6 +292,17 @@ func (l *Log) RequireExpiry(sku string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.byName[sku].mustExpire = true
+}
+
+// Erased records that a user may have been erased. The user's orders may then lack the name, and
+// the user may exceed the limit, which starts again.
+func (l *Log) Erased(user string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.erased == nil {
+		l.erased = map[uint64]bool{hash(""): true}
+	}
+	l.erased[hash(user)] = true
 }
 
 // Accepted returns the number of accepted orders.

@@ -25,6 +25,9 @@ type Oracle struct {
 	// skus is indexed by SKU number - 1.
 	skus []*sku
 	done map[scope]remembered
+	// erasures are pending; erased counts all erasures.
+	erasures []stock.Erasure
+	erased   int
 }
 
 type scope struct{ caller, key string }
@@ -75,6 +78,9 @@ func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 		o.epoch, o.issuer, o.settings, o.owned = c.Epoch, c.Issuer, c.Settings, c.Partitions
 	case *stock.FlushSpan:
 		o.mark(at, c)
+		o.dropErasures(c.Index)
+	case *stock.EraseUser:
+		return o.erase(at, c), true
 	case *stock.Expire:
 		o.expire(at, c)
 	case *stock.AdvanceQueue:

@@ -178,7 +178,7 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, payment string) (_ 
 // shortage returns why an open or expired order cannot get its units, or 0.
 func (s *sku) shortage(r *row) stock.RefundReason {
 	switch limit := cmp.Or(s.row.LimitPerUser, math.MaxInt64); {
-	case !r.pending() && r.order.Qty > limit-s.used(r.order.User):
+	case !r.pending() && r.order.Qty > limit-s.used(r.buyer):
 		return stock.RefundLimitExceeded
 	case s.row.Available < r.order.Qty+s.queue.waiting():
 		return stock.RefundSoldOut

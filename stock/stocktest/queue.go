@@ -90,14 +90,14 @@ func (s *sku) checkTicket(t *stock.Ticket) stock.Outcome {
 // giveBack records a cancellation, an expiry, a return or a lower quantity.
 func (s *sku) giveBack(r *row) {
 	if s.queue != nil && r.order.ID.Counter > s.queue.after {
-		s.queue.gaveBack[r.order.User] = len(s.queue.sizes) - 1
+		s.queue.gaveBack[r.buyer] = len(s.queue.sizes) - 1
 	}
 }
 
 // unpaid counts the user's open and held orders since MaxUnpaid was turned on.
 func (s *sku) unpaid(user string) (n int64) {
 	for _, r := range s.rows {
-		if r.pending() && r.order.User == user && r.order.ID.Counter > s.unpaidAfter {
+		if r.pending() && r.buyer == user && r.order.ID.Counter > s.unpaidAfter {
 			n++
 		}
 	}

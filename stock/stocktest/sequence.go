@@ -90,7 +90,7 @@ type generator struct {
 
 // mix selects optional groups of commands. A short sequence reaches the corners of a rule more
 // often if it has fewer kinds of commands.
-type mix struct{ payments, queues, counts bool }
+type mix struct{ payments, queues, counts, erasures bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
@@ -123,6 +123,9 @@ func (g *generator) emit(c stock.Command) {
 func (g *generator) any() stock.Command {
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
+	}
+	if g.erasures && g.roll(10) == 9 || g.queues && g.roll(50) == 49 {
+		return g.eraseUser()
 	}
 	if g.queues && g.roll(2) == 0 {
 		return g.queueCommand()

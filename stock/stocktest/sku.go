@@ -34,6 +34,8 @@ type row struct {
 	fence        bool
 	first, order stock.Order // as placed, and current
 	returns      []returnRecord
+	// buyer is order.User, or its alias after an erasure.
+	buyer string
 }
 
 type returnRecord struct {
@@ -50,7 +52,7 @@ type adjustment struct {
 func (s *sku) add(issuer stock.Issuer, o stock.Order, fence bool) *row {
 	s.last++
 	o.ID = stock.OrderID{Issuer: issuer, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: s.last}
-	r := &row{fence: fence, first: o, order: o}
+	r := &row{fence: fence, first: o, order: o, buyer: o.User}
 	s.rows = append(s.rows, r)
 	return r
 }
@@ -68,7 +70,7 @@ func (s *sku) byKey(k scope) *row {
 func (s *sku) used(user string) int64 {
 	n := s.evictedUnits[user]
 	for _, r := range s.rows {
-		if !r.fence && r.order.User == user && (r.pending() || r.order.State == stock.StateConfirmed) {
+		if !r.fence && r.buyer == user && (r.pending() || r.order.State == stock.StateConfirmed) {
 			n += r.order.Qty - r.order.ReturnedQty
 		}
 	}
@@ -386,7 +388,7 @@ func (o *Oracle) evictable(s *sku, r *row, now stock.Time, c *stock.FlushSpan) b
 // evict drops a row with its keys. Its units still count toward the user's limit.
 func (s *sku) evict(r *row) {
 	if !r.fence && r.order.State == stock.StateConfirmed {
-		s.evictedUnits[r.order.User] += r.order.Qty - r.order.ReturnedQty
+		s.evictedUnits[r.buyer] += r.order.Qty - r.order.ReturnedQty
 	}
 	if r.sold() {
 		s.maybeSold = max(s.maybeSold, r.order.ID.Counter)

@@ -213,3 +213,23 @@ func (a *app) printOutcome(outcome client.Outcome, err error) error {
 	t.add(outcome.Outcome, o.ID, o.SKU, o.User, o.State, outcome.CurrentState)
 	return a.print(result, t)
 }
+
+func (a *app) userCommand() *cobra.Command {
+	const example = "  holdfast user erase ada"
+	r := &remote{credentials: credentials{env: a.Env}}
+	cmd := groupCommand("user", "Erase users", example, &cobra.Command{
+		Use: "erase NAME", Short: "Remove a user's name from all orders", Args: exactly("NAME"), Example: example,
+		Long: "Remove a user's name from all orders, in memory and in the database. The orders remain, and\n" +
+			"the user's limits start again. This cannot be undone. After an error, repeat the command.",
+		RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
+			if err := c.EraseUser(ctx, args[0]); err != nil {
+				return err
+			}
+			result := newTable("RESULT")
+			result.add("erased")
+			return a.print(struct{}{}, result)
+		}),
+	})
+	r.admin(cmd)
+	return cmd
+}

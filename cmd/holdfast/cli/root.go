@@ -86,7 +86,8 @@ func Run(p Process) int {
 func (a *app) root() *cobra.Command {
 	root := groupCommand("holdfast", "Sell limited stock without overselling", "  holdfast demo",
 		a.serveCommand(), a.doctorCommand(), a.configCommand(), a.demoCommand(), a.benchCommand(),
-		a.orderCommand(), a.queueCommand(), a.skuCommand(), a.topCommand(), a.explainCommand(), a.feedCommand(),
+		a.orderCommand(), a.queueCommand(), a.skuCommand(), a.userCommand(),
+		a.topCommand(), a.explainCommand(), a.feedCommand(),
 		a.clusterCommand(), a.walCommand(), a.keysCommand(), a.versionCommand(), a.completionCommand(), a.manCommand())
 	root.Long = rootHelp
 	root.SilenceErrors, root.SilenceUsage = true, true

@@ -1,0 +1,70 @@
+package stocktest
+
+import (
+	"slices"
+	"strconv"
+
+	"holdfast/stock"
+)
+
+// erase empties a name in every SKU of the shard. Only an executed erasure is remembered.
+func (o *Oracle) erase(at stock.Position, c *stock.EraseUser) stock.Outcome {
+	if seen, ok := o.done[scopeOf(&c.Meta)]; ok && at.Now < seen.until {
+		return seen.replay()
+	}
+	switch {
+	case !slices.Contains(o.owned, c.Partition):
+		return wrongShard()
+	case late(&c.Meta, at.Now):
+		return refuse(stock.DeadlineExceeded)
+	case len(o.erasures) == 1000:
+		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_pending_erasures"})
+	}
+	o.erased++
+	for _, s := range o.skus {
+		s.erase(c.User, "\x00erased "+strconv.Itoa(o.erased))
+	}
+	o.erasures = append(o.erasures, stock.Erasure{User: c.User, Index: at.Index})
+	o.done[scopeOf(&c.Meta)] = remember(stock.Outcome{Code: stock.OK}, c.Deadline)
+	return stock.Outcome{Code: stock.OK}
+}
+
+// erase moves a user's orders and totals to an alias that no client can send. So a late payment of
+// such an order still counts the units of the others.
+func (s *sku) erase(user, alias string) {
+	for _, r := range s.rows {
+		if r.fence || r.buyer != user {
+			continue
+		}
+		r.buyer, r.first.User, r.order.User = alias, "", ""
+		for i := range r.returns {
+			r.returns[i].order.User = ""
+		}
+	}
+	s.evictedUnits[alias] = s.evictedUnits[user]
+	delete(s.evictedUnits, user)
+	if s.queue != nil {
+		delete(s.queue.gaveBack, user)
+	}
+}
+
+// Erasures returns the erasures that no flush mark has passed, in log order.
+func (o *Oracle) Erasures() []stock.Erasure { return o.erasures }
+
+func (o *Oracle) dropErasures(flushed uint64) {
+	o.erasures = slices.DeleteFunc(o.erasures, func(e stock.Erasure) bool { return e.Index <= flushed })
+}
+
+// RandomErasures is like RandomQueues, but erases users several times as often.
+func RandomErasures(seed uint64, n int) []Step {
+	return generate(seeded(seed), n, mix{payments: true, queues: true, erasures: true})
+}
+
+// eraseUser draws the erasure of a user, who usually has orders.
+func (g *generator) eraseUser() stock.Command {
+	c := &stock.EraseUser{Meta: g.nodeMeta(), Partition: home[0], User: g.numbered("u", g.roll(4))}
+	if g.roll(20) == 19 {
+		c.Partition = stock.PartitionOf(farSKU)
+	}
+	return c
+}
