@@ -144,13 +144,16 @@ func isLoopback(addr net.Addr) bool {
 
 // auditIntent records an audited command before it executes. If the record cannot be written, the
 // command must not execute. sku is empty for cluster commands.
-func (req *request) auditIntent(sku string) *problem {
+func (req *request) auditIntent(sku string) *problem { return req.auditSummary(sku, req.in) }
+
+// auditSummary is like auditIntent, but records change instead of the request body.
+func (req *request) auditSummary(sku string, change []byte) *problem {
 	if !req.audited {
 		return nil
 	}
 	req.auditSKU = sku
-	if string(req.in) != "{}" {
-		req.auditChange = req.in
+	if string(change) != "{}" {
+		req.auditChange = change
 	}
 	if err := req.server.cfg.Audit.Write(req.auditRecord(audit.Request, 0, "")); err != nil {
 		return overloaded(boundAudit)

@@ -206,6 +206,7 @@ const (
 	boundFeedWaits  = "max-feed-waits"
 	boundExplain    = "explain"
 	boundAdminReads = "admin-reads"
+	boundSKUBatches = "sku-batches"
 
 	boundWaitingRoomConns = "max-waiting-room-conns"
 	boundWaitingRoom      = "waiting-room-requests"

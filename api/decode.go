@@ -36,11 +36,7 @@ func decodeFields(body []byte, fields ...field) *problem {
 	if p != nil {
 		return p
 	}
-	names := make([]string, 0, 16)
-	for _, f := range fields {
-		names = append(names, f.name)
-	}
-	seen, p := s.object(names, func(i int) *problem { return fields[i].scan(&s) })
+	seen, p := s.object(fieldNames(fields), func(i int) *problem { return fields[i].scan(&s) })
 	p = cmp.Or(p, s.end())
 	if p != nil {
 		return p
@@ -53,6 +49,26 @@ func decodeFields(body []byte, fields ...field) *problem {
 			p = invalidIf(f.name, stock.CheckText(*text, int(f.min), int(f.max)))
 		}
 	}
+	return p
+}
+
+func fieldNames(fields []field) []string {
+	names := make([]string, 0, 16)
+	for _, f := range fields {
+		names = append(names, f.name)
+	}
+	return names
+}
+
+// within puts the path of an object before the field of a decoding problem. p may be nil.
+func (p *problem) within(path string) *problem {
+	if p == nil {
+		return nil
+	}
+	if p.detail.Field != "" {
+		path += "." + p.detail.Field
+	}
+	p.detail.Field = path
 	return p
 }
 

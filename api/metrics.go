@@ -61,7 +61,8 @@ var overloadBounds = []string{
 	boundConns, boundAdminConns,
 	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit", "max_pending_erasures",
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
-	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, waitingroom.BoundQueues, "other",
+	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, boundSKUBatches,
+	waitingroom.BoundQueues, "other",
 }
 
 // metricFactory creates and registers metrics.

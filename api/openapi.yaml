@@ -530,6 +530,39 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [no_leader, deadline_exceeded, degraded]
 
+  /v1/skus:batch:
+    parameters: *common
+    post:
+      operationId: upsertSkus
+      summary: Create or update many independent SKUs
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/Idempotency-Retry'
+        - name: dry_run
+          in: query
+          description: Return the results without changing anything.
+          schema: {type: boolean, default: false}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/UpsertSkus'}
+            example:
+              skus:
+                - {sku: sock-m, stock: 40, max_qty: 5}
+                - {sku: sock-l, max_qty: 5}
+      responses:
+        '200':
+          description: One result per item, in request order. Each item is atomic, and fails alone.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            Server-Timing: {$ref: '#/components/headers/Server-Timing'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/SkuResults'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [batch_too_large, draining]
+
   /v1/skus/{sku}:
     parameters: *common
     put:
@@ -1753,6 +1786,49 @@ components:
           format: date-time
           pattern: '^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?(Z|[+-]\d\d:\d\d)$'
           description: When the sender counted. At most 60 s in the future.
+    UpsertSkus:
+      type: object
+      additionalProperties: false
+      required: [skus]
+      properties:
+        skus:
+          type: array
+          items: {$ref: '#/components/schemas/SkuItem'}
+          minItems: 1
+          maxItems: 1000
+    SkuItem:
+      description: The settings are those of UpdateSku. A new SKU gets the defaults for the others.
+      type: object
+      additionalProperties: false
+      required: [sku]
+      properties:
+        sku: {$ref: '#/components/schemas/SkuName'}
+        stock:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 9007199254740991
+          description: Required for a new SKU, and ignored for an existing SKU.
+        count:
+          $ref: '#/components/schemas/CountSku'
+          description: Applied to an existing SKU. A new SKU only stores it as its last count.
+        mode: {$ref: '#/components/schemas/Mode', description: Must match an existing SKU.}
+        hold_ttl_ms: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 31536000000}
+        max_hold_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 31536000000}
+        late_payment_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 315360000000}
+        limit_per_user:
+          type: [integer, 'null']
+          format: int64
+          minimum: 0
+          maximum: 9007199254740991
+        max_qty: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 9007199254740991}
+        opens_at: {$ref: '#/components/schemas/TimeInput'}
+        closes_at: {$ref: '#/components/schemas/TimeInput'}
+        hot: {type: [boolean, 'null']}
+        queue: {type: [boolean, 'null']}
+        think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000, not: *belowOneSecond}
+        max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
+        public: {type: [boolean, 'null']}
     AdjustSku:
       type: object
       additionalProperties: false
@@ -2023,6 +2099,22 @@ components:
           $ref: '#/components/schemas/OrderState'
           description: Present if order repeats an earlier response, and so may be outdated.
         order: {$ref: '#/components/schemas/Order'}
+        problem: {$ref: '#/components/schemas/Problem'}
+    SkuResults:
+      type: object
+      required: [results]
+      properties:
+        results: {type: array, items: {$ref: '#/components/schemas/SkuResult'}}
+    SkuResult:
+      description: Has result if status is 200 or 201, and problem otherwise.
+      type: object
+      required: [status]
+      properties:
+        status: {type: integer}
+        result:
+          type: string
+          enum: [created, updated, unchanged]
+          description: unchanged means that no setting and no balance changed.
         problem: {$ref: '#/components/schemas/Problem'}
     Problem:
       description: Branch on code. docs/api.md lists the optional fields of each code.

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -26,6 +27,13 @@ import (
 func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p *problem) {
 	if name == postBatch {
 		items, p := decodeBatch(body, DefaultMaxBatchItems)
+		for _, item := range items {
+			p = cmp.Or(p, item.rejection)
+		}
+		return nil, p
+	}
+	if name == postSKUs {
+		items, p := decodeSKUBatch(body)
 		for _, item := range items {
 			p = cmp.Or(p, item.rejection)
 		}
@@ -76,6 +84,7 @@ func TestDecodersMatchSchemas(t *testing.T) {
 	const item = `{"key":"a","sku":"s","user":"u"}`
 	special := map[string][]string{
 		"placeBatch": {`{"orders":[` + strings.Repeat(item+",", DefaultMaxBatchItems) + item + `]}`},
+		"upsertSkus": {skuBatchOf(maxBatchSKUs), skuBatchOf(maxBatchSKUs + 1)},
 		"updateSku":  {`{"stock":5}`, `{"mode":"hold"}`, `{"sku":"x"}`},
 	}
 	for _, op := range operationsWithBody(t) {
@@ -177,7 +186,7 @@ func edgeValues(schema *openapi3.Schema) []string {
 		}
 	}
 	if schema.Items != nil {
-		for _, item := range variants(schema.Items.Value, validBodies["BatchItem"]) {
+		for _, item := range variants(schema.Items.Value, validBodies[path.Base(schema.Items.Ref)]) {
 			values = append(values, "["+item+"]")
 		}
 	}

@@ -46,6 +46,7 @@ var validBodies = map[string]string{
 	"CountSku":       `{"on_hand":8,"sold_seen":0,"counted_at":"2026-11-11T12:00:01Z"}`,
 	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`, "RotateTicketKey": `{"revoke":true}`,
 	"EraseUser":  `{"user":"bob"}`,
+	"UpsertSkus": `{"skus":[{"sku":"cup","stock":7}]}`, "SkuItem": `{"sku":"cup","stock":7}`,
 	"JoinAsUser": `{"user":"bob"}`, "JoinWithIdentity": `{"identity_token":"t"}`, "UpdateLimits": `{"burst":9}`,
 }
 
@@ -332,7 +333,12 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 	},
 	stock.DuplicatePayment: func(_ *testing.T, a *attempt) { a.confirm("another") },
 	stock.SKUExists:        func(*testing.T, *attempt) {},
-	batchTooLarge:          func(_ *testing.T, a *attempt) { a.s.server.cfg.MaxBatchItems = 0 },
+	batchTooLarge: func(_ *testing.T, a *attempt) {
+		a.s.server.cfg.MaxBatchItems = 0
+		if a.op.OperationID == "upsertSkus" {
+			a.body = skuBatchOf(maxBatchSKUs + 1)
+		}
+	},
 	nodeNotFound: func(_ *testing.T, a *attempt) {
 		a.path, a.body = strings.Replace(a.path, "/n3", "/n9", 1), strings.Replace(a.body, "n2", "n9", 1)
 	},

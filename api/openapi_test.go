@@ -290,6 +290,7 @@ func runScenario(t *testing.T) (all []exchange) {
 	s.clock.advance(2 * time.Minute)
 	do("POST "+late+"/payments", "")
 	do("POST /v1/skus/sneaker/counts", "")
+	do("POST /v1/skus:batch?dry_run=true", "")
 	leader := newQueueLeader().serve(s)
 	do(postJoin, "")
 	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "bob", 0))

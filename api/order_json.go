@@ -103,15 +103,10 @@ func decodeBatch(body []byte, maxItems int) ([]orderBody, *problem) {
 				return &problem{code: batchTooLarge, detail: &stock.Detail{Limit: int64(maxItems)}}
 			}
 			items = append(items, orderBody{})
-			p := items[i].scan(&s, batchItemFields)
-			if p != nil {
-				path := fmt.Sprintf("orders[%d]", i)
-				if p.detail.Field != "" {
-					path += "." + p.detail.Field
-				}
-				p.detail.Field = path
+			if p := items[i].scan(&s, batchItemFields); p != nil {
+				return p.within(fmt.Sprintf("orders[%d]", i))
 			}
-			return p
+			return nil
 		})
 	})
 	p = cmp.Or(p, s.end())

@@ -139,8 +139,8 @@ var problemTypes = [numCodes]problemType{
 		"Retry, and send the body within `--body-timeout`."},
 	bodyTooLarge: {413, "body_too_large", "Body too large", "The body exceeds the size limit.",
 		"Send at most `limit_bytes`."},
-	batchTooLarge: {413, "batch_too_large", "Batch too large", "The batch has too many orders. Split it; see limit.",
-		"Split it into batches of at most `limit` orders."},
+	batchTooLarge: {413, "batch_too_large", "Batch too large", "The batch has too many items. Split it; see limit.",
+		"Split it into batches of at most `limit` items."},
 	unsupportedMediaType: {415, "unsupported_media_type", "Unsupported media type", "",
 		"Send uncompressed JSON with `Content-Type: application/json`; `detail` has the cause."},
 

@@ -26,6 +26,7 @@ const (
 func skuRoutes() []*route {
 	return []*route{
 		newRoute(command, "PUT /v1/skus/{sku}", withSKU((*request).createSKU)),
+		newRoute(command, "POST /v1/skus:batch", (*request).upsertSKUs),
 		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)),
 		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView),
 		newRoute(query, "GET /v1/skus", rejectedFrom(meta.DegradationReduced, (*request).listSKUs)).

@@ -22,10 +22,13 @@ type turnKey struct{ keyName, route string }
 // halfOfProcessors is the number of turns for work that must leave room for orders.
 func halfOfProcessors() int { return max(1, runtime.GOMAXPROCS(0)/2) }
 
-func (t *readTurns) of(key turnKey) chan struct{} {
+func (t *readTurns) of(key turnKey) chan struct{} { return t.sized(key, halfOfProcessors()) }
+
+// sized is like of, for a route that has n turns.
+func (t *readTurns) sized(key turnKey, n int) chan struct{} {
 	turns, ok := t.byReader.Load(key)
 	if !ok {
-		turns, _ = t.byReader.LoadOrStore(key, make(chan struct{}, halfOfProcessors()))
+		turns, _ = t.byReader.LoadOrStore(key, make(chan struct{}, n))
 	}
 	return turns.(chan struct{})
 }
@@ -33,7 +36,10 @@ func (t *readTurns) of(key turnKey) chan struct{} {
 // inTurn runs read when the caller has a turn. It leaves half of the time until the deadline of ctx
 // to read. read must not write the response, because a slow client would keep the turn.
 func (req *request) inTurn(ctx context.Context, read func()) *problem {
-	turns := req.server.readTurns.of(turnKey{req.caller.Name, req.route.name})
+	return runInTurn(ctx, req.server.readTurns.of(turnKey{req.caller.Name, req.route.name}), boundAdminReads, read)
+}
+
+func runInTurn(ctx context.Context, turns chan struct{}, bound string, run func()) *problem {
 	select {
 	case turns <- struct{}{}:
 	default:
@@ -41,12 +47,12 @@ func (req *request) inTurn(ctx context.Context, read func()) *problem {
 		select {
 		case turns <- struct{}{}:
 		case <-time.After(time.Until(deadline) / 2):
-			return overloaded(boundAdminReads)
+			return overloaded(bound)
 		case <-ctx.Done():
-			return overloaded(boundAdminReads)
+			return overloaded(bound)
 		}
 	}
 	defer func() { <-turns }()
-	read()
+	run()
 	return nil
 }

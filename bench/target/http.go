@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -137,6 +138,50 @@ func (t *HTTP) Close() error {
 
 // Create implements Target. An identical SKU without orders counts as newly created.
 func (t *HTTP) Create(ctx context.Context, skus []sale.SKU) error {
+	for chunk := range slices.Chunk(skus, client.MaxBatchSKUs) {
+		// A batch would change the settings of an existing SKU, so a dry run finds the new names.
+		unused, taken, err := t.upsert(ctx, chunk, true)
+		if err != nil {
+			return err
+		}
+		_, failed, err := t.upsert(ctx, unused, false)
+		if err != nil {
+			return err
+		}
+		if err := t.createEach(ctx, append(taken, failed...)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// upsert sends one batch, and divides the SKUs by their results.
+func (t *HTTP) upsert(ctx context.Context, skus []sale.SKU, dryRun bool) (created, others []sale.SKU, err error) {
+	if len(skus) == 0 {
+		return nil, nil, nil
+	}
+	items := make([]client.SKUItem, len(skus))
+	for i, s := range skus {
+		items[i] = client.SKUItem{SKU: s.Name, Stock: &s.Stock, Mode: "hold", SKUPatch: client.SKUPatch{
+			LimitPerUser: &s.LimitPerUser, MaxQty: new(int64(maxQty)), Hot: &s.Hot,
+		}}
+		if ttl := s.HoldTTL.Milliseconds(); ttl != 0 {
+			items[i].HoldTTLMS = &ttl
+		}
+	}
+	results, err := t.retrying.UpsertSKUs(ctx, items, dryRun)
+	for i, r := range results {
+		if r.Result == client.Created {
+			created = append(created, skus[i])
+		} else {
+			others = append(others, skus[i])
+		}
+	}
+	return created, others, err
+}
+
+// createEach uses single calls, which compare an existing SKU instead of changing it.
+func (t *HTTP) createEach(ctx context.Context, skus []sale.SKU) error {
 	return parallel(ctx, len(skus), func(ctx context.Context, i int) error {
 		s := &skus[i]
 		created, err := t.retrying.CreateSKU(ctx, client.SKUSpec{

@@ -1,0 +1,235 @@
+// This file serves POST /v1/skus:batch, with which a shop imports its catalogue or sends the counts
+// of many SKUs. The rules of an item are in stock.Upsert.
+
+package api
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+
+	"holdfast/stock"
+)
+
+const (
+	// maxBatchSKUs bounds the time for which one batch occupies the actors of a running sale.
+	maxBatchSKUs = 1000
+	// skuBatchTurns is the number of batches that a key name may execute at once on one node. Two
+	// keep the log busy. Without a limit, an import over many connections could take the admission
+	// tokens of orders, and orders would wait in the mailboxes behind all its items.
+	skuBatchTurns = 2
+)
+
+// skuItem is a decoded item of a batch.
+type skuItem struct {
+	stock.Upsert
+	// rejection reports the first invalid value. It fails only this item.
+	rejection *problem
+}
+
+// upsertSKUs creates or updates independent SKUs. As in placeBatch, a structural error fails the
+// whole request, and an invalid value only its item.
+func (req *request) upsertSKUs() *problem {
+	params, err := url.ParseQuery(req.r.URL.RawQuery)
+	if err != nil {
+		return invalid("query", "is malformed")
+	}
+	dryRun, p := boolParam("dry_run", params["dry_run"])
+	if p != nil {
+		return p
+	}
+	req.audited = req.audited && !dryRun
+	retry, p := req.isRetry()
+	if p != nil {
+		return p
+	}
+	if p := req.readBody(req.server.cfg.MaxBatchBytes, requiredBody); p != nil {
+		return p
+	}
+	items, p := decodeSKUBatch(req.in)
+	if p != nil {
+		return p
+	}
+	if !req.reserve(int64(len(items)) * maxProblemBytes) {
+		return overloaded(boundMemory)
+	}
+	if p := req.auditSummary("", fmt.Appendf(nil, `{"skus":%d}`, len(items))); p != nil {
+		return p
+	}
+	outcomes, p := req.doUpserts(items, dryRun, retry)
+	if p != nil {
+		return p
+	}
+	req.items = len(items)
+	req.setServerTiming()
+	b := appendArray(append(req.out, `{"results":`...), items, func(b []byte, item *skuItem) []byte {
+		if item.rejection != nil {
+			return req.appendItemProblem(b, item.rejection)
+		}
+		out := &outcomes[0]
+		outcomes = outcomes[1:]
+		return req.appendUpsertResult(b, out)
+	})
+	return req.writeJSON(http.StatusOK, append(b, '}'))
+}
+
+// doUpserts returns one outcome for each item without a rejection.
+func (req *request) doUpserts(items []skuItem, dryRun, retry bool) (outcomes []stock.Outcome, p *problem) {
+	s := req.server
+	commands := make([]stock.Request, 0, len(items))
+	for i := range items {
+		if item := &items[i]; item.rejection == nil {
+			item.Caller, item.Retry, item.DryRun = req.caller.Name, retry, dryRun
+			commands = append(commands, &item.Upsert)
+		}
+	}
+	ctx, cancel := req.context()
+	defer cancel()
+	turns := s.readTurns.sized(turnKey{req.caller.Name, req.route.name}, skuBatchTurns)
+	p = runInTurn(ctx, turns, boundSKUBatches, func() {
+		req.coreStart = s.cfg.Now()
+		outcomes = s.cfg.Core.DoAll(ctx, commands)
+		req.coreEnd = s.cfg.Now()
+	})
+	return outcomes, p
+}
+
+func (req *request) appendUpsertResult(b []byte, out *stock.Outcome) []byte {
+	if p := outcomeProblem(out, out.Result != 0); p != nil {
+		return req.appendItemProblem(b, p)
+	}
+	status := `{"status":200`
+	if out.Result == stock.Created {
+		status = `{"status":201`
+	}
+	return append(constField(append(b, status...), "result", out.Result.String()), '}')
+}
+
+func decodeSKUBatch(body []byte) ([]skuItem, *problem) {
+	s, p := newScanner(body)
+	if p != nil {
+		return nil, p
+	}
+	var items []skuItem
+	decoder, named := newSKUItemDecoder(), make(map[string]bool)
+	seen, p := s.object([]string{"skus"}, func(int) *problem {
+		return s.array("skus", func() *problem {
+			if len(items) == maxBatchSKUs {
+				return &problem{code: batchTooLarge, detail: &stock.Detail{Limit: maxBatchSKUs}}
+			}
+			item, p := decoder.scan(&s)
+			if p != nil {
+				return p.within(fmt.Sprintf("skus[%d]", len(items)))
+			}
+			if named[item.SKU] && item.rejection == nil {
+				item.rejection = invalid("sku", "is repeated; a batch may have only one item for each SKU")
+			}
+			named[item.SKU] = true
+			items = append(items, item)
+			return nil
+		})
+	})
+	p = cmp.Or(p, s.end())
+	switch {
+	case p != nil:
+		return nil, p
+	case !seen.has(0):
+		return nil, fieldProblem(missingField, "skus", "")
+	case len(items) == 0:
+		return nil, invalid("skus", "must not be empty")
+	}
+	return items, nil
+}
+
+// skuItemDecoder has the fields of an item, which are bound to the decoder once for a whole batch.
+type skuItemDecoder struct {
+	item        skuItem
+	stock       int64
+	count       stock.Count
+	fields      []field
+	countFields []field
+	names       []string
+}
+
+// The positions of the members in skuItemDecoder.fields that need more than field.scan.
+const (
+	itemSKU = iota
+	itemStock
+	itemCount
+)
+
+func newSKUItemDecoder() *skuItemDecoder {
+	d := new(skuItemDecoder)
+	d.countFields = countFields(&d.count)
+	d.fields = []field{
+		itemSKU:   {name: "sku", dst: &d.item.SKU},
+		itemStock: {name: "stock", dst: &d.stock, max: stock.MaxStock},
+		itemCount: {name: "count"},
+	}
+	for _, s := range stock.SKUSettings() {
+		// The mode is the only setting that a patch lacks.
+		dst := cmp.Or[any](s.InPatch(&d.item.Patch), &d.item.Mode)
+		d.fields = append(d.fields, field{name: s.Name, dst: dst, min: s.Min, max: s.Max})
+	}
+	d.names = fieldNames(d.fields)
+	return d
+}
+
+// scan reads one item. It returns structural errors, and stores the others in the item.
+func (d *skuItemDecoder) scan(s *scanner) (skuItem, *problem) {
+	d.item = skuItem{}
+	seen, p := s.object(d.names, func(i int) *problem {
+		if i == itemCount {
+			return d.scanCount(s).within("count")
+		}
+		return d.scanValue(s, &d.fields[i], "")
+	})
+	if p != nil {
+		return skuItem{}, p
+	}
+	if !seen.has(itemSKU) {
+		return skuItem{}, fieldProblem(missingField, "sku", "")
+	}
+	item := d.item
+	if seen.has(itemStock) {
+		item.Stock = new(d.stock)
+	}
+	if seen.has(itemCount) {
+		item.Count = new(d.count)
+	}
+	item.rejection = cmp.Or(invalidIf("sku", stock.CheckSKU(item.SKU)), item.rejection, invalidIf(d.item.Patch.Check()))
+	return item, nil
+}
+
+func (d *skuItemDecoder) scanCount(s *scanner) *problem {
+	d.count = stock.Count{}
+	seen, p := s.object(fieldNames(d.countFields), func(i int) *problem {
+		return d.scanValue(s, &d.countFields[i], "count")
+	})
+	for i, f := range d.countFields {
+		if p == nil && f.required && !seen.has(i) {
+			p = fieldProblem(missingField, f.name, "")
+		}
+	}
+	return p
+}
+
+// scanValue rejects only the item if a number or a string has the right type, but is invalid.
+func (d *skuItemDecoder) scanValue(s *scanner, f *field, parent string) *problem {
+	start, first := s.i, s.peek()
+	p := f.scan(s)
+	if p == nil || p.code != stock.InvalidValue {
+		return p
+	}
+	scalar := first == '"' || first == '-' || first >= '0' && first <= '9'
+	fraction := s.peek() == '.' || s.peek() == 'e' || s.peek() == 'E'
+	if !scalar || s.i == start || fraction {
+		return p
+	}
+	if parent != "" {
+		p = p.within(parent)
+	}
+	d.item.rejection = cmp.Or(d.item.rejection, p)
+	return nil
+}
