@@ -6,7 +6,6 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -54,13 +53,13 @@ func clusterRoutes() []*route {
 		newRoute(query, "GET /v1/cluster/limits", (*request).getLimits).allow(access.RoleView),
 		newRoute(command, "PATCH /v1/cluster/limits", (*request).updateLimits),
 		newRoute(command, "POST /v1/cluster/ticket-key/rotate", (*request).rotateTicketKey),
-		newRoute(command, "POST /v1/cluster/nodes", (*request).addNode),
-		newRoute(command, "DELETE /v1/cluster/nodes/{node}", (*request).removeNode),
-		newRoute(command, "POST /v1/cluster/balance", (*request).balance),
+		newRoute(command, "POST /v1/cluster/nodes", (*request).addNode).withQuery("dry_run"),
+		newRoute(command, "DELETE /v1/cluster/nodes/{node}", (*request).removeNode).withQuery("dry_run"),
+		newRoute(command, "POST /v1/cluster/balance", (*request).balance).withQuery("dry_run"),
 		newRoute(command, "DELETE /v1/cluster/changes/{change}", (*request).abortChange),
 		newRoute(command, "POST /v1/cluster/shards/{shard}/transfer", (*request).transferShard),
 		newRoute(command, "POST /v1/cluster/shards/{shard}/snapshot", (*request).snapshotShard),
-		newRoute(command, "POST /v1/cluster/shards/{shard}/rebuild", (*request).rebuildReplica),
+		newRoute(command, "POST /v1/cluster/shards/{shard}/rebuild", (*request).rebuildReplica).withQuery("dry_run"),
 		newRoute(command, "POST /v1/backup", rejectedFrom(meta.DegradationReduced, (*request).backup)),
 	}
 }
@@ -206,19 +205,9 @@ func (req *request) decodeForShard(rule bodyRule, fields ...field) (uint32, *pro
 	return uint32(shard), p
 }
 
-// doPlan runs an operation that supports dry_run. It rejects all other query parameters, so that a
-// misspelled dry_run cannot start a real change.
+// doPlan runs an operation that supports dry_run.
 func (req *request) doPlan(op func(ctx context.Context, c Cluster, dryRun bool) (any, error)) *problem {
-	params, err := url.ParseQuery(req.r.URL.RawQuery)
-	if err != nil {
-		return invalid("query", "is malformed")
-	}
-	for name := range params {
-		if name != "dry_run" {
-			return invalid(name, "is unknown; the only parameter is dry_run")
-		}
-	}
-	dryRun, p := boolParam("dry_run", params["dry_run"])
+	dryRun, p := boolParam("dry_run", req.query["dry_run"])
 	if p != nil {
 		return p
 	}

@@ -151,8 +151,11 @@ func TestOnlyRealPlansStartChanges(t *testing.T) {
 		t.Errorf("%v", m)
 	}
 	s.want(s.admin("DELETE /v1/cluster/nodes/n3?dry_run=false", ""), 202, "")
-	for _, query := range []string{"dry_run", "dry_run=2", "dry_run=true&dry_run=true", "dry_run=%zz", "dry-run=true", "dry_run=true&x"} {
+	for _, query := range []string{"dry_run", "dry_run=2", "dry_run=true&dry_run=true", "dry_run=%zz"} {
 		s.want(s.admin("POST /v1/cluster/balance?"+query, ""), 400, "invalid_value")
+	}
+	for _, query := range []string{"dry-run=true", "dry_run=true&x"} {
+		s.want(s.admin("POST /v1/cluster/balance?"+query, ""), 400, "unknown_field")
 	}
 	for look := 0; ; look++ {
 		m := s.want(s.admin("GET /v1/cluster", ""), 200, "")

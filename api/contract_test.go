@@ -123,6 +123,7 @@ func (op operation) codes() []stock.Code {
 	}
 	addIf(op.Security == nil, unauthenticated, forbidden)
 	addIf(strings.Contains(op.path, "{"), badPath)
+	addIf(strings.HasPrefix(op.path, "/v1/"), unknownField)
 	if body := op.body(); body != nil {
 		codes = append(codes, malformedJSON, unknownField, bodyTimeout, bodyTooLarge, unsupportedMediaType, stock.Overloaded)
 		addIf(len(body.Schema.Value.Properties) > 0, duplicateField)

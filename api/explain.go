@@ -15,7 +15,7 @@ import (
 const maxExplains = 8
 
 func (req *request) getExplain() *problem {
-	q, p := parseExplainQuery(req.r.URL.RawQuery)
+	q, p := parseExplainQuery(req.query)
 	if p != nil {
 		return p
 	}
@@ -46,16 +46,7 @@ func (req *request) getExplain() *problem {
 	return req.writeValue(http.StatusOK, x)
 }
 
-func parseExplainQuery(rawQuery string) (q explain.Query, p *problem) {
-	params, err := url.ParseQuery(rawQuery)
-	if err != nil {
-		return q, invalid("query", "is malformed")
-	}
-	for _, name := range []string{"order", "sku", "user", "key"} {
-		if len(params[name]) > 1 {
-			return q, invalid(name, "must be sent only once")
-		}
-	}
+func parseExplainQuery(params url.Values) (q explain.Query, p *problem) {
 	q = explain.Query{Order: params.Get("order"), SKU: params.Get("sku"), User: params.Get("user"), Key: params.Get("key")}
 	switch _, isID := stock.ParseOrderID(q.Order); {
 	case q.Order != "" && q.SKU+q.User+q.Key != "", q.Order == "" && (q.SKU == "" || (q.User == "") == (q.Key == "")):

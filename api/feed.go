@@ -45,7 +45,8 @@ func (s *Server) enableFeed() *route {
 	s.cfg.Registry.MustRegister(s.feedReaders, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "holdfast_api_feed_waits", Help: "Requests that wait for events (max-feed-waits).",
 	}, func() float64 { return float64(s.feedWaits.Used()) }))
-	return newRoute(query, "GET /v1/feed", (*request).getFeed).allow(access.RoleRead)
+	return newRoute(query, "GET /v1/feed", (*request).getFeed).allow(access.RoleRead).
+		withQuery("cursor", "limit", "wait_ms", "sku", "types", "latest")
 }
 
 type feedQuery struct {
@@ -55,7 +56,7 @@ type feedQuery struct {
 }
 
 func (req *request) getFeed() *problem {
-	q, p := parseFeedQuery(req.r.URL.RawQuery)
+	q, p := parseFeedQuery(req.query)
 	if p != nil {
 		return p
 	}
@@ -157,16 +158,7 @@ func (req *request) feedProblem(err error) *problem {
 	return &problem{code: stock.Internal}
 }
 
-func parseFeedQuery(rawQuery string) (q feedQuery, p *problem) {
-	params, err := url.ParseQuery(rawQuery)
-	if err != nil {
-		return q, invalid("query", "is malformed")
-	}
-	for _, name := range []string{"cursor", "limit", "wait_ms", "sku", "types", "latest"} {
-		if len(params[name]) > 1 {
-			return q, invalid(name, "must be sent only once")
-		}
-	}
+func parseFeedQuery(params url.Values) (q feedQuery, p *problem) {
 	q.Cursor, q.SKU, q.Limit = cmp.Or(params.Get("cursor"), reader.Now), params.Get("sku"), defaultFeedLimit
 	var problems [5]*problem
 	if params.Get("limit") != "" {

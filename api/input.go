@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"net/url"
 	"os"
 	"slices"
 	"strconv"
@@ -54,6 +56,29 @@ func requestTimeout(h http.Header) (time.Duration, *problem) {
 	}
 	ms, p := intParam("Request-Timeout-Ms", values, uint64(MaxTimeout.Milliseconds()))
 	return time.Duration(ms) * time.Millisecond, p
+}
+
+// parseQuery sets req.query for a route under /v1/. It rejects unknown parameters, because a
+// misspelled filter would return too much, and a misspelled dry_run would make a real change. The
+// waiting room ignores the query, because browsers and CDNs add parameters.
+func (req *request) parseQuery(r *route) *problem {
+	if req.router.waitingRoom || r.pattern[0] != "v1" {
+		return nil
+	}
+	params, err := url.ParseQuery(req.r.URL.RawQuery)
+	if err != nil {
+		return invalid("query", "is malformed")
+	}
+	for _, name := range slices.Sorted(maps.Keys(params)) {
+		switch {
+		case !slices.Contains(r.queryParams, name):
+			return unknownParameter(name, r.queryParams)
+		case len(params[name]) > 1:
+			return invalid(name, "must be sent only once")
+		}
+	}
+	req.query = params
+	return nil
 }
 
 // intParam parses a header or query parameter in the range 1 to limit. values must not be empty.

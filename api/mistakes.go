@@ -87,6 +87,16 @@ func unknownName(name string, known []string) *problem {
 	return p
 }
 
+// unknownParameter lists the query parameters that the route takes.
+func unknownParameter(name string, known []string) *problem {
+	p := fieldProblem(unknownField, strings.ToValidUTF8(name, "\uFFFD"), "")
+	p.explanation = "This call takes no query parameters."
+	if len(known) > 0 {
+		p.explanation = "The query parameter is not supported here. The parameters are: " + strings.Join(known, ", ") + "."
+	}
+	return p
+}
+
 // notAnObject explains a body that starts with the given byte.
 func notAnObject(first byte) *problem {
 	switch first {

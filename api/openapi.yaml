@@ -22,6 +22,7 @@ info:
 
     - Always: invalid_value, internal.
     - Except for probes: unauthenticated, forbidden.
+    - Under /v1/: unknown_field, for a query parameter that the operation does not list.
     - With a path parameter: bad_path.
     - With a body: malformed_json, unknown_field, duplicate_field, missing_field, body_timeout,
       body_too_large, unsupported_media_type, overloaded.

@@ -167,8 +167,14 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.path = a.op.path
 		a.path = a.path[:strings.Index(a.path, "{")] + ".." + a.path[strings.Index(a.path, "}")+1:]
 	},
-	malformedJSON:  func(_ *testing.T, a *attempt) { a.body = "{" },
-	unknownField:   func(_ *testing.T, a *attempt) { a.body = `{"nonesuch":1}` },
+	malformedJSON: func(_ *testing.T, a *attempt) { a.body = "{" },
+	unknownField: func(_ *testing.T, a *attempt) {
+		if a.op.body() == nil {
+			a.change = func(r *http.Request) { r.URL.RawQuery = "nonesuch=1" }
+			return
+		}
+		a.body = `{"nonesuch":1}`
+	},
 	duplicateField: func(_ *testing.T, a *attempt) { a.body = a.body[:len(a.body)-1] + "," + a.body[1:] },
 	missingField:   func(_ *testing.T, a *attempt) { a.body = "{}" },
 	bodyTimeout: func(_ *testing.T, a *attempt) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/http"
 	"net/http/httptest"
 	"reflect"
 	"slices"
@@ -47,6 +48,60 @@ func TestEveryRouteIsDocumented(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// Each route under /v1/ takes exactly the query parameters of openapi.yaml, and each only once. A
+// rejected request executes nothing.
+func TestEveryRouteRejectsUnknownQueryParameters(t *testing.T) {
+	t.Parallel()
+	for _, op := range servedOperations(t) {
+		if !strings.HasPrefix(op.path, "/v1/") {
+			continue
+		}
+		a := newAttempt(t, op)
+		var documented []string
+		for _, p := range op.Parameters {
+			if p.Value.In == "query" {
+				documented = append(documented, p.Value.Name)
+			}
+		}
+		routes := a.router().routes
+		declared := routes[slices.IndexFunc(routes, func(r *route) bool { return r.name == op.name() })].queryParams
+		if !slices.Equal(slices.Sorted(slices.Values(declared)), slices.Sorted(slices.Values(documented))) {
+			t.Errorf("%s: openapi.yaml has the query parameters %q, but the route has withQuery(%q)", op.name(), documented, declared)
+		}
+		calls := a.s.core.Calls()
+		reject := func(query, code, field string) {
+			a.change = func(r *http.Request) { r.URL.RawQuery = query }
+			if got := a.s.want(a.send(t), 400, code)["field"]; got != field {
+				t.Errorf("%s?%s: field %q, want %q", op.name(), query, got, field)
+			}
+		}
+		reject("nonesuch", "unknown_field", "nonesuch")
+		reject("%FF=1", "unknown_field", "\uFFFD")
+		reject("a=%zz", "invalid_value", "query")
+		for _, name := range declared {
+			reject(name+"=1&"+strings.ToUpper(name)+"=1", "unknown_field", strings.ToUpper(name))
+			reject(name+"=1&"+name+"=1", "invalid_value", name)
+		}
+		if a.s.core.Calls() != calls {
+			t.Errorf("%s: a rejected request was executed", op.name())
+		}
+	}
+}
+
+func TestQueryIsIgnoredOutsideTheAPI(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t)
+	s.want(s.public("GET /version?utm=1", ""), 200, "")
+	newQueueLeader().serve(s)
+	r := httptest.NewRequest("GET", "/v1/queues/shoe/position?utm=1", nil)
+	r.Header.Set("Queue-Ticket", ticketIn("shoe", "bob", 0))
+	w := httptest.NewRecorder()
+	s.server.waitingRoom.ServeHTTP(w, r)
+	if w.Code != 200 {
+		t.Errorf("the waiting room returned %d %s", w.Code, w.Body)
 	}
 }
 

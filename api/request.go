@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/url"
 	"runtime"
 	"runtime/debug"
 	"strconv"
@@ -34,6 +35,7 @@ type request struct {
 
 	id       string
 	params   [2]string     // path parameters
+	query    url.Values    // set by parseQuery; each parameter has one value
 	caller   access.Caller // zero without API keys
 	timeout  time.Duration // time left for the Core
 	in, out  []byte        // request body and response body

@@ -35,6 +35,8 @@ type route struct {
 	metrics *routeMetrics
 	// adminRole is the role that the route needs on the admin listener.
 	adminRole access.Role
+	// queryParams names the query parameters that the route takes; see request.parseQuery.
+	queryParams []string
 }
 
 func newRoute(kind routeKind, name string, handle handler) *route {
@@ -48,6 +50,12 @@ func newRoute(kind routeKind, name string, handle handler) *route {
 // allow opens a query of the admin listener to a read-only role.
 func (r *route) allow(role access.Role) *route {
 	r.adminRole = role
+	return r
+}
+
+// withQuery declares the route's query parameters. A test compares them with openapi.yaml.
+func (r *route) withQuery(names ...string) *route {
+	r.queryParams = names
 	return r
 }
 
@@ -116,6 +124,9 @@ func (rt *router) dispatch(req *request) *problem {
 	if !rt.waitingRoom && (route == nil || route.kind != probe) {
 		// 401 and 403 take precedence, so unauthorized clients cannot discover routes.
 		p = cmp.Or(req.authorize(route), p)
+	}
+	if p == nil && req.r.URL.RawQuery != "" {
+		p = req.parseQuery(route)
 	}
 	if req.r.ContentLength != 0 {
 		req.setBodyDeadline(p == nil && route.kind == command)

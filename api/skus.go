@@ -30,7 +30,7 @@ func skuRoutes() []*route {
 		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)),
 		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView),
 		newRoute(query, "GET /v1/skus", rejectedFrom(meta.DegradationReduced, (*request).listSKUs)).
-			allow(access.RoleView),
+			allow(access.RoleView).withQuery("prefix", "limit", "cursor"),
 		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU),
 		newRoute(command, "POST /v1/skus/{sku}/counts", withSKU((*request).countSKU)),
 		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)),
@@ -106,7 +106,7 @@ func (req *request) doSKU(sku string, r stock.Request) *problem {
 
 // listSKUs returns one page. The cursor is the last SKU name, encoded to keep it opaque.
 func (req *request) listSKUs() *problem {
-	q, p := parsePageQuery(req.r.URL.RawQuery)
+	q, p := parsePageQuery(req.query)
 	if p != nil {
 		return p
 	}
@@ -153,20 +153,16 @@ type pageQuery struct {
 	limit         int
 }
 
-func parsePageQuery(rawQuery string) (q pageQuery, p *problem) {
-	params, err := url.ParseQuery(rawQuery)
-	if err != nil {
-		return q, invalid("query", "is malformed")
-	}
+func parsePageQuery(params url.Values) (q pageQuery, p *problem) {
 	q.prefix = params.Get("prefix")
-	if len(q.prefix) > stock.MaxNameBytes || len(params["prefix"]) > 1 {
-		return q, invalid("prefix", fmt.Sprintf("must be given once, with at most %d bytes", stock.MaxNameBytes))
+	if len(q.prefix) > stock.MaxNameBytes {
+		return q, invalid("prefix", fmt.Sprintf("must have at most %d bytes", stock.MaxNameBytes))
 	}
 	q.limit, p = pageSize(params)
 	if cursor := params.Get("cursor"); cursor != "" && p == nil {
 		name, err := base64.RawURLEncoding.DecodeString(cursor)
 		q.after = string(name)
-		if err != nil || len(params["cursor"]) > 1 || stock.CheckSKU(q.after) != "" {
+		if err != nil || stock.CheckSKU(q.after) != "" {
 			p = invalid("cursor", "must be the next_cursor of a previous page")
 		}
 	}

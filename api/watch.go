@@ -32,14 +32,15 @@ type Monitor interface {
 
 func monitorRoutes() []*route {
 	return []*route{
-		newRoute(query, "GET /v1/watch", (*request).getWatch).allow(access.RoleView),
-		newRoute(query, "GET /v1/audit", (*request).getAudit).allow(access.RoleRead),
-		newRoute(query, "GET /v1/explain", (*request).getExplain).allow(access.RoleRead),
+		newRoute(query, "GET /v1/watch", (*request).getWatch).allow(access.RoleView).withQuery("sku", "since"),
+		newRoute(query, "GET /v1/audit", (*request).getAudit).allow(access.RoleRead).withQuery("limit", "cursor"),
+		newRoute(query, "GET /v1/explain", (*request).getExplain).allow(access.RoleRead).
+			withQuery("order", "sku", "user", "key"),
 	}
 }
 
 func (req *request) getWatch() *problem {
-	sku, since, p := parseWatchQuery(req.r.URL.RawQuery)
+	sku, since, p := parseWatchQuery(req.query)
 	if p != nil {
 		return p
 	}
@@ -69,18 +70,12 @@ func (req *request) getWatch() *problem {
 	return req.writeJSON(http.StatusOK, body)
 }
 
-func parseWatchQuery(rawQuery string) (sku string, since int64, p *problem) {
-	params, err := url.ParseQuery(rawQuery)
-	if err != nil {
-		return "", 0, invalid("query", "is malformed")
-	}
-	since, err = strconv.ParseInt(cmp.Or(params.Get("since"), "0"), 10, 64)
+func parseWatchQuery(params url.Values) (sku string, since int64, p *problem) {
+	since, err := strconv.ParseInt(cmp.Or(params.Get("since"), "0"), 10, 64)
 	sku = params.Get("sku")
 	switch {
-	case err != nil || since < 0 || len(params["since"]) > 1:
+	case err != nil || since < 0:
 		p = invalid("since", "must be a single Unix time in seconds")
-	case len(params["sku"]) > 1:
-		p = invalid("sku", "must be sent only once")
 	case sku != "":
 		p = invalidIf("sku", stock.CheckSKU(sku))
 	}
@@ -88,16 +83,12 @@ func parseWatchQuery(rawQuery string) (sku string, since int64, p *problem) {
 }
 
 func (req *request) getAudit() *problem {
-	params, err := url.ParseQuery(req.r.URL.RawQuery)
-	if err != nil {
-		return invalid("query", "is malformed")
-	}
-	limit, p := pageSize(params)
+	limit, p := pageSize(req.query)
 	if p != nil {
 		return p
 	}
-	from, err := audit.ParseCursor(params.Get("cursor"))
-	if err != nil || len(params["cursor"]) > 1 {
+	from, err := audit.ParseCursor(req.query.Get("cursor"))
+	if err != nil {
 		return invalid("cursor", "must be the next_cursor of a previous page")
 	}
 	ctx, cancel := req.context()
