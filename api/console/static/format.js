@@ -65,7 +65,7 @@ const refusals = {
 export const refusal = (code) => refusals[code] ?? code[0].toUpperCase() + words(code.slice(1));
 
 export function eventText(e) {
-  if (e.order) return `${e.user}: ${words(e.type.replace('.', ' '))}`;
+  if (e.order) return `${e.user || e.order}: ${words(e.type.replace('.', ' '))}`;
   if (e.type === 'leader_elected') return `${e.node} elected leader of shard ${e.shard}`;
   return e.type.startsWith('node_') ? `${e.node} ${words(e.type.slice(5))}` : words(e.type);
 }

@@ -1,0 +1,56 @@
+package api
+
+import (
+	"context"
+	"testing"
+
+	"holdfast/stock"
+)
+
+// threeShards is a core in which the shard of partition i gives outcome i to every command.
+type threeShards struct {
+	Core
+	codes [3]stock.Code
+}
+
+func (threeShards) Shards() []stock.Partition { return []stock.Partition{0, 1, 2} }
+
+func (c threeShards) DoAll(_ context.Context, rs []stock.Request) (outcomes []stock.Outcome) {
+	for _, r := range rs {
+		outcomes = append(outcomes, stock.Outcome{Code: c.codes[r.Target().Partition()]})
+	}
+	return outcomes
+}
+
+func TestErasureSucceedsOnlyOnAllShards(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		codes  [3]stock.Code
+		status int
+		code   string
+	}{
+		{[3]stock.Code{stock.OK, stock.OK, stock.OK}, 200, ""},
+		{[3]stock.Code{stock.OK, stock.OK, stock.NoLeader}, 503, "no_leader"},
+		{[3]stock.Code{stock.NoLeader, stock.OK, stock.OK}, 503, "no_leader"},
+		{[3]stock.Code{stock.NoLeader, stock.OutcomeUnknown, stock.OK}, 504, "outcome_unknown"},
+	} {
+		s := newFixture(t, func(cfg *Config) { cfg.Core = threeShards{cfg.Core, c.codes} })
+		s.want(s.admin("POST /v1/users:erase", `{"user":"ada"}`), c.status, c.code)
+	}
+}
+
+func TestOrderOfAnErasedUser(t *testing.T) {
+	t.Parallel()
+	const body = `{"sku":"shoe","user":"ada"}`
+	s := newFixture(t)
+	s.sku("shoe", `{"stock":9,"limit_per_user":1}`)
+	id := s.place("first", body)
+	s.want(s.admin("POST /v1/users:erase", `{"user":""}`), 400, "invalid_value")
+	s.want(s.admin("POST /v1/users:erase", `{"user":"ada"}`), 200, "")
+	s.want(s.public("POST /v1/orders", body, "Idempotency-Key: first"), 422, "idempotency_key_reused")
+	paid := s.want(s.public("POST /v1/orders/"+id+"/confirm", `{"payment_id":"p"}`), 200, "")
+	if paid["user"] != "" || paid["state"] != "confirmed" {
+		t.Errorf("confirmed %v", paid)
+	}
+	s.place("second", body)
+}
