@@ -36,25 +36,40 @@ type directory struct {
 	hot    sync.Map    // *directoryEntry -> string, for SKUs with their own actor
 	sorted sortedNames // the keys of byName
 
-	mu       sync.RWMutex      // guards byNumber
-	byNumber []*directoryEntry // SKU numbers are consecutive; an element may be nil
+	mu       sync.RWMutex               // guards byNumber
+	byNumber map[uint32]*directoryEntry // includes deleted SKUs, whose orders can still change
 }
 
 // add returns the entry of a SKU and creates it if necessary.
-func (d *directory) add(name string, number uint32) *directoryEntry {
-	if l, ok := d.byName.Load(name); ok {
-		return l.(*directoryEntry)
-	}
-	l := &directoryEntry{}
-	d.byName.Store(name, l)
-	d.sorted.note(name)
+func (d *directory) add(l *stock.Ledger) *directoryEntry {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for len(d.byNumber) <= int(number) {
-		d.byNumber = append(d.byNumber, nil)
+	if e := d.byNumber[l.Number()]; e != nil {
+		return e
 	}
-	d.byNumber[number] = l
-	return l
+	if d.byNumber == nil {
+		d.byNumber = make(map[uint32]*directoryEntry)
+	}
+	e := &directoryEntry{}
+	d.byNumber[l.Number()] = e
+	if !l.Deleted() {
+		d.byName.Store(l.Name(), e)
+		d.sorted.note(l.Name())
+	}
+	return e
+}
+
+// removeName hides a deleted SKU from listings and from reads of availability.
+func (d *directory) removeName(name string) {
+	d.byName.Delete(name)
+	d.sorted.note(name)
+}
+
+// remove drops the entry of a deleted SKU whose ledger has left memory.
+func (d *directory) remove(number uint32) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.byNumber, number)
 }
 
 func (d *directory) clear() {
@@ -85,10 +100,7 @@ func (d *directory) of(req stock.Request) *directoryEntry {
 	}
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	if int(target.Order.SKU) < len(d.byNumber) {
-		return d.byNumber[target.Order.SKU]
-	}
-	return nil
+	return d.byNumber[target.Order.SKU]
 }
 
 // List returns up to limit SKUs of the given shards with names above after, in byte order. It

@@ -72,6 +72,9 @@ func (s *shardActor) detectHot(h *skuHandler, clock stock.Time) {
 	if int(h.requests) != max(1, rps/(1000/hotWindowMS))+1 || rps == 0 || s.term == 0 || h.ledger.Broken() {
 		return
 	}
+	if !s.book.MayDetach(h.ledger) {
+		return
+	}
 	maps.DeleteFunc(s.promoting, func(_ uint32, deadline stock.Time) bool { return deadline <= clock })
 	number := h.ledger.Number()
 	if s.promoting[number] != 0 || len(s.hot)+len(s.promoting) >= maxHotDetected {
@@ -129,7 +132,7 @@ func (s *shardActor) attachLedger(ctx actor.Context, m *returnedLedger) {
 	s.book.Attach(handler.ledger)
 	s.handlers[number] = handler
 	s.watchQueue(handler.ledger)
-	if handler.ledger.Hot() {
+	if handler.ledger.Hot() && s.mayPromote(handler.ledger, s.postponedItems()) {
 		s.promote(ctx, handler)
 	}
 	clock := s.r.clock.now()
@@ -155,10 +158,10 @@ func (s *shardActor) restore(ctx actor.Context, m *restored) {
 	s.handlers, s.hot = make(map[uint32]*skuHandler), make(map[uint32]*hotSKU)
 	var hot []*skuHandler
 	s.book.Each(func(l *stock.Ledger) {
-		dirEntry := s.r.directory.add(l.Name(), l.Number())
+		dirEntry := s.r.directory.add(l)
 		handler := newSKUHandler(s.r, l, dirEntry, 0, &s.output)
 		handler.publish()
-		if l.Hot() {
+		if l.Hot() && s.book.MayDetach(l) {
 			hot = append(hot, handler)
 		}
 	})

@@ -56,7 +56,7 @@ const (
 var boundNames = []string{
 	boundPending, boundPendingPerSKU, boundLog, boundMemory, otherBound,
 	"max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku",
-	"max_pending_erasures",
+	"max_pending_erasures", stock.BoundDeletedPerName,
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {

@@ -34,6 +34,8 @@ type shardActor struct {
 	filled  []*hotSKU
 	// replies holds the outcomes of the current entry's commands for the whole shard.
 	replies []reply
+	// postponed starts with an entry that waits for a ledger; see recallLedgers.
+	postponed []any
 
 	hashes         hashTracker
 	stopping       bool
@@ -60,6 +62,7 @@ func (s *shardActor) Receive(ctx actor.Context) {
 		s.sweeper.stop()
 	case *actor.Stopped:
 		undeliverableAll(s.box.close())
+		undeliverableAll(s.postponed, nil)
 		s.abandonAll()
 		s.r.metrics.hot.Sub(float64(len(s.hot)))
 	}
@@ -83,10 +86,17 @@ func (s *shardActor) handleBatch(ctx actor.Context, b *messageBatch) {
 }
 
 func (s *shardActor) handlePriority(ctx actor.Context, msg any) {
+	if s.postpone(msg) {
+		return
+	}
 	switch m := msg.(type) {
 	case *entry:
 		if s.hashes.diverged {
 			undeliverable(m)
+			return
+		}
+		if s.recallLedgers(ctx, m) {
+			s.postponed = []any{m}
 			return
 		}
 		s.applyEntry(ctx, m)
@@ -98,6 +108,7 @@ func (s *shardActor) handlePriority(ctx actor.Context, msg any) {
 		s.close(ctx, m)
 	case *returnedLedger:
 		s.attachLedger(ctx, m)
+		s.resume(ctx)
 	case *clocksAgreed:
 		if s.awaitingClocks == m.term {
 			s.open(ctx, m.term)
@@ -146,7 +157,7 @@ func (s *shardActor) admitNew(p *pending, clock stock.Time) {
 func (s *shardActor) handler(o stock.Owner) *skuHandler {
 	handler := s.handlers[o.Number]
 	if handler == nil {
-		handler = newSKUHandler(s.r, o.Ledger, s.r.directory.add(o.Ledger.Name(), o.Number), s.term, &s.output)
+		handler = newSKUHandler(s.r, o.Ledger, s.r.directory.add(o.Ledger), s.term, &s.output)
 		s.handlers[o.Number] = handler
 	}
 	return handler
@@ -243,13 +254,16 @@ func (s *shardActor) applyCommand(ctx actor.Context, at stock.Position, e *entry
 		s.routeToHot(ctx, at, e, i, s.hot[owner.Number])
 		return s.hot[owner.Number]
 	}
+	live := owner.Ledger != nil && !owner.Ledger.Deleted()
 	var out stock.Outcome
 	if it.p == nil {
 		out = s.book.ApplyNoReply(at, it.cmd)
 	} else {
 		out = s.book.Apply(at, it.cmd)
 	}
-	owner = s.book.Owner(it.cmd)
+	if owner.Number == 0 {
+		owner = s.book.Owner(it.cmd) // The command may have created the SKU.
+	}
 	if owner.Number == 0 {
 		s.reply(it, out)
 		return nil
@@ -257,18 +271,27 @@ func (s *shardActor) applyCommand(ctx actor.Context, at stock.Position, e *entry
 	handler := s.handler(owner)
 	handler.addReply(it, out)
 	s.touch(handler)
-	if handler.ledger.Hot() {
+	if live && handler.ledger.Deleted() {
+		s.retire(handler)
+	}
+	if handler.ledger.Hot() && s.mayPromote(handler.ledger, e.items[i+1:]) {
 		handler.publishAndReply()
 		s.promote(ctx, handler)
 	}
 	return nil
 }
 
-// reply finishes a request that has no SKU handler.
+// reply finishes a request that has no SKU handler. If its SKU was deleted after admission, other
+// requests with its key may have joined it.
 func (s *shardActor) reply(it item, out stock.Outcome) {
-	if it.p != nil {
-		s.r.metrics.answered(out)
-		it.p.finish(out)
+	if it.p == nil {
+		return
+	}
+	joined := it.p.flight.TakeJoined()
+	s.r.metrics.answered(out)
+	it.p.finish(out)
+	for _, f := range joined {
+		s.output.reply(f.Owner.(*pending), out, it.term)
 	}
 }
 
@@ -283,6 +306,7 @@ func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry
 		}
 	}
 	out := s.book.Apply(at, it.cmd)
+	s.forgetRemoved()
 	if it.p != nil {
 		s.replies = append(s.replies, reply{it.p, out})
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"strconv"
 
 	"holdfast/stock"
@@ -10,11 +11,14 @@ import (
 type eventBuffer struct {
 	json   []byte // each event is followed by a comma
 	ends   []int  // of each event in json, including the comma
-	skus   []skuNumber
+	skus   []eventSKU
 	oldest stock.Time
 }
 
-type skuNumber struct{ shard, number uint32 }
+type eventSKU struct {
+	shard, number uint32
+	deleted       bool // before the event
+}
 
 // add is a reader.Visitor. It rejects an event that does not fit into the page.
 func (buf *eventBuffer) add(shard uint32, e *stock.Event) bool {
@@ -25,16 +29,14 @@ func (buf *eventBuffer) add(shard uint32, e *stock.Event) bool {
 	if len(buf.ends) == 0 || e.Time < buf.oldest {
 		buf.oldest = e.Time
 	}
-	buf.json, buf.ends, buf.skus = b, append(buf.ends, len(b)), append(buf.skus, skuNumber{shard, e.Number})
+	buf.json, buf.ends, buf.skus = b, append(buf.ends, len(b)), append(buf.skus, eventSKU{shard, e.Number, e.SKUDeleted})
 	return true
 }
 
-// appendTo appends the array of all events, or of the latest event of each SKU.
+// appendTo appends the array of all events, or of the latest event of each SKU. The latest event
+// of a deleted SKU is its deletion, because later balances would overwrite those of its successor.
 func (buf *eventBuffer) appendTo(b []byte, latest bool) []byte {
-	if len(buf.ends) == 0 {
-		return append(b, "[]"...)
-	}
-	last := make(map[skuNumber]int)
+	last := make(map[eventSKU]int)
 	if latest {
 		for i, sku := range buf.skus {
 			last[sku] = i
@@ -43,13 +45,12 @@ func (buf *eventBuffer) appendTo(b []byte, latest bool) []byte {
 	b = append(b, '[')
 	start := 0
 	for i, end := range buf.ends {
-		if !latest || last[buf.skus[i]] == i {
+		if !latest || last[buf.skus[i]] == i && !buf.skus[i].deleted {
 			b = append(b, buf.json[start:end]...)
 		}
 		start = end
 	}
-	b[len(b)-1] = ']'
-	return b
+	return append(bytes.TrimSuffix(b, []byte(",")), ']')
 }
 
 func appendEvent(b []byte, shard uint32, e *stock.Event) []byte {
@@ -63,6 +64,9 @@ func appendEvent(b []byte, shard uint32, e *stock.Event) []byte {
 	const indexBits = 48 // as in the column version of package storage
 	b = strconv.AppendUint(fieldName(b, "version"), uint64(e.Epoch)<<indexBits|e.Index, 10)
 	b = stringField(b, "sku", e.SKU)
+	if e.SKUDeleted {
+		b = boolField(b, "sku_deleted", true)
+	}
 	b = strconv.AppendInt(append(b, `,"stock":{"stock":`...), e.Stock, 10)
 	b = intField(intField(intField(b, "available", e.Available), "held", e.Held), "sold", e.Sold)
 	b = append(b, `},"data":`...)

@@ -26,6 +26,7 @@ func everyEventType() (events []stock.Event) {
 		if t == stock.EventRefundDue || t == stock.EventAdjusted {
 			e.Reason = "why"
 		}
+		e.SKUDeleted = t == stock.EventRefunded
 		events = append(events, e)
 	}
 	return events

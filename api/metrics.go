@@ -60,6 +60,7 @@ var overloadBounds = []string{
 	"max-forwarded", "max-forwarded-bytes",
 	boundConns, boundAdminConns,
 	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit", "max_pending_erasures",
+	stock.BoundDeletedPerName,
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
 	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, boundSKUBatches,
 	waitingroom.BoundQueues, "other",

@@ -614,6 +614,29 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_not_found, frozen]
+    delete:
+      operationId: deleteSku
+      summary: Delete a SKU that is not in use, and free its name
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+        - name: purge
+          in: query
+          description: Forget the SKU's orders without waiting for retries and payments.
+          schema: {type: boolean, default: false}
+      requestBody: {$ref: '#/components/requestBodies/WithReason'}
+      responses:
+        '200':
+          description: The SKU is deleted.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/DeletedSku'}
+              example: {sku: mistake, deleted_at: '2026-11-11T12:02:00.000Z'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, sku_in_use, frozen]
     get:
       operationId: getSku
       summary: Get a SKU
@@ -1830,6 +1853,12 @@ components:
         think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000, not: *belowOneSecond}
         max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
         public: {type: [boolean, 'null']}
+    DeletedSku:
+      type: object
+      required: [sku, deleted_at]
+      properties:
+        sku: {type: string}
+        deleted_at: {$ref: '#/components/schemas/Time'}
     AdjustSku:
       type: object
       additionalProperties: false
@@ -2136,7 +2165,7 @@ components:
              body_too_large, batch_too_large, unsupported_media_type, sold_out, sold_out_pending,
              insufficient_stock, limit_exceeded, fenced, order_expired, invalid_state,
              duplicate_payment, sku_exists, idempotency_key_reused, qty_above_max, frozen, internal,
-             cursor_expired, cluster_restored, stale_count,
+             cursor_expired, cluster_restored, stale_count, sku_in_use,
              overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
              identity_invalid, challenge_required, ticket_required, ticket_not_active,
              ticket_used, too_many_unpaid, rate_limited,
@@ -2518,6 +2547,7 @@ components:
         timestamp: {$ref: '#/components/schemas/Time'}
         version: {$ref: '#/components/schemas/Count', description: As in the database tables.}
         sku: {type: string}
+        sku_deleted: {type: boolean, description: 'True in the events that follow sku.deleted, and otherwise absent.'}
         stock: {$ref: '#/components/schemas/Balances'}
         data: {$ref: '#/components/schemas/FeedEventData'}
     Balances:

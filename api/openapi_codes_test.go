@@ -56,6 +56,10 @@ func newAttempt(t *testing.T, op operation) *attempt {
 	a := &attempt{s: newFixture(t), op: op, header: http.Header{}}
 	a.s.sku("shoe", `{"stock":9,"max_qty":5,"limit_per_user":5,"hold_ttl_ms":1000}`)
 	a.order("shoe", "first")
+	if op.OperationID == "deleteSku" {
+		a.s.sku("unused", `{"stock":1}`)
+		a.path = "/v1/skus/unused"
+	}
 	if op.OperationID == "abortChange" {
 		a.s.want(a.s.admin("POST /v1/cluster/balance", ""), 202, "")
 	}
@@ -338,6 +342,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.s.cluster.Refuse = meta.Refusal{Code: meta.LastVoter, Text: "that is the last voter of shard 1", Hint: "add a node"}
 	},
 	stock.DuplicatePayment: func(_ *testing.T, a *attempt) { a.confirm("another") },
+	stock.SKUInUse:         func(_ *testing.T, a *attempt) { a.path = "/v1/skus/shoe" },
 	stock.SKUExists:        func(*testing.T, *attempt) {},
 	batchTooLarge: func(_ *testing.T, a *attempt) {
 		a.s.server.cfg.MaxBatchItems = 0

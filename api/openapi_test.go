@@ -346,6 +346,8 @@ func runScenario(t *testing.T) (all []exchange) {
 	do("POST "+late+"/payments", "")
 	do("POST /v1/skus/sneaker/counts", "")
 	do("POST /v1/skus:batch?dry_run=true", "")
+	do("PUT /v1/skus/mistake", "")
+	do("DELETE /v1/skus/mistake?purge=true", "")
 	leader := newQueueLeader().serve(s)
 	do(postJoin, "")
 	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "bob", 0))

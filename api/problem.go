@@ -177,6 +177,9 @@ var problemTypes = [numCodes]problemType{
 	stock.StaleCount: {409, "stale_count", "Stale count",
 		"The SKU was created, adjusted or counted at counted_at, and this count is not later. Count again.",
 		"Drop this count, or count again with a time after `counted_at`."},
+	stock.SKUInUse: {409, "sku_in_use", "SKU in use",
+		"The SKU is still selling, or has unpaid orders. Freeze it, and wait until its orders are paid, cancelled or expired.",
+		"If `reason` is `selling`, freeze the SKU. If it is `unpaid_orders`, also cancel them or wait."},
 
 	clusterRestored: {409, "cluster_restored", "Cluster restored",
 		"The cluster was restored from a backup older than the cursor. Undo the lost events and resynchronize.",
@@ -343,6 +346,8 @@ func appendProblemFields(b []byte, p *problem) []byte {
 			b = stringField(b, "field", truncate(d.Field, maxFieldBytes))
 		}
 		return stringField(b, "reason", truncate(d.Reason, maxReasonBytes))
+	case stock.SKUInUse:
+		return constField(b, "reason", d.Reason)
 	case stock.NotStarted:
 		return timeField(b, "opens_at", d.OpensAt)
 	case stock.Ended:

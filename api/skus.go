@@ -28,6 +28,7 @@ func skuRoutes() []*route {
 		newRoute(command, "PUT /v1/skus/{sku}", withSKU((*request).createSKU)),
 		newRoute(command, "POST /v1/skus:batch", (*request).upsertSKUs),
 		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)),
+		newRoute(command, "DELETE /v1/skus/{sku}", withSKU((*request).deleteSKU)).withQuery("purge"),
 		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView),
 		newRoute(query, "GET /v1/skus", rejectedFrom(meta.DegradationReduced, (*request).listSKUs)).
 			allow(access.RoleView).withQuery("prefix", "limit", "cursor"),
@@ -81,6 +82,22 @@ func setFrozen(frozen bool) handler {
 		}
 		return req.doSKU(sku, &stock.Freeze{Meta: req.commandMeta(), SKU: sku, Frozen: frozen})
 	})
+}
+
+func (req *request) deleteSKU(sku string) *problem {
+	purge, p := boolParam("purge", req.query["purge"])
+	if p := cmp.Or(p, req.decode(optionalBody, reasonField())); p != nil {
+		return p
+	}
+	if p := req.auditIntent(sku); p != nil {
+		return p
+	}
+	out := req.do(&stock.Delete{Meta: req.commandMeta(), SKU: sku, Purge: purge})
+	if p := outcomeProblem(&out, out.SKU != nil); p != nil {
+		return p
+	}
+	b := timeField(appendString(append(req.out, `{"sku":`...), sku), "deleted_at", out.SKU.DeletedAt)
+	return req.writeJSON(http.StatusOK, append(b, '}'))
 }
 
 func (req *request) getSKU(sku string) *problem { return req.doSKU(sku, &stock.GetSKU{SKU: sku}) }

@@ -54,9 +54,11 @@ type Event struct {
 	Type      string    `json:"type"`
 	Timestamp time.Time `json:"timestamp"`
 	// Version is comparable with the version of a database row.
-	Version uint64   `json:"version"`
-	SKU     string   `json:"sku"`
-	Stock   Balances `json:"stock"`
+	Version uint64 `json:"version"`
+	SKU     string `json:"sku"`
+	// SKUDeleted marks the events that follow sku.deleted. Stock is then that of the deleted SKU.
+	SKUDeleted bool     `json:"sku_deleted,omitempty"`
+	Stock      Balances `json:"stock"`
 	// Data depends on Type. The data of order and payment events fits OrderEventData.
 	Data json.RawMessage `json:"data"`
 

@@ -102,5 +102,5 @@ func (l *Ledger) evictAdjusts() {
 }
 
 func (l *Ledger) adjustExpired(now Time) bool {
-	return len(l.adjusts) > 0 && l.adjusts[0].At.Add(l.settings.RetentionMS) <= now
+	return len(l.adjusts) > 0 && l.adjusts[0].At.Add(l.retention()) <= now && !l.keepsKeys(now)
 }

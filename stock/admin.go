@@ -2,6 +2,8 @@
 
 package stock
 
+import "math"
+
 // Create creates a SKU.
 type Create struct {
 	Meta
@@ -37,6 +39,8 @@ func (b *Book) checkCreation(c Command, spec *Spec, now Time) Outcome {
 		return b.NotFound(c)
 	case c.Head().late(now):
 		return refuse(DeadlineExceeded)
+	case b.lastNumber == math.MaxUint32:
+		return invalid("sku", "belongs to a shard that has had as many SKUs as one can have")
 	}
 	if field, reason := spec.Check(); field != "" {
 		return invalid(field, reason)
@@ -49,15 +53,16 @@ func (b *Book) checkCreation(c Command, spec *Spec, now Time) Outcome {
 
 // create adds the ledger of a new SKU.
 func (b *Book) create(spec Spec, at Position) *Ledger {
-	l := newLedger(spec, uint32(len(b.slots)+1), b.epoch, b.issuer, b.settings, b.journal)
+	b.lastNumber++
+	l := newLedger(spec, b.lastNumber, b.epoch, b.issuer, b.settings, b.journal)
 	l.level, l.now, l.index = b.level, at.Now, at.Index
-	l.counts.CountedAt = at.Now
+	l.createdAt, l.counts.CountedAt = at.Now, at.Now
 	l.switchQueue(&Spec{})
 	l.switchUnpaid(&Spec{})
 	l.touch()
 	b.journal.events.begin(l)
 	l.recordSKU(EventCreated, skuChange{})
-	b.slots = append(b.slots, nil)
+	b.succeed(l.spec.SKU)
 	b.insert(l)
 	return l
 }

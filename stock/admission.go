@@ -81,6 +81,9 @@ func (a *Admission) Admit(l *Ledger, clock Time, f *Flight) (Action, Outcome) {
 // admitOrder admits a new order. Only orders wait for each other, because only they arrive in
 // crowds that exceed the stock.
 func (a *Admission) admitOrder(l *Ledger, clock Time, f *Flight, c *Place) (Action, Outcome) {
+	if l.Deleted() {
+		return a.admitAfterDeletion(l, clock, c)
+	}
 	f.keyHash = textHash(c.Key)
 	if first := a.byKey(f.keyHash, c.Caller, c.Key); first != nil {
 		return first.join(f, c)
@@ -123,9 +126,7 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	if out, known := l.replayOrder(c); known {
 		return Reply, out
 	}
-	// A retry with a later deadline goes through the log to extend the refusal, which must outlast
-	// every copy (R4).
-	if out, until := l.outcomes.lookup(refusalKey(&c.Meta)); clock < until && (!c.Retry || c.Deadline <= until) {
+	if out, until := l.outcomes.lookup(refusalKey(&c.Meta)); c.coveredBy(until, clock) {
 		return Reply, out
 	}
 	if c.late(clock) {
@@ -169,6 +170,13 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 		return Reply, tooManyOpen()
 	}
 	return Propose, Outcome{}
+}
+
+// coveredBy reports whether a refusal that is remembered until a time answers the order. A retry
+// with a later deadline goes through the log to extend the refusal, which must outlast every copy
+// (R4).
+func (c *Place) coveredBy(until, clock Time) bool {
+	return clock < until && (!c.Retry || c.Deadline <= until)
 }
 
 // admitRetry proposes an order that may have a duplicate in flight. Such an order is refused only
@@ -279,7 +287,7 @@ func (a *Admission) checkLimits(l *Ledger, clock Time, c Command, need claim) Ou
 
 // Finish releases a flight that was applied or not executed, and returns its joined flights.
 func (a *Admission) Finish(f *Flight) (joined []*Flight) {
-	joined, f.joined = f.joined, nil
+	joined = f.TakeJoined()
 	if _, place := f.Req.(*Place); place {
 		a.removeKey(f)
 	}
@@ -289,6 +297,12 @@ func (a *Admission) Finish(f *Flight) (joined []*Flight) {
 	f.generation = nil
 	a.reserved.units -= f.units
 	a.reserved.waiting -= f.waiting
+	return joined
+}
+
+// TakeJoined returns the requests that wait for the flight's outcome, and detaches them.
+func (f *Flight) TakeJoined() (joined []*Flight) {
+	joined, f.joined = f.joined, nil
 	return joined
 }
 

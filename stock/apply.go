@@ -75,7 +75,7 @@ func (l *Ledger) remembersRefusal(c Command) bool {
 // succeeds after the client has seen the refusal (R4).
 func (l *Ledger) rememberingRefusal(c ledgerCommand) Outcome {
 	m := c.Head()
-	key := outcomeKey{Space: spaceRetries, Caller: m.Caller, Counter: uint64(c.Kind()), Key: m.Key}
+	key := retryKey(c)
 	if out, refused := l.outcomes.get(key, l.now); refused {
 		if m.Retry {
 			l.outcomes.extend(key, m.Deadline)

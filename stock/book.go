@@ -3,6 +3,7 @@ package stock
 import (
 	"fmt"
 	"math"
+	"sort"
 )
 
 // Book is the state of a shard: partitions, settings, log time and one Ledger per SKU. The ledger
@@ -22,8 +23,12 @@ type Book struct {
 	// erasures waits for a flush mark, in log order. The elements are immutable.
 	erasures []Erasure
 
-	slots  []*slot // by SKU number - 1
-	byName map[string]*slot
+	// lastNumber is the number of the newest SKU. Numbers are never reused (R6).
+	lastNumber uint32
+	slots      []*slot // sorted by SKU number
+	// byName has the newest ledger of each name, which may be deleted.
+	byName  map[string]*slot
+	removed []uint32 // see Removed
 	// (earliest deadline, SKU number); may hold stale entries
 	due     deadlineIndex
 	journal *Journal
@@ -41,6 +46,41 @@ type slot struct {
 	ledger     *Ledger // nil while detached
 	dueAt      Time    // time of the slot's current entry in Book.due, or 0
 	cachedHash uint64  // 0 while detached
+	// previous starts the list of the name's older ledgers, which are all deleted. The list may
+	// lack a ledger without keys.
+	previous *slot
+}
+
+func (s *slot) owner() Owner { return Owner{Ledger: s.ledger, Number: s.number} }
+
+// position returns how many slots have a number of at most n. Numbers have gaps only after a ledger
+// was removed, so most shards need no search.
+func (b *Book) position(n uint32) int {
+	if n > 0 && uint64(n) <= uint64(len(b.slots)) && b.slots[n-1].number == n {
+		return int(n)
+	}
+	return sort.Search(len(b.slots), func(i int) bool { return b.slots[i].number > n })
+}
+
+// slot returns nil if the number is unused or its ledger was removed.
+func (b *Book) slot(number uint32) *slot {
+	if i := b.position(number); i > 0 && b.slots[i-1].number == number {
+		return b.slots[i-1]
+	}
+	return nil
+}
+
+// Ledger returns the attached ledger with a SKU number, or nil. The SKU may be deleted.
+func (b *Book) Ledger(number uint32) *Ledger {
+	if s := b.slot(number); s != nil {
+		return s.ledger
+	}
+	return nil
+}
+
+func (b *Book) slotsIn(r Reach) []*slot {
+	from := b.position(max(r.First, 1) - 1)
+	return b.slots[from:max(from, b.position(r.Last))]
 }
 
 // NewBook returns the state of a shard before the first entry of its log.
@@ -86,30 +126,36 @@ type Owner struct {
 // Detached reports whether a hot SKU actor owns the ledger.
 func (o Owner) Detached() bool { return o.Ledger == nil && o.Number != 0 }
 
-// Owner looks up the SKU that a command or query addresses.
+// Owner looks up the SKU that a command or query addresses. A deleted ledger owns its orders, and
+// the requests for its name whose key it has (R4).
 func (b *Book) Owner(r Request) Owner {
 	target := r.Target()
 	switch {
 	case target.IsOrder():
 		return b.ownerOfOrder(target.Order)
 	case target.IsSKU():
-		return b.ownerOfSKU(target.SKU)
+		return b.ownerOfSKU(target.SKU, r)
 	}
 	return Owner{}
 }
 
-func (b *Book) ownerOfSKU(sku string) Owner {
-	if s := b.byName[sku]; s != nil {
-		return Owner{Ledger: s.ledger, Number: s.number}
+func (b *Book) ownerOfSKU(sku string, r Request) Owner {
+	s := b.byName[sku]
+	switch {
+	case s == nil:
+		return Owner{}
+	case s.previous != nil || s.deleted():
+		return b.ownerAfterDeletion(s, r)
 	}
-	return Owner{}
+	return s.owner()
 }
 
 func (b *Book) ownerOfOrder(id OrderID) Owner {
-	if id.SKU == 0 || int(id.SKU) > len(b.slots) || !b.Owns(id.Partition) {
+	s := b.slot(id.SKU)
+	if s == nil || !b.Owns(id.Partition) {
 		return Owner{}
 	}
-	return Owner{Ledger: b.slots[id.SKU-1].ledger, Number: id.SKU}
+	return s.owner()
 }
 
 // NotFound returns the refusal for a request that has no Owner.
@@ -137,12 +183,15 @@ func (b *Book) apply(at Position, c Command, noReply bool) Outcome {
 	}
 	reach := b.Reach(at, c)
 	out := c.(shardCommand).applyToShard(b, at)
-	last := min(int(reach.Last), len(b.slots))
-	for number := max(int(reach.First), 1); number <= last; number++ {
-		if s := b.slots[number-1]; s.ledger != nil && s.ledger.changedBy(c) {
+	for _, s := range b.slotsIn(reach) {
+		if s.ledger != nil && s.ledger.changedBy(c) {
 			b.markDirty(s)
 			s.ledger.Apply(at, c)
 		}
+	}
+	b.removed = nil
+	if mark, ok := c.(*FlushSpan); ok {
+		b.removeDeleted(mark, at.Now)
 	}
 	return out
 }
@@ -173,7 +222,10 @@ func (b *Book) applyToSKU(at Position, c Command, noReply bool) Outcome {
 	case o.Ledger == nil:
 		panic(fmt.Sprintf("stock: %T for a detached ledger", c))
 	}
-	s := b.slots[o.Number-1]
+	s := b.slot(o.Number)
+	if _, ok := c.(*Delete); ok && !s.deleted() && b.predecessorsWithKeys(s) >= MaxDeletedPerName {
+		return refuseWith(Overloaded, Detail{Bound: BoundDeletedPerName})
+	}
 	b.markDirty(s)
 	b.journal.noReply = noReply
 	out := o.Ledger.Apply(at, c)
@@ -192,14 +244,16 @@ func (b *Book) setPartitions(partitions []Partition) {
 
 func (b *Book) insert(l *Ledger) {
 	s := &slot{number: l.number, ledger: l}
-	b.slots[l.number-1], b.byName[l.spec.SKU] = s, s
+	b.slots = append(b.slots, s)
+	b.link(s)
 	b.markDirty(s)
 	b.reschedule(s)
 }
 
-// Detach hands a ledger to a hot SKU actor and gives it a separate journal.
+// Detach hands a ledger to a hot SKU actor and gives it a separate journal. MayDetach must be
+// true, and the ledger must be attached again before a Delete is applied.
 func (b *Book) Detach(number uint32) *Ledger {
-	s := b.slots[number-1]
+	s := b.slot(number)
 	l := s.ledger
 	s.ledger, s.dueAt = nil, 0
 	b.sum -= s.cachedHash
@@ -210,7 +264,7 @@ func (b *Book) Detach(number uint32) *Ledger {
 
 // Attach reverses Detach.
 func (b *Book) Attach(l *Ledger) {
-	s := b.slots[l.number-1]
+	s := b.slot(l.number)
 	s.ledger = l
 	b.journal.merge(l.journal)
 	l.journal = b.journal
@@ -218,7 +272,7 @@ func (b *Book) Attach(l *Ledger) {
 	b.reschedule(s)
 }
 
-// Each visits the attached ledgers in order of SKU number.
+// Each visits the attached ledgers, deleted ones too, in order of SKU number.
 func (b *Book) Each(visit func(*Ledger)) {
 	for _, s := range b.slots {
 		if s.ledger != nil {

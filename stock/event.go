@@ -23,6 +23,8 @@ type Event struct {
 	Epoch       uint16
 	Time        Time
 	SKU         string
+	// SKUDeleted marks the events that follow EventDeleted. The name may belong to another SKU.
+	SKUDeleted bool
 	// The balances are those directly after the event.
 	Stock, Available, Held, Sold, Shortfall int64
 
@@ -114,7 +116,8 @@ type eventReader struct {
 // event reads one event, and reports whether the input was exactly that. An unknown type is an
 // error, because skipping it would leave a gap in the feed that no consumer could notice.
 func (r *eventReader) event(e *Event) bool {
-	e.Type = EventType(r.byte())
+	stored := EventType(r.byte())
+	e.Type, e.SKUDeleted = stored&^afterDeletion, stored&afterDeletion != 0
 	net := r.number()
 	e.Available, e.Shortfall, e.Held, e.Sold = max(0, net), max(0, -net), r.number(), r.number()
 	e.Stock = e.Available + e.Held + e.Sold

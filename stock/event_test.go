@@ -26,23 +26,28 @@ func decodeEvents(t *testing.T, data []byte, at stock.Position) (events []stock.
 
 // consumer rebuilds a shard's state from its events alone.
 type consumer struct {
-	skus    map[string]*stock.SKU
+	skus    map[uint32]*stock.SKU
 	orders  map[stock.OrderID]*stock.Order
 	refunds map[string]stock.Refund
-	due     map[string]stock.EventType // the stock event that must come next, by SKU
+	due     map[uint32]stock.EventType // the stock event that must come next, by SKU
 }
 
 func (c *consumer) apply(e *stock.Event) error {
 	if e.Type == stock.EventCreated {
-		c.skus[e.SKU] = &stock.SKU{Spec: *e.Spec, Number: e.Number, Available: e.Spec.Stock}
+		c.skus[e.Number] = &stock.SKU{Spec: *e.Spec, Number: e.Number, CreatedAt: e.Time, Available: e.Spec.Stock}
 	}
-	s := c.skus[e.SKU]
-	was, due := s.Available, c.due[e.SKU]
-	delete(c.due, e.SKU)
+	s := c.skus[e.Number]
+	was, due := s.Available, c.due[e.Number]
+	delete(c.due, e.Number)
 	if due != e.Type && (due != 0 || stock.EventTypesOf("stock").Has(e.Type)) {
 		return fmt.Errorf("want %v", due)
 	}
+	if e.SKUDeleted != (s.DeletedAt != 0) {
+		return fmt.Errorf("the SKU is %+v", *s)
+	}
 	switch e.Type {
+	case stock.EventDeleted:
+		s.DeletedAt, s.Hot, s.Queue, s.ClosesAt, s.LatePaymentMS = e.Time, false, false, 0, 0
 	case stock.EventUpdated:
 		s.Spec = *e.Spec
 	case stock.EventAdjusted:
@@ -72,9 +77,9 @@ func (c *consumer) apply(e *stock.Event) error {
 	}
 	coverShortfall(s)
 	if was > 0 && s.Available == 0 {
-		c.due[e.SKU] = stock.EventDepleted
+		c.due[e.Number] = stock.EventDepleted
 	} else if was == 0 && s.Available > 0 {
-		c.due[e.SKU] = stock.EventReplenished
+		c.due[e.Number] = stock.EventReplenished
 	}
 	if e.Stock != s.Stock || e.Available != s.Available || e.Held != s.Held || e.Sold != s.Sold || e.Shortfall != s.Shortfall {
 		return fmt.Errorf("the previous events lead to %+v", *s)
@@ -143,8 +148,8 @@ func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
 func (c *consumer) compare(l *stock.Ledger) error {
 	want := *l.View()
 	want.Version, want.CountedAt = 0, 0
-	if got := c.skus[l.Name()]; *got != want || c.due[l.Name()] != 0 {
-		return fmt.Errorf("the events lead to %+v and lack %v, the ledger has %+v", *got, c.due[l.Name()], want)
+	if got := c.skus[l.Number()]; *got != want || c.due[l.Number()] != 0 {
+		return fmt.Errorf("the events lead to %+v and lack %v, the ledger has %+v", *got, c.due[l.Number()], want)
 	}
 	for _, o := range l.Orders() {
 		want := stock.Order{
@@ -169,12 +174,19 @@ func TestFeedEventsRebuildTheState(t *testing.T) {
 	seen := make(map[stock.EventType]bool)
 	for seed := range uint64(300) {
 		c := consumer{
-			skus: map[string]*stock.SKU{}, orders: map[stock.OrderID]*stock.Order{},
-			refunds: map[string]stock.Refund{}, due: map[string]stock.EventType{},
+			skus: map[uint32]*stock.SKU{}, orders: map[stock.OrderID]*stock.Order{},
+			refunds: map[string]stock.Refund{}, due: map[uint32]stock.EventType{},
 		}
 		b := stock.NewBook()
 		b.RecordEvents()
-		for i, s := range stocktest.RandomCounts(seed, 100) {
+		random := stocktest.RandomCounts
+		if seed%4 == 3 {
+			random = stocktest.RandomDeletions
+		}
+		for i, s := range random(seed, 100) {
+			if s.Command.Kind() == stock.KindEraseUser {
+				continue // has no event
+			}
 			at := b.Begin(stock.Header{Clock: s.At.Now}, s.At.Index)
 			b.Apply(at, s.Command)
 			for _, e := range decodeEvents(t, b.TakeEvents(), at) {

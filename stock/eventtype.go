@@ -32,6 +32,7 @@ const (
 	EventFrozen          EventType = 16
 	EventUnfrozen        EventType = 17
 	EventCounted         EventType = 18
+	EventDeleted         EventType = 19
 )
 
 // EventField is a member of an event's data in the API.
@@ -158,6 +159,10 @@ var eventTypes = [...]EventTypeInfo{
 	EventUnfrozen: {
 		Name: "sku.unfrozen", payload: skuPayload,
 		Help: "the sale was resumed",
+	},
+	EventDeleted: {
+		Name: "sku.deleted", payload: skuPayload,
+		Help: "a SKU was deleted; later events of its orders have sku_deleted",
 	},
 }
 

@@ -41,7 +41,7 @@ func (c *FlushSpan) applyToShard(b *Book, _ Position) Outcome {
 func (c *FlushSpan) reach(*Book, Position) Reach { return Reach{c.First, c.Last} }
 
 // apply drops settled orders and paid refunds that are flushed and past their retention (R27). The
-// SKU's counters and the users' totals stay.
+// SKU's counters stay, and so do the users' totals unless the SKU is deleted.
 func (c *FlushSpan) apply(l *Ledger) Outcome {
 	if l.broken {
 		return refuse(Frozen)
@@ -56,18 +56,38 @@ func (c *FlushSpan) apply(l *Ledger) Outcome {
 		q.pop()
 		if q == &l.sales {
 			l.maybeSold = max(l.maybeSold, e.counter)
-			if l.now < e.at.Add(l.soldRetention()) {
+			if l.now < e.at.Add(l.soldRetention()) && !l.Deleted() {
 				l.journal.transitions.EvictedEarly++
 			}
 		}
 		l.drop(e.counter)
 	}
 	l.evictRefunds(c.Index)
+	if l.Deleted() {
+		l.dropUsers()
+		if l.outcomes.allExpired(l.now) {
+			l.outcomes = outcomeCache{}
+		}
+	}
 	return Outcome{Code: OK}
 }
 
+// retention returns how long keys stay after their last change.
+func (l *Ledger) retention() int64 {
+	if l.purged() {
+		return 0
+	}
+	return l.settings.RetentionMS
+}
+
+// keepsKeys reports whether the Delete of the ledger has not reached its deadline.
+func (l *Ledger) keepsKeys(now Time) bool { return l.Deleted() && now < l.deletion.KeepUntil }
+
 // soldRetention returns how long sold orders and paid refunds stay after their last change.
 func (l *Ledger) soldRetention() int64 {
+	if l.purged() {
+		return 0
+	}
 	return max(l.settings.RetentionMS, cmp.Or(l.settings.SoldRetentionMS, DefaultSoldRetentionMS))
 }
 
@@ -81,14 +101,14 @@ func (l *Ledger) evictionIndex(r *row) *deadlineIndex {
 // nextEvictable finds the settled order whose retention ends first. If that order can be evicted,
 // it returns the index that starts with it, and otherwise nil.
 func (l *Ledger) nextEvictable(now Time, flushed uint64, early bool) *deadlineIndex {
-	if l.spec.ClosesAt != 0 && now < l.spec.ClosesAt {
+	if l.spec.ClosesAt != 0 && now < l.spec.ClosesAt || l.keepsKeys(now) {
 		return nil
 	}
-	q, retention := &l.settled, l.settings.RetentionMS
+	q, retention := &l.settled, l.retention()
 	next, ok := q.firstCurrent(l.stillSettled)
 	next.at = next.at.Add(retention)
 	if sale, found := l.sales.firstCurrent(l.stillSold); found {
-		if !early {
+		if !early && !l.Deleted() {
 			retention = l.soldRetention()
 		}
 		sale.at = sale.at.Add(retention)
@@ -105,10 +125,14 @@ func (l *Ledger) nextEvictable(now Time, flushed uint64, early bool) *deadlineIn
 	return nil
 }
 
-// Evictable reports whether a FlushSpan would evict an order, an adjustment or a refund.
+// Evictable reports whether a FlushSpan would evict an order, an adjustment or a refund, or
+// anything of a deleted ledger.
 func (l *Ledger) Evictable(now Time, flushed uint64, early bool) bool {
 	if l.broken {
 		return false
+	}
+	if l.Deleted() && (l.outcomes.allExpired(now) || l.removable(now, flushed)) {
+		return true
 	}
 	_, refund := l.nextEvictableRefund(now, flushed)
 	return refund || l.nextEvictable(now, flushed, early) != nil || l.adjustExpired(now)
@@ -180,19 +204,19 @@ const evictOrders = 8192
 // Evictable scans up to limit ledgers after SKU number start. It returns the span of ledgers with
 // evictable orders, or nil, and the start of the next scan, which wraps to 0.
 func (b *Book) Evictable(now Time, flushed uint64, early bool, start uint32, limit int) (span *FlushSpan, next uint32) {
-	n, orders := uint32(len(b.slots)), int64(0)
-	for i := start; i < n; i++ {
-		if int(i-start) == limit || orders >= evictOrders {
-			return span, i
+	orders := int64(0)
+	for i, s := range b.slots[b.position(start):] {
+		if i == limit || orders >= evictOrders {
+			return span, s.number - 1
 		}
-		l := b.slots[i].ledger
+		l := s.ledger
 		if l == nil || !l.Evictable(now, flushed, early) {
 			continue
 		}
 		if span == nil {
-			span = &FlushSpan{Index: flushed, First: i + 1, Early: early}
+			span = &FlushSpan{Index: flushed, First: s.number, Early: early}
 		}
-		span.Last = i + 1
+		span.Last = s.number
 		orders += min(int64(l.settled.len()+l.sales.len()+l.orphans.len()), l.settings.EvictBatch)
 	}
 	return span, 0

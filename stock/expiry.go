@@ -92,8 +92,8 @@ func (b *Book) reschedule(s *slot) {
 // NextDue returns the earliest payment deadline in the attached ledgers.
 func (b *Book) NextDue() (Time, bool) {
 	for e, ok := b.due.first(); ok; e, ok = b.due.first() {
-		s := b.slots[e.counter-1]
-		if s.ledger == nil || s.dueAt != e.at {
+		s := b.slot(uint32(e.counter))
+		if s == nil || s.ledger == nil || s.dueAt != e.at {
 			b.due.pop()
 			continue
 		}
@@ -117,7 +117,7 @@ func (b *Book) TakeDue(clock Time) (due []*Ledger) {
 			return due
 		}
 		e, _ := b.due.first()
-		s := b.slots[e.counter-1]
+		s := b.slot(uint32(e.counter))
 		b.due.pop()
 		s.dueAt = 0
 		due = append(due, s.ledger)

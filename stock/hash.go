@@ -64,6 +64,10 @@ func (h *ledgerHead) hash(specs digest, callers []string, of listHashes) uint64 
 	d.words(uint64(len(callers)))
 	d.texts(callers...)
 	d.words(h.Refunds, h.MaybeSold, h.UnpaidAfter)
+	d.ints(int64(h.CreatedAt))
+	if x := h.Deletion; x != nil {
+		d.words(uint64(x.At), uint64(x.KeepUntil), bit(x.Purge), bit(x.Succeeded))
+	}
 	if h.Queue != nil {
 		d.queue(h.Queue)
 	}
@@ -77,7 +81,7 @@ func (h *bookHead) hash(outcomes uint64, outcomesHash chain) uint64 {
 		d.words(uint64(p))
 	}
 	d.settings(&h.Settings)
-	d.words(uint64(h.Now), h.Index, h.Flushed, h.Ledgers, outcomes, uint64(outcomesHash))
+	d.words(uint64(h.Now), h.Index, h.Flushed, h.Ledgers, uint64(h.LastNumber), outcomes, uint64(outcomesHash))
 	for _, e := range h.Erasures {
 		d.texts(e.User)
 		d.words(e.Index)
@@ -189,6 +193,7 @@ func (d *digest) sku(s *SKU) {
 	d.spec(&s.Spec)
 	d.ints(s.Available, s.Held, s.Sold, s.SoldTotal, s.Shortfall, int64(s.CountedAt))
 	d.words(uint64(s.Number), bit(s.Frozen), bit(s.Broken), s.Version)
+	d.ints(int64(s.CreatedAt), int64(s.DeletedAt))
 }
 
 // detail leaves out Reason. Code and Field identify a refusal, and Reason is only its wording,

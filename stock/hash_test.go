@@ -346,7 +346,7 @@ func TestLevel(t *testing.T) {
 
 // Replicas of different versions compare this hash, so it may change only with a new level.
 func TestGoldenStateHash(t *testing.T) {
-	if got := everyState(t, 300).Hash(); got != 0x20b1d1a4c4e5f5cc {
+	if got := everyState(t, 300).Hash(); got != 0x103c54126dfbdb0c {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

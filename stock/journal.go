@@ -56,7 +56,7 @@ type Span struct {
 }
 
 // Changes returns the current version of the rows that changed in a span. The function ledgers
-// looks up a SKU number and returns nil if it is detached; all visits every ledger.
+// looks up a SKU number and returns nil if it is detached or removed; all visits every ledger.
 func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*Ledger))) Changes {
 	if s.Since < j.from {
 		j.rebuild(s.Since, all)
@@ -88,7 +88,9 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 		}
 	}
 	for _, l := range touched {
-		out.SKUs = append(out.SKUs, *l.View())
+		if !l.hasSuccessor() {
+			out.SKUs = append(out.SKUs, *l.View())
+		}
 	}
 	slices.SortFunc(out.SKUs, func(a, b SKU) int { return cmp.Compare(a.Number, b.Number) })
 	return out
@@ -179,7 +181,7 @@ func (c *Changes) Rows() int { return len(c.Orders) + len(c.SKUs) + len(c.Refund
 // Changes returns the changed rows of the attached ledgers.
 func (b *Book) Changes(s Span) Changes {
 	s.Applied = b.index
-	changes := b.journal.Changes(s, func(n uint32) *Ledger { return b.slots[n-1].ledger }, b.Each)
+	changes := b.journal.Changes(s, b.Ledger, b.Each)
 	changes.Erasures = b.erasuresIn(s.Since, changes.UpTo)
 	return changes
 }

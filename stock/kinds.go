@@ -40,6 +40,7 @@ const (
 	KindAdvanceQueue Kind = 28
 	KindUpsert       Kind = 29
 	KindEraseUser    Kind = 30
+	KindDelete       Kind = 31
 )
 
 // The queries. They travel between nodes but never enter the log.
@@ -67,6 +68,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindUpsert: forNewSKU[Upsert](Traits{Class: Catalogue, RefusedFrom: CriticalPressure, duplicates: rememberOutcome, rowless: true}),
 	KindUpdate: forLedger[Update](Traits{Class: Operator, duplicates: rememberOutcome}),
 	KindFreeze: forLedger[Freeze](Traits{Class: Operator, duplicates: rememberOutcome}),
+	KindDelete: forLedger[Delete](Traits{Class: Operator, duplicates: rememberOutcome, rowless: true}),
 	KindAdjust: forLedger[Adjust](Traits{Class: Operator, Replays: true}),
 
 	KindEraseUser: forAll[EraseUser](Traits{Class: Catalogue, duplicates: byRule}),

@@ -155,6 +155,9 @@ func observeCommands() observations {
 	all := observations{}
 	for seed := range uint64(200) {
 		steps := stocktest.RandomQueues(seed, 90)
+		if seed%4 == 3 {
+			steps = stocktest.RandomDeletions(seed, 90)
+		}
 		book, oracle := stock.NewBook(), stocktest.NewOracle()
 		for _, s := range steps {
 			o := all.of(s.Command.Kind())

@@ -23,6 +23,10 @@ type Ledger struct {
 	frozen    bool
 	broken    bool
 
+	createdAt Time
+	// deletion is nil until the SKU is deleted.
+	deletion *deletion
+
 	// now and index belong to the last command; version is the index of the last change.
 	now            Time
 	index, version uint64
@@ -164,6 +168,7 @@ func (l *Ledger) View() *SKU {
 		Spec: l.spec, Number: l.number, Available: l.available, Held: l.held, Sold: l.sold,
 		SoldTotal: l.counts.SoldTotal, Shortfall: l.counts.Shortfall, CountedAt: l.counts.CountedAt,
 		Frozen: l.frozen || l.broken, Broken: l.broken, Version: l.version,
+		CreatedAt: l.createdAt, DeletedAt: l.deletedAt(),
 	}
 }
 

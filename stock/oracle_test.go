@@ -129,13 +129,15 @@ func copyOf(b *stock.Book) (*stock.Book, error) {
 func compareState(o *stocktest.Oracle, b *stock.Book) string {
 	var got []stock.Order
 	var refunds []stock.Refund
-	diff := ""
+	var skus []stock.SKU
 	b.Each(func(l *stock.Ledger) {
 		got, refunds = append(got, l.Orders()...), append(refunds, l.Refunds()...)
-		if d := stocktest.CompareSKUs(o.Counters(l.Name()), *l.View()); d != "" && diff == "" {
-			diff = d
-		}
+		skus = append(skus, *l.View())
 	})
+	diff := ""
+	if !slices.Equal(o.SKUs(), skus) {
+		diff = fmt.Sprintf("SKUs: want %+v, got %+v", o.SKUs(), skus)
+	}
 	if diff == "" && !slices.Equal(o.Refunds(), refunds) {
 		diff = fmt.Sprintf("refunds: want %+v, got %+v", o.Refunds(), refunds)
 	}
@@ -168,22 +170,31 @@ func (p *replica) apply(h stock.Header, index uint64, c stock.Command) stock.Out
 		}
 		return out
 	}
+	if d, ok := c.(*stock.Delete); ok {
+		p.attach(p.book.Owner(&stock.GetSKU{SKU: d.SKU}).Number)
+	}
 	if o := p.book.Owner(c); o.Detached() {
 		return p.detached[o.Number].Apply(at, c)
 	}
 	return p.book.Apply(at, c)
 }
 
+func (p *replica) attach(number uint32) {
+	if l := p.detached[number]; l != nil {
+		p.book.Attach(l)
+		delete(p.detached, number)
+	}
+}
+
 // move occasionally detaches or attaches a ledger.
 func (p *replica) move() {
-	for n, l := range p.detached {
+	for n := range p.detached {
 		if p.r.IntN(4) == 0 {
-			p.book.Attach(l)
-			delete(p.detached, n)
+			p.attach(n)
 		}
 	}
 	p.book.Each(func(l *stock.Ledger) {
-		if p.r.IntN(4) == 0 {
+		if p.r.IntN(4) == 0 && p.book.MayDetach(l) {
 			p.detached[l.Number()] = nil
 		}
 	})

@@ -159,6 +159,8 @@ const (
 
 	// StaleCount: the count is not later than Detail.CountedAt.
 	StaleCount
+	// SKUInUse: the SKU cannot be deleted, for Detail.Reason.
+	SKUInUse
 
 	endOfCodes
 	// MaxCode is the highest code.
@@ -217,6 +219,7 @@ var codes = [math.MaxUint8 + 1]struct {
 	TooManyUnpaid:        {name: "too_many_unpaid", effect: refused},
 	RateLimited:          {name: "rate_limited", effect: notExecuted},
 	PaymentRefused:       {name: "payment_refused", effect: refused},
+	SKUInUse:             {name: "sku_in_use", effect: refused},
 	TooManyRefunds:       {name: "too_many_refunds", effect: refused},
 	StaleCount:           {name: "stale_count", effect: refused},
 }

@@ -233,7 +233,7 @@ func TestGoldenPayments(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, paymentRequests()) || !reflect.DeepEqual(outs, paymentOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if got := b.Hash(); got != 0x1d93890614da483a {
+	if got := b.Hash(); got != 0xae8d21df5557d3b3 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

@@ -331,6 +331,7 @@ func everyCommand() Proposal {
 			&Fence{Meta: meta("k-fence"), SKU: "sneaker-42"},
 			&EraseUser{Meta: meta("k-erase"), Partition: 1023, User: "zoë"},
 			&Expire{SKU: "sneaker-42"},
+			&Delete{Meta: meta("k-delete"), SKU: "sneaker-42", Purge: true},
 		},
 	}
 }

@@ -428,7 +428,7 @@ func TestQueueGoldenFiles(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, queueRequests()) || !reflect.DeepEqual(outs, queueOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if hash := queueBook(t).Hash(); hash != 0x4bb13532258a1063 {
+	if hash := queueBook(t).Hash(); hash != 0x7fce08756fc4a766 {
 		t.Errorf("the state hash changed to %#x", hash)
 	}
 }

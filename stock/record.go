@@ -41,6 +41,8 @@ type eventBuffer struct {
 
 const (
 	runHeaderBytes = 8
+	// afterDeletion is the bit of an event's type byte that stores Event.SKUDeleted.
+	afterDeletion EventType = 1 << 7
 	// eventLengthBytes suffices because the limits on client input keep an event far below 64 KiB.
 	eventLengthBytes = 2
 	// maxKeptEventBytes limits the buffer that is reused after a large entry. Otherwise one burst
@@ -94,6 +96,9 @@ func (e *eventBuffer) open(l *Ledger, t EventType) []byte {
 		b = appendText(appendNumber(appendNumber(b, l.epoch), l.issuer), l.spec.SKU)
 	}
 	e.event = len(b)
+	if l.Deleted() {
+		t |= afterDeletion
+	}
 	b = append(b, 0, 0, byte(t))
 	return appendNumber(appendNumber(appendNumber(b, l.net()), l.held), l.sold)
 }

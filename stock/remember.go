@@ -3,6 +3,7 @@ package stock
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 )
 
@@ -171,6 +172,19 @@ func (m *outcomeCache) adminFull(limit int, now Time) bool {
 
 func (m *outcomeCache) frontLive(now Time) bool { return len(m.list) > 0 && m.list[0].Until > now }
 
+// anyLive reports whether any outcome has not expired. The newest is the most likely.
+func (m *outcomeCache) anyLive(now Time) bool {
+	for _, r := range slices.Backward(m.list) {
+		if r.Until > now {
+			return true
+		}
+	}
+	return false
+}
+
+// allExpired reports whether the cache has outcomes, but only expired ones.
+func (m *outcomeCache) allExpired(now Time) bool { return len(m.list) > 0 && !m.anyLive(now) }
+
 func (m *outcomeCache) restore(list []*remembered) error {
 	for _, r := range list {
 		if r == nil {
@@ -182,3 +196,7 @@ func (m *outcomeCache) restore(list []*remembered) error {
 }
 
 func adminKey(m *Meta) outcomeKey { return outcomeKey{Space: spaceAdmin, Caller: m.Caller, Key: m.Key} }
+
+func retryKey(c Command) outcomeKey {
+	return outcomeKey{Space: spaceRetries, Caller: c.Head().Caller, Counter: uint64(c.Kind()), Key: c.Head().Key}
+}

@@ -2,9 +2,11 @@ package stock
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
@@ -21,7 +23,7 @@ func ReadSnapshot(r io.Reader) (*Book, error) {
 	}
 	b := NewBook()
 	b.level, b.epoch, b.issuer, b.settings = head.Level, head.Epoch, head.Issuer, head.Settings
-	b.now, b.index, b.flushed = head.Now, head.Index, head.Flushed
+	b.now, b.index, b.flushed, b.lastNumber = head.Now, head.Index, head.Flushed, head.LastNumber
 	b.setPartitions(head.Partitions)
 	if field, reason := b.settings.Check(); field != "" || !validPartitions(head.Partitions) {
 		return nil, fmt.Errorf("%w: invalid shard settings or partitions: %s %s", ErrMalformed, field, reason)
@@ -70,31 +72,40 @@ func (f *frameReader) value(want byte, v any) error {
 	return c.End()
 }
 
-// readLedgers reads n ledgers, which must be sorted by name and numbered 1 to n.
+// readLedgers reads n ledgers with distinct numbers.
 func (b *Book) readLedgers(f *frameReader, n uint64) error {
-	var ledgers []*Ledger
+	var last *Ledger
 	for range n {
 		l, err := readLedger(f)
-		if err != nil {
-			return err
-		}
-		if k := len(ledgers); k > 0 && ledgers[k-1].spec.SKU >= l.spec.SKU {
-			return fmt.Errorf("%w: SKU number %d out of order", ErrMalformed, l.number)
-		}
-		ledgers = append(ledgers, l)
-	}
-	b.slots = make([]*slot, len(ledgers))
-	for _, l := range ledgers {
 		switch {
-		case l.number == 0 || uint64(l.number) > n || b.slots[l.number-1] != nil:
-			return fmt.Errorf("%w: SKU number %d of %d", ErrMalformed, l.number, n)
+		case err != nil:
+			return err
+		case last != nil && !last.precedes(l):
+			return fmt.Errorf("%w: SKU number %d out of order", ErrMalformed, l.number)
+		case l.number == 0 || l.number > b.lastNumber:
+			return fmt.Errorf("%w: SKU number %d of %d", ErrMalformed, l.number, b.lastNumber)
 		case !b.Owns(l.partition) || l.settings != b.settings || l.now > b.now || l.index > b.index:
 			return fmt.Errorf("%w: SKU number %d is inconsistent with its shard", ErrMalformed, l.number)
 		}
 		l.level, l.journal = b.level, b.journal
 		b.insert(l)
+		last = l
+	}
+	slices.SortFunc(b.slots, func(x, y *slot) int { return cmp.Compare(x.number, y.number) })
+	for i := 1; i < len(b.slots); i++ {
+		if number := b.slots[i].number; number == b.slots[i-1].number {
+			return fmt.Errorf("%w: SKU number %d occurs twice", ErrMalformed, number)
+		}
 	}
 	return nil
+}
+
+// precedes reports whether next may follow l in a snapshot.
+func (l *Ledger) precedes(next *Ledger) bool {
+	if l.spec.SKU == next.spec.SKU {
+		return l.hasSuccessor() && l.number < next.number
+	}
+	return l.spec.SKU < next.spec.SKU
 }
 
 func readLedger(f *frameReader) (*Ledger, error) {
@@ -122,6 +133,10 @@ func (l *Ledger) restore(h *ledgerHead) error {
 	l.allocTables()
 	l.maybeSold, l.queue, l.unpaidAfter = h.MaybeSold, h.Queue, h.UnpaidAfter
 	l.frozen, l.broken, l.now, l.index, l.version, l.waiting = h.Frozen, h.Broken, h.Now, h.Index, h.Version, h.Waiting
+	l.createdAt, l.deletion = h.CreatedAt, h.Deletion
+	if l.Deleted() && (h.Spec.Hot || h.Spec.Queue || h.Waiting != 0) {
+		return fmt.Errorf("%w: a deleted SKU is in use", ErrMalformed)
+	}
 	if field, reason := h.Spec.Check(); field != "" && !h.Broken {
 		return fmt.Errorf("%w: %s %s", ErrMalformed, field, reason)
 	}

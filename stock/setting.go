@@ -286,7 +286,7 @@ func (c *Codec) patch(p *Patch) {
 }
 
 func (c *Codec) sku(s *SKU) {
-	c.Array(11)
+	c.Array(13)
 	c.spec(&s.Spec)
 	Uint(c, &s.Number, math.MaxUint32)
 	c.Int(&s.Available)
@@ -298,6 +298,8 @@ func (c *Codec) sku(s *SKU) {
 	c.Bool(&s.Frozen)
 	c.Bool(&s.Broken)
 	Uint(c, &s.Version, math.MaxUint64)
+	c.Time(&s.CreatedAt)
+	c.Time(&s.DeletedAt)
 }
 
 func (d *digest) spec(s *Spec) {

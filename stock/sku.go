@@ -50,6 +50,8 @@ type SKU struct {
 	Broken bool
 	// Version is the log index of the last change.
 	Version uint64
+	// DeletedAt is zero unless the SKU was deleted.
+	CreatedAt, DeletedAt Time
 }
 
 // Availability is the public state of a SKU. It is read without going through an actor.

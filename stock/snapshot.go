@@ -54,6 +54,7 @@ type bookHead struct {
 	Memory     []*remembered
 	Erasures   []Erasure
 	Ledgers    uint64
+	LastNumber uint32
 }
 
 // ledgerHead is a ledger's state without its tables.
@@ -82,6 +83,9 @@ type ledgerHead struct {
 	Queue       *queueRecord
 	UnpaidAfter uint64
 	Counts      counts
+
+	CreatedAt Time
+	Deletion  *deletion
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
@@ -108,7 +112,7 @@ func (b *Book) scalars() bookHead {
 	return bookHead{
 		Level: b.level, Epoch: b.epoch, Issuer: b.issuer, Partitions: b.partitions, Settings: b.settings,
 		Now: b.now, Index: b.index, Flushed: b.flushed, Erasures: b.erasures,
-		Ledgers: uint64(len(b.slots)),
+		Ledgers: uint64(len(b.slots)), LastNumber: b.lastNumber,
 	}
 }
 
@@ -127,6 +131,9 @@ func (l *Ledger) head() ledgerHead {
 	if l.queue != nil {
 		h.Queue = new(*l.queue)
 	}
+	if l.Deleted() {
+		h.Deletion = new(*l.deletion)
+	}
 	return h
 }
 
@@ -138,10 +145,12 @@ func (l *Ledger) scalars() ledgerHead {
 		Now: l.now, Index: l.index, Version: l.version,
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.len(), Tables: l.hash,
 		Refunds: l.refunds.len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter, Counts: l.counts,
+		CreatedAt: l.createdAt, Deletion: l.deletion,
 	}
 }
 
-// A snapshot is a canonical stream of frames, sorted by SKU name: equal states give equal bytes.
+// A snapshot is a canonical stream of frames, sorted by SKU name and number: equal states give
+// equal bytes.
 //
 //	snapshot = book head, { ledger head, { chunk }, end of ledger }, end of snapshot
 //	frame    = length uint32 | CRC32C of the payload uint32 | payload    (little-endian)
@@ -170,7 +179,9 @@ const (
 // WriteTo writes the snapshot, while the ledgers may keep applying commands. It recomputes all
 // hashes. On a mismatch it leaves the snapshot incomplete and returns ErrCorrupt.
 func (c *Cut) WriteTo(w io.Writer) (int64, error) {
-	slices.SortFunc(c.ledgers, func(a, b *LedgerCut) int { return cmp.Compare(a.head.Spec.SKU, b.head.Spec.SKU) })
+	slices.SortFunc(c.ledgers, func(a, b *LedgerCut) int {
+		return cmp.Or(cmp.Compare(a.head.Spec.SKU, b.head.Spec.SKU), cmp.Compare(a.head.Number, b.head.Number))
+	})
 	c.head.Ledgers = uint64(len(c.ledgers))
 	f := &frameWriter{w: bufio.NewWriterSize(w, 1<<16)}
 	f.value(frameBook, &c.head)

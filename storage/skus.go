@@ -16,7 +16,8 @@ func skuColumns() []column {
 			columns = append(columns, column{s.Name, kind})
 		}
 	}
-	return append(columns, column{"frozen", integer}, column{"version", integer})
+	return append(columns, column{"frozen", integer},
+		column{"created_at", nullInteger}, column{"deleted_at", nullInteger}, column{"version", integer})
 }
 
 // skuRow appends a SKU's values to r.
@@ -28,7 +29,8 @@ func skuRow(r row, epoch uint16, sku *stock.SKU) row {
 			r = append(r, value)
 		}
 	}
-	return append(r, boolToInt(sku.Frozen || sku.Broken), int64(versionOf(epoch, sku.Version)))
+	return append(r, boolToInt(sku.Frozen || sku.Broken),
+		nullTime(sku.CreatedAt), nullTime(sku.DeletedAt), int64(versionOf(epoch, sku.Version)))
 }
 
 // settingValue returns the value of a setting in a row, and the kind of its column.

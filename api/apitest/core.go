@@ -119,7 +119,7 @@ func (c *Core) SKUs(ctx context.Context, after string, limit int) (skus []stock.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.book.Each(func(l *stock.Ledger) {
-		if l.Name() > after {
+		if l.Name() > after && !l.Deleted() {
 			skus = append(skus, *l.View())
 		}
 	})

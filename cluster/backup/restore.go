@@ -115,9 +115,12 @@ func (c *Contents) verifyShard(id uint32, owned []stock.Partition, from io.Reade
 	}
 	s := ShardSummary{ID: id, Index: book.Index(), Epoch: book.Epoch(), Level: book.Level(), Clock: book.Now()}
 	book.Each(func(l *stock.Ledger) {
+		s.Orders += l.Live()
+		if l.Deleted() {
+			return
+		}
 		v := l.View()
 		s.SKUs++
-		s.Orders += l.Live()
 		s.Available = saturatingAdd(s.Available, v.Available)
 		s.Held = saturatingAdd(s.Held, v.Held)
 		s.Sold = saturatingAdd(s.Sold, v.Sold)

@@ -11,7 +11,7 @@ import (
 func TestCreate(t *testing.T) {
 	g := newFixture(t, tea(stock.ModeHold, 5))
 	spec := g.o.Counters("tea").Spec
-	want := stock.SKU{Spec: spec, Number: 1, Available: 5, CountedAt: t0, Version: 2}
+	want := stock.SKU{Spec: spec, Number: 1, Available: 5, CreatedAt: t0, CountedAt: t0, Version: 2}
 	if d := stocktest.CompareSKUs(want, g.o.Counters("tea")); d != "" {
 		t.Error(d)
 	}
@@ -49,8 +49,8 @@ func TestUpdate(t *testing.T) {
 		Spec: stock.Spec{
 			SKU: "tea", Stock: 5, Mode: stock.ModeHold, HoldTTLMS: 1, LimitPerUser: 2, MaxQty: 3, OpensAt: t0, ClosesAt: t0 + 9, Hot: true,
 		},
-		CountedAt: t0,
-		Number:    1, Available: 4, Held: 1, Version: 4,
+		CreatedAt: t0, CountedAt: t0,
+		Number: 1, Available: 4, Held: 1, Version: 4,
 	}})
 	if o := g.order(id); o.ExpiresAt != t0+50 {
 		t.Errorf("an order keeps what it was accepted under: %+v", o)

@@ -7,7 +7,7 @@ import (
 )
 
 func (o *Oracle) upsert(at stock.Position, c *stock.Upsert) stock.Outcome {
-	s, out := o.find(c.SKU)
+	s, out := o.owner(c.SKU, c)
 	switch {
 	case s != nil:
 		out = once(s.done, at, &c.Meta, func() stock.Outcome { return o.upsertExisting(s, at, c) })

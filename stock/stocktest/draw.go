@@ -251,6 +251,11 @@ func (g *generator) create() stock.Command {
 		return &stock.Create{Meta: g.nodeMeta(), Spec: g.spec(skuNames[n])}
 	}
 	spec := oneOf(g, g.oracle.skus...).creation
+	live, _ := g.oracle.find(spec.SKU)
+	if live == nil { // an altered spec could be invalid
+		return &stock.Create{Meta: g.nodeMeta(), Spec: spec}
+	}
+	spec = live.creation
 	switch g.roll(6) {
 	case 3:
 		spec.Stock++

@@ -22,9 +22,11 @@ type Oracle struct {
 	issuer   stock.Issuer
 	owned    []stock.Partition
 	settings stock.Settings
-	// skus is indexed by SKU number - 1.
-	skus []*sku
-	done map[scope]remembered
+	// skus is sorted by SKU number, and includes the deleted SKUs that are in memory.
+	skus       []*sku
+	lastNumber uint32
+	now        stock.Time
+	done       map[scope]remembered
 	// erasures are pending; erased counts all erasures.
 	erasures []stock.Erasure
 	erased   int
@@ -73,12 +75,14 @@ func NewOracle() *Oracle { return &Oracle{done: map[scope]remembered{}} }
 
 // Apply applies a command. It returns false for an internal command, which has no outcome.
 func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool) {
+	o.now = at.Now
 	switch c := c.(type) {
 	case *stock.Init:
 		o.epoch, o.issuer, o.settings, o.owned = c.Epoch, c.Issuer, c.Settings, c.Partitions
 	case *stock.FlushSpan:
 		o.mark(at, c)
 		o.dropErasures(c.Index)
+		o.removeDeleted(at.Now, c)
 	case *stock.EraseUser:
 		return o.erase(at, c), true
 	case *stock.Expire:
@@ -144,6 +148,8 @@ func (o *Oracle) handle(at stock.Position, request stock.Request) stock.Outcome 
 		return s.update(at, c, o.settings.RetentionMS)
 	case *stock.Freeze:
 		return s.freeze(at, c)
+	case *stock.Delete:
+		return o.delete(s, at, c)
 	case *stock.GetOrder:
 		return r.outcome()
 	case *stock.GetSKU:
@@ -160,7 +166,7 @@ func (o *Oracle) resolve(request stock.Request) (*sku, *row, stock.Outcome) {
 	if id := v.FieldByName("Order"); id.IsValid() {
 		return o.findOrder(id.Interface().(stock.OrderID))
 	}
-	s, no := o.find(v.FieldByName("SKU").String())
+	s, no := o.owner(v.FieldByName("SKU").String(), request)
 	return s, nil, no
 }
 
@@ -199,7 +205,7 @@ func (o *Oracle) find(name string) (*sku, stock.Outcome) {
 		return nil, wrongShard()
 	}
 	for _, s := range o.skus {
-		if s.row.SKU == name {
+		if s.row.SKU == name && !s.deleted() {
 			return s, stock.Outcome{}
 		}
 	}

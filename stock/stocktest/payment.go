@@ -261,8 +261,9 @@ func (o *Oracle) evictRefunds(s *sku, now stock.Time, flushed uint64) {
 	s.refunds = slices.DeleteFunc(s.refunds, func(f *refund) bool { return f.declined && !inMemory(f) })
 	paid := slices.DeleteFunc(slices.Clone(s.refunds), func(f *refund) bool { return f.RefundedAt == 0 || inMemory(f) })
 	slices.SortStableFunc(paid, func(a, b *refund) int { return cmp.Compare(a.RefundedAt, b.RefundedAt) })
+	_, retention := o.retentions(s)
 	for n, f := range paid {
-		if int64(n) >= o.settings.EvictBatch || f.Version > flushed || f.RefundedAt.Add(o.soldRetention()) > now {
+		if int64(n) >= o.settings.EvictBatch || f.Version > flushed || f.RefundedAt.Add(retention) > now {
 			return
 		}
 		s.refunds = slices.DeleteFunc(s.refunds, func(other *refund) bool { return other == f })

@@ -40,9 +40,14 @@ func Random(seed uint64, n int) []Step { return generate(seeded(seed), n, mix{})
 // RandomPayments is like Random, but adds payments, refunds and changes to unpaid orders.
 func RandomPayments(seed uint64, n int) []Step { return generate(seeded(seed), n, mix{payments: true}) }
 
-// RandomQueues is like RandomPayments, but adds waiting rooms and counts. It draws every command.
+// RandomQueues is like RandomPayments, but adds waiting rooms and counts.
 func RandomQueues(seed uint64, n int) []Step {
 	return generate(seeded(seed), n, mix{payments: true, queues: true, counts: true})
+}
+
+// RandomDeletions is like RandomQueues, but also deletes SKUs and creates them again.
+func RandomDeletions(seed uint64, n int) []Step {
+	return generate(seeded(seed), n, mix{payments: true, queues: true, counts: true, deletions: true})
 }
 
 func seeded(seed uint64) func(int) int { return rand.New(rand.NewPCG(seed, 0x686f6c6466617374)).IntN }
@@ -90,7 +95,7 @@ type generator struct {
 
 // mix selects optional groups of commands. A short sequence reaches the corners of a rule more
 // often if it has fewer kinds of commands.
-type mix struct{ payments, queues, counts, erasures bool }
+type mix struct{ payments, queues, counts, erasures, deletions bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
@@ -123,6 +128,9 @@ func (g *generator) emit(c stock.Command) {
 func (g *generator) any() stock.Command {
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
+	}
+	if g.deletions && g.roll(3) == 0 {
+		return g.deletionCommand()
 	}
 	if g.erasures && g.roll(10) == 9 || g.queues && g.roll(50) == 49 {
 		return g.eraseUser()
@@ -199,6 +207,7 @@ func (g *generator) about(match func(*stock.Order) bool, draw func() stock.Comma
 func (g *generator) resume() stock.Command {
 	for _, s := range g.oracle.skus {
 		switch row := &s.row; {
+		case s.deleted():
 		case row.Frozen:
 			return &stock.Freeze{Meta: g.nodeMeta(), SKU: row.SKU}
 		case row.ClosesAt != 0 && row.ClosesAt <= g.at.Now:
@@ -219,6 +228,9 @@ func (g *generator) moment() stock.Time {
 	for _, s := range g.oracle.skus {
 		note(s.row.OpensAt)
 		note(s.row.ClosesAt)
+		if s.deleted() {
+			note(s.row.DeletedAt.Add(g.oracle.soldRetention()))
+		}
 		for _, r := range s.rows {
 			note(r.order.ExpiresAt)
 			note(r.order.UpdatedAt.Add(g.oracle.settings.RetentionMS))

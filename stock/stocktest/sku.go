@@ -27,6 +27,9 @@ type sku struct {
 	// unpaidAfter is the last counter before MaxUnpaid was turned on.
 	unpaidAfter uint64
 	lastCount   stock.Count
+	hadOrders   bool
+	// deletion is the command that deleted the SKU, or zero.
+	deletion stock.Delete
 }
 
 // row is an order or a fence.
@@ -51,6 +54,7 @@ type adjustment struct {
 
 func (s *sku) add(issuer stock.Issuer, o stock.Order, fence bool) *row {
 	s.last++
+	s.hadOrders = s.hadOrders || !fence
 	o.ID = stock.OrderID{Issuer: issuer, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: s.last}
 	r := &row{fence: fence, first: o, order: o, buyer: o.User}
 	s.rows = append(s.rows, r)
@@ -171,7 +175,7 @@ func once(done map[scope]remembered, at stock.Position, m *stock.Meta, run func(
 }
 
 func (o *Oracle) create(at stock.Position, c *stock.Create) stock.Outcome {
-	s, no := o.find(c.Spec.SKU)
+	s, no := o.owner(c.Spec.SKU, c)
 	if s != nil {
 		return once(s.done, at, &c.Meta, func() stock.Outcome { return s.createAgain(&c.Spec) })
 	}
@@ -180,13 +184,15 @@ func (o *Oracle) create(at stock.Position, c *stock.Create) stock.Outcome {
 	}
 	s = &sku{
 		creation: c.Spec, evictedUnits: map[string]int64{}, refused: map[retryKey]remembered{}, done: map[scope]remembered{},
-		row: stock.SKU{Spec: c.Spec, Number: uint32(len(o.skus) + 1), Available: c.Spec.Stock, CountedAt: at.Now, Version: at.Index},
+		row: stock.SKU{
+			Spec: c.Spec, Number: o.lastNumber + 1, Available: c.Spec.Stock, CreatedAt: at.Now, CountedAt: at.Now, Version: at.Index,
+		},
 	}
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
 		if c.Spec.LatePaymentMS > o.settings.RetentionMS {
 			return lateAboveRetention()
 		}
-		o.skus = append(o.skus, s)
+		o.skus, o.lastNumber = append(o.skus, s), s.row.Number
 		s.switchFeatures(at, &c.Spec)
 		return s.outcome()
 	})
@@ -345,7 +351,7 @@ func (o *Oracle) mark(at stock.Position, c *stock.FlushSpan) {
 		}
 		o.evictRefunds(s, at.Now, c.Index)
 		for n := int64(0); n < o.settings.EvictBatch && len(s.adjusted) > 0; n++ {
-			if s.adjusted[0].at.Add(o.settings.RetentionMS) > at.Now {
+			if keys, _ := o.retentions(s); s.adjusted[0].at.Add(keys) > at.Now || at.Now < s.deletion.Deadline {
 				break
 			}
 			s.adjusted = slices.Delete(s.adjusted, 0, 1)
@@ -354,11 +360,12 @@ func (o *Oracle) mark(at stock.Position, c *stock.FlushSpan) {
 }
 
 // keptUntil returns the end of a settled row's retention.
-func (o *Oracle) keptUntil(r *row, early bool) stock.Time {
-	if r.sold() && !early {
-		return r.order.UpdatedAt.Add(o.soldRetention())
+func (o *Oracle) keptUntil(s *sku, r *row, early bool) stock.Time {
+	keys, sold := o.retentions(s)
+	if r.sold() && !early && !s.deleted() {
+		return r.order.UpdatedAt.Add(sold)
 	}
-	return r.order.UpdatedAt.Add(o.settings.RetentionMS)
+	return r.order.UpdatedAt.Add(keys)
 }
 
 // settled returns settled orders and fences by the end of their retention.
@@ -371,7 +378,7 @@ func (o *Oracle) settled(s *sku, early bool) []*row {
 	}
 	slices.SortFunc(rows, func(a, b *row) int {
 		return cmp.Or(
-			cmp.Compare(o.keptUntil(a, early), o.keptUntil(b, early)),
+			cmp.Compare(o.keptUntil(s, a, early), o.keptUntil(s, b, early)),
 			cmp.Compare(a.order.ID.Counter, b.order.ID.Counter),
 		)
 	})
@@ -379,7 +386,7 @@ func (o *Oracle) settled(s *sku, early bool) []*row {
 }
 
 func (o *Oracle) evictable(s *sku, r *row, now stock.Time, c *stock.FlushSpan) bool {
-	old := o.keptUntil(r, c.Early) <= now
+	old := o.keptUntil(s, r, c.Early) <= now && s.deletion.Deadline <= now
 	durable := r.fence || r.order.Version <= c.Index
 	over := s.row.ClosesAt == 0 || now >= s.row.ClosesAt
 	return old && durable && over

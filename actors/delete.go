@@ -1,0 +1,95 @@
+// This file follows the deletion of SKUs (ADR 79). The outcome of a Delete decides which ledger
+// gets the next command for the name, so the shard actor must apply the Delete itself. If the SKU
+// is hot, the actor demotes it first, and postpones the entry until the ledger has come back.
+
+package actors
+
+import (
+	"slices"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"holdfast/stock"
+)
+
+// recallLedgers demotes the hot SKUs that an entry deletes, and reports whether there are any.
+func (s *shardActor) recallLedgers(ctx actor.Context, e *entry) (waits bool) {
+	if len(s.hot) == 0 {
+		return false
+	}
+	for i := range e.items {
+		c, ok := e.items[i].cmd.(*stock.Delete)
+		if !ok {
+			continue
+		}
+		owner := s.book.Owner(&stock.GetSKU{SKU: c.SKU})
+		if !owner.Detached() {
+			continue
+		}
+		waits = true
+		if h := s.hot[owner.Number]; !h.handoffPending {
+			s.demote(ctx, h)
+		}
+	}
+	return waits
+}
+
+// postpone keeps a message behind an entry that waits for a ledger, and reports whether it did.
+func (s *shardActor) postpone(msg any) bool {
+	if _, returned := msg.(*returnedLedger); returned || len(s.postponed) == 0 {
+		return false
+	}
+	s.postponed = append(s.postponed, msg)
+	return true
+}
+
+// resume handles the postponed messages in their order. They may be postponed again.
+func (s *shardActor) resume(ctx actor.Context) {
+	messages := s.postponed
+	s.postponed = nil
+	for _, msg := range messages {
+		s.handlePriority(ctx, msg)
+	}
+}
+
+// mayPromote reports whether a hot SKU can get its actor before the next commands are applied.
+// Otherwise a later command for the SKU promotes it.
+func (s *shardActor) mayPromote(l *stock.Ledger, next []item) bool {
+	deletes := func(it item) bool {
+		c, ok := it.cmd.(*stock.Delete)
+		return ok && c.SKU == l.Name()
+	}
+	return s.book.MayDetach(l) && !slices.ContainsFunc(next, deletes)
+}
+
+// postponedItems returns the commands of the entry that waits for a ledger, if there is one.
+func (s *shardActor) postponedItems() []item {
+	if len(s.postponed) == 0 {
+		return nil
+	}
+	return s.postponed[0].(*entry).items
+}
+
+// retire frees the name of a SKU that has just been deleted. Its orders in flight will be applied
+// without it, so it clears admission, and sends the parked orders to the name's next owner.
+func (s *shardActor) retire(h *skuHandler) {
+	s.r.directory.removeName(h.ledger.Name())
+	delete(s.queues, h.ledger.Number())
+	delete(s.promoting, h.ledger.Number())
+	h.reportIdleStock(0)
+	for _, parked := range h.admission.Clear() {
+		s.r.metrics.parked.Dec()
+		s.r.send(parked.Owner.(*pending))
+		for _, f := range h.admission.Finish(parked) {
+			s.r.send(f.Owner.(*pending))
+		}
+	}
+}
+
+// forgetRemoved drops what the replica has of the ledgers that a flush mark has removed.
+func (s *shardActor) forgetRemoved() {
+	for _, number := range s.book.Removed() {
+		delete(s.handlers, number)
+		s.r.directory.remove(number)
+	}
+}

@@ -1,0 +1,130 @@
+package stocktest
+
+import (
+	"math"
+	"slices"
+
+	"holdfast/stock"
+)
+
+func (s *sku) deleted() bool { return s.row.DeletedAt != 0 }
+
+// owner returns the deleted SKU that has the request's key, or else the result of find.
+func (o *Oracle) owner(name string, request stock.Request) (*sku, stock.Outcome) {
+	for _, s := range slices.Backward(o.skus) {
+		if s.deleted() && s.row.SKU == name && s.hasKeyOf(request, o.now) {
+			return s, stock.Outcome{}
+		}
+	}
+	return o.find(name)
+}
+
+func (s *sku) hasKeyOf(request stock.Request, now stock.Time) bool {
+	refused := func(c stock.Command) bool { return now < s.refused[retryKey{c.Kind(), scopeOf(c.Head())}].until }
+	switch c := request.(type) {
+	case *stock.GetOutcome:
+		return s.byKey(scope{c.Caller, c.Key}) != nil
+	case *stock.Fence:
+		return s.byKey(scopeOf(&c.Meta)) != nil
+	case *stock.Place:
+		return s.byKey(scopeOf(&c.Meta)) != nil || refused(c)
+	case *stock.Adjust:
+		same := func(a adjustment) bool { return scopeOf(&a.command.Meta) == scopeOf(&c.Meta) }
+		return slices.ContainsFunc(s.adjusted, same) || refused(c)
+	case stock.Command:
+		return now < s.done[scopeOf(c.Head())].until
+	}
+	return false
+}
+
+func (s *sku) hasKeys(now stock.Time) bool {
+	var until stock.Time
+	for _, r := range s.refused {
+		until = max(until, r.until)
+	}
+	for _, r := range s.done {
+		until = max(until, r.until)
+	}
+	return len(s.rows) > 0 || len(s.adjusted) > 0 || now < until
+}
+
+func (o *Oracle) delete(s *sku, at stock.Position, c *stock.Delete) stock.Outcome {
+	withKeys := 0
+	for _, old := range o.skus {
+		if old.deleted() && old.row.SKU == c.SKU && old.hasKeys(at.Now) {
+			withKeys++
+		}
+	}
+	if !s.deleted() && withKeys == 16 {
+		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_deleted_per_name"})
+	}
+	return once(s.done, at, &c.Meta, func() stock.Outcome {
+		ended := s.row.ClosesAt != 0 && s.row.ClosesAt <= at.Now
+		switch {
+		case s.row.Broken:
+			return refuse(stock.Frozen)
+		case s.waiting() > 0:
+			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "unpaid_orders"})
+		case s.hadOrders && !s.row.Frozen && !ended:
+			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "selling"})
+		}
+		s.row.Hot, s.row.Queue, s.row.ClosesAt, s.row.LatePaymentMS = false, false, 0, 0
+		s.row.DeletedAt, s.deletion, s.queue = at.Now, *c, nil
+		s.touch(at)
+		return s.outcome()
+	})
+}
+
+// retentions returns how long a SKU keeps its keys, and its sold orders and paid refunds.
+func (o *Oracle) retentions(s *sku) (keys, sold int64) {
+	if s.deletion.Purge {
+		return 0, 0
+	}
+	return o.settings.RetentionMS, o.soldRetention()
+}
+
+// removeDeleted drops the deleted SKUs that a flush mark has left empty, after the sold retention.
+func (o *Oracle) removeDeleted(now stock.Time, c *stock.FlushSpan) {
+	o.skus = slices.DeleteFunc(o.skus, func(s *sku) bool {
+		_, retention := o.retentions(s)
+		reached := c.First <= s.row.Number && s.row.Number <= c.Last
+		empty := !s.hasKeys(now) && len(s.refunds) == 0
+		return s.deleted() && reached && empty && s.row.Version <= c.Index && s.row.DeletedAt.Add(retention) <= now
+	})
+}
+
+// SKUs returns the SKUs in memory, deleted ones too, sorted by number.
+func (o *Oracle) SKUs() (skus []stock.SKU) {
+	for _, s := range o.skus {
+		skus = append(skus, s.row)
+	}
+	return skus
+}
+
+// deletionCommand draws the next step towards deleting a SKU, or something that may follow.
+func (g *generator) deletionCommand() stock.Command {
+	if len(g.oracle.skus) == 0 {
+		return g.create()
+	}
+	s := oneOf(g, g.oracle.skus...)
+	name := s.row.SKU
+	switch k := g.roll(12); {
+	case k >= 10:
+		return &stock.FlushSpan{Index: g.at.Index - uint64(g.roll(2)), First: 1, Last: math.MaxUint32}
+	case s.deleted() && k < 5:
+		return &stock.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
+	case s.deleted() && len(s.rows) > 0:
+		o := oneOf(g, s.rows...).first
+		m := stock.Meta{Caller: o.Caller, Key: o.Key, Deadline: g.deadline(), Retry: true}
+		return &stock.Place{Meta: m, SKU: name, User: o.User, Qty: max(o.Qty, 1), ClientRef: o.ClientRef}
+	case s.deleted():
+		return g.repeat()
+	case s.earliest() != nil && k < 8:
+		return &stock.Cancel{Meta: g.nodeMeta(), Order: s.earliest().order.ID}
+	case s.hadOrders && k < 8:
+		g.emit(&stock.Freeze{Meta: g.nodeMeta(), SKU: name, Frozen: true})
+	case !s.hadOrders && k < 8:
+		return g.place()
+	}
+	return &stock.Delete{Meta: g.nodeMeta(), SKU: name, Purge: g.roll(3) == 2}
+}
