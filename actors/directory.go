@@ -30,10 +30,11 @@ func (e *directoryEntry) release(n int64) {
 	}
 }
 
-// directory lists the SKUs of a replica. Only its actors write it.
+// directory lists the SKUs of a replica. Only its actors add to it.
 type directory struct {
 	byName sync.Map    // string -> *directoryEntry
 	hot    sync.Map    // *directoryEntry -> string, for SKUs with their own actor
+	short  sync.Map    // *directoryEntry -> string, for SKUs with a shortfall
 	sorted sortedNames // the keys of byName
 
 	mu       sync.RWMutex               // guards byNumber
@@ -86,6 +87,19 @@ func (d *directory) find(name string) *directoryEntry {
 		return l.(*directoryEntry)
 	}
 	return nil
+}
+
+// shortfalls counts the SKUs with a shortfall. It drops the entries that a restore or a deletion
+// has replaced, because the old actor of a hot SKU may still publish after either.
+func (d *directory) shortfalls() (n int) {
+	for entry, name := range d.short.Range {
+		if d.find(name.(string)) == entry {
+			n++
+		} else {
+			d.short.Delete(entry)
+		}
+	}
+	return n
 }
 
 // of returns the entry for a request about orders. It returns nil for an unknown SKU and for an

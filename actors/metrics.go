@@ -184,6 +184,7 @@ var (
 	descTerm      = shardDesc("open_term", "Raft term for which admission is open; 0 while closed.")
 	descClock     = shardDesc("clock_ahead_seconds", "Log time minus wall clock, on the leader (max-clock-skew).")
 	descHash      = shardDesc("hash_index", "Log index of the newest recorded state hash; 0 for none.")
+	descShortfall = shardDesc("shortfall_skus", "SKUs whose last count did not cover their held and sold units.")
 	descIdleStock = prometheus.NewDesc("holdfast_queue_idle_stock_seconds",
 		"Longest time without a lasting order of a SKU with available units and waiting users.", []string{"shard"}, nil)
 )
@@ -192,6 +193,7 @@ var (
 func (replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descPending, descQueued, descMailbox, descBacklog, descApplied, descTerm, descClock, descHash, descIdleStock,
+		descShortfall,
 	} {
 		ch <- d
 	}
@@ -222,6 +224,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descTerm, float64(r.Term()))
 		gauge(descClock, float64(aheadMS)/1000)
 		gauge(descHash, float64(hashIndex))
+		gauge(descShortfall, float64(r.directory.shortfalls()))
 		gauge(descIdleStock, r.idleStockSeconds())
 	}
 }

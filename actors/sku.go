@@ -195,7 +195,13 @@ func (h *skuHandler) publishAndReply() {
 
 func (h *skuHandler) publish() {
 	a := h.ledger.Availability()
-	h.dirEntry.published.Store(&a)
+	before := h.dirEntry.published.Swap(&a)
+	switch wasShort := before != nil && before.Shortfall > 0; {
+	case a.Shortfall > 0 && !wasShort:
+		h.r.directory.short.Store(h.dirEntry, a.SKU)
+	case a.Shortfall == 0 && wasShort:
+		h.r.directory.short.Delete(h.dirEntry)
+	}
 	if h.ledger.Broken() {
 		h.r.reportBroken(h.ledger.Number())
 	}

@@ -30,6 +30,8 @@ func TestUsualMistakes(t *testing.T) {
 	}{
 		"a new stock with PUT":         {s.admin, "PUT /v1/skus/a", `{"stock":80}`, "sku_exists", "/adjustments"},
 		"a new stock with PATCH":       {s.admin, "PATCH /v1/skus/a", `{"stock":80}`, "invalid_value", "/adjustments"},
+		"a count with PUT":             {s.admin, "PUT /v1/skus/a", `{"stock":80}`, "sku_exists", "/counts"},
+		"a count with PATCH":           {s.admin, "PATCH /v1/skus/a", `{"stock":80}`, "invalid_value", "/counts"},
 		"a new setting with PUT":       {s.admin, "PUT /v1/skus/a", `{"stock":9,"max_qty":2}`, "sku_exists", "PATCH"},
 		"a new mode":                   {s.admin, "PATCH /v1/skus/a", `{"mode":"on_order"}`, "invalid_value", "another SKU"},
 		"frozen as a setting":          {s.admin, "PATCH /v1/skus/a", `{"frozen":true}`, "invalid_value", "/freeze"},

@@ -137,6 +137,12 @@ func (c *Client) AdjustSKU(ctx context.Context, key, sku string, delta int64, re
 	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/adjustments", body).withKey(key))
 }
 
+// CountSKU sets the stock from an absolute count. It needs no key, because a repetition changes
+// nothing. A count that is not later than SKU.CountedAt gets stale_count.
+func (c *Client) CountSKU(ctx context.Context, sku string, count Count) (SKU, error) {
+	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/counts", count.rounded()))
+}
+
 // Freeze pauses the sale of a SKU.
 func (c *Client) Freeze(ctx context.Context, sku string) (SKU, error) {
 	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/freeze", c.withReason(object{})))

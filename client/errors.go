@@ -96,6 +96,7 @@ func (p *Problem) extraFields() string {
 	at("opens_at", p.OpensAt)
 	at("closes_at", p.ClosesAt)
 	at("expired_at", p.ExpiredAt)
+	at("counted_at", p.CountedAt)
 	add(p.LostAfter != nil, "lost_after", strings.TrimPrefix(fmt.Sprint(p.LostAfter), "map"))
 	add(p.Code == "insufficient_stock" || p.Available > 0, "available", p.Available)
 	add(p.Held > 0, "held", p.Held)

@@ -34,6 +34,12 @@ type Count struct {
 	CountedAt time.Time `json:"counted_at"`
 }
 
+// rounded cuts the time to milliseconds, because the API rejects more decimals.
+func (c Count) rounded() Count {
+	c.CountedAt = c.CountedAt.Truncate(time.Millisecond)
+	return c
+}
+
 // SKUResult is the result of one SKUItem. It has either a Result or a Problem.
 type SKUResult struct {
 	Status  int      `json:"status"`
@@ -71,10 +77,7 @@ func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) (
 		}
 		bodies[i] = skuItemBody{SKU: item.SKU, Stock: item.Stock, Mode: item.Mode, patchBody: item.body("")}
 		if item.Count != nil {
-			count := *item.Count
-			// The API rejects more decimals.
-			count.CountedAt = count.CountedAt.Truncate(time.Millisecond)
-			bodies[i].Count = &count
+			bodies[i].Count = new(item.Count.rounded())
 		}
 	}
 	path := "/v1/skus:batch"

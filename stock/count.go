@@ -80,6 +80,9 @@ func (l *Ledger) checkCount(c *Count, now Time) Outcome {
 // net returns the available units or, as a negative number, the shortfall.
 func (l *Ledger) net() int64 { return l.available - l.counts.Shortfall }
 
+// unsold returns the units that are available or can become available when holds end.
+func (l *Ledger) unsold() int64 { return max(0, l.net()+l.held) }
+
 // netAfter returns what net would be after the count. No term exceeds MaxStock, so the sum cannot
 // overflow.
 func (l *Ledger) netAfter(c *Count) int64 {

@@ -176,6 +176,6 @@ func (l *Ledger) View() *SKU {
 func (l *Ledger) Availability() Availability {
 	return Availability{
 		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: l.available, Held: l.held, Sold: l.sold,
-		OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
+		Shortfall: l.counts.Shortfall, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
 	}
 }

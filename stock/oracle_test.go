@@ -102,7 +102,7 @@ func compareWithOracle(steps []stocktest.Step, cuts bool, step int) (diff string
 		if want.Code == stock.OK {
 			accepted++
 		}
-		if cuts && i%17 == 5 {
+		if cuts && cutsAfter(i) {
 			restored, err := copyOf(books[0])
 			if err != nil {
 				return fmt.Sprintf("step %d: %v", i, err), accepted, uint64(i)
@@ -117,6 +117,8 @@ func compareWithOracle(steps []stocktest.Step, cuts bool, step int) (diff string
 	}
 	return compareState(o, books[0]), accepted, uint64(len(steps))
 }
+
+func cutsAfter(step int) bool { return step%17 == 5 }
 
 func copyOf(b *stock.Book) (*stock.Book, error) {
 	var buf bytes.Buffer

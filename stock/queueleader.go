@@ -175,7 +175,7 @@ func (a *Admission) ServeQueue(l *Ledger, clock Time) *AdvanceQueue {
 // script behind them would take their units. So the rule is paced to that speed (ADR 69).
 func (s *queueLeader) demand(l *Ledger, now Time) demand {
 	d, q := demand{retrying: int64(len(s.refused))}, &l.queue.Queue
-	if l.available+l.held == 0 && l.queue.Activated > 0 {
+	if l.unsold() == 0 && l.queue.Activated > 0 {
 		s.reservedUntil = now.Add(s.soldOutPollMS(l) + headStartMS)
 	}
 	if l.selling(now) && now >= s.reservedUntil {
@@ -297,7 +297,7 @@ func (s *queueLeader) likely(l *Ledger, now Time) int64 {
 	showUp := min(1, float64(r.Orders+int64(len(s.refused))+5)/float64(r.Activated+20))
 	// The factor 2 and the 30 extra units are a margin for chance and for errors of the estimates.
 	// A user who leaves too early loses more than a user who waits in vain.
-	return int64(min(float64(2*(l.available+l.held)+30)/(showUp*s.paidShare(l, now)), maxStep))
+	return int64(min(float64(2*l.unsold()+30)/(showUp*s.paidShare(l, now)), maxStep))
 }
 
 // retriesTooSoon reports whether the user was refused for lack of stock within RetryIntervalMS.

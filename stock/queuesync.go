@@ -89,7 +89,7 @@ func (q *SyncQueue) fields(codec *Codec) {
 // answer merges a node's report and returns the state of the queue.
 func (q *SyncQueue) answer(a *Admission, l *Ledger, clock Time, _ *Flight) (Action, Outcome) {
 	state := &QueueState{
-		ThinkMS: l.spec.ThinkMS, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Units: l.available + l.held, Now: clock,
+		ThinkMS: l.spec.ThinkMS, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Units: l.unsold(), Now: clock,
 	}
 	if l.queue == nil {
 		return Reply, Outcome{Code: OK, Queue: state}
@@ -118,7 +118,7 @@ type QueueState struct {
 	Queue
 	ThinkMS           int32
 	OpensAt, ClosesAt Time
-	// Units counts the available and held units.
+	// Units counts the available and held units, less the shortfall.
 	Units int64
 	// A user with more than Likely users ahead will probably get no unit.
 	Likely int64

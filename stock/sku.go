@@ -59,6 +59,7 @@ type Availability struct {
 	SKU                   string
 	Frozen, Public        bool
 	Available, Held, Sold int64
+	Shortfall             int64
 	OpensAt, ClosesAt     Time
 	// Index is the log index of the last change.
 	Index uint64

@@ -266,8 +266,8 @@ func rows(models ...*model) []string {
 				null(o.ReturnedAt), null(o.ExpiresAt), str(o.Caller), int64(m.epoch)<<48 + int64(o.Version)}))
 		}
 		for _, s := range m.skus {
-			all = append(all, fmt.Sprint("sku ", []any{s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.Mode.String(), s.HoldTTLMS, s.LimitPerUser,
-				s.MaxQty, null(s.OpensAt), null(s.ClosesAt), 0, 0, int64(m.epoch)<<48 + int64(s.Version)}))
+			all = append(all, fmt.Sprint("sku ", []any{s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.SoldTotal, s.Shortfall,
+				s.Mode.String(), s.HoldTTLMS, s.LimitPerUser, s.MaxQty, null(s.OpensAt), null(s.ClosesAt), 0, 0, int64(m.epoch)<<48 + int64(s.Version)}))
 		}
 		m.mu.Unlock()
 	}
@@ -278,8 +278,8 @@ func rows(models ...*model) []string {
 const (
 	selectOrders = `select id, sku, user_id, qty, returned_qty, state, mode, idempotency_key, client_ref, payment_id,
 		created_at, confirmed_at, cancelled_at, expired_at, returned_at, expires_at, owner, version from orders`
-	selectSKUs = `select sku, stock, available, held, sold, mode, hold_ttl_ms, limit_per_user, max_qty, opens_at, closes_at, frozen, hot, version
-		from skus`
+	selectSKUs = `select sku, stock, available, held, sold, sold_total, shortfall, mode, hold_ttl_ms, limit_per_user, max_qty,
+		opens_at, closes_at, frozen, hot, version from skus`
 )
 
 // stored reads the sink's rows in the format of rows.

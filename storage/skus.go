@@ -8,7 +8,11 @@ var skuTable = &table{"skus", skuColumns()}
 
 // skuColumns returns the columns in the order of skuRow.
 func skuColumns() []column {
-	columns := []column{{"sku", text}, {"stock", integer}, {"available", integer}, {"held", integer}, {"sold", integer}}
+	// SKU.CountedAt has no column, because it can change without a new version.
+	columns := []column{
+		{"sku", text}, {"stock", integer}, {"available", integer}, {"held", integer}, {"sold", integer},
+		{"sold_total", integer}, {"shortfall", integer},
+	}
 	var zero stock.Spec
 	for _, s := range stock.SKUSettings() {
 		if s.Column {
@@ -22,7 +26,7 @@ func skuColumns() []column {
 
 // skuRow appends a SKU's values to r.
 func skuRow(r row, epoch uint16, sku *stock.SKU) row {
-	r = append(r, sku.SKU, sku.Stock, sku.Available, sku.Held, sku.Sold)
+	r = append(r, sku.SKU, sku.Stock, sku.Available, sku.Held, sku.Sold, sku.SoldTotal, sku.Shortfall)
 	for _, s := range stock.SKUSettings() {
 		if s.Column {
 			value, _ := settingValue(s, &sku.Spec)

@@ -191,6 +191,14 @@ groups:
           summary: "Holdfast {{ $labels.instance }}: a SKU is frozen: its counters do not add up"
           description: "An invariant of a SKU did not hold, and all changes of it are refused. Nothing more of it is sold."
           runbook: docs/monitoring.md#holdfastskubroken
+      - alert: HoldfastShortfall
+        expr: 'max by (job) (holdfast_actors_shortfall_skus) > 0'
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast: a SKU has a shortfall"
+          description: "A stock count found fewer units than are held or sold. Holds can still be paid."
+          runbook: docs/monitoring.md#holdfastshortfall
       - alert: HoldfastNodeUnreachable
         expr: 'max by (job) (holdfast_membership_nodes_unreachable) > 0'
         for: 2m

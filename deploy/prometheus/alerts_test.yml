@@ -649,6 +649,31 @@ tests:
       - alertname: HoldfastSKUBroken
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastShortfall fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_actors_shortfall_skus{job="holdfast", instance="n1", shard="1"}'
+        values: '0x10 1x30'
+    alert_rule_test:
+      - alertname: HoldfastShortfall
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+            exp_annotations:
+              summary: "Holdfast: a SKU has a shortfall"
+              description: "A stock count found fewer units than are held or sold. Holds can still be paid."
+              runbook: docs/monitoring.md#holdfastshortfall
+  - name: HoldfastShortfall does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_actors_shortfall_skus{job="holdfast", instance="n1", shard="1"}'
+        values: '1x10 0x30'
+    alert_rule_test:
+      - alertname: HoldfastShortfall
+        eval_time: 10m
+        exp_alerts: []
   - name: HoldfastNodeUnreachable fires
     interval: 30s
     input_series:

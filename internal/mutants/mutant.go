@@ -40,7 +40,9 @@ type mutant struct {
 	testDir, tests string
 }
 
-func all() []mutant { return slices.Concat(domain, actors, cluster, log, storageAndAPI, changeFeed) }
+func all() []mutant {
+	return slices.Concat(domain, actors, cluster, log, storageAndAPI, changeFeed, counts)
+}
 
 var (
 	tokenPattern = regexp.MustCompile(`//.*|\$?\w+|\S`)

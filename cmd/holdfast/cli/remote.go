@@ -112,7 +112,7 @@ func (r *remote) withHint(err error) error {
 	case client.CodeOf(err) == "route_not_found":
 		return fmt.Errorf("%w Is %s the %s listener? Check %s", err, addr, listener, flag)
 	case client.CodeOf(err) == "sku_exists":
-		return fmt.Errorf("%w Use 'holdfast sku update' or 'holdfast sku adjust'", err)
+		return fmt.Errorf("%w Use 'holdfast sku update', 'holdfast sku count' or 'holdfast sku adjust'", err)
 	}
 	return err
 }

@@ -149,9 +149,10 @@ func exactly(names ...string) cobra.PositionalArgs {
 
 // flagHints explain flags that users expect a command to have.
 var flagHints = map[string]string{
-	"holdfast sku update --stock": "the stock is not a setting; add or remove units with 'holdfast sku adjust'",
+	"holdfast sku update --stock": "the stock is not a setting; set it with 'holdfast sku count', or add units with 'holdfast sku adjust'",
 	"holdfast sku update --mode":  "the mode cannot be changed; create another SKU",
-	"holdfast sku adjust --stock": "pass the change of the stock with --delta",
+	"holdfast sku adjust --stock": "pass the change of the stock with --delta, or set it with 'holdfast sku count'",
+	"holdfast sku count --stock":  "pass the counted units with --on-hand",
 }
 
 var otherAddrFlag = map[string]string{"addr": "admin-addr", "admin-addr": "addr"}

@@ -13,13 +13,13 @@ import (
 func (a *app) skuCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
 	cmd := groupCommand("sku", "Create and manage SKUs", "  holdfast sku create sneaker --stock 500 --limit-per-user 1",
-		a.createCommand(r), a.updateCommand(r), a.adjustCommand(r), a.skuListCommand(r))
+		a.createCommand(r), a.updateCommand(r), a.adjustCommand(r), a.countCommand(r), a.skuListCommand(r))
 	var reason string
 	add := func(name, short string, call func(*client.Client, context.Context, string) (client.SKU, error)) *pflag.FlagSet {
 		sub := &cobra.Command{
 			Use: name + " SKU", Short: short, Example: "  holdfast sku " + name + " sneaker", Args: exactly("SKU"),
 			RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
-				return a.printSKU(call(c.WithReason(reason), ctx, args[0]))
+				return a.printCountedSKU(call(c.WithReason(reason), ctx, args[0]))
 			}),
 		}
 		cmd.AddCommand(sub)
@@ -164,12 +164,13 @@ func (a *app) skuListCommand(r *remote) *cobra.Command {
 // skuJSON is a SKU with times in the API's format.
 type skuJSON struct {
 	client.SKU
-	OpensAt  *apiTime `json:"opens_at"`
-	ClosesAt *apiTime `json:"closes_at"`
+	OpensAt   *apiTime `json:"opens_at"`
+	ClosesAt  *apiTime `json:"closes_at"`
+	CountedAt apiTime  `json:"counted_at"`
 }
 
 func newSKUJSON(s client.SKU) skuJSON {
-	return skuJSON{s, (*apiTime)(s.OpensAt), (*apiTime)(s.ClosesAt)}
+	return skuJSON{s, (*apiTime)(s.OpensAt), (*apiTime)(s.ClosesAt), apiTime(s.CountedAt)}
 }
 
 type skuPageJSON struct {
@@ -196,6 +197,13 @@ func skuTable(skus ...client.SKU) table {
 }
 
 func (a *app) printSKU(s client.SKU, err error) error {
+	if s.Shortfall > 0 {
+		return a.printCountedSKU(s, err)
+	}
+	return a.printSKUWith(s, err)
+}
+
+func (a *app) printSKUWith(s client.SKU, err error, more ...table) error {
 	if err != nil {
 		return err
 	}
@@ -207,5 +215,5 @@ func (a *app) printSKU(s client.SKU, err error) error {
 	if len(other.head) > 0 {
 		tables = append(tables, other)
 	}
-	return a.print(newSKUJSON(s), tables...)
+	return a.print(newSKUJSON(s), append(tables, more...)...)
 }

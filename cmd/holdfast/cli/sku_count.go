@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast/client"
+)
+
+func (a *app) countCommand(r *remote) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "count SKU", Short: "Set the stock from an absolute count", Args: exactly("SKU"),
+		Example: `  holdfast sku count sneaker --on-hand 80
+  holdfast sku count sneaker --on-hand 80 --sold-seen 10 --counted-at 2030-01-31T10:00:00Z`,
+		Long: `Set the stock from an absolute count. Sales that the count has not seen and held units are
+subtracted, so it is safe during a sale. The later count wins.`,
+	}
+	f := cmd.Flags()
+	onHand := f.Int64("on-hand", 0, "units that belong to no known sale, held units included (required)")
+	soldSeen := f.Int64("sold-seen", 0, "the SKU's sold_total that was booked before the count (default: the current one)")
+	countedAt := f.String("counted-at", "", "time of the count, RFC 3339 (default: now)")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		at, err := optionalTime("counted-at", *countedAt)
+		switch {
+		case err != nil:
+			return err
+		case !f.Changed("on-hand") || *onHand < 0:
+			return usagef("--on-hand is missing or negative")
+		case *soldSeen < 0:
+			return usagef("--sold-seen must not be negative")
+		}
+		current, err := c.SKU(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		count := client.Count{OnHand: *onHand, SoldSeen: current.SoldTotal, CountedAt: timeAfter(current.CountedAt)}
+		if at != nil {
+			count.CountedAt = *at
+		}
+		if f.Changed("sold-seen") {
+			count.SoldSeen = *soldSeen
+		} else if at != nil && current.SoldTotal > 0 {
+			a.note("Without --sold-seen, the count is taken to include all %d units sold until now.", current.SoldTotal)
+		}
+		return a.printCountedSKU(c.CountSKU(ctx, args[0], count))
+	})
+	return cmd
+}
+
+// timeAfter returns the current time, or else the first time after last. A count that is made now
+// is the later one, even if this machine's clock is behind the cluster's.
+func timeAfter(last time.Time) time.Time {
+	if now := time.Now(); now.UnixMilli() > last.UnixMilli() {
+		return now
+	}
+	return last.Add(time.Millisecond)
+}
+
+// printCountedSKU is like printSKU, but adds what the next count needs.
+func (a *app) printCountedSKU(s client.SKU, err error) error {
+	counts := newTable("SOLD TOTAL", "SHORTFALL", "COUNTED AT")
+	counts.add(s.SoldTotal, s.Shortfall, &s.CountedAt)
+	return a.printSKUWith(s, err, counts)
+}

@@ -1,0 +1,19 @@
+package mutants
+
+// counts lists the bugs of stock counts and of the command Upsert.
+var counts = []mutant{
+	{"count-ignores-unseen-sales", "a count puts units on sale again that were sold since",
+		"stock", "c.OnHand - (l.counts.SoldTotal - c.SoldSeen) - l.held", "c.OnHand - l.held", "stock", "TestCountSubtracts"},
+	{"stale-count-wins", "a delayed count undoes a later one",
+		"stock", "case c.At <= l.counts.CountedAt:", "case false:", "stock", "TestCountSubtracts"},
+	{"count-undoes-adjustment", "a count from before an adjustment undoes it",
+		"stock", "l.counts.CountedAt = max(l.counts.CountedAt, l.now)", "", "stock", "TestCountSubtracts"},
+	{"restock-forgets-shortfall", "a cancellation puts units on sale that do not exist",
+		"stock", "missing := min(units, l.counts.Shortfall)", "missing := int64(0)", "stock", "TestReturnedUnitsLower"},
+	{"restore-forgets-last-count", "a restored replica refuses a count that the others repeat",
+		"stock", "l.allocTables() l.maybeSold,", "l.counts.LastAt = 0; l.allocTables(); l.maybeSold,", "stock", "TestCatalogue$"},
+	{"unchanged-retry-skips-log", "the delayed copy of a batch item undoes a later change",
+		"stock", "(changes || c.Retry)", "changes", "stock", "TestUnchangedRetry"},
+	{"count-reserves-nothing", "orders for units that a count removes flood the log",
+		"stock", "if count == nil { return claim{} }", "if count != nil { return claim{} }", "stock", "TestAdmissionReservesTheReduction"},
+}
