@@ -2376,7 +2376,7 @@ components:
         node: {type: string}
         sink:
           type: string
-          description: sqlite, postgres or none.
+          description: sqlite, postgres, mysql or none.
         index: {$ref: '#/components/schemas/Count', description: Last durable log index.}
         lag_orders: {$ref: '#/components/schemas/Count'}
         lag_ms: {$ref: '#/components/schemas/Count'}

@@ -213,9 +213,9 @@ func (c *Config) load() load.Config {
 func redact(text string) string {
 	u, err := url.Parse(text)
 	switch {
-	case err == nil && !strings.HasPrefix(u.Scheme, "postgres"):
+	case err == nil && !storage.SharedSink(text):
 		return u.Redacted()
-	case err == nil || strings.Contains(text, "@"):
+	case storage.SharedSink(text) || strings.Contains(text, "@"):
 		return storage.RedactSink(text)
 	}
 	return text

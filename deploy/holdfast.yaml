@@ -51,7 +51,7 @@
 
 # --- Database and change feed ---
 
-# order database: sqlite, none or postgres://USER@HOST:PORT/DATABASE
+# order database: sqlite, none, postgres://USER@HOST:PORT/DATABASE or mysql://...
 #sink: sqlite
 
 # take over a database written by another cluster

@@ -58,7 +58,7 @@ type Config struct {
 	Shards    int
 	Retention time.Duration
 
-	Sink         string // "sqlite", "none" or a postgres:// URL, which may contain a password
+	Sink         string // "sqlite", "none" or a URL, which may contain a password
 	AdoptSink    bool   // take over a sink that another cluster wrote
 	FlushBacklog int64  // unflushed orders above which the node reports a backlog
 	Refusals     string // "strict", or "fast" to refuse without a leadership check (R9)

@@ -157,10 +157,7 @@ func (n *Node) flushStatus() map[uint32]storage.Status {
 // report returns the progress of the local replicas for the status exchange between nodes.
 func (n *Node) report() (all []membership.ReplicaProgress) {
 	flushing := n.flushStatus()
-	sink := n.cfg.Sink
-	if storage.SharedSink(sink) {
-		sink = "postgres"
-	}
+	sink := storage.SinkName(n.cfg.Sink)
 	for id, r := range n.gateway.Replicas() {
 		group, settings := n.groups.Group(id), r.Settings()
 		if group == nil {

@@ -40,14 +40,18 @@ type RefundRow struct {
 	RefundedAt                        int64
 }
 
-// beginRead starts a read-only transaction on a SQLite path or a postgres:// URL.
+func connectOnce(ctx context.Context, sink, application string) (serverConn, error) {
+	connect, err := parseServer(sink)
+	if err != nil {
+		return nil, err
+	}
+	return connect(ctx, application)
+}
+
+// beginRead starts a read-only transaction on a SQLite path or a server's URL.
 func beginRead(ctx context.Context, sink, sqliteMode string) (db dialect, err error) {
-	if isPostgres(sink) {
-		var server *pgx.ConnConfig
-		server, err = parsePostgres(sink)
-		if err == nil {
-			db, err = connectPostgres(ctx, server, "holdfast audit")
-		}
+	if SharedSink(sink) {
+		db, err = connectOnce(ctx, sink, "holdfast audit")
 	} else {
 		var file *sqliteFile
 		file, err = newSQLiteFile(sink)
@@ -64,7 +68,7 @@ func beginRead(ctx context.Context, sink, sqliteMode string) (db dialect, err er
 	return db, nil
 }
 
-// OpenAudit takes a snapshot of a SQLite path or a postgres:// URL.
+// OpenAudit takes a snapshot of a SQLite path or a server's URL.
 func OpenAudit(ctx context.Context, sink string) (*Audit, error) {
 	db, err := beginRead(ctx, sink, readOnly)
 	if err != nil {
@@ -94,7 +98,7 @@ func (a *Audit) Orders(ctx context.Context) iter.Seq2[OrderRow, error] {
 func (a *Audit) Totals(ctx context.Context) iter.Seq2[Total, error] {
 	return scanRows(ctx, a.db, func(r *Total) []any {
 		return []any{&r.SKU, &r.State, &r.Orders, &r.Units, &r.ReturnedUnits}
-	}, `select sku, state, count(*), cast(sum(qty) as bigint), cast(sum(returned_qty) as bigint)
+	}, `select sku, state, count(*), sum(qty), sum(returned_qty)
 		from {schema}.orders group by sku, state order by sku, state`)
 }
 
@@ -163,14 +167,20 @@ type SinkReport struct {
 	OtherCluster  string // id of another cluster that wrote the tables, or ""
 	Unread        bool   // SQLite: a leftover -wal file holds changes that the probe did not read
 
-	// PostgreSQL only.
-	Server, Role, Schema                     string
-	SynchronousCommit, Fsync, FullPageWrites string
-	ReadOnly                                 bool
-	Missing                                  []string      // grant statements that the role needs
-	RoundTrip                                time.Duration // minimum of several measurements
+	// Shared sinks only.
+	Server, Role, Schema string
+	ReadOnly             bool
+	Missing              []string      // grant statements that the role needs
+	RoundTrip            time.Duration // minimum of several measurements
 	// Connections left for the server, the role and the database. -1 means unlimited.
 	Free, UnderLimit, UnderDatabaseLimit int
+
+	// PostgreSQL only.
+	SynchronousCommit, Fsync, FullPageWrites string
+
+	// MySQL only.
+	FlushLogAtCommit string // innodb_flush_log_at_trx_commit
+	UnsyncedBinlog   bool   // the binary log is on, and sync_binlog is not 1
 }
 
 // ProbeSQLite inspects a SQLite sink without creating or changing any file. inUse must be true if a
@@ -195,28 +205,17 @@ func ProbeSQLite(ctx context.Context, path, clusterID string, inUse bool) (SinkR
 	return r, errors.Join(db.wrap("inspect", err), db.Close())
 }
 
-// ProbeSink inspects a PostgreSQL sink without writing. clusterID is "" for a new cluster.
+// ProbeSink inspects a shared sink without writing. clusterID is "" for a new cluster.
 func ProbeSink(ctx context.Context, sink, clusterID string) (r SinkReport, err error) {
-	server, err := parsePostgres(sink)
+	db, err := connectOnce(ctx, sink, "holdfast doctor")
 	if err != nil {
 		return r, err
 	}
-	db, err := connectPostgres(ctx, server, "holdfast doctor")
-	if err != nil {
-		return r, err
-	}
-	r.Where = db.location
-	err = db.beginSnapshot(ctx)
-	if err == nil {
-		err = r.probeServer(ctx, db)
-	}
-	if err == nil {
-		err = r.probeTables(ctx, db, clusterID)
-	}
+	err = db.probe(ctx, &r, clusterID)
 	return r, errors.Join(db.wrap("inspect", err), db.Close())
 }
 
-func (r *SinkReport) probeServer(ctx context.Context, db *postgresConn) error {
+func (r *SinkReport) measureRoundTrip(ctx context.Context, db dialect) error {
 	for i := range 5 {
 		start := time.Now()
 		if err := db.exec(ctx, "select 1"); err != nil {
@@ -226,6 +225,24 @@ func (r *SinkReport) probeServer(ctx context.Context, db *postgresConn) error {
 			r.RoundTrip = took
 		}
 	}
+	return nil
+}
+
+func (c *postgresConn) probe(ctx context.Context, r *SinkReport, clusterID string) error {
+	r.Where = c.location
+	if err := c.beginSnapshot(ctx); err != nil {
+		return err
+	}
+	if err := r.measureRoundTrip(ctx, c); err != nil {
+		return err
+	}
+	if err := r.probeServer(ctx, c); err != nil {
+		return err
+	}
+	return r.probeTables(ctx, c, clusterID)
+}
+
+func (r *SinkReport) probeServer(ctx context.Context, db *postgresConn) error {
 	// pg_stat_activity hides the details of other roles' sessions, so they are counted by database.
 	const query = `select current_setting('server_version'), current_user, coalesce(current_schema(), ''),
 		current_setting('synchronous_commit'), current_setting('fsync'), current_setting('full_page_writes'),
@@ -271,7 +288,7 @@ func (r *SinkReport) probeTables(ctx context.Context, db *postgresConn, clusterI
 	case r.SchemaVersion == 0:
 		grants = append(grants, grant{"create", "schema", r.Schema, "schema " + db.schema})
 	default:
-		for _, t := range postgresTables {
+		for _, t := range serverTables {
 			onTable(t.name, "select", "insert", "update")
 		}
 	}

@@ -7,10 +7,11 @@ import (
 	"testing"
 
 	"holdfast/stock"
+	"holdfast/storage/mysqltest"
 	"holdfast/storage/pgtest"
 )
 
-// BenchmarkWrite measures durable inserts and updates in both dialects.
+// BenchmarkWrite measures inserts and updates in each dialect.
 func BenchmarkWrite(b *testing.B) {
 	b.Run("sink=sqlite", func(b *testing.B) {
 		benchmarkWrites(b, func(b *testing.B) string { return filepath.Join(b.TempDir(), "orders.db") })
@@ -21,6 +22,9 @@ func BenchmarkWrite(b *testing.B) {
 			_, sink := server.Schema(b)
 			return sink
 		})
+	})
+	b.Run("sink=mysql-without-fsync", func(b *testing.B) {
+		benchmarkWrites(b, func(b *testing.B) string { return mysqlURL(b) })
 	})
 }
 
@@ -76,6 +80,11 @@ func benchmarkWrite(b *testing.B, target string, n int, skus uint64, fresh bool)
 func size(b *testing.B, sink string) int64 {
 	if isPostgres(sink) {
 		return pgtest.Rows(b, sink, "select pg_total_relation_size('orders')")[0][0].(int64)
+	}
+	if isMySQL(sink) {
+		run(b, sink, "analyze table orders")
+		const query = "select cast(data_length as signed) from information_schema.tables where table_schema = database() and table_name = 'orders'"
+		return mysqltest.Rows(b, sink, query)[0][0].(int64)
 	}
 	info, err := os.Stat(sink)
 	if err != nil {

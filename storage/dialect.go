@@ -10,16 +10,17 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
-// dialect is a connection to SQLite (sqliteConn) or PostgreSQL (postgresConn).
+// dialect is a connection to SQLite (sqliteConn), PostgreSQL (postgresConn) or MySQL (mysqlConn).
 type dialect interface {
 	// schemaVersion returns 0 if the tables do not exist yet. It returns ErrForeignFile,
 	// ErrNewerSchema or ErrOldSchema if the database must not be used. Call it in a transaction,
 	// or call setUp, before using a table.
 	schemaVersion(ctx context.Context) (int, error)
 	// setUp configures the connection for writing. It then creates missing tables and calls
-	// claim, in one transaction that excludes other calls of setUp.
+	// claim in a transaction, while it excludes other calls of setUp.
 	setUp(ctx context.Context, cfg *Config, claim func() error) error
 	// transaction commits durably if do returns nil.
 	transaction(ctx context.Context, do func() error) error
@@ -32,14 +33,38 @@ type dialect interface {
 	// Close rolls back an open transaction.
 	Close() error
 
-	// These are implemented by sqlConn.
+	// These have a default in sqlConn.
+	claimTerm(ctx context.Context, term uint64, shard uint32, cluster string) (version, error)
+	extendTimeout(ctx context.Context, d time.Duration) error
 	exec(ctx context.Context, query string, args ...any) error
 	query(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 	queryRow(ctx context.Context, query string, args ...any) *sql.Row
 	wrap(action string, err error) error
 }
 
-// sqlConn is the common part of both dialects. It replaces {schema} in statements, so that a table
+// serverConn is a dialect whose database is shared by all nodes.
+type serverConn interface {
+	dialect
+	// probe fills in the report without writing to the database.
+	probe(ctx context.Context, r *SinkReport, clusterID string) error
+}
+
+// connector opens a connection. application labels it in PostgreSQL's list of sessions.
+type connector func(ctx context.Context, application string) (serverConn, error)
+
+// parseServer parses the URL of a shared sink.
+func parseServer(sink string) (connector, error) {
+	if isMySQL(sink) {
+		server, err := parseMySQL(sink)
+		return func(ctx context.Context, _ string) (serverConn, error) { return server.connect(ctx) }, err
+	}
+	server, err := parsePostgres(sink)
+	return func(ctx context.Context, application string) (serverConn, error) {
+		return connectPostgres(ctx, server, application)
+	}, err
+}
+
+// sqlConn is the common part of all dialects. It replaces {schema} in statements, so that a table
 // of the same name elsewhere on PostgreSQL's search path is never used.
 type sqlConn struct {
 	pool     *sql.DB // holds only conn
@@ -48,6 +73,16 @@ type sqlConn struct {
 	schema   string // quoted
 	// uninterruptible makes statements ignore cancellation.
 	uninterruptible bool
+	// rebind, if set, translates the parameters $1, $2, ... for a driver that lacks them.
+	rebind func(query string, args []any) (string, []any)
+}
+
+// translate returns a statement and its arguments in the form that the driver accepts.
+func (c *sqlConn) translate(query string, args []any) (string, []any) {
+	if c.rebind != nil {
+		query, args = c.rebind(query, args)
+	}
+	return c.qualify(query), args
 }
 
 func (c *sqlConn) qualify(query string) string {
@@ -63,17 +98,33 @@ func (c *sqlConn) context(ctx context.Context) context.Context {
 
 // exec runs one statement, or several separated by semicolons if there are no arguments.
 func (c *sqlConn) exec(ctx context.Context, query string, args ...any) error {
-	_, err := c.conn.ExecContext(c.context(ctx), c.qualify(query), args...)
+	query, args = c.translate(query, args)
+	_, err := c.conn.ExecContext(c.context(ctx), query, args...)
 	return err
 }
 
 func (c *sqlConn) query(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
-	return c.conn.QueryContext(c.context(ctx), c.qualify(query), args...)
+	query, args = c.translate(query, args)
+	return c.conn.QueryContext(c.context(ctx), query, args...)
 }
 
 func (c *sqlConn) queryRow(ctx context.Context, query string, args ...any) *sql.Row {
-	return c.conn.QueryRowContext(c.context(ctx), c.qualify(query), args...)
+	query, args = c.translate(query, args)
+	return c.conn.QueryRowContext(c.context(ctx), query, args...)
 }
+
+// claimTerm locks a shard's cursor, raises its term and returns its position. It returns
+// sql.ErrNoRows if the cursor belongs to a later term or another cluster.
+func (c *sqlConn) claimTerm(ctx context.Context, term uint64, shard uint32, cluster string) (at version, err error) {
+	const lock = "update {schema}.cursor set term = $1 " +
+		"where shard = $2 and term <= $1 and cluster_id = $3 returning log_index"
+	err = c.queryRow(ctx, lock, term, shard, cluster).Scan(&at)
+	return at, err
+}
+
+// extendTimeout lets each further statement of the transaction run for d. Only PostgreSQL has such
+// a limit on the server.
+func (c *sqlConn) extendTimeout(context.Context, time.Duration) error { return nil }
 
 func (c *sqlConn) runTransaction(ctx context.Context, begin string, do func() error) error {
 	if err := c.exec(ctx, begin); err != nil {

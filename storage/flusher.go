@@ -3,8 +3,8 @@
 //
 // A Flusher runs one loop per shard (start reading at shardFlusher). The loop reads the rows that
 // changed after the shard's cursor from a Source. It writes the rows and the new cursor to a Sink
-// in one transaction (sqlSession.Write). The SQL sink has two dialects: a SQLite file per node, or
-// one PostgreSQL database that each shard's leader writes.
+// in one transaction (sqlSession.Write). The SQL sink has three dialects: a SQLite file per node,
+// or one PostgreSQL or MySQL database that each shard's leader writes.
 //
 // Invariants (R26: rows and cursor share a transaction; R27: only flushed orders leave memory):
 //   - The sink contains every change at or below its cursor, except for a reported Gap.
@@ -32,7 +32,7 @@ import (
 
 // Config configures a Flusher. Zero values select the defaults.
 type Config struct {
-	Sink string // "sqlite" (default), "none" or a postgres:// URL
+	Sink string // "sqlite" (default), "none", or a postgres:// or mysql:// URL
 	Path string // of the SQLite file; its directory must exist
 	// Database replaces the named sink in simulations. Sink still determines whether it is shared.
 	Database Sink
@@ -63,7 +63,7 @@ type Config struct {
 	backlogAge         time.Duration // like BacklogOrders, for the age of the oldest change
 	maxWALBytes        int64         // SQLite only; see sqliteConn.limitWAL
 	lockTimeout        time.Duration
-	statementTimeout   time.Duration // PostgreSQL only; also bounds a whole transaction
+	statementTimeout   time.Duration // shared sinks only; also bounds a whole transaction
 	openTimeout        time.Duration // how long Open waits for the first contact with the sink
 	closeGrace         time.Duration // how long Close waits for cancelled shards
 }

@@ -128,7 +128,7 @@ func fillAndWipe(t *testing.T, sink string, m *model) {
 	t.Helper()
 	mustClose(t, mustOpen(t, config(sink, m)))
 	requireSame(t, sink, m)
-	if isPostgres(sink) {
+	if SharedSink(sink) {
 		run(t, sink, "drop table orders, skus, refunds, cursor, holdfast_schema")
 		return
 	}

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"holdfast/internal/waittest"
-	"holdfast/storage/pgtest"
 )
 
 var handovers = flag.Int("handovers", 8, "how often leadership goes to the other node in tests of a shared database")
@@ -62,10 +61,13 @@ func (g *gate) pass(now step, _ *sqlSession) error {
 // At each leader change, a transaction of the old leader is suspended and finishes last. No row,
 // cursor or term may move backwards.
 func TestLeaderChangesNeverRegressSharedSink(t *testing.T) {
-	sink := schemaURL(t)
+	leaderChangesNeverRegress(t, schemaURL(t), regressionTriggers)
+}
+
+func leaderChangesNeverRegress(t *testing.T, sink string, triggers []string) {
 	m := newModel(60, 1)
 	mustClose(t, mustOpen(t, config(sink, newModel(60, 1)))) // creates the tables
-	run(t, sink, regressionTriggers...)
+	run(t, sink, triggers...)
 	rng := rand.New(rand.NewPCG(60, 60))
 	var terms [2]fakeTerm
 	var gates [2]gate
@@ -110,8 +112,10 @@ func TestLeaderChangesNeverRegressSharedSink(t *testing.T) {
 }
 
 // The cursor has not moved, so only the term can reject this transaction.
-func TestALateTransactionFailsByItsTerm(t *testing.T) {
-	sink, m := schemaURL(t), newModel(61, 1)
+func TestALateTransactionFailsByItsTerm(t *testing.T) { lateTransactionFails(t, schemaURL(t)) }
+
+func lateTransactionFails(t *testing.T, sink string) {
+	m := newModel(61, 1)
 	m.change(20)
 	batch, err := m.Changes(t.Context(), 0, 1000)
 	if err != nil {
@@ -127,8 +131,10 @@ func TestALateTransactionFailsByItsTerm(t *testing.T) {
 	}
 }
 
-func TestTransactionAbortsWhenTermEnds(t *testing.T) {
-	sink, m := schemaURL(t), newModel(62, 1)
+func TestTransactionAbortsWhenTermEnds(t *testing.T) { abortsWhenTermEnds(t, schemaURL(t)) }
+
+func abortsWhenTermEnds(t *testing.T, sink string) {
+	m := newModel(62, 1)
 	for at := stepLocked; at < stepCursor; at++ {
 		m.change(20)
 		var term fakeTerm
@@ -143,7 +149,7 @@ func TestTransactionAbortsWhenTermEnds(t *testing.T) {
 			return nil
 		})
 		waittest.Until(t, "left to the other node", func() bool { return f.Status()[0].Remote })
-		if cursor := pgtest.Rows(t, sink, "select log_index from cursor"); !slices.Equal(cursorsOf(cursor), []int64{0}) {
+		if cursor := serverRows(t, sink, "select log_index from cursor"); !slices.Equal(cursorsOf(cursor), []int64{0}) {
 			t.Errorf("step %d: cursor at %v after the term was over", at, cursor)
 		}
 		if s := f.Status()[0]; s.Err != nil || m.lastFlushed() != 0 {

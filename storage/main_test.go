@@ -12,14 +12,16 @@ import (
 
 	"holdfast/internal/longtest"
 	"holdfast/internal/racetest"
+	"holdfast/storage/mysqltest"
 	"holdfast/storage/pgtest"
 )
 
-// suite stops the shared PostgreSQL server before the leak check.
+// suite stops the shared database servers before the leak check.
 type suite struct{ *testing.M }
 
 func (s suite) Run() int {
 	defer pgtest.StopShared()
+	defer mysqltest.StopShared()
 	return s.M.Run()
 }
 

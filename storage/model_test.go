@@ -8,13 +8,16 @@ import (
 	"math/rand/v2"
 	"net/url"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
+	"holdfast/storage/mysqltest"
 	"holdfast/storage/pgtest"
 )
 
@@ -292,8 +295,8 @@ func stored(t testing.TB, sink string) []string {
 
 func dump(t testing.TB, sink, prefix, query string) (all []string) {
 	t.Helper()
-	if isPostgres(sink) {
-		for _, row := range pgtest.Rows(t, sink, query) {
+	if SharedSink(sink) {
+		for _, row := range serverRows(t, sink, query) {
 			all = append(all, fmt.Sprint(prefix, row))
 		}
 		return all
@@ -325,6 +328,19 @@ func dump(t testing.TB, sink, prefix, query string) (all []string) {
 	return all
 }
 
+func serverRows(t testing.TB, sink, query string) [][]any {
+	t.Helper()
+	if isMySQL(sink) {
+		return mysqltest.Rows(t, sink, quoteCursor(query))
+	}
+	return pgtest.Rows(t, sink, query)
+}
+
+// quoteCursor quotes a table name that is a reserved word in MySQL.
+func quoteCursor(statement string) string {
+	return regexp.MustCompile(`\bcursor\b`).ReplaceAllString(statement, "`cursor`")
+}
+
 // other opens an independent connection.
 func other(t testing.TB, path string) *sql.DB {
 	t.Helper()
@@ -340,6 +356,14 @@ func run(t testing.TB, sink string, statements ...string) {
 	t.Helper()
 	if isPostgres(sink) {
 		pgtest.Exec(t, sink, statements...)
+		return
+	}
+	if isMySQL(sink) {
+		var quoted []string
+		for _, statement := range statements {
+			quoted = append(quoted, quoteCursor(statement))
+		}
+		mysqltest.Exec(t, sink, quoted...)
 		return
 	}
 	db := other(t, sink)
@@ -368,6 +392,15 @@ func requireSame(t testing.TB, sink string, models ...*model) {
 func overSinks(t *testing.T, test func(t *testing.T, sink string)) {
 	t.Run("sqlite", func(t *testing.T) { test(t, dbPath(t)) })
 	t.Run("postgres", func(t *testing.T) { test(t, schemaURL(t)) })
+	t.Run("mysql", func(t *testing.T) {
+		longtest.Skip(t, "a third dialect; mysql_test.go has the short tests")
+		test(t, mysqlURL(t))
+	})
+}
+
+func mysqlURL(t testing.TB) string {
+	_, sink := mysqltest.Shared(t).Schema(t)
+	return sink
 }
 
 func schemaURL(t testing.TB) string {
@@ -375,14 +408,14 @@ func schemaURL(t testing.TB) string {
 	return sink
 }
 
-// config uses short intervals. sink is a path or a PostgreSQL URL.
+// config uses short intervals. sink is a path or a URL.
 func config(sink string, models ...*model) Config {
 	c := Config{
 		Path: sink, ClusterID: "cluster-a", Term: func(uint32) uint64 { return 1 },
 		pollInterval: time.Millisecond, idleInterval: 5 * time.Millisecond, retryMin: time.Millisecond, retryMax: 20 * time.Millisecond,
 		lockTimeout: 20 * time.Millisecond, batchRows: 64, openTimeout: waittest.Patience, closeGrace: waittest.Patience,
 	}
-	if isPostgres(sink) {
+	if SharedSink(sink) {
 		c.Sink, c.Path, c.lockTimeout = sink, "", 100*time.Millisecond
 	}
 	for i, m := range models {

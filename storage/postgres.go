@@ -17,9 +17,6 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 )
 
-// postgresTables are the tables of a schema, besides holdfast_schema.
-var postgresTables = []*table{orderTable, skuTable, refundTable, cursorTable}
-
 // SQLSTATE codes.
 const (
 	undefinedTable        = "42P01"
@@ -145,7 +142,7 @@ func (c *postgresConn) schemaVersion(ctx context.Context) (int, error) {
 	if err := checkSchema(schema); err != nil {
 		return 0, err
 	}
-	if tables != len(postgresTables) {
+	if tables != len(serverTables) {
 		return 0, fmt.Errorf("%w: schema %q has only %d of the tables orders, skus, refunds and cursor",
 			ErrForeignFile, name, tables)
 	}
@@ -221,8 +218,8 @@ func (c *postgresConn) createTables(ctx context.Context) error {
 		"create table {schema}.holdfast_schema (version bigint primary key)",
 		fmt.Sprintf("insert into {schema}.holdfast_schema (version) values (%d)", currentSchema),
 	}
-	for _, t := range postgresTables {
-		script = append(script, t.createSQL("bigint"))
+	for _, t := range serverTables {
+		script = append(script, t.createSQL("bigint", "text"))
 	}
 	return c.exec(ctx, strings.Join(script, "; "))
 }
@@ -235,6 +232,10 @@ func (c *postgresConn) transaction(ctx context.Context, do func() error) error {
 
 func (c *postgresConn) beginSnapshot(ctx context.Context) error {
 	return c.exec(ctx, "begin isolation level repeatable read read only"+c.prologue)
+}
+
+func (c *postgresConn) extendTimeout(ctx context.Context, d time.Duration) error {
+	return c.exec(ctx, "set local statement_timeout = "+milliseconds(d))
 }
 
 // upsert copies the rows to a temporary table and merges them from there. Merging in key order

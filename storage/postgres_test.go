@@ -164,14 +164,18 @@ func TestARoleWithASchemaOfItsOwn(t *testing.T) {
 func TestPasswordsAreNeverShown(t *testing.T) {
 	server := pgtest.Shared(t)
 	closed := pgtest.At("127.0.0.1:1", "postgres", pgtest.Password, "postgres")
-	for name, sink := range map[string]string{
+	passwordsAreNeverShown(t, map[string]string{
 		"no server":       closed,
 		"no database":     server.URL("nowhere"),
 		"no schema":       server.URL("postgres", "search_path", "nowhere"),
 		"wrong password":  strings.Replace(server.URL("postgres"), pgtest.Password, pgtest.Password+"x", 1),
 		"wrong in params": pgtest.At(server.Addr(), "postgres", "", "postgres", "password", pgtest.Password+"x"),
 		"no parameter":    server.URL("postgres", "motto", pgtest.Password),
-	} {
+	})
+}
+
+func passwordsAreNeverShown(t *testing.T, sinks map[string]string) {
+	for name, sink := range sinks {
 		t.Run(name, func(t *testing.T) {
 			var log lockedBuffer
 			registry := prometheus.NewRegistry()
@@ -211,21 +215,25 @@ func (b *lockedBuffer) String() string {
 }
 
 func TestDroppedTablesAreNoticedAndRefilled(t *testing.T) {
+	droppedTablesAreRefilled(t, pgtest.Shared(t), "drop schema %s cascade")
+}
+
+func droppedTablesAreRefilled(t *testing.T, server testServer, drop string) {
+	_, admin := server.Schema(t)
 	for _, idle := range []bool{true, false} {
 		t.Run(fmt.Sprintf("idle=%t", idle), func(t *testing.T) {
-			server := pgtest.Shared(t)
 			name, sink := server.Schema(t)
 			m := newModel(11, 1)
 			f := mustOpen(t, config(sink, m))
 			m.change(50)
 			waittest.Until(t, "flushed", func() bool { return m.lastFlushed() == m.at() })
-			run(t, sink, "drop schema "+name+" cascade")
+			run(t, admin, fmt.Sprintf(drop, name))
 			if !idle {
 				m.change(50)
 			}
 			waittest.Until(t, "noticed", func() bool { return f.Status()[0].Err != nil })
 			m.change(50)
-			run(t, sink, "create schema "+name)
+			run(t, admin, "create schema "+name)
 			waittest.Until(t, "refilled", func() bool { return f.Status()[0].Err == nil && f.Status()[0].Index == m.at() })
 			requireSame(t, sink, m)
 			mustClose(t, f)
@@ -233,8 +241,10 @@ func TestDroppedTablesAreNoticedAndRefilled(t *testing.T) {
 	}
 }
 
-func TestRolledBackDatabaseIsRefilled(t *testing.T) {
-	sink, m := schemaURL(t), newModel(12, 1)
+func TestRolledBackDatabaseIsRefilled(t *testing.T) { rolledBackIsRefilled(t, schemaURL(t)) }
+
+func rolledBackIsRefilled(t *testing.T, sink string) {
+	m := newModel(12, 1)
 	f := mustOpen(t, config(sink, m))
 	m.change(50)
 	waittest.Until(t, "flushed", func() bool { return m.lastFlushed() == m.at() })
@@ -247,32 +257,33 @@ func TestRolledBackDatabaseIsRefilled(t *testing.T) {
 func TestALockedTableBlocksOnlyTheFlush(t *testing.T) {
 	for _, table := range []string{"orders", "skus", "cursor", "holdfast_schema"} {
 		t.Run(table, func(t *testing.T) {
-			sink, m := schemaURL(t), newModel(10, 1)
-			f := mustOpen(t, config(sink, m))
-			m.change(50)
-			waittest.Until(t, "flushed", func() bool { return m.lastFlushed() == m.at() })
-			locker := pgtest.Connect(t, sink)
-			for _, statement := range []string{"begin", "lock table " + table + " in access exclusive mode"} {
-				if _, err := locker.Exec(t.Context(), statement); err != nil {
-					t.Fatal(err)
+			sink := schemaURL(t)
+			lockBlocksOnlyTheFlush(t, sink, "lock timeout", func() func() {
+				release := pgtest.Lock(t, sink, table)
+				if table == "holdfast_schema" { // only read when connecting
+					cutAll(t, sink)
 				}
-			}
-			if table == "holdfast_schema" { // only read when connecting
-				cutAll(t, sink)
-			}
-			m.change(50)
-			waittest.Until(t, "the lock is reported", func() bool {
-				s := f.Status()[0]
-				return s.Err != nil && strings.Contains(s.Err.Error(), "lock timeout") && s.LagOrders > 0 && s.LagMS > 0
+				return release
 			})
-			if _, err := locker.Exec(t.Context(), "rollback"); err != nil {
-				t.Fatal(err)
-			}
-			waittest.Until(t, "flushed again", func() bool { return m.lastFlushed() == m.at() && f.Status()[0].Err == nil })
-			requireSame(t, sink, m)
-			mustClose(t, f)
 		})
 	}
+}
+
+func lockBlocksOnlyTheFlush(t *testing.T, sink, message string, lock func() (release func())) {
+	m := newModel(10, 1)
+	f := mustOpen(t, config(sink, m))
+	m.change(50)
+	waittest.Until(t, "flushed", func() bool { return m.lastFlushed() == m.at() })
+	release := lock()
+	m.change(50)
+	waittest.Until(t, "the lock is reported", func() bool {
+		s := f.Status()[0]
+		return s.Err != nil && strings.Contains(s.Err.Error(), message) && s.LagOrders > 0 && s.LagMS > 0
+	})
+	release()
+	waittest.Until(t, "flushed again", func() bool { return m.lastFlushed() == m.at() && f.Status()[0].Err == nil })
+	requireSame(t, sink, m)
+	mustClose(t, f)
 }
 
 func TestSessionIsReusedAfterLockTimeout(t *testing.T) {
@@ -283,18 +294,11 @@ func TestSessionIsReusedAfterLockTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, _ := session(t, config(sink, m))
-	locker := pgtest.Connect(t, sink)
-	for _, statement := range []string{"begin", "lock table orders in access exclusive mode"} {
-		if _, err := locker.Exec(t.Context(), statement); err != nil {
-			t.Fatal(err)
-		}
-	}
+	release := pgtest.Lock(t, sink, "orders")
 	if err := s.Write(t.Context(), Batch{Term: 2, Changes: changes}); err == nil || !s.(*sqlSession).db.reusableAfter(err) {
 		t.Fatalf("beside a lock: %v, reusable: %v", err, s.(*sqlSession).db.reusableAfter(err))
 	}
-	if _, err := locker.Exec(t.Context(), "rollback"); err != nil {
-		t.Fatal(err)
-	}
+	release()
 	if err := s.Write(t.Context(), Batch{Term: 2, Changes: changes}); err != nil {
 		t.Fatalf("after it: %v", err)
 	}
@@ -419,8 +423,10 @@ func TestOnlyTheLeaderWritesASharedSink(t *testing.T) {
 	}
 }
 
-func TestARowTheServerRefusesIsNotSkipped(t *testing.T) {
-	sink, m := schemaURL(t), newModel(27, 1)
+func TestARowTheServerRefusesIsNotSkipped(t *testing.T) { refusedRowIsNotSkipped(t, schemaURL(t)) }
+
+func refusedRowIsNotSkipped(t *testing.T, sink string) {
+	m := newModel(27, 1)
 	m.change(20)
 	f := mustOpen(t, config(sink, m))
 	waittest.Until(t, "flushed", func() bool { return m.lastFlushed() == m.at() })

@@ -17,7 +17,7 @@ const hidden = "xxxxx"
 // shownParams are the URL parameters that are safe to display. Any other may be a secret.
 var shownParams = map[string]bool{
 	"application_name": true, "connect_timeout": true, "search_path": true,
-	"sslmode": true, "sslrootcert": true, "target_session_attrs": true,
+	"sslmode": true, "sslrootcert": true, "target_session_attrs": true, "tls": true,
 }
 
 func isPostgres(sink string) bool {
@@ -39,7 +39,7 @@ func parsePostgres(sink string) (*pgx.ConnConfig, error) {
 	return cfg, nil
 }
 
-// sinkURL is a parsed PostgreSQL URL. net/url cannot parse a list of hosts with ports.
+// sinkURL is a server's URL. net/url cannot parse PostgreSQL's list of hosts with ports.
 type sinkURL struct {
 	scheme, user, hosts, path string
 	password                  *string // as written
@@ -86,7 +86,7 @@ func splitURL(sink string) (u sinkURL, err error) {
 
 // RedactSink returns a value of Config.Sink with its secrets hidden.
 func RedactSink(sink string) string {
-	if !isPostgres(sink) {
+	if !SharedSink(sink) {
 		if strings.ContainsAny(sink, ":@=") {
 			return hidden
 		}
@@ -94,7 +94,7 @@ func RedactSink(sink string) string {
 	}
 	u, err := splitURL(sink)
 	if err != nil {
-		return "postgres://" + hidden
+		return SinkName(sink) + "://" + hidden
 	}
 	shown := u.scheme + "://" + u.user
 	if u.password != nil {
@@ -117,7 +117,7 @@ func RedactSink(sink string) string {
 
 // Redacted reports whether RedactSink has removed a secret from sink, which makes it unusable.
 func Redacted(sink string) bool {
-	if !isPostgres(sink) {
+	if !SharedSink(sink) {
 		return sink == hidden
 	}
 	u, err := splitURL(sink)

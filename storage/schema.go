@@ -8,7 +8,7 @@ import (
 	"holdfast/stock"
 )
 
-// table describes a table for both dialects and for the page codec.
+// table describes a table for all dialects and for the page codec.
 type table struct {
 	name    string
 	columns []column // starts with the primary key; see key
@@ -45,7 +45,10 @@ var (
 	}}
 )
 
-// currentSchema is the version of the tables, in both dialects. Development builds wrote lower
+// serverTables are the tables of a shared sink, besides holdfast_schema.
+var serverTables = []*table{orderTable, skuTable, refundTable, cursorTable}
+
+// currentSchema is the version of the tables, in all dialects. Development builds wrote lower
 // versions.
 const currentSchema = 4
 
@@ -114,24 +117,30 @@ func (t *table) key() string {
 	return t.columns[0].name
 }
 
-func (t *table) createSQL(integerType string) string {
+func (t *table) createSQL(integerType, textType string) string {
+	types := strings.NewReplacer("integer", integerType, "text", textType)
 	var columns []string
 	for _, c := range t.columns {
-		columns = append(columns, c.name+" "+strings.Replace(c.kind, "integer", integerType, 1))
+		columns = append(columns, c.name+" "+types.Replace(c.kind))
 	}
 	return fmt.Sprintf("create table {schema}.%s (%s, primary key (%s))", t.name, strings.Join(columns, ", "), t.key())
+}
+
+// updated returns the expression for the column after an upsert, given those for the incoming and
+// the stored value.
+func (col *column) updated(incoming, kept string) string {
+	// Only a restore clears these columns, and the money has moved all the same.
+	if col.name == "payment_id" || col.name == "refunded_at" {
+		return fmt.Sprintf("coalesce(%s, %s)", incoming, kept)
+	}
+	return incoming
 }
 
 // upsertSQL returns the statement that writes the rows of source over lower versions only (R26).
 func (t *table) upsertSQL(source string) string {
 	var updates []string
 	for _, c := range t.columns[1:] {
-		value := "excluded." + c.name
-		// Only a restore clears these columns, and the money has moved all the same.
-		if c.name == "payment_id" || c.name == "refunded_at" {
-			value = fmt.Sprintf("coalesce(%s, kept.%s)", value, c.name)
-		}
-		updates = append(updates, c.name+" = "+value)
+		updates = append(updates, c.name+" = "+c.updated("excluded."+c.name, "kept."+c.name))
 	}
 	const format = "insert into {schema}.%s as kept (%s) %s on conflict (%s) do update set %s " +
 		"where excluded.version > kept.version"

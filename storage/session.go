@@ -10,18 +10,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"holdfast/stock"
 )
 
-// sqlSink is a SQLite file or a PostgreSQL database. Each session has its own connection, so the
+// sqlSink is a SQLite file or a database on a server. Each session has its own connection, so the
 // failure of one shard does not affect the others.
 type sqlSink struct {
 	cfg *Config
 	// Exactly one of file and server is set.
 	file   *sqliteFile
-	server *pgx.ConnConfig
+	server connector
 	// hook lets tests fail or suspend a transaction between two steps.
 	hook func(step, *sqlSession) error
 }
@@ -31,20 +29,15 @@ func newSQLSink(c *Config) (s *sqlSink, err error) {
 	switch {
 	case c.ClusterID == "":
 		err = fmt.Errorf("%w: ClusterID is missing", ErrConfig)
-	case isPostgres(c.Sink):
-		s.server, err = parsePostgres(c.Sink)
+	case SharedSink(c.Sink):
+		s.server, err = parseServer(c.Sink)
 	default:
 		s.file, err = newSQLiteFile(c.Path)
 	}
 	return s, err
 }
 
-func (k *sqlSink) Name() string {
-	if k.file != nil {
-		return "sqlite"
-	}
-	return "postgres"
-}
+func (k *sqlSink) Name() string { return SinkName(k.cfg.Sink) }
 
 func (k *sqlSink) Connect(ctx context.Context, shard uint32) (Session, uint64, error) {
 	s, err := k.open(ctx, shard, func(s *sqlSession, ctx context.Context) error {
@@ -81,7 +74,7 @@ func (k *sqlSink) open(ctx context.Context, shard uint32, init func(*sqlSession,
 		s.file, err = k.file.connect(ctx, readWrite, k.cfg.lockTimeout)
 		s.db = s.file
 	} else {
-		s.db, err = connectPostgres(ctx, k.server, fmt.Sprintf("holdfast shard %d", shard))
+		s.db, err = k.server(ctx, fmt.Sprintf("holdfast shard %d", shard))
 	}
 	if err != nil {
 		return nil, err
@@ -95,13 +88,13 @@ func (k *sqlSink) open(ctx context.Context, shard uint32, init func(*sqlSession,
 	return s, nil
 }
 
-// sqlSession implements Session for both dialects.
+// sqlSession implements Session for all dialects.
 type sqlSession struct {
 	sink  *sqlSink
 	cfg   *Config
 	shard uint32
 	db    dialect
-	file  *sqliteConn // the same as db for SQLite, nil for PostgreSQL
+	file  *sqliteConn // the same as db for SQLite, otherwise nil
 
 	cursor    version // as of this session's last transaction
 	newCursor bool    // this session created the cursor row
@@ -304,10 +297,8 @@ func (s *sqlSession) lockCursor(ctx context.Context, b *Batch) error {
 	if err := s.sink.hook(stepBegun, s); err != nil {
 		return err
 	}
-	const lock = "update {schema}.cursor set term = $1 " +
-		"where shard = $2 and term <= $1 and cluster_id = $3 returning log_index"
-	var at version
-	switch err := s.db.queryRow(ctx, lock, b.Term, s.shard, s.cfg.ClusterID).Scan(&at); {
+	at, err := s.db.claimTerm(ctx, b.Term, s.shard, s.cfg.ClusterID)
+	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return fmt.Errorf("%w: this node is in term %d", ErrStaleTerm, b.Term)
 	case err != nil:
@@ -353,10 +344,7 @@ func (s *sqlSession) writeRows(ctx context.Context, b *Batch) error {
 
 // allowFullScan extends the server's timeout for the rest of the transaction.
 func (s *sqlSession) allowFullScan(ctx context.Context) error {
-	if s.file != nil {
-		return nil
-	}
-	return s.db.exec(ctx, "set local statement_timeout = "+milliseconds(fullScanFactor*s.cfg.statementTimeout))
+	return s.db.extendTimeout(ctx, fullScanFactor*s.cfg.statementTimeout)
 }
 
 // inPartitions returns the SQL condition that an order ID belongs to one of the partitions.

@@ -108,7 +108,7 @@ func newSink(c *Config) (Sink, error) {
 		return c.Database, nil
 	case c.Sink == "none":
 		return discardSink{}, nil
-	case c.Sink == "sqlite" || isPostgres(c.Sink):
+	case c.Sink == "sqlite" || SharedSink(c.Sink):
 		return newSQLSink(c)
 	}
 	return nil, CheckSink(c.Sink)
@@ -119,15 +119,26 @@ func CheckSink(sink string) error {
 	switch {
 	case sink == "sqlite", sink == "none":
 		return nil
-	case isPostgres(sink):
-		_, err := parsePostgres(sink)
+	case SharedSink(sink):
+		_, err := parseServer(sink)
 		return err
 	}
-	return fmt.Errorf("%w: use sqlite, none or postgres://USER@HOST:PORT/DATABASE", ErrUnknownSink)
+	return fmt.Errorf("%w: use sqlite, none, postgres://USER@HOST:PORT/DATABASE or mysql://USER@HOST:PORT/DATABASE", ErrUnknownSink)
 }
 
 // SharedSink reports whether all nodes use the same database. Only leaders write to a shared sink.
-func SharedSink(sink string) bool { return isPostgres(sink) }
+func SharedSink(sink string) bool { return isPostgres(sink) || isMySQL(sink) }
+
+// SinkName returns the kind of a valid Config.Sink: sqlite, none, postgres or mysql.
+func SinkName(sink string) string {
+	switch {
+	case isPostgres(sink):
+		return "postgres"
+	case isMySQL(sink):
+		return "mysql"
+	}
+	return sink
+}
 
 // discardSink stores nothing. Its cursor still advances, so settled orders can be evicted.
 type discardSink struct{}

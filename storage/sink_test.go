@@ -46,8 +46,9 @@ func TestFlushesToExactlyTheRowsOfItsShards(t *testing.T) {
 }
 
 func sinkName(sink string) string {
-	if isPostgres(sink) {
-		return "postgres"
+	if SharedSink(sink) {
+		scheme, _, _ := strings.Cut(sink, ":")
+		return scheme
 	}
 	return "sqlite"
 }
@@ -99,9 +100,12 @@ func TestFailureBetweenAnyTwoSteps(t *testing.T) {
 }
 
 func failBetween(t *testing.T, sink string, at step, cut bool) {
-	if isPostgres(sink) {
+	switch {
+	case isPostgres(sink):
 		sink = schemaURL(t)
-	} else {
+	case isMySQL(sink):
+		sink = mysqlURL(t)
+	default:
 		sink = dbPath(t)
 	}
 	m := newModel(uint64(at), 1)
@@ -159,32 +163,32 @@ func openProbed(t *testing.T, c Config, probe func(step, *sqlSession) error) *Fl
 	return f
 }
 
-func TestStaleVersionNeverOverwrites(t *testing.T) {
-	overSinks(t, func(t *testing.T, sink string) {
-		m := newModel(7, 1)
-		m.change(20)
-		older, err := m.Changes(t.Context(), 0, 1000)
-		if err != nil {
-			t.Fatal(err)
-		}
-		s, _ := session(t, config(sink, m))
-		m.change(200)
-		newer, err := m.Changes(t.Context(), 0, 10000)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Write(t.Context(), Batch{Term: 1, Changes: newer}); err != nil {
-			t.Fatal(err)
-		}
-		older.UpTo = newer.UpTo
-		same := newer.Orders[0]
-		same.Qty += 1000
-		older.Orders = append(older.Orders, same)
-		if err := s.Write(t.Context(), Batch{Term: 1, Since: newer.UpTo, Changes: older}); err != nil {
-			t.Fatal(err)
-		}
-		requireSame(t, sink, m)
-	})
+func TestStaleVersionNeverOverwrites(t *testing.T) { overSinks(t, staleVersionNeverOverwrites) }
+
+func staleVersionNeverOverwrites(t *testing.T, sink string) {
+	m := newModel(7, 1)
+	m.change(20)
+	older, err := m.Changes(t.Context(), 0, 1000)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, _ := session(t, config(sink, m))
+	m.change(200)
+	newer, err := m.Changes(t.Context(), 0, 10000)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Write(t.Context(), Batch{Term: 1, Changes: newer}); err != nil {
+		t.Fatal(err)
+	}
+	older.UpTo = newer.UpTo
+	same := newer.Orders[0]
+	same.Qty += 1000
+	older.Orders = append(older.Orders, same)
+	if err := s.Write(t.Context(), Batch{Term: 1, Since: newer.UpTo, Changes: older}); err != nil {
+		t.Fatal(err)
+	}
+	requireSame(t, sink, m)
 }
 
 func TestStaleTermAndMovedCursorGiveUp(t *testing.T) {

@@ -161,7 +161,7 @@ func (c *sqliteConn) createTables(ctx context.Context) error {
 	var script []string
 	for _, t := range []*table{orderTable, skuTable, refundTable, cursorTable, seedTable} {
 		// Clustering by primary key writes 50% faster than a rowid with a separate index.
-		script = append(script, t.createSQL("integer")+" strict, without rowid")
+		script = append(script, t.createSQL("integer", "text")+" strict, without rowid")
 	}
 	return c.exec(ctx, fmt.Sprintf("%s; pragma application_id = %d; pragma user_version = %d",
 		strings.Join(script, "; "), applicationID, currentSchema))

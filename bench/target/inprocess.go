@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -181,14 +180,11 @@ func (t *InProcess) Close() error {
 // About implements Target.
 func (t *InProcess) About() About {
 	o := &t.opts
-	a := About{Name: "in-process", Version: o.Version, Replicas: o.Nodes, Nodes: o.Nodes, Sink: o.Sink}
+	a := About{Name: "in-process", Version: o.Version, Replicas: o.Nodes, Nodes: o.Nodes, Sink: storage.SinkName(o.Sink)}
 	if o.Via != "" {
 		a.Name = o.Via
 	} else if o.Unbatched {
 		a.Name = "raft"
-	}
-	if strings.Contains(o.Sink, "://") {
-		a.Sink = "postgres"
 	}
 	a.Durability = "fsync on 1 of 1 node"
 	if o.Nodes == 3 {

@@ -56,7 +56,7 @@ type Options struct {
 	// For InProcess:
 	Nodes        int    // 1 or 3
 	Shards       int    // 0 means the default of holdfast serve
-	Sink         string // sqlite, none or a postgres:// URL
+	Sink         string // sqlite, none or a database's URL
 	AdoptSink    bool   // take over a database that another cluster wrote
 	FsyncDelay   time.Duration
 	Version      string
@@ -68,7 +68,7 @@ type Options struct {
 
 	// For HTTP:
 	AdminAddr string // comma-separated; the first listener that responds is used
-	Storage   string // SQLite file or postgres:// URL to audit; optional
+	Storage   string // SQLite file or database URL to audit; optional
 	APIKey    string // needs the admin role
 	RootCAs   *x509.CertPool
 
@@ -194,7 +194,7 @@ type position struct {
 	index uint64
 }
 
-// readSink waits until a SQLite file or PostgreSQL database has reached the positions of the given
+// readSink waits until a SQLite file or a shared database has reached the positions of the given
 // SKUs, and then visits their orders.
 func readSink(ctx context.Context, sink string, skus map[string]position, visit func(sale.Record)) (err error) {
 	if err := waitForSink(ctx, sink, skus); err != nil {

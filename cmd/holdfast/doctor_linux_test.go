@@ -24,8 +24,10 @@ import (
 
 	"holdfast/cmd/holdfast/demo"
 	"holdfast/cmd/holdfast/doctor"
+	"holdfast/internal/longtest"
 	"holdfast/internal/programtest"
 	"holdfast/internal/waittest"
+	"holdfast/storage/mysqltest"
 	"holdfast/storage/pgtest"
 )
 
@@ -170,6 +172,20 @@ func TestDoctorOnPostgres(t *testing.T) {
 	if c := found["sink"]; code != 4 || strings.Contains(c.Measured+c.Fix, "s3cret") {
 		t.Errorf("exit code %d: %+v", code, c)
 	}
+}
+
+func TestDoctorOnMySQL(t *testing.T) {
+	longtest.Skip(t, "starts MariaDB")
+	t.Parallel()
+	_, sink := mysqltest.Start(t).Schema(t)
+	dir := filepath.Join(t.TempDir(), "data")
+	stop(t, launch(t, dir, "--sink", sink, "--drain-timeout", "2m"))
+	_, found := runDoctor(t, "--data-dir", dir, "--sink", sink)
+	expect(t, found["sink"], doctor.Pass, "user admin", "")
+	expect(t, found["sink durability"], doctor.Pass, "innodb_flush_log_at_trx_commit 1", "")
+	mysqltest.Exec(t, sink, "set global innodb_flush_log_at_trx_commit = 2")
+	_, found = runDoctor(t, "--data-dir", dir, "--sink", sink)
+	expect(t, found["sink durability"], doctor.Fail, "is 2", "innodb_flush_log_at_trx_commit = 1")
 }
 
 // Ctrl-C in the middle of the measurement leaves nothing behind.

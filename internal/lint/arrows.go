@@ -51,6 +51,7 @@ var restrictions = []restriction{
 	{"wal", []string{"wal"}}, // The log stores opaque entries.
 	{"storage", []string{"stock", "storage"}},
 	{"storage/pgtest", nil},
+	{"storage/mysqltest", nil},
 	{"wal/fusetest", nil},
 
 	{"cluster", []string{"stock", "wal", "cluster"}},
@@ -97,6 +98,7 @@ var contained = []containment{
 	{"database/sql", []string{"storage", example}, []string{"node", "bench", "cmd"}},
 	{"modernc.org/sqlite", []string{"storage", example}, []string{"node", "bench", "cmd"}},
 	{"github.com/jackc/pgx/v5", []string{"storage", "bench/target"}, nil},
+	{"github.com/go-sql-driver/mysql", []string{"storage"}, nil},
 	{"github.com/asynkron/protoactor-go", []string{"actors"}, nil},
 	{"github.com/asynkron/protoactor-go/remote", nil, nil},
 	{"github.com/asynkron/protoactor-go/cluster", nil, nil},

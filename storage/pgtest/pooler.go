@@ -2,12 +2,11 @@ package pgtest
 
 import (
 	"fmt"
-	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
 	"holdfast/internal/programtest"
-	"holdfast/internal/waittest"
 )
 
 // Pooler runs PgBouncer in front of the server until the test ends, and returns its address.
@@ -16,21 +15,16 @@ import (
 func (s *Server) Pooler(t testing.TB, config string) (addr string) {
 	t.Helper()
 	program := programtest.Find(t, "pgbouncer", "pgbouncer")
-	p := &Server{uid: s.uid, gid: s.gid}
-	p.makeDir(t)
+	p := &programtest.Daemon{UID: s.UID, GID: s.GID}
+	p.MakeDir(t)
 	t.Cleanup(func() {
-		if p.process != nil {
-			p.Kill(t)
-		}
-		_ = os.RemoveAll(p.dir)
+		p.Kill(t)
+		p.RemoveDir()
 	})
 	users := p.WriteFile(t, "users", fmt.Appendf(nil, "%q %q\n", "postgres", Password))
-	launch := func() {
-		p.port = freePort(t)
-		local := strings.NewReplacer("5432", s.port, "6432", p.port, "/etc/pgbouncer/userlist.txt", users)
-		p.spawn(t, program, p.WriteFile(t, "pgbouncer.ini", []byte(local.Replace(config))))
-	}
-	launch()
-	waittest.UntilNil(t, "PgBouncer is ready", func() error { return p.logged("process up", launch) })
+	p.Launch(t, "process up", func() *exec.Cmd {
+		local := strings.NewReplacer("5432", s.Port(), "6432", p.Port(), "/etc/pgbouncer/userlist.txt", users)
+		return p.Command(program, p.WriteFile(t, "pgbouncer.ini", []byte(local.Replace(config))))
+	})
 	return p.Addr()
 }

@@ -2,6 +2,7 @@ package pgtest
 
 import (
 	"net"
+	"strings"
 	"sync"
 	"testing"
 )
@@ -32,6 +33,9 @@ func NewProxy(t testing.TB, target string) *Proxy {
 
 // Addr is the address to connect to.
 func (p *Proxy) Addr() string { return p.listener.Addr().String() }
+
+// Route returns a URL of the target with the proxy's address instead.
+func (p *Proxy) Route(url string) string { return strings.Replace(url, p.target, p.Addr(), 1) }
 
 // Cut delays data, new connections and disconnects until Restore.
 func (p *Proxy) Cut() {

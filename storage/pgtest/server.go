@@ -6,40 +6,29 @@ package pgtest
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"os"
 	"os/exec"
 	"os/user"
 	"path/filepath"
-	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"holdfast/internal/programtest"
-	"holdfast/internal/waittest"
 )
 
 // Password is the superuser's password. Tests search output for it.
 const Password = "pw-8e1f_never-shown_c07d"
 
 // Server is a PostgreSQL server with its own directory and port.
-type Server struct {
-	dir, port string
-	uid, gid  int
-	process   *os.Process
-	exited    chan struct{}
-}
+type Server struct{ programtest.Daemon }
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -67,7 +56,7 @@ func Shared(t testing.TB) *Server {
 	t.Helper()
 	shared.Lock()
 	defer shared.Unlock()
-	if shared.server.process == nil {
+	if !shared.server.Running() {
 		shared.server.create(t, "fsync = off")
 	}
 	return &shared.server
@@ -78,18 +67,18 @@ func StopShared() { shared.server.remove() }
 
 func (s *Server) create(t testing.TB, settings ...string) {
 	initdb := find(t, "initdb")
-	s.uid, s.gid = os.Geteuid(), os.Getegid()
-	if s.uid == 0 {
+	s.UID, s.GID = os.Geteuid(), os.Getegid()
+	if s.UID == 0 {
 		u, err := user.Lookup("postgres")
 		if err != nil {
 			programtest.Missing(t, fmt.Sprintf("PostgreSQL cannot run as root: %v", err))
 		}
-		_, err = fmt.Sscan(u.Uid+" "+u.Gid, &s.uid, &s.gid)
+		_, err = fmt.Sscan(u.Uid+" "+u.Gid, &s.UID, &s.GID)
 		must(t, err)
 	}
-	s.makeDir(t)
-	cmd := s.command(initdb, "--username", "postgres", "--pwfile", s.WriteFile(t, "password", []byte(Password)),
-		"--auth", "scram-sha-256", "--encoding", "UTF8", "--no-locale", "--no-sync")
+	s.MakeDir(t)
+	cmd := s.Command(initdb, "--username", "postgres", "--pwfile", s.WriteFile(t, "password", []byte(Password)),
+		"--auth", "scram-sha-256", "--encoding", "UTF8", "--no-locale", "--no-sync", s.Dir("data"))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("initdb: %v\n%s", err, out)
 	}
@@ -98,12 +87,6 @@ func (s *Server) create(t testing.TB, settings ...string) {
 	}
 	s.WriteFile(t, "data/postgresql.auto.conf", []byte(strings.Join(append(defaults, settings...), "\n")))
 	s.Start(t)
-}
-
-func (s *Server) makeDir(t testing.TB) {
-	var err error
-	s.dir, err = os.MkdirTemp("", "holdfast-postgres-") // another user cannot enter t.TempDir
-	must(t, errors.Join(err, os.Chown(s.dir, s.uid, s.gid)))
 }
 
 // find searches PATH, then Debian's directories, newest version first.
@@ -118,106 +101,20 @@ func find(t testing.TB, name string) string {
 	return ""
 }
 
-func (s *Server) command(path string, args ...string) *exec.Cmd {
-	cmd := exec.Command(path, args...)
-	cmd.Dir, cmd.SysProcAttr = s.dir, s.processAttributes()
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "PGDATA=" + s.Dir("data"), "LC_ALL=C", "TZ=UTC"}
-	return cmd
-}
-
-// Start restarts the server on its port after Kill or Stop. It retries, because the port or the old
-// server's shared memory may still be in use.
+// Start restarts the server on its port after Kill or Stop.
 func (s *Server) Start(t testing.TB) {
 	t.Helper()
-	anyPort := s.port == ""
-	launch := func() {
-		if anyPort {
-			s.port = freePort(t)
-		}
-		s.spawn(t, find(t, "postgres"), "-p", s.port)
-	}
-	launch()
-	waittest.UntilNil(t, "PostgreSQL is ready", func() error { return s.logged("ready to accept connections", launch) })
-}
-
-// logged returns nil once the log has the given text. It calls relaunch if the process has exited,
-// because another process may have taken its port. Connecting would not prove that the port belongs
-// to this process.
-func (s *Server) logged(text string, relaunch func()) error {
-	log, _ := os.ReadFile(s.Dir("log"))
-	if strings.Contains(string(log), text) {
-		return nil
-	}
-	select {
-	case <-s.exited:
-		relaunch()
-	case <-time.After(20 * time.Millisecond):
-	}
-	return errors.New(string(log))
-}
-
-func freePort(t testing.TB) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	must(t, l.Close())
-	return strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
-}
-
-// spawn starts the server's process.
-func (s *Server) spawn(t testing.TB, program string, args ...string) {
-	log, err := os.Create(s.Dir("log"))
-	must(t, err)
-	cmd := s.command(program, args...)
-	cmd.Stdout, cmd.Stderr = log, log
-	started, exited := make(chan error), make(chan struct{})
-	go func() {
-		runtime.LockOSThread() // see processAttributes
-		defer runtime.UnlockOSThread()
-		started <- cmd.Start()
-		_ = cmd.Wait() // the log has the details
-		close(exited)
-	}()
-	must(t, errors.Join(<-started, log.Close()))
-	s.process, s.exited = cmd.Process, exited
-}
-
-// Kill sends SIGKILL to all processes of the server.
-func (s *Server) Kill(testing.TB) {
-	// Each child has its own process group. Without /proc, the children exit by themselves.
-	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", s.process.Pid))
-	_ = s.process.Kill()
-	for child := range strings.FieldsSeq(string(children)) {
-		if pid, err := strconv.Atoi(child); err == nil {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited
-		}
-	}
-	<-s.exited
+	s.Launch(t, "ready to accept connections", func() *exec.Cmd {
+		return s.Command(find(t, "postgres"), "-D", s.Dir("data"), "-p", s.Port())
+	})
 }
 
 // Stop shuts the server down cleanly.
-func (s *Server) Stop(testing.TB) {
-	if s.process != nil {
-		_ = s.process.Signal(syscall.SIGINT) // it may have exited
-		<-s.exited
-	}
-}
+func (s *Server) Stop(testing.TB) { s.End(syscall.SIGINT) }
 
 func (s *Server) remove() {
 	s.Stop(nil)
-	_ = os.RemoveAll(s.dir)
-}
-
-// Addr returns the server's address.
-func (s *Server) Addr() string { return "127.0.0.1:" + s.port }
-
-// Dir returns a path inside the server's directory.
-func (s *Server) Dir(name string) string { return filepath.Join(s.dir, name) }
-
-// WriteFile writes a file that only the server can read, and returns its path.
-func (s *Server) WriteFile(t testing.TB, name string, content []byte) string {
-	must(t, os.WriteFile(s.Dir(name), content, 0o600))
-	must(t, os.Chown(s.Dir(name), s.uid, s.gid))
-	return s.Dir(name)
+	s.RemoveDir()
 }
 
 // URL is At for this server's superuser.
@@ -262,6 +159,18 @@ func Exec(t testing.TB, sink string, statements ...string) {
 		}
 	}
 	_ = conn.Close(t.Context())
+}
+
+// Lock locks tables against all other sessions until release is called.
+func Lock(t testing.TB, sink string, tables ...string) (release func()) {
+	t.Helper()
+	conn := Connect(t, sink)
+	_, err := conn.Exec(t.Context(), "begin; lock table "+strings.Join(tables, ", ")+" in access exclusive mode")
+	must(t, err)
+	return func() {
+		_, err := conn.Exec(t.Context(), "rollback")
+		must(t, err)
+	}
 }
 
 // Rows returns the result of a query.

@@ -110,7 +110,7 @@ func (o *nodeOptions) clusterFlags(f *pflag.FlagSet) {
 
 func (o *nodeOptions) storageFlags(f *pflag.FlagSet) {
 	c := &o.Config
-	f.StringVar(&o.Sink, "sink", o.Sink, "order database: sqlite, none or postgres://USER@HOST:PORT/DATABASE")
+	f.StringVar(&o.Sink, "sink", o.Sink, "order database: sqlite, none, postgres://USER@HOST:PORT/DATABASE or mysql://...")
 	f.BoolVar(&o.AdoptSink, "adopt-sink", o.AdoptSink, "take over a database written by another cluster")
 	f.Int64Var(&c.FeedBytes, "feed-bytes", c.FeedBytes, "maximum size of the change feed's files; 0 disables and deletes the feed")
 	f.DurationVar(&c.FeedAge, "feed-age", c.FeedAge, "retention of events in the change feed")
@@ -253,7 +253,8 @@ func (o *nodeOptions) check() (err error) {
 	case o.RequestLog.PerSecond > api.MaxLogPerSecond:
 		return usagef("--log-requests-rate must be at most %d", api.MaxLogPerSecond)
 	case storage.Redacted(o.Sink):
-		return usagef("--sink has a redacted password; put in the real one or use PGPASSFILE: %s", storage.RedactSink(o.Sink))
+		const redacted = "--sink has a redacted password; put in the real one or use PGPASSFILE or MYSQL_PWD: %s"
+		return usagef(redacted, storage.RedactSink(o.Sink))
 	}
 	if err := storage.CheckSink(o.Sink); err != nil {
 		return usagef("--sink: %w", err)

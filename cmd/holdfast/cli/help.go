@@ -119,7 +119,7 @@ var flagFiles = map[string][]string{
 func registerCompletions(root *cobra.Command) {
 	const noFiles = cobra.ShellCompDirectiveNoFileComp
 	anyFile := cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)
-	sinks := cobra.FixedCompletions([]string{"sqlite", "none", "postgres://"}, noFiles|cobra.ShellCompDirectiveNoSpace)
+	sinks := cobra.FixedCompletions([]string{"sqlite", "none", "postgres://", "mysql://"}, noFiles|cobra.ShellCompDirectiveNoSpace)
 	root.CompletionOptions.SetDefaultShellCompDirective(noFiles)
 	walk(root, func(cmd *cobra.Command) {
 		// An error means that cmd lacks the flag or inherits it.

@@ -51,7 +51,7 @@ func TestPathsAndSinksAreCompleted(t *testing.T) {
 	for line, want := range map[string]string{
 		"serve --config":           "yaml yml json :8",
 		"serve --data-dir":         ":16",
-		"serve --sink":             "sqlite none postgres:// :6",
+		"serve --sink":             "sqlite none postgres:// mysql:// :6",
 		"serve --node-id":          ":4",
 		"order get --ca":           "pem crt cert :8",
 		"order get --api-key-file": ":0",

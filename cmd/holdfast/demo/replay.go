@@ -34,7 +34,7 @@ func readFiles(ctx context.Context, name, dir string) (f nodeFiles, err error) {
 	return f, err
 }
 
-// ReadSink reads all orders, refunds and counters from an SQLite file or a PostgreSQL URL.
+// ReadSink reads all orders, refunds and counters from an SQLite file or a database URL.
 func ReadSink(ctx context.Context, sink string) (sale.Source, error) {
 	src := sale.Source{Name: "database", Counters: make(map[string]sale.Counters), Refunds: make(sale.Refunds)}
 	orders, err := storage.ReadOrders(ctx, sink)

@@ -39,6 +39,11 @@ func healthy() *facts {
 	return f
 }
 
+func (f *facts) withMySQL() *facts {
+	f.cfg.Sink, f.sink.FlushLogAtCommit = "mysql://holdfast:s3cret@h/holdfast", "1"
+	return f
+}
+
 func TestHealthyMachinePasses(t *testing.T) {
 	if r := healthy().report(); !r.Healthy || r.Warned > 0 || len(r.Checks) != 20 {
 		t.Errorf("%+v", r)
@@ -127,6 +132,11 @@ var problems = []struct {
 	{"sink durability", Warn, "fsync = on", func(f *facts) { f.sink.Fsync = "off" }},
 	{"sink durability", Warn, "full_page_writes = on", func(f *facts) { f.sink.FullPageWrites = "off" }},
 	{"sink durability", Warn, "synchronous_commit = on", func(f *facts) { f.sink.SynchronousCommit = "off" }},
+	{"sink", Fail, "MYSQL_PWD", func(f *facts) { f.withMySQL().sinkErr = syscall.ECONNREFUSED }},
+	{"sink", Fail, "primary", func(f *facts) { f.withMySQL().sink.ReadOnly = true }},
+	{"sink", Fail, "grant a", func(f *facts) { f.withMySQL().sink.Missing = []string{"grant a"} }},
+	{"sink durability", Fail, "trx_commit = 1", func(f *facts) { f.withMySQL().sink.FlushLogAtCommit = "2" }},
+	{"sink durability", Warn, "sync_binlog = 1", func(f *facts) { f.withMySQL().sink.UnsyncedBinlog = true }},
 	{"sink capacity", Warn, "role", func(f *facts) { f.sink.UnderLimit = 3 }},
 	{"sink capacity", Warn, "database", func(f *facts) { f.sink.UnderDatabaseLimit = 3 }},
 	{"sink capacity", Warn, "max_connections", func(f *facts) { f.sink.Free = 3 }},

@@ -194,6 +194,8 @@ func (f *facts) checkSink() []Check {
 		return []Check{sinkCheck.fail(fix, "%s was written by cluster %s", r.Where, r.OtherCluster)}
 	case f.cfg.Sink == "sqlite":
 		return []Check{f.checkSQLite()}
+	case storage.SinkName(f.cfg.Sink) == "mysql":
+		return f.checkMySQL()
 	case f.sinkErr != nil:
 		const fix = "check the server, the credentials and the schema (?search_path=) in "
 		return []Check{sinkCheck.fail(fix+storage.RedactSink(f.cfg.Sink), "%v", f.sinkErr)}
@@ -219,6 +221,38 @@ func (f *facts) checkSQLite() Check {
 		return c.warn("start the node", "sqlite, not checked: orders.db-wal needs recovery")
 	}
 	return c.pass("sqlite, schema version %d", f.sink.SchemaVersion)
+}
+
+func (f *facts) checkMySQL() []Check {
+	const c = sinkCheck
+	r := &f.sink
+	var access Check
+	switch {
+	case f.sinkErr != nil:
+		const fix = "check the server, MYSQL_PWD, and the user and database in "
+		return []Check{c.fail(fix+storage.RedactSink(f.cfg.Sink), "%v", f.sinkErr)}
+	case r.ReadOnly:
+		access = c.fail("connect to the primary", "%s is read-only", r.Where)
+	case len(r.Missing) > 0:
+		access = c.fail(strings.Join(r.Missing, "; "), "user %s lacks privileges in %s", r.Role, r.Where)
+	default:
+		access = c.pass("%s, server %s, user %s, version %d", r.Where, r.Server, r.Role, r.SchemaVersion)
+	}
+	return []Check{access, f.checkMySQLDurability(), f.checkSinkCapacity()}
+}
+
+// checkMySQLDurability can fail, because a session cannot override these settings as it can in
+// PostgreSQL.
+func (f *facts) checkMySQLDurability() Check {
+	const c check = "sink durability"
+	switch r := &f.sink; {
+	case r.FlushLogAtCommit != "1":
+		return c.fail("set innodb_flush_log_at_trx_commit = 1 on the database server",
+			"innodb_flush_log_at_trx_commit is %s; a crash may lose orders", r.FlushLogAtCommit)
+	case r.UnsyncedBinlog:
+		return c.warn("set sync_binlog = 1 on the database server", "the binary log is not synced; a power failure may lose data")
+	}
+	return c.pass("innodb_flush_log_at_trx_commit 1")
 }
 
 func (f *facts) checkPostgres() Check {

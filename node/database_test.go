@@ -14,12 +14,13 @@ import (
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/storage"
+	"holdfast/storage/mysqltest"
 	"holdfast/storage/pgtest"
 )
 
 var (
-	phaseFor = flag.Duration("phase", 700*time.Millisecond, "how long a phase lasts where tests compare latencies, PostgreSQL up, down or locked, say")
-	cutFor   = flag.Duration("cut", time.Second, "how long the network to PostgreSQL is cut in tests")
+	phaseFor = flag.Duration("phase", 700*time.Millisecond, "how long a phase lasts where tests compare latencies, the database up, down or locked, say")
+	cutFor   = flag.Duration("cut", time.Second, "how long the network to the database is cut in tests")
 )
 
 // shop places, confirms and cancels orders at a steady rate, and records states and latencies.
@@ -115,18 +116,35 @@ func awaitFlushed(t *testing.T, n *Node) {
 	})
 }
 
-func (n *Node) lagging() bool { return strings.Contains(storageDetail(n), "postgres://") }
+func (n *Node) lagging() bool { return strings.Contains(storageDetail(n), "://") }
 
-// PostgreSQL is down at startup, then killed, locked and partitioned under load. No order fails,
-// and in the end it holds exactly the acknowledged orders.
 func TestPostgresSinkUnderLoad(t *testing.T) {
 	longtest.Skip(t, "phases of a real PostgreSQL; package storage has the same faults without a node")
-	server := pgtest.Start(t)
-	schema, sink := server.Schema(t)
+	sinkUnderLoad(t, pgtest.Start(t), pgtest.Lock)
+}
+
+func TestMySQLSinkUnderLoad(t *testing.T) {
+	longtest.Skip(t, "phases of a real MariaDB; package storage has the same faults without a node")
+	sinkUnderLoad(t, mysqltest.Start(t), mysqltest.Lock)
+}
+
+// databaseServer is a real PostgreSQL or MariaDB server.
+type databaseServer interface {
+	Addr() string
+	Schema(testing.TB) (name, sink string)
+	Start(testing.TB)
+	Stop(testing.TB)
+	Kill(testing.TB)
+}
+
+// The database is down at startup, then killed, locked and partitioned under load. No order fails,
+// and in the end it holds exactly the acknowledged orders.
+func sinkUnderLoad(t *testing.T, server databaseServer, lock func(t testing.TB, sink string, tables ...string) func()) {
+	_, sink := server.Schema(t)
 	server.Stop(t)
 	network := pgtest.NewProxy(t, server.Addr())
 	cfg := config(t.TempDir())
-	cfg.Sink = pgtest.At(network.Addr(), "postgres", pgtest.Password, "postgres", "search_path", schema)
+	cfg.Sink = network.Route(sink)
 	n := open(t, cfg)
 	s := openShop(t, n.client(t), 8)
 	waittest.Until(t, "the node reports that it cannot flush", n.lagging)
@@ -143,11 +161,11 @@ func TestPostgresSinkUnderLoad(t *testing.T) {
 	}
 	for range *laps {
 		s.during(t, n, "locking", func() {
-			locked(t, sink, func() {
-				waittest.Until(t, "the lock is noticed", n.lagging)
-				s.watch.enter("locked")
-				pass(t)
-			})
+			release := lock(t, sink, "orders", "skus", "cursor")
+			waittest.Until(t, "the lock is noticed", n.lagging)
+			s.watch.enter("locked")
+			pass(t)
+			release()
 		})
 	}
 	s.during(t, n, "cut", func() {
@@ -237,20 +255,5 @@ func last(t *testing.T, d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-t.Context().Done():
-	}
-}
-
-// locked runs do while another program keeps the tables locked.
-func locked(t *testing.T, sink string, do func()) {
-	t.Helper()
-	conn := pgtest.Connect(t, sink)
-	for _, statement := range []string{"begin", "lock table orders, skus, cursor in access exclusive mode"} {
-		if _, err := conn.Exec(t.Context(), statement); err != nil {
-			t.Fatal(err)
-		}
-	}
-	do()
-	if _, err := conn.Exec(t.Context(), "rollback"); err != nil {
-		t.Fatal(err)
 	}
 }

@@ -15,7 +15,7 @@ func TestPostgresDiskFullUnderLoad(t *testing.T) {
 	longtest.Skip(t, "phases of a real PostgreSQL; package storage has the same faults without a node")
 	server := pgtest.Start(t)
 	dir := server.Dir("small")
-	grow := pgtest.SmallDisk(t, server, dir)
+	grow := server.SmallDisk(t, dir)
 	pgtest.Exec(t, server.URL("postgres"), "create tablespace small location '"+dir+"'")
 	schema, sink := server.Schema(t)
 	defer pgtest.Exec(t, sink, "drop schema "+schema+" cascade", "drop tablespace small")

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"flag"
-	"fmt"
 	"runtime"
 	"slices"
 	"strings"
@@ -17,7 +16,22 @@ import (
 	"holdfast/storage/pgtest"
 )
 
-var cutFor = flag.Duration("cut", time.Second, "how long the network to PostgreSQL is cut in tests")
+var cutFor = flag.Duration("cut", time.Second, "how long the network to the database is cut in tests")
+
+// testServer is a real PostgreSQL or MariaDB server. The tests for MariaDB are in mysql_test.go.
+type testServer interface {
+	Addr() string
+	Schema(testing.TB) (name, sink string)
+	Start(testing.TB)
+	Stop(testing.TB)
+	Kill(testing.TB)
+}
+
+// proxied returns a proxy in front of server, and the direct URL of an empty schema.
+func proxied(t *testing.T, server testServer) (p *pgtest.Proxy, direct string) {
+	_, direct = server.Schema(t)
+	return pgtest.NewProxy(t, server.Addr()), direct
+}
 
 // stream changes the models until stop is called. It bounds the backlog, so a slow flusher can
 // catch up.
@@ -101,7 +115,10 @@ func finish(t *testing.T, sink string, f *Flusher, stop func(), models ...*model
 
 func TestPostgresKilledUnderAStream(t *testing.T) {
 	longtest.Skip(t, "repeated faults of a real server")
-	server := pgtest.Start(t)
+	killedUnderAStream(t, pgtest.Start(t))
+}
+
+func killedUnderAStream(t *testing.T, server testServer) {
 	_, sink := server.Schema(t)
 	models := []*model{newModel(30, 1), newModel(31, 2)}
 	f := mustOpen(t, config(sink, models...))
@@ -126,69 +143,70 @@ func TestPostgresKilledUnderAStream(t *testing.T) {
 }
 
 func TestPostgresStatementsCancelled(t *testing.T) {
-	server := pgtest.Shared(t)
-	_, sink := server.Schema(t)
-	admin := pgtest.Connect(t, server.URL("postgres"))
+	admin := pgtest.Connect(t, pgtest.Shared(t).URL("postgres"))
 	for _, how := range []string{"pg_cancel_backend", "pg_terminate_backend"} {
 		t.Run(how, func(t *testing.T) {
-			run(t, sink, "drop table if exists orders, skus, refunds, cursor, holdfast_schema")
-			m := newModel(32, 1)
-			c := config(sink+"&application_name=victim", m)
-			f := mustOpen(t, c)
-			stop := stream(m)
-			hits := 0
-			waittest.Until(t, "20 statements are hit", func() bool {
+			statementsCancelled(t, schemaURL(t)+"&application_name=victim", func() (hits int) {
 				query := "with victim as materialized (select pid from pg_stat_activity where application_name = 'victim' and state <> 'idle') " +
 					"select count(*) from victim where " + how + "(pid)"
-				var hit int
-				if err := admin.QueryRow(t.Context(), query).Scan(&hit); err != nil {
+				if err := admin.QueryRow(t.Context(), query).Scan(&hits); err != nil {
 					t.Fatal(err)
 				}
-				hits += hit
-				return hits >= 20
+				return hits
 			})
-			finish(t, sink, f, stop, m)
 		})
 	}
 }
 
-// The proxy delays all traffic, so the commit of an abandoned session can arrive late.
+// statementsCancelled calls cancel repeatedly, which returns how many statements it has hit.
+func statementsCancelled(t *testing.T, sink string, cancel func() int) {
+	m := newModel(32, 1)
+	f := mustOpen(t, config(sink, m))
+	stop := stream(m)
+	hits := 0
+	waittest.Until(t, "20 statements are hit", func() bool {
+		hits += cancel()
+		return hits >= 20
+	})
+	finish(t, sink, f, stop, m)
+}
+
 func TestPostgresNetworkCut(t *testing.T) {
-	for _, patient := range []bool{false, true} {
-		t.Run(fmt.Sprintf("server-waits=%t", patient), func(t *testing.T) {
-			server := pgtest.Shared(t)
-			name, direct := server.Schema(t)
-			p := pgtest.NewProxy(t, server.Addr())
-			params := []string{"search_path", name, "application_name", "cut", "connect_timeout", "2"}
-			if patient {
-				params = append(params, "statement_timeout", "0", "idle_in_transaction_session_timeout", "0")
-			}
-			models := []*model{newModel(33, 1), newModel(34, 2)}
-			c := config(pgtest.At(p.Addr(), "postgres", pgtest.Password, "postgres", params...), models...)
-			c.statementTimeout = time.Second
-			f := mustOpen(t, c)
-			stop := stream(models...)
-			awaitProgress(t, models[0], 50)
-			p.Cut()
-			began := time.Now()
-			waittest.Until(t, "noticed", func() bool { return f.Status()[0].Err != nil && f.Status()[0].LagMS > 100 })
-			<-time.After(time.Until(began.Add(*cutFor)))
-			at := models[0].at()
-			p.Restore()
-			waittest.Until(t, "caught up", func() bool { return models[0].lastFlushed() > at && models[1].lastFlushed() > 50 })
-			requireNoGap(t, direct, models...)
-			finish(t, direct, f, stop, models...)
-		})
-	}
+	t.Run("server-waits=false", func(t *testing.T) { networkCut(t, pgtest.Shared(t), "") })
+	t.Run("server-waits=true", func(t *testing.T) {
+		networkCut(t, pgtest.Shared(t), "&statement_timeout=0&idle_in_transaction_session_timeout=0")
+	})
+}
+
+// The proxy delays all traffic, so the commit of an abandoned session can arrive late.
+func networkCut(t *testing.T, server testServer, params string) {
+	p, direct := proxied(t, server)
+	models := []*model{newModel(33, 1), newModel(34, 2)}
+	c := config(p.Route(direct)+"&connect_timeout=2"+params, models...)
+	c.statementTimeout = time.Second
+	f := mustOpen(t, c)
+	stop := stream(models...)
+	awaitProgress(t, models[0], 50)
+	p.Cut()
+	began := time.Now()
+	waittest.Until(t, "noticed", func() bool { return f.Status()[0].Err != nil && f.Status()[0].LagMS > 100 })
+	<-time.After(time.Until(began.Add(*cutFor)))
+	at := models[0].at()
+	p.Restore()
+	waittest.Until(t, "caught up", func() bool { return models[0].lastFlushed() > at && models[1].lastFlushed() > 50 })
+	requireNoGap(t, direct, models...)
+	finish(t, direct, f, stop, models...)
 }
 
 func TestPostgresConnectionsReset(t *testing.T) {
 	longtest.Skip(t, "repeated faults of a real server")
-	server := pgtest.Shared(t)
-	name, direct := server.Schema(t)
-	p := pgtest.NewProxy(t, server.Addr())
+	connectionsReset(t, pgtest.Shared(t))
+}
+
+func connectionsReset(t *testing.T, server testServer) {
+	p, direct := proxied(t, server)
 	models := []*model{newModel(35, 1), newModel(36, 2)}
-	f := mustOpen(t, config(pgtest.At(p.Addr(), "postgres", pgtest.Password, "postgres", "search_path", name), models...))
+	f := mustOpen(t, config(p.Route(direct), models...))
 	stop := stream(models...)
 	cuts := 0
 	for range 20 {
@@ -202,11 +220,14 @@ func TestPostgresConnectionsReset(t *testing.T) {
 }
 
 func TestCloseDoesNotWaitForSilentServer(t *testing.T) {
-	server := pgtest.Shared(t)
-	name, _ := server.Schema(t)
-	p := pgtest.NewProxy(t, server.Addr())
+	closeBesideSilentServer(t, pgtest.Shared(t), "pgconn")
+}
+
+// closeBesideSilentServer also checks that no goroutine runs in the driver's package afterwards.
+func closeBesideSilentServer(t *testing.T, server testServer, driver string) {
+	p, direct := proxied(t, server)
 	m := newModel(37, 1)
-	c := config(pgtest.At(p.Addr(), "postgres", pgtest.Password, "postgres", "search_path", name), m)
+	c := config(p.Route(direct), m)
 	c.Sink += "&connect_timeout=3600"
 	c.statementTimeout = time.Hour // Only Close ends a statement.
 	c.lockTimeout = waittest.Patience
@@ -221,23 +242,25 @@ func TestCloseDoesNotWaitForSilentServer(t *testing.T) {
 	if err := f.Close(ctx); err == nil || strings.Contains(err.Error(), "disk is not responding") {
 		t.Errorf("closed: %v", err)
 	}
-	// A cleanup goroutine of pgx may still be exiting.
+	// A cleanup goroutine of the driver may still be exiting.
 	waittest.Until(t, "nothing of a session is left", func() bool {
 		stacks := make([]byte, 1<<20)
-		return !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("pgconn"))
+		return !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte(driver))
 	})
 }
 
 func TestTwoLeadersOverAShakyNetwork(t *testing.T) {
 	longtest.Skip(t, "repeated faults of a real server")
-	server := pgtest.Shared(t)
-	name, direct := server.Schema(t)
-	p := pgtest.NewProxy(t, server.Addr())
+	twoLeadersOverAShakyNetwork(t, pgtest.Shared(t))
+}
+
+func twoLeadersOverAShakyNetwork(t *testing.T, server testServer) {
+	p, direct := proxied(t, server)
 	m := newModel(38, 1)
 	var terms [2]fakeTerm
 	var nodes [2]*Flusher
 	for i := range nodes {
-		c := config(pgtest.At(p.Addr(), "postgres", pgtest.Password, "postgres", "search_path", name), m)
+		c := config(p.Route(direct), m)
 		c.Term, c.batchRows = terms[i].get, 5+2*i
 		terms[i].set(uint64(1 + i))
 		nodes[i] = mustOpen(t, c)
