@@ -134,6 +134,23 @@ func TestCatalogueErasureSparesLaterOrders(t *testing.T) {
 	s.must(stock.LimitExceeded, orderBy("ada", "third", 0))
 }
 
+func TestCatalogueErasureReachesDeletedSKUs(t *testing.T) {
+	t.Parallel()
+	s := newErasingShard(t, 1)
+	id := s.must(stock.OK, orderBy("ada@example.com", "first", 0)).Order.ID
+	s.must(stock.OK, &stock.Cancel{Order: id})
+	s.must(stock.OK, &stock.Freeze{SKU: "0", Frozen: true})
+	s.must(stock.OK, &stock.Delete{SKU: "0"})
+	s.must(stock.OK, erasureOf("ada@example.com", "erase"))
+	s.must(stock.OK, s.ErasureMark(s.Index()))
+	if bytes.Contains(s.written(s.Cut()), []byte("ada@example.com")) {
+		t.Error("the snapshot has the name")
+	}
+	if out := s.must(stock.OK, &stock.Pay{Order: id, PaymentID: "late"}); out.Order.User != "" || out.Refund == nil {
+		t.Errorf("a late payment gets %+v and %+v", out.Order, out.Refund)
+	}
+}
+
 func TestCatalogueErasuresAreBounded(t *testing.T) {
 	t.Parallel()
 	s := newErasingShard(t, 1)

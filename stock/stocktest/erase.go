@@ -55,9 +55,10 @@ func (o *Oracle) dropErasures(flushed uint64) {
 	o.erasures = slices.DeleteFunc(o.erasures, func(e stock.Erasure) bool { return e.Index <= flushed })
 }
 
-// RandomErasures is like RandomQueues, but erases users several times as often.
+// RandomErasures is like RandomQueues, but erases users several times as often. With an odd seed,
+// it also deletes SKUs.
 func RandomErasures(seed uint64, n int) []Step {
-	return generate(seeded(seed), n, mix{payments: true, queues: true, erasures: true})
+	return generate(seeded(seed), n, mix{payments: true, queues: true, counts: true, erasures: true, deletions: seed%2 == 1})
 }
 
 // eraseUser draws the erasure of a user, who usually has orders.
