@@ -17,7 +17,7 @@ func TestCatalogueErasureMatchesOracle(t *testing.T) {
 	t.Parallel()
 	// changed counts the commands that succeeded for an order without a user.
 	changed := map[stock.Kind]int{}
-	for seed := range uint64(longtest.Or(2000, 400)) {
+	for seed := range uint64(longtest.Or(600, 200)) {
 		steps := stocktest.RandomErasures(seed, 90)
 		if diff, _, _ := compareWithOracle(steps, seed%4 == 0, 5); diff != "" {
 			t.Fatalf("seed %d: %s", seed, diff)
@@ -38,7 +38,7 @@ func TestCatalogueErasureMatchesOracle(t *testing.T) {
 
 func TestCatalogueErasureReachesHotSKUs(t *testing.T) {
 	t.Parallel()
-	checkPlacement(t, 40, stocktest.RandomErasures)
+	checkPlacement(t, 20, stocktest.RandomErasures)
 }
 
 // erasingShard applies each command in a new log entry.

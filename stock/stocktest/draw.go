@@ -261,6 +261,9 @@ func (g *generator) create() stock.Command {
 		spec.Stock++
 	case 4:
 		spec.HoldTTLMS, spec.Hot = 77, !spec.Hot
+		if spec.MaxHoldMS != 0 { // stays valid, because a copy may arrive after the SKU is deleted
+			spec.MaxHoldMS = max(spec.MaxHoldMS, spec.HoldTTLMS)
+		}
 	case 5:
 		spec = g.spec(oneOf(g, spec.SKU, spec.SKU, spec.SKU, noSKU, farSKU))
 		if spec.SKU == noSKU {
