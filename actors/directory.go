@@ -39,6 +39,40 @@ type directory struct {
 
 	mu       sync.RWMutex               // guards byNumber
 	byNumber map[uint32]*directoryEntry // includes deleted SKUs, whose orders can still change
+
+	refunds *refundSet // only the shard actor uses this pointer
+}
+
+// refundSet has the SKUs with unpaid refunds. A restore replaces the set, so that a hot SKU's actor
+// that is still stopping cannot change the new one.
+type refundSet struct {
+	mu   sync.Mutex
+	skus stock.RefundSKUs
+}
+
+func (d *directory) refundSet() *refundSet {
+	if d.refunds == nil {
+		d.refunds = new(refundSet)
+	}
+	return d.refunds
+}
+
+func (r *refundSet) set(k stock.RefundSKU) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.skus.Set(k)
+}
+
+// findRefunds answers from what the actors have published. When a term opens, a hot SKU's actor may
+// still be applying the previous leader's entries. The sender then retries.
+func (s *shardActor) findRefunds(q *stock.FindRefunds) stock.Outcome {
+	if s.r.Applied() < s.openedAt {
+		return stock.Outcome{Code: stock.NoLeader}
+	}
+	r := s.r.directory.refundSet()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.skus.Answer(q)
 }
 
 // add returns the entry of a SKU and creates it if necessary.
@@ -77,6 +111,7 @@ func (d *directory) clear() {
 	d.byName.Clear()
 	d.sorted.clear()
 	d.hot.Clear()
+	d.refunds = nil
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.byNumber = nil

@@ -40,6 +40,7 @@ type shardActor struct {
 	hashes         hashTracker
 	stopping       bool
 	term           uint64 // for which admission is open; 0 while closed
+	openedAt       uint64 // index at which term was opened
 	awaitingClocks uint64 // term that waits for the clocks to agree
 	lastClosed     uint64
 	index          uint64
@@ -124,6 +125,7 @@ func (s *shardActor) handlePriority(ctx actor.Context, msg any) {
 // request admits a request for a cold or unknown SKU, or passes it to the hot SKU's actor.
 func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 	owner := s.book.Owner(p.flight.Req)
+	find, isFind := p.flight.Req.(*stock.FindRefunds)
 	switch {
 	case owner.Detached():
 		s.hot[owner.Number].forward(ctx, p)
@@ -134,6 +136,8 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		s.dropIdle(handler)
 	case s.term == 0:
 		p.finish(stock.Outcome{Code: stock.NoLeader})
+	case isFind:
+		s.output.reply(p, s.findRefunds(find), s.term)
 	case stock.TraitsOf(p.flight.Req).Broadcast():
 		s.output.propose(p.flight.Req.(stock.Command), p, s.term)
 	default:

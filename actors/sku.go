@@ -30,6 +30,9 @@ type skuHandler struct {
 	requests  int32
 	windowEnd stock.Time
 	queue     queueTimer
+	// listed is the SKU's element in refunds. It is zero until the first publish.
+	refunds *refundSet
+	listed  stock.RefundSKU
 	// output belongs to the owning actor.
 	output *outputBuffer
 }
@@ -40,7 +43,7 @@ type reply struct {
 }
 
 func newSKUHandler(r *Replica, l *stock.Ledger, dirEntry *directoryEntry, term uint64, t *outputBuffer) *skuHandler {
-	h := &skuHandler{r: r, ledger: l, dirEntry: dirEntry, term: term, output: t}
+	h := &skuHandler{r: r, ledger: l, dirEntry: dirEntry, term: term, output: t, refunds: r.directory.refundSet()}
 	h.admission.MaxParked = r.cfg.MaxParked
 	h.admission.MaxRemembered = r.cfg.MaxRemembered
 	h.admission.MaxRecords = r.cfg.MaxRecords
@@ -201,6 +204,10 @@ func (h *skuHandler) publish() {
 		h.r.directory.short.Store(h.dirEntry, a.SKU)
 	case a.Shortfall == 0 && wasShort:
 		h.r.directory.short.Delete(h.dirEntry)
+	}
+	if k := h.ledger.RefundSKU(); k != h.listed {
+		h.listed = k
+		h.refunds.set(k)
 	}
 	if h.ledger.Broken() {
 		h.r.reportBroken(h.ledger.Number())

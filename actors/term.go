@@ -32,6 +32,7 @@ func (s *shardActor) open(ctx actor.Context, term uint64) {
 	}
 	s.r.clock.open(s.book.Now())
 	s.awaitingClocks, s.term = 0, term
+	s.openedAt = s.index
 	s.r.beforeFirstTerm.CompareAndSwap(nil, &logHistory{flushMark: s.book.Flushed(), index: s.book.Index()})
 	s.book.ResetDue()
 	s.book.Each(s.watchQueue)

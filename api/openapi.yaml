@@ -90,6 +90,30 @@ paths:
         [sku_not_found, idempotency_key_reused, fenced, frozen, not_started, ended, qty_above_max,
          hold_above_max, limit_exceeded, sold_out, sold_out_pending, insufficient_stock, degraded,
          diverted, ticket_required, ticket_not_active, ticket_used, too_many_unpaid, rate_limited]
+    get:
+      operationId: listOrders
+      summary: List a user's orders of a SKU
+      description: |
+        Lists the orders in memory, newest first. A key sees only the orders of its name, and an admin
+        key all. A page examines at most 4,096 orders, so it may be short or empty. Continue until
+        next_cursor is absent.
+      tags: [orders]
+      parameters:
+        - {name: sku, in: query, required: true, schema: {$ref: '#/components/schemas/SkuName'}}
+        - {name: user, in: query, required: true, schema: {$ref: '#/components/schemas/Name'}}
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200':
+          description: One page.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/OrderPage'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [missing_field, sku_not_found]
 
   /v1/orders:batch:
     servers: *public
@@ -443,6 +467,55 @@ paths:
         '304': {$ref: '#/components/responses/NotModified'}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [sku_not_found, no_leader]
+
+  /v1/availability:batch:
+    servers: *public
+    parameters: *common
+    post:
+      operationId: getAvailabilities
+      summary: Get the available stock of many SKUs
+      tags: [orders]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/SkuNames'}
+            example: {skus: [sneaker, sandal]}
+      responses:
+        '200':
+          description: One result per name, in request order. Items fail like getAvailability.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/AvailabilityResults'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [batch_too_large]
+
+  /v1/refunds:
+    servers: *public
+    parameters: *common
+    get:
+      operationId: listRefunds
+      summary: List the refunds that are due
+      description: |
+        Lists the unpaid refunds of all SKUs, deleted SKUs included. A key sees only the refunds of its
+        name, and an admin key all. A page examines at most 4,096 records, so it may be short or empty.
+        Continue until next_cursor is absent.
+      tags: [orders]
+      parameters:
+        - $ref: '#/components/parameters/limit'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200':
+          description: One page.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/RefundPage'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
 
   /v1/queues/{sku}/tickets:
     servers: *public
@@ -1650,6 +1723,17 @@ components:
           items: {$ref: '#/components/schemas/BatchItem'}
           minItems: 1
           maxItems: 8192
+    SkuNames:
+      type: object
+      additionalProperties: false
+      required: [skus]
+      properties:
+        skus:
+          description: An invalid name fails only its item.
+          type: array
+          items: {type: string}
+          minItems: 1
+          maxItems: 200
     JoinAsUser:
       type: object
       additionalProperties: false
@@ -2092,6 +2176,40 @@ components:
         sku: {type: string}
         state: *saleState
         available: {$ref: '#/components/schemas/Count'}
+    AvailabilityResults:
+      type: object
+      required: [results]
+      properties:
+        results: {type: array, items: {$ref: '#/components/schemas/AvailabilityResult'}}
+    AvailabilityResult:
+      description: Has availability if status is 200, and problem otherwise.
+      type: object
+      required: [status]
+      properties:
+        status: {type: integer}
+        availability: {$ref: '#/components/schemas/Availability'}
+        problem: {$ref: '#/components/schemas/Problem'}
+    OrderPage:
+      type: object
+      required: [orders]
+      properties:
+        orders: {type: array, items: {$ref: '#/components/schemas/Order'}}
+        next_cursor: {type: string, description: Absent on the last page.}
+    RefundPage:
+      type: object
+      required: [refunds]
+      properties:
+        refunds: {type: array, items: {$ref: '#/components/schemas/DueRefund'}}
+        next_cursor: {type: string, description: Absent on the last page.}
+    DueRefund:
+      type: object
+      required: [order_id, sku, payment_id, reason, due_at]
+      properties:
+        order_id: {type: string}
+        sku: {type: string}
+        payment_id: {type: string}
+        reason: {$ref: '#/components/schemas/RefundReason'}
+        due_at: {$ref: '#/components/schemas/Time'}
     Position:
       type: object
       required: [sku, state, poll_after_ms, server_time]

@@ -39,6 +39,10 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p
 		}
 		return nil, p
 	}
+	if name == postAvailabilities {
+		_, p := decodeNames(body)
+		return nil, p
+	}
 	s.cluster.Refuse = meta.Refusal{Code: meta.NoLeader}
 	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
 		decoded = r
@@ -184,6 +188,9 @@ func edgeValues(schema *openapi3.Schema) []string {
 		} {
 			values = append(values, quoted("2026-11-11"+rest))
 		}
+	}
+	if schema.Items != nil && schema.Items.Value.Type.Is("string") {
+		return append(values, `["x"]`, `[""]`, `[7]`, `[null]`, `[`+strings.Repeat(`"x",`, int(*schema.MaxItems))+`"x"]`)
 	}
 	if schema.Items != nil {
 		for _, item := range variants(schema.Items.Value, validBodies[path.Base(schema.Items.Ref)]) {

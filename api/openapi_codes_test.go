@@ -47,6 +47,7 @@ var validBodies = map[string]string{
 	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`, "RotateTicketKey": `{"revoke":true}`,
 	"EraseUser":  `{"user":"bob"}`,
 	"UpsertSkus": `{"skus":[{"sku":"cup","stock":7}]}`, "SkuItem": `{"sku":"cup","stock":7}`,
+	"SkuNames":   `{"skus":["shoe"]}`,
 	"JoinAsUser": `{"user":"bob"}`, "JoinWithIdentity": `{"identity_token":"t"}`, "UpdateLimits": `{"burst":9}`,
 }
 
@@ -82,6 +83,9 @@ func (a *attempt) order(sku, key string) string {
 	id := a.s.place(key, `{"sku":"`+sku+`","user":"ann"}`)
 	a.path = strings.NewReplacer("{id}", id, "{sku}", sku, "{key}", key, "{profile}", "cmdline", "{node}", "n3", "{shard}", "1", "{change}", "c1",
 		"/explain", "/explain?order="+id).Replace(a.op.path)
+	if a.op.OperationID == "listOrders" {
+		a.path += "?user=ann&sku=" + sku
+	}
 	return id
 }
 
@@ -180,7 +184,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.body = `{"nonesuch":1}`
 	},
 	duplicateField: func(_ *testing.T, a *attempt) { a.body = a.body[:len(a.body)-1] + "," + a.body[1:] },
-	missingField:   func(_ *testing.T, a *attempt) { a.body = "{}" },
+	missingField:   func(_ *testing.T, a *attempt) { a.body, a.path = "{}", strings.Replace(a.path, "user=ann&", "", 1) },
 	bodyTimeout: func(_ *testing.T, a *attempt) {
 		a.change = func(r *http.Request) { r.Body = io.NopCloser(timedOutBody{}) }
 	},
@@ -281,7 +285,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 
 	stock.SKUNotFound: func(_ *testing.T, a *attempt) {
 		a.header.Set("Queue-Ticket", ticketIn("cup", "bob", 0))
-		a.path = strings.NewReplacer("/shoe", "/cup", "/watch", "/watch?sku=cup").Replace(a.path)
+		a.path = strings.NewReplacer("/shoe", "/cup", "=shoe", "=cup", "/watch", "/watch?sku=cup").Replace(a.path)
 		a.body = strings.Replace(a.body, "shoe", "cup", 1)
 	},
 	stock.OrderNotFound:  func(_ *testing.T, a *attempt) { a.path = strings.Replace(a.op.path, "{id}", "no-id", 1) },
@@ -348,6 +352,9 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.s.server.cfg.MaxBatchItems = 0
 		if a.op.OperationID == "upsertSkus" {
 			a.body = skuBatchOf(maxBatchSKUs + 1)
+		}
+		if a.op.name() == postAvailabilities {
+			a.body = `{"skus":[` + strings.Repeat(`"shoe",`, maxAvailabilityBatch) + `"shoe"]}`
 		}
 	},
 	nodeNotFound: func(_ *testing.T, a *attempt) {

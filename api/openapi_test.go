@@ -125,7 +125,7 @@ func TestContractIsServed(t *testing.T) {
 	if public.body == admin.body || public.header.Get("Etag") == admin.header.Get("Etag") {
 		t.Error("the listeners have one document")
 	}
-	for _, hidden := range []string{"/v1/skus/{sku}/freeze", "/metrics", "CreateSku", `"skus"`, "/v1/cluster"} {
+	for _, hidden := range []string{"/v1/skus/{sku}/freeze", "/metrics", "CreateSku", `["skus"]`, "/v1/cluster"} {
 		if strings.Contains(public.body, hidden) || !strings.Contains(admin.body, hidden) {
 			t.Errorf("%s: in the public document, or not in the admin's", hidden)
 		}
@@ -261,6 +261,8 @@ GET /v1/orders/hmmk7m2q111
 GET /v1/skus/sneaker/outcomes/cart-7
 GET /v1/skus/sneaker/availability
 GET /v1/skus/sneaker/availability, If-None-Match: *
+POST /v1/availability:batch
+GET /v1/orders?sku=sneaker&user=ann
 POST /v1/orders/hmmk7m2q111/confirm
 POST /v1/orders/hmmk7m2q111/return, Idempotency-Key: back-1
 POST /v1/orders:batch, X-Request-Id: 01a200df-81e4-74f8-bd9f-114a0df800e2
@@ -348,6 +350,14 @@ func runScenario(t *testing.T) (all []exchange) {
 	do("POST /v1/skus:batch?dry_run=true", "")
 	do("PUT /v1/skus/mistake", "")
 	do("DELETE /v1/skus/mistake?purge=true", "")
+	do("POST "+late+"/payments", `{"payment_id":"second"}`)
+	do("POST "+late+"/payments", `{"payment_id":"third"}`)
+	do("GET /v1/refunds", "")
+	do("GET /v1/refunds?limit=1", "")
+	s.sku("pair", `{"stock":2,"limit_per_user":2}`)
+	s.place("left", `{"sku":"pair","user":"ann"}`)
+	s.place("right", `{"sku":"pair","user":"ann"}`)
+	do("GET /v1/orders?sku=pair&user=ann&limit=1", "")
 	leader := newQueueLeader().serve(s)
 	do(postJoin, "")
 	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "bob", 0))

@@ -59,6 +59,9 @@ func (r *route) withQuery(names ...string) *route {
 	return r
 }
 
+// readsBody is true for commands, and for a query whose arguments are too long for a URL.
+func (r *route) readsBody() bool { return r.kind == command || r.method == http.MethodPost }
+
 // router serves one listener. It replaces http.ServeMux, which redirects unclean paths and sends
 // 404 and 405 as plain text.
 type router struct {
@@ -129,12 +132,12 @@ func (rt *router) dispatch(req *request) *problem {
 		p = req.parseQuery(route)
 	}
 	if req.r.ContentLength != 0 {
-		req.setBodyDeadline(p == nil && route.kind == command)
+		req.setBodyDeadline(p == nil && route.readsBody())
 	}
 	if p != nil {
 		return p
 	}
-	if req.r.ProtoMajor == 2 && req.r.ContentLength != 0 && route.kind != command {
+	if req.r.ProtoMajor == 2 && req.r.ContentLength != 0 && !route.readsBody() {
 		req.discardStreamBody()
 	}
 	req.audited = route.kind == command && rt.admin && s.cfg.Audit != nil

@@ -8,8 +8,10 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
+	"unicode/utf8"
 )
 
 type object = map[string]any
@@ -121,6 +123,38 @@ func (c *Client) Availability(ctx context.Context, sku string) (Availability, er
 	return do[Availability](ctx, c, c.public.call("GET", skuPath(sku)+"/availability", nil))
 }
 
+// Availabilities returns the public views of up to 200 SKUs, in the same order.
+func (c *Client) Availabilities(ctx context.Context, skus []string) ([]AvailabilityResult, error) {
+	if slices.ContainsFunc(skus, func(sku string) bool { return !utf8.ValidString(sku) }) {
+		return nil, &NoResponseError{Err: ErrNotUTF8, permanent: true}
+	}
+	type response struct{ Results []AvailabilityResult }
+	got, err := do[response](ctx, c, c.public.call("POST", "/v1/availability:batch", object{"skus": skus}))
+	if err == nil && len(got.Results) != len(skus) {
+		return nil, notHoldfast(fmt.Errorf("%d results for %d SKUs", len(got.Results), len(skus)))
+	}
+	return got.Results, err
+}
+
+// Orders returns a page of a user's orders of a SKU that are in memory, newest first. An empty
+// cursor selects the first page, and limit 0 selects 100 orders.
+func (c *Client) Orders(ctx context.Context, sku, user, cursor string, limit int) (OrderPage, error) {
+	query := pageQuery(cursor, limit)
+	query.Set("sku", sku)
+	query.Set("user", user)
+	return do[OrderPage](ctx, c, c.public.call("GET", "/v1/orders?"+query.Encode(), nil))
+}
+
+// RefundsDue returns a page of the refunds that are not yet marked as paid, of all SKUs. An empty
+// cursor selects the first page, and limit 0 selects 100 refunds.
+func (c *Client) RefundsDue(ctx context.Context, cursor string, limit int) (RefundPage, error) {
+	return do[RefundPage](ctx, c, c.public.call("GET", "/v1/refunds?"+pageQuery(cursor, limit).Encode(), nil))
+}
+
+func pageQuery(cursor string, limit int) url.Values {
+	return url.Values{"cursor": {cursor}, "limit": {strconv.Itoa(cmp.Or(limit, 100))}}
+}
+
 // CreateSKU creates a SKU, or returns it if it was created with the same spec.
 func (c *Client) CreateSKU(ctx context.Context, spec SKUSpec) (SKU, error) {
 	return do[SKU](ctx, c, c.admin.call("PUT", skuPath(spec.SKU), spec))
@@ -165,7 +199,7 @@ func (c *Client) SKUs(ctx context.Context, cursor string, limit int) (SKUPage, e
 
 // SKUsWithPrefix is like SKUs, but returns only the SKUs whose names start with prefix.
 func (c *Client) SKUsWithPrefix(ctx context.Context, prefix, cursor string, limit int) (SKUPage, error) {
-	query := url.Values{"cursor": {cursor}, "limit": {strconv.Itoa(cmp.Or(limit, 100))}}
+	query := pageQuery(cursor, limit)
 	if prefix != "" {
 		query.Set("prefix", prefix)
 	}

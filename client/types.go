@@ -69,6 +69,34 @@ type Availability struct {
 	AsOfIndex  uint64     `json:"as_of_index"`
 }
 
+// AvailabilityResult is the result for one name. Either Availability or Problem is set.
+type AvailabilityResult struct {
+	Status       int           `json:"status"`
+	Availability *Availability `json:"availability,omitempty"`
+	Problem      *Problem      `json:"problem,omitempty"`
+}
+
+// OrderPage is one page of orders. It may be short or empty; only the last has no NextCursor.
+type OrderPage struct {
+	Orders     []Order `json:"orders"`
+	NextCursor string  `json:"next_cursor,omitempty"`
+}
+
+// RefundPage is one page of refunds. It may be short or empty; only the last has no NextCursor.
+type RefundPage struct {
+	Refunds    []DueRefund `json:"refunds"`
+	NextCursor string      `json:"next_cursor,omitempty"`
+}
+
+// DueRefund is a payment that the shop must pay back, and then report with MarkRefunded.
+type DueRefund struct {
+	OrderID   string    `json:"order_id"`
+	SKU       string    `json:"sku"`
+	PaymentID string    `json:"payment_id"`
+	Reason    string    `json:"reason"`
+	DueAt     time.Time `json:"due_at"`
+}
+
 // SKUSpec describes a new SKU. Zero fields other than SKU and Stock get the server's defaults.
 type SKUSpec struct {
 	SKU           string     `json:"-"`

@@ -17,7 +17,7 @@ func (c *Codec) orderID(id *OrderID) {
 
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
-	c.Array(7)
+	c.Array(8)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1 | uint64(o.Result)<<2 | uint64(o.Current)<<4
@@ -40,6 +40,9 @@ func (c *Codec) Outcome(o *Outcome) {
 	}
 	if present(c, &o.Queue) {
 		c.queueState(o.Queue)
+	}
+	if present(c, &o.Page) {
+		c.page(o.Page)
 	}
 }
 

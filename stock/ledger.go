@@ -103,6 +103,7 @@ type tables struct {
 	uses       []callerUse         // by caller
 	refundsOf  map[uint64][]uint64 // counter -> ascending positions in refunds
 	unpaid     map[uint32]int32    // user number -> open and held orders, for Spec.MaxUnpaid
+	refundsDue int64               // unpaid refunds
 	// due sorts pending orders by deadline. sales sorts confirmed and returned orders by last
 	// change, and settled the other rows. All may hold stale entries; see compactDeadlines.
 	due, sales, settled deadlineIndex

@@ -42,6 +42,8 @@ type callerUse struct {
 	// refunds counts declined payments and refunds. They have their own count, so that a flood of
 	// cancelled orders cannot keep a refund from being recorded.
 	refunds int64
+	// refundsDue counts the unpaid refunds, for ListRefunds.
+	refundsDue int64
 }
 
 // countRow adds n, 1 or -1, to the derived counters. The stock bounds held and sold orders.

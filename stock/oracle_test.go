@@ -110,6 +110,11 @@ func compareWithOracle(steps []stocktest.Step, cuts bool, step int) (diff string
 			books = append(books, restored)
 		}
 	}
+	for k := 0; cuts && k < len(books); k++ {
+		if d := compareListings(o, books[k]); d != "" {
+			return fmt.Sprintf("copy %d at the end: %s", k, d), accepted, uint64(len(steps))
+		}
+	}
 	for k, b := range books[1:] {
 		if b.Hash() != books[0].Hash() {
 			return fmt.Sprintf("copy %d has a different hash at the end", k+1), accepted, uint64(len(steps))

@@ -29,6 +29,8 @@ type Outcome struct {
 	Refund *Refund `msgpack:"-"`
 	// Queue is set by SyncQueue.
 	Queue *QueueState `msgpack:"-"`
+	// Page is set by the queries in listing.go.
+	Page *Page `msgpack:"-"`
 }
 
 // Detail explains a refusal. Each Code documents the fields it sets.

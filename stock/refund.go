@@ -75,6 +75,17 @@ type refundRecord struct {
 // declined reports whether Confirm refused the payment, and no money is known to have arrived.
 func (f *refundRecord) declined() bool { return f.version == 0 }
 
+// unpaid reports whether the shop must still pay the money back.
+func (f *refundRecord) unpaid() bool { return !f.declined() && f.refunded == 0 }
+
+// countDue adds n, 1 or -1, to the derived counters of unpaid refunds.
+func (l *Ledger) countDue(f *refundRecord, n int64) {
+	if f.unpaid() {
+		l.refundsDue += n
+		l.uses[f.caller].refundsDue += n
+	}
+}
+
 func (f *refundRecord) updated() Time { return max(f.due, f.refunded) }
 
 func (f *refundRecord) hash(i uint64) uint64 {
@@ -196,6 +207,7 @@ func refundsExhausted() Outcome { return invalid("sku", "has had as many refunds
 func (l *Ledger) advanceRefund(i uint64, event EventType) {
 	f := l.refunds.mut(i)
 	l.hash -= f.hash(i)
+	l.countDue(f, -1)
 	if f.declined() {
 		f.due = l.now
 	}
@@ -206,6 +218,7 @@ func (l *Ledger) advanceRefund(i uint64, event EventType) {
 	}
 	f.version = l.index
 	l.hash += f.hash(i)
+	l.countDue(f, 1)
 	l.scheduleRefund(i)
 	l.journal.record(l.index, l.number, f.counter)
 	l.recordRefund(event, f)
@@ -217,6 +230,7 @@ func (l *Ledger) indexRefund(i uint64, f *refundRecord) {
 	}
 	l.refundsOf[f.counter] = append(l.refundsOf[f.counter], i)
 	l.uses[f.caller].refunds++
+	l.countDue(f, 1)
 	l.scheduleRefund(i)
 }
 

@@ -61,6 +61,26 @@ func (l *Ledger) unlinkOrder(user, counter uint32) {
 // leads to the next older one.
 func (l *Ledger) newestOrder(user uint32) uint32 { return *l.users.newest.at(uint64(user)) }
 
+// seekOrder returns the counter of a user's newest order at or below from, and how many records it
+// has examined. If the order at from has left memory, the search starts at the user's newest order.
+// If that takes too long, it returns from, and the caller must search the rows below.
+func (l *Ledger) seekOrder(user uint32, from uint64) (counter uint32, examined int) {
+	if r := l.find(from); r.isOrderOf(user) {
+		return uint32(from), 0
+	}
+	for counter = l.newestOrder(user); uint64(counter) > from; examined++ {
+		if examined == MaxExamined/2 {
+			return uint32(from), examined
+		}
+		counter = l.rows.link(counter).older
+	}
+	return counter, examined
+}
+
+func (r *row) isOrderOf(user uint32) bool {
+	return r.state != 0 && r.state != stateFence && r.user == user
+}
+
 // newestUnpaid returns the ID of a user's newest order if that order is unpaid and belongs to the
 // caller, and otherwise the zero ID.
 func (l *Ledger) newestUnpaid(user uint32, caller string) OrderID {

@@ -54,6 +54,11 @@ func (c *Core) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if q, ok := r.(*stock.FindRefunds); ok {
+		var skus stock.RefundSKUs
+		c.book.Each(func(l *stock.Ledger) { skus.Set(l.RefundSKU()) })
+		return skus.Answer(q)
+	}
 	command, isCommand := r.(stock.Command)
 	if ledger := c.book.Owner(r).Ledger; ledger != nil {
 		var admission stock.Admission

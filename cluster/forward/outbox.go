@@ -14,6 +14,8 @@ import (
 const (
 	// maxFrameBytes keeps a frame from occupying the connection that all shards share.
 	maxFrameBytes = 512 << 10
+	// maxPageBytes keeps the response to a frame of listings below the peer port's frame limit.
+	maxPageBytes = 4 << 20
 	// operatorRequests is the extra room for changes of a SKU and for queue state, which must pass
 	// even under overload. stock.Class.Reserved divides it.
 	operatorRequests = 64
@@ -24,11 +26,13 @@ const (
 
 // batch holds the encoded requests of one remote attempt.
 type batch struct {
-	body     []byte
-	count    int
-	deadline time.Time
-	attempt  uint16
-	onDone   func(delivery) // called once, with outbox.mu held; must not block
+	body  []byte
+	count int
+	// pageBytes bounds the size of the pages in the response.
+	pageBytes int
+	deadline  time.Time
+	attempt   uint16
+	onDone    func(delivery) // called once, with outbox.mu held; must not block
 
 	// Guarded by outbox.mu.
 	owner loadKey
@@ -54,13 +58,15 @@ const (
 
 // laneKey separates shards, so that a stalled shard delays no other. It separates callers because
 // a frame has one authenticated caller. It separates classes and parties because the leader admits
-// a whole frame like its first request.
+// a whole frame like its first request. It separates listings, whose large responses would delay
+// orders.
 type laneKey struct {
 	node, address string
 	shard         uint32
 	caller        caller
 	class         stock.Class
 	party         stock.Party
+	listings      bool
 }
 
 // lane exists while it has a sender goroutine. Invariant: 0 < senders <= maxFrames
@@ -192,7 +198,7 @@ func (o *outbox) gather(l *lane) (ctx context.Context, fr *frame, body []byte, a
 	defer o.mu.Unlock()
 	var earliest time.Time
 	var tolerance time.Duration
-	bytes := 0
+	bytes, pageBytes := 0, 0
 	for ; len(l.batches) > 0; l.batches[0], l.batches = nil, l.batches[1:] {
 		b := l.batches[0]
 		if b.done {
@@ -201,7 +207,7 @@ func (o *outbox) gather(l *lane) (ctx context.Context, fr *frame, body []byte, a
 		if fr == nil {
 			fr, earliest, tolerance = &frame{}, b.deadline, time.Until(b.deadline)/8
 		} else if fr.requests+b.count > o.f.cfg.maxFrameRequests || bytes+len(b.body) > maxFrameBytes ||
-			b.deadline.Sub(fr.batches[0].deadline).Abs() > tolerance {
+			pageBytes+b.pageBytes > maxPageBytes || b.deadline.Sub(fr.batches[0].deadline).Abs() > tolerance {
 			break
 		}
 		if b.deadline.Before(earliest) {
@@ -209,6 +215,7 @@ func (o *outbox) gather(l *lane) (ctx context.Context, fr *frame, body []byte, a
 		}
 		b.frame, fr.batches = fr, append(fr.batches, b)
 		fr.requests += b.count
+		pageBytes += b.pageBytes
 		bytes, attempt = bytes+len(b.body), max(attempt, b.attempt)
 	}
 	if fr == nil {

@@ -212,10 +212,13 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 			}
 			return
 		}
+		if a.requests[i].query {
+			b.pageBytes += stock.MaxPageBytes(req)
+		}
 		b.attempt = max(b.attempt, uint16(min(a.requests[i].unresolved, math.MaxUint16)))
 	}
 	first := copies[0]
-	key := laneKey{to.node, to.address, c.shard, callerOf(first), stock.TraitsOf(first).Class, stock.PartyOf(first)}
+	key := laneKey{to.node, to.address, c.shard, callerOf(first), stock.TraitsOf(first).Class, stock.PartyOf(first), b.pageBytes > 0}
 	if bound := c.f.outbox.post(key, b); bound != "" {
 		c.remove(a)
 		for _, r := range a.requests {

@@ -12,7 +12,7 @@ func (a *app) orderCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
 	cmd := groupCommand("order", "Place and manage orders", "  holdfast order place sneaker --user ada",
 		a.placeCommand(r), a.orderUpdateCommand(r), a.confirmCommand(r), a.payCommand(r), a.refundedCommand(r),
-		a.cancelCommand(r), a.returnCommand(r))
+		a.cancelCommand(r), a.returnCommand(r), a.orderListCommand(r), a.refundsCommand(r))
 	cmd.AddCommand(&cobra.Command{
 		Use: "get ID", Short: "Show an order", Args: exactly("ID"),
 		Example: "  holdfast order get hmmk7m2q111",
@@ -186,9 +186,11 @@ type outcomeJSON struct {
 	Order        *orderJSON `json:"order,omitempty"`
 }
 
-func orderTable(o client.Order) table {
+func orderTable(orders ...client.Order) table {
 	t := newTable("ID", "SKU", "USER", "QTY", "RETURNED", "STATE", "MODE", "PAYMENT", "CREATED", "EXPIRES", "INDEX")
-	t.add(o.ID, o.SKU, o.User, o.Qty, o.ReturnedQty, o.State, o.Mode, o.PaymentID, &o.CreatedAt, o.ExpiresAt, o.AsOfIndex)
+	for _, o := range orders {
+		t.add(o.ID, o.SKU, o.User, o.Qty, o.ReturnedQty, o.State, o.Mode, o.PaymentID, &o.CreatedAt, o.ExpiresAt, o.AsOfIndex)
+	}
 	return t
 }
 
