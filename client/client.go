@@ -83,6 +83,7 @@ type Client struct {
 	transport     *http.Transport // nil with Config.HTTP
 	retry         *RetryPolicy    // nil sends each request once
 	reason        string          // see WithReason
+	inDoubt       bool            // see AsRetry
 }
 
 // New returns a client without connecting. Errors wrap ErrAddr.
@@ -197,6 +198,7 @@ func (c *Client) execute(ctx context.Context, k *call, attempt func(context.Cont
 		ctx, cancel = context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 	}
+	k.inDoubt = k.inDoubt || c.inDoubt
 	if c.retry != nil {
 		return c.attemptUntilKnown(ctx, k, attempt)
 	}
@@ -340,6 +342,14 @@ func (c *Client) Retrying(p RetryPolicy) *Client {
 	retrying := *c
 	retrying.retry = &p
 	return &retrying
+}
+
+// AsRetry returns a client that shares c's connections and marks its requests with
+// Idempotency-Retry. Use it to resend the items of UpsertSKUs whose outcome is unknown.
+func (c *Client) AsRetry() *Client {
+	marked := *c
+	marked.inDoubt = true
+	return &marked
 }
 
 // attemptUntilKnown retries k. Once an attempt may have been executed, only a response that took

@@ -67,8 +67,8 @@ type skuItemBody struct {
 // the same order. With dryRun, it returns the results and changes nothing.
 //
 // A retrying client retries a failed request, but not failed items. An item with a status of 500
-// or more can be sent again, because a repetition never adds stock. If a name is not UTF-8,
-// UpsertSKUs sends nothing and returns ErrNotUTF8.
+// or more can be sent again through AsRetry, because a repetition never adds stock. If a name is
+// not UTF-8, UpsertSKUs sends nothing and returns ErrNotUTF8.
 func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) ([]SKUResult, error) {
 	bodies := make([]skuItemBody, len(items))
 	for i, item := range items {

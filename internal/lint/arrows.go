@@ -128,6 +128,7 @@ var contained = []containment{
 	{"golang.org/x/net/http2", nil, []string{"api"}},
 	{"golang.org/x/sync", aboveCore, nil},
 	{"golang.org/x/time", []string{"api"}, nil},
+	{"golang.org/x/text", []string{"cmd"}, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
 	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"feed/webhook", "cmd", example}, nil},
 	{"github.com/chromedp", nil, []string{"cmd"}},

@@ -111,7 +111,7 @@ var flagFiles = map[string][]string{
 	"tls-cert": {"pem", "crt", "cert"}, "tls-key": {"pem", "key"}, "ca": {"pem", "crt", "cert"},
 	"peer-cert": {"pem", "crt", "cert"}, "peer-key": {"pem", "key"}, "peer-ca": {"pem", "crt", "cert"},
 	"api-key-file": nil, "key-file": nil, "join-token-file": nil, "audit-log": nil, "storage": nil,
-	"secret-file": nil, "state-file": nil, "receiver-ca": {"pem", "crt", "cert"},
+	"secret-file": nil, "state-file": nil, "sold-seen": nil, "receiver-ca": {"pem", "crt", "cert"},
 }
 
 // registerCompletions runs only for a completion request, because cobra keeps the functions in a

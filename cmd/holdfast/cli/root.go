@@ -52,7 +52,7 @@ Exit codes:
 type Process struct {
 	Args     []string  // without the program name
 	Env      []string  // name=value
-	In       io.Reader // only used to detect a terminal; may be nil
+	In       io.Reader // may be nil, unless a file argument is "-"
 	Out, Err io.Writer
 }
 
@@ -150,6 +150,7 @@ func exactly(names ...string) cobra.PositionalArgs {
 // flagHints explain flags that users expect a command to have.
 var flagHints = map[string]string{
 	"holdfast sku update --stock": "the stock is not a setting; set it with 'holdfast sku count', or add units with 'holdfast sku adjust'",
+	"holdfast sku import --stock": "the stock of each SKU comes from the file",
 	"holdfast sku update --mode":  "the mode cannot be changed; create another SKU",
 	"holdfast sku adjust --stock": "pass the change of the stock with --delta, or set it with 'holdfast sku count'",
 	"holdfast sku count --stock":  "pass the counted units with --on-hand",

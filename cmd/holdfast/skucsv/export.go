@@ -1,0 +1,84 @@
+package skucsv
+
+import (
+	"bytes"
+	"encoding/csv"
+	"encoding/json"
+	"fmt"
+	"io"
+
+	"holdfast/stock"
+)
+
+// Export collects SKUs as rows of our format. Its zero value is empty.
+type Export struct {
+	rows [][]any // nil is an empty cell
+}
+
+// exportColumns omits hot, because leaders set it themselves and an import would undo that.
+func exportColumns() []string {
+	columns := []string{skuColumn, onHandColumn, soldSeenColumn}
+	for _, s := range stock.SKUSettings() {
+		if s.Name != "hot" {
+			columns = append(columns, s.Name)
+		}
+	}
+	return columns
+}
+
+// Add appends a SKU as the API returns it.
+func (e *Export) Add(sku json.RawMessage) error {
+	var balances struct {
+		Available, Held, Shortfall int64
+		SoldTotal                  int64 `json:"sold_total"`
+	}
+	if err := json.Unmarshal(sku, &balances); err != nil {
+		return err
+	}
+	var members map[string]any
+	decoder := json.NewDecoder(bytes.NewReader(sku))
+	decoder.UseNumber()
+	if err := decoder.Decode(&members); err != nil {
+		return err
+	}
+	members[onHandColumn] = max(0, balances.Available+balances.Held-balances.Shortfall)
+	members[soldSeenColumn] = balances.SoldTotal
+	// The API reports the default as the hold TTL. Importing that number would forbid a longer TTL.
+	if members["max_hold_ms"] == members["hold_ttl_ms"] {
+		delete(members, "max_hold_ms")
+	}
+	var row []any
+	for _, column := range exportColumns() {
+		row = append(row, members[column])
+	}
+	e.rows = append(e.rows, row)
+	return nil
+}
+
+// WriteCSV writes the header and the rows.
+func (e *Export) WriteCSV(out io.Writer) error {
+	records := [][]string{exportColumns()}
+	for _, row := range e.rows {
+		record := make([]string, len(row))
+		for i, value := range row {
+			if value != nil {
+				record[i] = fmt.Sprint(value)
+			}
+		}
+		records = append(records, record)
+	}
+	return csv.NewWriter(out).WriteAll(records)
+}
+
+// Objects returns each row as a JSON object, with the columns as its members.
+func (e *Export) Objects() []map[string]any {
+	columns := exportColumns()
+	objects := make([]map[string]any, len(e.rows))
+	for i, row := range e.rows {
+		objects[i] = make(map[string]any)
+		for j, column := range columns {
+			objects[i][column] = row[j]
+		}
+	}
+	return objects
+}
