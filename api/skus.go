@@ -26,7 +26,7 @@ const (
 func skuRoutes() []*route {
 	return []*route{
 		newRoute(command, "PUT /v1/skus/{sku}", withSKU((*request).createSKU)),
-		newRoute(command, "POST /v1/skus:batch", (*request).upsertSKUs),
+		newRoute(command, "POST /v1/skus:batch", (*request).upsertSKUs).withQuery("dry_run"),
 		newRoute(command, "PATCH /v1/skus/{sku}", withSKU((*request).updateSKU)),
 		newRoute(command, "DELETE /v1/skus/{sku}", withSKU((*request).deleteSKU)).withQuery("purge"),
 		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView),
