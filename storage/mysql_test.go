@@ -176,7 +176,7 @@ func TestMySQLLeastPrivilegesAndPasswordFromTheEnvironment(t *testing.T) {
 	server := mysqltest.Shared(t)
 	const database, password = "shop-$1;`?", "p/w?#@:"
 	quoted, admin := backquote(database), server.URL("")
-	mysqltest.Exec(t, admin, "create database "+quoted, "create user seller identified by '"+password+"' with max_user_connections 7",
+	mysqltest.Exec(t, admin, "create database "+quoted, "create user seller identified by '"+password+"' with max_user_connections 50",
 		"grant select on "+quoted+".* to seller")
 	defer mysqltest.Exec(t, admin, "drop database "+quoted, "drop user seller")
 	sink := server.URLFor("seller", "", database)
@@ -194,7 +194,7 @@ func TestMySQLLeastPrivilegesAndPasswordFromTheEnvironment(t *testing.T) {
 		mysqltest.Exec(t, admin, r.Missing...)
 		r, err = ProbeSink(t.Context(), sink, "cluster-b")
 		if err != nil || len(r.Missing) > 0 || r.SchemaVersion != schema || (r.OtherCluster == "cluster-a") != (schema > 0) ||
-			r.ReadOnly || r.Free < 1 || r.UnderLimit < 0 || r.UnderLimit > 6 {
+			r.ReadOnly || r.Free < 1 || r.UnderLimit < 1 || r.UnderLimit > 49 {
 			t.Fatalf("with privileges: %+v, %v", r, err)
 		}
 		m.change(50)
