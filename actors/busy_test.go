@@ -175,6 +175,31 @@ func TestHotSKUIsDetected(t *testing.T) {
 	})
 }
 
+func TestCatalogueKeepsNoHandlers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, nil)
+		defer n.close()
+		for _, sku := range []string{"counted", "listed", "sold", "sold-out"} {
+			n.must(&stock.Upsert{SKU: sku, Stock: new(int64(0))})
+		}
+		advance(time.Second)
+		for _, sku := range []string{"counted", "sold"} {
+			n.must(&stock.Upsert{SKU: sku, Count: &stock.Count{OnHand: 1, At: n.replica.clock.now()}})
+		}
+		n.must(place("sold", "ann", "a"))
+		want(t, "an order", n.do(place("sold-out", "ann", "a")), stock.SoldOut)
+		if _, err := n.gateway.List(t.Context(), []uint32{1}, "", 10); err != nil {
+			t.Fatal(err)
+		}
+		kept := make(map[string]bool)
+		n.eachHandler(func(h *skuHandler) { kept[h.ledger.Name()] = true })
+		if len(kept) != 2 || !kept["sold"] || !kept["sold-out"] || n.available("counted").Available != 1 {
+			t.Errorf("handlers: %v, counted: %+v", kept, n.available("counted"))
+		}
+		n.sameAsReplay()
+	})
+}
+
 func TestHotDetectionIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, func(c *ReplicaConfig) { c.HotRPS = 4 })

@@ -169,6 +169,7 @@ func TestVisitorOvertakesQueuedRequests(t *testing.T) {
 		n := start(t, func(c *ReplicaConfig) { c.MaxTokens = 100_000 })
 		defer n.close()
 		n.must(spec("shoe", 10, hot))
+		n.do(&stock.GetOutcome{SKU: "shoe", Key: "k"}) // gives a cold SKU its handler
 		const crowd = 50_000
 		resume := n.stallAll()
 		reqs := make([]stock.Request, crowd)

@@ -131,6 +131,7 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		s.hot[owner.Number].forward(ctx, p)
 	case owner.Number != 0:
 		handler := s.handler(owner)
+		handler.inDemand = handler.inDemand || stock.TraitsOf(p.flight.Req).Class != stock.Catalogue
 		s.detectHot(handler, clock)
 		handler.admit(p, clock)
 		s.dropIdle(handler)
@@ -184,8 +185,11 @@ func (s *shardActor) replyTouched() {
 	s.touched = s.touched[:0]
 }
 
+// dropIdle keeps no handler for a SKU that was only created, counted or listed, because most SKUs
+// of a catalogue are like that.
 func (s *shardActor) dropIdle(handler *skuHandler) {
-	if len(s.handlers) > maxIdleHandlers && handler.admission.Idle() && s.queues[handler.ledger.Number()] == "" {
+	unused := !handler.inDemand && handler.ledger.Live() == 0
+	if (unused || len(s.handlers) > maxIdleHandlers) && handler.admission.Idle() && s.queues[handler.ledger.Number()] == "" {
 		delete(s.handlers, handler.ledger.Number())
 	}
 }

@@ -26,6 +26,8 @@ type skuHandler struct {
 	retryAt stock.Time
 	replies []reply
 	touched bool // listed in shardActor.touched
+	// inDemand is set by the first request for a cold SKU that is not of the class stock.Catalogue.
+	inDemand bool
 	// requests counts the requests of a cold SKU in the window that ends at windowEnd.
 	requests  int32
 	windowEnd stock.Time

@@ -4,6 +4,7 @@
 package api
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"net/http"
@@ -111,8 +112,8 @@ func decodeSKUBatch(body []byte) ([]skuItem, *problem) {
 	if p != nil {
 		return nil, p
 	}
-	var items []skuItem
-	decoder, named := newSKUItemDecoder(), make(map[string]bool)
+	items := make([]skuItem, 0, min(maxBatchSKUs, bytes.Count(body, []byte(`"sku"`))))
+	decoder, named := newSKUItemDecoder(), make(map[string]bool, cap(items))
 	seen, p := s.object([]string{"skus"}, func(int) *problem {
 		return s.array("skus", func() *problem {
 			if len(items) == maxBatchSKUs {

@@ -23,6 +23,9 @@ const (
 	maxPageSize     = 1000
 )
 
+// typicalSKUBytes is the estimated size of a SKU in a page, used to preallocate.
+const typicalSKUBytes = 400
+
 func skuRoutes() []*route {
 	return []*route{
 		newRoute(command, "PUT /v1/skus/{sku}", withSKU((*request).createSKU)),
@@ -143,7 +146,7 @@ func (req *request) listSKUs() *problem {
 	if end := slices.IndexFunc(skus, func(s stock.SKU) bool { return !strings.HasPrefix(s.SKU, q.prefix) }); end >= 0 {
 		skus, more = skus[:end], false
 	}
-	b := appendArray(append(req.out, `{"skus":`...), skus, req.appendSKU)
+	b := appendArray(append(slices.Grow(req.out, len(skus)*typicalSKUBytes), `{"skus":`...), skus, req.appendSKU)
 	if more && len(skus) > 0 {
 		b = stringField(b, "next_cursor", base64.RawURLEncoding.EncodeToString([]byte(skus[len(skus)-1].SKU)))
 	}

@@ -210,7 +210,7 @@ func (b *Book) Evictable(now Time, flushed uint64, early bool, start uint32, lim
 			return span, s.number - 1
 		}
 		l := s.ledger
-		if l == nil || !l.Evictable(now, flushed, early) {
+		if l == nil || !l.Evictable(now, flushed, early) && !b.hasStaleOutcome(l, now) {
 			continue
 		}
 		if span == nil {
@@ -220,4 +220,14 @@ func (b *Book) Evictable(now Time, flushed uint64, early bool, start uint32, lim
 		orders += min(int64(l.settled.len()+l.sales.len()+l.orphans.len()), l.settings.EvictBatch)
 	}
 	return span, 0
+}
+
+// largeCatalogue is the number of SKUs from which their expired outcomes are worth a log entry.
+const largeCatalogue = 1024
+
+// hasStaleOutcome reports whether a FlushSpan should reach a ledger only to drop an expired
+// outcome. Every command does that, but most SKUs of an import get no further command, and would
+// keep the outcome of their creation in memory and in every snapshot.
+func (b *Book) hasStaleOutcome(l *Ledger, now Time) bool {
+	return len(b.slots) >= largeCatalogue && len(l.outcomes.list) > 0 && !l.outcomes.frontLive(now)
 }

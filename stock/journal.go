@@ -87,6 +87,7 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 			}
 		}
 	}
+	out.SKUs = slices.Grow(out.SKUs, len(touched))
 	for _, l := range touched {
 		if !l.hasSuccessor() {
 			out.SKUs = append(out.SKUs, *l.View())

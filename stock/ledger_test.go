@@ -513,3 +513,31 @@ func (l *Ledger) Read(q Request) Outcome {
 	_, out := q.(query).answer(new(Admission), l, l.now, nil)
 	return out
 }
+
+func TestLargeCatalogueDropsExpiredOutcomes(t *testing.T) {
+	t.Parallel()
+	b, apply := shard(t)
+	const deadline = 5000
+	span := func(now Time) *FlushSpan {
+		span, _ := b.Evictable(now, 0, false, 0, 2*largeCatalogue)
+		return span
+	}
+	for i := range largeCatalogue {
+		if i == largeCatalogue-1 && span(deadline) != nil {
+			t.Error("a small catalogue needs a log entry")
+		}
+		apply(1000, &Upsert{Meta: Meta{Key: "k", Deadline: deadline}, SKU: fmt.Sprint("sku-", i), Stock: new(int64(1))})
+	}
+	if span(deadline-1) != nil || span(deadline) == nil {
+		t.Fatalf("spans: %+v before the deadline, %+v at it", span(deadline-1), span(deadline))
+	}
+	apply(deadline, span(deadline))
+	b.Each(func(l *Ledger) {
+		if l.outcomes.list != nil || !l.idle() {
+			t.Fatalf("%s keeps an outcome or tables", l.Name())
+		}
+	})
+	if span(deadline) != nil || restored(t, b).Hash() != b.Hash() {
+		t.Error("the span repeats, or a snapshot has another hash")
+	}
+}
