@@ -8,7 +8,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
-	"net/url"
 
 	"holdfast/stock"
 )
@@ -32,11 +31,7 @@ type skuItem struct {
 // upsertSKUs creates or updates independent SKUs. As in placeBatch, a structural error fails the
 // whole request, and an invalid value only its item.
 func (req *request) upsertSKUs() *problem {
-	params, err := url.ParseQuery(req.r.URL.RawQuery)
-	if err != nil {
-		return invalid("query", "is malformed")
-	}
-	dryRun, p := boolParam("dry_run", params["dry_run"])
+	dryRun, p := boolParam("dry_run", req.query["dry_run"])
 	if p != nil {
 		return p
 	}

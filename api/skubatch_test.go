@@ -111,6 +111,7 @@ func TestBrokenSKUBatchChangesNothing(t *testing.T) {
 		}
 	}
 	s.want(s.admin(postSKUs+"?dry_run=yes", skuBatchOf(1)), 400, "invalid_value")
+	s.want(s.admin(postSKUs+"?dryrun=true", skuBatchOf(1)), 400, "unknown_field")
 	if p := s.want(s.admin(postSKUs, skuBatchOf(client.MaxBatchSKUs+1)), 413, "batch_too_large"); p["limit"] != 1000.0 {
 		t.Errorf("%v", p)
 	}
