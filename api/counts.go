@@ -2,7 +2,11 @@
 
 package api
 
-import "holdfast/stock"
+import (
+	"strconv"
+
+	"holdfast/stock"
+)
 
 // countFields binds the members of a count. All are required: a default for sold_seen or counted_at
 // would claim that the sender has booked sales that it has not seen.
@@ -20,4 +24,17 @@ func (req *request) countSKU(sku string) *problem {
 		return p
 	}
 	return req.doSKU(sku, &stock.Upsert{Meta: req.commandMeta(), SKU: sku, Count: &count})
+}
+
+func (req *request) getShortfall(sku string) *problem {
+	q := &stock.GetShortfall{SKU: sku}
+	if !req.reserve(int64(stock.MaxPageBytes(q))) {
+		return overloaded(boundMemory)
+	}
+	out := req.do(q)
+	if p := outcomeProblem(&out, out.SKU != nil && out.Page != nil); p != nil {
+		return p
+	}
+	b := strconv.AppendInt(append(req.out, `{"shortfall":`...), out.SKU.Shortfall, 10)
+	return req.writePage(append(appendArray(fieldName(b, "orders"), out.Page.Orders, appendOrder), '}'))
 }

@@ -781,6 +781,27 @@ paths:
       x-needs-leader: true
       x-problem-codes: [sku_not_found, stale_count, frozen]
 
+  /v1/skus/{sku}/shortfall:
+    parameters: *common
+    get:
+      operationId: getShortfall
+      summary: Get the shortfall of a low count, and the held orders that cover it
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+      responses:
+        '200':
+          description: The shortfall.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Shortfall'}
+              example: {shortfall: 0, orders: []}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found]
+
   /v1/skus/{sku}/freeze:
     parameters: *common
     post:
@@ -2147,6 +2168,16 @@ components:
         shard: {$ref: '#/components/schemas/Count'}
         leader: {type: string, description: Node ID. Empty if there is no leader.}
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
+    Shortfall:
+      type: object
+      required: [shortfall, orders]
+      properties:
+        shortfall: {$ref: '#/components/schemas/Count'}
+        orders:
+          description: The newest held orders that together cover the shortfall, newest first.
+          type: array
+          maxItems: 100
+          items: {$ref: '#/components/schemas/Order'}
     SkuPage:
       type: object
       required: [skus]

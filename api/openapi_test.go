@@ -347,6 +347,7 @@ func runScenario(t *testing.T) (all []exchange) {
 	s.clock.advance(2 * time.Minute)
 	do("POST "+late+"/payments", "")
 	do("POST /v1/skus/sneaker/counts", "")
+	do("GET /v1/skus/sneaker/shortfall", "")
 	do("POST /v1/skus:batch?dry_run=true", "")
 	do("PUT /v1/skus/mistake", "")
 	do("DELETE /v1/skus/mistake?purge=true", "")

@@ -37,6 +37,7 @@ func skuRoutes() []*route {
 			allow(access.RoleView).withQuery("prefix", "limit", "cursor"),
 		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU),
 		newRoute(command, "POST /v1/skus/{sku}/counts", withSKU((*request).countSKU)),
+		newRoute(query, "GET /v1/skus/{sku}/shortfall", withSKU((*request).getShortfall)).allow(access.RoleRead),
 		newRoute(command, "POST /v1/skus/{sku}/freeze", setFrozen(true)),
 		newRoute(command, "POST /v1/skus/{sku}/unfreeze", setFrozen(false)),
 	}

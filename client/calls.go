@@ -177,6 +177,11 @@ func (c *Client) CountSKU(ctx context.Context, sku string, count Count) (SKU, er
 	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/counts", count.rounded()))
 }
 
+// Shortfall returns the units that a SKU's last count did not cover, and the orders to cancel.
+func (c *Client) Shortfall(ctx context.Context, sku string) (Shortfall, error) {
+	return do[Shortfall](ctx, c, c.admin.call("GET", skuPath(sku)+"/shortfall", nil))
+}
+
 // Freeze pauses the sale of a SKU.
 func (c *Client) Freeze(ctx context.Context, sku string) (SKU, error) {
 	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/freeze", c.withReason(object{})))

@@ -187,6 +187,13 @@ type SKU struct {
 	AsOfIndex uint64 `json:"as_of_index"`
 }
 
+// Shortfall is the held and sold units that a SKU's last count did not cover.
+type Shortfall struct {
+	Shortfall int64 `json:"shortfall"`
+	// Orders are the newest held orders that together cover the shortfall, at most 100.
+	Orders []Order `json:"orders"`
+}
+
 // SKUPage is one page of SKUs. NextCursor is empty on the last page.
 type SKUPage struct {
 	SKUs       []SKU  `json:"skus"`

@@ -137,3 +137,44 @@ func (l *Ledger) countsBalanced() bool {
 	shortfall := l.counts.Shortfall
 	return l.sold <= l.counts.SoldTotal && (shortfall == 0 || shortfall > 0 && l.available == 0)
 }
+
+// MaxShortfallOrders is the most orders that GetShortfall returns.
+const MaxShortfallOrders = 100
+
+// GetShortfall reads a SKU and, as Outcome.Page, its newest held orders that together cover its
+// shortfall. Their users have waited the least, so a shop would cancel these first.
+type GetShortfall struct {
+	SKU string
+}
+
+// Kind implements [Request].
+func (*GetShortfall) Kind() Kind { return kindGetShortfall }
+
+// Target implements [Request].
+func (q *GetShortfall) Target() Target { return skuTarget(q.SKU) }
+
+func (q *GetShortfall) fields(codec *Codec) {
+	codec.kind(kindGetShortfall, 1)
+	codec.Text(&q.SKU, MaxNameBytes)
+}
+
+func (*GetShortfall) maxPageBytes() int { return MaxShortfallOrders * MaxOrderBytes }
+
+// answer runs in the actor that sells the SKU, so it skips the pages without unpaid orders. It then
+// scans at most one page for each order that it returns.
+func (*GetShortfall) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action, Outcome) {
+	page := &Page{SKU: l.spec.SKU, Number: l.number}
+	uncovered := min(l.counts.Shortfall, l.held)
+	for counter := l.rows.len(); counter > 0 && uncovered > 0 && len(page.Orders) < MaxShortfallOrders; counter-- {
+		if pg := l.rows.pages[(counter-1)/pageRows]; pg == nil || pg.pending == 0 {
+			counter -= (counter - 1) % pageRows
+			continue
+		}
+		if l.rows.state(counter-1) == StateHeld {
+			r := l.find(counter)
+			page.Orders = append(page.Orders, *l.view(counter, &r))
+			uncovered -= r.qty
+		}
+	}
+	return Reply, Outcome{Code: OK, SKU: l.View(), Page: page}
+}

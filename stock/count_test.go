@@ -172,3 +172,27 @@ func TestAdmissionReservesTheReductionOfACount(t *testing.T) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
+
+func TestShortfallListsTheNewestHeldOrders(t *testing.T) {
+	w := newWarehouse(t, 10_000)
+	var held []OrderID
+	for i := range 4 * pageRows {
+		if i < MaxShortfallOrders || i == pageRows-1 || i == 3*pageRows {
+			held = append(held, w.hold(2))
+		} else {
+			w.sell(1) // Two pages have no hold.
+		}
+	}
+	slices.Reverse(held)
+	for _, c := range []struct {
+		shortfall int64
+		orders    int
+	}{{0, 0}, {1, 1}, {2, 1}, {3, 2}, {5, 3}, {w.tea.held, MaxShortfallOrders}} {
+		w.do(w.count(w.tea.held-c.shortfall, w.tea.sold))
+		out := w.tea.Read(&GetShortfall{SKU: "tea"})
+		same := slices.EqualFunc(out.Page.Orders, held[:c.orders], func(o Order, id OrderID) bool { return o.ID == id })
+		if !same || out.SKU.Shortfall != c.shortfall {
+			t.Errorf("shortfall %d: got %d and the orders %v", c.shortfall, out.SKU.Shortfall, out.Page.Orders)
+		}
+	}
+}

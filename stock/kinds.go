@@ -45,13 +45,14 @@ const (
 
 // The queries. They travel between nodes but never enter the log.
 const (
-	kindGetOrder    Kind = 101
-	kindGetOutcome  Kind = 102
-	kindGetSKU      Kind = 103
-	kindSyncQueue   Kind = 104
-	kindListOrders  Kind = 110
-	kindFindRefunds Kind = 111
-	kindListRefunds Kind = 112
+	kindGetOrder     Kind = 101
+	kindGetOutcome   Kind = 102
+	kindGetSKU       Kind = 103
+	kindSyncQueue    Kind = 104
+	kindGetShortfall Kind = 105
+	kindListOrders   Kind = 110
+	kindFindRefunds  Kind = 111
+	kindListRefunds  Kind = 112
 )
 
 // kinds has a row for each Kind. A row does not compile unless its type has the methods that its
@@ -91,8 +92,9 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	kindGetSKU:     forQuery[GetSKU](Traits{Class: Catalogue}),
 	kindSyncQueue:  forQuery[SyncQueue](Traits{Class: WaitingRoom}),
 
-	kindListOrders:  forQuery[ListOrders](Traits{Class: Client}),
-	kindListRefunds: forQuery[ListRefunds](Traits{Class: Catalogue}),
+	kindGetShortfall: forQuery[GetShortfall](Traits{Class: Catalogue}),
+	kindListOrders:   forQuery[ListOrders](Traits{Class: Client}),
+	kindListRefunds:  forQuery[ListRefunds](Traits{Class: Catalogue}),
 	// No ledger answers FindRefunds; see RefundSKUs.
 	kindFindRefunds: define[FindRefunds](Traits{Class: Catalogue}, toShard),
 }

@@ -161,6 +161,9 @@ func (c *Upsert) previewAt(l *Ledger, clock Time) (Outcome, bool) {
 	if out, known := l.outcomes.get(adminKey(&c.Meta), clock); known {
 		return l.withSKU(out), true
 	}
+	if l.Deleted() { // The remembered outcome has just expired, so the log picks the owner.
+		return Outcome{}, false
+	}
 	p := c.plan(l, clock)
 	changes := p.spec != nil || p.count != nil
 	if !c.DryRun && (changes || c.Retry) {

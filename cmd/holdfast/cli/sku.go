@@ -14,7 +14,7 @@ func (a *app) skuCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
 	cmd := groupCommand("sku", "Create and manage SKUs", "  holdfast sku create sneaker --stock 500 --limit-per-user 1",
 		a.createCommand(r), a.updateCommand(r), a.adjustCommand(r), a.countCommand(r), a.skuListCommand(r))
-	cmd.AddCommand(a.importCommand(r), a.exportCommand(r))
+	cmd.AddCommand(a.shortfallCommand(r), a.importCommand(r), a.exportCommand(r))
 	var reason string
 	add := func(name, short string, call func(*client.Client, context.Context, string) (client.SKU, error)) *pflag.FlagSet {
 		sub := &cobra.Command{

@@ -64,3 +64,31 @@ func (a *app) printCountedSKU(s client.SKU, err error) error {
 	counts.add(s.SoldTotal, s.Shortfall, &s.CountedAt)
 	return a.printSKUWith(s, err, counts)
 }
+
+type shortfallJSON struct {
+	Shortfall int64       `json:"shortfall"`
+	Orders    []orderJSON `json:"orders"`
+}
+
+func (a *app) shortfallCommand(r *remote) *cobra.Command {
+	return &cobra.Command{
+		Use: "shortfall SKU", Short: "Show what a low count did not cover, and the newest held orders",
+		Example: "  holdfast sku shortfall sneaker", Args: exactly("SKU"),
+		RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
+			s, err := c.Shortfall(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			result := shortfallJSON{Shortfall: s.Shortfall, Orders: []orderJSON{}}
+			for _, o := range s.Orders {
+				result.Orders = append(result.Orders, newOrderJSON(o))
+			}
+			tables := []table{newTable("SHORTFALL")}
+			tables[0].add(s.Shortfall)
+			if len(s.Orders) > 0 {
+				tables = append(tables, orderTable(s.Orders...))
+			}
+			return a.print(result, tables...)
+		}),
+	}
+}
