@@ -104,6 +104,7 @@ func (d *directory) removeName(name string) {
 func (d *directory) remove(number uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.short.Delete(d.byNumber[number])
 	delete(d.byNumber, number)
 }
 

@@ -43,6 +43,16 @@ func (req *request) getExplain() *problem {
 			x.Warnings = append(x.Warnings, "The SKU does not exist.")
 		}
 	}
+	if sku := x.OrderedSKU(); sku != "" {
+		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
+		defer cancel()
+		switch out := req.server.cfg.Core.Do(lookup, &stock.GetSKU{SKU: sku}); {
+		case out.SKU != nil:
+			x.LabelDeleted(out.SKU.Number)
+		case out.Code == stock.SKUNotFound:
+			x.LabelDeleted(0)
+		}
+	}
 	return req.writeValue(http.StatusOK, x)
 }
 

@@ -70,6 +70,28 @@ func TestFeedFilters(t *testing.T) {
 	}
 }
 
+// The balances of a deleted SKU must not overwrite those of its successor.
+func TestLatestSkipsEventsAfterADeletion(t *testing.T) {
+	s := newFixture(t)
+	s.feed.Append(
+		stock.Event{Type: stock.EventDeleted, Number: 1, SKU: "shoe"},
+		stock.Event{Type: stock.EventFrozen, Number: 2, SKU: "shoe"},
+		stock.Event{Type: stock.EventReturned, Number: 1, SKU: "shoe", SKUDeleted: true})
+	for query, want := range map[string]string{
+		"cursor=0":             "[sku.deleted false sku.frozen false order.returned true]",
+		"cursor=0&latest=true": "[sku.deleted false sku.frozen false]",
+		"cursor=2&latest=true": "[]",
+	} {
+		var got []any
+		for _, e := range s.feedPage(query).Events {
+			got = append(got, e.Type, e.SKUDeleted)
+		}
+		if fmt.Sprint(got) != want {
+			t.Errorf("%s: %v, want %s", query, got, want)
+		}
+	}
+}
+
 func TestInvalidFeedQueries(t *testing.T) {
 	s := newFixture(t)
 	for query, field := range map[string]string{

@@ -2777,6 +2777,7 @@ components:
         owner: {type: string, description: The key name that a refund belongs to.}
         late: {type: boolean}
         reason: {type: string}
+        sku_deleted: {type: boolean, description: The order belongs to a SKU that has been deleted.}
     AuditPage:
       type: object
       required: [entries, unreachable]

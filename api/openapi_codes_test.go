@@ -285,7 +285,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 
 	stock.SKUNotFound: func(_ *testing.T, a *attempt) {
 		a.header.Set("Queue-Ticket", ticketIn("cup", "bob", 0))
-		a.path = strings.NewReplacer("/shoe", "/cup", "=shoe", "=cup", "/watch", "/watch?sku=cup").Replace(a.path)
+		a.path = strings.NewReplacer("/shoe", "/cup", "/unused", "/cup", "=shoe", "=cup", "/watch", "/watch?sku=cup").Replace(a.path)
 		a.body = strings.Replace(a.body, "shoe", "cup", 1)
 	},
 	stock.OrderNotFound:  func(_ *testing.T, a *attempt) { a.path = strings.Replace(a.op.path, "{id}", "no-id", 1) },

@@ -365,6 +365,8 @@ func runScenario(t *testing.T) (all []exchange) {
 	leader.change(func() { leader.state.OpensAt, leader.state.Open = stock.TimeOf(noon.Add(time.Hour)), 2 })
 	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "eve", 2))
 	do("POST /v1/users:erase", "")
+	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SKUNotFound})
+	do("GET /v1/explain?sku=sneaker&user=ada", "")
 	return all
 }
 

@@ -178,7 +178,7 @@ var problemTypes = [numCodes]problemType{
 		"The SKU was created, adjusted or counted at counted_at, and this count is not later. Count again.",
 		"Drop this count, or count again with a time after `counted_at`."},
 	stock.SKUInUse: {409, "sku_in_use", "SKU in use",
-		"The SKU is still selling, or has unpaid orders. Freeze it, and wait until its orders are paid, cancelled or expired.",
+		"The SKU is in use. Freeze it before you delete it.",
 		"If `reason` is `selling`, freeze the SKU. If it is `unpaid_orders`, also cancel them or wait."},
 
 	clusterRestored: {409, "cluster_restored", "Cluster restored",
@@ -324,6 +324,8 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 		b = stringField(b, "detail", cmp.Or(refusalDetail(p.cluster), kind.detail))
 	case p.feed != nil && p.feed.text != "":
 		b = constField(b, "detail", p.feed.text)
+	case p.code == stock.SKUInUse && p.details().Reason == stock.InUseUnpaidOrders:
+		b = constField(b, "detail", "The SKU has unpaid orders. Freeze it, and cancel them or wait until they are paid or expired.")
 	case p.code == stock.InvalidState:
 		b = constField(b, "detail", cmp.Or(stateAdvice(p.details()), kind.detail))
 	case kind.detail == "":

@@ -276,8 +276,10 @@ func TestOneKeyCannotHoldAllFeedWaits(t *testing.T) {
 
 func TestOneKeyCannotRunAllExplains(t *testing.T) {
 	onWire(t, func(w *wire) {
-		w.core.Before = func(context.Context, stock.Request) stock.Outcome {
-			<-time.After(time.Second)
+		w.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
+			if r.Target().IsOrder() {
+				<-time.After(time.Second)
+			}
 			return stock.Outcome{Code: stock.OrderNotFound}
 		}
 		f, call := dialHTTP2(t, w.adminAt), "GET /v1/explain?order="+someID

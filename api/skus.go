@@ -90,10 +90,17 @@ func setFrozen(frozen bool) handler {
 
 func (req *request) deleteSKU(sku string) *problem {
 	purge, p := boolParam("purge", req.query["purge"])
-	if p := cmp.Or(p, req.decode(optionalBody, reasonField())); p != nil {
+	var reason string
+	why := reasonField()
+	why.dst = &reason
+	if p := cmp.Or(p, req.decode(optionalBody, why)); p != nil {
 		return p
 	}
-	if p := req.auditIntent(sku); p != nil {
+	change := req.in
+	if purge { // The audit log does not record the query.
+		change = append(optionalStringField([]byte(`{"purge":true`), "reason", reason), '}')
+	}
+	if p := req.auditSummary(sku, change); p != nil {
 		return p
 	}
 	out := req.do(&stock.Delete{Meta: req.commandMeta(), SKU: sku, Purge: purge})

@@ -193,3 +193,34 @@ func TestCommandsCarryCallerAndKey(t *testing.T) {
 		t.Errorf("%d commands", len(metas))
 	}
 }
+
+func TestDeleteSKU(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t)
+	s.sku("sneaker", `{"stock":5}`)
+	const order = `{"sku":"sneaker","user":"ada"}`
+	id := s.place("k", order)
+	inUse := func(reason string) {
+		t.Helper()
+		if got := s.want(s.admin("DELETE /v1/skus/sneaker", ""), 409, "sku_in_use")["reason"]; got != reason {
+			t.Errorf("the reason is %v, want %s", got, reason)
+		}
+	}
+	inUse("unpaid_orders")
+	s.want(s.public("POST /v1/orders/"+id+"/cancel", ""), 200, "")
+	inUse("selling")
+	s.want(s.admin("POST /v1/skus/sneaker/freeze", ""), 200, "")
+	s.want(s.admin("DELETE /v1/skus/sneaker?purge=maybe", ""), 400, "invalid_value")
+	s.want(s.admin("DELETE /v1/skus/sneaker", ""), 200, "")
+	s.want(s.admin("DELETE /v1/skus/sneaker", ""), 404, "sku_not_found")
+	s.want(s.public("GET /v1/skus/sneaker/availability", ""), 404, "sku_not_found")
+	s.want(s.public("GET /v1/orders/"+id, ""), 200, "")
+	s.sku("sneaker", `{"stock":5,"mode":"on_order"}`)
+	if again, other := s.place("k", order), s.place("other", order); again != id || other == id {
+		t.Errorf("after order %s, its retry got %s and a new order %s", id, again, other)
+	}
+	// The fake monitor reports an order of the first SKU.
+	if summary := s.want(s.admin("GET /v1/explain?order="+id, ""), 200, "")["summary"].(string); !strings.HasSuffix(summary, "belongs to a deleted SKU.") {
+		t.Errorf("the explanation is %q", summary)
+	}
+}

@@ -192,6 +192,25 @@ func (c *Client) Unfreeze(ctx context.Context, sku string) (SKU, error) {
 	return do[SKU](ctx, c, c.admin.call("POST", skuPath(sku)+"/unfreeze", c.withReason(object{})))
 }
 
+// DeletedSKU is the result of DeleteSKU.
+type DeletedSKU struct {
+	SKU       string    `json:"sku"`
+	DeletedAt time.Time `json:"deleted_at"`
+}
+
+// DeleteSKU deletes a SKU that is not in use. With purge, the cluster forgets its orders without
+// waiting for retries and payments. Even a retrying client sends the call only once, because a
+// repetition could delete a new SKU with the name.
+func (c *Client) DeleteSKU(ctx context.Context, sku string, purge bool) (DeletedSKU, error) {
+	path := skuPath(sku)
+	if purge {
+		path += "?purge=true"
+	}
+	once := *c
+	once.retry = nil
+	return do[DeletedSKU](ctx, &once, c.admin.call("DELETE", path, c.withReason(object{})))
+}
+
 // SKU returns the current state of a SKU.
 func (c *Client) SKU(ctx context.Context, sku string) (SKU, error) {
 	return do[SKU](ctx, c, c.admin.call("GET", skuPath(sku), nil))

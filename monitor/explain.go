@@ -255,6 +255,7 @@ func (e *evidence) shortageAt(sku string, at stock.Time) func(*stock.Event) bool
 		switch {
 		case event.Time > at && len(e.Events) != 1:
 			return false
+		case event.SKUDeleted: // These units were not on sale.
 		case event.Type == stock.EventDepleted && event.SKU == sku:
 			e.Events = append(e.Events[:0], factOf(event))
 		case event.Type == stock.EventReplenished && event.SKU == sku && len(e.Events) == 1:

@@ -31,6 +31,7 @@ type Total struct {
 type SKURow struct {
 	SKU                          string
 	Stock, Available, Held, Sold int64
+	DeletedAt                    int64 // 0 unless the SKU is deleted
 	Version                      int64
 }
 
@@ -94,19 +95,21 @@ func (a *Audit) Orders(ctx context.Context) iter.Seq2[OrderRow, error] {
 	}, "select id, sku, user_id, state, idempotency_key, qty, returned_qty, version from {schema}.orders order by id")
 }
 
-// Totals yields the sums by SKU and state.
+// Totals yields the sums by SKU and state. Like the SKU's row, they leave out deleted predecessors.
 func (a *Audit) Totals(ctx context.Context) iter.Seq2[Total, error] {
 	return scanRows(ctx, a.db, func(r *Total) []any {
 		return []any{&r.SKU, &r.State, &r.Orders, &r.Units, &r.ReturnedUnits}
 	}, `select sku, state, count(*), sum(qty), sum(returned_qty)
-		from {schema}.orders group by sku, state order by sku, state`)
+		from {schema}.orders o
+		where not exists (select 1 from {schema}.skus s where s.sku = o.sku and s.created_at > o.created_at)
+		group by sku, state order by sku, state`)
 }
 
 // SKUs yields all SKUs, sorted by name.
 func (a *Audit) SKUs(ctx context.Context) iter.Seq2[SKURow, error] {
 	return scanRows(ctx, a.db, func(r *SKURow) []any {
-		return []any{&r.SKU, &r.Stock, &r.Available, &r.Held, &r.Sold, &r.Version}
-	}, "select sku, stock, available, held, sold, version from {schema}.skus order by sku")
+		return []any{&r.SKU, &r.Stock, &r.Available, &r.Held, &r.Sold, &r.DeletedAt, &r.Version}
+	}, "select sku, stock, available, held, sold, coalesce(deleted_at, 0), version from {schema}.skus order by sku")
 }
 
 // Refunds yields all refunds, sorted by order, payment and owner.

@@ -95,7 +95,7 @@ func requireAudit(t *testing.T, sink string, m *model) {
 	}
 	for i, s := range skus {
 		k := m.skus[i]
-		if want := (SKURow{k.SKU, k.Stock, k.Available, k.Held, k.Sold, int64(k.Version)}); s != want {
+		if want := (SKURow{k.SKU, k.Stock, k.Available, k.Held, k.Sold, int64(k.DeletedAt), int64(k.Version)}); s != want {
 			t.Errorf("read %+v, want %+v", s, want)
 		}
 	}
@@ -124,7 +124,7 @@ func TestSchema(t *testing.T) {
 	for table, want := range map[string]string{
 		"orders": "id sku user_id qty returned_qty state mode idempotency_key client_ref payment_id created_at confirmed_at cancelled_at expired_at " +
 			"returned_at expires_at owner version",
-		"skus":   "sku stock available held sold sold_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot frozen version",
+		"skus":   "sku stock available held sold sold_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot frozen created_at deleted_at version",
 		"cursor": "shard log_index term cluster_id",
 		"seed":   "shard missing_from missing_to next_page",
 	} {

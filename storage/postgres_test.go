@@ -30,7 +30,7 @@ func TestPostgresSchema(t *testing.T) {
 			"payment_id:text created_at:bigint confirmed_at:bigint cancelled_at:bigint expired_at:bigint returned_at:bigint expires_at:bigint owner:text version:bigint!",
 		"skus": "sku:text! stock:bigint! available:bigint! held:bigint! sold:bigint! sold_total:bigint! shortfall:bigint! " +
 			"mode:text! hold_ttl_ms:bigint! limit_per_user:bigint! " +
-			"max_qty:bigint! opens_at:bigint closes_at:bigint hot:bigint! frozen:bigint! version:bigint!",
+			"max_qty:bigint! opens_at:bigint closes_at:bigint hot:bigint! frozen:bigint! created_at:bigint deleted_at:bigint version:bigint!",
 		"cursor":          "shard:bigint! log_index:bigint! term:bigint! cluster_id:text!",
 		"holdfast_schema": "version:bigint!",
 	} {

@@ -73,6 +73,40 @@ type Fact struct {
 	Owner     string          `json:"owner,omitempty"`
 	Late      bool            `json:"late,omitempty"`
 	Reason    string          `json:"reason,omitempty"`
+	// SKUDeleted is set by LabelDeleted.
+	SKUDeleted bool `json:"sku_deleted,omitempty"`
+}
+
+// OrderedSKU returns the name of the SKU of the orders among the facts, or "" without an order.
+func (x *Explanation) OrderedSKU() string {
+	for _, f := range x.Facts {
+		if f.Order != "" {
+			return f.SKU
+		}
+	}
+	return ""
+}
+
+// LabelDeleted marks the orders of deleted SKUs. current is the number of the SKU that has the name
+// now, or 0 if there is none.
+func (x *Explanation) LabelDeleted(current uint32) {
+	var orders []string
+	for i, f := range x.Facts {
+		id, ok := stock.ParseOrderID(f.Order)
+		if !ok || id.SKU == current {
+			continue
+		}
+		x.Facts[i].SKUDeleted = true
+		if !slices.Contains(orders, f.Order) {
+			orders = append(orders, f.Order)
+		}
+	}
+	switch {
+	case len(orders) == 1:
+		x.Summary += fmt.Sprintf(" Order %s belongs to a deleted SKU.", orders[0])
+	case len(orders) > 1:
+		x.Summary += fmt.Sprintf(" %d orders belong to a deleted SKU.", len(orders))
+	}
 }
 
 // Evidence is what the nodes have recorded about a query.

@@ -91,5 +91,8 @@ func factDetail(f explain.Fact) string {
 	if f.Reason != "" {
 		parts = append(parts, f.Reason)
 	}
+	if f.SKUDeleted {
+		parts = append(parts, "deleted SKU")
+	}
 	return strings.Join(parts, ", ")
 }

@@ -14,7 +14,7 @@ func (a *app) skuCommand() *cobra.Command {
 	r := &remote{credentials: credentials{env: a.Env}}
 	cmd := groupCommand("sku", "Create and manage SKUs", "  holdfast sku create sneaker --stock 500 --limit-per-user 1",
 		a.createCommand(r), a.updateCommand(r), a.adjustCommand(r), a.countCommand(r), a.skuListCommand(r))
-	cmd.AddCommand(a.shortfallCommand(r), a.importCommand(r), a.exportCommand(r))
+	cmd.AddCommand(a.shortfallCommand(r), a.importCommand(r), a.exportCommand(r), a.skuDeleteCommand(r))
 	var reason string
 	add := func(name, short string, call func(*client.Client, context.Context, string) (client.SKU, error)) *pflag.FlagSet {
 		sub := &cobra.Command{
@@ -135,6 +135,32 @@ func (a *app) adjustCommand(r *remote) *cobra.Command {
 		return a.printSKU(s, err)
 	})
 	return cmd
+}
+
+func (a *app) skuDeleteCommand(r *remote) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "delete SKU", Short: "Delete a SKU and free its name", Args: exactly("SKU"),
+		Example: `  holdfast sku delete sneaker
+  holdfast sku delete load-test --purge`,
+		Long: "Delete a SKU and free its name. If the SKU has had orders, it must be frozen or ended, and no order may be unpaid.",
+	}
+	purge := cmd.Flags().Bool("purge", false, "forget the SKU's orders without waiting for retries and payments")
+	reason := cmd.Flags().String("reason", "", "reason, recorded in the audit log")
+	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		deleted, err := c.WithReason(*reason).DeleteSKU(ctx, args[0], *purge)
+		if err != nil {
+			return err
+		}
+		t := newTable("SKU", "DELETED")
+		t.add(deleted.SKU, &deleted.DeletedAt)
+		return a.print(deletedSKUJSON{deleted, (*apiTime)(&deleted.DeletedAt)}, t)
+	})
+	return cmd
+}
+
+type deletedSKUJSON struct {
+	client.DeletedSKU
+	DeletedAt *apiTime `json:"deleted_at"`
 }
 
 func (a *app) skuListCommand(r *remote) *cobra.Command {
