@@ -125,7 +125,7 @@ func TestContractIsServed(t *testing.T) {
 	if public.body == admin.body || public.header.Get("Etag") == admin.header.Get("Etag") {
 		t.Error("the listeners have one document")
 	}
-	for _, hidden := range []string{"/v1/skus/{sku}/freeze", "/metrics", "CreateSku", `["skus"]`, "/v1/cluster"} {
+	for _, hidden := range []string{"/v1/skus/{sku}/freeze", "/metrics", "CreateSku", `"tags":["skus"]`, "/v1/cluster"} {
 		if strings.Contains(public.body, hidden) || !strings.Contains(admin.body, hidden) {
 			t.Errorf("%s: in the public document, or not in the admin's", hidden)
 		}
