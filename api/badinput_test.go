@@ -267,11 +267,11 @@ func pathCases() []badCase {
 
 func methodCases() []badCase {
 	return []badCase{
-		publicCase("method-get-orders", "GET /v1/orders", ""),
-		publicCase("method-options", "OPTIONS /v1/orders", ""),
-		publicCase("method-head-orders", "HEAD /v1/orders", ""),
-		publicCase("method-trace", "TRACE /v1/orders", ""),
-		publicCase("method-lower-case", "post /v1/orders", ""),
+		publicCase("method-get-orders", "GET /v1/orders:batch", ""),
+		publicCase("method-options", "OPTIONS /v1/orders:batch", ""),
+		publicCase("method-head-orders", "HEAD /v1/orders:batch", ""),
+		publicCase("method-trace", "TRACE /v1/orders:batch", ""),
+		publicCase("method-lower-case", "post /v1/orders:batch", ""),
 		publicCase("method-delete-order", "DELETE /v1/orders/"+someID, ""),
 		publicCase("method-put-confirm", "PUT /v1/orders/"+someID+"/confirm", ""),
 		publicCase("method-post-probe", "POST /readyz", ""),

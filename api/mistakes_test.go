@@ -43,7 +43,7 @@ func TestUsualMistakes(t *testing.T) {
 		"a SKU to the public port":     {s.public, "PUT /v1/skus/a", `{}`, "route_not_found", "on the admin listener"},
 		"the page on the public port":  {s.public, "GET /queue.js", "", "route_not_found", "--waiting-room"},
 		"a trailing slash":             {s.public, order + "/", `{}`, "bad_path", "trailing slash"},
-		"another method":               {s.public, "GET /v1/orders", "", "method_not_allowed", "only POST"},
+		"another method":               {s.public, "GET /v1/orders:batch", "", "method_not_allowed", "only POST"},
 		"another name for a field":     {s.public, order, `{"quantity":1}`, "unknown_field", "qty"},
 		"a number in quotes":           {s.public, order, `{"qty":"1"}`, "invalid_value", "without quotes"},
 		"a float":                      {s.public, order, `{"qty":1.0}`, "invalid_value", "decimal point"},
