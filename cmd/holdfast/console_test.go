@@ -95,16 +95,17 @@ func (b *browser) sell(c *client.Client, sku string, n int) {
 	b.must(buyers.Wait())
 }
 
-// loseResponse lets the next adjustment reach the node and then drops its response.
-const loseResponse = `(() => {
+// loseResponse lets the next request whose address has the suffix reach the node, and then drops
+// its response.
+const loseResponse = `(suffix) => {
 	const send = fetch;
 	window.fetch = async (path, options) => {
 		const response = await send(path, options);
-		if (!path.endsWith('/adjustments')) return response;
+		if (!path.endsWith(suffix)) return response;
 		window.fetch = send;
 		throw new TypeError('connection lost');
 	};
-})()`
+}`
 
 // The page follows a sale to the figures of "sku get", and its actions reach the audit log.
 func TestConsole(t *testing.T) {
@@ -143,7 +144,7 @@ func TestConsole(t *testing.T) {
 	b.typeInto("[name=reason]", "damaged"+kb.Enter)
 	b.await("dialog .error", "Fewer units are available")
 	inBrowser(b, chromedp.KeyEvent(kb.Escape))
-	b.eval(loseResponse)
+	b.eval("(%s)('/adjustments')", loseResponse)
 	b.press("#adjust")
 	b.typeInto("[name=delta]", "50")
 	b.typeInto("[name=reason]", "second pallet"+kb.Enter)

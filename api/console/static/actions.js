@@ -3,7 +3,7 @@
 import { call, randomID, skuPath, sleep } from './api.js';
 import { stockBar } from './charts.js';
 import { h, render, table } from './dom.js';
-import { number, plural, saleState } from './format.js';
+import { number, plural, saleLink, saleState, skusLink } from './format.js';
 
 const dialog = document.getElementById('dialog');
 const adjustAttempts = 3, retryMs = 1000;
@@ -17,8 +17,11 @@ function show(...content) {
 
 // ask shows the dialog of an action. action.run gets the form's values and returns the text of the
 // notice. The dialog stays open until the action has succeeded or the operator closes it.
-function ask(state, action) {
+// action.fields may be a function of the form's values. action.errors replaces the API's text for
+// some codes, where that text names routes instead of buttons.
+export function ask(state, action) {
   let busy = false, error = null;
+  let typed = {};
   let values; // kept after an unknown outcome, so that a retry repeats the same request
   const onsubmit = async (event) => {
     event.preventDefault();
@@ -32,21 +35,26 @@ function ask(state, action) {
       state.notify(notice);
     } catch (problem) {
       error = problem;
+      error.message = action.errors?.[error.code]?.(error.body) ?? error.message;
       if (current !== action || !dialog.open) state.notify(`${action.button}: ${errorText(error)}`);
     }
     busy = false;
     update();
   };
-  const describe = () => h('form', { onsubmit },
+  const oninput = (event) => {
+    typed = Object.fromEntries(new FormData(event.currentTarget));
+    update();
+  };
+  const describe = () => h('form', { onsubmit, oninput },
     h('h2', { id: 'dialog-title' }, action.title),
     h('p', action.effect),
     h('fieldset', { disabled: Boolean(error?.unknown) },
-      action.fields,
-      h('label', h('span', 'Reason ', h('span.note', action.needsReason ? 'for the audit log' : 'for the audit log, optional')),
+      typeof action.fields === 'function' ? action.fields(typed) : action.fields,
+      !action.noReason && h('label', h('span', 'Reason ', h('span.note', action.needsReason ? 'for the audit log' : 'for the audit log, optional')),
         h('input', { name: 'reason', maxlength: 256, autocomplete: 'off', required: action.needsReason }))),
     h('p.error', { role: 'alert' }, error && errorText(error)),
     h('div.buttons',
-      h('button', { type: 'button', onclick: () => dialog.close() }, error?.unknown ? 'Close' : 'Cancel'),
+      h('button', { type: 'button', autofocus: action.irreversible, onclick: () => dialog.close() }, error?.unknown ? 'Close' : 'Cancel'),
       h(action.danger ? 'button.danger' : 'button.primary', { id: 'submit', 'aria-disabled': busy && 'true' },
         busy ? 'Sending…' : error?.unknown ? 'Retry' : action.button)));
   const update = () => current === action && render(dialog, describe());
@@ -54,9 +62,18 @@ function ask(state, action) {
   show(describe());
 }
 
+// askAfter is ask for an action that needs data first. failure is the title if that data is missing.
+export async function askAfter(state, failure, prepare) {
+  const { view } = state;
+  const { action, error } = await prepare().then((a) => ({ action: a }), (e) => ({ error: e }));
+  if (dialog.open || state.view !== view || !state.watch) return; // The operator has moved on.
+  if (error) inform(failure, h('p.error', error.message));
+  else ask(state, action);
+}
+
 const errorText = (error) => (error.unknown ? `The outcome is unknown. ${error.message}` : error.message);
 
-function inform(title, ...content) {
+export function inform(title, ...content) {
   current = null;
   show(h('h2', { id: 'dialog-title' }, title), content,
     h('div.buttons', h('button', { onclick: () => dialog.close() }, 'Close')));
@@ -162,15 +179,15 @@ export async function rebalance(state) {
   });
 }
 
-export function chooseSKU({ watch }, link) {
+export function chooseSKU({ watch }) {
   const close = () => dialog.close();
   const onsubmit = (event) => {
     event.preventDefault();
-    location.hash = link(event.target.elements.sku.value);
+    location.hash = saleLink(event.target.elements.sku.value);
     close();
   };
   const row = (s) => h('tr',
-    h('th', { scope: 'row' }, h('a', { href: link(s.sku), onclick: close }, s.sku), h('div.note', saleState(s.state)[2])),
+    h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku), onclick: close }, s.sku), h('div.note', saleState(s.state)[2])),
     h('td.share', stockBar(s, s.available + s.held + s.sold)),
     h('td.right', number(s.available)),
     h('td.right', number(s.orders_per_s)));
@@ -178,5 +195,7 @@ export function chooseSKU({ watch }, link) {
     h('form.search', { onsubmit },
       h('label', 'Name', h('input', { name: 'sku', required: true, autocomplete: 'off' })), h('button.primary', 'Show')),
     watch.skus.length > 0 && table('Busiest SKUs', ['Busiest SKUs', 'Stock', '#Available', '#Orders/s'], watch.skus.map(row)),
-    h('p', h('a', { href: link(''), onclick: close }, 'Always follow the busiest SKU')));
+    h('div.links',
+      h('a', { href: saleLink(''), onclick: close }, 'Always follow the busiest SKU'),
+      h('a', { href: skusLink('') }, 'Search all SKUs')));
 }

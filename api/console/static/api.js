@@ -13,6 +13,7 @@ export class Problem extends Error {
     super([body.detail ?? 'The node did not respond.', field && `(${field})`].filter(Boolean).join(' '));
     this.status = status;
     this.code = body.code;
+    this.body = body;
     // A command may have been executed, unless the node itself reports otherwise.
     this.unknown = !body.code || status === 500 || status === 504;
   }

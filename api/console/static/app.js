@@ -7,8 +7,9 @@ import { auditView, loadAudit } from './audit.js';
 import { clusterView, loadCluster } from './cluster.js';
 import { brand, h, render } from './dom.js';
 import { explainView, loadExplain, openExplain } from './explain.js';
-import { clock, moment, number, saleState } from './format.js';
+import { clock, moment, number, saleLink, saleState, skusLink } from './format.js';
 import { saleView } from './sale.js';
+import { loadSKUs, openSKUs, skusActions, skusView } from './skus.js';
 
 const pollMs = 1000;
 const overdueMs = 1900; // pollMs + overdueMs < 3 s, the time to report a silent node
@@ -17,7 +18,8 @@ const noticeMs = 5000;
 const verifiedPolls = 5; // Replicas reach a hash mark at different times, so one poll can count too few.
 
 const views = {
-  sale: { title: 'Sale', describe: saleView },
+  sale: { title: 'Sale', describe: saleView, actions: (s) => s.watch.sku && saleActions(s) },
+  skus: { title: 'SKUs', describe: skusView, load: loadSKUs, actions: skusActions },
   cluster: { title: 'Cluster', describe: clusterView, load: loadCluster },
   audit: { title: 'Audit log', describe: auditView, load: loadAudit },
   explain: { title: 'Explain', describe: explainView, load: loadExplain },
@@ -39,6 +41,7 @@ const state = {
   view: 'sale',
   sku: '', // from the URL; empty follows the busiest SKU
   explain: null, // the query from the URL, and its result
+  skus: openSKUs(''), // the SKUs view's query and page
   wallError: null, // why the key in the URL was not used
   signIn: null, // { error } while the form is shown
   candidate: null, // { key, wall }: a key that the node has not accepted yet
@@ -120,7 +123,8 @@ function signOut(error) {
   clearTimeout(timer);
   storeKey(null);
   document.getElementById('dialog').close();
-  Object.assign(state, initialData(), { explain: openExplain(state.explain.query), signIn: { error }, candidate: null, wallError: null });
+  Object.assign(state, initialData(), { explain: openExplain(state.explain.query), skus: openSKUs(state.skus.prefix) });
+  Object.assign(state, { signIn: { error }, candidate: null, wallError: null });
   draw();
   document.getElementById('key').focus();
 }
@@ -149,17 +153,17 @@ function notify(text) {
   poll();
 }
 
-const saleLink = (sku) => (sku ? `#sale/${encodeURIComponent(sku)}` : '#sale');
-
 function route() {
   if (location.hash.startsWith('#key=')) {
     const wall = new URLSearchParams(location.hash.slice(1));
     state.candidate = { key: wall.get('key'), wall: true };
     history.replaceState(null, '', saleLink(wall.get('sku')));
   }
-  const [, view, rest = ''] = location.hash.match(/^#(cluster|audit|explain|sale)(?:\/(.*))?$/) ?? [];
+  const [, view, rest = ''] = location.hash.match(/^#(cluster|audit|explain|sale|skus)(?:\/(.*))?$/) ?? [];
   Object.assign(state, { view: view ?? 'sale', viewError: null, audit: null, explain: openExplain(view === 'explain' ? rest : '') });
   if (state.view === 'sale') state.sku = decode(rest);
+  if (state.view === 'skus') state.skus = openSKUs(decode(rest));
+  document.getElementById('dialog').close();
   draw();
   poll();
 }
@@ -206,20 +210,21 @@ function signInForm() {
 
 function header() {
   const { watch, view, now } = state;
-  const tab = (name) => h('a', { href: name === 'sale' ? saleLink(state.sku) : `#${name}`, 'aria-current': name === view && 'page' },
+  const links = { sale: saleLink(state.sku), skus: skusLink(state.skus.prefix) };
+  const tab = (name) => h('a', { href: links[name] ?? `#${name}`, 'aria-current': name === view && 'page' },
     views[name].title);
   return h('header',
     brand(),
     h('div.subject', view === 'sale' && watch ? saleHeading() : h('h1', views[view].title)),
-    h('div.actions', view === 'sale' && watch?.role === 'admin' && watch.sku && saleActions(state)),
-    h('nav', tab('sale'), tab('cluster'), watch?.role !== 'view' && [tab('audit'), tab('explain')]),
+    h('div.actions', watch?.role === 'admin' && views[view].actions?.(state)),
+    h('nav', tab('sale'), tab('skus'), tab('cluster'), watch?.role !== 'view' && [tab('audit'), tab('explain')]),
     h('div.clock', watch && [h('span.pulse'), state.outage && 'offline ', clock(now)]));
 }
 
 function saleHeading() {
   const { watch: { sku }, now } = state;
   const name = sku?.sku ?? (state.sku || 'Sale');
-  const title = h('h1', h('button.picker', { id: 'choose', title: 'Choose a SKU', onclick: () => chooseSKU(state, saleLink) },
+  const title = h('h1', h('button.picker', { id: 'choose', title: 'Choose a SKU', onclick: () => chooseSKU(state) },
     h('span', name)));
   if (!sku) return title;
   const [colour, symbol, label] = saleState(sku.state);

@@ -1,4 +1,4 @@
-// Numbers, times and the wording of the API's codes.
+// Numbers, times, links and the wording of the API's codes.
 
 const grouped = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat('en-US', { maximumSignificantDigits: 3 });
@@ -35,6 +35,9 @@ export function moment(time, now) {
   const day = (t) => new Date(t).toLocaleDateString('en-GB', { day: 'numeric', month: 'short', year: 'numeric' });
   return day(time) === day(now) ? clock(time) : `${day(time)} ${clock(time)}`;
 }
+
+export const saleLink = (sku) => (sku ? `#sale/${encodeURIComponent(sku)}` : '#sale');
+export const skusLink = (prefix) => (prefix ? `#skus/${encodeURIComponent(prefix)}` : '#skus');
 
 export const words = (code) => code.replaceAll('_', ' ');
 

@@ -27,7 +27,7 @@ export function saleView(state) {
 
 const missingPanel = (name) => h('section.card.missing',
   h('h2', name ? 'This SKU does not exist' : 'No sale to show yet'),
-  h('p', 'Choose a SKU with the button above, or create a SKU:'),
+  h('p', 'Choose a SKU in the ', h('a', { href: '#skus' }, 'SKUs view'), ', or create a SKU:'),
   h('code', 'holdfast sku create sneaker --stock 1000 --hot'));
 
 function heroPanel(state) {

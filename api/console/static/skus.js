@@ -1,0 +1,226 @@
+// The SKUs view: one page of the catalogue, and the dialogs that create, count and delete a SKU.
+// The page never holds more than pageSize SKUs, so the size of the catalogue does not matter.
+
+import { ask, askAfter, inform } from './actions.js';
+import { call, skuPath } from './api.js';
+import { h, table } from './dom.js';
+import { explainLink } from './explain.js';
+import { clock, moment, number, plural, saleLink, saleState, skusLink } from './format.js';
+
+const pageSize = 25;
+const refreshMs = 3000; // Every request queries the leaders of all shards.
+const typingMs = 200;
+let typing;
+
+// openSKUs returns the view's state for the prefix in a URL.
+export const openSKUs = (prefix) => ({
+  prefix,
+  cursors: [], // lead from the first page to the wanted page
+  page: null, // the last response; it stays on the screen while another page loads
+  error: null,
+  wanted: 0, // counts the queries, so that a late response cannot replace a newer one
+  shown: -1, // the query of the last response or error
+  at: 0, // the server time of the last request
+});
+
+export async function loadSKUs(state) {
+  const { skus } = state;
+  if (Math.abs(state.now - skus.at) >= refreshMs) await fetchPage(state);
+  return {};
+}
+
+async function fetchPage(state) {
+  const { skus } = state, { prefix, wanted } = skus, cursor = skus.cursors.at(-1);
+  const query = new URLSearchParams({ limit: pageSize, ...(prefix && { prefix }), ...(cursor && { cursor }) });
+  const position = { prefix, first: skus.cursors.length * pageSize + 1 };
+  skus.at = state.now;
+  const { page, error } = await call('GET', `v1/skus?${query}`).then((p) => ({ page: { ...p, ...position } }), (e) => ({ error: e.message }));
+  if (wanted !== skus.wanted) return;
+  // If a refresh fails, the old figures stay below the error. Rows of another query do not.
+  if (page || skus.shown !== wanted) skus.page = page;
+  Object.assign(skus, { error, shown: wanted });
+  state.draw();
+}
+
+// show changes the query, or repeats it after an action.
+function show(state, query = {}, delayMs = 0) {
+  if (state.view !== 'skus') return;
+  Object.assign(state.skus, query).wanted++;
+  clearTimeout(typing);
+  typing = setTimeout(() => {
+    if (state.view !== 'skus' || !state.watch) return;
+    history.replaceState(null, '', skusLink(state.skus.prefix));
+    fetchPage(state);
+  }, delayMs);
+  state.draw();
+}
+
+export const skusActions = (state) => h('button', { id: 'create', onclick: () => ask(state, create(state)) }, 'Create SKU');
+
+export function skusView(state) {
+  const { prefix, page, error } = state.skus, admin = state.watch.role === 'admin';
+  const headings = ['SKU', 'State', '#Available', '#Held', '#Sold', '#Shortfall', '#Counted', ...(admin ? ['#Actions'] : [])];
+  return h('main.skus', h('section.card',
+    h('label.prefix', 'Name starts with', h('input', {
+      id: 'prefix', type: 'search', value: prefix, maxlength: 128, placeholder: 'Case-sensitive', autocomplete: 'off',
+      autocapitalize: 'none', spellcheck: 'false', oninput: (event) => show(state, { prefix: event.target.value, cursors: [] }, typingMs),
+    })),
+    h('p.error', { role: 'alert' }, error && `Cannot ${page ? 'refresh the list' : 'list the SKUs'}. ${error}`),
+    page?.skus.length > 0 ? table('SKUs', headings, page.skus.map((s) => row(state, s))) : !error && h('p.placeholder', emptyText(page)),
+    pager(state)));
+}
+
+function emptyText(page) {
+  if (!page) return 'Loading…';
+  if (page.first > 1) return 'There are no further SKUs.';
+  return page.prefix ? `No name starts with “${page.prefix}”.` : ['There are no SKUs yet. To load a CSV file, run ', h('code', 'holdfast sku import'), '.'];
+}
+
+// The buttons use aria-disabled, because a disabled button would lose the keyboard's focus.
+function pager(state) {
+  const { page, cursors, wanted, shown } = state.skus;
+  const button = (id, label, possible, to) => {
+    const onclick = () => {
+      if (!possible || wanted !== shown) return;
+      show(state, { cursors: to });
+      scrollTo(0, 0);
+    };
+    return h('button', { id, onclick, 'aria-disabled': !possible && 'true' }, label);
+  };
+  const last = page && page.first + page.skus.length - 1;
+  return h('div.pager',
+    h('span.note', { id: 'range', role: 'status' }, page?.skus.length > 0
+      && `${number(page.first)} to ${number(last)}${page.next_cursor ? ', and more' : ` of ${number(last)}`}`),
+    button('previous', 'Previous', cursors.length > 0, cursors.slice(0, -1)),
+    button('next', 'Next', Boolean(page?.next_cursor), [...cursors, page?.next_cursor]));
+}
+
+// stateOf follows stock.Availability.State, because a listing has no state.
+function stateOf(s, now) {
+  if (s.frozen) return 'frozen';
+  if (Date.parse(s.closes_at) <= now) return 'ended';
+  if (Date.parse(s.opens_at) > now) return 'upcoming';
+  if (s.available > 0) return 'open';
+  return s.held > 0 ? 'sold_out_pending' : 'sold_out';
+}
+
+function row(state, s) {
+  const { now, watch: { role } } = state, [colour, symbol, label] = saleState(stateOf(s, now));
+  const units = (name, n, content = number(n)) => h(`td.right.units${n ? '' : '.none'}`, { 'data-label': name }, content);
+  const button = (kind, text, onclick) => h(`button.small.${kind}`, { onclick, 'aria-label': `${text} ${s.sku}` }, text);
+  const short = number(s.shortfall);
+  return h('tr',
+    h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku) }, s.sku), s.public && h('span.tag', 'public')),
+    h('td.state', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol, ' '), label),
+    units('Available', s.available), units('Held', s.held), units('Sold', s.sold),
+    units('Shortfall', s.shortfall, !s.shortfall ? '–' : role === 'view' ? h('b', { 'data-colour': 'bad' }, short)
+      : h('button.small.shortfall', { onclick: () => showShortfall(state, s), 'aria-label': `${short} short: orders of ${s.sku}` }, `${short} short`)),
+    h('td.right.when', s.counted_at && moment(s.counted_at, now)),
+    role === 'admin' && h('td.right.row-actions',
+      button('count-sku', 'Count', () => askAfter(state, `Cannot count ${s.sku}`, () => count(state, s.sku))),
+      button('delete-sku', 'Delete', () => ask(state, remove(state, s)))));
+}
+
+const numberField = (name, label, note, more) => h('label', h('span', label, ' ', h('span.note', note)),
+  h('input', { name, type: 'number', min: 0, max: Number.MAX_SAFE_INTEGER, step: 1, required: true, ...more }));
+const checkbox = (name, label, note) => h('label.check', h('input', { name, type: 'checkbox' }), h('span', label, h('span.note', note)));
+
+const create = (state) => ({
+  title: 'Create a SKU',
+  effect: ['The sale opens at once. To set an opening time or a queue, use ', h('code', 'holdfast sku create'), '.'],
+  fields: [
+    // A browser would resolve the names . and .. as parts of the path.
+    h('label', 'Name', h('input', { name: 'sku', required: true, maxlength: 128, pattern: '(?!\\.\\.?$).*', autocomplete: 'off', autocapitalize: 'none' })),
+    numberField('stock', 'Stock', 'units'),
+    h('div.pair',
+      numberField('max_qty', 'Limit per order', '', { min: 1, value: 1 }),
+      numberField('limit_per_user', 'Limit per user', '', { required: false, placeholder: 'none' })),
+    checkbox('public', 'Public', 'Browsers can read the availability without an API key.'),
+  ],
+  noReason: true,
+  button: 'Create SKU',
+  errors: { sku_exists: () => 'A SKU with this name exists already. Choose another name, or count that SKU to change its stock.' },
+  async run({ sku, stock, max_qty: maxQty, limit_per_user: limit, public: open }) {
+    const body = { stock: Number(stock), max_qty: Number(maxQty), limit_per_user: Number(limit), public: Boolean(open) };
+    const created = await call('PUT', skuPath(sku), { body });
+    show(state, { prefix: sku, cursors: [] });
+    return `${sku} is in the catalogue, with ${plural(created.available, 'unit')} available.`;
+  },
+});
+
+const balance = (available, shortfall) => (shortfall > 0 ? `a shortfall of ${plural(shortfall, 'unit')}` : `${plural(available, 'unit')} available`);
+
+// count fixes sold_seen and counted_at before the operator counts, so that later sales are subtracted
+// and a later count wins. The time is the node's, because the browser's clock may be wrong.
+async function count(state, sku) {
+  const seen = await call('GET', skuPath(sku));
+  const { server_time: serverTime } = await call('GET', `v1/watch?since=${Math.floor(state.now / 1000)}`);
+  // The node's clock may be behind the clock that dated the last count.
+  const at = Math.max(Date.parse(serverTime), (Date.parse(seen.counted_at) || 0) + 1);
+  const preview = (onHand) => (onHand ? `Without further sales, this leaves ${balance(onHand - seen.held, seen.held - onHand)}.`
+    : `Holdfast expects ${plural(Math.max(0, seen.available + seen.held - seen.shortfall), 'unit')}.`);
+  return {
+    title: `Count ${sku}`,
+    effect: `Enter the units that were unsold at ${clock(at)}. Include held units (${number(seen.held)}), but not sold units that `
+      + 'wait for shipping. The sale continues, and Holdfast subtracts what it sells from now on.',
+    fields: (values) => [numberField('on_hand', 'Units on hand', 'replaces the current number'), h('output.note', preview(values.on_hand))],
+    noReason: true,
+    button: 'Save count',
+    errors: { stale_count: () => 'The stock was counted or adjusted after this dialog opened, so nothing was saved. Close the dialog and count again.' },
+    async run({ on_hand: onHand }) {
+      const body = { on_hand: Number(onHand), sold_seen: seen.sold_total, counted_at: new Date(at).toISOString() };
+      const counted = await call('POST', `${skuPath(sku)}/counts`, { body });
+      show(state);
+      return `${sku} has ${balance(counted.available, counted.shortfall)}.`;
+    },
+  };
+}
+
+const inUse = {
+  unpaid_orders: 'The SKU has unpaid orders. Freeze it in the Sale view, and wait until they are paid, cancelled or expired.',
+  selling: 'The SKU has had orders and is still on sale. Freeze it or end its sale in the Sale view first.',
+};
+
+function remove(state, { sku, available }) {
+  let inDoubt = false;
+  return {
+    title: `Delete ${sku}?`,
+    effect: `This cannot be undone. ${available > 0 ? `Its available stock (${number(available)}) leaves the sale, and the` : 'The'} name is free again. `
+      + 'Its orders stay in the database, and can be read by ID until their retention ends.',
+    fields: checkbox('purge', 'Purge its orders from memory now', 'Only if you expect no further retry, payment or return for them.'),
+    button: 'Delete SKU',
+    danger: true,
+    irreversible: true,
+    errors: { sku_in_use: (body) => inUse[body.reason] },
+    async run({ purge, reason }) {
+      try {
+        await call('DELETE', `${skuPath(sku)}${purge ? '?purge=true' : ''}`, { body: { reason } });
+      } catch (error) {
+        inDoubt ||= error.unknown;
+        if (!inDoubt || error.code !== 'sku_not_found') throw error;
+      }
+      show(state);
+      return `${sku} is deleted.`;
+    },
+  };
+}
+
+async function showShortfall(state, { sku }) {
+  let shortfall, orders;
+  try {
+    ({ shortfall, orders } = await call('GET', `${skuPath(sku)}/shortfall`));
+  } catch (error) {
+    return inform(`Cannot read the shortfall of ${sku}`, h('p.error', error.message));
+  }
+  if (shortfall === 0) return inform(`${sku} has no shortfall`, h('p', 'It has been covered in the meantime.'));
+  const listed = orders.reduce((units, o) => units + o.qty, 0);
+  const orderRow = (o) => h('tr',
+    h('th', { scope: 'row' }, h('a', { href: explainLink({ order: o.id }) }, o.id), h('div.note', o.user)),
+    h('td.right', number(o.qty)),
+    h('td.right.when', o.expires_at && moment(o.expires_at, state.now)));
+  inform(`${sku} is ${plural(shortfall, 'unit')} short`,
+    h('p.effect', 'More units are held or sold than the last count found. Restock and count again',
+      orders.length > 0 ? ', or cancel these newest holds. Until then, their buyers can still pay.' : '. There is no hold left to cancel.',
+      orders.length > 0 && listed < shortfall && ` They cover only ${plural(listed, 'unit')}.`),
+    orders.length > 0 && table('Newest holds', ['Order and user', '#Units', '#Held until'], orders.map(orderRow)));
+}
