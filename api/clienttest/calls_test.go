@@ -136,6 +136,33 @@ func TestBatch(t *testing.T) {
 	}
 }
 
+func TestUpsertSKUs(t *testing.T) {
+	c, _, _ := serve(t)
+	ctx := t.Context()
+	opens := time.Now().Add(time.Hour).Truncate(time.Second)
+	ok[client.SKU](t)(c.CreateSKU(ctx, client.SKUSpec{SKU: "sock-l", Stock: 1, OpensAt: &opens}))
+	count := &client.Count{OnHand: 8, CountedAt: time.Now().Add(30 * time.Second)}
+	items := []client.SKUItem{
+		{SKU: "sock-m", Stock: new(int64(0)), Mode: "on_order", SKUPatch: client.SKUPatch{MaxQty: new(int64(4))}},
+		{SKU: "sock-l", Count: count, SKUPatch: client.SKUPatch{ClearOpensAt: true}},
+		{SKU: "hat", Stock: new(int64(2))},
+		{SKU: "sock-s"},
+	}
+	for _, dryRun := range []bool{true, false} {
+		r := ok[[]client.SKUResult](t)(c.UpsertSKUs(ctx, items, dryRun))
+		if r[0].Result != client.Created || r[1].Result != client.Updated || r[3].Status != 404 || r[3].Problem.Code != "sku_not_found" {
+			t.Errorf("dry run %t: %+v", dryRun, r)
+		}
+	}
+	socks := ok[client.SKUPage](t)(c.SKUsWithPrefix(ctx, "sock-", "", 0)).SKUs
+	if len(socks) != 2 || socks[0].Available != 8 || socks[0].OpensAt != nil || socks[1].MaxQty != 4 || socks[1].Mode != "on_order" {
+		t.Errorf("%+v", socks)
+	}
+	if _, err := c.UpsertSKUs(ctx, []client.SKUItem{{SKU: "\xff"}}, false); !errors.Is(err, client.ErrNotUTF8) || !client.IsNotExecuted(err) {
+		t.Errorf("a name that is not UTF-8: %v", err)
+	}
+}
+
 func TestSKUs(t *testing.T) {
 	c, _, h := serve(t)
 	ctx := t.Context()

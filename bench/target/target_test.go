@@ -126,6 +126,13 @@ func testAllRequests(t *testing.T, target Target, update func(context.Context, s
 	if err := target.Create(ctx, []sale.SKU{shoe}); !errors.Is(err, errSKUExists) {
 		t.Errorf("second Create: %v", err)
 	}
+	coat := sale.SKU{Name: "raincoat", Stock: 3}
+	if err := errors.Join(target.Create(ctx, []sale.SKU{coat}), target.Create(ctx, []sale.SKU{coat})); err != nil {
+		t.Errorf("an identical SKU without orders: %v", err)
+	}
+	if err := target.Create(ctx, []sale.SKU{{Name: coat.Name, Stock: 3, LimitPerUser: 1}}); !errors.Is(err, errSKUExists) {
+		t.Errorf("a SKU with other settings: %v", err)
+	}
 	for _, c := range []struct {
 		order int
 		step  sale.Step
