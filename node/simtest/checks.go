@@ -120,11 +120,14 @@ type replay struct {
 	fail   failFunc
 	start  stock.Time // true time at the start of the run
 	faults []faultSpan
+	// rollbacks of the database excuse what the shard had already forgotten.
+	rollbacks []rollback
 
 	book      *stock.Book
 	tables                          // every SKU and order, including evicted orders
 	effects   map[commandKey]uint64 // log index at which a key took effect
 	termStart map[uint64]stock.Time // the leader's first clock reading
+	catalogue catalogueHistory
 	events    []stock.Event
 	stats     stats
 }
@@ -151,6 +154,7 @@ func keyOf(request any) (commandKey, bool) {
 func (r *replay) run(log []committed, upTo uint64) {
 	r.book, r.tables, r.stats = stock.NewBook(), newTables(), newStats()
 	r.effects, r.termStart = map[commandKey]uint64{}, map[uint64]stock.Time{}
+	r.catalogue = catalogueHistory{decided: map[commandKey]uint32{}, erased: map[stock.OrderID]uint64{}}
 	r.book.RecordEvents()
 	for _, e := range log {
 		if e.index <= upTo {
@@ -198,8 +202,11 @@ func (r *replay) apply(e committed) {
 
 func (r *replay) checkCommand(index uint64, c stock.Command, out stock.Outcome) {
 	r.stats.counts["commands"]++
+	if out.Code == stock.OK {
+		r.checkCatalogue(index, c, out)
+	}
 	if key, ok := keyOf(c); ok && out.Code == stock.OK && !out.Replayed {
-		if first := r.effects[key]; first != 0 {
+		if first := r.effects[key]; first != 0 && !r.forgot(key.scope, first) {
 			r.fail("entry %d: %T with key %s already took effect at %d", index, c, key.key, first)
 		}
 		r.effects[key] = index
@@ -207,10 +214,11 @@ func (r *replay) checkCommand(index uint64, c stock.Command, out stock.Outcome) 
 }
 
 func (r *replay) checkCounters(index uint64, s stock.SKU) {
-	if s.Broken || s.Stock != s.Available+s.Held+s.Sold || min(s.Available, s.Held, s.Sold) < 0 {
+	if s.Broken || s.Stock != s.Available+s.Held+s.Sold || min(s.Available, s.Held, s.Sold, s.Shortfall) < 0 ||
+		s.Shortfall > 0 && s.Available > 0 {
 		r.fail("entry %d: inconsistent counters: %+v", index, s)
 	}
-	if s.Available == 0 {
+	if s.Available == 0 && !isItem(s.SKU) {
 		r.stats.counts["sold_out"]++
 	}
 	r.skus[s.SKU] = s
@@ -246,10 +254,14 @@ func (r *replay) checkExpiryLag(e committed, clock stock.Time, o stock.Order) {
 }
 
 // checkSale compares the replies about orders with the replayed state, using package sale.
+// That package identifies a SKU by its name, so checkItems covers the names that can be reused.
 func (r *replay) checkSale(products []product, calls []call) {
 	log := sale.NewLog(1)
 	source := sale.Source{Name: "log", Counters: map[string]sale.Counters{}}
 	for name, s := range r.skus {
+		if isItem(name) {
+			continue
+		}
 		source.Counters[name] = sale.CountersOf(&s)
 		modeled := slices.ContainsFunc(products, func(p product) bool { return p.SKU == name && p.modeled })
 		log.AddSKUs(sale.SKU{
@@ -259,12 +271,17 @@ func (r *replay) checkSale(products []product, calls []call) {
 			log.AllowExpiry(name)
 		}
 	}
-	logReplies(log, calls)
+	logReplies(log, slices.DeleteFunc(slices.Clone(calls), func(c call) bool { return isItem(c.SKU) }))
 	var records []sale.Record
 	for _, o := range r.orders {
-		records = append(records, sale.RecordOf(&o))
+		if !isItem(o.SKU) {
+			records = append(records, sale.RecordOf(&o))
+		}
 	}
-	source.Orders, source.Refunds = sale.List(records), sale.RefundsOf(slices.Collect(maps.Values(r.refunds)))
+	refunds := slices.DeleteFunc(slices.Collect(maps.Values(r.refunds)), func(f stock.Refund) bool {
+		return isItem(r.orders[f.Order].SKU)
+	})
+	source.Orders, source.Refunds = sale.List(records), sale.RefundsOf(refunds)
 	if verdict, err := log.Check(source); err != nil || verdict.Err() != nil {
 		r.fail("%v", errors.Join(err, verdict.Err()))
 	}
@@ -329,6 +346,7 @@ func (r *replay) checkReturnsAndAdjustments(calls []call) {
 
 // checkDatabase requires exactly the replayed rows.
 func (r *replay) checkDatabase(db tables) {
+	r.excuseRollbacks(db)
 	if len(db.orders) != len(r.orders) {
 		r.fail("the database has %d orders, want %d", len(db.orders), len(r.orders))
 	}
@@ -341,9 +359,36 @@ func (r *replay) checkDatabase(db tables) {
 		r.fail("the database has the refunds %+v, want %+v", db.refunds, r.refunds)
 	}
 	for name, want := range r.skus {
-		if got := db.skus[name]; got != want {
+		got := db.skus[name]
+		got.CountedAt = want.CountedAt // It has no column, because it can change without a version.
+		if got != want {
 			r.fail("the database has SKU %+v, want %+v", got, want)
 		}
+	}
+}
+
+// excuseRollbacks repairs the rows that a rollback of the database may have lost for good: the
+// shard forgets erasures and purged ledgers within seconds of their flush.
+func (r *replay) excuseRollbacks(db tables) {
+	lost := func(index uint64) bool {
+		return slices.ContainsFunc(r.rollbacks, func(b rollback) bool { return b.to < index && index <= b.from })
+	}
+	for id, want := range r.orders {
+		if got, ok := db.orders[id]; ok && lost(r.catalogue.erased[id]) {
+			got.User = ""
+			db.orders[id] = got
+		}
+		if want.SKU == purgedItem && lost(want.Version) {
+			db.orders[id] = want
+		}
+	}
+	for key, want := range r.refunds {
+		if r.orders[want.Order].SKU == purgedItem && lost(want.Version) {
+			db.refunds[key] = want
+		}
+	}
+	if want := r.skus[purgedItem]; want.DeletedAt != 0 && lost(want.Version) {
+		db.skus[purgedItem] = want
 	}
 }
 

@@ -355,7 +355,7 @@ func (m *member) killLocked(powerCut bool) {
 	if n := p.node.Load(); n != nil {
 		_ = n.Kill() // may fail because its disk is gone
 	}
-	err = errors.Join(err, files.restore(m.cfg.DataDir))
+	err = errors.Join(err, files.restore(m.cfg.DataDir), markLog(m.cfg.DataDir))
 	if err != nil {
 		m.sim.fail("%s: %v", m.id, err)
 	}

@@ -55,6 +55,7 @@ func simulateRandom(t *testing.T, seed uint64, duration time.Duration) stats {
 	return simulate(t, seed, pick(rng, []int{3, 3, 3, 5}), nil, func(s *sim) {
 		buyers, pause := 3+rng.IntN(4), millis(rng, 150, 500)
 		background := []func(context.Context){s.newClient(2).operate, s.runRounds, s.watchTerms, s.shortenSoldRetention}
+		background = append(background, s.catalogueTasks()...)
 		if rng.IntN(3) > 0 {
 			background = append(background, s.replaceNodes)
 		}
@@ -95,6 +96,7 @@ type finalState struct {
 	hashes   map[string]uint64 // by node
 	feeds    map[string]replicaFeed
 	database tables
+	sqlite   map[string]sqlRows // by node; replaces database
 	elapsed  time.Duration
 }
 
@@ -122,12 +124,13 @@ func (s *sim) converge() *finalState {
 	<-time.After(timeoutsExpire)
 	leaders := s.leaders()
 	c.sweep("second-sweep")
+	c.sweepItems()
 	final := new(finalState)
 	s.await("all replicas are idle at the same index", 30*time.Second, func() bool { return s.readHashes(final) })
 	s.await("the database has caught up", 30*time.Second, func() bool {
 		// A hold can expire at any time. Read the database first, so that it cannot be ahead.
-		final.database = s.database.backup()
-		return s.readHashes(final) && final.database.index >= final.index
+		stored := s.readDatabases(final)
+		return s.readHashes(final) && stored >= final.index
 	})
 	s.readFeeds(final)
 	s.checkLeadersKept(leaders)
@@ -176,7 +179,7 @@ func (s *sim) readHashes(final *finalState) bool {
 
 func (s *sim) check(final *finalState) stats {
 	fail := func(format string, args ...any) { s.violations.add(fmt.Sprintf(format, args...)) }
-	r := replay{fail: fail, start: stock.TimeOf(s.started), faults: s.faults.all()}
+	r := replay{fail: fail, start: stock.TimeOf(s.started), faults: s.faults.all(), rollbacks: s.database.rollbacks.all()}
 	r.run(s.raft.log(), final.index)
 	for id, hash := range final.hashes {
 		if hash != r.book.Hash() {
@@ -189,7 +192,14 @@ func (s *sim) check(final *finalState) stats {
 	products, calls := s.products.all(), s.calls.all()
 	r.checkSale(products, calls)
 	r.checkReturnsAndAdjustments(calls)
-	r.checkDatabase(final.database)
+	r.checkItems(calls)
+	r.countOldKeys(calls)
+	if final.sqlite == nil {
+		r.checkDatabase(final.database)
+	}
+	for id, rows := range final.sqlite {
+		r.checkSQLite(id, rows)
+	}
 	checkLinearizable(fail, products, calls)
 
 	r.stats.add(stats{virtual: final.elapsed, counts: map[string]int{
@@ -265,13 +275,18 @@ func (s stats) missing() []string {
 	required := []string{"leader_changes", "sold_out", "faults", "feed_events"}
 	if s.counts["seeds"] >= 20 {
 		required = append(required, "unknown", "snapshots", "installs", "feed_gaps", "released", "refunds", "paid_late", membershipChange)
+		required = append(required, catalogueSituations...)
 		required = slices.AppendSeq(required, maps.Keys(faultKinds))
 	}
-	missing := slices.DeleteFunc(required, func(name string) bool { return s.counts[name] > 0 })
+	missing := s.lacks(required)
 	if s.counts["commands"] < int(s.virtual.Seconds()) {
 		missing = append(missing, "one command per second")
 	}
 	return missing
+}
+
+func (s stats) lacks(required []string) []string {
+	return slices.DeleteFunc(slices.Clone(required), func(name string) bool { return s.counts[name] > 0 })
 }
 
 // drainTime lets the last goroutines exit. Some wait for a Raft timeout.

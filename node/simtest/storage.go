@@ -94,9 +94,14 @@ type database struct {
 	down    atomic.Bool
 	latency atomic.Int64 // nanoseconds in each direction
 
+	rollbacks syncList[rollback]
+
 	mu   sync.Mutex
 	rows tables
 }
+
+// rollback is the loss of the log indexes in (to, from].
+type rollback struct{ from, to uint64 }
 
 type tables struct {
 	orders      map[stock.OrderID]stock.Order
@@ -176,6 +181,14 @@ func (d *database) commit(b *storage.Batch) error {
 		}
 	}
 	d.rows.putRefunds(b.Refunds)
+	for _, e := range b.Erasures {
+		for id, o := range d.rows.orders {
+			if o.User == e.User && o.Version < e.Index {
+				o.User = ""
+				d.rows.orders[id] = o
+			}
+		}
+	}
 	d.rows.term, d.rows.index = b.Term, b.UpTo
 	return nil
 }
@@ -189,5 +202,6 @@ func (d *database) backup() tables {
 func (d *database) restore(backup tables) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.rollbacks.add(rollback{d.rows.index, backup.index})
 	d.rows = backup
 }
