@@ -63,6 +63,8 @@ var storageAndAPI = []mutant{
 		"feed/webhook", "e.HasFile && e.hasEvent()", "e.HasFile", "feed/webhook", "ResentEventKeepsItsFile"},
 	{"relay-guesses-the-cut", "any 409 makes the relay drop events that the receiver does not have",
 		"feed/webhook", "s.Pending[:n]) == cursor", `s.Pending[:n]) != ""`, "feed/webhook", "ReceiverAtAnotherCursor"},
+	{"private-sku-is-public", "a browser without a key reads the stock of an unreleased product",
+		"api", "if !a.Public {", `if a.SKU == "" {`, "api", "PrivateSKUsLookLikeUnknownNames"},
 	{"batch-gate-disabled", "an overloaded node decodes every batch and starves accepted orders",
 		"api", "g.inFlight.Load() <= g.threshold", "g.inFlight.Load() >= 0", "api", "TestBatchGateAdmitsOrTimesOut"},
 	{"stalled-shard-blocks-batches", "one stalled shard blocks the batches of all shards",
