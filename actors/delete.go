@@ -5,6 +5,7 @@
 package actors
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -91,5 +92,11 @@ func (s *shardActor) forgetRemoved() {
 	for _, number := range s.book.Removed() {
 		delete(s.handlers, number)
 		s.r.directory.remove(number)
+		s.vacated++
+	}
+	// Go maps never shrink. Copying them this rarely costs a constant time per removal.
+	if d := &s.r.directory; s.vacated > len(d.byNumber) {
+		s.handlers, s.vacated = maps.Collect(maps.All(s.handlers)), 0
+		d.shrink()
 	}
 }

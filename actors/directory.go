@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"strconv"
 	"sync"
@@ -106,6 +107,12 @@ func (d *directory) remove(number uint32) {
 	defer d.mu.Unlock()
 	d.short.Delete(d.byNumber[number])
 	delete(d.byNumber, number)
+}
+
+func (d *directory) shrink() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.byNumber = maps.Collect(maps.All(d.byNumber))
 }
 
 func (d *directory) clear() {

@@ -36,6 +36,8 @@ type shardActor struct {
 	replies []reply
 	// postponed starts with an entry that waits for a ledger; see recallLedgers.
 	postponed []any
+	// vacated counts the ledgers that were removed since forgetRemoved last shrank the maps.
+	vacated int
 
 	hashes         hashTracker
 	stopping       bool

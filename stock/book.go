@@ -29,6 +29,7 @@ type Book struct {
 	// byName has the newest ledger of each name, which may be deleted.
 	byName  map[string]*slot
 	removed []uint32 // see Removed
+	vacated int      // ledgers removed since the last shrink
 	// (earliest deadline, SKU number); may hold stale entries
 	due     deadlineIndex
 	journal *Journal

@@ -8,7 +8,10 @@
 
 package stock
 
-import "slices"
+import (
+	"maps"
+	"slices"
+)
 
 const (
 	// MaxDeletedPerName bounds the deleted ledgers of one name that have keys, because each request
@@ -272,9 +275,18 @@ func (b *Book) removeDeleted(mark *FlushSpan, now Time) {
 		return found
 	}
 	b.slots, b.dirty = slices.DeleteFunc(b.slots, removed), slices.DeleteFunc(b.dirty, removed)
-	if b.due.len() > 2*len(b.slots) { // A follower never pops the entries of removed ledgers.
-		b.ResetDue()
+	b.vacated += len(b.removed)
+	if b.vacated > len(b.slots) {
+		b.shrink()
 	}
+}
+
+// shrink frees the room of removed ledgers. Go maps never shrink by themselves, and a follower
+// never pops the entries in Book.due.
+func (b *Book) shrink() {
+	b.slots, b.dirty = append([]*slot(nil), b.slots...), append([]*slot(nil), b.dirty...)
+	b.byName, b.vacated = maps.Collect(maps.All(b.byName)), 0
+	b.ResetDue()
 }
 
 // Removed returns the numbers of the ledgers that the last command for the shard removed.

@@ -126,7 +126,7 @@ func TestSchema(t *testing.T) {
 			"returned_at expires_at owner version",
 		"skus":   "sku stock available held sold sold_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot frozen created_at deleted_at version",
 		"cursor": "shard log_index term cluster_id",
-		"seed":   "shard missing_from missing_to next_page",
+		"seed":   "shard missing_from missing_to next_page erased_to",
 	} {
 		var names []string
 		for _, row := range dump(t, path, "", "select name from pragma_table_info('"+table+"') order by cid") {
