@@ -51,10 +51,10 @@ func TestRetryDoesNotBuyFromTheSuccessor(t *testing.T) {
 			want(t, "a new order", n.do(place("shoe", "bob", "new")), stock.SKUNotFound)
 
 			n.must(spec("shoe", 7, hot))
-			n.must(deletion) // a delayed copy
 			if again := n.must(place("shoe", "ada", "k")); again.Order.ID != first || !again.Replayed {
 				t.Errorf("the retry got %+v", again.Order)
 			}
+			n.must(deletion) // a delayed copy
 			n.must(&stock.Return{Meta: stock.Meta{Key: "r"}, Order: first, Restock: true})
 			if a := n.available("shoe"); a.Available != 7 || n.hotActors() != 0 {
 				t.Errorf("the successor has %+v and %d actors", a, n.hotActors())
