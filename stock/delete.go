@@ -76,6 +76,10 @@ func (c *Delete) apply(l *Ledger) Outcome {
 	l.touch()
 	l.recordSKU(EventDeleted, skuChange{})
 	l.deletion = &deletion{At: l.now, KeepUntil: c.Deadline, Purge: c.Purge}
+	if c.Purge {
+		// A paid refund now leaves at once, so a repeated payment would make it due again (R28).
+		l.forgetSales()
+	}
 	l.dropUsers()
 	return Outcome{Code: OK, SKU: l.View()}
 }

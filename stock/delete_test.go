@@ -107,6 +107,29 @@ func TestCatalogueDeletionPurgesAtItsDeadline(t *testing.T) {
 	}
 }
 
+// The second refund keeps the ledger in memory after the record of the first has left.
+func TestCataloguePurgeRefundsNoPaymentTwice(t *testing.T) {
+	t.Parallel()
+	s := newDeletionShard(t)
+	s.create("tea")
+	order := s.want(stock.OK, &stock.Place{SKU: "tea", User: "ada", Qty: 1}).Order.ID
+	s.want(stock.OK, &stock.Cancel{Order: order})
+	s.want(stock.OK, &stock.Pay{Order: order, PaymentID: "first"})
+	s.want(stock.OK, &stock.Pay{Order: order, PaymentID: "second"})
+	s.want(stock.OK, &stock.MarkRefunded{Order: order, PaymentID: "first"})
+	s.want(stock.OK, &stock.Freeze{SKU: "tea", Frozen: true})
+	s.want(stock.OK, &stock.Delete{SKU: "tea", Purge: true})
+	if s.markAfter(10, "first") {
+		t.Fatal("the paid refund stays after the purge")
+	}
+	s.want(stock.OrderNotFound, &stock.Pay{Order: order, PaymentID: "first"})
+	s.want(stock.OK, &stock.Pay{Order: order, PaymentID: "second"})
+	s.want(stock.OK, &stock.MarkRefunded{Order: order, PaymentID: "second"})
+	if s.markAfter(1, "tea") {
+		t.Error("the empty ledger stays")
+	}
+}
+
 func TestCatalogueDeletionsOfANameAreBounded(t *testing.T) {
 	t.Parallel()
 	s := newDeletionShard(t)

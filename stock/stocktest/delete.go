@@ -70,6 +70,9 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *stock.Delete) stock.Outcom
 		}
 		s.row.Hot, s.row.Queue, s.row.ClosesAt, s.row.LatePaymentMS = false, false, 0, 0
 		s.row.DeletedAt, s.deletion, s.queue = at.Now, *c, nil
+		if c.Purge {
+			s.maybeSold = s.last
+		}
 		s.touch(at)
 		return s.outcome()
 	})
