@@ -22,7 +22,7 @@ func TestShortfallIsCountedWhileItLasts(t *testing.T) {
 		defer n.close()
 		expect := func(when string, want int) {
 			t.Helper()
-			if got := n.replica.directory.shortfalls(); got != want {
+			if got := len(n.replica.directory.shortfalls()); got != want {
 				t.Errorf("%s: %d SKUs have a shortfall, want %d", when, got, want)
 			}
 		}

@@ -132,17 +132,25 @@ func (d *directory) find(name string) *directoryEntry {
 	return nil
 }
 
-// shortfalls counts the SKUs with a shortfall. It drops the entries that a restore or a deletion
-// has replaced, because the old actor of a hot SKU may still publish after either.
-func (d *directory) shortfalls() (n int) {
+// shortfalls returns the names of the SKUs with a shortfall. It drops the entries that a restore or
+// a deletion has replaced, because the old actor of a hot SKU may still publish after either.
+func (d *directory) shortfalls() (names []string) {
 	for entry, name := range d.short.Range {
 		if d.find(name.(string)) == entry {
-			n++
+			names = append(names, name.(string))
 		} else {
 			d.short.Delete(entry)
 		}
 	}
-	return n
+	return names
+}
+
+// candidates returns the names that may be on the page of a listing, in any order.
+func (d *directory) candidates(after string, limit int, onlyShort bool) []string {
+	if onlyShort {
+		return slices.DeleteFunc(d.shortfalls(), func(name string) bool { return name <= after })
+	}
+	return d.sorted.page(&d.byName, after, limit)
 }
 
 // of returns the entry for a request about orders. It returns nil for an unknown SKU and for an
@@ -160,15 +168,16 @@ func (d *directory) of(req stock.Request) *directoryEntry {
 	return d.byNumber[target.Order.SKU]
 }
 
-// List returns up to limit SKUs of the given shards with names above after, in byte order. It
-// returns ErrUnavailable unless this node leads all these shards throughout the call.
-func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit int) ([]stock.SKU, error) {
+// List returns up to limit SKUs of the given shards with names above after, in byte order. With
+// onlyShort, it selects the SKUs whose published availability has a shortfall. It returns
+// ErrUnavailable unless this node leads all these shards throughout the call.
+func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit int, onlyShort bool) ([]stock.SKU, error) {
 	terms := make(map[*Replica]uint64, len(shards))
 	var names []string
 	for shard, r := range g.Replicas() {
 		if term := r.Term(); term != 0 && slices.Contains(shards, shard) {
 			terms[r] = term
-			names = append(names, r.directory.sorted.page(&r.directory.byName, after, limit)...)
+			names = append(names, r.directory.candidates(after, limit, onlyShort)...)
 		}
 	}
 	if len(terms) != len(shards) {

@@ -224,7 +224,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descTerm, float64(r.Term()))
 		gauge(descClock, float64(aheadMS)/1000)
 		gauge(descHash, float64(hashIndex))
-		gauge(descShortfall, float64(r.directory.shortfalls()))
+		gauge(descShortfall, float64(len(r.directory.shortfalls())))
 		gauge(descIdleStock, r.idleStockSeconds())
 	}
 }

@@ -584,6 +584,12 @@ paths:
             Lists only the names that start with these bytes. Send it with every page. The last
             page may be empty.
           schema: {type: string, maxLength: 128}
+        - name: shortfall
+          in: query
+          description: >-
+            Lists only the SKUs with a shortfall. Send it with every page. A shortfall that ends
+            during the call may be listed as 0.
+          schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/limit'
         - $ref: '#/components/parameters/cursor'
       responses:

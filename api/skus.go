@@ -34,7 +34,7 @@ func skuRoutes() []*route {
 		newRoute(command, "DELETE /v1/skus/{sku}", withSKU((*request).deleteSKU)).withQuery("purge"),
 		newRoute(query, "GET /v1/skus/{sku}", withSKU((*request).getSKU)).allow(access.RoleView),
 		newRoute(query, "GET /v1/skus", rejectedFrom(meta.DegradationReduced, (*request).listSKUs)).
-			allow(access.RoleView).withQuery("prefix", "limit", "cursor"),
+			allow(access.RoleView).withQuery("prefix", "shortfall", "limit", "cursor"),
 		newRoute(command, "POST /v1/skus/{sku}/adjustments", (*request).adjustSKU),
 		newRoute(command, "POST /v1/skus/{sku}/counts", withSKU((*request).countSKU)),
 		newRoute(query, "GET /v1/skus/{sku}/shortfall", withSKU((*request).getShortfall)).allow(access.RoleRead),
@@ -140,7 +140,7 @@ func (req *request) listSKUs() *problem {
 	}
 	ctx, cancel := req.context()
 	defer cancel()
-	skus, more, err := req.server.cfg.Core.SKUs(ctx, max(q.after, lastBefore(q.prefix)), q.limit)
+	skus, more, err := req.server.cfg.Core.SKUs(ctx, max(q.after, lastBefore(q.prefix)), q.limit, q.onlyShort)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return &problem{code: stock.DeadlineExceeded}
@@ -179,12 +179,17 @@ func lastBefore(prefix string) string {
 type pageQuery struct {
 	prefix, after string
 	limit         int
+	onlyShort     bool // selects only the SKUs with a shortfall
 }
 
 func parsePageQuery(params url.Values) (q pageQuery, p *problem) {
 	q.prefix = params.Get("prefix")
 	if len(q.prefix) > stock.MaxNameBytes {
 		return q, invalid("prefix", fmt.Sprintf("must have at most %d bytes", stock.MaxNameBytes))
+	}
+	q.onlyShort, p = boolParam("shortfall", params["shortfall"])
+	if p != nil {
+		return q, p
 	}
 	q.limit, p = pageSize(params)
 	if cursor := params.Get("cursor"); cursor != "" && p == nil {

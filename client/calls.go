@@ -223,7 +223,17 @@ func (c *Client) SKUs(ctx context.Context, cursor string, limit int) (SKUPage, e
 
 // SKUsWithPrefix is like SKUs, but returns only the SKUs whose names start with prefix.
 func (c *Client) SKUsWithPrefix(ctx context.Context, prefix, cursor string, limit int) (SKUPage, error) {
+	return c.listSKUs(ctx, prefix, pageQuery(cursor, limit))
+}
+
+// SKUsWithShortfall is like SKUsWithPrefix, but returns only the SKUs that have a shortfall.
+func (c *Client) SKUsWithShortfall(ctx context.Context, prefix, cursor string, limit int) (SKUPage, error) {
 	query := pageQuery(cursor, limit)
+	query.Set("shortfall", "true")
+	return c.listSKUs(ctx, prefix, query)
+}
+
+func (c *Client) listSKUs(ctx context.Context, prefix string, query url.Values) (SKUPage, error) {
 	if prefix != "" {
 		query.Set("prefix", prefix)
 	}

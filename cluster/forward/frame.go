@@ -107,9 +107,10 @@ func readResponse(body []byte) (a response, err error) {
 }
 
 type listRequest struct {
-	shards []uint32
-	after  string
-	limit  int
+	shards    []uint32
+	after     string
+	limit     int
+	onlyShort bool
 }
 
 func (l *listRequest) fields(c *stock.Codec) {
@@ -119,6 +120,7 @@ func (l *listRequest) fields(c *stock.Codec) {
 	}
 	c.Text(&l.after, stock.MaxNameBytes)
 	stock.Uint(c, &l.limit, maxListedSKUs)
+	c.Bool(&l.onlyShort)
 }
 
 func (l *listRequest) append(b []byte) []byte {

@@ -48,6 +48,7 @@ func TestConsoleSKUs(t *testing.T) {
 
 	checkCreate(b, axe)
 	checkCount(b, node, axe)
+	checkOnlyShort(b)
 	for _, role := range []access.Role{access.RoleView, access.RoleRead, access.RoleAdmin} {
 		b.press("#sign-out")
 		b.signIn(node.keys[role])
@@ -105,6 +106,16 @@ func checkCount(b *browser, node consoleNode, axe string) {
 		b.t.Errorf("the dialog lists %d holds", rows)
 	}
 	inBrowser(b, chromedp.KeyEvent(kb.Escape))
+}
+
+func checkOnlyShort(b *browser) {
+	b.eval("location.hash = '#skus'")
+	b.await("#range", "1 to 25, and more")
+	b.typeInto("#only-short", "")
+	inBrowser(b, chromedp.KeyEvent(" "))
+	b.await("#range", "1 to 1 of 1")
+	b.typeInto("#prefix", "eu/")
+	b.await("tbody th", markupSKU)
 }
 
 func checkDelete(b *browser, node consoleNode, axe string) {

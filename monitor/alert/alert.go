@@ -91,7 +91,8 @@ var rules = []rule{
 		when(condition{expiry, "holdfast_cluster_peer_certificate_not_after_timestamp_seconds", twoWeeks, 0, ""}), nil},
 
 	{nodeUnreachable, ticket, "Node problem", "Run 'holdfast cluster nodes'.", nil, []string{checkNodesAnswer}},
-	{"HoldfastShortfall", ticket, "a count found fewer units than are held or sold", "Count again, restock, or cancel orders.",
+	{"HoldfastShortfall", ticket, "a count found fewer units than are held or sold",
+		"Run 'holdfast sku list --shortfall'. Then count again, restock, or cancel orders.",
 		when(condition{value, "holdfast_actors_shortfall_skus", 0, 0, ""}), nil},
 	{"HoldfastOverloaded", ticket, "requests are rejected as overloaded", "Find the limit in holdfast_api_overloaded_total.",
 		when(condition{rate, "holdfast_api_overloaded_total", 2 * time.Minute, 1, ""}), nil},

@@ -46,7 +46,7 @@ function element(old, description) {
     if (name.startsWith('on')) node[name] = value;
     else if (name === 'style') node.style.cssText = value ?? ''; // The CSP forbids the attribute.
     else if (name === 'value' && node instanceof HTMLInputElement) node.value = value ?? ''; // also after typing
-    else if (name === 'selected') node.selected = value;
+    else if (name === 'selected' || name === 'checked') node[name] = value;
     else if (value === false || value == null) node.removeAttribute(name);
     else node.setAttribute(name, value === true ? '' : value);
   }

@@ -15,6 +15,7 @@ let typing;
 // openSKUs returns the view's state for the prefix in a URL.
 export const openSKUs = (prefix) => ({
   prefix,
+  shortfall: false, // lists only the SKUs with a shortfall
   cursors: [], // lead from the first page to the wanted page
   page: null, // the last response; it stays on the screen while another page loads
   error: null,
@@ -30,9 +31,9 @@ export async function loadSKUs(state) {
 }
 
 async function fetchPage(state) {
-  const { skus } = state, { prefix, wanted } = skus, cursor = skus.cursors.at(-1);
-  const query = new URLSearchParams({ limit: pageSize, ...(prefix && { prefix }), ...(cursor && { cursor }) });
-  const position = { prefix, first: skus.cursors.length * pageSize + 1 };
+  const { skus } = state, { prefix, shortfall, wanted } = skus, cursor = skus.cursors.at(-1);
+  const query = new URLSearchParams({ limit: pageSize, ...(prefix && { prefix }), ...(shortfall && { shortfall }), ...(cursor && { cursor }) });
+  const position = { prefix, shortfall, first: skus.cursors.length * pageSize + 1 };
   skus.at = state.now;
   const { page, error } = await call('GET', `v1/skus?${query}`).then((p) => ({ page: { ...p, ...position } }), (e) => ({ error: e.message }));
   if (wanted !== skus.wanted) return;
@@ -58,13 +59,16 @@ function show(state, query = {}, delayMs = 0) {
 export const skusActions = (state) => h('button', { id: 'create', onclick: () => ask(state, create(state)) }, 'Create SKU');
 
 export function skusView(state) {
-  const { prefix, page, error } = state.skus, admin = state.watch.role === 'admin';
+  const { prefix, shortfall, page, error } = state.skus, admin = state.watch.role === 'admin';
   const headings = ['SKU', 'State', '#Available', '#Held', '#Sold', '#Shortfall', '#Counted', ...(admin ? ['#Actions'] : [])];
   return h('main.skus', h('section.card',
     h('label.prefix', 'Name starts with', h('input', {
       id: 'prefix', type: 'search', value: prefix, maxlength: 128, placeholder: 'Case-sensitive', autocomplete: 'off',
       autocapitalize: 'none', spellcheck: 'false', oninput: (event) => show(state, { prefix: event.target.value, cursors: [] }, typingMs),
     })),
+    h('label.check.only-short', h('input', {
+      id: 'only-short', type: 'checkbox', checked: shortfall, onchange: (event) => show(state, { shortfall: event.target.checked, cursors: [] }),
+    }), 'Only SKUs with a shortfall'),
     h('p.error', { role: 'alert' }, error && `Cannot ${page ? 'refresh the list' : 'list the SKUs'}. ${error}`),
     page?.skus.length > 0 ? table('SKUs', headings, page.skus.map((s) => row(state, s))) : !error && h('p.placeholder', emptyText(page)),
     pager(state)));
@@ -73,6 +77,7 @@ export function skusView(state) {
 function emptyText(page) {
   if (!page) return 'Loading…';
   if (page.first > 1) return 'There are no further SKUs.';
+  if (page.shortfall) return page.prefix ? `No SKU that starts with “${page.prefix}” has a shortfall.` : 'No SKU has a shortfall.';
   return page.prefix ? `No name starts with “${page.prefix}”.` : ['There are no SKUs yet. To load a CSV file, run ', h('code', 'holdfast sku import'), '.'];
 }
 

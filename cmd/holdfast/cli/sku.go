@@ -168,22 +168,26 @@ func (a *app) skuListCommand(r *remote) *cobra.Command {
 	limit := cmd.Flags().Int("limit", 100, "page size, 1 to 1000")
 	cursor := cmd.Flags().String("cursor", "", "cursor printed with the previous page")
 	prefix := cmd.Flags().String("prefix", "", "list only the names that start with this text")
+	onlyShort := cmd.Flags().Bool("shortfall", false, "list only the SKUs with a shortfall")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, _ []string) error {
 		if *limit < 1 {
 			return usagef("--limit must be 1 to 1000, not %d", *limit)
 		}
-		page, err := c.SKUsWithPrefix(ctx, *prefix, *cursor, *limit)
+		list, tableOf, next := c.SKUsWithPrefix, skuTable, ""
+		if *onlyShort {
+			list, tableOf, next = c.SKUsWithShortfall, shortfallTable, "--shortfall "
+		}
+		page, err := list(ctx, *prefix, *cursor, *limit)
 		if err != nil {
 			return err
 		}
 		if page.NextCursor != "" {
-			next := "--cursor " + shellWord(page.NextCursor)
 			if *prefix != "" {
-				next = "--prefix " + shellWord(*prefix) + " " + next
+				next += "--prefix " + shellWord(*prefix) + " "
 			}
-			a.note("Next page: %s", next)
+			a.note("Next page: %s--cursor %s", next, shellWord(page.NextCursor))
 		}
-		return a.print(newSKUPageJSON(page), skuTable(page.SKUs...))
+		return a.print(newSKUPageJSON(page), tableOf(page.SKUs...))
 	})
 	return cmd
 }

@@ -65,6 +65,14 @@ func (a *app) printCountedSKU(s client.SKU, err error) error {
 	return a.printSKUWith(s, err, counts)
 }
 
+func shortfallTable(skus ...client.SKU) table {
+	t := newTable("SKU", "SHORTFALL", "HELD", "SOLD", "COUNTED AT")
+	for _, s := range skus {
+		t.add(s.SKU, s.Shortfall, s.Held, s.Sold, &s.CountedAt)
+	}
+	return t
+}
+
 type shortfallJSON struct {
 	Shortfall int64       `json:"shortfall"`
 	Orders    []orderJSON `json:"orders"`
@@ -74,6 +82,8 @@ func (a *app) shortfallCommand(r *remote) *cobra.Command {
 	return &cobra.Command{
 		Use: "shortfall SKU", Short: "Show what a low count did not cover, and the newest held orders",
 		Example: "  holdfast sku shortfall sneaker", Args: exactly("SKU"),
+		Long: `Show what a low count did not cover, and the newest held orders. To find the SKUs with a
+shortfall, run 'holdfast sku list --shortfall'.`,
 		RunE: r.run(func(ctx context.Context, c *client.Client, args []string) error {
 			s, err := c.Shortfall(ctx, args[0])
 			if err != nil {
