@@ -275,7 +275,7 @@ func methodCases() []badCase {
 		publicCase("method-delete-order", "DELETE /v1/orders/"+someID, ""),
 		publicCase("method-put-confirm", "PUT /v1/orders/"+someID+"/confirm", ""),
 		publicCase("method-post-probe", "POST /readyz", ""),
-		adminCase("method-delete-sku", "DELETE /v1/skus/shoe", ""),
+		adminCase("method-post-sku", "POST /v1/skus/shoe", ""),
 		adminCase("method-post-skus", "POST /v1/skus", ""),
 		adminCase("method-post-metrics", "POST /metrics", ""),
 	}

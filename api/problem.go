@@ -349,7 +349,7 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		}
 		return stringField(b, "reason", truncate(d.Reason, maxReasonBytes))
 	case stock.SKUInUse:
-		return constField(b, "reason", d.Reason)
+		return stringField(b, "reason", truncate(d.Reason, maxReasonBytes))
 	case stock.NotStarted:
 		return timeField(b, "opens_at", d.OpensAt)
 	case stock.Ended:
