@@ -75,7 +75,9 @@ func (a *Admission) Admit(l *Ledger, clock Time, f *Flight) (Action, Outcome) {
 	if q, ok := f.Req.(query); ok {
 		return q.answer(a, l, clock, f)
 	}
-	return a.admitCommand(l, clock, f, f.Req.(Command))
+	action, out := a.admitCommand(l, clock, f, f.Req.(Command))
+	l.addDecisionTo(&out)
+	return action, out
 }
 
 // admitOrder admits a new order. Only orders wait for each other, because only they arrive in
@@ -102,7 +104,8 @@ func (a *Admission) admitOrder(l *Ledger, clock Time, f *Flight, c *Place) (Acti
 // byKey returns the undecided order with the key, or nil.
 func (a *Admission) byKey(hash uint64, caller, key string) *Flight {
 	for at := a.keys.first(hash); at >= 0; at = a.keys.next(at, hash) {
-		if f := a.keys.slots[at].value; f.Req.(*Place).Key == key && f.Req.(*Place).Caller == caller {
+		f := a.keys.slots[at].value
+		if m := f.Req.(Command).Head(); m.Key == key && m.Caller == caller {
 			return f
 		}
 	}
@@ -112,8 +115,12 @@ func (a *Admission) byKey(hash uint64, caller, key string) *Flight {
 // join makes a duplicate wait for the first order. A different body is refused immediately, because
 // the key is reused whatever the first outcome is (ADR 14).
 func (first *Flight) join(f *Flight, c *Place) (Action, Outcome) {
+	place, ok := first.Req.(*Place)
+	if !ok {
+		return Reply, refuse(Busy)
+	}
 	var undecided Order
-	first.Req.(*Place).copyTo(&undecided)
+	place.copyTo(&undecided)
 	if d := c.differs(&undecided); d != nil {
 		return Reply, refuseWith(IdempotencyKeyReused, Detail{Differs: d})
 	}
@@ -124,6 +131,7 @@ func (first *Flight) join(f *Flight, c *Place) (Action, Outcome) {
 func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (Action, Outcome) {
 	c := f.Req.(*Place)
 	if out, known := l.replayOrder(c); known {
+		l.addDecisionTo(&out)
 		return Reply, out
 	}
 	if out, until := l.outcomes.lookup(refusalKey(&c.Meta)); c.coveredBy(until, clock) {
@@ -131,6 +139,9 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	}
 	if c.late(clock) {
 		return Reply, refuse(DeadlineExceeded)
+	}
+	if l.spec.Pools != "" {
+		return Reply, refuse(HasPools)
 	}
 	// Overloaded leaves the order undecided, so it is a safe reply to a retry too (R4).
 	use := l.useOf(c.Caller)
@@ -140,7 +151,8 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	if c.Retry {
 		return a.admitRetry(l, clock, c, use)
 	}
-	out := l.checkSale(c, clock)
+	d := c.demand()
+	out := l.checkSale(&d, clock)
 	switch {
 	// Only log time ends a sale, because the next leader's clock may be behind (R9).
 	case out.Code == Ended && l.now < l.spec.ClosesAt:
@@ -150,20 +162,21 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	case l.spec.Queue && a.leadQueue(l, clock).retriesTooSoon(c.User, clock):
 		return Reply, refuse(RateLimited)
 	}
-	user, known := l.userAt(c.User)
-	used := l.usedBy(user, known)
-	if code := l.checkCapacity(c, used, inFlight{}); code != 0 {
-		if due, ok := l.NextDue(); ok && due <= clock && code != InvalidValue {
+	d.user, d.known = l.userAt(c.User)
+	if code := l.checkCapacity(&d, inFlight{}); code != 0 {
+		switch {
+		case l.releaseMayHelp(code, clock):
 			return Park, Outcome{}
-		}
-		if l.spec.Queue {
+		case l.waitsForPrepared(&d, clock):
+			return Reply, refuse(Busy)
+		case l.spec.Queue:
 			a.queue.noteRefusal(c.User, code, clock)
 		}
-		return Reply, l.explain(code, c, user, known)
+		return Reply, l.explain(code, &d)
 	}
 	// The user's own orders in flight do not count; apply decides that case. Parking this order
 	// would delay the orders of all other users by one commit.
-	if behind || l.checkCapacity(c, used, a.reserved) != 0 {
+	if behind || l.checkCapacity(&d, a.reserved) != 0 {
 		return Park, Outcome{}
 	}
 	if l.openFull(c.Caller, use) {
@@ -172,19 +185,24 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	return Propose, Outcome{}
 }
 
-// coveredBy reports whether a refusal that is remembered until a time answers the order. A retry
+// coveredBy reports whether a refusal that is remembered until a time answers the command. A retry
 // with a later deadline goes through the log to extend the refusal, which must outlast every copy
 // (R4).
-func (c *Place) coveredBy(until, clock Time) bool {
-	return clock < until && (!c.Retry || c.Deadline <= until)
+func (m *Meta) coveredBy(until, clock Time) bool {
+	return clock < until && (!m.Retry || m.Deadline <= until)
 }
 
 // admitRetry proposes an order that may have a duplicate in flight. Such an order is refused only
 // through the log, which remembers the refusal (R4). If no more refusals can be remembered, the
 // reply is Overloaded and the order stays undecided.
 func (a *Admission) admitRetry(l *Ledger, clock Time, c *Place, use callerUse) (Action, Outcome) {
-	refused := l.checkSale(c, clock).Code != 0 || l.checkCapacity(c, l.used(c.User), inFlight{}) != 0
+	d := c.demand()
+	d.user, d.known = l.userAt(c.User)
+	open := l.checkSale(&d, clock).Code == 0
+	refused := !open || l.checkCapacity(&d, inFlight{}) != 0
 	switch {
+	case refused && open && l.waitsForPrepared(&d, clock):
+		return Reply, refuse(Busy)
 	case refused && a.outcomesFull(l, clock, c.Caller):
 		return Reply, tooManyRemembered()
 	case !refused && l.openFull(c.Caller, use):
@@ -200,10 +218,14 @@ func (a *Admission) outcomesFull(l *Ledger, clock Time, caller string) bool {
 func tooManyRemembered() Outcome { return refuseWith(Overloaded, Detail{Bound: "max-remembered"}) }
 
 func (a *Admission) reserveOrder(l *Ledger, f *Flight, c *Place) {
+	a.reserveDemand(l, f, &demand{units: c.Qty})
+}
+
+func (a *Admission) reserveDemand(l *Ledger, f *Flight, d *demand) {
 	if l.spec.Mode != ModeOnPayment {
-		f.units = c.Qty
+		f.units = d.units
 	}
-	if l.spec.Mode != ModeOnOrder {
+	if l.spec.Mode != ModeOnOrder && !d.rise {
 		f.waiting = 1
 	}
 	a.reserve(f)
@@ -225,6 +247,12 @@ func (a *Admission) admitCommand(l *Ledger, clock Time, f *Flight, c Command) (A
 	m := c.Head()
 	if !l.mayAddress(m, c.Target()) {
 		return Reply, refuse(OrderNotFound)
+	}
+	if l.isCartLine(c.Target()) {
+		return Reply, refuseCartLine()
+	}
+	if step, ok := c.(admitter); ok {
+		return step.admit(a, l, clock, f)
 	}
 	if u, ok := c.(*Upsert); ok {
 		if out, final := u.previewAt(l, clock); final {
@@ -288,7 +316,7 @@ func (a *Admission) checkLimits(l *Ledger, clock Time, c Command, need claim) Ou
 // Finish releases a flight that was applied or not executed, and returns its joined flights.
 func (a *Admission) Finish(f *Flight) (joined []*Flight) {
 	joined = f.TakeJoined()
-	if _, place := f.Req.(*Place); place {
+	if f.keyHash != 0 || f.Req.Kind() == KindPlace {
 		a.removeKey(f)
 	}
 	if f.generation == nil || f.generation != a.generation {

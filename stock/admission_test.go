@@ -409,8 +409,8 @@ func (m *admissionModel) again() {
 	c := m.w.parked[0].Req.(*Place)
 	claims := m.counted()
 	due, waits := m.l.NextDue()
-	used := m.l.used(c.User)
-	if m.l.checkCapacity(c, used, claims) == 0 || (m.l.checkCapacity(c, used, inFlight{}) != 0 && (!waits || due > m.clock)) {
+	d := m.l.demandOf(c.Caller, &Ask{User: c.User, Qty: c.Qty, Ticket: c.Ticket})
+	if m.l.checkCapacity(&d, claims) == 0 || (m.l.checkCapacity(&d, inFlight{}) != 0 && (!waits || due > m.clock)) {
 		m.rt.Fatalf("%+v is parked with nothing to wait for", c)
 	}
 }

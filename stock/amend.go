@@ -25,7 +25,7 @@ func (c *Amend) fields(codec *Codec) {
 // apply extends the deadline or lowers the quantity. If it refuses one change, it makes neither.
 func (c *Amend) apply(l *Ledger) Outcome {
 	r := l.order(c.Order)
-	extends, lowers := c.ExpiresAt > r.expires, c.Qty > 0 && c.Qty < r.qty
+	extends, lowers := c.ExpiresAt > r.expires, c.Qty > 0 && c.Qty < r.qty && len(r.cart) == 0
 	switch {
 	case r.state == 0:
 		return refuse(OrderNotFound)
@@ -38,12 +38,12 @@ func (c *Amend) apply(l *Ledger) Outcome {
 	case l.now >= r.expires:
 		l.expireOrder(c.Order.Counter)
 		return refuseWith(InvalidState, Detail{State: StateExpired})
-	case extends && c.ExpiresAt > r.created.Add(l.spec.MaxHold()):
-		return l.holdAboveMax()
+	case extends && c.ExpiresAt > l.latestDeadline(&r, l.cartOf(&r)):
+		return holdEndsBy(&r, l.latestDeadline(&r, l.cartOf(&r)))
 	case !extends && !lowers:
 		return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
 	}
-	l.edit(c.Order.Counter, &r)
+	l.editOrder(c.Order.Counter, &r)
 	r.placedQty, r.placedExpires = r.asPlaced()
 	if extends {
 		r.expires = c.ExpiresAt

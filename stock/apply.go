@@ -17,6 +17,7 @@ func (l *Ledger) Apply(at Position, c Command) Outcome {
 		l.allocTables()
 	}
 	out := l.applyOnce(c)
+	l.addDecisionTo(&out)
 	l.checkInvariants()
 	l.compactDeadlines()
 	return out
@@ -37,6 +38,8 @@ func (l *Ledger) applyOnce(c Command) Outcome {
 	}
 	rule := c.(ledgerCommand)
 	switch {
+	case l.isCartLine(c.Target()):
+		return refuseCartLine()
 	case TraitsOf(c).duplicates == rememberOutcome:
 		return l.withSKU(l.rememberingOutcome(rule))
 	case l.remembersRefusal(c):
@@ -44,6 +47,17 @@ func (l *Ledger) applyOnce(c Command) Outcome {
 	}
 	return rule.apply(l)
 }
+
+// isCartLine reports whether the target is a participant's row, which only a Resolve changes (R31).
+func (l *Ledger) isCartLine(t Target) bool {
+	if !t.IsOrder() {
+		return false
+	}
+	r := l.order(t.Order)
+	return r.participant()
+}
+
+func refuseCartLine() Outcome { return refuseWith(InvalidState, Detail{State: StateCartLine}) }
 
 // rememberingOutcome repeats any outcome until the deadline. So a delayed copy of a freeze cannot
 // stop a sale that was resumed in the meantime (R5).
@@ -83,7 +97,7 @@ func (l *Ledger) rememberingRefusal(c ledgerCommand) Outcome {
 		return out
 	}
 	out := c.apply(l)
-	if m.Retry && !out.Code.Executed() && out.Code != DeadlineExceeded {
+	if m.Retry && out.Code.Refused() {
 		l.outcomes.remember(key, m.Deadline, l.now, out)
 	}
 	return out

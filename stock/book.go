@@ -132,7 +132,7 @@ func (o Owner) Detached() bool { return o.Ledger == nil && o.Number != 0 }
 func (b *Book) Owner(r Request) Owner {
 	target := r.Target()
 	switch {
-	case target.IsOrder():
+	case target.IsOrder(), target.IsLedger():
 		return b.ownerOfOrder(target.Order)
 	case target.IsSKU():
 		return b.ownerOfSKU(target.SKU, r)
@@ -165,7 +165,7 @@ func (b *Book) NotFound(r Request) Outcome {
 	switch {
 	case !b.Owns(target.Partition()):
 		return invalid("sku", "wrong shard")
-	case target.IsOrder():
+	case target.IsOrder(), target.IsLedger():
 		return refuse(OrderNotFound)
 	}
 	return refuse(SKUNotFound)

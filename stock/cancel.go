@@ -36,12 +36,16 @@ func (c *Cancel) apply(l *Ledger) Outcome {
 		l.expireOrder(c.Order.Counter)
 		return refuseWith(InvalidState, Detail{State: StateExpired})
 	}
-	l.edit(c.Order.Counter, &r)
-	l.release(&r, StateCancelled, l.now)
-	l.journal.transitions.Cancelled++
-	l.save(c.Order.Counter, &r)
-	l.recordFreed(EventCancelled, c.Order.Counter, &r, r.qty)
+	l.cancelOrder(c.Order.Counter, &r, l.now)
 	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
+}
+
+func (l *Ledger) cancelOrder(counter uint64, r *row, at Time) {
+	l.editOrder(counter, r)
+	l.release(r, StateCancelled, at)
+	l.journal.transitions.Cancelled++
+	l.save(counter, r)
+	l.recordFreed(EventCancelled, counter, r, r.qty)
 }
 
 // preview answers for a settled order, which apply does not change.
@@ -71,7 +75,7 @@ func (l *Ledger) free(r *row, units int64) {
 		l.version = l.index
 	}
 	l.addUsed(r.user, -units)
-	if l.queue.covers(r) {
+	if l.queue.covers(r) && units > 0 {
 		l.useUpTickets(r.user)
 	}
 }

@@ -55,6 +55,11 @@ type previewer interface {
 	preview(*Ledger) (Outcome, bool)
 }
 
+// admitter is a command that replaces the common admission, after the ownership check.
+type admitter interface {
+	admit(a *Admission, l *Ledger, clock Time, f *Flight) (Action, Outcome)
+}
+
 // claimer is a command that needs stock or memory.
 type claimer interface {
 	// claim returns what the command would use if it were applied at the leader's clock.
@@ -86,7 +91,7 @@ func claimOf(r Request, l *Ledger, clock Time) claim {
 // check and a SKU's share of the admission tokens all follow from it. It is zero for a command that
 // the shard's leader proposes itself.
 type Target struct {
-	// SKU is valid if IsSKU, and Order if IsOrder.
+	// SKU is valid if IsSKU, and Order if IsOrder. If IsLedger, Order has only Partition and SKU.
 	SKU   string
 	Order OrderID
 
@@ -101,6 +106,7 @@ const (
 	scopeOrder
 	scopePayment
 	scopeShard
+	scopeLedger
 )
 
 func skuTarget(name string) Target { return Target{scope: scopeSKU, SKU: name} }
@@ -114,6 +120,15 @@ func paymentTarget(id OrderID) Target { return Target{scope: scopePayment, Order
 // shardTarget addresses the shard that has the partition.
 func shardTarget(p Partition) Target { return Target{scope: scopeShard, partition: p} }
 
+// ledgerTarget addresses a SKU by its number. Only nodes send such requests, so they have no
+// ownership check.
+func ledgerTarget(p Partition, number uint32) Target {
+	return Target{scope: scopeLedger, Order: OrderID{Partition: p, SKU: number}}
+}
+
+// IsLedger reports whether the request addresses a SKU by its number.
+func (t Target) IsLedger() bool { return t.scope == scopeLedger }
+
 // IsSKU reports whether the request addresses a SKU by its name.
 func (t Target) IsSKU() bool { return t.scope == scopeSKU }
 
@@ -125,7 +140,7 @@ func (t Target) OutlivesOrder() bool { return t.scope == scopePayment }
 
 // Partition returns the partition of the SKU or order, which determines the shard.
 func (t Target) Partition() Partition {
-	if t.IsOrder() {
+	if t.IsOrder() || t.IsLedger() {
 		return t.Order.Partition
 	}
 	if t.scope == scopeShard {

@@ -6,6 +6,8 @@ type Confirm struct {
 	Meta
 	Order     OrderID
 	PaymentID string
+	// Revision is the revision that the buyer was charged for, or 0 for any (R36).
+	Revision int64
 }
 
 // Kind implements [Request].
@@ -15,15 +17,16 @@ func (*Confirm) Kind() Kind { return KindConfirm }
 func (c *Confirm) Target() Target { return orderTarget(c.Order) }
 
 func (c *Confirm) fields(codec *Codec) {
-	codec.keyed(KindConfirm, &c.Meta, 2)
+	codec.keyed(KindConfirm, &c.Meta, 3)
 	codec.orderID(&c.Order)
 	codec.Text(&c.PaymentID, MaxPaymentIDBytes)
+	codec.Int(&c.Revision)
 }
 
 // apply records a payment. It never confirms a hold past its deadline, released or not (R3).
 func (c *Confirm) apply(l *Ledger) Outcome {
 	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
-	if out, final := l.finalConfirm(&p); final {
+	if out, final := l.finalConfirm(&p, c.Revision); final {
 		return out
 	}
 	r := &p.row
@@ -39,12 +42,21 @@ func (c *Confirm) apply(l *Ledger) Outcome {
 	switch {
 	case r.state == StateExpired:
 		return l.refuseConfirm(&p, RefundTooLate, refuseWith(OrderExpired, Detail{ExpiredAt: r.ended}))
+	case r.changedFrom(c.Revision):
+		return l.refuseConfirm(&p, RefundChanged, r.revisionMismatch())
 	case r.state == StateOpen && l.frozen:
 		return refuse(Frozen)
 	case r.state == StateOpen && r.qty > l.available: // the order stays open (R7)
 		return l.refuseConfirm(&p, RefundSoldOut, l.explainStock(l.checkStock(r.qty, 0)))
 	}
 	return l.sell(c.Order.Counter, r, c.PaymentID)
+}
+
+// changedFrom reports whether a payment names a revision that the order does not have.
+func (r *row) changedFrom(revision int64) bool { return revision != 0 && revision != r.link().Revision }
+
+func (r *row) revisionMismatch() Outcome {
+	return refuseWith(RevisionMismatch, Detail{Revision: r.link().Revision})
 }
 
 // refuseConfirm records a refusal whose cause can pass, through a late payment or new stock.
@@ -58,7 +70,7 @@ func (l *Ledger) refuseConfirm(p *payment, reason RefundReason, refusal Outcome)
 
 func (c *Confirm) preview(l *Ledger) (Outcome, bool) {
 	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
-	return l.finalConfirm(&p)
+	return l.finalConfirm(&p, c.Revision)
 }
 
 // claim covers an open order, which takes its units only now, and the record of a refusal.
@@ -68,7 +80,7 @@ func (c *Confirm) claim(l *Ledger, _ Time) claim {
 	if p.row.state == StateOpen {
 		need.units = p.row.qty
 	}
-	if p.row.state == StateExpired || need.units > l.available {
+	if p.row.state == StateExpired || need.units > l.available || p.row.changedFrom(c.Revision) {
 		need.refunds = l.refundsWith(&p)
 	}
 	return need
@@ -77,7 +89,12 @@ func (c *Confirm) claim(l *Ledger, _ Time) claim {
 // sell records the payment of an order. For an open or expired order, the caller has checked that
 // the units are available.
 func (l *Ledger) sell(counter uint64, r *row, paymentID string) Outcome {
-	l.edit(counter, r)
+	l.markSold(counter, r, paymentID, l.now)
+	return Outcome{Code: OK, Order: l.view(counter, r)}
+}
+
+func (l *Ledger) markSold(counter uint64, r *row, paymentID string, at Time) {
+	l.editOrder(counter, r)
 	switch r.state {
 	case StateHeld:
 		l.held -= r.qty
@@ -95,18 +112,17 @@ func (l *Ledger) sell(counter uint64, r *row, paymentID string) Outcome {
 		event = EventConfirmed
 		l.addSold(r.qty)
 		l.version = l.index
-		r.state, r.confirmed = StateConfirmed, l.now
+		r.state, r.confirmed = StateConfirmed, at
 		l.journal.transitions.Confirmed++
 	}
 	r.paymentID = l.scratch(paymentID)
 	l.save(counter, r)
 	l.recordOrder(event, counter, r, orderChange{qty: r.qty})
-	return Outcome{Code: OK, Order: l.view(counter, r)}
 }
 
 // finalConfirm returns the outcome of a confirm that changes nothing. An order sold in ModeOnOrder
 // still accepts its first payment ID.
-func (l *Ledger) finalConfirm(p *payment) (Outcome, bool) {
+func (l *Ledger) finalConfirm(p *payment, revision int64) (Outcome, bool) {
 	switch r := &p.row; {
 	case r.state == 0:
 		return refuse(OrderNotFound), true
@@ -120,6 +136,8 @@ func (l *Ledger) finalConfirm(p *payment) (Outcome, bool) {
 		return Outcome{}, false
 	case r.state == StateExpired:
 		return refuseWith(OrderExpired, Detail{ExpiredAt: r.ended}), true
+	case p.recorded() && r.changedFrom(revision):
+		return r.revisionMismatch(), true
 	case p.recorded():
 		return refuse(PaymentRefused), true
 	}

@@ -98,7 +98,7 @@ func (l *Ledger) checkUnused() Outcome {
 	ended := l.spec.ClosesAt != 0 && l.now >= l.spec.ClosesAt
 	hadOrders := l.users.len() > 0
 	switch {
-	case l.waiting > 0:
+	case l.waiting > 0, len(l.records.voted) > 0, len(l.inProgress) > 0:
 		return refuseWith(SKUInUse, Detail{Reason: InUseUnpaidOrders})
 	case hadOrders && !l.frozen && !ended:
 		return refuseWith(SKUInUse, Detail{Reason: InUseSelling})

@@ -40,6 +40,8 @@ type Event struct {
 	// Qty is the order's quantity, or the units of a return. Restocked units became available.
 	Qty, Restocked int64
 	ExpiresAt      Time
+	// Link relates the row of an order event to its order.
+	Link Link
 	// Late marks the confirmation of an expired order.
 	Late bool
 	// Reason is that of a refund or an adjustment. It is "broken" if an invariant froze the SKU.
@@ -146,6 +148,19 @@ func skuPayload(r *eventReader, e *Event) {
 
 // orderPayload reads what Ledger.recordOrder writes.
 func orderPayload(r *eventReader, e *Event) {
+	rowPayload(r, e)
+	e.Link = singleLink
+	if r.rest != "" {
+		r.failed = r.failed || decodeWith((*Codec).link, []byte(r.text()), &e.Link) != nil
+	}
+	e.Late = e.Late && e.Link.Cart == OrderID{} // A participant may follow after the deadline.
+}
+
+// releasePayload reads what Ledger.recordReleased writes.
+func releasePayload(r *eventReader, e *Event) { e.Qty = r.number() }
+
+// rowPayload reads the fields that the events of orders and refunds have in common.
+func rowPayload(r *eventReader, e *Event) {
 	e.Order = OrderID{Issuer: Issuer(r.number()), Partition: PartitionOf(e.SKU), SKU: e.Number, Counter: uint64(r.number())}
 	e.Qty, e.Restocked, e.ExpiresAt = r.number(), r.number(), Time(r.number())
 	e.Late = e.Type == EventConfirmed && e.ExpiresAt != 0 && e.Time >= e.ExpiresAt
@@ -157,7 +172,7 @@ func orderPayload(r *eventReader, e *Event) {
 
 // refundPayload reads what Ledger.recordRefund writes.
 func refundPayload(r *eventReader, e *Event) {
-	orderPayload(r, e)
+	rowPayload(r, e)
 	e.Owner = r.text()
 	r.text() // EvictedOrderMark
 }

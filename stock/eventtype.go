@@ -33,6 +33,7 @@ const (
 	EventUnfrozen        EventType = 17
 	EventCounted         EventType = 18
 	EventDeleted         EventType = 19
+	EventReleased        EventType = 20
 )
 
 // EventField is a member of an event's data in the API.
@@ -130,6 +131,11 @@ var eventTypes = [...]EventTypeInfo{
 	EventReplenished: {
 		Name: "stock.replenished", payload: noPayload,
 		Help: "units are available again",
+	},
+	EventReleased: {
+		Name: "stock.released", payload: releasePayload,
+		Data: []EventField{FieldQty},
+		Help: "units that were reserved for a cart are free, because the cart or its change failed",
 	},
 	EventCreated: {
 		Name: "sku.created", payload: skuPayload,

@@ -5,8 +5,6 @@ package stock
 import (
 	"cmp"
 	"slices"
-
-	"github.com/cespare/xxhash/v2"
 )
 
 // FlushSpan is a flush mark: it records that storage has every change up to Index. The SKUs with
@@ -47,6 +45,9 @@ func (c *FlushSpan) apply(l *Ledger) Outcome {
 		return refuse(Frozen)
 	}
 	l.evictAdjusts()
+	for order := range l.expiredTombstones(l.now) {
+		l.takeRecord(order)
+	}
 	for n := int64(0); n < l.settings.EvictBatch; n++ {
 		q := l.nextEvictable(l.now, c.Index, c.Early)
 		if q == nil {
@@ -134,6 +135,9 @@ func (l *Ledger) Evictable(now Time, flushed uint64, early bool) bool {
 	if l.Deleted() && (l.outcomes.allExpired(now) || l.removable(now, flushed)) {
 		return true
 	}
+	for range l.expiredTombstones(now) {
+		return true
+	}
 	_, refund := l.nextEvictableRefund(now, flushed)
 	return refund || l.nextEvictable(now, flushed, early) != nil || l.adjustExpired(now)
 }
@@ -142,7 +146,10 @@ func (l *Ledger) Evictable(now Time, flushed uint64, early bool) bool {
 func (l *Ledger) drop(counter uint64) {
 	r := l.find(counter)
 	l.edit(counter, &r)
-	l.keys.remove(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
+	l.unindexKey(counter, &r)
+	if r.participant() {
+		l.dropParticipant(counter, &r)
+	}
 	for next := l.lastReturn[counter]; next != 0; {
 		i := next - 1
 		rt := l.returns.at(i)
@@ -166,14 +173,16 @@ func (l *Ledger) drop(counter uint64) {
 	}
 }
 
+// stillSettled and stillSold skip an order until its participants have acknowledged it (R34). Done
+// then adds the entry again.
 func (l *Ledger) stillSettled(e deadlineEntry) bool {
 	r := l.find(e.counter)
-	return r.state != 0 && !r.sold() && r.updated == e.at
+	return r.settled() && !r.sold() && r.updated == e.at && !l.inProgress[e.counter]
 }
 
 func (l *Ledger) stillSold(e deadlineEntry) bool {
 	r := l.find(e.counter)
-	return r.sold() && r.updated == e.at
+	return r.sold() && r.updated == e.at && !l.inProgress[e.counter]
 }
 
 // nextEvictableRefund returns the position of the oldest paid refund without an order, if it is

@@ -6,7 +6,8 @@ import (
 )
 
 // expiringUnits counts held units by the second in which their hold ends. It is derived from the
-// rows and not replicated. Invariant: sorted by second, and the units are positive and sum to held.
+// rows and not replicated. It omits the units of participants, which do not expire here (R31).
+// Invariant: sorted by second, and the units are positive.
 type expiringUnits []expiringSecond
 
 type expiringSecond struct{ second, units int64 }

@@ -29,7 +29,8 @@ func (*Expire) apply(l *Ledger) Outcome {
 	return Outcome{Code: OK}
 }
 
-// NextDue returns the earliest payment deadline, at which the leader must propose an Expire.
+// NextDue returns the earliest deadline of a payment or a transaction, at which the leader must
+// propose an Expire.
 func (l *Ledger) NextDue() (Time, bool) {
 	for {
 		e, ok := l.due.first()
@@ -47,13 +48,19 @@ func (l *Ledger) releaseOne() bool {
 	}
 	e, _ := l.due.first()
 	l.due.pop()
+	if l.inProgress[e.counter] {
+		if r := l.find(e.counter); !r.pending() || r.expires != e.at {
+			l.abort(e.counter, &r, r.loadCart()) // The transaction has timed out (R32).
+			return true
+		}
+	}
 	l.expireOrder(e.counter)
 	return true
 }
 
 func (l *Ledger) expireOrder(counter uint64) {
 	r := l.find(counter)
-	l.edit(counter, &r)
+	l.editOrder(counter, &r)
 	l.release(&r, StateExpired, r.expires)
 	l.journal.transitions.expire(r.expires)
 	l.save(counter, &r)
@@ -63,17 +70,32 @@ func (l *Ledger) expireOrder(counter uint64) {
 // compactDeadlines keeps each deadline index below about twice its rows, plus compactSlack. The two
 // for eviction each get the allowance of all settled rows.
 func (l *Ledger) compactDeadlines() {
-	l.due.compact(l.waiting, l.stillDue)
+	l.due.compact(l.waiting+int64(len(l.inProgress)), l.stillDue)
 	if settled := int64(l.rows.live()) - l.waiting; int64(max(l.settled.len(), l.sales.len())) > 2*settled {
 		l.settled.compact(settled, l.stillSettled)
 		l.sales.compact(settled, l.stillSold)
 	}
 }
 
-// stillDue unpacks only an amended order, which may have entries for its earlier deadlines.
+// stillDue unpacks only an amended order or a cart, which may have entries for earlier deadlines
+// and for transactions.
 func (l *Ledger) stillDue(e deadlineEntry) bool {
 	b, _ := l.rows.packed(e.counter - 1)
-	return b != nil && b.state().pending() && (!b.amended() || l.find(e.counter).expires == e.at)
+	switch {
+	case b == nil || b.state().Settled():
+		return false
+	case b.state().pending() && !b.amended():
+		return true
+	}
+	r := l.find(e.counter)
+	if r.pending() && r.expires == e.at {
+		return true
+	}
+	if !l.inProgress[e.counter] {
+		return false
+	}
+	k := r.loadCart()
+	return k.open != nil && k.until == e.at
 }
 
 // reschedule records the earliest payment deadline of an attached ledger.

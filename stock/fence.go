@@ -32,6 +32,10 @@ func (c *Fence) apply(l *Ledger) Outcome {
 	case l.full():
 		return refuseFull()
 	}
+	if counter, open := l.counterByKey(c.Caller, c.Key); open { // Apply cannot wait for the votes.
+		r := l.find(counter)
+		l.abort(counter, &r, r.loadCart())
+	}
 	l.add(&row{
 		key: l.scratch(c.Key), created: l.now, firstVersion: l.index,
 		caller: l.internCaller(c.Caller), issuer: l.issuer, state: stateFence,
@@ -78,6 +82,9 @@ func (q *GetOutcome) answer(a *Admission, l *Ledger, clock Time, f *Flight) (Act
 		return Join, Outcome{}
 	}
 	out, known := l.outcome(q.Caller, q.Key)
+	if !known && l.hasRow(q.Caller, q.Key) { // an open placement
+		return Reply, refuse(Busy)
+	}
 	if !known && q.Refusals {
 		if refusal, ok := l.outcomes.get(refusalKey(&Meta{Caller: q.Caller, Key: q.Key}), clock); ok {
 			return Reply, refusal
@@ -89,10 +96,10 @@ func (q *GetOutcome) answer(a *Admission, l *Ledger, clock Time, f *Flight) (Act
 // outcome returns the original outcome of a key.
 func (l *Ledger) outcome(caller, key string) (Outcome, bool) {
 	counter, ok := l.counterByKey(caller, key)
-	if !ok {
+	r := l.find(counter)
+	if !ok || r.state == statePlacing {
 		return refuse(OutcomeNotSeen), false
 	}
-	r := l.find(counter)
 	if r.state == stateFence {
 		return Outcome{Code: OutcomeFenced}, true
 	}

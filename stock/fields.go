@@ -17,7 +17,7 @@ func (c *Codec) orderID(id *OrderID) {
 
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
-	c.Array(8)
+	c.Array(10)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1 | uint64(o.Result)<<2 | uint64(o.Current)<<4
@@ -44,6 +44,12 @@ func (c *Codec) Outcome(o *Outcome) {
 	if present(c, &o.Page) {
 		c.page(o.Page)
 	}
+	if present(c, &o.Transaction) {
+		c.transaction(o.Transaction)
+	}
+	if present(c, &o.Decision) {
+		c.decision(o.Decision)
+	}
 }
 
 func (c *Codec) refund(f *Refund) {
@@ -68,7 +74,7 @@ func bit(v bool) uint64 {
 const maxDiffers = 32
 
 func (c *Codec) detail(d *Detail) {
-	c.Array(19)
+	c.Array(21)
 	c.Time(&d.OpensAt)
 	c.Time(&d.ClosesAt)
 	c.Int(&d.MaxQty)
@@ -90,6 +96,8 @@ func (c *Codec) detail(d *Detail) {
 	c.Int(&d.Ahead)
 	c.orderID(&d.Order)
 	c.Time(&d.CountedAt)
+	c.Int(&d.Revision)
+	c.Text(&d.SKU, MaxNameBytes)
 }
 
 func (c *Codec) user(u *userRow) {
@@ -100,8 +108,10 @@ func (c *Codec) user(u *userRow) {
 }
 
 func (c *Codec) returnRecord(r *returnRecord) {
-	c.Array(11)
+	c.Array(13)
 	c.Text(&r.key, MaxKeyBytes)
+	c.Text(&r.sku, MaxNameBytes)
+	c.Text(&r.totals, maxCartBytes)
 	Uint(c, &r.caller, math.MaxUint32)
 	c.Bool(&r.restock)
 	c.Bool(&r.paid)
@@ -121,7 +131,7 @@ func (c *Codec) refundRecord(f *refundRecord) {
 	c.Text(&f.paymentID, MaxPaymentIDBytes)
 	Uint(c, &f.caller, math.MaxUint32)
 	c.Bool(&f.ownsOrder)
-	Uint(c, &f.reason, RefundUnreported)
+	Uint(c, &f.reason, lastRefundReason)
 	c.Time(&f.due)
 	c.Time(&f.refunded)
 	Uint(c, &f.version, math.MaxUint64)

@@ -44,10 +44,11 @@ type listHashes struct {
 	level                   uint16
 	adjusts, memory         int
 	adjustsHash, memoryHash chain
+	recordsHash             uint64
 }
 
 func (l *Ledger) listHashes() listHashes {
-	return listHashes{l.level, len(l.adjusts), len(l.outcomes.list), l.adjustsHash, l.outcomes.hash}
+	return listHashes{l.level, len(l.adjusts), len(l.outcomes.list), l.adjustsHash, l.outcomes.hash, l.records.hash}
 }
 
 // hash takes the result of specsHash instead of calling it, because a pointer that passes through
@@ -60,7 +61,7 @@ func (h *ledgerHead) hash(specs digest, callers []string, of listHashes) uint64 
 	d.ints(h.Available, h.Held, h.Sold, int64(h.Now), h.Waiting)
 	d.ints(h.Counts.SoldTotal, h.Counts.Shortfall, int64(h.Counts.CountedAt), int64(h.Counts.LastAt), h.Counts.LastUnits)
 	d.words(h.Index, h.Version, h.Rows, h.Users, h.Returns, h.Tables)
-	d.words(uint64(of.adjusts), uint64(of.adjustsHash), uint64(of.memory), uint64(of.memoryHash))
+	d.words(uint64(of.adjusts), uint64(of.adjustsHash), uint64(of.memory), uint64(of.memoryHash), of.recordsHash)
 	d.words(uint64(len(callers)))
 	d.texts(callers...)
 	d.words(h.Refunds, h.MaybeSold, h.UnpaidAfter)
@@ -106,8 +107,12 @@ func (c *Cut) headHash() uint64 {
 func (l *LedgerCut) hash() uint64 {
 	h := l.head
 	h.Tables = l.tablesHash()
+	records := uint64(0)
+	for i := range h.Records {
+		records += h.Records[i].hash()
+	}
 	return h.hash(specsHash(&l.head.Spec, &l.head.Creation), h.Callers,
-		listHashes{l.lists.level, len(h.Adjusts), len(h.Memory), chainOf(h.Adjusts), chainOf(h.Memory)})
+		listHashes{l.lists.level, len(h.Adjusts), len(h.Memory), chainOf(h.Adjusts), chainOf(h.Memory), records})
 }
 
 func (l *LedgerCut) tablesHash() (sum uint64) {
@@ -205,7 +210,8 @@ func (d *digest) detail(x *Detail) {
 	d.words(uint64(len(x.Differs)))
 	d.texts(x.Differs...)
 	d.words(uint64(x.Order.Issuer), uint64(x.Order.Partition), uint64(x.Order.SKU), x.Order.Counter)
-	d.ints(x.Ahead, int64(x.CountedAt))
+	d.ints(x.Ahead, int64(x.CountedAt), x.Revision)
+	d.texts(x.SKU)
 }
 
 func (d *digest) outcome(o *Outcome) {

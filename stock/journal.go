@@ -111,7 +111,7 @@ func (j *Journal) rebuild(since uint64, all func(func(*Ledger))) {
 			found = append(found, changeRef{l.version, 0, l.number})
 		}
 		for i, r := range l.rows.all() {
-			if r.version > since && r.state != stateFence {
+			if r.version > since && r.isOrder() {
 				found = append(found, changeRef{r.version, uint32(i + 1), l.number})
 			}
 		}

@@ -41,6 +41,12 @@ const (
 	KindUpsert       Kind = 29
 	KindEraseUser    Kind = 30
 	KindDelete       Kind = 31
+	KindBeginPlace   Kind = 32
+	KindBeginChange  Kind = 33
+	KindPrepare      Kind = 34
+	KindDecide       Kind = 35
+	KindResolve      Kind = 36
+	KindDone         Kind = 37
 )
 
 // The queries. They travel between nodes but never enter the log.
@@ -50,6 +56,7 @@ const (
 	kindGetSKU       Kind = 103
 	kindSyncQueue    Kind = 104
 	kindGetShortfall Kind = 105
+	kindCheck        Kind = 106
 	kindListOrders   Kind = 110
 	kindFindRefunds  Kind = 111
 	kindListRefunds  Kind = 112
@@ -67,6 +74,13 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindReturn:       forLedger[Return](Traits{Class: Client, RefusedFrom: CriticalPressure, Replays: true}),
 	KindPay:          forLedger[Pay](Traits{Class: Client, RefusedFrom: CriticalPressure}),
 	KindMarkRefunded: forLedger[MarkRefunded](Traits{Class: Client, RefusedFrom: CriticalPressure, duplicates: byRule}),
+
+	KindBeginPlace:  forLedger[BeginPlace](Traits{Class: Client, RefusedFrom: HighPressure, Replays: true, duplicates: byRule}),
+	KindBeginChange: forLedger[BeginChange](Traits{Class: Client, RefusedFrom: HighPressure}),
+	KindPrepare:     forLedger[Prepare](Traits{Class: Client, RefusedFrom: HighPressure, duplicates: byRule}),
+	KindDecide:      forLedger[Decide](Traits{Class: Completion, duplicates: byRule}),
+	KindResolve:     forLedger[Resolve](Traits{Class: Completion, duplicates: byRule}),
+	KindDone:        forLedger[Done](Traits{Class: Completion, duplicates: byRule}),
 
 	KindCreate: forNewSKU[Create](Traits{Class: Catalogue, RefusedFrom: CriticalPressure, duplicates: rememberOutcome}),
 	KindUpsert: forNewSKU[Upsert](Traits{Class: Catalogue, RefusedFrom: CriticalPressure, duplicates: rememberOutcome, rowless: true}),
@@ -89,6 +103,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 
 	kindGetOrder:   forQuery[GetOrder](Traits{Class: Client}),
 	kindGetOutcome: forQuery[GetOutcome](Traits{Class: Client}),
+	kindCheck:      forQuery[Check](Traits{Class: Client, RefusedFrom: HighPressure}),
 	kindGetSKU:     forQuery[GetSKU](Traits{Class: Catalogue}),
 	kindSyncQueue:  forQuery[SyncQueue](Traits{Class: WaitingRoom}),
 
@@ -163,6 +178,9 @@ const (
 	Operator
 	// WaitingRoom requests carry the state of a queue between nodes.
 	WaitingRoom
+	// Completion requests are steps 4 to 6 of a cart. They release units and memory, so they
+	// must pass under overload (R34).
+	Completion
 	// Leader commands are proposed by a shard's leader itself, and are never forwarded.
 	Leader
 )
@@ -174,7 +192,7 @@ func (c Class) Reserved(reserve int) int {
 	switch c {
 	case Operator:
 		return reserve
-	case WaitingRoom:
+	case WaitingRoom, Completion:
 		return reserve / 2
 	}
 	return 0

@@ -83,6 +83,7 @@ type tables struct {
 	refunds pages[refundRecord]
 	adjusts []*adjustment
 	callers []string
+	records records
 
 	adjustsHash chain
 	// maybeSold is the highest counter of an order that may have been sold and is not in memory.
@@ -104,6 +105,12 @@ type tables struct {
 	refundsOf  map[uint64][]uint64 // counter -> ascending positions in refunds
 	unpaid     map[uint32]int32    // user number -> open and held orders, for Spec.MaxUnpaid
 	refundsDue int64               // unpaid refunds
+	// cartRows has the newest row of each order that the ledger participates in.
+	cartRows map[OrderID]uint32
+	// inProgress has the counters of the orders with an open transaction or a Decision.
+	inProgress map[uint64]bool
+	// decided is the result of TakeDecided.
+	decided []OrderID
 	// due sorts pending orders by deadline. sales sorts confirmed and returned orders by last
 	// change, and settled the other rows. All may hold stale entries; see compactDeadlines.
 	due, sales, settled deadlineIndex
@@ -156,7 +163,7 @@ func (l *Ledger) Live() uint64 { return l.rows.live() }
 func (l *Ledger) Orders() []Order {
 	var orders []Order
 	for i, r := range l.rows.all() {
-		if r.state != stateFence {
+		if r.isOrder() {
 			orders = append(orders, *l.view(i+1, r))
 		}
 	}

@@ -140,7 +140,7 @@ func (q *ListOrders) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action,
 			counter--
 			continue
 		}
-		if q.mayRead(l, r.caller) {
+		if r.isOrder() && q.mayRead(l, r.caller) {
 			if len(page.Orders) == q.Limit {
 				break
 			}

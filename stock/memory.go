@@ -48,7 +48,7 @@ type callerUse struct {
 
 // countRow adds n, 1 or -1, to the derived counters. The stock bounds held and sold orders.
 func (l *Ledger) countRow(r *row, n int64) {
-	if r.state == StateHeld {
+	if r.state == StateHeld && r.qty > 0 && !r.participant() {
 		l.expiring.add(r.expires, n*r.qty)
 	}
 	if r.state != StateHeld && r.state != StateConfirmed {

@@ -26,18 +26,24 @@ const (
 	StateExpired
 	// StateReturned is a sold order whose units were all returned.
 	StateReturned
+	// stateFence marks a row that only blocks a fenced key.
+	stateFence
+	// statePlacing marks the row of a cart that is not committed. It is invisible like a fence.
+	statePlacing
+	// StateCartLine occurs only in Detail.State: the ID names a participant's row, not an order.
+	StateCartLine
 )
 
 var stateNames = [...]string{
 	StateOpen: "open", StateHeld: "held", StateConfirmed: "confirmed",
-	StateCancelled: "cancelled", StateExpired: "expired", StateReturned: "returned",
+	StateCancelled: "cancelled", StateExpired: "expired", StateReturned: "returned", StateCartLine: "cart_line",
 }
 
 // String returns the state's name in the API.
 func (s State) String() string { return nameOf(stateNames[:], int(s), "State") }
 
 // Settled reports whether the order no longer awaits payment.
-func (s State) Settled() bool { return s != 0 && !s.pending() }
+func (s State) Settled() bool { return s != 0 && s != statePlacing && !s.pending() }
 
 func nameOf(names []string, i int, kind string) string {
 	if i < 0 || i >= len(names) || names[i] == "" {
@@ -103,6 +109,9 @@ type Order struct {
 	UpdatedAt Time
 	// Version is the log index of the last change.
 	Version uint64
+	// Cart is nil for an order that has one SKU and was never changed. Otherwise Qty and
+	// ReturnedQty are only the units of SKU, and Qty is 0 if that line was removed.
+	Cart *Cart
 }
 
 // PaidLate reports whether the order was confirmed after it had expired.
@@ -110,7 +119,7 @@ func (o *Order) PaidLate() bool { return o.ExpiresAt != 0 && o.ConfirmedAt >= o.
 
 // order encodes or decodes the order in a forwarded outcome.
 func (c *Codec) order(o *Order) {
-	c.Array(19)
+	c.Array(20)
 	c.orderID(&o.ID)
 	c.Text(&o.SKU, MaxNameBytes)
 	c.Text(&o.User, MaxUserBytes)
@@ -130,4 +139,9 @@ func (c *Codec) order(o *Order) {
 	c.Time(&o.ExpiresAt)
 	c.Time(&o.UpdatedAt)
 	Uint(c, &o.Version, math.MaxUint64)
+	if present(c, &o.Cart) {
+		c.Array(2)
+		c.link(&o.Cart.Link)
+		c.contents(&o.Cart.Contents)
+	}
 }

@@ -3,6 +3,7 @@
 package stock
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math/bits"
 	"strings"
@@ -17,6 +18,12 @@ type OrderID struct {
 	SKU uint32
 	// Counter numbers the orders of the SKU from 1.
 	Counter uint64
+}
+
+// Compare orders IDs by partition, SKU, counter and issuer, like cmp.Compare.
+func (id OrderID) Compare(o OrderID) int {
+	return cmp.Or(cmp.Compare(id.Partition, o.Partition), cmp.Compare(id.SKU, o.SKU),
+		cmp.Compare(id.Counter, o.Counter), cmp.Compare(id.Issuer, o.Issuer))
 }
 
 // Issuer identifies the cluster that accepted an order. All other parts of an order's ID repeat in

@@ -31,6 +31,10 @@ type Outcome struct {
 	Queue *QueueState `msgpack:"-"`
 	// Page is set by the queries in listing.go.
 	Page *Page `msgpack:"-"`
+	// Transaction is set by a BeginPlace or BeginChange that needs votes.
+	Transaction *Transaction `msgpack:"-"`
+	// Decision is set by a command whose order has participants that must still follow it.
+	Decision *Decision `msgpack:"-"`
 }
 
 // Detail explains a refusal. Each Code documents the fields it sets.
@@ -53,6 +57,10 @@ type Detail struct {
 	// belongs to the caller.
 	Order     OrderID
 	CountedAt Time
+	Revision  int64
+	// SKU is the line or pool that refused a cart. The entry node lists them all in Refused.
+	SKU     string
+	Refused []Refusal `msgpack:"-"`
 }
 
 func invalid(field, reason string) Outcome {
@@ -164,6 +172,18 @@ const (
 	// SKUInUse: the SKU cannot be deleted, for Detail.Reason.
 	SKUInUse
 
+	// RevisionMismatch: the order has another revision, Detail.Revision.
+	RevisionMismatch
+	// Busy: the request depends on a transaction that is not decided; not executed. The forwarder
+	// repeats it (R35).
+	Busy
+	// HasPools: the Place must become a cart; not executed.
+	HasPools
+	// Aborted: the Decide has aborted its transaction.
+	Aborted
+	// Outdated: the step is based on a plan or transaction that no longer applies; not executed.
+	Outdated
+
 	endOfCodes
 	// MaxCode is the highest code.
 	MaxCode = endOfCodes - 1
@@ -224,6 +244,11 @@ var codes = [math.MaxUint8 + 1]struct {
 	SKUInUse:             {name: "sku_in_use", effect: refused},
 	TooManyRefunds:       {name: "too_many_refunds", effect: refused},
 	StaleCount:           {name: "stale_count", effect: refused},
+	RevisionMismatch:     {name: "revision_mismatch", effect: refused},
+	Busy:                 {name: "busy", effect: notExecuted, resend: true},
+	HasPools:             {name: "has_pools", effect: notExecuted},
+	Aborted:              {name: "aborted", effect: notExecuted},
+	Outdated:             {name: "outdated", effect: notExecuted},
 }
 
 // String returns the code's name in the API.
@@ -237,9 +262,12 @@ func (c Code) String() string {
 // Executed reports whether the request succeeded, now or as an earlier duplicate.
 func (c Code) Executed() bool { return codes[c].effect == executed }
 
+// Refused reports whether the state of the SKU forbids the request.
+func (c Code) Refused() bool { return codes[c].effect == refused }
+
 // DependsOnState reports whether the outcome was decided from the state of a SKU. A deposed
 // leader's state may be stale, so such an outcome needs a log entry or a leadership check (R9).
-func (c Code) DependsOnState() bool { return c.Executed() || codes[c].effect == refused }
+func (c Code) DependsOnState() bool { return c.Executed() || c.Refused() }
 
 // NextLeaderMayDecide reports whether the request should be sent to the shard's next leader.
 func (c Code) NextLeaderMayDecide() bool { return codes[c].resend }

@@ -24,6 +24,7 @@ import (
 //	[version]        delta from the first version
 //	[issuer]         uvarint; the default is rowBase.issuer
 //	[placed]         the original qty, and the original deadline as a delta from created
+//	cart             the remaining bytes
 type packedRow []byte
 
 // rowBase holds the reference values for the deltas in a page.
@@ -44,8 +45,8 @@ func baseOf(r *row) rowBase {
 
 // The bits of the head: the state, then one presence bit per optional field.
 const (
-	packedState  = 1<<3 - 1
-	packedCaller = 1 << (iota + 2)
+	packedState  = 1<<4 - 1
+	packedCaller = 1 << (iota + 3)
 	packedRef
 	packedPayment
 	packedQty
@@ -118,7 +119,7 @@ func appendPacked(b []byte, base *rowBase, r *row) []byte {
 	if head&packedPlaced != 0 {
 		b = binary.AppendVarint(binary.AppendVarint(b, r.placedQty), int64(r.placedExpires-r.created))
 	}
-	return patchSize(b, from)
+	return patchSize(append(b, r.cart...), from)
 }
 
 // patchSize fills in the size of the row at b[from:], widening the one-byte field if necessary.
@@ -161,15 +162,6 @@ func (b packedRow) caller() uint32 {
 	return uint32(v)
 }
 
-func (b packedRow) issuer(base *rowBase) Issuer {
-	if b[1]&(packedIssuer>>8) == 0 {
-		return base.issuer
-	}
-	var r row
-	b.unpack(base, &r)
-	return r.issuer
-}
-
 // uvarintAt returns the value at b[at:] and the offset after it.
 func uvarintAt(b []byte, at int) (uint64, int) {
 	if v := b[at]; v < 1<<7 {
@@ -208,7 +200,8 @@ func (u *unpacker) varint(bit uint16) int64 {
 // unpack decodes into r, which must be zero.
 func (b packedRow) unpack(base *rowBase, r *row) {
 	u := unpacker{b: b, at: 2, head: uint16(b[0]) | uint16(b[1])<<8}
-	u.uvarint()
+	end := int(u.uvarint())
+	end += u.at
 	r.state = b.state()
 	r.key = u.text()
 	if u.head&packedCaller != 0 {
@@ -240,6 +233,9 @@ func (b packedRow) unpack(base *rowBase, r *row) {
 	if u.head&packedPlaced != 0 {
 		r.placedQty = u.varint(0)
 		r.placedExpires = r.created + Time(u.varint(0))
+	}
+	if u.at < end {
+		r.cart = b[u.at:end:end]
 	}
 }
 

@@ -22,7 +22,7 @@ func PartyOf(r Request) Party {
 	name, _ := CallerOf(r)
 	_, isCommand := r.(Command)
 	switch class := TraitsOf(r).Class; {
-	case class == Operator || class == WaitingRoom:
+	case class == Operator || class == WaitingRoom || class == Completion:
 		return Unlimited
 	case name == "" && !isCommand:
 		return Readers

@@ -14,6 +14,8 @@ type Pay struct {
 	Meta
 	Order     OrderID
 	PaymentID string
+	// Revision is the revision that the buyer was charged for, or 0 for any (R36).
+	Revision int64
 }
 
 // Kind implements [Request].
@@ -23,9 +25,10 @@ func (*Pay) Kind() Kind { return KindPay }
 func (c *Pay) Target() Target { return paymentTarget(c.Order) }
 
 func (c *Pay) fields(codec *Codec) {
-	codec.keyed(KindPay, &c.Meta, 3)
+	codec.keyed(KindPay, &c.Meta, 4)
 	codec.orderID(&c.Order)
 	codec.Text(&c.PaymentID, MaxPaymentIDBytes)
+	codec.Int(&c.Revision)
 	codec.Bool(&c.Admin)
 }
 
@@ -50,8 +53,13 @@ func (c *Pay) apply(l *Ledger) Outcome {
 		return refuse(Frozen)
 	}
 	reason := l.refundReason(&p.row)
-	if reason == 0 {
+	switch {
+	case reason == 0 && p.row.changedFrom(c.Revision):
+		reason = RefundChanged
+	case reason == 0:
 		return l.sell(c.Order.Counter, &p.row, c.PaymentID)
+	case l.latePaymentWaits(&p.row):
+		return refuse(Busy)
 	}
 	ok := l.decline(&p, reason)
 	if !ok {
@@ -77,7 +85,10 @@ func (c *Pay) claim(l *Ledger, clock Time) claim {
 	r := &p.row
 	need := claim{settles: r.pending()}
 	switch {
-	case p.recorded(), r.state == StateHeld, r.state == StateConfirmed && len(r.paymentID) == 0:
+	case p.recorded():
+		return need
+	case r.changedFrom(c.Revision):
+	case r.state == StateHeld, r.state == StateConfirmed && len(r.paymentID) == 0:
 		return need
 	case l.paymentTakesStock(r, clock):
 		need.units = r.qty
@@ -130,10 +141,11 @@ func (l *Ledger) forgetSales() {
 	}
 }
 
-// paymentTakesStock reports whether a payment of the order would need available units.
+// paymentTakesStock reports whether a payment of the order would need available units. An order
+// that has had several SKUs has no late payments, because its participants have released them.
 func (l *Ledger) paymentTakesStock(r *row, now Time) bool {
-	return r.state == StateOpen ||
-		r.state == StateExpired && now < r.expires.Add(min(l.spec.LatePaymentMS, l.settings.RetentionMS))
+	late := r.state == StateExpired && now < r.expires.Add(min(l.spec.LatePaymentMS, l.settings.RetentionMS))
+	return r.state == StateOpen || late && r.link().Cart == OrderID{}
 }
 
 // refundReason returns 0 if a new payment buys the order.
@@ -158,19 +170,34 @@ func (l *Ledger) refundReason(r *row) RefundReason {
 // checkLatePayment returns 0 if an expired order fits the user's limit and the stock again. Like a
 // new order, it first releases the due holds that it needs (R3). The order's turn in a queue is
 // over, so the users who wait come first (R29).
-func (l *Ledger) checkLatePayment(r *row) (reason RefundReason) {
-	limit := cmp.Or(l.spec.LimitPerUser, math.MaxInt64)
+func (l *Ledger) checkLatePayment(r *row) RefundReason {
 	for released := int64(0); ; released++ {
-		switch {
-		case r.qty > limit-l.users.at(uint64(r.user)).used:
-			reason = RefundLimitExceeded
-		case r.qty > l.spareUnits():
-			reason = RefundSoldOut
-		default:
-			return 0
-		}
-		if released >= l.settings.ExpiryBatch || !l.releaseOne() {
+		reason := l.lateRefundReason(r, inFlight{})
+		if reason == 0 || released >= l.settings.ExpiryBatch || !l.releaseOne() {
 			return reason
 		}
 	}
+}
+
+func (l *Ledger) lateRefundReason(r *row, f inFlight) RefundReason {
+	switch {
+	case r.qty > cmp.Or(l.spec.LimitPerUser, math.MaxInt64)-(l.usedBy(r.user, true)+f.used):
+		return RefundLimitExceeded
+	case r.qty > l.spareUnits()-f.units:
+		return RefundSoldOut
+	}
+	return 0
+}
+
+// latePaymentWaits reports whether only recently prepared units refuse a late payment (R35).
+func (l *Ledger) latePaymentWaits(r *row) bool {
+	if r.state != StateExpired || !l.paymentTakesStock(r, l.now) {
+		return false
+	}
+	for gain := range l.withoutPrepared(&demand{user: r.user, known: true}, l.now) {
+		if l.lateRefundReason(r, gain) == 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -147,8 +147,8 @@ func TestPaymentsBelongToTheOwner(t *testing.T) {
 	held := s.place(3000, "bob", 1)
 	for m, visible := range map[Meta]bool{{Caller: "shop"}: true, {Caller: "other"}: false, {Caller: "root", Admin: true}: true} {
 		for _, r := range []Request{
-			&Pay{m, held, "p"}, &MarkRefunded{m, held, "p"}, &Amend{m, held, 0, 1}, &Pay{m, evicted, "p"}, &MarkRefunded{m, evicted, "p"},
-			&Pay{m, evicted, "other"}, &MarkRefunded{m, evicted, "other"},
+			&Pay{m, held, "p", 0}, &MarkRefunded{m, held, "p"}, &Amend{m, held, 0, 1}, &Pay{m, evicted, "p", 0}, &MarkRefunded{m, evicted, "p"},
+			&Pay{m, evicted, "other", 0}, &MarkRefunded{m, evicted, "other"},
 		} {
 			if _, out := new(Admission).Admit(s.Ledger, 3000, &Flight{Req: r}); (out.Code != OrderNotFound) != visible {
 				t.Errorf("%+v: %v", r, out.Code)
@@ -163,7 +163,7 @@ func TestLatePaymentInFlightParksOrders(t *testing.T) {
 	s.want(1000, &Expire{SKU: "tea"}, OK)
 	for clock, want := range map[Time]Action{1499: Park, 1500: Propose} {
 		var a Admission
-		a.Admit(s.Ledger, clock, &Flight{Req: &Pay{Meta{Caller: "shop"}, id, "p"}})
+		a.Admit(s.Ledger, clock, &Flight{Req: &Pay{Meta{Caller: "shop"}, id, "p", 0}})
 		if got, _ := a.Admit(s.Ledger, clock, &Flight{Req: order("tea", "bob", "b", 1)}); got != want {
 			t.Errorf("at %d: action %d, want %d", clock, got, want)
 		}
@@ -174,7 +174,7 @@ func paymentRequests() []Request {
 	m, id := Meta{Caller: "shop", Key: "k", Deadline: 9000}, OrderID{Partition: PartitionOf("tea"), SKU: 1, Counter: 300}
 	return []Request{
 		&Place{Meta: m, SKU: "tea", User: "ann", Qty: 2, HoldTTLMS: 70_000},
-		&Pay{m, id, "pay"}, &MarkRefunded{m, id, "paid"}, &MarkRefunded{Meta{Key: "k", Admin: true}, id, "paid"},
+		&Pay{m, id, "pay", 0}, &MarkRefunded{m, id, "paid"}, &MarkRefunded{Meta{Key: "k", Admin: true}, id, "paid"},
 		&Amend{m, id, 8000, 3},
 		&Create{m, Spec{SKU: "cup", MaxHoldMS: 5, LatePaymentMS: 6}},
 		&Update{m, "tea", Patch{MaxHoldMS: new(int64(0))}}, &Update{m, "tea", Patch{LatePaymentMS: new(int64(7))}},

@@ -47,30 +47,64 @@ func (c *Place) apply(l *Ledger) Outcome {
 	if out, known := l.replayOrder(c); known {
 		return out
 	}
-	if out, refused := l.outcomes.get(refusalKey(&c.Meta), l.now); refused {
-		if c.Retry {
-			l.outcomes.extend(refusalKey(&c.Meta), c.Deadline)
-		}
+	if out, refused := l.repeatRefusal(&c.Meta); refused {
 		return out
 	}
 	if c.late(l.now) {
 		return refuse(DeadlineExceeded)
 	}
-	out := l.checkSale(c, l.now)
+	if l.spec.Pools != "" {
+		return refuse(HasPools)
+	}
+	d := c.demand()
+	out := l.checkSale(&d, l.now)
 	if out.Code == 0 {
-		user, known := l.userAt(c.User)
-		out = l.checkStockAndLimits(c, user, known)
+		d.user, d.known = l.userAt(c.User)
+		out = l.checkStockAndLimits(&d)
 		if out.Code == 0 {
-			if !known {
-				user = l.newUser(c.User)
+			if !d.known {
+				d.user = l.newUser(c.User)
 			}
-			return l.accept(c, user)
+			return l.accept(c, d.user)
+		}
+		if l.waitsForPrepared(&d, l.now) {
+			return refuse(Busy)
 		}
 	}
 	if c.Retry {
 		l.outcomes.remember(refusalKey(&c.Meta), c.Deadline, l.now, out)
 	}
 	return out
+}
+
+// demand is what an order needs of one SKU. A Place and the steps of a cart share its checks.
+type demand struct {
+	// order is zero for a placement.
+	order  OrderID
+	caller string
+	// qty is the order's total, of which it lacks units.
+	qty, units int64
+	holdTTLMS  int64
+	ticket     *Ticket
+	// user is valid only if known is set.
+	user  uint32
+	known bool
+	// rise is set if the order has units of the SKU, and pool if the SKU only backs other lines.
+	rise, pool bool
+}
+
+// demand omits the user, whose lookup is saved if the sale is not open.
+func (c *Place) demand() demand {
+	return demand{caller: c.Caller, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket}
+}
+
+// repeatRefusal returns the remembered refusal of an earlier copy of a placement (R4).
+func (l *Ledger) repeatRefusal(m *Meta) (Outcome, bool) {
+	out, refused := l.outcomes.get(refusalKey(m), l.now)
+	if refused && m.Retry {
+		l.outcomes.extend(refusalKey(m), m.Deadline)
+	}
+	return out, refused
 }
 
 func refusalKey(m *Meta) outcomeKey {
@@ -86,6 +120,9 @@ func (l *Ledger) replayOrder(c *Place) (Outcome, bool) {
 	r := l.find(counter)
 	if r.state == stateFence {
 		return refuse(Fenced), true
+	}
+	if len(r.cart) > 0 {
+		return c.replayCart(l, counter, &r), true
 	}
 	first := l.viewAsPlaced(counter, &r)
 	if d := c.differs(first); d != nil {
@@ -108,9 +145,9 @@ func (c *Place) copyTo(o *Order) {
 }
 
 // checkSale checks the rules that depend on neither stock nor the user's other orders.
-func (l *Ledger) checkSale(c *Place, now Time) Outcome {
+func (l *Ledger) checkSale(d *demand, now Time) Outcome {
 	switch {
-	case c.Qty < 1:
+	case d.qty < 1:
 		return invalid("qty", "must be at least 1")
 	case l.frozen || l.broken:
 		return refuse(Frozen)
@@ -118,56 +155,57 @@ func (l *Ledger) checkSale(c *Place, now Time) Outcome {
 		return refuseWith(NotStarted, Detail{OpensAt: l.spec.OpensAt})
 	case l.spec.ClosesAt != 0 && now >= l.spec.ClosesAt:
 		return refuseWith(Ended, Detail{ClosesAt: l.spec.ClosesAt})
-	case l.spec.Queue && !l.queue.Queue.admits(c.Ticket):
-		return l.queue.Queue.refuseTicket(c.Ticket)
-	case c.Qty > l.spec.MaxQty:
+	case l.spec.Queue && !d.rise && !l.queue.Queue.admits(d.ticket):
+		return l.queue.Queue.refuseTicket(d.ticket)
+	case d.qty > l.spec.MaxQty && !d.pool:
 		return refuseWith(QtyAboveMax, Detail{MaxQty: l.spec.MaxQty})
-	case c.HoldTTLMS == 0:
-	case c.HoldTTLMS < 0:
+	case d.holdTTLMS == 0:
+	case d.holdTTLMS < 0:
 		return invalid("hold_ttl_ms", "must be at least 1")
 	case l.spec.Mode == ModeOnOrder:
 		return invalid("hold_ttl_ms", "is not allowed in mode on_order")
-	case c.HoldTTLMS > l.spec.MaxHold():
-		return l.holdAboveMax()
+	case d.holdTTLMS > l.spec.MaxHold():
+		return refuseWith(HoldAboveMax, Detail{Limit: l.spec.MaxHold()})
 	}
 	return Outcome{}
 }
 
-func (l *Ledger) holdAboveMax() Outcome {
-	return refuseWith(HoldAboveMax, Detail{Limit: l.spec.MaxHold()})
-}
-
-// inFlight is the capacity reserved by proposed commands that are not yet applied.
+// inFlight is the capacity reserved by proposed commands that are not yet applied. Negative values
+// are capacity that may be released; see withoutPrepared.
 type inFlight struct {
 	units   int64
 	waiting int64
+	// used and unpaid belong to the demand's user.
+	used   int64
+	unpaid int32
 }
 
 // checkCapacity checks what the release of a due hold can change: whether the ticket is used up,
 // the open-order limit, the user's limits and the stock. checkSale must have passed.
-func (l *Ledger) checkCapacity(c *Place, used int64, f inFlight) Code {
+func (l *Ledger) checkCapacity(d *demand, f inFlight) Code {
+	used := l.usedBy(d.user, d.known)
 	switch {
-	case l.spec.Queue && l.ticketUsed(c):
+	case l.spec.Queue && !d.rise && l.ticketUsed(d):
 		return TicketUsed
-	case l.spec.Mode != ModeOnOrder && l.waiting+f.waiting >= l.settings.MaxOpenOrders:
+	case l.spec.Mode != ModeOnOrder && !d.rise && l.waiting+int64(len(l.records.voted))+f.waiting >= l.settings.MaxOpenOrders:
 		return Overloaded
-	case l.spec.LimitPerUser > 0 && c.Qty > l.spec.LimitPerUser-used:
+	case l.spec.LimitPerUser > 0 && d.units > l.spec.LimitPerUser-used-f.used:
 		return LimitExceeded
-	case l.spec.MaxUnpaid > 0 && l.unpaidOrders(c.User) >= l.spec.MaxUnpaid:
+	case l.spec.MaxUnpaid > 0 && !d.rise && l.unpaidOrders(d)+f.unpaid >= l.spec.MaxUnpaid:
 		return TooManyUnpaid
 	}
-	if code := l.checkStock(c.Qty, f.units); code != 0 {
+	if code := l.checkStock(d.units, f.units); code != 0 {
 		return code
 	}
-	if c.Qty > math.MaxInt64-used || l.full() {
+	if d.units > math.MaxInt64-used || d.qty > MaxStock || l.full() {
 		return InvalidValue
 	}
 	return 0
 }
 
 // full reports whether the SKU has run out of order counters. Apply refuses an order instead of
-// overflowing (R8).
-func (l *Ledger) full() bool { return l.rows.len() >= MaxOrders }
+// overflowing (R8). Each vote may still need a row.
+func (l *Ledger) full() bool { return l.rows.len()+uint64(len(l.records.voted)) >= MaxOrders }
 
 // refuseFull reports that the SKU has reached MaxOrders.
 func refuseFull() Outcome {
@@ -187,23 +225,36 @@ func (l *Ledger) checkStock(qty, inFlight int64) Code {
 	return SoldOut
 }
 
+// checkDemand runs all checks of a demand whose user has been looked up.
+func (l *Ledger) checkDemand(d *demand) Outcome {
+	if out := l.checkSale(d, l.now); out.Code != 0 {
+		return out
+	}
+	return l.checkStockAndLimits(d)
+}
+
 // checkStockAndLimits refuses an order that exceeds the stock or a limit. Before it refuses, it
-// releases due holds until the order fits (R3). The user number is valid only if known is true.
-func (l *Ledger) checkStockAndLimits(c *Place, user uint32, known bool) Outcome {
+// releases due holds until the order fits (R3).
+func (l *Ledger) checkStockAndLimits(d *demand) Outcome {
 	for released := int64(0); ; released++ {
-		code := l.checkCapacity(c, l.usedBy(user, known), inFlight{})
+		code := l.checkCapacity(d, inFlight{})
 		if code == 0 {
 			return Outcome{}
 		}
 		if code == InvalidValue || released >= l.settings.ExpiryBatch || !l.releaseOne() {
-			return l.explain(code, c, user, known)
+			return l.explain(code, d)
 		}
 	}
 }
 
-// explain adds the details to the refusal of an order. The user number is valid only if known is
-// true.
-func (l *Ledger) explain(code Code, c *Place, user uint32, known bool) Outcome {
+// releaseMayHelp reports whether apply would release a due hold before it refuses with the code.
+func (l *Ledger) releaseMayHelp(code Code, clock Time) bool {
+	due, ok := l.NextDue()
+	return ok && due <= clock && code != InvalidValue
+}
+
+// explain adds the details to a result of checkCapacity.
+func (l *Ledger) explain(code Code, d *demand) Outcome {
 	switch code {
 	case Overloaded:
 		return tooManyOpen()
@@ -213,14 +264,14 @@ func (l *Ledger) explain(code Code, c *Place, user uint32, known bool) Outcome {
 		}
 		return refuseWith(code, Detail{Field: "qty", Reason: "overflows a counter"})
 	case LimitExceeded:
-		d := &Detail{Limit: l.spec.LimitPerUser}
-		if known {
-			d.Used, d.Order = l.users.at(uint64(user)).used, l.newestUnpaid(user, c.Caller)
+		detail := &Detail{Limit: l.spec.LimitPerUser}
+		if d.known {
+			detail.Used, detail.Order = l.usedBy(d.user, true), l.newestUnpaid(d.user, d.caller)
 		}
-		return Outcome{Code: code, Detail: d}
+		return Outcome{Code: code, Detail: detail}
 	case TooManyUnpaid:
 		return refuseWith(code, Detail{
-			Limit: int64(l.spec.MaxUnpaid), Used: int64(l.unpaid[user]), Order: l.newestUnpaid(user, c.Caller),
+			Limit: int64(l.spec.MaxUnpaid), Used: int64(l.unpaidOrders(d)), Order: l.newestUnpaid(d.user, d.caller),
 		})
 	}
 	return l.explainStock(code)

@@ -272,9 +272,8 @@ func (l *Ledger) useUpTickets(user uint32) {
 }
 
 // ticketUsed reports whether useUpTickets has invalidated the order's ticket, which is not nil.
-func (l *Ledger) ticketUsed(c *Place) bool {
-	user, known := l.userAt(c.User)
-	return known && cohortKey(c.Ticket.Queue, c.Ticket.Cohort) < l.users.get(uint64(user)).validFrom
+func (l *Ledger) ticketUsed(d *demand) bool {
+	return d.known && cohortKey(d.ticket.Queue, d.ticket.Cohort) < l.users.get(uint64(d.user)).validFrom
 }
 
 // spareUnits returns the available units less one for each user who waits. It may be negative.

@@ -303,7 +303,9 @@ func TestUsedTicketsAreSparseAndCopiedOnWrite(t *testing.T) {
 	}
 	for _, l := range []*Ledger{r.ledger, restored(t, r.book).slots[0].ledger} {
 		for user := range users {
-			if used := l.ticketUsed(r.order(fmt.Sprint(user), QueuePosition{})); used != (user == 0 || user >= users-2) {
+			c := r.order(fmt.Sprint(user), QueuePosition{})
+			d := l.demandOf(c.Caller, &Ask{User: c.User, Qty: 1, Ticket: c.Ticket})
+			if used := l.ticketUsed(&d); used != (user == 0 || user >= users-2) {
 				t.Fatalf("the ticket of user %d is used: %t", user, used)
 			}
 		}

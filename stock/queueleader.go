@@ -144,7 +144,7 @@ func (a *Admission) ServeQueue(l *Ledger, clock Time) *AdvanceQueue {
 	c := &AdvanceQueue{SKU: l.spec.SKU, Queue: applied.ID, Cohort: applied.Open, Size: s.newUsers(applied)}
 	r := l.queue.advanced(c, clock)
 	q := &r.Queue
-	d := s.demand(l, clock)
+	d := s.servingInput(l, clock)
 	d.claimed = a.reserved.units
 	var users int64
 	s.rule, users = s.rule.next(&r, d, clock)
@@ -168,13 +168,13 @@ func (a *Admission) ServeQueue(l *Ledger, clock Time) *AdvanceQueue {
 	return c
 }
 
-// demand returns the input of the serving rule, and updates the state that it depends on.
+// servingInput returns the input of the serving rule, and updates the state that it depends on.
 //
 // Users poll just after an opening that they know of. At any other time, a user sleeps for
 // PollSlowdown polls per user ahead. A faster serving position would pass sleeping users, and a
 // script behind them would take their units. So the rule is paced to that speed (ADR 69).
-func (s *queueLeader) demand(l *Ledger, now Time) demand {
-	d, q := demand{retrying: int64(len(s.refused))}, &l.queue.Queue
+func (s *queueLeader) servingInput(l *Ledger, now Time) servingInput {
+	d, q := servingInput{retrying: int64(len(s.refused))}, &l.queue.Queue
 	if l.unsold() == 0 && l.queue.Activated > 0 {
 		s.reservedUntil = now.Add(s.soldOutPollMS(l) + headStartMS)
 	}

@@ -16,7 +16,7 @@ import (
 //	run           size and SKU number (uint32, little-endian), epoch, issuer, name, events
 //	event         length of the rest (uint16, little-endian), type, net, held, sold, payload
 //	orderPayload  issuer, counter, qty, restocked, deadline, refund reason,
-//	              user, key, client ref, payment ID
+//	              user, key, client ref, payment ID, and for a cart its Link in msgpack
 //	refundPayload orderPayload, owner, EvictedOrderMark or an empty text
 //	skuPayload    delta, reason, changed fields, spec in msgpack
 //
@@ -116,6 +116,23 @@ func (e *eventBuffer) finish(b []byte) {
 // close completes an event. It adds a second event if the SKU ran out or became available again.
 func (e *eventBuffer) close(l *Ledger, b []byte) {
 	e.finish(b)
+	e.addLevel(l)
+}
+
+// recordLevel creates only the second event of close, for prepared units, which have no event.
+func (l *Ledger) recordLevel() {
+	if e := l.journal.events; e != nil && e.available > 0 && l.available <= 0 {
+		e.addLevel(l)
+	}
+}
+
+func (l *Ledger) recordReleased(units int64) {
+	if e := l.journal.events; e != nil {
+		e.close(l, appendNumber(e.open(l, EventReleased), units))
+	}
+}
+
+func (e *eventBuffer) addLevel(l *Ledger) {
 	switch {
 	case e.available > 0 && l.available <= 0:
 		e.finish(e.open(l, EventDepleted))
@@ -141,8 +158,9 @@ func appendText[T string | []byte](b []byte, s T) []byte {
 // orderChange is the part of an order's event that its row does not determine.
 type orderChange struct {
 	qty, restocked int64
-	// placed is set for the first event of an order.
+	// placed is set for the first event of a single order, and first for that of a cart's row.
 	placed *Place
+	first  bool
 	// reason and owner are set for a refund.
 	reason RefundReason
 	owner  string
@@ -159,6 +177,8 @@ func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange)
 	switch {
 	case c.placed != nil:
 		b = appendText(appendText(b, c.placed.User), c.placed.Key)
+	case c.first:
+		b = appendText(appendText(b, l.users.name(uint64(r.user))), r.key)
 	case r.state != 0:
 		b = appendText(appendText(b, l.users.name(uint64(r.user))), "")
 	default:
@@ -170,6 +190,8 @@ func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange)
 		b = appendText(appendText(b, c.owner), EvictedOrderMark)
 	case c.reason != 0:
 		b = appendText(appendText(b, c.owner), "")
+	case len(r.cart) > 0:
+		b = appendText(b, encodeWith((*Codec).link, new(r.link())))
 	}
 	e.close(l, b)
 }
@@ -187,7 +209,7 @@ func (l *Ledger) recordAccepted(c *Place, counter uint64, r *row) {
 // recordFreed creates the event of an order that gave up units.
 func (l *Ledger) recordFreed(t EventType, counter uint64, r *row, qty int64) {
 	if e := l.journal.events; e != nil {
-		l.recordOrder(t, counter, r, orderChange{qty: qty, restocked: l.available - e.available})
+		l.recordOrder(t, counter, r, orderChange{qty: qty, restocked: max(0, l.available-e.available)})
 	}
 }
 

@@ -34,12 +34,16 @@ const (
 	RefundTooLate
 	// RefundUnreported: the payment was refunded before it was reported.
 	RefundUnreported
+	// RefundChanged: the payment was for another revision of the order.
+	RefundChanged
+
+	lastRefundReason = RefundChanged
 )
 
 var refundReasonNames = [...]string{
 	RefundSoldOut: "sold_out", RefundLimitExceeded: "limit_exceeded", RefundDuplicate: "duplicate",
 	RefundReturned: "returned", RefundCancelled: "cancelled", RefundTooLate: "too_late",
-	RefundUnreported: "unreported",
+	RefundUnreported: "unreported", RefundChanged: "changed",
 }
 
 // String returns the reason's name in the API.

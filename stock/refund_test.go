@@ -40,10 +40,10 @@ func (w *paymentWalk) step(name string) (broken string) {
 	case "return":
 		w.apply(w.now, &Return{Meta: m, Order: w.id, Restock: true})
 	case "confirm":
-		out := w.send(&Confirm{m, w.id, "p"})
+		out := w.send(&Confirm{m, w.id, "p", 0})
 		w.bought, w.refused = w.bought || out.Code == OK, w.refused || out.Code != OK
 	case "payments":
-		out := w.send(&Pay{m, w.id, "p"})
+		out := w.send(&Pay{m, w.id, "p", 0})
 		if out.Code != OK || out.Refund != nil && !slices.Contains(w.Refunds(), *out.Refund) {
 			return "the payment has no recorded result"
 		}
@@ -121,7 +121,7 @@ func TestRefundIsDueOnlyIfRecorded(t *testing.T) {
 		s.pay(2, ann, fmt.Sprint(i), RefundSoldOut)
 	}
 	s.want(3, &Adjust{SKU: "tea", Delta: 1}, OK)
-	for _, c := range []Command{&Confirm{Meta{}, ann, "new"}, &Pay{Meta{}, ann, "new"}, &MarkRefunded{Meta{}, ann, "new"}} {
+	for _, c := range []Command{&Confirm{Meta{}, ann, "new", 0}, &Pay{Meta{}, ann, "new", 0}, &MarkRefunded{Meta{}, ann, "new"}} {
 		s.want(4, c, TooManyRefunds)
 	}
 	s.want(4, &MarkRefunded{Order: ann, PaymentID: "15"}, OK)
@@ -145,9 +145,9 @@ func TestRefundsOfEvictedOrdersAreScoped(t *testing.T) {
 	s := newShop(t, ModeHold, 1)
 	id, partner := s.evictedOrders(1)[0], Meta{Caller: "partner"}
 	for i := range MaxOrderRefunds {
-		s.want(3000, &Pay{partner, id, fmt.Sprint(i)}, OK)
+		s.want(3000, &Pay{partner, id, fmt.Sprint(i), 0}, OK)
 	}
-	s.want(3000, &Pay{partner, id, "more"}, TooManyRefunds)
+	s.want(3000, &Pay{partner, id, "more", 0}, TooManyRefunds)
 	s.want(3001, &MarkRefunded{partner, id, "0"}, OK)
 	if f := s.pay(3002, id, "0", RefundTooLate).Refund; f.Owner != "shop" || f.DueAt != 3002 || f.RefundedAt != 0 {
 		t.Errorf("the shop got the partner's refund: %+v", f)
@@ -171,16 +171,16 @@ func TestAdminGetsNoSecondRefund(t *testing.T) {
 	s := newShop(t, ModeHold, 1)
 	id, ops := s.evictedOrders(1)[0], Meta{Caller: "ops", Admin: true}
 	s.pay(3000, id, "p", RefundTooLate)
-	s.want(3001, &Pay{ops, id, "p"}, InvalidValue)
+	s.want(3001, &Pay{ops, id, "p", 0}, InvalidValue)
 	s.want(3002, &MarkRefunded{Meta{Caller: "shop"}, id, "p"}, OK)
-	s.want(3003, &Pay{ops, id, "p"}, InvalidValue)
+	s.want(3003, &Pay{ops, id, "p", 0}, InvalidValue)
 	if all := s.Refunds(); len(all) != 1 {
 		t.Errorf("one payment has the refunds %+v", all)
 	}
 	// Another key cannot take the refund of an admin key that has reported it.
-	s.want(3004, &Pay{ops, id, "q"}, OK)
+	s.want(3004, &Pay{ops, id, "q", 0}, OK)
 	s.want(3005, &MarkRefunded{Meta{Caller: "partner"}, id, "q"}, OK)
-	if f := s.want(3006, &Pay{ops, id, "q"}, OK).Refund; f.Owner != "ops" || f.RefundedAt != 0 {
+	if f := s.want(3006, &Pay{ops, id, "q", 0}, OK).Refund; f.Owner != "ops" || f.RefundedAt != 0 {
 		t.Errorf("the admin key got %+v", f)
 	}
 }
@@ -196,7 +196,7 @@ func TestRefundsOfACallerAreBounded(t *testing.T) {
 	}
 	partner := Meta{Caller: "partner"}
 	for i := range 45 {
-		send(&Pay{partner, ids[i%3], fmt.Sprint(i)})
+		send(&Pay{partner, ids[i%3], fmt.Sprint(i), 0})
 	}
 	if n := len(s.Refunds()); n != a.MaxRecords+recordsPerUnit {
 		t.Errorf("the partner has %d refunds", n)
@@ -207,11 +207,11 @@ func TestRefundsOfACallerAreBounded(t *testing.T) {
 		command Command
 		want    Code
 	}{
-		{"another payment", &Pay{partner, ids[0], "more"}, Overloaded},
+		{"another payment", &Pay{partner, ids[0], "more", 0}, Overloaded},
 		{"an unreported refund", &MarkRefunded{partner, ids[0], "more"}, Overloaded},
 		{"a recorded refund", &MarkRefunded{partner, ids[0], "0"}, OK},
-		{"a sale", &Pay{partner, held, "sale"}, OK},
-		{"the shop's payment", &Pay{Meta{Caller: "shop"}, ids[0], "real"}, OK},
+		{"a sale", &Pay{partner, held, "sale", 0}, OK},
+		{"the shop's payment", &Pay{Meta{Caller: "shop"}, ids[0], "real", 0}, OK},
 	} {
 		if out := send(c.command); out.Code != c.want {
 			t.Errorf("%s: %v, want %v", c.name, out.Code, c.want)

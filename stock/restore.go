@@ -299,6 +299,13 @@ func (l *Ledger) finishRestore(h *ledgerHead) error {
 	if err != nil {
 		return err
 	}
+	if !l.restoreRecords(h.Records) {
+		return fmt.Errorf("%w: invalid record of a cart", ErrMalformed)
+	}
+	for _, r := range l.records.voted {
+		sums.held += r.Units
+		sums.used[r.User] += r.Units
+	}
 	if !l.broken && !sums.agree(l) {
 		return fmt.Errorf("%w: orders do not match the counters", ErrMalformed)
 	}
@@ -332,17 +339,27 @@ func (l *Ledger) indexRows() (rowSums, error) {
 	sums := rowSums{used: make([]int64, l.users.len())}
 	l.keys.reserve(int(l.rows.live()))
 	for i, r := range l.rows.all() {
-		hash := keyHash(r.caller, xxhash.Sum64(r.key))
-		if _, duplicate := l.findKey(hash, r.caller, r.key); duplicate {
-			return sums, fmt.Errorf("%w: duplicate idempotency key", ErrMalformed)
+		if r.hasKey() {
+			hash := keyHash(r.caller, xxhash.Sum64(r.key))
+			if _, duplicate := l.findKey(hash, r.caller, r.key); duplicate {
+				return sums, fmt.Errorf("%w: duplicate idempotency key", ErrMalformed)
+			}
+			l.keys.add(hash, uint32(i+1))
 		}
-		l.keys.add(hash, uint32(i+1))
+		if len(r.cart) > 0 {
+			k := r.loadCart()
+			l.indexCart(i+1, k)
+			if k.open != nil {
+				l.due.push(deadlineEntry{k.until, i + 1})
+			}
+		}
 		if r.state != stateFence {
 			l.linkOrder(r.user, uint32(i+1))
 		}
-		if r.pending() {
+		if r.pending() && !r.participant() {
 			l.due.push(deadlineEntry{r.expires, i + 1})
-		} else {
+		}
+		if r.settled() {
 			l.evictionIndex(r).push(deadlineEntry{r.updated, i + 1})
 		}
 		sums.add(r)

@@ -1,15 +1,25 @@
 package stock
 
-import "strings"
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"strings"
+)
 
 // Return refunds units of a sold order; Qty 0 means all remaining units. With Restock the units
-// become available again, otherwise they leave the stock.
+// become available again, otherwise they leave the stock. The line's pools follow it.
 type Return struct {
 	Meta
-	Order   OrderID
+	Order OrderID
+	// SKU selects a line. Without it, all lines are returned, and Qty needs an order with one line.
+	SKU     string
 	Qty     int64
 	Restock bool
 }
+
+// ReasonMissing is Detail.Reason of InvalidValue if the order's state makes a field required.
+const ReasonMissing = "is required, because the order has several lines"
 
 // Kind implements [Request].
 func (*Return) Kind() Kind { return KindReturn }
@@ -18,19 +28,47 @@ func (*Return) Kind() Kind { return KindReturn }
 func (c *Return) Target() Target { return orderTarget(c.Order) }
 
 func (c *Return) fields(codec *Codec) {
-	codec.keyed(KindReturn, &c.Meta, 3)
+	codec.keyed(KindReturn, &c.Meta, 4)
 	codec.orderID(&c.Order)
+	codec.Text(&c.SKU, MaxNameBytes)
 	codec.Int(&c.Qty)
 	codec.Bool(&c.Restock)
 }
 
 func (c *Return) apply(l *Ledger) Outcome {
-	r := l.order(c.Order)
+	counter, r := c.Order.Counter, l.order(c.Order)
 	if r.state == 0 {
 		return refuse(OrderNotFound)
 	}
 	if out, known := c.preview(l); known {
 		return out
+	}
+	k := l.cartOf(&r)
+	if out := c.check(l, &r, k.Parts); out.Code != 0 {
+		return out
+	}
+	before := k.part(l.address())
+	c.addTo(k.Parts)
+	after := k.part(l.address())
+	l.edit(counter, &r)
+	if r.coordinator() {
+		l.addDecision(counter, &r, k)
+	}
+	whole := !slices.ContainsFunc(k.Parts, func(p Part) bool { return p.Returned < p.Qty })
+	l.takeBack(counter, &r, after.Returned-before.Returned, after.Discarded-before.Discarded, whole)
+	l.addReturn(c, &r, k.Parts)
+	return Outcome{Code: OK, Order: l.view(counter, &r)}
+}
+
+func (c *Return) selects(p *Part) bool { return !p.Pool && (c.SKU == "" || c.SKU == p.SKU) }
+
+func (c *Return) check(l *Ledger, r *row, parts []Part) Outcome {
+	lines, returnable := 0, int64(0)
+	for _, p := range parts {
+		if c.selects(&p) {
+			lines++
+			returnable += p.Qty - p.Returned
+		}
 	}
 	switch {
 	case l.broken:
@@ -39,39 +77,64 @@ func (c *Return) apply(l *Ledger) Outcome {
 		return refuse(DeadlineExceeded)
 	case c.Qty < 0:
 		return invalid("qty", "must not be negative")
+	case lines == 0:
+		return invalid("sku", "is not a line of the order")
+	case lines > 1 && c.Qty > 0:
+		return invalid("sku", ReasonMissing)
 	case r.state != StateConfirmed:
 		return refuseWith(InvalidState, Detail{State: r.state})
-	case c.Qty > r.returnable():
-		return refuseWith(InvalidState, Detail{State: r.state, Returnable: r.returnable()})
+	case c.Qty > returnable, returnable == 0:
+		return refuseWith(InvalidState, Detail{State: r.state, Returnable: returnable})
 	case l.returns.len() >= MaxOrders:
 		return invalid("sku", "has had as many returns as one can have")
 	}
-	qty := c.Qty
-	if qty == 0 {
-		qty = r.returnable()
+	return Outcome{}
+}
+
+// addTo adds the returned units to the selected lines and to their pools.
+func (c *Return) addTo(parts []Part) {
+	add := func(p *Part, units int64) {
+		p.Returned += units
+		if !c.Restock {
+			p.Discarded += units
+		}
 	}
-	l.edit(c.Order.Counter, &r)
-	l.sold -= qty
+	for i := range parts {
+		if line := &parts[i]; c.selects(line) {
+			units := cmp.Or(c.Qty, line.Qty-line.Returned)
+			add(line, units)
+			for _, pool := range line.Pools {
+				add(&parts[pool], units)
+			}
+		}
+	}
+}
+
+// takeBack returns units of a sold row and saves it; edit must precede. The discarded units leave
+// the stock. A coordinator has no units in the return of another line.
+func (l *Ledger) takeBack(counter uint64, r *row, units, discarded int64, whole bool) {
+	l.sold -= units
 	l.version = l.index
-	if c.Restock {
-		l.restock(qty)
-	} else {
-		l.addStock(-qty)
+	l.restock(units - discarded)
+	if discarded > 0 {
+		l.addStock(-discarded)
 	}
-	r.returned += qty
-	if r.returnable() == 0 {
+	r.returned += units
+	if whole {
 		r.state, r.ended = StateReturned, l.now
 	}
-	l.addUsed(r.user, -qty)
-	if l.queue.covers(&r) {
+	l.addUsed(r.user, -units)
+	if l.queue.covers(r) && units > 0 {
 		l.useUpTickets(r.user)
-		l.queue.countEnd(&r)
 	}
-	l.journal.transitions.Returned++
-	l.save(c.Order.Counter, &r)
-	l.addReturn(c, &r)
-	l.recordFreed(EventReturned, c.Order.Counter, &r, qty)
-	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
+	if l.queue.covers(r) {
+		l.queue.countEnd(r)
+	}
+	l.save(counter, r)
+	if units > 0 || whole {
+		l.journal.transitions.Returned++
+		l.recordFreed(EventReturned, counter, r, units)
+	}
 }
 
 // preview returns the outcome for a key that a return already uses.
@@ -87,6 +150,7 @@ func (c *Return) preview(l *Ledger) (Outcome, bool) {
 	rt := l.returns.at(i)
 	d := differing(
 		comparison{"order", c.Order.Counter == rt.counter},
+		comparison{"sku", c.SKU == rt.sku},
 		comparison{"qty", c.Qty == rt.qty},
 		comparison{"restock", c.Restock == rt.restock})
 	if d != nil {
@@ -99,15 +163,39 @@ func (c *Return) preview(l *Ledger) (Outcome, bool) {
 	if rt.state == StateReturned {
 		o.ReturnedAt = rt.at
 	}
+	if o.Cart != nil {
+		rt.showTotals(o.Cart.Parts)
+	}
 	if !rt.paid {
 		o.PaymentID = ""
 	}
 	return Outcome{Code: OK, Replayed: true, Current: r.state, Order: o}, true
 }
 
-func (l *Ledger) addReturn(c *Return, r *row) {
+// showTotals resets the parts of a cart to the units that this return left.
+func (rt *returnRecord) showTotals(parts []Part) {
+	totals := []byte(rt.totals)
+	next := func() int64 {
+		v, n := binary.Varint(totals)
+		totals = totals[max(n, 0):]
+		return v
+	}
+	for i := range parts {
+		parts[i].Returned = next()
+		parts[i].Discarded = next()
+	}
+}
+
+func (l *Ledger) addReturn(c *Return, r *row, parts []Part) {
+	var totals []byte
+	if r.coordinator() {
+		for _, p := range parts {
+			totals = binary.AppendVarint(binary.AppendVarint(totals, p.Returned), p.Discarded)
+		}
+	}
 	rt := returnRecord{
-		key: strings.Clone(c.Key), caller: l.internCaller(c.Caller), restock: c.Restock,
+		key: strings.Clone(c.Key), sku: strings.Clone(c.SKU), totals: string(totals),
+		caller: l.internCaller(c.Caller), restock: c.Restock,
 		paid: len(r.paymentID) > 0, state: r.state, qty: c.Qty,
 		counter: c.Order.Counter, previous: l.lastReturn[c.Order.Counter], total: r.returned, at: l.now, version: l.index,
 	}

@@ -9,17 +9,17 @@ import (
 	"strings"
 )
 
-// stateFence marks a row that only blocks a fenced key.
-const stateFence = StateReturned + 1
-
 // row is an unpacked order or fence, stored at position counter-1. State 0 means no row.
 type row struct {
 	key, clientRef, paymentID []byte
-	qty, returned             int64
+	// cart is an encoded cart, or empty for an order that has one SKU and was never changed.
+	cart          []byte
+	qty, returned int64
 
 	created, confirmed, ended, expires, updated Time
 
-	// placedQty and placedExpires are zero until an Amend changes qty or expires.
+	// placedQty and placedExpires are zero until qty or expires changes. A coordinator always has
+	// them; see stillDue.
 	placedQty     int64
 	placedExpires Time
 
@@ -28,6 +28,12 @@ type row struct {
 	issuer                Issuer
 	state                 State
 }
+
+// isOrder reports whether clients and storage can see the row.
+func (r *row) isOrder() bool { return r.state != 0 && r.state != stateFence && r.state != statePlacing }
+
+// hasKey is false for a participant's row and for an aborted placement.
+func (r *row) hasKey() bool { return len(r.key) > 0 || len(r.cart) == 0 }
 
 func (r *row) pending() bool { return r.state.pending() }
 
@@ -51,8 +57,8 @@ func (r *row) returnable() int64 { return r.qty - r.returned }
 
 // row encodes or decodes a row of a snapshot.
 func (c *Codec) row(r *row) {
-	c.Array(17)
-	Uint(c, &r.state, stateFence)
+	c.Array(18)
+	Uint(c, &r.state, statePlacing)
 	Uint(c, &r.issuer, MaxIssuer)
 	Uint(c, &r.user, math.MaxUint32)
 	Uint(c, &r.caller, math.MaxUint32)
@@ -71,6 +77,7 @@ func (c *Codec) row(r *row) {
 	Uint(c, &r.firstVersion, math.MaxUint64)
 	c.Int(&r.placedQty)
 	c.Time(&r.placedExpires)
+	c.textBytes(&r.cart, maxCartBytes)
 	c.Check(r.amended() || r.placedExpires == 0, "first deadline of an unchanged order")
 }
 
@@ -79,6 +86,9 @@ func (l *Ledger) validRow(r *row) bool {
 	if int(r.caller) >= len(l.callers) || r.version > l.index || r.firstVersion > r.version ||
 		r.updated > l.now || r.created > r.updated {
 		return false
+	}
+	if len(r.cart) > 0 {
+		return l.validCartRow(r) && l.validCart(r)
 	}
 	if r.created < 0 || r.pending() && r.expires < r.created {
 		return false
@@ -105,6 +115,21 @@ func (l *Ledger) validRow(r *row) bool {
 	return false
 }
 
+// validCartRow is the rest of validRow for a row with a cart. Its quantity can rise or be 0, its
+// deadline can fall, and a coordinator's state is that of all lines.
+func (l *Ledger) validCartRow(r *row) bool {
+	if r.created < 0 || uint64(r.user) >= l.users.len() || r.qty > MaxStock || r.returned < 0 || r.returned > r.qty {
+		return false
+	}
+	switch r.state {
+	case StateOpen, StateHeld:
+		return r.state == l.initialState() && r.returned == 0
+	case StateReturned:
+		return r.returnable() == 0
+	}
+	return r.state == StateConfirmed || r.state != 0 && r.returned == 0
+}
+
 // hash returns the row's share of the state hash, which replicas compare (R24). It runs for every
 // change of an order, so it mixes the fields directly instead of hashing their encoding.
 func (r *row) hash(counter uint64) uint64 {
@@ -119,6 +144,9 @@ func (r *row) hash(counter uint64) uint64 {
 	if len(r.paymentID) > 0 {
 		h = mixBytes(mix(h, 2), r.paymentID)
 	}
+	if len(r.cart) > 0 {
+		h = mixBytes(mix(h, 4), r.cart)
+	}
 	if r.amended() {
 		h = mix(mix(mix(h, 3), uint64(r.placedQty)), uint64(r.placedExpires))
 	}
@@ -130,7 +158,11 @@ func (r *row) hash(counter uint64) uint64 {
 
 // view returns the current state of the order.
 func (l *Ledger) view(counter uint64, r *row) *Order {
-	o := l.viewAsPlaced(counter, r)
+	o := l.viewWithTexts(counter, r)
+	if len(r.cart) > 0 {
+		k := r.loadCart()
+		o.Cart = &Cart{k.Link, k.Contents}
+	}
 	o.PaymentID, o.ReturnedQty, o.State = string(r.paymentID), r.returned, r.state
 	o.Qty, o.ExpiresAt = r.qty, r.expires
 	o.ConfirmedAt, o.UpdatedAt, o.Version = r.confirmed, r.updated, r.version
@@ -147,8 +179,16 @@ func (l *Ledger) view(counter uint64, r *row) *Order {
 
 // viewAsPlaced returns the order as the original reply showed it.
 func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
-	o := l.baseView(counter, r)
+	o := l.viewWithTexts(counter, r)
 	o.Qty, o.ExpiresAt = r.asPlaced()
+	if len(r.cart) > 0 {
+		o.Cart = r.loadCart().asPlaced(l.address())
+	}
+	return o
+}
+
+func (l *Ledger) viewWithTexts(counter uint64, r *row) *Order {
+	o := l.baseView(counter, r)
 	user := l.users.name(uint64(r.user))
 	var texts strings.Builder // one allocation for all of them
 	texts.Grow(len(user) + len(r.key) + len(r.clientRef))
@@ -170,7 +210,7 @@ func copyText(b *strings.Builder, text []byte) string {
 func (l *Ledger) baseView(counter uint64, r *row) *Order {
 	o := l.newOrder()
 	*o = Order{
-		ID:  OrderID{Issuer: r.issuer, Partition: l.partition, SKU: l.number, Counter: counter},
+		ID:  l.idOf(counter, r),
 		SKU: l.spec.SKU, Caller: l.callers[r.caller], Qty: r.qty, State: l.initialState(), Mode: l.spec.Mode,
 		CreatedAt: r.created, ExpiresAt: r.expires, UpdatedAt: r.created, Version: r.firstVersion,
 	}
@@ -178,6 +218,10 @@ func (l *Ledger) baseView(counter uint64, r *row) *Order {
 		o.ConfirmedAt = r.created
 	}
 	return o
+}
+
+func (l *Ledger) idOf(counter uint64, r *row) OrderID {
+	return OrderID{Issuer: r.issuer, Partition: l.partition, SKU: l.number, Counter: counter}
 }
 
 // Preallocate allocates the Order values of the next n outcomes together, so keeping one retains

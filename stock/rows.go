@@ -443,7 +443,10 @@ func (p *userRow) hash(i uint64) uint64 {
 
 // returnRecord is an accepted Return, kept so that a retry gets the same outcome.
 type returnRecord struct {
-	key      string
+	key string
+	// sku is as requested. totals has the returned units of a cart's parts afterwards, as varints.
+	sku, totals string
+
 	caller   uint32
 	restock  bool
 	paid     bool
@@ -462,7 +465,7 @@ func (r *returnRecord) hash(i uint64) uint64 {
 	}
 	d := digest(i)
 	d.words(uint64(r.state) | bit(r.restock)<<8 | bit(r.paid)<<9 | uint64(r.caller)<<32)
-	d.texts(r.key)
+	d.texts(r.key, r.sku, r.totals)
 	d.words(uint64(r.qty), r.counter, r.previous, uint64(r.total), uint64(r.at), r.version)
 	return uint64(d)
 }

@@ -46,8 +46,8 @@ type servingRule struct {
 	headStartEnd Time
 }
 
-// demand is the input of the serving rule besides the queue.
-type demand struct {
+// servingInput is the input of the serving rule besides the queue.
+type servingInput struct {
 	// available is 0 unless the sale is open. claimed counts the units of commands in flight.
 	available, claimed int64
 	// retrying counts the active users who were refused for lack of stock.
@@ -57,7 +57,7 @@ type demand struct {
 }
 
 // next returns the rule's new state and the number of users to activate.
-func (s servingRule) next(r *queueRecord, d demand, now Time) (servingRule, int64) {
+func (s servingRule) next(r *queueRecord, d servingInput, now Time) (servingRule, int64) {
 	s.learn(r, d.retrying, now)
 	s.watchOrders(r, d.available, now)
 	free := float64(d.available - d.claimed)
@@ -89,7 +89,7 @@ func (s servingRule) next(r *queueRecord, d demand, now Time) (servingRule, int6
 // giveHeadStart shortens a paced step to one polling user per free unit, and then pauses the rule.
 // A step is sized for users who have left, so it could otherwise also activate a faster script that
 // is further back. Each further head start goes to twice as many users.
-func (s *servingRule) giveHeadStart(step QueuePosition, polling Front, d demand, now Time) QueuePosition {
+func (s *servingRule) giveHeadStart(step QueuePosition, polling Front, d servingInput, now Time) QueuePosition {
 	users := max(1, d.available-d.claimed-d.retrying) << s.headStarts
 	if len(polling) == 0 || !polling[0].before(step) || users > FrontSize || s.headStarts == maxHeadStarts {
 		return step

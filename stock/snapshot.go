@@ -86,6 +86,7 @@ type ledgerHead struct {
 
 	CreatedAt Time
 	Deletion  *deletion
+	Records   []record
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
@@ -128,6 +129,7 @@ func (l *Ledger) Cut() *LedgerCut {
 func (l *Ledger) head() ledgerHead {
 	h := l.scalars()
 	h.Callers, h.Adjusts, h.Memory = slices.Clone(l.callers), slices.Clone(l.adjusts), slices.Clone(l.outcomes.list)
+	h.Records = l.records.sorted()
 	if l.queue != nil {
 		h.Queue = new(*l.queue)
 	}

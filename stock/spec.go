@@ -35,6 +35,8 @@ type Spec struct {
 	MaxHoldMS int64
 	// LatePaymentMS is how long after its expiry a payment can still buy an order.
 	LatePaymentMS int64
+	// Pools are the SKUs of which each ordered unit takes a unit too.
+	Pools Pools
 }
 
 // Patch changes the settings whose fields are not nil. A zero time clears its setting.

@@ -13,7 +13,9 @@ func (l *Ledger) add(r *row) uint64 {
 	counter := l.rows.len() + 1
 	journaled := l.setVersion(r)
 	l.rows.push(r)
-	l.keys.add(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
+	if r.hasKey() {
+		l.keys.add(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
+	}
 	l.afterStore(counter, r, journaled)
 	return counter
 }
@@ -30,7 +32,7 @@ func (l *Ledger) order(id OrderID) row {
 		return row{}
 	}
 	r := l.find(id.Counter)
-	if r.state == stateFence || id.Issuer != r.issuer {
+	if !r.isOrder() || id.Issuer != r.issuer {
 		return row{}
 	}
 	return r
@@ -49,6 +51,18 @@ func (l *Ledger) save(counter uint64, r *row) {
 	l.afterStore(counter, r, journaled)
 }
 
+// store is save for a change that neither clients nor storage can see.
+func (l *Ledger) store(counter uint64, r *row) {
+	l.rows.store(counter-1, r)
+	l.afterStore(counter, r, true)
+}
+
+func (l *Ledger) unindexKey(counter uint64, r *row) {
+	if r.hasKey() {
+		l.keys.remove(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
+	}
+}
+
 // setVersion reports whether an earlier command of the same log entry already changed the row.
 func (l *Ledger) setVersion(r *row) (journaled bool) {
 	journaled = r.version == l.index
@@ -62,9 +76,9 @@ func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 	l.countRow(r, 1)
 	l.countUnpaid(counter, r, 1)
 	if r.settled() {
-		l.evictionIndex(r).push(deadlineEntry{l.now, counter})
+		l.evictionIndex(r).push(deadlineEntry{r.updated, counter})
 	}
-	if r.state != stateFence && !journaled {
+	if r.isOrder() && !journaled {
 		l.journal.record(l.index, l.number, counter)
 	}
 }

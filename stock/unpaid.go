@@ -16,7 +16,7 @@ func (l *Ledger) switchUnpaid(before *Spec) {
 
 // countUnpaid adds n, 1 or -1, to the unpaid orders of a row's user.
 func (l *Ledger) countUnpaid(counter uint64, r *row, n int32) {
-	if l.spec.MaxUnpaid == 0 || counter <= l.unpaidAfter || !r.pending() {
+	if l.spec.MaxUnpaid == 0 || counter <= l.unpaidAfter || !r.pending() || r.qty == 0 {
 		return
 	}
 	if l.unpaid == nil {
@@ -28,9 +28,10 @@ func (l *Ledger) countUnpaid(counter uint64, r *row, n int32) {
 	}
 }
 
-func (l *Ledger) unpaidOrders(user string) int32 {
-	if i, ok := l.userAt(user); ok {
-		return l.unpaid[i]
+// unpaidOrders includes the user's orders that are only prepared.
+func (l *Ledger) unpaidOrders(d *demand) int32 {
+	if !d.known {
+		return 0
 	}
-	return 0
+	return l.unpaid[d.user] + l.records.newBy[d.user]
 }

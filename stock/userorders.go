@@ -85,9 +85,12 @@ func (r *row) isOrderOf(user uint32) bool {
 // caller, and otherwise the zero ID.
 func (l *Ledger) newestUnpaid(user uint32, caller string) OrderID {
 	counter := uint64(l.newestOrder(user))
-	b, pg := l.rows.packed(counter - 1)
-	if b == nil || !b.state().pending() || l.callers[b.caller()] != caller {
+	r := l.find(counter)
+	switch {
+	case !r.pending() || r.qty == 0 || l.callers[r.caller] != caller:
 		return OrderID{}
+	case r.participant():
+		return r.link().Cart
 	}
-	return OrderID{Issuer: b.issuer(&pg.base), Partition: l.partition, SKU: l.number, Counter: counter}
+	return l.idOf(counter, &r)
 }
