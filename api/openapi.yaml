@@ -83,7 +83,8 @@ paths:
                 {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2, state: held, mode: hold,
                  client_ref: 'basket 7', expires_at: '2026-11-11T12:02:00.000Z',
                  created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
-                 as_of_index: 4}
+                 as_of_index: 4,
+                 revision: 1, lines: [{sku: sneaker, qty: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes:
@@ -153,7 +154,8 @@ paths:
                       {id: 'hmmk7m2q112', sku: sneaker, user: bob, qty: 1, state: held, mode: hold,
                        expires_at: '2026-11-11T12:02:00.000Z', as_of_index: 8,
                        created_at: '2026-11-11T12:00:00.000Z',
-                       updated_at: '2026-11-11T12:00:00.000Z'}
+                       updated_at: '2026-11-11T12:00:00.000Z',
+                       revision: 1, lines: [{sku: sneaker, qty: 1}]}
                   - status: 422
                     problem:
                       {type: 'urn:holdfast:problem:qty_above_max', code: qty_above_max, status: 422,
@@ -185,7 +187,8 @@ paths:
                 {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2, state: held, mode: hold,
                  client_ref: 'basket 7', expires_at: '2026-11-11T12:02:00.000Z',
                  created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
-                 as_of_index: 4}
+                 as_of_index: 4,
+                 revision: 1, lines: [{sku: sneaker, qty: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [order_not_found]
@@ -213,7 +216,8 @@ paths:
               example:
                 {id: 'hmmk7m2q114', sku: sneaker, user: joe, qty: 1, state: held, mode: hold,
                  expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
-                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 24}
+                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 24,
+                 revision: 2, lines: [{sku: sneaker, qty: 1}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [order_not_found, invalid_state, hold_above_max, frozen]
@@ -246,7 +250,8 @@ paths:
                 {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2, state: confirmed, mode: hold,
                  client_ref: 'basket 7', payment_id: pay-1, expires_at: '2026-11-11T12:02:00.000Z',
                  created_at: '2026-11-11T12:00:00.000Z', updated_at: '2026-11-11T12:00:00.000Z',
-                 as_of_index: 6}
+                 as_of_index: 6,
+                 revision: 1, lines: [{sku: sneaker, qty: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes:
@@ -282,7 +287,8 @@ paths:
                  order: {id: 'hmmk7m2q112', sku: sneaker, user: bob, qty: 1, state: cancelled,
                          mode: hold, expires_at: '2026-11-11T12:02:00.000Z', as_of_index: 10,
                          created_at: '2026-11-11T12:00:00.000Z',
-                         updated_at: '2026-11-11T12:00:00.000Z'}}
+                         updated_at: '2026-11-11T12:00:00.000Z',
+                         revision: 1, lines: [{sku: sneaker, qty: 1}]}}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [order_not_found, frozen, too_many_refunds]
@@ -343,7 +349,8 @@ paths:
               example:
                 {id: 'hmmk7m2q112', sku: sneaker, user: bob, qty: 1, state: cancelled, mode: hold,
                  expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
-                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 10}
+                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 10,
+                 revision: 1, lines: [{sku: sneaker, qty: 1}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [order_not_found, invalid_state, frozen]
@@ -380,7 +387,8 @@ paths:
                 {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2, state: confirmed, mode: hold,
                  client_ref: 'basket 7', payment_id: pay-1, expires_at: '2026-11-11T12:02:00.000Z',
                  returned_qty: 1, created_at: '2026-11-11T12:00:00.000Z',
-                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 7}
+                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 7,
+                 revision: 1, lines: [{sku: sneaker, qty: 2, returned_qty: 1}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [order_not_found, invalid_state, idempotency_key_reused, frozen]
@@ -408,7 +416,8 @@ paths:
                  order: {id: 'hmmk7m2q111', sku: sneaker, user: ann, qty: 2,
                  state: held, mode: hold, client_ref: 'basket 7',
                  expires_at: '2026-11-11T12:02:00.000Z', created_at: '2026-11-11T12:00:00.000Z',
-                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 4}}
+                 updated_at: '2026-11-11T12:00:00.000Z', as_of_index: 4,
+                         revision: 1, lines: [{sku: sneaker, qty: 2}]}}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_not_found, outcome_not_seen, idempotency_key_invalid]
@@ -1690,6 +1699,11 @@ components:
     OrderId: {type: string, pattern: '^[0-9a-z]{1,29}$'}
     Count: {type: integer, format: int64, minimum: 0}
     LogIndex: {type: integer, format: int64, minimum: 0, description: Log index of the last change.}
+    Revision:
+      description: Starts at 1, and rises with every change of an order's lines.
+      type: integer
+      format: int64
+      minimum: 1
     HoldTtl:
       description: Time until this order expires, at most max_hold_ms. Not in mode on_order.
       type: integer
@@ -2102,7 +2116,8 @@ components:
     # Responses
     Order:
       type: object
-      required: [id, sku, user, qty, state, mode, created_at, updated_at, as_of_index]
+      description: Has sku, qty and returned_qty only if it has exactly one line.
+      required: [id, user, state, mode, created_at, updated_at, as_of_index, revision, lines]
       properties:
         id: {$ref: '#/components/schemas/OrderId'}
         sku: {type: string}
@@ -2117,6 +2132,35 @@ components:
         created_at: {$ref: '#/components/schemas/Time'}
         updated_at: {$ref: '#/components/schemas/Time'}
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
+        revision: {$ref: '#/components/schemas/Revision'}
+        lines:
+          description: Sorted by SKU, without pools.
+          type: array
+          items: {$ref: '#/components/schemas/Line'}
+          minItems: 1
+        dropped:
+          description: The optional lines that the placement or the latest change could not get.
+          type: array
+          items: {$ref: '#/components/schemas/DroppedLine'}
+          minItems: 1
+        cart_id:
+          $ref: '#/components/schemas/OrderId'
+          description: |
+            The order's id, if it has ever had several SKUs. If it differs from id, this is only the
+            row of one SKU, and all calls except getOrder need cart_id.
+    Line:
+      type: object
+      required: [sku, qty]
+      properties:
+        sku: {type: string}
+        qty: {$ref: '#/components/schemas/Count'}
+        returned_qty: {$ref: '#/components/schemas/Count'}
+    DroppedLine:
+      type: object
+      required: [sku, code]
+      properties:
+        sku: {type: string}
+        code: {type: string, description: The problem code that refused the line.}
     Payment:
       type: object
       required: [result, payment_id, order]

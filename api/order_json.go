@@ -125,9 +125,18 @@ func decodeBatch(body []byte, maxItems int) ([]orderBody, *problem) {
 func appendOrder(b []byte, o *stock.Order) []byte {
 	b = append(b, `{"id":"`...)
 	b = append(o.ID.Append(b), '"')
-	b = stringField(b, "sku", o.SKU)
+	one := [1]stock.Part{{Address: stock.Address{SKU: o.SKU}, Qty: o.Qty, Returned: o.ReturnedQty}}
+	lines := one[:]
+	if o.Cart != nil && !o.IsParticipant() {
+		lines = slices.DeleteFunc(slices.Clone(o.Cart.Parts), func(p stock.Part) bool { return p.Pool })
+	}
+	if len(lines) == 1 {
+		b = stringField(b, "sku", lines[0].SKU)
+	}
 	b = stringField(b, "user", o.User)
-	b = intField(b, "qty", o.Qty)
+	if len(lines) == 1 {
+		b = intField(b, "qty", lines[0].Qty)
+	}
 	b = constField(b, "state", o.State.String())
 	b = constField(b, "mode", o.Mode.String())
 	if o.ClientRef != "" {
@@ -137,11 +146,46 @@ func appendOrder(b []byte, o *stock.Order) []byte {
 		b = stringField(b, "payment_id", o.PaymentID)
 	}
 	b = timeField(b, "expires_at", o.ExpiresAt)
-	if o.ReturnedQty != 0 {
-		b = intField(b, "returned_qty", o.ReturnedQty)
+	if len(lines) == 1 && lines[0].Returned != 0 {
+		b = intField(b, "returned_qty", lines[0].Returned)
 	}
 	b = appendTime(fieldName(b, "created_at"), o.CreatedAt)
 	b = appendTime(fieldName(b, "updated_at"), o.UpdatedAt)
 	b = strconv.AppendUint(fieldName(b, "as_of_index"), o.Version, 10)
+	b = intField(b, "revision", o.Link().Revision)
+	b = appendLines(fieldName(b, "lines"), lines)
+	if o.Cart != nil {
+		b = appendCartFields(b, o.Cart)
+	}
 	return append(b, '}')
+}
+
+// appendLines does not use appendArray, which would move the line of a single order to the heap.
+func appendLines(b []byte, lines []stock.Part) []byte {
+	b = append(b, '[')
+	for i := range lines {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b = appendString(append(b, `{"sku":`...), lines[i].SKU)
+		b = intField(b, "qty", lines[i].Qty)
+		if lines[i].Returned != 0 {
+			b = intField(b, "returned_qty", lines[i].Returned)
+		}
+		b = append(b, '}')
+	}
+	return append(b, ']')
+}
+
+func appendCartFields(b []byte, c *stock.Cart) []byte {
+	if len(c.Dropped) > 0 {
+		b = appendArray(fieldName(b, "dropped"), c.Dropped, func(b []byte, line *stock.DroppedLine) []byte {
+			b = appendString(append(b, `{"sku":`...), line.SKU)
+			return append(constField(b, "code", problemTypeOf(line.Code).name), '}')
+		})
+	}
+	if c.Cart != (stock.OrderID{}) {
+		b = constField(b, "cart_id", c.Cart.String())
+	}
+	return b
 }

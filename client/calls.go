@@ -22,11 +22,11 @@ func skuPath(sku string) string { return "/v1/skus/" + url.PathEscape(sku) }
 
 func outcomePath(sku, key string) string { return skuPath(sku) + "/outcomes/" + url.PathEscape(key) }
 
-// PlaceOrder places one order with an idempotency key. Concurrent calls may share a request. Each
-// call has its own result, and returns when its own context ends.
+// PlaceOrder places one order or cart with an idempotency key. Concurrent calls may share a
+// request. Each call has its own result, and returns when its own context ends.
 func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Placed, err error) {
 	k := c.public.call("POST", "/v1/orders", nil).withKey(key)
-	k.sku, k.priority = o.SKU, o.Priority
+	k.sku, k.priority = o.Coordinator(), o.Priority
 	err = c.execute(ctx, k, func(ctx context.Context) (err error) {
 		p, err = c.placeOnce(ctx, k, o)
 		return err
@@ -67,13 +67,29 @@ func (c *Client) Order(ctx context.Context, id string) (Order, error) {
 
 // Confirm records the payment of an order. After a 409, that payment can never buy the order.
 func (c *Client) Confirm(ctx context.Context, id, paymentID string) (Order, error) {
-	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/confirm", object{"payment_id": paymentID}))
+	return c.ConfirmForRevision(ctx, id, paymentID, 0)
+}
+
+// ConfirmForRevision is like Confirm, but fails with revision_mismatch unless the order has the
+// revision that the user was charged for. Revision 0 matches every revision.
+func (c *Client) ConfirmForRevision(ctx context.Context, id, paymentID string, revision int64) (Order, error) {
+	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/confirm", paymentBody(paymentID, revision)))
+}
+
+func paymentBody(paymentID string, revision int64) object {
+	return optional(object{"payment_id": paymentID}, "revision", revision)
 }
 
 // ReportPayment reports a payment and returns the final decision. A refund that is due is a
 // result, not an error.
 func (c *Client) ReportPayment(ctx context.Context, id, paymentID string) (Payment, error) {
-	return do[Payment](ctx, c, c.public.call("POST", orderPath(id)+"/payments", object{"payment_id": paymentID}))
+	return c.ReportPaymentForRevision(ctx, id, paymentID, 0)
+}
+
+// ReportPaymentForRevision is like ReportPayment, but a refund is due unless the order has the
+// revision that the user was charged for. Revision 0 matches every revision.
+func (c *Client) ReportPaymentForRevision(ctx context.Context, id, paymentID string, revision int64) (Payment, error) {
+	return do[Payment](ctx, c, c.public.call("POST", orderPath(id)+"/payments", paymentBody(paymentID, revision)))
 }
 
 // MarkRefunded records that a payment was paid back, even before it was reported. For the payment
@@ -82,10 +98,20 @@ func (c *Client) MarkRefunded(ctx context.Context, id, paymentID string) (Refund
 	return do[Refund](ctx, c, c.public.call("POST", orderPath(id)+"/refunds", object{"payment_id": paymentID}))
 }
 
-// UpdateOrder changes an unpaid order. The later deadline and the lower quantity win.
+// UpdateOrder changes an unpaid order. It needs no key: the server recognizes a repetition of the
+// latest change, and refuses older changes with revision_mismatch.
 func (c *Client) UpdateOrder(ctx context.Context, id string, p OrderPatch) (Order, error) {
 	p.ExpiresAt = p.ExpiresAt.Truncate(time.Millisecond) // the API rejects more decimals
-	return do[Order](ctx, c, c.public.call("PATCH", orderPath(id), p))
+	if !validLines(p.Lines) {
+		return Order{}, &NoResponseError{Err: ErrNotUTF8, permanent: true}
+	}
+	k := c.public.call("PATCH", orderPath(id), p)
+	o, err := do[Order](ctx, c, k)
+	if refusal, ok := errors.AsType[*Problem](err); ok && k.inDoubt && refusal.Revision > max(p.Revision, 1)+1 {
+		// An earlier attempt may have succeeded before another change replaced it.
+		err = &NoResponseError{Sent: true, Err: refusal}
+	}
+	return o, err
 }
 
 // Cancel cancels an unpaid order. The reason may be empty.
@@ -96,6 +122,7 @@ func (c *Client) Cancel(ctx context.Context, id, reason string) (Order, error) {
 // Return returns units of a confirmed order. Each return needs its own idempotency key.
 func (c *Client) Return(ctx context.Context, key, id string, units ReturnUnits) (Order, error) {
 	body := optional(object{"restock": !units.Discard}, "qty", units.Qty)
+	body = optional(body, "sku", units.SKU)
 	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/return", body).withKey(key))
 }
 
@@ -108,7 +135,7 @@ func optional[T comparable](body object, name string, value T) object {
 }
 
 // Outcome looks up an order's idempotency key. After outcome_not_seen, an order with the key may
-// still arrive; use Fence to prevent that.
+// still arrive; use Fence to prevent that. For a cart, sku is NewOrder.Coordinator.
 func (c *Client) Outcome(ctx context.Context, sku, key string) (Outcome, error) {
 	return do[Outcome](ctx, c, c.public.call("GET", outcomePath(sku, key), nil))
 }

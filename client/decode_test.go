@@ -54,7 +54,8 @@ func FuzzScanResults(f *testing.F) {
 func BenchmarkDecodeResults(b *testing.B) {
 	const orders = 100
 	const item = `{"status":201,"order":{"id":"hmmk7m2q112","sku":"sneaker","user":"bob","qty":1,"state":"held","mode":"hold",` +
-		`"expires_at":"2026-11-11T11:21:11.000Z","created_at":"2026-11-11T11:11:11.000Z","updated_at":"2026-11-11T11:11:11.000Z","as_of_index":8}}`
+		`"expires_at":"2026-11-11T11:21:11.000Z","created_at":"2026-11-11T11:11:11.000Z","updated_at":"2026-11-11T11:11:11.000Z","as_of_index":8,` +
+		`"revision":1,"lines":[{"sku":"sneaker","qty":1}]}}`
 	body := []byte(`{"results":[` + strings.Repeat(item+",", orders-1) + item + `]}`)
 	b.Run("by=scanner", func(b *testing.B) {
 		b.ReportAllocs()

@@ -56,6 +56,12 @@ type Problem struct {
 	Degradation    string     `json:"degradation,omitempty"`
 	Checks         []Check    `json:"checks,omitempty"`
 	OldestCursor   string     `json:"oldest_cursor,omitempty"`
+	// Revision is the order's current revision, after revision_mismatch.
+	Revision int64 `json:"revision,omitempty"`
+	// Refused has all lines and pools that were found to refuse a cart. Its entries have only SKU,
+	// Code and the fields of that code. The problem itself repeats the entry for SKU.
+	SKU     string    `json:"sku,omitempty"`
+	Refused []Problem `json:"refused,omitempty"`
 	// LostAfter has the last log index that survived a restore, by shard.
 	LostAfter map[uint32]uint64 `json:"lost_after,omitempty"`
 
@@ -86,6 +92,7 @@ func (p *Problem) extraFields() string {
 			add(true, name, t.UTC().Format("2006-01-02T15:04:05.000Z"))
 		}
 	}
+	add(p.SKU != "", "sku", p.SKU)
 	switch {
 	case p.Field != "" && p.Reason != "":
 		all = append(all, p.Field+" "+p.Reason)
@@ -113,6 +120,10 @@ func (p *Problem) extraFields() string {
 	add(p.Ahead > 0, "ahead", p.Ahead)
 	add(p.Degradation != "", "degradation", p.Degradation)
 	add(p.Location != "", "location", p.Location)
+	add(p.Revision > 0, "revision", p.Revision)
+	for _, line := range p.Refused {
+		add(line.SKU != p.SKU, "also "+line.SKU, line.Code)
+	}
 	return strings.Join(all, "; ")
 }
 

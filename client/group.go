@@ -103,6 +103,9 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 
 func (c *Client) placeAlone(ctx context.Context, k *call, o NewOrder) (p Placed, err error) {
 	k.body = o
+	if o.Lines != nil {
+		k.body = cartBody{o, o.SKU}
+	}
 	body, err := c.attempt(ctx, k)
 	if err != nil {
 		return p, err

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -152,7 +153,7 @@ func TestGroupedCallersGetTheirOwnResults(t *testing.T) {
 		w.next("[a b c d]").respond(200, `{"results":[{"status":201,"order":{"id":"1"}},`+
 			`{"status":201,"replayed":true,"order":{"id":"2"}},{"status":409,"problem":{"status":409,"code":"sold_out"}},`+
 			`{"status":503,"problem":{"status":503,"code":"overloaded"}}]}`)
-		if got := <-a; got != (outcome{Placed: Placed{Order: Order{ID: "1"}, RequestID: "id", Attempts: 1}}) {
+		if got := <-a; !reflect.DeepEqual(got, outcome{Placed: Placed{Order: Order{ID: "1"}, RequestID: "id", Attempts: 1}}) {
 			w.Errorf("a: %+v", got)
 		}
 		if got := <-b; got.ID != "2" || !got.Replayed {
@@ -179,7 +180,7 @@ func TestGroupedOrdersKeepAllFields(t *testing.T) {
 		w.order("b")
 		first.accept()
 		r := w.next("[a b]")
-		if want := (BatchItem{"a", order}); r.items[0] != want || r.items[1].HoldTTLMS != 0 {
+		if want := (BatchItem{"a", order}); !reflect.DeepEqual(r.items[0], want) || r.items[1].HoldTTLMS != 0 {
 			w.Errorf("sent %+v", r.items)
 		}
 		r.accept()

@@ -5,16 +5,19 @@ package client
 
 import (
 	"bytes"
+	"slices"
 	"time"
 	"unicode/utf8"
 )
 
-// NewOrder is an order to place. Qty defaults to 1.
+// NewOrder is an order to place. It has either SKU, Qty and Ticket, or Lines. Qty defaults to 1.
 type NewOrder struct {
-	SKU       string `json:"sku"`
-	User      string `json:"user"`
-	Qty       int64  `json:"qty,omitempty"`
-	ClientRef string `json:"client_ref,omitempty"`
+	SKU  string `json:"sku"`
+	User string `json:"user"`
+	Qty  int64  `json:"qty,omitempty"`
+	// Lines makes the order a cart, which is held whole or not at all. A cart is never grouped.
+	Lines     []NewLine `json:"lines,omitzero"`
+	ClientRef string    `json:"client_ref,omitempty"`
 	// HoldTTLMS replaces the SKU's hold_ttl_ms for this order, unless it is 0.
 	HoldTTLMS int64 `json:"hold_ttl_ms,omitempty"`
 	// Ticket is the user's queue ticket, for a SKU with a queue.
@@ -23,7 +26,35 @@ type NewOrder struct {
 	Priority bool `json:"-"`
 }
 
-// BatchItem is one order of a batch. A batch ignores Priority.
+// NewLine is a requested line of a cart. Qty defaults to 1.
+type NewLine struct {
+	SKU string `json:"sku"`
+	Qty int64  `json:"qty,omitempty"`
+	// Ticket is the user's queue ticket for the SKU, or for one of its pools.
+	Ticket string `json:"ticket,omitempty"`
+	// Optional lets the order succeed without this line; see Order.Dropped.
+	Optional bool `json:"optional,omitempty"`
+}
+
+// Coordinator returns the SKU that scopes the order's idempotency key, which Outcome and Fence
+// need. For a cart, it is the first required SKU in byte order.
+func (o *NewOrder) Coordinator() string {
+	sku := o.SKU
+	for _, line := range o.Lines {
+		if !line.Optional && (sku == "" || line.SKU < sku) {
+			sku = line.SKU
+		}
+	}
+	return sku
+}
+
+// cartBody is the request of a cart. Its SKU hides that of the order, so that it can be absent.
+type cartBody struct {
+	NewOrder
+	SKU string `json:"sku,omitempty"`
+}
+
+// BatchItem is one order of a batch. A batch ignores Priority, and the server rejects Lines.
 type BatchItem struct {
 	Key string `json:"key"`
 	NewOrder
@@ -31,24 +62,29 @@ type BatchItem struct {
 
 // validUTF8 reports whether the order arrives unchanged; see checkUTF8.
 func (o *NewOrder) validUTF8() bool {
-	return utf8.ValidString(o.SKU) && utf8.ValidString(o.User) && utf8.ValidString(o.ClientRef)
+	return utf8.ValidString(o.SKU) && utf8.ValidString(o.User) && utf8.ValidString(o.ClientRef) && validLines(o.Lines)
+}
+
+func validLines(lines []NewLine) bool {
+	return !slices.ContainsFunc(lines, func(line NewLine) bool { return !utf8.ValidString(line.SKU) })
 }
 
 // maxTicketBytes exceeds the size of every valid ticket.
 const maxTicketBytes = 512
 
-// fitsGroup keeps oversized orders from failing the batch of other callers.
+// fitsGroup keeps carts and oversized orders from failing the batch of other callers.
 func fitsGroup(key string, o *NewOrder) bool {
-	return ValidKey(key) && len(o.SKU) <= MaxNameBytes && len(o.User) <= MaxUserBytes &&
+	return o.Lines == nil && ValidKey(key) && len(o.SKU) <= MaxNameBytes && len(o.User) <= MaxUserBytes &&
 		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes
 }
 
-// Order is the state of an order. ExpiresAt is nil in mode on_order.
+// Order is the state of an order. It always has Lines. SKU, Qty and ReturnedQty are set only if it
+// has exactly one line. ExpiresAt is nil in mode on_order.
 type Order struct {
 	ID          string     `json:"id"`
-	SKU         string     `json:"sku"`
+	SKU         string     `json:"sku,omitempty"`
 	User        string     `json:"user"`
-	Qty         int64      `json:"qty"`
+	Qty         int64      `json:"qty,omitempty"`
 	State       string     `json:"state"`
 	Mode        string     `json:"mode"`
 	ClientRef   string     `json:"client_ref,omitempty"`
@@ -59,6 +95,28 @@ type Order struct {
 	UpdatedAt   time.Time  `json:"updated_at"`
 	// AsOfIndex is the log index of the last change.
 	AsOfIndex uint64 `json:"as_of_index"`
+	// Revision starts at 1, and rises with every change of the lines.
+	Revision int64 `json:"revision"`
+	// Lines are sorted by SKU. They do not include pools.
+	Lines []Line `json:"lines"`
+	// Dropped has the optional lines that the placement or the latest change could not get.
+	Dropped []DroppedLine `json:"dropped,omitempty"`
+	// CartID is the order's ID if the order has ever had several SKUs. If it differs from ID, this
+	// is only the row of one SKU, and all calls except Client.Order need CartID.
+	CartID string `json:"cart_id,omitempty"`
+}
+
+// Line is the units of one SKU in an order.
+type Line struct {
+	SKU         string `json:"sku"`
+	Qty         int64  `json:"qty"`
+	ReturnedQty int64  `json:"returned_qty,omitempty"`
+}
+
+// DroppedLine is an optional line that was refused with the problem code Code.
+type DroppedLine struct {
+	SKU  string `json:"sku"`
+	Code string `json:"code"`
 }
 
 // Placed is an accepted order.
@@ -109,7 +167,12 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	if s.skip(`,"current_state":"`) {
 		current = s.text("")
 	}
-	o := &Order{
+	var one struct { // one allocation
+		order Order
+		lines [1]Line
+	}
+	o := &one.order
+	*o = Order{
 		ID: s.text(`,"order":{"id":"`), SKU: s.text(`,"sku":"`), User: s.text(`,"user":"`),
 		Qty: s.number(`,"qty":`), State: s.text(`,"state":"`), Mode: s.text(`,"mode":"`),
 	}
@@ -121,7 +184,10 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	}
 	o.CreatedAt, o.UpdatedAt = s.time(`,"created_at":"`, &s.created), s.time(`,"updated_at":"`, &s.created)
 	o.AsOfIndex = uint64(s.number(`,"as_of_index":`))
-	if s.failed || s.rest != "}}" {
+	o.Revision = s.number(`,"revision":`)
+	one.lines[0] = Line{SKU: s.text(`,"lines":[{"sku":"`), Qty: s.number(`,"qty":`)}
+	o.Lines = one.lines[:]
+	if s.failed || s.rest != "}]}}" {
 		return false
 	}
 	*r = BatchResult{Status: 201, Order: o, Replayed: replayed, CurrentState: current}

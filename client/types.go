@@ -2,11 +2,14 @@ package client
 
 import "time"
 
-// OrderPatch extends the deadline or lowers the quantity of an unpaid order. Zero fields are
-// ignored.
+// OrderPatch changes the lines or extends the deadline of an unpaid order. Zero fields are ignored.
 type OrderPatch struct {
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// Revision is the revision that Lines or Qty replaces. The default is 1.
+	Revision int64 `json:"revision,omitempty"`
+	// Lines are the complete new lines. Qty is the alternative for an order with one line.
+	Lines     []NewLine `json:"lines,omitzero"`
 	Qty       int64     `json:"qty,omitempty"`
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 
 // Payment is the final decision about a payment.
@@ -38,6 +41,8 @@ type Refund struct {
 // ReturnUnits describes a return. Qty 0 returns all remaining units. Discard removes the units from
 // the stock instead of putting them on sale again.
 type ReturnUnits struct {
+	// SKU selects a line. Without it, all lines are returned, and Qty needs an order with one line.
+	SKU     string
 	Qty     int64
 	Discard bool
 }

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -89,7 +90,7 @@ func TestPaymentsAfterRetention(t *testing.T) {
 	if k, err := s.SKU(ctx, "shoe"); err != nil || k.Available != 9 {
 		t.Errorf("the return did not restock: %+v, %v", k, err)
 	}
-	if p := s.pay(expired, "late", "too_late"); p.Order != (client.Order{ID: expired}) {
+	if p := s.pay(expired, "late", "too_late"); !reflect.DeepEqual(p.Order, client.Order{ID: expired}) {
 		t.Errorf("the order has more than its ID: %+v", p.Order)
 	}
 	for _, q := range []explain.Query{{Order: expired}, {SKU: "shoe", User: "bob"}, {SKU: "shoe", Key: "bob"}} {
