@@ -95,6 +95,8 @@ func (f *field) scan(s *scanner) (p *problem) {
 		*dst, p = f.scanTime(s)
 	case *stock.Mode:
 		*dst, p = f.scanMode(s)
+	case *stock.Pools:
+		*dst, p = f.scanPools(s)
 	case **stock.Time:
 		*dst = new(stock.Time)
 		**dst, p = f.scanTime(s)
@@ -144,6 +146,24 @@ func (f *field) scanMode(s *scanner) (stock.Mode, *problem) {
 		p = invalid(f.name, "must be hold, on_order or on_payment")
 	}
 	return mode, p
+}
+
+// scanPools reads the whole array even if a name is invalid, so that a batch can continue with its
+// next item.
+func (f *field) scanPools(s *scanner) (stock.Pools, *problem) {
+	var names []string
+	p := s.array(f.name, func() *problem {
+		s.skipSpace()
+		name, p := s.text(f.name)
+		if len(names) <= stock.MaxPools {
+			names = append(names, name)
+		}
+		return p
+	})
+	if p := cmp.Or(p, invalidIf(f.name, stock.CheckPools(names))); p != nil {
+		return "", p
+	}
+	return stock.PoolsOf(names...), nil
 }
 
 // scanTime returns the zero time for null, unless the field is nonzero.

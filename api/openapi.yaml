@@ -615,7 +615,7 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, public: false, shard: 1, leader: n1, as_of_index: 2}]}
+                 max_unpaid: 0, public: false, pools: [], shard: 1, leader: n1, as_of_index: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [no_leader, deadline_exceeded, degraded]
 
@@ -681,7 +681,7 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, public: false, shard: 1, leader: n1, as_of_index: 2}
+                 max_unpaid: 0, public: false, pools: [], shard: 1, leader: n1, as_of_index: 2}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_exists]
@@ -768,7 +768,7 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, public: false, shard: 1, leader: n1, as_of_index: 13}
+                 max_unpaid: 0, public: false, pools: [], shard: 1, leader: n1, as_of_index: 13}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_not_found, idempotency_key_reused, insufficient_stock, frozen]
@@ -1891,6 +1891,16 @@ components:
           type: boolean
           default: false
           description: The waiting-room listener serves the availability, without an API key.
+        pools: {$ref: '#/components/schemas/Pools'}
+    Pools:
+      type: array
+      maxItems: 4
+      uniqueItems: true
+      items: {$ref: '#/components/schemas/SkuName'}
+      description: >-
+        Other SKUs of which each ordered unit takes a unit too. They must exist first, be in mode
+        hold and have no pools. A SKU with pools must be in mode hold and cannot have
+        late_payment_ms. The list cannot be changed, and its order has no meaning.
     UpdateSku:
       description: See CreateSku. null clears a time and leaves any other field unchanged.
       type: object
@@ -1962,6 +1972,7 @@ components:
           $ref: '#/components/schemas/CountSku'
           description: Applied to an existing SKU. A new SKU only stores it as its last count.
         mode: {$ref: '#/components/schemas/Mode', description: Must match an existing SKU.}
+        pools: {$ref: '#/components/schemas/Pools', description: Must match an existing SKU.}
         hold_ttl_ms: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 31536000000}
         max_hold_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 31536000000}
         late_payment_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 315360000000}
@@ -2191,7 +2202,7 @@ components:
       required:
         [sku, stock, available, held, sold, mode, hold_ttl_ms, max_hold_ms, late_payment_ms,
          limit_per_user, max_qty, opens_at, closes_at, frozen, hot, queue, think_ms, max_unpaid,
-         public, sold_total, shortfall, counted_at, shard, leader, as_of_index]
+         public, pools, sold_total, shortfall, counted_at, shard, leader, as_of_index]
       properties:
         sku: {type: string}
         stock: {$ref: '#/components/schemas/Count'}
@@ -2215,6 +2226,7 @@ components:
         think_ms: {$ref: '#/components/schemas/Count'}
         max_unpaid: {$ref: '#/components/schemas/Count'}
         public: {type: boolean}
+        pools: {$ref: '#/components/schemas/Pools'}
         shard: {$ref: '#/components/schemas/Count'}
         leader: {type: string, description: Node ID. Empty if there is no leader.}
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
@@ -2788,6 +2800,7 @@ components:
         think_ms: {$ref: '#/components/schemas/Count'}
         max_unpaid: {$ref: '#/components/schemas/Count'}
         public: {type: boolean}
+        pools: {$ref: '#/components/schemas/Pools'}
     Explanation:
       type: object
       required: [verdict, summary, facts, refusals_since, unreachable, warnings]

@@ -76,7 +76,7 @@ func (s *fixture) compareDecoder(c *contract, name, body string) error {
 }
 
 // beyondSchema matches the rules that JSON Schema cannot express.
-var beyondSchema = regexp.MustCompile("decimal point|after opens_at|or hold_ttl_ms to|years 1970|requires limit_per_user|in mode on_payment")
+var beyondSchema = regexp.MustCompile("decimal point|after opens_at|or hold_ttl_ms to|years 1970|requires limit_per_user|in mode on_payment|requires mode hold|with late_payment_ms|the SKU itself")
 
 func operationsWithBody(t *testing.T) []operation {
 	return slices.DeleteFunc(servedOperations(t), func(op operation) bool { return op.body() == nil })

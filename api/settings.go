@@ -47,6 +47,9 @@ func appendSettings(b []byte, spec *stock.Spec) []byte {
 			b = nullableTimeField(b, s.Name, *v)
 		case *stock.Mode:
 			b = constField(b, s.Name, v.String())
+		case *stock.Pools:
+			b = append(append(append(b, `,"`...), s.Name...), `":`...)
+			b = appendArray(b, v.Names(), func(b []byte, name *string) []byte { return appendString(b, *name) })
 		default:
 			panic("api: unsupported type of setting " + s.Name)
 		}

@@ -44,17 +44,17 @@ func TestOpenAPIHasEverySetting(t *testing.T) {
 
 // The fuzz tests compare the decoders with hand-written references, but rarely guess a new name.
 func TestReferenceDecodersHaveEverySetting(t *testing.T) {
-	want := stocktest.EverySetting("cup")
-	members := settingsOf(t, want)
 	for _, s := range stock.SKUSettings() {
+		want := stocktest.ExampleOf(s, "cup")
+		members := settingsOf(t, want)
+		members["stock"] = want.Stock
+		if got, refused := refCreate(appendValue(nil, members)); refused != nil || got != want {
+			t.Errorf("refCreate returns %+v, %+v; want %+v", got, refused, want)
+		}
 		patch, refused := refPatch(appendValue(nil, jsonObject{s.Name: members[s.Name]}))
 		if decoded := refused == nil && patch != (stock.Patch{}); decoded != s.Mutable() {
 			t.Errorf("refPatch decodes %s: %v, want %v", s.Name, decoded, s.Mutable())
 		}
-	}
-	members["stock"] = want.Stock
-	if got, refused := refCreate(appendValue(nil, members)); refused != nil || got != want {
-		t.Errorf("refCreate returns %+v, %+v; want %+v", got, refused, want)
 	}
 }
 
@@ -72,11 +72,10 @@ func through(t *testing.T, typed any, members jsonObject) (kept jsonObject) {
 
 // The client does not import the table of settings, so its types are written by hand.
 func TestClientHasEverySetting(t *testing.T) {
-	members := settingsOf(t, stocktest.EverySetting("shoe"))
 	for _, typed := range []any{new(client.SKUSpec), new(client.SKUPatch), new(client.SKU)} {
-		kept := through(t, typed, members)
 		_, isPatch := typed.(*client.SKUPatch)
 		for _, s := range stock.SKUSettings() {
+			kept := through(t, typed, settingsOf(t, stocktest.ExampleOf(s, "shoe")))
 			if want := !isPatch || s.Mutable(); (kept[s.Name] != nil) != want {
 				t.Errorf("%T has %s: %v, want %v", typed, s.Name, !want, want)
 			}
@@ -103,7 +102,7 @@ func TestEverySettingIsCreatedPatchedAndRead(t *testing.T) {
 		"PATCH": s.want(s.admin("PATCH /v1/skus/hat", body(mutable)), 200, ""),
 	} {
 		for name := range want {
-			if got[name] != want[name] {
+			if !reflect.DeepEqual(got[name], want[name]) {
 				t.Errorf("%s: %s is %v, want %v", call, name, got[name], want[name])
 			}
 		}

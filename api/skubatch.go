@@ -142,6 +142,7 @@ func decodeSKUBatch(body []byte) ([]skuItem, *problem) {
 type skuItemDecoder struct {
 	item        skuItem
 	stock       int64
+	pools       stock.Pools
 	count       stock.Count
 	fields      []field
 	countFields []field
@@ -153,6 +154,8 @@ const (
 	itemSKU = iota
 	itemStock
 	itemCount
+	itemMode
+	itemPools
 )
 
 func newSKUItemDecoder() *skuItemDecoder {
@@ -162,11 +165,13 @@ func newSKUItemDecoder() *skuItemDecoder {
 		itemSKU:   {name: "sku", dst: &d.item.SKU},
 		itemStock: {name: "stock", dst: &d.stock, max: stock.MaxStock},
 		itemCount: {name: "count"},
+		itemMode:  {name: "mode", dst: &d.item.Mode},
+		itemPools: {name: "pools", dst: &d.pools},
 	}
 	for _, s := range stock.SKUSettings() {
-		// The mode is the only setting that a patch lacks.
-		dst := cmp.Or[any](s.InPatch(&d.item.Patch), &d.item.Mode)
-		d.fields = append(d.fields, field{name: s.Name, dst: dst, min: s.Min, max: s.Max})
+		if s.Mutable() {
+			d.fields = append(d.fields, field{name: s.Name, dst: s.InPatch(&d.item.Patch), min: s.Min, max: s.Max})
+		}
 	}
 	d.names = fieldNames(d.fields)
 	return d
@@ -191,6 +196,9 @@ func (d *skuItemDecoder) scan(s *scanner) (skuItem, *problem) {
 	if seen.has(itemStock) {
 		item.Stock = new(d.stock)
 	}
+	if seen.has(itemPools) {
+		item.Pools = new(d.pools)
+	}
 	if seen.has(itemCount) {
 		item.Count = new(d.count)
 	}
@@ -211,7 +219,7 @@ func (d *skuItemDecoder) scanCount(s *scanner) *problem {
 	return p
 }
 
-// scanValue rejects only the item if a number or a string has the right type, but is invalid.
+// scanValue rejects only the item if a value has the right type, but is invalid.
 func (d *skuItemDecoder) scanValue(s *scanner, f *field, parent string) *problem {
 	start, first := s.i, s.peek()
 	p := f.scan(s)
@@ -220,7 +228,8 @@ func (d *skuItemDecoder) scanValue(s *scanner, f *field, parent string) *problem
 	}
 	scalar := first == '"' || first == '-' || first >= '0' && first <= '9'
 	fraction := s.peek() == '.' || s.peek() == 'e' || s.peek() == 'E'
-	if !scalar || s.i == start || fraction {
+	wholeArray := first == '[' && s.b[s.i-1] == ']'
+	if !scalar && !wholeArray || s.i == start || fraction {
 		return p
 	}
 	if parent != "" {

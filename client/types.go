@@ -119,6 +119,8 @@ type SKUSpec struct {
 	ThinkMS       int64      `json:"think_ms,omitempty"`
 	MaxUnpaid     int64      `json:"max_unpaid,omitempty"`
 	Public        bool       `json:"public,omitempty"`
+	// Pools are up to four existing SKUs of which each ordered unit takes a unit too.
+	Pools []string `json:"pools,omitempty"`
 }
 
 // SKUPatch changes the non-nil settings. ClearOpensAt and ClearClosesAt remove a time.
@@ -186,6 +188,7 @@ type SKU struct {
 	ThinkMS       int64      `json:"think_ms"`
 	MaxUnpaid     int64      `json:"max_unpaid"`
 	Public        bool       `json:"public"`
+	Pools         []string   `json:"pools"`
 	Shard         uint32     `json:"shard"`
 	// Leader is a node ID, or "" if the shard has no leader.
 	Leader    string `json:"leader"`

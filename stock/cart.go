@@ -17,7 +17,6 @@ import (
 	"cmp"
 	"math"
 	"slices"
-	"strings"
 )
 
 const (
@@ -35,23 +34,6 @@ const (
 	// maxCartBytes exceeds the largest encoded cart.
 	maxCartBytes = 160 << 10
 )
-
-// Pools lists the SKUs that a SKU draws from. It is one string, so that a Spec is comparable.
-type Pools string
-
-// poolSeparator cannot occur in a name.
-const poolSeparator = "\n"
-
-// PoolsOf returns the list of the given valid SKU names.
-func PoolsOf(names ...string) Pools { return Pools(strings.Join(names, poolSeparator)) }
-
-// Names is the inverse of PoolsOf.
-func (p Pools) Names() []string {
-	if p == "" {
-		return nil
-	}
-	return strings.Split(string(p), poolSeparator)
-}
 
 // Address names one ledger. With its number, it never reaches a SKU that was created again.
 type Address struct {

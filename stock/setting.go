@@ -12,7 +12,7 @@ import (
 // SKUSetting is a row of the table of a SKU's settings.
 //
 // The Go type of its field selects its form in the log, in JSON, in SQL and on the command line:
-// int64, int32, bool, Time or Mode. Each of those places has one switch over these types.
+// int64, int32, bool, Time, Mode or Pools. Each of those places has one switch over these types.
 type SKUSetting struct {
 	// Name is the member in JSON and the column in SQL. The name of a duration ends in _ms.
 	Name string
@@ -149,6 +149,8 @@ func (c *Codec) setting(field any) {
 		c.Time(v)
 	case *Mode:
 		Uint(c, v, math.MaxUint8)
+	case *Pools:
+		c.Text((*string)(v), maxPoolsBytes)
 	default:
 		panic(fmt.Sprintf("stock: a setting has the unsupported type %T", field))
 	}
@@ -307,7 +309,11 @@ func (d *digest) spec(s *Spec) {
 	d.texts(s.SKU)
 	d.ints(s.Stock, int64(n))
 	for _, setting := range skuSettings[:n] {
-		d.ints(settingNumber(setting.In(s)))
+		if pools, ok := setting.In(s).(*Pools); ok {
+			d.texts(string(*pools))
+		} else {
+			d.ints(settingNumber(setting.In(s)))
+		}
 	}
 }
 

@@ -131,6 +131,12 @@ var skuSettings = []*SKUSetting{
 		Help:  "show the availability to browsers, without an API key, on the waiting-room listener",
 		field: mutable(func(s *Spec) *bool { return &s.Public }, func(p *Patch) **bool { return &p.Public }),
 	},
+	{
+		Name:  "pools",
+		Help:  "up to 4 other SKUs of which each ordered unit takes a unit too; they must exist first",
+		field: poolsField{immutable(func(s *Spec) *Pools { return &s.Pools })},
+		check: checkPools,
+	},
 }
 
 func checkMode(s *Spec) string {

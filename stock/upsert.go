@@ -16,6 +16,8 @@ type Upsert struct {
 	Stock *int64
 	// Mode is the mode of a new SKU, and must match that of an existing SKU. Zero omits it.
 	Mode Mode
+	// Pools is like Mode. nil omits it.
+	Pools *Pools
 	// Patch has the other settings. A new SKU gets the defaults for the rest.
 	Patch Patch
 	// Count is optional. A new SKU only stores it as its last count.
@@ -48,12 +50,15 @@ func (*Upsert) Kind() Kind { return KindUpsert }
 func (c *Upsert) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Upsert) fields(codec *Codec) {
-	codec.keyed(KindUpsert, &c.Meta, 6)
+	codec.keyed(KindUpsert, &c.Meta, 7)
 	codec.Text(&c.SKU, MaxNameBytes)
 	if present(codec, &c.Stock) {
 		codec.Int(c.Stock)
 	}
 	codec.setting(&c.Mode)
+	if present(codec, &c.Pools) {
+		codec.setting(c.Pools)
+	}
 	codec.patch(&c.Patch)
 	if present(codec, &c.Count) {
 		codec.count(c.Count)
@@ -82,6 +87,9 @@ func (c *Upsert) planCreation(b *Book, now Time) (Spec, Outcome) {
 	}
 	spec := c.Patch.applyTo(DefaultSpec(c.SKU))
 	spec.Stock, spec.Mode = *c.Stock, cmp.Or(c.Mode, spec.Mode)
+	if c.Pools != nil {
+		spec.Pools = *c.Pools
+	}
 	out := b.checkCreation(c, &spec, now)
 	if out.Code == 0 && c.Count != nil {
 		out = c.Count.check(now)
@@ -108,6 +116,8 @@ func (c *Upsert) plan(l *Ledger, now Time) upsertPlan {
 		return upsertPlan{out: refuse(Frozen)}
 	case c.Mode != 0 && c.Mode != l.spec.Mode:
 		return upsertPlan{out: refuseWith(SKUExists, Detail{Differs: []string{"mode"}})}
+	case c.Pools != nil && !c.Pools.sameAs(l.spec.Pools):
+		return upsertPlan{out: refuseWith(SKUExists, Detail{Differs: []string{"pools"}})}
 	}
 	next, refusal := l.patched(&c.Patch)
 	if refusal.Code != 0 {

@@ -197,7 +197,7 @@ func importEverySetting(t *testing.T, node importer, c *client.Client) {
 		if s.IsDuration() {
 			value += "ms"
 		}
-		if s.Name != "hot" {
+		if s.Name != "hot" && s.Name != "pools" {
 			flags = append(flags, "--"+s.Flag()+"="+value)
 		}
 	}
@@ -212,7 +212,7 @@ func importEverySetting(t *testing.T, node importer, c *client.Client) {
 	}
 	for _, sku := range page.SKUs[1:] {
 		for _, s := range stock.SKUSettings() {
-			if got, want := sku[s.Name], page.SKUs[0][s.Name]; got != want {
+			if got, want := sku[s.Name], page.SKUs[0][s.Name]; !reflect.DeepEqual(got, want) {
 				t.Errorf("%s has %s %v, want %v", sku["sku"], s.Name, got, want)
 			}
 		}

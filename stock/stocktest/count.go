@@ -23,6 +23,7 @@ func (o *Oracle) upsert(at stock.Position, c *stock.Upsert) stock.Outcome {
 
 func (o *Oracle) upsertNew(at stock.Position, c *stock.Upsert) stock.Outcome {
 	defaults := stock.Spec{SKU: c.SKU, Stock: *c.Stock, Mode: cmp.Or(c.Mode, stock.ModeHold), HoldTTLMS: 600_000, MaxQty: 1}
+	set(&defaults.Pools, c.Pools)
 	spec, no := patched(defaults, &c.Patch, o.settings.RetentionMS)
 	switch {
 	case late(&c.Meta, at.Now):
@@ -53,6 +54,8 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *stock.Upsert) stoc
 		return refuse(stock.Frozen)
 	case c.Mode != 0 && c.Mode != s.row.Mode:
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: []string{"mode"}})
+	case c.Pools != nil && !samePools(*c.Pools, s.row.Pools):
+		return refuseWith(stock.SKUExists, stock.Detail{Differs: []string{"pools"}})
 	case no.Code != 0:
 		return no
 	}

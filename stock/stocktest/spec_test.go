@@ -15,13 +15,14 @@ func valueOf(s *stock.SKUSetting, spec stock.Spec) reflect.Value {
 
 // The oracle is written by hand, so a new row of the table of settings is missing there at first.
 func TestOracleHasEverySetting(t *testing.T) {
-	example, defaults := stocktest.EverySetting("tea"), stock.DefaultSpec("tea")
+	defaults := stock.DefaultSpec("tea")
 	defaults.LimitPerUser = 1 // a queue needs a limit
-	if field, reason := example.Check(); field != "" {
-		t.Fatalf("EverySetting: %s %s", field, reason)
-	}
 	for _, s := range stock.SKUSettings() {
 		t.Run(s.Name, func(t *testing.T) {
+			example := stocktest.ExampleOf(s, "tea")
+			if field, reason := example.Check(); field != "" {
+				t.Fatalf("ExampleOf: %s %s", field, reason)
+			}
 			value := valueOf(s, example)
 			if value.Equal(valueOf(s, stock.DefaultSpec("tea"))) {
 				t.Fatal("EverySetting leaves it at its default")

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast/client"
+	"holdfast/cmd/holdfast/skucsv"
 	"holdfast/stock"
 )
 
@@ -41,6 +42,9 @@ func addSettingFlag(f *pflag.FlagSet, s *stock.SKUSetting, defaults *stock.Spec)
 	case *stock.Mode:
 		text := f.String(s.Flag(), initial.String(), s.Help)
 		return settingFlag{s, func() (any, error) { return *text, nil }}
+	case *stock.Pools:
+		names := f.StringSlice(s.Flag(), []string{}, s.Help)
+		return settingFlag{s, func() (any, error) { return *names, nil }}
 	}
 	panic("cli: unsupported type of setting " + s.Name)
 }
@@ -125,7 +129,10 @@ func otherSettings(s client.SKU) (table, error) {
 	var cells []any
 	for _, setting := range stock.SKUSettings() {
 		value := members[setting.Name]
-		if inSKUTable[setting.Name] || value == nil || value == false || value == json.Number("0") {
+		if names, ok := value.([]any); ok {
+			value = skucsv.JoinNames(names)
+		}
+		if inSKUTable[setting.Name] || value == nil || value == "" || value == false || value == json.Number("0") {
 			continue
 		}
 		if n, ok := value.(json.Number); ok && setting.IsDuration() {

@@ -23,6 +23,9 @@ func exampleOf(s *stock.SKUSetting, spec stock.Spec) (argument, member, cell str
 		return text, text, "yes"
 	case *stock.Mode:
 		return text, `"` + text + `"`, text
+	case *stock.Pools:
+		text = strings.Join(v.Names(), ",")
+		return text, `["` + strings.Join(v.Names(), `","`) + `"]`, text
 	case *stock.Time:
 		text = v.Std().Format(time.RFC3339Nano)
 		return text, `"` + text + `"`, showTime(new(v.Std()))
@@ -49,7 +52,7 @@ func TestEverySettingHasAFlagAndIsShown(t *testing.T) {
 	defer server.Close()
 	for _, s := range stock.SKUSettings() {
 		t.Run(s.Name, func(t *testing.T) {
-			argument, member, cell := exampleOf(s, stocktest.EverySetting("shoe"))
+			argument, member, cell := exampleOf(s, stocktest.ExampleOf(s, "shoe"))
 			given := []string{"shoe", "--admin-addr", server.URL, "--" + s.Flag() + "=" + argument}
 			check := func(members int, command ...string) {
 				code, out, errs := run(nil, append(command, given...)...)

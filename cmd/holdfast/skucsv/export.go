@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strings"
 
 	"holdfast/stock"
 )
@@ -61,6 +62,9 @@ func (e *Export) WriteCSV(out io.Writer) error {
 	for _, row := range e.rows {
 		record := make([]string, len(row))
 		for i, value := range row {
+			if names, ok := value.([]any); ok {
+				value = JoinNames(names)
+			}
 			if value != nil {
 				record[i] = fmt.Sprint(value)
 			}
@@ -68,6 +72,20 @@ func (e *Export) WriteCSV(out io.Writer) error {
 		records = append(records, record)
 	}
 	return csv.NewWriter(out).WriteAll(records)
+}
+
+// JoinNames returns a JSON array of names as the text of a cell or a flag, such as stalls,venue. It
+// quotes a name as CSV does, if it would otherwise be split or trimmed.
+func JoinNames(names []any) string {
+	texts := make([]string, len(names))
+	for i, name := range names {
+		text := fmt.Sprint(name)
+		if strings.ContainsAny(text, `,"`) || strings.TrimSpace(text) != text {
+			text = `"` + strings.ReplaceAll(text, `"`, `""`) + `"`
+		}
+		texts[i] = text
+	}
+	return strings.Join(texts, ",")
 }
 
 // Objects returns each row as a JSON object, with the columns as its members.

@@ -10,6 +10,7 @@
 package skucsv
 
 import (
+	"encoding/csv"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -254,8 +255,25 @@ func parseSetting(s *stock.SKUSetting, text string) (any, error) {
 			return nil, invalid("hold, on_order or on_payment")
 		}
 		return text, nil
+	case *stock.Pools:
+		names, ok := splitNames(text)
+		if !ok {
+			return nil, invalid("names that are separated by commas")
+		}
+		return names, nil
 	}
 	panic("skucsv: unsupported type of setting " + s.Name)
+}
+
+// splitNames is the inverse of JoinNames.
+func splitNames(cell string) (names []string, ok bool) {
+	reader := csv.NewReader(strings.NewReader(cell))
+	reader.TrimLeadingSpace = true
+	records, err := reader.ReadAll()
+	if err != nil || len(records) != 1 {
+		return nil, false
+	}
+	return records[0], true
 }
 
 // Padded returns the items whose names begin or end with a space. The API accepts such names, so
