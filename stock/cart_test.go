@@ -1,0 +1,176 @@
+package stock
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+)
+
+// entryNode runs the steps of carts on one shard without faults. TestCarts adds the faults.
+type entryNode struct {
+	testing.TB
+	book  *Book
+	apply func(Time, Command) Outcome
+	now   Time
+}
+
+// quantities maps the SKUs of an order to their units.
+type quantities map[string]int64
+
+func newEntryNode(t testing.TB, stock quantities) *entryNode {
+	n := &entryNode{TB: t, now: 1}
+	n.book, n.apply = shard(t)
+	for _, sku := range slices.Sorted(maps.Keys(stock)) {
+		n.want(create(sku, stock[sku]), OK)
+	}
+	return n
+}
+
+func (n *entryNode) ledger(sku string) *Ledger { return n.book.byName[sku].ledger }
+
+// send takes a request through admission and the log.
+func (n *entryNode) send(r Request) Outcome {
+	if l := n.book.Owner(r).Ledger; l != nil {
+		if action, out := new(Admission).Admit(l, n.now, &Flight{Req: r}); action == Reply {
+			return out
+		}
+	}
+	return n.apply(n.now, r.(Command))
+}
+
+func (n *entryNode) want(r Request, code Code) Outcome {
+	out := n.send(r)
+	if out.Code != code {
+		n.Helper()
+		n.Fatalf("%T %+v: %v %+v, want %v", r, r, out.Code, out.Detail, code)
+	}
+	return out
+}
+
+// plan is step 1, without the refusals.
+func (n *entryNode) plan(lines quantities) (p Plan) {
+	for _, sku := range slices.Sorted(maps.Keys(lines)) {
+		p.Parts = append(p.Parts, Part{Address: n.ledger(sku).address(), Qty: lines[sku]})
+	}
+	return p
+}
+
+func (n *entryNode) placement(user, key string, lines quantities) *BeginPlace {
+	p := n.plan(lines)
+	p.HoldTTLMS, p.MaxHoldMS = 60_000, 120_000
+	return &BeginPlace{Meta: Meta{Key: key}, SKU: p.Parts[0].SKU, User: user, Plan: p}
+}
+
+func (n *entryNode) change(id OrderID, revision int64, lines quantities) *BeginChange {
+	return &BeginChange{Meta: Meta{Key: fmt.Sprint(id, revision, lines)}, Order: id, Revision: revision, Plan: n.plan(lines)}
+}
+
+// run sends a command and the steps that follow it, and returns the outcome of the last decision.
+func (n *entryNode) run(c Command, user string) Outcome {
+	out := n.send(c)
+	if t := out.Transaction; t != nil {
+		commit := true
+		for _, voter := range t.Voters {
+			commit = n.send(t.Prepare(voter, user, nil)).Code == OK && commit
+		}
+		out = n.send(t.Decide(commit))
+	}
+	if d := out.Decision; d != nil {
+		for _, to := range d.To {
+			n.want(d.Resolve(to), OK)
+		}
+		n.want(d.Done(), OK)
+	}
+	return out
+}
+
+// wantBalances compares "available/held/sold" of all SKUs, also in a copy from a snapshot.
+func (n *entryNode) wantBalances(want ...string) {
+	n.Helper()
+	var snapshot bytes.Buffer
+	if _, err := n.book.Cut().WriteTo(&snapshot); err != nil {
+		n.Fatal(err)
+	}
+	restored, err := ReadSnapshot(&snapshot)
+	if err != nil || restored.Hash() != n.book.Hash() {
+		n.Fatalf("the snapshot restores another state: %v", err)
+	}
+	var got []string
+	restored.Each(func(l *Ledger) { got = append(got, fmt.Sprintf("%d/%d/%d", l.available, l.held, l.sold)) })
+	if !slices.Equal(got, want) {
+		n.Fatalf("balances %v, want %v", got, want)
+	}
+}
+
+func TestCartFromPlacementToReturn(t *testing.T) {
+	t.Parallel()
+	n := newEntryNode(t, quantities{"cap": 5, "shoe": 5, "sock": 1})
+	if out := n.run(n.placement("ann", "k", quantities{"cap": 1, "shoe": 1, "sock": 2}), "ann"); out.Code != Aborted {
+		t.Fatalf("a cart with a short line: %v", out.Code)
+	}
+	n.wantBalances("5/0/0", "5/0/0", "1/0/0")
+
+	placement := n.placement("ann", "k", quantities{"cap": 1, "shoe": 2})
+	n.want(placement, OK)
+	n.wantBalances("4/1/0", "5/0/0", "1/0/0")
+	id := n.run(placement, "ann").Order.ID // The duplicate joins the transaction.
+	n.wantBalances("4/1/0", "3/2/0", "1/0/0")
+
+	n.run(n.change(id, 1, quantities{"shoe": 6}), "ann")
+	n.wantBalances("4/1/0", "3/2/0", "1/0/0")
+	n.run(n.change(id, 1, quantities{"shoe": 5, "sock": 1}), "ann")
+	n.wantBalances("5/0/0", "0/5/0", "0/1/0")
+
+	if out := n.run(&Pay{Order: id, PaymentID: "old", Revision: 1}, ""); out.Refund == nil || out.Refund.Reason != RefundChanged {
+		t.Fatalf("a payment for the first revision: %+v", out)
+	}
+	n.run(&Pay{Order: id, PaymentID: "new", Revision: 2}, "")
+	n.wantBalances("5/0/0", "0/0/5", "0/0/1")
+
+	n.run(&Return{Meta: Meta{Key: "r1"}, Order: id, SKU: "shoe", Qty: 2}, "")
+	n.wantBalances("5/0/0", "0/0/3", "0/0/1")
+	if out := n.run(&Return{Meta: Meta{Key: "r2"}, Order: id, Restock: true}, ""); out.Order.State != StateReturned {
+		t.Fatalf("after the return of all lines: %+v", out.Order)
+	}
+	n.wantBalances("5/0/0", "3/0/0", "1/0/0")
+}
+
+func TestChangeByRevision(t *testing.T) {
+	t.Parallel()
+	n := newEntryNode(t, quantities{"shoe": 10})
+	placement := order("shoe", "ann", "k", 3)
+	id := n.want(placement, OK).Order.ID
+	wantOrder := func(o *Order, qty, revision int64) {
+		t.Helper()
+		if o.ID != id || o.Qty != qty || o.Link() != (Link{Rows: 1, Revision: revision}) {
+			t.Fatalf("%+v %+v, want %d units in revision %d", o, o.Link(), qty, revision)
+		}
+	}
+	toSeven := n.change(id, 1, quantities{"shoe": 7})
+	wantOrder(n.want(toSeven, OK).Order, 7, 2)
+	wantOrder(n.want(toSeven, OK).Order, 7, 2)
+	n.wantBalances("3/7/0")
+
+	if d := n.want(n.change(id, 2, quantities{"shoe": 11}), InsufficientStock).Detail; d.Available != 3 || d.SKU != "shoe" {
+		t.Errorf("11 of 10 units: %+v", d)
+	}
+	wantOrder(n.want(&GetOrder{Order: id}, OK).Order, 7, 2)
+	n.wantBalances("3/7/0")
+
+	toTen := n.change(id, 2, quantities{"shoe": 10})
+	n.want(&Check{SKU: "shoe", Ask: Ask{Order: id, User: "ann", Qty: 10}}, OK)
+	wantOrder(n.want(toTen, OK).Order, 10, 3)
+	wantOrder(n.want(n.change(id, 3, quantities{"shoe": 2}), OK).Order, 2, 4)
+	for _, old := range []Command{toSeven, toTen} {
+		for _, out := range []Outcome{n.send(old), n.apply(n.now, old)} {
+			if out.Code != RevisionMismatch || out.Detail.Revision != 4 {
+				t.Errorf("the duplicate %+v: %v %+v", old, out.Code, out.Detail)
+			}
+		}
+	}
+	wantOrder(n.want(placement, OK).Order, 3, 1)
+	wantOrder(n.want(&GetOrder{Order: id}, OK).Order, 2, 4)
+	n.wantBalances("8/2/0")
+}
