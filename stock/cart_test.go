@@ -19,6 +19,14 @@ type entryNode struct {
 // quantities maps the SKUs of an order to their units.
 type quantities map[string]int64
 
+// changeQty returns the change of a single order.
+func changeQty(id OrderID, sku string, revision, qty int64) *BeginChange {
+	return &BeginChange{
+		Meta: Meta{Key: fmt.Sprint(id, revision, qty)}, Order: id, Revision: revision,
+		Plan: Plan{Contents: Contents{Parts: []Part{{Address: Address{sku, id.SKU}, Qty: qty}}}},
+	}
+}
+
 func newEntryNode(t testing.TB, stock quantities) *entryNode {
 	n := &entryNode{TB: t, now: 1}
 	n.book, n.apply = shard(t)

@@ -90,7 +90,7 @@ func TestReturnedUnitsLowerTheShortfallFirst(t *testing.T) {
 	w.do(&Confirm{Order: paid, PaymentID: "p"})
 	w.has(0, 5, 2, 7)
 	w.do(&Cancel{Order: cancelled})
-	w.do(&Amend{Order: lowered, Qty: 2})
+	w.do(changeQty(lowered, "tea", 1, 2))
 	w.do(&Return{Order: paid, Qty: 1})
 	w.has(0, 2, 1, 4)
 	w.do(&Return{Order: paid, Qty: 1, Restock: true})

@@ -41,8 +41,11 @@ func fill(v reflect.Value, last *int64) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			fill(v.Field(i), last)
+			if v.Type().Field(i).Name != "Refused" { // Only the entry node has this list.
+				fill(v.Field(i), last)
+			}
 		}
+		MakeValid(v.Addr().Interface())
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
 		fill(v.Elem(), last)
@@ -54,10 +57,12 @@ func fill(v reflect.Value, last *int64) {
 		v.SetString(strings.Repeat("x", int(*last%40)) + "é")
 	case reflect.Bool:
 		v.SetBool(true)
-	case reflect.Int32:
+	case reflect.Int32, reflect.Int:
 		v.SetInt(-*last)
 	case reflect.Int64:
 		v.SetInt(-1 << (*last % 60))
+	case reflect.Uint8:
+		v.SetUint(uint64(*last % MaxParts))
 	default:
 		v.SetUint(uint64(*last))
 	}
@@ -381,11 +386,11 @@ func commandAndValues(k Kind, m Meta, sku, text string, qty int64, id OrderID) (
 	case KindPlace:
 		return &Place{Meta: m, SKU: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, text, qty, text, int64(0), nil)
 	case KindConfirm:
-		return &Confirm{Meta: m, Order: id, PaymentID: text}, append(values, order, text)
+		return &Confirm{Meta: m, Order: id, PaymentID: text, Revision: qty}, append(values, order, text, qty)
 	case KindCancel:
 		return &Cancel{Meta: m, Order: id, Reason: text}, append(values, order, text)
 	case KindReturn:
-		return &Return{Meta: m, Order: id, Qty: qty, Restock: m.Retry}, append(values, order, qty, m.Retry)
+		return &Return{Meta: m, Order: id, SKU: sku, Qty: qty, Restock: m.Retry}, append(values, order, sku, qty, m.Retry)
 	case KindFence:
 		return &Fence{Meta: m, SKU: sku}, append(values, sku)
 	}

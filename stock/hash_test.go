@@ -16,7 +16,9 @@ func populate(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			populate(v.Field(i))
+			if v.Type().Field(i).Tag.Get("msgpack") != "-" {
+				populate(v.Field(i))
+			}
 		}
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
@@ -30,7 +32,7 @@ func populate(v reflect.Value) {
 		v.SetString("text")
 	case reflect.Bool:
 		v.SetBool(true)
-	case reflect.Int64, reflect.Int32:
+	case reflect.Int64, reflect.Int32, reflect.Int:
 		v.SetInt(5)
 	default:
 		v.SetUint(5)
@@ -69,7 +71,7 @@ func flips(v reflect.Value, name string, changed func(name string)) {
 		v.SetBool(false)
 		changed(name)
 		v.SetBool(true)
-	case reflect.Int64, reflect.Int32:
+	case reflect.Int64, reflect.Int32, reflect.Int:
 		v.SetInt(4)
 		changed(name)
 		v.SetInt(5)
@@ -136,7 +138,7 @@ func TestHashCoversUsersAndReturns(t *testing.T) {
 		func(*returnRecord) {}, func(r *returnRecord) { r.key = "l" }, func(r *returnRecord) { r.caller++ }, func(r *returnRecord) { r.restock = true },
 		func(r *returnRecord) { r.paid = true }, func(r *returnRecord) { r.state = StateConfirmed }, func(r *returnRecord) { r.qty++ },
 		func(r *returnRecord) { r.counter++ }, func(r *returnRecord) { r.previous++ }, func(r *returnRecord) { r.total++ }, func(r *returnRecord) { r.at++ },
-		func(r *returnRecord) { r.version++ },
+		func(r *returnRecord) { r.version++ }, func(r *returnRecord) { r.sku = "s" }, func(r *returnRecord) { r.totals = "s" },
 	}
 	distinct(t, "user", users, user, reflect.TypeFor[userRow]().NumField()+1)
 	distinct(t, "return", returns, back, reflect.TypeFor[returnRecord]().NumField()+1)
@@ -346,7 +348,7 @@ func TestLevel(t *testing.T) {
 
 // Replicas of different versions compare this hash, so it may change only with a new level.
 func TestGoldenStateHash(t *testing.T) {
-	if got := everyState(t, 300).Hash(); got != 0x103c54126dfbdb0c {
+	if got := everyState(t, 300).Hash(); got != 0x770ba22cb8f23c12 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

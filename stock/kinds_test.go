@@ -41,6 +41,7 @@ func fillDistinct(v reflect.Value, last *int) {
 				fillDistinct(v.Field(i), last)
 			}
 		}
+		stock.MakeValid(v.Addr().Interface())
 		return
 	case v.Kind() == reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))

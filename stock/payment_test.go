@@ -66,29 +66,32 @@ func TestChangeHeldOrder(t *testing.T) {
 	place := order("tea", "ann", "k", 5)
 	first := *s.want(100, place, OK).Order
 	id := first.ID
-	delayed := &Amend{Order: id, ExpiresAt: 1500, Qty: 4}
+	delayed, lower, tooLong := &Amend{Order: id, ExpiresAt: 1500}, changeQty(id, "tea", 1, 2), changeQty(id, "tea", 2, 1)
+	lower.ExpiresAt, tooLong.ExpiresAt = 3100, 3101
 	s.want(200, delayed, OK)
-	last := *s.want(300, &Amend{Order: id, ExpiresAt: 3100, Qty: 2}, OK).Order
+	last := *s.want(300, lower, OK).Order
 	if last.Qty != 2 || last.ExpiresAt != 3100 || s.available != 7 || s.held != 2 || s.used("ann") != 2 {
 		t.Fatalf("%+v of %+v", last, s.View())
 	}
 	if got := s.Expiring(300); got != [ExpiringSeconds]int64{3: 2} {
 		t.Errorf("expiring units by second: %v", got)
 	}
-	s.want(400, &Amend{Order: id, ExpiresAt: 3101, Qty: 1}, HoldAboveMax)
+	s.want(400, &Amend{Order: id, ExpiresAt: 3101}, HoldAboveMax)
+	s.want(400, tooLong, HoldAboveMax)
 	s.want(400, &Place{Meta: Meta{Key: "long"}, SKU: "tea", User: "bob", Qty: 1, HoldTTLMS: 3001}, HoldAboveMax)
 	s.want(400, &Update{SKU: "tea", Patch: Patch{MaxHoldMS: new(int64(0))}}, OK)
-	if got := *s.want(500, delayed, OK).Order; got != last || s.available != 7 {
+	if got := *s.want(500, delayed, OK).Order; !reflect.DeepEqual(got, last) || s.available != 7 {
 		t.Errorf("a delayed duplicate made the order %+v", got)
 	}
-	if got := *s.want(500, place, OK).Order; got != first {
+	first.Cart = &Cart{first.Link(), Contents{Parts: first.Parts()}}
+	if got := *s.want(500, place, OK).Order; !reflect.DeepEqual(got, first) {
 		t.Errorf("a retried placement returned %+v, want %+v", got, first)
 	}
 	s.want(3099, &Expire{SKU: "tea"}, OK)
 	if at, _ := s.book.NextDue(); at != 3100 || s.held != 2 {
 		t.Fatalf("due at %d with %d units held", at, s.held)
 	}
-	s.want(3100, &Amend{Order: id, Qty: 1}, InvalidState)
+	s.want(3100, changeQty(id, "tea", 2, 1), InvalidState)
 	if s.available != 9 || s.used("ann") != 0 {
 		t.Errorf("after the expiry: %+v", s.View())
 	}
@@ -147,7 +150,7 @@ func TestPaymentsBelongToTheOwner(t *testing.T) {
 	held := s.place(3000, "bob", 1)
 	for m, visible := range map[Meta]bool{{Caller: "shop"}: true, {Caller: "other"}: false, {Caller: "root", Admin: true}: true} {
 		for _, r := range []Request{
-			&Pay{m, held, "p", 0}, &MarkRefunded{m, held, "p"}, &Amend{m, held, 0, 1}, &Pay{m, evicted, "p", 0}, &MarkRefunded{m, evicted, "p"},
+			&Pay{m, held, "p", 0}, &MarkRefunded{m, held, "p"}, &Amend{Meta: m, Order: held}, &Pay{m, evicted, "p", 0}, &MarkRefunded{m, evicted, "p"},
 			&Pay{m, evicted, "other", 0}, &MarkRefunded{m, evicted, "other"},
 		} {
 			if _, out := new(Admission).Admit(s.Ledger, 3000, &Flight{Req: r}); (out.Code != OrderNotFound) != visible {
@@ -175,7 +178,7 @@ func paymentRequests() []Request {
 	return []Request{
 		&Place{Meta: m, SKU: "tea", User: "ann", Qty: 2, HoldTTLMS: 70_000},
 		&Pay{m, id, "pay", 0}, &MarkRefunded{m, id, "paid"}, &MarkRefunded{Meta{Key: "k", Admin: true}, id, "paid"},
-		&Amend{m, id, 8000, 3},
+		&Amend{Meta: m, Order: id, ExpiresAt: 8000},
 		&Create{m, Spec{SKU: "cup", MaxHoldMS: 5, LatePaymentMS: 6}},
 		&Update{m, "tea", Patch{MaxHoldMS: new(int64(0))}}, &Update{m, "tea", Patch{LatePaymentMS: new(int64(7))}},
 	}
@@ -207,7 +210,8 @@ func paymentsState(t testing.TB) *Book {
 	s.pay(10_003, gone, "a", RefundTooLate)
 	s.want(10_004, &MarkRefunded{Meta{Caller: "shop"}, gone, "a"}, OK)
 	late, amended := s.place(10_005, "eve", 1), s.place(10_500, "joe", 3)
-	s.want(10_600, &Amend{Order: amended, ExpiresAt: 13_000, Qty: 2}, OK)
+	s.want(10_600, &Amend{Order: amended, ExpiresAt: 13_000}, OK)
+	s.want(10_600, changeQty(amended, "tea", 1, 2), OK)
 	s.want(11_100, &Confirm{Order: late, PaymentID: "declined"}, OrderExpired)
 	s.pay(11_100, late, "b", 0)
 	s.pay(11_200, late, "c", RefundDuplicate)
@@ -233,7 +237,7 @@ func TestGoldenPayments(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, paymentRequests()) || !reflect.DeepEqual(outs, paymentOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if got := b.Hash(); got != 0xae8d21df5557d3b3 {
+	if got := b.Hash(); got != 0x3d30389be42ee635 {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

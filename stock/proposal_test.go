@@ -302,6 +302,8 @@ func everyCommand() Proposal {
 	settings := Settings{RetentionMS: 24 * 3600 * 1000, MaxOpenOrders: 10_000_000, ExpiryBatch: 1024, EvictBatch: 16384}
 	retried := meta("k-retried")
 	retried.Retry = true
+	line, pool := Part{Address: Address{"cap", 70_000}, Qty: 2, Pools: []uint8{1}}, Part{Address: Address{"hats", 3}, Qty: 2, Pool: true}
+	plan := Plan{Contents: Contents{[]Part{line, pool}, []DroppedLine{{"socks", SoldOut}}}, HoldTTLMS: ttl, MaxHoldMS: 2 * ttl}
 	return Proposal{
 		Header: Header{Term: 7, Clock: 1_700_000_000_123, Incarnation: 0xfeedfacecafebeef, Sequence: 300},
 		Commands: []Command{
@@ -332,6 +334,12 @@ func everyCommand() Proposal {
 			&EraseUser{Meta: meta("k-erase"), Partition: 1023, User: "zoë"},
 			&Expire{SKU: "sneaker-42"},
 			&Delete{Meta: meta("k-delete"), SKU: "sneaker-42", Purge: true},
+			&BeginPlace{Meta: meta("k-cart"), SKU: "cap", User: "zoë", ClientRef: "basket-9", Lines: 1 << 63, Plan: plan},
+			&BeginChange{Meta: meta("k-change"), Order: id, Revision: 3, ExpiresAt: opens, Plan: Plan{Refusal: &Refusal{SKU: "cap", Code: SoldOut}}},
+			&Prepare{To: pool.Address, Ask: Ask{Order: id, User: "zoë", Qty: 2, Pool: true}, Seq: 5, Until: opens},
+			&Decide{Order: id, Seq: 5, Commit: true},
+			&Resolve{Status: Status{Order: id, Seq: 6, Until: opens, State: StateHeld, Revision: 4, Rows: 2}, Part: pool},
+			&Done{Order: id, Seq: 6},
 		},
 	}
 }

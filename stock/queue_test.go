@@ -258,7 +258,7 @@ func TestLoweringUsesUpTheTicketAndExtendingDoesNot(t *testing.T) {
 	id := r.want(opening, first, OK).Order.ID
 	r.want(opening, &Amend{Order: id, ExpiresAt: opening + 90_000}, OK)
 	r.want(opening, r.order("ann", QueuePosition{}), OK)
-	r.want(opening, &Amend{Order: id, Qty: 1}, OK)
+	r.want(opening, changeQty(id, "tea", 1, 1), OK)
 	r.want(opening, r.order("ann", QueuePosition{}), TicketUsed)
 	r.want(opening, &Confirm{Order: id, PaymentID: "p"}, OK)
 }
@@ -430,7 +430,7 @@ func TestQueueGoldenFiles(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(rs, queueRequests()) || !reflect.DeepEqual(outs, queueOutcomes()) {
 		t.Errorf("read %+v, %+v, %v", rs, outs, err)
 	}
-	if hash := queueBook(t).Hash(); hash != 0x7fce08756fc4a766 {
+	if hash := queueBook(t).Hash(); hash != 0x3c88c8fd625315dc {
 		t.Errorf("the state hash changed to %#x", hash)
 	}
 }

@@ -140,7 +140,7 @@ func sameOrRefused(t *testing.T, b []byte) (read bool) {
 		for counter := range min(s.ledger.rows.len(), 400) {
 			id := OrderID{Issuer: s.ledger.issuer, Partition: s.ledger.partition, SKU: s.number, Counter: counter + 1}
 			apply(&Confirm{Meta: Meta{Key: "z"}, Order: id, PaymentID: "z"})
-			apply(&Amend{Meta: Meta{Key: "z"}, Order: id, Qty: 1})
+			apply(changeQty(id, s.ledger.Name(), 1, 1))
 			apply(&Pay{Meta: Meta{Key: "z"}, Order: id, PaymentID: "y"})
 			apply(&Return{Meta: Meta{Key: "i", Caller: "shop"}, Order: id, Restock: true})
 		}
