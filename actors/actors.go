@@ -63,7 +63,7 @@ var (
 type Config struct {
 	// Partitions maps each partition to its shard. Shard ids start at 1.
 	Partitions []uint32
-	// LogFull reports whether the log is above its soft limit. The gateway then rejects commands.
+	// LogFull reports whether the log is above its soft limit. The gateway then rejects orders.
 	LogFull    func() bool
 	Now        func() time.Time
 	Logger     *slog.Logger
@@ -122,7 +122,7 @@ func shrinkRegistry(r *actor.SliceMap) {
 	r.LocalPIDs = slices.Clone(r.LocalPIDs[:1])
 }
 
-// Drain makes the gateway reject all new requests.
+// Drain makes the gateway reject new requests, except the last steps of carts.
 func (g *Gateway) Drain() { g.draining.Store(true) }
 
 // Close stops the actor system. The caller closes the replicas first.
@@ -182,7 +182,7 @@ func (g *Gateway) Clock(p stock.Partition) (stock.Time, bool) {
 // Pending returns the number of requests that hold an admission token.
 func (g *Gateway) Pending() (n int64) {
 	for _, r := range g.Replicas() {
-		n += r.tokens.Load()
+		n += r.tokens.Load() + r.completions.Load()
 	}
 	return n
 }

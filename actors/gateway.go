@@ -21,16 +21,17 @@ func (g *Gateway) Do(ctx context.Context, req stock.Request) stock.Outcome {
 }
 
 // DoAll executes independent requests and returns their outcomes in the same order. The outcome is
-// NoLeader if this node does not lead the shard of a request.
+// NoLeader if this node does not lead the shard of a request. Requests of the class
+// stock.Completion must not share a call with other classes.
 func (g *Gateway) DoAll(ctx context.Context, reqs []stock.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(reqs))
-	if len(reqs) == 0 || g.draining.Load() {
+	if len(reqs) == 0 || g.draining.Load() && !completes(reqs[0]) {
 		for i := range outs {
 			outs[i].Code = stock.Draining
 		}
 		return outs
 	}
-	logFull := g.cfg.LogFull != nil && g.cfg.LogFull() && stock.TraitsOf(reqs[0]).Class != stock.Operator
+	logFull := g.cfg.LogFull != nil && g.cfg.LogFull() && stock.TraitsOf(reqs[0]).Class != stock.Operator && !completes(reqs[0])
 	if r := g.commonLeader(reqs); r != nil && !logFull {
 		g.launch(ctx, r, reqs).wait(ctx, outs)
 	} else {
@@ -58,7 +59,7 @@ func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stoc
 	}
 	shares := make(map[*Replica]*share)
 	for i, req := range reqs {
-		if logFull && isCommand(req) {
+		if logFull && needsLog(req) {
 			outs[i] = overloaded(boundLog)
 			g.metrics.overloaded[boundLog].Inc()
 			continue
@@ -91,6 +92,7 @@ func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stoc
 // first request determines the class and the party of all.
 func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []stock.Request) *requestGroup {
 	group := newRequestGroup(r, reqs)
+	group.tokens, _ = r.tokensFor(reqs[0])
 	group.share = r.shareOf(stock.PartyOf(reqs[0]))
 	tokens := r.acquire(r.acquirePerSKU(group.requests, group.share), reqs[0], group.share)
 	group.setSent(tokens)
@@ -179,10 +181,15 @@ func (g *Gateway) commonLeader(reqs []stock.Request) *Replica {
 	return first
 }
 
-func isCommand(r stock.Request) bool {
-	_, ok := r.(stock.Command)
-	return ok
+// needsLog includes a Check, so that a cart fails before it reserves units on other shards.
+func needsLog(r stock.Request) bool {
+	_, command := r.(stock.Command)
+	_, check := r.(*stock.Check)
+	return command || check
 }
+
+// completes reports whether r is one of the last steps of a cart, which no overload refuses (R34).
+func completes(r stock.Request) bool { return stock.TraitsOf(r).Class == stock.Completion }
 
 func overloaded(bound string) stock.Outcome {
 	return stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: bound}}
@@ -202,7 +209,8 @@ func (r *Replica) target(sku *directoryEntry) *actor.PID {
 type requestGroup struct {
 	replica  *Replica
 	requests []pending
-	share    *tokenShare // is charged for the tokens; may be nil
+	tokens   *atomic.Int64 // Replica.tokens or Replica.completions
+	share    *tokenShare   // is charged for the tokens; may be nil
 	// sent counts the requests that got a token, and left those of them without an outcome.
 	sent int
 	left atomic.Int64
@@ -212,7 +220,7 @@ type requestGroup struct {
 }
 
 func newRequestGroup(r *Replica, reqs []stock.Request) *requestGroup {
-	g := &requestGroup{replica: r, done: make(chan struct{})}
+	g := &requestGroup{replica: r, tokens: &r.tokens, done: make(chan struct{})}
 	g.requests = g.only[:]
 	if len(reqs) != 1 {
 		g.requests = make([]pending, len(reqs))
@@ -311,7 +319,7 @@ func (p *pending) setOutcome(out stock.Outcome) {
 // answered releases n admission tokens and wakes the caller after the last request. The shard's
 // tokens go first; otherwise the SKU could take its half again while it still holds the other half.
 func (g *requestGroup) answered(sku *directoryEntry, n int64) {
-	g.replica.tokens.Add(-n)
+	g.tokens.Add(-n)
 	sku.release(n)
 	g.share.add(-n)
 	if g.left.Add(-n) == 0 {

@@ -56,7 +56,7 @@ const (
 var boundNames = []string{
 	boundPending, boundPendingPerSKU, boundLog, boundMemory, otherBound,
 	"max-parked", "max-remembered", "max-records-per-caller", "max_open_orders_per_sku",
-	"max_pending_erasures", stock.BoundDeletedPerName,
+	"max_pending_erasures", stock.BoundDeletedPerName, stock.BoundParticipants,
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -215,7 +215,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		if r.Term() != 0 {
 			aheadMS = r.clock.now() - stock.TimeOf(r.clock.wall())
 		}
-		gauge(descPending, float64(r.tokens.Load()))
+		gauge(descPending, float64(r.tokens.Load()+r.completions.Load()))
 		gauge(descQueued, float64(r.proposer.waiting.Load()))
 		gauge(descMailbox, float64(committed), "committed")
 		gauge(descMailbox, float64(requests), "requests")

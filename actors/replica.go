@@ -51,13 +51,18 @@ type Replica struct {
 	broken    sync.Map      // numbers of the SKUs that were reported as broken
 	idleStock sync.Map      // SKU number -> stock.Time; see stock.Admission.IdleStockSince
 
+	completions atomic.Int64 // tokens in use by the class stock.Completion
+	// leading ends with the newest term that was opened. It is nil before the first.
+	leading atomic.Pointer[context.Context]
+
 	settings        atomic.Pointer[stock.Settings]
 	evictable       atomic.Pointer[evictionBound]
 	beforeFirstTerm atomic.Pointer[logHistory] // nil until admission first opens
 
 	faulted   atomic.Bool
 	closeOnce sync.Once
-	stop      context.CancelFunc // closes closed
+	ctx       context.Context
+	stop      context.CancelFunc // ends ctx and closes closed
 	closed    <-chan struct{}
 	wg        sync.WaitGroup // the leadership checker and the term gate
 }
@@ -104,6 +109,10 @@ type ReplicaConfig struct {
 	// Level, if set, returns the highest feature level that all members support. A higher level
 	// would stop the older replicas (R1).
 	Level func() uint16
+	// OnDecision, if set, receives a leader's unacknowledged decisions of carts: all when a term
+	// opens, and then each change (R34). d is nil if the order no longer has one. term ends when
+	// admission closes, and now is the leader's clock. Several actors call it concurrently.
+	OnDecision func(term context.Context, order stock.OrderID, d *stock.Decision, now stock.Time)
 	// OnFault is called once, on a new goroutine, when the replica fails at an entry.
 	OnFault func(index uint64, err error)
 
@@ -146,7 +155,8 @@ func (g *Gateway) startReplica(cfg ReplicaConfig) *Replica {
 	cfg.defaults()
 	ctx, stop := context.WithCancel(context.Background())
 	r := &Replica{
-		shard: cfg.Shard, cfg: cfg, log: cfg.Log, incarnation: rand.Uint64(), stop: stop, closed: ctx.Done(),
+		shard: cfg.Shard, cfg: cfg, log: cfg.Log, incarnation: rand.Uint64(),
+		ctx: ctx, stop: stop, closed: ctx.Done(),
 		logger: g.cfg.Logger, metrics: g.metrics, system: g.system, workers: &g.workers,
 		shardBox: newMailbox(undeliverable),
 		clock:    clock{wall: g.cfg.Now},

@@ -6,6 +6,8 @@
 package actors
 
 import (
+	"context"
+
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
@@ -41,9 +43,10 @@ type shardActor struct {
 
 	hashes         hashTracker
 	stopping       bool
-	term           uint64 // for which admission is open; 0 while closed
-	openedAt       uint64 // index at which term was opened
-	awaitingClocks uint64 // term that waits for the clocks to agree
+	term           uint64             // for which admission is open; 0 while closed
+	endTerm        context.CancelFunc // ends Replica.leading
+	openedAt       uint64             // index at which term was opened
+	awaitingClocks uint64             // term that waits for the clocks to agree
 	lastClosed     uint64
 	index          uint64
 	output         outputBuffer

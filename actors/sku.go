@@ -84,6 +84,10 @@ func (h *skuHandler) dispatch(f *stock.Flight, action stock.Action, out stock.Ou
 	p := f.Owner.(*pending)
 	switch action {
 	case stock.Reply:
+		if _, check := f.Req.(*stock.Check); check && out.Code == stock.OK {
+			h.passCheck(p, out)
+			return
+		}
 		h.output.reply(p, out, h.term)
 	case stock.Propose:
 		if h.r.memoryPressure().Refuses(f.Req, h.ledger) {
@@ -101,6 +105,16 @@ func (h *skuHandler) dispatch(f *stock.Flight, action stock.Action, out stock.Ou
 			p.markProposed()
 		}
 	}
+}
+
+// passCheck replies to a Check that would let a Place be proposed. It needs no leadership check,
+// because it promises nothing: the log decides the Begin or Prepare that follows.
+func (h *skuHandler) passCheck(p *pending, out stock.Outcome) {
+	if h.r.memoryPressure().Refuses(p.flight.Req, h.ledger) {
+		out = overloaded(boundMemory)
+	}
+	h.r.metrics.refused(out)
+	p.finish(out)
 }
 
 // handle processes a message for a hot SKU. box belongs to the calling actor.
@@ -127,6 +141,7 @@ func (h *skuHandler) handle(msg any, box *mailbox) {
 		}
 	case *termOpened:
 		h.open(m.term)
+		h.r.reportDecisions(h.ledger, h.ledger.InProgress())
 	case *termClosed:
 		h.close()
 	}
@@ -196,6 +211,10 @@ func (h *skuHandler) publishAndReply() {
 	clear(h.replies)
 	h.replies = h.replies[:0]
 	h.retryParked()
+	decided := h.ledger.TakeDecided()
+	if h.term != 0 {
+		h.r.reportDecisions(h.ledger, decided)
+	}
 }
 
 func (h *skuHandler) publish() {

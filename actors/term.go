@@ -4,6 +4,8 @@
 package actors
 
 import (
+	"context"
+
 	"github.com/asynkron/protoactor-go/actor"
 
 	"holdfast/stock"
@@ -36,6 +38,7 @@ func (s *shardActor) open(ctx actor.Context, term uint64) {
 	s.r.beforeFirstTerm.CompareAndSwap(nil, &logHistory{flushMark: s.book.Flushed(), index: s.book.Index()})
 	s.book.ResetDue()
 	s.book.Each(s.watchQueue)
+	s.startReports()
 	for _, handler := range s.handlers {
 		handler.open(term)
 	}
@@ -45,6 +48,25 @@ func (s *shardActor) open(ctx actor.Context, term uint64) {
 	s.r.term.Store(term)
 	s.hashes.arm(s.r.clock.now(), s.r.cfg.HashEvery)
 	s.armSweep(false)
+}
+
+// startReports reports the decisions of cold SKUs that earlier leaders have left unacknowledged.
+// A hot SKU's actor does so at termOpened.
+func (s *shardActor) startReports() {
+	leading, end := context.WithCancel(s.r.ctx)
+	s.r.leading.Store(&leading)
+	s.endTerm = end
+	s.book.Each(func(l *stock.Ledger) { s.r.reportDecisions(l, l.InProgress()) })
+}
+
+// reportDecisions passes the current decisions of some orders to the resolver (R34).
+func (r *Replica) reportDecisions(l *stock.Ledger, orders []stock.OrderID) {
+	if r.cfg.OnDecision == nil {
+		return
+	}
+	for _, id := range orders {
+		r.cfg.OnDecision(*r.leading.Load(), id, l.Decision(id), r.clock.now())
+	}
 }
 
 // refuse handles a failed clock check. A sole voter stops; other leaders transfer leadership.
@@ -66,6 +88,7 @@ func (s *shardActor) close(ctx actor.Context, m *termClosed) {
 	}
 	s.r.term.Store(0)
 	s.term = 0
+	s.endTerm()
 	s.sweeper.stop()
 	clear(s.promoting)
 	clear(s.queues)

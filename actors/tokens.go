@@ -81,8 +81,18 @@ func (r *Replica) acquirePerSKU(requests []pending, share *tokenShare) (remainin
 
 // acquire takes up to n admission tokens for a batch that starts with first.
 func (r *Replica) acquire(n int, first stock.Request, share *tokenShare) int {
-	limit := r.cfg.MaxTokens + stock.TraitsOf(first).Class.Reserved(operatorTokens)
-	taken := share.take(&r.tokens, n, limit, 0)
+	tokens, limit := r.tokensFor(first)
+	taken := share.take(tokens, n, limit, 0)
 	share.add(int64(taken))
 	return taken
+}
+
+// tokensFor returns the counter that a request is charged to. The last steps of carts have a
+// separate one, so that orders cannot hold them up, and they cannot lock out an operator (R34).
+func (r *Replica) tokensFor(req stock.Request) (tokens *atomic.Int64, limit int) {
+	class := stock.TraitsOf(req).Class
+	if class == stock.Completion {
+		return &r.completions, stock.CompletionLimit(r.cfg.MaxTokens)
+	}
+	return &r.tokens, r.cfg.MaxTokens + class.Reserved(operatorTokens)
 }

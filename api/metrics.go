@@ -57,7 +57,7 @@ var latencyBuckets = []float64{
 // overloadBounds are the values of the "bound" label.
 var overloadBounds = []string{
 	"max-pending", "max-pending-per-sku", "max-parked", "max-remembered", "max-records-per-caller",
-	"max-forwarded", "max-forwarded-bytes",
+	"max-forwarded", "max-forwarded-bytes", "cart-waits",
 	boundConns, boundAdminConns,
 	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit", "max_pending_erasures",
 	stock.BoundDeletedPerName,

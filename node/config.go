@@ -232,8 +232,8 @@ func (c *Config) check() error {
 	case min(c.MaxPending, c.MaxParked, c.MaxRemembered, c.MaxRecords, c.ApplyBacklog, c.Shards) < 0,
 		min(c.MaxForwarded, c.MaxLeaderless, c.HotRPS) < 0, c.MemoryLimit < 0, min(c.MaxClockSkew, c.Retention, c.FeedAge) < 0:
 		return configError("a bound is negative")
-	case c.MaxForwardedBytes < forward.MaxRequestBytes:
-		return configError("--max-forwarded-bytes %d: at least %d", c.MaxForwardedBytes, forward.MaxRequestBytes)
+	case c.MaxForwardedBytes < forward.MinForwardedBytes:
+		return configError("--max-forwarded-bytes %d: at least %d", c.MaxForwardedBytes, forward.MinForwardedBytes)
 	case c.Retention < minRetention || c.Retention.Milliseconds() > stock.MaxRetentionMS:
 		return configError("--retention %v: must be %v to %d hours; a retry may arrive a minute late, "+
 			"and a forgotten key takes stock again", c.Retention, minRetention, stock.MaxRetentionMS/3_600_000)

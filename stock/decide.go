@@ -185,11 +185,14 @@ func (l *Ledger) addDecision(counter uint64, r *row, k *cart) {
 }
 
 func (l *Ledger) noteDecision(counter uint64, r *row) {
+	if l.decidedAt != l.index { // An offline replay never calls TakeDecided.
+		l.decided, l.decidedAt = nil, l.index
+	}
 	l.decided = append(l.decided, l.idOf(counter, r))
 }
 
-// TakeDecided returns the orders whose Decision may have changed since the last call. The ledger's
-// actor calls it after each apply, also on a follower.
+// TakeDecided returns the orders whose Decision may have changed since the last call. Call it after
+// each log entry, because the ledger keeps only the orders of one entry.
 func (l *Ledger) TakeDecided() (orders []OrderID) {
 	if len(l.decided) == 0 {
 		return nil

@@ -179,11 +179,15 @@ const (
 	// WaitingRoom requests carry the state of a queue between nodes.
 	WaitingRoom
 	// Completion requests are steps 4 to 6 of a cart. They release units and memory, so they
-	// must pass under overload (R34).
+	// pass a full log and a drain, and are counted apart from all other classes (R34).
 	Completion
 	// Leader commands are proposed by a shard's leader itself, and are never forwarded.
 	Leader
 )
+
+// CompletionLimit returns the separate limit of the class Completion, given that of the other
+// classes. It has room for several batches of a resolver.
+func CompletionLimit(common int) int { return max(common, 4096) }
 
 // Reserved returns how much of a reserve the class may use when the common limit is reached. A node
 // issues no tickets without the state of the queue, so the waiting room may use the reserve too.
@@ -192,7 +196,7 @@ func (c Class) Reserved(reserve int) int {
 	switch c {
 	case Operator:
 		return reserve
-	case WaitingRoom, Completion:
+	case WaitingRoom:
 		return reserve / 2
 	}
 	return 0

@@ -109,8 +109,9 @@ type tables struct {
 	cartRows map[OrderID]uint32
 	// inProgress has the counters of the orders with an open transaction or a Decision.
 	inProgress map[uint64]bool
-	// decided is the result of TakeDecided.
-	decided []OrderID
+	// decided is the result of TakeDecided, from the log entry decidedAt.
+	decided   []OrderID
+	decidedAt uint64
 	// due sorts pending orders by deadline. sales sorts confirmed and returned orders by last
 	// change, and settled the other rows. All may hold stale entries; see compactDeadlines.
 	due, sales, settled deadlineIndex

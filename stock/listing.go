@@ -19,7 +19,7 @@ const (
 	MaxRefundSKUs = 256
 
 	// MaxOrderBytes and MaxRefundBytes exceed the size of a record in a page, in memory and between
-	// nodes.
+	// nodes. The parts of carts come on top; see maxPageParts.
 	MaxOrderBytes  = 2048
 	MaxRefundBytes = 768
 	// maxRefundSKUBytes is the same for a RefundSKU.
@@ -82,6 +82,17 @@ func MaxPageBytes(r Request) int {
 	return 0
 }
 
+// maxPageParts is the number of parts above which a page of up to limit orders ends early. They
+// need about as many bytes as the orders. Without it, a page of large carts would exceed a frame.
+func maxPageParts(limit int) int { return 8*limit + MaxParts }
+
+func (o *Order) listedParts() int {
+	if o.Cart == nil {
+		return 0
+	}
+	return len(o.Cart.Parts) + len(o.Cart.Dropped)
+}
+
 // Reader is the caller of a listing.
 type Reader struct {
 	Caller string
@@ -134,6 +145,7 @@ func (q *ListOrders) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action,
 		return Reply, Outcome{Code: OK, Page: page}
 	}
 	counter, examined := l.seekOrder(user, cmp.Or(q.From, math.MaxUint64))
+	parts := 0
 	for ; counter != 0 && examined < MaxExamined; examined++ {
 		r := l.find(uint64(counter))
 		if !r.isOrderOf(user) { // seekOrder has not reached the user's list
@@ -141,10 +153,11 @@ func (q *ListOrders) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action,
 			continue
 		}
 		if r.isOrder() && q.mayRead(l, r.caller) {
-			if len(page.Orders) == q.Limit {
+			if len(page.Orders) == q.Limit || parts > maxPageParts(q.Limit) {
 				break
 			}
 			page.Orders = append(page.Orders, *l.view(uint64(counter), &r))
+			parts += page.Orders[len(page.Orders)-1].listedParts()
 		}
 		counter = l.rows.link(counter).older
 	}

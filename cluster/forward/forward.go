@@ -69,7 +69,7 @@ type Config struct {
 	Peers   Peers
 
 	MaxForwarded      int   // requests in flight to one node
-	MaxForwardedBytes int64 // their size; at least MaxRequestBytes
+	MaxForwardedBytes int64 // their size; at least MinForwardedBytes
 	MaxLeaderless     int   // requests that wait for a leader
 	MaxClockSkew      time.Duration
 
@@ -80,12 +80,16 @@ type Config struct {
 	// Tests lower these limits.
 	maxFrames        int // in flight for each lane
 	maxFrameRequests int
+	maxResponseBytes int
+	maxBusy          int
 }
 
 const (
-	// MaxRequestBytes is an upper bound for the size of one encoded request. Only a stock.SyncQueue
-	// is larger, up to 10 KiB; it uses the room of operatorRequests.
+	// MaxRequestBytes is an upper bound for the size of one encoded request. The exceptions are a
+	// stock.SyncQueue of up to 10 KiB, which uses the room of operatorRequests, and a cart's Begin.
 	MaxRequestBytes = 2048
+	// MinForwardedBytes lets one caller forward the largest Begin of a cart.
+	MinForwardedBytes = 64 << 10
 	// defaultTimeout applies to a context without a deadline. Every command needs one, because its
 	// outcome is remembered only that long.
 	defaultTimeout = time.Minute
@@ -114,9 +118,8 @@ type Forwarder struct {
 	mu     sync.Mutex       // guards the fields below and orders cancel with wg.Go
 	hints  map[uint32]route // the newest leader of each shard according to other nodes
 	hinted chan struct{}    // closed when hints changes
-	// leaderless counts the requests that wait for a leader, and is the sum of leaderlessBy.
-	leaderless   int64
-	leaderlessBy map[stock.Party]load
+	// waiting counts the requests between two attempts.
+	waiting [endOfWaits]waitCount
 	// lookups counts the availability queries in flight, by node.
 	lookups map[string]load
 }
@@ -128,17 +131,26 @@ func New(cfg Config) *Forwarder {
 	cfg.maxFrames = cmp.Or(cfg.maxFrames, 4)
 	// A frame is answered as a whole, so a larger one would delay its first requests.
 	cfg.maxFrameRequests = cmp.Or(cfg.maxFrameRequests, 2048)
+	// The peer port's limit for a frame is 9 MiB.
+	cfg.maxResponseBytes = cmp.Or(cfg.maxResponseBytes, 8<<20)
+	// As many as may be in progress at a shard by default.
+	cfg.maxBusy = cmp.Or(cfg.maxBusy, 65536)
 	f := &Forwarder{
 		cfg: cfg, metrics: newMetrics(cfg.Registerer), prefix: "via-" + strconv.FormatUint(rand.Uint64(), 36) + "-",
 		hints: make(map[uint32]route), hinted: make(chan struct{}), listings: make(chan struct{}, maxListings),
-		leaderlessBy: make(map[stock.Party]load), lookups: make(map[string]load),
+		lookups: make(map[string]load),
+	}
+	f.waiting = [endOfWaits]waitCount{
+		forLeader:   newWaitCount(boundLeaderless, cfg.MaxLeaderless, f.metrics.leaderless),
+		forDecision: newWaitCount(boundBusy, cfg.maxBusy, f.metrics.busy),
+		toComplete:  newWaitCount(boundLeaderless, stock.CompletionLimit(cfg.MaxLeaderless), f.metrics.leaderless),
 	}
 	f.outbox = &outbox{f: f, lanes: make(map[laneKey]*lane), loads: make(map[string]load), parts: make(map[loadKey]load)}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }
 
-// Drain rejects all new requests.
+// Drain rejects new requests, except the last steps of carts (R34).
 func (f *Forwarder) Drain() { f.draining.Store(true) }
 
 // Close cancels all attempts and waits for them.
@@ -168,17 +180,21 @@ func (f *Forwarder) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	}
 	began := f.now()
 	out := f.cfg.Gateway.Do(ctx, r)
-	if !out.Code.NextLeaderMayDecide() || ctx.Err() != nil {
+	if !out.Code.NextLeaderMayDecide() {
 		return out
+	}
+	if ctx.Err() != nil {
+		return timedOut(out)
 	}
 	outs := []stock.Outcome{out}
 	f.forward(ctx, began, []request{newRequest(r, &outs[0])})
 	return outs[0]
 }
 
-// DoAll executes independent requests and returns their outcomes in the same order.
+// DoAll executes independent requests and returns their outcomes in the same order. Requests of
+// the class stock.Completion must not share a call with other classes.
 func (f *Forwarder) DoAll(ctx context.Context, rs []stock.Request) (outs []stock.Outcome) {
-	if f.draining.Load() {
+	if f.draining.Load() && (len(rs) == 0 || stock.TraitsOf(rs[0]).Class != stock.Completion) {
 		return slices.Repeat([]stock.Outcome{{Code: stock.Draining}}, len(rs))
 	}
 	ctx, cancel := withDeadline(ctx)
@@ -194,12 +210,22 @@ func (f *Forwarder) DoAll(ctx context.Context, rs []stock.Request) (outs []stock
 	for i := range outs {
 		if remote || outs[i].Code.NextLeaderMayDecide() && ctx.Err() == nil {
 			open = append(open, newRequest(rs[i], &outs[i]))
+		} else if outs[i].Code == stock.Busy {
+			outs[i] = timedOut(outs[i])
 		}
 	}
 	if len(open) > 0 {
 		f.forward(ctx, began, open)
 	}
 	return outs
+}
+
+// timedOut returns the outcome of a request that has no time for a retry. Callers never see Busy.
+func timedOut(out stock.Outcome) stock.Outcome {
+	if out.Code == stock.Busy {
+		return stock.Outcome{Code: stock.DeadlineExceeded}
+	}
+	return out
 }
 
 func (f *Forwarder) isRemote(r stock.Request) bool {
@@ -300,15 +326,16 @@ const (
 	boundForwardedBytes = "max-forwarded-bytes"
 	boundLeaderless     = "max-leaderless"
 	boundLookups        = "availability-lookups" // has no flag; see maxLookups
+	boundBusy           = "cart-waits"           // has no flag; see Config.maxBusy
 )
 
 type metrics struct {
 	local, remote, resends, unknown, frames prometheus.Counter
-	forwarded, leaderless, ahead            prometheus.Gauge
+	forwarded, leaderless, busy, ahead      prometheus.Gauge
 
 	frameRequests prometheus.Histogram
 	overloaded    *prometheus.CounterVec
-	served        [verdictClock + 1]prometheus.Counter // by verdict; 0 counts invalid frames
+	served        [verdictTruncated + 1]prometheus.Counter // by verdict; 0 counts invalid frames
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -330,16 +357,17 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		overloaded: counters("overloaded_total", "Requests rejected as overloaded, by bound.", "bound"),
 		forwarded:  gauge("forwarded_requests", "Requests waiting for another node (max-forwarded, per node)."),
 		leaderless: gauge("leaderless_requests", "Requests waiting for a leader (max-leaderless)."),
+		busy:       gauge("busy_requests", "Requests waiting for the decision of a cart (cart-waits)."),
 		ahead:      gauge("clock_ahead_seconds", "Leader clock minus local clock at the last rejected deadline."),
 		frameRequests: f.NewHistogram(prometheus.HistogramOpts{
 			Name: prefix + "frame_requests", Help: "Requests per frame.", Buckets: prometheus.ExponentialBuckets(1, 2, 14),
 		}),
 	}
-	for _, bound := range []string{boundForwarded, boundForwardedBytes, boundLeaderless, boundLookups} {
+	for _, bound := range []string{boundForwarded, boundForwardedBytes, boundLeaderless, boundLookups, boundBusy} {
 		m.overloaded.WithLabelValues(bound)
 	}
 	served := counters("served_total", "Requests received from other nodes, by result.", "result")
-	for v, result := range []string{"rejected", "ok", "no_leader", "clock_skew"} {
+	for v, result := range []string{"rejected", "ok", "no_leader", "clock_skew", "truncated"} {
 		m.served[v] = served.WithLabelValues(result)
 	}
 	return m

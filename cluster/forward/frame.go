@@ -35,9 +35,10 @@ const (
 type verdict uint8
 
 const (
-	verdictAnswered verdict = iota + 1 // one outcome for each request
-	verdictNoLeader                    // not the leader; nothing was executed
-	verdictClock                       // implausible deadline; nothing was executed
+	verdictAnswered  verdict = iota + 1 // one outcome for each request
+	verdictNoLeader                     // not the leader; nothing was executed
+	verdictClock                        // implausible deadline; nothing was executed
+	verdictTruncated                    // outcomes for the first requests only; the others may have been executed
 )
 
 // route is the leader of a shard. node is "" if no leader is known.
@@ -79,7 +80,7 @@ type response struct {
 
 func (a *response) fields(c *stock.Codec) {
 	head(c, 7)
-	stock.Uint(c, &a.verdict, verdictClock)
+	stock.Uint(c, &a.verdict, verdictTruncated)
 	c.Text(&a.leader.node, maxNodeBytes)
 	c.Text(&a.leader.address, maxAddressBytes)
 	stock.Uint(c, &a.leader.term, math.MaxUint64)
@@ -200,8 +201,14 @@ func (f *Forwarder) serveRequests(ctx context.Context, r peer.Request) ([]byte, 
 	}
 	resp := f.execute(ctx, q.list)
 	resp.leader = f.route(q.shard)
+	body, err := resp.append(nil)
+	// The outcome of a cart can have 100 KiB, and the sender cannot tell which orders are carts.
+	for err == nil && len(body) > f.cfg.maxResponseBytes && len(resp.outcomes) > 1 {
+		resp.verdict, resp.outcomes = verdictTruncated, resp.outcomes[:len(resp.outcomes)/2]
+		body, err = resp.append(body[:0])
+	}
 	f.metrics.served[resp.verdict].Add(float64(len(q.list)))
-	return resp.append(nil)
+	return body, err
 }
 
 // validate checks each request against its frame. It also sets Meta.Admin, which is not encoded.

@@ -90,6 +90,10 @@ type loadKey struct {
 	party stock.Party
 }
 
+// completions is the party of the class stock.Completion. Its load is not part of the node's load,
+// so that orders cannot hold it up, and it cannot lock out an operator (R34). No key has this name.
+const completions stock.Party = "(completions)"
+
 // load counts unsent and in-flight requests.
 type load struct {
 	requests, bytes int64
@@ -112,7 +116,13 @@ func (o *outbox) post(key laneKey, b *batch) (bound string) {
 	maxRequests, maxBytes := int64(o.f.cfg.MaxForwarded)+reserve, o.f.cfg.MaxForwardedBytes+reserve*MaxRequestBytes
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	switch used, own := o.loads[key.node], o.parts[owner]; {
+	used, own := o.loads[key.node], o.parts[owner]
+	if key.class == stock.Completion {
+		owner.party = completions
+		used, maxRequests = o.parts[owner], int64(stock.CompletionLimit(o.f.cfg.MaxForwarded))
+		maxBytes = maxRequests * MaxRequestBytes
+	}
+	switch {
 	case used.requests+int64(b.count) > key.party.Ceiling(own.requests, used.requests, maxRequests):
 		return boundForwarded
 	case used.bytes+int64(len(b.body)) > key.party.Ceiling(own.bytes, used.bytes, maxBytes):
@@ -137,7 +147,9 @@ func (o *outbox) post(key laneKey, b *batch) (bound string) {
 }
 
 func (o *outbox) addLoadLocked(owner loadKey, requests, bytes int) {
-	addLoad(o.loads, owner.node, requests, bytes)
+	if owner.party != completions {
+		addLoad(o.loads, owner.node, requests, bytes)
+	}
 	addLoad(o.parts, owner, requests, bytes)
 	o.f.metrics.forwarded.Add(float64(requests))
 }
@@ -263,9 +275,8 @@ func (o *outbox) deliver(fr *frame, d delivery) {
 	defer o.mu.Unlock()
 	rest := d.outcomes
 	for _, b := range fr.batches {
-		if d.verdict == verdictAnswered {
-			d.outcomes, rest = rest[:b.count], rest[b.count:]
-		}
+		n := min(b.count, len(rest))
+		d.outcomes, rest = rest[:n], rest[n:]
 		o.finishLocked(b, d)
 	}
 }

@@ -35,6 +35,7 @@ type request struct {
 	newest     *attempt   // the latest attempt, while it is in flight
 	minTerm    uint64     // the next attempt needs a leader of at least this term
 	lastCode   stock.Code // why the latest attempt was not executed
+	busy       bool       // the latest attempt returned stock.Busy
 }
 
 // newRequest tracks req. If out has a code, it is the undecided outcome of a local attempt.
@@ -44,9 +45,12 @@ func newRequest(req stock.Request, out *stock.Outcome) request {
 		m := c.Head()
 		r.query, r.callerRetry, r.key, r.deadline = false, m.Retry, m.Key, m.Deadline
 	}
-	if out.Code == stock.OutcomeUnknown && !r.query {
+	switch {
+	case out.Code == stock.OutcomeUnknown && !r.query:
 		r.unresolved = 1
-	} else if out.Code.NextLeaderMayDecide() {
+	case out.Code == stock.Busy:
+		r.busy = true
+	case out.Code.NextLeaderMayDecide():
 		r.lastCode = stock.NoLeader
 	}
 	return r
@@ -70,8 +74,8 @@ type shardCall struct {
 	began    stock.Time
 	shard    uint32
 	requests []*request
-	open     int // requests that are not done
-	waiting  int // this call's share of Forwarder.leaderless
+	open     int             // requests that are not done
+	waiting  [endOfWaits]int // this call's share of Forwarder.waiting
 
 	inFlight  []*attempt // Invariant: len(inFlight) <= cap(completed), so report never blocks.
 	completed chan *attempt
@@ -154,7 +158,7 @@ func (c *shardCall) send(to route, part []*request) {
 	for i, r := range part {
 		copies[i] = c.nextCopy(r)
 		r.unresolved++
-		r.newest, r.minTerm = a, to.term+1
+		r.newest, r.minTerm, r.busy = a, to.term+1, false
 	}
 	if to.node != c.f.cfg.NodeID {
 		c.sendRemote(to, a, copies)
@@ -260,6 +264,8 @@ func (c *shardCall) complete(a *attempt) {
 			c.maybeExecuted(r, a, d.status == connectionLost)
 		case d.verdict == verdictClock:
 			c.notExecuted(r, a, stock.DeadlineExceeded)
+		case i >= len(d.outcomes): // verdictTruncated
+			c.maybeExecuted(r, a, true)
 		default:
 			c.handleOutcome(r, a, d.outcomes[i])
 		}
@@ -276,6 +282,9 @@ func (c *shardCall) handleOutcome(r *request, a *attempt, out stock.Outcome) {
 		c.maybeExecuted(r, a, a.batch == nil)
 	case out.Code == stock.NoLeader || out.Code == stock.Draining:
 		c.notExecuted(r, a, stock.NoLeader)
+	case out.Code == stock.Busy:
+		r.busy = r.busy || r.newest == a
+		c.notExecuted(r, a, stock.DeadlineExceeded)
 	case out.Code == stock.DeadlineExceeded, out.Code == stock.Overloaded && r.unresolved > 1:
 		c.notExecuted(r, a, stock.DeadlineExceeded) // An earlier copy remains undecided.
 	case r.newest == a:
@@ -328,39 +337,6 @@ func (c *shardCall) retry(r *request, a *attempt) {
 		c.backoff = min(max(2*c.backoff, minBackoff), maxBackoff)
 		c.retryAt = now.Add(c.backoff)
 	}
-}
-
-// countWaiting counts the requests without a current attempt and enforces MaxLeaderless.
-func (c *shardCall) countWaiting() {
-	added := -c.waiting
-	for _, r := range c.requests {
-		if !r.done && r.newest == nil {
-			added++
-		}
-	}
-	c.waiting += added
-	c.f.metrics.leaderless.Add(float64(added))
-	if added == 0 || c.f.addLeaderless(c.requests[0].req, added) {
-		return
-	}
-	for _, r := range c.requests {
-		if !r.done && r.newest == nil {
-			c.giveUp(r, c.f.metrics.overload(boundLeaderless))
-		}
-	}
-	c.countWaiting()
-}
-
-// addLeaderless counts n more waiting requests like r. It returns false if they exceed their
-// party's part of MaxLeaderless. n may be negative.
-func (f *Forwarder) addLeaderless(r stock.Request, n int) bool {
-	party, limit := stock.PartyOf(r), f.cfg.MaxLeaderless+stock.TraitsOf(r).Class.Reserved(operatorRequests)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	ceiling := party.Ceiling(f.leaderlessBy[party].requests, f.leaderless, int64(limit))
-	f.leaderless += int64(n)
-	addLoad(f.leaderlessBy, party, n, 0)
-	return n < 0 || f.leaderless <= ceiling
 }
 
 // timeOut cancels the attempts, collects their results and gives up on the remaining requests.

@@ -312,7 +312,7 @@ func TestWaitingForALeader(t *testing.T) {
 		if out := <-answer; out.Code != stock.OK {
 			t.Errorf("%+v", out)
 		}
-		if w.entries["a"]+w.entries["c"] != 0 || n.forward.leaderless != 0 {
+		if w.entries["a"]+w.entries["c"] != 0 || n.forward.waiting[forLeader].total != 0 {
 			t.Error("what was not executed is in the log, or counted for ever")
 		}
 	})
