@@ -388,6 +388,7 @@ func (l *Ledger) demandOf(caller string, a *Ask) demand {
 func (l *Ledger) reserve(d *demand, user string, seq uint64, until Time) {
 	if !d.known {
 		d.user, d.known = l.newUser(user), true
+		l.linkOrder(d.user, 0) // Every user has a list of orders, which is empty until the Resolve.
 	}
 	before := l.takeRecord(d.order)
 	l.addRecord(record{
