@@ -184,8 +184,7 @@ func (g *Gateway) commonLeader(reqs []stock.Request) *Replica {
 // needsLog includes a Check, so that a cart fails before it reserves units on other shards.
 func needsLog(r stock.Request) bool {
 	_, command := r.(stock.Command)
-	_, check := r.(*stock.Check)
-	return command || check
+	return command || stock.TraitsOf(r).Forecast
 }
 
 // completes reports whether r is one of the last steps of a cart, which no overload refuses (R34).

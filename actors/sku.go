@@ -84,7 +84,7 @@ func (h *skuHandler) dispatch(f *stock.Flight, action stock.Action, out stock.Ou
 	p := f.Owner.(*pending)
 	switch action {
 	case stock.Reply:
-		if _, check := f.Req.(*stock.Check); check && out.Code == stock.OK {
+		if out.Code == stock.OK && stock.TraitsOf(f.Req).Forecast {
 			h.passCheck(p, out)
 			return
 		}

@@ -103,7 +103,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 
 	kindGetOrder:   forQuery[GetOrder](Traits{Class: Client}),
 	kindGetOutcome: forQuery[GetOutcome](Traits{Class: Client}),
-	kindCheck:      forQuery[Check](Traits{Class: Client, RefusedFrom: HighPressure}),
+	kindCheck:      forQuery[Check](Traits{Class: Client, RefusedFrom: HighPressure, Forecast: true}),
 	kindGetSKU:     forQuery[GetSKU](Traits{Class: Catalogue}),
 	kindSyncQueue:  forQuery[SyncQueue](Traits{Class: WaitingRoom}),
 
@@ -129,6 +129,9 @@ type Traits struct {
 	Housekeeping bool
 	// OpensTerm is set if a new leader admits requests only after applying the command (R14).
 	OpensTerm bool
+	// Forecast is set for a query whose OK means that a command would be proposed. It obeys the
+	// limits of that command, and its OK promises nothing.
+	Forecast bool
 
 	duplicates duplicates
 	// rowless is set if the rule writes to no table, so that an idle ledger stays small.

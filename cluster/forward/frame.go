@@ -38,7 +38,7 @@ const (
 	verdictAnswered  verdict = iota + 1 // one outcome for each request
 	verdictNoLeader                     // not the leader; nothing was executed
 	verdictClock                        // implausible deadline; nothing was executed
-	verdictTruncated                    // outcomes for the first requests only; the others may have been executed
+	verdictTruncated                    // lacks the last outcomes, which are unknown
 )
 
 // route is the leader of a shard. node is "" if no leader is known.
