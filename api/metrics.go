@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"holdfast/api/waitingroom"
+	"holdfast/cluster/cart"
 	"holdfast/internal/share"
 	"holdfast/stock"
 )
@@ -57,7 +58,7 @@ var latencyBuckets = []float64{
 // overloadBounds are the values of the "bound" label.
 var overloadBounds = []string{
 	"max-pending", "max-pending-per-sku", "max-parked", "max-remembered", "max-records-per-caller",
-	"max-forwarded", "max-forwarded-bytes", "cart-waits",
+	"max-forwarded", "max-forwarded-bytes", "cart-waits", cart.BoundCarts, cart.BoundAttempts, stock.BoundParticipants,
 	boundConns, boundAdminConns,
 	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit", "max_pending_erasures",
 	stock.BoundDeletedPerName,

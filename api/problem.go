@@ -289,11 +289,10 @@ func (p *problem) details() *stock.Detail { return cmp.Or(p.detail, &noDetail) }
 
 // retryable reports whether the unchanged request may succeed later.
 func (p *problem) retryable() bool {
-	switch p.code {
-	case stock.NotStarted, stock.SoldOutPending, stock.InsufficientStock, stock.Frozen, bodyTimeout,
-		stock.TicketNotActive, stock.TooManyUnpaid, stock.RateLimited:
+	switch {
+	case p.code.Temporary(), p.code == bodyTimeout:
 		return !p.final
-	case stock.InvalidState:
+	case p.code == stock.InvalidState:
 		return p.cluster != nil && p.cluster.Retryable
 	}
 	return problemTypeOf(p.code).status >= http.StatusInternalServerError

@@ -195,6 +195,9 @@
 # maximum requests waiting for a leader
 #max-leaderless: 65536
 
+# maximum transactions of carts that this node runs at once
+#max-carts: 8192
+
 # maximum clock lag behind log time at startup, and skew between a leader and a majority
 #max-clock-skew: 500ms
 

@@ -111,6 +111,7 @@ const (
 func (n *Node) Drain(ctx context.Context) error {
 	n.draining.Store(true)
 	n.server.Drain()
+	n.finishCarts(ctx)
 	n.forwarder.Drain()
 	n.transferLeadership(ctx)
 	n.gateway.Drain()
@@ -121,6 +122,17 @@ func (n *Node) Drain(ctx context.Context) error {
 	half, cancel := withShare(ctx, 2) // Slow clients must leave time for the flush.
 	defer cancel()
 	return errors.Join(n.server.Shutdown(half), n.close(ctx))
+}
+
+// finishCarts lets open transactions finish while the forwarder still accepts their steps.
+// Otherwise their clients would get an unknown outcome, and their units would stay prepared.
+func (n *Node) finishCarts(ctx context.Context) {
+	ctx, cancel := withShare(ctx, 8)
+	defer cancel()
+	n.carts.Drain()
+	for n.carts.Pending() > 0 && ctx.Err() == nil {
+		sleep(ctx, pollInterval)
+	}
 }
 
 // releaseClients ends the traffic so that every client gets either a response or a refused
@@ -227,6 +239,9 @@ func (n *Node) close(ctx context.Context) error {
 		}
 		n.cancel()
 		n.wg.Wait()
+		if n.carts != nil {
+			n.carts.Close()
+		}
 		if n.members != nil {
 			n.members.Close()
 		}

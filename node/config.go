@@ -15,6 +15,7 @@ import (
 	"holdfast/api"
 	"holdfast/api/access"
 	"holdfast/api/tracing"
+	"holdfast/cluster/cart"
 	"holdfast/cluster/forward"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
@@ -76,6 +77,9 @@ type Config struct {
 	// See forward.Config.
 	MaxForwarded, MaxLeaderless int
 	MaxForwardedBytes           int64
+
+	// See cart.Config.
+	MaxCarts int
 
 	// See api.Config.
 	MaxBodyBytes, MaxBatchBytes, MaxBodyMemoryBytes int64
@@ -157,7 +161,7 @@ func DefaultConfig() Config {
 		// A consumer can be down for days, unless a large sale fills the files first.
 		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour,
 		// These bound the memory of waiting requests. A node may forward all that a shard admits.
-		MaxForwarded: 65536, MaxForwardedBytes: 64 << 20, MaxLeaderless: 65536,
+		MaxForwarded: 65536, MaxForwardedBytes: 64 << 20, MaxLeaderless: 65536, MaxCarts: cart.DefaultMaxCarts,
 		// Above the soft bound, the log has room for the entries of other leaders.
 		WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30,
 
@@ -229,7 +233,7 @@ func (c *Config) check() error {
 	case c.JoinTimeout < 0 || c.BootstrapWait < 0:
 		return configError("--join-timeout %v and --bootstrap-wait %v: must not be negative",
 			c.JoinTimeout, c.BootstrapWait)
-	case min(c.MaxPending, c.MaxParked, c.MaxRemembered, c.MaxRecords, c.ApplyBacklog, c.Shards) < 0,
+	case min(c.MaxPending, c.MaxParked, c.MaxRemembered, c.MaxRecords, c.ApplyBacklog, c.Shards, c.MaxCarts) < 0,
 		min(c.MaxForwarded, c.MaxLeaderless, c.HotRPS) < 0, c.MemoryLimit < 0, min(c.MaxClockSkew, c.Retention, c.FeedAge) < 0:
 		return configError("a bound is negative")
 	case c.MaxForwardedBytes < forward.MinForwardedBytes:

@@ -268,7 +268,7 @@ func (n *Node) registerMetrics() {
 		"max-pending": c.MaxPending, "max-parked": c.MaxParked, "max-remembered": c.MaxRemembered,
 		"max-records-per-caller": c.MaxRecords, "apply-backlog": c.ApplyBacklog, "flush-backlog": int(c.FlushBacklog),
 		"max-conns": c.MaxConns, "max-admin-conns": c.MaxAdminConns, "max-feed-waits": c.MaxFeedWaits,
-		"max-forwarded": c.MaxForwarded, "max-leaderless": c.MaxLeaderless, "hot-rps": c.HotRPS,
+		"max-forwarded": c.MaxForwarded, "max-leaderless": c.MaxLeaderless, "max-carts": c.MaxCarts, "hot-rps": c.HotRPS,
 		"max-waiting-room-conns": c.MaxWaitingRoomConns, "refusal-entries": c.RefusalEntries,
 		"max-queue-polls": cmp.Or(c.MaxQueuePolls, api.DefaultMaxQueuePolls()),
 	})

@@ -27,6 +27,7 @@ import (
 	"holdfast/api/access"
 	"holdfast/api/tracing"
 	"holdfast/cluster/backup"
+	"holdfast/cluster/cart"
 	"holdfast/cluster/forward"
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
@@ -71,6 +72,7 @@ type Node struct {
 	flusher    *storage.Flusher
 	audit      *audit.Log
 	forwarder  *forward.Forwarder
+	carts      *cart.Entry
 	backups    *backup.Backups
 	monitor    *monitor.Monitor
 	reader     *reader.Reader
@@ -288,6 +290,7 @@ func (n *Node) startCluster() error {
 		MaxForwarded: c.MaxForwarded, MaxForwardedBytes: c.MaxForwardedBytes, MaxLeaderless: c.MaxLeaderless,
 		MaxClockSkew: c.MaxClockSkew, Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
 	})
+	n.carts = cart.New(cart.Config{Forwarder: n.forwarder, MaxCarts: c.MaxCarts, Logger: c.Logger, Registerer: n.registry})
 	n.backups = backup.New(backup.Config{
 		NodeID: c.NodeID, Version: c.Build.Version, Ancestors: n.id.Origin.Ancestors,
 		Table: n.members.Table, Leader: n.members.Leader, OpenSnapshot: n.groups.SnapshotLeader, Call: n.port.Call,
@@ -328,8 +331,8 @@ func (n *Node) startAPI() (err error) {
 	}
 	proxies, _ := api.ParseProxies(c.TrustedProxies) // validated by check
 	n.server, err = api.New(api.Config{
-		Core: n.forwarder, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready, PublicAddr: n.publicAddr,
-		CutOff: n.cutOff, Feed: n.reader, MaxFeedWaits: c.MaxFeedWaits, FeedAge: c.FeedAge,
+		Core: core{n.carts, n.forwarder}, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready,
+		PublicAddr: n.publicAddr, CutOff: n.cutOff, Feed: n.reader, MaxFeedWaits: c.MaxFeedWaits, FeedAge: c.FeedAge,
 		Keys: n.keys, Certificate: n.certificate, Audit: n.audit,
 		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,
@@ -353,6 +356,20 @@ func (n *Node) startAPI() (err error) {
 	n.serving = []net.Listener{public, admin, waitingRoom}
 	go func() { n.served <- n.server.Serve(public, admin, waitingRoom) }()
 	return nil
+}
+
+// core implements api.Core. Commands pass the entry node of carts, and reads go to the forwarder.
+type core struct {
+	*cart.Entry
+	*forward.Forwarder
+}
+
+// Do implements api.Core.
+func (c core) Do(ctx context.Context, r stock.Request) stock.Outcome { return c.Entry.Do(ctx, r) }
+
+// DoAll implements api.Core.
+func (c core) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+	return c.Entry.DoAll(ctx, rs)
 }
 
 // publicAddr returns a node's advertised public address, unless that is a wildcard.
@@ -434,9 +451,10 @@ func (n *Node) Replica(shard uint32) *actors.Replica { return n.gateway.Replica(
 // Inside exposes components to simulations. They are valid until the node closes.
 type Inside struct {
 	Forwarder *forward.Forwarder
+	Carts     *cart.Entry
 	Cluster   *raftgroup.Host
 	Control   *membership.Manager
 }
 
 // Inside returns the node's components.
-func (n *Node) Inside() Inside { return Inside{n.forwarder, n.groups, n.members} }
+func (n *Node) Inside() Inside { return Inside{n.forwarder, n.carts, n.groups, n.members} }

@@ -16,6 +16,9 @@ type Outcome struct {
 	// Unconfirmed marks a refusal sent without a leadership check; a newer leader might have
 	// decided differently. Apply never sets it.
 	Unconfirmed bool `msgpack:"-"`
+	// Resent is set by the forwarder on a Transaction, HasPools or Outdated, if another copy of the
+	// command has no outcome. That copy may have been applied, or may still be (R4).
+	Resent bool `msgpack:"-"`
 	// Current is the state of the order now. It is set if Order shows the order as an earlier
 	// command left it. No remembered outcome has an order.
 	Current State `msgpack:"-"`
@@ -206,6 +209,8 @@ var codes = [math.MaxUint8 + 1]struct {
 	effect effect
 	// resend is set if the cause is the leader's, so that the next leader can decide the request.
 	resend bool
+	// temporary is set if a SKU that refuses an order may accept the same order later.
+	temporary bool
 }{
 	OK:                   {name: "ok", effect: executed},
 	OutcomeFenced:        {name: "outcome_fenced", effect: executed},
@@ -214,14 +219,14 @@ var codes = [math.MaxUint8 + 1]struct {
 	OutcomeNotSeen:       {name: "outcome_not_seen", effect: refused},
 	IdempotencyKeyReused: {name: "idempotency_key_reused", effect: refused},
 	Fenced:               {name: "fenced", effect: refused},
-	Frozen:               {name: "frozen", effect: refused},
-	NotStarted:           {name: "not_started", effect: refused},
+	Frozen:               {name: "frozen", effect: refused, temporary: true},
+	NotStarted:           {name: "not_started", effect: refused, temporary: true},
 	Ended:                {name: "ended", effect: refused},
 	QtyAboveMax:          {name: "qty_above_max", effect: refused},
 	LimitExceeded:        {name: "limit_exceeded", effect: refused},
 	SoldOut:              {name: "sold_out", effect: refused},
-	SoldOutPending:       {name: "sold_out_pending", effect: refused},
-	InsufficientStock:    {name: "insufficient_stock", effect: refused},
+	SoldOutPending:       {name: "sold_out_pending", effect: refused, temporary: true},
+	InsufficientStock:    {name: "insufficient_stock", effect: refused, temporary: true},
 	OrderExpired:         {name: "order_expired", effect: refused},
 	InvalidState:         {name: "invalid_state", effect: refused},
 	DuplicatePayment:     {name: "duplicate_payment", effect: refused},
@@ -236,10 +241,10 @@ var codes = [math.MaxUint8 + 1]struct {
 	HoldAboveMax:         {name: "hold_above_max", effect: refused},
 	PaymentBoughtOrder:   {name: "payment_bought_order", effect: refused},
 	TicketRequired:       {name: "ticket_required", effect: refused},
-	TicketNotActive:      {name: "ticket_not_active", effect: refused},
+	TicketNotActive:      {name: "ticket_not_active", effect: refused, temporary: true},
 	TicketUsed:           {name: "ticket_used", effect: refused},
-	TooManyUnpaid:        {name: "too_many_unpaid", effect: refused},
-	RateLimited:          {name: "rate_limited", effect: notExecuted},
+	TooManyUnpaid:        {name: "too_many_unpaid", effect: refused, temporary: true},
+	RateLimited:          {name: "rate_limited", effect: notExecuted, temporary: true},
 	PaymentRefused:       {name: "payment_refused", effect: refused},
 	SKUInUse:             {name: "sku_in_use", effect: refused},
 	TooManyRefunds:       {name: "too_many_refunds", effect: refused},
@@ -264,6 +269,9 @@ func (c Code) Executed() bool { return codes[c].effect == executed }
 
 // Refused reports whether the state of the SKU forbids the request.
 func (c Code) Refused() bool { return codes[c].effect == refused }
+
+// Temporary reports whether a SKU that refuses an order with the code may accept it later.
+func (c Code) Temporary() bool { return codes[c].temporary }
 
 // DependsOnState reports whether the outcome was decided from the state of a SKU. A deposed
 // leader's state may be stale, so such an outcome needs a log entry or a leadership check (R9).

@@ -55,6 +55,7 @@ var restrictions = []restriction{
 	{"wal/fusetest", nil},
 
 	{"cluster", []string{"stock", "wal", "cluster"}},
+	{"cluster/cart", []string{"stock", "cluster/cart"}},
 	{"cluster/meta", []string{"stock", "cluster/meta"}},
 	{"cluster/membership", []string{"stock", "cluster"}},
 	{"cluster/forward", []string{"stock", "cluster"}},
@@ -66,7 +67,7 @@ var restrictions = []restriction{
 	{"actors", []string{"stock", "feed", "actors"}}, // Raft is behind the interface actors.Log.
 	{"monitor", []string{"stock", "cluster", "feed", "actors", "monitor"}},
 	// The API takes only types from below. The node passes in the implementations.
-	{"api", []string{"client", "stock", "cluster/meta", "feed", "monitor/audit", "monitor/explain", "monitor/watch", "api"}},
+	{"api", []string{"client", "stock", "cluster/cart", "cluster/meta", "feed", "monitor/audit", "monitor/explain", "monitor/watch", "api"}},
 
 	{"node/simtest", []string{"stock", "wal", "storage", "cluster", "feed", "actors", "api/waitingroom", "node"}},
 	{"bench/load", nil},

@@ -190,6 +190,7 @@ func (o *nodeOptions) clusterTuningFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.MaxForwarded, "max-forwarded", c.MaxForwarded, "maximum forwarded requests in flight per peer")
 	f.Int64Var(&c.MaxForwardedBytes, "max-forwarded-bytes", c.MaxForwardedBytes, "maximum forwarded bytes in flight per peer")
 	f.IntVar(&c.MaxLeaderless, "max-leaderless", c.MaxLeaderless, "maximum requests waiting for a leader")
+	f.IntVar(&c.MaxCarts, "max-carts", c.MaxCarts, "maximum transactions of carts that this node runs at once")
 	f.DurationVar(&o.MaxClockSkew, "max-clock-skew", o.MaxClockSkew,
 		"maximum clock lag behind log time at startup, and skew between a leader and a majority")
 	f.DurationVar(&o.MaxDowntime, "max-downtime", o.MaxDowntime, "maximum clock lead over log time at startup")

@@ -1,0 +1,331 @@
+// This file runs steps 1 to 4 for one placement or change, and repeats them after an abort.
+
+package cart
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"holdfast/stock"
+)
+
+const (
+	// maxAttempts bounds the transactions of one request.
+	maxAttempts = 8
+	// voteTimeout is well below stock.TransactionMS, so the abort precedes the coordinator's.
+	voteTimeout = 2 * time.Second
+	// decideTimeout is the time after which the coordinator has closed the transaction anyway.
+	decideTimeout = stock.TransactionMS * time.Millisecond
+	// maxKeyReserve bounds the time that step 1 leaves for the coordinator to look up the key.
+	maxKeyReserve = 500 * time.Millisecond
+)
+
+// call is the state of one request across its attempts.
+type call struct {
+	*Entry
+	meta  stock.Meta
+	party stock.Party
+	goal  goal
+	// change is nil for a placement.
+	change *Change
+	// newBegin returns a new command each time, because an actor may still read the previous copy.
+	newBegin func(stock.Meta, *stock.Plan) stock.Command
+
+	lines   []Line
+	verify  Verifier
+	tickets map[string]*stock.Ticket
+
+	// hasSlot is set from the acquisition of a slot until a goroutine takes it over.
+	hasSlot bool
+	// copyInFlight is set once a copy of a Begin may still arrive. Only the log may refuse the
+	// request from then on, or that copy could succeed after the client has the refusal (R4).
+	copyInFlight bool
+	// undecided is set while the request's latest transaction is not known to be aborted.
+	undecided bool
+	// mayHaveCommitted is set if a step whose response was lost may have placed the order.
+	mayHaveCommitted bool
+}
+
+func (e *Entry) newCall(m stock.Meta, lines []Line, verify Verifier) *call {
+	m.Deadline = 0 // The forwarder derives it from the context.
+	return &call{
+		Entry: e, meta: m, party: stock.Party(m.Caller), lines: lines, verify: verify, tickets: make(map[string]*stock.Ticket),
+	}
+}
+
+// runAfter is run for an order whose Place returned HasPools.
+func (c *call) runAfter(ctx context.Context, place *stock.Outcome) stock.Outcome {
+	c.copyInFlight = place.Resent
+	return c.run(ctx)
+}
+
+// run repeats the attempts until the request has an outcome for the client.
+func (c *call) run(ctx context.Context) stock.Outcome {
+	for n := 1; ; n++ {
+		out := c.attempt(ctx, n > 1)
+		c.releaseSlot()
+		switch {
+		case out.Code != stock.Aborted && out.Code != stock.Outdated:
+			return c.conclude(ctx, out)
+		case n == maxAttempts:
+			return c.conclude(ctx, overloaded(BoundAttempts))
+		case out.Code == stock.Aborted:
+			select {
+			case <-time.After(minPause + c.cfg.Random(maxPause-minPause)):
+			case <-ctx.Done():
+			}
+		}
+		if ctx.Err() != nil {
+			return c.conclude(ctx, stock.Outcome{Code: stock.DeadlineExceeded})
+		}
+	}
+}
+
+// conclude corrects the outcome of the last step for what the earlier steps may have done.
+func (c *call) conclude(ctx context.Context, out stock.Outcome) stock.Outcome {
+	if !out.Code.DependsOnState() && (c.undecided || c.copyInFlight) {
+		return stock.Outcome{Code: stock.OutcomeUnknown}
+	}
+	if c.mayHaveCommitted && !c.meta.Retry { // The client sent the request once.
+		out.Replayed = false
+	}
+	out.Resent = false
+	return c.settle(ctx, c.party, out)
+}
+
+// attempt runs steps 1 to 5 once. Aborted and Outdated ask for another attempt.
+func (c *call) attempt(ctx context.Context, repeated bool) stock.Outcome {
+	if c.change != nil {
+		if out := c.readOrder(ctx); out.Code != stock.OK {
+			return out
+		}
+		if !c.goal.changeable(c.change.Revision) {
+			return c.follow(ctx, c.begin(ctx, &stock.Plan{}))
+		}
+	}
+	// If the key is likely to be known, step 1 would only wait for the order's own units.
+	if c.meta.Retry || c.undecided {
+		if out := c.begin(ctx, &stock.Plan{}); out.Code != stock.Outdated && out.Code != stock.SKUNotFound {
+			return c.follow(ctx, out)
+		}
+	}
+	v := c.check(ctx, repeated)
+	if v.needsVotes {
+		v.require(c.takeSlot())
+	}
+	out := c.begin(ctx, &v.plan)
+	if v.confirmedBy(&out) {
+		out.Code, out.Detail = v.failure.Code, v.failure.Detail
+		return out
+	}
+	return c.follow(ctx, out)
+}
+
+// readOrder loads the order that a change is based on.
+func (c *call) readOrder(ctx context.Context) stock.Outcome {
+	out := c.cfg.Forwarder.Do(ctx, &stock.GetOrder{Order: c.change.Order, Caller: c.meta.Caller})
+	switch {
+	case out.Code != stock.OK:
+		return failedQuery(out)
+	case !c.meta.Admin && out.Order.Caller != c.meta.Caller:
+		return stock.Outcome{Code: stock.OrderNotFound}
+	}
+	c.goal.baseOn(out.Order)
+	return out
+}
+
+// check is step 1. It ends before the request's deadline, because the duplicate of an accepted
+// order must get that order even while a participant's shard is down.
+func (c *call) check(ctx context.Context, repeated bool) verdict {
+	if deadline, bounded := ctx.Deadline(); bounded {
+		shorter, cancel := context.WithDeadline(ctx, deadline.Add(-min(time.Until(deadline)/4, maxKeyReserve)))
+		defer cancel()
+		ctx = shorter
+	}
+	p := newPlanner(&c.goal)
+	for checks := p.next(); len(checks) > 0; checks = p.next() {
+		requests := make([]stock.Request, len(checks))
+		for i, check := range checks {
+			check.Ticket = c.ticket(check.SKU, check.Pool)
+			// A queue's retry interval concerns the client's requests, and not our repetitions.
+			check.Retry = check.Retry || repeated || c.meta.Retry
+			requests[i] = check
+		}
+		for i, out := range c.cfg.Forwarder.DoAll(ctx, requests) {
+			p.record(checks[i], out)
+		}
+	}
+	v := p.verdict()
+	v.plan.Ticket = c.tickets[c.goal.coordinator]
+	return v
+}
+
+func (c *call) ticket(sku string, pool bool) *stock.Ticket {
+	ticket, known := c.tickets[sku]
+	if !known {
+		ticket = findTicket(c.lines, c.verify, c.goal.user, sku, pool)
+		c.tickets[sku] = ticket
+	}
+	return ticket
+}
+
+// begin is step 2. A plan without parts takes nothing: it only looks up the key.
+func (c *call) begin(ctx context.Context, plan *stock.Plan) stock.Outcome {
+	m := c.meta
+	m.Retry = m.Retry || c.copyInFlight
+	out := c.cfg.Forwarder.Do(ctx, c.newBegin(m, plan))
+	switch {
+	case len(plan.Parts) == 0:
+		if out.Code == stock.OutcomeUnknown && !m.Retry {
+			out.Code = stock.DeadlineExceeded
+		}
+	case out.Code == stock.OutcomeUnknown:
+		c.metrics.unknown.Inc()
+		c.finishLostBegin()
+	case out.Order != nil && !out.Replayed:
+		c.metrics.committed.Inc()
+	case out.Resent:
+		c.copyInFlight, c.mayHaveCommitted = true, true
+	}
+	return out
+}
+
+// finishLostBegin finishes the transaction that a Begin without a response may have opened.
+// Otherwise a tiny timeout would keep units prepared until the transaction's deadline.
+func (c *call) finishLostBegin() {
+	if !c.hasSlot { // The plan needs no votes, so it leaves nothing open.
+		return
+	}
+	c.hasSlot = false
+	rest := &call{Entry: c.Entry, goal: c.goal, tickets: c.tickets}
+	lookup := c.newBegin(c.meta, &stock.Plan{})
+	c.start(c.party, func() {
+		ctx, cancel := context.WithTimeout(rest.ctx, voteTimeout)
+		defer cancel()
+		if t := rest.cfg.Forwarder.Do(ctx, lookup).Transaction; t != nil {
+			d := rest.decide(t, rest.prepares(t))
+			rest.deliver(d.Decision, make(chan struct{}))
+		}
+	})
+}
+
+// follow runs steps 3 to 6 if the outcome of a Begin has a transaction. They run in a goroutine,
+// which continues if the request ends first.
+func (c *call) follow(ctx context.Context, begun stock.Outcome) stock.Outcome {
+	t := begun.Transaction
+	switch {
+	case t == nil && c.change != nil:
+		return listRefusal(begun, "")
+	case t == nil:
+		return listRefusal(begun, c.goal.coordinator)
+	}
+	if out := c.takeSlot(); out.Code != 0 { // It has joined a duplicate's transaction.
+		return out
+	}
+	c.hasSlot, c.undecided = false, true
+	prepares, decided, resolved := c.prepares(t), make(chan decision, 1), make(chan struct{})
+	started := c.start(c.party, func() {
+		d := c.decide(t, prepares)
+		decided <- d
+		c.deliver(d.Decision, resolved)
+	})
+	if started {
+		select {
+		case <-resolved:
+		case <-ctx.Done():
+		}
+	}
+	select {
+	case d := <-decided:
+		return c.interpret(&d)
+	default:
+		return stock.Outcome{Code: stock.OutcomeUnknown}
+	}
+}
+
+// prepares returns step 3 for the stored lines. They differ from the plan if a duplicate has opened
+// the transaction, and a line that only this plan dropped needs a vote too (R32).
+func (c *call) prepares(t *stock.Transaction) []stock.Request {
+	prepares := make([]stock.Request, len(t.Voters))
+	for i, voter := range t.Voters {
+		prepares[i] = t.Prepare(voter, c.goal.user, c.ticket(voter.SKU, voter.Pool))
+	}
+	return prepares
+}
+
+// decision is the outcome of step 4.
+type decision struct {
+	stock.Outcome
+	// overload is a vote of Overloaded, if there was one.
+	overload stock.Outcome
+}
+
+// decide runs steps 3 and 4, regardless of the request's deadline.
+func (e *Entry) decide(t *stock.Transaction, prepares []stock.Request) (d decision) {
+	voting, cancel := context.WithTimeout(e.ctx, voteTimeout)
+	votes := e.cfg.Forwarder.DoAll(voting, prepares)
+	cancel()
+	commit := !slices.ContainsFunc(votes, func(vote stock.Outcome) bool { return vote.Code != stock.OK })
+	if i := slices.IndexFunc(votes, func(vote stock.Outcome) bool { return vote.Code == stock.Overloaded }); i >= 0 {
+		d.overload = votes[i]
+	}
+	deciding, cancel := context.WithTimeout(e.ctx, decideTimeout)
+	defer cancel()
+	d.Outcome = e.cfg.Forwarder.Do(deciding, t.Decide(commit))
+	switch d.Code {
+	case stock.OK:
+		e.metrics.committed.Inc()
+	case stock.Aborted:
+		e.metrics.aborted.Inc()
+	case stock.Outdated:
+		e.metrics.outdated.Inc()
+	default:
+		e.metrics.unknown.Inc()
+	}
+	return d
+}
+
+// interpret returns the outcome of an attempt that reached step 4.
+func (c *call) interpret(d *decision) stock.Outcome {
+	switch d.Code {
+	case stock.OK:
+		return stock.Outcome{Code: stock.OK, Order: d.Order}
+	case stock.Aborted:
+		c.undecided = false
+		if d.overload.Code != 0 { // More attempts would add to the load.
+			return d.overload
+		}
+	case stock.Outdated: // The key tells whether the first decision was a commit.
+		c.mayHaveCommitted = c.mayHaveCommitted || d.Resent
+		return stock.Outcome{Code: stock.Outdated}
+	default:
+		c.mayHaveCommitted = true
+	}
+	return stock.Outcome{Code: stock.Aborted}
+}
+
+// takeSlot returns a zero outcome if the call has a slot afterwards.
+func (c *call) takeSlot() stock.Outcome {
+	if c.hasSlot {
+		return stock.Outcome{}
+	}
+	code := c.acquire(c.party)
+	c.hasSlot = code == 0
+	if code == stock.Overloaded {
+		c.metrics.overloaded.Inc()
+		return overloaded(BoundCarts)
+	}
+	return stock.Outcome{Code: code}
+}
+
+func (c *call) releaseSlot() {
+	if c.hasSlot {
+		c.hasSlot = false
+		c.release(c.party)
+	}
+}
+
+func overloaded(bound string) stock.Outcome {
+	return stock.Outcome{Code: stock.Overloaded, Detail: &stock.Detail{Bound: bound}}
+}

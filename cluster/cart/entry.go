@@ -1,0 +1,281 @@
+// Package cart sends the steps of the two-phase commit that holds, changes and sells an order with
+// several SKUs whole or not at all. stock/cart.go lists the steps, and the ledgers decide them.
+//
+// The node with the client's connection is the entry node. It sends each step as an ordinary
+// request for one SKU, so actors never wait for each other, and the forwarder handles leader
+// changes (R18). Start reading at [Entry.Place] and [call.run]. plan.go has the rules of step 1.
+//
+// Invariants:
+//   - A Decide commits only if every voter that the coordinator named has voted yes (R32).
+//   - A refusal from step 1 reaches the client only through the coordinator, which looks at the key
+//     first (R35).
+//   - The outcome is "not executed" only if no step of the request can still commit the order.
+//   - An entry node stores nothing. If it stops at any step, the coordinator aborts the transaction
+//     or delivers its decision (R34).
+package cart
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"golang.org/x/sync/errgroup"
+
+	"holdfast/stock"
+)
+
+const (
+	// DefaultMaxCarts is the default of Config.MaxCarts.
+	DefaultMaxCarts = 8192
+	// BoundCarts and BoundAttempts are Detail.Bound for Config.MaxCarts and for maxAttempts.
+	BoundCarts, BoundAttempts = "max-carts", "cart-attempts"
+
+	// deliveryTimeout limits step 5, and then step 6. After it, the resolver repeats them anyway.
+	deliveryTimeout = time.Second
+	// maxBatchCarts bounds the carts that one batch runs at once.
+	maxBatchCarts = 64
+	// The pause after an abort is random, so that one of two competing carts gets ahead.
+	minPause, maxPause = 10 * time.Millisecond, 200 * time.Millisecond
+)
+
+// Forwarder is implemented by *forward.Forwarder, which documents the methods. Tests substitute
+// ledgers that lose, repeat and delay requests.
+type Forwarder interface {
+	Do(ctx context.Context, r stock.Request) stock.Outcome
+	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
+}
+
+// Config configures an Entry. Only Forwarder is required.
+type Config struct {
+	Forwarder Forwarder
+	// MaxCarts bounds the transactions and deliveries in progress. They can outlast their requests,
+	// so the bounds on requests do not cover them.
+	MaxCarts int
+	// Random returns a duration from 0 to below its argument.
+	Random     func(time.Duration) time.Duration
+	Logger     *slog.Logger
+	Registerer prometheus.Registerer
+}
+
+// Entry is the entry node's part of the protocol. It wraps the forwarder, and its outcomes have no
+// internal code, Transaction or Decision.
+type Entry struct {
+	cfg     Config
+	metrics entryMetrics
+
+	ctx    context.Context // of the steps that outlast their request; cancelled by Close
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	mu sync.Mutex // guards the fields below and orders cancel with wg.Go
+	// slots counts the transactions and deliveries in progress, and is the sum of slotsBy.
+	slots    int64
+	slotsBy  map[stock.Party]int64
+	draining bool
+}
+
+// New returns an Entry, which the caller must close.
+func New(cfg Config) *Entry {
+	if cfg.MaxCarts == 0 {
+		cfg.MaxCarts = DefaultMaxCarts
+	}
+	if cfg.Random == nil {
+		cfg.Random = rand.N[time.Duration]
+	}
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	e := &Entry{cfg: cfg, slotsBy: make(map[stock.Party]int64)}
+	e.metrics = newEntryMetrics(cfg.Registerer, e.Pending)
+	e.ctx, e.cancel = context.WithCancel(context.Background())
+	return e
+}
+
+// Drain rejects new transactions. The others still need the forwarder, until Pending returns 0.
+func (e *Entry) Drain() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.draining = true
+}
+
+// Pending returns the number of transactions and deliveries in progress.
+func (e *Entry) Pending() int64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.slots
+}
+
+// Close cancels the transactions and deliveries, and waits for their goroutines.
+func (e *Entry) Close() {
+	e.mu.Lock()
+	e.draining = true
+	e.cancel()
+	e.mu.Unlock()
+	e.wg.Wait()
+}
+
+// Do executes one request. An order for a SKU with pools becomes a cart, and a decision about a
+// cart is delivered to its participants.
+func (e *Entry) Do(ctx context.Context, r stock.Request) stock.Outcome {
+	out := e.cfg.Forwarder.Do(ctx, r)
+	if unfinished(&out) {
+		return e.finish(ctx, r, out)
+	}
+	return out
+}
+
+// DoAll is like Do for independent requests. It returns their outcomes in the same order.
+func (e *Entry) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+	outs := e.cfg.Forwarder.DoAll(ctx, rs)
+	for i := range outs {
+		if unfinished(&outs[i]) {
+			e.finishAll(ctx, rs[i:], outs[i:])
+			break
+		}
+	}
+	return outs
+}
+
+func unfinished(out *stock.Outcome) bool {
+	return out.Decision != nil || out.Code == stock.HasPools || out.Code == stock.Busy
+}
+
+func (e *Entry) finishAll(ctx context.Context, rs []stock.Request, outs []stock.Outcome) {
+	var carts errgroup.Group
+	carts.SetLimit(maxBatchCarts)
+	for i := range outs {
+		if unfinished(&outs[i]) {
+			carts.Go(func() error {
+				outs[i] = e.finish(ctx, rs[i], outs[i])
+				return nil
+			})
+		}
+	}
+	_ = carts.Wait() // No function returns an error.
+}
+
+func (e *Entry) finish(ctx context.Context, r stock.Request, out stock.Outcome) stock.Outcome {
+	if order, ok := r.(*stock.Place); ok && out.Code == stock.HasPools {
+		c := e.newPlacement(placementOf(order), []stock.Line{{SKU: order.SKU, Qty: order.Qty}})
+		c.tickets[order.SKU] = order.Ticket
+		return c.runAfter(ctx, &out)
+	}
+	caller, _ := stock.CallerOf(r)
+	return e.settle(ctx, stock.Party(caller), out)
+}
+
+// settle delivers the outcome's decision, and waits for step 5, so that a buyer who cancels can
+// order again at once. Without a free slot, it leaves the delivery to the resolver.
+func (e *Entry) settle(ctx context.Context, party stock.Party, out stock.Outcome) stock.Outcome {
+	d := out.Decision
+	out.Decision = nil
+	if out.Code == stock.Busy { // The time ended while the forwarder was repeating the request.
+		out.Code = stock.DeadlineExceeded
+	}
+	if d == nil || e.acquire(party) != 0 {
+		return out
+	}
+	resolved := make(chan struct{})
+	if e.start(party, func() { e.deliver(d, resolved) }) {
+		select {
+		case <-resolved:
+		case <-ctx.Done():
+		}
+	}
+	return out
+}
+
+// deliver runs steps 5 and 6 once, and closes resolved between them. d may be nil.
+func (e *Entry) deliver(d *stock.Decision, resolved chan<- struct{}) {
+	acknowledged := d != nil && e.resolve(d)
+	close(resolved)
+	if acknowledged {
+		ctx, cancel := context.WithTimeout(e.ctx, deliveryTimeout)
+		defer cancel()
+		e.cfg.Forwarder.Do(ctx, d.Done()) // The resolver repeats a Done that fails.
+	}
+}
+
+// resolve runs step 5, and reports whether every participant has acknowledged it.
+func (e *Entry) resolve(d *stock.Decision) bool {
+	ctx, cancel := context.WithTimeout(e.ctx, deliveryTimeout)
+	defer cancel()
+	steps := make([]stock.Request, len(d.To))
+	for i, to := range d.To {
+		steps[i] = d.Resolve(to)
+	}
+	outs := e.cfg.Forwarder.DoAll(ctx, steps)
+	for i, to := range d.To {
+		if outs[i].Code == stock.OrderNotFound && to.Returned > to.Discarded {
+			e.cfg.Logger.Warn("a returned line was not restocked, because its row has left memory; adjust the SKU's stock",
+				"order", d.Order.String(), "sku", to.SKU, "returned_qty", to.Returned)
+		}
+	}
+	return !slices.ContainsFunc(outs, func(out stock.Outcome) bool { return !stock.Acknowledges(out.Code) })
+}
+
+// acquire takes a slot from the party's share. It returns 0, or the reason why it cannot.
+func (e *Entry) acquire(party stock.Party) stock.Code {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	switch {
+	case e.draining:
+		return stock.Draining
+	case e.slots >= party.Ceiling(e.slotsBy[party], e.slots, int64(e.cfg.MaxCarts)):
+		return stock.Overloaded
+	}
+	e.slots++
+	e.slotsBy[party]++
+	return 0
+}
+
+func (e *Entry) release(party stock.Party) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.slots--
+	e.slotsBy[party]--
+	if e.slotsBy[party] == 0 {
+		delete(e.slotsBy, party)
+	}
+}
+
+// start passes the party's slot to a goroutine that Close waits for. After Close, it releases the
+// slot and returns false.
+func (e *Entry) start(party stock.Party, run func()) bool {
+	e.mu.Lock()
+	open := e.ctx.Err() == nil
+	if open {
+		e.wg.Go(func() {
+			defer e.release(party)
+			run()
+		})
+	}
+	e.mu.Unlock()
+	if !open {
+		e.release(party)
+	}
+	return open
+}
+
+// entryMetrics has a counter for each result of a transaction.
+type entryMetrics struct{ committed, aborted, outdated, unknown, overloaded prometheus.Counter }
+
+func newEntryMetrics(reg prometheus.Registerer, pending func() int64) entryMetrics {
+	f := promauto.With(reg)
+	f.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "holdfast_cart_pending_transactions", Help: "Transactions and deliveries that this node runs (max-carts).",
+	}, func() float64 { return float64(pending()) })
+	results := f.NewCounterVec(prometheus.CounterOpts{
+		Name: "holdfast_cart_transactions_total", Help: "Attempts of this node to place or change a cart, by result.",
+	}, []string{"result"})
+	return entryMetrics{
+		committed: results.WithLabelValues("committed"), aborted: results.WithLabelValues("aborted"),
+		outdated: results.WithLabelValues("outdated"), unknown: results.WithLabelValues("unknown"),
+		overloaded: results.WithLabelValues("overloaded"),
+	}
+}

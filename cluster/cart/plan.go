@@ -1,0 +1,392 @@
+// This file has the rules of step 1: which SKUs are checked, and what their answers add up to. It
+// sends nothing and reads no clock.
+
+package cart
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+
+	"holdfast/stock"
+)
+
+const fieldLines = "lines"
+
+func invalid(field, reason string) stock.Outcome {
+	return stock.Outcome{Code: stock.InvalidValue, Detail: &stock.Detail{Field: field, Reason: reason}}
+}
+
+func invalidLines(reason string) stock.Outcome { return invalid(fieldLines, reason) }
+
+// addUp returns one line for each SKU, sorted, or else the reason why the lines are invalid. Lines
+// that were checked separately could each fit, and together exceed the stock.
+func addUp(requested []Line) (lines []stock.Line, problem string) {
+	if len(requested) == 0 || len(requested) > stock.MaxLines {
+		return nil, "must have 1 to " + strconv.Itoa(stock.MaxLines) + " lines"
+	}
+	lines = make([]stock.Line, 0, len(requested))
+	for _, line := range requested {
+		i, found := slices.BinarySearchFunc(lines, line.SKU, func(l stock.Line, sku string) int { return cmp.Compare(l.SKU, sku) })
+		if !found {
+			lines = slices.Insert(lines, i, stock.Line{SKU: line.SKU, Optional: true})
+		}
+		switch {
+		case line.Qty < 1:
+			return nil, "must have a qty of at least 1"
+		case line.Qty > math.MaxInt64-lines[i].Qty:
+			return nil, "have quantities whose sum overflows"
+		}
+		lines[i].Qty += line.Qty
+		lines[i].Optional = lines[i].Optional && line.Optional
+	}
+	return lines, ""
+}
+
+// goal is what a request wants the order to consist of.
+type goal struct {
+	coordinator, owner, user string
+	// lines is the result of addUp. A change may instead have the qty of the order's only line.
+	lines []stock.Line
+	qty   int64
+	// holdTTLMS is the hold that a placement requests, or 0.
+	holdTTLMS int64
+	// order is the order before a change, and nil for a placement.
+	order *stock.Order
+}
+
+func (g *goal) baseOn(o *stock.Order) {
+	g.order, g.coordinator, g.owner, g.user = o, o.SKU, o.Caller, o.User
+}
+
+// changeable reports whether a plan could matter. Otherwise the coordinator answers without one.
+func (g *goal) changeable(revision int64) bool {
+	o := g.order
+	return !o.State.Settled() && !o.IsParticipant() && o.User != "" && o.Link().Revision == revision
+}
+
+// item is a line or a pool during step 1.
+type item struct {
+	// Line.Qty falls to held if the line is dropped. For a pool, it is the sum of its lines.
+	stock.Line
+	pool bool
+	// held is the quantity that the order has. Units that it has as a pool do not count for a line,
+	// because max_qty and the hold times have not applied to them.
+	held int64
+	// number and pools come from the order or from a Check.
+	number uint32
+	pools  []string
+	// asked is the quantity of the latest Check, which set either spec or refusal.
+	asked   int64
+	spec    *stock.SKU
+	refusal *stock.Refusal
+	dropped bool
+}
+
+func (it *item) rises() bool { return it.Qty > it.held }
+
+// refused reports whether a Check has refused the current quantity.
+func (it *item) refused() bool { return it.refusal != nil && it.asked == it.Qty && it.rises() }
+
+// unchecked reports whether no Check covers the current quantity. Quantities only fall in step 1.
+func (it *item) unchecked() bool { return it.rises() && it.spec == nil && it.asked != it.Qty }
+
+// planner runs step 1 in rounds: the lines, their pools, and pools whose optional lines were
+// dropped. The caller sends what next returns and records the outcomes, until next returns nothing.
+type planner struct {
+	*goal
+	// before has the parts of the order. lines and pools are sorted by SKU.
+	before       []stock.Part
+	lines, pools []*item
+	bySKU        map[string]*item
+	poolsKnown   bool
+	// invalid is set for bad input, and unavailable if a SKU has not decided its Check.
+	invalid, unavailable stock.Outcome
+}
+
+func newPlanner(g *goal) *planner {
+	p := &planner{goal: g, bySKU: make(map[string]*item, len(g.lines))}
+	lines := g.lines
+	if g.order != nil {
+		p.before = g.order.Parts()
+	}
+	for _, part := range p.before {
+		if g.qty > 0 && !part.Pool {
+			lines = append(lines, stock.Line{SKU: part.SKU, Qty: g.qty})
+		}
+	}
+	if g.qty > 0 && len(lines) > 1 {
+		p.invalid = invalid("qty", "needs an order with one line; send the complete new lines instead")
+	}
+	for _, line := range lines {
+		p.lines = append(p.lines, p.add(line, false))
+	}
+	return p
+}
+
+func (p *planner) add(line stock.Line, pool bool) *item {
+	it := &item{Line: line, pool: pool}
+	p.bySKU[line.SKU] = it
+	if part := p.partBefore(line.SKU); pool || !part.Pool {
+		it.held, it.number = part.Qty, part.Number
+		for _, i := range part.Pools {
+			it.pools = append(it.pools, p.before[i].SKU)
+		}
+	}
+	return it
+}
+
+func (p *planner) partBefore(sku string) stock.Part {
+	if i := slices.IndexFunc(p.before, func(part stock.Part) bool { return part.SKU == sku }); i >= 0 {
+		return p.before[i]
+	}
+	return stock.Part{}
+}
+
+// next returns the Checks of the next round, without their tickets.
+func (p *planner) next() []*stock.Check {
+	if p.invalid.Code != 0 || p.unavailable.Code != 0 {
+		return nil
+	}
+	if checks := p.checks(p.lines); len(checks) > 0 {
+		return checks
+	}
+	if !p.poolsKnown {
+		p.poolsKnown = true
+		p.invalid = p.addPools()
+		return p.next()
+	}
+	p.sumPools()
+	for _, pool := range p.pools {
+		if pool.refused() {
+			p.dropLinesOf(pool)
+		}
+	}
+	return p.checks(p.pools)
+}
+
+func (p *planner) checks(items []*item) (checks []*stock.Check) {
+	for _, it := range items {
+		if !it.unchecked() {
+			continue
+		}
+		check := &stock.Check{
+			SKU: it.SKU, Caller: p.owner, Ask: stock.Ask{User: p.user, Qty: it.Qty, Pool: it.pool},
+			HoldTTLMS: p.holdTTLMS, Retry: it.asked != 0,
+		}
+		if p.order != nil {
+			check.Order = p.order.ID
+		}
+		checks = append(checks, check)
+	}
+	return checks
+}
+
+// record adds the outcome of a Check.
+func (p *planner) record(check *stock.Check, out stock.Outcome) {
+	it := p.bySKU[check.SKU]
+	it.asked, it.refusal = check.Qty, nil
+	switch {
+	case out.Code == stock.OK:
+		it.spec, it.number, it.pools = out.SKU, out.SKU.Number, out.SKU.Pools.Names()
+	case refusesLine(out.Code):
+		it.refusal = &stock.Refusal{SKU: it.SKU, Code: out.Code, Detail: out.Detail}
+		if it.Optional {
+			it.drop(it.refusal)
+		}
+	case p.unavailable.Code == 0:
+		p.unavailable = failedQuery(out)
+	}
+}
+
+// refusesLine reports whether a code is the answer of a SKU, and not a failure to get the answer.
+func refusesLine(code stock.Code) bool { return code.Refused() || code == stock.RateLimited }
+
+// failedQuery returns the outcome of a request whose query has failed. A query executes nothing.
+func failedQuery(out stock.Outcome) stock.Outcome {
+	if out.Code == stock.OutcomeUnknown || out.Code == stock.Busy {
+		return stock.Outcome{Code: stock.DeadlineExceeded}
+	}
+	return out
+}
+
+// drop leaves out an optional line. A line that the order has keeps its quantity.
+func (it *item) drop(why *stock.Refusal) { it.Qty, it.refusal, it.dropped = it.held, why, true }
+
+// addPools adds the pools of all lines. It returns a zero outcome unless the lines are invalid.
+func (p *planner) addPools() stock.Outcome {
+	for _, line := range p.lines {
+		for _, sku := range line.pools {
+			switch known := p.bySKU[sku]; {
+			case known == nil:
+				p.pools = append(p.pools, p.add(stock.Line{SKU: sku}, true))
+			case !known.pool:
+				return invalidLines("must not have a SKU together with one of its pools")
+			}
+		}
+	}
+	slices.SortFunc(p.pools, func(a, b *item) int { return cmp.Compare(a.SKU, b.SKU) })
+	if len(p.bySKU) > stock.MaxParts {
+		return invalidLines("must have at most " + strconv.Itoa(stock.MaxParts) + " SKUs, including their pools")
+	}
+	return stock.Outcome{}
+}
+
+// sumPools gives each pool the units of its lines. A refused line counts with the units it has.
+func (p *planner) sumPools() {
+	for _, pool := range p.pools {
+		pool.Qty = 0
+	}
+	for _, line := range p.lines {
+		qty := line.Qty
+		if line.refused() {
+			qty = line.held
+		}
+		for _, sku := range line.pools {
+			pool := p.bySKU[sku]
+			pool.Qty += min(qty, math.MaxInt64-pool.Qty)
+		}
+	}
+}
+
+// dropLinesOf drops the optional lines that raise a pool.
+func (p *planner) dropLinesOf(pool *item) {
+	for _, line := range p.lines {
+		if line.optionalFor(pool.SKU) {
+			line.drop(pool.refusal)
+		}
+	}
+	p.sumPools()
+}
+
+// optionalFor reports whether the item is an optional line that needs more units of the SKU.
+func (it *item) optionalFor(sku string) bool {
+	return it.Optional && it.rises() && (it.SKU == sku || slices.Contains(it.pools, sku))
+}
+
+// verdict is the result of step 1.
+type verdict struct {
+	plan stock.Plan
+	// needsVotes is set if the quantity of a participant rises.
+	needsVotes bool
+	// failure is set if the plan has no parts. It is the request's outcome unless the key, the
+	// state or the revision decides (R35).
+	failure stock.Outcome
+}
+
+func (p *planner) verdict() (v verdict) {
+	items := slices.SortedFunc(maps.Values(p.bySKU), func(a, b *item) int { return cmp.Compare(a.SKU, b.SKU) })
+	var refused, dropped []stock.Refusal
+	for _, it := range items {
+		switch {
+		case it.dropped:
+			dropped = append(dropped, *it.refusal)
+		case it.refused():
+			refused = append(refused, *it.refusal)
+		}
+	}
+	items = slices.DeleteFunc(items, func(it *item) bool { return it.Qty == 0 })
+	if len(items) == 0 {
+		refused = dropped
+	}
+	v.require(p.invalid)
+	v.require(p.checkSpecs(items))
+	if len(refused) > 0 {
+		v.require(refusalOf(refused))
+	}
+	v.require(p.unavailable)
+	if v.failure.Code != 0 {
+		return v
+	}
+	v.plan = p.planOf(items)
+	v.needsVotes = slices.ContainsFunc(items, func(it *item) bool {
+		return it.SKU != p.coordinator && it.Qty > p.partBefore(it.SKU).Qty
+	})
+	return v
+}
+
+// checkSpecs returns a zero outcome if the SKUs can be in one order.
+func (p *planner) checkSpecs(items []*item) stock.Outcome {
+	several := p.order == nil || slices.ContainsFunc(items, func(it *item) bool { return it.SKU != p.coordinator })
+	allHeld := p.order == nil || p.order.Mode == stock.ModeHold
+	for _, it := range items {
+		switch {
+		case it.spec == nil:
+		case it.pool && it.spec.Pools != "": // It was deleted and created again.
+			return invalidLines("have a SKU whose pool has pools; create that SKU again with other pools")
+		case it.spec.Mode != stock.ModeHold:
+			allHeld = false
+		}
+	}
+	if several && !allHeld {
+		return invalidLines("can have several SKUs only if all are in mode hold")
+	}
+	return stock.Outcome{}
+}
+
+// planOf returns the plan for the sorted items that have units.
+func (p *planner) planOf(items []*item) (plan stock.Plan) {
+	plan.Parts = make([]stock.Part, len(items))
+	for i, it := range items {
+		part := &plan.Parts[i]
+		part.Address, part.Qty, part.Pool = stock.Address{SKU: it.SKU, Number: it.number}, it.Qty, it.pool
+		for _, sku := range it.pools {
+			part.Pools = append(part.Pools, uint8(slices.Index(items, p.bySKU[sku])))
+		}
+		if !it.pool && it.held == 0 {
+			plan.HoldTTLMS = min(cmp.Or(plan.HoldTTLMS, math.MaxInt64), it.spec.HoldTTLMS)
+			plan.MaxHoldMS = min(cmp.Or(plan.MaxHoldMS, math.MaxInt64), it.spec.MaxHold())
+		}
+		plan.Optional = plan.Optional || it.optionalFor(p.coordinator)
+	}
+	plan.HoldTTLMS = cmp.Or(p.holdTTLMS, plan.HoldTTLMS)
+	for _, line := range p.lines {
+		if line.dropped {
+			plan.Dropped = append(plan.Dropped, stock.DroppedLine{SKU: line.SKU, Code: line.refusal.Code})
+		}
+	}
+	return plan
+}
+
+// require replaces the plan with a failure, unless that is zero or the verdict has one already.
+func (v *verdict) require(failure stock.Outcome) {
+	if failure.Code == 0 || v.failure.Code != 0 {
+		return
+	}
+	*v = verdict{failure: failure}
+	if refusesLine(failure.Code) {
+		detail := *failure.Detail
+		detail.Refused = nil
+		v.plan.Refusal = &stock.Refusal{SKU: detail.SKU, Code: failure.Code, Detail: &detail}
+	}
+}
+
+// confirmedBy reports whether the outcome of the Begin leaves the failure as the request's outcome.
+func (v *verdict) confirmedBy(begun *stock.Outcome) bool {
+	r := v.plan.Refusal
+	switch {
+	case v.failure.Code == 0:
+		return false
+	case r == nil:
+		return begun.Code == stock.Outdated || begun.Code == stock.DeadlineExceeded
+	case begun.Detail == nil: // The coordinator does not exist, so it has no keys.
+		return begun.Code == stock.SKUNotFound
+	}
+	return begun.Code == r.Code && begun.Detail.SKU == r.SKU
+}
+
+// refusalOf returns the outcome for one or more refused SKUs. It is that of the first final
+// refusal, so that a client does not repeat a request that can never succeed.
+func refusalOf(refused []stock.Refusal) stock.Outcome {
+	slices.SortStableFunc(refused, func(a, b stock.Refusal) int { return cmp.Compare(a.SKU, b.SKU) })
+	refused = slices.CompactFunc(refused, func(a, b stock.Refusal) bool { return a.SKU == b.SKU })
+	first := refused[max(0, slices.IndexFunc(refused, func(r stock.Refusal) bool { return !r.Code.Temporary() }))]
+	var detail stock.Detail
+	if first.Detail != nil {
+		detail = *first.Detail
+	}
+	detail.SKU, detail.Refused = first.SKU, refused
+	return stock.Outcome{Code: first.Code, Detail: &detail}
+}

@@ -1,0 +1,191 @@
+// This file turns a client's placement or change into a call.
+
+package cart
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+
+	"holdfast/stock"
+)
+
+// Line is a line as the client sent it. A SKU may be in several lines.
+type Line struct {
+	SKU      string
+	Qty      int64
+	Optional bool
+	// Ticket is the unverified ticket for the SKU or for one of its pools, or "".
+	Ticket string
+}
+
+// Verifier returns the content of a ticket if it is signed for the SKU and the user, and otherwise
+// nil. It is called only by the goroutine of the request, and may be nil if no line has a ticket.
+type Verifier func(ticket, sku, user string) *stock.Ticket
+
+// Placement is a new order. The caller has validated its names and texts.
+type Placement struct {
+	stock.Meta
+	User      string
+	ClientRef string
+	// HoldTTLMS replaces the shortest hold of the lines, unless it is 0.
+	HoldTTLMS int64
+	Lines     []Line
+	Verify    Verifier
+}
+
+// Change replaces the lines of an unpaid order. Entry.Change derives Meta.Key.
+type Change struct {
+	stock.Meta
+	Order stock.OrderID
+	// Revision is the revision that the change replaces.
+	Revision int64
+	// Lines are the complete new lines. Qty instead sets the quantity of an order's only line.
+	Lines []Line
+	Qty   int64
+	// ExpiresAt extends the hold too, unless it is zero.
+	ExpiresAt stock.Time
+	Verify    Verifier
+}
+
+// Coordinator returns the SKU that stores the order and scopes its key: the first required SKU in
+// byte order. It returns "" if no line is required.
+func (p *Placement) Coordinator() (sku string) {
+	for _, line := range p.Lines {
+		if !line.Optional && (sku == "" || line.SKU < sku) {
+			sku = line.SKU
+		}
+	}
+	return sku
+}
+
+// Place holds all required lines or none. If lines or pools refuse the order, Detail.Refused lists
+// them, and the outcome is that of Detail.SKU.
+func (e *Entry) Place(ctx context.Context, p *Placement) stock.Outcome {
+	lines, problem := addUp(p.Lines)
+	switch {
+	case problem != "":
+		return invalidLines(problem)
+	case p.Coordinator() == "":
+		return invalidLines("must have a line that is not optional")
+	case len(lines) > 1:
+		return e.newPlacement(p, lines).run(ctx)
+	}
+	order := &stock.Place{
+		Meta: p.Meta, SKU: lines[0].SKU, User: p.User, Qty: lines[0].Qty, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
+		Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU, false),
+	}
+	out := e.cfg.Forwarder.Do(ctx, order)
+	switch {
+	case out.Code == stock.HasPools:
+		return e.newPlacement(p, lines).runAfter(ctx, &out)
+	case out.Code == stock.IdempotencyKeyReused:
+		differs := slices.Clone(out.Detail.Differs)
+		if i := slices.Index(differs, "qty"); i >= 0 {
+			differs[i] = "lines"
+		}
+		out.Detail = &stock.Detail{Differs: differs}
+	}
+	return e.settle(ctx, stock.Party(p.Caller), listRefusal(out, order.SKU))
+}
+
+func placementOf(o *stock.Place) *Placement {
+	return &Placement{
+		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: []Line{{SKU: o.SKU, Qty: o.Qty}},
+	}
+}
+
+func (e *Entry) newPlacement(p *Placement, lines []stock.Line) *call {
+	c := e.newCall(p.Meta, p.Lines, p.Verify)
+	if c.meta.Key == "" { // All attempts need the same key.
+		c.meta.Key = "cart-" + strconv.FormatUint(rand.Uint64(), 36)
+	}
+	c.goal = goal{coordinator: p.Coordinator(), owner: p.Caller, user: p.User, holdTTLMS: p.HoldTTLMS, lines: lines}
+	begin := stock.BeginPlace{SKU: c.goal.coordinator, User: p.User, ClientRef: p.ClientRef, Lines: stock.DigestLines(lines)}
+	c.newBegin = func(m stock.Meta, plan *stock.Plan) stock.Command {
+		next := begin
+		next.Meta, next.Plan = m, *plan
+		return &next
+	}
+	return c
+}
+
+// Change gives an order all its new required lines, or leaves it unchanged. Its refusals are like
+// those of Place.
+func (e *Entry) Change(ctx context.Context, change *Change) stock.Outcome {
+	c := e.newCall(change.Meta, change.Lines, change.Verify)
+	switch {
+	case change.Qty < 0:
+		return invalid("qty", "must be at least 1")
+	case change.Qty > 0 && len(change.Lines) > 0:
+		return invalidLines("cannot be combined with qty")
+	case change.Qty > 0:
+		c.goal.qty = change.Qty
+	default:
+		lines, problem := addUp(change.Lines)
+		if problem != "" {
+			return invalidLines(problem)
+		}
+		c.goal.lines = lines
+	}
+	c.change, c.meta.Key = change, change.key(c.goal.lines)
+	begin := stock.BeginChange{Order: change.Order, Revision: change.Revision, ExpiresAt: change.ExpiresAt}
+	c.newBegin = func(m stock.Meta, plan *stock.Plan) stock.Command {
+		next := begin
+		next.Meta, next.Plan = m, *plan
+		return &next
+	}
+	return c.run(ctx)
+}
+
+// key is the same for all duplicates of a change, on every node (R36). It covers the tickets, so
+// that a remembered refusal for a missing ticket does not answer the request that has it (R4).
+func (c *Change) key(lines []stock.Line) string {
+	text := fmt.Appendf(nil, "%s %d %d %d", c.Order, c.Revision, c.Qty, c.ExpiresAt)
+	for _, line := range lines {
+		text = fmt.Appendf(text, " %q %d %t", line.SKU, line.Qty, line.Optional)
+	}
+	var tickets []string
+	for _, line := range c.Lines {
+		if line.Ticket != "" {
+			tickets = append(tickets, line.Ticket)
+		}
+	}
+	slices.Sort(tickets)
+	sum := sha256.Sum256(fmt.Appendf(text, " %q", tickets))
+	return "change-" + hex.EncodeToString(sum[:16])
+}
+
+// findTicket returns the ticket that is signed for a SKU, or nil. Queue IDs of different SKUs can
+// be equal, so a SKU must get no other ticket. Any line may have the ticket of a pool.
+func findTicket(lines []Line, verify Verifier, user, sku string, pool bool) *stock.Ticket {
+	for _, line := range lines {
+		if line.Ticket == "" || verify == nil || line.SKU != sku && !pool {
+			continue
+		}
+		if ticket := verify(line.Ticket, sku, user); ticket != nil {
+			return ticket
+		}
+	}
+	return nil
+}
+
+// listRefusal adds Detail.SKU and Detail.Refused to the refusal of one line or pool. If the outcome
+// names no SKU, it is that of the given coordinator, which is "" for a change.
+func listRefusal(out stock.Outcome, coordinator string) stock.Outcome {
+	if !refusesLine(out.Code) || out.Code == stock.IdempotencyKeyReused || out.Code == stock.Fenced {
+		return out
+	}
+	detail := cmp.Or(out.Detail, &stock.Detail{})
+	sku := cmp.Or(detail.SKU, coordinator)
+	if sku == "" || detail.Field == fieldLines {
+		return out
+	}
+	out.Detail = refusalOf([]stock.Refusal{{SKU: sku, Code: out.Code, Detail: out.Detail}}).Detail
+	return out
+}
