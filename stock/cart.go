@@ -98,6 +98,14 @@ type Link struct {
 	Revision int64
 }
 
+// CartID returns Cart as text, or "" if it is zero.
+func (k Link) CartID() string {
+	if k.Cart == (OrderID{}) {
+		return ""
+	}
+	return k.Cart.String()
+}
+
 // singleLink is the Link of an order that has one SKU and was never changed.
 var singleLink = Link{Rows: 1, Revision: 1}
 

@@ -14,11 +14,16 @@ import (
 // Audit reads a consistent snapshot of a sink, even while nodes write to it.
 type Audit struct{ db dialect }
 
-// OrderRow is a stored order.
+// OrderRow is a stored order, or one row of a cart.
 type OrderRow struct {
 	ID, SKU, User, State, Key string
 	Qty, ReturnedQty          int64
 	Version                   int64
+	// These are the fields of stock.Link.
+	CartID   string
+	CartRows int
+	Pool     bool
+	Revision int64
 }
 
 // Total sums the orders of one SKU in one state.
@@ -91,8 +96,12 @@ func (a *Audit) Close() error { return a.db.Close() }
 // Orders yields all orders, sorted by id.
 func (a *Audit) Orders(ctx context.Context) iter.Seq2[OrderRow, error] {
 	return scanRows(ctx, a.db, func(r *OrderRow) []any {
-		return []any{&r.ID, &r.SKU, &r.User, &r.State, &r.Key, &r.Qty, &r.ReturnedQty, &r.Version}
-	}, "select id, sku, user_id, state, idempotency_key, qty, returned_qty, version from {schema}.orders order by id")
+		return []any{
+			&r.ID, &r.SKU, &r.User, &r.State, &r.Key, &r.Qty, &r.ReturnedQty, &r.Version,
+			&r.CartID, &r.CartRows, &r.Pool, &r.Revision,
+		}
+	}, `select id, sku, user_id, state, idempotency_key, qty, returned_qty, version,
+		coalesce(cart_id, ''), cart_rows, pool, revision from {schema}.orders order by id`)
 }
 
 // Totals yields the sums by SKU and state. Like the SKU's row, they leave out deleted predecessors.

@@ -75,7 +75,11 @@ func requireAudit(t *testing.T, sink string, m *model) {
 	}
 	for _, r := range rows {
 		o := byID[r.ID]
-		want := OrderRow{r.ID, o.SKU, o.User, o.State.String(), o.Key, o.Qty, o.ReturnedQty, int64(o.Version)}
+		link := o.Link()
+		want := OrderRow{
+			r.ID, o.SKU, o.User, o.State.String(), o.Key, o.Qty, o.ReturnedQty, int64(o.Version),
+			link.CartID(), link.Rows, link.Pool, link.Revision,
+		}
 		if r != want {
 			t.Fatalf("read %+v, want %+v", r, want)
 		}
@@ -123,7 +127,7 @@ func TestSchema(t *testing.T) {
 	mustClose(t, mustOpen(t, config(path, m)))
 	for table, want := range map[string]string{
 		"orders": "id sku user_id qty returned_qty state mode idempotency_key client_ref payment_id created_at confirmed_at cancelled_at expired_at " +
-			"returned_at expires_at owner version",
+			"returned_at expires_at owner cart_id cart_rows pool revision version",
 		"skus":   "sku stock available held sold sold_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot frozen created_at deleted_at version",
 		"cursor": "shard log_index term cluster_id",
 		"seed":   "shard missing_from missing_to next_page erased_to",

@@ -221,6 +221,12 @@ func (m *model) place(s *stock.SKU) {
 	if number%3 > 0 {
 		o.Caller = fmt.Sprintf("shop-%d", number%3)
 	}
+	switch number % 5 {
+	case 2: // a coordinator whose line was removed
+		o.Qty, o.Cart = 0, &stock.Cart{Link: stock.Link{Cart: o.ID, Rows: 3, Revision: 2}}
+	case 3, 4: // participants, which have no key
+		o.Key, o.Cart = "", &stock.Cart{Link: stock.Link{Cart: stock.OrderID{Counter: number / 5}, Rows: 3, Pool: number%5 == 4, Revision: 2}}
+	}
 	switch s.Mode {
 	case stock.ModeOnOrder:
 		o.State, o.ExpiresAt, o.ConfirmedAt = stock.StateConfirmed, 0, m.clock
@@ -264,9 +270,11 @@ func rows(models ...*model) []string {
 	for _, m := range models {
 		m.mu.Lock()
 		for _, o := range slices.Concat(m.orders, m.gone) {
+			link := o.Link()
 			all = append(all, fmt.Sprint("order ", []any{o.ID.String(), o.SKU, o.User, o.Qty, o.ReturnedQty, o.State.String(), o.Mode.String(),
 				o.Key, str(o.ClientRef), str(o.PaymentID), null(o.CreatedAt), null(o.ConfirmedAt), null(o.CancelledAt), null(o.ExpiredAt),
-				null(o.ReturnedAt), null(o.ExpiresAt), str(o.Caller), int64(m.epoch)<<48 + int64(o.Version)}))
+				null(o.ReturnedAt), null(o.ExpiresAt), str(o.Caller),
+				str(link.CartID()), link.Rows, boolToInt(link.Pool), link.Revision, int64(m.epoch)<<48 + int64(o.Version)}))
 		}
 		for _, s := range m.skus {
 			all = append(all, fmt.Sprint("sku ", []any{s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.SoldTotal, s.Shortfall,
@@ -280,7 +288,8 @@ func rows(models ...*model) []string {
 
 const (
 	selectOrders = `select id, sku, user_id, qty, returned_qty, state, mode, idempotency_key, client_ref, payment_id,
-		created_at, confirmed_at, cancelled_at, expired_at, returned_at, expires_at, owner, version from orders`
+		created_at, confirmed_at, cancelled_at, expired_at, returned_at, expires_at, owner,
+		cart_id, cart_rows, pool, revision, version from orders`
 	selectSKUs = `select sku, stock, available, held, sold, sold_total, shortfall, mode, hold_ttl_ms, limit_per_user, max_qty,
 		opens_at, closes_at, frozen, hot, version from skus`
 )

@@ -30,7 +30,8 @@ var (
 		{"state", text}, {"mode", text}, {"idempotency_key", text}, {"client_ref", nullText}, {"payment_id", nullText},
 		{"created_at", nullInteger}, {"confirmed_at", nullInteger}, {"cancelled_at", nullInteger},
 		{"expired_at", nullInteger}, {"returned_at", nullInteger}, {"expires_at", nullInteger},
-		{"owner", nullText}, {"version", integer},
+		{"owner", nullText}, {"cart_id", nullText}, {"cart_rows", integer}, {"pool", integer}, {"revision", integer},
+		{"version", integer},
 	}}
 	refundTable = &table{"refunds", []column{ // in the order of refundRow
 		{"order_id", text}, {"payment_id", text}, {"owner", text},
@@ -69,12 +70,14 @@ type row []any
 // orderRow appends an order's values to r. The version uses the cluster's epoch even for an older
 // order, because a restored cluster reuses log indexes.
 func orderRow(r row, epoch uint16, o *stock.Order) row {
+	link := o.Link()
 	return append(r,
 		o.ID.String(), o.SKU, o.User, o.Qty, o.ReturnedQty,
 		o.State.String(), o.Mode.String(), o.Key, nullIfZero(o.ClientRef), nullIfZero(o.PaymentID),
 		nullTime(o.CreatedAt), nullTime(o.ConfirmedAt), nullTime(o.CancelledAt),
 		nullTime(o.ExpiredAt), nullTime(o.ReturnedAt), nullTime(o.ExpiresAt),
-		nullIfZero(o.Caller), int64(versionOf(epoch, o.Version)))
+		nullIfZero(o.Caller), nullIfZero(link.CartID()), int64(link.Rows), boolToInt(link.Pool), link.Revision,
+		int64(versionOf(epoch, o.Version)))
 }
 
 // refundRow appends a refund's values to r.
