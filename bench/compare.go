@@ -306,6 +306,7 @@ func (c *Comparison) addRun(name string, r *Result) {
 	c.Audit.Lost += r.Audit.Lost
 	c.Audit.Duplicated += r.Audit.Duplicated
 	c.Audit.LimitBroken += r.Audit.LimitBroken
+	c.Audit.Partial += r.Audit.Partial
 	for _, text := range r.Findings {
 		c.Findings = append(c.Findings, name+": "+text)
 	}

@@ -218,7 +218,10 @@ func readSink(ctx context.Context, sink string, skus map[string]position, visit 
 
 // RecordOfRow converts a row of a sink.
 func RecordOfRow(r storage.OrderRow) sale.Record {
-	return sale.Record{ID: r.ID, Key: r.Key, SKU: r.SKU, User: r.User, Qty: r.Qty, Returned: r.ReturnedQty, State: r.State}
+	return sale.Record{
+		ID: r.ID, Key: r.Key, SKU: r.SKU, User: r.User, Qty: r.Qty, Returned: r.ReturnedQty, State: r.State,
+		Cart: r.CartID, Rows: r.CartRows, Pool: r.Pool, Revision: r.Revision,
+	}
 }
 
 // waitForSink fails only if the sink makes no progress for adminTimeout.

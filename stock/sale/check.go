@@ -3,6 +3,7 @@ package sale
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -18,7 +19,7 @@ type Source struct {
 	// Orders visits every order. Calls of visit must not overlap.
 	Orders func(visit func(Record)) error
 	// Lookup replaces Orders for a source that is too slow to list. It visits at least the orders
-	// with a wanted ID.
+	// with a wanted ID. Of a cart, only the record with the order's ID is compared.
 	Lookup func(wanted func(id string) bool, visit func(Record)) error
 	// MaxLookups roughly limits the number of wanted IDs. The default is 50,000.
 	MaxLookups int
@@ -51,6 +52,8 @@ type Violations struct {
 	Duplicated int64 `json:"duplicated"`
 	// LimitBroken counts units above the per-user limit.
 	LimitBroken int64 `json:"limit_broken"`
+	// Partial counts orders whose rows disagree, for example one line sold and another released.
+	Partial int64 `json:"partial"`
 }
 
 // Passed reports whether all counts are zero.
@@ -58,19 +61,21 @@ func (v Violations) Passed() bool { return v == Violations{} }
 
 // String lists the counts.
 func (v Violations) String() string {
-	return fmt.Sprintf("oversold %d, undersold %d, lost %d, duplicated %d, limit broken %d",
-		v.Oversold, v.Undersold, v.Lost, v.Duplicated, v.LimitBroken)
+	return fmt.Sprintf("oversold %d, undersold %d, lost %d, duplicated %d, limit broken %d, partial %d",
+		v.Oversold, v.Undersold, v.Lost, v.Duplicated, v.LimitBroken, v.Partial)
 }
 
 // Summary describes the orders of one source.
 type Summary struct {
 	Orders     int64
+	Carts      int64            // orders with lines, pools or changes
+	Partial    int64            // carts whose rows disagree
 	Missing    int64            // acknowledged, but absent
 	Different  int64            // present, but inconsistent with the replies
 	Unexpected int64            // present, but never acknowledged
 	Duplicates int64            // second order with the same ID or key
 	Refunds    int64            // due or paid
-	Units      map[string]int64 // ordered units by state
+	Units      map[string]int64 // ordered units by state, without pools
 	MaxPerUser int64            // most units that one user holds or bought of a SKU with a limit
 }
 
@@ -103,12 +108,15 @@ type checker struct {
 	byID     map[uint64]int
 	lost     map[int]bool // entries that are missing or different in any source
 	totals   []skuTotals  // by SKU index
+	// cartUsers has the units that users certainly hold or bought in carts.
+	cartUsers map[skuUser]int64
 }
 
 type skuTotals struct {
 	unknownOrders, unknownUnits int64
 	oversold, undersold         int64
-	released                    bool // a source has an order that released its units
+	released                    bool            // a source has an order that released its units
+	carts                       map[states]span // units of carts, by the states that they may be in
 }
 
 // Check compares the log with the sources. It may be called repeatedly. It returns an error only if
@@ -144,13 +152,13 @@ func (l *Log) Check(sources ...Source) (Verdict, error) {
 func (l *Log) newChecker() *checker {
 	c := &checker{
 		Log: l, findings: slices.Clone(l.findings), bits: l.sampleBits.Load(),
-		lost: make(map[int]bool), totals: make([]skuTotals, len(l.skus)),
+		lost: make(map[int]bool), totals: make([]skuTotals, len(l.skus)), cartUsers: make(map[skuUser]int64),
 	}
 	c.verdict.Contradictions = l.contradictions
 	for i := range l.shares {
 		c.entries = append(c.entries, l.shares[i].entries...)
 	}
-	c.entries = slices.DeleteFunc(c.entries, func(e entry) bool { return !sampled(e.id, c.bits) })
+	c.entries = slices.DeleteFunc(c.entries, func(e entry) bool { return !sampled(e.id, c.bits) || l.carts[e.id] != nil })
 	if c.bits > 0 {
 		c.findings.add("sampled 1 in %d orders and users: %d of %d orders", 1<<c.bits, len(c.entries), l.Accepted())
 	}
@@ -167,9 +175,12 @@ func (l *Log) newChecker() *checker {
 	for _, o := range l.Unresolved() {
 		t := &c.totals[l.byName[o.SKU].index]
 		t.unknownOrders++
-		t.unknownUnits += o.Qty
+		if l.cartKeys[orderKey{o.SKU, o.Key}] == nil {
+			t.unknownUnits += o.Qty
+		}
 		c.verdict.Unresolved++
 	}
+	c.addCarts()
 	return c
 }
 
@@ -200,8 +211,7 @@ func (c *checker) statesOf(e *entry) states {
 
 // bounds returns how many units of a SKU must be, and may be, in the given states.
 func (c *checker) bounds(s *skuLog, in states) (least, most int64) {
-	add := func(logged states, must, may int64) {
-		possible := c.possible(s, logged)
+	add := func(possible states, must, may int64) {
 		if possible&^in == 0 {
 			least += must
 		}
@@ -209,9 +219,12 @@ func (c *checker) bounds(s *skuLog, in states) (least, most int64) {
 			most += may
 		}
 	}
-	add(s.initialState(), s.units.Load(), s.units.Load()+c.totals[s.index].unknownUnits)
+	add(c.possible(s, s.initialState()), s.units.Load(), s.units.Load()+c.totals[s.index].unknownUnits)
 	for logged, units := range s.moved {
-		add(logged, units, units)
+		add(c.possible(s, logged), units, units)
+	}
+	for possible, units := range c.totals[s.index].carts {
+		add(possible, units.least, units.most)
 	}
 	return least, most
 }
@@ -228,7 +241,8 @@ func (c *checker) checkClients() {
 			c.totals[i].oversold = max(c.totals[i].oversold, least-s.Stock)
 		}
 	}
-	users := make(map[skuUser]int64)
+	c.summarizeCarts(&sum)
+	users := maps.Clone(c.cartUsers)
 	for i := range c.entries {
 		if e := &c.entries[i]; c.statesOf(e)&^active == 0 {
 			users[skuUser{e.sku, e.user}] += e.qty
@@ -309,6 +323,8 @@ func (c *checker) wronglyRefused(s *skuLog, available int64) int64 {
 	switch _, mayBeReleased := c.bounds(s, released); {
 	case mayBeReleased > 0 || c.totals[s.index].released:
 		return 0 // the units may have been released after the refusal
+	case s.inCarts:
+		return 0 // a change or an aborted transaction releases units without ending an order
 	case s.soldOut.Load():
 		return available
 	case s.minRefusedQty > 0:
@@ -327,19 +343,20 @@ type scan struct {
 	orders, active []int64 // by SKU index
 	users          map[skuUser]int64
 	unloggedKeys   map[orderKey]bool
+	cartRows       map[string][]Record // by the order's ID
 }
 
 func (c *checker) checkOrders(src Source) (_ Summary, err error) {
 	s := &scan{
 		checker: c, src: src, sum: Summary{Units: make(map[string]int64)}, lookupBits: c.bits,
 		seen: make([]bool, len(c.entries)), orders: make([]int64, len(c.skus)), active: make([]int64, len(c.skus)),
-		users: make(map[skuUser]int64), unloggedKeys: make(map[orderKey]bool),
+		users: make(map[skuUser]int64), unloggedKeys: make(map[orderKey]bool), cartRows: make(map[string][]Record),
 	}
 	switch {
 	case src.Orders != nil:
 		err = src.Orders(s.visit)
 	case src.Lookup != nil:
-		for n := len(c.entries); n > cmp.Or(src.MaxLookups, 50_000); n /= 2 {
+		for n := len(c.entries) + len(c.carts); n > cmp.Or(src.MaxLookups, 50_000); n /= 2 {
 			s.lookupBits++
 		}
 		if s.lookupBits > c.bits {
@@ -350,7 +367,9 @@ func (c *checker) checkOrders(src Source) (_ Summary, err error) {
 		return s.sum, nil
 	}
 	if err == nil {
-		s.findMissing()
+		checked := s.findMissing()
+		checked += s.checkCarts()
+		c.verdict.Checked = max(c.verdict.Checked, checked)
 		s.checkRefunds()
 		s.checkTotals()
 		s.sum.MaxPerUser = c.checkLimits(src.Name, s.users)
@@ -361,13 +380,18 @@ func (c *checker) checkOrders(src Source) (_ Summary, err error) {
 func (s *scan) covers(sku string) bool { return s.src.Covers == nil || s.src.Covers(sku) }
 
 func (s *scan) visit(r Record) {
+	if s.isCartRow(&r) {
+		s.visitCart(r)
+		return
+	}
 	if !s.covers(r.SKU) {
 		return
 	}
 	s.sum.Orders++
 	s.sum.Units[r.State] += r.Qty
 	if sku := s.byName[r.SKU]; sku != nil {
-		s.count(sku, &r)
+		s.orders[sku.index]++
+		s.countUnits(sku, &r)
 	}
 	s.checkPayment(&r)
 	switch i, logged := s.byID[hash(r.ID)]; {
@@ -387,9 +411,8 @@ func (s *scan) visit(r Record) {
 	}
 }
 
-func (s *scan) count(sku *skuLog, r *Record) {
+func (s *scan) countUnits(sku *skuLog, r *Record) {
 	state := parseState(r.State)
-	s.orders[sku.index]++
 	if state&active != 0 {
 		s.active[sku.index] += r.Qty - r.Returned
 		if user := hash(r.User); sampled(user, s.bits) {
@@ -429,7 +452,7 @@ func (s *scan) matches(e *entry, r *Record) bool {
 		wantPayment = paid
 	}
 	sameUser := hash(r.User) == e.user || r.User == "" && s.erased[e.user]
-	return r.SKU == sku.Name && sameUser && r.Qty == e.qty && state&s.statesOf(e) != 0 &&
+	return r.SKU == sku.Name && sameUser && r.Qty == e.qty && r.Revision <= 1 && state&s.statesOf(e) != 0 &&
 		(r.Key == "" || uint32(hash(r.Key)) == e.key) &&
 		(sku.Mutable || r.Returned == wantReturned) &&
 		(!s.src.Payments || hash(r.Payment) == wantPayment)
@@ -442,8 +465,8 @@ func (s *scan) describe(e *entry) string {
 	return fmt.Sprintf("an order for %d of %s", e.qty, s.skus[e.sku].Name)
 }
 
-func (s *scan) findMissing() {
-	var checked int64
+// findMissing returns the number of single orders that the source must have.
+func (s *scan) findMissing() (checked int64) {
 	for i := range s.entries {
 		e := &s.entries[i]
 		if !sampled(e.id, s.lookupBits) || !s.covers(s.skus[e.sku].Name) {
@@ -456,7 +479,7 @@ func (s *scan) findMissing() {
 			s.findings.add("%s: %s was acknowledged, but is missing", s.src.Name, s.describe(e))
 		}
 	}
-	s.verdict.Checked = max(s.verdict.Checked, checked)
+	return checked
 }
 
 // checkTotals compares exact totals, which reveals lost and extra orders outside the sample.
@@ -478,4 +501,5 @@ func (s *scan) checkTotals() {
 	v := &s.verdict.Violations
 	v.Lost = max(v.Lost, s.sum.Missing+s.sum.Different, int64(len(s.lost)))
 	v.Duplicated = max(v.Duplicated, s.sum.Unexpected)
+	v.Partial = max(v.Partial, s.sum.Partial)
 }

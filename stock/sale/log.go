@@ -30,11 +30,14 @@ type Log struct {
 	byName   map[string]*skuLog
 	// An order is in the sample if the hash of its ID starts with sampleBits zeros.
 	sampleBits atomic.Uint32
+	cartCount  atomic.Int64 // len(carts)
 
 	mu             sync.Mutex // guards the fields below; acquired before share.mu
 	keys           map[orderKey]keyLog
 	ids            map[uint64]orderKey // orders accepted through Placed, by ID hash
 	updates        map[uint64]updateLog
+	cartKeys       map[orderKey]*cartLog
+	carts          map[uint64]*cartLog // accepted carts, by ID hash
 	payments       map[PaymentKey]paymentLog
 	declined       map[PaymentKey]bool
 	erased         map[uint64]bool // by hash of the user
@@ -70,7 +73,7 @@ type updateLog struct {
 	payment uint64 // hash
 }
 
-// skuLog holds the exact totals of a SKU.
+// skuLog holds the exact totals of a SKU's orders, without carts.
 type skuLog struct {
 	SKU
 	index         uint32
@@ -81,6 +84,7 @@ type skuLog struct {
 	moved                 map[states]int64 // net units that updates moved into each state set
 	minRefusedQty         int64            // smallest order refused with insufficient_stock
 	mayExpire, mustExpire bool
+	inCarts               bool // a cart or a change has requested the SKU
 }
 
 // NewLog returns an empty log for the given number of concurrent callers of PlacedBatch.
@@ -93,6 +97,8 @@ func NewLog(clients int) *Log {
 		keys:     make(map[orderKey]keyLog),
 		ids:      make(map[uint64]orderKey),
 		updates:  make(map[uint64]updateLog),
+		cartKeys: make(map[orderKey]*cartLog),
+		carts:    make(map[uint64]*cartLog),
 		payments: make(map[PaymentKey]paymentLog),
 		declined: make(map[PaymentKey]bool),
 	}
@@ -114,8 +120,16 @@ func (l *Log) AddSKUs(skus ...SKU) {
 func (l *Log) Placed(o Order, r Reply) (first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if len(l.poolsOf(o.SKU)) > 0 {
+		l.addPooled(o, r)
+	}
+	return l.placed(o, r)
+}
+
+func (l *Log) placed(o Order, r Reply) (first bool) {
 	s, key := l.byName[o.SKU], orderKey{o.SKU, o.Key}
 	before, repeated := l.keys[key]
+	cart := l.cartKeys[key]
 	switch {
 	case s == nil:
 		l.contradict("key %s: SKU %s is not on sale", o.Key, o.SKU)
@@ -135,7 +149,11 @@ func (l *Log) Placed(o Order, r Reply) (first bool) {
 			return false
 		}
 		l.keys[key], l.ids[hash(r.ID)] = keyLog{o, r}, key
-		l.record(&l.shares[0], s, []Order{o}, []Reply{r})
+		if cart != nil {
+			l.acceptCart(cart, o, r.ID)
+		} else {
+			l.record(&l.shares[0], s, []Order{o}, []Reply{r})
+		}
 		return true
 	case r.Status != Failed || !repeated: // a failed retry leaves the earlier outcome unchanged
 		l.keys[key] = keyLog{o, r}
@@ -154,7 +172,7 @@ func (l *Log) PlacedBatch(orders []Order, replies []Reply) {
 	rare := func(r *Reply) bool { return r.Status == Unknown || r.Reason == "insufficient_stock" }
 	for len(orders) > 0 {
 		s, n := l.byName[orders[0].SKU], 1
-		if s == nil || rare(&replies[0]) {
+		if s == nil || len(s.Pools) > 0 || rare(&replies[0]) {
 			l.Placed(orders[0], replies[0])
 		} else {
 			for n < len(orders) && orders[n].SKU == s.Name && !rare(&replies[n]) {
@@ -216,6 +234,9 @@ func (l *Log) Updated(u Update, status Status) (first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s, id, bits := l.byName[u.Order.SKU], hash(u.ID), l.sampleBits.Load()
+	if k := l.carts[id]; k != nil {
+		return l.updateCart(k, u, status)
+	}
 	if s == nil {
 		l.contradict("order %s: SKU %s is not on sale", u.ID, u.Order.SKU)
 		return false
@@ -227,11 +248,8 @@ func (l *Log) Updated(u Update, status Status) (first bool) {
 			before.states = confirmed
 		}
 	}
-	after, possible := before.apply(u, status)
+	after, possible := l.follow(before, u, status)
 	if !possible {
-		if status == Accepted {
-			l.contradict("order %s was %s and then %s %s", u.ID, before.states, stateAfter[u.Step], u.Payment)
-		}
 		return false
 	}
 	if s.moved == nil {
@@ -248,8 +266,8 @@ func (l *Log) Updated(u Update, status Status) (first bool) {
 	return status == Accepted && after.states != before.states
 }
 
-// apply returns the result of an update, and whether the update is possible at all.
-func (before updateLog) apply(u Update, status Status) (after updateLog, possible bool) {
+// follow returns the result of an update, and whether the update is possible at all.
+func (l *Log) follow(before updateLog, u Update, status Status) (after updateLog, possible bool) {
 	from, to := unpaid, stateAfter[u.Step]
 	if u.Step == Return {
 		from = confirmed
@@ -264,7 +282,11 @@ func (before updateLog) apply(u Update, status Status) (after updateLog, possibl
 		after.payment = hash(u.Payment)
 	}
 	repeated := before.states&to != 0 && (before.payment == 0 || before.payment == after.payment)
-	return after, before.states&from != 0 || repeated
+	possible = before.states&from != 0 || repeated
+	if !possible && status == Accepted {
+		l.contradict("order %s was %s and then %s %s", u.ID, before.states, to, u.Payment)
+	}
+	return after, possible
 }
 
 // Contradict records a reply that the client itself recognized as wrong.
@@ -310,7 +332,7 @@ func (l *Log) Accepted() (orders int64) {
 	for _, s := range l.skus {
 		orders += s.orders.Load()
 	}
-	return orders
+	return orders + l.cartCount.Load()
 }
 
 // Unresolved returns the orders whose outcome is unknown. To resolve an order, retry or fence its

@@ -12,9 +12,13 @@
 // The log keeps the set of states that each order may be in. An accepted update replaces the set,
 // and an update with an unknown outcome extends it. [Violations] lists what the check can find.
 //
+// Orders with several lines go to [Log.PlacedCart], and changes to [Log.Changed]. A source has one
+// record for each SKU of such an order, including pools. Read it only after all decisions have
+// reached their participants, because the check reports rows that disagree as a partial order.
+//
 // A benchmark places more orders than fit in memory. Above four million orders, the log keeps a
-// sample chosen by the hash of the order ID. Totals of orders and units per SKU stay exact. The
-// check assumes that no two order IDs share a 64-bit hash.
+// sample chosen by the hash of the order ID. Totals of orders and units per SKU stay exact, and all
+// carts are kept. The check assumes that no two order IDs share a 64-bit hash.
 package sale
 
 import (
@@ -33,6 +37,7 @@ type SKU struct {
 	Mode         string        // hold (default), on_order or on_payment
 	HoldTTL      time.Duration // 0 means that holds outlast the sale
 	Hot          bool          // the SKU gets its own actor
+	Pools        []string      // the SKUs that it draws from
 	// Mutable means that adjustments, limit changes and returns happen without being logged.
 	// The check then compares orders, but not unit totals or limits.
 	Mutable bool
@@ -98,6 +103,8 @@ type Update struct {
 	ID      string
 	Step    Step
 	Payment string // payment ID, for Pay
+	// Revision is the revision that a Pay names, or 0.
+	Revision int64
 
 	mayBeLate bool // the payment may buy an expired order
 }
@@ -110,18 +117,25 @@ func CountersOf(s *stock.SKU) Counters {
 	return Counters{Stock: s.Stock, Available: s.Available, Held: s.Held, Sold: s.Sold}
 }
 
-// Record is an order as a source stores it.
+// Record is an order, or one row of a cart, as a source stores it.
 type Record struct {
 	ID, SKU, User string
 	Key           string // empty if the source does not expose keys
 	Qty, Returned int64
 	State         string // held, open, confirmed, cancelled, expired or returned
 	Payment       string // compared only if Source.Payments is set
+	// These are the fields of stock.Link. A source without carts and changes may omit them.
+	Cart     string
+	Rows     int
+	Pool     bool
+	Revision int64
 }
 
 // RecordOf converts an order of the state machine.
 func RecordOf(o *stock.Order) Record {
+	link := o.Link()
 	return Record{
+		Cart: link.CartID(), Rows: link.Rows, Pool: link.Pool, Revision: link.Revision,
 		ID: o.ID.String(), Key: o.Key, SKU: o.SKU, User: o.User,
 		Qty: o.Qty, Returned: o.ReturnedQty, State: o.State.String(), Payment: o.PaymentID,
 	}

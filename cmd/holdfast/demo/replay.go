@@ -43,7 +43,10 @@ func ReadSink(ctx context.Context, sink string) (sale.Source, error) {
 	}
 	var records []sale.Record
 	for _, o := range orders {
-		records = append(records, sale.Record{ID: o.ID, SKU: o.SKU, User: o.User, Key: o.Key, Qty: o.Qty, State: o.State})
+		records = append(records, sale.Record{
+			ID: o.ID, SKU: o.SKU, User: o.User, Key: o.Key, Qty: o.Qty, Returned: o.ReturnedQty, State: o.State,
+			Cart: o.CartID, Rows: o.CartRows, Pool: o.Pool, Revision: o.Revision,
+		})
 	}
 	src.Orders = sale.List(records)
 	refunds, err := storage.ReadRefunds(ctx, sink)

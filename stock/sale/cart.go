@@ -1,0 +1,266 @@
+// This file logs the replies about carts. Here, a cart is any order that has a list of lines, draws
+// from a pool or was changed. cartcheck.go compares carts with the rows of a source.
+
+package sale
+
+import (
+	"cmp"
+	"slices"
+
+	"holdfast/stock"
+)
+
+// Line is one SKU of a request or of a reply.
+type Line struct {
+	SKU string
+	Qty int64
+	// Optional allows the order to have fewer units than requested.
+	Optional bool
+}
+
+// LinesOf returns the lines of an order of the state machine, or nil if o is nil.
+func LinesOf(o *stock.Order) (lines []Line) {
+	if o == nil {
+		return nil
+	}
+	for _, p := range o.Parts() {
+		if !p.Pool {
+			lines = append(lines, Line{SKU: p.SKU, Qty: p.Qty})
+		}
+	}
+	return lines
+}
+
+// Cart is a request for several lines. Each SKU must occur in only one line.
+type Cart struct {
+	Key, User string
+	Lines     []Line
+}
+
+// Order returns how the cart appears in Unresolved, and in an Update. It has no quantity, and its
+// SKU is the coordinator, which scopes the key.
+func (c Cart) Order() Order {
+	o := Order{Key: c.Key, User: c.User}
+	for _, line := range c.Lines {
+		if !line.Optional && (o.SKU == "" || line.SKU < o.SKU) {
+			o.SKU = line.SKU
+		}
+	}
+	return o
+}
+
+// Change is a request that replaces the lines of the accepted order with the given ID.
+type Change struct {
+	// Order is the placement, as in an Update.
+	Order Order
+	ID    string
+	// Revision is the revision that the change replaces.
+	Revision int64
+	Lines    []Line
+}
+
+// cartLog is the combined outcome of all requests about one cart.
+type cartLog struct {
+	order Order
+	id    string // empty until the placement is accepted
+	updateLog
+	// revision is the highest acknowledged revision. paidRevision is what the payment named.
+	revision, paidRevision int64
+	// contents has the lines of each revision that a request has created or may have created.
+	contents []contents
+}
+
+// contents are the lines of a reply, or those of a request if no reply has shown the result.
+type contents struct {
+	revision int64
+	lines    []Line
+	replied  bool
+}
+
+// possibleContents returns what the order may consist of now.
+func (k *cartLog) possibleContents() (list []contents) {
+	replied := slices.ContainsFunc(k.contents, func(c contents) bool { return c.replied && c.revision == k.revision })
+	for _, c := range k.contents {
+		if c.revision > k.revision || c.revision == k.revision && c.replied == replied {
+			list = append(list, c)
+		}
+	}
+	return list
+}
+
+// PlacedCart is Placed for a request with lines. If it was accepted, got are the reply's lines.
+// An unresolved cart can also be resolved through Placed.
+func (l *Log) PlacedCart(c Cart, r Reply, got []Line) (first bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.addToCarts(c.Lines) {
+		return false
+	}
+	k := l.cartOfKey(c.Order())
+	if k != nil {
+		l.addContents(k, 1, c.Lines, r.Status, got)
+	}
+	return l.placed(c.Order(), r)
+}
+
+// cartOfKey returns the cart of a placement, or nil if its coordinator is not on sale.
+func (l *Log) cartOfKey(o Order) *cartLog {
+	s, key := l.byName[o.SKU], orderKey{o.SKU, o.Key}
+	if s != nil && l.cartKeys[key] == nil {
+		l.cartKeys[key] = &cartLog{order: o, updateLog: updateLog{states: s.initialState()}}
+	}
+	return l.cartKeys[key]
+}
+
+// addPooled logs a single order for a SKU with pools as a cart.
+func (l *Log) addPooled(o Order, r Reply) {
+	lines := []Line{{SKU: o.SKU, Qty: o.Qty}}
+	if o.Qty > 0 && l.addToCarts(lines) {
+		l.addContents(l.cartOfKey(o), 1, lines, r.Status, lines)
+	}
+}
+
+// addToCarts marks the SKUs and pools of a request, and reports whether all are on sale.
+func (l *Log) addToCarts(lines []Line) bool {
+	for sku := range l.partsOf(lines) {
+		if l.byName[sku] == nil {
+			l.contradict("a cart has the SKU %s, which is not on sale", sku)
+			return false
+		}
+		l.byName[sku].inCarts = true
+	}
+	return true
+}
+
+// addContents records the request for a revision, and reports whether this is its first reply.
+func (l *Log) addContents(k *cartLog, revision int64, requested []Line, status Status, got []Line) (first bool) {
+	if status == Unknown {
+		k.contents = append(k.contents, contents{revision, slices.Clone(requested), false})
+	}
+	if status != Accepted {
+		return false
+	}
+	got = slices.SortedFunc(slices.Values(got), func(a, b Line) int { return cmp.Compare(a.SKU, b.SKU) })
+	if !fulfils(got, requested) {
+		l.contradict("key %s: revision %d has the lines %v, but %v were requested", k.order.Key, revision, got, requested)
+	}
+	for _, c := range k.contents {
+		if c.replied && c.revision == revision {
+			if !slices.Equal(c.lines, got) {
+				l.contradict("key %s: revision %d had the lines %v and then %v", k.order.Key, revision, c.lines, got)
+			}
+			return false
+		}
+	}
+	k.contents = append(k.contents, contents{revision, got, true})
+	k.revision = max(k.revision, revision)
+	return true
+}
+
+// fulfils reports whether a reply has all required lines, and nothing beyond the request.
+func fulfils(got, requested []Line) bool {
+	rest := make(map[string]int64)
+	for _, line := range got {
+		rest[line.SKU] += line.Qty
+	}
+	for _, line := range requested {
+		if qty := rest[line.SKU]; qty > line.Qty || qty < line.Qty && !line.Optional {
+			return false
+		}
+		delete(rest, line.SKU)
+	}
+	return len(rest) == 0
+}
+
+func (l *Log) acceptCart(k *cartLog, o Order, id string) {
+	k.order, k.id, k.revision = o, id, max(k.revision, 1)
+	l.carts[hash(id)] = k
+	l.cartCount.Add(1)
+}
+
+// Changed records the reply to a change of any order, and reports whether it is the first
+// acceptance. If it was accepted, got are the reply's lines. The changes and updates of one order
+// may be recorded in any order.
+func (l *Log) Changed(c Change, status Status, got []Line) (first bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.addToCarts(c.Lines) || status != Accepted && status != Unknown {
+		return false
+	}
+	if l.carts[hash(c.ID)] == nil && !l.turnIntoCart(c.Order, c.ID) {
+		return false
+	}
+	return l.addContents(l.carts[hash(c.ID)], c.Revision+1, c.Lines, status, got)
+}
+
+// turnIntoCart moves a single order from the totals of its SKU to the carts.
+func (l *Log) turnIntoCart(o Order, id string) bool {
+	s := l.byName[o.SKU]
+	if s == nil || o.Qty == 0 {
+		l.contradict("order %s was changed, but never placed", id)
+		return false
+	}
+	s.inCarts = true
+	s.orders.Add(-1)
+	s.units.Add(-o.Qty)
+	k := l.cartOfKey(o)
+	if u, updated := l.updates[hash(id)]; updated {
+		k.updateLog = u
+		s.moved[u.states] -= o.Qty
+		s.moved[s.initialState()] += o.Qty
+		delete(l.updates, hash(id))
+	}
+	k.contents = append(k.contents, contents{1, []Line{{SKU: o.SKU, Qty: o.Qty}}, true})
+	l.acceptCart(k, o, id)
+	return true
+}
+
+// updateCart is Updated for a cart.
+func (l *Log) updateCart(k *cartLog, u Update, status Status) (first bool) {
+	if slices.ContainsFunc(k.contents, func(c contents) bool { return c.replied && len(l.partsOf(c.lines)) > 1 }) {
+		u.mayBeLate = false
+	}
+	before := k.updateLog
+	after, possible := l.follow(before, u, status)
+	if !possible {
+		return false
+	}
+	k.updateLog = after
+	if status != Accepted || after.states == before.states {
+		return false
+	}
+	if u.Step == Pay {
+		k.paidRevision = u.Revision
+	}
+	return true
+}
+
+// span is a range of units.
+type span struct{ least, most int64 }
+
+// partsOf returns the units that lines take of each SKU and pool.
+func (l *Log) partsOf(lines []Line) map[string]span {
+	parts := make(map[string]span)
+	for _, line := range lines {
+		add := func(sku string) {
+			units := parts[sku]
+			units.most += line.Qty
+			if !line.Optional {
+				units.least += line.Qty
+			}
+			parts[sku] = units
+		}
+		add(line.SKU)
+		for _, pool := range l.poolsOf(line.SKU) {
+			add(pool)
+		}
+	}
+	return parts
+}
+
+func (l *Log) poolsOf(sku string) []string {
+	if s := l.byName[sku]; s != nil {
+		return s.Pools
+	}
+	return nil
+}
