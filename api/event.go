@@ -111,6 +111,14 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 		return intField(b, name, e.Shortfall)
 	case stock.FieldChanged:
 		return appendValue(fieldName(b, name), append([]string{}, e.Changed...))
+	case stock.FieldCartID:
+		return optionalStringField(b, name, e.Link.CartID())
+	case stock.FieldCartRows:
+		return intField(b, name, int64(e.Link.Rows))
+	case stock.FieldPool:
+		return boolField(b, name, e.Link.Pool)
+	case stock.FieldRevision:
+		return intField(b, name, e.Link.Revision)
 	case stock.FieldSettings:
 		return appendSettings(b, e.Spec)
 	}

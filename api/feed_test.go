@@ -22,6 +22,7 @@ func everyEventType() (events []stock.Event) {
 			Stock: 1000, Held: 57, Sold: 943, Order: stock.OrderID{SKU: 7, Counter: 1}, User: "ada", ClientRef: "cart-1",
 			Key: "secret-key", PaymentID: "p1", Owner: "shop", Qty: 2, Restocked: 1, ExpiresAt: now + 120_000, Delta: -3,
 			Spec: &stock.Spec{Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 2}, Changed: []string{"max_qty"},
+			Link: stock.Link{Cart: stock.OrderID{SKU: 3, Counter: 9}, Rows: 4, Revision: 2},
 		}
 		if t == stock.EventRefundDue || t == stock.EventAdjusted {
 			e.Reason = "why"

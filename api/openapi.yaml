@@ -2784,6 +2784,14 @@ components:
         late: {type: boolean}
         restocked: {$ref: '#/components/schemas/Count'}
         reason: {type: string}
+        cart_id:
+          description: The order's ID. Absent if the order has only ever had one SKU.
+          type: string
+        cart_rows:
+          description: The order's current number of rows, including pools and the coordinator.
+          type: integer
+        pool: {type: boolean, description: 'The row only backs other lines, so do not ship it.'}
+        revision: {type: integer, format: int64, description: The order's revision.}
         delta: {type: integer, format: int64}
         shortfall: {$ref: '#/components/schemas/Count'}
         changed: {type: array, items: {type: string}, description: The settings that changed.}

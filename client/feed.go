@@ -59,7 +59,8 @@ type Event struct {
 	// SKUDeleted marks the events that follow sku.deleted. Stock is then that of the deleted SKU.
 	SKUDeleted bool     `json:"sku_deleted,omitempty"`
 	Stock      Balances `json:"stock"`
-	// Data depends on Type. The data of order and payment events fits OrderEventData.
+	// Data depends on Type. The data of order and payment events and of stock.released fits
+	// OrderEventData.
 	Data json.RawMessage `json:"data"`
 
 	raw json.RawMessage // as received
@@ -103,6 +104,13 @@ type OrderEventData struct {
 	Late      bool   `json:"late,omitempty"`
 	Restocked int64  `json:"restocked,omitempty"`
 	Reason    string `json:"reason,omitempty"`
+	// CartID is the order's ID if the order has ever had several SKUs. Order then identifies the
+	// row of one SKU. A sale is whole after CartRows order.confirmed events with one CartID.
+	CartID   string `json:"cart_id,omitempty"`
+	CartRows int    `json:"cart_rows,omitempty"`
+	// Pool marks a row that only backs other lines. Do not ship it, or a row whose Qty is 0.
+	Pool     bool  `json:"pool,omitempty"`
+	Revision int64 `json:"revision,omitempty"`
 }
 
 // Feed returns one page of the change feed. Config.Timeout starts when q.Wait has passed.

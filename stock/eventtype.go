@@ -54,6 +54,11 @@ const (
 	FieldDelta     EventField = "delta"
 	FieldShortfall EventField = "shortfall"
 	FieldChanged   EventField = "changed"
+	// These four are the fields of Event.Link.
+	FieldCartID   EventField = "cart_id"
+	FieldCartRows EventField = "cart_rows"
+	FieldPool     EventField = "pool"
+	FieldRevision EventField = "revision"
 	// FieldSettings expands to one member per setting of the SKU.
 	FieldSettings EventField = "the settings"
 )
@@ -73,40 +78,46 @@ type EventTypeInfo struct {
 	payload func(*eventReader, *Event)
 }
 
+// orderData returns the members that all order.* events have, with those of one type.
+func orderData(own ...EventField) []EventField {
+	return slices.Concat([]EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty}, own,
+		[]EventField{FieldCartID, FieldCartRows, FieldPool, FieldRevision})
+}
+
 var eventTypes = [...]EventTypeInfo{
 	EventHeld: {
 		Name: "order.held", payload: orderPayload, State: StateHeld,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldExpiresAt},
+		Data: orderData(FieldExpiresAt),
 		Help: "an order holds units until its deadline",
 	},
 	EventOpened: {
 		Name: "order.opened", payload: orderPayload, State: StateOpen,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldExpiresAt},
+		Data: orderData(FieldExpiresAt),
 		Help: "an order in mode on_payment awaits its payment and holds no units",
 	},
 	EventConfirmed: {
 		Name: "order.confirmed", payload: orderPayload, State: StateConfirmed,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldPaymentID, FieldLate},
+		Data: orderData(FieldPaymentID, FieldLate),
 		Help: "an order bought its units; in mode on_order, this is its first event",
 	},
 	EventChanged: {
 		Name: "order.changed", payload: orderPayload,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldExpiresAt},
-		Help: "an unpaid order got a later deadline or a lower quantity",
+		Data: orderData(FieldExpiresAt),
+		Help: "an unpaid order got another deadline, quantity or revision",
 	},
 	EventCancelled: {
 		Name: "order.cancelled", payload: orderPayload, State: StateCancelled,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldRestocked},
+		Data: orderData(FieldRestocked),
 		Help: "an unpaid order was cancelled",
 	},
 	EventExpired: {
 		Name: "order.expired", payload: orderPayload, State: StateExpired,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldRestocked},
+		Data: orderData(FieldRestocked),
 		Help: "an unpaid order reached its deadline",
 	},
 	EventReturned: {
 		Name: "order.returned", payload: orderPayload,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldRestocked},
+		Data: orderData(FieldRestocked),
 		Help: "some or all units of a confirmed order were returned",
 	},
 	EventPaymentRecorded: {

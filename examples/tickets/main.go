@@ -86,7 +86,7 @@ func apply(db *sql.DB, page client.FeedPage) error {
 		var o client.OrderEventData
 		if err == nil && e.Type == "order.confirmed" {
 			err = json.Unmarshal(e.Data, &o)
-			if err == nil {
+			if err == nil && !o.Pool && o.Qty > 0 {
 				_, err = tx.Exec(`insert into tickets values ($1, $2) on conflict do nothing`, o.Order, o.User)
 			}
 		}

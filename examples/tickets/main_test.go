@@ -51,8 +51,9 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 		{"c", "c~1", "1", "right", 200, 2}, // a resent event that had been committed
 		{"c~1", "d", "3", "right", 200, 3},
 	} {
-		body := fmt.Sprintf(`{"data":{"cursor":%q,"next_cursor":%q,"events":[{"type":"order.confirmed","data":{"order":%q}}]}}`,
-			c.from, c.to, c.order)
+		body := fmt.Sprintf(`{"data":{"cursor":%q,"next_cursor":%q,"events":[{"type":"order.confirmed","data":{"order":%q,"qty":1}},
+			{"type":"order.confirmed","data":{"order":"venue","qty":1,"pool":true}},
+			{"type":"order.confirmed","data":{"order":"removed line","qty":0}}]}}`, c.from, c.to, c.order)
 		signer, _ := webhooks.NewWebhookRaw([]byte(c.secret))
 		now, w, r := time.Now(), httptest.NewRecorder(), httptest.NewRequest("POST", "/", strings.NewReader(body))
 		signature, _ := signer.Sign("id", now, []byte(body))
