@@ -182,3 +182,17 @@ func TestChangeByRevision(t *testing.T) {
 	wantOrder(n.want(&GetOrder{Order: id}, OK).Order, 2, 4)
 	n.wantBalances("8/2/0")
 }
+
+// Readers of the database select an order's rows by revision, and a SKU's rows by their age.
+func TestRowsOfRemovedAndAddedLines(t *testing.T) {
+	n := newEntryNode(t, quantities{"cap": 5, "hat": 5})
+	id := n.run(n.placement("ann", "k", quantities{"cap": 1, "hat": 1}), "ann").Order.ID
+	n.now += 1000
+	n.want(create("new", 5), OK)
+	n.run(n.change(id, 1, quantities{"cap": 1, "new": 1}), "ann")
+	n.run(&Cancel{Order: id}, "")
+	removed, added := n.ledger("hat").Orders()[0], n.ledger("new").Orders()[0]
+	if removed.Link().Revision != 1 || added.Link().Revision != 2 || added.CreatedAt < n.ledger("new").View().CreatedAt {
+		t.Errorf("removed %+v, added %+v at %d", removed.Link(), added.Link(), added.CreatedAt)
+	}
+}

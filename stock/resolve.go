@@ -84,8 +84,10 @@ func (c *Resolve) cart() *cart {
 // addRow turns prepared units into a held row. It has no key, which could collide with the key of
 // another order, and no entry in Ledger.due, because only the coordinator expires a hold (R31).
 func (c *Resolve) addRow(l *Ledger, prepared *record) (uint64, row) {
+	// In the database, a row that is older than its SKU belongs to a deleted predecessor.
+	created := min(max(c.CreatedAt, l.createdAt), l.now)
 	r := row{
-		clientRef: l.scratch(c.ClientRef), qty: c.Part.Qty, created: min(max(c.CreatedAt, 0), l.now), expires: c.ExpiresAt,
+		clientRef: l.scratch(c.ClientRef), qty: c.Part.Qty, created: created, expires: c.ExpiresAt,
 		firstVersion: l.index, user: prepared.User, caller: prepared.Caller, issuer: l.issuer, state: StateHeld,
 	}
 	l.setCart(l.rows.len()+1, &r, c.cart())
@@ -101,10 +103,9 @@ func (c *Resolve) addRow(l *Ledger, prepared *record) (uint64, row) {
 func (c *Resolve) followLines(l *Ledger, counter uint64, r *row) {
 	before, next := r.loadCart(), c.cart()
 	next.discarded = before.discarded
-	if c.Part.Qty == 0 {
-		next.Pool = before.Pool
-	}
-	if !r.pending() {
+	// A removed line keeps its last revision. Otherwise a reader could not tell it from the current
+	// lines once the order is cancelled too.
+	if c.Part.Qty == 0 || !r.pending() {
 		next.Link = before.Link
 	}
 	changed := r.pending() && (next.Link != before.Link || r.expires != c.ExpiresAt || r.qty != c.Part.Qty)

@@ -54,8 +54,8 @@ func (h *hall) logChange(status Status, lines ...Line) {
 func (h *hall) change(status Status) {
 	h.logChange(status, Line{SKU: "C", Qty: 1})
 	h.rows = append(h.rows, Record{ID: "n", SKU: "C", User: "ann", Qty: 1, State: "held", Cart: "c"})
-	h.each(func(r *Record) { r.Rows, r.Revision = 2, 2 })
 	h.rows[0].Qty, h.rows[1].State, h.rows[2].State = 0, "cancelled", "cancelled"
+	h.each(func(r *Record) { r.Rows, r.Revision = 2, 2 })
 }
 
 // counters follow from the rows.

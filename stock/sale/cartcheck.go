@@ -95,7 +95,7 @@ func (c *checker) summarizeCarts(sum *Summary) {
 type cartRows struct {
 	// head is the coordinator's row. If the source lacks that, it is the newest other row.
 	head Record
-	// current omits the rows of removed lines, unless the whole order is cancelled too.
+	// current omits the rows of removed lines, which are cancelled and have an earlier revision.
 	current []Record
 }
 
@@ -113,14 +113,12 @@ func newCartRows(id string, rows []Record) (g cartRows) {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Revision, b.Revision))
 	})
 	for _, r := range rows {
-		if rank(r) > 0 || g.cancelled() && r.Revision == g.head.Revision {
+		if rank(r) > 0 || r.Revision >= g.head.Revision {
 			g.current = append(g.current, r)
 		}
 	}
 	return g
 }
-
-func (g *cartRows) cancelled() bool { return parseState(g.head.State) == cancelled }
 
 // isCartRow reports whether a row belongs to a cart. A cart that has only one SKU has no Cart.
 func (s *scan) isCartRow(r *Record) bool {
@@ -225,8 +223,7 @@ func (s *scan) flawOf(id string, g *cartRows) string {
 	if g.head.ID != id {
 		return "the coordinator has no row"
 	}
-	// A cancelled order also shows the lines that its last change removed.
-	if n := len(g.current); n < g.head.Rows || n > g.head.Rows && !g.cancelled() {
+	if n := len(g.current); n != g.head.Rows {
 		return fmt.Sprintf("it has %d of %d rows", n, g.head.Rows)
 	}
 	phase := func(r *Record) states {
@@ -259,7 +256,7 @@ func (s *scan) flawOf(id string, g *cartRows) string {
 		return "its state does not match the returned units of its lines"
 	}
 	for pool, rest := range pools {
-		if rest != (balance{}) && !g.cancelled() {
+		if rest != (balance{}) {
 			return "the pool " + pool + " does not have the units of its lines"
 		}
 	}
@@ -312,5 +309,5 @@ func (s *scan) hasLines(g *cartRows, lines []Line) bool {
 			return false
 		}
 	}
-	return g.cancelled() || !slices.ContainsFunc(g.current, func(r Record) bool { return !fits(r) })
+	return !slices.ContainsFunc(g.current, func(r Record) bool { return !fits(r) })
 }
