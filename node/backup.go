@@ -23,6 +23,8 @@ type Restored struct {
 	ClusterID string // in hex
 	Epoch     uint16
 	Contents  *backup.Contents
+	// Cancelled has the orders that the backup holds only in part (R37).
+	Cancelled []stock.PartialOrder
 }
 
 // Restore creates the data directory of a new cluster's first node from a backup. It verifies the
@@ -56,7 +58,8 @@ func Restore(ctx context.Context, archive io.ReadSeeker, cfg Config) (r Restored
 		return r, err
 	}
 	r.ClusterID, r.Epoch = id.ClusterID, id.Epoch
-	if err := cfg.restore(reader, r.Contents, &id); err != nil {
+	r.Cancelled, err = cfg.restore(reader, r.Contents, &id)
+	if err != nil {
 		return r, errors.Join(err, os.RemoveAll(walDir(dir)), os.RemoveAll(snapshotDir(dir)))
 	}
 	return r, nil
@@ -96,23 +99,23 @@ func (id *Identity) sharesIssuer(clusterID string) bool {
 }
 
 // restore writes node.json last, so that no node starts from an unfinished directory.
-func (c *Config) restore(archive io.Reader, contents *backup.Contents, id *Identity) error {
+func (c *Config) restore(archive io.Reader, contents *backup.Contents, id *Identity) ([]stock.PartialOrder, error) {
 	cfg := c.logConfig()
 	cfg.ClusterID = id.clusterID()
 	log, err := wal.Open(cfg)
 	if err != nil {
-		return dirError(c.DataDir, "%w", err)
+		return nil, dirError(c.DataDir, "%w", err)
 	}
-	err = backup.Restore(archive, contents, &backup.Destination{
+	cancelled, err := backup.Restore(archive, contents, &backup.Destination{
 		NodeID: c.NodeID, ClusterID: id.clusterID(), Dir: snapshotDir(c.DataDir),
 		Log: func(shard uint32) raftgroup.Log { return log.Group(shard) },
 	})
 	if closeErr := log.Close(); err != nil {
-		return err
+		return nil, err
 	} else if closeErr != nil {
-		return dirError(c.DataDir, "%w", closeErr)
+		return nil, dirError(c.DataDir, "%w", closeErr)
 	}
-	return id.write(c.DataDir)
+	return cancelled, id.write(c.DataDir)
 }
 
 type contextReader struct {

@@ -339,15 +339,20 @@ func (c *Done) apply(l *Ledger) Outcome {
 	case c.late(l.now):
 		return refuse(DeadlineExceeded)
 	}
+	l.endDelivery(counter, &r, k)
+	return Outcome{Code: OK}
+}
+
+// endDelivery records that no participant needs the order's decision any more.
+func (l *Ledger) endDelivery(counter uint64, r *row, k *cart) {
 	k.unresolvedSince, k.formerParts = 0, nil
-	l.edit(counter, &r)
-	l.setCart(counter, &r, k)
-	l.store(counter, &r)
-	l.noteDecision(counter, &r)
+	l.edit(counter, r)
+	l.setCart(counter, r, k)
+	l.store(counter, r)
+	l.noteDecision(counter, r)
 	if r.state == statePlacing {
 		l.drop(counter)
 	}
-	return Outcome{Code: OK}
 }
 
 func (c *Done) preview(l *Ledger) (Outcome, bool) {

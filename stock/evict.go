@@ -150,16 +150,7 @@ func (l *Ledger) drop(counter uint64) {
 	if r.participant() {
 		l.dropParticipant(counter, &r)
 	}
-	for next := l.lastReturn[counter]; next != 0; {
-		i := next - 1
-		rt := l.returns.at(i)
-		next = rt.previous
-		l.hash -= rt.hash(i)
-		l.uses[rt.caller].records--
-		delete(l.returnKeys, scopedKey{rt.caller, rt.key})
-		l.returns.drop(i)
-	}
-	delete(l.lastReturn, counter)
+	l.dropReturns(counter)
 	if r.state != stateFence {
 		l.unlinkOrder(r.user, uint32(counter))
 	}
@@ -171,6 +162,19 @@ func (l *Ledger) drop(counter uint64) {
 			l.scheduleRefund(i)
 		}
 	}
+}
+
+func (l *Ledger) dropReturns(counter uint64) {
+	for next := l.lastReturn[counter]; next != 0; {
+		i := next - 1
+		rt := l.returns.at(i)
+		next = rt.previous
+		l.hash -= rt.hash(i)
+		l.uses[rt.caller].records--
+		delete(l.returnKeys, scopedKey{rt.caller, rt.key})
+		l.returns.drop(i)
+	}
+	delete(l.lastReturn, counter)
 }
 
 // stillSettled and stillSold skip an order until its participants have acknowledged it (R34). Done

@@ -47,6 +47,7 @@ const (
 	KindDecide       Kind = 35
 	KindResolve      Kind = 36
 	KindDone         Kind = 37
+	KindRepair       Kind = 38
 )
 
 // The queries. They travel between nodes but never enter the log.
@@ -93,6 +94,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 
 	KindExpire:       forLedger[Expire](Traits{Class: Leader, Housekeeping: true}),
 	KindAdvanceQueue: forLedger[AdvanceQueue](Traits{Class: Leader}),
+	KindRepair:       forLedger[Repair](Traits{Class: Leader}),
 	KindInit:         forShard[Init](Traits{Class: Leader, Housekeeping: true, OpensTerm: true}),
 	KindOpenTerm:     forShard[OpenTerm](Traits{Class: Leader, Housekeeping: true, OpensTerm: true}),
 	KindHashMark:     forShard[HashMark](Traits{Class: Leader, Housekeeping: true}),

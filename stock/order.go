@@ -10,7 +10,7 @@ import (
 
 // State is the state of an order. It only moves forward:
 // open or held -> confirmed | cancelled | expired, confirmed -> returned, and by a late payment
-// expired -> confirmed.
+// expired -> confirmed. Only a restore can undo the sale of a cart (R37).
 type State uint8
 
 const (

@@ -359,8 +359,14 @@ func markCommands() Proposal {
 // restoredCommands is the proposal with which the log of a restored shard begins.
 func restoredCommands() Proposal {
 	return Proposal{
-		Header:   Header{Term: 9, Clock: 1_700_000_000_124},
-		Commands: []Command{&RaiseEpoch{Epoch: 2, Issuer: 2}, &RaiseEpoch{Epoch: MaxEpoch}},
+		Header: Header{Term: 9, Clock: 1_700_000_000_124},
+		Commands: []Command{
+			&RaiseEpoch{Epoch: 2, Issuer: 2}, &RaiseEpoch{Epoch: MaxEpoch},
+			&Repair{
+				Status: Status{Order: OrderID{Issuer: 1, Partition: 9, SKU: 3, Counter: 7}, Seq: 4, State: StateCancelled, Revision: 2, Rows: 3},
+				Part:   Part{Address: Address{"cap", 70_000}, Qty: 2},
+			},
+		},
 	}
 }
 

@@ -42,6 +42,12 @@ func (c *Resolve) apply(l *Ledger) Outcome {
 	case c.late(l.now):
 		return refuse(DeadlineExceeded)
 	}
+	c.follow(l, &s)
+	return Outcome{Code: OK}
+}
+
+// follow needs a participant that has the units of c.Part.
+func (c *Resolve) follow(l *Ledger, s *standing) {
 	l.takeRecord(c.Order)
 	prepared := s.record
 	prepared.Units -= max(0, c.Part.Qty-s.rowUnits())
@@ -56,7 +62,6 @@ func (c *Resolve) apply(l *Ledger) Outcome {
 		l.addTombstone(c.Order, c.Seq, c.Until, l.internCaller(c.Caller))
 	}
 	l.releasePrepared(&prepared)
-	return Outcome{Code: OK}
 }
 
 // preview answers a Resolve that is not newer than what the participant has applied (R33).

@@ -41,7 +41,9 @@ func (s State) pending() bool { return s == StateOpen || s == StateHeld }
 
 func (r *row) settled() bool { return r.state.Settled() }
 
-func (r *row) sold() bool { return r.state == StateConfirmed || r.state == StateReturned }
+func (r *row) sold() bool { return r.state.sold() }
+
+func (s State) sold() bool { return s == StateConfirmed || s == StateReturned }
 
 func (r *row) amended() bool { return r.placedQty != 0 }
 

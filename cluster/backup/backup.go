@@ -2,11 +2,12 @@
 //
 // Backups.Stream reads a fresh snapshot from the leader of each group and streams the snapshots as
 // a tar archive. The archive contains everything that was acknowledged before the call. Shards are
-// captured at different moments, which is safe because no order spans two shards. Offline builds
-// the same archive from the disks of stopped nodes.
+// captured at different moments, so they may disagree about a cart. Offline builds the same archive
+// from the disks of stopped nodes.
 //
 // Verify rejects an archive in which any bit is changed or missing. Restore seeds a new cluster in
-// the next epoch, so that the ids of lost orders are never reused (R6).
+// the next epoch, so that the ids of lost orders are never reused (R6). It keeps each cart whole or
+// cancels it (R37).
 package backup
 
 import (

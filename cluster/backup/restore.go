@@ -1,9 +1,11 @@
 package backup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math"
 	"slices"
 
@@ -44,6 +46,8 @@ type ShardSummary struct {
 	SKUs, Orders, Broken uint64
 	// These sums over all SKUs saturate instead of overflowing.
 	Available, Held, Sold int64
+
+	hasCarts bool
 }
 
 // Check verifies the checksums of an archive without decoding the states. It returns ErrDamaged,
@@ -116,6 +120,7 @@ func (c *Contents) verifyShard(id uint32, owned []stock.Partition, from io.Reade
 	s := ShardSummary{ID: id, Index: book.Index(), Epoch: book.Epoch(), Level: book.Level(), Clock: book.Now()}
 	book.Each(func(l *stock.Ledger) {
 		s.Orders += l.Live()
+		s.hasCarts = s.hasCarts || l.HasCarts()
 		if l.Deleted() {
 			return
 		}
@@ -176,9 +181,30 @@ type Destination struct {
 
 // Restore rereads an archive that Verify summarized as c, and durably seeds each shard from it.
 // Each log starts with an entry that raises the epoch and sets the new cluster's issuer, so that
-// order ids never repeat (R6). The meta group stays empty. After an error, discard the
-// destination.
-func Restore(from io.Reader, c *Contents, to *Destination) error {
+// order ids never repeat (R6). The next entries repair the carts, and Restore returns the orders
+// that they cancel (R37). The meta group stays empty. After an error, discard the destination.
+func Restore(from io.Reader, c *Contents, to *Destination) ([]stock.PartialOrder, error) {
+	if err := seed(from, c, to); err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(c.Shards, func(s ShardSummary) bool { return s.hasCarts }) {
+		return nil, nil
+	}
+	// These states fit in memory, because the first node of the new cluster loads them all too.
+	var books []*stock.Book
+	for _, s := range c.Shards {
+		book, err := readSeed(to.Dir, s.ID)
+		if err != nil {
+			return nil, fmt.Errorf("backup: read the restored shard %d: %w", s.ID, err)
+		}
+		books = append(books, book)
+	}
+	return writeRepairs(books, c, stock.MaxProposalBytes, func(s *ShardSummary, proposal []byte) error {
+		return raftgroup.ExtendSeed(to.Log(s.ID), s.Term, proposal)
+	})
+}
+
+func seed(from io.Reader, c *Contents, to *Destination) error {
 	epoch, err := c.NextEpoch()
 	if err != nil {
 		return err
@@ -209,4 +235,47 @@ func Restore(from io.Reader, c *Contents, to *Destination) error {
 		return ErrChanged
 	}
 	return err
+}
+
+func readSeed(dir string, shard uint32) (*stock.Book, error) {
+	state, _, err := raftgroup.ReadSnapshot(nil, dir, shard)
+	if err != nil || state == nil {
+		return nil, cmp.Or(err, fs.ErrNotExist)
+	}
+	defer state.Close()
+	return stock.ReadSnapshot(state)
+}
+
+// writeRepairs passes the repairs of each shard to write, in proposals of at most maxBytes.
+func writeRepairs(
+	books []*stock.Book, c *Contents, maxBytes int, write func(*ShardSummary, []byte) error,
+) (cancelled []stock.PartialOrder, err error) {
+	writers := make([]*stock.ProposalWriter, len(c.Shards))
+	for i, s := range c.Shards {
+		writers[i] = stock.NewProposalWriter(maxBytes)
+		writers[i].Reset(stock.Header{Term: s.Term})
+	}
+	flush := func(i int) {
+		s := &c.Shards[i]
+		if err == nil && writers[i].Count() > 0 {
+			err = write(s, writers[i].Seal(s.Clock))
+			writers[i].Reset(stock.Header{Term: s.Term})
+		}
+	}
+	cancelled = stock.PlanRepairs(books, func(r *stock.Repair) {
+		i := int(c.Partitions[r.Target().Partition()]) - 1
+		addErr := writers[i].Add(r)
+		if errors.Is(addErr, stock.ErrTooLarge) {
+			flush(i)
+			addErr = writers[i].Add(r)
+		}
+		err = cmp.Or(err, addErr)
+	})
+	for i := range writers {
+		flush(i)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("backup: write the repairs of carts: %w", err)
+	}
+	return cancelled, nil
 }

@@ -102,7 +102,7 @@ func TestGoldenArchiveRestoresInNextEpoch(t *testing.T) {
 		t.Fatal(err)
 	}
 	to, logs := target(t.TempDir())
-	if err := Restore(bytes.NewReader(b), c, to); err != nil {
+	if _, err := Restore(bytes.NewReader(b), c, to); err != nil {
 		t.Fatal(err)
 	}
 	if epoch, err := c.NextEpoch(); epoch != 4 || err != nil {
@@ -188,7 +188,7 @@ func TestRestoreRejectsChangedArchive(t *testing.T) {
 		"a bit of it":     {flipped, nil},
 	} {
 		to, _ := target(t.TempDir())
-		if err := Restore(bytes.NewReader(row.data), c, to); err == nil || row.want != nil && !errors.Is(err, row.want) {
+		if _, err := Restore(bytes.NewReader(row.data), c, to); err == nil || row.want != nil && !errors.Is(err, row.want) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -209,11 +209,11 @@ func TestARestoreIsRefused(t *testing.T) {
 	if err := os.WriteFile(dir+"/shard-2/1.snap", []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := Restore(bytes.NewReader(b), c, to); !errors.Is(err, raftgroup.ErrReplicaOther) {
+	if _, err := Restore(bytes.NewReader(b), c, to); !errors.Is(err, raftgroup.ErrReplicaOther) {
 		t.Errorf("over another replica: %v", err)
 	}
 	c.Shards[0].Epoch = stock.MaxEpoch
-	if err := Restore(bytes.NewReader(b), c, to); !errors.Is(err, ErrEpochs) {
+	if _, err := Restore(bytes.NewReader(b), c, to); !errors.Is(err, ErrEpochs) {
 		t.Errorf("in the last epoch: %v", err)
 	}
 }

@@ -222,3 +222,13 @@ func Seed(c *SeedConfig, state io.Reader) error {
 	}
 	return writeFirstEntry(c.Log, &raft.Log{Index: c.Index + 1, Term: c.Term, Type: raft.LogCommand, Data: c.First})
 }
+
+// ExtendSeed durably appends a proposal to a log that Seed has started in the term. The replica
+// applies it before any entry of its first leader.
+func ExtendSeed(log Log, term uint64, proposal []byte) error {
+	last, err := log.LastIndex()
+	if err != nil {
+		return err
+	}
+	return log.StoreLog(&raft.Log{Index: last + 1, Term: term, Type: raft.LogCommand, Data: proposal})
+}

@@ -20,6 +20,7 @@ import (
 	"holdfast/cluster/backup"
 	"holdfast/cluster/peer"
 	"holdfast/node"
+	"holdfast/stock"
 )
 
 var errBadBackup = errors.New("the backup failed verification")
@@ -207,7 +208,8 @@ func (a *app) clusterRestoreCommand() *cobra.Command {
 		Use: "restore FILE", Short: "Create a new cluster from a backup, offline", Args: exactly("FILE"),
 		Example: "  holdfast cluster restore holdfast-2026-11-11.tar --data-dir /var/lib/holdfast --node-id n1",
 		Long: `Verify FILE and write the data directory of a new cluster's first node. Start that node with
-'holdfast serve' and let other nodes join it. Orders placed after the backup are lost.
+'holdfast serve' and let other nodes join it. Orders placed after the backup are lost. An order
+with several SKUs that the backup holds only in part is cancelled and printed.
 
 The new cluster has a new id. It rejects the old nodes, and it uses the old database only with
 --adopt-sink. The exit code is 4 if FILE is damaged, and 1 if FILE or the directory is unusable.`,
@@ -240,10 +242,33 @@ func (a *app) restore(ctx context.Context, path string, cfg node.Config) error {
 		return archiveError(fmt.Errorf("%s: %w", path, err))
 	}
 	from, t := describeBackup(path, r.Contents)
+	cancelled, more := describeCancelled(r.Cancelled)
 	err = a.print(jsonObject{
 		"data_dir": cfg.DataDir, "node_id": cfg.NodeID, "cluster_id": r.ClusterID, "epoch": r.Epoch, "from": from,
-	}, t)
+		"cancelled_orders": cancelled,
+	}, append([]table{t}, more...)...)
+	if len(cancelled) > 0 {
+		a.note("The listed orders are cancelled, because the backup holds only a part of each. Their payments are " +
+			"due for a refund; check what you have shipped or paid back before you pay it.")
+	}
 	a.note("Restored into %s: cluster %s, epoch %d. Start it: holdfast serve --data-dir %s --node-id %s",
 		cfg.DataDir, r.ClusterID, r.Epoch, cfg.DataDir, cfg.NodeID)
 	return err
+}
+
+// describeCancelled returns no table if the restore has cancelled no order.
+func describeCancelled(orders []stock.PartialOrder) ([]jsonObject, []table) {
+	list := []jsonObject{}
+	if len(orders) == 0 {
+		return list, nil
+	}
+	t := newTable("CANCELLED ORDER", "WAS", "CLIENT REF", "PAYMENT", "HAD RETURNS", "LACKING SKUS")
+	for _, o := range orders {
+		t.add(o.ID, o.State, o.ClientRef, o.PaymentID, o.Returned, strings.Join(o.Lacking, ","))
+		list = append(list, jsonObject{
+			"id": o.ID.String(), "was": o.State.String(), "client_ref": o.ClientRef, "payment_id": o.PaymentID,
+			"had_returns": o.Returned, "lacking_skus": o.Lacking,
+		})
+	}
+	return list, []table{t}
 }

@@ -1,0 +1,401 @@
+package backup
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast/cluster/meta"
+	"holdfast/stock"
+)
+
+const (
+	shopShards    = 3
+	shopStock     = 40
+	shopLimit     = 25
+	shopHoldMS    = 60_000
+	shopRetention = 3_600_000
+)
+
+var (
+	shopTable = meta.Partitions(shopShards)
+	shopUsers = []string{"ann", "bob", "cy"}
+	// The SKUs a, b and c are on the shards 0, 1 and 2. d and the pool share a shard with a and b.
+	skuA, skuB, skuC, skuD, skuPool = shopSKU("a", 0), shopSKU("b", 1), shopSKU("c", 2), shopSKU("d", 0), shopSKU("p", 1)
+)
+
+func shardOf(p stock.Partition) int { return int(shopTable[p]) - 1 }
+
+func shopSKU(prefix string, shard int) string {
+	for i := 0; ; i++ {
+		if name := fmt.Sprint(prefix, i); shardOf(stock.PartitionOf(name)) == shard {
+			return name
+		}
+	}
+}
+
+// shop runs carts on real books, and keeps the history from which backups are cut.
+type shop struct {
+	t     *testing.T
+	books [shopShards]*stock.Book
+	log   []logged
+	now   stock.Time
+	keys  int
+	// steps are the messages of carts that have not arrived yet.
+	steps []func()
+	// cancelled is the result of the restore that created the shop.
+	cancelled []stock.PartialOrder
+	entries   int
+}
+
+type logged struct {
+	shard   int
+	now     stock.Time
+	command stock.Command
+}
+
+// cut has, for each shard, the length of shop.log at which a backup reads it.
+type cut [shopShards]int
+
+func emptyShop(t *testing.T) *shop {
+	s := &shop{t: t, now: 1_000}
+	for i := range s.books {
+		s.books[i] = stock.NewBook()
+	}
+	return s
+}
+
+func newShop(t *testing.T) *shop {
+	s := emptyShop(t)
+	settings := stock.DefaultSettings()
+	settings.RetentionMS, settings.SoldRetentionMS = shopRetention, shopRetention
+	for i := range s.books {
+		first := &stock.Init{Issuer: 7, Settings: settings}
+		for p := range stock.Partition(stock.Partitions) {
+			if shardOf(p) == i {
+				first.Partitions = append(first.Partitions, p)
+			}
+		}
+		s.apply(logged{i, s.now, first})
+	}
+	for _, sku := range []string{skuA, skuB, skuC, skuD, skuPool} {
+		s.create(sku)
+	}
+	return s
+}
+
+func (s *shop) create(sku string) {
+	s.must(&stock.Create{Meta: s.meta(), Spec: stock.Spec{
+		SKU: sku, Stock: shopStock, Mode: stock.ModeHold, HoldTTLMS: shopHoldMS, MaxQty: 100, LimitPerUser: shopLimit,
+	}})
+}
+
+func (s *shop) meta() stock.Meta {
+	s.keys++
+	return stock.Meta{Key: fmt.Sprint("k", s.keys)}
+}
+
+func (s *shop) apply(e logged) stock.Outcome {
+	s.log = append(s.log, e)
+	b := s.books[e.shard]
+	return b.Apply(b.Begin(stock.Header{Clock: e.now}, b.Index()+1), e.command)
+}
+
+func (s *shop) do(c stock.Command) stock.Outcome {
+	return s.apply(logged{shardOf(c.Target().Partition()), s.now, c})
+}
+
+func (s *shop) must(c stock.Command) stock.Outcome {
+	s.t.Helper()
+	out := s.do(c)
+	if out.Code != stock.OK {
+		s.t.Fatalf("%T%+v: %v %+v", c, c, out.Code, out.Detail)
+	}
+	return out
+}
+
+// ledger returns the newest ledger of a name.
+func (s *shop) ledger(sku string) (found *stock.Ledger) {
+	s.books[shardOf(stock.PartitionOf(sku))].Each(func(l *stock.Ledger) {
+		if l.Name() == sku {
+			found = l
+		}
+	})
+	return found
+}
+
+func (s *shop) each(visit func(*stock.Ledger)) {
+	for _, b := range s.books {
+		b.Each(visit)
+	}
+}
+
+// orders returns the orders without the rows of participants.
+func (s *shop) orders() (list []stock.Order) {
+	s.each(func(l *stock.Ledger) { list = append(list, l.Orders()...) })
+	return slices.DeleteFunc(list, func(o stock.Order) bool { return o.IsParticipant() })
+}
+
+func (s *shop) order(id stock.OrderID) stock.Order {
+	for _, o := range s.orders() {
+		if o.ID == id {
+			return o
+		}
+	}
+	return stock.Order{}
+}
+
+type lines map[string]int64
+
+// plan lets the SKUs c and d draw from the pool.
+func (s *shop) plan(want lines) stock.Plan {
+	p := stock.Plan{HoldTTLMS: shopHoldMS, MaxHoldMS: 10 * shopHoldMS}
+	part := func(sku string, qty int64) stock.Part {
+		return stock.Part{Address: stock.Address{SKU: sku, Number: s.ledger(sku).Number()}, Qty: qty, Pool: sku == skuPool}
+	}
+	for sku, qty := range want {
+		p.Parts = append(p.Parts, part(sku, qty))
+	}
+	slices.SortFunc(p.Parts, func(a, b stock.Part) int { return strings.Compare(a.SKU, b.SKU) })
+	for i := range p.Parts {
+		if p.Parts[i].SKU == skuC || p.Parts[i].SKU == skuD {
+			p.Parts[i].Pools = []uint8{uint8(len(want))}
+		}
+	}
+	if pooled := want[skuC] + want[skuD]; pooled > 0 {
+		p.Parts = append(p.Parts, part(skuPool, pooled))
+	}
+	return p
+}
+
+// place begins a cart, or places a single order.
+func (s *shop) place(user string, want lines) stock.OrderID {
+	p := s.plan(want)
+	var c stock.Command = &stock.BeginPlace{Meta: s.meta(), SKU: p.Parts[0].SKU, User: user, ClientRef: "ref", Plan: p}
+	if len(p.Parts) == 1 {
+		c = &stock.Place{Meta: s.meta(), SKU: p.Parts[0].SKU, User: user, Qty: p.Parts[0].Qty}
+	}
+	out := s.send(c, user)
+	switch {
+	case out.Transaction != nil:
+		return out.Transaction.Order
+	case out.Order != nil:
+		return out.Order.ID
+	}
+	return stock.OrderID{}
+}
+
+func (s *shop) change(o stock.Order, want lines) {
+	s.send(&stock.BeginChange{Meta: s.meta(), Order: o.ID, Revision: o.Link().Revision, Plan: s.plan(want)}, o.User)
+}
+
+func (s *shop) pay(id stock.OrderID) stock.Outcome {
+	return s.send(&stock.Pay{Meta: s.meta(), Order: id, PaymentID: "pay-" + id.String()}, "")
+}
+
+// send applies a command, and queues the steps that an entry node would send next.
+func (s *shop) send(c stock.Command, user string) stock.Outcome {
+	out := s.do(c)
+	if tx := out.Transaction; tx != nil {
+		waiting, commit := len(tx.Voters), true
+		for _, voter := range tx.Voters {
+			s.steps = append(s.steps, func() {
+				vote := s.do(tx.Prepare(voter, user, nil)).Code
+				commit = commit && vote == stock.OK
+				waiting--
+				if waiting == 0 {
+					s.steps = append(s.steps, func() { s.send(tx.Decide(commit), user) })
+				}
+			})
+		}
+	}
+	s.deliver(out.Decision)
+	return out
+}
+
+func (s *shop) deliver(d *stock.Decision) {
+	if d == nil {
+		return
+	}
+	waiting := len(d.To)
+	for _, to := range d.To {
+		s.steps = append(s.steps, func() {
+			s.do(d.Resolve(to))
+			waiting--
+			if waiting == 0 {
+				s.steps = append(s.steps, func() { s.do(d.Done()) })
+			}
+		})
+	}
+}
+
+func (s *shop) step(i int) {
+	step := s.steps[i]
+	s.steps = slices.Delete(s.steps, i, i+1)
+	step()
+}
+
+// settle delivers all steps, and then does the resolver's work. It returns the present moment.
+func (s *shop) settle() int {
+	for range 2 {
+		for len(s.steps) > 0 {
+			s.step(0)
+		}
+		s.each(func(l *stock.Ledger) {
+			for _, id := range l.InProgress() {
+				s.deliver(l.Decision(id))
+			}
+		})
+	}
+	return len(s.log)
+}
+
+// evict lets the retention pass on the given shards.
+func (s *shop) evict(shards ...int) int {
+	s.now += shopRetention
+	for _, i := range shards {
+		s.apply(logged{i, s.now, &stock.FlushSpan{Index: s.books[i].Index(), First: 1, Last: 99}})
+	}
+	return len(s.log)
+}
+
+// load lets buyers act at random, while the steps of their carts overtake each other.
+func (s *shop) load(r *rand.Rand, actions int) {
+	skus := []string{skuA, skuB, skuC, skuD}
+	draw := func() lines {
+		want := lines{}
+		for range 1 + r.IntN(3) {
+			want[skus[r.IntN(len(skus))]] = 1 + r.Int64N(3)
+		}
+		return want
+	}
+	for range actions {
+		s.now += stock.Time(r.IntN(200))
+		for len(s.steps) > 0 && r.IntN(6) > 0 {
+			s.step(r.IntN(len(s.steps)))
+		}
+		live := slices.DeleteFunc(s.orders(), func(o stock.Order) bool { return !holdsUnits(o.State) })
+		if len(live) == 0 || r.IntN(4) == 0 {
+			s.place(shopUsers[r.IntN(len(shopUsers))], draw())
+			continue
+		}
+		o, sku := live[r.IntN(len(live))], skus[r.IntN(len(skus))]
+		switch n := r.IntN(20); {
+		case o.State == stock.StateConfirmed && n < 2:
+			s.send(&stock.Return{Meta: s.meta(), Order: o.ID, Restock: true}, "")
+		case o.State == stock.StateConfirmed:
+			s.send(&stock.Return{Meta: s.meta(), Order: o.ID, SKU: sku, Qty: 1, Restock: n%2 == 0}, "")
+		case n < 9:
+			s.change(o, draw())
+		case n < 14:
+			s.pay(o.ID)
+		case n < 16:
+			s.send(&stock.Cancel{Meta: s.meta(), Order: o.ID}, "")
+		case n < 18:
+			s.send(&stock.Amend{Meta: s.meta(), Order: o.ID, ExpiresAt: o.ExpiresAt + 1}, "")
+		case n < 19:
+			s.must(&stock.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(sku), User: "cy"})
+		default:
+			s.now += shopHoldMS / 2
+			s.must(&stock.Expire{SKU: o.SKU})
+		}
+	}
+}
+
+func holdsUnits(s stock.State) bool { return s == stock.StateHeld || s == stock.StateConfirmed }
+
+// at returns the shop as a backup has it.
+func (s *shop) at(c cut) *shop {
+	past := emptyShop(s.t)
+	past.now, past.keys = s.now, s.keys
+	for i, e := range s.log {
+		if i < c[e.shard] {
+			past.apply(e)
+		}
+	}
+	return past
+}
+
+// repairs returns the entries that a restore writes for each shard. They are small, so that some
+// shards need several.
+func (s *shop) repairs() (entries [shopShards][][]byte, cancelled []stock.PartialOrder) {
+	c := &Contents{Partitions: shopTable}
+	var books []*stock.Book
+	for i, b := range s.books {
+		c.Shards = append(c.Shards, ShardSummary{ID: uint32(i + 1), Term: testTerm, Clock: b.Now()})
+		loaded, err := stock.ReadSnapshot(bytes.NewReader(snapshotOf(s.t, b)))
+		if err != nil || loaded.Hash() != b.Hash() {
+			s.t.Fatalf("the snapshot of shard %d differs from its state: %v", i, err)
+		}
+		books = append(books, loaded)
+	}
+	cancelled, err := writeRepairs(books, c, 300, func(shard *ShardSummary, proposal []byte) error {
+		entries[shard.ID-1] = append(entries[shard.ID-1], proposal)
+		return nil
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return entries, cancelled
+}
+
+// restore returns the new cluster after its repairs.
+func (s *shop) restore(c cut) *shop {
+	s.t.Helper()
+	next := s.at(c)
+	entries, cancelled := next.repairs()
+	next.cancelled = cancelled
+	for i, b := range next.books {
+		next.apply(logged{i, b.Now(), &stock.RaiseEpoch{Epoch: b.Epoch() + 1, Issuer: stock.Issuer(b.Epoch() + 8)}})
+		next.entries = max(next.entries, len(entries[i]))
+		for _, entry := range entries[i] {
+			p, err := stock.DecodeProposal(entry)
+			if err != nil || p.Term != testTerm {
+				s.t.Fatalf("an entry of term %d: %v", p.Term, err)
+			}
+			for _, repair := range p.Commands {
+				next.repair(logged{i, p.Clock, repair})
+			}
+		}
+	}
+	if again, _ := next.repairs(); slices.ContainsFunc(again[:], func(e [][]byte) bool { return len(e) > 0 }) {
+		s.t.Fatalf("cut %v: the restored shards still need repairs", c)
+	}
+	return next
+}
+
+// repair applies a Repair. A reader of the feed must get the new balances and the rows' new states.
+func (s *shop) repair(e logged) {
+	s.t.Helper()
+	b := s.books[e.shard]
+	l := b.Owner(e.command).Ledger
+	balance, states := l.View(), map[stock.OrderID]stock.State{}
+	for _, o := range l.Orders() {
+		states[o.ID] = o.State
+	}
+	b.RecordEvents()
+	out := s.apply(e)
+	err := stock.ReadEvents(b.TakeEvents(), stock.Position{}, 0, func(e *stock.Event) bool {
+		balance.Available, balance.Held, balance.Sold = e.Available, e.Held, e.Sold
+		if state, ok := stateAfter[e.Type]; ok {
+			states[e.Order] = state
+		}
+		return true
+	})
+	if v := l.View(); out.Code != stock.OK || err != nil || v.Available != balance.Available || v.Held != balance.Held || v.Sold != balance.Sold {
+		s.t.Fatalf("%+v: %v, %v; the SKU is %+v, and in the feed %+v", e.command, out.Code, err, v, balance)
+	}
+	for _, o := range l.Orders() {
+		if o.State != states[o.ID] && o.State != stock.StateReturned {
+			s.t.Fatalf("%+v: the row is %v, and in the feed %v", e.command, o.State, states[o.ID])
+		}
+	}
+}
+
+var stateAfter = map[stock.EventType]stock.State{
+	stock.EventHeld: stock.StateHeld, stock.EventConfirmed: stock.StateConfirmed,
+	stock.EventCancelled: stock.StateCancelled, stock.EventExpired: stock.StateExpired,
+}
