@@ -188,7 +188,7 @@ func TestCatalogueKeepsNoHandlers(t *testing.T) {
 		}
 		n.must(place("sold", "ann", "a"))
 		want(t, "an order", n.do(place("sold-out", "ann", "a")), stock.SoldOut)
-		if _, err := n.gateway.List(t.Context(), []uint32{1}, "", 10, false); err != nil {
+		if _, err := n.gateway.List(t.Context(), []uint32{1}, "", 10, stock.SKUFilter{}); err != nil {
 			t.Fatal(err)
 		}
 		kept := make(map[string]bool)

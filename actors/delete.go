@@ -74,7 +74,7 @@ func (s *shardActor) postponedItems() []item {
 // retire frees the name of a SKU that has just been deleted. Its orders in flight will be applied
 // without it, so it clears admission, and sends the parked orders to the name's next owner.
 func (s *shardActor) retire(h *skuHandler) {
-	s.r.directory.removeName(h.ledger.Name())
+	s.r.directory.removeName(h.ledger)
 	delete(s.queues, h.ledger.Number())
 	delete(s.promoting, h.ledger.Number())
 	h.reportIdleStock(0)

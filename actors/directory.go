@@ -37,6 +37,7 @@ type directory struct {
 	hot    sync.Map    // *directoryEntry -> string, for SKUs with their own actor
 	short  sync.Map    // *directoryEntry -> string, for SKUs with a shortfall
 	sorted sortedNames // the keys of byName
+	pools  poolIndex
 
 	mu       sync.RWMutex               // guards byNumber
 	byNumber map[uint32]*directoryEntry // includes deleted SKUs, whose orders can still change
@@ -91,14 +92,16 @@ func (d *directory) add(l *stock.Ledger) *directoryEntry {
 	if !l.Deleted() {
 		d.byName.Store(l.Name(), e)
 		d.sorted.note(l.Name())
+		d.pools.add(l)
 	}
 	return e
 }
 
 // removeName hides a deleted SKU from listings and from reads of availability.
-func (d *directory) removeName(name string) {
-	d.byName.Delete(name)
-	d.sorted.note(name)
+func (d *directory) removeName(l *stock.Ledger) {
+	d.byName.Delete(l.Name())
+	d.sorted.note(l.Name())
+	d.pools.remove(l)
 }
 
 // remove drops the entry of a deleted SKU whose ledger has left memory.
@@ -118,6 +121,7 @@ func (d *directory) shrink() {
 func (d *directory) clear() {
 	d.byName.Clear()
 	d.sorted.clear()
+	d.pools.clear()
 	d.hot.Clear()
 	d.refunds = nil
 	d.mu.Lock()
@@ -146,8 +150,11 @@ func (d *directory) shortfalls() (names []string) {
 }
 
 // candidates returns the names that may be on the page of a listing, in any order.
-func (d *directory) candidates(after string, limit int, onlyShort bool) []string {
-	if onlyShort {
+func (d *directory) candidates(after string, limit int, filter stock.SKUFilter) []string {
+	if filter.Pool != "" {
+		return d.pools.page(filter.Pool, after, limit)
+	}
+	if filter.Shortfall {
 		return slices.DeleteFunc(d.shortfalls(), func(name string) bool { return name <= after })
 	}
 	return d.sorted.page(&d.byName, after, limit)
@@ -168,16 +175,16 @@ func (d *directory) of(req stock.Request) *directoryEntry {
 	return d.byNumber[target.Order.SKU]
 }
 
-// List returns up to limit SKUs of the given shards with names above after, in byte order. With
-// onlyShort, it selects the SKUs whose published availability has a shortfall. It returns
-// ErrUnavailable unless this node leads all these shards throughout the call.
-func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit int, onlyShort bool) ([]stock.SKU, error) {
+// List returns up to limit SKUs of the given shards with names above after, in byte order. The
+// filter takes the shortfall from the published availability. List returns ErrUnavailable unless
+// this node leads all these shards throughout the call.
+func (g *Gateway) List(ctx context.Context, shards []uint32, after string, limit int, filter stock.SKUFilter) ([]stock.SKU, error) {
 	terms := make(map[*Replica]uint64, len(shards))
 	var names []string
 	for shard, r := range g.Replicas() {
 		if term := r.Term(); term != 0 && slices.Contains(shards, shard) {
 			terms[r] = term
-			names = append(names, r.directory.candidates(after, limit, onlyShort)...)
+			names = append(names, r.directory.candidates(after, limit, filter)...)
 		}
 	}
 	if len(terms) != len(shards) {

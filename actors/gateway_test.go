@@ -84,7 +84,7 @@ func TestBatchIsAnsweredInItsOrder(t *testing.T) {
 	if g.Pending() != 0 {
 		t.Errorf("%d tokens are out", g.Pending())
 	}
-	if skus, err := g.List(ctx, []uint32{1, 2, 3}, "", 100, false); !errors.Is(err, ErrUnavailable) {
+	if skus, err := g.List(ctx, []uint32{1, 2, 3}, "", 100, stock.SKUFilter{}); !errors.Is(err, ErrUnavailable) {
 		t.Errorf("a listing of %d SKUs omits the shard without a leader: %v", len(skus), err)
 	}
 }
@@ -315,7 +315,7 @@ func TestListIsCompleteOrNothing(t *testing.T) {
 		list := func(shards []uint32, after string) (string, error) {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			defer cancel()
-			skus, err := n.gateway.List(ctx, shards, after, 2, false)
+			skus, err := n.gateway.List(ctx, shards, after, 2, stock.SKUFilter{})
 			names := ""
 			for _, k := range skus {
 				names += k.SKU + " "

@@ -45,9 +45,8 @@ type Core interface {
 	HasReplica(sku string) bool
 	// PublicAvailability is like RemoteAvailability, but a follower may decide SKUNotFound.
 	PublicAvailability(ctx context.Context, sku string) (stock.Availability, stock.Code)
-	// SKUs returns up to limit SKUs after the given name, in byte order. With onlyShort, it selects
-	// the SKUs with a shortfall.
-	SKUs(ctx context.Context, after string, limit int, onlyShort bool) (skus []stock.SKU, more bool, err error)
+	// SKUs returns up to limit SKUs that match the filter, after the given name, in byte order.
+	SKUs(ctx context.Context, after string, limit int, filter stock.SKUFilter) (skus []stock.SKU, more bool, err error)
 	// Shards returns one partition of each shard, for requests that address a whole shard.
 	Shards() []stock.Partition
 	// Locate returns a SKU's shard and the ID of its leader, or "" if it has no leader.

@@ -705,6 +705,9 @@ paths:
     delete:
       operationId: deleteSku
       summary: Delete a SKU that is not in use, and free its name
+      description: >-
+        The reason of sku_in_use is unpaid_orders, selling or pool. The call needs a leader for
+        every shard, because any of them may have a SKU that draws from this one.
       tags: [skus]
       parameters:
         - $ref: '#/components/parameters/sku'

@@ -370,7 +370,7 @@ type unlistableCore struct {
 	err error
 }
 
-func (l unlistableCore) SKUs(ctx context.Context, _ string, _ int, _ bool) ([]stock.SKU, bool, error) {
+func (l unlistableCore) SKUs(ctx context.Context, _ string, _ int, _ stock.SKUFilter) ([]stock.SKU, bool, error) {
 	return nil, false, errors.Join(l.err, ctx.Err())
 }
 

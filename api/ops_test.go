@@ -205,7 +205,7 @@ func TestTimeoutHeaderSetsDeadline(t *testing.T) {
 	s.core.Before = nil
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, _, err := s.core.SKUs(ctx, "", 1, false); err == nil {
+	if _, _, err := s.core.SKUs(ctx, "", 1, stock.SKUFilter{}); err == nil {
 		t.Fatal("the core lists after the end")
 	}
 }

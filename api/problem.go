@@ -179,7 +179,7 @@ var problemTypes = [numCodes]problemType{
 		"Drop this count, or count again with a time after `counted_at`."},
 	stock.SKUInUse: {409, "sku_in_use", "SKU in use",
 		"The SKU is in use. Freeze it before you delete it.",
-		"If `reason` is `selling`, freeze the SKU. If it is `unpaid_orders`, also cancel them or wait."},
+		"If `reason` is `selling`, freeze the SKU. If it is `unpaid_orders`, also cancel them or wait. If it is `pool`, first delete the SKUs that draw from it."},
 
 	clusterRestored: {409, "cluster_restored", "Cluster restored",
 		"The cluster was restored from a backup older than the cursor. Undo the lost events and resynchronize.",

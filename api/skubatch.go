@@ -73,18 +73,19 @@ func (req *request) upsertSKUs() *problem {
 // doUpserts returns one outcome for each item without a rejection.
 func (req *request) doUpserts(items []skuItem, dryRun, retry bool) (outcomes []stock.Outcome, p *problem) {
 	s := req.server
-	commands := make([]stock.Request, 0, len(items))
-	for i := range items {
-		if item := &items[i]; item.rejection == nil {
-			item.Caller, item.Retry, item.DryRun = req.caller.Name, retry, dryRun
-			commands = append(commands, &item.Upsert)
-		}
-	}
 	ctx, cancel := req.context()
 	defer cancel()
 	turns := s.readTurns.sized(turnKey{req.caller.Name, req.route.name}, skuBatchTurns)
 	p = runInTurn(ctx, turns, boundSKUBatches, func() {
 		req.coreStart = s.cfg.Now()
+		req.rejectBadPools(ctx, items)
+		commands := make([]stock.Request, 0, len(items))
+		for i := range items {
+			if item := &items[i]; item.rejection == nil {
+				item.Caller, item.Retry, item.DryRun = req.caller.Name, retry, dryRun
+				commands = append(commands, &item.Upsert)
+			}
+		}
 		outcomes = s.cfg.Core.DoAll(ctx, commands)
 		req.coreEnd = s.cfg.Now()
 	})

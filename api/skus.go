@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -49,6 +50,9 @@ func (req *request) createSKU(sku string) *problem {
 		return p
 	}
 	if p := invalidIf(spec.Check()); p != nil {
+		return p
+	}
+	if p := req.checkPoolsOf(&spec); p != nil {
 		return p
 	}
 	return req.doSKU(sku, &stock.Create{Meta: req.commandMeta(), Spec: spec})
@@ -103,6 +107,9 @@ func (req *request) deleteSKU(sku string) *problem {
 	if p := req.auditSummary(sku, change); p != nil {
 		return p
 	}
+	if p := req.checkNotAPool(sku); p != nil {
+		return p
+	}
 	out := req.do(&stock.Delete{Meta: req.commandMeta(), SKU: sku, Purge: purge})
 	if p := outcomeProblem(&out, out.SKU != nil); p != nil {
 		return p
@@ -140,15 +147,9 @@ func (req *request) listSKUs() *problem {
 	}
 	ctx, cancel := req.context()
 	defer cancel()
-	skus, more, err := req.server.cfg.Core.SKUs(ctx, max(q.after, lastBefore(q.prefix)), q.limit, q.onlyShort)
-	switch {
-	case err != nil && ctx.Err() != nil:
-		return &problem{code: stock.DeadlineExceeded}
-	case errors.Is(err, stock.ErrNotExecuted):
-		return &problem{code: stock.NoLeader}
-	case err != nil:
-		req.log(slog.LevelError, "cannot list SKUs", slog.Any("error", err))
-		return &problem{code: stock.Internal}
+	skus, more, err := req.server.cfg.Core.SKUs(ctx, max(q.after, lastBefore(q.prefix)), q.limit, q.filter)
+	if err != nil {
+		return req.listingProblem(ctx, err)
 	}
 	// The names with a prefix are adjacent, so the first other name ends the listing.
 	if end := slices.IndexFunc(skus, func(s stock.SKU) bool { return !strings.HasPrefix(s.SKU, q.prefix) }); end >= 0 {
@@ -159,6 +160,18 @@ func (req *request) listSKUs() *problem {
 		b = stringField(b, "next_cursor", base64.RawURLEncoding.EncodeToString([]byte(skus[len(skus)-1].SKU)))
 	}
 	return req.writePage(append(b, '}'))
+}
+
+// listingProblem converts an error of Core.SKUs.
+func (req *request) listingProblem(ctx context.Context, err error) *problem {
+	switch {
+	case ctx.Err() != nil:
+		return &problem{code: stock.DeadlineExceeded}
+	case errors.Is(err, stock.ErrNotExecuted):
+		return &problem{code: stock.NoLeader}
+	}
+	req.log(slog.LevelError, "cannot list SKUs", slog.Any("error", err))
+	return &problem{code: stock.Internal}
 }
 
 // lastBefore returns a string that is below prefix, but not below any name that is below prefix.
@@ -179,7 +192,7 @@ func lastBefore(prefix string) string {
 type pageQuery struct {
 	prefix, after string
 	limit         int
-	onlyShort     bool // selects only the SKUs with a shortfall
+	filter        stock.SKUFilter
 }
 
 func parsePageQuery(params url.Values) (q pageQuery, p *problem) {
@@ -187,7 +200,7 @@ func parsePageQuery(params url.Values) (q pageQuery, p *problem) {
 	if len(q.prefix) > stock.MaxNameBytes {
 		return q, invalid("prefix", fmt.Sprintf("must have at most %d bytes", stock.MaxNameBytes))
 	}
-	q.onlyShort, p = boolParam("shortfall", params["shortfall"])
+	q.filter.Shortfall, p = boolParam("shortfall", params["shortfall"])
 	if p != nil {
 		return q, p
 	}

@@ -21,7 +21,7 @@ func (brokenCore) Do(context.Context, stock.Request) stock.Outcome {
 	return stock.Outcome{Code: stock.OK}
 }
 func (brokenCore) DoAll(context.Context, []stock.Request) []stock.Outcome { return nil }
-func (brokenCore) SKUs(context.Context, string, int, bool) ([]stock.SKU, bool, error) {
+func (brokenCore) SKUs(context.Context, string, int, stock.SKUFilter) ([]stock.SKU, bool, error) {
 	return nil, false, errLost
 }
 

@@ -21,6 +21,8 @@ type SKUItem struct {
 	Count *Count
 	// Mode may be empty. An existing SKU with another mode gets sku_exists.
 	Mode string
+	// Pools is like Mode. The pools must exist before the request.
+	Pools []string
 	// SKUPatch has the settings to apply. A new SKU gets the server's defaults for the others.
 	SKUPatch
 }
@@ -56,10 +58,11 @@ const (
 
 // skuItemBody is an item in the request of UpsertSKUs.
 type skuItemBody struct {
-	SKU   string `json:"sku"`
-	Stock *int64 `json:"stock,omitempty"`
-	Count *Count `json:"count,omitempty"`
-	Mode  string `json:"mode,omitempty"`
+	SKU   string   `json:"sku"`
+	Stock *int64   `json:"stock,omitempty"`
+	Count *Count   `json:"count,omitempty"`
+	Mode  string   `json:"mode,omitempty"`
+	Pools []string `json:"pools,omitempty"`
 	patchBody
 }
 
@@ -75,7 +78,7 @@ func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) (
 		if !utf8.ValidString(item.SKU) {
 			return nil, &NoResponseError{Err: fmt.Errorf("%w in item %d", ErrNotUTF8, i), permanent: true}
 		}
-		bodies[i] = skuItemBody{SKU: item.SKU, Stock: item.Stock, Mode: item.Mode, patchBody: item.body("")}
+		bodies[i] = skuItemBody{SKU: item.SKU, Stock: item.Stock, Mode: item.Mode, Pools: item.Pools, patchBody: item.body("")}
 		if item.Count != nil {
 			bodies[i].Count = new(item.Count.rounded())
 		}

@@ -27,6 +27,8 @@ const (
 	InUseUnpaidOrders = "unpaid_orders"
 	// InUseSelling: the SKU has had orders, and is neither frozen nor ended.
 	InUseSelling = "selling"
+	// InUsePool: another SKU draws from it. The entry node checks this, and not the ledger.
+	InUsePool = "pool"
 )
 
 // Delete deletes a SKU that is not in use.

@@ -25,8 +25,8 @@ func (p Pools) Names() []string {
 	return strings.Split(string(p), poolSeparator)
 }
 
-// sameAs ignores the order of the names, which has no meaning.
-func (p Pools) sameAs(other Pools) bool {
+// SameAs compares two lists. It ignores the order of the names, which has no meaning.
+func (p Pools) SameAs(other Pools) bool {
 	return p == other || slices.Equal(slices.Sorted(slices.Values(p.Names())), slices.Sorted(slices.Values(other.Names())))
 }
 
@@ -36,7 +36,7 @@ const maxPoolsBytes = MaxPools * (MaxNameBytes + len(poolSeparator))
 // poolsField is the field of the setting pools.
 type poolsField struct{ settingField }
 
-func (poolsField) equal(a, b *Spec) bool { return a.Pools.sameAs(b.Pools) }
+func (poolsField) equal(a, b *Spec) bool { return a.Pools.SameAs(b.Pools) }
 
 // CheckPools returns why names cannot be the pools of any SKU, or "".
 func CheckPools(names []string) string {
@@ -68,3 +68,6 @@ func checkPools(s *Spec) string {
 	}
 	return CheckPools(names)
 }
+
+// Pools returns the SKU's pools, which never change.
+func (l *Ledger) Pools() Pools { return l.spec.Pools }

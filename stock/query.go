@@ -3,6 +3,8 @@
 
 package stock
 
+import "slices"
+
 // GetOrder reads an order.
 type GetOrder struct {
 	Order OrderID
@@ -50,4 +52,17 @@ func (q *GetSKU) fields(codec *Codec) {
 
 func (*GetSKU) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action, Outcome) {
 	return Reply, Outcome{Code: OK, SKU: l.View()}
+}
+
+// SKUFilter selects the SKUs of a listing. Its zero value selects all. At most one field is set.
+type SKUFilter struct {
+	// Shortfall selects the SKUs with a shortfall.
+	Shortfall bool
+	// Pool selects the SKUs that draw from this pool.
+	Pool string
+}
+
+// Matches reports whether the filter selects a SKU.
+func (f SKUFilter) Matches(s *SKU) bool {
+	return (!f.Shortfall || s.Shortfall > 0) && (f.Pool == "" || slices.Contains(s.Pools.Names(), f.Pool))
 }

@@ -116,7 +116,7 @@ func (c *Upsert) plan(l *Ledger, now Time) upsertPlan {
 		return upsertPlan{out: refuse(Frozen)}
 	case c.Mode != 0 && c.Mode != l.spec.Mode:
 		return upsertPlan{out: refuseWith(SKUExists, Detail{Differs: []string{"mode"}})}
-	case c.Pools != nil && !c.Pools.sameAs(l.spec.Pools):
+	case c.Pools != nil && !c.Pools.SameAs(l.spec.Pools):
 		return upsertPlan{out: refuseWith(SKUExists, Detail{Differs: []string{"pools"}})}
 	}
 	next, refusal := l.patched(&c.Patch)

@@ -116,7 +116,7 @@ func (c *Core) PublicAvailability(ctx context.Context, sku string) (stock.Availa
 }
 
 // SKUs implements api.Core.
-func (c *Core) SKUs(ctx context.Context, after string, limit int, onlyShort bool) (skus []stock.SKU, more bool, err error) {
+func (c *Core) SKUs(ctx context.Context, after string, limit int, filter stock.SKUFilter) (skus []stock.SKU, more bool, err error) {
 	c.calls.Add(1)
 	if err := ctx.Err(); err != nil {
 		return nil, false, err
@@ -124,7 +124,7 @@ func (c *Core) SKUs(ctx context.Context, after string, limit int, onlyShort bool
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.book.Each(func(l *stock.Ledger) {
-		if l.Name() > after && !l.Deleted() && (!onlyShort || l.View().Shortfall > 0) {
+		if l.Name() > after && !l.Deleted() && filter.Matches(l.View()) {
 			skus = append(skus, *l.View())
 		}
 	})

@@ -40,7 +40,7 @@ import (
 type Gateway interface {
 	Do(ctx context.Context, r stock.Request) stock.Outcome
 	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
-	List(ctx context.Context, shards []uint32, after string, limit int, onlyShort bool) ([]stock.SKU, error)
+	List(ctx context.Context, shards []uint32, after string, limit int, filter stock.SKUFilter) ([]stock.SKU, error)
 	Availability(sku string) (stock.Availability, bool)
 	HasReplica(sku string) bool
 	ShardOf(p stock.Partition) uint32

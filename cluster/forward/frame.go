@@ -108,20 +108,21 @@ func readResponse(body []byte) (a response, err error) {
 }
 
 type listRequest struct {
-	shards    []uint32
-	after     string
-	limit     int
-	onlyShort bool
+	shards []uint32
+	after  string
+	limit  int
+	filter stock.SKUFilter
 }
 
 func (l *listRequest) fields(c *stock.Codec) {
-	head(c, 4)
+	head(c, 5)
 	for i := range stock.Slice(c, &l.shards, meta.MaxShards) {
 		stock.Uint(c, &l.shards[i], math.MaxUint32)
 	}
 	c.Text(&l.after, stock.MaxNameBytes)
 	stock.Uint(c, &l.limit, maxListedSKUs)
-	c.Bool(&l.onlyShort)
+	c.Bool(&l.filter.Shortfall)
+	c.Text(&l.filter.Pool, stock.MaxNameBytes)
 }
 
 func (l *listRequest) append(b []byte) []byte {

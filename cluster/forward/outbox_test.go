@@ -178,7 +178,7 @@ func TestListingsAndLookupsLeavePeerCalls(t *testing.T) {
 			w.wg.Go(func() { n.forward.RemoteAvailability(ctx, "guess") })
 		}
 		for range maxListings + 10 {
-			w.wg.Go(func() { _, _, _ = n.forward.SKUs(ctx, "", 10, false) })
+			w.wg.Go(func() { _, _, _ = n.forward.SKUs(ctx, "", 10, stock.SKUFilter{}) })
 		}
 		synctest.Wait()
 		if len(calls) != maxLookups+maxListings {

@@ -103,7 +103,7 @@ func TestManyCallersOverLoopback(t *testing.T) {
 	}
 	ctx := waittest.Context(t)
 	w.lead(3-w.shardOfSKU("shoe"), "n1")
-	if skus, more, err := w.nodes["n1"].forward.SKUs(ctx, "", 10, false); err != nil || more || len(skus) != 1 || skus[0].Held != callers {
+	if skus, more, err := w.nodes["n1"].forward.SKUs(ctx, "", 10, stock.SKUFilter{}); err != nil || more || len(skus) != 1 || skus[0].Held != callers {
 		t.Errorf("%+v, %v", skus, err)
 	}
 }

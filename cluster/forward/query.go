@@ -50,10 +50,10 @@ func (f *Forwarder) Shards() (first []stock.Partition) {
 	return first
 }
 
-// SKUs returns up to limit SKUs with names above after, in byte order. With onlyShort, it selects
-// the SKUs with a shortfall. It never returns a partial page: if a shard stays unavailable until
-// ctx ends, the error wraps stock.ErrNotExecuted.
-func (f *Forwarder) SKUs(ctx context.Context, after string, limit int, onlyShort bool) (skus []stock.SKU, more bool, err error) {
+// SKUs returns up to limit SKUs with names above after, in byte order, that match the filter. It
+// never returns a partial page: if a shard stays unavailable until ctx ends, the error wraps
+// stock.ErrNotExecuted.
+func (f *Forwarder) SKUs(ctx context.Context, after string, limit int, filter stock.SKUFilter) (skus []stock.SKU, more bool, err error) {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
 	limit = min(max(limit, 1), maxListedSKUs-1)
@@ -64,7 +64,7 @@ func (f *Forwarder) SKUs(ctx context.Context, after string, limit int, onlyShort
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		changed := f.cfg.Routes.Changed()
 		var part []stock.SKU
-		part, missing, err = f.listShards(ctx, listRequest{missing, after, limit + 1, onlyShort})
+		part, missing, err = f.listShards(ctx, listRequest{missing, after, limit + 1, filter})
 		skus = append(skus, part...)
 		if len(missing) == 0 {
 			slices.SortFunc(skus, func(a, b stock.SKU) int { return strings.Compare(a.SKU, b.SKU) })
@@ -100,7 +100,7 @@ func (f *Forwarder) listShards(ctx context.Context, l listRequest) (skus []stock
 	var wg sync.WaitGroup
 	for at, shards := range byNode {
 		wg.Go(func() {
-			part, err := f.listNode(ctx, at, listRequest{shards, l.after, l.limit, l.onlyShort})
+			part, err := f.listNode(ctx, at, listRequest{shards, l.after, l.limit, l.filter})
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -118,7 +118,7 @@ func (f *Forwarder) listNode(ctx context.Context, at route, l listRequest) ([]st
 	case "":
 		return nil, errors.New("no leader")
 	case f.cfg.NodeID:
-		return f.cfg.Gateway.List(ctx, l.shards, l.after, l.limit, l.onlyShort)
+		return f.cfg.Gateway.List(ctx, l.shards, l.after, l.limit, l.filter)
 	}
 	req := peer.Request{Kind: peer.KindListing, Attempt: 1, Body: l.append(nil)}
 	body, err := f.cfg.Peers.Call(ctx, at.node, at.address, req)
@@ -133,7 +133,7 @@ func (f *Forwarder) serveList(ctx context.Context, r peer.Request) ([]byte, erro
 	if err != nil {
 		return nil, rejected(err)
 	}
-	skus, err := f.cfg.Gateway.List(ctx, l.shards, l.after, l.limit, l.onlyShort)
+	skus, err := f.cfg.Gateway.List(ctx, l.shards, l.after, l.limit, l.filter)
 	if err != nil {
 		return nil, rejected(err)
 	}

@@ -355,14 +355,14 @@ func TestListingIsSortedAndComplete(t *testing.T) {
 		w.lead(1, "n2")
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		if skus, _, err := w.nodes["n1"].forward.SKUs(ctx, "", 10, false); err == nil {
+		if skus, _, err := w.nodes["n1"].forward.SKUs(ctx, "", 10, stock.SKUFilter{}); err == nil {
 			t.Errorf("%d SKUs of one shard", len(skus))
 		}
 		w.lead(2, "n3")
 		var names []string
 		for after, more := "", true; more; {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-			skus, rest, err := w.nodes["n1"].forward.SKUs(ctx, after, 10, false)
+			skus, rest, err := w.nodes["n1"].forward.SKUs(ctx, after, 10, stock.SKUFilter{})
 			cancel()
 			if err != nil {
 				t.Fatal(err)
@@ -377,7 +377,7 @@ func TestListingIsSortedAndComplete(t *testing.T) {
 				t.Fatal(names)
 			}
 		}
-		if skus, _, err := w.nodes["n1"].forward.SKUs(t.Context(), "", 10, true); err != nil || len(skus) > 0 {
+		if skus, _, err := w.nodes["n1"].forward.SKUs(t.Context(), "", 10, stock.SKUFilter{Shortfall: true}); err != nil || len(skus) > 0 {
 			t.Errorf("%d SKUs with a shortfall, %v", len(skus), err)
 		}
 	})

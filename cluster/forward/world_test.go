@@ -325,7 +325,7 @@ func (w *world) commit(s *shard, p *proposal) {
 	p.done <- w.append(s, p.cmd, p.node.clockLocked(s))
 }
 
-func (n *node) List(_ context.Context, ids []uint32, after string, limit int, onlyShort bool) ([]stock.SKU, error) {
+func (n *node) List(_ context.Context, ids []uint32, after string, limit int, filter stock.SKUFilter) ([]stock.SKU, error) {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	var skus []stock.SKU
@@ -335,7 +335,7 @@ func (n *node) List(_ context.Context, ids []uint32, after string, limit int, on
 			return nil, stock.ErrNotExecuted
 		}
 		s.book.Each(func(l *stock.Ledger) {
-			if l.Name() > after && (!onlyShort || l.View().Shortfall > 0) {
+			if l.Name() > after && filter.Matches(l.View()) {
 				skus = append(skus, *l.View())
 			}
 		})

@@ -73,6 +73,7 @@ func TestImport(t *testing.T) {
 		"unusable input":      importUnusableInput,
 		"during a sale":       importDuringSale,
 		"every setting":       importEverySetting,
+		"pools":               importPools,
 		"lost responses":      importWithLostResponses,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -216,6 +217,30 @@ func importEverySetting(t *testing.T, node importer, c *client.Client) {
 				t.Errorf("%s has %s %v, want %v", sku["sku"], s.Name, got, want)
 			}
 		}
+	}
+}
+
+// The seats sort before their pools, and one pool's name needs quotes inside the cell.
+func importPools(t *testing.T, node importer, _ *client.Client) {
+	node.run(t, cli.ExitOK, "", "create", "p-venue", "--stock=9")
+	node.run(t, cli.ExitOK, "", "create", `p-stalls, "left" `, "--stock=5")
+	node.run(t, cli.ExitOK, "", "create", "p-F12", "--stock=1", `--pools=p-venue,"p-stalls, ""left"" "`)
+	node.run(t, cli.ExitOK, "", "create", "p-F13", "--stock=1", "--pools=p-venue")
+	export := node.export(t, "p-")
+	node.imports(t, export, cli.ExitOK, reportOf("holdfast", 0, 0, 4, 0))
+	renamed := strings.ReplaceAll(export, "p-", "q-")
+	node.imports(t, renamed, cli.ExitOK, reportOf("holdfast", 4, 0, 0, 0), "--dry-run")
+	node.imports(t, renamed, cli.ExitOK, reportOf("holdfast", 4, 0, 0, 0))
+	if got := node.export(t, "q-"); got != renamed {
+		t.Errorf("got\n%swant\n%s", got, renamed)
+	}
+	const bad = "sku,on_hand,pools\nq-venue,1,q-new\nq-G1,1,\"q-new, q-none\"\nq-G2,1,q-F12\nq-new,1,\n"
+	want := reportOf("holdfast", 1, 0, 0, 3,
+		remark(2, "q-venue", "sku_exists"), remark(3, "q-G1", "invalid_value"), remark(4, "q-G2", "invalid_value"))
+	node.imports(t, bad, cli.ExitFailed, want, "--dry-run")
+	node.imports(t, bad, cli.ExitFailed, want)
+	if _, errs := node.run(t, cli.ExitFailed, "", "delete", "q-venue"); !strings.Contains(errs, `a pool of "q-F12"`) {
+		t.Errorf("the deletion of a pool prints %s", errs)
 	}
 }
 

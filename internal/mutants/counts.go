@@ -16,4 +16,12 @@ var counts = []mutant{
 		"stock", "(changes || c.Retry)", "changes", "stock", "TestUnchangedRetry"},
 	{"count-reserves-nothing", "orders for units that a count removes flood the log",
 		"stock", "if count == nil { return claim{} }", "if count != nil { return claim{} }", "stock", "TestAdmissionReservesTheReduction"},
+	{"pool-deleted", "a pool is deleted while SKUs draw from it",
+		"api", "if len(drawing) == 0 {", "if len(drawing) >= 0 {", "api", "TestPoolIsDeletedAfterItsSKUs"},
+	{"nested-pool", "a SKU draws from a pool whose pools it does not count",
+		"api", `case out.SKU.Pools != "":`, "case false:", "api", "TestBadPools"},
+	{"late-payment-with-pools", "a late payment sells a seat without its pools",
+		"stock", "case s.LatePaymentMS != 0:", "case false:", "api", "TestBadPools"},
+	{"deleted-sku-keeps-its-pool", "a pool cannot be deleted after its SKUs",
+		"actors", "d.pools.remove(l)", "", "actors", "TestListingByPool"},
 }

@@ -123,7 +123,11 @@ func (a *app) runImport(ctx context.Context, r *remote, file *skucsv.File, o *im
 	bar := progressBar{out: a.Err, columns: columns(a.Err)}
 	u := newUpload(file, bar.show)
 	stopped := r.stream(ctx, func(ctx context.Context, c *client.Client) error {
-		return u.run(ctx, batchSender(c, o.dryRun))
+		send := batchSender(c, o.dryRun)
+		if o.dryRun {
+			send = assumingPools(send)
+		}
+		return u.run(ctx, send)
 	})
 	bar.erase()
 	if stopped != nil && !u.started {

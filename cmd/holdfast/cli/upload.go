@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -65,6 +66,38 @@ func batchSender(c *client.Client, dryRun bool) sendBatch {
 	}
 }
 
+// assumingPools adapts the sender of a dry run. It omits the pools that the import would have
+// created by then, because the server would reject them as unknown.
+func assumingPools(send sendBatch) sendBatch {
+	created := make(map[string]bool) // without pools
+	isNew := func(pool string) bool { return created[pool] }
+	return func(ctx context.Context, items []skucsv.Item, retry bool) (results []client.SKUResult, err error) {
+		sent := slices.Clone(items)
+		for i, item := range items {
+			if slices.ContainsFunc(item.Pools, isNew) {
+				sent[i], err = item.WithPools(slices.DeleteFunc(slices.Clone(item.Pools), isNew))
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
+		results, err = send(ctx, sent, retry)
+		if err != nil {
+			return nil, err
+		}
+		for i, r := range results {
+			switch {
+			case r.Result == client.Created:
+				created[items[i].SKU] = len(items[i].Pools) == 0
+			case r.Problem == nil && len(sent[i].Pools) < len(items[i].Pools):
+				// An existing SKU cannot get a new pool.
+				results[i].Problem = &client.Problem{Status: http.StatusConflict, Code: stock.SKUExists.String(), Differs: []string{"pools"}}
+			}
+		}
+		return results, nil
+	}
+}
+
 // upload sends a file's items in rounds. Each round sends the items that are still undecided, so an
 // unavailable shard does not keep the other shards' rows from being imported. Resending is safe,
 // because an existing SKU ignores stock, and a repeated count changes nothing.
@@ -87,9 +120,24 @@ func newUpload(file *skucsv.File, progress func(done, total int, retrying bool))
 	return u
 }
 
-// run returns nil once every item is imported or refused.
+// run returns nil once every item is imported or refused. The items with pools go last, because the
+// file may also have their pools.
 func (u *upload) run(ctx context.Context, send sendBatch) error {
-	pending := u.file.Items
+	var plain, pooled []skucsv.Item
+	for _, item := range u.file.Items {
+		if len(item.Pools) == 0 {
+			plain = append(plain, item)
+		} else {
+			pooled = append(pooled, item)
+		}
+	}
+	if err := u.sendAll(ctx, send, plain); err != nil {
+		return err
+	}
+	return u.sendAll(ctx, send, pooled)
+}
+
+func (u *upload) sendAll(ctx context.Context, send sendBatch, pending []skucsv.Item) error {
 	for idle := 0; len(pending) > 0; {
 		before := u.decided
 		var err error
@@ -194,6 +242,8 @@ func rowDetail(p *client.Problem) string {
 	switch {
 	case p.Code == stock.SKUNotFound.String():
 		return "the SKU does not exist, and the row has no quantity to create it with"
+	case p.Code == stock.SKUExists.String() && slices.Contains(p.Differs, "pools"):
+		return "the SKU exists with other pools, which cannot be changed"
 	case p.Code == stock.SKUExists.String():
 		return "the SKU exists with another mode, which cannot be changed"
 	case p.Code == stock.StaleCount.String():

@@ -60,6 +60,24 @@ type Item struct {
 	SKU string
 	// JSON is an item of POST /v1/skus:batch.
 	JSON json.RawMessage
+	// Pools must exist before the item is sent.
+	Pools []string
+}
+
+// WithPools returns a copy of the item that has other pools.
+func (item Item) WithPools(pools []string) (Item, error) {
+	var members map[string]json.RawMessage
+	err := json.Unmarshal(item.JSON, &members)
+	if err != nil {
+		return item, err
+	}
+	item.Pools = append([]string{}, pools...) // not null in JSON
+	members["pools"], err = json.Marshal(item.Pools)
+	if err != nil {
+		return item, err
+	}
+	item.JSON, err = json.Marshal(members)
+	return item, err
 }
 
 // Remark explains why a row was not imported as it was written.
@@ -158,7 +176,8 @@ func (p *parser) addRow() error {
 		p.remark(name, Negative, "the quantity "+quantity+" is taken as 0")
 	}
 	text, err := json.Marshal(members)
-	p.file.Items = append(p.file.Items, Item{Row: p.row, SKU: name, JSON: text})
+	pools, _ := members["pools"].([]string)
+	p.file.Items = append(p.file.Items, Item{Row: p.row, SKU: name, JSON: text, Pools: pools})
 	return err
 }
 
