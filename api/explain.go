@@ -43,16 +43,16 @@ func (req *request) getExplain() *problem {
 			x.Warnings = append(x.Warnings, "The SKU does not exist.")
 		}
 	}
-	if sku := x.OrderedSKU(); sku != "" {
-		lookup, cancel := context.WithTimeout(ctx, req.timeout/10)
-		defer cancel()
-		switch out := req.server.cfg.Core.Do(lookup, &stock.GetSKU{SKU: sku}); {
+	current := make(map[string]uint32)
+	for sku, out := range req.readSKUs(ctx, x.OrderedSKUs()) {
+		switch {
 		case out.SKU != nil:
-			x.LabelDeleted(out.SKU.Number)
+			current[sku] = out.SKU.Number
 		case out.Code == stock.SKUNotFound:
-			x.LabelDeleted(0)
+			current[sku] = 0
 		}
 	}
+	x.LabelDeleted(current)
 	return req.writeValue(http.StatusOK, x)
 }
 

@@ -2851,6 +2851,10 @@ components:
         owner: {type: string, description: The key name that a refund belongs to.}
         late: {type: boolean}
         reason: {type: string}
+        cart_id: {type: string, description: 'The ID of the order, if order is one of its rows.'}
+        cart_rows: {$ref: '#/components/schemas/Count'}
+        pool: {type: boolean, description: The row only backs other lines.}
+        revision: {$ref: '#/components/schemas/Count'}
         sku_deleted: {type: boolean, description: The order belongs to a SKU that has been deleted.}
     AuditPage:
       type: object

@@ -154,3 +154,36 @@ type missingShardCore struct{ Core }
 func (missingShardCore) SKUs(context.Context, string, int, stock.SKUFilter) ([]stock.SKU, bool, error) {
 	return nil, false, stock.ErrNotExecuted
 }
+
+// scriptedCore answers a batch with fixed outcomes.
+type scriptedCore struct {
+	Core
+	outcomes []stock.Outcome
+}
+
+func (c scriptedCore) DoAll(context.Context, []stock.Request) []stock.Outcome { return c.outcomes }
+
+func TestOrdersAreCountedForTheirPools(t *testing.T) {
+	t.Parallel()
+	parts := []stock.Part{{Address: stock.Address{SKU: "F12"}, Qty: 1}, {Address: stock.Address{SKU: "venue"}, Qty: 1, Pool: true}}
+	order := &stock.Order{
+		SKU: "F12", Mode: stock.ModeHold, State: stock.StateHeld,
+		Cart: &stock.Cart{Link: stock.Link{Revision: 1}, Contents: stock.Contents{Parts: parts}},
+	}
+	byPool := &stock.Detail{SKU: "venue", Refused: []stock.Refusal{{SKU: "venue", Code: stock.SoldOut}}}
+	outcomes := []stock.Outcome{
+		{Code: stock.OK, Order: order}, {Code: stock.OK, Order: order, Replayed: true},
+		{Code: stock.SoldOut}, {Code: stock.SoldOut, Detail: byPool},
+	}
+	s := newFixture(t, func(cfg *Config) { cfg.Core = scriptedCore{cfg.Core, outcomes} })
+	var orders []string
+	for i := range outcomes {
+		orders = append(orders, fmt.Sprintf(`{"key":"k%d","sku":"F12","user":"ann"}`, i))
+	}
+	s.public("POST /v1/orders:batch", `{"orders":[`+strings.Join(orders, ",")+`]}`)
+	const want = "map[F12 ann sold_out:2 F12 ok:1 F12 sold_out:2 cart ok:1 cart sold_out:1 latencies:1 requests:4 " +
+		"venue ann sold_out:1 venue ok:1 venue sold_out:1]"
+	if got := s.monitor.Counts(); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}

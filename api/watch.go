@@ -24,6 +24,8 @@ type Monitor interface {
 	CountRequests(n int)
 	ObserveLatency(d time.Duration)
 	CountOrders(sku string, code stock.Code, n int)
+	CountCart(code stock.Code)
+	CountLine(sku string, code stock.Code)
 	RecordRefusals(sku string, users []string, code string, at stock.Time)
 	Watch(ctx context.Context, sku string, since int64) (*watch.View, error)
 	Audit(ctx context.Context, from audit.Cursor, limit int) audit.Page
@@ -123,8 +125,14 @@ func (req *request) countOrders(orders []stock.Request, outcomes []stock.Outcome
 	skuOf := func(i int) string { return orders[i].(*stock.Place).SKU }
 	for start, end := 0, 0; start < len(orders); start = end {
 		sku, first := skuOf(start), &outcomes[start]
+		if involvesPools(first) {
+			req.countCart(orders[start].(*stock.Place).User, []stock.Line{{SKU: sku}}, first)
+			end++
+			continue
+		}
 		for end++; end < len(orders); end++ {
-			if out := &outcomes[end]; out.Code != first.Code || out.Replayed != first.Replayed || skuOf(end) != sku {
+			out := &outcomes[end]
+			if out.Code != first.Code || out.Replayed != first.Replayed || skuOf(end) != sku || involvesPools(out) {
 				break
 			}
 		}
@@ -135,6 +143,56 @@ func (req *request) countOrders(orders []stock.Request, outcomes []stock.Outcome
 			req.recordRefusals(sku, orders[start:end], first.Code)
 		}
 	}
+}
+
+// involvesPools reports whether a Place has become a cart.
+func involvesPools(out *stock.Outcome) bool {
+	return out.Order != nil && out.Order.Cart != nil || out.Detail != nil && len(out.Detail.Refused) > 0
+}
+
+// countCart counts the placement of a cart once in the total, and once for each SKU that it took or
+// that refused it. It records the refusals under those SKUs.
+func (req *request) countCart(user string, lines []stock.Line, out *stock.Outcome) {
+	m := req.server.cfg.Monitor
+	if m == nil || out.Code == stock.OK && out.Replayed {
+		return
+	}
+	m.CountCart(out.Code)
+	if out.Code == stock.OK && out.Order != nil {
+		for _, part := range out.Order.Parts() {
+			m.CountLine(part.SKU, stock.OK)
+		}
+	}
+	at := stock.TimeOf(cmp.Or(req.coreEnd, req.start))
+	for sku, code := range refusedSKUs(lines, out) {
+		m.CountLine(sku, code)
+		m.RecordRefusals(sku, []string{user}, problemTypeOf(code).name, at)
+	}
+}
+
+// refusedSKUs returns the codes of the lines and pools that a cart did not get. If no SKU caused
+// the failure, all lines have its code. So has a single line that its pool refused, because support
+// staff search for the SKU that the buyer ordered.
+func refusedSKUs(lines []stock.Line, out *stock.Outcome) map[string]stock.Code {
+	codes := make(map[string]stock.Code)
+	var refused []stock.Refusal
+	if out.Detail != nil {
+		refused = out.Detail.Refused
+	}
+	if out.Code != stock.OK && (len(refused) == 0 || len(lines) == 1) {
+		for _, line := range lines {
+			codes[line.SKU] = out.Code
+		}
+	}
+	for _, r := range refused {
+		codes[r.SKU] = r.Code
+	}
+	if out.Code == stock.OK && out.Order != nil && out.Order.Cart != nil {
+		for _, line := range out.Order.Cart.Dropped {
+			codes[line.SKU] = line.Code
+		}
+	}
+	return codes
 }
 
 // countRejection counts an order that a limit kept from the Core.

@@ -41,6 +41,8 @@ type evidenceRequest struct {
 	Shard uint32
 	// SoldOutAt, if set, requests the shortage at that time instead of the orders and refusals.
 	SoldOutAt stock.Time
+	// Carts, if set, requests the events of these orders in all shards that the node leads.
+	Carts []string `json:",omitempty"`
 	// Budget limits the scan, including the wait for other scans.
 	Budget time.Duration
 }
@@ -78,6 +80,7 @@ func (m *Monitor) Explain(ctx context.Context, q explain.Query) *explain.Explana
 	}
 	all := m.gather(ctx, reachable, req)
 	e, source := combine(q, nodes, all)
+	m.addCartRows(ctx, reachable, e)
 	if at := e.SoldOutAt(); !at.IsZero() && source != "" {
 		req.SoldOutAt = stock.TimeOf(at)
 		ctx, cancel := context.WithTimeout(ctx, shortageTimeout)
@@ -168,6 +171,9 @@ func combine(q explain.Query, nodes []string, all map[string]evidence) (e *expla
 func (m *Monitor) localEvidence(ctx context.Context, _ string, req evidenceRequest) (e evidence, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, req.Budget)
 	defer cancel()
+	if len(req.Carts) > 0 {
+		return m.localCartRows(ctx, req), nil
+	}
 	e.RefusalsSince, _ = m.refusals.completeness()
 	text, visit := req.User, e.ordersOf(req.Query)
 	switch {
@@ -272,6 +278,9 @@ func factOf(e *stock.Event) locatedFact {
 		f.Order, f.User, f.Qty = e.Order.String(), strings.Clone(e.User), e.Qty
 		f.PaymentID, f.Reason, f.Late = strings.Clone(e.PaymentID), strings.Clone(e.Reason), e.Late
 		f.Owner = strings.Clone(e.Owner)
+	}
+	if link := e.Link; link.Cart != (stock.OrderID{}) {
+		f.CartID, f.CartRows, f.Pool, f.Revision = link.Cart.String(), link.Rows, link.Pool, link.Revision
 	}
 	if e.Type.Has(stock.FieldExpiresAt) {
 		f.ExpiresAt = timestamp(e.ExpiresAt)

@@ -170,10 +170,25 @@ func (m *Monitor) ObserveLatency(d time.Duration) {
 
 // CountOrders counts n orders from clients of this node that have the same outcome.
 func (m *Monitor) CountOrders(sku string, code stock.Code, n int) {
-	if code > stock.MaxCode {
-		code = stock.Internal
-	}
+	code = knownCode(code)
 	m.outcomes[code].Add(int64(n))
+	m.countForSKU(sku, code, n)
+}
+
+// CountCart counts an order with several SKUs in the node's total. CountLine counts it for a SKU.
+func (m *Monitor) CountCart(code stock.Code) { m.outcomes[knownCode(code)].Add(1) }
+
+// CountLine counts the outcome of a cart for one of its lines or pools.
+func (m *Monitor) CountLine(sku string, code stock.Code) { m.countForSKU(sku, knownCode(code), 1) }
+
+func knownCode(code stock.Code) stock.Code {
+	if code > stock.MaxCode {
+		return stock.Internal
+	}
+	return code
+}
+
+func (m *Monitor) countForSKU(sku string, code stock.Code, n int) {
 	if code == stock.SKUNotFound {
 		return
 	}

@@ -73,32 +73,39 @@ type Fact struct {
 	Owner     string          `json:"owner,omitempty"`
 	Late      bool            `json:"late,omitempty"`
 	Reason    string          `json:"reason,omitempty"`
+	// The next four are set as in the feed, if the event belongs to a row of a cart.
+	CartID   string `json:"cart_id,omitempty"`
+	CartRows int    `json:"cart_rows,omitempty"`
+	Pool     bool   `json:"pool,omitempty"`
+	Revision int64  `json:"revision,omitempty"`
 	// SKUDeleted is set by LabelDeleted.
 	SKUDeleted bool `json:"sku_deleted,omitempty"`
 }
 
-// OrderedSKU returns the name of the SKU of the orders among the facts, or "" without an order.
-func (x *Explanation) OrderedSKU() string {
+// OrderedSKUs returns the sorted names of the SKUs of the orders among the facts.
+func (x *Explanation) OrderedSKUs() (names []string) {
 	for _, f := range x.Facts {
 		if f.Order != "" {
-			return f.SKU
+			names = append(names, f.SKU)
 		}
 	}
-	return ""
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
-// LabelDeleted marks the orders of deleted SKUs. current is the number of the SKU that has the name
-// now, or 0 if there is none.
-func (x *Explanation) LabelDeleted(current uint32) {
+// LabelDeleted marks the orders of deleted SKUs. current has the number of the SKU that has a name
+// now, or 0 if there is none. It lacks the names whose number is unknown.
+func (x *Explanation) LabelDeleted(current map[string]uint32) {
 	var orders []string
 	for i, f := range x.Facts {
 		id, ok := stock.ParseOrderID(f.Order)
-		if !ok || id.SKU == current {
+		number, known := current[f.SKU]
+		if !ok || !known || id.SKU == number {
 			continue
 		}
 		x.Facts[i].SKUDeleted = true
-		if !slices.Contains(orders, f.Order) {
-			orders = append(orders, f.Order)
+		if order := cmp.Or(f.CartID, f.Order); !slices.Contains(orders, order) {
+			orders = append(orders, order)
 		}
 	}
 	switch {
@@ -112,7 +119,7 @@ func (x *Explanation) LabelDeleted(current uint32) {
 // Evidence is what the nodes have recorded about a query.
 type Evidence struct {
 	Query
-	// Events are the events of the orders, in log order.
+	// Events are the events of the orders. Those of one row are in log order.
 	Events   []Fact
 	Refusals []Fact
 	// Shortage is the stock.depleted event before SoldOutAt, and the next stock.replenished if
@@ -143,7 +150,12 @@ func (e *Evidence) Explain(now time.Time) *Explanation {
 	if len(e.Unreachable) > 0 {
 		x.Warnings = append(x.Warnings, fmt.Sprintf("The facts of %s are missing: no response.", strings.Join(e.Unreachable, ", ")))
 	}
-	orders, w := replay(e.Events), writer{now: now}
+	orders, w := joinCarts(replay(e.Events)), writer{now: now}
+	for _, o := range orders {
+		if o.lacksRows() {
+			x.Warnings = append(x.Warnings, fmt.Sprintf("Lines of order %s are missing: their shard lags behind, or its feed was not read.", o.cart))
+		}
+	}
 	x.Verdict = verdict(orders, e.Refusals)
 	if len(orders)+len(e.Refusals) == 0 {
 		w.nothing(e)
@@ -154,13 +166,20 @@ func (e *Evidence) Explain(now time.Time) *Explanation {
 	return x
 }
 
-// order is the result of an order's events.
+// order is the result of the events of an order, or of one row of a cart.
 type order struct {
 	Fact              // the event that set state
 	state      string // empty if only events without a state were found
 	qty        int64  // without returned units
 	expiresAt  *meta.Timestamp
 	refundsDue []Fact
+	// cart, cartRows, pool and revision are those of the latest event that has them.
+	cart     string
+	cartRows int
+	pool     bool
+	revision int64
+	// participants are the cart's other rows; see joinCarts.
+	participants []*order
 }
 
 // stateAfter returns the state that an event of the named type gives its order, or "".
@@ -181,6 +200,9 @@ func replay(events []Fact) (orders []*order) {
 		if o == nil {
 			o = &order{Fact: f}
 			byID[f.Order], orders = o, append(orders, o)
+		}
+		if f.CartID != "" {
+			o.cart, o.cartRows, o.pool, o.revision = f.CartID, f.CartRows, f.Pool, f.Revision
 		}
 		switch state := stateAfter(f.Type); {
 		case state != "":
@@ -278,7 +300,7 @@ func (w *writer) orders(orders []*order) {
 		orders = orders[len(orders)-describedOrders:]
 	}
 	for _, o := range orders {
-		name, units, at := "Order "+o.Order, plural(o.qty, "unit")+" of "+o.SKU, w.at(o.At.Time)
+		name, units, at := "Order "+cmp.Or(o.cart, o.Order), o.units(), w.at(o.At.Time)
 		if o.User != "" {
 			name += " of " + o.User
 		}
@@ -298,6 +320,7 @@ func (w *writer) orders(orders []*order) {
 		default:
 			w.add("%s was %s at %s.", name, o.state, at)
 		}
+		w.cart(o)
 		for _, f := range o.refundsDue {
 			if f.User == "" && f.Owner != "" { // any key can name an order that has left memory
 				w.add("Payment %s, reported by key %s, must be refunded (%s).", f.PaymentID, f.Owner, f.Reason)

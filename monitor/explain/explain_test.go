@@ -73,3 +73,43 @@ func TestVerdictsAndSummaries(t *testing.T) {
 		}
 	}
 }
+
+// cartEvents parses "SECOND ROW TYPE QTY REVISION". A row has the name of its SKU, cap is the
+// coordinator, and venue is a pool.
+func cartEvents(rows int, text string) (facts []Fact) {
+	for line := range strings.SplitSeq(text, ",") {
+		f, at := Fact{User: "ada", CartID: "cap", CartRows: rows, Revision: 1}, 0
+		_, _ = fmt.Sscan(line, &at, &f.Order, &f.Type, &f.Qty, &f.Revision)
+		f.At, f.ExpiresAt, f.SKU, f.Pool = *second(at), second(60), f.Order, f.Order == "venue"
+		facts = append(facts, f)
+	}
+	return facts
+}
+
+func TestCartIsOneOrder(t *testing.T) {
+	const held, sold = "1 shoe order.held 1,1 cap order.held 2,", "2 shoe order.confirmed 1,2 cap order.confirmed 2,"
+	for _, c := range []struct {
+		events           []Fact
+		verdict, summary string
+		warnings         int
+	}{
+		{cartEvents(3, held+"1 venue order.held 3"),
+			"held", "holds 2 units of cap, 1 unit of shoe until 20:01:00 UTC. From pools, it takes 3 units of venue.", 0},
+		{cartEvents(2, held+"3 cap order.expired 2"), // the participant lags behind
+			"expired", "expired unpaid at 20:00:03 UTC. It was for 2 units of cap, 1 unit of shoe.", 0},
+		{cartEvents(2, held+"2 cap order.changed 0 2,2 shoe order.changed 4 2"),
+			"held", "holds 4 units of shoe until 20:01:00 UTC.", 0},
+		{cartEvents(1, held+"2 cap order.changed 2 2,2 shoe order.cancelled 1 1"),
+			"held", "holds 2 units of cap until 20:01:00 UTC.", 0},
+		{cartEvents(1, held+"2 shoe order.cancelled 1 1,3 cap order.cancelled 2 2"),
+			"cancelled", "was cancelled at 20:00:03 UTC. It was for 2 units of cap.", 0},
+		{cartEvents(2, sold+"3 cap order.returned 2"), "confirmed", "bought 1 unit of shoe at 20:00:02 UTC.", 0},
+		{cartEvents(2, sold+"3 cap order.returned 2,4 shoe order.returned 1"), "returned", "was returned at 20:00:04 UTC.", 0},
+		{cartEvents(2, "1 shoe order.held 1"), "held", "holds 1 unit of shoe until 20:01:00 UTC.", 1},
+	} {
+		x := (&Evidence{Events: c.events}).Explain(opening)
+		if x.Verdict != c.verdict || x.Summary != "Order cap of ada "+c.summary || len(x.Warnings) != c.warnings {
+			t.Errorf("got  %s: %s %q\nwant %s: %s", x.Verdict, x.Summary, x.Warnings, c.verdict, c.summary)
+		}
+	}
+}

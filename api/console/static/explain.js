@@ -98,12 +98,13 @@ function row(f, now) {
   const [colour, label] = facts[f.type] ?? ['muted', refusal(f.type.replace(/^order\./, '').replace('.', '_'))];
   const details = f.code
     ? [refusal(f.code), f.count > 1 && `${number(f.count)} times since ${moment(f.first_at, now)}`, `on ${f.node}`]
-    : [f.qty && plural(f.qty, 'unit'), f.expires_at && `until ${moment(f.expires_at, now)}`,
+    : [f.cart_id && (f.pool ? `pool ${f.sku}` : f.sku), f.qty && plural(f.qty, 'unit'), f.expires_at && `until ${moment(f.expires_at, now)}`,
       f.payment_id && `payment ${f.payment_id}`, f.owner && `key ${f.owner}`,
       f.late && 'late', f.reason && words(f.reason)];
+  const order = f.cart_id ?? f.order;
   return h('tr',
     h('td.when', moment(f.at, now), h('small', `.${f.at.slice(-4, -1)}`)),
     h('td.result', { 'data-colour': colour }, label),
     h('td.details', details.filter(Boolean).join(' · ')),
-    h('td.origin', f.order && h('a', { href: explainLink({ order: f.order }) }, f.order)));
+    h('td.origin', order && h('a', { href: explainLink({ order }) }, order)));
 }

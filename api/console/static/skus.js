@@ -109,13 +109,16 @@ function stateOf(s, now) {
   return s.held > 0 ? 'sold_out_pending' : 'sold_out';
 }
 
+const poolsNote = (pools) => pools.length > 0
+  && h('div.note.pools', 'draws from ', pools.map((pool, i) => [i > 0 && ', ', h('a', { href: saleLink(pool) }, pool)]));
+
 function row(state, s) {
   const { now, watch: { role } } = state, [colour, symbol, label] = saleState(stateOf(s, now));
   const units = (name, n, content = number(n)) => h(`td.right.units${n ? '' : '.none'}`, { 'data-label': name }, content);
   const button = (kind, text, onclick) => h(`button.small.${kind}`, { onclick, 'aria-label': `${text} ${s.sku}` }, text);
   const short = number(s.shortfall);
   return h('tr',
-    h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku) }, s.sku), s.public && h('span.tag', 'public')),
+    h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku) }, s.sku), s.public && h('span.tag', 'public'), poolsNote(s.pools)),
     h('td.state', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol, ' '), label),
     units('Available', s.available), units('Held', s.held), units('Sold', s.sold),
     units('Shortfall', s.shortfall, !s.shortfall ? '–' : role === 'view' ? h('b', { 'data-colour': 'bad' }, short)
@@ -140,13 +143,16 @@ const create = (state) => ({
     h('div.pair',
       numberField('max_qty', 'Limit per order', '', { min: 1, value: 1 }),
       numberField('limit_per_user', 'Limit per user', '', { required: false, placeholder: 'none' })),
+    h('label', h('span', 'Pools ', h('span.note', 'up to 4 existing SKUs, separated by commas')),
+      h('input', { name: 'pools', placeholder: 'none', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
     checkbox('public', 'Public', 'Browsers can read the availability without an API key.'),
   ],
   noReason: true,
   button: 'Create SKU',
   errors: { sku_exists: () => 'A SKU with this name exists already. Choose another name, or count that SKU to change its stock.' },
-  async run({ sku, stock, max_qty: maxQty, limit_per_user: limit, public: open }) {
+  async run({ sku, stock, max_qty: maxQty, limit_per_user: limit, public: open, pools }) {
     const body = { stock: Number(stock), max_qty: Number(maxQty), limit_per_user: Number(limit), public: Boolean(open) };
+    body.pools = pools.split(',').map((name) => name.trim()).filter(Boolean);
     const created = await call('PUT', skuPath(sku), { body });
     show(state, { prefix: sku, cursors: [] });
     return `${sku} is in the catalogue, with ${plural(created.available, 'unit')} available.`;
@@ -181,6 +187,7 @@ async function count(state, sku) {
   };
 }
 
+// For the reason pool, the API's text stays, because it names a SKU that draws from the pool.
 const inUse = {
   unpaid_orders: 'The SKU has unpaid orders. Freeze it in the Sale view, and wait until they are paid, cancelled or expired.',
   selling: 'The SKU has had orders and is still on sale. Freeze it or end its sale in the Sale view first.',
@@ -218,10 +225,13 @@ async function showShortfall(state, { sku }) {
     return inform(`Cannot read the shortfall of ${sku}`, h('p.error', error.message));
   }
   if (shortfall === 0) return inform(`${sku} has no shortfall`, h('p', 'It has been covered in the meantime.'));
-  const listed = orders.reduce((units, o) => units + o.qty, 0);
+  // A row of a cart cannot be cancelled alone, so the list has the cart's ID.
+  const idOf = (o) => o.cart_id ?? o.id;
+  const unitsOf = (o) => o.lines.find((line) => line.sku === sku)?.qty ?? o.qty ?? 0;
+  const listed = orders.reduce((units, o) => units + unitsOf(o), 0);
   const orderRow = (o) => h('tr',
-    h('th', { scope: 'row' }, h('a', { href: explainLink({ order: o.id }) }, o.id), h('div.note', o.user)),
-    h('td.right', number(o.qty)),
+    h('th', { scope: 'row' }, h('a', { href: explainLink({ order: idOf(o) }) }, idOf(o)), h('div.note', o.user)),
+    h('td.right', number(unitsOf(o))),
     h('td.right.when', o.expires_at && moment(o.expires_at, state.now)));
   inform(`${sku} is ${plural(shortfall, 'unit')} short`,
     h('p.effect', 'More units are held or sold than the last count found. Restock and count again',

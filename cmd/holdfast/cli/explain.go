@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -63,7 +64,7 @@ func (a *app) printExplanation(x *explain.Explanation, hasRefusals bool) error {
 	fmt.Fprintln(a.Out)
 	t := newTable("TIME", "FACT", "ORDER", "DETAIL")
 	for _, f := range x.Facts {
-		t.add(&f.At.Time, f.Type, f.Order, factDetail(f))
+		t.add(&f.At.Time, f.Type, cmp.Or(f.CartID, f.Order), factDetail(f))
 	}
 	return a.print(nil, t)
 }
@@ -73,6 +74,12 @@ func factDetail(f explain.Fact) string {
 		return fmt.Sprintf("%s, %d on %s since %s", f.Code, f.Count, f.Node, showTime(&f.FirstAt.Time))
 	}
 	var parts []string
+	switch {
+	case f.Pool:
+		parts = append(parts, "pool "+f.SKU)
+	case f.CartID != "":
+		parts = append(parts, "line "+f.SKU)
+	}
 	if f.Qty > 0 {
 		parts = append(parts, fmt.Sprint("qty ", f.Qty))
 	}
