@@ -269,9 +269,7 @@ func (b *Book) pastRetention(sale Time) bool { return b.now >= sale.Add(b.settin
 // line or a whole order that is newer than the coordinator's state.
 func (p *repairPlan) planOutsider(l *Ledger, id OrderID) {
 	s, b := l.standingOf(id), p.books[id.Partition]
-	link := s.row.link()
-	status := Status{Order: id, Revision: link.Revision, Rows: link.Rows}
-	coordinator := b.Ledger(id.SKU)
+	status, coordinator := Status{Order: id}, b.Ledger(id.SKU)
 	var r row
 	if coordinator != nil && coordinator.issues(id) {
 		r = coordinator.find(id.Counter)

@@ -16,6 +16,7 @@ import (
 	"holdfast/api/apitest"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
+	"holdfast/stock"
 )
 
 func TestProgressIsPrintedOnce(t *testing.T) {
@@ -49,6 +50,23 @@ func TestDamagedAndNewerArchivesHaveDistinctExitCodes(t *testing.T) {
 		if _, err := checkArchive(bytes.NewReader(c.archive)); !errors.Is(err, errBadBackup) || codeOf(err, true) != c.code {
 			t.Errorf("%s: exit code %d: %v", c.name, codeOf(err, true), err)
 		}
+	}
+}
+
+func TestRestorePrintsCancelledOrders(t *testing.T) {
+	id := stock.OrderID{Issuer: 1, SKU: 1, Counter: 9}
+	list, tables := describeCancelled([]stock.PartialOrder{
+		{ID: id, State: stock.StateConfirmed, PaymentID: "pay-1", Lacking: []string{"cap", "shoe"}},
+	})
+	if got, want := strings.Join(tables[0].rows[0], " "), id.String()+" confirmed - pay-1 no cap,shoe"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	none, tables := describeCancelled(nil)
+	got, err := json.Marshal([]any{list, none})
+	want := `[[{"client_ref":"","had_returns":false,"id":"` + id.String() +
+		`","lacking_skus":["cap","shoe"],"payment_id":"pay-1","was":"confirmed"}],[]]`
+	if err != nil || string(got) != want || tables != nil {
+		t.Errorf("got %s and %v, want %s and no table: %v", got, tables, want, err)
 	}
 }
 

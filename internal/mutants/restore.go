@@ -1,0 +1,31 @@
+package mutants
+
+// restore lists the bugs in the repair of carts after a restore (R37).
+var restore = []mutant{
+	{"restore-keeps-partial-order", "a restored order is sold without the units of a line",
+		"stock", "cancels := len(partial.Lacking) > 0", "cancels := false", "cluster/backup", "TestRestoreCarts"},
+	{"restore-skips-older-line", "a line of a restored sale stays held for ever",
+		"stock", "(cancels || s.seq() != status.Seq)", "cancels", "cluster/backup", "TestRestoreCarts"},
+	{"restore-keeps-newer-sequence", "a participant refuses the next change of a restored order",
+		"stock", "if ahead || s.rowUnits() > 0", "if ahead && false || s.rowUnits() > 0", "cluster/backup", "TestRestoreCarts"},
+	{"restore-keeps-lost-lines", "the lines of a lost order stay sold",
+		"stock", "return id.Counter <= l.rows.len()", "return true", "cluster/backup", "TestRestoreCarts"},
+	{"restore-undoes-evicted-sale", "the lines of an evicted order are sold again",
+		"stock", "return id.Counter <= l.rows.len()", "return false", "cluster/backup", "TestRestoreCarts"},
+	{"restore-cancels-evicted-line", "a restore cancels an old sale whose line has left memory",
+		"stock", "return l.Deleted() || b.pastRetention(order.ConfirmedAt)",
+		"return l.Deleted()", "cluster/backup", "TestRestoreCarts"},
+	{"restore-trusts-coordinator-clock", "a line that is missing on an old disk counts as evicted",
+		"stock", "return l.Deleted() || b.pastRetention(order.ConfirmedAt)",
+		"return l.Deleted() || p.books[order.Order.Partition].pastRetention(order.ConfirmedAt)", "cluster/backup", "TestRestoreCarts"},
+	{"repair-takes-units", "a repair gives a row units that the SKU has not reserved",
+		"stock", "if !l.covers(&s, c.State, c.Part.Qty) {", "if false {", "cluster/backup", "TestRestoreCarts"},
+	{"repair-holds-returned-units", "returned units are held again and also for sale",
+		"stock", "&& s.row.returned == 0 && !l.Deleted()", "&& !l.Deleted()", "cluster/backup", "TestRestoreCarts"},
+	{"repair-forgets-refund", "the payment of a cancelled order is never refunded",
+		"stock", "l.advanceRefund(p.records[0], EventRefundDue) } }", "} }", "cluster/backup", "TestRestoreCarts"},
+	{"repair-keeps-sold-total", "a sale that is paid again counts twice in sold_total",
+		"stock", "l.counts.SoldTotal -= r.qty", "", "cluster/backup", "TestRestoreCarts"},
+	{"restore-writes-no-repairs", "the lines of a restored order disagree",
+		"cluster/backup", "s.hasCarts || l.HasCarts()", "false", "node", "TestCartsAreRestored"},
+}
