@@ -245,6 +245,9 @@ func (n *Node) close(ctx context.Context) error {
 		if n.members != nil {
 			n.members.Close()
 		}
+		if n.resolver != nil {
+			n.resolver.Close()
+		}
 		if n.forwarder != nil {
 			n.forwarder.Close()
 		}

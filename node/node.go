@@ -72,6 +72,7 @@ type Node struct {
 	flusher    *storage.Flusher
 	audit      *audit.Log
 	forwarder  *forward.Forwarder
+	resolver   *cart.Resolver
 	carts      *cart.Entry
 	backups    *backup.Backups
 	monitor    *monitor.Monitor
@@ -216,6 +217,9 @@ func (n *Node) openShards() (err error) {
 		Partitions: meta.Partitions(n.id.Shards), LogFull: n.log.OverSoftBound,
 		Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
 	})
+	n.resolver = cart.NewResolver(cart.ResolverConfig{
+		Shards: uint32(n.id.Shards), ShardOf: n.gateway.ShardOf, Logger: c.Logger, Registerer: n.registry,
+	})
 	n.members = membership.New(membership.Config{
 		NodeID: c.NodeID, Incarnation: n.id.incarnation(), ClusterID: n.id.clusterID(), Process: n.duplicates.self.Process,
 		Addresses: n.advertised(), Binary: n.binary(), Seeds: slices.Concat(c.Join, n.id.Seeds),
@@ -291,6 +295,7 @@ func (n *Node) startCluster() error {
 		MaxClockSkew: c.MaxClockSkew, Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
 	})
 	n.carts = cart.New(cart.Config{Forwarder: n.forwarder, MaxCarts: c.MaxCarts, Logger: c.Logger, Registerer: n.registry})
+	n.resolver.Start(n.forwarder)
 	n.backups = backup.New(backup.Config{
 		NodeID: c.NodeID, Version: c.Build.Version, Ancestors: n.id.Origin.Ancestors,
 		Table: n.members.Table, Leader: n.members.Leader, OpenSnapshot: n.groups.SnapshotLeader, Call: n.port.Call,

@@ -219,3 +219,31 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 		}
 	}
 }
+
+// The entry node dies after the commit, so only the resolver can deliver the expiry.
+func TestResolverReleasesAnAbandonedCart(t *testing.T) {
+	t.Parallel()
+	s := openTimedNode(t, true)
+	do := func(r stock.Request) stock.Outcome {
+		t.Helper()
+		out := s.node.forwarder.Do(t.Context(), r)
+		if out.Code != stock.OK {
+			t.Fatalf("%T: %v", r, out.Code)
+		}
+		return out
+	}
+	if _, err := s.CreateSKU(t.Context(), client.SKUSpec{SKU: "cap", Stock: 1}); err != nil {
+		t.Fatal(err)
+	}
+	plan := stock.Plan{HoldTTLMS: 1, MaxHoldMS: 1}
+	for _, sku := range []string{"cap", "shoe"} {
+		at := stock.Address{SKU: sku, Number: do(&stock.GetSKU{SKU: sku}).SKU.Number}
+		plan.Parts = append(plan.Parts, stock.Part{Address: at, Qty: 1})
+	}
+	tx := do(&stock.BeginPlace{Meta: stock.Meta{Key: "k"}, SKU: "cap", User: "ann", Plan: plan}).Transaction
+	do(tx.Prepare(tx.Voters[0], "ann", nil))
+	do(tx.Decide(true))
+	waittest.Until(t, "the participant's unit is available", func() bool {
+		return do(&stock.GetSKU{SKU: "shoe"}).SKU.Available == 9
+	})
+}

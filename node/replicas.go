@@ -65,6 +65,7 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 		MaxClockSkew: c.MaxClockSkew, MaxDowntime: c.MaxDowntime, AcceptClock: c.AcceptClock, HotRPS: c.HotRPS,
 		ClocksAgree: func(ctx context.Context) error { return n.clocksAgree(ctx, group) },
 		Settings:    n.shardSettings,
+		OnDecision:  n.resolver.Report,
 		Level:       func() uint16 { return n.members.Table().Level },
 		HasRemoteLeader: func() bool {
 			leader := group.Leader()

@@ -3,7 +3,8 @@
 //
 // The node with the client's connection is the entry node. It sends each step as an ordinary
 // request for one SKU, so actors never wait for each other, and the forwarder handles leader
-// changes (R18). Start reading at [Entry.Place] and [call.run]. plan.go has the rules of step 1.
+// changes (R18). Start reading at [Entry.Place] and [call.run]. plan.go has the rules of step 1,
+// and resolver.go delivers what entry nodes leave undone. DESIGN.md gives the reasons.
 //
 // Invariants:
 //   - A Decide commits only if every voter that the coordinator named has voted yes (R32).
@@ -18,7 +19,6 @@ import (
 	"context"
 	"log/slog"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
@@ -192,9 +192,9 @@ func (e *Entry) settle(ctx context.Context, party stock.Party, out stock.Outcome
 
 // deliver runs steps 5 and 6 once, and closes resolved between them. d may be nil.
 func (e *Entry) deliver(d *stock.Decision, resolved chan<- struct{}) {
-	acknowledged := d != nil && e.resolve(d)
+	complete := d != nil && e.resolve(d)
 	close(resolved)
-	if acknowledged {
+	if complete {
 		ctx, cancel := context.WithTimeout(e.ctx, deliveryTimeout)
 		defer cancel()
 		e.cfg.Forwarder.Do(ctx, d.Done()) // The resolver repeats a Done that fails.
@@ -209,14 +209,11 @@ func (e *Entry) resolve(d *stock.Decision) bool {
 	for i, to := range d.To {
 		steps[i] = d.Resolve(to)
 	}
-	outs := e.cfg.Forwarder.DoAll(ctx, steps)
-	for i, to := range d.To {
-		if outs[i].Code == stock.OrderNotFound && to.Returned > to.Discarded {
-			e.cfg.Logger.Warn("a returned line was not restocked, because its row has left memory; adjust the SKU's stock",
-				"order", d.Order.String(), "sku", to.SKU, "returned_qty", to.Returned)
-		}
+	all := true
+	for i, out := range e.cfg.Forwarder.DoAll(ctx, steps) {
+		all = acknowledged(e.cfg.Logger, steps[i], out) && all
 	}
-	return !slices.ContainsFunc(outs, func(out stock.Outcome) bool { return !stock.Acknowledges(out.Code) })
+	return all
 }
 
 // acquire takes a slot from the party's share. It returns 0, or the reason why it cannot.

@@ -117,6 +117,14 @@ groups:
           summary: "Holdfast {{ $labels.instance }}: holds are released late"
           description: "The p99 of release lag exceeds 100 ms. The promise is 50 ms."
           runbook: docs/monitoring.md#holdfastreleaselag
+      - alert: HoldfastCartUnresolved
+        expr: max by (job, instance) (holdfast_cart_unresolved_seconds) > 60
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast {{ $labels.instance }}: lines of a cart do not follow their order"
+          description: "A SKU has not acknowledged the decision of a cart for over a minute."
+          runbook: docs/monitoring.md#holdfastcartunresolved
       - alert: HoldfastQueueIdleStock
         expr: max by (job, instance) (holdfast_queue_idle_stock_seconds) > 60
         labels:

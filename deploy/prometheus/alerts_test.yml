@@ -362,6 +362,32 @@ tests:
       - alertname: HoldfastOverloaded
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastCartUnresolved fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_cart_unresolved_seconds{job="holdfast", instance="n1"}'
+        values: '0+30x40'
+    alert_rule_test:
+      - alertname: HoldfastCartUnresolved
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+              instance: "n1"
+            exp_annotations:
+              summary: "Holdfast n1: lines of a cart do not follow their order"
+              description: "A SKU has not acknowledged the decision of a cart for over a minute."
+              runbook: docs/monitoring.md#holdfastcartunresolved
+  - name: HoldfastCartUnresolved does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_cart_unresolved_seconds{job="holdfast", instance="n1"}'
+        values: '50+0x40'
+    alert_rule_test:
+      - alertname: HoldfastCartUnresolved
+        eval_time: 10m
+        exp_alerts: []
   - name: HoldfastQueueIdleStock fires
     interval: 30s
     input_series:

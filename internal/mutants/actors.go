@@ -56,7 +56,7 @@ var actors = []mutant{
 		"actors", "$h.handle(msg, s.box)", "_ = msg",
 		"actors", "Handoff|Promotion"},
 	{"tokens-leak", "a finished request keeps its admission token",
-		"actors", "g.tokens.Add(-$n)", "replica.tokens.Add(1 - $n)",
+		"actors", "g.tokens.Add(-$n)", "g.tokens.Add(1 - $n)",
 		"actors", "Tokens|CloseFinishes"},
 	{"sku-takes-all-tokens", "one SKU may use all admission tokens of its shard",
 		"actors", "max(1, $c.MaxTokens/2)", "$c.MaxTokens",

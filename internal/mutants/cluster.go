@@ -2,6 +2,15 @@ package mutants
 
 // cluster lists the bugs between nodes.
 var cluster = []mutant{
+	{"done-without-all-acks", "a participant that has not answered keeps its units for ever",
+		"cluster/cart", "case !acknowledged:", "case !acknowledged && !isResolve:",
+		"cluster/cart", "DeadShardAndBrokenSKUDelayNoOther"},
+	{"decision-sent-once", "the resolver does not repeat a message that has failed",
+		"cluster/cart", "r.enqueueLaterLocked(d, resolveAfter)", "",
+		"cluster/cart", "NewerDecisionIsDeliveredAnew"},
+	{"busy-counts-as-leaderless", "a crowd behind one cart uses up the bound that all SKUs share",
+		"cluster/forward", "case r.busy:", "case false:",
+		"cluster/forward", "BusyRequestsHaveASeparateBound"},
 	{"lost-leadership-not-executed", "a proposal whose leader was deposed is reported as not executed",
 		"cluster/raftgroup", "errors.Is(err, raft.ErrEnqueueTimeout): return notExecuted(err)",
 		"errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipLost): return notExecuted(err)",

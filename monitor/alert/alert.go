@@ -106,6 +106,8 @@ var rules = []rule{
 		when(condition{p99, "holdfast_wal_fsync_seconds", 5 * time.Minute, SlowFsync.Seconds(), ""}), nil},
 	{"HoldfastReleaseLag", ticket, "holds are released late", "Check CPU and commit latency.",
 		when(condition{p99, "holdfast_actors_release_lag_seconds", 5 * time.Minute, 0.1, ""}), nil},
+	{"HoldfastCartUnresolved", ticket, "lines of a cart do not follow their order", "Look for a shard without a leader, or a broken SKU.",
+		when(condition{value, "holdfast_cart_unresolved_seconds", 0, 60, ""}), nil},
 	{"HoldfastQueueIdleStock", ticket, "users wait while stock is idle", "Check commit latency, or turn the queue off.",
 		when(condition{value, "holdfast_queue_idle_stock_seconds", 0, 60, ""}), nil},
 	{"HoldfastReplicaStalled", ticket, "a follower of this leader is stalled", "Check the follower's disk and restart it.",
