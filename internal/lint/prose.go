@@ -203,13 +203,12 @@ func eachLine(t *Tree, visit func(f textFile, n int, line string)) {
 
 const (
 	promisePage  = "docs/guarantees.md"
-	promiseCount = 10
+	promiseCount = 11
 )
 
 var promiseHeading = regexp.MustCompile(`^## (\d+)\. `)
 
-// checkPromises requires each of the ten promises once on its page, and at least one test named
-// under each.
+// checkPromises requires each promise once on its page, and at least one test named under each.
 func checkPromises(t *Tree) []Finding {
 	headings, tests := [promiseCount + 1]int{}, [promiseCount + 1]int{}
 	for _, f := range t.texts {

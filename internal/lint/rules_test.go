@@ -235,7 +235,7 @@ func pageSamples() []sample {
 			page = strings.Replace(page, "## 5. P", "## 4. P", 1)
 			return page + "\n## Not a promise\n\n`TestNone`\n"
 		}), []string{"docs/guarantees.md:0: promise 3 names no test", "docs/guarantees.md:0: promise 4 has 2", "docs/guarantees.md:0: promise 5 has 0"}},
-		{"promises", "ten", promises(func(page string) string { return page }), nil},
+		{"promises", "all", promises(func(page string) string { return page }), nil},
 
 		{"shared-resources", "a row without a test", one(resourcePage, resources+"| disk | none |\n"), []string{"docs/security.md:6: names no test"}},
 		{"shared-resources", "no table", one(resourcePage, "# Security\n"), []string{"docs/security.md:0: is missing"}},
@@ -257,7 +257,7 @@ func pageSamples() []sample {
 	}
 }
 
-// promises returns a page of ten promises, each with a test, changed.
+// promises returns a page of all promises, each with a test, changed.
 func promises(change func(string) string) map[string]string {
 	page := "# Guarantees\n"
 	for n := 1; n <= promiseCount; n++ {
