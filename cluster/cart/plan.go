@@ -158,12 +158,7 @@ func (p *planner) next() []*stock.Check {
 		p.invalid = p.addPools()
 		return p.next()
 	}
-	p.sumPools()
-	for _, pool := range p.pools {
-		if pool.refused() {
-			p.dropLinesOf(pool)
-		}
-	}
+	p.balancePools()
 	return p.checks(p.pools)
 }
 
@@ -245,20 +240,26 @@ func (p *planner) sumPools() {
 			qty = line.held
 		}
 		for _, sku := range line.pools {
-			pool := p.bySKU[sku]
-			pool.Qty += min(qty, math.MaxInt64-pool.Qty)
+			p.bySKU[sku].Qty += qty // Each is at most stock.MaxStock, so the sum cannot overflow.
 		}
 	}
 }
 
-// dropLinesOf drops the optional lines that raise a pool.
-func (p *planner) dropLinesOf(pool *item) {
-	for _, line := range p.lines {
-		if line.optionalFor(pool.SKU) {
-			line.drop(pool.refusal)
-		}
-	}
+// balancePools drops the optional lines that raise a refused pool. That lowers their other pools,
+// whose refusals then count only after another Check.
+func (p *planner) balancePools() {
 	p.sumPools()
+	for _, pool := range p.pools {
+		if !pool.refused() {
+			continue
+		}
+		for _, line := range p.lines {
+			if line.optionalFor(pool.SKU) {
+				line.drop(pool.refusal)
+			}
+		}
+		p.sumPools()
+	}
 }
 
 // optionalFor reports whether the item is an optional line that needs more units of the SKU.
@@ -277,6 +278,13 @@ type verdict struct {
 }
 
 func (p *planner) verdict() (v verdict) {
+	if p.invalid.Code != 0 {
+		v.require(p.invalid)
+		return v
+	}
+	if p.poolsKnown { // The last round may have ended with an unavailable SKU.
+		p.balancePools()
+	}
 	items := slices.SortedFunc(maps.Values(p.bySKU), func(a, b *item) int { return cmp.Compare(a.SKU, b.SKU) })
 	var refused, dropped []stock.Refusal
 	for _, it := range items {
@@ -291,7 +299,6 @@ func (p *planner) verdict() (v verdict) {
 	if len(items) == 0 {
 		refused = dropped
 	}
-	v.require(p.invalid)
 	v.require(p.checkSpecs(items))
 	if len(refused) > 0 {
 		v.require(refusalOf(refused))
@@ -313,10 +320,9 @@ func (p *planner) checkSpecs(items []*item) stock.Outcome {
 	allHeld := p.order == nil || p.order.Mode == stock.ModeHold
 	for _, it := range items {
 		switch {
-		case it.spec == nil:
-		case it.pool && it.spec.Pools != "": // It was deleted and created again.
+		case it.pool && len(it.pools) > 0: // It was deleted and created again.
 			return invalidLines("have a SKU whose pool has pools; create that SKU again with other pools")
-		case it.spec.Mode != stock.ModeHold:
+		case it.spec != nil && it.spec.Mode != stock.ModeHold:
 			allHeld = false
 		}
 	}

@@ -118,29 +118,32 @@ func (e *Entry) newPlacement(p *Placement, lines []stock.Line) *call {
 // Change gives an order all its new required lines, or leaves it unchanged. Its refusals are like
 // those of Place.
 func (e *Entry) Change(ctx context.Context, change *Change) stock.Outcome {
-	c := e.newCall(change.Meta, change.Lines, change.Verify)
 	switch {
 	case change.Qty < 0:
 		return invalid("qty", "must be at least 1")
 	case change.Qty > 0 && len(change.Lines) > 0:
 		return invalidLines("cannot be combined with qty")
 	case change.Qty > 0:
-		c.goal.qty = change.Qty
-	default:
-		lines, problem := addUp(change.Lines)
-		if problem != "" {
-			return invalidLines(problem)
-		}
-		c.goal.lines = lines
+		return e.newChange(change, nil).run(ctx)
 	}
-	c.change, c.meta.Key = change, change.key(c.goal.lines)
+	lines, problem := addUp(change.Lines)
+	if problem != "" {
+		return invalidLines(problem)
+	}
+	return e.newChange(change, lines).run(ctx)
+}
+
+func (e *Entry) newChange(change *Change, lines []stock.Line) *call {
+	c := e.newCall(change.Meta, change.Lines, change.Verify)
+	c.change, c.meta.Key = change, change.key(lines)
+	c.goal = goal{lines: lines, qty: change.Qty}
 	begin := stock.BeginChange{Order: change.Order, Revision: change.Revision, ExpiresAt: change.ExpiresAt}
 	c.newBegin = func(m stock.Meta, plan *stock.Plan) stock.Command {
 		next := begin
 		next.Meta, next.Plan = m, *plan
 		return &next
 	}
-	return c.run(ctx)
+	return c
 }
 
 // key is the same for all duplicates of a change, on every node (R36). It covers the tickets, so

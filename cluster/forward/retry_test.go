@@ -244,6 +244,31 @@ func TestRefusalOfEarlierAttemptIsIgnored(t *testing.T) {
 	})
 }
 
+func TestStepOfACartReportsItsOtherCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, 3)
+		defer w.close()
+		w.create("shoe", 1)
+		id := w.shardOfSKU("shoe")
+		w.lead(id, "n2")
+		lookUp := func() stock.Outcome {
+			return w.nodes["n1"].do(5*time.Second, &stock.BeginPlace{Meta: order("key", 1).Meta, SKU: "shoe"})
+		}
+		if out := lookUp(); out.Code != stock.Outdated || out.Resent {
+			t.Errorf("one copy: %+v", out)
+		}
+		w.nodes["n2"].stop()
+		answer := make(chan stock.Outcome, 1)
+		go func() { answer <- lookUp() }()
+		pass(100 * time.Millisecond)
+		w.lead(id, "n3")
+		if out := <-answer; out.Code != stock.Outdated || !out.Resent {
+			t.Errorf("a copy at a stalled leader: %+v", out)
+		}
+		w.nodes["n2"].resume()
+	})
+}
+
 // forClockOffsets runs a test for each clock offset. Node n1 forwards to the leader n2.
 func forClockOffsets(t *testing.T, play func(t *testing.T, w *world, ahead time.Duration), aheads ...time.Duration) {
 	t.Helper()

@@ -1,0 +1,433 @@
+package cart
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"holdfast/stock"
+)
+
+const (
+	shop, buyer = "shop", "ann"
+	// testPause is the pause after each abort, because the tests' Random returns 0.
+	testPause      = minPause
+	requestTimeout = 10 * time.Second
+)
+
+// ledgers is a Forwarder with a real stock.Book for each partition. It has no resolver, and works
+// only in a synctest bubble, whose time is its log time.
+type ledgers struct {
+	t *testing.T
+	*Entry
+
+	mu sync.Mutex // guards the fields below
+	// intercept, if set, replaces execute.
+	intercept  func(ctx context.Context, r stock.Request) stock.Outcome
+	books      map[stock.Partition]*stock.Book
+	admissions map[*stock.Ledger]*stock.Admission
+	index      uint64
+	// sent has all requests to the Forwarder, and logged counts their log entries.
+	sent   []stock.Request
+	logged int
+}
+
+// withLedgers runs a test in virtual time and audits the ledgers afterwards. skus is like
+// "a=1 b=2/p/q": each SKU has its stock, and then its pools.
+func withLedgers(t *testing.T, skus string, test func(t *testing.T, w *ledgers)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		w := &ledgers{t: t, books: make(map[stock.Partition]*stock.Book), admissions: make(map[*stock.Ledger]*stock.Admission)}
+		w.Entry = New(Config{Forwarder: faultyNetwork{w}, Random: func(time.Duration) time.Duration { return 0 }})
+		defer w.Close()
+		for text := range strings.FieldsSeq(skus) {
+			w.create(text, func(*stock.Spec) {})
+		}
+		test(t, w)
+		w.recover()
+		w.audit()
+	})
+}
+
+func (w *ledgers) create(text string, edit func(*stock.Spec)) {
+	w.t.Helper()
+	name, rest, _ := strings.Cut(text, "=")
+	fields := strings.Split(rest, "/")
+	spec := stock.DefaultSpec(name)
+	spec.Stock, _ = strconv.ParseInt(fields[0], 10, 64)
+	spec.MaxQty, spec.Pools = 100, stock.PoolsOf(fields[1:]...)
+	edit(&spec)
+	w.want(w.commit(&stock.Create{Spec: spec}), "ok")
+}
+
+// faultyNetwork has the methods of Forwarder, whose names ledgers uses for the Entry.
+type faultyNetwork struct{ *ledgers }
+
+func (n faultyNetwork) Do(ctx context.Context, r stock.Request) stock.Outcome {
+	n.mu.Lock()
+	n.sent = append(n.sent, r)
+	intercept := n.intercept
+	n.mu.Unlock()
+	if intercept != nil {
+		return intercept(ctx, r)
+	}
+	return n.execute(ctx, r)
+}
+
+func (n faultyNetwork) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+	outs := make([]stock.Outcome, len(rs))
+	var all sync.WaitGroup
+	for i, r := range rs {
+		all.Go(func() { outs[i] = n.Do(ctx, r) })
+	}
+	all.Wait()
+	return outs
+}
+
+// on replaces the execution of each request whose description starts with the prefix.
+func (w *ledgers) on(prefix string, run func(ctx context.Context, r stock.Request) stock.Outcome) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	others := w.intercept
+	if others == nil {
+		others = w.execute
+	}
+	w.intercept = func(ctx context.Context, r stock.Request) stock.Outcome {
+		if strings.HasPrefix(describe(r), prefix) {
+			return run(ctx, r)
+		}
+		return others(ctx, r)
+	}
+}
+
+// once is like on for the first such request.
+func (w *ledgers) once(prefix string, run func(ctx context.Context, r stock.Request) stock.Outcome) {
+	first := make(chan bool, 1)
+	first <- true
+	w.on(prefix, func(ctx context.Context, r stock.Request) stock.Outcome {
+		select {
+		case <-first:
+			return run(ctx, r)
+		default:
+			return w.execute(ctx, r)
+		}
+	})
+}
+
+func (w *ledgers) heal() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.intercept = nil
+}
+
+// shardDown is what the forwarder does without a leader.
+func shardDown(ctx context.Context, _ stock.Request) stock.Outcome {
+	<-ctx.Done()
+	return stock.Outcome{Code: stock.NoLeader}
+}
+
+func answer(out stock.Outcome) func(context.Context, stock.Request) stock.Outcome {
+	return func(context.Context, stock.Request) stock.Outcome { return out }
+}
+
+// execute is the forwarder without faults: it sets the deadline and repeats a Busy request.
+func (w *ledgers) execute(ctx context.Context, r stock.Request) stock.Outcome {
+	if deadline, bounded := ctx.Deadline(); bounded {
+		r = stock.Clone(r)
+		if c, ok := r.(stock.Command); ok {
+			c.Head().Deadline = stock.TimeOf(deadline).Add(1)
+		}
+	}
+	for ctx.Err() == nil {
+		if out := w.admit(r); out.Code != stock.Busy {
+			return out
+		}
+		select {
+		case <-time.After(20 * time.Millisecond):
+		case <-ctx.Done():
+		}
+	}
+	return stock.Outcome{Code: stock.DeadlineExceeded}
+}
+
+// admit passes a request through the wire format and the leader's admission.
+func (w *ledgers) admit(r stock.Request) stock.Outcome {
+	if _, err := stock.AppendRequest(nil, r); err != nil {
+		w.t.Errorf("%s cannot be forwarded: %v", describe(r), err)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	book := w.book(r.Target().Partition())
+	ledger := book.Owner(r).Ledger
+	if ledger == nil {
+		return book.NotFound(r)
+	}
+	if w.admissions[ledger] == nil {
+		w.admissions[ledger] = new(stock.Admission)
+	}
+	flight := &stock.Flight{Req: r}
+	action, out := w.admissions[ledger].Admit(ledger, stock.TimeOf(time.Now()), flight)
+	if action == stock.Reply {
+		return out
+	}
+	defer w.admissions[ledger].Finish(flight)
+	w.logged++
+	return w.apply(book, r.(stock.Command))
+}
+
+// commit applies a command without admission, like a copy that an earlier leader had proposed.
+func (w *ledgers) commit(c stock.Command) stock.Outcome {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if c.Head() != nil && c.Head().Key == "" {
+		c.Head().Key = "key-" + strconv.FormatUint(w.index, 10)
+	}
+	return w.apply(w.book(c.Target().Partition()), c)
+}
+
+// book returns a partition's book after its due expiries. It requires mu.
+func (w *ledgers) book(p stock.Partition) *stock.Book {
+	book := w.books[p]
+	if book == nil {
+		book = stock.NewBook()
+		w.books[p] = book
+		w.apply(book, &stock.Init{Issuer: 7, Partitions: []stock.Partition{p}, Settings: stock.DefaultSettings()})
+		w.apply(book, &stock.RaiseLevel{Level: stock.Level})
+	}
+	book.Each(func(l *stock.Ledger) {
+		if due, ok := l.NextDue(); ok && due <= stock.TimeOf(time.Now()) {
+			w.apply(book, &stock.Expire{SKU: l.Name()})
+		}
+	})
+	return book
+}
+
+func (w *ledgers) apply(book *stock.Book, c stock.Command) stock.Outcome {
+	w.index++
+	return book.Apply(book.Begin(stock.Header{Clock: stock.TimeOf(time.Now())}, w.index), c)
+}
+
+func (w *ledgers) each(visit func(*stock.Ledger)) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for p := range w.books {
+		w.book(p).Each(visit)
+	}
+}
+
+// recover ends all faults, lets the transactions time out, and does the resolver's work.
+func (w *ledgers) recover() {
+	w.heal()
+	<-time.After(2 * decideTimeout)
+	var decisions []*stock.Decision
+	w.each(func(l *stock.Ledger) {
+		for _, id := range l.InProgress() {
+			decisions = append(decisions, l.Decision(id))
+		}
+	})
+	for _, d := range decisions {
+		w.deliver(d, make(chan struct{}))
+	}
+}
+
+// units returns the units that each SKU has taken, and the units that the orders need of it.
+func (w *ledgers) units() (taken, needed map[string]int64) {
+	taken, needed = make(map[string]int64), make(map[string]int64)
+	w.each(func(l *stock.Ledger) {
+		taken[l.Name()] += l.View().Held + l.View().Sold
+		if l.Broken() {
+			w.t.Errorf("%s is broken", l.Name())
+		}
+		for _, o := range l.Orders() {
+			for _, part := range o.Parts() {
+				if !o.IsParticipant() && (o.State == stock.StateHeld || o.State == stock.StateConfirmed) {
+					needed[part.SKU] += part.Qty - part.Returned
+				}
+			}
+		}
+	})
+	return taken, needed
+}
+
+// audit checks that nothing is in progress, and that each SKU has the units of the orders.
+func (w *ledgers) audit() {
+	w.t.Helper()
+	taken, needed := w.units()
+	w.each(func(l *stock.Ledger) {
+		if l.Prepared() != 0 || len(l.InProgress()) > 0 || taken[l.Name()] != needed[l.Name()] {
+			w.t.Errorf("%s has %d units for orders of %d, %d prepared units and %d orders in progress",
+				l.Name(), taken[l.Name()], needed[l.Name()], l.Prepared(), len(l.InProgress()))
+		}
+	})
+	if w.Pending() != 0 || len(w.slotsBy) != 0 {
+		w.t.Errorf("%d slots are not released: %v", w.Pending(), w.slotsBy)
+	}
+}
+
+// idle audits the ledgers as the entry node leaves them, without timeouts and the resolver.
+func (w *ledgers) idle() {
+	w.t.Helper()
+	synctest.Wait()
+	w.audit()
+}
+
+// parseLines reads lines like "a b=2 c?", in which c is optional. "a@t" has the ticket t.
+func parseLines(text string) (lines []Line) {
+	for field := range strings.FieldsSeq(text) {
+		line := Line{Qty: 1}
+		field, line.Ticket, _ = strings.Cut(field, "@")
+		field, line.Optional = strings.CutSuffix(field, "?")
+		sku, qty, found := strings.Cut(field, "=")
+		line.SKU = sku
+		if found {
+			line.Qty, _ = strconv.ParseInt(qty, 10, 64)
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+func placement(key, lines string) *Placement {
+	return &Placement{Meta: stock.Meta{Caller: shop, Key: key}, User: buyer, Lines: parseLines(lines)}
+}
+
+func changeOf(o *stock.Order, lines string) *Change {
+	return &Change{Meta: stock.Meta{Caller: shop}, Order: o.ID, Revision: o.Link().Revision, Lines: parseLines(lines)}
+}
+
+func (w *ledgers) within(timeout time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(w.t.Context(), timeout)
+	w.t.Cleanup(cancel)
+	return ctx
+}
+
+func (w *ledgers) request() context.Context { return w.within(requestTimeout) }
+
+func (w *ledgers) place(key, lines string) stock.Outcome {
+	return w.Place(w.request(), placement(key, lines))
+}
+
+func (w *ledgers) change(o *stock.Order, lines string) stock.Outcome {
+	return w.Change(w.request(), changeOf(o, lines))
+}
+
+// show renders an outcome, such as "ok a=1 (p=1) -c:sold_out" or "sold_out b [b:sold_out]".
+func show(out stock.Outcome) string {
+	words := []string{out.Code.String()}
+	if out.Replayed {
+		words = append(words, "replayed")
+	}
+	if o := out.Order; o != nil {
+		for _, part := range o.Parts() {
+			format := map[bool]string{false: "%s=%d", true: "(%s=%d)"}[part.Pool]
+			words = append(words, fmt.Sprintf(format, part.SKU, part.Qty))
+		}
+		for _, line := range cmp.Or(o.Cart, &stock.Cart{}).Dropped {
+			words = append(words, fmt.Sprintf("-%s:%s", line.SKU, line.Code))
+		}
+	}
+	if d := out.Detail; d != nil {
+		var refused []string
+		for _, r := range d.Refused {
+			refused = append(refused, r.SKU+":"+r.Code.String())
+		}
+		words = slices.Concat(words, []string{d.SKU, d.Field, d.Bound}, d.Differs, []string{strings.TrimSuffix(fmt.Sprint(refused), "[]")})
+	}
+	return strings.Join(strings.Fields(strings.Join(words, " ")), " ")
+}
+
+// want compares an outcome with the result of show, and returns its order.
+func (w *ledgers) want(out stock.Outcome, want string) *stock.Order {
+	w.t.Helper()
+	if got := show(out); got != want {
+		w.t.Fatalf("got %q, want %q; sent: %s", got, want, w.steps())
+	}
+	return out.Order
+}
+
+// describe renders a request, such as "Prepare b" or "BeginPlace retry". A Begin without a plan is
+// a "Lookup".
+func describe(r stock.Request) string {
+	begin := func(m *stock.Meta, plan *stock.Plan) string {
+		name := r.Kind().String()
+		if len(plan.Parts) == 0 && plan.Refusal == nil {
+			name = "Lookup"
+		}
+		if m.Retry {
+			name += " retry"
+		}
+		return name
+	}
+	switch r := r.(type) {
+	case *stock.Check:
+		return fmt.Sprintf("Check %s=%d", r.SKU, r.Qty)
+	case *stock.BeginPlace:
+		return begin(&r.Meta, &r.Plan)
+	case *stock.BeginChange:
+		return begin(&r.Meta, &r.Plan)
+	case *stock.Prepare:
+		return "Prepare " + r.To.SKU
+	case *stock.Decide:
+		return "Decide " + strconv.FormatBool(r.Commit)
+	case *stock.Resolve:
+		return "Resolve " + r.Part.SKU
+	}
+	return r.Kind().String()
+}
+
+// steps returns the requests since the last call. Parallel requests are sorted.
+func (w *ledgers) steps() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var steps []string
+	first := 0
+	for i, r := range w.sent {
+		if r.Kind() != w.sent[first].Kind() {
+			first = i
+		}
+		steps = append(steps, describe(r))
+		slices.Sort(steps[first:])
+	}
+	w.sent = nil
+	return strings.Join(steps, ", ")
+}
+
+func (w *ledgers) wantSteps(want string) {
+	w.t.Helper()
+	synctest.Wait()
+	if got := w.steps(); got != want {
+		w.t.Errorf("sent %s\nwant %s", got, want)
+	}
+}
+
+// forget discards the steps so far, including step 6, which follows the response.
+func (w *ledgers) forget() {
+	synctest.Wait()
+	w.steps()
+}
+
+// takes checks the virtual time of a function.
+func (w *ledgers) takes(want time.Duration, run func()) {
+	w.t.Helper()
+	start := time.Now()
+	run()
+	if got := time.Since(start); got != want {
+		w.t.Errorf("took %v, want %v", got, want)
+	}
+}
+
+func count(c prometheus.Counter) float64 {
+	var m dto.Metric
+	_ = c.Write(&m) // A counter returns no error.
+	return m.GetCounter().GetValue()
+}
