@@ -41,7 +41,7 @@ func (req *request) placeBatch() *problem {
 		return overloaded(boundMemory)
 	}
 	req.items = len(items)
-	outcomes := req.doAll(req.admitItems(items, retry))
+	outcomes := req.doAll(items, req.admitItems(items, retry))
 	req.hintLeader(items[0].SKU)
 	return req.writeBatch(items, outcomes)
 }
@@ -66,7 +66,7 @@ func (req *request) admitItems(items []orderBody, retry bool) []stock.Request {
 	return orders
 }
 
-func (req *request) doAll(orders []stock.Request) (outcomes []stock.Outcome) {
+func (req *request) doAll(items []orderBody, orders []stock.Request) (outcomes []stock.Outcome) {
 	s := req.server
 	ctx, cancel := req.context()
 	defer cancel()
@@ -77,12 +77,24 @@ func (req *request) doAll(orders []stock.Request) (outcomes []stock.Outcome) {
 		defer s.diversion.count(-1, orders...)
 	}
 	req.coreStart = s.cfg.Now()
-	if len(orders) > 0 {
+	switch {
+	case anyNeedsPlacement(items):
+		outcomes = s.placeAll(ctx, items, len(orders))
+	case len(orders) > 0:
 		outcomes = s.cfg.Core.DoAll(ctx, orders)
 	}
 	req.coreEnd = s.cfg.Now()
 	req.countOrders(orders, outcomes)
 	return outcomes
+}
+
+func anyNeedsPlacement(items []orderBody) bool {
+	for i := range items {
+		if items[i].needsPlacement() && items[i].rejection == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // writeBatch sends one result per item. outcomes has one entry per admitted item.

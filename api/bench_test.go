@@ -29,7 +29,15 @@ func fixedOutcome(out stock.Outcome) func(context.Context, stock.Request) stock.
 
 // BenchmarkHandler measures one order, excluding the connection and the Core.
 func BenchmarkHandler(b *testing.B) {
-	body := []byte(`{"sku":"shoe-42-black","user":"user-000123"}`)
+	benchmarkHandler(b, []byte(`{"sku":"shoe-42-black","user":"user-000123"}`))
+}
+
+// BenchmarkHandlerOfOneLine is BenchmarkHandler for the same order as a cart.
+func BenchmarkHandlerOfOneLine(b *testing.B) {
+	benchmarkHandler(b, []byte(`{"lines":[{"sku":"shoe-42-black"}],"user":"user-000123"}`))
+}
+
+func benchmarkHandler(b *testing.B, body []byte) {
 	accepted := stock.Outcome{Code: stock.OK, Order: &stock.Order{SKU: "shoe-42-black", User: "user-000123", Qty: 1, State: stock.StateHeld,
 		Mode: stock.ModeHold, ID: stock.OrderID{Partition: 7, SKU: 3, Counter: 123456}, CreatedAt: stock.TimeOf(noon), UpdatedAt: stock.TimeOf(noon),
 		ExpiresAt: stock.TimeOf(noon) + 600_000, Version: 99}}

@@ -46,6 +46,9 @@ type sender struct {
 	caller string
 	// repeated is set if the same user or order had another request a moment ago.
 	repeated bool
+	// moreLines counts the lines of a cart after the first. They raise the level, but only the
+	// first must fit. Otherwise a cart with more lines than the burst could never pass.
+	moreLines int
 }
 
 // allow admits a request if it is among the next burst requests to drain.
@@ -84,9 +87,10 @@ func (b *fairBucket) add(from sender, maxAhead float64) (ahead float64, ok bool)
 	if ahead > maxAhead {
 		return ahead, false
 	}
-	own.all++
+	weight := float64(1 + from.moreLines)
+	own.all += weight
 	if !from.repeated {
-		own.fresh++
+		own.fresh += weight
 	}
 	return ahead, true
 }

@@ -18,7 +18,7 @@ import (
 // Each sender offers its rate for 100 s to a bucket of 100 requests per second.
 func TestBucketDividesItsRate(t *testing.T) {
 	t.Parallel()
-	shop, partner, third, repeater := sender{caller: "shop"}, sender{caller: "partner"}, sender{}, sender{"shop", true}
+	shop, partner, third, repeater := sender{caller: "shop"}, sender{caller: "partner"}, sender{}, sender{caller: "shop", repeated: true}
 	type rates = map[sender]int
 	for name, c := range map[string]struct{ offered, want rates }{
 		"one caller has the whole rate":  {rates{shop: 500}, rates{shop: 100}},

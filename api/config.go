@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"holdfast/api/access"
+	"holdfast/cluster/cart"
 	"holdfast/monitor/audit"
 	"holdfast/stock"
 )
@@ -37,6 +38,9 @@ type Core interface {
 	Do(ctx context.Context, r stock.Request) stock.Outcome
 	// DoAll executes independent requests and returns their outcomes in the same order.
 	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
+	// Place and Change are those of cart.Entry.
+	Place(ctx context.Context, p *cart.Placement) stock.Outcome
+	Change(ctx context.Context, c *cart.Change) stock.Outcome
 	// Availability returns the local replica's view of a SKU, if there is one. It does not block.
 	Availability(sku string) (stock.Availability, bool)
 	// RemoteAvailability queries other nodes. The code is OK, SKUNotFound or NoLeader.
@@ -130,7 +134,7 @@ type Config struct {
 
 // Defaults for Config.
 const (
-	// DefaultMaxBodyBytes is far above any single order or SKU.
+	// DefaultMaxBodyBytes fits a cart whose 100 lines all have the longest name and ticket.
 	DefaultMaxBodyBytes = 64 << 10
 	// DefaultMaxBatchBytes allows 1.5 KiB for each order of the largest batch. That fits an order
 	// with the longest texts and a ticket.

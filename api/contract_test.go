@@ -270,7 +270,7 @@ func TestContractDetectsWrongResponses(t *testing.T) {
 		"wrong type":          {postOrder, accepted, replace(`"qty":1`, `"qty":"1"`), "qty"},
 		"unknown state":       {postOrder, accepted, replace("held", "lost"), "state"},
 		"wrong time format":   {postOrder, accepted, replace(".000Z", "Z"), "_at"},
-		"invalid JSON":        {postOrder, accepted, replace("}", ""), "JSON"},
+		"invalid JSON":        {postOrder, accepted, replace("]}", "]"), "JSON"},
 		"wrong status":        {postOrder, accepted, func(a *response) { a.status = 202 }, "202"},
 		"wrong content type":  {postOrder, accepted, func(a *response) { a.header.Set("Content-Type", "text/html") }, "content"},
 		"missing header":      {postOrder, accepted, func(a *response) { a.header.Del("Location") }, "Location"},

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"time"
 
+	"holdfast/cluster/cart"
 	"holdfast/stock"
 )
 
@@ -114,6 +115,10 @@ func (f *field) scan(s *scanner) (p *problem) {
 		if !s.literal("null") {
 			*dst = new(string)
 			**dst, p = s.text(f.name)
+		}
+	case *[]cart.Line:
+		if !s.literal("null") {
+			*dst, p = scanLines(s)
 		}
 	case rejected:
 		p = invalid(f.name, string(dst))

@@ -27,7 +27,7 @@ func TestValidOrdersDecode(t *testing.T) {
 		{`{"sku":"\uFFFD","user":"...", "client_ref":"a/b"}`, orderBody{Place: stock.Place{SKU: "\uFFFD", User: "...", Qty: 1, ClientRef: "a/b"}}},
 	} {
 		var got orderBody
-		if p := decodeOrder([]byte(row.body), &got); p != nil || got != row.want {
+		if p := decodeOrder([]byte(row.body), &got); p != nil || !reflect.DeepEqual(got, row.want) {
 			t.Errorf("%s: %+v, %+v", row.body, got, p)
 		}
 	}
@@ -232,13 +232,19 @@ func FuzzOrderBody(f *testing.F) {
 	seedBodies(f, func(c badCase) { f.Add([]byte(c.body)) })
 	f.Add([]byte(`{"\u0073ku":"\"\\\/ \u00e9\ud83d\ude00\b\f\n","user":"é😀","qty":12,"client_ref":"\ufffd"}`))
 	f.Add([]byte(`{"sku":"s","user":"u","ticket":"t\n"}`))
+	for _, lines := range []string{
+		`[{"sku":"b","qty":2,"ticket":"t"},{"sku":"a","optional":true},{"sku":"c"}]`, `[{"sku":"a","optional":true}]`,
+		`[]`, `null`, `[7]`, `[{}]`, `[{"sku":"."}]`, `[{"sku":"a","qty":0}]`, `[{"sku":"a"},]`, `[{"sku":"a"}],"qty":1`,
+	} {
+		f.Add([]byte(`{"user":"u","lines":` + lines + `}`))
+	}
 	f.Add([]byte(` { "qty" : 1 , "user":"u" , "sku":"s" } `))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		want, v := refOrder(body)
 		var got orderBody
 		p := decodeOrder(body, &got)
 		agree(t, body, p, v)
-		if p == nil && (got != want || !json.Valid(body)) {
+		if p == nil && (!reflect.DeepEqual(got, want) || !json.Valid(body)) {
 			t.Fatalf("%q: %+v, want %+v", body, got, want)
 		}
 	})
@@ -266,7 +272,7 @@ func checkBatch(t *testing.T, body []byte) {
 	}
 	for i := range items {
 		agree(t, body, items[i].rejection, bads[i])
-		if items[i].rejection == nil && items[i] != want[i] {
+		if items[i].rejection == nil && !reflect.DeepEqual(items[i], want[i]) {
 			t.Fatalf("%q order %d: %+v, want %+v", body, i, items[i], want[i])
 		}
 	}
@@ -274,7 +280,7 @@ func checkBatch(t *testing.T, body []byte) {
 
 // otherCalls are the operations that FuzzOtherBodies covers, each with a valid body.
 var otherCalls = []struct{ name, body string }{
-	{"confirm", `{"payment_id":"p"}`}, {"cancel", `{"reason":"r"}`}, {"return", `{"qty":1,"restock":false}`},
+	{"confirm", `{"payment_id":"p","revision":2}`}, {"cancel", `{"reason":"r"}`}, {"return", `{"sku":"s","qty":1,"restock":false}`},
 	{"create", `{"stock":5,"mode":"on_order","hold_ttl_ms":1,"limit_per_user":0,"max_qty":1,"opens_at":"2026-01-01T00:00:00.5+01:00","closes_at":null,"hot":true,"max_hold_ms":2,"late_payment_ms":1}`},
 	{"create", `{"stock":5,"queue":true,"limit_per_user":1,"think_ms":1000,"max_unpaid":2}`},
 	{"patch", `{"queue":false,"think_ms":3600000,"max_unpaid":null}`},
@@ -291,11 +297,11 @@ func decodeOther(s *fixture, call string, b []byte) (any, *problem) {
 	}[call], b)
 	switch c := decoded.(type) {
 	case *stock.Confirm:
-		return c.PaymentID, p
+		return confirmBody{c.PaymentID, c.Revision}, p
 	case *stock.Cancel:
 		return c.Reason, p
 	case *stock.Return:
-		return returnBody{c.Qty, c.Restock}, p
+		return returnBody{c.SKU, c.Qty, c.Restock}, p
 	case *stock.Create:
 		return c.Spec, p
 	case *stock.Update:
@@ -353,7 +359,7 @@ func TestReferenceAccepts(t *testing.T) {
 			t.Errorf("%s: %s, %+v", c.name, problemText(p), v)
 		}
 	}
-	if o, v := refOrder([]byte(orderText)); v != nil || o != (orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 1}}) {
+	if o, v := refOrder([]byte(orderText)); v != nil || !reflect.DeepEqual(o, orderBody{Place: stock.Place{SKU: "shoe", User: "ann", Qty: 1}}) {
 		t.Errorf("%+v %+v", o, v)
 	}
 }

@@ -64,7 +64,7 @@ func TestResponsesMatchGoldenFile(t *testing.T) {
 			name := op.label()
 			t.Run(name, func(t *testing.T) {
 				a := newAttempt(t, op)
-				provokers[code](t, a)
+				a.provoke(t, code)
 				tr.add(name, a.send(t))
 			})
 		}

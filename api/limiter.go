@@ -66,12 +66,12 @@ func (l *limiter) restrictsOrders() bool {
 // sender records an action of a user, or on an order, and returns its origin for a fairBucket.
 func (req *request) sender(action waitingroom.Action, subject string) sender {
 	who := waitingroom.Subject{Caller: req.caller.Name, Name: subject}
-	return sender{req.caller.Name, !req.server.window.Allow(action, who, stock.TimeOf(req.start))}
+	return sender{caller: req.caller.Name, repeated: !req.server.window.Allow(action, who, stock.TimeOf(req.start))}
 }
 
 // limitOrder returns the rejection of an order, or nil. It requires l.restrictsOrders.
 func (req *request) limitOrder(l *limiter, o *orderBody) (p *problem) {
-	from := req.sender(waitingroom.Ordering, o.User)
+	from := req.orderSender(o)
 	switch priority := req.hasPriority(o, from); {
 	case l.Degradation == meta.DegradationPaymentsOnly, l.Degradation == meta.DegradationPriorityOnly && !priority:
 		p = req.rejectDegraded(l)

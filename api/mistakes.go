@@ -115,6 +115,8 @@ func stateAdvice(d *stock.Detail) string {
 	switch {
 	case d.Returnable > 0:
 		return "The order has fewer units left than this return names; see returnable."
+	case d.State == stock.StateCartLine:
+		return "This id names one row of an order with several SKUs. Use the order's id, which GET shows as cart_id."
 	case d.State == stock.StateConfirmed:
 		return "The order is paid. To take units back, use POST /v1/orders/{id}/return."
 	case d.State.Settled():

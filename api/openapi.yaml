@@ -53,7 +53,7 @@ paths:
       - $ref: '#/components/parameters/traceparent'
     post:
       operationId: placeOrder
-      summary: Place an order
+      summary: Place an order or a cart
       tags: [orders]
       parameters:
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -194,10 +194,12 @@ paths:
       x-problem-codes: [order_not_found]
     patch:
       operationId: updateOrder
-      summary: Extend the deadline or lower the quantity of an unpaid order
+      summary: Change the lines or extend the deadline of an unpaid order
       tags: [orders]
       parameters:
         - $ref: '#/components/parameters/id'
+        - $ref: '#/components/parameters/Idempotency-Retry'
+        - $ref: '#/components/parameters/Order-Priority'
       requestBody:
         required: true
         content:
@@ -220,7 +222,11 @@ paths:
                  revision: 2, lines: [{sku: sneaker, qty: 1}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [order_not_found, invalid_state, hold_above_max, frozen]
+      x-problem-codes:
+        [order_not_found, invalid_state, revision_mismatch, missing_field, sku_not_found, frozen,
+         not_started, ended, qty_above_max, hold_above_max, limit_exceeded, sold_out,
+         sold_out_pending, insufficient_stock, degraded, ticket_required, ticket_not_active,
+         ticket_used, too_many_unpaid, rate_limited]
 
   /v1/orders/{id}/confirm:
     servers: *public
@@ -256,7 +262,7 @@ paths:
       x-needs-leader: true
       x-problem-codes:
         [order_not_found, frozen, order_expired, invalid_state, duplicate_payment, sold_out,
-         insufficient_stock, payment_refused, too_many_refunds]
+         insufficient_stock, payment_refused, too_many_refunds, revision_mismatch]
 
   /v1/orders/{id}/payments:
     servers: *public
@@ -291,7 +297,7 @@ paths:
                          revision: 1, lines: [{sku: sneaker, qty: 1}]}}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [order_not_found, frozen, too_many_refunds]
+      x-problem-codes: [order_not_found, frozen, too_many_refunds, invalid_state]
 
   /v1/orders/{id}/refunds:
     servers: *public
@@ -306,7 +312,7 @@ paths:
         required: true
         content:
           application/json:
-            schema: {$ref: '#/components/schemas/ConfirmOrder'}
+            schema: {$ref: '#/components/schemas/MarkRefunded'}
             example: {payment_id: pay-2}
       responses:
         '200':
@@ -321,7 +327,7 @@ paths:
                 {payment_id: pay-2, reason: cancelled, refunded_at: '2026-11-11T12:00:00.000Z'}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [order_not_found, payment_bought_order, too_many_refunds, frozen]
+      x-problem-codes: [order_not_found, payment_bought_order, too_many_refunds, frozen, invalid_state]
 
   /v1/orders/{id}/cancel:
     servers: *public
@@ -391,7 +397,7 @@ paths:
                  revision: 1, lines: [{sku: sneaker, qty: 2, returned_qty: 1}]}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
-      x-problem-codes: [order_not_found, invalid_state, idempotency_key_reused, frozen]
+      x-problem-codes: [order_not_found, invalid_state, idempotency_key_reused, frozen, missing_field]
 
   /v1/skus/{sku}/outcomes/{key}:
     servers: *public
@@ -1717,7 +1723,7 @@ components:
       type: string
     RefundReason:
       type: string
-      enum: [sold_out, limit_exceeded, duplicate, returned, cancelled, too_late, unreported]
+      enum: [sold_out, limit_exceeded, duplicate, returned, cancelled, too_late, unreported, changed]
     Mode:
       description: When an order takes stock.
       type: string
@@ -1735,16 +1741,37 @@ components:
 
     # Requests
     PlaceOrder:
+      description: Has either sku with qty and ticket, or lines.
       type: object
       additionalProperties: false
-      required: [sku, user]
+      required: [user]
       properties:
+        lines:
+          description: |
+            The lines of a cart, which is held whole or not at all. Lines of the same SKU are added
+            up. At least one must be required.
+          type: array
+          items: {$ref: '#/components/schemas/NewLine'}
+          minItems: 1
+          maxItems: 100
         sku: {$ref: '#/components/schemas/SkuName'}
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         qty: {type: integer, format: int64, minimum: 1, default: 1}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
         ticket: {$ref: '#/components/schemas/Ticket'}
+    NewLine:
+      type: object
+      additionalProperties: false
+      required: [sku]
+      properties:
+        sku: {$ref: '#/components/schemas/SkuName'}
+        qty: {type: integer, format: int64, minimum: 1, default: 1}
+        ticket: {$ref: '#/components/schemas/Ticket', description: For the SKU or one of its pools.}
+        optional:
+          type: boolean
+          default: false
+          description: If the line is refused, the order succeeds and lists it in dropped.
     BatchItem:
       type: object
       additionalProperties: false
@@ -1801,13 +1828,38 @@ components:
         challenge: {type: string, description: From challenge_required.}
         answer: {type: string, description: Case and surrounding spaces are ignored.}
     UpdateOrder:
-      description: The later deadline and the lower quantity win. null leaves a field unchanged.
+      description: Has at most one of lines and qty. null leaves a field unchanged.
       type: object
       additionalProperties: false
       properties:
-        expires_at: {$ref: '#/components/schemas/TimeInput'}
-        qty: {type: [integer, 'null'], format: int64, minimum: 1}
+        expires_at: {$ref: '#/components/schemas/TimeInput', description: The later deadline wins.}
+        revision:
+          description: The revision that lines or qty replaces.
+          type: [integer, 'null']
+          format: int64
+          minimum: 1
+          default: 1
+        lines:
+          description: The complete new lines. An optional line that cannot rise keeps its quantity.
+          type: [array, 'null']
+          items: {$ref: '#/components/schemas/NewLine'}
+          minItems: 1
+          maxItems: 100
+        qty:
+          description: The new quantity of an order with one line.
+          type: [integer, 'null']
+          format: int64
+          minimum: 1
     ConfirmOrder:
+      type: object
+      additionalProperties: false
+      required: [payment_id]
+      properties:
+        payment_id: {$ref: '#/components/schemas/Name'}
+        revision:
+          $ref: '#/components/schemas/Revision'
+          description: The revision that the user was charged for. The payment buys no other.
+    MarkRefunded:
       type: object
       additionalProperties: false
       required: [payment_id]
@@ -1822,11 +1874,12 @@ components:
       type: object
       additionalProperties: false
       properties:
+        sku: {$ref: '#/components/schemas/SkuName', description: A line. Defaults to all lines.}
         qty:
           type: integer
           format: int64
           minimum: 1
-          description: Defaults to all remaining units.
+          description: Defaults to all remaining units. With several lines, it needs sku.
         restock: {type: boolean, default: true, description: Put the units on sale again.}
     CreateSku:
       description: Orders are accepted while opens_at <= time < closes_at.
@@ -2379,7 +2432,7 @@ components:
              body_too_large, batch_too_large, unsupported_media_type, sold_out, sold_out_pending,
              insufficient_stock, limit_exceeded, fenced, order_expired, invalid_state,
              duplicate_payment, sku_exists, idempotency_key_reused, qty_above_max, frozen, internal,
-             cursor_expired, cluster_restored, stale_count, sku_in_use,
+             cursor_expired, cluster_restored, stale_count, sku_in_use, revision_mismatch,
              overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
              identity_invalid, challenge_required, ticket_required, ticket_not_active,
              ticket_used, too_many_unpaid, rate_limited,
@@ -2422,6 +2475,35 @@ components:
         ready: {type: boolean, enum: [false], description: Only from getReady.}
         checks: {type: array, items: {$ref: '#/components/schemas/Check'}}
         checks_omitted: {$ref: '#/components/schemas/Count'}
+        revision: {$ref: '#/components/schemas/Revision'}
+        sku:
+          type: string
+          description: The first entry of refused that is not retryable, or else the first entry.
+        refused:
+          description: Every required line or pool that was found to fail, sorted by SKU.
+          type: array
+          items: {$ref: '#/components/schemas/RefusedLine'}
+          minItems: 1
+    RefusedLine:
+      description: Has the optional fields of its code, like Problem.
+      type: object
+      required: [sku, code]
+      properties:
+        sku: {type: string}
+        code: {type: string}
+        field: {type: string}
+        reason: {type: string}
+        opens_at: {$ref: '#/components/schemas/Time'}
+        closes_at: {$ref: '#/components/schemas/Time'}
+        next_release_at: {$ref: '#/components/schemas/Time'}
+        available: {$ref: '#/components/schemas/Count'}
+        held: {$ref: '#/components/schemas/Count'}
+        limit: {$ref: '#/components/schemas/Count'}
+        used: {$ref: '#/components/schemas/Count'}
+        max_qty: {$ref: '#/components/schemas/Count'}
+        max_hold_ms: {$ref: '#/components/schemas/Count'}
+        order_id: {type: string}
+        ahead: {$ref: '#/components/schemas/Count'}
     Live:
       type: object
       required: [live]

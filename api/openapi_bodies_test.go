@@ -69,6 +69,8 @@ func (s *fixture) compareDecoder(c *contract, name, body string) error {
 	switch {
 	case p == nil && err != nil:
 		return fmt.Errorf("%s %.200s: only the document rejects it: %w", name, body, err)
+	case p != nil && err == nil && p.code == missingField && p.detail.Field == "sku" && name == postOrder:
+		return nil // The schema cannot require sku, because lines may replace it.
 	case p != nil && err == nil && !beyondSchema.MatchString(p.details().Reason):
 		return fmt.Errorf("%s %.200s: only the decoder rejects it: %s", name, body, problemText(p))
 	}
@@ -76,7 +78,7 @@ func (s *fixture) compareDecoder(c *contract, name, body string) error {
 }
 
 // beyondSchema matches the rules that JSON Schema cannot express.
-var beyondSchema = regexp.MustCompile("decimal point|after opens_at|or hold_ttl_ms to|years 1970|requires limit_per_user|in mode on_payment|requires mode hold|with late_payment_ms|the SKU itself")
+var beyondSchema = regexp.MustCompile("decimal point|after opens_at|or hold_ttl_ms to|years 1970|requires limit_per_user|in mode on_payment|cannot be combined|is not optional|requires mode hold|with late_payment_ms|the SKU itself")
 
 func operationsWithBody(t *testing.T) []operation {
 	return slices.DeleteFunc(servedOperations(t), func(op operation) bool { return op.body() == nil })
@@ -88,6 +90,7 @@ func TestDecodersMatchSchemas(t *testing.T) {
 	const item = `{"key":"a","sku":"s","user":"u"}`
 	special := map[string][]string{
 		"placeBatch": {`{"orders":[` + strings.Repeat(item+",", DefaultMaxBatchItems) + item + `]}`},
+		"placeOrder": append(variants(spec().ops[postOrder].body().Schema.Value, cartOf(1)), cartOf(100), cartOf(101)),
 		"upsertSkus": {skuBatchOf(maxBatchSKUs), skuBatchOf(maxBatchSKUs + 1)},
 		"updateSku":  {`{"stock":5}`, `{"mode":"hold"}`, `{"sku":"x"}`},
 	}

@@ -40,11 +40,12 @@ type attempt struct {
 
 var validBodies = map[string]string{
 	"PlaceOrder": `{"sku":"shoe","user":"bob"}`, "PlaceBatch": `{"orders":[{"key":"b","sku":"shoe","user":"bob"}]}`, "ConfirmOrder": `{"payment_id":"p"}`,
-	"UpdateOrder": `{"qty":1}`, "CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
+	"UpdateOrder": `{"qty":2}`, "CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
 	"BatchItem": `{"key":"b","sku":"shoe","user":"bob"}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
 	"AdjustSku": `{"delta":1,"reason":"r"}`, "AddNode": `{"id":"n4","peer":"a:1"}`, "TransferShard": `{"to":"n2"}`, "RebuildReplica": `{"node":"n2"}`,
 	"CountSku":       `{"on_hand":8,"sold_seen":0,"counted_at":"2026-11-11T12:00:01Z"}`,
 	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`, "RotateTicketKey": `{"revoke":true}`,
+	"NewLine": `{"sku":"shoe"}`, "MarkRefunded": `{"payment_id":"p"}`,
 	"EraseUser":  `{"user":"bob"}`,
 	"UpsertSkus": `{"skus":[{"sku":"cup","stock":7}]}`, "SkuItem": `{"sku":"cup","stock":7}`,
 	"SkuNames":   `{"skus":["shoe"]}`,
@@ -345,6 +346,7 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		}
 		a.s.cluster.Refuse = meta.Refusal{Code: meta.LastVoter, Text: "that is the last voter of shard 1", Hint: "add a node"}
 	},
+	stock.RevisionMismatch: func(_ *testing.T, a *attempt) { a.body = withField(a.body, "revision", "2") },
 	stock.DuplicatePayment: func(_ *testing.T, a *attempt) { a.confirm("another") },
 	stock.SKUInUse:         func(_ *testing.T, a *attempt) { a.path = "/v1/skus/shoe" },
 	stock.SKUExists:        func(*testing.T, *attempt) {},
@@ -440,7 +442,7 @@ func TestEveryDocumentedCode(t *testing.T) {
 			kind := problemTypeOf(code)
 			t.Run(op.label()+"/"+kind.name, func(t *testing.T) {
 				a := newAttempt(t, op)
-				provokers[code](t, a)
+				a.provoke(t, code)
 				got := a.send(t)
 				a.s.want(got, kind.status, kind.name)
 				if err := spec().checkResponse(op.name(), got); err != nil {

@@ -365,6 +365,11 @@ func runScenario(t *testing.T) (all []exchange) {
 	leader.change(func() { leader.state.OpensAt, leader.state.Open = stock.TimeOf(noon.Add(time.Hour)), 2 })
 	do(getPosition, "", "Queue-Ticket: "+ticketIn("shoe", "eve", 2))
 	do("POST /v1/users:erase", "")
+	s.sku("cap", `{"stock":1}`)
+	const cart = `{"user":"joe","lines":[{"sku":"cap"},{"sku":"sneaker"},{"sku":"socks","optional":true}]}`
+	do(postOrder, cart, "Idempotency-Key: cart")
+	s.core.Before = fixedOutcome(everyRefusedLine())
+	do(postOrder, `{"sku":"cap","user":"joe"}`, "Idempotency-Key: refused")
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SKUNotFound})
 	do("GET /v1/explain?sku=sneaker&user=ada", "")
 	return all

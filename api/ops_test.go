@@ -267,17 +267,20 @@ func TestConfigValidationAndDefaults(t *testing.T) {
 	}
 }
 
+// internalCodes end in package cart, so they are a bug if they reach the API.
+var internalCodes = []stock.Code{stock.Busy, stock.HasPools, stock.Aborted, stock.Outdated}
+
 // Every error code has a complete problem type, and the reference in docs/api.md is up to date.
 func TestDocsOfCodes(t *testing.T) {
 	var rows [][]string
-	full := &stock.Detail{Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1, Order: stock.OrderID{Counter: 1}}
+	full := &stock.Detail{Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1, Revision: 1, Order: stock.OrderID{Counter: 1}}
 	fieldNames := regexp.MustCompile(`,"(\w+)":`)
 	for code := range numCodes {
 		kind, p := problemTypes[code], &problem{code: code, detail: full, limits: &meta.Limits{RedirectURL: "u"}}
 		p.challenge = &waitingroom.Challenge{Question: "q"}
-		if code == 0 || code.Executed() {
+		if code == 0 || code.Executed() || slices.Contains(internalCodes, code) {
 			if kind.status != 0 {
-				t.Errorf("success code %d has a problem type", code)
+				t.Errorf("success or internal code %d has a problem type", code)
 			}
 			continue
 		}

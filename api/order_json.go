@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 
+	"holdfast/cluster/cart"
 	"holdfast/stock"
 )
 
@@ -19,6 +20,8 @@ import (
 type orderBody struct {
 	stock.Place
 	ticket string // not yet verified
+	// lines is nil unless the body has lines. Place.SKU is then their coordinator.
+	lines []cart.Line
 	// rejection reports the first value that is out of range, or a limit. In a batch it fails only
 	// this order.
 	rejection *problem
@@ -26,8 +29,9 @@ type orderBody struct {
 
 var (
 	orderFields = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket"}
-	// A single order has its key in a header.
-	batchItemFields = slices.Concat(orderFields, []string{"key"})
+	// A single order has its key in a header, and only a single order can be a cart.
+	singleOrderFields = slices.Concat(orderFields, []string{"lines"})
+	batchItemFields   = slices.Concat(orderFields, []string{"key"})
 )
 
 func decodeOrder(body []byte, o *orderBody) *problem {
@@ -35,7 +39,7 @@ func decodeOrder(body []byte, o *orderBody) *problem {
 	if p != nil {
 		return p
 	}
-	if p := o.scan(&s, orderFields); p != nil {
+	if p := o.scan(&s, singleOrderFields); p != nil {
 		return p
 	}
 	return cmp.Or(s.end(), o.rejection)
@@ -68,6 +72,8 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 			o.ticket, p = s.text(name)
 		case "key":
 			o.Key, p = s.text(name)
+		case "lines":
+			p = o.scanLines(s)
 		}
 		return p
 	})
@@ -75,8 +81,11 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		return p
 	}
 	for i, name := range names {
-		if !seen.has(i) && (name == "sku" || name == "user" || name == "key") {
+		if !seen.has(i) && (name == "sku" && o.lines == nil || name == "user" || name == "key") {
 			return fieldProblem(missingField, name, "")
+		}
+		if o.lines != nil && seen.has(i) && (name == "sku" || name == "qty" || name == "ticket") {
+			return invalid("lines", "cannot be combined with "+name+"; move it into a line")
 		}
 		if name == "key" && o.rejection == nil {
 			o.rejection = checkKey(name, o.Key)

@@ -5,6 +5,7 @@
 package api
 
 import (
+	"context"
 	"math"
 	"net/http"
 	"strconv"
@@ -18,7 +19,7 @@ func orderRoutes() []*route {
 		newRoute(command, "POST /v1/orders", (*request).placeOrder),
 		newRoute(command, "POST /v1/orders:batch", (*request).placeBatch),
 		newRoute(query, "GET /v1/orders/{id}", (*request).getOrder),
-		newRoute(command, "PATCH /v1/orders/{id}", (*request).amendOrder),
+		newRoute(command, "PATCH /v1/orders/{id}", (*request).updateOrder),
 		newRoute(command, "POST /v1/orders/{id}/confirm", (*request).confirmOrder),
 		newRoute(command, "POST /v1/orders/{id}/payments", (*request).reportPayment),
 		newRoute(command, "POST /v1/orders/{id}/refunds", (*request).markRefunded),
@@ -41,7 +42,7 @@ func (req *request) placeOrder() *problem {
 	if p := decodeOrder(req.in, o); p != nil {
 		return p
 	}
-	if o.ticket != "" {
+	if o.hasTicket() {
 		if p := req.verifyTicket(o); p != nil {
 			return p
 		}
@@ -55,8 +56,17 @@ func (req *request) placeOrder() *problem {
 			defer req.server.diversion.count(-1, &o.Place)
 		}
 	}
-	out := req.do(&o.Place)
-	req.countOrders([]stock.Request{&o.Place}, []stock.Outcome{out})
+	out := req.call(func(ctx context.Context) stock.Outcome {
+		if o.needsPlacement() {
+			return req.server.place(ctx, o)
+		}
+		return req.server.cfg.Core.Do(ctx, &o.Place)
+	})
+	if len(o.lines) > 1 {
+		req.countCart(o.User, o.lines, &out)
+	} else {
+		req.countOrders([]stock.Request{&o.Place}, []stock.Outcome{out})
+	}
 	req.hintLeader(o.SKU)
 	if out.Code == stock.OK && out.Order != nil {
 		req.w.Header()["Location"] = []string{"/v1/orders/" + out.Order.ID.String()}
@@ -67,10 +77,15 @@ func (req *request) placeOrder() *problem {
 
 // do sends r to the Core and waits for the outcome, at most until the client's timeout.
 func (req *request) do(r stock.Request) stock.Outcome {
+	return req.call(func(ctx context.Context) stock.Outcome { return req.server.cfg.Core.Do(ctx, r) })
+}
+
+// call runs a method of the Core with the client's timeout, and records its duration.
+func (req *request) call(method func(context.Context) stock.Outcome) stock.Outcome {
 	ctx, cancel := req.context()
 	defer cancel()
 	req.coreStart = req.server.cfg.Now()
-	out := req.server.cfg.Core.Do(ctx, r)
+	out := method(ctx)
 	req.coreEnd = req.server.cfg.Now()
 	return out
 }
@@ -106,7 +121,7 @@ func (req *request) getOrder() *problem {
 
 func (req *request) confirmOrder() *problem {
 	c := &stock.Confirm{Meta: req.commandMeta()}
-	if p := req.decode(requiredBody, paymentField(&c.PaymentID)); p != nil {
+	if p := req.decode(requiredBody, paymentField(&c.PaymentID), revisionField(&c.Revision)); p != nil {
 		return p
 	}
 	if p := req.pacePayment(); p != nil {
@@ -117,21 +132,6 @@ func (req *request) confirmOrder() *problem {
 		p.final = true // new stock does not help this payment (R28)
 	}
 	return p
-}
-
-func (req *request) amendOrder() *problem {
-	c := &stock.Amend{Meta: req.commandMeta()}
-	var qty *int64
-	if p := req.decode(requiredBody,
-		field{name: "expires_at", dst: &c.ExpiresAt},
-		field{name: "qty", dst: &qty, min: 1, max: math.MaxInt64},
-	); p != nil {
-		return p
-	}
-	if qty != nil {
-		c.Qty = *qty
-	}
-	return req.changeOrder(c, &c.Meta, &c.Order)
 }
 
 func (req *request) cancelOrder() *problem {
@@ -148,10 +148,14 @@ func (req *request) returnOrder() *problem {
 		return p
 	}
 	if p := req.decode(requiredBody,
+		field{name: "sku", dst: &c.SKU, min: 1, max: stock.MaxNameBytes},
 		field{name: "qty", dst: &c.Qty, min: 1, max: math.MaxInt64},
 		field{name: "restock", dst: &c.Restock},
 	); p != nil {
 		return p
+	}
+	if reason := stock.CheckSKU(c.SKU); c.SKU != "" && reason != "" {
+		return invalid("sku", reason)
 	}
 	return req.changeOrder(c, &c.Meta, &c.Order)
 }
@@ -172,21 +176,28 @@ func (req *request) changeOrder(c stock.Request, m *stock.Meta, id *stock.OrderI
 	return req.writeJSON(http.StatusOK, appendOrder(req.out, out.Order))
 }
 
-// doOnOrder completes and executes a command for the order in the path. m and id point into c.
+// doOnOrder executes a command after addressOrder.
 func (req *request) doOnOrder(c stock.Request, m *stock.Meta, id *stock.OrderID) (out stock.Outcome, p *problem) {
+	p = req.addressOrder(c, m, id)
+	if p == nil {
+		out = req.do(c)
+		req.setServerTiming()
+	}
+	return out, p
+}
+
+// addressOrder completes and audits a command for the order in the path. m and id point into c.
+func (req *request) addressOrder(c stock.Request, m *stock.Meta, id *stock.OrderID) *problem {
 	var ok bool
 	*id, ok = stock.ParseOrderID(req.params[0])
 	if !ok {
-		return out, &problem{code: stock.OrderNotFound}
+		return &problem{code: stock.OrderNotFound}
 	}
-	defer req.setServerTiming()
 	m.Admin = req.isAdmin()
 	if req.caller.Role == access.RoleAdmin && req.server.cfg.Audit != nil {
-		if p := req.auditForeignOrder(c, *id); p != nil {
-			return out, p
-		}
+		return req.auditForeignOrder(c, *id)
 	}
-	return req.do(c), nil
+	return nil
 }
 
 // auditForeignOrder audits an administrator's change to another owner's order. Owners never change,

@@ -24,7 +24,7 @@ const (
 // stays here, because this cluster may have accepted its first copy. A ticket is valid only here.
 func (req *request) limitSingleOrder(l *limiter, o *orderBody) *problem {
 	p := req.limitOrder(l, o)
-	if p == nil || p.code != stock.Overloaded || l.DivertURL == "" || o.Retry || o.ticket != "" {
+	if p == nil || p.code != stock.Overloaded || l.DivertURL == "" || o.Retry || o.hasTicket() {
 		return p
 	}
 	if !req.keyIsUnused(&o.Place) {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"math"
 	"net/http"
 
 	"holdfast/stock"
@@ -10,10 +11,14 @@ func paymentField(dst *string) field {
 	return field{name: "payment_id", dst: dst, min: 1, max: stock.MaxPaymentIDBytes, required: true}
 }
 
+func revisionField(dst any) field {
+	return field{name: "revision", dst: dst, min: 1, max: math.MaxInt64}
+}
+
 // reportPayment responds with 200 to either decision, so that a payment provider stops retrying.
 func (req *request) reportPayment() *problem {
 	c := &stock.Pay{Meta: req.commandMeta()}
-	if p := req.decode(requiredBody, paymentField(&c.PaymentID)); p != nil {
+	if p := req.decode(requiredBody, paymentField(&c.PaymentID), revisionField(&c.Revision)); p != nil {
 		return p
 	}
 	if p := req.pacePayment(); p != nil {

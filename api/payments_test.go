@@ -69,7 +69,7 @@ func TestOrderSetsAndChangesItsHold(t *testing.T) {
 		t.Errorf("placed: %v", m)
 	}
 	patch := "PATCH /v1/orders/" + m["id"].(string)
-	for _, change := range []string{`{"qty":2,"expires_at":"2026-11-11T12:01:00Z"}`, `{"qty":3,"expires_at":null}`, `{"qty":null}`} {
+	for _, change := range []string{`{"qty":2,"expires_at":"2026-11-11T12:01:00Z"}`, `{"revision":2,"qty":2,"expires_at":null}`, `{"qty":null}`} {
 		if m := s.want(s.public(patch, change), 200, ""); m["qty"] != 2.0 || m["expires_at"] != "2026-11-11T12:01:00.000Z" {
 			t.Errorf("after %s: %v", change, m)
 		}

@@ -159,6 +159,9 @@ var problemTypes = [numCodes]problemType{
 		"Void the payment, or [report it](payments.md) and refund it. Then place a new order."},
 	stock.InvalidState: {409, "invalid_state", "Invalid state", "The current state does not allow this operation.",
 		"Read the order or the [cluster](#cluster) state. A cluster call may be `retryable`."},
+	stock.RevisionMismatch: {409, "revision_mismatch", "Revision mismatch",
+		"The order has another revision than the request names. Read the order, and decide again.",
+		"Show the user the current order, whose revision is `revision`."},
 	stock.DuplicatePayment: {409, "duplicate_payment", "Already paid", "The order was paid with another payment.",
 		"Refund this payment, not `first_payment_id`."},
 	stock.PaymentRefused: {409, "payment_refused", "Payment refused",
@@ -270,6 +273,10 @@ func overloaded(bound string) *problem {
 // outcomeProblem returns nil for a success. A success without its result is a bug in the Core.
 func outcomeProblem(out *stock.Outcome, hasResult bool) *problem {
 	switch {
+	case out.Code == stock.InvalidValue && out.Detail != nil && out.Detail.Reason == stock.ReasonMissing:
+		p := fieldProblem(missingField, out.Detail.Field, "")
+		p.explanation = "The field " + stock.ReasonMissing + "."
+		return p
 	case !out.Code.Executed():
 		return &problem{code: out.Code, detail: out.Detail, unconfirmed: out.Unconfirmed}
 	case !hasResult:
@@ -299,14 +306,28 @@ func (p *problem) retryable() bool {
 }
 
 // appendProblem appends p as JSON. It drops the code-specific fields if they exceed the size limit,
-// except for those of the change feed, whose size depends on the number of shards.
+// except for those of the change feed, whose size depends on the number of shards. The refused
+// lines of a cart do not count.
 func appendProblem(b []byte, p *problem, requestID string) []byte {
 	start := len(b)
 	b = beginProblem(b, p, requestID)
+	refused := p.details().Refused
+	if len(refused) > 0 {
+		b = stringField(b, "sku", p.detail.SKU)
+	}
 	if full := appendProblemFields(b, p); len(full)-start < maxProblemBytes || p.feed != nil {
 		b = full
 	}
+	if len(refused) > 0 {
+		b = appendArray(fieldName(b, "refused"), refused, appendRefusal)
+	}
 	return append(b, '}')
+}
+
+func appendRefusal(b []byte, r *stock.Refusal) []byte {
+	b = appendString(append(b, `{"sku":`...), r.SKU)
+	b = constField(b, "code", problemTypeOf(r.Code).name)
+	return append(appendProblemFields(b, &problem{code: r.Code, detail: r.Detail}), '}')
 }
 
 // beginProblem appends the fields that all problems have and leaves the object open.
@@ -370,6 +391,8 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		if d.Order.Counter != 0 {
 			b = stringField(b, "order_id", d.Order.String())
 		}
+	case stock.RevisionMismatch:
+		return intField(b, "revision", d.Revision)
 	case stock.DuplicatePayment:
 		return stringField(b, "first_payment_id", d.FirstPaymentID)
 	case stock.PaymentBoughtOrder:

@@ -314,28 +314,43 @@ func (req *request) endTurn() {
 // verifyTicket sets o.Ticket if o.ticket belongs to the order's SKU and user. An order with an
 // invalid ticket still goes to the leader, which looks up its idempotency key first.
 func (req *request) verifyTicket(o *orderBody) *problem {
-	signer := req.server.signer.Load()
-	if signer == nil {
+	if req.server.signer.Load() == nil {
 		return &problem{code: stock.NoLeader}
 	}
-	if ticket, user, ok := signer.Verify(o.SKU, o.ticket); ok && user == o.User {
-		o.Ticket = &ticket
-	}
+	o.Ticket = req.server.verify(o.ticket, o.SKU, o.User)
 	return nil
+}
+
+// verifiedTicket implements cart.Verifier. It requires a signer.
+func (s *Server) verifiedTicket(text, sku, user string) *stock.Ticket {
+	ticket, holder, ok := s.signer.Load().Verify(sku, text)
+	if !ok || holder != user {
+		return nil
+	}
+	return new(ticket)
 }
 
 // hasActiveTicket decides only about priority; the leader decides whether the user may order. A
 // request waits for the leader at most once, even if it is a batch.
 func (req *request) hasActiveTicket(o *orderBody) bool {
-	if o.Ticket == nil {
+	for _, line := range o.lines {
+		if line.Ticket != "" && req.isActive(line.SKU, req.server.verify(line.Ticket, line.SKU, o.User)) {
+			return true
+		}
+	}
+	return req.isActive(o.SKU, o.Ticket)
+}
+
+func (req *request) isActive(sku string, ticket *stock.Ticket) bool {
+	if ticket == nil {
 		return false
 	}
-	state := req.server.queues.Cached(o.SKU, time.Time{})
+	state := req.server.queues.Cached(sku, time.Time{})
 	if state == nil && !req.awaitedQueue {
 		req.awaitedQueue = true
-		state, _ = req.queueState(o.SKU, waitingroom.MaxPollAge, req.timeout/2)
+		state, _ = req.queueState(sku, waitingroom.MaxPollAge, req.timeout/2)
 	}
-	return state != nil && state.ID == o.Ticket.Queue && state.Active(o.Ticket.QueuePosition)
+	return state != nil && state.ID == ticket.Queue && state.Active(ticket.QueuePosition)
 }
 
 // queueRetryAfterMS returns the time after which a request refused by the waiting room may succeed.

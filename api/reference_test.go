@@ -3,7 +3,6 @@ package api
 import (
 	"bytes"
 	"encoding/json"
-	"math"
 	"math/big"
 	"regexp"
 	"slices"
@@ -246,6 +245,8 @@ func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refErro
 		o.ticket, v = r.text(name)
 	case "key":
 		o.Key, v = r.text(name)
+	case "lines":
+		return r.lines(o)
 	case "qty", "hold_ttl_ms":
 		n, v := r.integer(name)
 		switch {
@@ -290,8 +291,8 @@ func lateOrder(o *orderBody, bad *refError, withKey bool) *refError {
 func refOrder(b []byte) (o orderBody, v *refError) {
 	o.Qty = 1
 	var bad *refError
-	v = refBody(b, refOrderNames[:6], func(r *refParser, name string) *refError { return r.order(&o, name, &bad) },
-		func(seen map[string]bool) *refError { return refMissing(seen, "sku", "user") },
+	v = refBody(b, append(refOrderNames[:6:6], "lines"), func(r *refParser, name string) *refError { return r.order(&o, name, &bad) },
+		func(seen map[string]bool) *refError { return refOrderMembers(seen) },
 		func(map[string]bool) *refError { return lateOrder(&o, bad, false) })
 	return o, v
 }
@@ -312,7 +313,7 @@ func refBatch(b []byte, most int) (items []orderBody, bads []*refError, v *refEr
 			}
 			o, bad, v := r.item()
 			if v != nil {
-				return refInItem(len(items), v)
+				return refInItem("orders", len(items), v)
 			}
 			items, bads = append(items, o), append(bads, bad)
 			if r.take(']') {
@@ -340,8 +341,8 @@ func (r *refParser) item() (o orderBody, bad, v *refError) {
 	return o, lateOrder(&o, bad, true), v
 }
 
-func refInItem(i int, v *refError) *refError {
-	field := "orders[" + strconv.Itoa(i) + "]"
+func refInItem(array string, i int, v *refError) *refError {
+	field := array + "[" + strconv.Itoa(i) + "]"
 	switch {
 	case v.code == "malformed_json":
 		field = ""
@@ -355,12 +356,7 @@ func refInItem(i int, v *refError) *refError {
 func refOther(call string, b []byte) (value any, v *refError) {
 	switch call {
 	case "confirm":
-		var id string
-		v = refBody(b, []string{"payment_id"}, func(r *refParser, name string) (v *refError) { id, v = r.text(name); return v }, noCheck,
-			func(seen map[string]bool) *refError {
-				return first(refMissing(seen, "payment_id"), refText("payment_id", id, 1, 255))
-			})
-		return id, v
+		return refConfirm(b)
 	case "cancel", "freeze":
 		var reason string
 		v = refBody(b, []string{"reason"}, func(r *refParser, name string) (v *refError) { reason, v = r.text(name); return v }, noCheck,
@@ -370,16 +366,7 @@ func refOther(call string, b []byte) (value any, v *refError) {
 		}
 		return reason, v
 	case "return":
-		back := returnBody{restock: true}
-		v = refBody(b, []string{"qty", "restock"}, func(r *refParser, name string) (v *refError) {
-			if name == "qty" {
-				back.qty, v = r.intInRange(name, 1, math.MaxInt64)
-			} else {
-				back.restock, v = r.boolean(name)
-			}
-			return v
-		}, noCheck, noCheck)
-		return back, v
+		return refReturn(b)
 	case "adjust":
 		var a adjustment
 		const most = 1<<53 - 1
@@ -401,11 +388,6 @@ func refOther(call string, b []byte) (value any, v *refError) {
 		return refCreate(b)
 	}
 	return refPatch(b)
-}
-
-type returnBody struct {
-	qty     int64
-	restock bool
 }
 
 type adjustment struct {

@@ -31,6 +31,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"holdfast/api/http1"
+	"holdfast/cluster/cart"
 	"holdfast/cluster/meta"
 	"holdfast/internal/share"
 )
@@ -53,6 +54,7 @@ type Server struct {
 	diversion                  *diversion
 	limiter                    atomic.Pointer[limiter]
 	*queueService
+	verify cart.Verifier // Server.verifiedTicket; a method value would allocate for each cart
 	// bodyMemory is the sum of request.reserved over all requests in flight.
 	bodyMemory share.Pool
 	explains   share.Pool // the running calls of Monitor.Explain
@@ -77,6 +79,7 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg}
 	s.serving, s.stopServing = context.WithCancel(context.Background())
 	s.queueService = newQueueService(&s.cfg)
+	s.verify = s.verifiedTicket
 	s.metrics = newMetrics(cfg.Registry, &s.bodyMemory, s.queues)
 	s.limiter.Store(&limiter{Limits: meta.DefaultLimits()})
 	s.diversion = newDiversion()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast/api/access"
+	"holdfast/cluster/cart"
 	"holdfast/monitor/audit"
 	"holdfast/monitor/explain"
 	"holdfast/monitor/watch"
@@ -126,7 +127,7 @@ func (req *request) countOrders(orders []stock.Request, outcomes []stock.Outcome
 	for start, end := 0, 0; start < len(orders); start = end {
 		sku, first := skuOf(start), &outcomes[start]
 		if involvesPools(first) {
-			req.countCart(orders[start].(*stock.Place).User, []stock.Line{{SKU: sku}}, first)
+			req.countCart(orders[start].(*stock.Place).User, []cart.Line{{SKU: sku}}, first)
 			end++
 			continue
 		}
@@ -152,7 +153,7 @@ func involvesPools(out *stock.Outcome) bool {
 
 // countCart counts the placement of a cart once in the total, and once for each SKU that it took or
 // that refused it. It records the refusals under those SKUs.
-func (req *request) countCart(user string, lines []stock.Line, out *stock.Outcome) {
+func (req *request) countCart(user string, lines []cart.Line, out *stock.Outcome) {
 	m := req.server.cfg.Monitor
 	if m == nil || out.Code == stock.OK && out.Replayed {
 		return
@@ -173,7 +174,7 @@ func (req *request) countCart(user string, lines []stock.Line, out *stock.Outcom
 // refusedSKUs returns the codes of the lines and pools that a cart did not get. If no SKU caused
 // the failure, all lines have its code. So has a single line that its pool refused, because support
 // staff search for the SKU that the buyer ordered.
-func refusedSKUs(lines []stock.Line, out *stock.Outcome) map[string]stock.Code {
+func refusedSKUs(lines []cart.Line, out *stock.Outcome) map[string]stock.Code {
 	codes := make(map[string]stock.Code)
 	var refused []stock.Refusal
 	if out.Detail != nil {
@@ -200,6 +201,12 @@ func (req *request) countRejection(o *orderBody, p *problem) {
 	if m := req.server.cfg.Monitor; m != nil {
 		m.CountOrders(o.SKU, stock.Overloaded, 1)
 		req.recordRefusals(o.SKU, []stock.Request{&o.Place}, p.code)
+		for _, line := range risingLines(o.lines, nil) {
+			if line.SKU != o.SKU {
+				m.CountLine(line.SKU, stock.Overloaded)
+				req.recordRefusals(line.SKU, []stock.Request{&o.Place}, p.code)
+			}
+		}
 	}
 }
 

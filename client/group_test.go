@@ -318,6 +318,35 @@ func TestPlacedOrderHasItsCurrentState(t *testing.T) {
 	})
 }
 
+func TestCartIsNeverGrouped(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		w.order("first")
+		first := w.next("first")
+		w.start(w.Context(), "cart", NewOrder{User: "u", Lines: []NewLine{{SKU: "shoe"}}})
+		w.next("cart").accept()
+		first.accept()
+	})
+}
+
+// After a lost response, a mismatch proves a refusal only if one other change took the revision.
+func TestRetriedChangeIsUnknownIfItMayHaveBeenReplaced(t *testing.T) {
+	for current, wantUnknown := range map[string]bool{"3": false, "4": true} {
+		onWire(t, Config{}, func(w *wire) {
+			done := make(chan error)
+			go func() {
+				_, err := w.Retrying(RetryPolicy{}).UpdateOrder(w.Context(), "id", OrderPatch{Revision: 2, Qty: 7})
+				done <- err
+			}()
+			w.next("").respond(504, `{"code":"outcome_unknown"}`)
+			retry := w.next("")
+			retry.respond(409, `{"code":"revision_mismatch","revision":`+current+`}`)
+			if err := <-done; IsUnknown(err) != wantUnknown || IsRefused(err) == wantUnknown || retry.Header.Get("Idempotency-Retry") != "true" {
+				w.Errorf("at revision %s: %v, %v", current, err, retry.Header)
+			}
+		})
+	}
+}
+
 func TestInvalidUTF8IsNotSent(t *testing.T) {
 	onWire(t, Config{}, func(w *wire) {
 		const bad = "\xff"
@@ -325,6 +354,8 @@ func TestInvalidUTF8IsNotSent(t *testing.T) {
 		for name, o := range map[string]NewOrder{"sku": {SKU: bad}, "user": {User: bad}, "client_ref": {ClientRef: bad}} {
 			_, errs["batch with "+name] = w.PlaceBatch(ctx, []BatchItem{{Key: "a"}, {Key: "b", NewOrder: o}})
 		}
+		_, errs["cart"] = w.PlaceOrder(ctx, "k", NewOrder{Lines: []NewLine{{SKU: bad}}})
+		_, errs["change"] = w.UpdateOrder(ctx, "id", OrderPatch{Lines: []NewLine{{SKU: bad}}})
 		_, errs["confirm"] = w.Confirm(ctx, "id", bad)
 		_, errs["payment"] = w.ReportPayment(ctx, "id", bad)
 		_, errs["refund"] = w.MarkRefunded(ctx, "id", bad)

@@ -4,10 +4,12 @@ package apitest
 import (
 	"cmp"
 	"context"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 
+	"holdfast/cluster/cart"
 	"holdfast/stock"
 )
 
@@ -15,6 +17,8 @@ import (
 type Core struct {
 	// Before, if set, runs first. If its outcome has a code, Do returns that outcome.
 	Before func(ctx context.Context, r stock.Request) stock.Outcome
+
+	entry *cart.Entry
 
 	mu    sync.Mutex // guards book and index
 	book  *stock.Book
@@ -29,6 +33,7 @@ const issuer = 20_172_887
 // NewCore returns a core without SKUs whose log time is now().
 func NewCore(now func() stock.Time) *Core {
 	c := &Core{book: stock.NewBook(), now: now}
+	c.entry = cart.New(cart.Config{Forwarder: (*ledgers)(c)})
 	all := make([]stock.Partition, stock.Partitions)
 	for i := range all {
 		all[i] = stock.Partition(i)
@@ -43,6 +48,41 @@ func (c *Core) Calls() int64 { return c.calls.Load() }
 
 // Do implements api.Core.
 func (c *Core) Do(ctx context.Context, r stock.Request) stock.Outcome {
+	defer c.awaitDeliveries()
+	return c.entry.Do(ctx, r)
+}
+
+// DoAll implements api.Core.
+func (c *Core) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+	defer c.awaitDeliveries()
+	return c.entry.DoAll(ctx, rs)
+}
+
+// Place implements api.Core.
+func (c *Core) Place(ctx context.Context, p *cart.Placement) stock.Outcome {
+	defer c.awaitDeliveries()
+	return c.entry.Place(ctx, p)
+}
+
+// Change implements api.Core.
+func (c *Core) Change(ctx context.Context, change *cart.Change) stock.Outcome {
+	defer c.awaitDeliveries()
+	return c.entry.Change(ctx, change)
+}
+
+// awaitDeliveries waits for the last step of a cart, so that log indexes do not vary between runs.
+func (c *Core) awaitDeliveries() {
+	for c.entry.Pending() > 0 {
+		runtime.Gosched()
+	}
+}
+
+// ledgers is the Core in its role as the cart.Forwarder.
+type ledgers Core
+
+// Do implements cart.Forwarder.
+func (l *ledgers) Do(ctx context.Context, r stock.Request) stock.Outcome {
+	c := (*Core)(l)
 	c.calls.Add(1)
 	if c.Before != nil {
 		if out := c.Before(ctx, r); out.Code != 0 {
@@ -78,11 +118,11 @@ func (c *Core) Do(ctx context.Context, r stock.Request) stock.Outcome {
 	return c.book.NotFound(r)
 }
 
-// DoAll implements api.Core.
-func (c *Core) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
+// DoAll implements cart.Forwarder.
+func (l *ledgers) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
 	outcomes := make([]stock.Outcome, len(rs))
 	for i, r := range rs {
-		outcomes[i] = c.Do(ctx, r)
+		outcomes[i] = l.Do(ctx, r)
 	}
 	return outcomes
 }

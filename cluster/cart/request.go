@@ -37,6 +37,9 @@ type Placement struct {
 	HoldTTLMS int64
 	Lines     []Line
 	Verify    Verifier
+	// Single is set if the client sent sku instead of lines. Unless the SKU has pools, the outcome
+	// is then that of a plain stock.Place.
+	Single bool
 }
 
 // Change replaces the lines of an unpaid order. Entry.Change derives Meta.Key.
@@ -84,6 +87,8 @@ func (e *Entry) Place(ctx context.Context, p *Placement) stock.Outcome {
 	switch {
 	case out.Code == stock.HasPools:
 		return e.newPlacement(p, lines).runAfter(ctx, &out)
+	case p.Single:
+		return e.settle(ctx, stock.Party(p.Caller), out)
 	case out.Code == stock.IdempotencyKeyReused:
 		differs := slices.Clone(out.Detail.Differs)
 		if i := slices.Index(differs, "qty"); i >= 0 {

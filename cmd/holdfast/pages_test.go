@@ -37,6 +37,7 @@ var testedPages = []struct {
 	{page: "docs/webhooks.md", needs: [][2]string{{"sqlite3", "sqlite3"}, {"openssl", "openssl"}}, guide: true, example: "holdfast/examples/tickets"},
 	{page: "docs/ordering.md", needs: [][2]string{{"curl", "curl"}}, guide: true},
 	{page: "docs/catalogue.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}}, guide: true},
+	{page: "docs/carts.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}, {"awk", "mawk"}}, guide: true},
 	{page: "docs/payments.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
 	{page: "docs/waiting-room.md", needs: [][2]string{{"curl", "curl"}, {"sed", "sed"}}, guide: true},
 	{page: "docs/operating-cluster.md", needs: [][2]string{{"sed", "sed"}}, loose: true},

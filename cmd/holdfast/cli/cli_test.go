@@ -156,11 +156,29 @@ func TestServiceVariables(t *testing.T) {
 	}
 }
 
+func TestLinesAreSplitAtTheLastEqualsSignBeforeDigits(t *testing.T) {
+	for arg, want := range map[string]client.NewLine{
+		"cap": {SKU: "cap"}, "cap=2": {SKU: "cap", Qty: 2}, "size=42=1": {SKU: "size=42", Qty: 1},
+		"size=xl": {SKU: "size=xl"}, "cap=": {SKU: "cap="}, "cap=-1": {SKU: "cap=-1"}, "42": {SKU: "42"},
+	} {
+		if got, err := parseLines([]string{arg}, nil, ""); err != nil || got[0] != want {
+			t.Errorf("%s: %+v, %v", arg, got, err)
+		}
+	}
+	for _, arg := range []string{"cap=0", "cap=9223372036854775808"} {
+		if got, err := parseLines(nil, []string{arg}, ""); err == nil {
+			t.Errorf("%s: %+v", arg, got)
+		}
+	}
+}
+
 func TestJSONOutputMatchesTheAPI(t *testing.T) {
 	at := time.Date(2026, 11, 22, 5, 0, 16, 730_000_000, time.FixedZone("", 3600))
 	order := client.Order{ID: "1", SKU: "s", User: "u", Qty: 1, State: "held", Mode: "hold", ExpiresAt: &at, CreatedAt: at, UpdatedAt: at, AsOfIndex: 7}
+	order.Revision, order.Lines = 1, []client.Line{{SKU: "s", Qty: 1}}
 	for want, v := range map[string]any{
 		`{"key":"k","replayed":true,"current_state":"cancelled","id":"1","sku":"s","user":"u","qty":1,"state":"held","mode":"hold","as_of_index":7,` +
+			`"revision":1,"lines":[{"sku":"s","qty":1}],` +
 			`"expires_at":"2026-11-22T04:00:16.730Z","created_at":"2026-11-22T04:00:16.730Z","updated_at":"2026-11-22T04:00:16.730Z"}`: placedJSON{
 			Key: "k", Replayed: true, CurrentState: "cancelled", orderJSON: newOrderJSON(order)},
 		`{"outcome":"fenced"}`: outcomeJSON{Outcome: "fenced"},

@@ -2,6 +2,9 @@ package cli
 
 import (
 	"context"
+	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -40,18 +43,21 @@ func (a *app) orderCommand() *cobra.Command {
 
 func (a *app) placeCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "place SKU", Short: "Place an order", Args: exactly("SKU"),
+		Use: "place SKU[=QTY]...", Short: "Place an order", Args: cobra.ArbitraryArgs,
 		Example: `  holdfast order place sneaker --user ada
-  holdfast order place sneaker --user ada --qty 2 --key cart-17 --retry`,
-		Long: `Place an order. Repeating the command with the same --key never creates a second order.
+  holdfast order place sneaker --user ada --qty 2 --key cart-17 --retry
+  holdfast order place sneaker cap=2 --optional socks --user ada`,
+		Long: `Place an order. Several SKUs are held together or not at all.
+Repeating the command with the same --key never creates a second order.
 Without --key, a new key is generated and printed before the request is sent.`,
 	}
 	var order client.NewOrder
 	f := cmd.Flags()
 	f.StringVar(&order.User, "user", "", "user ID of the buyer (required)")
-	f.Int64Var(&order.Qty, "qty", 1, "number of units")
+	f.Int64Var(&order.Qty, "qty", 1, "number of units, for an order of one SKU")
+	optional := f.StringArray("optional", nil, "`SKU[=QTY]` to leave out if it is refused; can be repeated")
 	f.StringVar(&order.ClientRef, "client-ref", "", "your own reference, stored with the order")
-	f.StringVar(&order.Ticket, "ticket", "", "queue ticket of the user, for a SKU with a queue")
+	f.StringVar(&order.Ticket, "ticket", "", "queue ticket of the user, for a SKU or pool with a queue")
 	ttl := f.Duration("hold-ttl", 0, "time until this order expires (default: the SKU's)")
 	keyFlag := f.String("key", "", "idempotency key (default: generated)")
 	retry := f.Bool("retry", false, "retry with the same key until the outcome is known or --timeout expires")
@@ -61,19 +67,23 @@ Without --key, a new key is generated and printed before the request is sent.`,
 		switch {
 		case err != nil:
 			return err
+		case len(args) == 0:
+			return usagef("SKU is missing")
 		case order.User == "":
 			return usagef("--user is missing")
 		case order.Qty < 1:
 			return usagef("--qty must be at least 1")
 		}
-		order.SKU = args[0]
+		if err := setLines(&order, args, *optional, f.Changed("qty")); err != nil {
+			return err
+		}
 		key, place := a.idempotencyKey(*keyFlag), c.PlaceOrder
 		if *retry {
 			place = c.PlaceOrderUntilKnown
 		}
 		got, err := place(ctx, key, order)
 		if client.IsUnknown(err) {
-			a.explainUnknownOrder(r, order.SKU, key)
+			a.explainUnknownOrder(r, order.Coordinator(), key)
 		}
 		if err != nil {
 			return err
@@ -81,9 +91,51 @@ Without --key, a new key is generated and printed before the request is sent.`,
 		if got.CurrentState != got.State {
 			a.note("The key had already placed this order. It is shown as it was placed, and is now %s.", got.CurrentState)
 		}
+		a.noteDropped(got.Order)
 		return a.print(placedJSON{key, got.Replayed, got.CurrentState, newOrderJSON(got.Order)}, orderTable(got.Order))
 	})
 	return cmd
+}
+
+// setLines completes an order that has the values of --qty and --ticket.
+func setLines(order *client.NewOrder, required, optional []string, hasQtyFlag bool) error {
+	lines, err := parseLines(required, optional, order.Ticket)
+	switch {
+	case err != nil:
+		return err
+	case hasQtyFlag && (len(lines) > 1 || lines[0].Qty != 0):
+		return usagef("--qty needs one SKU without a quantity; write SKU=QTY instead")
+	case len(lines) == 1:
+		order.SKU, order.Qty = lines[0].SKU, max(order.Qty, lines[0].Qty)
+	default:
+		order.Lines, order.Qty, order.Ticket = lines, 0, ""
+	}
+	return nil
+}
+
+// parseLines reads arguments of the form SKU[=QTY]. A name may contain "=", so an argument is split
+// at its last "=", and only if digits follow. Every line gets the ticket, because the server
+// ignores it for the SKUs that it was not issued for.
+func parseLines(required, optional []string, ticket string) (lines []client.NewLine, err error) {
+	for i, arg := range slices.Concat(required, optional) {
+		line := client.NewLine{SKU: arg, Ticket: ticket, Optional: i >= len(required)}
+		at := strings.LastIndexByte(arg, '=')
+		if digits := arg[at+1:]; at >= 0 && digits != "" && strings.Trim(digits, "0123456789") == "" {
+			line.SKU = arg[:at]
+			line.Qty, err = strconv.ParseInt(digits, 10, 64)
+			if err != nil || line.Qty < 1 {
+				return nil, usagef("the quantity in %q must be at least 1, and fit into 63 bits", arg)
+			}
+		}
+		lines = append(lines, line)
+	}
+	return lines, nil
+}
+
+func (a *app) noteDropped(o client.Order) {
+	for _, line := range o.Dropped {
+		a.note("The optional line %s was refused: %s.", shellWord(line.SKU), line.Code)
+	}
 }
 
 func (a *app) explainUnknownOrder(r *remote, sku, key string) {
@@ -99,26 +151,43 @@ func (a *app) explainUnknownOrder(r *remote, sku, key string) {
 
 func (a *app) orderUpdateCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "update ID", Short: "Extend the deadline or lower the quantity of an unpaid order", Args: exactly("ID"),
-		Example: "  holdfast order update hmmk7m2q111 --qty 1",
+		Use: "update ID", Short: "Change the lines or extend the deadline of an unpaid order", Args: exactly("ID"),
+		Example: `  holdfast order update hmmk7m2q111 --qty 2
+  holdfast order update hmmk7m2q111 --revision 2 --line sneaker=2 --line cap`,
+		Long: `Change the lines or extend the deadline of an unpaid order. --line and --optional name all lines
+that the order has afterwards. If the change is refused, the order keeps its units.`,
 	}
 	var patch client.OrderPatch
 	f := cmd.Flags()
-	f.Int64Var(&patch.Qty, "qty", 0, "lower number of units")
+	f.Int64Var(&patch.Qty, "qty", 0, "new number of units, for an order with one line")
+	f.Int64Var(&patch.Revision, "revision", 1, "current revision of the order, which the change replaces")
+	required := f.StringArray("line", nil, "`SKU[=QTY]` that the order has afterwards; can be repeated")
+	optional := f.StringArray("optional", nil, "`SKU[=QTY]` like --line, but its refusal does not fail the change")
+	ticket := f.String("ticket", "", "queue ticket of the user, for a new line with a queue")
 	expires := f.String("expires-at", "", "later deadline, RFC 3339")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
+		var err error
+		patch.Lines, err = parseLines(*required, *optional, *ticket)
+		if err != nil {
+			return err
+		}
 		switch at, err := optionalTime("expires-at", *expires); {
 		case err != nil:
 			return err
 		case f.Changed("qty") && patch.Qty < 1:
 			return usagef("--qty must be at least 1")
+		case patch.Revision < 1:
+			return usagef("--revision must be at least 1")
+		case patch.Qty > 0 && patch.Lines != nil:
+			return usagef("--qty cannot be combined with --line or --optional; write SKU=QTY instead")
 		case at != nil:
 			patch.ExpiresAt = *at
-		case patch.Qty == 0:
-			return usagef("nothing to change: pass at least one flag")
+		case patch.Qty == 0 && patch.Lines == nil:
+			return usagef("nothing to change: pass --line, --qty or --expires-at")
 		}
 		o, err := c.UpdateOrder(ctx, args[0], patch)
 		a.adviseRetry(err, "")
+		a.noteDropped(o)
 		return a.printOrder(o, err)
 	})
 	return cmd
@@ -146,6 +215,7 @@ func (a *app) returnCommand(r *remote) *cobra.Command {
 	}
 	var units client.ReturnUnits
 	f := cmd.Flags()
+	f.StringVar(&units.SKU, "sku", "", "line to return (default: all lines)")
 	f.Int64Var(&units.Qty, "qty", 0, "number of units (default: all remaining)")
 	f.BoolVar(&units.Discard, "discard", false, "remove the units from stock instead of selling them again")
 	keyFlag := f.String("key", "", "idempotency key (default: generated)")
@@ -186,10 +256,14 @@ type outcomeJSON struct {
 	Order        *orderJSON `json:"order,omitempty"`
 }
 
+// orderTable has a row for each line.
 func orderTable(orders ...client.Order) table {
-	t := newTable("ID", "SKU", "USER", "QTY", "RETURNED", "STATE", "MODE", "PAYMENT", "CREATED", "EXPIRES", "INDEX")
+	t := newTable("ID", "SKU", "USER", "QTY", "RETURNED", "STATE", "MODE", "PAYMENT", "REVISION", "CREATED", "EXPIRES", "INDEX")
 	for _, o := range orders {
-		t.add(o.ID, o.SKU, o.User, o.Qty, o.ReturnedQty, o.State, o.Mode, o.PaymentID, &o.CreatedAt, o.ExpiresAt, o.AsOfIndex)
+		for _, line := range o.Lines {
+			t.add(o.ID, line.SKU, o.User, line.Qty, line.ReturnedQty, o.State, o.Mode, o.PaymentID, o.Revision,
+				&o.CreatedAt, o.ExpiresAt, o.AsOfIndex)
+		}
 	}
 	return t
 }
@@ -212,7 +286,11 @@ func (a *app) printOutcome(outcome client.Outcome, err error) error {
 		result.Order = new(newOrderJSON(o))
 	}
 	t := newTable("OUTCOME", "ID", "SKU", "USER", "FIRST STATE", "CURRENT STATE")
-	t.add(outcome.Outcome, o.ID, o.SKU, o.User, o.State, outcome.CurrentState)
+	var skus []string
+	for _, line := range o.Lines {
+		skus = append(skus, line.SKU)
+	}
+	t.add(outcome.Outcome, o.ID, strings.Join(skus, ","), o.User, o.State, outcome.CurrentState)
 	return a.print(result, t)
 }
 

@@ -21,23 +21,31 @@ func withPayment(r *remote, cmd *cobra.Command, run func(ctx context.Context, c 
 	return cmd
 }
 
+func revisionFlag(cmd *cobra.Command) *int64 {
+	return cmd.Flags().Int64("revision", 0, "revision of the order that the user was charged for (default: any)")
+}
+
 func (a *app) confirmCommand(r *remote) *cobra.Command {
-	return withPayment(r, &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "confirm ID", Short: "Record the payment of an order",
 		Example: "  holdfast order confirm hmmk7m2q111 --payment-id pay-1",
-	}, func(ctx context.Context, c *client.Client, id, payment string) error {
-		o, err := c.Confirm(ctx, id, payment)
+	}
+	revision := revisionFlag(cmd)
+	return withPayment(r, cmd, func(ctx context.Context, c *client.Client, id, payment string) error {
+		o, err := c.ConfirmForRevision(ctx, id, payment, *revision)
 		a.adviseRetry(err, "")
 		return a.printOrder(o, err)
 	})
 }
 
 func (a *app) payCommand(r *remote) *cobra.Command {
-	return withPayment(r, &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "pay ID", Short: "Report a payment, which buys the order or is due for a refund",
 		Example: "  holdfast order pay hmmk7m2q111 --payment-id pay-1",
-	}, func(ctx context.Context, c *client.Client, id, payment string) error {
-		p, err := c.ReportPayment(ctx, id, payment)
+	}
+	revision := revisionFlag(cmd)
+	return withPayment(r, cmd, func(ctx context.Context, c *client.Client, id, payment string) error {
+		p, err := c.ReportPaymentForRevision(ctx, id, payment, *revision)
 		a.adviseRetry(err, "")
 		if err != nil {
 			return err

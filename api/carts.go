@@ -1,0 +1,233 @@
+// This file has the routes' part of carts: it decodes lines, counts them for the limits, and passes
+// them to package cart, which adds them up and runs the two-phase commit.
+
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"holdfast/api/waitingroom"
+	"holdfast/cluster/cart"
+	"holdfast/stock"
+)
+
+// maxBatchPlacements bounds the calls of Core.Place that one batch runs at once.
+const maxBatchPlacements = 64
+
+var lineFields = []string{"sku", "qty", "ticket", "optional"}
+
+// scanLines reads the lines of a placement, and sets SKU to their coordinator.
+func (o *orderBody) scanLines(s *scanner) (p *problem) {
+	o.lines, p = scanLines(s)
+	if p != nil {
+		return p
+	}
+	o.SKU = (&cart.Placement{Lines: o.lines}).Coordinator()
+	if o.SKU == "" {
+		return invalid("lines", "must have a line that is not optional")
+	}
+	return nil
+}
+
+func scanLines(s *scanner) (lines []cart.Line, p *problem) {
+	p = s.array("lines", func() *problem {
+		if len(lines) == stock.MaxLines {
+			return invalid("lines", fmt.Sprintf("must have at most %d lines", stock.MaxLines))
+		}
+		line, p := scanLine(s)
+		if p != nil {
+			return p.within(fmt.Sprintf("lines[%d]", len(lines)))
+		}
+		lines = append(lines, line)
+		return nil
+	})
+	if p == nil && len(lines) == 0 {
+		p = invalid("lines", "must not be empty; to give up all units of an order, cancel it")
+	}
+	return lines, p
+}
+
+func scanLine(s *scanner) (line cart.Line, p *problem) {
+	line.Qty = 1
+	seen, p := s.object(lineFields, func(i int) (p *problem) {
+		switch name := lineFields[i]; name {
+		case "sku":
+			line.SKU, p = s.text(name)
+		case "qty":
+			qty := field{name: name, min: 1, max: math.MaxInt64}
+			line.Qty, p = qty.scanInt(s)
+		case "ticket":
+			line.Ticket, p = s.text(name)
+		case "optional":
+			line.Optional, p = s.boolean(name)
+		}
+		return p
+	})
+	switch {
+	case p != nil:
+		return line, p
+	case !seen.has(slices.Index(lineFields, "sku")):
+		return line, fieldProblem(missingField, "sku", "")
+	}
+	return line, invalidIf("sku", stock.CheckSKU(line.SKU))
+}
+
+func hasTicket(lines []cart.Line) bool {
+	return slices.ContainsFunc(lines, func(line cart.Line) bool { return line.Ticket != "" })
+}
+
+// hasTicket reports whether the body has a ticket, valid or not.
+func (o *orderBody) hasTicket() bool { return o.ticket != "" || hasTicket(o.lines) }
+
+// needsPlacement reports whether o needs Core.Place after verifyTicket. A ticket that is not for
+// the order's SKU may be for one of its pools, which only the SKU's leader can name.
+func (o *orderBody) needsPlacement() bool { return o.lines != nil || o.ticket != "" && o.Ticket == nil }
+
+// place executes an order that needsPlacement.
+func (s *Server) place(ctx context.Context, o *orderBody) stock.Outcome {
+	p := &cart.Placement{
+		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: o.lines, Verify: s.verify,
+	}
+	if o.lines == nil {
+		p.Lines, p.Single = []cart.Line{{SKU: o.SKU, Qty: o.Qty, Ticket: o.ticket}}, true
+	}
+	return s.cfg.Core.Place(ctx, p)
+}
+
+// placeAll is Core.DoAll for the admitted items of a batch, some of which need a placement.
+func (s *Server) placeAll(ctx context.Context, items []orderBody, admitted int) []stock.Outcome {
+	outcomes := make([]stock.Outcome, admitted)
+	var plain []stock.Request
+	var plainAt []int
+	var placements []func() error
+	for i := range items {
+		switch o, at := &items[i], len(plain)+len(placements); {
+		case o.rejection != nil:
+		case o.needsPlacement():
+			placements = append(placements, func() error {
+				outcomes[at] = s.place(ctx, o)
+				return nil
+			})
+		default:
+			plain, plainAt = append(plain, &o.Place), append(plainAt, at)
+		}
+	}
+	var calls errgroup.Group
+	calls.SetLimit(maxBatchPlacements)
+	calls.Go(func() error {
+		for i, out := range s.cfg.Core.DoAll(ctx, plain) {
+			outcomes[plainAt[i]] = out
+		}
+		return nil
+	})
+	for _, place := range placements {
+		calls.Go(place)
+	}
+	_ = calls.Wait() // No function returns an error.
+	return outcomes
+}
+
+// updateOrder sends a change of the lines to package cart. A new deadline alone is one command.
+func (req *request) updateOrder() *problem {
+	extend := &stock.Amend{Meta: req.commandMeta()}
+	var lines []cart.Line
+	var qty, revision *int64
+	if p := req.decode(requiredBody,
+		field{name: "expires_at", dst: &extend.ExpiresAt},
+		revisionField(&revision),
+		field{name: "lines", dst: &lines},
+		field{name: "qty", dst: &qty, min: 1, max: math.MaxInt64},
+	); p != nil {
+		return p
+	}
+	retry, p := req.isRetry()
+	switch {
+	case p != nil:
+		return p
+	case lines == nil && qty == nil:
+		return req.changeOrder(extend, &extend.Meta, &extend.Order)
+	case lines != nil && qty != nil:
+		return invalid("lines", "cannot be combined with qty; move it into a line")
+	case hasTicket(lines) && req.server.signer.Load() == nil:
+		return &problem{code: stock.NoLeader}
+	}
+	if p := req.addressOrder(extend, &extend.Meta, &extend.Order); p != nil {
+		return p
+	}
+	c := &cart.Change{
+		Meta: extend.Meta, Order: extend.Order, ExpiresAt: extend.ExpiresAt, Lines: lines, Verify: req.server.verify,
+		Revision: *cmp.Or(revision, new(int64(1))), Qty: *cmp.Or(qty, new(int64)),
+	}
+	c.Retry = retry
+	if l := req.server.limiter.Load(); l.restrictsOrders() {
+		if p := req.limitChange(l, c); p != nil {
+			return p
+		}
+	}
+	out := req.call(func(ctx context.Context) stock.Outcome { return req.server.cfg.Core.Change(ctx, c) })
+	return req.writeOrder(http.StatusOK, &out)
+}
+
+// limitChange counts each rising line as an order. A change that only gives units back, or that
+// repeats an accepted change, passes at every rate and degradation level.
+func (req *request) limitChange(l *limiter, c *cart.Change) *problem {
+	found := req.do(&stock.GetOrder{Order: c.Order, Caller: c.Caller})
+	req.timeout -= req.coreEnd.Sub(req.coreStart)
+	if p := outcomeProblem(&found, found.Order != nil); p != nil {
+		return p
+	}
+	order := found.Order
+	switch {
+	case !c.Admin && order.Caller != c.Caller:
+		return &problem{code: stock.OrderNotFound}
+	case order.State.Settled() || order.Link().Revision > c.Revision: // It can take no units.
+		return nil
+	}
+	held := slices.DeleteFunc(slices.Clone(order.Parts()), func(p stock.Part) bool { return p.Pool })
+	wanted := c.Lines
+	if c.Qty > 0 && len(held) > 0 {
+		wanted = []cart.Line{{SKU: held[0].SKU, Qty: c.Qty}}
+	}
+	if order.Link().Revision < c.Revision { // Another change may still lower any line.
+		held = nil
+	}
+	rising := risingLines(wanted, held)
+	if len(rising) == 0 {
+		return nil
+	}
+	return req.limitOrder(l, &orderBody{Place: stock.Place{Meta: c.Meta, SKU: rising[0].SKU, User: order.User}, lines: rising})
+}
+
+// risingLines returns one line for each SKU whose wanted lines add up to more than it holds.
+func risingLines(wanted []cart.Line, held []stock.Part) (rising []cart.Line) {
+	left := make(map[string]int64, len(wanted))
+	for _, part := range held {
+		left[part.SKU] = part.Qty
+	}
+	for _, line := range wanted {
+		if left[line.SKU] < 0 {
+			continue
+		}
+		left[line.SKU] -= line.Qty
+		if left[line.SKU] < 0 {
+			rising = append(rising, line)
+		}
+	}
+	return rising
+}
+
+// orderSender returns the sender of an order for the limits. Each SKU counts as one order.
+func (req *request) orderSender(o *orderBody) sender {
+	from := req.sender(waitingroom.Ordering, o.User)
+	if len(o.lines) > 1 {
+		from.moreLines = len(risingLines(o.lines, nil)) - 1
+	}
+	return from
+}
