@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -65,6 +66,19 @@ func TestCartsAreRestored(t *testing.T) {
 	waittest.Until(t, "the line is sold", func() bool { return do(&stock.GetSKU{SKU: "shoe"}).SKU.Sold == 3 })
 	drain(t, n)
 	checkRepairedRows(t, database, whole, partial)
+
+	var offline bytes.Buffer
+	if _, err := BackupOffline(ctx, &offline, []string{restoredCfg.DataDir}, false, "1"); err != nil {
+		t.Fatal(err)
+	}
+	_, again := restored(t, offline.Bytes())
+	var sold int64
+	for _, shard := range again.Contents.Shards {
+		sold += shard.Sold
+	}
+	if len(again.Cancelled) > 0 || sold != 4 {
+		t.Errorf("a second restore, from the node's disk, has %d units sold and cancels %+v", sold, again.Cancelled)
+	}
 }
 
 // sellWithoutVote sells an order whose participant is as it was before the order.

@@ -208,9 +208,11 @@ func (s *shop) describe(id stock.OrderID) string {
 			text += fmt.Sprintf(" %d/%d/%d", v.Held, v.Sold, v.SoldTotal)
 		}
 	}
-	for _, f := range s.ledger(skuA).Refunds() {
-		text += " refund " + f.Reason.String()
-	}
+	s.each(func(l *stock.Ledger) {
+		for _, f := range l.Refunds() {
+			text += " refund " + f.Reason.String()
+		}
+	})
 	return text
 }
 
@@ -261,6 +263,12 @@ var cartCuts = map[string]struct {
 		return m.returned, len(s.log)
 	}, "confirmed 0/2/2 0/0/0"},
 	"the participant's shard is lost": {func(_ *shop, m moments) (int, int) { return m.paid, shopShards }, "cancelled 0/0/0 refund cancelled"},
+	"the coordinator's shard is lost": {func(_ *shop, m moments) (int, int) { return shopShards, m.paid }, "gone 0/0/0"},
+	"an old sale of a lost coordinator": {func(s *shop, _ moments) (int, int) {
+		s.now += shopRetention
+		s.must(&stock.Expire{SKU: skuB})
+		return shopShards, len(s.log)
+	}, "gone 0/2/3"},
 	"an old sale on a lost shard": {func(s *shop, _ moments) (int, int) {
 		s.now += shopRetention
 		s.must(&stock.Expire{SKU: skuA})
@@ -268,7 +276,7 @@ var cartCuts = map[string]struct {
 	}, "confirmed 0/2/2"},
 }
 
-// The first two cases are the backups that the model of the protocol finds without R37.
+// The cases named "model" are the two failures that a model of the protocol has without R37.
 func TestRestoreCartsAtEachMoment(t *testing.T) {
 	t.Parallel()
 	for name, c := range cartCuts {
