@@ -196,3 +196,24 @@ func TestRowsOfRemovedAndAddedLines(t *testing.T) {
 		t.Errorf("removed %+v, added %+v at %d", removed.Link(), added.Link(), added.CreatedAt)
 	}
 }
+
+func TestPageOfLargeCartsEndsEarly(t *testing.T) {
+	t.Parallel()
+	units, lines := quantities{}, quantities{}
+	for i := range MaxLines {
+		sku := fmt.Sprintf("s%03d", i)
+		units[sku], lines[sku] = 4, 1
+	}
+	n := newEntryNode(t, units)
+	for i := range 4 {
+		n.run(n.placement("ann", fmt.Sprint("k", i), lines), "ann")
+	}
+	first := n.want(&ListOrders{SKU: "s000", User: "ann", Limit: 10}, OK).Page
+	rest := n.want(&ListOrders{SKU: "s000", User: "ann", Limit: 10, From: first.Next}, OK).Page
+	if len(first.Orders) != 3 || len(rest.Orders) != 1 || rest.Next != 0 {
+		t.Errorf("pages of %d and %d carts, want 3 and 1", len(first.Orders), len(rest.Orders))
+	}
+	if kept := n.ledger("s000").TakeDecided(); len(kept) != 1 {
+		t.Errorf("without TakeDecided, the ledger kept %d orders, want that of the last entry", len(kept))
+	}
+}
