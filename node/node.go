@@ -336,7 +336,7 @@ func (n *Node) startAPI() (err error) {
 	}
 	proxies, _ := api.ParseProxies(c.TrustedProxies) // validated by check
 	n.server, err = api.New(api.Config{
-		Core: core{n.carts, n.forwarder}, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready,
+		Core: core{n.carts, reads{n.forwarder}}, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready,
 		PublicAddr: n.publicAddr, CutOff: n.cutOff, Feed: n.reader, MaxFeedWaits: c.MaxFeedWaits, FeedAge: c.FeedAge,
 		Keys: n.keys, Certificate: n.certificate, Audit: n.audit,
 		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,
@@ -366,16 +366,11 @@ func (n *Node) startAPI() (err error) {
 // core implements api.Core. Commands pass the entry node of carts, and reads go to the forwarder.
 type core struct {
 	*cart.Entry
-	*forward.Forwarder
+	reads
 }
 
-// Do implements api.Core.
-func (c core) Do(ctx context.Context, r stock.Request) stock.Outcome { return c.Entry.Do(ctx, r) }
-
-// DoAll implements api.Core.
-func (c core) DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome {
-	return c.Entry.DoAll(ctx, rs)
-}
+// reads nests the forwarder one level deeper, so that core has the entry node's Do and DoAll.
+type reads struct{ *forward.Forwarder }
 
 // publicAddr returns a node's advertised public address, unless that is a wildcard.
 func (n *Node) publicAddr(id string) string {

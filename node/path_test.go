@@ -178,7 +178,9 @@ func traceOrder(t *testing.T, hot bool) [][]callStack {
 
 // belowSteps maps the packages that the page mentions below the steps to the words before their
 // names. They rarely allocate and are therefore often invisible to the tracer.
-var belowSteps = map[string]string{"monitor": "counts the outcome in", "feed": "copies its events to"}
+var belowSteps = map[string]string{
+	"monitor": "counts the outcome in", "feed": "copies its events to", "cluster/cart": "step 2 through",
+}
 
 // checkPath requires that the steps ran in the given order, and that they name every package that
 // the order passed through.
