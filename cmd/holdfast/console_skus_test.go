@@ -4,14 +4,17 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
 	"holdfast/api/access"
+	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
+	"holdfast/monitor/explain"
 )
 
 // wrongClock puts the browser's clock a day ahead.
@@ -59,6 +62,7 @@ func TestConsoleSKUs(t *testing.T) {
 		}
 	}
 	checkDelete(b, node, axe)
+	checkPools(b, node, axe)
 }
 
 func checkCreate(b *browser, axe string) {
@@ -137,4 +141,38 @@ func checkDelete(b *browser, node consoleNode, axe string) {
 	b.await("dialog .error", "The outcome is unknown")
 	b.submitUntilDone("shoe-29 is deleted")
 	b.await("main", "No name starts with")
+}
+
+// checkPools creates a seat, and follows its order from the pool's shortfall to the explanation.
+func checkPools(b *browser, node consoleNode, axe string) {
+	ctx := waittest.Context(b.t)
+	b.press("#create")
+	b.typeInto("[name=sku]", "seat")
+	b.typeInto("[name=stock]", "1")
+	b.typeInto("[name=pools]", "shoe-01, shoe-02")
+	b.submitUntilDone("with 1 unit available")
+	b.await("tbody .pools", "draws from shoe-01, shoe-02")
+	b.checkAccessible(axe, "SKUs with pools")
+
+	placed, err := node.client.PlaceOrder(ctx, "seat", client.NewOrder{SKU: "seat", User: "ada"})
+	b.must(err)
+	pool, err := node.client.SKU(ctx, "shoe-01")
+	b.must(err)
+	_, err = node.client.CountSKU(ctx, "shoe-01", client.Count{CountedAt: pool.CountedAt.Add(time.Millisecond)})
+	b.must(err)
+	b.until("both pools have the order's row", func() bool {
+		x, err := operator.Explain(ctx, node.client, explain.Query{Order: placed.ID})
+		return err == nil && len(x.Facts) == 3
+	})
+	b.open(node.url + "#skus/shoe-01")
+	b.await(".shortfall", "1 short")
+	b.press(".delete-sku")
+	b.press("#submit")
+	b.await("dialog .error", `a pool of "seat"`)
+	inBrowser(b, chromedp.KeyEvent(kb.Escape))
+	b.press(".shortfall")
+	b.await("dialog tbody a", placed.ID)
+	b.press("dialog tbody a")
+	b.await(".summary", "holds 1 unit of seat")
+	b.await(".timeline", "pool shoe-02")
 }
