@@ -221,7 +221,7 @@ func importEverySetting(t *testing.T, node importer, c *client.Client) {
 }
 
 // The seats sort before their pools, and one pool's name needs quotes inside the cell.
-func importPools(t *testing.T, node importer, _ *client.Client) {
+func importPools(t *testing.T, node importer, c *client.Client) {
 	node.run(t, cli.ExitOK, "", "create", "p-venue", "--stock=9")
 	node.run(t, cli.ExitOK, "", "create", `p-stalls, "left" `, "--stock=5")
 	node.run(t, cli.ExitOK, "", "create", "p-F12", "--stock=1", `--pools=p-venue,"p-stalls, ""left"" "`)
@@ -242,6 +242,22 @@ func importPools(t *testing.T, node importer, _ *client.Client) {
 	if _, errs := node.run(t, cli.ExitFailed, "", "delete", "q-venue"); !strings.Contains(errs, `a pool of "q-F12"`) {
 		t.Errorf("the deletion of a pool prints %s", errs)
 	}
+	checkShortfallOfPool(t, node, c)
+}
+
+func checkShortfallOfPool(t *testing.T, node importer, c *client.Client) {
+	ctx := waittest.Context(t)
+	placed, err := c.PlaceOrder(ctx, "seat", client.NewOrder{SKU: "p-F13", User: "ada"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.CountSKU(ctx, "p-venue", client.Count{CountedAt: time.Now().Add(time.Second)}); err != nil {
+		t.Fatal(err)
+	}
+	waittest.Until(t, "the shortfall to list the order, and not the pool's row", func() bool {
+		out, _ := node.run(t, cli.ExitOK, "", "shortfall", "p-venue")
+		return strings.Contains(out, placed.ID+" ")
+	})
 }
 
 // numberedSKUs returns a file with one row more than a batch or a page can hold.

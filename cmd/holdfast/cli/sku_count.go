@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -78,6 +79,15 @@ type shortfallJSON struct {
 	Orders    []orderJSON `json:"orders"`
 }
 
+// toCancel gives the rows of carts the ID of their order, because a row cannot be cancelled alone.
+func toCancel(rows []client.Order) (orders []client.Order) {
+	for _, o := range rows {
+		o.ID = cmp.Or(o.CartID, o.ID)
+		orders = append(orders, o)
+	}
+	return orders
+}
+
 func (a *app) shortfallCommand(r *remote) *cobra.Command {
 	return &cobra.Command{
 		Use: "shortfall SKU", Short: "Show what a low count did not cover, and the newest held orders",
@@ -96,7 +106,7 @@ shortfall, run 'holdfast sku list --shortfall'.`,
 			tables := []table{newTable("SHORTFALL")}
 			tables[0].add(s.Shortfall)
 			if len(s.Orders) > 0 {
-				tables = append(tables, orderTable(s.Orders...))
+				tables = append(tables, orderTable(toCancel(s.Orders)...))
 			}
 			return a.print(result, tables...)
 		}),
