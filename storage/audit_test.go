@@ -2,8 +2,10 @@ package storage
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -119,6 +121,44 @@ func TestAuditNeedsTheFile(t *testing.T) {
 	if _, err := ReadTotals(t.Context(), path); err == nil {
 		t.Error("an empty file was read")
 	}
+}
+
+// Shards flush independently, so the guide's query must wait for the last row of a cart.
+func TestDocumentedQueryShipsOnlyWholeCarts(t *testing.T) {
+	t.Parallel()
+	guide, err := os.ReadFile("../docs/storage.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	query := string(regexp.MustCompile(`select [^;]* as units from orders[^;]*`).Find(guide))
+	overSinks(t, func(t *testing.T, sink string) {
+		m := newModel(21, 1)
+		m.index++
+		for range 3 {
+			m.place(m.skus[0])
+		}
+		id := m.orders[0].ID
+		for i, o := range m.orders { // a coordinator without units, a line and its pool
+			o.State, o.Qty = stock.StateHeld, int64(min(i, 1))
+			o.Cart = &stock.Cart{Link: stock.Link{Cart: id, Rows: 3, Pool: i == 2, Revision: 2}}
+		}
+		for _, step := range []struct {
+			confirmed []*stock.Order
+			want      []string
+		}{
+			{m.orders[:2], nil},
+			{m.orders[2:], []string{fmt.Sprint([]any{id, m.skus[0].SKU, 1})}},
+		} {
+			m.index++
+			for _, o := range step.confirmed {
+				o.State, o.Version = stock.StateConfirmed, m.index
+			}
+			mustClose(t, mustOpen(t, config(sink, m)))
+			if got := dump(t, sink, "", query); !slices.Equal(got, step.want) {
+				t.Errorf("got %q, want %q", got, step.want)
+			}
+		}
+	})
 }
 
 // The schema is a public interface.

@@ -221,11 +221,11 @@ func (m *model) place(s *stock.SKU) {
 	if number%3 > 0 {
 		o.Caller = fmt.Sprintf("shop-%d", number%3)
 	}
-	switch number % 5 {
-	case 2: // a coordinator whose line was removed
+	switch number % 10 {
+	case 5: // a coordinator whose line was removed
 		o.Qty, o.Cart = 0, &stock.Cart{Link: stock.Link{Cart: o.ID, Rows: 3, Revision: 2}}
-	case 3, 4: // participants, which have no key
-		o.Key, o.Cart = "", &stock.Cart{Link: stock.Link{Cart: stock.OrderID{Counter: number / 5}, Rows: 3, Pool: number%5 == 4, Revision: 2}}
+	case 6, 7: // participants, which have no key
+		o.Key, o.Cart = "", &stock.Cart{Link: stock.Link{Cart: stock.OrderID{Counter: 1 + number/10}, Rows: 3, Pool: number%10 == 7, Revision: 2}}
 	}
 	switch s.Mode {
 	case stock.ModeOnOrder:
