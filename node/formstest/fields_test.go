@@ -24,6 +24,8 @@ func filled[T any]() *T {
 func fill(v reflect.Value, last *int) {
 	*last++
 	switch {
+	case v.Kind() == reflect.Slice, v.Type() == reflect.TypeFor[*stock.Cart]():
+		// The value stays a single order. TestCartRowsAndEvents follows carts through their forms.
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
 			fill(v.Field(i), last)

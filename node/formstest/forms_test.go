@@ -7,6 +7,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -45,7 +46,7 @@ func testRequest(t *testing.T) {
 	sent.Ticket = ""      // only a signed ticket passes; TestGroupedOrdersKeepAllFields covers it
 	sent.Priority = false // a header, which prevents grouping
 	for _, e := range placeAloneAndGrouped(t, sent, filled[stock.Order]()) {
-		want := fieldsOf(sent).without("Ticket", "Priority")
+		want := fieldsOf(sent).without("Ticket", "Priority", "Lines")
 		mustKeep(t, "stock.Place from "+e.path, want, fieldsOf(&e.command))
 		got := fieldsOf(&e.command).without("Ticket").without(fieldsOf(&stock.Meta{}).names()...)
 		mustSet(t, "a request to "+e.path, got)
@@ -146,6 +147,7 @@ func testHash(t *testing.T) {
 
 func testForwardedOutcome(t *testing.T) {
 	sent := stock.Outcome{Code: stock.OK, Order: filled[stock.Order]()}
+	sent.Order.Cart = &stock.Cart{Link: *filled[stock.Link]()}
 	encoder := stock.NewEncoder(nil)
 	encoder.Outcome(&sent)
 	must(t, encoder.End())
@@ -165,11 +167,12 @@ func testResponse(t *testing.T) {
 		for _, e := range placeAloneAndGrouped(t, &client.NewOrder{SKU: "shoe", User: "ann"}, o) {
 			want := fieldsOf(o).renamed("Version", "AsOfIndex")
 			want.without("Caller", "Key") // the caller has sent them
+			want.without("Cart")          // a single order has none
 			// Only SQL has the time of each state.
 			want.without("ConfirmedAt", "CancelledAt", "ExpiredAt", "ReturnedAt")
 			mustKeep(t, "client.Order from "+e.path, want, fieldsOf(&e.result))
 			if o == paid {
-				mustSet(t, "the response of "+e.path, fieldsOf(&e.result))
+				mustSet(t, "the response of "+e.path, fieldsOf(&e.result).without("CartID", "Dropped"))
 			}
 		}
 	}
@@ -177,6 +180,7 @@ func testResponse(t *testing.T) {
 
 func testSQL(t *testing.T) {
 	o := filled[stock.Order]()
+	o.Cart = &stock.Cart{Link: *filled[stock.Link]()}
 	path := filepath.Join(t.TempDir(), "orders.db")
 	flusher, err := storage.Open(storage.Config{
 		Path: path, ClusterID: "cluster", Term: func(uint32) uint64 { return 1 },
@@ -185,7 +189,10 @@ func testSQL(t *testing.T) {
 	must(t, err)
 	must(t, flusher.Close(waittest.Context(t)))
 	want := fieldsOf(o).renamed("User", "user_id").renamed("Key", "idempotency_key").renamed("Caller", "owner").
-		without("UpdatedAt") // each state has its own time instead
+		without("UpdatedAt"). // each state has its own time instead
+		without("Cart")       // the lines are other rows
+	maps.Copy(want, fieldsOf(&o.Cart.Link).renamed("Cart", "cart_id").renamed("Rows", "cart_rows"))
+	want["Pool"] = "1"
 	mustKeep(t, "the table orders", want, selectOrder(t, path))
 }
 
@@ -257,7 +264,11 @@ func endOrdersInEveryWay(t *testing.T) *stock.Book {
 	s.apply(&stock.Confirm{Meta: meta("confirm"), Order: returned, PaymentID: "payment"})
 	s.apply(&stock.Return{Meta: meta("return"), Order: returned})
 	s.apply(&stock.Cancel{Meta: meta("cancel"), Order: place("cancelled")})
-	place("expired")
+	lowered := place("expired")
+	line := stock.Part{Address: stock.Address{SKU: c.SKU, Number: lowered.SKU}, Qty: 1}
+	s.apply(&stock.BeginChange{
+		Meta: meta("change"), Order: lowered, Revision: 1, Plan: stock.Plan{Contents: stock.Contents{Parts: []stock.Part{line}}},
+	})
 	s.now = s.now.Add(c.HoldTTLMS)
 	s.apply(&stock.Expire{SKU: c.SKU})
 	return s.book
