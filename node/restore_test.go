@@ -21,8 +21,8 @@ import (
 	"holdfast/storage"
 )
 
-// sale places orders in the background.
-type sale struct {
+// steadySale places orders in the background.
+type steadySale struct {
 	t     *testing.T
 	skus  []string
 	stop  chan struct{}
@@ -34,9 +34,9 @@ type sale struct {
 
 const saleStock = 1_000_000
 
-func openSale(t *testing.T, nodes ...*Node) *sale {
+func openSale(t *testing.T, nodes ...*Node) *steadySale {
 	t.Helper()
-	s := &sale{t: t, stop: make(chan struct{}), orders: make(map[string]string)}
+	s := &steadySale{t: t, stop: make(chan struct{}), orders: make(map[string]string)}
 	for i := range 8 {
 		s.skus = append(s.skus, fmt.Sprint("sku-", i))
 		if _, err := nodes[0].client(t).CreateSKU(t.Context(), client.SKUSpec{SKU: s.skus[i], Stock: saleStock}); err != nil {
@@ -50,7 +50,7 @@ func openSale(t *testing.T, nodes ...*Node) *sale {
 	return s
 }
 
-func (s *sale) buy(c *client.Client, buyer int) {
+func (s *steadySale) buy(c *client.Client, buyer int) {
 	for i := 0; ; i++ {
 		select {
 		case <-s.stop:
@@ -73,7 +73,7 @@ func placeByKey(c *client.Client, key string) (client.Order, error) {
 	return o.Order, err
 }
 
-func (s *sale) acknowledged() map[string]string {
+func (s *steadySale) acknowledged() map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := make(map[string]string, len(s.orders))
@@ -83,11 +83,11 @@ func (s *sale) acknowledged() map[string]string {
 	return all
 }
 
-func (s *sale) waitFor(orders int) {
+func (s *steadySale) waitFor(orders int) {
 	waittest.Until(s.t, fmt.Sprint(orders, " orders"), func() bool { return len(s.acknowledged()) >= orders })
 }
 
-func (s *sale) end() map[string]string {
+func (s *steadySale) end() map[string]string {
 	close(s.stop)
 	s.crowd.Wait()
 	return s.acknowledged()
