@@ -1,5 +1,5 @@
-// This file has the routes' part of carts: it decodes lines, counts them for the limits, and passes
-// them to package cart, which adds them up and runs the two-phase commit.
+// This file decodes the lines of carts, counts them for the limits, and passes them to package
+// cart, which adds them up and runs the two-phase commit.
 
 package api
 

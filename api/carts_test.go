@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -223,6 +224,29 @@ func TestBatchWithForeignTicketsKeepsItsOrder(t *testing.T) {
 	if err := json.Unmarshal([]byte(a.body), &got); err != nil || fmt.Sprint(got.Results) != "[{409} {201} {400} {404} {422}]" {
 		t.Errorf("%v: %s", err, a.body)
 	}
+}
+
+func TestBatchBoundsItsPlacements(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixture(t)
+		var started atomic.Int64
+		release := make(chan struct{})
+		s.core.Before = func(context.Context, stock.Request) stock.Outcome {
+			started.Add(1)
+			<-release
+			return stock.Outcome{Code: stock.SoldOut}
+		}
+		go func() {
+			synctest.Wait()
+			if n := started.Load(); n != maxBatchPlacements {
+				t.Errorf("%d orders run at once, want %d", n, maxBatchPlacements)
+			}
+			close(release)
+		}()
+		const item = `{"key":"k","sku":"seat","user":"u","ticket":"t"}`
+		s.want(s.public(postBatch, `{"orders":[`+strings.Repeat(item+",", 2*maxBatchPlacements)+item+`]}`), 200, "")
+	})
 }
 
 func TestEachRisingLineCountsForTheLimits(t *testing.T) {

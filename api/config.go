@@ -29,7 +29,7 @@ var (
 	ErrAddress     = errors.New("api: malformed address")
 )
 
-// Core executes requests. A node uses *forward.Forwarder; tests use *apitest.Core.
+// Core executes requests. A node uses *cart.Entry and *forward.Forwarder; tests use *apitest.Core.
 type Core interface {
 	// Do executes one command or query. If ctx ends first, the outcome is DeadlineExceeded when
 	// nothing entered the log, and OutcomeUnknown otherwise. Do sets Meta.Deadline, after which no

@@ -368,6 +368,7 @@ func runScenario(t *testing.T) (all []exchange) {
 	s.sku("cap", `{"stock":1}`)
 	const cart = `{"user":"joe","lines":[{"sku":"cap"},{"sku":"sneaker"},{"sku":"socks","optional":true}]}`
 	do(postOrder, cart, "Idempotency-Key: cart")
+	do("GET /v1/explain?sku=sneaker&key=cart", "")
 	s.core.Before = fixedOutcome(everyRefusedLine())
 	do(postOrder, `{"sku":"cap","user":"joe"}`, "Idempotency-Key: refused")
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SKUNotFound})

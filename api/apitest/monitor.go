@@ -123,5 +123,9 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) *explain.Explanati
 		Refusals: []explain.Fact{{At: at(31), Type: explain.Refused, Node: "n1", Code: "sold_out_pending", Count: 9, FirstAt: new(at(22))}},
 		Shortage: []explain.Fact{{At: at(21), Type: "stock.depleted", SKU: "sneaker"}},
 	}
+	if q.Key == "cart" {
+		held := &e.Events[0]
+		held.CartID, held.CartRows, held.Pool, held.Revision = order, 2, true, 1
+	}
 	return e.Explain(at(40).Time)
 }
