@@ -390,11 +390,11 @@ func (c *BeginChange) fields(codec *Codec) {
 
 func (c *BeginChange) apply(l *Ledger) Outcome {
 	counter, r := c.Order.Counter, l.order(c.Order)
-	if r.pending() && r.expires <= l.now && !l.broken && !c.late(l.now) {
+	k := l.cartOf(&r)
+	if r.pending() && r.expires <= l.now && !l.broken && !c.late(l.now) && k.change != xxhash.Sum64String(c.Key) {
 		l.expireOrder(counter)
 		r = l.find(counter)
 	}
-	k := l.cartOf(&r)
 	if out := c.answer(l, &r, k); out.Code != 0 {
 		return out
 	}

@@ -68,11 +68,10 @@ func (l *Ledger) cartInProgress(id OrderID) (row, *cart) {
 // prepared units.
 func (l *Ledger) commit(counter uint64, r *row, k *cart) Outcome {
 	id, t := l.idOf(counter, r), k.open
-	own, event := t.part(l.address()), EventChanged
+	own, placing := t.part(l.address()), r.state == statePlacing
 	l.takeRecord(id)
 	l.edit(counter, r)
-	if r.state == statePlacing {
-		event = EventHeld
+	if placing {
 		l.startHold(r, k, own.Qty)
 	} else {
 		l.changeHold(r, k, own.Qty)
@@ -87,7 +86,11 @@ func (l *Ledger) commit(counter uint64, r *row, k *cart) Outcome {
 	l.addDecision(counter, r, k)
 	l.save(counter, r)
 	l.due.push(deadlineEntry{r.expires, counter})
-	l.recordOrder(event, counter, r, orderChange{qty: r.qty, first: event == EventHeld})
+	if placing {
+		l.recordOrder(EventHeld, counter, r, orderChange{qty: r.qty, first: true})
+	} else {
+		l.recordFreed(EventChanged, counter, r, r.qty)
+	}
 	return Outcome{Code: OK, Order: l.view(counter, r)}
 }
 

@@ -171,6 +171,7 @@ func (l *Ledger) remembers(key outcomeKey, now Time) bool {
 // known, only the log can tell whether the successor gets the order, so nothing is reserved.
 func (a *Admission) admitAfterDeletion(l *Ledger, clock Time, c *Place) (Action, Outcome) {
 	if out, known := l.replayOrder(c); known {
+		l.addDecisionTo(&out)
 		return Reply, out
 	}
 	if out, until := l.outcomes.lookup(refusalKey(&c.Meta)); c.coveredBy(until, clock) {

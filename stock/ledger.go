@@ -30,8 +30,6 @@ type Ledger struct {
 	// now and index belong to the last command; version is the index of the last change.
 	now            Time
 	index, version uint64
-	// Invariant: waiting is the number of open and held orders.
-	waiting int64
 
 	// tables is noTables while the ledger is idle.
 	*tables
@@ -85,6 +83,8 @@ type tables struct {
 	callers []string
 	records records
 
+	// Invariant: waiting is the number of open and held orders.
+	waiting     int64
 	adjustsHash chain
 	// maybeSold is the highest counter of an order that may have been sold and is not in memory.
 	maybeSold uint64
