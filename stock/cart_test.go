@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"testing"
 )
@@ -143,6 +144,61 @@ func TestCartFromPlacementToReturn(t *testing.T) {
 		t.Fatalf("after the return of all lines: %+v", out.Order)
 	}
 	n.wantBalances("5/0/0", "3/0/0", "1/0/0")
+}
+
+// The voters of aborted changes stay in the order until their shards acknowledge.
+func TestChangeIsRefusedAtMaxParticipants(t *testing.T) {
+	t.Parallel()
+	stock := quantities{"shoe": 1}
+	for i := range MaxParticipants + 1 {
+		stock[fmt.Sprint("seat", i)] = 1
+	}
+	n := newEntryNode(t, stock)
+	id := n.want(order("shoe", "ann", "k", 1), OK).Order.ID
+	var decision *Decision
+	for i := range MaxParticipants {
+		transaction := n.want(n.change(id, 1, quantities{fmt.Sprint("seat", i): 1}), OK).Transaction
+		decision = n.want(transaction.Decide(false), Aborted).Decision
+	}
+	last := n.change(id, 1, quantities{fmt.Sprint("seat", MaxParticipants): 1})
+	if bound := n.want(last, Overloaded).Detail.Bound; bound != BoundParticipants || len(decision.To) != MaxParticipants {
+		t.Fatalf("bound %q with %d participants", bound, len(decision.To))
+	}
+	restored(t, n.book)
+	n.want(decision.Done(), OK)
+	if out := n.run(last, "ann"); out.Code != OK {
+		t.Errorf("after the acknowledgement: %v", out.Code)
+	}
+}
+
+// BenchmarkCartMemory compares a sold line of a three-line cart with a sold single order.
+func BenchmarkCartMemory(b *testing.B) {
+	const orders = 50_000
+	lines := quantities{"baseball-cap-red": 1, "sneaker-42-white": 1, "tennis-socks-42": 1}
+	sell := func(place func(n *entryNode, user, key string) Command) float64 {
+		n := newEntryNode(b, quantities{"baseball-cap-red": orders, "sneaker-42-white": orders, "tennis-socks-42": orders})
+		n.book.SetJournalLimit(changeChunkSize)
+		before := heap()
+		for i := range orders {
+			n.now = 1_700_000_000_000 + Time(i)
+			user := fmt.Sprintf("user-%08d", i)
+			id := n.run(place(n, user, fmt.Sprintf("key-%08d", i)), user).Order.ID
+			n.run(&Confirm{Order: id, PaymentID: fmt.Sprintf("pay-%08d", i)}, user)
+		}
+		taken := heap() - before
+		runtime.KeepAlive(n)
+		return float64(taken) / orders
+	}
+	for b.Loop() {
+		single := sell(func(_ *entryNode, user, key string) Command { return order("sneaker-42-white", user, key, 1) })
+		line := sell(func(n *entryNode, user, key string) Command { return n.placement(user, key, lines) }) / float64(len(lines))
+		b.ReportMetric(single, "B/order")
+		b.ReportMetric(line, "B/line")
+		b.ReportMetric(line/single, "ratio")
+		if line > 3*single {
+			b.Errorf("a sold line takes %.0f bytes, more than 3 times the %.0f of a single order", line, single)
+		}
+	}
 }
 
 func TestChangeByRevision(t *testing.T) {

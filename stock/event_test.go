@@ -171,7 +171,8 @@ func (c *consumer) compare(l *stock.Ledger) error {
 // Each event follows from the previous event, and together they lead to the ledger's state.
 func TestFeedEventsRebuildTheState(t *testing.T) {
 	t.Parallel()
-	seen := make(map[stock.EventType]bool)
+	// TestCarts checks the events of prepared units.
+	seen := map[stock.EventType]bool{stock.EventReleased: true}
 	for seed := range uint64(300) {
 		c := consumer{
 			skus: map[uint32]*stock.SKU{}, orders: map[stock.OrderID]*stock.Order{},
@@ -283,6 +284,9 @@ func TestFeedEventsKeepTheirFormat(t *testing.T) {
 		e.Epoch, e.Issuer, e.Index, e.Number, e.Seq, e.Time, e.SKU = 2, 2, 7, 1, uint32(i), 100, "hat"
 		if e.Type.Has(stock.FieldOrder) {
 			e.Order, e.User, e.ClientRef, e.Qty, e.ExpiresAt = id, "ada", "r", 1, 120
+		}
+		if stock.EventTypesOf("order").Has(e.Type) {
+			e.Link = stock.Link{Rows: 1, Revision: 1}
 		}
 	}
 	const golden = "b200000001000000010201020368617414000d010100000000000b93a36861740194011400011b000e010100000000076d61785f717479" +

@@ -41,7 +41,8 @@ func fill(v reflect.Value, last *int64) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if v.Type().Field(i).Name != "Refused" { // Only the entry node has this list.
+			// These two fields never leave their node.
+			if name := v.Type().Field(i).Name; name != "Refused" && name != "Resent" {
 				fill(v.Field(i), last)
 			}
 		}

@@ -89,8 +89,17 @@ func checkClone(t *testing.T, r stock.Request) {
 	}
 }
 
-// orderField returns the first field that names an order.
+// betweenNodes reports whether a request is one of steps 3 to 6 of a cart, or its repair. No client
+// can send these, so they address a ledger without an ownership check.
+func betweenNodes(r stock.Request) bool {
+	return r.Kind() == stock.KindPrepare || r.Kind() == stock.KindRepair || stock.TraitsOf(r).Class == stock.Completion
+}
+
+// orderField returns the first field in which a client names an order.
 func orderField(r stock.Request) (stock.OrderID, bool) {
+	if betweenNodes(r) {
+		return stock.OrderID{}, false
+	}
 	for _, field := range reflect.ValueOf(r).Elem().Fields() {
 		if id, ok := field.Interface().(stock.OrderID); ok {
 			return id, true
@@ -101,10 +110,10 @@ func orderField(r stock.Request) (stock.OrderID, bool) {
 
 func checkTarget(t *testing.T, r stock.Request) {
 	target, traits := r.Target(), stock.TraitsOf(r)
-	if id, ok := orderField(r); ok != target.IsOrder() || id != target.Order {
+	if id, ok := orderField(r); ok != target.IsOrder() || ok && id != target.Order || target.IsLedger() != betweenNodes(r) {
 		t.Errorf("ownership: Target must return the order in %+v, or nothing checks its owner", r)
 	}
-	if traits.ForShard() != (!target.IsSKU() && !target.IsOrder()) {
+	if traits.ForShard() != (!target.IsSKU() && !target.IsOrder() && !target.IsLedger()) {
 		t.Errorf("the target %+v does not match the row's function", target)
 	}
 	if c, ok := r.(stock.Command); ok && traits.Class != stock.Leader && c.Head() == nil {
@@ -154,11 +163,15 @@ func (o *observation) check(t *testing.T, c stock.Command) {
 
 func observeCommands() observations {
 	all := observations{}
-	for seed := range uint64(200) {
-		steps := stocktest.RandomQueues(seed, 90)
-		if seed%4 == 3 {
-			steps = stocktest.RandomDeletions(seed, 90)
+	for seed := range uint64(220) {
+		random, n := stocktest.RandomQueues, 90
+		switch {
+		case seed >= 200:
+			random, n = stocktest.RandomCarts, 250
+		case seed%4 == 3:
+			random = stocktest.RandomDeletions
 		}
+		steps := random(seed, n)
 		book, oracle := stock.NewBook(), stocktest.NewOracle()
 		for _, s := range steps {
 			o := all.of(s.Command.Kind())
@@ -234,7 +247,8 @@ func (all observations) delayCopies(steps []stocktest.Step) {
 		if m != nil {
 			m.Key, m.Deadline, m.Retry = strconv.Itoa(i), at.Now+timeoutMS, true
 		}
-		code := book.Apply(at, c).Code
+		out := book.Apply(at, c)
+		code := out.Code
 		book.TakeEvents()
 		copies = slices.DeleteFunc(copies, func(d delayed) bool { return d.Head().Deadline <= at.Now })
 		for _, d := range copies {
@@ -248,11 +262,18 @@ func (all observations) delayCopies(steps []stocktest.Step) {
 			}
 		}
 		missing := code == stock.OrderNotFound || c.Target().IsSKU() && book.Owner(c).Number == 0
-		if m != nil && !missing {
+		if m != nil && !missing && !undecided(c, out) {
 			m.Retry = false
 			copies = append(copies, delayed{c, code.Executed()})
 		}
 	}
+}
+
+// undecided reports whether an outcome goes only to a node, which continues the request. R4 does
+// not apply to a vote against a commit, because a Resolve undoes a late yes; TestCarts checks that.
+func undecided(c stock.Command, out stock.Outcome) bool {
+	internal := out.Code == stock.Busy || out.Code == stock.HasPools || out.Code == stock.Outdated
+	return internal || out.Transaction != nil || c.Kind() == stock.KindPrepare && out.Code != stock.OK
 }
 
 func TestEveryCodeHasARow(t *testing.T) {

@@ -174,6 +174,14 @@ func joinsAgain(act behavior) behavior {
 	}
 }
 
+// lower changes the user's order to one unit.
+func (x *line) lower(u *lineUser) {
+	c := &stock.BeginChange{Meta: x.meta(), Order: u.held.ID, Revision: 1}
+	c.Plan.Parts = u.held.Parts()
+	c.Plan.Parts[0].Qty = 1
+	x.must(x.now, c)
+}
+
 // The ways in which a user who holds two units can make one or two available.
 var comebacks = map[string]struct {
 	paid  bool
@@ -183,7 +191,7 @@ var comebacks = map[string]struct {
 	"cancelled": {false, 2, func(x *line, u *lineUser) { x.must(x.now, &stock.Cancel{Order: u.held.ID}) }},
 	"expired":   {false, 2, func(*line, *lineUser) {}},
 	"lowered": {false, 1, func(x *line, u *lineUser) {
-		x.must(x.now, &stock.Amend{Order: u.held.ID, Qty: 1})
+		x.lower(u)
 		x.pay(u)
 	}},
 	"returned": {true, 1, func(x *line, u *lineUser) {
@@ -366,7 +374,7 @@ func TestScriptsDoNotOvertakeActiveUsersOfASoldOutSKU(t *testing.T) {
 var abuses = map[string]func(*line, *lineUser){
 	"cancel":     func(x *line, u *lineUser) { x.must(x.now, &stock.Cancel{Order: u.held.ID}) },
 	"let expire": func(*line, *lineUser) {},
-	"lower":      func(x *line, u *lineUser) { x.must(x.now, &stock.Amend{Order: u.held.ID, Qty: 1}) },
+	"lower":      (*line).lower,
 	"pay and return": func(x *line, u *lineUser) {
 		x.pay(u)
 		x.must(x.now, &stock.Return{Meta: x.meta(), Order: u.held.ID, Restock: true})

@@ -22,7 +22,9 @@ func change(t *testing.T, v reflect.Value) {
 	case reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		v.SetUint(v.Uint() + 1)
 	case reflect.Slice:
-		v.Set(reflect.ValueOf([]string{"x"}))
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
 	default:
 		t.Fatalf("a field of kind %v", v.Kind())
 	}
@@ -84,6 +86,7 @@ func TestCompareNoticesEveryField(t *testing.T) {
 	for _, wrong := range []func(*stock.Outcome){
 		func(o *stock.Outcome) { o.Code = stock.SoldOut }, func(o *stock.Outcome) { o.Replayed = true },
 		func(o *stock.Outcome) { o.Order = nil }, func(o *stock.Outcome) { o.SKU = nil }, func(o *stock.Outcome) { o.Detail = nil },
+		func(o *stock.Outcome) { o.Transaction = new(stock.Transaction) }, func(o *stock.Outcome) { o.Decision = new(stock.Decision) },
 	} {
 		other := full()
 		wrong(&other)

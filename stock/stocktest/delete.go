@@ -1,6 +1,7 @@
 package stocktest
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -20,13 +21,15 @@ func (o *Oracle) owner(name string, request stock.Request) (*sku, stock.Outcome)
 }
 
 func (s *sku) hasKeyOf(request stock.Request, now stock.Time) bool {
-	refused := func(c stock.Command) bool { return now < s.refused[retryKey{c.Kind(), scopeOf(c.Head())}].until }
+	refused := func(c stock.Command) bool { return now < s.refused[retryKeyOf(c)].until }
 	switch c := request.(type) {
 	case *stock.GetOutcome:
 		return s.byKey(scope{c.Caller, c.Key}) != nil
 	case *stock.Fence:
 		return s.byKey(scopeOf(&c.Meta)) != nil
 	case *stock.Place:
+		return s.byKey(scopeOf(&c.Meta)) != nil || refused(c)
+	case *stock.BeginPlace:
 		return s.byKey(scopeOf(&c.Meta)) != nil || refused(c)
 	case *stock.Adjust:
 		same := func(a adjustment) bool { return scopeOf(&a.command.Meta) == scopeOf(&c.Meta) }
@@ -63,7 +66,7 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *stock.Delete) stock.Outcom
 		switch {
 		case s.row.Broken:
 			return refuse(stock.Frozen)
-		case s.waiting() > 0:
+		case s.waiting() > 0, s.votes() > 0, slices.ContainsFunc(s.rows, (*row).inProgress):
 			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "unpaid_orders"})
 		case s.hadOrders && !s.row.Frozen && !ended:
 			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "selling"})
@@ -118,6 +121,7 @@ func (g *generator) deletionCommand() stock.Command {
 		return &stock.Create{Meta: g.nodeMeta(), Spec: g.spec(name)}
 	case s.deleted() && len(s.rows) > 0:
 		o := oneOf(g, s.rows...).first
+		o.Key = cmp.Or(o.Key, "k0") // A participant's row has no key.
 		m := stock.Meta{Caller: o.Caller, Key: o.Key, Deadline: g.deadline(), Retry: true}
 		return &stock.Place{Meta: m, SKU: name, User: o.User, Qty: max(o.Qty, 1), ClientRef: o.ClientRef}
 	case s.deleted():

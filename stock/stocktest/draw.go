@@ -43,6 +43,9 @@ func (g *generator) settings() stock.Settings {
 		ExpiryBatch:   oneOf[int64](g, 1024, 1024, 1, 2),
 		EvictBatch:    oneOf[int64](g, 16384, 16384, 1, 2),
 	}
+	if g.carts {
+		s.RetentionMS, s.MaxOpenOrders = oneOf(g, s.RetentionMS, 6000), oneOf(g, s.MaxOpenOrders, 1000)
+	}
 	s.SoldRetentionMS = 1 // sold orders leave memory with the others
 	if g.payments {
 		s.SoldRetentionMS = oneOf[int64](g, 100, 1, 300, 0)
@@ -123,7 +126,7 @@ func (g *generator) orders(match func(*stock.Order) bool) []stock.OrderID {
 	var ids []stock.OrderID
 	for _, s := range g.oracle.skus {
 		for _, r := range s.rows {
-			if !r.fence && match(&r.order) {
+			if r.isOrder() && match(&r.order) {
 				ids = append(ids, r.order.ID)
 			}
 		}
@@ -293,6 +296,10 @@ func (g *generator) spec(name string) stock.Spec {
 	}
 	if g.queues {
 		g.addQueue(&spec)
+	}
+	if g.carts {
+		g.suitCarts(&spec)
+		return spec
 	}
 	if g.roll(6) == 5 {
 		spec.Stock = stock.MaxStock - int64(g.roll(2))

@@ -7,6 +7,9 @@ import (
 	"holdfast/stock"
 )
 
+// erasedPrefix starts the alias of an erased user.
+const erasedPrefix = "\x00erased "
+
 // erase empties a name in every SKU of the shard. Only an executed erasure is remembered.
 func (o *Oracle) erase(at stock.Position, c *stock.EraseUser) stock.Outcome {
 	if seen, ok := o.done[scopeOf(&c.Meta)]; ok && at.Now < seen.until {
@@ -22,7 +25,7 @@ func (o *Oracle) erase(at stock.Position, c *stock.EraseUser) stock.Outcome {
 	}
 	o.erased++
 	for _, s := range o.skus {
-		s.erase(c.User, "\x00erased "+strconv.Itoa(o.erased))
+		s.erase(c.User, erasedPrefix+strconv.Itoa(o.erased))
 	}
 	o.erasures = append(o.erasures, stock.Erasure{User: c.User, Index: at.Index})
 	o.done[scopeOf(&c.Meta)] = remember(stock.Outcome{Code: stock.OK}, c.Deadline)
@@ -39,6 +42,11 @@ func (s *sku) erase(user, alias string) {
 		r.buyer, r.first.User, r.order.User = alias, "", ""
 		for i := range r.returns {
 			r.returns[i].order.User = ""
+		}
+	}
+	for i, v := range s.records {
+		if v.voted && v.buyer == user {
+			s.records[i].buyer = alias
 		}
 	}
 	s.evictedUnits[alias] = s.evictedUnits[user]

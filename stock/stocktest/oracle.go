@@ -1,8 +1,8 @@
 // Package stocktest tests package stock against an independent implementation of its rules.
 //
-// [Oracle] implements R1 to R8, R22, and R27 to R29 with loops over plain slices. It has no indexes
-// and shares no logic with package stock. [Random] and [Sequence] generate commands that aim at
-// edge cases, and [Compare] reports the first difference between two outcomes.
+// [Oracle] implements R1 to R8, R22, R27 to R29 and R31 to R37 with loops over plain slices. It has
+// no indexes and shares no logic with package stock. [Random] and [Sequence] generate commands that
+// aim at edge cases, and [Compare] reports the first difference between two outcomes.
 //
 // The oracle assumes commands that passed API validation, at positions that never go back.
 package stocktest
@@ -41,6 +41,14 @@ type retryKey struct {
 	scope
 }
 
+// retryKeyOf gives all placements one space of keys.
+func retryKeyOf(c stock.Command) retryKey {
+	if c.Kind() == stock.KindBeginPlace {
+		return retryKey{stock.KindPlace, scopeOf(c.Head())}
+	}
+	return retryKey{c.Kind(), scopeOf(c.Head())}
+}
+
 // remembered is an outcome that is repeated until a deadline.
 type remembered struct {
 	outcome stock.Outcome
@@ -75,6 +83,15 @@ func NewOracle() *Oracle { return &Oracle{done: map[scope]remembered{}} }
 
 // Apply applies a command. It returns false for an internal command, which has no outcome.
 func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool) {
+	out, meaningful := o.apply(at, c)
+	if out.Order != nil && out.Order.Cart != nil {
+		_, r, _ := o.findOrder(out.Order.ID)
+		out.Decision = r.decision()
+	}
+	return out, meaningful
+}
+
+func (o *Oracle) apply(at stock.Position, c stock.Command) (stock.Outcome, bool) {
 	o.now = at.Now
 	switch c := c.(type) {
 	case *stock.Init:
@@ -129,7 +146,24 @@ func (o *Oracle) handle(at stock.Position, request stock.Request) stock.Outcome 
 	if s == nil {
 		return no
 	}
+	if _, changes := request.(stock.Command); changes && r != nil && r.participant {
+		return cartLine()
+	}
 	switch c := request.(type) {
+	case *stock.BeginPlace:
+		return o.beginPlace(s, at, c)
+	case *stock.BeginChange:
+		return o.unlessRefused(s, at, c, func() stock.Outcome { return o.beginChange(s, r, at, c) })
+	case *stock.Prepare:
+		return o.prepare(s, at, c)
+	case *stock.Decide:
+		return s.decide(at, c)
+	case *stock.Resolve:
+		return o.follow(s, at, c)
+	case *stock.Done:
+		return s.finish(at, c)
+	case *stock.Repair:
+		return o.repair(s, at, c)
 	case *stock.Place:
 		return o.place(s, at, c)
 	case *stock.Fence:
@@ -160,8 +194,29 @@ func (o *Oracle) handle(at stock.Position, request stock.Request) stock.Outcome 
 	return refuse(stock.Internal)
 }
 
-// resolve looks up the request's Order or SKU field.
+func cartLine() stock.Outcome {
+	return refuseWith(stock.InvalidState, stock.Detail{State: stock.StateCartLine})
+}
+
+// numbered returns the SKU with the ID's number, which may be deleted, or the refusal.
+func (o *Oracle) numbered(id stock.OrderID) (*sku, stock.Outcome) {
+	if !slices.Contains(o.owned, id.Partition) {
+		return nil, wrongShard()
+	}
+	for _, s := range o.skus {
+		if s.row.Number == id.SKU {
+			return s, stock.Outcome{}
+		}
+	}
+	return nil, refuse(stock.OrderNotFound)
+}
+
+// resolve looks up the ledger that a step of a cart addresses, or the request's Order or SKU field.
 func (o *Oracle) resolve(request stock.Request) (*sku, *row, stock.Outcome) {
+	if target := request.Target(); target.IsLedger() {
+		s, no := o.numbered(target.Order)
+		return s, nil, no
+	}
 	v := reflect.ValueOf(request).Elem()
 	if id := v.FieldByName("Order"); id.IsValid() {
 		return o.findOrder(id.Interface().(stock.OrderID))
@@ -173,7 +228,7 @@ func (o *Oracle) resolve(request stock.Request) (*sku, *row, stock.Outcome) {
 // unlessRefused runs a command, or repeats the refusal of its retry until the deadline (R4).
 func (o *Oracle) unlessRefused(s *sku, at stock.Position, c stock.Command, run func() stock.Outcome) stock.Outcome {
 	m := c.Head()
-	key := retryKey{c.Kind(), scopeOf(m)}
+	key := retryKeyOf(c)
 	if seen, ok := s.refused[key]; ok && at.Now < seen.until {
 		if m.Retry && m.Deadline > seen.until {
 			s.refused[key] = remember(seen.outcome, m.Deadline)
@@ -181,7 +236,7 @@ func (o *Oracle) unlessRefused(s *sku, at stock.Position, c stock.Command, run f
 		return seen.replay()
 	}
 	out := run()
-	if m.Retry && !out.Code.Executed() && out.Code != stock.DeadlineExceeded {
+	if m.Retry && (out.Code.Refused() || out.Code == stock.Overloaded && c.Kind() == stock.KindPlace) {
 		s.refused[key] = remember(out, m.Deadline)
 	}
 	return out
@@ -219,7 +274,7 @@ func (o *Oracle) findOrder(id stock.OrderID) (*sku, *row, stock.Outcome) {
 	}
 	for _, s := range o.skus {
 		for _, r := range s.rows {
-			if r.order.ID == id && !r.fence {
+			if r.order.ID == id && r.isOrder() {
 				return s, r, stock.Outcome{}
 			}
 		}
@@ -267,6 +322,8 @@ func (s *sku) keyOutcome(key scope) stock.Outcome {
 		return refuse(stock.OutcomeNotSeen)
 	case r.fence:
 		return stock.Outcome{Code: stock.OutcomeFenced}
+	case r.placing:
+		return refuse(stock.Busy)
 	}
 	return stock.Outcome{Code: stock.OK, Current: r.order.State, Order: new(r.first)}
 }
@@ -284,7 +341,7 @@ func (o *Oracle) Orders() []stock.Order {
 	var orders []stock.Order
 	for _, s := range o.skus {
 		for _, r := range s.rows {
-			if !r.fence {
+			if r.isOrder() {
 				orders = append(orders, r.order)
 			}
 		}
@@ -312,13 +369,15 @@ func Compare(want, got stock.Outcome) string {
 		comparePointers("Order", want.Order, got.Order),
 		comparePointers("SKU", want.SKU, got.SKU),
 		comparePointers("Refund", want.Refund, got.Refund),
+		comparePointers("Transaction", want.Transaction, got.Transaction),
+		comparePointers("Decision", want.Decision, got.Decision),
 		comparePointers("Detail", cmp.Or(want.Detail, &none), cmp.Or(got.Detail, &none)))
 }
 
 // CompareOrders returns the first difference between two lists of orders, or "".
 func CompareOrders(want, got []stock.Order) string {
 	for i := range min(len(want), len(got)) {
-		if want[i] != got[i] {
+		if want[i] != got[i] && !reflect.DeepEqual(want[i], got[i]) {
 			return firstField(fmt.Sprintf("order %d (%v)", i, want[i].ID), reflect.ValueOf(want[i]), reflect.ValueOf(got[i]))
 		}
 	}

@@ -16,16 +16,31 @@ func (o *Oracle) place(s *sku, at stock.Position, c *stock.Place) stock.Outcome 
 		if late(&c.Meta, at.Now) {
 			return refuse(stock.DeadlineExceeded)
 		}
-		if no, refused := o.refusal(s, at, c); refused {
+		if s.row.Pools != "" {
+			return refuse(stock.HasPools)
+		}
+		d := demand{caller: c.Caller, buyer: c.User, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket}
+		switch no := o.refusal(s, at, d); {
+		case no.Code == 0:
+			return s.accept(o.issuer, at, c)
+		case o.waits(s, at.Now, d):
+			return refuse(stock.Busy)
+		default:
 			return no
 		}
-		return s.accept(o.issuer, at, c)
 	})
 }
 
 func replay(r *row, c *stock.Place) stock.Outcome {
 	if r.fence {
 		return refuse(stock.Fenced)
+	}
+	if r.placing || r.lines != singleLine(c.SKU, r.first.Qty) {
+		out := replayLines(r, &stock.BeginPlace{User: c.User, ClientRef: c.ClientRef, Lines: singleLine(c.SKU, c.Qty)})
+		if out.Transaction != nil {
+			return refuse(stock.HasPools)
+		}
+		return out
 	}
 	differs := differing(
 		field{"user", c.User == r.order.User},
@@ -41,62 +56,69 @@ func replayOriginal(r *row) stock.Outcome {
 	return stock.Outcome{Code: stock.OK, Replayed: true, Current: r.order.State, Order: new(r.first)}
 }
 
-// refusal checks a Place in the API's order of precedence.
-func (o *Oracle) refusal(s *sku, at stock.Position, c *stock.Place) (no stock.Outcome, refused bool) {
-	spec, ticket := &s.row.Spec, s.checkTicket(c.Ticket)
+// refusal checks a demand in the API's order of precedence. It returns zero if the demand fits.
+func (o *Oracle) refusal(s *sku, at stock.Position, d demand) stock.Outcome {
+	if no := s.checkSale(at.Now, d); no.Code != 0 {
+		return no
+	}
+	no := o.blocked(s, d)
+	for n := int64(0); no.Code != 0 && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
+		no = o.blocked(s, d)
+	}
+	return no
+}
+
+func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
+	spec, ticket := &s.row.Spec, s.checkTicket(d.ticket)
 	switch {
 	case s.row.Frozen || s.row.Broken:
-		return refuse(stock.Frozen), true
-	case spec.OpensAt != 0 && at.Now < spec.OpensAt:
-		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: spec.OpensAt}), true
-	case spec.ClosesAt != 0 && at.Now >= spec.ClosesAt:
-		return refuseWith(stock.Ended, stock.Detail{ClosesAt: spec.ClosesAt}), true
-	case ticket.Code != 0:
-		return ticket, true
-	case c.Qty > spec.MaxQty:
-		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: spec.MaxQty}), true
-	case c.HoldTTLMS != 0 && spec.Mode == stock.ModeOnOrder:
-		return invalidValue("hold_ttl_ms", "is not allowed in mode on_order"), true
-	case c.HoldTTLMS > s.maxHold():
-		return s.holdAboveMax(), true
+		return refuse(stock.Frozen)
+	case spec.OpensAt != 0 && now < spec.OpensAt:
+		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: spec.OpensAt})
+	case spec.ClosesAt != 0 && now >= spec.ClosesAt:
+		return refuseWith(stock.Ended, stock.Detail{ClosesAt: spec.ClosesAt})
+	case ticket.Code != 0 && !d.rise:
+		return ticket
+	case d.qty > spec.MaxQty && !d.pool:
+		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: spec.MaxQty})
+	case d.holdTTLMS != 0 && spec.Mode == stock.ModeOnOrder:
+		return invalidValue("hold_ttl_ms", "is not allowed in mode on_order")
+	case d.holdTTLMS > s.maxHold():
+		return refuseWith(stock.HoldAboveMax, stock.Detail{Limit: s.maxHold()})
 	}
-	no, refused = o.blocked(s, c)
-	for n := int64(0); refused && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
-		no, refused = o.blocked(s, c)
-	}
-	return no, refused
+	return stock.Outcome{}
 }
 
 // blocked runs the checks that releasing a due order can change.
-func (o *Oracle) blocked(s *sku, c *stock.Place) (no stock.Outcome, refused bool) {
-	limit, used := s.row.LimitPerUser, s.used(c.User)
+func (o *Oracle) blocked(s *sku, d demand) stock.Outcome {
+	limit, used := s.row.LimitPerUser, s.used(d.buyer)
 	switch {
-	case s.queue != nil && int(c.Ticket.Cohort) < s.queue.gaveBack[c.User]:
-		return refuse(stock.TicketUsed), true
-	case s.row.Mode != stock.ModeOnOrder && s.waiting() >= o.settings.MaxOpenOrders:
-		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_open_orders_per_sku"}), true
-	case limit > 0 && c.Qty > limit-used:
-		return refuseWith(stock.LimitExceeded, stock.Detail{Limit: limit, Used: used, Order: s.newestUnpaid(c)}), true
-	case s.row.MaxUnpaid > 0 && s.unpaid(c.User) >= int64(s.row.MaxUnpaid):
+	case !d.rise && s.queue != nil && int(d.ticket.Cohort) < s.queue.gaveBack[d.buyer]:
+		return refuse(stock.TicketUsed)
+	case !d.rise && s.row.Mode != stock.ModeOnOrder && s.waiting()+s.votes() >= o.settings.MaxOpenOrders:
+		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_open_orders_per_sku"})
+	case limit > 0 && d.units > limit-used:
+		return refuseWith(stock.LimitExceeded, stock.Detail{Limit: limit, Used: used, Order: s.newestUnpaid(d)})
+	case !d.rise && s.row.MaxUnpaid > 0 && s.unpaid(d.buyer) >= int64(s.row.MaxUnpaid):
 		return refuseWith(stock.TooManyUnpaid, stock.Detail{
-			Limit: int64(s.row.MaxUnpaid), Used: s.unpaid(c.User), Order: s.newestUnpaid(c),
-		}), true
-	case s.row.Available < c.Qty:
-		return s.outOfStock(), true
-	case c.Qty > math.MaxInt64-used:
-		return overflow("qty"), true
+			Limit: int64(s.row.MaxUnpaid), Used: s.unpaid(d.buyer), Order: s.newestUnpaid(d),
+		})
+	case s.row.Available < d.units:
+		return s.outOfStock()
+	case d.units > math.MaxInt64-used:
+		return overflow("qty")
 	}
-	return stock.Outcome{}, false
+	return stock.Outcome{}
 }
 
 // newestUnpaid returns the ID of the user's newest order if it is unpaid and the caller's.
-func (s *sku) newestUnpaid(c *stock.Place) (id stock.OrderID) {
+func (s *sku) newestUnpaid(d demand) (id stock.OrderID) {
 	for _, r := range slices.Backward(s.rows) {
-		if r.fence || r.order.User != c.User {
+		if r.fence || r.buyer != d.buyer {
 			continue
 		}
-		if r.pending() && r.order.Caller == c.Caller {
-			id = r.order.ID
+		if r.pending() && r.order.Qty > 0 && r.order.Caller == d.caller {
+			id = cmp.Or(r.order.Link().Cart, r.order.ID)
 		}
 		break
 	}
@@ -133,17 +155,17 @@ func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *stock.Place) sto
 }
 
 func (o *Oracle) fence(s *sku, at stock.Position, c *stock.Fence) stock.Outcome {
-	if r := s.byKey(scopeOf(&c.Meta)); r != nil {
-		if r.fence {
-			return refuse(stock.OutcomeFenced)
-		}
+	switch r := s.byKey(scopeOf(&c.Meta)); {
+	case r != nil && r.fence:
+		return refuse(stock.OutcomeFenced)
+	case r != nil && !r.placing:
 		return replayOriginal(r)
-	}
-	switch {
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
+	case r != nil:
+		s.abort(r, at)
 	}
 	s.add(o.issuer, stock.Order{Caller: c.Caller, Key: c.Key, UpdatedAt: at.Now, Version: at.Index}, true)
 	return stock.Outcome{Code: stock.OutcomeFenced}
@@ -161,6 +183,8 @@ func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome
 		return invalidState(r, 0)
 	case r.order.State == stock.StateExpired && (len(p.known) > 0 || p.full):
 		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.order.ExpiredAt})
+	case len(p.known) > 0 && r.changedFrom(c.Revision):
+		return revisionMismatch(r)
 	case len(p.known) > 0:
 		return refuse(stock.PaymentRefused)
 	case p.full:
@@ -169,16 +193,19 @@ func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
-	case paid:
-		r.order.PaymentID = c.PaymentID
-		r.touch(at)
-		return r.outcome()
 	case r.due(at.Now):
 		s.release(r, at)
 		fallthrough
 	case r.order.State == stock.StateExpired:
 		s.decline(p, stock.RefundTooLate)
 		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.order.ExpiredAt})
+	case r.changedFrom(c.Revision):
+		s.decline(p, stock.RefundChanged)
+		return revisionMismatch(r)
+	case paid:
+		r.order.PaymentID = c.PaymentID
+		r.touch(at)
+		return r.outcome()
 	case r.order.State == stock.StateOpen:
 		return s.payOpen(r, p, at)
 	}
@@ -200,6 +227,7 @@ func (s *sku) payOpen(r *row, p payment, at stock.Position) stock.Outcome {
 }
 
 func (s *sku) sell(r *row, at stock.Position, payment string) stock.Outcome {
+	s.addDecision(r, at)
 	s.addSold(r.order.Qty)
 	s.touch(at)
 	r.order.State, r.order.PaymentID, r.order.ConfirmedAt = stock.StateConfirmed, payment, at.Now
@@ -225,48 +253,80 @@ func (s *sku) cancel(r *row, at stock.Position, c *stock.Cancel) stock.Outcome {
 		s.release(r, at)
 		return invalidState(r, 0)
 	}
-	s.freeUnits(r, at)
-	s.giveBack(r)
-	r.order.State, r.order.CancelledAt = stock.StateCancelled, at.Now
-	r.touch(at)
+	s.markCancelled(r, at, at.Now)
 	return r.outcome()
+}
+
+func (s *sku) markCancelled(r *row, at stock.Position, when stock.Time) {
+	s.addDecision(r, at)
+	s.freeUnits(r, at, r.order.Qty)
+	r.order.State, r.order.CancelledAt = stock.StateCancelled, when
+	r.touch(at)
 }
 
 func (s *sku) applyReturn(r *row, at stock.Position, c *stock.Return) stock.Outcome {
 	if known := s.returnByKey(scopeOf(&c.Meta)); known != nil {
 		return known.replay(c, r.order.State)
 	}
-	left := r.order.Qty - r.order.ReturnedQty
-	qty := c.Qty
-	if qty == 0 {
-		qty = left
-	}
+	parts, lines, left := afterReturn(r.parts(), c)
 	switch {
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
+	case lines == 0:
+		return invalidValue("sku", "is not a line of the order")
+	case lines > 1 && c.Qty > 0:
+		return invalidValue("sku", stock.ReasonMissing)
 	case r.order.State != stock.StateConfirmed:
 		return invalidState(r, 0)
-	case qty > left:
+	case c.Qty > left, left == 0:
 		return invalidState(r, left)
 	}
-	s.row.Sold -= qty
-	if c.Restock {
-		s.row.Available += qty
-		s.coverShortfall()
-	} else {
-		s.row.Stock -= qty
+	before, after := partOf(r.parts(), s.address()), partOf(parts, s.address())
+	whole := !slices.ContainsFunc(parts, func(p stock.Part) bool { return p.Returned < p.Qty })
+	if cart := r.order.Cart; cart != nil {
+		r.order.Cart = &stock.Cart{Link: cart.Link, Contents: stock.Contents{Parts: parts, Dropped: cart.Dropped}}
 	}
+	s.addDecision(r, at)
+	s.takeBack(r, at, after.Returned-before.Returned, after.Discarded-before.Discarded, whole)
+	r.returns = append(r.returns, returnRecord{*c, r.order})
+	return r.outcome()
+}
+
+// afterReturn returns the parts after a return, the number of lines that it selects, and their
+// returnable units.
+func afterReturn(before []stock.Part, c *stock.Return) (after []stock.Part, lines int, left int64) {
+	after = slices.Clone(before)
+	for i, line := range before {
+		if line.Pool || c.SKU != "" && c.SKU != line.SKU {
+			continue
+		}
+		lines++
+		left += line.Qty - line.Returned
+		units := cmp.Or(c.Qty, line.Qty-line.Returned)
+		for _, k := range append([]uint8{uint8(i)}, line.Pools...) {
+			after[k].Returned += units
+			if !c.Restock {
+				after[k].Discarded += units
+			}
+		}
+	}
+	return after, lines, left
+}
+
+func (s *sku) takeBack(r *row, at stock.Position, units, discarded int64, whole bool) {
+	s.row.Sold -= units
+	s.row.Stock -= discarded
+	s.row.Available += units - discarded
+	s.coverShortfall()
 	s.touch(at)
-	s.giveBack(r)
-	r.order.ReturnedQty += qty
-	if qty == left {
+	s.giveBack(r, units)
+	r.order.ReturnedQty += units
+	if whole {
 		r.order.State, r.order.ReturnedAt = stock.StateReturned, at.Now
 	}
 	r.touch(at)
-	r.returns = append(r.returns, returnRecord{*c, r.order})
-	return r.outcome()
 }
 
 func (s *sku) returnByKey(k scope) *returnRecord {
@@ -283,6 +343,7 @@ func (s *sku) returnByKey(k scope) *returnRecord {
 func (g *returnRecord) replay(c *stock.Return, current stock.State) stock.Outcome {
 	differs := differing(
 		field{"order", c.Order == g.command.Order},
+		field{"sku", c.SKU == g.command.SKU},
 		field{"qty", c.Qty == g.command.Qty},
 		field{"restock", c.Restock == g.command.Restock})
 	if differs != nil {

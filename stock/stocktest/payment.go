@@ -19,6 +19,9 @@ func (o *Oracle) handlePayment(at stock.Position, c stock.Command, id stock.Orde
 	if s == nil {
 		return no
 	}
+	if r != nil && r.participant {
+		return cartLine()
+	}
 	p := s.payment(r, c.Head().Caller, id, payment)
 	pay, isPay := c.(*stock.Pay)
 	ofAllOwners := slices.DeleteFunc(s.refundsOf(id), func(f *refund) bool { return f.PaymentID != payment })
@@ -130,7 +133,7 @@ func (o *Oracle) pay(s *sku, r *row, p payment, at stock.Position, c *stock.Pay)
 	reason := stock.RefundTooLate
 	if r != nil {
 		var out stock.Outcome
-		reason, out = o.payOrder(s, r, at, c.PaymentID)
+		reason, out = o.payOrder(s, r, at, c)
 		if reason == 0 {
 			return out
 		}
@@ -139,7 +142,7 @@ func (o *Oracle) pay(s *sku, r *row, p payment, at stock.Position, c *stock.Pay)
 }
 
 // payOrder returns either the reason for a refund or the outcome.
-func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, payment string) (_ stock.RefundReason, out stock.Outcome) {
+func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *stock.Pay) (_ stock.RefundReason, out stock.Outcome) {
 	if r.due(at.Now) {
 		s.release(r, at)
 	}
@@ -151,28 +154,37 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, payment string) (_ 
 		return stock.RefundReturned, out
 	case state == stock.StateCancelled:
 		return stock.RefundCancelled, out
+	case state == stock.StateExpired && (at.Now-r.order.ExpiredAt >= window || r.order.Link().Cart != stock.OrderID{}):
+		return stock.RefundTooLate, out
+	case state == stock.StateHeld, state == stock.StateConfirmed:
+	case s.row.Frozen:
+		return 0, refuse(stock.Frozen)
+	default:
+		reason := s.shortage(r)
+		for n := int64(0); reason != 0 && !r.pending() && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
+			reason = s.shortage(r)
+		}
+		if reason != 0 && s.withoutPrepared(at.Now, r.order.ID).shortage(r) == 0 {
+			return 0, refuse(stock.Busy)
+		}
+		if reason != 0 {
+			return reason, out
+		}
+	}
+	switch state := r.order.State; {
+	case r.changedFrom(c.Revision):
+		return stock.RefundChanged, out
 	case state == stock.StateConfirmed:
-		r.order.PaymentID = payment
+		r.order.PaymentID = c.PaymentID
 		r.touch(at)
 		return 0, r.outcome()
 	case state == stock.StateHeld:
 		s.row.Held -= r.order.Qty
-		return 0, s.sell(r, at, payment)
-	case state == stock.StateExpired && at.Now-r.order.ExpiredAt >= window:
-		return stock.RefundTooLate, out
-	case s.row.Frozen:
-		return 0, refuse(stock.Frozen)
+	default:
+		s.row.Available -= r.order.Qty
 	}
-	reason := s.shortage(r)
-	for n := int64(0); reason != 0 && !r.pending() && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
-		reason = s.shortage(r)
-	}
-	if reason != 0 {
-		return reason, out
-	}
-	s.row.Available -= r.order.Qty
 	r.order.ExpiredAt = 0
-	return 0, s.sell(r, at, payment)
+	return 0, s.sell(r, at, c.PaymentID)
 }
 
 // shortage returns why an open or expired order cannot get its units, or 0.
@@ -215,13 +227,7 @@ func (s *sku) markRefunded(r *row, p payment, at stock.Position, m *stock.Meta) 
 
 func (s *sku) maxHold() int64 { return cmp.Or(s.row.MaxHoldMS, s.row.HoldTTLMS) }
 
-func (s *sku) holdAboveMax() stock.Outcome {
-	return refuseWith(stock.HoldAboveMax, stock.Detail{Limit: s.maxHold()})
-}
-
 func (s *sku) amend(r *row, at stock.Position, c *stock.Amend) stock.Outcome {
-	next := r.order
-	next.ExpiresAt, next.Qty = max(next.ExpiresAt, c.ExpiresAt), min(next.Qty, cmp.Or(c.Qty, next.Qty))
 	switch {
 	case !r.pending():
 		return invalidState(r, 0)
@@ -232,19 +238,13 @@ func (s *sku) amend(r *row, at stock.Position, c *stock.Amend) stock.Outcome {
 	case r.due(at.Now):
 		s.release(r, at)
 		return invalidState(r, 0)
-	case next == r.order:
+	case c.ExpiresAt <= r.order.ExpiresAt:
 		return r.outcome()
-	case next.ExpiresAt != r.order.ExpiresAt && int64(next.ExpiresAt-next.CreatedAt) > s.maxHold():
-		return s.holdAboveMax()
+	case c.ExpiresAt > s.latestDeadline(r):
+		return holdEndsBy(r, s.latestDeadline(r))
 	}
-	if freed := r.order.Qty - next.Qty; freed > 0 && next.State == stock.StateHeld {
-		s.row.Held -= freed
-		s.row.Available += freed
-		s.coverShortfall()
-		s.touch(at)
-		s.giveBack(r)
-	}
-	r.order = next
+	s.addDecision(r, at)
+	r.order.ExpiresAt = c.ExpiresAt
 	r.touch(at)
 	return r.outcome()
 }
@@ -335,12 +335,22 @@ func (g *generator) aboutRefund() stock.Command {
 	return c
 }
 
+// amend draws an extension, or a new quantity for an order with one SKU.
 func (g *generator) amend() stock.Command {
-	c := &stock.Amend{Meta: g.nodeMeta(), Order: g.order(pending), Qty: int64(g.roll(3))}
-	if o := g.oracle.Read(&stock.GetOrder{Order: c.Order}).Order; o != nil && g.roll(3) != 0 {
+	c := &stock.Amend{Meta: g.nodeMeta(), Order: g.order(pending)}
+	o := g.oracle.Read(&stock.GetOrder{Order: c.Order}).Order
+	if o != nil && g.roll(3) != 0 {
 		spec := g.oracle.Counters(o.SKU).Spec
 		last := o.CreatedAt.Add(spec.MaxHold())
 		c.ExpiresAt = oneOf(g, last, last+1, o.ExpiresAt+5, o.ExpiresAt-1)
 	}
-	return c
+	if o == nil || o.Link().Rows > 1 || o.Qty == 0 || g.roll(2) == 0 {
+		return c
+	}
+	line := o.Parts()[0]
+	line.Qty, line.Returned, line.Discarded = int64(1+g.roll(3)), 0, 0
+	return &stock.BeginChange{
+		Meta: c.Meta, Order: c.Order, Revision: o.Link().Revision, ExpiresAt: c.ExpiresAt,
+		Plan: stock.Plan{Contents: stock.Contents{Parts: []stock.Part{line}}},
+	}
 }

@@ -13,8 +13,6 @@ type queue struct {
 	id      uint64
 	sizes   []int64
 	serving stock.QueuePosition
-	// after is the counter of the last order before this queue.
-	after uint64
 	// gaveBack holds, for each user who gave units back, the cohort that was then open.
 	gaveBack map[string]int
 }
@@ -29,7 +27,7 @@ func (s *sku) switchFeatures(at stock.Position, next *stock.Spec) {
 	case !next.Queue:
 		s.queue = nil
 	case q == nil, at.Now < next.OpensAt && (len(q.sizes) > 1 || q.serving != stock.QueuePosition{}):
-		s.queue = &queue{id: at.Index, sizes: []int64{0}, after: s.last, gaveBack: map[string]int{}}
+		s.queue = &queue{id: at.Index, sizes: []int64{0}, gaveBack: map[string]int{}}
 	}
 	if s.row.MaxUnpaid == 0 {
 		s.unpaidAfter = s.last
@@ -88,16 +86,22 @@ func (s *sku) checkTicket(t *stock.Ticket) stock.Outcome {
 }
 
 // giveBack records a cancellation, an expiry, a return or a lower quantity.
-func (s *sku) giveBack(r *row) {
-	if s.queue != nil && r.order.ID.Counter > s.queue.after {
+func (s *sku) giveBack(r *row, units int64) {
+	if s.queue != nil && r.first.Version > s.queue.id && units > 0 {
 		s.queue.gaveBack[r.buyer] = len(s.queue.sizes) - 1
 	}
 }
 
-// unpaid counts the user's open and held orders since MaxUnpaid was turned on.
+// unpaid counts the user's open and held orders since MaxUnpaid was turned on, and the orders that
+// are only prepared.
 func (s *sku) unpaid(user string) (n int64) {
+	for _, v := range s.records {
+		if v.unpaid && v.buyer == user {
+			n++
+		}
+	}
 	for _, r := range s.rows {
-		if r.pending() && r.buyer == user && r.order.ID.Counter > s.unpaidAfter {
+		if r.pending() && r.order.Qty > 0 && r.buyer == user && r.order.ID.Counter > s.unpaidAfter {
 			n++
 		}
 	}

@@ -75,6 +75,9 @@ func (g *generator) next(at stock.Position) stock.Position {
 	case 6, 7, 8, 9:
 		at.Now += 1 + stock.Time(g.roll(6))
 	case 10, 11:
+		if g.carts && g.roll(6) != 5 { // A cart needs several steps before its deadline.
+			break
+		}
 		at.Now = max(at.Now, g.moment())
 	}
 	return at
@@ -91,16 +94,23 @@ type generator struct {
 	// keyed indexes the steps with a client command, which can be sent again.
 	keyed []int
 	mix
+	network
 }
 
 // mix selects optional groups of commands. A short sequence reaches the corners of a rule more
 // often if it has fewer kinds of commands.
-type mix struct{ payments, queues, counts, erasures, deletions bool }
+type mix struct{ payments, queues, counts, erasures, deletions, carts bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
 	g := &generator{roll: roll, mix: m, oracle: NewOracle(), at: stock.Position{Index: 1, Now: Start}, steps: make([]Step, 0, n)}
 	opening := []func() stock.Command{g.init, g.open, g.create, g.create}
+	if m.carts {
+		opening = opening[:2]
+		for _, name := range slices.Concat(poolNames, skuNames) {
+			opening = append(opening, func() stock.Command { return &stock.Create{Meta: stock.Meta{Key: name}, Spec: g.spec(name)} })
+		}
+	}
 	for len(g.steps) < n {
 		if k := len(g.steps); k < len(opening) {
 			g.emit(opening[k]())
@@ -108,6 +118,9 @@ func generate(roll func(int) int, n int, m mix) []Step {
 		}
 		g.at = g.next(g.at)
 		g.emit(g.any())
+	}
+	if m.carts { // The repairs of an order must stay together.
+		return g.steps
 	}
 	return g.steps[:n]
 }
@@ -121,13 +134,17 @@ func (g *generator) emit(c stock.Command) {
 		g.keyed = append(g.keyed, len(g.steps))
 	}
 	g.steps = append(g.steps, Step{g.at, c})
-	g.oracle.Apply(g.at, c)
+	out, _ := g.oracle.Apply(g.at, c)
+	g.react(c, out)
 }
 
 // any draws a command, weighted toward order commands.
 func (g *generator) any() stock.Command {
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
+	}
+	if g.carts && g.roll(5) < 3 {
+		return g.cartCommand()
 	}
 	if g.deletions && g.roll(3) == 0 {
 		return g.deletionCommand()
@@ -231,6 +248,10 @@ func (g *generator) moment() stock.Time {
 		if s.deleted() {
 			note(s.row.DeletedAt.Add(g.oracle.soldRetention()))
 		}
+		for _, v := range s.records {
+			note(v.at + stock.PreparedWaitMS)
+			note(v.until)
+		}
 		for _, r := range s.rows {
 			note(r.order.ExpiresAt)
 			note(r.order.UpdatedAt.Add(g.oracle.settings.RetentionMS))
@@ -284,6 +305,8 @@ func (g *generator) alter(c stock.Command) {
 		case 3:
 			c.SKU = g.sku()
 		}
+	case *stock.BeginPlace:
+		c.Lines++
 	case *stock.Confirm:
 		// A node creates the key of a confirm, so another payment never has the same key.
 		if other := g.numbered("p", g.roll(3)); other != c.PaymentID {
@@ -293,6 +316,9 @@ func (g *generator) alter(c stock.Command) {
 		switch g.roll(3) {
 		case 0:
 			c.Qty = int64(g.roll(3))
+			if g.carts {
+				c.SKU = g.sku()
+			}
 		case 1:
 			c.Restock = !c.Restock
 		case 2:

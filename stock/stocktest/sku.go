@@ -13,7 +13,8 @@ type sku struct {
 	// last is the last assigned counter.
 	last uint64
 	// rows are the orders and fences in memory, in order of their counters.
-	rows []*row
+	rows    []*row
+	records []record
 	// evictedUnits counts the units of evicted confirmed orders per user.
 	evictedUnits map[string]int64
 	// refused remembers refusals of retries, and done outcomes of administrative commands.
@@ -38,8 +39,12 @@ type row struct {
 	first, order stock.Order // as placed, and current
 	returns      []returnRecord
 	// buyer is order.User, or its alias after an erasure.
-	buyer string
+	buyer   string
+	keyless bool
+	cartState
 }
+
+func (r *row) isOrder() bool { return !r.fence && !r.placing }
 
 type returnRecord struct {
 	command stock.Return
@@ -57,22 +62,28 @@ func (s *sku) add(issuer stock.Issuer, o stock.Order, fence bool) *row {
 	s.hadOrders = s.hadOrders || !fence
 	o.ID = stock.OrderID{Issuer: issuer, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: s.last}
 	r := &row{fence: fence, first: o, order: o, buyer: o.User}
+	r.lines = singleLine(o.SKU, o.Qty)
 	s.rows = append(s.rows, r)
 	return r
 }
 
 func (s *sku) byKey(k scope) *row {
 	for _, r := range s.rows {
-		if (scope{r.order.Caller, r.order.Key}) == k {
+		if !r.keyless && (scope{r.order.Caller, r.order.Key}) == k {
 			return r
 		}
 	}
 	return nil
 }
 
-// used counts the units in a user's open, held and confirmed orders.
+// used counts the units in a user's open, held and confirmed orders, and the prepared ones.
 func (s *sku) used(user string) int64 {
 	n := s.evictedUnits[user]
+	for _, v := range s.records {
+		if v.buyer == user {
+			n += v.units
+		}
+	}
 	for _, r := range s.rows {
 		if !r.fence && r.buyer == user && (r.pending() || r.order.State == stock.StateConfirmed) {
 			n += r.order.Qty - r.order.ReturnedQty
@@ -90,43 +101,61 @@ func (s *sku) waiting() (n int64) {
 	return n
 }
 
-// earliest returns the waiting order with the least (ExpiresAt, Counter), or nil.
+// deadline returns when the order's hold or transaction ends, or 0. A participant has no deadline
+// (R31).
+func (r *row) deadline() stock.Time {
+	switch {
+	case r.participant:
+		return 0
+	case r.open != nil && r.pending():
+		return min(r.until, r.order.ExpiresAt)
+	case r.open != nil:
+		return r.until
+	case r.pending():
+		return r.order.ExpiresAt
+	}
+	return 0
+}
+
+// earliest returns the row with the least deadline and counter, or nil.
 func (s *sku) earliest() *row {
 	var first *row
 	for _, r := range s.rows {
-		if r.pending() && (first == nil || r.order.ExpiresAt < first.order.ExpiresAt) {
+		if r.deadline() != 0 && (first == nil || r.deadline() < first.deadline()) {
 			first = r
 		}
 	}
 	return first
 }
 
-// releaseNext expires the earliest waiting order if it is due, and reports whether it did.
+// releaseNext ends the earliest hold or transaction if it is due, and reports whether it did.
 func (s *sku) releaseNext(at stock.Position) bool {
-	r := s.earliest()
-	if r == nil || !r.due(at.Now) {
+	switch r := s.earliest(); {
+	case r == nil || r.deadline() > at.Now:
 		return false
+	case r.due(r.deadline()):
+		s.release(r, at)
+	default:
+		s.abort(r, at)
 	}
-	s.release(r, at)
 	return true
 }
 
 func (s *sku) release(r *row, at stock.Position) {
-	s.freeUnits(r, at)
-	s.giveBack(r)
+	s.addDecision(r, at)
+	s.freeUnits(r, at, r.order.Qty)
 	r.order.State = stock.StateExpired
 	r.order.ExpiredAt = r.order.ExpiresAt
 	r.touch(at)
 }
 
-// freeUnits makes the units of a held order available again.
-func (s *sku) freeUnits(r *row, at stock.Position) {
+// freeUnits makes units of a held order available again.
+func (s *sku) freeUnits(r *row, at stock.Position, units int64) {
 	if r.order.State == stock.StateHeld {
-		s.row.Held -= r.order.Qty
-		s.row.Available += r.order.Qty
-		s.coverShortfall()
+		s.unhold(at, units)
 		s.touch(at)
 	}
+	s.giveBack(r, units)
 }
 
 func (s *sku) outOfStock() stock.Outcome {
@@ -134,7 +163,7 @@ func (s *sku) outOfStock() stock.Outcome {
 	case s.row.Available > 0:
 		return refuseWith(stock.InsufficientStock, stock.Detail{Available: s.row.Available})
 	case s.row.Held > 0:
-		return refuseWith(stock.SoldOutPending, stock.Detail{Held: s.row.Held, NextReleaseAt: s.earliest().order.ExpiresAt})
+		return refuseWith(stock.SoldOutPending, stock.Detail{Held: s.row.Held, NextReleaseAt: cmp.Or(s.earliest(), new(row)).deadline()})
 	}
 	return refuse(stock.SoldOut)
 }
@@ -355,9 +384,13 @@ func (o *Oracle) mark(at stock.Position, c *stock.FlushSpan) {
 		if s.row.Broken || s.row.Number < c.First || s.row.Number > c.Last {
 			continue
 		}
+		s.records = slices.DeleteFunc(s.records, func(v record) bool { return !v.voted && v.until <= at.Now })
 		for n, r := range o.settled(s, c.Early) {
 			if int64(n) >= o.settings.EvictBatch || !o.evictable(s, r, at.Now, c) {
 				break
+			}
+			if r.participant && s.rowOf(r.order.Cart.Cart) == r {
+				s.keepSeq(at.Now, r.order.Cart.Cart, r.seq, r.until)
 			}
 			s.evict(r)
 		}
@@ -384,7 +417,7 @@ func (o *Oracle) keptUntil(s *sku, r *row, early bool) stock.Time {
 func (o *Oracle) settled(s *sku, early bool) []*row {
 	var rows []*row
 	for _, r := range s.rows {
-		if r.fence || r.order.State.Settled() {
+		if r.fence || r.order.State.Settled() && !r.inProgress() {
 			rows = append(rows, r)
 		}
 	}

@@ -1,0 +1,123 @@
+// This file has the oracle's Repair (R37), and generates the repairs of one order.
+
+package stocktest
+
+import (
+	"slices"
+
+	"holdfast/stock"
+)
+
+func (o *Oracle) repair(s *sku, at stock.Position, c *stock.Repair) stock.Outcome {
+	r := s.rowOf(c.Order)
+	switch {
+	case c.Part.Address != s.address():
+		return refuse(stock.OrderNotFound)
+	case s.row.Broken:
+		return refuse(stock.Frozen)
+	case c.Order.SKU == s.row.Number:
+		s.repairOrder(r, at, c)
+		return stock.Outcome{Code: stock.OK}
+	}
+	step := &stock.Resolve{Status: c.Status, Part: c.Part}
+	step.Until = 0
+	covered := c.Part.Qty <= r.units()+s.recordOf(c.Order).units
+	switch {
+	case !r.sold():
+	case c.State == stock.StateHeld:
+		covered = covered && r.order.ReturnedQty == 0 && !s.deleted()
+	default:
+		covered = c.Part.Qty == r.order.Qty && (c.State == stock.StateConfirmed || c.State == stock.StateReturned)
+	}
+	if !covered {
+		step.Part = stock.Part{Address: c.Part.Address}
+	}
+	if r.sold() && step.Part.Qty == 0 {
+		s.undoSale(r, at, stock.StateCancelled)
+	} else if r.sold() && c.State == stock.StateHeld {
+		s.undoSale(r, at, stock.StateHeld)
+	}
+	o.applyStatus(s, at, step)
+	return stock.Outcome{Code: stock.OK}
+}
+
+func (s *sku) repairOrder(r *row, at stock.Position, c *stock.Repair) {
+	switch cancels := c.State == stock.StateCancelled; {
+	case r.seq == 0:
+		return
+	case cancels && r.pending():
+		s.markCancelled(r, at, at.Now)
+	case cancels && r.order.State == stock.StateConfirmed:
+		p := s.payment(r, "", c.Order, r.order.PaymentID)
+		s.undoSale(r, at, stock.StateCancelled)
+		if !p.full {
+			refundDue(r, s.decline(p, stock.RefundCancelled), at)
+		}
+	case r.open != nil:
+		s.abort(r, at)
+	}
+	r.seq, r.since, r.former = c.Seq, 0, nil
+	if r.placing {
+		s.evict(r)
+	}
+}
+
+// undoSale leaves returned units where they are.
+func (s *sku) undoSale(r *row, at stock.Position, to stock.State) {
+	order, cart := &r.order, *r.order.Cart
+	units := order.Qty - order.ReturnedQty
+	s.row.Sold -= units
+	s.row.Held += units
+	if s.row.SoldTotal < stock.MaxStock {
+		s.row.SoldTotal -= order.Qty
+	}
+	cart.Parts = slices.Clone(cart.Parts)
+	for i := range cart.Parts {
+		cart.Parts[i].Returned, cart.Parts[i].Discarded = 0, 0
+	}
+	order.State, order.PaymentID, order.ReturnedQty, order.ConfirmedAt, order.ReturnedAt, order.Cart = to, "", 0, 0, 0, &cart
+	r.returns, r.discarded = nil, 0
+	if to == stock.StateCancelled {
+		order.CancelledAt = at.Now
+		s.unhold(at, units)
+	}
+	s.touch(at)
+	r.touch(at)
+}
+
+// restore repairs one cart, which it keeps or cancels. A real restore has no step in flight, so the
+// order's last transaction must be past its deadline.
+func (g *generator) restore() stock.Command {
+	var carts []*row
+	for _, s := range g.oracle.skus {
+		for _, r := range s.rows {
+			if r.seq > 0 && !r.participant && r.until <= g.at.Now && (r.open != nil || r.pending() || r.sold()) {
+				carts = append(carts, r)
+			}
+		}
+	}
+	if carts == nil {
+		return g.beginPlace()
+	}
+	r := oneOf(g, carts...)
+	status, parts := r.status(), r.participants(r.parts())
+	for _, other := range g.oracle.skus {
+		if other.address() != r.address() && partOf(parts, other.address()).Qty == 0 {
+			parts = append(parts, stock.Part{Address: other.address()})
+		}
+	}
+	if r.pending() && parts != nil && g.roll(2) == 1 { // A newer shard has the sale.
+		sale := status
+		sale.State, sale.PaymentID, sale.ConfirmedAt = stock.StateConfirmed, "newer", g.at.Now
+		g.emit(&stock.Repair{Status: sale, Part: parts[0]})
+	}
+	if (r.pending() || sold(&r.order)) && g.roll(2) == 1 {
+		status.State, status.EndedAt, status.PaymentID, status.ConfirmedAt = stock.StateCancelled, g.at.Now, "", 0
+	}
+	last := &stock.Repair{Status: status, Part: stock.Part{Address: r.address()}}
+	for _, part := range parts {
+		g.emit(last)
+		last = &stock.Repair{Status: status, Part: part}
+	}
+	return last
+}
