@@ -20,6 +20,8 @@ const (
 	itemPrefix = "item-"
 	// Deletions of keptItem keep its orders, and deletions of purgedItem purge them.
 	keptItem, purgedItem = itemPrefix + "kept", itemPrefix + "purged"
+	// pooledItem draws from keptItem, whose deletions bypass the API's search for such SKUs.
+	pooledItem = itemPrefix + "seat"
 	// copyWindow is how long a delayed copy of a merchant's command is valid.
 	copyWindow = 3 * time.Second
 	// maxKeyAge is the age up to which shoppers repeat a key. It is far below the retention.
@@ -40,7 +42,7 @@ func (s *sim) catalogueTasks() []func(context.Context) {
 	return []func(context.Context){
 		func(ctx context.Context) { kept.manage(ctx, keptItem) },
 		func(ctx context.Context) { purged.manage(ctx, purgedItem) },
-		s.newClient(32).eraseShoppers, s.newClient(33).shop, s.newClient(34).shop,
+		s.newClient(32).eraseShoppers, s.newClient(33).shop, s.newClient(34).shop, s.newClient(35).buyItemCarts,
 	}
 }
 
@@ -106,10 +108,16 @@ func (c *client) importItem(ctx context.Context, sku string, hot bool) {
 				},
 			})
 		}
+		if sku == keptItem {
+			batch = append(batch, &stock.Upsert{
+				Meta: c.newMeta(), SKU: pooledItem, Stock: new(int64(1_000_000)), Mode: stock.ModeHold,
+				Pools: new(stock.PoolsOf(keptItem)), Patch: stock.Patch{HoldTTLMS: new(int64(800)), MaxQty: new(int64(2))},
+			})
+		}
 		limited, cancel := within(time.Second)
 		outs := n.Inside().Forwarder.DoAll(limited, batch)
 		cancel()
-		if outs[0].Code == stock.OK {
+		if outs[0].Code == stock.OK && outs[len(outs)-1].Code == stock.OK {
 			return
 		}
 	}

@@ -43,7 +43,7 @@ func TestCatalogue(t *testing.T) {
 				lagging.start()
 			})
 			t.Logf("%v: %v", r, r.counts)
-			if missing := r.lacks(append([]string{"leader_changes"}, catalogueSituations...)); len(missing) > 0 {
+			if missing := r.lacks(append([]string{"leader_changes", "item_carts"}, catalogueSituations...)); len(missing) > 0 {
 				t.Errorf("the run lacks %q", missing)
 			}
 		})
@@ -150,7 +150,7 @@ func (s *sim) restoreBackup() {
 	}
 	defer n.Close()
 	for _, call := range s.calls.all() {
-		if o := call.out.Order; o != nil && o.SKU == keptItem && s.elapsed()-time.Duration(call.Call) < maxKeyAge {
+		if o := call.out.Order; o != nil && o.Cart == nil && o.SKU == keptItem && s.elapsed()-time.Duration(call.Call) < maxKeyAge {
 			out := n.Inside().Forwarder.Do(ctx, (&purchase{Order: *o}).retry())
 			s.checkRetry(o, out)
 		}

@@ -7,10 +7,12 @@ import (
 	"errors"
 	"maps"
 	"math"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
 
+	"holdfast/cluster/cart"
 	"holdfast/cluster/raftgroup"
 	"holdfast/node/historytest"
 	"holdfast/stock"
@@ -205,6 +207,9 @@ func (r *replay) checkCommand(index uint64, c stock.Command, out stock.Outcome) 
 	if out.Code == stock.OK {
 		r.checkCatalogue(index, c, out)
 	}
+	if out.Code == stock.Aborted {
+		r.stats.counts["cart_aborts"]++
+	}
 	if key, ok := keyOf(c); ok && out.Code == stock.OK && !out.Replayed {
 		if first := r.effects[key]; first != 0 && !r.forgot(key.scope, first) {
 			r.fail("entry %d: %T with key %s already took effect at %d", index, c, key.key, first)
@@ -234,6 +239,7 @@ func (r *replay) checkTransition(e committed, clock stock.Time, o stock.Order) {
 	case to == stock.StateExpired:
 		r.checkExpiryLag(e, clock, o)
 	}
+	r.countCart(new(r.orders[o.ID]), &o)
 	r.orders[o.ID] = o
 }
 
@@ -246,40 +252,49 @@ func (r *replay) checkExpiryLag(e committed, clock stock.Time, o stock.Order) {
 	if start := r.termStart[e.term]; start == 0 || start >= o.ExpiresAt || lag < 0 || disturbed {
 		return
 	}
+	limit := maxExpiryLag
+	if o.IsParticipant() { // Its row follows one commit later.
+		limit *= 2
+	}
 	r.stats.counts["released"]++
 	r.stats.slowestRelease = max(r.stats.slowestRelease, lag)
-	if lag > maxExpiryLag {
+	if lag > limit {
 		r.fail("entry %d: order %v was released %v after its deadline, at %v", e.index, o.ID, lag, e.at)
 	}
 }
 
 // checkSale compares the replies about orders with the replayed state, using package sale.
-// That package identifies a SKU by its name, so checkItems covers the names that can be reused.
+// That package identifies a SKU by its name, so checkItems covers the counters and the single
+// orders of the names that can be reused.
 func (r *replay) checkSale(products []product, calls []call) {
 	log := sale.NewLog(1)
 	source := sale.Source{Name: "log", Counters: map[string]sale.Counters{}}
 	for name, s := range r.skus {
-		if isItem(name) {
-			continue
+		if !isItem(name) {
+			source.Counters[name] = sale.CountersOf(&s)
 		}
-		source.Counters[name] = sale.CountersOf(&s)
 		modeled := slices.ContainsFunc(products, func(p product) bool { return p.SKU == name && p.modeled })
 		log.AddSKUs(sale.SKU{
 			Name: name, Stock: s.Stock, LimitPerUser: s.LimitPerUser, Mode: s.Mode.String(), Mutable: !modeled,
+			Pools: s.Pools.Names(),
 		})
 		if !modeled {
 			log.AllowExpiry(name)
 		}
 	}
+	for i := range shoppers {
+		log.Erased(shopper(i))
+	}
 	logReplies(log, slices.DeleteFunc(slices.Clone(calls), func(c call) bool { return isItem(c.SKU) }))
+	omitted := func(o stock.Order) bool { return isItem(o.SKU) && o.Cart == nil }
 	var records []sale.Record
 	for _, o := range r.orders {
-		if !isItem(o.SKU) {
+		if !omitted(o) {
 			records = append(records, sale.RecordOf(&o))
 		}
 	}
 	refunds := slices.DeleteFunc(slices.Collect(maps.Values(r.refunds)), func(f stock.Refund) bool {
-		return isItem(r.orders[f.Order].SKU)
+		return omitted(r.orders[f.Order])
 	})
 	source.Orders, source.Refunds = sale.List(records), sale.RefundsOf(refunds)
 	if verdict, err := log.Check(source); err != nil || verdict.Err() != nil {
@@ -289,7 +304,7 @@ func (r *replay) checkSale(products []product, calls []call) {
 
 func logReplies(log *sale.Log, calls []call) {
 	placed := make(map[stock.OrderID]sale.Order)
-	for _, c := range calls {
+	for i, c := range calls {
 		reply, reason := sale.ReplyOf(&c.out), ""
 		if f := c.out.Refund; f != nil {
 			reason = f.Reason.String()
@@ -304,6 +319,16 @@ func logReplies(log *sale.Log, calls []call) {
 					log.Contradict("the reply to %+v shows %+v", order, o)
 				}
 			}
+		case *cart.Placement:
+			order := logPlacement(log, q, &c.out)
+			if o := c.out.Order; o != nil {
+				placed[o.ID] = order
+			}
+		case *cart.Change:
+			if reply.Status != sale.Unknown || !refusedLater(q, calls[i+1:]) {
+				change := sale.Change{Order: placed[q.Order], ID: q.Order.String(), Revision: q.Revision, Lines: saleLines(q.Lines)}
+				log.Changed(change, reply.Status, sale.LinesOf(c.out.Order))
+			}
 		case *stock.Fence:
 			if reply.Status == sale.Fenced {
 				log.Placed(sale.Order{Key: q.Key, SKU: q.SKU}, reply)
@@ -316,7 +341,7 @@ func logReplies(log *sale.Log, calls []call) {
 		case *stock.MarkRefunded:
 			log.Refunded(sale.PaymentKey{Order: q.Order.String(), Payment: q.PaymentID}, reply.Status, reason)
 		case *stock.Pay:
-			u := sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Pay, Payment: q.PaymentID}
+			u := sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Pay, Payment: q.PaymentID, Revision: q.Revision}
 			log.Reported(u, reply.Status, reason)
 		case *stock.Cancel:
 			log.Updated(sale.Update{Order: placed[q.Order], ID: q.Order.String(), Step: sale.Cancel}, reply.Status)
@@ -351,7 +376,7 @@ func (r *replay) checkDatabase(db tables) {
 		r.fail("the database has %d orders, want %d", len(db.orders), len(r.orders))
 	}
 	for id, want := range r.orders {
-		if got := db.orders[id]; got != want {
+		if got := db.orders[id]; !reflect.DeepEqual(got, want) {
 			r.fail("the database has order %+v, want %+v", got, want)
 		}
 	}

@@ -76,7 +76,7 @@ func (k *saleFixture) place(key string, out stock.Outcome) {
 	k.calls = append(k.calls, call{request: &stock.Place{Meta: stock.Meta{Key: key}, SKU: "shoe", User: key, Qty: 1}, out: out})
 }
 
-func (k *saleFixture) reply(r stock.Request, code stock.Code) {
+func (k *saleFixture) reply(r any, code stock.Code) {
 	k.calls = append(k.calls, call{request: r, out: stock.Outcome{Code: code}})
 }
 
@@ -214,6 +214,9 @@ func TestChecksFindStaleReadsAndIdleRuns(t *testing.T) {
 		t.Errorf("a read of what was sold before: %d findings", found)
 	}
 	enough := map[string]int{"commands": 60, "leader_changes": 1, "sold_out": 1, "faults": 1, "feed_events": 1}
+	for _, name := range cartSituations {
+		enough[name] = 1
+	}
 	run := stats{virtual: time.Minute, counts: enough}
 	if missing := run.missing(); len(missing) > 0 {
 		t.Errorf("a sufficient run lacks %q", missing)

@@ -22,7 +22,7 @@ import (
 	"holdfast/node"
 )
 
-// dataShard is the only data shard of a simulated cluster.
+// dataShard is the only data shard of a simulated cluster, except in the tests of carts.
 const dataShard = 1
 
 // sim is a simulated cluster with its environment, and the record of a run.
@@ -37,6 +37,7 @@ type sim struct {
 
 	raft       *raftObserver
 	products   syncList[product]
+	shelves    syncList[[]string] // the SKUs that carts order, by round
 	calls      syncList[call]
 	faults     syncList[faultSpan]
 	events     syncList[string] // faults and the nodes' warnings
@@ -146,10 +147,12 @@ func (s *sim) await(event string, timeout time.Duration, ok func() bool) bool {
 }
 
 // leader returns a member that admits orders, or nil.
-func (s *sim) leader() *member {
+func (s *sim) leader() *member { return s.leaderOf(dataShard) }
+
+func (s *sim) leaderOf(shard uint32) *member {
 	for _, m := range s.all() {
 		if n := m.node(); n != nil {
-			if r := n.Replica(dataShard); r != nil && r.Term() != 0 {
+			if r := n.Replica(shard); r != nil && r.Term() != 0 {
 				return m
 			}
 		}

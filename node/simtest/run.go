@@ -56,6 +56,9 @@ func simulateRandom(t *testing.T, seed uint64, duration time.Duration) stats {
 		buyers, pause := 3+rng.IntN(4), millis(rng, 150, 500)
 		background := []func(context.Context){s.newClient(2).operate, s.runRounds, s.watchTerms, s.shortenSoldRetention}
 		background = append(background, s.catalogueTasks()...)
+		for _, c := range []*client{s.newClient(20), s.newClient(21)} {
+			background = append(background, func(ctx context.Context) { c.buyCarts(ctx, 400*time.Millisecond) })
+		}
 		if rng.IntN(3) > 0 {
 			background = append(background, s.replaceNodes)
 		}
@@ -126,11 +129,11 @@ func (s *sim) converge() *finalState {
 	c.sweep("second-sweep")
 	c.sweepItems()
 	final := new(finalState)
-	s.await("all replicas are idle at the same index", 30*time.Second, func() bool { return s.readHashes(final) })
+	s.await("all replicas are idle at the same index", 30*time.Second, func() bool { return s.readHashes(dataShard, final) })
 	s.await("the database has caught up", 30*time.Second, func() bool {
 		// A hold can expire at any time. Read the database first, so that it cannot be ahead.
 		stored := s.readDatabases(final)
-		return s.readHashes(final) && stored >= final.index
+		return s.readHashes(dataShard, final) && stored >= final.index
 	})
 	s.readFeeds(final)
 	s.checkLeadersKept(leaders)
@@ -156,8 +159,8 @@ func (s *sim) checkLeadersKept(before []string) {
 	}
 }
 
-// readHashes reports whether all replicas are at the same index without pending requests.
-func (s *sim) readHashes(final *finalState) bool {
+// readHashes reports whether all replicas of a shard are at one index without pending requests.
+func (s *sim) readHashes(shard uint32, final *finalState) bool {
 	final.hashes, final.index = make(map[string]uint64), 0
 	ctx, cancel := within(time.Second)
 	defer cancel()
@@ -166,7 +169,7 @@ func (s *sim) readHashes(final *finalState) bool {
 		if n == nil {
 			return false
 		}
-		if r := n.Replica(dataShard); r != nil {
+		if r := n.Replica(shard); r != nil {
 			hash, index, err := r.Hash(ctx)
 			if err != nil || final.index != 0 && index != final.index || n.Gateway().Pending() != 0 {
 				return false
@@ -177,15 +180,20 @@ func (s *sim) readHashes(final *finalState) bool {
 	return len(final.hashes) > 0
 }
 
+func (r *replay) checkHashes(final *finalState) {
+	for id, hash := range final.hashes {
+		if hash != r.book.Hash() {
+			r.fail("%s has state hash %x at index %d, but the log replays to %x", id, hash, final.index, r.book.Hash())
+		}
+	}
+}
+
 func (s *sim) check(final *finalState) stats {
 	fail := func(format string, args ...any) { s.violations.add(fmt.Sprintf(format, args...)) }
 	r := replay{fail: fail, start: stock.TimeOf(s.started), faults: s.faults.all(), rollbacks: s.database.rollbacks.all()}
 	r.run(s.raft.log(), final.index)
-	for id, hash := range final.hashes {
-		if hash != r.book.Hash() {
-			fail("%s has state hash %x at index %d, but the log replays to %x", id, hash, final.index, r.book.Hash())
-		}
-	}
+	r.checkHashes(final)
+	r.checkSettled()
 	for id, f := range final.feeds {
 		r.checkFeed(id, f)
 	}
@@ -263,7 +271,7 @@ func (s *stats) add(other stats) {
 
 func (s stats) String() string {
 	text := fmt.Sprintf("seeds=%d virtual=%v", s.counts["seeds"], s.virtual.Round(time.Second))
-	for _, name := range []string{"faults", "crashes", "leader_changes", "snapshots", "accepted", "refused", "unknown"} {
+	for _, name := range []string{"faults", "crashes", "leader_changes", "snapshots", "carts", "accepted", "refused", "unknown"} {
 		text += fmt.Sprintf(" %s=%d", name, s.counts[name])
 	}
 	return text
@@ -272,10 +280,10 @@ func (s stats) String() string {
 // missing lists the events without which the runs prove too little. Twenty or more runs must also
 // cover the rare events and every fault kind.
 func (s stats) missing() []string {
-	required := []string{"leader_changes", "sold_out", "faults", "feed_events"}
+	required := append([]string{"leader_changes", "sold_out", "faults", "feed_events"}, cartSituations...)
 	if s.counts["seeds"] >= 20 {
 		required = append(required, "unknown", "snapshots", "installs", "feed_gaps", "released", "refunds", "paid_late", membershipChange)
-		required = append(required, catalogueSituations...)
+		required = slices.Concat(required, catalogueSituations, rareCartSituations)
 		required = slices.AppendSeq(required, maps.Keys(faultKinds))
 	}
 	missing := s.lacks(required)

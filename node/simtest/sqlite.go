@@ -18,7 +18,8 @@ func useSQLite(m *member) { m.cfg.Sink, m.cfg.World.Database = "sqlite", nil }
 type sqlRows map[string]string
 
 const selectRows = `
-	select 'order ' || id, concat_ws('|', sku, '@' || user_id, qty, state, idempotency_key, version) from orders
+	select 'order ' || id, concat_ws('|', sku, '@' || user_id, qty, state, coalesce(idempotency_key, ''), version,
+		coalesce(cart_id, ''), cart_rows, iif(pool, 'true', 'false'), revision) from orders
 	union all select 'sku ' || sku,
 		concat_ws('|', stock, available, held, sold, sold_total, shortfall, created_at, coalesce(deleted_at, 0)) from skus
 	union all select 'refund ' || order_id || ' ' || payment_id, concat_ws('|', reason, version) from refunds`
@@ -27,7 +28,9 @@ const selectRows = `
 func (t *tables) sqlRows() sqlRows {
 	rows := make(sqlRows)
 	for id, o := range t.orders {
-		rows["order "+id.String()] = fmt.Sprintf("%s|@%s|%d|%v|%s|%d", o.SKU, o.User, o.Qty, o.State, o.Key, o.Version)
+		link := o.Link()
+		rows["order "+id.String()] = fmt.Sprintf("%s|@%s|%d|%v|%s|%d|%s|%d|%t|%d",
+			o.SKU, o.User, o.Qty, o.State, o.Key, o.Version, link.CartID(), link.Rows, link.Pool, link.Revision)
 	}
 	for name, k := range t.skus {
 		rows["sku "+name] = fmt.Sprintf("%d|%d|%d|%d|%d|%d|%d|%d",

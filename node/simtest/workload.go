@@ -1,11 +1,13 @@
 package simtest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
+	"holdfast/cluster/cart"
 	"holdfast/node"
 	"holdfast/node/historytest"
 	"holdfast/stock"
@@ -30,8 +32,8 @@ type product struct {
 
 // call is one request and the outcome that the client saw.
 type call struct {
-	historytest.Op // Kind is empty if the model has no such call
-	request        stock.Request
+	historytest.Op     // Kind is empty if the model has no such call
+	request        any // a stock.Request, *cart.Placement or *cart.Change
 	out            stock.Outcome
 }
 
@@ -61,6 +63,8 @@ func (s *sim) openRound(ctx context.Context, round int) {
 		}
 	}
 	s.products.add(products[:]...)
+	name := func(prefix string) string { return fmt.Sprint(prefix, "-", round) }
+	c.openShelf(ctx, name("hall"), name("seat"), name("box"), name("cap"), name("due"))
 }
 
 // onSale returns the products of the most recent rounds.
@@ -82,6 +86,12 @@ type client struct {
 	orders  map[string][]stock.OrderID // by SKU
 	keys    map[string][]string        // by SKU
 	lastKey int
+
+	// The remaining fields are optional. entry replaces the random node while it is ready, and
+	// timeout the random timeout. onCart is called before each placement of several lines.
+	entry   *member
+	timeout time.Duration
+	onCart  func(coordinator string)
 }
 
 func (s *sim) newClient(id int) *client {
@@ -101,7 +111,12 @@ func (c *client) pickProduct() product {
 }
 
 // do sends a request and records the call. ctx bounds only the wait for a ready node.
-func (c *client) do(ctx context.Context, sku string, r stock.Request) stock.Outcome {
+func (c *client) do(ctx context.Context, sku string, r any) stock.Outcome {
+	if c.entry != nil {
+		if n := c.entry.node(); n != nil {
+			return c.doAt(c.entry, n, sku, r)
+		}
+	}
 	for end := time.Now().Add(time.Minute); ; {
 		members := c.sim.all()
 		for _, i := range c.rng.Perm(len(members)) {
@@ -115,12 +130,12 @@ func (c *client) do(ctx context.Context, sku string, r stock.Request) stock.Outc
 	}
 }
 
-func (c *client) doAt(m *member, n *node.Node, sku string, r stock.Request) stock.Outcome {
-	ctx, cancel := within(100*time.Millisecond + millis(c.rng, 0, 400)<<c.rng.IntN(4))
+func (c *client) doAt(m *member, n *node.Node, sku string, r any) stock.Outcome {
+	ctx, cancel := within(cmp.Or(c.timeout, 100*time.Millisecond+millis(c.rng, 0, 400)<<c.rng.IntN(4)))
 	defer cancel()
 	op := opOf(r)
 	op.SKU, op.Caller, op.Call = sku, c.id, int64(c.sim.elapsed())
-	out := n.Inside().Forwarder.Do(ctx, r)
+	out := c.send(ctx, n.Inside().Carts, r)
 	if m.node() != n { // a killed process cannot reply
 		out = stock.Outcome{Code: stock.OutcomeUnknown}
 	}
@@ -133,7 +148,20 @@ func (c *client) doAt(m *member, n *node.Node, sku string, r stock.Request) stoc
 	return out
 }
 
-func opOf(r stock.Request) historytest.Op {
+func (c *client) send(ctx context.Context, entry *cart.Entry, r any) stock.Outcome {
+	switch r := r.(type) {
+	case *cart.Placement:
+		if c.onCart != nil && len(r.Lines) > 1 {
+			c.onCart(r.Coordinator())
+		}
+		return entry.Place(ctx, r)
+	case *cart.Change:
+		return entry.Change(ctx, r)
+	}
+	return entry.Do(ctx, r.(stock.Request))
+}
+
+func opOf(r any) historytest.Op {
 	switch r := r.(type) {
 	case *stock.Place:
 		return historytest.Op{Kind: historytest.Place, Key: r.Key, User: r.User, Qty: r.Qty}
@@ -214,7 +242,7 @@ func (c *client) decide(sku string, r stock.Request) (out stock.Outcome) {
 
 // buy sends random buyer requests until ctx ends, with the given mean pause.
 func (c *client) buy(ctx context.Context, pause time.Duration) {
-	for sleep(ctx, time.Duration(c.rng.Int64N(int64(2*pause)))) {
+	for c.think(ctx, pause) {
 		p, percent := c.pickProduct(), c.rng.IntN(100)
 		if percent < 50 || len(c.orders[p.SKU]) == 0 {
 			c.place(ctx, p.SKU)
