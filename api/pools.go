@@ -41,7 +41,7 @@ func (req *request) rejectBadPools(ctx context.Context, items []skuItem) {
 }
 
 // checkPools returns a problem for each SKU that cannot have the wanted pools. It reads each pool
-// once. A SKU that already has these pools passes, so that a repeated request gets the same answer.
+// once. A SKU that already has these pools passes, so that a repeated request gets the same result.
 func (req *request) checkPools(ctx context.Context, wanted map[string]stock.Pools) map[string]*problem {
 	var names []string
 	for _, pools := range wanted {

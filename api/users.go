@@ -12,7 +12,7 @@ func userRoutes() []*route {
 	return []*route{newRoute(command, "POST /v1/users:erase", (*request).eraseUser)}
 }
 
-// eraseUser responds when every shard has applied the erasure. Shards never coordinate, so after an
+// eraseUser responds when every shard has applied the erasure. They do so separately, so after an
 // error some may have applied it, and the caller repeats the call. The name is in the body, because
 // paths reach the logs of nodes and proxies.
 func (req *request) eraseUser() *problem {

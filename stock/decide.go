@@ -11,7 +11,7 @@ import (
 )
 
 // Decide is step 4, the commit point. It returns the Order after a commit, Aborted after an abort,
-// and Outdated if the transaction was closed before; the key then tells the result.
+// and Outdated if the transaction was closed before; a lookup of the key has the result.
 type Decide struct {
 	Meta
 	Order  OrderID

@@ -41,7 +41,7 @@ type call struct {
 	// copyInFlight is set once a copy of a Begin may still arrive. Only the log may refuse the
 	// request from then on, or that copy could succeed after the client has the refusal (R4).
 	copyInFlight bool
-	// undecided is set while the request's latest transaction is not known to be aborted.
+	// undecided is set from the opening of a transaction until a Decide returns Aborted.
 	undecided bool
 	// mayHaveCommitted is set if a step whose response was lost may have placed the order.
 	mayHaveCommitted bool
@@ -94,7 +94,7 @@ func (c *call) conclude(ctx context.Context, out stock.Outcome) stock.Outcome {
 	return c.settle(ctx, c.party, out)
 }
 
-// attempt runs steps 1 to 5 once. Aborted and Outdated ask for another attempt.
+// attempt runs steps 1 to 5 once. After Aborted or Outdated, the caller starts again.
 func (c *call) attempt(ctx context.Context, repeated bool) stock.Outcome {
 	if c.change != nil {
 		if out := c.readOrder(ctx); out.Code != stock.OK {
@@ -104,7 +104,7 @@ func (c *call) attempt(ctx context.Context, repeated bool) stock.Outcome {
 			return c.follow(ctx, c.begin(ctx, &stock.Plan{}))
 		}
 	}
-	// If the key is likely to be known, step 1 would only wait for the order's own units.
+	// If the key is likely to have an order, step 1 would only wait for the order's own units.
 	if c.meta.Retry || c.undecided {
 		if out := c.begin(ctx, &stock.Plan{}); out.Code != stock.Outdated && out.Code != stock.SKUNotFound {
 			return c.follow(ctx, out)
@@ -296,7 +296,7 @@ func (c *call) interpret(d *decision) stock.Outcome {
 		if d.overload.Code != 0 { // More attempts would add to the load.
 			return d.overload
 		}
-	case stock.Outdated: // The key tells whether the first decision was a commit.
+	case stock.Outdated: // The next attempt looks up the key, in case the first decision committed.
 		c.mayHaveCommitted = c.mayHaveCommitted || d.Resent
 		return stock.Outcome{Code: stock.Outdated}
 	default:

@@ -1,4 +1,4 @@
-// This file has the rules of step 1: which SKUs are checked, and what their answers add up to. It
+// This file has the rules of step 1: which SKUs are checked, and what their results add up to. It
 // sends nothing and reads no clock.
 
 package cart
@@ -61,7 +61,7 @@ func (g *goal) baseOn(o *stock.Order) {
 	g.order, g.coordinator, g.owner, g.user = o, o.SKU, o.Caller, o.User
 }
 
-// changeable reports whether a plan could matter. Otherwise the coordinator answers without one.
+// changeable reports whether a plan could matter. Otherwise the coordinator decides without one.
 func (g *goal) changeable(revision int64) bool {
 	o := g.order
 	return !o.State.Settled() && !o.IsParticipant() && o.User != "" && o.Link().Revision == revision
@@ -196,7 +196,7 @@ func (p *planner) record(check *stock.Check, out stock.Outcome) {
 	}
 }
 
-// refusesLine reports whether a code is the answer of a SKU, and not a failure to get the answer.
+// refusesLine reports whether a code is the decision of a SKU, and not a failure to reach it.
 func refusesLine(code stock.Code) bool { return code.Refused() || code == stock.RateLimited }
 
 // failedQuery returns the outcome of a request whose query has failed. A query executes nothing.

@@ -152,7 +152,7 @@ func (e *Entry) newChange(change *Change, lines []stock.Line) *call {
 }
 
 // key is the same for all duplicates of a change, on every node (R36). It covers the tickets, so
-// that a remembered refusal for a missing ticket does not answer the request that has it (R4).
+// that a remembered refusal for a missing ticket does not apply to a request that has it (R4).
 func (c *Change) key(lines []stock.Line) string {
 	text := fmt.Appendf(nil, "%s %d %d %d", c.Order, c.Revision, c.Qty, c.ExpiresAt)
 	for _, line := range lines {

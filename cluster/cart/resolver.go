@@ -22,7 +22,7 @@ const (
 	resolveAfter = time.Second
 	// maxResolves bounds the messages in flight to one shard.
 	maxResolves = 1024
-	// resolveTimeout ends a batch whose shard does not answer, so that other orders get their turn.
+	// resolveTimeout ends a batch whose shard does not respond, so that other orders get a turn.
 	resolveTimeout = 2 * time.Second
 )
 

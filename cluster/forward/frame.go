@@ -203,7 +203,7 @@ func (f *Forwarder) serveRequests(ctx context.Context, r peer.Request) ([]byte, 
 	resp := f.execute(ctx, q.list)
 	resp.leader = f.route(q.shard)
 	body, err := resp.append(nil)
-	// The outcome of a cart can have 100 KiB, and the sender cannot tell which orders are carts.
+	// The outcome of a cart can have 100 KiB, and any order may turn out to be a cart.
 	for err == nil && len(body) > f.cfg.maxResponseBytes && len(resp.outcomes) > 1 {
 		resp.verdict, resp.outcomes = verdictTruncated, resp.outcomes[:len(resp.outcomes)/2]
 		body, err = resp.append(body[:0])

@@ -74,7 +74,7 @@ var entryNode = []mutant{
 		"cluster/cart", "party.Ceiling(",
 		"stock.Unlimited.Ceiling(",
 		"cluster/cart", "RoomForCarts"},
-	{"resent-begin-unreported", "the entry node does not know that a copy of its Begin is in flight",
+	{"resent-begin-unreported", "the entry node ignores that a copy of its Begin is in flight",
 		"cluster/forward", "continues && r.unresolved > 1",
 		"continues && r.unresolved > 2",
 		"cluster/forward", "ReportsItsOtherCopy"},
