@@ -100,8 +100,22 @@ func (c *Config) Check() error {
 		return invalidf("--scenario failover needs --nodes 3")
 	case c.Scenario == lifecycle && (kind == kindRedis || kind == kindPostgres):
 		return invalidf("--scenario lifecycle needs payments, which the %s target does not support", kind)
+	case c.Scenario == carts:
+		return c.checkCarts()
 	case c.Scenario == queue:
 		return c.checkQueue()
+	}
+	return nil
+}
+
+func (c *Config) checkCarts() error {
+	switch kind := c.kind(); {
+	case kind != InProcess && kind != kindHTTP:
+		return invalidf("--scenario carts needs an in-process or http target")
+	case c.Batch > 1 || c.Via != "":
+		return invalidf("--scenario carts has no --batch or --via; each cart is one request of the Go client")
+	case c.SKUs > 0 && c.SKUs <= cartLines:
+		return invalidf("--scenario carts needs --skus above %d, so that a buyer can replace a line", cartLines)
 	}
 	return nil
 }
@@ -179,6 +193,9 @@ func (c *Config) kind() string {
 func (c *Config) open(ctx context.Context) (target.Target, error) {
 	opts, serverURL := c.Options, c.Target
 	opts.Connections = c.load().Clients
+	if c.Scenario == carts {
+		opts.Via = target.ViaClient
+	}
 	if c.Target == c.kind() {
 		serverURL = "" // start a server
 	}

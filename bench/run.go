@@ -95,7 +95,7 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 	if err := s.finish(ctx, r); err != nil {
 		return fmt.Errorf("finish %s: %w", cfg.Scenario, err)
 	}
-	verdict, err := target.Audit(ctx, t, w.log, w.skus)
+	verdict, err := target.Audit(ctx, t, w.log, w.skusAndPools())
 	switch {
 	case err != nil:
 		return fmt.Errorf("audit incomplete: %w", err)

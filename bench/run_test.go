@@ -187,6 +187,9 @@ func TestInvalidConfigNamesTheFlag(t *testing.T) {
 		"delay":                {func(c *Config) { c.FsyncDelay = -1 }, "--fsync-delay"},
 		"delay elsewhere":      {func(c *Config) { c.Target, c.AdminAddr, c.FsyncDelay = addr, addr, 1 }, "--fsync-delay is for --target in-process"},
 		"lifecycle on Redis":   {func(c *Config) { c.Scenario, c.Target = lifecycle, kindRedis }, "needs payments"},
+		"carts on Redis":       {func(c *Config) { c.Scenario, c.Target = carts, kindRedis }, "carts needs an in-process or http target"},
+		"carts in batches":     {func(c *Config) { c.Scenario, c.Batch = carts, 2 }, "carts has no --batch"},
+		"carts of all SKUs":    {func(c *Config) { c.Scenario, c.SKUs = carts, 3 }, "--skus above 3"},
 		"failover of one":      {func(c *Config) { c.Scenario, c.Nodes = failover, 1 }, "needs --nodes 3"},
 		"failover by address":  {func(c *Config) { c.Scenario, c.Target, c.AdminAddr = failover, addr, addr }, "failover needs --target in-process"},
 	} {

@@ -85,20 +85,24 @@ func (s *lifecycleScenario) sendUpdates(ctx context.Context, client int, r *load
 	countReplies(r, replies)
 }
 
-// finish waits until all unpaid orders have expired. The audit reports any hold that remains.
 func (s *lifecycleScenario) finish(ctx context.Context, _ *Result) error {
-	ctx, cancel := context.WithTimeout(ctx, s.spec.HoldTTL+time.Minute)
+	s.awaitExpiry(ctx)
+	return nil
+}
+
+// awaitExpiry waits until all unpaid orders have expired. The audit reports any hold that remains.
+func (w *workload) awaitExpiry(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, w.spec.HoldTTL+time.Minute)
 	defer cancel()
-	for _, sku := range s.skus {
+	for _, sku := range w.skusAndPools() {
 		for {
-			c, err := s.target.Counters(ctx, sku)
+			c, err := w.target.Counters(ctx, sku)
 			if err == nil && c.Held == 0 || !load.Sleep(ctx, 50*time.Millisecond) {
 				break
 			}
 		}
-		s.log.RequireExpiry(sku)
+		w.log.RequireExpiry(sku)
 	}
-	return nil
 }
 
 const (

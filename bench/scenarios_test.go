@@ -2,6 +2,8 @@ package bench
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -77,9 +79,9 @@ func TestZipfTableFollowsTheDistribution(t *testing.T) {
 	}
 }
 
-func openNodes(t *testing.T, nodes int) *target.InProcess {
+func openNodes(t *testing.T, nodes int, via string) *target.InProcess {
 	cluster, err := target.OpenInProcess(waittest.Context(t), target.Options{
-		Nodes: nodes, Sink: "sqlite", Dir: t.TempDir(), SegmentBytes: 4 << 20,
+		Nodes: nodes, Sink: "sqlite", Dir: t.TempDir(), SegmentBytes: 4 << 20, Via: via,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -107,7 +109,7 @@ func playUntil(t *testing.T, w *workload, done func(scenario, *load.CallResult) 
 	if err := s.finish(ctx, &r); err != nil {
 		t.Fatal(err)
 	}
-	v, err := target.Audit(ctx, w.target, w.log, w.skus)
+	v, err := target.Audit(ctx, w.target, w.log, w.skusAndPools())
 	if err != nil || v.Err() != nil || v.Unresolved != 0 || v.Checked != w.log.Accepted() || v.Sources[1].Orders != v.Checked {
 		t.Fatalf("%+v, %+v, %v", sum, v, err)
 	}
@@ -117,7 +119,7 @@ func playUntil(t *testing.T, w *workload, done func(scenario, *load.CallResult) 
 
 func TestScenariosPassTheAudit(t *testing.T) {
 	t.Parallel()
-	cluster := openNodes(t, 1)
+	cluster := openNodes(t, 1, "")
 	decided := func(_ scenario, sum *load.CallResult) bool { return sum.Accepted+sum.Refused >= 1000 }
 	for name, c := range map[string]struct {
 		stock           int64
@@ -144,9 +146,49 @@ func TestScenariosPassTheAudit(t *testing.T) {
 	}
 }
 
+// partialTarget stores one line of one cart in another state than its order.
+type partialTarget struct{ *target.InProcess }
+
+func (p partialTarget) Sources(ctx context.Context, skus []string) []sale.Source {
+	sources := p.InProcess.Sources(ctx, skus)
+	read, falsified := sources[1].Orders, false
+	sources[1].Orders = func(visit func(sale.Record)) error {
+		return read(func(r sale.Record) {
+			if !falsified && r.ID != r.Cart && !r.Pool && r.State != "cancelled" {
+				r.State, falsified = "held", true
+			}
+			visit(r)
+		})
+	}
+	return sources
+}
+
+func TestCartsPassTheAuditUnlessAnOrderIsPartial(t *testing.T) {
+	t.Parallel()
+	cluster := openNodes(t, 1, target.ViaClient)
+	w := testWorkload(carts, 1, cluster)
+	w.cfg.Batch, w.skus = 1, w.skus[:8]
+	_, stored := playUntil(t, w, func(_ scenario, sum *load.CallResult) bool { return sum.Accepted >= 60 })
+	if stored.Carts != stored.Orders || stored.Units["confirmed"]*stored.Units["cancelled"]*stored.Units["expired"] == 0 {
+		t.Errorf("%+v", stored)
+	}
+	changed := false
+	err := cluster.Sources(t.Context(), w.skus)[0].Orders(func(r sale.Record) { changed = changed || r.Revision > 1 })
+	if err != nil || !changed {
+		t.Errorf("no order was changed: %v", err)
+	}
+
+	v, err := target.Audit(t.Context(), partialTarget{cluster}, w.log, w.skusAndPools())
+	var r Result
+	r.addVerdict(&v)
+	if err != nil || r.Audit.Partial != 1 || !errors.Is(r.Err(), ErrAudit) {
+		t.Errorf("%+v, %v", v, err)
+	}
+}
+
 func TestFailoverRetriesOrdersAndMeasuresTheGap(t *testing.T) {
 	t.Parallel()
-	w := testWorkload(failover, 1, openNodes(t, 3))
+	w := testWorkload(failover, 1, openNodes(t, 3, ""))
 	w.cfg.Warmup, w.cfg.Duration = 0, time.Second
 	r, _ := playUntil(t, w, func(s scenario, _ *load.CallResult) bool { return len(s.(*failoverScenario).stopped) > 0 })
 	if len(r.Gaps) != 1 || r.Gaps[0].GapMS <= 10 || r.Gaps[0].AtS < 0.25 || r.Errors+r.Unknown > 0 {

@@ -24,10 +24,11 @@ const (
 	flash     = "flash"     // a burst of users who each order twice
 	failover  = "failover"  // hot, while the leader is killed repeatedly
 	queue     = "queue"     // visitors wait for their turn in a waiting room
+	carts     = "carts"     // orders of several lines are changed, paid, cancelled or left to expire
 )
 
 // Scenarios lists the valid values of Config.Scenario.
-var Scenarios = []string{hot, soldout, zipf, lifecycle, flash, failover, queue}
+var Scenarios = []string{hot, soldout, zipf, lifecycle, flash, failover, queue, carts}
 
 // scenario is the behavior of the clients during a run.
 type scenario interface {
@@ -82,6 +83,9 @@ func newWorkload(cfg *Config, t target.Target) *workload {
 	case lifecycle:
 		skus = cmp.Or(cfg.SKUs, 16)
 		w.spec.HoldTTL, w.repeatOneIn = 2*time.Second, 8
+	case carts:
+		skus = cmp.Or(cfg.SKUs, 1000)
+		w.spec.HoldTTL, w.spec.Pools = 2*time.Second, []string{w.prefix + "total"}
 	}
 	w.spec.Hot = skus == 1
 	for i := range skus {
@@ -93,7 +97,16 @@ func newWorkload(cfg *Config, t target.Target) *workload {
 	return w
 }
 
+func (w *workload) skusAndPools() []string { return slices.Concat(w.skus, w.spec.Pools) }
+
 func (w *workload) createSKUs(ctx context.Context) error {
+	for _, name := range w.spec.Pools {
+		pool := sale.SKU{Name: name, Stock: w.spec.Stock, LimitPerUser: cartLines, Hot: true}
+		w.log.AddSKUs(pool)
+		if err := w.target.Create(ctx, []sale.SKU{pool}); err != nil {
+			return err
+		}
+	}
 	skus := slices.Repeat([]sale.SKU{w.spec}, len(w.skus))
 	for i, name := range w.skus {
 		skus[i].Name = name
@@ -107,6 +120,8 @@ func (w *workload) scenario() scenario {
 	switch w.cfg.Scenario {
 	case lifecycle:
 		return &lifecycleScenario{w, w.target.(updater), make([][]plannedUpdate, len(w.clients))}
+	case carts:
+		return &cartScenario{w, w.target.(cartTarget).Carts(), make([]cartBuyer, len(w.clients))}
 	case failover:
 		return startFailover(w, w.target.(*target.InProcess))
 	}

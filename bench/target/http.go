@@ -162,7 +162,7 @@ func (t *HTTP) upsert(ctx context.Context, skus []sale.SKU, dryRun bool) (create
 	}
 	items := make([]client.SKUItem, len(skus))
 	for i, s := range skus {
-		items[i] = client.SKUItem{SKU: s.Name, Stock: &s.Stock, Mode: "hold", SKUPatch: client.SKUPatch{
+		items[i] = client.SKUItem{SKU: s.Name, Stock: &s.Stock, Mode: "hold", Pools: s.Pools, SKUPatch: client.SKUPatch{
 			LimitPerUser: &s.LimitPerUser, MaxQty: new(int64(maxQty)), Hot: &s.Hot,
 		}}
 		if ttl := s.HoldTTL.Milliseconds(); ttl != 0 {
@@ -186,7 +186,7 @@ func (t *HTTP) createEach(ctx context.Context, skus []sale.SKU) error {
 		s := &skus[i]
 		created, err := t.retrying.CreateSKU(ctx, client.SKUSpec{
 			SKU: s.Name, Stock: s.Stock, Mode: "hold", HoldTTLMS: s.HoldTTL.Milliseconds(),
-			LimitPerUser: s.LimitPerUser, MaxQty: maxQty, Hot: s.Hot,
+			LimitPerUser: s.LimitPerUser, MaxQty: maxQty, Hot: s.Hot, Pools: s.Pools,
 		})
 		if client.CodeOf(err) == "sku_exists" || err == nil && created.Available != created.Stock {
 			return fmt.Errorf("%s: %w", s.Name, errSKUExists)
@@ -301,16 +301,7 @@ func (t *HTTP) trackIDs(orders []sale.Order, replies []sale.Reply) {
 
 // Update pays, cancels or returns an order.
 func (t *HTTP) Update(ctx context.Context, u sale.Update) sale.Reply {
-	var err error
-	switch u.Step {
-	case sale.Pay:
-		_, err = t.client.Confirm(ctx, u.ID, u.Payment)
-	case sale.Cancel:
-		_, err = t.client.Cancel(ctx, u.ID, "")
-	default:
-		_, err = t.client.Return(ctx, u.Order.Key, u.ID, client.ReturnUnits{})
-	}
-	return ReplyOfCall(u.ID, err)
+	return update(ctx, t.client, u)
 }
 
 // ReplyOfCall classifies the result of an client call about the order with the given ID.
@@ -405,5 +396,8 @@ func (t *HTTP) lookUpOrders(ctx context.Context, skus []string, wanted func(stri
 
 // RecordOfOrder converts an order of the API, which does not expose keys.
 func RecordOfOrder(o client.Order) sale.Record {
-	return sale.Record{ID: o.ID, SKU: o.SKU, User: o.User, Qty: o.Qty, Returned: o.ReturnedQty, State: o.State}
+	return sale.Record{
+		ID: o.ID, SKU: o.SKU, User: o.User, Qty: o.Qty, Returned: o.ReturnedQty, State: o.State,
+		Cart: o.CartID, Revision: o.Revision,
+	}
 }

@@ -137,7 +137,7 @@ func (t *InProcess) Create(ctx context.Context, skus []sale.SKU) error {
 			s := &chunk[i]
 			return &stock.Create{Spec: stock.Spec{
 				SKU: s.Name, Stock: s.Stock, Mode: stock.ModeHold, LimitPerUser: s.LimitPerUser, MaxQty: maxQty,
-				Hot: s.Hot, HoldTTLMS: cmp.Or(s.HoldTTL.Milliseconds(), stock.DefaultHoldTTLMS),
+				Hot: s.Hot, HoldTTLMS: cmp.Or(s.HoldTTL.Milliseconds(), stock.DefaultHoldTTLMS), Pools: stock.PoolsOf(s.Pools...),
 			}}
 		})
 		if err != nil {
@@ -212,8 +212,8 @@ func (t *InProcess) Sources(ctx context.Context, skus []string) []sale.Source {
 	}}}
 }
 
-// readOrders relies on two facts: a SKU numbers its orders without gaps, and orders stay in memory
-// for the retention period, which is longer than a run.
+// readOrders relies on two facts: a SKU numbers its orders without gaps, except for rare fences and
+// aborted carts, and orders stay in memory for the retention period, which is longer than a run.
 func (t *InProcess) readOrders(ctx context.Context, sku string, visit func(sale.Record)) error {
 	s, err := t.readSKU(ctx, sku)
 	if err != nil {
@@ -232,7 +232,7 @@ func (t *InProcess) readOrders(ctx context.Context, sku string, visit func(sale.
 				visit(sale.RecordOf(outs[i].Order))
 			}
 		}
-		if outs[n-1].Code != stock.OK {
+		if !slices.ContainsFunc(outs[n/2:], func(out stock.Outcome) bool { return out.Code == stock.OK }) {
 			return nil
 		}
 	}

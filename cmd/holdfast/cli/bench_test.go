@@ -16,7 +16,7 @@ import (
 func TestBenchRejectsInvalidFlags(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "none")
 	for args, want := range map[string]string{
-		"--scenario hott":                          "--scenario must be one of hot, soldout, zipf, lifecycle, flash, failover, queue, not \"hott\"",
+		"--scenario hott":                          "--scenario must be one of hot, soldout, zipf, lifecycle, flash, failover, queue, carts, not \"hott\"",
 		"--target nowhere":                         "--target must be in-process, http://A[,http://B...], redis://... or postgres://..., not \"nowhere\"",
 		"--target http://10.0.0.1:8080":            "--admin-addr is missing",
 		"--rate -5":                                "--rate",

@@ -1,0 +1,68 @@
+package target
+
+import (
+	"cmp"
+	"context"
+
+	"holdfast/client"
+	"holdfast/stock/sale"
+)
+
+// Carts sends the requests about orders with several lines. They always use HTTP, because the node
+// with the client's connection runs their two-phase commit.
+type Carts struct {
+	target *HTTP
+	client *client.Client
+}
+
+// Carts returns the target's interface for carts.
+func (t *HTTP) Carts() Carts { return Carts{t, cmp.Or(t.orders, t.client)} }
+
+// Carts returns the target's interface for carts. It needs ViaClient.
+func (t *InProcess) Carts() Carts { return t.http.Carts() }
+
+// Place sends a cart once. If it is accepted, got are the lines of the order.
+func (c Carts) Place(ctx context.Context, cart sale.Cart) (r sale.Reply, got []sale.Line) {
+	placed, err := c.client.PlaceOrder(ctx, cart.Key, client.NewOrder{User: cart.User, Lines: requestLines(cart.Lines)})
+	r = ReplyOfCall(placed.ID, err)
+	c.target.trackIDs([]sale.Order{cart.Order()}, []sale.Reply{r})
+	return r, LinesOfOrder(placed.Order)
+}
+
+// Change replaces the lines of an order. If it is accepted, got are the new lines.
+func (c Carts) Change(ctx context.Context, change sale.Change) (r sale.Reply, got []sale.Line) {
+	o, err := c.client.UpdateOrder(ctx, change.ID, client.OrderPatch{Revision: change.Revision, Lines: requestLines(change.Lines)})
+	return ReplyOfCall(change.ID, err), LinesOfOrder(o)
+}
+
+// Update pays, cancels or returns an order.
+func (c Carts) Update(ctx context.Context, u sale.Update) sale.Reply { return update(ctx, c.client, u) }
+
+func update(ctx context.Context, c *client.Client, u sale.Update) sale.Reply {
+	var err error
+	switch u.Step {
+	case sale.Pay:
+		_, err = c.ConfirmForRevision(ctx, u.ID, u.Payment, u.Revision)
+	case sale.Cancel:
+		_, err = c.Cancel(ctx, u.ID, "")
+	default:
+		_, err = c.Return(ctx, u.Order.Key, u.ID, client.ReturnUnits{})
+	}
+	return ReplyOfCall(u.ID, err)
+}
+
+func requestLines(lines []sale.Line) []client.NewLine {
+	requested := make([]client.NewLine, len(lines))
+	for i, line := range lines {
+		requested[i] = client.NewLine{SKU: line.SKU, Qty: line.Qty, Optional: line.Optional}
+	}
+	return requested
+}
+
+// LinesOfOrder converts the lines of an order of the API.
+func LinesOfOrder(o client.Order) (lines []sale.Line) {
+	for _, line := range o.Lines {
+		lines = append(lines, sale.Line{SKU: line.SKU, Qty: line.Qty})
+	}
+	return lines
+}
