@@ -50,7 +50,7 @@ func nothingLeft(t *testing.T, dir string) {
 // A small demo passes on one node and on three, and leaves no files or processes.
 func TestDemo(t *testing.T) {
 	t.Parallel()
-	for nodes, rows := range map[int]int{1: 11, 3: 14} {
+	for nodes, rows := range map[int]int{1: 12, 3: 15} {
 		t.Run(fmt.Sprintf("nodes=%d", nodes), func(t *testing.T) {
 			if nodes > 1 {
 				longtest.Skip(t, "the same sale as holdfast demo, which is a step of .ci/run")
@@ -98,7 +98,7 @@ func TestQueueDemo(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s\n%s", err, &log, out)
 	}
-	if !r.Pass || len(r.Rows) != 16 || r.Queue.Joined != 600 || r.Counts.Paid != 30 {
+	if !r.Pass || len(r.Rows) != 17 || r.Queue.Joined != 600 || r.Counts.Paid != 30 {
 		t.Errorf("%+v, %+v", r, r.Queue)
 	}
 	nothingLeft(t, dir)

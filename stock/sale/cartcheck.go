@@ -83,13 +83,15 @@ func (c *checker) summarizeCarts(sum *Summary) {
 		sum.Carts++
 		for _, version := range k.contents {
 			for _, line := range version.lines {
-				if version.replied && version.revision == k.revision {
+				if version.replied && version.revision == k.revision && !c.isAccessory(line.SKU) {
 					sum.Units[k.states.String()] += line.Qty
 				}
 			}
 		}
 	}
 }
+
+func (l *Log) isAccessory(sku string) bool { return l.byName[sku] != nil && l.byName[sku].Accessory }
 
 // cartRows is what a source has of one cart.
 type cartRows struct {
@@ -176,7 +178,7 @@ func (s *scan) checkCart(id string, rows []Record) {
 	s.sum.Orders++
 	s.sum.Carts++
 	for _, r := range g.current {
-		if !r.Pool {
+		if !r.Pool && !s.isAccessory(r.SKU) {
 			s.sum.Units[g.head.State] += r.Qty
 		}
 	}

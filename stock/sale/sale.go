@@ -38,6 +38,8 @@ type SKU struct {
 	HoldTTL      time.Duration // 0 means that holds outlast the sale
 	Hot          bool          // the SKU gets its own actor
 	Pools        []string      // the SKUs that it draws from
+	// Accessory leaves its lines in carts out of Summary.Units. They are checked all the same.
+	Accessory bool
 	// Mutable means that adjustments, limit changes and returns happen without being logged.
 	// The check then compares orders, but not unit totals or limits.
 	Mutable bool

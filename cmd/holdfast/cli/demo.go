@@ -22,7 +22,8 @@ func (a *app) demoCommand() *cobra.Command {
 		Use: "demo", Short: "Run a sale on three nodes, kill the leader, and verify the result", Args: exactly(),
 		Example: "  holdfast demo\n  holdfast demo --queue --buyers 100000",
 		Long: `Start a temporary cluster and sell 1,000 units to 20,000 buyers over HTTP. Buyers double-click,
-cancel and abandon their holds. Midway, the leader is killed with SIGKILL and later restarted.
+order carts, cancel and abandon their holds. Midway, the leader is killed with SIGKILL and later
+restarted.
 
 The demo then compares the buyers' replies with each node's log, SQLite database and change feed,
 and exits with code 98 if they disagree.

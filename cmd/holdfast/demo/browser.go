@@ -45,19 +45,19 @@ func newSlowBuyer(cfg *Config, n int) buyer {
 }
 
 // runSale replaces crowd.run in the browser demo. Visitors are served until it returns.
-func (s *shop) runSale(ctx context.Context) (last client.SKU, err error) {
+func (s *shop) runSale(ctx context.Context) error {
 	c := s.demo.crowd
 	defer c.holders.Wait()
 	defer s.serveVisitors(ctx, nil)()
 	if err := s.awaitOpening(ctx); err != nil {
-		return last, fmt.Errorf("open the sale: %w", err)
+		return fmt.Errorf("open the sale: %w", err)
 	}
 	s.demo.console.printf("the sale is open")
 	c.arrive(ctx)
 	for sleep(ctx, min(revisitInterval, c.cfg.HoldTTL/4)) {
-		last, err = c.client.SKU(ctx, sku)
+		last, err := c.client.SKU(ctx, sku)
 		if err != nil {
-			return last, fmt.Errorf("read the SKU: %w", err)
+			return fmt.Errorf("read the SKU: %w", err)
 		}
 		ended := last.ClosesAt != nil
 		s.demo.Changed = s.demo.Changed || ended || last.Stock != c.cfg.Units
@@ -65,10 +65,10 @@ func (s *shop) runSale(ctx context.Context) (last client.SKU, err error) {
 			c.holders.Wait() // A late payer may be about to return.
 		}
 		if (ended || c.admit(ctx, 2*int(min(last.Available, int64(c.cfg.Buyers)))) == 0) && last.Held == 0 {
-			return last, nil
+			return nil
 		}
 	}
-	return last, errors.New("the sale did not finish")
+	return errors.New("the sale did not finish")
 }
 
 // awaitOpening announces the pages and returns when the sale is open.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -36,6 +37,7 @@ type buyer struct {
 	hadHold      bool          // an expired hold may count toward the limit until it is released
 	doubleClicks bool          // sends each order twice, concurrently
 	greedy       bool          // tries to order a second unit
+	wantsCart    bool          // orders the accessory too
 	paysTwice    bool          // the second step is another payment
 	think        time.Duration // before steps
 	steps        []sale.Step   // none: lets the hold expire
@@ -57,6 +59,7 @@ func newBuyer(cfg *Config, n int) buyer {
 	case percent < 86:
 		b.steps, b.think = []sale.Step{sale.Pay}, cfg.HoldTTL // The payment is late.
 	}
+	b.wantsCart = r.IntN(10) == 0
 	return b
 }
 
@@ -77,14 +80,15 @@ type crowd struct {
 
 func newCrowd(cfg *Config, c *client.Client) *crowd {
 	log := sale.NewLog(1)
-	log.AddSKUs(sale.SKU{Name: sku, Stock: cfg.Units, LimitPerUser: limitPerUser})
+	log.AddSKUs(sale.SKU{Name: sku, Stock: cfg.Units, LimitPerUser: limitPerUser},
+		sale.SKU{Name: accessory, Stock: accessoryStock, Accessory: true})
 	log.RequireExpiry(sku) // run returns only when nothing is held
 	return &crowd{cfg: cfg, client: c, log: log}
 }
 
 // run lets every buyer order once. Refused buyers then return as units are released, until all
 // units are paid for.
-func (c *crowd) run(ctx context.Context) (client.SKU, error) {
+func (c *crowd) run(ctx context.Context) error {
 	defer c.holders.Wait()
 	for n := range c.cfg.Buyers {
 		c.wait(newBuyer(c.cfg, n))
@@ -93,17 +97,17 @@ func (c *crowd) run(ctx context.Context) (client.SKU, error) {
 	for sleep(ctx, pollInterval) {
 		s, err := c.client.SKU(ctx, sku)
 		if err != nil {
-			return s, fmt.Errorf("read the SKU: %w", err)
+			return fmt.Errorf("read the SKU: %w", err)
 		}
 		if s.Held == 0 {
 			c.holders.Wait() // A late payer may be about to return.
 		}
 		// Two buyers compete for each released unit.
 		if c.admit(ctx, 2*int(max(0, s.Available))) == 0 && s.Held == 0 {
-			return s, nil
+			return nil
 		}
 	}
-	return client.SKU{}, errors.New("the sale did not finish")
+	return errors.New("the sale did not finish")
 }
 
 func (c *crowd) wait(b buyer) {
@@ -138,6 +142,9 @@ func (c *crowd) visit(ctx context.Context, b buyer) (accepted bool) {
 		c.count(&c.counts.Buyers)
 	}
 	o := sale.Order{Key: fmt.Sprint(b.name, "-", b.visits), SKU: sku, User: b.name, Qty: 1}
+	if b.wantsCart || c.log.Accepted() == 0 { // Even the smallest sale has a cart to check.
+		o = cartOf(o).Order()
+	}
 	var second sale.Reply
 	var click sync.WaitGroup
 	if b.doubleClicks {
@@ -166,10 +173,23 @@ func (c *crowd) visit(ctx context.Context, b buyer) (accepted bool) {
 	return reply.Status == sale.Accepted
 }
 
+// cartOf returns the only cart that buyers order, with the key and the user of o.
+func cartOf(o sale.Order) sale.Cart {
+	return sale.Cart{Key: o.Key, User: o.User, Lines: []sale.Line{{SKU: sku, Qty: 1}, {SKU: accessory, Qty: 1}}}
+}
+
+// isCart reports whether o is the result of sale.Cart.Order.
+func isCart(o sale.Order) bool { return o.Qty == 0 }
+
 func (c *crowd) place(ctx context.Context, o sale.Order, ticket string) sale.Reply {
-	p, err := c.client.PlaceOrder(ctx, o.Key, client.NewOrder{SKU: sku, User: o.User, Ticket: ticket})
+	request, want := client.NewOrder{SKU: sku, User: o.User, Ticket: ticket}, []client.Line{{SKU: sku, Qty: 1}}
+	if isCart(o) {
+		request = client.NewOrder{User: o.User, Lines: []client.NewLine{{SKU: sku, Ticket: ticket}, {SKU: accessory}}}
+		want = append(want, client.Line{SKU: accessory, Qty: 1})
+	}
+	p, err := c.client.PlaceOrder(ctx, o.Key, request)
 	switch code := client.CodeOf(err); {
-	case err == nil && p.User == o.User && p.SKU == sku && p.Qty == o.Qty:
+	case err == nil && p.User == o.User && slices.Equal(p.Lines, want):
 		return sale.Reply{Status: sale.Accepted, ID: p.ID}
 	case code == "limit_exceeded":
 		c.count(&c.counts.OverLimit)
@@ -186,7 +206,13 @@ func (c *crowd) place(ctx context.Context, o sale.Order, ticket string) sale.Rep
 }
 
 func (c *crowd) record(o sale.Order, r sale.Reply) {
-	if !c.log.Placed(o, r) {
+	var first bool
+	if isCart(o) {
+		first = c.log.PlacedCart(cartOf(o), r, cartOf(o).Lines) // place has compared the lines.
+	} else {
+		first = c.log.Placed(o, r)
+	}
+	if !first {
 		return
 	}
 	c.mu.Lock()
@@ -201,8 +227,7 @@ func (c *crowd) record(o sale.Order, r sale.Reply) {
 func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) {
 	if b.greedy {
 		// This is accepted only if the first hold has already expired.
-		extra := o
-		extra.Key += "-extra"
+		extra := sale.Order{Key: o.Key + "-extra", SKU: sku, User: o.User, Qty: 1}
 		c.record(extra, c.place(ctx, extra, b.ticket))
 	}
 	sleep(ctx, b.think)
@@ -216,8 +241,8 @@ func (c *crowd) checkOut(ctx context.Context, b buyer, o sale.Order, id string) 
 		}
 		if expired := do(ctx, u); expired {
 			// On a slow machine many payments are late. Their buyers try again, so the sale sells
-			// out.
-			b.think, b.hadHold = 0, true
+			// out. They order no cart, because a cart cannot be paid late.
+			b.think, b.hadHold, b.wantsCart = 0, true, false
 			c.wait(b)
 			return
 		}

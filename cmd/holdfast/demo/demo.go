@@ -5,6 +5,8 @@
 // compares four records with the checker in stock/sale: the replies that the buyers received,
 // and each node's log replayed from disk, SQLite database and change feed.
 //
+// Some buyers order a cart with a second SKU, which must be sold whole or not at all.
+//
 // With Config.Browser, the sale runs at human speed (browser.go) and has a shop page (shop.go).
 // With Config.Queue, the buyers pass through a waiting room (queue.go).
 //
@@ -28,6 +30,10 @@ import (
 const (
 	sku          = "sneaker"
 	limitPerUser = 1
+	// accessory is the second line of every cart. It never sells out, and it sorts after sku, whose
+	// leader therefore coordinates the carts when it is killed.
+	accessory      = "socks"
+	accessoryStock = 1_000_000_000
 	// The leader is killed once this share of the stock has been ordered. Orders are then in
 	// flight, and enough stock remains for the next leader.
 	killAtPercent = 40
@@ -149,16 +155,18 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 		return err
 	}
 	d.console.printf("%d-node cluster is ready", d.Nodes)
-	last, err := d.sell(ctx)
-	if err != nil || d.Changed {
+	if err := d.sell(ctx); err != nil || d.Changed {
 		return err
 	}
 
 	d.console.printf("sale finished; comparing the buyers' replies with each node's log, SQLite and feed")
-	// This change has no effect after the sale. Its event marks the end of the feed.
-	last, err = d.client.UpdateSKU(ctx, sku, client.SKUPatch{LatePaymentMS: new(last.LatePaymentMS + 1)})
+	lastAccessory, err := d.markEnd(ctx, accessory)
 	if err != nil {
-		return fmt.Errorf("mark the end of the sale: %w", err)
+		return err
+	}
+	last, err := d.markEnd(ctx, sku)
+	if err != nil {
+		return err
 	}
 	e := evidence{units: d.cfg.Units, replies: d.crowd.log}
 	if d.Nodes > 1 {
@@ -169,7 +177,7 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 	}
 	feeds := make([]*Feed, d.Nodes)
 	for i, n := range d.cluster.nodes {
-		feeds[i], err = readFeed(ctx, n, last.AsOfIndex)
+		feeds[i], err = readFeed(ctx, n, last, lastAccessory)
 		if err != nil {
 			return err
 		}
@@ -189,17 +197,40 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 	return d.verify(&e)
 }
 
-// sell runs the crowd and the failover concurrently, and returns the final state of the SKU.
-func (d *Demo) sell(ctx context.Context) (last client.SKU, err error) {
+// markEnd waits until every decision about a cart has reached the SKU. It then changes a setting
+// that has no effect after the sale, because that event marks the end of the SKU's feed.
+func (d *Demo) markEnd(ctx context.Context, name string) (last client.SKU, err error) {
+	err = await(ctx, "the last hold of "+name, func() error {
+		last, err = d.client.SKU(ctx, name)
+		if err == nil && last.Held > 0 {
+			return fmt.Errorf("%d units are held", last.Held)
+		}
+		return err
+	})
+	if err != nil {
+		return last, err
+	}
+	last, err = d.client.UpdateSKU(ctx, name, client.SKUPatch{LatePaymentMS: new(last.LatePaymentMS + 1)})
+	if err != nil {
+		return last, fmt.Errorf("mark the end of the sale: %w", err)
+	}
+	return last, nil
+}
+
+// sell runs the crowd and the failover concurrently.
+func (d *Demo) sell(ctx context.Context) error {
 	cfg := &d.cfg
 	spec := client.SKUSpec{SKU: sku, Stock: cfg.Units, HoldTTLMS: cfg.HoldTTL.Milliseconds(), LimitPerUser: limitPerUser, Hot: true}
 	spec.LatePaymentMS = timeLimit.Milliseconds()
 	if !cfg.Queue { // The visitors create a SKU with a queue.
 		if _, err := d.client.CreateSKU(ctx, spec); err != nil {
-			return last, fmt.Errorf("create the SKU: %w", err)
+			return fmt.Errorf("create %s: %w", sku, err)
 		}
 	}
-	d.console.printf("selling %s units to %s buyers, one each; unpaid holds expire after %s",
+	if _, err := d.client.CreateSKU(ctx, client.SKUSpec{SKU: accessory, Stock: accessoryStock, HoldTTLMS: timeLimit.Milliseconds()}); err != nil {
+		return fmt.Errorf("create %s: %w", accessory, err)
+	}
+	d.console.printf("selling %s units to %s buyers, one each, some with socks; unpaid holds expire after %s",
 		number(cfg.Units), number(int64(cfg.Buyers)), cfg.HoldTTL)
 
 	var killedAt time.Time
@@ -229,12 +260,12 @@ func (d *Demo) sell(ctx context.Context) (last client.SKU, err error) {
 		run, status, d.Queue = q.run, q.status, &q.report
 	}
 	defer d.console.follow(status)()
-	last, err = run(ctx)
+	err := run(ctx)
 	failover.Wait()
 
 	d.Counts, d.GapMS = d.crowd.counts, longestGap(d.crowd.acceptedAt, killedAt).Milliseconds()
 	d.Counts.Requests, d.Unknown, d.Retried = d.balancer.answered.Load(), d.balancer.unknown.Load(), d.balancer.retries.Load()
-	return last, err
+	return err
 }
 
 // restart waits for a new leader, if there can be one, and then restarts the killed node.

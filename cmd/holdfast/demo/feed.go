@@ -22,12 +22,19 @@ type Feed struct {
 	orders   map[string]sale.Record
 	refunds  sale.Refunds
 	counters map[string]sale.Counters
-	peak     int64 // maximum of held + sold
+	peaks    map[string]int64 // maximum of held + sold
+	// carts allows held units without an order: units are prepared without an event. All SKUs must
+	// then be in mode hold, so that a missing order.held event shows in the order's next event.
+	carts    bool
+	prepared map[string]int64
 }
 
 // NewFeed returns a Feed without events.
 func NewFeed() *Feed {
-	return &Feed{orders: make(map[string]sale.Record), refunds: make(sale.Refunds), counters: make(map[string]sale.Counters)}
+	return &Feed{
+		orders: make(map[string]sale.Record), refunds: make(sale.Refunds),
+		counters: make(map[string]sale.Counters), peaks: make(map[string]int64), prepared: make(map[string]int64),
+	}
 }
 
 // Apply adds the next event.
@@ -61,19 +68,32 @@ func (f *Feed) Apply(e client.Event) error {
 	case "payment.refund_due", "payment.refunded":
 		f.refunds[sale.PaymentKey{Order: data.Order, Payment: data.PaymentID}] = data.Reason
 	}
+	if strings.HasPrefix(e.Type, "order.") {
+		after.Cart, after.Rows, after.Pool, after.Revision = data.CartID, data.CartRows, data.Pool, data.Revision
+		if f.carts && before.ID == "" && after.State != "held" {
+			f.Violations = append(f.Violations, fmt.Sprintf("event %s, %s: order %s was never held", e.ID, e.Type, data.Order))
+		}
+	}
 	if after.ID != "" {
 		f.orders[after.ID] = after
 	}
+	f.checkBalances(e, before, after)
+	return nil
+}
 
+func (f *Feed) checkBalances(e client.Event, before, after sale.Record) {
 	want, got := f.counters[e.SKU], sale.Counters(e.Stock)
+	want.Held -= f.prepared[e.SKU]
 	want.Held += unitsIn("held", after) - unitsIn("held", before)
 	want.Sold += unitsIn("confirmed", after) - unitsIn("confirmed", before)
-	if got.Held != want.Held || got.Sold != want.Sold || got.Available < 0 || got.Available+got.Held+got.Sold != got.Stock {
+	if f.carts {
+		f.prepared[e.SKU] = max(0, got.Held-want.Held)
+	}
+	if got.Held != want.Held+f.prepared[e.SKU] || got.Sold != want.Sold || got.Available < 0 || got.Available+got.Held+got.Sold != got.Stock {
 		f.Violations = append(f.Violations,
 			fmt.Sprintf("event %s, %s: %+v, but the orders hold %d and bought %d", e.ID, e.Type, got, want.Held, want.Sold))
 	}
-	f.counters[e.SKU], f.peak = got, max(f.peak, got.Held+got.Sold)
-	return nil
+	f.counters[e.SKU], f.peaks[e.SKU] = got, max(f.peaks[e.SKU], got.Held+got.Sold)
 }
 
 func unitsIn(state string, r sale.Record) int64 {
@@ -89,27 +109,38 @@ func (f *Feed) Source(name string) sale.Source {
 	return sale.Source{Name: name, Orders: orders, Payments: true, Refunds: f.refunds, Counters: f.counters}
 }
 
-// readFeed reads the SKU's events through one node, up to the event with the given version.
-func readFeed(ctx context.Context, p *process, version uint64) (*Feed, error) {
+// readFeed reads the events of the SKUs through one node, up to the given states.
+func readFeed(ctx context.Context, p *process, ends ...client.SKU) (*Feed, error) {
 	c, err := client.New(client.Config{AdminAddr: p.admin, Timeout: retryPolicy.AttemptTimeout})
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	f, errDone := NewFeed(), errors.New("done")
-	err = c.Follow(ctx, client.FeedQuery{Cursor: client.FeedStart, SKU: sku}, func(page client.FeedPage) error {
+	f := NewFeed()
+	f.carts = true
+	for _, end := range ends {
+		if err := f.follow(ctx, c, end); err != nil {
+			return nil, fmt.Errorf("read the change feed of %s: %w", p.name, err)
+		}
+	}
+	return f, nil
+}
+
+func (f *Feed) follow(ctx context.Context, c *client.Client, end client.SKU) error {
+	errDone := errors.New("done")
+	err := c.Follow(ctx, client.FeedQuery{Cursor: client.FeedStart, SKU: end.SKU}, func(page client.FeedPage) error {
 		for _, e := range page.Events {
 			if err := f.Apply(e); err != nil {
 				return err
 			}
-			if e.Version >= version {
+			if e.Version >= end.AsOfIndex {
 				return errDone
 			}
 		}
 		return nil
 	})
-	if !errors.Is(err, errDone) {
-		return nil, fmt.Errorf("read the change feed of %s: %w", p.name, err)
+	if errors.Is(err, errDone) {
+		return nil
 	}
-	return f, nil
+	return err
 }

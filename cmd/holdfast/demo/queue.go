@@ -30,13 +30,10 @@ func newQueueCrowd(c *crowd, spec client.SKUSpec) *queueCrowd {
 }
 
 // run returns when all units are paid for, or when nothing has been sold for too long.
-func (q *queueCrowd) run(ctx context.Context) (last client.SKU, err error) {
+func (q *queueCrowd) run(ctx context.Context) (err error) {
 	q.report, err = q.visitors.Run(ctx)
 	q.holders.Wait()
-	if err != nil {
-		return last, err
-	}
-	return q.client.SKU(ctx, sku)
+	return err
 }
 
 func (q *queueCrowd) order(ctx context.Context, n int, ticket string) (accepted bool) {

@@ -25,7 +25,7 @@ type nodeFiles struct {
 func databasePath(dir string) string { return filepath.Join(dir, "orders.db") }
 
 func readFiles(ctx context.Context, name, dir string) (f nodeFiles, err error) {
-	f.log, err = Replay(dir, sku)
+	f.log, err = Replay(dir, sku, accessory)
 	if err != nil {
 		return f, err
 	}
@@ -71,16 +71,20 @@ type Replayed struct {
 	sku     stock.SKU
 	orders  []stock.Order
 	refunds []stock.Refund
-	shard   uint32
-	entries int
-	peak    int64                  // maximum of held + sold
-	hashes  map[uint32][]stateHash // by shard, in log order
+	// others are the SKUs that share carts with sku, and otherRows are their rows.
+	others    []stock.SKU
+	otherRows []stock.Order
+	shard     uint32
+	entries   int
+	peak      int64                  // maximum of held + sold
+	hashes    map[uint32][]stateHash // by shard, in log order
 }
 
 type stateHash struct{ index, hash uint64 }
 
-// Replay applies the log of a stopped node to its newest snapshots, or to an empty state.
-func Replay(dir, sku string) (*Replayed, error) {
+// Replay applies the log of a stopped node to its newest snapshots, or to an empty state. others
+// are the SKUs that share carts with sku.
+func Replay(dir, sku string, others ...string) (*Replayed, error) {
 	r := &Replayed{hashes: make(map[uint32][]stateHash)}
 	report, err := wal.Verify(nil, filepath.Join(dir, "wal"))
 	if err != nil {
@@ -122,10 +126,17 @@ func Replay(dir, sku string) (*Replayed, error) {
 	for shard, book := range books {
 		if ledger := book.Owner(&stock.GetSKU{SKU: sku}).Ledger; ledger != nil {
 			r.shard, r.sku, r.orders, r.refunds = shard, *ledger.View(), ledger.Orders(), ledger.Refunds()
-			return r, nil
+		}
+		for _, other := range others {
+			if ledger := book.Owner(&stock.GetSKU{SKU: other}).Ledger; ledger != nil {
+				r.others, r.otherRows = append(r.others, *ledger.View()), append(r.otherRows, ledger.Orders()...)
+			}
 		}
 	}
-	return nil, fmt.Errorf("SKU %q is not in the log", sku)
+	if r.sku.SKU == "" || len(r.others) != len(others) {
+		return nil, fmt.Errorf("the log lacks one of the SKUs %q", append([]string{sku}, others...))
+	}
+	return r, nil
 }
 
 // loadSnapshot returns the initial state of a shard and records it as the shard's first hash.
@@ -153,13 +164,20 @@ func (r *Replayed) checkCounters(s *stock.SKU, index uint64) {
 // Source returns the SKU's orders and counters for sale.Log.Check.
 func (r *Replayed) Source(name string) sale.Source {
 	var records []sale.Record
-	for i := range r.orders {
-		records = append(records, sale.RecordOf(&r.orders[i]))
+	for _, o := range slices.Concat(r.orders, r.otherRows) {
+		records = append(records, sale.RecordOf(&o))
+	}
+	counters := map[string]sale.Counters{r.sku.SKU: sale.CountersOf(&r.sku)}
+	for _, s := range r.others {
+		counters[s.SKU] = sale.CountersOf(&s)
 	}
 	return sale.Source{
 		Name: name, Orders: sale.List(records), Payments: true, Refunds: sale.RefundsOf(r.refunds),
-		Counters: map[string]sale.Counters{r.sku.SKU: sale.CountersOf(&r.sku)},
-		Covers:   func(sku string) bool { return sku == r.sku.SKU },
+		Counters: counters,
+		Covers: func(sku string) bool {
+			_, replayed := counters[sku]
+			return replayed
+		},
 	}
 }
 

@@ -67,6 +67,8 @@ func (r *Result) verify(e *evidence) error {
 			func(s sale.Summary) int64 { return s.Unexpected }),
 		row("duplicates after "+number(r.Counts.DoubleClicks)+" double clicks", 0, v.Contradictions == 0,
 			func(s sale.Summary) int64 { return s.Duplicates }),
+		row("partial orders, of "+number(v.Clients.Carts)+" carts", 0, v.Clients.Carts > 0,
+			func(s sale.Summary) int64 { return s.Partial }),
 		row("most units per buyer", limitPerUser, true,
 			func(s sale.Summary) int64 { return s.MaxPerUser }),
 		row("units released and resold", v.Clients.Orders-e.units, released(v.Clients) > 0, released),
@@ -102,8 +104,8 @@ func (e *evidence) peakRow() Row {
 		c := n.sqlite.Counters[sku]
 		peaks, stored = append(peaks, number(n.log.peak)), append(stored, number(c.Held+c.Sold))
 		pass = pass && n.log.peak == e.units && len(n.log.Violations) == 0 && c.Held+c.Sold == e.units
-		published = append(published, number(n.feed.peak))
-		pass = pass && n.feed.peak == e.units && len(n.feed.Violations) == 0
+		published = append(published, number(n.feed.peaks[sku]))
+		pass = pass && n.feed.peaks[sku] == e.units && len(n.feed.Violations) == 0
 	}
 	return Row{"most units held or sold at once", "-", merge(peaks), merge(stored), merge(published), pass}
 }

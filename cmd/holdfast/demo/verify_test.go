@@ -26,13 +26,16 @@ type fixture struct {
 
 const testShard = 2
 
-// Orders 0 and 1 belong to one user; order 0 ends exactly when order 1 is placed.
-var testStates = []stock.State{stock.StateExpired, stock.StateConfirmed, stock.StateCancelled, stock.StateConfirmed}
+// Orders 0 and 1 belong to one user; order 0 ends exactly when order 1 is placed. Order 3 is a
+// cart, so it has the rows 3 and 4.
+var testStates = []stock.State{
+	stock.StateExpired, stock.StateConfirmed, stock.StateCancelled, stock.StateCancelled, stock.StateConfirmed,
+}
 
 func newFixture(nodes int, states []stock.State) *fixture {
 	f := &fixture{Result: Result{Retried: 7, Killed: "n1", Successor: "n2", GapMS: 1000, Counts: Counts{Requests: 100, Paid: 2}}}
 	f.units, f.replies = 2, newCrowd(&Config{Units: 2}, nil).log
-	var orders []stock.Order
+	var orders, socks []stock.Order
 	for i, state := range states {
 		o := stock.Order{
 			ID:  stock.OrderID{Partition: stock.PartitionOf(sku), SKU: 1, Counter: uint64(i + 1)},
@@ -48,7 +51,16 @@ func newFixture(nodes int, states []stock.State) *fixture {
 			o.User, o.ExpiredAt = "u1", 10
 		}
 		u.ID, u.Order = o.ID.String(), sale.Order{Key: o.Key, SKU: sku, User: o.User, Qty: 1}
-		f.replies.Placed(u.Order, sale.Reply{Status: sale.Accepted, ID: u.ID})
+		if reply := (sale.Reply{Status: sale.Accepted, ID: u.ID}); i == 3 {
+			row := o
+			row.ID.SKU, row.SKU, row.Key = 2, accessory, ""
+			row.Cart = &stock.Cart{Link: stock.Link{Cart: o.ID, Rows: 2, Revision: 1}}
+			o.Cart, socks = row.Cart, append(socks, row)
+			f.replies.PlacedCart(cartOf(u.Order), reply, cartOf(u.Order).Lines)
+			f.rows = append(f.rows, sale.RecordOf(&row))
+		} else {
+			f.replies.Placed(u.Order, reply)
+		}
 		if u.Step != 0 {
 			f.replies.Updated(u, sale.Accepted)
 		}
@@ -57,12 +69,16 @@ func newFixture(nodes int, states []stock.State) *fixture {
 	last := orders[len(orders)-1]
 	refunds := []stock.Refund{{Order: last.ID, PaymentID: "again", Reason: stock.RefundDuplicate}}
 	f.replies.Reported(sale.Update{ID: last.ID.String(), Step: sale.Pay, Payment: "again"}, sale.Accepted, "duplicate")
-	f.publish(orders)
+	f.publish(orders, 2)
+	f.publish(socks, accessoryStock)
+	f.addEvent("payment.refund_due", sku, client.Balances{Stock: 2, Sold: 2},
+		client.OrderEventData{Order: last.ID.String(), PaymentID: "again", Reason: "duplicate"})
 	f.shards = []meta.ShardStatus{{ID: testShard, Leader: "n2"}}
 	for i := range nodes {
 		name := fmt.Sprint("n", i+1)
 		f.log = &Replayed{
 			sku: stock.SKU{Spec: stock.Spec{SKU: sku, Stock: 2}, Sold: 2}, orders: slices.Clone(orders), peak: 2, refunds: slices.Clone(refunds),
+			others: []stock.SKU{{Spec: stock.Spec{SKU: accessory, Stock: accessoryStock}, Available: accessoryStock}}, otherRows: slices.Clone(socks),
 			shard: testShard, hashes: map[uint32][]stateHash{testShard: {{8, 0x99}, {10, 0xaa}, {13, 0xbb}}},
 		}
 		f.nodes = append(f.nodes, nodeFiles{name, f.log, f.log.Source("SQLite"), nil})
@@ -72,22 +88,24 @@ func newFixture(nodes int, states []stock.State) *fixture {
 	return f
 }
 
-// publish creates the events of the orders, and the refund of the last order.
-func (f *fixture) publish(orders []stock.Order) {
-	balances := client.Balances{Stock: 2}
-	add := func(kind string, data client.OrderEventData, held, sold int64) {
-		balances.Held, balances.Sold = held, balances.Sold+sold
-		balances.Available = balances.Stock - balances.Held - balances.Sold
-		text, _ := json.Marshal(data)
-		f.events = append(f.events, client.Event{Type: kind, SKU: sku, Stock: balances, Data: text})
-	}
-	var data client.OrderEventData
+// publish creates the events of one SKU's orders.
+func (f *fixture) publish(orders []stock.Order, units int64) {
+	var sold int64
 	for _, o := range orders {
-		data = client.OrderEventData{Order: o.ID.String(), User: o.User, Qty: 1, PaymentID: o.PaymentID}
-		add("order.held", data, 1, 0)
-		add("order."+o.State.String(), data, 0, unitsIn("confirmed", sale.RecordOf(&o)))
+		r := sale.RecordOf(&o)
+		data := client.OrderEventData{
+			Order: r.ID, User: o.User, Qty: 1, PaymentID: o.PaymentID, CartID: r.Cart, CartRows: r.Rows, Revision: r.Revision,
+		}
+		f.addEvent("order.held", o.SKU, client.Balances{Stock: units, Held: 1, Sold: sold}, data)
+		sold += unitsIn("confirmed", r)
+		f.addEvent("order."+r.State, o.SKU, client.Balances{Stock: units, Sold: sold}, data)
 	}
-	add("payment.refund_due", client.OrderEventData{Order: data.Order, PaymentID: "again", Reason: "duplicate"}, 0, 0)
+}
+
+func (f *fixture) addEvent(kind, sku string, balances client.Balances, data client.OrderEventData) {
+	balances.Available = balances.Stock - balances.Held - balances.Sold
+	text, _ := json.Marshal(data)
+	f.events = append(f.events, client.Event{Type: kind, SKU: sku, Stock: balances, Data: text})
 }
 
 // expect verifies the sale. failing is the beginning of a row that must fail, or "" if all must
@@ -97,6 +115,7 @@ func (f *fixture) expect(t *testing.T, failing string) {
 	f.nodes[len(f.nodes)-1].sqlite.Orders = sale.List(f.rows)
 	for i := range f.nodes {
 		f.nodes[i].feed = NewFeed()
+		f.nodes[i].feed.carts = true
 		for _, e := range f.events {
 			if err := f.nodes[i].feed.Apply(e); err != nil {
 				t.Fatal(err)
@@ -117,6 +136,10 @@ func TestCorrectSalePasses(t *testing.T) {
 	newFixture(3, testStates).expect(t, "")
 }
 
+func TestSaleWithoutCartsFails(t *testing.T) {
+	newFixture(1, slices.Delete(slices.Clone(testStates), 2, 4)).expect(t, "partial")
+}
+
 func TestSaleWithoutReleasedUnitsFails(t *testing.T) {
 	newFixture(1, []stock.State{stock.StateConfirmed, stock.StateConfirmed}).expect(t, "units released")
 }
@@ -131,40 +154,44 @@ func TestIncorrectSaleFailsItsRow(t *testing.T) {
 		return func(f *fixture) { f.rows = append(f.rows, sale.Record{ID: "x", SKU: sku, Key: key, State: "expired"}) }
 	}
 	for name, test := range map[string]falsification{
-		"oversold":                 {"units sold", func(f *fixture) { f.units-- }},
-		"undersold":                {"units sold", func(f *fixture) { f.units++ }},
-		"briefly oversold":         {"most units held", func(f *fixture) { f.log.peak++ }},
-		"invalid counters":         {"most units held", func(f *fixture) { f.log.checkCounters(&stock.SKU{Sold: 1}, 5) }},
-		"empty log":                {"most units held", func(f *fixture) { f.log.peak = 0 }},
-		"no counters in SQLite":    {"most units held", func(f *fixture) { clear(f.nodes[0].sqlite.Counters) }},
-		"wrong counters in log":    {"orders, compared", func(f *fixture) { f.log.sku.Sold-- }},
-		"wrong counters in SQLite": {"orders, compared", func(f *fixture) { f.nodes[0].sqlite.Counters[sku] = sale.Counters{Stock: 2, Held: 2} }},
-		"wrong quantity":           {"orders, compared", func(f *fixture) { f.rows[2].Qty = 2 }},
-		"still held in SQLite":     {"orders, compared", func(f *fixture) { f.rows[0].State = "held" }},
-		"lost in log":              {"orders lost", func(f *fixture) { f.log.orders = f.log.orders[1:] }},
-		"lost in SQLite":           {"orders lost", func(f *fixture) { f.rows = f.rows[1:] }},
-		"paid but expired":         {"orders lost", func(f *fixture) { f.log.orders[1].State = stock.StateExpired }},
-		"cancelled but sold":       {"orders lost", func(f *fixture) { f.rows[2].State = "confirmed" }},
-		"wrong user":               {"orders lost", func(f *fixture) { f.log.orders[3].User = "other" }},
-		"wrong key":                {"orders lost", func(f *fixture) { f.log.orders[1].Key = "k0" }},
-		"unacknowledged order":     {"orders never", extraRow("new")},
-		"two orders for one key":   {"duplicates", extraRow("k0")},
-		"contradictory replies":    {"duplicates", func(f *fixture) { f.replies.Contradict("wrong") }},
-		"two units for one user":   {"most units per", func(f *fixture) { f.rows[3].User = "u1" }},
-		"overlapping holds":        {"most units per", func(f *fixture) { f.log.orders[0].ExpiredAt++ }},
-		"unit not resold":          {"units released", func(f *fixture) { f.log.orders[1].State = stock.StateCancelled }},
-		"wrong payment":            {"payments", func(f *fixture) { f.log.orders[1].PaymentID = "other" }},
-		"extra payment":            {"payments", func(f *fixture) { f.Counts.Paid++ }},
-		"refund lost in log":       {"refunds", func(f *fixture) { f.log.refunds = nil }},
-		"refund lost in SQLite":    {"refunds", func(f *fixture) { clear(f.nodes[0].sqlite.Refunds) }},
-		"wrong refund reason":      {"refunds", func(f *fixture) { f.log.refunds[0].Reason++ }},
-		"lost in feed":             {"orders lost", func(f *fixture) { f.events = f.events[2:] }},
-		"expiry missing in feed":   {"most units held", func(f *fixture) { f.events = slices.Delete(f.events, 1, 2) }},
-		"event repeated":           {"most units held", func(f *fixture) { f.events = slices.Insert(f.events, 0, f.events[0]) }},
-		"refund lost in feed":      {"refunds", func(f *fixture) { f.events = f.events[:len(f.events)-1] }},
-		"unresolved outcome":       {"lost responses", func(f *fixture) { f.replies.Placed(sale.Order{SKU: sku}, sale.Reply{}) }},
-		"no response lost":         {"lost responses", func(f *fixture) { f.Retried = 0 }},
-		"no kill":                  {"lost responses", func(f *fixture) { f.Killed = "" }},
+		"oversold":                  {"units sold", func(f *fixture) { f.units-- }},
+		"undersold":                 {"units sold", func(f *fixture) { f.units++ }},
+		"briefly oversold":          {"most units held", func(f *fixture) { f.log.peak++ }},
+		"invalid counters":          {"most units held", func(f *fixture) { f.log.checkCounters(&stock.SKU{Sold: 1}, 5) }},
+		"empty log":                 {"most units held", func(f *fixture) { f.log.peak = 0 }},
+		"no counters in SQLite":     {"most units held", func(f *fixture) { clear(f.nodes[0].sqlite.Counters) }},
+		"wrong counters in log":     {"orders, compared", func(f *fixture) { f.log.sku.Sold-- }},
+		"wrong counters in SQLite":  {"orders, compared", func(f *fixture) { f.nodes[0].sqlite.Counters[sku] = sale.Counters{Stock: 2, Held: 2} }},
+		"wrong quantity":            {"orders, compared", func(f *fixture) { f.rows[2].Qty = 2 }},
+		"still held in SQLite":      {"orders, compared", func(f *fixture) { f.rows[0].State = "held" }},
+		"lost in log":               {"orders lost", func(f *fixture) { f.log.orders = f.log.orders[1:] }},
+		"lost in SQLite":            {"orders lost", func(f *fixture) { f.rows = f.rows[1:] }},
+		"paid but expired":          {"orders lost", func(f *fixture) { f.log.orders[1].State = stock.StateExpired }},
+		"cancelled but sold":        {"orders lost", func(f *fixture) { f.rows[2].State = "confirmed" }},
+		"wrong user":                {"orders lost", func(f *fixture) { f.log.orders[4].User = "other" }},
+		"wrong key":                 {"orders lost", func(f *fixture) { f.log.orders[1].Key = "k0" }},
+		"unacknowledged order":      {"orders never", extraRow("new")},
+		"two orders for one key":    {"duplicates", extraRow("k0")},
+		"contradictory replies":     {"duplicates", func(f *fixture) { f.replies.Contradict("wrong") }},
+		"line sold alone in SQLite": {"partial", func(f *fixture) { f.rows[3].State = "confirmed" }},
+		"line lost in log":          {"partial", func(f *fixture) { f.log.otherRows = nil }},
+		"line still held in feed":   {"partial", func(f *fixture) { f.events = slices.Delete(f.events, 11, 12) }},
+		"hold missing in feed":      {"most units held", func(f *fixture) { f.events = slices.Delete(f.events, 2, 3) }},
+		"two units for one user":    {"most units per", func(f *fixture) { f.rows[5].User = "u1" }},
+		"overlapping holds":         {"most units per", func(f *fixture) { f.log.orders[0].ExpiredAt++ }},
+		"unit not resold":           {"units released", func(f *fixture) { f.log.orders[1].State = stock.StateCancelled }},
+		"wrong payment":             {"payments", func(f *fixture) { f.log.orders[1].PaymentID = "other" }},
+		"extra payment":             {"payments", func(f *fixture) { f.Counts.Paid++ }},
+		"refund lost in log":        {"refunds", func(f *fixture) { f.log.refunds = nil }},
+		"refund lost in SQLite":     {"refunds", func(f *fixture) { clear(f.nodes[0].sqlite.Refunds) }},
+		"wrong refund reason":       {"refunds", func(f *fixture) { f.log.refunds[0].Reason++ }},
+		"lost in feed":              {"orders lost", func(f *fixture) { f.events = f.events[2:] }},
+		"expiry missing in feed":    {"most units held", func(f *fixture) { f.events = slices.Delete(f.events, 1, 2) }},
+		"event repeated":            {"most units held", func(f *fixture) { f.events = slices.Insert(f.events, 0, f.events[0]) }},
+		"refund lost in feed":       {"refunds", func(f *fixture) { f.events = f.events[:len(f.events)-1] }},
+		"unresolved outcome":        {"lost responses", func(f *fixture) { f.replies.Placed(sale.Order{SKU: sku}, sale.Reply{}) }},
+		"no response lost":          {"lost responses", func(f *fixture) { f.Retried = 0 }},
+		"no kill":                   {"lost responses", func(f *fixture) { f.Killed = "" }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, nodes := range []int{1, 3} {
