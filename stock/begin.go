@@ -256,8 +256,8 @@ func (c *BeginPlace) apply(l *Ledger) Outcome {
 	if out, known := c.replay(l); known {
 		return out
 	}
-	if out, refused := l.repeatRefusal(&c.Meta); refused {
-		return out
+	if refusal := l.repeatRefusal(&c.Meta); refusal != nil {
+		return *refusal
 	}
 	if c.late(l.now) {
 		return refuse(DeadlineExceeded)

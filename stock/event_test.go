@@ -356,7 +356,7 @@ func TestFeedEventsDoNotAllocate(t *testing.T) {
 			}
 		})
 	}
-	if with, without := allocations(true), allocations(false); with != without {
-		t.Errorf("an order takes %v allocations with events and %v without", with, without)
+	if with, without := allocations(true), allocations(false); with != 1 || without != 1 {
+		t.Errorf("an order takes %v allocations with events and %v without, but only its key needs one", with, without)
 	}
 }

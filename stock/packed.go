@@ -141,6 +141,9 @@ func (b packedRow) state() State { return State(b[0] & packedState) }
 
 func (b packedRow) amended() bool { return b[1]&(packedPlaced>>8) != 0 }
 
+// plain reports whether the row is not amended and has the issuer of its page.
+func (b packedRow) plain() bool { return b[1]&((packedPlaced|packedIssuer)>>8) == 0 }
+
 func (b packedRow) size() int {
 	n, at := uvarintAt(b, 2)
 	return at + int(n)

@@ -194,10 +194,6 @@ func (l *Ledger) latePaymentWaits(r *row) bool {
 	if r.state != StateExpired || !l.paymentTakesStock(r, l.now) {
 		return false
 	}
-	for gain := range l.withoutPrepared(&demand{user: r.user, known: true}, l.now) {
-		if l.lateRefundReason(r, gain) == 0 {
-			return true
-		}
-	}
-	return false
+	d := demand{user: r.user, known: true}
+	return l.fitsWithoutPrepared(&d, l.now, func(gain inFlight) bool { return l.lateRefundReason(r, gain) == 0 })
 }

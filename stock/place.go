@@ -47,8 +47,8 @@ func (c *Place) apply(l *Ledger) Outcome {
 	if out, known := l.replayOrder(c); known {
 		return out
 	}
-	if out, refused := l.repeatRefusal(&c.Meta); refused {
-		return out
+	if refusal := l.repeatRefusal(&c.Meta); refusal != nil {
+		return *refusal
 	}
 	if c.late(l.now) {
 		return refuse(DeadlineExceeded)
@@ -98,13 +98,16 @@ func (c *Place) demand() demand {
 	return demand{caller: c.Caller, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket}
 }
 
-// repeatRefusal returns the remembered refusal of an earlier copy of a placement (R4).
-func (l *Ledger) repeatRefusal(m *Meta) (Outcome, bool) {
-	out, refused := l.outcomes.get(refusalKey(m), l.now)
-	if refused && m.Retry {
+// repeatRefusal returns the remembered refusal of an earlier copy of a placement, or nil (R4).
+func (l *Ledger) repeatRefusal(m *Meta) *Outcome {
+	r := l.outcomes.last(refusalKey(m))
+	if r == nil || l.now >= r.Until {
+		return nil
+	}
+	if m.Retry {
 		l.outcomes.extend(refusalKey(m), m.Deadline)
 	}
-	return out, refused
+	return &r.Outcome
 }
 
 func refusalKey(m *Meta) outcomeKey {
@@ -171,7 +174,7 @@ func (l *Ledger) checkSale(d *demand, now Time) Outcome {
 }
 
 // inFlight is the capacity reserved by proposed commands that are not yet applied. Negative values
-// are capacity that may be released; see withoutPrepared.
+// are capacity that may be released; see fitsWithoutPrepared.
 type inFlight struct {
 	units   int64
 	waiting int64

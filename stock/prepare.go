@@ -415,41 +415,33 @@ func (l *Ledger) releasePrepared(r *record) {
 	l.recordReleased(r.Units)
 }
 
-// withoutPrepared iterates over what a demand would gain if ever more of the recently prepared
-// units of other orders were released. The values are negative.
-func (l *Ledger) withoutPrepared(d *demand, now Time) iter.Seq[inFlight] {
-	return func(yield func(inFlight) bool) {
-		var gain inFlight
-		units := -l.counts.Shortfall
-		for _, r := range slices.Backward(l.records.voted) {
-			if now >= r.At.Add(PreparedWaitMS) {
-				return
-			}
-			if r.Order == d.order {
-				continue
-			}
-			units += r.Units
-			gain.units = -max(0, units)
-			if d.known && r.User == d.user {
-				gain.used -= r.Units
-				gain.unpaid -= int32(bit(r.New))
-			}
-			if !yield(gain) {
-				return
-			}
+// fitsWithoutPrepared calls fits with what a demand would gain if ever more of the recently
+// prepared units of other orders were released, until it returns true. The values are negative. An
+// iterator would move the demand of every order to the heap.
+func (l *Ledger) fitsWithoutPrepared(d *demand, now Time, fits func(gain inFlight) bool) bool {
+	var gain inFlight
+	units := -l.counts.Shortfall
+	for _, r := range slices.Backward(l.records.voted) {
+		if now >= r.At.Add(PreparedWaitMS) {
+			return false
 		}
-	}
-}
-
-// waitsForPrepared reports whether only recently prepared units refuse a demand (R35).
-func (l *Ledger) waitsForPrepared(d *demand, now Time) bool {
-	if len(l.records.voted) == 0 {
-		return false
-	}
-	for gain := range l.withoutPrepared(d, now) {
-		if l.checkCapacity(d, gain) == 0 {
+		if r.Order == d.order {
+			continue
+		}
+		units += r.Units
+		gain.units = -max(0, units)
+		if d.known && r.User == d.user {
+			gain.used -= r.Units
+			gain.unpaid -= int32(bit(r.New))
+		}
+		if fits(gain) {
 			return true
 		}
 	}
 	return false
+}
+
+// waitsForPrepared reports whether only recently prepared units refuse a demand (R35).
+func (l *Ledger) waitsForPrepared(d *demand, now Time) bool {
+	return len(l.records.voted) > 0 && l.fitsWithoutPrepared(d, now, func(gain inFlight) bool { return l.checkCapacity(d, gain) == 0 })
 }

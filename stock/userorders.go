@@ -85,9 +85,16 @@ func (r *row) isOrderOf(user uint32) bool {
 // caller, and otherwise the zero ID.
 func (l *Ledger) newestUnpaid(user uint32, caller string) OrderID {
 	counter := uint64(l.newestOrder(user))
+	b, pg := l.rows.packed(counter - 1)
+	if b == nil || !b.state().pending() || l.callers[b.caller()] != caller {
+		return OrderID{}
+	}
+	if b.plain() && len(l.cartRows) == 0 { // A crowd gets this refusal, so save unpacking the row.
+		return OrderID{Issuer: pg.base.issuer, Partition: l.partition, SKU: l.number, Counter: counter}
+	}
 	r := l.find(counter)
 	switch {
-	case !r.pending() || r.qty == 0 || l.callers[r.caller] != caller:
+	case r.qty == 0:
 		return OrderID{}
 	case r.participant():
 		return r.link().Cart

@@ -157,7 +157,7 @@ var domain = []mutant{
 		"stock", "r.Admin || l.callers[owner] == r.Caller", "true",
 		"stock", "ListingsMatchOracle"},
 	{"refusal-names-foreign-order", "a refusal shows the ID of another key name's order",
-		"stock", "r.qty == 0 || l.callers[r.caller] != caller:", "r.qty == 0:",
+		"stock", "|| l.callers[b.caller()] != caller {", "{",
 		"stock", "RefusalAtAdmissionNames"},
 	{"return-ignores-pressure", "returns fill the memory of a node at its limit",
 		"stock", "RefusedFrom: CriticalPressure, Replays: true", "Replays: true",
