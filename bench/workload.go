@@ -24,7 +24,7 @@ const (
 	flash     = "flash"     // a burst of users who each order twice
 	failover  = "failover"  // hot, while the leader is killed repeatedly
 	queue     = "queue"     // visitors wait for their turn in a waiting room
-	carts     = "carts"     // orders of several lines are changed, paid, cancelled or left to expire
+	carts     = "carts"     // three-line orders are changed, paid, cancelled or left to expire
 )
 
 // Scenarios lists the valid values of Config.Scenario.
