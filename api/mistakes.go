@@ -6,6 +6,7 @@ package api
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"holdfast/api/access"
@@ -108,6 +109,26 @@ func notAnObject(first byte) *problem {
 		return malformed(`the body must be a JSON object, but starts with [; a batch has the form {"orders": [...]}`)
 	}
 	return malformed("the body must be a JSON object, not form fields or other text")
+}
+
+// explainReturn replaces the advice for a paid order, which is to return it. p may be nil.
+func explainReturn(p *problem) *problem {
+	if p == nil || p.code != stock.InvalidState {
+		return p
+	}
+	d := p.details()
+	switch {
+	case d.State == stock.StateReturned:
+		p.explanation = "All units of the order are already returned. Nothing is left to do."
+	case d.State == stock.StateConfirmed && d.Returnable == 0:
+		p.explanation = "All units of this line are already returned. The order's lines show what is left."
+	}
+	return p
+}
+
+// differsInFixedSetting reports whether no PATCH can make a SKU equal to the request.
+func differsInFixedSetting(d *stock.Detail) bool {
+	return slices.Contains(d.Differs, "mode") || slices.Contains(d.Differs, "pools")
 }
 
 // stateAdvice names the call that fits an order's state. It returns "" if there is no such state.

@@ -65,6 +65,30 @@ func TestUsualMistakes(t *testing.T) {
 	}
 }
 
+func TestUsualMistakesWithCarts(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.sku("coupon", `{"stock":1,"mode":"on_order"}`)
+	s.sku("seat", `{"stock":1,"pools":["cap"]}`)
+	wantAdvice(t, s.postCart("k", `[{"sku":"cap"},{"sku":"coupon"}]`), "invalid_value", `"coupon" is not`)
+	wantAdvice(t, s.postCart("k", `[{"sku":"cap"},{"sku":"seat"}]`), "invalid_value", `"seat" together with its pool "cap"`)
+	wantAdvice(t, s.admin("PUT /v1/skus/seat", `{"stock":1}`), "sku_exists", "cannot be changed")
+	wantAdvice(t, s.admin("PUT /v1/skus/coupon", `{"stock":1}`), "sku_exists", "cannot be changed")
+
+	order := "/v1/orders/" + s.place("k", `{"user":"ann","lines":[{"sku":"cap"},{"sku":"shoe"}]}`)
+	s.want(s.admin("PATCH /v1/skus/shoe", `{"max_hold_ms":3600000}`), 200, "")
+	wantAdvice(t, s.public("PATCH "+order, `{"expires_at":"2026-11-11T12:30:00Z"}`), "hold_above_max", "A cart keeps")
+
+	s.want(s.public("POST "+order+"/confirm", `{"payment_id":"p"}`), 200, "")
+	giveBack := func(key, body string) response {
+		return s.public("POST "+order+"/return", body, "Idempotency-Key: "+key)
+	}
+	s.want(giveBack("shoe", `{"sku":"shoe"}`), 200, "")
+	wantAdvice(t, giveBack("shoe-again", `{"sku":"shoe"}`), "invalid_state", "this line are already returned")
+	s.want(giveBack("all", `{}`), 200, "")
+	wantAdvice(t, giveBack("all-again", `{}`), "invalid_state", "the order are already returned")
+}
+
 func TestUsualMistakesWithKeys(t *testing.T) {
 	s := newFixture(t, withKeys(t, entryOf("shop", "order", "hf_shop")))
 	for name, c := range map[string]struct{ header, value, code, advice string }{

@@ -157,7 +157,7 @@ func (req *request) returnOrder() *problem {
 	if reason := stock.CheckSKU(c.SKU); c.SKU != "" && reason != "" {
 		return invalid("sku", reason)
 	}
-	return req.changeOrder(c, &c.Meta, &c.Order)
+	return explainReturn(req.changeOrder(c, &c.Meta, &c.Order))
 }
 
 // changeOrder responds with the order after doOnOrder.

@@ -197,7 +197,8 @@ var problemTypes = [numCodes]problemType{
 		"The quantity exceeds the SKU's setting max_qty. Order fewer units, or raise the setting.",
 		"Order at most `max_qty` units."},
 	stock.HoldAboveMax: {422, "hold_above_max", "Hold above the maximum",
-		"The hold would last longer than the SKU's setting max_hold_ms. Shorten it, or raise the setting.",
+		"The hold would last longer than the SKU's setting max_hold_ms. Shorten it, or raise the setting. " +
+			"A cart keeps the lowest setting that its lines had when they were added.",
 		"Stay within `max_hold_ms`."},
 	stock.Frozen: {423, "frozen", "Frozen", "The SKU is frozen. An operator must unfreeze it.",
 		"Retry after an operator has resumed it. A SKU with a failed invariant stays frozen."},
@@ -346,6 +347,9 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 		b = constField(b, "detail", p.feed.text)
 	case p.code == stock.SKUInUse && p.details().Reason == stock.InUseUnpaidOrders:
 		b = constField(b, "detail", "The SKU has unpaid orders. Freeze it, and cancel them or wait until they are paid or expired.")
+	case p.code == stock.SKUExists && differsInFixedSetting(p.details()):
+		b = constField(b, "detail", "The SKU exists with another mode or other pools, which cannot be changed. "+
+			"Use another name, or delete the SKU first.")
 	case p.code == stock.InvalidState:
 		b = constField(b, "detail", cmp.Or(stateAdvice(p.details()), kind.detail))
 	case kind.detail == "":

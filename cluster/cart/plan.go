@@ -5,6 +5,7 @@ package cart
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -218,7 +219,7 @@ func (p *planner) addPools() stock.Outcome {
 			case known == nil:
 				p.pools = append(p.pools, p.add(stock.Line{SKU: sku}, true))
 			case !known.pool:
-				return invalidLines("must not have a SKU together with one of its pools")
+				return invalidLines(fmt.Sprintf("must not have %.40q together with its pool %.40q", line.SKU, sku))
 			}
 		}
 	}
@@ -317,17 +318,20 @@ func (p *planner) verdict() (v verdict) {
 // checkSpecs returns a zero outcome if the SKUs can be in one order.
 func (p *planner) checkSpecs(items []*item) stock.Outcome {
 	several := p.order == nil || slices.ContainsFunc(items, func(it *item) bool { return it.SKU != p.coordinator })
-	allHeld := p.order == nil || p.order.Mode == stock.ModeHold
+	var notHeld string
+	if p.order != nil && p.order.Mode != stock.ModeHold {
+		notHeld = p.coordinator
+	}
 	for _, it := range items {
 		switch {
 		case it.pool && len(it.pools) > 0: // It was deleted and created again.
 			return invalidLines("have a SKU whose pool has pools; create that SKU again with other pools")
 		case it.spec != nil && it.spec.Mode != stock.ModeHold:
-			allHeld = false
+			notHeld = it.SKU
 		}
 	}
-	if several && !allHeld {
-		return invalidLines("can have several SKUs only if all are in mode hold")
+	if several && notHeld != "" {
+		return invalidLines(fmt.Sprintf("can have several SKUs only if all are in mode hold, and %.40q is not", notHeld))
 	}
 	return stock.Outcome{}
 }
