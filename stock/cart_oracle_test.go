@@ -22,7 +22,7 @@ func TestCarts(t *testing.T) {
 	for seed := *from; seed < *from+n; seed++ {
 		a := &cartAudit{
 			t: t, book: stock.NewBook(), oracle: stocktest.NewOracle(), reached: reached,
-			reported: map[stock.OrderID]bool{}, rows: map[uint32][]stock.Order{}, lastEvent: map[uint32]stock.Event{},
+			reported: map[stock.OrderID]*stock.Decision{}, rows: map[uint32][]stock.Order{}, lastEvent: map[uint32]stock.Event{},
 		}
 		a.book.RecordEvents()
 		a.run(stocktest.RandomCarts(seed, 250))
@@ -91,8 +91,8 @@ type cartAudit struct {
 	book   *stock.Book
 	oracle *stocktest.Oracle
 	steps  []stocktest.Step
-	// reported has the orders that a resolver would have received from TakeDecided.
-	reported map[stock.OrderID]bool
+	// reported has what a resolver has received through TakeDecided; nil if nothing is left.
+	reported map[stock.OrderID]*stock.Decision
 	// rows and lastEvent are indexed by SKU number. open has the orders with an open transaction.
 	rows      map[uint32][]stock.Order
 	lastEvent map[uint32]stock.Event
@@ -254,7 +254,7 @@ func (a *cartAudit) checkWhole(changed *stock.Ledger) {
 // read updates the audit's copy of a ledger, in which each held unit must have a row or a vote.
 func (a *cartAudit) read(l *stock.Ledger) {
 	for _, id := range l.TakeDecided() {
-		a.reported[id] = true
+		a.reported[id] = l.Decision(id)
 	}
 	a.open = slices.DeleteFunc(slices.Clone(a.open), func(id stock.OrderID) bool { return id.SKU == l.Number() })
 	a.open = append(a.open, slices.DeleteFunc(l.InProgress(), func(id stock.OrderID) bool { return l.Decision(id) != nil })...)
@@ -284,11 +284,10 @@ func (a *cartAudit) settle(now stock.Time) {
 		}
 	}
 	for _, id := range slices.SortedFunc(maps.Keys(a.reported), stock.OrderID.Compare) {
-		l := a.book.Ledger(id.SKU)
-		if l == nil || l.Decision(id) == nil {
+		d := a.reported[id]
+		if d == nil {
 			continue
 		}
-		d := l.Decision(id)
 		for _, to := range d.To {
 			if out := a.applyAt(now, d.Resolve(to)); !stock.Acknowledges(out.Code) {
 				a.failf("not acknowledged: %v", out.Code)
