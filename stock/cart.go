@@ -188,11 +188,15 @@ func (r *row) loadCart() *cart {
 	return k
 }
 
-func (r *row) link() Link {
+// link decodes only the start of the cart, because every event of the row needs it.
+func (r *row) link() (k Link) {
 	if len(r.cart) == 0 {
 		return singleLink
 	}
-	return r.loadCart().Link
+	c := NewDecoder(r.cart)
+	c.Bool(new(bool)) // cart.participant
+	c.link(&k)
+	return k
 }
 
 // cartOf returns the cart of a row. For an unchanged single order, it returns an equivalent cart.

@@ -91,11 +91,9 @@ func (l *Ledger) stillDue(e deadlineEntry) bool {
 	if r.pending() && r.expires == e.at {
 		return true
 	}
-	if !l.inProgress[e.counter] {
-		return false
-	}
-	k := r.loadCart()
-	return k.open != nil && k.until == e.at
+	// An open transaction has a record with its deadline, which saves decoding the cart.
+	own := l.records.byOrder[l.idOf(e.counter, &r)]
+	return l.inProgress[e.counter] && own != nil && own.Voted && own.Until == e.at
 }
 
 // reschedule records the earliest payment deadline of an attached ledger.
