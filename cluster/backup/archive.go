@@ -35,7 +35,7 @@ var (
 // Headers, padding and JSON are canonical. The reader encodes them again and compares, so that
 // every byte is checked.
 const (
-	formatVersion = 2 // development builds wrote format 1
+	formatVersion = 3 // development builds wrote lower versions
 	manifestName  = "manifest.json"
 	checksumsName = "checksums.json"
 
@@ -206,7 +206,7 @@ func (r *reader) readManifest(from io.Reader) error {
 	var version struct{ Format int }
 	switch err := json.Unmarshal(b, &version); {
 	case err != nil: // decodeJSON reports the damage
-	case version.Format == 1:
+	case version.Format > 0 && version.Format < formatVersion:
 		return fmt.Errorf("%w: a development build wrote it: restore it with that build", ErrFormat)
 	case version.Format != formatVersion:
 		return fmt.Errorf("%w: %d, this build supports %d", ErrFormat, version.Format, formatVersion)

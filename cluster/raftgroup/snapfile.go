@@ -37,7 +37,7 @@ var (
 // far, so a single pass detects missing and reordered blocks before their bytes are decoded.
 const (
 	snapMagic        = "HFSS"
-	snapVersion      = 2 // development builds wrote version 1
+	snapVersion      = 3 // development builds wrote lower versions
 	snapHeaderBytes  = 16
 	snapMaxMeta      = 1 << 20 // bounds what a corrupt header can make the reader allocate
 	snapBlockHeader  = 8
@@ -77,7 +77,7 @@ func readHeader(f io.ReaderAt) (*snapshot, error) {
 	switch version := binary.LittleEndian.Uint16(header[4:]); {
 	case string(header[:4]) != snapMagic:
 		return nil, fmt.Errorf("%w: wrong magic number", ErrSnapshotCorrupt)
-	case version == 1:
+	case version > 0 && version < snapVersion:
 		return nil, fmt.Errorf("%w: a development build wrote it: read it with that build", ErrSnapshotVersion)
 	case version != snapVersion:
 		return nil, fmt.Errorf("%w: %d, this build supports %d", ErrSnapshotVersion, version, snapVersion)
