@@ -283,24 +283,13 @@ func decodeNames(body []byte) (names []string, p *problem) {
 	if p != nil {
 		return nil, p
 	}
-	seen, p := s.object([]string{"skus"}, func(int) *problem {
-		return s.array("skus", func() *problem {
-			if len(names) == maxAvailabilityBatch {
-				return &problem{code: batchTooLarge, detail: &stock.Detail{Limit: maxAvailabilityBatch}}
-			}
-			name, p := s.text(fmt.Sprintf("skus[%d]", len(names)))
-			names = append(names, name)
-			return p
-		})
+	p = s.batch("skus", maxAvailabilityBatch, func(i int) *problem {
+		name, p := s.text(fmt.Sprintf("skus[%d]", i))
+		names = append(names, name)
+		return p
 	})
-	p = cmp.Or(p, s.end())
-	switch {
-	case p != nil:
+	if p != nil {
 		return nil, p
-	case !seen.has(0):
-		return nil, fieldProblem(missingField, "skus", "")
-	case len(names) == 0:
-		return nil, invalid("skus", "must not be empty")
 	}
 	return names, nil
 }

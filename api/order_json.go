@@ -105,29 +105,42 @@ func decodeBatch(body []byte, maxItems int) ([]orderBody, *problem) {
 	}
 	const minItemBytes = len(`{"key":"","sku":"","user":""}`)
 	items := make([]orderBody, 0, min(maxItems, len(body)/minItemBytes, bytes.Count(body, []byte("{"))))
-	seen, p := s.object([]string{"orders"}, func(int) *problem {
-		return s.array("orders", func() *problem {
-			i := len(items)
-			if i == maxItems {
-				return &problem{code: batchTooLarge, detail: &stock.Detail{Limit: int64(maxItems)}}
+	p = s.batch("orders", maxItems, func(i int) *problem {
+		items = append(items, orderBody{})
+		if p := items[i].scan(&s, batchItemFields); p != nil {
+			return p.within(fmt.Sprintf("orders[%d]", i))
+		}
+		return nil
+	})
+	if p != nil {
+		return nil, p
+	}
+	return items, nil
+}
+
+// batch scans a whole body whose only field is an array of 1 to limit items. It calls item with the
+// index of each.
+func (s *scanner) batch(field string, limit int, item func(i int) *problem) *problem {
+	count := 0
+	seen, p := s.object([]string{field}, func(int) *problem {
+		return s.array(field, func() *problem {
+			if count == limit {
+				return &problem{code: batchTooLarge, detail: &stock.Detail{Limit: int64(limit)}}
 			}
-			items = append(items, orderBody{})
-			if p := items[i].scan(&s, batchItemFields); p != nil {
-				return p.within(fmt.Sprintf("orders[%d]", i))
-			}
-			return nil
+			count++
+			return item(count - 1)
 		})
 	})
 	p = cmp.Or(p, s.end())
 	switch {
 	case p != nil:
-		return nil, p
+		return p
 	case !seen.has(0):
-		return nil, fieldProblem(missingField, "orders", "")
-	case len(items) == 0:
-		return nil, invalid("orders", "must not be empty")
+		return fieldProblem(missingField, field, "")
+	case count == 0:
+		return invalid(field, "must not be empty")
 	}
-	return items, nil
+	return nil
 }
 
 // appendOrder is deterministic, so a replayed response is byte-identical to the first response.

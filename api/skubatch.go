@@ -110,31 +110,20 @@ func decodeSKUBatch(body []byte) ([]skuItem, *problem) {
 	}
 	items := make([]skuItem, 0, min(maxBatchSKUs, bytes.Count(body, []byte(`"sku"`))))
 	decoder, named := newSKUItemDecoder(), make(map[string]bool, cap(items))
-	seen, p := s.object([]string{"skus"}, func(int) *problem {
-		return s.array("skus", func() *problem {
-			if len(items) == maxBatchSKUs {
-				return &problem{code: batchTooLarge, detail: &stock.Detail{Limit: maxBatchSKUs}}
-			}
-			item, p := decoder.scan(&s)
-			if p != nil {
-				return p.within(fmt.Sprintf("skus[%d]", len(items)))
-			}
-			if named[item.SKU] && item.rejection == nil {
-				item.rejection = invalid("sku", "is repeated; a batch may have only one item for each SKU")
-			}
-			named[item.SKU] = true
-			items = append(items, item)
-			return nil
-		})
+	p = s.batch("skus", maxBatchSKUs, func(i int) *problem {
+		item, p := decoder.scan(&s)
+		if p != nil {
+			return p.within(fmt.Sprintf("skus[%d]", i))
+		}
+		if named[item.SKU] && item.rejection == nil {
+			item.rejection = invalid("sku", "is repeated; a batch may have only one item for each SKU")
+		}
+		named[item.SKU] = true
+		items = append(items, item)
+		return nil
 	})
-	p = cmp.Or(p, s.end())
-	switch {
-	case p != nil:
+	if p != nil {
 		return nil, p
-	case !seen.has(0):
-		return nil, fieldProblem(missingField, "skus", "")
-	case len(items) == 0:
-		return nil, invalid("skus", "must not be empty")
 	}
 	return items, nil
 }
