@@ -350,6 +350,9 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 	case p.code == stock.SKUExists && differsInFixedSetting(p.details()):
 		b = constField(b, "detail", "The SKU exists with another mode or other pools, which cannot be changed. "+
 			"Use another name, or delete the SKU first.")
+	case p.code == stock.Overloaded && p.details().Bound == stock.BoundDeletedPerName:
+		b = constField(b, "detail", "Too many deleted SKUs with this name are still kept for retries. Nothing was executed. "+
+			"Freeze this SKU and use another name, or delete it after the setting retention_ms has passed, by default a day.")
 	case p.code == stock.InvalidState:
 		b = constField(b, "detail", cmp.Or(stateAdvice(p.details()), kind.detail))
 	case kind.detail == "":

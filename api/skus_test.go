@@ -194,6 +194,27 @@ func TestCommandsCarryCallerAndKey(t *testing.T) {
 	}
 }
 
+// The wait can be a day, so the usual advice to retry after Retry-After would be wrong.
+func TestTooManyDeletionsOfANameAdviseAnotherName(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t)
+	sellAndFreeze := func(key string) {
+		s.sku("sneaker", `{"stock":5,"mode":"on_order"}`)
+		s.place(key, `{"sku":"sneaker","user":"ada"}`)
+		s.want(s.admin("POST /v1/skus/sneaker/freeze", ""), 200, "")
+	}
+	for i := range stock.MaxDeletedPerName {
+		sellAndFreeze(fmt.Sprint("k", i))
+		s.want(s.admin("DELETE /v1/skus/sneaker", ""), 200, "")
+	}
+	sellAndFreeze("last")
+	got := s.want(s.admin("DELETE /v1/skus/sneaker", ""), 503, "overloaded")
+	detail := fmt.Sprint(got["detail"])
+	if got["bound"] != "max_deleted_per_name" || !strings.Contains(detail, "another name") || strings.Contains(detail, "Retry-After") {
+		t.Errorf("%v", got)
+	}
+}
+
 func TestDeleteSKU(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t)
