@@ -245,6 +245,29 @@ func TestSecondRestoreMarksRowsOfTheFirst(t *testing.T) {
 	})
 }
 
+// A deleted SKU that left memory before the backup is in no restored state, but was not lost.
+func TestSecondRestoreSparesRemovedSKUs(t *testing.T) {
+	overSinks(t, func(t *testing.T, sink string) {
+		original := newModel(85, 1)
+		original.create()
+		kept := len(original.skus) - 1
+		original.skus[kept].DeletedAt = original.clock
+		mustClose(t, mustOpen(t, config(sink, original)))
+		original.skus = original.skus[:kept]
+		for _, id := range []string{"cluster-b", "cluster-c"} {
+			restored := original.restored()
+			restored.change(10)
+			c := config(sink, restored)
+			c.ClusterID, c.Epoch, c.Ancestors, c.AdoptSink = id, 1, []string{"cluster-a"}, true
+			mustClose(t, mustOpen(t, c))
+			have := dump(t, sink, "", "select mode from skus where deleted_at is not null")
+			if !slices.Equal(have, []string{"[hold]"}) {
+				t.Errorf("after %s has adopted the database, the deleted SKU has the mode %v", id, have)
+			}
+		}
+	})
+}
+
 func TestRestoreReportsGapOfLaggingSink(t *testing.T) {
 	overSinks(t, func(t *testing.T, sink string) {
 		m := newModel(82, 1)

@@ -216,8 +216,8 @@ func (s *sqlSession) issuedInLineage(column string) string {
 
 // supersedeRestore takes over from another restore, which may have used this cluster's epoch. Its
 // rows move to epoch 0, so this cluster overwrites them. They get the highest index, so markLost
-// marks the remaining rows. An ancestor's order keeps its index, because the backup may have
-// evicted it. The cursors come first, as in resetVersions.
+// marks the remaining rows. An ancestor's order and a deleted SKU keep their index, because they
+// may have left memory before the backup. The cursors come first, as in resetVersions.
 func (s *sqlSession) supersedeRestore(ctx context.Context) error {
 	cursors := fmt.Sprintf("update {schema}.cursor set cluster_id = $1, log_index = log_index & %d, term = 0", int64(maxIndex))
 	if err := s.db.exec(ctx, cursors, s.cfg.ClusterID); err != nil {
@@ -226,7 +226,8 @@ func (s *sqlSession) supersedeRestore(ctx context.Context) error {
 	const script = `update {schema}.orders set version = %[1]d where version > 0 and not %[3]s;
 		update {schema}.orders set version = version & %[1]d where version >= %[2]d;
 		update {schema}.refunds set version = %[1]d where version >= %[2]d or version > 0 and not %[4]s;
-		update {schema}.skus set version = %[1]d where version > 0`
+		update {schema}.skus set version = %[1]d where version > 0 and deleted_at is null;
+		update {schema}.skus set version = version & %[1]d where version >= %[2]d`
 	return s.db.exec(ctx, fmt.Sprintf(script,
 		int64(maxIndex), s.epochStart(), s.issuedInLineage("id"), s.issuedInLineage("order_id")))
 }
