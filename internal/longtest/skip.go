@@ -1,5 +1,5 @@
 // Package longtest keeps "go test ./..." short. Long tests run only with LONG_TESTS=1, which
-// .ci/run sets.
+// .ci/run sets, or if -run selects them.
 package longtest
 
 import (
@@ -10,12 +10,14 @@ import (
 	"testing"
 )
 
-// Skip skips a long test unless LONG_TESTS=1 is set. The text names a shorter test of the same
+// Skip skips a long test unless LONG_TESTS=1 is set or -run has selected it, because a command that
+// names a test must not print "ok" without running it. The text names a shorter test of the same
 // promise, or what the test spends its time on.
 func Skip(t testing.TB, why string) {
 	t.Helper()
-	if !enabled() {
-		t.Skip("long test, runs with LONG_TESTS=1: " + why)
+	selected := flag.Lookup("test.run").Value.String() != ""
+	if !enabled() && !selected {
+		t.Skip("long test, runs with LONG_TESTS=1 or -run: " + why)
 	}
 }
 
