@@ -6,6 +6,7 @@ import (
 	"maps"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -271,5 +272,40 @@ func TestPageOfLargeCartsEndsEarly(t *testing.T) {
 	}
 	if kept := n.ledger("s000").TakeDecided(); len(kept) != 1 {
 		t.Errorf("without TakeDecided, the ledger kept %d orders, want that of the last entry", len(kept))
+	}
+}
+
+func TestPagesOfLargeCartsFitTheirReservation(t *testing.T) {
+	t.Parallel()
+	const carts = 20
+	units, lines := quantities{}, quantities{}
+	name := func(i int) string { return fmt.Sprintf("%03d", i) + strings.Repeat("s", MaxNameBytes-3) }
+	for i := range MaxLines {
+		units[name(i)], lines[name(i)] = carts, 1
+	}
+	n := newEntryNode(t, units)
+	for i := range carts {
+		n.run(n.placement("ann", fmt.Sprint("k", i), lines), "ann")
+	}
+	n.want(&Upsert{SKU: name(0), Count: &Count{At: n.now + 1}}, OK)
+	for _, q := range []Request{&ListOrders{SKU: name(0), User: "ann", Limit: 1}, &GetShortfall{SKU: name(0)}} {
+		page := n.want(q, OK).Page
+		size := len(encodeWith((*Codec).page, page))
+		if len(page.Orders) == 0 || len(page.Orders) == carts || size > MaxPageBytes(q) {
+			t.Errorf("%T: %d carts in %d bytes, with %d reserved", q, len(page.Orders), size, MaxPageBytes(q))
+		}
+	}
+}
+
+func TestShortfallOmitsCartsWithoutItsUnits(t *testing.T) {
+	t.Parallel()
+	n := newEntryNode(t, quantities{"cap": 2, "shoe": 2})
+	both := quantities{"cap": 1, "shoe": 1}
+	holder := n.run(n.placement("ann", "a", both), "ann").Order.ID
+	former := n.run(n.placement("bob", "b", both), "bob").Order.ID
+	n.run(n.change(former, 1, quantities{"shoe": 1}), "bob")
+	n.want(&Upsert{SKU: "cap", Count: &Count{At: n.now + 1}}, OK)
+	if orders := n.want(&GetShortfall{SKU: "cap"}, OK).Page.Orders; len(orders) != 1 || orders[0].ID != holder {
+		t.Errorf("the shortfall lists %+v, want only %v", orders, holder)
 	}
 }

@@ -158,22 +158,29 @@ func (q *GetShortfall) fields(codec *Codec) {
 	codec.Text(&q.SKU, MaxNameBytes)
 }
 
-func (*GetShortfall) maxPageBytes() int { return MaxShortfallOrders * MaxOrderBytes }
+func (*GetShortfall) maxPageBytes() int { return maxOrderPageBytes(MaxShortfallOrders) }
 
 // answer runs in the actor that sells the SKU, so it skips the pages without unpaid orders. It then
-// scans at most one page for each order that it returns.
+// scans at most one page for each held order that it finds.
 func (*GetShortfall) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action, Outcome) {
 	page := &Page{SKU: l.spec.SKU, Number: l.number}
-	uncovered := min(l.counts.Shortfall, l.held)
+	uncovered, parts := min(l.counts.Shortfall, l.held), 0
 	for counter := l.rows.len(); counter > 0 && uncovered > 0 && len(page.Orders) < MaxShortfallOrders; counter-- {
 		if pg := l.rows.pages[(counter-1)/pageRows]; pg == nil || pg.pending == 0 {
 			counter -= (counter - 1) % pageRows
 			continue
 		}
-		if l.rows.state(counter-1) == StateHeld {
-			r := l.find(counter)
-			page.Orders = append(page.Orders, *l.view(counter, &r))
-			uncovered -= r.qty
+		if l.rows.state(counter-1) != StateHeld {
+			continue
+		}
+		// A cart that has removed its coordinator's line would free nothing here.
+		if r := l.find(counter); r.qty > 0 {
+			o := l.view(counter, &r)
+			page.Orders = append(page.Orders, *o)
+			uncovered, parts = uncovered-r.qty, parts+o.listedParts()
+		}
+		if parts > maxPageParts(MaxShortfallOrders) {
+			break
 		}
 	}
 	return Reply, Outcome{Code: OK, SKU: l.View(), Page: page}

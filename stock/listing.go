@@ -19,11 +19,12 @@ const (
 	MaxRefundSKUs = 256
 
 	// MaxOrderBytes and MaxRefundBytes exceed the size of a record in a page, in memory and between
-	// nodes. The parts of carts come on top; see maxPageParts.
+	// nodes. The parts of carts come on top; see maxOrderPageBytes.
 	MaxOrderBytes  = 2048
 	MaxRefundBytes = 768
-	// maxRefundSKUBytes is the same for a RefundSKU.
+	// maxRefundSKUBytes is the same for a RefundSKU, and maxPartBytes for a Part or a DroppedLine.
 	maxRefundSKUBytes = 32
+	maxPartBytes      = 224
 )
 
 // Page is the result of ListOrders, ListRefunds or FindRefunds.
@@ -86,6 +87,11 @@ func MaxPageBytes(r Request) int {
 // need about as many bytes as the orders. Without it, a page of large carts would exceed a frame.
 func maxPageParts(limit int) int { return 8*limit + MaxParts }
 
+// maxOrderPageBytes includes the largest cart, which may be the order that exceeds maxPageParts.
+func maxOrderPageBytes(limit int) int {
+	return limit*MaxOrderBytes + (maxPageParts(limit)+MaxParts+MaxLines)*maxPartBytes
+}
+
 func (o *Order) listedParts() int {
 	if o.Cart == nil {
 		return 0
@@ -136,7 +142,7 @@ func (q *ListOrders) fields(codec *Codec) {
 	Uint(codec, &q.From, math.MaxUint64)
 }
 
-func (q *ListOrders) maxPageBytes() int { return q.Limit * MaxOrderBytes }
+func (q *ListOrders) maxPageBytes() int { return maxOrderPageBytes(q.Limit) }
 
 func (q *ListOrders) answer(_ *Admission, l *Ledger, _ Time, _ *Flight) (Action, Outcome) {
 	page := &Page{SKU: l.spec.SKU, Number: l.number}

@@ -59,14 +59,14 @@ func TestFramesBoundTheirPages(t *testing.T) {
 	defer w.close()
 	o := w.nodes["n1"].forward.outbox
 	l := &lane{laneKey: laneKey{node: "n2", shard: 1, listings: true}, senders: 1}
-	largest, deadline := stock.MaxPageBytes(&stock.ListOrders{Limit: stock.MaxPageSize}), time.Now().Add(time.Hour)
+	pageBytes, deadline := stock.MaxPageBytes(&stock.ListOrders{Limit: stock.MaxPageSize / 2}), time.Now().Add(time.Hour)
 	for range 5 {
-		l.batches = append(l.batches, &batch{count: 1, pageBytes: largest, deadline: deadline})
+		l.batches = append(l.batches, &batch{count: 1, pageBytes: pageBytes, deadline: deadline})
 	}
 	_, fr, _, _ := o.gather(l)
 	defer fr.cancel()
 	if len(fr.batches) != 2 {
-		t.Errorf("one frame asks for %d pages of %d bytes", len(fr.batches), largest)
+		t.Errorf("one frame asks for %d pages of %d bytes", len(fr.batches), pageBytes)
 	}
 }
 
