@@ -172,7 +172,12 @@ func (req *request) updateOrder() *problem {
 		}
 	}
 	out := req.call(func(ctx context.Context) stock.Outcome { return req.server.cfg.Core.Change(ctx, c) })
-	return req.writeOrder(http.StatusOK, &out)
+	p = req.writeOrder(http.StatusOK, &out)
+	// The ledger refuses to change an unpaid order only if it has no user.
+	if out.Code == stock.InvalidState && (out.Detail.State == stock.StateHeld || out.Detail.State == stock.StateOpen) {
+		p.explanation = "The order's user was erased, so its lines cannot change. It can still be paid or cancelled."
+	}
+	return p
 }
 
 // limitChange counts each rising line as an order. A change that only gives units back, or that

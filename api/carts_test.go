@@ -376,3 +376,14 @@ func (a *attempt) placeCart() (id string) {
 	a.s.sku("cap", `{"stock":1}`)
 	return a.s.place("cart", `{"user":"eve","lines":[{"sku":"cap"},{"sku":"shoe"}]}`)
 }
+
+func TestChangeForAnErasedUserNamesTheCause(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.want(s.postCart("k", `[{"sku":"cap","qty":2}]`), 201, "")["id"].(string)
+	s.want(s.admin("POST /v1/users:erase", `{"user":"ann"}`), 200, "")
+	refusal := s.want(s.public("PATCH /v1/orders/"+id, `{"qty":1}`), 409, "invalid_state")
+	if !strings.Contains(refusal["detail"].(string), "erased") || refusal["state"] != "held" {
+		t.Errorf("refusal %v", refusal)
+	}
+}
