@@ -162,8 +162,8 @@ func (q *queueBench) load(addr, want string, perSecond int64, request func([]byt
 					}
 					_, _ = c.Write(request(c.AvailableBuffer(), i)) // The read reports any error.
 					_ = c.Flush()
-					if response, err := c.ReadSlice('}'); err != nil || !bytes.HasPrefix(response, status) {
-						q.b.Errorf("%v: %s", err, response)
+					if err := skipResponse(c.Reader, status); err != nil {
+						q.b.Error(err)
 						return
 					}
 				}
@@ -172,4 +172,25 @@ func (q *queueBench) load(addr, want string, perSecond int64, request func([]byt
 		wg.Wait()
 		return sent.Load() - before
 	}
+}
+
+// skipResponse reads a response whose first line must start with status. Package net/http would
+// take more processor time than the node that is measured.
+func skipResponse(r *bufio.Reader, status []byte) error {
+	line, err := r.ReadSlice('\n')
+	if err == nil && !bytes.HasPrefix(line, status) {
+		rest, _ := r.Peek(r.Buffered())
+		return fmt.Errorf("unexpected response: %s%s", line, rest)
+	}
+	length := 0
+	for err == nil && len(line) > len("\r\n") {
+		if value, ok := bytes.CutPrefix(line, []byte("Content-Length: ")); ok {
+			length, _ = strconv.Atoi(string(bytes.TrimSpace(value)))
+		}
+		line, err = r.ReadSlice('\n')
+	}
+	if err == nil {
+		_, err = r.Discard(length)
+	}
+	return err
 }
