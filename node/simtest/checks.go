@@ -392,8 +392,8 @@ func (r *replay) checkDatabase(db tables) {
 	}
 }
 
-// excuseRollbacks repairs the rows that a rollback of the database may have lost for good: the
-// shard forgets erasures and purged ledgers within seconds of their flush.
+// excuseRollbacks corrects the copy of the database for changes that a rollback has undone and that
+// no flush can repeat. A shard drops erasures and purged ledgers within seconds of their flush.
 func (r *replay) excuseRollbacks(db tables) {
 	lost := func(index uint64) bool {
 		return slices.ContainsFunc(r.rollbacks, func(b rollback) bool { return b.to < index && index <= b.from })
