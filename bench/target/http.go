@@ -27,7 +27,7 @@ import (
 // generator often shares its CPUs with the cluster. All other requests use client.
 type HTTP struct {
 	about            About
-	storage          string
+	sinkOf           func(meta.ShardStatus) string // file or URL of a shard's sink; may be nil
 	pools            []*connPool
 	next             atomic.Uint64
 	leaders          [stock.Partitions]atomic.Pointer[connPool]
@@ -66,7 +66,10 @@ func OpenHTTP(ctx context.Context, addrs []string, opts Options) (*HTTP, error) 
 
 // newHTTP returns a target that supports only Place and Close.
 func newHTTP(addrs []string, opts Options) (*HTTP, error) {
-	t := &HTTP{storage: opts.Storage, lastIDs: make(map[string]stock.OrderID)}
+	t := &HTTP{lastIDs: make(map[string]stock.OrderID)}
+	if opts.Storage != "" {
+		t.sinkOf = func(meta.ShardStatus) string { return opts.Storage }
+	}
 	for _, addr := range addrs {
 		u, err := ParseListener(addr)
 		if err != nil {
@@ -342,19 +345,45 @@ func (t *HTTP) Sources(ctx context.Context, skus []string) []sale.Source {
 	api := sale.Source{Name: "API", Lookup: func(wanted func(string) bool, visit func(sale.Record)) error {
 		return t.lookUpOrders(ctx, skus, wanted, serialized(visit))
 	}}
-	if t.storage == "" || t.about.Sink == "" || t.about.Sink == "none" {
+	if t.sinkOf == nil || t.about.Sink == "" || t.about.Sink == "none" {
 		return []sale.Source{api}
 	}
 	return []sale.Source{api, {Name: "storage", Orders: func(visit func(sale.Record)) error {
-		positions, err := readEach(ctx, skus, func(ctx context.Context, sku string) (position, error) {
-			s, err := t.retrying.SKU(ctx, sku)
-			return position{s.Shard, s.AsOfIndex}, err
-		})
-		if err != nil {
+		return t.readSinks(ctx, skus, visit)
+	}}}
+}
+
+// readSinks visits the stored orders of each SKU in a sink that has its shard.
+func (t *HTTP) readSinks(ctx context.Context, skus []string, visit func(sale.Record)) error {
+	positions, err := readEach(ctx, skus, func(ctx context.Context, sku string) (position, error) {
+		s, err := t.retrying.SKU(ctx, sku)
+		return position{s.Shard, s.AsOfIndex}, err
+	})
+	if err != nil {
+		return err
+	}
+	shards, err := operator.Shards(ctx, t.retrying)
+	if err != nil {
+		return err
+	}
+	sinks := make(map[uint32]string)
+	for _, s := range shards {
+		sinks[s.ID] = t.sinkOf(s)
+	}
+	bySink := make(map[string]map[string]position)
+	for sku, p := range positions {
+		sink := sinks[p.shard]
+		if bySink[sink] == nil {
+			bySink[sink] = make(map[string]position)
+		}
+		bySink[sink][sku] = p
+	}
+	for sink, share := range bySink {
+		if err := readSink(ctx, sink, share, visit); err != nil {
 			return err
 		}
-		return readSink(ctx, t.storage, positions, visit)
-	}}}
+	}
+	return nil
 }
 
 // lookUpOrders reads orders by ID, because the API cannot list them. A SKU numbers its orders

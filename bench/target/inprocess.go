@@ -15,10 +15,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"holdfast/api"
-	"holdfast/api/operator"
 	"holdfast/bench/load"
 	"holdfast/client"
-	"holdfast/cluster/meta"
 	"holdfast/internal/vfs"
 	"holdfast/node"
 	"holdfast/stock"
@@ -67,18 +65,8 @@ func (t *InProcess) open(ctx context.Context) error {
 	for i := range t.configs {
 		addrs = append(addrs, "http://"+t.configs[i].HTTP)
 	}
-	if err := t.waitForReplicas(ctx); err != nil {
-		return err
-	}
-	// A long run leaves more orders open than any real sale.
-	err := t.retryAdmin(ctx, func(ctx context.Context, c *client.Client) error {
-		_, err := operator.UpdateSettings(ctx, c, meta.SettingsPatch{MaxOpenOrders: new(int64(1 << 40))})
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("raise the limit of open orders: %w", err)
-	}
-	if t.opts.Via != "" {
+	err := t.withAdmin(ctx, prepareCluster)
+	if err == nil && t.opts.Via != "" {
 		t.http, err = newHTTP(addrs, t.opts)
 	}
 	return err
@@ -123,35 +111,14 @@ func (t *InProcess) start(ctx context.Context, i int) error {
 	return nil
 }
 
-func (t *InProcess) retryAdmin(ctx context.Context, try func(context.Context, *client.Client) error) error {
+// withAdmin calls do with a client of the first node.
+func (t *InProcess) withAdmin(ctx context.Context, do func(context.Context, *client.Client, int) error) error {
 	c, err := client.New(client.Config{Addr: t.configs[0].HTTP, AdminAddr: t.configs[0].Admin})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	return retry(ctx, func(ctx context.Context) error { return try(ctx, c) })
-}
-
-// waitForReplicas waits until every shard has a leader, and a voter on each node that has applied
-// all entries committed before the call.
-func (t *InProcess) waitForReplicas(ctx context.Context) error {
-	committed := make(map[uint32]uint64)
-	return t.retryAdmin(ctx, func(ctx context.Context, c *client.Client) error {
-		shards, err := operator.Shards(ctx, c)
-		for _, s := range shards {
-			committed[s.ID] = cmp.Or(committed[s.ID], s.CommitIndex)
-			voters := 0
-			for _, r := range s.Replicas {
-				if r.Role == meta.Voter && r.Down == "" && r.AppliedIndex >= committed[s.ID] {
-					voters++
-				}
-			}
-			if s.Leader == "" || voters < len(t.nodes) {
-				err = fmt.Errorf("shard %d has leader %q and %d of %d voters", s.ID, s.Leader, voters, len(t.nodes))
-			}
-		}
-		return err
-	})
+	return do(ctx, c, len(t.nodes))
 }
 
 // Close stops the nodes and deletes their files.
@@ -267,7 +234,7 @@ func (t *InProcess) Heal(ctx context.Context) error {
 			}
 		}
 	}
-	return t.waitForReplicas(ctx)
+	return t.withAdmin(ctx, waitForReplicas)
 }
 
 // slowFS delays every fsync.

@@ -1,5 +1,6 @@
-// Package target connects the benchmark to the system it measures: Holdfast nodes in this process
-// ([InProcess]), a Holdfast cluster reached over [HTTP], [Redis] or [Postgres].
+// Package target connects the benchmark to the system it measures: Holdfast nodes as separate
+// [Processes] or in this process ([InProcess]), a running cluster reached over [HTTP], [Redis] or
+// [Postgres].
 //
 // All targets do the same work for an order. They check the idempotency key, the per-user limit and
 // the stock, and store the order durably before they reply. A reply is sale.Failed only if the
@@ -53,17 +54,23 @@ type Options struct {
 	Dir         string // parent of temporary directories; empty means the system's
 	Connections int    // connections to keep open
 
+	// For Processes and InProcess:
+	Nodes     int    // 1 to MaxNodes; for InProcess 1 or 3
+	Shards    int    // 0 means the default of holdfast serve
+	Sink      string // sqlite, none or a database's URL
+	AdoptSink bool   // take over a database that another cluster wrote
+
+	// For Processes:
+	Program    string   // the holdfast binary; empty means the running executable
+	ServeFlags []string // further arguments of holdfast serve
+
 	// For InProcess:
-	Nodes        int    // 1 or 3
-	Shards       int    // 0 means the default of holdfast serve
-	Sink         string // sqlite, none or a database's URL
-	AdoptSink    bool   // take over a database that another cluster wrote
 	FsyncDelay   time.Duration
 	Version      string
 	Unbatched    bool  // write one Raft entry per order
 	SegmentBytes int64 // size of a log segment; 0 means the default of holdfast serve
 
-	// For InProcess and HTTP: how orders reach a node. Empty means by function call or ViaHTTP.
+	// For Holdfast: how orders reach a node. Empty means by function call or ViaHTTP.
 	Via string
 
 	// For HTTP:

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"holdfast/client"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 	"holdfast/wal/fusetest"
 )
 

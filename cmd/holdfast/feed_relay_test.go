@@ -22,8 +22,8 @@ import (
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"holdfast/client"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 )
 
 var hookSecret = "whsec_" + strings.Repeat("x", 32)

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"holdfast/client"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/cmd/holdfast/demo"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 	"holdfast/stock/sale"
 	"holdfast/storage"
 	"holdfast/storage/pgtest"

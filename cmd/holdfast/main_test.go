@@ -19,9 +19,9 @@ import (
 
 	"holdfast/api/apitest"
 	"holdfast/client"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/racetest"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 	"holdfast/wal"
 )
 

@@ -27,9 +27,9 @@ import (
 	"holdfast/api"
 	"holdfast/api/access"
 	"holdfast/client"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/programtest"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 )
 
 // nginx runs deploy/nginx.conf and deploy/nginx/availability.conf together.

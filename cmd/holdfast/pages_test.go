@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/docstest"
 	"holdfast/internal/longtest"
 	"holdfast/internal/programtest"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 	"holdfast/storage/pgtest"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"holdfast/client"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 )
 
 // withoutUmask returns arguments for sh that run holdfast with umask 0, which hides no mistake.

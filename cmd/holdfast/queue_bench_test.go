@@ -15,8 +15,8 @@ import (
 
 	"holdfast/api"
 	"holdfast/client"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 )
 
 var (

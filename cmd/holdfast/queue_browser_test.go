@@ -14,9 +14,9 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/client"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 )
 
 // queueShop is a node with a waiting room below a path prefix, and the shop's checkout.

@@ -27,8 +27,8 @@ import (
 	"time"
 
 	"holdfast/client"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 )
 
 // secureNode is a node with TLS and API keys that listens on all interfaces.

@@ -16,8 +16,8 @@ import (
 	"testing"
 
 	"holdfast/client"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 )
 
 // launch runs a node on dir and free ports until the test ends.

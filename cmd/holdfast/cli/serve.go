@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast/api"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/cmd/holdfast/logwriter"
 	"holdfast/node"
+	"holdfast/node/child"
 )
 
 // flushTimeout is how long an exiting node waits for the reader of each standard stream. The last

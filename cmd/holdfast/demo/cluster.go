@@ -19,7 +19,7 @@ import (
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/cmd/holdfast/child"
+	"holdfast/node/child"
 )
 
 // cluster manages the node processes.

@@ -14,8 +14,8 @@ import (
 
 	"holdfast/client"
 	"holdfast/cluster/meta"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/internal/waittest"
+	"holdfast/node/child"
 )
 
 func threeReplicas() []meta.ShardStatus {

@@ -16,8 +16,8 @@ import (
 	"go.uber.org/goleak"
 
 	"holdfast/cluster/peer"
-	"holdfast/cmd/holdfast/child"
 	"holdfast/node"
+	"holdfast/node/child"
 	"holdfast/storage"
 	"holdfast/wal"
 )

@@ -1,5 +1,5 @@
-// Package child runs "holdfast serve" as a subprocess, so that the demo and tests can kill it with
-// SIGKILL. On Linux the subprocess never outlives its parent.
+// Package child runs "holdfast serve" as a subprocess, for the demo, the benchmarks and tests that
+// kill it with SIGKILL. On Linux the subprocess never outlives its parent.
 package child
 
 import (
@@ -54,18 +54,23 @@ type Node struct {
 // Start runs program and waits for its ready line. Standard error is copied to log unless log is
 // nil.
 func Start(ctx context.Context, program string, args []string, log io.Writer) (*Node, error) {
+	return StartCommand(ctx, exec.Command(program, args...), log)
+}
+
+// StartCommand is Start for a caller that sets the environment.
+func StartCommand(ctx context.Context, cmd *exec.Cmd, log io.Writer) (*Node, error) {
 	stdout, w, err := os.Pipe()
 	if err != nil {
 		return nil, fmt.Errorf("child: %w", err)
 	}
 	defer stdout.Close() // A node prints nothing after the ready line.
-	n := &Node{cmd: exec.Command(program, args...), stderr: tail{copyTo: log}, done: make(chan struct{})}
+	n := &Node{cmd: cmd, stderr: tail{copyTo: log}, done: make(chan struct{})}
 	n.cmd.Stdout, n.cmd.Stderr, n.cmd.SysProcAttr = w, &n.stderr, sysProcAttr
 	n.cmd.WaitDelay = 10 * time.Second // in case a grandchild keeps standard error open
 	begin, started := time.Now(), make(chan error)
 	go n.run(started)
 	if err := errors.Join(<-started, w.Close()); err != nil {
-		return nil, fmt.Errorf("child: start %s: %w", program, err)
+		return nil, fmt.Errorf("child: start %s: %w", cmd.Args[0], err)
 	}
 
 	defer context.AfterFunc(ctx, func() { _ = stdout.Close() })()
