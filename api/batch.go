@@ -42,7 +42,7 @@ func (req *request) placeBatch() *problem {
 	}
 	req.items = len(items)
 	outcomes := req.doAll(items, req.admitItems(items, retry))
-	req.hintLeader(items[0].SKU)
+	req.hintRoute(items[0].SKU, anyCannotSell(outcomes))
 	return req.writeBatch(items, outcomes)
 }
 
@@ -86,6 +86,15 @@ func (req *request) doAll(items []orderBody, orders []stock.Request) (outcomes [
 	req.coreEnd = s.cfg.Now()
 	req.countOrders(orders, outcomes)
 	return outcomes
+}
+
+func anyCannotSell(outcomes []stock.Outcome) bool {
+	for i := range outcomes {
+		if cannotSell(&outcomes[i]) {
+			return true
+		}
+	}
+	return false
 }
 
 func anyNeedsPlacement(items []orderBody) bool {

@@ -85,7 +85,10 @@ type Config struct {
 	// PublicAddr returns the host and port at which clients reach a node, or "". If it is nil,
 	// responses have no leader hints.
 	PublicAddr func(node string) string
-	Build      Build
+	// Voters returns the public addresses of a shard's voters, separated by commas, or "". It may
+	// be nil.
+	Voters func(shard uint32) string
+	Build  Build
 
 	// MaxBodyBytes and MaxBatchBytes limit one request body.
 	MaxBodyBytes, MaxBatchBytes int64

@@ -142,6 +142,7 @@ paths:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
             Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
             Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
+            Holdfast-Voters: {$ref: '#/components/headers/Holdfast-Voters'}
             Holdfast-Refusal: {$ref: '#/components/headers/Holdfast-Refusal'}
             Server-Timing: {$ref: '#/components/headers/Server-Timing'}
           content:
@@ -1592,6 +1593,13 @@ components:
     Holdfast-Leader:
       description: Advertised host and port of that shard's leader, if known. Only a hint.
       schema: {type: string, pattern: '^[!-~]+:[0-9]+$'}
+    Holdfast-Voters:
+      description: >-
+        Advertised hosts and ports of that shard's voters, separated by commas. Sent if an order got
+        sold_out, sold_out_pending, not_started, ended or frozen. Send the next orders for that
+        order's SKU to these nodes in turn, until one is accepted. Marked retries still go to the
+        leader. Only a hint.
+      schema: {type: string, pattern: '^[!-~]+:[0-9]+$'}
     Holdfast-Refusal:
       description: Present if a refusal skipped the leadership check (--refusals fast).
       schema: {type: string, enum: [unconfirmed]}
@@ -1625,6 +1633,7 @@ components:
         Server-Timing: {$ref: '#/components/headers/Server-Timing'}
         Holdfast-Shard: {$ref: '#/components/headers/Holdfast-Shard'}
         Holdfast-Leader: {$ref: '#/components/headers/Holdfast-Leader'}
+        Holdfast-Voters: {$ref: '#/components/headers/Holdfast-Voters'}
         Holdfast-Refusal: {$ref: '#/components/headers/Holdfast-Refusal'}
         Location:
           description: URL at which to place the order. Sent with diverted.

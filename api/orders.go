@@ -67,7 +67,7 @@ func (req *request) placeOrder() *problem {
 	} else {
 		req.countOrders([]stock.Request{&o.Place}, []stock.Outcome{out})
 	}
-	req.hintLeader(o.SKU)
+	req.hintRoute(o.SKU, len(o.lines) <= 1 && cannotSell(&out))
 	if out.Code == stock.OK && out.Order != nil {
 		req.w.Header()["Location"] = []string{"/v1/orders/" + out.Order.ID.String()}
 		req.markReplay(&out)
@@ -90,18 +90,32 @@ func (req *request) call(method func(context.Context) stock.Outcome) stock.Outco
 	return out
 }
 
-// hintLeader names the SKU's shard and its leader, so that the client can avoid the forwarding hop.
-func (req *request) hintLeader(sku string) {
+// hintRoute names the SKU's shard and its leader, so that the client can avoid the forwarding hop.
+// With withVoters, it also names the nodes over which the client can spread refusals (ADR 88).
+func (req *request) hintRoute(sku string, withVoters bool) {
 	cfg := &req.server.cfg
 	if cfg.PublicAddr == nil {
 		return
 	}
 	shard, leader := cfg.Core.Locate(sku)
-	h, values := req.w.Header(), []string{strconv.Itoa(int(shard)), cfg.PublicAddr(leader)}
-	h["Holdfast-Shard"] = values[:1:1]
-	if values[1] != "" {
-		h["Holdfast-Leader"] = values[1:]
+	h, values := req.w.Header(), []string{strconv.Itoa(int(shard)), cfg.PublicAddr(leader), ""}
+	if withVoters && cfg.Voters != nil {
+		values[2] = cfg.Voters(shard)
 	}
+	for i, name := range [...]string{"Holdfast-Shard", "Holdfast-Leader", "Holdfast-Voters"} {
+		if values[i] != "" {
+			h[name] = values[i : i+1 : i+1]
+		}
+	}
+}
+
+// cannotSell reports whether the SKU would have refused every other new order too.
+func cannotSell(out *stock.Outcome) bool {
+	switch out.Code {
+	case stock.SoldOut, stock.SoldOutPending, stock.NotStarted, stock.Ended, stock.Frozen:
+		return true
+	}
+	return false
 }
 
 // commandMeta names the caller, which scopes idempotency keys and owns new orders.

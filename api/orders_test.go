@@ -31,6 +31,28 @@ func TestOrdersNameShardAndLeader(t *testing.T) {
 	}
 }
 
+func TestOnlyRefusalsOfAWholeSKUNameTheVoters(t *testing.T) {
+	const voters = "n1:1,n2:1"
+	s := newFixture(t, func(c *Config) {
+		c.PublicAddr, c.Voters = func(string) string { return "n1:1" }, func(uint32) string { return voters }
+	})
+	s.sku("shoe", `{"stock":1,"max_qty":2}`)
+	s.sku("sock", `{"stock":9}`)
+	const sock = `{"key":"a","sku":"sock","user":"eve"}`
+	for i, tc := range []struct{ route, body, want string }{
+		{"", `{"sku":"shoe","user":"ann","qty":2}`, ""},
+		{"", `{"sku":"shoe","user":"ann"}`, ""},
+		{"", `{"sku":"shoe","user":"bob"}`, voters},
+		{":batch", `{"orders":[` + sock + `]}`, ""},
+		{":batch", `{"orders":[` + sock + `,{"key":"b","sku":"shoe","user":"eve"}]}`, voters},
+	} {
+		a := s.public("POST /v1/orders"+tc.route, tc.body, "Idempotency-Key: k"+strings.Repeat("k", i))
+		if got := a.header.Get("Holdfast-Voters"); got != tc.want || a.header.Get("Holdfast-Leader") == "" {
+			t.Errorf("%s: %v %s", tc.body, a.header, a.body)
+		}
+	}
+}
+
 func TestOrderLifecycle(t *testing.T) {
 	s := newFixture(t)
 	s.sku("shoe", `{"stock":10,"max_qty":5}`)

@@ -27,10 +27,14 @@ func outcomePath(sku, key string) string { return skuPath(sku) + "/outcomes/" + 
 func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Placed, err error) {
 	k := c.public.call("POST", "/v1/orders", nil).withKey(key)
 	k.sku, k.priority = o.Coordinator(), o.Priority
+	k.refusing = o.Lines == nil && c.routes.isRefusing(o.SKU)
 	err = c.execute(ctx, k, func(ctx context.Context) (err error) {
 		p, err = c.placeOnce(ctx, k, o)
 		return err
 	})
+	if o.Lines == nil {
+		c.routes.noteResult(o.SKU, p.Replayed, err)
+	}
 	if c.overflow != nil && !k.inDoubt && CodeOf(err) == "diverted" {
 		overflow := *c.overflow
 		overflow.retry, overflow.overflow = c.retry, nil
@@ -53,11 +57,16 @@ func (c *Client) PlaceOrderUntilKnown(ctx context.Context, key string, o NewOrde
 // retrying client retries a failed request, but not failed items. If an item has text that is not
 // UTF-8, PlaceBatch sends nothing and returns ErrNotUTF8.
 func (c *Client) PlaceBatch(ctx context.Context, items []BatchItem) ([]BatchResult, error) {
-	body, err := c.fetch(ctx, c.batchCall(items))
+	k := c.batchCall(items)
+	body, err := c.fetch(ctx, k)
 	if err != nil {
 		return nil, err
 	}
-	return decodeResults(body, len(items))
+	results, err := k.batchResults(body)
+	for i := range results {
+		c.routes.noteResult(items[i].SKU, results[i].Replayed, results[i].Err())
+	}
+	return results, err
 }
 
 // Order returns the current state of an order.

@@ -5,7 +5,9 @@
 // resends a request with the same idempotency key until the outcome is known.
 //
 // Share one Client among all goroutines. It sends concurrent orders as batches (group.go), and to
-// the leader of their shard if Config.Nodes lists that node (route.go).
+// the leader of their shard if Config.Nodes lists that node (route.go). Orders for a SKU that
+// cannot sell are spread over the shard's voters. If a follower fails, even a Client that does not
+// retry resends them to the leader (spread.go).
 //
 // The package imports nothing of the server. Calls that manage a cluster are in api/operator.
 package client
@@ -49,7 +51,8 @@ type Config struct {
 	Addr, AdminAddr string
 	// Nodes lists the public listeners of the cluster's nodes, with the host and port that each
 	// advertises. The client sends orders to the leader if it is listed, and avoids failed nodes.
-	// Other requests go to the first working node, starting with Addr.
+	// Orders for a sold-out SKU go to all listed voters in turn. Other requests go to the first
+	// working node, starting with Addr. Without Nodes, every request goes to Addr.
 	Nodes  []string
 	APIKey string
 	// Timeout limits a call whose context has no deadline.
@@ -152,6 +155,8 @@ type call struct {
 	body              any
 	sku               string    // if set, the request goes to this SKU's leader
 	serverDeadline    time.Time // if set, the server times out before it instead of the context
+	refusing          bool      // all orders are for SKUs that cannot sell; see spread.go
+	items             int       // of a batch of orders
 	priority          bool
 	ticket            string // for the header Queue-Ticket
 

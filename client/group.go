@@ -24,6 +24,7 @@ var errSendAlone = errors.New("client: group rejected")
 // Invariants:
 //
 //   - A group has one shard, so an election delays only that shard's orders.
+//   - Orders that are spread have separate lanes, so a slow follower delays no order that can sell.
 //   - A group has no marked retries. Idempotency-Retry would apply to all its orders, and a retry
 //     needs its own timeout to outlast the earlier attempts (R4).
 //   - The server's timeout ends before the deadline of every order in the group.
@@ -37,6 +38,7 @@ type grouper struct {
 type laneKey struct {
 	shard     uint32
 	partition int
+	refusing  bool // see routes.isRefusing
 }
 
 // lane exists while a request for its key is in flight. The sender of that request owns it.
@@ -75,7 +77,7 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, er
 	if c.grouper == nil || k.inDoubt || k.priority || !fitsGroup(k.key, &o) || ctx.Err() != nil {
 		return c.placeAlone(ctx, k, o)
 	}
-	key := laneKey{shard: c.routes.shard(o.SKU)}
+	key := laneKey{shard: c.routes.shard(o.SKU), refusing: k.refusing}
 	if key.shard == 0 {
 		key.partition = PartitionOf(o.SKU)
 	}
@@ -234,7 +236,7 @@ func (c *Client) sendGroup(g *group) {
 	body, err := c.attempt(g.ctx, k)
 	var results []BatchResult
 	if err == nil {
-		results, err = decodeResults(body, len(items))
+		results, err = k.batchResults(body)
 	}
 	if err == nil && results[0].Problem != nil {
 		c.routes.report(k.node, k.sent, results[0].Problem)
@@ -273,6 +275,7 @@ func withRetryAfter(p *Problem) *Problem {
 
 func (c *Client) batchCall(items []BatchItem) *call {
 	k := c.public.call("POST", "/v1/orders:batch", object{"orders": items})
+	k.items, k.refusing = len(items), c.routes.allRefusing(items)
 	if len(items) > 0 {
 		k.sku = items[0].SKU
 	}

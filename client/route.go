@@ -29,16 +29,21 @@ const (
 type routes struct {
 	nodes  []*node                   // Config.Addr first; never empty
 	shards [Partitions]atomic.Uint32 // by partition; 0 means unknown
+	// refusing has, by partition, the SKU that last began to refuse orders. A SKU that loses its
+	// slot to another one is sent to the leader.
+	refusing [Partitions]atomic.Pointer[string]
 
-	mu      sync.Mutex // guards leaders and the nodes' failures
+	mu      sync.Mutex // guards leaders, voters and the nodes' failures
 	leaders map[uint32]*node
+	voters  map[uint32]*rotation
 }
 
 // node is a public listener.
 type node struct {
-	endpoint endpoint
-	failures int // consecutive
-	failedAt time.Time
+	endpoint    endpoint
+	failures    int // consecutive
+	failedAt    time.Time
+	spreadAfter time.Time // the end of voterCooldown
 }
 
 func (n *node) available(now time.Time) bool {
@@ -46,7 +51,7 @@ func (n *node) available(now time.Time) bool {
 }
 
 func newRoutes(addrs []string) (*routes, error) {
-	r := &routes{leaders: make(map[uint32]*node)}
+	r := &routes{leaders: make(map[uint32]*node), voters: make(map[uint32]*rotation)}
 	for _, addr := range addrs {
 		e, err := parseEndpoint(addr)
 		if err != nil {
@@ -92,16 +97,20 @@ func (r *routes) learn(sku string, h http.Header) {
 		return
 	}
 	r.shards[PartitionOf(sku)].Store(uint32(shard))
-	var leader *node
-	hint := h.Get("Holdfast-Leader")
-	for _, n := range r.nodes {
-		if _, host, _ := strings.Cut(string(n.endpoint), "://"); strings.EqualFold(host, hint) {
-			leader = n
-		}
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.leaders[uint32(shard)] = leader
+	r.leaders[uint32(shard)] = r.nodeAt(h.Get("Holdfast-Leader"))
+	r.learnVoters(uint32(shard), h.Get("Holdfast-Voters"))
+}
+
+// nodeAt returns the configured node with this host and port, or nil.
+func (r *routes) nodeAt(addr string) (found *node) {
+	for _, n := range r.nodes {
+		if _, host, _ := strings.Cut(string(n.endpoint), "://"); strings.EqualFold(host, addr) {
+			found = n
+		}
+	}
+	return found
 }
 
 // report records the result of a request that was sent to n at the given time.
@@ -132,12 +141,19 @@ func isNodeFailure(err error, took time.Duration) bool {
 	return true
 }
 
-// attempt sends k once and returns the response body. If a node is unreachable, nothing was sent,
-// and attempt tries another node. ctx must have a deadline.
-func (c *Client) attempt(ctx context.Context, k *call) (body []byte, err error) {
-	if k.endpoint != c.public {
+// attempt sends k and returns the response body. ctx must have a deadline.
+func (c *Client) attempt(ctx context.Context, k *call) ([]byte, error) {
+	switch {
+	case k.endpoint != c.public:
 		return c.exchange(ctx, k)
+	case k.refusing && !k.inDoubt:
+		return c.attemptSpread(ctx, k)
 	}
+	return c.attemptAtLeader(ctx, k)
+}
+
+// attemptAtLeader tries another node if one is unreachable, because then nothing was sent.
+func (c *Client) attemptAtLeader(ctx context.Context, k *call) (body []byte, err error) {
 	for range c.routes.nodes {
 		k.node, k.sent = c.routes.pick(k.sku), time.Now()
 		body, err = c.exchange(ctx, k)

@@ -69,6 +69,7 @@ func TestGroupingClientFollowsTheLeaderAndSellsExactlyOnce(t *testing.T) {
 		})
 		return leader
 	}
+	awaitRefusalsByAll(t, f, c, &lastHost)
 	leader := awaitLeader()
 	var wg sync.WaitGroup
 	for caller := range callers {
@@ -87,6 +88,20 @@ func TestGroupingClientFollowsTheLeaderAndSellsExactlyOnce(t *testing.T) {
 	if err != nil || s.Held != callers*each+1 || batches.Load() == 0 {
 		t.Errorf("%+v, %v after %d batches", s, err, batches.Load())
 	}
+}
+
+// awaitRefusalsByAll orders a sold-out SKU until c has sent such an order to every node.
+func awaitRefusalsByAll(t *testing.T, f *fleet, c *client.Client, lastHost *atomic.Value) {
+	ctx, refusedBy := waittest.Context(t), make(map[any]bool)
+	if _, err := f.client("n1").Retrying(client.RetryPolicy{}).CreateSKU(ctx, client.SKUSpec{SKU: "gone"}); err != nil {
+		t.Fatal(err)
+	}
+	waittest.Until(t, "all voters refuse a sold-out SKU", func() bool {
+		if _, err := c.PlaceOrder(ctx, "late", client.NewOrder{SKU: "gone", User: "ann"}); client.CodeOf(err) == "sold_out" {
+			refusedBy[lastHost.Load()] = true
+		}
+		return len(refusedBy) == len(f.running())
+	})
 }
 
 // wildcardListener claims to listen on every address.

@@ -17,6 +17,7 @@ import (
 	"net"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -52,6 +53,7 @@ type Node struct {
 	joined   *meta.Table // the table received by joining during this start, or nil
 	created  bool        // this process created the cluster
 	registry *monitor.Registry
+	voters   atomic.Pointer[voterHints] // of the table that voterAddrs last saw
 
 	// Each credential is nil unless it is configured.
 	keys        *access.Keys
@@ -337,7 +339,8 @@ func (n *Node) startAPI() (err error) {
 	proxies, _ := api.ParseProxies(c.TrustedProxies) // validated by check
 	n.server, err = api.New(api.Config{
 		Core: core{n.carts, reads{n.forwarder}}, Cluster: n.members, Monitor: n.monitor, Backup: n.streamBackup, Ready: n.Ready,
-		PublicAddr: n.publicAddr, CutOff: n.cutOff, Feed: n.reader, MaxFeedWaits: c.MaxFeedWaits, FeedAge: c.FeedAge,
+		PublicAddr: n.publicAddr, Voters: n.voterAddrs,
+		CutOff: n.cutOff, Feed: n.reader, MaxFeedWaits: c.MaxFeedWaits, FeedAge: c.FeedAge,
 		Keys: n.keys, Certificate: n.certificate, Audit: n.audit,
 		MaxBodyBytes: c.MaxBodyBytes, MaxBatchBytes: c.MaxBatchBytes, MaxBodyMemoryBytes: c.MaxBodyMemoryBytes,
 		MaxConns: c.MaxConns, MaxAdminConns: c.MaxAdminConns, BodyTimeout: c.BodyTimeout,
@@ -378,6 +381,34 @@ func (n *Node) publicAddr(id string) string {
 		return member.HTTP
 	}
 	return ""
+}
+
+// voterHints has the result of voterAddrs by shard, so that a refusal builds no string.
+type voterHints struct {
+	table   *meta.Table
+	byShard map[uint32]string
+}
+
+// voterAddrs lists the public addresses of a shard's voters, or none if there is no choice.
+func (n *Node) voterAddrs(shard uint32) string {
+	table, hints := n.members.Table(), n.voters.Load()
+	if hints != nil && hints.table == table {
+		return hints.byShard[shard]
+	}
+	hints = &voterHints{table: table, byShard: make(map[uint32]string)}
+	for _, placement := range table.Shards {
+		var addrs []string
+		for _, r := range placement.Replicas {
+			if addr := n.publicAddr(r.Node); r.Role == meta.Voter && addr != "" {
+				addrs = append(addrs, addr)
+			}
+		}
+		if len(addrs) > 1 {
+			hints.byShard[placement.ID] = strings.Join(addrs, ",")
+		}
+	}
+	n.voters.Store(hints)
+	return hints.byShard[shard]
 }
 
 // pollInterval is short because it adds directly to the time of a start.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -21,16 +21,15 @@ import (
 )
 
 // HTTP is a running Holdfast cluster. A call goes to the leader of its first order if a response
-// has named that listener. Other calls rotate over the listeners.
+// has named that listener, or to the voters in turn if the SKU cannot sell. Other calls rotate over
+// the listeners.
 //
 // Unless Options.Via is ViaClient, orders use a minimal HTTP and JSON implementation, because the
 // generator often shares its CPUs with the cluster. All other requests use client.
 type HTTP struct {
+	router
 	about            About
 	sinkOf           func(meta.ShardStatus) string // file or URL of a shard's sink; may be nil
-	pools            []*connPool
-	next             atomic.Uint64
-	leaders          [stock.Partitions]atomic.Pointer[connPool]
 	client, retrying *client.Client
 	orders           *client.Client // set for ViaClient
 
@@ -232,15 +231,16 @@ func (t *HTTP) placeViaClient(ctx context.Context, orders []sale.Order, replies 
 }
 
 func (t *HTTP) placeViaHTTP(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
-	leader := &t.leaders[stock.PartitionOf(orders[0].SKU)]
-	pool := leader.Load()
-	if pool == nil {
-		pool = t.pools[t.next.Add(1)%uint64(len(t.pools))]
-	}
+	pool, spread := t.pick(orders)
 	c, err := pool.get(ctx)
+	if err != nil && spread { // The leader may be alive.
+		pool.failedAt.Store(new(time.Now()))
+		t.placeViaHTTP(ctx, orders, replies)
+		return
+	}
 	if err != nil {
-		leader.Store(nil)
 		fill(replies, failed("not_sent"))
+		t.learn(pool, orders[0].SKU, replies[0], hints{})
 		return
 	}
 	defer pool.put(c)
@@ -250,9 +250,7 @@ func (t *HTTP) placeViaHTTP(ctx context.Context, orders []sale.Order, replies []
 	}
 	c.body = appendOrders(c.body[:0], orders)
 	status, body, err := c.post(ctx, path, key)
-	if hinted := t.poolAt(c.leader); hinted != leader.Load() {
-		leader.Store(hinted)
-	}
+	defer func() { t.learn(pool, orders[0].SKU, replies[0], c.hints) }()
 	if err != nil {
 		pool.closeIdle() // the server may be gone
 		fill(replies, unknown("no_answer"))
@@ -268,16 +266,6 @@ func (t *HTTP) placeViaHTTP(ctx context.Context, orders []sale.Order, replies []
 	if err != nil {
 		fill(replies, unknown("unreadable"))
 	}
-}
-
-// poolAt returns nil unless addr is a listener of the target.
-func (t *HTTP) poolAt(addr []byte) *connPool {
-	for _, p := range t.pools {
-		if equalFold(addr, p.addr) {
-			return p
-		}
-	}
-	return nil
 }
 
 // trackIDs updates lastIDs, once for each run of orders with the same SKU.

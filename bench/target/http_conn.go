@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -29,10 +30,11 @@ var errTooLong = errors.New("response is too long")
 
 // connPool holds the idle connections to one listener.
 type connPool struct {
-	dial    func(ctx context.Context, network, addr string) (net.Conn, error)
-	addr    string
-	headers string // sent with every request
-	maxIdle int
+	dial     func(ctx context.Context, network, addr string) (net.Conn, error)
+	addr     string
+	headers  string // sent with every request
+	maxIdle  int
+	failedAt atomic.Pointer[time.Time] // of the last call that the listener failed
 
 	mu   sync.Mutex
 	idle []*conn // most recently used last
@@ -108,7 +110,7 @@ type conn struct {
 	lastUsed, deadline time.Time
 	reusable           bool
 	body, out, in      []byte // request body, whole request, whole response
-	leader             []byte // the response's Holdfast-Leader; part of in
+	hints              hints  // of the response; part of in
 }
 
 func (c *conn) close() {
@@ -120,7 +122,7 @@ func (c *conn) close() {
 // After an error the request may have been executed.
 func (c *conn) post(ctx context.Context, path, key string) (status int, body []byte, err error) {
 	const slack = 100 * time.Millisecond
-	c.lastUsed, c.reusable, c.leader = time.Now(), false, nil
+	c.lastUsed, c.reusable, c.hints = time.Now(), false, hints{}
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = c.lastUsed.Add(callTimeout)
@@ -162,7 +164,7 @@ func (c *conn) readResponse() (status int, body []byte, err error) {
 		c.in = c.in[:len(c.in)+n]
 		head, body, complete = bytes.Cut(c.in, []byte("\r\n\r\n"))
 	}
-	status, length, leader := parseHead(head)
+	status, length, h := parseHead(head)
 	if length < len(body) {
 		return readAnyResponse(io.MultiReader(bytes.NewReader(c.in), c.socket))
 	}
@@ -173,18 +175,18 @@ func (c *conn) readResponse() (status int, body []byte, err error) {
 	c.in = slices.Grow(c.in, missing)[:received+missing]
 	_, err = io.ReadFull(c.socket, c.in[received:])
 	if err == nil {
-		c.reusable, c.leader = true, leader
+		c.reusable, c.hints = true, h
 	}
 	return status, c.in[len(c.in)-length:], err
 }
 
-// parseHead returns the status, content length and leader hint of a keep-alive response. For any
-// other response the length is negative.
-func parseHead(head []byte) (status, length int, leader []byte) {
+// parseHead returns the status, content length and hints of a keep-alive response. For any other
+// response the length is negative.
+func parseHead(head []byte) (status, length int, h hints) {
 	rest, ok := bytes.CutPrefix(head, []byte("HTTP/1.1 "))
 	status, err := strconv.Atoi(string(rest[:min(3, len(rest))]))
 	if !ok || err != nil || status < http.StatusOK {
-		return 0, -1, nil
+		return 0, -1, hints{}
 	}
 	length = -1
 	for line := range bytes.Lines(rest) {
@@ -194,15 +196,17 @@ func parseHead(head []byte) (status, length int, leader []byte) {
 		case equalFold(name, "Content-Length"):
 			length, err = strconv.Atoi(string(value))
 			if err != nil {
-				return 0, -1, nil
+				return 0, -1, hints{}
 			}
 		case equalFold(name, "Holdfast-Leader"):
-			leader = value
+			h.leader = value
+		case equalFold(name, "Holdfast-Voters"):
+			h.voters = value
 		case equalFold(name, "Transfer-Encoding"), equalFold(name, "Connection") && equalFold(value, "close"):
-			return 0, -1, nil
+			return 0, -1, hints{}
 		}
 	}
-	return status, length, leader
+	return status, length, h
 }
 
 func equalFold(b []byte, s string) bool { return len(b) == len(s) && bytes.EqualFold(b, []byte(s)) }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -204,6 +205,49 @@ func TestOrdersFollowLeaderHintsToListedNodes(t *testing.T) {
 	if got != "baa"+"aab" {
 		t.Errorf("orders went to %s", got)
 	}
+}
+
+func TestRefusalsAreSpreadOverLiveVoters(t *testing.T) {
+	t.Parallel()
+	var soldOut atomic.Bool
+	var addrs []string
+	served := make(chan string, 1)
+	for _, id := range []string{"a", "b", "c"} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			served <- id
+			w.Header().Set("Holdfast-Leader", strings.TrimPrefix(addrs[0], "http://"))
+			if soldOut.Load() {
+				w.Header().Set("Holdfast-Voters", strings.ReplaceAll(strings.Join(addrs, ","), "http://", ""))
+				w.WriteHeader(http.StatusConflict)
+			} else {
+				w.WriteHeader(http.StatusCreated)
+			}
+			fmt.Fprint(w, `{"id":"1","code":"sold_out"}`)
+		}))
+		defer server.Close()
+		addrs = append(addrs, server.URL)
+	}
+	target, err := newHTTP(addrs, Options{})
+	closeAfterTest(t, target, err)
+	expect := func(want string) {
+		t.Helper()
+		got := ""
+		for range want {
+			target.Place(t.Context(), make([]sale.Order, 1), make([]sale.Reply, 1))
+			if len(served) > 0 {
+				got += <-served
+			}
+		}
+		if got != want {
+			t.Fatalf("orders went to %s, want %s", got, want)
+		}
+	}
+	soldOut.Store(true)
+	expect("bbca")
+	target.pools[1].dial = func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
+	expect("caca")
+	soldOut.Store(false)
+	expect("caaa")
 }
 
 func TestClientSalePassesAudit(t *testing.T) {
