@@ -2,9 +2,7 @@ package bench
 
 import (
 	"cmp"
-	_ "embed"
 	"fmt"
-	"html/template"
 	"io"
 	"maps"
 	"math"
@@ -77,22 +75,6 @@ func (r *Result) loopText() string {
 			formatNumber(r.Rate), r.MaxOutstanding)
 	}
 	return "closed loop: " + plural(r.Clients, "client")
-}
-
-//go:embed report.html
-var reportHTML string
-
-// WriteHTML writes the result as a self-contained page. The baseline may be nil.
-func (r *Result) WriteHTML(w io.Writer, baseline *Result) error {
-	page, err := template.New("report").Parse(reportHTML)
-	if err != nil {
-		return err
-	}
-	data := map[string]any{"Result": r, "Summary": r.Summary()}
-	if baseline != nil {
-		data["Diff"] = r.Diff(baseline)
-	}
-	return page.Execute(w, data)
 }
 
 // Diff compares the result with an earlier result, as a text table.

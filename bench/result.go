@@ -103,13 +103,14 @@ type Quantile struct {
 
 // IntervalResult covers the replies of about one second of the measured time.
 type IntervalResult struct {
-	StartS    float64          `json:"start_s"`
-	DurationS float64          `json:"duration_s"`
-	Accepted  int64            `json:"accepted"`
-	Refused   int64            `json:"refused"`
-	Errors    int64            `json:"errors"`
-	Unknown   int64            `json:"unknown"`
-	Latency   load.Percentiles `json:"latency_ms"`
+	StartS         float64          `json:"start_s"`
+	DurationS      float64          `json:"duration_s"`
+	Accepted       int64            `json:"accepted"`
+	Refused        int64            `json:"refused"`
+	Errors         int64            `json:"errors"`
+	Unknown        int64            `json:"unknown"`
+	Latency        load.Percentiles `json:"latency_ms"`
+	RefusedLatency load.Percentiles `json:"refused_latency_ms,omitzero"`
 }
 
 // Gap is the longest time without an accepted order between a leader kill and full recovery.
@@ -206,7 +207,7 @@ func (r *Result) addLoad(m *load.Report) {
 	for _, i := range m.Intervals {
 		if i.Phase == load.Measuring {
 			r.Intervals = append(r.Intervals, IntervalResult{
-				StartS: seconds(i.At), DurationS: seconds(i.Length), Latency: i.Latency,
+				StartS: seconds(i.At), DurationS: seconds(i.Length), Latency: i.Latency, RefusedLatency: i.Refusals,
 				Accepted: i.Accepted, Refused: i.Refused, Errors: i.Failed, Unknown: i.Unknown,
 			})
 		}

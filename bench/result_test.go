@@ -117,6 +117,16 @@ func TestReportShowsFiguresAndConditions(t *testing.T) {
 	mustContain(t, page(t, &Result{}, nil), "Audit passed", "closed loop")
 }
 
+func TestReportDrawsThroughputAndLatency(t *testing.T) {
+	r := sampleResult(t)
+	mustContain(t, page(t, r, nil), "<svg", "<title>Throughput and latency over 10 seconds: 89.9 orders accepted",
+		">Orders per second<", ">100<", ">refused<", ">failed or unknown<", ">Latency of refusals in ms<", ">p99<")
+	r.Refused, r.Intervals = 0, append(r.Intervals, IntervalResult{StartS: 10, DurationS: 0.001, Accepted: 5})
+	if html := page(t, r, nil); strings.Contains(html, "refusals in ms") || !strings.Contains(html, ">100<") {
+		t.Errorf("an empty panel, or the rate of a millisecond, is drawn:\n%s", html)
+	}
+}
+
 func TestReportEscapesAllStrings(t *testing.T) {
 	const hostile = `"'></style></title><script>alert(1)</script>`
 	r := sampleResult(t)

@@ -71,6 +71,7 @@ var restrictions = []restriction{
 
 	{"node/simtest", []string{"stock", "wal", "storage", "cluster", "feed", "actors", "api/waitingroom", "node"}},
 	{"bench/load", nil},
+	{"bench/chart", nil},
 	{"examples", []string{"client"}},
 }
 
@@ -106,6 +107,7 @@ var contained = []containment{
 	{"github.com/asynkron/protoactor-go/persistence", nil, nil},
 	{"github.com/hashicorp/raft", []string{"cluster", "wal"}, nil},
 	{"github.com/hashicorp/go-hclog", []string{"cluster", "wal"}, nil},
+	{"github.com/go-analyze/charts", []string{"bench/chart"}, nil},
 	{"github.com/redis/go-redis/v9", []string{"bench/target"}, nil},
 	{"github.com/vmihailenco/msgpack/v5", []string{"stock", "cluster"}, []string{"stock", "cluster"}},
 	{"github.com/cespare/xxhash/v2", []string{everywhere}, nil},

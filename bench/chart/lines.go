@@ -1,0 +1,98 @@
+package chart
+
+import (
+	"math"
+	"strings"
+
+	"github.com/go-analyze/charts/chartdraw"
+)
+
+// Panel is lines that share a unit.
+type Panel struct {
+	Title string // names the vertical axis and its unit
+	Lines []Line // at most four
+}
+
+// Line has one value for each time of its chart. NaN leaves a gap.
+type Line struct {
+	Name   string // for the legend; may be empty if the panel has one line
+	Values []float64
+}
+
+var dashes = [][]float64{nil, {6, 3}, {2, 2}, {8, 2, 2, 2}}
+
+// OverTime draws panels below each other. The times are in seconds, ascending and not empty.
+func OverTime(alt string, times []float64, panels ...Panel) (string, error) {
+	var plots []chartdraw.Chart
+	for _, p := range panels {
+		plots = append(plots, p.plot(times))
+	}
+	return stack(alt, plots...)
+}
+
+func (p Panel) plot(times []float64) chartdraw.Chart {
+	// The library needs a series even if nothing was measured.
+	series, most := []chartdraw.Series{chartdraw.ContinuousSeries{YAxis: chartdraw.YAxisSecondary}}, 0.0
+	for i, line := range p.Lines {
+		for _, part := range line.parts(times) {
+			part.YAxis, part.Style = chartdraw.YAxisSecondary, lineStyle(i)
+			if len(part.XValues) == 1 {
+				part.Style.DotColor, part.Style.DotWidth = palette[i], 3
+			}
+			_, top := chartdraw.MinMax(part.YValues...)
+			series, most = append(series, part), max(most, top)
+		}
+	}
+	// The blank label is wider than all others, so the time axes of all panels line up.
+	yTicks := append(ticks(most, 5), chartdraw.Tick{Label: strings.Repeat("\u00a0", 11)})
+	grid := chartdraw.Style{StrokeColor: gray, StrokeWidth: 1}
+	top := margin + lineHeight
+	if p.Lines[0].Name != "" {
+		top += lineHeight
+	}
+	return chartdraw.Chart{
+		Height:     top + 190,
+		Background: chartdraw.Style{Padding: chartdraw.Box{Top: top, Left: margin / 2, Right: margin, Bottom: margin}},
+		XAxis:      xAxis("Time in seconds", times[len(times)-1]),
+		// The library draws its secondary axis on the left.
+		YAxis: chartdraw.YAxis{Style: chartdraw.Hidden(), Ticks: yTicks},
+		YAxisSecondary: chartdraw.YAxis{
+			Style: textStyle(), Ticks: yTicks, GridMajorStyle: grid, GridMinorStyle: grid,
+			Zero: chartdraw.GridLine{Style: chartdraw.Hidden()},
+		},
+		Series: series, Elements: []chartdraw.Renderable{p.drawHeading},
+	}
+}
+
+// parts splits the line at its gaps.
+func (l Line) parts(times []float64) (parts []chartdraw.ContinuousSeries) {
+	from := 0
+	for i := range len(times) + 1 {
+		if i < len(times) && !math.IsNaN(l.Values[i]) {
+			continue
+		}
+		if from < i {
+			parts = append(parts, chartdraw.ContinuousSeries{XValues: times[from:i], YValues: l.Values[from:i]})
+		}
+		from = i + 1
+	}
+	return parts
+}
+
+func lineStyle(i int) chartdraw.Style {
+	return chartdraw.Style{StrokeColor: palette[i], StrokeWidth: 2, StrokeDashArray: dashes[i]}
+}
+
+// drawHeading draws the title, and the legend below it.
+func (p Panel) drawHeading(r chartdraw.Renderer, _ chartdraw.Box, _ chartdraw.Style) {
+	const sample = 24 // length of a line in the legend
+	x, y := margin, margin+fontSize/2
+	write(r, p.Title, x, y)
+	y += lineHeight
+	for i, line := range p.Lines {
+		if line.Name != "" {
+			stroke(r, lineStyle(i), x, y-4, x+sample, y-4)
+			x = write(r, line.Name, x+sample+4, y) + margin
+		}
+	}
+}
