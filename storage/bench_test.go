@@ -30,8 +30,8 @@ func BenchmarkWrite(b *testing.B) {
 
 func benchmarkWrites(b *testing.B, place func(b *testing.B) string) {
 	for _, kind := range []string{"insert", "update"} {
-		for _, skus := range []uint64{1, 1000} {
-			for _, n := range []int{1, 64, 4096} {
+		for _, skus := range []uint64{1, 1000, 100_000} {
+			for _, n := range []int{1, 64, 4096, 16384} {
 				name := fmt.Sprintf("kind=%s/skus=%d/rows=%d", kind, skus, n)
 				b.Run(name, func(b *testing.B) { benchmarkWrite(b, place(b), n, skus, kind == "insert") })
 			}

@@ -82,8 +82,9 @@ func (c Config) withDefaults() (Config, error) {
 	c.BacklogOrders = cmp.Or(c.BacklogOrders, 1_000_000)
 	c.Registerer = cmp.Or[prometheus.Registerer](c.Registerer, prometheus.NewRegistry())
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
-	// Rows share the cost of a commit, while a transaction stays short.
-	c.batchRows = cmp.Or(c.batchRows, 4096)
+	// Rows share the cost of a commit and of the index pages that they change. A larger batch would
+	// keep SQLite's other shards waiting for more than a tenth of a second.
+	c.batchRows = cmp.Or(c.batchRows, 16384)
 	// The pause lets changes gather into a batch. It grows while idle, to save CPU.
 	c.pollInterval = cmp.Or(c.pollInterval, 50*time.Millisecond)
 	c.idleInterval = cmp.Or(c.idleInterval, 500*time.Millisecond)

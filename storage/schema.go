@@ -18,11 +18,14 @@ type column struct{ name, kind string }
 
 // Column kinds. Integers have 64 bits. Times are Unix milliseconds.
 const (
-	text        = "text not null"
-	integer     = "integer not null"
+	text        = nullText + notNull
+	integer     = nullInteger + notNull
 	nullText    = "text"
 	nullInteger = "integer"
+	notNull     = " not null"
 )
+
+func (col *column) required() bool { return col.kind == text || col.kind == integer }
 
 var (
 	orderTable = &table{"orders", []column{ // in the order of orderRow
@@ -67,17 +70,48 @@ func checkSchema(version int) error {
 // row holds one value per column: a string, an int64 or nil.
 type row []any
 
-// orderRow appends an order's values to r. The version uses the cluster's epoch even for an older
-// order, because a restored cluster reuses log indexes.
+// orderRow returns an order's values. It overwrites r, which is nil or the row of another order.
+// The version uses the cluster's epoch even for an older order, because a restored cluster reuses
+// log indexes.
 func orderRow(r row, epoch uint16, o *stock.Order) row {
 	link := o.Link()
-	return append(r,
-		o.ID.String(), o.SKU, o.User, o.Qty, o.ReturnedQty,
-		o.State.String(), o.Mode.String(), o.Key, nullIfZero(o.ClientRef), nullIfZero(o.PaymentID),
-		nullTime(o.CreatedAt), nullTime(o.ConfirmedAt), nullTime(o.CancelledAt),
-		nullTime(o.ExpiredAt), nullTime(o.ReturnedAt), nullTime(o.ExpiresAt),
-		nullIfZero(o.Caller), nullIfZero(link.CartID()), int64(link.Rows), boolToInt(link.Pool), link.Revision,
-		int64(versionOf(epoch, o.Version)))
+	return r[:0].text(o.ID.String()).text(o.SKU).text(o.User).integer(o.Qty).integer(o.ReturnedQty).
+		text(o.State.String()).text(o.Mode.String()).text(o.Key).nullText(o.ClientRef).nullText(o.PaymentID).
+		time(o.CreatedAt).time(o.ConfirmedAt).time(o.CancelledAt).
+		time(o.ExpiredAt).time(o.ReturnedAt).time(o.ExpiresAt).
+		nullText(o.Caller).nullText(link.CartID()).integer(int64(link.Rows)).integer(boolToInt(link.Pool)).
+		integer(link.Revision).integer(int64(versionOf(epoch, o.Version)))
+}
+
+// text appends a value. If the row's array already has that value there, it stays, because
+// converting a string or a large number to an interface allocates.
+func (r row) text(v string) row {
+	if n := len(r); n < cap(r) && r[:n+1][n] == v {
+		return r[:n+1]
+	}
+	return append(r, v)
+}
+
+// integer is like text.
+func (r row) integer(v int64) row {
+	if n := len(r); n < cap(r) && r[:n+1][n] == v {
+		return r[:n+1]
+	}
+	return append(r, v)
+}
+
+func (r row) nullText(v string) row {
+	if v == "" {
+		return append(r, nil)
+	}
+	return r.text(v)
+}
+
+func (r row) time(t stock.Time) row {
+	if t == 0 {
+		return append(r, nil)
+	}
+	return r.integer(int64(t))
 }
 
 // refundRow appends a refund's values to r.
@@ -86,15 +120,12 @@ func refundRow(r row, epoch uint16, f *stock.Refund) row {
 		int64(versionOf(epoch, f.Version)))
 }
 
-func nullIfZero[T string | int64](v T) any {
-	var zero T
-	if v == zero {
+func nullTime(t stock.Time) any {
+	if t == 0 {
 		return nil
 	}
-	return v
+	return int64(t)
 }
-
-func nullTime(t stock.Time) any { return nullIfZero(int64(t)) }
 
 func boolToInt(b bool) int64 {
 	if b {
@@ -171,6 +202,24 @@ func versionOf(epoch uint16, index uint64) version {
 
 func (v version) epoch() uint16 { return uint16(v >> indexBits) }
 func (v version) index() uint64 { return uint64(v) & maxIndex }
+
+// keyOrder returns the positions of the orders, sorted by partition and SKU. So a database visits
+// each page of its index on id once. The orders of one SKU stay in the order of the log, in which
+// their counters were issued.
+func keyOrder(orders []stock.Order) []uint64 {
+	const positionBits, skuBits = 32, 22 // SKUs whose numbers differ only in higher bits interleave
+	keys := make([]uint64, len(orders))
+	for i := range orders {
+		id := orders[i].ID
+		sku := uint64(id.Partition)<<skuBits | uint64(id.SKU)%(1<<skuBits)
+		keys[i] = sku<<positionBits | uint64(i)
+	}
+	slices.Sort(keys)
+	for i := range keys {
+		keys[i] %= 1 << positionBits
+	}
+	return keys
+}
 
 // idRange is the range (from, to) of order ids. Neither bound is an id.
 type idRange struct{ from, to string }

@@ -312,11 +312,12 @@ func (s *sqlSession) lockCursor(ctx context.Context, b *Batch) error {
 
 func (s *sqlSession) writeRows(ctx context.Context, b *Batch) error {
 	buf := make(row, 0, len(orderTable.columns))
+	positions := keyOrder(b.Orders)
 	order := func(i int) (_ []any, err error) {
 		if i == len(b.Orders)/2 {
 			err = s.sink.hook(stepHalfway, s)
 		}
-		return orderRow(buf, s.cfg.Epoch, &b.Orders[i]), err
+		return orderRow(buf, s.cfg.Epoch, &b.Orders[positions[i]]), err
 	}
 	if err := s.db.upsert(ctx, orderTable, len(b.Orders), order); err != nil {
 		return fmt.Errorf("orders: %w", err)
@@ -324,8 +325,9 @@ func (s *sqlSession) writeRows(ctx context.Context, b *Batch) error {
 	if err := errors.Join(s.sink.hook(stepOrders, s), b.checkLeader()); err != nil {
 		return err
 	}
-	sku := func(i int) ([]any, error) { return skuRow(buf, s.cfg.Epoch, &b.SKUs[i]), nil }
-	if err := s.db.upsert(ctx, skuTable, len(b.SKUs), sku); err != nil {
+	skus := newestByName(b.SKUs)
+	sku := func(i int) ([]any, error) { return skuRow(buf, s.cfg.Epoch, skus[i]), nil }
+	if err := s.db.upsert(ctx, skuTable, len(skus), sku); err != nil {
 		return fmt.Errorf("skus: %w", err)
 	}
 	refund := func(i int) ([]any, error) { return refundRow(buf, s.cfg.Epoch, &b.Refunds[i]), nil }

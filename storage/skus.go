@@ -2,7 +2,13 @@
 
 package storage
 
-import "holdfast/stock"
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"holdfast/stock"
+)
 
 var skuTable = &table{"skus", skuColumns()}
 
@@ -22,6 +28,18 @@ func skuColumns() []column {
 	}
 	return append(columns, column{"frozen", integer},
 		column{"created_at", nullInteger}, column{"deleted_at", nullInteger}, column{"version", integer})
+}
+
+// newestByName returns the highest version of each SKU, sorted by name. A batch has a SKU once for
+// every chunk with one of its orders.
+func newestByName(skus []stock.SKU) []*stock.SKU {
+	newest := make(map[string]*stock.SKU)
+	for i := range skus {
+		if kept := newest[skus[i].SKU]; kept == nil || kept.Version < skus[i].Version {
+			newest[skus[i].SKU] = &skus[i]
+		}
+	}
+	return slices.SortedFunc(maps.Values(newest), func(a, b *stock.SKU) int { return strings.Compare(a.SKU, b.SKU) })
 }
 
 // skuRow appends a SKU's values to r.

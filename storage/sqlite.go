@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -74,7 +73,7 @@ func (f *sqliteFile) asWriter(ctx context.Context, do func() error) error {
 type sqliteConn struct {
 	sqlConn
 	file    *sqliteFile
-	upserts map[shape]*sql.Stmt
+	upserts map[shape]*upsertStatement
 	opened  [2]os.FileInfo // the database and its -wal file; see checkFiles
 	// maxWALBytes is the size of the -wal file above which transactions wait for readers.
 	maxWALBytes int64
@@ -84,7 +83,7 @@ func (f *sqliteFile) connect(ctx context.Context, mode string, lockTimeout time.
 	c := &sqliteConn{
 		// The driver starts a goroutine per cancellable statement, which is too slow for writes.
 		sqlConn: sqlConn{location: f.path, schema: "main", uninterruptible: mode == readWrite},
-		file:    f, upserts: map[shape]*sql.Stmt{},
+		file:    f, upserts: map[shape]*upsertStatement{},
 	}
 	if mode == readWrite {
 		if err := f.create(); err != nil {
@@ -140,6 +139,11 @@ func (c *sqliteConn) setUp(ctx context.Context, cfg *Config, claim func() error)
 }
 
 func (c *sqliteConn) configure(ctx context.Context) error {
+	// Larger pages need fewer system calls, but rows in many places of the table write more bytes.
+	// The size of an existing file's pages does not change.
+	if err := c.exec(ctx, "pragma page_size = 8192"); err != nil {
+		return err
+	}
 	var mode string
 	if err := c.queryRow(ctx, "pragma journal_mode = wal").Scan(&mode); err != nil {
 		return err
@@ -147,10 +151,10 @@ func (c *sqliteConn) configure(ctx context.Context) error {
 	if mode != "wal" {
 		return errors.New("the file system does not support SQLite's WAL mode")
 	}
-	// A batch with 1,000 SKUs touches 1,000 leaf pages. A cache of 8 MiB holds them, and infrequent
-	// checkpoints write each of them less often. Multi-row statements keep their journal in memory.
+	// A cache of 8 MiB holds the pages of most batches. Infrequent checkpoints copy a page that
+	// many batches change less often. Multi-row statements keep their journal in memory.
 	return c.exec(ctx, `pragma synchronous = full; pragma trusted_schema = off; pragma temp_store = memory;
-		pragma cache_size = -8192; pragma wal_autocheckpoint = 8000; pragma journal_size_limit = 67108864`)
+		pragma cache_size = -8192; pragma wal_autocheckpoint = 4000; pragma journal_size_limit = 67108864`)
 }
 
 // createTables creates the tables in an empty database.
@@ -158,13 +162,24 @@ func (c *sqliteConn) createTables(ctx context.Context) error {
 	if schema, err := c.schemaVersion(ctx); err != nil || schema != 0 {
 		return err
 	}
-	var script []string
-	for _, t := range []*table{orderTable, skuTable, refundTable, cursorTable, seedTable} {
-		// Clustering by primary key writes 50% faster than a rowid with a separate index.
+	script := []string{createOrdersSQL()}
+	for _, t := range []*table{skuTable, refundTable, cursorTable, seedTable} {
 		script = append(script, t.createSQL("integer", "text")+" strict, without rowid")
 	}
 	return c.exec(ctx, fmt.Sprintf("%s; pragma application_id = %d; pragma user_version = %d",
 		strings.Join(script, "; "), applicationID, currentSchema))
+}
+
+// createOrdersSQL returns the definition of the table orders, which is tuned for inserts (ADR 90).
+// It has a rowid, so new rows of any SKU are appended, and only the small entries of the index on
+// id go to many places. No constraint aborts a statement, because SQLite would then copy every page
+// that the statement changes to a journal. Instead, bindRow rejects a missing value.
+func createOrdersSQL() string {
+	columns := []string{"id text not null on conflict fail primary key"}
+	for _, c := range orderTable.columns[1:] {
+		columns = append(columns, c.name+" "+strings.TrimSuffix(c.kind, notNull))
+	}
+	return "create table {schema}.orders (" + strings.Join(columns, ", ") + ") strict"
 }
 
 func (c *sqliteConn) transaction(ctx context.Context, do func() error) error {
@@ -215,139 +230,16 @@ func (c *sqliteConn) checkFiles() error {
 	return nil
 }
 
-const (
-	// groupRows is the number of rows in a multi-row statement. They share the cost of a call into
-	// SQLite, and equal values are bound once.
-	groupRows = 32
-	// maxStatements bounds the prepared statements of a connection. Beyond it, a new shape binds
-	// every value.
-	maxStatements = 32
-)
-
-// shape identifies an upsert statement.
-type shape struct {
-	table *table
-	rows  int
-	// shared has bit i set if column i has the same value in all rows.
-	shared uint64
-}
-
-// upsert writes groups of rows. Binding a value is the driver's main cost. Consecutive orders
-// usually differ only in id, user and key, so the other values are bound once per group.
-func (c *sqliteConn) upsert(ctx context.Context, t *table, n int, rowAt func(int) ([]any, error)) error {
-	stmtCtx := c.context(ctx)
-	var values, args []any
-	for first := 0; first < n; {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		s := shape{table: t, rows: groupRows}
-		if n-first < groupRows {
-			s.rows = 1
-		}
-		values = values[:0]
-		for end := first + s.rows; first < end; first++ {
-			r, err := rowAt(first)
-			if err != nil {
-				return err
-			}
-			values = append(values, r...)
-		}
-		s.shared = sharedColumns(values, len(t.columns))
-		if c.upserts[s] == nil && len(c.upserts) >= maxStatements {
-			s.shared = 0
-		}
-		stmt, err := c.statement(stmtCtx, s)
-		if err != nil {
-			return err
-		}
-		args = s.appendArgs(args[:0], values)
-		if _, err := stmt.ExecContext(stmtCtx, args...); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// sharedColumns compares the rows in values. It never reports the primary key, so that each row
-// binds at least one value.
-func sharedColumns(values []any, columns int) (shared uint64) {
-	if len(values) == columns {
-		return 0
-	}
-	for column := 1; column < columns; column++ {
-		i := column + columns
-		for i < len(values) && values[i] == values[column] {
-			i += columns
-		}
-		if i >= len(values) {
-			shared |= 1 << column
-		}
-	}
-	return shared
-}
-
-func (s shape) shares(column int) bool { return s.shared&(1<<column) != 0 }
-
-// appendArgs appends the shared values, then the other values row by row.
-func (s shape) appendArgs(args, values []any) []any {
-	columns := len(s.table.columns)
-	for column, v := range values[:columns] {
-		if s.shares(column) {
-			args = append(args, v)
-		}
-	}
-	for r := range slices.Chunk(values, columns) {
-		for column, v := range r {
-			if !s.shares(column) {
-				args = append(args, v)
-			}
-		}
-	}
-	return args
-}
-
-// source returns the rows of the statement, with parameters in the order of appendArgs.
-func (s shape) source() string {
-	var selected []string
-	own := 0
-	for column := range s.table.columns {
-		if s.shares(column) {
-			selected = append(selected, "?")
-		} else {
-			own++
-			selected = append(selected, fmt.Sprint("column", own))
-		}
-	}
-	tuple := "(?" + strings.Repeat(", ?", own-1) + ")"
-	values := "values " + tuple + strings.Repeat(", "+tuple, s.rows-1)
-	if s.shared == 0 {
-		return values
-	}
-	// Without a where clause, SQLite would parse "on conflict" as a join condition.
-	return fmt.Sprintf("select %s from (%s) where true", strings.Join(selected, ", "), values)
-}
-
-func (c *sqliteConn) statement(ctx context.Context, s shape) (*sql.Stmt, error) {
-	if stmt := c.upserts[s]; stmt != nil {
-		return stmt, nil
-	}
-	stmt, err := c.conn.PrepareContext(ctx, c.qualify(s.table.upsertSQL(s.source())))
-	if err == nil {
-		c.upserts[s] = stmt
-	}
-	return stmt, err
-}
-
 func (c *sqliteConn) reusableAfter(error) bool { return false }
 
-func (c *sqliteConn) Close() (err error) {
+func (c *sqliteConn) Close() error {
 	for _, stmt := range c.upserts {
-		err = errors.Join(err, stmt.Close())
+		stmt.close()
 	}
+	clear(c.upserts)
 	c.file.mu.Lock()
 	defer c.file.mu.Unlock()
-	return errors.Join(err, c.sqlConn.Close())
+	return c.sqlConn.Close()
 }
 
 func isNotSQLite(err error) bool {

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"holdfast/internal/waittest"
+	"holdfast/stock"
 )
 
 // A copy of the files taken during a transaction is what a killed process leaves.
@@ -291,25 +292,25 @@ func TestConcurrentCloseRemovesWALFile(t *testing.T) {
 	}
 }
 
-// Each group of rows shares another set of columns, so the statement cache overflows. A group
-// repeats keys with higher and lower versions.
+// Each group of rows keeps another set of the parameters that the previous group has bound. Texts
+// grow, shrink and are empty. A group repeats keys with higher and lower versions.
 func TestGroupedUpsertWritesEveryValue(t *testing.T) {
 	s, _ := session(t, config(filepath.Join(t.TempDir(), "orders.db"), newModel(1, 1)))
 	conn, random := s.(*sqlSession).db.(*sqliteConn), rand.New(rand.NewPCG(1, 2))
 	last := len(orderTable.columns) - 1 // the version
 	var rows []row
 	want := map[any]row{}
-	for range 4 * maxStatements {
+	for range 64 {
 		shared, first := random.Uint64(), len(rows)
 		for i := range groupRows {
 			r := make(row, last+1)
 			for column, c := range orderTable.columns {
 				switch n := random.Int64N(int64(first + groupRows)); {
-				case i > 0 && shared&(1<<column) != 0:
-					r[column] = rows[first][column]
+				case first > 0 && shared&(1<<column) != 0:
+					r[column] = rows[first-groupRows+i][column]
 				case n%3 == 0 && (c.kind == nullText || c.kind == nullInteger):
 				case c.kind == text || c.kind == nullText:
-					r[column] = fmt.Sprint(n)
+					r[column] = strings.Repeat(fmt.Sprint(n), int(n%7))
 				default:
 					r[column] = n
 				}
@@ -350,8 +351,19 @@ func TestGroupedUpsertWritesEveryValue(t *testing.T) {
 			t.Fatalf("got %v, want %v", r, want[r[0]])
 		}
 	}
-	if n := len(conn.upserts); n < maxStatements || n > maxStatements+2 {
-		t.Errorf("%d prepared statements, limit %d", n, maxStatements)
+}
+
+func TestUpsertRejectsAMissingValue(t *testing.T) {
+	t.Parallel()
+	s, _ := session(t, config(dbPath(t), newModel(1, 1)))
+	conn := s.(*sqlSession).file
+	for i, c := range orderTable.columns {
+		r := orderRow(nil, 0, &stock.Order{})
+		r[i] = nil
+		err := conn.upsert(t.Context(), orderTable, 1, func(int) ([]any, error) { return r, nil })
+		if (err != nil) != strings.HasSuffix(c.kind, "not null") {
+			t.Errorf("null in %s, which is %s: %v", c.name, c.kind, err)
+		}
 	}
 }
 

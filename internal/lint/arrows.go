@@ -99,6 +99,7 @@ var contained = []containment{
 	{"net/http", append([]string{example}, serving...), aboveCore},
 	{"database/sql", []string{"storage", example}, []string{"node", "bench", "cmd"}},
 	{"modernc.org/sqlite", []string{"storage", example}, []string{"node", "bench", "cmd"}},
+	{"modernc.org/libc", []string{"storage"}, nil},
 	{"github.com/jackc/pgx/v5", []string{"storage", "bench/target"}, nil},
 	{"github.com/go-sql-driver/mysql", []string{"storage"}, nil},
 	{"github.com/asynkron/protoactor-go", []string{"actors"}, nil},
