@@ -237,10 +237,27 @@ func (t *indexTable) findDisplaced(at int) (from, i int) {
 func (t *indexTable) resize(size int) {
 	old := t.slots
 	t.slots = make([]uint64, size)
-	for _, s := range old {
-		if s != 0 {
-			t.put(s)
+	t.fill(old)
+}
+
+// fill puts entries into an empty table and skips zeros. Growth moves each entry about nine times,
+// so fill counts the used slots of each bucket instead of searching it as put does.
+func (t *indexTable) fill(entries []uint64) {
+	used := make([]uint8, indexSlots/bucketSlots)
+	if len(t.slots) > indexSlots {
+		used = make([]uint8, len(t.slots)/bucketSlots)
+	}
+	for _, s := range entries {
+		if s == 0 {
+			continue
 		}
+		at := t.home(uint32(s >> 32))
+		for used[uint(at)/bucketSlots] == bucketSlots {
+			at = t.nextBucket(at)
+		}
+		n := &used[uint(at)/bucketSlots]
+		t.slots[at+int(*n)] = s
+		*n++
 	}
 }
 
@@ -265,13 +282,14 @@ func (x *index) split(t *indexTable, hash uint32) bool {
 		return false
 	}
 	halves := [2]*indexTable{{n: t.n - ones, depth: t.depth + 1}, {n: ones, depth: t.depth + 1}}
-	for _, h := range halves {
-		h.slots = make([]uint64, sizeFor(h.n))
+	low := 0 // t is discarded, so its slots can be partitioned in place
+	for i, s := range t.slots {
+		t.slots[i], t.slots[low] = t.slots[low], s
+		low += int(^s >> bit & 1)
 	}
-	for _, s := range t.slots {
-		if s != 0 {
-			halves[s>>bit&1].put(s)
-		}
+	for i, entries := range [][]uint64{t.slots[:low], t.slots[low:]} {
+		halves[i].slots = make([]uint64, sizeFor(halves[i].n))
+		halves[i].fill(entries)
 	}
 	x.replaceTable(t, hash, halves)
 	return true
@@ -391,20 +409,23 @@ const PrefetchOrders = 64
 // Prefetcher loads the hash table slots of upcoming orders together, so that their cache misses
 // overlap (group prefetching, Chen et al., 2004). It only reads and affects no outcome.
 type Prefetcher struct {
-	slots [3 * PrefetchOrders]*uint64
+	slots [slotsPerOrder * PrefetchOrders]*uint64
 	n     int
 }
+
+// slotsPerOrder covers two buckets of two indexes, and the table of the keys in flight.
+const slotsPerOrder = 5
 
 // Add queues the slots of an order. It ignores other requests, and orders beyond the capacity.
 func (p *Prefetcher) Add(l *Ledger, a *Admission, r any) {
 	c, ok := r.(*Place)
-	if !ok || p.n > len(p.slots)-3 {
+	if !ok || p.n > len(p.slots)-slotsPerOrder {
 		return
 	}
 	caller, _ := l.findCaller(c.Caller)
 	key, user := xxhash.Sum64String(c.Key), xxhash.Sum64String(c.User)
-	p.add(l.keys.homeSlot(keyHash(caller, key)))
-	p.add(l.names.homeSlot(nameHash(user)))
+	p.addBuckets(&l.keys, keyHash(caller, key))
+	p.addBuckets(&l.names, nameHash(user))
 	p.add(a.keys.homeSlot(key))
 }
 
@@ -426,15 +447,17 @@ func (p *Prefetcher) Fetch() (seen uint64) {
 	return seen
 }
 
-// homeSlot returns the first slot that a lookup reads, or nil if the table is empty.
-func (x *index) homeSlot(hash uint32) *uint64 {
-	t := x.table(hash)
-	if len(t.slots) == 0 {
-		return nil
+// addBuckets queues the home bucket of a hash and the next bucket. About a third of the buckets
+// are full, and the lookup of a new key then reads both.
+func (p *Prefetcher) addBuckets(x *index, hash uint32) {
+	if t := x.table(hash); len(t.slots) > 0 {
+		at := t.home(hash)
+		p.add(&t.slots[at])
+		p.add(&t.slots[t.nextBucket(at)])
 	}
-	return &t.slots[t.home(hash)]
 }
 
+// homeSlot returns the first slot that a lookup reads, or nil if the table is empty.
 func (t *probeTable[T]) homeSlot(hash uint64) *uint64 {
 	if t.n == 0 {
 		return nil
