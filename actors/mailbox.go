@@ -125,11 +125,16 @@ func (m *mailbox) run() {
 		}
 	}()
 	for current = m.take(); current != nil; current = m.take() {
-		if _, user := current.(*messageBatch); user {
-			m.invoker.InvokeUserMessage(current)
-			runtime.Gosched()
-		} else {
+		b, user := current.(*messageBatch)
+		if !user {
 			m.invoker.InvokeSystemMessage(current)
+			continue
+		}
+		m.invoker.InvokeUserMessage(b)
+		// The yield lets more requests collect, and keeps a busy actor from starving others. It
+		// also wakes an idle thread, so an actor that is about to sleep anyway skips it.
+		if len(b.requests) > 0 || m.more() {
+			runtime.Gosched()
 		}
 	}
 }
