@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +17,13 @@ import (
 
 // typicalResultBytes is the estimated response size per order, used to preallocate.
 const typicalResultBytes = 320
+
+// maxLargeResponseBytes holds the results of 1,024 orders.
+const maxLargeResponseBytes = 1024 * typicalResultBytes
+
+// largeResponses holds the buffers that requestPool would drop. They would be a quarter of the
+// garbage of a large batch.
+var largeResponses = sync.Pool{New: func() any { return new([maxLargeResponseBytes]byte) }}
 
 // placeBatch places independent orders. A structural error fails the whole request. A value that is
 // out of range fails only its order.
@@ -109,7 +117,13 @@ func anyNeedsPlacement(items []orderBody) bool {
 // writeBatch sends one result per item. outcomes has one entry per admitted item.
 func (req *request) writeBatch(items []orderBody, outcomes []stock.Outcome) *problem {
 	req.setServerTiming()
-	b := append(slices.Grow(req.out, len(items)*typicalResultBytes), `{"results":[`...)
+	size := len(items) * typicalResultBytes
+	if size > maxPooledBytes && size <= maxLargeResponseBytes {
+		large := largeResponses.Get().(*[maxLargeResponseBytes]byte)
+		defer largeResponses.Put(large)
+		req.out = large[:0] // too large for request.finish to keep
+	}
+	b := append(slices.Grow(req.out, size), `{"results":[`...)
 	for i := range items {
 		if i > 0 {
 			b = append(b, ',')

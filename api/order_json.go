@@ -51,7 +51,8 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 	seen, p := s.object(names, func(i int) (p *problem) {
 		switch name := names[i]; name {
 		case "sku":
-			o.SKU, p = s.text(name)
+			o.SKU, p = s.textLike(name, s.sku)
+			s.sku = o.SKU
 		case "user":
 			o.User, p = s.text(name)
 		case "qty":

@@ -15,6 +15,8 @@ import (
 type scanner struct {
 	b []byte
 	i int // offset of the next byte
+	// sku is the SKU of the previous order, which the orders of a batch mostly share.
+	sku string
 }
 
 func newScanner(body []byte) (scanner, *problem) {
@@ -127,11 +129,17 @@ func (s *scanner) array(field string, element func() *problem) *problem {
 }
 
 // text reads a string. A lone surrogate yields invalid UTF-8, which field validation rejects.
-func (s *scanner) text(field string) (string, *problem) {
+func (s *scanner) text(field string) (string, *problem) { return s.textLike(field, "") }
+
+// textLike is like text, but saves the allocation if the string equals known.
+func (s *scanner) textLike(field, known string) (string, *problem) {
 	if !s.token('"') {
 		return "", s.typeError(field, "must be a string in double quotes")
 	}
 	b, p := s.restOfString()
+	if string(b) == known {
+		return known, p
+	}
 	return string(b), p
 }
 
