@@ -29,7 +29,8 @@ import (
 )
 
 // Config configures a node. Most fields match a flag of holdfast serve; see docs/configuration.md.
-// Zero values take the defaults of DefaultConfig, except BootstrapWait, DrainGrace and FeedBytes.
+// Zero values take the defaults of DefaultConfig, except BootstrapWait, DrainGrace, FeedBytes and
+// HotRPS.
 type Config struct {
 	NodeID, DataDir string
 	// HTTP, Admin and Peer are listen addresses. Port 0 selects a free port.
@@ -182,7 +183,7 @@ func DefaultConfig() Config {
 
 func (c Config) withDefaults() Config {
 	defaults := DefaultConfig()
-	defaults.BootstrapWait, defaults.DrainGrace, defaults.FeedBytes = 0, 0, 0
+	defaults.BootstrapWait, defaults.DrainGrace, defaults.FeedBytes, defaults.HotRPS = 0, 0, 0, 0
 	defaults.Opening = func(string) {}
 	defaults.DroppedLogLines = func() uint64 { return 0 }
 	fillZeroFields(&c, defaults)

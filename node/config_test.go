@@ -288,3 +288,12 @@ func TestOpeningIdentityAndPulse(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestHotRPSZeroDisablesDetection(t *testing.T) {
+	t.Parallel()
+	c := DefaultConfig()
+	c.HotRPS = 0
+	if got := c.withDefaults().HotRPS; got != 0 {
+		t.Errorf("HotRPS 0 became %d", got)
+	}
+}
