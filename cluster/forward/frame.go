@@ -30,6 +30,9 @@ const (
 	maxListedSKUs = 1001
 	// requestsHeadroom is preallocated for the head of a frame.
 	requestsHeadroom = 16
+	// typicalOutcomeBytes is what an accepted order adds to the fields of its request, so that the
+	// buffer of a response rarely grows.
+	typicalOutcomeBytes = 96
 )
 
 type verdict uint8
@@ -202,7 +205,7 @@ func (f *Forwarder) serveRequests(ctx context.Context, r peer.Request) ([]byte, 
 	}
 	resp := f.execute(ctx, q.list)
 	resp.leader = f.route(q.shard)
-	body, err := resp.append(nil)
+	body, err := resp.append(make([]byte, 0, len(r.Body)+len(resp.outcomes)*typicalOutcomeBytes))
 	// The outcome of a cart can have 100 KiB, and any order may turn out to be a cart.
 	for err == nil && len(body) > f.cfg.maxResponseBytes && len(resp.outcomes) > 1 {
 		resp.verdict, resp.outcomes = verdictTruncated, resp.outcomes[:len(resp.outcomes)/2]

@@ -136,8 +136,9 @@ func (c *shardCall) sendReady(to route) {
 		c.tried, c.backoff, c.retryAt = to, 0, time.Time{}
 	}
 	var ready []*request
-	for _, r := range c.requests {
+	for i, r := range c.requests {
 		if !r.done && to.term >= r.minTerm {
+			ready = slices.Grow(ready, len(c.requests)-i)
 			ready = append(ready, r)
 		}
 	}
@@ -155,8 +156,9 @@ func (c *shardCall) send(to route, part []*request) {
 	a := &attempt{requests: part, term: to.term}
 	c.inFlight = append(c.inFlight, a)
 	copies := make([]stock.Request, len(part))
+	deadline := c.f.deadline(part[0].req.Target().Partition(), time.Until(c.until))
 	for i, r := range part {
-		copies[i] = c.nextCopy(r)
+		copies[i] = c.nextCopy(r, deadline)
 		r.unresolved++
 		r.newest, r.minTerm, r.busy = a, to.term+1, false
 	}
@@ -176,7 +178,7 @@ func (c *shardCall) send(to route, part []*request) {
 
 // nextCopy returns the request to send. Key and deadline do not change while another copy may be
 // in flight, so the log remembers an outcome until no copy can execute (rules R4, R5).
-func (c *shardCall) nextCopy(r *request) stock.Request {
+func (c *shardCall) nextCopy(r *request, deadline stock.Time) stock.Request {
 	if r.query {
 		return r.req
 	}
@@ -184,7 +186,7 @@ func (c *shardCall) nextCopy(r *request) stock.Request {
 		r.key = c.f.prefix + strconv.FormatUint(c.f.keys.Add(1), 36)
 	}
 	if r.unresolved == 0 || r.deadline == 0 {
-		r.deadline = c.f.deadline(r.req.Target().Partition(), time.Until(c.until))
+		r.deadline = deadline
 	}
 	if r.unresolved > 0 {
 		c.f.metrics.resends.Inc()
