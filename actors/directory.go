@@ -22,6 +22,9 @@ type directoryEntry struct {
 	published atomic.Pointer[stock.Availability]
 	// tokens counts the SKU's share of Replica.tokens.
 	tokens atomic.Int64
+	// short is published.Shortfall > 0, and saves the SKU's actor a cache miss. No other goroutine
+	// uses it.
+	short bool
 }
 
 // release returns n admission tokens of the SKU. e may be nil.

@@ -41,6 +41,7 @@ type shardActor struct {
 	// vacated counts the ledgers that were removed since forgetRemoved last shrank the maps.
 	vacated int
 
+	prefetcher     coldPrefetcher
 	hashes         hashTracker
 	stopping       bool
 	term           uint64             // for which admission is open; 0 while closed
@@ -84,7 +85,10 @@ func (s *shardActor) handleBatch(ctx actor.Context, b *messageBatch) {
 		s.handlePriority(ctx, msg)
 	}
 	clock := s.r.clock.now() // Read after all requests of the batch have arrived.
-	for _, p := range b.requests {
+	for i, p := range b.requests {
+		if i%stock.PrefetchOrders == 0 {
+			s.prefetchRequests(b.requests[i:])
+		}
 		s.request(ctx, p, clock)
 	}
 	s.expire()
@@ -216,10 +220,14 @@ func (s *shardActor) applyEntry(ctx actor.Context, e *entry) {
 	e.now = at.Now
 	s.hashes.note(e)
 	var before *hotSKU // target of the previous command
+	prefetched := 0
 	for i := range e.items {
 		if before != nil && sameSKU(e.items[i-1].cmd, e.items[i].cmd) {
 			s.fill(before, at, e, i)
 			continue
+		}
+		if i >= prefetched {
+			prefetched = i + s.prefetchItems(e.items[i:])
 		}
 		before = s.applyCommand(ctx, at, e, i)
 		if s.hashes.diverged {

@@ -219,13 +219,14 @@ func (h *skuHandler) publishAndReply() {
 
 func (h *skuHandler) publish() {
 	a := h.ledger.Availability()
-	before := h.dirEntry.published.Swap(&a)
-	switch wasShort := before != nil && before.Shortfall > 0; {
-	case a.Shortfall > 0 && !wasShort:
+	h.dirEntry.published.Store(&a)
+	switch {
+	case a.Shortfall > 0 && !h.dirEntry.short:
 		h.r.directory.short.Store(h.dirEntry, a.SKU)
-	case a.Shortfall == 0 && wasShort:
+	case a.Shortfall == 0 && h.dirEntry.short:
 		h.r.directory.short.Delete(h.dirEntry)
 	}
+	h.dirEntry.short = a.Shortfall > 0
 	if k := h.ledger.RefundSKU(); k != h.listed {
 		h.listed = k
 		h.refunds.set(k)
@@ -259,6 +260,9 @@ func (h *skuHandler) replyToDuplicates(joined []*stock.Flight, out stock.Outcome
 }
 
 func (h *skuHandler) retryParked() {
+	if h.admission.Parked() == 0 {
+		return
+	}
 	now := h.r.clock.now()
 	h.admission.Reconsider(h.ledger, now, h.abandoned, func(f *stock.Flight, action stock.Action, out stock.Outcome) {
 		h.r.metrics.parked.Dec()

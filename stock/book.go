@@ -52,7 +52,7 @@ type slot struct {
 	previous *slot
 }
 
-func (s *slot) owner() Owner { return Owner{Ledger: s.ledger, Number: s.number} }
+func (s *slot) owner() Owner { return Owner{Ledger: s.ledger, Number: s.number, slot: s} }
 
 // position returns how many slots have a number of at most n. Numbers have gaps only after a ledger
 // was removed, so most shards need no search.
@@ -122,6 +122,7 @@ type Owner struct {
 	Ledger *Ledger
 	// Number is the SKU number, or 0 if the SKU does not exist.
 	Number uint32
+	slot   *slot
 }
 
 // Detached reports whether a hot SKU actor owns the ledger.
@@ -223,7 +224,7 @@ func (b *Book) applyToSKU(at Position, c Command, noReply bool) Outcome {
 	case o.Ledger == nil:
 		panic(fmt.Sprintf("stock: %T for a detached ledger", c))
 	}
-	s := b.slot(o.Number)
+	s := o.slot
 	if _, ok := c.(*Delete); ok && !s.deleted() && b.predecessorsWithKeys(s) >= MaxDeletedPerName {
 		return refuseWith(Overloaded, Detail{Bound: BoundDeletedPerName})
 	}

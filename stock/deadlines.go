@@ -97,6 +97,9 @@ func (q *deadlineIndex) removeChunk(k int) {
 
 // push inserts e unless it is present.
 func (q *deadlineIndex) push(e deadlineEntry) {
+	if q.appendInOrder(e) {
+		return
+	}
 	// Find the last chunk that starts at or before e.
 	k := len(q.chunks) - 1
 	if k > 0 && e.before(q.chunks[k].at(0)) {
@@ -126,6 +129,22 @@ func (q *deadlineIndex) push(e deadlineEntry) {
 		return
 	}
 	q.overflow(k, i, e)
+}
+
+// appendInOrder appends e to the last chunk if it belongs there and fits. It saves the cache misses
+// of a search.
+func (q *deadlineIndex) appendInOrder(e deadlineEntry) bool {
+	c := last(q.chunks)
+	if c == nil || len(c.entries) == deadlineChunkSize {
+		return false
+	}
+	packed, near := c.pack(e)
+	if !near || packed <= last(c.entries) {
+		return false
+	}
+	c.entries = append(c.entries, packed)
+	q.n++
+	return true
 }
 
 // overflow inserts e at position i of the full chunk k.

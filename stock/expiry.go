@@ -98,7 +98,7 @@ func (l *Ledger) stillDue(e deadlineEntry) bool {
 
 // reschedule records the earliest payment deadline of an attached ledger.
 func (b *Book) reschedule(s *slot) {
-	if s.ledger == nil {
+	if s.ledger == nil || s.scheduled() {
 		return
 	}
 	at, ok := s.ledger.NextDue()
@@ -107,6 +107,15 @@ func (b *Book) reschedule(s *slot) {
 	}
 	s.dueAt = at
 	b.due.push(deadlineEntry{at, uint64(s.number)})
+}
+
+// scheduled reports whether the slot's entry in Book.due is no later than any of its deadlines. It
+// reads no row, unlike Ledger.NextDue. It is false if the ledger has more deadlines than unpaid
+// orders, so that NextDue drops the stale ones.
+func (s *slot) scheduled() bool {
+	l := s.ledger
+	e, ok := l.due.first()
+	return !ok || s.dueAt != 0 && s.dueAt <= e.at && int64(l.due.len()) <= l.waiting
 }
 
 // NextDue returns the earliest payment deadline in the attached ledgers.

@@ -459,7 +459,7 @@ func (p *Prefetcher) addBuckets(x *index, hash uint32) {
 
 // homeSlot returns the first slot that a lookup reads, or nil if the table is empty.
 func (t *probeTable[T]) homeSlot(hash uint64) *uint64 {
-	if t.n == 0 {
+	if len(t.slots) == 0 {
 		return nil
 	}
 	return &t.slots[t.home(hash)].hash

@@ -214,6 +214,31 @@ func TestApplyNoReplyMatchesApplyOnSequences(t *testing.T) {
 	}
 }
 
+// Prefetching accepts ledgers in every state. The book's next deadline is that of its ledgers,
+// although most orders skip the scheduling.
+func TestPrefetchAndNextDueOnSequences(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(100) {
+		book := stock.NewBook()
+		for i, s := range stocktest.Random(seed, 60) {
+			book.Apply(book.Begin(stock.Header{Clock: s.At.Now}, s.At.Index), s.Command)
+			var ledgers []*stock.Ledger
+			var want stock.Time
+			book.Each(func(l *stock.Ledger) {
+				ledgers = append(ledgers, l)
+				if at, ok := l.NextDue(); ok && (want == 0 || at < want) {
+					want = at
+				}
+			})
+			if got, _ := book.NextDue(); got != want {
+				t.Fatalf("seed %d, step %d, %v: next due at %d, want %d", seed, i, s, got, want)
+			}
+			stock.Prefetch(ledgers)
+			stock.PrefetchEnds(ledgers)
+		}
+	}
+}
+
 // BenchmarkRandom generates sequences, which includes applying them to an oracle.
 func BenchmarkRandom(b *testing.B) {
 	for _, n := range []int{50, 200} {

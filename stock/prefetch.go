@@ -1,0 +1,54 @@
+// This file loads the state of many SKUs into the CPU cache before their commands run. An order
+// reads about forty cache lines of its ledger, mostly behind pointers. If consecutive orders have
+// different SKUs, each of these reads would wait for memory in turn (ADR 91).
+
+package stock
+
+// Prefetch loads the parts of the ledgers that every command reads. Each loop follows one level of
+// pointers for all ledgers, so that their cache misses overlap. It changes nothing.
+func Prefetch(ledgers []*Ledger) {
+	for _, l := range ledgers {
+		load(*l)
+	}
+	for _, l := range ledgers {
+		load(*l.tables)
+	}
+}
+
+// PrefetchEnds loads the ends of the tables, to which an accepted order appends. Call Prefetch
+// first.
+func PrefetchEnds(ledgers []*Ledger) {
+	for _, l := range ledgers {
+		load(last(l.rows.pages))
+		load(last(l.due.chunks))
+		load(last(l.expiring))
+		load(last(l.uses))
+		load(last(l.buf))
+		load(last(l.rows.buf))
+	}
+	for _, l := range ledgers {
+		if pg := last(l.rows.pages); pg != nil {
+			load(last(pg.at))
+			load(last(pg.data))
+			load(pg.live)
+		}
+		if c := last(l.due.chunks); c != nil {
+			load(last(c.entries))
+			load(l.due.chunks[0].entries[0])
+		}
+	}
+}
+
+// last returns the last element of s, or the zero value.
+func last[T any](s []T) (v T) {
+	if len(s) > 0 {
+		v = s[len(s)-1]
+	}
+	return v
+}
+
+// load makes its caller read a value from memory. Go has no prefetch instruction, and the compiler
+// would remove the read if it could inline load.
+//
+//go:noinline
+func load[T any](T) {}
