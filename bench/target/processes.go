@@ -17,6 +17,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/api/operator"
+	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
@@ -166,6 +167,44 @@ func (t *Processes) sinkOf(s meta.ShardStatus) string {
 // WaitForReplicas waits until all nodes have caught up, for example after a restart.
 func (t *Processes) WaitForReplicas(ctx context.Context) error {
 	return waitForReplicas(ctx, t.Nodes[0].Client, len(t.Nodes))
+}
+
+// CatchUp waits until the sink of every running node has all entries committed before the call,
+// and returns how long that took. It asks each node about itself, because reports about other nodes
+// can be a second old.
+func (t *Processes) CatchUp(ctx context.Context) (time.Duration, error) {
+	start, committed := time.Now(), make(map[uint32]uint64)
+	running := slices.DeleteFunc(slices.Clone(t.Nodes), func(p *Process) bool { return p.PID() == 0 })
+	for _, p := range running {
+		shards, err := operator.Shards(ctx, p.Client.Retrying(client.RetryPolicy{}))
+		if err != nil {
+			return 0, err
+		}
+		for _, s := range shards {
+			committed[s.ID] = max(committed[s.ID], s.CommitIndex)
+		}
+	}
+	for _, p := range running {
+		for err := p.flushed(ctx, committed); err != nil; err = p.flushed(ctx, committed) {
+			if p.crashed() != nil || !load.Sleep(ctx, pollInterval) {
+				return 0, fmt.Errorf("the sink of %s has not caught up: %w", p.Name, err)
+			}
+		}
+	}
+	return time.Since(start), nil
+}
+
+// flushed returns nil if the node's sink has reached the given index of each shard that it writes.
+func (p *Process) flushed(ctx context.Context, indexes map[uint32]uint64) error {
+	shards, err := operator.Shards(ctx, p.Client)
+	for _, s := range shards {
+		for _, f := range s.Flush {
+			if f.Node == p.Name && f.Sink != "none" && f.Index < indexes[s.ID] {
+				return fmt.Errorf("shard %d is at index %d of %d", s.ID, f.Index, indexes[s.ID])
+			}
+		}
+	}
+	return err
 }
 
 // Close kills the nodes and deletes their files. It reports nodes that have exited by themselves.
