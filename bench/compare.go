@@ -32,10 +32,10 @@ const (
 
 // contestants holds the target of each contestant.
 var contestants = map[string]Config{
-	holdfastClient:  {Target: InProcess, Options: target.Options{Nodes: 3, Via: target.ViaClient}},
-	holdfastHTTP:    {Target: InProcess, Options: target.Options{Nodes: 3, Via: target.ViaHTTP}},
-	oneNodeClient:   {Target: InProcess, Options: target.Options{Nodes: 1, Via: target.ViaClient, Sink: "sqlite"}},
-	oneNodeHTTP:     {Target: InProcess, Options: target.Options{Nodes: 1, Via: target.ViaHTTP, Sink: "sqlite"}},
+	holdfastClient:  {Target: Processes, Options: target.Options{Nodes: 3, Via: target.ViaClient}},
+	holdfastHTTP:    {Target: Processes, Options: target.Options{Nodes: 3, Via: target.ViaHTTP}},
+	oneNodeClient:   {Target: Processes, Options: target.Options{Nodes: 1, Via: target.ViaClient, Sink: "sqlite"}},
+	oneNodeHTTP:     {Target: Processes, Options: target.Options{Nodes: 1, Via: target.ViaHTTP, Sink: "sqlite"}},
 	redisWait:       {Target: kindRedis, Options: target.Options{Replicated: true}},
 	redisWaitAuto:   {Target: kindRedis, Options: target.Options{Replicated: true, AutoPipeline: true}},
 	redisAlone:      {Target: kindRedis},
@@ -54,48 +54,64 @@ func copies(contestant string) int {
 
 // The parts of a comparison. A part selects ratios, and thereby their contestants.
 const (
-	partClient   = "client"
-	partHTTP     = "http"
-	partBatches  = "batches"
-	partOneNode  = "one-node"
-	partPostgres = "postgres"
+	partHTTP      = "http"
+	partClient    = "client"
+	partBatches   = "batches"
+	partCarts     = "carts"
+	partLifecycle = "lifecycle"
+	partOneNode   = "one-node"
+	partPostgres  = "postgres"
+	partOthers    = "others" // further rivals for the workloads of the other parts, without goals
 )
 
 // CompareParts lists the valid values of CompareConfig.Parts.
-var CompareParts = []string{partClient, partHTTP, partBatches, partOneNode, partPostgres}
+var CompareParts = []string{partHTTP, partClient, partBatches, partCarts, partLifecycle, partOneNode, partPostgres, partOthers}
 
-// newMatches returns all workloads with their ratios and goals. Each has one hot SKU.
+// newMatches returns all workloads with their ratios and goals.
 func newMatches() []Match {
 	batches := func(size int) Match {
 		return Match{
-			Name: fmt.Sprint("batch-", size), Work: fmt.Sprint(size, " orders per call"), Batch: size, Clients: 16,
+			Name: fmt.Sprint("batch-", size), Work: fmt.Sprint(size, " orders per call for one SKU"), Batch: size, Clients: 16,
 			Ratios: []Ratio{
 				{Part: partBatches, Of: holdfastHTTP, To: redisWait, Goal: 4},
-				{Part: partBatches, Of: holdfastHTTP, To: redisAlone},
 				{Part: partOneNode, Of: oneNodeHTTP, To: redisAlone, Goal: 4},
+				{Part: partOthers, Of: holdfastHTTP, To: redisAlone},
 			},
 		}
 	}
-	return []Match{{
-		Name: "single-64", Work: "one order per call", Batch: 1, Clients: 64,
-		Ratios: []Ratio{
-			{Part: partClient, Of: holdfastClient, To: redisWait, Goal: 2},
-			{Part: partClient, Of: holdfastClient, To: redisWaitAuto, Goal: 1.3},
-			{Part: partHTTP, Of: holdfastHTTP, To: redisWait, Goal: 1},
-			{Part: partHTTP, Of: holdfastHTTP, To: redisAlone},
-			{Part: partOneNode, Of: oneNodeHTTP, To: redisAlone, Goal: 1},
-			{Part: partOneNode, Of: oneNodeClient, To: redisAloneAuto, Goal: 1},
-			{Part: partPostgres, Of: holdfastClient, To: postgresStandby, Goal: 20},
-			{Part: partPostgres, Of: holdfastHTTP, To: postgresStandby, Goal: 20},
-			{Part: partPostgres, Of: holdfastClient, To: postgresAlone},
+	// The main rival groups all requests, whereas the Go client groups only new orders.
+	requests := func(part, scenario, work string) Match {
+		return Match{
+			Name: part, Work: work + "; every request counts as an order", Scenario: scenario, Batch: 1, Clients: 64,
+			Ratios: []Ratio{{Part: part, Of: holdfastClient, To: redisWaitAuto}, {Part: partOthers, Of: holdfastClient, To: redisWait}},
+		}
+	}
+	return []Match{
+		{
+			Name: "single-64", Work: "one order per call for one SKU", Batch: 1, Clients: 64,
+			Ratios: []Ratio{
+				{Part: partHTTP, Of: holdfastHTTP, To: redisWait, Goal: 1.5},
+				{Part: partOneNode, Of: oneNodeHTTP, To: redisAlone, Goal: 1},
+				{Part: partOneNode, Of: oneNodeClient, To: redisAloneAuto, Goal: 1},
+				{Part: partPostgres, Of: holdfastClient, To: postgresStandby, Goal: 20},
+				{Part: partPostgres, Of: holdfastHTTP, To: postgresStandby, Goal: 20},
+				{Part: partOthers, Of: holdfastClient, To: redisWait},
+				{Part: partOthers, Of: holdfastClient, To: redisWaitAuto},
+				{Part: partOthers, Of: holdfastHTTP, To: redisAlone},
+				{Part: partOthers, Of: holdfastClient, To: postgresAlone},
+			},
 		},
-	}, {
-		Name: "single-1024", Work: "one order per call", Batch: 1, Clients: 1024,
-		Ratios: []Ratio{
-			{Part: partClient, Of: holdfastClient, To: redisWait, Goal: 4},
-			{Part: partClient, Of: holdfastClient, To: redisWaitAuto, Goal: 2},
+		{
+			Name: "single-1024", Work: "one order per call for one SKU", Batch: 1, Clients: 1024,
+			Ratios: []Ratio{
+				{Part: partClient, Of: holdfastClient, To: redisWaitAuto, Goal: 3},
+				{Part: partOthers, Of: holdfastClient, To: redisWait},
+			},
 		},
-	}, batches(100), batches(1000)}
+		batches(100), batches(1000),
+		requests(partCarts, carts, "carts of three of 1,000 SKUs are held, changed, paid, cancelled or expire"),
+		requests(partLifecycle, lifecycle, "orders for 16 SKUs are held, paid, cancelled, returned or expire"),
+	}
 }
 
 // CompareConfig describes a comparison. Its fields correspond to the flags of bench compare.
@@ -106,8 +122,8 @@ type CompareConfig struct {
 	Seed             uint64
 	Sink             string // of the contestants with three Holdfast nodes
 	Dir              string
-	Redis, Postgres  string // optional URLs of servers for the contestants without replicas
-	Version          string
+	Redis, Postgres  string    // optional URLs of servers for the contestants without replicas
+	Program          string    // see target.Options
 	Progress         *Progress // optional
 }
 
@@ -135,6 +151,7 @@ type Comparison struct {
 type Match struct {
 	Name        string       `json:"name"`
 	Work        string       `json:"work"`
+	Scenario    string       `json:"scenario,omitempty"` // empty means hot
 	Batch       int          `json:"batch"`
 	Clients     int          `json:"clients"`
 	Contestants []Contestant `json:"contestants"`
@@ -151,6 +168,8 @@ type Contestant struct {
 	P99MS   float64      `json:"p99_ms"`
 	Errors  int64        `json:"errors"` // sums over the rounds
 	Unknown int64        `json:"unknown"`
+	// CatchUp is the spread of Result.CatchUpS, in seconds.
+	CatchUp Spread `json:"catch_up_s,omitzero"`
 }
 
 // Ratio is a Holdfast contestant's rate divided by a rival's rate in the same round.
@@ -158,11 +177,13 @@ type Ratio struct {
 	Part string `json:"part"`
 	Of   string `json:"of"`
 	To   string `json:"to"`
-	// SamePromise is false if the rival acknowledges an order with fewer copies.
+	// SamePromise is false if the rival acknowledges an order with fewer synced copies.
 	SamePromise bool `json:"same_promise"`
 	Spread
 	Goal float64 `json:"target"` // for the median; 0 means none
 	Met  bool    `json:"met"`
+	// Stored is the ratio if Holdfast's time includes the catch-up of its database.
+	Stored Spread `json:"with_catch_up,omitzero"`
 }
 
 // Spread is a median and a range.
@@ -195,7 +216,7 @@ func compare(cfg *CompareConfig, run runFunc) (*Comparison, error) {
 		return nil, err
 	}
 	c := &Comparison{
-		Loop: load.Closed, Client: "clients and Holdfast nodes share one process; other servers run on the same machine",
+		Loop: load.Closed, Client: "all servers are separate processes on the clients' machine",
 		Rounds: cfg.Rounds, WarmupS: cfg.Warmup.Seconds(), DurationS: cfg.Duration.Seconds(),
 		Seed: cfg.Seed, Sink: redact(cfg.Sink), Skipped: []Skipped{},
 	}
@@ -235,7 +256,13 @@ func (cfg *CompareConfig) runConfig(m *Match, contestant string, round int) Conf
 	run.Target, run.Options, run.Batch, run.Clients = c.Target, c.Options, m.Batch, m.Clients
 	run.Warmup, run.Duration, run.Seed = cfg.Warmup, cfg.Duration, cfg.Seed+uint64(round)
 	run.Nodes, run.Sink = cmp.Or(c.Nodes, 1), cmp.Or(c.Sink, cfg.Sink)
-	run.AdoptSink, run.Dir, run.Version = true, cfg.Dir, cfg.Version
+	run.Scenario, run.AdoptSink, run.Dir = cmp.Or(m.Scenario, hot), true, cfg.Dir
+	if c.Target == Processes {
+		run.Program = cfg.Program
+	}
+	if run.Scenario == carts {
+		run.Via = "" // Carts always use the Go client.
+	}
 	if url := map[string]string{kindRedis: cfg.Redis, kindPostgres: cfg.Postgres}[c.Target]; url != "" && !c.Replicated {
 		run.Target = url
 	}
@@ -266,7 +293,7 @@ func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
 			config, start := cfg.runConfig(m, name, round), time.Now()
 			config.skipProbes = len(runs) > 0
 			r, err := run(name, config)
-			if missing, ok := errors.AsType[*target.MissingError](err); ok && config.Target != InProcess {
+			if missing, ok := errors.AsType[*target.MissingError](err); ok && config.Target != Processes {
 				c.Skipped = append(c.Skipped, Skipped{name, missing.Error()})
 				cfg.Progress.Printf("skipping %s: %v", name, missing)
 				continue
@@ -278,8 +305,9 @@ func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
 			}
 			runs[name] = append(runs[name], r)
 			c.addRun(name, r)
-			cfg.Progress.Printf("%s, round %d of %d: %s: %.0f orders/s, audit %s, took %.1fs",
-				m.Name, round+1, cfg.Rounds, name, r.AcceptedPerS, passOrFail(r.Audit.Passed()), time.Since(start).Seconds())
+			cfg.Progress.Printf("%s, round %d of %d: %s: %.0f orders/s%s, audit %s, took %.1fs",
+				m.Name, round+1, cfg.Rounds, name, r.AcceptedPerS, when(r.CatchUpS > 0, fmt.Sprintf(", catch-up %.1fs", r.CatchUpS)),
+				passOrFail(r.Audit.Passed()), time.Since(start).Seconds())
 		}
 		slices.Reverse(order)
 	}
@@ -310,28 +338,35 @@ func (c *Comparison) addRun(name string, r *Result) {
 	for _, text := range r.Findings {
 		c.Findings = append(c.Findings, name+": "+text)
 	}
+	if r.FeedGaps != nil && *r.FeedGaps > 0 {
+		c.Findings = append(c.Findings, name+": the change feed has "+plural(*r.FeedGaps, "gap")+", so the run skipped work")
+	}
 }
 
 func (r *Ratio) measure(runs map[string][]*Result) {
-	var byRound []float64
+	var byRound, stored []float64
 	for round, rival := range runs[r.To] {
-		if rival.AcceptedPerS > 0 {
-			byRound = append(byRound, runs[r.Of][round].AcceptedPerS/rival.AcceptedPerS)
+		if ours := runs[r.Of][round]; rival.AcceptedPerS > 0 {
+			byRound = append(byRound, ours.AcceptedPerS/rival.AcceptedPerS)
+			stored = append(stored, ours.storedPerS()/rival.AcceptedPerS)
 		}
 	}
-	r.Spread, r.SamePromise = spreadOf(byRound), copies(r.Of) == copies(r.To)
+	r.Spread, r.Stored = spreadOf(byRound), spreadOf(stored)
+	r.SamePromise = copies(r.Of) == copies(r.To) && !runs[r.To][0].About.UnsyncedReplica
 	r.Met = r.Goal > 0 && r.Median >= r.Goal
 }
 
 func (m *Match) addContestant(name string, runs []*Result) {
 	c := Contestant{Name: name, About: runs[0].About}
-	var p50, p99 []float64
+	var p50, p99, catchUp []float64
 	for _, r := range runs {
+		catchUp = append(catchUp, r.CatchUpS)
 		c.PerS, p50, p99 = append(c.PerS, r.AcceptedPerS), append(p50, r.Latency.P50), append(p99, r.Latency.P99)
 		c.Errors += r.Errors
 		c.Unknown += r.Unknown
 	}
 	c.Rate, c.P50MS, c.P99MS = spreadOf(c.PerS), spreadOf(p50).Median, spreadOf(p99).Median
+	c.CatchUp = spreadOf(catchUp)
 	m.Contestants = append(m.Contestants, c)
 }
 
@@ -353,16 +388,19 @@ func (c *Comparison) Text() string {
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "%s.\nFsync of 4 KiB: p50 %s, p99 %s. Closed loop; %s.\n",
 		formatMachine(c.Machine, c.Commit), formatMS(c.Fsync.P50), formatMS(c.Fsync.P99), c.Client)
-	fmt.Fprintf(w, "Medians and ranges of %s of %gs after %gs of warm-up, on one hot SKU.\n",
+	fmt.Fprintf(w, "Medians and ranges of %s of %gs after %gs of warm-up.\n",
 		plural(c.Rounds, "round"), c.DurationS, c.WarmupS)
 	c.writeRatios(w, "Ratios to rivals with the same promise", true)
-	c.writeRatios(w, "Ratios to rivals that keep only one copy", false)
+	c.writeRatios(w, "Ratios to rivals with a weaker promise: an fsync on only one node", false)
+	fmt.Fprint(w, "\nCATCH-UP is the time from the end of the load until the databases of all Holdfast nodes had every\n"+
+		"order. WITH CATCH-UP adds that time to Holdfast's run. Redis writes no second database.\n")
 	for _, m := range c.Matches {
 		fmt.Fprintf(w, "\n%s: %s, %d clients\n\n", m.Name, m.Work, m.Clients)
-		fmt.Fprintln(w, "\tORDERS/S\tP50 / P99 PER CALL\tFAILED OR UNKNOWN\tPROMISE\tSINK\tVERSION")
+		fmt.Fprintln(w, "\tORDERS/S\tP50 / P99 PER CALL\tFAILED OR UNKNOWN\tPROMISE\tSINK\tCATCH-UP, S\tVERSION")
 		for _, k := range m.Contestants {
-			fmt.Fprintf(w, "%s\t%s\t%s / %s\t%d\t%s\t%s\t%s\n", k.Name, k.Rate.text(), formatMS(k.P50MS),
-				formatMS(k.P99MS), k.Errors+k.Unknown, k.About.Durability, cmp.Or(k.About.Sink, "none"), k.About.Version)
+			fmt.Fprintf(w, "%s\t%s\t%s / %s\t%d\t%s\t%s\t%s\t%s\n", k.Name, k.Rate.text(), formatMS(k.P50MS),
+				formatMS(k.P99MS), k.Errors+k.Unknown, k.About.Durability, cmp.Or(k.About.Sink, "none"),
+				when(k.CatchUp.Most > 0, k.CatchUp.text()), k.About.Version)
 		}
 	}
 	for _, s := range c.Skipped {
@@ -377,11 +415,12 @@ func (c *Comparison) Text() string {
 }
 
 func (c *Comparison) writeRatios(w *tabwriter.Writer, title string, samePromise bool) {
-	head := "\n" + title + "\n\nPART\tWORKLOAD\tHOLDFAST\tRIVAL\tRATIO\tGOAL\n"
+	head := "\n" + title + "\n\nPART\tWORKLOAD\tHOLDFAST\tRIVAL\tRATIO\tGOAL\tWITH CATCH-UP\n"
 	for _, m := range c.Matches {
 		for _, r := range m.Ratios {
 			if r.SamePromise == samePromise {
-				fmt.Fprintf(w, "%s%s\t%s\t%s\t%s\t%s\t%s\n", head, r.Part, m.Name, r.Of, r.To, r.text(), formatGoal(r.Goal, r.Met))
+				fmt.Fprintf(w, "%s%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
+					head, r.Part, m.Name, r.Of, r.To, r.text(), formatGoal(r.Goal, r.Met), r.Stored.text())
 				head = ""
 			}
 		}

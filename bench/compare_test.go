@@ -36,7 +36,10 @@ func (s scripted) compare(parts string, rounds int) (c *Comparison, order []stri
 		case rate < 0:
 			r.Audit.Lost, r.Findings = 1, []string{"an order is missing"}
 		default:
-			r.AcceptedPerS = rate
+			r.AcceptedPerS, r.DurationS = rate, 1
+			if run.Target == Processes {
+				r.CatchUpS = 3
+			}
 		}
 		return r, nil
 	})
@@ -53,25 +56,31 @@ func (s scripted) mustCompare(t *testing.T, part string, rounds int) *Comparison
 }
 
 func TestCompareAlternatesOrderAndPairsRounds(t *testing.T) {
-	c, order, err := scripted{holdfastHTTP: {100, 60, 90}, redisWait: {50, 60, 100}, redisAlone: {200, 200, 200}}.compare(partHTTP, 3)
-	forward, backward := []string{redisWait, holdfastHTTP, redisAlone}, []string{redisAlone, holdfastHTTP, redisWait}
-	if err != nil || !slices.Equal(order, slices.Concat(forward, backward, forward)) {
+	c, order, err := scripted{holdfastHTTP: {200, 120, 180}, redisWait: {50, 60, 100}}.compare(partHTTP, 3)
+	if err != nil || !slices.Equal(order, []string{redisWait, holdfastHTTP, holdfastHTTP, redisWait, redisWait, holdfastHTTP}) {
 		t.Fatal(order, err)
 	}
-	if ours := c.Matches[0].Contestants[1]; ours.Rate != (Spread{90, 60, 100}) || ours.P50MS != 1 || ours.P99MS != 2 {
+	if ours := c.Matches[0].Contestants[1]; ours.Rate != (Spread{180, 120, 200}) || ours.P50MS != 1 || ours.P99MS != 2 || ours.CatchUp.Median != 3 {
 		t.Errorf("%+v", ours)
 	}
-	want := []Ratio{
-		{Part: partHTTP, Of: holdfastHTTP, To: redisWait, SamePromise: true, Spread: Spread{1, 0.9, 2}, Goal: 1, Met: true},
-		{Part: partHTTP, Of: holdfastHTTP, To: redisAlone, Spread: Spread{0.45, 0.3, 0.5}},
-	}
+	want := []Ratio{{
+		Part: partHTTP, Of: holdfastHTTP, To: redisWait, SamePromise: true, Spread: Spread{2, 1.8, 4}, Goal: 1.5, Met: true,
+		Stored: Spread{0.5, 0.45, 1},
+	}}
 	if !slices.Equal(c.Matches[0].Ratios, want) || c.Fsync != (Fsync{0.1, 0.2}) || !c.Audit.Passed() {
 		t.Errorf("%+v", c)
 	}
-	headline, _, _ := strings.Cut(c.Text(), "only one copy")
-	mustContain(t, headline, redisWait, ">= 1, met")
-	if strings.Contains(headline, redisAlone) {
-		t.Error(headline)
+	mustContain(t, c.Text(), "the same promise", ">= 1.5, met", "0.5 (0.45 to 1)", "3 (3 to 3)")
+}
+
+func TestRivalWithoutASecondFsyncHasAWeakerPromise(t *testing.T) {
+	for rival, about := range map[string]target.About{redisWait: {UnsyncedReplica: true}, redisAlone: {}} {
+		r := Ratio{Of: holdfastHTTP, To: rival}
+		r.measure(map[string][]*Result{holdfastHTTP: {{}}, rival: {{About: about}}})
+		text := (&Comparison{Matches: []Match{{Ratios: []Ratio{r}}}}).Text()
+		if strings.Contains(text, "the same promise") || !strings.Contains(text, "a weaker promise") {
+			t.Error(text)
+		}
 	}
 }
 
@@ -81,12 +90,12 @@ func TestCompareRunsEachContestantOncePerWorkload(t *testing.T) {
 		s[name] = []float64{1}
 	}
 	c, order, err := s.compare(strings.Join(CompareParts, ","), 1)
-	if err != nil || len(order) != len(contestants)+3+4+4 {
+	if err != nil || len(order) != len(contestants)+3+4+4+3+3 {
 		t.Fatal(order, err)
 	}
 	for _, m := range c.Matches {
 		for _, r := range m.Ratios {
-			if r.SamePromise != (r.Goal > 0) || r.Met != (r.Goal == 1) {
+			if r.Goal > 0 && (!r.SamePromise || r.Part == partOthers) || r.Met != (r.Goal == 1) {
 				t.Errorf("%s: %+v", m.Name, r)
 			}
 		}
@@ -94,22 +103,22 @@ func TestCompareRunsEachContestantOncePerWorkload(t *testing.T) {
 }
 
 func TestCompareSkipsMissingServers(t *testing.T) {
-	c := scripted{holdfastHTTP: {80}, redisWait: {0}, redisAlone: {40}}.mustCompare(t, partHTTP, 1)
-	if m := c.Matches[0]; len(c.Skipped) != 1 || len(m.Contestants) != 2 || len(m.Ratios) != 1 || m.Ratios[0].Median != 2 {
+	c := scripted{holdfastHTTP: {80}, redisWait: {0}, postgresStandby: {40}, holdfastClient: {80}}.mustCompare(t, "http,postgres", 1)
+	if m := c.Matches[0]; len(c.Skipped) != 1 || len(m.Contestants) != 3 || len(m.Ratios) != 2 || m.Ratios[0].Median != 2 {
 		t.Errorf("%+v", c)
 	}
 	mustContain(t, c.Text(), "Skipped: redis-3: redis-3-server is not installed; on Debian: apt-get install redis-3.")
 }
 
 func TestCompareSumsViolations(t *testing.T) {
-	c := scripted{holdfastHTTP: {1}, redisWait: {-1}, redisAlone: {1}}.mustCompare(t, partBatches, 1)
+	c := scripted{holdfastHTTP: {1}, redisWait: {-1}}.mustCompare(t, partBatches, 1)
 	if c.Audit != (sale.Violations{Lost: 2}) || !slices.Contains(c.Findings, "redis-3: an order is missing") {
 		t.Errorf("%+v", c)
 	}
 }
 
 func TestCompareStopsAtErrors(t *testing.T) {
-	for name, s := range map[string]scripted{"Redis fails": {holdfastHTTP: {1}}, "Holdfast is missing": {holdfastHTTP: {0}, redisWait: {1}, redisAlone: {1}}} {
+	for name, s := range map[string]scripted{"Redis fails": {holdfastHTTP: {1}}, "Holdfast is missing": {holdfastHTTP: {0}, redisWait: {1}}} {
 		if _, _, err := s.compare(partHTTP, 1); err == nil {
 			t.Errorf("%s: no error", name)
 		}
@@ -146,6 +155,9 @@ func TestContestantsPassTheAudit(t *testing.T) {
 			cfg := CompareConfig{Sink: "none", Dir: t.TempDir(), Duration: 300 * time.Millisecond}
 			run := cfg.runConfig(&Match{Batch: batch, Clients: 8}, name, 0)
 			run.Scenario, run.SegmentBytes = soldout, 4<<20
+			if run.Target == Processes { // needs the holdfast binary, so cmd/holdfast tests it
+				run.Target = InProcess
+			}
 			var r *Result
 			waittest.Until(t, "a run accepts orders", func() bool { // an election can outlast a run
 				var err error

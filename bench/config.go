@@ -17,6 +17,7 @@ import (
 
 // Kinds of targets.
 const (
+	Processes    = "processes"
 	InProcess    = "in-process"
 	kindRaft     = "raft" // in-process nodes that write one Raft entry per order
 	kindHTTP     = "http"
@@ -26,8 +27,8 @@ const (
 
 // Config describes a run. Its fields correspond to the flags of holdfast bench.
 type Config struct {
-	// Target is in-process, raft, redis, postgres, the URL of a Redis or PostgreSQL server, or the
-	// comma-separated URLs of a cluster's public listeners.
+	// Target is processes, in-process, raft, redis, postgres, the URL of a Redis or PostgreSQL
+	// server, or the comma-separated URLs of a cluster's public listeners.
 	Target string
 	target.Options
 
@@ -53,13 +54,22 @@ type Config struct {
 	queueHoldTTL, queueThink time.Duration
 }
 
-// DefaultConfig returns the defaults of the flags.
+// DefaultConfig returns the defaults of the flags. The target is InProcess, which works in any
+// program; the command uses DefaultTarget.
 func DefaultConfig() Config {
 	return Config{
 		Target: InProcess, Options: target.Options{Nodes: 3, Sink: "sqlite"},
 		Scenario: hot, Skew: 1.1, Seed: 1, Buyers: 100_000, Units: 1000,
 		Clients: 64, MaxOutstanding: 1024, Batch: 1, Warmup: 2 * time.Second, Duration: 10 * time.Second,
 	}
+}
+
+// DefaultTarget returns Processes, unless the run needs access to the inside of the nodes.
+func (c *Config) DefaultTarget() string {
+	if c.Scenario == failover || c.Scenario == queue || c.FsyncDelay > 0 {
+		return InProcess
+	}
+	return Processes
 }
 
 // Check returns an ErrConfig that names the first invalid flag.
@@ -72,8 +82,10 @@ func (c *Config) Check() error {
 	switch kind := c.kind(); {
 	case !slices.Contains(Scenarios, c.Scenario):
 		return invalidf("--scenario must be one of %s, not %q", strings.Join(Scenarios, ", "), c.Scenario)
-	case c.Nodes != 1 && c.Nodes != 3:
-		return invalidf("--nodes must be 1 or 3")
+	case c.Nodes < 1 || c.Nodes > target.MaxNodes:
+		return invalidf("--nodes must be between 1 and %d", target.MaxNodes)
+	case kind != Processes && c.Nodes != 1 && c.Nodes != 3:
+		return invalidf("--nodes must be 1 or 3 for --target in-process")
 	case !(c.Rate >= 0 && c.Rate <= maxRate):
 		return invalidf("--rate must be between 0 (closed loop) and %g orders per second", maxRate)
 	case c.Clients < 1:
@@ -98,8 +110,8 @@ func (c *Config) Check() error {
 		return invalidf("--scenario failover needs --target in-process")
 	case c.Scenario == failover && c.Nodes != 3:
 		return invalidf("--scenario failover needs --nodes 3")
-	case c.Scenario == lifecycle && (kind == kindRedis || kind == kindPostgres):
-		return invalidf("--scenario lifecycle needs payments, which the %s target does not support", kind)
+	case (c.Scenario == lifecycle || c.Scenario == carts) && kind == kindPostgres:
+		return invalidf("--scenario %s needs payments, which the postgres target does not support", c.Scenario)
 	case c.Scenario == carts:
 		return c.checkCarts()
 	case c.Scenario == queue:
@@ -109,9 +121,9 @@ func (c *Config) Check() error {
 }
 
 func (c *Config) checkCarts() error {
-	switch kind := c.kind(); {
-	case kind != InProcess && kind != kindHTTP:
-		return invalidf("--scenario carts needs an in-process or http target")
+	switch {
+	case c.kind() == kindRaft:
+		return invalidf("--scenario carts does not support --target raft; use in-process")
 	case c.Batch > 1 || c.Via != "":
 		return invalidf("--scenario carts has no --batch or --via; each cart is one request of the Go client")
 	case c.SKUs > 0 && c.SKUs <= cartLines:
@@ -141,22 +153,24 @@ func (c *Config) checkTarget() error {
 	}
 	switch {
 	case kind == "":
-		return invalidf("--target must be in-process, http://A[,http://B...], redis://... or postgres://..., not %q",
+		return invalidf("--target must be processes, in-process, http://A[,http://B...], redis://... or postgres://..., not %q",
 			redact(c.Target))
 	case kind == kindHTTP && c.AdminAddr == "":
 		return invalidf("--admin-addr is missing; bench creates its SKUs through the admin listener")
 	case kind != kindHTTP && c.AdminAddr != "":
 		return invalidf("--admin-addr is for http targets")
 	case kind != kindHTTP && c.Storage != "":
-		return invalidf("--storage is for http targets; the --sink of an in-process target is always audited")
+		return invalidf("--storage is for http targets; the --sink of nodes that bench starts is always audited")
 	case c.Via != "" && c.Via != target.ViaHTTP && c.Via != target.ViaClient:
 		return invalidf("--via must be %s or %s, not %q", target.ViaHTTP, target.ViaClient, c.Via)
-	case c.Via != "" && kind != InProcess && kind != kindHTTP:
-		return invalidf("--via is for in-process and http targets")
+	case c.Via != "" && kind != Processes && kind != InProcess && kind != kindHTTP:
+		return invalidf("--via is for processes, in-process and http targets")
+	case kind != Processes && c.Program != "":
+		return invalidf("--program is for --target processes")
 	case kind != InProcess && c.FsyncDelay > 0:
 		return invalidf("--fsync-delay is for --target in-process")
 	}
-	if err := storage.CheckSink(c.Sink); err != nil && kind == InProcess {
+	if err := storage.CheckSink(c.Sink); err != nil && (kind == Processes || kind == InProcess) {
 		return invalidf("--sink: %v", err)
 	}
 	if err := storage.CheckSink(c.Storage); err != nil && strings.Contains(c.Storage, "://") {
@@ -176,7 +190,7 @@ func invalidf(format string, args ...any) error { return configError{fmt.Errorf(
 // kind returns "" for an unsupported target.
 func (c *Config) kind() string {
 	switch c.Target {
-	case InProcess, kindRaft, kindRedis, kindPostgres:
+	case Processes, InProcess, kindRaft, kindRedis, kindPostgres:
 		return c.Target
 	}
 	switch strings.SplitAfter(c.Target, "://")[0] {
@@ -200,9 +214,14 @@ func (c *Config) open(ctx context.Context) (target.Target, error) {
 		serverURL = "" // start a server
 	}
 	switch c.kind() {
+	case Processes:
+		return target.OpenProcesses(ctx, opts)
 	case kindHTTP:
 		return target.OpenHTTP(ctx, strings.Split(c.Target, ","), opts)
 	case kindRedis:
+		if c.Scenario == lifecycle || c.Scenario == carts {
+			return target.OpenRedisOrders(ctx, serverURL, opts)
+		}
 		return target.OpenRedis(ctx, serverURL, opts)
 	case kindPostgres:
 		return target.OpenPostgres(ctx, serverURL, opts)

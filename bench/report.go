@@ -46,6 +46,9 @@ func (r *Result) Summary() (rows [][]string) {
 	for _, g := range r.Gaps {
 		add("leader lost", "at %.1f s; no order accepted for %.0f ms", g.AtS, g.GapMS)
 	}
+	if r.CatchUpS > 0 {
+		add("database", "caught up %.1f s after the load; %s orders/s including that time", r.CatchUpS, formatNumber(r.storedPerS()))
+	}
 	if r.FeedGaps != nil {
 		add("change feed", "%s", plural(*r.FeedGaps, "gap"))
 	}

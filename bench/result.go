@@ -71,12 +71,16 @@ type Result struct {
 	Unresolved   int64   `json:"unresolved"`
 	CeilingPerS  float64 `json:"ceiling_per_s"`
 
+	// CatchUpS is the time from the end of the load until the sinks of all nodes had every change.
+	// It is measured only for separate processes with a sink.
+	CatchUpS float64 `json:"catch_up_s,omitempty"`
+
 	Percentiles []Quantile        `json:"percentiles,omitempty"`
 	Intervals   []IntervalResult  `json:"intervals,omitempty"`
 	Thresholds  []ThresholdResult `json:"thresholds,omitempty"`
 	Findings    []string          `json:"findings,omitempty"`
 	Gaps        []Gap             `json:"gaps,omitempty"`
-	// FeedGaps is nil unless the nodes ran in this process; see target.InProcess.FeedGaps.
+	// FeedGaps is nil unless the run started the nodes; see target.InProcess.FeedGaps.
 	FeedGaps *int             `json:"feed_gaps,omitempty"`
 	Queue    *visitors.Report `json:"queue,omitempty"`
 }
@@ -226,6 +230,16 @@ func (r *Result) perSecond(orders int64) float64 {
 		return 0
 	}
 	return float64(orders) / r.DurationS
+}
+
+// storedPerS spreads the accepted orders, including those of the warm-up, over the time until the
+// database had them.
+func (r *Result) storedPerS() float64 {
+	if r.CatchUpS == 0 {
+		return r.AcceptedPerS
+	}
+	busy := r.WarmupS + r.DurationS
+	return r.AcceptedPerS * busy / (busy + r.CatchUpS)
 }
 
 func seconds(d time.Duration) float64 {

@@ -3,7 +3,7 @@
 //  1. It probes the disk and the load generator, because every rate depends on both.
 //  2. It opens a target (package target) and creates the scenario's SKUs.
 //  3. It generates load (package load) and logs every reply, including the warm-up.
-//  4. It audits the target against the log (package sale).
+//  4. It waits for the database and audits the target against the log (package sale).
 //
 // A run that fails its audit is an error, however fast it was. [Compare] repeats runs for Holdfast,
 // Redis and PostgreSQL and reports ratios.
@@ -69,6 +69,11 @@ func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 	return r, errors.Join(err, t.Close())
 }
 
+// feedTarget consists of nodes that the run has started, so all gaps of their feeds belong to it.
+type feedTarget interface {
+	FeedGaps(ctx context.Context) (int, error)
+}
+
 // measure runs the scenario against an open target and fills in the result.
 func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error {
 	w := newWorkload(cfg, t)
@@ -89,9 +94,17 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 		r.addLoad(load.Run(ctx, cfg.load(), s.call))
 	}
 
-	cfg.Progress.Printf("auditing")
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 	defer cancel()
+	if nodes, ok := t.(*target.Processes); ok && r.Sink != "none" {
+		cfg.Progress.Printf("waiting for the database")
+		took, err := nodes.CatchUp(ctx)
+		if err != nil {
+			return fmt.Errorf("wait for the database: %w", err)
+		}
+		r.CatchUpS = seconds(took)
+	}
+	cfg.Progress.Printf("auditing")
 	if err := s.finish(ctx, r); err != nil {
 		return fmt.Errorf("finish %s: %w", cfg.Scenario, err)
 	}
@@ -105,8 +118,12 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 		return errNothingMeasured
 	}
 	r.addVerdict(&verdict)
-	if nodes, ok := t.(*target.InProcess); ok {
-		r.FeedGaps = new(nodes.FeedGaps())
+	if nodes, ok := t.(feedTarget); ok {
+		gaps, err := nodes.FeedGaps(ctx)
+		if err != nil {
+			return fmt.Errorf("count the gaps of the change feed: %w", err)
+		}
+		r.FeedGaps = &gaps
 	}
 	for _, threshold := range cfg.Thresholds {
 		r.Thresholds = append(r.Thresholds, threshold.evaluate(r))

@@ -166,7 +166,7 @@ func TestInvalidConfigNamesTheFlag(t *testing.T) {
 		want   string
 	}{
 		"scenario":             {func(c *Config) { c.Scenario = "hott" }, "--scenario must be one of hot, soldout"},
-		"target":               {func(c *Config) { c.Target = "mysql://x:secret@y" }, "--target must be in-process"},
+		"target":               {func(c *Config) { c.Target = "mysql://x:secret@y" }, "--target must be processes, in-process"},
 		"target's path":        {func(c *Config) { c.Target = addr + "/v1" }, "--target: \"" + addr + "/v1\""},
 		"one of the addresses": {func(c *Config) { c.Target, c.AdminAddr = addr+",127.0.0.1:1", addr }, "\"127.0.0.1:1\" is not the address"},
 		"no admin":             {func(c *Config) { c.Target = addr }, "--admin-addr is missing"},
@@ -186,8 +186,8 @@ func TestInvalidConfigNamesTheFlag(t *testing.T) {
 		"skew":                 {func(c *Config) { c.Skew = math.NaN() }, "--skew"},
 		"delay":                {func(c *Config) { c.FsyncDelay = -1 }, "--fsync-delay"},
 		"delay elsewhere":      {func(c *Config) { c.Target, c.AdminAddr, c.FsyncDelay = addr, addr, 1 }, "--fsync-delay is for --target in-process"},
-		"lifecycle on Redis":   {func(c *Config) { c.Scenario, c.Target = lifecycle, kindRedis }, "needs payments"},
-		"carts on Redis":       {func(c *Config) { c.Scenario, c.Target = carts, kindRedis }, "carts needs an in-process or http target"},
+		"lifecycle on SQL":     {func(c *Config) { c.Scenario, c.Target = lifecycle, kindPostgres }, "needs payments"},
+		"carts on SQL":         {func(c *Config) { c.Scenario, c.Target = carts, kindPostgres }, "carts needs payments"},
 		"carts in batches":     {func(c *Config) { c.Scenario, c.Batch = carts, 2 }, "carts has no --batch"},
 		"carts of all SKUs":    {func(c *Config) { c.Scenario, c.SKUs = carts, 3 }, "--skus above 3"},
 		"failover of one":      {func(c *Config) { c.Scenario, c.Nodes = failover, 1 }, "needs --nodes 3"},

@@ -14,6 +14,7 @@ import (
 
 	"holdfast/bench/load"
 	"holdfast/bench/target"
+	"holdfast/internal/programtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock/sale"
 )
@@ -110,11 +111,11 @@ func playUntil(t *testing.T, w *workload, done func(scenario, *load.CallResult) 
 		t.Fatal(err)
 	}
 	v, err := target.Audit(ctx, w.target, w.log, w.skusAndPools())
-	if err != nil || v.Err() != nil || v.Unresolved != 0 || v.Checked != w.log.Accepted() || v.Sources[1].Orders != v.Checked {
+	if err != nil || v.Err() != nil || v.Unresolved != 0 || v.Checked != w.log.Accepted() || v.Sources[len(v.Sources)-1].Orders != v.Checked {
 		t.Fatalf("%+v, %+v, %v", sum, v, err)
 	}
 	r.Reasons, r.Errors, r.Unknown = sum.Reasons, sum.Failed, sum.Unknown
-	return r, v.Sources[1]
+	return r, v.Sources[len(v.Sources)-1]
 }
 
 func TestScenariosPassTheAudit(t *testing.T) {
@@ -142,6 +143,29 @@ func TestScenariosPassTheAudit(t *testing.T) {
 				t.Errorf("%+v", stored)
 			}
 			mustContain(t, fmt.Sprint(r.Reasons), c.reasons...)
+		})
+	}
+}
+
+func TestRedisPassesTheAuditOfCartsAndLifecycle(t *testing.T) {
+	t.Parallel()
+	for name, states := range map[string][]string{
+		carts: {"cancelled", "confirmed", "expired"}, lifecycle: {"cancelled", "confirmed", "expired", "returned"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			redis, err := target.OpenRedisOrders(t.Context(), "", target.Options{Dir: t.TempDir(), Connections: 4, AutoPipeline: true})
+			if _, missing := errors.AsType[*target.MissingError](err); missing {
+				programtest.Missing(t, err.Error())
+			} else if err != nil {
+				t.Fatal(err)
+			}
+			w := testWorkload(name, 1, redis)
+			w.cfg.Batch, w.skus = 1, w.skus[:8]
+			_, stored := playUntil(t, w, func(_ scenario, sum *load.CallResult) bool { return sum.Accepted >= 200 })
+			if err := redis.Close(); err != nil || !slices.Equal(slices.Sorted(maps.Keys(stored.Units)), states) {
+				t.Errorf("%+v, %v", stored, err)
+			}
 		})
 	}
 }

@@ -8,35 +8,47 @@ import (
 	"holdfast/stock/sale"
 )
 
-// Carts sends the requests about orders with several lines. They always use HTTP, because the node
-// with the client's connection runs their two-phase commit.
-type Carts struct {
+// Carts sends the requests about orders with several lines.
+type Carts interface {
+	// Place sends a cart once. If it is accepted, got are the lines of the order.
+	Place(ctx context.Context, cart sale.Cart) (r sale.Reply, got []sale.Line)
+	// Change replaces the lines of an order. If it is accepted, got are the new lines.
+	Change(ctx context.Context, change sale.Change) (r sale.Reply, got []sale.Line)
+	// Update pays, cancels or returns an order.
+	Update(ctx context.Context, u sale.Update) sale.Reply
+}
+
+// httpCarts serves all Holdfast targets, because the node with the client's connection runs a
+// cart's two-phase commit.
+type httpCarts struct {
 	target *HTTP
 	client *client.Client
 }
 
 // Carts returns the target's interface for carts.
-func (t *HTTP) Carts() Carts { return Carts{t, cmp.Or(t.orders, t.client)} }
+func (t *HTTP) Carts() Carts { return httpCarts{t, cmp.Or(t.orders, t.client)} }
 
 // Carts returns the target's interface for carts. It needs ViaClient.
 func (t *InProcess) Carts() Carts { return t.http.Carts() }
 
-// Place sends a cart once. If it is accepted, got are the lines of the order.
-func (c Carts) Place(ctx context.Context, cart sale.Cart) (r sale.Reply, got []sale.Line) {
+// Place implements Carts.
+func (c httpCarts) Place(ctx context.Context, cart sale.Cart) (r sale.Reply, got []sale.Line) {
 	placed, err := c.client.PlaceOrder(ctx, cart.Key, client.NewOrder{User: cart.User, Lines: requestLines(cart.Lines)})
 	r = ReplyOfCall(placed.ID, err)
 	c.target.trackIDs([]sale.Order{cart.Order()}, []sale.Reply{r})
 	return r, LinesOfOrder(placed.Order)
 }
 
-// Change replaces the lines of an order. If it is accepted, got are the new lines.
-func (c Carts) Change(ctx context.Context, change sale.Change) (r sale.Reply, got []sale.Line) {
+// Change implements Carts.
+func (c httpCarts) Change(ctx context.Context, change sale.Change) (r sale.Reply, got []sale.Line) {
 	o, err := c.client.UpdateOrder(ctx, change.ID, client.OrderPatch{Revision: change.Revision, Lines: requestLines(change.Lines)})
 	return ReplyOfCall(change.ID, err), LinesOfOrder(o)
 }
 
-// Update pays, cancels or returns an order.
-func (c Carts) Update(ctx context.Context, u sale.Update) sale.Reply { return update(ctx, c.client, u) }
+// Update implements Carts.
+func (c httpCarts) Update(ctx context.Context, u sale.Update) sale.Reply {
+	return update(ctx, c.client, u)
+}
 
 func update(ctx context.Context, c *client.Client, u sale.Update) sale.Reply {
 	var err error

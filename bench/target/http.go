@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,7 @@ type HTTP struct {
 	router
 	about            About
 	sinkOf           func(meta.ShardStatus) string // file or URL of a shard's sink; may be nil
+	maxLookups       int                           // see sale.Source; 0 means its default
 	client, retrying *client.Client
 	orders           *client.Client // set for ViaClient
 
@@ -292,7 +294,7 @@ func (t *HTTP) trackIDs(orders []sale.Order, replies []sale.Reply) {
 
 // Update pays, cancels or returns an order.
 func (t *HTTP) Update(ctx context.Context, u sale.Update) sale.Reply {
-	return update(ctx, t.client, u)
+	return update(ctx, cmp.Or(t.orders, t.client), u)
 }
 
 // ReplyOfCall classifies the result of an client call about the order with the given ID.
@@ -330,7 +332,7 @@ func (t *HTTP) Counters(ctx context.Context, sku string) (sale.Counters, error) 
 
 // Sources implements Target.
 func (t *HTTP) Sources(ctx context.Context, skus []string) []sale.Source {
-	api := sale.Source{Name: "API", Lookup: func(wanted func(string) bool, visit func(sale.Record)) error {
+	api := sale.Source{Name: "API", MaxLookups: t.maxLookups, Lookup: func(wanted func(string) bool, visit func(sale.Record)) error {
 		return t.lookUpOrders(ctx, skus, wanted, serialized(visit))
 	}}
 	if t.sinkOf == nil || t.about.Sink == "" || t.about.Sink == "none" {

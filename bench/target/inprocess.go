@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"sync/atomic"
 	"syscall"
@@ -29,7 +28,7 @@ import (
 // KillLeader, Heal and Close must not run concurrently.
 type InProcess struct {
 	opts     Options
-	dir      string
+	dir      tempDir
 	configs  []node.Config
 	nodes    []atomic.Pointer[node.Node] // nil while a node is down
 	http     *HTTP                       // set if Options.Via is
@@ -38,7 +37,7 @@ type InProcess struct {
 
 // OpenInProcess starts the nodes and waits until every shard has all its replicas.
 func OpenInProcess(ctx context.Context, opts Options) (*InProcess, error) {
-	dir, err := os.MkdirTemp(opts.Dir, "holdfast-bench-")
+	dir, err := makeTempDir(opts.Dir, "holdfast-bench-")
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +74,7 @@ func (t *InProcess) open(ctx context.Context) error {
 func (t *InProcess) nodeConfig(i int) node.Config {
 	cfg := node.DefaultConfig()
 	cfg.NodeID = fmt.Sprintf("n%d", i+1)
-	cfg.DataDir = filepath.Join(t.dir, cfg.NodeID)
+	cfg.DataDir = filepath.Join(t.dir.path, cfg.NodeID)
 	cfg.HTTP, cfg.Admin, cfg.Peer = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
 	cfg.Shards = cmp.Or(t.opts.Shards, cfg.Shards)
 	cfg.WALSegmentBytes = cmp.Or(t.opts.SegmentBytes, cfg.WALSegmentBytes)
@@ -141,7 +140,7 @@ func (t *InProcess) Close() error {
 	if d := t.deadline.Load(); d != nil {
 		d.cancel()
 	}
-	return errors.Join(g.Wait(), os.RemoveAll(t.dir))
+	return errors.Join(g.Wait(), t.dir.remove())
 }
 
 // About implements Target.
@@ -165,13 +164,13 @@ func (t *InProcess) About() About {
 
 // FeedGaps counts how often the running nodes have dropped events of the change feed. A run with
 // such a gap has skipped work. The gap before a snapshot from the leader does not count.
-func (t *InProcess) FeedGaps() (gaps int) {
+func (t *InProcess) FeedGaps(context.Context) (gaps int, _ error) {
 	for i := range t.nodes {
 		if n := t.nodes[i].Load(); n != nil {
 			gaps += n.Feed().Drops()
 		}
 	}
-	return gaps
+	return gaps, nil
 }
 
 // Addrs returns the addresses of the nodes.

@@ -129,7 +129,7 @@ func (t *Postgres) startServers(ctx context.Context, opts Options) (url string, 
 		return "", err
 	}
 	password := rand.Text() // only the owner can enter the directory
-	if err := os.WriteFile(filepath.Join(t.server.dir, "password"), []byte(password), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(t.server.dir.path, "password"), []byte(password), 0o644); err != nil {
 		return "", err
 	}
 	out, err := t.server.command(ctx, initdb, "--pgdata", "db", "--username", "postgres", "--pwfile", "password",
@@ -169,10 +169,10 @@ func (t *Postgres) copyToStandby(ctx context.Context, dir string) error {
 	if err := t.standby.makeDir(dir, "postgres"); err != nil {
 		return err
 	}
-	if out, err := t.standby.command(ctx, "cp", "-Rp", filepath.Join(t.server.dir, "db"), "db").CombinedOutput(); err != nil {
+	if out, err := t.standby.command(ctx, "cp", "-Rp", filepath.Join(t.server.dir.path, "db"), "db").CombinedOutput(); err != nil {
 		return fmt.Errorf("copy the database: %w\n%s", err, out)
 	}
-	return os.WriteFile(filepath.Join(t.standby.dir, "db", "standby.signal"), nil, 0o644)
+	return os.WriteFile(filepath.Join(t.standby.dir.path, "db", "standby.signal"), nil, 0o644)
 }
 
 func (t *Postgres) describe(ctx context.Context) error {

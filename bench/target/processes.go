@@ -6,6 +6,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -22,6 +24,7 @@ import (
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/node/child"
+	"holdfast/storage"
 )
 
 // MaxNodes is the largest cluster that Processes starts.
@@ -36,7 +39,7 @@ type Processes struct {
 	APIKey string // has the admin role
 
 	opts Options
-	dir  string
+	dir  tempDir
 }
 
 // Process is a node that restarts with the same files and ports. Start, Stop and Kill must not run
@@ -47,6 +50,7 @@ type Process struct {
 	// Client sends all requests to this node.
 	Client *client.Client
 
+	apiKey  string
 	command []string
 	running atomic.Pointer[child.Node] // nil before the start and after a deliberate stop
 }
@@ -65,7 +69,7 @@ func OpenProcesses(ctx context.Context, opts Options) (_ *Processes, err error) 
 		}
 	}
 	t := &Processes{opts: opts}
-	t.dir, err = os.MkdirTemp(opts.Dir, "holdfast-bench-")
+	t.dir, err = makeTempDir(opts.Dir, "holdfast-bench-")
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +115,8 @@ func (t *Processes) addNodes() error {
 	}
 	for i := range n {
 		name := fmt.Sprint("n", i+1)
-		p := &Process{Name: name, Dir: filepath.Join(t.dir, name), HTTP: addrs[i], Admin: addrs[n+i], Peer: addrs[2*n+i]}
+		p := &Process{Name: name, Dir: filepath.Join(t.dir.path, name), HTTP: addrs[i], Admin: addrs[n+i], Peer: addrs[2*n+i]}
+		p.apiKey = t.APIKey
 		p.command = slices.Concat([]string{
 			t.opts.Program, "serve", "--node-id", name, "--data-dir", p.Dir, "--http", p.HTTP, "--admin", p.Admin, "--peer", p.Peer,
 		}, flags, t.opts.ServeFlags)
@@ -134,7 +139,7 @@ func (t *Processes) writeCredentials() (flags []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	keys, token := filepath.Join(t.dir, "keys.yaml"), filepath.Join(t.dir, "join.token")
+	keys, token := filepath.Join(t.dir.path, "keys.yaml"), filepath.Join(t.dir.path, "join.token")
 	err = errors.Join(os.WriteFile(keys, []byte(entry), 0o600), os.WriteFile(token, []byte(peer.NewToken()), 0o600))
 	return []string{"--api-keys", keys, "--join-token-file", token}, err
 }
@@ -153,15 +158,66 @@ func (t *Processes) Connect(ctx context.Context, opts Options, nodes ...*Process
 		return nil, err
 	}
 	h.about.Name, h.sinkOf = "processes", t.sinkOf
+	if h.about.Sink != "none" {
+		h.maxLookups = 5000 // The audit reads every order from the sink, which is much faster.
+	}
 	return h, nil
 }
 
-// sinkOf returns the shared database, or else the SQLite file of the shard's leader.
+// sinkOf returns the shared database, or else the SQLite file of the first running node that has
+// the shard. So the audit reads few files.
 func (t *Processes) sinkOf(s meta.ShardStatus) string {
-	if t.opts.Sink != "" && t.opts.Sink != "sqlite" {
+	if storage.SharedSink(t.opts.Sink) {
 		return t.opts.Sink
 	}
-	return filepath.Join(t.dir, cmp.Or(s.Leader, t.Nodes[0].Name), "orders.db")
+	i := slices.IndexFunc(t.Nodes, func(p *Process) bool {
+		return p.PID() != 0 && slices.ContainsFunc(s.Flush, func(f meta.FlushStatus) bool { return f.Node == p.Name })
+	})
+	return filepath.Join(t.Nodes[max(i, 0)].Dir, "orders.db")
+}
+
+// FeedGaps is like InProcess.FeedGaps.
+func (t *Processes) FeedGaps(ctx context.Context) (gaps int, _ error) {
+	for _, p := range t.running() {
+		metrics, err := p.get(ctx, "/metrics")
+		if err != nil {
+			return 0, err
+		}
+		for line := range strings.Lines(metrics) {
+			name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+			if strings.HasPrefix(name, "holdfast_feed_gaps_total") && !strings.Contains(name, "snapshot") {
+				n, _ := strconv.ParseFloat(value, 64)
+				gaps += int(n)
+			}
+		}
+	}
+	return gaps, nil
+}
+
+// get reads a route of the admin listener that does not respond with JSON.
+func (p *Process) get(ctx context.Context, path string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Admin+path, nil)
+	if err != nil {
+		return "", err
+	}
+	req.Header.Set("Authorization", "Bearer "+p.apiKey)
+	// Compression would cost the measured node more than the metrics do.
+	resp, err := (&http.Transport{DisableKeepAlives: true, DisableCompression: true}).RoundTrip(req)
+	if err != nil {
+		return "", fmt.Errorf("%s of %s: %w", path, p.Name, err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxBodyBytes))
+	if err == nil && resp.StatusCode != http.StatusOK {
+		return "", fmt.Errorf("%s of %s: %s: %s", path, p.Name, resp.Status, body)
+	}
+	return string(body), err
+}
+
+func (t *Processes) running() []*Process {
+	return slices.DeleteFunc(slices.Clone(t.Nodes), func(p *Process) bool { return p.PID() == 0 })
 }
 
 // WaitForReplicas waits until all nodes have caught up, for example after a restart.
@@ -170,12 +226,11 @@ func (t *Processes) WaitForReplicas(ctx context.Context) error {
 }
 
 // CatchUp waits until the sink of every running node has all entries committed before the call,
-// and returns how long that took. It asks each node about itself, because reports about other nodes
-// can be a second old.
+// and returns how long that took. It reads the status of every node, because reports about other
+// nodes can be a second old.
 func (t *Processes) CatchUp(ctx context.Context) (time.Duration, error) {
 	start, committed := time.Now(), make(map[uint32]uint64)
-	running := slices.DeleteFunc(slices.Clone(t.Nodes), func(p *Process) bool { return p.PID() == 0 })
-	for _, p := range running {
+	for _, p := range t.running() {
 		shards, err := operator.Shards(ctx, p.Client.Retrying(client.RetryPolicy{}))
 		if err != nil {
 			return 0, err
@@ -184,7 +239,7 @@ func (t *Processes) CatchUp(ctx context.Context) (time.Duration, error) {
 			committed[s.ID] = max(committed[s.ID], s.CommitIndex)
 		}
 	}
-	for _, p := range running {
+	for _, p := range t.running() {
 		for err := p.flushed(ctx, committed); err != nil; err = p.flushed(ctx, committed) {
 			if p.crashed() != nil || !load.Sleep(ctx, pollInterval) {
 				return 0, fmt.Errorf("the sink of %s has not caught up: %w", p.Name, err)
@@ -218,7 +273,7 @@ func (t *Processes) Close() error {
 		p.Client.Close()
 		p.Kill()
 	}
-	return errors.Join(append(errs, os.RemoveAll(t.dir))...)
+	return errors.Join(append(errs, t.dir.remove())...)
 }
 
 // Start starts a stopped node and returns when it is ready.

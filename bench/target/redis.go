@@ -28,7 +28,7 @@ var (
 	resolveScript string
 )
 
-// redisRefusals maps the negative return codes of place.lua. Positive codes mean accepted.
+// redisRefusals maps the negative return codes of the scripts. Positive codes mean accepted.
 var redisRefusals = map[int64]string{
 	-1: "sold_out",
 	-2: "insufficient_stock",
@@ -36,6 +36,8 @@ var redisRefusals = map[int64]string{
 	-4: "fenced",
 	-5: "idempotency_key_reused",
 	-6: "sku_not_found",
+	-7: "invalid_state",
+	-8: "revision_mismatch",
 }
 
 // redisNotExecuted lists the errors that Redis returns before it runs a script.
@@ -43,16 +45,17 @@ var redisNotExecuted = []string{
 	"NOSCRIPT", "LOADING", "BUSY", "OOM", "READONLY", "NOAUTH", "NOPERM", "MASTERDOWN", "MISCONF",
 }
 
-// Redis sells with a Lua script on a Redis primary. An order's ID is its key, and its state is
-// always held.
+// Redis sells with a Lua script on a Redis or Valkey primary. An order's ID is its key, and its
+// state is always held.
 type Redis struct {
 	client      *redis.Client
 	server      server
-	replicas    []server   // if there are any, each pipeline ends with WAIT 1
+	replicas    []server   // if there are any, each pipeline ends by waiting for one
+	waitAOF     bool       // the server has WAITAOF, which also waits for the replica's fsync
 	pipeliner   *pipeliner // set if Options.AutoPipeline
 	about       About
 	prefix      string // separates this run's keys from other data
-	placeSHA    string
+	scriptSHA   string
 	skus        []sale.SKU
 	waitTimeout time.Duration
 }
@@ -60,14 +63,18 @@ type Redis struct {
 // OpenRedis connects to a server. If url is empty, it starts a server that syncs its append-only
 // file before every reply.
 func OpenRedis(ctx context.Context, url string, opts Options) (*Redis, error) {
+	return openRedis(ctx, url, opts, placeScript)
+}
+
+func openRedis(ctx context.Context, url string, opts Options, script string) (*Redis, error) {
 	t := &Redis{prefix: "holdfast-bench:" + rand.Text() + ":", waitTimeout: callTimeout}
-	if err := t.open(ctx, url, opts); err != nil {
+	if err := t.open(ctx, url, opts, script); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
 	return t, nil
 }
 
-func (t *Redis) open(ctx context.Context, url string, opts Options) (err error) {
+func (t *Redis) open(ctx context.Context, url string, opts Options, script string) (err error) {
 	if url != "" && opts.Replicated {
 		return errReplicasNeedOwnServer
 	}
@@ -86,13 +93,13 @@ func (t *Redis) open(ctx context.Context, url string, opts Options) (err error) 
 		t.pipeliner = &pipeliner{send: t.send}
 		opts.Connections = opts.Connections/maxPipeline + 2
 	}
-	t.client = newRedisClient(o, opts.Connections)
+	t.client = newRedisClient(o, opts.Connections+1) // one for RedisOrders.sweep
 	if opts.Replicated {
 		if err := t.startReplicas(ctx, opts.Dir); err != nil {
 			return fmt.Errorf("start replicas: %w", err)
 		}
 	}
-	t.placeSHA, err = t.client.ScriptLoad(ctx, placeScript).Result()
+	t.scriptSHA, err = t.client.ScriptLoad(ctx, script).Result()
 	if err != nil {
 		return fmt.Errorf("load script: %w", err)
 	}
@@ -114,7 +121,11 @@ func (t *Redis) fillPool(ctx context.Context, connections int) (err error) {
 }
 
 func startRedis(ctx context.Context, s *server, dir string, options ...string) (addr string, err error) {
-	program, err := findProgram("redis-server", "redis-server", "")
+	// Every Valkey has WAITAOF, whereas Redis has it only since 7.2.
+	program, err := findProgram("valkey-server", "valkey-server", "")
+	if err != nil {
+		program, err = findProgram("redis-server", "redis-server", "")
+	}
 	if err != nil {
 		return "", err
 	}
@@ -146,6 +157,11 @@ func startRedis(ctx context.Context, s *server, dir string, options ...string) (
 }
 
 func (t *Redis) startReplicas(ctx context.Context, dir string) error {
+	known, err := t.client.Do(ctx, "command", "info", "waitaof").Slice()
+	if err != nil {
+		return err
+	}
+	t.waitAOF = len(known) == 1 && known[0] != nil
 	host, port, _ := net.SplitHostPort(t.client.Options().Addr)
 	t.replicas = make([]server, 2)
 	return parallel(ctx, len(t.replicas), func(ctx context.Context, i int) error {
@@ -179,15 +195,23 @@ func (t *Redis) describe(ctx context.Context) error {
 	} else if fsync == "always" {
 		durability = "fsync on 1 node (appendfsync always)"
 	}
-	if n := info.Item("Replication", "connected_slaves"); len(t.replicas) > 0 {
-		durability = "2 of 3 nodes (WAIT 1), each with appendfsync " + fsync
-	} else if n != "" && n != "0" {
+	unsynced := len(t.replicas) > 0 && !t.waitAOF
+	switch n := info.Item("Replication", "connected_slaves"); {
+	case t.waitAOF:
+		durability = "fsync on 2 of 3 nodes (WAITAOF 1 1)"
+	case unsynced:
+		durability = "fsync on 1 node, received by a second (WAIT 1)"
+	case n != "" && n != "0":
 		durability += "; " + n + " asynchronous replicas"
-	} else {
+	default:
 		durability += "; no replica"
 	}
+	version := "Redis " + info.Item("Server", "redis_version")
+	if v := info.Item("Server", "valkey_version"); v != "" {
+		version = "Valkey " + v
+	}
 	nodes := 1 + len(t.replicas)
-	t.about = About{Name: "redis", Version: info.Item("Server", "redis_version"), Durability: durability, Replicas: nodes, Nodes: nodes}
+	t.about = About{Name: "redis", Version: version, Durability: durability, UnsyncedReplica: unsynced, Replicas: nodes, Nodes: nodes}
 	return info.Err()
 }
 
@@ -201,7 +225,7 @@ func (t *Redis) Create(ctx context.Context, skus []sale.SKU) error {
 	t.skus = append(t.skus, skus...)
 	pipe := t.client.Pipeline()
 	for _, s := range skus {
-		pipe.HSet(ctx, t.key(s.Name, "sku"), "stock", s.Stock, "available", s.Stock, "limit", s.LimitPerUser)
+		pipe.HSet(ctx, t.key(s.Name, "sku"), "stock", s.Stock, "available", s.Stock, "sold", 0, "limit", s.LimitPerUser)
 	}
 	_, err := pipe.Exec(ctx)
 	return err
@@ -209,49 +233,74 @@ func (t *Redis) Create(ctx context.Context, skus []sale.SKU) error {
 
 // Place implements Target. A batch is one pipeline.
 func (t *Redis) Place(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
-	if t.pipeliner != nil && len(orders) == 1 {
-		replies[0] = t.pipeliner.place(ctx, orders[0])
-	} else {
-		t.send(ctx, orders, replies)
+	var sku string
+	var keys [3]any // of sku; built once for each run of orders with the same SKU
+	t.placeWith(ctx, orders, replies, func(o *sale.Order) *redis.IntCmd {
+		if keys[0] == nil || o.SKU != sku {
+			sku, keys = o.SKU, [3]any{t.key(o.SKU, "sku"), t.key(o.SKU, "users"), t.key(o.SKU, "orders")}
+		}
+		return redis.NewIntCmd(ctx, "evalsha", t.scriptSHA, 3, keys[0], keys[1], keys[2], o.Key, o.User, o.Qty)
+	})
+}
+
+func (t *Redis) placeWith(ctx context.Context, orders []sale.Order, replies []sale.Reply, command func(*sale.Order) *redis.IntCmd) {
+	cmds := make([]*redis.IntCmd, len(orders))
+	for i := range orders {
+		cmds[i] = command(&orders[i])
+	}
+	replicated := t.run(ctx, cmds...)
+	for i, cmd := range cmds {
+		replies[i] = redisReply(cmd, orders[i].Key, replicated)
 	}
 }
 
-// send needs one round trip. WAIT covers only the writes on the same connection, so it is the last
-// command of the same pipeline.
-func (t *Redis) send(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
-	var wait *redis.IntCmd
-	if len(t.replicas) > 0 {
-		wait = redis.NewIntCmd(ctx, "wait", 1, t.waitTimeout.Milliseconds())
+// run is like send, but a single command may share a pipeline with concurrent ones.
+func (t *Redis) run(ctx context.Context, cmds ...*redis.IntCmd) (replicated bool) {
+	if t.pipeliner != nil && len(cmds) == 1 {
+		return t.pipeliner.run(ctx, cmds[0])
 	}
-	cmds := make([]*redis.IntCmd, len(orders))
-	for i, o := range orders {
-		cmds[i] = redis.NewIntCmd(ctx, "evalsha", t.placeSHA, 3,
-			t.key(o.SKU, "sku"), t.key(o.SKU, "users"), t.key(o.SKU, "orders"), o.Key, o.User, o.Qty)
-	}
-	// Each command records its own error.
-	if len(cmds) == 1 && wait == nil {
+	return t.send(ctx, cmds)
+}
+
+// send runs the commands in one round trip; each records its result. It returns false if there are
+// replicas and none has acknowledged the writes. WAIT and WAITAOF cover only the writes on the same
+// connection, so they are the last command of the same pipeline.
+func (t *Redis) send(ctx context.Context, cmds []*redis.IntCmd) (replicated bool) {
+	if len(cmds) == 1 && len(t.replicas) == 0 {
 		_ = t.client.Process(ctx, cmds[0])
-	} else {
-		pipe := t.client.Pipeline()
-		for _, cmd := range cmds {
-			_ = pipe.Process(ctx, cmd)
-		}
-		if wait != nil {
-			_ = pipe.Process(ctx, wait)
-		}
-		_, _ = pipe.Exec(ctx)
+		return true
 	}
-	for i, cmd := range cmds {
-		switch code, err := cmd.Result(); {
-		case err != nil || code == 0:
-			replies[i] = redisFailure(err)
-		case code > 0 && wait != nil && wait.Val() < 1:
-			replies[i] = unknown("not_replicated")
-		case code > 0:
-			replies[i] = sale.Reply{Status: sale.Accepted, ID: orders[i].Key}
-		default:
-			replies[i] = refused(redisRefusals[code])
-		}
+	pipe := t.client.Pipeline()
+	for _, cmd := range cmds {
+		_ = pipe.Process(ctx, cmd)
+	}
+	switch timeout := t.waitTimeout.Milliseconds(); {
+	case t.waitAOF:
+		wait := pipe.Do(ctx, "waitaof", 1, 1, timeout)
+		_, _ = pipe.Exec(ctx)
+		synced, _ := wait.Int64Slice() // on the primary and on replicas
+		return len(synced) == 2 && synced[0] > 0 && synced[1] > 0
+	case len(t.replicas) > 0:
+		wait := pipe.Do(ctx, "wait", 1, timeout)
+		_, _ = pipe.Exec(ctx)
+		received, _ := wait.Int64()
+		return received > 0
+	}
+	_, _ = pipe.Exec(ctx)
+	return true
+}
+
+// redisReply classifies the result of a script that was called for the order with the given ID.
+func redisReply(cmd *redis.IntCmd, id string, replicated bool) sale.Reply {
+	switch code, err := cmd.Result(); {
+	case err != nil || code == 0:
+		return redisFailure(err)
+	case code > 0 && !replicated:
+		return unknown("not_replicated")
+	case code > 0:
+		return sale.Reply{Status: sale.Accepted, ID: id}
+	default:
+		return refused(redisRefusals[code])
 	}
 }
 
@@ -280,43 +329,51 @@ func (t *Redis) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {
 
 // Counters implements Target.
 func (t *Redis) Counters(ctx context.Context, sku string) (sale.Counters, error) {
-	stock, err := t.client.HGet(ctx, t.key(sku, "sku"), "stock").Int64()
-	if err != nil {
-		return sale.Counters{}, err
+	var c struct {
+		Stock     int64 `redis:"stock"`
+		Available int64 `redis:"available"`
+		Sold      int64 `redis:"sold"`
 	}
-	available, err := t.client.HGet(ctx, t.key(sku, "sku"), "available").Int64()
-	return sale.Counters{Stock: stock, Available: available, Held: stock - available}, err
+	fields := t.client.HGetAll(ctx, t.key(sku, "sku"))
+	err := fields.Scan(&c)
+	if err == nil && len(fields.Val()) == 0 {
+		err = redis.Nil
+	}
+	return sale.Counters{Stock: c.Stock, Available: c.Available, Held: c.Stock - c.Available - c.Sold, Sold: c.Sold}, err
 }
 
 // Sources implements Target.
 func (t *Redis) Sources(ctx context.Context, skus []string) []sale.Source {
 	return []sale.Source{{Name: "redis", Orders: func(visit func(sale.Record)) error {
-		for _, sku := range skus {
-			if err := t.readOrders(ctx, sku, visit); err != nil {
-				return err
-			}
-		}
-		return nil
+		return t.scanOrders(ctx, skus, func(sku, key, text string) error {
+			units, user, _ := strings.Cut(text, " ")
+			qty, err := strconv.ParseInt(units, 10, 64)
+			visit(sale.Record{ID: key, Key: key, SKU: sku, User: user, Qty: qty, State: "held"})
+			return err
+		})
 	}}}
 }
 
-func (t *Redis) readOrders(ctx context.Context, sku string, visit func(sale.Record)) error {
-	seen := make(map[string]bool) // HSCAN may return a field twice
-	it := t.client.HScan(ctx, t.key(sku, "orders"), 0, "", 1000).Iterator()
-	for it.Next(ctx) {
-		key := it.Val()
-		if !it.Next(ctx) || seen[key] || it.Val() == "fenced" {
-			continue
+// scanOrders visits the stored text of every order once.
+func (t *Redis) scanOrders(ctx context.Context, skus []string, visit func(sku, key, text string) error) error {
+	for _, sku := range skus {
+		seen := make(map[string]bool) // HSCAN may return a field twice
+		it := t.client.HScan(ctx, t.key(sku, "orders"), 0, "", 1000).Iterator()
+		for it.Next(ctx) {
+			key := it.Val()
+			if !it.Next(ctx) || seen[key] || it.Val() == "fenced" {
+				continue
+			}
+			seen[key] = true
+			if err := visit(sku, key, it.Val()); err != nil {
+				return fmt.Errorf("order %s of %s: %w", key, sku, err)
+			}
 		}
-		seen[key] = true
-		units, user, _ := strings.Cut(it.Val(), " ")
-		qty, err := strconv.ParseInt(units, 10, 64)
-		if err != nil {
-			return fmt.Errorf("order %s of %s: %w", key, sku, err)
+		if err := it.Err(); err != nil {
+			return err
 		}
-		visit(sale.Record{ID: key, Key: key, SKU: sku, User: user, Qty: qty, State: "held"})
 	}
-	return it.Err()
+	return nil
 }
 
 // Close stops the temporary server, or deletes this run's keys from an existing server.
@@ -326,6 +383,7 @@ func (t *Redis) Close() (err error) {
 	}
 	if !t.server.started() {
 		ctx, pipe := context.Background(), t.client.Pipeline()
+		pipe.Unlink(ctx, t.prefix+"deadlines")
 		for _, s := range t.skus {
 			pipe.Unlink(ctx, t.key(s.Name, "sku"), t.key(s.Name, "users"), t.key(s.Name, "orders"))
 		}
@@ -340,11 +398,11 @@ func (t *Redis) Close() (err error) {
 // maxPipeline is the size at which a pipeline leaves without waiting, as in client.
 const maxPipeline = 256
 
-// pipeliner gives Redis the same grouping as client: orders gather while a pipeline is in
+// pipeliner gives Redis the same grouping as client: requests gather while a pipeline is in
 // flight, and then leave together. The AutoPipeliner of go-redis would send WAIT on another
-// connection, where it covers none of the orders.
+// connection, where it covers none of the writes.
 type pipeliner struct {
-	send func(context.Context, []sale.Order, []sale.Reply)
+	send func(context.Context, []*redis.IntCmd) (replicated bool)
 
 	mu      sync.Mutex // guards the fields below
 	next    *pipeline
@@ -352,34 +410,33 @@ type pipeliner struct {
 }
 
 type pipeline struct {
-	orders  []sale.Order
-	replies []sale.Reply
-	done    chan struct{}
+	cmds       []*redis.IntCmd
+	replicated bool
+	done       chan struct{}
 }
 
-// place must get the same context from all callers.
-func (p *pipeliner) place(ctx context.Context, o sale.Order) sale.Reply {
+// run must get the same context from all callers.
+func (p *pipeliner) run(ctx context.Context, cmd *redis.IntCmd) (replicated bool) {
 	p.mu.Lock()
 	if p.next == nil {
 		p.next = &pipeline{done: make(chan struct{})}
 	}
-	own, i := p.next, len(p.next.orders)
-	own.orders = append(own.orders, o)
-	if p.senders == 0 || len(own.orders) == maxPipeline {
+	own := p.next
+	own.cmds = append(own.cmds, cmd)
+	if p.senders == 0 || len(own.cmds) == maxPipeline {
 		p.next = nil
 		p.senders++
 		go p.drain(ctx, own)
 	}
 	p.mu.Unlock()
 	<-own.done
-	return own.replies[i]
+	return own.replicated
 }
 
-// drain sends a pipeline. The last sender in flight continues with the orders that gathered.
+// drain sends a pipeline. The last sender in flight continues with the requests that gathered.
 func (p *pipeliner) drain(ctx context.Context, next *pipeline) {
 	for next != nil {
-		next.replies = make([]sale.Reply, len(next.orders))
-		p.send(ctx, next.orders, next.replies)
+		next.replicated = p.send(ctx, next.cmds)
 		close(next.done)
 		runtime.Gosched() // lets the woken callers order again
 		p.mu.Lock()

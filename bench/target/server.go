@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -41,10 +42,47 @@ func findProgram(name, debian, pattern string) (string, error) {
 	return "", &MissingError{Program: name, Debian: debian}
 }
 
+// tempDir is a directory that disappears even if this process is killed. The zero value has nothing
+// to remove.
+type tempDir struct {
+	path    string
+	janitor *exec.Cmd // nil on a system without a shell
+	alive   io.Closer // the janitor's input, which the system closes when this process exits
+}
+
+// janitorScript removes the directory twice, because a dying server may still create a file.
+const janitorScript = `trap '' HUP INT QUIT TERM; read -r _; rm -rf -- "$0"; sleep 1; rm -rf -- "$0"`
+
+func makeTempDir(parent, pattern string) (d tempDir, err error) {
+	d.path, err = os.MkdirTemp(parent, pattern)
+	if err != nil {
+		return tempDir{}, err
+	}
+	janitor := exec.Command("sh", "-c", janitorScript, d.path)
+	d.alive, err = janitor.StdinPipe()
+	if err == nil {
+		err = janitor.Start()
+	}
+	if err == nil {
+		d.janitor = janitor
+	}
+	return d, nil
+}
+
+// remove is idempotent.
+func (d tempDir) remove() error {
+	err := os.RemoveAll(d.path)
+	if d.janitor != nil {
+		_ = d.janitor.Process.Kill() // fails the second time
+		_ = d.janitor.Wait()         // reports the kill
+	}
+	return err
+}
+
 // server is a temporary Redis or PostgreSQL process. The zero value has nothing to close. On Linux
 // the process also exits when this process dies.
 type server struct {
-	dir      string
+	dir      tempDir
 	uid, gid int // owner of the process and the directory; 0 means the current user
 	stop     context.CancelFunc
 	exited   chan struct{}
@@ -57,7 +95,7 @@ func (s *server) makeDir(parent, owner string) (err error) {
 	if err != nil {
 		return err
 	}
-	s.dir, err = os.MkdirTemp(parent, "holdfast-server-")
+	s.dir, err = makeTempDir(parent, "holdfast-server-")
 	if err != nil || owner == "" || os.Geteuid() != 0 {
 		return err
 	}
@@ -68,14 +106,14 @@ func (s *server) makeDir(parent, owner string) (err error) {
 	if _, err := fmt.Sscan(u.Uid+" "+u.Gid, &s.uid, &s.gid); err != nil {
 		return fmt.Errorf("user %s: %w", owner, err)
 	}
-	return os.Chown(s.dir, s.uid, s.gid)
+	return os.Chown(s.dir.path, s.uid, s.gid)
 }
 
 // command runs in the server's directory and ignores settings in the environment. When ctx ends,
 // the process gets SIGINT, and SIGKILL if it does not exit in time.
 func (s *server) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir, cmd.Env = s.dir, []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC"}
+	cmd.Dir, cmd.Env = s.dir.path, []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC"}
 	cmd.SysProcAttr = s.processAttributes()
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 30 * time.Second
@@ -132,5 +170,5 @@ func (s *server) close() error {
 		s.stop()
 		<-s.exited
 	}
-	return os.RemoveAll(s.dir)
+	return s.dir.remove()
 }

@@ -42,9 +42,62 @@ func TestRedisSellsCorrectlyAndCleansUp(t *testing.T) {
 		closeAfterTest(t, guest, err)
 		testContract(t, guest)
 	})
+	t.Run("whole orders", func(t *testing.T) {
+		guest, err := OpenRedisOrders(ctx, "redis://"+host.client.Options().Addr, Options{Connections: 8})
+		closeAfterTest(t, guest, err)
+		testContract(t, guest)
+		testRedisCarts(t, guest)
+	})
 	if n, err := host.client.DBSize(ctx).Result(); n != 0 || err != nil {
 		t.Errorf("%d keys remain, %v", n, err)
 	}
+}
+
+// testRedisCarts checks the refusals that the scenarios, with their unlimited stock, never meet.
+func testRedisCarts(t *testing.T, target *RedisOrders) {
+	ctx, s, carts := t.Context(), shop{t, target, ""}, target.Carts()
+	s.create(sale.SKU{Name: "pool", Stock: 10, LimitPerUser: 3})
+	for _, name := range []string{"a", "b", "c"} {
+		s.create(sale.SKU{Name: name, Stock: 2, Pools: []string{"pool"}, HoldTTL: time.Hour})
+	}
+	lines := func(a, b, c int64) []sale.Line {
+		return []sale.Line{{SKU: "a", Qty: a}, {SKU: "b", Qty: b}, {SKU: "c", Qty: c}}
+	}
+	cart := sale.Cart{Key: "k", User: "ann", Lines: lines(1, 1, 1)}
+	place := func(key, user string, lines []sale.Line) sale.Reply {
+		r, _ := carts.Place(ctx, sale.Cart{Key: key, User: user, Lines: lines})
+		return r
+	}
+	change := func(revision int64, lines []sale.Line) sale.Reply {
+		r, _ := carts.Change(ctx, sale.Change{Order: cart.Order(), ID: "k", Revision: revision, Lines: lines})
+		return r
+	}
+	update := func(step sale.Step, revision int64) sale.Reply {
+		return carts.Update(ctx, sale.Update{Order: cart.Order(), ID: "k", Step: step, Payment: "p", Revision: revision})
+	}
+	accepted := sale.Reply{Status: sale.Accepted, ID: "k"}
+	for i, c := range []struct{ got, want sale.Reply }{
+		{place("k", "ann", cart.Lines), accepted},
+		{place("k", "ann", lines(2, 1, 1)), refused("idempotency_key_reused")},
+		{place("l", "ann", cart.Lines[:1]), refused("limit_exceeded")},
+		{place("m", "bob", lines(1, 2, 1)[:2]), refused("insufficient_stock")},
+		{change(1, lines(2, 1, 1)), refused("limit_exceeded")},
+		{change(1, lines(2, 1, 1)[:2]), accepted},
+		{change(1, cart.Lines), refused("revision_mismatch")},
+		{update(sale.Return, 0), refused("invalid_state")},
+		{update(sale.Pay, 1), refused("revision_mismatch")},
+		{update(sale.Pay, 2), accepted},
+		{update(sale.Pay, 2), accepted},
+		{update(sale.Cancel, 0), refused("invalid_state")},
+		{change(2, cart.Lines), refused("invalid_state")},
+	} {
+		if c.got != c.want {
+			t.Errorf("request %d: got %+v, want %+v", i, c.got, c.want)
+		}
+	}
+	s.expectCounters("b", sale.Counters{Stock: 2, Available: 1, Sold: 1}, 0)
+	s.expectCounters("c", sale.Counters{Stock: 2, Available: 2}, 0)
+	s.expectCounters("pool", sale.Counters{Stock: 10, Available: 7, Sold: 3}, 0)
 }
 
 func TestPostgresSellsCorrectlyAndCleansUp(t *testing.T) {
@@ -70,7 +123,12 @@ func TestRedisAcknowledgesOnlyReplicatedOrders(t *testing.T) {
 	closeAfterTest(t, target, err)
 	s := shop{t, target, ""}
 	sellsExactlyN(t, s)
-	if a := target.About(); a.Replicas != 3 || a.Durability != "2 of 3 nodes (WAIT 1), each with appendfsync always" {
+	want := "fsync on 2 of 3 nodes (WAITAOF 1 1)"
+	lacksCommand := target.client.Do(t.Context(), "waitaof", 0, 0, 0).Err() != nil
+	if lacksCommand {
+		want = "fsync on 1 node, received by a second (WAIT 1)"
+	}
+	if a := target.About(); a.Replicas != 3 || a.Durability != want || a.UnsyncedReplica != lacksCommand {
 		t.Errorf("%+v", a)
 	}
 	sku := s.create(sale.SKU{Name: "shoe", Stock: 5})

@@ -47,6 +47,8 @@ type About struct {
 	Replicas   int    `json:"replicas"`
 	Nodes      int    `json:"nodes"`
 	Sink       string `json:"sink"`
+	// UnsyncedReplica means that the promise covers the replica's receipt, but not its fsync.
+	UnsyncedReplica bool `json:"unsynced_replica,omitempty"`
 }
 
 // Options configure a target. Each target ignores the fields that do not apply to it.
@@ -83,7 +85,7 @@ type Options struct {
 	Replicated bool
 
 	// For Redis:
-	AutoPipeline bool // send concurrent orders as one pipeline
+	AutoPipeline bool // send concurrent requests as one pipeline
 
 	// For Postgres:
 	OneStatement bool // place an order with one statement instead of an explicit transaction

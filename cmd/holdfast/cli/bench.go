@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,8 @@ import (
 	"holdfast/client"
 	"holdfast/cmd/holdfast/config"
 )
+
+const programUsage = "holdfast binary that runs the nodes (default: this one)"
 
 // benchOptions holds the flags of holdfast bench.
 type benchOptions struct {
@@ -35,7 +38,9 @@ func (a *app) benchCommand() *cobra.Command {
   holdfast bench --scenario soldout --batch 100 --rate 200000 --threshold 'refused_p99<5ms' --report sale.html
   holdfast bench --target http://10.0.0.1:8080,http://10.0.0.2:8080 --admin-addr http://10.0.0.1:8081 --rate 5000`,
 		Long: `Place orders, measure throughput and latency, and check every reply against the target
-and its storage. Without --target, the nodes run in this process on temporary files.
+and its storage. Without --target, the command starts 'holdfast serve' processes with default
+flags and an API key, on temporary files. The scenarios failover and queue, and --fsync-delay,
+run the nodes in this process instead.
 
 With --rate, orders arrive on a schedule and latency counts from the scheduled start (open loop).
 Otherwise each client waits for its reply before it orders again (closed loop), which measures peak
@@ -53,14 +58,15 @@ The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&b.Target, "target", b.Target,
-		"system to measure: in-process, http://A[,http://B...], redis://... or postgres://...")
+	f.StringVar(&b.Target, "target", "",
+		"system to measure: processes, in-process, http://A[,http://B...], redis://... or postgres://... (default: processes)")
+	f.StringVar(&b.Program, "program", "", programUsage)
 	f.StringVar(&b.AdminAddr, "admin-addr", "",
 		"admin listener of an http target (default: "+defaultAdminAddr+" for "+defaultAddr+")")
 	f.StringVar(&b.Scenario, "scenario", b.Scenario, "workload: "+strings.Join(bench.Scenarios, ", "))
-	f.StringVar(&b.Via, "via", "", "path of orders: http, or client for the Go client, which groups them (default: function call or http)")
-	f.IntVar(&b.Nodes, "nodes", b.Nodes, "number of in-process nodes: 1 or 3")
-	f.IntVar(&b.Shards, "shards", 0, "number of in-process shards (default: the same as serve)")
+	f.StringVar(&b.Via, "via", "", "path of orders: http, or client for the Go client, which groups them (default: http; in-process: function call)")
+	f.IntVar(&b.Nodes, "nodes", b.Nodes, "number of nodes to start: 1 to 7; in-process: 1 or 3")
+	f.IntVar(&b.Shards, "shards", 0, "number of shards of these nodes (default: the same as serve)")
 	f.Float64Var(&b.Rate, "rate", 0, "orders per second in an open loop; 0 selects a closed loop")
 	f.IntVar(&b.Clients, "clients", b.Clients, "number of clients in a closed loop")
 	f.IntVar(&b.MaxOutstanding, "max-outstanding", b.MaxOutstanding, "limit of calls in flight in an open loop")
@@ -72,7 +78,7 @@ The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 	f.Int64Var(&b.Units, "units", b.Units, "units on sale in the queue scenario")
 	f.Float64Var(&b.Skew, "skew", b.Skew, "popularity exponent of the zipf scenario; 0 is uniform")
 	f.Uint64Var(&b.Seed, "seed", b.Seed, "random seed for arrivals and orders")
-	f.StringVar(&b.Sink, "sink", b.Sink, "sink of the in-process nodes: sqlite, none, postgres://USER@HOST:PORT/DATABASE or mysql://...")
+	f.StringVar(&b.Sink, "sink", b.Sink, "sink of the started nodes: sqlite, none, postgres://USER@HOST:PORT/DATABASE or mysql://...")
 	f.BoolVar(&b.AdoptSink, "adopt-sink", false, "take over a database written by another cluster or an earlier run")
 	f.StringVar(&b.Storage, "storage", "", "sink of an http target to audit: a SQLite file, postgres://... or mysql://...")
 	f.DurationVar(&b.FsyncDelay, "fsync-delay", 0, "delay added to each log fsync of the in-process nodes")
@@ -90,14 +96,15 @@ The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 // Environment variables that do not apply to the target are ignored: other commands share them.
 func (a *app) prepareBench(b *benchOptions) (err error) {
 	given := func(flag string) bool { return a.settings[flag].Origin.Kind == config.Flag }
+	b.Target = cmp.Or(b.Target, b.DefaultTarget())
 	if b.AdminAddr == "" && isDefaultListener(b.Target) {
 		b.AdminAddr = defaultAdminAddr
 	} else if !strings.HasPrefix(b.Target, "http") && !given("admin-addr") {
 		b.AdminAddr = ""
 	}
 	for _, flag := range []string{"nodes", "shards", "sink", "adopt-sink", "dir"} {
-		if b.Target != bench.InProcess && given(flag) {
-			return usagef("--%s is for --target %s", flag, bench.InProcess)
+		if b.Target != bench.Processes && b.Target != bench.InProcess && given(flag) {
+			return usagef("--%s is for --target %s or %s", flag, bench.Processes, bench.InProcess)
 		}
 	}
 	if b.Scenario != "queue" && (given("buyers") || given("units")) {
@@ -221,21 +228,26 @@ func (l *thresholdList) String() string { return strings.Join(*l, ",") }
 func (*thresholdList) Type() string { return "limit" }
 
 func (a *app) benchCompareCommand() *cobra.Command {
-	cfg := bench.CompareConfig{Version: build().Version}
+	var cfg bench.CompareConfig
 	cmd := &cobra.Command{
 		Use: "compare", Short: "Compare Holdfast with Redis and PostgreSQL", Args: exactly(),
 		Example: `  holdfast bench compare
   holdfast bench compare --parts client,http --rounds 9 --duration 20s -o json > compare.json`,
 		Long: `Measure several systems in turn under the same closed-loop load, and print ratios.
 
-  client    single orders through the Go client, against Redis with two replicas
-  http      one order per HTTP request, against Redis with two replicas
-  batches   100 and 1,000 orders per request, against pipelined Redis with two replicas
-  one-node  one node with SQLite, against Redis without replicas
-  postgres  single orders, against PostgreSQL with a synchronous standby
+  http       one order per HTTP request, against Redis with two replicas
+  client     1,024 callers of the Go client, against the same Redis with grouping
+  batches    100 and 1,000 orders per request, against the same Redis, pipelined
+  carts      carts that are changed, paid or left to expire, against Redis with grouping
+  lifecycle  orders that are paid, returned or left to expire, against Redis with grouping
+  one-node   one node, against Redis without replicas
+  postgres   single orders, against PostgreSQL with a synchronous standby
+  others     further rivals without a goal, such as Redis without replicas
 
-The command starts temporary servers that sync before they reply, and skips servers that are not
-installed. Every run is audited. The exit code is 98 if any audit fails.`,
+Holdfast runs as separate processes with default flags and an API key. The output shows how long
+its database needed to catch up after each run. Redis is valkey-server or else redis-server, with
+WAITAOF if it has that command. Servers that are not installed are skipped. Every run is audited.
+The exit code is 98 if any audit fails.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return benchError(a.runComparison(cmd.Context(), cfg)) },
 	}
 	f := cmd.Flags()
@@ -244,7 +256,8 @@ installed. Every run is audited. The exit code is 98 if any audit fails.`,
 	f.DurationVar(&cfg.Duration, "duration", 5*time.Second, "measured time of each run")
 	f.DurationVar(&cfg.Warmup, "warmup", 2*time.Second, "time under load before each measurement")
 	f.Uint64Var(&cfg.Seed, "seed", 1, "random seed for orders")
-	f.StringVar(&cfg.Sink, "sink", "none", "sink of the three-node cluster: none, sqlite, postgres://... or mysql://...")
+	f.StringVar(&cfg.Sink, "sink", "sqlite", "sink of the three-node cluster: sqlite, none, postgres://... or mysql://...")
+	f.StringVar(&cfg.Program, "program", "", programUsage)
 	f.StringVar(&cfg.Dir, "dir", "", "directory for temporary files (default: the system's)")
 	f.StringVar(&cfg.Redis, "redis", "", "redis:// URL of a running server without replicas (default: start a server)")
 	f.StringVar(&cfg.Postgres, "postgres", "", "postgres:// URL of a running server without a standby (default: start a server)")

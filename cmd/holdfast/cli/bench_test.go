@@ -17,12 +17,14 @@ func TestBenchRejectsInvalidFlags(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "none")
 	for args, want := range map[string]string{
 		"--scenario hott":                          "--scenario must be one of hot, soldout, zipf, lifecycle, flash, failover, queue, carts, not \"hott\"",
-		"--target nowhere":                         "--target must be in-process, http://A[,http://B...], redis://... or postgres://..., not \"nowhere\"",
+		"--target nowhere":                         "--target must be processes, in-process, http://A[,http://B...], redis://... or postgres://..., not \"nowhere\"",
 		"--target http://10.0.0.1:8080":            "--admin-addr is missing",
 		"--rate -5":                                "--rate",
 		"--rate lots":                              `--rate: expected a number, got "lots"`,
 		"--storage orders.db":                      "--storage is for http targets",
-		"--nodes 2":                                "--nodes must be 1 or 3",
+		"--nodes 8":                                "--nodes must be between 1 and 7",
+		"--scenario queue --program holdfast":      "--program is for --target processes",
+		"--target in-process --nodes 2":            "--nodes must be 1 or 3",
 		"--batch 8193":                             "--batch must be between 1 and 8192",
 		"--batch 0":                                "--batch must be between 1 and 8192",
 		"--clients 0":                              "--clients must be at least 1",
@@ -36,7 +38,7 @@ func TestBenchRejectsInvalidFlags(t *testing.T) {
 		"--baseline " + none:                       "--baseline",
 		"--report " + none + "/page.html":          "--report",
 		"--report " + filepath.Dir(none):           "is a directory",
-		"--target http://127.0.0.1:8080 --nodes 1": "--nodes is for --target in-process",
+		"--target http://127.0.0.1:8080 --nodes 1": "--nodes is for --target processes or in-process",
 		"--target redis://localhost:1 --fsync-delay 1ms": "--fsync-delay is for --target in-process",
 		"--target http://127.0.0.1:8080 --ca " + none:    "--ca",
 		"--scenario failover --nodes 1":                  "needs --nodes 3",
@@ -137,7 +139,7 @@ func TestBenchMeasuresOneNode(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	page := filepath.Join(dir, "sale.html")
-	args := []string{"bench", "--nodes", "1", "--sink", "none", "--batch", "10", "--clients", "4", "--warmup", "0s", "--duration", "200ms", "--dir", dir}
+	args := []string{"bench", "--target", "in-process", "--nodes", "1", "--sink", "none", "--batch", "10", "--clients", "4", "--warmup", "0s", "--duration", "200ms", "--dir", dir}
 	code, out, errs := run(nil, append(args, "-o", "json", "--report", page, "--threshold", "accepted>0")...)
 	var r bench.Result
 	err := json.Unmarshal([]byte(out), &r)

@@ -1,0 +1,194 @@
+package target
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"holdfast/bench/load"
+	"holdfast/stock/sale"
+)
+
+//go:embed orders.lua
+var ordersScript string
+
+const (
+	sweepInterval = 50 * time.Millisecond
+	maxSweep      = 256 // holds that one call ends; other clients wait meanwhile
+)
+
+// RedisOrders is Redis with carts, payments, cancellations, returns and expiring holds. It is a
+// separate target, so that plain orders keep their shorter script. Each request is one call of
+// orders.lua, and a goroutine ends the holds that are due. Optional lines are not supported.
+//
+// The client adds up the units of pools and computes deadlines, which saves the server that work.
+// Create must therefore not run concurrently with other calls.
+type RedisOrders struct {
+	*Redis
+	specs map[string]sale.SKU
+	pools map[string]bool
+	stop  context.CancelFunc
+	swept chan error // the result of sweep
+}
+
+// OpenRedisOrders is like OpenRedis.
+func OpenRedisOrders(ctx context.Context, url string, opts Options) (*RedisOrders, error) {
+	r, err := openRedis(ctx, url, opts, ordersScript)
+	if err != nil {
+		return nil, err
+	}
+	t := &RedisOrders{Redis: r, specs: make(map[string]sale.SKU), pools: make(map[string]bool), swept: make(chan error, 1)}
+	ctx, t.stop = context.WithCancel(context.WithoutCancel(ctx))
+	go func() { t.swept <- t.sweep(ctx) }()
+	return t, nil
+}
+
+// sweep does not wait for the replicas, because no reply depends on an expiry alone.
+func (t *RedisOrders) sweep(ctx context.Context) error {
+	for load.Sleep(ctx, sweepInterval) {
+		for ended := int64(maxSweep); ended == maxSweep; {
+			cmd := t.step(ctx, "expire", time.Now().UnixMilli(), maxSweep)
+			if err := t.client.Process(ctx, cmd); err != nil && ctx.Err() == nil {
+				return fmt.Errorf("end the holds that are due: %w", err)
+			}
+			ended = cmd.Val()
+		}
+	}
+	return nil
+}
+
+// Close implements Target.
+func (t *RedisOrders) Close() error {
+	t.stop()
+	err := <-t.swept
+	return errors.Join(err, t.Redis.Close())
+}
+
+// Create implements Target.
+func (t *RedisOrders) Create(ctx context.Context, skus []sale.SKU) error {
+	for _, s := range skus {
+		t.specs[s.Name] = s
+		for _, pool := range s.Pools {
+			t.pools[pool] = true
+		}
+	}
+	return t.Redis.Create(ctx, skus)
+}
+
+// step returns the call of a function of orders.lua.
+func (t *RedisOrders) step(ctx context.Context, args ...any) *redis.IntCmd {
+	return redis.NewIntCmd(ctx, append([]any{"evalsha", t.scriptSHA, 0, t.prefix}, args...)...)
+}
+
+// units returns the quantity of each SKU and pool as a JSON object.
+func (t *RedisOrders) units(lines ...sale.Line) []byte {
+	units := make(map[string]int64)
+	for _, line := range lines {
+		units[line.SKU] += line.Qty
+		for _, pool := range t.specs[line.SKU].Pools {
+			units[pool] += line.Qty
+		}
+	}
+	text, _ := json.Marshal(units) // cannot fail for this type
+	return text
+}
+
+func (t *RedisOrders) placement(ctx context.Context, o sale.Order, lines ...sale.Line) *redis.IntCmd {
+	var deadline int64
+	if ttl := t.specs[o.SKU].HoldTTL; ttl > 0 {
+		deadline = time.Now().Add(ttl).UnixMilli()
+	}
+	return t.step(ctx, "place", o.SKU, o.Key, o.User, t.units(lines...), deadline)
+}
+
+// request sends one command about the order with the given ID.
+func (t *RedisOrders) request(ctx context.Context, id string, cmd *redis.IntCmd) sale.Reply {
+	replicated := t.run(ctx, cmd)
+	return redisReply(cmd, id, replicated)
+}
+
+// Place implements Target.
+func (t *RedisOrders) Place(ctx context.Context, orders []sale.Order, replies []sale.Reply) {
+	t.placeWith(ctx, orders, replies, func(o *sale.Order) *redis.IntCmd {
+		return t.placement(ctx, *o, sale.Line{SKU: o.SKU, Qty: o.Qty})
+	})
+}
+
+// Update pays, cancels or returns an order.
+func (t *RedisOrders) Update(ctx context.Context, u sale.Update) sale.Reply {
+	switch sku := u.Order.SKU; u.Step {
+	case sale.Pay:
+		return t.request(ctx, u.ID, t.step(ctx, "pay", sku, u.ID, u.Revision, u.Payment))
+	case sale.Cancel:
+		return t.request(ctx, u.ID, t.step(ctx, "release", sku, u.ID, "held", "cancelled"))
+	default:
+		return t.request(ctx, u.ID, t.step(ctx, "release", sku, u.ID, "confirmed", "returned"))
+	}
+}
+
+// Carts returns the target's interface for carts.
+func (t *RedisOrders) Carts() Carts { return redisCarts{t} }
+
+// redisCarts accepts all lines of a request or none, so a reply's lines are the requested ones.
+type redisCarts struct{ *RedisOrders }
+
+// Place implements Carts.
+func (c redisCarts) Place(ctx context.Context, cart sale.Cart) (sale.Reply, []sale.Line) {
+	return c.request(ctx, cart.Key, c.placement(ctx, cart.Order(), cart.Lines...)), cart.Lines
+}
+
+// Change implements Carts.
+func (c redisCarts) Change(ctx context.Context, change sale.Change) (sale.Reply, []sale.Line) {
+	cmd := c.step(ctx, "change", change.Order.SKU, change.ID, change.Revision, c.units(change.Lines...))
+	return c.request(ctx, change.ID, cmd), change.Lines
+}
+
+// Resolve implements Target.
+func (t *RedisOrders) Resolve(ctx context.Context, o sale.Order) (sale.Reply, error) {
+	cmd := t.step(ctx, "resolve", o.SKU, o.Key, o.User)
+	err := t.client.Process(ctx, cmd)
+	if cmd.Val() > 0 {
+		return sale.Reply{Status: sale.Accepted, ID: o.Key}, err
+	}
+	return fenced, err
+}
+
+// Sources implements Target.
+func (t *RedisOrders) Sources(ctx context.Context, skus []string) []sale.Source {
+	return []sale.Source{{Name: "redis", Payments: true, Orders: func(visit func(sale.Record)) error {
+		return t.scanOrders(ctx, skus, func(_, key, text string) error { return t.visitRows(key, text, visit) })
+	}}}
+}
+
+// visitRows presents a stored order as the audit expects it: with one row for each SKU and pool.
+func (t *RedisOrders) visitRows(key, text string, visit func(sale.Record)) error {
+	var o struct {
+		State, User, Payment string
+		Units                map[string]int64
+		Revision             int64
+	}
+	if err := json.Unmarshal([]byte(text), &o); err != nil {
+		return err
+	}
+	first := true
+	for sku, qty := range o.Units {
+		r := sale.Record{ID: key, Key: key, SKU: sku, User: o.User, Qty: qty, State: o.State, Payment: o.Payment}
+		if len(o.Units) > 1 || o.Revision > 1 {
+			r.Cart, r.Rows, r.Pool, r.Revision = key, len(o.Units), t.pools[sku], o.Revision
+		}
+		if o.State == "returned" {
+			r.Returned = qty
+		}
+		if !first {
+			r.ID += "/" + sku
+		}
+		first = false
+		visit(r)
+	}
+	return nil
+}
