@@ -37,6 +37,9 @@ func (s *sink) take(t testing.TB, r *Replica, limit int) bool {
 		t.Fatalf("UpTo went back from %d to %d", s.cursor, c.UpTo)
 	}
 	for _, o := range c.Orders {
+		if o.Version > c.UpTo {
+			t.Fatalf("order %v of index %d is returned up to %d, and would be written twice", o.ID, o.Version, c.UpTo)
+		}
 		if o.Version > s.orders[o.ID].Version {
 			s.orders[o.ID] = o
 		}

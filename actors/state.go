@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -157,6 +158,8 @@ func (r *Replica) Changes(ctx context.Context, since uint64, limit int) (stock.C
 	if err != nil {
 		return stock.Changes{}, err
 	}
+	// An actor with fewer changes has read further, and will return these orders again.
+	all.Orders = slices.DeleteFunc(all.Orders, func(o stock.Order) bool { return o.Version > all.UpTo })
 	return all, nil
 }
 

@@ -2,6 +2,7 @@ package stock
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sort"
 )
@@ -65,7 +66,9 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 	out := Changes{UpTo: max(s.Applied, s.Since)}
 	touched := make(map[uint32]*Ledger)
 	last := uint64(0)
-	for i := j.changes.search(func(n changeRef) bool { return n.index > s.Since }); i < j.changes.n; i++ {
+	first := j.changes.search(func(n changeRef) bool { return n.index > s.Since })
+	out.Orders = slices.Grow(out.Orders, j.expectedRows(first, s.Limit))
+	for i := first; i < j.changes.n; i++ {
 		n := j.changes.at(i)
 		if len(out.Orders)+len(out.Refunds)+len(touched) >= s.Limit && n.index != last {
 			out.UpTo = n.index - 1
@@ -79,7 +82,8 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 		touched[n.number] = l
 		// A row that changed again has a later entry.
 		if r := l.find(uint64(n.counter)); r.state != 0 && r.version == n.index {
-			out.Orders = append(out.Orders, *l.view(uint64(n.counter), &r))
+			out.Orders = append(out.Orders, Order{})
+			l.viewInto(&out.Orders[len(out.Orders)-1], uint64(n.counter), &r)
 		}
 		for _, at := range l.refundsOf[uint64(n.counter)] {
 			if f := l.refunds.at(at); f.version == n.index {
@@ -88,13 +92,27 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 		}
 	}
 	out.SKUs = slices.Grow(out.SKUs, len(touched))
-	for _, l := range touched {
-		if !l.hasSuccessor() {
+	for _, number := range slices.Sorted(maps.Keys(touched)) {
+		if l := touched[number]; !l.hasSuccessor() {
 			out.SKUs = append(out.SKUs, *l.View())
 		}
 	}
-	slices.SortFunc(out.SKUs, func(a, b SKU) int { return cmp.Compare(a.Number, b.Number) })
 	return out
+}
+
+// expectedRows estimates the orders that Changes finds from the entry at a position on, so that
+// their array need not grow. Like Changes, it passes the limit to complete a log entry.
+func (j *Journal) expectedRows(from, limit int) (rows int) {
+	last := uint64(0)
+	for i := from; i < j.changes.n; i++ {
+		n := j.changes.at(i)
+		if rows >= limit && n.index != last {
+			break
+		}
+		last = n.index
+		rows++
+	}
+	return rows
 }
 
 // trim drops only durable entries, because a failed flush requests the others again.

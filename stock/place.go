@@ -328,7 +328,8 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	if l.journal.noReply {
 		return Outcome{Code: OK}
 	}
-	o := l.baseView(counter, &r)
+	o := l.newOrder()
+	l.baseView(o, counter, &r)
 	c.copyTo(o)
 	return Outcome{Code: OK, Order: o}
 }

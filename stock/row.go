@@ -160,7 +160,14 @@ func (r *row) hash(counter uint64) uint64 {
 
 // view returns the current state of the order.
 func (l *Ledger) view(counter uint64, r *row) *Order {
-	o := l.viewWithTexts(counter, r)
+	o := l.newOrder()
+	l.viewInto(o, counter, r)
+	return o
+}
+
+// viewInto is view for a caller that has the memory.
+func (l *Ledger) viewInto(o *Order, counter uint64, r *row) {
+	l.viewWithTexts(o, counter, r)
 	if len(r.cart) > 0 {
 		k := r.loadCart()
 		o.Cart = &Cart{k.Link, k.Contents}
@@ -176,12 +183,12 @@ func (l *Ledger) view(counter uint64, r *row) *Order {
 	case StateReturned:
 		o.ReturnedAt = r.ended
 	}
-	return o
 }
 
 // viewAsPlaced returns the order as the original reply showed it.
 func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
-	o := l.viewWithTexts(counter, r)
+	o := l.newOrder()
+	l.viewWithTexts(o, counter, r)
 	o.Qty, o.ExpiresAt = r.asPlaced()
 	if len(r.cart) > 0 {
 		o.Cart = r.loadCart().asPlaced(l.address())
@@ -189,15 +196,14 @@ func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
 	return o
 }
 
-func (l *Ledger) viewWithTexts(counter uint64, r *row) *Order {
-	o := l.baseView(counter, r)
+func (l *Ledger) viewWithTexts(o *Order, counter uint64, r *row) {
+	l.baseView(o, counter, r)
 	user := l.users.name(uint64(r.user))
 	var texts strings.Builder // one allocation for all of them
 	texts.Grow(len(user) + len(r.key) + len(r.clientRef))
 	o.User = copyText(&texts, user)
 	o.Key = copyText(&texts, r.key)
 	o.ClientRef = copyText(&texts, r.clientRef)
-	return o
 }
 
 // copyText appends text to b and returns the copy.
@@ -209,8 +215,7 @@ func copyText(b *strings.Builder, text []byte) string {
 
 // baseView is viewAsPlaced for a new order, without its texts. The first reply takes these from the
 // command, which saves an allocation.
-func (l *Ledger) baseView(counter uint64, r *row) *Order {
-	o := l.newOrder()
+func (l *Ledger) baseView(o *Order, counter uint64, r *row) {
 	*o = Order{
 		ID:  l.idOf(counter, r),
 		SKU: l.spec.SKU, Caller: l.callers[r.caller], Qty: r.qty, State: l.initialState(), Mode: l.spec.Mode,
@@ -219,7 +224,6 @@ func (l *Ledger) baseView(counter uint64, r *row) *Order {
 	if o.State == StateConfirmed {
 		o.ConfirmedAt = r.created
 	}
-	return o
 }
 
 func (l *Ledger) idOf(counter uint64, r *row) OrderID {

@@ -70,7 +70,7 @@ func checkSchema(version int) error {
 // row holds one value per column: a string, an int64 or nil.
 type row []any
 
-// orderRow returns an order's values. It overwrites r, which is nil or the row of another order.
+// orderRow returns an order's values. It overwrites r, which is nil or an earlier row.
 // The version uses the cluster's epoch even for an older order, because a restored cluster reuses
 // log indexes.
 func orderRow(r row, epoch uint16, o *stock.Order) row {
@@ -114,10 +114,10 @@ func (r row) time(t stock.Time) row {
 	return r.integer(int64(t))
 }
 
-// refundRow appends a refund's values to r.
+// refundRow returns a refund's values. It overwrites r, like orderRow.
 func refundRow(r row, epoch uint16, f *stock.Refund) row {
-	return append(r, f.Order.String(), f.PaymentID, f.Owner, f.Reason.String(), int64(f.DueAt), nullTime(f.RefundedAt),
-		int64(versionOf(epoch, f.Version)))
+	return r[:0].text(f.Order.String()).text(f.PaymentID).text(f.Owner).text(f.Reason.String()).
+		integer(int64(f.DueAt)).time(f.RefundedAt).integer(int64(versionOf(epoch, f.Version)))
 }
 
 func nullTime(t stock.Time) any {
@@ -202,24 +202,6 @@ func versionOf(epoch uint16, index uint64) version {
 
 func (v version) epoch() uint16 { return uint16(v >> indexBits) }
 func (v version) index() uint64 { return uint64(v) & maxIndex }
-
-// keyOrder returns the positions of the orders, sorted by partition and SKU. So a database visits
-// each page of its index on id once. The orders of one SKU stay in the order of the log, in which
-// their counters were issued.
-func keyOrder(orders []stock.Order) []uint64 {
-	const positionBits, skuBits = 32, 22 // SKUs whose numbers differ only in higher bits interleave
-	keys := make([]uint64, len(orders))
-	for i := range orders {
-		id := orders[i].ID
-		sku := uint64(id.Partition)<<skuBits | uint64(id.SKU)%(1<<skuBits)
-		keys[i] = sku<<positionBits | uint64(i)
-	}
-	slices.Sort(keys)
-	for i := range keys {
-		keys[i] %= 1 << positionBits
-	}
-	return keys
-}
 
 // idRange is the range (from, to) of order ids. Neither bound is an id.
 type idRange struct{ from, to string }

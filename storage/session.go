@@ -325,7 +325,7 @@ func (s *sqlSession) writeRows(ctx context.Context, b *Batch) error {
 	if err := errors.Join(s.sink.hook(stepOrders, s), b.checkLeader()); err != nil {
 		return err
 	}
-	skus := newestByName(b.SKUs)
+	skus := sortedByName(b.SKUs)
 	sku := func(i int) ([]any, error) { return skuRow(buf, s.cfg.Epoch, skus[i]), nil }
 	if err := s.db.upsert(ctx, skuTable, len(skus), sku); err != nil {
 		return fmt.Errorf("skus: %w", err)

@@ -49,6 +49,7 @@ type shardFlusher struct {
 	retryPause  time.Duration
 	idlePause   time.Duration
 	backlog     backlog
+	collector   collector
 	measuredAt  time.Time
 
 	mu     sync.Mutex
@@ -161,40 +162,6 @@ func (f *shardFlusher) standBy(ctx context.Context) (err error) {
 		f.firstContact <- err
 	}
 	return err
-}
-
-// chunkRows bounds one read from the source, which cannot serve orders meanwhile. Reading a whole
-// batch at once would delay orders by several milliseconds.
-const chunkRows = 256
-
-// read collects one batch. A row that changes between two chunks appears twice.
-func (f *shardFlusher) read(ctx context.Context) (stock.Changes, error) {
-	all := stock.Changes{UpTo: f.index}
-	limit := min(chunkRows, f.cfg.batchRows)
-	if f.sink == (discardSink{}) {
-		limit = 0
-	}
-	for {
-		chunk, err := f.Source.Changes(ctx, all.UpTo, limit)
-		if err != nil {
-			return all, err
-		}
-		if chunk.UpTo < all.UpTo {
-			return all, fmt.Errorf("the source is at index %d, behind %d", chunk.UpTo, all.UpTo)
-		}
-		last := chunk.UpTo == all.UpTo || 2*chunk.Rows() < chunkRows
-		if len(all.Orders) == 0 {
-			all.Orders = chunk.Orders // avoids a copy: most batches have one chunk
-		} else {
-			all.Orders = append(all.Orders, chunk.Orders...)
-		}
-		all.SKUs, all.UpTo = append(all.SKUs, chunk.SKUs...), chunk.UpTo
-		all.Refunds = append(all.Refunds, chunk.Refunds...)
-		all.Erasures = append(all.Erasures, chunk.Erasures...)
-		if last || all.Rows() >= f.cfg.batchRows {
-			return all, nil
-		}
-	}
 }
 
 func (f *shardFlusher) write(ctx context.Context, term uint64, changes stock.Changes) error {

@@ -74,7 +74,8 @@ type Sink interface {
 // the stored cursor shows whether a failed commit took effect.
 type Session interface {
 	// Write stores the rows and the cursor atomically and durably. It returns ErrStaleTerm if a
-	// later term wrote the cursor, and ErrCursorMoved if the cursor is not at b.Since.
+	// later term wrote the cursor, and ErrCursorMoved if the cursor is not at b.Since. It must not
+	// retain the slices of b.
 	Write(ctx context.Context, b Batch) error
 	// Check detects a deleted or replaced database while the shard is idle.
 	Check(ctx context.Context) error

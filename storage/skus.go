@@ -2,13 +2,7 @@
 
 package storage
 
-import (
-	"maps"
-	"slices"
-	"strings"
-
-	"holdfast/stock"
-)
+import "holdfast/stock"
 
 var skuTable = &table{"skus", skuColumns()}
 
@@ -30,29 +24,18 @@ func skuColumns() []column {
 		column{"created_at", nullInteger}, column{"deleted_at", nullInteger}, column{"version", integer})
 }
 
-// newestByName returns the highest version of each SKU, sorted by name. A batch has a SKU once for
-// every chunk with one of its orders.
-func newestByName(skus []stock.SKU) []*stock.SKU {
-	newest := make(map[string]*stock.SKU)
-	for i := range skus {
-		if kept := newest[skus[i].SKU]; kept == nil || kept.Version < skus[i].Version {
-			newest[skus[i].SKU] = &skus[i]
-		}
-	}
-	return slices.SortedFunc(maps.Values(newest), func(a, b *stock.SKU) int { return strings.Compare(a.SKU, b.SKU) })
-}
-
-// skuRow appends a SKU's values to r.
+// skuRow returns a SKU's values. It overwrites r, like orderRow.
 func skuRow(r row, epoch uint16, sku *stock.SKU) row {
-	r = append(r, sku.SKU, sku.Stock, sku.Available, sku.Held, sku.Sold, sku.SoldTotal, sku.Shortfall)
+	r = r[:0].text(sku.SKU).integer(sku.Stock).integer(sku.Available).integer(sku.Held).integer(sku.Sold).
+		integer(sku.SoldTotal).integer(sku.Shortfall)
 	for _, s := range stock.SKUSettings() {
 		if s.Column {
 			value, _ := settingValue(s, &sku.Spec)
 			r = append(r, value)
 		}
 	}
-	return append(r, boolToInt(sku.Frozen || sku.Broken),
-		nullTime(sku.CreatedAt), nullTime(sku.DeletedAt), int64(versionOf(epoch, sku.Version)))
+	return r.integer(boolToInt(sku.Frozen || sku.Broken)).time(sku.CreatedAt).time(sku.DeletedAt).
+		integer(int64(versionOf(epoch, sku.Version)))
 }
 
 // settingValue returns the value of a setting in a row, and the kind of its column.
