@@ -28,10 +28,7 @@ func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Plac
 	k := c.public.call("POST", "/v1/orders", nil).withKey(key)
 	k.sku, k.priority = o.Coordinator(), o.Priority
 	k.refusing = o.Lines == nil && c.routes.isRefusing(o.SKU)
-	err = c.execute(ctx, k, func(ctx context.Context) (err error) {
-		p, err = c.placeOnce(ctx, k, o)
-		return err
-	})
+	err = c.execute(ctx, k, func(ctx context.Context) error { return c.placeOnce(ctx, k, &o, &p) })
 	if o.Lines == nil {
 		c.routes.noteResult(o.SKU, p.Replayed, err)
 	}

@@ -113,6 +113,7 @@ func New(cfg Config) (*Client, error) {
 			TLSClientConfig:        &tls.Config{RootCAs: cfg.RootCAs, MinVersion: tls.VersionTLS12},
 			MaxResponseHeaderBytes: 64 << 10,
 			DisableCompression:     true,
+			WriteBufferSize:        32 << 10, // a full group needs one write
 		}
 		noRedirects := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 		c.http = &http.Client{Transport: c.transport, CheckRedirect: noRedirects}
@@ -164,9 +165,10 @@ type call struct {
 	inDoubt  bool // an earlier attempt may have been executed
 
 	// Of the latest attempt:
-	node   *node // replaces a public endpoint
-	sent   time.Time
-	header http.Header // of the response
+	node           *node // replaces a public endpoint
+	sent, deadline time.Time
+	header         http.Header   // of the response
+	buffer         *bytes.Buffer // if set, it is reused for the body of the response
 }
 
 func (e endpoint) call(method, path string, body any) *call {
@@ -196,12 +198,12 @@ func (c *Client) fetch(ctx context.Context, k *call) (body []byte, err error) {
 	return body, err
 }
 
-// execute calls attempt with a deadline, and repeats it if c retries.
+// execute sets k.deadline and calls attempt, repeatedly if c retries. It derives no context,
+// because that would be the largest cost of a grouped order.
 func (c *Client) execute(ctx context.Context, k *call, attempt func(context.Context) error) error {
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.timeout)
-		defer cancel()
+	k.deadline, _ = ctx.Deadline()
+	if k.deadline.IsZero() {
+		k.deadline = time.Now().Add(c.timeout)
 	}
 	k.inDoubt = k.inDoubt || c.inDoubt
 	if c.retry != nil {
@@ -219,7 +221,7 @@ func (c *Client) exchange(ctx context.Context, k *call) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return readAndClose(resp)
+	return readAndClose(resp, k.buffer)
 }
 
 // send returns a 2xx response, whose body the caller must close, or an error.
@@ -314,9 +316,13 @@ func checkUTF8(body any) error {
 	return nil
 }
 
-func readAndClose(resp *http.Response) ([]byte, error) {
+// readAndClose reads the response into body, or into a new buffer if body is nil.
+func readAndClose(resp *http.Response, body *bytes.Buffer) ([]byte, error) {
 	defer resp.Body.Close()
-	var body bytes.Buffer
+	if body == nil {
+		body = new(bytes.Buffer)
+	}
+	body.Reset()
 	body.Grow(int(min(max(resp.ContentLength, 0), 1<<20)) + bytes.MinRead)
 	if _, err := body.ReadFrom(io.LimitReader(resp.Body, maxResponseBytes)); err != nil {
 		return nil, &NoResponseError{Sent: true, Err: fmt.Errorf("read response: %w", err)}
@@ -360,26 +366,36 @@ func (c *Client) AsRetry() *Client {
 // attemptUntilKnown retries k. Once an attempt may have been executed, only a response that took
 // the idempotency key into account resolves the doubt.
 func (c *Client) attemptUntilKnown(ctx context.Context, k *call, attempt func(context.Context) error) error {
-	for {
-		attemptCtx, cancel := context.WithTimeout(ctx, c.retry.AttemptTimeout)
+	for end := k.deadline; ; {
+		k.deadline = time.Now().Add(c.retry.AttemptTimeout)
+		if end.Before(k.deadline) {
+			k.deadline = end
+		}
 		k.attempts++
-		err := attempt(attemptCtx)
-		cancel()
+		err := attempt(ctx)
 		if err == nil || isBusinessRefusal(err) {
 			return err
 		}
 		k.inDoubt = k.inDoubt || IsUnknown(err)
-		if isTransient(err) && k.attempts != c.retry.Attempts {
-			select {
-			case <-time.After(c.retry.pause(k.attempts, err)):
-				continue
-			case <-ctx.Done():
-			}
+		if isTransient(err) && k.attempts != c.retry.Attempts && sleep(ctx, c.retry.pause(k.attempts, err), end) {
+			continue
 		}
 		if k.inDoubt && !IsUnknown(err) {
 			err = &NoResponseError{Sent: true, Err: err}
 		}
 		return err
+	}
+}
+
+// sleep waits for d. It returns false as soon as ctx ends or the deadline passes.
+func sleep(ctx context.Context, d time.Duration, deadline time.Time) bool {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 )
 
@@ -78,9 +77,10 @@ func scanResults(body []byte, n int) (results []BatchResult, ok bool) {
 
 // orderScanner reads the result of a newly placed or replayed order.
 type orderScanner struct {
-	rest   string
+	rest   []byte
 	failed bool
-	// The orders of a batch mostly share their times, so each is parsed only when it changes.
+	// The orders of a batch mostly share these values, so each is converted only when it changes.
+	sku, state, mode string
 	expires, created cachedTime
 }
 
@@ -90,16 +90,30 @@ type cachedTime struct {
 }
 
 func (s *orderScanner) skip(prefix string) (found bool) {
-	s.rest, found = strings.CutPrefix(s.rest, prefix)
+	found = len(s.rest) >= len(prefix) && string(s.rest[:len(prefix)]) == prefix
+	if found {
+		s.rest = s.rest[len(prefix):]
+	}
 	return found
 }
 
-// text reads prefix and then a string up to its closing quote.
-func (s *orderScanner) text(prefix string) string {
+// quoted reads prefix and then a string up to its closing quote.
+func (s *orderScanner) quoted(prefix string) []byte {
 	found := s.skip(prefix)
-	text, rest, closed := strings.Cut(s.rest, `"`)
-	s.rest, s.failed = rest, s.failed || !found || !closed
+	end := bytes.IndexByte(s.rest, '"')
+	text := s.rest[:max(end, 0)]
+	s.rest, s.failed = s.rest[end+1:], s.failed || !found || end < 0
 	return text
+}
+
+func (s *orderScanner) text(prefix string) string { return string(s.quoted(prefix)) }
+
+// repeated is like text, but allocates only if the string differs from the previous one.
+func (s *orderScanner) repeated(prefix string, previous *string) string {
+	if text := s.quoted(prefix); string(text) != *previous {
+		*previous = string(text)
+	}
+	return *previous
 }
 
 func (s *orderScanner) number(prefix string) int64 {
@@ -107,19 +121,19 @@ func (s *orderScanner) number(prefix string) int64 {
 	for digits < len(s.rest) && s.rest[digits]-'0' <= 9 {
 		digits++
 	}
-	n, err := strconv.ParseInt(s.rest[:digits], 10, 64)
+	n, err := strconv.ParseInt(string(s.rest[:digits]), 10, 64)
 	s.rest, s.failed = s.rest[digits:], s.failed || !found || err != nil
 	return n
 }
 
 func (s *orderScanner) time(prefix string, cache *cachedTime) time.Time {
-	if text := s.text(prefix); text != cache.text || text == "" {
+	if text := s.quoted(prefix); string(text) != cache.text || len(text) == 0 {
 		var t time.Time
-		if t.UnmarshalText([]byte(text)) != nil {
+		if t.UnmarshalText(text) != nil {
 			s.failed = true
 			return t
 		}
-		*cache = cachedTime{text, t}
+		*cache = cachedTime{string(text), t}
 	}
 	return cache.time
 }

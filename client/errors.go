@@ -222,7 +222,7 @@ func isTransient(err error) bool {
 // readProblem converts an error response. A response without a problem code may come from a proxy,
 // so the outcome is unknown.
 func readProblem(resp *http.Response) error {
-	body, err := readAndClose(resp)
+	body, err := readAndClose(resp, nil)
 	if err != nil {
 		return err
 	}

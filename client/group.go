@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -32,6 +33,10 @@ var errSendAlone = errors.New("client: group rejected")
 type grouper struct {
 	mu    sync.Mutex // guards lanes, their contents and group.callers
 	lanes map[laneKey]*lane
+
+	// Each garbage collection scans the stacks of all callers, so a large crowd makes garbage
+	// expensive.
+	orders, buffers sync.Pool // of *pendingOrder and *groupBuffers
 }
 
 // laneKey is a shard, or a partition whose shard is still unknown.
@@ -48,74 +53,126 @@ type lane struct {
 	waiting []*pendingOrder
 }
 
-// pendingOrder is one caller's order. The sender writes placed and err, and then closes done.
+// pendingOrder is one caller's order. The sender writes result or err, sends true to answered, and
+// then no longer touches the order. Only an order that was answered in time is reused.
 type pendingOrder struct {
 	item     BatchItem
 	deadline time.Time
 	group    *group // nil until the order is sent
 	left     bool   // the caller has stopped waiting
 
-	done   chan struct{}
-	placed Placed
-	err    error
+	answered chan bool   // has room for the sender's value and the timer's
+	timer    *time.Timer // sends false at the deadline; nil until it is first needed
+
+	result    *BatchResult // of an accepted order
+	requestID string
+	err       error
+}
+
+// groupBuffers is the memory that sendGroup reuses.
+type groupBuffers struct {
+	items    []BatchItem
+	response bytes.Buffer
 }
 
 // group is the orders of one batch request.
 type group struct {
-	orders   []*pendingOrder
-	callers  int       // that still wait
-	earliest time.Time // deadline
-	ctx      context.Context
-	cancel   context.CancelFunc
+	orders           []*pendingOrder
+	callers          int       // that still wait
+	earliest, latest time.Time // deadlines
+	ctx              context.Context
+	cancel           context.CancelFunc
 }
 
-// placeOnce makes one attempt to place the order of k.
-func (c *Client) placeOnce(ctx context.Context, k *call, o NewOrder) (Placed, error) {
+// placeOnce makes one attempt to place the order of k, and sets p if it succeeds. Copies of o and p
+// would enlarge the stack of every waiting caller, which is no longer cached when the caller wakes.
+func (c *Client) placeOnce(ctx context.Context, k *call, o *NewOrder, p *Placed) error {
 	if !o.validUTF8() {
-		return Placed{}, &NoResponseError{Err: ErrNotUTF8, permanent: true}
+		return &NoResponseError{Err: ErrNotUTF8, permanent: true}
 	}
-	if c.grouper == nil || k.inDoubt || k.priority || !fitsGroup(k.key, &o) || ctx.Err() != nil {
-		return c.placeAlone(ctx, k, o)
+	if c.grouper == nil || k.inDoubt || k.priority || !fitsGroup(k.key, o) || ctx.Err() != nil {
+		return c.placeAlone(ctx, k, o, p)
 	}
 	key := laneKey{shard: c.routes.shard(o.SKU), refusing: k.refusing}
 	if key.shard == 0 {
 		key.partition = PartitionOf(o.SKU)
 	}
-	order := &pendingOrder{item: BatchItem{Key: k.key, NewOrder: o}, done: make(chan struct{})}
-	order.deadline, _ = ctx.Deadline()
+	order, _ := c.grouper.orders.Get().(*pendingOrder)
+	if order == nil {
+		order = &pendingOrder{answered: make(chan bool, 2)}
+	}
+	order.item.Key, order.item.NewOrder, order.deadline = k.key, *o, k.deadline
 	if l := c.join(key, order); l != nil {
+		c.grouper.recycle(order)
 		defer func() {
 			if !c.grouper.closeIfEmpty(l) {
 				go c.drain(l)
 			}
 		}()
-		return c.placeAlone(ctx, k, o)
+		return c.placeAlone(ctx, k, o, p)
 	}
-	select {
-	case <-order.done:
-	case <-ctx.Done():
-		return Placed{}, &NoResponseError{Sent: c.grouper.leave(order), Err: ctx.Err()}
+	reusable, err := order.wait(ctx)
+	if err != nil {
+		return &NoResponseError{Sent: c.grouper.leave(order), Err: err}
+	}
+	if reusable {
+		defer c.grouper.recycle(order)
 	}
 	// Nodes divert only single orders.
 	if order.err == errSendAlone || c.overflow != nil && isRateLimit(order.err) {
-		return c.placeAlone(ctx, k, o)
+		return c.placeAlone(ctx, k, o, p)
 	}
-	return order.placed, order.err
+	if r := order.result; r != nil {
+		p.Order = *r.Order
+		p.Replayed, p.CurrentState, p.RequestID = r.Replayed, r.CurrentState, order.requestID
+	}
+	return order.err
 }
 
-func (c *Client) placeAlone(ctx context.Context, k *call, o NewOrder) (p Placed, err error) {
-	k.body = o
+// wait returns an error if ctx ends or the deadline passes before the order is answered. The order
+// is not reusable if its timer has fired, because the next caller would receive that value.
+func (o *pendingOrder) wait(ctx context.Context) (reusable bool, err error) {
+	deadline, _ := ctx.Deadline()
+	timed := !deadline.Equal(o.deadline)
+	if timed && o.timer == nil {
+		answered := o.answered
+		o.timer = time.AfterFunc(time.Until(o.deadline), func() { answered <- false })
+	} else if timed {
+		o.timer.Reset(time.Until(o.deadline))
+	}
+	select {
+	case answered := <-o.answered:
+		if !answered {
+			err = context.DeadlineExceeded
+		}
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	return !timed || o.timer.Stop(), err
+}
+
+func (g *grouper) recycle(o *pendingOrder) {
+	*o = pendingOrder{answered: o.answered, timer: o.timer}
+	g.orders.Put(o)
+}
+
+func (c *Client) placeAlone(ctx context.Context, k *call, o *NewOrder, p *Placed) error {
+	k.body = *o
 	if o.Lines != nil {
-		k.body = cartBody{o, o.SKU}
+		k.body = cartBody{*o, o.SKU}
 	}
 	body, err := c.attempt(ctx, k)
 	if err != nil {
-		return p, err
+		return err
 	}
+	var order Order
+	if err := decode(body, &order); err != nil {
+		return err
+	}
+	p.Order = order
 	p.Replayed, p.RequestID = k.header.Get("Idempotent-Replayed") == "true", k.header.Get("X-Request-Id")
-	err = decode(body, &p.Order)
 	p.CurrentState = cmp.Or(k.header.Get("Holdfast-Order-State"), p.State)
-	return p, err
+	return nil
 }
 
 // join adds an order to its lane. If no request is in flight, it returns a new, empty lane
@@ -193,8 +250,8 @@ func (l *lane) take(now time.Time) (groups []*group) {
 			return groups // The remaining callers have left or are about to time out.
 		}
 		cutoff := now.Add(min(latest.Sub(now), maxServerTimeout) * 3 / 4)
-		g := &group{earliest: latest, orders: make([]*pendingOrder, 0, len(rest))}
-		g.ctx, g.cancel = context.WithDeadline(context.Background(), latest)
+		g := &group{earliest: latest, latest: latest, orders: make([]*pendingOrder, 0, len(rest))}
+		g.ctx, g.cancel = context.WithCancel(context.Background())
 		later := rest[:0]
 		for _, o := range rest {
 			if o.left || o.deadline.Before(cutoff) {
@@ -227,12 +284,17 @@ func (c *Client) sendGroups(groups []*group) {
 
 func (c *Client) sendGroup(g *group) {
 	defer g.cancel()
-	items := make([]BatchItem, len(g.orders))
-	for i, o := range g.orders {
-		items[i] = o.item
+	b, _ := c.grouper.buffers.Get().(*groupBuffers)
+	if b == nil {
+		b = new(groupBuffers)
 	}
-	k := c.batchCall(items)
-	k.serverDeadline = g.earliest
+	defer c.grouper.buffers.Put(b)
+	b.items = b.items[:0]
+	for _, o := range g.orders {
+		b.items = append(b.items, o.item)
+	}
+	k := c.batchCall(b.items)
+	k.serverDeadline, k.deadline, k.buffer = g.earliest, g.latest, &b.response
 	body, err := c.attempt(g.ctx, k)
 	var results []BatchResult
 	if err == nil {
@@ -254,10 +316,9 @@ func (c *Client) sendGroup(g *group) {
 		case results[i].Problem != nil:
 			o.err = withRetryAfter(results[i].Problem)
 		default:
-			r := &results[i]
-			o.placed = Placed{Order: *r.Order, Replayed: r.Replayed, CurrentState: r.CurrentState, RequestID: id}
+			o.result, o.requestID = &results[i], id
 		}
-		close(o.done)
+		o.answered <- true
 	}
 }
 

@@ -218,6 +218,41 @@ func TestCallerThatGivesUpDoesNotAffectItsGroup(t *testing.T) {
 	})
 }
 
+// Without a deadline in its context, a grouped order gets the client's timeout. Orders are reused,
+// so neither a result nor a timeout may reach a later caller.
+func TestGroupedOrderTimesOutByItself(t *testing.T) {
+	const timeout = 400 * time.Millisecond
+	onWire(t, Config{Timeout: timeout}, func(w *wire) {
+		w.orderWithin(time.Minute, "first")
+		r := w.next("first")
+		for lap := range 20 {
+			key := fmt.Sprint("k", lap)
+			answered := w.order(key)
+			r.accept()
+			r = w.next("[" + key + "]")
+			w.orderWithin(time.Minute, "patient")
+			r.accept()
+			if got := <-answered; got.ID != key || got.err != nil {
+				w.Fatalf("%s got %+v", key, got)
+			}
+			r = w.next("[patient]")
+			began := time.Now()
+			got := <-w.order("unsent")
+			if !IsNotExecuted(got.err) || !errors.Is(got.err, context.DeadlineExceeded) || time.Since(began) != timeout {
+				w.Fatalf("in the lane: %v after %v", got.err, time.Since(began))
+			}
+		}
+		began, sent := time.Now(), w.order("sent")
+		w.orderWithin(timeout+time.Millisecond, "later")
+		r.accept()
+		r = w.next("[sent later]")
+		if got := <-sent; !IsUnknown(got.err) || time.Since(began) != timeout {
+			w.Errorf("in a group: %v after %v", got.err, time.Since(began))
+		}
+		r.accept()
+	})
+}
+
 // A longer server timeout would let an order succeed after the refusal of its retry (R4).
 func TestServerTimesOutBeforeEveryCallerOfAGroup(t *testing.T) {
 	onWire(t, Config{}, func(w *wire) {

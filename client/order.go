@@ -161,33 +161,35 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	if !ok || bytes.IndexByte(rest, '\\') >= 0 || !utf8.Valid(rest) {
 		return false
 	}
-	s.rest, s.failed = string(rest), false // The order's strings share this copy.
+	s.rest, s.failed = rest, false
 	replayed := s.skip(`,"replayed":true`)
 	var current string
 	if s.skip(`,"current_state":"`) {
 		current = s.text("")
 	}
 	var one struct { // one allocation
-		order Order
-		lines [1]Line
+		order   Order
+		lines   [1]Line
+		expires time.Time
 	}
 	o := &one.order
 	*o = Order{
-		ID: s.text(`,"order":{"id":"`), SKU: s.text(`,"sku":"`), User: s.text(`,"user":"`),
-		Qty: s.number(`,"qty":`), State: s.text(`,"state":"`), Mode: s.text(`,"mode":"`),
+		ID: s.text(`,"order":{"id":"`), SKU: s.repeated(`,"sku":"`, &s.sku), User: s.text(`,"user":"`),
+		Qty: s.number(`,"qty":`), State: s.repeated(`,"state":"`, &s.state), Mode: s.repeated(`,"mode":"`, &s.mode),
 	}
 	if s.skip(`,"client_ref":"`) {
 		o.ClientRef = s.text("")
 	}
 	if s.skip(`,"expires_at":"`) {
-		o.ExpiresAt = new(s.time("", &s.expires))
+		one.expires = s.time("", &s.expires)
+		o.ExpiresAt = &one.expires
 	}
 	o.CreatedAt, o.UpdatedAt = s.time(`,"created_at":"`, &s.created), s.time(`,"updated_at":"`, &s.created)
 	o.AsOfIndex = uint64(s.number(`,"as_of_index":`))
 	o.Revision = s.number(`,"revision":`)
-	one.lines[0] = Line{SKU: s.text(`,"lines":[{"sku":"`), Qty: s.number(`,"qty":`)}
+	one.lines[0] = Line{SKU: s.repeated(`,"lines":[{"sku":"`, &s.sku), Qty: s.number(`,"qty":`)}
 	o.Lines = one.lines[:]
-	if s.failed || s.rest != "}]}}" {
+	if s.failed || string(s.rest) != "}]}}" {
 		return false
 	}
 	*r = BatchResult{Status: 201, Order: o, Replayed: replayed, CurrentState: current}

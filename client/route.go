@@ -141,8 +141,10 @@ func isNodeFailure(err error, took time.Duration) bool {
 	return true
 }
 
-// attempt sends k and returns the response body. ctx must have a deadline.
+// attempt sends k and returns the response body. It gives up at k.deadline.
 func (c *Client) attempt(ctx context.Context, k *call) ([]byte, error) {
+	ctx, cancel := context.WithDeadline(ctx, k.deadline)
+	defer cancel()
 	switch {
 	case k.endpoint != c.public:
 		return c.exchange(ctx, k)
