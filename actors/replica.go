@@ -262,6 +262,9 @@ type progress struct {
 	applied atomic.Uint64
 	slots   chan struct{} // a semaphore of size ApplyBacklog
 	feed    *feed.Writer  // may be nil
+	// See stock.Progress.
+	changes, logTime atomic.Int64
+	from             atomic.Uint64
 
 	mu     sync.Mutex
 	queued []*entry // the entries above applied, in log order
@@ -290,6 +293,7 @@ func (p *progress) restart(index uint64) {
 	if p.feed != nil {
 		p.feed.Skip(index)
 	}
+	p.from.Store(index)
 	p.applied.Store(index)
 }
 
@@ -300,6 +304,7 @@ func (p *progress) complete(e *entry) {
 	e.applied = true
 	for len(p.queued) > 0 && p.queued[0].applied {
 		p.appendToFeed(p.queued[0])
+		p.logTime.Store(max(p.logTime.Load(), int64(p.queued[0].now)))
 		p.applied.Store(p.queued[0].index)
 		p.queued[0], p.queued = nil, p.queued[1:]
 	}

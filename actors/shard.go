@@ -236,6 +236,7 @@ func (s *shardActor) applyEntry(ctx actor.Context, e *entry) {
 		}
 	}
 	s.r.count(s.book.TakeTransitions(), s.term, e.index)
+	s.r.progress.changes.Add(s.book.TakeChangeCount())
 	e.collect(s.book.TakeEvents())
 	s.publishSettings()
 	s.replyTouched()

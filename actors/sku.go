@@ -163,6 +163,7 @@ func (h *skuHandler) apply(m *skuEntry) {
 	}
 	h.ledger.Preallocate(0)
 	h.r.count(h.ledger.TakeTransitions(), h.term, m.at.Index)
+	h.r.progress.changes.Add(h.ledger.TakeChangeCount())
 	m.entry.collect(h.ledger.TakeEvents())
 	h.publishAndReply()
 }

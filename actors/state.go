@@ -204,6 +204,18 @@ func (s *Slot) Changes(ctx context.Context, since uint64, limit int) (stock.Chan
 	return stock.Changes{}, ErrClosed
 }
 
+// Progress returns the progress of the current replica without entering a mailbox.
+func (s *Slot) Progress() stock.Progress {
+	r := s.replica.Load()
+	if r == nil {
+		return stock.Progress{}
+	}
+	p := &r.progress
+	return stock.Progress{
+		Index: p.applied.Load(), Time: stock.Time(p.logTime.Load()), Changes: p.changes.Load(), From: p.from.Load(),
+	}
+}
+
 // Flushed records that the local sink has all rows up to index.
 func (s *Slot) Flushed(index uint64) {
 	if r := s.replica.Load(); r != nil {

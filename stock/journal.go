@@ -7,9 +7,9 @@ import (
 	"sort"
 )
 
-// DefaultJournalRows is the default limit of journal entries, 16 bytes each. It bounds the memory
-// at 64 MiB while the database is down.
-const DefaultJournalRows = 4 << 20
+// DefaultJournalRows is the default limit of journal entries, 24 bytes each. It bounds the memory
+// at 64 MiB while the database is down. The new orders of one SKU in one log entry share an entry.
+const DefaultJournalRows = 64 << 20 / 24
 
 // Journal records which rows changed at which log index, so that a flush need not scan all rows. It
 // is not replicated state: when full it resets, and is later rebuilt from the rows.
@@ -18,6 +18,8 @@ type Journal struct {
 	// The journal is complete for log indexes above from.
 	from        uint64
 	max         int
+	rebuilt     int   // entries after the last rebuild, until they are trimmed; see full
+	recorded    int64 // changes since TakeChangeCount
 	transitions Transitions
 	resets      int
 	events      *eventBuffer // nil without a change feed
@@ -33,14 +35,24 @@ func (b *Book) SetJournalLimit(max int) { b.journal.max = max }
 
 // record adds an entry for an order or one of its refunds. Counter 0 means the SKU itself.
 func (j *Journal) record(index uint64, number uint32, counter uint64) {
-	if j.changes.n >= j.max {
+	j.recorded++
+	ref := refTo(index, number, counter)
+	if last := j.changes.last(); last != nil && last.continuedBy(ref) {
+		last.last = max(last.last, ref.last)
+		return
+	}
+	if j.full() {
 		j.reset(index)
 	}
-	j.changes.push(changeRef{index, uint32(counter), number})
+	j.changes.push(ref)
 }
 
+// full lets a rebuilt journal double. If it reset at the next change, every read of a large backlog
+// would scan all rows again.
+func (j *Journal) full() bool { return j.changes.n >= max(j.max, 2*j.rebuilt) }
+
 func (j *Journal) reset(upTo uint64) {
-	j.changes, j.from = changeList{}, upTo
+	j.changes, j.from, j.rebuilt = changeList{}, upTo, 0
 	j.resets++
 }
 
@@ -80,15 +92,8 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 			continue
 		}
 		touched[n.number] = l
-		// A row that changed again has a later entry.
-		if r := l.find(uint64(n.counter)); r.state != 0 && r.version == n.index {
-			out.Orders = append(out.Orders, Order{})
-			l.viewInto(&out.Orders[len(out.Orders)-1], uint64(n.counter), &r)
-		}
-		for _, at := range l.refundsOf[uint64(n.counter)] {
-			if f := l.refunds.at(at); f.version == n.index {
-				out.Refunds = append(out.Refunds, *l.viewRefund(f))
-			}
+		for counter := uint64(n.first); counter <= uint64(n.last); counter++ {
+			l.appendChanged(&out, counter, n.index)
 		}
 	}
 	out.SKUs = slices.Grow(out.SKUs, len(touched))
@@ -110,15 +115,29 @@ func (j *Journal) expectedRows(from, limit int) (rows int) {
 			break
 		}
 		last = n.index
-		rows++
+		rows += int(n.last-n.first) + 1
 	}
 	return rows
+}
+
+// appendChanged appends an order and its refunds if they last changed at index. A row that changed
+// again has a later entry.
+func (l *Ledger) appendChanged(out *Changes, counter, index uint64) {
+	if r := l.find(counter); r.state != 0 && r.version == index {
+		out.Orders = append(out.Orders, Order{})
+		l.viewInto(&out.Orders[len(out.Orders)-1], counter, &r)
+	}
+	for _, at := range l.refundsOf[counter] {
+		if f := l.refunds.at(at); f.version == index {
+			out.Refunds = append(out.Refunds, *l.viewRefund(f))
+		}
+	}
 }
 
 // trim drops only durable entries, because a failed flush requests the others again.
 func (j *Journal) trim(durable uint64) {
 	j.changes.shift(j.changes.search(func(n changeRef) bool { return n.index > durable }))
-	j.from = max(j.from, durable)
+	j.from, j.rebuilt = max(j.from, durable), min(j.rebuilt, j.changes.n)
 }
 
 func (j *Journal) rebuild(since uint64, all func(func(*Ledger))) {
@@ -126,20 +145,21 @@ func (j *Journal) rebuild(since uint64, all func(func(*Ledger))) {
 	var found []changeRef
 	all(func(l *Ledger) {
 		if l.version > since {
-			found = append(found, changeRef{l.version, 0, l.number})
+			found = appendChange(found, refTo(l.version, l.number, 0))
 		}
 		for i, r := range l.rows.all() {
 			if r.version > since && r.isOrder() {
-				found = append(found, changeRef{r.version, uint32(i + 1), l.number})
+				found = appendChange(found, refTo(r.version, l.number, uint64(i+1)))
 			}
 		}
 		for _, f := range l.refunds.all() {
 			if f.version > since {
-				found = append(found, changeRef{f.version, uint32(f.counter), l.number})
+				found = appendChange(found, refTo(f.version, l.number, f.counter))
 			}
 		}
 	})
 	j.changes.add(sortChanges(found))
+	j.rebuilt = j.changes.n
 }
 
 // fork returns the journal for a ledger that is detached at index. If scanning the ledger's rows is
@@ -176,11 +196,26 @@ func (j *Journal) merge(o *Journal) {
 	j.changes.add(sortChanges(append(tail, back...)))
 }
 
+// sortChanges also joins entries that overlap, so that each row appears once per index.
 func sortChanges(refs []changeRef) []changeRef {
 	slices.SortFunc(refs, func(a, b changeRef) int {
-		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.number, b.number), cmp.Compare(a.counter, b.counter))
+		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.number, b.number), cmp.Compare(a.first, b.first))
 	})
-	return slices.Compact(refs)
+	joined := refs[:0]
+	for _, ref := range refs {
+		joined = appendChange(joined, ref)
+	}
+	return joined
+}
+
+// appendChange extends the last entry if ref continues it, and appends ref otherwise.
+func appendChange(refs []changeRef, ref changeRef) []changeRef {
+	n := len(refs)
+	if n == 0 || !refs[n-1].continuedBy(ref) {
+		return append(refs, ref)
+	}
+	refs[n-1].last = max(refs[n-1].last, ref.last)
+	return refs
 }
 
 // Changes are the rows of a shard that changed after an index, for storage.
@@ -218,10 +253,20 @@ type changeList struct {
 	n      int
 }
 
+// changeRef records that the rows with the counters first to last of one SKU changed at index.
 type changeRef struct {
-	index   uint64
-	counter uint32
-	number  uint32
+	index       uint64
+	number      uint32
+	first, last uint32
+}
+
+func refTo(index uint64, number uint32, counter uint64) changeRef {
+	return changeRef{index, number, uint32(counter), uint32(counter)}
+}
+
+// continuedBy reports whether next starts within r or directly after it.
+func (r *changeRef) continuedBy(next changeRef) bool {
+	return r.index == next.index && r.number == next.number && r.first <= next.first && next.first <= r.last+1
 }
 
 // The first chunk grows gradually to this size, because most journals are small.
@@ -230,6 +275,15 @@ const changeChunkSize = 4096
 func (s *changeList) at(i int) changeRef {
 	i += s.head
 	return s.chunks[i/changeChunkSize][i%changeChunkSize]
+}
+
+// last returns nil if the list is empty.
+func (s *changeList) last() *changeRef {
+	if s.n == 0 {
+		return nil
+	}
+	chunk := s.chunks[len(s.chunks)-1]
+	return &chunk[len(chunk)-1]
 }
 
 func (s *changeList) push(n changeRef) {
@@ -281,6 +335,28 @@ func (s *changeList) add(more []changeRef) {
 	for _, n := range more {
 		s.push(n)
 	}
+}
+
+// Progress describes how much a replica has changed, so that storage can estimate its backlog
+// without reading rows. It is not replicated state.
+type Progress struct {
+	Index uint64 // of the last applied entry
+	Time  Time   // the log time at Index, or 0 if it is unknown
+	// Changes is a running count of changed rows. It lacks the changes up to the index From, which
+	// came from a snapshot.
+	Changes int64
+	From    uint64
+}
+
+// TakeChangeCount returns and resets the number of row changes in the attached ledgers.
+func (b *Book) TakeChangeCount() int64 { return b.journal.takeCount() }
+
+// TakeChangeCount returns and resets the number of row changes in a detached ledger.
+func (l *Ledger) TakeChangeCount() int64 { return l.journal.takeCount() }
+
+func (j *Journal) takeCount() (n int64) {
+	n, j.recorded = j.recorded, 0
+	return n
 }
 
 // Transitions counts order state changes for metrics. It is not replicated state.

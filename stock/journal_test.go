@@ -57,6 +57,51 @@ func TestJournalOverflow(t *testing.T) {
 	}
 }
 
+// A backlog above the limit is rebuilt once, although orders keep arriving while storage reads it.
+func TestJournalIsRebuiltOnce(t *testing.T) {
+	b, apply := shard(t)
+	b.journal.max = 10
+	apply(1, create("shoe", 1000))
+	for i := range 200 {
+		apply(2, order("shoe", "u", fmt.Sprint("k", i), 1))
+	}
+	resets := b.journal.resets
+	for since := uint64(0); since < b.index; {
+		apply(2, order("shoe", "u", fmt.Sprint("late", since), 1))
+		since = b.Changes(Span{Since: since, Limit: 7, Durable: since}).UpTo
+	}
+	if n := b.journal.resets - resets; n != 1 {
+		t.Errorf("the journal was reset %d times, want once for the rebuild", n)
+	}
+}
+
+func TestNewOrdersOfOneEntryShareAJournalEntry(t *testing.T) {
+	b, apply := shard(t)
+	apply(1, create("shoe", 1000))
+	b.TakeChangeCount()
+	at := b.Begin(Header{Clock: 2}, b.index+1)
+	for i := range 100 {
+		b.Apply(at, order("shoe", "u", fmt.Sprint("k", i), 1))
+	}
+	if n := b.TakeChangeCount(); n != 100 {
+		t.Errorf("%d changes are counted, want 100", n)
+	}
+	for _, step := range []struct {
+		name string
+		run  func()
+	}{
+		{"recorded", func() {}},
+		{"merged", func() { b.Attach(b.Detach(1)) }},
+		{"rebuilt", func() { b.journal.reset(b.index) }},
+	} {
+		step.run()
+		c := b.Changes(Span{Since: at.Index - 1, Limit: 1000, Durable: at.Index - 1})
+		if len(c.Orders) != 100 || b.journal.changes.n != 1 {
+			t.Errorf("%s: %d orders from %d entries, want 100 from 1", step.name, len(c.Orders), b.journal.changes.n)
+		}
+	}
+}
+
 // A row changed twice in one entry appears once, because a bulk upsert rejects duplicates.
 func TestJournalReportsRowOnce(t *testing.T) {
 	b, apply := shard(t)
@@ -253,8 +298,8 @@ func TestChangeListMatchesSlice(t *testing.T) {
 			case 0, 1:
 				for range n {
 					next++
-					got.push(changeRef{next, uint32(next), 1})
-					want = append(want, changeRef{next, uint32(next), 1})
+					got.push(refTo(next, 1, next))
+					want = append(want, refTo(next, 1, next))
 				}
 			case 2, 3:
 				n = min(n, len(want))
