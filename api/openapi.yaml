@@ -2686,6 +2686,7 @@ components:
         lag_orders: {$ref: '#/components/schemas/Count'}
         lag_ms: {$ref: '#/components/schemas/Count'}
         seeding: {type: boolean, enum: [true], description: The sink is copying from a peer.}
+        postponed: {type: boolean, enum: [true], description: The flush yields to a sale that saturates the processors.}
     Leadership:
       type: object
       required: [shard, leader, term]
@@ -2796,6 +2797,7 @@ components:
         admin: {type: string}
         cpu: {type: [number, 'null'], minimum: 0, maximum: 1, description: Share of all cores.}
         db_lag_ms: {type: [integer, 'null'], format: int64}
+        flush_postponed: {type: boolean, enum: [true], description: The flush yields to a sale that saturates the processors.}
     WatchShard:
       type: object
       required: [id, leader, replicas]

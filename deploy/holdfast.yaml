@@ -246,3 +246,6 @@
 
 # unflushed orders per shard above which the node reports a backlog
 #flush-backlog: 1000000
+
+# how far the database may lag while a sale saturates the processors, up to 1m; 0 never postpones the flush
+#max-flush-delay: 30s

@@ -49,7 +49,7 @@ func (m *Monitor) Watch(ctx context.Context, sku string, since int64) (*watch.Vi
 	m.mu.Unlock()
 
 	v.Pipeline, v.Alerts = worstStages(local, reports), alert.List(overview, shards, firing, now)
-	v.Nodes, v.Shards = describeNodes(overview, reports), describeShards(shards)
+	v.Nodes, v.Shards = describeNodes(overview, shards, reports), describeShards(shards)
 	followsBusiest := sku == ""
 	if followsBusiest && len(v.SKUs) > 0 {
 		sku = v.SKUs[0].SKU
@@ -194,15 +194,22 @@ func (r report) stage(name string) watch.Stage {
 	return watch.Stage{}
 }
 
-func describeNodes(o meta.Overview, reports map[string]report) (nodes []watch.Node) {
+func describeNodes(o meta.Overview, shards []meta.ShardStatus, reports map[string]report) (nodes []watch.Node) {
 	for _, n := range o.Nodes {
 		node := watch.Node{ID: n.ID, State: n.State, Admin: n.Admin}
 		if r, ok := reports[n.ID]; ok {
 			node.CPU, node.DBLagMS = &r.CPU, new(int64(r.stage("db_lag_ms").Value))
+			node.FlushPostponed = postponesFlush(shards, n.ID)
 		}
 		nodes = append(nodes, node)
 	}
 	return nodes
+}
+
+func postponesFlush(shards []meta.ShardStatus, node string) bool {
+	return slices.ContainsFunc(shards, func(s meta.ShardStatus) bool {
+		return slices.ContainsFunc(s.Flush, func(f meta.FlushStatus) bool { return f.Node == node && f.Postponed })
+	})
 }
 
 func describeShards(shards []meta.ShardStatus) (list []watch.Shard) {

@@ -65,6 +65,9 @@ type Config struct {
 	FlushBacklog int64  // unflushed orders above which the node reports a backlog
 	Refusals     string // "strict", or "fast" to refuse without a leadership check (R9)
 
+	// MaxFlushDelay is how long a saturated node may postpone the flush; 0 means not at all.
+	MaxFlushDelay time.Duration
+
 	// See feed.Config. FeedBytes 0 disables the change feed.
 	FeedBytes int64
 	FeedAge   time.Duration
@@ -134,6 +137,9 @@ type World struct {
 	LogCacheBytes int64
 	// Database replaces the sink. Config.Sink still determines whether it is shared.
 	Database storage.Sink
+	// CPULoad and PeakChanges decide when the flush is postponed; see storage.Config.
+	CPULoad     func() float64
+	PeakChanges float64
 	// Entries returns a hook that observes or corrupts the committed entries of one replica.
 	Entries func(shard uint32, number uint64) func(raftgroup.Entry) raftgroup.Entry
 	// PresenceTimeout limits each call of the check for duplicate processes.
@@ -163,6 +169,8 @@ func DefaultConfig() Config {
 		FeedBytes: 1 << 30, FeedAge: 7 * 24 * time.Hour,
 		// These bound the memory of waiting requests. A node may forward all that a shard admits.
 		MaxForwarded: 65536, MaxForwardedBytes: 64 << 20, MaxLeaderless: 65536, MaxCarts: cart.DefaultMaxCarts,
+		// Most of a flash sale fits, and the lag stays well below its alert.
+		MaxFlushDelay: 30 * time.Second,
 		// Above the soft bound, the log has room for the entries of other leaders.
 		WALSoftBytes: 8 << 30, WALHardBytes: 10 << 30,
 
@@ -184,6 +192,7 @@ func DefaultConfig() Config {
 func (c Config) withDefaults() Config {
 	defaults := DefaultConfig()
 	defaults.BootstrapWait, defaults.DrainGrace, defaults.FeedBytes, defaults.HotRPS = 0, 0, 0, 0
+	defaults.MaxFlushDelay = 0
 	defaults.Opening = func(string) {}
 	defaults.DroppedLogLines = func() uint64 { return 0 }
 	fillZeroFields(&c, defaults)
@@ -242,6 +251,9 @@ func (c *Config) check() error {
 	case c.Retention < minRetention || c.Retention.Milliseconds() > stock.MaxRetentionMS:
 		return configError("--retention %v: must be %v to %d hours; a retry may arrive a minute late, "+
 			"and a forgotten key takes stock again", c.Retention, minRetention, stock.MaxRetentionMS/3_600_000)
+	case c.MaxFlushDelay < 0 || c.MaxFlushDelay > storage.MaxDelayLimit:
+		return configError("--max-flush-delay %v: must be 0s to %v, because a longer lag raises alerts",
+			c.MaxFlushDelay, storage.MaxDelayLimit)
 	case c.FeedBytes != 0 && c.FeedBytes < feed.MinBytes:
 		return configError("--feed-bytes %d: must be 0 or at least %d", c.FeedBytes, feed.MinBytes)
 	case c.RefusalEntries < 0 || c.RefusalEntries > monitor.MaxRefusalEntries:

@@ -24,19 +24,20 @@ func TestCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, spoil := range map[string]func(*Config){
-		"a segment too short":   func(c *Config) { c.WALSegmentBytes = 1 },
-		"no room for segments":  func(c *Config) { c.WALHardBytes = c.WALSegmentBytes },
-		"more shards than can":  func(c *Config) { c.Shards = 100_000 },
-		"a name with a space":   func(c *Config) { c.NodeID = "n 1" },
-		"an unknown sink":       func(c *Config) { c.Sink = "mysql" },
-		"refusals of two kinds": func(c *Config) { c.Refusals = "both" },
-		"no retention":          func(c *Config) { c.Retention = 1 },
-		"too short a retention": func(c *Config) { c.Retention = time.Minute },
-		"a wrong file of keys":  func(c *Config) { c.Access.APIKeys = keys },
-		"no file of keys":       func(c *Config) { c.Access.APIKeys = keys + ".none" },
-		"half a pair":           func(c *Config) { c.Access.TLSCert = keys },
-		"no certificate":        func(c *Config) { c.Access.TLSCert, c.Access.TLSKey = keys, keys },
-		"a wide open listener":  func(c *Config) { c.HTTP = ":0" },
+		"a segment too short":    func(c *Config) { c.WALSegmentBytes = 1 },
+		"no room for segments":   func(c *Config) { c.WALHardBytes = c.WALSegmentBytes },
+		"more shards than can":   func(c *Config) { c.Shards = 100_000 },
+		"a name with a space":    func(c *Config) { c.NodeID = "n 1" },
+		"an unknown sink":        func(c *Config) { c.Sink = "mysql" },
+		"refusals of two kinds":  func(c *Config) { c.Refusals = "both" },
+		"no retention":           func(c *Config) { c.Retention = 1 },
+		"too long a flush delay": func(c *Config) { c.MaxFlushDelay = time.Minute + 1 },
+		"too short a retention":  func(c *Config) { c.Retention = time.Minute },
+		"a wrong file of keys":   func(c *Config) { c.Access.APIKeys = keys },
+		"no file of keys":        func(c *Config) { c.Access.APIKeys = keys + ".none" },
+		"half a pair":            func(c *Config) { c.Access.TLSCert = keys },
+		"no certificate":         func(c *Config) { c.Access.TLSCert, c.Access.TLSKey = keys, keys },
+		"a wide open listener":   func(c *Config) { c.HTTP = ":0" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := DefaultConfig()

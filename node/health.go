@@ -9,6 +9,7 @@ import (
 	"os"
 	"runtime/debug"
 	"runtime/metrics"
+	"slices"
 	"strings"
 	"time"
 
@@ -135,6 +136,9 @@ func (n *Node) storageCheck() api.Check {
 			c.OK, c.Detail = false, fmt.Sprintf("shard %d: %v", st.Shard, st.Err)
 		case st.LagOrders > 0 && c.OK:
 			c.Detail = fmt.Sprintf("shard %d: %d orders, %d ms behind", st.Shard, st.LagOrders, st.LagMS)
+			if st.Postponed {
+				c.Detail += "; postponed, because the sale saturates the processors"
+			}
 		}
 	}
 	return c
@@ -244,6 +248,43 @@ func pressureOf(m membership.Memory) stock.MemoryPressure {
 	return stock.CriticalPressure
 }
 
+// limitsPostponing reports whether the flush must not be postponed, because only flushed orders can
+// leave memory. The threshold is below those of pressureOf.
+func limitsPostponing(m membership.Memory) bool { return m.Limit > 0 && m.Used >= m.Limit/100*70 }
+
+// flushIsUrgent includes the memory of the other nodes, whose eviction waits for this node's sink.
+func (n *Node) flushIsUrgent() bool {
+	return n.draining.Load() || n.peerMemoryShort.Load() || limitsPostponing(n.memory())
+}
+
+// usage is a pair of running totals, in any one unit: how much of a limit on processor time was
+// used, and how much was available.
+type usage struct{ used, total float64 }
+
+// cpuMeter measures how busy the processors are. A node can hit several limits: the machine, which
+// it may share with other processes, the quota of its control group, and GOMAXPROCS.
+type cpuMeter struct {
+	read   func() []usage // always the same limits, in the same order
+	last   []usage
+	shares []float64
+}
+
+// load returns the used share of the tightest limit since the previous call, from 0 to 1. A limit
+// whose totals have not moved keeps its share. It is not safe for concurrent use.
+func (m *cpuMeter) load() float64 {
+	now := m.read()
+	if m.last == nil {
+		m.last, m.shares = now, make([]float64, len(now))
+	}
+	for i, u := range now {
+		if passed := u.total - m.last[i].total; passed != 0 {
+			m.shares[i] = min(max((u.used-m.last[i].used)/passed, 0), 1)
+		}
+	}
+	m.last = now
+	return slices.Max(m.shares)
+}
+
 // registerMetrics registers the metrics of the process and the configured limits.
 func (n *Node) registerMetrics() {
 	c, f := &n.cfg, promauto.With(n.registry)
@@ -281,6 +322,7 @@ func (n *Node) registerMetrics() {
 	registerLimits(f, "seconds", time.Second, map[string]time.Duration{
 		"body-timeout": c.BodyTimeout, "max-batch-wait": c.MaxBatchWait, "feed-age": c.FeedAge,
 		"snapshot-age": c.SnapshotAge, "disk-stall-exit": c.DiskStallExit, "max-clock-skew": c.MaxClockSkew,
+		"max-flush-delay": c.MaxFlushDelay,
 	})
 }
 

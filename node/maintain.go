@@ -54,6 +54,7 @@ func (mt *maintainer) run() {
 	for running := true; running; running = sleep(mt.ctx, maintenanceInterval) {
 		nodes := mt.nodeReports()
 		mt.monitor.Observe(nodes)
+		mt.peerMemoryShort.Store(anyLimitsPostponing(nodes))
 		for id, st := range mt.flushStatus() {
 			if group, r := mt.groups.Group(id), mt.gateway.Replica(id); group != nil && r != nil {
 				if config, known := group.Configuration(); known {
@@ -74,6 +75,15 @@ func (n *Node) nodeReports() map[string]membership.NodeReport {
 		byID[report.Node] = report
 	}
 	return byID
+}
+
+func anyLimitsPostponing(nodes map[string]membership.NodeReport) bool {
+	for _, node := range nodes {
+		if node.Reachable && limitsPostponing(node.Memory) {
+			return true
+		}
+	}
+	return false
 }
 
 // maintainShard passes the members' memory pressure, state hashes and flush positions to the local

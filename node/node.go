@@ -88,6 +88,8 @@ type Node struct {
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 
+	peerMemoryShort atomic.Bool // see flushIsUrgent
+
 	draining  atomic.Bool
 	fatal     chan error
 	closeOnce sync.Once
@@ -258,6 +260,10 @@ func (n *Node) openShards() (err error) {
 
 func (n *Node) openStorage() (err error) {
 	c := &n.cfg
+	cpuLoad := c.World.CPULoad
+	if cpuLoad == nil {
+		cpuLoad = (&cpuMeter{read: cpuLimits()}).load
+	}
 	var shards []storage.ShardConfig
 	for _, group := range n.groups.Groups() {
 		shards = append(shards, n.storageConfig(group.ID()))
@@ -266,6 +272,7 @@ func (n *Node) openStorage() (err error) {
 		Sink: c.Sink, Path: filepath.Join(c.DataDir, "orders.db"), AdoptSink: c.AdoptSink, Database: c.World.Database,
 		ClusterID: n.id.ClusterID, Epoch: n.id.Epoch, Ancestors: n.id.Origin.Ancestors,
 		Shards: shards, Term: n.flushTerm, BacklogOrders: c.FlushBacklog,
+		MaxDelay: c.MaxFlushDelay, CPULoad: cpuLoad, PeakChanges: c.World.PeakChanges, Urgent: n.flushIsUrgent,
 		Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,
 	})
 	if errors.Is(err, storage.ErrForeignFile) && c.Sink == "sqlite" {

@@ -45,7 +45,8 @@ func config(dir string) Config {
 	cfg.DiskStallExit = time.Minute // disk speed is not under test
 	cfg.JoinTimeout = waittest.Patience
 	cfg.DrainGrace = 0
-	cfg.HotRPS = 0 // cold SKUs stay cold
+	cfg.MaxFlushDelay = 0 // the load of the machine must not decide when rows are written
+	cfg.HotRPS = 0        // cold SKUs stay cold
 	return cfg
 }
 

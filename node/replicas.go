@@ -171,6 +171,7 @@ func (n *Node) report() (all []membership.ReplicaProgress) {
 		p.HashIndex, p.Hash = r.MarkedHash()
 		if st, ok := flushing[id]; ok {
 			p.Flushed, p.LagOrders, p.LagMS, p.Seeding = st.Index, st.LagOrders, st.LagMS, !st.Complete
+			p.Postponed = st.Postponed
 			if st.Remote { // The leader reports on a shared sink.
 				p.Sink, p.Seeding = "", false
 			}

@@ -5,6 +5,7 @@ package node
 import (
 	"math"
 	"net"
+	"runtime/metrics"
 	"time"
 )
 
@@ -18,3 +19,14 @@ func freeBytes(string) uint64           { return math.MaxUint64 }
 func dataLimit() int64                  { return 0 }
 func openFileLimit() int64              { return 0 }
 func cpuTime() time.Duration            { return 0 }
+
+// cpuLimits has only the Go runtime's estimate for this process, which moves at each garbage
+// collection. Other processes on the machine do not count.
+func cpuLimits() func() []usage {
+	return func() []usage {
+		samples := []metrics.Sample{{Name: "/cpu/classes/total:cpu-seconds"}, {Name: "/cpu/classes/idle:cpu-seconds"}}
+		metrics.Read(samples)
+		total, idle := samples[0].Value.Float64(), samples[1].Value.Float64()
+		return []usage{{total - idle, total}}
+	}
+}

@@ -4,7 +4,8 @@
 // A Flusher runs one loop per shard (start reading at shardFlusher). The loop reads the rows that
 // changed after the shard's cursor from a Source. It writes the rows and the new cursor to a Sink
 // in one transaction (sqlSession.Write). The SQL sink has three dialects: a SQLite file per node,
-// or one PostgreSQL or MySQL database that each shard's leader writes.
+// or one PostgreSQL or MySQL database that each shard's leader writes. At the peak of a sale, the
+// postponer holds the loops back.
 //
 // Invariants (R26: rows and cursor share a transaction; R27: only flushed orders leave memory):
 //   - The sink contains every change at or below its cursor, except for a reported Gap.
@@ -51,6 +52,16 @@ type Config struct {
 	// BacklogOrders is the lag at which Status reports ErrBacklog. Default 1,000,000.
 	BacklogOrders int64
 
+	// MaxDelay is the lag up to which the flush is postponed at the peak of a sale. It is at most
+	// MaxDelayLimit. With 0, the flush is never postponed, and the next three fields are unused.
+	MaxDelay time.Duration
+	// CPULoad returns the used share of the processors since its last call, from 0 to 1.
+	CPULoad func() float64
+	// Urgent reports whether the flush must not be postponed, for example because memory is short.
+	Urgent func() bool
+	// PeakChanges is the number of changed rows per second from which postponing is worthwhile.
+	PeakChanges float64
+
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
 	Now        func() time.Time // only used to measure lag
@@ -80,6 +91,8 @@ type ShardConfig struct {
 func (c Config) withDefaults() (Config, error) {
 	c.Sink = cmp.Or(c.Sink, "sqlite")
 	c.BacklogOrders = cmp.Or(c.BacklogOrders, 1_000_000)
+	// Fewer rows cost the flush only a few percent of a processor.
+	c.PeakChanges = cmp.Or(c.PeakChanges, 2000)
 	c.Registerer = cmp.Or[prometheus.Registerer](c.Registerer, prometheus.NewRegistry())
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	// Rows share the cost of a commit and of the index pages that they change. A larger batch would
@@ -91,7 +104,7 @@ func (c Config) withDefaults() (Config, error) {
 	// A brief failure is retried at once, and flushing resumes within seconds after an outage.
 	c.retryMin = cmp.Or(c.retryMin, 50*time.Millisecond)
 	c.retryMax = cmp.Or(c.retryMax, 2*time.Second)
-	c.backlogAge = cmp.Or(c.backlogAge, time.Minute)
+	c.backlogAge = cmp.Or(c.backlogAge, MaxDelayLimit)
 	// Without readers, SQLite reuses its -wal file after about 32 MiB and trims it to 64 MiB.
 	c.maxWALBytes = cmp.Or(c.maxWALBytes, 96<<20)
 	// The timeout is short, so that a blocked shard reports the reason.
@@ -116,6 +129,8 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("%w: epoch %d is above %d", ErrConfig, c.Epoch, maxEpoch)
 	case c.Term == nil:
 		return c, fmt.Errorf("%w: Term is missing", ErrConfig)
+	case c.MaxDelay > 0 && (c.CPULoad == nil || c.Urgent == nil):
+		return c, fmt.Errorf("%w: MaxDelay needs CPULoad and Urgent", ErrConfig)
 	case c.BacklogOrders < 1:
 		return c, fmt.Errorf("%w: BacklogOrders must be positive", ErrConfig)
 	}
@@ -124,14 +139,15 @@ func (c Config) withDefaults() (Config, error) {
 
 // Flusher writes the changes of a node's shards to the node's sink.
 type Flusher struct {
-	cfg     Config
-	sink    Sink
-	metrics *metrics
-	events  *eventLog
+	cfg       Config
+	sink      Sink
+	metrics   *metrics
+	events    *eventLog
+	postponer *postponer
 
 	ctx      context.Context // parent of the shards' contexts
 	cancel   context.CancelFunc
-	running  sync.WaitGroup // shard loops, and calls of Rows and Seed
+	running  sync.WaitGroup // shard loops, the postponer, and calls of Rows and Seed
 	draining chan struct{}  // closed, under mu, when Close begins
 
 	mu     sync.Mutex
@@ -159,12 +175,16 @@ func Open(c Config) (_ *Flusher, err error) {
 	if err := f.cfg.Registerer.Register(f.metrics); err != nil {
 		return nil, fmt.Errorf("storage: metrics: %w", err)
 	}
+	f.postponer = newPostponer(&f.cfg)
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	f.mu.Lock()
 	for _, s := range c.Shards {
 		f.startLocked(s)
 	}
 	f.mu.Unlock()
+	if f.cfg.MaxDelay > 0 && f.sink != (discardSink{}) {
+		f.running.Go(f.runPostponer)
+	}
 	if err := f.awaitFirstContact(); permanent(err) {
 		f.cancel()
 		_ = f.Close(f.ctx) // err is the cause
@@ -197,9 +217,11 @@ func (f *Flusher) startLocked(c ShardConfig) {
 	s := &shardFlusher{
 		ShardConfig: c, cfg: &f.cfg, sink: f.sink, metrics: f.metrics, events: f.events, draining: f.draining,
 		firstContact: make(chan error, 1), done: make(chan struct{}),
+		postponer: f.postponer, wake: make(chan struct{}, 1),
 		backlog: backlog{mergeBelow: int64(f.cfg.batchRows)},
 		status:  Status{Shard: c.ID, Sink: f.sink.Name()},
 	}
+	s.dueTo.Store(everything)
 	s.ctx, s.cancel = context.WithCancel(f.ctx)
 	f.shards = append(f.shards, s)
 	f.running.Go(func() {

@@ -114,6 +114,12 @@ func (m *model) Changes(ctx context.Context, since uint64, limit int) (stock.Cha
 	return ch, nil
 }
 
+func (m *model) Progress() stock.Progress {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return stock.Progress{Index: m.index, Time: m.clock, Changes: int64(len(m.orders) + len(m.gone))}
+}
+
 func (m *model) Flushed(index uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -37,6 +37,12 @@ type shardFlusher struct {
 	exitErr      error
 	removed      atomic.Bool
 
+	postponer *postponer
+	dueTo     atomic.Uint64 // the loop writes only while its cursor is below this index
+	wake      chan struct{} // signals that dueTo has risen
+	// postponedAt is the last time at which this node, or perhaps the leader, postponed the shard.
+	postponedAt atomic.Pointer[time.Time]
+
 	// Owned by the loop.
 	session     Session     // nil while disconnected
 	sql         *sqlSession // the same session if the sink is SQL, else nil
@@ -52,8 +58,9 @@ type shardFlusher struct {
 	collector   collector
 	measuredAt  time.Time
 
-	mu     sync.Mutex
-	status Status
+	mu       sync.Mutex
+	status   Status
+	timeline timeline
 }
 
 // progress is the result of one round of the loop.
@@ -64,6 +71,7 @@ const (
 	partialBatch                 // the batch was not full
 	fullBatch                    // more rows are waiting
 	notLeader                    // another node writes the shared sink
+	postponed                    // no rows are due yet
 )
 
 // run returns nil once the shard is drained, or an error if ctx ends first.
@@ -98,6 +106,17 @@ func (f *shardFlusher) round(ctx context.Context) (progress, error) {
 	if !f.compared && (!isClosed(f.draining) || f.cfg.Epoch > 0) {
 		return caughtUp, nil
 	}
+	if f.waits() {
+		return postponed, f.disconnectOn(f.session.Check(ctx))
+	}
+	return f.flush(ctx, term)
+}
+
+// flush reads and writes one batch.
+func (f *shardFlusher) flush(ctx context.Context, term uint64) (progress, error) {
+	measured := 0
+	f.postponer.speed.start()
+	defer func() { f.postponer.speed.stop(measured) }()
 	changes, err := f.read(ctx)
 	if err != nil {
 		return caughtUp, fmt.Errorf("storage: read changes of shard %d: %w", f.ID, err)
@@ -118,6 +137,10 @@ func (f *shardFlusher) round(ctx context.Context) (progress, error) {
 	p := partialBatch
 	if 2*rows >= f.cfg.batchRows && changes.UpTo > f.index {
 		p = fullBatch
+	}
+	// The small batches of a quiet node take longer per row than a backlog would.
+	if p == fullBatch || f.dueTo.Load() != everything {
+		measured = max(len(changes.Orders)+len(changes.Refunds), len(changes.SKUs))
 	}
 	f.flushed(changes.UpTo)
 	return p, nil
@@ -153,6 +176,7 @@ func (f *shardFlusher) connect(ctx context.Context) error {
 func (f *shardFlusher) standBy(ctx context.Context) (err error) {
 	f.disconnect()
 	f.backlog.reset(f.index)
+	f.postponedAt.Store(new(time.Now()))
 	if !f.contacted {
 		err = f.sink.Verify(ctx)
 		if !permanent(err) {
@@ -211,16 +235,18 @@ func (f *shardFlusher) pause(ctx context.Context, p progress, err error) {
 	if err == nil && p != notLeader { // flapping leadership must not reset the backoff
 		f.retryPause = 0
 	}
-	wait, draining := f.cfg.pollInterval, f.draining
+	wait, draining, wake := f.cfg.pollInterval, f.draining, f.wake
 	switch {
 	case err != nil:
 		f.retryPause = min(max(2*f.retryPause, f.cfg.retryMin), f.cfg.retryMax)
-		wait = f.retryPause
+		wait, wake = f.retryPause, nil
 		if isClosed(draining) {
 			draining = nil // only the start of draining interrupts a backoff
 		}
 	case p == fullBatch:
 		return
+	case p == postponed:
+		wait = f.cfg.idleInterval
 	case p == partialBatch:
 		f.idlePause = 0
 	default:
@@ -229,6 +255,7 @@ func (f *shardFlusher) pause(ctx context.Context, p progress, err error) {
 	}
 	select {
 	case <-time.After(wait):
+	case <-wake:
 	case <-ctx.Done():
 	case <-draining:
 		f.retryPause = 0

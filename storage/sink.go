@@ -50,6 +50,8 @@ type Source interface {
 	// Changes returns about limit rows that changed after the log index since. They are complete up
 	// to UpTo, and UpTo >= since. With limit 0 it returns only UpTo.
 	Changes(ctx context.Context, since uint64, limit int) (stock.Changes, error)
+	// Progress must be cheap, and must not wait. It is called concurrently with the other methods.
+	Progress() stock.Progress
 	// Flushed reports that all changes up to index are durable in the sink.
 	Flushed(index uint64)
 	// FlushMark returns the newest applied flush mark (R27). Every order that has been evicted from

@@ -23,8 +23,10 @@ type Status struct {
 	Missing  Span // evicted rows that last changed in this span must come from a peer; see Seed
 	Gap      Gap  // the last gap found since the start
 	Remote   bool // the sink is shared and another node writes this shard
+	// Postponed is true while the flush yields to a sale that saturates the processors.
+	Postponed bool
 
-	LagOrders int64 // approximate number of unflushed orders, counted up to Config.BacklogOrders
+	LagOrders int64 // approximate unflushed orders; unless postponed, counted up to BacklogOrders
 	LagMS     int64 // age of the oldest unflushed change
 	Failing   bool  // the last attempt failed
 	Err       error // error of the last attempt, joined with ErrBacklog if the lag is too high
@@ -44,10 +46,31 @@ func (f *shardFlusher) currentStatus() Status {
 	if !s.oldest.IsZero() {
 		s.LagMS = max(0, f.cfg.Now().Sub(s.oldest).Milliseconds())
 	}
-	if s.LagOrders >= f.cfg.BacklogOrders || s.LagMS >= f.cfg.backlogAge.Milliseconds() {
+	s.Postponed = f.dueTo.Load() != everything && !s.Remote && !s.Failing && !isClosed(f.draining)
+	backlog := s.LagOrders
+	if parts, ok := f.postponedLag(); ok {
+		backlog = s.setLag(parts, f.cfg.MaxDelay)
+	}
+	if backlog >= f.cfg.BacklogOrders || s.LagMS >= f.cfg.backlogAge.Milliseconds() {
 		s.Err = errors.Join(fmt.Errorf("%w: %d orders, %d ms", ErrBacklog, s.LagOrders, s.LagMS), s.Err)
 	}
 	return s
+}
+
+// setLag takes the lag from postponed parts, and returns how many of their changes are a backlog:
+// those older than maxDelay, or all if the sink fails.
+func (s *Status) setLag(parts []part, maxDelay time.Duration) (backlog int64) {
+	s.LagOrders = changesIn(parts)
+	for _, p := range parts {
+		age := time.Since(p.since)
+		if p.changes > 0 {
+			s.LagMS = max(s.LagMS, age.Milliseconds())
+		}
+		if age > maxDelay || s.Failing {
+			backlog += p.changes
+		}
+	}
+	return backlog
 }
 
 // publish copies the loop's state to the status and applies change. Only the loop may call it.
@@ -84,6 +107,9 @@ func (f *shardFlusher) report(ctx context.Context, p progress, err error) {
 // measureBacklog reads ahead in the source to count the unflushed orders.
 func (f *shardFlusher) measureBacklog(ctx context.Context) {
 	f.measuredAt = f.cfg.Now()
+	if _, known := f.postponedLag(); known {
+		return
+	}
 	for ctx.Err() == nil && f.backlog.orders < f.cfg.BacklogOrders {
 		changes, err := f.Source.Changes(ctx, f.backlog.seen, min(chunkRows, f.cfg.batchRows))
 		if err != nil || changes.UpTo <= f.backlog.seen {
@@ -226,12 +252,13 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 			missing = s.Gap.Mark
 		}
 		gauge("flushed_index", float64(s.Index), "Log index up to which changes are flushed.")
-		gauge("lag_orders", float64(s.LagOrders), "Unflushed orders, counted up to --flush-backlog.")
+		gauge("lag_orders", float64(s.LagOrders), "Unflushed orders; unless postponed, counted up to --flush-backlog.")
 		gauge("lag_seconds", float64(s.LagMS)/1000, "Age of the oldest unflushed change.")
 		gauge("consecutive_failures", float64(s.failures), "Consecutive failed flush attempts.")
 		gauge("missing_up_to_index", float64(missing), "Log index up to which evicted orders were found missing, or 0.")
 		state("failing", s.Err != nil, "1 if the last flush attempt failed or the backlog is full.")
 		state("backlog_full", errors.Is(s.Err, ErrBacklog), "1 if the lag exceeds --flush-backlog or one minute.")
+		state("postponed", s.Postponed, "1 while the flush yields to a sale that saturates the processors.")
 		state("connected", s.connected, "1 if the shard is connected to the sink.")
 		state("complete", s.Complete, "1 if this node flushes the shard and its sink needs no seeding.")
 	}

@@ -168,6 +168,7 @@ func (m *Manager) shardStatus(shard uint32, nodes []NodeReport) meta.ShardStatus
 			if r.Sink != "" {
 				s.Flush = append(s.Flush, meta.FlushStatus{
 					Node: n.Node, Sink: r.Sink, Index: r.Flushed, LagOrders: r.LagOrders, LagMS: r.LagMS, Seeding: r.Seeding,
+					Postponed: r.Postponed,
 				})
 			}
 		}

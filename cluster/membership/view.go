@@ -69,6 +69,8 @@ type ReplicaProgress struct {
 	LagMS     int64
 	// Seeding is set while the sink is copied from another node.
 	Seeding bool
+	// Postponed is set while the flush yields to the sale.
+	Postponed bool
 	// These are the settings that the shard has applied.
 	RetentionMS, SoldRetentionMS, MaxOpenOrders int64
 	// Down is the reason why the replica does not serve.

@@ -106,6 +106,8 @@ type FlushStatus struct {
 	LagMS     int64  `json:"lag_ms"`
 	// Seeding is set while the sink is copied from another node.
 	Seeding bool `json:"seeding,omitempty"`
+	// Postponed is set while the flush yields to a sale that saturates the node's processors.
+	Postponed bool `json:"postponed,omitempty"`
 }
 
 // ChangeStatus describes a Change and its observed progress.

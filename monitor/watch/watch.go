@@ -103,6 +103,8 @@ type Node struct {
 	// CPU is the used share of the node's cores, from 0 to 1.
 	CPU     *float64 `json:"cpu"`
 	DBLagMS *int64   `json:"db_lag_ms"`
+	// FlushPostponed is set while the flush yields to a sale that saturates the processors.
+	FlushPostponed bool `json:"flush_postponed,omitempty"`
 }
 
 // Shard describes a data shard.

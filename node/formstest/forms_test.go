@@ -369,6 +369,8 @@ func (s oneOrder) Changes(_ context.Context, since uint64, limit int) (stock.Cha
 
 func (oneOrder) Flushed(uint64) {}
 
+func (oneOrder) Progress() stock.Progress { return stock.Progress{} }
+
 func (oneOrder) FlushMark(context.Context) (uint64, error) { return 0, nil }
 
 func (s oneOrder) History(context.Context) (mark, index uint64, known bool, err error) {

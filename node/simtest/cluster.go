@@ -27,11 +27,15 @@ const dataShard = 1
 
 // sim is a simulated cluster with its environment, and the record of a run.
 type sim struct {
-	seed      uint64
-	dir       string
-	started   time.Time
-	net       *network
-	database  database
+	seed     uint64
+	dir      string
+	started  time.Time
+	net      *network
+	database database
+	// injecting is set during injectFaults, and postponed counts the faults that began while a
+	// node postponed its flush.
+	injecting atomic.Bool
+	postponed atomic.Int64
 	configure func(*member) // optional
 	running   sync.WaitGroup
 
@@ -253,7 +257,7 @@ func (s *sim) addMember() *member {
 			return s.net.dial(ctx, m.id, address, timeout)
 		},
 		Database: &s.database, Now: m.clock.Now, LogCacheBytes: 128 << 10,
-		MemoryUsed: func() int64 { return 0 },
+		MemoryUsed: func() int64 { return 0 }, CPULoad: s.cpuLoad, PeakChanges: 1,
 		Entries: func(_ uint32, replica uint64) func(raftgroup.Entry) raftgroup.Entry {
 			hook := s.raft.entryHook(m.id, replica)
 			m.gaps.applied.Store(0)

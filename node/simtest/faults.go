@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -75,6 +77,8 @@ func (s *sim) injectFaults(total time.Duration) {
 		}
 	}
 	before := lastN(s.raft.log(), 1) // A leader may have changed already, while the cluster formed.
+	s.injecting.Store(true)
+	defer s.injecting.Store(false)
 	var active sync.WaitGroup
 	for end := time.Now().Add(total); time.Now().Before(end); <-time.After(millis(rng, 0, 2500)) {
 		if rng.IntN(12) == 0 {
@@ -101,9 +105,27 @@ func (s *sim) injectFaults(total time.Duration) {
 func (s *sim) inject(kind string, target *member, duration time.Duration) {
 	from := s.elapsed()
 	s.logf("fault: %s on %s for %v", kind, target.id, duration)
+	if slices.ContainsFunc(s.all(), (*member).postponesFlush) {
+		s.postponed.Add(1)
+	}
 	f := &fault{sim: s, target: target, duration: duration, rng: s.newRand()}
 	faultKinds[kind](f)
 	s.faults.add(faultSpan{kind, from, s.elapsed() + f.backlog})
+}
+
+// cpuLoad saturates the processors in half of all periods of 20 seconds, so that faults also strike
+// while the flush is postponed. That is no fault, so it excuses nothing.
+func (s *sim) cpuLoad() float64 {
+	if !s.injecting.Load() {
+		return 0
+	}
+	period := uint64(s.elapsed() / (20 * time.Second))
+	return float64(rand.New(rand.NewPCG(s.seed, 1000+period)).IntN(2))
+}
+
+func (m *member) postponesFlush() bool {
+	n := m.node()
+	return n != nil && strings.Contains(fmt.Sprint(n.Ready()), "postponed")
 }
 
 // awaitFaultsOver waits for the end of every fault that was injected.

@@ -212,7 +212,7 @@ func (s *sim) check(final *finalState) stats {
 
 	r.stats.add(stats{virtual: final.elapsed, counts: map[string]int{
 		"seeds": 1, "faults": len(r.faults), "crashes": int(s.crashes.Load()), "leader_changes": len(r.termStart) - 1,
-		"snapshots": int(s.snapshots.Load()), "installs": s.raft.installs,
+		"snapshots": int(s.snapshots.Load()), "installs": s.raft.installs, "postponed": int(s.postponed.Load()),
 	}})
 	for _, f := range r.faults {
 		r.stats.counts[f.kind]++
@@ -283,7 +283,7 @@ func (s stats) missing() []string {
 	required := append([]string{"leader_changes", "sold_out", "faults", "feed_events"}, cartSituations...)
 	if s.counts["seeds"] >= 20 {
 		required = append(required, "unknown", "snapshots", "installs", "feed_gaps", "released", "refunds", "paid_late", membershipChange)
-		required = slices.Concat(required, catalogueSituations, rareCartSituations)
+		required = slices.Concat(required, catalogueSituations, rareCartSituations, []string{"postponed"})
 		required = slices.AppendSeq(required, maps.Keys(faultKinds))
 	}
 	missing := s.lacks(required)

@@ -3,7 +3,9 @@ package simtest
 import (
 	"flag"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -241,5 +243,40 @@ func TestRestartedReplicaCatchesUpQuickly(t *testing.T) {
 		}
 		others[1].start()
 		<-time.After(10 * time.Second)
+	})
+}
+
+// Eviction on one node waits for the sinks of the others, so its memory ends their postponing.
+func TestFlushIsPostponedUntilAnyNodeIsShortOfMemory(t *testing.T) {
+	var short atomic.Pointer[member]
+	saturated := func(m *member) {
+		m.cfg.MemoryLimit, m.cfg.World.CPULoad = 100<<20, func() float64 { return 1 }
+		m.cfg.World.MemoryUsed = func() int64 {
+			if short.Load() == m {
+				return 70 << 20
+			}
+			return 69 << 20
+		}
+	}
+	simulate(t, 1, 3, saturated, func(s *sim) {
+		b := s.newClient(10)
+		b.must(&stock.Create{Spec: stock.Spec{SKU: "shoe", Stock: 1000, Mode: stock.ModeOnOrder, HoldTTLMS: 1000, MaxQty: 1, Hot: true}})
+		sold := 0
+		unflushedAfter := func(orders int) int {
+			for range orders {
+				b.must(&stock.Place{Meta: stock.Meta{Key: b.newKey()}, SKU: "shoe", User: "u", Qty: 1})
+				sold++
+				<-time.After(100 * time.Millisecond)
+			}
+			return sold - len(s.database.backup().orders)
+		}
+		leader := s.leader()
+		if n := unflushedAfter(30); n < 10 || !leader.postponesFlush() {
+			s.fail("%d orders are unflushed, and the checks are %+v", n, leader.node().Ready())
+		}
+		short.Store(s.all()[slices.IndexFunc(s.all(), func(m *member) bool { return m != leader })])
+		if n := unflushedAfter(30); n > 2 || leader.postponesFlush() {
+			s.fail("%d orders are unflushed although a follower is short of memory", n)
+		}
 	})
 }

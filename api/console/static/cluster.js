@@ -46,7 +46,7 @@ function nodeCard(node, { watch, cluster }) {
     h('div.stages', gauge('CPU', node.cpu, percent(node.cpu)), gauge('Memory', limit && used / limit, used ? bytes(used) : '–')),
     h('dl.facts',
       fact('Shards led', watch.shards.filter((s) => s.leader === node.id).length),
-      fact('Database lag', down ? null : millis(node.db_lag_ms)),
+      fact('Database lag', down ? null : millis(node.db_lag_ms) + (node.flush_postponed ? ', postponed for CPU' : '')),
       fact('Clock offset', down || offset == null ? null : `${offset} ms`),
       fact('Public address', details.http),
       fact('Peer address', details.peer),

@@ -20,7 +20,7 @@ export function saleView(state) {
     latencyPanel(recent),
     expiringPanel(sku?.expiring ?? []),
     refusalPanel(sku?.refusals ?? {}),
-    pipelinePanel(watch.pipeline),
+    pipelinePanel(watch),
     nodePanel(watch),
     attentionPanel(watch));
 }
@@ -144,14 +144,16 @@ const stages = {
   db_lag_ms: 'Database lag',
 };
 
-function pipelinePanel(pipeline) {
+function pipelinePanel({ pipeline, nodes }) {
+  const postponed = nodes.some((n) => n.flush_postponed);
   return card('pipeline', 'Order pipeline', 'share of limit', h('div.stages', pipeline.map(({ stage, value, limit }) => {
     const share = limit ? value / limit : 0, format = stage.endsWith('_ms') ? millis : compact;
-    const colour = share >= 1 ? 'bad' : share >= 0.7 ? 'held' : null;
+    const planned = postponed && stage === 'db_lag_ms';
+    const colour = share >= 1 ? 'bad' : share >= 0.7 && !planned ? 'held' : null;
     const unit = format(limit).match(/ m?s$/)?.[0]; // A shared unit is written once.
     const text = unit && limit > 0 ? format(value).replace(new RegExp(`${unit}$`), '') : format(value);
     return [
-      h('span', stages[stage] ?? words(stage)),
+      planned ? h('span', { title: 'The sale saturates the CPU' }, 'Flush postponed') : h('span', stages[stage] ?? words(stage)),
       meter(share, colour ?? 'available'),
       h('span.right', h('b', { 'data-colour': colour }, share >= 1 && '! ', text), limit > 0 && ` / ${format(limit)}`),
     ];

@@ -132,6 +132,8 @@ func flushCells(s meta.ShardStatus, node string) (stored, lag any) {
 		case f.Node != node || f.Sink == "none":
 		case f.Seeding:
 			return "seeding", fromMS(f.LagMS)
+		case f.Postponed:
+			return f.Index, fmt.Sprint(fromMS(f.LagMS), " (postponed)")
 		default:
 			return f.Index, fromMS(f.LagMS)
 		}

@@ -219,6 +219,8 @@ func (o *nodeOptions) diagnosticFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.RefusalEntries, "refusal-entries", c.RefusalEntries, "refusals kept in memory for explain, 32 bytes each")
 	f.Int64Var(&c.FlushBacklog, "flush-backlog", c.FlushBacklog,
 		"unflushed orders per shard above which the node reports a backlog")
+	f.DurationVar(&c.MaxFlushDelay, "max-flush-delay", c.MaxFlushDelay,
+		"how far the database may lag while a sale saturates the processors, up to 1m; 0 never postpones the flush")
 }
 
 // addressList is a comma-separated pflag.Value. Unlike pflag's slices, it prints as it parses.

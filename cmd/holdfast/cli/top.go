@@ -156,6 +156,9 @@ func nodeLines(v *watch.View) []string {
 		} else {
 			fmt.Fprintf(w, "\t%.0f %%\t%.1f s", *n.CPU*100, float64(*n.DBLagMS)/1000)
 		}
+		if n.FlushPostponed {
+			fmt.Fprint(w, " (postponed)")
+		}
 	}
 	_ = w.Flush() // writes to memory cannot fail
 	return strings.Split(text.String(), "\n")
