@@ -195,7 +195,10 @@ func (m *member) Heard() <-chan struct{} {
 	return m.news
 }
 
-func (m *member) Resign() {}
+func (m *member) Resign()                       {}
+func (m *member) LeadsWith(uint64, string) bool { return false }
+func (m *member) Following() (string, uint64)   { return "", 0 }
+func (m *member) Commit(_, _ uint64)            {}
 
 // Prompt sends a heartbeat. It arrives after 1 ms; the acknowledgement may take much longer.
 func (m *member) Prompt() {

@@ -6,6 +6,7 @@ package actors
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -50,14 +51,43 @@ func sameSKU(a, b stock.Request) bool {
 	return ok && p.SKU == q.SKU
 }
 
+// share is the part of a call that goes to one replica.
+type share struct {
+	replica *Replica
+	group   *requestGroup
+	indexes []int // in the call
+	reqs    []stock.Request
+}
+
+// addToShare adds the request at index i of a call to its replica's share.
+func addToShare(shares []share, r *Replica, i int, req stock.Request) []share {
+	at := slices.IndexFunc(shares, func(s share) bool { return s.replica == r })
+	if at < 0 {
+		at, shares = len(shares), append(shares, share{replica: r})
+	}
+	s := &shares[at]
+	s.indexes, s.reqs = append(s.indexes, i), append(s.reqs, req)
+	return shares
+}
+
+// gather waits for the shares, and sets their outcomes.
+func gather(ctx context.Context, shares []share, outs []stock.Outcome) {
+	for _, s := range shares {
+		if len(s.indexes) == len(outs) {
+			s.group.wait(ctx, outs)
+			continue
+		}
+		part := make([]stock.Outcome, len(s.indexes))
+		s.group.wait(ctx, part)
+		for k, i := range s.indexes {
+			outs[i] = part[k]
+		}
+	}
+}
+
 // scatter splits reqs by replica and gathers the outcomes. If the log is full, only queries run.
 func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stock.Outcome, logFull bool) {
-	type share struct {
-		group   *requestGroup
-		indexes []int
-		reqs    []stock.Request
-	}
-	shares := make(map[*Replica]*share)
+	var shares []share
 	for i, req := range reqs {
 		if logFull && needsLog(req) {
 			outs[i] = overloaded(boundLog)
@@ -69,37 +99,38 @@ func (g *Gateway) scatter(ctx context.Context, reqs []stock.Request, outs []stoc
 			outs[i].Code = stock.NoLeader
 			continue
 		}
-		s := shares[r]
-		if s == nil {
-			s = &share{}
-			shares[r] = s
-		}
-		s.indexes, s.reqs = append(s.indexes, i), append(s.reqs, req)
+		shares = addToShare(shares, r, i, req)
 	}
-	for r, s := range shares {
-		s.group = g.launch(ctx, r, s.reqs)
+	for i, s := range shares {
+		shares[i].group = g.launch(ctx, s.replica, s.reqs)
 	}
-	for _, s := range shares {
-		part := make([]stock.Outcome, len(s.indexes))
-		s.group.wait(ctx, part)
-		for k, i := range s.indexes {
-			outs[i] = part[k]
-		}
-	}
+	gather(ctx, shares, outs)
 }
 
-// launch sends the requests that get admission tokens to the actors, and rejects the others. The
-// first request determines the class and the party of all.
+// launch sends the requests that get admission tokens to the actors.
 func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []stock.Request) *requestGroup {
+	group := r.takeTokens(reqs)
+	var deadline stock.Time // in log time
+	if d, ok := ctx.Deadline(); ok {
+		deadline = r.clock.now().Add(time.Until(d).Milliseconds() + 1)
+	}
+	for i := range group.requests {
+		if p := &group.requests[i]; !p.rejected() {
+			g.setDeadlineAndKey(p.flight.Req, deadline)
+		}
+	}
+	r.dispatch(group)
+	return group
+}
+
+// takeTokens rejects the requests that get no admission token. The first request determines the
+// class and the party of all.
+func (r *Replica) takeTokens(reqs []stock.Request) *requestGroup {
 	group := newRequestGroup(r, reqs)
 	group.tokens, _ = r.tokensFor(reqs[0])
 	group.share = r.shareOf(stock.PartyOf(reqs[0]))
 	tokens := r.acquire(r.acquirePerSKU(group.requests, group.share), reqs[0], group.share)
 	group.setSent(tokens)
-	var deadline stock.Time // in log time
-	if d, ok := ctx.Deadline(); ok {
-		deadline = r.clock.now().Add(time.Until(d).Milliseconds() + 1)
-	}
 	for i := range group.requests {
 		switch p := &group.requests[i]; {
 		case p.rejected():
@@ -108,10 +139,8 @@ func (g *Gateway) launch(ctx context.Context, r *Replica, reqs []stock.Request) 
 			r.reject(p, boundPending)
 		default:
 			tokens--
-			g.setDeadlineAndKey(p.flight.Req, deadline)
 		}
 	}
-	r.dispatch(group)
 	return group
 }
 
@@ -210,6 +239,8 @@ type requestGroup struct {
 	requests []pending
 	tokens   *atomic.Int64 // Replica.tokens or Replica.completions
 	share    *tokenShare   // is charged for the tokens; may be nil
+	// readIndex is set for requests that a follower may refuse, and that must not be proposed.
+	readIndex *ReadIndex
 	// sent counts the requests that got a token, and left those of them without an outcome.
 	sent int
 	left atomic.Int64

@@ -22,6 +22,8 @@ type testLog struct {
 	queue chan proposalInFlight
 	done  chan struct{}
 	hook  atomic.Pointer[commitHook]
+	// learner is set if no other replica is a majority together with this one.
+	learner atomic.Bool
 
 	commits sync.Mutex // held while an entry is appended and handed over, before mu
 	mu      sync.Mutex // guards the fields below
@@ -93,6 +95,10 @@ func (l *testLog) Leads(term uint64) bool {
 	defer l.mu.Unlock()
 	return l.leads && term == l.term
 }
+
+func (l *testLog) LeadsWith(term uint64, _ string) bool { return l.Leads(term) && !l.learner.Load() }
+func (l *testLog) Following() (string, uint64)          { return "", 0 }
+func (l *testLog) Commit(_, _ uint64)                   {}
 
 func (l *testLog) run() {
 	defer close(l.done)

@@ -151,6 +151,7 @@ func (s *shardActor) restore(ctx actor.Context, m *restored) {
 	s.r.directory.clear()
 	s.book = m.book
 	s.index = m.book.Index()
+	s.r.changedAllAt.Store(s.index)
 	// Assume that the state has changed since the last hash mark.
 	s.hashes.worked, s.hashes.marked = s.index, 0
 	s.r.hashes.forget()

@@ -15,12 +15,13 @@ type metrics struct {
 	outcomes   [2][256]prometheus.Counter // by source (admission, apply) and code
 	orders     [endOfEvents]prometheus.Counter
 	checks     [endOfResults]prometheus.Counter
+	follower   [endOfFollowerResults]prometheus.Counter
 	overloaded map[string]prometheus.Counter // by bound
 
 	parked, hot, broken, unconfirmed                          prometheus.Gauge
 	detected, promotions, demotions, full, voided, applyWaits prometheus.Counter
 	fast, clocks, faults, lost, hashMarks, disagreements      prometheus.Counter
-	activated, untracked                                      prometheus.Counter
+	activated, untracked, readIndexes                         prometheus.Counter
 	commit, entryCommands, entryBytes, checkSeconds, lag      prometheus.Histogram
 }
 
@@ -89,6 +90,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		lost:          counter("dead_letters_total", "Requests rejected because their actor had stopped."),
 		hashMarks:     counter("hash_marks_total", "Hash marks applied."),
 		disagreements: counter("hash_disagreements_total", "Hash marks that found diverged replicas."),
+		readIndexes:   counter("read_indexes_total", "Read indexes that this node requested as a follower."),
 		commit:        histogram("commit_seconds", "Time from proposal to commit.", exponential(100e-6, 2, 17)),
 		entryCommands: histogram("proposal_commands", "Commands per proposal.", exponential(1, 2, 14)),
 		entryBytes:    histogram("proposal_bytes", "Bytes per proposal.", exponential(128, 4, 7)),
@@ -120,6 +122,10 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	checks := counters("leader_checks_total", "Leadership checks by result.", "result")
 	for i, name := range resultNames {
 		m.checks[i] = checks.WithLabelValues(name)
+	}
+	tried := counters("follower_requests_total", "Requests that this node tried to refuse as a follower, by result.", "result")
+	for i, name := range followerResultNames {
+		m.follower[i] = tried.WithLabelValues(name)
 	}
 	return m
 }

@@ -35,6 +35,13 @@ type Log interface {
 	Heard() <-chan struct{}
 	// Prompt sends heartbeats now.
 	Prompt()
+	// Following returns the node id of this follower's leader, or "", and the follower's term.
+	Following() (leader string, term uint64)
+	// LeadsWith reports whether this replica leads in term, and is a majority together with member.
+	LeadsWith(term uint64, member string) bool
+	// Commit tells a follower that the entry at index is committed and has the term. It may have no
+	// effect, for example because the entry has not arrived.
+	Commit(term, index uint64)
 	// Resign transfers leadership to another voter, if there is one.
 	Resign()
 }

@@ -32,6 +32,7 @@ type Replica struct {
 	shardBox              *mailbox
 	proposer              *proposer
 	checker               *leadershipChecker
+	indexer               *readIndexer
 	gate                  *termGate
 
 	clock     clock
@@ -51,6 +52,9 @@ type Replica struct {
 	broken    sync.Map      // numbers of the SKUs that were reported as broken
 	idleStock sync.Map      // SKU number -> stock.Time; see stock.Admission.IdleStockSince
 
+	// changedAllAt is the last entry or snapshot that may have changed any ledger.
+	changedAllAt atomic.Uint64
+
 	completions atomic.Int64 // tokens in use by the class stock.Completion
 	// leading ends with the newest term that was opened. It is nil before the first.
 	leading atomic.Pointer[context.Context]
@@ -64,7 +68,7 @@ type Replica struct {
 	ctx       context.Context
 	stop      context.CancelFunc // ends ctx and closes closed
 	closed    <-chan struct{}
-	wg        sync.WaitGroup // the leadership checker and the term gate
+	wg        sync.WaitGroup // the leadership checker, the read indexer and the term gate
 }
 
 // ReplicaConfig configures a Replica. Zero limits take the defaults.
@@ -97,8 +101,12 @@ type ReplicaConfig struct {
 	MaxClockSkew, MaxDowntime time.Duration
 	AcceptClock               bool
 	// ClocksAgree, if set, must return nil before a term opens. It compares the local clock with a
-	// majority of voters. It is the only callback that may block.
+	// majority of voters. It may block.
 	ClocksAgree func(ctx context.Context) error
+
+	// ReadIndex, if set, calls Gateway.ReadIndex on the leader's node, for this replica. It may
+	// block. Without it, a follower refuses nothing.
+	ReadIndex func(ctx context.Context, leader string, term uint64) (ReadIndex, error)
 
 	// HasRemoteLeader reports whether another node leads the shard. Slot.History requires it.
 	HasRemoteLeader func() bool
@@ -160,12 +168,13 @@ func (g *Gateway) startReplica(cfg ReplicaConfig) *Replica {
 		logger: g.cfg.Logger, metrics: g.metrics, system: g.system, workers: &g.workers,
 		shardBox: newMailbox(undeliverable),
 		clock:    clock{wall: g.cfg.Now},
-		progress: progress{slots: make(chan struct{}, cfg.ApplyBacklog), feed: cfg.Feed},
+		progress: progress{slots: make(chan struct{}, cfg.ApplyBacklog), advanced: make(chan struct{}, 1), feed: cfg.Feed},
 		retained: retained{batches: make(map[uint64]*batch)},
 	}
 	r.clock.open(0)
 	r.settings.Store(&stock.Settings{})
 	r.checker = &leadershipChecker{r: r, wake: make(chan struct{}, 1)}
+	r.indexer = &readIndexer{r: r, wake: make(chan struct{}, 1)}
 	r.gate = &termGate{r: r, wake: make(chan struct{}, 1), cancel: func() {}}
 	r.proposer = &proposer{r: r, box: newMailbox(undeliverable), writer: stock.NewProposalWriter(cfg.maxProposalBytes)}
 	shard := &shardActor{
@@ -178,6 +187,7 @@ func (g *Gateway) startReplica(cfg ReplicaConfig) *Replica {
 	r.shardPID = r.system.Root.SpawnPrefix(r.props(shard, shard.box).Configure(guardian), "shard")
 	r.proposerPID = r.system.Root.SpawnPrefix(r.props(r.proposer, r.proposer.box).Configure(guardian), "proposer")
 	r.wg.Go(r.checker.run)
+	r.wg.Go(func() { r.indexer.run(ctx) })
 	r.wg.Go(func() { r.gate.run(ctx) })
 	return r
 }
@@ -265,6 +275,8 @@ type progress struct {
 	// See stock.Progress.
 	changes, logTime atomic.Int64
 	from             atomic.Uint64
+	// advanced wakes the read indexer. Its capacity is 1.
+	advanced chan struct{}
 
 	mu     sync.Mutex
 	queued []*entry // the entries above applied, in log order
@@ -308,6 +320,7 @@ func (p *progress) complete(e *entry) {
 		p.applied.Store(p.queued[0].index)
 		p.queued[0], p.queued = nil, p.queued[1:]
 	}
+	notify(p.advanced)
 }
 
 // stopper replaces the library's default supervisor, which restarts with an empty state (R17).

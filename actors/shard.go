@@ -144,7 +144,7 @@ func (s *shardActor) request(ctx actor.Context, p *pending, clock stock.Time) {
 		s.detectHot(handler, clock)
 		handler.admit(p, clock)
 		s.dropIdle(handler)
-	case s.term == 0:
+	case s.term == 0, p.group.readIndex != nil:
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 	case isFind:
 		s.output.reply(p, s.findRefunds(find), s.term)
@@ -320,6 +320,7 @@ func (s *shardActor) reply(it item, out stock.Outcome) {
 // applyToShard applies a command for the whole shard, and passes it to the hot SKUs that it
 // reaches.
 func (s *shardActor) applyToShard(ctx actor.Context, at stock.Position, e *entry, it item) {
+	s.r.changedAllAt.Store(e.index)
 	reach := s.book.Reach(at, it.cmd)
 	for _, h := range s.hot {
 		if reach.Contains(h.number) {

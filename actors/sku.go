@@ -71,6 +71,9 @@ func (h *skuHandler) admit(p *pending, clock stock.Time) {
 	case p.abandoned():
 		p.finish(stock.Outcome{Code: stock.DeadlineExceeded})
 		return
+	case p.group.readIndex != nil:
+		h.decideAtFollower(p, p.group.readIndex)
+		return
 	case h.term == 0:
 		p.finish(stock.Outcome{Code: stock.NoLeader})
 		return

@@ -98,7 +98,7 @@ func (req *request) doAll(items []orderBody, orders []stock.Request) (outcomes [
 
 func anyCannotSell(outcomes []stock.Outcome) bool {
 	for i := range outcomes {
-		if cannotSell(&outcomes[i]) {
+		if outcomes[i].Code.RefusesEveryone() {
 			return true
 		}
 	}

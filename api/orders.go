@@ -67,7 +67,7 @@ func (req *request) placeOrder() *problem {
 	} else {
 		req.countOrders([]stock.Request{&o.Place}, []stock.Outcome{out})
 	}
-	req.hintRoute(o.SKU, len(o.lines) <= 1 && cannotSell(&out))
+	req.hintRoute(o.SKU, len(o.lines) <= 1 && out.Code.RefusesEveryone())
 	if out.Code == stock.OK && out.Order != nil {
 		req.w.Header()["Location"] = []string{"/v1/orders/" + out.Order.ID.String()}
 		req.markReplay(&out)
@@ -107,15 +107,6 @@ func (req *request) hintRoute(sku string, withVoters bool) {
 			h[name] = values[i : i+1 : i+1]
 		}
 	}
-}
-
-// cannotSell reports whether the SKU would have refused every other new order too.
-func cannotSell(out *stock.Outcome) bool {
-	switch out.Code {
-	case stock.SoldOut, stock.SoldOutPending, stock.NotStarted, stock.Ended, stock.Frozen:
-		return true
-	}
-	return false
 }
 
 // commandMeta names the caller, which scopes idempotency keys and owns new orders.

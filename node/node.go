@@ -313,6 +313,7 @@ func (n *Node) startCluster() error {
 	for kind, handler := range n.forwarder.Handlers() {
 		n.port.Handle(kind, handler)
 	}
+	n.port.Handle(readIndex.Kind, readIndex.Handler(n.serveReadIndex))
 	n.port.Handle(peer.KindSnapshot, n.backups.ServePeer)
 	n.port.Handle(peer.KindSinkRows, n.serveRows)
 	n.members.Start(n.groups, n.id.Shards)
@@ -492,7 +493,8 @@ type Inside struct {
 	Carts     *cart.Entry
 	Cluster   *raftgroup.Host
 	Control   *membership.Manager
+	Metrics   *monitor.Registry
 }
 
 // Inside returns the node's components.
-func (n *Node) Inside() Inside { return Inside{n.forwarder, n.carts, n.groups, n.members} }
+func (n *Node) Inside() Inside { return Inside{n.forwarder, n.carts, n.groups, n.members, n.registry} }

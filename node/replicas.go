@@ -9,6 +9,7 @@ import (
 	"holdfast/actors"
 	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
 	"holdfast/cluster/raftgroup"
 	"holdfast/stock"
 	"holdfast/storage"
@@ -64,9 +65,13 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 		ApplyBacklog: c.ApplyBacklog, FastRefusals: c.Refusals == "fast", HashEvery: c.HashEvery, Unbatched: c.Unbatched,
 		MaxClockSkew: c.MaxClockSkew, MaxDowntime: c.MaxDowntime, AcceptClock: c.AcceptClock, HotRPS: c.HotRPS,
 		ClocksAgree: func(ctx context.Context) error { return n.clocksAgree(ctx, group) },
-		Settings:    n.shardSettings,
-		OnDecision:  n.resolver.Report,
-		Level:       func() uint16 { return n.members.Table().Level },
+		ReadIndex: func(ctx context.Context, leader string, term uint64) (actors.ReadIndex, error) {
+			q := readIndexRequest{Shard: id, Number: group.Number(), Term: term}
+			return readIndex.Call(ctx, n.port.Call, leader, n.members.AddressOf(leader), q)
+		},
+		Settings:   n.shardSettings,
+		OnDecision: n.resolver.Report,
+		Level:      func() uint16 { return n.members.Table().Level },
 		HasRemoteLeader: func() bool {
 			leader := group.Leader()
 			return leader != "" && leader != c.NodeID
@@ -87,6 +92,19 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 			}
 		},
 	}), nil
+}
+
+// readIndex is the call with which a follower gets its leader's position (R38).
+var readIndex = peer.Method[readIndexRequest, actors.ReadIndex]{Kind: peer.KindReadIndex, Encoding: peer.Strict}
+
+// readIndexRequest is a wire format. Number and Term are those of the calling replica.
+type readIndexRequest struct {
+	Shard        uint32
+	Number, Term uint64
+}
+
+func (n *Node) serveReadIndex(_ context.Context, from string, q readIndexRequest) (actors.ReadIndex, error) {
+	return n.gateway.ReadIndex(q.Shard, meta.RaftID(from, q.Number), q.Term)
 }
 
 // firstLevel returns the feature level for a shard that is not initialized yet, or 0 if unknown.

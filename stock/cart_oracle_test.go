@@ -57,7 +57,7 @@ func TestCartsSurvivePromotion(t *testing.T) {
 var cartSituations = map[string]string{
 	"Check": "ok busy frozen limit_exceeded too_many_unpaid sold_out sold_out_pending insufficient_stock ticket_required qty_above_max",
 	"BeginPlace": "ok replayed begins joins dropped busy outdated fenced idempotency_key_reused deadline_exceeded frozen limit_exceeded " +
-		"too_many_unpaid insufficient_stock sku_not_found invalid_value overloaded refused_by_admission",
+		"too_many_unpaid insufficient_stock sku_not_found invalid_value overloaded refused_by_admission refused_by_follower",
 	"BeginChange": "ok begins joins busy outdated revision_mismatch invalid_state cart_line hold_above_max limit_exceeded " +
 		"insufficient_stock qty_above_max deadline_exceeded erased without_coordinator",
 	"Prepare": "ok outdated frozen limit_exceeded too_many_unpaid sold_out_pending insufficient_stock ticket_required ticket_used " +
@@ -143,15 +143,22 @@ func (a *cartAudit) apply(s stocktest.Step) stock.Outcome {
 	a.steps = append(a.steps, s)
 	at := a.book.Begin(stock.Header{Clock: s.At.Now}, s.At.Index)
 	l := a.book.Owner(s.Command).Ledger
-	early, before := stock.Outcome{}, new(stock.SKU)
+	early, atFollower, before := stock.Outcome{}, stock.Outcome{}, new(stock.SKU)
 	if l != nil {
 		a.compareCheck(l, s.Command)
 		early, before = a.admit(l, s.Command), l.View()
+		atFollower, _ = l.DecideAtFollower(s.Command, a.book.Now())
 	}
 	got := a.book.Apply(at, s.Command)
 	want, meaningful := a.oracle.Apply(s.At, s.Command)
 	if diff := stocktest.Compare(want, got); meaningful && diff != "" {
 		a.failf("%s", diff)
+	}
+	if atFollower.Code.DependsOnState() {
+		if diff := stocktest.Compare(got, atFollower); diff != "" {
+			a.failf("a follower differs from the log: %s", diff)
+		}
+		a.reached[s.Command.Kind().String()+" refused_by_follower"]++
 	}
 	if early.Code != 0 {
 		a.compareAdmission(s.Command, early, got)

@@ -211,6 +211,8 @@ var codes = [math.MaxUint8 + 1]struct {
 	resend bool
 	// temporary is set if a SKU that refuses an order may accept the same order later.
 	temporary bool
+	// everyone is set if the SKU refuses the orders of all users for now.
+	everyone bool
 }{
 	OK:                   {name: "ok", effect: executed},
 	OutcomeFenced:        {name: "outcome_fenced", effect: executed},
@@ -219,13 +221,13 @@ var codes = [math.MaxUint8 + 1]struct {
 	OutcomeNotSeen:       {name: "outcome_not_seen", effect: refused},
 	IdempotencyKeyReused: {name: "idempotency_key_reused", effect: refused},
 	Fenced:               {name: "fenced", effect: refused},
-	Frozen:               {name: "frozen", effect: refused, temporary: true},
-	NotStarted:           {name: "not_started", effect: refused, temporary: true},
-	Ended:                {name: "ended", effect: refused},
+	Frozen:               {name: "frozen", effect: refused, temporary: true, everyone: true},
+	NotStarted:           {name: "not_started", effect: refused, temporary: true, everyone: true},
+	Ended:                {name: "ended", effect: refused, everyone: true},
 	QtyAboveMax:          {name: "qty_above_max", effect: refused},
 	LimitExceeded:        {name: "limit_exceeded", effect: refused},
-	SoldOut:              {name: "sold_out", effect: refused},
-	SoldOutPending:       {name: "sold_out_pending", effect: refused, temporary: true},
+	SoldOut:              {name: "sold_out", effect: refused, everyone: true},
+	SoldOutPending:       {name: "sold_out_pending", effect: refused, temporary: true, everyone: true},
 	InsufficientStock:    {name: "insufficient_stock", effect: refused, temporary: true},
 	OrderExpired:         {name: "order_expired", effect: refused},
 	InvalidState:         {name: "invalid_state", effect: refused},
@@ -272,6 +274,10 @@ func (c Code) Refused() bool { return codes[c].effect == refused }
 
 // Temporary reports whether a SKU that refuses an order with the code may accept it later.
 func (c Code) Temporary() bool { return codes[c].temporary }
+
+// RefusesEveryone reports whether a SKU that refuses an order with the code sells nothing for now.
+// Followers can then refuse its orders (R38).
+func (c Code) RefusesEveryone() bool { return codes[c].everyone }
 
 // DependsOnState reports whether the outcome was decided from the state of a SKU. A deposed
 // leader's state may be stale, so such an outcome needs a log entry or a leadership check (R9).

@@ -67,12 +67,17 @@ func (q *Check) fields(codec *Codec) {
 
 func (q *Check) caller() string { return q.Caller }
 
-func (q *Check) answer(a *Admission, l *Ledger, clock Time, _ *Flight) (Action, Outcome) {
+func (q *Check) demand(l *Ledger) demand {
 	d := l.demandOf(q.Caller, &q.Ask)
 	if !q.Pool {
 		d.holdTTLMS = q.HoldTTLMS
 	}
-	paced := l.spec.Queue && !q.Retry && l.checkSale(&d, clock).Code == 0
+	return d
+}
+
+func (q *Check) answer(a *Admission, l *Ledger, clock Time, _ *Flight) (Action, Outcome) {
+	d := q.demand(l)
+	paced := !q.Retry && l.passesQueue(d, clock)
 	if paced && a.leadQueue(l, clock).retriesTooSoon(q.User, clock) {
 		return Reply, refuse(RateLimited)
 	}

@@ -6,7 +6,8 @@
 //
 // Start reading at [Forwarder.Do]. If this node is the leader, that is one call of the gateway with
 // no extra goroutine or allocation. Otherwise [shardCall.run] retries, and [shardCall.complete]
-// interprets each result. DESIGN.md gives the reasons.
+// interprets each result. refusals.go first lets a follower refuse a hopeless order. DESIGN.md
+// gives the reasons.
 //
 // Invariants:
 //   - An acceptance of any attempt is final. A refusal is final only from the newest attempt.
@@ -40,6 +41,7 @@ import (
 type Gateway interface {
 	Do(ctx context.Context, r stock.Request) stock.Outcome
 	DoAll(ctx context.Context, rs []stock.Request) []stock.Outcome
+	Refuse(ctx context.Context, rs []stock.Request) []stock.Outcome
 	List(ctx context.Context, shards []uint32, after string, limit int, filter stock.SKUFilter) ([]stock.SKU, error)
 	Availability(sku string) (stock.Availability, bool)
 	HasReplica(sku string) bool
@@ -103,6 +105,7 @@ type Forwarder struct {
 	cfg     Config
 	metrics *metrics
 	outbox  *outbox
+	spread  spreadTable
 	// listings has one element per listing in progress.
 	listings chan struct{}
 
@@ -200,22 +203,23 @@ func (f *Forwarder) DoAll(ctx context.Context, rs []stock.Request) (outs []stock
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
 	began := f.now()
-	var open []request
-	remote := slices.ContainsFunc(rs, f.isRemote)
-	if remote {
-		outs, open = make([]stock.Outcome, len(rs)), make([]request, 0, len(rs))
+	if slices.ContainsFunc(rs, f.isRemote) {
+		outs = f.refuse(ctx, rs)
 	} else {
 		outs = f.cfg.Gateway.DoAll(ctx, rs)
 	}
+	var open []request
+	timeLeft := ctx.Err() == nil
 	for i := range outs {
-		if remote || outs[i].Code.NextLeaderMayDecide() && ctx.Err() == nil {
-			open = append(open, newRequest(rs[i], &outs[i]))
-		} else if outs[i].Code == stock.Busy {
-			outs[i] = timedOut(outs[i])
+		if timeLeft && (outs[i].Code == 0 || outs[i].Code.NextLeaderMayDecide()) {
+			open = append(slices.Grow(open, len(rs)-i), newRequest(rs[i], &outs[i]))
+		} else if outs[i].Code == 0 || outs[i].Code == stock.Busy {
+			outs[i] = stock.Outcome{Code: stock.DeadlineExceeded}
 		}
 	}
 	if len(open) > 0 {
 		f.forward(ctx, began, open)
+		f.noteRefusals(open)
 	}
 	return outs
 }
@@ -330,8 +334,9 @@ const (
 )
 
 type metrics struct {
-	local, remote, resends, unknown, frames prometheus.Counter
-	forwarded, leaderless, busy, ahead      prometheus.Gauge
+	local, remote, follower, notSpread prometheus.Counter
+	resends, unknown, frames           prometheus.Counter
+	forwarded, leaderless, busy, ahead prometheus.Gauge
 
 	frameRequests prometheus.Histogram
 	overloaded    *prometheus.CounterVec
@@ -351,6 +356,8 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		local:      attempts.WithLabelValues("local"),
 		remote:     attempts.WithLabelValues("remote"),
+		follower:   attempts.WithLabelValues("follower"),
+		notSpread:  counters("unspread_refusals_total", "Refusals beyond 1,024 SKUs whose orders go to any voter.").WithLabelValues(),
 		resends:    counters("resends_total", "Commands resent while a copy may be in flight.").WithLabelValues(),
 		unknown:    counters("unknown_outcomes_total", "Commands that ended with an unknown outcome.").WithLabelValues(),
 		frames:     counters("frames_total", "Request frames sent to other nodes.").WithLabelValues(),

@@ -186,26 +186,42 @@ var errFrame = errors.New("forward: invalid frame")
 
 func rejected(err error) error { return fmt.Errorf("%w: %w", stock.ErrNotExecuted, err) }
 
-// Handlers returns the handlers for requests from other nodes. They never contact a third node.
+// Handlers returns the handlers for requests from other nodes. They forward no request.
 func (f *Forwarder) Handlers() map[peer.Kind]peer.Handler {
 	return map[peer.Kind]peer.Handler{
-		peer.KindRequests: f.serveRequests, peer.KindListing: f.serveList, peer.KindAvailability: f.serveAvailability,
+		peer.KindRequests: f.serveRequests, peer.KindRefusals: f.serveRefusals,
+		peer.KindListing: f.serveList, peer.KindAvailability: f.serveAvailability,
 	}
 }
 
 func (f *Forwarder) serveRequests(ctx context.Context, r peer.Request) ([]byte, error) {
+	q, err := f.readFrame(r, true)
+	if err != nil {
+		return nil, err
+	}
+	resp := f.execute(ctx, q.list)
+	return f.respond(&q, &resp, len(r.Body))
+}
+
+// readFrame decodes and validates the requests of a frame. Commands to execute need a key and a
+// deadline.
+func (f *Forwarder) readFrame(r peer.Request, execute bool) (requests, error) {
 	q, err := readRequests(r.Body)
 	if err == nil {
-		err = f.validate(&q, caller{r.Caller, r.Admin})
+		err = f.validate(&q, caller{r.Caller, r.Admin}, execute)
 	}
 	if err != nil {
 		f.metrics.served[0].Inc()
 		f.cfg.Logger.Warn("rejected an invalid frame from a peer", "node", r.From, "error", err)
-		return nil, rejected(err)
+		return q, rejected(err)
 	}
-	resp := f.execute(ctx, q.list)
+	return q, nil
+}
+
+// respond encodes a response. requestBytes only sizes the buffer.
+func (f *Forwarder) respond(q *requests, resp *response, requestBytes int) ([]byte, error) {
 	resp.leader = f.route(q.shard)
-	body, err := resp.append(make([]byte, 0, len(r.Body)+len(resp.outcomes)*typicalOutcomeBytes))
+	body, err := resp.append(make([]byte, 0, requestBytes+len(resp.outcomes)*typicalOutcomeBytes))
 	// The outcome of a cart can have 100 KiB, and any order may turn out to be a cart.
 	for err == nil && len(body) > f.cfg.maxResponseBytes && len(resp.outcomes) > 1 {
 		resp.verdict, resp.outcomes = verdictTruncated, resp.outcomes[:len(resp.outcomes)/2]
@@ -216,7 +232,7 @@ func (f *Forwarder) serveRequests(ctx context.Context, r peer.Request) ([]byte, 
 }
 
 // validate checks each request against its frame. It also sets Meta.Admin, which is not encoded.
-func (f *Forwarder) validate(q *requests, by caller) error {
+func (f *Forwarder) validate(q *requests, by caller, execute bool) error {
 	if len(q.list) == 0 {
 		return fmt.Errorf("%w: no requests", errFrame)
 	}
@@ -226,7 +242,7 @@ func (f *Forwarder) validate(q *requests, by caller) error {
 			return fmt.Errorf("%w: %T does not belong to shard %d", errFrame, r, q.shard)
 		case callerOf(r).name != by.name:
 			return fmt.Errorf("%w: %T from another caller", errFrame, r)
-		case isCommand && (c.Head().Key == "" || c.Head().Deadline == 0):
+		case isCommand && execute && (c.Head().Key == "" || c.Head().Deadline == 0):
 			return fmt.Errorf("%w: %T without key or deadline", errFrame, r)
 		case isCommand:
 			c.Head().Admin = by.admin

@@ -67,6 +67,7 @@ type laneKey struct {
 	class         stock.Class
 	party         stock.Party
 	listings      bool
+	kind          peer.Kind
 }
 
 // lane exists while it has a sender goroutine. Invariant: 0 < senders <= maxFrames
@@ -196,7 +197,7 @@ func (o *outbox) sendLoop(l *lane) {
 		o.f.metrics.frames.Inc()
 		o.f.metrics.frameRequests.Observe(float64(fr.requests))
 		d := o.call(ctx, l, fr.requests, peer.Request{
-			Kind: peer.KindRequests, Caller: l.caller.name, Admin: l.caller.admin, Attempt: attempt, Body: body,
+			Kind: l.kind, Caller: l.caller.name, Admin: l.caller.admin, Attempt: attempt, Body: body,
 		})
 		fr.cancel()
 		o.deliver(fr, d)

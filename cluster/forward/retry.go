@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast/cluster/peer"
 	"holdfast/stock"
 )
 
@@ -224,7 +225,7 @@ func (c *shardCall) sendRemote(to route, a *attempt, copies []stock.Request) {
 		b.attempt = max(b.attempt, uint16(min(a.requests[i].unresolved, math.MaxUint16)))
 	}
 	first := copies[0]
-	key := laneKey{to.node, to.address, c.shard, callerOf(first), stock.TraitsOf(first).Class, stock.PartyOf(first), b.pageBytes > 0}
+	key := laneKey{to.node, to.address, c.shard, callerOf(first), stock.TraitsOf(first).Class, stock.PartyOf(first), b.pageBytes > 0, peer.KindRequests}
 	if bound := c.f.outbox.post(key, b); bound != "" {
 		c.remove(a)
 		for _, r := range a.requests {

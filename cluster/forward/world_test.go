@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/cluster/membership"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
 )
@@ -23,7 +22,9 @@ type world struct {
 	t     testing.TB
 	nodes map[string]*node
 	names []string
-	wg    sync.WaitGroup
+	// voters have a replica of every shard, and refuse orders as followers.
+	voters []string
+	wg     sync.WaitGroup
 
 	mu     sync.Mutex // guards the fields below; never held while waiting
 	rand   *rand.Rand
@@ -225,8 +226,6 @@ func (n *node) waitWhileStalled() {
 
 func (n *node) Availability(string) (stock.Availability, bool) { return stock.Availability{}, false }
 
-func (n *node) HasReplica(string) bool           { return false }
-func (n *node) Nodes() []membership.NodeReport   { return nil }
 func (n *node) AddressOf(name string) string     { return name }
 func (n *node) ShardOf(p stock.Partition) uint32 { return n.w.shardOf(p) }
 func (n *node) leads(s *shard) bool              { return s.node == n.name }

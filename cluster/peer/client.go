@@ -33,6 +33,8 @@ const (
 	KindFeed                         // events of the change feed
 	KindExplain                      // refusals and events for a support query
 	KindFeedBounds                   // the range of events that a node has
+	KindReadIndex                    // the position of a leader, for a follower that refuses orders
+	KindRefusals                     // orders that a follower may refuse, but never executes
 )
 
 // Request is a request from one node to another.

@@ -115,20 +115,7 @@ func (g *Group) Sent() uint64 { return g.acks.sent.Load() }
 // a message sent after the mark. If so, no later term had a leader when the mark was taken (R9).
 func (g *Group) Confirmed(mark, term uint64) bool {
 	r := g.replica.Load()
-	if r == nil {
-		return false
-	}
-	voters, acked := 0, 0
-	for _, member := range r.raft.GetConfiguration().Configuration().Servers {
-		if member.Suffrage != raft.Voter {
-			continue
-		}
-		voters++
-		if member.ID == r.self || g.acks.ackedAfter(mark, term, member.ID) {
-			acked++
-		}
-	}
-	return 2*acked > voters
+	return r != nil && r.isMajority(func(id raft.ServerID) bool { return g.acks.ackedAfter(mark, term, id) })
 }
 
 // Heard returns a channel that is closed at the next ack.

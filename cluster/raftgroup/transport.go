@@ -25,6 +25,7 @@ type transport struct {
 	late      *lateSnapshots
 	prefix    *prefixTrimmer
 	terms     *termLimiter
+	sender    appendSender
 	// heartbeatInterval is the time without an accepted message after which a member needs a
 	// heartbeat.
 	heartbeatInterval time.Duration
@@ -232,6 +233,7 @@ func (t *transport) filter(rpc *raft.RPC) bool {
 			req.ID = []byte(voters[0].ID)
 		}
 	case *raft.AppendEntriesRequest:
+		t.sender.note(req)
 		if t.members != nil {
 			t.recordLeader(req)
 		}

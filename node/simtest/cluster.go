@@ -47,8 +47,8 @@ type sim struct {
 	events     syncList[string] // faults and the nodes' warnings
 	violations syncList[string]
 
-	crashes, snapshots atomic.Int64
-	clockFaulted       atomic.Bool
+	crashes, snapshots, followerRefusals atomic.Int64
+	clockFaulted                         atomic.Bool
 
 	mu       sync.Mutex // guards the fields below
 	rng      *rand.Rand
@@ -360,6 +360,7 @@ func (m *member) killLocked(powerCut bool) {
 	p.cancel()
 	<-p.opened
 	if n := p.node.Load(); n != nil {
+		m.sim.followerRefusals.Add(decidedAsFollower(n))
 		_ = n.Kill() // may fail because its disk is gone
 	}
 	err = errors.Join(err, files.restore(m.cfg.DataDir), markLog(m.cfg.DataDir))
@@ -367,6 +368,19 @@ func (m *member) killLocked(powerCut bool) {
 		m.sim.fail("%s: %v", m.id, err)
 	}
 	m.sim.net.disconnect(m.id, false)
+}
+
+// decidedAsFollower returns how many requests a node has answered after a read index (R38).
+func decidedAsFollower(n *node.Node) (decided int64) {
+	families, _ := n.Inside().Metrics.Gather() // After an error, the run lacks these refusals.
+	for _, family := range families {
+		for _, m := range family.Metric {
+			if family.GetName() == "holdfast_actors_follower_requests_total" && m.Label[0].GetValue() == "decided" {
+				decided += int64(m.Counter.GetValue())
+			}
+		}
+	}
+	return decided
 }
 
 func (m *member) currentDisk() *disk {

@@ -213,6 +213,7 @@ func (s *sim) check(final *finalState) stats {
 	r.stats.add(stats{virtual: final.elapsed, counts: map[string]int{
 		"seeds": 1, "faults": len(r.faults), "crashes": int(s.crashes.Load()), "leader_changes": len(r.termStart) - 1,
 		"snapshots": int(s.snapshots.Load()), "installs": s.raft.installs, "postponed": int(s.postponed.Load()),
+		followerRefusals: int(s.followerRefusals.Load()),
 	}})
 	for _, f := range r.faults {
 		r.stats.counts[f.kind]++
@@ -253,6 +254,9 @@ func (s *sim) report(t *testing.T) {
 	}
 }
 
+// followerRefusals is a key of stats.counts.
+const followerRefusals = "follower_refusals"
+
 // stats summarizes one or more runs.
 type stats struct {
 	counts                  map[string]int // by event or fault kind
@@ -271,7 +275,7 @@ func (s *stats) add(other stats) {
 
 func (s stats) String() string {
 	text := fmt.Sprintf("seeds=%d virtual=%v", s.counts["seeds"], s.virtual.Round(time.Second))
-	for _, name := range []string{"faults", "crashes", "leader_changes", "snapshots", "carts", "accepted", "refused", "unknown"} {
+	for _, name := range []string{"faults", "crashes", "leader_changes", "snapshots", "carts", "accepted", "refused", followerRefusals, "unknown"} {
 		text += fmt.Sprintf(" %s=%d", name, s.counts[name])
 	}
 	return text
@@ -283,7 +287,7 @@ func (s stats) missing() []string {
 	required := append([]string{"leader_changes", "sold_out", "faults", "feed_events"}, cartSituations...)
 	if s.counts["seeds"] >= 20 {
 		required = append(required, "unknown", "snapshots", "installs", "feed_gaps", "released", "refunds", "paid_late", membershipChange)
-		required = slices.Concat(required, catalogueSituations, rareCartSituations, []string{"postponed"})
+		required = slices.Concat(required, catalogueSituations, rareCartSituations, []string{"postponed", followerRefusals})
 		required = slices.AppendSeq(required, maps.Keys(faultKinds))
 	}
 	missing := s.lacks(required)

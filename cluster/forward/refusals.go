@@ -1,0 +1,227 @@
+// This file keeps a crowd away from the leader (R38). A node with a follower tries to refuse an
+// order there. A node without a replica remembers which SKUs were just sold out, and first sends
+// their orders to any voter. Neither attempt can execute an order, so its failure costs only time.
+
+package forward
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"holdfast/cluster/meta"
+	"holdfast/cluster/peer"
+	"holdfast/stock"
+)
+
+const (
+	// spreadFor is how long one refusal makes a node spread the requests for its SKU. If units
+	// return meanwhile, their orders take one more round trip.
+	spreadFor = time.Second
+	// maxSpread bounds Forwarder.spread. Requests for further SKUs go to their leader.
+	maxSpread = 1024
+	// refusalTimeout limits the wait for a follower, which gives up on its read index earlier.
+	refusalTimeout = 500 * time.Millisecond
+)
+
+// crowd names requests that are refused alike. The kind is part of it because a cart's Begin is
+// refused at a SKU that may have stock.
+type crowd struct {
+	sku  string
+	kind stock.Kind
+}
+
+func crowdOf(r stock.Request) crowd { return crowd{r.Target().SKU, r.Kind()} }
+
+// spreadTable lists the crowds that were refused within spreadFor, with the voters of their shard.
+type spreadTable struct {
+	size atomic.Int64 // of crowds; saves the lock while there is none
+
+	mu     sync.Mutex
+	crowds map[crowd]spreading
+}
+
+type spreading struct {
+	until  time.Time
+	voters []string
+}
+
+// voters returns nil unless the crowd is being spread.
+func (t *spreadTable) voters(c crowd, now time.Time) []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s, known := t.crowds[c]
+	if known && !now.Before(s.until) {
+		delete(t.crowds, c)
+		t.size.Add(-1)
+		return nil
+	}
+	return s.voters
+}
+
+// add starts to spread a crowd, unless it is listed or the table is full.
+func (t *spreadTable) add(c crowd, now time.Time, voters func() []string) (full bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now.Before(t.crowds[c].until) {
+		return false
+	}
+	if len(t.crowds) >= maxSpread {
+		// Looking at one random element bounds the work, and soon finds an expired element.
+		for old, s := range t.crowds {
+			if now.Before(s.until) {
+				return true
+			}
+			delete(t.crowds, old)
+			break
+		}
+	}
+	if t.crowds == nil {
+		t.crowds = make(map[crowd]spreading)
+	}
+	t.crowds[c] = spreading{now.Add(spreadFor), voters()}
+	t.size.Store(int64(len(t.crowds)))
+	return false
+}
+
+// avoid removes a voter that has failed, until the crowd's element expires.
+func (t *spreadTable) avoid(c crowd, node string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s, known := t.crowds[c]; known {
+		s.voters = slices.DeleteFunc(slices.Clone(s.voters), func(voter string) bool { return voter == node })
+		t.crowds[c] = s
+	}
+}
+
+// noteRefusals starts to spread the crowds that a leader has refused for their SKU's state.
+func (f *Forwarder) noteRefusals(requests []request) {
+	var previous crowd
+	for i := range requests {
+		r := &requests[i]
+		if !r.out.Code.RefusesEveryone() || !stock.FollowerMayRefuse(r.req) || crowdOf(r.req) == previous {
+			continue
+		}
+		previous = crowdOf(r.req)
+		if f.cfg.Gateway.HasReplica(previous.sku) {
+			continue
+		}
+		shard := f.cfg.Gateway.ShardOf(r.req.Target().Partition())
+		if f.spread.add(previous, time.Now(), func() []string { return f.voters(shard) }) {
+			f.metrics.notSpread.Inc()
+		}
+	}
+}
+
+// voters returns the reachable nodes that report a healthy voter of a shard.
+func (f *Forwarder) voters(shard uint32) (nodes []string) {
+	for _, s := range f.cfg.Routes.Nodes() {
+		r := s.Replica(shard)
+		if s.Node == f.cfg.NodeID || !s.Reachable || r == nil || r.Fault != "" {
+			continue
+		}
+		if slices.Contains(r.Members, meta.Member{Node: s.Node, Number: r.Number, Role: meta.Voter}) {
+			nodes = append(nodes, s.Node)
+		}
+	}
+	return nodes
+}
+
+// refuse returns the outcomes of the requests that a follower refuses, and zero for the others.
+func (f *Forwarder) refuse(ctx context.Context, rs []stock.Request) []stock.Outcome {
+	outs := f.cfg.Gateway.Refuse(ctx, rs)
+	if f.spread.size.Load() == 0 {
+		return outs
+	}
+	var calls sync.WaitGroup
+	for key, indexes := range f.chooseFollowers(rs, outs) {
+		for part := range slices.Chunk(indexes, f.cfg.maxFrameRequests) {
+			calls.Go(func() { f.refuseAt(ctx, key, rs, outs, part) })
+		}
+	}
+	calls.Wait()
+	return outs
+}
+
+// chooseFollowers returns the indexes of the undecided requests that go to a follower, by lane. A
+// call uses one random voter of each shard. If that is the leader, its requests take the usual way.
+func (f *Forwarder) chooseFollowers(rs []stock.Request, outs []stock.Outcome) map[laneKey][]int {
+	lanes, now, choice := make(map[laneKey][]int), time.Now(), rand.Int()
+	for i, r := range rs {
+		if outs[i].Code != 0 || !stock.FollowerMayRefuse(r) {
+			continue
+		}
+		voters := f.spread.voters(crowdOf(r), now)
+		if len(voters) == 0 {
+			continue
+		}
+		node, shard := voters[choice%len(voters)], f.cfg.Gateway.ShardOf(r.Target().Partition())
+		if node == f.route(shard).node {
+			continue
+		}
+		key := laneKey{
+			node: node, address: f.cfg.Routes.AddressOf(node), shard: shard,
+			caller: callerOf(r), class: stock.TraitsOf(r).Class, party: stock.PartyOf(r), kind: peer.KindRefusals,
+		}
+		lanes[key] = append(lanes[key], i)
+	}
+	return lanes
+}
+
+// refuseAt sends the requests at indexes to a follower, and sets the outcomes that it decides.
+func (f *Forwarder) refuseAt(ctx context.Context, to laneKey, rs []stock.Request, outs []stock.Outcome, indexes []int) {
+	until, _ := ctx.Deadline()
+	patience := min(refusalTimeout, time.Until(until)/2) // The leader gets the other half.
+	done := make(chan delivery, 1)
+	b := &batch{count: len(indexes), deadline: time.Now().Add(patience), onDone: func(d delivery) { done <- d }}
+	for _, i := range indexes {
+		var err error
+		b.body, err = stock.AppendRequest(b.body, rs[i])
+		if err != nil {
+			return // The attempt at the leader reports it.
+		}
+	}
+	if bound := f.outbox.post(to, b); bound != "" {
+		return
+	}
+	f.metrics.follower.Add(float64(len(indexes)))
+	waiting, cancel := context.WithDeadline(ctx, b.deadline)
+	defer cancel()
+	var d delivery
+	select {
+	case d = <-done:
+	case <-waiting.Done():
+		f.outbox.abandon(b)
+		d = <-done
+	}
+	for k, i := range indexes {
+		switch {
+		case d.status != responded && patience == refusalTimeout && ctx.Err() == nil:
+			f.spread.avoid(crowdOf(rs[i]), to.node)
+		case k < len(d.outcomes) && d.outcomes[k].Code != stock.NoLeader:
+			outs[i] = d.outcomes[k]
+		}
+	}
+}
+
+// serveRefusals handles a frame from refuseAt. The outcome NoLeader leaves a request to the leader.
+func (f *Forwarder) serveRefusals(ctx context.Context, r peer.Request) ([]byte, error) {
+	q, err := f.readFrame(r, false)
+	if err != nil {
+		return nil, err
+	}
+	resp := response{verdict: verdictAnswered, outcomes: make([]stock.Outcome, len(q.list))}
+	if !f.draining.Load() {
+		resp.outcomes = f.cfg.Gateway.Refuse(ctx, q.list)
+	}
+	for i := range resp.outcomes {
+		// A frame mixes carts, so a refused line does not justify the Checks that pass.
+		if code := resp.outcomes[i].Code; code == 0 || code == stock.OK {
+			resp.outcomes[i] = stock.Outcome{Code: stock.NoLeader}
+		}
+	}
+	return f.respond(&q, &resp, len(r.Body))
+}
