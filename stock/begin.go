@@ -313,7 +313,7 @@ func (c *BeginPlace) replay(l *Ledger) (Outcome, bool) {
 	}
 	k := l.cartOf(&r)
 	d := differing(
-		comparison{"user", c.User == string(l.users.name(uint64(r.user)))},
+		comparison{"user", l.users.hasName(r.user, []byte(c.User))},
 		comparison{"lines", c.Lines == k.request},
 		comparison{"client_ref", c.ClientRef == string(r.clientRef)})
 	switch {
@@ -421,7 +421,7 @@ func (c *BeginChange) answer(l *Ledger, r *row, k *cart) Outcome {
 		return refuse(OrderNotFound)
 	case change == k.change:
 		return Outcome{Code: OK, Order: l.view(c.Order.Counter, r)}
-	case !r.pending() || len(l.users.name(uint64(r.user))) == 0:
+	case !r.pending() || l.users.hasName(r.user, nil):
 		return refuseWith(InvalidState, Detail{State: r.state})
 	case c.Revision != k.Revision:
 		return refuseWith(RevisionMismatch, Detail{Revision: k.Revision})

@@ -2,6 +2,7 @@ package stock
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"fmt"
 	"math"
 	"runtime"
@@ -235,16 +236,18 @@ func BenchmarkSKUs(b *testing.B) {
 }
 
 // BenchmarkMemory reports the total heap per order and per idle SKU, with a million of each.
-// Settled orders are paid and within retention.
+// Settled orders are paid and within retention. All orders are flushed, so the journal is empty.
 func BenchmarkMemory(b *testing.B) {
 	const many = 1_000_000
 	for _, c := range []struct {
 		name, unit string
 		fill       func(b *testing.B) any
 	}{
-		{"state=open", "B/order", func(b *testing.B) any { return filledLedger(b, many, 1, false) }},
-		{"state=open-two-per-user", "B/order", func(b *testing.B) any { return filledLedger(b, many, 2, false) }},
-		{"state=settled", "B/order", func(b *testing.B) any { return filledLedger(b, many, 1, true) }},
+		{"state=open", "B/order", func(b *testing.B) any { return filledLedger(b, many, 1, false, numbered) }},
+		{"state=open-two-per-user", "B/order", func(b *testing.B) any { return filledLedger(b, many, 2, false, numbered) }},
+		{"state=settled", "B/order", func(b *testing.B) any { return filledLedger(b, many, 1, true, numbered) }},
+		{"state=settled-uuid-keys", "B/order", func(b *testing.B) any { return filledLedger(b, many, 1, true, uuidKeys) }},
+		{"state=settled-all-uuids", "B/order", func(b *testing.B) any { return filledLedger(b, many, 1, true, uuids) }},
 		{"state=idle-sku", "B/sku", func(b *testing.B) any { return idleBook(b, many) }},
 	} {
 		b.Run(c.name, func(b *testing.B) {
@@ -260,21 +263,37 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
+// numbered, uuids and uuidKeys return text i of a kind: "key", "user" or "pay".
+func numbered(kind string, i int) string { return fmt.Sprintf("%s-%08d", kind, i) }
+
+func uuids(kind string, i int) string {
+	b := sha256.Sum256([]byte(numbered(kind, i)))
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
+}
+
+func uuidKeys(kind string, i int) string {
+	if kind == "key" {
+		return uuids(kind, i)
+	}
+	return numbered(kind, i)
+}
+
 // filledLedger has perUser orders of each user, optionally paid a minute later.
-func filledLedger(b *testing.B, orders, perUser int, paid bool) *Ledger {
+func filledLedger(b testing.TB, orders, perUser int, paid bool, text func(kind string, i int) string) *Ledger {
 	b.Helper()
 	l := bigLedger()
 	l.spec.LimitPerUser = int64(perUser)
 	for i := range orders {
-		l.Apply(Position{Index: uint64(i + 1), Now: Time(i)}, order("shoe", fmt.Sprintf("user-%08d", i/perUser), fmt.Sprintf("key-%08d", i), 1))
+		l.Apply(Position{Index: uint64(i + 1), Now: Time(i)}, order("shoe", text("user", i/perUser), text("key", i), 1))
 	}
 	for i := 0; paid && i < orders; i++ {
 		id := OrderID{Issuer: l.issuer, Partition: l.partition, SKU: l.number, Counter: uint64(i + 1)}
-		out := l.Apply(Position{Index: uint64(orders + i + 1), Now: Time(i + 60_000)}, &Confirm{Order: id, PaymentID: fmt.Sprintf("pay-%08d", i)})
+		out := l.Apply(Position{Index: uint64(orders + i + 1), Now: Time(i + 60_000)}, &Confirm{Order: id, PaymentID: text("pay", i)})
 		if out.Code != OK {
 			b.Fatal(out)
 		}
 	}
+	l.Changes(Span{Since: l.index, Durable: l.index})
 	return l
 }
 

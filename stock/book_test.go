@@ -242,7 +242,7 @@ func TestStateDoesNotAliasCommands(t *testing.T) {
 	for k := range l.returnKeys {
 		kept = append(kept, k.key)
 	}
-	for _, b := range [][]byte{row.key, row.clientRef, row.paymentID, l.users.get(0).name} {
+	for _, b := range [][]byte{row.key, row.clientRef, row.paymentID, l.users.pages[0].names} {
 		kept = append(kept, unsafe.String(unsafe.SliceData(b), len(b)))
 	}
 	from := uintptr(unsafe.Pointer(unsafe.StringData(entry)))

@@ -185,3 +185,55 @@ func TestQueuesDropStaleEntries(t *testing.T) {
 		t.Errorf("%+v", v)
 	}
 }
+
+// Sold orders leave in the order of their last change, although most have no entry in the queue.
+func TestSalesAreEvictedOldestFirst(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(rt *rapid.T) {
+		const orders = 3*saleGroup + 1
+		b, apply := shard(t)
+		settings := DefaultSettings()
+		settings.RetentionMS, settings.SoldRetentionMS, settings.EvictBatch = 1, 1, 1
+		apply(1, &SetSettings{Meta: Meta{Key: "s"}, Settings: settings})
+		c := create("shoe", 10*orders)
+		c.Spec.MaxQty = 10
+		apply(1, c)
+		var ids []OrderID
+		for i := range orders {
+			ids = append(ids, apply(1, order("shoe", "u", fmt.Sprint(i), 10)).Order.ID)
+		}
+		now := Time(2)
+		run := func(c Command) { b.Apply(b.Begin(Header{Clock: now}, b.Index()+1), c) }
+		for step := range 4 * orders {
+			id := rapid.SampledFrom(ids).Draw(rt, "order")
+			switch what := rapid.IntRange(0, 19).Draw(rt, "what"); {
+			case what < 10:
+				run(&Confirm{Order: id, PaymentID: "p"})
+			case what < 13:
+				run(&Return{Meta: Meta{Key: fmt.Sprint("r", step)}, Order: id, Qty: 1})
+			case what < 16:
+				now++
+			case what < 19:
+				l := b.slots[0].ledger
+				live, oldest := l.Live(), oldestSaleBefore(l, now)
+				run(&FlushSpan{Index: b.Index(), Last: math.MaxUint32})
+				if l.rows.state(oldest-1) != 0 || live-l.Live() != min(oldest, 1) {
+					rt.Fatalf("%d orders were evicted, want order %d", live-l.Live(), oldest)
+				}
+			default:
+				b = restored(t, b)
+			}
+		}
+	})
+}
+
+// oldestSaleBefore scans the rows. It returns a counter, or 0.
+func oldestSaleBefore(l *Ledger, now Time) uint64 {
+	oldest := deadlineEntry{at: now}
+	for i, r := range l.rows.all() {
+		if e := (deadlineEntry{r.updated, i + 1}); r.sold() && e.before(oldest) {
+			oldest = e
+		}
+	}
+	return oldest.counter
+}

@@ -86,12 +86,10 @@ func (c *EraseUser) apply(l *Ledger) Outcome {
 	if !known {
 		return Outcome{Code: OK}
 	}
-	i := uint64(user)
-	named := l.users.get(i)
 	l.names.remove(nameHash(xxhash.Sum64String(c.User)), user+1)
-	l.users.names.erase(l.users.at(i).name)
-	erased := l.users.get(i)
-	l.hash += erased.hash(i) - named.hash(i)
+	l.hash -= l.users.hash(user)
+	l.users.erase(user)
+	l.hash += l.users.hash(user)
 	return Outcome{Code: OK}
 }
 

@@ -55,13 +55,14 @@ func (c *FlushSpan) apply(l *Ledger) Outcome {
 		}
 		e, _ := q.first()
 		q.pop()
+		l.drop(e.counter)
 		if q == &l.sales {
+			l.requeueGroup(e)
 			l.maybeSold = max(l.maybeSold, e.counter)
 			if l.now < e.at.Add(l.soldRetention()) && !l.Deleted() {
 				l.journal.transitions.EvictedEarly++
 			}
 		}
-		l.drop(e.counter)
 	}
 	l.evictRefunds(c.Index)
 	if l.Deleted() {
@@ -92,11 +93,70 @@ func (l *Ledger) soldRetention() int64 {
 	return max(l.settings.RetentionMS, cmp.Or(l.settings.SoldRetentionMS, DefaultSoldRetentionMS))
 }
 
-func (l *Ledger) evictionIndex(r *row) *deadlineIndex {
-	if r.sold() {
-		return &l.sales
+// saleGroup consecutive rows share entries in Ledger.sales, because an entry for each sold order
+// would take an eighth of its memory for 30 days (ADR 92).
+//
+// Invariant: for each group, sales has an entry at or before the group's oldest sale. So a first
+// entry that is current is the oldest sale of all.
+const saleGroup = 16
+
+func firstOfGroup(counter uint64) uint64 { return counter - (counter-1)%saleGroup }
+
+// queueForEviction is called for a settled row after each write.
+func (l *Ledger) queueForEviction(counter uint64, r *row) {
+	switch {
+	case !r.sold():
+		l.settled.push(deadlineEntry{r.updated, counter})
+	case r.updated < l.now || !l.followsSale(counter):
+		l.sales.push(deadlineEntry{r.updated, counter})
 	}
-	return &l.settled
+}
+
+// followsSale reports whether the order's group has a sale with a lower counter.
+func (l *Ledger) followsSale(counter uint64) bool {
+	for other := counter - 1; other >= firstOfGroup(counter); other-- {
+		if l.isSale(other) {
+			return true
+		}
+	}
+	return false
+}
+
+// oldestSale returns the first entry of sales, after it has replaced stale entries by the oldest
+// sales of their groups. It fails if no sale is past the retention.
+func (l *Ledger) oldestSale(now Time, retention int64) (deadlineEntry, bool) {
+	for {
+		e, ok := l.sales.first()
+		if !ok || e.at.Add(retention) > now {
+			return e, false
+		}
+		if l.stillSold(e) {
+			return e, true
+		}
+		l.sales.pop()
+		l.requeueGroup(e)
+	}
+}
+
+// requeueGroup queues the oldest sale in the group of stale, which was the first entry.
+func (l *Ledger) requeueGroup(stale deadlineEntry) {
+	var oldest deadlineEntry
+	first := firstOfGroup(stale.counter)
+	for counter := first; counter < first+saleGroup; counter++ {
+		if !l.isSale(counter) {
+			continue
+		}
+		at := l.rows.numbers(counter - 1).updated
+		if oldest.counter == 0 || at < oldest.at {
+			oldest = deadlineEntry{at, counter}
+		}
+		if at == stale.at { // No sale is older.
+			break
+		}
+	}
+	if oldest.counter != 0 {
+		l.sales.push(oldest)
+	}
 }
 
 // nextEvictable finds the settled order whose retention ends first. If that order can be evicted,
@@ -108,10 +168,10 @@ func (l *Ledger) nextEvictable(now Time, flushed uint64, early bool) *deadlineIn
 	q, retention := &l.settled, l.retention()
 	next, ok := q.firstCurrent(l.stillSettled)
 	next.at = next.at.Add(retention)
-	if sale, found := l.sales.firstCurrent(l.stillSold); found {
-		if !early && !l.Deleted() {
-			retention = l.soldRetention()
-		}
+	if !early && !l.Deleted() {
+		retention = l.soldRetention()
+	}
+	if sale, found := l.oldestSale(now, retention); found {
 		sale.at = sale.at.Add(retention)
 		if !ok || sale.before(next) {
 			q, next, ok = &l.sales, sale, true
@@ -120,7 +180,7 @@ func (l *Ledger) nextEvictable(now Time, flushed uint64, early bool) *deadlineIn
 	if !ok || next.at > now {
 		return nil
 	}
-	if r := l.find(next.counter); r.version <= flushed || r.state == stateFence {
+	if r := l.rows.numbers(next.counter - 1); r.version <= flushed || r.state == stateFence {
 		return q
 	}
 	return nil
@@ -177,16 +237,19 @@ func (l *Ledger) dropReturns(counter uint64) {
 	delete(l.lastReturn, counter)
 }
 
-// stillSettled and stillSold skip an order until its participants have acknowledged it (R34). Done
+// stillSettled and isSale skip an order until its participants have acknowledged it (R34). Done
 // then adds the entry again.
 func (l *Ledger) stillSettled(e deadlineEntry) bool {
-	r := l.find(e.counter)
+	r := l.rows.numbers(e.counter - 1)
 	return r.settled() && !r.sold() && r.updated == e.at && !l.inProgress[e.counter]
 }
 
+func (l *Ledger) isSale(counter uint64) bool {
+	return l.rows.state(counter-1).sold() && !l.inProgress[counter]
+}
+
 func (l *Ledger) stillSold(e deadlineEntry) bool {
-	r := l.find(e.counter)
-	return r.sold() && r.updated == e.at && !l.inProgress[e.counter]
+	return l.isSale(e.counter) && l.rows.numbers(e.counter-1).updated == e.at
 }
 
 // nextEvictableRefund returns the position of the oldest paid refund without an order, if it is
@@ -230,7 +293,7 @@ func (b *Book) Evictable(now Time, flushed uint64, early bool, start uint32, lim
 			span = &FlushSpan{Index: flushed, First: s.number, Early: early}
 		}
 		span.Last = s.number
-		orders += min(int64(l.settled.len()+l.sales.len()+l.orphans.len()), l.settings.EvictBatch)
+		orders += min(int64(l.rows.live())-l.waiting+int64(l.orphans.len()), l.settings.EvictBatch)
 	}
 	return span, 0
 }

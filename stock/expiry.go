@@ -67,13 +67,13 @@ func (l *Ledger) expireOrder(counter uint64) {
 	l.recordFreed(EventExpired, counter, &r, r.qty)
 }
 
-// compactDeadlines keeps each deadline index below about twice its rows, plus compactSlack. The two
-// for eviction each get the allowance of all settled rows.
+// compactDeadlines keeps each deadline index below about twice its rows, plus compactSlack. Sales
+// needs no compaction: an order gets a further entry only by a payment or a return, and its entries
+// leave before the order does.
 func (l *Ledger) compactDeadlines() {
 	l.due.compact(l.waiting+int64(len(l.inProgress)), l.stillDue)
-	if settled := int64(l.rows.live()) - l.waiting; int64(max(l.settled.len(), l.sales.len())) > 2*settled {
+	if settled := int64(l.rows.live()) - l.waiting; int64(l.settled.len()) > 2*settled {
 		l.settled.compact(settled, l.stillSettled)
-		l.sales.compact(settled, l.stillSold)
 	}
 }
 

@@ -47,9 +47,10 @@ func (b *Book) Erasures() []Erasure { return b.erasures }
 // HasUserBytes reports whether the memory of any table of users contains the text.
 func (b *Book) HasUserBytes(text string) (found bool) {
 	b.Each(func(l *Ledger) {
-		for _, chunk := range l.users.names.chunks {
-			found = found || bytes.Contains(chunk[:cap(chunk)], []byte(text))
+		for _, pg := range l.users.pages {
+			found = found || bytes.Contains(pg.names[:cap(pg.names)], []byte(text)) || bytes.Contains(pg.prefix.bytes[:], []byte(text))
 		}
+		l.users.each(nil, func(_ uint32, u *userRow) { found = found || bytes.Contains(u.name, []byte(text)) })
 	})
 	return found
 }

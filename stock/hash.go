@@ -119,10 +119,7 @@ func (l *LedgerCut) tablesHash() (sum uint64) {
 	for i, r := range yielding(l.rows.all(), l.yield) {
 		sum += r.hash(i + 1)
 	}
-	for i, a := range yielding(l.users.all(), l.yield) {
-		p := l.users.resolve(i, a)
-		sum += p.hash(i)
-	}
+	l.users.each(l.yield, func(i uint32, u *userRow) { sum += u.hash(uint64(i)) })
 	for i, r := range yielding(l.returns.all(), l.yield) {
 		sum += r.hash(i)
 	}

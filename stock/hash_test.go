@@ -209,7 +209,7 @@ func TestSnapshotNoticesDamage(t *testing.T) {
 	for name, damage := range map[string]func(*Book){
 		"an order":               func(b *Book) { b.slots[1].ledger.damage(291, func(r *row) { r.qty ^= 8 }) },
 		"a counter":              func(b *Book) { b.slots[0].ledger.available ^= 1 },
-		"a user's units":         func(b *Book) { b.slots[0].ledger.users.mut(0).used ^= 1 << 40 },
+		"a user's units":         func(b *Book) { b.slots[0].ledger.users.setUsed(0, 1<<40) },
 		"a return":               func(b *Book) { b.slots[1].ledger.returns.mut(0).total ^= 1 },
 		"the hash itself":        func(b *Book) { b.slots[0].ledger.hash ^= 1 },
 		"a limit":                func(b *Book) { b.slots[0].ledger.spec.LimitPerUser ^= 1 },
@@ -257,7 +257,7 @@ func TestDamageShowsInTheHash(t *testing.T) {
 	for name, damage := range map[string]func(*Ledger){
 		"a counter": func(l *Ledger) { l.available ^= 2; l.held ^= 2 },
 		"an order":  func(l *Ledger) { l.damage(1, func(r *row) { r.qty ^= 4 }) },
-		"a user":    func(l *Ledger) { l.users.mut(0).used ^= 16 },
+		"a user":    func(l *Ledger) { l.users.mutSlot(0).used ^= 16 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			var hashes [2]uint64

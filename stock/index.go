@@ -61,20 +61,55 @@ func sizeFor(n int) int {
 	return size
 }
 
-// reserve makes room for n entries in an empty index.
-func (x *index) reserve(n int) {
+// indexEntries collects the slots of an index for build.
+type indexEntries struct{ pages[uint64] }
+
+func (e *indexEntries) add(hash, pos uint32) { e.push(uint64(hash)<<32 | uint64(pos)) }
+
+// build fills an empty index. It is several times faster than add, because it sizes every table
+// once, and prefetches. It stops and returns false if same is true for two positions with one hash.
+func (x *index) build(entries *indexEntries, same func(a, b uint32) bool) bool {
+	x.allocate(entries)
+	var prefetcher Prefetcher
+	for _, pg := range entries.pages.pages {
+		for batch := range slices.Chunk(pg.rows, PrefetchOrders) {
+			for _, s := range batch {
+				prefetcher.addBuckets(x, uint32(s>>32))
+			}
+			prefetcher.Fetch()
+			for _, s := range batch {
+				p := x.seek(uint32(s >> 32))
+				for other := p.next(); other != 0; other = p.next() {
+					if same(other, uint32(s)) {
+						return false
+					}
+				}
+				p.table.put(s)
+			}
+		}
+	}
+	return true
+}
+
+// allocate creates empty tables that already count the entries.
+func (x *index) allocate(entries *indexEntries) {
+	x.n = int(entries.len())
 	switch {
-	case n == 0:
+	case x.n == 0:
 		return
-	case n*4 <= indexSlots*3:
-		x.only.resize(sizeFor(n))
+	case x.n*4 <= indexSlots*3:
+		x.only = indexTable{slots: make([]uint64, sizeFor(x.n)), n: x.n}
 		return
 	}
-	x.depth = uint8(min(bits.Len(uint(n/(indexSlots/2))), indexDepth))
-	x.tables = make([]*indexTable, 1<<x.depth)
-	each := n>>x.depth + n>>x.depth/8
-	for i := range x.tables {
-		x.tables[i] = &indexTable{slots: make([]uint64, sizeFor(each)), depth: x.depth}
+	// The average table gets at most 5/8 of indexSlots, so random hashes fill none beyond 3/4.
+	x.depth = uint8(min(bits.Len(uint(x.n/(indexSlots*5/8))), indexDepth))
+	counts := make([]uint32, 1<<x.depth)
+	for _, s := range entries.all() {
+		counts[*s>>(64-x.depth)]++
+	}
+	x.tables = make([]*indexTable, len(counts))
+	for i, n := range counts {
+		x.tables[i] = &indexTable{slots: make([]uint64, sizeFor(int(n))), n: int(n), depth: x.depth}
 	}
 }
 
@@ -120,8 +155,8 @@ func (x *index) seek(hash uint32) probe {
 // probe iterates over the positions with one hash. Changing the index invalidates it.
 type probe struct {
 	table *indexTable
-	at    int // first slot of the current bucket
-	seen  int // slots examined in that bucket
+	at    int  // first slot of the current bucket
+	seen  uint // slots examined in that bucket
 	hash  uint32
 }
 
@@ -129,10 +164,9 @@ type probe struct {
 func (p *probe) next() uint32 {
 	for p.table != nil {
 		b := p.table.bucket(p.at)
-		for p.seen < bucketSlots {
-			s := b[p.seen]
-			p.seen++
-			if uint32(s>>32) == p.hash && s != 0 {
+		for i, hash := p.seen, uint64(p.hash); i < bucketSlots; i++ {
+			if s := b[i]; s>>32 == hash && s != 0 {
+				p.seen = i + 1
 				return uint32(s)
 			}
 		}

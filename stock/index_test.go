@@ -38,11 +38,21 @@ type indexModel struct {
 	next uint32
 }
 
-func (m *indexModel) add(n int) {
+func (m *indexModel) add(n int) { m.addWith(n, m.got.add) }
+
+func (m *indexModel) build(n int) {
+	var entries indexEntries
+	m.addWith(n, entries.add)
+	if !m.got.build(&entries, func(a, b uint32) bool { return a == b }) {
+		m.t.Fatal("distinct positions are reported as duplicates")
+	}
+}
+
+func (m *indexModel) addWith(n int, add func(hash, pos uint32)) {
 	for range n {
 		m.next++
 		h := m.hash(m.next)
-		m.got.add(h, m.next)
+		add(h, m.next)
 		if m.want[h] == nil {
 			m.want[h] = make(map[uint32]bool)
 		}
@@ -93,7 +103,7 @@ func TestIndexAgainstAMap(t *testing.T) {
 			}
 			rapid.Check(t, func(t *rapid.T) {
 				m := &indexModel{t: t, hash: hash, want: make(map[uint32]map[uint32]bool)}
-				m.got.reserve(rapid.SampledFrom([]int{0, 1, 700, 1000, 30_000}).Draw(t, "reserved"))
+				m.build(min(rapid.SampledFrom([]int{0, 0, 1, 700, 1000, 10_000}).Draw(t, "built"), most/2))
 				for range rapid.IntRange(1, 8).Draw(t, "steps") {
 					if rapid.IntRange(0, 2).Draw(t, "what") > 0 {
 						m.add(min(rapid.SampledFrom([]int{1, 5, 6, 7, 100, 833, 5000}).Draw(t, "places"), most-int(m.next)))

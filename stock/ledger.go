@@ -113,7 +113,8 @@ type tables struct {
 	decided   []OrderID
 	decidedAt uint64
 	// due sorts pending orders by deadline. sales sorts confirmed and returned orders by last
-	// change, and settled the other rows. All may hold stale entries; see compactDeadlines.
+	// change (see saleGroup), and settled the other rows. All may hold stale entries; see
+	// compactDeadlines.
 	due, sales, settled deadlineIndex
 	// orphans sorts the paid refunds whose order has left memory by last change, as position + 1.
 	orphans  deadlineIndex

@@ -11,12 +11,13 @@ import (
 //
 //	head             uint16, little-endian
 //	size             uvarint: number of bytes that follow
-//	key              text: uvarint length, then bytes
-//	[caller] user    uvarints
-//	[ref] [payment]  texts
+//	key              packedText
+//	[caller]         uvarint
+//	user             delta (a wrapping varint) from rowBase.user
+//	[ref] [payment]  packedText
 //	[qty] [returned] varints; the defaults are 1 and 0
-//	created          delta (a wrapping varint) from rowBase.created
-//	[expires]        delta from created + rowBase.ttl
+//	created          delta from rowBase.created
+//	[expires]        delta from rowBase.deadline
 //	[confirmed]      delta from created
 //	[ended]          delta from expires
 //	[updated]        delta from lastChange
@@ -33,14 +34,25 @@ type rowBase struct {
 	ttl     Time
 	version uint64
 	issuer  Issuer
+	user    uint32
+	// The prefixes are set by the first settled row that has such a text.
+	key, ref, payment textPrefix
 }
 
 func baseOf(r *row) rowBase {
-	base := rowBase{created: r.created, version: r.firstVersion, issuer: r.issuer}
+	base := rowBase{created: r.created, version: r.firstVersion, issuer: r.issuer, user: r.user}
 	if r.expires != 0 {
 		base.ttl = r.expires - r.created
 	}
 	return base
+}
+
+// deadline predicts the deadline of an order.
+func (b *rowBase) deadline(created Time) Time {
+	if b.ttl == 0 {
+		return 0
+	}
+	return created + b.ttl
 }
 
 // The bits of the head: the state, then one presence bit per optional field.
@@ -63,56 +75,55 @@ const (
 // lastChange predicts r.updated.
 func (r *row) lastChange() Time { return max(r.created, r.confirmed, r.ended) }
 
-func (r *row) packedHead(base *rowBase) (head uint16) {
-	head = uint16(r.state)
-	for _, m := range [...]struct {
-		there bool
-		bit   uint16
-	}{
-		{r.caller != 0, packedCaller}, {len(r.clientRef) > 0, packedRef}, {len(r.paymentID) > 0, packedPayment},
-		{r.qty != 1, packedQty}, {r.returned != 0, packedReturned}, {r.expires != 0, packedExpires},
-		{r.confirmed != 0, packedConfirmed}, {r.ended != 0, packedEnded}, {r.updated != r.lastChange(), packedUpdated},
-		{r.version != r.firstVersion, packedVersion}, {r.issuer != base.issuer, packedIssuer},
-	} {
-		if m.there {
-			head |= m.bit
-		}
+// bitIf compiles to a conditional move.
+func bitIf(set bool, bit uint16) uint16 {
+	if set {
+		return bit
 	}
-	if r.amended() {
-		head |= packedPlaced
-	}
-	return head
+	return 0
 }
 
+func (r *row) packedHead(base *rowBase) uint16 {
+	return uint16(r.state) |
+		bitIf(r.caller != 0, packedCaller) |
+		bitIf(len(r.clientRef) > 0, packedRef) |
+		bitIf(len(r.paymentID) > 0, packedPayment) |
+		bitIf(r.qty != 1, packedQty) |
+		bitIf(r.returned != 0, packedReturned) |
+		bitIf(r.expires != base.deadline(r.created), packedExpires) |
+		bitIf(r.confirmed != 0, packedConfirmed) |
+		bitIf(r.ended != 0, packedEnded) |
+		bitIf(r.updated != r.lastChange(), packedUpdated) |
+		bitIf(r.version != r.firstVersion, packedVersion) |
+		bitIf(r.issuer != base.issuer, packedIssuer) |
+		bitIf(r.amended(), packedPlaced)
+}
+
+// appendPacked may set the prefixes of base.
 func appendPacked(b []byte, base *rowBase, r *row) []byte {
 	from := len(b)
 	head := r.packedHead(base)
 	b = append(b, byte(head), byte(head>>8), 0)
-	b = appendPackedText(b, r.key)
+	b = r.appendText(b, &base.key, r.key)
 	if head&packedCaller != 0 {
 		b = binary.AppendUvarint(b, uint64(r.caller))
 	}
-	b = binary.AppendUvarint(b, uint64(r.user))
+	b = binary.AppendVarint(b, int64(int32(r.user-base.user)))
 	if head&packedRef != 0 {
-		b = appendPackedText(b, r.clientRef)
+		b = r.appendText(b, &base.ref, r.clientRef)
 	}
 	if head&packedPayment != 0 {
-		b = appendPackedText(b, r.paymentID)
+		b = r.appendText(b, &base.payment, r.paymentID)
 	}
-	for _, n := range [...]struct {
-		bit uint16
-		v   int64
-	}{
-		{packedQty, r.qty}, {packedReturned, r.returned}, {0, int64(r.created - base.created)},
-		{packedExpires, int64(r.expires - r.created - base.ttl)},
-		{packedConfirmed, int64(r.confirmed - r.created)}, {packedEnded, int64(r.ended - r.expires)},
-		{packedUpdated, int64(r.updated - r.lastChange())}, {0, int64(r.firstVersion - base.version)},
-		{packedVersion, int64(r.version - r.firstVersion)},
-	} {
-		if n.bit == 0 || head&n.bit != 0 {
-			b = binary.AppendVarint(b, n.v)
-		}
-	}
+	b = appendIf(b, head&packedQty, r.qty)
+	b = appendIf(b, head&packedReturned, r.returned)
+	b = binary.AppendVarint(b, int64(r.created-base.created))
+	b = appendIf(b, head&packedExpires, int64(r.expires-base.deadline(r.created)))
+	b = appendIf(b, head&packedConfirmed, int64(r.confirmed-r.created))
+	b = appendIf(b, head&packedEnded, int64(r.ended-r.expires))
+	b = appendIf(b, head&packedUpdated, int64(r.updated-r.lastChange()))
+	b = binary.AppendVarint(b, int64(r.firstVersion-base.version))
+	b = appendIf(b, head&packedVersion, int64(r.version-r.firstVersion))
 	if head&packedIssuer != 0 {
 		b = binary.AppendUvarint(b, uint64(r.issuer))
 	}
@@ -120,6 +131,22 @@ func appendPacked(b []byte, base *rowBase, r *row) []byte {
 		b = binary.AppendVarint(binary.AppendVarint(b, r.placedQty), int64(r.placedExpires-r.created))
 	}
 	return patchSize(append(b, r.cart...), from)
+}
+
+func appendIf(b []byte, bit uint16, v int64) []byte {
+	if bit == 0 {
+		return b
+	}
+	return binary.AppendVarint(b, v)
+}
+
+// appendText shortens only the texts of a settled row. Any other row is read and written again
+// soon, and a verbatim text is read without a copy.
+func (r *row) appendText(b []byte, p *textPrefix, s []byte) []byte {
+	if r.settled() {
+		return appendShortText(b, p, s)
+	}
+	return appendRest(b, 0, s)
 }
 
 // patchSize fills in the size of the row at b[from:], widening the one-byte field if necessary.
@@ -131,10 +158,6 @@ func patchSize(b []byte, from int) []byte {
 	}
 	binary.PutUvarint(b[from+2:], size)
 	return b
-}
-
-func appendPackedText(b []byte, s []byte) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
 func (b packedRow) state() State { return State(b[0] & packedState) }
@@ -149,19 +172,18 @@ func (b packedRow) size() int {
 	return at + int(n)
 }
 
-func (b packedRow) key() []byte {
+func (b packedRow) key() packedText {
 	_, at := uvarintAt(b, 2)
-	n, at := uvarintAt(b, at)
-	return b[at : at+int(n)]
+	return packedText(b[at:])
 }
 
 func (b packedRow) caller() uint32 {
 	if b[0]&packedCaller == 0 {
 		return 0
 	}
-	_, at := uvarintAt(b, 2)
-	n, at := uvarintAt(b, at)
-	v, _ := uvarintAt(b, at+int(n))
+	key := b.key()
+	_, end := key.span()
+	v, _ := uvarintAt(key, end)
 	return uint32(v)
 }
 
@@ -185,57 +207,72 @@ func (u *unpacker) uvarint() (v uint64) {
 	return v
 }
 
-func (u *unpacker) text() []byte {
-	n := int(u.uvarint())
-	u.at += n
-	return u.b[u.at-n : u.at : u.at]
+func (u *unpacker) text(p *textPrefix, texts *textBuffer) []byte {
+	t := packedText(u.b[u.at:])
+	if n := int(t[0]); n < textLong && texts != nil { // the fast path
+		u.at += 1 + n
+		return t[1 : 1+n : 1+n]
+	}
+	from, to := t.span()
+	u.at += to
+	switch {
+	case texts == nil:
+		return nil
+	case t.verbatim():
+		return t[from:to:to]
+	}
+	return texts.add(t, p, to-from)
 }
 
-// varint reads an optional field, or a mandatory field if bit is 0.
-func (u *unpacker) varint(bit uint16) int64 {
-	if bit != 0 && u.head&bit == 0 {
+// optional returns 0 if the field is absent.
+func (u *unpacker) optional(bit uint16) int64 {
+	if u.head&bit == 0 {
 		return 0
 	}
+	return u.varint()
+}
+
+func (u *unpacker) varint() int64 {
 	v := u.uvarint()
 	return int64(v>>1) ^ -int64(v&1)
 }
 
-// unpack decodes into r, which must be zero.
-func (b packedRow) unpack(base *rowBase, r *row) {
+// unpack decodes into r, which must be zero. If texts is nil, it omits the texts.
+func (b packedRow) unpack(base *rowBase, r *row, texts *textBuffer) {
 	u := unpacker{b: b, at: 2, head: uint16(b[0]) | uint16(b[1])<<8}
 	end := int(u.uvarint())
 	end += u.at
 	r.state = b.state()
-	r.key = u.text()
+	r.key = u.text(&base.key, texts)
 	if u.head&packedCaller != 0 {
 		r.caller = uint32(u.uvarint())
 	}
-	r.user = uint32(u.uvarint())
+	r.user = base.user + uint32(u.varint())
 	if u.head&packedRef != 0 {
-		r.clientRef = u.text()
+		r.clientRef = u.text(&base.ref, texts)
 	}
 	if u.head&packedPayment != 0 {
-		r.paymentID = u.text()
+		r.paymentID = u.text(&base.payment, texts)
 	}
 	r.qty = 1
 	if u.head&packedQty != 0 {
-		r.qty = u.varint(0)
+		r.qty = u.varint()
 	}
-	r.returned = u.varint(packedReturned)
-	r.created = base.created + Time(u.varint(0))
-	r.expires = u.time(packedExpires, r.created+base.ttl)
+	r.returned = u.optional(packedReturned)
+	r.created = base.created + Time(u.varint())
+	r.expires = base.deadline(r.created) + Time(u.optional(packedExpires))
 	r.confirmed = u.time(packedConfirmed, r.created)
 	r.ended = u.time(packedEnded, r.expires)
-	r.updated = r.lastChange() + Time(u.varint(packedUpdated))
-	r.firstVersion = base.version + uint64(u.varint(0))
-	r.version = r.firstVersion + uint64(u.varint(packedVersion))
+	r.updated = r.lastChange() + Time(u.optional(packedUpdated))
+	r.firstVersion = base.version + uint64(u.varint())
+	r.version = r.firstVersion + uint64(u.optional(packedVersion))
 	r.issuer = base.issuer
 	if u.head&packedIssuer != 0 {
 		r.issuer = Issuer(u.uvarint())
 	}
 	if u.head&packedPlaced != 0 {
-		r.placedQty = u.varint(0)
-		r.placedExpires = r.created + Time(u.varint(0))
+		r.placedQty = u.varint()
+		r.placedExpires = r.created + Time(u.varint())
 	}
 	if u.at < end {
 		r.cart = b[u.at:end:end]
@@ -247,5 +284,5 @@ func (u *unpacker) time(bit uint16, from Time) Time {
 	if u.head&bit == 0 {
 		return 0
 	}
-	return from + Time(u.varint(0))
+	return from + Time(u.varint())
 }

@@ -264,16 +264,14 @@ func (r *queueRecord) covers(order *row) bool { return r != nil && order.firstVe
 // useUpTickets sends a user who has given units back to the end of the queue. Only tickets of the
 // open cohort and of later ones stay valid, so tickets collected in advance are used up too.
 func (l *Ledger) useUpTickets(user uint32) {
-	p := l.users.get(uint64(user))
-	l.hash -= p.hash(uint64(user))
-	p.validFrom = cohortKey(l.queue.Queue.ID, l.queue.Queue.Open)
-	l.users.validFrom.set(uint64(user), p.validFrom)
-	l.hash += p.hash(uint64(user))
+	l.hash -= l.users.hash(user)
+	l.users.validFrom.set(uint64(user), cohortKey(l.queue.Queue.ID, l.queue.Queue.Open))
+	l.hash += l.users.hash(user)
 }
 
 // ticketUsed reports whether useUpTickets has invalidated the order's ticket, which is not nil.
 func (l *Ledger) ticketUsed(d *demand) bool {
-	return d.known && cohortKey(d.ticket.Queue, d.ticket.Cohort) < l.users.get(uint64(d.user)).validFrom
+	return d.known && cohortKey(d.ticket.Queue, d.ticket.Cohort) < l.users.firstValidTicket(d.user)
 }
 
 // spareUnits returns the available units less one for each user who waits. It may be negative.

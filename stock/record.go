@@ -178,9 +178,9 @@ func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange)
 	case c.placed != nil:
 		b = appendText(appendText(b, c.placed.User), c.placed.Key)
 	case c.first:
-		b = appendText(appendText(b, l.users.name(uint64(r.user))), r.key)
+		b = appendText(appendText(b, l.users.name(r.user, new(nameBuffer))), r.key)
 	case r.state != 0:
-		b = appendText(appendText(b, l.users.name(uint64(r.user))), "")
+		b = appendText(appendText(b, l.users.name(r.user, new(nameBuffer))), "")
 	default:
 		b = appendText(appendText(b, ""), "")
 	}

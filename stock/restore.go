@@ -116,7 +116,7 @@ func readLedger(f *frameReader) (*Ledger, error) {
 	l := newLedger(h.Spec, h.Number, h.Epoch, h.Issuer, h.Settings, nil)
 	err := l.restore(&h)
 	if err == nil {
-		err = l.readTables(f, &h)
+		err = (&restorer{Ledger: l}).readTables(f, &h)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("SKU number %d: %w", h.Number, err)
@@ -158,8 +158,18 @@ func (l *Ledger) restore(h *ledgerHead) error {
 	return l.outcomes.restore(h.Memory)
 }
 
+// restorer reads the tables of a ledger. It computes the hash, the counters and all derived data
+// while it has a row decoded, because a restart would otherwise unpack every row again.
+type restorer struct {
+	*Ledger
+	sums                    rowSums
+	keyEntries, nameEntries indexEntries
+	// lastSale is the newest entry that was added to Ledger.sales.
+	lastSale deadlineEntry
+}
+
 // readTables reads users, rows, returns and refunds. Only a table's last chunk may be partial.
-func (l *Ledger) readTables(f *frameReader, h *ledgerHead) error {
+func (l *restorer) readTables(f *frameReader, h *ledgerHead) error {
 	order := [...]byte{frameUsers, frameRows, frameReturns, frameRefunds, frameLedgerEnd}
 	table, last := 0, chunkRows
 	for {
@@ -174,7 +184,10 @@ func (l *Ledger) readTables(f *frameReader, h *ledgerHead) error {
 		switch {
 		case table == len(order) || (table == was && last != chunkRows):
 			return fmt.Errorf("%w: snapshot frame %d out of order", ErrMalformed, kind)
-		case kind == frameLedgerEnd && len(payload) == 0:
+		case kind != frameUsers && l.sums.used == nil:
+			l.sums.used = make([]int64, l.users.len())
+		}
+		if kind == frameLedgerEnd && len(payload) == 0 {
 			return l.finishRestore(h)
 		}
 		last, err = l.readChunk(kind, payload)
@@ -184,7 +197,7 @@ func (l *Ledger) readTables(f *frameReader, h *ledgerHead) error {
 	}
 }
 
-func (l *Ledger) readChunk(kind byte, payload []byte) (rows int, err error) {
+func (l *restorer) readChunk(kind byte, payload []byte) (rows int, err error) {
 	c := NewDecoder(payload)
 	c.Check(c.next() == mpArray32, "expected an array")
 	n := c.wide(4, 0)
@@ -207,21 +220,25 @@ func (l *Ledger) readChunk(kind byte, payload []byte) (rows int, err error) {
 	return rows, c.End()
 }
 
-func (l *Ledger) restoreUser(c *Codec, i uint64) {
+func (l *restorer) restoreUser(c *Codec, i uint64) {
 	var u userRow
 	c.user(&u)
 	c.Check(i == l.users.len(), "users not sorted")
 	if c.err != nil {
 		return
 	}
-	l.users.push(userSlot{l.users.names.add(u.name), u.used})
-	l.users.newest.push(0)
+	user, name := l.users.push(u.name), xxhash.Sum64(u.name)
+	l.users.setUsed(user, u.used)
+	l.hash += u.hashWith(i, name)
+	if len(u.name) > 0 { // not erased
+		l.nameEntries.add(nameHash(name), user+1)
+	}
 	if u.validFrom != 0 {
 		l.users.validFrom.set(i, u.validFrom)
 	}
 }
 
-func (l *Ledger) restoreRow(c *Codec, i uint64) {
+func (l *restorer) restoreRow(c *Codec, i uint64) {
 	var r row
 	c.row(&r)
 	c.Check(i >= l.rows.len(), "orders not sorted")
@@ -229,6 +246,7 @@ func (l *Ledger) restoreRow(c *Codec, i uint64) {
 	if c.err == nil {
 		l.rows.extend(i)
 		l.rows.push(&r)
+		l.indexRow(i+1, &r)
 	}
 }
 
@@ -280,7 +298,7 @@ func (l *Ledger) validRefund(f *refundRecord) bool {
 
 // finishRestore rebuilds the indexes, and checks the tables against the head. A checksum
 // proves only that the bytes are unchanged.
-func (l *Ledger) finishRestore(h *ledgerHead) error {
+func (l *restorer) finishRestore(h *ledgerHead) error {
 	if h.Rows < l.rows.len() || h.Users != l.users.len() || h.Returns < l.returns.len() ||
 		h.Refunds < l.refunds.len() || max(h.Rows, h.Returns, h.Refunds) > MaxOrders || h.Rows == 0 && h.Refunds > 0 {
 		return fmt.Errorf("%w: row count mismatch", ErrMalformed)
@@ -288,25 +306,24 @@ func (l *Ledger) finishRestore(h *ledgerHead) error {
 	l.rows.extend(h.Rows)
 	l.returns.extend(h.Returns)
 	l.refunds.extend(h.Refunds)
-	l.hash = (&LedgerCut{rows: l.rows, users: l.users, returns: l.returns, refunds: l.refunds}).tablesHash()
+	l.hash += (&LedgerCut{returns: l.returns, refunds: l.refunds}).tablesHash()
 	if l.hash != h.Tables {
 		return fmt.Errorf("%w: table hash mismatch", ErrMalformed)
 	}
-	if !l.indexUsers() {
+	if !l.names.build(&l.nameEntries, l.sameName) {
 		return fmt.Errorf("%w: duplicate user", ErrMalformed)
 	}
-	sums, err := l.indexRows()
-	if err != nil {
-		return err
+	if !l.keys.build(&l.keyEntries, l.sameKey) {
+		return fmt.Errorf("%w: duplicate idempotency key", ErrMalformed)
 	}
 	if !l.restoreRecords(h.Records) {
 		return fmt.Errorf("%w: invalid record of a cart", ErrMalformed)
 	}
 	for _, r := range l.records.voted {
-		sums.held += r.Units
-		sums.used[r.User] += r.Units
+		l.sums.held += r.Units
+		l.sums.used[r.User] += r.Units
 	}
-	if !l.broken && !sums.agree(l) {
+	if !l.broken && !l.sums.agree(l.Ledger) {
 		return fmt.Errorf("%w: orders do not match the counters", ErrMalformed)
 	}
 	return nil
@@ -318,55 +335,43 @@ type rowSums struct {
 	used                []int64 // by user
 }
 
-// indexUsers returns false if a name occurs twice.
-func (l *Ledger) indexUsers() (ok bool) {
-	l.names.reserve(int(l.users.len()))
-	for i, a := range l.users.all() {
-		name := l.users.names.at(a.name)
-		if len(name) == 0 { // erased
-			continue
-		}
-		hash := nameHash(xxhash.Sum64(name))
-		if _, duplicate := l.findUser(hash, name); duplicate {
-			return false
-		}
-		l.names.add(hash, uint32(i+1))
-	}
-	return true
+// sameName and sameKey compare two positions of an index.
+func (l *Ledger) sameName(a, b uint32) bool {
+	return l.users.hasName(a-1, l.users.name(b-1, new(nameBuffer)))
 }
 
-func (l *Ledger) indexRows() (rowSums, error) {
-	sums := rowSums{used: make([]int64, l.users.len())}
-	l.keys.reserve(int(l.rows.live()))
-	for i, r := range l.rows.all() {
-		if r.hasKey() {
-			hash := keyHash(r.caller, xxhash.Sum64(r.key))
-			if _, duplicate := l.findKey(hash, r.caller, r.key); duplicate {
-				return sums, fmt.Errorf("%w: duplicate idempotency key", ErrMalformed)
-			}
-			l.keys.add(hash, uint32(i+1))
-		}
-		if len(r.cart) > 0 {
-			k := r.loadCart()
-			l.indexCart(i+1, k)
-			if k.open != nil {
-				l.due.push(deadlineEntry{k.until, i + 1})
-			}
-		}
-		if r.state != stateFence {
-			l.linkOrder(r.user, uint32(i+1))
-		}
-		if r.pending() && !r.participant() {
-			l.due.push(deadlineEntry{r.expires, i + 1})
-		}
-		if r.settled() {
-			l.evictionIndex(r).push(deadlineEntry{r.updated, i + 1})
-		}
-		sums.add(r)
-		l.countRow(r, 1)
-		l.countUnpaid(i+1, r, 1)
+func (l *Ledger) sameKey(a, b uint32) bool {
+	x, y := l.find(uint64(a)), l.find(uint64(b))
+	return x.caller == y.caller && string(x.key) == string(y.key)
+}
+
+func (l *restorer) indexRow(counter uint64, r *row) {
+	l.hash += r.hash(counter)
+	if r.hasKey() {
+		l.keyEntries.add(keyHash(r.caller, xxhash.Sum64(r.key)), uint32(counter))
 	}
-	return sums, nil
+	if len(r.cart) > 0 {
+		k := r.loadCart()
+		l.indexCart(counter, k)
+		if k.open != nil {
+			l.due.push(deadlineEntry{k.until, counter})
+		}
+	}
+	if r.state != stateFence {
+		l.linkOrder(r.user, uint32(counter))
+	}
+	switch e := (deadlineEntry{r.updated, counter}); {
+	case r.pending() && !r.participant():
+		l.due.push(deadlineEntry{r.expires, counter})
+	case r.settled() && !r.sold():
+		l.settled.push(e)
+	case l.isSale(counter) && (l.lastSale.counter < firstOfGroup(counter) || e.before(l.lastSale)):
+		l.sales.push(e)
+		l.lastSale = e
+	}
+	l.sums.add(r)
+	l.countRow(r, 1)
+	l.countUnpaid(counter, r, 1)
 }
 
 func (s *rowSums) add(r *row) {
@@ -389,8 +394,8 @@ func (s *rowSums) agree(l *Ledger) bool {
 	if s.held != l.held || s.waiting != l.waiting || s.sold > l.sold || s.sold < 0 || !l.balanced() {
 		return false
 	}
-	for i, p := range l.users.all() {
-		if p.used < s.used[i] || s.used[i] < 0 {
+	for i, used := range s.used {
+		if l.users.used(uint32(i)) < used || used < 0 {
 			return false
 		}
 	}

@@ -198,7 +198,7 @@ func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
 
 func (l *Ledger) viewWithTexts(o *Order, counter uint64, r *row) {
 	l.baseView(o, counter, r)
-	user := l.users.name(uint64(r.user))
+	user := l.users.name(r.user, new(nameBuffer))
 	var texts strings.Builder // one allocation for all of them
 	texts.Grow(len(user) + len(r.key) + len(r.clientRef))
 	o.User = copyText(&texts, user)

@@ -38,7 +38,8 @@ func TestEveryFormOfARowKeepsEveryField(t *testing.T) {
 	full.state = StateHeld
 
 	var unpacked, decoded row
-	packedRow(appendPacked(nil, &rowBase{}, &full)).unpack(&rowBase{}, &unpacked)
+	var base rowBase
+	packedRow(appendPacked(nil, &base, &full)).unpack(&base, &unpacked, new(textBuffer))
 	encoder := NewEncoder(nil)
 	encoder.row(&full)
 	decoder := NewDecoder(encoder.Bytes())

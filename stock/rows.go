@@ -1,8 +1,9 @@
 package stock
 
 import (
-	"encoding/binary"
 	"iter"
+	"math"
+	"math/bits"
 	"slices"
 )
 
@@ -17,10 +18,11 @@ type rows struct {
 	alive uint64
 	cuts  uint64 // number of cuts; a page with a lower stamp may be shared
 	buf   []byte // scratch space for write
+	texts textBuffer
 }
 
 type rowPage struct {
-	at   []uint32 // offset + 1 of each row in data; 0 if dropped
+	at   []uint16 // offset>>shift + 1 of each row in data; 0 if dropped
 	data []byte
 	// links is parallel to at, but ends early if the remaining orders have no neighbours.
 	links []orderLink
@@ -28,10 +30,15 @@ type rowPage struct {
 	cut   uint64
 	// used counts the bytes of current rows, live the rows, and pending the unpaid orders.
 	used, live, pending int32
+	// Rows start at multiples of 1<<shift. It is 0 unless the page is too large for 16-bit offsets.
+	shift uint8
 }
 
 // minRowBytes is a page's first capacity. It is small because most SKUs have few orders.
 const minRowBytes = 48
+
+// The size of a table's textBuffer is about a byte per row, within these bounds.
+const minTextBytes, maxTextBytes = 64, 4096
 
 // len includes dropped rows.
 func (p *rows) len() uint64 { return p.n }
@@ -50,7 +57,7 @@ func (p *rows) packed(i uint64) (packedRow, *rowPage) {
 	return pg.packed(i % pageRows), pg
 }
 
-func (pg *rowPage) packed(k uint64) packedRow { return packedRow(pg.data[pg.at[k]-1:]) }
+func (pg *rowPage) packed(k uint64) packedRow { return pg.data[int(pg.at[k]-1)<<pg.shift:] }
 
 // state returns 0 if there is no such row.
 func (p *rows) state(i uint64) State {
@@ -60,10 +67,18 @@ func (p *rows) state(i uint64) State {
 	return 0
 }
 
-// load returns row i, or a zero row. The byte slices alias the table and are immutable.
+// load returns row i, or a zero row. The byte slices are immutable.
 func (p *rows) load(i uint64) (r row) {
 	if b, pg := p.packed(i); b != nil {
-		b.unpack(&pg.base, &r)
+		b.unpack(&pg.base, &r, &p.texts)
+	}
+	return r
+}
+
+// numbers is load without the key, the reference and the payment ID, which may need a copy.
+func (p *rows) numbers(i uint64) (r row) {
+	if b, pg := p.packed(i); b != nil {
+		b.unpack(&pg.base, &r, nil)
 	}
 	return r
 }
@@ -95,6 +110,7 @@ func (p *rows) push(r *row) uint64 {
 	i := p.n
 	if i%pageRows == 0 {
 		p.pages = append(p.pages, p.newPage())
+		p.texts.size = int(min(max(i, minTextBytes), maxTextBytes))
 	}
 	pg := p.writable(i / pageRows)
 	if pg.live == 0 {
@@ -112,7 +128,7 @@ func (p *rows) push(r *row) uint64 {
 func (p *rows) newPage() *rowPage {
 	pg := &rowPage{cut: p.cuts}
 	if k := len(p.pages); k > 0 {
-		pg.at = make([]uint32, 0, pageRows)
+		pg.at = make([]uint16, 0, pageRows)
 		if last := p.pages[k-1]; last != nil {
 			pg.data = make([]byte, 0, int(last.used)+int(last.used)/16)
 		}
@@ -122,31 +138,40 @@ func (p *rows) newPage() *rowPage {
 
 func (p *rows) write(pg *rowPage, k uint64, r *row) {
 	p.buf = appendPacked(p.buf[:0], &pg.base, r)
-	if len(pg.data)+len(p.buf) > cap(pg.data) {
+	if at := pg.end(); at >= math.MaxUint16 || at<<pg.shift+len(p.buf) > cap(pg.data) {
 		pg.rewrite(len(p.buf) + int(pg.used)/4)
 	}
-	pg.at[k] = uint32(len(pg.data)) + 1
-	pg.data = append(pg.data, p.buf...)
+	pg.put(k, p.buf)
 	pg.used += int32(len(p.buf))
 	if r.state.pending() {
 		pg.pending++
 	}
 }
 
+// end returns the offset of the next row, in units of 1<<shift.
+func (pg *rowPage) end() int { return (len(pg.data) + 1<<pg.shift - 1) >> pg.shift }
+
+// put appends b as row k. The page must have room.
+func (pg *rowPage) put(k uint64, b []byte) {
+	at := pg.end()
+	pg.at[k] = uint16(at + 1)
+	pg.data = append(pg.data[:at<<pg.shift], b...)
+}
+
 func (pg *rowPage) spare() int { return cap(pg.data) - int(pg.used) }
 
 // rewrite compacts the page into a new array with room for more bytes.
 func (pg *rowPage) rewrite(more int) {
-	data := slices.Grow([]byte(nil), max(int(pg.used)+more, minRowBytes))
+	old, size := *pg, max(int(pg.used)+more, minRowBytes)
+	// Aligning a row wastes less than one unit.
+	pg.shift = uint8(bits.Len(uint(size / (math.MaxUint16 - pageRows))))
+	pg.data = slices.Grow([]byte(nil), size+pageRows*(1<<pg.shift-1))
 	for k, at := range pg.at {
-		if at == 0 {
-			continue
+		if at != 0 {
+			b := old.packed(uint64(k))
+			pg.put(uint64(k), b[:b.size()])
 		}
-		b := packedRow(pg.data[at-1:])
-		pg.at[k] = uint32(len(data)) + 1
-		data = append(data, b[:b.size()]...)
 	}
-	pg.data = data
 }
 
 // writable copies the page if a cut may share it.
@@ -154,7 +179,7 @@ func (p *rows) writable(k uint64) *rowPage {
 	pg := p.pages[k]
 	if pg.cut != p.cuts {
 		own := *pg
-		own.at = append(make([]uint32, 0, cap(pg.at)), pg.at...)
+		own.at = append(make([]uint16, 0, cap(pg.at)), pg.at...)
 		own.cut = p.cuts
 		pg = &own
 		p.pages[k] = pg
@@ -177,15 +202,16 @@ func (p *rows) drop(i uint64) {
 }
 
 func (p *rows) cut() rows {
-	view := rows{pages: slices.Clone(p.pages), n: p.n, alive: p.alive}
+	view := rows{pages: slices.Clone(p.pages), n: p.n, alive: p.alive, texts: textBuffer{size: p.texts.size}}
 	p.cuts++
 	return view
 }
 
-// all visits the live rows in order. It reuses the row between iterations.
+// all visits the live rows in order. It reuses the row and its texts between iterations.
 func (p *rows) all() iter.Seq2[uint64, *row] {
 	return func(yield func(uint64, *row) bool) {
 		var r row
+		texts := textBuffer{size: p.texts.size}
 		for k, pg := range p.pages {
 			if pg == nil {
 				continue
@@ -194,8 +220,8 @@ func (p *rows) all() iter.Seq2[uint64, *row] {
 				if at == 0 {
 					continue
 				}
-				r = row{}
-				packedRow(pg.data[at-1:]).unpack(&pg.base, &r)
+				r, texts.bytes = row{}, texts.bytes[:0]
+				pg.packed(uint64(i)).unpack(&pg.base, &r, &texts)
 				if !yield(uint64(k)*pageRows+uint64(i), &r) {
 					return
 				}
@@ -215,7 +241,7 @@ func (p *rows) extend(n uint64) {
 			if p.n%pageRows == 0 {
 				p.pages = append(p.pages, p.newPage())
 			}
-			p.pages[k].at = append(p.pages[k].at, make([]uint32, gap)...)
+			p.pages[k].at = append(p.pages[k].at, make([]uint16, gap)...)
 		}
 		p.n += gap
 	}
@@ -350,95 +376,6 @@ func (p *pages[T]) extend(n uint64) {
 		}
 		p.n += gap
 	}
-}
-
-// userTable holds a SKU's users by number. Users are never evicted, but an erased user has an
-// empty name.
-type userTable struct {
-	pages[userSlot]
-	names stringArena
-	// validFrom is sparse, because only users who have used up a queue ticket need it.
-	validFrom pages[uint64]
-	// newest is the counter of each user's newest order in memory, or 0. It is derived, so a cut
-	// omits it.
-	newest pages[uint32]
-}
-
-// userSlot is the part of a userRow that every user needs. It has no pointers.
-type userSlot struct {
-	name uint64 // position in userTable.names
-	used int64
-}
-
-type userRow struct {
-	name []byte
-	// used counts the units in open, held and confirmed orders, minus returned units.
-	used int64
-	// validFrom is the cohortKey of the user's first valid queue ticket; see useUpTickets.
-	validFrom uint64
-}
-
-// get returns user i. The name is immutable.
-func (p *userTable) get(i uint64) userRow { return p.resolve(i, p.at(i)) }
-
-// resolve is like get for a caller that has the slot of user i.
-func (p *userTable) resolve(i uint64, a *userSlot) userRow {
-	u := userRow{name: p.names.at(a.name), used: a.used}
-	if from := p.validFrom.at(i); from != nil {
-		u.validFrom = *from
-	}
-	return u
-}
-
-func (p *userTable) name(i uint64) []byte { return p.names.at(p.at(i).name) }
-
-func (p *userTable) cut() userTable {
-	return userTable{pages: p.pages.cut(), names: p.names.cut(), validFrom: p.validFrom.cut()}
-}
-
-// stringArena is a store of length-prefixed strings in pointer-free chunks.
-type stringArena struct {
-	chunks [][]byte
-}
-
-// arenaChunkBytes exceeds the longest string. The first chunk grows gradually to this size.
-const arenaChunkBytes = 1 << 15
-
-// add returns the position of the stored string.
-func (t *stringArena) add(s []byte) uint64 {
-	k := len(t.chunks) - 1
-	need := len(s) + binary.MaxVarintLen16
-	if k < 0 || len(t.chunks[k])+need > arenaChunkBytes {
-		k++
-		t.chunks = append(t.chunks, nil)
-		if k > 0 {
-			t.chunks[k] = make([]byte, 0, arenaChunkBytes)
-		}
-	}
-	at := len(t.chunks[k])
-	t.chunks[k] = append(binary.AppendUvarint(t.chunks[k], uint64(len(s))), s...)
-	return uint64(k)<<32 | uint64(at)
-}
-
-func (t *stringArena) at(place uint64) []byte {
-	n, at := uvarintAt(t.chunks[place>>32], int(uint32(place)))
-	return t.chunks[place>>32][at : at+int(n) : at+int(n)]
-}
-
-// erase zeroes a string and its length, so that it reads as empty. It writes to a copy of the
-// chunk, because another goroutine may be reading a cut (R23).
-func (t *stringArena) erase(place uint64) {
-	k, start := place>>32, int(uint32(place))
-	chunk := append(make([]byte, 0, cap(t.chunks[k])), t.chunks[k]...)
-	n, at := uvarintAt(chunk, start)
-	clear(chunk[start : at+int(n)])
-	t.chunks[k] = chunk
-}
-
-func (t *stringArena) cut() stringArena { return stringArena{append([][]byte(nil), t.chunks...)} }
-
-func (p *userRow) hash(i uint64) uint64 {
-	return mixBytes(mix(i, uint64(p.used))+p.validFrom, p.name)
 }
 
 // returnRecord is an accepted Return, kept so that a retry gets the same outcome.

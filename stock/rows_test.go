@@ -52,12 +52,12 @@ func samePacked(t *rapid.T) {
 	b := appendPacked(slices.Clone(prefix), &from, &r)
 	packed := packedRow(append(b, "behind"...)[len(prefix):])
 	var got row
-	packed.unpack(&from, &got)
+	packed.unpack(&from, &got, new(textBuffer))
 	if !got.same(&r) {
 		t.Fatalf("%+v is read as %+v", r, got)
 	}
-	if packed.size() != len(b)-len(prefix) || packed.state() != r.state || string(packed.key()) != string(r.key) || packed.caller() != r.caller {
-		t.Fatalf("%d bytes are reported as %d, in state %v, of %q and %d", len(b)-len(prefix), packed.size(), packed.state(), packed.key(), packed.caller())
+	if packed.size() != len(b)-len(prefix) || packed.state() != r.state || !packed.key().equal(&from.key, r.key) || packed.caller() != r.caller {
+		t.Fatalf("%d bytes are reported as %d, in state %v, of %q and %d", len(b)-len(prefix), packed.size(), packed.state(), got.key, packed.caller())
 	}
 }
 
@@ -67,7 +67,7 @@ func FuzzPackedRow(f *testing.F) { f.Fuzz(rapid.MakeFuzz(samePacked)) }
 
 func TestPackedRowsAreSmall(t *testing.T) {
 	const now, index = 1_700_000_000_000, 5_000_000
-	base := rowBase{created: now, ttl: DefaultHoldTTLMS, version: index}
+	base := rowBase{created: now, ttl: DefaultHoldTTLMS, version: index, user: 999_900}
 	key := []byte("0123456789ab")
 	for name, c := range map[string]struct {
 		r    row
@@ -76,16 +76,22 @@ func TestPackedRowsAreSmall(t *testing.T) {
 		"held": {row{
 			key: key, qty: 1, user: 999_999, created: now + 90, updated: now + 90, expires: now + 90 + DefaultHoldTTLMS, firstVersion: index + 60,
 			version: index + 60, state: StateHeld,
-		}, len(key) + 12},
+		}, len(key) + 10},
 		"paid": {row{
 			key: key, paymentID: []byte("pay-1234"), qty: 1, user: 999_999, created: now + 90, confirmed: now + 60_000, updated: now + 60_000,
 			expires: now + 90 + DefaultHoldTTLMS, firstVersion: index + 60, version: index + 30_000, state: StateConfirmed,
-		}, len(key) + 9 + 19},
+		}, len(key) + 9 + 16},
 		"sold at once": {row{
 			key: key, qty: 1, user: 999_999, created: now + 90, confirmed: now + 90, updated: now + 90, firstVersion: index + 60, version: index + 60,
 			state: StateConfirmed,
-		}, len(key) + 12},
+		}, len(key) + 10},
 	} {
+		base := base
+		base.key.share([]byte("another key"))
+		base.payment.share([]byte("another payment"))
+		if c.r.expires == 0 {
+			base.ttl = 0
+		}
 		if n := len(appendPacked(nil, &base, &c.r)); n > c.most {
 			t.Errorf("%s: %d bytes, want at most %d", name, n, c.most)
 		}
@@ -107,8 +113,13 @@ type rowsModel struct {
 func (m *rowsModel) fresh() row {
 	m.next++
 	n := m.next
+	var cart []byte
+	if n%61 == 0 { // A few of these make a page too large for byte offsets.
+		cart = make([]byte, n%7*9001+1)
+	}
 	return row{
-		key: fmt.Appendf(nil, "key-%d", n), paymentID: bytes.Repeat([]byte("p"), int(n%97)), qty: n%5 - 1, created: Time(n), updated: Time(n * 3),
+		cart: cart,
+		key:  fmt.Appendf(nil, "key-%d", n), paymentID: bytes.Repeat([]byte("p"), int(n%97)), qty: n%5 - 1, created: Time(n), updated: Time(n * 3),
 		version: uint64(n), user: uint32(n), caller: uint32(n % 3), issuer: Issuer(n / 1000), state: State(n%int64(stateFence) + 1),
 	}
 }

@@ -258,11 +258,10 @@ func (f *frameWriter) flush() {
 }
 
 func (f *frameWriter) tables(l *LedgerCut) {
-	for i, a := range yielding(l.users.all(), l.yield) {
-		u := l.users.resolve(i, a)
-		f.beginRow(frameUsers, i)
-		f.c.user(&u)
-	}
+	l.users.each(l.yield, func(i uint32, u *userRow) {
+		f.beginRow(frameUsers, uint64(i))
+		f.c.user(u)
+	})
 	f.endChunk()
 	for i, r := range yielding(l.rows.all(), l.yield) {
 		f.beginRow(frameRows, i)

@@ -228,6 +228,26 @@ func TestSnapshotOfAnotherVersion(t *testing.T) {
 	}
 }
 
+// The hashes of these snapshots are right, so only building the indexes finds the duplicate.
+func TestSnapshotWithADuplicate(t *testing.T) {
+	t.Parallel()
+	for want, repeat := range map[string]func(*Ledger){
+		"duplicate user": func(l *Ledger) { l.newUser("ada") },
+		"duplicate idempotency key": func(l *Ledger) {
+			l.add(&row{key: []byte(someUUID), created: l.now, state: stateFence})
+		},
+	} {
+		b, apply := shard(t)
+		apply(1, create("shoe", 1))
+		apply(1, order("shoe", "ada", someUUID, 1))
+		repeat(b.slots[0].ledger)
+		_, err := ReadSnapshot(bytes.NewReader(snapshot(t, b)))
+		if !errors.Is(err, ErrMalformed) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
 // A ledger with corrupt rows writes no snapshot.
 func TestSnapshotNoticesChangedRows(t *testing.T) {
 	b := everyState(t, 300)

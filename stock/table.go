@@ -1,7 +1,6 @@
 package stock
 
 import (
-	"bytes"
 	"slices"
 	"strings"
 
@@ -76,7 +75,7 @@ func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 	l.countRow(r, 1)
 	l.countUnpaid(counter, r, 1)
 	if r.settled() {
-		l.evictionIndex(r).push(deadlineEntry{r.updated, counter})
+		l.queueForEviction(counter, r)
 	}
 	if r.isOrder() && !journaled {
 		l.journal.record(l.index, l.number, counter)
@@ -84,12 +83,13 @@ func (l *Ledger) afterStore(counter uint64, r *row, journaled bool) {
 }
 
 func (l *Ledger) addUsed(user uint32, delta int64) {
-	a := l.users.mut(uint64(user))
-	p := l.users.resolve(uint64(user), a)
-	l.hash -= p.hash(uint64(user))
-	p.used += delta
-	a.used = p.used
-	l.hash += p.hash(uint64(user))
+	var buf nameBuffer
+	u := l.users.get(user, &buf)
+	name := xxhash.Sum64(u.name)
+	l.hash -= u.hashWith(uint64(user), name)
+	u.used += delta
+	l.users.setUsed(user, u.used)
+	l.hash += u.hashWith(uint64(user), name)
 }
 
 func (l *Ledger) used(user string) int64 { return l.usedBy(l.userAt(user)) }
@@ -97,7 +97,7 @@ func (l *Ledger) used(user string) int64 { return l.usedBy(l.userAt(user)) }
 // usedBy is used for the results of userAt.
 func (l *Ledger) usedBy(user uint32, known bool) int64 {
 	if known {
-		return l.users.at(uint64(user)).used
+		return l.users.used(user)
 	}
 	return 0
 }
@@ -107,12 +107,11 @@ func (l *Ledger) userAt(name string) (uint32, bool) {
 }
 
 func (l *Ledger) newUser(name string) uint32 {
-	i := uint32(l.users.push(userSlot{name: l.users.names.add([]byte(name))}))
+	i, hash := l.users.push([]byte(name)), xxhash.Sum64String(name)
 	if name != "" { // the index has no empty name, as after an erasure
-		l.names.add(nameHash(xxhash.Sum64String(name)), i+1)
+		l.names.add(nameHash(hash), i+1)
 	}
-	p := l.users.get(uint64(i))
-	l.hash += p.hash(uint64(i))
+	l.hash += new(userRow).hashWith(uint64(i), hash)
 	return i
 }
 
@@ -169,7 +168,7 @@ func (l *Ledger) counterByKey(caller, key string) (uint64, bool) {
 func (l *Ledger) findUser(hash uint32, name []byte) (uint32, bool) {
 	p := l.names.seek(hash)
 	for i := p.next(); i != 0; i = p.next() {
-		if bytes.Equal(l.users.name(uint64(i-1)), name) {
+		if l.users.hasName(i-1, name) {
 			return i - 1, true
 		}
 	}
@@ -179,7 +178,7 @@ func (l *Ledger) findUser(hash uint32, name []byte) (uint32, bool) {
 func (l *Ledger) findKey(hash, caller uint32, key []byte) (uint64, bool) {
 	p := l.keys.seek(hash)
 	for counter := p.next(); counter != 0; counter = p.next() {
-		if b, _ := l.rows.packed(uint64(counter) - 1); bytes.Equal(b.key(), key) && b.caller() == caller {
+		if b, pg := l.rows.packed(uint64(counter) - 1); b.key().equal(&pg.base.key, key) && b.caller() == caller {
 			return uint64(counter), true
 		}
 	}

@@ -2,7 +2,7 @@
 // in neither snapshot nor hash, and a restore rebuilds it.
 //
 // A user's orders in memory form a doubly linked list in the order of their counters, which starts
-// at userTable.newest. So adding or evicting an order takes constant time, even if one user has a
+// at userSlot.newest. So adding or evicting an order takes constant time, even if one user has a
 // million orders. Most users have one order, which needs no link.
 
 package stock
@@ -32,11 +32,7 @@ func (p *rows) mutLink(counter uint32) *orderLink {
 
 // linkOrder makes an order the newest of its user.
 func (l *Ledger) linkOrder(user, counter uint32) {
-	if uint64(user) == l.users.newest.len() {
-		l.users.newest.push(counter)
-		return
-	}
-	newest := l.users.newest.mut(uint64(user))
+	newest := &l.users.mutSlot(user).newest
 	if *newest != 0 {
 		l.rows.mutLink(*newest).newer = counter
 		l.rows.mutLink(counter).older = *newest
@@ -53,13 +49,13 @@ func (l *Ledger) unlinkOrder(user, counter uint32) {
 	if link.newer != 0 {
 		l.rows.mutLink(link.newer).older = link.older
 	} else {
-		*l.users.newest.mut(uint64(user)) = link.older
+		l.users.mutSlot(user).newest = link.older
 	}
 }
 
 // newestOrder returns the counter of a user's newest order in memory, or 0. The link of each order
 // leads to the next older one.
-func (l *Ledger) newestOrder(user uint32) uint32 { return *l.users.newest.at(uint64(user)) }
+func (l *Ledger) newestOrder(user uint32) uint32 { return l.users.slot(user).newest }
 
 // seekOrder returns the counter of a user's newest order at or below from, and how many records it
 // has examined. If the order at from has left memory, the search starts at the user's newest order.

@@ -15,7 +15,7 @@ var carts = []mutant{
 	{"decide-names-no-transaction", "a delayed Decide commits a later change without votes (R32)",
 		"stock", "case k == nil || k.open == nil || k.seq != c.Seq:", "case k == nil || k.open == nil:", "stock", "TestCarts$"},
 	{"transaction-never-times-out", "an abandoned cart keeps its units for ever (R32)",
-		"stock", "l.due.push(deadlineEntry{k.until, counter})", "", "stock", "TestCarts$"},
+		"stock", "l.store(counter, r) l.due.push(deadlineEntry{k.until, counter})", "l.store(counter, r)", "stock", "TestCarts$"},
 	{"join-uses-request-lines", "a duplicate commits a line that has not voted (R32)",
 		"stock", "return l.joinTransaction(counter, &r, k), true", "k.open.Contents = c.Plan.Contents; return l.joinTransaction(counter, &r, k), true", "stock", "TestCarts$"},
 	{"fence-leaves-placement-open", "a cart commits after its key was fenced (R32)",
