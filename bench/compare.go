@@ -336,7 +336,9 @@ func (c *Comparison) addRun(name string, r *Result) {
 	c.Audit.LimitBroken += r.Audit.LimitBroken
 	c.Audit.Partial += r.Audit.Partial
 	for _, text := range r.Findings {
-		c.Findings = append(c.Findings, name+": "+text)
+		if finding := name + ": " + text; !slices.Contains(c.Findings, finding) {
+			c.Findings = append(c.Findings, finding)
+		}
 	}
 	if r.FeedGaps != nil && *r.FeedGaps > 0 {
 		c.Findings = append(c.Findings, name+": the change feed has "+plural(*r.FeedGaps, "gap")+", so the run skipped work")

@@ -264,7 +264,7 @@ func (t *Redis) run(ctx context.Context, cmds ...*redis.IntCmd) (replicated bool
 
 // send runs the commands in one round trip; each records its result. It returns false if there are
 // replicas and none has acknowledged the writes. WAIT and WAITAOF cover only the writes on the same
-// connection, so they are the last command of the same pipeline.
+// connection, so they end the same pipeline.
 func (t *Redis) send(ctx context.Context, cmds []*redis.IntCmd) (replicated bool) {
 	if len(cmds) == 1 && len(t.replicas) == 0 {
 		_ = t.client.Process(ctx, cmds[0])
@@ -274,20 +274,22 @@ func (t *Redis) send(ctx context.Context, cmds []*redis.IntCmd) (replicated bool
 	for _, cmd := range cmds {
 		_ = pipe.Process(ctx, cmd)
 	}
-	switch timeout := t.waitTimeout.Milliseconds(); {
-	case t.waitAOF:
-		wait := pipe.Do(ctx, "waitaof", 1, 1, timeout)
+	if len(t.replicas) == 0 {
 		_, _ = pipe.Exec(ctx)
-		synced, _ := wait.Int64Slice() // on the primary and on replicas
-		return len(synced) == 2 && synced[0] > 0 && synced[1] > 0
-	case len(t.replicas) > 0:
-		wait := pipe.Do(ctx, "wait", 1, timeout)
+		return true
+	}
+	wait := pipe.Do(ctx, "wait", 1, t.waitTimeout.Milliseconds())
+	if !t.waitAOF {
 		_, _ = pipe.Exec(ctx)
 		received, _ := wait.Int64()
 		return received > 0
 	}
+	// WAITAOF alone would take a second: the replica reports its offsets before its fsync, and then
+	// only once a second. After WAIT, the fsync is over, and WAITAOF requests a new report.
+	wait = pipe.Do(ctx, "waitaof", 1, 1, t.waitTimeout.Milliseconds())
 	_, _ = pipe.Exec(ctx)
-	return true
+	synced, _ := wait.Int64Slice() // on the primary and on replicas
+	return len(synced) == 2 && synced[0] > 0 && synced[1] > 0
 }
 
 // redisReply classifies the result of a script that was called for the order with the given ID.
