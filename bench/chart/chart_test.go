@@ -33,7 +33,8 @@ func TestTicksAreRoundAndCoverTheValues(t *testing.T) {
 func TestLinesBreakAtGaps(t *testing.T) {
 	t.Parallel()
 	var got [][]float64
-	for _, part := range (Line{Values: []float64{math.NaN(), 7, 8, math.NaN(), math.NaN(), 9}}).parts([]float64{1, 2, 3, 4, 5, 6}) {
+	line := Line{Times: []float64{1, 2, 3, 4, 5, 6}, Values: []float64{math.NaN(), 7, 8, math.NaN(), math.NaN(), 9}}
+	for _, part := range line.parts() {
 		got = append(got, part.XValues, part.YValues)
 	}
 	if want := [][]float64{{2, 3}, {7, 8}, {6}, {9}}; !reflect.DeepEqual(got, want) {
@@ -44,7 +45,7 @@ func TestLinesBreakAtGaps(t *testing.T) {
 func TestChartsEscapeTextAndNeedNoValues(t *testing.T) {
 	t.Parallel()
 	const text = `</text></title><script>&"`
-	lines, linesErr := OverTime(text, []float64{0}, Panel{Title: text, Lines: []Line{{Name: text, Values: []float64{math.NaN()}}}})
+	lines, linesErr := OverTime(text, Panel{Title: text, Lines: []Line{{Name: text}}})
 	bars, barsErr := Bars(text, []string{text}, "unit", []Group{{Title: text, Bars: []Bar{{}}}})
 	if err := errors.Join(linesErr, barsErr); err != nil {
 		t.Fatal(err)

@@ -13,28 +13,42 @@ type Panel struct {
 	Lines []Line // at most four
 }
 
-// Line has one value for each time of its chart. NaN leaves a gap.
+// Line is values over time.
 type Line struct {
-	Name   string // for the legend; may be empty if the panel has one line
-	Values []float64
+	Name   string    // for the legend; may be empty if the panel has one line
+	Times  []float64 // in seconds, ascending
+	Values []float64 // one for each time; NaN leaves a gap
+}
+
+// Add appends a point.
+func (l *Line) Add(time, value float64) {
+	l.Times, l.Values = append(l.Times, time), append(l.Values, value)
 }
 
 var dashes = [][]float64{nil, {6, 3}, {2, 2}, {8, 2, 2, 2}}
 
-// OverTime draws panels below each other. The times are in seconds, ascending and not empty.
-func OverTime(alt string, times []float64, panels ...Panel) (string, error) {
+// OverTime draws panels below each other, with the same time axis.
+func OverTime(alt string, panels ...Panel) (string, error) {
+	end := 0.0
+	for _, p := range panels {
+		for _, line := range p.Lines {
+			if n := len(line.Times); n > 0 {
+				end = max(end, line.Times[n-1])
+			}
+		}
+	}
 	var plots []chartdraw.Chart
 	for _, p := range panels {
-		plots = append(plots, p.plot(times))
+		plots = append(plots, p.plot(end))
 	}
 	return stack(alt, plots...)
 }
 
-func (p Panel) plot(times []float64) chartdraw.Chart {
+func (p Panel) plot(end float64) chartdraw.Chart {
 	// The library needs a series even if nothing was measured.
 	series, most := []chartdraw.Series{chartdraw.ContinuousSeries{YAxis: chartdraw.YAxisSecondary}}, 0.0
 	for i, line := range p.Lines {
-		for _, part := range line.parts(times) {
+		for _, part := range line.parts() {
 			part.YAxis, part.Style = chartdraw.YAxisSecondary, lineStyle(i)
 			if len(part.XValues) == 1 {
 				part.Style.DotColor, part.Style.DotWidth = palette[i], 3
@@ -53,7 +67,7 @@ func (p Panel) plot(times []float64) chartdraw.Chart {
 	return chartdraw.Chart{
 		Height:     top + 190,
 		Background: chartdraw.Style{Padding: chartdraw.Box{Top: top, Left: margin / 2, Right: margin, Bottom: margin}},
-		XAxis:      xAxis("Time in seconds", times[len(times)-1]),
+		XAxis:      xAxis("Time in seconds", end),
 		// The library draws its secondary axis on the left.
 		YAxis: chartdraw.YAxis{Style: chartdraw.Hidden(), Ticks: yTicks},
 		YAxisSecondary: chartdraw.YAxis{
@@ -65,14 +79,14 @@ func (p Panel) plot(times []float64) chartdraw.Chart {
 }
 
 // parts splits the line at its gaps.
-func (l Line) parts(times []float64) (parts []chartdraw.ContinuousSeries) {
+func (l Line) parts() (parts []chartdraw.ContinuousSeries) {
 	from := 0
-	for i := range len(times) + 1 {
-		if i < len(times) && !math.IsNaN(l.Values[i]) {
+	for i := range len(l.Times) + 1 {
+		if i < len(l.Times) && !math.IsNaN(l.Values[i]) {
 			continue
 		}
 		if from < i {
-			parts = append(parts, chartdraw.ContinuousSeries{XValues: times[from:i], YValues: l.Values[from:i]})
+			parts = append(parts, chartdraw.ContinuousSeries{XValues: l.Times[from:i], YValues: l.Values[from:i]})
 		}
 		from = i + 1
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -19,7 +20,10 @@ import (
 	"holdfast/cmd/holdfast/config"
 )
 
-const programUsage = "holdfast binary that runs the nodes (default: this one)"
+const (
+	programUsage = "holdfast binary that runs the nodes (default: this one)"
+	reportUsage  = "file for a self-contained HTML report with charts"
+)
 
 // benchOptions holds the flags of holdfast bench.
 type benchOptions struct {
@@ -84,7 +88,7 @@ The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 	f.DurationVar(&b.FsyncDelay, "fsync-delay", 0, "delay added to each log fsync of the in-process nodes")
 	f.StringVar(&b.Dir, "dir", "", "directory for temporary files (default: the system's)")
 	f.Var(&b.thresholds, "threshold", "limit on the result, such as p99<5ms or accepted_per_s>100000; repeatable")
-	f.StringVar(&b.reportPath, "report", "", "file for a self-contained HTML report")
+	f.StringVar(&b.reportPath, "report", "", reportUsage)
 	f.StringVar(&b.baselinePath, "baseline", "", "file with an earlier result (-o json) to compare with")
 	f.StringVar(&b.keyFile, "api-key-file", "", "file with the API key (default: the value of "+keyVariable+")")
 	f.StringVar(&b.caFile, "ca", "", "PEM file with trusted CA certificates (default: the system's)")
@@ -128,7 +132,7 @@ func (a *app) prepareBench(b *benchOptions) (err error) {
 			return usagef("--baseline: %w", err)
 		}
 	}
-	if err := b.writeReport(nil); err != nil {
+	if err := writeReport(b.reportPath, nil); err != nil {
 		return usagef("--report: %w", err)
 	}
 	return b.Check()
@@ -171,32 +175,32 @@ func (a *app) printBench(b *benchOptions, r *bench.Result) error {
 	if b.baseline != nil && a.output == "table" {
 		fmt.Fprintf(a.Out, "\nagainst %s:\n%s", b.baselinePath, r.Diff(b.baseline))
 	}
-	if err := b.writeReport(r); err != nil {
+	if err := writeReport(b.reportPath, func(w io.Writer) error { return r.WriteHTML(w, b.baseline) }); err != nil {
 		return fmt.Errorf("--report: %w", err)
 	}
 	return benchError(r.Err())
 }
 
-// writeReport replaces the report atomically. If r is nil, it only checks that this is possible.
-func (b *benchOptions) writeReport(r *bench.Result) error {
-	if b.reportPath == "" {
+// writeReport replaces a file atomically. If write is nil, it only checks that this is possible.
+func writeReport(path string, write func(io.Writer) error) error {
+	if path == "" {
 		return nil
 	}
-	if stat, err := os.Stat(b.reportPath); err == nil && stat.IsDir() {
-		return fmt.Errorf("%s is a directory", b.reportPath)
+	if stat, err := os.Stat(path); err == nil && stat.IsDir() {
+		return fmt.Errorf("%s is a directory", path)
 	}
-	f, err := os.CreateTemp(filepath.Dir(b.reportPath), ".holdfast-report-*")
+	f, err := os.CreateTemp(filepath.Dir(path), ".holdfast-report-*")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.Remove(f.Name()) }() // fails after the rename
-	if r == nil {
+	if write == nil {
 		return f.Close()
 	}
-	if err := errors.Join(r.WriteHTML(f, b.baseline), f.Chmod(0o644), f.Close()); err != nil {
+	if err := errors.Join(write(f), f.Chmod(0o644), f.Close()); err != nil {
 		return err
 	}
-	return os.Rename(f.Name(), b.reportPath)
+	return os.Rename(f.Name(), path)
 }
 
 // benchError attaches the exit code to an error of package bench.
@@ -229,6 +233,7 @@ func (*thresholdList) Type() string { return "limit" }
 
 func (a *app) benchCompareCommand() *cobra.Command {
 	var cfg bench.CompareConfig
+	var reportPath string
 	cmd := &cobra.Command{
 		Use: "compare", Short: "Compare Holdfast with Redis and PostgreSQL", Args: exactly(),
 		Example: `  holdfast bench compare
@@ -248,7 +253,9 @@ Holdfast runs as separate processes with default flags and an API key. The outpu
 its database needed to catch up after each run. Redis is valkey-server or else redis-server, with
 WAITAOF if it has that command. Servers that are not installed are skipped. Every run is audited.
 The exit code is 98 if any audit fails.`,
-		RunE: func(cmd *cobra.Command, _ []string) error { return benchError(a.runComparison(cmd.Context(), cfg)) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return benchError(a.runComparison(cmd.Context(), cfg, reportPath))
+		},
 	}
 	f := cmd.Flags()
 	f.StringSliceVar(&cfg.Parts, "parts", nil, "parts to run: "+strings.Join(bench.CompareParts, ", ")+" (default: all)")
@@ -259,12 +266,16 @@ The exit code is 98 if any audit fails.`,
 	f.StringVar(&cfg.Sink, "sink", "sqlite", "sink of the three-node cluster: sqlite, none, postgres://... or mysql://...")
 	f.StringVar(&cfg.Program, "program", "", programUsage)
 	f.StringVar(&cfg.Dir, "dir", "", "directory for temporary files (default: the system's)")
+	f.StringVar(&reportPath, "report", "", reportUsage)
 	f.StringVar(&cfg.Redis, "redis", "", "redis:// URL of a running server without replicas (default: start a server)")
 	f.StringVar(&cfg.Postgres, "postgres", "", "postgres:// URL of a running server without a standby (default: start a server)")
 	return cmd
 }
 
-func (a *app) runComparison(ctx context.Context, cfg bench.CompareConfig) error {
+func (a *app) runComparison(ctx context.Context, cfg bench.CompareConfig, reportPath string) error {
+	if err := writeReport(reportPath, nil); err != nil {
+		return usagef("--report: %w", err)
+	}
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	cfg.Progress = bench.NewProgress(a.Err, 0)
@@ -277,8 +288,14 @@ func (a *app) runComparison(ctx context.Context, cfg bench.CompareConfig) error 
 	} else {
 		_, err = fmt.Fprint(a.Out, c.Text())
 	}
-	if err == nil && !c.Audit.Passed() {
+	if err != nil {
+		return err
+	}
+	if err := writeReport(reportPath, c.WriteHTML); err != nil {
+		return fmt.Errorf("--report: %w", err)
+	}
+	if !c.Audit.Passed() {
 		return fmt.Errorf("%w: %v", bench.ErrAudit, c.Audit)
 	}
-	return err
+	return nil
 }

@@ -127,7 +127,7 @@ func TestBenchReportLeavesNoTemporaryFile(t *testing.T) {
 	if err != nil || code != ExitOK || !bytes.Contains(text, []byte("<html")) || !strings.Contains(out, "against old.json") || !strings.Contains(out, "better") {
 		t.Errorf("exit code %d, %v: %s%s", code, err, out, errs)
 	}
-	if err := (&benchOptions{reportPath: path}).writeReport(nil); err != nil {
+	if err := writeReport(path, nil); err != nil {
 		t.Fatal(err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
@@ -171,4 +171,12 @@ func printResult(t *testing.T, b *benchOptions, r *bench.Result) (code int, out,
 	a := &app{Process: Process{Out: &o, Err: &e}, output: "table"}
 	code = codeOf(a.printBench(b, r), true)
 	return code, o.String(), e.String()
+}
+
+func TestCompareChecksTheReportBeforeItMeasures(t *testing.T) {
+	t.Parallel()
+	err := new(app).runComparison(t.Context(), bench.CompareConfig{}, t.TempDir())
+	if err == nil || !strings.HasPrefix(err.Error(), "--report: ") {
+		t.Errorf("got %v", err)
+	}
 }
