@@ -1,7 +1,9 @@
 package storage
 
 import (
+	"context"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"testing"
@@ -100,6 +102,75 @@ func benchmarkOrder(number, skus uint64) stock.Order {
 		State: stock.StateHeld, Mode: stock.ModeHold,
 		CreatedAt: 1_700_000_000_000, UpdatedAt: 1_700_000_000_000, ExpiresAt: 1_700_000_600_000,
 	}
+}
+
+// BenchmarkCatchUp copies a backlog from a shard's ledgers to a new SQLite file. One iteration is
+// one order, so use a fixed count such as -benchtime 500000x.
+func BenchmarkCatchUp(b *testing.B) {
+	for _, skus := range []int{1, 1000, 100_000} {
+		b.Run(fmt.Sprint("skus=", skus), func(b *testing.B) {
+			book := soldBook(b, skus, b.N)
+			c, err := Config{Path: dbPath(b), ClusterID: "a", Term: func(uint32) uint64 { return 1 }}.withDefaults()
+			if err != nil {
+				b.Fatal(err)
+			}
+			s, _ := session(b, c)
+			f := shardFlusher{ShardConfig: ShardConfig{Source: bookSource{book: book}}, cfg: &c}
+			b.ReportAllocs()
+			b.ResetTimer()
+			for f.index < book.Index() {
+				changes, err := f.read(b.Context())
+				if err == nil {
+					err = s.Write(b.Context(), Batch{Term: 1, Since: f.index, Changes: changes})
+				}
+				if err != nil {
+					b.Fatal(err)
+				}
+				f.index = changes.UpTo
+			}
+		})
+	}
+}
+
+// bookSource implements only Changes.
+type bookSource struct {
+	Source
+	book *stock.Book
+}
+
+func (s bookSource) Changes(_ context.Context, since uint64, limit int) (stock.Changes, error) {
+	return s.book.Changes(stock.Span{Since: since, Limit: limit, Durable: since}), nil
+}
+
+// soldBook returns a shard whose orders follow Zipf's law, in log entries of 200 commands.
+func soldBook(b *testing.B, skus, orders int) *stock.Book {
+	book, commands := stock.NewBook(), 0
+	var at stock.Position
+	apply := func(c stock.Command) {
+		if commands%200 == 0 {
+			at = book.Begin(stock.Header{Clock: stock.Time(1_700_000_000_000 + commands)}, book.Index()+1)
+		}
+		commands++
+		if out := book.Apply(at, c); out.Code != stock.OK {
+			b.Fatalf("%v: %v", c.Kind(), out.Code)
+		}
+	}
+	partitions := make([]stock.Partition, stock.Partitions)
+	for i := range partitions {
+		partitions[i] = stock.Partition(i)
+	}
+	apply(&stock.Init{Partitions: partitions, Settings: stock.DefaultSettings()})
+	for i := range skus {
+		name := fmt.Sprint("sneaker-", i)
+		spec := stock.Spec{SKU: name, Stock: int64(orders), Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}
+		apply(&stock.Create{Meta: stock.Meta{Key: name}, Spec: spec})
+	}
+	zipf := rand.NewZipf(rand.New(rand.NewPCG(1, 2)), 1.1, 1, uint64(skus-1))
+	for i := range uint64(orders) {
+		o := benchmarkOrder(i, 1)
+		apply(&stock.Place{Meta: stock.Meta{Key: o.Key}, SKU: fmt.Sprint("sneaker-", zipf.Uint64()), User: o.User, Qty: 1})
+	}
+	return book
 }
 
 // BenchmarkSeed reads, encodes, decodes and writes 50,000 orders.

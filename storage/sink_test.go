@@ -355,7 +355,7 @@ func requireWholeBatches(t *testing.T, path string, m *model) {
 }
 
 // session opens a sink and a session on it, without a flusher.
-func session(t *testing.T, c Config) (Session, uint64) {
+func session(t testing.TB, c Config) (Session, uint64) {
 	t.Helper()
 	c, err := c.withDefaults()
 	if err != nil {
