@@ -12,6 +12,9 @@ func Prefetch(ledgers []*Ledger) {
 	}
 	for _, l := range ledgers {
 		load(*l.tables)
+		if len(l.outcomes.list) > 0 { // for example the outcome of the SKU's creation
+			load(l.outcomes.list[0].Until)
+		}
 	}
 }
 
@@ -20,6 +23,7 @@ func Prefetch(ledgers []*Ledger) {
 func PrefetchEnds(ledgers []*Ledger) {
 	for _, l := range ledgers {
 		load(last(l.rows.pages))
+		load(last(l.users.pages))
 		load(last(l.due.chunks))
 		load(last(l.expiring))
 		load(last(l.uses))
@@ -30,7 +34,13 @@ func PrefetchEnds(ledgers []*Ledger) {
 		if pg := last(l.rows.pages); pg != nil {
 			load(last(pg.at))
 			load(last(pg.data))
+			load(pg.base)
 			load(pg.live)
+		}
+		if pg := last(l.users.pages); pg != nil {
+			load(last(pg.slots))
+			load(last(pg.names))
+			load(pg.cut)
 		}
 		if c := last(l.due.chunks); c != nil {
 			load(last(c.entries))
