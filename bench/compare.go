@@ -281,35 +281,30 @@ func (m *Match) names() (names []string) {
 	return names
 }
 
-// runMatch reverses the order after each round, because every run inherits the state of the disk
-// and the caches from the previous run.
 func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
-	order, runs := m.names(), make(map[string][]*Result)
-	for round := range cfg.Rounds {
-		for _, name := range order {
-			if c.skipped(name) {
-				continue
-			}
-			config, start := cfg.runConfig(m, name, round), time.Now()
-			config.skipProbes = len(runs) > 0
-			r, err := run(name, config)
-			if missing, ok := errors.AsType[*target.MissingError](err); ok && config.Target != Processes {
-				c.Skipped = append(c.Skipped, Skipped{name, missing.Error()})
-				cfg.Progress.Printf("skipping %s: %v", name, missing)
-				continue
-			} else if err != nil {
-				return fmt.Errorf("%s, round %d: %w", name, round+1, err)
-			}
-			if !config.skipProbes {
-				c.probes = append(c.probes, r.Fsync)
-			}
-			runs[name] = append(runs[name], r)
-			c.addRun(name, r)
-			cfg.Progress.Printf("%s, round %d of %d: %s: %.0f orders/s%s, audit %s, took %.1fs",
-				m.Name, round+1, cfg.Rounds, name, r.AcceptedPerS, when(r.CatchUpS > 0, fmt.Sprintf(", catch-up %.1fs", r.CatchUpS)),
-				passOrFail(r.Audit.Passed()), time.Since(start).Seconds())
+	runs := make(map[string][]*Result)
+	for round, name := range alternate(m.names(), cfg.Rounds) {
+		if c.skipped(name) {
+			continue
 		}
-		slices.Reverse(order)
+		config, start := cfg.runConfig(m, name, round), time.Now()
+		config.skipProbes = len(runs) > 0
+		r, err := run(name, config)
+		if missing, ok := errors.AsType[*target.MissingError](err); ok && config.Target != Processes {
+			c.Skipped = append(c.Skipped, Skipped{name, missing.Error()})
+			cfg.Progress.Printf("skipping %s: %v", name, missing)
+			continue
+		} else if err != nil {
+			return fmt.Errorf("%s, round %d: %w", name, round+1, err)
+		}
+		if !config.skipProbes {
+			c.probes = append(c.probes, r.Fsync)
+		}
+		runs[name] = append(runs[name], r)
+		c.addRun(name, r)
+		cfg.Progress.Printf("%s, round %d of %d: %s: %.0f orders/s%s, audit %s, took %.1fs",
+			m.Name, round+1, cfg.Rounds, name, r.AcceptedPerS, when(r.CatchUpS > 0, fmt.Sprintf(", catch-up %.1fs", r.CatchUpS)),
+			passOrFail(r.Audit.Passed()), time.Since(start).Seconds())
 	}
 	for _, name := range m.names() {
 		if !c.skipped(name) {
@@ -346,14 +341,12 @@ func (c *Comparison) addRun(name string, r *Result) {
 }
 
 func (r *Ratio) measure(runs map[string][]*Result) {
-	var byRound, stored []float64
-	for round, rival := range runs[r.To] {
-		if ours := runs[r.Of][round]; rival.AcceptedPerS > 0 {
-			byRound = append(byRound, ours.AcceptedPerS/rival.AcceptedPerS)
-			stored = append(stored, ours.storedPerS()/rival.AcceptedPerS)
-		}
+	var accepted, stored, rival []float64
+	for round, ours := range runs[r.Of] {
+		accepted, stored = append(accepted, ours.AcceptedPerS), append(stored, ours.storedPerS())
+		rival = append(rival, runs[r.To][round].AcceptedPerS)
 	}
-	r.Spread, r.Stored = spreadOf(byRound), spreadOf(stored)
+	r.Spread, r.Stored = spreadOf(ratios(accepted, rival)), spreadOf(ratios(stored, rival))
 	r.SamePromise = copies(r.Of) == copies(r.To) && !runs[r.To][0].About.UnsyncedReplica
 	r.Met = r.Goal > 0 && r.Median >= r.Goal
 }

@@ -333,7 +333,7 @@ func (t *HTTP) Counters(ctx context.Context, sku string) (sale.Counters, error) 
 // Sources implements Target.
 func (t *HTTP) Sources(ctx context.Context, skus []string) []sale.Source {
 	api := sale.Source{Name: "API", MaxLookups: t.maxLookups, Lookup: func(wanted func(string) bool, visit func(sale.Record)) error {
-		return t.lookUpOrders(ctx, skus, wanted, serialized(visit))
+		return t.lookUpOrders(ctx, skus, len(skus), wanted, serialized(visit))
 	}}
 	if t.sinkOf == nil || t.about.Sink == "" || t.about.Sink == "none" {
 		return []sale.Source{api}
@@ -378,8 +378,10 @@ func (t *HTTP) readSinks(ctx context.Context, skus []string, visit func(sale.Rec
 
 // lookUpOrders reads orders by ID, because the API cannot list them. A SKU numbers its orders
 // without gaps, so all IDs follow from the highest acknowledged ID. Orders above that ID were
-// never acknowledged and are always visited.
-func (t *HTTP) lookUpOrders(ctx context.Context, skus []string, wanted func(string) bool, visit func(sale.Record)) error {
+// never acknowledged. They are visited for the first probed SKUs; the counters reveal the others.
+func (t *HTTP) lookUpOrders(
+	ctx context.Context, skus []string, probed int, wanted func(string) bool, visit func(sale.Record),
+) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(parallelism)
 	lookUp := func(id stock.OrderID, andFollowing bool) {
@@ -397,7 +399,7 @@ func (t *HTTP) lookUpOrders(ctx context.Context, skus []string, wanted func(stri
 			return nil
 		})
 	}
-	for _, sku := range skus {
+	for i, sku := range skus {
 		id, ok := t.lastIDs[sku]
 		if !ok {
 			continue // the counters reveal any unacknowledged orders
@@ -408,7 +410,9 @@ func (t *HTTP) lookUpOrders(ctx context.Context, skus []string, wanted func(stri
 				lookUp(id, false)
 			}
 		}
-		lookUp(id, true)
+		if i < probed {
+			lookUp(id, true)
+		}
 	}
 	return g.Wait()
 }

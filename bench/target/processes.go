@@ -38,8 +38,9 @@ type Processes struct {
 	Nodes  []*Process
 	APIKey string // has the admin role
 
-	opts Options
-	dir  tempDir
+	opts    Options
+	dir     tempDir
+	proxies []*delayProxy
 }
 
 // Process is a node that restarts with the same files and ports. Start, Stop and Kill must not run
@@ -106,7 +107,18 @@ func (t *Processes) addNodes() error {
 	}
 	// These flags shorten the start and let a slow machine show as latency. None affects an order.
 	flags = append(flags, "--bootstrap-wait", "0s", "--join-timeout", "5m", "--disk-stall-exit", "2m")
-	flags = append(flags, "--join", strings.Join(addrs[2*n:], ","))
+	peers, err := t.delayPeers(addrs[2*n:])
+	if err != nil {
+		return err
+	}
+	flags = append(flags, "--join", strings.Join(peers, ","))
+	var tracer []string
+	if t.opts.FsyncDelay > 0 {
+		tracer, err = slowFsyncs(t.opts.FsyncDelay)
+		if err != nil {
+			return err
+		}
+	}
 	if t.opts.Sink != "" {
 		flags = append(flags, "--sink", t.opts.Sink, "--adopt-sink="+strconv.FormatBool(t.opts.AdoptSink))
 	}
@@ -117,8 +129,9 @@ func (t *Processes) addNodes() error {
 		name := fmt.Sprint("n", i+1)
 		p := &Process{Name: name, Dir: filepath.Join(t.dir.path, name), HTTP: addrs[i], Admin: addrs[n+i], Peer: addrs[2*n+i]}
 		p.apiKey = t.APIKey
-		p.command = slices.Concat([]string{
+		p.command = slices.Concat(tracer, []string{
 			t.opts.Program, "serve", "--node-id", name, "--data-dir", p.Dir, "--http", p.HTTP, "--admin", p.Admin, "--peer", p.Peer,
+			"--advertise-peer", peers[i],
 		}, flags, t.opts.ServeFlags)
 		p.Client, err = client.New(client.Config{Addr: p.HTTP, AdminAddr: p.Admin, APIKey: t.APIKey})
 		if err != nil {
@@ -272,6 +285,9 @@ func (t *Processes) Close() error {
 		errs = append(errs, p.crashed())
 		p.Client.Close()
 		p.Kill()
+	}
+	for _, proxy := range t.proxies {
+		proxy.close()
 	}
 	return errors.Join(append(errs, t.dir.remove())...)
 }

@@ -57,17 +57,18 @@ type Options struct {
 	Connections int    // connections to keep open
 
 	// For Processes and InProcess:
-	Nodes     int    // 1 to MaxNodes; for InProcess 1 or 3
-	Shards    int    // 0 means the default of holdfast serve
-	Sink      string // sqlite, none or a database's URL
-	AdoptSink bool   // take over a database that another cluster wrote
+	Nodes      int           // 1 to MaxNodes; for InProcess 1 or 3
+	Shards     int           // 0 means the default of holdfast serve
+	Sink       string        // sqlite, none or a database's URL
+	AdoptSink  bool          // take over a database that another cluster wrote
+	FsyncDelay time.Duration // Processes need strace for it
 
 	// For Processes:
-	Program    string   // the holdfast binary; empty means the running executable
-	ServeFlags []string // further arguments of holdfast serve
+	Program    string        // the holdfast binary; empty means the running executable
+	ServeFlags []string      // further arguments of holdfast serve
+	PeerDelay  time.Duration // between nodes, in each direction
 
 	// For InProcess:
-	FsyncDelay   time.Duration
 	Version      string
 	Unbatched    bool  // write one Raft entry per order
 	SegmentBytes int64 // size of a log segment; 0 means the default of holdfast serve

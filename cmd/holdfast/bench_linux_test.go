@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"encoding/json"
 	"io"
 	"os"
 	"os/exec"
@@ -12,7 +13,9 @@ import (
 	"syscall"
 	"testing"
 
+	"holdfast/bench"
 	"holdfast/bench/target"
+	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/stock/sale"
 )
@@ -99,4 +102,45 @@ func nodeRunsIn(dir string) bool {
 		args, _ := os.ReadFile(path) // fails if the process has exited
 		return bytes.Contains(args, []byte("--data-dir\x00"+dir))
 	})
+}
+
+// The studies start real nodes, pass their audits and leave no files. Rates and latencies depend on
+// the machine, so the test checks only values that every run has.
+func TestStudiesRunOnProcesses(t *testing.T) {
+	longtest.Skip(t, "starts clusters of processes; package bench checks the rounds and the figures")
+	t.Parallel()
+	for name, c := range map[string]struct {
+		args   string
+		trials int
+		value  string // of the first trial
+	}{
+		"burst":    {"goals --parts burst-batches --audit-sink", 2, "catch_up_s"},
+		"heap":     {"goals --parts heap --heap-orders 40", 1, "heap_bytes"},
+		"restart":  {"goals --parts restart --restart-orders 2500", 1, "restart_s"},
+		"refusals": {"goals --parts refusals", 2, "per_s"},
+		"flush":    {"capacity --parts flush", 2, "sqlite_bytes"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			args := strings.Fields("bench " + c.args + " --rounds 1 --duration 20ms --warmup 0s -o json")
+			cmd := exec.CommandContext(t.Context(), program(t), slices.Concat(args, []string{"--dir", dir})...)
+			var progress bytes.Buffer
+			cmd.Stderr = &progress
+			out, err := cmd.Output()
+			if err != nil {
+				t.Fatalf("%v\n%s", err, &progress)
+			}
+			var s bench.Study
+			if err := json.Unmarshal(out, &s); err != nil || len(s.Parts) != 1 || len(s.Parts[0].Trials) != c.trials {
+				t.Fatalf("%v\n%s", err, out)
+			}
+			if _, ok := s.Parts[0].Trials[0].Values[c.value]; !ok || strings.Count(progress.String(), "audit PASS") != c.trials {
+				t.Errorf("want %s and %d audits:\n%s", c.value, c.trials, &progress)
+			}
+			if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
+				t.Errorf("files remain: %v, %v", left, err)
+			}
+		})
+	}
 }

@@ -104,6 +104,10 @@ func NewLog(clients int) *Log {
 	}
 }
 
+// KeepAtMost lowers the number of orders that are kept individually, which shortens Check. Totals
+// stay exact. It must be called before the first reply is recorded.
+func (l *Log) KeepAtMost(orders int) { l.perShare = max(minPerShare, orders/len(l.shares)) }
+
 // AddSKUs registers SKUs. A reply about any other SKU is a contradiction.
 func (l *Log) AddSKUs(skus ...SKU) {
 	for _, s := range skus {

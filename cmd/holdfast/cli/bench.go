@@ -92,7 +92,7 @@ The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 	f.StringVar(&b.baselinePath, "baseline", "", "file with an earlier result (-o json) to compare with")
 	f.StringVar(&b.keyFile, "api-key-file", "", "file with the API key (default: the value of "+keyVariable+")")
 	f.StringVar(&b.caFile, "ca", "", "PEM file with trusted CA certificates (default: the system's)")
-	cmd.AddCommand(a.benchCompareCommand())
+	cmd.AddCommand(a.benchCompareCommand(), a.benchGoalsCommand(), a.benchCapacityCommand())
 	return cmd
 }
 

@@ -1,0 +1,226 @@
+package bench
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"holdfast/internal/docstest"
+)
+
+// Assumptions that the text of docs/capacity.md states.
+const (
+	utilization    = 0.6
+	plannedLatency = 0.05 // seconds
+	keptBytes      = 200
+	requestBytes   = 1000
+)
+
+// costs reads the medians of a result of Capacity.
+type costs struct {
+	*Study
+	t *testing.T
+}
+
+func (c costs) median(part, side, name string) float64 {
+	c.t.Helper()
+	for _, p := range c.Parts {
+		if values := p.measured(Value{side, name}); p.Name == part && p.Error == "" && len(values) > 0 {
+			return spreadOf(values).Median
+		}
+	}
+	c.t.Fatalf("the result has no %s of %s in a complete part %s", name, side, part)
+	return 0
+}
+
+// flush returns the microseconds that a row costs one replica.
+func (c costs) flush() float64 {
+	return max(0, c.median("flush", "default", "replica_us")-c.median("flush", "no-sink", "replica_us"))
+}
+
+// byRole holds a number for the leader, a follower and a node without a replica.
+type byRole [3]float64
+
+// evenly returns the microseconds per order of each role, if every node gets as many requests.
+func evenly(nodes int, cell func(entry, role string) float64) byRole {
+	sum := byRole{
+		cell(atLeader, "leader") + 2*cell(atFollower, "leader"),
+		cell(atLeader, "follower") + cell(atFollower, "entry") + cell(atFollower, "follower"),
+	}
+	if others := float64(nodes - 3); others > 0 {
+		sum[0] += others * cell(atOther, "leader")
+		sum[1] += others * cell(atOther, "follower")
+		sum[2] = cell(atOther, "entry")
+	}
+	return byRole{sum[0] / float64(nodes), sum[1] / float64(nodes), sum[2] / float64(nodes)}
+}
+
+func (c costs) perOrder(nodes int, load string) byRole {
+	return evenly(nodes, func(entry, role string) float64 {
+		return c.median("roles", plural(min(nodes, 7), "node"), load+"/at-"+entry+"/"+role)
+	})
+}
+
+func (c costs) cores(nodes int, request string, all, accepted float64) (cores byRole) {
+	refusal, order := c.perOrder(nodes, "refusal/"+request), c.perOrder(nodes, "order/"+request)
+	flush := byRole{c.flush(), c.flush(), 0}
+	for role := range cores {
+		cores[role] = ((all-accepted)*refusal[role] + accepted*(order[role]+flush[role])) / 1e6 / utilization
+	}
+	return cores
+}
+
+// rounded keeps two significant digits, because the measurements have no more.
+func rounded(x float64) string {
+	x, _ = strconv.ParseFloat(fmt.Sprintf("%.2g", x), 64)
+	return formatNumber(x)
+}
+
+func (r byRole) text() string {
+	return rounded(r[0]) + " / " + rounded(r[1]) + when(r[2] > 0, " / "+rounded(r[2]))
+}
+
+func TestEvenLoadAddsUpTheCostsOfAllEntryNodes(t *testing.T) {
+	t.Parallel()
+	cells := map[string]float64{
+		"leader leader": 50, "leader follower": 5,
+		"follower entry": 60, "follower leader": 10, "follower follower": 1,
+		"other entry": 40, "other leader": 15, "other follower": 7,
+	}
+	got := evenly(5, func(entry, role string) float64 { return cells[entry+" "+role] })
+	if want := (byRole{20, 16, 8}); got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestDocsCapacityFollowsTheResult(t *testing.T) {
+	c := costs{t: t}
+	if err := json.Unmarshal([]byte(docstest.Read(t, "bench/results/capacity.json")), &c.Study); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{
+		"conditions": c.conditions(), "roles": c.rolesTable(), "flush": c.flushTable(), "delays": c.delaysTable(),
+		"example": c.example(), "projection": c.projection(), "limit": c.limit(),
+	} {
+		docstest.Section(t, "docs/capacity.md", name, text)
+	}
+}
+
+func (c costs) conditions() string {
+	roles := c.Parts[0]
+	return fmt.Sprintf("Measured on %s with Holdfast %s, on %d cores (%s).\nValues are medians of %s, with %g s for each load by role.\n",
+		c.Started.Format("2006-01-02"), c.Version, c.Machine.Cores, c.Machine.CPU,
+		plural(roles.Trials[len(roles.Trials)-1].Round, "round"), roles.DurationS)
+}
+
+func (c costs) rolesTable() string {
+	var rows [][]string
+	for _, load := range []struct{ name, text string }{
+		{"refusal/single", "refused, single"}, {"refusal/batch", "refused, in a batch of 100"},
+		{"order/single", "accepted, single"}, {"order/batch", "accepted, in a batch of 100"},
+	} {
+		for _, entry := range []string{atLeader, atFollower, atOther} {
+			row := []string{when(entry == atLeader, load.text), entry}
+			for _, nodes := range []int{3, 5, 7} {
+				if entry == atOther && nodes == 3 {
+					row = append(row, "")
+					continue
+				}
+				var cell []string
+				for _, role := range []string{"entry", "leader", "follower"} {
+					cell = append(cell, rounded(c.median("roles", plural(nodes, "node"), load.name+"/at-"+entry+"/"+role)))
+				}
+				row = append(row, strings.Join(cell, " / "))
+			}
+			rows = append(rows, row)
+		}
+	}
+	return docstest.Table([]string{"order", "enters at", "3 nodes", "5 nodes", "7 nodes"}, rows) +
+		fmt.Sprintf("\nAn idle node of three used %s %% of a core.\n", rounded(100*c.median("roles", "3 nodes", "idle_cores")))
+}
+
+func (c costs) flushTable() string {
+	bytes := func(name string) string { return rounded(c.median("flush", "default", name)) + " bytes" }
+	return docstest.Table([]string{"per accepted order", "cost"}, [][]string{
+		{"flush to SQLite", rounded(c.flush()) + " µs of CPU"},
+		{"log", bytes("log_bytes")}, {"change feed", bytes("feed_bytes")}, {"SQLite", bytes("sqlite_bytes")},
+	})
+}
+
+func (c costs) delaysTable() string {
+	sides := []string{"none", "1 ms"}
+	var rows [][]string
+	for _, load := range []struct{ name, text string }{
+		{"order/alone", "single orders, one caller"}, {"order/single", "single orders, 64 callers"},
+		{"order/client", "Go client, 1,024 callers"}, {"order/batch", "batches of 100, 16 callers"},
+		{"refusal/alone", "single refusals, one caller"}, {"refusal/single", "single refusals, 64 callers"},
+	} {
+		row := []string{load.text}
+		for _, side := range sides {
+			row = append(row, fmt.Sprintf("%s/s, %s ms",
+				rounded(c.median("delays", side, load.name+"/per_s")), rounded(c.median("delays", side, load.name+"/p50_ms"))))
+		}
+		rows = append(rows, row)
+	}
+	fsync := func(side string) string { return rounded(c.median("delays", side, "fsync_ms")) + " ms" }
+	rows = append(rows, []string{"mean fsync of the log", fsync(sides[0]), fsync(sides[1])})
+	return docstest.Table([]string{"orders per second, median latency", "without delays", "with delays"}, rows)
+}
+
+func (c costs) example() string {
+	const all, accepted, units, kept, nodes = 50_000.0, 5000.0, 100_000.0, 5e6, 3
+	refusal, order := c.perOrder(nodes, "refusal/single"), c.perOrder(nodes, "order/single")
+	cores := c.cores(nodes, "single", all, accepted)
+	busiest := slices.Index(cores[:], max(cores[0], cores[1]))
+	keptGB, rowsGB := kept*keptBytes/1e9, kept*c.median("flush", "default", "sqlite_bytes")/1e9
+	return fmt.Sprintf("A shop sells %s units of one SKU on three nodes. It expects %s single orders per second, of\n"+
+		"which up to %s are accepted. Its nodes keep five million orders. These results are calculated.\n\n",
+		rounded(units), rounded(all), rounded(accepted)) + docstest.Table([]string{"", "calculation", "each node"}, [][]string{
+		{"processors", fmt.Sprintf("a %s needs the most: (%s × %s µs + %s × (%s + %s) µs) / %g", []string{atLeader, atFollower}[busiest],
+			rounded(all-accepted), rounded(refusal[busiest]), rounded(accepted), rounded(order[busiest]), rounded(c.flush()), utilization),
+			plural(int(math.Ceil(cores[busiest])), "core")},
+		{"memory", fmt.Sprintf("3 × %s × %d bytes + 1 GB", rounded(kept), keptBytes), rounded(3*keptGB+1) + " GB"},
+		{"disk", fmt.Sprintf("12 GB + 2 × %s GB of snapshots + %s GB of rows", rounded(keptGB), rounded(rowsGB)),
+			rounded(12+2*keptGB+rowsGB) + " GB"},
+		{"network", fmt.Sprintf("%s / 3 × 2 KB", rounded(all)), rounded(all/nodes*2*requestBytes*8/1e6) + " Mbit/s"},
+		{"connections", fmt.Sprintf("%s / 3 × 50 ms", rounded(all)), rounded(all / nodes * plannedLatency)},
+		{"catching up", fmt.Sprintf("%s × %s µs", rounded(units), rounded(c.flush())), rounded(units*c.flush()/1e6) + " s"},
+	})
+}
+
+func (c costs) projection() string {
+	var rows [][]string
+	for _, size := range []struct {
+		rate  float64
+		nodes int
+	}{{1e4, 3}, {1e5, 3}, {1e5, 7}, {3e5, 7}, {1e6, 3}, {1e6, 7}, {1e6, 15}} {
+		each := size.rate / float64(size.nodes)
+		rows = append(rows, []string{
+			rounded(size.rate), fmt.Sprint(size.nodes), c.cores(size.nodes, "single", size.rate, size.rate/1000).text(),
+			rounded(each * plannedLatency), rounded(each * 2 * requestBytes * 8 / 1e9),
+			c.cores(size.nodes, "batch", size.rate, size.rate/1000).text(),
+		})
+	}
+	return docstest.Table([]string{
+		"orders/s", "nodes", "cores for single orders", "their connections per node", "their Gbit/s per node", "cores for batches of 100",
+	}, rows)
+}
+
+func (c costs) limit() string {
+	const rate, manyNodes = 1e6, 1 << 20
+	floor := c.cores(manyNodes, "single", rate, 0)
+	refusal, order := c.perOrder(3, "refusal/batch"), c.perOrder(3, "order/batch")
+	return fmt.Sprintf(`With single orders, the first limit is the processor time for HTTP. More nodes lift it, but a node
+without a replica still forwards every order to one of the SKU's three replicas. At a million per
+second, the busiest replica needs about %s cores for that alone, however many nodes there are.
+
+The first limit that neither cores nor nodes can lift is the SKU's actor, which uses one core on each
+replica. Its share was not measured separately, but it cannot exceed the replica's whole cost of an
+order in a batch. By that bound, one SKU can refuse at least %s orders per second, or accept at
+least %s. Do not plan for more than that on one SKU without measuring it.
+`, rounded(max(floor[0], floor[1])), rounded(1e6/max(refusal[0], refusal[1])), rounded(1e6/max(order[0], order[1])))
+}

@@ -1,0 +1,301 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"math"
+	"runtime"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+)
+
+// StudyConfig describes a study, which is a series of paired measurements on separate processes.
+// Its fields correspond to the flags of bench goals and bench capacity.
+type StudyConfig struct {
+	Parts    []string // a name also selects the parts that start with it and a hyphen
+	Rounds   int
+	Warmup   time.Duration
+	Duration time.Duration // 0 means the default of each part
+
+	Program    string // the holdfast binary of the nodes; empty means the running executable
+	Baseline   string // optional; the binary with which the restart is compared
+	ServeFlags []string
+	Dir        string
+
+	CatchUpRounds int  // the first rounds of a burst, which wait for the flush afterwards
+	AuditSink     bool // those rounds also audit every row of SQLite
+	HeapOrders    int
+	RestartOrders int
+
+	Progress *Progress // optional
+}
+
+// Study is the result of Goals or Capacity.
+type Study struct {
+	Started    time.Time `json:"started"`
+	Machine    Machine   `json:"machine"`
+	Version    string    `json:"version"` // of the nodes
+	ServeFlags []string  `json:"serve_flags,omitempty"`
+	WarmupS    float64   `json:"warmup_s"`
+	Parts      []Part    `json:"parts"`
+}
+
+// Part is one experiment. Every round runs a trial of each of its sides.
+type Part struct {
+	Name      string   `json:"name"`
+	DurationS float64  `json:"duration_s"` // 0 if the part places a fixed number of orders
+	Figures   []Figure `json:"figures,omitempty"`
+	Trials    []Trial  `json:"trials"` // in the order in which they ran
+	// Error is the reason why the part ended early. The finished trials remain valid.
+	Error string `json:"error,omitempty"`
+
+	sides    []side
+	optional bool // runs only if it is selected
+}
+
+// side is one of the configurations that a part compares.
+type side struct {
+	name string
+	run  func(context.Context, *lab) error
+}
+
+// Trial is one audited run of a side.
+type Trial struct {
+	Side   string             `json:"side"`
+	Round  int                `json:"round"` // from 1
+	Values map[string]float64 `json:"values"`
+	PerS   []int64            `json:"per_s,omitempty"` // accepted orders in each second
+	Alerts []string           `json:"alerts,omitempty"`
+}
+
+// Figure is a value, or the ratio of two values of the same round.
+type Figure struct {
+	Name string `json:"name"`
+	Of   Value  `json:"of"`
+	To   Value  `json:"to,omitzero"`
+	Spread
+	ByRound []float64 `json:"by_round"`
+	Goal    float64   `json:"target"` // for the median; 0 means none
+	AtMost  bool      `json:"at_most"`
+	Met     bool      `json:"met"`
+}
+
+// Value names an entry of Trial.Values.
+type Value struct {
+	Side string `json:"side"`
+	Name string `json:"name"`
+}
+
+// runStudy runs the selected parts in turn. A part that fails does not stop the others. Unless the
+// configuration is invalid, the study has all finished trials, even together with an error.
+func runStudy(ctx context.Context, cfg *StudyConfig, parts []Part) (*Study, error) {
+	parts, err := cfg.choose(parts)
+	if err != nil {
+		return nil, err
+	}
+	s := &Study{
+		Started: time.Now().UTC().Truncate(time.Second), Machine: thisMachine(),
+		ServeFlags: cfg.ServeFlags, WarmupS: cfg.Warmup.Seconds(),
+	}
+	var errs []error
+	for _, p := range parts {
+		if p.DurationS > 0 && cfg.Duration > 0 {
+			p.DurationS = cfg.Duration.Seconds()
+		}
+		if err := s.runPart(ctx, cfg, &p); err != nil {
+			p.Error = err.Error()
+			errs = append(errs, fmt.Errorf("%s: %w", p.Name, err))
+			cfg.Progress.Printf("%s: %v", p.Name, err)
+		}
+		for i := range p.Figures {
+			p.measure(&p.Figures[i])
+		}
+		s.Parts = append(s.Parts, p)
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return s, errors.Join(errs...)
+}
+
+// choose checks the configuration and returns the parts that it selects.
+func (cfg *StudyConfig) choose(parts []Part) ([]Part, error) {
+	switch {
+	case cfg.Rounds < 1:
+		return nil, invalidf("--rounds must be at least 1")
+	case cfg.Duration < 0 || cfg.Warmup < 0:
+		return nil, invalidf("--duration and --warmup must not be negative")
+	}
+	var names []string
+	for _, p := range parts {
+		names = append(names, p.Name)
+	}
+	selects := func(choice, name string) bool { return name == choice || strings.HasPrefix(name, choice+"-") }
+	for _, choice := range cfg.Parts {
+		if !slices.ContainsFunc(names, func(name string) bool { return selects(choice, name) }) {
+			return nil, invalidf("--parts must be among %s, not %q", strings.Join(names, ", "), choice)
+		}
+	}
+	return slices.DeleteFunc(parts, func(p Part) bool {
+		if len(cfg.Parts) == 0 {
+			return p.optional
+		}
+		return !slices.ContainsFunc(cfg.Parts, func(choice string) bool { return selects(choice, p.Name) })
+	}), nil
+}
+
+func (s *Study) runPart(ctx context.Context, cfg *StudyConfig, p *Part) (err error) {
+	recordings := make(map[string]*recording)
+	defer func() {
+		for _, r := range recordings {
+			err = errors.Join(err, r.cluster.Close())
+		}
+	}()
+	for round, side := range alternate(p.sides, cfg.Rounds) {
+		runtime.GC() // The previous trial's heap must not set this trial's pace of collections.
+		l := &lab{
+			Trial: Trial{Side: side.name, Round: round + 1, Values: make(map[string]float64)},
+			cfg:   cfg, duration: time.Duration(p.DurationS * float64(time.Second)), recordings: recordings,
+		}
+		start := time.Now()
+		err := side.run(ctx, l)
+		err = errors.Join(err, l.close())
+		if err != nil && !errors.Is(err, ErrAudit) {
+			err = cmp.Or(context.Cause(ctx), err)
+		}
+		if err != nil {
+			return fmt.Errorf("%s, round %d: %w", side.name, l.Round, err)
+		}
+		s.Version = cmp.Or(s.Version, l.version)
+		p.Trials = append(p.Trials, l.Trial)
+		cfg.Progress.Printf("%s, round %d of %d: %s: %s; audit PASS, took %.1fs",
+			p.Name, l.Round, cfg.Rounds, side.name, l.text(), time.Since(start).Seconds())
+	}
+	return nil
+}
+
+// alternate yields each item once per round, with the round from 0. It reverses the order after
+// each round, because every run inherits the state of the disk and the caches from its predecessor.
+func alternate[T any](items []T, rounds int) iter.Seq2[int, T] {
+	return func(yield func(int, T) bool) {
+		order := slices.Clone(items)
+		for round := range rounds {
+			for _, item := range order {
+				if !yield(round, item) {
+					return
+				}
+			}
+			slices.Reverse(order)
+		}
+	}
+}
+
+// ratios divides values of the same round. It omits a round that is incomplete or has no divisor.
+func ratios(of, to []float64) (byRound []float64) {
+	for round := range min(len(of), len(to)) {
+		if to[round] > 0 {
+			byRound = append(byRound, of[round]/to[round])
+		}
+	}
+	return byRound
+}
+
+// series returns a value by round. It is NaN where a trial lacks the value.
+func (p *Part) series(v Value) (values []float64) {
+	for _, t := range p.Trials {
+		if t.Side != v.Side {
+			continue
+		}
+		x, ok := t.Values[v.Name]
+		if !ok {
+			x = math.NaN()
+		}
+		values = append(values, x)
+	}
+	return values
+}
+
+// measured returns a value of every trial that has it.
+func (p *Part) measured(v Value) []float64 { return slices.DeleteFunc(p.series(v), math.IsNaN) }
+
+func (p *Part) measure(f *Figure) {
+	f.ByRound = p.measured(f.Of)
+	if f.To != (Value{}) {
+		f.ByRound = slices.DeleteFunc(ratios(p.series(f.Of), p.series(f.To)), math.IsNaN)
+	}
+	f.Spread = spreadOf(f.ByRound)
+	if f.AtMost {
+		f.Met = len(f.ByRound) > 0 && f.Median <= f.Goal
+	} else {
+		f.Met = f.Goal > 0 && f.Median >= f.Goal
+	}
+}
+
+func (t *Trial) text() string {
+	var fields []string
+	for _, name := range slices.Sorted(maps.Keys(t.Values)) {
+		fields = append(fields, name+"="+formatNumber(t.Values[name]))
+	}
+	return strings.Join(fields, " ") + when(len(t.Alerts) > 0, " alerts="+strings.Join(t.Alerts, ","))
+}
+
+// Text formats the study as tables: the values of each part, and then all figures.
+func (s *Study) Text() string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "%s, %d cores, %s. Nodes: %s.\nMedians and ranges over the rounds.\n",
+		s.Machine.CPU, s.Machine.Cores, s.Machine.OS, strings.Join(append([]string{s.Version}, s.ServeFlags...), " "))
+	for i := range s.Parts {
+		s.Parts[i].writeValues(w)
+	}
+	head := "\nPART\tFIGURE\tROUNDS\tMEASURED\tGOAL\n"
+	for _, p := range s.Parts {
+		for _, f := range p.Figures {
+			if len(f.ByRound) == 0 {
+				continue
+			}
+			goal := formatGoal(f.Goal, f.Met)
+			if f.AtMost {
+				goal = strings.Replace(goal, ">=", "<=", 1)
+			}
+			fmt.Fprintf(w, "%s%s\t%s\t%d\t%s\t%s\n", head, p.Name, f.Name, len(f.ByRound), f.text(), goal)
+			head = ""
+		}
+	}
+	_ = w.Flush() // writes to memory
+	return b.String()
+}
+
+// writeValues writes a table with a column for each side.
+func (p *Part) writeValues(w *tabwriter.Writer) {
+	var sides, names, alerts []string
+	for _, t := range p.Trials {
+		if !slices.Contains(sides, t.Side) {
+			sides = append(sides, t.Side)
+		}
+		names, alerts = slices.AppendSeq(names, maps.Keys(t.Values)), append(alerts, t.Alerts...)
+	}
+	slices.Sort(names)
+	slices.Sort(alerts)
+	fmt.Fprintf(w, "\n%s\t%s\n", p.Name, strings.Join(sides, "\t"))
+	for _, name := range slices.Compact(names) {
+		fmt.Fprint(w, "  ", name)
+		for _, side := range sides {
+			values := p.measured(Value{side, name})
+			fmt.Fprint(w, "\t", cmp.Or(when(len(values) > 0, spreadOf(values).text()), "-"))
+		}
+		fmt.Fprintln(w)
+	}
+	if len(alerts) > 0 {
+		fmt.Fprintln(w, "  Alerts:", strings.Join(slices.Compact(alerts), ", "))
+	}
+	if p.Error != "" {
+		fmt.Fprintln(w, "  Incomplete:", p.Error)
+	}
+}
