@@ -21,8 +21,8 @@ const typicalResultBytes = 320
 // maxLargeResponseBytes holds the results of 1,024 orders.
 const maxLargeResponseBytes = 1024 * typicalResultBytes
 
-// largeResponses holds the buffers that requestPool would drop. They would be a quarter of the
-// garbage of a large batch.
+// largeResponses holds the buffers that requestPool would drop. A request that takes one is charged
+// for all of it as body memory.
 var largeResponses = sync.Pool{New: func() any { return new([maxLargeResponseBytes]byte) }}
 
 // placeBatch places independent orders. A structural error fails the whole request. A value that is
@@ -118,10 +118,14 @@ func anyNeedsPlacement(items []orderBody) bool {
 func (req *request) writeBatch(items []orderBody, outcomes []stock.Outcome) *problem {
 	req.setServerTiming()
 	size := len(items) * typicalResultBytes
-	if size > maxPooledBytes && size <= maxLargeResponseBytes {
+	isLarge := size > maxPooledBytes && size <= maxLargeResponseBytes
+	if isLarge && req.reserve(max(0, maxLargeResponseBytes-req.reserved)) {
 		large := largeResponses.Get().(*[maxLargeResponseBytes]byte)
-		defer largeResponses.Put(large)
-		req.out = large[:0] // too large for request.finish to keep
+		req.out = large[:0]
+		defer func() {
+			req.out = nil // After a panic, the problem would be written into it.
+			largeResponses.Put(large)
+		}()
 	}
 	b := append(slices.Grow(req.out, size), `{"results":[`...)
 	for i := range items {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -88,6 +89,27 @@ func TestLargestBatch(t *testing.T) {
 	if got := strings.Count(a.body, `"code":"sold_out_pending"`); got != len(items)-100 {
 		t.Errorf("%d refused", got)
 	}
+}
+
+// Large responses share their buffers.
+func TestLargeBatchesGetOnlyTheirResults(t *testing.T) {
+	s := newFixture(t)
+	s.sku("shoe", `{"stock":10000}`)
+	var callers sync.WaitGroup
+	for caller := range 8 {
+		callers.Go(func() {
+			items := make([]string, maxPooledBytes/typicalResultBytes+1+caller)
+			for i := range items {
+				items[i] = fmt.Sprintf(`{"key":"k%d-%d","sku":"shoe","user":"u%[1]d"}`, caller, i)
+			}
+			a := s.public(postBatch, `{"orders":[`+strings.Join(items, ",")+`]}`, "Request-Timeout-Ms: 60000")
+			own := strings.Count(a.body, fmt.Sprintf(`"user":"u%d"`, caller))
+			if own != len(items) || !json.Valid([]byte(a.body)) {
+				t.Errorf("caller %d got %d of its %d results", caller, own, len(items))
+			}
+		})
+	}
+	callers.Wait()
 }
 
 func TestMissingBatchOutcomesAreInternalErrors(t *testing.T) {
