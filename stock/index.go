@@ -443,52 +443,58 @@ const PrefetchOrders = 64
 // Prefetcher loads the hash table slots of upcoming orders together, so that their cache misses
 // overlap (group prefetching, Chen et al., 2004). It only reads and affects no outcome.
 type Prefetcher struct {
-	slots [slotsPerOrder * PrefetchOrders]*uint64
-	n     int
+	// An order is looked up in two indexes, and in the table of the keys in flight.
+	lookups        [2 * PrefetchOrders]lookup
+	slots          [PrefetchOrders]*uint64
+	queued, orders int
 }
 
-// slotsPerOrder covers two buckets of two indexes, and the table of the keys in flight.
-const slotsPerOrder = 5
+type lookup struct {
+	table *indexTable
+	hash  uint32
+}
 
 // Add queues the slots of an order. It ignores other requests, and orders beyond the capacity.
 func (p *Prefetcher) Add(l *Ledger, a *Admission, r any) {
 	c, ok := r.(*Place)
-	if !ok || p.n > len(p.slots)-slotsPerOrder {
+	if !ok || p.orders == PrefetchOrders {
 		return
 	}
 	caller, _ := l.findCaller(c.Caller)
 	key, user := xxhash.Sum64String(c.Key), xxhash.Sum64String(c.User)
 	p.addBuckets(&l.keys, keyHash(caller, key))
 	p.addBuckets(&l.names, nameHash(user))
-	p.add(a.keys.homeSlot(key))
+	p.slots[p.orders] = a.keys.homeSlot(key)
+	p.orders++
 }
 
-func (p *Prefetcher) add(slot *uint64) {
-	if slot != nil {
-		p.slots[p.n] = slot
-		p.n++
-	}
+// addBuckets does not read the table, because in a large index that is a cache miss too.
+func (p *Prefetcher) addBuckets(x *index, hash uint32) {
+	p.lookups[p.queued] = lookup{x.table(hash), hash}
+	p.queued++
 }
 
 // Fetch loads and clears the queued slots. The result only keeps the loads from being elided.
 //
 //go:noinline
 func (p *Prefetcher) Fetch() (seen uint64) {
-	for _, slot := range p.slots[:p.n] {
-		seen ^= *slot
+	for _, l := range p.lookups[:p.queued] {
+		seen ^= uint64(len(l.table.slots)) ^ uint64(l.table.depth)
 	}
-	p.n = 0
+	for _, l := range p.lookups[:p.queued] {
+		if t := l.table; len(t.slots) > 0 {
+			// About a third of the buckets are full, and the lookup of a new key then reads two.
+			at := t.home(l.hash)
+			seen ^= t.slots[at] ^ t.slots[t.nextBucket(at)]
+		}
+	}
+	for _, slot := range p.slots[:p.orders] {
+		if slot != nil {
+			seen ^= *slot
+		}
+	}
+	p.queued, p.orders = 0, 0
 	return seen
-}
-
-// addBuckets queues the home bucket of a hash and the next bucket. About a third of the buckets
-// are full, and the lookup of a new key then reads both.
-func (p *Prefetcher) addBuckets(x *index, hash uint32) {
-	if t := x.table(hash); len(t.slots) > 0 {
-		at := t.home(hash)
-		p.add(&t.slots[at])
-		p.add(&t.slots[t.nextBucket(at)])
-	}
 }
 
 // homeSlot returns the first slot that a lookup reads, or nil if the table is empty.

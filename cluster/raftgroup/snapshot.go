@@ -87,17 +87,24 @@ func (r *replica) requestSnapshot(ctx context.Context) error {
 }
 
 // snapshotLoop takes snapshots on request, by age and by log size. An idle group takes none.
+// Neither does a group that replays its log after a start: the snapshot would slow the replay, and
+// would be outdated at its end.
 func (r *replica) snapshotLoop() {
 	ticker := time.NewTicker(snapshotPoll)
 	defer ticker.Stop()
 	last, retryAt := time.Now(), time.Time{}
+	replayEnd, applied := r.raft.LastIndex(), uint64(0)
 	for {
 		select {
 		case now := <-ticker.C:
 			behind := r.log.BytesSince(r.store.index())
 			r.metrics.snapBehind.Set(float64(behind))
+			before := applied
+			applied = r.fsm.lastCommand.Load()
+			// A replay also ends without progress, because the last entries may not be commands.
+			replaying := before < applied && applied < replayEnd
 			due := now.Sub(last) >= r.cfg.SnapshotAge || behind >= r.cfg.SnapshotBytes
-			if !due || !r.hasNewCommands() || now.Before(retryAt) {
+			if !due || replaying || !r.hasNewCommands() || now.Before(retryAt) {
 				continue
 			}
 			if err := r.takeSnapshot(); err != nil {

@@ -78,6 +78,37 @@ func TestSnapshotsByAgeOnlyWhenThereIsWork(t *testing.T) {
 	})
 }
 
+func TestNoSnapshotDuringTheReplay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const entries = 8 * maxAppendEntries
+		g := newRig(t)
+		c := g.open()
+		for range entries {
+			g.mustPropose(c.Group(1), "a")
+		}
+		g.close()
+		var applied, taken atomic.Int64
+		g.setup = func(m *recorder) {
+			m.onApply = func(data string) error {
+				<-time.After(20 * time.Second / entries)
+				applied.Add(int64(len(data)))
+				return nil
+			}
+			m.onSnapshot = func() error { taken.Add(1); return nil }
+		}
+		g.open(func(c *options) { c.SnapshotBytes = 1 })
+		defer g.close()
+		pass(18 * time.Second)
+		if taken.Load() != 0 || applied.Load() == 0 {
+			t.Errorf("%d snapshots after %d of %d entries", taken.Load(), applied.Load(), entries)
+		}
+		pass(time.Minute)
+		if taken.Load() != 1 {
+			t.Errorf("%d snapshots after the replay", taken.Load())
+		}
+	})
+}
+
 func TestCompactionRetainsSpanOfPreviousSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
