@@ -20,7 +20,7 @@ const (
 	// speed current, and reveals a database that rejects writes.
 	probeInterval = 4 * time.Second
 	// costFactor allows for a database that becomes slower than it was measured.
-	costFactor = 1.25
+	costFactor = 1.2
 	// everything is the value of shardFlusher.dueTo while the shard is not postponed.
 	everything = math.MaxUint64
 )
@@ -141,7 +141,7 @@ func (p *postponer) schedule(now time.Time, shards []*shardFlusher) map[*shardFl
 func dueParts(parts []part, now time.Time, maxDelay time.Duration, secondsPerRow float64) []part {
 	slices.SortStableFunc(parts, func(a, b part) int { return a.since.Compare(b.since) })
 	// The margin covers the time until the next plan, and a slow transaction.
-	allowed := (maxDelay - max(time.Second, maxDelay/15)).Seconds()
+	allowed := (maxDelay - max(time.Second, maxDelay/10)).Seconds()
 	var work, late float64
 	for _, p := range parts {
 		work += float64(p.changes) * secondsPerRow
