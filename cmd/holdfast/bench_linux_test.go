@@ -118,7 +118,7 @@ func TestStudiesRunOnProcesses(t *testing.T) {
 		"heap":     {"goals --parts heap --heap-orders 40", 1, "heap_bytes"},
 		"restart":  {"goals --parts restart --restart-orders 2500", 1, "restart_s"},
 		"refusals": {"goals --parts refusals", 2, "per_s"},
-		"flush":    {"capacity --parts flush", 2, "sqlite_bytes"},
+		"flush":    {"capacity --parts flush", 2, "errors"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
