@@ -116,6 +116,9 @@ func (m *Match) title(contestant string) string {
 }
 
 func (k *Contestant) system() string {
+	if strings.HasPrefix(k.About.Version, "Valkey") {
+		return "Valkey"
+	}
 	return cmp.Or(map[string]string{kindRedis: "Redis", kindPostgres: "PostgreSQL"}[contestants[k.Name].Target], "Holdfast")
 }
 
@@ -123,8 +126,40 @@ func (k *Contestant) system() string {
 func (k *Contestant) setup() string {
 	nodes := plural(k.About.Nodes, "node")
 	if k.system() != "Holdfast" {
-		return k.system() + ": " + nodes + ", version " + k.About.Version
+		version, _, _ := strings.Cut(strings.TrimPrefix(k.About.Version, k.system()+" "), " ")
+		return k.system() + " " + version + ": " + nodes
 	}
 	database, _, _ := strings.Cut(cmp.Or(k.About.Sink, "none"), ":")
 	return "Holdfast: " + nodes + ", sink " + database
+}
+
+// chart draws the first round of a burst or a sustained run: the rate of each side, and the flush
+// lag with a sink. It also returns the text alternative.
+func (p *Part) chart() (svg, alt string, err error) {
+	rates := chart.Panel{Title: "Orders per second"}
+	lag := chart.Panel{Title: "Flush lag in seconds, on the slowest node", Lines: make([]chart.Line, 1)}
+	alt = fmt.Sprintf("Line charts of a sale of %g seconds.", p.DurationS)
+	for _, t := range p.Trials {
+		if t.Round != 1 {
+			continue
+		}
+		withSink := t.Side == "default"
+		line := chart.Line{Name: cmp.Or(when(withSink, "with SQLite"), "without a database")}
+		for second, rate := range t.PerS {
+			line.Add(float64(second+1), float64(rate))
+		}
+		rates.Lines = append(rates.Lines, line)
+		alt += fmt.Sprintf(" %s orders per second %s.", formatNumber(t.Values["per_s"]), line.Name)
+		if withSink {
+			for _, sample := range t.FlushLag {
+				lag.Lines[0].Add(sample.AtS, sample.LagS)
+			}
+			alt += fmt.Sprintf(" The flush lags by up to %s seconds.", formatNumber(t.Values["flush_lag_s"]))
+		}
+	}
+	if len(rates.Lines) == 0 || len(lag.Lines[0].Times) == 0 {
+		return "", "", fmt.Errorf("part %s has no round with samples of the flush lag", p.Name)
+	}
+	svg, err = chart.OverTime(alt, rates, lag)
+	return svg, alt, err
 }

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,6 +27,20 @@ func TestDocsChartOfTheComparison(t *testing.T) {
 	docstest.File(t, "docs/images/compare.svg", svg)
 	docstest.Section(t, "README.md", "chart of the comparison", "\n!["+alt+"](docs/images/compare.svg)\n\n")
 	docstest.Section(t, "docs/benchmarks.md", "chart of the comparison", "\n!["+alt+"](images/compare.svg)\n\n")
+}
+
+func TestDocsChartOfASustainedRun(t *testing.T) {
+	parts := readPublished[Study](t, "sustained.json").Parts
+	at := slices.IndexFunc(parts, func(p Part) bool { return p.Name == "sustained-batches" })
+	if at < 0 {
+		t.Fatal("sustained.json must be the output of holdfast bench goals --parts sustained-batches -o json")
+	}
+	svg, alt, err := parts[at].chart()
+	if err != nil {
+		t.Fatal(err)
+	}
+	docstest.File(t, "docs/images/sustained.svg", svg)
+	docstest.Section(t, "docs/benchmarks.md", "chart of a sustained run", "\n!["+alt+"](images/sustained.svg)\n\n")
 }
 
 func TestComparisonReportDrawsTheMainRatios(t *testing.T) {

@@ -174,21 +174,26 @@ func (o *offer) audit(ctx context.Context, withSink bool) error {
 
 func acceptedPerS(r *load.Report) float64 { return float64(r.Within.Accepted) / r.Window.Seconds() }
 
-// observe samples the nodes until stop is called, which records the highest values and the alerts.
+// observe samples the nodes until stop is called, which records the flush lag, the highest values
+// and the alerts.
 func (l *lab) observe(ctx context.Context, cluster *target.Processes) (stop func()) {
 	const interval, megabyte = time.Second, 1e6
 	var lag, heap, resident, missed float64
 	var alerts []string
+	var samples []LagSample
+	start := time.Now()
 	sample := func() error {
+		now := LagSample{AtS: seconds(time.Since(start))}
 		for _, p := range cluster.Nodes {
 			m, err := p.Metrics(ctx)
 			if err != nil {
 				return err
 			}
-			lag = max(lag, m["holdfast_storage_lag_seconds"].Most)
+			now.LagS = max(now.LagS, m["holdfast_storage_lag_seconds"].Most)
 			heap = max(heap, m["holdfast_memory_used_bytes"].Most)
 			resident = max(resident, m["process_resident_memory_bytes"].Most)
 		}
+		lag, samples = max(lag, now.LagS), append(samples, now)
 		firing, err := cluster.Alerts(ctx)
 		alerts = slices.Compact(slices.Sorted(slices.Values(append(alerts, firing...))))
 		return err
@@ -206,7 +211,7 @@ func (l *lab) observe(ctx context.Context, cluster *target.Processes) (stop func
 	return func() {
 		cancel()
 		sampler.Wait()
-		l.Alerts = alerts
+		l.Alerts, l.FlushLag = alerts, samples
 		l.set("flush_lag_s", lag)
 		l.set("memory_used_mb", heap/megabyte)
 		l.set("resident_mb", resident/megabyte)

@@ -72,6 +72,14 @@ type Trial struct {
 	Values map[string]float64 `json:"values"`
 	PerS   []int64            `json:"per_s,omitempty"` // accepted orders in each second
 	Alerts []string           `json:"alerts,omitempty"`
+	// FlushLag has about one sample per second, until the load and the catch-up have ended.
+	FlushLag []LagSample `json:"flush_lag,omitempty"`
+}
+
+// LagSample is the age of the oldest change that any node has not flushed.
+type LagSample struct {
+	AtS  float64 `json:"at_s"` // since the start of the load
+	LagS float64 `json:"lag_s"`
 }
 
 // Figure is a value, or the ratio of two values of the same round.
