@@ -145,7 +145,7 @@ func (r *Replica) Changes(ctx context.Context, since uint64, limit int) (stock.C
 			part := l.Changes(span(applied))
 			mu.Lock()
 			defer mu.Unlock()
-			all.UpTo = min(all.UpTo, part.UpTo)
+			all.UpTo, all.More = min(all.UpTo, part.UpTo), all.More || part.More
 			if len(all.Orders) == 0 { // Avoids a copy: one part usually has most rows.
 				all.Orders = part.Orders
 			} else {

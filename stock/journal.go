@@ -68,6 +68,10 @@ type Span struct {
 	Applied uint64
 }
 
+// examinedPerRow bounds the rows that Changes examines, as a multiple of Span.Limit. In a backlog,
+// a million consecutive rows may have changed again, and no order is served while they are skipped.
+const examinedPerRow = 8
+
 // Changes returns the current version of the rows that changed in a span. The function ledgers
 // looks up a SKU number and returns nil if it is detached or removed; all visits every ledger.
 func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*Ledger))) Changes {
@@ -77,13 +81,14 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 	j.trim(min(s.Durable, s.Since))
 	out := Changes{UpTo: max(s.Applied, s.Since)}
 	touched := make(map[uint32]*Ledger)
-	last := uint64(0)
+	last, examined := uint64(0), 0
 	first := j.changes.search(func(n changeRef) bool { return n.index > s.Since })
 	out.Orders = slices.Grow(out.Orders, j.expectedRows(first, s.Limit))
 	for i := first; i < j.changes.n; i++ {
 		n := j.changes.at(i)
-		if len(out.Orders)+len(out.Refunds)+len(touched) >= s.Limit && n.index != last {
-			out.UpTo = n.index - 1
+		work := max(len(out.Orders)+len(out.Refunds)+len(touched), examined/examinedPerRow)
+		if work >= s.Limit && n.index != last {
+			out.UpTo, out.More = n.index-1, true
 			break
 		}
 		last = n.index
@@ -92,6 +97,7 @@ func (j *Journal) Changes(s Span, ledgers func(uint32) *Ledger, all func(func(*L
 			continue
 		}
 		touched[n.number] = l
+		examined += int(n.last-n.first) + 1
 		for counter := uint64(n.first); counter <= uint64(n.last); counter++ {
 			l.appendChanged(&out, counter, n.index)
 		}
@@ -221,7 +227,9 @@ func appendChange(refs []changeRef, ref changeRef) []changeRef {
 // Changes are the rows of a shard that changed after an index, for storage.
 type Changes struct {
 	// UpTo guarantees that every row last changed in (Since, UpTo] is included. Rows may be newer.
-	UpTo    uint64
+	UpTo uint64
+	// More means that the limit has ended the span, which may still have few rows.
+	More    bool
 	Orders  []Order
 	SKUs    []SKU
 	Refunds []Refund

@@ -102,6 +102,26 @@ func TestNewOrdersOfOneEntryShareAJournalEntry(t *testing.T) {
 	}
 }
 
+func TestChangesSkipsABoundedNumberOfRows(t *testing.T) {
+	b, apply := shard(t)
+	apply(1, create("shoe", 1000))
+	since := b.index
+	var ids []OrderID
+	for i := range 100 {
+		ids = append(ids, apply(2, order("shoe", "u", fmt.Sprint("k", i), 1)).Order.ID)
+	}
+	for _, id := range ids {
+		apply(3, &Cancel{Order: id})
+	}
+	c := b.Changes(Span{Since: since, Limit: 5})
+	if len(c.Orders) != 0 || !c.More || c.UpTo != since+5*examinedPerRow {
+		t.Errorf("%d orders in %d entries, more: %t", len(c.Orders), c.UpTo-since, c.More)
+	}
+	if c := b.Changes(Span{Since: c.UpTo, Limit: 1000}); len(c.Orders) != len(ids) || c.More {
+		t.Errorf("the rest has %d orders, more: %t", len(c.Orders), c.More)
+	}
+}
+
 // A row changed twice in one entry appears once, because a bulk upsert rejects duplicates.
 func TestJournalReportsRowOnce(t *testing.T) {
 	b, apply := shard(t)

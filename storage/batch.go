@@ -32,7 +32,7 @@ func (f *shardFlusher) read(ctx context.Context) (stock.Changes, error) {
 		if chunk.UpTo < all.UpTo {
 			return stock.Changes{}, fmt.Errorf("the source is at index %d, behind %d", chunk.UpTo, all.UpTo)
 		}
-		last := chunk.UpTo == all.UpTo || 2*chunk.Rows() < chunkRows
+		last := chunk.UpTo == all.UpTo || !chunk.More && 2*chunk.Rows() < chunkRows
 		all.add(&chunk)
 		if last || all.Rows() >= f.cfg.batchRows {
 			return all.Changes, nil

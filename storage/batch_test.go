@@ -37,6 +37,22 @@ func TestBatchHasTheNewestVersionOfEachSKU(t *testing.T) {
 	}
 }
 
+// Each order is placed and cancelled in a backlog, so the first chunks have no orders.
+func TestBatchContinuesAfterChunksWithFewRows(t *testing.T) {
+	t.Parallel()
+	const orders = 5000
+	book := soldBook(t, 1, orders)
+	at := book.Begin(stock.Header{}, book.Index()+1)
+	for _, o := range book.Ledger(1).Orders() {
+		book.Apply(at, &stock.Cancel{Order: o.ID})
+	}
+	f := shardFlusher{ShardConfig: ShardConfig{Source: bookSource{book: book}}, cfg: &Config{batchRows: 2 * orders}}
+	c, err := f.read(t.Context())
+	if err != nil || len(c.Orders) != orders || c.UpTo != at.Index {
+		t.Errorf("%d orders up to index %d, want %d up to %d: %v", len(c.Orders), c.UpTo, orders, at.Index, err)
+	}
+}
+
 func TestOrdersAreWrittenBySKUAndThenInLogOrder(t *testing.T) {
 	t.Parallel()
 	var orders []stock.Order

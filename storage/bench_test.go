@@ -143,7 +143,7 @@ func (s bookSource) Changes(_ context.Context, since uint64, limit int) (stock.C
 }
 
 // soldBook returns a shard whose orders follow Zipf's law, in log entries of 200 commands.
-func soldBook(b *testing.B, skus, orders int) *stock.Book {
+func soldBook(b testing.TB, skus, orders int) *stock.Book {
 	book, commands := stock.NewBook(), 0
 	var at stock.Position
 	apply := func(c stock.Command) {
