@@ -275,7 +275,9 @@ func checkSetting(f *pflag.Flag) error {
 		}
 		return checkChoice(f.Name, value)
 	}
-	zeroAllowed := slices.Contains([]string{"memory-limit", "bootstrap-wait", "drain-grace", "hot-rps", "feed-bytes", "max-queue-polls"}, f.Name)
+	zeroAllowed := slices.Contains([]string{
+		"memory-limit", "bootstrap-wait", "drain-grace", "hot-rps", "feed-bytes", "max-queue-polls", "max-flush-delay",
+	}, f.Name)
 	if strings.HasPrefix(value, "-") || !zeroAllowed && (value == "0" || value == "0s") {
 		return usagef("--%s must be positive", f.Name)
 	}
