@@ -82,7 +82,7 @@ func (c *Comparison) chart() (svg, alt string, err error) {
 			if !slices.Contains(heading, k.setup()) {
 				heading = append(heading, k.setup())
 			}
-			catchUp = max(catchUp, k.CatchUp.Median)
+			catchUp = max(catchUp, k.CatchUp.Most)
 		}
 		groups = append(groups, g)
 		sentences = append(sentences, fmt.Sprintf("%s: %s, %s.", m.title(r.Of), g.Bars[0].Label, g.Bars[1].Label))
