@@ -49,20 +49,28 @@ func (g *Gateway) ReadIndex(shard uint32, member string, term uint64) (ReadIndex
 
 // Refuse returns the outcomes of the requests that this node can refuse as a follower, and zero for
 // the others, which must go to their leader. It executes nothing, and returns at once unless the
-// published availability suggests a refusal. All requests must have the same class and caller.
+// published availability suggests a refusal. It leaves half of ctx's time to the leader, so a slow
+// follower fails no order. All requests must have the same class and caller.
 //
 // If a Check is refused, the other Checks of the call get an outcome too where possible, so that a
 // cart with a sold-out line reaches no leader.
 func (g *Gateway) Refuse(ctx context.Context, reqs []stock.Request) []stock.Outcome {
 	outs := make([]stock.Outcome, len(reqs))
 	shares := g.followerShares(reqs)
+	if len(shares) == 0 {
+		return outs
+	}
 	for i := range shares {
 		s := &shares[i]
 		s.group = s.replica.takeTokens(s.reqs)
-		s.replica.indexer.enqueue(s.group)
+		if s.group.sent > 0 { // Only tokens bound the indexer's queue.
+			s.replica.indexer.enqueue(s.group)
+		}
 	}
-	if len(shares) == 0 {
-		return outs
+	if until, bounded := ctx.Deadline(); bounded {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(until)/2)
+		defer cancel()
 	}
 	gather(ctx, shares, outs)
 	// A Check that passes here ignores the orders in flight, so it only accompanies a refusal.

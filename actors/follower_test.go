@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -38,7 +39,7 @@ func withFollower(t *testing.T, hot bool, test func(t *testing.T, f *refuser, he
 		defer n.close()
 		f := &refuser{leader: n, gateway: newGateway(Config{Logger: slog.New(slog.DiscardHandler)})}
 		f.term.Store(1)
-		f.replica = f.gateway.NewReplica(ReplicaConfig{Shard: 1, Log: f, ReadIndex: f.readIndex})
+		f.replica = f.gateway.NewReplica(ReplicaConfig{Shard: 1, Log: f, ReadIndex: f.readIndex, MaxTokens: 256})
 		defer f.gateway.Close()
 		defer f.replica.Close()
 		n.must(spec("tea", 1, hot))
@@ -273,6 +274,47 @@ func TestLaggingFollowerPauses(t *testing.T) {
 		<-time.After(readIndexPause)
 		synctest.Wait()
 		want(t, "after the pause", f.refuse(place("tea", "bob", "new")), stock.SoldOutPending)
+	})
+}
+
+// The leader could sell the released unit, so the follower must not use up the order's time.
+func TestLaggingFollowerLeavesTimeForTheLeader(t *testing.T) {
+	withFollower(t, false, func(t *testing.T, f *refuser, held stock.OrderID) {
+		f.cut.Store(true)
+		f.leader.must(&stock.Cancel{Order: held})
+		ctx, cancel := context.WithTimeout(t.Context(), readIndexTimeout/2)
+		defer cancel()
+		order := place("tea", "bob", "new")
+		want(t, "at the follower", f.gateway.Refuse(ctx, []stock.Request{order})[0], forwarded)
+		if ctx.Err() != nil {
+			t.Error("no time is left")
+		}
+		<-time.After(readIndexTimeout)
+	})
+}
+
+func TestOneCallerLeavesAFollowerToOthers(t *testing.T) {
+	withFollower(t, false, func(t *testing.T, f *refuser, _ stock.OrderID) {
+		by := func(caller string) stock.Request {
+			order := place("tea", "bob", "new")
+			order.Caller = caller
+			return order
+		}
+		release := f.holdRead()
+		go f.gateway.Refuse(t.Context(), slices.Repeat([]stock.Request{by("partner")}, f.replica.cfg.MaxTokens))
+		synctest.Wait()
+		for range 10 {
+			want(t, "an order without a token", f.refuse(by("partner")), forwarded)
+		}
+		shop := f.begin(by("shop"))
+		f.replica.indexer.mu.Lock()
+		waiting := len(f.replica.indexer.waiting)
+		f.replica.indexer.mu.Unlock()
+		release()
+		want(t, "the shop's order", <-shop, stock.SoldOutPending)
+		if waiting != 1 {
+			t.Errorf("%d calls waited for the next read index, want only the shop's", waiting)
+		}
 	})
 }
 
