@@ -38,7 +38,8 @@ func crowdOf(r stock.Request) crowd { return crowd{r.Target().SKU, r.Kind()} }
 
 // spreadTable lists the crowds that were refused within spreadFor, with the voters of their shard.
 type spreadTable struct {
-	size atomic.Int64 // of crowds; saves the lock while there is none
+	// last is when the newest crowd expires, or nil. It saves the lock while nothing is spread.
+	last atomic.Pointer[time.Time]
 
 	mu     sync.Mutex
 	crowds map[crowd]spreading
@@ -49,6 +50,12 @@ type spreading struct {
 	voters []string
 }
 
+// idle reports whether all crowds have expired. Their elements may remain in the table.
+func (t *spreadTable) idle() bool {
+	last := t.last.Load()
+	return last == nil || !time.Now().Before(*last) && t.last.CompareAndSwap(last, nil)
+}
+
 // voters returns nil unless the crowd is being spread.
 func (t *spreadTable) voters(c crowd, now time.Time) []string {
 	t.mu.Lock()
@@ -56,7 +63,6 @@ func (t *spreadTable) voters(c crowd, now time.Time) []string {
 	s, known := t.crowds[c]
 	if known && !now.Before(s.until) {
 		delete(t.crowds, c)
-		t.size.Add(-1)
 		return nil
 	}
 	return s.voters
@@ -83,7 +89,7 @@ func (t *spreadTable) add(c crowd, now time.Time, voters func() []string) (full 
 		t.crowds = make(map[crowd]spreading)
 	}
 	t.crowds[c] = spreading{now.Add(spreadFor), voters()}
-	t.size.Store(int64(len(t.crowds)))
+	t.last.Store(new(now.Add(spreadFor)))
 	return false
 }
 
@@ -133,7 +139,7 @@ func (f *Forwarder) voters(shard uint32) (nodes []string) {
 // refuse returns the outcomes of the requests that a follower refuses, and zero for the others.
 func (f *Forwarder) refuse(ctx context.Context, rs []stock.Request) []stock.Outcome {
 	outs := f.cfg.Gateway.Refuse(ctx, rs)
-	if f.spread.size.Load() == 0 {
+	if f.spread.idle() {
 		return outs
 	}
 	var calls sync.WaitGroup

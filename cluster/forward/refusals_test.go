@@ -103,10 +103,13 @@ func TestNodeWithoutAReplicaSpreadsACrowd(t *testing.T) {
 			}
 		}
 		pass(spreadFor)
+		if !w.nodes["n4"].forward.spread.idle() {
+			t.Error("all orders still search the table after the crowd has left")
+		}
 		w.restock()
 		before := w.asked("n2") + w.asked("n3")
 		w.nodes["n4"].do(time.Second, order("later", 1))
-		if w.asked("n2")+w.asked("n3") != before || w.nodes["n4"].forward.spread.size.Load() != 0 {
+		if w.asked("n2")+w.asked("n3") != before {
 			t.Error("the orders of a SKU that sells still go to followers")
 		}
 	})
@@ -147,4 +150,15 @@ func TestSpreadTableIsBounded(t *testing.T) {
 	if table.add(crowd{sku: "later"}, later, voters) || table.voters(crowd{sku: "later"}, later) == nil || len(table.crowds) > maxSpread {
 		t.Errorf("expired elements keep a crowd out, or the table has %d", len(table.crowds))
 	}
+}
+
+func TestFullSpreadTableLeavesTheLeaderToOthers(t *testing.T) {
+	soldOutWorld(t, func(t *testing.T, w *world) {
+		for i := range maxSpread {
+			w.nodes["n4"].forward.spread.add(crowd{sku: fmt.Sprint(i)}, time.Now(), func() []string { return w.voters })
+		}
+		if frames := w.crowdAt("n4", 10); !slices.Equal(frames, []int{10, 0, 0}) {
+			t.Errorf("frames by voter: %v", frames)
+		}
+	})
 }
