@@ -302,6 +302,10 @@ func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
 		}
 		runs[name] = append(runs[name], r)
 		c.addRun(name, r)
+		if r.AcceptedPerS == 0 {
+			c.Findings = append(c.Findings, fmt.Sprintf(
+				"%s: accepted no order in round %d of %s; raise --duration or --warmup", name, round+1, m.Name))
+		}
 		cfg.Progress.Printf("%s, round %d of %d: %s: %.0f orders/s%s, audit %s, took %.1fs",
 			m.Name, round+1, cfg.Rounds, name, r.AcceptedPerS, when(r.CatchUpS > 0, fmt.Sprintf(", catch-up %.1fs", r.CatchUpS)),
 			passOrFail(r.Audit.Passed()), time.Since(start).Seconds())
@@ -311,7 +315,9 @@ func (c *Comparison) runMatch(cfg *CompareConfig, m *Match, run runFunc) error {
 			m.addContestant(name, runs[name])
 		}
 	}
-	m.Ratios = slices.DeleteFunc(m.Ratios, func(r Ratio) bool { return c.skipped(r.To) })
+	m.Ratios = slices.DeleteFunc(m.Ratios, func(r Ratio) bool {
+		return c.skipped(r.To) || !slices.ContainsFunc(runs[r.To], func(run *Result) bool { return run.AcceptedPerS > 0 })
+	})
 	for i := range m.Ratios {
 		m.Ratios[i].measure(runs)
 	}

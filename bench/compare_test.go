@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"reflect"
 	"slices"
@@ -114,6 +115,19 @@ func TestCompareSumsViolations(t *testing.T) {
 	c := scripted{holdfastHTTP: {1}, redisWait: {-1}}.mustCompare(t, partBatches, 1)
 	if c.Audit != (sale.Violations{Lost: 2}) || !slices.Contains(c.Findings, "redis-3: an order is missing") {
 		t.Errorf("%+v", c)
+	}
+}
+
+func TestRoundWithoutTheRivalsOrdersHasNoRatio(t *testing.T) {
+	c := scripted{holdfastHTTP: {80, 80}, redisWait: {40, -1}}.mustCompare(t, partHTTP, 2)
+	if _, err := json.Marshal(c); err != nil || c.Matches[0].Ratios[0].Spread != (Spread{2, 2, 2}) {
+		t.Errorf("%+v, %v", c, err)
+	}
+	mustContain(t, c.Text(), "redis-3: accepted no order in round 2 of single-64")
+
+	c = scripted{holdfastHTTP: {80}, redisWait: {-1}}.mustCompare(t, partHTTP, 1)
+	if err := c.WriteHTML(io.Discard); err != nil || len(c.Matches[0].Ratios) > 0 {
+		t.Errorf("%+v, %v", c, err)
 	}
 }
 
