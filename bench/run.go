@@ -61,8 +61,8 @@ func Run(ctx context.Context, cfg Config) (_ *Result, err error) {
 
 	cfg.Progress.Printf("opening %s", r.Target)
 	t, err := cfg.open(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", r.Target, err)
+	if err != nil { // An interruption kills the starting nodes, whose logs would hide that cause.
+		return nil, fmt.Errorf("open %s: %w", r.Target, cmp.Or(context.Cause(ctx), err))
 	}
 	err = measure(ctx, &cfg, t, r)
 	cfg.Progress.Printf("closing")

@@ -111,6 +111,17 @@ func TestFailedAuditTakesPrecedenceOverThresholds(t *testing.T) {
 	}
 }
 
+func TestInterruptedStartNamesTheInterruption(t *testing.T) {
+	cause := errors.New("interrupted")
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cancel(cause)
+	cfg := DefaultConfig()
+	cfg.Target, cfg.Program, cfg.Dir, cfg.skipProbes = Processes, "no-such-program", t.TempDir(), true
+	if _, err := Run(ctx, cfg); !errors.Is(err, cause) {
+		t.Error(err)
+	}
+}
+
 func TestInterruptedRunIsAudited(t *testing.T) {
 	for fault, want := range map[string]error{"": nil, "lost": ErrAudit} {
 		r, err := measureFake(t, fault, 30*time.Millisecond)

@@ -299,7 +299,7 @@ func (p *Process) Start(ctx context.Context) error {
 	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "HOLDFAST_") })
 	n, err := child.StartCommand(ctx, cmd, nil)
 	if err != nil {
-		return fmt.Errorf("start %s: %w", p.Name, err)
+		return fmt.Errorf("start %s with %s: %w", p.Name, p.command[0], err)
 	}
 	p.running.Store(n)
 	return nil

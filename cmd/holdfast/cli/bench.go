@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"strings"
@@ -135,7 +136,15 @@ func (a *app) prepareBench(b *benchOptions) (err error) {
 	if err := writeReport(b.reportPath, nil); err != nil {
 		return usagef("--report: %w", err)
 	}
-	return b.Check()
+	return cmp.Or(b.Check(), checkProgram("program", b.Program))
+}
+
+// checkProgram accepts an empty path, which selects the default.
+func checkProgram(flag, path string) error {
+	if _, err := exec.LookPath(path); err != nil && path != "" {
+		return usagef("--%s must name a holdfast binary: %w", flag, err)
+	}
+	return nil
 }
 
 func isDefaultListener(target string) bool {
@@ -273,6 +282,9 @@ The exit code is 98 if any audit fails.`,
 }
 
 func (a *app) runComparison(ctx context.Context, cfg bench.CompareConfig, reportPath string) error {
+	if err := checkProgram("program", cfg.Program); err != nil {
+		return err
+	}
 	if err := writeReport(reportPath, nil); err != nil {
 		return usagef("--report: %w", err)
 	}

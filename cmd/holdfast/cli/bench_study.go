@@ -1,11 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"strings"
 	"syscall"
@@ -86,10 +86,8 @@ func (a *app) addStudy(cmd *cobra.Command, cfg *bench.StudyConfig, study studyFu
 
 // runStudy prints the finished rounds even after an error or an interruption.
 func (a *app) runStudy(ctx context.Context, cfg *bench.StudyConfig, study studyFunc) error {
-	for flag, program := range map[string]string{"program": cfg.Program, "baseline-program": cfg.Baseline} {
-		if _, err := exec.LookPath(program); err != nil && program != "" {
-			return usagef("--%s: %w", flag, err)
-		}
+	if err := cmp.Or(checkProgram("program", cfg.Program), checkProgram("baseline-program", cfg.Baseline)); err != nil {
+		return err
 	}
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
