@@ -74,6 +74,17 @@ func (c costs) cores(nodes int, request string, all, accepted float64) (cores by
 	return cores
 }
 
+// averaged returns the mean over all nodes, which each node needs if many shards share the load.
+func (r byRole) averaged(nodes int) float64 {
+	return (r[0] + 2*r[1] + float64(nodes-3)*r[2]) / float64(nodes)
+}
+
+// megabits returns the traffic per second of a SKU's leader: its part of all requests, a third of
+// the forwarded refusals, and every accepted order.
+func megabits(nodes int, all, accepted float64) float64 {
+	return (all/float64(nodes) + (all-accepted)/3 + accepted) * requestBytes * 8 / 1e6
+}
+
 // rounded keeps two significant digits, because the measurements have no more.
 func rounded(x float64) string {
 	x, _ = strconv.ParseFloat(fmt.Sprintf("%.2g", x), 64)
@@ -95,6 +106,9 @@ func TestEvenLoadAddsUpTheCostsOfAllEntryNodes(t *testing.T) {
 	if want := (byRole{20, 16, 8}); got != want {
 		t.Errorf("got %v, want %v", got, want)
 	}
+	if mean := got.averaged(5); mean != 13.6 {
+		t.Errorf("got a mean of %v", mean)
+	}
 }
 
 func TestDocsCapacityFollowsTheResult(t *testing.T) {
@@ -104,7 +118,7 @@ func TestDocsCapacityFollowsTheResult(t *testing.T) {
 	}
 	for name, text := range map[string]string{
 		"conditions": c.conditions(), "roles": c.rolesTable(), "flush": c.flushTable(), "delays": c.delaysTable(),
-		"example": c.example(), "projection": c.projection(), "limit": c.limit(),
+		"example": c.example(), "projection": c.projection(), "crowds": c.crowds(), "limit": c.limit(),
 	} {
 		docstest.Section(t, "docs/capacity.md", name, text)
 	}
@@ -186,7 +200,8 @@ func (c costs) example() string {
 		{"memory", fmt.Sprintf("3 × %s × %d bytes + 1 GB", rounded(kept), keptBytes), rounded(3*keptGB+1) + " GB"},
 		{"disk", fmt.Sprintf("12 GB + 2 × %s GB of snapshots + %s GB of rows", rounded(keptGB), rounded(rowsGB)),
 			rounded(12+2*keptGB+rowsGB) + " GB"},
-		{"network", fmt.Sprintf("%s / 3 × 2 KB", rounded(all)), rounded(all/nodes*2*requestBytes*8/1e6) + " Mbit/s"},
+		{"network", fmt.Sprintf("(%s / 3 + %s / 3 + %s) × 1 KB", rounded(all), rounded(all-accepted), rounded(accepted)),
+			rounded(megabits(nodes, all, accepted)) + " Mbit/s"},
 		{"connections", fmt.Sprintf("%s / 3 × 50 ms", rounded(all)), rounded(all / nodes * plannedLatency)},
 		{"catching up", fmt.Sprintf("%s × %s µs", rounded(units), rounded(c.flush())), rounded(units*c.flush()/1e6) + " s"},
 	})
@@ -201,26 +216,65 @@ func (c costs) projection() string {
 		each := size.rate / float64(size.nodes)
 		rows = append(rows, []string{
 			rounded(size.rate), fmt.Sprint(size.nodes), c.cores(size.nodes, "single", size.rate, size.rate/1000).text(),
-			rounded(each * plannedLatency), rounded(each * 2 * requestBytes * 8 / 1e9),
+			rounded(each * plannedLatency), rounded(megabits(size.nodes, size.rate, size.rate/1000) / 1000),
 			c.cores(size.nodes, "batch", size.rate, size.rate/1000).text(),
 		})
 	}
 	return docstest.Table([]string{
-		"orders/s", "nodes", "cores for single orders", "their connections per node", "their Gbit/s per node", "cores for batches of 100",
+		"orders/s", "nodes", "cores for single orders", "their connections per node", "their Gbit/s at the leader", "cores for batches of 100",
 	}, rows)
+}
+
+func (c costs) crowds() string {
+	var rows [][]string
+	for _, sale := range []struct {
+		people, seconds, units float64
+		nodes                  int
+		manySKUs               bool
+	}{{3e5, 2, 5000, 3, false}, {3e5, 2, 5000, 7, false}, {1e6, 1, 1e6, 7, false}, {1e6, 1, 1e6, 7, true}, {1e6, 1, 1e6, 15, true}} {
+		all := sale.people / sale.seconds
+		accepted := min(all, sale.units)
+		skus := "one SKU"
+		if sale.manySKUs {
+			skus = "many SKUs"
+		}
+		row := []string{
+			fmt.Sprintf("%s people in %g s; %s units of %s", rounded(sale.people), sale.seconds, rounded(sale.units), skus),
+			rounded(all), rounded(accepted), fmt.Sprint(sale.nodes),
+		}
+		for _, request := range []string{"single", "batch"} {
+			cores := c.cores(sale.nodes, request, all, accepted)
+			switch {
+			case sale.manySKUs:
+				row = append(row, rounded(math.Ceil(cores.averaged(sale.nodes))))
+			case accepted > c.actorBound("order"):
+				row = append(row, "[above the limit](#the-first-limit)")
+			default:
+				row = append(row, rounded(math.Ceil(slices.Max(cores[:]))))
+			}
+		}
+		rows = append(rows, row)
+	}
+	return docstest.Table([]string{"sale", "R", "A", "nodes", "cores per node, single orders", "with batches of 100"}, rows)
+}
+
+// actorBound returns the orders or refusals per second at which a replica's batches use one core.
+func (c costs) actorBound(kind string) float64 {
+	cost := c.perOrder(3, kind+"/batch")
+	return 1e6 / max(cost[0], cost[1])
 }
 
 func (c costs) limit() string {
 	const rate, manyNodes = 1e6, 1 << 20
 	floor := c.cores(manyNodes, "single", rate, 0)
-	refusal, order := c.perOrder(3, "refusal/batch"), c.perOrder(3, "order/batch")
 	return fmt.Sprintf(`With single orders, the first limit is the processor time for HTTP. More nodes lift it, but a node
 without a replica still forwards every order to one of the SKU's three replicas. At a million per
 second, the busiest replica needs about %s cores for that alone, however many nodes there are.
 
 The first limit that neither cores nor nodes can lift is the SKU's actor, which uses one core on each
-replica. Its share was not measured separately, but it cannot exceed the replica's whole cost of an
-order in a batch. By that bound, one SKU can refuse at least %s orders per second, or accept at
-least %s. Do not plan for more than that on one SKU without measuring it.
-`, rounded(max(floor[0], floor[1])), rounded(1e6/max(refusal[0], refusal[1])), rounded(1e6/max(order[0], order[1])))
+replica. Its share was not measured separately, but it cannot exceed the replica's whole cost. By that
+bound, one SKU can refuse at least %s orders per second in batches that are spread over its
+replicas, or accept at least %s. Single orders may reach less. Do not plan for more than that on
+one SKU without measuring it.
+`, rounded(max(floor[0], floor[1])), rounded(c.actorBound("refusal")), rounded(c.actorBound("order")))
 }
