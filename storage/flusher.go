@@ -182,7 +182,7 @@ func Open(c Config) (_ *Flusher, err error) {
 		f.startLocked(s)
 	}
 	f.mu.Unlock()
-	if f.cfg.MaxDelay > 0 && f.sink != (discardSink{}) {
+	if f.cfg.MaxDelay > minMargin && f.sink != (discardSink{}) {
 		f.running.Go(f.runPostponer)
 	}
 	if err := f.awaitFirstContact(); permanent(err) {

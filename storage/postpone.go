@@ -19,6 +19,9 @@ const (
 	// probeInterval is the longest time without a write. A batch now and then keeps the measured
 	// speed current, and reveals a database that rejects writes.
 	probeInterval = 4 * time.Second
+	// minMargin is the least time that a plan keeps in reserve. It covers the time until the next
+	// plan, and a slow transaction. A delay that is no longer leaves nothing to postpone.
+	minMargin = time.Second
 	// costFactor allows for a database that becomes slower than it was measured.
 	costFactor = 1.2
 	// everything is the value of shardFlusher.dueTo while the shard is not postponed.
@@ -140,8 +143,7 @@ func (p *postponer) schedule(now time.Time, shards []*shardFlusher) map[*shardFl
 // newest part may be the most urgent, if the changes arrived faster than they can be written.
 func dueParts(parts []part, now time.Time, maxDelay time.Duration, secondsPerRow float64) []part {
 	slices.SortStableFunc(parts, func(a, b part) int { return a.since.Compare(b.since) })
-	// The margin covers the time until the next plan, and a slow transaction.
-	allowed := (maxDelay - max(time.Second, maxDelay/10)).Seconds()
+	allowed := (maxDelay - max(minMargin, maxDelay/10)).Seconds()
 	var work, late float64
 	for _, p := range parts {
 		work += float64(p.changes) * secondsPerRow

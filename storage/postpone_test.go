@@ -226,6 +226,7 @@ func TestFlushIsNotPostponed(t *testing.T) {
 		{"little traffic beside a busy process", 80, 1, nil},
 		{"idle processors", 600, 0.5, nil},
 		{"disabled", 600, 1, func(c *Config) { c.MaxDelay = 0 }},
+		{"a delay below the time between two plans", 600, 1, func(c *Config) { c.MaxDelay = planInterval / 2 }},
 		{"memory is short", 600, 1, func(c *Config) { c.Urgent = func() bool { return true } }},
 	} {
 		t.Run(c.name, func(t *testing.T) {

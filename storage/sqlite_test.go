@@ -353,6 +353,23 @@ func TestGroupedUpsertWritesEveryValue(t *testing.T) {
 	}
 }
 
+// Each text replaces its predecessor in the same buffer, outside the Go heap.
+func TestUpsertKeepsTheBytesOfAnyText(t *testing.T) {
+	t.Parallel()
+	s, _ := session(t, config(dbPath(t), newModel(1, 1)))
+	conn := s.(*sqlSession).file
+	for i, key := range []string{"", "a\x00b", "a\x00c", "\x00", "\xff\xc3", strings.Repeat("é", 5000), "é", ""} {
+		r := orderRow(nil, 0, &stock.Order{Key: key, Version: uint64(1 + i)})
+		if err := conn.upsert(t.Context(), orderTable, 1, func(int) ([]any, error) { return r, nil }); err != nil {
+			t.Fatal(err)
+		}
+		var got string
+		if err := conn.queryRow(t.Context(), "select idempotency_key from orders").Scan(&got); err != nil || got != key {
+			t.Errorf("%q is stored as %q: %v", key, got, err)
+		}
+	}
+}
+
 func TestUpsertRejectsAMissingValue(t *testing.T) {
 	t.Parallel()
 	s, _ := session(t, config(dbPath(t), newModel(1, 1)))
