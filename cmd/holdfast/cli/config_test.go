@@ -145,6 +145,15 @@ func TestConfigShowOutputIsAValidFile(t *testing.T) {
 	}
 }
 
+func TestZeroSwitchesAFeatureOff(t *testing.T) {
+	t.Parallel()
+	for _, flag := range []string{"--max-flush-delay=0", "--max-flush-delay=0s", "--hot-rps=0", "--feed-bytes=0"} {
+		if code, _, errs := run(nil, "config", "check", flag); code != ExitOK {
+			t.Errorf("%s: exit code %d: %s", flag, code, errs)
+		}
+	}
+}
+
 func TestPasswordsAreNotShown(t *testing.T) {
 	const url = "postgres://app:s3cret@db/orders"
 	for name, run := range map[string]func() (int, string, string){
