@@ -451,5 +451,6 @@ func (s *fixture) degradeCluster() {
 		o.Nodes[1].Duplicate = "another process of the node runs"
 		shards[1].Replicas[2].Down, shards[1].Flush[2].Seeding = "its node does not answer", true
 		shards[1].Replicas[1].Down, shards[1].Replicas[1].Diverged = "its state differs from the other replicas", true
+		shards[1].Flush[0].Postponed = true
 	})
 }
