@@ -89,9 +89,10 @@ type Config struct {
 	SnapshotBytes int64
 
 	// Only tests set these.
-	commitTimeout time.Duration // until an idle leader sends its commit index; orders do not wait
-	pollInterval  time.Duration // between leadership polls, which only replace lost signals
-	rpcTimeout    time.Duration // for one Raft RPC, or for 256 KiB of a snapshot
+	lullSnapshotBytes int64         // of log, from which on the end of a sale causes a snapshot
+	commitTimeout     time.Duration // until an idle leader sends its commit index; orders do not wait
+	pollInterval      time.Duration // between leadership polls, which only replace lost signals
+	rpcTimeout        time.Duration // for one Raft RPC, or for 256 KiB of a snapshot
 }
 
 func (c Config) withDefaults() (Config, error) {
@@ -104,6 +105,8 @@ func (c Config) withDefaults() (Config, error) {
 	c.SnapshotAge = cmp.Or(c.SnapshotAge, 10*time.Minute)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 256<<20)
 	// This uses less idle CPU than 20 ms. Followers apply the end of a burst up to 200 ms late.
+	// About 400,000 orders. A shorter log is replayed within half a second.
+	c.lullSnapshotBytes = cmp.Or(c.lullSnapshotBytes, 32<<20)
 	c.commitTimeout = cmp.Or(c.commitTimeout, 100*time.Millisecond)
 	c.pollInterval = cmp.Or(c.pollInterval, 250*time.Millisecond)
 	c.rpcTimeout = cmp.Or(c.rpcTimeout, 5*time.Second)

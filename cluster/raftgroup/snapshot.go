@@ -86,14 +86,37 @@ func (r *replica) requestSnapshot(ctx context.Context) error {
 	}
 }
 
-// snapshotLoop takes snapshots on request, by age and by log size. An idle group takes none.
-// Neither does a group that replays its log after a start: the snapshot would slow the replay, and
-// would be outdated at its end.
+// lull detects the end of a sale from the growth of the log. A restart replays an order at more
+// than twice the cost of restoring it, so the processors that are now free should take a snapshot.
+type lull struct {
+	minBytes int64
+	behind   int64 // at the previous poll
+	polls    int   // in a row in which the log hardly grew
+}
+
+// lullPolls outlasts an election, which interrupts a sale but does not end it.
+const lullPolls = 3
+
+// snapshotPays is called at each poll, with the log bytes after the newest snapshot. Their share of
+// that snapshot must be a quarter, so that a large state is not written again for a small sale.
+func (l *lull) snapshotPays(behind int64, newest *snapshot) bool {
+	l.polls++
+	if behind-l.behind >= l.minBytes/128 {
+		l.polls = 0
+	}
+	l.behind = behind
+	return l.polls >= lullPolls && behind >= l.minBytes && (newest == nil || behind >= newest.stateBytes/4)
+}
+
+// snapshotLoop takes snapshots on request, by age, by log size and after a sale. An idle group
+// takes none. Neither does a group that replays its log after a start: the snapshot would slow the
+// replay, and would be outdated at its end.
 func (r *replica) snapshotLoop() {
 	ticker := time.NewTicker(snapshotPoll)
 	defer ticker.Stop()
 	last, retryAt := time.Now(), time.Time{}
 	replayEnd, applied := r.raft.LastIndex(), uint64(0)
+	sale := lull{minBytes: r.cfg.lullSnapshotBytes}
 	for {
 		select {
 		case now := <-ticker.C:
@@ -103,7 +126,8 @@ func (r *replica) snapshotLoop() {
 			applied = r.fsm.lastCommand.Load()
 			// A replay also ends without progress, because the last entries may not be commands.
 			replaying := before < applied && applied < replayEnd
-			due := now.Sub(last) >= r.cfg.SnapshotAge || behind >= r.cfg.SnapshotBytes
+			afterSale := sale.snapshotPays(behind, r.store.latest())
+			due := now.Sub(last) >= r.cfg.SnapshotAge || behind >= r.cfg.SnapshotBytes || afterSale
 			if !due || replaying || !r.hasNewCommands() || now.Before(retryAt) {
 				continue
 			}

@@ -78,6 +78,40 @@ func TestSnapshotsByAgeOnlyWhenThereIsWork(t *testing.T) {
 	})
 }
 
+func TestSnapshotFollowsASale(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		taken := countSnapshots(g)
+		const unit = 1 << 10
+		c := g.open(func(c *options) { c.lullSnapshotBytes = 10 * unit })
+		defer g.close()
+		sell := func(seconds int) {
+			for range seconds {
+				g.mustPropose(c.Group(1), big(unit))
+				pass(time.Second)
+			}
+		}
+		for _, step := range []struct {
+			name      string
+			seconds   int
+			pause     time.Duration
+			snapshots int64
+		}{
+			{"a small sale", 8, 10 * time.Second, 0},
+			{"an election during a sale", 40, 1500 * time.Millisecond, 0},
+			{"the end of the sale", 40, 10 * time.Second, 1},
+			{"a sale that is small beside the state", 15, 10 * time.Second, 1},
+			{"a further sale", 15, 10 * time.Second, 2},
+		} {
+			sell(step.seconds)
+			pass(step.pause)
+			if taken.Load() != step.snapshots {
+				t.Fatalf("%d snapshots after %s, want %d", taken.Load(), step.name, step.snapshots)
+			}
+		}
+	})
+}
+
 func TestNoSnapshotDuringTheReplay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const entries = 8 * maxAppendEntries
