@@ -89,7 +89,7 @@ type Config struct {
 	SnapshotBytes int64
 
 	// Only tests set these.
-	lullSnapshotBytes int64         // of log, from which on the end of a sale causes a snapshot
+	lullSnapshotBytes int64         // least log growth for a snapshot after a sale
 	commitTimeout     time.Duration // until an idle leader sends its commit index; orders do not wait
 	pollInterval      time.Duration // between leadership polls, which only replace lost signals
 	rpcTimeout        time.Duration // for one Raft RPC, or for 256 KiB of a snapshot
