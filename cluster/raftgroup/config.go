@@ -90,7 +90,7 @@ type Config struct {
 
 	// Only tests set these.
 	lullSnapshotBytes int64         // least log growth for a snapshot after a sale
-	commitTimeout     time.Duration // until an idle leader sends its commit index; orders do not wait
+	commitTimeout     time.Duration // until an idle leader sends its commit index
 	pollInterval      time.Duration // between leadership polls, which only replace lost signals
 	rpcTimeout        time.Duration // for one Raft RPC, or for 256 KiB of a snapshot
 }
