@@ -26,7 +26,9 @@ func (l *leader) do(_ context.Context, r stock.Request) stock.Outcome {
 	l.requests = append(l.requests, r.(*stock.SyncQueue))
 	state, delay := l.state, l.delay
 	l.mu.Unlock()
-	<-time.After(delay)
+	if delay > 0 {
+		<-time.After(delay)
+	}
 	return stock.Outcome{Code: stock.OK, Queue: &state}
 }
 
