@@ -22,8 +22,9 @@ const (
 	// minMargin is the least time that a plan keeps in reserve. It covers the time until the next
 	// plan, and a slow transaction. A delay that is no longer leaves nothing to postpone.
 	minMargin = time.Second
-	// costFactor allows for a database that becomes slower than it was measured.
-	costFactor = 1.2
+	// costFactor allows for a database that becomes slower than it was measured. For example, the
+	// nodes of one machine resume their flushes together, and then compete for the processors.
+	costFactor = 1.5
 	// everything is the value of shardFlusher.dueTo while the shard is not postponed.
 	everything = math.MaxUint64
 )
@@ -39,6 +40,7 @@ type postponer struct {
 	plannedAt time.Time
 	busy      time.Duration // speed.busy at plannedAt
 	wroteAt   time.Time     // of the last plan that made rows due
+	peakSince time.Time
 }
 
 func newPostponer(cfg *Config) *postponer {
@@ -87,7 +89,7 @@ func (p *postponer) plan(shards []*shardFlusher) {
 	}
 	if p.peak.active && !wasPeak {
 		p.speed.age(float64(p.cfg.batchRows) / 4)
-		p.wroteAt = now
+		p.wroteAt, p.peakSince = now, now
 	}
 	var dueTo map[*shardFlusher]uint64
 	if p.peak.active {
@@ -124,7 +126,8 @@ func (p *postponer) schedule(now time.Time, shards []*shardFlusher) map[*shardFl
 			fullest, most = s, n
 		}
 	}
-	due := dueParts(parts, now, p.cfg.MaxDelay, costFactor*p.speed.secondsPerRow())
+	allowed := p.cfg.MaxDelay - margin(p.cfg.MaxDelay, now.Sub(p.peakSince))
+	due := dueParts(parts, now, allowed, costFactor*p.speed.secondsPerRow())
 	for _, part := range due {
 		dueTo[part.shard] = part.upTo
 	}
@@ -138,16 +141,22 @@ func (p *postponer) schedule(now time.Time, shards []*shardFlusher) map[*shardFl
 	return dueTo
 }
 
+// margin returns the part of the delay that a plan keeps in reserve. It grows with the length of
+// the peak. Only a burst gains from the whole delay, because a long sale writes as many rows as it
+// produces at any lag. So a long sale uses half of the delay to absorb a stall of the database.
+func margin(maxDelay, peak time.Duration) time.Duration {
+	return max(minMargin, maxDelay/10, min(peak/4, maxDelay/2))
+}
+
 // dueParts returns the oldest parts that must be written now, so that the others can still meet
 // their deadlines. A part waits for all older parts, because the shards share the database. So the
 // newest part may be the most urgent, if the changes arrived faster than they can be written.
-func dueParts(parts []part, now time.Time, maxDelay time.Duration, secondsPerRow float64) []part {
+func dueParts(parts []part, now time.Time, allowed time.Duration, secondsPerRow float64) []part {
 	slices.SortStableFunc(parts, func(a, b part) int { return a.since.Compare(b.since) })
-	allowed := (maxDelay - max(minMargin, maxDelay/10)).Seconds()
 	var work, late float64
 	for _, p := range parts {
 		work += float64(p.changes) * secondsPerRow
-		late = max(late, now.Sub(p.since).Seconds()+work-allowed)
+		late = max(late, (now.Sub(p.since)-allowed).Seconds()+work)
 	}
 	n := 0
 	for ; n < len(parts) && late > 0; n++ {

@@ -188,12 +188,12 @@ func TestPostponedLagStaysWithinTheDelay(t *testing.T) {
 		delay       time.Duration
 		mostWritten float64 // the share of the rows, at the end of the sale
 	}{
-		{"a burst that fits", 1000, 20 * time.Second, testDelay, 0.1},
-		{"a burst faster than the database", 1600, 20 * time.Second, testDelay, 0.3},
-		{"a long sale", 600, 90 * time.Second, testDelay, 0.75},
-		{"a long sale at the database's speed", 1000, 60 * time.Second, testDelay, 0.7},
+		{"a burst that fits", 1000, 20 * time.Second, testDelay, 0.2},
+		{"a burst faster than the database", 1600, 20 * time.Second, testDelay, 0.35},
+		{"a long sale", 600, 90 * time.Second, testDelay, 0.85},
+		{"a long sale at the database's speed", 1000, 60 * time.Second, testDelay, 0.75},
 		{"a short delay", 600, 20 * time.Second, 5 * time.Second, 0.9},
-		{"the longest delay", 400, 90 * time.Second, MaxDelayLimit, 0.45},
+		{"the longest delay", 400, 90 * time.Second, MaxDelayLimit, 0.6},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inSale(t, saturatedCPU, func(cfg *Config) { cfg.MaxDelay = c.delay }, func(s *peakSale) {
@@ -214,6 +214,20 @@ func TestPostponedLagStaysWithinTheDelay(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLongSaleKeepsTheDelayThroughAStall(t *testing.T) {
+	inSale(t, saturatedCPU, nil, func(s *peakSale) {
+		s.run(90*time.Second, 600)
+		s.writer <- struct{}{} // Another program locks the database.
+		s.run(10*time.Second, 600)
+		<-s.writer
+		s.run(time.Minute, 600)
+		s.catchUp()
+		if _, _, maxLag := s.totals(); maxLag > testDelay || s.err != nil {
+			s.t.Errorf("the lag reached %v of %v; error: %v", maxLag, testDelay, s.err)
+		}
+	})
 }
 
 func TestFlushIsNotPostponed(t *testing.T) {
