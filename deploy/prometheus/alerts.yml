@@ -96,8 +96,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Holdfast {{ $labels.instance }}: {{ $labels.sink }} cannot be written"
-          description: "Every attempt to flush has failed for two minutes. Sales continue; memory grows."
+          summary: "Holdfast {{ $labels.instance }}: {{ $labels.sink }} cannot be written, or is far behind"
+          description: "For two minutes, every flush has failed or the backlog has been full. Sales continue; memory grows."
           runbook: docs/monitoring.md#holdfastsinkfailing
       - alert: HoldfastOverloaded
         expr: sum by (job, instance, bound) (rate(holdfast_api_overloaded_total[2m])) > 1

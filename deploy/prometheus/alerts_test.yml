@@ -323,8 +323,8 @@ tests:
               instance: "n1"
               sink: "postgres"
             exp_annotations:
-              summary: "Holdfast n1: postgres cannot be written"
-              description: "Every attempt to flush has failed for two minutes. Sales continue; memory grows."
+              summary: "Holdfast n1: postgres cannot be written, or is far behind"
+              description: "For two minutes, every flush has failed or the backlog has been full. Sales continue; memory grows."
               runbook: docs/monitoring.md#holdfastsinkfailing
   - name: HoldfastSinkFailing does not fire
     interval: 30s
