@@ -27,6 +27,7 @@ var folders = []string{
 	"node",
 	"bench",
 	"cmd",
+	"sdk", // above cmd, because its tests run the server
 	"examples",
 }
 
@@ -72,7 +73,9 @@ var restrictions = []restriction{
 	{"node/simtest", []string{"stock", "wal", "storage", "cluster", "feed", "actors", "api/waitingroom", "node"}},
 	{"bench/load", nil},
 	{"bench/chart", nil},
+	{"sdk/conformance/godriver", []string{"client"}}, // A driver sees only what a shop sees.
 	{"examples", []string{"client"}},
+	{"examples/shop", []string{"client", "sdk/sdktest"}},
 }
 
 // containment restricts an external import to some directories and their subdirectories.
@@ -96,7 +99,7 @@ var (
 
 // contained lists all permitted third-party imports and the restricted standard packages.
 var contained = []containment{
-	{"net/http", append([]string{example}, serving...), aboveCore},
+	{"net/http", append([]string{example, "sdk"}, serving...), aboveCore},
 	{"database/sql", []string{"storage", example}, []string{"node", "bench", "cmd"}},
 	{"modernc.org/sqlite", []string{"storage", example}, []string{"node", "bench", "cmd"}},
 	{"modernc.org/libc", []string{"storage"}, nil},
@@ -121,7 +124,7 @@ var contained = []containment{
 	{"github.com/prometheus/client_model", nil, aboveCore},
 	{"github.com/spf13/cobra", []string{"cmd"}, nil},
 	{"github.com/spf13/pflag", []string{"cmd"}, nil},
-	{"go.yaml.in/yaml/v3", []string{"api", "cmd"}, []string{"internal", "monitor"}},
+	{"go.yaml.in/yaml/v3", []string{"api", "cmd"}, []string{"internal", "monitor", "sdk"}},
 	{"go.opentelemetry.io/otel", []string{"api", "node", "cmd"}, nil},
 	{"go.opentelemetry.io/proto/otlp", nil, []string{"api"}},
 	{"google.golang.org/protobuf", nil, []string{"api"}},

@@ -36,6 +36,7 @@ type Options struct {
 	Nodes  int      // default 3
 	Shards int      // default 4
 	Args   []string // additional flags for every node
+	APIKey string   // for the clients of the nodes, if Args has --api-keys
 	// Configure may change the DataDir, Addrs and Prefix of a new node.
 	Configure func(n *Node)
 	// ReadOrders replaces storage.ReadOrders. A test that serves a node's file system must read in
@@ -101,7 +102,7 @@ func (f *Fleet) Add() *Node {
 	n.logFile, err = os.Create(filepath.Join(f.dir, id+".log"))
 	f.must(err)
 	// Without grouping, every caller's order is at the node when a fault hits.
-	n.Client, err = client.New(client.Config{Addr: n.Addrs[0], AdminAddr: n.Addrs[1], DisableGrouping: true})
+	n.Client, err = client.New(client.Config{Addr: n.Addrs[0], AdminAddr: n.Addrs[1], APIKey: f.opts.APIKey, DisableGrouping: true})
 	f.must(err)
 	n.Retrying = n.Client.Retrying(client.RetryPolicy{Backoff: 5 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
 	f.t.Cleanup(n.close)

@@ -1,0 +1,74 @@
+package sdktest
+
+import (
+	"cmp"
+	"crypto/rand"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"holdfast/api/access"
+	"holdfast/cmd/holdfast/cli"
+	"holdfast/cmd/holdfast/fleettest"
+)
+
+// Main runs the tests with a holdfast program in PATH. Call it from TestMain. The program is the
+// test binary itself, so nothing is built, and a change of the server invalidates cached results.
+func Main(m *testing.M) {
+	testscript.Main(m, map[string]func(){"holdfast": func() {
+		os.Exit(cli.Run(cli.Process{Args: os.Args[1:], Env: os.Environ(), In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
+	}})
+}
+
+// Cluster is a fleet of node processes with API keys and waiting-room listeners. The clients of its
+// nodes use AdminKey.
+type Cluster struct {
+	*fleettest.Fleet
+	// OrderKey has the name "shop", and AdminKey the name "ops". IdentityKey signs identity tokens.
+	OrderKey, AdminKey, IdentityKey string
+}
+
+// StartCluster starts nodes that exit with the test, and waits until they have settled. args are
+// additional flags of "holdfast serve". The package's TestMain must call Main.
+func StartCluster(t testing.TB, nodes int, args ...string) *Cluster {
+	t.Helper()
+	var entries strings.Builder
+	newKey := func(name, roleName string) string {
+		role, roleErr := access.ParseRole(roleName)
+		key, keyErr := access.NewKey(rand.Reader)
+		entry, entryErr := access.Entry(access.Caller{Name: name, Role: role}, key)
+		if err := cmp.Or(roleErr, keyErr, entryErr); err != nil {
+			t.Fatal(err)
+		}
+		entries.WriteString(entry + "\n")
+		return key
+	}
+	c := &Cluster{OrderKey: newKey("shop", "order"), AdminKey: newKey("ops", "admin"), IdentityKey: newKey("identity", "identity")}
+	file := filepath.Join(t.TempDir(), "keys.yaml")
+	if err := os.WriteFile(file, []byte(entries.String()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	args = append([]string{"--api-keys", file, "--waiting-room", "127.0.0.1:0", "--body-timeout", "1m"}, args...)
+	c.Fleet = fleettest.Start(t, fleettest.Options{Nodes: nodes, Shards: 2, APIKey: c.AdminKey, Args: args})
+	return c
+}
+
+// WaitingRoom returns the URL of the first node's waiting-room listener. A restart changes it.
+func (c *Cluster) WaitingRoom() string { return "http://" + c.Nodes[0].Process().Ready.WaitingRoom }
+
+// Env describes the cluster to a test in another language. Lists of URLs are separated by commas.
+// The names avoid the prefix HOLDFAST_, because holdfast rejects unknown variables that have it.
+func (c *Cluster) Env() []string {
+	var public, admin []string
+	for _, n := range c.Nodes {
+		public, admin = append(public, "http://"+n.Addrs[0]), append(admin, "http://"+n.Addrs[1])
+	}
+	return []string{
+		"TEST_NODES=" + strings.Join(public, ","), "TEST_ADMIN_NODES=" + strings.Join(admin, ","),
+		"TEST_WAITING_ROOM=" + c.WaitingRoom(),
+		"TEST_ORDER_KEY=" + c.OrderKey, "TEST_ADMIN_KEY=" + c.AdminKey, "TEST_IDENTITY_KEY=" + c.IdentityKey,
+	}
+}
