@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"path"
 	"slices"
@@ -25,18 +26,19 @@ type contract struct {
 	*openapi3.T
 	ops     map[string]operation // by route name
 	formats map[string]openapi3.StringFormatValidator
+	bases   map[string]string // the name of the schema that a schema extends with allOf
 }
 
 // spec is the contract of openapi.yaml.
 var spec = sync.OnceValue(func() *contract { return loadContract(openAPISource) })
 
 func loadContract(source []byte) *contract {
-	var raw jsonObject
-	if err := yaml.Unmarshal(source, &raw); err != nil {
-		panic(err)
-	}
-	c := &contract{ops: map[string]operation{}, formats: map[string]openapi3.StringFormatValidator{}}
-	for name, schema := range raw["components"].(jsonObject)["schemas"].(jsonObject) {
+	raw := parseYAML(source)
+	c := &contract{ops: map[string]operation{}, formats: map[string]openapi3.StringFormatValidator{}, bases: map[string]string{}}
+	schemas := raw["components"].(jsonObject)["schemas"].(jsonObject)
+	walkObjects("", schemas, rewriteNewKeywords)
+	for name, schema := range schemas {
+		c.inherit(name, schemas)
 		c.tighten(name, schema.(jsonObject))
 	}
 	doc, err := openapi3.NewLoader().LoadFromData(appendValue(nil, raw))
@@ -50,6 +52,54 @@ func loadContract(source []byte) *contract {
 		}
 	}
 	return c
+}
+
+func parseYAML(source []byte) (doc jsonObject) {
+	if err := yaml.Unmarshal(source, &doc); err != nil {
+		panic(err)
+	}
+	return doc
+}
+
+// walkObjects visits every object in v with its path, the children before their parent.
+func walkObjects(at string, v any, visit func(at string, o jsonObject)) {
+	switch v := v.(type) {
+	case []any:
+		for i, item := range v {
+			walkObjects(fmt.Sprint(at, "/", i), item, visit)
+		}
+	case jsonObject:
+		for name, member := range v {
+			walkObjects(at+"/"+name, member, visit)
+		}
+		visit(at, v)
+	}
+}
+
+// rewriteNewKeywords expresses const and contains with keywords of OpenAPI 3.0, because the
+// library's default validator ignores both.
+func rewriteNewKeywords(_ string, schema jsonObject) {
+	if value, ok := schema["const"]; ok {
+		schema["enum"] = []any{value}
+	}
+	if item, ok := schema["contains"]; ok {
+		schema["not"] = jsonObject{"items": jsonObject{"not": item}}
+	}
+}
+
+// inherit replaces allOf with one object, so that tighten can reject all other fields.
+func (c *contract) inherit(name string, schemas jsonObject) {
+	schema := schemas[name].(jsonObject)
+	parts, ok := schema["allOf"].([]any)
+	if !ok {
+		return
+	}
+	c.bases[name] = path.Base(parts[0].(jsonObject)["$ref"].(string))
+	base, added := schemas[c.bases[name]].(jsonObject), parts[1].(jsonObject)
+	maps.Copy(added["properties"].(jsonObject), base["properties"].(jsonObject))
+	added["required"] = slices.Concat(base["required"].([]any), added["required"].([]any))
+	maps.Copy(schema, added)
+	delete(schema, "allOf")
 }
 
 func (c *contract) tighten(name string, schema jsonObject) {
@@ -73,6 +123,23 @@ func (c *contract) validate(schema *openapi3.Schema, text string) error {
 		return err
 	}
 	return schema.VisitJSON(value, openapi3.WithStringFormatValidators(c.formats))
+}
+
+// matching returns the variants of a union that accept text. It ignores the discriminator.
+func (c *contract) matching(union *openapi3.Schema, text string) openapi3.SchemaRefs {
+	return slices.DeleteFunc(slices.Concat(union.OneOf, union.AnyOf), func(variant *openapi3.SchemaRef) bool {
+		return c.validate(variant.Value, text) != nil
+	})
+}
+
+// fieldsOf returns the properties of an object, or of all variants of a union.
+func fieldsOf(schema *openapi3.Schema) openapi3.Schemas {
+	fields := openapi3.Schemas{}
+	maps.Copy(fields, schema.Properties)
+	for _, variant := range schema.OneOf {
+		maps.Copy(fields, variant.Value.Properties)
+	}
+	return fields
 }
 
 type operation struct {
@@ -126,8 +193,8 @@ func (op operation) codes() []stock.Code {
 	addIf(strings.HasPrefix(op.path, "/v1/"), unknownField)
 	if body := op.body(); body != nil {
 		codes = append(codes, malformedJSON, unknownField, bodyTimeout, bodyTooLarge, unsupportedMediaType, stock.Overloaded)
-		addIf(len(body.Schema.Value.Properties) > 0, duplicateField)
-		addIf(len(body.Schema.Value.Required) > 0, missingField)
+		addIf(len(fieldsOf(body.Schema.Value)) > 0, duplicateField)
+		addIf(len(body.Schema.Value.Required) > 0 || len(body.Schema.Value.OneOf) > 0, missingField)
 	}
 	addIf(op.needsKey(), keyMissing, keyInvalid)
 	addIf(op.needsLeader(), stock.Overloaded, stock.NoLeader, stock.Draining, stock.DeadlineExceeded, stock.OutcomeUnknown)

@@ -7,16 +7,24 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+
+	"github.com/getkin/kin-openapi/openapi3"
 
 	"holdfast/client"
 	"holdfast/stock"
+	"holdfast/stock/stocktest"
 )
 
 // Each row of the table of event types is complete, and the API, openapi.yaml and the client agree
 // with it. TestFeedEventsRebuildTheState in package stock checks that each type occurs and decodes.
 func TestEveryEventType(t *testing.T) {
 	schemas := spec().Components.Schemas
+	union := schemas["FeedEvent"].Value
+	if got, want := len(union.OneOf), len(stock.AllEventTypes()); got != want {
+		t.Errorf("FeedEvent in openapi.yaml has %d variants for %d types", got, want)
+	}
 	for _, e := range everyEventType() {
 		info := e.Type.Info()
 		t.Run(info.Name, func(t *testing.T) {
@@ -26,10 +34,10 @@ func TestEveryEventType(t *testing.T) {
 			if got := stock.EventTypesOf(info.Name); got == 0 || got != 1<<e.Type {
 				t.Errorf("a filter by this name selects the set %b, want only type %d", got, e.Type)
 			}
-			e.Reason, e.Owner = "why", "shop"
 			encoded := appendEvent(nil, 1, &e)
-			if err := spec().validate(schemas["FeedEvent"].Value, string(encoded)); err != nil {
-				t.Errorf("openapi.yaml rejects %s: %v", encoded, err)
+			matching := spec().matching(union, string(encoded))
+			if err := spec().validate(union, string(encoded)); err != nil || len(matching) != 1 {
+				t.Fatalf("%d variants of FeedEvent in openapi.yaml accept %s: %v", len(matching), encoded, err)
 			}
 			watched := slices.Contains(schemas["WatchEvent"].Value.Properties["type"].Value.Enum, any(info.Name))
 			if watched != strings.HasPrefix(info.Name, "order.") {
@@ -39,12 +47,12 @@ func TestEveryEventType(t *testing.T) {
 			if err := json.Unmarshal(encoded, &event); err != nil {
 				t.Fatal(err)
 			}
-			checkEventData(t, e.Type, event.Data)
+			checkEventData(t, e.Type, event.Data, matching[0].Value.Properties["data"].Value)
 		})
 	}
 }
 
-func checkEventData(t *testing.T, of stock.EventType, data []byte) {
+func checkEventData(t *testing.T, of stock.EventType, data []byte, schema *openapi3.Schema) {
 	t.Helper()
 	var members map[string]any
 	if err := json.Unmarshal(data, &members); err != nil {
@@ -61,6 +69,9 @@ func checkEventData(t *testing.T, of stock.EventType, data []byte) {
 		}
 	}
 	slices.Sort(want)
+	if got := slices.Sorted(maps.Keys(schema.Properties)); !slices.Equal(got, want) {
+		t.Errorf("the data in openapi.yaml has %v, want %v", got, want)
+	}
 	if got := slices.Sorted(maps.Keys(members)); !slices.Equal(got, want) {
 		t.Errorf("the data has %v, want %v", got, want)
 	}
@@ -72,6 +83,48 @@ func checkEventData(t *testing.T, of stock.EventType, data []byte) {
 		decoder.DisallowUnknownFields()
 		if err := decoder.Decode(new(client.OrderEventData)); err != nil {
 			t.Errorf("client.OrderEventData: %v", err)
+		}
+	}
+}
+
+// recordedEvents returns the events of random commands as JSON, by type. Unlike everyEventType,
+// they have only the fields and values that a ledger really gives them.
+var recordedEvents = sync.OnceValue(func() map[stock.EventType][]string {
+	events := map[stock.EventType][]string{}
+	keep := func(e *stock.Event) bool {
+		events[e.Type] = append(events[e.Type], string(appendEvent(nil, 1, e)))
+		return true
+	}
+	for _, random := range []func(uint64, int) []stocktest.Step{
+		stocktest.RandomCounts, stocktest.RandomDeletions, stocktest.RandomCarts, stocktest.RandomErasures,
+	} {
+		for seed := range uint64(25) {
+			book := stock.NewBook()
+			book.RecordEvents()
+			for _, step := range random(seed, 100) {
+				at := book.Begin(stock.Header{Clock: step.At.Now}, step.At.Index)
+				book.Apply(at, step.Command)
+				if err := stock.ReadEvents(book.TakeEvents(), at, 0, keep); err != nil {
+					panic(err)
+				}
+			}
+		}
+	}
+	return events
+})
+
+func TestRecordedEventsMatchTheContract(t *testing.T) {
+	t.Parallel()
+	for _, of := range stock.AllEventTypes() {
+		events := recordedEvents()[of]
+		if len(events) == 0 {
+			t.Errorf("no random sequence creates the event %v", of)
+		}
+		for _, event := range events {
+			if err := spec().validate(spec().Components.Schemas["FeedEvent"].Value, event); err != nil {
+				t.Errorf("openapi.yaml rejects %s: %v", event, err)
+				break
+			}
 		}
 	}
 }

@@ -16,22 +16,25 @@ import (
 // everyEventType returns one event of each type, with all fields set.
 func everyEventType() (events []stock.Event) {
 	now := stock.TimeOf(noon)
+	reasons := map[stock.EventType]string{
+		stock.EventRefundDue: "too_late", stock.EventRefunded: "too_late", stock.EventAdjusted: "why", stock.EventFrozen: "broken",
+	}
 	for _, t := range stock.AllEventTypes() {
 		e := stock.Event{
 			Type: t, Issuer: 20_172_887, Index: 1841, Number: 7, Seq: uint32(len(events)), Time: now, SKU: "sneaker",
 			Stock: 1000, Held: 57, Sold: 943, Order: stock.OrderID{SKU: 7, Counter: 1}, User: "ada", ClientRef: "cart-1",
 			Key: "secret-key", PaymentID: "p1", Owner: "shop", Qty: 2, Restocked: 1, ExpiresAt: now + 120_000, Delta: -3,
 			Spec: &stock.Spec{Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 2}, Changed: []string{"max_qty"},
-			Link: stock.Link{Cart: stock.OrderID{SKU: 3, Counter: 9}, Rows: 4, Revision: 2},
-		}
-		if t == stock.EventRefundDue || t == stock.EventAdjusted {
-			e.Reason = "why"
+			Link: stock.Link{Cart: stock.OrderID{SKU: 3, Counter: 9}, Rows: 4, Revision: 2}, Reason: reasons[t],
 		}
 		e.SKUDeleted = t == stock.EventRefunded
 		events = append(events, e)
 	}
 	return events
 }
+
+// oneRow is the link of an order with one SKU.
+var oneRow = stock.Link{Rows: 1, Revision: 1}
 
 func (s *fixture) feedPage(query string) (page client.FeedPage) {
 	s.t.Helper()
@@ -45,7 +48,7 @@ func (s *fixture) feedPage(query string) (page client.FeedPage) {
 func TestFeedFilters(t *testing.T) {
 	s := newFixture(t)
 	for i, sku := range []uint32{1, 2, 1, 2, 1} {
-		e := stock.Event{Type: stock.EventHeld, Epoch: 1, Index: uint64(i), Number: sku, SKU: fmt.Sprint("s", sku), User: "u", Qty: 1}
+		e := stock.Event{Type: stock.EventHeld, Epoch: 1, Index: uint64(i), Number: sku, SKU: fmt.Sprint("s", sku), User: "u", Qty: 1, ExpiresAt: 1, Link: oneRow}
 		if i == 4 {
 			e.Type = stock.EventDepleted
 		}
@@ -77,7 +80,7 @@ func TestLatestSkipsEventsAfterADeletion(t *testing.T) {
 	s.feed.Append(
 		stock.Event{Type: stock.EventDeleted, Number: 1, SKU: "shoe"},
 		stock.Event{Type: stock.EventFrozen, Number: 2, SKU: "shoe"},
-		stock.Event{Type: stock.EventReturned, Number: 1, SKU: "shoe", SKUDeleted: true})
+		stock.Event{Type: stock.EventReturned, Number: 1, SKU: "shoe", SKUDeleted: true, Link: oneRow})
 	for query, want := range map[string]string{
 		"cursor=0":             "[sku.deleted false sku.frozen false order.returned true]",
 		"cursor=0&latest=true": "[sku.deleted false sku.frozen false]",
@@ -119,10 +122,10 @@ func TestLongCursorExceedsTheProblemSizeLimit(t *testing.T) {
 
 func TestFullFeedPageEndsBeforeAnEvent(t *testing.T) {
 	s := newFixture(t)
-	const total = 700
+	const total = 1000
 	for i := range total {
-		escaped := strings.Repeat("\x01", 128)
-		s.feed.Append(stock.Event{Type: stock.EventHeld, Index: uint64(i), SKU: "s", User: escaped, ClientRef: escaped, Qty: 1})
+		escaped := strings.Repeat(`"`, stock.MaxUserBytes)
+		s.feed.Append(stock.Event{Type: stock.EventHeld, Index: uint64(i), SKU: "s", User: escaped, ClientRef: escaped, Qty: 1, ExpiresAt: 1, Link: oneRow})
 	}
 	first := s.feedPage("cursor=start")
 	second := s.feedPage("cursor=" + first.NextCursor)

@@ -26,7 +26,7 @@ type openAPIDocument struct {
 type jsonObject = map[string]any
 
 // buildOpenAPI adapts openapi.yaml to this node and listener. The public listener describes only
-// its own paths. The admin listener describes all paths.
+// its own paths. The admin listener describes all paths, and the webhooks.
 func (rt *router) buildOpenAPI() openAPIDocument {
 	var doc jsonObject
 	if err := yaml.Unmarshal(openAPISource, &doc); err != nil {
@@ -44,9 +44,12 @@ func (rt *router) buildOpenAPI() openAPIDocument {
 			delete(paths, path)
 		}
 	}
+	if !rt.admin {
+		delete(doc, "webhooks")
+	}
 	all := doc["components"].(jsonObject)
 	used := map[string]jsonObject{"securitySchemes": all["securitySchemes"].(jsonObject)}
-	collectComponents(used, all, paths)
+	collectComponents(used, all, []any{paths, doc["webhooks"]})
 	doc["components"] = used
 
 	text := appendValue(nil, doc)

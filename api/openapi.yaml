@@ -1,5 +1,8 @@
 # The contract of the HTTP API. Nodes serve it as /openapi.json (see openapi.go).
 # The tests of this package validate their responses against it and replay its examples.
+#
+# The SDKs take their types from this file, so it follows the rules of ADR 95: every object has a
+# name, alternatives are unions, and a property states its default in words.
 openapi: 3.1.0
 info:
   title: Holdfast
@@ -15,7 +18,11 @@ info:
     response the outcome is unknown: retry with the same idempotency key.
 
     Requests must not have unknown or duplicate fields. Integers have no fraction or exponent.
-    `x-max-bytes` limits the UTF-8 length of a string. Responses may gain fields.
+    `x-max-bytes` limits the UTF-8 length of a string.
+
+    Later releases may add fields to responses, values to their enums, and event types. A client
+    must not reject them. It ignores unknown fields and events, and handles an unknown problem code
+    by its `status` and `retryable`.
 
     Errors are problems (RFC 9457). `x-problem-codes` lists the codes specific to an operation.
     These codes also apply:
@@ -560,7 +567,7 @@ paths:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
           content:
             application/json:
-              schema: {$ref: '#/components/schemas/Position'}
+              schema: {$ref: '#/components/schemas/PositionWithTicket'}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes:
         [sku_not_found, no_leader, draining, degraded, rate_limited, identity_invalid,
@@ -599,7 +606,7 @@ paths:
           description: >-
             Lists only the names that start with these bytes. Send it with every page. The last
             page may be empty.
-          schema: {type: string, maxLength: 128}
+          schema: {$ref: '#/components/schemas/SkuPrefix'}
         - name: shortfall
           in: query
           description: >-
@@ -880,7 +887,7 @@ paths:
             X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
           content:
             application/json:
-              schema: {type: object, additionalProperties: false}
+              schema: {$ref: '#/components/schemas/EmptyObject'}
               example: {}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
@@ -1254,11 +1261,11 @@ paths:
         - name: sku
           in: query
           description: Only the events of this SKU.
-          schema: {type: string}
+          schema: {$ref: '#/components/schemas/SkuName'}
         - name: types
           in: query
           description: Prefixes of event types, separated by commas.
-          schema: {type: string}
+          schema: {type: string, pattern: '^[a-z._]+(,[a-z._]+)*$'}
         - name: latest
           in: query
           description: Only the last event of each SKU in the page.
@@ -1409,6 +1416,61 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [route_not_found, overloaded, draining, deadline_exceeded, degraded]
 
+# The relay sends these requests to your receiver. Only the admin listener's document has them,
+# because it also has the feed.
+webhooks:
+  feedPage:
+    post:
+      operationId: receiveFeedPage
+      summary: Receive a page of the change feed
+      description: |
+        `holdfast feed relay` posts the pages in order and at least once, as Standard Webhooks.
+        Verify the signature over the raw body. Then store `next_cursor` in the same transaction as
+        the effect of the events. A page without events only moves the cursor. See docs/webhooks.md.
+      tags: [webhooks]
+      security: []
+      parameters: &signed
+        - $ref: '#/components/parameters/webhook-id'
+        - $ref: '#/components/parameters/webhook-timestamp'
+        - $ref: '#/components/parameters/webhook-signature'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/WebhookPage'}
+      responses:
+        2XX: {$ref: '#/components/responses/WebhookAccepted'}
+        '409':
+          description: The page does not follow the receiver's cursor. Send 409 for no other cause.
+          headers:
+            Holdfast-Cursor:
+              description: The receiver's cursor. The relay continues there if it has sent that page.
+              schema: {type: string}
+        '410': {$ref: '#/components/responses/WebhookGone'}
+        '413':
+          description: The body is too large. The relay divides the page.
+        default: {$ref: '#/components/responses/WebhookFailed'}
+
+  feedEvent:
+    post:
+      operationId: receiveFeedEvent
+      summary: Receive one event of the change feed
+      description: |
+        With `--single`, the relay posts each event by itself instead of pages. The body has no
+        cursor, so detect repetitions by the event's `id`.
+      tags: [webhooks]
+      security: []
+      parameters: *signed
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/FeedEvent'}
+      responses:
+        2XX: {$ref: '#/components/responses/WebhookAccepted'}
+        '410': {$ref: '#/components/responses/WebhookGone'}
+        default: {$ref: '#/components/responses/WebhookFailed'}
+
 components:
   securitySchemes:
     apiKey:
@@ -1423,8 +1485,8 @@ components:
       name: id
       in: path
       required: true
-      description: Order ID, in either letter case.
-      schema: {type: string, pattern: '^[0-9A-Za-z]{1,29}$'}
+      description: Order ID.
+      schema: {$ref: '#/components/schemas/OrderIdInput'}
     sku:
       name: sku
       in: path
@@ -1517,27 +1579,27 @@ components:
       name: sku
       in: query
       description: The SKU to describe. The default is the first of skus.
-      schema: {type: string}
+      schema: {$ref: '#/components/schemas/SkuName'}
     explainedOrder:
       name: order
       in: query
       description: The ID of an order.
-      schema: {type: string}
+      schema: {$ref: '#/components/schemas/OrderIdInput'}
     explainedSku:
       name: sku
       in: query
       description: The SKU, together with user or key.
-      schema: {type: string}
+      schema: {$ref: '#/components/schemas/SkuName'}
     explainedUser:
       name: user
       in: query
       description: The user whose orders and refusals to find.
-      schema: {type: string}
+      schema: {$ref: '#/components/schemas/Name'}
     explainedKey:
       name: key
       in: query
       description: The idempotency key of an accepted order. Keys of refused orders are not stored.
-      schema: {type: string}
+      schema: {$ref: '#/components/schemas/IdempotencyKey'}
     since:
       name: since
       in: query
@@ -1564,6 +1626,27 @@ components:
       in: query
       description: Duration of the profile.
       schema: {type: integer}
+    webhook-id:
+      name: webhook-id
+      in: header
+      required: true
+      description: Stays the same in a retry. The parts of a divided page have other IDs.
+      schema: {type: string, minLength: 1}
+    webhook-timestamp:
+      name: webhook-timestamp
+      in: header
+      required: true
+      description: Unix time of this attempt. Reject it if it is over five minutes from your clock.
+      schema: {type: string, pattern: '^[0-9]+$'}
+    webhook-signature:
+      name: webhook-signature
+      in: header
+      required: true
+      description: >-
+        `v1,` and the base64 of the HMAC-SHA256 of `ID.TIMESTAMP.BODY`. The key is the secret after
+        `whsec_`, decoded from base64. During a rotation, the header has two signatures, separated
+        by a space. Accept the request if either is valid.
+      schema: {type: string, pattern: '^v1,[A-Za-z0-9+/]{43}=( v1,[A-Za-z0-9+/]{43}=)?$'}
 
   headers:
     X-Request-Id:
@@ -1573,7 +1656,7 @@ components:
     Location:
       description: Path of the order.
       required: true
-      schema: {type: string, pattern: '^/v1/orders/[0-9a-z]{1,29}$'}
+      schema: {type: string, pattern: '^/v1/orders/[a-z][0-9a-z]{10,28}$'}
     Idempotent-Replayed:
       description: Present if this response repeats the original response for the key.
       schema: {type: boolean, enum: [true]}
@@ -1622,7 +1705,7 @@ components:
       description: No body, or an empty object.
       content:
         application/json:
-          schema: {type: object, additionalProperties: false}
+          schema: {$ref: '#/components/schemas/EmptyRequest'}
 
   responses:
     Problem:
@@ -1669,6 +1752,18 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Plan'}
+    WebhookAccepted:
+      description: The receiver has committed the events. The relay ignores the body.
+    WebhookGone:
+      description: The receiver wants no more webhooks. The relay exits.
+    WebhookFailed:
+      description: >-
+        The relay retries, possibly with a smaller page, and later events wait. It logs the
+        beginning of the body, and follows no redirect.
+      headers:
+        Retry-After:
+          description: Seconds or a date. It lengthens the relay's pause, up to an hour.
+          schema: {type: string}
 
   schemas:
     # Values
@@ -1679,6 +1774,7 @@ components:
       x-max-bytes: 128
       pattern: &noControlCharacters '^[^\x00-\x1f\x7f-\x9f]*$'
       not: {enum: ['.', '..']}
+    SkuPrefix: {type: string, maxLength: 128, x-max-bytes: 128}
     Name:
       type: string
       minLength: 1
@@ -1714,8 +1810,13 @@ components:
       pattern: '^[\x21-\x7e]*$'
       not: {enum: ['.', '..']}
     OrderState: {type: string, enum: [open, held, confirmed, cancelled, expired, returned]}
-    OrderId: {type: string, pattern: '^[0-9a-z]{1,29}$'}
+    OrderId: {type: string, pattern: '^[a-z][0-9a-z]{10,28}$'}
+    OrderIdInput:
+      description: An order ID in either letter case.
+      type: string
+      pattern: '^[A-Za-z][0-9A-Za-z]{10,28}$'
     Count: {type: integer, format: int64, minimum: 0}
+    PositiveCount: {type: integer, format: int64, minimum: 1}
     LogIndex: {type: integer, format: int64, minimum: 0, description: Log index of the last change.}
     Revision:
       description: Starts at 1, and rises with every change of an order's lines.
@@ -1737,6 +1838,12 @@ components:
       description: When an order takes stock.
       type: string
       enum: [hold, on_order, on_payment]
+    SaleState:
+      description: The first value that applies.
+      type: string
+      enum: [frozen, ended, upcoming, open, sold_out_pending, sold_out]
+    TicketState: {type: string, enum: [upcoming, waiting, unlikely, active, sold_out, ended]}
+    Degradation: {type: string, enum: [none, reduced, priority_only, payments_only]}
     Time:
       type: string
       format: date-time
@@ -1746,41 +1853,54 @@ components:
       description: After 1970 and before the year 10000 in UTC. null means no time limit.
       type: [string, 'null']
       format: date-time
-      pattern: '^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?(Z|[+-]\d\d:\d\d)$'
+      pattern: &timeWithZone
+        '^\d{4}-(0[1-9]|1[0-2])-(0[1-9]|[12]\d|3[01])T([01]\d|2[0-3]):[0-5]\d:[0-5]\d(\.\d{1,3})?(Z|[+-]([01]\d|2[0-3]):[0-5]\d)$'
 
     # Requests
     PlaceOrder:
-      description: Has either sku with qty and ticket, or lines.
+      oneOf:
+        - $ref: '#/components/schemas/PlaceSingleOrder'
+        - $ref: '#/components/schemas/PlaceCart'
+    PlaceSingleOrder:
+      description: An order of one SKU.
       type: object
       additionalProperties: false
-      required: [user]
+      required: [sku, user]
+      properties:
+        sku: {$ref: '#/components/schemas/SkuName'}
+        user: {$ref: '#/components/schemas/Name', description: The buyer.}
+        qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
+        client_ref: {$ref: '#/components/schemas/ClientRef'}
+        hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
+        ticket: {$ref: '#/components/schemas/Ticket'}
+    PlaceCart:
+      description: An order with lines, which is held whole or not at all.
+      type: object
+      additionalProperties: false
+      required: [lines, user]
       properties:
         lines:
-          description: |
-            The lines of a cart, which is held whole or not at all. Lines of the same SKU are added
-            up. At least one must be required.
+          description: Lines of the same SKU are added up. At least one line must not be optional.
           type: array
           items: {$ref: '#/components/schemas/NewLine'}
           minItems: 1
           maxItems: 100
-        sku: {$ref: '#/components/schemas/SkuName'}
+          contains: {properties: {optional: {const: false}}}
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
-        qty: {type: integer, format: int64, minimum: 1, default: 1}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
-        ticket: {$ref: '#/components/schemas/Ticket'}
     NewLine:
       type: object
       additionalProperties: false
       required: [sku]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
-        qty: {type: integer, format: int64, minimum: 1, default: 1}
+        qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
         ticket: {$ref: '#/components/schemas/Ticket', description: For the SKU or one of its pools.}
         optional:
           type: boolean
-          default: false
-          description: If the line is refused, the order succeeds and lists it in dropped.
+          description: >-
+            If the line is refused, the order succeeds and lists it in dropped. The default is false.
     BatchItem:
       type: object
       additionalProperties: false
@@ -1789,7 +1909,7 @@ components:
         key: {$ref: '#/components/schemas/IdempotencyKey'}
         sku: {$ref: '#/components/schemas/SkuName'}
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
-        qty: {type: integer, format: int64, minimum: 1, default: 1}
+        qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
         ticket: {$ref: '#/components/schemas/Ticket'}
@@ -1811,7 +1931,7 @@ components:
         skus:
           description: An invalid name fails only its item.
           type: array
-          items: {type: string}
+          items: {$ref: '#/components/schemas/SkuName'}
           minItems: 1
           maxItems: 200
     JoinAsUser:
@@ -1833,21 +1953,25 @@ components:
       properties:
         identity_token:
           type: string
+          pattern: *noControlCharacters
           description: A JWT (HS256) with sub and iat. aud (the SKU) and exp are optional.
-        challenge: {type: string, description: From challenge_required.}
-        answer: {type: string, description: Case and surrounding spaces are ignored.}
+        challenge: {type: string, pattern: *noControlCharacters, description: From challenge_required.}
+        answer:
+          type: string
+          pattern: *noControlCharacters
+          description: Case and surrounding spaces are ignored.
     UpdateOrder:
       description: Has at most one of lines and qty. null leaves a field unchanged.
       type: object
       additionalProperties: false
+      not: {required: [lines, qty], properties: {lines: {type: array}, qty: {type: integer}}}
       properties:
         expires_at: {$ref: '#/components/schemas/TimeInput', description: The later deadline wins.}
         revision:
-          description: The revision that lines or qty replaces.
+          description: The revision that lines or qty replaces. The default is 1.
           type: [integer, 'null']
           format: int64
           minimum: 1
-          default: 1
         lines:
           description: The complete new lines. An optional line that cannot rise keeps its quantity.
           type: [array, 'null']
@@ -1889,7 +2013,7 @@ components:
           format: int64
           minimum: 1
           description: Defaults to all remaining units. With several lines, it needs sku.
-        restock: {type: boolean, default: true, description: Put the units on sale again.}
+        restock: {type: boolean, description: Put the units on sale again. The default is true.}
     CreateSku:
       description: Orders are accepted while opens_at <= time < closes_at.
       type: object
@@ -1897,65 +2021,69 @@ components:
       required: [stock]
       properties:
         stock: {type: integer, format: int64, minimum: 0, maximum: 9007199254740991}
-        mode: {$ref: '#/components/schemas/Mode', default: hold}
+        mode: {$ref: '#/components/schemas/Mode', description: The default is hold.}
         hold_ttl_ms:
           type: integer
           format: int64
           minimum: 1
           maximum: 31536000000
-          default: 600000
-          description: Time until an unpaid order expires.
+          description: Time until an unpaid order expires. The default is 600000.
         max_hold_ms:
           type: integer
           format: int64
           minimum: 0
           maximum: 31536000000
-          description: Longest hold that an order may request, at least hold_ttl_ms. 0 follows it.
+          description: >-
+            Longest hold that an order may request, at least hold_ttl_ms. 0 follows it.
+            The default is 0.
         late_payment_ms:
           type: integer
           format: int64
           minimum: 0
           maximum: 315360000000
-          default: 0
-          description: How long a payment can still buy an expired order, at most retention_ms.
+          description: >-
+            How long a payment can still buy an expired order, at most retention_ms.
+            The default is 0.
         limit_per_user:
           type: integer
           format: int64
           minimum: 0
           maximum: 9007199254740991
-          default: 0
-          description: Maximum units in a user's open, held and confirmed orders. 0 is unlimited.
+          description: >-
+            Maximum units in a user's open, held and confirmed orders. 0 is unlimited.
+            The default is 0.
         max_qty:
           type: integer
           format: int64
           minimum: 1
           maximum: 9007199254740991
-          default: 1
-          description: Maximum units per order.
+          description: Maximum units per order. The default is 1.
         opens_at: {$ref: '#/components/schemas/TimeInput'}
         closes_at: {$ref: '#/components/schemas/TimeInput'}
-        hot: {type: boolean, default: false, description: Give the SKU its own actor.}
+        hot: {type: boolean, description: Give the SKU its own actor. The default is false.}
         queue:
           type: boolean
-          default: false
-          description: Orders need an active ticket. Requires limit_per_user; not with on_payment.
+          description: >-
+            Orders need an active ticket. Requires limit_per_user; not with on_payment.
+            The default is false.
         think_ms:
           type: integer
           minimum: 0
           maximum: 3600000
           not: &belowOneSecond {type: integer, minimum: 1, maximum: 999}
-          default: 0
-          description: Minimum time to join on the waiting-room listener. 0 is off.
+          description: >-
+            Minimum time to join on the waiting-room listener. 0 is off.
+            The default is 0.
         max_unpaid:
           type: integer
           minimum: 0
           maximum: 1000000
-          default: 0
-          description: Maximum open and held orders per user. 0 is unlimited.
+          description: Maximum open and held orders per user. 0 is unlimited. The default is 0.
         public:
           type: boolean
-          default: false
-          description: The waiting-room listener serves the availability, without an API key.
+          description: >-
+            The waiting-room listener serves the availability, without an API key.
+            The default is false.
         pools: {$ref: '#/components/schemas/Pools'}
     Pools:
       type: array
@@ -2008,7 +2136,7 @@ components:
         counted_at:
           type: string
           format: date-time
-          pattern: '^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,3})?(Z|[+-]\d\d:\d\d)$'
+          pattern: *timeWithZone
           description: When the sender counted. At most 60 s in the future.
     UpsertSkus:
       type: object
@@ -2058,7 +2186,7 @@ components:
       type: object
       required: [sku, deleted_at]
       properties:
-        sku: {type: string}
+        sku: {$ref: '#/components/schemas/SkuName'}
         deleted_at: {$ref: '#/components/schemas/Time'}
     AdjustSku:
       type: object
@@ -2079,6 +2207,7 @@ components:
       additionalProperties: false
       properties:
         reason: {$ref: '#/components/schemas/Reason'}
+    EmptyRequest: {type: object, additionalProperties: false}
     AddNode:
       type: object
       additionalProperties: false
@@ -2097,7 +2226,7 @@ components:
       type: object
       additionalProperties: false
       properties:
-        revoke: {type: boolean, description: Makes all tickets invalid.}
+        revoke: {type: boolean, description: Makes all tickets invalid. The default is false.}
         reason: {$ref: '#/components/schemas/Reason'}
     RebuildReplica:
       type: object
@@ -2139,16 +2268,20 @@ components:
           description: Maximum age of an identity token.
         redirect_url:
           type: [string, 'null']
-          pattern: '^(https?://[!-~]+)?$'
-          description: Page for users, returned with each rejection. At most 512 bytes.
+          maxLength: 512
+          pattern: '^(https?://([\w.-]+|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?([/?#]([!-$&-~]|%[0-9A-Fa-f]{2})*)?)?$'
+          description: Page for users, returned with each rejection.
         divert_url:
           type: [string, 'null']
-          pattern: '^(https?://[!-~]+)?$'
-          description: Base URL of the overflow cluster. At most 512 bytes.
+          maxLength: 512
+          pattern: &baseUrl
+            '^(https?://([\w.-]+|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?(/([!"$&->@-~]|%[0-9A-Fa-f]{2})*)?)?$'
+          description: Base URL of the overflow cluster.
         report_url:
           type: [string, 'null']
-          pattern: '^(https?://[!-~]+)?$'
-          description: Base URL of a Prometheus Pushgateway. At most 512 bytes.
+          maxLength: 512
+          pattern: *baseUrl
+          description: Base URL of a Prometheus Pushgateway.
         report_ms:
           type: [integer, 'null']
           format: int64
@@ -2190,21 +2323,22 @@ components:
         max_nodes: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 64}
 
     # Responses
+    EmptyObject: {type: object, properties: {}}
     Order:
       type: object
       description: Has sku, qty and returned_qty only if it has exactly one line.
       required: [id, user, state, mode, created_at, updated_at, as_of_index, revision, lines]
       properties:
         id: {$ref: '#/components/schemas/OrderId'}
-        sku: {type: string}
+        sku: {$ref: '#/components/schemas/SkuName'}
         user: {type: string, description: Empty if the user was erased.}
         qty: {$ref: '#/components/schemas/Count'}
         state: {$ref: '#/components/schemas/OrderState'}
         mode: {$ref: '#/components/schemas/Mode'}
-        client_ref: {type: string}
-        payment_id: {type: string}
+        client_ref: {$ref: '#/components/schemas/ClientRef'}
+        payment_id: {$ref: '#/components/schemas/Name'}
         expires_at: {$ref: '#/components/schemas/Time', description: Absent in mode on_order.}
-        returned_qty: {$ref: '#/components/schemas/Count'}
+        returned_qty: {$ref: '#/components/schemas/PositiveCount'}
         created_at: {$ref: '#/components/schemas/Time'}
         updated_at: {$ref: '#/components/schemas/Time'}
         as_of_index: {$ref: '#/components/schemas/LogIndex'}
@@ -2214,11 +2348,13 @@ components:
           type: array
           items: {$ref: '#/components/schemas/Line'}
           minItems: 1
+          maxItems: 100
         dropped:
           description: The optional lines that the placement or the latest change could not get.
           type: array
           items: {$ref: '#/components/schemas/DroppedLine'}
           minItems: 1
+          maxItems: 100
         cart_id:
           $ref: '#/components/schemas/OrderId'
           description: |
@@ -2228,73 +2364,105 @@ components:
       type: object
       required: [sku, qty]
       properties:
-        sku: {type: string}
+        sku: {$ref: '#/components/schemas/SkuName'}
         qty: {$ref: '#/components/schemas/Count'}
-        returned_qty: {$ref: '#/components/schemas/Count'}
+        returned_qty: {$ref: '#/components/schemas/PositiveCount'}
     DroppedLine:
       type: object
       required: [sku, code]
       properties:
-        sku: {type: string}
-        code: {type: string, description: The problem code that refused the line.}
+        sku: {$ref: '#/components/schemas/SkuName'}
+        code: {$ref: '#/components/schemas/ProblemCode', description: Why the line was refused.}
     Payment:
+      oneOf:
+        - $ref: '#/components/schemas/ConfirmedPayment'
+        - $ref: '#/components/schemas/RefundDuePayment'
+      discriminator:
+        propertyName: result
+        mapping:
+          confirmed: '#/components/schemas/ConfirmedPayment'
+          refund_due: '#/components/schemas/RefundDuePayment'
+    ConfirmedPayment:
+      description: The payment bought the order.
       type: object
       required: [result, payment_id, order]
       properties:
-        result: {type: string, enum: [confirmed, refund_due]}
+        result: {type: string, const: confirmed}
+        late: {type: boolean, enum: [true], description: The payment bought an expired order.}
+        payment_id: {$ref: '#/components/schemas/Name'}
+        order: {$ref: '#/components/schemas/Order'}
+    RefundDuePayment:
+      description: The payment bought nothing. Refund it, unless it has refunded_at.
+      type: object
+      required: [result, reason, payment_id, order]
+      properties:
+        result: {type: string, const: refund_due}
         reason: {$ref: '#/components/schemas/RefundReason'}
         refunded_at: {$ref: '#/components/schemas/Time'}
-        late: {type: boolean, enum: [true], description: The payment bought an expired order.}
-        payment_id: {type: string}
+        payment_id: {$ref: '#/components/schemas/Name'}
         order:
-          description: Only the id if the order has left memory.
           anyOf:
             - $ref: '#/components/schemas/Order'
-            - type: object
-              required: [id]
-              properties:
-                id: {$ref: '#/components/schemas/OrderId'}
+            - $ref: '#/components/schemas/EvictedOrder'
+    EvictedOrder:
+      description: An order that has left memory.
+      type: object
+      required: [id]
+      properties:
+        id: {$ref: '#/components/schemas/OrderId'}
     Refund:
       type: object
       required: [payment_id, reason, refunded_at]
       properties:
-        payment_id: {type: string}
+        payment_id: {$ref: '#/components/schemas/Name'}
         reason: {$ref: '#/components/schemas/RefundReason'}
         refunded_at: {$ref: '#/components/schemas/Time'}
-    Sku:
-      description: stock = available + held + sold.
+    SkuSettings:
+      description: CreateSku describes the settings. max_hold_ms is the value in effect, never 0.
       type: object
       required:
-        [sku, stock, available, held, sold, mode, hold_ttl_ms, max_hold_ms, late_payment_ms,
-         limit_per_user, max_qty, opens_at, closes_at, frozen, hot, queue, think_ms, max_unpaid,
-         public, pools, sold_total, shortfall, counted_at, shard, leader, as_of_index]
+        [mode, hold_ttl_ms, max_hold_ms, late_payment_ms, limit_per_user, max_qty, opens_at,
+         closes_at, hot, queue, think_ms, max_unpaid, public, pools]
       properties:
-        sku: {type: string}
-        stock: {$ref: '#/components/schemas/Count'}
-        available: {$ref: '#/components/schemas/Count'}
-        held: {$ref: '#/components/schemas/Count'}
-        sold: {$ref: '#/components/schemas/Count'}
-        sold_total: {$ref: '#/components/schemas/Count', description: Units ever sold. Returns do not lower it.}
-        shortfall: {$ref: '#/components/schemas/Count', description: Units that the last count did not cover.}
-        counted_at: {$ref: '#/components/schemas/Time', description: A new count must be later.}
         mode: {$ref: '#/components/schemas/Mode'}
-        hold_ttl_ms: {$ref: '#/components/schemas/Count'}
-        max_hold_ms: {$ref: '#/components/schemas/Count'}
+        hold_ttl_ms: {$ref: '#/components/schemas/PositiveCount'}
+        max_hold_ms: {$ref: '#/components/schemas/PositiveCount'}
         late_payment_ms: {$ref: '#/components/schemas/Count'}
         limit_per_user: {$ref: '#/components/schemas/Count'}
-        max_qty: {$ref: '#/components/schemas/Count'}
+        max_qty: {$ref: '#/components/schemas/PositiveCount'}
         opens_at: {$ref: '#/components/schemas/NullableTime'}
         closes_at: {$ref: '#/components/schemas/NullableTime'}
-        frozen: {type: boolean}
         hot: {type: boolean}
         queue: {type: boolean}
         think_ms: {$ref: '#/components/schemas/Count'}
         max_unpaid: {$ref: '#/components/schemas/Count'}
         public: {type: boolean}
         pools: {$ref: '#/components/schemas/Pools'}
-        shard: {$ref: '#/components/schemas/Count'}
-        leader: {type: string, description: Node ID. Empty if there is no leader.}
-        as_of_index: {$ref: '#/components/schemas/LogIndex'}
+    Sku:
+      description: stock = available + held + sold.
+      allOf:
+        - $ref: '#/components/schemas/SkuSettings'
+        - type: object
+          required:
+            [sku, stock, available, held, sold, sold_total, shortfall, counted_at, frozen, shard,
+             leader, as_of_index]
+          properties:
+            sku: {$ref: '#/components/schemas/SkuName'}
+            stock: {$ref: '#/components/schemas/Count'}
+            available: {$ref: '#/components/schemas/Count'}
+            held: {$ref: '#/components/schemas/Count'}
+            sold: {$ref: '#/components/schemas/Count'}
+            sold_total:
+              $ref: '#/components/schemas/Count'
+              description: Units ever sold. Returns do not lower it.
+            shortfall:
+              $ref: '#/components/schemas/Count'
+              description: Units that the last count did not cover.
+            counted_at: {$ref: '#/components/schemas/Time', description: A new count must be later.}
+            frozen: {type: boolean}
+            shard: {$ref: '#/components/schemas/Count'}
+            leader: {type: string, description: Node ID. Empty if there is no leader.}
+            as_of_index: {$ref: '#/components/schemas/LogIndex'}
     Shortfall:
       type: object
       required: [shortfall, orders]
@@ -2309,17 +2477,14 @@ components:
       type: object
       required: [skus]
       properties:
-        skus: {type: array, items: {$ref: '#/components/schemas/Sku'}}
+        skus: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Sku'}}
         next_cursor: {type: string, description: Absent on the last page.}
     Availability:
       type: object
       required: [sku, state, available, held, sold, server_time, as_of_index]
       properties:
-        sku: {type: string}
-        state: &saleState
-          type: string
-          enum: [frozen, ended, upcoming, open, sold_out_pending, sold_out]
-          description: The first value that applies.
+        sku: {$ref: '#/components/schemas/SkuName'}
+        state: {$ref: '#/components/schemas/SaleState'}
         available: {$ref: '#/components/schemas/Count'}
         held: {$ref: '#/components/schemas/Count'}
         sold: {$ref: '#/components/schemas/Count'}
@@ -2331,162 +2496,257 @@ components:
       type: object
       required: [sku, state, available]
       properties:
-        sku: {type: string}
-        state: *saleState
+        sku: {$ref: '#/components/schemas/SkuName'}
+        state: {$ref: '#/components/schemas/SaleState'}
         available: {$ref: '#/components/schemas/Count'}
     AvailabilityResults:
       type: object
       required: [results]
       properties:
-        results: {type: array, items: {$ref: '#/components/schemas/AvailabilityResult'}}
+        results:
+          type: array
+          items: {$ref: '#/components/schemas/AvailabilityResult'}
+          minItems: 1
+          maxItems: 200
     AvailabilityResult:
-      description: Has availability if status is 200, and problem otherwise.
+      oneOf:
+        - $ref: '#/components/schemas/AvailabilityItem'
+        - $ref: '#/components/schemas/FailedItem'
+    AvailabilityItem:
       type: object
-      required: [status]
+      required: [status, availability]
       properties:
-        status: {type: integer}
+        status: {type: integer, const: 200}
         availability: {$ref: '#/components/schemas/Availability'}
-        problem: {$ref: '#/components/schemas/Problem'}
     OrderPage:
       type: object
       required: [orders]
       properties:
-        orders: {type: array, items: {$ref: '#/components/schemas/Order'}}
+        orders: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Order'}}
         next_cursor: {type: string, description: Absent on the last page.}
     RefundPage:
       type: object
       required: [refunds]
       properties:
-        refunds: {type: array, items: {$ref: '#/components/schemas/DueRefund'}}
+        refunds: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/DueRefund'}}
         next_cursor: {type: string, description: Absent on the last page.}
     DueRefund:
       type: object
       required: [order_id, sku, payment_id, reason, due_at]
       properties:
-        order_id: {type: string}
-        sku: {type: string}
-        payment_id: {type: string}
+        order_id: {$ref: '#/components/schemas/OrderId'}
+        sku: {$ref: '#/components/schemas/SkuName'}
+        payment_id: {$ref: '#/components/schemas/Name'}
         reason: {$ref: '#/components/schemas/RefundReason'}
         due_at: {$ref: '#/components/schemas/Time'}
     Position:
       type: object
       required: [sku, state, poll_after_ms, server_time]
       properties:
-        sku: {type: string}
-        state: {type: string, enum: [upcoming, waiting, unlikely, active, sold_out, ended]}
+        sku: {$ref: '#/components/schemas/SkuName'}
+        state: {$ref: '#/components/schemas/TicketState'}
         ahead:
           $ref: '#/components/schemas/Count'
           description: Estimated number of users ahead. Absent while the cohort is open.
         poll_after_ms: {type: integer, minimum: 1000, maximum: 600000}
         opens_at: {$ref: '#/components/schemas/Time'}
         server_time: {$ref: '#/components/schemas/Time'}
-        ticket: {$ref: '#/components/schemas/Ticket', description: Only from joinQueue.}
+    PositionWithTicket:
+      allOf:
+        - $ref: '#/components/schemas/Position'
+        - type: object
+          required: [ticket]
+          properties:
+            ticket: {$ref: '#/components/schemas/Ticket'}
     Outcome:
-      description: If the outcome is accepted, order is the order as originally placed.
+      oneOf:
+        - $ref: '#/components/schemas/AcceptedOutcome'
+        - $ref: '#/components/schemas/FencedOutcome'
+      discriminator:
+        propertyName: outcome
+        mapping:
+          accepted: '#/components/schemas/AcceptedOutcome'
+          fenced: '#/components/schemas/FencedOutcome'
+    AcceptedOutcome:
+      description: The key has placed an order, which may have ended since.
+      type: object
+      required: [outcome, current_state, order]
+      properties:
+        outcome: {type: string, const: accepted}
+        current_state: {$ref: '#/components/schemas/OrderState'}
+        order: {$ref: '#/components/schemas/Order', description: The order as it was placed.}
+    FencedOutcome:
+      description: The key has placed no order, and never will.
       type: object
       required: [outcome]
       properties:
-        outcome: {type: string, enum: [accepted, fenced]}
-        current_state: {$ref: '#/components/schemas/OrderState'}
-        order: {$ref: '#/components/schemas/Order'}
+        outcome: {type: string, const: fenced}
     BatchResults:
       type: object
       required: [results]
       properties:
-        results: {type: array, items: {$ref: '#/components/schemas/BatchResult'}}
+        results:
+          type: array
+          items: {$ref: '#/components/schemas/BatchResult'}
+          minItems: 1
+          maxItems: 8192
     BatchResult:
-      description: Has order if status is 201, and problem otherwise.
+      oneOf:
+        - $ref: '#/components/schemas/PlacedItem'
+        - $ref: '#/components/schemas/FailedItem'
+    PlacedItem:
       type: object
-      required: [status]
+      required: [status, order]
       properties:
-        status: {type: integer}
+        status: {type: integer, const: 201}
         replayed: {type: boolean, enum: [true]}
         current_state:
           $ref: '#/components/schemas/OrderState'
           description: Present if order repeats an earlier response, and so may be outdated.
         order: {$ref: '#/components/schemas/Order'}
+    FailedItem:
+      description: An item of a batch that failed. With status 500 or 504, its outcome is unknown.
+      type: object
+      required: [status, problem]
+      properties:
+        status: {$ref: '#/components/schemas/ProblemStatus'}
         problem: {$ref: '#/components/schemas/Problem'}
     SkuResults:
       type: object
       required: [results]
       properties:
-        results: {type: array, items: {$ref: '#/components/schemas/SkuResult'}}
+        results:
+          type: array
+          items: {$ref: '#/components/schemas/SkuResult'}
+          minItems: 1
+          maxItems: 1000
     SkuResult:
-      description: Has result if status is 200 or 201, and problem otherwise.
+      oneOf:
+        - $ref: '#/components/schemas/UpsertedItem'
+        - $ref: '#/components/schemas/FailedItem'
+    UpsertedItem:
       type: object
-      required: [status]
+      required: [status, result]
       properties:
-        status: {type: integer}
-        result:
-          type: string
-          enum: [created, updated, unchanged]
-          description: unchanged means that no setting and no balance changed.
-        problem: {$ref: '#/components/schemas/Problem'}
+        status: {type: integer, enum: [200, 201], description: 201 if the SKU was created.}
+        result: {$ref: '#/components/schemas/UpsertResult'}
+    UpsertResult:
+      description: unchanged means that no setting and no balance changed.
+      type: string
+      enum: [created, updated, unchanged]
+    ProblemCode:
+      description: The cause of a problem. docs/api.md has the next step for each code.
+      type: string
+      enum:
+        [malformed_json, duplicate_field, unknown_field, missing_field, invalid_value, bad_path,
+         idempotency_key_missing, idempotency_key_invalid, unauthenticated, forbidden,
+         not_started, ended, route_not_found, sku_not_found, order_not_found, node_not_found,
+         shard_not_found, change_not_found, outcome_not_seen, method_not_allowed, body_timeout,
+         body_too_large, batch_too_large, unsupported_media_type, sold_out, sold_out_pending,
+         insufficient_stock, limit_exceeded, fenced, order_expired, invalid_state,
+         duplicate_payment, sku_exists, idempotency_key_reused, qty_above_max, frozen, internal,
+         cursor_expired, cluster_restored, stale_count, sku_in_use, revision_mismatch,
+         overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
+         identity_invalid, challenge_required, ticket_required, ticket_not_active,
+         ticket_used, too_many_unpaid, rate_limited,
+         payment_refused, payment_bought_order, too_many_refunds, diverted, degraded]
+    ProblemStatus:
+      type: integer
+      enum: [307, 400, 401, 403, 404, 405, 408, 409, 410, 413, 415, 422, 423, 429, 500, 503, 504]
+    ConflictingState:
+      description: The state of the order, the cluster or the feed that forbids a call.
+      type: string
+      enum:
+        [open, held, confirmed, cancelled, expired, returned, cart_line,
+         not_created, already_created, other_cluster, node_exists, node_removed, node_leaving,
+         duplicate_address, too_many_nodes, last_voter, quorum_loss, node_unreachable,
+         shard_unreachable, change_in_progress, change_ended, stale_plan, level_too_low, not_voter,
+         feed_disabled]
     Problem:
-      description: Branch on code. docs/api.md lists the optional fields of each code.
+      description: Branch on code. Each optional field names the codes that can have it.
       type: object
       required: [type, title, status, detail, code, retryable, request_id]
       properties:
-        type: {type: string, pattern: '^urn:holdfast:problem:'}
+        type: {type: string, pattern: '^urn:holdfast:problem:[a-z_]+$'}
         title: {type: string}
-        status: {type: integer}
-        detail: {type: string}
-        code:
-          type: string
-          enum:
-            [malformed_json, duplicate_field, unknown_field, missing_field, invalid_value, bad_path,
-             idempotency_key_missing, idempotency_key_invalid, unauthenticated, forbidden,
-             not_started, ended, route_not_found, sku_not_found, order_not_found, node_not_found,
-             shard_not_found, change_not_found, outcome_not_seen, method_not_allowed, body_timeout,
-             body_too_large, batch_too_large, unsupported_media_type, sold_out, sold_out_pending,
-             insufficient_stock, limit_exceeded, fenced, order_expired, invalid_state,
-             duplicate_payment, sku_exists, idempotency_key_reused, qty_above_max, frozen, internal,
-             cursor_expired, cluster_restored, stale_count, sku_in_use, revision_mismatch,
-             overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
-             identity_invalid, challenge_required, ticket_required, ticket_not_active,
-             ticket_used, too_many_unpaid, rate_limited,
-             payment_refused, payment_bought_order, too_many_refunds, diverted, degraded]
+        status: {type: integer, minimum: 300, maximum: 599}
+        detail: {type: string, description: The cause and the next step. The wording may change.}
+        code: {$ref: '#/components/schemas/ProblemCode'}
         retryable: {type: boolean, description: Whether the same request may succeed later.}
         request_id: {type: string}
-        field: {type: string}
-        reason: {type: string}
-        differs: {type: array, items: {type: string}}
-        opens_at: {$ref: '#/components/schemas/Time'}
-        closes_at: {$ref: '#/components/schemas/Time'}
-        expired_at: {$ref: '#/components/schemas/Time'}
-        counted_at: {$ref: '#/components/schemas/Time'}
-        next_release_at: {$ref: '#/components/schemas/Time'}
-        available: {$ref: '#/components/schemas/Count'}
-        held: {$ref: '#/components/schemas/Count'}
-        limit: {$ref: '#/components/schemas/Count'}
-        used: {$ref: '#/components/schemas/Count'}
-        max_qty: {$ref: '#/components/schemas/Count'}
-        max_hold_ms: {$ref: '#/components/schemas/Count'}
-        limit_bytes: {$ref: '#/components/schemas/Count'}
-        returnable: {$ref: '#/components/schemas/Count'}
-        state: {type: string, description: The conflicting state of the order or cluster.}
-        first_payment_id: {type: string}
-        order_id:
+        field:
           type: string
-          description: The user's newest order, if it is unpaid and belongs to this API key's name.
-        oldest_cursor: {type: string, description: The cursor behind the deleted events.}
+          description: >-
+            The field, parameter or header at fault. With invalid_value, duplicate_field,
+            unknown_field, missing_field, idempotency_key_invalid.
+        reason:
+          type: string
+          description: >-
+            What is wrong with the value; for a SKU in use, unpaid_orders, selling or pool.
+            With invalid_value, sku_in_use, idempotency_key_invalid.
+        differs:
+          type: array
+          items: {type: string}
+          description: The fields with other values. With idempotency_key_reused, sku_exists.
+        opens_at: {$ref: '#/components/schemas/Time', description: With not_started.}
+        closes_at: {$ref: '#/components/schemas/Time', description: With ended.}
+        expired_at: {$ref: '#/components/schemas/Time', description: With order_expired.}
+        counted_at: {$ref: '#/components/schemas/Time', description: With stale_count.}
+        next_release_at:
+          $ref: '#/components/schemas/Time'
+          description: When the next hold ends. With sold_out_pending.
+        available: {$ref: '#/components/schemas/Count', description: With insufficient_stock.}
+        held: {$ref: '#/components/schemas/Count', description: With sold_out_pending.}
+        limit:
+          $ref: '#/components/schemas/Count'
+          description: With limit_exceeded, too_many_unpaid, batch_too_large.
+        used:
+          $ref: '#/components/schemas/Count'
+          description: The user's part of limit. With limit_exceeded, too_many_unpaid.
+        max_qty: {$ref: '#/components/schemas/Count', description: With qty_above_max.}
+        max_hold_ms: {$ref: '#/components/schemas/Count', description: With hold_above_max.}
+        limit_bytes: {$ref: '#/components/schemas/Count', description: With body_too_large.}
+        returnable:
+          $ref: '#/components/schemas/Count'
+          description: Units that are not returned yet. With invalid_state, payment_bought_order.
+        state: {$ref: '#/components/schemas/ConflictingState', description: With invalid_state.}
+        first_payment_id:
+          type: string
+          description: The payment that bought the order. With duplicate_payment.
+        order_id:
+          $ref: '#/components/schemas/OrderId'
+          description: >-
+            The user's newest order, if it is unpaid and belongs to this API key's name.
+            With limit_exceeded, too_many_unpaid.
+        oldest_cursor:
+          type: string
+          description: The cursor behind the deleted events. With cursor_expired.
         lost_after:
-          description: The last log index that survived the restore, by shard. Null if unknown.
+          description: >-
+            The last log index that survived the restore, by shard. Null if unknown.
+            With cluster_restored.
           type: [object, 'null']
           additionalProperties: {$ref: '#/components/schemas/Count'}
-        bound: {type: string, description: The limit that was reached.}
-        redirect_url: {type: string, description: A page for the rejected user.}
-        degradation: {type: string, description: The degradation level of the cluster.}
-        ahead: {$ref: '#/components/schemas/Count'}
-        challenge: {type: string}
-        question: {type: string}
-        wait_ms: {$ref: '#/components/schemas/Count'}
+        bound: {type: string, description: The limit that was reached. With overloaded.}
+        redirect_url: {type: string, description: A page for the rejected user. With overloaded.}
+        degradation: {$ref: '#/components/schemas/Degradation', description: With degraded.}
+        ahead:
+          $ref: '#/components/schemas/Count'
+          description: Estimated number of users ahead. With ticket_not_active.
+        challenge: {type: string, description: With challenge_required.}
+        question: {type: string, description: With challenge_required.}
+        wait_ms: {$ref: '#/components/schemas/Count', description: With challenge_required.}
+        revision:
+          $ref: '#/components/schemas/Revision'
+          description: The order's current revision. With revision_mismatch.
         ready: {type: boolean, enum: [false], description: Only from getReady.}
-        checks: {type: array, items: {$ref: '#/components/schemas/Check'}}
-        checks_omitted: {$ref: '#/components/schemas/Count'}
-        revision: {$ref: '#/components/schemas/Revision'}
+        checks:
+          type: array
+          items: {$ref: '#/components/schemas/Check'}
+          description: Only from getReady.
+        checks_omitted: {$ref: '#/components/schemas/Count', description: Only from getReady.}
         sku:
-          type: string
+          $ref: '#/components/schemas/SkuName'
           description: The first entry of refused that is not retryable, or else the first entry.
         refused:
           description: Every required line or pool that was found to fail, sorted by SKU.
@@ -2498,8 +2758,8 @@ components:
       type: object
       required: [sku, code]
       properties:
-        sku: {type: string}
-        code: {type: string}
+        sku: {$ref: '#/components/schemas/SkuName'}
+        code: {$ref: '#/components/schemas/ProblemCode'}
         field: {type: string}
         reason: {type: string}
         opens_at: {$ref: '#/components/schemas/Time'}
@@ -2511,7 +2771,7 @@ components:
         used: {$ref: '#/components/schemas/Count'}
         max_qty: {$ref: '#/components/schemas/Count'}
         max_hold_ms: {$ref: '#/components/schemas/Count'}
-        order_id: {type: string}
+        order_id: {$ref: '#/components/schemas/OrderId'}
         ahead: {$ref: '#/components/schemas/Count'}
     Live:
       type: object
@@ -2627,16 +2887,16 @@ components:
                  report_url, report_ms, payment_rps, degradation]
       properties:
         enabled: {type: boolean}
-        limited_rps: {type: integer, format: int64}
-        reject_rps: {type: integer, format: int64}
-        burst: {type: integer, format: int64}
-        identity_ttl_ms: {type: integer, format: int64}
+        limited_rps: {$ref: '#/components/schemas/Count'}
+        reject_rps: {$ref: '#/components/schemas/Count'}
+        burst: {$ref: '#/components/schemas/PositiveCount'}
+        identity_ttl_ms: {$ref: '#/components/schemas/PositiveCount'}
         redirect_url: {type: string}
         divert_url: {type: string}
         report_url: {type: string}
-        report_ms: {type: integer, format: int64}
-        payment_rps: {type: integer, format: int64}
-        degradation: {type: string, enum: [none, reduced, priority_only, payments_only]}
+        report_ms: {$ref: '#/components/schemas/PositiveCount'}
+        payment_rps: {$ref: '#/components/schemas/Count'}
+        degradation: {$ref: '#/components/schemas/Degradation'}
     Settings:
       type: object
       required: [retention_ms, sold_retention_ms, max_open_orders_per_sku, max_nodes]
@@ -2747,7 +3007,7 @@ components:
                  history, expiring, refusals, replicas, verified]
       properties:
         sku: {type: string}
-        state: {type: string}
+        state: {$ref: '#/components/schemas/SaleState'}
         stock: {$ref: '#/components/schemas/Count'}
         available: {$ref: '#/components/schemas/Count'}
         held: {$ref: '#/components/schemas/Count'}
@@ -2772,7 +3032,7 @@ components:
       required: [sku, state, available, held, sold, orders_per_s]
       properties:
         sku: {type: string}
-        state: {type: string}
+        state: {$ref: '#/components/schemas/SaleState'}
         available: {$ref: '#/components/schemas/Count'}
         held: {$ref: '#/components/schemas/Count'}
         sold: {$ref: '#/components/schemas/Count'}
@@ -2837,74 +3097,6 @@ components:
         severity: {type: string, enum: [page, ticket]}
         text: {type: string}
         action: {type: string}
-    FeedPage:
-      type: object
-      required: [cursor, next_cursor, more, events]
-      properties:
-        cursor: {type: string, description: 'The requested cursor, or that of start, now or stored.'}
-        next_cursor: {type: string}
-        more: {type: boolean, description: False if the page reaches the end of the feed.}
-        events: {type: array, items: {$ref: '#/components/schemas/FeedEvent'}}
-    FeedEvent:
-      type: object
-      required: [id, type, timestamp, version, sku, stock, data]
-      properties:
-        id: {type: string, description: 'Issuer, shard, log index, SKU number and position. It differs between clusters.'}
-        type: {type: string, description: 'Such as order.held. New types may be added.'}
-        timestamp: {$ref: '#/components/schemas/Time'}
-        version: {$ref: '#/components/schemas/Count', description: As in the database tables.}
-        sku: {type: string}
-        sku_deleted: {type: boolean, description: 'True in the events that follow sku.deleted, and otherwise absent.'}
-        stock: {$ref: '#/components/schemas/Balances'}
-        data: {$ref: '#/components/schemas/FeedEventData'}
-    Balances:
-      description: The units of a SKU directly after an event.
-      type: object
-      required: [stock, available, held, sold]
-      properties:
-        stock: {$ref: '#/components/schemas/Count'}
-        available: {$ref: '#/components/schemas/Count'}
-        held: {$ref: '#/components/schemas/Count'}
-        sold: {$ref: '#/components/schemas/Count'}
-    FeedEventData:
-      description: docs/feed.md lists the fields of each type.
-      type: object
-      properties:
-        order: {type: string}
-        user: {type: string}
-        client_ref: {type: string}
-        qty: {$ref: '#/components/schemas/Count'}
-        expires_at: {$ref: '#/components/schemas/Time'}
-        payment_id: {type: string}
-        owner: {type: string, description: The key name that a refund belongs to.}
-        late: {type: boolean}
-        restocked: {$ref: '#/components/schemas/Count'}
-        reason: {type: string}
-        cart_id:
-          description: The order's ID. Absent if the order has only ever had one SKU.
-          type: string
-        cart_rows:
-          description: The order's current number of rows, including pools and the coordinator.
-          type: integer
-        pool: {type: boolean, description: 'The row only backs other lines, so do not ship it.'}
-        revision: {type: integer, format: int64, description: The order's revision.}
-        delta: {type: integer, format: int64}
-        shortfall: {$ref: '#/components/schemas/Count'}
-        changed: {type: array, items: {type: string}, description: The settings that changed.}
-        mode: {type: string}
-        hold_ttl_ms: {$ref: '#/components/schemas/Count'}
-        max_hold_ms: {$ref: '#/components/schemas/Count'}
-        late_payment_ms: {$ref: '#/components/schemas/Count'}
-        limit_per_user: {$ref: '#/components/schemas/Count'}
-        max_qty: {$ref: '#/components/schemas/Count'}
-        opens_at: {type: [string, 'null'], format: date-time}
-        closes_at: {type: [string, 'null'], format: date-time}
-        hot: {type: boolean}
-        queue: {type: boolean}
-        think_ms: {$ref: '#/components/schemas/Count'}
-        max_unpaid: {$ref: '#/components/schemas/Count'}
-        public: {type: boolean}
-        pools: {$ref: '#/components/schemas/Pools'}
     Explanation:
       type: object
       required: [verdict, summary, facts, refusals_since, unreachable, warnings]
@@ -2976,3 +3168,364 @@ components:
         status: {type: integer}
         code: {type: string}
         omitted: {$ref: '#/components/schemas/Count'}
+
+    # The change feed
+    FeedPage:
+      type: object
+      required: [cursor, next_cursor, more, events]
+      properties:
+        cursor: {type: string, description: 'The requested cursor, or that of start, now or stored.'}
+        next_cursor: {type: string}
+        more: {type: boolean, description: False if the page reaches the end of the feed.}
+        events: {type: array, items: {$ref: '#/components/schemas/FeedEvent'}}
+    WebhookPage:
+      type: object
+      required: [type, timestamp, data]
+      properties:
+        type: {type: string, const: feed.page}
+        timestamp: {$ref: '#/components/schemas/Time'}
+        data: {$ref: '#/components/schemas/FeedPage'}
+    FeedEvent:
+      description: |
+        One change of a SKU or of an order. `type` selects the variant.
+
+        Later releases may add types. Such an event has the fields of EventBase, a `type`, and an
+        object as `data`. Skip it and still store the page's cursor, because a reader that fails
+        would get the same page forever. If your decoder rejects unknown variants, request only the
+        `types` that you handle.
+      oneOf:
+        - $ref: '#/components/schemas/OrderHeldEvent'
+        - $ref: '#/components/schemas/OrderOpenedEvent'
+        - $ref: '#/components/schemas/OrderConfirmedEvent'
+        - $ref: '#/components/schemas/OrderChangedEvent'
+        - $ref: '#/components/schemas/OrderCancelledEvent'
+        - $ref: '#/components/schemas/OrderExpiredEvent'
+        - $ref: '#/components/schemas/OrderReturnedEvent'
+        - $ref: '#/components/schemas/PaymentRecordedEvent'
+        - $ref: '#/components/schemas/PaymentRefundDueEvent'
+        - $ref: '#/components/schemas/PaymentRefundedEvent'
+        - $ref: '#/components/schemas/StockDepletedEvent'
+        - $ref: '#/components/schemas/StockReplenishedEvent'
+        - $ref: '#/components/schemas/StockReleasedEvent'
+        - $ref: '#/components/schemas/SkuCreatedEvent'
+        - $ref: '#/components/schemas/SkuUpdatedEvent'
+        - $ref: '#/components/schemas/SkuAdjustedEvent'
+        - $ref: '#/components/schemas/SkuCountedEvent'
+        - $ref: '#/components/schemas/SkuFrozenEvent'
+        - $ref: '#/components/schemas/SkuUnfrozenEvent'
+        - $ref: '#/components/schemas/SkuDeletedEvent'
+      discriminator:
+        propertyName: type
+        mapping:
+          order.held: '#/components/schemas/OrderHeldEvent'
+          order.opened: '#/components/schemas/OrderOpenedEvent'
+          order.confirmed: '#/components/schemas/OrderConfirmedEvent'
+          order.changed: '#/components/schemas/OrderChangedEvent'
+          order.cancelled: '#/components/schemas/OrderCancelledEvent'
+          order.expired: '#/components/schemas/OrderExpiredEvent'
+          order.returned: '#/components/schemas/OrderReturnedEvent'
+          payment.recorded: '#/components/schemas/PaymentRecordedEvent'
+          payment.refund_due: '#/components/schemas/PaymentRefundDueEvent'
+          payment.refunded: '#/components/schemas/PaymentRefundedEvent'
+          stock.depleted: '#/components/schemas/StockDepletedEvent'
+          stock.replenished: '#/components/schemas/StockReplenishedEvent'
+          stock.released: '#/components/schemas/StockReleasedEvent'
+          sku.created: '#/components/schemas/SkuCreatedEvent'
+          sku.updated: '#/components/schemas/SkuUpdatedEvent'
+          sku.adjusted: '#/components/schemas/SkuAdjustedEvent'
+          sku.counted: '#/components/schemas/SkuCountedEvent'
+          sku.frozen: '#/components/schemas/SkuFrozenEvent'
+          sku.unfrozen: '#/components/schemas/SkuUnfrozenEvent'
+          sku.deleted: '#/components/schemas/SkuDeletedEvent'
+    EventBase:
+      description: The fields that events of all types have, besides type and data.
+      type: object
+      required: [id, timestamp, version, sku, stock]
+      properties:
+        id:
+          description: Issuer, shard, log index, SKU number and position. It differs between clusters.
+          type: string
+          pattern: '^[0-9a-z]{5}(-[0-9]+){4}$'
+        timestamp: {$ref: '#/components/schemas/Time'}
+        version: {$ref: '#/components/schemas/Count', description: As in the database tables.}
+        sku: {$ref: '#/components/schemas/SkuName'}
+        sku_deleted: {type: boolean, enum: [true], description: The event follows sku.deleted.}
+        stock: {$ref: '#/components/schemas/Balances'}
+    Balances:
+      description: The units of a SKU directly after an event.
+      type: object
+      required: [stock, available, held, sold]
+      properties:
+        stock: {$ref: '#/components/schemas/Count'}
+        available: {$ref: '#/components/schemas/Count'}
+        held: {$ref: '#/components/schemas/Count'}
+        sold: {$ref: '#/components/schemas/Count'}
+    OrderHeldEvent:
+      description: An order holds units until its deadline.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: order.held}
+            data: {$ref: '#/components/schemas/UnpaidOrderData'}
+    OrderOpenedEvent:
+      description: An order in mode on_payment awaits its payment and holds no units.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: order.opened}
+            data: {$ref: '#/components/schemas/UnpaidOrderData'}
+    OrderConfirmedEvent:
+      description: An order bought its units. In mode on_order, this is its first event.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: order.confirmed}
+            data: {$ref: '#/components/schemas/ConfirmedOrderData'}
+    OrderChangedEvent:
+      description: An unpaid order got another deadline, quantity or revision.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: order.changed}
+            data: {$ref: '#/components/schemas/UnpaidOrderData'}
+    OrderCancelledEvent:
+      description: An unpaid order was cancelled, or a change removed this row of a cart.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: order.cancelled}
+            data: {$ref: '#/components/schemas/FreedOrderData'}
+    OrderExpiredEvent:
+      description: An unpaid order reached its deadline.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: order.expired}
+            data: {$ref: '#/components/schemas/FreedOrderData'}
+    OrderReturnedEvent:
+      description: Some or all units of a confirmed order were returned.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: order.returned}
+            data: {$ref: '#/components/schemas/FreedOrderData'}
+    PaymentRecordedEvent:
+      description: An order that was already confirmed got its payment ID.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: payment.recorded}
+            data: {$ref: '#/components/schemas/PaymentData'}
+    PaymentRefundDueEvent:
+      description: A payment bought nothing, so the shop must refund it.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: payment.refund_due}
+            data: {$ref: '#/components/schemas/RefundData'}
+    PaymentRefundedEvent:
+      description: The shop marked a refund as paid.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: payment.refunded}
+            data: {$ref: '#/components/schemas/RefundData'}
+    StockDepletedEvent:
+      description: The available units reached 0.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: stock.depleted}
+            data: {$ref: '#/components/schemas/EmptyObject'}
+    StockReplenishedEvent:
+      description: Units are available again.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: stock.replenished}
+            data: {$ref: '#/components/schemas/EmptyObject'}
+    StockReleasedEvent:
+      description: Units that were reserved for a cart are free, because it or its change failed.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: stock.released}
+            data: {$ref: '#/components/schemas/StockReleasedData'}
+    SkuCreatedEvent:
+      description: A SKU was created.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: sku.created}
+            data: {$ref: '#/components/schemas/SkuSettings'}
+    SkuUpdatedEvent:
+      description: The settings of a SKU changed.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: sku.updated}
+            data: {$ref: '#/components/schemas/SkuUpdatedData'}
+    SkuAdjustedEvent:
+      description: Units were added to the stock or removed from it.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: sku.adjusted}
+            data: {$ref: '#/components/schemas/SkuAdjustedData'}
+    SkuCountedEvent:
+      description: A count changed the stock or the shortfall.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: sku.counted}
+            data: {$ref: '#/components/schemas/SkuCountedData'}
+    SkuFrozenEvent:
+      description: The sale was paused.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: sku.frozen}
+            data: {$ref: '#/components/schemas/SkuFrozenData'}
+    SkuUnfrozenEvent:
+      description: The sale was resumed.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: sku.unfrozen}
+            data: {$ref: '#/components/schemas/EmptyObject'}
+    SkuDeletedEvent:
+      description: A SKU was deleted. Later events of its orders have sku_deleted.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: sku.deleted}
+            data: {$ref: '#/components/schemas/EmptyObject'}
+    OrderData:
+      description: The fields that the data of all order events has. A cart has one row per SKU.
+      type: object
+      required: [order, qty, cart_rows, pool, revision]
+      properties:
+        order: {$ref: '#/components/schemas/OrderId', description: The ID of the order or of its row.}
+        user: {$ref: '#/components/schemas/Name', description: Absent if the user was erased.}
+        client_ref: {$ref: '#/components/schemas/ClientRef'}
+        qty:
+          $ref: '#/components/schemas/Count'
+          description: The units of the row. In order.returned, the units of this return.
+        cart_id:
+          $ref: '#/components/schemas/OrderId'
+          description: The order's ID. Absent if the order has only ever had one SKU.
+        cart_rows:
+          $ref: '#/components/schemas/PositiveCount'
+          description: The order's current number of rows, including pools and the coordinator.
+        pool: {type: boolean, description: 'The row only backs other lines, so do not ship it.'}
+        revision: {$ref: '#/components/schemas/Revision'}
+    UnpaidOrderData:
+      allOf:
+        - $ref: '#/components/schemas/OrderData'
+        - type: object
+          required: [expires_at]
+          properties:
+            expires_at: {$ref: '#/components/schemas/Time'}
+    ConfirmedOrderData:
+      allOf:
+        - $ref: '#/components/schemas/OrderData'
+        - type: object
+          required: [late]
+          properties:
+            payment_id: {$ref: '#/components/schemas/Name', description: Absent in mode on_order.}
+            late: {type: boolean, description: The payment bought an expired order.}
+    FreedOrderData:
+      allOf:
+        - $ref: '#/components/schemas/OrderData'
+        - type: object
+          required: [restocked]
+          properties:
+            restocked: {$ref: '#/components/schemas/Count', description: Units that became available.}
+    PaymentData:
+      type: object
+      required: [order, payment_id]
+      properties:
+        order: {$ref: '#/components/schemas/OrderId'}
+        user:
+          $ref: '#/components/schemas/Name'
+          description: Absent if the user was erased, or if the order has left memory.
+        client_ref: {$ref: '#/components/schemas/ClientRef'}
+        payment_id: {$ref: '#/components/schemas/Name'}
+    RefundData:
+      allOf:
+        - $ref: '#/components/schemas/PaymentData'
+        - type: object
+          required: [reason]
+          properties:
+            reason: {$ref: '#/components/schemas/RefundReason'}
+            owner:
+              type: string
+              description: The key name that the refund belongs to. Absent without API keys.
+    StockReleasedData:
+      type: object
+      required: [qty]
+      properties:
+        qty: {$ref: '#/components/schemas/Count'}
+    SkuUpdatedData:
+      allOf:
+        - $ref: '#/components/schemas/SkuSettings'
+        - type: object
+          required: [changed]
+          properties:
+            changed: {type: array, items: {type: string}, description: The settings that changed.}
+    SkuAdjustedData:
+      type: object
+      required: [delta]
+      properties:
+        delta: {type: integer, format: int64, description: Negative if units were removed.}
+        reason: {$ref: '#/components/schemas/Reason'}
+    SkuCountedData:
+      type: object
+      required: [delta, shortfall]
+      properties:
+        delta: {type: integer, format: int64, description: The change of the stock.}
+        shortfall: {$ref: '#/components/schemas/Count'}
+    SkuFrozenData:
+      type: object
+      properties:
+        reason: {type: string, const: broken, description: A violated invariant paused the sale.}

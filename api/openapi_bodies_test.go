@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"path"
 	"regexp"
 	"slices"
@@ -40,7 +41,12 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p
 		return nil, p
 	}
 	if name == postAvailabilities {
-		_, p := decodeNames(body)
+		names, p := decodeNames(body)
+		for _, r := range lookUpAll(context.Background(), s.core, names) {
+			if r.problem.code == stock.InvalidValue {
+				p = r.problem
+			}
+		}
 		return nil, p
 	}
 	s.cluster.Refuse = meta.Refusal{Code: meta.NoLeader}
@@ -69,16 +75,15 @@ func (s *fixture) compareDecoder(c *contract, name, body string) error {
 	switch {
 	case p == nil && err != nil:
 		return fmt.Errorf("%s %.200s: only the document rejects it: %w", name, body, err)
-	case p != nil && err == nil && p.code == missingField && p.detail.Field == "sku" && name == postOrder:
-		return nil // The schema cannot require sku, because lines may replace it.
 	case p != nil && err == nil && !beyondSchema.MatchString(p.details().Reason):
 		return fmt.Errorf("%s %.200s: only the decoder rejects it: %s", name, body, problemText(p))
 	}
 	return nil
 }
 
-// beyondSchema matches the rules that JSON Schema cannot express.
-var beyondSchema = regexp.MustCompile("decimal point|after opens_at|or hold_ttl_ms to|years 1970|requires limit_per_user|in mode on_payment|cannot be combined|is not optional|requires mode hold|with late_payment_ms|the SKU itself")
+// beyondSchema matches the rules that the document states only in words: the notation of integers,
+// and rules that relate the values of two fields.
+var beyondSchema = regexp.MustCompile("decimal point|after opens_at|or hold_ttl_ms to|requires limit_per_user|in mode on_payment|requires mode hold|with late_payment_ms|the SKU itself")
 
 func operationsWithBody(t *testing.T) []operation {
 	return slices.DeleteFunc(servedOperations(t), func(op operation) bool { return op.body() == nil })
@@ -89,10 +94,11 @@ func TestDecodersMatchSchemas(t *testing.T) {
 	s := newFixture(t)
 	const item = `{"key":"a","sku":"s","user":"u"}`
 	special := map[string][]string{
-		"placeBatch": {`{"orders":[` + strings.Repeat(item+",", DefaultMaxBatchItems) + item + `]}`},
-		"placeOrder": append(variants(spec().ops[postOrder].body().Schema.Value, cartOf(1)), cartOf(100), cartOf(101)),
-		"upsertSkus": {skuBatchOf(maxBatchSKUs), skuBatchOf(maxBatchSKUs + 1)},
-		"updateSku":  {`{"stock":5}`, `{"mode":"hold"}`, `{"sku":"x"}`},
+		"placeBatch":  {`{"orders":[` + strings.Repeat(item+",", DefaultMaxBatchItems) + item + `]}`},
+		"placeOrder":  append(variants(spec().ops[postOrder].body().Schema.Value, cartOf(1)), cartOf(100), cartOf(101)),
+		"updateOrder": variants(spec().ops["PATCH /v1/orders/{id}"].body().Schema.Value, `{"lines":[{"sku":"s"}]}`),
+		"upsertSkus":  {skuBatchOf(maxBatchSKUs), skuBatchOf(maxBatchSKUs + 1)},
+		"updateSku":   {`{"stock":5}`, `{"mode":"hold"}`, `{"sku":"x"}`},
 	}
 	for _, op := range operationsWithBody(t) {
 		if _, p := s.decodeBody(op.name(), []byte(op.validBody())); p != nil {
@@ -110,16 +116,67 @@ func TestDecodersMatchSchemasForRandomBodies(t *testing.T) {
 	s, ops := newFixture(t), operationsWithBody(t)
 	rapid.Check(t, func(t *rapid.T) {
 		op := ops[rapid.IntRange(0, len(ops)-1).Draw(t, "operation")]
-		body, fields := op.validBody(), op.body().Schema.Value.Properties
+		body, fields := op.validBody(), fieldsOf(op.body().Schema.Value)
 		for _, name := range slices.Sorted(maps.Keys(fields)) {
 			if rapid.Bool().Draw(t, "change") {
-				body = withField(body, name, rapid.SampledFrom(edgeValues(fields[name].Value)).Draw(t, name))
+				body = withField(body, name, rapid.SampledFrom(edgeValues(fields[name])).Draw(t, name))
 			}
 		}
 		if err := s.compareDecoder(spec(), op.name(), body); err != nil {
 			t.Fatal(err)
 		}
 	})
+}
+
+// Every parameter with a range or a length is tried with the values around its limits.
+func TestParametersMatchSchemas(t *testing.T) {
+	t.Parallel()
+	for _, op := range servedOperations(t) {
+		a := newAttempt(t, op)
+		valid := *a
+		for _, ref := range slices.Concat(op.Parameters, spec().Paths.Value(op.path).Parameters) {
+			p := ref.Value
+			if p.Name == "cursor" {
+				continue // opaque
+			}
+			for _, value := range limitValues(p.Schema.Value) {
+				text := value
+				_ = json.Unmarshal([]byte(value), &text) // A number stays as it is.
+				a.path, a.header = valid.path, valid.header.Clone()
+				a.setParameter(p, text)
+				got, err := a.send(t), spec().validate(p.Schema.Value, value)
+				if (got.status == http.StatusBadRequest) != (err != nil) {
+					t.Errorf("%s, %s=%.40q: the document returns %v, the server %d %.300s", op.name(), p.Name, text, err, got.status, got.body)
+				}
+			}
+		}
+	}
+}
+
+func (a *attempt) setParameter(p *openapi3.Parameter, value string) {
+	target, rawQuery, _ := strings.Cut(a.path, "?")
+	query, _ := url.ParseQuery(rawQuery)
+	switch a.op.OperationID {
+	case "explain": // The parameters are valid only in pairs.
+		query = url.Values{"sku": {"shoe"}, "user": {"ann"}}
+		if p.Name == "key" {
+			query.Del("user")
+		}
+	case "readFeed": // A page with an event does not wait.
+		query.Set("cursor", "start")
+		a.s.feed.Append(stock.Event{Type: stock.EventDepleted, SKU: "shoe"})
+	}
+	switch p.In {
+	case "header":
+		a.header.Set(p.Name, value)
+	case "query":
+		query.Set(p.Name, value)
+	case "path":
+		segments := strings.Split(target, "/")
+		segments[slices.Index(strings.Split(a.op.path, "/"), "{"+p.Name+"}")] = url.PathEscape(value)
+		target = strings.Join(segments, "/")
+	}
+	a.path = target + "?" + query.Encode()
 }
 
 func TestWrongSchemaIsDetected(t *testing.T) {
@@ -132,6 +189,8 @@ func TestWrongSchemaIsDetected(t *testing.T) {
 		{"PUT /v1/skus/{sku}", "9007199254740991", "9007199254740992"},
 		{"PUT /v1/skus/{sku}", "on_payment", "on_credit"},
 		{"POST /v1/skus/{sku}/adjustments", "[delta, reason]", "[delta]"},
+		{postOrder, "required: [sku, user]", "required: [user]"},
+		{"PATCH /v1/orders/{id}", "required: [lines, qty]", "required: [lines, qty, revision]"},
 		{"POST /v1/backup", "additionalProperties: false", "additionalProperties: true"},
 	} {
 		wrong := loadContract(bytes.ReplaceAll(openAPISource, []byte(c.from), []byte(c.to)))
@@ -146,8 +205,9 @@ func TestWrongSchemaIsDetected(t *testing.T) {
 // variants returns bodies that differ from a valid body in at most one field, and non-objects.
 func variants(schema *openapi3.Schema, valid string) []string {
 	bodies := []string{valid, `{}`, `[]`, `null`, `7`, `"x"`, withField(valid, "SKU", `"x"`)}
-	for _, name := range slices.Sorted(maps.Keys(schema.Properties)) {
-		for _, value := range edgeValues(schema.Properties[name].Value) {
+	fields := fieldsOf(schema)
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		for _, value := range edgeValues(fields[name]) {
 			bodies = append(bodies, withField(valid, name, value))
 		}
 	}
@@ -168,11 +228,49 @@ func withField(object, name, value string) string {
 }
 
 // edgeValues returns values of every JSON type, and values on both sides of the schema's limits.
-func edgeValues(schema *openapi3.Schema) []string {
+func edgeValues(ref *openapi3.SchemaRef) []string {
+	schema := ref.Value
 	values := []string{"", "null", "true", "[]", "{}", "7", "0", "-0", "-1", "1.5", "1.0", "1e2", `""`, `"x"`, `".."`, `"Hold"`}
+	values = append(values, limitValues(schema)...)
 	for _, value := range schema.Enum {
 		values = append(values, string(appendValue(nil, value)))
 	}
+	if schema.Format == "date-time" {
+		for _, rest := range []string{
+			"T12:00:00Z", "T12:00:00.5+08:00", "T00:00:00.123Z", "t12:00:00Z", "T12:00:00.1234Z", " 12:00:00Z",
+			"T12:00:00", "T24:00:00Z", "T12:00:00+24:00", "T12:00:00-10:60", "T12:00:00,5Z", "T23:59:60Z",
+		} {
+			values = append(values, quoted("2026-11-11"+rest))
+		}
+	}
+	if strings.Contains(schema.Pattern, "https?") {
+		longest := long(meta.MaxURLBytes - len("https://"))
+		for _, rest := range []string{
+			"", "a", "[::1]:8/b", "a:123456", "u:p@a", "a/b@c", "a?b", "a/#b", "a/%2F", "a/%zz", "a/b c", "a/é", longest, longest + "x",
+		} {
+			values = append(values, quoted("https://"+rest))
+		}
+	}
+	if schema.Properties != nil {
+		values = append(values, variants(schema, validBodies[path.Base(ref.Ref)])...)
+	}
+	if schema.Items != nil {
+		for _, item := range edgeValues(schema.Items) {
+			values = append(values, "["+item+"]")
+		}
+	}
+	if schema.Items != nil && schema.Items.Value.Type.Is("string") {
+		names := make([]string, *schema.MaxItems+1)
+		for i := range names {
+			names[i] = fmt.Sprint("s", i)
+		}
+		values = append(values, `["x","x"]`, string(appendValue(nil, names[1:])), string(appendValue(nil, names)))
+	}
+	return values
+}
+
+// limitValues returns values on both sides of the limits of a number or a string.
+func limitValues(schema *openapi3.Schema) (values []string) {
 	for _, limit := range []*float64{schema.Min, schema.Max} {
 		for delta := int64(-1); limit != nil && delta <= 1; delta++ {
 			values = append(values, fmt.Sprint(int64(*limit)+delta))
@@ -182,22 +280,6 @@ func edgeValues(schema *openapi3.Schema) []string {
 		for _, c := range []string{"x", "é", "€", "😀", "\x00", "\x1f", "\x7f", "\u0085", "\u00a0", ".", " ", "~", "!"} {
 			longest := c + long(int(*schema.MaxLength)-len(c))
 			values = append(values, quoted(c), quoted(longest), quoted(longest+"x"))
-		}
-	}
-	if schema.Format == "date-time" {
-		for _, rest := range []string{
-			"T12:00:00Z", "T12:00:00.5+08:00", "T00:00:00.123Z", "t12:00:00Z", "T12:00:00.1234Z", " 12:00:00Z",
-			"T12:00:00", "T24:00:00Z", "T12:00:00+24:00", "T12:00:00-10:60", "T12:00:00,5Z",
-		} {
-			values = append(values, quoted("2026-11-11"+rest))
-		}
-	}
-	if schema.Items != nil && schema.Items.Value.Type.Is("string") {
-		return append(values, `["x"]`, `[""]`, `[7]`, `[null]`, `[`+strings.Repeat(`"x",`, int(*schema.MaxItems))+`"x"]`)
-	}
-	if schema.Items != nil {
-		for _, item := range variants(schema.Items.Value, validBodies[path.Base(schema.Items.Ref)]) {
-			values = append(values, "["+item+"]")
 		}
 	}
 	return values

@@ -46,6 +46,7 @@ var validBodies = map[string]string{
 	"CountSku":       `{"on_hand":8,"sold_seen":0,"counted_at":"2026-11-11T12:00:01Z"}`,
 	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`, "RotateTicketKey": `{"revoke":true}`,
 	"NewLine": `{"sku":"shoe"}`, "MarkRefunded": `{"payment_id":"p"}`,
+	"PlaceSingleOrder": `{"sku":"shoe","user":"bob"}`, "PlaceCart": cartOf(1),
 	"EraseUser":  `{"user":"bob"}`,
 	"UpsertSkus": `{"skus":[{"sku":"cup","stock":7}]}`, "SkuItem": `{"sku":"cup","stock":7}`,
 	"SkuNames":   `{"skus":["shoe"]}`,

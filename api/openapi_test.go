@@ -125,7 +125,7 @@ func TestContractIsServed(t *testing.T) {
 	if public.body == admin.body || public.header.Get("Etag") == admin.header.Get("Etag") {
 		t.Error("the listeners have one document")
 	}
-	for _, hidden := range []string{"/v1/skus/{sku}/freeze", "/metrics", "CreateSku", `"tags":["skus"]`, "/v1/cluster"} {
+	for _, hidden := range []string{"/v1/skus/{sku}/freeze", "/metrics", "CreateSku", `"tags":["skus"]`, "/v1/cluster", "webhook", "FeedEvent"} {
 		if strings.Contains(public.body, hidden) || !strings.Contains(admin.body, hidden) {
 			t.Errorf("%s: in the public document, or not in the admin's", hidden)
 		}
@@ -204,6 +204,13 @@ func TestOpenAPIDocumentsAreValid(t *testing.T) {
 		}
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
+		}
+		// The loader does not resolve the references in a discriminator's mapping.
+		all := parseYAML(text)["components"].(jsonObject)
+		for _, ref := range componentRef.FindAllStringSubmatch(string(text), -1) {
+			if all[ref[1]].(jsonObject)[ref[2]] == nil {
+				t.Errorf("%s: %s does not exist", name, ref[0])
+			}
 		}
 		components[name] = string(appendValue(nil, doc.Components))
 	}
@@ -389,52 +396,6 @@ func TestExamplesMatchResponses(t *testing.T) {
 			case all[i].media() == nil || all[i].media().Example == nil:
 			case !reflect.DeepEqual(all[i].media().Example, all[i].json(t)):
 				t.Errorf("%s: the example differs from the response %s", name, all[i].body)
-			}
-		}
-	}
-}
-
-// Each documented field is present in some response, and each optional field is absent in some.
-func TestEveryDocumentedFieldOccurs(t *testing.T) {
-	type occurrence struct {
-		schema  *openapi3.Schema
-		field   string
-		present bool
-	}
-	seen := map[occurrence]bool{}
-	var visit func(*openapi3.Schema, any)
-	visit = func(schema *openapi3.Schema, value any) {
-		switch value := value.(type) {
-		case []any:
-			for _, item := range value {
-				visit(schema.Items.Value, item)
-			}
-		case jsonObject:
-			for name, property := range schema.Properties {
-				child, present := value[name]
-				seen[occurrence{schema, name, present}] = true
-				visit(property.Value, child)
-			}
-		}
-	}
-	for _, e := range runScenario(t) {
-		if media := e.media(); media != nil && media.Schema != nil {
-			visit(media.Schema.Value, e.json(t))
-		}
-	}
-	s := newFixture(t)
-	s.sku("cap", `{"stock":1,"public":true}`)
-	visit(spec().Components.Schemas["PublicAvailability"].Value, (&room{fixture: s}).visit("GET", "cap").json(t))
-	for name, schema := range spec().Components.Schemas {
-		if name == "Problem" || validBodies[name] != "" {
-			continue // see TestDocsOfCodes and TestDecodersMatchSchemas
-		}
-		for field := range schema.Value.Properties {
-			if !seen[occurrence{schema.Value, field, true}] {
-				t.Errorf("%s.%s is never present", name, field)
-			}
-			if !seen[occurrence{schema.Value, field, false}] && !slices.Contains(schema.Value.Required, field) {
-				t.Errorf("%s.%s is optional but never absent", name, field)
 			}
 		}
 	}

@@ -270,14 +270,29 @@ func TestConfigValidationAndDefaults(t *testing.T) {
 // internalCodes end in package cart, so they are a bug if they reach the API.
 var internalCodes = []stock.Code{stock.Busy, stock.HasPools, stock.Aborted, stock.Outdated}
 
+// fullProblem returns a problem with all optional fields of its code, and their names.
+func fullProblem(code stock.Code) (p *problem, fields []string) {
+	p = &problem{
+		code: code, limits: &meta.Limits{RedirectURL: "u"}, challenge: &waitingroom.Challenge{Question: "q"},
+		detail: &stock.Detail{
+			Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, CountedAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1, Revision: 1,
+			Order: stock.OrderID{Counter: 1},
+		},
+	}
+	for _, match := range memberName.FindAllSubmatch(appendProblemFields(nil, p), -1) {
+		fields = append(fields, string(match[1]))
+	}
+	return p, fields
+}
+
+var memberName = regexp.MustCompile(`,"(\w+)":`)
+
 // Every error code has a complete problem type, and the reference in docs/api.md is up to date.
 func TestDocsOfCodes(t *testing.T) {
 	var rows [][]string
-	full := &stock.Detail{Field: "f", OpensAt: 1, ClosesAt: 1, ExpiredAt: 1, NextReleaseAt: 1, State: 1, Returnable: 1, Revision: 1, Order: stock.OrderID{Counter: 1}}
-	fieldNames := regexp.MustCompile(`,"(\w+)":`)
 	for code := range numCodes {
-		kind, p := problemTypes[code], &problem{code: code, detail: full, limits: &meta.Limits{RedirectURL: "u"}}
-		p.challenge = &waitingroom.Challenge{Question: "q"}
+		kind := problemTypes[code]
+		p, fields := fullProblem(code)
 		if code == 0 || code.Executed() || slices.Contains(internalCodes, code) {
 			if kind.status != 0 {
 				t.Errorf("success or internal code %d has a problem type", code)
@@ -290,9 +305,8 @@ func TestDocsOfCodes(t *testing.T) {
 		if err := spec().validate(spec().Components.Schemas["Problem"].Value, problemText(p)); err != nil {
 			t.Errorf("%s: %v", kind.name, err)
 		}
-		var fields []string
-		for _, match := range fieldNames.FindAllSubmatch(appendProblemFields(nil, p), -1) {
-			fields = append(fields, "`"+string(match[1])+"`")
+		for i, name := range fields {
+			fields[i] = "`" + name + "`"
 		}
 		retryable := map[bool]string{true: "yes", false: "no"}[p.retryable()]
 		// The rest of a detail is the next step, which has its own column.

@@ -2,9 +2,11 @@ package api
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"holdfast/client"
@@ -25,19 +27,25 @@ func settingsOf(t *testing.T, spec stock.Spec) (members jsonObject) {
 
 // openapi.yaml is written by hand, so a new row of the table of settings is missing there at first.
 func TestOpenAPIHasEverySetting(t *testing.T) {
-	schemas, defaults := spec().Components.Schemas, settingsOf(t, stock.DefaultSpec(""))
+	schemas, defaults := spec().Components.Schemas, stock.DefaultSpec("")
 	for _, s := range stock.SKUSettings() {
-		for name, want := range map[string]bool{"CreateSku": true, "UpdateSku": s.Mutable(), "Sku": true, "FeedEventData": true} {
+		for name, want := range map[string]bool{"CreateSku": true, "UpdateSku": s.Mutable(), "SkuItem": true, "SkuSettings": true} {
 			if listed := schemas[name].Value.Properties[s.Name] != nil; listed != want {
 				t.Errorf("%s lists %s: %v, want %v", name, s.Name, listed, want)
 			}
 		}
-		if !slices.Contains(schemas["Sku"].Value.Required, s.Name) {
-			t.Errorf("Sku does not require %s", s.Name)
+		if !slices.Contains(schemas["SkuSettings"].Value.Required, s.Name) {
+			t.Errorf("SkuSettings does not require %s", s.Name)
 		}
 		// TestDecodersMatchSchemas compares the ranges.
-		if p := schemas["CreateSku"].Value.Properties[s.Name]; p != nil && p.Value.Default != nil && p.Value.Default != defaults[s.Name] {
-			t.Errorf("the default of %s is %v, want %v", s.Name, p.Value.Default, defaults[s.Name])
+		var want string
+		switch value := reflect.ValueOf(s.In(&defaults)).Elem().Interface().(type) {
+		case stock.Time, stock.Pools: // have no value by default
+		default:
+			want = fmt.Sprintf("The default is %v.", value)
+		}
+		if p := schemas["CreateSku"].Value.Properties[s.Name]; p != nil && !strings.HasSuffix(p.Value.Description, want) {
+			t.Errorf("the description of %s in CreateSku must end with %q", s.Name, want)
 		}
 	}
 }

@@ -1,0 +1,179 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/getkin/kin-openapi/openapi3"
+
+	"holdfast/cluster/meta"
+	"holdfast/stock"
+)
+
+// The rules of ADR 95 keep generated types exact and readable.
+func TestSchemasSuitGenerators(t *testing.T) {
+	named := regexp.MustCompile(`^/components/schemas/\w+(/allOf/1)?$`)
+	variant := regexp.MustCompile(`/(oneOf|anyOf)/\d+$`)
+	walkObjects("", parseYAML(openAPISource), func(at string, o jsonObject) {
+		if _, ok := o["default"]; ok && (strings.Contains(at, "/properties/") || named.MatchString(at)) {
+			t.Errorf("%s: generators make a field with a default required; state the default in the description", at)
+		}
+		isType := o["type"] == "object" && o["properties"] != nil || o["oneOf"] != nil
+		if isType && !named.MatchString(at) || variant.MatchString(at) && o["$ref"] == nil {
+			t.Errorf("%s: generators would invent a name; move the schema to components and refer to it", at)
+		}
+	})
+}
+
+// A generator trusts the mapping, and a validator trusts the const, so both must agree.
+func TestDiscriminatorsMatchTheirVariants(t *testing.T) {
+	for name, schema := range spec().Components.Schemas {
+		d := schema.Value.Discriminator
+		if d == nil {
+			continue
+		}
+		if len(d.Mapping) != len(schema.Value.OneOf) {
+			t.Errorf("%s maps %d values to %d variants", name, len(d.Mapping), len(schema.Value.OneOf))
+		}
+		for _, variant := range schema.Value.OneOf {
+			value, _ := variant.Value.Properties[d.PropertyName].Value.Const.(string)
+			if d.Mapping[value].Ref != variant.Ref || !slices.Contains(variant.Value.Required, d.PropertyName) {
+				t.Errorf("%s must require %s, with a const that %s maps to it", variant.Ref, d.PropertyName, name)
+			}
+		}
+	}
+}
+
+// distinct returns the sorted texts of values, each once.
+func distinct[T any](values []T) (texts []string) {
+	for _, v := range values {
+		texts = append(texts, fmt.Sprint(v))
+	}
+	slices.Sort(texts)
+	return slices.Compact(texts)
+}
+
+func TestProblemSchemaMatchesTheCodes(t *testing.T) {
+	schemas := spec().Components.Schemas
+	enums := map[string][]any{"ConflictingState": append([]any{"feed_disabled", stock.StateCartLine}, schemas["OrderState"].Value.Enum...)}
+	for _, conflict := range meta.Conflicts() {
+		enums["ConflictingState"] = append(enums["ConflictingState"], conflict)
+	}
+	codesWith := map[string][]string{}
+	for code, kind := range problemTypes {
+		if kind.status == 0 {
+			continue
+		}
+		enums["ProblemCode"] = append(enums["ProblemCode"], kind.name)
+		enums["ProblemStatus"] = append(enums["ProblemStatus"], kind.status)
+		_, fields := fullProblem(stock.Code(code))
+		for _, field := range fields {
+			codesWith[field] = append(codesWith[field], kind.name)
+		}
+	}
+	for name, want := range enums {
+		if got := distinct(schemas[name].Value.Enum); !slices.Equal(got, distinct(want)) {
+			t.Errorf("%s has %v, want %v", name, got, distinct(want))
+		}
+	}
+	for field, property := range schemas["Problem"].Value.Properties {
+		var got []string
+		if _, list, ok := strings.Cut(property.Value.Description, "With "); ok {
+			got = strings.Split(strings.TrimSuffix(list, "."), ", ")
+		}
+		if want := codesWith[field]; !slices.Equal(distinct(got), distinct(want)) {
+			t.Errorf("the description of Problem.%s must end with %q", field, "With "+strings.Join(want, ", ")+".")
+		}
+	}
+}
+
+type occurrence struct {
+	schema, field string
+	present       bool
+}
+
+// occurrences records which fields the values of each named schema had and lacked.
+type occurrences map[occurrence]bool
+
+func (seen occurrences) add(ref *openapi3.SchemaRef, value any) {
+	schema, name := ref.Value, path.Base(ref.Ref)
+	if len(schema.OneOf)+len(schema.AnyOf) > 0 {
+		for _, variant := range spec().matching(schema, string(appendValue(nil, value))) {
+			seen.add(variant, value)
+		}
+		return
+	}
+	switch value := value.(type) {
+	case []any:
+		for _, item := range value {
+			seen.add(schema.Items, item)
+		}
+	case jsonObject:
+		for field, property := range schema.Properties {
+			child, present := value[field]
+			seen[occurrence{declaringSchema(name, field), field, present}] = true
+			seen.add(property, child)
+		}
+	}
+}
+
+func (seen occurrences) addText(t *testing.T, name, text string) {
+	t.Helper()
+	var value any
+	if err := json.Unmarshal([]byte(text), &value); err != nil {
+		t.Fatal(err)
+	}
+	seen.add(openapi3.NewSchemaRef(name, spec().Components.Schemas[name].Value), value)
+}
+
+// declaringSchema returns the base of a schema if the field is inherited, or else the schema.
+func declaringSchema(name, field string) string {
+	if base := spec().bases[name]; base != "" && spec().Components.Schemas[base].Value.Properties[field] != nil {
+		return base
+	}
+	return name
+}
+
+// Each documented field is present in some response, and each optional field is absent in some.
+func TestEveryDocumentedFieldOccurs(t *testing.T) {
+	seen := occurrences{}
+	for _, e := range runScenario(t) {
+		if media := e.media(); media != nil && media.Schema != nil {
+			seen.add(media.Schema, e.json(t))
+		}
+	}
+	for _, events := range recordedEvents() {
+		for _, event := range events {
+			seen.addText(t, "FeedEvent", event)
+		}
+	}
+	s := newFixture(t)
+	s.sku("cap", `{"stock":1,"public":true}`)
+	seen.addText(t, "PublicAvailability", (&room{fixture: s}).visit("GET", "cap").body)
+	pay := "POST /v1/orders/" + s.place("k", `{"sku":"cap","user":"ann"}`) + "/payments"
+	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"in time"}`).body)
+	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.OK, Refund: &stock.Refund{Reason: stock.RefundTooLate}})
+	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"after the eviction"}`).body)
+
+	for name, schema := range spec().Components.Schemas {
+		// See TestProblemSchemaMatchesTheCodes, TestWebhooksMatchTheContract and
+		// TestDecodersMatchSchemas.
+		if name == "Problem" || name == "WebhookPage" || validBodies[name] != "" {
+			continue
+		}
+		for field := range schema.Value.Properties {
+			declaring := declaringSchema(name, field)
+			if !seen[occurrence{declaring, field, true}] {
+				t.Errorf("%s.%s is never present", name, field)
+			}
+			if !seen[occurrence{declaring, field, false}] && !slices.Contains(schema.Value.Required, field) {
+				t.Errorf("%s.%s is optional but never absent", name, field)
+			}
+		}
+	}
+}

@@ -1,0 +1,75 @@
+package api
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"holdfast/client"
+	"holdfast/feed/webhook"
+	"holdfast/internal/vfs/vfstest"
+)
+
+// firstWebhook relays a feed with every event type, and returns the relay's first request.
+func firstWebhook(t *testing.T, single bool) response {
+	s := newFixture(t)
+	s.feed.Append(everyEventType()...)
+	admin := httptest.NewServer(s.server.Admin())
+	defer admin.Close()
+	node, err := client.New(client.Config{AdminAddr: admin.URL, HTTP: admin.Client()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	requests := make(chan response, 1)
+	shop := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // A truncated body fails the validation.
+		select {
+		case requests <- response{header: r.Header, body: string(body)}:
+		default:
+		}
+		stop()
+	}))
+	defer shop.Close()
+	secrets := "whsec_" + strings.Repeat("A", 32) + " whsec_" + strings.Repeat("B", 32)
+	receiver, err := webhook.NewReceiver(webhook.ReceiverConfig{URL: shop.URL, Secrets: secrets, Timeout: MaxTimeout})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = webhook.Run(ctx, webhook.Config{
+		Nodes: []*client.Client{node}, Query: client.FeedQuery{Cursor: client.FeedStart}, Single: single, Receiver: receiver,
+		MaxEvents: webhook.DefaultPageEvents, MaxBytes: webhook.DefaultPageBytes, StateFile: "dir/state", FS: vfstest.NewFS(),
+		Logger: slog.New(slog.DiscardHandler), WithHint: func(err error) error { return err }, SkipCommand: strings.Clone,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return <-requests
+}
+
+func TestWebhooksMatchTheContract(t *testing.T) {
+	t.Parallel()
+	for name, single := range map[string]bool{"feedPage": false, "feedEvent": true} {
+		op, got := spec().Webhooks[name].Post, firstWebhook(t, single)
+		media := op.RequestBody.Value.Content.Get(got.header.Get("Content-Type"))
+		if err := spec().validate(media.Schema.Value, got.body); err != nil {
+			t.Errorf("%s: %v\n%s", name, err, got.body)
+		}
+		for _, p := range op.Parameters {
+			if err := spec().validate(p.Value.Schema.Value, quoted(got.header.Get(p.Value.Name))); err != nil {
+				t.Errorf("%s, header %s: %v", name, p.Value.Name, err)
+			}
+			got.header.Del(p.Value.Name)
+		}
+		for header := range got.header {
+			if strings.HasPrefix(header, "Webhook-") {
+				t.Errorf("%s: the header %s is not documented", name, header)
+			}
+		}
+	}
+}
