@@ -292,6 +292,8 @@ func (e *entry) set(field, value string) (err error) {
 		}
 		e.hash = hash(sum)
 	case "key":
+		// A YAML block keeps the newline of a key file. Clients sign without it.
+		value = strings.TrimSpace(value)
 		if len(value) < minIdentityKeyBytes || len(value) > maxTokenBytes {
 			return fmt.Errorf("key must be %d to %d bytes", minIdentityKeyBytes, maxTokenBytes)
 		}

@@ -35,9 +35,11 @@ func TestIdentityEntries(t *testing.T) {
 	const key = "hf_0123456789-0123456789-0123456789"
 	line, _ := Entry(Caller{"shop", RoleIdentity}, key)
 	asAPIKey, _ := Entry(Caller{"shop", RoleOrder}, key)
-	entries, err := parseKeys([]byte(line))
-	if keys := identityKeys(entries); err != nil || len(keys) != 1 || string(keys[0]) != key {
-		t.Fatalf("%q, %v", keys, err)
+	for _, text := range []string{line, "- name: shop\n  role: identity\n  key: |\n    " + key + "\n"} {
+		entries, err := parseKeys([]byte(text))
+		if keys := identityKeys(entries); err != nil || len(keys) != 1 || string(keys[0]) != key {
+			t.Fatalf("%q, %v", keys, err)
+		}
 	}
 	var many string
 	for _, c := range "123456789" {
