@@ -75,15 +75,17 @@ func checkEventData(t *testing.T, of stock.EventType, data []byte, schema *opena
 	if got := slices.Sorted(maps.Keys(members)); !slices.Equal(got, want) {
 		t.Errorf("the data has %v, want %v", got, want)
 	}
-	if of.Has(stock.FieldOrder) {
-		if members["user"] == nil || members["client_ref"] == nil {
-			t.Errorf("an event about an order needs user and client_ref: %s", data)
-		}
-		decoder := json.NewDecoder(bytes.NewReader(data))
-		decoder.DisallowUnknownFields()
-		if err := decoder.Decode(new(client.OrderEventData)); err != nil {
-			t.Errorf("client.OrderEventData: %v", err)
-		}
+	if of.Has(stock.FieldOrder) && (members["user"] == nil || members["client_ref"] == nil) {
+		t.Errorf("an event about an order needs user and client_ref: %s", data)
+	}
+	var typed any = new(client.OrderEventData)
+	if strings.HasPrefix(of.String(), "sku.") {
+		typed = new(client.SKUEventData)
+	}
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(typed); err != nil {
+		t.Errorf("%T: %v", typed, err)
 	}
 }
 

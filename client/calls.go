@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +17,9 @@ import (
 
 type object = map[string]any
 
+// orderStateHeader has the current state of an order if the body repeats an earlier response.
+const orderStateHeader = "Holdfast-Order-State"
+
 func orderPath(id string) string { return "/v1/orders/" + url.PathEscape(id) }
 
 func skuPath(sku string) string { return "/v1/skus/" + url.PathEscape(sku) }
@@ -24,6 +28,9 @@ func outcomePath(sku, key string) string { return skuPath(sku) + "/outcomes/" + 
 
 // PlaceOrder places one order or cart with an idempotency key. Concurrent calls may share a
 // request. Each call has its own result, and returns when its own context ends.
+//
+// A shop should call PlaceOrderUntilKnown instead. PlaceOrder leaves an unknown outcome to its
+// caller, and returns a replayed order without an error even if its State shows that it has ended.
 func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Placed, err error) {
 	k := c.public.call("POST", "/v1/orders", nil).withKey(key)
 	k.sku, k.priority = o.Coordinator(), o.Priority
@@ -33,33 +40,30 @@ func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Plac
 		c.routes.noteResult(o.SKU, p.Replayed, err)
 	}
 	if c.overflow != nil && !k.inDoubt && CodeOf(err) == "diverted" {
-		overflow := *c.overflow
-		overflow.retry, overflow.overflow = c.retry, nil
-		p, err = overflow.PlaceOrder(ctx, key, o)
+		p, err = c.overflowClient().PlaceOrder(ctx, key, o)
 		p.Diverted = true
 	}
+	p.Key = key
 	p.Attempts += k.attempts
 	return p, err
 }
 
-// PlaceOrderUntilKnown retries PlaceOrder until the order is accepted or refused, or ctx ends.
-func (c *Client) PlaceOrderUntilKnown(ctx context.Context, key string, o NewOrder) (Placed, error) {
-	if c.retry == nil {
-		c = c.Retrying(RetryPolicy{})
-	}
-	return c.PlaceOrder(ctx, key, o)
+// overflowClient returns the client for a diverted order. It retries like c.
+func (c *Client) overflowClient() *Client {
+	overflow := *c.overflow
+	overflow.retry, overflow.overflow = c.retry, nil
+	return &overflow
 }
 
 // PlaceBatch places up to 8,192 independent orders and returns their results in the same order. A
 // retrying client retries a failed request, but not failed items. If an item has text that is not
 // UTF-8, PlaceBatch sends nothing and returns ErrNotUTF8.
-func (c *Client) PlaceBatch(ctx context.Context, items []BatchItem) ([]BatchResult, error) {
+func (c *Client) PlaceBatch(ctx context.Context, items []BatchItem) (results []BatchResult, err error) {
 	k := c.batchCall(items)
-	body, err := c.fetch(ctx, k)
-	if err != nil {
-		return nil, err
-	}
-	results, err := k.batchResults(body)
+	err = c.fetch(ctx, k, func(body []byte) (err error) {
+		results, err = k.batchResults(body)
+		return err
+	})
 	for i := range results {
 		c.routes.noteResult(items[i].SKU, results[i].Replayed, results[i].Err())
 	}
@@ -129,7 +133,10 @@ func (c *Client) Cancel(ctx context.Context, id, reason string) (Order, error) {
 func (c *Client) Return(ctx context.Context, key, id string, units ReturnUnits) (Order, error) {
 	body := optional(object{"restock": !units.Discard}, "qty", units.Qty)
 	body = optional(body, "sku", units.SKU)
-	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/return", body).withKey(key))
+	k := c.public.call("POST", orderPath(id)+"/return", body).withKey(key)
+	o, err := do[Order](ctx, c, k)
+	o.setCurrentState(k.header.Get(orderStateHeader))
+	return o, err
 }
 
 // optional adds a field to body unless its value is zero.
@@ -146,7 +153,8 @@ func (c *Client) Outcome(ctx context.Context, sku, key string) (Outcome, error) 
 	return do[Outcome](ctx, c, c.public.call("GET", outcomePath(sku, key), nil))
 }
 
-// Fence returns the order that was accepted with key. If there is none, it blocks the key.
+// Fence returns the order that was accepted with key. If there is none, it blocks the key. Abandon
+// also cancels the order.
 func (c *Client) Fence(ctx context.Context, sku, key string) (Outcome, error) {
 	return do[Outcome](ctx, c, c.public.call("POST", outcomePath(sku, key)+"/fence", nil))
 }
@@ -276,7 +284,13 @@ func (c *Client) listSKUs(ctx context.Context, prefix string, query url.Values) 
 // EraseUser empties a user's name in all orders. After an error, some shards may have erased the
 // name and others not, so repeat the call.
 func (c *Client) EraseUser(ctx context.Context, user string) error {
-	_, err := c.fetch(ctx, c.admin.call("POST", "/v1/users:erase", object{"user": user}))
+	_, err := do[struct{}](ctx, c, c.admin.call("POST", "/v1/users:erase", object{"user": user}))
+	return err
+}
+
+// Live returns nil if the node's process responds.
+func (c *Client) Live(ctx context.Context) error {
+	_, err := do[struct{}](ctx, c, cmp.Or(c.public, c.admin).call("GET", "/livez", nil))
 	return err
 }
 
@@ -293,6 +307,11 @@ func (c *Client) Ready(ctx context.Context) (Readiness, error) {
 // Version returns the server's build.
 func (c *Client) Version(ctx context.Context) (Version, error) {
 	return do[Version](ctx, c, cmp.Or(c.public, c.admin).call("GET", "/version", nil))
+}
+
+// OpenAPI returns the server's OpenAPI document. The public listener omits the admin operations.
+func (c *Client) OpenAPI(ctx context.Context) (json.RawMessage, error) {
+	return do[json.RawMessage](ctx, c, cmp.Or(c.public, c.admin).call("GET", "/openapi.json", nil))
 }
 
 // Backup writes a tar of all shards to w and returns its size. Config.Timeout applies only until
@@ -314,11 +333,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
 // serves the routes that have no method here, such as those of cluster management. The path
 // includes the query; body may be nil. Timeouts, retries and errors are those of the other methods.
 func (c *Client) CallAdmin(ctx context.Context, method, path string, body, result any) error {
-	response, err := c.fetch(ctx, c.admin.call(method, path, body))
-	if err != nil {
-		return err
-	}
-	return decode(response, result)
+	return c.fetch(ctx, c.admin.call(method, path, body), func(response []byte) error { return decode(response, result) })
 }
 
 // WithReason returns a client that shares c's connections. Its Freeze, Unfreeze and UpdateSKU

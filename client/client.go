@@ -1,8 +1,12 @@
 // Package client is the Go client of Holdfast's HTTP API.
 //
-// Every error has a defined meaning: IsNotExecuted or IsUnknown is true, and IsRefused identifies a
-// rejection by the server. A Client sends each request once. The client returned by Retrying
-// resends a request with the same idempotency key until the outcome is known.
+// Start with PlaceOrderUntilKnown. It retries an order until it is accepted or refused, and
+// otherwise returns an OutcomeUnknownError, which can resolve or abandon the order. For the other
+// parts of a shop, see HandlePayment, FeedPages, VerifyWebhook and SignIdentity.
+//
+// Every error of a request has a defined meaning: IsNotExecuted or IsUnknown is true, and IsRefused
+// identifies a rejection by the server. The plain calls, such as PlaceOrder and Cancel, send each
+// request once. The client returned by Retrying resends them until the outcome is known (retry.go).
 //
 // Share one Client among all goroutines. It sends concurrent orders as batches (group.go), and to
 // the leader of their shard if Config.Nodes lists that node (route.go). Orders for a SKU that
@@ -19,10 +23,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -53,34 +55,48 @@ type Config struct {
 	// advertises. The client sends orders to the leader if it is listed, and avoids failed nodes.
 	// Orders for a sold-out SKU go to all listed voters in turn. Other requests go to the first
 	// working node, starting with Addr. Without Nodes, every request goes to Addr.
-	Nodes  []string
-	APIKey string
-	// Timeout limits a call whose context has no deadline.
+	Nodes []string
+	// AdminNodes lists further admin listeners. A request goes to the first working listener,
+	// starting with AdminAddr.
+	AdminNodes []string
+	// APIKey may be the content of a key file, with its newline.
+	APIKey string `json:"-"`
+	// Timeout limits a call, with all its retries, if its context has no deadline.
 	Timeout time.Duration
 	// MaxConns limits the connections per address. The default is 256.
 	MaxConns int
 	// RootCAs verify the server. The default is the system pool.
 	RootCAs *x509.CertPool
-	// HTTP, if set, replaces the built-in transport, MaxConns and RootCAs. It must not follow
-	// redirects or retry.
+	// HTTP, if set, replaces the built-in transport, MaxConns and RootCAs. Its transport must not
+	// retry. Redirects are never followed, because they would carry the API key.
 	HTTP *http.Client
 	// DisableGrouping sends each order in its own request. HTTP then gets the caller's context
 	// values, such as a trace, with every order.
 	DisableGrouping bool
 	// Overflow is a client of the overflow cluster, with an API key of that cluster. PlaceOrder
 	// sends a diverted order and all its retries there. The two clusters do not share idempotency
-	// keys, so call PlaceOrder only once per key. Resolve an unknown outcome with Fence, on the
-	// cluster that Placed.Diverted selects.
+	// keys, so place each key only once, and resolve an unknown outcome with its
+	// OutcomeUnknownError. If a crash has lost that error, call Abandon on both clients.
 	Overflow *Client
+}
+
+// Format implements fmt.Formatter. It hides the API key.
+func (cfg Config) Format(f fmt.State, verb rune) {
+	type plain Config
+	if cfg.APIKey != "" {
+		cfg.APIKey = "hidden"
+	}
+	fmt.Fprintf(f, fmt.FormatString(f, verb), plain(cfg))
 }
 
 // Client is a connection pool to a cluster. It is safe for concurrent use.
 type Client struct {
 	public, admin endpoint
-	routes        *routes
+	routes        *routes // of the public listeners
+	adminRoutes   *routes
 	grouper       *grouper // nil with Config.DisableGrouping
 	overflow      *Client  // may be nil
-	apiKey        string
+	apiKey        *string  // a pointer, so that printing the client does not show the key
 	timeout       time.Duration
 	http          *http.Client
 	transport     *http.Transport // nil with Config.HTTP
@@ -92,17 +108,22 @@ type Client struct {
 // New returns a client without connecting. Errors wrap ErrAddr.
 func New(cfg Config) (*Client, error) {
 	routes, publicErr := newRoutes(append([]string{cfg.Addr}, cfg.Nodes...))
-	admin, adminErr := parseEndpoint(cfg.AdminAddr)
+	adminRoutes, adminErr := newRoutes(append([]string{cfg.AdminAddr}, cfg.AdminNodes...))
 	if err := cmp.Or(publicErr, adminErr); err != nil {
 		return nil, err
 	}
-	c := &Client{public: routes.nodes[0].endpoint, admin: admin, routes: routes, apiKey: cfg.APIKey, http: cfg.HTTP}
+	c := &Client{
+		public: routes.nodes[0].endpoint, admin: adminRoutes.nodes[0].endpoint, routes: routes, adminRoutes: adminRoutes,
+		apiKey: new(strings.TrimSpace(cfg.APIKey)),
+	}
 	if !cfg.DisableGrouping {
 		c.grouper = &grouper{lanes: make(map[laneKey]*lane)}
 	}
 	c.overflow = cfg.Overflow
 	c.timeout = cmp.Or(max(0, cfg.Timeout), DefaultTimeout)
-	if c.http == nil {
+	if cfg.HTTP != nil {
+		c.http = new(*cfg.HTTP)
+	} else {
 		maxConns := cmp.Or(max(0, cfg.MaxConns), 256)
 		c.transport = &http.Transport{
 			DialContext:            (&net.Dialer{Timeout: 3 * time.Second}).DialContext,
@@ -115,9 +136,9 @@ func New(cfg Config) (*Client, error) {
 			DisableCompression:     true,
 			WriteBufferSize:        32 << 10, // a full group needs one write
 		}
-		noRedirects := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-		c.http = &http.Client{Transport: c.transport, CheckRedirect: noRedirects}
+		c.http = &http.Client{Transport: c.transport}
 	}
+	c.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return c, nil
 }
 
@@ -162,10 +183,11 @@ type call struct {
 	ticket            string // for the header Queue-Ticket
 
 	attempts int
-	inDoubt  bool // an earlier attempt may have been executed
+	inDoubt  bool      // an earlier attempt may have been executed
+	retryAt  time.Time // the latest end of a Retry-After
 
 	// Of the latest attempt:
-	node           *node // replaces a public endpoint
+	node           *node // replaces endpoint
 	sent, deadline time.Time
 	header         http.Header   // of the response
 	buffer         *bytes.Buffer // if set, it is reused for the body of the response
@@ -182,20 +204,23 @@ func (k *call) withKey(key string) *call {
 
 // do executes k and decodes the response.
 func do[T any](ctx context.Context, c *Client, k *call) (result T, err error) {
-	body, err := c.fetch(ctx, k)
-	if err == nil {
-		err = decode(body, &result)
-	}
+	err = c.fetch(ctx, k, func(body []byte) error {
+		result = *new(T) // An earlier attempt may have set some fields.
+		return decode(body, &result)
+	})
 	return result, err
 }
 
-// fetch executes k and returns the response body.
-func (c *Client) fetch(ctx context.Context, k *call) (body []byte, err error) {
-	err = c.execute(ctx, k, func(ctx context.Context) (err error) {
-		body, err = c.attempt(ctx, k)
-		return err
+// fetch executes k and passes the response body to read. An error of read fails the attempt,
+// because a proxy can send its page with the status 200.
+func (c *Client) fetch(ctx context.Context, k *call, read func(body []byte) error) error {
+	return c.execute(ctx, k, func(ctx context.Context) error {
+		body, err := c.attempt(ctx, k)
+		if err != nil {
+			return err
+		}
+		return read(body)
 	})
-	return body, err
 }
 
 // execute sets k.deadline and calls attempt, repeatedly if c retries. It derives no context,
@@ -210,7 +235,7 @@ func (c *Client) execute(ctx context.Context, k *call, attempt func(context.Cont
 		return c.attemptUntilKnown(ctx, k, attempt)
 	}
 	k.attempts++
-	return attempt(ctx)
+	return k.keepDoubt(attempt(ctx))
 }
 
 // exchange sends k to one listener and returns the response body.
@@ -269,8 +294,8 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	if c.apiKey != "" {
-		req.Header.Set("Authorization", "Bearer "+c.apiKey)
+	if *c.apiKey != "" {
+		req.Header.Set("Authorization", "Bearer "+*c.apiKey)
 	}
 	if k.key != "" {
 		// The lower case hides the header from net/http, which would otherwise resend the request
@@ -328,83 +353,4 @@ func readAndClose(resp *http.Response, body *bytes.Buffer) ([]byte, error) {
 		return nil, &NoResponseError{Sent: true, Err: fmt.Errorf("read response: %w", err)}
 	}
 	return body.Bytes(), nil
-}
-
-// RetryPolicy controls retries after a 5xx status or a lost response.
-type RetryPolicy struct {
-	// Attempts limits the number of attempts. By default only the context limits them.
-	Attempts int
-	// AttemptTimeout limits each attempt. The default is 5s.
-	AttemptTimeout time.Duration
-	// The pause between attempts doubles from Backoff (default 20ms) to MaxBackoff (default 1s).
-	Backoff, MaxBackoff time.Duration
-	// Random returns jitter in [0, 1). The default is rand.Float64.
-	Random func() float64
-}
-
-// Retrying returns a client that shares c's connections and retries according to p.
-func (c *Client) Retrying(p RetryPolicy) *Client {
-	p.AttemptTimeout = cmp.Or(max(0, p.AttemptTimeout), 5*time.Second)
-	p.Backoff = cmp.Or(max(0, p.Backoff), 20*time.Millisecond)
-	p.MaxBackoff = cmp.Or(max(0, p.MaxBackoff), time.Second)
-	if p.Random == nil {
-		p.Random = rand.Float64
-	}
-	retrying := *c
-	retrying.retry = &p
-	return &retrying
-}
-
-// AsRetry returns a client that shares c's connections and marks its requests with
-// Idempotency-Retry. Use it to resend the items of UpsertSKUs whose outcome is unknown.
-func (c *Client) AsRetry() *Client {
-	marked := *c
-	marked.inDoubt = true
-	return &marked
-}
-
-// attemptUntilKnown retries k. Once an attempt may have been executed, only a response that took
-// the idempotency key into account resolves the doubt.
-func (c *Client) attemptUntilKnown(ctx context.Context, k *call, attempt func(context.Context) error) error {
-	for end := k.deadline; ; {
-		k.deadline = time.Now().Add(c.retry.AttemptTimeout)
-		if end.Before(k.deadline) {
-			k.deadline = end
-		}
-		k.attempts++
-		err := attempt(ctx)
-		if err == nil || isBusinessRefusal(err) {
-			return err
-		}
-		k.inDoubt = k.inDoubt || IsUnknown(err)
-		if isTransient(err) && k.attempts != c.retry.Attempts && sleep(ctx, c.retry.pause(k.attempts, err), end) {
-			continue
-		}
-		if k.inDoubt && !IsUnknown(err) {
-			err = &NoResponseError{Sent: true, Err: err}
-		}
-		return err
-	}
-}
-
-// sleep waits for d. It returns false as soon as ctx ends or the deadline passes.
-func sleep(ctx context.Context, d time.Duration, deadline time.Time) bool {
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// pause honors Retry-After up to MaxBackoff.
-func (p *RetryPolicy) pause(attempts int, err error) time.Duration {
-	limit := min(p.Backoff<<min(attempts-1, 20), p.MaxBackoff)
-	pause := limit/2 + time.Duration(p.Random()*float64(limit/2))
-	if problem, ok := errors.AsType[*Problem](err); ok {
-		pause = max(pause, problem.RetryAfter)
-	}
-	return min(pause, p.MaxBackoff)
 }

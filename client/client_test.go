@@ -50,7 +50,7 @@ func TestNoSilentResend(t *testing.T) {
 	var orders atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
-			fmt.Fprint(w, `{}`)
+			fmt.Fprint(w, `{"id":"x"}`)
 			return
 		}
 		orders.Add(1)
@@ -70,6 +70,33 @@ func TestNoSilentResend(t *testing.T) {
 	if !strings.HasPrefix(err.Error(), "client: outcome unknown: ") || orders.Load() != 1 || !client.IsUnknown(err) ||
 		client.IsNotExecuted(err) || client.IsRefused(err) {
 		t.Errorf("sent %d times: %v", orders.Load(), err)
+	}
+}
+
+// A diverted order's Location may differ only in its port, where net/http would send the key too.
+func TestAPIKeyStaysSecret(t *testing.T) {
+	const key = "hf_secret"
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if got := r.Header.Get("Authorization"); r.URL.Path != "/v1/orders" || got != "Bearer "+key {
+			t.Errorf("%s got %q", r.URL, got)
+			return
+		}
+		http.Redirect(w, r, "/elsewhere", http.StatusTemporaryRedirect)
+	}))
+	defer server.Close()
+	for _, custom := range []*http.Client{nil, server.Client()} {
+		cfg := client.Config{Addr: server.URL, APIKey: key + "\n", HTTP: custom, Timeout: time.Minute}
+		c := newClient(t, cfg).Retrying(client.RetryPolicy{Attempts: 1, AttemptTimeout: time.Minute})
+		_, err := c.PlaceOrderUntilKnown(t.Context(), "k", client.NewOrder{SKU: "shoe", User: "ann"})
+		if !errors.Is(err, client.ErrNotHoldfast) {
+			t.Errorf("a redirect: %v", err)
+		}
+		for _, v := range []any{cfg, &cfg, c, *c, err} {
+			if text := fmt.Sprintf("%v %+[1]v %#[1]v %[1]s", v); strings.Contains(text, key) {
+				t.Errorf("%T is printed as %s", v, text)
+			}
+		}
+		c.Close()
 	}
 }
 

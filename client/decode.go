@@ -14,8 +14,21 @@ func decode(body []byte, result any) error {
 	if err := json.Unmarshal(body, result); err != nil {
 		return notHoldfast(err)
 	}
+	if r, ok := result.(interface{ isEmpty() bool }); ok && r.isEmpty() {
+		return notHoldfast(errors.New("the JSON lacks the fields of the result"))
+	}
 	return nil
 }
+
+// Any JSON object decodes without an error, for example a proxy's {"status":"ok"}. These methods
+// keep it from passing as the result of a write.
+func (o *Order) isEmpty() bool   { return o.ID == "" }
+func (o *Outcome) isEmpty() bool { return o.Outcome == "" || o.Outcome == Accepted && o.Order == nil }
+func (p *Payment) isEmpty() bool { return p.Result == "" }
+func (r *Refund) isEmpty() bool  { return r.PaymentID == "" }
+func (s *SKU) isEmpty() bool     { return s.SKU == "" }
+
+func (s *DeletedSKU) isEmpty() bool { return s.SKU == "" }
 
 func notHoldfast(cause error) error {
 	return &NoResponseError{Sent: true, Err: fmt.Errorf("%w: %w", ErrNotHoldfast, cause)}
@@ -35,12 +48,9 @@ func decodeResults(body []byte, n int) ([]BatchResult, error) {
 	if len(results) != n {
 		return nil, notHoldfast(fmt.Errorf("%d results for %d orders", len(results), n))
 	}
-	for i, r := range results {
-		if (r.Order == nil) == (r.Problem == nil) || r.Problem != nil && r.Problem.Status < 400 {
+	for _, r := range results {
+		if (r.Order == nil) == (r.Problem == nil) || r.Problem != nil && r.Problem.Status < 400 || r.Order != nil && r.Order.isEmpty() {
 			return nil, notHoldfast(errors.New("a result needs either an order or a problem"))
-		}
-		if r.Order != nil && r.CurrentState == "" {
-			results[i].CurrentState = r.Order.State
 		}
 	}
 	return results, nil

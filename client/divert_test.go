@@ -14,7 +14,6 @@ func (w *wire) withOverflow() {
 		w.Fatal(err)
 	}
 	w.overflow = overflow
-	w.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 }
 
 func TestDivertedOrderAndItsRetriesGoToTheConfiguredCluster(t *testing.T) {
@@ -33,6 +32,24 @@ func TestDivertedOrderAndItsRetriesGoToTheConfiguredCluster(t *testing.T) {
 			}
 		}
 		if got := <-done; got.err != nil || !got.Diverted || got.Attempts != 3 {
+			w.Errorf("%+v", got)
+		}
+	})
+}
+
+// The first cluster has no record of the key, so a retry or a fence there would not find the order.
+func TestDivertedOrderIsResolvedAtTheOverflowCluster(t *testing.T) {
+	onWire(t, Config{}, func(w *wire) {
+		w.withOverflow()
+		w.Client = w.Retrying(RetryPolicy{Attempts: 1})
+		done := w.placeSafely("k")
+		w.next("k").respond(307, divertedProblem)
+		w.nextAt("k", "b:1", false).err <- io.EOF
+		done = w.call(w.unknown(done).Resolve)
+		w.nextAt("k", "b:1", true).err <- io.EOF
+		done = w.call(w.unknown(done).Abandon)
+		w.nextAt("", "b:1", true).respond(200, `{"outcome":"accepted","order":{"id":"1","state":"confirmed"}}`)
+		if got := <-done; got.err != nil || !got.Diverted {
 			w.Errorf("%+v", got)
 		}
 	})

@@ -134,7 +134,8 @@ type NoResponseError struct {
 	// Err is the error of the last attempt.
 	Err error
 
-	permanent bool // the request could not be built
+	permanent  bool          // the request could not be built
+	retryAfter time.Duration // of a proxy's response
 }
 
 // Error implements error.
@@ -166,8 +167,8 @@ func IsNotExecuted(err error) bool {
 	return ok && (p.Status < 500 || p.Status == http.StatusServiceUnavailable)
 }
 
-// IsUnknown reports whether the request may have been executed. A retry with the same key, or
-// Client.Fence, resolves the outcome.
+// IsUnknown reports whether the request may have been executed. To resolve the outcome, repeat the
+// call with the same key through Client.AsRetry, or see OutcomeUnknownError.
 func IsUnknown(err error) bool {
 	if e, ok := errors.AsType[*NoResponseError](err); ok {
 		return e.Sent
@@ -219,22 +220,55 @@ func isTransient(err error) bool {
 	return ok && p.Status >= 500
 }
 
-// readProblem converts an error response. A response without a problem code may come from a proxy,
-// so the outcome is unknown.
+// retryAfter returns the pause that the response with this error requests, or 0.
+func retryAfter(err error) time.Duration {
+	if p, ok := errors.AsType[*Problem](err); ok {
+		return p.RetryAfter
+	}
+	if e, ok := errors.AsType[*NoResponseError](err); ok {
+		return e.retryAfter
+	}
+	return 0
+}
+
+// parseRetryAfter reads seconds, or the date that a proxy may send instead.
+func parseRetryAfter(h http.Header) time.Duration {
+	value := h.Get("Retry-After")
+	if value == "" {
+		return 0
+	}
+	seconds, err := strconv.ParseUint(value, 10, 32) // A larger number becomes the maximum.
+	if !errors.Is(err, strconv.ErrSyntax) {
+		return time.Duration(seconds) * time.Second
+	}
+	at, _ := http.ParseTime(value) // An invalid date is in the past.
+	return max(0, time.Until(at))
+}
+
+// problemURN prefixes the type of every problem of Holdfast.
+const problemURN = "urn:holdfast:problem:"
+
+// newProblem returns a problem that the client has found itself.
+func newProblem(status int, code, detail string) *Problem {
+	return &Problem{Type: problemURN + code, Status: status, Code: code, Detail: detail}
+}
+
+// readProblem converts an error response. A proxy may send its error after it has forwarded the
+// request, even as JSON with a code. So the outcome is unknown unless the problem is Holdfast's.
 func readProblem(resp *http.Response) error {
 	body, err := readAndClose(resp, nil)
 	if err != nil {
 		return err
 	}
 	p := &Problem{}
-	if err := json.Unmarshal(body, p); err != nil || p.Code == "" {
+	if err := json.Unmarshal(body, p); err != nil || p.Code == "" || !strings.HasPrefix(p.Type, problemURN) {
 		if resp.StatusCode == http.StatusBadRequest && resp.Header.Get(requiresTLSHeader) != "" {
 			return &NoResponseError{Err: errors.New("this listener requires TLS, use https")}
 		}
-		return &NoResponseError{Sent: true, Err: fmt.Errorf("%w: status %d", ErrNotHoldfast, resp.StatusCode)}
+		cause := fmt.Errorf("%w: status %d", ErrNotHoldfast, resp.StatusCode)
+		return &NoResponseError{Sent: true, Err: cause, retryAfter: parseRetryAfter(resp.Header)}
 	}
-	seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After"))
-	p.Status, p.RetryAfter = resp.StatusCode, time.Duration(max(0, seconds))*time.Second
+	p.Status, p.RetryAfter = resp.StatusCode, parseRetryAfter(resp.Header)
 	p.Location = resp.Header.Get("Location")
 	return p
 }

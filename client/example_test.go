@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"time"
@@ -35,43 +36,47 @@ func Example() {
 	}
 }
 
-// Every error of an order is one of three kinds, and each kind has its own next step.
-func ExampleClient_PlaceOrder() {
+// An order is accepted, refused or unknown. Any other error means that it was not executed.
+func ExampleClient_PlaceOrderUntilKnown() {
 	c, err := client.New(client.Config{Addr: "localhost:8080"})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer c.Close()
 
-	placed, err := c.PlaceOrder(context.Background(), "checkout-1017", client.NewOrder{SKU: "sneaker", User: "ann"})
+	ctx := context.Background()
+	placed, err := c.PlaceOrderUntilKnown(ctx, "", client.NewOrder{SKU: "sneaker", User: "ann"})
+	if unknown, ok := errors.AsType[*client.OutcomeUnknownError](err); ok {
+		placed, err = unknown.Resolve(ctx) // If the user has left, call Abandon instead.
+	}
 	switch {
 	case err == nil:
 		fmt.Println("order", placed.ID, "is", placed.State)
 	case client.IsRefused(err):
 		fmt.Println("refused:", client.CodeOf(err)) // for example sold_out
-	case client.IsNotExecuted(err):
-		fmt.Println("this request had no effect; try again later")
 	case client.IsUnknown(err):
-		fmt.Println("the order may exist; call Fence to find out")
+		fmt.Println("still unknown; store the key, and abandon it later:", placed.Key)
+	default:
+		fmt.Println("nothing was executed; try again later:", err)
 	}
 }
 
-// Fence resolves an unknown outcome without placing the order.
-func ExampleClient_Fence() {
+// After a crash, a shop gives up the order of a key that it has stored.
+func ExampleClient_Abandon() {
 	c, err := client.New(client.Config{Addr: "localhost:8080"})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer c.Close()
 
-	outcome, err := c.Retrying(client.RetryPolicy{}).Fence(context.Background(), "sneaker", "checkout-1017")
-	if err != nil {
-		log.Fatal(err)
-	}
-	if outcome.Outcome == client.Accepted {
-		fmt.Println("the order exists:", outcome.Order.ID)
-	} else {
-		fmt.Println("there is no order, and a delayed request cannot create one")
+	placed, err := c.Abandon(context.Background(), "checkout-1017", client.NewOrder{SKU: "sneaker"})
+	switch {
+	case client.IsRefused(err):
+		fmt.Println("the key holds no units, and a delayed request cannot take any")
+	case err == nil:
+		fmt.Println("the order is already confirmed:", placed.ID)
+	default:
+		fmt.Println("try again later:", err)
 	}
 }
 
@@ -95,13 +100,13 @@ func ExampleClient_PlaceBatch() {
 			fmt.Println("failed:", r.Err())
 			continue
 		}
-		fmt.Println("placed:", r.Order.ID)
+		fmt.Println("order", r.Order.ID, "is", r.Order.State) // A replayed order may have ended.
 	}
 }
 
-// Follow delivers each expired hold. A real consumer stores page.NextCursor together with its own
-// changes, and starts from that cursor the next time.
-func ExampleClient_Follow() {
+// FeedPages delivers each expired hold. A real consumer stores page.NextCursor together with the
+// page's effects, and starts from that cursor the next time.
+func ExampleClient_FeedPages() {
 	c, err := client.New(client.Config{AdminAddr: "localhost:8081"})
 	if err != nil {
 		log.Fatal(err)
@@ -109,11 +114,16 @@ func ExampleClient_Follow() {
 	defer c.Close()
 
 	query := client.FeedQuery{Cursor: client.FeedStart, Types: []string{"order.expired"}}
-	err = c.Follow(context.Background(), query, func(page client.FeedPage) error {
-		for _, event := range page.Events {
-			fmt.Println(event.SKU, "has", event.Stock.Available, "units again")
+	for page, err := range c.FeedPages(context.Background(), query) {
+		if err != nil {
+			log.Fatal(err)
 		}
-		return nil
-	})
-	log.Println("stopped following:", err)
+		for _, event := range page.Events {
+			order, err := event.OrderData()
+			if err != nil {
+				log.Fatal(err)
+			}
+			fmt.Println("the hold of", order.User, "on", event.SKU, "has expired")
+		}
+	}
 }

@@ -5,7 +5,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"iter"
 	"net/url"
 	"strconv"
 	"strings"
@@ -59,8 +61,7 @@ type Event struct {
 	// SKUDeleted marks the events that follow sku.deleted. Stock is then that of the deleted SKU.
 	SKUDeleted bool     `json:"sku_deleted,omitempty"`
 	Stock      Balances `json:"stock"`
-	// Data depends on Type. The data of order and payment events and of stock.released fits
-	// OrderEventData.
+	// Data depends on Type. OrderData and SKUData decode it. Later servers can add types.
 	Data json.RawMessage `json:"data"`
 
 	raw json.RawMessage // as received
@@ -111,6 +112,38 @@ type OrderEventData struct {
 	// Pool marks a row that only backs other lines. Do not ship it, or a row whose Qty is 0.
 	Pool     bool  `json:"pool,omitempty"`
 	Revision int64 `json:"revision,omitempty"`
+}
+
+// SKUEventData is the data of a sku.* event. Each type sets some of the fields.
+type SKUEventData struct {
+	// SKUPatch, Mode and Pools have all settings after sku.created and sku.updated.
+	SKUPatch
+	Mode  string   `json:"mode,omitempty"`
+	Pools []string `json:"pools,omitempty"`
+	// Changed names the settings that sku.updated has changed.
+	Changed   []string `json:"changed,omitempty"`
+	Delta     int64    `json:"delta,omitempty"`
+	Shortfall int64    `json:"shortfall,omitempty"`
+	Reason    string   `json:"reason,omitempty"`
+}
+
+// OrderData returns the data of an order.* or payment.* event, or of stock.released.
+func (e Event) OrderData() (data OrderEventData, err error) {
+	err = e.decodeData(&data)
+	return data, err
+}
+
+// SKUData returns the data of a sku.* event.
+func (e Event) SKUData() (data SKUEventData, err error) {
+	err = e.decodeData(&data)
+	return data, err
+}
+
+func (e Event) decodeData(data any) error {
+	if err := json.Unmarshal(e.Data, data); err != nil {
+		return fmt.Errorf("client: data of the %s event %s: %w", e.Type, e.ID, err)
+	}
+	return nil
 }
 
 // Feed returns one page of the change feed. Config.Timeout starts when q.Wait has passed.
@@ -168,7 +201,7 @@ func (c *Client) Follow(ctx context.Context, q FeedQuery, apply func(FeedPage) e
 				return err
 			}
 			select {
-			case <-time.After(c.retry.pause(failures, err)):
+			case <-time.After(max(c.retry.backoff(failures), retryAfter(err))):
 			case <-ctx.Done():
 			}
 			continue
@@ -178,5 +211,24 @@ func (c *Client) Follow(ctx context.Context, q FeedQuery, apply func(FeedPage) e
 			}
 		}
 		q.Cursor, q.Wait, failures = page.NextCursor, wait, 0
+	}
+}
+
+// errLoopEnded stops Follow when the caller of FeedPages leaves its loop.
+var errLoopEnded = errors.New("client: loop ended")
+
+// FeedPages is Follow as an iterator. Store each page's NextCursor together with the effects of its
+// events, and pass it as q.Cursor after a restart. Only the last iteration has an error.
+func (c *Client) FeedPages(ctx context.Context, q FeedQuery) iter.Seq2[FeedPage, error] {
+	return func(yield func(FeedPage, error) bool) {
+		err := c.Follow(ctx, q, func(page FeedPage) error {
+			if !yield(page, nil) {
+				return errLoopEnded
+			}
+			return nil
+		})
+		if err != errLoopEnded {
+			yield(FeedPage{}, err)
+		}
 	}
 }

@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -67,6 +66,7 @@ type pendingOrder struct {
 	result    *BatchResult // of an accepted order
 	requestID string
 	err       error
+	node      *node // that returned err
 }
 
 // groupBuffers is the memory that sendGroup reuses.
@@ -124,8 +124,10 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o *NewOrder, p *Placed)
 	}
 	if r := order.result; r != nil {
 		p.Order = *r.Order
-		p.Replayed, p.CurrentState, p.RequestID = r.Replayed, r.CurrentState, order.requestID
+		p.Replayed, p.RequestID = r.Replayed, order.requestID
+		return nil
 	}
+	k.node = order.node
 	return order.err
 }
 
@@ -171,7 +173,7 @@ func (c *Client) placeAlone(ctx context.Context, k *call, o *NewOrder, p *Placed
 	}
 	p.Order = order
 	p.Replayed, p.RequestID = k.header.Get("Idempotent-Replayed") == "true", k.header.Get("X-Request-Id")
-	p.CurrentState = cmp.Or(k.header.Get("Holdfast-Order-State"), p.State)
+	p.setCurrentState(k.header.Get(orderStateHeader))
 	return nil
 }
 
@@ -318,6 +320,7 @@ func (c *Client) sendGroup(g *group) {
 		default:
 			o.result, o.requestID = &results[i], id
 		}
+		o.node = k.node
 		o.answered <- true
 	}
 }

@@ -90,7 +90,11 @@ func (w *wire) idle() {
 	}
 }
 
+// respond gives a problem the type that marks it as Holdfast's, unless it has a type.
 func (r *sentRequest) respond(status int, body string, headers ...string) {
+	if rest, ok := strings.CutPrefix(body, "{"); ok && status >= 300 && !strings.Contains(body, `"type"`) {
+		body = `{"type":"` + problemURN + `test",` + rest
+	}
 	h := http.Header{"X-Request-Id": {"id"}}
 	for i := 0; i < len(headers); i += 2 {
 		h.Set(headers[i], headers[i+1])
@@ -153,7 +157,7 @@ func TestGroupedCallersGetTheirOwnResults(t *testing.T) {
 		w.next("[a b c d]").respond(200, `{"results":[{"status":201,"order":{"id":"1"}},`+
 			`{"status":201,"replayed":true,"order":{"id":"2"}},{"status":409,"problem":{"status":409,"code":"sold_out"}},`+
 			`{"status":503,"problem":{"status":503,"code":"overloaded"}}]}`)
-		if got := <-a; !reflect.DeepEqual(got, outcome{Placed: Placed{Order: Order{ID: "1"}, RequestID: "id", Attempts: 1}}) {
+		if got := <-a; !reflect.DeepEqual(got, outcome{Placed: Placed{Order: Order{ID: "1"}, Key: "a", RequestID: "id", Attempts: 1}}) {
 			w.Errorf("a: %+v", got)
 		}
 		if got := <-b; got.ID != "2" || !got.Replayed {
@@ -347,7 +351,7 @@ func TestPlacedOrderHasItsCurrentState(t *testing.T) {
 		first.respond(201, order, "Idempotent-Replayed", "true", "Holdfast-Order-State", "expired")
 		w.next("[b c]").respond(200, `{"results":[{"status":201,"replayed":true,"current_state":"cancelled","order":`+order+
 			`},{"status":201,"order":`+order+`}]}`)
-		if a, b, c := <-alone, <-replayed, <-placed; a.CurrentState != "expired" || b.CurrentState != "cancelled" || c.CurrentState != "held" {
+		if a, b, c := <-alone, <-replayed, <-placed; a.State != "expired" || b.State != "cancelled" || c.State != "held" {
 			w.Errorf("alone %+v, grouped %+v and %+v", a, b, c)
 		}
 	})
@@ -422,7 +426,8 @@ func TestBadOrderFailsOnlyItself(t *testing.T) {
 }
 
 func TestUnusableBatchResponseIsUnknown(t *testing.T) {
-	for _, body := range []string{`<html>`, `{"results":[]}`, `{"results":[{"status":201}]}`, `{"results":[{"problem":{}}]}`} {
+	for _, body := range []string{`<html>`, `{"results":[]}`, `{"results":[{"status":201}]}`, `{"results":[{"problem":{}}]}`,
+		`{"results":[{"status":201,"order":{}}]}`} {
 		onWire(t, Config{}, func(w *wire) {
 			first, a := w.occupy(), w.order("a")
 			first.accept()

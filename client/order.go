@@ -5,6 +5,7 @@ package client
 
 import (
 	"bytes"
+	"encoding/json"
 	"slices"
 	"time"
 	"unicode/utf8"
@@ -106,6 +107,14 @@ type Order struct {
 	CartID string `json:"cart_id,omitempty"`
 }
 
+// setCurrentState corrects an order that the server has repeated from an earlier response. The
+// server sends the current state separately, and only in that case.
+func (o *Order) setCurrentState(state string) {
+	if o != nil && state != "" {
+		o.State = state
+	}
+}
+
 // Line is the units of one SKU in an order.
 type Line struct {
 	SKU         string `json:"sku"`
@@ -119,14 +128,14 @@ type DroppedLine struct {
 	Code string `json:"code"`
 }
 
-// Placed is an accepted order.
+// Placed is the result of placing an order.
 type Placed struct {
 	Order
-	// Replayed is true if the key was known. Order is then the order as originally placed.
+	// Key is the idempotency key. It is set even after an error.
+	Key string
+	// Replayed is true if the key had already placed the order. State is then the current state,
+	// but the other fields are as the order was placed. Client.Order returns their current values.
 	Replayed bool
-	// CurrentState is the state of the order now. After a replay it can differ from State, for
-	// example if the order was cancelled. Check it before you ask the user to pay.
-	CurrentState string
 	// RequestID is shared by the orders that were sent together.
 	RequestID string
 	Attempts  int
@@ -137,12 +146,23 @@ type Placed struct {
 
 // BatchResult is the result of one batch item. It has either an Order or a Problem.
 type BatchResult struct {
-	Status   int    `json:"status"`
-	Order    *Order `json:"order,omitempty"`
-	Replayed bool   `json:"replayed,omitempty"`
-	// CurrentState is as in Placed. It is set for every accepted order.
-	CurrentState string   `json:"current_state,omitempty"`
-	Problem      *Problem `json:"problem,omitempty"`
+	Status int    `json:"status"`
+	Order  *Order `json:"order,omitempty"`
+	// Replayed is as in Placed. A replayed order may have ended, so check its State.
+	Replayed bool     `json:"replayed,omitempty"`
+	Problem  *Problem `json:"problem,omitempty"`
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (r *BatchResult) UnmarshalJSON(data []byte) error {
+	type plain BatchResult
+	body := struct {
+		*plain
+		CurrentState string `json:"current_state"`
+	}{plain: (*plain)(r)}
+	err := json.Unmarshal(data, &body)
+	r.Order.setCurrentState(body.CurrentState)
+	return err
 }
 
 // Err returns the problem, or nil if the order was accepted.
@@ -192,6 +212,7 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	if s.failed || string(s.rest) != "}]}}" {
 		return false
 	}
-	*r = BatchResult{Status: 201, Order: o, Replayed: replayed, CurrentState: current}
+	o.setCurrentState(current)
+	*r = BatchResult{Status: 201, Order: o, Replayed: replayed}
 	return true
 }

@@ -59,7 +59,7 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 	if next.status == 201 {
 		body = `{"id":"1"}`
 	} else if next.code != "" {
-		body = `{"code":"` + next.code + `","status":` + strconv.Itoa(next.status) + `}`
+		body = `{"type":"urn:holdfast:problem:` + next.code + `","code":"` + next.code + `","status":` + strconv.Itoa(next.status) + `}`
 	}
 	h := http.Header{}
 	if next.retryAfter > 0 {
@@ -99,6 +99,11 @@ func TestUntilKnown(t *testing.T) {
 		{"a refusal before the key was looked at", []step{{err: broken}, {status: 401, code: "unauthenticated"}}, "-+", "unauthenticated", "unknown"},
 		{"an old server's answer", []step{{err: broken}, {status: 404, code: "route_not_found"}}, "-+", "route_not_found", "unknown"},
 		{"no Holdfast", []step{{status: 502, body: "<html>"}, fine}, "-+", "", "ok"},
+		{"a gateway's JSON error", []step{{status: 503, body: `{"code":"unavailable"}`}, fine}, "-+", "", "ok"},
+		{"a gateway's JSON conflict", []step{{status: 409, body: `{"code":"aborted"}`}, fine}, "-+", "", "ok"},
+		{"a gateway's JSON success", []step{{status: 200, body: `{"status":"ok"}`}, fine}, "-+", "", "ok"},
+		{"a rate limit is a refusal", []step{{status: 429, code: "rate_limited"}}, "-", "rate_limited", "refused"},
+		{"a rate limit in doubt", []step{{err: broken}, {status: 429, code: "rate_limited"}, fine}, "-++", "", "ok"},
 		{"nothing but 503", []step{{status: 503, code: "draining"}, {status: 503, code: "draining"}, {status: 503, code: "draining"},
 			{status: 503, code: "draining"}}, "----", "draining", "not executed"},
 		{"503 after a doubt", []step{{err: broken}, {status: 503, code: "draining"}, {status: 503, code: "draining"},
@@ -115,6 +120,9 @@ func TestUntilKnown(t *testing.T) {
 				p, err := c.Retrying(client.RetryPolicy{Attempts: 4}).PlaceOrderUntilKnown(t.Context(), "k", client.NewOrder{})
 				if got := verdict(t, err); got != row.is || client.CodeOf(err) != row.code {
 					t.Errorf("%s: %v, want %s %s", got, err, row.is, row.code)
+				}
+				if _, ok := errors.AsType[*client.OutcomeUnknownError](err); ok != (row.is == "unknown") || p.Key != "k" {
+					t.Errorf("a %T with the key %q", err, p.Key)
 				}
 				if got := marks(s.marked); got != row.marks || p.Attempts != len(row.marks) {
 					t.Errorf("attempts %s (%d), want %s", got, p.Attempts, row.marks)
@@ -172,7 +180,7 @@ func TestBackoffDoublesAndHonorsRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		busy := step{status: 503, code: "overloaded"}
 		s := &script{t: t, began: time.Now(), steps: []step{busy, busy, busy, {status: 503, code: "overloaded", retryAfter: 2},
-			{status: 503, code: "overloaded", retryAfter: 60}, {hang: true}, fine}}
+			{status: 503, code: "overloaded", retryAfter: 30}, {hang: true}, fine}}
 		c, err := client.New(client.Config{Addr: "http://h", HTTP: &http.Client{Transport: s}})
 		if err != nil {
 			t.Fatal(err)
@@ -185,7 +193,7 @@ func TestBackoffDoublesAndHonorsRetryAfter(t *testing.T) {
 			t.Fatal(err)
 		}
 		ms := time.Millisecond
-		want := []time.Duration{0, 50 * ms, 150 * ms, 350 * ms, 2350 * ms, 5350 * ms, 10850 * ms}
+		want := []time.Duration{0, 50 * ms, 150 * ms, 350 * ms, 2350 * ms, 32350 * ms, 37850 * ms}
 		for i := range want {
 			if i >= len(s.at) || s.at[i] != want[i] {
 				t.Fatalf("attempts at %v, want %v", s.at, want)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,9 +21,9 @@ const (
 	minCooldown, maxCooldown = time.Second, time.Minute
 )
 
-// routes selects the public listener for each request. It learns shards and leaders from the
-// headers Holdfast-Shard and Holdfast-Leader. Any node accepts any request, so a wrong route costs
-// only a forwarding hop.
+// routes selects the node for each request. It learns shards and leaders from the headers
+// Holdfast-Shard and Holdfast-Leader. Any node accepts any request, so a wrong route costs only a
+// forwarding hop.
 //
 // A hint selects among the configured nodes and never adds a node. The API key therefore goes only
 // to addresses that the caller configured, with the configured scheme.
@@ -38,15 +39,19 @@ type routes struct {
 	voters  map[uint32]*rotation
 }
 
-// node is a public listener.
+// node is one listener of a node.
 type node struct {
 	endpoint    endpoint
 	failures    int // consecutive
 	failedAt    time.Time
+	retryAt     time.Time // the end of a Retry-After that concerns only this node
 	spreadAfter time.Time // the end of voterCooldown
 }
 
 func (n *node) available(now time.Time) bool {
+	if now.Before(n.retryAt) {
+		return false
+	}
 	return n.failures == 0 || now.Sub(n.failedAt) >= min(minCooldown<<min(n.failures-1, 20), maxCooldown)
 }
 
@@ -57,7 +62,7 @@ func newRoutes(addrs []string) (*routes, error) {
 		if err != nil {
 			return nil, err
 		}
-		if e != "" {
+		if e != "" && !slices.ContainsFunc(r.nodes, func(n *node) bool { return n.endpoint == e }) {
 			r.nodes = append(r.nodes, &node{endpoint: e})
 		}
 	}
@@ -88,6 +93,21 @@ func (r *routes) pick(sku string) *node {
 		}
 	}
 	return oldest
+}
+
+func (r *routes) anyAvailable() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	return slices.ContainsFunc(r.nodes, func(n *node) bool { return n.available(now) })
+}
+
+func (r *routes) avoidUntil(n *node, end time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if end.After(n.retryAt) {
+		n.retryAt = end
+	}
 }
 
 // learn records the hints in the response to an order for sku.
@@ -141,14 +161,19 @@ func isNodeFailure(err error, took time.Duration) bool {
 	return true
 }
 
+// routesOf returns the public or the admin listeners.
+func (c *Client) routesOf(k *call) *routes {
+	if k.endpoint == c.public {
+		return c.routes
+	}
+	return c.adminRoutes
+}
+
 // attempt sends k and returns the response body. It gives up at k.deadline.
 func (c *Client) attempt(ctx context.Context, k *call) ([]byte, error) {
 	ctx, cancel := context.WithDeadline(ctx, k.deadline)
 	defer cancel()
-	switch {
-	case k.endpoint != c.public:
-		return c.exchange(ctx, k)
-	case k.refusing && !k.inDoubt:
+	if k.refusing && !k.inDoubt {
 		return c.attemptSpread(ctx, k)
 	}
 	return c.attemptAtLeader(ctx, k)
@@ -156,13 +181,17 @@ func (c *Client) attempt(ctx context.Context, k *call) ([]byte, error) {
 
 // attemptAtLeader tries another node if one is unreachable, because then nothing was sent.
 func (c *Client) attemptAtLeader(ctx context.Context, k *call) (body []byte, err error) {
-	for range c.routes.nodes {
-		k.node, k.sent = c.routes.pick(k.sku), time.Now()
+	r := c.routesOf(k)
+	for range r.nodes {
+		k.node, k.sent = r.pick(k.sku), time.Now()
 		body, err = c.exchange(ctx, k)
-		c.routes.learn(k.sku, k.header)
-		c.routes.report(k.node, k.sent, err)
+		r.learn(k.sku, k.header)
+		r.report(k.node, k.sent, err)
 		if !IsUnreachable(err) || ctx.Err() != nil {
 			break
+		}
+		if time.Now().Before(k.retryAt) && !r.anyAvailable() {
+			break // The next node may be the sender of the Retry-After.
 		}
 	}
 	return body, err

@@ -13,6 +13,9 @@ const (
 	MaxClientRefBytes = 255
 )
 
+// minIdentityKeyBytes is the size of the shortest key that HS256 allows.
+const minIdentityKeyBytes = 32
+
 // Partitions is the number of hash buckets of SKU names.
 const Partitions = 1024
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 	"unicode/utf8"
 )
@@ -87,16 +88,20 @@ func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) (
 	if dryRun {
 		path += "?dry_run=true"
 	}
-	response, err := do[struct{ Results []SKUResult }](ctx, c, c.admin.call("POST", path, object{"skus": bodies}))
+	k := c.admin.call("POST", path, object{"skus": bodies})
+	response, err := do[struct{ Results []SKUResult }](ctx, c, k)
 	if err != nil {
 		return nil, err
 	}
 	if len(response.Results) != len(items) {
 		return nil, notHoldfast(fmt.Errorf("%d results for %d SKUs", len(response.Results), len(items)))
 	}
-	for _, r := range response.Results {
+	for i, r := range response.Results {
 		if (r.Result == "") == (r.Problem == nil) {
 			return nil, notHoldfast(errors.New("an item needs either a result or a problem"))
+		}
+		if k.inDoubt && leavesDoubt(r.Problem) {
+			response.Results[i] = SKUResult{Status: http.StatusGatewayTimeout, Problem: stillUnknown(r.Problem)}
 		}
 	}
 	return response.Results, nil

@@ -157,20 +157,25 @@ func voterFailed(body []byte, err error, items int) (failed, inDoubt bool) {
 // stillUnknown replaces the error of a marked retry that does not cover the earlier attempt.
 func stillUnknown(err error) *Problem {
 	return &Problem{
-		Status: http.StatusGatewayTimeout, Code: "outcome_unknown", Retryable: true,
-		Detail: "An earlier attempt may have been executed; resend the order with the same key. The retry failed: " + err.Error(),
+		Status: http.StatusGatewayTimeout, Code: "outcome_unknown", Retryable: true, RetryAfter: retryAfter(err),
+		Detail: "An earlier attempt may have been executed; resend it as a marked retry. The retry failed: " + err.Error(),
 	}
 }
 
-// batchResults decodes the response to a batch. After a marked retry, only an item that is invalid
-// or was decided with its key is certainly not executed.
+// leavesDoubt reports whether an earlier attempt may have executed an item of a marked batch,
+// although its problem reports that this attempt did not. An invalid item was invalid then too.
+func leavesDoubt(p *Problem) bool {
+	return p != nil && IsNotExecuted(p) && !isBusinessRefusal(p) && p.Status != http.StatusBadRequest
+}
+
+// batchResults decodes the response to a batch.
 func (k *call) batchResults(body []byte) ([]BatchResult, error) {
 	results, err := decodeResults(body, k.items)
 	if !k.inDoubt {
 		return results, err
 	}
 	for i, r := range results {
-		if IsNotExecuted(r.Err()) && !isBusinessRefusal(r.Problem) && r.Problem.Status != http.StatusBadRequest {
+		if leavesDoubt(r.Problem) {
 			results[i] = BatchResult{Status: http.StatusGatewayTimeout, Problem: stillUnknown(r.Problem)}
 		}
 	}

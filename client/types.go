@@ -1,6 +1,9 @@
 package client
 
-import "time"
+import (
+	"encoding/json"
+	"time"
+)
 
 // OrderPatch changes the lines or extends the deadline of an unpaid order. Zero fields are ignored.
 type OrderPatch struct {
@@ -47,12 +50,23 @@ type ReturnUnits struct {
 	Discard bool
 }
 
-// Outcome is the state of an idempotency key. Order is the order as originally placed.
+// Outcome is the state of an idempotency key. Order has its current State, and is otherwise as it
+// was placed.
 type Outcome struct {
 	Outcome string `json:"outcome"`
 	Order   *Order `json:"order,omitempty"`
-	// CurrentState is the state of that order now.
-	CurrentState string `json:"current_state,omitempty"`
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (o *Outcome) UnmarshalJSON(data []byte) error {
+	type plain Outcome
+	body := struct {
+		*plain
+		CurrentState string `json:"current_state"`
+	}{plain: (*plain)(o)}
+	err := json.Unmarshal(data, &body)
+	o.Order.setCurrentState(body.CurrentState)
+	return err
 }
 
 // The values of Outcome.Outcome.

@@ -103,7 +103,7 @@ func TestEveryNodeKnowsAKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	for node, c := range f.clients {
-		if p, err := c.PlaceOrderUntilKnown(ctx, "k", order); err != nil || p.State != "held" || p.CurrentState != "cancelled" {
+		if p, err := c.PlaceOrderUntilKnown(ctx, "k", order); client.CodeOf(err) != "invalid_state" || p.ID != first.ID || p.State != "cancelled" {
 			t.Errorf("replay on %s: %+v, %v", node, p, err)
 		}
 	}

@@ -145,12 +145,16 @@ type fakeProvider struct {
 	refunded []string
 }
 
-func (*fakeProvider) Verify(r *http.Request) (order, id string, refunded bool, err error) {
-	id = r.FormValue("payment")
-	if id == "" {
+func (*fakeProvider) Verify(r *http.Request) (e client.PaymentEvent, err error) {
+	e.OrderID, e.PaymentID = r.FormValue("order"), r.FormValue("payment")
+	e.Refunded = r.Form.Has("refunded")
+	if r.Form.Has("revision2") {
+		e.Revision = 2
+	}
+	if e.PaymentID == "" {
 		err = errors.New("invalid")
 	}
-	return r.FormValue("order"), id, r.Form.Has("refunded"), err
+	return e, err
 }
 
 func (*fakeProvider) Charge(_ context.Context, id string) (string, error) {
@@ -199,6 +203,7 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 		{"refund of the sale", ann, "a&refunded", nil, "200 [] 1"},
 		{"refund before its payment", bob, "b&refunded", nil, "200 [] 0"},
 		{"the overtaken payment", bob, "b", nil, "200 [] 0"},
+		{"payment for another revision", bob, "c&revision2", nil, "200 [c] 0"},
 		{"too many refunds", eve, "more", nil, "200 [] 1"},
 		{"no order", "", "x", nil, "200 [] 0"},
 		{"unknown order", foreign.String(), "x", nil, "200 [] 1"},
@@ -207,8 +212,9 @@ func TestDocumentedWebhookHandler(t *testing.T) {
 		{"payment ID that is too long", bob, strings.Repeat("x", stock.MaxPaymentIDBytes+1), nil, "200 [] 1"},
 	} {
 		w, provider, reviews := httptest.NewRecorder(), &fakeProvider{down: c.down}, 0
-		review := func(string, string, error) error { reviews++; return nil }
-		Webhook(s.Client, provider, review)(w, httptest.NewRequest("POST", "/?order="+url.QueryEscape(c.order)+"&payment="+c.payment, nil))
+		review := func(context.Context, client.PaymentEvent, error) error { reviews++; return nil }
+		hooks := client.PaymentHooks{Charge: provider.Charge, Refund: provider.Refund, Review: review}
+		Webhook(s.Client, provider.Verify, hooks)(w, httptest.NewRequest("POST", "/?order="+url.QueryEscape(c.order)+"&payment="+c.payment, nil))
 		if got := fmt.Sprint(w.Code, provider.refunded, reviews); got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"holdfast/api"
 	"holdfast/api/apitest"
+	"holdfast/api/waitingroom"
 	"holdfast/client"
 	"holdfast/internal/waittest"
 	"holdfast/stock"
@@ -101,7 +102,7 @@ func TestOrders(t *testing.T) {
 	if o := ok[client.Order](t)(c.Order(ctx, p2.ID)); o.State != "cancelled" {
 		t.Errorf("%+v", o)
 	}
-	if out := ok[client.Outcome](t)(c.Outcome(ctx, sku, "k/1")); out.Outcome != client.Accepted || out.Order.State != "held" {
+	if out := ok[client.Outcome](t)(c.Outcome(ctx, sku, "k/1")); out.Outcome != client.Accepted || out.Order.State != "returned" {
 		t.Errorf("%+v", out)
 	}
 	if out := ok[client.Outcome](t)(c.Fence(ctx, sku, "k3")); out.Outcome != client.Fenced || out.Order != nil {
@@ -109,6 +110,65 @@ func TestOrders(t *testing.T) {
 	}
 	if a := ok[client.Availability](t)(c.Availability(ctx, sku)); a.SKU != sku || a.Available != 4 || a.State != "open" || a.ServerTime.IsZero() {
 		t.Errorf("%+v", a)
+	}
+}
+
+func TestEndedOrderIsNeverPresentedAsHeld(t *testing.T) {
+	c, _, _ := serve(t)
+	ctx, order := waittest.Context(t), client.NewOrder{SKU: "shoe", User: "ann", Qty: 2}
+	ok[client.SKU](t)(c.CreateSKU(ctx, client.SKUSpec{SKU: "shoe", Stock: 9, MaxQty: 2}))
+	cancelled := ok[client.Placed](t)(c.PlaceOrderUntilKnown(ctx, "", order))
+	returned := ok[client.Placed](t)(c.PlaceOrderUntilKnown(ctx, "", order))
+	if _, err := c.Abandon(ctx, cancelled.Key, order); client.CodeOf(err) != "invalid_state" {
+		t.Fatalf("abandon an unpaid order: %v", err)
+	}
+	ok[client.Order](t)(c.Confirm(ctx, returned.ID, "p"))
+	if p := ok[client.Placed](t)(c.Abandon(ctx, returned.Key, order)); p.ID != returned.ID || p.State != "confirmed" {
+		t.Errorf("abandon a paid order: %+v", p)
+	}
+	for i, key := range []string{"first", "second", "first"} {
+		if o := ok[client.Order](t)(c.Return(ctx, key, returned.ID, client.ReturnUnits{Qty: 1})); (o.State == "returned") != (i > 0) {
+			t.Errorf("return %d: %+v", i, o)
+		}
+	}
+	for want, first := range map[string]client.Placed{"cancelled": cancelled, "returned": returned} {
+		p, err := c.PlaceOrderUntilKnown(ctx, first.Key, order)
+		if client.CodeOf(err) != "invalid_state" || !client.IsRefused(err) || p.ID != first.ID {
+			t.Errorf("%s: %+v, %v", want, p, err)
+		}
+		batch := []client.BatchItem{{Key: first.Key, NewOrder: order}}
+		for call, got := range map[string]string{
+			"PlaceOrderUntilKnown": p.State,
+			"PlaceOrder":           ok[client.Placed](t)(c.PlaceOrder(ctx, first.Key, order)).State,
+			"PlaceBatch":           ok[[]client.BatchResult](t)(c.PlaceBatch(ctx, batch))[0].Order.State,
+			"Outcome":              ok[client.Outcome](t)(c.Outcome(ctx, "shoe", first.Key)).Order.State,
+			"Fence":                ok[client.Outcome](t)(c.Fence(ctx, "shoe", first.Key)).Order.State,
+		} {
+			if got != want {
+				t.Errorf("%s returns a %s order as %s", call, want, got)
+			}
+		}
+	}
+	_, abandoned := c.Abandon(ctx, "unused", order)
+	if _, err := c.PlaceOrderUntilKnown(ctx, "unused", order); client.CodeOf(abandoned) != "fenced" || client.CodeOf(err) != "fenced" {
+		t.Errorf("an unused key: %v, then %v", abandoned, err)
+	}
+}
+
+func TestServerAcceptsIdentityTokens(t *testing.T) {
+	const key = "hf_0123456789-0123456789-0123456789"
+	for _, c := range []struct{ file, signedFor, want string }{
+		{key, "shoe", "ann"}, {key + "\n", "shoe", "ann"}, {key + "\r\n", "", "ann"}, {key, "cap", ""}, {key + "0", "shoe", ""},
+	} {
+		token := ok[string](t)(client.SignIdentity(c.file, "ann", c.signedFor))
+		if user, reason := waitingroom.VerifyIdentity(token, "shoe", [][]byte{[]byte(key)}, time.Hour, time.Now()); user != c.want {
+			t.Errorf("%q: user %q: %s", c, user, reason)
+		}
+	}
+	for _, c := range [][2]string{{"identity.key", "ann"}, {key, ""}, {key, "\xff"}} {
+		if token, err := client.SignIdentity(c[0], c[1], "shoe"); err == nil {
+			t.Errorf("%q: %s", c, token)
+		}
 	}
 }
 
@@ -207,6 +267,9 @@ func TestSKUs(t *testing.T) {
 	}
 	if v := ok[client.Version](t)(c.Version(ctx)); v.Version != "1.2.3" {
 		t.Errorf("%+v", v)
+	}
+	if document, err := c.OpenAPI(ctx); errors.Join(err, c.Live(ctx)) != nil || !strings.Contains(string(document), "/v1/orders") {
+		t.Errorf("%.100s, %v, %v", document, err, c.Live(ctx))
 	}
 	if r := ok[client.Readiness](t)(c.Ready(ctx)); !r.Ready || len(r.Checks) != 1 {
 		t.Errorf("%+v", r)

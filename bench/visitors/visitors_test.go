@@ -24,7 +24,7 @@ type fakeQueue struct {
 }
 
 func (q *fakeQueue) RoundTrip(r *http.Request) (*http.Response, error) {
-	status, body := 200, any(client.SKU{Stock: 1, Available: 1 - q.sold.Load(), Sold: q.sold.Load()})
+	status, body := 200, any(client.SKU{SKU: "shoe", Stock: 1, Available: 1 - q.sold.Load(), Sold: q.sold.Load()})
 	switch {
 	case r.Method == http.MethodPut || r.Method == http.MethodPatch:
 		var spec client.SKUSpec
@@ -66,7 +66,9 @@ func TestCrowdDetectsABrokenQueue(t *testing.T) {
 			queue: &fakeQueue{poll: activeAfter(0, 0), ticket: rand.Text}, moved: true,
 		},
 		"ticket rejected": {
-			queue: &fakeQueue{ticket: same, poll: func(time.Duration) (int, any) { return 403, client.Problem{Code: "ticket_required"} }},
+			queue: &fakeQueue{ticket: same, poll: func(time.Duration) (int, any) {
+				return 403, client.Problem{Type: "urn:holdfast:problem:ticket_required", Code: "ticket_required"}
+			}},
 			moved: true, unsold: true,
 		},
 	} {

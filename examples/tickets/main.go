@@ -7,16 +7,13 @@ package main
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
 	"io"
 	"log"
 	"net/http"
 	"os"
-	"strings"
 	"time"
 
-	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 	_ "modernc.org/sqlite"
 
 	"holdfast/client"
@@ -56,13 +53,9 @@ func serve(db *sql.DB, address, secretFile string) error {
 	if err != nil {
 		return err
 	}
-	hook, err := webhooks.NewWebhook(strings.TrimSpace(string(secret)))
-	if err != nil {
-		return err
-	}
 	// maxBodyBytes leaves room above the relay's largest page, which is 4 MiB by default.
 	const maxBodyBytes = 8 << 20
-	handler := http.MaxBytesHandler(receive(db, hook), maxBodyBytes)
+	handler := http.MaxBytesHandler(receive(db, string(secret)), maxBodyBytes)
 	return (&http.Server{Addr: address, Handler: handler, ReadTimeout: 15 * time.Second}).ListenAndServe()
 }
 
@@ -83,9 +76,9 @@ func apply(db *sql.DB, page client.FeedPage) error {
 		return nil // a repetition
 	}
 	for _, e := range page.Events {
-		var o client.OrderEventData
 		if err == nil && e.Type == "order.confirmed" {
-			err = json.Unmarshal(e.Data, &o)
+			var o client.OrderEventData
+			o, err = e.OrderData()
 			if err == nil && !o.Pool && o.Qty > 0 {
 				_, err = tx.Exec(`insert into tickets values ($1, $2) on conflict do nothing`, o.Order, o.User)
 			}
@@ -97,13 +90,16 @@ func apply(db *sql.DB, page client.FeedPage) error {
 	return tx.Commit()
 }
 
-func receive(db *sql.DB, hook *webhooks.Webhook) http.HandlerFunc {
+func receive(db *sql.DB, secret string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		var message struct{ Data client.FeedPage }
+		var page client.FeedPage
 		body, err := io.ReadAll(r.Body)
-		if err != nil || hook.Verify(body, r.Header) != nil || json.Unmarshal(body, &message) != nil {
-			http.Error(w, "invalid webhook", http.StatusBadRequest)
-		} else if err := apply(db, message.Data); errors.Is(err, errCursor) {
+		if err == nil {
+			page, err = client.VerifyWebhook(secret, r.Header, body)
+		}
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+		} else if err := apply(db, page); errors.Is(err, errCursor) {
 			var stored string
 			if db.QueryRow(`select cursor from position`).Scan(&stored) == nil {
 				w.Header().Set("Holdfast-Cursor", stored)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"database/sql"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/http/httptest"
@@ -40,7 +41,7 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 	if _, err := db.Exec(`create table tickets (order_id primary key, buyer); create table position as select 'start' as cursor`); err != nil {
 		t.Fatal(err)
 	}
-	hook, _ := webhooks.NewWebhookRaw([]byte("right"))
+	secret := "whsec_" + base64.StdEncoding.EncodeToString([]byte("right")) + "\n"
 	for _, c := range []struct {
 		from, to, order, secret string
 		status, tickets         int
@@ -51,7 +52,8 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 		{"c", "c~1", "1", "right", 200, 2}, // a resent event that had been committed
 		{"c~1", "d", "3", "right", 200, 3},
 	} {
-		body := fmt.Sprintf(`{"data":{"cursor":%q,"next_cursor":%q,"events":[{"type":"order.confirmed","data":{"order":%q,"qty":1}},
+		body := fmt.Sprintf(`{"type":"feed.page","data":{"cursor":%q,"next_cursor":%q,"events":[
+			{"type":"order.confirmed","data":{"order":%q,"qty":1}},
 			{"type":"order.confirmed","data":{"order":"venue","qty":1,"pool":true}},
 			{"type":"order.confirmed","data":{"order":"removed line","qty":0}}]}}`, c.from, c.to, c.order)
 		signer, _ := webhooks.NewWebhookRaw([]byte(c.secret))
@@ -60,7 +62,7 @@ func TestReceiverAppliesEachPageOnce(t *testing.T) {
 		r.Header.Set("Webhook-Id", "id")
 		r.Header.Set("Webhook-Timestamp", fmt.Sprint(now.Unix()))
 		r.Header.Set("Webhook-Signature", signature)
-		receive(db, hook)(w, r)
+		receive(db, secret)(w, r)
 		if stored := w.Header().Get("Holdfast-Cursor"); w.Code == 409 && stored != "b" {
 			t.Errorf("%+v: the response reports the cursor %q", c, stored)
 		}

@@ -157,7 +157,8 @@ func (f *fixture) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	if len(f.problems) > 0 {
 		w.WriteHeader(f.problems[0])
-		fmt.Fprintf(w, `{"code":%q}`, cmp.Or(map[int]string{409: "cluster_restored", 410: "cursor_expired"}[f.problems[0]], "other"))
+		code := cmp.Or(map[int]string{409: "cluster_restored", 410: "cursor_expired"}[f.problems[0]], "other")
+		fmt.Fprintf(w, `{"type":"urn:holdfast:problem:%s","code":%[1]q}`, code)
 		f.problems = f.problems[1:]
 		return w.Result(), nil
 	}

@@ -177,10 +177,10 @@ func TestJSONOutputMatchesTheAPI(t *testing.T) {
 	order := client.Order{ID: "1", SKU: "s", User: "u", Qty: 1, State: "held", Mode: "hold", ExpiresAt: &at, CreatedAt: at, UpdatedAt: at, AsOfIndex: 7}
 	order.Revision, order.Lines = 1, []client.Line{{SKU: "s", Qty: 1}}
 	for want, v := range map[string]any{
-		`{"key":"k","replayed":true,"current_state":"cancelled","id":"1","sku":"s","user":"u","qty":1,"state":"held","mode":"hold","as_of_index":7,` +
+		`{"key":"k","replayed":true,"id":"1","sku":"s","user":"u","qty":1,"state":"held","mode":"hold","as_of_index":7,` +
 			`"revision":1,"lines":[{"sku":"s","qty":1}],` +
 			`"expires_at":"2026-11-22T04:00:16.730Z","created_at":"2026-11-22T04:00:16.730Z","updated_at":"2026-11-22T04:00:16.730Z"}`: placedJSON{
-			Key: "k", Replayed: true, CurrentState: "cancelled", orderJSON: newOrderJSON(order)},
+			Key: "k", Replayed: true, orderJSON: newOrderJSON(order)},
 		`{"outcome":"fenced"}`: outcomeJSON{Outcome: "fenced"},
 		`{"skus":[{"sku":"s","stock":1,"available":0,"held":0,"sold":0,"sold_total":0,"shortfall":0,"mode":"",` +
 			`"hold_ttl_ms":0,"max_hold_ms":0,"late_payment_ms":0,"limit_per_user":0,"max_qty":0,"frozen":false,` +

@@ -49,6 +49,7 @@ func (a *app) placeCommand(r *remote) *cobra.Command {
   holdfast order place sneaker cap=2 --optional socks --user ada`,
 		Long: `Place an order. Several SKUs are held together or not at all.
 Repeating the command with the same --key never creates a second order.
+It fails if the key's order has expired, or was cancelled or returned.
 Without --key, a new key is generated and printed before the request is sent.`,
 	}
 	var order client.NewOrder
@@ -77,22 +78,19 @@ Without --key, a new key is generated and printed before the request is sent.`,
 		if err := setLines(&order, args, *optional, f.Changed("qty")); err != nil {
 			return err
 		}
-		key, place := a.idempotencyKey(*keyFlag), c.PlaceOrder
-		if *retry {
-			place = c.PlaceOrderUntilKnown
+		if !*retry {
+			c = c.Retrying(client.RetryPolicy{Attempts: 1, AttemptTimeout: r.timeout})
 		}
-		got, err := place(ctx, key, order)
+		key := a.idempotencyKey(*keyFlag)
+		got, err := c.PlaceOrderUntilKnown(ctx, key, order)
 		if client.IsUnknown(err) {
 			a.explainUnknownOrder(r, order.Coordinator(), key)
 		}
 		if err != nil {
 			return err
 		}
-		if got.CurrentState != got.State {
-			a.note("The key had already placed this order. It is shown as it was placed, and is now %s.", got.CurrentState)
-		}
 		a.noteDropped(got.Order)
-		return a.print(placedJSON{key, got.Replayed, got.CurrentState, newOrderJSON(got.Order)}, orderTable(got.Order))
+		return a.print(placedJSON{key, got.Replayed, newOrderJSON(got.Order)}, orderTable(got.Order))
 	})
 	return cmd
 }
@@ -244,16 +242,14 @@ func newOrderJSON(o client.Order) orderJSON {
 }
 
 type placedJSON struct {
-	Key          string `json:"key"`
-	Replayed     bool   `json:"replayed"`
-	CurrentState string `json:"current_state"`
+	Key      string `json:"key"`
+	Replayed bool   `json:"replayed"`
 	orderJSON
 }
 
 type outcomeJSON struct {
-	Outcome      string     `json:"outcome"`
-	CurrentState string     `json:"current_state,omitempty"`
-	Order        *orderJSON `json:"order,omitempty"`
+	Outcome string     `json:"outcome"`
+	Order   *orderJSON `json:"order,omitempty"`
 }
 
 // orderTable has a row for each line.
@@ -280,17 +276,17 @@ func (a *app) printOutcome(outcome client.Outcome, err error) error {
 		return err
 	}
 	var o client.Order
-	result := outcomeJSON{Outcome: outcome.Outcome, CurrentState: outcome.CurrentState}
+	result := outcomeJSON{Outcome: outcome.Outcome}
 	if outcome.Order != nil {
 		o = *outcome.Order
 		result.Order = new(newOrderJSON(o))
 	}
-	t := newTable("OUTCOME", "ID", "SKU", "USER", "FIRST STATE", "CURRENT STATE")
+	t := newTable("OUTCOME", "ID", "SKU", "USER", "STATE")
 	var skus []string
 	for _, line := range o.Lines {
 		skus = append(skus, line.SKU)
 	}
-	t.add(outcome.Outcome, o.ID, strings.Join(skus, ","), o.User, o.State, outcome.CurrentState)
+	t.add(outcome.Outcome, o.ID, strings.Join(skus, ","), o.User, o.State)
 	return a.print(result, t)
 }
 

@@ -47,7 +47,7 @@ func TestEverySettingHasAFlagAndIsShown(t *testing.T) {
 		}
 		requests <- body
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write(body) // the command fails without it
+		_, _ = w.Write(append([]byte(`{"sku":"shoe",`), body[1:]...)) // the command needs it
 	}))
 	defer server.Close()
 	for _, s := range stock.SKUSettings() {

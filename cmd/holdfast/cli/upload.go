@@ -170,8 +170,8 @@ var errInterrupted = errors.New("interrupted")
 
 // worthRetrying treats a failed connection as a wrong address, unless the address has worked.
 func (u *upload) worthRetrying(err error) bool {
-	if _, answered := errors.AsType[*client.Problem](err); answered {
-		return !client.IsRefused(err)
+	if p, answered := errors.AsType[*client.Problem](err); answered {
+		return p.Status >= http.StatusInternalServerError
 	}
 	return u.started
 }

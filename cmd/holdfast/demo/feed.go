@@ -2,7 +2,6 @@ package demo
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -39,9 +38,9 @@ func NewFeed() *Feed {
 
 // Apply adds the next event.
 func (f *Feed) Apply(e client.Event) error {
-	var data client.OrderEventData
-	if err := json.Unmarshal(e.Data, &data); err != nil {
-		return fmt.Errorf("event %s: %w", e.ID, err)
+	data, err := e.OrderData()
+	if err != nil {
+		return err
 	}
 	before := f.orders[data.Order]
 	after := before

@@ -63,7 +63,7 @@ func TestFailuresAreRetriedButRefusalsAreNot(t *testing.T) {
 		}
 		w.Header().Set("Content-Type", "application/problem+json")
 		w.WriteHeader(status)
-		fmt.Fprintf(w, `{"status":%d,"code":%q}`, status, code)
+		fmt.Fprintf(w, `{"type":"urn:holdfast:problem:%s","status":%d,"code":%[1]q}`, code, status)
 	}))
 	defer server.Close()
 	c, err := client.New(client.Config{Addr: server.URL})
