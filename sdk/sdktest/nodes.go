@@ -11,6 +11,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"holdfast/api/access"
+	"holdfast/cluster/peer"
 	"holdfast/cmd/holdfast/cli"
 	"holdfast/cmd/holdfast/fleettest"
 )
@@ -47,11 +48,12 @@ func StartCluster(t testing.TB, nodes int, args ...string) *Cluster {
 		return key
 	}
 	c := &Cluster{OrderKey: newKey("shop", "order"), AdminKey: newKey("ops", "admin"), IdentityKey: newKey("identity", "identity")}
-	file := filepath.Join(t.TempDir(), "keys.yaml")
-	if err := os.WriteFile(file, []byte(entries.String()), 0o600); err != nil {
+	keys, token := filepath.Join(t.TempDir(), "keys.yaml"), filepath.Join(t.TempDir(), "join.token")
+	err := cmp.Or(os.WriteFile(keys, []byte(entries.String()), 0o600), os.WriteFile(token, []byte(peer.NewToken()), 0o600))
+	if err != nil {
 		t.Fatal(err)
 	}
-	args = append([]string{"--api-keys", file, "--waiting-room", "127.0.0.1:0", "--body-timeout", "1m"}, args...)
+	args = append([]string{"--api-keys", keys, "--join-token-file", token, "--waiting-room", "127.0.0.1:0", "--body-timeout", "1m"}, args...)
 	c.Fleet = fleettest.Start(t, fleettest.Options{Nodes: nodes, Shards: 2, APIKey: c.AdminKey, Args: args})
 	return c
 }
