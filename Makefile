@@ -42,7 +42,7 @@ lint: ## gofmt, vet, staticcheck and the conventions
 
 # One package at a time, because several may write to the same page.
 docs: ## rewrite the generated sections of the docs
-	REFRESH_DOCS=1 $(GO) test -p 1 -count 1 -run '^TestDocs' $$(grep -rl --include '*_test.go' '^func TestDocs' . | xargs -n 1 dirname | sort -u)
+	REFRESH_DOCS=1 $(GO) test -p 1 -count 1 -run '^TestDocs' $$(grep -rl --exclude-dir node_modules --include '*_test.go' '^func TestDocs' . | xargs -n 1 dirname | sort -u)
 
 demo: ## a whole sale with a power cut in the middle, and a proof at the end
 	$(GO) run ./cmd/holdfast demo

@@ -1,22 +1,15 @@
 package node
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
-	"os"
-	"os/exec"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	"holdfast/client"
-	"holdfast/internal/programtest"
 	"holdfast/internal/waittest"
 )
 
@@ -124,45 +117,5 @@ func TestWildcardAddressIsNoLeaderHint(t *testing.T) {
 	defer drain(t, n)
 	if addr := n.publicAddr(n.cfg.NodeID); addr != "" || n.members.Table().Node(n.cfg.NodeID).HTTP != "[::]:8080" {
 		t.Errorf("hint %q for %+v", addr, n.members.Table().Nodes)
-	}
-}
-
-const javaScriptSale = `
-import { orderClient } from '../examples/orders.mjs';
-const place = orderClient([process.env.ADDR], '', 50000);
-const results = await Promise.all(Array.from({ length: 100 }, (_, i) => place('k' + i, 'shoe', 'u' + i)));
-const own = results.filter((r, i) => r.order?.user === 'u' + i);
-const bad = await place('bad', 'shoe', '\ud800');
-console.log(own.length, own.filter((r) => r.replayed && r.current_state === 'held').length, results.filter((r) => r.status === 409).length, bad.problem.code);
-`
-
-// The first order leaves alone and the other 99 leave together. Their response is lost.
-func TestJavaScriptExampleGroupsAndRetries(t *testing.T) {
-	t.Parallel()
-	program := programtest.Find(t, "node", "nodejs")
-	if text, err := os.ReadFile("../examples/orders.mjs"); err != nil || bytes.Count(text, []byte("\n")) > 60 {
-		t.Fatalf("the example must have at most 60 lines: %v", err)
-	}
-	f, ctx := fleetOf(t, 1, nil), waittest.Context(t)
-	if _, err := f.client("n1").CreateSKU(ctx, client.SKUSpec{SKU: "shoe", Stock: 60}); err != nil {
-		t.Fatal(err)
-	}
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: f.node("n1").Addrs().HTTP})
-	var first, retries atomic.Int64
-	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("Idempotency-Retry") == "true" {
-			retries.Add(1)
-		} else if first.Add(1) == 2 {
-			proxy.ServeHTTP(httptest.NewRecorder(), r)
-			panic(http.ErrAbortHandler)
-		}
-		proxy.ServeHTTP(w, r)
-	}))
-	defer front.Close()
-	cmd := exec.CommandContext(ctx, program, "--no-warnings", "--input-type=module", "--eval", javaScriptSale)
-	cmd.Env = append(os.Environ(), "ADDR="+front.URL)
-	out, err := cmd.CombinedOutput()
-	if err != nil || string(out) != "60 59 40 invalid_value\n" || first.Load() != 3 || retries.Load() != 1 {
-		t.Errorf("%v after %d first attempts and %d retries:\n%s", err, first.Load(), retries.Load(), out)
 	}
 }

@@ -273,7 +273,7 @@ func TestStepCommentsMatchTheDocumentedPath(t *testing.T) {
 	}
 	comment := regexp.MustCompile(`(?m)^// Step (\d+) of an order:`)
 	err := fs.WalkDir(os.DirFS(".."), ".", func(name string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && name != "." && strings.HasPrefix(d.Name(), ".") {
+		if err == nil && d.IsDir() && name != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "node_modules") {
 			return fs.SkipDir
 		}
 		if err != nil || d.IsDir() || path.Ext(name) != ".go" {

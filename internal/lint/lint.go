@@ -106,8 +106,8 @@ func (f *goFile) line(n ast.Node) int { return f.fset.Position(n.Pos()).Line }
 // endLine returns the line on which the node ends.
 func (f *goFile) endLine(n ast.Node) int { return f.fset.Position(n.End()).Line }
 
-// Load reads the tree below root. It skips testdata, build output and hidden directories except
-// .ci.
+// Load reads the tree below root. It skips testdata, build output, npm packages and hidden
+// directories except .ci.
 func Load(root string) (*Tree, error) {
 	t := &Tree{fset: token.NewFileSet(), paths: map[string]bool{".": true}}
 	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
@@ -138,7 +138,7 @@ func skipDir(name string) bool {
 	switch name {
 	case ".ci":
 		return false
-	case "testdata", "bin", "holdfast-data":
+	case "testdata", "bin", "holdfast-data", "node_modules", "dist":
 		return true
 	}
 	return strings.HasPrefix(name, ".")

@@ -52,6 +52,7 @@ func TestLoadSkipsNonSourceFiles(t *testing.T) {
 		"stock/ledger.go":           "package stock\n",
 		"stock/testdata/broken.go":  "not Go at all",
 		".git/hooks/hook.go":        "not Go at all",
+		"sdk/node_modules/a/a.go":   "not Go at all",
 		".ci/run":                   "#!/bin/bash\n",
 		"docs/page.md":              "# A page\n",
 		"holdfast-data/wal/readme.": "bytes",

@@ -1,3 +1,0 @@
-// Package sdktest supports the tests of clients and shops in other languages. [StartCluster] starts
-// real nodes.
-package sdktest

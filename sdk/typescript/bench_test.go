@@ -1,0 +1,81 @@
+package typescript
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast/client"
+	"holdfast/internal/waittest"
+	"holdfast/node/child"
+	"holdfast/sdk/sdktest"
+)
+
+// BenchmarkOrdersAgainstFetch compares the client with one fetch per order, for 1,024 concurrent
+// callers and three node processes with default flags. Each iteration is one pair, and the sides
+// take turns in going first. The goal is a median ratio of at least 3.
+//
+//	go test ./sdk/typescript -run '^$' -bench OrdersAgainstFetch -benchtime 7x
+func BenchmarkOrdersAgainstFetch(b *testing.B) {
+	sdk := sdktest.TypeScript(b)
+	nodes, admin := startDefaultNodes(b)
+	var ratios []float64
+	for b.Loop() {
+		sides := []string{"sdk", "fetch"}
+		if len(ratios)%2 == 1 {
+			slices.Reverse(sides)
+		}
+		rates := make(map[string]float64)
+		for _, side := range sides {
+			spec := client.SKUSpec{SKU: fmt.Sprint(side, "-", len(ratios)), Stock: 1e9, Mode: "on_order"}
+			_, err := admin.CreateSKU(waittest.Context(b), spec)
+			must(b, err)
+			var rate float64
+			var accepted int64
+			_, err = fmt.Sscan(sdk.Run(b, "node", "bench/orders.mjs", side, nodes, spec.SKU), &rate, &accepted)
+			must(b, err)
+			sku, err := admin.SKU(waittest.Context(b), spec.SKU)
+			if err != nil || sku.Sold != accepted {
+				b.Fatalf("%s: %d orders were accepted, and %d units are sold; error %v", side, accepted, sku.Sold, err)
+			}
+			rates[side] = rate
+		}
+		ratios = append(ratios, rates["sdk"]/rates["fetch"])
+		b.Logf("client %.0f orders/s, fetch %.0f orders/s", rates["sdk"], rates["fetch"])
+	}
+	slices.Sort(ratios)
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric((ratios[(len(ratios)-1)/2]+ratios[len(ratios)/2])/2, "median-ratio")
+	b.ReportMetric(ratios[0], "min-ratio")
+	b.ReportMetric(ratios[len(ratios)-1], "max-ratio")
+}
+
+// startDefaultNodes returns the public listeners, separated by commas, and an admin client. It does
+// not use fleettest, whose flags suit tests and not measurements.
+func startDefaultNodes(b *testing.B) (string, *client.Client) {
+	addrs, err := child.FreeAddrs(9)
+	must(b, err)
+	public, admins, peers := addrs[:3], addrs[3:6], addrs[6:]
+	ctx, started := waittest.Context(b), make(chan error, len(peers))
+	for i := range peers {
+		args := []string{
+			"serve", "--node-id", fmt.Sprint("n", i+1), "--data-dir", b.TempDir(),
+			"--http", public[i], "--admin", admins[i], "--peer", peers[i], "--join", strings.Join(peers, ","),
+		}
+		go func() {
+			node, err := child.Start(ctx, "holdfast", args, io.Discard)
+			if err == nil {
+				b.Cleanup(node.Kill)
+			}
+			started <- err
+		}()
+	}
+	must(b, errors.Join(<-started, <-started, <-started))
+	admin, err := client.New(client.Config{AdminAddr: admins[0]})
+	must(b, err)
+	b.Cleanup(admin.Close)
+	return "http://" + strings.Join(public, ",http://"), admin.Retrying(client.RetryPolicy{})
+}

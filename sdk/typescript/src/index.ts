@@ -1,0 +1,28 @@
+// The Node.js client of Holdfast. README.md shows how to use it.
+//
+// An order travels through these files, which is also the order in which to read them:
+//
+//   orders.ts     turns a call into a request, and its last reply into one of three results
+//   retry.ts      repeats the request until its outcome is known or its deadline has passed
+//   group.ts      sends the first attempts of concurrent orders as one batch
+//   transport.ts  sends one HTTP request to the node that routes.ts selects
+//
+// The invariant of the package: once an attempt may have been executed, the call reports either a
+// decision that took this attempt into account, or an OutcomeUnknownError.
+
+export { Holdfast, type HoldfastOptions, type Server } from './client.js';
+export {
+  HoldfastError,
+  NotExecutedError,
+  OutcomeUnknownError,
+  RefusedError,
+  WebhookVerificationError,
+  type ErrorCode,
+} from './errors.js';
+export type { Feed, FeedParams, FollowOptions } from './feed.js';
+export type { BatchOutcome, Orders, PlaceOptions } from './orders.js';
+export type { PaymentNotice, PaymentProvider, Payments, ReviewCase, Settlement } from './payments.js';
+export { signIdentityToken, type IdentityParams, type Queues } from './queues.js';
+export type { Skus } from './skus.js';
+export type * from './types.js';
+export { verifyWebhook, type WebhookHeaders, type WebhookPage } from './webhooks.js';

@@ -1,0 +1,118 @@
+// Selects the node for each request. Any node accepts any request, so a wrong choice costs only a
+// forwarding hop.
+//
+// A leader hint selects among the configured nodes and never adds one. The API key therefore goes
+// only to addresses that the caller has configured, with the configured scheme.
+
+import { invalidArgument } from './errors.js';
+
+/**
+ * A hint for a failed node is ignored for this long. The time doubles with each further failure.
+ */
+const MIN_COOLDOWN_MS = 1000;
+const MAX_COOLDOWN_MS = 60_000;
+
+/** A timeout counts as a failure only after this time, so an impatient caller diverts no others. */
+const SILENCE_MS = 1000;
+
+/** The number of SKUs whose shard is remembered. A forgotten SKU costs one forwarding hop. */
+const MAX_SKUS = 65_536;
+
+/** One listener of one node. */
+export class Node {
+  readonly url: URL;
+  /** A proxy's path prefix, without a final slash. */
+  readonly prefix: string;
+  failedAt = -Infinity;
+  #failures = 0;
+  #silentSince: number | undefined;
+
+  constructor(option: string, address: string) {
+    const text = address.includes('://') ? address : `http://${address}`;
+    const url = URL.canParse(text) ? new URL(text) : undefined;
+    // The message does not quote the address, because that may contain a password.
+    if (!url || !['http:', 'https:'].includes(url.protocol) || url.username || url.password || url.search) {
+      throw invalidArgument(`Each address in ${option} must look like http://host:port, without a user or a query.`);
+    }
+    this.url = url;
+    this.prefix = url.pathname.replace(/\/+$/, '');
+    if (/\/v1(\/|$)/.test(url.pathname) && (this.prefix.startsWith('/v1') || this.prefix.endsWith('/v1'))) {
+      throw invalidArgument(`${url.href} in ${option} must end before /v1, which the client appends.`);
+    }
+  }
+
+  /**
+   * The address in the form of the header Holdfast-Leader. A node behind a prefix matches no hint.
+   */
+  get hint(): string {
+    const port = this.url.port || (this.url.protocol === 'https:' ? '443' : '80');
+    return `${this.url.hostname}:${port}${this.prefix}`;
+  }
+
+  get available(): boolean {
+    const cooldown = Math.min(MIN_COOLDOWN_MS * 2 ** (this.#failures - 1), MAX_COOLDOWN_MS);
+    return this.#failures === 0 || performance.now() - this.failedAt >= cooldown;
+  }
+
+  succeeded(): void {
+    this.#failures = 0;
+    this.#silentSince = undefined;
+  }
+
+  failed(): void {
+    if (this.available) this.#failures++; // Concurrent requests count as one failure.
+    this.failedAt = performance.now();
+  }
+
+  /** Records a request that got no decision, although one was due from the given time on. */
+  timedOut(since: number): void {
+    this.#silentSince ??= since;
+    if (performance.now() - this.#silentSince >= SILENCE_MS) this.failed();
+  }
+}
+
+/** The public or the admin listeners of a cluster. */
+export class Routes {
+  readonly #nodes: Node[];
+  readonly #byHint: Map<string, Node>;
+  readonly #shards = new Map<string, number>();
+  readonly #leaders = new Map<number, Node | undefined>();
+
+  constructor(option: string, addresses: string | readonly string[] = []) {
+    const list: unknown = typeof addresses === 'string' ? addresses.split(',') : addresses;
+    if (!Array.isArray(list) || !list.every((address) => typeof address === 'string')) {
+      throw invalidArgument(`The option ${option} must be a list of addresses such as http://127.0.0.1:8080.`);
+    }
+    this.#nodes = list.map((address) => new Node(option, address.trim()));
+    this.#byHint = new Map(this.#nodes.map((node) => [node.hint, node]));
+  }
+
+  get isEmpty(): boolean {
+    return this.#nodes.length === 0;
+  }
+
+  shardOf(sku: string): number | undefined {
+    return this.#shards.get(sku);
+  }
+
+  /**
+   * Prefers the SKU's leader, and then the node whose last failure is oldest. It returns `avoid`
+   * only if there is no other node. The list must not be empty.
+   */
+  pick(sku: string | undefined, avoid: Node | undefined): Node {
+    const leader = this.#leaders.get(this.#shards.get(sku ?? '') ?? 0);
+    if (leader?.available && leader !== avoid) return leader;
+    return this.#nodes.reduce((best, node) =>
+      best === avoid || (node !== avoid && node.failedAt < best.failedAt) ? node : best,
+    );
+  }
+
+  /** Records the headers Holdfast-Shard and Holdfast-Leader of the response to an order. */
+  learn(sku: string, shardHeader: unknown, leaderHeader: unknown): void {
+    const shard = Number(shardHeader);
+    if (!Number.isInteger(shard) || shard < 1 || shard > 0xffff) return;
+    if (this.#shards.size >= MAX_SKUS && !this.#shards.has(sku)) this.#shards.clear();
+    this.#shards.set(sku, shard);
+    this.#leaders.set(shard, this.#byHint.get(String(leaderHeader).toLowerCase()));
+  }
+}

@@ -1,0 +1,43 @@
+// A program that uses the installed package. A Go test compiles it strictly, as an ES module and as
+// CommonJS, and runs both.
+
+import { Holdfast, OutcomeUnknownError, RefusedError, signIdentityToken, verifyWebhook } from 'holdfast-sdk';
+import type { PlaceResult, ProblemCode } from 'holdfast-sdk';
+
+export async function onlyCompiled(holdfast: Holdfast, signal: AbortSignal): Promise<unknown> {
+  let result: PlaceResult;
+  try {
+    result = await holdfast.orders.place({ user: 'ada', lines: [{ sku: 'lamp' }] }, { signal });
+  } catch (error) {
+    if (error instanceof RefusedError) return error.problem.detail;
+    if (!(error instanceof OutcomeUnknownError)) throw error;
+    result = await holdfast.orders.abandon({ sku: 'lamp' }, { key: error.key });
+  }
+  if (result.outcome === 'refused') return result.code satisfies ProblemCode;
+
+  // @ts-expect-error An order needs a user.
+  await holdfast.orders.place({ sku: 'lamp' });
+  // @ts-expect-error There is no such code.
+  'soldout' satisfies ProblemCode;
+
+  for await (const page of holdfast.feed.follow({ cursor: 'start' })) {
+    for (const event of page.events) {
+      event.version satisfies bigint;
+      if (event.type === 'sku.adjusted') event.data.delta satisfies number;
+      // @ts-expect-error An event of an order has no delta.
+      if (event.type === 'order.held') event.data.delta;
+    }
+  }
+  return result.order.id;
+}
+
+async function useBothDependencies(): Promise<void> {
+  const token = await signIdentityToken({ user: 'ada' }, 'secret');
+  try {
+    verifyWebhook('{}', {}, `whsec_${'A'.repeat(32)}`);
+  } catch (error) {
+    console.log(token.split('.').length, (error as Error).name);
+  }
+}
+
+void useBothDependencies();
