@@ -87,7 +87,7 @@ func copySources(from, to string) error {
 }
 
 func isGenerated(dir string) bool {
-	return dir == "node_modules" || dir == "dist" || strings.HasPrefix(dir, ".")
+	return dir == "node_modules" || dir == "dist" || dir == "__pycache__" || strings.HasPrefix(dir, ".")
 }
 
 // Command returns a command that runs in the project's directory, and is killed when the test ends.
@@ -103,7 +103,11 @@ func (p *Project) Command(t testing.TB, program string, args ...string) *exec.Cm
 // Run runs a command and returns its standard output. The test fails if the command fails.
 func (p *Project) Run(t testing.TB, program string, args ...string) string {
 	t.Helper()
-	cmd := p.Command(t, program, args...)
+	return output(t, p.Command(t, program, args...))
+}
+
+func output(t testing.TB, cmd *exec.Cmd) string {
+	t.Helper()
 	var log strings.Builder
 	cmd.Stderr = &log
 	out, err := cmd.Output()

@@ -1,0 +1,115 @@
+"""Selects the node for each request.
+
+Any node accepts any request, so a wrong choice costs only a forwarding hop. That is also why
+threads share these tables without a lock.
+
+A leader hint selects among the configured nodes and never adds one. The API key therefore goes only
+to addresses that the caller has configured, with the configured scheme.
+"""
+
+import math
+from collections.abc import Sequence
+
+import httpx
+
+from ._errors import InvalidArgumentError
+from ._reply import Failure, Reply
+
+# A hint for a failed node is ignored for this many seconds. The time doubles with each failure.
+_MIN_COOLDOWN, _MAX_COOLDOWN = 1.0, 60.0
+# A timeout counts as a failure only after this time, so an impatient caller diverts no others.
+_SILENCE = 1.0
+# The number of SKUs whose shard is remembered. A forgotten SKU costs one forwarding hop.
+MAX_SKUS = 65_536
+
+
+class Node:
+    """One listener of one node."""
+
+    def __init__(self, option: str, address: str) -> None:
+        url = _parse(address if "://" in address else f"http://{address}")
+        if url is None:
+            # The message does not quote the address, because that may contain a password.
+            raise InvalidArgumentError(
+                f"Each address in {option} must look like http://host:port, "
+                "without a user or a query."
+            )
+        prefix = url.raw_path.decode().rstrip("/")  # of a proxy
+        self.url = f"{url.scheme}://{url.netloc.decode()}{prefix}"
+        if prefix.startswith("/v1/") or prefix.endswith("/v1"):
+            raise InvalidArgumentError(
+                f"{self.url} in {option} must end before /v1, which the client appends."
+            )
+        host = f"[{url.host}]" if ":" in url.host else url.host
+        self.hint = f"{host}:{url.port or (443 if url.scheme == 'https' else 80)}{prefix}"
+        """The address as in Holdfast-Leader. A node behind a prefix matches no hint."""
+        self.failed_at = -math.inf
+        self._cooldown = 0.0
+        self._silent_since: float | None = None
+
+    def is_available(self, now: float) -> bool:
+        return now - self.failed_at >= self._cooldown
+
+    def record(self, reply: Reply, due: float, now: float) -> None:
+        """Counts a failure if another node may do better. A response was due from `due` on."""
+        busy = ("overloaded", "degraded", "rate_limited")
+        if not isinstance(reply, Failure) or not reply.transient or reply.code in busy:
+            self._cooldown, self._silent_since = 0.0, None
+            return
+        if reply.code in ("timeout", "deadline_exceeded", "outcome_unknown"):
+            since = self._silent_since
+            since = self._silent_since = due if since is None else since
+            if now - since < _SILENCE:
+                return
+        if self.is_available(now):  # Concurrent requests count as one failure.
+            self._cooldown = min(max(2 * self._cooldown, _MIN_COOLDOWN), _MAX_COOLDOWN)
+        self.failed_at = now
+
+
+def _parse(address: str) -> httpx.URL | None:
+    try:
+        url = httpx.URL(address)
+        valid = url.scheme in ("http", "https") and url.host and 0 < (url.port or 1) < 65536
+    except (httpx.InvalidURL, ValueError):
+        return None
+    return url if valid and not any(mark in address for mark in "@?# ") else None
+
+
+class Routes:
+    """The public or the admin listeners of a cluster."""
+
+    def __init__(self, option: str, addresses: str | Sequence[str] | None) -> None:
+        listed = addresses.split(",") if isinstance(addresses, str) else addresses or []
+        if not isinstance(listed, Sequence) or not all(isinstance(a, str) for a in listed):
+            raise InvalidArgumentError(
+                f"{option} must be a list of addresses such as http://127.0.0.1:8080."
+            )
+        self.nodes = [Node(option, address.strip()) for address in listed if address.strip()]
+        self._by_hint = {node.hint: node for node in self.nodes}
+        self._shards: dict[str, int] = {}
+        self._leaders: dict[int, Node | None] = {}
+
+    def shard_of(self, sku: str) -> int:
+        """Returns 0 if the shard is unknown."""
+        return self._shards.get(sku, 0)
+
+    def pick(self, sku: str, avoid: Node | None, now: float) -> Node:
+        """Prefers the SKU's leader, and then the node whose last failure is oldest.
+
+        It returns `avoid` only if there is no other node.
+        """
+        leader = self._leaders.get(self.shard_of(sku))
+        if leader and leader is not avoid and leader.is_available(now):
+            return leader
+        return min(self.nodes, key=lambda node: (node is avoid, node.failed_at))
+
+    def learn(self, sku: str, headers: httpx.Headers) -> None:
+        """Records the hints in the response to an order."""
+        text = headers.get("Holdfast-Shard", "")
+        shard = int(text) if text.isdecimal() and len(text) <= 4 else 0
+        if not sku or not shard:
+            return
+        if len(self._shards) >= MAX_SKUS and sku not in self._shards:
+            self._shards.clear()
+        self._shards[sku] = shard
+        self._leaders[shard] = self._by_hint.get(headers.get("Holdfast-Leader", "").lower())

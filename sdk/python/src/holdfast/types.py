@@ -1,0 +1,926 @@
+"""The requests, responses and events of the API, as plain dicts. Times are strings in RFC 3339.
+
+A later server can send further fields, codes and event types. The client passes them on.
+"""
+
+# Generated from api/openapi.yaml by: REFRESH_DOCS=1 go test ./sdk/python -run TestUnits
+
+from datetime import datetime
+from typing import Literal, TypeAlias
+
+from typing_extensions import NotRequired, TypedDict
+
+
+class PlaceSingleOrder(TypedDict):
+    """An order of one SKU."""
+
+    sku: str
+    user: str
+    """The buyer."""
+    qty: NotRequired[int]
+    """The default is 1."""
+    client_ref: NotRequired[str]
+    hold_ttl_ms: NotRequired[int]
+    ticket: NotRequired[str]
+
+
+class NewLine(TypedDict):
+    sku: str
+    qty: NotRequired[int]
+    """The default is 1."""
+    ticket: NotRequired[str]
+    """For the SKU or one of its pools."""
+    optional: NotRequired[bool]
+    """If the line is refused, the order succeeds and lists it in dropped. The default is false."""
+
+
+class PlaceCart(TypedDict):
+    """An order with lines, which is held whole or not at all."""
+
+    lines: list[NewLine]
+    """Lines of the same SKU are added up. At least one line must not be optional."""
+    user: str
+    """The buyer."""
+    client_ref: NotRequired[str]
+    hold_ttl_ms: NotRequired[int]
+
+
+PlaceOrder: TypeAlias = PlaceSingleOrder | PlaceCart
+
+
+OrderState: TypeAlias = Literal["open", "held", "confirmed", "cancelled", "expired", "returned"]
+
+
+Mode: TypeAlias = Literal["hold", "on_order", "on_payment"]
+"""When an order takes stock."""
+
+
+class Line(TypedDict):
+    sku: str
+    qty: int
+    returned_qty: NotRequired[int]
+
+
+ProblemCode: TypeAlias = (
+    Literal["malformed_json", "duplicate_field", "unknown_field", "missing_field", "invalid_value",
+    "bad_path", "idempotency_key_missing", "idempotency_key_invalid", "unauthenticated",
+    "forbidden", "not_started", "ended", "route_not_found", "sku_not_found", "order_not_found",
+    "node_not_found", "shard_not_found", "change_not_found", "outcome_not_seen",
+    "method_not_allowed", "body_timeout", "body_too_large", "batch_too_large",
+    "unsupported_media_type", "sold_out", "sold_out_pending", "insufficient_stock",
+    "limit_exceeded", "fenced", "order_expired", "invalid_state", "duplicate_payment", "sku_exists",
+    "idempotency_key_reused", "qty_above_max", "frozen", "internal", "cursor_expired",
+    "cluster_restored", "stale_count", "sku_in_use", "revision_mismatch", "overloaded", "no_leader",
+    "draining", "deadline_exceeded", "outcome_unknown", "hold_above_max", "identity_invalid",
+    "challenge_required", "ticket_required", "ticket_not_active", "ticket_used", "too_many_unpaid",
+    "rate_limited", "payment_refused", "payment_bought_order", "too_many_refunds", "diverted",
+    "degraded"]
+)
+"""The cause of a problem. docs/api.md has the next step for each code."""
+
+
+class DroppedLine(TypedDict):
+    sku: str
+    code: ProblemCode
+    """Why the line was refused."""
+
+
+class Order(TypedDict):
+    """Has sku, qty and returned_qty only if it has exactly one line."""
+
+    id: str
+    sku: NotRequired[str]
+    user: str
+    """Empty if the user was erased."""
+    qty: NotRequired[int]
+    state: OrderState
+    mode: Mode
+    client_ref: NotRequired[str]
+    payment_id: NotRequired[str]
+    expires_at: NotRequired[str]
+    """Absent in mode on_order."""
+    returned_qty: NotRequired[int]
+    created_at: str
+    updated_at: str
+    as_of_index: int
+    revision: int
+    lines: list[Line]
+    """Sorted by SKU, without pools."""
+    dropped: NotRequired[list[DroppedLine]]
+    """The optional lines that the placement or the latest change could not get."""
+    cart_id: NotRequired[str]
+    """The order's id, if it has ever had several SKUs. If it differs from id, this is only the row
+    of one SKU, and all calls except getOrder need cart_id."""
+
+
+ConflictingState: TypeAlias = (
+    Literal["open", "held", "confirmed", "cancelled", "expired", "returned", "cart_line",
+    "not_created", "already_created", "other_cluster", "node_exists", "node_removed",
+    "node_leaving", "duplicate_address", "too_many_nodes", "last_voter", "quorum_loss",
+    "node_unreachable", "shard_unreachable", "change_in_progress", "change_ended", "stale_plan",
+    "level_too_low", "not_voter", "feed_disabled"]
+)
+"""The state of the order, the cluster or the feed that forbids a call."""
+
+
+Degradation: TypeAlias = Literal["none", "reduced", "priority_only", "payments_only"]
+
+
+class Check(TypedDict):
+    name: str
+    ok: bool
+    advisory: NotRequired[Literal[True]]
+    """Does not affect readiness."""
+    detail: NotRequired[str]
+    """Shown only to administrators."""
+
+
+class RefusedLine(TypedDict):
+    """Has the optional fields of its code, like Problem."""
+
+    sku: str
+    code: ProblemCode
+    field: NotRequired[str]
+    reason: NotRequired[str]
+    opens_at: NotRequired[str]
+    closes_at: NotRequired[str]
+    next_release_at: NotRequired[str]
+    available: NotRequired[int]
+    held: NotRequired[int]
+    limit: NotRequired[int]
+    used: NotRequired[int]
+    max_qty: NotRequired[int]
+    max_hold_ms: NotRequired[int]
+    order_id: NotRequired[str]
+    ahead: NotRequired[int]
+
+
+class Problem(TypedDict):
+    """Branch on code. Each optional field names the codes that can have it."""
+
+    type: str
+    title: str
+    status: int
+    detail: str
+    """The cause and the next step. The wording may change."""
+    code: ProblemCode
+    retryable: bool
+    """Whether the same request may succeed later."""
+    request_id: str
+    field: NotRequired[str]
+    """The field, parameter or header at fault. With invalid_value, duplicate_field, unknown_field,
+    missing_field, idempotency_key_invalid."""
+    reason: NotRequired[str]
+    """What is wrong with the value; for a SKU in use, unpaid_orders, selling or pool. With
+    invalid_value, sku_in_use, idempotency_key_invalid."""
+    differs: NotRequired[list[str]]
+    """The fields with other values. With idempotency_key_reused, sku_exists."""
+    opens_at: NotRequired[str]
+    """With not_started."""
+    closes_at: NotRequired[str]
+    """With ended."""
+    expired_at: NotRequired[str]
+    """With order_expired."""
+    counted_at: NotRequired[str]
+    """With stale_count."""
+    next_release_at: NotRequired[str]
+    """When the next hold ends. With sold_out_pending."""
+    available: NotRequired[int]
+    """With insufficient_stock."""
+    held: NotRequired[int]
+    """With sold_out_pending."""
+    limit: NotRequired[int]
+    """With limit_exceeded, too_many_unpaid, batch_too_large."""
+    used: NotRequired[int]
+    """The user's part of limit. With limit_exceeded, too_many_unpaid."""
+    max_qty: NotRequired[int]
+    """With qty_above_max."""
+    max_hold_ms: NotRequired[int]
+    """With hold_above_max."""
+    limit_bytes: NotRequired[int]
+    """With body_too_large."""
+    returnable: NotRequired[int]
+    """Units that are not returned yet. With invalid_state, payment_bought_order."""
+    state: NotRequired[ConflictingState]
+    """With invalid_state."""
+    first_payment_id: NotRequired[str]
+    """The payment that bought the order. With duplicate_payment."""
+    order_id: NotRequired[str]
+    """The user's newest order, if it is unpaid and belongs to this API key's name. With
+    limit_exceeded, too_many_unpaid."""
+    oldest_cursor: NotRequired[str]
+    """The cursor behind the deleted events. With cursor_expired."""
+    lost_after: NotRequired[dict[str, int] | None]
+    """The last log index that survived the restore, by shard. Null if unknown. With
+    cluster_restored."""
+    bound: NotRequired[str]
+    """The limit that was reached. With overloaded."""
+    redirect_url: NotRequired[str]
+    """A page for the rejected user. With overloaded."""
+    degradation: NotRequired[Degradation]
+    """With degraded."""
+    ahead: NotRequired[int]
+    """Estimated number of users ahead. With ticket_not_active."""
+    challenge: NotRequired[str]
+    """With challenge_required."""
+    question: NotRequired[str]
+    """With challenge_required."""
+    wait_ms: NotRequired[int]
+    """With challenge_required."""
+    revision: NotRequired[int]
+    """The order's current revision. With revision_mismatch."""
+    ready: NotRequired[Literal[False]]
+    """Only from getReady."""
+    checks: NotRequired[list[Check]]
+    """Only from getReady."""
+    checks_omitted: NotRequired[int]
+    """Only from getReady."""
+    sku: NotRequired[str]
+    """The first entry of refused that is not retryable, or else the first entry."""
+    refused: NotRequired[list[RefusedLine]]
+    """Every required line or pool that was found to fail, sorted by SKU."""
+
+
+class OrderPage(TypedDict):
+    orders: list[Order]
+    next_cursor: NotRequired[str]
+    """Absent on the last page."""
+
+
+class BatchItem(TypedDict):
+    key: str
+    sku: str
+    user: str
+    """The buyer."""
+    qty: NotRequired[int]
+    """The default is 1."""
+    client_ref: NotRequired[str]
+    hold_ttl_ms: NotRequired[int]
+    ticket: NotRequired[str]
+
+
+class PlaceBatch(TypedDict):
+    orders: list[BatchItem]
+
+
+class PlacedItem(TypedDict):
+    status: Literal[201]
+    replayed: NotRequired[Literal[True]]
+    current_state: NotRequired[OrderState]
+    """Present if order repeats an earlier response, and so may be outdated."""
+    order: Order
+
+
+ProblemStatus: TypeAlias = (
+    Literal[307, 400, 401, 403, 404, 405, 408, 409, 410, 413, 415, 422, 423, 429, 500, 503, 504]
+)
+
+
+class FailedItem(TypedDict):
+    """An item of a batch that failed. With status 500 or 504, its outcome is unknown."""
+
+    status: ProblemStatus
+    problem: Problem
+
+
+BatchResult: TypeAlias = PlacedItem | FailedItem
+
+
+class BatchResults(TypedDict):
+    results: list[BatchResult]
+
+
+class UpdateOrder(TypedDict):
+    """Has at most one of lines and qty. null leaves a field unchanged."""
+
+    expires_at: NotRequired[datetime | str | None]
+    """The later deadline wins."""
+    revision: NotRequired[int | None]
+    """The revision that lines or qty replaces. The default is 1."""
+    lines: NotRequired[list[NewLine] | None]
+    """The complete new lines. An optional line that cannot rise keeps its quantity."""
+    qty: NotRequired[int | None]
+    """The new quantity of an order with one line."""
+
+
+class ConfirmOrder(TypedDict):
+    payment_id: str
+    revision: NotRequired[int]
+    """The revision that the user was charged for. The payment buys no other."""
+
+
+class ConfirmedPayment(TypedDict):
+    """The payment bought the order."""
+
+    result: Literal["confirmed"]
+    late: NotRequired[Literal[True]]
+    """The payment bought an expired order."""
+    payment_id: str
+    order: Order
+
+
+RefundReason: TypeAlias = (
+    Literal["sold_out", "limit_exceeded", "duplicate", "returned", "cancelled", "too_late",
+    "unreported", "changed"]
+)
+
+
+class EvictedOrder(TypedDict):
+    """An order that has left memory."""
+
+    id: str
+
+
+class RefundDuePayment(TypedDict):
+    """The payment bought nothing. Refund it, unless it has refunded_at."""
+
+    result: Literal["refund_due"]
+    reason: RefundReason
+    refunded_at: NotRequired[str]
+    payment_id: str
+    order: Order | EvictedOrder
+
+
+Payment: TypeAlias = ConfirmedPayment | RefundDuePayment
+
+
+class MarkRefunded(TypedDict):
+    payment_id: str
+
+
+class Refund(TypedDict):
+    payment_id: str
+    reason: RefundReason
+    refunded_at: str
+
+
+class CancelOrder(TypedDict):
+    reason: NotRequired[str]
+
+
+class ReturnOrder(TypedDict):
+    sku: NotRequired[str]
+    """A line. Defaults to all lines."""
+    qty: NotRequired[int]
+    """Defaults to all remaining units. With several lines, it needs sku."""
+    restock: NotRequired[bool]
+    """Put the units on sale again. The default is true."""
+
+
+class AcceptedOutcome(TypedDict):
+    """The key has placed an order, which may have ended since."""
+
+    outcome: Literal["accepted"]
+    current_state: OrderState
+    order: Order
+    """The order as it was placed."""
+
+
+class FencedOutcome(TypedDict):
+    """The key has placed no order, and never will."""
+
+    outcome: Literal["fenced"]
+
+
+Outcome: TypeAlias = AcceptedOutcome | FencedOutcome
+
+
+class EmptyRequest(TypedDict):
+    pass
+
+
+SaleState: TypeAlias = (
+    Literal["frozen", "ended", "upcoming", "open", "sold_out_pending", "sold_out"]
+)
+"""The first value that applies."""
+
+
+class Availability(TypedDict):
+    sku: str
+    state: SaleState
+    available: int
+    held: int
+    sold: int
+    opens_at: NotRequired[str]
+    closes_at: NotRequired[str]
+    server_time: str
+    as_of_index: int
+
+
+class SkuNames(TypedDict):
+    skus: list[str]
+    """An invalid name fails only its item."""
+
+
+class AvailabilityItem(TypedDict):
+    status: Literal[200]
+    availability: Availability
+
+
+AvailabilityResult: TypeAlias = AvailabilityItem | FailedItem
+
+
+class AvailabilityResults(TypedDict):
+    results: list[AvailabilityResult]
+
+
+class DueRefund(TypedDict):
+    order_id: str
+    sku: str
+    payment_id: str
+    reason: RefundReason
+    due_at: str
+
+
+class RefundPage(TypedDict):
+    refunds: list[DueRefund]
+    next_cursor: NotRequired[str]
+    """Absent on the last page."""
+
+
+class JoinAsUser(TypedDict):
+    user: str
+
+
+TicketState: TypeAlias = Literal["upcoming", "waiting", "unlikely", "active", "sold_out", "ended"]
+
+
+class Position(TypedDict):
+    sku: str
+    state: TicketState
+    ahead: NotRequired[int]
+    """Estimated number of users ahead. Absent while the cohort is open."""
+    poll_after_ms: int
+    opens_at: NotRequired[str]
+    server_time: str
+
+
+class PositionWithTicket(Position):
+    ticket: str
+
+
+class SkuSettings(TypedDict):
+    """CreateSku describes the settings. max_hold_ms is the value in effect, never 0."""
+
+    mode: Mode
+    hold_ttl_ms: int
+    max_hold_ms: int
+    late_payment_ms: int
+    limit_per_user: int
+    max_qty: int
+    opens_at: str | None
+    closes_at: str | None
+    hot: bool
+    queue: bool
+    think_ms: int
+    max_unpaid: int
+    public: bool
+    pools: list[str]
+
+
+class Sku(SkuSettings):
+    """stock = available + held + sold."""
+
+    sku: str
+    stock: int
+    available: int
+    held: int
+    sold: int
+    sold_total: int
+    """Units ever sold. Returns do not lower it."""
+    shortfall: int
+    """Units that the last count did not cover."""
+    counted_at: str
+    """A new count must be later."""
+    frozen: bool
+    shard: int
+    leader: str
+    """Node ID. Empty if there is no leader."""
+    as_of_index: int
+
+
+class SkuPage(TypedDict):
+    skus: list[Sku]
+    next_cursor: NotRequired[str]
+    """Absent on the last page."""
+
+
+class CountSku(TypedDict):
+    on_hand: int
+    """The units that belong to no sale known to the sender, held units included."""
+    sold_seen: int
+    """The part of sold_total that the sender had booked when it counted."""
+    counted_at: datetime | str
+    """When the sender counted. At most 60 s in the future."""
+
+
+class SkuItem(TypedDict):
+    """The settings are those of UpdateSku. A new SKU gets the defaults for the others."""
+
+    sku: str
+    stock: NotRequired[int]
+    """Required for a new SKU, and ignored for an existing SKU."""
+    count: NotRequired[CountSku]
+    """Applied to an existing SKU. A new SKU only stores it as its last count."""
+    mode: NotRequired[Mode]
+    """Must match an existing SKU."""
+    pools: NotRequired[list[str]]
+    """Must match an existing SKU."""
+    hold_ttl_ms: NotRequired[int | None]
+    max_hold_ms: NotRequired[int | None]
+    late_payment_ms: NotRequired[int | None]
+    limit_per_user: NotRequired[int | None]
+    max_qty: NotRequired[int | None]
+    opens_at: NotRequired[datetime | str | None]
+    closes_at: NotRequired[datetime | str | None]
+    hot: NotRequired[bool | None]
+    queue: NotRequired[bool | None]
+    think_ms: NotRequired[int | None]
+    max_unpaid: NotRequired[int | None]
+    public: NotRequired[bool | None]
+
+
+class UpsertSkus(TypedDict):
+    skus: list[SkuItem]
+
+
+UpsertResult: TypeAlias = Literal["created", "updated", "unchanged"]
+"""unchanged means that no setting and no balance changed."""
+
+
+class UpsertedItem(TypedDict):
+    status: Literal[200, 201]
+    """201 if the SKU was created."""
+    result: UpsertResult
+
+
+SkuResult: TypeAlias = UpsertedItem | FailedItem
+
+
+class SkuResults(TypedDict):
+    results: list[SkuResult]
+
+
+class CreateSku(TypedDict):
+    """Orders are accepted while opens_at <= time < closes_at."""
+
+    stock: int
+    mode: NotRequired[Mode]
+    """The default is hold."""
+    hold_ttl_ms: NotRequired[int]
+    """Time until an unpaid order expires. The default is 600000."""
+    max_hold_ms: NotRequired[int]
+    """Longest hold that an order may request, at least hold_ttl_ms. 0 follows it. The default is
+    0."""
+    late_payment_ms: NotRequired[int]
+    """How long a payment can still buy an expired order, at most retention_ms. The default is 0."""
+    limit_per_user: NotRequired[int]
+    """Maximum units in a user's open, held and confirmed orders. 0 is unlimited. The default is
+    0."""
+    max_qty: NotRequired[int]
+    """Maximum units per order. The default is 1."""
+    opens_at: NotRequired[datetime | str | None]
+    closes_at: NotRequired[datetime | str | None]
+    hot: NotRequired[bool]
+    """Give the SKU its own actor. The default is false."""
+    queue: NotRequired[bool]
+    """Orders need an active ticket. Requires limit_per_user; not with on_payment. The default is
+    false."""
+    think_ms: NotRequired[int]
+    """Minimum time to join on the waiting-room listener. 0 is off. The default is 0."""
+    max_unpaid: NotRequired[int]
+    """Maximum open and held orders per user. 0 is unlimited. The default is 0."""
+    public: NotRequired[bool]
+    """The waiting-room listener serves the availability, without an API key. The default is
+    false."""
+    pools: NotRequired[list[str]]
+
+
+class UpdateSku(TypedDict):
+    """See CreateSku. null clears a time and leaves any other field unchanged."""
+
+    hold_ttl_ms: NotRequired[int | None]
+    max_hold_ms: NotRequired[int | None]
+    late_payment_ms: NotRequired[int | None]
+    limit_per_user: NotRequired[int | None]
+    max_qty: NotRequired[int | None]
+    opens_at: NotRequired[datetime | str | None]
+    closes_at: NotRequired[datetime | str | None]
+    hot: NotRequired[bool | None]
+    queue: NotRequired[bool | None]
+    think_ms: NotRequired[int | None]
+    max_unpaid: NotRequired[int | None]
+    public: NotRequired[bool | None]
+    reason: NotRequired[str]
+
+
+class WithReason(TypedDict):
+    """The reason is recorded in the audit log."""
+
+    reason: NotRequired[str]
+
+
+class DeletedSku(TypedDict):
+    sku: str
+    deleted_at: str
+
+
+class AdjustSku(TypedDict):
+    delta: int
+    """Units to add. A negative value removes available units."""
+    reason: str
+
+
+class Shortfall(TypedDict):
+    shortfall: int
+    orders: list[Order]
+    """The newest held orders that together cover the shortfall, newest first."""
+
+
+class EraseUser(TypedDict):
+    user: str
+
+
+class EmptyObject(TypedDict):
+    pass
+
+
+class Balances(TypedDict):
+    """The units of a SKU directly after an event."""
+
+    stock: int
+    available: int
+    held: int
+    sold: int
+
+
+class EventBase(TypedDict):
+    """The fields that events of all types have, besides type and data."""
+
+    id: str
+    """Issuer, shard, log index, SKU number and position. It differs between clusters."""
+    timestamp: str
+    version: int
+    """As in the database tables."""
+    sku: str
+    sku_deleted: NotRequired[Literal[True]]
+    """The event follows sku.deleted."""
+    stock: Balances
+
+
+class OrderData(TypedDict):
+    """The fields that the data of all order events has. A cart has one row per SKU."""
+
+    order: str
+    """The ID of the order or of its row."""
+    user: NotRequired[str]
+    """Absent if the user was erased."""
+    client_ref: NotRequired[str]
+    qty: int
+    """The units of the row. In order.returned, the units of this return."""
+    cart_id: NotRequired[str]
+    """The order's ID. Absent if the order has only ever had one SKU."""
+    cart_rows: int
+    """The order's current number of rows, including pools and the coordinator."""
+    pool: bool
+    """The row only backs other lines, so do not ship it."""
+    revision: int
+
+
+class UnpaidOrderData(OrderData):
+    expires_at: str
+
+
+class OrderHeldEvent(EventBase):
+    """An order holds units until its deadline."""
+
+    type: Literal["order.held"]
+    data: UnpaidOrderData
+
+
+class OrderOpenedEvent(EventBase):
+    """An order in mode on_payment awaits its payment and holds no units."""
+
+    type: Literal["order.opened"]
+    data: UnpaidOrderData
+
+
+class ConfirmedOrderData(OrderData):
+    payment_id: NotRequired[str]
+    """Absent in mode on_order."""
+    late: bool
+    """The payment bought an expired order."""
+
+
+class OrderConfirmedEvent(EventBase):
+    """An order bought its units. In mode on_order, this is its first event."""
+
+    type: Literal["order.confirmed"]
+    data: ConfirmedOrderData
+
+
+class OrderChangedEvent(EventBase):
+    """An unpaid order got another deadline, quantity or revision."""
+
+    type: Literal["order.changed"]
+    data: UnpaidOrderData
+
+
+class FreedOrderData(OrderData):
+    restocked: int
+    """Units that became available."""
+
+
+class OrderCancelledEvent(EventBase):
+    """An unpaid order was cancelled, or a change removed this row of a cart."""
+
+    type: Literal["order.cancelled"]
+    data: FreedOrderData
+
+
+class OrderExpiredEvent(EventBase):
+    """An unpaid order reached its deadline."""
+
+    type: Literal["order.expired"]
+    data: FreedOrderData
+
+
+class OrderReturnedEvent(EventBase):
+    """Some or all units of a confirmed order were returned."""
+
+    type: Literal["order.returned"]
+    data: FreedOrderData
+
+
+class PaymentData(TypedDict):
+    order: str
+    user: NotRequired[str]
+    """Absent if the user was erased, or if the order has left memory."""
+    client_ref: NotRequired[str]
+    payment_id: str
+
+
+class PaymentRecordedEvent(EventBase):
+    """An order that was already confirmed got its payment ID."""
+
+    type: Literal["payment.recorded"]
+    data: PaymentData
+
+
+class RefundData(PaymentData):
+    reason: RefundReason
+    owner: NotRequired[str]
+    """The key name that the refund belongs to. Absent without API keys."""
+
+
+class PaymentRefundDueEvent(EventBase):
+    """A payment bought nothing, so the shop must refund it."""
+
+    type: Literal["payment.refund_due"]
+    data: RefundData
+
+
+class PaymentRefundedEvent(EventBase):
+    """The shop marked a refund as paid."""
+
+    type: Literal["payment.refunded"]
+    data: RefundData
+
+
+class StockDepletedEvent(EventBase):
+    """The available units reached 0."""
+
+    type: Literal["stock.depleted"]
+    data: EmptyObject
+
+
+class StockReplenishedEvent(EventBase):
+    """Units are available again."""
+
+    type: Literal["stock.replenished"]
+    data: EmptyObject
+
+
+class StockReleasedData(TypedDict):
+    qty: int
+
+
+class StockReleasedEvent(EventBase):
+    """Units that were reserved for a cart are free, because it or its change failed."""
+
+    type: Literal["stock.released"]
+    data: StockReleasedData
+
+
+class SkuCreatedEvent(EventBase):
+    """A SKU was created."""
+
+    type: Literal["sku.created"]
+    data: SkuSettings
+
+
+class SkuUpdatedData(SkuSettings):
+    changed: list[str]
+    """The settings that changed."""
+
+
+class SkuUpdatedEvent(EventBase):
+    """The settings of a SKU changed."""
+
+    type: Literal["sku.updated"]
+    data: SkuUpdatedData
+
+
+class SkuAdjustedData(TypedDict):
+    delta: int
+    """Negative if units were removed."""
+    reason: NotRequired[str]
+
+
+class SkuAdjustedEvent(EventBase):
+    """Units were added to the stock or removed from it."""
+
+    type: Literal["sku.adjusted"]
+    data: SkuAdjustedData
+
+
+class SkuCountedData(TypedDict):
+    delta: int
+    """The change of the stock."""
+    shortfall: int
+
+
+class SkuCountedEvent(EventBase):
+    """A count changed the stock or the shortfall."""
+
+    type: Literal["sku.counted"]
+    data: SkuCountedData
+
+
+class SkuFrozenData(TypedDict):
+    reason: NotRequired[Literal["broken"]]
+    """A violated invariant paused the sale."""
+
+
+class SkuFrozenEvent(EventBase):
+    """The sale was paused."""
+
+    type: Literal["sku.frozen"]
+    data: SkuFrozenData
+
+
+class SkuUnfrozenEvent(EventBase):
+    """The sale was resumed."""
+
+    type: Literal["sku.unfrozen"]
+    data: EmptyObject
+
+
+class SkuDeletedEvent(EventBase):
+    """A SKU was deleted. Later events of its orders have sku_deleted."""
+
+    type: Literal["sku.deleted"]
+    data: EmptyObject
+
+
+FeedEvent: TypeAlias = (
+    OrderHeldEvent | OrderOpenedEvent | OrderConfirmedEvent | OrderChangedEvent |
+    OrderCancelledEvent | OrderExpiredEvent | OrderReturnedEvent | PaymentRecordedEvent |
+    PaymentRefundDueEvent | PaymentRefundedEvent | StockDepletedEvent | StockReplenishedEvent |
+    StockReleasedEvent | SkuCreatedEvent | SkuUpdatedEvent | SkuAdjustedEvent | SkuCountedEvent |
+    SkuFrozenEvent | SkuUnfrozenEvent | SkuDeletedEvent
+)
+"""One change of a SKU or of an order. `type` selects the variant. Later releases may add types.
+Such an event has the fields of EventBase, a `type`, and an object as `data`. Skip it and still
+store the page's cursor, because a reader that fails would get the same page forever. If your
+decoder rejects unknown variants, request only the `types` that you handle."""
+
+
+class FeedPage(TypedDict):
+    cursor: str
+    """The requested cursor, or that of start, now or stored."""
+    next_cursor: str
+    more: bool
+    """False if the page reaches the end of the feed."""
+    events: list[FeedEvent]
+
+
+class Live(TypedDict):
+    live: Literal[True]
+
+
+class Ready(TypedDict):
+    ready: Literal[True]
+    checks: NotRequired[list[Check]]
+
+
+class Version(TypedDict):
+    version: str
+    commit: str
+    go: str
+
+
+class WebhookPage(TypedDict):
+    type: Literal["feed.page"]
+    timestamp: str
+    data: FeedPage
