@@ -137,7 +137,7 @@ var contained = []containment{
 	{"golang.org/x/time", []string{"api"}, nil},
 	{"golang.org/x/text", []string{"cmd"}, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
-	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"client", "feed/webhook", "cmd"}, []string{example}},
+	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"client", "feed/webhook", "cmd"}, []string{example, "sdk"}},
 	{"github.com/chromedp", nil, []string{"cmd"}},
 	{"go.uber.org/goleak", nil, anyTest},
 	{"pgregory.net/rapid", nil, anyTest},

@@ -1,0 +1,153 @@
+package conformance
+
+import (
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast/internal/longtest"
+	"holdfast/internal/waittest"
+	"holdfast/sdk/sdktest"
+)
+
+var (
+	customDriver = flag.String("driver", "", "shell command of a driver to test instead of ours; it runs in the repository's root")
+	customLacks  = flag.String("lacks", "", "abilities that the client of -driver lacks: cancellation, grouping")
+)
+
+const root = "../.."
+
+func TestMain(m *testing.M) {
+	waittest.Overlap(12) // Many scenarios wait for the end of a Retry-After.
+	sdktest.Main(m)
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// language is a client with its driver.
+type language struct {
+	name  string
+	lacks []string
+	// driver prepares the program. If the mutation is not nil, the program's client has that bug.
+	driver func(t *testing.T, m *mutation) *exec.Cmd
+	// Each mutation removes one rule from the client.
+	retryMark, replayCheck mutation
+}
+
+var languages = []language{
+	{
+		name: "go", driver: goDriver,
+		retryMark:   mutation{"client/client.go", `req.Header.Set("Idempotency-Retry", "true")`, ""},
+		replayCheck: mutation{"client/order.go", "o.State = state", ""},
+	},
+	{
+		name: "typescript", driver: typeScriptDriver,
+		retryMark:   mutation{"sdk/typescript/src/transport.ts", "headers['Idempotency-Retry'] = 'true';", ";"},
+		replayCheck: mutation{"sdk/typescript/src/orders.ts", "order.state = currentState;", ";"},
+	},
+}
+
+func goDriver(t *testing.T, m *mutation) *exec.Cmd {
+	dir := t.TempDir()
+	// The test cache tracks the client through this package's imports, and the driver through here.
+	_, err := os.ReadDir("godriver")
+	must(t, err)
+	args := []string{"build", "-buildvcs=false", "-ldflags=-s -w", "-o", dir}
+	if m != nil {
+		original, err := filepath.Abs(filepath.Join(root, m.file))
+		must(t, err)
+		mutated, overlay := filepath.Join(dir, "mutated.go"), filepath.Join(dir, "overlay.json")
+		m.apply(t, original, mutated)
+		must(t, os.WriteFile(overlay, []byte(show(object{"Replace": object{original: mutated}})), 0o600))
+		args = append(args, "-overlay", overlay)
+	}
+	if out, err := exec.CommandContext(t.Context(), "go", append(args, "./godriver")...).CombinedOutput(); err != nil {
+		t.Fatalf("build the driver: %v\n%s", err, out)
+	}
+	return exec.Command(filepath.Join(dir, "godriver"))
+}
+
+func typeScriptDriver(t *testing.T, m *mutation) *exec.Cmd {
+	longtest.Skip(t, "the Go client runs the same scenarios")
+	p := sdktest.TypeScript(t)
+	if m != nil {
+		built := filepath.Join(p.Dir, "dist", strings.TrimSuffix(filepath.Base(m.file), ".ts")+".js")
+		m.apply(t, built, built)
+	}
+	return p.Command(t, "node", "conformance/driver.mjs")
+}
+
+// custom returns the client that the flags describe.
+func custom(t *testing.T) language {
+	lacks := strings.FieldsFunc(*customLacks, func(r rune) bool { return r == ',' })
+	for _, ability := range lacks {
+		if ability != "cancellation" && ability != "grouping" {
+			t.Fatalf("-lacks takes cancellation and grouping, not %q", ability)
+		}
+	}
+	return language{name: "custom", lacks: lacks, driver: func(*testing.T, *mutation) *exec.Cmd {
+		cmd := exec.Command("sh", "-c", *customDriver)
+		cmd.Dir = root
+		return cmd
+	}}
+}
+
+// startCluster keeps the flush prompt on a busy machine, because each scenario waits for its rows.
+func startCluster(t *testing.T) *sdktest.Cluster {
+	return sdktest.StartCluster(t, 3, "--max-flush-delay", "0s")
+}
+
+func TestConformance(t *testing.T) {
+	selected := languages
+	if *customDriver != "" {
+		selected = []language{custom(t)}
+	}
+	scenarios, cluster := loadScenarios(t), startCluster(t)
+	for _, l := range selected {
+		t.Run(l.name, func(t *testing.T) {
+			d := startDriver(t, l.driver(t, nil), secretsOf(cluster)...)
+			for _, s := range scenarios {
+				if slices.Contains(l.lacks, s.Needs) {
+					t.Logf("%s does not run, because the client lacks %s", s.name, s.Needs)
+					continue
+				}
+				t.Run(s.name, func(t *testing.T) { runScenario(t, cluster, d, s) })
+			}
+		})
+	}
+}
+
+// runScenario relies on the order of subtests: parallel ones start after all others have ended.
+func runScenario(t *testing.T, cluster *sdktest.Cluster, d *driver, s *scenario) {
+	run := func(t *testing.T, variant object) {
+		if s.Alone {
+			longtest.Skip(t, "waits for an election and a restart")
+		}
+		if findings, transcript := play(t, cluster, d, s, variant); findings != "" {
+			t.Errorf("%s\n\n%s\n\n%s", s.About, findings, transcript)
+		}
+	}
+	if !s.Alone {
+		t.Parallel()
+	}
+	if s.Variants == nil {
+		run(t, nil)
+	}
+	for name, variant := range s.Variants {
+		t.Run(name, func(t *testing.T) {
+			if !s.Alone {
+				t.Parallel()
+			}
+			run(t, variant)
+		})
+	}
+}
