@@ -1,9 +1,9 @@
 // Package sdktest supports the tests of clients and shops in other languages.
 //
-// [StartCluster] starts real nodes, and [NodeProject] prepares one of our Node.js projects.
-// Each test works in a private copy of its project, so packages can be tested in parallel and leave
-// nothing in the tree. Copying also opens every source file, which is how Go's test cache notices a
-// changed .ts file.
+// [StartCluster] starts real nodes. [NodeProject] prepares one of our Node.js projects, and
+// [Python] the Python client. Each test works in a private copy of its project, so packages can be
+// tested in parallel and leave nothing in the tree. Copying also opens every source file, which is
+// how Go's test cache notices a changed .ts or .py file.
 package sdktest
 
 import (

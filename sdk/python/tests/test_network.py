@@ -76,10 +76,14 @@ class NetworkTests:
 
     def setUp(self):
         self.server = self.serve()
-        # One failure ends a call, so that no test needs a short timeout to see it.
-        patch = mock.patch("holdfast._retry._MIN_ATTEMPT", 10 * PATIENCE)
-        patch.start()
-        self.addCleanup(patch.stop)
+        for patch in (
+            # One failure ends a call, so that no test needs a short timeout to see it.
+            mock.patch("holdfast._retry._MIN_ATTEMPT", 10 * PATIENCE),
+            # A stall of the machine must not replace a connection.
+            mock.patch("holdfast._network._ONE_CONNECTION.keepalive_expiry", PATIENCE),
+        ):
+            patch.start()
+            self.addCleanup(patch.stop)
 
     def serve(self, tls=None):
         server = Server(tls)
