@@ -54,6 +54,8 @@ var languages = []language{
 		retryMark:   mutation{"sdk/typescript/src/transport.ts", "headers['Idempotency-Retry'] = 'true';", ";"},
 		replayCheck: mutation{"sdk/typescript/src/orders.ts", "order.state = currentState;", ";"},
 	},
+	python("sync", "cancellation", "grouping"),
+	python("asyncio"),
 }
 
 func goDriver(t *testing.T, m *mutation) *exec.Cmd {
@@ -84,6 +86,23 @@ func typeScriptDriver(t *testing.T, m *mutation) *exec.Cmd {
 		m.apply(t, built, built)
 	}
 	return p.Command(t, "node", "conformance/driver.mjs")
+}
+
+func python(mode string, lacks ...string) language {
+	driver := func(t *testing.T, m *mutation) *exec.Cmd {
+		longtest.Skip(t, "the Go client runs the same scenarios")
+		p := sdktest.Python(t)
+		if m != nil {
+			copied := filepath.Join(p.Dir, strings.TrimPrefix(m.file, "sdk/python/"))
+			m.apply(t, copied, copied)
+		}
+		return p.Command(t, "conformance/driver.py", mode)
+	}
+	return language{
+		name: "python-" + mode, lacks: lacks, driver: driver,
+		retryMark:   mutation{"sdk/python/src/holdfast/_sender.py", `headers["Idempotency-Retry"] = "true"`, "pass"},
+		replayCheck: mutation{"sdk/python/src/holdfast/_orders.py", `order["state"] = current_state`, "pass"},
+	}
 }
 
 // custom returns the client that the flags describe.
