@@ -1,12 +1,17 @@
 package conformance
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
+	"holdfast/cmd/holdfast/fleettest"
 	"holdfast/internal/longtest"
 )
 
@@ -60,6 +65,57 @@ func TestBrokenClientsFail(t *testing.T) {
 				}
 				t.Log(findings)
 			})
+		}
+	}
+}
+
+// request is what a careless client sends, and the fault that it meets.
+type request struct {
+	fault, keys string // several keys, separated by spaces, make a batch
+	marked      bool
+	timeoutMS   int
+}
+
+func (r request) send(t *testing.T, p *proxy) {
+	path, keys := "/v1/orders", strings.Fields(r.keys)
+	var orders []object
+	for _, key := range keys {
+		orders = append(orders, object{"key": key})
+	}
+	header := http.Header{"Idempotency-Retry": {strconv.FormatBool(r.marked)}, "Request-Timeout-Ms": {strconv.Itoa(r.timeoutMS)}}
+	if len(keys) > 1 {
+		path += ":batch"
+	} else {
+		header.Set("Idempotency-Key", r.keys)
+	}
+	req, err := http.NewRequest(http.MethodPost, "http://"+p.public[0]+path, strings.NewReader(show(object{"orders": orders})))
+	must(t, err)
+	req.Header = header
+	p.setPlan(plan{faults: []string{r.fault}, timeout: time.Hour})
+	_, _ = roundTrip(req) // Most faults close the connection.
+}
+
+// Our clients keep these rules, so only this test shows that the proxy would notice a breach.
+func TestProxyReportsBrokenRules(t *testing.T) {
+	const short, long, tooLong = 1000, 3_000_000, 4_000_000
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusConflict) }))
+	defer node.Close()
+	for want, requests := range map[string][]request{
+		"":                             {{"delay", "a", false, long}, {"pass", "a", true, long}, {"pass", "a", false, long}},
+		"lacks Idempotency-Retry":      {{"html-503-executed", "a b", false, long}, {"malformed", "b", true, long}, {"pass", "b", false, long}},
+		"before the end of Retry":      {{"overloaded-1h", "a", false, long}, {"pass", "a", false, long}},
+		"in a group of marked retries": {{"drop-request", "a", false, long}, {"pass", "a b", true, long}},
+		"the caller waits only":        {{"pass", "a", false, tooLong}},
+		"no fence followed":            {{"delay", "a", false, long}, {"pass", "a", true, short}},
+	} {
+		var found report
+		p := startProxy(t, []*fleettest.Node{{Addrs: [3]string{node.Listener.Addr().String()}}}, &found)
+		for _, r := range requests {
+			r.send(t, p)
+		}
+		_, _ = p.deliver() // Some cases delay no request.
+		if findings, _ := found.result(); !strings.Contains(findings, want) || want == "" && findings != "" {
+			t.Errorf("%v: the findings are %q, want %q", requests, findings, want)
 		}
 	}
 }

@@ -1,6 +1,6 @@
 about: >-
   The first attempt has 50 seconds, and resolve has only 30. A node forgets a refusal when the retry's
-  timeout ends. So the retry must ask for more time than its caller has, or a fence must follow.
+  timeout ends. So the retry must request more time than its caller has, or a fence must follow.
 skus:
   lamp: {stock: 1}
 steps:
