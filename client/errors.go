@@ -198,7 +198,8 @@ const requiresTLSHeader = "Holdfast-Requires-Tls"
 // isBusinessRefusal reports whether a leader refused the request after checking its key.
 func isBusinessRefusal(err error) bool {
 	switch CodeOf(err) {
-	case "not_started", "ended", "frozen", "sku_not_found", "order_not_found", "outcome_not_seen", "ticket_not_active", "ticket_used":
+	case "not_started", "ended", "frozen", "sku_not_found", "order_not_found", "outcome_not_seen",
+		"ticket_required", "ticket_not_active", "ticket_used":
 		return IsRefused(err)
 	}
 	p, ok := errors.AsType[*Problem](err)

@@ -96,6 +96,7 @@ func TestUntilKnown(t *testing.T) {
 		{"500 marks the retry", []step{{status: 500, code: "internal"}, {status: 423, code: "frozen"}}, "-+", "frozen", "refused"},
 		{"the doubt stays", []step{{err: broken}, {status: 503, code: "no_leader"}, {err: notSent}, fine}, "-+++", "", "ok"},
 		{"a refusal in doubt", []step{{err: broken}, {status: 403, code: "ended"}}, "-+", "ended", "refused"},
+		{"a revoked ticket in doubt", []step{{err: broken}, {status: 403, code: "ticket_required"}}, "-+", "ticket_required", "refused"},
 		{"a refusal before the key was looked at", []step{{err: broken}, {status: 401, code: "unauthenticated"}}, "-+", "unauthenticated", "unknown"},
 		{"an old server's answer", []step{{err: broken}, {status: 404, code: "route_not_found"}}, "-+", "route_not_found", "unknown"},
 		{"no Holdfast", []step{{status: 502, body: "<html>"}, fine}, "-+", "", "ok"},
