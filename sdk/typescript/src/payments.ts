@@ -1,4 +1,4 @@
-import { invalidArgument, NotExecutedError, type ErrorCode } from './errors.js';
+import { HoldfastError, invalidArgument, NotExecutedError, type ErrorCode } from './errors.js';
 import { CALL_OPTIONS, checkOptions, orderPath } from './input.js';
 import type { Retrier } from './retry.js';
 import type {
@@ -129,6 +129,9 @@ export class Payments {
       const payment = await this.report(order_id, { payment_id, revision }, options).catch(keepFinal);
       if (payment instanceof NotExecutedError) return review(payment.code, payment.message);
       if (payment.result === 'confirmed') return { result: 'confirmed', payment };
+      if (payment.result !== 'refund_due') {
+        throw new HoldfastError('The payment has an unknown result. Upgrade this package.');
+      }
       if (payment.refunded_at) return { result: 'refunded', reason: payment.reason };
 
       // The order has no payment_id if it is unpaid or has left memory.

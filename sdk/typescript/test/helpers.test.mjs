@@ -43,6 +43,11 @@ const SETTLEMENTS = {
     result: 'review',
     effects: ['payment_bought_order'],
   },
+  'a result that a later server has added': {
+    responses: [{ body: { result: 'postponed', order: { id: 'o1' } } }],
+    result: 'HoldfastError',
+    effects: [],
+  },
   'a frozen SKU': { responses: [problem(423, 'frozen')], result: 'RefusedError', effects: [] },
   'a frozen SKU after a lost response': {
     responses: ['drop', problem(423, 'frozen')],
