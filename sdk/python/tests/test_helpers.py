@@ -49,6 +49,11 @@ class SettleTest(unittest.TestCase):
         self.assertEqual(self.settle(MARKED, order_id=None).result, "ignored")
         self.assertEqual(self.settle(MARKED, order_id="..").result, "review")
 
+    def test_a_numeric_payment_id_is_an_error_and_not_a_review(self):
+        with self.assertRaises(InvalidArgumentError):
+            self.settle(problem(400, "invalid_value"), charge_of=lambda _: 5)
+        self.assertEqual((self.script.requests, self.cases), ([], []))
+
     def test_nothing_is_refunded_without_a_decision(self):
         for response in problem(423, "frozen"), ok({"result": "postponed"}):
             with self.assertRaises(HoldfastError):

@@ -119,6 +119,12 @@ export class Payments {
     if (!order_id) return { result: 'ignored' };
     const chargeOf = async (id: string) => (provider.chargeOf ? provider.chargeOf(id) : id);
     const payment_id = await chargeOf(notice.payment_id);
+    // A wrong type would send every payment to review, and the provider would not call again.
+    if (typeof payment_id !== 'string') {
+      throw invalidArgument(
+        'payment_id, and the result of chargeOf, must be a string. Convert a numeric ID with String(id).',
+      );
+    }
     const review = async (code: ReviewCase['code'], detail: string): Promise<Settlement> => {
       await provider.review({ order_id, payment_id, code, detail });
       return { result: 'review', order_id, payment_id, code, detail };

@@ -37,6 +37,7 @@ const SETTLEMENTS = {
     result: 'review',
     effects: ['invalid_argument'],
   },
+  'a numeric payment ID': { notice: { payment_id: 5 }, responses: [], result: 'NotExecutedError', effects: [] },
   "the provider's refund of the only payment": {
     notice: { refunded: true },
     responses: [problem(409, 'payment_bought_order')],

@@ -132,6 +132,12 @@ class AsyncPayments:
         if not order_id:
             return Settlement("ignored")
         charge = await self._call(charge_of, payment_id)
+        # A wrong type would send every payment to review, and the provider would not call again.
+        if not isinstance(charge, str):
+            raise InvalidArgumentError(
+                "payment_id, and the result of charge_of, must be a string. "
+                "Convert a numeric ID with str()."
+            )
         if not refunded:
             params = _payment_params(charge, revision)
             try:
