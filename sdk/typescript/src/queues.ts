@@ -3,6 +3,9 @@ import { checkOptions, isText, json, secretText, segment, VISIBLE_ASCII } from '
 import type { Retrier } from './retry.js';
 import type { CallOptions, Position, PositionWithTicket } from './types.js';
 
+/** HS256 allows no shorter key. */
+const MIN_IDENTITY_KEY_BYTES = 32;
+
 /** Joins and polls the waiting room on behalf of a user. */
 export class Queues {
   readonly #retrier: Retrier;
@@ -58,6 +61,9 @@ export async function signIdentityToken(params: IdentityParams, key: string | Ui
     throw invalidArgument('ttlMs must be a positive number of milliseconds.');
   }
   const secret = Buffer.from(secretText('identity key', key));
+  if (secret.length < MIN_IDENTITY_KEY_BYTES) {
+    throw invalidArgument('The identity key is too short. Pass the content of its file, not its path.');
+  }
   // jose is an ES module, which CommonJS cannot require on all versions of Node.js 20.
   const { SignJWT } = await import('jose');
   const token = new SignJWT().setProtectedHeader({ alg: 'HS256', typ: 'JWT' }).setSubject(user).setIssuedAt();

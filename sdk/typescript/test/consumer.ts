@@ -32,7 +32,7 @@ export async function onlyCompiled(holdfast: Holdfast, signal: AbortSignal): Pro
 }
 
 async function useBothDependencies(): Promise<void> {
-  const token = await signIdentityToken({ user: 'ada' }, 'secret');
+  const token = await signIdentityToken({ user: 'ada' }, 'k'.repeat(32));
   try {
     verifyWebhook('{}', {}, `whsec_${'A'.repeat(32)}`);
   } catch (error) {

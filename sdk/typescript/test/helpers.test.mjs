@@ -137,7 +137,7 @@ test('a webhook is verified with either secret of a rotation, in both formats', 
 
 test('an identity token has the requested claims, and needs a string as its user', async (t) => {
   t.mock.timers.enable({ apis: ['Date'], now: 1_000_000 });
-  const token = await signIdentityToken({ user: 'ada', sku: 'boots', ttlMs: 60_000 }, 'key');
+  const token = await signIdentityToken({ user: 'ada', sku: 'boots', ttlMs: 60_000 }, 'k'.repeat(32));
   assert.deepEqual(JSON.parse(Buffer.from(token.split('.')[1], 'base64url')), {
     sub: 'ada',
     aud: 'boots',
@@ -145,5 +145,6 @@ test('an identity token has the requested claims, and needs a string as its user
     exp: 1060,
   });
   await assert.rejects(signIdentityToken({ user: 7 }, 'key'), /String\(id\)/);
+  await assert.rejects(signIdentityToken({ user: 'ada' }, 'identity.key'), /not its path/);
   await assert.rejects(signIdentityToken({ user: 'ada' }, undefined), { code: 'invalid_argument' });
 });
