@@ -53,5 +53,5 @@ bench: ## one iteration of every benchmark, to see that they run
 ci: ## everything the merge gate does
 	.ci/run
 
-extended: ## fuzzing, all mutants, the oracle and 200 simulated clusters
+extended: ## fuzzing, all mutants, the oracle, 200 simulated clusters and Vendure
 	.ci/run extended

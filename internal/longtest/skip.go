@@ -15,11 +15,21 @@ import (
 // promise, or what the test spends its time on.
 func Skip(t testing.TB, why string) {
 	t.Helper()
-	selected := flag.Lookup("test.run").Value.String() != ""
-	if !enabled() && !selected {
+	if !enabled() && !selected() {
 		t.Skip("long test, runs with LONG_TESTS=1 or -run: " + why)
 	}
 }
+
+// Extended skips a test that is too long for the gate, unless -run has selected it. step is the
+// step of .ci/run that does so.
+func Extended(t testing.TB, step, why string) {
+	t.Helper()
+	if !selected() {
+		t.Skip("extended test, runs with .ci/run " + step + ": " + why)
+	}
+}
+
+func selected() bool { return flag.Lookup("test.run").Value.String() != "" }
 
 // Or returns long if LONG_TESTS=1 is set, otherwise short. Call it inside a test: the test cache
 // does not track variables read during initialization.

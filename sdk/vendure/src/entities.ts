@@ -1,0 +1,117 @@
+// The plugin's tables and custom fields. They have no foreign keys, because a hold must be released
+// even after Vendure has deleted its order.
+
+import { EntityId, LanguageCode, VendureEntity, type CustomFieldConfig, type DeepPartial, type ID } from '@vendure/core';
+import { Column, Entity, Index } from 'typeorm';
+
+/**
+ * What the plugin has to achieve for an order:
+ *
+ * - `unpaid`: hold no more than the cart has, and reopen the cart if the hold ends.
+ * - `paid`: get Holdfast's decision on the payment, and then place or cancel the order.
+ * - `sold`: return the units that an administrator cancels.
+ * - `refund_due`: cancel the order, and wait until its payments are paid back.
+ * - `refunded`: nothing.
+ */
+export type HoldStatus = 'unpaid' | 'paid' | 'sold' | 'refund_due' | 'refunded';
+
+/** Connects a Vendure order to its order in Holdfast. Write it only under the order's lock. */
+@Entity()
+export class HoldfastHold extends VendureEntity {
+  constructor(input?: DeepPartial<HoldfastHold>) {
+    super(input);
+  }
+
+  @Index({ unique: true })
+  @EntityId()
+  orderId!: ID;
+
+  /** The latest order in Holdfast, which may have ended. It is final once the status is `sold`. */
+  @Column('varchar', { nullable: true })
+  holdfastId!: string | null;
+
+  @Column('varchar', { default: 'unpaid' })
+  status!: HoldStatus;
+
+  @Column('varchar', { nullable: true })
+  refundReason!: string | null;
+
+  /** When to reconcile the order, in Unix milliseconds. Null means that nothing is pending. */
+  @Index()
+  @Column('double precision', { nullable: true })
+  dueAt!: number | null;
+}
+
+/**
+ * A sale in Holdfast that Vendure's stock takes into account. The sum of a variant's rows is the
+ * `sold_seen` of its counts. Rows are only added, so concurrent payments share no counter.
+ */
+@Entity()
+@Index(['variantId', 'holdfastId'], { unique: true })
+export class HoldfastSale extends VendureEntity {
+  constructor(input?: DeepPartial<HoldfastSale>) {
+    super(input);
+  }
+
+  @EntityId()
+  variantId!: ID;
+
+  @Column('varchar')
+  holdfastId!: string;
+
+  @Column('int')
+  qty!: number;
+}
+
+/** The position in Holdfast's feed, which all Vendure processes share. */
+@Entity()
+export class HoldfastFeed extends VendureEntity {
+  constructor(input?: DeepPartial<HoldfastFeed>) {
+    super(input);
+  }
+
+  @Column('varchar', { unique: true })
+  prefix!: string;
+
+  @Column('text')
+  nextCursor!: string;
+}
+
+declare module '@vendure/core/dist/entity/custom-entity-fields' {
+  interface CustomProductVariantFields {
+    limitedSale?: boolean | null;
+    limitPerCustomer?: number | null;
+    waitingRoom?: boolean | null;
+  }
+  interface CustomOrderLineFields {
+    queueTicket?: string | null;
+  }
+}
+
+const english = (value: string) => [{ languageCode: LanguageCode.en, value }];
+
+export const VARIANT_FIELDS: CustomFieldConfig[] = [
+  {
+    name: 'limitedSale',
+    type: 'boolean',
+    defaultValue: false,
+    label: english('Limited sale'),
+    description: english('Holdfast holds the units during the checkout, and never sells more than the stock.'),
+  },
+  {
+    name: 'limitPerCustomer',
+    type: 'int',
+    min: 0,
+    label: english('Limit per customer'),
+    description: english('The most units that one customer can buy in a limited sale. Empty means no limit.'),
+  },
+  {
+    name: 'waitingRoom',
+    type: 'boolean',
+    defaultValue: false,
+    label: english('Waiting room'),
+    description: english('Customers of a limited sale need a queue ticket. Without another limit, each can buy one unit.'),
+  },
+];
+
+export const LINE_FIELDS: CustomFieldConfig[] = [{ name: 'queueTicket', type: 'text', label: english('Queue ticket') }];

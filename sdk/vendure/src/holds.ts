@@ -1,0 +1,201 @@
+import { createHash } from 'node:crypto';
+import { Injectable } from '@nestjs/common';
+import { EventBus, Order, TransactionalConnection, VendureEvent, type ID, type RequestContext } from '@vendure/core';
+import { RefusedError, type NewLine, type Order as HoldfastOrder, type Problem } from 'holdfast-sdk';
+import { HoldfastHold, HoldfastSale } from './entities.js';
+import { Link } from './options.js';
+
+/** Quantities by SKU. All of them are positive. */
+export type Units = Map<string, number>;
+
+/** Either an order in Holdfast that has the wanted units, or the reason why there is none. */
+export type Acquired = { current: HoldfastOrder; problem?: undefined } | { problem: Problem };
+
+type HoldChanges = Partial<Pick<HoldfastHold, 'holdfastId' | 'status' | 'refundReason' | 'dueAt'>>;
+
+/** Units have come back without a stock movement in Vendure, so these variants need a new count. */
+export class UnitsReturnedEvent extends VendureEvent {
+  constructor(
+    readonly ctx: RequestContext,
+    readonly variantIds: ID[],
+  ) {
+    super();
+  }
+}
+
+/**
+ * Takes, sells and releases the units of one Vendure order. The caller must have the order's lock.
+ *
+ * A method that calls Holdfast throws a HoldfastError if it gets no decision. It is then safe to
+ * repeat, even after a rollback, because it starts from the order's current state in Holdfast.
+ */
+@Injectable()
+export class Holds {
+  constructor(
+    private readonly connection: TransactionalConnection,
+    private readonly events: EventBus,
+    private readonly link: Link,
+  ) {}
+
+  /**
+   * Locks the order's row until the transaction ends. An update works in every database and, unlike
+   * "select for update", does not conflict with the foreign key of a new payment in PostgreSQL.
+   */
+  async lock(ctx: RequestContext, orderId: ID): Promise<void> {
+    const unchanged = () => this.connection.rawConnection.driver.escape('updatedAt');
+    await this.connection.getRepository(ctx, Order).update({ id: orderId }, { updatedAt: unchanged });
+  }
+
+  /** Needs no lock, but the result can be outdated without it. */
+  async find(ctx: RequestContext | undefined, orderId: ID): Promise<HoldfastHold | null> {
+    return this.connection.getRepository(ctx, HoldfastHold).findOneBy({ orderId });
+  }
+
+  /** Writes only the given columns, so that it keeps what a nested transition has written. */
+  async save(ctx: RequestContext, orderId: ID, changes: HoldChanges): Promise<void> {
+    const holds = this.connection.getRepository(ctx, HoldfastHold);
+    const { affected } = await holds.update({ orderId }, changes);
+    if (affected) return;
+    await holds.createQueryBuilder().insert().values({ orderId, ...changes }).orIgnore().updateEntity(false).execute();
+  }
+
+  /** Makes an order due if it has a hold, and takes the lock for that. Other orders cost one query. */
+  async touch(ctx: RequestContext, orderId: ID): Promise<void> {
+    if (!(await this.find(ctx, orderId))) return;
+    await this.lock(ctx, orderId);
+    await this.save(ctx, orderId, { dueAt: Date.now() });
+  }
+
+  /** Returns the order's limited lines, with one line per variant. */
+  limitedLines(order: Order): NewLine[] {
+    const lines = new Map<string, NewLine>();
+    for (const { productVariant, quantity, customFields } of order.lines) {
+      if (!productVariant.customFields.limitedSale || quantity === 0) continue;
+      const sku = this.link.sku(productVariant.id);
+      const earlier = lines.get(sku);
+      lines.set(sku, { sku, qty: (earlier?.qty ?? 0) + quantity, ticket: customFields.queueTicket || earlier?.ticket });
+    }
+    return [...lines.values()];
+  }
+
+  /** Returns nothing for an order that has left Holdfast's memory. */
+  async read(holdfastId: string | null | undefined): Promise<HoldfastOrder | undefined> {
+    return holdfastId ? this.link.client.orders.get(holdfastId).catch(ignore('order_not_found')) : undefined;
+  }
+
+  /** Gets all limited lines of the order or none. It keeps or changes `current` if it can. */
+  async acquire(ctx: RequestContext, order: Order, current: HoldfastOrder | undefined): Promise<Acquired> {
+    const lines = this.limitedLines(order);
+    const user = order.customer ? this.link.user(order.customer) : this.link.clientRef(order.code);
+    if (isLive(current) && current.user === user) {
+      if (sameUnits(unitsOf(current.lines), unitsOf(lines))) return { current };
+      if (current.state === 'held') return this.change(current, lines);
+    }
+    await this.release(ctx, current);
+
+    // A checkout that is repeated after a rollback or a lost response has the same key, and so gets
+    // its units again instead of competing with itself for them.
+    const params = { user, lines, client_ref: this.link.clientRef(order.code) };
+    const identity = JSON.stringify([params.client_ref, user, [...unitsOf(lines)].sort(), current?.id]);
+    let result = await this.link.client.orders.place(params, { key: createHash('sha256').update(identity).digest('hex') });
+    if (result.outcome === 'refused' && (result.order || result.code === 'idempotency_key_reused')) {
+      result = await this.link.client.orders.place(params);
+    }
+    if (result.outcome === 'refused') return { problem: result.problem };
+    await this.save(ctx, order.id, { holdfastId: result.order.id });
+    return { current: result.order };
+  }
+
+  private async change(current: HoldfastOrder, lines: NewLine[]): Promise<Acquired> {
+    try {
+      return { current: await this.link.client.orders.update(current.id, { revision: current.revision, lines }) };
+    } catch (error) {
+      // These two mean that the hold has changed since it was read, so the caller must start again.
+      if (!(error instanceof RefusedError) || error.code === 'invalid_state' || error.code === 'revision_mismatch') throw error;
+      return { problem: error.problem };
+    }
+  }
+
+  /**
+   * Reports that the order is paid, and returns whether Holdfast has sold it the units. If not, the
+   * status becomes `refund_due`. The payment's ID is the order's code, because Holdfast takes one
+   * payment per order, whereas a Vendure order can have several and can lose one in a rollback.
+   */
+  async sell(ctx: RequestContext, order: Order, holdfastId: string | null | undefined): Promise<boolean> {
+    const refundDue = async (refundReason: string) => {
+      await this.save(ctx, order.id, { status: 'refund_due', refundReason, dueAt: Date.now() });
+      return false;
+    };
+    let current = await this.read(holdfastId);
+    if (!current || !sameUnits(unitsOf(current.lines), unitsOf(this.limitedLines(order)))) {
+      const acquired = await this.acquire(ctx, order, current);
+      if (acquired.problem) return refundDue(acquired.problem.code);
+      current = acquired.current;
+    }
+    const payment = await this.link.client.payments.report(current.id, { payment_id: order.code, revision: current.revision });
+    return payment.result === 'confirmed' || refundDue(payment.reason);
+  }
+
+  /** Frees all units of an order in Holdfast that no placed Vendure order has bought. */
+  async release(ctx: RequestContext, current: HoldfastOrder | undefined): Promise<void> {
+    if (current?.state === 'held') {
+      const cancelled = await this.link.client.orders.cancel(current.id).catch(ignore('invalid_state'));
+      current = cancelled ?? (await this.read(current.id));
+    }
+    if (current?.state === 'confirmed' || current?.state === 'returned') {
+      await this.returnExcess(current, new Map());
+      // Vendure never allocated these units. Without the booking, every count would subtract them.
+      await this.book(ctx, current.id, current.lines);
+      const variantIds = current.lines.flatMap(({ sku }) => this.link.strip(sku) ?? []);
+      await this.events.publish(new UnitsReturnedEvent(ctx, variantIds));
+    }
+  }
+
+  /** Returns the sold units beyond `kept`. Vendure restocks them, and the next count follows. */
+  async returnExcess(current: HoldfastOrder, kept: Units): Promise<void> {
+    for (const { sku, qty, returned_qty = 0 } of current.lines) {
+      const excess = qty - returned_qty - (kept.get(sku) ?? 0);
+      if (excess <= 0) continue;
+      // The key names the state that the return starts from, so a delayed attempt cannot add to it.
+      const key = `return-${current.id}-${sku}-${returned_qty}`;
+      await this.link.client.orders.return(current.id, { sku, qty: excess, restock: false }, { key });
+    }
+  }
+
+  /** Records that Vendure's stock takes this sale into account. A repetition changes nothing. */
+  async book(ctx: RequestContext, holdfastId: string, lines: readonly NewLine[]): Promise<void> {
+    const rows = lines.flatMap(({ sku, qty = 1 }) => {
+      const variantId = this.link.strip(sku);
+      return variantId ? [{ variantId, holdfastId, qty }] : [];
+    });
+    if (rows.length === 0) return;
+    const sales = this.connection.getRepository(ctx, HoldfastSale);
+    await sales.createQueryBuilder().insert().values(rows).orIgnore().updateEntity(false).execute();
+  }
+}
+
+/** A confirmed order counts, because its payment's transaction in Vendure may have rolled back. */
+export function isLive(current: HoldfastOrder | undefined): current is HoldfastOrder & { state: 'held' | 'confirmed' } {
+  return current?.state === 'held' || current?.state === 'confirmed';
+}
+
+/** Adds up the lines of each SKU, without their returned units. */
+export function unitsOf(lines: readonly { sku: string; qty?: number; returned_qty?: number }[]): Units {
+  const units: Units = new Map();
+  for (const { sku, qty = 1, returned_qty = 0 } of lines) {
+    if (qty > returned_qty) units.set(sku, (units.get(sku) ?? 0) + qty - returned_qty);
+  }
+  return units;
+}
+
+export function sameUnits(a: Units, b: Units): boolean {
+  return a.size === b.size && [...a].every(([sku, qty]) => b.get(sku) === qty);
+}
+
+/** Returns a handler that turns the given refusals into undefined. */
+export function ignore(...codes: Problem['code'][]): (error: unknown) => undefined {
+  return (error) => {
+    if (error instanceof RefusedError && codes.includes(error.code)) return undefined;
+    throw error;
+  };
+}

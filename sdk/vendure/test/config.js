@@ -1,0 +1,64 @@
+// The configuration of the shop under test. Run as a program, this file starts a Vendure worker.
+
+const { bootstrapWorker, DefaultLogger, LanguageCode, LogLevel, mergeConfig, PaymentMethodHandler } = require('@vendure/core');
+const { testConfig } = require('@vendure/testing');
+
+const { env } = process;
+
+/** The provider's behaviour. A test can replace `charge` to delay a payment. */
+const provider = { charge: async () => {} };
+
+const card = new PaymentMethodHandler({
+  code: 'card',
+  description: [{ languageCode: LanguageCode.en, value: 'Card' }],
+  args: {},
+  createPayment: async (_ctx, order, amount, _args, metadata) => {
+    await provider.charge();
+    return { amount, state: metadata.state ?? 'Settled', transactionId: `charge-${order.code}` };
+  },
+  settlePayment: () => ({ success: true }),
+  createRefund: () => ({ state: 'Settled' }),
+});
+
+function plugin(nodes) {
+  return require('holdfast-vendure-plugin').HoldfastPlugin.init({
+    nodes,
+    adminNodes: env.TEST_ADMIN_NODES,
+    apiKey: env.TEST_ORDER_KEY,
+    adminApiKey: env.TEST_ADMIN_KEY,
+    identityKey: env.TEST_IDENTITY_KEY,
+    timeoutMs: 60_000,
+    attemptTimeoutMs: 30_000,
+    skuSettings: () => ({ max_unpaid: 50 }),
+  });
+}
+
+/** `nodes` are the addresses at which the plugin reaches the public listeners. */
+function shopConfig(nodes) {
+  const config = mergeConfig(testConfig, {
+    apiOptions: { hostname: '127.0.0.1', port: 0 },
+    logger: new DefaultLogger({ level: LogLevel.Warn, timestamp: false }),
+    catalogOptions: { stockDisplayStrategy: { getStockLevel: (_ctx, _variant, saleable) => String(saleable) } },
+    paymentOptions: { paymentMethodHandlers: [card] },
+    plugins: env.TEST_WITHOUT_PLUGIN ? [] : [plugin(nodes)],
+  });
+  const database = env.TEST_DATABASE ? { type: 'postgres', url: env.TEST_DATABASE, poolSize: 40 } : { type: 'sqljs' };
+  return { ...config, dbConnectionOptions: { ...database, synchronize: true } };
+}
+
+const INITIAL_DATA = {
+  defaultLanguage: LanguageCode.en,
+  defaultZone: 'Europe',
+  countries: [{ name: 'Austria', code: 'AT', zone: 'Europe' }],
+  taxRates: [{ name: 'Standard', percentage: 20 }],
+  shippingMethods: [{ name: 'Post', price: 500 }],
+  paymentMethods: [{ name: 'card', handler: { code: 'card', arguments: [] } }],
+  collections: [],
+};
+
+module.exports = { INITIAL_DATA, provider, shopConfig };
+
+if (require.main === module) {
+  process.on('disconnect', () => process.exit());
+  bootstrapWorker(shopConfig(env.TEST_NODES)).then(() => process.send('ready'));
+}
