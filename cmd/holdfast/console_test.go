@@ -19,6 +19,7 @@ import (
 	"holdfast/api/operator"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
+	"holdfast/internal/browsertest"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 )
@@ -60,16 +61,16 @@ func launchConsole(t *testing.T) consoleNode {
 
 func (b *browser) signIn(key string) {
 	b.t.Helper()
-	b.await("h1", "Sign in")
-	b.eval("document.getElementById('key').value = ''")
-	b.typeInto("#key", key+kb.Enter)
+	b.Await("h1", "Sign in")
+	b.Eval("document.getElementById('key').value = ''")
+	b.TypeInto("#key", key+kb.Enter)
 }
 
 // act opens the dialog of an action, submits it with a reason, and waits for the notice.
 func (b *browser) act(button, reason, notice string) {
 	b.t.Helper()
-	b.press(button)
-	b.typeInto("[name=reason]", reason)
+	b.Press(button)
+	b.TypeInto("[name=reason]", reason)
 	b.submitUntilDone(notice)
 }
 
@@ -92,7 +93,7 @@ func (b *browser) sell(c *client.Client, sku string, n int) {
 			return err
 		})
 	}
-	b.must(buyers.Wait())
+	b.Must(buyers.Wait())
 }
 
 // loseResponse lets the next request whose address has the suffix reach the node, and then drops
@@ -112,55 +113,55 @@ func TestConsole(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
 	b, node := newBrowser(t), launchConsole(t)
 	node.url = belowPrefix(t, "/ops", node.url)
-	b.open(node.url)
+	b.Open(node.url)
 	b.signIn("hf_wrong")
-	b.await(".error", "does not accept this key")
+	b.Await(".error", "does not accept this key")
 	b.signIn(node.keys[access.RoleAdmin])
-	b.await("main", "No sale to show yet")
+	b.Await("main", "No sale to show yet")
 
 	_, err := node.client.CreateSKU(waittest.Context(t), client.SKUSpec{SKU: "sneaker", Stock: 1000, HoldTTLMS: 3_600_000, Hot: true})
-	b.must(err)
-	b.await("#equation", "stock 1,000 = available 1,000 + held 0 + sold 0")
+	b.Must(err)
+	b.Await("#equation", "stock 1,000 = available 1,000 + held 0 + sold 0")
 	b.sell(node.client, "sneaker", 400)
-	b.await("#equation", "available 600 + held 300 + sold 100")
+	b.Await("#equation", "available 600 + held 300 + sold 100")
 	b.sell(node.client, "sneaker", 607)
-	b.await("#state", "sold out for now")
-	b.await(".refusal", "Sold out, holds may expire7")
-	b.await(".area-label", "held")
+	b.Await("#state", "sold out for now")
+	b.Await(".refusal", "Sold out, holds may expire7")
+	b.Await(".area-label", "held")
 
 	get := exec.Command(program(t), "sku", "get", "sneaker", "-o", "json", "--admin-addr", node.url, "--timeout", "1m")
 	get.Env = append(os.Environ(), "HOLDFAST_API_KEY="+node.keys[access.RoleAdmin])
 	out, err := get.Output()
-	b.must(err)
+	b.Must(err)
 	var sku client.SKU
-	b.must(json.Unmarshal(out, &sku))
-	b.await("#equation", fmt.Sprintf("stock 1,000 = available %d + held %d + sold %d", sku.Available, sku.Held, sku.Sold))
+	b.Must(json.Unmarshal(out, &sku))
+	b.Await("#equation", fmt.Sprintf("stock 1,000 = available %d + held %d + sold %d", sku.Available, sku.Held, sku.Sold))
 
 	b.act("#freeze", "bots in the queue", "sneaker is frozen")
-	b.await("#state", "frozen")
+	b.Await("#state", "frozen")
 
-	b.press("#adjust")
-	b.typeInto("[name=delta]", "-1")
-	b.typeInto("[name=reason]", "damaged"+kb.Enter)
-	b.await("dialog .error", "Fewer units are available")
-	inBrowser(b, chromedp.KeyEvent(kb.Escape))
-	b.eval("(%s)('/adjustments')", loseResponse)
-	b.press("#adjust")
-	b.typeInto("[name=delta]", "50")
-	b.typeInto("[name=reason]", "second pallet"+kb.Enter)
+	b.Press("#adjust")
+	b.TypeInto("[name=delta]", "-1")
+	b.TypeInto("[name=reason]", "damaged"+kb.Enter)
+	b.Await("dialog .error", "Fewer units are available")
+	browsertest.Run(b.Browser, chromedp.KeyEvent(kb.Escape))
+	b.Eval("(%s)('/adjustments')", loseResponse)
+	b.Press("#adjust")
+	b.TypeInto("[name=delta]", "50")
+	b.TypeInto("[name=reason]", "second pallet"+kb.Enter)
 	b.awaitNotice("The stock of sneaker is now")
 	sku, err = node.client.SKU(waittest.Context(t), "sneaker")
 	if err != nil || sku.Stock != 1050 || !sku.Frozen {
 		t.Errorf("after a freeze and a retried adjustment by 50: %+v, %v", sku, err)
 	}
 
-	b.open(node.url + "#audit") // The key survives a reload.
-	b.await("tbody tr", "Freeze sneakerbots in the queue✓ doneadmin-key")
-	b.press("#sign-out")
+	b.Open(node.url + "#audit") // The key survives a reload.
+	b.Await("tbody tr", "Freeze sneakerbots in the queue✓ doneadmin-key")
+	b.Press("#sign-out")
 	checkRoles(b, node)
-	b.press("#sign-out")
+	b.Press("#sign-out")
 	b.signIn(node.keys[access.RoleRead])
-	b.await("nav", "Explain")
+	b.Await("nav", "Explain")
 	checkExplain(b, node)
 }
 
@@ -169,33 +170,33 @@ func checkExplain(b *browser, node consoleNode) {
 	if _, err := node.client.PlaceOrder(waittest.Context(b.t), "late", client.NewOrder{SKU: "sneaker", User: "ada"}); client.CodeOf(err) != "frozen" {
 		b.t.Fatal(err)
 	}
-	b.open(node.url + "#explain/sku=sneaker&user=ada")
-	b.await("#verdict", "Sales frozen")
-	b.await(".summary", "ada sent 1 order")
+	b.Open(node.url + "#explain/sku=sneaker&user=ada")
+	b.Await("#verdict", "Sales frozen")
+	b.Await(".summary", "ada sent 1 order")
 	_, err := node.client.CreateSKU(waittest.Context(b.t), client.SKUSpec{SKU: "cap", Stock: 1, HoldTTLMS: 3_600_000})
-	b.must(err)
-	b.open(node.url + "#sale/cap")
-	b.await("#equation", "stock 1 =")
+	b.Must(err)
+	b.Open(node.url + "#sale/cap")
+	b.Await("#equation", "stock 1 =")
 	_, err = node.client.PlaceOrder(waittest.Context(b.t), "cart", client.NewOrder{SKU: "cap", User: "ada"})
-	b.must(err)
-	b.press("nav a[href='#cluster']") // The Sale view hides orders during an alert.
-	b.await(".events", "ada: order held")
-	b.press(".events a")
-	b.await(".summary", "of ada holds 1 unit of cap")
+	b.Must(err)
+	b.Press("nav a[href='#cluster']") // The Sale view hides orders during an alert.
+	b.Await(".events", "ada: order held")
+	b.Press(".events a")
+	b.Await(".summary", "of ada holds 1 unit of cap")
 }
 
 // checkRoles starts on the sign-in page.
 func checkRoles(b *browser, node consoleNode) {
 	b.signIn(node.keys[access.RoleOrder])
-	b.await(".error", "role")
-	b.open(node.url + "#key=" + node.keys[access.RoleRead])
-	b.await(".error", "must have the role view")
-	if kept := b.eval("location.href + JSON.stringify(sessionStorage)"); strings.Contains(kept, "hf_") {
+	b.Await(".error", "role")
+	b.Open(node.url + "#key=" + node.keys[access.RoleRead])
+	b.Await(".error", "must have the role view")
+	if kept := b.Eval("location.href + JSON.stringify(sessionStorage)"); strings.Contains(kept, "hf_") {
 		b.t.Errorf("the page kept a rejected key: %s", kept)
 	}
-	b.open(node.url + "#key=" + node.keys[access.RoleView])
-	b.await("#equation", "stock 1,050")
-	if address, header := b.eval("location.href"), b.text("header"); address != node.url+"#sale" ||
+	b.Open(node.url + "#key=" + node.keys[access.RoleView])
+	b.Await("#equation", "stock 1,050")
+	if address, header := b.Eval("location.href"), b.Text("header"); address != node.url+"#sale" ||
 		strings.Contains(header, "Adjust") || strings.Contains(header, "Audit") || strings.Contains(header, "Explain") {
 		b.t.Errorf("a wall display at %s offers: %s", address, header)
 	}
@@ -209,112 +210,110 @@ func TestConsoleEscapesInput(t *testing.T) {
 	b, n := newBrowser(t), launch(t, t.TempDir())
 	c := clientOf(t, n)
 	_, err := c.CreateSKU(waittest.Context(t), client.SKUSpec{SKU: name, Stock: 10, Hot: true})
-	b.must(err)
-	b.open("http://" + n.Ready.Admin + "/#sale/" + url.PathEscape(name))
+	b.Must(err)
+	b.Open("http://" + n.Ready.Admin + "/#sale/" + url.PathEscape(name))
 	shows := func(selector, text string) {
 		t.Helper()
-		b.await(selector, text)
-		if found := b.eval("document.querySelectorAll('body script, img:not(.brand img)').length"); found != "0" {
+		b.Await(selector, text)
+		if found := b.Eval("document.querySelectorAll('body script, img:not(.brand img)').length"); found != "0" {
 			t.Errorf("%s elements were injected near %s", found, selector)
 		}
 	}
 	shows("h1", name)
-	b.await("#equation", "stock 10")
-	b.until("the dialog lists the SKU", func() bool { // A new SKU is listed after the next sample.
-		inBrowser(b, chromedp.KeyEvent(kb.Escape))
-		b.press("#choose")
-		b.await("dialog[open]", "Choose a SKU")
-		return strings.Contains(b.text("dialog a"), name)
+	b.Await("#equation", "stock 10")
+	b.Until("the dialog lists the SKU", func() bool { // A new SKU is listed after the next sample.
+		browsertest.Run(b.Browser, chromedp.KeyEvent(kb.Escape))
+		b.Press("#choose")
+		b.Await("dialog[open]", "Choose a SKU")
+		return strings.Contains(b.Text("dialog a"), name)
 	})
 	shows("dialog a", name)
-	inBrowser(b, chromedp.KeyEvent(kb.Escape))
-	b.press("#freeze")
+	browsertest.Run(b.Browser, chromedp.KeyEvent(kb.Escape))
+	b.Press("#freeze")
 	shows("dialog h2", name)
-	b.typeInto("[name=reason]", reason+kb.Enter)
+	b.TypeInto("[name=reason]", reason+kb.Enter)
 	b.awaitNotice(name)
-	b.await("#state", "frozen")
-	b.press("nav a[href='#audit']")
+	b.Await("#state", "frozen")
+	b.Press("nav a[href='#audit']")
 	shows("tbody tr", "Freeze "+name+reason)
 	if _, err := c.PlaceOrder(waittest.Context(t), "k", client.NewOrder{SKU: name, User: reason}); client.CodeOf(err) != "frozen" {
 		t.Fatal(err)
 	}
-	b.press("nav a[href='#explain']")
-	b.await("main", "Find out why")
-	b.typeInto("[name=subject]", reason+kb.Enter)
+	b.Press("nav a[href='#explain']")
+	b.Await("main", "Find out why")
+	b.TypeInto("[name=subject]", reason+kb.Enter)
 	shows(".summary", reason+" sent 1 order")
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if len(b.failed) > 0 {
-		t.Errorf("failed requests: %q", b.failed)
+	if failed := b.Failed(); len(failed) > 0 {
+		t.Errorf("failed requests: %q", failed)
 	}
 }
 
 // axe-core accepts every view, and every action works with the keyboard alone.
 func TestConsoleAccessibility(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
-	axe, b := axeSource(t), newBrowser(t)
-	b.open(launchConsole(t).url)
+	axe, b := browsertest.AxeSource(t), newBrowser(t)
+	b.Open(launchConsole(t).url)
 	b.signIn("hf_wrong")
-	b.await(".error", "key")
-	b.checkAccessible(axe, "sign-in")
+	b.Await(".error", "key")
+	b.CheckAccessible(axe, "sign-in")
 
 	f := fleettest.Start(t, fleettest.Options{})
 	sku, c := f.CreateSKUs(1, 20)[0], f.Nodes[0].Retrying
-	b.open("http://" + f.Nodes[0].Addrs[1] + "/#sale/" + sku)
-	b.await(".plot", "available")
+	b.Open("http://" + f.Nodes[0].Addrs[1] + "/#sale/" + sku)
+	b.Await(".plot", "available")
 	b.sell(c, sku, 22)
-	b.await(".refusal", "Sold out")
+	b.Await(".refusal", "Sold out")
 	b.act("#freeze", "by keyboard", "is frozen")
-	b.await("#state", "frozen")
-	b.checkAccessible(axe, "Sale")
+	b.Await("#state", "frozen")
+	b.CheckAccessible(axe, "Sale")
 	b.act("#freeze", "by keyboard", "no longer frozen")
-	b.press("#adjust")
-	b.typeInto("[name=delta]", "5")
-	b.checkAccessible(axe, "dialog")
-	b.typeInto("[name=reason]", "by keyboard")
+	b.Press("#adjust")
+	b.TypeInto("[name=delta]", "5")
+	b.CheckAccessible(axe, "dialog")
+	b.TypeInto("[name=reason]", "by keyboard")
 	b.submitUntilDone("is now 25")
-	b.await("#equation", "stock 25")
+	b.Await("#equation", "stock 25")
 	b.act("#end", "by keyboard", "has ended")
-	b.await("#state", "ended")
+	b.Await("#state", "ended")
 
-	b.press("nav a[href='#cluster']")
-	b.await(".facts", f.Nodes[0].Addrs[0])
-	b.checkAccessible(axe, "Cluster")
+	b.Press("nav a[href='#cluster']")
+	b.Await(".facts", f.Nodes[0].Addrs[0])
+	b.CheckAccessible(axe, "Cluster")
 	b.act("#transfer-1", "by keyboard", "leads shard 1")
-	b.until("the dry run has steps", func() bool {
+	b.Until("the dry run has steps", func() bool {
 		for _, s := range f.Shards() {
 			// Repeated if the plan is empty.
 			_, _ = operator.Transfer(waittest.Context(t), c, s.ID, "n1")
 		}
-		inBrowser(b, chromedp.KeyEvent(kb.Escape))
-		b.press("#rebalance")
-		b.await("dialog[open]", "balance")
-		return strings.Contains(b.text(".plan"), "shard")
+		browsertest.Run(b.Browser, chromedp.KeyEvent(kb.Escape))
+		b.Press("#rebalance")
+		b.Await("dialog[open]", "balance")
+		return strings.Contains(b.Text(".plan"), "shard")
 	})
 	b.submitUntilDone("rebalance has started")
-	b.await(".change", "balance")
+	b.Await(".change", "balance")
 
-	b.press("nav a[href='#audit']")
-	b.await("tbody tr", "delta 5by keyboard✓ done")
-	b.checkAccessible(axe, "Audit log")
+	b.Press("nav a[href='#audit']")
+	b.Await("tbody tr", "delta 5by keyboard✓ done")
+	b.CheckAccessible(axe, "Audit log")
 
 	// The sale has ended, so the order is refused.
 	_, _ = c.PlaceOrder(waittest.Context(t), "late", client.NewOrder{SKU: sku, User: "ada"})
 	f.Nodes[2].Kill()
-	b.press("nav a[href='#explain']")
-	b.await("main", "Find out why")
-	b.typeInto("[name=subject]", "ada"+kb.Enter)
-	b.await(".verdict", "The facts of n3 are missing")
-	b.checkAccessible(axe, "Explain")
+	b.Press("nav a[href='#explain']")
+	b.Await("main", "Find out why")
+	b.TypeInto("[name=subject]", "ada"+kb.Enter)
+	b.Await(".verdict", "The facts of n3 are missing")
+	b.CheckAccessible(axe, "Explain")
 }
 
 // submitUntilDone repeats an action, which can time out on a busy machine.
 func (b *browser) submitUntilDone(notice string) {
 	b.t.Helper()
-	b.until("the action succeeds", func() bool {
-		b.press("#submit")
-		b.until("the node responds", func() bool { return b.text("dialog[open] #submit") != "Sending…" })
-		return b.text("dialog[open]") == ""
+	b.Until("the action succeeds", func() bool {
+		b.Press("#submit")
+		b.Until("the node responds", func() bool { return b.Text("dialog[open] #submit") != "Sending…" })
+		return b.Text("dialog[open]") == ""
 	})
 	b.awaitNotice(notice)
 }
@@ -347,32 +346,32 @@ func TestConsoleReconnects(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
 	b, f := newBrowser(t), fleettest.Start(t, fleettest.Options{})
 	sku, serving, other := f.CreateSKUs(1, 100)[0], f.Nodes[0], f.Nodes[1]
-	b.preload(virtualTime)
+	b.Preload(virtualTime)
 	// A paused node is the harder case: the connection stays open, and only a timer can notice.
 	for _, fault := range []struct{ begin, end func() }{{serving.Pause, serving.Resume}, {serving.Kill, func() {}}} {
 		// Without timers, the page polls only once.
-		b.until("the first poll shows the SKU", func() bool {
-			b.open("http://" + serving.Addrs[1] + "/#sale/" + sku)
-			b.until("the poll ends", func() bool { return b.text(".sale, #outage") != "" })
-			return strings.Contains(b.text("#equation"), "available 100")
+		b.Until("the first poll shows the SKU", func() bool {
+			b.Open("http://" + serving.Addrs[1] + "/#sale/" + sku)
+			b.Until("the poll ends", func() bool { return b.Text(".sale, #outage") != "" })
+			return strings.Contains(b.Text("#equation"), "available 100")
 		})
-		if outage := b.text("#outage"); outage != "" {
+		if outage := b.Text("#outage"); outage != "" {
 			t.Fatalf("before the failure: %s", outage)
 		}
 		fault.begin()
-		b.eval("advance(3000)")
-		if outage := b.text("#outage"); !strings.Contains(outage, "n1 is not responding") {
+		b.Eval("advance(3000)")
+		if outage := b.Text("#outage"); !strings.Contains(outage, "n1 is not responding") {
 			t.Fatalf("three seconds after the failure: %q", outage)
 		}
 		fault.end()
 	}
-	links := b.eval("[...document.querySelectorAll('#outage a')].map((a) => a.href)")
+	links := b.Eval("[...document.querySelectorAll('#outage a')].map((a) => a.href)")
 	if want := fmt.Sprintf("http://%s/#sale/%s,http://%s/#sale/%[2]s", other.Addrs[1], sku, f.Nodes[2].Addrs[1]); links != want {
 		t.Errorf("links %s, want %s", links, want)
 	}
-	b.eval("resume()")
+	b.Eval("resume()")
 	b.sell(other.Retrying, sku, 8)
 	serving.Restart()
-	b.await("#equation", "available 92 + held 6 + sold 2")
-	b.until("the banner disappears", func() bool { return b.text("#outage") == "" })
+	b.Await("#equation", "available 92 + held 6 + sold 2")
+	b.Until("the banner disappears", func() bool { return b.Text("#outage") == "" })
 }

@@ -9,6 +9,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/cmd/holdfast/demo"
+	"holdfast/internal/browsertest"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 )
@@ -50,51 +51,51 @@ func startBrowserDemo(t *testing.T, cfg demo.Config) *browserDemo {
 // verification includes those orders.
 func TestDemoInTheBrowser(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
-	axe, b := axeSource(t), newBrowser(t)
+	axe, b := browsertest.AxeSource(t), newBrowser(t)
 	d := startBrowserDemo(t, demo.Config{Nodes: 3, Units: 60, Buyers: 600, Callers: 16, HoldTTL: 2 * time.Second})
 	admin, err := client.New(client.Config{AdminAddr: d.console})
-	b.must(err)
+	b.Must(err)
 	defer admin.Close()
 	update := func(patch client.SKUPatch) {
 		_, err := admin.Retrying(client.RetryPolicy{}).UpdateSKU(waittest.Context(t), "sneaker", patch)
-		b.must(err)
+		b.Must(err)
 	}
-	b.open(d.shop)
-	b.await("#offer", "The sale opens in")
-	b.press("#kill")
-	b.await("#failover", "took over")
+	b.Open(d.shop)
+	b.Await("#offer", "The sale opens in")
+	b.Press("#kill")
+	b.Await("#failover", "took over")
 
 	// The visitor gets a head start and a long hold, so the machine's speed does not matter.
 	update(client.SKUPatch{ClearOpensAt: true, HoldTTLMS: new(time.Hour.Milliseconds())})
-	b.press("#buy")
-	b.await(".calls", "POST /v1/orders201 held")
-	b.checkAccessible(axe, "shop")
-	b.press("#cancel")
-	b.await("#offer", "Order cancelled")
-	b.press("#buy")
-	b.await("#offer", "Held for you")
+	b.Press("#buy")
+	b.Await(".calls", "POST /v1/orders201 held")
+	b.CheckAccessible(axe, "shop")
+	b.Press("#cancel")
+	b.Await("#offer", "Order cancelled")
+	b.Press("#buy")
+	b.Await("#offer", "Held for you")
 
 	// While that hold lasts, the sale cannot end. A second visitor is refused and retries.
 	update(client.SKUPatch{HoldTTLMS: new(int64(2000))})
-	first := b.eval("sessionStorage.getItem('visitor')")
-	b.eval("sessionStorage.clear()")
+	first := b.Eval("sessionStorage.getItem('visitor')")
+	b.Eval("sessionStorage.clear()")
 	close(d.open)
-	b.await(".counters", "Sold59")
-	b.preload(virtualTime)
-	b.open(d.shop)
-	b.until("the shop appears", func() bool { return b.eval("(advance(500), !!document.getElementById('buy'))") == "true" })
-	b.press("#buy")
-	b.await("#offer", "This page retries then")
-	b.eval("advance(%d)", time.Hour.Milliseconds())
-	b.until("the page retries", func() bool { return strings.Count(b.text(".calls"), "409 sold_out_pending") >= 2 })
+	b.Await(".counters", "Sold59")
+	b.Preload(virtualTime)
+	b.Open(d.shop)
+	b.Until("the shop appears", func() bool { return b.Eval("(advance(500), !!document.getElementById('buy'))") == "true" })
+	b.Press("#buy")
+	b.Await("#offer", "This page retries then")
+	b.Eval("advance(%d)", time.Hour.Milliseconds())
+	b.Until("the page retries", func() bool { return strings.Count(b.Text(".calls"), "409 sold_out_pending") >= 2 })
 
-	b.eval("sessionStorage.setItem('visitor', %q)", first)
-	b.open(d.shop)
-	b.eval("resume()")
-	b.press("#pay")
-	b.await("#offer", "The pair is yours")
+	b.Eval("sessionStorage.setItem('visitor', %q)", first)
+	b.Open(d.shop)
+	b.Eval("resume()")
+	b.Press("#pay")
+	b.Await("#offer", "The pair is yours")
 	if result := waittest.Receive(t, "the verification", d.finished); result == nil || !result.Pass {
 		t.Fatalf("%+v", result)
 	}
-	b.await("#verdict", "Nothing oversold")
+	b.Await("#verdict", "Nothing oversold")
 }

@@ -14,6 +14,7 @@ import (
 
 	"holdfast/api/access"
 	"holdfast/client"
+	"holdfast/internal/browsertest"
 	"holdfast/internal/longtest"
 	"holdfast/internal/waittest"
 	"holdfast/node/child"
@@ -74,9 +75,9 @@ func newQueueShop(t *testing.T) *queueShop {
 func (s *queueShop) signIn(b *browser, user string) {
 	claims := jwt.MapClaims{"sub": user, "iat": time.Now().Unix()}
 	token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte(s.identityKey))
-	b.must(err)
-	b.eval("document.cookie = 'holdfast_identity=%s; path=/drop/queue'", token)
-	b.open(s.page)
+	b.Must(err)
+	b.Eval("document.cookie = 'holdfast_identity=%s; path=/drop/queue'", token)
+	b.Open(s.page)
 }
 
 // shortenPauses makes the page poll each second. It keeps the module's request timeout.
@@ -90,52 +91,50 @@ const shortenPauses = `{
 func TestQueuePageReachesCheckout(t *testing.T) {
 	longtest.Skip(t, needsBrowser)
 	t.Parallel()
-	axe, b, s := axeSource(t), newBrowser(t), newQueueShop(t)
-	b.preload(shortenPauses)
-	b.open(s.page)
-	b.await("h1", "Please sign in")
+	axe, b, s := browsertest.AxeSource(t), newBrowser(t), newQueueShop(t)
+	b.Preload(shortenPauses)
+	b.Open(s.page)
+	b.Await("h1", "Please sign in")
 	s.signIn(b, "ada")
-	b.await("#prompt", "What colour is snow?")
-	b.typeInto("#answer", "green"+kb.Enter)
-	b.await("h1", "Please try again")
-	b.checkAccessible(axe, "question")
-	b.typeInto("#answer", "white"+kb.Enter)
-	b.await("#caption", "until the opening")
-	b.await("#number", "3 days")
-	b.checkAccessible(axe, "countdown")
+	b.Await("#prompt", "What colour is snow?")
+	b.TypeInto("#answer", "green"+kb.Enter)
+	b.Await("h1", "Please try again")
+	b.CheckAccessible(axe, "question")
+	b.TypeInto("#answer", "white"+kb.Enter)
+	b.Await("#caption", "until the opening")
+	b.Await("#number", "3 days")
+	b.CheckAccessible(axe, "countdown")
 	const storedTicket = "JSON.parse(localStorage['holdfast-ticket:drop/sneaker']).ticket"
-	ticket := b.eval(storedTicket)
+	ticket := b.Eval(storedTicket)
 
 	s.signIn(b, "bob")
-	b.await("h1", "One question first") // Another user does not get Ada's ticket.
+	b.Await("h1", "One question first") // Another user does not get Ada's ticket.
 	s.signIn(b, "ada")
-	b.await("h1", "The sale opens soon")
+	b.Await("h1", "The sale opens soon")
 
 	s.node.Kill()
-	b.await("#notice", "Reconnecting")
+	b.Await("#notice", "Reconnecting")
 	s.restart()
-	b.mu.Lock()
-	b.hosts = append(b.hosts, s.checkoutHost)
-	b.mu.Unlock()
+	b.Allow(s.checkoutHost)
 	_, err := s.client.UpdateSKU(waittest.Context(t), "sneaker", client.SKUPatch{ClearOpensAt: true})
-	b.must(err)
+	b.Must(err)
 	if got := waittest.Receive(t, "the checkout gets a ticket", s.tickets); got != ticket {
 		t.Errorf("ticket %q, want %q", got, ticket)
 	}
 	order := client.NewOrder{SKU: "sneaker", User: "ada", Ticket: ticket}
 	placed, err := s.client.PlaceOrder(waittest.Context(t), "cart", order)
-	b.must(err)
+	b.Must(err)
 
 	waittest.Until(t, "the ticket's cohort is closed", func() bool {
 		joined, err := s.client.JoinQueue(waittest.Context(t), "sneaker", "ada")
 		return err == nil && joined.Ticket != ticket
 	})
 	_, err = s.client.Cancel(waittest.Context(t), placed.ID, "")
-	b.must(err)
+	b.Must(err)
 	_, err = s.client.PlaceOrder(waittest.Context(t), "second-cart", order)
 	if client.CodeOf(err) != "ticket_used" {
 		t.Fatalf("a second order with the ticket: %v", err)
 	}
-	b.open(s.page + "#used=" + ticket)
-	b.await("h1", "One question first")
+	b.Open(s.page + "#used=" + ticket)
+	b.Await("h1", "One question first")
 }

@@ -17,6 +17,7 @@ import (
 	"holdfast/bench/load"
 	"holdfast/client"
 	"holdfast/cmd/holdfast/fleettest"
+	"holdfast/internal/browsertest"
 	"holdfast/internal/waittest"
 )
 
@@ -33,8 +34,8 @@ func TestConsoleScreenshots(t *testing.T) {
 	opensAt := time.Now().Add(8 * time.Second).Truncate(time.Second)
 	_, err := serving.Retrying.CreateSKU(waittest.Context(t),
 		client.SKUSpec{SKU: "sneaker", Stock: 100_000, HoldTTLMS: 60_000, LimitPerUser: 1, OpensAt: &opensAt, Hot: true})
-	b.must(err)
-	b.open("http://" + serving.Addrs[1])
+	b.Must(err)
+	b.Open("http://" + serving.Addrs[1])
 	ctx, stop := context.WithCancel(t.Context())
 	var buyers sync.WaitGroup
 	defer buyers.Wait()
@@ -42,29 +43,29 @@ func TestConsoleScreenshots(t *testing.T) {
 	buyers.Go(func() { rush(ctx, serving.Retrying, opensAt.Add(-2*time.Second), &buyers) })
 
 	availableBelow := func(units int) {
-		b.until(fmt.Sprint("fewer than ", units, " units are available"), func() bool {
-			available, err := strconv.Atoi(strings.ReplaceAll(b.text("#available"), ",", ""))
+		b.Until(fmt.Sprint("fewer than ", units, " units are available"), func() bool {
+			available, err := strconv.Atoi(strings.ReplaceAll(b.Text("#available"), ",", ""))
 			return err == nil && available < units
 		})
 	}
 	availableBelow(65_000)
 	leader.Kill()
-	b.await(".marker", "elected")
-	b.await(".events", "unreachable")
+	b.Await(".marker", "elected")
+	b.Await(".events", "unreachable")
 	leader.Restart()
-	b.await(".events", "rejoined")
+	b.Await(".events", "rejoined")
 	availableBelow(24_000)
 	// The page stops polling, so all pictures show the same second.
-	b.eval("(window.fetch = () => new Promise(() => {}), window.setTimeout = () => {})")
+	b.Eval("(window.fetch = () => new Promise(() => {}), window.setTimeout = () => {})")
 	stop()
 	for _, s := range []struct {
 		name, scheme  string
 		width, height int64
 		scale         float64
 	}{{"dark", "dark", 1600, 900, 1.5}, {"light", "light", 1600, 900, 1.5}, {"phone", "dark", 390, 1180, 2}} {
-		b.emulate(s.width, s.height, s.scale, s.scheme)
+		b.Emulate(s.width, s.height, s.scale, s.scheme)
 		file := filepath.Join("..", "..", "docs", "images", "console-"+s.name+".png")
-		b.must(os.WriteFile(file, inBrowser(b, chromedp.CaptureScreenshot()), 0o644))
+		b.Must(os.WriteFile(file, browsertest.Run(b.Browser, chromedp.CaptureScreenshot()), 0o644))
 	}
 }
 

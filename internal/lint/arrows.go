@@ -138,7 +138,7 @@ var contained = []containment{
 	{"golang.org/x/text", []string{"cmd"}, nil},
 	{"golang.org/x/term", []string{"cmd"}, nil},
 	{"github.com/standard-webhooks/standard-webhooks/libraries", []string{"client", "feed/webhook", "cmd"}, []string{example, "sdk"}},
-	{"github.com/chromedp", nil, []string{"cmd"}},
+	{"github.com/chromedp", nil, []string{"internal/browsertest", "cmd"}},
 	{"go.uber.org/goleak", nil, anyTest},
 	{"pgregory.net/rapid", nil, anyTest},
 	{"github.com/rogpeppe/go-internal", nil, anyTest},
