@@ -99,7 +99,7 @@ var (
 
 // contained lists all permitted third-party imports and the restricted standard packages.
 var contained = []containment{
-	{"net/http", append([]string{example, "sdk"}, serving...), aboveCore},
+	{"net/http", append([]string{"examples", "sdk"}, serving...), aboveCore},
 	{"database/sql", []string{"storage", example}, []string{"node", "bench", "cmd"}},
 	{"modernc.org/sqlite", []string{"storage", example}, []string{"node", "bench", "cmd"}},
 	{"modernc.org/libc", []string{"storage"}, nil},

@@ -1,0 +1,55 @@
+// Follows the change feed, which reports what no response can: that a hold has expired. Shipping
+// starts here too, because the feed repeats an event that a crash has interrupted.
+
+import { holdfast } from './config.js';
+import { advance, feedPosition, purchases } from './store.js';
+
+/** @import { FeedEvent } from 'holdfast-sdk' */
+/** @import { Purchase } from './store.js' */
+
+export async function followFeed() {
+  const pages = holdfast.feed.follow({ cursor: feedPosition.cursor, types: ['order', 'payment'] });
+  for await (const page of pages) {
+    // One transaction: the effects of the page and its cursor are stored together, or not at all.
+    for (const event of page.events) apply(event);
+    feedPosition.cursor = page.next_cursor;
+  }
+}
+
+/** @param {FeedEvent} event */
+function apply(event) {
+  const purchase = 'client_ref' in event.data && purchases.get(event.data.client_ref ?? '');
+  if (!purchase) return; // The feed has the orders of all API keys.
+  switch (event.type) {
+    case 'order.confirmed':
+      // Each SKU of a cart has a row, and each row has an event. Ship after the last of them.
+      purchase.confirmedRows.add(event.data.order);
+      if (purchase.confirmedRows.size === event.data.cart_rows) ship(purchase);
+      break;
+    case 'order.expired':
+      advance(purchase, 'expired');
+      break;
+    case 'order.cancelled':
+      // On any other row than the order's own, this event can mean that one line was removed.
+      if (event.data.order === (event.data.cart_id ?? event.data.order)) advance(purchase, 'cancelled');
+      break;
+    case 'payment.refund_due':
+    case 'payment.refunded':
+      purchase.refunds.set(event.data.payment_id, {
+        reason: event.data.reason,
+        paid: event.type === 'payment.refunded',
+      });
+  }
+}
+
+/**
+ * A real shop inserts a row into an outbox table, in the page's transaction.
+ *
+ * @param {Purchase} purchase
+ */
+function ship(purchase) {
+  advance(purchase, 'shipped');
+  console.log(
+    `Shipping purchase ${purchase.key}: ${purchase.lines.map(({ sku, qty }) => `${qty} ${sku}`).join(', ')}`,
+  );
+}

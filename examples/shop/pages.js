@@ -1,0 +1,224 @@
+// The shop's HTML. Every page is built with the tag html, which escapes all values.
+
+import { HOT_SKU, products, totalOf } from './store.js';
+
+/** @import { Availability } from 'holdfast-sdk' */
+/** @import { Cart, Line, Purchase, State } from './store.js' */
+
+/** An error whose message is for the user. */
+export class PageError extends Error {
+  /** @param {number} status @param {string} message */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+class Markup {
+  /** @param {string} text */
+  constructor(text) {
+    this.text = text;
+  }
+}
+
+/** @param {TemplateStringsArray} strings @param {...(string | number | Markup | Markup[])} values */
+export function html(strings, ...values) {
+  /** @param {string | number | Markup} value */
+  const escape = (value) =>
+    value instanceof Markup ? value.text : String(value).replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(0)};`);
+  return new Markup(
+    String.raw({ raw: strings }, ...values.map((value) => [value].flat().map(escape).join(''))),
+  );
+}
+
+/** @param {number} cents */
+export const money = (cents) => (cents / 100).toLocaleString('en', { style: 'currency', currency: 'EUR' });
+
+/** @param {string} sku */
+const nameOf = (sku) => products.get(sku)?.name ?? sku;
+
+/** @param {string} title @param {Markup} content */
+export function page(title, content) {
+  return html`<!doctype html>
+<html lang="en">
+<head>
+  <meta charset="utf-8">
+  <meta name="viewport" content="width=device-width, initial-scale=1">
+  <title>${title} · Example shop</title>
+  <link rel="icon" href="data:,">
+  <link rel="stylesheet" href="/style.css">
+  <script type="module" src="/live.js"></script>
+</head>
+<body>
+  <header><a href="/">Example shop</a><nav><a href="/cart">Cart</a><a href="/orders">Orders</a></nav></header>
+  <main>${content}</main>
+  <footer>Holdfast keeps the stock. No money moves, and nothing is shipped.</footer>
+</body>
+</html>`.text;
+}
+
+/** @param {string} message */
+export function errorPage(message) {
+  return page('Sorry', html`<div class="card"><h1>Sorry</h1><p>${message}</p></div>`);
+}
+
+/** @type {Record<string, string>} */
+const SALE_STATES = { sold_out: 'Sold out', sold_out_pending: 'All reserved, but some may return' };
+
+/** @param {Availability[]} stock */
+export function productsPage(stock) {
+  const cards = [...products].map(([sku, { name, price, maxQty }]) => {
+    const sale = stock.find((availability) => availability.sku === sku);
+    const left =
+      sale?.state === 'open'
+        ? `${sale.available} left`
+        : (SALE_STATES[sale?.state ?? ''] ?? 'Not available right now');
+    const join = html`<form method="post" action="/join"><button class="primary">Join the queue</button></form>`;
+    const add = html`
+      <form method="post" action="/cart">
+        <select name="qty" aria-label="Quantity of ${name}">${Array.from({ length: maxQty }, (_, i) => html`<option>${i + 1}</option>`)}</select>
+        <button class="primary" name="sku" value="${sku}" aria-label="Add to cart: ${name}">Add to cart</button>
+      </form>`;
+    return html`
+      <li class="card" id="${sku}">
+        <svg aria-hidden="true"><use href="/products.svg#${sku}"/></svg>
+        <h2><span>${name}</span> <span>${money(price)}</span></h2>
+        <p class="note">${left}</p>
+        ${sku === HOT_SKU ? join : add}
+      </li>`;
+  });
+  return page('Products', html`<h1>Products</h1><ul class="products">${cards}</ul>`);
+}
+
+/** @param {Line[]} lines @param {(line: Line) => Markup | string} control */
+function lineList(lines, control = () => '') {
+  const rows = lines.map(
+    (line) =>
+      html`<li><span>${line.qty} × ${nameOf(line.sku)}</span>${control(line)}<span>${money(totalOf([line]))}</span></li>`,
+  );
+  return html`<ul class="rows">${rows}<li class="total"><span>Total</span><span>${money(totalOf(lines))}</span></li></ul>`;
+}
+
+/** @param {Cart | undefined} cart */
+export function cartPage(cart) {
+  if (!cart)
+    return page(
+      'Cart',
+      html`<div class="card"><h1>Your cart is empty</h1><a href="/">See the products</a></div>`,
+    );
+  /** @param {Line} line */
+  const remove = ({ sku }) => html`
+    <form method="post" action="/cart">
+      <input type="hidden" name="qty" value="0">
+      <button name="sku" value="${sku}" aria-label="Remove ${nameOf(sku)}">Remove</button>
+    </form>`;
+  return page(
+    'Cart',
+    html`
+    <div class="card">
+      <h1>${cart.lines.some(({ ticket }) => ticket) ? 'It is your turn to buy' : 'Your cart'}</h1>
+      ${lineList(cart.lines, remove)}
+      <p class="note">Nothing is reserved until you click Buy. <a href="/">Continue shopping</a></p>
+      <form method="post" action="/orders"><button class="primary" name="key" value="${cart.key}">Buy</button></form>
+    </div>`,
+  );
+}
+
+/** @type {Record<State, { heading: string, text: string, actions: [path: string, label: string][] }>} */
+const VIEWS = {
+  unknown: {
+    heading: 'Not confirmed yet',
+    text: 'We got no answer, so this order may or may not exist. You have paid nothing. Please do not order again.',
+    actions: [
+      ['check', 'Check again'],
+      ['cancel', 'Cancel the order'],
+    ],
+  },
+  refused: { heading: 'Not ordered', text: 'Nothing was reserved.', actions: [['again', 'Try again']] },
+  open: {
+    heading: 'Not reserved',
+    text: 'This shop sells only SKUs in mode hold.',
+    actions: [['cancel', 'Cancel the order']],
+  },
+  held: {
+    heading: 'Reserved for you',
+    text: 'Pay before the reservation ends.',
+    actions: [
+      ['pay', 'Go to payment'],
+      ['cancel', 'Cancel the order'],
+    ],
+  },
+  cancelled: {
+    heading: 'Cancelled',
+    text: 'The items are on sale again.',
+    actions: [['again', 'Try again']],
+  },
+  expired: {
+    heading: 'Reservation expired',
+    text: 'No payment came in time, so the items are on sale again.',
+    actions: [['again', 'Try again']],
+  },
+  confirmed: { heading: 'Paid', text: 'We are packing your order.', actions: [] },
+  shipped: { heading: 'Shipped', text: 'Thank you for your order.', actions: [] },
+  returned: { heading: 'Returned', text: 'We have taken the items back.', actions: [] },
+};
+
+/** @type {Record<string, string>} By problem code. */
+const REFUSALS = {
+  sold_out: 'Sold out.',
+  sold_out_pending: 'Other buyers have reserved the rest. Some may return soon.',
+  insufficient_stock: 'Fewer are left than you wanted.',
+  limit_exceeded: 'You have reached the limit per buyer.',
+  ticket_required: 'Please join the queue.',
+  ticket_not_active: 'It is not your turn yet.',
+  ticket_used: 'Your turn is over. You can join the queue again.',
+  fenced: 'You have cancelled this order.',
+};
+
+/** @type {Record<string, string>} By the reason of the refund. */
+const REFUNDS = { duplicate: 'You paid twice.', too_late: 'Your payment came too late.' };
+
+/** @param {Purchase} purchase */
+export function orderPage({ key, state, lines, order, refusals, refunds }) {
+  const { heading, text, actions } = VIEWS[state];
+  const notes = [text];
+  if (state === 'held' && order?.expires_at) {
+    notes.push(
+      `It ends at ${new Date(order.expires_at).toLocaleTimeString('en', { timeZoneName: 'short' })}.`,
+    );
+  }
+  for (const { sku, code } of state === 'refused' ? refusals : []) {
+    notes.push(`${sku ? `${nameOf(sku)}: ` : ''}${REFUSALS[code] ?? 'We cannot take this order right now.'}`);
+  }
+  for (const { reason, paid } of refunds.values()) {
+    notes.push(
+      `${REFUNDS[reason] ?? 'A payment bought nothing.'} We ${paid ? 'have refunded' : 'will refund'} ${money(totalOf(lines))}.`,
+    );
+  }
+  const buttons = actions.map(
+    ([path, label], i) => html`
+    <form method="post" action="/orders/${key}/${path}"><button class="${i === 0 ? 'primary' : ''}">${label}</button></form>`,
+  );
+  return page(
+    'Order',
+    html`
+    <div class="card" data-live aria-live="polite">
+      <h1 class="${state}">${heading}</h1>
+      ${notes.map((note) => html`<p>${note}</p>`)}
+      ${lineList(lines)}
+      ${buttons.length > 0 ? html`<div class="actions">${buttons}</div>` : ''}
+    </div>`,
+  );
+}
+
+/** @param {Purchase[]} purchases */
+export function ordersPage(purchases) {
+  const rows = purchases.map(
+    ({ key, lines, state }) => html`
+    <li><a href="/orders/${key}">${lines.map(({ sku }) => nameOf(sku)).join(', ')}</a><span>${VIEWS[state].heading}</span></li>`,
+  );
+  return page(
+    'Orders',
+    html`<div class="card"><h1>${rows.length > 0 ? 'Your orders' : 'No orders yet'}</h1><ul class="rows">${rows}</ul></div>`,
+  );
+}

@@ -1,0 +1,108 @@
+// The shop's data. It is in memory, so a restart loses it. In a real shop each table is in the
+// database, and the comments that mention a transaction show what must be written together.
+
+import { randomUUID } from 'node:crypto';
+
+/** The product that has a waiting room. */
+export const HOT_SKU = 'sneaker';
+
+/** Holdfast has only the stock. Names and prices, here in cents, belong to the shop. */
+export const products = new Map([
+  [HOT_SKU, { name: 'Limited sneaker', price: 140_00, stock: 3, maxQty: 1 }],
+  ['cap', { name: 'Cap', price: 25_00, stock: 5, maxQty: 3 }],
+  ['socks', { name: 'Socks', price: 9_00, stock: 100, maxQty: 5 }],
+]);
+
+/** @typedef {{ sku: string, qty: number, ticket?: string }} Line */
+
+/**
+ * @typedef {object} Cart
+ * @property {string} user
+ * @property {Line[]} lines
+ * @property {string} key The idempotency key. Every change of the lines gets a new key.
+ */
+
+/**
+ * @typedef {object} Progress
+ * @property {State} state
+ * @property {Promise<void>} [firstAttempt] Takes the place of a lock on the purchase's row.
+ * @property {import('holdfast-sdk').Order} [order]
+ * @property {{ code: string, sku?: string }[]} refusals
+ * @property {Set<string>} confirmedRows
+ * @property {Map<string, { reason: string, paid: boolean }>} refunds By payment ID, at most 16.
+ */
+
+/** @typedef {Cart & Progress} Purchase A cart whose Buy button was clicked. */
+/** @typedef {import('holdfast-sdk').OrderState | 'unknown' | 'refused' | 'shipped'} State */
+
+const MAX_ROWS = 10_000;
+
+/**
+ * A map with a bound. A full table rejects new rows, because evicting a row could lose a paid order.
+ *
+ * @template Row
+ * @extends {Map<string, Row>}
+ */
+export class Table extends Map {
+  /** @param {string} key @param {Row} row */
+  set(key, row) {
+    if (this.size >= MAX_ROWS && !this.has(key)) {
+      throw new RangeError(`A table of the example has ${MAX_ROWS} rows. Restart the example to empty it.`);
+    }
+    return super.set(key, row);
+  }
+}
+
+/** @type {Table<Cart>} By user. */
+export const carts = new Table();
+/** @type {Table<Purchase>} By idempotency key. */
+export const purchases = new Table();
+/** @type {Table<import('holdfast-sdk').ReviewCase>} Payments that need a person, by payment ID. */
+export const reviews = new Table();
+/** How far the shop has read the change feed. */
+export const feedPosition = { cursor: 'start' };
+
+/**
+ * Replaces a line of the user's cart. The quantity 0 removes it.
+ *
+ * @param {string} user @param {Line} line
+ */
+export function setLine(user, line) {
+  const lines = (carts.get(user)?.lines ?? []).filter(({ sku }) => sku !== line.sku);
+  if (line.qty > 0) lines.push(line);
+  if (lines.length === 0) carts.delete(user);
+  else carts.set(user, { user, lines, key: randomUUID() });
+}
+
+/** Returns the user's purchases, newest first. @param {string} user */
+export function purchasesOf(user) {
+  return [...purchases.values()].filter((purchase) => purchase.user === user).reverse();
+}
+
+/** @param {Line[]} lines */
+export function totalOf(lines) {
+  return lines.reduce((sum, { sku, qty }) => sum + qty * (products.get(sku)?.price ?? NaN), 0);
+}
+
+/** @type {State[]} A late payment can confirm an expired order. */
+const STATES = [
+  'unknown',
+  'refused',
+  'open',
+  'held',
+  'cancelled',
+  'expired',
+  'confirmed',
+  'shipped',
+  'returned',
+];
+
+/**
+ * Moves a purchase forward, but never back. Responses and the feed arrive in any order, so "held"
+ * can come after "expired".
+ *
+ * @param {Purchase} purchase @param {State} state
+ */
+export function advance(purchase, state) {
+  if (STATES.indexOf(state) > STATES.indexOf(purchase.state)) purchase.state = state;
+}
