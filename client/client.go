@@ -105,6 +105,12 @@ type Client struct {
 	inDoubt       bool            // see AsRetry
 }
 
+// Format implements fmt.Formatter. It prints only the addresses, because the connections are in use
+// by other goroutines.
+func (c Client) Format(f fmt.State, _ rune) {
+	fmt.Fprintf(f, "client.Client{Addr: %q, AdminAddr: %q}", c.public, c.admin)
+}
+
 // New returns a client without connecting. Errors wrap ErrAddr.
 func New(cfg Config) (*Client, error) {
 	routes, publicErr := newRoutes(append([]string{cfg.Addr}, cfg.Nodes...))
