@@ -23,6 +23,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -265,8 +266,15 @@ func (c *Client) send(ctx context.Context, k *call, timeout time.Duration) (*htt
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
+		if strings.Contains(err.Error(), "Bearer "+*c.apiKey) { // net/http quotes a malformed line.
+			return nil, notHoldfast(errors.New("the response is malformed, and repeats the API key"))
+		}
 		// A custom transport may not call GotConn. Then only a dial error proves nothing was sent.
 		return nil, &NoResponseError{Sent: (connected.Load() || c.transport == nil) && !IsUnreachable(err), Err: err}
+	}
+	if resp.StatusCode == http.StatusSwitchingProtocols { // Its body ignores the context.
+		resp.Body.Close()
+		return nil, notHoldfast(errors.New("status 101"))
 	}
 	k.header = resp.Header
 	if resp.StatusCode/100 != 2 {

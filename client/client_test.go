@@ -50,7 +50,7 @@ func TestNoSilentResend(t *testing.T) {
 	var orders atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
-			fmt.Fprint(w, `{"id":"x"}`)
+			fmt.Fprint(w, `{"id":"x","state":"held"}`)
 			return
 		}
 		orders.Add(1)

@@ -106,12 +106,12 @@ func (r *sentRequest) respond(status int, body string, headers ...string) {
 // accept gives each order its key as ID.
 func (r *sentRequest) accept(headers ...string) {
 	if !r.batch {
-		r.respond(201, `{"id":"`+r.keys[0]+`"}`, headers...)
+		r.respond(201, `{"id":"`+r.keys[0]+`","state":"held"}`, headers...)
 		return
 	}
 	var items []string
 	for _, key := range r.keys {
-		items = append(items, `{"status":201,"order":{"id":"`+key+`"}}`)
+		items = append(items, `{"status":201,"order":{"id":"`+key+`","state":"held"}}`)
 	}
 	r.respond(200, `{"results":[`+strings.Join(items, ",")+`]}`, headers...)
 }
@@ -154,10 +154,10 @@ func TestGroupedCallersGetTheirOwnResults(t *testing.T) {
 		a, b, c, d := w.order("a"), w.order("b"), w.order("c"), w.order("d")
 		w.idle()
 		first.accept()
-		w.next("[a b c d]").respond(200, `{"results":[{"status":201,"order":{"id":"1"}},`+
-			`{"status":201,"replayed":true,"order":{"id":"2"}},{"status":409,"problem":{"status":409,"code":"sold_out"}},`+
+		w.next("[a b c d]").respond(200, `{"results":[{"status":201,"order":{"id":"1","state":"held"}},`+
+			`{"status":201,"replayed":true,"order":{"id":"2","state":"held"}},{"status":409,"problem":{"status":409,"code":"sold_out"}},`+
 			`{"status":503,"problem":{"status":503,"code":"overloaded"}}]}`)
-		if got := <-a; !reflect.DeepEqual(got, outcome{Placed: Placed{Order: Order{ID: "1"}, Key: "a", RequestID: "id", Attempts: 1}}) {
+		if got := <-a; !reflect.DeepEqual(got, outcome{Placed: Placed{Order: Order{ID: "1", State: "held"}, Key: "a", RequestID: "id", Attempts: 1}}) {
 			w.Errorf("a: %+v", got)
 		}
 		if got := <-b; got.ID != "2" || !got.Replayed {

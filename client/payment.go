@@ -70,7 +70,8 @@ func (c *Client) HandlePayment(ctx context.Context, e PaymentEvent, hooks Paymen
 // needsReview reports whether every repetition of the webhook would fail with err too.
 func needsReview(err error) bool {
 	switch CodeOf(err) {
-	case "order_not_found", "payment_bought_order", "too_many_refunds", "invalid_value", "missing_field", "bad_path":
+	case "order_not_found", "payment_bought_order", "too_many_refunds", "invalid_state",
+		"invalid_value", "missing_field", "bad_path":
 		return true
 	}
 	return errors.Is(err, errSameCharge) || errors.Is(err, ErrNotUTF8)

@@ -50,6 +50,14 @@ func (c *Client) PlaceOrderUntilKnown(ctx context.Context, key string, o NewOrde
 //   - nil: the order is confirmed, so it stays. Return takes its units back.
 //   - an *OutcomeUnknownError: the order may still hold units. Call Abandon again.
 func (c *Client) Abandon(ctx context.Context, key string, o NewOrder) (Placed, error) {
+	p, err := c.fenceAndCancel(ctx, key, o)
+	if unknown, ok := errors.AsType[*OutcomeUnknownError](err); ok {
+		unknown.abandoned = true
+	}
+	return p, err
+}
+
+func (c *Client) fenceAndCancel(ctx context.Context, key string, o NewOrder) (Placed, error) {
 	p := Placed{Key: key}
 	if !ValidKey(key) {
 		return p, invalidKey()
@@ -86,16 +94,16 @@ func (c *Client) cancelUnlessSettled(ctx context.Context, o *Order) error {
 	return err
 }
 
-// refuseEnded returns a refusal if the order has no units any more, and otherwise nil.
+// refuseEnded returns a refusal unless the order is live. A state of a later release is not live.
 func refuseEnded(o *Order) error {
 	var code string
 	switch o.State {
 	case "expired":
 		code = "order_expired"
-	case "cancelled", "returned":
-		code = "invalid_state"
-	default:
+	case "held", "open", "confirmed":
 		return nil
+	default:
+		code = "invalid_state"
 	}
 	p := newProblem(http.StatusConflict, code, "The order of this key is now "+o.State+". Use a new key for a new order.")
 	p.State, p.OrderID = o.State, o.ID
@@ -115,9 +123,10 @@ type OutcomeUnknownError struct {
 	// Err is the error of the last attempt.
 	Err error
 
-	client   *Client // of the cluster that may have the order
-	order    NewOrder
-	diverted bool
+	client    *Client // of the cluster that may have the order
+	order     NewOrder
+	diverted  bool
+	abandoned bool // by Client.Abandon, whose order may have only SKUs and must not be placed
 }
 
 func (c *Client) unknownOrder(key string, o NewOrder, diverted bool, err error) error {
@@ -137,20 +146,25 @@ func (e *OutcomeUnknownError) Error() string {
 func (e *OutcomeUnknownError) Unwrap() error { return e.Err }
 
 // Resolve repeats the order with marked retries. Its results are those of PlaceOrderUntilKnown,
-// except that an order without a decision stays unknown.
+// except that an order without a decision stays unknown. For an error of Client.Abandon, it
+// continues to abandon.
 func (e *OutcomeUnknownError) Resolve(ctx context.Context) (Placed, error) {
-	return e.keepDiverted(e.client.AsRetry().PlaceOrderUntilKnown(ctx, e.Key, e.order))
+	if e.abandoned {
+		return e.Abandon(ctx)
+	}
+	return e.inherit(e.client.AsRetry().PlaceOrderUntilKnown(ctx, e.Key, e.order))
 }
 
 // Abandon gives the order up; see Client.Abandon.
 func (e *OutcomeUnknownError) Abandon(ctx context.Context) (Placed, error) {
-	return e.keepDiverted(e.client.Abandon(ctx, e.Key, e.order))
+	return e.inherit(e.client.fenceAndCancel(ctx, e.Key, e.order))
 }
 
-func (e *OutcomeUnknownError) keepDiverted(p Placed, err error) (Placed, error) {
+// inherit passes the facts of e on to the result of Resolve or Abandon.
+func (e *OutcomeUnknownError) inherit(p Placed, err error) (Placed, error) {
 	p.Diverted = e.diverted
 	if unknown, ok := errors.AsType[*OutcomeUnknownError](err); ok {
-		unknown.diverted = e.diverted
+		unknown.diverted, unknown.abandoned = e.diverted, e.abandoned
 	}
 	return p, err
 }

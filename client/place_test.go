@@ -6,6 +6,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -81,6 +83,7 @@ func TestUnusableKeyIsNotSent(t *testing.T) {
 func TestEndedReplayIsRefused(t *testing.T) {
 	for state, want := range map[string]string{
 		"held": "", "open": "", "confirmed": "", "expired": "order_expired", "cancelled": "invalid_state", "returned": "invalid_state",
+		"added_later": "invalid_state",
 	} {
 		onWire(t, Config{}, func(w *wire) {
 			const order = `{"id":"1","state":"held"}`
@@ -213,6 +216,33 @@ func TestProxysRetryAfterIsRespected(t *testing.T) {
 	})
 }
 
+func TestMalformedResponseDoesNotLeakTheKey(t *testing.T) {
+	onWire(t, Config{APIKey: "secret"}, func(w *wire) {
+		done := w.call(func(ctx context.Context) (Placed, error) { return w.PlaceOrder(ctx, "k", oneShoe) })
+		w.next("k").err <- errors.New(`malformed MIME header: missing colon: "Bearer secret"`)
+		if err := (<-done).err; !IsUnknown(err) || strings.Contains(err.Error(), "secret") {
+			w.Error(err)
+		}
+	})
+}
+
+func TestSwitchOfProtocolsDoesNotBlock(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		defer conn.Close()
+		io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: other\r\n\r\n")
+		io.Copy(io.Discard, conn)
+	}))
+	defer server.Close()
+	c, err := New(Config{Addr: server.URL, Timeout: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.PlaceOrder(t.Context(), "k", oneShoe); !errors.Is(err, ErrNotHoldfast) || !IsUnknown(err) {
+		t.Error(err)
+	}
+}
+
 func TestAdminCallsChangeNodes(t *testing.T) {
 	onWire(t, Config{AdminAddr: "a:2", AdminNodes: []string{"b:2"}}, func(w *wire) {
 		done := w.call(func(ctx context.Context) (Placed, error) {
@@ -262,13 +292,14 @@ func TestPaymentIsRefundedOnlyIfDue(t *testing.T) {
 		body, result string
 		review       error
 	}{
-		"confirmed":       {200, `{"result":"confirmed"}`, Confirmed, nil},
-		"refunded before": {200, `{"result":"refund_due","refunded_at":"2030-01-01T00:00:00Z"}`, Refunded, nil},
-		"a new result":    {200, `{"result":"pending"}`, "", nil},
+		"confirmed":       {200, `{"result":"confirmed","order":{"id":"1"}}`, Confirmed, nil},
+		"refunded before": {200, `{"result":"refund_due","order":{"id":"1"},"refunded_at":"2030-01-01T00:00:00Z"}`, Refunded, nil},
+		"a new result":    {200, `{"result":"pending","order":{"id":"1"}}`, "", nil},
 		"a proxy's JSON":  {200, `{}`, "", nil},
 		"a proxy's 404":   {404, `{"type":"about:blank","code":"order_not_found"}`, "", nil},
 		"frozen":          {423, `{"code":"frozen"}`, "", nil},
 		"foreign":         {404, `{"code":"order_not_found"}`, Review, nil},
+		"a cart's row":    {409, `{"code":"invalid_state","state":"cart_line"}`, Review, nil},
 		"failed review":   {404, `{"code":"order_not_found"}`, "", full},
 	} {
 		onWire(t, Config{}, func(w *wire) {

@@ -57,7 +57,7 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	body := next.body
 	if next.status == 201 {
-		body = `{"id":"1"}`
+		body = `{"id":"1","state":"held"}`
 	} else if next.code != "" {
 		body = `{"type":"urn:holdfast:problem:` + next.code + `","code":"` + next.code + `","status":` + strconv.Itoa(next.status) + `}`
 	}

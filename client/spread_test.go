@@ -138,7 +138,7 @@ func TestDoubtOutlastsAFailedResend(t *testing.T) {
 		"item fails":    {batchOf(unknown, unknown), batchOf(noLeader, soldOut), 200, true, [2]string{"outcome_unknown", "sold_out"}},
 		"request fails": {batchOf(unknown, noLeader), noLeader, 503, true, [2]string{"outcome_unknown", "outcome_unknown"}},
 		"one was accepted": {
-			`{"results":[{"status":201,"order":{"id":"a"}},{"problem":` + noLeader + `}]}`, noLeader, 503, true,
+			`{"results":[{"status":201,"order":{"id":"a","state":"held"}},{"problem":` + noLeader + `}]}`, noLeader, 503, true,
 			[2]string{"outcome_unknown", "outcome_unknown"},
 		},
 	} {

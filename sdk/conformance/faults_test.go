@@ -37,7 +37,7 @@ var faults = map[string]fault{
 	"html-200-executed": {executed, page(http.StatusOK, "text/html", errorPage)},
 	"html-403-executed": {executed, page(http.StatusForbidden, "text/html", errorPage)},
 	"html-503-executed": {executed, page(http.StatusServiceUnavailable, "text/html", errorPage)},
-	"json-200-executed": {executed, page(http.StatusOK, "application/json", `{"message":"OK"}`)},
+	"json-200-executed": {executed, page(http.StatusOK, "application/json", `{"id":"7f3a","result":"ok"}`)},
 	"json-503-executed": {executed, page(http.StatusServiceUnavailable, "application/json", `{"message":"Unavailable"}`)},
 	"redirect":          {discarded, redirect},
 

@@ -157,7 +157,7 @@ func TestLostResponseIsRetriedOnAnotherNode(t *testing.T) {
 	b := newBalancer([]*process{
 		fakeNode(t, func(w http.ResponseWriter, r *http.Request) {
 			w.WriteHeader(http.StatusCreated)
-			fmt.Fprintf(w, `{"id":"%s %s"}`, r.Header.Get("Idempotency-Key"), r.Header.Get("Idempotency-Retry"))
+			fmt.Fprintf(w, `{"id":"%s %s","state":"held"}`, r.Header.Get("Idempotency-Key"), r.Header.Get("Idempotency-Retry"))
 		}),
 		// picked first
 		fakeNode(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }),

@@ -23,6 +23,9 @@ steps:
   - call: report_payment
     with: {order_id: $ada.order.id, body: {payment_id: pay-2}}
     want: {value: {result: refund_due, reason: duplicate}}
+  - call: list_refunds
+    faults: [json-200-executed]
+    want: {value: {includes: {payment_id: pay-2}}}
   - call: mark_refunded
     with: {order_id: $ada.order.id, body: {payment_id: pay-2}}
     faults: [truncate]

@@ -30,6 +30,13 @@ steps:
   - call: abandon_key
     client: restarted
     with: {key: cart-2, body: $order, sku: $lamp}
+    faults: [overloaded-1h]
+    want: {outcome: unknown, key: cart-2}
+    as: given_up
+  # The shop has given the order up, so resolve must not place it.
+  - call: resolve
+    client: restarted
+    with: {call: $given_up.id}
     want: {outcome: refused, code: fenced, key: cart-2}
   - deliver: true
     want: {status: 409, body: {code: fenced}}

@@ -55,7 +55,7 @@ class SettleTest(unittest.TestCase):
         self.assertEqual((self.script.requests, self.cases), ([], []))
 
     def test_nothing_is_refunded_without_a_decision(self):
-        for response in problem(423, "frozen"), ok({"result": "postponed"}):
+        for response in problem(423, "frozen"), ok({"result": "postponed", "order": order()}):
             with self.assertRaises(HoldfastError):
                 self.settle(response)
             self.assertEqual((self.refunds, self.cases), ([], []))

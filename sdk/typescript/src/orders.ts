@@ -114,7 +114,7 @@ export class Orders {
 
   /** Returns the current state of an order. */
   async get(id: string, options: CallOptions = {}): Promise<Order> {
-    return this.#retrier.read({ method: 'GET', path: orderPath(id), expect: 'id' }, options);
+    return this.#retrier.read({ method: 'GET', path: orderPath(id), expect: 'state' }, options);
   }
 
   /** Iterates over a user's orders of a SKU, newest first. `limit` is the size of a page. */
@@ -131,7 +131,7 @@ export class Orders {
     const covers = (refusal: Problem) => (refusal.revision ?? 0) <= (params.revision ?? 1) + 1;
     const nextStep = 'Read the order, or repeat the call with retry: true.';
     return this.#retrier.write(
-      { method: 'PATCH', path: orderPath(id), expect: 'id', covers, nextStep },
+      { method: 'PATCH', path: orderPath(id), expect: 'state', covers, nextStep },
       params,
       options,
     );
@@ -139,12 +139,12 @@ export class Orders {
 
   /** Cancels an unpaid order, which frees its units. It is safe to repeat. */
   async cancel(id: string, params: CancelOrder = {}, options: WriteOptions = {}): Promise<Order> {
-    return this.#retrier.write({ method: 'POST', path: `${orderPath(id)}/cancel`, expect: 'id' }, params, options);
+    return this.#retrier.write({ method: 'POST', path: `${orderPath(id)}/cancel`, expect: 'state' }, params, options);
   }
 
   /** Takes back units of a confirmed order. Each return needs a separate key. */
   async return(id: string, params: ReturnOrder = {}, options: KeyOptions = {}): Promise<Order> {
-    const call: Call = { method: 'POST', path: `${orderPath(id)}/return`, key: keyOf(options), expect: 'id' };
+    const call: Call = { method: 'POST', path: `${orderPath(id)}/return`, key: keyOf(options), expect: 'state' };
     const reply = await this.#retrier.writeForReply(call, params, options);
     return inCurrentState(reply.body as Order, reply.currentState);
   }
@@ -176,7 +176,7 @@ export class Orders {
       body: fits ? JSON.stringify(order) : json(params),
       key: keyOf(options),
       sku: coordinatorOf(order),
-      expect: 'id',
+      expect: 'state',
     };
     if (options.priority) call.headers = { 'Order-Priority': 'high' };
     else if (grouping && fits) call.send = (attempt, done) => this.#grouper.send(call, attempt, done);

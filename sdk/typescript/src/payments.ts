@@ -80,7 +80,7 @@ export class Payments {
    */
   async report(orderId: string, params: ConfirmOrder, options: WriteOptions = {}): Promise<Payment> {
     const path = `${orderPath(orderId)}/payments`;
-    return this.#retrier.write({ method: 'POST', path, expect: 'result', covers }, params, options);
+    return this.#retrier.write({ method: 'POST', path, expect: 'order', covers }, params, options);
   }
 
   /**
@@ -88,7 +88,7 @@ export class Payments {
    */
   async confirm(orderId: string, params: ConfirmOrder, options: WriteOptions = {}): Promise<Order> {
     const path = `${orderPath(orderId)}/confirm`;
-    return this.#retrier.write({ method: 'POST', path, expect: 'id', covers }, params, options);
+    return this.#retrier.write({ method: 'POST', path, expect: 'state', covers }, params, options);
   }
 
   /** Records that you have paid a payment back. */

@@ -204,6 +204,8 @@ function parseRetryAfter(header: string | undefined): number {
 }
 
 function connectionFailure(node: Node, sent: boolean, error: NodeJS.ErrnoException): Failure {
+  // The error of a malformed response has its bytes, which can repeat the request's API key.
+  Reflect.deleteProperty(error, 'rawPacket');
   const reason = error.code ?? error.message;
   if (sent) return noAnswer('connection_lost', true, `The connection to ${node.url.origin} broke (${reason}).`, error);
   let advice = 'Check the address, and that the node is running.';

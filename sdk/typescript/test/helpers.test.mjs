@@ -49,6 +49,11 @@ const SETTLEMENTS = {
     result: 'HoldfastError',
     effects: [],
   },
+  'a result of a later release': {
+    responses: [due('duplicate', { payment_id: 'other' }, { result: 'pending' })],
+    result: 'HoldfastError',
+    effects: [],
+  },
   'a frozen SKU': { responses: [problem(423, 'frozen')], result: 'RefusedError', effects: [] },
   'a frozen SKU after a lost response': {
     responses: ['drop', problem(423, 'frozen')],

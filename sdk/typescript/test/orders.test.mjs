@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { getEventListeners } from 'node:events';
+import { getEventListeners, once } from 'node:events';
+import { createServer } from 'node:net';
 import { test } from 'node:test';
 import { NotExecutedError, OutcomeUnknownError } from '../dist/index.js';
 import { accept, ADA, clientOf, errorOf, event, fakeNode, marks, NEVER, problem, scripted } from './fake.mjs';
@@ -12,6 +13,15 @@ test("a gateway's JSON neither accepts nor refuses an order", async (t) => {
   const { node, holdfast } = await scripted(t, ...gateway, { status: 201, body: held });
   assert.equal((await holdfast.orders.place(ADA)).outcome, 'accepted');
   assert.deepEqual(marks(node), [false, true, true, true]);
+});
+
+test('an error does not keep the bytes of a malformed response', async (t) => {
+  const echo = createServer((socket) => socket.on('error', () => {}).pipe(socket));
+  await once(echo.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => echo.close());
+  const holdfast = clientOf(t, { url: `http://127.0.0.1:${echo.address().port}` }, { apiKey: 'secret' });
+  const { cause } = await errorOf(holdfast.skus.delete('lamp')); // This call is sent only once.
+  assert.deepEqual([cause.code, cause.rawPacket], ['HPE_INVALID_CONSTANT', undefined]);
 });
 
 test('a retry repeats the order although the caller has changed its object', async (t) => {

@@ -64,7 +64,8 @@ class AsyncPayments:
         timeout: float | None = None,
     ) -> Payment:
         """Reports a charge. It buys the order or is due for a refund. That decision is final."""
-        request = Request("POST", order_path(order_id) + "/payments", ("result",), encode(params))
+        path = order_path(order_id) + "/payments"
+        request = Request("POST", path, ("result", "order"), encode(params))
         return cast(Payment, await self._write(request, retry, timeout))
 
     async def confirm(
