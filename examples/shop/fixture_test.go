@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"html"
 	"io"
 	"net/http"
@@ -155,6 +156,7 @@ func (s *shop) inject(t *testing.T, f fault) {
 type units struct{ held, sold int64 }
 
 // watch returns a function that checks by how much a SKU's counters have changed since this call.
+// The function waits, because the lines of a cart can change after the response.
 func (s *shop) watch(t *testing.T, sku string) (expect func(change units)) {
 	read := func() units {
 		now, err := s.admin.SKU(waittest.Context(t), sku)
@@ -164,10 +166,13 @@ func (s *shop) watch(t *testing.T, sku string) (expect func(change units)) {
 	before := read()
 	return func(want units) {
 		t.Helper()
-		now := read()
-		if got := (units{now.held - before.held, now.sold - before.sold}); got != want {
-			t.Errorf("%s has changed by %+v, want %+v", sku, got, want)
-		}
+		waittest.UntilNil(t, "the counters of "+sku+" change", func() error {
+			now := read()
+			if got := (units{now.held - before.held, now.sold - before.sold}); got != want {
+				return fmt.Errorf("got %+v, want %+v", got, want)
+			}
+			return nil
+		})
 	}
 }
 

@@ -49,7 +49,8 @@ export function takeTurn(req, res) {
 export const waitingRoomProxy = express.Router();
 
 waitingRoomProxy.all(['/queue.js', '/queue/:sku', '/v1/queues/:sku/:action'], (req, res) => {
-  const { cookie, ...headers } = req.headers;
+  // A header that announces trailers would make Node.js throw, outside of Express's error handling.
+  const { cookie, trailer, ...headers } = req.headers;
   const options = {
     method: req.method,
     path: req.originalUrl,

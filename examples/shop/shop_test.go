@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -40,6 +41,7 @@ func TestShop(t *testing.T) {
 		{"expiry and late payment", payLate},
 		{"used ticket", discardUsedTicket},
 		{"bad requests", rejectBadRequests},
+		{"trailer header", surviveTrailerHeader},
 		{"Ctrl-C", interrupt},
 	} {
 		t.Run(scenario.name, func(t *testing.T) { scenario.run(t, s) })
@@ -125,6 +127,7 @@ func refuseCart(t *testing.T, s *shop) {
 	accepted := bob.buy("cap", 3)
 	bob.expect(accepted, "Reserved for you", "1 × Socks")
 	bob.submit(accepted.path+"/cancel", "")
+	socks(units{}) // The next scenario must not start before the line is released.
 }
 
 // rejectKey responds like a node that lacks the API key. That proves nothing about an earlier
@@ -148,11 +151,14 @@ func delayFirstAttempt(t *testing.T, s *shop) (deliver func() string) {
 		delayed.Store(true)
 		body, _ := io.ReadAll(r.Body) // An incomplete body would fail the delivery.
 		late := r.Clone(t.Context())
-		late.Body = io.NopCloser(bytes.NewReader(body))
 		late.Header.Set("Request-Timeout-Ms", "60000")
 		deliveries <- func() string {
-			response := httptest.NewRecorder()
-			node.ServeHTTP(response, late)
+			var response *httptest.ResponseRecorder
+			waittest.Until(t, "the node decides the first attempt", func() bool {
+				response, late.Body = httptest.NewRecorder(), io.NopCloser(bytes.NewReader(body))
+				node.ServeHTTP(response, late)
+				return response.Code < http.StatusInternalServerError
+			})
 			return response.Body.String()
 		}
 		w.WriteHeader(http.StatusBadGateway)
@@ -188,7 +194,11 @@ func abandonDelayedRequest(t *testing.T, s *shop) {
 func reportNotExecuted(t *testing.T, s *shop) {
 	v := s.newVisitor(t)
 	s.inject(t, rejectKey)
-	v.expect(v.buy("socks", 1), "Not ordered", "We cannot take this order right now.")
+	order := v.buy("socks", 1)
+	if order.has("may or may not exist") { // A stall has made the first attempt time out.
+		order = v.buy("socks", 1)
+	}
+	v.expect(order, "Not ordered", "We cannot take this order right now.")
 }
 
 func payTwice(t *testing.T, s *shop) {
@@ -238,7 +248,7 @@ func (s *shop) expectNoRefundDue(t *testing.T) {
 
 // Without #used=, the waiting page would return the user to the checkout with the same ticket.
 func discardUsedTicket(t *testing.T, s *shop) {
-	v := s.newVisitor(t)
+	v, socks := s.newVisitor(t), s.watch(t, "socks")
 	ticket := v.waitForTurn(s)
 	v.submit("/turn", "sku=sneaker&ticket="+ticket)
 	order := v.buy("socks", 1)
@@ -250,6 +260,7 @@ func discardUsedTicket(t *testing.T, s *shop) {
 	if to := v.post(order.path+"/again", "").location; to != "/queue/sneaker#used="+ticket {
 		t.Errorf("after a cancellation, the shop redirects to %s", to)
 	}
+	socks(units{}) // The next scenario must not start before the line is released.
 }
 
 func rejectBadRequests(t *testing.T, s *shop) {
@@ -285,6 +296,19 @@ func rejectBadRequests(t *testing.T, s *shop) {
 	}
 	eve.submit("/turn", "sku=sneaker&ticket=forged")
 	eve.expect(eve.buy("socks", 1), "Not ordered", "Please join the queue.")
+}
+
+// The request is written by hand, because net/http would remove the header.
+func surviveTrailerHeader(t *testing.T, s *shop) {
+	conn, err := net.Dial("tcp", strings.TrimPrefix(s.url, "http://"))
+	must(t, err)
+	defer conn.Close()
+	must(t, conn.SetDeadline(time.Now().Add(waittest.Patience)))
+	_, err = io.WriteString(conn, "GET /queue.js HTTP/1.1\r\nHost: shop\r\nTrailer: x\r\nConnection: close\r\n\r\n")
+	must(t, err)
+	if response, err := io.ReadAll(conn); !bytes.HasPrefix(response, []byte("HTTP/1.1 200")) {
+		t.Errorf("response %.100q, error %v", response, err)
+	}
 }
 
 // The signal goes only to start.js, so the test fails unless start.js stops both programs.
