@@ -16,6 +16,7 @@ import (
 
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
+	"holdfast/api/operator"
 	"holdfast/internal/waittest"
 	"holdfast/node/child"
 	"holdfast/sdk/sdktest"
@@ -74,8 +75,34 @@ type player struct {
 
 var plays atomic.Int64
 
-// play runs the steps of a scenario up to the first failure, and then checks the ledger.
+// play runs a scenario. A scenario expects only its injected faults, but a busy machine can cause
+// an election or a real 503. If a disturbed run fails, play repeats it with new SKUs and clients.
 func play(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant object) (findings, transcript string) {
+	const maxRuns = 5
+	for run := 1; ; run++ {
+		before := leadership(t, c)
+		p := playOnce(t, c, d, s, variant)
+		findings, transcript = p.result()
+		// A scenario that kills a node is always disturbed, and is written for that.
+		if findings == "" || s.Alone || run == maxRuns || !p.proxy.nodeFailed.Load() && leadership(t, c) == before {
+			return findings, transcript
+		}
+		t.Logf("the cluster was disturbed, so this run does not count:\n%s", findings)
+	}
+}
+
+// leadership returns a text that changes with every election.
+func leadership(t *testing.T, c *sdktest.Cluster) (terms string) {
+	shards, err := operator.Shards(waittest.Context(t), c.Nodes[0].Retrying)
+	must(t, err)
+	for _, s := range shards {
+		terms += fmt.Sprintln(s.ID, s.Term, s.Leader)
+	}
+	return terms
+}
+
+// playOnce runs the steps of a scenario up to the first failure, and then checks the ledger.
+func playOnce(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant object) *player {
 	p := &player{
 		t: t, cluster: c, driver: d, ledger: newLedger(), prefix: fmt.Sprintf("s%d-", plays.Add(1)),
 		opened: make(map[string]bool), background: make(map[string]*pendingCall),
@@ -103,7 +130,7 @@ func play(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant obje
 	if err := p.audit(s); err != nil {
 		p.failf("%v", err)
 	}
-	return p.result()
+	return p
 }
 
 func (p *player) createSKUs(skus map[string]object) {

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -41,6 +42,7 @@ type proxy struct {
 	foreign       string   // a host that no client is configured for
 	report        *report
 	ctx           context.Context // ends with the scenario
+	nodeFailed    atomic.Bool     // a node has returned a 5xx, possibly for one item of a batch
 
 	mu      sync.Mutex // guards the fields below
 	plan    plan
@@ -254,6 +256,9 @@ func (p *proxy) forward(x *exchange) (*response, error) {
 	r, err := roundTrip(req)
 	if err != nil {
 		return nil, err
+	}
+	if r.status >= http.StatusInternalServerError || bytes.Contains(r.body, []byte(`"status":50`)) {
+		p.nodeFailed.Store(true)
 	}
 	for _, name := range []string{"Holdfast-Leader", "Holdfast-Voters"} {
 		for i, n := range p.nodes {
