@@ -7,6 +7,7 @@
 package sdktest
 
 import (
+	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -41,7 +42,7 @@ func TypeScript(t testing.TB) *Project {
 // If Node.js or the packages are missing, NodeProject calls [programtest.Missing].
 func NodeProject(t testing.TB, dir string) *Project {
 	t.Helper()
-	programtest.Find(t, "node", "nodejs")
+	requireNode(t)
 	programtest.Find(t, "npm", "npm")
 	source := filepath.Join(Root(t), dir)
 	installed := filepath.Join(source, "node_modules")
@@ -62,6 +63,19 @@ func NodeProject(t testing.TB, dir string) *Project {
 		failOn(t, os.Symlink(target, filepath.Join(p.Dir, "node_modules", entry.Name())))
 	}
 	return p
+}
+
+// requireNode checks the version, because Debian 12 has Node.js 18. The tests use options of the
+// test runner that came with 20.11.
+func requireNode(t testing.TB) {
+	t.Helper()
+	version := strings.TrimSpace(output(t, exec.Command(programtest.Find(t, "node", "nodejs"), "--version")))
+	var major, minor int
+	_, err := fmt.Sscanf(version, "v%d.%d", &major, &minor)
+	failOn(t, err)
+	if major < 20 || major == 20 && minor < 11 {
+		programtest.Missing(t, "Node.js is "+version+"; put version 20.11 or later into PATH")
+	}
 }
 
 // copySources copies all files except installed packages, build output and hidden directories.

@@ -64,6 +64,7 @@ func startDefaultNodes(b *testing.B) (string, *client.Client) {
 		args := []string{
 			"serve", "--node-id", fmt.Sprint("n", i+1), "--data-dir", b.TempDir(),
 			"--http", public[i], "--admin", admins[i], "--peer", peers[i], "--join", strings.Join(peers, ","),
+			"--disk-stall-exit", "1m", "--body-timeout", "1m", // tolerate a busy test machine
 		}
 		go func() {
 			node, err := child.Start(ctx, "holdfast", args, io.Discard)

@@ -243,9 +243,8 @@ class AsyncTest(NetworkTests, unittest.TestCase):
 
         for grouping in False, True:
             server, reports = self.serve(), []
-            client = AsyncHoldfast(
-                server.url, grouping=grouping, max_connections=1, timeout=PATIENCE
-            )
+            timeouts = {"timeout": PATIENCE, "attempt_timeout": 60}
+            client = AsyncHoldfast(server.url, grouping=grouping, max_connections=1, **timeouts)
             for steps in range(1, 60):
                 reports += self.wait(cancel_after(client, steps))
             self.assertTrue(self.place(client, "ada"), "No cancellation has lost the connection.")

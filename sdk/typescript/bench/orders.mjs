@@ -11,11 +11,12 @@ import { Holdfast } from '../dist/index.js';
 const CALLERS = 1024;
 const WARMUP_MS = 2000;
 const MEASURE_MS = 4000;
+const TIMEOUT_MS = 120_000;
 
 const [side, nodes, sku] = process.argv.slice(2);
 
 function withSdk() {
-  const holdfast = new Holdfast({ nodes, timeoutMs: 120_000 });
+  const holdfast = new Holdfast({ nodes, timeoutMs: TIMEOUT_MS });
   return async (user) => {
     const result = await holdfast.orders.place({ sku, user });
     if (result.outcome !== 'accepted') throw new Error(`refused: ${result.code}`);
@@ -36,10 +37,11 @@ function withFetch() {
   // A connection can be closed while it waits for its first request, so this side must retry too.
   return async (user) => {
     const key = randomUUID();
+    const deadline = performance.now() + TIMEOUT_MS;
     for (let attempt = 1; ; attempt++) {
       const error = await placeOnce(user, key, attempt > 1).catch((cause) => cause);
       if (!error) return;
-      if (attempt === 20) throw error;
+      if (performance.now() > deadline) throw error;
       await sleep(100 * attempt);
     }
   };
