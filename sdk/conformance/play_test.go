@@ -76,15 +76,16 @@ type player struct {
 var plays atomic.Int64
 
 // play runs a scenario. A scenario expects only its injected faults, but a busy machine can cause
-// an election or a real 503. If a disturbed run fails, play repeats it with new SKUs and clients.
+// an election or a real 503. If a step of a disturbed run fails, play repeats the scenario with new
+// SKUs and clients. A ledger that contradicts a completed run is a fault whatever has happened.
 func play(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant object) (findings, transcript string) {
 	const maxRuns = 5
 	for run := 1; ; run++ {
 		before := leadership(t, c)
-		p := playOnce(t, c, d, s, variant)
+		p, completed := playOnce(t, c, d, s, variant)
 		findings, transcript = p.result()
 		// A scenario that kills a node is always disturbed, and is written for that.
-		if findings == "" || s.Alone || run == maxRuns || !p.proxy.nodeFailed.Load() && leadership(t, c) == before {
+		if completed || s.Alone || run == maxRuns || !p.proxy.nodeFailed.Load() && leadership(t, c) == before {
 			return findings, transcript
 		}
 		t.Logf("the cluster was disturbed, so this run does not count:\n%s", findings)
@@ -102,8 +103,8 @@ func leadership(t *testing.T, c *sdktest.Cluster) (terms string) {
 }
 
 // playOnce runs the steps of a scenario up to the first failure, and then checks the ledger.
-func playOnce(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant object) *player {
-	p := &player{
+func playOnce(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant object) (p *player, completed bool) {
+	p = &player{
 		t: t, cluster: c, driver: d, ledger: newLedger(), prefix: fmt.Sprintf("s%d-", plays.Add(1)),
 		opened: make(map[string]bool), background: make(map[string]*pendingCall),
 	}
@@ -127,10 +128,11 @@ func playOnce(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant 
 			c.AwaitSettled()
 		}
 	}
+	findings, _ := p.result()
 	if err := p.audit(s); err != nil {
 		p.failf("%v", err)
 	}
-	return p
+	return p, findings == ""
 }
 
 func (p *player) createSKUs(skus map[string]object) {
