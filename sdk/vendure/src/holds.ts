@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto';
 import { Injectable } from '@nestjs/common';
-import { EventBus, Order, TransactionalConnection, VendureEvent, type ID, type RequestContext } from '@vendure/core';
+import { EventBus, IllegalOperationError, Order, TransactionalConnection, VendureEvent, type ID, type RequestContext } from '@vendure/core';
 import { RefusedError, type NewLine, type Order as HoldfastOrder, type Problem } from 'holdfast-sdk';
 import { HoldfastHold, HoldfastSale } from './entities.js';
+import { message } from './messages.js';
 import { Link } from './options.js';
 
 /** Quantities by SKU. All of them are positive. */
@@ -59,11 +60,23 @@ export class Holds {
     await holds.createQueryBuilder().insert().values({ orderId, ...changes }).orIgnore().updateEntity(false).execute();
   }
 
-  /** Makes an order due if it has a hold, and takes the lock for that. Other orders cost one query. */
-  async touch(ctx: RequestContext, orderId: ID): Promise<void> {
-    if (!(await this.find(ctx, orderId))) return;
+  /** Returns whether the order has a hold. If so, it takes the lock and makes the order due. */
+  async touch(ctx: RequestContext, orderId: ID): Promise<boolean> {
+    if (!(await this.find(ctx, orderId))) return false;
     await this.lock(ctx, orderId);
     await this.save(ctx, orderId, { dueAt: Date.now() });
+    return true;
+  }
+
+  /**
+   * Is `touch` for a change of the lines. Vendure has read the cart without a lock, so this rolls the
+   * change back if the cart has been checked out or placed meanwhile.
+   */
+  async touchLines(ctx: RequestContext, order: Order): Promise<void> {
+    const hasHold = await this.touch(ctx, order.id);
+    if (!hasHold || order.state !== 'AddingItems') return;
+    const unchanged = await this.connection.getRepository(ctx, Order).existsBy({ id: order.id, state: order.state });
+    if (!unchanged) throw new IllegalOperationError(message(ctx, 'order_changed'));
   }
 
   /** Returns the order's limited lines, with one line per variant. */

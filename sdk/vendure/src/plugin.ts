@@ -85,7 +85,7 @@ class HoldfastOrderInterceptor implements OrderInterceptor {
   }
 
   async willRemoveItemFromOrder(ctx: RequestContext, order: Order): Promise<void> {
-    await this.holds.touch(ctx, order.id);
+    await this.holds.touchLines(ctx, order);
   }
 }
 
@@ -142,15 +142,15 @@ export class HoldfastPlugin implements OnApplicationBootstrap, OnModuleDestroy {
 
     // Blocking handlers run in the transaction of the change, so a crash cannot lose their marks.
     const id = 'holdfast';
-    const touch = ({ ctx, order }: { ctx: RequestContext; order: Order }) => holds.touch(ctx, order.id);
-    events.registerBlockingEventHandler({ id, event: OrderLineEvent, handler: touch });
-    events.registerBlockingEventHandler({ id, event: RefundStateTransitionEvent, handler: touch });
+    const touch = async (ctx: RequestContext, order: Order) => void (await holds.touch(ctx, order.id));
+    events.registerBlockingEventHandler({ id, event: OrderLineEvent, handler: ({ ctx, order }) => holds.touchLines(ctx, order) });
+    events.registerBlockingEventHandler({ id, event: RefundStateTransitionEvent, handler: ({ ctx, order }) => touch(ctx, order) });
     events.registerBlockingEventHandler({ id, event: PaymentStateTransitionEvent, handler: (event) => this.onPayment(event) });
     events.registerBlockingEventHandler({ id, event: ProductVariantEvent, handler: (event) => this.checkVariants(event) });
     events.registerBlockingEventHandler({
       id,
       event: OrderEvent,
-      handler: ({ ctx, entity, type }) => (type === 'deleted' ? holds.touch(ctx, entity.id) : undefined),
+      handler: ({ ctx, entity, type }) => (type === 'deleted' ? touch(ctx, entity) : undefined),
     });
 
     events.ofType(ProductVariantEvent).subscribe(({ entity }) => tasks.recount(entity.map((variant) => variant.id)));

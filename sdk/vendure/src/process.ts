@@ -52,10 +52,9 @@ export class HoldfastOrderProcess implements OrderProcess<OrderState> {
     if (hold?.status === 'refund_due' && !staffCancels) return message(ctx, 'refund_due');
     if (hold?.status === 'paid' && leavesCheckout && !staffCancels) return message(ctx, 'payment_pending');
 
-    if (!limited) return this.holds.touch(ctx, order.id);
-    if (to === 'ArrangingPayment') return this.startCheckout(ctx, order, hold).catch(refuse(ctx, order, 'unavailable'));
-    if (PAID_STATES.includes(to)) return this.buy(ctx, order, hold).catch(refuse(ctx, order, 'payment_pending'));
-    return this.holds.touch(ctx, order.id);
+    if (limited && to === 'ArrangingPayment') return this.startCheckout(ctx, order, hold).catch(refuse(ctx, order, 'unavailable'));
+    if (limited && PAID_STATES.includes(to)) return this.buy(ctx, order, hold).catch(refuse(ctx, order, 'payment_pending'));
+    await this.holds.touch(ctx, order.id);
   }
 
   /** Books the sale in the transaction that allocates its stock, so a count sees both or neither. */
@@ -67,7 +66,10 @@ export class HoldfastOrderProcess implements OrderProcess<OrderState> {
   }
 
   private async startCheckout(ctx: RequestContext, order: Order, hold: HoldfastHold | null): Promise<string | void> {
-    if (!this.link.allowGuests && !order.customer?.user) {
+    // Anyone can register a guest's address, so an account counts only if it is verified or in use.
+    const user = order.customer?.user;
+    const hasAccount = user && (user.verified || ctx.activeUserId);
+    if (!this.link.allowGuests && !hasAccount) {
       return this.explain(ctx, order, this.holds.limitedLines(order).map(({ sku }) => ({ sku, code: 'account_required' })));
     }
     const acquired = await this.holds.acquire(ctx, order, await this.holds.read(hold?.holdfastId));
@@ -77,7 +79,6 @@ export class HoldfastOrderProcess implements OrderProcess<OrderState> {
 
   /** If this refuses, Vendure still keeps the payment, and the reconciler finishes the order. */
   private async buy(ctx: RequestContext, order: Order, hold: HoldfastHold | null): Promise<string | void> {
-    if (hold?.status === 'sold') return;
     await this.holds.save(ctx, order.id, { status: 'paid', dueAt: Date.now() });
     const sold = await this.holds.sell(ctx, order, hold?.holdfastId);
     if (!sold) return message(ctx, 'refund_due');

@@ -129,6 +129,11 @@ export class Reconciler {
   }
 
   private async reconcileUnpaid(ctx: RequestContext, order: Order | null, hold: HoldfastHold): Promise<void> {
+    // The order was cancelled after a partial payment, or while the provider was charging.
+    if (order?.state === 'Cancelled' && !order.orderPlacedAt && hasPayments(order)) {
+      await this.holds.save(ctx, order.id, { status: 'refund_due', refundReason: 'cancelled', dueAt: Date.now() });
+      return this.announceRefund(ctx, order, 'cancelled');
+    }
     const wanted = unitsOf(isCart(order) ? this.holds.limitedLines(order) : []);
     const current = await this.holds.read(hold.holdfastId);
     if (isLive(current)) {
@@ -172,20 +177,23 @@ export class Reconciler {
 
   private async reconcileRefund(ctx: RequestContext, order: Order, hold: HoldfastHold): Promise<void> {
     if (order.state !== 'Cancelled') {
-      const reason = hold.refundReason ?? 'unknown';
-      const note = `The order was paid but got no units (${reason}). Refund or cancel its payments.`;
       await this.transition(ctx, order, 'Cancelled');
-      await this.orders.addNoteToOrder(ctx, { id: order.id, note, isPublic: false });
-      await this.events.publish(new HoldfastRefundDueEvent(ctx, order, reason));
-      Logger.warn(`Order ${order.code}: ${note}`, LOG);
+      await this.announceRefund(ctx, order, hold.refundReason ?? 'unknown');
     }
     await this.holds.release(ctx, await this.holds.read(hold.holdfastId));
-    if (amountPaid(order, ['Authorized', 'Settled']) > 0) return;
+    if (hasPayments(order)) return;
     if (hold.holdfastId) {
       const marked = this.link.client.payments.markRefunded(hold.holdfastId, { payment_id: order.code });
       await marked.catch(ignore('order_not_found', 'payment_bought_order'));
     }
     await this.holds.save(ctx, order.id, { status: 'refunded' });
+  }
+
+  private async announceRefund(ctx: RequestContext, order: Order, reason: string): Promise<void> {
+    const note = `The order was paid but got no units (${reason}). Refund or cancel its payments.`;
+    await this.orders.addNoteToOrder(ctx, { id: order.id, note, isPublic: false });
+    await this.events.publish(new HoldfastRefundDueEvent(ctx, order, reason));
+    Logger.warn(`Order ${order.code}: ${note}`, LOG);
   }
 
   private async transition(ctx: RequestContext, order: Order, state: OrderState): Promise<void> {
@@ -199,6 +207,10 @@ export class Reconciler {
 
 function isCart(order: Order | null): order is Order {
   return order !== null && !order.orderPlacedAt && order.state !== 'Cancelled';
+}
+
+function hasPayments(order: Order): boolean {
+  return amountPaid(order, ['Authorized', 'Settled']) > 0;
 }
 
 /** Returns the state that the order's payments allow, if they cover its total. */

@@ -10,6 +10,7 @@ import {
   type GlobalSettings,
   type ID,
   type Injector,
+  type LocationWithQuantity,
   type StockDisplayStrategy,
   type StockLocationStrategy,
 } from '@vendure/core';
@@ -150,13 +151,38 @@ export class LockingStockLocationStrategy implements StockLocationStrategy {
     return this.inner.getAvailableStock(...args);
   }
 
-  forAllocation = (...movement: Movement) => this.lock(movement).then(() => this.inner.forAllocation(...movement));
+  /**
+   * Allocates exactly the sold units of a limited variant, because the counts rely on that. Vendure's
+   * default allocates too few during a shortfall, and too many if a line needs several locations.
+   */
+  async forAllocation(...movement: Movement): Promise<LocationWithQuantity[]> {
+    const [ctx, locations, { productVariantId }, sold] = movement;
+    const limited = await this.lock(movement);
+    const proposed = await this.inner.forAllocation(...movement);
+    if (!limited.includes(String(productVariantId))) return proposed;
+
+    let missing = sold;
+    const allocations = proposed.map(({ location, quantity }) => {
+      const taken = Math.min(quantity, missing);
+      missing -= taken;
+      return { location, quantity: taken };
+    });
+    if (missing > 0) {
+      // Vendure ignores an allocation at a location that has no stock level for the variant.
+      const levels = await this.connection.getRepository(ctx, StockLevel).findBy({ productVariantId });
+      const location = locations.find(({ id }) => levels.some((level) => level.stockLocationId === id));
+      if (allocations[0]) allocations[0].quantity += missing;
+      else if (location) allocations.push({ location, quantity: missing });
+    }
+    return allocations.filter(({ quantity }) => quantity > 0);
+  }
+
   forRelease = (...movement: Movement) => this.lock(movement).then(() => this.inner.forRelease(...movement));
   forSale = (...movement: Movement) => this.lock(movement).then(() => this.inner.forSale(...movement));
   forCancellation = (...movement: Movement) => this.lock(movement).then(() => this.inner.forCancellation(...movement));
 
-  /** Takes the locks of all lines at once and by ID, so that two carts cannot deadlock. */
-  private async lock([ctx, , line]: Movement): Promise<void> {
+  /** Locks all lines at once and by ID, so that two carts cannot deadlock. Returns their variants. */
+  private async lock([ctx, , line]: Movement): Promise<string[]> {
     const variants = await this.connection.getRepository(ctx, ProductVariant).find({
       select: { id: true },
       where: { ...LIMITED, lines: { order: { lines: { id: line.id } } } },
@@ -166,6 +192,7 @@ export class LockingStockLocationStrategy implements StockLocationStrategy {
     for (const { id } of variants) {
       await this.connection.getRepository(ctx, StockLevel).increment({ productVariantId: id }, 'stockAllocated', 0);
     }
+    return variants.map(({ id }) => String(id));
   }
 }
 

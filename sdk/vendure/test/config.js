@@ -14,7 +14,7 @@ const card = new PaymentMethodHandler({
   args: {},
   createPayment: async (_ctx, order, amount, _args, metadata) => {
     await provider.charge();
-    return { amount, state: metadata.state ?? 'Settled', transactionId: `charge-${order.code}` };
+    return { amount: metadata.amount ?? amount, state: metadata.state ?? 'Settled', transactionId: `charge-${order.code}` };
   },
   settlePayment: () => ({ success: true }),
   createRefund: () => ({ state: 'Settled' }),

@@ -92,9 +92,9 @@ class Buyer extends Session {
     assert.equal(await this.checkOut(), 'ArrangingPayment');
   }
 
-  /** Returns the order's new state, or the code of the error. */
-  async pay(state = 'Settled') {
-    const result = await this.call(`mutation { addPaymentToOrder(input: { method: "card", metadata: { state: "${state}" } }) { ${RESULT} } }`);
+  /** Returns the order's new state, or the code of the error. Without an amount, it pays all. */
+  async pay(state = 'Settled', amount = null) {
+    const result = await this.call(`mutation { addPaymentToOrder(input: { method: "card", metadata: { state: "${state}", amount: ${amount} } }) { ${RESULT} } }`);
     return result.state ?? result.errorCode;
   }
 
@@ -184,7 +184,7 @@ class Shop {
 
   async allocated(variant) {
     const { stockLevels } = await this.admin.call(`{ productVariant(id: "${variant.id}") { stockLevels { stockAllocated } } }`);
-    return stockLevels[0].stockAllocated;
+    return stockLevels.reduce((sum, { stockAllocated }) => sum + stockAllocated, 0);
   }
 
   async displayedStock(variant) {

@@ -5,7 +5,7 @@ const assert = require('node:assert/strict');
 const { fork } = require('node:child_process');
 const { once } = require('node:events');
 const { after, afterEach, before, describe, it } = require('node:test');
-const { EventBus, OrderStateTransitionEvent } = require('@vendure/core');
+const { EventBus, Order, OrderStateTransitionEvent, TransactionalConnection } = require('@vendure/core');
 const { provider } = require('./config.js');
 const { command } = require('./faults.js');
 const { eventually, holdfast, Shop } = require('./shop.js');
@@ -18,6 +18,7 @@ const EXPIRES_AT_ONCE = { settings: { hold_ttl_ms: 1 } };
 const shop = new Shop();
 const { network } = shop;
 const service = (file, name) => shop.app.get(require(`holdfast-vendure-plugin/dist/${file}.js`)[name]);
+const mutate = (field) => shop.admin.call(`mutation { ${field} { __typename } }`);
 
 /** Lets all buyers enter the checkout at once. Then those who got in pay at once. */
 async function rush(buyers) {
@@ -103,12 +104,12 @@ describe('Vendure', () => {
   });
   afterEach(() => network.heal());
 
-  async function isCancelledForRefund(buyer, reason) {
+  async function isCancelledForRefund(buyer, reason, inHoldfast = [reason]) {
     await shop.reaches(buyer, 'Cancelled');
     await eventually(() => assert.deepEqual(refundEvents.filter(({ code }) => code === buyer.code), [{ code: buyer.code, reason }]));
     const { history } = await shop.order(buyer, 'history { items { data } }');
     assert.equal(history.items.filter(({ data }) => data.note?.includes(reason)).length, 1);
-    assert.deepEqual(await refundsDue(buyer), [reason]);
+    assert.deepEqual(await refundsDue(buyer), inHoldfast);
   }
 
   it('reopens an abandoned checkout, whose units return, and lets it start again', async () => {
@@ -296,6 +297,159 @@ describe('Vendure', () => {
     const lamp = await shop.variant('Lamp', 1, { settings: { hold_ttl_ms: 1, late_payment_ms: 3_600_000 } });
     await shop.reaches(await payIntoReopenedCart(lamp, 'Settled'), 'PaymentSettled');
     assert.equal(await shop.allocated(lamp), 1);
+    await stockIs(lamp, 0, 0, 1);
+  });
+
+  it('reports a refund if the buyer cancels the order during the charge', POSTGRESQL, async () => {
+    const lamp = await shop.variant('Lamp', 1);
+    const ada = await shop.cart([lamp]);
+    await ada.hold();
+    await payDuring(ada, 'Authorized', async () => assert.equal(await ada.goTo('Cancelled'), 'Cancelled'));
+    await isCancelledForRefund(ada, 'cancelled', []);
+    await stockIs(lamp, 1, 0, 0);
+    await shop.admin.call(`mutation { cancelPayment(id: "${(await shop.order(ada)).payments[0].id}") { __typename } }`);
+    await eventually(async () => assert.equal((await holdOf(ada)).status, 'refunded'));
+  });
+
+  it('keeps a partly paid order after its hold, and reports a refund when it is cancelled', async () => {
+    const lamp = await shop.variant('Lamp', 1);
+    const ada = await shop.cart([lamp]);
+    await ada.hold();
+    assert.equal(await ada.pay('Settled', 100), 'ArrangingPayment');
+    await holdfast.orders.cancel(await holdfastId(ada));
+    await eventually(async () => assert.equal((await holdOf(ada)).dueAt, null));
+    assert.equal(await shop.state(ada), 'ArrangingPayment');
+    assert.equal(await ada.goTo('Cancelled'), 'Cancelled');
+    await isCancelledForRefund(ada, 'cancelled', []);
+    await stockIs(lamp, 1, 0, 0);
+  });
+
+  it('rejects a line that another tab adds while the order is placed', POSTGRESQL, async (t) => {
+    const [lamp, cap] = [await shop.variant('Lamp', 1), await shop.variant('Cap', 1)];
+    const ada = await shop.cart([lamp]);
+    await ada.hold();
+    let added;
+    await withoutTasks(async () => {
+      await payDuring(ada, 'Settled', () => ada.goTo('AddingItems'));
+      // The reconciler has the order's lock. It continues when the other tab has read the cart.
+      network.fate = async () => {
+        network.heal();
+        const lock = t.mock.method(service('holds', 'Holds'), 'lock');
+        added = ada.add(cap).catch(String);
+        await eventually(() => assert.equal(lock.mock.callCount(), 1));
+        return 'pass';
+      };
+      await service('reconciler', 'Reconciler').reconcile((await holdOf(ada)).orderId);
+    });
+    const refusal = await added;
+    const { state, lines } = await shop.order(ada);
+    assert.deepEqual([state, lines.length], ['PaymentSettled', 1]);
+    assert.match(refusal, /\(order_changed\)$/);
+  });
+
+  it('allocates all sold units despite a shortfall, so a delivery does not sell them again', async () => {
+    const lamp = await shop.variant('Lamp', 4);
+    const [ada, bob] = await shop.carts(2, [[lamp, 2]]);
+    await ada.hold();
+    await bob.hold();
+    await shop.update(lamp, { stockOnHand: 1 });
+    assert.deepEqual([await ada.pay(), await bob.pay()], ['PaymentSettled', 'PaymentSettled']);
+    assert.equal(await shop.allocated(lamp), 4);
+    await shop.update(lamp, { stockOnHand: 5 });
+    await stockIs(lamp, 1, 0, 4);
+  });
+
+  it('allocates no more than the sold units from two locations', async () => {
+    const lamp = await shop.variant('Lamp', 2);
+    const { id } = await shop.admin.call('mutation { createStockLocation(input: { name: "Annex" }) { id } }');
+    await shop.update(lamp, { stockLevels: [{ stockLocationId: id, stockOnHand: 5 }] });
+    await stockIs(lamp, 7, 0, 0);
+    await (await shop.cart([[lamp, 3]])).buy();
+    assert.equal(await shop.allocated(lamp), 3);
+    await stockIs(lamp, 4, 0, 3);
+  });
+
+  it('adds up two lines of a variant for the limit and for a return', async () => {
+    const lamp = await shop.variant('Lamp', 5, { customFields: { limitPerCustomer: 3 } });
+    const ada = await shop.cart([[lamp, 2]]);
+    await ada.call(`mutation { addItemToOrder(productVariantId: "${lamp.id}", quantity: 2, customFields: { queueTicket: "" }) { __typename } }`);
+    assert.match(await ada.checkOut(), /^Lamp is limited to 3 /);
+    await ada.adjust(1);
+    await ada.buy();
+    await stockIs(lamp, 2, 0, 3);
+    const [, { id }] = (await shop.order(ada)).lines;
+    await shop.admin.call(`mutation { cancelOrder(input: { orderId: "${ada.orderId}", lines: [{ orderLineId: "${id}", quantity: 1 }] }) { __typename } }`);
+    await stockIs(lamp, 3, 0, 2);
+  });
+
+  it('does not take a guest for an account that was never verified', async (t) => {
+    const link = service('options', 'Link');
+    link.allowGuests = false;
+    t.after(() => (link.allowGuests = true));
+    const eve = await shop.cart([await shop.variant('Lamp', 1)], 'eve@example.com');
+    await shop.visitor().call('mutation { registerCustomerAccount(input: { emailAddress: "eve@example.com" }) { __typename } }');
+    assert.match(await eve.checkOut(), /\(account_required\)$/);
+  });
+
+  it('buys the units again if a stale request has turned a placed order into a cart', async () => {
+    const ada = await shop.signedInCustomer();
+    await ada.add(await shop.variant('Lamp', 5));
+    await ada.enterDetails();
+    await ada.buy();
+    const orders = shop.app.get(TransactionalConnection).rawConnection.getRepository(Order);
+    await orders.update({ code: ada.code }, { state: 'AddingItems', active: true, orderPlacedAt: null });
+    await withoutTasks(async () => {
+      await ada.adjust(2);
+      await ada.buy();
+    });
+    const { state, lines } = await holdfast.orders.get(await holdfastId(ada));
+    assert.deepEqual([state, lines[0].qty], ['confirmed', 2]);
+  });
+
+  it('holds units for a draft order, and returns those that a modification removes', async () => {
+    const lamp = await shop.variant('Lamp', 2);
+    const ada = await shop.cart([lamp]);
+    await ada.hold();
+    const draft = { orderId: (await shop.admin.call('mutation { createDraftOrder { id } }')).id };
+    const id = `orderId: "${draft.orderId}"`;
+    const goTo = (state) => mutate(`transitionOrderToState(id: "${draft.orderId}", state: "${state}")`);
+    await mutate(`addItemToDraftOrder(${id}, input: { productVariantId: "${lamp.id}", quantity: 2 })`);
+    await mutate(`setCustomerForDraftOrder(${id}, input: { emailAddress: "draft@example.com", firstName: "A", lastName: "B" })`);
+    await mutate(`setDraftOrderShippingMethod(${id}, shippingMethodId: "T_1")`);
+    await goTo('ArrangingPayment');
+    assert.equal(await shop.state(draft), 'Draft');
+    await ada.goTo('Cancelled');
+    await stockIs(lamp, 2, 0, 0);
+    await goTo('ArrangingPayment');
+    await mutate(`addManualPaymentToOrder(input: { ${id}, method: "card", metadata: {} })`);
+    await stockIs(lamp, 0, 0, 2);
+
+    await goTo('Modifying');
+    const { lines, payments } = await shop.order(draft);
+    const changes = `adjustOrderLines: [{ orderLineId: "${lines[0].id}", quantity: 1 }], refund: { paymentId: "${payments[0].id}" }`;
+    await mutate(`modifyOrder(input: { ${id}, dryRun: false, ${changes} })`);
+    await stockIs(lamp, 1, 0, 1);
+  });
+
+  it('shares the stock with a second channel, and completes its orders', async () => {
+    const lamp = await shop.variant('Lamp', 1);
+    const settings = 'defaultLanguageCode: en, defaultCurrencyCode: USD, pricesIncludeTax: false, defaultTaxZoneId: "T_1", defaultShippingZoneId: "T_1"';
+    const { id } = await shop.admin.call(`mutation { createChannel(input: { code: "app", token: "app", ${settings} }) { ... on Channel { id } } }`);
+    await shop.admin.login('superadmin', 'superadmin');
+    await mutate(`assignStockLocationsToChannel(input: { channelId: "${id}", stockLocationIds: ["T_1"] })`);
+    await mutate(`assignProductVariantsToChannel(input: { channelId: "${id}", productVariantIds: ["${lamp.id}"] })`);
+    await mutate(`assignShippingMethodsToChannel(input: { channelId: "${id}", shippingMethodIds: ["T_1"] })`);
+    await mutate(`assignPaymentMethodsToChannel(input: { channelId: "${id}", paymentMethodIds: ["T_1"] })`);
+    const ada = shop.visitor();
+    ada.url += '?vendure-token=app';
+    await ada.add(lamp);
+    await ada.enterDetails('app@example.com');
+    await ada.hold();
+    assert.match(await (await shop.cart([lamp])).checkOut(), /\(sold_out_pending\)$/);
+    network.cut();
+    await ada.pay();
+    network.heal();
+    await shop.reaches(ada, 'PaymentSettled');
     await stockIs(lamp, 0, 0, 1);
   });
 
