@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/metrics"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -135,11 +136,12 @@ func (s *soak) measure(l *wal.Log) {
 	}
 }
 
+// liveHeap excludes what other goroutines allocate after the collection, which is mostly garbage.
 func liveHeap() int64 {
 	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(live)
+	return int64(live[0].Value.Uint64())
 }
 
 // openFiles returns 0 on systems without /proc.
