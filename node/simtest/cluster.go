@@ -348,7 +348,7 @@ func (m *member) killLocked(powerCut bool) {
 		return
 	}
 	// Goroutines cannot be killed. So first cut the process off, and only then shut it down.
-	m.sim.net.disconnect(m.id, true)
+	m.sim.net.setDown(m.id, true)
 	files, err := readMetadata(m.cfg.DataDir)
 	old := m.disk
 	if powerCut {
@@ -367,7 +367,7 @@ func (m *member) killLocked(powerCut bool) {
 	if err != nil {
 		m.sim.fail("%s: %v", m.id, err)
 	}
-	m.sim.net.disconnect(m.id, false)
+	m.sim.net.setDown(m.id, false)
 }
 
 // decidedAsFollower returns how many requests a node has answered after a read index (R38).

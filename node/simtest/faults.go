@@ -175,7 +175,7 @@ func (f *fault) liftLinkFaults() {
 func (f *fault) duplicate() {
 	for range 1 + f.rng.IntN(4) {
 		f.isolate(millis(f.rng, 5, 65), f.rng.IntN(2) == 0, false)
-		f.sim.net.disconnect(f.target.id, false)
+		f.sim.net.disconnect(f.target.id)
 		<-time.After(millis(f.rng, 0, 200))
 	}
 }

@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"errors"
 	"io"
 	"strings"
 	"testing"
@@ -51,4 +52,22 @@ func TestALeaderChangeWithoutAFaultIsFound(t *testing.T) {
 			t.Errorf("violations: %q", got)
 		}
 	})
+}
+
+func TestKilledNodeGetsNoConnection(t *testing.T) {
+	for _, killed := range []string{"dialer", "listener"} {
+		inVirtualTime(t, func(t *testing.T) {
+			n := newNetwork(1)
+			l, err := n.listen("listener", "127.0.0.1:7001")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer l.Close()
+			go func() { _, _ = l.Accept() }()
+			time.AfterFunc(minDelay, func() { n.setDown(killed, true) }) // during the dial
+			if _, err := n.dial(t.Context(), "dialer", "127.0.0.1:7001", time.Second); !errors.Is(err, errRefused) {
+				t.Errorf("the %s was killed, but the dial returned %v", killed, err)
+			}
+		})
+	}
 }

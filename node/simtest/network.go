@@ -35,7 +35,7 @@ type network struct {
 	listeners   map[string]*listener // by address
 	streams     map[*stream]bool
 	blocked     map[link]bool
-	down        map[string]bool // nodes that cannot dial
+	down        map[string]bool // nodes that are being killed, and have no connections
 	faults      map[string]linkFaults
 	lastTrickle map[string]time.Time
 	lastArrival map[string]time.Time // of the messages that a node's faults have delayed
@@ -82,10 +82,16 @@ func (n *network) backlog(node string) time.Duration {
 	return max(0, time.Until(n.lastArrival[node]))
 }
 
-// disconnect breaks a node's connections. If down is set, the node cannot dial until the next call.
-func (n *network) disconnect(node string, down bool) {
+// setDown isolates a node whose goroutines outlive its kill, or ends that isolation. They write to
+// a disk that the kill has replaced, so their messages would describe data that is lost.
+func (n *network) setDown(node string, down bool) {
+	n.update(func() { n.down[node] = down })
+	n.disconnect(node)
+}
+
+// disconnect breaks a node's connections.
+func (n *network) disconnect(node string) {
 	n.update(func() {
-		n.down[node] = down
 		for s := range n.streams {
 			if s.from == node || s.to == node {
 				s.reset()
@@ -178,6 +184,10 @@ func (n *network) connect(ctx context.Context, from string, l *listener) (net.Co
 	out, in := &stream{link: link{from, l.node}, net: n}, &stream{link: link{l.node, from}, net: n}
 	out.reverse, in.reverse = in, out
 	n.mu.Lock()
+	if n.down[from] || n.down[l.node] { // also if the dial began before the kill
+		n.mu.Unlock()
+		return nil, errRefused
+	}
 	n.streams[out], n.streams[in] = true, true
 	n.mu.Unlock()
 	err := errRefused
