@@ -34,6 +34,15 @@ type kernelFault struct {
 	message string
 }
 
+// calls returns the calls per group. If the log must fail, each group continues until it does:
+// after a fixed number, a group with small entries could finish before the others reach the fault.
+func (f kernelFault) calls() int {
+	if f.cause == nil {
+		return 600
+	}
+	return 1<<16 - 1 // reopen uses the versions from 1<<16 on
+}
+
 func onSegment(kind fusetest.Kind) func(fusetest.Op) bool {
 	return func(op fusetest.Op) bool { return op.Kind == kind && strings.HasSuffix(op.Name, ".wal") }
 }
@@ -97,7 +106,7 @@ func TestFaultsThroughTheKernel(t *testing.T) {
 			m.group = l.Group(0)
 			mounted.SetHook(m.hook)
 			all := make([]played, mixedGroups)
-			play(l, all, 1, 0, 600)
+			play(l, all, 1, 0, f.calls())
 			m.checkErrors(l, all, fatals)
 			mounted.SetHook(nil)
 			m.reopen(dir, all)
