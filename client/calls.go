@@ -34,7 +34,7 @@ func outcomePath(sku, key string) string { return skuPath(sku) + "/outcomes/" + 
 func (c *Client) PlaceOrder(ctx context.Context, key string, o NewOrder) (p Placed, err error) {
 	k := c.public.call("POST", "/v1/orders", nil).withKey(key)
 	k.sku, k.priority = o.Coordinator(), o.Priority
-	k.refusing = o.Lines == nil && c.routes.isRefusing(o.SKU)
+	k.refusing = o.Lines == nil && !o.Waitlist && c.routes.isRefusing(o.SKU)
 	err = c.execute(ctx, k, func(ctx context.Context) error { return c.placeOnce(ctx, k, &o, &p) })
 	if o.Lines == nil {
 		c.routes.noteResult(o.SKU, p.Replayed, err)

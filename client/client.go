@@ -339,6 +339,8 @@ func checkUTF8(body any) error {
 		if !utf8.ValidString(body) {
 			return ErrNotUTF8
 		}
+	case SKUSpec:
+		return checkUTF8(body.PublicSource)
 	case []BatchItem:
 		for i := range body {
 			if !body[i].validUTF8() {

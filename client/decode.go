@@ -32,6 +32,7 @@ func (s *DeletedSKU) isEmpty() bool { return s.SKU == "" }
 func (p *OrderPage) isEmpty() bool  { return p.Orders == nil }
 func (p *RefundPage) isEmpty() bool { return p.Refunds == nil }
 func (p *SKUPage) isEmpty() bool    { return p.SKUs == nil }
+func (d *Draw) isEmpty() bool       { return d.State == "" || d.Commitment == "" }
 
 func notHoldfast(cause error) error {
 	return &NoResponseError{Sent: true, Err: fmt.Errorf("%w: %w", ErrNotHoldfast, cause)}

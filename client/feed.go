@@ -93,6 +93,7 @@ type Balances struct {
 }
 
 // OrderEventData is the data of an order or payment event. Each type sets some of the fields.
+// An order.held that follows an order.entered of the same order is a win, and not a new order.
 type OrderEventData struct {
 	Order     string     `json:"order"`
 	User      string     `json:"user,omitempty"`
@@ -110,21 +111,36 @@ type OrderEventData struct {
 	CartID   string `json:"cart_id,omitempty"`
 	CartRows int    `json:"cart_rows,omitempty"`
 	// Pool marks a row that only backs other lines. Do not ship it, or a row whose Qty is 0.
-	Pool     bool  `json:"pool,omitempty"`
-	Revision int64 `json:"revision,omitempty"`
+	Pool      bool   `json:"pool,omitempty"`
+	Revision  int64  `json:"revision,omitempty"`
+	Score     int32  `json:"score,omitempty"`
+	Wave      string `json:"wave,omitempty"`
+	Incentive int64  `json:"incentive,omitempty"`
 }
 
-// SKUEventData is the data of a sku.* event. Each type sets some of the fields.
+// SKUEventData is the data of a sku.* or wave.opened event. Each type sets some of the fields.
 type SKUEventData struct {
-	// SKUPatch, Mode and Pools have all settings after sku.created and sku.updated.
+	// SKUPatch and the fields up to Waves have all settings after sku.created and sku.updated.
 	SKUPatch
-	Mode  string   `json:"mode,omitempty"`
-	Pools []string `json:"pools,omitempty"`
+	Mode         string     `json:"mode,omitempty"`
+	Pools        []string   `json:"pools,omitempty"`
+	Allocation   string     `json:"allocation,omitempty"`
+	DrawAt       *time.Time `json:"draw_at,omitempty"`
+	WindowMS     int64      `json:"window_ms,omitempty"`
+	PublicSource string     `json:"public_source,omitempty"`
+	Waves        []Wave     `json:"waves,omitempty"`
 	// Changed names the settings that sku.updated has changed.
 	Changed   []string `json:"changed,omitempty"`
 	Delta     int64    `json:"delta,omitempty"`
 	Shortfall int64    `json:"shortfall,omitempty"`
 	Reason    string   `json:"reason,omitempty"`
+	// Seed, Digest and PublicValue are those of sku.drawn.
+	Seed        string `json:"seed,omitempty"`
+	Digest      string `json:"digest,omitempty"`
+	PublicValue string `json:"public_value,omitempty"`
+	// Wave and Incentive are those of wave.opened.
+	Wave      string `json:"wave,omitempty"`
+	Incentive int64  `json:"incentive,omitempty"`
 }
 
 // OrderData returns the data of an order.* or payment.* event, or of stock.released.
@@ -133,7 +149,7 @@ func (e Event) OrderData() (data OrderEventData, err error) {
 	return data, err
 }
 
-// SKUData returns the data of a sku.* event.
+// SKUData returns the data of a sku.* or wave.opened event.
 func (e Event) SKUData() (data SKUEventData, err error) {
 	err = e.decodeData(&data)
 	return data, err

@@ -23,6 +23,12 @@ type NewOrder struct {
 	HoldTTLMS int64 `json:"hold_ttl_ms,omitempty"`
 	// Ticket is the user's queue ticket, for a SKU with a queue.
 	Ticket string `json:"ticket,omitempty"`
+	// Score ranks an entry of a SKU whose allocation is score. The highest score wins.
+	Score int32 `json:"score,omitempty"`
+	// Wave is required if the SKU has waves.
+	Wave string `json:"wave,omitempty"`
+	// Waitlist turns a refusal for stock into an entry: an order in the state entered.
+	Waitlist bool `json:"waitlist,omitempty"`
 	// Priority exempts the order from limited_rps. Such an order is never grouped.
 	Priority bool `json:"-"`
 }
@@ -63,7 +69,8 @@ type BatchItem struct {
 
 // validUTF8 reports whether the order arrives unchanged; see checkUTF8.
 func (o *NewOrder) validUTF8() bool {
-	return utf8.ValidString(o.SKU) && utf8.ValidString(o.User) && utf8.ValidString(o.ClientRef) && validLines(o.Lines)
+	return utf8.ValidString(o.SKU) && utf8.ValidString(o.User) && utf8.ValidString(o.ClientRef) &&
+		utf8.ValidString(o.Wave) && validLines(o.Lines)
 }
 
 func validLines(lines []NewLine) bool {
@@ -76,11 +83,14 @@ const maxTicketBytes = 512
 // fitsGroup keeps carts and oversized orders from failing the batch of other callers.
 func fitsGroup(key string, o *NewOrder) bool {
 	return o.Lines == nil && ValidKey(key) && len(o.SKU) <= MaxNameBytes && len(o.User) <= MaxUserBytes &&
-		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes
+		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes && len(o.Wave) <= MaxWaveNameBytes
 }
 
 // Order is the state of an order. It always has Lines. SKU, Qty and ReturnedQty are set only if it
-// has exactly one line. ExpiresAt is nil in mode on_order.
+// has exactly one line. ExpiresAt is nil in mode on_order, and for an entry that has not won.
+//
+// An entry has the State entered and holds no units. It becomes held if it wins, and lost if the
+// SKU closes first.
 type Order struct {
 	ID          string     `json:"id"`
 	SKU         string     `json:"sku,omitempty"`
@@ -105,6 +115,13 @@ type Order struct {
 	// CartID is the order's ID if the order has ever had several SKUs. If it differs from ID, this
 	// is only the row of one SKU, and all calls except Client.Order need CartID.
 	CartID string `json:"cart_id,omitempty"`
+	Score  int32  `json:"score,omitempty"`
+	Wave   string `json:"wave,omitempty"`
+	// Incentive is that of the order's wave.
+	Incentive int64 `json:"incentive,omitempty"`
+	// WonAt or LostAt is set once an entry has won or lost.
+	WonAt  *time.Time `json:"won_at,omitempty"`
+	LostAt *time.Time `json:"lost_at,omitempty"`
 }
 
 // setCurrentState corrects an order that the server has repeated from an earlier response. The
@@ -134,7 +151,8 @@ type Placed struct {
 	// Key is the idempotency key. It is set even after an error.
 	Key string
 	// Replayed is true if the key had already placed the order. State is then the current state,
-	// but the other fields are as the order was placed. Client.Order returns their current values.
+	// but the other fields are as the order was placed. Client.Order returns their current values,
+	// such as the ExpiresAt of an entry that has won since.
 	Replayed bool
 	// RequestID is shared by the orders that were sent together.
 	RequestID string

@@ -15,7 +15,8 @@ import (
 //
 // Placed.Key is always set. The error selects the result:
 //
-//   - nil: the order is accepted, and has not ended.
+//   - nil: the order is accepted, and has not ended. If its State is entered, it holds no units
+//     yet, so do not ask for payment.
 //   - IsRefused: CodeOf has the reason, such as sold_out. If the key has placed an order that has
 //     ended since, the code is order_expired or invalid_state, and Placed has that order.
 //   - an *OutcomeUnknownError: the order may exist. Call its Resolve or Abandon.
@@ -73,7 +74,7 @@ func (c *Client) fenceAndCancel(ctx context.Context, key string, o NewOrder) (Pl
 		return p, newProblem(http.StatusConflict, "fenced", "The key has no order, and is now fenced. Use a new key for a new order.")
 	}
 	p.Order, p.Replayed = *outcome.Order, true
-	if p.State == "held" || p.State == "open" {
+	if p.State == "entered" || p.State == "held" || p.State == "open" {
 		if err := c.cancelUnlessSettled(ctx, &p.Order); err != nil {
 			return p, c.unknownOrder(key, o, false, err)
 		}
@@ -81,7 +82,8 @@ func (c *Client) fenceAndCancel(ctx context.Context, key string, o NewOrder) (Pl
 	return p, refuseEnded(&p.Order)
 }
 
-// cancelUnlessSettled cancels an order and updates o. A payment or the expiry may come first.
+// cancelUnlessSettled cancels an order and updates o. A payment, the expiry or the loss of an
+// entry may come first.
 func (c *Client) cancelUnlessSettled(ctx context.Context, o *Order) error {
 	cancelled, err := c.Cancel(ctx, o.ID, "abandoned")
 	if p, ok := errors.AsType[*Problem](err); ok && p.Code == "invalid_state" && p.State != "" {
@@ -100,7 +102,7 @@ func refuseEnded(o *Order) error {
 	switch o.State {
 	case "expired":
 		code = "order_expired"
-	case "held", "open", "confirmed":
+	case "entered", "held", "open", "confirmed":
 		return nil
 	default:
 		code = "invalid_state"

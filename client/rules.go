@@ -11,6 +11,7 @@ const (
 	MaxUserBytes      = 255
 	MaxKeyBytes       = 255
 	MaxClientRefBytes = 255
+	MaxWaveNameBytes  = 32
 )
 
 // minIdentityKeyBytes is the size of the shortest key that HS256 allows.

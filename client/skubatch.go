@@ -24,6 +24,12 @@ type SKUItem struct {
 	Mode string
 	// Pools is like Mode. The pools must exist before the request.
 	Pools []string
+	// These settings are like Mode too. SKUSpec describes them.
+	Allocation   string
+	DrawAt       *time.Time
+	WindowMS     int64
+	PublicSource string
+	Waves        []Wave
 	// SKUPatch has the settings to apply. A new SKU gets the server's defaults for the others.
 	SKUPatch
 }
@@ -59,11 +65,16 @@ const (
 
 // skuItemBody is an item in the request of UpsertSKUs.
 type skuItemBody struct {
-	SKU   string   `json:"sku"`
-	Stock *int64   `json:"stock,omitempty"`
-	Count *Count   `json:"count,omitempty"`
-	Mode  string   `json:"mode,omitempty"`
-	Pools []string `json:"pools,omitempty"`
+	SKU          string     `json:"sku"`
+	Stock        *int64     `json:"stock,omitempty"`
+	Count        *Count     `json:"count,omitempty"`
+	Mode         string     `json:"mode,omitempty"`
+	Pools        []string   `json:"pools,omitempty"`
+	Allocation   string     `json:"allocation,omitempty"`
+	DrawAt       *time.Time `json:"draw_at,omitempty"`
+	WindowMS     int64      `json:"window_ms,omitempty"`
+	PublicSource string     `json:"public_source,omitempty"`
+	Waves        []Wave     `json:"waves,omitempty"`
 	patchBody
 }
 
@@ -76,10 +87,13 @@ type skuItemBody struct {
 func (c *Client) UpsertSKUs(ctx context.Context, items []SKUItem, dryRun bool) ([]SKUResult, error) {
 	bodies := make([]skuItemBody, len(items))
 	for i, item := range items {
-		if !utf8.ValidString(item.SKU) {
+		if !utf8.ValidString(item.SKU) || !utf8.ValidString(item.PublicSource) {
 			return nil, &NoResponseError{Err: fmt.Errorf("%w in item %d", ErrNotUTF8, i), permanent: true}
 		}
-		bodies[i] = skuItemBody{SKU: item.SKU, Stock: item.Stock, Mode: item.Mode, Pools: item.Pools, patchBody: item.body("")}
+		bodies[i] = skuItemBody{
+			SKU: item.SKU, Stock: item.Stock, Mode: item.Mode, Pools: item.Pools, Allocation: item.Allocation, DrawAt: item.DrawAt,
+			WindowMS: item.WindowMS, PublicSource: item.PublicSource, Waves: item.Waves, patchBody: item.body(""),
+		}
 		if item.Count != nil {
 			bodies[i].Count = new(item.Count.rounded())
 		}

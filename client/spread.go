@@ -49,10 +49,11 @@ func (r *routes) isRefusing(sku string) bool {
 	return refusing != nil && *refusing == sku
 }
 
-// allRefusing reports whether the voters of one shard can refuse a whole batch.
+// allRefusing reports whether the voters of one shard can refuse a whole batch. They cannot
+// refuse an order for the waitlist, because it becomes an entry.
 func (r *routes) allRefusing(items []BatchItem) bool {
 	for i := range items {
-		if !r.isRefusing(items[i].SKU) || r.shard(items[i].SKU) != r.shard(items[0].SKU) {
+		if items[i].Waitlist || !r.isRefusing(items[i].SKU) || r.shard(items[i].SKU) != r.shard(items[0].SKU) {
 			return false
 		}
 	}

@@ -75,13 +75,15 @@ const (
 	Fenced   = "fenced"
 )
 
-// Availability is the public view of a SKU.
+// Availability is the public view of a SKU. Entries counts the orders in the state entered.
 type Availability struct {
 	SKU        string     `json:"sku"`
 	State      string     `json:"state"`
 	Available  int64      `json:"available"`
 	Held       int64      `json:"held"`
 	Sold       int64      `json:"sold"`
+	Entries    int64      `json:"entries"`
+	DrawAt     *time.Time `json:"draw_at,omitempty"`
 	OpensAt    *time.Time `json:"opens_at,omitempty"`
 	ClosesAt   *time.Time `json:"closes_at,omitempty"`
 	ServerTime time.Time  `json:"server_time"`
@@ -135,6 +137,30 @@ type SKUSpec struct {
 	Public        bool       `json:"public,omitempty"`
 	// Pools are up to four existing SKUs of which each ordered unit takes a unit too.
 	Pools []string `json:"pools,omitempty"`
+	// Allocation is first_come, raffle or score. The last two need LimitPerUser, ClosesAt, and
+	// either DrawAt or WindowMS.
+	Allocation string `json:"allocation,omitempty"`
+	// DrawAt ends the entry period. With WindowMS instead, the first entry sets that time.
+	DrawAt   *time.Time `json:"draw_at,omitempty"`
+	WindowMS int64      `json:"window_ms,omitempty"`
+	// PublicSource names a value for which the draw waits; see Client.SubmitDraw.
+	PublicSource string `json:"public_source,omitempty"`
+	Waves        []Wave `json:"waves,omitempty"`
+	// DeleteAfterMS deletes the SKU this long after ClosesAt.
+	DeleteAfterMS int64 `json:"delete_after_ms,omitempty"`
+}
+
+// Wave is a group of users for whom a SKU opens at the same time.
+type Wave struct {
+	Name string `json:"name"`
+	// A request has either OpensAt or AfterMS, which counts from the SKU's creation. A response
+	// always has OpensAt.
+	OpensAt *time.Time `json:"opens_at,omitempty"`
+	AfterMS *int64     `json:"after_ms,omitempty"`
+	// Cap limits the wave's held and sold units, unless it is 0.
+	Cap int64 `json:"cap,omitempty"`
+	// Incentive is recorded in each order of the wave. The shop defines its unit.
+	Incentive int64 `json:"incentive,omitempty"`
 }
 
 // SKUPatch changes the non-nil settings. ClearOpensAt and ClearClosesAt remove a time.
@@ -153,6 +179,7 @@ type SKUPatch struct {
 	ThinkMS       *int64     `json:"think_ms,omitempty"`
 	MaxUnpaid     *int64     `json:"max_unpaid,omitempty"`
 	Public        *bool      `json:"public,omitempty"`
+	DeleteAfterMS *int64     `json:"delete_after_ms,omitempty"`
 }
 
 // patchBody is the request of UpdateSKU. Its times hide those of the patch, because they can also
@@ -186,6 +213,10 @@ type SKU struct {
 	SoldTotal int64 `json:"sold_total"`
 	// Shortfall is the held and sold units that the last count did not cover.
 	Shortfall int64 `json:"shortfall"`
+	// Entries counts the orders in the state entered.
+	Entries int64 `json:"entries"`
+	// Commitment is the SHA-256 of the seed of a ranked SKU's draw. Publish it before the entries.
+	Commitment string `json:"commitment,omitempty"`
 	// CountedAt is the latest time of the creation, an adjustment or a count.
 	CountedAt     time.Time  `json:"counted_at"`
 	Mode          string     `json:"mode"`
@@ -203,6 +234,12 @@ type SKU struct {
 	MaxUnpaid     int64      `json:"max_unpaid"`
 	Public        bool       `json:"public"`
 	Pools         []string   `json:"pools"`
+	Allocation    string     `json:"allocation"`
+	DrawAt        *time.Time `json:"draw_at"`
+	WindowMS      int64      `json:"window_ms"`
+	PublicSource  string     `json:"public_source"`
+	Waves         []Wave     `json:"waves"`
+	DeleteAfterMS int64      `json:"delete_after_ms"`
 	Shard         uint32     `json:"shard"`
 	// Leader is a node ID, or "" if the shard has no leader.
 	Leader    string `json:"leader"`
