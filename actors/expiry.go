@@ -1,5 +1,6 @@
 // This file wakes the leader when a hold is due, and proposes its release. Holds expire through the
-// log, so that all replicas release them at the same index (rule R3).
+// log, so that all replicas release them at the same index (rule R3). The steps of a draw or a
+// waitlist and the timed deletion of a SKU take the same path.
 
 package actors
 
@@ -21,7 +22,7 @@ func (s *shardActor) expire() {
 		s.book.ResetDue()
 	}
 	for _, l := range s.book.TakeDue(now) {
-		s.output.propose(&stock.Expire{SKU: l.Name()}, nil, s.term)
+		s.output.propose(l.DueCommand(now), nil, s.term)
 	}
 	at, ok := s.book.NextDue()
 	if s.retryExpiryAt != 0 && (!ok || s.retryExpiryAt < at) {
@@ -36,15 +37,16 @@ func (s *shardActor) expire() {
 // expire proposes the release of due holds, because a ledger sees time only in commands (R3). It
 // returns the next wake-up time, if any.
 func (h *skuHandler) expire() (at stock.Time, ok bool) {
-	at, ok = h.ledger.NextDue()
+	at, ok = h.ledger.NextWake()
 	if !ok || h.term == 0 || h.expiry != nil {
 		return 0, false
 	}
 	at = max(at, h.retryAt)
-	if at > h.r.clock.now() {
+	now := h.r.clock.now()
+	if at > now {
 		return at, true
 	}
-	h.expiry = &stock.Expire{SKU: h.ledger.Name()}
+	h.expiry = h.ledger.DueCommand(now)
 	h.output.propose(h.expiry, nil, h.term)
 	return 0, false
 }

@@ -405,8 +405,7 @@ func (s *shardActor) failed(ctx actor.Context, m *failed) {
 			handler := s.handler(owner)
 			handler.addReply(it, m.out)
 			s.touch(handler)
-			_, expiry := it.cmd.(*stock.Expire)
-			expiries = expiries || expiry
+			expiries = expiries || it.p == nil // No caller retries the leader's own commands.
 		default:
 			s.reply(it, m.out)
 		}

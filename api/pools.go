@@ -30,8 +30,8 @@ func (req *request) checkPoolsOf(spec *stock.Spec) *problem {
 func (req *request) rejectBadPools(ctx context.Context, items []skuItem) {
 	wanted := make(map[string]stock.Pools)
 	for i := range items {
-		if item := &items[i]; item.rejection == nil && item.Pools != nil && *item.Pools != "" {
-			wanted[item.SKU] = *item.Pools
+		if item := &items[i]; item.rejection == nil && item.Patch.Pools != nil && *item.Patch.Pools != "" {
+			wanted[item.SKU] = *item.Patch.Pools
 		}
 	}
 	problems := req.checkPools(ctx, wanted)

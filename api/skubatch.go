@@ -130,6 +130,7 @@ func decodeSKUBatch(body []byte) ([]skuItem, *problem) {
 
 // skuItemDecoder has the fields of an item, which are bound to the decoder once for a whole batch.
 type skuItemDecoder struct {
+	mode        stock.Mode
 	item        skuItem
 	stock       int64
 	pools       stock.Pools
@@ -155,7 +156,7 @@ func newSKUItemDecoder() *skuItemDecoder {
 		itemSKU:   {name: "sku", dst: &d.item.SKU},
 		itemStock: {name: "stock", dst: &d.stock, max: stock.MaxStock},
 		itemCount: {name: "count"},
-		itemMode:  {name: "mode", dst: &d.item.Mode},
+		itemMode:  {name: "mode", dst: &d.mode},
 		itemPools: {name: "pools", dst: &d.pools},
 	}
 	for _, s := range stock.SKUSettings() {
@@ -187,7 +188,10 @@ func (d *skuItemDecoder) scan(s *scanner) (skuItem, *problem) {
 		item.Stock = new(d.stock)
 	}
 	if seen.has(itemPools) {
-		item.Pools = new(d.pools)
+		item.Patch.Pools = new(d.pools)
+	}
+	if seen.has(itemMode) {
+		item.Patch.Mode = new(d.mode)
 	}
 	if seen.has(itemCount) {
 		item.Count = new(d.count)

@@ -8,6 +8,9 @@ import "math"
 type Create struct {
 	Meta
 	Spec Spec
+	// Seed is the secret of a ranked SKU's draw, from crypto/rand. It is not part of the spec, so a
+	// repeated Create ignores it, and no event or row has it.
+	Seed Hash
 }
 
 // Kind implements [Request].
@@ -23,17 +26,17 @@ func (c *Create) fields(codec *Codec) {
 
 // applyToShard creates the SKU. Book.Apply calls it only if the name is unused.
 func (c *Create) applyToShard(b *Book, at Position) Outcome {
-	if out := b.checkCreation(c, &c.Spec, at.Now); out.Code != 0 {
+	if out := b.checkCreation(c, &c.Spec, c.Seed, at.Now); out.Code != 0 {
 		return out
 	}
-	l := b.create(c.Spec, at)
+	l := b.create(c.Spec, c.Seed, at)
 	out := Outcome{Code: OK, SKU: l.View()}
 	l.outcomes.remember(adminKey(&c.Meta), c.Deadline, at.Now, out)
 	return out
 }
 
 // checkCreation returns the refusal of a command that would create a SKU with the spec, or zero.
-func (b *Book) checkCreation(c Command, spec *Spec, now Time) Outcome {
+func (b *Book) checkCreation(c Command, spec *Spec, seed Hash, now Time) Outcome {
 	switch {
 	case !b.Owns(PartitionOf(spec.SKU)):
 		return b.NotFound(c)
@@ -48,15 +51,16 @@ func (b *Book) checkCreation(c Command, spec *Spec, now Time) Outcome {
 	if spec.LatePaymentMS > b.settings.RetentionMS {
 		return invalid("late_payment_ms", lateRange)
 	}
-	return Outcome{}
+	return checkNewDraw(spec, seed)
 }
 
 // create adds the ledger of a new SKU.
-func (b *Book) create(spec Spec, at Position) *Ledger {
+func (b *Book) create(spec Spec, seed Hash, at Position) *Ledger {
 	b.lastNumber++
 	l := newLedger(spec, b.lastNumber, b.epoch, b.issuer, b.settings, b.journal)
 	l.level, l.now, l.index = b.level, at.Now, at.Index
 	l.createdAt, l.counts.CountedAt = at.Now, at.Now
+	l.startAllocation(seed)
 	l.switchQueue(&Spec{})
 	l.switchUnpaid(&Spec{})
 	l.touch()
@@ -97,24 +101,29 @@ func (c *Update) apply(l *Ledger) Outcome {
 	if l.broken {
 		return refuse(Frozen)
 	}
-	next, refusal := l.patched(&c.Patch)
-	if refusal.Code != 0 {
+	next, fixed := c.Patch.update(l.spec)
+	if fixed != nil {
+		return invalid(fixed[0], "cannot be changed; create another SKU")
+	}
+	if refusal := l.checkPatched(&c.Patch, &next, l.now); refusal.Code != 0 {
 		return refusal
 	}
 	l.setSpec(next)
 	return Outcome{Code: OK, SKU: l.View()}
 }
 
-// patched returns the spec after a patch, and a refusal if that spec is invalid.
-func (l *Ledger) patched(p *Patch) (Spec, Outcome) {
-	next := p.applyTo(l.spec)
+// checkPatched returns a refusal if the spec after a patch is invalid, and otherwise zero.
+func (l *Ledger) checkPatched(p *Patch, next *Spec, now Time) Outcome {
+	if out := l.checkEntrants(next, now); out.Code != 0 {
+		return out
+	}
 	if field, reason := next.Check(); field != "" {
-		return next, invalid(field, reason)
+		return invalid(field, reason)
 	}
 	if p.LatePaymentMS != nil && next.LatePaymentMS > l.settings.RetentionMS {
-		return next, invalid("late_payment_ms", lateRange)
+		return invalid("late_payment_ms", lateRange)
 	}
-	return next, Outcome{}
+	return Outcome{}
 }
 
 func (l *Ledger) setSpec(next Spec) {

@@ -119,7 +119,8 @@ func (first *Flight) join(f *Flight, c *Place) (Action, Outcome) {
 	if !ok {
 		return Reply, refuse(Busy)
 	}
-	var undecided Order
+	options := place.Options.orZero()
+	undecided := Order{Entry: &Entry{Score: options.Score, Wave: options.Wave}}
 	place.copyTo(&undecided)
 	if d := c.differs(&undecided); d != nil {
 		return Reply, refuseWith(IdempotencyKeyReused, Detail{Differs: d})
@@ -140,7 +141,7 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	if c.late(clock) {
 		return Reply, refuse(DeadlineExceeded)
 	}
-	if l.spec.Pools != "" {
+	if l.spec.Pools != "" && !c.hasOptions() {
 		return Reply, refuse(HasPools)
 	}
 	// Overloaded leaves the order undecided, so it is a safe reply to a retry too (R4).
@@ -157,12 +158,16 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	// Only log time ends a sale, because the next leader's clock may be behind (R9).
 	case out.Code == Ended && l.now < l.spec.ClosesAt:
 		return Propose, Outcome{}
+	// The same holds for the entry period, on which the checks of an order depend.
+	case l.entering(l.now) && !l.entering(clock):
+		return Propose, Outcome{}
 	case out.Code != 0:
 		return Reply, out
 	case l.spec.Queue && a.leadQueue(l, clock).retriesTooSoon(c.User, clock):
 		return Reply, refuse(RateLimited)
 	}
 	d.user, d.known = l.userAt(c.User)
+	d.entry = l.wouldEnter(&d)
 	if code := l.checkCapacity(&d, inFlight{}); code != 0 {
 		switch {
 		case l.releaseMayHelp(code, clock):
@@ -179,7 +184,7 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	if behind || l.checkCapacity(&d, a.reserved) != 0 {
 		return Park, Outcome{}
 	}
-	if l.openFull(c.Caller, use) {
+	if l.openFull(&d, use) {
 		return Reply, tooManyOpen()
 	}
 	return Propose, Outcome{}
@@ -198,6 +203,7 @@ func (m *Meta) coveredBy(until, clock Time) bool {
 func (a *Admission) admitRetry(l *Ledger, clock Time, c *Place, use callerUse) (Action, Outcome) {
 	d := c.demand()
 	d.user, d.known = l.userAt(c.User)
+	d.entry = l.wouldEnter(&d)
 	open := l.checkSale(&d, clock).Code == 0
 	refused := !open || l.checkCapacity(&d, inFlight{}) != 0
 	switch {
@@ -205,7 +211,7 @@ func (a *Admission) admitRetry(l *Ledger, clock Time, c *Place, use callerUse) (
 		return Reply, refuse(Busy)
 	case refused && a.outcomesFull(l, clock, c.Caller):
 		return Reply, tooManyRemembered()
-	case !refused && l.openFull(c.Caller, use):
+	case !refused && l.openFull(&d, use):
 		return Reply, tooManyOpen()
 	}
 	return Propose, Outcome{}
@@ -218,11 +224,13 @@ func (a *Admission) outcomesFull(l *Ledger, clock Time, caller string) bool {
 func tooManyRemembered() Outcome { return refuseWith(Overloaded, Detail{Bound: "max-remembered"}) }
 
 func (a *Admission) reserveOrder(l *Ledger, f *Flight, c *Place) {
-	a.reserveDemand(l, f, &demand{units: c.Qty})
+	d := c.demand()
+	d.entry = l.wouldEnter(&d)
+	a.reserveDemand(l, f, &d)
 }
 
 func (a *Admission) reserveDemand(l *Ledger, f *Flight, d *demand) {
-	if l.spec.Mode != ModeOnPayment {
+	if l.spec.Mode != ModeOnPayment && !d.entry {
 		f.units = d.units
 	}
 	if l.spec.Mode != ModeOnOrder && !d.rise {

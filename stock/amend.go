@@ -49,9 +49,9 @@ func (c *Amend) apply(l *Ledger) Outcome {
 	return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
 }
 
-// preview answers for a settled order, which apply does not change.
+// preview answers for a settled order, which apply does not change. An entry may still win.
 func (c *Amend) preview(l *Ledger) (Outcome, bool) {
-	if l.order(c.Order).state.pending() {
+	if l.order(c.Order).state.unpaid() {
 		return Outcome{}, false
 	}
 	return c.apply(l), true

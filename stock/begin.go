@@ -98,6 +98,8 @@ func (p *Plan) ownDemand(l *Ledger, order OrderID, caller, user string) (demand,
 		return demand{}, refuse(Outdated)
 	case l.spec.Mode != ModeHold && p.others(l.address()) > 0:
 		return demand{}, notAllHeld()
+	case l.spec.allocates() && p.others(l.address()) > 0:
+		return demand{}, refusedBy(l.spec.SKU, notInCart())
 	}
 	return l.demandOf(caller, &Ask{Order: order, User: user, Qty: own.Qty, Pool: own.Pool, Ticket: p.Ticket}), Outcome{}
 }
@@ -332,6 +334,9 @@ func (c *Place) replayCart(l *Ledger, counter uint64, r *row) Outcome {
 	if out.Transaction != nil {
 		return refuse(HasPools)
 	}
+	if d := c.optionsDiffer(l.entryAsPlaced(r)); d != nil && out.Code == OK {
+		return refuseWith(IdempotencyKeyReused, Detail{Differs: d})
+	}
 	if out.Code == IdempotencyKeyReused && r.isOrder() {
 		first := l.viewAsPlaced(counter, r)
 		if r.loadCart().request == singleLineDigest(c.SKU, first.Qty) {
@@ -487,11 +492,11 @@ func (l *Ledger) latestDeadline(r *row, k *cart) Time {
 	if k.latest != 0 {
 		return k.latest
 	}
-	return r.created.Add(l.spec.MaxHold())
+	return r.holdStart().Add(l.spec.MaxHold())
 }
 
 func holdEndsBy(r *row, latest Time) Outcome {
-	return refuseWith(HoldAboveMax, Detail{Limit: int64(latest - r.created)})
+	return refuseWith(HoldAboveMax, Detail{Limit: int64(latest - r.holdStart())})
 }
 
 // shortened returns a deadline that is at most ms after now, unless ms is 0.

@@ -226,6 +226,9 @@ func (b *Book) applyToSKU(at Position, c Command, noReply bool) Outcome {
 	}
 	s := o.slot
 	if _, ok := c.(*Delete); ok && !s.deleted() && b.predecessorsWithKeys(s) >= MaxDeletedPerName {
+		o.Ledger.allocTables()
+		o.Ledger.deleteRetryAt = at.Now.Add(deleteRetryMS)
+		b.reschedule(s)
 		return refuseWith(Overloaded, Detail{Bound: BoundDeletedPerName})
 	}
 	b.markDirty(s)

@@ -1,6 +1,6 @@
 package stock
 
-// Cancel cancels an unpaid order. Reason is stored only in the log.
+// Cancel cancels an unpaid order or an entry. Reason is stored only in the log.
 type Cancel struct {
 	Meta
 	Order  OrderID
@@ -26,13 +26,13 @@ func (c *Cancel) apply(l *Ledger) Outcome {
 		return refuse(OrderNotFound)
 	case r.state == StateCancelled:
 		return Outcome{Code: OK, Order: l.view(c.Order.Counter, &r)}
-	case !r.pending():
+	case !r.state.unpaid():
 		return refuseWith(InvalidState, Detail{State: r.state})
 	case l.broken:
 		return refuse(Frozen)
 	case c.late(l.now):
 		return refuse(DeadlineExceeded)
-	case r.expires <= l.now:
+	case r.pending() && r.expires <= l.now:
 		l.expireOrder(c.Order.Counter)
 		return refuseWith(InvalidState, Detail{State: StateExpired})
 	}
@@ -41,6 +41,9 @@ func (c *Cancel) apply(l *Ledger) Outcome {
 }
 
 func (l *Ledger) cancelOrder(counter uint64, r *row, at Time) {
+	if r.state == StateEntered {
+		l.unrank(counter, r)
+	}
 	l.editOrder(counter, r)
 	l.release(r, StateCancelled, at)
 	l.journal.transitions.Cancelled++
@@ -50,13 +53,13 @@ func (l *Ledger) cancelOrder(counter uint64, r *row, at Time) {
 
 // preview answers for a settled order, which apply does not change.
 func (c *Cancel) preview(l *Ledger) (Outcome, bool) {
-	if l.order(c.Order).state.pending() {
+	if l.order(c.Order).state.unpaid() {
 		return Outcome{}, false
 	}
 	return c.apply(l), true
 }
 
-// release frees the units of a pending order. Call it between edit and save.
+// release frees the units of an unpaid order. Call it between edit and save.
 func (l *Ledger) release(r *row, s State, ended Time) {
 	l.free(r, r.qty)
 	r.state, r.ended = s, ended
@@ -72,6 +75,9 @@ func (l *Ledger) free(r *row, units int64) {
 	if r.state == StateHeld {
 		l.held -= units
 		l.restock(units)
+		l.addToWave(r, -units)
+	}
+	if r.state != StateOpen {
 		l.version = l.index
 	}
 	l.addUsed(r.user, -units)

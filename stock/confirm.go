@@ -40,6 +40,8 @@ func (c *Confirm) apply(l *Ledger) Outcome {
 		*r = l.find(c.Order.Counter)
 	}
 	switch {
+	case r.state == StateEntered:
+		return l.refuseConfirm(&p, RefundNotWon, refuseWith(InvalidState, Detail{State: r.state}))
 	case r.state == StateExpired:
 		return l.refuseConfirm(&p, RefundTooLate, refuseWith(OrderExpired, Detail{ExpiredAt: r.ended}))
 	case r.changedFrom(c.Revision):
@@ -59,7 +61,7 @@ func (r *row) revisionMismatch() Outcome {
 	return refuseWith(RevisionMismatch, Detail{Revision: r.link().Revision})
 }
 
-// refuseConfirm records a refusal whose cause can pass, through a late payment or new stock.
+// refuseConfirm records a refusal whose cause can pass, through a late payment, new stock or a win.
 func (l *Ledger) refuseConfirm(p *payment, reason RefundReason, refusal Outcome) Outcome {
 	ok := l.decline(p, reason)
 	if !ok {
@@ -76,11 +78,12 @@ func (c *Confirm) preview(l *Ledger) (Outcome, bool) {
 // claim covers an open order, which takes its units only now, and the record of a refusal.
 func (c *Confirm) claim(l *Ledger, _ Time) claim {
 	p := l.findPayment(c.Caller, c.Order, c.PaymentID)
-	need := claim{settles: p.row.state != StateExpired}
+	refused := p.row.state == StateExpired || p.row.state == StateEntered
+	need := claim{settles: !refused}
 	if p.row.state == StateOpen {
 		need.units = p.row.qty
 	}
-	if p.row.state == StateExpired || need.units > l.available || p.row.changedFrom(c.Revision) {
+	if refused || need.units > l.available || p.row.changedFrom(c.Revision) {
 		need.refunds = l.refundsWith(&p)
 	}
 	return need
@@ -105,6 +108,7 @@ func (l *Ledger) markSold(counter uint64, r *row, paymentID string, at Time) {
 	case StateExpired:
 		l.available -= r.qty
 		l.addUsed(r.user, r.qty)
+		l.addToWave(r, r.qty)
 		r.ended = 0
 	}
 	event := EventPaymentRecorded
@@ -130,10 +134,12 @@ func (l *Ledger) finalConfirm(p *payment, revision int64) (Outcome, bool) {
 		return l.paymentOutcome(p), true
 	case len(r.paymentID) > 0:
 		return refuseWith(DuplicatePayment, Detail{FirstPaymentID: string(r.paymentID)}), true
-	case r.state == StateCancelled, r.state == StateReturned:
+	case r.state == StateCancelled, r.state == StateReturned, r.state == StateLost:
 		return refuseWith(InvalidState, Detail{State: r.state}), true
 	case !p.recorded() && !p.full:
 		return Outcome{}, false
+	case r.state == StateEntered:
+		return refuseWith(InvalidState, Detail{State: r.state}), true
 	case r.state == StateExpired:
 		return refuseWith(OrderExpired, Detail{ExpiredAt: r.ended}), true
 	case p.recorded() && r.changedFrom(revision):

@@ -10,7 +10,9 @@ package stock
 
 import (
 	"maps"
+	"math"
 	"slices"
+	"strconv"
 )
 
 const (
@@ -23,7 +25,7 @@ const (
 
 // The values of Detail.Reason for SKUInUse.
 const (
-	// InUseUnpaidOrders: the SKU has open or held orders.
+	// InUseUnpaidOrders: the SKU has open, held or entered orders.
 	InUseUnpaidOrders = "unpaid_orders"
 	// InUseSelling: the SKU has had orders, and is neither frozen nor ended.
 	InUseSelling = "selling"
@@ -37,6 +39,9 @@ type Delete struct {
 	SKU string
 	// Purge makes both retentions zero for this ledger.
 	Purge bool
+	// Number is 0, except in the timed deletion that the leader proposes for Spec.DeleteAfterMS.
+	// It keeps a delayed command from deleting a successor.
+	Number uint32
 }
 
 // deletion is the state that only a deleted ledger has.
@@ -58,15 +63,19 @@ func (*Delete) Kind() Kind { return KindDelete }
 func (c *Delete) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Delete) fields(codec *Codec) {
-	codec.keyed(KindDelete, &c.Meta, 2)
+	codec.keyed(KindDelete, &c.Meta, 3)
 	codec.Text(&c.SKU, MaxNameBytes)
 	codec.Bool(&c.Purge)
+	Uint(codec, &c.Number, math.MaxUint32)
 }
 
 // apply clears the settings that would give the ledger an actor, delay its eviction or let it sell.
 func (c *Delete) apply(l *Ledger) Outcome {
 	if l.broken {
 		return refuse(Frozen)
+	}
+	if c.Number != 0 && (c.Number != l.number || l.spec.DeleteAfterMS == 0 || l.now < l.spec.deleteAt()) {
+		return refuse(Outdated)
 	}
 	if out := l.checkUnused(); out.Code != 0 {
 		return out
@@ -97,15 +106,57 @@ func (c *Delete) preview(l *Ledger) (Outcome, bool) {
 }
 
 func (l *Ledger) checkUnused() Outcome {
-	ended := l.spec.ClosesAt != 0 && l.now >= l.spec.ClosesAt
 	hadOrders := l.users.len() > 0
 	switch {
-	case l.waiting > 0, len(l.records.voted) > 0, len(l.inProgress) > 0:
+	case l.hasUnpaid():
 		return refuseWith(SKUInUse, Detail{Reason: InUseUnpaidOrders})
-	case hadOrders && !l.frozen && !ended:
+	case hadOrders && !l.frozen && !l.closed(l.now):
 		return refuseWith(SKUInUse, Detail{Reason: InUseSelling})
 	}
 	return Outcome{}
+}
+
+func (l *Ledger) hasUnpaid() bool {
+	return l.waiting > 0 || len(l.records.voted) > 0 || len(l.inProgress) > 0
+}
+
+const (
+	// MinDeleteAfterMS bounds Spec.DeleteAfterMS, unless it is 0.
+	MinDeleteAfterMS = 1000
+	// deleteRetryMS is the pause after a timed deletion has reached MaxDeletedPerName.
+	deleteRetryMS = 10_000
+	// The default and the longest timeout of a request.
+	timedDeleteTimeoutMS, longestTimeoutMS = 5000, 60_000
+)
+
+func checkDeleteAfter(s *Spec) string {
+	switch {
+	case s.DeleteAfterMS == 0:
+	case s.DeleteAfterMS < MinDeleteAfterMS || s.DeleteAfterMS > MaxRetentionMS:
+		return "must be 0, or 1000 to 315360000000"
+	case s.ClosesAt == 0:
+		return "requires closes_at"
+	}
+	return ""
+}
+
+func (s *Spec) deleteAt() Time { return s.ClosesAt.Add(s.DeleteAfterMS) }
+
+// nextDeletion returns the time of the timed deletion. It returns false while unpaid orders would
+// prevent it, because the command that settles the last of them schedules the ledger again.
+func (l *Ledger) nextDeletion() (Time, bool) {
+	if l.spec.DeleteAfterMS == 0 || l.Deleted() || l.broken || l.hasUnpaid() {
+		return 0, false
+	}
+	return max(l.spec.deleteAt(), l.deleteRetryAt), true
+}
+
+// timedDelete has a deadline after that of every order from before closes_at, so that the ledger
+// keeps their keys while a node may resend them (R18).
+func (l *Ledger) timedDelete(clock Time) *Delete {
+	deadline := max(clock.Add(timedDeleteTimeoutMS), l.spec.ClosesAt.Add(longestTimeoutMS))
+	key := "timed-" + strconv.FormatUint(uint64(l.number), 10) + "-" + strconv.FormatUint(l.index, 10)
+	return &Delete{Meta: Meta{Key: key, Deadline: deadline}, SKU: l.spec.SKU, Purge: true, Number: l.number}
 }
 
 // Deleted reports whether the ledger's SKU was deleted.

@@ -1,6 +1,6 @@
 // Package stock is the deterministic state machine that sells limited stock. It has no clock, I/O,
 // goroutines or randomness, and no result depends on map order. So the same log produces the same
-// outcomes and state on every replica. R1 to R38 refer to the rules in docs/protocol.md.
+// outcomes and state on every replica. R1 to R39 refer to the rules in docs/protocol.md.
 //
 // A [Book] is the state of a shard and holds one [Ledger] per SKU. An order passes through the
 // package three times:
@@ -16,7 +16,7 @@
 // Later, [Book.Changes] feeds changed rows to storage and [Book.Cut] takes snapshots.
 // [Book.TakeEvents] returns every single change, for the change feed.
 //
-// A SKU may have a waiting room: see queue.go.
+// A SKU may have a waiting room (queue.go), or a raffle, a waitlist and waves (entry.go).
 //
 // After every command, for every SKU:
 //

@@ -47,6 +47,16 @@ type Event struct {
 	// Reason is that of a refund or an adjustment. It is "broken" if an invariant froze the SKU.
 	Reason string
 
+	// Score, Wave and Incentive are those of the order, or of the wave that has opened.
+	Score     int32
+	Wave      string
+	Incentive int64
+	// Won marks the EventHeld of an entry, which is not the first event of its order.
+	Won bool
+	// Seed, Digest and PublicValue are those of a draw.
+	Seed, Digest Hash
+	PublicValue  string
+
 	// Delta is the change of the stock by a count, or the units of an adjustment.
 	Delta int64
 	// Spec is the spec after a creation or an update. Changed lists the updated fields by API name.
@@ -151,9 +161,25 @@ func orderPayload(r *eventReader, e *Event) {
 	rowPayload(r, e)
 	e.Link = singleLink
 	if r.rest != "" {
-		r.failed = r.failed || decodeWith((*Codec).link, []byte(r.text()), &e.Link) != nil
+		link := r.text()
+		r.failed = r.failed || link != "" && decodeWith((*Codec).link, []byte(link), &e.Link) != nil
+	}
+	if r.rest != "" {
+		e.Won = r.byte() != 0 && e.Type == EventHeld
+		e.Score = int32(r.number())
+		wavePayload(r, e)
 	}
 	e.Late = e.Late && e.Link.Cart == OrderID{} // A participant may follow after the deadline.
+}
+
+// wavePayload reads what appendWave writes.
+func wavePayload(r *eventReader, e *Event) { e.Wave, e.Incentive = r.text(), r.number() }
+
+// drawPayload reads what Ledger.recordDrawn writes.
+func drawPayload(r *eventReader, e *Event) {
+	copy(e.Seed[:], r.take(uint64(len(e.Seed))))
+	copy(e.Digest[:], r.take(uint64(len(e.Digest))))
+	e.PublicValue = r.text()
 }
 
 // releasePayload reads what Ledger.recordReleased writes.

@@ -34,6 +34,10 @@ const (
 	EventCounted         EventType = 18
 	EventDeleted         EventType = 19
 	EventReleased        EventType = 20
+	EventEntered         EventType = 21
+	EventLost            EventType = 22
+	EventDrawn           EventType = 23
+	EventWaveOpened      EventType = 24
 )
 
 // EventField is a member of an event's data in the API.
@@ -41,19 +45,25 @@ type EventField string
 
 // The members of an event's data. Most are named after their field of Event.
 const (
-	FieldOrder     EventField = "order"
-	FieldUser      EventField = "user"
-	FieldClientRef EventField = "client_ref"
-	FieldQty       EventField = "qty"
-	FieldExpiresAt EventField = "expires_at"
-	FieldPaymentID EventField = "payment_id"
-	FieldLate      EventField = "late"
-	FieldRestocked EventField = "restocked"
-	FieldReason    EventField = "reason"
-	FieldOwner     EventField = "owner"
-	FieldDelta     EventField = "delta"
-	FieldShortfall EventField = "shortfall"
-	FieldChanged   EventField = "changed"
+	FieldOrder       EventField = "order"
+	FieldUser        EventField = "user"
+	FieldClientRef   EventField = "client_ref"
+	FieldQty         EventField = "qty"
+	FieldExpiresAt   EventField = "expires_at"
+	FieldPaymentID   EventField = "payment_id"
+	FieldLate        EventField = "late"
+	FieldRestocked   EventField = "restocked"
+	FieldReason      EventField = "reason"
+	FieldOwner       EventField = "owner"
+	FieldDelta       EventField = "delta"
+	FieldShortfall   EventField = "shortfall"
+	FieldChanged     EventField = "changed"
+	FieldScore       EventField = "score"
+	FieldWave        EventField = "wave"
+	FieldIncentive   EventField = "incentive"
+	FieldSeed        EventField = "seed"
+	FieldDigest      EventField = "digest"
+	FieldPublicValue EventField = "public_value"
 	// These four are the fields of Event.Link.
 	FieldCartID   EventField = "cart_id"
 	FieldCartRows EventField = "cart_rows"
@@ -78,7 +88,7 @@ type EventTypeInfo struct {
 	payload func(*eventReader, *Event)
 }
 
-// orderData returns the members that all order.* events have, with those of one type.
+// orderData returns the members of an event that the row of a cart can have, with its own.
 func orderData(own ...EventField) []EventField {
 	return slices.Concat([]EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty}, own,
 		[]EventField{FieldCartID, FieldCartRows, FieldPool, FieldRevision})
@@ -87,8 +97,18 @@ func orderData(own ...EventField) []EventField {
 var eventTypes = [...]EventTypeInfo{
 	EventHeld: {
 		Name: "order.held", payload: orderPayload, State: StateHeld,
-		Data: orderData(FieldExpiresAt),
-		Help: "an order holds units until its deadline",
+		Data: orderData(FieldExpiresAt, FieldWave, FieldIncentive),
+		Help: "an order holds units until its deadline; for an entry, this is its win",
+	},
+	EventEntered: {
+		Name: "order.entered", payload: orderPayload, State: StateEntered,
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldScore, FieldWave, FieldIncentive},
+		Help: "an order became an entry of a draw or a waitlist, and holds no units",
+	},
+	EventLost: {
+		Name: "order.lost", payload: orderPayload, State: StateLost,
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty},
+		Help: "an entry had not won when the sale closed",
 	},
 	EventOpened: {
 		Name: "order.opened", payload: orderPayload, State: StateOpen,
@@ -97,7 +117,7 @@ var eventTypes = [...]EventTypeInfo{
 	},
 	EventConfirmed: {
 		Name: "order.confirmed", payload: orderPayload, State: StateConfirmed,
-		Data: orderData(FieldPaymentID, FieldLate),
+		Data: orderData(FieldPaymentID, FieldLate, FieldWave, FieldIncentive),
 		Help: "an order bought its units; in mode on_order, this is its first event",
 	},
 	EventChanged: {
@@ -180,6 +200,16 @@ var eventTypes = [...]EventTypeInfo{
 	EventDeleted: {
 		Name: "sku.deleted", payload: skuPayload,
 		Help: "a SKU was deleted; later events of its orders have sku_deleted",
+	},
+	EventDrawn: {
+		Name: "sku.drawn", payload: drawPayload,
+		Data: []EventField{FieldSeed, FieldDigest, FieldPublicValue},
+		Help: "the draw of a ranked SKU took place, and its seed is now public",
+	},
+	EventWaveOpened: {
+		Name: "wave.opened", payload: wavePayload,
+		Data: []EventField{FieldWave, FieldIncentive},
+		Help: "a wave is open, and more units are available than the entries need",
 	},
 }
 

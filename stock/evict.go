@@ -165,6 +165,9 @@ func (l *Ledger) nextEvictable(now Time, flushed uint64, early bool) *deadlineIn
 	if l.spec.ClosesAt != 0 && now < l.spec.ClosesAt || l.keepsKeys(now) {
 		return nil
 	}
+	if l.spec.Ranked() && !l.Deleted() && now < l.spec.ClosesAt.Add(l.retention()) { // for GetDraw
+		return nil
+	}
 	q, retention := &l.settled, l.retention()
 	next, ok := q.firstCurrent(l.stillSettled)
 	next.at = next.at.Add(retention)
@@ -213,6 +216,9 @@ func (l *Ledger) drop(counter uint64) {
 	l.dropReturns(counter)
 	if r.state != stateFence {
 		l.unlinkOrder(r.user, uint32(counter))
+	}
+	if a := l.allocation; a != nil && counter <= a.LastEntry && r.isOrder() {
+		a.Evicted = true
 	}
 	l.rows.drop(counter - 1)
 	for _, i := range slices.Clone(l.refundsOf[counter]) {

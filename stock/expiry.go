@@ -1,6 +1,7 @@
 package stock
 
-// Expire releases up to Settings.ExpiryBatch due holds of a SKU. The leader proposes it.
+// Expire releases up to Settings.ExpiryBatch due holds of a SKU, and then takes as many steps of
+// its allocation (see entry.go). The leader proposes it.
 type Expire struct {
 	SKU string
 }
@@ -19,18 +20,52 @@ func (c *Expire) fields(codec *Codec) {
 	codec.Text(&c.SKU, MaxNameBytes)
 }
 
-// apply releases a batch of due holds. The batch is bounded, so that every apply is short (R3).
+// apply works in bounded batches, so that every apply is short (R3).
 func (*Expire) apply(l *Ledger) Outcome {
 	if l.broken {
 		return refuse(Frozen)
 	}
 	for n := int64(0); n < l.settings.ExpiryBatch && l.releaseOne(); n++ {
 	}
+	for range l.settings.ExpiryBatch {
+		step := l.dueStep(l.now)
+		if step == nil {
+			break
+		}
+		step(l)
+	}
 	return Outcome{Code: OK}
 }
 
-// NextDue returns the earliest deadline of a payment or a transaction, at which the leader must
-// propose an Expire.
+// NextWake returns the time at which the leader must propose DueCommand.
+func (l *Ledger) NextWake() (Time, bool) {
+	at, ok := l.nextExpire()
+	if deleteAt, deletes := l.nextDeletion(); deletes && (!ok || deleteAt < at) {
+		return deleteAt, true
+	}
+	return at, ok
+}
+
+func (l *Ledger) nextExpire() (Time, bool) {
+	at, ok := l.NextDue()
+	if stepAt, steps := l.NextStep(); steps && (!ok || stepAt < at) {
+		return stepAt, true
+	}
+	return at, ok
+}
+
+// DueCommand returns the command that is due once the clock has reached NextWake: an Expire, or the
+// timed Delete.
+func (l *Ledger) DueCommand(clock Time) Command {
+	expireAt, expires := l.nextExpire()
+	deleteAt, deletes := l.nextDeletion()
+	if deletes && deleteAt <= clock && (!expires || expireAt > clock) {
+		return l.timedDelete(clock)
+	}
+	return &Expire{SKU: l.spec.SKU}
+}
+
+// NextDue returns the earliest deadline of a payment or a transaction.
 func (l *Ledger) NextDue() (Time, bool) {
 	for {
 		e, ok := l.due.first()
@@ -96,12 +131,12 @@ func (l *Ledger) stillDue(e deadlineEntry) bool {
 	return l.inProgress[e.counter] && own != nil && own.Voted && own.Until == e.at
 }
 
-// reschedule records the earliest payment deadline of an attached ledger.
+// reschedule records the NextWake of an attached ledger.
 func (b *Book) reschedule(s *slot) {
 	if s.ledger == nil || s.scheduled() {
 		return
 	}
-	at, ok := s.ledger.NextDue()
+	at, ok := s.ledger.NextWake()
 	if !ok || (s.dueAt != 0 && s.dueAt <= at) {
 		return
 	}
@@ -114,11 +149,14 @@ func (b *Book) reschedule(s *slot) {
 // orders, so that NextDue drops the stale ones.
 func (s *slot) scheduled() bool {
 	l := s.ledger
+	if l.allocation != nil || l.spec.DeleteAfterMS != 0 {
+		return false
+	}
 	e, ok := l.due.first()
 	return !ok || s.dueAt != 0 && s.dueAt <= e.at && int64(l.due.len()) <= l.waiting
 }
 
-// NextDue returns the earliest payment deadline in the attached ledgers.
+// NextDue returns the earliest NextWake of the attached ledgers.
 func (b *Book) NextDue() (Time, bool) {
 	for e, ok := b.due.first(); ok; e, ok = b.due.first() {
 		s := b.slot(uint32(e.counter))
@@ -126,7 +164,7 @@ func (b *Book) NextDue() (Time, bool) {
 			b.due.pop()
 			continue
 		}
-		if at, ok := s.ledger.NextDue(); ok && at == e.at {
+		if at, ok := s.ledger.NextWake(); ok && at == e.at {
 			return at, true
 		}
 		// The order was settled in the meantime.
@@ -137,7 +175,7 @@ func (b *Book) NextDue() (Time, bool) {
 	return 0, false
 }
 
-// TakeDue returns the ledgers with due holds. A ledger is returned again only after its next
+// TakeDue returns the ledgers with a DueCommand. A ledger is returned again only after its next
 // command or after ResetDue.
 func (b *Book) TakeDue(clock Time) (due []*Ledger) {
 	for {

@@ -17,11 +17,11 @@ func (c *Codec) orderID(id *OrderID) {
 
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
-	c.Array(10)
+	c.Array(11)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1 | uint64(o.Result)<<2 | uint64(o.Current)<<4
-	Uint(c, &flags, 15|uint64(StateReturned)<<4)
+	Uint(c, &flags, 15|uint64(StateLost)<<4)
 	if c.decoding {
 		o.Replayed, o.Unconfirmed = flags&1 != 0, flags&2 != 0
 		o.Result, o.Current = Result(flags>>2&3), State(flags>>4)
@@ -49,6 +49,9 @@ func (c *Codec) Outcome(o *Outcome) {
 	}
 	if present(c, &o.Decision) {
 		c.decision(o.Decision)
+	}
+	if present(c, &o.Draw) {
+		c.draw(o.Draw)
 	}
 }
 

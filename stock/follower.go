@@ -9,7 +9,7 @@ type followerRequest interface {
 	// the log may refuse (R4).
 	expectsRefusal(a *Availability, now Time) bool
 	// admitAtFollower is admission with nothing in flight. It returns the zero Action where the
-	// leader's queue is needed.
+	// leader's queue is needed, and for an order that could become an entry.
 	admitAtFollower(l *Ledger, clock Time) (Action, Outcome)
 }
 
@@ -54,10 +54,14 @@ func (l *Ledger) passesQueue(d demand, clock Time) bool {
 }
 
 func (c *Place) expectsRefusal(a *Availability, now Time) bool {
-	return !c.Retry && a.cannotSell(c.Qty, now)
+	mayEnter := c.Options.orZero().Waitlist || a.State(now) == "entering"
+	return !c.Retry && !mayEnter && a.cannotSell(c.Qty, now)
 }
 
 func (c *Place) admitAtFollower(l *Ledger, clock Time) (Action, Outcome) {
+	if c.Options.orZero().Waitlist || l.entering(l.now) && clock >= l.firstOpening() {
+		return 0, Outcome{}
+	}
 	if l.passesQueue(c.demand(), clock) {
 		return 0, Outcome{}
 	}

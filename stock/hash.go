@@ -72,6 +72,9 @@ func (h *ledgerHead) hash(specs digest, callers []string, of listHashes) uint64 
 	if h.Queue != nil {
 		d.queue(h.Queue)
 	}
+	if h.Allocation != nil {
+		d.allocation(h.Allocation)
+	}
 	return uint64(d)
 }
 
@@ -196,6 +199,10 @@ func (d *digest) sku(s *SKU) {
 	d.ints(s.Available, s.Held, s.Sold, s.SoldTotal, s.Shortfall, int64(s.CountedAt))
 	d.words(uint64(s.Number), bit(s.Frozen), bit(s.Broken), s.Version)
 	d.ints(int64(s.CreatedAt), int64(s.DeletedAt))
+	if s.Entries != 0 || s.Ranked() {
+		d.ints(s.Entries, int64(s.DrawsAt))
+		d.texts(string(s.Commitment[:]))
+	}
 }
 
 // detail leaves out Reason. Code and Field identify a refusal, and Reason is only its wording,

@@ -371,6 +371,8 @@ func (j *Journal) takeCount() (n int64) {
 type Transitions struct {
 	// Returned includes partial returns.
 	Accepted, Confirmed, Cancelled, Expired, Returned int64
+	// Accepted includes the Entered orders, and does not count them again when they have Won.
+	Entered, Won, Lost int64
 	// EvictedEarly counts sold orders that left memory before the end of their retention.
 	RefundsDue, EvictedEarly int64
 	// Activated counts the queue tickets that became active.

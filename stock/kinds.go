@@ -48,6 +48,7 @@ const (
 	KindResolve      Kind = 36
 	KindDone         Kind = 37
 	KindRepair       Kind = 38
+	KindSubmitDraw   Kind = 39
 )
 
 // The queries. They travel between nodes but never enter the log.
@@ -58,6 +59,7 @@ const (
 	kindSyncQueue    Kind = 104
 	kindGetShortfall Kind = 105
 	kindCheck        Kind = 106
+	kindGetDraw      Kind = 107
 	kindListOrders   Kind = 110
 	kindFindRefunds  Kind = 111
 	kindListRefunds  Kind = 112
@@ -90,7 +92,8 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindDelete: forLedger[Delete](Traits{Class: Operator, duplicates: rememberOutcome, rowless: true}),
 	KindAdjust: forLedger[Adjust](Traits{Class: Operator, Replays: true}),
 
-	KindEraseUser: forAll[EraseUser](Traits{Class: Catalogue, duplicates: byRule}),
+	KindSubmitDraw: forLedger[SubmitDraw](Traits{Class: Operator}),
+	KindEraseUser:  forAll[EraseUser](Traits{Class: Catalogue, duplicates: byRule}),
 
 	KindExpire:       forLedger[Expire](Traits{Class: Leader, Housekeeping: true}),
 	KindAdvanceQueue: forLedger[AdvanceQueue](Traits{Class: Leader}),
@@ -110,6 +113,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	kindSyncQueue:  forQuery[SyncQueue](Traits{Class: WaitingRoom}),
 
 	kindGetShortfall: forQuery[GetShortfall](Traits{Class: Catalogue}),
+	kindGetDraw:      forQuery[GetDraw](Traits{Class: Catalogue}),
 	kindListOrders:   forQuery[ListOrders](Traits{Class: Client}),
 	kindListRefunds:  forQuery[ListRefunds](Traits{Class: Catalogue}),
 	// No ledger answers FindRefunds; see RefundSKUs.

@@ -26,6 +26,8 @@ type Ledger struct {
 	createdAt Time
 	// deletion is nil until the SKU is deleted.
 	deletion *deletion
+	// allocation is nil unless the SKU has ranks or waves, or has had a waitlist.
+	allocation *allocation
 
 	// now and index belong to the last command; version is the index of the last change.
 	now            Time
@@ -47,7 +49,9 @@ type scopedKey struct {
 }
 
 func newLedger(spec Spec, number uint32, epoch uint16, issuer Issuer, settings Settings, journal *Journal) *Ledger {
-	spec.SKU = strings.Clone(spec.SKU)
+	// Decoded strings share the memory of their log entry.
+	spec.SKU, spec.PublicSource = strings.Clone(spec.SKU), strings.Clone(spec.PublicSource)
+	spec.Pools, spec.Waves = Pools(strings.Clone(string(spec.Pools))), Waves(strings.Clone(string(spec.Waves)))
 	return &Ledger{
 		spec: spec, available: spec.Stock, settings: settings, tables: noTables,
 		number: number, epoch: epoch, issuer: issuer, partition: PartitionOf(spec.SKU),
@@ -83,7 +87,7 @@ type tables struct {
 	callers []string
 	records records
 
-	// Invariant: waiting is the number of open and held orders.
+	// Invariant: waiting is the number of open, held and entered orders.
 	waiting     int64
 	adjustsHash chain
 	// maybeSold is the highest counter of an order that may have been sold and is not in memory.
@@ -119,6 +123,8 @@ type tables struct {
 	// orphans sorts the paid refunds whose order has left memory by last change, as position + 1.
 	orphans  deadlineIndex
 	expiring expiringUnits
+	// deleteRetryAt delays the timed deletion after a refusal. No outcome depends on it.
+	deleteRetryAt Time
 	// buf is scratch space for one command.
 	buf []byte
 	// orderSlab is set by Preallocate.
@@ -174,18 +180,27 @@ func (l *Ledger) Orders() []Order {
 
 // View returns the current state of the SKU.
 func (l *Ledger) View() *SKU {
-	return &SKU{
+	s := &SKU{
 		Spec: l.spec, Number: l.number, Available: l.available, Held: l.held, Sold: l.sold,
 		SoldTotal: l.counts.SoldTotal, Shortfall: l.counts.Shortfall, CountedAt: l.counts.CountedAt,
 		Frozen: l.frozen || l.broken, Broken: l.broken, Version: l.version,
 		CreatedAt: l.createdAt, DeletedAt: l.deletedAt(),
 	}
+	if a := l.allocation; a != nil {
+		s.Entries, s.Commitment, s.DrawsAt = a.entries, a.commitment, a.DrawAt
+	}
+	return s
 }
 
 // Availability returns the public part of View.
 func (l *Ledger) Availability() Availability {
-	return Availability{
+	v := Availability{
 		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: l.available, Held: l.held, Sold: l.sold,
 		Shortfall: l.counts.Shortfall, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
 	}
+	if a := l.allocation; a != nil {
+		v.Entries, v.Draw, v.DrawAt, v.OpensAt = a.entries, a.Draw, a.DrawAt, l.firstOpening()
+		v.Allocating = l.available > 0 && l.entriesGoFirst()
+	}
+	return v
 }

@@ -35,7 +35,7 @@ func (p MemoryPressure) Refuses(r Request, l *Ledger) bool {
 // callerUse counts a caller's rows in one SKU. Only admission reads the counters, so they affect no
 // applied outcome (R1) and are in neither snapshot nor hash.
 type callerUse struct {
-	// open counts orders in StateOpen.
+	// open counts orders in StateOpen or StateEntered.
 	open int64
 	// records counts fences, returns, and orders that are neither held nor confirmed.
 	records int64
@@ -54,8 +54,11 @@ func (l *Ledger) countRow(r *row, n int64) {
 	if r.state != StateHeld && r.state != StateConfirmed {
 		l.uses[r.caller].records += n
 	}
-	if r.state == StateOpen {
+	if r.state == StateOpen || r.state == StateEntered {
 		l.uses[r.caller].open += n
+	}
+	if r.state == StateEntered {
+		l.countEntry(r, n)
 	}
 }
 
@@ -82,9 +85,10 @@ func tooManyRecords() Outcome {
 	return refuseWith(Overloaded, Detail{Bound: "max-records-per-caller"})
 }
 
-// openFull reports whether a caller's share of the open orders of a SKU is used up.
-func (l *Ledger) openFull(caller string, use callerUse) bool {
-	return l.spec.Mode == ModeOnPayment && ShareUsed(caller, use.open, l.waiting, l.settings.MaxOpenOrders)
+// openFull reports whether a demand would exceed its caller's share of the unpaid orders that take
+// no stock.
+func (l *Ledger) openFull(d *demand, use callerUse) bool {
+	return (l.spec.Mode == ModeOnPayment || d.entry) && ShareUsed(d.caller, use.open, l.waiting, l.settings.MaxOpenOrders)
 }
 
 func (l *Ledger) useOf(caller string) callerUse {

@@ -10,7 +10,8 @@ import (
 
 // State is the state of an order. It only moves forward:
 // open or held -> confirmed | cancelled | expired, confirmed -> returned, and by a late payment
-// expired -> confirmed. Only a restore can undo the sale of a cart (R37).
+// expired -> confirmed. An entry starts earlier: entered -> held | cancelled | lost. Only a restore
+// can undo the sale of a cart (R37).
 type State uint8
 
 const (
@@ -26,6 +27,10 @@ const (
 	StateExpired
 	// StateReturned is a sold order whose units were all returned.
 	StateReturned
+	// StateEntered is an entry: it has a rank, and holds no stock.
+	StateEntered
+	// StateLost is an entry that had not won when the sale closed.
+	StateLost
 	// stateFence marks a row that only blocks a fenced key.
 	stateFence
 	// statePlacing marks the row of a cart that is not committed. It is invisible like a fence.
@@ -37,13 +42,14 @@ const (
 var stateNames = [...]string{
 	StateOpen: "open", StateHeld: "held", StateConfirmed: "confirmed",
 	StateCancelled: "cancelled", StateExpired: "expired", StateReturned: "returned", StateCartLine: "cart_line",
+	StateEntered: "entered", StateLost: "lost",
 }
 
 // String returns the state's name in the API.
 func (s State) String() string { return nameOf(stateNames[:], int(s), "State") }
 
-// Settled reports whether the order no longer awaits payment.
-func (s State) Settled() bool { return s != 0 && s != statePlacing && !s.pending() }
+// Settled reports whether the order awaits neither a win nor a payment.
+func (s State) Settled() bool { return s != 0 && s != statePlacing && !s.unpaid() }
 
 func nameOf(names []string, i int, kind string) string {
 	if i < 0 || i >= len(names) || names[i] == "" {
@@ -104,7 +110,7 @@ type Order struct {
 	Mode        Mode
 
 	CreatedAt, ConfirmedAt, CancelledAt, ExpiredAt, ReturnedAt Time
-	// ExpiresAt is the payment deadline; zero in ModeOnOrder.
+	// ExpiresAt is the payment deadline; zero in ModeOnOrder, and for an entry until it wins.
 	ExpiresAt Time
 	UpdatedAt Time
 	// Version is the log index of the last change.
@@ -112,6 +118,8 @@ type Order struct {
 	// Cart is nil for an order that has one SKU and was never changed. Otherwise Qty and
 	// ReturnedQty are only the units of SKU, and Qty is 0 if that line was removed.
 	Cart *Cart
+	// Entry is nil unless the order was an entry, or its SKU has scores or waves.
+	Entry *Entry
 }
 
 // PaidLate reports whether the order was confirmed after it had expired.
@@ -119,7 +127,7 @@ func (o *Order) PaidLate() bool { return o.ExpiresAt != 0 && o.ConfirmedAt >= o.
 
 // order encodes or decodes the order in a forwarded outcome.
 func (c *Codec) order(o *Order) {
-	c.Array(20)
+	c.Array(21)
 	c.orderID(&o.ID)
 	c.Text(&o.SKU, MaxNameBytes)
 	c.Text(&o.User, MaxUserBytes)
@@ -143,5 +151,8 @@ func (c *Codec) order(o *Order) {
 		c.Array(2)
 		c.link(&o.Cart.Link)
 		c.contents(&o.Cart.Contents)
+	}
+	if present(c, &o.Entry) {
+		c.entry(o.Entry)
 	}
 }

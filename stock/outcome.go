@@ -30,6 +30,8 @@ type Outcome struct {
 	Detail *Detail
 	// Refund is set by Pay and MarkRefunded. No remembered outcome has a refund.
 	Refund *Refund `msgpack:"-"`
+	// Draw is set by GetDraw and SubmitDraw.
+	Draw *Draw `msgpack:"-"`
 	// Queue is set by SyncQueue.
 	Queue *QueueState `msgpack:"-"`
 	// Page is set by the queries in listing.go.
@@ -126,7 +128,8 @@ const (
 	InsufficientStock
 	// OrderExpired: the order's deadline passed at Detail.ExpiredAt.
 	OrderExpired
-	// InvalidState: not allowed in Detail.State, or a return of more than Detail.Returnable.
+	// InvalidState: not allowed in Detail.State, or a return of more than Detail.Returnable. For
+	// a draw, Detail.Reason is a sentence with the cause.
 	InvalidState
 	// DuplicatePayment: the order was paid with Detail.FirstPaymentID.
 	DuplicatePayment
@@ -187,6 +190,13 @@ const (
 	// Outdated: the step is based on a plan or transaction that no longer applies; not executed.
 	Outdated
 
+	// EntriesWaiting: enough units are available, but entries go first (R39).
+	EntriesWaiting
+	// WaveSoldOut: the order would exceed the cap of its wave.
+	WaveSoldOut
+	// DrawExpired: entries of the draw have left memory.
+	DrawExpired
+
 	endOfCodes
 	// MaxCode is the highest code.
 	MaxCode = endOfCodes - 1
@@ -213,6 +223,8 @@ var codes = [math.MaxUint8 + 1]struct {
 	temporary bool
 	// everyone is set if the SKU refuses the orders of all users for now.
 	everyone bool
+	// forStock is set if the waitlist turns the refusal into an entry.
+	forStock bool
 }{
 	OK:                   {name: "ok", effect: executed},
 	OutcomeFenced:        {name: "outcome_fenced", effect: executed},
@@ -226,9 +238,9 @@ var codes = [math.MaxUint8 + 1]struct {
 	Ended:                {name: "ended", effect: refused, everyone: true},
 	QtyAboveMax:          {name: "qty_above_max", effect: refused},
 	LimitExceeded:        {name: "limit_exceeded", effect: refused},
-	SoldOut:              {name: "sold_out", effect: refused, everyone: true},
-	SoldOutPending:       {name: "sold_out_pending", effect: refused, temporary: true, everyone: true},
-	InsufficientStock:    {name: "insufficient_stock", effect: refused, temporary: true},
+	SoldOut:              {name: "sold_out", effect: refused, everyone: true, forStock: true},
+	SoldOutPending:       {name: "sold_out_pending", effect: refused, temporary: true, everyone: true, forStock: true},
+	InsufficientStock:    {name: "insufficient_stock", effect: refused, temporary: true, forStock: true},
 	OrderExpired:         {name: "order_expired", effect: refused},
 	InvalidState:         {name: "invalid_state", effect: refused},
 	DuplicatePayment:     {name: "duplicate_payment", effect: refused},
@@ -256,6 +268,9 @@ var codes = [math.MaxUint8 + 1]struct {
 	HasPools:             {name: "has_pools", effect: notExecuted},
 	Aborted:              {name: "aborted", effect: notExecuted},
 	Outdated:             {name: "outdated", effect: notExecuted},
+	EntriesWaiting:       {name: "entries_waiting", effect: refused, temporary: true, everyone: true, forStock: true},
+	WaveSoldOut:          {name: "wave_sold_out", effect: refused, temporary: true, forStock: true},
+	DrawExpired:          {name: "draw_expired", effect: refused},
 }
 
 // String returns the code's name in the API.

@@ -25,6 +25,7 @@ import (
 //	[version]        delta from the first version
 //	[issuer]         uvarint; the default is rowBase.issuer
 //	[placed]         the original qty, and the original deadline as a delta from created
+//	[entry]          a byte of entry bits, then [score] [wave] [won, a delta from created]
 //	cart             the remaining bytes
 type packedRow []byte
 
@@ -72,8 +73,19 @@ const (
 	packedPlaced
 )
 
+// The head has no bit left, so the fields of an entry follow a byte with their own bits. That byte
+// is below packedCart, and a cart starts with a msgpack boolean, which is above.
+const (
+	packedEntered = 1 << iota
+	packedScore
+	packedWave
+	packedWon
+
+	packedCart = 1 << 7
+)
+
 // lastChange predicts r.updated.
-func (r *row) lastChange() Time { return max(r.created, r.confirmed, r.ended) }
+func (r *row) lastChange() Time { return max(r.created, r.confirmed, r.ended, r.entry.won) }
 
 // bitIf compiles to a conditional move.
 func bitIf(set bool, bit uint16) uint16 {
@@ -130,7 +142,19 @@ func appendPacked(b []byte, base *rowBase, r *row) []byte {
 	if head&packedPlaced != 0 {
 		b = binary.AppendVarint(binary.AppendVarint(b, r.placedQty), int64(r.placedExpires-r.created))
 	}
+	if r.entry != (rowEntry{}) {
+		b = r.appendEntry(b)
+	}
 	return patchSize(append(b, r.cart...), from)
+}
+
+func (r *row) appendEntry(b []byte) []byte {
+	e := &r.entry
+	head := bitIf(e.entered, packedEntered) | bitIf(e.score != 0, packedScore) |
+		bitIf(e.wave != 0, packedWave) | bitIf(e.won != 0, packedWon)
+	b = appendIf(append(b, byte(head)), head&packedScore, int64(e.score))
+	b = appendIf(b, head&packedWave, int64(e.wave))
+	return appendIf(b, head&packedWon, int64(e.won-r.created))
 }
 
 func appendIf(b []byte, bit uint16, v int64) []byte {
@@ -263,7 +287,7 @@ func (b packedRow) unpack(base *rowBase, r *row, texts *textBuffer) {
 	r.expires = base.deadline(r.created) + Time(u.optional(packedExpires))
 	r.confirmed = u.time(packedConfirmed, r.created)
 	r.ended = u.time(packedEnded, r.expires)
-	r.updated = r.lastChange() + Time(u.optional(packedUpdated))
+	updated := Time(u.optional(packedUpdated))
 	r.firstVersion = base.version + uint64(u.varint())
 	r.version = r.firstVersion + uint64(u.optional(packedVersion))
 	r.issuer = base.issuer
@@ -274,9 +298,23 @@ func (b packedRow) unpack(base *rowBase, r *row, texts *textBuffer) {
 		r.placedQty = u.varint()
 		r.placedExpires = r.created + Time(u.varint())
 	}
+	if u.at < end && b[u.at] < packedCart {
+		u.entry(r)
+	}
+	r.updated = r.lastChange() + updated
 	if u.at < end {
 		r.cart = b[u.at:end:end]
 	}
+}
+
+// entry reads what appendEntry writes. It replaces the head, so it must come last.
+func (u *unpacker) entry(r *row) {
+	u.head = uint16(u.b[u.at])
+	u.at++
+	r.entry.entered = u.head&packedEntered != 0
+	r.entry.score = int32(u.optional(packedScore))
+	r.entry.wave = uint8(u.optional(packedWave))
+	r.entry.won = u.time(packedWon, r.created)
 }
 
 // time reads an optional time that is stored as an offset from another time.

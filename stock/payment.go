@@ -93,7 +93,7 @@ func (c *Pay) claim(l *Ledger, clock Time) claim {
 	case l.paymentTakesStock(r, clock):
 		need.units = r.qty
 	}
-	if need.units == 0 || need.units > l.spareUnits() {
+	if need.units == 0 || need.units > l.spareUnits() || l.allocation != nil && l.lateRefundReason(r, inFlight{}) != 0 {
 		need.refunds = l.refundsWith(&p)
 	}
 	return need
@@ -157,6 +157,8 @@ func (l *Ledger) refundReason(r *row) RefundReason {
 		return RefundReturned
 	case r.state == StateCancelled:
 		return RefundCancelled
+	case r.state == StateEntered, r.state == StateLost:
+		return RefundNotWon
 	case r.state == StateOpen && l.available < r.qty:
 		return RefundSoldOut
 	case r.pending(), r.state == StateConfirmed:
@@ -184,6 +186,8 @@ func (l *Ledger) lateRefundReason(r *row, f inFlight) RefundReason {
 	case r.qty > cmp.Or(l.spec.LimitPerUser, math.MaxInt64)-(l.usedBy(r.user, true)+f.used):
 		return RefundLimitExceeded
 	case r.qty > l.spareUnits()-f.units:
+		return RefundSoldOut
+	case !l.allocation.fitsWave(r.entry.wave, r.qty), l.entriesGoFirst():
 		return RefundSoldOut
 	}
 	return 0

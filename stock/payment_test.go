@@ -179,7 +179,7 @@ func paymentRequests() []Request {
 		&Place{Meta: m, SKU: "tea", User: "ann", Qty: 2, HoldTTLMS: 70_000},
 		&Pay{m, id, "pay", 0}, &MarkRefunded{m, id, "paid"}, &MarkRefunded{Meta{Key: "k", Admin: true}, id, "paid"},
 		&Amend{Meta: m, Order: id, ExpiresAt: 8000},
-		&Create{m, Spec{SKU: "cup", MaxHoldMS: 5, LatePaymentMS: 6}},
+		&Create{Meta: m, Spec: Spec{SKU: "cup", MaxHoldMS: 5, LatePaymentMS: 6}},
 		&Update{m, "tea", Patch{MaxHoldMS: new(int64(0))}}, &Update{m, "tea", Patch{LatePaymentMS: new(int64(7))}},
 	}
 }

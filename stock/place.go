@@ -20,6 +20,8 @@ type Place struct {
 	HoldTTLMS int64
 	// Ticket is nil unless the entry node verified a ticket for this SKU and user.
 	Ticket *Ticket
+	// Options is nil if all its fields are zero.
+	Options *PlaceOptions
 }
 
 // Kind implements [Request].
@@ -29,7 +31,7 @@ func (*Place) Kind() Kind { return KindPlace }
 func (c *Place) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Place) fields(codec *Codec) {
-	codec.keyed(KindPlace, &c.Meta, 6)
+	codec.keyed(KindPlace, &c.Meta, 7)
 	codec.Text(&c.SKU, MaxNameBytes)
 	codec.Text(&c.User, MaxUserBytes)
 	codec.Int(&c.Qty)
@@ -37,6 +39,9 @@ func (c *Place) fields(codec *Codec) {
 	codec.Int(&c.HoldTTLMS)
 	if present(codec, &c.Ticket) {
 		codec.ticket(c.Ticket)
+	}
+	if present(codec, &c.Options) {
+		codec.placeOptions(c.Options)
 	}
 }
 
@@ -53,19 +58,24 @@ func (c *Place) apply(l *Ledger) Outcome {
 	if c.late(l.now) {
 		return refuse(DeadlineExceeded)
 	}
-	if l.spec.Pools != "" {
+	if l.spec.Pools != "" && !c.hasOptions() {
 		return refuse(HasPools)
 	}
 	d := c.demand()
 	out := l.checkSale(&d, l.now)
 	if out.Code == 0 {
 		d.user, d.known = l.userAt(c.User)
+		d.entry = l.entering(l.now)
 		out = l.checkStockAndLimits(&d)
+		if codes[out.Code].forStock && c.Options.orZero().Waitlist {
+			d.entry = true
+			out = l.checkStockAndLimits(&d)
+		}
 		if out.Code == 0 {
 			if !d.known {
 				d.user = l.newUser(c.User)
 			}
-			return l.accept(c, d.user)
+			return l.accept(c, &d)
 		}
 		if l.waitsForPrepared(&d, l.now) {
 			return refuse(Busy)
@@ -77,6 +87,13 @@ func (c *Place) apply(l *Ledger) Outcome {
 	return out
 }
 
+// hasOptions reports whether the buyer has set an option. A SKU with pools refuses each of them in
+// checkSale, so such an order need not become a cart.
+func (c *Place) hasOptions() bool {
+	o := c.Options.orZero()
+	return o.Score != 0 || o.Wave != "" || o.Waitlist
+}
+
 // demand is what an order needs of one SKU. A Place and the steps of a cart share its checks.
 type demand struct {
 	// order is zero for a placement.
@@ -86,16 +103,19 @@ type demand struct {
 	qty, units int64
 	holdTTLMS  int64
 	ticket     *Ticket
+	options    *PlaceOptions
 	// user is valid only if known is set.
 	user  uint32
 	known bool
 	// rise is set if the order has units of the SKU, and pool if the SKU only backs other lines.
 	rise, pool bool
+	// line is set in the steps of a cart. entry is set if the order takes no stock yet.
+	line, entry bool
 }
 
 // demand omits the user, whose lookup is saved if the sale is not open.
 func (c *Place) demand() demand {
-	return demand{caller: c.Caller, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket}
+	return demand{caller: c.Caller, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket, options: c.Options}
 }
 
 // repeatRefusal returns the remembered refusal of an earlier copy of a placement, or nil (R4).
@@ -136,10 +156,17 @@ func (l *Ledger) replayOrder(c *Place) (Outcome, bool) {
 
 // differs lists the fields in which c differs from the first order with its key.
 func (c *Place) differs(first *Order) []string {
-	return differing(
+	return append(differing(
 		comparison{"user", c.User == first.User},
 		comparison{"qty", c.Qty == first.Qty},
-		comparison{"client_ref", c.ClientRef == first.ClientRef})
+		comparison{"client_ref", c.ClientRef == first.ClientRef}),
+		c.optionsDiffer(first.Entry)...)
+}
+
+// optionsDiffer does not compare Waitlist, which an order does not store.
+func (c *Place) optionsDiffer(first *Entry) []string {
+	o, e := c.Options.orZero(), cmp.Or(first, &Entry{})
+	return differing(comparison{"score", o.Score == e.Score}, comparison{"wave", o.Wave == e.Wave})
 }
 
 // copyTo sets the fields of o that the client chooses.
@@ -155,9 +182,16 @@ func (l *Ledger) checkSale(d *demand, now Time) Outcome {
 	case l.frozen || l.broken:
 		return refuse(Frozen)
 	case l.spec.OpensAt != 0 && now < l.spec.OpensAt:
-		return refuseWith(NotStarted, Detail{OpensAt: l.spec.OpensAt})
-	case l.spec.ClosesAt != 0 && now >= l.spec.ClosesAt:
+		return refuseWith(NotStarted, Detail{OpensAt: max(l.spec.OpensAt, l.waveOf(d).OpensAt)})
+	case l.closed(now):
 		return refuseWith(Ended, Detail{ClosesAt: l.spec.ClosesAt})
+	}
+	if d.options != nil || l.allocation != nil {
+		if out := l.checkOptions(d, now); out.Code != 0 {
+			return out
+		}
+	}
+	switch {
 	case l.spec.Queue && !d.rise && !l.queue.Queue.admits(d.ticket):
 		return l.queue.Queue.refuseTicket(d.ticket)
 	case d.qty > l.spec.MaxQty && !d.pool:
@@ -197,7 +231,7 @@ func (l *Ledger) checkCapacity(d *demand, f inFlight) Code {
 	case l.spec.MaxUnpaid > 0 && !d.rise && l.unpaidOrders(d)+f.unpaid >= l.spec.MaxUnpaid:
 		return TooManyUnpaid
 	}
-	if code := l.checkStock(d.units, f.units); code != 0 {
+	if code := l.checkUnits(d, f.units); code != 0 && !d.entry {
 		return code
 	}
 	if d.units > math.MaxInt64-used || d.qty > MaxStock || l.full() {
@@ -213,6 +247,19 @@ func (l *Ledger) full() bool { return l.rows.len()+uint64(len(l.records.voted)) 
 // refuseFull reports that the SKU has reached MaxOrders.
 func refuseFull() Outcome {
 	return invalid("sku", "has had as many orders as one can have")
+}
+
+// checkUnits returns 0 if a demand may take its units now, besides those in flight.
+func (l *Ledger) checkUnits(d *demand, inFlight int64) Code {
+	switch code := l.checkStock(d.units, inFlight); {
+	case code != 0 || l.allocation == nil:
+		return code
+	case !l.allocation.fitsWave(l.entryOf(d).wave, d.units+inFlight):
+		return WaveSoldOut
+	case l.entriesGoFirst():
+		return EntriesWaiting
+	}
+	return 0
 }
 
 // checkStock returns 0 if qty units are available besides those in flight.
@@ -294,13 +341,23 @@ func (l *Ledger) explainStock(code Code) Outcome {
 
 func tooManyOpen() Outcome { return refuseWith(Overloaded, Detail{Bound: "max_open_orders_per_sku"}) }
 
-// accept deducts the stock and stores the order.
-func (l *Ledger) accept(c *Place, user uint32) Outcome {
+// accept stores the order, and deducts the stock unless the order is an entry.
+func (l *Ledger) accept(c *Place, d *demand) Outcome {
 	r := row{
 		key: l.scratch(c.Key), clientRef: l.scratch(c.ClientRef), qty: c.Qty, created: l.now, firstVersion: l.index,
-		user: user, caller: l.internCaller(c.Caller), issuer: l.issuer, state: l.initialState(),
+		user: d.user, caller: l.internCaller(c.Caller), issuer: l.issuer, state: l.initialState(),
+	}
+	if l.allocation != nil || d.entry {
+		r.entry = l.entryOf(d)
+	}
+	if d.entry {
+		r.state = StateEntered
+	} else {
+		l.addToWave(&r, c.Qty)
 	}
 	switch r.state {
+	case StateEntered:
+		l.waiting++
 	case StateHeld:
 		l.available -= c.Qty
 		l.held += c.Qty
@@ -320,7 +377,10 @@ func (l *Ledger) accept(c *Place, user uint32) Outcome {
 	l.addUsed(r.user, c.Qty)
 	l.journal.transitions.Accepted++
 	counter := l.add(&r)
-	l.linkOrder(user, uint32(counter))
+	l.linkOrder(r.user, uint32(counter))
+	if d.entry {
+		l.enter(counter, &r)
+	}
 	l.recordAccepted(c, counter, &r)
 	if r.pending() {
 		l.due.push(deadlineEntry{r.expires, counter})

@@ -63,6 +63,8 @@ func checkPools(s *Spec) string {
 		return "must not have the SKU itself"
 	case s.Mode != ModeHold:
 		return "requires mode hold"
+	case s.allocates():
+		return "is not allowed with ranks or waves"
 	case s.LatePaymentMS != 0:
 		return "is not allowed with late_payment_ms; extend the hold when a payment starts"
 	}

@@ -376,7 +376,7 @@ func (l *Ledger) demandOf(caller string, a *Ask) demand {
 	s := l.standingOf(a.Order)
 	d := demand{
 		order: a.Order, caller: caller, qty: a.Qty, units: max(0, a.Qty-s.units()),
-		rise: s.units() > 0, pool: a.Pool, ticket: a.Ticket,
+		rise: s.units() > 0, pool: a.Pool, ticket: a.Ticket, line: true,
 	}
 	switch {
 	case s.record.Voted:

@@ -319,7 +319,7 @@ func everyCommand() Proposal {
 			&Update{Meta: meta("k-empty"), SKU: "sneaker-42"},
 			&Adjust{Meta: meta("k-adjust"), SKU: "sneaker-42", Delta: -1000, Reason: "miscounted"},
 			&Upsert{Meta: meta("k-count"), SKU: "sneaker-42", Count: &Count{OnHand: 80, SoldSeen: 10, At: opens}},
-			&Upsert{Meta: meta("k-item"), SKU: "sneaker-42", Stock: new(int64(30)), Mode: ModeOnOrder, Patch: Patch{Hot: &hot}},
+			&Upsert{Meta: meta("k-item"), SKU: "sneaker-42", Stock: new(int64(30)), Patch: Patch{Mode: new(ModeOnOrder), Hot: &hot}},
 			&Freeze{Meta: meta("k-freeze"), SKU: "sneaker-42", Frozen: true},
 			&SetSettings{Meta: meta("k-set"), Settings: Settings{RetentionMS: 1, MaxOpenOrders: 128, ExpiryBatch: 65_536, EvictBatch: 1 << 33}},
 			&FlushSpan{Index: 1<<64 - 1, Last: math.MaxUint32},

@@ -16,7 +16,10 @@ import (
 //	run           size and SKU number (uint32, little-endian), epoch, issuer, name, events
 //	event         length of the rest (uint16, little-endian), type, net, held, sold, payload
 //	orderPayload  issuer, counter, qty, restocked, deadline, refund reason,
-//	              user, key, client ref, payment ID, and for a cart its Link in msgpack
+//	              user, key, client ref, payment ID, [Link in msgpack or an empty text,
+//	              [entered, score, wavePayload]]
+//	wavePayload   name, incentive
+//	drawPayload   seed and digest (32 bytes each), public value
 //	refundPayload orderPayload, owner, EvictedOrderMark or an empty text
 //	skuPayload    delta, reason, changed fields, spec in msgpack
 //
@@ -192,15 +195,36 @@ func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange)
 		b = appendText(appendText(b, c.owner), "")
 	case len(r.cart) > 0:
 		b = appendText(b, encodeWith((*Codec).link, new(r.link())))
+	case r.entry != rowEntry{}:
+		b = appendText(b, "")
+	}
+	if c.reason == 0 && r.entry != (rowEntry{}) {
+		b = appendNumber(append(b, byte(bit(r.entry.entered))), uint32(r.entry.score))
+		b = appendWave(b, l.allocation.wave(r.entry.wave))
 	}
 	e.close(l, b)
+}
+
+func appendWave(b []byte, w *Wave) []byte { return appendNumber(appendText(b, w.Name), w.Incentive) }
+
+func (l *Ledger) recordWaveOpened(w *Wave) {
+	if e := l.journal.events; e != nil {
+		e.close(l, appendWave(e.open(l, EventWaveOpened), w))
+	}
+}
+
+func (l *Ledger) recordDrawn(a *allocation) {
+	if e := l.journal.events; e != nil {
+		b := append(append(e.open(l, EventDrawn), a.Seed[:]...), a.Digest[:]...)
+		e.close(l, appendText(b, a.PublicValue))
+	}
 }
 
 // EvictedOrderMark is in the bytes of each event whose order has left memory. Such an event has no
 // user, so a search for a user's name must look for the mark too.
 const EvictedOrderMark = "\xffevicted"
 
-var firstEvents = [...]EventType{StateOpen: EventOpened, StateHeld: EventHeld, StateConfirmed: EventConfirmed}
+var firstEvents = [...]EventType{StateOpen: EventOpened, StateHeld: EventHeld, StateConfirmed: EventConfirmed, StateEntered: EventEntered}
 
 func (l *Ledger) recordAccepted(c *Place, counter uint64, r *row) {
 	l.recordOrder(firstEvents[r.state], counter, r, orderChange{qty: r.qty, placed: c})
@@ -236,7 +260,7 @@ func (l *Ledger) recordSKU(t EventType, c skuChange) {
 	}
 	var spec []byte
 	if t.Has(FieldSettings) {
-		spec = encodeWith((*Codec).spec, &l.spec)
+		spec = encodeWith((*Codec).spec, new(l.spec.withTimes(l.createdAt, l.View().DrawsAt)))
 	}
 	b := appendText(appendNumber(e.open(l, t), c.delta), c.reason)
 	e.close(l, appendText(appendText(b, strings.Join(c.changed, ",")), spec))

@@ -36,14 +36,16 @@ const (
 	RefundUnreported
 	// RefundChanged: the payment was for another revision of the order.
 	RefundChanged
+	// RefundNotWon: the order was an entry that had not won.
+	RefundNotWon
 
-	lastRefundReason = RefundChanged
+	lastRefundReason = RefundNotWon
 )
 
 var refundReasonNames = [...]string{
 	RefundSoldOut: "sold_out", RefundLimitExceeded: "limit_exceeded", RefundDuplicate: "duplicate",
 	RefundReturned: "returned", RefundCancelled: "cancelled", RefundTooLate: "too_late",
-	RefundUnreported: "unreported", RefundChanged: "changed",
+	RefundUnreported: "unreported", RefundChanged: "changed", RefundNotWon: "not_won",
 }
 
 // String returns the reason's name in the API.

@@ -137,12 +137,19 @@ func (l *Ledger) restore(h *ledgerHead) error {
 	if l.Deleted() && (h.Spec.Hot || h.Spec.Queue || h.Waiting != 0) {
 		return fmt.Errorf("%w: a deleted SKU is in use", ErrMalformed)
 	}
-	if field, reason := h.Spec.Check(); field != "" && !h.Broken {
+	spec := h.Spec
+	if l.Deleted() { // Delete has cleared closes_at, which other settings require.
+		spec.ClosesAt = math.MaxInt64
+	}
+	if field, reason := spec.Check(); field != "" && !h.Broken {
 		return fmt.Errorf("%w: %s %s", ErrMalformed, field, reason)
 	}
 	if h.Creation.SKU != h.Spec.SKU || h.Creation.Mode != h.Spec.Mode || h.Version > h.Index || h.MaybeSold > h.Rows ||
-		h.UnpaidAfter > h.Rows || !h.validQueue() {
+		h.UnpaidAfter > h.Rows || !h.validQueue() || !h.validAllocation() {
 		return fmt.Errorf("%w: inconsistent ledger head", ErrMalformed)
+	}
+	if h.Allocation != nil {
+		l.setAllocation(h.Allocation)
 	}
 	for i, name := range h.Callers {
 		if l.internCaller(name) != uint32(i) {
@@ -372,6 +379,9 @@ func (l *restorer) indexRow(counter uint64, r *row) {
 	l.sums.add(r)
 	l.countRow(r, 1)
 	l.countUnpaid(counter, r, 1)
+	if r.state == StateEntered {
+		l.rankIfDue(counter, r)
+	}
 }
 
 func (s *rowSums) add(r *row) {
@@ -379,7 +389,7 @@ func (s *rowSums) add(r *row) {
 	case StateHeld:
 		s.held += r.qty
 		s.waiting++
-	case StateOpen:
+	case StateOpen, StateEntered:
 		s.waiting++
 	case StateConfirmed:
 		s.sold += r.returnable()

@@ -114,6 +114,7 @@ func (c *Return) addTo(parts []Part) {
 // the stock. A coordinator has no units in the return of another line.
 func (l *Ledger) takeBack(counter uint64, r *row, units, discarded int64, whole bool) {
 	l.sold -= units
+	l.addToWave(r, -units)
 	l.version = l.index
 	l.restock(units - discarded)
 	if discarded > 0 {

@@ -23,6 +23,8 @@ type row struct {
 	placedQty     int64
 	placedExpires Time
 
+	entry rowEntry
+
 	firstVersion, version uint64
 	user, caller          uint32
 	issuer                Issuer
@@ -38,6 +40,9 @@ func (r *row) hasKey() bool { return len(r.key) > 0 || len(r.cart) == 0 }
 func (r *row) pending() bool { return r.state.pending() }
 
 func (s State) pending() bool { return s == StateOpen || s == StateHeld }
+
+// unpaid includes entries, which have no deadline and cannot be paid yet.
+func (s State) unpaid() bool { return s.pending() || s == StateEntered }
 
 func (r *row) settled() bool { return r.state.Settled() }
 
@@ -59,7 +64,7 @@ func (r *row) returnable() int64 { return r.qty - r.returned }
 
 // row encodes or decodes a row of a snapshot.
 func (c *Codec) row(r *row) {
-	c.Array(18)
+	c.Array(19)
 	Uint(c, &r.state, statePlacing)
 	Uint(c, &r.issuer, MaxIssuer)
 	Uint(c, &r.user, math.MaxUint32)
@@ -80,13 +85,14 @@ func (c *Codec) row(r *row) {
 	c.Int(&r.placedQty)
 	c.Time(&r.placedExpires)
 	c.textBytes(&r.cart, maxCartBytes)
+	c.rowEntry(&r.entry)
 	c.Check(r.amended() || r.placedExpires == 0, "first deadline of an unchanged order")
 }
 
 // validRow reports whether a row of a snapshot is consistent with the ledger.
 func (l *Ledger) validRow(r *row) bool {
 	if int(r.caller) >= len(l.callers) || r.version > l.index || r.firstVersion > r.version ||
-		r.updated > l.now || r.created > r.updated {
+		r.updated > l.now || r.created > r.updated || !l.validEntry(r) {
 		return false
 	}
 	if len(r.cart) > 0 {
@@ -107,6 +113,8 @@ func (l *Ledger) validRow(r *row) bool {
 	switch r.state {
 	case StateOpen, StateHeld:
 		return r.state == l.initialState() && r.returned == 0
+	case StateEntered, StateLost:
+		return l.spec.Mode == ModeHold && r.returned == 0
 	case StateCancelled, StateExpired:
 		return l.spec.Mode != ModeOnOrder && r.returned == 0
 	case StateConfirmed:
@@ -149,6 +157,9 @@ func (r *row) hash(counter uint64) uint64 {
 	if len(r.cart) > 0 {
 		h = mixBytes(mix(h, 4), r.cart)
 	}
+	if e := r.entry; e != (rowEntry{}) {
+		h = mix(mix(mix(h, 5), uint64(e.won)), uint64(uint32(e.score))|uint64(e.wave)<<32|bit(e.entered)<<40)
+	}
 	if r.amended() {
 		h = mix(mix(mix(h, 3), uint64(r.placedQty)), uint64(r.placedExpires))
 	}
@@ -182,6 +193,11 @@ func (l *Ledger) viewInto(o *Order, counter uint64, r *row) {
 		o.ExpiredAt = r.ended
 	case StateReturned:
 		o.ReturnedAt = r.ended
+	case StateLost:
+		o.Entry.LostAt = r.ended
+	}
+	if r.entry.won != 0 {
+		o.Entry.WonAt = r.entry.won
 	}
 }
 
@@ -190,6 +206,9 @@ func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
 	o := l.newOrder()
 	l.viewWithTexts(o, counter, r)
 	o.Qty, o.ExpiresAt = r.asPlaced()
+	if r.entry.entered {
+		o.ExpiresAt = 0
+	}
 	if len(r.cart) > 0 {
 		o.Cart = r.loadCart().asPlaced(l.address())
 	}
@@ -220,6 +239,12 @@ func (l *Ledger) baseView(o *Order, counter uint64, r *row) {
 		ID:  l.idOf(counter, r),
 		SKU: l.spec.SKU, Caller: l.callers[r.caller], Qty: r.qty, State: l.initialState(), Mode: l.spec.Mode,
 		CreatedAt: r.created, ExpiresAt: r.expires, UpdatedAt: r.created, Version: r.firstVersion,
+	}
+	if l.allocation != nil || r.entry.entered {
+		o.Entry = l.entryAsPlaced(r)
+	}
+	if r.entry.entered {
+		o.State = StateEntered
 	}
 	if o.State == StateConfirmed {
 		o.ConfirmedAt = r.created

@@ -12,7 +12,8 @@ import (
 // SKUSetting is a row of the table of a SKU's settings.
 //
 // The Go type of its field selects its form in the log, in JSON, in SQL and on the command line:
-// int64, int32, bool, Time, Mode or Pools. Each of those places has one switch over these types.
+// int64, int32, bool, string, Time, Mode, Allocation, Pools or Waves. Each of those places has one
+// switch over these types.
 type SKUSetting struct {
 	// Name is the member in JSON and the column in SQL. The name of a duration ends in _ms.
 	Name string
@@ -41,12 +42,11 @@ func SKUSettings() []*SKUSetting { return skuSettings }
 // In returns a pointer to the setting's field in spec, such as an *int64.
 func (s *SKUSetting) In(spec *Spec) any { return s.field.in(spec) }
 
-// InPatch returns a pointer to the setting's field in p, such as an **int64, or nil if the setting
-// is not mutable.
+// InPatch returns a pointer to the setting's field in p, such as an **int64.
 func (s *SKUSetting) InPatch(p *Patch) any { return s.field.inPatch(p) }
 
-// Mutable reports whether a Patch can change the setting.
-func (s *SKUSetting) Mutable() bool { return s.InPatch(new(Patch)) != nil }
+// Mutable reports whether a Patch can change the setting of an existing SKU.
+func (s *SKUSetting) Mutable() bool { return s.field.mutable() }
 
 // IsDuration reports whether the setting is a number of milliseconds.
 func (s *SKUSetting) IsDuration() bool { return strings.HasSuffix(s.Name, "_ms") }
@@ -62,6 +62,7 @@ func (s *SKUSetting) Flag() string {
 type settingField interface {
 	in(*Spec) any
 	inPatch(*Patch) any
+	mutable() bool
 	set(s *Spec, value any)
 	isZero(*Spec) bool
 	equal(a, b *Spec) bool
@@ -72,19 +73,24 @@ type settingField interface {
 	apply(*Patch, *Spec)
 }
 
-// typedField locates a setting in a Spec and, if it is mutable, in a Patch.
+// typedField locates a setting in a Spec and in a Patch.
 type typedField[T comparable] struct {
 	spec  func(*Spec) *T
 	patch func(*Patch) **T
+	fixed bool
 }
 
 func mutable[T comparable](spec func(*Spec) *T, patch func(*Patch) **T) settingField {
-	return &typedField[T]{spec, patch}
+	return &typedField[T]{spec, patch, false}
 }
 
-func immutable[T comparable](spec func(*Spec) *T) settingField { return &typedField[T]{spec: spec} }
+func immutable[T comparable](spec func(*Spec) *T, patch func(*Patch) **T) settingField {
+	return &typedField[T]{spec, patch, true}
+}
 
 func (f *typedField[T]) in(s *Spec) any         { return f.spec(s) }
+func (f *typedField[T]) inPatch(p *Patch) any   { return f.patch(p) }
+func (f *typedField[T]) mutable() bool          { return !f.fixed }
 func (f *typedField[T]) set(s *Spec, value any) { *f.spec(s) = value.(T) }
 func (f *typedField[T]) equal(a, b *Spec) bool  { return *f.spec(a) == *f.spec(b) }
 
@@ -93,15 +99,8 @@ func (f *typedField[T]) isZero(s *Spec) bool {
 	return *f.spec(s) == zero
 }
 
-func (f *typedField[T]) inPatch(p *Patch) any {
-	if f.patch == nil {
-		return nil
-	}
-	return f.patch(p)
-}
-
 func (f *typedField[T]) patchValue(p *Patch) any {
-	if f.patch == nil || *f.patch(p) == nil {
+	if *f.patch(p) == nil {
 		return nil
 	}
 	return *f.patch(p)
@@ -132,6 +131,8 @@ func settingNumber(field any) int64 {
 		return int64(*v)
 	case *Mode:
 		return int64(*v)
+	case *Allocation:
+		return int64(*v)
 	}
 	panic(fmt.Sprintf("stock: a setting has the unsupported type %T", field))
 }
@@ -151,6 +152,12 @@ func (c *Codec) setting(field any) {
 		Uint(c, v, math.MaxUint8)
 	case *Pools:
 		c.Text((*string)(v), maxPoolsBytes)
+	case *Allocation:
+		Uint(c, v, math.MaxUint8)
+	case *string:
+		c.Text(v, MaxPublicValueBytes)
+	case *Waves:
+		c.Text((*string)(v), maxWavesBytes)
 	default:
 		panic(fmt.Sprintf("stock: a setting has the unsupported type %T", field))
 	}
@@ -222,6 +229,22 @@ func (p *Patch) applyTo(s Spec) Spec {
 	return s
 }
 
+// update applies the mutable settings to the spec of an existing SKU. It also returns the names of
+// the other settings that the patch would change.
+func (p *Patch) update(s Spec) (next Spec, fixed []string) {
+	wanted := p.applyTo(s)
+	next = s
+	for _, setting := range skuSettings {
+		switch {
+		case setting.Mutable():
+			setting.field.apply(p, &next)
+		case !setting.field.equal(&s, &wanted):
+			fixed = append(fixed, setting.Name)
+		}
+	}
+	return next, fixed
+}
+
 // differsSpec returns the API names of the fields that differ, or nil. A setting is equal if its
 // stored values are, or the values that clients see.
 func differsSpec(a, b *Spec) (names []string) {
@@ -278,17 +301,15 @@ func (c *Codec) patch(p *Patch) {
 		case c.Nil(value == nil):
 		case !c.decoding:
 			c.setting(value)
-		case setting.Mutable():
-			c.setting(setting.field.addToPatch(p))
 		default:
-			c.fail("patch of an immutable setting")
+			c.setting(setting.field.addToPatch(p))
 		}
 	}
 	c.Check(n == p.usedRows(), "patch ends with a nil")
 }
 
 func (c *Codec) sku(s *SKU) {
-	c.Array(13)
+	c.Array(16)
 	c.spec(&s.Spec)
 	Uint(c, &s.Number, math.MaxUint32)
 	c.Int(&s.Available)
@@ -302,6 +323,9 @@ func (c *Codec) sku(s *SKU) {
 	Uint(c, &s.Version, math.MaxUint64)
 	c.Time(&s.CreatedAt)
 	c.Time(&s.DeletedAt)
+	c.Int(&s.Entries)
+	c.hash(&s.Commitment)
+	c.Time(&s.DrawsAt)
 }
 
 func (d *digest) spec(s *Spec) {
@@ -309,10 +333,15 @@ func (d *digest) spec(s *Spec) {
 	d.texts(s.SKU)
 	d.ints(s.Stock, int64(n))
 	for _, setting := range skuSettings[:n] {
-		if pools, ok := setting.In(s).(*Pools); ok {
-			d.texts(string(*pools))
-		} else {
-			d.ints(settingNumber(setting.In(s)))
+		switch v := setting.In(s).(type) {
+		case *string:
+			d.texts(*v)
+		case *Pools:
+			d.texts(string(*v))
+		case *Waves:
+			d.texts(string(*v))
+		default:
+			d.ints(settingNumber(v))
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package stock
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"unicode/utf8"
@@ -52,15 +53,37 @@ type SKU struct {
 	Version uint64
 	// DeletedAt is zero unless the SKU was deleted.
 	CreatedAt, DeletedAt Time
+	// Entries is the number of orders in StateEntered.
+	Entries int64
+	// Commitment is the SHA-256 hash of the seed of a ranked SKU, and otherwise zero.
+	Commitment Hash
+	// DrawsAt is Spec.DrawAt, or the end of the window once the first entry has started it.
+	DrawsAt Time
+}
+
+// Effective is Spec.Effective with the times that follow from the SKU's history.
+func (s *SKU) Effective() Spec { return s.Spec.Effective().withTimes(s.CreatedAt, s.DrawsAt) }
+
+// withTimes fills in draw_at and the start of each wave. The result may not pass Check.
+func (s Spec) withTimes(created, drawsAt Time) Spec {
+	s.DrawAt, s.Waves = cmp.Or(drawsAt, s.DrawAt), WavesOf(s.Waves.from(created)...)
+	return s
 }
 
 // Availability is the public state of a SKU. It is read without going through an actor.
 type Availability struct {
-	SKU                   string
-	Frozen, Public        bool
+	SKU            string
+	Frozen, Public bool
+	// Allocating is set if the available units are kept for entries.
+	Allocating bool
+	// Draw is 0 unless the SKU is ranked.
+	Draw                  DrawState
 	Available, Held, Sold int64
 	Shortfall             int64
-	OpensAt, ClosesAt     Time
+	Entries               int64
+	// OpensAt is the start of the first wave if that is later than the setting.
+	OpensAt, ClosesAt Time
+	DrawAt            Time
 	// Index is the log index of the last change.
 	Index uint64
 }
@@ -74,12 +97,20 @@ func (a Availability) State(now Time) string {
 		return "ended"
 	case a.OpensAt != 0 && now < a.OpensAt:
 		return "upcoming"
+	case a.entering(now):
+		return "entering"
+	case a.Allocating:
+		return "allocating"
 	case a.Available > 0:
 		return "open"
 	case a.Held > 0:
 		return "sold_out_pending"
 	}
 	return "sold_out"
+}
+
+func (a *Availability) entering(now Time) bool {
+	return a.Draw == DrawEntering && (a.DrawAt == 0 || now < a.DrawAt)
 }
 
 // Limits on client input. MaxNameBytes applies to SKUs and callers.

@@ -87,6 +87,8 @@ type ledgerHead struct {
 	CreatedAt Time
 	Deletion  *deletion
 	Records   []record
+
+	Allocation *allocationState
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
@@ -136,6 +138,9 @@ func (l *Ledger) head() ledgerHead {
 	if l.Deleted() {
 		h.Deletion = new(*l.deletion)
 	}
+	if h.Allocation != nil {
+		h.Allocation = new(*h.Allocation)
+	}
 	return h
 }
 
@@ -147,7 +152,7 @@ func (l *Ledger) scalars() ledgerHead {
 		Now: l.now, Index: l.index, Version: l.version,
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.len(), Tables: l.hash,
 		Refunds: l.refunds.len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter, Counts: l.counts,
-		CreatedAt: l.createdAt, Deletion: l.deletion,
+		CreatedAt: l.createdAt, Deletion: l.deletion, Allocation: l.storedAllocation(),
 	}
 }
 

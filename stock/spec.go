@@ -12,6 +12,8 @@ type Spec struct {
 	// Stock is the number of units, 0 to MaxStock.
 	Stock int64
 	Mode  Mode
+	// Allocation decides which orders get the stock.
+	Allocation Allocation
 	// MaxUnpaid bounds a user's open and held orders, counted from when it is set; 0 means no
 	// limit.
 	MaxUnpaid int32
@@ -37,10 +39,21 @@ type Spec struct {
 	LatePaymentMS int64
 	// Pools are the SKUs of which each ordered unit takes a unit too.
 	Pools Pools
+	// DrawAt ends the entry period of a ranked SKU. Without it, the period ends WindowMS after the
+	// first entry.
+	DrawAt Time
+	// PublicSource names a value that the draw waits for, or is empty.
+	PublicSource string
+	Waves        Waves
+	// DeleteAfterMS is the time from ClosesAt to the SKU's deletion; 0 means never.
+	DeleteAfterMS int64
+	WindowMS      int32
 }
 
-// Patch changes the settings whose fields are not nil. A zero time clears its setting.
+// Patch changes the settings whose fields are not nil. A zero time clears its setting. A setting
+// that is not mutable applies to a new SKU, and must match that of an existing SKU.
 type Patch struct {
+	Mode          *Mode
 	HoldTTLMS     *int64
 	LimitPerUser  *int64
 	MaxQty        *int64
@@ -53,6 +66,13 @@ type Patch struct {
 	ThinkMS       *int32
 	MaxUnpaid     *int32
 	Public        *bool
+	Pools         *Pools
+	Allocation    *Allocation
+	DrawAt        *Time
+	WindowMS      *int32
+	PublicSource  *string
+	Waves         *Waves
+	DeleteAfterMS *int64
 }
 
 // DefaultHoldTTLMS is the default payment period: ten minutes.
@@ -64,7 +84,7 @@ var skuSettings = []*SKUSetting{
 	{
 		Name: "mode", Default: ModeHold, Column: true,
 		Help:  "when an order takes stock: hold, on_order or on_payment",
-		field: immutable(func(s *Spec) *Mode { return &s.Mode }),
+		field: immutable(func(s *Spec) *Mode { return &s.Mode }, func(p *Patch) **Mode { return &p.Mode }),
 		check: checkMode,
 	},
 	{
@@ -134,8 +154,44 @@ var skuSettings = []*SKUSetting{
 	{
 		Name:  "pools",
 		Help:  "up to 4 other SKUs of which each ordered unit takes a unit too; they must exist first",
-		field: poolsField{immutable(func(s *Spec) *Pools { return &s.Pools })},
+		field: poolsField{immutable(func(s *Spec) *Pools { return &s.Pools }, func(p *Patch) **Pools { return &p.Pools })},
 		check: checkPools,
+	},
+	{
+		Name: "allocation", Column: true,
+		Help:  "who gets the stock: first_come, raffle, or score (the highest first)",
+		field: immutable(func(s *Spec) *Allocation { return &s.Allocation }, func(p *Patch) **Allocation { return &p.Allocation }),
+		check: checkAllocation,
+	},
+	{
+		Name: "draw_at", Column: true,
+		Help:  "end of the entry period of a raffle or a ranking by score, RFC 3339",
+		field: immutable(func(s *Spec) *Time { return &s.DrawAt }, func(p *Patch) **Time { return &p.DrawAt }),
+		check: checkDrawAt,
+	},
+	{
+		Name: "window_ms", Max: MaxWindowMS,
+		Help:  "length of an entry period that starts with the first entry (0: none)",
+		field: immutable(func(s *Spec) *int32 { return &s.WindowMS }, func(p *Patch) **int32 { return &p.WindowMS }),
+		check: checkWindow,
+	},
+	{
+		Name:  "public_source",
+		Help:  "description of a future public value that the draw waits for",
+		field: immutable(func(s *Spec) *string { return &s.PublicSource }, func(p *Patch) **string { return &p.PublicSource }),
+		check: checkPublicSource,
+	},
+	{
+		Name:  "waves",
+		Help:  "up to 8 groups of buyers, each with a name, a start, and optionally a cap and an incentive",
+		field: immutable(func(s *Spec) *Waves { return &s.Waves }, func(p *Patch) **Waves { return &p.Waves }),
+		check: checkWaves,
+	},
+	{
+		Name: "delete_after_ms", Max: MaxRetentionMS,
+		Help:  "time from the end of the sale until the SKU is deleted and purged, at least 1s (0: never)",
+		field: mutable(func(s *Spec) *int64 { return &s.DeleteAfterMS }, func(p *Patch) **int64 { return &p.DeleteAfterMS }),
+		check: checkDeleteAfter,
 	},
 }
 
@@ -167,6 +223,8 @@ func checkQueue(s *Spec) string {
 		return "requires limit_per_user"
 	case s.Queue && s.Mode == ModeOnPayment:
 		return "is not allowed in mode on_payment"
+	case s.Queue && s.allocates():
+		return "is not allowed with ranks or waves"
 	}
 	return ""
 }

@@ -16,7 +16,7 @@ func (l *Ledger) switchUnpaid(before *Spec) {
 
 // countUnpaid adds n, 1 or -1, to the unpaid orders of a row's user.
 func (l *Ledger) countUnpaid(counter uint64, r *row, n int32) {
-	if l.spec.MaxUnpaid == 0 || counter <= l.unpaidAfter || !r.pending() || r.qty == 0 {
+	if l.spec.MaxUnpaid == 0 || counter <= l.unpaidAfter || !r.state.unpaid() || r.qty == 0 {
 		return
 	}
 	if l.unpaid == nil {

@@ -3,8 +3,6 @@
 
 package stock
 
-import "cmp"
-
 // Upsert creates a SKU, or applies settings and a count to the existing SKU. It changes everything
 // or nothing. A success has Outcome.Result and, except in the dry run of a creation, the current
 // SKU.
@@ -14,12 +12,10 @@ type Upsert struct {
 	// Stock is the stock of a new SKU; without it, no SKU is created. An existing SKU ignores it,
 	// so a repeated import cannot refill a sale.
 	Stock *int64
-	// Mode is the mode of a new SKU, and must match that of an existing SKU. Zero omits it.
-	Mode Mode
-	// Pools is like Mode. nil omits it.
-	Pools *Pools
-	// Patch has the other settings. A new SKU gets the defaults for the rest.
+	// Patch has the settings. A new SKU gets the defaults for the rest.
 	Patch Patch
+	// Seed is like Create.Seed.
+	Seed Hash
 	// Count is optional. A new SKU only stores it as its last count.
 	Count *Count
 	// DryRun returns the outcome without a change. Admission answers it, so it needs no log entry.
@@ -50,16 +46,13 @@ func (*Upsert) Kind() Kind { return KindUpsert }
 func (c *Upsert) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Upsert) fields(codec *Codec) {
-	codec.keyed(KindUpsert, &c.Meta, 7)
+	codec.keyed(KindUpsert, &c.Meta, 6)
 	codec.Text(&c.SKU, MaxNameBytes)
 	if present(codec, &c.Stock) {
 		codec.Int(c.Stock)
 	}
-	codec.setting(&c.Mode)
-	if present(codec, &c.Pools) {
-		codec.setting(c.Pools)
-	}
 	codec.patch(&c.Patch)
+	codec.hash(&c.Seed)
 	if present(codec, &c.Count) {
 		codec.count(c.Count)
 	}
@@ -72,7 +65,7 @@ func (c *Upsert) applyToShard(b *Book, at Position) Outcome {
 	if out.Code != OK || c.DryRun {
 		return out
 	}
-	l := b.create(spec, at)
+	l := b.create(spec, c.Seed, at)
 	if c.Count != nil {
 		l.noteCount(c.Count)
 	}
@@ -86,11 +79,8 @@ func (c *Upsert) planCreation(b *Book, now Time) (Spec, Outcome) {
 		return Spec{}, b.NotFound(c)
 	}
 	spec := c.Patch.applyTo(DefaultSpec(c.SKU))
-	spec.Stock, spec.Mode = *c.Stock, cmp.Or(c.Mode, spec.Mode)
-	if c.Pools != nil {
-		spec.Pools = *c.Pools
-	}
-	out := b.checkCreation(c, &spec, now)
+	spec.Stock = *c.Stock
+	out := b.checkCreation(c, &spec, c.Seed, now)
 	if out.Code == 0 && c.Count != nil {
 		out = c.Count.check(now)
 	}
@@ -111,16 +101,14 @@ type upsertPlan struct {
 // plan decides the command without changing the ledger. Apply, admission and the dry run all use
 // it, so they cannot disagree.
 func (c *Upsert) plan(l *Ledger, now Time) upsertPlan {
+	next, fixed := c.Patch.update(l.spec)
 	switch {
 	case l.broken:
 		return upsertPlan{out: refuse(Frozen)}
-	case c.Mode != 0 && c.Mode != l.spec.Mode:
-		return upsertPlan{out: refuseWith(SKUExists, Detail{Differs: []string{"mode"}})}
-	case c.Pools != nil && !c.Pools.SameAs(l.spec.Pools):
-		return upsertPlan{out: refuseWith(SKUExists, Detail{Differs: []string{"pools"}})}
+	case fixed != nil:
+		return upsertPlan{out: refuseWith(SKUExists, Detail{Differs: fixed})}
 	}
-	next, refusal := l.patched(&c.Patch)
-	if refusal.Code != 0 {
+	if refusal := l.checkPatched(&c.Patch, &next, now); refusal.Code != 0 {
 		return upsertPlan{out: refusal}
 	}
 	p := upsertPlan{out: Outcome{Code: OK, Result: Unchanged}}

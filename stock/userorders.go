@@ -82,7 +82,7 @@ func (r *row) isOrderOf(user uint32) bool {
 func (l *Ledger) newestUnpaid(user uint32, caller string) OrderID {
 	counter := uint64(l.newestOrder(user))
 	b, pg := l.rows.packed(counter - 1)
-	if b == nil || !b.state().pending() || l.callers[b.caller()] != caller {
+	if b == nil || !b.state().unpaid() || l.callers[b.caller()] != caller {
 		return OrderID{}
 	}
 	if b.plain() && len(l.cartRows) == 0 { // A crowd gets this refusal, so save unpacking the row.

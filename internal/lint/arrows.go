@@ -114,6 +114,7 @@ var contained = []containment{
 	{"github.com/go-analyze/charts", []string{"bench/chart"}, nil},
 	{"github.com/redis/go-redis/v9", []string{"bench/target"}, nil},
 	{"github.com/vmihailenco/msgpack/v5", []string{"stock", "cluster"}, []string{"stock", "cluster"}},
+	{"github.com/google/btree", []string{"stock"}, nil},
 	{"github.com/cespare/xxhash/v2", []string{everywhere}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"bench", "cmd"}, aboveCore},
 	{"github.com/golang-jwt/jwt/v5", []string{"client", "api", "bench", "cmd"}, aboveCore},

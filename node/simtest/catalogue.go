@@ -101,7 +101,7 @@ func (c *client) importItem(ctx context.Context, sku string, hot bool) {
 		var batch []stock.Request
 		for _, name := range []string{sku, fmt.Sprint(sku, "-part-", c.rng.IntN(4))} {
 			batch = append(batch, &stock.Upsert{
-				Meta: c.newMeta(), SKU: name, Stock: new(3 + c.rng.Int64N(10)), Mode: stock.ModeHold,
+				Meta: c.newMeta(), SKU: name, Stock: new(3 + c.rng.Int64N(10)),
 				Patch: stock.Patch{
 					Hot: new(hot), HoldTTLMS: new(200 + c.rng.Int64N(1000)),
 					MaxQty: new(int64(maxItems)), LatePaymentMS: new(int64(0)),
@@ -110,8 +110,8 @@ func (c *client) importItem(ctx context.Context, sku string, hot bool) {
 		}
 		if sku == keptItem {
 			batch = append(batch, &stock.Upsert{
-				Meta: c.newMeta(), SKU: pooledItem, Stock: new(int64(1_000_000)), Mode: stock.ModeHold,
-				Pools: new(stock.PoolsOf(keptItem)), Patch: stock.Patch{HoldTTLMS: new(int64(800)), MaxQty: new(int64(2))},
+				Meta: c.newMeta(), SKU: pooledItem, Stock: new(int64(1_000_000)),
+				Patch: stock.Patch{Pools: new(stock.PoolsOf(keptItem)), HoldTTLMS: new(int64(800)), MaxQty: new(int64(2))},
 			})
 		}
 		limited, cancel := within(time.Second)

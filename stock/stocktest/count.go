@@ -1,8 +1,6 @@
 package stocktest
 
 import (
-	"cmp"
-
 	"holdfast/stock"
 )
 
@@ -22,8 +20,9 @@ func (o *Oracle) upsert(at stock.Position, c *stock.Upsert) stock.Outcome {
 }
 
 func (o *Oracle) upsertNew(at stock.Position, c *stock.Upsert) stock.Outcome {
-	defaults := stock.Spec{SKU: c.SKU, Stock: *c.Stock, Mode: cmp.Or(c.Mode, stock.ModeHold), HoldTTLMS: 600_000, MaxQty: 1}
-	set(&defaults.Pools, c.Pools)
+	defaults := stock.Spec{SKU: c.SKU, Stock: *c.Stock, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}
+	set(&defaults.Mode, c.Patch.Mode)
+	set(&defaults.Pools, c.Patch.Pools)
 	spec, no := patched(defaults, &c.Patch, o.settings.RetentionMS)
 	switch {
 	case late(&c.Meta, at.Now):
@@ -52,9 +51,9 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *stock.Upsert) stoc
 	switch {
 	case s.row.Broken:
 		return refuse(stock.Frozen)
-	case c.Mode != 0 && c.Mode != s.row.Mode:
+	case c.Patch.Mode != nil && *c.Patch.Mode != s.row.Mode:
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: []string{"mode"}})
-	case c.Pools != nil && !samePools(*c.Pools, s.row.Pools):
+	case c.Patch.Pools != nil && !samePools(*c.Patch.Pools, s.row.Pools):
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: []string{"pools"}})
 	case no.Code != 0:
 		return no
@@ -135,7 +134,7 @@ func (g *generator) upsert() stock.Command {
 	if g.roll(4) != 3 {
 		c.Stock = &spec.Stock
 	}
-	c.Mode = oneOf(g, 0, 0, g.oracle.Counters(c.SKU).Mode, spec.Mode)
+	c.Patch.Mode = oneOf(g, nil, nil, new(g.oracle.Counters(c.SKU).Mode), &spec.Mode)
 	switch g.roll(4) {
 	case 1:
 		c.Patch = g.update().(*stock.Update).Patch

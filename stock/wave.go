@@ -1,0 +1,193 @@
+// This file has the setting waves: groups of buyers that may order from different times, each with
+// an optional cap and incentive. Waves do not affect the rank of an entry.
+
+package stock
+
+import (
+	"math"
+	"slices"
+	"strings"
+)
+
+// Limits of the setting waves.
+const (
+	MaxWaves         = 8
+	MaxWaveNameBytes = 32
+	MaxIncentive     = 1_000_000_000_000_000
+	// maxWavesBytes exceeds the length of a valid Waves.
+	maxWavesBytes = MaxWaves * (MaxWaveNameBytes + 48)
+)
+
+// Wave is one element of Spec.Waves.
+type Wave struct {
+	// Name matches [a-z0-9_-]{1,32}.
+	Name string
+	// The wave opens at OpensAt or, if Relative is set, AfterMS after the creation of the SKU. Only
+	// SKU.Effective sets both.
+	OpensAt  Time
+	Relative bool
+	AfterMS  int64
+	// Cap bounds the wave's held and sold units, and reserves none; 0 means no limit.
+	Cap int64
+	// Incentive is 0 to MaxIncentive. Holdfast only copies it to the wave's orders and events.
+	Incentive int64
+}
+
+// Waves is an encoded list of waves. It is one string, so that a Spec is comparable.
+type Waves string
+
+// WavesOf encodes a list that has passed CheckWaves.
+func WavesOf(list ...Wave) Waves {
+	if len(list) == 0 {
+		return ""
+	}
+	return Waves(encodeWith((*Codec).waves, &list))
+}
+
+// List is the inverse of WavesOf. It returns nil for any other string.
+func (w Waves) List() (list []Wave) {
+	if w == "" || decodeWith((*Codec).waves, []byte(w), &list) != nil {
+		return nil
+	}
+	return list
+}
+
+// waves has no limits, so that checkWaves can name the exceeded limit.
+func (c *Codec) waves(list *[]Wave) {
+	for i := range Slice(c, list, math.MaxInt) {
+		w := &(*list)[i]
+		c.Array(6)
+		c.Text(&w.Name, math.MaxInt)
+		c.Time(&w.OpensAt)
+		c.Bool(&w.Relative)
+		c.Int(&w.AfterMS)
+		c.Int(&w.Cap)
+		c.Int(&w.Incentive)
+	}
+}
+
+// from returns the waves of a SKU that was created at a time, each with its OpensAt.
+func (w Waves) from(created Time) []Wave {
+	list := w.List()
+	for i := range list {
+		if list[i].Relative {
+			list[i].OpensAt = created.Add(list[i].AfterMS)
+		}
+	}
+	return list
+}
+
+// CheckWaves returns why a list cannot be the waves of any SKU, or "".
+func CheckWaves(list []Wave) string {
+	if len(list) < 1 || len(list) > MaxWaves {
+		return "must have 1 to 8 waves"
+	}
+	for i, w := range list {
+		switch {
+		case !validWaveName(w.Name):
+			return "has a name that does not match [a-z0-9_-]{1,32}"
+		case slices.ContainsFunc(list[:i], func(other Wave) bool { return other.Name == w.Name }):
+			return "has the name " + w.Name + " twice"
+		case w.Relative == (w.OpensAt != 0), !w.Relative && w.AfterMS != 0:
+			return "needs either opens_at or after_ms in the wave " + w.Name
+		case w.AfterMS < 0 || w.AfterMS > MaxRetentionMS:
+			return "needs an after_ms of 0 to 315360000000 in the wave " + w.Name
+		case w.Cap < 0 || w.Cap > MaxStock:
+			return "needs a cap of 1 to 9007199254740991, or none, in the wave " + w.Name
+		case w.Incentive < 0 || w.Incentive > MaxIncentive:
+			return "needs an incentive of 0 to 1000000000000000 in the wave " + w.Name
+		}
+	}
+	return ""
+}
+
+func validWaveName(name string) bool {
+	const alphabet = "abcdefghijklmnopqrstuvwxyz0123456789_-"
+	return name != "" && len(name) <= MaxWaveNameBytes && strings.Trim(name, alphabet) == ""
+}
+
+func checkWaves(s *Spec) string {
+	switch {
+	case s.Waves == "":
+		return ""
+	case s.Mode == ModeOnPayment:
+		return "is not allowed in mode on_payment"
+	}
+	return CheckWaves(s.Waves.List())
+}
+
+// allWaves, wave, waveNumber and fitsWave accept a nil allocation.
+func (a *allocation) allWaves() []Wave {
+	if a == nil {
+		return nil
+	}
+	return a.waves
+}
+
+// noWave must stay zero. It is always open and has no cap.
+var noWave Wave
+
+// wave returns the wave with a number, which starts at 1, or noWave for 0.
+func (a *allocation) wave(number uint8) *Wave {
+	if number == 0 {
+		return &noWave
+	}
+	return &a.waves[number-1]
+}
+
+// waveNumber returns 0 if no wave has the name.
+func (a *allocation) waveNumber(name string) uint8 {
+	return uint8(1 + slices.IndexFunc(a.allWaves(), func(w Wave) bool { return w.Name == name }))
+}
+
+func (l *Ledger) waveOf(d *demand) *Wave { return l.allocation.wave(l.entryOf(d).wave) }
+
+// fitsWave reports whether the wave's cap allows more units.
+func (a *allocation) fitsWave(number uint8, units int64) bool {
+	limit := a.wave(number).Cap
+	return limit == 0 || units <= limit-a.Taken[number-1]
+}
+
+// addToWave counts units that an order has taken. Negative units were released or returned.
+func (l *Ledger) addToWave(r *row, units int64) {
+	if r.entry.wave != 0 {
+		l.allocation.Taken[r.entry.wave-1] += units
+	}
+}
+
+// firstOpening returns the time before which the SKU refuses every order, or 0.
+func (l *Ledger) firstOpening() Time {
+	waves := l.allocation.allWaves()
+	if len(waves) == 0 {
+		return l.spec.OpensAt
+	}
+	first := waves[0].OpensAt
+	for _, w := range waves {
+		first = min(first, w.OpensAt)
+	}
+	if first <= l.createdAt {
+		return l.spec.OpensAt
+	}
+	return max(first, l.spec.OpensAt)
+}
+
+// waveToAnnounce returns the number of a wave whose event is due at a time, or 0. While the entries
+// could take all available units, no further buyers are needed, and no higher incentive.
+func (l *Ledger) waveToAnnounce(now Time) uint8 {
+	a := l.allocation
+	if l.frozen || now < l.spec.OpensAt || l.closed(now) || l.available <= a.units {
+		return 0
+	}
+	for i := range a.waves {
+		if a.Announced&(1<<i) == 0 && now >= a.waves[i].OpensAt {
+			return uint8(i + 1)
+		}
+	}
+	return 0
+}
+
+func (l *Ledger) announceWave() {
+	number := l.waveToAnnounce(l.now)
+	l.allocation.Announced |= 1 << (number - 1)
+	l.recordWaveOpened(l.allocation.wave(number))
+}
