@@ -49,7 +49,8 @@ type restriction struct {
 // without a row may import all of its own and lower folders.
 var restrictions = []restriction{
 	{"stock", []string{"stock"}},
-	{"wal", []string{"wal"}}, // The log stores opaque entries.
+	{"stock/sale", []string{"client", "stock"}}, // The audit ranks a draw as a buyer would.
+	{"wal", []string{"wal"}},                    // The log stores opaque entries.
 	{"storage", []string{"stock", "storage"}},
 	{"storage/pgtest", nil},
 	{"storage/mysqltest", nil},

@@ -30,7 +30,7 @@ func (c *checker) expectationOf(k *cartLog) expectation {
 		}
 	}
 	if mustExpire {
-		e.states &^= unpaid
+		e.states &^= unpaid | entered
 	}
 	return e
 }

@@ -193,7 +193,7 @@ func (c *checker) possible(s *skuLog, logged states) states {
 	case logged&unpaid == 0:
 		return logged
 	case s.mustExpire:
-		return logged&^unpaid | expired
+		return logged&^(unpaid|entered) | expired
 	case s.mayExpire || s.HoldTTL > 0 && time.Since(c.started) >= s.HoldTTL:
 		return logged | expired
 	}

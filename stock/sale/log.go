@@ -313,7 +313,7 @@ func (l *Log) AllowExpiry(sku string) {
 	l.byName[sku].mayExpire = true
 }
 
-// RequireExpiry declares that all unpaid orders of a SKU must have expired.
+// RequireExpiry declares that all unpaid orders of a SKU must have expired, or lost.
 func (l *Log) RequireExpiry(sku string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -16,6 +16,8 @@
 // record for each SKU of such an order, including pools. Read it only after all decisions have
 // reached their participants, because the check reports rows that disagree as a partial order.
 //
+// The log does not check who wins a raffle or a waitlist. [Replay] does that, from the change feed.
+//
 // A benchmark places more orders than fit in memory. Above four million orders, the log keeps a
 // sample chosen by the hash of the order ID. Totals of orders and units per SKU stay exact, and all
 // carts are kept. The check assumes that no two order IDs share a 64-bit hash.
@@ -43,6 +45,8 @@ type SKU struct {
 	// Mutable means that adjustments, limit changes and returns happen without being logged.
 	// The check then compares orders, but not unit totals or limits.
 	Mutable bool
+	// Entries means that an accepted order may be an entry, which wins or loses without a request.
+	Entries bool
 }
 
 // Order is a request for Qty units. Key is its idempotency key.
@@ -124,7 +128,7 @@ type Record struct {
 	ID, SKU, User string
 	Key           string // empty if the source does not expose keys
 	Qty, Returned int64
-	State         string // held, open, confirmed, cancelled, expired or returned
+	State         string // held, open, confirmed, cancelled, expired, returned, entered or lost
 	Payment       string // compared only if Source.Payments is set
 	// These are the fields of stock.Link. A source without carts and changes may omit them.
 	Cart     string
@@ -153,14 +157,16 @@ const (
 	cancelled
 	expired
 	returned
+	entered
+	notWon // the state lost
 
 	unpaid   = held | open
 	active   = held | confirmed // the order has taken stock
-	released = cancelled | expired | returned
+	released = cancelled | expired | returned | notWon
 )
 
 var (
-	stateNames = []string{"held", "open", "confirmed", "cancelled", "expired", "returned"}
+	stateNames = []string{"held", "open", "confirmed", "cancelled", "expired", "returned", "entered", "lost"}
 	stateAfter = [...]states{Pay: confirmed, Cancel: cancelled, Return: returned, Expire: expired}
 )
 
@@ -189,6 +195,9 @@ func (s *SKU) initialState() states {
 		return confirmed
 	case "on_payment":
 		return open
+	}
+	if s.Entries {
+		return held | entered | notWon
 	}
 	return held
 }

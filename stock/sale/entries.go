@@ -1,0 +1,406 @@
+// This file has the rules that a Replay applies to the events of one SKU.
+
+package sale
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+
+	"holdfast/client"
+	"holdfast/stock"
+)
+
+// replayedSKU is the state of a SKU according to its events.
+type replayedSKU struct {
+	replay                *Replay
+	name                  string
+	spec                  stock.Spec
+	frozen, broken, drawn bool
+	// drawAt is zero until the first entry starts a window.
+	drawAt stock.Time
+	// now is the time of the current event. available and held are the balances before it.
+	now             stock.Time
+	available, held int64
+
+	waves  map[string]*replayedWave // has only the wave "" if the SKU has none
+	orders map[stock.OrderID]*replayedOrder
+	// entries has all orders that were ever entered, in log order. The first inDraw of them are
+	// from before drawAt.
+	entries []*replayedOrder
+	inDraw  int
+	classes []*class
+	wanted  int64 // units of the waiting entries
+}
+
+type replayedWave struct {
+	stock.Wave
+	taken     int64 // held and sold units
+	announced bool
+}
+
+func (w *replayedWave) fits(qty int64) bool { return w.Cap == 0 || qty <= w.Cap-w.taken }
+
+type replayedOrder struct {
+	id      stock.OrderID
+	wave    *replayedWave
+	qty     int64 // as placed
+	taken   int64 // held or sold units
+	rank    int   // lower is better
+	score   int32
+	waiting bool
+	ended   stock.EventType // the cancellation or loss of an entry that has not won, or 0
+}
+
+// class has the entries with one wave and quantity, so either all of them fit or none. They are
+// sorted by rank. Ended entries leave when they reach either end of the slice.
+type class struct {
+	wave    *replayedWave
+	qty     int64
+	entries []*replayedOrder
+}
+
+// trim reports whether an entry waits. If so, the first and the last entry do.
+func (c *class) trim() bool {
+	for len(c.entries) > 0 && !c.entries[0].waiting {
+		c.entries = c.entries[1:]
+	}
+	for len(c.entries) > 0 && !c.entries[len(c.entries)-1].waiting {
+		c.entries = c.entries[:len(c.entries)-1]
+	}
+	return len(c.entries) > 0
+}
+
+func newReplayedSKU(r *Replay, created *stock.Event) *replayedSKU {
+	s := &replayedSKU{
+		replay: r, name: created.SKU, spec: *created.Spec, drawAt: created.Spec.DrawAt,
+		waves: make(map[string]*replayedWave), orders: make(map[stock.OrderID]*replayedOrder),
+	}
+	for _, w := range s.spec.Waves.List() {
+		s.waves[w.Name] = &replayedWave{Wave: w}
+	}
+	if len(s.waves) == 0 {
+		s.waves[""] = new(replayedWave)
+	}
+	return s
+}
+
+func (s *replayedSKU) violate(format string, args ...any) {
+	s.replay.report.Violations++
+	s.replay.findings.add("%s at %s: %s", s.name, s.now.Std().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+}
+
+func (s *replayedSKU) apply(e *stock.Event) {
+	s.now = e.Time
+	switch o := s.orders[e.Order]; e.Type {
+	case stock.EventEntered:
+		s.enter(o, e)
+	case stock.EventHeld, stock.EventConfirmed, stock.EventChanged:
+		s.take(o, e)
+	case stock.EventCancelled, stock.EventExpired, stock.EventReturned:
+		s.release(o, e)
+	case stock.EventLost:
+		s.lose(o, e)
+	case stock.EventDrawn:
+		s.draw(e)
+	case stock.EventWaveOpened:
+		s.announce(e)
+	case stock.EventUpdated:
+		s.spec = *e.Spec
+	case stock.EventFrozen, stock.EventUnfrozen:
+		s.frozen, s.broken = e.Type == stock.EventFrozen, e.Reason == "broken"
+	case stock.EventDeleted:
+		if s.wanted > 0 {
+			s.violate("the SKU was deleted while entries waited")
+		}
+	}
+	s.available, s.held = e.Available, e.Held
+}
+
+func (s *replayedSKU) closed() bool { return s.spec.ClosesAt != 0 && s.now >= s.spec.ClosesAt }
+
+func (s *replayedSKU) onSale() bool { return !s.frozen && s.now >= s.spec.OpensAt && !s.closed() }
+
+// undrawn reports whether the SKU needs a draw and has none, perhaps because it was called off.
+func (s *replayedSKU) undrawn() bool { return s.spec.Ranked() && !s.drawn }
+
+// drawDue reports whether the entry period has ended within the sale.
+func (s *replayedSKU) drawDue() bool {
+	return s.undrawn() && s.drawAt != 0 && s.drawAt <= min(s.now, s.spec.ClosesAt)
+}
+
+// best returns the best waiting entry that fits into the units and into its wave, or nil.
+func (s *replayedSKU) best(units int64) (best *replayedOrder) {
+	for _, c := range s.classes {
+		if c.qty <= units && c.wave.fits(c.qty) && c.trim() && (best == nil || c.entries[0].rank < best.rank) {
+			best = c.entries[0]
+		}
+	}
+	return best
+}
+
+func (s *replayedSKU) worst() (worst *replayedOrder) {
+	for _, c := range s.classes {
+		if c.trim() && (worst == nil || c.entries[len(c.entries)-1].rank > worst.rank) {
+			worst = c.entries[len(c.entries)-1]
+		}
+	}
+	return worst
+}
+
+// next returns the next entry at the given balances. After closes_at, none waits for held units.
+func (s *replayedSKU) next(available, held int64) *replayedOrder {
+	if s.closed() {
+		return s.best(available)
+	}
+	return s.best(available + held)
+}
+
+// winner returns the entry that must win at the given balances, or nil.
+func (s *replayedSKU) winner(available, held int64) *replayedOrder {
+	o := s.next(available, held)
+	if o == nil || o.qty > available || s.frozen || s.undrawn() {
+		return nil
+	}
+	return o
+}
+
+// add creates an order from its first event.
+func (s *replayedSKU) add(e *stock.Event) *replayedOrder {
+	o := &replayedOrder{id: e.Order, wave: s.waves[e.Wave], qty: e.Qty, score: e.Score}
+	if o.wave == nil {
+		s.violate("order %s has the unknown wave %q", o.id, e.Wave)
+		o.wave = &replayedWave{Wave: stock.Wave{Name: e.Wave, Incentive: e.Incentive}}
+	}
+	if s.now < o.wave.OpensAt {
+		s.violate("order %s was accepted before its wave %q opened", o.id, e.Wave)
+	}
+	s.orders[o.id] = o
+	return o
+}
+
+func (s *replayedSKU) checkWave(o *replayedOrder, e *stock.Event) {
+	if e.Wave != o.wave.Name || e.Incentive != o.wave.Incentive {
+		s.violate("order %s has wave %q and incentive %d instead of %q and %d", o.id, e.Wave, e.Incentive, o.wave.Name, o.wave.Incentive)
+	}
+}
+
+func (s *replayedSKU) enter(o *replayedOrder, e *stock.Event) {
+	if o != nil {
+		s.violate("order %s entered, but existed already", o.id)
+		return
+	}
+	o = s.add(e)
+	s.checkWave(o, e)
+	switch {
+	case !s.onSale():
+		s.violate("order %s entered while the SKU was frozen or not on sale", o.id)
+	case s.undrawn() && (s.drawAt == 0 || s.now < s.drawAt):
+		s.drawAt = cmp.Or(s.drawAt, min(s.now.Add(int64(s.spec.WindowMS)), s.spec.ClosesAt))
+		s.inDraw++
+	case s.spec.Ranked():
+		// Orders also join the waitlist until the ranking is complete, which has no event.
+	case o.qty <= e.Available && o.wave.fits(o.qty) && s.next(e.Available, e.Held) == nil:
+		s.violate("order %s joined the waitlist although it could take its units", o.id)
+	}
+	o.waiting, o.rank = true, len(s.entries)
+	s.entries = append(s.entries, o)
+	s.wanted += o.qty
+	s.enqueue(o)
+	s.replay.report.Entries++
+}
+
+// enqueue adds an entry behind all others of its class.
+func (s *replayedSKU) enqueue(o *replayedOrder) {
+	i := slices.IndexFunc(s.classes, func(c *class) bool { return c.wave == o.wave && c.qty == o.qty })
+	if i < 0 {
+		i = len(s.classes)
+		s.classes = append(s.classes, &class{wave: o.wave, qty: o.qty})
+	}
+	s.classes[i].entries = append(s.classes[i].entries, o)
+}
+
+// end takes a waiting entry out of the competition, and counts its result.
+func (s *replayedSKU) end(o *replayedOrder, count *int64) {
+	o.waiting = false
+	s.wanted -= o.qty
+	*count++
+}
+
+// take applies an event after which an order holds or has bought e.Qty units.
+func (s *replayedSKU) take(o *replayedOrder, e *stock.Event) {
+	if e.Type == stock.EventChanged && (o == nil || o.taken == 0) {
+		return // an open order, which holds nothing
+	}
+	if o == nil {
+		o = s.add(e)
+	}
+	if e.Type != stock.EventChanged {
+		s.checkWave(o, e)
+	}
+	units := e.Qty - o.taken
+	switch {
+	case o.waiting:
+		s.win(o, e)
+	case o.ended != 0:
+		s.violate("entry %s got units after %s", o.id, o.ended)
+	case units <= 0:
+	case e.Available >= s.available:
+		// A cart has reserved the units earlier, which has no event.
+	case s.undrawn():
+		s.violate("order %s took stock before the draw", o.id)
+	case !o.wave.fits(units):
+		s.violate("order %s exceeded the cap of wave %q", o.id, o.wave.Name)
+	default:
+		if next := s.next(s.available, s.held); next != nil {
+			s.violate("order %s took stock although entry %s was next", o.id, next.id)
+		}
+	}
+	o.taken += units
+	o.wave.taken += units
+}
+
+func (s *replayedSKU) win(o *replayedOrder, e *stock.Event) {
+	// A cart may have reserved units since the previous event, so that event's balances can be old.
+	available, held := e.Available+o.qty, e.Held-o.qty
+	switch next := s.next(available, held); {
+	case e.Type != stock.EventHeld || e.Qty != o.qty:
+		s.violate("entry %s for %d units got %s with %d", o.id, o.qty, e.Type, e.Qty)
+	case available > s.available:
+		s.violate("entry %s won %d units, but the available units went from %d to %d", o.id, o.qty, s.available, e.Available)
+	case s.frozen:
+		s.violate("entry %s won while the SKU was frozen", o.id)
+	case s.undrawn():
+		s.violate("entry %s won without a draw", o.id)
+	case !o.wave.fits(o.qty):
+		s.violate("entry %s exceeded the cap of wave %q", o.id, o.wave.Name)
+	case next != nil && next != o:
+		s.violate("entry %s won although entry %s was next", o.id, next.id)
+	case e.ExpiresAt != s.now.Add(s.spec.HoldTTLMS):
+		s.violate("entry %s got %d ms to pay instead of %d", o.id, e.ExpiresAt-s.now, s.spec.HoldTTLMS)
+	}
+	s.end(o, &s.replay.report.Won)
+}
+
+func (s *replayedSKU) release(o *replayedOrder, e *stock.Event) {
+	switch {
+	case o == nil: // an open order
+	case o.ended != 0:
+		s.violate("entry %s got %s after %s", o.id, e.Type, o.ended)
+	case o.waiting && e.Type == stock.EventCancelled:
+		o.ended = e.Type
+		s.end(o, &s.replay.report.Cancelled)
+	case o.waiting:
+		s.violate("entry %s got %s without a win", o.id, e.Type)
+	case e.Type == stock.EventReturned:
+		o.taken -= e.Qty
+		o.wave.taken -= e.Qty
+	default:
+		o.wave.taken -= o.taken
+		o.taken = 0
+	}
+}
+
+func (s *replayedSKU) lose(o *replayedOrder, e *stock.Event) {
+	if o == nil || !o.waiting {
+		s.violate("order %s lost, but was not a waiting entry", e.Order)
+		return
+	}
+	switch winner := s.winner(e.Available, e.Held); {
+	case !s.closed():
+		s.violate("entry %s lost before closes_at", o.id)
+	case s.drawDue() && s.spec.PublicSource == "":
+		s.violate("entry %s lost without the draw that was due", o.id)
+	case s.undrawn():
+		// The draw is called off, so the entries have no ranks.
+	case winner != nil:
+		s.violate("entry %s lost while entry %s could win", o.id, winner.id)
+	case o != s.worst():
+		s.violate("entry %s lost before entry %s, which ranks below it", o.id, s.worst().id)
+	}
+	o.ended = e.Type
+	s.end(o, &s.replay.report.Lost)
+}
+
+func (s *replayedSKU) draw(e *stock.Event) {
+	switch awaited := s.spec.PublicSource != ""; {
+	case !s.undrawn():
+		s.violate("the SKU was drawn twice, or has no draw")
+		return
+	case !s.drawDue(), awaited && s.closed():
+		s.violate("the draw was outside the time from draw_at to closes_at")
+	case awaited != (e.PublicValue != ""):
+		s.violate("the draw has the public value %q for the source %q", e.PublicValue, s.spec.PublicSource)
+	}
+	s.drawn = true
+	s.replay.report.Draws++
+	ranked, err := s.rank(e)
+	if err != nil {
+		s.violate("the draw does not match the commitment or the entries: %v", err)
+		return
+	}
+	s.classes = nil
+	for i, o := range append(ranked, s.entries[s.inDraw:]...) {
+		o.rank = i
+		s.enqueue(o)
+	}
+}
+
+// rank returns the entries of the draw, the best first.
+func (s *replayedSKU) rank(drawn *stock.Event) ([]*replayedOrder, error) {
+	d := client.Draw{
+		State: client.DrawDrawn, Seed: drawn.Seed.String(), Digest: drawn.Digest.String(), PublicValue: drawn.PublicValue,
+		Commitment: cmp.Or(s.replay.commitments[s.name], stock.Hash(sha256.Sum256(drawn.Seed[:])).String()),
+		Entries:    make([]client.DrawEntry, s.inDraw),
+	}
+	for i, o := range s.entries[:s.inDraw] {
+		d.Entries[i] = client.DrawEntry{ID: o.id.String(), Qty: o.qty, Score: o.score, Wave: o.wave.Name, Result: client.EntryEntered}
+	}
+	ranking, err := d.Ranking()
+	ranked := make([]*replayedOrder, len(ranking))
+	for i, entry := range ranking {
+		id, _ := stock.ParseOrderID(entry.ID) // written above
+		ranked[i] = s.orders[id]
+	}
+	return ranked, err
+}
+
+// announceable reports whether wave.opened is due for a wave, given the available units.
+func (s *replayedSKU) announceable(w *replayedWave, available int64) bool {
+	return w.Name != "" && !w.announced && s.now >= w.OpensAt && s.onSale() && available > s.wanted
+}
+
+func (s *replayedSKU) announce(e *stock.Event) {
+	w := s.waves[e.Wave]
+	switch {
+	case w == nil || w.Incentive != e.Incentive:
+		s.violate("the SKU has no wave %q with the incentive %d", e.Wave, e.Incentive)
+		return
+	case w.announced:
+		s.violate("wave %q was announced twice", w.Name)
+	case !s.announceable(w, e.Available):
+		s.violate("wave %q was announced while it was not on sale, or no unit was left for it", w.Name)
+	}
+	w.announced = true
+	s.replay.report.Waves++
+}
+
+// settled checks that no step is due.
+func (s *replayedSKU) settled(now stock.Time) {
+	s.now = max(s.now, now)
+	switch winner := s.winner(s.available, s.held); {
+	case s.broken:
+	case s.drawDue() && s.spec.PublicSource == "":
+		s.violate("the draw is missing")
+	case winner != nil:
+		s.violate("entry %s is next and its units are available, but it has not won", winner.id)
+	case s.closed() && s.wanted > 0:
+		s.violate("entry %s still waits after closes_at", s.worst().id)
+	}
+	for _, w := range s.spec.Waves.List() {
+		if s.announceable(s.waves[w.Name], s.available) {
+			s.violate("wave %q was not announced", w.Name)
+		}
+	}
+}
