@@ -54,6 +54,9 @@ func (s *SKUSetting) IsDuration() bool { return strings.HasSuffix(s.Name, "_ms")
 // Flag returns the name of the setting's command-line flag. The flag of a duration takes a unit, so
 // hold_ttl_ms becomes hold-ttl.
 func (s *SKUSetting) Flag() string {
+	if s.Name == "waves" { // The flag is repeated for each wave.
+		return "wave"
+	}
 	return strings.ReplaceAll(strings.TrimSuffix(s.Name, "_ms"), "_", "-")
 }
 
