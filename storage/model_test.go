@@ -53,6 +53,8 @@ func newModel(seed uint64, shard uint32) *model {
 		spec := stock.Spec{SKU: fmt.Sprintf("sku-%d-%d", shard, i), Stock: 1 << 40, Mode: stock.Mode(i + 1), HoldTTLMS: 1000, MaxQty: 5}
 		m.skus = append(m.skus, &stock.SKU{Spec: spec, Number: uint32(i), Available: spec.Stock, Version: m.index})
 	}
+	// A window has set the time of this SKU's draw, so the time is not in its spec.
+	m.skus[0].Allocation, m.skus[0].WindowMS, m.skus[0].DrawsAt = stock.AllocationScore, 1000, m.clock+1000
 	return m
 }
 
@@ -144,13 +146,17 @@ func (m *model) evict(mark uint64) int {
 	defer m.mu.Unlock()
 	m.history.Mark = max(m.history.Mark, mark)
 	m.orders = slices.DeleteFunc(m.orders, func(o *stock.Order) bool {
-		leaves := o.State > stock.StateConfirmed && o.Version <= mark
+		leaves := hasEnded(o) && o.Version <= mark
 		if leaves {
 			m.gone = append(m.gone, o)
 		}
 		return leaves
 	})
 	return len(m.gone)
+}
+
+func hasEnded(o *stock.Order) bool {
+	return max(o.CancelledAt, o.ExpiredAt, o.ReturnedAt) != 0 || o.State == stock.StateLost
 }
 
 // partitions includes some partitions without SKUs.
@@ -234,6 +240,14 @@ func (m *model) place(s *stock.SKU) {
 		o.Key, o.Cart = "", &stock.Cart{Link: stock.Link{Cart: stock.OrderID{Counter: 1 + number/10}, Rows: 3, Pool: number%10 == 7, Revision: 2}}
 	}
 	switch s.Mode {
+	case stock.ModeHold:
+		if number%10 < 4 { // an entry, whose score and incentive may be 0
+			o.State, o.ExpiresAt = stock.StateEntered, 0
+			o.Entry = &stock.Entry{Score: int32(number%3) - 1, Scored: number%10 < 2}
+		}
+		if number%10 == 1 || number%10 == 2 {
+			o.Entry.Wave, o.Entry.Incentive = "far", int64(number%3)*100
+		}
 	case stock.ModeOnOrder:
 		o.State, o.ExpiresAt, o.ConfirmedAt = stock.StateConfirmed, 0, m.clock
 	case stock.ModeOnPayment:
@@ -248,7 +262,15 @@ func (m *model) advance(o *stock.Order) {
 	switch pick := m.rng.IntN(3); {
 	case o.State == stock.StateConfirmed:
 		o.State, o.ReturnedQty, o.ReturnedAt = stock.StateReturned, o.Qty, m.clock
-	case o.State > stock.StateConfirmed:
+	case hasEnded(o):
+	case o.State == stock.StateEntered:
+		entry := *o.Entry // a batch may still refer to the old value
+		if pick == 0 {
+			o.State, entry.LostAt = stock.StateLost, m.clock
+		} else {
+			o.State, entry.WonAt, o.ExpiresAt = stock.StateHeld, m.clock, m.clock+1000
+		}
+		o.Entry = &entry
 	case pick == 0:
 		o.State, o.ConfirmedAt, o.PaymentID = stock.StateConfirmed, m.clock, "pay-"+o.Key
 	case pick == 1:
@@ -276,15 +298,24 @@ func rows(models ...*model) []string {
 	for _, m := range models {
 		m.mu.Lock()
 		for _, o := range slices.Concat(m.orders, m.gone) {
-			link := o.Link()
+			link, entry := o.Link(), cmp.Or(o.Entry, &stock.Entry{})
+			var score, incentive any
+			if entry.Scored {
+				score = entry.Score
+			}
+			if entry.Wave != "" {
+				incentive = entry.Incentive
+			}
 			all = append(all, fmt.Sprint("order ", []any{o.ID.String(), o.SKU, o.User, o.Qty, o.ReturnedQty, o.State.String(), o.Mode.String(),
 				o.Key, str(o.ClientRef), str(o.PaymentID), null(o.CreatedAt), null(o.ConfirmedAt), null(o.CancelledAt), null(o.ExpiredAt),
 				null(o.ReturnedAt), null(o.ExpiresAt), str(o.Caller),
-				str(link.CartID()), link.Rows, boolToInt(link.Pool), link.Revision, int64(m.epoch)<<48 + int64(o.Version)}))
+				str(link.CartID()), link.Rows, boolToInt(link.Pool), link.Revision,
+				score, str(entry.Wave), incentive, null(entry.WonAt), null(entry.LostAt), int64(m.epoch)<<48 + int64(o.Version)}))
 		}
 		for _, s := range m.skus {
 			all = append(all, fmt.Sprint("sku ", []any{s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.SoldTotal, s.Shortfall,
-				s.Mode.String(), s.HoldTTLMS, s.LimitPerUser, s.MaxQty, null(s.OpensAt), null(s.ClosesAt), 0, 0, int64(m.epoch)<<48 + int64(s.Version)}))
+				s.Mode.String(), s.HoldTTLMS, s.LimitPerUser, s.MaxQty, null(s.OpensAt), null(s.ClosesAt), 0, 0,
+				s.Allocation.String(), null(s.DrawsAt), int64(m.epoch)<<48 + int64(s.Version)}))
 		}
 		m.mu.Unlock()
 	}
@@ -295,9 +326,9 @@ func rows(models ...*model) []string {
 const (
 	selectOrders = `select id, sku, user_id, qty, returned_qty, state, mode, idempotency_key, client_ref, payment_id,
 		created_at, confirmed_at, cancelled_at, expired_at, returned_at, expires_at, owner,
-		cart_id, cart_rows, pool, revision, version from orders`
+		cart_id, cart_rows, pool, revision, score, wave, incentive, won_at, lost_at, version from orders`
 	selectSKUs = `select sku, stock, available, held, sold, sold_total, shortfall, mode, hold_ttl_ms, limit_per_user, max_qty,
-		opens_at, closes_at, frozen, hot, version from skus`
+		opens_at, closes_at, frozen, hot, allocation, draw_at, version from skus`
 )
 
 // stored reads the sink's rows in the format of rows.

@@ -34,7 +34,8 @@ var (
 		{"created_at", nullInteger}, {"confirmed_at", nullInteger}, {"cancelled_at", nullInteger},
 		{"expired_at", nullInteger}, {"returned_at", nullInteger}, {"expires_at", nullInteger},
 		{"owner", nullText}, {"cart_id", nullText}, {"cart_rows", integer}, {"pool", integer}, {"revision", integer},
-		{"version", integer},
+		{"score", nullInteger}, {"wave", nullText}, {"incentive", nullInteger}, {"won_at", nullInteger},
+		{"lost_at", nullInteger}, {"version", integer},
 	}}
 	refundTable = &table{"refunds", []column{ // in the order of refundRow
 		{"order_id", text}, {"payment_id", text}, {"owner", text},
@@ -80,7 +81,16 @@ func orderRow(r row, epoch uint16, o *stock.Order) row {
 		time(o.CreatedAt).time(o.ConfirmedAt).time(o.CancelledAt).
 		time(o.ExpiredAt).time(o.ReturnedAt).time(o.ExpiresAt).
 		nullText(o.Caller).nullText(link.CartID()).integer(int64(link.Rows)).integer(boolToInt(link.Pool)).
-		integer(link.Revision).integer(int64(versionOf(epoch, o.Version)))
+		integer(link.Revision).entry(o.Entry).integer(int64(versionOf(epoch, o.Version)))
+}
+
+// entry appends the columns from score to lost_at. Each is NULL where the API omits the member.
+func (r row) entry(e *stock.Entry) row {
+	if e == nil {
+		return append(r, nil, nil, nil, nil, nil)
+	}
+	return r.integerIf(e.Scored, int64(e.Score)).nullText(e.Wave).integerIf(e.Wave != "", e.Incentive).
+		time(e.WonAt).time(e.LostAt)
 }
 
 // text appends a value. If the row's array already has that value there, it stays, because
@@ -107,12 +117,14 @@ func (r row) nullText(v string) row {
 	return r.text(v)
 }
 
-func (r row) time(t stock.Time) row {
-	if t == 0 {
+func (r row) integerIf(present bool, v int64) row {
+	if !present {
 		return append(r, nil)
 	}
-	return r.integer(int64(t))
+	return r.integer(v)
 }
+
+func (r row) time(t stock.Time) row { return r.integerIf(t != 0, int64(t)) }
 
 // refundRow returns a refund's values. It overwrites r, like orderRow.
 func refundRow(r row, epoch uint16, f *stock.Refund) row {

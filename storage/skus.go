@@ -28,9 +28,10 @@ func skuColumns() []column {
 func skuRow(r row, epoch uint16, sku *stock.SKU) row {
 	r = r[:0].text(sku.SKU).integer(sku.Stock).integer(sku.Available).integer(sku.Held).integer(sku.Sold).
 		integer(sku.SoldTotal).integer(sku.Shortfall)
+	spec := sku.Effective()
 	for _, s := range stock.SKUSettings() {
 		if s.Column {
-			value, _ := settingValue(s, &sku.Spec)
+			value, _ := settingValue(s, &spec)
 			r = append(r, value)
 		}
 	}
@@ -50,6 +51,8 @@ func settingValue(s *stock.SKUSetting, spec *stock.Spec) (value any, kind string
 	case *stock.Time:
 		return nullTime(*v), nullInteger
 	case *stock.Mode:
+		return v.String(), text
+	case *stock.Allocation:
 		return v.String(), text
 	}
 	panic("storage: unsupported type of setting " + s.Name)

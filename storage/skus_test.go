@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 func TestEverySettingIsInItsColumn(t *testing.T) {
 	sku := stock.SKU{Spec: stocktest.EverySetting("shoe")}
+	sku.DrawAt = cmp.Or(sku.DrawAt, 1) // It excludes window_ms, so a valid spec may lack it.
 	values := skuRow(nil, 0, &sku)
 	if len(values) != len(skuTable.columns) {
 		t.Fatalf("%d values for %d columns", len(values), len(skuTable.columns))
