@@ -34,6 +34,12 @@ func MakeValid(v any) {
 		for i := range v.Parts {
 			v.Parts[i].Returned, v.Parts[i].Discarded = 0, 0
 		}
+	case *Draw:
+		v.State = DrawDrawn
+	case *DrawEntry:
+		v.Wave, v.Result = "near", ResultLost
+	case *Entry:
+		v.Wave = "far"
 	case *Link:
 		v.Rows = 104
 	case *Status:

@@ -54,6 +54,8 @@ func fill(v reflect.Value, last *int64) {
 		v.Set(reflect.MakeSlice(v.Type(), 2, 2))
 		fill(v.Index(0), last)
 		fill(v.Index(1), last)
+	case reflect.Array:
+		fill(v.Index(0), last)
 	case reflect.String:
 		v.SetString(strings.Repeat("x", int(*last%40)) + "é")
 	case reflect.Bool:
@@ -385,7 +387,7 @@ func commandAndValues(k Kind, m Meta, sku, text string, qty int64, id OrderID) (
 	order := []any{uint64(id.Issuer), uint64(id.Partition), uint64(id.SKU), id.Counter}
 	switch k {
 	case KindPlace:
-		return &Place{Meta: m, SKU: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, text, qty, text, int64(0), nil)
+		return &Place{Meta: m, SKU: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, text, qty, text, int64(0), nil, nil)
 	case KindConfirm:
 		return &Confirm{Meta: m, Order: id, PaymentID: text, Revision: qty}, append(values, order, text, qty)
 	case KindCancel:

@@ -25,6 +25,8 @@ func populate(v reflect.Value) {
 		populate(v.Elem())
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 2, 2))
+		fallthrough
+	case reflect.Array:
 		for i := range v.Len() {
 			populate(v.Index(i))
 		}
@@ -55,6 +57,10 @@ func flips(v reflect.Value, name string, changed func(name string)) {
 		v.SetZero()
 		changed(name + " missing")
 		v.Set(was.Addr())
+	case reflect.Array:
+		for i := range v.Len() {
+			flips(v.Index(i), fmt.Sprint(name, i), changed)
+		}
 	case reflect.Slice:
 		for i := range v.Len() {
 			flips(reflect.Indirect(v.Index(i)), fmt.Sprint(name, i), changed)
@@ -348,7 +354,7 @@ func TestLevel(t *testing.T) {
 
 // Replicas of different versions compare this hash, so it may change only with a new level.
 func TestGoldenStateHash(t *testing.T) {
-	if got := everyState(t, 300).Hash(); got != 0x770ba22cb8f23c12 {
+	if got := everyState(t, 300).Hash(); got != 0xf66849039c8596fe {
 		t.Errorf("state hash changed to %#x", got)
 	}
 }

@@ -51,6 +51,9 @@ func fillDistinct(v reflect.Value, last *int) {
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		fillDistinct(v.Index(0), last)
 		return
+	case v.Kind() == reflect.Array:
+		fillDistinct(v.Index(0), last)
+		return
 	}
 	*last++
 	switch {

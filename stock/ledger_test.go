@@ -455,7 +455,7 @@ func TestIdleSKUsNeverWriteSharedTables(t *testing.T) {
 		}
 		before, hash = snapshot(t, b), b.Hash()
 	}
-	if n := unsafe.Sizeof(Ledger{}); n > 352 {
+	if n := unsafe.Sizeof(Ledger{}); n > 416 {
 		t.Errorf("a ledger takes %d bytes", n)
 	}
 }

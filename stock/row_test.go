@@ -8,9 +8,24 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
+// rowFields has the fields of a row, with those of its rowEntry.
+var rowFields = func() (all []reflect.StructField) {
+	for f := range reflect.TypeFor[row]().Fields() {
+		if f.Type.Kind() != reflect.Struct {
+			all = append(all, f)
+			continue
+		}
+		for inner := range f.Type.Fields() {
+			inner.Index = []int{f.Index[0], inner.Index[0]}
+			all = append(all, inner)
+		}
+	}
+	return all
+}()
+
 // rowField returns field i of r in a form that can be set, although the field is not exported.
 func rowField(r *row, i int) reflect.Value {
-	f := reflect.ValueOf(r).Elem().Field(i)
+	f := reflect.ValueOf(r).Elem().FieldByIndex(rowFields[i].Index)
 	return reflect.NewAt(f.Type(), unsafe.Pointer(f.UnsafeAddr())).Elem()
 }
 
@@ -23,19 +38,18 @@ func setRowField(r *row, i, n int) {
 	case f.Kind() == reflect.Bool:
 		f.SetBool(!f.Bool())
 	default:
-		f.SetBytes([]byte{byte(n)})
+		f.SetBytes([]byte{mpFalse, byte(n)}) // starts like a cart
 	}
 }
 
 // TestNoFormForgetsAField in node/formstest follows the fields that clients see. This test also
 // covers the fields that only the ledger uses.
 func TestEveryFormOfARowKeepsEveryField(t *testing.T) {
-	fields := reflect.VisibleFields(reflect.TypeFor[row]())
 	var full row
-	for i := range fields {
+	for i := range rowFields {
 		setRowField(&full, i, 10+i)
 	}
-	full.state = StateHeld
+	full.state, full.entry.wave = StateHeld, MaxWaves
 
 	var unpacked, decoded row
 	var base rowBase
@@ -48,7 +62,7 @@ func TestEveryFormOfARowKeepsEveryField(t *testing.T) {
 		t.Fatal(err)
 	}
 	hashes := map[uint64]string{full.hash(1): "no change"}
-	for i, f := range fields {
+	for i, f := range rowFields {
 		for form, got := range map[string]*row{"the packed row": &unpacked, "the snapshot": &decoded} {
 			if !reflect.DeepEqual(rowField(got, i).Interface(), rowField(&full, i).Interface()) {
 				t.Errorf("%s loses %s", form, f.Name)

@@ -31,6 +31,10 @@ func drawRow(t *rapid.T) row {
 		expires: moment("expires"), updated: moment("updated"), firstVersion: uint64(number.Draw(t, "first")),
 		version: uint64(number.Draw(t, "version")), user: rapid.Uint32().Draw(t, "user"), caller: rapid.Uint32Range(0, 300).Draw(t, "caller"),
 		issuer: drawIssuer(t), state: State(rapid.Uint8Range(1, uint8(stateFence)).Draw(t, "state")),
+		entry: rowEntry{
+			won: moment("won"), score: int32(number.Draw(t, "score")), wave: rapid.Uint8Range(0, MaxWaves).Draw(t, "wave"),
+			entered: rapid.Bool().Draw(t, "entered"),
+		},
 	}
 }
 
@@ -115,7 +119,7 @@ func (m *rowsModel) fresh() row {
 	n := m.next
 	var cart []byte
 	if n%61 == 0 { // A few of these make a page too large for byte offsets.
-		cart = make([]byte, n%7*9001+1)
+		cart = append([]byte{mpFalse}, make([]byte, n%7*9001)...)
 	}
 	return row{
 		cart: cart,

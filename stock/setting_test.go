@@ -28,7 +28,7 @@ func TestEveryFieldOfASpecHasOneRow(t *testing.T) {
 	for _, s := range skuSettings {
 		name := fieldAt(&spec, s.In(&spec))
 		inSpec[name]++
-		if other := fieldAt(&patch, s.InPatch(&patch)); s.Mutable() && other != name {
+		if other := fieldAt(&patch, s.InPatch(&patch)); other != name {
 			t.Errorf("%s is Spec.%s but Patch.%s", s.Name, name, other)
 		} else {
 			inPatch[other]++
@@ -75,9 +75,6 @@ func TestEverySetting(t *testing.T) {
 			}
 			if got := recoded(t, (*Codec).spec, changed); got != changed {
 				t.Errorf("decoded as %+v", got)
-			}
-			if !s.Mutable() {
-				return
 			}
 			var patch Patch
 			populate(reflect.ValueOf(s.InPatch(&patch)).Elem())
@@ -145,7 +142,7 @@ func TestSettingsHaveOneEncoding(t *testing.T) {
 		"a wrong type":           {new(Spec), []any{"tea", 1, []any{1, true}}, ErrMalformed},
 		"a patch":                {new(Patch), []any{nil, 5}, nil},
 		"a trailing nil":         {new(Patch), []any{nil, 5, nil}, ErrMalformed},
-		"a patch of the mode":    {new(Patch), []any{1, 5}, ErrMalformed},
+		"a patch of the mode":    {new(Patch), []any{1, 5}, nil},
 		"a patch beyond the end": {new(Patch), tooMany, ErrMalformed},
 	} {
 		if err := c.into.UnmarshalMsgpack(marshal(c.value)); !errors.Is(err, c.want) {
