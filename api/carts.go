@@ -87,8 +87,11 @@ func hasTicket(lines []cart.Line) bool {
 func (o *orderBody) hasTicket() bool { return o.ticket != "" || hasTicket(o.lines) }
 
 // needsPlacement reports whether o needs Core.Place after verifyTicket. A ticket that is not for
-// the order's SKU may be for one of its pools, which only the SKU's leader can name.
-func (o *orderBody) needsPlacement() bool { return o.lines != nil || o.ticket != "" && o.Ticket == nil }
+// the order's SKU may be for one of its pools, which only the SKU's leader can name. A SKU with
+// pools takes no options, and a placement would lose them.
+func (o *orderBody) needsPlacement() bool {
+	return o.lines != nil || o.ticket != "" && o.Ticket == nil && o.Options == nil
+}
 
 // place executes an order that needsPlacement.
 func (s *Server) place(ctx context.Context, o *orderBody) stock.Outcome {

@@ -335,7 +335,7 @@ func TestContractDetectsWrongResponses(t *testing.T) {
 		"extra field":         {postOrder, accepted, replace(`{`, `{"price":1,`), "price"},
 		"missing field":       {postOrder, accepted, replace(`"user":"ann",`, ""), "missing"},
 		"wrong type":          {postOrder, accepted, replace(`"qty":1`, `"qty":"1"`), "qty"},
-		"unknown state":       {postOrder, accepted, replace("held", "lost"), "state"},
+		"unknown state":       {postOrder, accepted, replace("held", "mislaid"), "state"},
 		"wrong time format":   {postOrder, accepted, replace(".000Z", "Z"), "_at"},
 		"invalid JSON":        {postOrder, accepted, replace("]}", "]"), "JSON"},
 		"wrong status":        {postOrder, accepted, func(a *response) { a.status = 202 }, "202"},

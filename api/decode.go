@@ -94,10 +94,6 @@ func (f *field) scan(s *scanner) (p *problem) {
 		*dst, p = s.boolean(f.name)
 	case *stock.Time:
 		*dst, p = f.scanTime(s)
-	case *stock.Mode:
-		*dst, p = f.scanMode(s)
-	case *stock.Pools:
-		*dst, p = f.scanPools(s)
 	case **stock.Time:
 		*dst = new(stock.Time)
 		**dst, p = f.scanTime(s)
@@ -123,9 +119,58 @@ func (f *field) scan(s *scanner) (p *problem) {
 	case rejected:
 		p = invalid(f.name, string(dst))
 	default:
+		p = f.scanSetting(s)
+	}
+	return p
+}
+
+// scanSetting reads the types that only the immutable settings of a SKU have. They are never null.
+func (f *field) scanSetting(s *scanner) (p *problem) {
+	switch dst := f.dst.(type) {
+	case *stock.Mode:
+		*dst, p = f.scanMode(s)
+	case *stock.Allocation:
+		*dst, p = f.scanAllocation(s)
+	case *stock.Pools:
+		*dst, p = f.scanPools(s)
+	case *stock.Waves:
+		*dst, p = f.scanWaves(s)
+	case **stock.Mode:
+		p = scanNew(*f, s, dst)
+	case **stock.Allocation:
+		p = scanNew(*f, s, dst)
+	case **stock.Pools:
+		p = scanNew(*f, s, dst)
+	case **stock.Waves:
+		p = scanNew(*f, s, dst)
+	default:
 		panic("api: unsupported type of field " + f.name)
 	}
 	return p
+}
+
+// scanNew reads f into a new variable, and stores its address in dst.
+func scanNew[T any](f field, s *scanner, dst **T) *problem {
+	*dst = new(T)
+	f.dst = *dst
+	return f.scan(s)
+}
+
+// scanValue is like scan, but returns a rejection if the value has the right type and is invalid.
+// The scanner is then behind the value, so the caller can continue.
+func (f *field) scanValue(s *scanner) (rejection, p *problem) {
+	start, first := s.i, s.peek()
+	p = f.scan(s)
+	if p == nil || p.code != stock.InvalidValue {
+		return nil, p
+	}
+	scalar := first == '"' || first == '-' || first >= '0' && first <= '9'
+	fraction := s.peek() == '.' || s.peek() == 'e' || s.peek() == 'E'
+	wholeArray := first == '[' && s.b[s.i-1] == ']'
+	if !scalar && !wholeArray || s.i == start || fraction {
+		return nil, p
+	}
+	return p, nil
 }
 
 func (f *field) scanInt(s *scanner) (int64, *problem) {
@@ -151,6 +196,15 @@ func (f *field) scanMode(s *scanner) (stock.Mode, *problem) {
 		p = invalid(f.name, "must be hold, on_order or on_payment")
 	}
 	return mode, p
+}
+
+func (f *field) scanAllocation(s *scanner) (stock.Allocation, *problem) {
+	text, p := s.text(f.name)
+	allocation, ok := stock.ParseAllocation(text)
+	if p == nil && !ok {
+		p = invalid(f.name, "must be first_come, raffle or score")
+	}
+	return allocation, p
 }
 
 // scanPools reads the whole array even if a name is invalid, so that a batch can continue with its

@@ -20,7 +20,12 @@ func (req *request) appendSKU(b []byte, k *stock.SKU) []byte {
 	b = intField(b, "sold_total", k.SoldTotal)
 	b = intField(b, "shortfall", k.Shortfall)
 	b = timeField(b, "counted_at", k.CountedAt)
-	b = appendSettings(b, &k.Spec)
+	effective := k.Effective()
+	b = appendSettings(b, &effective)
+	b = intField(b, "entries", k.Entries)
+	if k.Ranked() {
+		b = hashField(b, "commitment", k.Commitment)
+	}
 	b = strconv.AppendBool(fieldName(b, "frozen"), k.Frozen || k.Broken)
 	b = intField(b, "shard", int64(shard))
 	b = stringField(b, "leader", leader)
@@ -35,6 +40,7 @@ func beginAvailability(b []byte, a *stock.Availability, now stock.Time) []byte {
 	b = intField(b, "available", a.Available)
 	b = intField(b, "held", a.Held)
 	b = intField(b, "sold", a.Sold)
+	b = intField(b, "entries", a.Entries)
 	b = timeField(b, "opens_at", a.OpensAt)
 	b = timeField(b, "closes_at", a.ClosesAt)
 	return strconv.AppendUint(fieldName(b, "as_of_index"), a.Index, 10)

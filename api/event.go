@@ -119,6 +119,21 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 		return boolField(b, name, e.Link.Pool)
 	case stock.FieldRevision:
 		return intField(b, name, e.Link.Revision)
+	case stock.FieldScore:
+		return intField(b, name, int64(e.Score))
+	case stock.FieldWave:
+		return optionalStringField(b, name, e.Wave)
+	case stock.FieldIncentive:
+		if e.Wave == "" {
+			return b
+		}
+		return intField(b, name, e.Incentive)
+	case stock.FieldSeed:
+		return hashField(b, name, e.Seed)
+	case stock.FieldDigest:
+		return hashField(b, name, e.Digest)
+	case stock.FieldPublicValue:
+		return stringField(b, name, e.PublicValue)
 	case stock.FieldSettings:
 		return appendSettings(b, e.Spec)
 	}

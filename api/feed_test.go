@@ -26,6 +26,7 @@ func everyEventType() (events []stock.Event) {
 			Key: "secret-key", PaymentID: "p1", Owner: "shop", Qty: 2, Restocked: 1, ExpiresAt: now + 120_000, Delta: -3,
 			Spec: &stock.Spec{Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 2}, Changed: []string{"max_qty"},
 			Link: stock.Link{Cart: stock.OrderID{SKU: 3, Counter: 9}, Rows: 4, Revision: 2}, Reason: reasons[t],
+			Score: -7, Wave: "far", Incentive: 100, Seed: stock.Hash{1}, Digest: stock.Hash{2}, PublicValue: "7d1f",
 		}
 		e.SKUDeleted = t == stock.EventRefunded
 		events = append(events, e)

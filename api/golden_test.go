@@ -21,11 +21,15 @@ const goldenFile = "testdata/responses.golden"
 var prose = regexp.MustCompile(
 	`"(title|detail|reason|request_id|plan|step|down|duplicate)":("(\\.|[^"\\])*"|\[[^\]]*\])`)
 
+// seeded matches the members that depend on the random seed of a draw.
+var seeded = regexp.MustCompile(`"(commitment|seed|digest)":"[0-9a-f]{64}"|"(next_cursor)":"__[4-7][\w-]*"`)
+
 // transcript maps each distinct response to the requests that received it.
 type transcript map[string][]string
 
 func (tr transcript) add(request string, a response) {
 	body := prose.ReplaceAllString(a.body, `"$1":*`)
+	body = seeded.ReplaceAllString(body, `"$1$2":*`)
 	opaque := a.status < 400 && strings.Contains(request, "/openapi.json")
 	if body != "" && (opaque || !strings.Contains(a.header.Get("Content-Type"), "json")) {
 		body = "*"

@@ -34,13 +34,16 @@ func listingRoutes() []*route {
 // listCursor is where a page starts. It grants nothing, because each page checks the owner of each
 // record. So a forged cursor can only skip records.
 type listCursor struct {
-	// Shard is a position in Core.Shards. It is ordersCursor in a list of orders.
+	// Shard is a position in Core.Shards. It is ordersCursor or drawCursor in those lists.
 	Shard uint16
 	// Number is the number of a SKU. From is an order's counter, or a refund's position.
 	Number, From uint32
 }
 
-const ordersCursor = math.MaxUint16
+const (
+	ordersCursor = math.MaxUint16
+	drawCursor   = math.MaxUint16 - 1
+)
 
 func (c listCursor) String() string {
 	b, _ := binary.Append(nil, binary.BigEndian, c) // fails only for a type without a fixed size
@@ -48,8 +51,8 @@ func (c listCursor) String() string {
 }
 
 // parseListQuery returns a nil cursor for the first page.
-func (req *request) parseListQuery() (from *listCursor, limit int, p *problem) {
-	limit, p = pageSize(req.query)
+func (req *request) parseListQuery(defaultLimit int, maxLimit uint64) (from *listCursor, limit int, p *problem) {
+	limit, p = pageSize(req.query, defaultLimit, maxLimit)
 	text := req.query.Get("cursor")
 	if text == "" || p != nil {
 		return nil, limit, p
@@ -94,7 +97,7 @@ func (req *request) listOrders() *problem {
 	var problems [3]*problem
 	q.SKU, problems[0] = req.requiredText("sku", stock.CheckSKU)
 	q.User, problems[1] = req.requiredText("user", func(s string) string { return stock.CheckText(s, 1, stock.MaxUserBytes) })
-	from, q.Limit, problems[2] = req.parseListQuery()
+	from, q.Limit, problems[2] = req.parseListQuery(defaultPageSize, maxPageSize)
 	if p := cmp.Or(problems[:]...); p != nil {
 		return p
 	}
@@ -122,7 +125,7 @@ func (req *request) listOrders() *problem {
 // listRefunds returns one page, sorted by shard, SKU number and position. It takes two round trips
 // for any number of shards: the first finds the SKUs with refunds, and the second reads them.
 func (req *request) listRefunds() *problem {
-	from, limit, p := req.parseListQuery()
+	from, limit, p := req.parseListQuery(defaultPageSize, maxPageSize)
 	if p != nil {
 		return p
 	}

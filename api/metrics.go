@@ -137,7 +137,7 @@ func newLimitMetrics(reg prometheus.Registerer) limitMetrics {
 		limited:         map[string]prometheus.Counter{},
 		degradation:     f.gauge("degradation", "Degradation level, from 0 (none) to 3 (payments_only)."),
 		waitingPayments: f.gauge("waiting_payments", "Payments delayed by payment_rps."),
-		notDiverted:     f.counter("not_diverted_total", "Orders rejected instead of diverted, because their key may be in use."),
+		notDiverted:     f.counter("not_diverted_total", "Orders rejected instead of diverted, because their key may be in use or their SKU is ranked."),
 	}
 	rejected := f.counters("rejected_total", "Requests and batch items rejected or diverted, by limit.", "reason")
 	for _, reason := range []string{boundLimited, boundReject, boundPayments, reasonDegraded} {

@@ -128,7 +128,9 @@ func explainReturn(p *problem) *problem {
 
 // differsInFixedSetting reports whether no PATCH can make a SKU equal to the request.
 func differsInFixedSetting(d *stock.Detail) bool {
-	return slices.Contains(d.Differs, "mode") || slices.Contains(d.Differs, "pools")
+	return slices.ContainsFunc(stock.SKUSettings(), func(s *stock.SKUSetting) bool {
+		return !s.Mutable() && slices.Contains(d.Differs, s.Name)
+	})
 }
 
 // stateAdvice names the call that fits an order's state. It returns "" if there is no such state.
@@ -140,6 +142,10 @@ func stateAdvice(d *stock.Detail) string {
 		return "This id names one row of an order with several SKUs. Use the order's id, which GET shows as cart_id."
 	case d.State == stock.StateConfirmed:
 		return "The order is paid. To take units back, use POST /v1/orders/{id}/return."
+	case d.State == stock.StateEntered:
+		return "The order is an entry that has not won yet. Wait until its state is held, or cancel it."
+	case d.State == stock.StateLost:
+		return "The order is an entry that has lost. Report a payment that arrived anyway with POST /v1/orders/{id}/payments."
 	case d.State.Settled():
 		return "The order has ended; see state. Place a new order, or report a payment that arrived anyway " +
 			"with POST /v1/orders/{id}/payments."

@@ -97,7 +97,8 @@ paths:
       x-problem-codes:
         [sku_not_found, idempotency_key_reused, fenced, frozen, not_started, ended, qty_above_max,
          hold_above_max, limit_exceeded, sold_out, sold_out_pending, insufficient_stock, degraded,
-         diverted, ticket_required, ticket_not_active, ticket_used, too_many_unpaid, rate_limited]
+         diverted, ticket_required, ticket_not_active, ticket_used, too_many_unpaid, rate_limited,
+         entries_waiting, wave_sold_out]
     get:
       operationId: listOrders
       summary: List a user's orders of a SKU
@@ -234,7 +235,7 @@ paths:
         [order_not_found, invalid_state, revision_mismatch, missing_field, sku_not_found, frozen,
          not_started, ended, qty_above_max, hold_above_max, limit_exceeded, sold_out,
          sold_out_pending, insufficient_stock, degraded, ticket_required, ticket_not_active,
-         ticket_used, too_many_unpaid, rate_limited]
+         ticket_used, too_many_unpaid, rate_limited, entries_waiting]
 
   /v1/orders/{id}/confirm:
     servers: *public
@@ -342,7 +343,7 @@ paths:
     parameters: *common
     post:
       operationId: cancelOrder
-      summary: Cancel an unpaid order
+      summary: Cancel an unpaid order or an entry
       tags: [orders]
       parameters:
         - $ref: '#/components/parameters/id'
@@ -485,8 +486,8 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Availability'}
               example:
-                {sku: sneaker, state: open, available: 1, held: 2, sold: 0, as_of_index: 4,
-                 server_time: '2026-11-11T12:00:00.000Z'}
+                {sku: sneaker, state: open, available: 1, held: 2, sold: 0, entries: 0,
+                 as_of_index: 4, server_time: '2026-11-11T12:00:00.000Z'}
         '304': {$ref: '#/components/responses/NotModified'}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [sku_not_found, no_leader]
@@ -629,7 +630,9 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, public: false, pools: [], shard: 1, leader: n1, as_of_index: 2}]}
+                 max_unpaid: 0, public: false, pools: [], allocation: first_come, draw_at: null,
+                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, entries: 0,
+                 shard: 1, leader: n1, as_of_index: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [no_leader, deadline_exceeded, degraded]
 
@@ -695,7 +698,9 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, public: false, pools: [], shard: 1, leader: n1, as_of_index: 2}
+                 max_unpaid: 0, public: false, pools: [], allocation: first_come, draw_at: null,
+                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, entries: 0,
+                 shard: 1, leader: n1, as_of_index: 2}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_exists]
@@ -785,7 +790,9 @@ paths:
                  max_hold_ms: 120000, late_payment_ms: 0,
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
-                 max_unpaid: 0, public: false, pools: [], shard: 1, leader: n1, as_of_index: 13}
+                 max_unpaid: 0, public: false, pools: [], allocation: first_come, draw_at: null,
+                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, entries: 0,
+                 shard: 1, leader: n1, as_of_index: 13}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_not_found, idempotency_key_reused, insufficient_stock, frozen]
@@ -863,6 +870,50 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
       x-problem-codes: [sku_not_found, frozen]
+
+  /v1/skus/{sku}/draw:
+    parameters: *common
+    get:
+      operationId: getDraw
+      summary: Get the draw of a ranked SKU, with a page of its entries
+      description: >-
+        The draw has no user names, so it can be published. docs/allocation.md has the program that
+        verifies it. A page may be short, so continue until next_cursor is absent. A SKU that is not
+        ranked gets invalid_state.
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+        - name: limit
+          in: query
+          description: Entries per page.
+          schema: {type: integer, minimum: 1, maximum: 10000, default: 1000}
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200': {$ref: '#/components/responses/Draw'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, invalid_state, draw_expired]
+    post:
+      operationId: submitDraw
+      summary: Submit the public value that a draw waits for
+      description: >-
+        The call can be repeated with the same value. It gets invalid_state before draw_at, from
+        closes_at on, after another value, and for a SKU without public_source. The response has no
+        entries.
+      tags: [skus]
+      parameters:
+        - $ref: '#/components/parameters/sku'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/SubmitDraw'}
+            example: {public_value: 7d1f0c9a}
+      responses:
+        '200': {$ref: '#/components/responses/Draw'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [sku_not_found, invalid_state, frozen]
 
   /v1/users:erase:
     parameters: *common
@@ -1738,6 +1789,13 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Sku'}
+    Draw:
+      description: The current state of the draw.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Draw'}
     PlanOnly:
       description: The plan of a dry run, or an empty plan.
       headers:
@@ -1809,7 +1867,9 @@ components:
       maxLength: 255
       pattern: '^[\x21-\x7e]*$'
       not: {enum: ['.', '..']}
-    OrderState: {type: string, enum: [open, held, confirmed, cancelled, expired, returned]}
+    OrderState:
+      type: string
+      enum: [open, held, confirmed, cancelled, expired, returned, entered, lost]
     OrderId: {type: string, pattern: '^[a-z][0-9a-z]{10,28}$'}
     OrderIdInput:
       description: An order ID in either letter case.
@@ -1824,7 +1884,9 @@ components:
       format: int64
       minimum: 1
     HoldTtl:
-      description: Time until this order expires, at most max_hold_ms. Not in mode on_order.
+      description: >-
+        Time until this order expires, at most max_hold_ms. Not in mode on_order, and not for an
+        order that could become an entry.
       type: integer
       format: int64
       minimum: 1
@@ -1833,15 +1895,48 @@ components:
       type: string
     RefundReason:
       type: string
-      enum: [sold_out, limit_exceeded, duplicate, returned, cancelled, too_late, unreported, changed]
+      enum:
+        [sold_out, limit_exceeded, duplicate, returned, cancelled, too_late, unreported, changed,
+         not_won]
     Mode:
       description: When an order takes stock.
       type: string
       enum: [hold, on_order, on_payment]
-    SaleState:
-      description: The first value that applies.
+    Allocation:
+      description: Who gets the units. raffle and score are ranked, and score breaks ties by raffle.
       type: string
-      enum: [frozen, ended, upcoming, open, sold_out_pending, sold_out]
+      enum: [first_come, raffle, score]
+    Score:
+      description: The highest score wins. Only with the allocation score.
+      type: integer
+      format: int32
+      minimum: -2147483648
+      maximum: 2147483647
+    WaveName: {type: string, minLength: 1, maxLength: 32, pattern: '^[a-z0-9_-]*$'}
+    Incentive:
+      description: An amount that the shop gives a meaning, such as a subsidy in cents.
+      type: integer
+      format: int64
+      minimum: 0
+      maximum: 1000000000000000
+    PublicSource:
+      description: Names a value that nobody knows before draw_at. The draw waits for submitDraw.
+      type: string
+      maxLength: 255
+      x-max-bytes: 255
+      pattern: *noControlCharacters
+    NullablePublicSource:
+      type: [string, 'null']
+      maxLength: 255
+      x-max-bytes: 255
+      pattern: *noControlCharacters
+    Hash: {type: string, pattern: '^[0-9a-f]{64}$', description: 32 bytes in lower-case hex.}
+    SaleState:
+      description: >-
+        The first value that applies. While entering, every order becomes an entry. While
+        allocating, the available units are kept for entries.
+      type: string
+      enum: [frozen, ended, upcoming, entering, allocating, open, sold_out_pending, sold_out]
     TicketState: {type: string, enum: [upcoming, waiting, unlikely, active, sold_out, ended]}
     Degradation: {type: string, enum: [none, reduced, priority_only, payments_only]}
     Time:
@@ -1873,8 +1968,17 @@ components:
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
         ticket: {$ref: '#/components/schemas/Ticket'}
+        score: {$ref: '#/components/schemas/Score', description: The default is 0.}
+        wave: {$ref: '#/components/schemas/WaveName', description: Required if the SKU has waves.}
+        waitlist:
+          type: boolean
+          description: >-
+            A refusal for stock becomes an entry. The SKU needs closes_at. Idempotency does not
+            compare this field. The default is false.
     PlaceCart:
-      description: An order with lines, which is held whole or not at all.
+      description: >-
+        An order with lines, which is held whole or not at all. No line can be a SKU with ranks or
+        waves.
       type: object
       additionalProperties: false
       required: [lines, user]
@@ -1913,6 +2017,13 @@ components:
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
         ticket: {$ref: '#/components/schemas/Ticket'}
+        score: {$ref: '#/components/schemas/Score', description: The default is 0.}
+        wave: {$ref: '#/components/schemas/WaveName', description: Required if the SKU has waves.}
+        waitlist:
+          type: boolean
+          description: >-
+            A refusal for stock becomes an entry. The SKU needs closes_at. Idempotency does not
+            compare this field. The default is false.
     PlaceBatch:
       type: object
       additionalProperties: false
@@ -2085,6 +2196,69 @@ components:
             The waiting-room listener serves the availability, without an API key.
             The default is false.
         pools: {$ref: '#/components/schemas/Pools'}
+        allocation:
+          $ref: '#/components/schemas/Allocation'
+          description: >-
+            A ranked SKU needs mode hold, limit_per_user, closes_at, and either draw_at or
+            window_ms. It cannot have a queue or pools. The default is first_come.
+        draw_at:
+          $ref: '#/components/schemas/TimeInput'
+          description: The end of the entry period, after opens_at and at most closes_at.
+        window_ms:
+          type: integer
+          minimum: 0
+          maximum: 86400000
+          description: >-
+            The first entry sets draw_at this much later, at most to closes_at. 0 is off.
+            The default is 0.
+        public_source: {$ref: '#/components/schemas/PublicSource'}
+        waves: {$ref: '#/components/schemas/NewWaves'}
+        delete_after_ms:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 315360000000
+          not: *belowOneSecond
+          description: >-
+            Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never.
+            The default is 0.
+    NewWaves:
+      description: Groups of buyers with unique names. Not with on_payment, a queue or pools.
+      type: array
+      minItems: 1
+      maxItems: 8
+      items: {$ref: '#/components/schemas/NewWave'}
+    NewWave:
+      description: Has either opens_at or after_ms.
+      type: object
+      additionalProperties: false
+      required: [name]
+      properties:
+        name: {$ref: '#/components/schemas/WaveName'}
+        opens_at: {type: string, format: date-time, pattern: *timeWithZone}
+        after_ms:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 315360000000
+          description: The wave opens this long after the SKU's creation.
+        cap:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 9007199254740991
+          description: >-
+            Maximum held and sold units of the wave. It reserves nothing. 0 is unlimited.
+            The default is 0.
+        incentive: {$ref: '#/components/schemas/Incentive', description: The default is 0.}
+    SubmitDraw:
+      type: object
+      additionalProperties: false
+      required: [public_value]
+      properties:
+        public_value:
+          $ref: '#/components/schemas/Name'
+          description: The value that the SKU's public_source names.
     Pools:
       type: array
       maxItems: 4
@@ -2092,8 +2266,8 @@ components:
       items: {$ref: '#/components/schemas/SkuName'}
       description: >-
         Other SKUs of which each ordered unit takes a unit too. They must exist first, be in mode
-        hold and have no pools. A SKU with pools must be in mode hold and cannot have
-        late_payment_ms. The list cannot be changed, and its order has no meaning.
+        hold and have no pools, ranks or waves. A SKU with pools must be in mode hold and cannot
+        have late_payment_ms. The list cannot be changed, and its order has no meaning.
     UpdateSku:
       description: See CreateSku. null clears a time and leaves any other field unchanged.
       type: object
@@ -2115,6 +2289,12 @@ components:
         think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000, not: *belowOneSecond}
         max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
         public: {type: [boolean, 'null']}
+        delete_after_ms:
+          type: [integer, 'null']
+          format: int64
+          minimum: 0
+          maximum: 315360000000
+          description: 0, or at least 1000.
         reason: {$ref: '#/components/schemas/Reason'}
     CountSku:
       type: object
@@ -2166,6 +2346,17 @@ components:
           description: Applied to an existing SKU. A new SKU only stores it as its last count.
         mode: {$ref: '#/components/schemas/Mode', description: Must match an existing SKU.}
         pools: {$ref: '#/components/schemas/Pools', description: Must match an existing SKU.}
+        allocation: {$ref: '#/components/schemas/Allocation', description: Must match an existing SKU.}
+        draw_at: {$ref: '#/components/schemas/TimeInput', description: Must match an existing SKU.}
+        window_ms:
+          type: [integer, 'null']
+          minimum: 0
+          maximum: 86400000
+          description: Must match an existing SKU.
+        public_source:
+          $ref: '#/components/schemas/NullablePublicSource'
+          description: Must match an existing SKU.
+        waves: {$ref: '#/components/schemas/NewWaves', description: Must match an existing SKU.}
         hold_ttl_ms: {type: [integer, 'null'], format: int64, minimum: 1, maximum: 31536000000}
         max_hold_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 31536000000}
         late_payment_ms: {type: [integer, 'null'], format: int64, minimum: 0, maximum: 315360000000}
@@ -2182,6 +2373,12 @@ components:
         think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000, not: *belowOneSecond}
         max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
         public: {type: [boolean, 'null']}
+        delete_after_ms:
+          type: [integer, 'null']
+          format: int64
+          minimum: 0
+          maximum: 315360000000
+          description: 0, or at least 1000.
     DeletedSku:
       type: object
       required: [sku, deleted_at]
@@ -2337,7 +2534,9 @@ components:
         mode: {$ref: '#/components/schemas/Mode'}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         payment_id: {$ref: '#/components/schemas/Name'}
-        expires_at: {$ref: '#/components/schemas/Time', description: Absent in mode on_order.}
+        expires_at:
+          $ref: '#/components/schemas/Time'
+          description: Absent in mode on_order, and for an entry that has not won.
         returned_qty: {$ref: '#/components/schemas/PositiveCount'}
         created_at: {$ref: '#/components/schemas/Time'}
         updated_at: {$ref: '#/components/schemas/Time'}
@@ -2360,6 +2559,11 @@ components:
           description: |
             The order's id, if it has ever had several SKUs. If it differs from id, this is only the
             row of one SKU, and all calls except getOrder need cart_id.
+        score: {$ref: '#/components/schemas/Score', description: Only with the allocation score.}
+        wave: {$ref: '#/components/schemas/WaveName'}
+        incentive: {$ref: '#/components/schemas/Incentive', description: Present with wave.}
+        won_at: {$ref: '#/components/schemas/Time', description: When the entry became a hold.}
+        lost_at: {$ref: '#/components/schemas/Time', description: When the entry lost.}
     Line:
       type: object
       required: [sku, qty]
@@ -2422,7 +2626,8 @@ components:
       type: object
       required:
         [mode, hold_ttl_ms, max_hold_ms, late_payment_ms, limit_per_user, max_qty, opens_at,
-         closes_at, hot, queue, think_ms, max_unpaid, public, pools]
+         closes_at, hot, queue, think_ms, max_unpaid, public, pools, allocation, draw_at,
+         window_ms, public_source, waves, delete_after_ms]
       properties:
         mode: {$ref: '#/components/schemas/Mode'}
         hold_ttl_ms: {$ref: '#/components/schemas/PositiveCount'}
@@ -2438,14 +2643,32 @@ components:
         max_unpaid: {$ref: '#/components/schemas/Count'}
         public: {type: boolean}
         pools: {$ref: '#/components/schemas/Pools'}
+        allocation: {$ref: '#/components/schemas/Allocation'}
+        draw_at:
+          $ref: '#/components/schemas/NullableTime'
+          description: With window_ms, it is null until the first entry.
+        window_ms: {$ref: '#/components/schemas/Count'}
+        public_source: {$ref: '#/components/schemas/PublicSource'}
+        waves: {type: array, maxItems: 8, items: {$ref: '#/components/schemas/Wave'}}
+        delete_after_ms: {$ref: '#/components/schemas/Count'}
+    Wave:
+      description: NewWave describes the fields.
+      type: object
+      required: [name, opens_at, cap, incentive]
+      properties:
+        name: {$ref: '#/components/schemas/WaveName'}
+        opens_at: {$ref: '#/components/schemas/Time', description: Also if after_ms has set it.}
+        after_ms: {$ref: '#/components/schemas/Count', description: Absent if opens_at was given.}
+        cap: {$ref: '#/components/schemas/Count'}
+        incentive: {$ref: '#/components/schemas/Incentive'}
     Sku:
       description: stock = available + held + sold.
       allOf:
         - $ref: '#/components/schemas/SkuSettings'
         - type: object
           required:
-            [sku, stock, available, held, sold, sold_total, shortfall, counted_at, frozen, shard,
-             leader, as_of_index]
+            [sku, stock, available, held, sold, sold_total, shortfall, counted_at, entries, frozen,
+             shard, leader, as_of_index]
           properties:
             sku: {$ref: '#/components/schemas/SkuName'}
             stock: {$ref: '#/components/schemas/Count'}
@@ -2459,6 +2682,10 @@ components:
               $ref: '#/components/schemas/Count'
               description: Units that the last count did not cover.
             counted_at: {$ref: '#/components/schemas/Time', description: A new count must be later.}
+            entries: {$ref: '#/components/schemas/Count', description: Orders in the state entered.}
+            commitment:
+              $ref: '#/components/schemas/Hash'
+              description: The SHA-256 of the draw's seed. Absent unless the SKU is ranked.
             frozen: {type: boolean}
             shard: {$ref: '#/components/schemas/Count'}
             leader: {type: string, description: Node ID. Empty if there is no leader.}
@@ -2473,6 +2700,48 @@ components:
           type: array
           maxItems: 100
           items: {$ref: '#/components/schemas/Order'}
+    Draw:
+      type: object
+      required: [state, commitment, draw_at, public_source]
+      properties:
+        state: {$ref: '#/components/schemas/DrawState'}
+        commitment: {$ref: '#/components/schemas/Hash', description: The SHA-256 of seed.}
+        draw_at:
+          $ref: '#/components/schemas/NullableTime'
+          description: With window_ms, it is null until the first entry.
+        public_source: {$ref: '#/components/schemas/PublicSource'}
+        digest:
+          $ref: '#/components/schemas/Hash'
+          description: A hash chain over all entries. Absent in the state entering.
+        seed: {$ref: '#/components/schemas/Hash', description: Only in the state drawn.}
+        public_value:
+          type: string
+          description: Only in the state drawn. Empty without public_source.
+        entries:
+          description: >-
+            The orders from before draw_at in log order, including cancelled orders. Absent in the
+            state entering, and in the response of submitDraw.
+          type: array
+          maxItems: 10000
+          items: {$ref: '#/components/schemas/DrawEntry'}
+        next_cursor: {type: string, description: Absent on the last page.}
+    DrawState:
+      description: A sealed draw has all its entries, and waits for its public value.
+      type: string
+      enum: [entering, sealed, drawn, called_off]
+    DrawEntry:
+      type: object
+      required: [id, qty, score, wave, result]
+      properties:
+        id: {$ref: '#/components/schemas/OrderId'}
+        qty: {$ref: '#/components/schemas/PositiveCount', description: The quantity as placed.}
+        score: {$ref: '#/components/schemas/Score', description: 0 without a score.}
+        wave: {type: string, description: Empty without a wave.}
+        result: {$ref: '#/components/schemas/EntryResult'}
+    EntryResult:
+      description: An entry stays won, whatever happens to its hold.
+      type: string
+      enum: [entered, won, lost, cancelled]
     SkuPage:
       type: object
       required: [skus]
@@ -2481,13 +2750,14 @@ components:
         next_cursor: {type: string, description: Absent on the last page.}
     Availability:
       type: object
-      required: [sku, state, available, held, sold, server_time, as_of_index]
+      required: [sku, state, available, held, sold, entries, server_time, as_of_index]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
         state: {$ref: '#/components/schemas/SaleState'}
         available: {$ref: '#/components/schemas/Count'}
         held: {$ref: '#/components/schemas/Count'}
         sold: {$ref: '#/components/schemas/Count'}
+        entries: {$ref: '#/components/schemas/Count', description: Orders in the state entered.}
         opens_at: {$ref: '#/components/schemas/Time'}
         closes_at: {$ref: '#/components/schemas/Time'}
         server_time: {$ref: '#/components/schemas/Time'}
@@ -2649,7 +2919,8 @@ components:
          overloaded, no_leader, draining, deadline_exceeded, outcome_unknown, hold_above_max,
          identity_invalid, challenge_required, ticket_required, ticket_not_active,
          ticket_used, too_many_unpaid, rate_limited,
-         payment_refused, payment_bought_order, too_many_refunds, diverted, degraded]
+         payment_refused, payment_bought_order, too_many_refunds, diverted, degraded,
+         entries_waiting, wave_sold_out, draw_expired]
     ProblemStatus:
       type: integer
       enum: [307, 400, 401, 403, 404, 405, 408, 409, 410, 413, 415, 422, 423, 429, 500, 503, 504]
@@ -2657,7 +2928,7 @@ components:
       description: The state of the order, the cluster or the feed that forbids a call.
       type: string
       enum:
-        [open, held, confirmed, cancelled, expired, returned, cart_line,
+        [open, held, confirmed, cancelled, expired, returned, entered, lost, cart_line,
          not_created, already_created, other_cluster, node_exists, node_removed, node_leaving,
          duplicate_address, too_many_nodes, last_voter, quorum_loss, node_unreachable,
          shard_unreachable, change_in_progress, change_ended, stale_plan, level_too_low, not_voter,
@@ -3201,6 +3472,8 @@ components:
         - $ref: '#/components/schemas/OrderCancelledEvent'
         - $ref: '#/components/schemas/OrderExpiredEvent'
         - $ref: '#/components/schemas/OrderReturnedEvent'
+        - $ref: '#/components/schemas/OrderEnteredEvent'
+        - $ref: '#/components/schemas/OrderLostEvent'
         - $ref: '#/components/schemas/PaymentRecordedEvent'
         - $ref: '#/components/schemas/PaymentRefundDueEvent'
         - $ref: '#/components/schemas/PaymentRefundedEvent'
@@ -3214,6 +3487,8 @@ components:
         - $ref: '#/components/schemas/SkuFrozenEvent'
         - $ref: '#/components/schemas/SkuUnfrozenEvent'
         - $ref: '#/components/schemas/SkuDeletedEvent'
+        - $ref: '#/components/schemas/SkuDrawnEvent'
+        - $ref: '#/components/schemas/WaveOpenedEvent'
       discriminator:
         propertyName: type
         mapping:
@@ -3224,6 +3499,8 @@ components:
           order.cancelled: '#/components/schemas/OrderCancelledEvent'
           order.expired: '#/components/schemas/OrderExpiredEvent'
           order.returned: '#/components/schemas/OrderReturnedEvent'
+          order.entered: '#/components/schemas/OrderEnteredEvent'
+          order.lost: '#/components/schemas/OrderLostEvent'
           payment.recorded: '#/components/schemas/PaymentRecordedEvent'
           payment.refund_due: '#/components/schemas/PaymentRefundDueEvent'
           payment.refunded: '#/components/schemas/PaymentRefundedEvent'
@@ -3237,6 +3514,8 @@ components:
           sku.frozen: '#/components/schemas/SkuFrozenEvent'
           sku.unfrozen: '#/components/schemas/SkuUnfrozenEvent'
           sku.deleted: '#/components/schemas/SkuDeletedEvent'
+          sku.drawn: '#/components/schemas/SkuDrawnEvent'
+          wave.opened: '#/components/schemas/WaveOpenedEvent'
     EventBase:
       description: The fields that events of all types have, besides type and data.
       type: object
@@ -3261,14 +3540,14 @@ components:
         held: {$ref: '#/components/schemas/Count'}
         sold: {$ref: '#/components/schemas/Count'}
     OrderHeldEvent:
-      description: An order holds units until its deadline.
+      description: An order holds units until its deadline. After order.entered, the entry has won.
       allOf:
         - $ref: '#/components/schemas/EventBase'
         - type: object
           required: [type, data]
           properties:
             type: {type: string, const: order.held}
-            data: {$ref: '#/components/schemas/UnpaidOrderData'}
+            data: {$ref: '#/components/schemas/HeldOrderData'}
     OrderOpenedEvent:
       description: An order in mode on_payment awaits its payment and holds no units.
       allOf:
@@ -3297,7 +3576,7 @@ components:
             type: {type: string, const: order.changed}
             data: {$ref: '#/components/schemas/UnpaidOrderData'}
     OrderCancelledEvent:
-      description: An unpaid order was cancelled, or a change removed this row of a cart.
+      description: An unpaid order or an entry was cancelled, or a change removed this row of a cart.
       allOf:
         - $ref: '#/components/schemas/EventBase'
         - type: object
@@ -3323,6 +3602,24 @@ components:
           properties:
             type: {type: string, const: order.returned}
             data: {$ref: '#/components/schemas/FreedOrderData'}
+    OrderEnteredEvent:
+      description: An order became an entry, which has a rank and holds no units.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: order.entered}
+            data: {$ref: '#/components/schemas/EnteredOrderData'}
+    OrderLostEvent:
+      description: An entry had not won when its SKU closed.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: order.lost}
+            data: {$ref: '#/components/schemas/EntryData'}
     PaymentRecordedEvent:
       description: An order that was already confirmed got its payment ID.
       allOf:
@@ -3440,8 +3737,26 @@ components:
           properties:
             type: {type: string, const: sku.deleted}
             data: {$ref: '#/components/schemas/EmptyObject'}
+    SkuDrawnEvent:
+      description: The ranking of the entries is fixed, and the seed is public.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: sku.drawn}
+            data: {$ref: '#/components/schemas/SkuDrawnData'}
+    WaveOpenedEvent:
+      description: A wave is open, and more units are available than all entries want.
+      allOf:
+        - $ref: '#/components/schemas/EventBase'
+        - type: object
+          required: [type, data]
+          properties:
+            type: {type: string, const: wave.opened}
+            data: {$ref: '#/components/schemas/WaveOpenedData'}
     OrderData:
-      description: The fields that the data of all order events has. A cart has one row per SKU.
+      description: The fields of the order events that a cart can have. It has one row per SKU.
       type: object
       required: [order, qty, cart_rows, pool, revision]
       properties:
@@ -3466,6 +3781,33 @@ components:
           required: [expires_at]
           properties:
             expires_at: {$ref: '#/components/schemas/Time'}
+    HeldOrderData:
+      allOf:
+        - $ref: '#/components/schemas/OrderData'
+        - type: object
+          required: [expires_at]
+          properties:
+            expires_at: {$ref: '#/components/schemas/Time'}
+            wave: {$ref: '#/components/schemas/WaveName'}
+            incentive: {$ref: '#/components/schemas/Incentive', description: Present with wave.}
+    EntryData:
+      description: An entry is never part of a cart.
+      type: object
+      required: [order, qty]
+      properties:
+        order: {$ref: '#/components/schemas/OrderId'}
+        user: {$ref: '#/components/schemas/Name', description: Absent if the user was erased.}
+        client_ref: {$ref: '#/components/schemas/ClientRef'}
+        qty: {$ref: '#/components/schemas/Count'}
+    EnteredOrderData:
+      allOf:
+        - $ref: '#/components/schemas/EntryData'
+        - type: object
+          required: [score]
+          properties:
+            score: {$ref: '#/components/schemas/Score', description: 0 without a score.}
+            wave: {$ref: '#/components/schemas/WaveName'}
+            incentive: {$ref: '#/components/schemas/Incentive', description: Present with wave.}
     ConfirmedOrderData:
       allOf:
         - $ref: '#/components/schemas/OrderData'
@@ -3474,6 +3816,8 @@ components:
           properties:
             payment_id: {$ref: '#/components/schemas/Name', description: Absent in mode on_order.}
             late: {type: boolean, description: The payment bought an expired order.}
+            wave: {$ref: '#/components/schemas/WaveName'}
+            incentive: {$ref: '#/components/schemas/Incentive', description: Present with wave.}
     FreedOrderData:
       allOf:
         - $ref: '#/components/schemas/OrderData'
@@ -3525,6 +3869,19 @@ components:
       properties:
         delta: {type: integer, format: int64, description: The change of the stock.}
         shortfall: {$ref: '#/components/schemas/Count'}
+    SkuDrawnData:
+      type: object
+      required: [seed, digest, public_value]
+      properties:
+        seed: {$ref: '#/components/schemas/Hash'}
+        digest: {$ref: '#/components/schemas/Hash'}
+        public_value: {type: string, description: Empty without public_source.}
+    WaveOpenedData:
+      type: object
+      required: [wave, incentive]
+      properties:
+        wave: {$ref: '#/components/schemas/WaveName'}
+        incentive: {$ref: '#/components/schemas/Incentive'}
     SkuFrozenData:
       type: object
       properties:

@@ -48,6 +48,7 @@ var validBodies = map[string]string{
 	"NewLine": `{"sku":"shoe"}`, "MarkRefunded": `{"payment_id":"p"}`,
 	"PlaceSingleOrder": `{"sku":"shoe","user":"bob"}`, "PlaceCart": cartOf(1),
 	"EraseUser":  `{"user":"bob"}`,
+	"SubmitDraw": `{"public_value":"v"}`, "NewWave": `{"name":"w","after_ms":0}`,
 	"UpsertSkus": `{"skus":[{"sku":"cup","stock":7}]}`, "SkuItem": `{"sku":"cup","stock":7}`,
 	"SkuNames":   `{"skus":["shoe"]}`,
 	"JoinAsUser": `{"user":"bob"}`, "JoinWithIdentity": `{"identity_token":"t"}`, "UpdateLimits": `{"burst":9}`,
@@ -57,8 +58,14 @@ var validBodies = map[string]string{
 func newAttempt(t *testing.T, op operation) *attempt {
 	t.Helper()
 	a := &attempt{s: newFixture(t), op: op, header: http.Header{}}
-	a.s.sku("shoe", `{"stock":9,"max_qty":5,"limit_per_user":5,"hold_ttl_ms":1000}`)
-	a.order("shoe", "first")
+	if strings.HasSuffix(op.path, "/draw") {
+		a.s.sku("shoe", withField(raffle, "public_source", `"dice"`))
+		a.order("shoe", "first")
+		a.s.pass(time.Second)
+	} else {
+		a.s.sku("shoe", `{"stock":9,"max_qty":5,"limit_per_user":5,"hold_ttl_ms":1000}`)
+		a.order("shoe", "first")
+	}
 	if op.OperationID == "deleteSku" {
 		a.s.sku("unused", `{"stock":1}`)
 		a.path = "/v1/skus/unused"
@@ -333,11 +340,23 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 		a.limitStock(0, 1)
 	},
 	stock.InsufficientStock: func(_ *testing.T, a *attempt) { a.limitStock(1, 0) },
-	stock.OrderExpired:      func(_ *testing.T, a *attempt) { a.s.clock.advance(time.Minute) },
+	stock.EntriesWaiting: func(_ *testing.T, a *attempt) {
+		a.s.want(a.s.admin("PATCH /v1/skus/shoe", `{"max_qty":9,"limit_per_user":9,"closes_at":"2030-01-01T00:00:00Z"}`), 200, "")
+		a.s.place("waits", `{"sku":"shoe","user":"eve","qty":9,"waitlist":true}`)
+	},
+	stock.WaveSoldOut: func(_ *testing.T, a *attempt) {
+		a.s.sku("presale", `{"stock":9,"max_qty":2,"waves":[{"name":"fans","after_ms":0,"cap":1}]}`)
+		a.body = `{"sku":"presale","user":"bob","qty":2,"wave":"fans"}`
+	},
+	stock.DrawExpired:  func(_ *testing.T, a *attempt) { a.inject(stock.DrawExpired) },
+	stock.OrderExpired: func(_ *testing.T, a *attempt) { a.s.clock.advance(time.Minute) },
 	stock.InvalidState: func(_ *testing.T, a *attempt) {
 		switch a.op.OperationID {
 		case "readFeed":
 			a.s.feed.Err = feed.ErrDisabled
+		case "getDraw", "submitDraw":
+			a.s.sku("plain", `{"stock":1}`)
+			a.path = "/v1/skus/plain/draw"
 		case "cancelOrder":
 			a.confirm("p")
 		case "updateOrder":

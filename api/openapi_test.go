@@ -376,11 +376,26 @@ func runScenario(t *testing.T) (all []exchange) {
 	const cart = `{"user":"joe","lines":[{"sku":"cap"},{"sku":"sneaker"},{"sku":"socks","optional":true}]}`
 	do(postOrder, cart, "Idempotency-Key: cart")
 	do("GET /v1/explain?sku=sneaker&key=cart", "")
+	s.runDispatch(do)
 	s.core.Before = fixedOutcome(everyRefusedLine())
 	do(postOrder, `{"sku":"cap","user":"joe"}`, "Idempotency-Key: refused")
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SKUNotFound})
 	do("GET /v1/explain?sku=sneaker&user=ada", "")
 	return all
+}
+
+// runDispatch is the part of the scenario in which one entry wins and another loses.
+func (s *fixture) runDispatch(do func(call, body string, headers ...string)) {
+	do("PUT /v1/skus/job", withField(dispatch, "public_source", `"dice"`))
+	do("GET /v1/skus/job/draw", "")
+	winner := s.place("bid-1", `{"sku":"job","user":"eve","wave":"near","score":490}`)
+	loser := s.place("bid-2", `{"sku":"job","user":"tom","wave":"near","score":420}`)
+	s.pass(3 * time.Second)
+	do("GET /v1/skus/job/draw?limit=1", "")
+	do("POST /v1/skus/job/draw", "")
+	s.closeSale("job")
+	do("GET /v1/orders/"+winner, "")
+	do("GET /v1/orders/"+loser, "")
 }
 
 // Every documented success occurs in the scenario, and its first occurrence equals its example.

@@ -32,7 +32,7 @@ func TestAvailability(t *testing.T) {
 	s.sku("shoe", `{"stock":2,"hold_ttl_ms":1000,"closes_at":"2026-11-11T12:01:00Z"}`)
 	const call = "GET /v1/skus/shoe/availability"
 	first := s.public(call, "")
-	want := `{"sku":"shoe","state":"open","available":2,"held":0,"sold":0,"closes_at":"2026-11-11T12:01:00.000Z","as_of_index":2,` +
+	want := `{"sku":"shoe","state":"open","available":2,"held":0,"sold":0,"entries":0,"closes_at":"2026-11-11T12:01:00.000Z","as_of_index":2,` +
 		`"server_time":"2026-11-11T12:00:00.000Z"}`
 	if first.status != 200 || first.body != want {
 		t.Fatalf("%d %s\nwant %s", first.status, first.body, want)

@@ -29,9 +29,11 @@ type orderBody struct {
 
 var (
 	orderFields = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket"}
+	// optionFields are the members of stock.PlaceOptions. They come last, because they are rare.
+	optionFields = []string{"score", "wave", "waitlist"}
 	// A single order has its key in a header, and only a single order can be a cart.
-	singleOrderFields = slices.Concat(orderFields, []string{"lines"})
-	batchItemFields   = slices.Concat(orderFields, []string{"key"})
+	singleOrderFields = slices.Concat(orderFields, []string{"lines"}, optionFields)
+	batchItemFields   = slices.Concat(orderFields, []string{"key"}, optionFields)
 )
 
 func decodeOrder(body []byte, o *orderBody) *problem {
@@ -75,6 +77,8 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 			o.Key, p = s.text(name)
 		case "lines":
 			p = o.scanLines(s)
+		default:
+			p = o.scanOption(s, name)
 		}
 		return p
 	})
@@ -88,6 +92,9 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		if o.lines != nil && seen.has(i) && (name == "sku" || name == "qty" || name == "ticket") {
 			return invalid("lines", "cannot be combined with "+name+"; move it into a line")
 		}
+		if o.lines != nil && seen.has(i) && slices.Contains(optionFields, name) {
+			return invalid("lines", "cannot be combined with "+name+"; place a single order with sku")
+		}
 		if name == "key" && o.rejection == nil {
 			o.rejection = checkKey(name, o.Key)
 		}
@@ -97,6 +104,33 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		invalidIf("user", stock.CheckText(o.User, 1, stock.MaxUserBytes)),
 		invalidIf("client_ref", stock.CheckText(o.ClientRef, 0, stock.MaxClientRefBytes)))
 	return nil
+}
+
+// scanOption reads one of optionFields. It leaves o.Options nil while all options are zero.
+func (o *orderBody) scanOption(s *scanner, name string) (p *problem) {
+	var options stock.PlaceOptions
+	if o.Options != nil {
+		options = *o.Options
+	}
+	switch name {
+	case "score":
+		var score int64
+		var fits bool
+		score, fits, p = s.integer(name)
+		options.Score = int32(score)
+		if !fits || int64(options.Score) != score {
+			o.rejection = outOfRange(name, math.MinInt32, math.MaxInt32)
+		}
+	case "wave":
+		options.Wave, p = s.text(name)
+		o.rejection = cmp.Or(invalidIf(name, stock.CheckWaveName(options.Wave)), o.rejection)
+	case "waitlist":
+		options.Waitlist, p = s.boolean(name)
+	}
+	if options != (stock.PlaceOptions{}) {
+		o.Options = new(options)
+	}
+	return p
 }
 
 func decodeBatch(body []byte, maxItems int) ([]orderBody, *problem) {
@@ -180,6 +214,9 @@ func appendOrder(b []byte, o *stock.Order) []byte {
 	if o.Cart != nil {
 		b = appendCartFields(b, o.Cart)
 	}
+	if o.Entry != nil {
+		b = appendEntryFields(b, o.Entry)
+	}
 	return append(b, '}')
 }
 
@@ -211,4 +248,16 @@ func appendCartFields(b []byte, c *stock.Cart) []byte {
 		b = constField(b, "cart_id", c.Cart.String())
 	}
 	return b
+}
+
+func appendEntryFields(b []byte, e *stock.Entry) []byte {
+	if e.Scored {
+		b = intField(b, "score", int64(e.Score))
+	}
+	if e.Wave != "" {
+		b = stringField(b, "wave", e.Wave)
+		b = intField(b, "incentive", e.Incentive)
+	}
+	b = timeField(b, "won_at", e.WonAt)
+	return timeField(b, "lost_at", e.LostAt)
 }

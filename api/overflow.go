@@ -1,5 +1,6 @@
 // This file diverts orders above a rate to the overflow cluster. That cluster does not share the
-// idempotency keys of this one, so only an order with an unused key may go there (ADR 61).
+// idempotency keys of this one, so only an order with an unused key may go there (ADR 61). It
+// does not share the entries either, so an order that could become an entry stays here too.
 
 package api
 
@@ -27,7 +28,10 @@ func (req *request) limitSingleOrder(l *limiter, o *orderBody) *problem {
 	if p == nil || p.code != stock.Overloaded || l.DivertURL == "" || o.Retry || o.hasTicket() {
 		return p
 	}
-	if !req.keyIsUnused(&o.Place) {
+	if o.Options != nil && o.Options.Waitlist {
+		return p
+	}
+	if !req.mayDivert(&o.Place) {
 		req.server.metrics.notDiverted.Inc()
 		return p
 	}
@@ -35,9 +39,10 @@ func (req *request) limitSingleOrder(l *limiter, o *orderBody) *problem {
 	return &problem{code: diverted}
 }
 
-// keyIsUnused reports whether the leader has no order, fence or remembered refusal with the key of
-// o. The leader first waits for an undecided order with that key. In doubt, the result is false.
-func (req *request) keyIsUnused(o *stock.Place) bool {
+// mayDivert reports whether the SKU is not ranked, and its leader has no order, fence or remembered
+// refusal with the key of o. The leader first waits for an undecided order with that key. In doubt,
+// the result is false.
+func (req *request) mayDivert(o *stock.Place) bool {
 	d := req.server.diversion
 	if !d.beginLookup(o) {
 		return false
@@ -45,7 +50,16 @@ func (req *request) keyIsUnused(o *stock.Place) bool {
 	defer d.endLookup(o)
 	ctx, cancel := context.WithTimeout(req.r.Context(), min(req.timeout, keyLookupTimeout))
 	defer cancel()
-	out := req.server.cfg.Core.Do(ctx, &stock.GetOutcome{SKU: o.SKU, Caller: o.Caller, Key: o.Key, Refusals: true})
+	core := req.server.cfg.Core
+	a, local := core.Availability(o.SKU)
+	if a.Draw != 0 {
+		return false
+	}
+	out := core.Do(ctx, &stock.GetOutcome{SKU: o.SKU, Caller: o.Caller, Key: o.Key, Refusals: true})
+	if out.Code == stock.OutcomeNotSeen && !local {
+		a, code := core.RemoteAvailability(ctx, o.SKU)
+		return code == stock.OK && a.Draw == 0
+	}
 	return out.Code == stock.OutcomeNotSeen || out.Code == stock.SKUNotFound
 }
 

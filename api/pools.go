@@ -78,6 +78,8 @@ func poolProblem(name string, out *stock.Outcome) *problem {
 		reason = "has pools itself; name all pools directly"
 	case out.SKU.Mode != stock.ModeHold:
 		reason = "is not in mode hold"
+	case out.SKU.Ranked() || out.SKU.Waves != "":
+		reason = "is ranked or has waves; use a first-come SKU as the pool"
 	default:
 		return nil
 	}

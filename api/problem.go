@@ -89,7 +89,7 @@ var problemTypes = [numCodes]problemType{
 		"Send a key that the node's `--api-keys` file has; `detail` has the cause."},
 	forbidden: {403, "forbidden", "Forbidden", "",
 		"Use a key with the required role, and follow the [browser rules](security.md#browsers)."},
-	stock.NotStarted: {403, "not_started", "The sale has not started", "The sale opens later.",
+	stock.NotStarted: {403, "not_started", "The sale has not started", "The sale, or the order's wave, opens later.",
 		"Retry at `opens_at`."},
 	stock.Ended: {403, "ended", "The sale has ended", "The sale is over.",
 		"Tell the user."},
@@ -150,6 +150,12 @@ var problemTypes = [numCodes]problemType{
 		"Retry at `next_release_at`."},
 	stock.InsufficientStock: {409, "insufficient_stock", "Not enough stock", "Fewer units are available than requested.",
 		"Order at most `available` units, or retry later."},
+	stock.EntriesWaiting: {409, "entries_waiting", "Entries go first",
+		"The available units are kept for entries that were placed earlier. Retry later, or order with waitlist to become an entry.",
+		"Retry later, or [join the waitlist](allocation.md#a-waitlist)."},
+	stock.WaveSoldOut: {409, "wave_sold_out", "Wave sold out",
+		"The order would exceed the cap of its wave. Units return to the wave if its holds end unpaid.",
+		"Retry later, order fewer units, or [join the waitlist](allocation.md#a-waitlist)."},
 	stock.LimitExceeded: {409, "limit_exceeded", "Limit per user exceeded", "The order would exceed the user's limit.",
 		"Order at most `limit` minus `used` units, or resume the unpaid order `order_id`."},
 	stock.Fenced: {409, "fenced", "Key fenced", "The key is fenced and cannot be used for an order. Use a new key.",
@@ -189,6 +195,9 @@ var problemTypes = [numCodes]problemType{
 		"The lost events are those above their shard's index in `lost_after`."},
 	cursorExpired: {410, "cursor_expired", "Cursor expired", "The events after the cursor have been deleted. Resynchronize.",
 		"Read the database again, or accept the loss and continue at `oldest_cursor`."},
+	stock.DrawExpired: {410, "draw_expired", "Draw expired",
+		"Entries of the draw have left memory. They are kept until retention_ms after closes_at.",
+		"Use an earlier export of the draw, or the table `orders`."},
 
 	stock.IdempotencyKeyReused: {422, "idempotency_key_reused", "Idempotency key reused",
 		"The key was already used with a different request body. Use a new key for a new operation.",
@@ -346,10 +355,13 @@ func beginProblem(b []byte, p *problem, requestID string) []byte {
 	case p.feed != nil && p.feed.text != "":
 		b = constField(b, "detail", p.feed.text)
 	case p.code == stock.SKUInUse && p.details().Reason == stock.InUseUnpaidOrders:
-		b = constField(b, "detail", "The SKU has unpaid orders. Freeze it, and cancel them or wait until they are paid or expired.")
+		b = constField(b, "detail", "The SKU has unpaid orders or entries. Freeze it, and cancel them or wait until they have ended.")
 	case p.code == stock.SKUExists && differsInFixedSetting(p.details()):
-		b = constField(b, "detail", "The SKU exists with another mode or other pools, which cannot be changed. "+
+		b = constField(b, "detail", "The SKU exists with another value of a setting that cannot be changed; see differs. "+
 			"Use another name, or delete the SKU first.")
+	case p.code == stock.QtyAboveMax && p.details().MaxQty == stock.MaxEntryQty:
+		b = constField(b, "detail", "The quantity exceeds the SKU's setting max_qty, or the 16 units of an order "+
+			"that could become an entry. Order fewer units.")
 	case p.code == stock.Overloaded && p.details().Bound == stock.BoundDeletedPerName:
 		b = constField(b, "detail", "Too many deleted SKUs with this name are still kept for retries. Nothing was executed. "+
 			"Freeze this SKU and use another name, or delete it after the setting retention_ms has passed, by default a day.")

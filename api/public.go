@@ -19,7 +19,7 @@ var (
 	anyOrigin   = []string{"*"}
 )
 
-// getPublicAvailability omits the counters held and sold, which would publish the shop's sales.
+// getPublicAvailability omits held, sold and entries, which would publish the shop's sales.
 func (req *request) getPublicAvailability() *problem {
 	h := req.w.Header()
 	h["Access-Control-Allow-Origin"] = anyOrigin // also for errors, so that a page can read them

@@ -60,7 +60,7 @@ func refOrderMembers(seen map[string]bool) *refError {
 	switch {
 	case !seen["lines"]:
 		return refMissing(seen, "sku", "user")
-	case seen["sku"], seen["user"] && (seen["qty"] || seen["ticket"]):
+	case seen["sku"], seen["user"] && (seen["qty"] || seen["ticket"] || seen["score"] || seen["wave"] || seen["waitlist"]):
 		return refInvalid("lines")
 	}
 	return refMissing(seen, "user")

@@ -230,7 +230,7 @@ var refKeyForm = regexp.MustCompile(`^[\x21-\x7e]{1,255}$`)
 
 func refKey(s string) bool { return refKeyForm.MatchString(s) && s != "." && s != ".." }
 
-var refOrderNames = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket", "key"}
+var refOrderNames = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket", "score", "wave", "waitlist"}
 
 // order parses one field of an order. It stores a range error of qty in bad.
 func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refError) {
@@ -247,6 +247,8 @@ func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refErro
 		o.Key, v = r.text(name)
 	case "lines":
 		return r.lines(o)
+	case "score", "wave", "waitlist":
+		return r.option(o, name, bad)
 	case "qty", "hold_ttl_ms":
 		n, v := r.integer(name)
 		switch {
@@ -291,7 +293,7 @@ func lateOrder(o *orderBody, bad *refError, withKey bool) *refError {
 func refOrder(b []byte) (o orderBody, v *refError) {
 	o.Qty = 1
 	var bad *refError
-	v = refBody(b, append(refOrderNames[:6:6], "lines"), func(r *refParser, name string) *refError { return r.order(&o, name, &bad) },
+	v = refBody(b, append(refOrderNames, "lines"), func(r *refParser, name string) *refError { return r.order(&o, name, &bad) },
 		func(seen map[string]bool) *refError { return refOrderMembers(seen) },
 		func(map[string]bool) *refError { return lateOrder(&o, bad, false) })
 	return o, v
@@ -334,7 +336,7 @@ func refBatch(b []byte, most int) (items []orderBody, bads []*refError, v *refEr
 
 func (r *refParser) item() (o orderBody, bad, v *refError) {
 	o.Qty = 1
-	seen, v := r.object(refOrderNames, func(name string) *refError { return r.order(&o, name, &bad) })
+	seen, v := r.object(append(refOrderNames, "key"), func(name string) *refError { return r.order(&o, name, &bad) })
 	if v == nil {
 		v = refMissing(seen, "sku", "user", "key")
 	}
@@ -398,7 +400,7 @@ type adjustment struct {
 var refBounds = map[string][2]int64{
 	"stock": {0, 1<<53 - 1}, "hold_ttl_ms": {1, 31536000000}, "limit_per_user": {0, 1<<53 - 1}, "max_qty": {1, 1<<53 - 1},
 	"max_hold_ms": {0, 31536000000}, "late_payment_ms": {0, 315360000000},
-	"think_ms": {0, 3600000}, "max_unpaid": {0, 1000000},
+	"think_ms": {0, 3600000}, "max_unpaid": {0, 1000000}, "window_ms": {0, 86400000}, "delete_after_ms": {0, 315360000000},
 }
 
 var refModes = map[string]stock.Mode{"hold": stock.ModeHold, "on_order": stock.ModeOnOrder, "on_payment": stock.ModeOnPayment}
@@ -408,8 +410,11 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	numbers := map[string]*int64{"stock": &spec.Stock, "hold_ttl_ms": &spec.HoldTTLMS, "limit_per_user": &spec.LimitPerUser, "max_qty": &spec.MaxQty}
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &spec.MaxHoldMS, &spec.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
+	numbers["delete_after_ms"], names = &spec.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms")
 	v = refBody(b, append(names, "queue", "think_ms", "max_unpaid", "public", "pools"), func(r *refParser, name string) (v *refError) {
 		switch name {
+		case "allocation", "draw_at", "window_ms", "public_source", "waves":
+			v = r.allocation(&spec, name)
 		case "pools":
 			spec.Pools, v = r.pools()
 		case "mode":
@@ -442,15 +447,17 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 		if spec.MaxHoldMS != 0 && spec.MaxHoldMS < spec.HoldTTLMS {
 			hold = refInvalid("max_hold_ms")
 		}
+		allocates := spec.Allocation != stock.AllocationFirstCome || spec.Waves != ""
 		var queue *refError
-		if spec.Queue && (spec.LimitPerUser == 0 || spec.Mode == stock.ModeOnPayment) {
+		if spec.Queue && (spec.LimitPerUser == 0 || spec.Mode == stock.ModeOnPayment || allocates) {
 			queue = refInvalid("queue")
 		}
 		var pools *refError
-		if spec.Pools != "" && (spec.Mode != stock.ModeHold || spec.LatePaymentMS != 0 || slices.Contains(spec.Pools.Names(), "cup")) {
+		if spec.Pools != "" && (spec.Mode != stock.ModeHold || spec.LatePaymentMS != 0 || allocates || slices.Contains(spec.Pools.Names(), "cup")) {
 			pools = refInvalid("pools")
 		}
-		return first(refMissing(seen, "stock"), refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold, queue, refThinkTime(&spec.ThinkMS), pools)
+		return first(refMissing(seen, "stock"), refText("public_source", spec.PublicSource, 0, 255),
+			refOrderOfTimes(spec.OpensAt, spec.ClosesAt), hold, queue, refThinkTime(&spec.ThinkMS), pools, refAllocation(&spec))
 	})
 	return spec, v
 }
@@ -500,6 +507,7 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	numbers := map[string]**int64{"hold_ttl_ms": &patch.HoldTTLMS, "limit_per_user": &patch.LimitPerUser, "max_qty": &patch.MaxQty}
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &patch.MaxHoldMS, &patch.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "pools", "sku"}
+	numbers["delete_after_ms"], names = &patch.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms")
 	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue, "public": &patch.Public}
 	small := map[string]**int32{"think_ms": &patch.ThinkMS, "max_unpaid": &patch.MaxUnpaid}
 	var reason string

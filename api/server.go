@@ -88,7 +88,7 @@ func New(cfg Config) (*Server, error) {
 	s.anonymousSpans = rate.NewLimiter(anonymousSpansPerSecond, anonymousSpansPerSecond)
 	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 	s.public = s.newRouter(publicName, slices.Concat(orderRoutes(), listingRoutes(), queueRoutes((*request).joinAsUser), commonRoutes()))
-	admin := slices.Concat(skuRoutes(), userRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape))
+	admin := slices.Concat(skuRoutes(), drawRoutes(), userRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape))
 	if cfg.Monitor != nil {
 		admin = append(admin, monitorRoutes()...)
 	}

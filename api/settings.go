@@ -2,17 +2,20 @@
 
 package api
 
-import (
-	"cmp"
+import "holdfast/stock"
 
-	"holdfast/stock"
-)
+func settingField(s *stock.SKUSetting, dst any) field {
+	if _, isText := dst.(*string); isText {
+		return field{name: s.Name, dst: dst, max: stock.MaxPublicValueBytes}
+	}
+	return field{name: s.Name, dst: dst, min: s.Min, max: s.Max}
+}
 
 // createFields binds the body of a creation to spec.
 func createFields(spec *stock.Spec) []field {
 	fields := []field{{name: "stock", dst: &spec.Stock, max: stock.MaxStock, required: true}}
 	for _, s := range stock.SKUSettings() {
-		fields = append(fields, field{name: s.Name, dst: s.In(spec), min: s.Min, max: s.Max})
+		fields = append(fields, settingField(s, s.In(spec)))
 	}
 	return fields
 }
@@ -27,7 +30,11 @@ func patchFields(patch *stock.Patch) []field {
 		{name: "frozen", dst: rejected("is not a setting; use POST /v1/skus/{sku}/freeze or /unfreeze")},
 	}
 	for _, s := range stock.SKUSettings() {
-		fields = append(fields, field{name: s.Name, dst: cmp.Or[any](s.InPatch(patch), fixed), min: s.Min, max: s.Max})
+		if s.Mutable() {
+			fields = append(fields, settingField(s, s.InPatch(patch)))
+		} else {
+			fields = append(fields, settingField(s, fixed))
+		}
 	}
 	return fields
 }
@@ -47,6 +54,12 @@ func appendSettings(b []byte, spec *stock.Spec) []byte {
 			b = nullableTimeField(b, s.Name, *v)
 		case *stock.Mode:
 			b = constField(b, s.Name, v.String())
+		case *stock.Allocation:
+			b = constField(b, s.Name, v.String())
+		case *string:
+			b = stringField(b, s.Name, *v)
+		case *stock.Waves:
+			b = appendArray(fieldName(b, s.Name), v.List(), appendWave)
 		case *stock.Pools:
 			b = append(append(append(b, `,"`...), s.Name...), `":`...)
 			b = appendArray(b, v.Names(), func(b []byte, name *string) []byte { return appendString(b, *name) })

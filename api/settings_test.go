@@ -22,6 +22,9 @@ func settingsOf(t *testing.T, spec stock.Spec) (members jsonObject) {
 	if err := json.Unmarshal(text, &members); err != nil {
 		t.Fatal(err)
 	}
+	if spec.Waves == "" {
+		delete(members, "waves") // A request must not have an empty list.
+	}
 	return members
 }
 
@@ -40,7 +43,7 @@ func TestOpenAPIHasEverySetting(t *testing.T) {
 		// TestDecodersMatchSchemas compares the ranges.
 		var want string
 		switch value := reflect.ValueOf(s.In(&defaults)).Elem().Interface().(type) {
-		case stock.Time, stock.Pools: // have no value by default
+		case stock.Time, stock.Pools, stock.Waves, string: // have no value by default
 		default:
 			want = fmt.Sprintf("The default is %v.", value)
 		}
@@ -99,8 +102,8 @@ func TestEverySettingIsCreatedPatchedAndRead(t *testing.T) {
 	for _, setting := range stock.SKUSettings() {
 		if setting.Mutable() {
 			mutable[setting.Name] = want[setting.Name]
-		} else {
-			immutable[setting.Name] = want[setting.Name]
+		} else if value, ok := want[setting.Name]; ok {
+			immutable[setting.Name] = value
 		}
 	}
 	body := func(members jsonObject) string { return string(appendValue(nil, members)) }

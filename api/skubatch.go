@@ -83,6 +83,9 @@ func (req *request) doUpserts(items []skuItem, dryRun, retry bool) (outcomes []s
 		for i := range items {
 			if item := &items[i]; item.rejection == nil {
 				item.Caller, item.Retry, item.DryRun = req.caller.Name, retry, dryRun
+				if item.Patch.Allocation != nil {
+					item.Seed = seedFor(*item.Patch.Allocation)
+				}
 				commands = append(commands, &item.Upsert)
 			}
 		}
@@ -130,10 +133,8 @@ func decodeSKUBatch(body []byte) ([]skuItem, *problem) {
 
 // skuItemDecoder has the fields of an item, which are bound to the decoder once for a whole batch.
 type skuItemDecoder struct {
-	mode        stock.Mode
 	item        skuItem
 	stock       int64
-	pools       stock.Pools
 	count       stock.Count
 	fields      []field
 	countFields []field
@@ -145,8 +146,6 @@ const (
 	itemSKU = iota
 	itemStock
 	itemCount
-	itemMode
-	itemPools
 )
 
 func newSKUItemDecoder() *skuItemDecoder {
@@ -156,13 +155,9 @@ func newSKUItemDecoder() *skuItemDecoder {
 		itemSKU:   {name: "sku", dst: &d.item.SKU},
 		itemStock: {name: "stock", dst: &d.stock, max: stock.MaxStock},
 		itemCount: {name: "count"},
-		itemMode:  {name: "mode", dst: &d.mode},
-		itemPools: {name: "pools", dst: &d.pools},
 	}
 	for _, s := range stock.SKUSettings() {
-		if s.Mutable() {
-			d.fields = append(d.fields, field{name: s.Name, dst: s.InPatch(&d.item.Patch), min: s.Min, max: s.Max})
-		}
+		d.fields = append(d.fields, settingField(s, s.InPatch(&d.item.Patch)))
 	}
 	d.names = fieldNames(d.fields)
 	return d
@@ -187,14 +182,12 @@ func (d *skuItemDecoder) scan(s *scanner) (skuItem, *problem) {
 	if seen.has(itemStock) {
 		item.Stock = new(d.stock)
 	}
-	if seen.has(itemPools) {
-		item.Patch.Pools = new(d.pools)
-	}
-	if seen.has(itemMode) {
-		item.Patch.Mode = new(d.mode)
-	}
 	if seen.has(itemCount) {
 		item.Count = new(d.count)
+	}
+	if source := item.Patch.PublicSource; source != nil { // A longer text would not fit a command.
+		reason := stock.CheckText(*source, 0, stock.MaxPublicValueBytes)
+		item.rejection = cmp.Or(item.rejection, invalidIf("public_source", reason))
 	}
 	item.rejection = cmp.Or(invalidIf("sku", stock.CheckSKU(item.SKU)), item.rejection, invalidIf(d.item.Patch.Check()))
 	return item, nil
@@ -215,20 +208,10 @@ func (d *skuItemDecoder) scanCount(s *scanner) *problem {
 
 // scanValue rejects only the item if a value has the right type, but is invalid.
 func (d *skuItemDecoder) scanValue(s *scanner, f *field, parent string) *problem {
-	start, first := s.i, s.peek()
-	p := f.scan(s)
-	if p == nil || p.code != stock.InvalidValue {
-		return p
-	}
-	scalar := first == '"' || first == '-' || first >= '0' && first <= '9'
-	fraction := s.peek() == '.' || s.peek() == 'e' || s.peek() == 'E'
-	wholeArray := first == '[' && s.b[s.i-1] == ']'
-	if !scalar && !wholeArray || s.i == start || fraction {
-		return p
-	}
+	rejection, p := f.scanValue(s)
 	if parent != "" {
-		p = p.within(parent)
+		rejection = rejection.within(parent)
 	}
-	d.item.rejection = cmp.Or(d.item.rejection, p)
-	return nil
+	d.item.rejection = cmp.Or(d.item.rejection, rejection)
+	return p
 }

@@ -25,7 +25,7 @@ const (
 )
 
 // typicalSKUBytes is the estimated size of a SKU in a page, used to preallocate.
-const typicalSKUBytes = 400
+const typicalSKUBytes = 550
 
 func skuRoutes() []*route {
 	return []*route{
@@ -55,7 +55,7 @@ func (req *request) createSKU(sku string) *problem {
 	if p := req.checkPoolsOf(&spec); p != nil {
 		return p
 	}
-	return req.doSKU(sku, &stock.Create{Meta: req.commandMeta(), Spec: spec})
+	return req.doSKU(sku, &stock.Create{Meta: req.commandMeta(), Spec: spec, Seed: seedFor(spec.Allocation)})
 }
 
 func (req *request) updateSKU(sku string) *problem {
@@ -204,7 +204,7 @@ func parsePageQuery(params url.Values) (q pageQuery, p *problem) {
 	if p != nil {
 		return q, p
 	}
-	q.limit, p = pageSize(params)
+	q.limit, p = pageSize(params, defaultPageSize, maxPageSize)
 	if cursor := params.Get("cursor"); cursor != "" && p == nil {
 		name, err := base64.RawURLEncoding.DecodeString(cursor)
 		q.after = string(name)
@@ -215,9 +215,9 @@ func parsePageQuery(params url.Values) (q pageQuery, p *problem) {
 	return q, p
 }
 
-func pageSize(params url.Values) (int, *problem) {
+func pageSize(params url.Values, defaultLimit int, maxLimit uint64) (int, *problem) {
 	if !params.Has("limit") {
-		return defaultPageSize, nil
+		return defaultLimit, nil
 	}
-	return intParam("limit", params["limit"], maxPageSize)
+	return intParam("limit", params["limit"], maxLimit)
 }

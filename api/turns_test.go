@@ -12,10 +12,12 @@ import (
 	"holdfast/feed/reader"
 	"holdfast/monitor/audit"
 	"holdfast/monitor/watch"
+	"holdfast/stock"
 )
 
 // slowReads blocks all expensive reads until done is closed.
 type slowReads struct {
+	Core
 	Monitor
 	Feed
 	*prometheus.Registry
@@ -48,8 +50,16 @@ func (s *slowReads) Read(ctx context.Context, q reader.Query, visit reader.Visit
 	return s.Feed.Read(ctx, q, visit)
 }
 
+func (s *slowReads) Do(ctx context.Context, r stock.Request) stock.Outcome {
+	if _, ok := r.(*stock.GetDraw); !ok {
+		return s.Core.Do(ctx, r)
+	}
+	s.block()
+	return stock.Outcome{Code: stock.OK, Draw: &stock.Draw{State: stock.DrawEntering}}
+}
+
 func TestOneKeyCannotOccupyAllProcessors(t *testing.T) {
-	for _, call := range []string{"GET /metrics", "GET /v1/watch", "GET /v1/audit", "GET /v1/feed"} {
+	for _, call := range []string{"GET /metrics", "GET /v1/watch", "GET /v1/audit", "GET /v1/feed", "GET /v1/skus/shoe/draw"} {
 		t.Run(call[len("GET /"):], func(t *testing.T) {
 			t.Parallel()
 			reads := &slowReads{}
@@ -74,7 +84,8 @@ func TestOneKeyCannotOccupyAllProcessors(t *testing.T) {
 			}, withParties(t), func(c *Config) {
 				reads.Monitor, reads.Feed, reads.Registry = c.Monitor, c.Feed, c.Registry.(*prometheus.Registry)
 				reads.done = make(chan struct{})
-				c.Monitor, c.Feed, c.Registry = reads, reads, reads
+				reads.Core = c.Core
+				c.Core, c.Monitor, c.Feed, c.Registry = reads, reads, reads, reads
 			})
 		})
 	}

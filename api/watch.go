@@ -86,7 +86,7 @@ func parseWatchQuery(params url.Values) (sku string, since int64, p *problem) {
 }
 
 func (req *request) getAudit() *problem {
-	limit, p := pageSize(req.query)
+	limit, p := pageSize(req.query, defaultPageSize, maxPageSize)
 	if p != nil {
 		return p
 	}

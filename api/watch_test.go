@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast/monitor/watch"
 )
@@ -15,12 +16,13 @@ import (
 // read-only role can use it, until it is listed here.
 func TestRoles(t *testing.T) {
 	view := []string{"GET /v1/watch", "GET /v1/skus", "GET /v1/skus/{sku}", "GET /v1/cluster", "GET /v1/cluster/shards", "GET /v1/cluster/limits", "GET /metrics", "GET /openapi.json"}
-	granted := map[string][]string{"view": view, "read": append([]string{"GET /v1/feed", "GET /v1/audit", "GET /v1/explain", "GET /v1/skus/{sku}/shortfall"}, view...)}
+	granted := map[string][]string{"view": view, "read": append([]string{"GET /v1/feed", "GET /v1/audit", "GET /v1/explain", "GET /v1/skus/{sku}/shortfall", getDraw}, view...)}
 	s := newFixture(t, withKeys(t, entryOf("shop", "order", "order"), entryOf("wall", "view", "view"),
 		entryOf("support", "read", "read"), entryOf("ops", "admin", "admin")))
 	s.key = "admin"
-	s.sku("shoe", `{"stock":2}`)
+	s.sku("shoe", raffle)
 	id := s.place("secret-key", `{"sku":"shoe","user":"secret-user"}`)
+	s.pass(time.Second)
 	fill := strings.NewReplacer("{id}", id, "{sku}", "shoe", "{key}", "secret-key", "{profile}", "cmdline", "{node}", "n3", "{shard}", "1", "{change}", "c1",
 		"/explain", "/explain?order="+id)
 	for _, role := range []string{"view", "read", "order", "admin"} {

@@ -84,7 +84,7 @@ func CheckWaves(list []Wave) string {
 	}
 	for i, w := range list {
 		switch {
-		case !validWaveName(w.Name):
+		case CheckWaveName(w.Name) != "":
 			return "has a name that does not match [a-z0-9_-]{1,32}"
 		case slices.ContainsFunc(list[:i], func(other Wave) bool { return other.Name == w.Name }):
 			return "has the name " + w.Name + " twice"
@@ -101,9 +101,13 @@ func CheckWaves(list []Wave) string {
 	return ""
 }
 
-func validWaveName(name string) bool {
+// CheckWaveName returns why no wave can have the name, or "".
+func CheckWaveName(name string) string {
 	const alphabet = "abcdefghijklmnopqrstuvwxyz0123456789_-"
-	return name != "" && len(name) <= MaxWaveNameBytes && strings.Trim(name, alphabet) == ""
+	if name == "" || len(name) > MaxWaveNameBytes || strings.Trim(name, alphabet) != "" {
+		return "must match [a-z0-9_-]{1,32}"
+	}
+	return ""
 }
 
 func checkWaves(s *Spec) string {

@@ -181,6 +181,17 @@ func (c *Core) Shards() []stock.Partition { return []stock.Partition{0} }
 // Locate returns shard 1 and node n1 for every SKU.
 func (c *Core) Locate(string) (shard uint32, leader string) { return 1, "n1" }
 
+// RunSteps does the work of a leader's timer for entries and waves, such as a draw or a win.
+func (c *Core) RunSteps() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.book.Each(func(l *stock.Ledger) {
+		for at, ok := l.NextStep(); ok && at <= c.now(); at, ok = l.NextStep() {
+			c.apply(l.DueCommand(c.now()))
+		}
+	})
+}
+
 // Hash returns the state hash.
 func (c *Core) Hash() uint64 {
 	c.mu.Lock()
