@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -12,6 +13,7 @@ import (
 	"holdfast/bench/load"
 	"holdfast/bench/target"
 	"holdfast/bench/visitors"
+	"holdfast/stock"
 	"holdfast/storage"
 )
 
@@ -36,7 +38,7 @@ type Config struct {
 	SKUs     int     // 0 means the scenario's default
 	Skew     float64 // Zipf exponent
 	Seed     uint64
-	// Buyers and Units are for the queue scenario.
+	// Buyers and Units are for the scenarios queue and raffle.
 	Buyers int
 	Units  int64
 
@@ -50,8 +52,8 @@ type Config struct {
 	Progress   *Progress // optional
 
 	skipProbes bool // of the disk and the generator
-	// Tests shorten the queue scenario.
-	queueHoldTTL, queueThink time.Duration
+	// Tests shorten the scenarios queue and raffle.
+	holdTTL, queueThink time.Duration
 }
 
 // DefaultConfig returns the defaults of the flags. The target is InProcess, which works in any
@@ -116,6 +118,31 @@ func (c *Config) Check() error {
 		return c.checkCarts()
 	case c.Scenario == queue:
 		return c.checkQueue()
+	case c.hasEntries():
+		return c.checkEntries()
+	}
+	return nil
+}
+
+// HasBuyers reports whether the scenario uses Buyers and Units.
+func (c *Config) HasBuyers() bool { return c.Scenario == queue || c.Scenario == raffle }
+
+func (c *Config) hasEntries() bool { return c.Scenario == raffle || c.Scenario == dispatch }
+
+func (c *Config) checkEntries() error {
+	switch kind := c.kind(); {
+	case kind != Processes && kind != InProcess && kind != kindHTTP:
+		return invalidf("--scenario %s needs --target processes, in-process or http://...", c.Scenario)
+	case c.Scenario == dispatch && (c.Rate > 0 || c.Batch > 1 || c.Via != ""):
+		return invalidf("--scenario dispatch has no --rate, --batch or --via; --clients is the number of jobs that run at once")
+	case c.Scenario == dispatch:
+	case c.Rate > 0 || c.SKUs > 1:
+		return invalidf("--scenario raffle has no --rate or --skus; its buyers enter one raffle as fast as they can")
+	case c.Units < 1 || c.Buyers < 1:
+		return invalidf("--units and --buyers must be at least 1")
+	case c.Buyers > stock.DefaultMaxRecords && kind != kindHTTP:
+		return invalidf("--buyers must be at most %d, the default of --max-records-per-caller; for more, "+
+			"start nodes with a higher limit and name them in --target", stock.DefaultMaxRecords)
 	}
 	return nil
 }
@@ -209,6 +236,8 @@ func (c *Config) open(ctx context.Context) (target.Target, error) {
 	opts.Connections = c.load().Clients
 	if c.Scenario == carts {
 		opts.Via = target.ViaClient
+	} else if c.hasEntries() {
+		opts.Via = cmp.Or(opts.Via, target.ViaHTTP)
 	}
 	if c.Target == c.kind() {
 		serverURL = "" // start a server

@@ -50,7 +50,7 @@ func runQueue(ctx context.Context, w *workload, r *Result) (err error) {
 		defer c.Close()
 		s.nodes = append(s.nodes, c.Retrying(client.RetryPolicy{}))
 	}
-	ttl := cmp.Or(cfg.queueHoldTTL, queueHoldTTL)
+	ttl := cmp.Or(cfg.holdTTL, queueHoldTTL)
 	w.log.AddSKUs(sale.SKU{Name: w.skus[0], Stock: cfg.Units, LimitPerUser: 1, HoldTTL: ttl})
 	crowd := visitors.New(visitors.Config{
 		Clients: s.nodes, Visitors: cfg.Buyers, Callers: cfg.Clients, Seed: cfg.Seed, Order: s.order,

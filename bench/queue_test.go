@@ -14,7 +14,7 @@ func TestQueueScenarioSellsEveryUnit(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.Scenario, cfg.Buyers, cfg.Units, cfg.Nodes, cfg.Clients = queue, 200, 10, 1, 4
 	cfg.Dir, cfg.SegmentBytes, cfg.skipProbes = t.TempDir(), 1<<20, true
-	cfg.queueHoldTTL, cfg.queueThink = time.Second, time.Millisecond
+	cfg.holdTTL, cfg.queueThink = time.Second, time.Millisecond
 	r, err := Run(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)

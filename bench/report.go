@@ -43,6 +43,7 @@ func (r *Result) Summary() (rows [][]string) {
 			commas(q.Polls), commas(q.Activated))
 		add("  stock", "90 %% taken after %.1f s, idle for at most %.1f s, %s units unsold", q.NinetyS, q.LongestIdleS, commas(q.Unsold))
 	}
+	r.Allocation.summarize(add)
 	for _, g := range r.Gaps {
 		add("leader lost", "at %.1f s; no order accepted for %.0f ms", g.AtS, g.GapMS)
 	}
@@ -72,6 +73,9 @@ func (r *Result) Summary() (rows [][]string) {
 func (r *Result) loopText() string {
 	if r.Scenario == queue {
 		return "visitors poll and order through " + plural(r.Clients, "client")
+	}
+	if r.Scenario == dispatch {
+		return "closed loop: " + plural(r.Clients, "job") + " at once; latency is from a job's creation to its closing"
 	}
 	if r.Rate > 0 {
 		return fmt.Sprintf("open loop: %s orders/s, at most %d calls in flight, latency from the scheduled start",

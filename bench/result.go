@@ -81,8 +81,9 @@ type Result struct {
 	Findings    []string          `json:"findings,omitempty"`
 	Gaps        []Gap             `json:"gaps,omitempty"`
 	// FeedGaps is nil unless the run started the nodes; see target.InProcess.FeedGaps.
-	FeedGaps *int             `json:"feed_gaps,omitempty"`
-	Queue    *visitors.Report `json:"queue,omitempty"`
+	FeedGaps   *int             `json:"feed_gaps,omitempty"`
+	Queue      *visitors.Report `json:"queue,omitempty"`
+	Allocation *Allocation      `json:"allocation,omitempty"`
 }
 
 // Fsync is the duration of a durable 4 KiB write before the run, in milliseconds.

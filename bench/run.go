@@ -79,19 +79,9 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 	w := newWorkload(cfg, t)
 	r.addTarget(t.About(), len(w.skus))
 	cfg.Progress.Printf("preparing %s", cfg.Scenario)
-	var s scenario = w
-	if cfg.Scenario == queue {
-		if err := runQueue(ctx, w, r); err != nil {
-			return fmt.Errorf("run %s: %w", queue, err)
-		}
-	} else {
-		if err := w.createSKUs(ctx); err != nil {
-			return fmt.Errorf("create SKUs: %w", err)
-		}
-
-		cfg.Progress.Printf("running, %s", r.loopText())
-		s = w.scenario()
-		r.addLoad(load.Run(ctx, cfg.load(), s.call))
+	s, err := play(ctx, w, r)
+	if err != nil {
+		return err
 	}
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
@@ -108,7 +98,7 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 	if err := s.finish(ctx, r); err != nil {
 		return fmt.Errorf("finish %s: %w", cfg.Scenario, err)
 	}
-	verdict, err := target.Audit(ctx, t, w.log, w.skusAndPools())
+	verdict, err := target.Audit(ctx, w.target, w.log, w.skusAndPools())
 	switch {
 	case err != nil:
 		return fmt.Errorf("audit incomplete: %w", err)
@@ -118,6 +108,9 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 		return errNothingMeasured
 	}
 	r.addVerdict(&verdict)
+	if err := r.Allocation.checkStored(&verdict); err != nil {
+		return fmt.Errorf("%w: %w", ErrAudit, err)
+	}
 	if nodes, ok := t.(feedTarget); ok {
 		gaps, err := nodes.FeedGaps(ctx)
 		if err != nil {
@@ -129,6 +122,31 @@ func measure(ctx context.Context, cfg *Config, t target.Target, r *Result) error
 		r.Thresholds = append(r.Thresholds, threshold.evaluate(r))
 	}
 	return nil
+}
+
+// play creates the SKUs and generates the load. Some scenarios end when their sale is over, and
+// the others after the configured duration.
+func play(ctx context.Context, w *workload, r *Result) (s scenario, err error) {
+	switch w.cfg.Scenario {
+	case queue:
+		err = runQueue(ctx, w, r)
+	case raffle:
+		err = runRaffle(ctx, w, r)
+	case dispatch:
+		err = runDispatch(ctx, w, r)
+	default:
+		if err := w.createSKUs(ctx); err != nil {
+			return nil, fmt.Errorf("create SKUs: %w", err)
+		}
+		w.cfg.Progress.Printf("running, %s", r.loopText())
+		s = w.scenario()
+		r.addLoad(load.Run(ctx, w.cfg.load(), s.call))
+		return s, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("run %s: %w", w.cfg.Scenario, err)
+	}
+	return w, nil
 }
 
 // probeDisk returns the sorted durations of durable 4 KiB writes. Like the log, it writes into a

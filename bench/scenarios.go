@@ -133,12 +133,21 @@ func startFailover(w *workload, cluster *target.InProcess) *failoverScenario {
 
 func (s *failoverScenario) call(ctx context.Context, client int, r *load.CallResult) {
 	orders, replies := s.nextBatch(client)
-	s.place(ctx, orders, replies)
+	s.placeUntilFinal(ctx, orders, replies, s.place)
+	countReplies(r, replies)
+}
+
+// placeUntilFinal retries or fences each order until its outcome is final, and logs the replies. It
+// reorders both slices.
+func (w *workload) placeUntilFinal(
+	ctx context.Context, orders []sale.Order, replies []sale.Reply, place func(context.Context, []sale.Order, []sale.Reply),
+) {
+	place(ctx, orders, replies)
 	// Orders with a final outcome move to the front. The others are retried.
 	for done := 0; ; {
 		for i := done; i < len(orders); i++ {
 			for replies[i].Status == sale.Unknown {
-				if resolved, err := s.target.Resolve(ctx, orders[i]); err == nil {
+				if resolved, err := w.target.Resolve(ctx, orders[i]); err == nil {
 					replies[i] = resolved
 				} else if !load.Sleep(ctx, retryInterval) {
 					break
@@ -153,10 +162,9 @@ func (s *failoverScenario) call(ctx context.Context, client int, r *load.CallRes
 		if done == len(orders) || !load.Sleep(ctx, retryInterval) {
 			break
 		}
-		s.place(ctx, orders[done:], replies[done:])
+		place(ctx, orders[done:], replies[done:])
 	}
-	s.log.PlacedBatch(orders, replies)
-	countReplies(r, replies)
+	w.log.PlacedBatch(orders, replies)
 }
 
 func (s *failoverScenario) place(ctx context.Context, orders []sale.Order, replies []sale.Reply) {

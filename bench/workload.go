@@ -25,10 +25,12 @@ const (
 	failover  = "failover"  // hot, while the leader is killed repeatedly
 	queue     = "queue"     // visitors wait for their turn in a waiting room
 	carts     = "carts"     // three-line orders are changed, paid, cancelled or left to expire
+	raffle    = "raffle"    // buyers enter a draw, and a third of the winners never pay
+	dispatch  = "dispatch"  // jobs open in waves, go to the best score and are deleted
 )
 
 // Scenarios lists the valid values of Config.Scenario.
-var Scenarios = []string{hot, soldout, zipf, lifecycle, flash, failover, queue, carts}
+var Scenarios = []string{hot, soldout, zipf, lifecycle, flash, failover, queue, carts, raffle, dispatch}
 
 // scenario is the behavior of the clients during a run.
 type scenario interface {
@@ -86,6 +88,10 @@ func newWorkload(cfg *Config, t target.Target) *workload {
 	case carts:
 		skus = cmp.Or(cfg.SKUs, 1000)
 		w.spec.HoldTTL, w.spec.Pools = 2*time.Second, []string{w.prefix + "total"}
+	case raffle:
+		w.spec.HoldTTL = 24 * time.Hour // of the other SKU, however long the raffle takes
+	case dispatch:
+		skus = cmp.Or(cfg.SKUs, 1000)
 	}
 	w.spec.Hot = skus == 1
 	for i := range skus {

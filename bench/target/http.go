@@ -127,6 +127,12 @@ func describeCluster(ctx context.Context, c *client.Client) (About, error) {
 // About implements Target.
 func (t *HTTP) About() About { return t.about }
 
+// API returns t. Processes inherits the method, and InProcess has it too.
+func (t *HTTP) API() *HTTP { return t }
+
+// Client returns a retrying client for the requests that Target lacks.
+func (t *HTTP) Client() *client.Client { return t.retrying }
+
 // Close closes the connections.
 func (t *HTTP) Close() error {
 	for _, p := range t.pools {
@@ -219,7 +225,12 @@ func (t *HTTP) placeViaClient(ctx context.Context, orders []sale.Order, replies 
 	for i, o := range orders {
 		items[i] = client.BatchItem{Key: o.Key, NewOrder: client.NewOrder{SKU: o.SKU, User: o.User, Qty: o.Qty}}
 	}
-	results, err := t.orders.PlaceBatch(ctx, items)
+	PlaceItems(ctx, t.orders, items, replies)
+}
+
+// PlaceItems sends one batch through a client, and writes a reply for each item.
+func PlaceItems(ctx context.Context, c *client.Client, items []client.BatchItem, replies []sale.Reply) {
+	results, err := c.PlaceBatch(ctx, items)
 	if err != nil {
 		fill(replies, ReplyOfCall("", err))
 	}
@@ -335,23 +346,27 @@ func (t *HTTP) Sources(ctx context.Context, skus []string) []sale.Source {
 	api := sale.Source{Name: "API", MaxLookups: t.maxLookups, Lookup: func(wanted func(string) bool, visit func(sale.Record)) error {
 		return t.lookUpOrders(ctx, skus, len(skus), wanted, serialized(visit))
 	}}
-	if t.sinkOf == nil || t.about.Sink == "" || t.about.Sink == "none" {
+	if !t.readsSink() {
 		return []sale.Source{api}
 	}
 	return []sale.Source{api, {Name: "storage", Orders: func(visit func(sale.Record)) error {
-		return t.readSinks(ctx, skus, visit)
+		positions, err := readEach(ctx, skus, func(ctx context.Context, sku string) (position, error) {
+			s, err := t.retrying.SKU(ctx, sku)
+			return position{s.Shard, s.AsOfIndex}, err
+		})
+		if err != nil {
+			return err
+		}
+		return t.readSinks(ctx, positions, visit)
 	}}}
 }
 
+func (t *HTTP) readsSink() bool {
+	return t.sinkOf != nil && t.about.Sink != "" && t.about.Sink != "none"
+}
+
 // readSinks visits the stored orders of each SKU in a sink that has its shard.
-func (t *HTTP) readSinks(ctx context.Context, skus []string, visit func(sale.Record)) error {
-	positions, err := readEach(ctx, skus, func(ctx context.Context, sku string) (position, error) {
-		s, err := t.retrying.SKU(ctx, sku)
-		return position{s.Shard, s.AsOfIndex}, err
-	})
-	if err != nil {
-		return err
-	}
+func (t *HTTP) readSinks(ctx context.Context, positions map[string]position, visit func(sale.Record)) error {
 	shards, err := operator.Shards(ctx, t.retrying)
 	if err != nil {
 		return err

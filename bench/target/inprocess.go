@@ -66,10 +66,18 @@ func (t *InProcess) open(ctx context.Context) error {
 	}
 	err := t.withAdmin(ctx, prepareCluster)
 	if err == nil && t.opts.Via != "" {
-		t.http, err = newHTTP(addrs, t.opts)
+		opts := t.opts
+		opts.AdminAddr, opts.Storage = t.configs[0].Admin, opts.Sink
+		if !storage.SharedSink(opts.Sink) {
+			opts.Storage = filepath.Join(t.configs[0].DataDir, "orders.db")
+		}
+		t.http, err = OpenHTTP(ctx, addrs, opts)
 	}
 	return err
 }
+
+// API returns the cluster as an HTTP target. It needs Options.Via.
+func (t *InProcess) API() *HTTP { return t.http }
 
 func (t *InProcess) nodeConfig(i int) node.Config {
 	cfg := node.DefaultConfig()

@@ -168,3 +168,39 @@ func (t *sampledHTTP) Sources(ctx context.Context, skus []string) []sale.Source 
 	}
 	return sources
 }
+
+// DeletedSKU is what the audit needs of a SKU that the API no longer returns.
+type DeletedSKU struct {
+	Counters sale.Counters
+	Shard    uint32
+	Index    uint64 // of the deletion
+}
+
+// deletedHTTP is the result of HTTP.Deleted.
+type deletedHTTP struct {
+	*HTTP
+	skus map[string]DeletedSKU
+}
+
+// Deleted returns a target for the Audit of purged SKUs, whose orders are only in the sink.
+func (t *HTTP) Deleted(skus map[string]DeletedSKU) Target { return deletedHTTP{t, skus} }
+
+// Counters implements Target.
+func (t deletedHTTP) Counters(_ context.Context, sku string) (sale.Counters, error) {
+	return t.skus[sku].Counters, nil
+}
+
+// Sources implements Target.
+func (t deletedHTTP) Sources(ctx context.Context, skus []string) []sale.Source {
+	sources := []sale.Source{{Name: "change feed"}}
+	if !t.readsSink() {
+		return sources
+	}
+	positions := make(map[string]position)
+	for _, sku := range skus {
+		positions[sku] = position{t.skus[sku].Shard, t.skus[sku].Index}
+	}
+	return append(sources, sale.Source{Name: "storage", Orders: func(visit func(sale.Record)) error {
+		return t.readSinks(ctx, positions, visit)
+	}})
+}

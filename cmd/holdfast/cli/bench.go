@@ -54,6 +54,9 @@ throughput but understates latency. Ctrl-C stops the load; the audit still runs.
 The queue scenario runs until its visitors have bought every unit. It misses a threshold if a unit
 stays unsold, or if 90 % of the units are not taken within 15 seconds.
 
+The scenarios raffle and dispatch run until every entry has won or lost. Their audit also replays
+the change feed, and checks that each unit went to the entry that was next.
+
 The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := a.prepareBench(b); err != nil {
@@ -79,8 +82,8 @@ The exit code is 98 if the audit fails, and 99 if a threshold is missed.`,
 	f.DurationVar(&b.Duration, "duration", b.Duration, "measured time")
 	f.DurationVar(&b.Warmup, "warmup", b.Warmup, "time under load before the measurement")
 	f.IntVar(&b.SKUs, "skus", 0, "number of SKUs (default: depends on the scenario)")
-	f.IntVar(&b.Buyers, "buyers", b.Buyers, "number of visitors in the queue scenario")
-	f.Int64Var(&b.Units, "units", b.Units, "units on sale in the queue scenario")
+	f.IntVar(&b.Buyers, "buyers", b.Buyers, "number of users in the scenarios queue and raffle")
+	f.Int64Var(&b.Units, "units", b.Units, "units on sale in the scenarios queue and raffle")
 	f.Float64Var(&b.Skew, "skew", b.Skew, "popularity exponent of the zipf scenario; 0 is uniform")
 	f.Uint64Var(&b.Seed, "seed", b.Seed, "random seed for arrivals and orders")
 	f.StringVar(&b.Sink, "sink", b.Sink, "sink of the started nodes: sqlite, none, postgres://USER@HOST:PORT/DATABASE or mysql://...")
@@ -112,8 +115,8 @@ func (a *app) prepareBench(b *benchOptions) (err error) {
 			return usagef("--%s is for --target %s or %s", flag, bench.Processes, bench.InProcess)
 		}
 	}
-	if b.Scenario != "queue" && (given("buyers") || given("units")) {
-		return usagef("--buyers and --units are for --scenario queue")
+	if !b.HasBuyers() && (given("buyers") || given("units")) {
+		return usagef("--buyers and --units are for --scenario queue or raffle")
 	}
 	b.Thresholds = make([]bench.Threshold, len(b.thresholds))
 	for i, text := range b.thresholds {
@@ -178,7 +181,7 @@ func (a *app) printBench(b *benchOptions, r *bench.Result) error {
 	for _, text := range r.Findings {
 		a.note("audit: %s", text)
 	}
-	if r.Rate == 0 && r.Queue == nil {
+	if r.Rate == 0 && r.Queue == nil && r.Allocation == nil {
 		a.note("a closed loop understates latency; use --rate to measure it")
 	}
 	if b.baseline != nil && a.output == "table" {

@@ -16,7 +16,7 @@ import (
 func TestBenchRejectsInvalidFlags(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "none")
 	for args, want := range map[string]string{
-		"--scenario hott":                                "--scenario must be one of hot, soldout, zipf, lifecycle, flash, failover, queue, carts, not \"hott\"",
+		"--scenario hott":                                "--scenario must be one of hot, soldout, zipf, lifecycle, flash, failover, queue, carts, raffle, dispatch, not \"hott\"",
 		"--target nowhere":                               "--target must be processes, in-process, http://A[,http://B...], redis://... or postgres://..., not \"nowhere\"",
 		"--target http://10.0.0.1:8080":                  "--admin-addr is missing",
 		"--rate -5":                                      "--rate",
@@ -45,7 +45,13 @@ func TestBenchRejectsInvalidFlags(t *testing.T) {
 		"--target redis://localhost:1 --fsync-delay 1ms": "--fsync-delay is for --target in-process",
 		"--target http://127.0.0.1:8080 --ca " + none:    "--ca",
 		"--scenario failover --nodes 1":                  "needs --nodes 3",
-		"hot":                                            `unexpected argument "hot"`,
+		"--scenario dispatch --buyers 5":                 "--buyers and --units are for --scenario queue or raffle",
+		"--scenario dispatch --batch 5":                  "has no --rate, --batch or --via",
+		"--scenario raffle --rate 5":                     "has no --rate or --skus",
+		"--scenario raffle --units 0":                    "--units and --buyers must be at least 1",
+		"--scenario raffle --buyers 1000001":             "--max-records-per-caller",
+		"--scenario raffle --target redis://localhost:1": "needs --target processes, in-process or http://",
+		"hot": `unexpected argument "hot"`,
 	} {
 		t.Run(args, func(t *testing.T) {
 			code, out, errs := run(nil, append([]string{"bench"}, strings.Split(args, " ")...)...)
