@@ -67,7 +67,7 @@ func (w *ledgers) create(text string, edit func(*stock.Spec)) {
 	spec.Stock, _ = strconv.ParseInt(fields[0], 10, 64)
 	spec.MaxQty, spec.Pools = 100, stock.PoolsOf(fields[1:]...)
 	edit(&spec)
-	w.want(w.commit(&stock.Create{Spec: spec}), "ok")
+	w.want(w.commit(&stock.Create{Spec: spec, Seed: stock.Hash{1}}), "ok")
 }
 
 // faultyNetwork has the methods of Forwarder, whose names ledgers uses for the Entry.

@@ -65,7 +65,8 @@ func (g *goal) baseOn(o *stock.Order) {
 // changeable reports whether a plan could matter. Otherwise the coordinator decides without one.
 func (g *goal) changeable(revision int64) bool {
 	o := g.order
-	return !o.State.Settled() && !o.IsParticipant() && o.User != "" && o.Link().Revision == revision
+	unpaid := o.State == stock.StateHeld || o.State == stock.StateOpen
+	return unpaid && !o.IsParticipant() && o.User != "" && o.Link().Revision == revision
 }
 
 // item is a line or a pool during step 1.
@@ -187,6 +188,10 @@ func (p *planner) record(check *stock.Check, out stock.Outcome) {
 	switch {
 	case out.Code == stock.OK:
 		it.spec, it.number, it.pools = out.SKU, out.SKU.Number, out.SKU.Pools.Names()
+	case out.Code == stock.InvalidValue: // It is the shop's mistake, so no optional line hides it.
+		if p.invalid.Code == 0 {
+			p.invalid = invalidPart(it.SKU, out)
+		}
 	case refusesLine(out.Code):
 		it.refusal = &stock.Refusal{SKU: it.SKU, Code: out.Code, Detail: out.Detail}
 		if it.Optional {
@@ -195,6 +200,17 @@ func (p *planner) record(check *stock.Check, out stock.Outcome) {
 	case p.unavailable.Code == 0:
 		p.unavailable = failedQuery(out)
 	}
+}
+
+// invalidPart names the SKU in the InvalidValue of its Check.
+func invalidPart(sku string, out stock.Outcome) stock.Outcome {
+	switch out.Detail.Field {
+	case fieldLines:
+		return invalidLines(fmt.Sprintf("cannot have %.40q, which has ranks or waves; order it with sku and qty", sku))
+	case "pools":
+		return invalidLines(fmt.Sprintf("have a SKU whose pool %.40q has ranks or waves; use other pools", sku))
+	}
+	return listRefusal(out, sku)
 }
 
 // refusesLine reports whether a code is the decision of a SKU, and not a failure to reach it.

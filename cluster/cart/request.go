@@ -67,6 +67,9 @@ func (p *Placement) Coordinator() (sku string) {
 	return sku
 }
 
+// onlyLine keeps a cart with one line from becoming an entry. No reader changes it.
+var onlyLine = &stock.PlaceOptions{Line: true}
+
 // Place holds all required lines or none. If lines or pools refuse the order, Detail.Refused lists
 // them, and the outcome is that of Detail.SKU.
 func (e *Entry) Place(ctx context.Context, p *Placement) stock.Outcome {
@@ -82,6 +85,9 @@ func (e *Entry) Place(ctx context.Context, p *Placement) stock.Outcome {
 	order := &stock.Place{
 		Meta: p.Meta, SKU: lines[0].SKU, User: p.User, Qty: lines[0].Qty, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
 		Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU, false),
+	}
+	if !p.Single {
+		order.Options = onlyLine
 	}
 	out := e.cfg.Forwarder.Do(ctx, order)
 	switch {

@@ -76,6 +76,10 @@ var carts = []mutant{
 		"stock", "late && r.link().Cart == OrderID{}", "late", "stock", "TestCarts$"},
 	{"return-skips-pools", "a returned seat stays counted in its pools",
 		"stock", "add(&parts[pool], units)", "_ = pool", "stock", "TestCarts$"},
+	{"only-line-enters-draw", "a cart with one line becomes an entry",
+		"cluster/cart", "order.Options = onlyLine", "", "cluster/cart", "TestLinesAndPoolsHaveNoRanks"},
+	{"ranked-line-is-dropped", "a cart succeeds although an optional line has ranks",
+		"cluster/cart", "case out.Code == stock.InvalidValue:", "case out.Code == stock.InvalidValue && !it.Optional:", "cluster/cart", "TestLinesAndPoolsHaveNoRanks"},
 	{"participants-unbounded", "an order's former lines outgrow its encoding",
 		"stock", "> MaxParticipants:", "> 2*MaxParticipants:", "stock", "TestChangeIsRefusedAtMax"},
 }
