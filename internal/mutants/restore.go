@@ -28,4 +28,6 @@ var restore = []mutant{
 		"stock", "l.counts.SoldTotal -= r.qty", "", "cluster/backup", "TestRestoreCarts"},
 	{"restore-writes-no-repairs", "the lines of a restored order disagree",
 		"cluster/backup", "s.hasCarts || l.HasCarts()", "false", "node", "TestCartsAreRestored"},
+	{"restore-changes-ranking", "a restored cluster ranks the entries by its new issuer",
+		"stock", "lot := hashOf(l.idOf(counter, r).Append(", "lot := hashOf(l.idOf(counter, &row{issuer: l.issuer}).Append(", "cluster/backup", "TestRestoreRepeatsTheDraw"},
 }
