@@ -144,6 +144,8 @@ type World struct {
 	Entries func(shard uint32, number uint64) func(raftgroup.Entry) raftgroup.Entry
 	// PresenceTimeout limits each call of the check for duplicate processes.
 	PresenceTimeout time.Duration
+	// ExpiryBatch replaces stock.Settings.ExpiryBatch in new shards.
+	ExpiryBatch int64
 	// Level lowers the supported feature level, to simulate an older binary.
 	Level uint16
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -57,6 +58,7 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 	}
 	first := stock.Init{Epoch: n.id.Epoch, Issuer: n.Issuer(), Partitions: n.partitions(id)}
 	first.Settings = meta.DefaultSettings().ForShard(stock.DefaultSettings())
+	first.Settings.ExpiryBatch = cmp.Or(n.cfg.World.ExpiryBatch, first.Settings.ExpiryBatch)
 	first.Settings.RetentionMS = c.Retention.Milliseconds()
 	return n.gateway.NewReplica(actors.ReplicaConfig{
 		Shard: id, ID: meta.RaftID(c.NodeID, group.Number()), Log: group, Feed: events,

@@ -55,11 +55,18 @@ func (r *replay) decide(index uint64, c stock.Command, ledger uint32) (first boo
 // checkCatalogue follows a command that was accepted.
 func (r *replay) checkCatalogue(index uint64, command stock.Command, out stock.Outcome) {
 	switch c := command.(type) {
+	case *stock.Create:
+		if !out.Replayed { // The seed of a repeated creation does not count.
+			r.allocation.seeds[c.Spec.SKU] = c.Seed
+		}
 	case *stock.Upsert:
 		if r.decide(index, c, out.SKU.Number) {
 			r.checkUpsert(index, c, out)
 		}
 	case *stock.Delete:
+		if c.Number != 0 { // The leader's timed deletion has no client.
+			break
+		}
 		if r.decide(index, c, out.SKU.Number) {
 			r.noteDeletion(index, c, out.SKU)
 		} else if r.skus[c.SKU].Number != out.SKU.Number {

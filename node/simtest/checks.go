@@ -9,6 +9,7 @@ import (
 	"math"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -125,13 +126,14 @@ type replay struct {
 	// rollbacks of the database excuse what the shard had already forgotten.
 	rollbacks []rollback
 
-	book      *stock.Book
-	tables                          // every SKU and order, including evicted orders
-	effects   map[commandKey]uint64 // log index at which a key took effect
-	termStart map[uint64]stock.Time // the leader's first clock reading
-	catalogue catalogueHistory
-	events    []stock.Event
-	stats     stats
+	book       *stock.Book
+	tables                           // every SKU and order, including evicted orders
+	effects    map[commandKey]uint64 // log index at which a key took effect
+	termStart  map[uint64]stock.Time // the leader's first clock reading
+	catalogue  catalogueHistory
+	allocation allocationHistory
+	events     []stock.Event
+	stats      stats
 }
 
 // commandKey identifies all attempts of a command with a client's idempotency key.
@@ -157,6 +159,7 @@ func (r *replay) run(log []committed, upTo uint64) {
 	r.book, r.tables, r.stats = stock.NewBook(), newTables(), newStats()
 	r.effects, r.termStart = map[commandKey]uint64{}, map[uint64]stock.Time{}
 	r.catalogue = catalogueHistory{decided: map[commandKey]uint32{}, erased: map[stock.OrderID]uint64{}}
+	r.allocation = newAllocationHistory()
 	r.book.RecordEvents()
 	for _, e := range log {
 		if e.index <= upTo {
@@ -234,7 +237,7 @@ func (r *replay) checkTransition(e committed, clock stock.Time, o stock.Order) {
 	case from == to, from == stock.StateConfirmed && to == stock.StateReturned:
 	case from == stock.StateExpired && o.PaidLate() && o.ConfirmedAt < o.ExpiresAt.Add(r.skus[o.SKU].LatePaymentMS):
 		r.stats.counts["paid_late"]++
-	case from.Settled():
+	case from.Settled(), from != 0 && to == stock.StateEntered:
 		r.fail("entry %d: order %v went from %v to %v", e.index, o.ID, from, to)
 	case to == stock.StateExpired:
 		r.checkExpiryLag(e, clock, o)
@@ -276,7 +279,7 @@ func (r *replay) checkSale(products []product, calls []call) {
 		modeled := slices.ContainsFunc(products, func(p product) bool { return p.SKU == name && p.modeled })
 		log.AddSKUs(sale.SKU{
 			Name: name, Stock: s.Stock, LimitPerUser: s.LimitPerUser, Mode: s.Mode.String(), Mutable: !modeled,
-			Pools: s.Pools.Names(),
+			Pools: s.Pools.Names(), Entries: s.Ranked() || strings.HasPrefix(name, waitlistPrefix),
 		})
 		if !modeled {
 			log.AllowExpiry(name)
@@ -403,19 +406,23 @@ func (r *replay) excuseRollbacks(db tables) {
 			got.User = ""
 			db.orders[id] = got
 		}
-		if want.SKU == purgedItem && lost(want.Version) {
+		if isPurged(want.SKU) && lost(want.Version) {
 			db.orders[id] = want
 		}
 	}
 	for key, want := range r.refunds {
-		if r.orders[want.Order].SKU == purgedItem && lost(want.Version) {
+		if isPurged(r.orders[want.Order].SKU) && lost(want.Version) {
 			db.refunds[key] = want
 		}
 	}
-	if want := r.skus[purgedItem]; want.DeletedAt != 0 && lost(want.Version) {
-		db.skus[purgedItem] = want
+	for name, want := range r.skus {
+		if isPurged(name) && want.DeletedAt != 0 && lost(want.Version) {
+			db.skus[name] = want
+		}
 	}
 }
+
+func isPurged(sku string) bool { return sku == purgedItem || isJob(sku) }
 
 func checkLinearizable(fail failFunc, products []product, calls []call) {
 	histories := make(map[string][]historytest.Op)

@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -182,6 +183,9 @@ func TestChecksFindWrongStates(t *testing.T) {
 	r.checkTransition(committed{}, 0, stock.Order{State: stock.StateConfirmed})
 	r.checkTransition(committed{}, 0, stock.Order{State: stock.StateExpired})
 	want("went from confirmed to expired")
+	r.checkTransition(committed{}, 0, stock.Order{ID: stock.OrderID{Counter: 1}, State: stock.StateHeld})
+	r.checkTransition(committed{}, 0, stock.Order{ID: stock.OrderID{Counter: 1}, State: stock.StateEntered})
+	want("went from held to entered")
 
 	for range 2 {
 		r.checkCommand(3, &stock.Place{Meta: stock.Meta{Key: "k"}, SKU: "shoe"}, stock.Outcome{Code: stock.OK})
@@ -214,7 +218,7 @@ func TestChecksFindStaleReadsAndIdleRuns(t *testing.T) {
 		t.Errorf("a read of what was sold before: %d findings", found)
 	}
 	enough := map[string]int{"commands": 60, "leader_changes": 1, "sold_out": 1, "faults": 1, "feed_events": 1}
-	for _, name := range cartSituations {
+	for _, name := range slices.Concat(cartSituations, allocationSituations) {
 		enough[name] = 1
 	}
 	run := stats{virtual: time.Minute, counts: enough}

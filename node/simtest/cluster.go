@@ -20,6 +20,7 @@ import (
 	"holdfast/internal/clocktest"
 	"holdfast/internal/vfs/vfstest"
 	"holdfast/node"
+	"holdfast/stock"
 )
 
 // dataShard is the only data shard of a simulated cluster, except in the tests of carts.
@@ -41,7 +42,8 @@ type sim struct {
 
 	raft       *raftObserver
 	products   syncList[product]
-	shelves    syncList[[]string] // the SKUs that carts order, by round
+	shelves    syncList[[]string]   // the SKUs that carts order, by round
+	offers     syncList[stock.Spec] // the SKUs that take entries
 	calls      syncList[call]
 	faults     syncList[faultSpan]
 	events     syncList[string] // faults and the nodes' warnings

@@ -52,10 +52,15 @@ func simulate(t *testing.T, seed uint64, nodes int, configure func(*member), sce
 // simulateRandom derives the cluster size, the workload and the faults from a seed.
 func simulateRandom(t *testing.T, seed uint64, duration time.Duration) stats {
 	rng := rand.New(rand.NewPCG(seed, 6))
-	return simulate(t, seed, pick(rng, []int{3, 3, 3, 5}), nil, func(s *sim) {
+	configure := func(m *member) {
+		if seed%2 == 0 { // A draw then needs several commands, and a fault can fall between them.
+			m.cfg.World.ExpiryBatch = 4
+		}
+	}
+	return simulate(t, seed, pick(rng, []int{3, 3, 3, 5}), configure, func(s *sim) {
 		buyers, pause := 3+rng.IntN(4), millis(rng, 150, 500)
 		background := []func(context.Context){s.newClient(2).operate, s.runRounds, s.watchTerms, s.shortenSoldRetention}
-		background = append(background, s.catalogueTasks()...)
+		background = slices.Concat(background, s.catalogueTasks(), s.allocationTasks())
 		for _, c := range []*client{s.newClient(20), s.newClient(21)} {
 			background = append(background, func(ctx context.Context) { c.buyCarts(ctx, 400*time.Millisecond) })
 		}
@@ -128,6 +133,7 @@ func (s *sim) converge() *finalState {
 	leaders := s.leaders()
 	c.sweep("second-sweep")
 	c.sweepItems()
+	c.awaitOffers()
 	final := new(finalState)
 	s.await("all replicas are idle at the same index", 30*time.Second, func() bool { return s.readHashes(dataShard, final) })
 	s.await("the database has caught up", 30*time.Second, func() bool {
@@ -199,6 +205,7 @@ func (s *sim) check(final *finalState) stats {
 	}
 	products, calls := s.products.all(), s.calls.all()
 	r.checkSale(products, calls)
+	r.checkAllocation(calls)
 	r.checkReturnsAndAdjustments(calls)
 	r.checkItems(calls)
 	r.countOldKeys(calls)
@@ -275,7 +282,7 @@ func (s *stats) add(other stats) {
 
 func (s stats) String() string {
 	text := fmt.Sprintf("seeds=%d virtual=%v", s.counts["seeds"], s.virtual.Round(time.Second))
-	for _, name := range []string{"faults", "crashes", "leader_changes", "snapshots", "carts", "accepted", "refused", followerRefusals, "unknown"} {
+	for _, name := range []string{"faults", "crashes", "leader_changes", "snapshots", "carts", "entries", "accepted", "refused", followerRefusals, "unknown"} {
 		text += fmt.Sprintf(" %s=%d", name, s.counts[name])
 	}
 	return text
@@ -284,10 +291,10 @@ func (s stats) String() string {
 // missing lists the events without which the runs prove too little. Twenty or more runs must also
 // cover the rare events and every fault kind.
 func (s stats) missing() []string {
-	required := append([]string{"leader_changes", "sold_out", "faults", "feed_events"}, cartSituations...)
+	required := slices.Concat([]string{"leader_changes", "sold_out", "faults", "feed_events"}, cartSituations, allocationSituations)
 	if s.counts["seeds"] >= 20 {
 		required = append(required, "unknown", "snapshots", "installs", "feed_gaps", "released", "refunds", "paid_late", membershipChange)
-		required = slices.Concat(required, catalogueSituations, rareCartSituations, []string{"postponed", followerRefusals})
+		required = slices.Concat(required, catalogueSituations, rareCartSituations, rareAllocationSituations, []string{"postponed", followerRefusals})
 		required = slices.AppendSeq(required, maps.Keys(faultKinds))
 	}
 	missing := s.lacks(required)

@@ -3,6 +3,7 @@ package simtest
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -210,12 +211,18 @@ func resultOf(out stock.Outcome) historytest.Result {
 
 // create retries until the SKU exists or ctx ends.
 func (c *client) create(ctx context.Context, spec stock.Spec) bool {
-	for c.do(ctx, spec.SKU, &stock.Create{Spec: spec}).Code != stock.OK {
+	for {
+		command := &stock.Create{Spec: spec}
+		if spec.Ranked() { // As in the API, each request has a new seed.
+			binary.BigEndian.PutUint64(command.Seed[:], c.rng.Uint64())
+		}
+		if c.do(ctx, spec.SKU, command).Code == stock.OK {
+			return true
+		}
 		if !sleep(ctx, time.Millisecond) {
 			return false
 		}
 	}
-	return true
 }
 
 // retry sends a command under a new key, and repeats it while the outcome is unknown.
@@ -284,13 +291,18 @@ func (c *client) payOrExtend(ctx context.Context, p product, id stock.OrderID) {
 	}
 }
 
-// place retries after an unknown outcome, and sometimes after a success, like a double click.
 func (c *client) place(ctx context.Context, sku string) {
 	key, user, qty := c.newKey(), fmt.Sprint("u", c.rng.IntN(8)), 1+c.rng.Int64N(4)/3
 	c.keys[sku] = append(c.keys[sku], key)
+	c.submit(ctx, stock.Place{Meta: stock.Meta{Key: key}, SKU: sku, User: user, Qty: qty})
+}
+
+// submit retries after an unknown outcome, and sometimes after a success, like a double click.
+func (c *client) submit(ctx context.Context, order stock.Place) {
+	sku := order.SKU
 	for attempt, again := 0, true; again && attempt < maxAttempts; attempt++ {
-		m := stock.Meta{Key: key, Retry: attempt > 0}
-		out := c.do(ctx, sku, &stock.Place{Meta: m, SKU: sku, User: user, Qty: qty})
+		order.Retry = attempt > 0
+		out := c.do(ctx, sku, new(order))
 		again = out.Code == stock.OutcomeUnknown
 		if out.Code == stock.OK {
 			c.orders[sku] = append(c.orders[sku], out.Order.ID)
