@@ -95,6 +95,7 @@ func coverShortfall(s *stock.SKU) {
 var stateAfter = map[stock.EventType]stock.State{
 	stock.EventHeld: stock.StateHeld, stock.EventOpened: stock.StateOpen, stock.EventConfirmed: stock.StateConfirmed,
 	stock.EventCancelled: stock.StateCancelled, stock.EventExpired: stock.StateExpired,
+	stock.EventEntered: stock.StateEntered, stock.EventLost: stock.StateLost,
 }
 
 func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
@@ -105,9 +106,11 @@ func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
 		o = &stock.Order{ID: e.Order, User: e.User, Key: e.Key, ClientRef: e.ClientRef}
 		c.orders[e.Order] = o
 	}
-	if e.User != o.User || e.ClientRef != o.ClientRef || e.Late != (o.State == stock.StateExpired) {
+	if e.User != o.User || e.ClientRef != o.ClientRef || e.Late != (o.State == stock.StateExpired) ||
+		e.Won != (o.State == stock.StateEntered && e.Type == stock.EventHeld) {
 		return fmt.Errorf("the order is %+v", *o)
 	}
+	followEntry(s, o, e)
 	take := func(sign int64) {
 		units := sign * (o.Qty - o.ReturnedQty)
 		switch o.State {
@@ -145,9 +148,25 @@ func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
 	return nil
 }
 
+// followEntry runs before the order gets the event's state.
+func followEntry(s *stock.SKU, o *stock.Order, e *stock.Event) {
+	if o.State == stock.StateEntered {
+		s.Entries--
+	}
+	if e.Type != stock.EventEntered {
+		return
+	}
+	s.Entries++
+	if s.WindowMS != 0 && s.DrawAt == 0 {
+		s.DrawAt = min(e.Time.Add(int64(s.WindowMS)), s.ClosesAt)
+	}
+}
+
 func (c *consumer) compare(l *stock.Ledger) error {
 	want := *l.View()
-	want.Version, want.CountedAt = 0, 0
+	shown := want.Effective()
+	want.DrawAt, want.Waves = shown.DrawAt, shown.Waves
+	want.Version, want.CountedAt, want.Commitment, want.DrawsAt = 0, 0, stock.Hash{}, 0
 	if got := c.skus[l.Number()]; *got != want || c.due[l.Number()] != 0 {
 		return fmt.Errorf("the events lead to %+v and lack %v, the ledger has %+v", *got, c.due[l.Number()], want)
 	}
@@ -181,7 +200,10 @@ func TestFeedEventsRebuildTheState(t *testing.T) {
 		b := stock.NewBook()
 		b.RecordEvents()
 		random := stocktest.RandomCounts
-		if seed%4 == 3 {
+		switch seed % 4 {
+		case 2: // Even seeds have no carts.
+			random = stocktest.RandomAllocations
+		case 3:
 			random = stocktest.RandomDeletions
 		}
 		for i, s := range random(seed, 100) {
@@ -221,7 +243,11 @@ func TestFeedEventsAreTheSameOnEveryReplica(t *testing.T) {
 		plain.RecordEvents()
 		moving.book.RecordEvents()
 		index := uint64(0)
-		for entry := range slices.Chunk(stocktest.RandomPayments(seed, 100), 5) {
+		steps := stocktest.RandomPayments(seed, 100)
+		if seed%5 == 4 { // A deletion would attach its ledger in the middle of an entry.
+			steps = withoutDeletions(stocktest.RandomAllocations(seed, 100))
+		}
+		for entry := range slices.Chunk(steps, 5) {
 			index++
 			header := stock.Header{Clock: entry[0].At.Now}
 			at := plain.Begin(header, index)

@@ -166,9 +166,11 @@ func (o *observation) check(t *testing.T, c stock.Command) {
 
 func observeCommands() observations {
 	all := observations{}
-	for seed := range uint64(220) {
+	for seed := range uint64(260) {
 		random, n := stocktest.RandomQueues, 90
 		switch {
+		case seed >= 220:
+			random, n = stocktest.RandomAllocations, 150
 		case seed >= 200:
 			random, n = stocktest.RandomCarts, 250
 		case seed%4 == 3:
@@ -265,7 +267,9 @@ func (all observations) delayCopies(steps []stocktest.Step) {
 			}
 		}
 		missing := code == stock.OrderNotFound || c.Target().IsSKU() && book.Owner(c).Number == 0
-		if m != nil && !missing && !undecided(c, out) {
+		// A 503 covers only its own request, so an earlier copy of a cart may still succeed.
+		overloadedCart := code == stock.Overloaded && c.Kind() == stock.KindBeginPlace
+		if m != nil && !missing && !overloadedCart && !undecided(c, out) {
 			m.Retry = false
 			copies = append(copies, delayed{c, code.Executed()})
 		}

@@ -146,6 +146,7 @@ func sameOrRefused(t *testing.T, b []byte) (read bool) {
 		}
 		apply(&Place{Meta: Meta{Key: "zz"}, SKU: s.ledger.Name(), User: "zoë", Qty: 1})
 		apply(&Expire{SKU: s.ledger.Name()})
+		useAllocation(s.ledger, apply)
 	}
 	apply(&FlushSpan{Index: index, Last: math.MaxUint32})
 	snapshot(t, book)
@@ -158,6 +159,7 @@ func TestCorruptSnapshotWithValidChecksums(t *testing.T) {
 	t.Parallel()
 	corruptEveryFrame(t, everyState(t, 300))
 	corruptEveryFrame(t, paymentsState(t))
+	corruptEveryFrame(t, entriesState(t))
 }
 
 func corruptEveryFrame(t *testing.T, b *Book) {
@@ -262,6 +264,7 @@ func FuzzReadSnapshot(f *testing.F) {
 	whole := snapshot(f, everyState(f, 3))
 	f.Add(whole)
 	f.Add(snapshot(f, paymentsState(f)))
+	f.Add(snapshot(f, entriesState(f)))
 	b, apply := shard(f)
 	apply(1, create("shoe", 5))
 	apply(2, order("shoe", "u", "k1", 1))

@@ -21,6 +21,8 @@ func change(t *testing.T, v reflect.Value) {
 		v.SetInt(v.Int() + 1)
 	case reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		v.SetUint(v.Uint() + 1)
+	case reflect.Array:
+		change(t, v.Index(v.Len()-1))
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 	case reflect.Pointer:
@@ -87,6 +89,7 @@ func TestCompareNoticesEveryField(t *testing.T) {
 		func(o *stock.Outcome) { o.Code = stock.SoldOut }, func(o *stock.Outcome) { o.Replayed = true },
 		func(o *stock.Outcome) { o.Order = nil }, func(o *stock.Outcome) { o.SKU = nil }, func(o *stock.Outcome) { o.Detail = nil },
 		func(o *stock.Outcome) { o.Transaction = new(stock.Transaction) }, func(o *stock.Outcome) { o.Decision = new(stock.Decision) },
+		func(o *stock.Outcome) { o.Draw = new(stock.Draw) },
 	} {
 		other := full()
 		wrong(&other)

@@ -136,6 +136,8 @@ func (s *sku) checkPlan(p *stock.Plan) stock.Outcome {
 		return refuse(stock.Outdated)
 	case s.row.Mode != stock.ModeHold && (len(p.Parts) > 1 || p.Parts[0].Address != s.address()):
 		return notAllHeld()
+	case hasRanksOrWaves(&s.row.Spec) && (len(p.Parts) > 1 || p.Parts[0].Address != s.address()):
+		return refusedBy(s.row.SKU, notInCart())
 	}
 	return stock.Outcome{}
 }
@@ -207,11 +209,11 @@ func (r *row) changedFrom(revision int64) bool {
 }
 
 func (s *sku) latestDeadline(r *row) stock.Time {
-	return cmp.Or(r.latest, r.order.CreatedAt.Add(s.maxHold()))
+	return cmp.Or(r.latest, r.holdStart().Add(s.maxHold()))
 }
 
 func holdEndsBy(r *row, latest stock.Time) stock.Outcome {
-	return refuseWith(stock.HoldAboveMax, stock.Detail{Limit: int64(latest - r.order.CreatedAt)})
+	return refuseWith(stock.HoldAboveMax, stock.Detail{Limit: int64(latest - r.holdStart())})
 }
 
 // shortenedBy returns the order's deadline after the plan's new lines have shortened it.

@@ -1,8 +1,6 @@
 package stocktest
 
-import (
-	"holdfast/stock"
-)
+import "holdfast/stock"
 
 func (o *Oracle) upsert(at stock.Position, c *stock.Upsert) stock.Outcome {
 	s, out := o.owner(c.SKU, c)
@@ -21,18 +19,19 @@ func (o *Oracle) upsert(at stock.Position, c *stock.Upsert) stock.Outcome {
 
 func (o *Oracle) upsertNew(at stock.Position, c *stock.Upsert) stock.Outcome {
 	defaults := stock.Spec{SKU: c.SKU, Stock: *c.Stock, Mode: stock.ModeHold, HoldTTLMS: 600_000, MaxQty: 1}
-	set(&defaults.Mode, c.Patch.Mode)
-	set(&defaults.Pools, c.Patch.Pools)
+	setImmutable(&defaults, &c.Patch)
 	spec, no := patched(defaults, &c.Patch, o.settings.RetentionMS)
 	switch {
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
 	case no.Code != 0:
 		return no
+	case checkCreation(&spec, c.Seed).Code != 0:
+		return checkCreation(&spec, c.Seed)
 	case c.Count != nil && c.Count.At > at.Now+60_000:
 		return countAhead()
 	}
-	o.create(at, &stock.Create{Meta: c.Meta, Spec: spec})
+	o.create(at, &stock.Create{Meta: c.Meta, Spec: spec, Seed: c.Seed})
 	s, _ := o.find(c.SKU)
 	if c.Count != nil {
 		s.lastCount, s.row.CountedAt = *c.Count, max(at.Now, c.Count.At)
@@ -47,14 +46,13 @@ func countAhead() stock.Outcome {
 }
 
 func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *stock.Upsert) stock.Outcome {
-	spec, no := patched(s.row.Spec, &c.Patch, o.settings.RetentionMS)
+	spec, no := s.patched(at.Now, &c.Patch, o.settings.RetentionMS)
+	differs := differingImmutable(&s.row.Spec, &c.Patch)
 	switch {
 	case s.row.Broken:
 		return refuse(stock.Frozen)
-	case c.Patch.Mode != nil && *c.Patch.Mode != s.row.Mode:
-		return refuseWith(stock.SKUExists, stock.Detail{Differs: []string{"mode"}})
-	case c.Patch.Pools != nil && !samePools(*c.Patch.Pools, s.row.Pools):
-		return refuseWith(stock.SKUExists, stock.Detail{Differs: []string{"pools"}})
+	case differs != nil:
+		return refuseWith(stock.SKUExists, stock.Detail{Differs: differs})
 	case no.Code != 0:
 		return no
 	}
@@ -65,7 +63,7 @@ func (o *Oracle) upsertExisting(s *sku, at stock.Position, c *stock.Upsert) stoc
 		}
 	}
 	changed := s.row.Available != before.Available || s.row.Shortfall != before.Shortfall
-	if spec.Effective() != before.Effective() {
+	if spec.Effective() != before.Spec.Effective() {
 		changed, spec.Stock = true, s.row.Stock
 		s.switchFeatures(at, &spec)
 		s.row.Spec = spec
@@ -134,7 +132,7 @@ func (g *generator) upsert() stock.Command {
 	if g.roll(4) != 3 {
 		c.Stock = &spec.Stock
 	}
-	c.Patch.Mode = oneOf(g, nil, nil, new(g.oracle.Counters(c.SKU).Mode), &spec.Mode)
+	mode := oneOf(g, 0, 0, g.oracle.Counters(c.SKU).Mode, spec.Mode)
 	switch g.roll(4) {
 	case 1:
 		c.Patch = g.update().(*stock.Update).Patch
@@ -142,6 +140,12 @@ func (g *generator) upsert() stock.Command {
 		c.Patch = stock.Patch{HoldTTLMS: &spec.HoldTTLMS, MaxQty: &spec.MaxQty, LatePaymentMS: &spec.LatePaymentMS}
 	case 3:
 		c.Patch = stock.Patch{MaxHoldMS: new(g.oracle.Counters(c.SKU).HoldTTLMS)}
+	}
+	if mode != 0 {
+		c.Patch.Mode = &mode
+	}
+	if g.entries {
+		g.addAllocation(&c.Patch, &spec)
 	}
 	if g.roll(2) == 1 {
 		c.Count = g.count(c.SKU)

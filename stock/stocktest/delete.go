@@ -62,13 +62,15 @@ func (o *Oracle) delete(s *sku, at stock.Position, c *stock.Delete) stock.Outcom
 		return refuseWith(stock.Overloaded, stock.Detail{Bound: "max_deleted_per_name"})
 	}
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
-		ended := s.row.ClosesAt != 0 && s.row.ClosesAt <= at.Now
+		due := s.row.DeleteAfterMS != 0 && at.Now >= s.row.ClosesAt.Add(s.row.DeleteAfterMS)
 		switch {
 		case s.row.Broken:
 			return refuse(stock.Frozen)
+		case c.Number != 0 && (c.Number != s.row.Number || !due):
+			return refuse(stock.Outdated)
 		case s.waiting() > 0, s.votes() > 0, slices.ContainsFunc(s.rows, (*row).inProgress):
 			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "unpaid_orders"})
-		case s.hadOrders && !s.row.Frozen && !ended:
+		case s.hadOrders && !s.row.Frozen && !s.ended(at.Now):
 			return refuseWith(stock.SKUInUse, stock.Detail{Reason: "selling"})
 		}
 		s.row.Hot, s.row.Queue, s.row.ClosesAt, s.row.LatePaymentMS = false, false, 0, 0

@@ -102,6 +102,9 @@ func (g *generator) place() stock.Command {
 	if g.roll(5) == 4 {
 		c.ClientRef = "ref"
 	}
+	if g.entries {
+		c.Options = g.options(c.SKU)
+	}
 	return c
 }
 
@@ -277,6 +280,14 @@ func (g *generator) create() stock.Command {
 }
 
 func (g *generator) spec(name string) stock.Spec {
+	spec := g.plainSpec(name)
+	if g.entries {
+		g.suitEntries(&spec)
+	}
+	return spec
+}
+
+func (g *generator) plainSpec(name string) stock.Spec {
 	spec := stock.Spec{
 		SKU:          name,
 		Stock:        int64(g.roll(9)),

@@ -35,7 +35,7 @@ func newFixture(t *testing.T, tea stock.Spec) *fixture {
 	settings.RetentionMS, settings.SoldRetentionMS = 100, 100
 	g.do(&stock.Init{Epoch: 3, Issuer: 3, Partitions: allPartitions(), Settings: settings})
 	tea.SKU = "tea"
-	g.code(g.do(&stock.Create{Meta: stock.Meta{Key: "c"}, Spec: tea}), stock.OK)
+	g.code(g.do(&stock.Create{Meta: stock.Meta{Key: "c"}, Spec: tea, Seed: stock.Hash{1}}), stock.OK)
 	return g
 }
 

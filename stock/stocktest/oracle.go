@@ -1,8 +1,8 @@
 // Package stocktest tests package stock against an independent implementation of its rules.
 //
-// [Oracle] implements R1 to R8, R22, R27 to R29 and R31 to R37 with loops over plain slices. It has
-// no indexes and shares no logic with package stock. [Random] and [Sequence] generate commands that
-// aim at edge cases, and [Compare] reports the first difference between two outcomes.
+// [Oracle] implements R1 to R8, R22, R27 to R29, R31 to R37 and R39 with loops over plain slices.
+// It has no indexes and shares no logic with package stock. [Random] and [Sequence] generate
+// commands that aim at edge cases, and [Compare] reports the first difference between two outcomes.
 //
 // The oracle assumes commands that passed API validation, at positions that never go back.
 package stocktest
@@ -184,6 +184,10 @@ func (o *Oracle) handle(at stock.Position, request stock.Request) stock.Outcome 
 		return s.freeze(at, c)
 	case *stock.Delete:
 		return o.delete(s, at, c)
+	case *stock.SubmitDraw:
+		return o.unlessRefused(s, at, c, func() stock.Outcome { return s.submitDraw(at, c) })
+	case *stock.GetDraw:
+		return s.getDraw(c)
 	case *stock.GetOrder:
 		return r.outcome()
 	case *stock.GetSKU:
@@ -249,8 +253,15 @@ func (o *Oracle) expire(at stock.Position, c *stock.Expire) {
 	}
 	for range o.settings.ExpiryBatch {
 		if !s.releaseNext(at) {
-			return
+			break
 		}
+	}
+	for range o.settings.ExpiryBatch {
+		step := s.nextStep(at)
+		if step == nil {
+			break
+		}
+		step()
 	}
 }
 
@@ -371,6 +382,7 @@ func Compare(want, got stock.Outcome) string {
 		comparePointers("Refund", want.Refund, got.Refund),
 		comparePointers("Transaction", want.Transaction, got.Transaction),
 		comparePointers("Decision", want.Decision, got.Decision),
+		comparePointers("Draw", want.Draw, got.Draw),
 		comparePointers("Detail", cmp.Or(want.Detail, &none), cmp.Or(got.Detail, &none)))
 }
 
@@ -414,6 +426,8 @@ func firstField(name string, want, got reflect.Value) string {
 			continue
 		case field.Anonymous:
 			return firstField(name, a, b)
+		case a.Kind() == reflect.Pointer:
+			return fmt.Sprintf("%s.%s: want %+v, got %+v", name, field.Name, a, b)
 		}
 		return fmt.Sprintf("%s.%s: want %v, got %v", name, field.Name, a, b)
 	}

@@ -16,11 +16,14 @@ func (o *Oracle) place(s *sku, at stock.Position, c *stock.Place) stock.Outcome 
 		if late(&c.Meta, at.Now) {
 			return refuse(stock.DeadlineExceeded)
 		}
-		if s.row.Pools != "" {
+		if options := optionsOf(c); s.row.Pools != "" && options == (stock.PlaceOptions{Line: options.Line}) {
 			return refuse(stock.HasPools)
 		}
 		d := demand{caller: c.Caller, buyer: c.User, qty: c.Qty, units: c.Qty, holdTTLMS: c.HoldTTLMS, ticket: c.Ticket}
+		d.PlaceOptions, d.single = optionsOf(c), true
 		switch no := o.refusal(s, at, d); {
+		case no.Code == 0 && s.entering(at.Now), forStock(no.Code) && d.Waitlist:
+			return s.enter(o.issuer, at, c)
 		case no.Code == 0:
 			return s.accept(o.issuer, at, c)
 		case o.waits(s, at.Now, d):
@@ -40,12 +43,16 @@ func replay(r *row, c *stock.Place) stock.Outcome {
 		if out.Transaction != nil {
 			return refuse(stock.HasPools)
 		}
-		return out
+		if out.Code != stock.OK {
+			return out
+		}
 	}
 	differs := differing(
 		field{"user", c.User == r.order.User},
-		field{"qty", c.Qty == r.first.Qty},
-		field{"client_ref", c.ClientRef == r.order.ClientRef})
+		field{"qty", c.Qty == r.first.Qty || r.lines != singleLine(c.SKU, r.first.Qty)},
+		field{"client_ref", c.ClientRef == r.order.ClientRef},
+		field{"score", optionsOf(c).Score == r.entry().Score},
+		field{"wave", optionsOf(c).Wave == r.entry().Wave})
 	if differs != nil {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: differs})
 	}
@@ -61,22 +68,24 @@ func (o *Oracle) refusal(s *sku, at stock.Position, d demand) stock.Outcome {
 	if no := s.checkSale(at.Now, d); no.Code != 0 {
 		return no
 	}
-	no := o.blocked(s, d)
+	no := o.blocked(s, at.Now, d)
 	for n := int64(0); no.Code != 0 && n < o.settings.ExpiryBatch && s.releaseNext(at); n++ {
-		no = o.blocked(s, d)
+		no = o.blocked(s, at.Now, d)
 	}
 	return no
 }
 
 func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
-	spec, ticket := &s.row.Spec, s.checkTicket(d.ticket)
+	spec, ticket, options := &s.row.Spec, s.checkTicket(d.ticket), s.checkOptions(now, d)
 	switch {
 	case s.row.Frozen || s.row.Broken:
 		return refuse(stock.Frozen)
 	case spec.OpensAt != 0 && now < spec.OpensAt:
-		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: spec.OpensAt})
+		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: max(spec.OpensAt, s.wave(d.Wave).OpensAt)})
 	case spec.ClosesAt != 0 && now >= spec.ClosesAt:
 		return refuseWith(stock.Ended, stock.Detail{ClosesAt: spec.ClosesAt})
+	case options.Code != 0:
+		return options
 	case ticket.Code != 0 && !d.rise:
 		return ticket
 	case d.qty > spec.MaxQty && !d.pool:
@@ -90,8 +99,8 @@ func (s *sku) checkSale(now stock.Time, d demand) stock.Outcome {
 }
 
 // blocked runs the checks that releasing a due order can change.
-func (o *Oracle) blocked(s *sku, d demand) stock.Outcome {
-	limit, used := s.row.LimitPerUser, s.used(d.buyer)
+func (o *Oracle) blocked(s *sku, now stock.Time, d demand) stock.Outcome {
+	limit, used, short := s.row.LimitPerUser, s.used(d.buyer), s.lacksStock(d.Wave, d.units)
 	switch {
 	case !d.rise && s.queue != nil && int(d.ticket.Cohort) < s.queue.gaveBack[d.buyer]:
 		return refuse(stock.TicketUsed)
@@ -103,8 +112,8 @@ func (o *Oracle) blocked(s *sku, d demand) stock.Outcome {
 		return refuseWith(stock.TooManyUnpaid, stock.Detail{
 			Limit: int64(s.row.MaxUnpaid), Used: s.unpaid(d.buyer), Order: s.newestUnpaid(d),
 		})
-	case s.row.Available < d.units:
-		return s.outOfStock()
+	case short.Code != 0 && !s.entering(now):
+		return short
 	case d.units > math.MaxInt64-used:
 		return overflow("qty")
 	}
@@ -117,7 +126,7 @@ func (s *sku) newestUnpaid(d demand) (id stock.OrderID) {
 		if r.fence || r.buyer != d.buyer {
 			continue
 		}
-		if r.pending() && r.order.Qty > 0 && r.order.Caller == d.caller {
+		if r.unpaid() && r.order.Qty > 0 && r.order.Caller == d.caller {
 			id = cmp.Or(r.order.Link().Cart, r.order.ID)
 		}
 		break
@@ -131,11 +140,16 @@ func invalidValue(field, reason string) stock.Outcome {
 	return refuseWith(stock.InvalidValue, stock.Detail{Field: field, Reason: reason})
 }
 
-func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *stock.Place) stock.Outcome {
-	order := stock.Order{
+func (s *sku) orderOf(at stock.Position, c *stock.Place) stock.Order {
+	return stock.Order{
 		SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef, Qty: c.Qty,
 		Mode: s.row.Mode, CreatedAt: at.Now, UpdatedAt: at.Now, Version: at.Index,
 	}
+}
+
+func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *stock.Place) stock.Outcome {
+	order := s.orderOf(at, c)
+	order.Entry = s.entryOf(c, false)
 	expires := at.Now.Add(cmp.Or(c.HoldTTLMS, s.row.HoldTTLMS))
 	switch order.Mode {
 	case stock.ModeHold:
@@ -179,7 +193,9 @@ func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome
 		return r.outcome()
 	case paid && r.order.PaymentID != "":
 		return refuseWith(stock.DuplicatePayment, stock.Detail{FirstPaymentID: r.order.PaymentID})
-	case r.order.State == stock.StateCancelled, r.order.State == stock.StateReturned:
+	case r.order.State == stock.StateCancelled, r.order.State == stock.StateReturned, r.order.State == stock.StateLost:
+		return invalidState(r, 0)
+	case r.entered() && (len(p.known) > 0 || p.full):
 		return invalidState(r, 0)
 	case r.order.State == stock.StateExpired && (len(p.known) > 0 || p.full):
 		return refuseWith(stock.OrderExpired, stock.Detail{ExpiredAt: r.order.ExpiredAt})
@@ -193,6 +209,9 @@ func (s *sku) confirm(r *row, at stock.Position, c *stock.Confirm) stock.Outcome
 		return refuse(stock.Frozen)
 	case late(&c.Meta, at.Now):
 		return refuse(stock.DeadlineExceeded)
+	case r.entered(): // The shop may void the payment, so it must not buy the order after a win.
+		s.decline(p, stock.RefundNotWon)
+		return invalidState(r, 0)
 	case r.due(at.Now):
 		s.release(r, at)
 		fallthrough
@@ -243,7 +262,7 @@ func (s *sku) cancel(r *row, at stock.Position, c *stock.Cancel) stock.Outcome {
 	switch {
 	case r.order.State == stock.StateCancelled:
 		return r.outcome()
-	case !r.pending():
+	case !r.unpaid():
 		return invalidState(r, 0)
 	case s.row.Broken:
 		return refuse(stock.Frozen)
@@ -260,6 +279,10 @@ func (s *sku) cancel(r *row, at stock.Position, c *stock.Cancel) stock.Outcome {
 func (s *sku) markCancelled(r *row, at stock.Position, when stock.Time) {
 	s.addDecision(r, at)
 	s.freeUnits(r, at, r.order.Qty)
+	if r.entered() {
+		s.row.Entries--
+		s.touch(at)
+	}
 	r.order.State, r.order.CancelledAt = stock.StateCancelled, when
 	r.touch(at)
 }

@@ -29,6 +29,9 @@ type demand struct {
 	holdTTLMS     int64
 	ticket        *stock.Ticket
 	rise, pool    bool
+	// single is set for a Place, which alone has options and may become an entry.
+	single bool
+	stock.PlaceOptions
 }
 
 func (s *sku) recordOf(id stock.OrderID) record {
@@ -101,7 +104,7 @@ func (o *Oracle) Check(now stock.Time, q *stock.Check) stock.Outcome {
 	if d.units == 0 {
 		return stock.Outcome{Code: stock.OK}
 	}
-	switch no, next := o.blocked(s, d), s.earliest(); {
+	switch no, next := o.blocked(s, now, d), s.earliest(); {
 	case no.Code == 0:
 		return stock.Outcome{Code: stock.OK}
 	case next != nil && next.deadline() <= now, o.waits(s, now, d):
@@ -127,7 +130,7 @@ func (s *sku) withoutPrepared(now stock.Time, order stock.OrderID) *sku {
 
 // waits reports whether a refused demand would pass without recently prepared units (R35).
 func (o *Oracle) waits(s *sku, now stock.Time, d demand) bool {
-	return s.checkSale(now, d).Code == 0 && o.blocked(s.withoutPrepared(now, d.order), d).Code == 0
+	return s.checkSale(now, d).Code == 0 && o.blocked(s.withoutPrepared(now, d.order), now, d).Code == 0
 }
 
 func (o *Oracle) prepare(s *sku, at stock.Position, c *stock.Prepare) stock.Outcome {

@@ -154,6 +154,8 @@ func (o *Oracle) payOrder(s *sku, r *row, at stock.Position, c *stock.Pay) (_ st
 		return stock.RefundReturned, out
 	case state == stock.StateCancelled:
 		return stock.RefundCancelled, out
+	case state == stock.StateEntered, state == stock.StateLost:
+		return stock.RefundNotWon, out
 	case state == stock.StateExpired && (at.Now-r.order.ExpiredAt >= window || r.order.Link().Cart != stock.OrderID{}):
 		return stock.RefundTooLate, out
 	case state == stock.StateHeld, state == stock.StateConfirmed:
@@ -192,7 +194,7 @@ func (s *sku) shortage(r *row) stock.RefundReason {
 	switch limit := cmp.Or(s.row.LimitPerUser, math.MaxInt64); {
 	case !r.pending() && r.order.Qty > limit-s.used(r.buyer):
 		return stock.RefundLimitExceeded
-	case s.row.Available < r.order.Qty+s.queue.waiting():
+	case s.row.Available < r.order.Qty+s.queue.waiting(), s.lacksStock(r.entry().Wave, r.order.Qty).Code != 0:
 		return stock.RefundSoldOut
 	}
 	return 0
@@ -341,7 +343,7 @@ func (g *generator) amend() stock.Command {
 	o := g.oracle.Read(&stock.GetOrder{Order: c.Order}).Order
 	if o != nil && g.roll(3) != 0 {
 		spec := g.oracle.Counters(o.SKU).Spec
-		last := o.CreatedAt.Add(spec.MaxHold())
+		last := (&row{order: *o}).holdStart().Add(spec.MaxHold())
 		c.ExpiresAt = oneOf(g, last, last+1, o.ExpiresAt+5, o.ExpiresAt-1)
 	}
 	if o == nil || o.Link().Rows > 1 || o.Qty == 0 || g.roll(2) == 0 {

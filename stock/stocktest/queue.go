@@ -101,7 +101,7 @@ func (s *sku) unpaid(user string) (n int64) {
 		}
 	}
 	for _, r := range s.rows {
-		if r.pending() && r.order.Qty > 0 && r.buyer == user && r.order.ID.Counter > s.unpaidAfter {
+		if r.unpaid() && r.order.Qty > 0 && r.buyer == user && r.order.ID.Counter > s.unpaidAfter {
 			n++
 		}
 	}

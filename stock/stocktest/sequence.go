@@ -75,7 +75,7 @@ func (g *generator) next(at stock.Position) stock.Position {
 	case 6, 7, 8, 9:
 		at.Now += 1 + stock.Time(g.roll(6))
 	case 10, 11:
-		if g.carts && g.roll(6) != 5 { // A cart needs several steps before its deadline.
+		if (g.carts || g.entries) && g.roll(6) != 5 { // Both need several steps before a deadline.
 			break
 		}
 		at.Now = max(at.Now, g.moment())
@@ -99,7 +99,7 @@ type generator struct {
 
 // mix selects optional groups of commands. A short sequence reaches the corners of a rule more
 // often if it has fewer kinds of commands.
-type mix struct{ payments, queues, counts, erasures, deletions, carts bool }
+type mix struct{ payments, queues, counts, erasures, deletions, carts, entries bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
@@ -130,6 +130,7 @@ func (g *generator) setSettings() stock.Command {
 }
 
 func (g *generator) emit(c stock.Command) {
+	g.addSeed(c)
 	if c.Head() != nil {
 		g.keyed = append(g.keyed, len(g.steps))
 	}
@@ -142,6 +143,9 @@ func (g *generator) emit(c stock.Command) {
 func (g *generator) any() stock.Command {
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
+	}
+	if g.entries && g.roll(5) < 3 && (!g.carts || g.roll(2) == 0) {
+		return g.entryCommand()
 	}
 	if g.carts && g.roll(5) < 3 {
 		return g.cartCommand()
@@ -227,7 +231,7 @@ func (g *generator) resume() stock.Command {
 		case s.deleted():
 		case row.Frozen:
 			return &stock.Freeze{Meta: g.nodeMeta(), SKU: row.SKU}
-		case row.ClosesAt != 0 && row.ClosesAt <= g.at.Now:
+		case s.ended(g.at.Now) && !s.ranked() && row.Entries == 0 && row.DeleteAfterMS == 0:
 			return &stock.Update{Meta: g.nodeMeta(), SKU: row.SKU, Patch: stock.Patch{ClosesAt: new(stock.Time(0))}}
 		}
 	}
@@ -245,6 +249,12 @@ func (g *generator) moment() stock.Time {
 	for _, s := range g.oracle.skus {
 		note(s.row.OpensAt)
 		note(s.row.ClosesAt)
+		if g.entries {
+			note(s.row.ClosesAt.Add(g.oracle.settings.RetentionMS))
+			for _, t := range s.moments() {
+				note(t)
+			}
+		}
 		if s.deleted() {
 			note(s.row.DeletedAt.Add(g.oracle.soldRetention()))
 		}
@@ -292,6 +302,10 @@ func (g *generator) repeat() stock.Command {
 func (g *generator) alter(c stock.Command) {
 	switch c := c.(type) {
 	case *stock.Place:
+		if g.entries && g.roll(2) == 1 {
+			c.Options = g.options(c.SKU)
+			return
+		}
 		switch g.roll(4) {
 		case 0:
 			c.Qty = g.qty(1)

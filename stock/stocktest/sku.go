@@ -31,6 +31,11 @@ type sku struct {
 	hadOrders   bool
 	// deletion is the command that deleted the SKU, or zero.
 	deletion stock.Delete
+	draw     draw
+	// announced has the waves that have had their event.
+	announced []string
+	// evictedWaveUnits counts the units of evicted confirmed orders per wave.
+	evictedWaveUnits map[string]int64
 }
 
 // row is an order or a fence.
@@ -85,7 +90,7 @@ func (s *sku) used(user string) int64 {
 		}
 	}
 	for _, r := range s.rows {
-		if !r.fence && r.buyer == user && (r.pending() || r.order.State == stock.StateConfirmed) {
+		if !r.fence && r.buyer == user && (r.unpaid() || r.order.State == stock.StateConfirmed) {
 			n += r.order.Qty - r.order.ReturnedQty
 		}
 	}
@@ -94,7 +99,7 @@ func (s *sku) used(user string) int64 {
 
 func (s *sku) waiting() (n int64) {
 	for _, r := range s.rows {
-		if r.pending() {
+		if r.unpaid() {
 			n++
 		}
 	}
@@ -215,11 +220,19 @@ func (o *Oracle) create(at stock.Position, c *stock.Create) stock.Outcome {
 		creation: c.Spec, evictedUnits: map[string]int64{}, refused: map[retryKey]remembered{}, done: map[scope]remembered{},
 		row: stock.SKU{
 			Spec: c.Spec, Number: o.lastNumber + 1, Available: c.Spec.Stock, CreatedAt: at.Now, CountedAt: at.Now, Version: at.Index,
+			DrawsAt: c.Spec.DrawAt,
 		},
+		evictedWaveUnits: map[string]int64{},
+	}
+	if s.ranked() {
+		s.draw, s.row.Commitment = draw{state: stock.DrawEntering, seed: c.Seed}, stock.Hash(hashOf(c.Seed[:]))
 	}
 	return once(s.done, at, &c.Meta, func() stock.Outcome {
 		if c.Spec.LatePaymentMS > o.settings.RetentionMS {
 			return lateAboveRetention()
+		}
+		if no := checkCreation(&c.Spec, c.Seed); no.Code != 0 {
+			return no
 		}
 		o.skus, o.lastNumber = append(o.skus, s), s.row.Number
 		s.switchFeatures(at, &c.Spec)
@@ -246,6 +259,12 @@ func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
 		{"max_unpaid", spec.MaxUnpaid == was.MaxUnpaid},
 		{"public", spec.Public == was.Public},
 		{"pools", samePools(spec.Pools, was.Pools)},
+		{"allocation", spec.Allocation == was.Allocation},
+		{"draw_at", spec.DrawAt == was.DrawAt},
+		{"window_ms", spec.WindowMS == was.WindowMS},
+		{"public_source", spec.PublicSource == was.PublicSource},
+		{"waves", spec.Waves == was.Waves},
+		{"delete_after_ms", spec.DeleteAfterMS == was.DeleteAfterMS},
 	}...)
 	if differs != nil {
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: differs})
@@ -269,7 +288,10 @@ func (s *sku) update(at stock.Position, c *stock.Update, retention int64) stock.
 		if s.row.Broken {
 			return refuse(stock.Frozen)
 		}
-		spec, no := patched(s.row.Spec, &c.Patch, retention)
+		if differs := differingImmutable(&s.row.Spec, &c.Patch); differs != nil {
+			return invalidValue(differs[0], "cannot be changed; create another SKU")
+		}
+		spec, no := s.patched(at.Now, &c.Patch, retention)
 		if no.Code != 0 {
 			return no
 		}
@@ -294,6 +316,7 @@ func patched(spec stock.Spec, p *stock.Patch, retention int64) (stock.Spec, stoc
 	set(&spec.ThinkMS, p.ThinkMS)
 	set(&spec.MaxUnpaid, p.MaxUnpaid)
 	set(&spec.Public, p.Public)
+	set(&spec.DeleteAfterMS, p.DeleteAfterMS)
 	switch {
 	case spec.OpensAt != 0 && spec.ClosesAt != 0 && spec.OpensAt >= spec.ClosesAt:
 		return spec, invalidValue("closes_at", "must be after opens_at")
@@ -303,12 +326,18 @@ func patched(spec stock.Spec, p *stock.Patch, retention int64) (stock.Spec, stoc
 		return spec, invalidValue("queue", "requires limit_per_user")
 	case spec.Queue && spec.Mode == stock.ModeOnPayment:
 		return spec, invalidValue("queue", "is not allowed in mode on_payment")
+	case spec.Queue && hasRanksOrWaves(&spec):
+		return spec, invalidValue("queue", "is not allowed with ranks or waves")
 	case slices.Contains(spec.Pools.Names(), spec.SKU):
 		return spec, invalidValue("pools", "must not have the SKU itself")
 	case spec.Pools != "" && spec.Mode != stock.ModeHold:
 		return spec, invalidValue("pools", "requires mode hold")
+	case spec.Pools != "" && hasRanksOrWaves(&spec):
+		return spec, invalidValue("pools", "is not allowed with ranks or waves")
 	case spec.Pools != "" && spec.LatePaymentMS != 0:
 		return spec, invalidValue("pools", "is not allowed with late_payment_ms; extend the hold when a payment starts")
+	case checkAllocation(&spec).Code != 0:
+		return spec, checkAllocation(&spec)
 	case p.LatePaymentMS != nil && spec.LatePaymentMS > retention:
 		return spec, lateAboveRetention()
 	}
@@ -434,13 +463,15 @@ func (o *Oracle) evictable(s *sku, r *row, now stock.Time, c *stock.FlushSpan) b
 	old := o.keptUntil(s, r, c.Early) <= now && s.deletion.Deadline <= now
 	durable := r.fence || r.order.Version <= c.Index
 	over := s.row.ClosesAt == 0 || now >= s.row.ClosesAt
-	return old && durable && over
+	exported := !s.ranked() || s.deleted() || now >= s.row.ClosesAt.Add(o.settings.RetentionMS)
+	return old && durable && over && exported
 }
 
 // evict drops a row with its keys. Its units still count toward the user's limit.
 func (s *sku) evict(r *row) {
 	if !r.fence && r.order.State == stock.StateConfirmed {
 		s.evictedUnits[r.buyer] += r.order.Qty - r.order.ReturnedQty
+		s.evictedWaveUnits[r.entry().Wave] += r.order.Qty - r.order.ReturnedQty
 	}
 	if r.sold() {
 		s.maybeSold = max(s.maybeSold, r.order.ID.Counter)

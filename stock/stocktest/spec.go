@@ -2,14 +2,14 @@ package stocktest
 
 import "holdfast/stock"
 
-// EverySetting returns a valid spec in which no setting has its default, except for pools, which
-// excludes two of the others.
+// EverySetting returns a valid spec in which no setting has its default, except for the settings
+// that exclude others: pools, and those of ranks and waves.
 func EverySetting(name string) stock.Spec {
 	const opens stock.Time = 4_070_908_800_000 // 2099-01-01
 	return stock.Spec{
 		SKU: name, Stock: 9, Mode: stock.ModeOnOrder, HoldTTLMS: 40, LimitPerUser: 7, MaxQty: 6,
 		OpensAt: opens, ClosesAt: opens + 1500, Hot: true, MaxHoldMS: 700_000, LatePaymentMS: 30,
-		Queue: true, ThinkMS: 2000, MaxUnpaid: 3, Public: true,
+		Queue: true, ThinkMS: 2000, MaxUnpaid: 3, Public: true, DeleteAfterMS: 60_000,
 	}
 }
 
@@ -17,8 +17,100 @@ func EverySetting(name string) stock.Spec {
 // over stock.SKUSettings take their values from it.
 func ExampleOf(s *stock.SKUSetting, name string) stock.Spec {
 	spec := EverySetting(name)
-	if s.Name == "pools" {
+	switch s.Name {
+	case "pools":
 		spec.Mode, spec.LatePaymentMS, spec.Pools = stock.ModeHold, 0, stock.PoolsOf("venue", "stalls")
+	case "allocation", "draw_at", "public_source":
+		spec.Mode, spec.Queue = stock.ModeHold, false
+		spec.Allocation, spec.DrawAt, spec.PublicSource = stock.AllocationRaffle, spec.OpensAt+1000, "drand round 5000000"
+	case "window_ms":
+		spec.Mode, spec.Queue = stock.ModeHold, false
+		spec.Allocation, spec.WindowMS = stock.AllocationScore, 3000
+	case "waves":
+		spec.Queue = false
+		spec.Waves = stock.WavesOf(
+			stock.Wave{Name: "near", OpensAt: spec.OpensAt},
+			stock.Wave{Name: "far", Relative: true, AfterMS: 10_000, Cap: 5, Incentive: 100})
 	}
 	return spec
+}
+
+func setImmutable(spec *stock.Spec, p *stock.Patch) {
+	set(&spec.Mode, p.Mode)
+	set(&spec.Pools, p.Pools)
+	set(&spec.Allocation, p.Allocation)
+	set(&spec.DrawAt, p.DrawAt)
+	set(&spec.WindowMS, p.WindowMS)
+	set(&spec.PublicSource, p.PublicSource)
+	set(&spec.Waves, p.Waves)
+}
+
+// differingImmutable names the settings that a patch would change although they are immutable.
+func differingImmutable(was *stock.Spec, p *stock.Patch) []string {
+	spec := *was
+	setImmutable(&spec, p)
+	return differing(
+		field{"mode", spec.Mode == was.Mode},
+		field{"pools", samePools(spec.Pools, was.Pools)},
+		field{"allocation", spec.Allocation == was.Allocation},
+		field{"draw_at", spec.DrawAt == was.DrawAt},
+		field{"window_ms", spec.WindowMS == was.WindowMS},
+		field{"public_source", spec.PublicSource == was.PublicSource},
+		field{"waves", spec.Waves == was.Waves})
+}
+
+// checkAllocation returns the refusal of a forbidden combination of settings, or zero.
+func checkAllocation(spec *stock.Spec) stock.Outcome {
+	const needsRanks = "requires the allocation raffle or score"
+	switch ranked := spec.Allocation != stock.AllocationFirstCome; {
+	case ranked && spec.Mode != stock.ModeHold:
+		return invalidValue("allocation", "requires mode hold")
+	case ranked && spec.LimitPerUser == 0:
+		return invalidValue("allocation", "requires limit_per_user")
+	case ranked && spec.ClosesAt == 0:
+		return invalidValue("allocation", "requires closes_at")
+	case ranked && spec.DrawAt == 0 && spec.WindowMS == 0:
+		return invalidValue("allocation", "requires draw_at or window_ms")
+	case !ranked && spec.DrawAt != 0:
+		return invalidValue("draw_at", needsRanks)
+	case spec.DrawAt != 0 && spec.DrawAt <= spec.OpensAt:
+		return invalidValue("draw_at", "must be after opens_at")
+	case !ranked && spec.WindowMS != 0:
+		return invalidValue("window_ms", needsRanks)
+	case spec.DrawAt != 0 && spec.WindowMS != 0:
+		return invalidValue("window_ms", "is not allowed with draw_at; set only one of them")
+	case !ranked && spec.PublicSource != "":
+		return invalidValue("public_source", needsRanks)
+	case spec.Waves != "" && spec.Mode == stock.ModeOnPayment:
+		return invalidValue("waves", "is not allowed in mode on_payment")
+	case spec.DeleteAfterMS != 0 && spec.ClosesAt == 0:
+		return invalidValue("delete_after_ms", "requires closes_at")
+	}
+	return stock.Outcome{}
+}
+
+// checkCreation has the rules that a later patch need not keep.
+func checkCreation(spec *stock.Spec, seed stock.Hash) stock.Outcome {
+	switch {
+	case spec.DrawAt > spec.ClosesAt:
+		return invalidValue("draw_at", "must be at most closes_at")
+	case spec.Allocation != stock.AllocationFirstCome && seed == stock.Hash{}:
+		return invalidValue("allocation", "needs a seed from the node that has received the request")
+	}
+	return stock.Outcome{}
+}
+
+// patched adds the rules that protect entrants to the function patched.
+func (s *sku) patched(now stock.Time, p *stock.Patch, retention int64) (stock.Spec, stock.Outcome) {
+	spec, no := patched(s.row.Spec, p, retention)
+	switch {
+	case !s.ranked() && s.row.Entries == 0:
+	case spec.ClosesAt == 0:
+		no = invalidValue("closes_at", "cannot be cleared on a SKU that is ranked or has entries")
+	case spec.ClosesAt != s.row.ClosesAt && s.ended(now):
+		no = invalidValue("closes_at", "has passed, and is final on a SKU that is ranked or has entries")
+	case spec.Queue:
+		no = invalidValue("queue", "cannot be turned on for a SKU that is ranked or has entries")
+	}
+	return spec, no
 }

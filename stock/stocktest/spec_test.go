@@ -54,7 +54,9 @@ func TestGeneratorDrawsEverySetting(t *testing.T) {
 	created, patched := map[string]bool{}, map[string]bool{}
 	defaults := stock.DefaultSpec("")
 	for seed := range uint64(100) {
-		for _, step := range slices.Concat(stocktest.RandomPayments(seed, 60), stocktest.RandomQueues(seed, 60), stocktest.RandomCarts(seed, 10)) {
+		for _, step := range slices.Concat(
+			stocktest.RandomPayments(seed, 60), stocktest.RandomQueues(seed, 60), stocktest.RandomCarts(seed, 10), stocktest.RandomAllocations(seed, 60),
+		) {
 			for _, s := range stock.SKUSettings() {
 				if c, ok := step.Command.(*stock.Create); ok && !valueOf(s, c.Spec).Equal(valueOf(s, defaults)) {
 					created[s.Name] = true

@@ -1,0 +1,294 @@
+// This file has the oracle's entries and waves. It keeps no index: every question walks over the
+// sorted list of entries.
+
+package stocktest
+
+import (
+	"cmp"
+	"slices"
+
+	"holdfast/stock"
+)
+
+func (s *sku) ranked() bool { return s.row.Allocation != stock.AllocationFirstCome }
+
+func (s *sku) ended(now stock.Time) bool { return s.row.ClosesAt != 0 && now >= s.row.ClosesAt }
+
+// entering reports whether every order becomes an entry of the draw.
+func (s *sku) entering(now stock.Time) bool {
+	return s.ranked() && (s.row.DrawsAt == 0 || now < s.row.DrawsAt)
+}
+
+func (r *row) entered() bool { return r.order.State == stock.StateEntered }
+
+// unpaid reports whether the order counts towards the limits of unpaid orders.
+func (r *row) unpaid() bool { return r.pending() || r.entered() }
+
+func (r *row) entry() stock.Entry { return *cmp.Or(r.order.Entry, new(stock.Entry)) }
+
+// changeEntry copies the Entry first, because earlier outcomes share it.
+func (r *row) changeEntry(change func(*stock.Entry)) {
+	e := r.entry()
+	change(&e)
+	r.order.Entry = &e
+}
+
+// holdStart returns the time from which max_hold_ms counts.
+func (r *row) holdStart() stock.Time { return cmp.Or(r.entry().WonAt, r.order.CreatedAt) }
+
+func optionsOf(c *stock.Place) stock.PlaceOptions { return *cmp.Or(c.Options, new(stock.PlaceOptions)) }
+
+// waves returns the waves, each with the time at which it opens.
+func (s *sku) waves() []stock.Wave {
+	waves := s.row.Waves.List()
+	for i, w := range waves {
+		if w.Relative {
+			waves[i].OpensAt = s.row.CreatedAt.Add(w.AfterMS)
+		}
+	}
+	return waves
+}
+
+// wave returns the wave of a name, or the zero Wave.
+func (s *sku) wave(name string) stock.Wave {
+	for _, w := range s.waves() {
+		if w.Name == name {
+			return w
+		}
+	}
+	return stock.Wave{}
+}
+
+// fitsWave reports whether the wave's cap has room for more units.
+func (s *sku) fitsWave(name string, units int64) bool {
+	limit := s.wave(name).Cap
+	if limit == 0 {
+		return true
+	}
+	taken := s.evictedWaveUnits[name]
+	for _, r := range s.rows {
+		if r.entry().Wave == name && (r.order.State == stock.StateHeld || r.sold()) {
+			taken += r.order.Qty - r.order.ReturnedQty
+		}
+	}
+	return units <= limit-taken
+}
+
+// entries returns the orders in the state entered, the best first: those of the draw by their
+// rank, and then the others by arrival.
+func (s *sku) entries() []*row {
+	var all []*row
+	for _, r := range slices.Concat(s.draw.ranking, s.rows) {
+		if r.entered() && !slices.Contains(all, r) {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// best returns the best entry that fits into a number of units and into its wave, or nil.
+func (s *sku) best(units int64) *row {
+	for _, r := range s.entries() {
+		if r.order.Qty <= units && s.fitsWave(r.entry().Wave, r.order.Qty) {
+			return r
+		}
+	}
+	return nil
+}
+
+// keptForEntries reports whether no other order may take stock.
+func (s *sku) keptForEntries() bool {
+	return s.ranked() && !s.draw.decided() || s.best(s.row.Available+s.row.Held) != nil
+}
+
+// lacksStock returns the refusal of an order that cannot take its units now, or zero.
+func (s *sku) lacksStock(wave string, units int64) stock.Outcome {
+	switch {
+	case s.row.Available < units:
+		return s.outOfStock()
+	case !s.fitsWave(wave, units):
+		return refuse(stock.WaveSoldOut)
+	case s.keptForEntries():
+		return refuse(stock.EntriesWaiting)
+	}
+	return stock.Outcome{}
+}
+
+func forStock(code stock.Code) bool {
+	codes := []stock.Code{stock.SoldOut, stock.SoldOutPending, stock.InsufficientStock, stock.WaveSoldOut, stock.EntriesWaiting}
+	return slices.Contains(codes, code)
+}
+
+// checkOptions checks the score, the wave and the waitlist of an order.
+func (s *sku) checkOptions(now stock.Time, d demand) stock.Outcome {
+	spec, wave := &s.row.Spec, s.wave(d.Wave)
+	switch {
+	case hasRanksOrWaves(spec) && (!d.single || d.Line):
+		return checkLine(d)
+	case d.Score != 0 && spec.Allocation != stock.AllocationScore:
+		return invalidValue("score", "needs a SKU with the allocation score")
+	case d.Wave != "" && spec.Waves == "":
+		return invalidValue("wave", "is not allowed, because the SKU has no waves")
+	case wave.Name == "" && spec.Waves != "":
+		return invalidValue("wave", "must name one of the SKU's waves")
+	case d.Waitlist && spec.Mode != stock.ModeHold:
+		return invalidValue("waitlist", "needs a SKU in mode hold")
+	case d.Waitlist && spec.Queue:
+		return invalidValue("waitlist", "is not allowed on a SKU with a queue")
+	case d.Waitlist && spec.Pools != "":
+		return invalidValue("waitlist", "is not allowed on a SKU with pools")
+	case d.Waitlist && spec.ClosesAt == 0:
+		return invalidValue("waitlist", "needs a SKU with closes_at, so that every entry ends")
+	case now < wave.OpensAt:
+		return refuseWith(stock.NotStarted, stock.Detail{OpensAt: wave.OpensAt})
+	case !d.Waitlist && !s.entering(now):
+	case d.holdTTLMS != 0:
+		return invalidValue("hold_ttl_ms", "is not allowed on an order that could become an entry; a winner gets the SKU's hold")
+	case d.qty > 16:
+		return refuseWith(stock.QtyAboveMax, stock.Detail{MaxQty: min(spec.MaxQty, 16)})
+	}
+	return stock.Outcome{}
+}
+
+func hasRanksOrWaves(spec *stock.Spec) bool {
+	return spec.Allocation != stock.AllocationFirstCome || spec.Waves != ""
+}
+
+// checkLine lets a cart take no units of a SKU with ranks or waves.
+func checkLine(d demand) stock.Outcome {
+	switch {
+	case d.units == 0:
+		return stock.Outcome{}
+	case d.rise:
+		return invalidValue("qty", "cannot rise on a SKU with ranks or waves; place another order")
+	case d.pool:
+		return invalidValue("pools", "cannot have a SKU with ranks or waves")
+	}
+	return notInCart()
+}
+
+func notInCart() stock.Outcome {
+	return invalidValue("lines", "cannot have a SKU with ranks or waves; order that SKU by itself, with sku and qty")
+}
+
+// entryOf returns what a new order records of its options, or nil.
+func (s *sku) entryOf(c *stock.Place, enters bool) *stock.Entry {
+	o, scored := optionsOf(c), s.row.Allocation == stock.AllocationScore
+	if !enters && !scored && o.Wave == "" {
+		return nil
+	}
+	return &stock.Entry{Score: o.Score, Scored: scored, Wave: o.Wave, Incentive: s.wave(o.Wave).Incentive}
+}
+
+func (s *sku) enter(issuer stock.Issuer, at stock.Position, c *stock.Place) stock.Outcome {
+	order := s.orderOf(at, c)
+	order.State, order.Entry = stock.StateEntered, s.entryOf(c, true)
+	r := s.add(issuer, order, false)
+	if s.entering(at.Now) {
+		s.draw.entrants = append(s.draw.entrants, r)
+		s.row.DrawsAt = cmp.Or(s.row.DrawsAt, min(at.Now.Add(int64(s.row.WindowMS)), s.row.ClosesAt))
+	}
+	s.row.Entries++
+	s.touch(at)
+	return r.outcome()
+}
+
+func (s *sku) win(r *row, at stock.Position) {
+	s.row.Entries--
+	s.row.Available -= r.order.Qty
+	s.row.Held += r.order.Qty
+	s.touch(at)
+	r.order.State, r.order.ExpiresAt = stock.StateHeld, at.Now.Add(s.row.HoldTTLMS)
+	r.changeEntry(func(e *stock.Entry) { e.WonAt = at.Now })
+	r.touch(at)
+}
+
+func (s *sku) lose(r *row, at stock.Position) {
+	s.row.Entries--
+	s.touch(at)
+	r.order.State = stock.StateLost
+	r.changeEntry(func(e *stock.Entry) { e.LostAt = at.Now })
+	r.touch(at)
+}
+
+// winner returns the entry that gets its units now, or nil. After closes_at, no entry waits for
+// held units.
+func (s *sku) winner(now stock.Time) *row {
+	r := s.best(s.row.Available + s.row.Held)
+	if s.ended(now) {
+		r = s.best(s.row.Available)
+	}
+	if r == nil || r.order.Qty > s.row.Available || s.row.Frozen || s.ranked() && !s.draw.decided() {
+		return nil
+	}
+	return r
+}
+
+// unannounced returns the first wave whose event is due, or "".
+func (s *sku) unannounced(now stock.Time) string {
+	var wanted int64
+	for _, r := range s.entries() {
+		wanted += r.order.Qty
+	}
+	if s.row.Frozen || now < s.row.OpensAt || s.ended(now) || s.row.Available <= wanted {
+		return ""
+	}
+	for _, w := range s.waves() {
+		if w.OpensAt <= now && !slices.Contains(s.announced, w.Name) {
+			return w.Name
+		}
+	}
+	return ""
+}
+
+// nextStep returns what an Expire does next at a time, or nil.
+func (s *sku) nextStep(at stock.Position) func() {
+	if s.deleted() || s.row.Broken {
+		return nil
+	}
+	if step := s.drawStep(at); step != nil {
+		return step
+	}
+	if r := s.winner(at.Now); r != nil {
+		return func() { s.win(r, at) }
+	}
+	if name := s.unannounced(at.Now); name != "" {
+		return func() { s.announced = append(s.announced, name) }
+	}
+	if all := s.entries(); len(all) > 0 && s.ended(at.Now) {
+		return func() { s.lose(all[len(all)-1], at) }
+	}
+	return nil
+}
+
+// moments returns the times at which a step or the deletion can become due.
+func (s *sku) moments() []stock.Time {
+	times := []stock.Time{s.row.OpensAt, s.row.DrawsAt, s.row.ClosesAt, s.row.ClosesAt.Add(s.row.DeleteAfterMS)}
+	for _, w := range s.waves() {
+		times = append(times, w.OpensAt)
+	}
+	return times
+}
+
+// NextStep returns the earliest time from now on at which an Expire would do a step, unless another
+// command comes first.
+func (o *Oracle) NextStep(name string, now stock.Time) (stock.Time, bool) {
+	s, _ := o.find(name)
+	if s == nil {
+		return 0, false
+	}
+	for _, t := range slices.Sorted(slices.Values(append(s.moments(), now))) {
+		if t >= now && s.nextStep(stock.Position{Now: t}) != nil {
+			return t, true
+		}
+	}
+	return 0, false
+}
+
+// Announced returns the waves of a SKU that have had their event, in the order of the events.
+func (o *Oracle) Announced(name string) []string {
+	if s, _ := o.find(name); s != nil {
+		return s.announced
+	}
+	return nil
+}
