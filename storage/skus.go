@@ -28,10 +28,13 @@ func skuColumns() []column {
 func skuRow(r row, epoch uint16, sku *stock.SKU) row {
 	r = r[:0].text(sku.SKU).integer(sku.Stock).integer(sku.Available).integer(sku.Held).integer(sku.Sold).
 		integer(sku.SoldTotal).integer(sku.Shortfall)
-	spec := sku.Effective()
+	spec := &sku.Spec
+	if sku.DrawsAt != 0 { // Other SKUs need no copy, which would allocate.
+		spec = new(sku.Effective())
+	}
 	for _, s := range stock.SKUSettings() {
 		if s.Column {
-			value, _ := settingValue(s, &spec)
+			value, _ := settingValue(s, spec)
 			r = append(r, value)
 		}
 	}
