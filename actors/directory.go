@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
@@ -25,6 +26,8 @@ type directoryEntry struct {
 	// short is published.Shortfall > 0, and saves the SKU's actor a cache miss. No other goroutine
 	// uses it.
 	short bool
+	// sealed is published.Draw == stock.DrawSealed, in the same way.
+	sealed bool
 }
 
 // release returns n admission tokens of the SKU. e may be nil.
@@ -39,6 +42,7 @@ type directory struct {
 	byName sync.Map    // string -> *directoryEntry
 	hot    sync.Map    // *directoryEntry -> string, for SKUs with their own actor
 	short  sync.Map    // *directoryEntry -> string, for SKUs with a shortfall
+	sealed sync.Map    // *directoryEntry -> string, for SKUs whose draw is sealed
 	sorted sortedNames // the keys of byName
 	pools  poolIndex
 
@@ -112,6 +116,7 @@ func (d *directory) remove(number uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.short.Delete(d.byNumber[number])
+	d.sealed.Delete(d.byNumber[number])
 	delete(d.byNumber, number)
 }
 
@@ -139,14 +144,38 @@ func (d *directory) find(name string) *directoryEntry {
 	return nil
 }
 
-// shortfalls returns the names of the SKUs with a shortfall. It drops the entries that a restore or
-// a deletion has replaced, because the old actor of a hot SKU may still publish after either.
-func (d *directory) shortfalls() (names []string) {
-	for entry, name := range d.short.Range {
+// mark adds a SKU to short or sealed, or removes it.
+func mark(set *sync.Map, e *directoryEntry, name string, member bool) {
+	if member {
+		set.Store(e, name)
+	} else {
+		set.Delete(e)
+	}
+}
+
+// shortfalls returns the names of the SKUs with a shortfall.
+func (d *directory) shortfalls() []string { return d.namesIn(&d.short) }
+
+// longestSealed returns how long the oldest sealed draw has waited at now, or 0.
+func (d *directory) longestSealed(now stock.Time) (longest time.Duration) {
+	for _, name := range d.namesIn(&d.sealed) {
+		if e := d.find(name); e != nil && e.published.Load() != nil {
+			if a := e.published.Load(); a.Draw == stock.DrawSealed {
+				longest = max(longest, now.Std().Sub(a.DrawAt.Std()))
+			}
+		}
+	}
+	return longest
+}
+
+// namesIn returns the names in short or sealed. It drops the entries that a restore or a deletion
+// has replaced, because the old actor of a hot SKU may still publish after either.
+func (d *directory) namesIn(set *sync.Map) (names []string) {
+	for entry, name := range set.Range {
 		if d.find(name.(string)) == entry {
 			names = append(names, name.(string))
 		} else {
-			d.short.Delete(entry)
+			set.Delete(entry)
 		}
 	}
 	return names
@@ -284,10 +313,11 @@ type Inspection struct {
 	stock.Availability
 	Stock    int64
 	Expiring [stock.ExpiringSeconds]int64
+	Waves    []stock.Wave `json:",omitempty"`
 }
 
 // Inspect reads a SKU from a healthy local replica, leader or follower. If ctx ends before the
-// SKU's actor responds, the result is based on the published availability, and Expiring is zero.
+// SKU's actor responds, the result is based on the published availability, without Expiring and Waves.
 func (g *Gateway) Inspect(ctx context.Context, sku string, now stock.Time) (Inspection, bool) {
 	a, ok := g.Availability(sku)
 	r := g.Replica(g.ShardOf(stock.PartitionOf(sku)))
@@ -298,7 +328,8 @@ func (g *Gateway) Inspect(ctx context.Context, sku string, now stock.Time) (Insp
 	result.Store(&Inspection{Availability: a, Stock: a.Available + a.Held + a.Sold})
 	inspect := func(l *stock.Ledger, _ uint64) {
 		if l != nil && l.Name() == sku {
-			result.Store(&Inspection{l.Availability(), l.View().Stock, l.Expiring(now)})
+			spec := l.View().Effective()
+			result.Store(&Inspection{l.Availability(), spec.Stock, l.Expiring(now), spec.Waves.List()})
 		}
 	}
 	cold := func(b *stock.Book) { inspect(b.Owner(&stock.GetSKU{SKU: sku}).Ledger, 0) }

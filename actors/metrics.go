@@ -38,11 +38,14 @@ const (
 	returned
 	refundDue
 	evictedEarly
+	entered // also counts as accepted
+	won
+	lost
 	endOfEvents
 )
 
 var eventNames = [endOfEvents]string{
-	"accepted", "confirmed", "cancelled", "expired", "returned", "refund_due", "evicted_early",
+	"accepted", "confirmed", "cancelled", "expired", "returned", "refund_due", "evicted_early", "entered", "won", "lost",
 }
 
 // Bounds are named after their flags or settings.
@@ -160,7 +163,9 @@ func (r *Replica) count(o stock.Transitions, term, index uint64) {
 	if term == 0 {
 		return
 	}
-	counts := [endOfEvents]int64{o.Accepted, o.Confirmed, o.Cancelled, o.Expired, o.Returned, o.RefundsDue, o.EvictedEarly}
+	counts := [endOfEvents]int64{
+		o.Accepted, o.Confirmed, o.Cancelled, o.Expired, o.Returned, o.RefundsDue, o.EvictedEarly, o.Entered, o.Won, o.Lost,
+	}
 	for e, n := range counts {
 		if n > 0 {
 			r.metrics.orders[e].Add(float64(n))
@@ -191,6 +196,7 @@ var (
 	descClock     = shardDesc("clock_ahead_seconds", "Log time minus wall clock, on the leader (max-clock-skew).")
 	descHash      = shardDesc("hash_index", "Log index of the newest recorded state hash; 0 for none.")
 	descShortfall = shardDesc("shortfall_skus", "SKUs whose last count did not cover their held and sold units.")
+	descSealed    = shardDesc("sealed_draw_seconds", "Longest time since draw_at of a draw that waits for its public value.")
 	descIdleStock = prometheus.NewDesc("holdfast_queue_idle_stock_seconds",
 		"Longest time without a lasting order of a SKU with available units and waiting users.", []string{"shard"}, nil)
 )
@@ -199,7 +205,7 @@ var (
 func (replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descPending, descQueued, descMailbox, descBacklog, descApplied, descTerm, descClock, descHash, descIdleStock,
-		descShortfall,
+		descShortfall, descSealed,
 	} {
 		ch <- d
 	}
@@ -231,6 +237,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descClock, float64(aheadMS)/1000)
 		gauge(descHash, float64(hashIndex))
 		gauge(descShortfall, float64(len(r.directory.shortfalls())))
+		gauge(descSealed, r.directory.longestSealed(r.clock.now()).Seconds())
 		gauge(descIdleStock, r.idleStockSeconds())
 	}
 }

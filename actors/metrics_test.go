@@ -70,6 +70,38 @@ func TestOrdersAreCounted(t *testing.T) {
 	})
 }
 
+// An entry and its win are one accepted order. A sealed draw is measured until it gets its value.
+func TestEntriesAndSealedDrawsAreCounted(t *testing.T) {
+	forColdAndHot(t, func(t *testing.T, hot bool) {
+		synctest.Test(t, func(t *testing.T) {
+			n := start(t, nil)
+			defer n.close()
+			expectSealed := func(want time.Duration) {
+				t.Helper()
+				if got := n.replica.directory.longestSealed(stock.TimeOf(time.Now())); got != want {
+					t.Errorf("a draw has been sealed for %v, want %v", got, want)
+				}
+			}
+			c, now := holdSpec("shoe", 1, time.Hour, hot), stock.TimeOf(time.Now())
+			c.Spec.Allocation, c.Spec.LimitPerUser, c.Spec.PublicSource, c.Seed = stock.AllocationRaffle, 1, "the lottery", stock.Hash{1}
+			c.Spec.DrawAt, c.Spec.ClosesAt = now.Add(1000), now.Add(10_000)
+			n.must(c)
+			for _, user := range []string{"ada", "bob", "cy"} {
+				n.must(place("shoe", user, user))
+			}
+			expectSealed(0)
+			advance(5 * time.Second)
+			expectSealed(4 * time.Second)
+			n.must(&stock.SubmitDraw{SKU: "shoe", PublicValue: "7"})
+			advance(time.Second)
+			expectSealed(0)
+			n.counted([endOfEvents]float64{accepted: 3, entered: 3, won: 1})
+			advance(5 * time.Second)
+			n.counted([endOfEvents]float64{accepted: 3, entered: 3, won: 1, lost: 2})
+		})
+	})
+}
+
 func TestReplayCountsNoOrders(t *testing.T) {
 	n := start(t, nil)
 	defer n.close()

@@ -224,13 +224,14 @@ func (h *skuHandler) publishAndReply() {
 func (h *skuHandler) publish() {
 	a := h.ledger.Availability()
 	h.dirEntry.published.Store(&a)
-	switch {
-	case a.Shortfall > 0 && !h.dirEntry.short:
-		h.r.directory.short.Store(h.dirEntry, a.SKU)
-	case a.Shortfall == 0 && h.dirEntry.short:
-		h.r.directory.short.Delete(h.dirEntry)
+	if short := a.Shortfall > 0; short != h.dirEntry.short {
+		h.dirEntry.short = short
+		mark(&h.r.directory.short, h.dirEntry, a.SKU, short)
 	}
-	h.dirEntry.short = a.Shortfall > 0
+	if sealed := a.Draw == stock.DrawSealed; sealed != h.dirEntry.sealed {
+		h.dirEntry.sealed = sealed
+		mark(&h.r.directory.sealed, h.dirEntry, a.SKU, sealed)
+	}
 	if k := h.ledger.RefundSKU(); k != h.listed {
 		h.listed = k
 		h.refunds.set(k)

@@ -207,6 +207,14 @@ groups:
           summary: "Holdfast: a SKU has a shortfall"
           description: "A stock count found fewer units than are held or sold. Holds can still be paid."
           runbook: docs/monitoring.md#holdfastshortfall
+      - alert: HoldfastDrawWaiting
+        expr: 'max by (job) (holdfast_actors_sealed_draw_seconds) > 600'
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast: a draw waits for its public value"
+          description: "The entry period ended over ten minutes ago. Without the value, all entries lose at closes_at."
+          runbook: docs/monitoring.md#holdfastdrawwaiting
       - alert: HoldfastNodeUnreachable
         expr: 'max by (job) (holdfast_membership_nodes_unreachable) > 0'
         for: 2m

@@ -675,6 +675,31 @@ tests:
       - alertname: HoldfastSKUBroken
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastDrawWaiting fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_actors_sealed_draw_seconds{job="holdfast", instance="n1", shard="1"}'
+        values: '60+30x40'
+    alert_rule_test:
+      - alertname: HoldfastDrawWaiting
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+            exp_annotations:
+              summary: "Holdfast: a draw waits for its public value"
+              description: "The entry period ended over ten minutes ago. Without the value, all entries lose at closes_at."
+              runbook: docs/monitoring.md#holdfastdrawwaiting
+  - name: HoldfastDrawWaiting does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_actors_sealed_draw_seconds{job="holdfast", instance="n1", shard="1"}'
+        values: '0x10 0+30x30'
+    alert_rule_test:
+      - alertname: HoldfastDrawWaiting
+        eval_time: 10m
+        exp_alerts: []
   - name: HoldfastShortfall fires
     interval: 30s
     input_series:
