@@ -317,7 +317,7 @@ type Inspection struct {
 }
 
 // Inspect reads a SKU from a healthy local replica, leader or follower. If ctx ends before the
-// SKU's actor responds, the result is based on the published availability, without Expiring and Waves.
+// SKU's actor responds, the result has the published availability, but no Expiring and no Waves.
 func (g *Gateway) Inspect(ctx context.Context, sku string, now stock.Time) (Inspection, bool) {
 	a, ok := g.Availability(sku)
 	r := g.Replica(g.ShardOf(stock.PartitionOf(sku)))

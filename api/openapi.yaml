@@ -3275,7 +3275,7 @@ components:
       description: null if there is no SKU, or if none of its replicas responds.
       type: [object, 'null']
       required: [sku, state, stock, available, held, sold, shard, leader, opens_at, closes_at,
-                 history, expiring, refusals, replicas, verified]
+                 entries, waves, history, expiring, refusals, replicas, verified]
       properties:
         sku: {type: string}
         state: {$ref: '#/components/schemas/SaleState'}
@@ -3287,6 +3287,9 @@ components:
         leader: {type: string}
         opens_at: {$ref: '#/components/schemas/NullableTime'}
         closes_at: {$ref: '#/components/schemas/NullableTime'}
+        entries: {$ref: '#/components/schemas/Count', description: Orders in the state entered.}
+        draw: {$ref: '#/components/schemas/WatchDraw'}
+        waves: {type: array, items: {$ref: '#/components/schemas/WatchWave'}}
         history:
           description: Available, held and sold after each second; null while not tracked.
           type: array
@@ -3298,6 +3301,21 @@ components:
         refusals: {type: object, additionalProperties: {$ref: '#/components/schemas/Count'}}
         replicas: {$ref: '#/components/schemas/Count'}
         verified: {$ref: '#/components/schemas/Count', description: Replicas with equal hashes.}
+    WatchDraw:
+      description: The draw of a ranked SKU. draw_at is null until the first entry starts the window.
+      type: object
+      required: [state, draw_at]
+      properties:
+        state: {type: string, enum: [entering, sealed, drawn, called_off]}
+        draw_at: {$ref: '#/components/schemas/NullableTime'}
+    WatchWave:
+      type: object
+      required: [name, opens_at, cap, incentive]
+      properties:
+        name: {type: string}
+        opens_at: {$ref: '#/components/schemas/NullableTime'}
+        cap: {$ref: '#/components/schemas/Count', description: 0 if the wave has no cap.}
+        incentive: {$ref: '#/components/schemas/Count'}
     WatchSkuSummary:
       type: object
       required: [sku, state, available, held, sold, orders_per_s]
@@ -3351,8 +3369,8 @@ components:
         type:
           type: string
           enum: [leader_elected, node_unreachable, node_rejoined, sale_opened, sale_ended, sold_out,
-                 frozen, unfrozen, order.held, order.opened, order.confirmed, order.changed,
-                 order.cancelled, order.expired, order.returned]
+                 frozen, unfrozen, drawn, order.held, order.opened, order.confirmed, order.changed,
+                 order.cancelled, order.expired, order.returned, order.entered, order.lost]
           description: Order events are a sample, and are omitted for the role view.
         order: {type: string}
         user: {type: string}
@@ -3374,8 +3392,8 @@ components:
       properties:
         verdict:
           description: >-
-            The state of an order that is sold or awaits payment. Otherwise the latest outcome: an
-            order's state, a problem code, or not_seen.
+            The state of an order that is sold, awaits payment or can still win. Otherwise the
+            latest outcome: an order's state, a problem code, or not_seen.
           type: string
         summary: {type: string, description: English text that may change.}
         facts: {type: array, items: {$ref: '#/components/schemas/Fact'}, description: Oldest first.}
@@ -3407,6 +3425,10 @@ components:
         owner: {type: string, description: The key name that a refund belongs to.}
         late: {type: boolean}
         reason: {type: string}
+        score: {type: integer, format: int32}
+        won: {type: boolean, description: This order.held is the win of an entry.}
+        wave: {type: string}
+        incentive: {$ref: '#/components/schemas/Count'}
         cart_id: {type: string, description: 'The ID of the order, if order is one of its rows.'}
         cart_rows: {$ref: '#/components/schemas/Count'}
         pool: {type: boolean, description: The row only backs other lines.}

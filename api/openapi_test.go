@@ -377,6 +377,7 @@ func runScenario(t *testing.T) (all []exchange) {
 	do(postOrder, cart, "Idempotency-Key: cart")
 	do("GET /v1/explain?sku=sneaker&key=cart", "")
 	s.runDispatch(do)
+	do("GET /v1/explain?sku=sneaker&key=entry", "")
 	s.core.Before = fixedOutcome(everyRefusedLine())
 	do(postOrder, `{"sku":"cap","user":"joe"}`, "Idempotency-Key: refused")
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SKUNotFound})

@@ -132,7 +132,13 @@ func (m *Monitor) describeSKU(
 		SKU: name, State: d.State(stock.TimeOf(v.ServerTime.Time)), Stock: d.Stock,
 		Available: d.Available, Held: d.Held, Sold: d.Sold, Shard: shard.ID, Leader: shard.Leader,
 		OpensAt: timestamp(d.OpensAt), ClosesAt: timestamp(d.ClosesAt), Expiring: d.Expiring[:],
-		Refusals: addCounts(map[string]int64{}, refusals), Replicas: len(shard.Replicas),
+		Refusals: addCounts(map[string]int64{}, refusals), Replicas: len(shard.Replicas), Entries: d.Entries,
+	}
+	if d.Draw != 0 {
+		v.SKU.Draw = &watch.Draw{State: d.Draw.String(), At: timestamp(d.DrawAt)}
+	}
+	for _, w := range d.Waves {
+		v.SKU.Waves = append(v.SKU.Waves, watch.Wave{Name: w.Name, OpensAt: timestamp(w.OpensAt), Cap: w.Cap, Incentive: w.Incentive})
 	}
 	for second := v.Seconds.From; second < v.Seconds.End(); second++ {
 		v.SKU.History = append(v.SKU.History, d.History.at(second))

@@ -278,6 +278,7 @@ func factOf(e *stock.Event) locatedFact {
 		f.Order, f.User, f.Qty = e.Order.String(), strings.Clone(e.User), e.Qty
 		f.PaymentID, f.Reason, f.Late = strings.Clone(e.PaymentID), strings.Clone(e.Reason), e.Late
 		f.Owner = strings.Clone(e.Owner)
+		f.Score, f.Won, f.Wave, f.Incentive = e.Score, e.Won, strings.Clone(e.Wave), e.Incentive
 	}
 	if link := e.Link; link.Cart != (stock.OrderID{}) {
 		f.CartID, f.CartRows, f.Pool, f.Revision = link.Cart.String(), link.Rows, link.Pool, link.Revision

@@ -138,6 +138,24 @@ func TestEventsOfASale(t *testing.T) {
 	}
 }
 
+func TestEventsOfARaffle(t *testing.T) {
+	a := stock.Availability{Available: 9, Draw: stock.DrawEntering, DrawAt: stock.TimeOf(noon) + 1500}
+	var table skuTable
+	for second, change := range []func(){
+		func() {},
+		func() { a.Entries = 50 },
+		func() { a.Draw = stock.DrawSealed },
+		func() { a.Draw, a.Entries, a.Available, a.Held = stock.DrawDrawn, 41, 0, 9 },
+		func() {},
+	} {
+		change()
+		table.sample(replica{"cup": a}, after(second))
+	}
+	if got := table.all()["cup"].events; len(got) != 1 || got[0].Type != watch.Drawn || !got[0].At.Equal(after(3)) {
+		t.Errorf("got %+v, want only the draw, after 3 seconds", got)
+	}
+}
+
 func TestSecondsWaitForSlowNodesOnly(t *testing.T) {
 	orders := func(from int64, n int, each int64) series[second] {
 		return series[second]{from, slices.Repeat([]second{{Orders: each}}, n)}

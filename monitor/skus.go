@@ -218,7 +218,11 @@ func (s *trackedSKU) recordEvents(a stock.Availability, now stock.Time) {
 	if running(is) && !running(was) {
 		record(watch.SaleOpened, a.OpensAt, new(before.Available))
 	}
-	if running(is) && a.Available == 0 && before.Available > 0 && !s.recentlySoldOut(now) {
+	if a.Draw == stock.DrawDrawn && before.Draw != stock.DrawDrawn {
+		record(watch.Drawn, now, nil)
+	}
+	// While entries wait, the units go to winners and return to further winners.
+	if running(is) && a.Entries == 0 && a.Available == 0 && before.Available > 0 && !s.recentlySoldOut(now) {
 		record(watch.SoldOut, now, nil)
 	}
 	if is == "ended" && was != "ended" {

@@ -65,7 +65,9 @@ const sampleView = `{"server_time":"2026-11-11T20:00:16.004Z","node":"n1",
 "seconds":{"from":1794427213,"orders":[5004,5120,4959],"requests":[6100,6204,6198],
   "refusals":{"limit_exceeded":[0,751,743]},"p50_ms":[1,1,1],"p99_ms":[5,5,5]},
 "sku":{"sku":"sneaker","state":"open","stock":100000,"available":21935,"held":52878,"sold":25187,"shard":1,
-  "leader":"n1","opens_at":"2026-11-11T20:00:00.000Z","closes_at":null,
+  "leader":"n1","opens_at":"2026-11-11T20:00:00.000Z","closes_at":null,"entries":7,
+  "draw":{"state":"drawn","draw_at":"2026-11-11T20:00:10.000Z"},
+  "waves":[{"name":"fans","opens_at":"2026-11-11T20:00:00.000Z","cap":0,"incentive":100}],
   "history":[null,[26894,50010,23096],[21935,52878,25187]],"refusals":{"limit_exceeded":11710},
   "replicas":2,"verified":1},
 "skus":[{"sku":"sneaker","state":"open","available":21935,"held":52878,"sold":25187,"orders_per_s":4959}],
@@ -122,6 +124,12 @@ func (m *Monitor) Explain(_ context.Context, q explain.Query) *explain.Explanati
 		},
 		Refusals: []explain.Fact{{At: at(31), Type: explain.Refused, Node: "n1", Code: "sold_out_pending", Count: 9, FirstAt: new(at(22))}},
 		Shortage: []explain.Fact{{At: at(21), Type: "stock.depleted", SKU: "sneaker"}},
+	}
+	if q.Key == "entry" {
+		won := &e.Events[0]
+		won.Won, won.Wave, won.Incentive = true, "fans", 100
+		entered := explain.Fact{At: at(0), Type: "order.entered", SKU: "sneaker", Order: order, User: "ada", Qty: 1, Score: 47}
+		e.Events = append([]explain.Fact{entered}, e.Events...)
 	}
 	if q.Key == "cart" {
 		held := &e.Events[0]

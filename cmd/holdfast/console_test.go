@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
@@ -163,6 +164,52 @@ func TestConsole(t *testing.T) {
 	b.signIn(node.keys[access.RoleRead])
 	b.Await("nav", "Explain")
 	checkExplain(b, node)
+}
+
+// The page follows a draw from its first entry to its losses.
+func TestConsoleShowsADraw(t *testing.T) {
+	longtest.Skip(t, needsBrowser)
+	t.Parallel()
+	axe, b, n := browsertest.AxeSource(t), newBrowser(t), launch(t, t.TempDir())
+	c, ctx, page := clientOf(t, n), waittest.Context(t), "http://"+n.Ready.Admin+"/"
+	_, err := c.CreateSKU(ctx, client.SKUSpec{
+		SKU: "ticket", Stock: 1, LimitPerUser: 1, HoldTTLMS: 3_600_000, ClosesAt: new(time.Now().Add(time.Hour)),
+		Allocation: "raffle", WindowMS: 1, PublicSource: "the lottery",
+		Waves: []client.Wave{{Name: "fans", AfterMS: new(int64(0)), Cap: 5, Incentive: 100}, {Name: "all", AfterMS: new(int64(1_800_000))}},
+	})
+	b.Must(err)
+	b.Open(page + "#sale/ticket")
+	b.Await("#state", "taking entries")
+	b.Await("#steps .now", "starts with the first entry")
+	b.Await(".allocation tbody", "fansopen5100allin ")
+	for _, user := range []string{"ada", "bob"} { // If bob misses the window, he waits behind ada.
+		_, err = c.PlaceOrder(ctx, user, client.NewOrder{SKU: "ticket", User: user, Wave: "fans", Waitlist: true})
+		b.Must(err)
+	}
+	b.Await("#entries", "2 entries wait")
+	b.Await("#steps .now", "waits for the public value")
+	b.Await("#state", "entries go first")
+	b.CheckAccessible(axe, "Draw")
+	_, err = c.SubmitDraw(ctx, "ticket", "7")
+	b.Must(err)
+	b.Await("#entries", "1 entry waits")
+	b.act("#end", "over", "has ended")
+	b.Await("#entries", "0 entries wait")
+
+	var facts string
+	for _, user := range []string{"ada", "bob"} {
+		b.Until("the entry's end is explained", func() bool {
+			b.Open(page + "#explain/sku=ticket&user=" + user)
+			b.Until("the search ends", func() bool { return b.Text(".verdict, .error") != "" })
+			return strings.Contains(b.Text(".timeline"), "Won") || strings.Contains(b.Text(".timeline"), "Lost")
+		})
+		facts += b.Text(".timeline")
+	}
+	for _, want := range []string{"Entered1 unit · wave fans · incentive 100", "Won1 unit", "Lost1 unit"} {
+		if !strings.Contains(facts, want) {
+			t.Errorf("the facts lack %q: %s", want, facts)
+		}
+	}
 }
 
 // checkExplain needs a frozen SKU named sneaker.

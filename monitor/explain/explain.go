@@ -73,6 +73,11 @@ type Fact struct {
 	Owner     string          `json:"owner,omitempty"`
 	Late      bool            `json:"late,omitempty"`
 	Reason    string          `json:"reason,omitempty"`
+	// Score is set for order.entered, and Won for the order.held of an entry.
+	Score     int32  `json:"score,omitempty"`
+	Won       bool   `json:"won,omitempty"`
+	Wave      string `json:"wave,omitempty"`
+	Incentive int64  `json:"incentive,omitempty"`
 	// The next four are set as in the feed, if the event belongs to a row of a cart.
 	CartID   string `json:"cart_id,omitempty"`
 	CartRows int    `json:"cart_rows,omitempty"`
@@ -172,6 +177,7 @@ type order struct {
 	state      string // empty if only events without a state were found
 	qty        int64  // without returned units
 	expiresAt  *meta.Timestamp
+	wonAt      time.Time // zero unless the order was an entry and has won
 	refundsDue []Fact
 	// cart, cartRows, pool and revision are those of the latest event that has them.
 	cart     string
@@ -204,6 +210,9 @@ func replay(events []Fact) (orders []*order) {
 		if f.CartID != "" {
 			o.cart, o.cartRows, o.pool, o.revision = f.CartID, f.CartRows, f.Pool, f.Revision
 		}
+		if f.Won {
+			o.wonAt = f.At.Time
+		}
 		switch state := stateAfter(f.Type); {
 		case state != "":
 			o.Fact, o.state, o.qty, o.expiresAt = f, state, f.Qty, f.ExpiresAt
@@ -225,9 +234,10 @@ func replay(events []Fact) (orders []*order) {
 	return orders
 }
 
-// verdict prefers an order that is sold or can still be paid. Otherwise the latest outcome counts.
+// verdict prefers an order that is sold, can still be paid, or can still win. Otherwise the latest
+// outcome counts.
 func verdict(orders []*order, refusals []Fact) string {
-	for _, state := range []string{"confirmed", "held", "open"} {
+	for _, state := range []string{"confirmed", "held", "open", "entered"} {
 		if slices.ContainsFunc(orders, func(o *order) bool { return o.state == state }) {
 			return state
 		}
@@ -311,6 +321,10 @@ func (w *writer) orders(orders []*order) {
 			w.add("%s holds %s until %s.", name, units, w.at(o.expiresAt.Time))
 		case o.state == "open":
 			w.add("%s for %s awaits its payment and holds no stock.", name, units)
+		case o.state == "entered":
+			w.add("%s is an entry for %s since %s. It holds no stock until it wins.", name, units, at)
+		case o.state == "lost":
+			w.add("%s was an entry for %s, and lost at %s because the sale had closed.", name, units, at)
 		case o.state == "confirmed" && o.Late:
 			w.add("%s bought %s at %s, with a payment after its deadline.", name, units, at)
 		case o.state == "confirmed":
@@ -319,6 +333,9 @@ func (w *writer) orders(orders []*order) {
 			w.add("%s expired unpaid at %s.", name, at)
 		default:
 			w.add("%s was %s at %s.", name, o.state, at)
+		}
+		if !o.wonAt.IsZero() {
+			w.add("It was an entry, and won at %s.", w.at(o.wonAt))
 		}
 		w.cart(o)
 		for _, f := range o.refundsDue {
@@ -357,6 +374,12 @@ func (w *writer) refusals(e *Evidence, hasOrders bool) {
 	}
 	if noun := map[bool]string{false: "order", true: "other order"}[hasOrders]; refused > 0 {
 		w.add("%s sent %s %s, refused with: %s.", e.User, plural(refused, noun), w.period(first, last), strings.Join(codes, ", "))
+	}
+	if counts[stock.EntriesWaiting.String()] > 0 {
+		w.add("Available units were kept for entries, which go first.")
+	}
+	if counts[stock.WaveSoldOut.String()] > 0 {
+		w.add("The wave's cap left no room for the order.")
 	}
 	switch s := e.Shortage; len(s) {
 	case 1:

@@ -22,6 +22,7 @@ func events(text string) (facts []Fact) {
 		f, at := Fact{SKU: "cup", User: "ada", PaymentID: "p1", Reason: "sold_out"}, 0
 		_, _ = fmt.Sscan(line, &at, &f.Order, &f.Type, &f.Qty)
 		f.At, f.ExpiresAt = *second(at), second(at+60)
+		f.Won = f.Type == "order.held" && len(facts) > 0 && facts[0].Type == "order.entered"
 		facts = append(facts, f)
 	}
 	return facts
@@ -58,6 +59,16 @@ func TestVerdictsAndSummaries(t *testing.T) {
 			"confirmed", "Order A of ada bought 2 units of cup at 20:00:01 UTC. Order B of ada expired unpaid at 20:00:03 UTC."},
 		{Evidence{Events: events("1 A order.confirmed 2,2 A order.returned 1,3 A order.returned 1")},
 			"returned", "Order A of ada was returned at 20:00:03 UTC."},
+		{Evidence{Events: events("1 A order.entered 2"), Refusals: []Fact{refusal("limit_exceeded", 1, 9, 9)}},
+			"entered", "Order A of ada is an entry for 2 units of cup since 20:00:01 UTC. It holds no stock until it wins. " +
+				"ada sent 1 other order at 20:00:09 UTC, refused with: limit_exceeded."},
+		{Evidence{Events: events("1 A order.entered 1,5 A order.held 1,65 A order.expired 1")},
+			"expired", "Order A of ada expired unpaid at 20:01:05 UTC. It was an entry, and won at 20:00:05 UTC."},
+		{Evidence{Events: events("1 A order.entered 1,9 A order.lost 1")},
+			"lost", "Order A of ada was an entry for 1 unit of cup, and lost at 20:00:09 UTC because the sale had closed."},
+		{Evidence{Refusals: []Fact{refusal("wave_sold_out", 1, 1, 1), refusal("entries_waiting", 1, 2, 2)}},
+			"entries_waiting", "ada sent 2 orders from 20:00:01 to 20:00:02 UTC, refused with: 1 entries_waiting, 1 wave_sold_out. " +
+				"Available units were kept for entries, which go first. The wave's cap left no room for the order."},
 		{Evidence{Events: events("2 A order.returned 1")},
 			OutcomeUnknown, "Order A of ada exists, but the events with its state are missing."},
 		{Evidence{Refusals: []Fact{{Type: OutcomeUnknown, Code: "outcome_unknown", Count: 2, At: *second(1)}}},

@@ -67,6 +67,11 @@ type SKU struct {
 	Leader    string          `json:"leader"`
 	OpensAt   *meta.Timestamp `json:"opens_at"`
 	ClosesAt  *meta.Timestamp `json:"closes_at"`
+	// Entries is the number of orders in the state entered.
+	Entries int64 `json:"entries"`
+	// Draw is nil unless the SKU is ranked.
+	Draw  *Draw           `json:"draw,omitempty"`
+	Waves meta.List[Wave] `json:"waves"`
 	// History holds the units at the end of each second, or nil if the SKU was not tracked.
 	History meta.List[*Units] `json:"history"`
 	// Expiring holds the units whose hold ends in this second and in each of the next 59.
@@ -76,6 +81,21 @@ type SKU struct {
 	Replicas int              `json:"replicas"`
 	// Verified is the number of replicas with the same state hash at the last hash mark.
 	Verified int `json:"verified"`
+}
+
+// Draw describes the draw of a ranked SKU.
+type Draw struct {
+	State string `json:"state"`
+	// At is nil until the first entry has started the SKU's window.
+	At *meta.Timestamp `json:"draw_at"`
+}
+
+// Wave describes a wave. Cap is 0 if the wave has none.
+type Wave struct {
+	Name      string          `json:"name"`
+	OpensAt   *meta.Timestamp `json:"opens_at"`
+	Cap       int64           `json:"cap"`
+	Incentive int64           `json:"incentive"`
 }
 
 // SKUSummary is a row in the list of the busiest SKUs.
@@ -131,6 +151,7 @@ const (
 	SoldOut         = "sold_out"
 	Frozen          = "frozen"
 	Unfrozen        = "unfrozen"
+	Drawn           = "drawn"
 )
 
 // Event is a change in the cluster or in the watched SKU.

@@ -89,9 +89,10 @@ export function saleActions(state) {
   ];
 }
 
-const freeze = ({ sku }) => ({
+const freeze = ({ sku, entries }) => ({
   title: `Freeze ${sku}?`,
-  effect: 'New orders are refused until you unfreeze. Buyers can still pay for their holds, and unpaid holds still expire.',
+  effect: ['New orders are refused until you unfreeze. Buyers can still pay for their holds, and unpaid holds still expire.',
+    entries > 0 && ' No entry wins in the meantime.'],
   button: 'Freeze sales',
   danger: true,
   run: (body) => call('POST', `${skuPath(sku)}/freeze`, { body }).then(() => `${sku} is frozen.`),
@@ -104,12 +105,20 @@ const unfreeze = ({ sku }) => ({
   run: (body) => call('POST', `${skuPath(sku)}/unfreeze`, { body }).then(() => `${sku} is no longer frozen.`),
 });
 
-const end = ({ sku, state: saleIs }, state) => ({
+// The closing time of a SKU with a draw or with entries is final once it has passed.
+function afterTheEnd({ draw, entries }) {
+  if (draw && draw.state !== 'drawn') return 'The draw is called off, and all entries lose. This cannot be undone.';
+  if (draw || entries > 0) return 'Entries that do not fit into the available units lose. This cannot be undone.';
+  return 'To reopen the sale, use holdfast sku update.';
+}
+
+const end = ({ sku, state: saleIs, draw, entries }, state) => ({
   title: `End the sale of ${sku}?`,
   effect: 'The closing time is set to now, and new orders are refused. Buyers can still pay for their holds. '
-    + 'To reopen the sale, use holdfast sku update.',
+    + afterTheEnd({ draw, entries }),
   button: 'End sale',
   danger: true,
+  irreversible: Boolean(draw) || entries > 0,
   async run({ reason }) {
     // closes_at must be after opens_at, so a sale that has not opened loses its opening time.
     const opens = state.watch.sku?.sku === sku ? Date.parse(state.watch.sku.opens_at) >= state.now : saleIs === 'upcoming';

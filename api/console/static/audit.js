@@ -62,6 +62,7 @@ const actions = [
   [/^POST .*\/unfreeze$/, 'Unfreeze'],
   [/^POST .*\/adjustments$/, 'Adjust'],
   [/^POST .*\/counts$/, 'Count'],
+  [/^POST .*\/draw$/, 'Draw'],
   [/^POST \/v1\/skus:batch$/, 'Batch of SKUs'],
   [/^POST \/v1\/users:erase$/, 'Erase a user'],
   [/^DELETE \/v1\/skus\//, 'Delete'],

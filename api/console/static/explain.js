@@ -67,6 +67,8 @@ const verdicts = {
   confirmed: ['good', '✓', 'Bought'],
   held: ['held', '●', 'Held, not paid yet'],
   open: ['held', '○', 'Ordered, not paid yet'],
+  entered: ['available', '○', 'Entered, has not won yet'],
+  lost: ['muted', '■', 'Did not win'],
   expired: ['muted', '■', 'Expired unpaid'],
   cancelled: ['muted', '■', 'Cancelled'],
   returned: ['muted', '■', 'Returned'],
@@ -86,6 +88,7 @@ function verdictCard({ verdict, summary, warnings }) {
 const facts = {
   'order.held': ['held', 'Held'],
   'order.opened': ['held', 'Ordered'],
+  'order.entered': ['available', 'Entered'],
   'order.confirmed': ['good', 'Bought'],
   'payment.refund_due': ['bad', 'Refund due'],
   'stock.depleted': ['muted', 'No unit left'],
@@ -95,10 +98,11 @@ const facts = {
 };
 
 function row(f, now) {
-  const [colour, label] = facts[f.type] ?? ['muted', refusal(f.type.replace(/^order\./, '').replace('.', '_'))];
+  const [colour, label] = f.won ? ['held', 'Won'] : facts[f.type] ?? ['muted', refusal(f.type.replace(/^order\./, '').replace('.', '_'))];
   const details = f.code
     ? [refusal(f.code), f.count > 1 && `${number(f.count)} times since ${moment(f.first_at, now)}`, `on ${f.node}`]
     : [f.cart_id && (f.pool ? `pool ${f.sku}` : f.sku), f.qty && plural(f.qty, 'unit'), f.expires_at && `until ${moment(f.expires_at, now)}`,
+      f.score && `score ${number(f.score)}`, f.wave && `wave ${f.wave}`, f.incentive && `incentive ${number(f.incentive)}`,
       f.payment_id && `payment ${f.payment_id}`, f.owner && `key ${f.owner}`,
       f.late && 'late', f.reason && words(f.reason)];
   const order = f.cart_id ?? f.order;

@@ -44,6 +44,8 @@ export const words = (code) => code.replaceAll('_', ' ');
 const states = {
   open: ['good', '●', 'open'],
   upcoming: ['available', '○', 'upcoming'],
+  entering: ['available', '●', 'taking entries'],
+  allocating: ['held', '●', 'entries go first'],
   frozen: ['bad', '■', 'frozen'],
   ended: ['muted', '■', 'ended'],
   sold_out_pending: ['held', '●', 'sold out for now'],
@@ -61,6 +63,8 @@ const refusals = {
   sold_out: 'Sold out',
   sold_out_pending: 'Sold out, holds may expire',
   insufficient_stock: 'Not enough stock',
+  entries_waiting: 'Entries go first',
+  wave_sold_out: 'Wave sold out',
   qty_above_max: 'Quantity too large',
   order_expired: 'Hold expired',
 };

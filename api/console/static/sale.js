@@ -3,6 +3,7 @@
 import { columns, kinds, meter, sparkline, stockBar, stockChart } from './charts.js';
 import { alertItem, eventList, replicaLegend, replicaMark } from './cluster.js';
 import { card, h } from './dom.js';
+import { entryPanel } from './entries.js';
 import { compact, duration, millis, number, percent, plural, refusal, sum, words } from './format.js';
 
 const sparklineSeconds = 60;
@@ -14,7 +15,7 @@ export function saleView(state) {
   const { watch, seconds } = state, { sku } = watch;
   const recent = seconds.filter((s) => s.t >= seconds.at(-1).t - sparklineSeconds);
   return h('main.sale',
-    sku ? [heroPanel(state), historyPanel(state)] : missingPanel(state.sku),
+    sku ? [heroPanel(state), entryPanel(state), historyPanel(state)] : missingPanel(state.sku),
     ratePanel('orders', 'Orders/s', recent),
     ratePanel('requests', 'Requests/s', recent),
     latencyPanel(recent),
@@ -53,6 +54,8 @@ function outlook({ watch: { sku }, seconds, now }) {
   if (sku.state === 'upcoming') return `opens in ${until(sku.opens_at)}`;
   if (sku.state === 'frozen') return 'sales are frozen';
   if (sku.state === 'ended') return 'the sale has ended';
+  if (sku.state === 'entering') return 'kept for the draw';
+  if (sku.state === 'allocating') return 'kept for entries';
   if (sku.available === 0) {
     const next = sku.expiring.findIndex(Boolean);
     return next < 0 ? null : `next hold ends in ${duration(next + 1)}`;
@@ -92,6 +95,7 @@ function markers({ events, sku }) {
     leader_elected: (e) => e.shard === sku.shard && [`${e.node} elected`],
     frozen: () => ['frozen', 'bad'],
     unfrozen: () => ['unfrozen'],
+    drawn: () => ['drawn', 'available'],
     sold_out: () => ['sold out', 'good'],
     sale_ended: () => ['ended'],
   };

@@ -104,8 +104,11 @@ function pager(state) {
 function stateOf(s, now) {
   if (s.frozen) return 'frozen';
   if (Date.parse(s.closes_at) <= now) return 'ended';
-  if (Date.parse(s.opens_at) > now) return 'upcoming';
-  if (s.available > 0) return 'open';
+  const later = (time) => Date.parse(time) > now;
+  if (later(s.opens_at) || (s.waves?.length > 0 && s.waves.every((w) => later(w.opens_at)))) return 'upcoming';
+  if (s.commitment && (!s.draw_at || later(s.draw_at))) return 'entering';
+  // A listing does not show whether the entries fit. If none does, the SKU is in fact open.
+  if (s.available > 0) return s.entries > 0 ? 'allocating' : 'open';
   return s.held > 0 ? 'sold_out_pending' : 'sold_out';
 }
 
@@ -118,7 +121,8 @@ function row(state, s) {
   const button = (kind, text, onclick) => h(`button.small.${kind}`, { onclick, 'aria-label': `${text} ${s.sku}` }, text);
   const short = number(s.shortfall);
   return h('tr',
-    h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku) }, s.sku), s.public && h('span.tag', 'public'), poolsNote(s.pools)),
+    h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku) }, s.sku), s.public && h('span.tag', 'public'),
+      s.entries > 0 && h('span.tag', `${number(s.entries)} entered`), poolsNote(s.pools)),
     h('td.state', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol, ' '), label),
     units('Available', s.available), units('Held', s.held), units('Sold', s.sold),
     units('Shortfall', s.shortfall, !s.shortfall ? '–' : role === 'view' ? h('b', { 'data-colour': 'bad' }, short)

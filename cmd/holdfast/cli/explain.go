@@ -80,8 +80,20 @@ func factDetail(f explain.Fact) string {
 	case f.CartID != "":
 		parts = append(parts, "line "+f.SKU)
 	}
+	if f.Won {
+		parts = append(parts, "won")
+	}
 	if f.Qty > 0 {
 		parts = append(parts, fmt.Sprint("qty ", f.Qty))
+	}
+	if f.Score != 0 {
+		parts = append(parts, fmt.Sprint("score ", f.Score))
+	}
+	if f.Wave != "" {
+		parts = append(parts, "wave "+f.Wave)
+	}
+	if f.Incentive > 0 {
+		parts = append(parts, fmt.Sprint("incentive ", f.Incentive))
 	}
 	if f.ExpiresAt != nil {
 		parts = append(parts, "until "+showTime(&f.ExpiresAt.Time))

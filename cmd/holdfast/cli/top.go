@@ -102,6 +102,9 @@ func stockLine(s *watch.SKU) string {
 	}
 	line := fmt.Sprintf("%s  %s  available %s  held %s  sold %s  of %s",
 		s.SKU, s.State, grouped(s.Available), grouped(s.Held), grouped(s.Sold), grouped(s.Stock))
+	if s.Entries > 0 {
+		line += "  entries " + grouped(s.Entries)
+	}
 	trend := slices.DeleteFunc(slices.Clone(s.History[max(0, len(s.History)-trendSeconds-1):]),
 		func(u *watch.Units) bool { return u == nil })
 	if s.State != "open" || len(trend) < 2 {
