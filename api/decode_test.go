@@ -238,6 +238,13 @@ func FuzzOrderBody(f *testing.F) {
 	} {
 		f.Add([]byte(`{"user":"u","lines":` + lines + `}`))
 	}
+	for _, options := range []string{
+		`"score":-2147483648,"wave":"a-1_","waitlist":true`, `"score":0,"waitlist":false`, `"score":2147483648`,
+		`"wave":""`, `"wave":"A","qty":0`, `"waitlist":1`,
+	} {
+		f.Add([]byte(`{"sku":"s","user":"u",` + options + `}`))
+		f.Add([]byte(`{"lines":[{"sku":"s"}],"user":"u",` + options + `}`))
+	}
 	f.Add([]byte(` { "qty" : 1 , "user":"u" , "sku":"s" } `))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		want, v := refOrder(body)
@@ -318,6 +325,9 @@ func FuzzOtherBodies(f *testing.F) {
 		for _, invalid := range []string{
 			`{"stock":5,"queue":true,"think_ms":999}`, `{"stock":5,"queue":true,"limit_per_user":1,"mode":"on_payment"}`,
 			`{"queue":false,"think_ms":1}`, `{"queue":null,"max_unpaid":4294967297}`,
+			raffle, dispatch, withField(dispatch, "mode", `"on_order"`), withField(raffle, "draw_at", `"2029-01-01T00:00:00Z"`),
+			`{"stock":1,"waves":[{"name":"a","opens_at":"soon"},{"cap":1}]}`, `{"stock":1,"waves":[{"name":"a","after_ms":0},{"name":"a"}]}`,
+			`{"stock":1,"public_source":"dice"}`, `{"stock":1,"delete_after_ms":1000}`,
 		} {
 			f.Add(byte(i), []byte(invalid))
 		}
