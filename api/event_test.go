@@ -99,6 +99,7 @@ var recordedEvents = sync.OnceValue(func() map[stock.EventType][]string {
 	}
 	for _, random := range []func(uint64, int) []stocktest.Step{
 		stocktest.RandomCounts, stocktest.RandomDeletions, stocktest.RandomCarts, stocktest.RandomErasures,
+		stocktest.RandomAllocations,
 	} {
 		for seed := range uint64(25) {
 			book := stock.NewBook()

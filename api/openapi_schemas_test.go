@@ -152,6 +152,9 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 			seen.addText(t, "FeedEvent", event)
 		}
 	}
+	// No random sequence erases the user of an entry that loses later.
+	erased := stock.Event{Type: stock.EventLost, Time: 1, SKU: "cap", Order: stock.OrderID{SKU: 1, Counter: 1}, Qty: 1}
+	seen.addText(t, "FeedEvent", string(appendEvent(nil, 1, &erased)))
 	s := newFixture(t)
 	s.sku("cap", `{"stock":1,"public":true}`)
 	seen.addText(t, "PublicAvailability", (&room{fixture: s}).visit("GET", "cap").body)
