@@ -12,6 +12,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 
 	"holdfast/cluster/meta"
+	"holdfast/monitor/watch"
 	"holdfast/stock"
 )
 
@@ -158,6 +159,8 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 	s := newFixture(t)
 	s.sku("cap", `{"stock":1,"public":true}`)
 	seen.addText(t, "PublicAvailability", (&room{fixture: s}).visit("GET", "cap").body)
+	s.monitor.Change = func(v *watch.View) { v.SKU.Draw = nil }
+	seen.addText(t, "Watch", s.admin("GET /v1/watch", "").body)
 	pay := "POST /v1/orders/" + s.place("k", `{"sku":"cap","user":"ann"}`) + "/payments"
 	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"in time"}`).body)
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.OK, Refund: &stock.Refund{Reason: stock.RefundTooLate}})
