@@ -159,6 +159,41 @@ func TestAllocationRejectsAnEarlyPaymentAfterTheWin(t *testing.T) {
 	b.pay(drawing, ann, "new", 0)
 }
 
+func TestLatePaymentWaitsLikeANewOrder(t *testing.T) {
+	t.Parallel()
+	spec := firstCome(3)
+	spec.Waves = WavesOf(Wave{Name: "capped", Relative: true, Cap: 1}, Wave{Name: "open", Relative: true})
+	b := newBallot(t, spec)
+	ann := b.want(100, bid("ann", 1, PlaceOptions{Wave: "capped"}), OK).Order.ID
+	bob := b.want(100, bid("bob", 1, PlaceOptions{Wave: "open"}), OK).Order.ID
+	b.lead(1100)
+	b.want(1100, bid("cy", 1, PlaceOptions{Wave: "capped"}), OK)
+	b.pay(1100, ann, "p", RefundSoldOut)
+	dan := b.enter(1100, "dan", 3, PlaceOptions{Wave: "open", Waitlist: true})
+	b.pay(1100, bob, "p", RefundSoldOut)
+	b.want(1100, &Cancel{Order: dan}, OK)
+	b.pay(1100, bob, "q", 0)
+}
+
+// A node may resend an order after a leader change, and the name may have a successor by then
+// (R18).
+func TestTimedDeletionKeepsTheKeysOfRecentOrders(t *testing.T) {
+	t.Parallel()
+	spec := firstCome(1)
+	spec.DeleteAfterMS = MinDeleteAfterMS
+	b := newBallot(t, spec)
+	c := bid("ann", 1, PlaceOptions{})
+	c.Deadline = closing + 30_000
+	first := b.want(closing-1, c, OK).Order.ID
+	b.pay(closing-1, first, "p", 0)
+	b.lead(closing + MinDeleteAfterMS)
+	b.flush(closing + 20_000)
+	b.want(closing+20_000, create("tea", 1), OK)
+	if again := b.want(closing+20_000, c, OK); again.Order.ID != first {
+		t.Errorf("the copy bought %+v", again.Order)
+	}
+}
+
 // Losses start with the worst entry, so a unit that is released between two batches of losses goes
 // to the best entry.
 func TestAllocationLosesTheWorstEntryFirst(t *testing.T) {
@@ -184,6 +219,9 @@ func TestAllocationAtAdmission(t *testing.T) {
 		for _, user := range []string{"ann", "bob", "cy"} {
 			d.wantProposed(bid(user, 2, PlaceOptions{}))
 		}
+		if d.w.reserved.units != 0 {
+			t.Errorf("%+v is reserved", d.w.reserved)
+		}
 	})
 	t.Run("only log time ends the entry period", func(t *testing.T) {
 		d := &leader{t: t, clock: drawing}
@@ -201,6 +239,13 @@ func TestAllocationAtAdmission(t *testing.T) {
 		d.wantProposed(bid("ann", 1, PlaceOptions{Waitlist: true}))
 		d.want(bid("ann", 1, PlaceOptions{}), Join, 0)
 		d.want(bid("bob", MaxEntryQty+1, PlaceOptions{Waitlist: true}), Reply, QtyAboveMax)
+	})
+	t.Run("a follower leaves the limits of an entry to the leader", func(t *testing.T) {
+		b := newBallot(t, byScore(1))
+		b.enter(entering, "ann", MaxEntryQty, PlaceOptions{})
+		if out, decided := b.DecideAtFollower(buy("ann", "more", MaxEntryQty), entering); decided {
+			t.Errorf("%v", out.Code)
+		}
 	})
 	t.Run("a parked waitlist order enters", func(t *testing.T) {
 		d := &leader{t: t, clock: entering}
