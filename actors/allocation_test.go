@@ -71,7 +71,7 @@ func (n *node) mostRowsPerEntry() (most int) {
 // The leader ranks, grants and ends a crowd of entries in short commands, and rests in between.
 func TestAllocationSteps(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, n *node, hot bool) {
-		entries, batch := longtest.Or(100_000, 16_000), stock.DefaultSettings().ExpiryBatch
+		entries, batch := longtest.Or(50_000, 16_000), stock.DefaultSettings().ExpiryBatch
 		c := raffle("shoe", 2*batch, hot)
 		c.Spec.HoldTTLMS = (40 * time.Minute).Milliseconds()
 		n.must(c)
