@@ -74,6 +74,7 @@ func TestImport(t *testing.T) {
 		"during a sale":       importDuringSale,
 		"every setting":       importEverySetting,
 		"pools":               importPools,
+		"draws and waves":     importDrawsAndWaves,
 		"lost responses":      importWithLostResponses,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -97,7 +98,7 @@ func importHeadersAndReasons(t *testing.T, node importer, _ *client.Client) {
 	const ours = "sku,on_hand,mode,max_qty\nh-a,9,,2\nh-b,9,,\nh-c,9,on_order,\nh-new,,,\nh-zero,1,,0\nh-\x1b,1,,\nh-g ,1,,\n"
 	out, errs := node.run(t, cli.ExitFailed, ours, "import", "-")
 	for _, want := range []string{
-		"4 h-c sku_exists the SKU exists with another mode", "5 h-new sku_not_found the SKU does not exist",
+		"4 h-c sku_exists the SKU exists and differs in mode", "5 h-new sku_not_found the SKU does not exist",
 		"6 h-zero invalid_value max_qty must be", `7 "h-\x1b" invalid_value the name contains a control character`,
 		"FORMAT CREATED UPDATED UNCHANGED SKIPPED holdfast 1 1 1 4", `first "h-g " in row 8`, "pass --counted-at", "skipped 4 of 7 rows",
 	} {
@@ -127,6 +128,8 @@ func importUnusableInput(t *testing.T, node importer, _ *client.Client) {
 		{good, "--sold-seen absent.csv --counted-at " + at, "--sold-seen: open absent.csv"},
 		{good, "--sold-seen - --counted-at " + at, "cannot both be standard input"},
 		{good, "--mode fast", "--mode must be"},
+		{good, "--allocation lottery", "--allocation must be"},
+		{good, "--wave name=far", "exactly one of after and opens-at"},
 	} {
 		out, errs := node.run(t, cli.ExitUsage, c.file, append([]string{"import", "-"}, strings.Fields(c.flags)...)...)
 		if out != "" || !strings.Contains(errs, c.want) {
@@ -198,7 +201,7 @@ func importEverySetting(t *testing.T, node importer, c *client.Client) {
 		if s.IsDuration() {
 			value += "ms"
 		}
-		if s.Name != "hot" && s.Name != "pools" {
+		if s.Name != "hot" && !reflect.ValueOf(s.In(&spec)).Elem().IsZero() {
 			flags = append(flags, "--"+s.Flag()+"="+value)
 		}
 	}
@@ -218,6 +221,39 @@ func importEverySetting(t *testing.T, node importer, c *client.Client) {
 			}
 		}
 	}
+}
+
+// An export has what was given, and not the times that follow from it, so it can be imported again.
+func importDrawsAndWaves(t *testing.T, node importer, c *client.Client) {
+	ranked := []string{"--stock=1", "--limit-per-user=1", "--closes-at=2099-01-01T00:00:00Z"}
+	node.run(t, cli.ExitOK, "", append([]string{"create", "d-job", "--allocation=score", "--window=24h", "--delete-after=1h",
+		"--wave=name=near,after=0s", "--wave=name=far,opens-at=2098-01-01T00:00:00.5Z,cap=5,incentive=100"}, ranked...)...)
+	node.run(t, cli.ExitOK, "", append([]string{"create", "d-raffle", "--allocation=raffle", "--draw-at=2098-01-01T00:00:00Z",
+		`--public-source= beacon, "7" `}, ranked...)...)
+	ctx := waittest.Context(t)
+	if _, err := c.PlaceOrderUntilKnown(ctx, "sets-draw-at", client.NewOrder{SKU: "d-job", User: "ada", Wave: "near"}); err != nil {
+		t.Fatal(err)
+	}
+	export := node.export(t, "d-")
+	node.imports(t, export, cli.ExitOK, reportOf("holdfast", 0, 0, 2, 0))
+	renamed := strings.ReplaceAll(export, "\nd-", "\nf-")
+	node.imports(t, renamed, cli.ExitOK, reportOf("holdfast", 2, 0, 0, 0))
+	if got := node.export(t, "f-"); got != renamed {
+		t.Errorf("got\n%swant\n%s", got, renamed)
+	}
+	commitments := make(map[string]bool)
+	for _, name := range []string{"d-job", "d-raffle", "f-job", "f-raffle"} {
+		s, err := c.SKU(ctx, name)
+		if err != nil || s.Commitment == "" || commitments[s.Commitment] {
+			t.Errorf("%s has no new seed: %+v, %v", name, s, err)
+		}
+		commitments[s.Commitment] = true
+	}
+	node.imports(t, strings.Replace(export, "cap=5", "cap=6", 1), cli.ExitFailed, reportOf("holdfast", 0, 0, 1, 1, remark(2, "d-job", "sku_exists")))
+
+	// Calling a draw off leaves settings that no new SKU could have.
+	node.run(t, cli.ExitOK, "", "update", "d-raffle", "--closes-at=2020-01-01T00:00:00Z")
+	node.imports(t, node.export(t, "d-"), cli.ExitOK, reportOf("holdfast", 0, 0, 2, 0))
 }
 
 // The seats sort before their pools, and one pool's name needs quotes inside the cell.

@@ -40,6 +40,7 @@ var testedPages = []struct {
 	{page: "docs/carts.md", needs: [][2]string{{"curl", "curl"}, {"cut", "coreutils"}, {"awk", "mawk"}}, guide: true},
 	{page: "docs/payments.md", needs: [][2]string{{"awk", "mawk"}}, guide: true},
 	{page: "docs/waiting-room.md", needs: [][2]string{{"curl", "curl"}, {"sed", "sed"}}, guide: true},
+	{page: "docs/allocation.md", needs: [][2]string{{"curl", "curl"}, {"awk", "mawk"}, {"sed", "sed"}}, guide: true},
 	{page: "docs/operating-cluster.md", needs: [][2]string{{"sed", "sed"}}, loose: true},
 	{page: "docs/start.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}, {"psql", "postgresql-client"},
 		{"prometheus", "prometheus"}, {"promtool", "prometheus"}}, databases: true},

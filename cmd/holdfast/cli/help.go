@@ -93,6 +93,7 @@ var flagChoices = map[string][]string{
 	"refusals":     {"strict", "fast"},
 	"scenario":     {"hot", "soldout", "zipf", "lifecycle", "flash", "failover"},
 	"mode":         {"hold", "on_order", "on_payment"},
+	"allocation":   {"first_come", "raffle", "score"},
 	"role":         {"order", "admin"},
 }
 

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,10 +47,11 @@ func (a *app) placeCommand(r *remote) *cobra.Command {
 		Use: "place SKU[=QTY]...", Short: "Place an order", Args: cobra.ArbitraryArgs,
 		Example: `  holdfast order place sneaker --user ada
   holdfast order place sneaker --user ada --qty 2 --key cart-17 --retry
-  holdfast order place sneaker cap=2 --optional socks --user ada`,
+  holdfast order place sneaker cap=2 --optional socks --user ada
+  holdfast order place ticket --user ada --wave members --waitlist`,
 		Long: `Place an order. Several SKUs are held together or not at all.
 Repeating the command with the same --key never creates a second order.
-It fails if the key's order has expired, or was cancelled or returned.
+It fails if the key's order has expired or lost, or was cancelled or returned.
 Without --key, a new key is generated and printed before the request is sent.`,
 	}
 	var order client.NewOrder
@@ -59,6 +61,9 @@ Without --key, a new key is generated and printed before the request is sent.`,
 	optional := f.StringArray("optional", nil, "`SKU[=QTY]` to leave out if it is refused; can be repeated")
 	f.StringVar(&order.ClientRef, "client-ref", "", "your own reference, stored with the order")
 	f.StringVar(&order.Ticket, "ticket", "", "queue ticket of the user, for a SKU or pool with a queue")
+	score := f.Int64("score", 0, "rank of the entry, for a SKU with the allocation score; the highest wins")
+	f.StringVar(&order.Wave, "wave", "", "name of the user's wave, for a SKU with waves")
+	f.BoolVar(&order.Waitlist, "waitlist", false, "wait for units as an entry, instead of being refused for stock")
 	ttl := f.Duration("hold-ttl", 0, "time until this order expires (default: the SKU's)")
 	keyFlag := f.String("key", "", "idempotency key (default: generated)")
 	retry := f.Bool("retry", false, "retry with the same key until the outcome is known or --timeout expires")
@@ -74,7 +79,10 @@ Without --key, a new key is generated and printed before the request is sent.`,
 			return usagef("--user is missing")
 		case order.Qty < 1:
 			return usagef("--qty must be at least 1")
+		case *score < math.MinInt32 || *score > math.MaxInt32:
+			return usagef("--score must be %d to %d", math.MinInt32, math.MaxInt32)
 		}
+		order.Score = int32(*score)
 		if err := setLines(&order, args, *optional, f.Changed("qty")); err != nil {
 			return err
 		}
@@ -90,7 +98,7 @@ Without --key, a new key is generated and printed before the request is sent.`,
 			return err
 		}
 		a.noteDropped(got.Order)
-		return a.print(placedJSON{key, got.Replayed, newOrderJSON(got.Order)}, orderTable(got.Order))
+		return a.print(placedJSON{key, got.Replayed, newOrderJSON(got.Order)}, orderTables(got.Order)...)
 	})
 	return cmd
 }
@@ -235,10 +243,12 @@ type orderJSON struct {
 	ExpiresAt *apiTime `json:"expires_at,omitempty"`
 	CreatedAt apiTime  `json:"created_at"`
 	UpdatedAt apiTime  `json:"updated_at"`
+	WonAt     *apiTime `json:"won_at,omitempty"`
+	LostAt    *apiTime `json:"lost_at,omitempty"`
 }
 
 func newOrderJSON(o client.Order) orderJSON {
-	return orderJSON{o, (*apiTime)(o.ExpiresAt), apiTime(o.CreatedAt), apiTime(o.UpdatedAt)}
+	return orderJSON{o, (*apiTime)(o.ExpiresAt), apiTime(o.CreatedAt), apiTime(o.UpdatedAt), (*apiTime)(o.WonAt), (*apiTime)(o.LostAt)}
 }
 
 type placedJSON struct {
@@ -264,11 +274,22 @@ func orderTable(orders ...client.Order) table {
 	return t
 }
 
+// orderTables adds a second table for the orders with a score, a wave, a win or a loss.
+func orderTables(orders ...client.Order) []table {
+	t := newTable("ID", "SCORE", "WAVE", "INCENTIVE", "WON", "LOST")
+	for _, o := range orders {
+		if o.Score != 0 || o.Wave != "" || o.WonAt != nil || o.LostAt != nil {
+			t.add(o.ID, o.Score, o.Wave, o.Incentive, o.WonAt, o.LostAt)
+		}
+	}
+	return withRows(orderTable(orders...), t)
+}
+
 func (a *app) printOrder(o client.Order, err error) error {
 	if err != nil {
 		return err
 	}
-	return a.print(newOrderJSON(o), orderTable(o))
+	return a.print(newOrderJSON(o), orderTables(o)...)
 }
 
 func (a *app) printOutcome(outcome client.Outcome, err error) error {

@@ -45,7 +45,7 @@ func (a *app) orderListCommand(r *remote) *cobra.Command {
 		for _, o := range orders {
 			list = append(list, newOrderJSON(o))
 		}
-		return a.print(map[string]any{"orders": list}, orderTable(orders...))
+		return a.print(map[string]any{"orders": list}, orderTables(orders...)...)
 	})
 	return cmd
 }

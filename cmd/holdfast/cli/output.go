@@ -36,6 +36,17 @@ func (t *table) add(cells ...any) {
 	t.rows = append(t.rows, row)
 }
 
+// withRows returns the main table, and those of the optional tables that have rows.
+func withRows(main table, optional ...table) []table {
+	tables := []table{main}
+	for _, t := range optional {
+		if len(t.rows) > 0 {
+			tables = append(tables, t)
+		}
+	}
+	return tables
+}
+
 // print writes a result to standard output: v with -o json, otherwise the tables.
 func (a *app) print(v any, tables ...table) error {
 	if a.output == "json" {

@@ -20,6 +20,7 @@ import (
 
 	"holdfast/cmd/holdfast/config"
 	"holdfast/cmd/holdfast/logwriter"
+	"holdfast/stock"
 )
 
 // Exit codes of all commands; rootHelp explains them.
@@ -86,7 +87,7 @@ func Run(p Process) int {
 func (a *app) root() *cobra.Command {
 	root := groupCommand("holdfast", "Sell limited stock without overselling", "  holdfast demo",
 		a.serveCommand(), a.doctorCommand(), a.configCommand(), a.demoCommand(), a.benchCommand(),
-		a.orderCommand(), a.queueCommand(), a.skuCommand(), a.userCommand(),
+		a.orderCommand(), a.queueCommand(), a.skuCommand(), a.drawCommand(), a.userCommand(),
 		a.topCommand(), a.explainCommand(), a.feedCommand(),
 		a.clusterCommand(), a.walCommand(), a.keysCommand(), a.versionCommand(), a.completionCommand(), a.manCommand())
 	root.Long = rootHelp
@@ -151,9 +152,18 @@ func exactly(names ...string) cobra.PositionalArgs {
 var flagHints = map[string]string{
 	"holdfast sku update --stock": "the stock is not a setting; set it with 'holdfast sku count', or add units with 'holdfast sku adjust'",
 	"holdfast sku import --stock": "the stock of each SKU comes from the file",
-	"holdfast sku update --mode":  "the mode cannot be changed; create another SKU",
 	"holdfast sku adjust --stock": "pass the change of the stock with --delta, or set it with 'holdfast sku count'",
 	"holdfast sku count --stock":  "pass the counted units with --on-hand",
+}
+
+// flagHint explains why a command lacks a flag, or returns "".
+func flagHint(command, flag string) string {
+	for _, s := range stock.SKUSettings() {
+		if command == "holdfast sku update" && s.Flag() == flag {
+			return "the " + s.Name + " cannot be changed; create another SKU"
+		}
+	}
+	return flagHints[command+" --"+flag]
 }
 
 var otherAddrFlag = map[string]string{"addr": "admin-addr", "admin-addr": "addr"}
@@ -167,7 +177,7 @@ func flagError(cmd *cobra.Command, err error) error {
 				return fmt.Errorf("%w; did you mean '%s'?", err, sub.CommandPath())
 			}
 		}
-		if hint := flagHints[cmd.CommandPath()+" --"+name]; hint != "" {
+		if hint := flagHint(cmd.CommandPath(), name); hint != "" {
 			return fmt.Errorf("%w; %s", err, hint)
 		}
 		if other := otherAddrFlag[name]; other != "" && cmd.Flags().Lookup(other) != nil {

@@ -64,7 +64,9 @@ func (a *app) createCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create SKU", Short: "Create a SKU", Args: exactly("SKU"),
 		Example: `  holdfast sku create sneaker --stock 500 --limit-per-user 1
-  holdfast sku create ticket --stock 20000 --hold-ttl 10m --opens-at 2030-01-01T10:00:00Z --hot`,
+  holdfast sku create ticket --stock 20000 --hold-ttl 10m --opens-at 2030-01-01T10:00:00Z --hot
+  holdfast sku create drop --stock 50 --limit-per-user 1 --allocation raffle \
+    --draw-at 2030-01-01T10:00:00Z --closes-at 2030-01-08T10:00:00Z`,
 		Long: "Create a SKU. Repeating the command has no effect.",
 	}
 	f := cmd.Flags()
@@ -195,13 +197,28 @@ func (a *app) skuListCommand(r *remote) *cobra.Command {
 // skuJSON is a SKU with times in the API's format.
 type skuJSON struct {
 	client.SKU
+	OpensAt   *apiTime   `json:"opens_at"`
+	ClosesAt  *apiTime   `json:"closes_at"`
+	CountedAt apiTime    `json:"counted_at"`
+	DrawAt    *apiTime   `json:"draw_at"`
+	Waves     []waveJSON `json:"waves"`
+}
+
+// waveJSON is a wave as the API returns it. client.Wave would omit the zeros.
+type waveJSON struct {
+	Name      string   `json:"name"`
 	OpensAt   *apiTime `json:"opens_at"`
-	ClosesAt  *apiTime `json:"closes_at"`
-	CountedAt apiTime  `json:"counted_at"`
+	AfterMS   *int64   `json:"after_ms,omitempty"`
+	Cap       int64    `json:"cap"`
+	Incentive int64    `json:"incentive"`
 }
 
 func newSKUJSON(s client.SKU) skuJSON {
-	return skuJSON{s, (*apiTime)(s.OpensAt), (*apiTime)(s.ClosesAt), apiTime(s.CountedAt)}
+	waves := make([]waveJSON, len(s.Waves))
+	for i, w := range s.Waves {
+		waves[i] = waveJSON{w.Name, (*apiTime)(w.OpensAt), w.AfterMS, w.Cap, w.Incentive}
+	}
+	return skuJSON{s, (*apiTime)(s.OpensAt), (*apiTime)(s.ClosesAt), apiTime(s.CountedAt), (*apiTime)(s.DrawAt), waves}
 }
 
 type skuPageJSON struct {
@@ -242,9 +259,10 @@ func (a *app) printSKUWith(s client.SKU, err error, more ...table) error {
 	if err != nil {
 		return err
 	}
-	tables := []table{skuTable(s)}
-	if len(other.head) > 0 {
-		tables = append(tables, other)
+	entries := newTable("ENTRIES", "COMMITMENT")
+	if s.Entries > 0 || s.Commitment != "" {
+		entries.add(s.Entries, s.Commitment)
 	}
+	tables := withRows(skuTable(s), other, waveTable(s.Waves), entries)
 	return a.print(newSKUJSON(s), append(tables, more...)...)
 }

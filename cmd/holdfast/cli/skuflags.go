@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/pflag"
 
@@ -40,13 +41,40 @@ func addSettingFlag(f *pflag.FlagSet, s *stock.SKUSetting, defaults *stock.Spec)
 		text := f.String(s.Flag(), "", s.Help)
 		return settingFlag{s, func() (any, error) { return optionalTime(s.Flag(), *text) }}
 	case *stock.Mode:
-		text := f.String(s.Flag(), initial.String(), s.Help)
-		return settingFlag{s, func() (any, error) { return *text, nil }}
+		return addTextFlag(f, s, initial.String())
+	case *stock.Allocation:
+		return addTextFlag(f, s, initial.String())
+	case *string:
+		return addTextFlag(f, s, *initial)
+	case *stock.Waves:
+		return addWavesFlag(f, s)
 	case *stock.Pools:
 		names := f.StringSlice(s.Flag(), []string{}, s.Help)
 		return settingFlag{s, func() (any, error) { return *names, nil }}
 	}
 	panic("cli: unsupported type of setting " + s.Name)
+}
+
+func addTextFlag(f *pflag.FlagSet, s *stock.SKUSetting, initial string) settingFlag {
+	text := f.String(s.Flag(), initial, s.Help)
+	return settingFlag{s, func() (any, error) {
+		if !utf8.ValidString(*text) { // encoding/json would replace the invalid bytes
+			return nil, usagef("--%s is not valid UTF-8", s.Flag())
+		}
+		return *text, nil
+	}}
+}
+
+func addWavesFlag(f *pflag.FlagSet, s *stock.SKUSetting) settingFlag {
+	texts := f.StringArray(s.Flag(), nil,
+		"a `WAVE` such as name=far,after=10s,cap=5,incentive=100, or with opens-at=TIME instead of after; can be repeated")
+	return settingFlag{s, func() (any, error) {
+		waves, err := skucsv.ParseWaves(strings.Join(*texts, " "))
+		if err != nil {
+			return nil, usagef("--%s: %w", s.Flag(), err)
+		}
+		return waves, nil
+	}}
 }
 
 func addIntegerFlag(f *pflag.FlagSet, s *stock.SKUSetting, initial int64) settingFlag {
@@ -109,19 +137,22 @@ func sendSettings(ctx context.Context, c *client.Client, method, sku string, bod
 	return s, err
 }
 
-// inSKUTable has the settings that skuTable shows for every SKU.
-var inSKUTable = map[string]bool{
+// shownElsewhere has the settings that skuTable or waveTable shows.
+var shownElsewhere = map[string]bool{
 	"mode": true, "hold_ttl_ms": true, "limit_per_user": true, "max_qty": true,
-	"opens_at": true, "closes_at": true, "hot": true,
+	"opens_at": true, "closes_at": true, "hot": true, "waves": true,
 }
 
-// otherSettings returns the settings that are in use and that skuTable omits, as one row. The table
-// has no columns if there are none.
+// otherSettings returns the settings that are in use and that no other table shows, as one row. The
+// table has no rows if there are none.
 func otherSettings(s client.SKU) (table, error) {
 	if s.MaxHoldMS == s.HoldTTLMS {
 		s.MaxHoldMS = 0 // the API reports the default as the hold TTL
 	}
-	members, err := jsonMembers(s)
+	if s.Allocation == stock.AllocationFirstCome.String() {
+		s.Allocation = ""
+	}
+	members, err := jsonMembers(newSKUJSON(s))
 	if err != nil {
 		return table{}, err
 	}
@@ -132,7 +163,7 @@ func otherSettings(s client.SKU) (table, error) {
 		if names, ok := value.([]any); ok {
 			value = skucsv.JoinNames(names)
 		}
-		if inSKUTable[setting.Name] || value == nil || value == "" || value == false || value == json.Number("0") {
+		if shownElsewhere[setting.Name] || value == nil || value == "" || value == false || value == json.Number("0") {
 			continue
 		}
 		if n, ok := value.(json.Number); ok && setting.IsDuration() {
@@ -144,8 +175,22 @@ func otherSettings(s client.SKU) (table, error) {
 		t.head = append(t.head, strings.ToUpper(strings.ReplaceAll(setting.Flag(), "-", " ")))
 		cells = append(cells, value)
 	}
-	t.add(cells...)
+	if len(cells) > 0 {
+		t.add(cells...)
+	}
 	return t, nil
+}
+
+func waveTable(waves []client.Wave) table {
+	t := newTable("WAVE", "OPENS", "CAP", "INCENTIVE")
+	for _, w := range waves {
+		var limit any = ""
+		if w.Cap > 0 {
+			limit = w.Cap
+		}
+		t.add(w.Name, w.OpensAt, limit, w.Incentive)
+	}
+	return t
 }
 
 // jsonMembers returns the fields of a struct by their names in JSON. Numbers stay exact.

@@ -21,8 +21,12 @@ func exampleOf(s *stock.SKUSetting, spec stock.Spec) (argument, member, cell str
 	switch v := s.In(&spec).(type) {
 	case *bool:
 		return text, text, "yes"
-	case *stock.Mode:
+	case *stock.Mode, *stock.Allocation, *string:
 		return text, `"` + text + `"`, text
+	case *stock.Waves:
+		const argument = "name=near,opens-at=2099-01-01T01:00:00+01:00 name=far,after=10s,cap=5,incentive=100"
+		const member = `[{"name":"near","opens_at":"2099-01-01T00:00:00Z"},{"name":"far","after_ms":10000,"cap":5,"incentive":100}]`
+		return argument, member, "near 2099-01-01T00:00:00.000Z - 0 far - 5 100"
 	case *stock.Pools:
 		text = strings.Join(v.Names(), ",")
 		return text, `["` + strings.Join(v.Names(), `","`) + `"]`, text
@@ -70,8 +74,9 @@ func TestEverySettingHasAFlagAndIsShown(t *testing.T) {
 			check(2, "sku", "create", "--stock=0")
 			if s.Mutable() {
 				check(1, "sku", "update")
-			} else if code, _, _ := run(nil, append([]string{"sku", "update"}, given...)...); code != ExitUsage {
-				t.Errorf("sku update: exit code %d", code)
+			} else if code, _, errs := run(nil, append([]string{"sku", "update"}, given...)...); code != ExitUsage ||
+				!strings.Contains(errs, s.Name+" cannot be changed") {
+				t.Errorf("sku update: exit code %d: %s", code, errs)
 			}
 		})
 	}

@@ -65,8 +65,10 @@ func (a *app) readImport(path string, o *importOptions) (*skucsv.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkChoice("mode", o.flags.Lookup("mode").Value.String()); err != nil {
-		return nil, err
+	for _, flag := range []string{"mode", "allocation"} {
+		if err := checkChoice(flag, o.flags.Lookup(flag).Value.String()); err != nil {
+			return nil, err
+		}
 	}
 	opts := skucsv.Options{Settings: settings}
 	countedAt, err := optionalTime("counted-at", o.countedAt)

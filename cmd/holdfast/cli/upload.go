@@ -242,10 +242,8 @@ func rowDetail(p *client.Problem) string {
 	switch {
 	case p.Code == stock.SKUNotFound.String():
 		return "the SKU does not exist, and the row has no quantity to create it with"
-	case p.Code == stock.SKUExists.String() && slices.Contains(p.Differs, "pools"):
-		return "the SKU exists with other pools, which cannot be changed"
 	case p.Code == stock.SKUExists.String():
-		return "the SKU exists with another mode, which cannot be changed"
+		return "the SKU exists and differs in " + strings.Join(p.Differs, " and ") + ", which cannot be changed"
 	case p.Code == stock.StaleCount.String():
 		return "the SKU was created, counted or adjusted at or after --counted-at"
 	case p.Field != "" && p.Reason != "":

@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 
+	"holdfast/client"
 	"holdfast/stock"
 )
 
@@ -29,11 +30,8 @@ func exportColumns() []string {
 
 // Add appends a SKU as the API returns it.
 func (e *Export) Add(sku json.RawMessage) error {
-	var balances struct {
-		Available, Held, Shortfall int64
-		SoldTotal                  int64 `json:"sold_total"`
-	}
-	if err := json.Unmarshal(sku, &balances); err != nil {
+	var s client.SKU
+	if err := json.Unmarshal(sku, &s); err != nil {
 		return err
 	}
 	var members map[string]any
@@ -42,12 +40,22 @@ func (e *Export) Add(sku json.RawMessage) error {
 	if err := decoder.Decode(&members); err != nil {
 		return err
 	}
-	members[onHandColumn] = max(0, balances.Available+balances.Held-balances.Shortfall)
-	members[soldSeenColumn] = balances.SoldTotal
+	members[onHandColumn] = max(0, s.Available+s.Held-s.Shortfall)
+	members[soldSeenColumn] = s.SoldTotal
 	// The API reports the default as the hold TTL. Importing that number would forbid a longer TTL.
 	if members["max_hold_ms"] == members["hold_ttl_ms"] {
 		delete(members, "max_hold_ms")
 	}
+	// The API also reports the times that follow from a duration, but rejects a request with both.
+	if s.WindowMS != 0 {
+		delete(members, "draw_at")
+	}
+	for i := range s.Waves {
+		if s.Waves[i].AfterMS != nil {
+			s.Waves[i].OpensAt = nil
+		}
+	}
+	members["waves"] = s.Waves
 	var row []any
 	for _, column := range exportColumns() {
 		row = append(row, members[column])
@@ -62,11 +70,14 @@ func (e *Export) WriteCSV(out io.Writer) error {
 	for _, row := range e.rows {
 		record := make([]string, len(row))
 		for i, value := range row {
-			if names, ok := value.([]any); ok {
-				value = JoinNames(names)
-			}
-			if value != nil {
-				record[i] = fmt.Sprint(value)
+			switch v := value.(type) {
+			case nil:
+			case []any:
+				record[i] = JoinNames(v)
+			case []client.Wave:
+				record[i] = joinWaves(v)
+			default:
+				record[i] = fmt.Sprint(v)
 			}
 		}
 		records = append(records, record)

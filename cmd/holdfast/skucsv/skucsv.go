@@ -20,6 +20,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"holdfast/stock"
 )
@@ -194,8 +195,8 @@ func (p *parser) members(name, quantity string) (item map[string]any, negative b
 	item = map[string]any{"sku": name}
 	maps.Copy(item, p.Settings)
 	for _, setting := range p.settings {
-		if text := p.cell(setting.Name); text != "" {
-			item[setting.Name], err = parseSetting(setting, text)
+		if cell := p.cells[p.columns[setting.Name]]; hasText(cell) {
+			item[setting.Name], err = parseSetting(setting, cell)
 		}
 		if err != nil {
 			return nil, false, err
@@ -249,7 +250,8 @@ func parseUnits(column, text string) (int64, error) {
 }
 
 // parseSetting converts a cell to the setting's value in JSON.
-func parseSetting(s *stock.SKUSetting, text string) (any, error) {
+func parseSetting(s *stock.SKUSetting, cell string) (any, error) {
+	text := strings.TrimSpace(cell)
 	invalid := func(want string) error { return fmt.Errorf("%s must be %s, not %.40q", s.Name, want, text) }
 	switch s.In(new(stock.Spec)).(type) {
 	case *int64, *int32:
@@ -274,6 +276,22 @@ func parseSetting(s *stock.SKUSetting, text string) (any, error) {
 			return nil, invalid("hold, on_order or on_payment")
 		}
 		return text, nil
+	case *stock.Allocation:
+		if _, ok := stock.ParseAllocation(text); !ok {
+			return nil, invalid("first_come, raffle or score")
+		}
+		return text, nil
+	case *string:
+		if !utf8.ValidString(cell) { // encoding/json would replace the invalid bytes
+			return nil, invalid("valid UTF-8")
+		}
+		return cell, nil // Spaces around a text are part of it.
+	case *stock.Waves:
+		waves, err := ParseWaves(text)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", s.Name, err)
+		}
+		return waves, nil
 	case *stock.Pools:
 		names, ok := splitNames(text)
 		if !ok {

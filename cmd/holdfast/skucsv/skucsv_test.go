@@ -240,6 +240,51 @@ func TestExport(t *testing.T) {
 	}
 }
 
+func TestExportOmitsDerivedTimes(t *testing.T) {
+	t.Parallel()
+	const at = `"2030-01-31T10:00:00Z"`
+	var e Export
+	for _, sku := range []string{
+		`{"sku":"a","window_ms":5,"draw_at":` + at + `,"waves":[{"name":"x","opens_at":` + at + `,"after_ms":0,"cap":0,"incentive":0}]}`,
+		`{"sku":"b","draw_at":` + at + `,"public_source":" a, b","waves":[{"name":"x","opens_at":` + at + `,"cap":2},` +
+			`{"name":"y","opens_at":` + at + `,"after_ms":3600001,"incentive":1000000000000000}]}`,
+	} {
+		if err := e.Add(json.RawMessage(sku)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var out strings.Builder
+	if err := e.WriteCSV(&out); err != nil {
+		t.Fatal(err)
+	}
+	wantLines(t, parse(t, out.String(), Options{}), "holdfast", `2 {"sku":"a","stock":0,"waves":[{"name":"x","after_ms":0}],"window_ms":5}`,
+		`3 {"draw_at":`+at+`,"public_source":" a, b","sku":"b","stock":0,"waves":[{"name":"x","opens_at":`+at+`,"cap":2},`+
+			`{"name":"y","after_ms":3600001,"incentive":1000000000000000}]}`)
+}
+
+func TestMistakesInWaves(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		" ":        "the value is empty",
+		"far":      `unknown key "far"`,
+		"after=1s": "name is missing",
+		"name=a":   "exactly one of after and opens-at",
+		"name=a,after=1s,opens_at=2030-01-31T10:00:00Z": "exactly one of after and opens-at",
+		"name=a,after=1s,name=b,after=2s":               "name is repeated",
+		"name=a,after=10":                               "after must be a duration",
+		"name=a,after=-1s":                              "after must be a duration",
+		"name=a,after=1.5ms":                            "after must be a duration",
+		"name=a,opens-at=noon":                          "opens-at must be a time",
+		"name=a,after=1s,cap=0":                         "cap must be at least 1",
+		"name=a,after=1s,cap=":                          "cap must be a whole number",
+		"name=a,after=1s name=b,after=1s,incentive=-1":  `"name=b,after=1s,incentive=-1": incentive must not be negative`,
+	} {
+		if waves, err := ParseWaves(text); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%q: got %v, %v; want %s", text, waves, err, want)
+		}
+	}
+}
+
 // Whatever the input, the items can be sent, and their names and stock survive an export.
 func FuzzParse(f *testing.F) {
 	for _, c := range formatCases {
