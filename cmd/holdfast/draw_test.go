@@ -89,7 +89,11 @@ func TestDrawVerify(t *testing.T) {
 type programRunner func(t *testing.T, export string) (stdout string, ok bool)
 
 func guideProgram(t *testing.T) programRunner {
-	python := programtest.Find(t, "python3", "python3")
+	// python3 can be a version manager's script, which is slower than the program itself.
+	python, err := exec.Command(programtest.Find(t, "python3", "python3"), "-c", "import sys; print(sys.executable, end='')").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
 	_, source, _ := strings.Cut(docstest.Read(t, "docs/allocation.md"), "```python\n")
 	source, _, _ = strings.Cut(source, "```")
 	return func(t *testing.T, export string) (string, bool) {
@@ -98,7 +102,7 @@ func guideProgram(t *testing.T) programRunner {
 			t.Fatal(err)
 		}
 		// -I ignores PYTHONOPTIMIZE, which would remove the assertions.
-		out, err := exec.Command(python, "-I", "-S", "-X", "utf8", "-c", source, file).Output()
+		out, err := exec.Command(string(python), "-I", "-S", "-X", "utf8", "-c", source, file).Output()
 		return string(out), err == nil
 	}
 }
@@ -249,14 +253,15 @@ func checkChangedInputs(t *testing.T, export string, python programRunner) {
 func checkChangedResults(t *testing.T, export, ranking string) {
 	ids := strings.Fields(ranking)
 	best, worst := ids[0], ids[len(ids)-1]
+	const others = "" // all entries that a case does not name
 	for name, results := range map[string]map[string]string{
 		"the worst entry has won": {worst: client.EntryWon},
-		"the best entry has lost": {best: client.EntryLost, "": client.EntryWon},
-		"the best entry waits":    {best: client.EntryEntered, "": client.EntryWon},
+		"the best entry has lost": {best: client.EntryLost, others: client.EntryWon},
+		"the best entry waits":    {best: client.EntryEntered, others: client.EntryWon},
 	} {
 		file := changedExport(t, export, func(d *client.Draw) {
 			for i, e := range d.Entries {
-				d.Entries[i].Result = cmp.Or(results[e.ID], results[""], e.Result) // "" is all others
+				d.Entries[i].Result = cmp.Or(results[e.ID], results[others], e.Result)
 			}
 		})
 		if code, out := verifyExport(file); code != cli.ExitFailed || out != ranking {
@@ -265,7 +270,7 @@ func checkChangedResults(t *testing.T, export, ranking string) {
 	}
 }
 
-// everythingVisible returns what the node shows through its API and writes for other programs, by
+// everythingVisible returns what the node shows in its API and writes for other programs, by
 // source. Each source must mention the raffle, or a search in it would prove nothing.
 func (r *raffle) everythingVisible(t *testing.T, commitment string) map[string][]byte {
 	visible := make(map[string][]byte)

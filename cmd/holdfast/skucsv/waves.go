@@ -1,4 +1,4 @@
-// This file converts between waves and their text, which the flag --wave and the column waves share.
+// This file converts between waves and their text in the flag --wave and in the column waves.
 
 package skucsv
 
