@@ -23,7 +23,7 @@ import (
 
 const (
 	// dirFormat is the version of the data directory. Development builds wrote lower versions.
-	dirFormat = 4
+	dirFormat = 5
 
 	identityFile = "node.json"
 	manifestFile = "replicas.json"

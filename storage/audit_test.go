@@ -184,7 +184,7 @@ func TestSchema(t *testing.T) {
 			t.Errorf("%s has primary key %v, want %s", table, key, names[0])
 		}
 	}
-	for pragma, want := range map[string]string{"journal_mode": "[wal]", "user_version": "[5]"} {
+	for pragma, want := range map[string]string{"journal_mode": "[wal]", "user_version": "[6]"} {
 		if have := dump(t, path, "", "pragma "+pragma); !slices.Equal(have, []string{want}) {
 			t.Errorf("%s is %v, want %s", pragma, have, want)
 		}

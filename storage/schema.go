@@ -55,7 +55,7 @@ var serverTables = []*table{orderTable, skuTable, refundTable, cursorTable}
 
 // currentSchema is the version of the tables, in all dialects. Development builds wrote lower
 // versions.
-const currentSchema = 5
+const currentSchema = 6
 
 // checkSchema returns an error unless this build can use tables of the given version.
 func checkSchema(version int) error {
