@@ -1,6 +1,6 @@
 package mutants
 
-// restore lists the bugs in the repair of carts after a restore (R37).
+// restore lists the bugs of a restore, most of them in the repair of carts (R37).
 var restore = []mutant{
 	{"restore-keeps-partial-order", "a restored order is sold without the units of a line",
 		"stock", "cancels := len(partial.Lacking) > 0", "cancels := false", "cluster/backup", "TestRestoreCarts"},
