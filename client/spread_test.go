@@ -66,6 +66,10 @@ func TestOnlyOrdersThatVotersCanRefuseAreSpread(t *testing.T) {
 		w.nextAt("retry", "a:1", true).respond(409, soldOut, withVoters...)
 		w.start(w.Context(), "cart", NewOrder{Lines: []NewLine{{SKU: "shoe"}, {SKU: "sock"}}})
 		w.nextAt("cart", "a:1", false).respond(409, soldOut, withVoters...)
+		w.start(w.Context(), "waitlist", NewOrder{SKU: "shoe", Waitlist: true})
+		w.nextAt("waitlist", "a:1", false).respond(409, soldOut, withVoters...)
+		go w.PlaceBatch(w.Context(), []BatchItem{{"z", NewOrder{SKU: "shoe", Waitlist: true}}})
+		w.nextAt("[z]", "a:1", false).respond(200, batchOf(soldOut), withVoters...)
 		w.orderWithin(minVoterTimeout, "impatient")
 		w.nextAt("impatient", "a:1", false).respond(409, soldOut, withVoters...)
 

@@ -83,7 +83,6 @@ type Availability struct {
 	Held       int64      `json:"held"`
 	Sold       int64      `json:"sold"`
 	Entries    int64      `json:"entries"`
-	DrawAt     *time.Time `json:"draw_at,omitempty"`
 	OpensAt    *time.Time `json:"opens_at,omitempty"`
 	ClosesAt   *time.Time `json:"closes_at,omitempty"`
 	ServerTime time.Time  `json:"server_time"`

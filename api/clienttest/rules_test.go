@@ -18,8 +18,14 @@ import (
 var update = flag.Bool("update", false, "rewrite the client's sample responses")
 
 func TestClientHasTheServersRules(t *testing.T) {
-	got := []int{client.Partitions, client.MaxNameBytes, client.MaxUserBytes, client.MaxKeyBytes, client.MaxClientRefBytes}
-	want := []int{stock.Partitions, stock.MaxNameBytes, stock.MaxUserBytes, stock.MaxKeyBytes, stock.MaxClientRefBytes}
+	got := []int{
+		client.Partitions, client.MaxNameBytes, client.MaxUserBytes, client.MaxKeyBytes, client.MaxClientRefBytes,
+		client.MaxWaveNameBytes, client.MaxDrawPage,
+	}
+	want := []int{
+		stock.Partitions, stock.MaxNameBytes, stock.MaxUserBytes, stock.MaxKeyBytes, stock.MaxClientRefBytes,
+		stock.MaxWaveNameBytes, stock.MaxDrawPage,
+	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the client's limits are %v, the server's %v", got, want)
 	}
