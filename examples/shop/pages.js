@@ -63,7 +63,11 @@ export function errorPage(message) {
 }
 
 /** @type {Record<string, string>} */
-const SALE_STATES = { sold_out: 'Sold out', sold_out_pending: 'All reserved, but some may return' };
+const SALE_STATES = {
+  sold_out: 'Sold out',
+  sold_out_pending: 'All reserved, but some may return',
+  allocating: 'Reserved for the waitlist',
+};
 
 /** @param {Availability[]} stock */
 export function productsPage(stock) {
@@ -135,6 +139,9 @@ const VIEWS = {
     ],
   },
   refused: { heading: 'Not ordered', text: 'Nothing was reserved.', actions: [['again', 'Try again']] },
+  // An order with lines never becomes an entry, so this shop does not reach these two states.
+  entered: { heading: 'Entered', text: 'Nothing is reserved yet.', actions: [['cancel', 'Cancel the order']] },
+  lost: { heading: 'Not won', text: 'Other buyers got the items.', actions: [] },
   open: {
     heading: 'Not reserved',
     text: 'This shop sells only SKUs in mode hold.',
@@ -168,6 +175,7 @@ const REFUSALS = {
   sold_out: 'Sold out.',
   sold_out_pending: 'Other buyers have reserved the rest. Some may return soon.',
   insufficient_stock: 'Fewer are left than you wanted.',
+  entries_waiting: 'The rest is reserved for buyers on the waitlist.',
   limit_exceeded: 'You have reached the limit per buyer.',
   ticket_required: 'Please join the queue.',
   ticket_not_active: 'It is not your turn yet.',

@@ -88,6 +88,8 @@ export function totalOf(lines) {
 const STATES = [
   'unknown',
   'refused',
+  'entered',
+  'lost',
   'open',
   'held',
   'cancelled',

@@ -8,6 +8,7 @@ const MESSAGES: Record<string, string> = {
   sold_out: '{name} is sold out.',
   sold_out_pending: '{name} is reserved by other customers. Try again in a few minutes.',
   insufficient_stock: '{name} has only {available} left.',
+  entries_waiting: '{name} is reserved for customers on the waitlist.',
   limit_exceeded: '{name} is limited to {limit} per customer.',
   qty_above_max: '{name} is limited to {max_qty} per order.',
   too_many_unpaid: '{name} is in another unpaid order of yours.',
