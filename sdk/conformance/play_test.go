@@ -139,10 +139,11 @@ func (p *player) createSKUs(skus map[string]object) {
 	for alias, settings := range skus {
 		body := p.expand(settings).(object)
 		name := p.prefix + cmp.Or(text(body, "name"), alias)
-		p.ledger.log.AddSKUs(sale.SKU{Name: name, Stock: number(body, "stock"), Mutable: body["mutable"] == true})
+		p.ledger.log.AddSKUs(sale.SKU{Name: name, Stock: number(body, "stock"), Mutable: body["mutable"] == true, Entries: body["entries"] == true})
 		p.ledger.skus[name], p.variables[alias] = alias, name
 		delete(body, "name")
 		delete(body, "mutable")
+		delete(body, "entries")
 		must(p.t, p.cluster.Nodes[0].Retrying.CallAdmin(waittest.Context(p.t), http.MethodPut, "/v1/skus/"+url.PathEscape(name), body, new(object)))
 	}
 }

@@ -42,6 +42,12 @@ func (k *call) run(ctx context.Context) (any, error) {
 		return load[*client.OutcomeUnknownError](&unknowns, k.Call).Abandon(ctx)
 	case "identity_token":
 		return client.SignIdentity(k.Secret, k.User, k.SKU)
+	case "verify_draw":
+		draw, err := client.ParseDraw(k.Draw)
+		if err != nil {
+			return nil, err
+		}
+		return draw.Verify(k.Commitment)
 	case "verify_webhook":
 		header := make(http.Header)
 		for name, value := range k.Headers {
@@ -131,6 +137,12 @@ func (k *call) runAdmin(ctx context.Context, c *client.Client) (any, error) {
 		return withBody(k, func(count client.Count) (any, error) { return c.CountSKU(ctx, k.SKU, count) })
 	case "shortfall":
 		return c.Shortfall(ctx, k.SKU)
+	case "get_draw":
+		return c.Draw(ctx, k.SKU, k.Cursor, k.Limit)
+	case "submit_draw":
+		return withBody(k, func(d client.Draw) (any, error) { return c.SubmitDraw(ctx, k.SKU, d.PublicValue) })
+	case "export_draw":
+		return c.ExportDraw(ctx, k.SKU)
 	case "freeze":
 		return c.Freeze(ctx, k.SKU)
 	case "unfreeze":

@@ -30,13 +30,14 @@ type call struct {
 	APIKey           string   `json:"api_key"`
 	AttemptTimeoutMS int      `json:"attempt_timeout_ms"`
 
-	Body                           json.RawMessage
+	Body, Draw                     json.RawMessage
 	Key, SKU, User, Ticket, Prefix string
 	OrderID                        string `json:"order_id"`
 	PaymentID                      string `json:"payment_id"`
 	Retry, Refunded                bool
 	RefundFails                    bool `json:"refund_fails"`
 	Cursor, Until, Secret, Payload string
+	Commitment                     string
 	Headers                        map[string]string
 }
 

@@ -51,6 +51,13 @@ REQUESTS = {
     "adjust": lambda h, c: (h.skus.adjust, [c["sku"], c["body"]], {"key": c["key"]}),
     "count": lambda h, c: (h.skus.count, [c["sku"], c["body"]], {}),
     "shortfall": lambda h, c: (h.skus.shortfall, [c["sku"]], {}),
+    "get_draw": lambda h, c: (
+        h.draws.get,
+        [c["sku"]],
+        {"cursor": c.get("cursor"), "limit": c.get("limit")},
+    ),
+    "submit_draw": lambda h, c: (h.draws.submit, [c["sku"], c["body"]], {}),
+    "export_draw": lambda h, c: (h.draws.export, [c["sku"]], {}),
     "freeze": lambda h, c: (h.skus.freeze, [c["sku"]], {}),
     "unfreeze": lambda h, c: (h.skus.unfreeze, [c["sku"]], {}),
 }
@@ -133,6 +140,8 @@ async def value_of(client, call, timeout):
         case "verify_webhook":
             body = call["payload"].encode()
             return holdfast.verify_webhook(body, call["headers"], call["secret"])["events"]
+        case "verify_draw":
+            return holdfast.verify_draw(call["draw"], commitment=call.get("commitment"))
         case "identity_token":
             user, sku = call["user"], call.get("sku")
             return holdfast.sign_identity_token(user=user, sku=sku, key=call["secret"])

@@ -147,6 +147,8 @@ CALLS = {
     "adjustSku": lambda h: h.skus.adjust("lamp", {"delta": 1, "reason": "found"}),
     "countSku": lambda h: h.skus.count("lamp", {}),
     "getShortfall": lambda h: h.skus.shortfall("lamp"),
+    "getDraw": lambda h: h.draws.get("lamp", limit=1),
+    "submitDraw": lambda h: h.draws.submit("lamp", {"public_value": "7"}),
     "freezeSku": lambda h: h.skus.freeze("lamp"),
     "unfreezeSku": lambda h: h.skus.unfreeze("lamp"),
     "eraseUser": lambda h: h.skus.erase_user("ada"),

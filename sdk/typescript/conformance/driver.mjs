@@ -2,7 +2,14 @@
 
 import { createInterface } from 'node:readline';
 import { inspect } from 'node:util';
-import { Holdfast, NotExecutedError, OutcomeUnknownError, signIdentityToken, verifyWebhook } from '../dist/index.js';
+import {
+  Holdfast,
+  NotExecutedError,
+  OutcomeUnknownError,
+  signIdentityToken,
+  verifyDraw,
+  verifyWebhook,
+} from '../dist/index.js';
 
 const clients = new Map(); // by name
 const running = new Map(); // AbortController by call
@@ -25,6 +32,7 @@ const calls = {
   follow,
   interrupt: (_, c) => running.get(c.call)?.abort(),
   verify_webhook: (_, c) => verifyWebhook(c.payload, c.headers, c.secret).events,
+  verify_draw: (_, c) => verifyDraw(c.draw, { commitment: c.commitment }),
   identity_token: (_, c) => signIdentityToken({ user: c.user, sku: c.sku }, c.secret),
   place_batch: async (h, c, o) =>
     (await h.orders.placeBatch(c.body.orders, o)).map(({ error, ...result }) => ({
@@ -55,6 +63,9 @@ const calls = {
   adjust: (h, c, o) => h.skus.adjust(c.sku, c.body, { ...o, key: c.key }),
   count: (h, c, o) => h.skus.count(c.sku, c.body, o),
   shortfall: (h, c, o) => h.skus.shortfall(c.sku, o),
+  get_draw: (h, c, o) => h.draws.get(c.sku, { cursor: c.cursor, limit: c.limit }, o),
+  submit_draw: (h, c, o) => h.draws.submit(c.sku, c.body, o),
+  export_draw: (h, c, o) => h.draws.export(c.sku, o),
   freeze: (h, c, o) => h.skus.freeze(c.sku, {}, o),
   unfreeze: (h, c, o) => h.skus.unfreeze(c.sku, {}, o),
 };

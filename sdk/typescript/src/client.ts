@@ -1,3 +1,4 @@
+import { Draws } from './draws.js';
 import { invalidArgument, NotExecutedError } from './errors.js';
 import { Feed } from './feed.js';
 import { checkOptions, secretText, VISIBLE_ASCII } from './input.js';
@@ -16,7 +17,7 @@ export interface HoldfastOptions {
    * host and port that each node advertises, so that orders can go straight to their leader.
    */
   nodes?: string | readonly string[] | undefined;
-  /** The admin listeners, such as `http://10.0.0.1:8081`. Only `skus` and `feed` need them. */
+  /** The admin listeners, such as `http://10.0.0.1:8081`. For `skus`, `draws` and `feed`. */
   adminNodes?: string | readonly string[] | undefined;
   /** The API key, or the content of its file. */
   apiKey?: string | Uint8Array | undefined;
@@ -43,6 +44,7 @@ export class Holdfast {
   readonly orders: Orders;
   readonly payments: Payments;
   readonly skus: Skus;
+  readonly draws: Draws;
   readonly queues: Queues;
   readonly feed: Feed;
   readonly server: Server;
@@ -70,6 +72,7 @@ export class Holdfast {
     this.orders = new Orders(this.#retrier, grouping);
     this.payments = new Payments(this.#retrier);
     this.skus = new Skus(this.#retrier);
+    this.draws = new Draws(this.#retrier);
     this.queues = new Queues(this.#retrier);
     this.feed = new Feed(this.#retrier);
     this.server = new Server(this.#retrier);

@@ -7,6 +7,7 @@ export type ErrorCode =
   | 'unreachable' // No connection could be made.
   | 'connection_lost'
   | 'bad_response' // The response is not from Holdfast, for example a proxy's error page.
+  | 'draw_changed' // The pages of an export belong to different draws.
   | 'timeout'
   | 'aborted'
   | 'closed'
@@ -99,6 +100,11 @@ export class OutcomeUnknownError extends HoldfastError {
 /** A webhook is forged, altered or too old. Respond with 400. */
 export class WebhookVerificationError extends HoldfastError {
   override name = 'WebhookVerificationError';
+}
+
+/** An export does not prove that its winners follow from the draw. The message has the reason. */
+export class DrawVerificationError extends HoldfastError {
+  override name = 'DrawVerificationError';
 }
 
 /** @internal */

@@ -22,8 +22,8 @@ const MAX_WAIT_MS = 100;
 /** Exceeds every valid text, and keeps a full group far below the size limit of a batch. */
 const MAX_TEXT_LENGTH = 512;
 
-const TEXT_FIELDS = ['sku', 'user', 'client_ref', 'ticket'];
-const NUMBER_FIELDS = ['qty', 'hold_ttl_ms'];
+const TEXT_FIELDS = ['sku', 'user', 'client_ref', 'ticket', 'wave'];
+const NUMBER_FIELDS = ['qty', 'hold_ttl_ms', 'score'];
 
 /** Reports whether an order is well-formed and not a cart, so that it cannot fail a whole batch. */
 export function fitsGroup(order: Record<string, unknown>): boolean {
@@ -31,7 +31,9 @@ export function fitsGroup(order: Record<string, unknown>): boolean {
     const value = order[name];
     const fits = TEXT_FIELDS.includes(name)
       ? isText(value) && value.length <= MAX_TEXT_LENGTH
-      : NUMBER_FIELDS.includes(name) && Number.isSafeInteger(value);
+      : NUMBER_FIELDS.includes(name)
+        ? Number.isSafeInteger(value)
+        : name === 'waitlist' && typeof value === 'boolean';
     if (!fits && value !== undefined) return false;
   }
   return order['sku'] !== undefined && order['user'] !== undefined;

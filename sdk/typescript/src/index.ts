@@ -11,7 +11,9 @@
 // decision that took this attempt into account, or an OutcomeUnknownError.
 
 export { Holdfast, type HoldfastOptions, type Server } from './client.js';
+export { verifyDraw, type Draws } from './draws.js';
 export {
+  DrawVerificationError,
   HoldfastError,
   NotExecutedError,
   OutcomeUnknownError,

@@ -137,7 +137,7 @@ export class Orders {
     );
   }
 
-  /** Cancels an unpaid order, which frees its units. It is safe to repeat. */
+  /** Cancels an entry, or an unpaid order, which frees its units. It is safe to repeat. */
   async cancel(id: string, params: CancelOrder = {}, options: WriteOptions = {}): Promise<Order> {
     return this.#retrier.write({ method: 'POST', path: `${orderPath(id)}/cancel`, expect: 'state' }, params, options);
   }
@@ -219,7 +219,7 @@ export class Orders {
     try {
       order = (await this.fence(sku, key, options)).order;
       if (!order) return refusal(key, 'fenced', 'Key fenced', 'The key has placed no order, and is now fenced.');
-      if (order.state === 'held' || order.state === 'open') {
+      if (order.state === 'entered' || order.state === 'held' || order.state === 'open') {
         order = await this.cancel(
           order.id,
           { reason: 'abandoned' },
@@ -232,7 +232,7 @@ export class Orders {
         return { outcome: 'refused', code: error.code, problem: error.problem, key };
       }
       if (error instanceof RefusedError && error.code === 'invalid_state' && order) {
-        // A payment or the deadline came between the fence and the cancellation.
+        // A payment, the deadline or a loss came between the fence and the cancellation.
         return resultOf({ ...order, state: error.problem.state as OrderState }, key, true);
       }
       // Even if this call was not executed, the order's outcome is as unknown as before.
@@ -265,10 +265,10 @@ function toOutcome({ order, current_state }: WireOutcome): Outcome {
   return order ? { outcome: 'accepted', order: inCurrentState(order, current_state) } : { outcome: 'fenced' };
 }
 
-/** Only a live order counts as accepted, so a shop never charges for an order without units. */
+/** Only a live order counts as accepted, so a shop never charges for an order that has ended. */
 function resultOf(order: Order, key: string, replayed: boolean): PlaceResult {
   const { state } = order;
-  if (state === 'held' || state === 'open' || state === 'confirmed')
+  if (state === 'entered' || state === 'held' || state === 'open' || state === 'confirmed')
     return { outcome: 'accepted', order, key, replayed };
   const detail = `The order of this key is ${state}. Use a new key for a new order.`;
   const ended =

@@ -171,7 +171,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Cancel an unpaid order */
+        /** Cancel an unpaid order or an entry */
         post: operations["cancelOrder"];
         delete?: never;
         options?: never;
@@ -581,6 +581,37 @@ export interface paths {
         put?: never;
         /** Resume the sale of a SKU */
         post: operations["unfreezeSku"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/skus/{sku}/draw": {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the draw of a ranked SKU, with a page of its entries
+         * @description The draw has no user names, so it can be published. docs/allocation.md has the program that verifies it. A page may be short, so continue until next_cursor is absent. A SKU that is not ranked gets invalid_state.
+         */
+        get: operations["getDraw"];
+        put?: never;
+        /**
+         * Submit the public value that a draw waits for
+         * @description The call can be repeated with the same value. It gets invalid_state before draw_at, from closes_at on, after another value, and for a SKU without public_source. The response has no entries.
+         */
+        post: operations["submitDraw"];
         delete?: never;
         options?: never;
         head?: never;
@@ -1234,7 +1265,7 @@ export interface components {
         Address: string;
         IdempotencyKey: string;
         /** @enum {string} */
-        OrderState: "open" | "held" | "confirmed" | "cancelled" | "expired" | "returned";
+        OrderState: "open" | "held" | "confirmed" | "cancelled" | "expired" | "returned" | "entered" | "lost";
         OrderId: string;
         /** @description An order ID in either letter case. */
         OrderIdInput: string;
@@ -1254,23 +1285,44 @@ export interface components {
         Revision: number;
         /**
          * Format: int64
-         * @description Time until this order expires, at most max_hold_ms. Not in mode on_order.
+         * @description Time until this order expires, at most max_hold_ms. Not in mode on_order, and not for an order that could become an entry.
          */
         HoldTtl: number;
         /** @description A queue ticket, valid for one SKU and user. Idempotency does not compare it. */
         Ticket: string;
         /** @enum {string} */
-        RefundReason: "sold_out" | "limit_exceeded" | "duplicate" | "returned" | "cancelled" | "too_late" | "unreported" | "changed";
+        RefundReason: "sold_out" | "limit_exceeded" | "duplicate" | "returned" | "cancelled" | "too_late" | "unreported" | "changed" | "not_won";
         /**
          * @description When an order takes stock.
          * @enum {string}
          */
         Mode: "hold" | "on_order" | "on_payment";
         /**
-         * @description The first value that applies.
+         * @description Who gets the units. raffle and score are ranked, and score breaks ties by raffle.
          * @enum {string}
          */
-        SaleState: "frozen" | "ended" | "upcoming" | "open" | "sold_out_pending" | "sold_out";
+        Allocation: "first_come" | "raffle" | "score";
+        /**
+         * Format: int32
+         * @description The highest score wins. Only with the allocation score.
+         */
+        Score: number;
+        WaveName: string;
+        /**
+         * Format: int64
+         * @description An amount that the shop gives a meaning, such as a subsidy in cents.
+         */
+        Incentive: number;
+        /** @description Names a value that nobody knows before draw_at. The draw waits for submitDraw. */
+        PublicSource: string;
+        NullablePublicSource: string | null;
+        /** @description 32 bytes in lower-case hex. */
+        Hash: string;
+        /**
+         * @description The first value that applies. While entering, every order becomes an entry. While allocating, the available units are kept for entries.
+         * @enum {string}
+         */
+        SaleState: "frozen" | "ended" | "upcoming" | "entering" | "allocating" | "open" | "sold_out_pending" | "sold_out";
         /** @enum {string} */
         TicketState: "upcoming" | "waiting" | "unlikely" | "active" | "sold_out" | "ended";
         /** @enum {string} */
@@ -1295,8 +1347,14 @@ export interface components {
             client_ref?: components["schemas"]["ClientRef"];
             hold_ttl_ms?: components["schemas"]["HoldTtl"];
             ticket?: components["schemas"]["Ticket"];
+            /** @description The default is 0. */
+            score?: components["schemas"]["Score"];
+            /** @description Required if the SKU has waves. */
+            wave?: components["schemas"]["WaveName"];
+            /** @description A refusal for stock becomes an entry. The SKU needs closes_at. Idempotency does not compare this field. The default is false. */
+            waitlist?: boolean;
         };
-        /** @description An order with lines, which is held whole or not at all. */
+        /** @description An order with lines, which is held whole or not at all. No line can be a SKU with ranks or waves. */
         PlaceCart: {
             /** @description Lines of the same SKU are added up. At least one line must not be optional. */
             lines: components["schemas"]["NewLine"][];
@@ -1324,6 +1382,12 @@ export interface components {
             client_ref?: components["schemas"]["ClientRef"];
             hold_ttl_ms?: components["schemas"]["HoldTtl"];
             ticket?: components["schemas"]["Ticket"];
+            /** @description The default is 0. */
+            score?: components["schemas"]["Score"];
+            /** @description Required if the SKU has waves. */
+            wave?: components["schemas"]["WaveName"];
+            /** @description A refusal for stock becomes an entry. The SKU needs closes_at. Idempotency does not compare this field. The default is false. */
+            waitlist?: boolean;
         };
         PlaceBatch: {
             orders: components["schemas"]["BatchItem"][];
@@ -1429,8 +1493,45 @@ export interface components {
             /** @description The waiting-room listener serves the availability, without an API key. The default is false. */
             public?: boolean;
             pools?: components["schemas"]["Pools"];
+            /** @description A ranked SKU needs mode hold, limit_per_user, closes_at, and either draw_at or window_ms. It cannot have a queue or pools. The default is first_come. */
+            allocation?: components["schemas"]["Allocation"];
+            /** @description The end of the entry period, after opens_at and at most closes_at. */
+            draw_at?: components["schemas"]["TimeInput"];
+            /** @description The first entry sets draw_at this much later, at most to closes_at. 0 is off. The default is 0. */
+            window_ms?: number;
+            public_source?: components["schemas"]["PublicSource"];
+            waves?: components["schemas"]["NewWaves"];
+            /**
+             * Format: int64
+             * @description Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never. The default is 0.
+             */
+            delete_after_ms?: number;
         };
-        /** @description Other SKUs of which each ordered unit takes a unit too. They must exist first, be in mode hold and have no pools. A SKU with pools must be in mode hold and cannot have late_payment_ms. The list cannot be changed, and its order has no meaning. */
+        /** @description Groups of buyers with unique names. Not with on_payment, a queue or pools. */
+        NewWaves: components["schemas"]["NewWave"][];
+        /** @description Has either opens_at or after_ms. */
+        NewWave: {
+            name: components["schemas"]["WaveName"];
+            /** Format: date-time */
+            opens_at?: string;
+            /**
+             * Format: int64
+             * @description The wave opens this long after the SKU's creation.
+             */
+            after_ms?: number;
+            /**
+             * Format: int64
+             * @description Maximum held and sold units of the wave. It reserves nothing. 0 is unlimited. The default is 0.
+             */
+            cap?: number;
+            /** @description The default is 0. */
+            incentive?: components["schemas"]["Incentive"];
+        };
+        SubmitDraw: {
+            /** @description The value that the SKU's public_source names. */
+            public_value: components["schemas"]["Name"];
+        };
+        /** @description Other SKUs of which each ordered unit takes a unit too. They must exist first, be in mode hold and have no pools, ranks or waves. A SKU with pools must be in mode hold and cannot have late_payment_ms. The list cannot be changed, and its order has no meaning. */
         Pools: components["schemas"]["SkuName"][];
         /** @description See CreateSku. null clears a time and leaves any other field unchanged. */
         UpdateSku: {
@@ -1451,6 +1552,11 @@ export interface components {
             think_ms?: number | null;
             max_unpaid?: number | null;
             public?: boolean | null;
+            /**
+             * Format: int64
+             * @description 0, or at least 1000.
+             */
+            delete_after_ms?: number | null;
             reason?: components["schemas"]["Reason"];
         };
         CountSku: {
@@ -1487,6 +1593,16 @@ export interface components {
             mode?: components["schemas"]["Mode"];
             /** @description Must match an existing SKU. */
             pools?: components["schemas"]["Pools"];
+            /** @description Must match an existing SKU. */
+            allocation?: components["schemas"]["Allocation"];
+            /** @description Must match an existing SKU. */
+            draw_at?: components["schemas"]["TimeInput"];
+            /** @description Must match an existing SKU. */
+            window_ms?: number | null;
+            /** @description Must match an existing SKU. */
+            public_source?: components["schemas"]["NullablePublicSource"];
+            /** @description Must match an existing SKU. */
+            waves?: components["schemas"]["NewWaves"];
             /** Format: int64 */
             hold_ttl_ms?: number | null;
             /** Format: int64 */
@@ -1504,6 +1620,11 @@ export interface components {
             think_ms?: number | null;
             max_unpaid?: number | null;
             public?: boolean | null;
+            /**
+             * Format: int64
+             * @description 0, or at least 1000.
+             */
+            delete_after_ms?: number | null;
         };
         DeletedSku: {
             sku: components["schemas"]["SkuName"];
@@ -1615,7 +1736,7 @@ export interface components {
             mode: components["schemas"]["Mode"];
             client_ref?: components["schemas"]["ClientRef"];
             payment_id?: components["schemas"]["Name"];
-            /** @description Absent in mode on_order. */
+            /** @description Absent in mode on_order, and for an entry that has not won. */
             expires_at?: components["schemas"]["Time"];
             returned_qty?: components["schemas"]["PositiveCount"];
             created_at: components["schemas"]["Time"];
@@ -1631,6 +1752,15 @@ export interface components {
              *     row of one SKU, and all calls except getOrder need cart_id.
              */
             cart_id?: components["schemas"]["OrderId"];
+            /** @description Only with the allocation score. */
+            score?: components["schemas"]["Score"];
+            wave?: components["schemas"]["WaveName"];
+            /** @description Present with wave. */
+            incentive?: components["schemas"]["Incentive"];
+            /** @description When the entry became a hold. */
+            won_at?: components["schemas"]["Time"];
+            /** @description When the entry lost. */
+            lost_at?: components["schemas"]["Time"];
         };
         Line: {
             sku: components["schemas"]["SkuName"];
@@ -1695,6 +1825,23 @@ export interface components {
             max_unpaid: components["schemas"]["Count"];
             public: boolean;
             pools: components["schemas"]["Pools"];
+            allocation: components["schemas"]["Allocation"];
+            /** @description With window_ms, it is null until the first entry. */
+            draw_at: components["schemas"]["NullableTime"];
+            window_ms: components["schemas"]["Count"];
+            public_source: components["schemas"]["PublicSource"];
+            waves: components["schemas"]["Wave"][];
+            delete_after_ms: components["schemas"]["Count"];
+        };
+        /** @description NewWave describes the fields. */
+        Wave: {
+            name: components["schemas"]["WaveName"];
+            /** @description Also if after_ms has set it. */
+            opens_at: components["schemas"]["Time"];
+            /** @description Absent if opens_at was given. */
+            after_ms?: components["schemas"]["Count"];
+            cap: components["schemas"]["Count"];
+            incentive: components["schemas"]["Incentive"];
         };
         /** @description stock = available + held + sold. */
         Sku: components["schemas"]["SkuSettings"] & {
@@ -1709,6 +1856,10 @@ export interface components {
             shortfall: components["schemas"]["Count"];
             /** @description A new count must be later. */
             counted_at: components["schemas"]["Time"];
+            /** @description Orders in the state entered. */
+            entries: components["schemas"]["Count"];
+            /** @description The SHA-256 of the draw's seed. Absent unless the SKU is ranked. */
+            commitment?: components["schemas"]["Hash"];
             frozen: boolean;
             shard: components["schemas"]["Count"];
             /** @description Node ID. Empty if there is no leader. */
@@ -1720,6 +1871,44 @@ export interface components {
             /** @description The newest held orders that together cover the shortfall, newest first. */
             orders: components["schemas"]["Order"][];
         };
+        Draw: {
+            state: components["schemas"]["DrawState"];
+            /** @description The SHA-256 of seed. */
+            commitment: components["schemas"]["Hash"];
+            /** @description With window_ms, it is null until the first entry. */
+            draw_at: components["schemas"]["NullableTime"];
+            public_source: components["schemas"]["PublicSource"];
+            /** @description A hash chain over all entries. Absent in the state entering. */
+            digest?: components["schemas"]["Hash"];
+            /** @description Only in the state drawn. */
+            seed?: components["schemas"]["Hash"];
+            /** @description Only in the state drawn. Empty without public_source. */
+            public_value?: string;
+            /** @description The orders from before draw_at in log order, including cancelled orders. Absent in the state entering, and in the response of submitDraw. */
+            entries?: components["schemas"]["DrawEntry"][];
+            /** @description Absent on the last page. */
+            next_cursor?: string;
+        };
+        /**
+         * @description A sealed draw has all its entries, and waits for its public value.
+         * @enum {string}
+         */
+        DrawState: "entering" | "sealed" | "drawn" | "called_off";
+        DrawEntry: {
+            id: components["schemas"]["OrderId"];
+            /** @description The quantity as placed. */
+            qty: components["schemas"]["PositiveCount"];
+            /** @description 0 without a score. */
+            score: components["schemas"]["Score"];
+            /** @description Empty without a wave. */
+            wave: string;
+            result: components["schemas"]["EntryResult"];
+        };
+        /**
+         * @description An entry stays won, whatever happens to its hold.
+         * @enum {string}
+         */
+        EntryResult: "entered" | "won" | "lost" | "cancelled";
         SkuPage: {
             skus: components["schemas"]["Sku"][];
             /** @description Absent on the last page. */
@@ -1731,6 +1920,8 @@ export interface components {
             available: components["schemas"]["Count"];
             held: components["schemas"]["Count"];
             sold: components["schemas"]["Count"];
+            /** @description Orders in the state entered. */
+            entries: components["schemas"]["Count"];
             opens_at?: components["schemas"]["Time"];
             closes_at?: components["schemas"]["Time"];
             server_time: components["schemas"]["Time"];
@@ -1838,14 +2029,14 @@ export interface components {
          * @description The cause of a problem. docs/api.md has the next step for each code.
          * @enum {string}
          */
-        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded";
+        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired";
         /** @enum {integer} */
         ProblemStatus: 307 | 400 | 401 | 403 | 404 | 405 | 408 | 409 | 410 | 413 | 415 | 422 | 423 | 429 | 500 | 503 | 504;
         /**
          * @description The state of the order, the cluster or the feed that forbids a call.
          * @enum {string}
          */
-        ConflictingState: "open" | "held" | "confirmed" | "cancelled" | "expired" | "returned" | "cart_line" | "not_created" | "already_created" | "other_cluster" | "node_exists" | "node_removed" | "node_leaving" | "duplicate_address" | "too_many_nodes" | "last_voter" | "quorum_loss" | "node_unreachable" | "shard_unreachable" | "change_in_progress" | "change_ended" | "stale_plan" | "level_too_low" | "not_voter" | "feed_disabled";
+        ConflictingState: "open" | "held" | "confirmed" | "cancelled" | "expired" | "returned" | "entered" | "lost" | "cart_line" | "not_created" | "already_created" | "other_cluster" | "node_exists" | "node_removed" | "node_leaving" | "duplicate_address" | "too_many_nodes" | "last_voter" | "quorum_loss" | "node_unreachable" | "shard_unreachable" | "change_in_progress" | "change_ended" | "stale_plan" | "level_too_low" | "not_voter" | "feed_disabled";
         /** @description Branch on code. Each optional field names the codes that can have it. */
         Problem: {
             type: string;
@@ -2168,6 +2359,10 @@ export interface components {
             leader: string;
             opens_at: components["schemas"]["NullableTime"];
             closes_at: components["schemas"]["NullableTime"];
+            /** @description Orders in the state entered. */
+            entries: components["schemas"]["Count"];
+            draw?: components["schemas"]["WatchDraw"];
+            waves: components["schemas"]["WatchWave"][];
             /** @description Available, held and sold after each second; null while not tracked. */
             history: (number[] | null)[];
             /** @description Units whose hold ends in each of the next 60 seconds. */
@@ -2179,6 +2374,19 @@ export interface components {
             /** @description Replicas with equal hashes. */
             verified: components["schemas"]["Count"];
         } | null;
+        /** @description The draw of a ranked SKU. draw_at is null until the first entry starts the window. */
+        WatchDraw: {
+            /** @enum {string} */
+            state: "entering" | "sealed" | "drawn" | "called_off";
+            draw_at: components["schemas"]["NullableTime"];
+        };
+        WatchWave: {
+            name: string;
+            opens_at: components["schemas"]["NullableTime"];
+            /** @description 0 if the wave has no cap. */
+            cap: components["schemas"]["Count"];
+            incentive: components["schemas"]["Count"];
+        };
         WatchSkuSummary: {
             sku: string;
             state: components["schemas"]["SaleState"];
@@ -2226,7 +2434,7 @@ export interface components {
              * @description Order events are a sample, and are omitted for the role view.
              * @enum {string}
              */
-            type: "leader_elected" | "node_unreachable" | "node_rejoined" | "sale_opened" | "sale_ended" | "sold_out" | "frozen" | "unfrozen" | "order.held" | "order.opened" | "order.confirmed" | "order.changed" | "order.cancelled" | "order.expired" | "order.returned";
+            type: "leader_elected" | "node_unreachable" | "node_rejoined" | "sale_opened" | "sale_ended" | "sold_out" | "frozen" | "unfrozen" | "drawn" | "order.held" | "order.opened" | "order.confirmed" | "order.changed" | "order.cancelled" | "order.expired" | "order.returned" | "order.entered" | "order.lost";
             order?: string;
             user?: string;
             node?: string;
@@ -2242,7 +2450,7 @@ export interface components {
             action: string;
         };
         Explanation: {
-            /** @description The state of an order that is sold or awaits payment. Otherwise the latest outcome: an order's state, a problem code, or not_seen. */
+            /** @description The state of an order that is sold, awaits payment or can still win. Otherwise the latest outcome: an order's state, a problem code, or not_seen. */
             verdict: string;
             /** @description English text that may change. */
             summary: string;
@@ -2273,6 +2481,12 @@ export interface components {
             owner?: string;
             late?: boolean;
             reason?: string;
+            /** Format: int32 */
+            score?: number;
+            /** @description This order.held is the win of an entry. */
+            won?: boolean;
+            wave?: string;
+            incentive?: components["schemas"]["Count"];
             /** @description The ID of the order, if order is one of its rows. */
             cart_id?: string;
             cart_rows?: components["schemas"]["Count"];
@@ -2329,7 +2543,7 @@ export interface components {
          *     would get the same page forever. If your decoder rejects unknown variants, request only the
          *     `types` that you handle.
          */
-        FeedEvent: components["schemas"]["OrderHeldEvent"] | components["schemas"]["OrderOpenedEvent"] | components["schemas"]["OrderConfirmedEvent"] | components["schemas"]["OrderChangedEvent"] | components["schemas"]["OrderCancelledEvent"] | components["schemas"]["OrderExpiredEvent"] | components["schemas"]["OrderReturnedEvent"] | components["schemas"]["PaymentRecordedEvent"] | components["schemas"]["PaymentRefundDueEvent"] | components["schemas"]["PaymentRefundedEvent"] | components["schemas"]["StockDepletedEvent"] | components["schemas"]["StockReplenishedEvent"] | components["schemas"]["StockReleasedEvent"] | components["schemas"]["SkuCreatedEvent"] | components["schemas"]["SkuUpdatedEvent"] | components["schemas"]["SkuAdjustedEvent"] | components["schemas"]["SkuCountedEvent"] | components["schemas"]["SkuFrozenEvent"] | components["schemas"]["SkuUnfrozenEvent"] | components["schemas"]["SkuDeletedEvent"];
+        FeedEvent: components["schemas"]["OrderHeldEvent"] | components["schemas"]["OrderOpenedEvent"] | components["schemas"]["OrderConfirmedEvent"] | components["schemas"]["OrderChangedEvent"] | components["schemas"]["OrderCancelledEvent"] | components["schemas"]["OrderExpiredEvent"] | components["schemas"]["OrderReturnedEvent"] | components["schemas"]["OrderEnteredEvent"] | components["schemas"]["OrderLostEvent"] | components["schemas"]["PaymentRecordedEvent"] | components["schemas"]["PaymentRefundDueEvent"] | components["schemas"]["PaymentRefundedEvent"] | components["schemas"]["StockDepletedEvent"] | components["schemas"]["StockReplenishedEvent"] | components["schemas"]["StockReleasedEvent"] | components["schemas"]["SkuCreatedEvent"] | components["schemas"]["SkuUpdatedEvent"] | components["schemas"]["SkuAdjustedEvent"] | components["schemas"]["SkuCountedEvent"] | components["schemas"]["SkuFrozenEvent"] | components["schemas"]["SkuUnfrozenEvent"] | components["schemas"]["SkuDeletedEvent"] | components["schemas"]["SkuDrawnEvent"] | components["schemas"]["WaveOpenedEvent"];
         /** @description The fields that events of all types have, besides type and data. */
         EventBase: {
             /** @description Issuer, shard, log index, SKU number and position. It differs between clusters. */
@@ -2352,11 +2566,11 @@ export interface components {
             held: components["schemas"]["Count"];
             sold: components["schemas"]["Count"];
         };
-        /** @description An order holds units until its deadline. */
+        /** @description An order holds units until its deadline. After order.entered, the entry has won. */
         OrderHeldEvent: components["schemas"]["EventBase"] & {
             /** @constant */
             type: "order.held";
-            data: components["schemas"]["UnpaidOrderData"];
+            data: components["schemas"]["HeldOrderData"];
         } & {
             /**
              * @description discriminator enum property added by openapi-typescript
@@ -2400,7 +2614,7 @@ export interface components {
              */
             type: "order.changed";
         };
-        /** @description An unpaid order was cancelled, or a change removed this row of a cart. */
+        /** @description An unpaid order or an entry was cancelled, or a change removed this row of a cart. */
         OrderCancelledEvent: components["schemas"]["EventBase"] & {
             /** @constant */
             type: "order.cancelled";
@@ -2435,6 +2649,30 @@ export interface components {
              * @enum {string}
              */
             type: "order.returned";
+        };
+        /** @description An order became an entry, which has a rank and holds no units. */
+        OrderEnteredEvent: components["schemas"]["EventBase"] & {
+            /** @constant */
+            type: "order.entered";
+            data: components["schemas"]["EnteredOrderData"];
+        } & {
+            /**
+             * @description discriminator enum property added by openapi-typescript
+             * @enum {string}
+             */
+            type: "order.entered";
+        };
+        /** @description An entry had not won when its SKU closed. */
+        OrderLostEvent: components["schemas"]["EventBase"] & {
+            /** @constant */
+            type: "order.lost";
+            data: components["schemas"]["EntryData"];
+        } & {
+            /**
+             * @description discriminator enum property added by openapi-typescript
+             * @enum {string}
+             */
+            type: "order.lost";
         };
         /** @description An order that was already confirmed got its payment ID. */
         PaymentRecordedEvent: components["schemas"]["EventBase"] & {
@@ -2592,7 +2830,31 @@ export interface components {
              */
             type: "sku.deleted";
         };
-        /** @description The fields that the data of all order events has. A cart has one row per SKU. */
+        /** @description The ranking of the entries is fixed, and the seed is public. */
+        SkuDrawnEvent: components["schemas"]["EventBase"] & {
+            /** @constant */
+            type: "sku.drawn";
+            data: components["schemas"]["SkuDrawnData"];
+        } & {
+            /**
+             * @description discriminator enum property added by openapi-typescript
+             * @enum {string}
+             */
+            type: "sku.drawn";
+        };
+        /** @description A wave is open, and more units are available than all entries want. */
+        WaveOpenedEvent: components["schemas"]["EventBase"] & {
+            /** @constant */
+            type: "wave.opened";
+            data: components["schemas"]["WaveOpenedData"];
+        } & {
+            /**
+             * @description discriminator enum property added by openapi-typescript
+             * @enum {string}
+             */
+            type: "wave.opened";
+        };
+        /** @description The fields of the order events that a cart can have. It has one row per SKU. */
         OrderData: {
             /** @description The ID of the order or of its row. */
             order: components["schemas"]["OrderId"];
@@ -2612,11 +2874,35 @@ export interface components {
         UnpaidOrderData: components["schemas"]["OrderData"] & {
             expires_at: components["schemas"]["Time"];
         };
+        HeldOrderData: components["schemas"]["OrderData"] & {
+            expires_at: components["schemas"]["Time"];
+            wave?: components["schemas"]["WaveName"];
+            /** @description Present with wave. */
+            incentive?: components["schemas"]["Incentive"];
+        };
+        /** @description An entry is never part of a cart. */
+        EntryData: {
+            order: components["schemas"]["OrderId"];
+            /** @description Absent if the user was erased. */
+            user?: components["schemas"]["Name"];
+            client_ref?: components["schemas"]["ClientRef"];
+            qty: components["schemas"]["Count"];
+        };
+        EnteredOrderData: components["schemas"]["EntryData"] & {
+            /** @description 0 without a score. */
+            score: components["schemas"]["Score"];
+            wave?: components["schemas"]["WaveName"];
+            /** @description Present with wave. */
+            incentive?: components["schemas"]["Incentive"];
+        };
         ConfirmedOrderData: components["schemas"]["OrderData"] & {
             /** @description Absent in mode on_order. */
             payment_id?: components["schemas"]["Name"];
             /** @description The payment bought an expired order. */
             late: boolean;
+            wave?: components["schemas"]["WaveName"];
+            /** @description Present with wave. */
+            incentive?: components["schemas"]["Incentive"];
         };
         FreedOrderData: components["schemas"]["OrderData"] & {
             /** @description Units that became available. */
@@ -2656,6 +2942,16 @@ export interface components {
              */
             delta: number;
             shortfall: components["schemas"]["Count"];
+        };
+        SkuDrawnData: {
+            seed: components["schemas"]["Hash"];
+            digest: components["schemas"]["Hash"];
+            /** @description Empty without public_source. */
+            public_value: string;
+        };
+        WaveOpenedData: {
+            wave: components["schemas"]["WaveName"];
+            incentive: components["schemas"]["Incentive"];
         };
         SkuFrozenData: {
             /**
@@ -2703,6 +2999,16 @@ export interface components {
             };
             content: {
                 "application/json": components["schemas"]["Sku"];
+            };
+        };
+        /** @description The current state of the draw. */
+        Draw: {
+            headers: {
+                "X-Request-Id": components["headers"]["X-Request-Id"];
+                [name: string]: unknown;
+            };
+            content: {
+                "application/json": components["schemas"]["Draw"];
             };
         };
         /** @description The plan of a dry run, or an empty plan. */
@@ -3642,6 +3948,7 @@ export interface operations {
                      *       "available": 1,
                      *       "held": 2,
                      *       "sold": 0,
+                     *       "entries": 0,
                      *       "as_of_index": 4,
                      *       "server_time": "2026-11-11T12:00:00.000Z"
                      *     }
@@ -3862,6 +4169,13 @@ export interface operations {
                      *           "max_unpaid": 0,
                      *           "public": false,
                      *           "pools": [],
+                     *           "allocation": "first_come",
+                     *           "draw_at": null,
+                     *           "window_ms": 0,
+                     *           "public_source": "",
+                     *           "waves": [],
+                     *           "delete_after_ms": 0,
+                     *           "entries": 0,
                      *           "shard": 1,
                      *           "leader": "n1",
                      *           "as_of_index": 2
@@ -4016,6 +4330,13 @@ export interface operations {
                      *       "max_unpaid": 0,
                      *       "public": false,
                      *       "pools": [],
+                     *       "allocation": "first_come",
+                     *       "draw_at": null,
+                     *       "window_ms": 0,
+                     *       "public_source": "",
+                     *       "waves": [],
+                     *       "delete_after_ms": 0,
+                     *       "entries": 0,
                      *       "shard": 1,
                      *       "leader": "n1",
                      *       "as_of_index": 2
@@ -4166,6 +4487,13 @@ export interface operations {
                      *       "max_unpaid": 0,
                      *       "public": false,
                      *       "pools": [],
+                     *       "allocation": "first_come",
+                     *       "draw_at": null,
+                     *       "window_ms": 0,
+                     *       "public_source": "",
+                     *       "waves": [],
+                     *       "delete_after_ms": 0,
+                     *       "entries": 0,
                      *       "shard": 1,
                      *       "leader": "n1",
                      *       "as_of_index": 13
@@ -4292,6 +4620,66 @@ export interface operations {
         requestBody?: components["requestBodies"]["WithReason"];
         responses: {
             200: components["responses"]["Sku"];
+            default: components["responses"]["Problem"];
+        };
+    };
+    getDraw: {
+        parameters: {
+            query?: {
+                /** @description Entries per page. */
+                limit?: number;
+                /** @description The next_cursor of the previous page. */
+                cursor?: components["parameters"]["cursor"];
+            };
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path: {
+                /** @description SKU name, percent-encoded. */
+                sku: components["parameters"]["sku"];
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: components["responses"]["Draw"];
+            default: components["responses"]["Problem"];
+        };
+    };
+    submitDraw: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path: {
+                /** @description SKU name, percent-encoded. */
+                sku: components["parameters"]["sku"];
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "public_value": "7d1f0c9a"
+                 *     }
+                 */
+                "application/json": components["schemas"]["SubmitDraw"];
+            };
+        };
+        responses: {
+            200: components["responses"]["Draw"];
             default: components["responses"]["Problem"];
         };
     };

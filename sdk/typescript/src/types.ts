@@ -16,10 +16,13 @@ export type ConfirmOrder = Schemas['ConfirmOrder'];
 export type CountSku = Schemas['CountSku'];
 export type CreateSku = Schemas['CreateSku'];
 export type DeletedSku = Schemas['DeletedSku'];
+export type Draw = Schemas['Draw'];
+export type DrawEntry = Schemas['DrawEntry'];
 export type DueRefund = Schemas['DueRefund'];
 export type Line = Schemas['Line'];
 export type MarkRefunded = Schemas['MarkRefunded'];
 export type NewLine = Schemas['NewLine'];
+export type NewWave = Schemas['NewWave'];
 export type Order = Schemas['Order'];
 export type OrderState = Schemas['OrderState'];
 export type Payment = Schemas['Payment'];
@@ -35,9 +38,11 @@ export type Shortfall = Schemas['Shortfall'];
 export type Sku = Schemas['Sku'];
 export type SkuItem = Schemas['SkuItem'];
 export type SkuResult = Schemas['SkuResult'];
+export type SubmitDraw = Schemas['SubmitDraw'];
 export type UpdateOrder = Schemas['UpdateOrder'];
 export type UpdateSku = Schemas['UpdateSku'];
 export type Version = Schemas['Version'];
+export type Wave = Schemas['Wave'];
 export type WithReason = Schemas['WithReason'];
 
 /** The codes of this release. A later server can send others, so give every switch a default. */
@@ -59,7 +64,10 @@ export type FeedPage = Omit<Schemas['FeedPage'], 'events'> & { events: FeedEvent
 /** What an idempotency key has done. `order.state` is the current state. */
 export type Outcome = { outcome: 'accepted'; order: Order } | { outcome: 'fenced'; order?: undefined };
 
-/** The order is live: its state is `held`, `open` or `confirmed`. */
+/**
+ * The order is live: its state is `held`, `open`, `confirmed` or `entered`. An entry holds no units
+ * until it wins, so do not ask for its payment yet.
+ */
 export interface Accepted {
   outcome: 'accepted';
   /** `state` is current. After a replay, the other fields are those of the original response. */
@@ -78,7 +86,7 @@ export interface Refused {
   /** Has the extra fields of the code, such as `next_release_at`, or `refused` for a cart. */
   problem: Problem;
   key: string;
-  /** Present if the key had placed an order that has expired, was cancelled or was returned. */
+  /** Present if the key had placed an order that has ended since, for example by expiring. */
   order?: Order;
 }
 

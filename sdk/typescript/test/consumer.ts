@@ -1,7 +1,7 @@
 // A program that uses the installed package. A Go test compiles it strictly, as an ES module and as
 // CommonJS, and runs both.
 
-import { Holdfast, OutcomeUnknownError, RefusedError, signIdentityToken, verifyWebhook } from 'holdfast-sdk';
+import { Holdfast, OutcomeUnknownError, RefusedError, signIdentityToken, verifyDraw, verifyWebhook } from 'holdfast-sdk';
 import type { PlaceResult, ProblemCode } from 'holdfast-sdk';
 
 export async function onlyCompiled(holdfast: Holdfast, signal: AbortSignal): Promise<unknown> {
@@ -19,6 +19,9 @@ export async function onlyCompiled(holdfast: Holdfast, signal: AbortSignal): Pro
   await holdfast.orders.place({ sku: 'lamp' });
   // @ts-expect-error There is no such code.
   'soldout' satisfies ProblemCode;
+
+  await holdfast.orders.place({ sku: 'lamp', user: 'ada', score: 3, wave: 'near', waitlist: true });
+  verifyDraw(await holdfast.draws.export('lamp'), { commitment: 'ab' })[0]?.id satisfies string | undefined;
 
   for await (const page of holdfast.feed.follow({ cursor: 'start' })) {
     for (const event of page.events) {

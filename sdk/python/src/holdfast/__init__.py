@@ -17,8 +17,10 @@ decision that took this attempt into account, or an OutcomeUnknownError.
 
 from . import types
 from ._client import AsyncHoldfast, Holdfast
+from ._draws import verify_draw
 from ._errors import (
     AsyncOutcomeUnknownError,
+    DrawVerificationError,
     ErrorCode,
     HoldfastError,
     InvalidArgumentError,
@@ -36,6 +38,7 @@ __all__ = [
     "AsyncHoldfast",
     "AsyncOutcomeUnknownError",
     "BatchOutcome",
+    "DrawVerificationError",
     "ErrorCode",
     "Holdfast",
     "HoldfastError",
@@ -53,5 +56,6 @@ __all__ = [
     "WebhookVerificationError",
     "sign_identity_token",
     "types",
+    "verify_draw",
     "verify_webhook",
 ]

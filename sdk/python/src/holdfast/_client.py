@@ -8,6 +8,7 @@ from typing import Any, TypeVar, cast
 from typing_extensions import TypedDict
 
 from ._blocking import Blocking, blocking
+from ._draws import AsyncDraws, Draws
 from ._errors import (
     AsyncOutcomeUnknownError,
     InvalidArgumentError,
@@ -41,7 +42,7 @@ class Holdfast:
         nodes: The public listeners, such as `http://10.0.0.1:8080`, as a list or separated by
             commas. Use the host and port that each node advertises, so that orders can go straight
             to their leader.
-        admin_nodes: The admin listeners. Only `skus` and `feed` need them.
+        admin_nodes: The admin listeners. Only `skus`, `draws` and `feed` need them.
         api_key: The API key, or the content of its file.
         admin_api_key: Replaces `api_key` on the admin listeners.
         ca: A private CA, as the path or the content of a PEM file, or as a context. It replaces the
@@ -70,6 +71,7 @@ class Holdfast:
         self.orders = Orders(AsyncOrders(retrier, None))
         self.payments = Payments(AsyncPayments(retrier))
         self.skus = Skus(AsyncSkus(retrier))
+        self.draws = Draws(AsyncDraws(retrier))
         self.queues = Queues(AsyncQueues(retrier))
         self.feed = Feed(AsyncFeed(retrier))
         self.server = Server(AsyncServer(retrier))
@@ -122,6 +124,7 @@ class AsyncHoldfast:
         self.orders = AsyncOrders(retrier, Grouper(retrier.sender) if grouping else None)
         self.payments = AsyncPayments(retrier)
         self.skus = AsyncSkus(retrier)
+        self.draws = AsyncDraws(retrier)
         self.queues = AsyncQueues(retrier)
         self.feed = AsyncFeed(retrier)
         self.server = AsyncServer(retrier)

@@ -14,6 +14,7 @@ ErrorCode: TypeAlias = Literal[
     "unreachable",  # No connection could be made.
     "connection_lost",
     "bad_response",  # The response is not from Holdfast, for example a proxy's error page.
+    "draw_changed",  # The pages of an export belong to different draws.
     "timeout",
     "closed",
     "too_many_calls",
@@ -126,6 +127,10 @@ class AsyncOutcomeUnknownError(OutcomeUnknownError):
 
 class WebhookVerificationError(HoldfastError):
     """A webhook is forged, altered or too old. Respond with 400."""
+
+
+class DrawVerificationError(HoldfastError):
+    """An export does not prove that its winners follow from the draw. The message has the cause."""
 
 
 _ATTACHMENT = "_holdfast_unknown_outcome"

@@ -37,10 +37,12 @@ BATCH_REQUEST = Request("POST", "/v1/orders:batch", ("results",))
 def fits_batch(order: Mapping[str, object]) -> bool:
     """Reports whether an order is well-formed and not a cart, so it cannot fail a whole batch."""
     for name, value in order.items():
-        if name in ("sku", "user", "client_ref", "ticket"):
+        if name in ("sku", "user", "client_ref", "ticket", "wave"):
             fits = isinstance(value, str) and len(value) <= _MAX_TEXT
-        else:  # The exact type excludes bool.
-            fits = name in ("qty", "hold_ttl_ms") and type(value) is int and abs(value) < 2**53
+        elif name in ("qty", "hold_ttl_ms", "score"):
+            fits = type(value) is int and abs(value) < 2**53  # The exact type excludes bool.
+        else:
+            fits = name == "waitlist" and isinstance(value, bool)
         if not fits:
             return False
     return "sku" in order and "user" in order

@@ -137,7 +137,7 @@ class AsyncOrders:
         retry: bool = False,
         timeout: float | None = None,
     ) -> Order:
-        """Cancels an unpaid order, which frees its units. It is safe to repeat."""
+        """Cancels an entry, or an unpaid order, which frees its units. It is safe to repeat."""
         path = order_path(order_id) + "/cancel"
         request = Request("POST", path, ORDER_FIELDS, encode(params or {}))
         return cast(Order, await self._retrier.write(request, retry, timeout))
@@ -232,14 +232,14 @@ class AsyncOrders:
             detail = "The key has placed no order, and is now fenced."
             return Refused("fenced", _derived_problem("fenced", "Key fenced", detail), key)
         order = outcome["order"]
-        if order["state"] in ("held", "open"):
+        if order["state"] in ("entered", "held", "open"):
             try:
                 reason: CancelOrder = {"reason": "abandoned"}
                 order = await self.cancel(order["id"], reason, timeout=deadline - now())
             except RefusedError as error:
                 if error.code != "invalid_state" or "state" not in error.problem:
                     raise
-                # A payment or the deadline came between the fence and the cancellation.
+                # A payment, the deadline or a loss came between the fence and the cancellation.
                 order["state"] = cast(OrderState, error.problem["state"])
         return _result_of(order, key, replayed=True)
 
@@ -272,8 +272,9 @@ def _item_request(index: int, item: Mapping[str, Any]) -> Request:
     try:
         if not fits_batch(params):
             raise InvalidArgumentError(
-                "An order of a batch has key, sku and user, and optionally client_ref and ticket, "
-                "as short strings. It may have qty and hold_ttl_ms as integers."
+                "An order of a batch has key, sku and user, and optionally client_ref, ticket "
+                "and wave, as short strings. It may have qty, hold_ttl_ms and score as integers, "
+                "and waitlist as a bool."
             )
         return _order_request(params, check_key(key))
     except InvalidArgumentError as error:
@@ -309,9 +310,9 @@ def _current_outcome(outcome: Outcome) -> Outcome:
 
 
 def _result_of(order: Order, key: str, replayed: bool) -> PlaceResult:
-    """Only a live order counts as accepted, so a shop never charges for an order without units."""
+    """Only a live order counts as accepted, so a shop never charges for an order that has ended."""
     state = order["state"]
-    if state in ("held", "open", "confirmed"):
+    if state in ("entered", "held", "open", "confirmed"):
         return Accepted(order, key, replayed)
     detail = f"The order of this key is {state}. Use a new key for a new order."
     if state == "expired":

@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Accepted:
-    """The order is live: its state is `held`, `open` or `confirmed`."""
+    """The order is live: its state is `held`, `open`, `confirmed` or `entered`.
+
+    An entry holds no units until it wins, so do not ask for its payment yet.
+    """
 
     order: Order
     """`state` is current. After a replay, the other fields are those of the original response."""
@@ -41,7 +44,7 @@ class Refused(_NotAccepted):
     """Has the extra fields of the code, such as `next_release_at`, or `refused` for a cart."""
     key: str
     order: Order | None = None
-    """Set if the key had placed an order that has expired, was cancelled or was returned."""
+    """Set if the key had placed an order that has ended since, for example by expiring."""
     outcome: Literal["refused"] = "refused"
 
 

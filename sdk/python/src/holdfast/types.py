@@ -22,6 +22,13 @@ class PlaceSingleOrder(TypedDict):
     client_ref: NotRequired[str]
     hold_ttl_ms: NotRequired[int]
     ticket: NotRequired[str]
+    score: NotRequired[int]
+    """The default is 0."""
+    wave: NotRequired[str]
+    """Required if the SKU has waves."""
+    waitlist: NotRequired[bool]
+    """A refusal for stock becomes an entry. The SKU needs closes_at. Idempotency does not compare
+    this field. The default is false."""
 
 
 class NewLine(TypedDict):
@@ -35,7 +42,8 @@ class NewLine(TypedDict):
 
 
 class PlaceCart(TypedDict):
-    """An order with lines, which is held whole or not at all."""
+    """An order with lines, which is held whole or not at all. No line can be a SKU with ranks or
+    waves."""
 
     lines: list[NewLine]
     """Lines of the same SKU are added up. At least one line must not be optional."""
@@ -48,7 +56,9 @@ class PlaceCart(TypedDict):
 PlaceOrder: TypeAlias = PlaceSingleOrder | PlaceCart
 
 
-OrderState: TypeAlias = Literal["open", "held", "confirmed", "cancelled", "expired", "returned"]
+OrderState: TypeAlias = (
+    Literal["open", "held", "confirmed", "cancelled", "expired", "returned", "entered", "lost"]
+)
 
 
 Mode: TypeAlias = Literal["hold", "on_order", "on_payment"]
@@ -74,7 +84,7 @@ ProblemCode: TypeAlias = (
     "draining", "deadline_exceeded", "outcome_unknown", "hold_above_max", "identity_invalid",
     "challenge_required", "ticket_required", "ticket_not_active", "ticket_used", "too_many_unpaid",
     "rate_limited", "payment_refused", "payment_bought_order", "too_many_refunds", "diverted",
-    "degraded"]
+    "degraded", "entries_waiting", "wave_sold_out", "draw_expired"]
 )
 """The cause of a problem. docs/api.md has the next step for each code."""
 
@@ -98,7 +108,7 @@ class Order(TypedDict):
     client_ref: NotRequired[str]
     payment_id: NotRequired[str]
     expires_at: NotRequired[str]
-    """Absent in mode on_order."""
+    """Absent in mode on_order, and for an entry that has not won."""
     returned_qty: NotRequired[int]
     created_at: str
     updated_at: str
@@ -111,11 +121,20 @@ class Order(TypedDict):
     cart_id: NotRequired[str]
     """The order's id, if it has ever had several SKUs. If it differs from id, this is only the row
     of one SKU, and all calls except getOrder need cart_id."""
+    score: NotRequired[int]
+    """Only with the allocation score."""
+    wave: NotRequired[str]
+    incentive: NotRequired[int]
+    """Present with wave."""
+    won_at: NotRequired[str]
+    """When the entry became a hold."""
+    lost_at: NotRequired[str]
+    """When the entry lost."""
 
 
 ConflictingState: TypeAlias = (
-    Literal["open", "held", "confirmed", "cancelled", "expired", "returned", "cart_line",
-    "not_created", "already_created", "other_cluster", "node_exists", "node_removed",
+    Literal["open", "held", "confirmed", "cancelled", "expired", "returned", "entered", "lost",
+    "cart_line", "not_created", "already_created", "other_cluster", "node_exists", "node_removed",
     "node_leaving", "duplicate_address", "too_many_nodes", "last_voter", "quorum_loss",
     "node_unreachable", "shard_unreachable", "change_in_progress", "change_ended", "stale_plan",
     "level_too_low", "not_voter", "feed_disabled"]
@@ -257,6 +276,13 @@ class BatchItem(TypedDict):
     client_ref: NotRequired[str]
     hold_ttl_ms: NotRequired[int]
     ticket: NotRequired[str]
+    score: NotRequired[int]
+    """The default is 0."""
+    wave: NotRequired[str]
+    """Required if the SKU has waves."""
+    waitlist: NotRequired[bool]
+    """A refusal for stock becomes an entry. The SKU needs closes_at. Idempotency does not compare
+    this field. The default is false."""
 
 
 class PlaceBatch(TypedDict):
@@ -321,7 +347,7 @@ class ConfirmedPayment(TypedDict):
 
 RefundReason: TypeAlias = (
     Literal["sold_out", "limit_exceeded", "duplicate", "returned", "cancelled", "too_late",
-    "unreported", "changed"]
+    "unreported", "changed", "not_won"]
 )
 
 
@@ -390,9 +416,11 @@ class EmptyRequest(TypedDict):
 
 
 SaleState: TypeAlias = (
-    Literal["frozen", "ended", "upcoming", "open", "sold_out_pending", "sold_out"]
+    Literal["frozen", "ended", "upcoming", "entering", "allocating", "open", "sold_out_pending",
+    "sold_out"]
 )
-"""The first value that applies."""
+"""The first value that applies. While entering, every order becomes an entry. While allocating, the
+available units are kept for entries."""
 
 
 class Availability(TypedDict):
@@ -401,6 +429,8 @@ class Availability(TypedDict):
     available: int
     held: int
     sold: int
+    entries: int
+    """Orders in the state entered."""
     opens_at: NotRequired[str]
     closes_at: NotRequired[str]
     server_time: str
@@ -459,6 +489,22 @@ class PositionWithTicket(Position):
     ticket: str
 
 
+Allocation: TypeAlias = Literal["first_come", "raffle", "score"]
+"""Who gets the units. raffle and score are ranked, and score breaks ties by raffle."""
+
+
+class Wave(TypedDict):
+    """NewWave describes the fields."""
+
+    name: str
+    opens_at: str
+    """Also if after_ms has set it."""
+    after_ms: NotRequired[int]
+    """Absent if opens_at was given."""
+    cap: int
+    incentive: int
+
+
 class SkuSettings(TypedDict):
     """CreateSku describes the settings. max_hold_ms is the value in effect, never 0."""
 
@@ -476,6 +522,13 @@ class SkuSettings(TypedDict):
     max_unpaid: int
     public: bool
     pools: list[str]
+    allocation: Allocation
+    draw_at: str | None
+    """With window_ms, it is null until the first entry."""
+    window_ms: int
+    public_source: str
+    waves: list[Wave]
+    delete_after_ms: int
 
 
 class Sku(SkuSettings):
@@ -492,6 +545,10 @@ class Sku(SkuSettings):
     """Units that the last count did not cover."""
     counted_at: str
     """A new count must be later."""
+    entries: int
+    """Orders in the state entered."""
+    commitment: NotRequired[str]
+    """The SHA-256 of the draw's seed. Absent unless the SKU is ranked."""
     frozen: bool
     shard: int
     leader: str
@@ -514,6 +571,20 @@ class CountSku(TypedDict):
     """When the sender counted. At most 60 s in the future."""
 
 
+class NewWave(TypedDict):
+    """Has either opens_at or after_ms."""
+
+    name: str
+    opens_at: NotRequired[datetime | str]
+    after_ms: NotRequired[int]
+    """The wave opens this long after the SKU's creation."""
+    cap: NotRequired[int]
+    """Maximum held and sold units of the wave. It reserves nothing. 0 is unlimited. The default is
+    0."""
+    incentive: NotRequired[int]
+    """The default is 0."""
+
+
 class SkuItem(TypedDict):
     """The settings are those of UpdateSku. A new SKU gets the defaults for the others."""
 
@@ -525,6 +596,16 @@ class SkuItem(TypedDict):
     mode: NotRequired[Mode]
     """Must match an existing SKU."""
     pools: NotRequired[list[str]]
+    """Must match an existing SKU."""
+    allocation: NotRequired[Allocation]
+    """Must match an existing SKU."""
+    draw_at: NotRequired[datetime | str | None]
+    """Must match an existing SKU."""
+    window_ms: NotRequired[int | None]
+    """Must match an existing SKU."""
+    public_source: NotRequired[str | None]
+    """Must match an existing SKU."""
+    waves: NotRequired[list[NewWave]]
     """Must match an existing SKU."""
     hold_ttl_ms: NotRequired[int | None]
     max_hold_ms: NotRequired[int | None]
@@ -538,6 +619,8 @@ class SkuItem(TypedDict):
     think_ms: NotRequired[int | None]
     max_unpaid: NotRequired[int | None]
     public: NotRequired[bool | None]
+    delete_after_ms: NotRequired[int | None]
+    """0, or at least 1000."""
 
 
 class UpsertSkus(TypedDict):
@@ -594,6 +677,19 @@ class CreateSku(TypedDict):
     """The waiting-room listener serves the availability, without an API key. The default is
     false."""
     pools: NotRequired[list[str]]
+    allocation: NotRequired[Allocation]
+    """A ranked SKU needs mode hold, limit_per_user, closes_at, and either draw_at or window_ms. It
+    cannot have a queue or pools. The default is first_come."""
+    draw_at: NotRequired[datetime | str | None]
+    """The end of the entry period, after opens_at and at most closes_at."""
+    window_ms: NotRequired[int]
+    """The first entry sets draw_at this much later, at most to closes_at. 0 is off. The default is
+    0."""
+    public_source: NotRequired[str]
+    waves: NotRequired[list[NewWave]]
+    delete_after_ms: NotRequired[int]
+    """Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never. The
+    default is 0."""
 
 
 class UpdateSku(TypedDict):
@@ -611,6 +707,8 @@ class UpdateSku(TypedDict):
     think_ms: NotRequired[int | None]
     max_unpaid: NotRequired[int | None]
     public: NotRequired[bool | None]
+    delete_after_ms: NotRequired[int | None]
+    """0, or at least 1000."""
     reason: NotRequired[str]
 
 
@@ -635,6 +733,50 @@ class Shortfall(TypedDict):
     shortfall: int
     orders: list[Order]
     """The newest held orders that together cover the shortfall, newest first."""
+
+
+DrawState: TypeAlias = Literal["entering", "sealed", "drawn", "called_off"]
+"""A sealed draw has all its entries, and waits for its public value."""
+
+
+EntryResult: TypeAlias = Literal["entered", "won", "lost", "cancelled"]
+"""An entry stays won, whatever happens to its hold."""
+
+
+class DrawEntry(TypedDict):
+    id: str
+    qty: int
+    """The quantity as placed."""
+    score: int
+    """0 without a score."""
+    wave: str
+    """Empty without a wave."""
+    result: EntryResult
+
+
+class Draw(TypedDict):
+    state: DrawState
+    commitment: str
+    """The SHA-256 of seed."""
+    draw_at: str | None
+    """With window_ms, it is null until the first entry."""
+    public_source: str
+    digest: NotRequired[str]
+    """A hash chain over all entries. Absent in the state entering."""
+    seed: NotRequired[str]
+    """Only in the state drawn."""
+    public_value: NotRequired[str]
+    """Only in the state drawn. Empty without public_source."""
+    entries: NotRequired[list[DrawEntry]]
+    """The orders from before draw_at in log order, including cancelled orders. Absent in the state
+    entering, and in the response of submitDraw."""
+    next_cursor: NotRequired[str]
+    """Absent on the last page."""
+
+
+class SubmitDraw(TypedDict):
+    public_value: str
+    """The value that the SKU's public_source names."""
 
 
 class EraseUser(TypedDict):
@@ -669,7 +811,7 @@ class EventBase(TypedDict):
 
 
 class OrderData(TypedDict):
-    """The fields that the data of all order events has. A cart has one row per SKU."""
+    """The fields of the order events that a cart can have. It has one row per SKU."""
 
     order: str
     """The ID of the order or of its row."""
@@ -687,15 +829,22 @@ class OrderData(TypedDict):
     revision: int
 
 
-class UnpaidOrderData(OrderData):
+class HeldOrderData(OrderData):
     expires_at: str
+    wave: NotRequired[str]
+    incentive: NotRequired[int]
+    """Present with wave."""
 
 
 class OrderHeldEvent(EventBase):
-    """An order holds units until its deadline."""
+    """An order holds units until its deadline. After order.entered, the entry has won."""
 
     type: Literal["order.held"]
-    data: UnpaidOrderData
+    data: HeldOrderData
+
+
+class UnpaidOrderData(OrderData):
+    expires_at: str
 
 
 class OrderOpenedEvent(EventBase):
@@ -710,6 +859,9 @@ class ConfirmedOrderData(OrderData):
     """Absent in mode on_order."""
     late: bool
     """The payment bought an expired order."""
+    wave: NotRequired[str]
+    incentive: NotRequired[int]
+    """Present with wave."""
 
 
 class OrderConfirmedEvent(EventBase):
@@ -732,7 +884,7 @@ class FreedOrderData(OrderData):
 
 
 class OrderCancelledEvent(EventBase):
-    """An unpaid order was cancelled, or a change removed this row of a cart."""
+    """An unpaid order or an entry was cancelled, or a change removed this row of a cart."""
 
     type: Literal["order.cancelled"]
     data: FreedOrderData
@@ -750,6 +902,38 @@ class OrderReturnedEvent(EventBase):
 
     type: Literal["order.returned"]
     data: FreedOrderData
+
+
+class EntryData(TypedDict):
+    """An entry is never part of a cart."""
+
+    order: str
+    user: NotRequired[str]
+    """Absent if the user was erased."""
+    client_ref: NotRequired[str]
+    qty: int
+
+
+class EnteredOrderData(EntryData):
+    score: int
+    """0 without a score."""
+    wave: NotRequired[str]
+    incentive: NotRequired[int]
+    """Present with wave."""
+
+
+class OrderEnteredEvent(EventBase):
+    """An order became an entry, which has a rank and holds no units."""
+
+    type: Literal["order.entered"]
+    data: EnteredOrderData
+
+
+class OrderLostEvent(EventBase):
+    """An entry had not won when its SKU closed."""
+
+    type: Literal["order.lost"]
+    data: EntryData
 
 
 class PaymentData(TypedDict):
@@ -883,12 +1067,39 @@ class SkuDeletedEvent(EventBase):
     data: EmptyObject
 
 
+class SkuDrawnData(TypedDict):
+    seed: str
+    digest: str
+    public_value: str
+    """Empty without public_source."""
+
+
+class SkuDrawnEvent(EventBase):
+    """The ranking of the entries is fixed, and the seed is public."""
+
+    type: Literal["sku.drawn"]
+    data: SkuDrawnData
+
+
+class WaveOpenedData(TypedDict):
+    wave: str
+    incentive: int
+
+
+class WaveOpenedEvent(EventBase):
+    """A wave is open, and more units are available than all entries want."""
+
+    type: Literal["wave.opened"]
+    data: WaveOpenedData
+
+
 FeedEvent: TypeAlias = (
     OrderHeldEvent | OrderOpenedEvent | OrderConfirmedEvent | OrderChangedEvent |
-    OrderCancelledEvent | OrderExpiredEvent | OrderReturnedEvent | PaymentRecordedEvent |
-    PaymentRefundDueEvent | PaymentRefundedEvent | StockDepletedEvent | StockReplenishedEvent |
-    StockReleasedEvent | SkuCreatedEvent | SkuUpdatedEvent | SkuAdjustedEvent | SkuCountedEvent |
-    SkuFrozenEvent | SkuUnfrozenEvent | SkuDeletedEvent
+    OrderCancelledEvent | OrderExpiredEvent | OrderReturnedEvent | OrderEnteredEvent |
+    OrderLostEvent | PaymentRecordedEvent | PaymentRefundDueEvent | PaymentRefundedEvent |
+    StockDepletedEvent | StockReplenishedEvent | StockReleasedEvent | SkuCreatedEvent |
+    SkuUpdatedEvent | SkuAdjustedEvent | SkuCountedEvent | SkuFrozenEvent | SkuUnfrozenEvent |
+    SkuDeletedEvent | SkuDrawnEvent | WaveOpenedEvent
 )
 """One change of a SKU or of an order. `type` selects the variant. Later releases may add types.
 Such an event has the fields of EventBase, a `type`, and an object as `data`. Skip it and still
