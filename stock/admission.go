@@ -158,9 +158,6 @@ func (a *Admission) decideOrder(l *Ledger, clock Time, f *Flight, behind bool) (
 	// Only log time ends a sale, because the next leader's clock may be behind (R9).
 	case out.Code == Ended && l.now < l.spec.ClosesAt:
 		return Propose, Outcome{}
-	// The same holds for the entry period, on which the checks of an order depend.
-	case l.entering(l.now) && !l.entering(clock):
-		return Propose, Outcome{}
 	case out.Code != 0:
 		return Reply, out
 	case l.spec.Queue && a.leadQueue(l, clock).retriesTooSoon(c.User, clock):

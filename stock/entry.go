@@ -312,7 +312,8 @@ func (l *Ledger) checkEntrants(next *Spec, now Time) Outcome {
 	return Outcome{}
 }
 
-// wouldEnter reports whether an order becomes an entry unless a due hold is released first.
+// wouldEnter reports whether an order becomes an entry unless a due hold is released first. Only
+// log time ends the entry period, because the next leader's clock may be behind (R9).
 func (l *Ledger) wouldEnter(d *demand) bool {
 	return l.entering(l.now) || d.options != nil && d.options.Waitlist && l.checkUnits(d, 0) != 0
 }
