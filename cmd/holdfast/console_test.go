@@ -173,7 +173,7 @@ func TestConsoleShowsADraw(t *testing.T) {
 	axe, b, n := browsertest.AxeSource(t), newBrowser(t), launch(t, t.TempDir())
 	c, ctx, page := clientOf(t, n), waittest.Context(t), "http://"+n.Ready.Admin+"/"
 	_, err := c.CreateSKU(ctx, client.SKUSpec{
-		SKU: "ticket", Stock: 1, LimitPerUser: 1, HoldTTLMS: 3_600_000, ClosesAt: new(time.Now().Add(time.Hour)),
+		SKU: "ticket", Stock: 1, LimitPerUser: 1, HoldTTLMS: 3_600_000, ClosesAt: new(time.Now().Add(time.Hour).Truncate(time.Second)),
 		Allocation: "raffle", WindowMS: 1, PublicSource: "the lottery",
 		Waves: []client.Wave{{Name: "fans", AfterMS: new(int64(0)), Cap: 5, Incentive: 100}, {Name: "all", AfterMS: new(int64(1_800_000))}},
 	})

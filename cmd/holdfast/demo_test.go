@@ -104,6 +104,28 @@ func TestQueueDemo(t *testing.T) {
 	nothingLeft(t, dir)
 }
 
+func TestRaffleDemo(t *testing.T) {
+	longtest.Skip(t, "buyers wait for the draw, an election and expired holds")
+	t.Parallel()
+	dir := t.TempDir()
+	cmd := demoCommand(waittest.Context(t), t, dir, "--raffle", "--units", "20", "--buyers", "600", "-o", "json")
+	var log bytes.Buffer
+	cmd.Stderr = &log
+	out, err := cmd.Output()
+	var r demo.Result
+	err = errors.Join(err, json.Unmarshal(out, &r))
+	if err != nil {
+		t.Fatalf("%v\n%s\n%s", err, &log, out)
+	}
+	if !r.Pass || len(r.Rows) != 15 || r.Counts.Placed != 600 || r.Counts.Paid != 20 || r.Counts.OverLimit == 0 {
+		t.Errorf("%+v", r)
+	}
+	if r.Killed == "" || r.Successor == "" || r.Successor == r.Killed {
+		t.Errorf("led by %q and then by %q", r.Killed, r.Successor)
+	}
+	nothingLeft(t, dir)
+}
+
 func TestInterruptedDemoCleansUp(t *testing.T) {
 	t.Parallel()
 	ctx := waittest.Context(t)

@@ -80,7 +80,7 @@ type crowd struct {
 
 func newCrowd(cfg *Config, c *client.Client) *crowd {
 	log := sale.NewLog(1)
-	log.AddSKUs(sale.SKU{Name: sku, Stock: cfg.Units, LimitPerUser: limitPerUser},
+	log.AddSKUs(sale.SKU{Name: sku, Stock: cfg.Units, LimitPerUser: limitPerUser, Entries: cfg.Raffle},
 		sale.SKU{Name: accessory, Stock: accessoryStock, Accessory: true})
 	log.RequireExpiry(sku) // run returns only when nothing is held
 	return &crowd{cfg: cfg, client: c, log: log}
@@ -145,6 +145,17 @@ func (c *crowd) visit(ctx context.Context, b buyer) (accepted bool) {
 	if b.wantsCart || c.log.Accepted() == 0 { // Even the smallest sale has a cart to check.
 		o = cartOf(o).Order()
 	}
+	reply := c.click(ctx, b, o)
+	if reply.Status == sale.Accepted {
+		c.holders.Go(func() { c.checkOut(ctx, b, o, reply.ID) })
+	} else if !c.cfg.Queue { // A waiting room's visitors return by themselves.
+		c.wait(b)
+	}
+	return reply.Status == sale.Accepted
+}
+
+// click places an order, twice if the buyer double-clicks, and records the replies.
+func (c *crowd) click(ctx context.Context, b buyer, o sale.Order) sale.Reply {
 	var second sale.Reply
 	var click sync.WaitGroup
 	if b.doubleClicks {
@@ -165,12 +176,7 @@ func (c *crowd) visit(ctx context.Context, b buyer) (accepted bool) {
 	if reply.Reason == "limit_exceeded" && !b.hadHold {
 		c.log.Contradict("%s never had a unit but was refused with limit_exceeded", b.name)
 	}
-	if reply.Status == sale.Accepted {
-		c.holders.Go(func() { c.checkOut(ctx, b, o, reply.ID) })
-	} else if !c.cfg.Queue { // A waiting room's visitors return by themselves.
-		c.wait(b)
-	}
-	return reply.Status == sale.Accepted
+	return reply
 }
 
 // cartOf returns the only cart that buyers order, with the key and the user of o.
@@ -182,7 +188,8 @@ func cartOf(o sale.Order) sale.Cart {
 func isCart(o sale.Order) bool { return o.Qty == 0 }
 
 func (c *crowd) place(ctx context.Context, o sale.Order, ticket string) sale.Reply {
-	request, want := client.NewOrder{SKU: sku, User: o.User, Ticket: ticket}, []client.Line{{SKU: sku, Qty: 1}}
+	request := client.NewOrder{SKU: sku, User: o.User, Ticket: ticket, Waitlist: c.cfg.Raffle}
+	want := []client.Line{{SKU: sku, Qty: 1}}
 	if isCart(o) {
 		request = client.NewOrder{User: o.User, Lines: []client.NewLine{{SKU: sku, Ticket: ticket}, {SKU: accessory}}}
 		want = append(want, client.Line{SKU: accessory, Qty: 1})

@@ -8,7 +8,8 @@
 // Some buyers order a cart with a second SKU, which must be sold whole or not at all.
 //
 // With Config.Browser, the sale runs at human speed (browser.go) and has a shop page (shop.go).
-// With Config.Queue, the buyers pass through a waiting room (queue.go).
+// With Config.Queue, the buyers pass through a waiting room (queue.go). With Config.Raffle, they
+// enter a draw (raffle.go).
 //
 // Every step waits for an event instead of a fixed time, so a slow machine only takes longer.
 package demo
@@ -20,6 +21,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -56,6 +58,7 @@ type Config struct {
 	Columns int       // terminal width of Log, or 0
 	Verbose bool      // copy the nodes' logs to Log
 	Queue   bool      // excludes Browser
+	Raffle  bool      // excludes Queue
 	Browser *Browser  // may be nil
 }
 
@@ -93,6 +96,7 @@ type Demo struct {
 	balancer *balancer
 	client   *client.Client
 	crowd    *crowd
+	raffle   *raffle    // nil without Config.Raffle
 	shop     *shop      // nil without Config.Browser
 	killing  sync.Mutex // held from the choice of a leader until its restart
 }
@@ -169,6 +173,9 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 		return err
 	}
 	e := evidence{units: d.cfg.Units, replies: d.crowd.log}
+	if d.raffle != nil {
+		e.draw = &d.raffle.proof
+	}
 	if d.Nodes > 1 {
 		e.shards, err = awaitHashes(ctx, d.client, d.Nodes, last.Shard, last.AsOfIndex)
 		if err != nil {
@@ -177,7 +184,7 @@ func (d *Demo) sellAndVerify(ctx context.Context) (err error) {
 	}
 	feeds := make([]*Feed, d.Nodes)
 	for i, n := range d.cluster.nodes {
-		feeds[i], err = readFeed(ctx, n, last, lastAccessory)
+		feeds[i], err = readFeed(ctx, n, d.cfg.Raffle, last, lastAccessory)
 		if err != nil {
 			return err
 		}
@@ -222,6 +229,10 @@ func (d *Demo) sell(ctx context.Context) error {
 	cfg := &d.cfg
 	spec := client.SKUSpec{SKU: sku, Stock: cfg.Units, HoldTTLMS: cfg.HoldTTL.Milliseconds(), LimitPerUser: limitPerUser, Hot: true}
 	spec.LatePaymentMS = timeLimit.Milliseconds()
+	d.crowd = newCrowd(cfg, d.client)
+	if cfg.Raffle {
+		d.raffle = newRaffle(d, &spec)
+	}
 	if !cfg.Queue { // The visitors create a SKU with a queue.
 		if _, err := d.client.CreateSKU(ctx, spec); err != nil {
 			return fmt.Errorf("create %s: %w", sku, err)
@@ -230,12 +241,14 @@ func (d *Demo) sell(ctx context.Context) error {
 	if _, err := d.client.CreateSKU(ctx, client.SKUSpec{SKU: accessory, Stock: accessoryStock, HoldTTLMS: timeLimit.Milliseconds()}); err != nil {
 		return fmt.Errorf("create %s: %w", accessory, err)
 	}
-	d.console.printf("selling %s units to %s buyers, one each, some with socks; unpaid holds expire after %s",
-		number(cfg.Units), number(int64(cfg.Buyers)), cfg.HoldTTL)
+	offer := "selling %s units to %s buyers, one each, some with socks; unpaid holds expire after %s"
+	if cfg.Raffle {
+		offer = "raffling %s units among %s buyers, one each; a winner has %s to pay"
+	}
+	d.console.printf(offer, number(cfg.Units), number(int64(cfg.Buyers)), cfg.HoldTTL)
 
 	var killedAt time.Time
 	var failover sync.WaitGroup
-	d.crowd = newCrowd(cfg, d.client)
 	d.crowd.midSale = func() {
 		d.killing.Lock()
 		d.cluster.abortOn(await(ctx, "the leader", func() error {
@@ -253,9 +266,13 @@ func (d *Demo) sell(ctx context.Context) error {
 		})
 	}
 	run, status := d.crowd.run, d.crowd.status
-	if d.shop != nil {
+	switch {
+	case cfg.Raffle:
+		run, status = d.raffle.run, d.raffle.status
+		d.crowd.midSale = func() {} // The leader dies during the draw instead.
+	case d.shop != nil:
 		run = d.shop.runSale
-	} else if cfg.Queue {
+	case cfg.Queue:
 		q := newQueueCrowd(d.crowd, spec)
 		run, status, d.Queue = q.run, q.status, &q.report
 	}
@@ -266,6 +283,20 @@ func (d *Demo) sell(ctx context.Context) error {
 	d.Counts, d.GapMS = d.crowd.counts, longestGap(d.crowd.acceptedAt, killedAt).Milliseconds()
 	d.Counts.Requests, d.Unknown, d.Retried = d.balancer.answered.Load(), d.balancer.unknown.Load(), d.balancer.retries.Load()
 	return err
+}
+
+// leader returns the node that leads the SKU.
+func (d *Demo) leader(ctx context.Context) (leader *process, err error) {
+	err = await(ctx, "the leader", func() error {
+		s, err := d.client.SKU(ctx, sku)
+		i := slices.IndexFunc(d.cluster.nodes, func(p *process) bool { return p.name == s.Leader })
+		if err != nil || i < 0 {
+			return cmp.Or(err, errors.New("none elected"))
+		}
+		leader = d.cluster.nodes[i]
+		return nil
+	})
+	return leader, err
 }
 
 // restart waits for a new leader, if there can be one, and then restarts the killed node.

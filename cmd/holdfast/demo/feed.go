@@ -26,6 +26,8 @@ type Feed struct {
 	// then be in mode hold, so that a missing order.held event shows in the order's next event.
 	carts    bool
 	prepared map[string]int64
+	// rules checks who wins and loses. It may be nil.
+	rules *sale.Replay
 }
 
 // NewFeed returns a Feed without events.
@@ -42,18 +44,23 @@ func (f *Feed) Apply(e client.Event) error {
 	if err != nil {
 		return err
 	}
+	if f.rules != nil {
+		if err := f.rules.AddFeed(e); err != nil {
+			return err
+		}
+	}
 	before := f.orders[data.Order]
 	after := before
 	switch state, _ := strings.CutPrefix(e.Type, "order."); state {
 	case "opened":
 		state = "open"
 		fallthrough
-	case "held":
+	case "held", "entered":
 		after = sale.Record{ID: data.Order, SKU: e.SKU, User: data.User, Qty: data.Qty, State: state}
 		before = sale.Record{} // A repeated event must break the balances.
 	case "confirmed":
 		after = sale.Record{ID: data.Order, SKU: e.SKU, User: data.User, Qty: data.Qty, State: state, Payment: data.PaymentID}
-	case "cancelled", "expired":
+	case "cancelled", "expired", "lost":
 		after.State = state
 	case "changed":
 		after.Qty = data.Qty
@@ -69,7 +76,7 @@ func (f *Feed) Apply(e client.Event) error {
 	}
 	if strings.HasPrefix(e.Type, "order.") {
 		after.Cart, after.Rows, after.Pool, after.Revision = data.CartID, data.CartRows, data.Pool, data.Revision
-		if f.carts && before.ID == "" && after.State != "held" {
+		if f.carts && before.ID == "" && after.State != "held" && after.State != "entered" {
 			f.Violations = append(f.Violations, fmt.Sprintf("event %s, %s: order %s was never held", e.ID, e.Type, data.Order))
 		}
 	}
@@ -109,7 +116,7 @@ func (f *Feed) Source(name string) sale.Source {
 }
 
 // readFeed reads the events of the SKUs through one node, up to the given states.
-func readFeed(ctx context.Context, p *process, ends ...client.SKU) (*Feed, error) {
+func readFeed(ctx context.Context, p *process, raffle bool, ends ...client.SKU) (*Feed, error) {
 	c, err := client.New(client.Config{AdminAddr: p.admin, Timeout: retryPolicy.AttemptTimeout})
 	if err != nil {
 		return nil, err
@@ -117,6 +124,9 @@ func readFeed(ctx context.Context, p *process, ends ...client.SKU) (*Feed, error
 	defer c.Close()
 	f := NewFeed()
 	f.carts = true
+	if raffle {
+		f.rules = sale.NewReplay()
+	}
 	for _, end := range ends {
 		if err := f.follow(ctx, c, end); err != nil {
 			return nil, fmt.Errorf("read the change feed of %s: %w", p.name, err)
