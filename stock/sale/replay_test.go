@@ -1,6 +1,7 @@
 package sale
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"holdfast/client"
 	"holdfast/stock"
+	"holdfast/stock/stocktest"
 )
 
 const (
@@ -266,6 +268,32 @@ func TestReplayRejectsWrongHistories(t *testing.T) {
 		if r := c.Report(); r.Violations != 1 || !strings.Contains(r.Err().Error(), c.want) {
 			t.Errorf("%s: want one finding with %q, got %v", c.name, c.want, r.Findings)
 		}
+	}
+}
+
+func TestReplayAcceptsTheEventsOfRandomSales(t *testing.T) {
+	t.Parallel()
+	var won, lost, draws, waves int64
+	for seed := range uint64(40) {
+		b, r := stock.NewBook(), NewReplay()
+		b.RecordEvents()
+		for i, s := range stocktest.RandomAllocations(seed, 200) {
+			at := b.Begin(stock.Header{Clock: s.At.Now}, s.At.Index)
+			b.Apply(at, s.Command)
+			err := stock.ReadEvents(b.TakeEvents(), at, 0, func(e *stock.Event) bool {
+				r.Add(e)
+				return true
+			})
+			if err := cmp.Or(err, r.Report().Err()); err != nil {
+				t.Errorf("seed %d, step %d, %v: %v", seed, i, s, err)
+				break
+			}
+		}
+		got := r.Report()
+		won, lost, draws, waves = won+got.Won, lost+got.Lost, draws+got.Draws, waves+got.Waves
+	}
+	if min(won, lost, draws, waves) == 0 {
+		t.Errorf("%d wins, %d losses, %d draws, %d waves", won, lost, draws, waves)
 	}
 }
 
