@@ -4,6 +4,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -126,7 +127,7 @@ func newAllocationSale(ctx context.Context, w *workload, r *Result) (*allocation
 	return &allocationSale{workload: w, api: api, client: api.Client(), result: r, cursor: end.NextCursor, replay: sale.NewReplay()}, nil
 }
 
-// phase times run and samples the nodes' memory meanwhile. run may set Phase.Other.
+// phase times run and samples the nodes' memory meanwhile. run may set Other and DurationS.
 func (s *allocationSale) phase(ctx context.Context, name string, run func(*Phase) error) error {
 	s.cfg.Progress.Printf("phase %s", name)
 	p, a := Phase{Name: name}, s.result.Allocation
@@ -146,7 +147,7 @@ func (s *allocationSale) phase(ctx context.Context, name string, run func(*Phase
 	})
 	start := time.Now()
 	err := run(&p)
-	p.DurationS = seconds(time.Since(start))
+	p.DurationS = cmp.Or(p.DurationS, seconds(time.Since(start)))
 	stop()
 	sampler.Wait()
 	a.Phases = append(a.Phases, p)

@@ -18,9 +18,10 @@ import (
 )
 
 const (
-	// otherRate is the orders per second for the other SKU. A draw of one second then has ten
-	// orders above its p99.
-	otherRate = 1000
+	// otherRate is the orders per second for the other SKU.
+	otherRate = 500
+	// payers is the limit of concurrent payments.
+	payers = 128
 	// trialShare is the ratio of the buyers to the orders that estimate the rate of entries.
 	trialShare = 50
 	// maxSale bounds the phases that end by themselves.
@@ -37,9 +38,10 @@ type raffleSale struct {
 	window, holdTTL time.Duration
 
 	// These fields follow the feed.
-	last    stock.Event
-	closed  bool
-	winners []stock.Event // who have not yet paid or declined
+	last   stock.Event
+	closed bool
+	wins   int64
+	paying map[stock.OrderID]stock.Event // wins that will be paid, unless they expire first
 }
 
 // runRaffle runs the sale and replays its events. If ctx ends, it skips to the closing.
@@ -48,7 +50,7 @@ func runRaffle(ctx context.Context, w *workload, r *Result) error {
 	if err != nil {
 		return err
 	}
-	s := &raffleSale{allocationSale: common, sku: sameShard(w.prefix+"raffle", w.skus[0])}
+	s := &raffleSale{allocationSale: common, sku: sameShard(w.prefix+"raffle", w.skus[0]), paying: make(map[stock.OrderID]stock.Event)}
 	if err := s.prepare(ctx); err != nil {
 		return err
 	}
@@ -131,9 +133,12 @@ func (s *raffleSale) besideOther(ctx context.Context, p *Phase, run func() error
 		others := r.Totals.Refused + r.Totals.Failed + r.Totals.Unknown + int64(r.Abandoned)
 		p.Other = &OtherSKU{Accepted: r.Totals.Accepted, Errors: others, Latency: load.PercentilesOf(r.Latency)}
 	})
-	defer generator.Wait()
-	defer stop()
-	return run()
+	start := time.Now()
+	err := run()
+	p.DurationS = seconds(time.Since(start)) // without the orders that are still in flight
+	stop()
+	generator.Wait()
+	return err
 }
 
 func (s *raffleSale) alone(ctx context.Context, p *Phase) error {
@@ -196,8 +201,14 @@ func (s *raffleSale) catchUp(ctx context.Context) (err error) {
 	for more := true; more; {
 		more, err = s.readFeed(ctx, s.sku, func(e *stock.Event) {
 			s.last, s.closed = *e, s.closed || e.Type == stock.EventUpdated
-			if e.Type == stock.EventHeld {
-				s.winners = append(s.winners, *e)
+			switch e.Type {
+			case stock.EventHeld:
+				s.wins++
+				if s.wins%unpaidOneIn != 0 {
+					s.paying[e.Order] = *e
+				}
+			case stock.EventExpired:
+				delete(s.paying, e.Order)
 			}
 		})
 	}
@@ -233,36 +244,43 @@ func (s *raffleSale) draw(ctx context.Context, p *Phase) error {
 // pay lasts until all units are sold, or no entry is left. Like a shop, it finds the winners in the
 // feed.
 func (s *raffleSale) pay(ctx context.Context, _ *Phase) error {
-	wins, progress := 0, time.Now()
-	for {
-		if err := s.catchUp(ctx); err != nil {
+	for progress := time.Now(); ; {
+		before := s.wins
+		if err := cmp.Or(s.catchUp(ctx), s.payWinners(ctx)); err != nil {
 			return err
 		}
-		var payers errgroup.Group
-		payers.SetLimit(s.cfg.Clients)
-		for _, win := range s.winners {
-			wins, progress = wins+1, time.Now()
-			if wins%unpaidOneIn != 0 {
-				payers.Go(func() error {
-					err := s.update(ctx, &win, sale.Pay)
-					if client.CodeOf(err) == "order_expired" {
-						return nil // The unit passes on.
-					}
-					return err
-				})
-			}
-		}
-		s.winners = nil
-		if err := payers.Wait(); err != nil {
-			return fmt.Errorf("pay: %w", err)
-		}
-		if s.last.Sold >= s.cfg.Units || s.last.Held == 0 && wins >= int(s.entries.Load()) {
+		if s.last.Sold >= s.cfg.Units || s.last.Held == 0 && s.wins >= s.entries.Load() {
 			return nil
+		}
+		if s.wins > before {
+			progress = time.Now()
 		}
 		if time.Since(progress) > s.holdTTL+auditTimeout {
 			return fmt.Errorf("%w: %d units are unsold, but no entry wins", ErrAudit, s.cfg.Units-s.last.Sold)
 		}
 	}
+}
+
+// payWinners gives up after one hold. Otherwise a slow run would fall further behind in each round,
+// and pay only for expired orders.
+func (s *raffleSale) payWinners(ctx context.Context) error {
+	var calls errgroup.Group
+	calls.SetLimit(payers)
+	start := time.Now()
+	for _, win := range s.paying {
+		if time.Since(start) > s.holdTTL {
+			break
+		}
+		calls.Go(func() error {
+			err := s.update(ctx, &win, sale.Pay)
+			if err != nil && client.CodeOf(err) != "order_expired" {
+				return fmt.Errorf("pay for %s: %w", win.Order, err)
+			}
+			return nil
+		})
+	}
+	clear(s.paying)
+	return calls.Wait()
 }
 
 // close ends the sale, and lasts until the remaining entries have lost.
