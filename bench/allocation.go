@@ -55,7 +55,7 @@ type Phase struct {
 // OtherSKU describes the orders for a SKU without entries.
 type OtherSKU struct {
 	Accepted int64            `json:"accepted"`
-	Errors   int64            `json:"errors"` // all other orders
+	Errors   int64            `json:"errors"` // refused, not executed or unknown
 	Latency  load.Percentiles `json:"latency_ms"`
 }
 

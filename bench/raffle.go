@@ -130,7 +130,7 @@ func (s *raffleSale) besideOther(ctx context.Context, p *Phase, run func() error
 	var generator sync.WaitGroup
 	generator.Go(func() {
 		r := load.Run(running, cfg, s.other.call)
-		others := r.Totals.Refused + r.Totals.Failed + r.Totals.Unknown + int64(r.Abandoned)
+		others := r.Totals.Refused + r.Totals.Failed + r.Totals.Unknown
 		p.Other = &OtherSKU{Accepted: r.Totals.Accepted, Errors: others, Latency: load.PercentilesOf(r.Latency)}
 	})
 	start := time.Now()

@@ -48,7 +48,8 @@ func (r *Result) Summary() (rows [][]string) {
 		add("leader lost", "at %.1f s; no order accepted for %.0f ms", g.AtS, g.GapMS)
 	}
 	if r.CatchUpS > 0 {
-		add("database", "caught up %.1f s after the load; %s orders/s including that time", r.CatchUpS, formatNumber(r.storedPerS()))
+		add("database", "caught up %.1f s after the load%s", r.CatchUpS,
+			when(r.Allocation == nil, "; "+formatNumber(r.storedPerS())+" orders/s including that time"))
 	}
 	if r.FeedGaps != nil {
 		add("change feed", "%s", plural(*r.FeedGaps, "gap"))
