@@ -253,7 +253,7 @@ func (l *Ledger) checkOptions(d *demand, now Time) Outcome {
 	case o.Wave != "" && l.spec.Waves == "":
 		return invalid("wave", "is not allowed, because the SKU has no waves")
 	case l.spec.Waves != "" && l.allocation.waveNumber(o.Wave) == 0:
-		return invalid("wave", "must name one of the SKU's waves")
+		return invalid("wave", "must name one of the SKU's waves, which GET /v1/skus/{sku} lists")
 	case o.Waitlist && l.spec.waitlistConflict() != "":
 		return invalid("waitlist", l.spec.waitlistConflict())
 	case now < l.waveOf(d).OpensAt:

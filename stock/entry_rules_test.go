@@ -89,6 +89,21 @@ func (b ballot) wantStates(now Time, want ...State) {
 	}
 }
 
+// The leader returns after closes_at, when more holds are overdue than one Expire releases.
+func TestAllocationReleasesDueHoldsFirst(t *testing.T) {
+	t.Parallel()
+	b := newBallot(t, firstCome(4))
+	settings := DefaultSettings()
+	settings.ExpiryBatch = 2
+	b.apply(1, &SetSettings{Settings: settings})
+	for _, user := range []string{"a", "b", "c", "d"} {
+		b.want(entering, buy(user, user, 1), OK)
+	}
+	b.enter(entering, "ann", 3, PlaceOptions{Waitlist: true})
+	b.enter(entering, "bob", 2, PlaceOptions{Waitlist: true})
+	b.wantStates(closing, StateExpired, StateExpired, StateExpired, StateExpired, StateHeld, StateLost)
+}
+
 // Of 3 units, Ann wins 2. Bob is next and wants 2; Cy wants 1.
 func TestAllocationKeepsUnitsForTheNextEntry(t *testing.T) {
 	t.Parallel()
@@ -321,8 +336,8 @@ func TestAllocationSteps(t *testing.T) {
 		{"entry period", drawing - 1, 0, 0},
 		{"ranks and wins", drawing, (entries+3*batch+2)/batch + 1, batch},
 		{"holds", drawing + 999, 0, 0},
-		{"releases and wins", drawing + 1000, 3, 2 * batch},
-		{"releases, wins and losses", closing, (entries/2-6*batch)/batch + 1, 2 * batch},
+		{"releases and wins", drawing + 1000, 3 + 3, batch},
+		{"releases, wins and losses", closing, 3 + (entries/2-6*batch)/batch + 1, batch},
 		{"releases", closing + 1000, 3, batch},
 	} {
 		if commands, rows := work(phase.now); commands != phase.commands || rows != phase.rows {

@@ -1,7 +1,7 @@
 package stock
 
-// Expire releases up to Settings.ExpiryBatch due holds of a SKU, and then takes as many steps of
-// its allocation (see entry.go). The leader proposes it.
+// Expire releases up to Settings.ExpiryBatch due holds of a SKU. If fewer were due, it then takes
+// up to as many steps of the SKU's allocation (see entry.go). The leader proposes it.
 type Expire struct {
 	SKU string
 }
@@ -25,7 +25,14 @@ func (*Expire) apply(l *Ledger) Outcome {
 	if l.broken {
 		return refuse(Frozen)
 	}
-	for n := int64(0); n < l.settings.ExpiryBatch && l.releaseOne(); n++ {
+	released := int64(0)
+	for released < l.settings.ExpiryBatch && l.releaseOne() {
+		released++
+	}
+	// More holds may be due, for example after an outage. An entry must not lose for lack of their
+	// units, so the steps wait for the next Expire.
+	if released == l.settings.ExpiryBatch {
+		return Outcome{Code: OK}
 	}
 	for range l.settings.ExpiryBatch {
 		step := l.dueStep(l.now)

@@ -93,7 +93,7 @@ func CheckWaves(list []Wave) string {
 		case w.AfterMS < 0 || w.AfterMS > MaxRetentionMS:
 			return "needs an after_ms of 0 to 315360000000 in the wave " + w.Name
 		case w.Cap < 0 || w.Cap > MaxStock:
-			return "needs a cap of 1 to 9007199254740991, or none, in the wave " + w.Name
+			return "needs a cap of 0 (no limit) to 9007199254740991 in the wave " + w.Name
 		case w.Incentive < 0 || w.Incentive > MaxIncentive:
 			return "needs an incentive of 0 to 1000000000000000 in the wave " + w.Name
 		}

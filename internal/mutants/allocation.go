@@ -4,6 +4,8 @@ package mutants
 var allocation = []mutant{
 	{"order-overtakes-entries", "a new order takes the units that are kept for an entry",
 		"stock", "case l.entriesGoFirst(): return EntriesWaiting", "", "stock", "TestAllocationKeepsUnits"},
+	{"entry-loses-behind-due-holds", "after an outage, an entry loses although overdue holds have its units",
+		"stock", "if released == l.settings.ExpiryBatch {", "if false {", "stock", "TestAllocationReleasesDueHoldsFirst"},
 	{"order-overtakes-draw", "an order takes stock before the entries have their ranks",
 		"stock", "return found || !a.mayGrant()", "return found", "stock", "TestAllocation$"},
 	{"small-entry-overtakes", "a small entry passes a large entry that a hold could still serve",

@@ -181,6 +181,6 @@ var domain = []mutant{
 		"stock", "forLedger[Freeze](Traits{Class: Operator, duplicates: rememberOutcome})", "forLedger[Freeze](Traits{Class: Operator})",
 		"stock", "EveryKind"},
 	{"expiry-unbounded", "one apply releases any number of due holds",
-		"stock", "n < l.settings.ExpiryBatch && l.releaseOne()", "l.releaseOne()",
+		"stock", "released < l.settings.ExpiryBatch && l.releaseOne()", "l.releaseOne()",
 		"stock", "FirstSeedsMatchOracle"},
 }

@@ -130,7 +130,7 @@ func (s *sku) checkOptions(now stock.Time, d demand) stock.Outcome {
 	case d.Wave != "" && spec.Waves == "":
 		return invalidValue("wave", "is not allowed, because the SKU has no waves")
 	case wave.Name == "" && spec.Waves != "":
-		return invalidValue("wave", "must name one of the SKU's waves")
+		return invalidValue("wave", "must name one of the SKU's waves, which GET /v1/skus/{sku} lists")
 	case d.Waitlist && spec.Mode != stock.ModeHold:
 		return invalidValue("waitlist", "needs a SKU in mode hold")
 	case d.Waitlist && spec.Queue:

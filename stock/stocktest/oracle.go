@@ -251,9 +251,9 @@ func (o *Oracle) expire(at stock.Position, c *stock.Expire) {
 	if s == nil || s.row.Broken {
 		return
 	}
-	for range o.settings.ExpiryBatch {
-		if !s.releaseNext(at) {
-			break
+	for left := o.settings.ExpiryBatch; s.releaseNext(at); left-- {
+		if left == 1 {
+			return // A full batch of holds leaves the steps to the next command.
 		}
 	}
 	for range o.settings.ExpiryBatch {

@@ -139,13 +139,15 @@ func (a *app) verifyDraw(d *client.Draw, commitment string) error {
 	if fault != nil {
 		return fault
 	}
-	a.note("The hashes match, and the winners follow the ranking.")
+	a.note("The hashes match, and within each wave the winners follow the ranking.")
 	if commitment == "" {
 		a.note("Check that the shop published the commitment %s before the entries.", d.Commitment)
 	}
 	if d.PublicValue != "" {
 		a.note("Check that %q gave the value %q, and that the shop published the digest %s before that.",
 			d.PublicSource, d.PublicValue, d.Digest)
+	} else {
+		a.note("The file has no public value. If the shop announced one, the file is not the real draw.")
 	}
 	return nil
 }
