@@ -324,7 +324,7 @@ func (w *writer) orders(orders []*order) {
 		case o.state == "entered":
 			w.add("%s is an entry for %s since %s. It holds no stock until it wins.", name, units, at)
 		case o.state == "lost":
-			w.add("%s was an entry for %s, and lost at %s because the sale had closed.", name, units, at)
+			w.add("%s was an entry for %s. It had not won when the sale closed, and lost at %s.", name, units, at)
 		case o.state == "confirmed" && o.Late:
 			w.add("%s bought %s at %s, with a payment after its deadline.", name, units, at)
 		case o.state == "confirmed":

@@ -65,7 +65,7 @@ func TestVerdictsAndSummaries(t *testing.T) {
 		{Evidence{Events: events("1 A order.entered 1,5 A order.held 1,65 A order.expired 1")},
 			"expired", "Order A of ada expired unpaid at 20:01:05 UTC. It was an entry, and won at 20:00:05 UTC."},
 		{Evidence{Events: events("1 A order.entered 1,9 A order.lost 1")},
-			"lost", "Order A of ada was an entry for 1 unit of cup, and lost at 20:00:09 UTC because the sale had closed."},
+			"lost", "Order A of ada was an entry for 1 unit of cup. It had not won when the sale closed, and lost at 20:00:09 UTC."},
 		{Evidence{Refusals: []Fact{refusal("wave_sold_out", 1, 1, 1), refusal("entries_waiting", 1, 2, 2)}},
 			"entries_waiting", "ada sent 2 orders from 20:00:01 to 20:00:02 UTC, refused with: 1 entries_waiting, 1 wave_sold_out. " +
 				"Available units were kept for entries, which go first. The wave's cap left no room for the order."},

@@ -70,8 +70,9 @@ function historyPanel({ watch, seconds }) {
   const { sku } = watch;
   let points = seconds.filter((s) => s.stock).map(({ t, stock: [available, held, sold] }) => ({ t, available, held, sold }));
   // The chart starts when the sale opened, or else at the first order, if the history has either.
+  // With a draw, the first hold is not the first order, and would cut off the draw.
   const opened = sku.opens_at ? points.findIndex((p) => p.t === Math.floor(Date.parse(sku.opens_at) / 1000)) : -1;
-  const start = opened >= 0 ? opened : points.findIndex((p) => p.held + p.sold > 0) - 1;
+  const start = opened >= 0 || sku.draw ? opened : points.findIndex((p) => p.held + p.sold > 0) - 1;
   const origin = start >= 0 && start < points.length - 1 ? points[start].t : null;
   if (origin) points = points.slice(start);
   const title = origin ? `Stock since ${opened >= 0 ? 'the sale opened' : 'the first order'}` : 'Stock';

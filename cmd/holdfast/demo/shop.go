@@ -109,7 +109,7 @@ func (d *Demo) verdict() *verdict {
 		return &verdict{Text: "The stock or the closing time was changed during the sale."}
 	}
 	if d.cfg.Raffle {
-		return &verdict{d.Pass, fmt.Sprintf("%s units went to the best of %s entries. The published seed yields that ranking on every node.",
+		return &verdict{d.Pass, fmt.Sprintf("%s units were drawn among %s entries. The winners follow from the published seed.",
 			number(d.Counts.Paid), number(d.Counts.Placed))}
 	}
 	return &verdict{d.Pass, fmt.Sprintf("%s units sold to %s buyers. Every order, yours too, matches each node's log and database.",
@@ -154,7 +154,7 @@ func (s *shop) status(visit) (any, error) {
 			status["sku"] = availability
 		}
 		if state, err := c.SKU(ctx, sku); err == nil {
-			status["leader"], status["commitment"] = state.Leader, state.Commitment
+			status["leader"], status["commitment"], status["draw_at"] = state.Leader, state.Commitment, state.DrawAt
 		}
 	}
 	var nodes []map[string]any

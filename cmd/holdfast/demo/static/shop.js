@@ -24,7 +24,7 @@ async function follow() {
   for (;; await sleep(pollMs)) {
     const status = await backend('status').catch(() => null);
     state.stopped = !status;
-    if (status) state.status = { ...status, sku: status.sku ?? state.status?.sku, commitment: status.commitment ?? state.status?.commitment };
+    if (status) state.status = { ...state.status, leader: null, ...status }; // An election leaves the old figures.
     if (status?.sku) serverOffset = Date.parse(status.sku.server_time) - Date.now();
     if (status?.serving && visitor.order?.state === 'entered') await followEntry();
     draw();
@@ -73,7 +73,8 @@ async function kill() {
   draw();
 }
 
-function drawText({ state: phase, draw_at: drawAt, entries }) {
+function drawText({ state: phase, entries }) {
+  const drawAt = state.status.draw_at;
   if (phase !== 'entering') return `${number(entries)} entries wait. If a winner does not pay, the pair goes to the next rank.`;
   return drawAt ? `${number(entries)} entries so far. The draw is in ${duration(secondsUntil(drawAt))}.` : 'The first entry starts the entry period.';
 }
@@ -88,7 +89,7 @@ function offer(sku) {
     return [`${order.won_at ? 'You won! ' : ''}Held for you for ${duration(left)}`, problem?.detail ?? 'Pay in time, or the pair returns to the sale.',
       ['pay', 'Pay', () => act('pay')], ['cancel', 'Cancel', () => act('cancel')]];
   }
-  if (order?.state === 'entered') return ['Your entry waits', drawText(sku), ['cancel', 'Withdraw', () => act('cancel')]];
+  if (order?.state === 'entered') return ['Your entry waits', drawText(sku), ['withdraw', 'Withdraw', () => act('cancel')]];
   if (order?.state === 'lost') return ['You did not win', 'Every pair went to an entry with a better rank.'];
   if (state.retry) {
     return [refusal(problem.code), `The next hold ends in ${duration(Math.max(1, secondsUntil(problem.next_release_at)))}. This page retries then.`,
@@ -120,7 +121,7 @@ function product({ sku, commitment }) {
     h('p.offer', { id: 'offer' }, h('b', heading), h('span', text)),
     Boolean(commitment) && h('p.note.commitment', 'Commitment to the seed: ', h('code', commitment)),
     h('div.choices', choices.map(([id, text, onclick], i) =>
-      h(i || id === 'stop' ? 'button' : 'button.primary', { id, onclick, 'aria-disabled': state.busy && !state.retry && 'true' }, text))));
+      h(i || id === 'stop' || id === 'withdraw' ? 'button' : 'button.primary', { id, onclick, 'aria-disabled': state.busy && !state.retry && 'true' }, text))));
 }
 
 function servers({ nodes, leader, serving, verdict }) {
