@@ -1,6 +1,7 @@
 package formstest
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"reflect"
@@ -61,12 +62,22 @@ func changed(c *stock.Place, field string) *stock.Place {
 // fields holds the values of a form as text, by field name. A zero value is "".
 type fields map[string]string
 
-// fieldsOf takes a pointer to a struct. It includes the fields of embedded structs.
+// fieldsOf takes a pointer to a struct. It includes the fields of embedded structs, and those of
+// Place.Options and Order.Entry, which the other forms do not nest.
 func fieldsOf(p any) fields {
 	v, all := reflect.ValueOf(p).Elem(), fields{}
 	for _, f := range reflect.VisibleFields(v.Type()) {
-		if !f.Anonymous {
-			all[f.Name] = text(v.FieldByIndex(f.Index))
+		if f.Anonymous {
+			continue
+		}
+		field := v.FieldByIndex(f.Index)
+		switch nested := field.Interface().(type) {
+		case *stock.PlaceOptions:
+			maps.Copy(all, fieldsOf(cmp.Or(nested, &stock.PlaceOptions{})))
+		case *stock.Entry:
+			maps.Copy(all, fieldsOf(cmp.Or(nested, &stock.Entry{})))
+		default:
+			all[f.Name] = text(field)
 		}
 	}
 	return all

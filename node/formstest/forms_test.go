@@ -34,6 +34,7 @@ func TestNoFormForgetsAField(t *testing.T) {
 	t.Run("log", testLog)
 	t.Run("row", testRow)
 	t.Run("reused key", testReusedKey)
+	t.Run("entry", testEntry)
 	t.Run("snapshot", testSnapshot)
 	t.Run("hash", testHash)
 	t.Run("forwarded outcome", testForwardedOutcome)
@@ -48,7 +49,7 @@ func testRequest(t *testing.T) {
 	for _, e := range placeAloneAndGrouped(t, sent, filled[stock.Order]()) {
 		want := fieldsOf(sent).without("Ticket", "Priority", "Lines")
 		mustKeep(t, "stock.Place from "+e.path, want, fieldsOf(&e.command))
-		got := fieldsOf(&e.command).without("Ticket").without(fieldsOf(&stock.Meta{}).names()...)
+		got := fieldsOf(&e.command).without("Ticket", "Line").without(fieldsOf(&stock.Meta{}).names()...)
 		mustSet(t, "a request to "+e.path, got)
 	}
 }
@@ -118,6 +119,30 @@ func testReusedKey(t *testing.T) {
 	}
 }
 
+// testEntry repeats the tests of the row, the key and the hash for the fields that need a ranked
+// SKU with waves.
+func testEntry(t *testing.T) {
+	enter := func(options stock.PlaceOptions) (*shard, *stock.Place) {
+		s := newShard(t, "shoe")
+		c := s.createRanked(options)
+		want := fieldsOf(&options).without("Waitlist", "Line")
+		mustKeep(t, "the first reply", want, fieldsOf(s.apply(c).Order))
+		mustKeep(t, "the replayed reply", want, fieldsOf(s.apply(c).Order))
+		mustKeep(t, "the row", want, fieldsOf(&ordersOf(s.book)[0]))
+		return s, c
+	}
+	for name, options := range map[string]stock.PlaceOptions{"score": {Score: 8, Wave: "near"}, "wave": {Score: 7, Wave: "far"}} {
+		first, _ := enter(stock.PlaceOptions{Score: 7, Wave: "near"})
+		second, c := enter(options)
+		if first.book.Hash() == second.book.Hash() {
+			t.Errorf("the state hash ignores %s", name)
+		}
+		if out := first.try(c); out.Code != stock.IdempotencyKeyReused || !slices.Equal(out.Detail.Differs, []string{name}) {
+			t.Errorf("a retry with another %s gets %v %+v", name, out.Code, out.Detail)
+		}
+	}
+}
+
 func testSnapshot(t *testing.T) {
 	book := endOrdersInEveryWay(t)
 	var snapshot bytes.Buffer
@@ -168,6 +193,7 @@ func testResponse(t *testing.T) {
 			want := fieldsOf(o).renamed("Version", "AsOfIndex")
 			want.without("Caller", "Key") // the caller has sent them
 			want.without("Cart")          // a single order has none
+			want.without("Scored")        // decides whether the score is shown
 			// Only SQL has the time of each state.
 			want.without("ConfirmedAt", "CancelledAt", "ExpiredAt", "ReturnedAt")
 			mustKeep(t, "client.Order from "+e.path, want, fieldsOf(&e.result))
@@ -190,6 +216,7 @@ func testSQL(t *testing.T) {
 	must(t, flusher.Close(waittest.Context(t)))
 	want := fieldsOf(o).renamed("User", "user_id").renamed("Key", "idempotency_key").renamed("Caller", "owner").
 		without("UpdatedAt"). // each state has its own time instead
+		without("Scored").    // decides whether the score is NULL
 		without("Cart")       // the lines are other rows
 	maps.Copy(want, fieldsOf(&o.Cart.Link).renamed("Cart", "cart_id").renamed("Rows", "cart_rows"))
 	want["Pool"] = "1"
@@ -206,18 +233,21 @@ func must(t *testing.T, err error) {
 // newPlace returns an order that a new shard accepts.
 func newPlace() *stock.Place {
 	c := filled[stock.Place]()
-	c.Meta, c.Ticket = stock.Meta{Caller: c.Caller, Key: c.Key}, nil
+	c.Meta, c.Ticket, c.Options = stock.Meta{Caller: c.Caller, Key: c.Key}, nil, nil
 	return c
 }
 
 // storedFields returns the fields of c that become fields of the order.
 func storedFields(c *stock.Place) fields {
 	return fieldsOf(c).
-		without("Deadline", "Retry", "Admin", "Ticket"). // these belong to one attempt
-		without("HoldTTLMS")                             // becomes ExpiresAt
+		without("Deadline", "Retry", "Admin", "Ticket").     // these belong to one attempt
+		without(fieldsOf(&stock.PlaceOptions{}).names()...). // see testEntry
+		without("HoldTTLMS")                                 // becomes ExpiresAt
 }
 
-// shard is a book with one SKU.
+const rankedSKU = "job"
+
+// shard is a book with one SKU, and with rankedSKU after createRanked.
 type shard struct {
 	t    *testing.T
 	book *stock.Book
@@ -226,10 +256,22 @@ type shard struct {
 
 func newShard(t *testing.T, sku string) *shard {
 	s := &shard{t: t, book: stock.NewBook(), now: 1_800_000_000_000}
-	s.apply(&stock.Init{Partitions: []stock.Partition{stock.PartitionOf(sku)}, Settings: stock.DefaultSettings()})
+	partitions := slices.Compact(slices.Sorted(slices.Values([]stock.Partition{stock.PartitionOf(sku), stock.PartitionOf(rankedSKU)})))
+	s.apply(&stock.Init{Partitions: partitions, Settings: stock.DefaultSettings()})
 	spec := stock.Spec{SKU: sku, Stock: 10_000, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1000}
 	s.apply(&stock.Create{Meta: stock.Meta{Key: "create"}, Spec: spec})
 	return s
+}
+
+// createRanked adds a SKU with one unit that is drawn and closed in a second. It returns an entry.
+func (s *shard) createRanked(options stock.PlaceOptions) *stock.Place {
+	end := s.now.Add(1000)
+	s.apply(&stock.Create{Meta: stock.Meta{Key: "ranked"}, Seed: stock.Hash{1}, Spec: stock.Spec{
+		SKU: rankedSKU, Stock: 1, Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 1, LimitPerUser: 1,
+		Allocation: stock.AllocationScore, DrawAt: end, ClosesAt: end,
+		Waves: stock.WavesOf(stock.Wave{Name: "near", Relative: true, Incentive: 5}, stock.Wave{Name: "far", Relative: true, Incentive: 5}),
+	}})
+	return &stock.Place{Meta: stock.Meta{Key: "entry"}, SKU: rankedSKU, User: "ann", Qty: 1, Options: &options}
 }
 
 func (s *shard) try(c stock.Command) stock.Outcome {
@@ -271,6 +313,14 @@ func endOrdersInEveryWay(t *testing.T) *stock.Book {
 	})
 	s.now = s.now.Add(c.HoldTTLMS)
 	s.apply(&stock.Expire{SKU: c.SKU})
+
+	entry := s.createRanked(stock.PlaceOptions{Score: 7, Wave: "near"})
+	for _, user := range []string{"ann", "bob"} { // One wins, and the other loses.
+		entry.Key, entry.User = user, user
+		s.apply(entry)
+	}
+	s.now = s.now.Add(1000)
+	s.apply(&stock.Expire{SKU: rankedSKU})
 	return s.book
 }
 
