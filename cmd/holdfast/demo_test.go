@@ -85,45 +85,41 @@ func TestDemo(t *testing.T) {
 	}
 }
 
-func TestQueueDemo(t *testing.T) {
-	longtest.Skip(t, "buyers wait for the opening and for expired holds")
-	t.Parallel()
+// runDemo returns the result of a demo that must succeed and leave nothing behind.
+func runDemo(t *testing.T, args ...string) (r demo.Result) {
+	t.Helper()
 	dir := t.TempDir()
-	cmd := demoCommand(waittest.Context(t), t, dir, "--queue", "--units", "30", "--buyers", "600", "-o", "json")
+	cmd := demoCommand(waittest.Context(t), t, dir, append(args, "-o", "json")...)
 	var log bytes.Buffer
 	cmd.Stderr = &log
 	out, err := cmd.Output()
-	var r demo.Result
 	err = errors.Join(err, json.Unmarshal(out, &r))
 	if err != nil {
 		t.Fatalf("%v\n%s\n%s", err, &log, out)
 	}
+	nothingLeft(t, dir)
+	return r
+}
+
+func TestQueueDemo(t *testing.T) {
+	longtest.Skip(t, "buyers wait for the opening and for expired holds")
+	t.Parallel()
+	r := runDemo(t, "--queue", "--units", "30", "--buyers", "600")
 	if !r.Pass || len(r.Rows) != 17 || r.Queue.Joined != 600 || r.Counts.Paid != 30 {
 		t.Errorf("%+v, %+v", r, r.Queue)
 	}
-	nothingLeft(t, dir)
 }
 
 func TestRaffleDemo(t *testing.T) {
 	longtest.Skip(t, "buyers wait for the draw, an election and expired holds")
 	t.Parallel()
-	dir := t.TempDir()
-	cmd := demoCommand(waittest.Context(t), t, dir, "--raffle", "--units", "20", "--buyers", "600", "-o", "json")
-	var log bytes.Buffer
-	cmd.Stderr = &log
-	out, err := cmd.Output()
-	var r demo.Result
-	err = errors.Join(err, json.Unmarshal(out, &r))
-	if err != nil {
-		t.Fatalf("%v\n%s\n%s", err, &log, out)
-	}
+	r := runDemo(t, "--raffle", "--units", "20", "--buyers", "600")
 	if !r.Pass || len(r.Rows) != 15 || r.Counts.Placed != 600 || r.Counts.Paid != 20 || r.Counts.OverLimit == 0 {
 		t.Errorf("%+v", r)
 	}
 	if r.Killed == "" || r.Successor == "" || r.Successor == r.Killed {
 		t.Errorf("led by %q and then by %q", r.Killed, r.Successor)
 	}
-	nothingLeft(t, dir)
 }
 
 func TestInterruptedDemoCleansUp(t *testing.T) {
