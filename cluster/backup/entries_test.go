@@ -125,7 +125,8 @@ func TestContentsOmitTheSeed(t *testing.T) {
 	if err != nil || c.Shards[0].SKUs != 3 {
 		t.Fatalf("%+v, %v", c, err)
 	}
-	if text := fmt.Appendf(nil, "%+v %x", c, c); bytes.Contains(text, []byte("feed5eed")) {
+	text := fmt.Appendf(nil, "%+v", c)
+	if bytes.Contains(text, []byte("feed5eed")) || bytes.Contains(text, []byte("\xfe\xed\x5e\xed")) {
 		t.Errorf("the contents show the seed: %s", text)
 	}
 }
