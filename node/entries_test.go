@@ -35,8 +35,21 @@ type boxOffice struct {
 	received strings.Builder
 }
 
-// send takes a call such as "GET /v1/orders". "GET admin/v1/skus" goes to the admin listener.
+// send takes a call such as "GET /v1/orders". "GET admin/v1/skus" goes to the admin listener. It
+// retries with the same key during an election.
 func (o *boxOffice) send(call, body string) (status int, text []byte) {
+	o.t.Helper()
+	o.sent++
+	retry := false
+	awaitFor(o.t, func() string { return call + " has a definite outcome" }, func() bool {
+		status, text = o.attempt(call, body, retry)
+		retry = true
+		return status != http.StatusServiceUnavailable && status != http.StatusGatewayTimeout
+	})
+	return status, text
+}
+
+func (o *boxOffice) attempt(call, body string, retry bool) (status int, text []byte) {
 	o.t.Helper()
 	method, path, _ := strings.Cut(call, " ")
 	addr := o.n.Addrs().HTTP
@@ -47,7 +60,9 @@ func (o *boxOffice) send(call, body string) (status int, text []byte) {
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	o.sent++
+	if retry {
+		r.Header.Set("Idempotency-Retry", "true")
+	}
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("Idempotency-Key", fmt.Sprint("key-", o.sent))
 	r.Header.Set("Request-Timeout-Ms", fmt.Sprint(requestTimeout.Milliseconds()))
@@ -90,7 +105,10 @@ func (o *boxOffice) await(call, text string) {
 
 func (o *boxOffice) create(sku string, stock int, settings string) {
 	o.t.Helper()
-	o.want("PUT admin/v1/skus/"+sku, fmt.Sprintf(`{"stock":%d,%s}`, stock, settings), 201)
+	status, text := o.send("PUT admin/v1/skus/"+sku, fmt.Sprintf(`{"stock":%d,%s}`, stock, settings))
+	if status != http.StatusCreated && status != http.StatusOK { // A retry may find the SKU.
+		o.t.Fatalf("create %s: %d %s", sku, status, text)
+	}
 }
 
 // order places an order of a new user. more is empty, or has further members after a comma.
