@@ -22,6 +22,7 @@ type libraryPlace struct {
 	Ref      string
 	HoldTTL  int64
 	Ticket   *Ticket
+	Options  *PlaceOptions
 }
 
 const (
