@@ -17,6 +17,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"holdfast/internal/programtest"
+	"holdfast/internal/waittest"
 )
 
 // Kind is a kind of operation.
@@ -97,13 +98,28 @@ func Mount(t testing.TB) *FS {
 	}
 	t.Cleanup(func() {
 		f.SetHook(nil)
-		if err := server.Unmount(); err != nil {
-			t.Errorf("unmount: %v", err)
-			_ = syscall.Unmount(f.dir, syscall.MNT_DETACH) // so that the directory can be removed
-		}
-		server.Wait()
+		unmount(t, f.dir, server)
 	})
 	return f
+}
+
+// unmount detaches the file system and waits until its last file is closed. A plain unmount would
+// fail if a file is open for another moment. For example, the mappings of a killed node last while
+// a parallel test reads its entry in /proc.
+func unmount(t testing.TB, dir string, server *fuse.Server) {
+	if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
+		t.Fatalf("unmount: %v", err)
+	}
+	// This also detaches the copies in mount namespaces that other tests have created meanwhile.
+	if err := os.Remove(dir); err != nil {
+		t.Errorf("remove the mount point: %v", err)
+	}
+	stopped := make(chan struct{})
+	go func() {
+		server.Wait()
+		close(stopped)
+	}()
+	waittest.Receive(t, "the last file of the mount is closed", stopped)
 }
 
 // node wraps a file or directory of the backing file system.
