@@ -14,6 +14,7 @@ import (
 type Line struct {
 	SKU      string
 	Qty      int64
+	Amount   Amount
 	Optional bool
 }
 

@@ -53,7 +53,9 @@ type Part struct {
 	Qty int64
 	// Returned units include the Discarded ones, which were returned without restocking.
 	Returned, Discarded int64
-	Pool                bool
+	// Amount is what the buyer pays for all units of a line. A pool has none.
+	Amount Amount
+	Pool   bool
 	// Pools has the positions of a line's pools in the list.
 	Pools []uint8
 }
@@ -132,7 +134,7 @@ func (o *Order) Parts() []Part {
 	if o.Cart != nil && !o.IsParticipant() {
 		return o.Cart.Parts
 	}
-	return []Part{{Address: Address{o.SKU, o.ID.SKU}, Qty: o.Qty, Returned: o.ReturnedQty, Pool: o.Link().Pool}}
+	return []Part{{Address: Address{o.SKU, o.ID.SKU}, Qty: o.Qty, Returned: o.ReturnedQty, Amount: o.Amount, Pool: o.Link().Pool}}
 }
 
 // cart is the decoded form of row.cart. Storing it in the row gives it the row's hash, snapshots

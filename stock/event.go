@@ -40,6 +40,9 @@ type Event struct {
 	// Qty is the order's quantity, or the units of a return. Restocked units became available.
 	Qty, Restocked int64
 	ExpiresAt      Time
+	// Amount is that of the order's row, for all its units. RefundAmount is the row's part of the
+	// refund in an EventReturned. It is present if Amount is.
+	Amount, RefundAmount Amount
 	// Link relates the row of an order event to its order.
 	Link Link
 	// Late marks the confirmation of an expired order.

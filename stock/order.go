@@ -106,8 +106,11 @@ type Order struct {
 	PaymentID   string
 	Qty         int64
 	ReturnedQty int64
-	State       State
-	Mode        Mode
+	// Amount is what the buyer pays for the Qty units of SKU. Returns do not lower it. Parts has the
+	// amounts of all lines.
+	Amount Amount
+	State  State
+	Mode   Mode
 
 	CreatedAt, ConfirmedAt, CancelledAt, ExpiredAt, ReturnedAt Time
 	// ExpiresAt is the payment deadline; zero in ModeOnOrder, and for an entry until it wins.

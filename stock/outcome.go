@@ -40,6 +40,9 @@ type Outcome struct {
 	Transaction *Transaction `msgpack:"-"`
 	// Decision is set by a command whose order has participants that must still follow it.
 	Decision *Decision `msgpack:"-"`
+	// RefundAmount is set by a Return, also by a replayed one. It is the sum over the returned lines
+	// that have an amount, and absent if none has.
+	RefundAmount Amount `msgpack:"-"`
 }
 
 // Detail explains a refusal. Each Code documents the fields it sets.
@@ -66,6 +69,19 @@ type Detail struct {
 	// SKU is the line or pool that refused a cart. The entry node lists them all in Refused.
 	SKU     string
 	Refused []Refusal `msgpack:"-"`
+}
+
+// The values of Detail.Reason for InvalidValue if the order's state makes a field required.
+const (
+	// ReasonMissing is for the field sku of a return.
+	ReasonMissing = "is required, because the order has several lines"
+	// ReasonMissingAmount is for the field amount of a change. Detail.SKU names the line.
+	ReasonMissingAmount = "is required, because the line has an amount and its quantity changes"
+)
+
+// FieldMissing reports whether an InvalidValue means that the request lacks d.Field.
+func (d *Detail) FieldMissing() bool {
+	return d.Reason == ReasonMissing || d.Reason == ReasonMissingAmount
 }
 
 func invalid(field, reason string) Outcome {

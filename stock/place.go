@@ -16,6 +16,8 @@ type Place struct {
 	User      string
 	Qty       int64
 	ClientRef string
+	// Amount is what the buyer pays for all units.
+	Amount Amount
 	// HoldTTLMS replaces Spec.HoldTTLMS for this order, unless it is 0.
 	HoldTTLMS int64
 	// Ticket is nil unless the entry node verified a ticket for this SKU and user.

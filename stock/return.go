@@ -18,9 +18,6 @@ type Return struct {
 	Restock bool
 }
 
-// ReasonMissing is Detail.Reason of InvalidValue if the order's state makes a field required.
-const ReasonMissing = "is required, because the order has several lines"
-
 // Kind implements [Request].
 func (*Return) Kind() Kind { return KindReturn }
 

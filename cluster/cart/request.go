@@ -20,6 +20,9 @@ type Line struct {
 	SKU      string
 	Qty      int64
 	Optional bool
+	// Amount is what the buyer pays for all units. In a change, a line without it keeps its amount,
+	// and must then keep its quantity too.
+	Amount stock.Amount
 	// Ticket is the unverified ticket for the SKU or for one of its pools, or "".
 	Ticket string
 }
@@ -48,9 +51,10 @@ type Change struct {
 	Order stock.OrderID
 	// Revision is the revision that the change replaces.
 	Revision int64
-	// Lines are the complete new lines. Qty instead sets the quantity of an order's only line.
-	Lines []Line
-	Qty   int64
+	// Lines are the complete new lines. Qty, Amount or both instead change an order's only line.
+	Lines  []Line
+	Qty    int64
+	Amount stock.Amount
 	// ExpiresAt extends the hold too, unless it is zero.
 	ExpiresAt stock.Time
 	Verify    Verifier

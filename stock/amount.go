@@ -1,0 +1,67 @@
+// This file has the amounts of orders and the rule for their refunds. No decision about stock
+// depends on an amount.
+
+package stock
+
+import (
+	"math/bits"
+	"strconv"
+)
+
+// MaxAmount bounds the amount of an order or of a line, in the currency's minor unit.
+const MaxAmount = 1_000_000_000_000_000
+
+// Amount is an optional sum of money in the currency's minor unit. The zero value is absent, which
+// differs from AmountOf(0), the price of a gift. To fit into one word, it stores the value plus 1,
+// so use AmountOf and Value instead of conversions.
+type Amount uint64
+
+// NoAmount is the absent Amount.
+const NoAmount Amount = 0
+
+// AmountOf returns an amount that is present. The value must not be negative.
+func AmountOf(value int64) Amount { return Amount(value) + 1 }
+
+// Present reports whether there is an amount.
+func (a Amount) Present() bool { return a != NoAmount }
+
+// Value returns the amount in the currency's minor unit, or 0 if it is absent.
+func (a Amount) Value() int64 { return int64(max(a, 1) - 1) }
+
+// Add returns the sum, which is absent only if both amounts are. It may exceed MaxAmount.
+func (a Amount) Add(b Amount) Amount {
+	if !b.Present() {
+		return a
+	}
+	return AmountOf(a.Value() + b.Value())
+}
+
+// String returns the value in decimal, or "none".
+func (a Amount) String() string {
+	if !a.Present() {
+		return "none"
+	}
+	return strconv.FormatInt(a.Value(), 10)
+}
+
+// refund returns what is refunded when the returned units of a line with qty units rise from before
+// to after. It rounds the running total and not each refund, so that the refunds add up to a.
+func (a Amount) refund(before, after, qty int64) Amount {
+	if !a.Present() {
+		return NoAmount
+	}
+	return AmountOf(a.share(after, qty) - a.share(before, qty))
+}
+
+// share returns floor(a * units / qty), for 0 <= units <= qty and qty > 0. The product needs more
+// than 64 bits.
+func (a Amount) share(units, qty int64) int64 {
+	high, low := bits.Mul64(uint64(a.Value()), uint64(units))
+	quotient, _ := bits.Div64(high, low, uint64(qty))
+	return int64(quotient)
+}
+
+func (c *Codec) amount(a *Amount) { Uint(c, a, AmountOf(MaxAmount)) }
+
+// refundAmount codes the sum of the refunds of an order's lines.
+func (c *Codec) refundAmount(a *Amount) { Uint(c, a, AmountOf(MaxParts*MaxAmount)) }
