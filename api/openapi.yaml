@@ -1883,6 +1883,12 @@ components:
       type: integer
       format: int64
       minimum: 1
+    Amount:
+      description: Money in the currency's minor unit, such as cents. 0 differs from an absent amount.
+      type: integer
+      format: int64
+      minimum: 0
+      maximum: 1000000000000000
     HoldTtl:
       description: >-
         Time until this order expires, at most max_hold_ms. Not in mode on_order, and not for an
@@ -1965,6 +1971,7 @@ components:
         sku: {$ref: '#/components/schemas/SkuName'}
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
+        amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
         ticket: {$ref: '#/components/schemas/Ticket'}
@@ -1984,7 +1991,9 @@ components:
       required: [lines, user]
       properties:
         lines:
-          description: Lines of the same SKU are added up. At least one line must not be optional.
+          description: >-
+            Lines of the same SKU are added up, and either all or none of them have an amount. At
+            least one line must not be optional.
           type: array
           items: {$ref: '#/components/schemas/NewLine'}
           minItems: 1
@@ -2000,6 +2009,7 @@ components:
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
+        amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
         ticket: {$ref: '#/components/schemas/Ticket', description: For the SKU or one of its pools.}
         optional:
           type: boolean
@@ -2014,6 +2024,7 @@ components:
         sku: {$ref: '#/components/schemas/SkuName'}
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
+        amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}
         ticket: {$ref: '#/components/schemas/Ticket'}
@@ -2072,7 +2083,7 @@ components:
           pattern: *noControlCharacters
           description: Case and surrounding spaces are ignored.
     UpdateOrder:
-      description: Has at most one of lines and qty. null leaves a field unchanged.
+      description: Has at most one of lines and qty. amount needs qty. null leaves a field unchanged.
       type: object
       additionalProperties: false
       not: {required: [lines, qty], properties: {lines: {type: array}, qty: {type: integer}}}
@@ -2084,7 +2095,9 @@ components:
           format: int64
           minimum: 1
         lines:
-          description: The complete new lines. An optional line that cannot rise keeps its quantity.
+          description: >-
+            The complete new lines. A line that has an amount needs a new one if its quantity
+            changes. An optional line that cannot rise keeps its quantity and its amount.
           type: [array, 'null']
           items: {$ref: '#/components/schemas/NewLine'}
           minItems: 1
@@ -2094,6 +2107,14 @@ components:
           type: [integer, 'null']
           format: int64
           minimum: 1
+        amount:
+          description: >-
+            What the buyer pays for the new qty. Required if the order has an amount and its
+            quantity changes.
+          type: [integer, 'null']
+          format: int64
+          minimum: 0
+          maximum: 1000000000000000
     ConfirmOrder:
       type: object
       additionalProperties: false
@@ -2523,13 +2544,14 @@ components:
     EmptyObject: {type: object, properties: {}}
     Order:
       type: object
-      description: Has sku, qty and returned_qty only if it has exactly one line.
+      description: Has sku, qty, amount and returned_qty only if it has exactly one line.
       required: [id, user, state, mode, created_at, updated_at, as_of_index, revision, lines]
       properties:
         id: {$ref: '#/components/schemas/OrderId'}
         sku: {$ref: '#/components/schemas/SkuName'}
         user: {type: string, description: Empty if the user was erased.}
         qty: {$ref: '#/components/schemas/Count'}
+        amount: {$ref: '#/components/schemas/Amount'}
         state: {$ref: '#/components/schemas/OrderState'}
         mode: {$ref: '#/components/schemas/Mode'}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
@@ -2564,12 +2586,18 @@ components:
         incentive: {$ref: '#/components/schemas/Incentive', description: Present with wave.}
         won_at: {$ref: '#/components/schemas/Time', description: When the entry became a hold.}
         lost_at: {$ref: '#/components/schemas/Time', description: When the entry lost.}
+        refund_amount:
+          $ref: '#/components/schemas/Count'
+          description: >-
+            What to pay back for this return, summed over its lines. Only in the response of
+            returnOrder, and only if a returned line has an amount.
     Line:
       type: object
       required: [sku, qty]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
         qty: {$ref: '#/components/schemas/Count'}
+        amount: {$ref: '#/components/schemas/Amount', description: 'For all units, even after a return.'}
         returned_qty: {$ref: '#/components/schemas/PositiveCount'}
     DroppedLine:
       type: object
@@ -3623,7 +3651,7 @@ components:
           required: [type, data]
           properties:
             type: {type: string, const: order.returned}
-            data: {$ref: '#/components/schemas/FreedOrderData'}
+            data: {$ref: '#/components/schemas/ReturnedOrderData'}
     OrderEnteredEvent:
       description: An order became an entry, which has a rank and holds no units.
       allOf:
@@ -3788,6 +3816,7 @@ components:
         qty:
           $ref: '#/components/schemas/Count'
           description: The units of the row. In order.returned, the units of this return.
+        amount: {$ref: '#/components/schemas/Amount', description: For all units of the row.}
         cart_id:
           $ref: '#/components/schemas/OrderId'
           description: The order's ID. Absent if the order has only ever had one SKU.
@@ -3821,6 +3850,7 @@ components:
         user: {$ref: '#/components/schemas/Name', description: Absent if the user was erased.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         qty: {$ref: '#/components/schemas/Count'}
+        amount: {$ref: '#/components/schemas/Amount'}
     EnteredOrderData:
       allOf:
         - $ref: '#/components/schemas/EntryData'
@@ -3847,6 +3877,16 @@ components:
           required: [restocked]
           properties:
             restocked: {$ref: '#/components/schemas/Count', description: Units that became available.}
+    ReturnedOrderData:
+      allOf:
+        - $ref: '#/components/schemas/OrderData'
+        - type: object
+          required: [restocked]
+          properties:
+            restocked: {$ref: '#/components/schemas/Count', description: Units that became available.}
+            refund_amount:
+              $ref: '#/components/schemas/Amount'
+              description: What to pay back for the units of this event. Present with amount.
     PaymentData:
       type: object
       required: [order, payment_id]

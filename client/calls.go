@@ -129,7 +129,8 @@ func (c *Client) Cancel(ctx context.Context, id, reason string) (Order, error) {
 	return do[Order](ctx, c, c.public.call("POST", orderPath(id)+"/cancel", optional(object{}, "reason", reason)))
 }
 
-// Return returns units of a confirmed order. Each return needs its own idempotency key.
+// Return returns units of a confirmed order. Each return needs its own idempotency key. If the
+// lines have amounts, Order.RefundAmount is what to pay back.
 func (c *Client) Return(ctx context.Context, key, id string, units ReturnUnits) (Order, error) {
 	body := optional(object{"restock": !units.Discard}, "qty", units.Qty)
 	body = optional(body, "sku", units.SKU)

@@ -140,6 +140,13 @@ func (s *orderScanner) number(prefix string) int64 {
 	return n
 }
 
+func (s *orderScanner) optionalNumber(prefix string) *int64 {
+	if !s.skip(prefix) {
+		return nil
+	}
+	return new(s.number(""))
+}
+
 func (s *orderScanner) time(prefix string, cache *cachedTime) time.Time {
 	if text := s.quoted(prefix); string(text) != cache.text || len(text) == 0 {
 		var t time.Time

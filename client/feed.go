@@ -116,6 +116,9 @@ type OrderEventData struct {
 	Score     int32  `json:"score,omitempty"`
 	Wave      string `json:"wave,omitempty"`
 	Incentive int64  `json:"incentive,omitempty"`
+	// Amount is for all units of the row. RefundAmount is what one order.returned pays back.
+	Amount       *int64 `json:"amount,omitempty"`
+	RefundAmount *int64 `json:"refund_amount,omitempty"`
 }
 
 // SKUEventData is the data of a sku.* or wave.opened event. Each type sets some of the fields.

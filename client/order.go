@@ -11,11 +11,15 @@ import (
 	"unicode/utf8"
 )
 
-// NewOrder is an order to place. It has either SKU, Qty and Ticket, or Lines. Qty defaults to 1.
+// NewOrder is an order to place. It has either SKU, Qty, Amount and Ticket, or Lines. Qty defaults
+// to 1.
 type NewOrder struct {
 	SKU  string `json:"sku"`
 	User string `json:"user"`
 	Qty  int64  `json:"qty,omitempty"`
+	// Amount is what the buyer pays for all units, in the currency's minor unit. It is optional,
+	// and 0 differs from nil.
+	Amount *int64 `json:"amount,omitempty"`
 	// Lines makes the order a cart, which is held whole or not at all. A cart is never grouped.
 	Lines     []NewLine `json:"lines,omitzero"`
 	ClientRef string    `json:"client_ref,omitempty"`
@@ -37,6 +41,8 @@ type NewOrder struct {
 type NewLine struct {
 	SKU string `json:"sku"`
 	Qty int64  `json:"qty,omitempty"`
+	// Amount is as in NewOrder. Either all or none of the lines of one SKU have one.
+	Amount *int64 `json:"amount,omitempty"`
 	// Ticket is the user's queue ticket for the SKU, or for one of its pools.
 	Ticket string `json:"ticket,omitempty"`
 	// Optional lets the order succeed without this line; see Order.Dropped.
@@ -53,6 +59,23 @@ func (o *NewOrder) Coordinator() string {
 		}
 	}
 	return sku
+}
+
+// clone returns a copy that shares no memory that the caller could change.
+func (o *NewOrder) clone() NewOrder {
+	c := *o
+	c.Amount, c.Lines = cloneAmount(o.Amount), slices.Clone(o.Lines)
+	for i, line := range o.Lines {
+		c.Lines[i].Amount = cloneAmount(line.Amount)
+	}
+	return c
+}
+
+func cloneAmount(amount *int64) *int64 {
+	if amount == nil {
+		return nil
+	}
+	return new(*amount)
 }
 
 // cartBody is the request of a cart. Its SKU hides that of the order, so that it can be absent.
@@ -86,8 +109,9 @@ func fitsGroup(key string, o *NewOrder) bool {
 		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes && len(o.Wave) <= MaxWaveNameBytes
 }
 
-// Order is the state of an order. It always has Lines. SKU, Qty and ReturnedQty are set only if it
-// has exactly one line. ExpiresAt is nil in mode on_order, and for an entry that has not won.
+// Order is the state of an order. It always has Lines. SKU, Qty, Amount and ReturnedQty are set
+// only if it has exactly one line. ExpiresAt is nil in mode on_order, and for an entry that has not
+// won.
 //
 // An entry has the State entered and holds no units. It becomes held if it wins, and lost if the
 // SKU closes first.
@@ -96,6 +120,7 @@ type Order struct {
 	SKU         string     `json:"sku,omitempty"`
 	User        string     `json:"user"`
 	Qty         int64      `json:"qty,omitempty"`
+	Amount      *int64     `json:"amount,omitempty"`
 	State       string     `json:"state"`
 	Mode        string     `json:"mode"`
 	ClientRef   string     `json:"client_ref,omitempty"`
@@ -122,6 +147,9 @@ type Order struct {
 	// WonAt or LostAt is set once an entry has won or lost.
 	WonAt  *time.Time `json:"won_at,omitempty"`
 	LostAt *time.Time `json:"lost_at,omitempty"`
+	// RefundAmount is what to pay back for one return. Only Client.Return sets it, and only if a
+	// returned line has an amount.
+	RefundAmount *int64 `json:"refund_amount,omitempty"`
 }
 
 // setCurrentState corrects an order that the server has repeated from an earlier response. The
@@ -132,10 +160,11 @@ func (o *Order) setCurrentState(state string) {
 	}
 }
 
-// Line is the units of one SKU in an order.
+// Line is the units of one SKU in an order. A return changes neither Qty nor Amount.
 type Line struct {
 	SKU         string `json:"sku"`
 	Qty         int64  `json:"qty"`
+	Amount      *int64 `json:"amount,omitempty"`
 	ReturnedQty int64  `json:"returned_qty,omitempty"`
 }
 
@@ -213,7 +242,8 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	o := &one.order
 	*o = Order{
 		ID: s.text(`,"order":{"id":"`), SKU: s.repeated(`,"sku":"`, &s.sku), User: s.text(`,"user":"`),
-		Qty: s.number(`,"qty":`), State: s.repeated(`,"state":"`, &s.state), Mode: s.repeated(`,"mode":"`, &s.mode),
+		Qty: s.number(`,"qty":`), Amount: s.optionalNumber(`,"amount":`),
+		State: s.repeated(`,"state":"`, &s.state), Mode: s.repeated(`,"mode":"`, &s.mode),
 	}
 	if s.skip(`,"client_ref":"`) {
 		o.ClientRef = s.text("")
@@ -226,6 +256,7 @@ func (s *orderScanner) accepted(item []byte, r *BatchResult) bool {
 	o.AsOfIndex = uint64(s.number(`,"as_of_index":`))
 	o.Revision = s.number(`,"revision":`)
 	one.lines[0] = Line{SKU: s.repeated(`,"lines":[{"sku":"`, &s.sku), Qty: s.number(`,"qty":`)}
+	one.lines[0].Amount = s.optionalNumber(`,"amount":`)
 	o.Lines = one.lines[:]
 	if s.failed || string(s.rest) != "}]}}" {
 		return false

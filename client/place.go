@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 )
 
 // PlaceOrderUntilKnown places an order or a cart, and retries until it is accepted or refused. It
@@ -135,8 +134,7 @@ func (c *Client) unknownOrder(key string, o NewOrder, diverted bool, err error) 
 	if !IsUnknown(err) {
 		err = &NoResponseError{Sent: true, Err: err}
 	}
-	o.Lines = slices.Clone(o.Lines) // The caller may reuse its slice.
-	return &OutcomeUnknownError{Key: key, Err: err, client: c, order: o, diverted: diverted}
+	return &OutcomeUnknownError{Key: key, Err: err, client: c, order: o.clone(), diverted: diverted}
 }
 
 // Error implements error.

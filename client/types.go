@@ -10,8 +10,10 @@ type OrderPatch struct {
 	// Revision is the revision that Lines or Qty replaces. The default is 1.
 	Revision int64 `json:"revision,omitempty"`
 	// Lines are the complete new lines. Qty is the alternative for an order with one line.
-	Lines     []NewLine `json:"lines,omitzero"`
-	Qty       int64     `json:"qty,omitempty"`
+	Lines []NewLine `json:"lines,omitzero"`
+	Qty   int64     `json:"qty,omitempty"`
+	// Amount goes with Qty. A line that has an amount needs a new one if its quantity changes.
+	Amount    *int64    `json:"amount,omitempty"`
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 

@@ -23,7 +23,7 @@ const MAX_WAIT_MS = 100;
 const MAX_TEXT_LENGTH = 512;
 
 const TEXT_FIELDS = ['sku', 'user', 'client_ref', 'ticket', 'wave'];
-const NUMBER_FIELDS = ['qty', 'hold_ttl_ms', 'score'];
+const NUMBER_FIELDS = ['qty', 'amount', 'hold_ttl_ms', 'score'];
 
 /** Reports whether an order is well-formed and not a cart, so that it cannot fail a whole batch. */
 export function fitsGroup(order: Record<string, unknown>): boolean {

@@ -142,7 +142,10 @@ export class Orders {
     return this.#retrier.write({ method: 'POST', path: `${orderPath(id)}/cancel`, expect: 'state' }, params, options);
   }
 
-  /** Takes back units of a confirmed order. Each return needs a separate key. */
+  /**
+   * Takes back units of a confirmed order. Each return needs a separate key. If the lines have
+   * amounts, the result's `refund_amount` is what to pay back.
+   */
   async return(id: string, params: ReturnOrder = {}, options: KeyOptions = {}): Promise<Order> {
     const call: Call = { method: 'POST', path: `${orderPath(id)}/return`, key: keyOf(options), expect: 'state' };
     const reply = await this.#retrier.writeForReply(call, params, options);

@@ -1285,6 +1285,11 @@ export interface components {
         Revision: number;
         /**
          * Format: int64
+         * @description Money in the currency's minor unit, such as cents. 0 differs from an absent amount.
+         */
+        Amount: number;
+        /**
+         * Format: int64
          * @description Time until this order expires, at most max_hold_ms. Not in mode on_order, and not for an order that could become an entry.
          */
         HoldTtl: number;
@@ -1344,6 +1349,8 @@ export interface components {
             user: components["schemas"]["Name"];
             /** @description The default is 1. */
             qty?: components["schemas"]["PositiveCount"];
+            /** @description What the buyer pays for all units. */
+            amount?: components["schemas"]["Amount"];
             client_ref?: components["schemas"]["ClientRef"];
             hold_ttl_ms?: components["schemas"]["HoldTtl"];
             ticket?: components["schemas"]["Ticket"];
@@ -1356,7 +1363,7 @@ export interface components {
         };
         /** @description An order with lines, which is held whole or not at all. No line can be a SKU with ranks or waves. */
         PlaceCart: {
-            /** @description Lines of the same SKU are added up. At least one line must not be optional. */
+            /** @description Lines of the same SKU are added up, and either all or none of them have an amount. At least one line must not be optional. */
             lines: components["schemas"]["NewLine"][];
             /** @description The buyer. */
             user: components["schemas"]["Name"];
@@ -1367,6 +1374,8 @@ export interface components {
             sku: components["schemas"]["SkuName"];
             /** @description The default is 1. */
             qty?: components["schemas"]["PositiveCount"];
+            /** @description What the buyer pays for all units. */
+            amount?: components["schemas"]["Amount"];
             /** @description For the SKU or one of its pools. */
             ticket?: components["schemas"]["Ticket"];
             /** @description If the line is refused, the order succeeds and lists it in dropped. The default is false. */
@@ -1379,6 +1388,8 @@ export interface components {
             user: components["schemas"]["Name"];
             /** @description The default is 1. */
             qty?: components["schemas"]["PositiveCount"];
+            /** @description What the buyer pays for all units. */
+            amount?: components["schemas"]["Amount"];
             client_ref?: components["schemas"]["ClientRef"];
             hold_ttl_ms?: components["schemas"]["HoldTtl"];
             ticket?: components["schemas"]["Ticket"];
@@ -1410,7 +1421,7 @@ export interface components {
             /** @description Case and surrounding spaces are ignored. */
             answer?: string;
         };
-        /** @description Has at most one of lines and qty. null leaves a field unchanged. */
+        /** @description Has at most one of lines and qty. amount needs qty. null leaves a field unchanged. */
         UpdateOrder: {
             /** @description The later deadline wins. */
             expires_at?: components["schemas"]["TimeInput"];
@@ -1419,13 +1430,18 @@ export interface components {
              * @description The revision that lines or qty replaces. The default is 1.
              */
             revision?: number | null;
-            /** @description The complete new lines. An optional line that cannot rise keeps its quantity. */
+            /** @description The complete new lines. A line that has an amount needs a new one if its quantity changes. An optional line that cannot rise keeps its quantity and its amount. */
             lines?: components["schemas"]["NewLine"][] | null;
             /**
              * Format: int64
              * @description The new quantity of an order with one line.
              */
             qty?: number | null;
+            /**
+             * Format: int64
+             * @description What the buyer pays for the new qty. Required if the order has an amount and its quantity changes.
+             */
+            amount?: number | null;
         };
         ConfirmOrder: {
             payment_id: components["schemas"]["Name"];
@@ -1725,13 +1741,14 @@ export interface components {
             max_nodes?: number | null;
         };
         EmptyObject: Record<string, never>;
-        /** @description Has sku, qty and returned_qty only if it has exactly one line. */
+        /** @description Has sku, qty, amount and returned_qty only if it has exactly one line. */
         Order: {
             id: components["schemas"]["OrderId"];
             sku?: components["schemas"]["SkuName"];
             /** @description Empty if the user was erased. */
             user: string;
             qty?: components["schemas"]["Count"];
+            amount?: components["schemas"]["Amount"];
             state: components["schemas"]["OrderState"];
             mode: components["schemas"]["Mode"];
             client_ref?: components["schemas"]["ClientRef"];
@@ -1761,10 +1778,14 @@ export interface components {
             won_at?: components["schemas"]["Time"];
             /** @description When the entry lost. */
             lost_at?: components["schemas"]["Time"];
+            /** @description What to pay back for this return, summed over its lines. Only in the response of returnOrder, and only if a returned line has an amount. */
+            refund_amount?: components["schemas"]["Count"];
         };
         Line: {
             sku: components["schemas"]["SkuName"];
             qty: components["schemas"]["Count"];
+            /** @description For all units, even after a return. */
+            amount?: components["schemas"]["Amount"];
             returned_qty?: components["schemas"]["PositiveCount"];
         };
         DroppedLine: {
@@ -2642,7 +2663,7 @@ export interface components {
         OrderReturnedEvent: components["schemas"]["EventBase"] & {
             /** @constant */
             type: "order.returned";
-            data: components["schemas"]["FreedOrderData"];
+            data: components["schemas"]["ReturnedOrderData"];
         } & {
             /**
              * @description discriminator enum property added by openapi-typescript
@@ -2863,6 +2884,8 @@ export interface components {
             client_ref?: components["schemas"]["ClientRef"];
             /** @description The units of the row. In order.returned, the units of this return. */
             qty: components["schemas"]["Count"];
+            /** @description For all units of the row. */
+            amount?: components["schemas"]["Amount"];
             /** @description The order's ID. Absent if the order has only ever had one SKU. */
             cart_id?: components["schemas"]["OrderId"];
             /** @description The order's current number of rows, including pools and the coordinator. */
@@ -2887,6 +2910,7 @@ export interface components {
             user?: components["schemas"]["Name"];
             client_ref?: components["schemas"]["ClientRef"];
             qty: components["schemas"]["Count"];
+            amount?: components["schemas"]["Amount"];
         };
         EnteredOrderData: components["schemas"]["EntryData"] & {
             /** @description 0 without a score. */
@@ -2907,6 +2931,12 @@ export interface components {
         FreedOrderData: components["schemas"]["OrderData"] & {
             /** @description Units that became available. */
             restocked: components["schemas"]["Count"];
+        };
+        ReturnedOrderData: components["schemas"]["OrderData"] & {
+            /** @description Units that became available. */
+            restocked: components["schemas"]["Count"];
+            /** @description What to pay back for the units of this event. Present with amount. */
+            refund_amount?: components["schemas"]["Amount"];
         };
         PaymentData: {
             order: components["schemas"]["OrderId"];

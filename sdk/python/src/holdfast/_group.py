@@ -39,7 +39,7 @@ def fits_batch(order: Mapping[str, object]) -> bool:
     for name, value in order.items():
         if name in ("sku", "user", "client_ref", "ticket", "wave"):
             fits = isinstance(value, str) and len(value) <= _MAX_TEXT
-        elif name in ("qty", "hold_ttl_ms", "score"):
+        elif name in ("qty", "amount", "hold_ttl_ms", "score"):
             fits = type(value) is int and abs(value) < 2**53  # The exact type excludes bool.
         else:
             fits = name == "waitlist" and isinstance(value, bool)

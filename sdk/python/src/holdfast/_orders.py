@@ -151,7 +151,10 @@ class AsyncOrders:
         retry: bool = False,
         timeout: float | None = None,
     ) -> Order:
-        """Takes back units of a confirmed order, by default all. Each return needs another key."""
+        """Takes back units of a confirmed order, by default all. Each return needs another key.
+
+        If the lines have amounts, the result's `refund_amount` is what to pay back.
+        """
         # An argument such as 0 must not turn into "return everything".
         body, path = encode({} if params is None else params), order_path(order_id) + "/return"
         request = Request("POST", path, ORDER_FIELDS, body, key=key_of(key, retry))
@@ -273,8 +276,8 @@ def _item_request(index: int, item: Mapping[str, Any]) -> Request:
         if not fits_batch(params):
             raise InvalidArgumentError(
                 "An order of a batch has key, sku and user, and optionally client_ref, ticket "
-                "and wave, as short strings. It may have qty, hold_ttl_ms and score as integers, "
-                "and waitlist as a bool."
+                "and wave, as short strings. It may have qty, amount, hold_ttl_ms and score as "
+                "integers, and waitlist as a bool."
             )
         return _order_request(params, check_key(key))
     except InvalidArgumentError as error:

@@ -19,6 +19,8 @@ class PlaceSingleOrder(TypedDict):
     """The buyer."""
     qty: NotRequired[int]
     """The default is 1."""
+    amount: NotRequired[int]
+    """What the buyer pays for all units."""
     client_ref: NotRequired[str]
     hold_ttl_ms: NotRequired[int]
     ticket: NotRequired[str]
@@ -35,6 +37,8 @@ class NewLine(TypedDict):
     sku: str
     qty: NotRequired[int]
     """The default is 1."""
+    amount: NotRequired[int]
+    """What the buyer pays for all units."""
     ticket: NotRequired[str]
     """For the SKU or one of its pools."""
     optional: NotRequired[bool]
@@ -46,7 +50,8 @@ class PlaceCart(TypedDict):
     waves."""
 
     lines: list[NewLine]
-    """Lines of the same SKU are added up. At least one line must not be optional."""
+    """Lines of the same SKU are added up, and either all or none of them have an amount. At least
+    one line must not be optional."""
     user: str
     """The buyer."""
     client_ref: NotRequired[str]
@@ -68,6 +73,8 @@ Mode: TypeAlias = Literal["hold", "on_order", "on_payment"]
 class Line(TypedDict):
     sku: str
     qty: int
+    amount: NotRequired[int]
+    """For all units, even after a return."""
     returned_qty: NotRequired[int]
 
 
@@ -96,13 +103,14 @@ class DroppedLine(TypedDict):
 
 
 class Order(TypedDict):
-    """Has sku, qty and returned_qty only if it has exactly one line."""
+    """Has sku, qty, amount and returned_qty only if it has exactly one line."""
 
     id: str
     sku: NotRequired[str]
     user: str
     """Empty if the user was erased."""
     qty: NotRequired[int]
+    amount: NotRequired[int]
     state: OrderState
     mode: Mode
     client_ref: NotRequired[str]
@@ -130,6 +138,9 @@ class Order(TypedDict):
     """When the entry became a hold."""
     lost_at: NotRequired[str]
     """When the entry lost."""
+    refund_amount: NotRequired[int]
+    """What to pay back for this return, summed over its lines. Only in the response of returnOrder,
+    and only if a returned line has an amount."""
 
 
 ConflictingState: TypeAlias = (
@@ -273,6 +284,8 @@ class BatchItem(TypedDict):
     """The buyer."""
     qty: NotRequired[int]
     """The default is 1."""
+    amount: NotRequired[int]
+    """What the buyer pays for all units."""
     client_ref: NotRequired[str]
     hold_ttl_ms: NotRequired[int]
     ticket: NotRequired[str]
@@ -317,16 +330,20 @@ class BatchResults(TypedDict):
 
 
 class UpdateOrder(TypedDict):
-    """Has at most one of lines and qty. null leaves a field unchanged."""
+    """Has at most one of lines and qty. amount needs qty. null leaves a field unchanged."""
 
     expires_at: NotRequired[datetime | str | None]
     """The later deadline wins."""
     revision: NotRequired[int | None]
     """The revision that lines or qty replaces. The default is 1."""
     lines: NotRequired[list[NewLine] | None]
-    """The complete new lines. An optional line that cannot rise keeps its quantity."""
+    """The complete new lines. A line that has an amount needs a new one if its quantity changes. An
+    optional line that cannot rise keeps its quantity and its amount."""
     qty: NotRequired[int | None]
     """The new quantity of an order with one line."""
+    amount: NotRequired[int | None]
+    """What the buyer pays for the new qty. Required if the order has an amount and its quantity
+    changes."""
 
 
 class ConfirmOrder(TypedDict):
@@ -820,6 +837,8 @@ class OrderData(TypedDict):
     client_ref: NotRequired[str]
     qty: int
     """The units of the row. In order.returned, the units of this return."""
+    amount: NotRequired[int]
+    """For all units of the row."""
     cart_id: NotRequired[str]
     """The order's ID. Absent if the order has only ever had one SKU."""
     cart_rows: int
@@ -897,11 +916,18 @@ class OrderExpiredEvent(EventBase):
     data: FreedOrderData
 
 
+class ReturnedOrderData(OrderData):
+    restocked: int
+    """Units that became available."""
+    refund_amount: NotRequired[int]
+    """What to pay back for the units of this event. Present with amount."""
+
+
 class OrderReturnedEvent(EventBase):
     """Some or all units of a confirmed order were returned."""
 
     type: Literal["order.returned"]
-    data: FreedOrderData
+    data: ReturnedOrderData
 
 
 class EntryData(TypedDict):
@@ -912,6 +938,7 @@ class EntryData(TypedDict):
     """Absent if the user was erased."""
     client_ref: NotRequired[str]
     qty: int
+    amount: NotRequired[int]
 
 
 class EnteredOrderData(EntryData):
