@@ -17,6 +17,7 @@ var folders = []string{
 	"internal", // tools that do not depend on orders or clusters
 	"client",   // below the server, because feed/webhook and the server's tests use it
 	"stock",
+	"pricing",
 	"wal",
 	"storage",
 	"cluster",
@@ -36,7 +37,7 @@ var libraries = []string{"internal/lograte", "internal/share", "internal/vfs"}
 
 // standalone packages import nothing of this module, not even a library. Shops compile the client,
 // and the libraries have clocks and files, which the state machine must not use (R1).
-var standalone = map[string]bool{"client": true, "stock": true}
+var standalone = map[string]bool{"client": true, "pricing": true, "stock": true}
 
 // restriction narrows what a directory may import from its own and lower folders. The longest
 // matching directory applies. Imports of internal are not affected.
@@ -69,7 +70,7 @@ var restrictions = []restriction{
 	{"actors", []string{"stock", "feed", "actors"}}, // Raft is behind the interface actors.Log.
 	{"monitor", []string{"stock", "cluster", "feed", "actors", "monitor"}},
 	// The API takes only types from below. The node passes in the implementations.
-	{"api", []string{"client", "stock", "cluster/cart", "cluster/meta", "feed", "monitor/audit", "monitor/explain", "monitor/watch", "api"}},
+	{"api", []string{"client", "stock", "pricing", "cluster/cart", "cluster/meta", "feed", "monitor/audit", "monitor/explain", "monitor/watch", "api"}},
 
 	{"node/simtest", []string{"stock", "wal", "storage", "cluster", "feed", "actors", "api/waitingroom", "node"}},
 	{"bench/load", nil},
