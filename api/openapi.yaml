@@ -516,6 +516,44 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [batch_too_large]
 
+  /v1/quotes:
+    servers: *public
+    parameters: *common
+    post:
+      operationId: createQuote
+      summary: Apply the promotions to a cart
+      description: |
+        A quote reserves nothing and is not stored, so it is safe to repeat. Any node responds, from
+        its own copy of the promotions. It reads the availability of coupons and gifts, and does not
+        look up the SKUs of the lines.
+      tags: [promotions]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/QuoteRequest'}
+            example: {user: ann, lines: [{sku: sneaker, qty: 2, unit_price: 6000}]}
+      responses:
+        '200':
+          description: The amounts, and the lines to order.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Quote'}
+              example:
+                version: 1
+                subtotal: 12000
+                discount: 1200
+                total: 10800
+                lines:
+                  - {sku: sneaker, qty: 2, amount: 10800, discounts: [{promotion: shoes-10, amount: 1200}]}
+                applied: [shoes-10]
+                skipped: [{promotion: spend, reason: below_minimum, missing: 9100}]
+                order_lines: [{sku: sneaker, qty: 2, amount: 10800}]
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [no_leader, deadline_exceeded, degraded]
+
   /v1/refunds:
     servers: *public
     parameters: *common
@@ -942,6 +980,64 @@ paths:
               example: {}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
+
+  /v1/promotions:
+    parameters: *common
+    get:
+      operationId: getPromotions
+      summary: Get the promotions
+      tags: [promotions]
+      parameters:
+        - $ref: '#/components/parameters/If-None-Match'
+      responses:
+        '200':
+          description: The set that the responding node uses for quotes.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            ETag: {$ref: '#/components/headers/PromotionsETag'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/PromotionSet'}
+              example: {version: 0, promotions: []}
+        '304':
+          description: The set has not changed.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            ETag: {$ref: '#/components/headers/PromotionsETag'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-problem-codes: [no_leader, deadline_exceeded]
+    put:
+      operationId: replacePromotions
+      summary: Replace all promotions
+      description: |
+        The body has at most 512 KiB. An invalid set is refused whole, and the old set stays in force.
+        A set that equals the current one succeeds and keeps its version, whatever If-Match is, so
+        the call is safe to repeat.
+      tags: [promotions]
+      parameters:
+        - $ref: '#/components/parameters/If-Match'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/ReplacePromotions'}
+            example:
+              promotions: &examplePromotions
+                - {id: shoes-10, scope: item, type: discount, skus: [sneaker], percent_off: 10}
+                - {id: spend, scope: platform, type: threshold, tiers: [{min_amount: 19900, 'off': 2500}]}
+      responses:
+        '200':
+          description: The set is committed, and the responding node uses it.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/X-Request-Id'}
+            ETag: {$ref: '#/components/headers/PromotionsETag'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/PromotionSet'}
+              example: {version: 1, promotions: *examplePromotions}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [precondition_failed]
 
   /v1/cluster:
     parameters: *common
@@ -1611,6 +1707,11 @@ components:
       in: header
       description: W3C Trace Context.
       schema: {type: string}
+    If-Match:
+      name: If-Match
+      in: header
+      description: The ETag of the set that the call may replace, or * for any.
+      schema: {type: string, pattern: '^(\*|"[0-9]{1,18}")$'}
     If-None-Match:
       name: If-None-Match
       in: header
@@ -1721,6 +1822,10 @@ components:
       description: Validator for If-None-Match.
       required: true
       schema: {type: string, pattern: '^W/"[0-9a-f]{16}"$'}
+    PromotionsETag:
+      description: The version in double quotes. Validator for If-Match and If-None-Match.
+      required: true
+      schema: {type: string, pattern: '^"[0-9]+"$'}
     Holdfast-Shard:
       description: Shard of the order's SKU. For a batch, the shard of its first order.
       schema: {type: integer, minimum: 1}
@@ -2948,10 +3053,10 @@ components:
          identity_invalid, challenge_required, ticket_required, ticket_not_active,
          ticket_used, too_many_unpaid, rate_limited,
          payment_refused, payment_bought_order, too_many_refunds, diverted, degraded,
-         entries_waiting, wave_sold_out, draw_expired]
+         entries_waiting, wave_sold_out, draw_expired, precondition_failed]
     ProblemStatus:
       type: integer
-      enum: [307, 400, 401, 403, 404, 405, 408, 409, 410, 413, 415, 422, 423, 429, 500, 503, 504]
+      enum: [307, 400, 401, 403, 404, 405, 408, 409, 410, 412, 413, 415, 422, 423, 429, 500, 503, 504]
     ConflictingState:
       description: The state of the order, the cluster or the feed that forbids a call.
       type: string
@@ -2983,6 +3088,7 @@ components:
           description: >-
             What is wrong with the value; for a SKU in use, unpaid_orders, selling or pool.
             With invalid_value, sku_in_use, idempotency_key_invalid.
+        promotion: {type: string, description: The id of the promotion at fault. With invalid_value.}
         differs:
           type: array
           items: {type: string}
@@ -3489,6 +3595,198 @@ components:
         status: {type: integer}
         code: {type: string}
         omitted: {$ref: '#/components/schemas/Count'}
+
+    # Promotions
+    PromotionId: {type: string, minLength: 1, maxLength: 64, pattern: '^[A-Za-z0-9._-]*$'}
+    PromotionLabel:
+      type: string
+      minLength: 1
+      maxLength: 64
+      x-max-bytes: 64
+      pattern: *noControlCharacters
+    PromotionScope:
+      description: >-
+        item is each line of skus by itself, bundle the complete sets of one unit of each of skus,
+        shop the lines of shop, and platform all lines. Scopes apply in this order.
+      type: string
+      enum: [item, bundle, shop, platform]
+    PromotionType:
+      description: Within a scope, types apply in this order.
+      type: string
+      enum: [discount, threshold, gift]
+    Promotion:
+      description: Promotions of the same scope and type exclude each other on a line. Others stack.
+      type: object
+      additionalProperties: false
+      required: [id, scope, type]
+      properties:
+        id: {$ref: '#/components/schemas/PromotionId'}
+        scope: {$ref: '#/components/schemas/PromotionScope'}
+        type: {$ref: '#/components/schemas/PromotionType'}
+        skus:
+          description: Required for the scopes item and bundle. Narrows the lines of the others.
+          type: array
+          items: {$ref: '#/components/schemas/SkuName'}
+        shop: {$ref: '#/components/schemas/PromotionLabel', description: Required for the scope shop.}
+        percent_off:
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 100
+          description: Required for a discount. The saving is rounded down.
+        max_off: {$ref: '#/components/schemas/Amount', description: Limits the saving of a discount.}
+        tiers:
+          description: Required for a threshold. The highest tier that is reached applies.
+          type: array
+          items: {$ref: '#/components/schemas/PromotionTier'}
+          maxItems: 20
+        min_amount: {$ref: '#/components/schemas/Amount', description: A gift applies from this amount.}
+        gift: {$ref: '#/components/schemas/SkuName', description: Required for a gift.}
+        starts_at: {type: string, format: date-time}
+        ends_at: {type: string, format: date-time}
+        code:
+          $ref: '#/components/schemas/PromotionLabel'
+          description: The promotion applies only if the request lists this code. Case is ignored.
+        coupon:
+          $ref: '#/components/schemas/SkuName'
+          description: Each order with this promotion takes one unit of this SKU.
+        rollout_percent:
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 100
+          description: The share of users that get the promotion. The default is 100.
+    PromotionTier:
+      type: object
+      additionalProperties: false
+      required: [min_amount, 'off']
+      properties:
+        min_amount: {$ref: '#/components/schemas/Amount'}
+        'off': {$ref: '#/components/schemas/Amount'}
+    ReplacePromotions:
+      type: object
+      additionalProperties: false
+      required: [promotions]
+      properties:
+        promotions:
+          type: array
+          items: {$ref: '#/components/schemas/Promotion'}
+          maxItems: 1000
+        version:
+          $ref: '#/components/schemas/Count'
+          description: Ignored, so that a response can be sent back. Use If-Match for a condition.
+    PromotionSet:
+      type: object
+      required: [version, promotions]
+      properties:
+        version: {$ref: '#/components/schemas/Count', description: Starts at 0 and rises with every change.}
+        promotions:
+          type: array
+          items: {$ref: '#/components/schemas/Promotion'}
+    QuoteRequest:
+      type: object
+      additionalProperties: false
+      required: [user, lines]
+      properties:
+        user: {$ref: '#/components/schemas/Name', description: The buyer.}
+        lines:
+          description: Lines of the same SKU are added up, and need the same unit_price and shop.
+          type: array
+          items: {$ref: '#/components/schemas/QuoteRequestLine'}
+          minItems: 1
+          maxItems: 100
+        codes:
+          description: The codes that the buyer has entered.
+          type: array
+          items: {$ref: '#/components/schemas/PromotionLabel'}
+          maxItems: 20
+        exclude:
+          description: The ids of promotions that must not apply.
+          type: array
+          items: {$ref: '#/components/schemas/PromotionLabel'}
+          maxItems: 100
+    QuoteRequestLine:
+      type: object
+      additionalProperties: false
+      required: [sku, unit_price]
+      properties:
+        sku: {$ref: '#/components/schemas/SkuName'}
+        qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
+        unit_price: {$ref: '#/components/schemas/Amount'}
+        shop: {$ref: '#/components/schemas/PromotionLabel'}
+    Quote:
+      type: object
+      required: [version, subtotal, discount, total, lines, applied, skipped, order_lines]
+      properties:
+        version: {$ref: '#/components/schemas/Count', description: The version of the promotions.}
+        subtotal: {$ref: '#/components/schemas/Amount'}
+        discount: {$ref: '#/components/schemas/Amount'}
+        total: {$ref: '#/components/schemas/Amount', description: The sum of the lines' amounts.}
+        lines:
+          type: array
+          items: {$ref: '#/components/schemas/QuoteLine'}
+        applied:
+          type: array
+          items: {$ref: '#/components/schemas/PromotionId'}
+        skipped:
+          description: The promotions that matched a line or a code and were not applied.
+          type: array
+          items: {$ref: '#/components/schemas/SkippedPromotion'}
+        unknown_codes:
+          description: The codes that match no promotion.
+          type: array
+          items: {type: string}
+        coupons:
+          description: >-
+            The coupons of the applied promotions. If the order is refused because of one, quote
+            again with its promotion in exclude.
+          type: array
+          items: {$ref: '#/components/schemas/QuoteCoupon'}
+        order_lines:
+          description: The lines for placeOrder, with gifts and coupons.
+          type: array
+          items: {$ref: '#/components/schemas/QuoteOrderLine'}
+    QuoteLine:
+      type: object
+      required: [sku, qty, amount, discounts]
+      properties:
+        sku: {$ref: '#/components/schemas/SkuName'}
+        qty: {$ref: '#/components/schemas/PositiveCount'}
+        amount: {$ref: '#/components/schemas/Amount', description: What the buyer pays for all units.}
+        discounts:
+          type: array
+          items: {$ref: '#/components/schemas/QuoteDiscount'}
+    QuoteDiscount:
+      type: object
+      required: [promotion, amount]
+      properties:
+        promotion: {$ref: '#/components/schemas/PromotionId'}
+        amount: {$ref: '#/components/schemas/Amount'}
+    SkipReason:
+      description: unavailable means that the coupon or gift is unknown, not open or unreachable.
+      type: string
+      enum: [outranked, below_minimum, not_started, ended, not_in_rollout, excluded, unavailable]
+    SkippedPromotion:
+      type: object
+      required: [promotion, reason]
+      properties:
+        promotion: {$ref: '#/components/schemas/PromotionId'}
+        reason: {$ref: '#/components/schemas/SkipReason'}
+        missing: {$ref: '#/components/schemas/Amount', description: Only for below_minimum.}
+    QuoteCoupon:
+      type: object
+      required: [promotion, sku]
+      properties:
+        promotion: {$ref: '#/components/schemas/PromotionId'}
+        sku: {$ref: '#/components/schemas/SkuName'}
+    QuoteOrderLine:
+      type: object
+      required: [sku, qty, amount]
+      properties:
+        sku: {$ref: '#/components/schemas/SkuName'}
+        qty: {$ref: '#/components/schemas/PositiveCount'}
+        amount: {$ref: '#/components/schemas/Amount'}
+        optional: {type: boolean, description: Set for a gift.}
 
     # The change feed
     FeedPage:

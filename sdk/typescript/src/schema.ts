@@ -304,6 +304,35 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/quotes": {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Apply the promotions to a cart
+         * @description A quote reserves nothing and is not stored, so it is safe to repeat. Any node responds, from
+         *     its own copy of the promotions. It reads the availability of coupons and gifts, and does not
+         *     look up the SKUs of the lines.
+         */
+        post: operations["createQuote"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/refunds": {
         parameters: {
             query?: never;
@@ -639,6 +668,36 @@ export interface paths {
          * @description The orders remain, with an empty `user`, and the user's limits start again. The database follows with its next flush. After any error, some shards may have erased the name and others not, so repeat the call. The audit log records the call without the name.
          */
         post: operations["eraseUser"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/promotions": {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the promotions */
+        get: operations["getPromotions"];
+        /**
+         * Replace all promotions
+         * @description The body has at most 512 KiB. An invalid set is refused whole, and the old set stays in force.
+         *     A set that equals the current one succeeds and keeps its version, whatever If-Match is, so
+         *     the call is safe to repeat.
+         */
+        put: operations["replacePromotions"];
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -2050,9 +2109,9 @@ export interface components {
          * @description The cause of a problem. docs/api.md has the next step for each code.
          * @enum {string}
          */
-        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired";
+        ProblemCode: "malformed_json" | "duplicate_field" | "unknown_field" | "missing_field" | "invalid_value" | "bad_path" | "idempotency_key_missing" | "idempotency_key_invalid" | "unauthenticated" | "forbidden" | "not_started" | "ended" | "route_not_found" | "sku_not_found" | "order_not_found" | "node_not_found" | "shard_not_found" | "change_not_found" | "outcome_not_seen" | "method_not_allowed" | "body_timeout" | "body_too_large" | "batch_too_large" | "unsupported_media_type" | "sold_out" | "sold_out_pending" | "insufficient_stock" | "limit_exceeded" | "fenced" | "order_expired" | "invalid_state" | "duplicate_payment" | "sku_exists" | "idempotency_key_reused" | "qty_above_max" | "frozen" | "internal" | "cursor_expired" | "cluster_restored" | "stale_count" | "sku_in_use" | "revision_mismatch" | "overloaded" | "no_leader" | "draining" | "deadline_exceeded" | "outcome_unknown" | "hold_above_max" | "identity_invalid" | "challenge_required" | "ticket_required" | "ticket_not_active" | "ticket_used" | "too_many_unpaid" | "rate_limited" | "payment_refused" | "payment_bought_order" | "too_many_refunds" | "diverted" | "degraded" | "entries_waiting" | "wave_sold_out" | "draw_expired" | "precondition_failed";
         /** @enum {integer} */
-        ProblemStatus: 307 | 400 | 401 | 403 | 404 | 405 | 408 | 409 | 410 | 413 | 415 | 422 | 423 | 429 | 500 | 503 | 504;
+        ProblemStatus: 307 | 400 | 401 | 403 | 404 | 405 | 408 | 409 | 410 | 412 | 413 | 415 | 422 | 423 | 429 | 500 | 503 | 504;
         /**
          * @description The state of the order, the cluster or the feed that forbids a call.
          * @enum {string}
@@ -2073,6 +2132,8 @@ export interface components {
             field?: string;
             /** @description What is wrong with the value; for a SKU in use, unpaid_orders, selling or pool. With invalid_value, sku_in_use, idempotency_key_invalid. */
             reason?: string;
+            /** @description The id of the promotion at fault. With invalid_value. */
+            promotion?: string;
             /** @description The fields with other values. With idempotency_key_reused, sku_exists. */
             differs?: string[];
             /** @description With not_started. */
@@ -2541,6 +2602,136 @@ export interface components {
             status?: number;
             code?: string;
             omitted?: components["schemas"]["Count"];
+        };
+        PromotionId: string;
+        PromotionLabel: string;
+        /**
+         * @description item is each line of skus by itself, bundle the complete sets of one unit of each of skus, shop the lines of shop, and platform all lines. Scopes apply in this order.
+         * @enum {string}
+         */
+        PromotionScope: "item" | "bundle" | "shop" | "platform";
+        /**
+         * @description Within a scope, types apply in this order.
+         * @enum {string}
+         */
+        PromotionType: "discount" | "threshold" | "gift";
+        /** @description Promotions of the same scope and type exclude each other on a line. Others stack. */
+        Promotion: {
+            id: components["schemas"]["PromotionId"];
+            scope: components["schemas"]["PromotionScope"];
+            type: components["schemas"]["PromotionType"];
+            /** @description Required for the scopes item and bundle. Narrows the lines of the others. */
+            skus?: components["schemas"]["SkuName"][];
+            /** @description Required for the scope shop. */
+            shop?: components["schemas"]["PromotionLabel"];
+            /**
+             * Format: int64
+             * @description Required for a discount. The saving is rounded down.
+             */
+            percent_off?: number;
+            /** @description Limits the saving of a discount. */
+            max_off?: components["schemas"]["Amount"];
+            /** @description Required for a threshold. The highest tier that is reached applies. */
+            tiers?: components["schemas"]["PromotionTier"][];
+            /** @description A gift applies from this amount. */
+            min_amount?: components["schemas"]["Amount"];
+            /** @description Required for a gift. */
+            gift?: components["schemas"]["SkuName"];
+            /** Format: date-time */
+            starts_at?: string;
+            /** Format: date-time */
+            ends_at?: string;
+            /** @description The promotion applies only if the request lists this code. Case is ignored. */
+            code?: components["schemas"]["PromotionLabel"];
+            /** @description Each order with this promotion takes one unit of this SKU. */
+            coupon?: components["schemas"]["SkuName"];
+            /**
+             * Format: int64
+             * @description The share of users that get the promotion. The default is 100.
+             */
+            rollout_percent?: number;
+        };
+        PromotionTier: {
+            min_amount: components["schemas"]["Amount"];
+            off: components["schemas"]["Amount"];
+        };
+        ReplacePromotions: {
+            promotions: components["schemas"]["Promotion"][];
+            /** @description Ignored, so that a response can be sent back. Use If-Match for a condition. */
+            version?: components["schemas"]["Count"];
+        };
+        PromotionSet: {
+            /** @description Starts at 0 and rises with every change. */
+            version: components["schemas"]["Count"];
+            promotions: components["schemas"]["Promotion"][];
+        };
+        QuoteRequest: {
+            /** @description The buyer. */
+            user: components["schemas"]["Name"];
+            /** @description Lines of the same SKU are added up, and need the same unit_price and shop. */
+            lines: components["schemas"]["QuoteRequestLine"][];
+            /** @description The codes that the buyer has entered. */
+            codes?: components["schemas"]["PromotionLabel"][];
+            /** @description The ids of promotions that must not apply. */
+            exclude?: components["schemas"]["PromotionLabel"][];
+        };
+        QuoteRequestLine: {
+            sku: components["schemas"]["SkuName"];
+            /** @description The default is 1. */
+            qty?: components["schemas"]["PositiveCount"];
+            unit_price: components["schemas"]["Amount"];
+            shop?: components["schemas"]["PromotionLabel"];
+        };
+        Quote: {
+            /** @description The version of the promotions. */
+            version: components["schemas"]["Count"];
+            subtotal: components["schemas"]["Amount"];
+            discount: components["schemas"]["Amount"];
+            /** @description The sum of the lines' amounts. */
+            total: components["schemas"]["Amount"];
+            lines: components["schemas"]["QuoteLine"][];
+            applied: components["schemas"]["PromotionId"][];
+            /** @description The promotions that matched a line or a code and were not applied. */
+            skipped: components["schemas"]["SkippedPromotion"][];
+            /** @description The codes that match no promotion. */
+            unknown_codes?: string[];
+            /** @description The coupons of the applied promotions. If the order is refused because of one, quote again with its promotion in exclude. */
+            coupons?: components["schemas"]["QuoteCoupon"][];
+            /** @description The lines for placeOrder, with gifts and coupons. */
+            order_lines: components["schemas"]["QuoteOrderLine"][];
+        };
+        QuoteLine: {
+            sku: components["schemas"]["SkuName"];
+            qty: components["schemas"]["PositiveCount"];
+            /** @description What the buyer pays for all units. */
+            amount: components["schemas"]["Amount"];
+            discounts: components["schemas"]["QuoteDiscount"][];
+        };
+        QuoteDiscount: {
+            promotion: components["schemas"]["PromotionId"];
+            amount: components["schemas"]["Amount"];
+        };
+        /**
+         * @description unavailable means that the coupon or gift is unknown, not open or unreachable.
+         * @enum {string}
+         */
+        SkipReason: "outranked" | "below_minimum" | "not_started" | "ended" | "not_in_rollout" | "excluded" | "unavailable";
+        SkippedPromotion: {
+            promotion: components["schemas"]["PromotionId"];
+            reason: components["schemas"]["SkipReason"];
+            /** @description Only for below_minimum. */
+            missing?: components["schemas"]["Amount"];
+        };
+        QuoteCoupon: {
+            promotion: components["schemas"]["PromotionId"];
+            sku: components["schemas"]["SkuName"];
+        };
+        QuoteOrderLine: {
+            sku: components["schemas"]["SkuName"];
+            qty: components["schemas"]["PositiveCount"];
+            amount: components["schemas"]["Amount"];
+            /** @description Set for a gift. */
+            optional?: boolean;
         };
         FeedPage: {
             /** @description The requested cursor, or that of start, now or stored. */
@@ -3114,6 +3305,8 @@ export interface components {
         "X-Request-Id": string;
         /** @description W3C Trace Context. */
         traceparent: string;
+        /** @description The ETag of the set that the call may replace, or * for any. */
+        "If-Match": string;
         /** @description ETags of cached responses. */
         "If-None-Match": string;
         /** @description Page size. */
@@ -3173,6 +3366,8 @@ export interface components {
         "Server-Timing": string;
         /** @description Validator for If-None-Match. */
         ETag: string;
+        /** @description The version in double quotes. Validator for If-Match and If-None-Match. */
+        PromotionsETag: string;
         /** @description Shard of the order's SKU. For a batch, the shard of its first order. */
         "Holdfast-Shard": number;
         /** @description Advertised host and port of that shard's leader, if known. Only a hint. */
@@ -4031,6 +4226,89 @@ export interface operations {
             default: components["responses"]["Problem"];
         };
     };
+    createQuote: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "user": "ann",
+                 *       "lines": [
+                 *         {
+                 *           "sku": "sneaker",
+                 *           "qty": 2,
+                 *           "unit_price": 6000
+                 *         }
+                 *       ]
+                 *     }
+                 */
+                "application/json": components["schemas"]["QuoteRequest"];
+            };
+        };
+        responses: {
+            /** @description The amounts, and the lines to order. */
+            200: {
+                headers: {
+                    "X-Request-Id": components["headers"]["X-Request-Id"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    /**
+                     * @example {
+                     *       "version": 1,
+                     *       "subtotal": 12000,
+                     *       "discount": 1200,
+                     *       "total": 10800,
+                     *       "lines": [
+                     *         {
+                     *           "sku": "sneaker",
+                     *           "qty": 2,
+                     *           "amount": 10800,
+                     *           "discounts": [
+                     *             {
+                     *               "promotion": "shoes-10",
+                     *               "amount": 1200
+                     *             }
+                     *           ]
+                     *         }
+                     *       ],
+                     *       "applied": [
+                     *         "shoes-10"
+                     *       ],
+                     *       "skipped": [
+                     *         {
+                     *           "promotion": "spend",
+                     *           "reason": "below_minimum",
+                     *           "missing": 9100
+                     *         }
+                     *       ],
+                     *       "order_lines": [
+                     *         {
+                     *           "sku": "sneaker",
+                     *           "qty": 2,
+                     *           "amount": 10800
+                     *         }
+                     *       ]
+                     *     }
+                     */
+                    "application/json": components["schemas"]["Quote"];
+                };
+            };
+            default: components["responses"]["Problem"];
+        };
+    };
     listRefunds: {
         parameters: {
             query?: {
@@ -4747,6 +5025,142 @@ export interface operations {
                 content: {
                     /** @example {} */
                     "application/json": components["schemas"]["EmptyObject"];
+                };
+            };
+            default: components["responses"]["Problem"];
+        };
+    };
+    getPromotions: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+                /** @description ETags of cached responses. */
+                "If-None-Match"?: components["parameters"]["If-None-Match"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The set that the responding node uses for quotes. */
+            200: {
+                headers: {
+                    "X-Request-Id": components["headers"]["X-Request-Id"];
+                    ETag: components["headers"]["PromotionsETag"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    /**
+                     * @example {
+                     *       "version": 0,
+                     *       "promotions": []
+                     *     }
+                     */
+                    "application/json": components["schemas"]["PromotionSet"];
+                };
+            };
+            /** @description The set has not changed. */
+            304: {
+                headers: {
+                    "X-Request-Id": components["headers"]["X-Request-Id"];
+                    ETag: components["headers"]["PromotionsETag"];
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            default: components["responses"]["Problem"];
+        };
+    };
+    replacePromotions: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+                /** @description The ETag of the set that the call may replace, or * for any. */
+                "If-Match"?: components["parameters"]["If-Match"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "promotions": [
+                 *         {
+                 *           "id": "shoes-10",
+                 *           "scope": "item",
+                 *           "type": "discount",
+                 *           "skus": [
+                 *             "sneaker"
+                 *           ],
+                 *           "percent_off": 10
+                 *         },
+                 *         {
+                 *           "id": "spend",
+                 *           "scope": "platform",
+                 *           "type": "threshold",
+                 *           "tiers": [
+                 *             {
+                 *               "min_amount": 19900,
+                 *               "off": 2500
+                 *             }
+                 *           ]
+                 *         }
+                 *       ]
+                 *     }
+                 */
+                "application/json": components["schemas"]["ReplacePromotions"];
+            };
+        };
+        responses: {
+            /** @description The set is committed, and the responding node uses it. */
+            200: {
+                headers: {
+                    "X-Request-Id": components["headers"]["X-Request-Id"];
+                    ETag: components["headers"]["PromotionsETag"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    /**
+                     * @example {
+                     *       "version": 1,
+                     *       "promotions": [
+                     *         {
+                     *           "id": "shoes-10",
+                     *           "scope": "item",
+                     *           "type": "discount",
+                     *           "skus": [
+                     *             "sneaker"
+                     *           ],
+                     *           "percent_off": 10
+                     *         },
+                     *         {
+                     *           "id": "spend",
+                     *           "scope": "platform",
+                     *           "type": "threshold",
+                     *           "tiers": [
+                     *             {
+                     *               "min_amount": 19900,
+                     *               "off": 2500
+                     *             }
+                     *           ]
+                     *         }
+                     *       ]
+                     *     }
+                     */
+                    "application/json": components["schemas"]["PromotionSet"];
                 };
             };
             default: components["responses"]["Problem"];

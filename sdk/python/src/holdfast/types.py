@@ -91,7 +91,7 @@ ProblemCode: TypeAlias = (
     "draining", "deadline_exceeded", "outcome_unknown", "hold_above_max", "identity_invalid",
     "challenge_required", "ticket_required", "ticket_not_active", "ticket_used", "too_many_unpaid",
     "rate_limited", "payment_refused", "payment_bought_order", "too_many_refunds", "diverted",
-    "degraded", "entries_waiting", "wave_sold_out", "draw_expired"]
+    "degraded", "entries_waiting", "wave_sold_out", "draw_expired", "precondition_failed"]
 )
 """The cause of a problem. docs/api.md has the next step for each code."""
 
@@ -203,6 +203,8 @@ class Problem(TypedDict):
     reason: NotRequired[str]
     """What is wrong with the value; for a SKU in use, unpaid_orders, selling or pool. With
     invalid_value, sku_in_use, idempotency_key_invalid."""
+    promotion: NotRequired[str]
+    """The id of the promotion at fault. With invalid_value."""
     differs: NotRequired[list[str]]
     """The fields with other values. With idempotency_key_reused, sku_exists."""
     opens_at: NotRequired[str]
@@ -311,7 +313,8 @@ class PlacedItem(TypedDict):
 
 
 ProblemStatus: TypeAlias = (
-    Literal[307, 400, 401, 403, 404, 405, 408, 409, 410, 413, 415, 422, 423, 429, 500, 503, 504]
+    Literal[307, 400, 401, 403, 404, 405, 408, 409, 410, 412, 413, 415, 422, 423, 429, 500, 503,
+    504]
 )
 
 
@@ -469,6 +472,85 @@ AvailabilityResult: TypeAlias = AvailabilityItem | FailedItem
 
 class AvailabilityResults(TypedDict):
     results: list[AvailabilityResult]
+
+
+class QuoteRequestLine(TypedDict):
+    sku: str
+    qty: NotRequired[int]
+    """The default is 1."""
+    unit_price: int
+    shop: NotRequired[str]
+
+
+class QuoteRequest(TypedDict):
+    user: str
+    """The buyer."""
+    lines: list[QuoteRequestLine]
+    """Lines of the same SKU are added up, and need the same unit_price and shop."""
+    codes: NotRequired[list[str]]
+    """The codes that the buyer has entered."""
+    exclude: NotRequired[list[str]]
+    """The ids of promotions that must not apply."""
+
+
+class QuoteDiscount(TypedDict):
+    promotion: str
+    amount: int
+
+
+class QuoteLine(TypedDict):
+    sku: str
+    qty: int
+    amount: int
+    """What the buyer pays for all units."""
+    discounts: list[QuoteDiscount]
+
+
+SkipReason: TypeAlias = (
+    Literal["outranked", "below_minimum", "not_started", "ended", "not_in_rollout", "excluded",
+    "unavailable"]
+)
+"""unavailable means that the coupon or gift is unknown, not open or unreachable."""
+
+
+class SkippedPromotion(TypedDict):
+    promotion: str
+    reason: SkipReason
+    missing: NotRequired[int]
+    """Only for below_minimum."""
+
+
+class QuoteCoupon(TypedDict):
+    promotion: str
+    sku: str
+
+
+class QuoteOrderLine(TypedDict):
+    sku: str
+    qty: int
+    amount: int
+    optional: NotRequired[bool]
+    """Set for a gift."""
+
+
+class Quote(TypedDict):
+    version: int
+    """The version of the promotions."""
+    subtotal: int
+    discount: int
+    total: int
+    """The sum of the lines' amounts."""
+    lines: list[QuoteLine]
+    applied: list[str]
+    skipped: list[SkippedPromotion]
+    """The promotions that matched a line or a code and were not applied."""
+    unknown_codes: NotRequired[list[str]]
+    """The codes that match no promotion."""
+    coupons: NotRequired[list[QuoteCoupon]]
+    """The coupons of the applied promotions. If the order is refused because of one, quote again
+    with its promotion in exclude."""
+    order_lines: list[QuoteOrderLine]
+    """The lines for placeOrder, with gifts and coupons."""
 
 
 class DueRefund(TypedDict):
