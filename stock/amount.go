@@ -53,12 +53,24 @@ func (a Amount) refund(before, after, qty int64) Amount {
 	return AmountOf(a.share(after, qty) - a.share(before, qty))
 }
 
-// share returns floor(a * units / qty), for 0 <= units <= qty and qty > 0. The product needs more
-// than 64 bits.
+// share returns floor(a * units / qty), and at most a. The product needs more than 64 bits.
 func (a Amount) share(units, qty int64) int64 {
+	if units >= qty {
+		return a.Value()
+	}
 	high, low := bits.Mul64(uint64(a.Value()), uint64(units))
 	quotient, _ := bits.Div64(high, low, uint64(qty))
 	return int64(quotient)
+}
+
+// refundBetween returns the refund of all lines for a return that turns before into after.
+func refundBetween(before, after []Part) (sum Amount) {
+	for i, p := range after {
+		if p.Returned > before[i].Returned {
+			sum = sum.Add(p.Amount.refund(before[i].Returned, p.Returned, p.Qty))
+		}
+	}
+	return sum
 }
 
 func (c *Codec) amount(a *Amount) { Uint(c, a, AmountOf(MaxAmount)) }

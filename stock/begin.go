@@ -23,12 +23,14 @@ func DigestLines(lines []Line) uint64 {
 	var d digest
 	for _, line := range lines {
 		d.texts(line.SKU)
-		d.words(uint64(line.Qty), bit(line.Optional))
+		d.words(uint64(line.Qty), bit(line.Optional)|uint64(line.Amount)<<1)
 	}
 	return uint64(d)
 }
 
-func singleLineDigest(sku string, qty int64) uint64 { return DigestLines([]Line{{SKU: sku, Qty: qty}}) }
+func singleLineDigest(sku string, qty int64, amount Amount) uint64 {
+	return DigestLines([]Line{{SKU: sku, Qty: qty, Amount: amount}})
+}
 
 // Refusal is the outcome of a Check that failed.
 type Refusal struct {
@@ -330,7 +332,7 @@ func (c *BeginPlace) replay(l *Ledger) (Outcome, bool) {
 
 // replayCart is Ledger.replayOrder for a row with a cart.
 func (c *Place) replayCart(l *Ledger, counter uint64, r *row) Outcome {
-	begin := BeginPlace{Meta: c.Meta, User: c.User, ClientRef: c.ClientRef, Lines: singleLineDigest(c.SKU, c.Qty)}
+	begin := BeginPlace{Meta: c.Meta, User: c.User, ClientRef: c.ClientRef, Lines: singleLineDigest(c.SKU, c.Qty, c.Amount)}
 	out, _ := begin.replay(l)
 	if out.Transaction != nil {
 		return refuse(HasPools)
@@ -340,7 +342,7 @@ func (c *Place) replayCart(l *Ledger, counter uint64, r *row) Outcome {
 	}
 	if out.Code == IdempotencyKeyReused && r.isOrder() {
 		first := l.viewAsPlaced(counter, r)
-		if r.loadCart().request == singleLineDigest(c.SKU, first.Qty) {
+		if r.loadCart().request == singleLineDigest(c.SKU, first.Qty, first.Amount) {
 			out.Detail.Differs = c.differs(first)
 		}
 	}

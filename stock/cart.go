@@ -206,8 +206,8 @@ func (l *Ledger) cartOf(r *row) *cart {
 	if len(r.cart) > 0 {
 		return r.loadCart()
 	}
-	own := Part{Address: l.address(), Qty: r.qty, Returned: r.returned}
-	return &cart{Link: singleLink, Contents: Contents{Parts: []Part{own}}, request: singleLineDigest(l.spec.SKU, r.qty)}
+	own := Part{Address: l.address(), Qty: r.qty, Returned: r.returned, Amount: r.amount}
+	return &cart{Link: singleLink, Contents: Contents{Parts: []Part{own}}, request: singleLineDigest(l.spec.SKU, r.qty, r.amount)}
 }
 
 // setCart puts a cart into a row. Call it between edit and save.
@@ -262,7 +262,8 @@ func (l *Ledger) validCart(r *row) bool {
 		return len(k.Parts) == 0 && (k.open != nil) == (len(r.key) > 0) && (k.open != nil || k.unresolvedSince != 0)
 	}
 	own := k.part(l.address())
-	return len(k.Parts) > 0 && own.Qty == r.qty && own.Returned == r.returned && r.amended() && (k.open == nil || r.pending())
+	return len(k.Parts) > 0 && own.Qty == r.qty && own.Returned == r.returned && own.Amount == r.amount &&
+		r.amended() && (k.open == nil || r.pending())
 }
 
 func (c *Codec) cart(k *cart) {
@@ -308,8 +309,11 @@ func (c *Codec) address(a *Address) {
 	Uint(c, &a.Number, math.MaxUint32)
 }
 
+// part omits an absent amount, because rows keep their carts in memory in this encoding.
 func (c *Codec) part(p *Part) {
-	c.Array(6)
+	const required = 6
+	fields := c.Len(required+int(bit(p.Amount.Present())), required+1)
+	c.Check(fields >= required, "wrong array length")
 	c.address(&p.Address)
 	c.Int(&p.Qty)
 	c.Int(&p.Returned)
@@ -318,6 +322,10 @@ func (c *Codec) part(p *Part) {
 	c.Bool(&p.Pool)
 	for i := range Slice(c, &p.Pools, MaxPools) {
 		Uint(c, &p.Pools[i], MaxParts-1)
+	}
+	if fields > required {
+		c.amount(&p.Amount)
+		c.Check(p.Amount.Present(), "non-canonical amount")
 	}
 }
 
@@ -334,7 +342,8 @@ func (c *Codec) contents(k *Contents) {
 	}
 }
 
-// validParts reports whether the parts are sorted, and each pool has the units of its lines.
+// validParts reports whether the parts are sorted, and each pool has the units of its lines and no
+// amount.
 func validParts(parts []Part) bool {
 	var drawn [MaxParts]int64
 	for i, p := range parts {
@@ -349,7 +358,7 @@ func validParts(parts []Part) bool {
 		}
 	}
 	for i, p := range parts {
-		if p.Pool && p.Qty != drawn[i] {
+		if p.Pool && (p.Qty != drawn[i] || p.Amount.Present()) {
 			return false
 		}
 	}

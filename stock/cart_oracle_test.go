@@ -71,7 +71,7 @@ var cartSituations = map[string]string{
 	"Confirm": "revision_mismatch payment_refused aborts cart_line",
 	"Amend":   "aborts hold_above_max pools cart_line",
 	"Cancel":  "aborts pools cart_line",
-	"Return":  "pools replayed invalid_value idempotency_key_reused without_coordinator cart_line",
+	"Return":  "refunds replays_refund pools replayed invalid_value idempotency_key_reused without_coordinator cart_line",
 	"Expire":  "aborts",
 	"Fence":   "aborts",
 	"Delete":  "ok sku_in_use",
@@ -330,7 +330,7 @@ func (a *cartAudit) checkSettled() {
 		}
 		o := orders[i]
 		agrees := func(p stock.Part) bool {
-			return p.Number == row.ID.SKU && p.Qty == row.Qty && p.Returned == row.ReturnedQty
+			return p.Number == row.ID.SKU && p.Qty == row.Qty && p.Returned == row.ReturnedQty && p.Amount == row.Amount
 		}
 		sameState := row.State == o.State || row.State == stock.StateReturned && o.State == stock.StateConfirmed
 		if !slices.ContainsFunc(o.Parts(), agrees) || !sameState || row.ExpiresAt != o.ExpiresAt || row.PaymentID != o.PaymentID {
@@ -349,6 +349,8 @@ func (a *cartAudit) count(l *stock.Ledger, c stock.Command, out stock.Outcome, o
 	detail, refund := cmp.Or(out.Detail, new(stock.Detail)), cmp.Or(out.Refund, new(stock.Refund))
 	note(out.Code.String(), true)
 	note("replayed", out.Replayed)
+	note("refunds", out.RefundAmount.Value() > 0)
+	note("replays_refund", out.Replayed && out.RefundAmount.Value() > 0)
 	note("cart_line", detail.State == stock.StateCartLine)
 	note("erased", detail.State == stock.StateHeld)
 	note("changed", refund.Reason == stock.RefundChanged)

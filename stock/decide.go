@@ -76,6 +76,7 @@ func (l *Ledger) commit(counter uint64, r *row, k *cart) Outcome {
 	} else {
 		l.changeHold(r, k, own.Qty)
 	}
+	r.amount = own.Amount
 	k.formerParts = k.withFormer(&t.Contents, &k.Contents, l.address())
 	k.Contents, k.change, k.open = t.Contents, t.change, nil
 	k.Revision++

@@ -172,6 +172,9 @@ func orderPayload(r *eventReader, e *Event) {
 		e.Score = int32(r.number())
 		wavePayload(r, e)
 	}
+	if r.rest != "" {
+		e.Amount, e.RefundAmount = Amount(r.number()), Amount(r.number())
+	}
 	e.Late = e.Late && e.Link.Cart == OrderID{} // A participant may follow after the deadline.
 }
 

@@ -134,6 +134,7 @@ func (c *consumer) applyToOrder(s *stock.SKU, e *stock.Event) error {
 		o.State = state
 	}
 	o.PaymentID, o.ExpiresAt, o.UpdatedAt, o.Version = e.PaymentID, e.ExpiresAt, e.Time, e.Index
+	o.Amount = e.Amount
 	take(1)
 	if e.Type == stock.EventReturned && e.Restocked == 0 && e.Shortfall == s.Shortfall {
 		s.Stock, s.Available = s.Stock-e.Qty, s.Available-e.Qty
@@ -172,7 +173,7 @@ func (c *consumer) compare(l *stock.Ledger) error {
 	}
 	for _, o := range l.Orders() {
 		want := stock.Order{
-			ID: o.ID, User: o.User, Key: o.Key, ClientRef: o.ClientRef, PaymentID: o.PaymentID, Qty: o.Qty,
+			ID: o.ID, User: o.User, Key: o.Key, ClientRef: o.ClientRef, PaymentID: o.PaymentID, Qty: o.Qty, Amount: o.Amount,
 			ReturnedQty: o.ReturnedQty, State: o.State, ExpiresAt: o.ExpiresAt, UpdatedAt: o.UpdatedAt, Version: o.Version,
 		}
 		if got := c.orders[o.ID]; got == nil || *got != want {

@@ -24,7 +24,7 @@ func MakeValid(v any) {
 	case *Contents:
 		line, pool := v.Parts[0], v.Parts[0]
 		line.Pool, line.Pools = false, []uint8{1}
-		pool.SKU, pool.Pools = line.SKU+"s", nil
+		pool.SKU, pool.Pools, pool.Amount = line.SKU+"s", nil, NoAmount
 		v.Parts = []Part{line, pool}
 	case *DroppedLine:
 		v.Code = SoldOut

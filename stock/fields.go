@@ -17,7 +17,7 @@ func (c *Codec) orderID(id *OrderID) {
 
 // Outcome encodes or decodes an outcome.
 func (c *Codec) Outcome(o *Outcome) {
-	c.Array(11)
+	c.Array(12)
 	Uint(c, &o.Code, MaxCode)
 	c.Check(o.Code != 0, "missing outcome code")
 	flags := bit(o.Replayed) | bit(o.Unconfirmed)<<1 | uint64(o.Result)<<2 | uint64(o.Current)<<4
@@ -53,6 +53,7 @@ func (c *Codec) Outcome(o *Outcome) {
 	if present(c, &o.Draw) {
 		c.draw(o.Draw)
 	}
+	c.refundAmount(&o.RefundAmount)
 }
 
 func (c *Codec) refund(f *Refund) {

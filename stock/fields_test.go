@@ -242,6 +242,7 @@ func drawOrderCommand(t *rapid.T) Command {
 		return &Place{
 			Meta: drawMeta(t), SKU: drawText(t, "sku", MaxNameBytes), User: drawText(t, "user", MaxUserBytes),
 			Qty: rapid.Int64().Draw(t, "qty"), ClientRef: drawText(t, "client ref", MaxClientRefBytes),
+			Amount: Amount(rapid.Uint64Range(0, MaxAmount+1).Draw(t, "amount")),
 		}
 	case KindConfirm:
 		return &Confirm{Meta: drawMeta(t), Order: drawOrderID(t), PaymentID: drawText(t, "payment", MaxPaymentIDBytes)}
@@ -387,7 +388,7 @@ func commandAndValues(k Kind, m Meta, sku, text string, qty int64, id OrderID) (
 	order := []any{uint64(id.Issuer), uint64(id.Partition), uint64(id.SKU), id.Counter}
 	switch k {
 	case KindPlace:
-		return &Place{Meta: m, SKU: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, text, qty, text, int64(0), nil, nil)
+		return &Place{Meta: m, SKU: sku, User: text, Qty: qty, ClientRef: text}, append(values, sku, text, qty, text, int64(0), int64(0), nil, nil)
 	case KindConfirm:
 		return &Confirm{Meta: m, Order: id, PaymentID: text, Revision: qty}, append(values, order, text, qty)
 	case KindCancel:

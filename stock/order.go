@@ -130,7 +130,7 @@ func (o *Order) PaidLate() bool { return o.ExpiresAt != 0 && o.ConfirmedAt >= o.
 
 // order encodes or decodes the order in a forwarded outcome.
 func (c *Codec) order(o *Order) {
-	c.Array(21)
+	c.Array(22)
 	c.orderID(&o.ID)
 	c.Text(&o.SKU, MaxNameBytes)
 	c.Text(&o.User, MaxUserBytes)
@@ -140,6 +140,7 @@ func (c *Codec) order(o *Order) {
 	c.Text(&o.PaymentID, MaxPaymentIDBytes)
 	c.Int(&o.Qty)
 	c.Int(&o.ReturnedQty)
+	c.amount(&o.Amount)
 	Uint(c, &o.State, math.MaxUint8)
 	Uint(c, &o.Mode, math.MaxUint8)
 	c.Time(&o.CreatedAt)

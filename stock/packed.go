@@ -25,7 +25,7 @@ import (
 //	[version]        delta from the first version
 //	[issuer]         uvarint; the default is rowBase.issuer
 //	[placed]         the original qty, and the original deadline as a delta from created
-//	[entry]          a byte of entry bits, then [score] [wave] [won, a delta from created]
+//	[extension]      a byte of more bits, then [score] [wave] [won, a delta from created] [amount]
 //	cart             the remaining bytes
 type packedRow []byte
 
@@ -73,13 +73,14 @@ const (
 	packedPlaced
 )
 
-// The head has no bit left, so the fields of an entry follow a byte with their own bits. That byte
-// is below packedCart, and a cart starts with a msgpack boolean, which is above.
+// The head has no bit left, so further fields follow a byte with their own bits. That byte is
+// below packedCart, and a cart starts with a msgpack boolean, which is above.
 const (
 	packedEntered = 1 << iota
 	packedScore
 	packedWave
 	packedWon
+	packedAmount
 
 	packedCart = 1 << 7
 )
@@ -142,19 +143,20 @@ func appendPacked(b []byte, base *rowBase, r *row) []byte {
 	if head&packedPlaced != 0 {
 		b = binary.AppendVarint(binary.AppendVarint(b, r.placedQty), int64(r.placedExpires-r.created))
 	}
-	if r.entry != (rowEntry{}) {
-		b = r.appendEntry(b)
+	if r.entry != (rowEntry{}) || r.amount.Present() {
+		b = r.appendExtension(b)
 	}
 	return patchSize(append(b, r.cart...), from)
 }
 
-func (r *row) appendEntry(b []byte) []byte {
+func (r *row) appendExtension(b []byte) []byte {
 	e := &r.entry
 	head := bitIf(e.entered, packedEntered) | bitIf(e.score != 0, packedScore) |
-		bitIf(e.wave != 0, packedWave) | bitIf(e.won != 0, packedWon)
+		bitIf(e.wave != 0, packedWave) | bitIf(e.won != 0, packedWon) | bitIf(r.amount.Present(), packedAmount)
 	b = appendIf(append(b, byte(head)), head&packedScore, int64(e.score))
 	b = appendIf(b, head&packedWave, int64(e.wave))
-	return appendIf(b, head&packedWon, int64(e.won-r.created))
+	b = appendIf(b, head&packedWon, int64(e.won-r.created))
+	return appendIf(b, head&packedAmount, int64(r.amount))
 }
 
 func appendIf(b []byte, bit uint16, v int64) []byte {
@@ -299,7 +301,7 @@ func (b packedRow) unpack(base *rowBase, r *row, texts *textBuffer) {
 		r.placedExpires = r.created + Time(u.varint())
 	}
 	if u.at < end && b[u.at] < packedCart {
-		u.entry(r)
+		u.extension(r)
 	}
 	r.updated = r.lastChange() + updated
 	if u.at < end {
@@ -307,14 +309,15 @@ func (b packedRow) unpack(base *rowBase, r *row, texts *textBuffer) {
 	}
 }
 
-// entry reads what appendEntry writes. It replaces the head, so it must come last.
-func (u *unpacker) entry(r *row) {
+// extension reads what appendExtension writes. It replaces the head, so it must come last.
+func (u *unpacker) extension(r *row) {
 	u.head = uint16(u.b[u.at])
 	u.at++
 	r.entry.entered = u.head&packedEntered != 0
 	r.entry.score = int32(u.optional(packedScore))
 	r.entry.wave = uint8(u.optional(packedWave))
 	r.entry.won = u.time(packedWon, r.created)
+	r.amount = Amount(u.optional(packedAmount))
 }
 
 // time reads an optional time that is stored as an offset from another time.

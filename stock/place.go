@@ -33,11 +33,12 @@ func (*Place) Kind() Kind { return KindPlace }
 func (c *Place) Target() Target { return skuTarget(c.SKU) }
 
 func (c *Place) fields(codec *Codec) {
-	codec.keyed(KindPlace, &c.Meta, 7)
+	codec.keyed(KindPlace, &c.Meta, 8)
 	codec.Text(&c.SKU, MaxNameBytes)
 	codec.Text(&c.User, MaxUserBytes)
 	codec.Int(&c.Qty)
 	codec.Text(&c.ClientRef, MaxClientRefBytes)
+	codec.amount(&c.Amount)
 	codec.Int(&c.HoldTTLMS)
 	if present(codec, &c.Ticket) {
 		codec.ticket(c.Ticket)
@@ -161,6 +162,7 @@ func (c *Place) differs(first *Order) []string {
 	return append(differing(
 		comparison{"user", c.User == first.User},
 		comparison{"qty", c.Qty == first.Qty},
+		comparison{"amount", c.Amount == first.Amount},
 		comparison{"client_ref", c.ClientRef == first.ClientRef}),
 		c.optionsDiffer(first.Entry)...)
 }
@@ -347,7 +349,7 @@ func tooManyOpen() Outcome { return refuseWith(Overloaded, Detail{Bound: "max_op
 func (l *Ledger) accept(c *Place, d *demand) Outcome {
 	r := row{
 		key: l.scratch(c.Key), clientRef: l.scratch(c.ClientRef), qty: c.Qty, created: l.now, firstVersion: l.index,
-		user: d.user, caller: l.internCaller(c.Caller), issuer: l.issuer, state: l.initialState(),
+		user: d.user, caller: l.internCaller(c.Caller), issuer: l.issuer, state: l.initialState(), amount: c.Amount,
 	}
 	if l.allocation != nil || d.entry {
 		r.entry = l.entryOf(d)

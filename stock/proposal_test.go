@@ -199,7 +199,7 @@ func TestDecodeRefuses(t *testing.T) {
 	good := sealed(t, Proposal{Header: Header{Term: 3, Clock: 5}, Commands: []Command{&Expire{SKU: "sku"}, &OpenTerm{Term: 3}}})
 	change := func(at int, b byte) []byte { d := bytes.Clone(good); d[at] = b; return d }
 	reframed := func(at int, b byte) []byte { return framed(change(at, b)[payloadAt:]) }
-	const place = "\x9c\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\x01\xa0\x00\xc0\xc0"
+	const place = "\x9d\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\x01\xa0\x00\x00\xc0\xc0"
 	if _, err := DecodeProposal(framedCommands(1, place)); err != nil {
 		t.Fatalf("the model of the bad ones: %v", err)
 	}
@@ -226,14 +226,14 @@ func TestDecodeRefuses(t *testing.T) {
 		{"kind 273, which is 17 in 8 bits", framedCommands(1, "\x92\xcd\x01\x11\x91\x05"), ErrUnknownCommand},
 		{"kind -1", framedCommands(1, "\x92\xff\xa0"), ErrMalformed}, {"a command that is a number", framedCommands(1, "\x01\x01\x01"), ErrMalformed},
 		{"a map", framedCommands(1, "\x81\x06\xa0"), ErrMalformed}, {"no kind", framedCommands(1, "\x90\x90\x90"), ErrMalformed},
-		{"a field less", framedCommands(1, "\x9b"+place[1:len(place)-1]), ErrMalformed},
-		{"a field more", framedCommands(1, "\x9d"+place[1:]+"\xc0"), ErrMalformed},
-		{"a field less declared", framedCommands(1, "\x9b"+place[1:]), ErrMalformed},
-		{"a field more declared", framedCommands(1, "\x9d"+place[1:]), ErrMalformed},
+		{"a field less", framedCommands(1, "\x9c"+place[1:len(place)-1]), ErrMalformed},
+		{"a field more", framedCommands(1, "\x9e"+place[1:]+"\xc0"), ErrMalformed},
+		{"a field less declared", framedCommands(1, "\x9c"+place[1:]), ErrMalformed},
+		{"a field more declared", framedCommands(1, "\x9e"+place[1:]), ErrMalformed},
 		{"an element more declared, of an administrative command", framedCommands(1, "\x93\x11\x91\x05"), ErrMalformed},
 		{"a byte between", framedCommands(1, place+"\xc0"), ErrMalformed},
-		{"qty in a long form", framedCommands(1, "\x9c\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xcc\x01\xa0\x00\xc0\xc0"), ErrMalformed},
-		{"qty of nil", framedCommands(1, "\x9c\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xc0\xa0\x00\xc0\xc0"), ErrMalformed},
+		{"qty in a long form", framedCommands(1, "\x9d\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xcc\x01\xa0\x00\x00\xc0\xc0"), ErrMalformed},
+		{"qty of nil", framedCommands(1, "\x9d\x01\xa0\xa1k\x00\xc2\xa1s\xa1u\xc0\xa0\x00\x00\xc0\xc0"), ErrMalformed},
 		{"a name of 129", framedCommands(1, "\x92\x06\xd9\x81"+strings.Repeat("x", 129)), ErrMalformed},
 		{"partition 1024", framedCommands(1, "\x97\x02\xa0\xa0\x00\xc2\x94\x00\xcd\x04\x00\x00\x01\xa0"), ErrMalformed},
 		{"SKU number -1", framedCommands(1, "\x97\x02\xa0\xa0\x00\xc2\x94\x00\x00\xff\x01\xa0"), ErrMalformed},

@@ -17,7 +17,7 @@ import (
 //	event         length of the rest (uint16, little-endian), type, net, held, sold, payload
 //	orderPayload  issuer, counter, qty, restocked, deadline, refund reason,
 //	              user, key, client ref, payment ID, [Link in msgpack or an empty text,
-//	              [entered, score, wavePayload]]
+//	              [entered, score, wavePayload, [amount, refund amount]]]
 //	wavePayload   name, incentive
 //	drawPayload   seed and digest (32 bytes each), public value
 //	refundPayload orderPayload, owner, EvictedOrderMark or an empty text
@@ -188,6 +188,7 @@ func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange)
 		b = appendText(appendText(b, ""), "")
 	}
 	b = appendText(appendText(b, r.clientRef), r.paymentID)
+	extended := r.entry != rowEntry{} || r.amount.Present()
 	switch {
 	case c.reason != 0 && r.state == 0:
 		b = appendText(appendText(b, c.owner), EvictedOrderMark)
@@ -195,14 +196,27 @@ func (l *Ledger) recordOrder(t EventType, counter uint64, r *row, c orderChange)
 		b = appendText(appendText(b, c.owner), "")
 	case len(r.cart) > 0:
 		b = appendText(b, encodeWith((*Codec).link, new(r.link())))
-	case r.entry != rowEntry{}:
+	case extended:
 		b = appendText(b, "")
 	}
-	if c.reason == 0 && r.entry != (rowEntry{}) {
+	if c.reason == 0 && extended {
 		b = appendNumber(append(b, byte(bit(r.entry.entered))), uint32(r.entry.score))
 		b = appendWave(b, l.allocation.wave(r.entry.wave))
+		b = appendAmounts(b, t, r, c.qty)
 	}
 	e.close(l, b)
+}
+
+// appendAmounts appends nothing for a row without an amount. qty is that of the event.
+func appendAmounts(b []byte, t EventType, r *row, qty int64) []byte {
+	if !r.amount.Present() {
+		return b
+	}
+	refund := NoAmount
+	if t == EventReturned {
+		refund = r.amount.refund(r.returned-qty, r.returned, r.qty)
+	}
+	return appendNumber(appendNumber(b, r.amount), refund)
 }
 
 func appendWave(b []byte, w *Wave) []byte { return appendNumber(appendText(b, w.Name), w.Incentive) }

@@ -92,7 +92,7 @@ func (c *Resolve) addRow(l *Ledger, prepared *record) (uint64, row) {
 	// In the database, a row that is older than its SKU belongs to a deleted predecessor.
 	created := min(max(c.CreatedAt, l.createdAt), l.now)
 	r := row{
-		clientRef: l.scratch(c.ClientRef), qty: c.Part.Qty, created: created, expires: c.ExpiresAt,
+		clientRef: l.scratch(c.ClientRef), qty: c.Part.Qty, amount: c.Part.Amount, created: created, expires: c.ExpiresAt,
 		firstVersion: l.index, user: prepared.User, caller: prepared.Caller, issuer: l.issuer, state: StateHeld,
 	}
 	l.setCart(l.rows.len()+1, &r, c.cart())
@@ -113,7 +113,7 @@ func (c *Resolve) followLines(l *Ledger, counter uint64, r *row) {
 	if c.Part.Qty == 0 || !r.pending() {
 		next.Link = before.Link
 	}
-	changed := r.pending() && (next.Link != before.Link || r.expires != c.ExpiresAt || r.qty != c.Part.Qty)
+	changed := r.pending() && (next.Link != before.Link || r.expires != c.ExpiresAt || r.qty != c.Part.Qty || r.amount != c.Part.Amount)
 	l.edit(counter, r)
 	l.setCart(counter, r, next)
 	if changed && c.Part.Qty > 0 {
@@ -121,7 +121,7 @@ func (c *Resolve) followLines(l *Ledger, counter uint64, r *row) {
 		if c.Part.Qty < r.qty {
 			l.free(r, r.qty-c.Part.Qty)
 		}
-		r.qty, r.expires = c.Part.Qty, c.ExpiresAt
+		r.qty, r.amount, r.expires = c.Part.Qty, c.Part.Amount, c.ExpiresAt
 	}
 	l.save(counter, r)
 	switch {

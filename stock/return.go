@@ -45,7 +45,7 @@ func (c *Return) apply(l *Ledger) Outcome {
 		return out
 	}
 	before := k.part(l.address())
-	c.addTo(k.Parts)
+	refund := c.addTo(k.Parts)
 	after := k.part(l.address())
 	l.edit(counter, &r)
 	if r.coordinator() {
@@ -54,7 +54,7 @@ func (c *Return) apply(l *Ledger) Outcome {
 	whole := !slices.ContainsFunc(k.Parts, func(p Part) bool { return p.Returned < p.Qty })
 	l.takeBack(counter, &r, after.Returned-before.Returned, after.Discarded-before.Discarded, whole)
 	l.addReturn(c, &r, k.Parts)
-	return Outcome{Code: OK, Order: l.view(counter, &r)}
+	return Outcome{Code: OK, Order: l.view(counter, &r), RefundAmount: refund}
 }
 
 func (c *Return) selects(p *Part) bool { return !p.Pool && (c.SKU == "" || c.SKU == p.SKU) }
@@ -88,8 +88,8 @@ func (c *Return) check(l *Ledger, r *row, parts []Part) Outcome {
 	return Outcome{}
 }
 
-// addTo adds the returned units to the selected lines and to their pools.
-func (c *Return) addTo(parts []Part) {
+// addTo adds the returned units to the selected lines and to their pools. It returns the refund.
+func (c *Return) addTo(parts []Part) (refund Amount) {
 	add := func(p *Part, units int64) {
 		p.Returned += units
 		if !c.Restock {
@@ -99,12 +99,14 @@ func (c *Return) addTo(parts []Part) {
 	for i := range parts {
 		if line := &parts[i]; c.selects(line) {
 			units := cmp.Or(c.Qty, line.Qty-line.Returned)
+			refund = refund.Add(line.Amount.refund(line.Returned, line.Returned+units, line.Qty))
 			add(line, units)
 			for _, pool := range line.Pools {
 				add(&parts[pool], units)
 			}
 		}
 	}
+	return refund
 }
 
 // takeBack returns units of a sold row and saves it; edit must precede. The discarded units leave
@@ -167,7 +169,22 @@ func (c *Return) preview(l *Ledger) (Outcome, bool) {
 	if !rt.paid {
 		o.PaymentID = ""
 	}
-	return Outcome{Code: OK, Replayed: true, Current: r.state, Order: o}, true
+	return Outcome{Code: OK, Replayed: true, Current: r.state, Order: o, RefundAmount: l.refundOfReturn(rt, o)}, true
+}
+
+// refundOfReturn computes the refund of a stored return again, so that no record needs memory for
+// it. o is the order as that return left it. The amounts of a sold order never change.
+func (l *Ledger) refundOfReturn(rt *returnRecord, o *Order) Amount {
+	previous := new(returnRecord)
+	if rt.previous != 0 {
+		previous = l.returns.at(rt.previous - 1)
+	}
+	if o.Cart == nil {
+		return o.Amount.refund(previous.total, rt.total, o.Qty)
+	}
+	before := slices.Clone(o.Cart.Parts)
+	previous.showTotals(before)
+	return refundBetween(before, o.Cart.Parts)
 }
 
 // showTotals resets the parts of a cart to the units that this return left.

@@ -15,6 +15,7 @@ type row struct {
 	// cart is an encoded cart, or empty for an order that has one SKU and was never changed.
 	cart          []byte
 	qty, returned int64
+	amount        Amount
 
 	created, confirmed, ended, expires, updated Time
 
@@ -64,7 +65,7 @@ func (r *row) returnable() int64 { return r.qty - r.returned }
 
 // row encodes or decodes a row of a snapshot.
 func (c *Codec) row(r *row) {
-	c.Array(19)
+	c.Array(20)
 	Uint(c, &r.state, statePlacing)
 	Uint(c, &r.issuer, MaxIssuer)
 	Uint(c, &r.user, math.MaxUint32)
@@ -74,6 +75,7 @@ func (c *Codec) row(r *row) {
 	c.textBytes(&r.paymentID, MaxPaymentIDBytes)
 	c.Int(&r.qty)
 	c.Int(&r.returned)
+	c.amount(&r.amount)
 	c.Time(&r.created)
 	c.Time(&r.confirmed)
 	c.Time(&r.ended)
@@ -105,7 +107,7 @@ func (l *Ledger) validRow(r *row) bool {
 		return false
 	}
 	if r.state == stateFence {
-		return r.qty == 0 && r.returned == 0 && r.user == 0 && len(r.clientRef) == 0 && len(r.paymentID) == 0
+		return r.qty == 0 && r.returned == 0 && !r.amount.Present() && r.user == 0 && len(r.clientRef) == 0 && len(r.paymentID) == 0
 	}
 	if uint64(r.user) >= l.users.len() || r.qty < 1 || r.qty > MaxStock || r.returned < 0 || r.returned > r.qty {
 		return false
@@ -160,6 +162,9 @@ func (r *row) hash(counter uint64) uint64 {
 	if e := r.entry; e != (rowEntry{}) {
 		h = mix(mix(mix(h, 5), uint64(e.won)), uint64(uint32(e.score))|uint64(e.wave)<<32|bit(e.entered)<<40)
 	}
+	if r.amount.Present() {
+		h = mix(mix(h, 6), uint64(r.amount))
+	}
 	if r.amended() {
 		h = mix(mix(mix(h, 3), uint64(r.placedQty)), uint64(r.placedExpires))
 	}
@@ -211,6 +216,7 @@ func (l *Ledger) viewAsPlaced(counter uint64, r *row) *Order {
 	}
 	if len(r.cart) > 0 {
 		o.Cart = r.loadCart().asPlaced(l.address())
+		o.Amount = o.Cart.part(l.address()).Amount
 	}
 	return o
 }
@@ -238,7 +244,7 @@ func (l *Ledger) baseView(o *Order, counter uint64, r *row) {
 	*o = Order{
 		ID:  l.idOf(counter, r),
 		SKU: l.spec.SKU, Caller: l.callers[r.caller], Qty: r.qty, State: l.initialState(), Mode: l.spec.Mode,
-		CreatedAt: r.created, ExpiresAt: r.expires, UpdatedAt: r.created, Version: r.firstVersion,
+		CreatedAt: r.created, ExpiresAt: r.expires, UpdatedAt: r.created, Version: r.firstVersion, Amount: r.amount,
 	}
 	if l.allocation != nil || r.entry.entered {
 		o.Entry = l.entryAsPlaced(r)

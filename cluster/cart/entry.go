@@ -161,7 +161,7 @@ func (e *Entry) finishAll(ctx context.Context, rs []stock.Request, outs []stock.
 
 func (e *Entry) finish(ctx context.Context, r stock.Request, out stock.Outcome) stock.Outcome {
 	if order, ok := r.(*stock.Place); ok && out.Code == stock.HasPools {
-		c := e.newPlacement(placementOf(order), []stock.Line{{SKU: order.SKU, Qty: order.Qty}})
+		c := e.newPlacement(placementOf(order), []stock.Line{{SKU: order.SKU, Qty: order.Qty, Amount: order.Amount}})
 		c.tickets[order.SKU] = order.Ticket
 		return c.runAfter(ctx, &out)
 	}

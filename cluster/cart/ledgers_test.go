@@ -287,6 +287,11 @@ func parseLines(text string) (lines []Line) {
 		line := Line{Qty: 1}
 		field, line.Ticket, _ = strings.Cut(field, "@")
 		field, line.Optional = strings.CutSuffix(field, "?")
+		field, amount, priced := strings.Cut(field, "$")
+		if priced {
+			value, _ := strconv.ParseInt(amount, 10, 64)
+			line.Amount = stock.AmountOf(value)
+		}
 		sku, qty, found := strings.Cut(field, "=")
 		line.SKU = sku
 		if found {
@@ -330,6 +335,9 @@ func show(out stock.Outcome) string {
 	if o := out.Order; o != nil {
 		for _, part := range o.Parts() {
 			format := map[bool]string{false: "%s=%d", true: "(%s=%d)"}[part.Pool]
+			if part.Amount.Present() {
+				format += "$" + part.Amount.String()
+			}
 			words = append(words, fmt.Sprintf(format, part.SKU, part.Qty))
 		}
 		for _, line := range cmp.Or(o.Cart, &stock.Cart{}).Dropped {

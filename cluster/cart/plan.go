@@ -14,7 +14,7 @@ import (
 	"holdfast/stock"
 )
 
-const fieldLines = "lines"
+const fieldLines, fieldAmount = "lines", "amount"
 
 func invalid(field, reason string) stock.Outcome {
 	return stock.Outcome{Code: stock.InvalidValue, Detail: &stock.Detail{Field: field, Reason: reason}}
@@ -39,8 +39,13 @@ func addUp(requested []Line) (lines []stock.Line, problem string) {
 			return nil, "must have a qty of at least 1"
 		case line.Qty > math.MaxInt64-lines[i].Qty:
 			return nil, "have quantities whose sum overflows"
+		case found && line.Amount.Present() != lines[i].Amount.Present():
+			return nil, fmt.Sprintf("have %.40q with and without an amount; give all its lines an amount, or none", line.SKU)
+		case line.Amount.Value() > stock.MaxAmount-lines[i].Amount.Value():
+			return nil, fmt.Sprintf("have amounts for %.40q that add up to more than %d", line.SKU, int64(stock.MaxAmount))
 		}
 		lines[i].Qty += line.Qty
+		lines[i].Amount = lines[i].Amount.Add(line.Amount)
 		lines[i].Optional = lines[i].Optional && line.Optional
 	}
 	return lines, ""
@@ -49,9 +54,11 @@ func addUp(requested []Line) (lines []stock.Line, problem string) {
 // goal is what a request wants the order to consist of.
 type goal struct {
 	coordinator, owner, user string
-	// lines is the result of addUp. A change may instead have the qty of the order's only line.
-	lines []stock.Line
-	qty   int64
+	// lines is the result of addUp. A change may instead have the qty, the amount or both of the
+	// order's only line.
+	lines  []stock.Line
+	qty    int64
+	amount stock.Amount
 	// holdTTLMS is the hold that a placement requests, or 0.
 	holdTTLMS int64
 	// order is the order before a change, and nil for a placement.
@@ -77,6 +84,8 @@ type item struct {
 	// held is the quantity that the order has. Units that it has as a pool do not count for a line,
 	// because max_qty and the hold times have not applied to them.
 	held int64
+	// heldAmount is the amount of the held units.
+	heldAmount stock.Amount
 	// number and pools come from the order or from a Check.
 	number uint32
 	pools  []string
@@ -115,24 +124,48 @@ func newPlanner(g *goal) *planner {
 		p.before = g.order.Parts()
 	}
 	for _, part := range p.before {
-		if g.qty > 0 && !part.Pool {
-			lines = append(lines, stock.Line{SKU: part.SKU, Qty: g.qty})
+		if len(g.lines) == 0 && !part.Pool {
+			lines = append(lines, stock.Line{SKU: part.SKU, Qty: cmp.Or(g.qty, part.Qty), Amount: g.amount})
 		}
 	}
-	if g.qty > 0 && len(lines) > 1 {
-		p.invalid = invalid("qty", "needs an order with one line; send the complete new lines instead")
+	if len(g.lines) == 0 && len(lines) > 1 {
+		field := "qty"
+		if g.qty == 0 {
+			field = fieldAmount
+		}
+		p.invalid = invalid(field, "needs an order with one line; send the complete new lines instead")
 	}
 	for _, line := range lines {
 		p.lines = append(p.lines, p.add(line, false))
 	}
+	if p.invalid.Code == 0 {
+		p.invalid = p.keepAmounts()
+	}
 	return p
+}
+
+// keepAmounts gives each line without an amount the one that it has in the order. It returns a zero
+// outcome unless the quantity of such a line changes, because only the shop has the new price.
+func (p *planner) keepAmounts() stock.Outcome {
+	for _, line := range p.lines {
+		if line.Amount.Present() || !line.heldAmount.Present() {
+			continue
+		}
+		if line.Qty != line.held {
+			out := invalid(fieldAmount, stock.ReasonMissingAmount)
+			out.Detail.SKU = line.SKU
+			return out
+		}
+		line.Amount = line.heldAmount
+	}
+	return stock.Outcome{}
 }
 
 func (p *planner) add(line stock.Line, pool bool) *item {
 	it := &item{Line: line, pool: pool}
 	p.bySKU[line.SKU] = it
 	if part := p.partBefore(line.SKU); pool || !part.Pool {
-		it.held, it.number = part.Qty, part.Number
+		it.held, it.heldAmount, it.number = part.Qty, part.Amount, part.Number
 		for _, i := range part.Pools {
 			it.pools = append(it.pools, p.before[i].SKU)
 		}
@@ -224,8 +257,11 @@ func failedQuery(out stock.Outcome) stock.Outcome {
 	return out
 }
 
-// drop leaves out an optional line. A line that the order has keeps its quantity.
-func (it *item) drop(why *stock.Refusal) { it.Qty, it.refusal, it.dropped = it.held, why, true }
+// drop leaves out an optional line. A line that the order has keeps its quantity and its amount.
+func (it *item) drop(why *stock.Refusal) {
+	it.Qty, it.refusal, it.dropped = it.held, why, true
+	it.Amount = it.heldAmount
+}
 
 // addPools adds the pools of all lines. It returns a zero outcome unless the lines are invalid.
 func (p *planner) addPools() stock.Outcome {
@@ -358,6 +394,7 @@ func (p *planner) planOf(items []*item) (plan stock.Plan) {
 	for i, it := range items {
 		part := &plan.Parts[i]
 		part.Address, part.Qty, part.Pool = stock.Address{SKU: it.SKU, Number: it.number}, it.Qty, it.pool
+		part.Amount = it.Amount
 		for _, sku := range it.pools {
 			part.Pools = append(part.Pools, uint8(slices.Index(items, p.bySKU[sku])))
 		}

@@ -58,6 +58,16 @@ func TestPlacements(t *testing.T) {
 		"participant not held":       {"a now", invalid},
 		"coordinator not held":       {"later one", invalid},
 		"one line in another mode":   {"now now", "ok now=2"},
+
+		"amounts":                  {"a=2$70 b$0 c", "ok a=2$70 b=1$0 c=1"},
+		"gift shares a line":       {"a$70 a$0? b$5 b$6", "ok a=2$70 b=2$11"},
+		"one line with an amount":  {"a$70 a$0?", "ok a=2$70"},
+		"pool without an amount":   {"s1=2$70", "ok (hall=2) s1=2$70"},
+		"dropped amount":           {"a$70 none$5?", "ok a=1$70 -none:sold_out"},
+		"amount only in the first": {"a$0 a", invalid},
+		"amount only in the last":  {"a a$0", invalid},
+		"largest amount":           {"a$999999999999999 a$1", "ok a=2$1000000000000000"},
+		"amounts above the limit":  {"a$1000000000000000 a$1", invalid},
 	} {
 		t.Run(name, func(t *testing.T) {
 			catalogue(t, func(t *testing.T, w *ledgers) {
@@ -91,6 +101,16 @@ func TestChanges(t *testing.T) {
 		"new line not held":             {"a", "now", "invalid_value lines"},
 		"no line":                       {"a", "", "invalid_value lines"},
 		"sold order":                    {"now", "now=2", "invalid_state"},
+
+		"only amounts":                    {"a$7 b$8 c", "a$0 b$6 c$5", "ok a=1$0 b=1$6 c=1$5"},
+		"unchanged line keeps its amount": {"a$7 b$8", "a b=2$9 c", "ok a=1$7 b=2$9 c=1"},
+		"rise without an amount":          {"a$7 b$0", "a b=2", "invalid_value b amount"},
+		"fall without an amount":          {"a=2$7", "a", "invalid_value a amount"},
+		"optional rise without an amount": {"a b$8", "a b=6?", "invalid_value b amount"},
+		"dropped line keeps its amount":   {"a$7 b", "a=6$42? b=6$9?", "ok a=1$7 b=1 -a:insufficient_stock -b:insufficient_stock"},
+		"amount in a full pool":           {"s1$7", "s1=4$28?", "ok (hall=1) s1=1$7 -s1:insufficient_stock"},
+		"new pool loses its amount":       {"hall$7", "s1$8", "ok (hall=1) s1=1$8"},
+		"former pool gets an amount":      {"s1$8", "hall$7", "ok hall=1$7"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			catalogue(t, func(_ *testing.T, w *ledgers) {
@@ -115,6 +135,44 @@ func TestChangeOfQty(t *testing.T) {
 		w.want(setQty(cart, ""), "invalid_value qty")
 		w.want(setQty(cart, "a"), "invalid_value lines")
 		w.want(setQty(w.change(cart, "b").Order, ""), "ok b=3")
+	})
+}
+
+func TestChangeOfAmount(t *testing.T) {
+	catalogue(t, func(t *testing.T, w *ledgers) {
+		set := func(o *stock.Order, lines string, qty int64, amount stock.Amount) stock.Outcome {
+			c := changeOf(o, lines)
+			c.Qty, c.Amount = qty, amount
+			return w.Change(w.request(), c)
+		}
+		first := w.place("seat", "s1=2$70").Order
+		if out := set(first, "", 3, stock.NoAmount); out.Code != stock.InvalidValue || !out.Detail.FieldMissing() {
+			t.Errorf("a new quantity without an amount: %s", show(out))
+		}
+		second := w.want(set(first, "", 0, stock.AmountOf(0)), "ok (hall=2) s1=2$0")
+		w.want(set(first, "", 0, stock.AmountOf(1)), "revision_mismatch")
+		w.want(set(second, "", 3, stock.AmountOf(90)), "ok (hall=3) s1=3$90")
+		w.want(w.place("seat", "s1=2$70"), "ok replayed (hall=2) s1=2$70")
+		cart := w.place("cart", "a b").Order
+		w.want(set(cart, "", 0, stock.AmountOf(1)), "invalid_value amount")
+		w.want(set(cart, "a", 0, stock.AmountOf(1)), "invalid_value lines")
+	})
+}
+
+func TestRetryMustRepeatTheAmount(t *testing.T) {
+	catalogue(t, func(_ *testing.T, w *ledgers) {
+		for _, lines := range []string{"a", "a b", "s1"} {
+			w.place(lines, lines+"$0")
+			for _, other := range []string{"", "$1", "=2$1"} {
+				w.want(w.place(lines, lines+other), "idempotency_key_reused lines")
+			}
+		}
+		single := func(amount stock.Amount) stock.Outcome {
+			return w.Do(w.request(), &stock.Place{Meta: stock.Meta{Caller: shop, Key: "k"}, SKU: "s2", User: buyer, Qty: 1, Amount: amount})
+		}
+		w.want(single(stock.AmountOf(7)), "ok (hall=1) s2=1$7")
+		w.want(single(stock.AmountOf(7)), "ok replayed (hall=1) s2=1$7")
+		w.want(single(stock.NoAmount), "idempotency_key_reused amount")
 	})
 }
 
@@ -254,7 +312,7 @@ func TestKeyOfAChange(t *testing.T) {
 	for i, k := range []string{
 		key(Change{}, "a"), key(Change{}, "b"), key(Change{}, "a=2"), key(Change{}, "a?"), key(Change{}, "a@x"),
 		key(Change{Revision: 1}, "a"), key(Change{ExpiresAt: 1}, "a"), key(Change{Order: stock.OrderID{Counter: 1}}, "a"),
-		key(Change{Qty: 1}, ""), key(Change{Qty: 2}, ""),
+		key(Change{Qty: 1}, ""), key(Change{Qty: 2}, ""), key(Change{Qty: 2, Amount: stock.AmountOf(0)}, ""), key(Change{}, "a$0"),
 	} {
 		if seen[k] || len(k) > stock.MaxKeyBytes {
 			t.Errorf("change %d has the key %s, which is taken or too long", i, k)

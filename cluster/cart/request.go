@@ -88,7 +88,7 @@ func (e *Entry) Place(ctx context.Context, p *Placement) stock.Outcome {
 	}
 	order := &stock.Place{
 		Meta: p.Meta, SKU: lines[0].SKU, User: p.User, Qty: lines[0].Qty, ClientRef: p.ClientRef, HoldTTLMS: p.HoldTTLMS,
-		Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU, false),
+		Amount: lines[0].Amount, Ticket: findTicket(p.Lines, p.Verify, p.User, lines[0].SKU, false),
 	}
 	if !p.Single {
 		order.Options = onlyLine
@@ -101,17 +101,20 @@ func (e *Entry) Place(ctx context.Context, p *Placement) stock.Outcome {
 		return e.settle(ctx, stock.Party(p.Caller), out)
 	case out.Code == stock.IdempotencyKeyReused:
 		differs := slices.Clone(out.Detail.Differs)
-		if i := slices.Index(differs, "qty"); i >= 0 {
-			differs[i] = "lines"
+		for i, field := range differs {
+			if field == "qty" || field == fieldAmount {
+				differs[i] = fieldLines
+			}
 		}
-		out.Detail = &stock.Detail{Differs: differs}
+		out.Detail = &stock.Detail{Differs: slices.Compact(differs)}
 	}
 	return e.settle(ctx, stock.Party(p.Caller), listRefusal(out, order.SKU))
 }
 
 func placementOf(o *stock.Place) *Placement {
 	return &Placement{
-		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: []Line{{SKU: o.SKU, Qty: o.Qty}},
+		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS,
+		Lines: []Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount}},
 	}
 }
 
@@ -138,7 +141,9 @@ func (e *Entry) Change(ctx context.Context, change *Change) stock.Outcome {
 		return invalid("qty", "must be at least 1")
 	case change.Qty > 0 && len(change.Lines) > 0:
 		return invalidLines("cannot be combined with qty")
-	case change.Qty > 0:
+	case change.Amount.Present() && len(change.Lines) > 0:
+		return invalidLines("cannot be combined with amount; give each line its own amount")
+	case change.Qty > 0, change.Amount.Present():
 		return e.newChange(change, nil).run(ctx)
 	}
 	lines, problem := addUp(change.Lines)
@@ -151,7 +156,7 @@ func (e *Entry) Change(ctx context.Context, change *Change) stock.Outcome {
 func (e *Entry) newChange(change *Change, lines []stock.Line) *call {
 	c := e.newCall(change.Meta, change.Lines, change.Verify)
 	c.change, c.meta.Key = change, change.key(lines)
-	c.goal = goal{lines: lines, qty: change.Qty}
+	c.goal = goal{lines: lines, qty: change.Qty, amount: change.Amount}
 	begin := stock.BeginChange{Order: change.Order, Revision: change.Revision, ExpiresAt: change.ExpiresAt}
 	c.newBegin = func(m stock.Meta, plan *stock.Plan) stock.Command {
 		next := begin
@@ -164,9 +169,9 @@ func (e *Entry) newChange(change *Change, lines []stock.Line) *call {
 // key is the same for all duplicates of a change, on every node (R36). It covers the tickets, so
 // that a remembered refusal for a missing ticket does not apply to a request that has it (R4).
 func (c *Change) key(lines []stock.Line) string {
-	text := fmt.Appendf(nil, "%s %d %d %d", c.Order, c.Revision, c.Qty, c.ExpiresAt)
+	text := fmt.Appendf(nil, "%s %d %d %s %d", c.Order, c.Revision, c.Qty, c.Amount, c.ExpiresAt)
 	for _, line := range lines {
-		text = fmt.Appendf(text, " %q %d %t", line.SKU, line.Qty, line.Optional)
+		text = fmt.Appendf(text, " %q %d %s %t", line.SKU, line.Qty, line.Amount, line.Optional)
 	}
 	var tickets []string
 	for _, line := range c.Lines {

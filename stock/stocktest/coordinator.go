@@ -70,8 +70,8 @@ func (r *row) participants(parts []stock.Part) (others []stock.Part) {
 	return others
 }
 
-func singleLine(sku string, qty int64) uint64 {
-	return stock.DigestLines([]stock.Line{{SKU: sku, Qty: qty}})
+func singleLine(sku string, qty int64, amount stock.Amount) uint64 {
+	return stock.DigestLines([]stock.Line{{SKU: sku, Qty: qty, Amount: amount}})
 }
 
 func (o *Oracle) beginPlace(s *sku, at stock.Position, c *stock.BeginPlace) stock.Outcome {
@@ -239,6 +239,7 @@ func (r *row) join() stock.Outcome {
 	t := &stock.Transaction{Order: r.order.ID, Seq: r.seq, Until: r.until, Owner: r.order.Caller}
 	for _, p := range r.participants(r.open.Parts) {
 		if p.Qty > partOf(r.parts(), p.Address).Qty {
+			p.Amount = stock.NoAmount
 			t.Voters = append(t.Voters, p)
 		}
 	}
@@ -293,6 +294,7 @@ func (s *sku) commit(r *row, at stock.Position) stock.Outcome {
 		}
 	}
 	s.setQty(r, at, own.Qty)
+	order.Amount = own.Amount
 	order.Cart = &stock.Cart{Link: link, Contents: t.Contents}
 	r.touch(at)
 	if r.placing {

@@ -125,7 +125,7 @@ func (g *generator) deletionCommand() stock.Command {
 		o := oneOf(g, s.rows...).first
 		o.Key = cmp.Or(o.Key, "k0") // A participant's row has no key.
 		m := stock.Meta{Caller: o.Caller, Key: o.Key, Deadline: g.deadline(), Retry: true}
-		return &stock.Place{Meta: m, SKU: name, User: o.User, Qty: max(o.Qty, 1), ClientRef: o.ClientRef}
+		return &stock.Place{Meta: m, SKU: name, User: o.User, Qty: max(o.Qty, 1), ClientRef: o.ClientRef, Amount: o.Amount}
 	case s.deleted():
 		return g.repeat()
 	case s.earliest() != nil && k < 8:

@@ -97,7 +97,7 @@ func (g *generator) deadline() stock.Time {
 }
 
 func (g *generator) place() stock.Command {
-	c := &stock.Place{Meta: g.meta(), SKU: g.sku(), User: g.numbered("u", g.roll(3))}
+	c := &stock.Place{Meta: g.meta(), SKU: g.sku(), User: g.numbered("u", g.roll(3)), Amount: g.amount(0)}
 	c.Qty = g.qty(g.oracle.Counters(c.SKU).Available)
 	if g.roll(5) == 4 {
 		c.ClientRef = "ref"
@@ -106,6 +106,16 @@ func (g *generator) place() stock.Command {
 		c.Options = g.options(c.SKU)
 	}
 	return c
+}
+
+// amount returns an amount for about half of the lines. No decision about stock depends on it, so
+// it follows from the positions of the step and the line, and a failure has fewer rolls to shrink.
+func (g *generator) amount(line int) stock.Amount {
+	values := []int64{0, 1, 100, 9999, stock.MaxAmount}
+	if i := (len(g.steps) + 3*line) % 11; i < len(values) {
+		return stock.AmountOf(values[i])
+	}
+	return stock.NoAmount
 }
 
 // qty draws a quantity near 1 or near edge.

@@ -173,6 +173,7 @@ func (g *generator) entryCommand() stock.Command {
 func (g *generator) enter(name string) stock.Command {
 	c := &stock.Place{
 		Meta: g.meta(), SKU: name, User: g.numbered("u", g.roll(6)), Qty: oneOf[int64](g, 1, 1, 1, 2, 2, 3), Options: g.options(name),
+		Amount: g.amount(0),
 	}
 	switch g.roll(20) {
 	case 15, 16, 17, 18: // waits for a hold, if there is one
@@ -188,7 +189,7 @@ func (g *generator) placeAgain(name string, r *row) stock.Command {
 	o := r.first
 	return &stock.Place{
 		Meta: stock.Meta{Caller: o.Caller, Key: cmp.Or(o.Key, "k0"), Deadline: g.deadline(), Retry: true},
-		SKU:  name, User: cmp.Or(o.User, "u0"), Qty: max(o.Qty, 1), ClientRef: o.ClientRef,
+		SKU:  name, User: cmp.Or(o.User, "u0"), Qty: max(o.Qty, 1), ClientRef: o.ClientRef, Amount: o.Amount,
 		Options: &stock.PlaceOptions{Score: r.entry().Score, Wave: r.entry().Wave, Waitlist: true},
 	}
 }

@@ -198,8 +198,13 @@ func (g *generator) line() stock.Line {
 	return stock.Line{SKU: name, Qty: oneOf(g, 1, 1, 1, 2, 2, 3, min(g.oracle.Counters(name).Available, 9)+1), Optional: g.roll(5) == 4}
 }
 
-func sortedLines(lines map[string]stock.Line) []stock.Line {
-	return slices.SortedFunc(maps.Values(lines), func(a, b stock.Line) int { return cmp.Compare(a.SKU, b.SKU) })
+// pricedLines sorts the lines, and gives some of them an amount.
+func (g *generator) pricedLines(wanted map[string]stock.Line) []stock.Line {
+	lines := slices.SortedFunc(maps.Values(wanted), func(a, b stock.Line) int { return cmp.Compare(a.SKU, b.SKU) })
+	for i := range lines {
+		lines[i].Amount = g.amount(i)
+	}
+	return lines
 }
 
 func (g *generator) beginPlace() stock.Command {
@@ -208,7 +213,7 @@ func (g *generator) beginPlace() stock.Command {
 		line := g.line()
 		wanted[line.SKU] = line
 	}
-	lines := sortedLines(wanted)
+	lines := g.pricedLines(wanted)
 	coordinator := &lines[max(0, slices.IndexFunc(lines, func(l stock.Line) bool { return !l.Optional }))]
 	coordinator.Optional = false
 	c := &stock.BeginPlace{
@@ -239,7 +244,7 @@ func (g *generator) beginChange() stock.Command {
 	if line := g.line(); len(wanted) == 0 || g.roll(2) == 1 && !slices.Contains(poolNames, o.SKU) {
 		wanted[line.SKU] = line
 	}
-	lines := sortedLines(wanted)
+	lines := g.pricedLines(wanted)
 	c := &stock.BeginChange{Meta: g.meta(), Order: o.ID, Revision: o.Link().Revision, Plan: g.plan(o, lines)}
 	switch g.roll(16) {
 	case 15:
@@ -277,6 +282,9 @@ func (g *generator) plan(o *stock.Order, lines []stock.Line) stock.Plan {
 			address := stock.Address{SKU: name, Number: g.oracle.Counters(name).Number}
 			parts[name] = stock.Part{Address: address, Qty: parts[name].Qty + line.Qty, Pool: name != line.SKU}
 		}
+		own := parts[line.SKU]
+		own.Amount = line.Amount
+		parts[line.SKU] = own
 		p.Optional = p.Optional || line.Optional && line.SKU == o.SKU
 		if has == 0 {
 			p.HoldTTLMS, p.MaxHoldMS = min(cmp.Or(p.HoldTTLMS, math.MaxInt64), row.HoldTTLMS), min(cmp.Or(p.MaxHoldMS, math.MaxInt64), row.MaxHold())

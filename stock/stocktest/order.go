@@ -3,6 +3,7 @@ package stocktest
 import (
 	"cmp"
 	"math"
+	"math/big"
 	"slices"
 
 	"holdfast/stock"
@@ -38,8 +39,9 @@ func replay(r *row, c *stock.Place) stock.Outcome {
 	if r.fence {
 		return refuse(stock.Fenced)
 	}
-	if r.placing || r.lines != singleLine(c.SKU, r.first.Qty) {
-		out := replayLines(r, &stock.BeginPlace{User: c.User, ClientRef: c.ClientRef, Lines: singleLine(c.SKU, c.Qty)})
+	single := r.lines == singleLine(c.SKU, r.first.Qty, r.first.Amount)
+	if r.placing || !single {
+		out := replayLines(r, &stock.BeginPlace{User: c.User, ClientRef: c.ClientRef, Lines: singleLine(c.SKU, c.Qty, c.Amount)})
 		if out.Transaction != nil {
 			return refuse(stock.HasPools)
 		}
@@ -49,7 +51,8 @@ func replay(r *row, c *stock.Place) stock.Outcome {
 	}
 	differs := differing(
 		field{"user", c.User == r.order.User},
-		field{"qty", c.Qty == r.first.Qty || r.lines != singleLine(c.SKU, r.first.Qty)},
+		field{"qty", c.Qty == r.first.Qty || !single},
+		field{"amount", c.Amount == r.first.Amount || !single},
 		field{"client_ref", c.ClientRef == r.order.ClientRef},
 		field{"score", optionsOf(c).Score == r.entry().Score},
 		field{"wave", optionsOf(c).Wave == r.entry().Wave})
@@ -142,7 +145,7 @@ func invalidValue(field, reason string) stock.Outcome {
 
 func (s *sku) orderOf(at stock.Position, c *stock.Place) stock.Order {
 	return stock.Order{
-		SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef, Qty: c.Qty,
+		SKU: c.SKU, User: c.User, Caller: c.Caller, Key: c.Key, ClientRef: c.ClientRef, Qty: c.Qty, Amount: c.Amount,
 		Mode: s.row.Mode, CreatedAt: at.Now, UpdatedAt: at.Now, Version: at.Index,
 	}
 }
@@ -307,14 +310,31 @@ func (s *sku) applyReturn(r *row, at stock.Position, c *stock.Return) stock.Outc
 		return invalidState(r, left)
 	}
 	before, after := partOf(r.parts(), s.address()), partOf(parts, s.address())
+	refund := refundAmount(r.parts(), parts)
 	whole := !slices.ContainsFunc(parts, func(p stock.Part) bool { return p.Returned < p.Qty })
 	if cart := r.order.Cart; cart != nil {
 		r.order.Cart = &stock.Cart{Link: cart.Link, Contents: stock.Contents{Parts: parts, Dropped: cart.Dropped}}
 	}
 	s.addDecision(r, at)
 	s.takeBack(r, at, after.Returned-before.Returned, after.Discarded-before.Discarded, whole)
-	r.returns = append(r.returns, returnRecord{*c, r.order})
-	return r.outcome()
+	r.returns = append(r.returns, returnRecord{*c, r.order, refund})
+	out := r.outcome()
+	out.RefundAmount = refund
+	return out
+}
+
+// refundAmount returns by how much a return raises the refunds of the lines that have an amount.
+func refundAmount(before, after []stock.Part) (sum stock.Amount) {
+	refunded := func(p stock.Part) int64 {
+		product := new(big.Int).Mul(big.NewInt(p.Amount.Value()), big.NewInt(p.Returned))
+		return product.Div(product, big.NewInt(p.Qty)).Int64()
+	}
+	for i, line := range before {
+		if line.Amount.Present() && line.Returned != after[i].Returned {
+			sum = stock.AmountOf(sum.Value() + refunded(after[i]) - refunded(line))
+		}
+	}
+	return sum
 }
 
 // afterReturn returns the parts after a return, the number of lines that it selects, and their
@@ -372,5 +392,5 @@ func (g *returnRecord) replay(c *stock.Return, current stock.State) stock.Outcom
 	if differs != nil {
 		return refuseWith(stock.IdempotencyKeyReused, stock.Detail{Differs: differs})
 	}
-	return stock.Outcome{Code: stock.OK, Replayed: true, Current: current, Order: new(g.order)}
+	return stock.Outcome{Code: stock.OK, Replayed: true, Current: current, Order: new(g.order), RefundAmount: g.refund}
 }

@@ -238,6 +238,7 @@ func (s *sku) followOrder(r *row, at stock.Position, c *stock.Resolve) {
 	default:
 		r.order.Cart, r.order.ExpiresAt = &stock.Cart{Link: link}, c.ExpiresAt
 		s.setQty(r, at, c.Part.Qty)
+		r.order.Amount = c.Part.Amount
 	}
 	switch {
 	case !r.pending():

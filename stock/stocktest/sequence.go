@@ -308,7 +308,7 @@ func (g *generator) alter(c stock.Command) {
 		}
 		switch g.roll(4) {
 		case 0:
-			c.Qty = g.qty(1)
+			c.Qty, c.Amount = g.qty(1), g.amount(0)
 		case 1:
 			c.User = "u0"
 		case 2:

@@ -54,6 +54,7 @@ func (r *row) isOrder() bool { return !r.fence && !r.placing }
 type returnRecord struct {
 	command stock.Return
 	order   stock.Order
+	refund  stock.Amount
 }
 
 type adjustment struct {
@@ -67,7 +68,7 @@ func (s *sku) add(issuer stock.Issuer, o stock.Order, fence bool) *row {
 	s.hadOrders = s.hadOrders || !fence
 	o.ID = stock.OrderID{Issuer: issuer, Partition: stock.PartitionOf(s.row.SKU), SKU: s.row.Number, Counter: s.last}
 	r := &row{fence: fence, first: o, order: o, buyer: o.User}
-	r.lines = singleLine(o.SKU, o.Qty)
+	r.lines = singleLine(o.SKU, o.Qty, o.Amount)
 	s.rows = append(s.rows, r)
 	return r
 }
