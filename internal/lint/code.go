@@ -39,8 +39,8 @@ func checkSize(t *Tree) []Finding {
 	return found
 }
 
-// corePackages are the deterministic state machines (R1).
-var corePackages = map[string]bool{"stock": true, "cluster/meta": true}
+// corePackages are the deterministic state machines (R1), and the pricing function.
+var corePackages = map[string]bool{"stock": true, "pricing": true, "cluster/meta": true}
 
 // impureImports would make an outcome depend on input outside the log.
 var impureImports = regexp.MustCompile(`^(os|net|io/ioutil|syscall|unsafe|log|math/rand|crypto/rand)(/.*)?$`)
