@@ -36,6 +36,15 @@ func (o *orderBody) scanLines(s *scanner) (p *problem) {
 	return nil
 }
 
+// chooseCoordinator replaces the default coordinator, after the whole body has been read.
+func (o *orderBody) chooseCoordinator(sku string) *problem {
+	o.SKU = (&cart.Placement{Lines: o.lines, ChosenCoordinator: sku}).Coordinator()
+	if sku == "" || o.SKU == "" {
+		return invalid("coordinator", "must be the SKU of a line that is not optional")
+	}
+	return nil
+}
+
 func scanLines(s *scanner) (lines []cart.Line, p *problem) {
 	p = s.array("lines", func() *problem {
 		if len(lines) == stock.MaxLines {
@@ -97,6 +106,7 @@ func (o *orderBody) needsPlacement() bool {
 func (s *Server) place(ctx context.Context, o *orderBody) stock.Outcome {
 	p := &cart.Placement{
 		Meta: o.Meta, User: o.User, ClientRef: o.ClientRef, HoldTTLMS: o.HoldTTLMS, Lines: o.lines, Verify: s.verify,
+		ChosenCoordinator: o.SKU,
 	}
 	if o.lines == nil {
 		p.Lines, p.Single = []cart.Line{{SKU: o.SKU, Qty: o.Qty, Ticket: o.ticket}}, true

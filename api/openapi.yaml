@@ -2104,6 +2104,11 @@ components:
           minItems: 1
           maxItems: 100
           contains: {properties: {optional: {const: false}}}
+        coordinator:
+          $ref: '#/components/schemas/SkuName'
+          description: >-
+            The SKU of the required line that scopes the idempotency key. The default is the first
+            required SKU in byte order.
         user: {$ref: '#/components/schemas/Name', description: The buyer.}
         client_ref: {$ref: '#/components/schemas/ClientRef'}
         hold_ttl_ms: {$ref: '#/components/schemas/HoldTtl'}

@@ -32,7 +32,7 @@ var (
 	// optionFields are the members of stock.PlaceOptions. They come last, because they are rare.
 	optionFields = []string{"score", "wave", "waitlist"}
 	// A single order has its key in a header, and only a single order can be a cart.
-	singleOrderFields = slices.Concat(orderFields, []string{"lines"}, optionFields)
+	singleOrderFields = slices.Concat(orderFields, []string{"lines", "coordinator"}, optionFields)
 	batchItemFields   = slices.Concat(orderFields, []string{"key"}, optionFields)
 )
 
@@ -50,6 +50,7 @@ func decodeOrder(body []byte, o *orderBody) *problem {
 // scan reads one order. It returns structural errors and stores range errors in o.rejection.
 func (o *orderBody) scan(s *scanner, names []string) *problem {
 	o.Qty = 1
+	var coordinator string
 	seen, p := s.object(names, func(i int) (p *problem) {
 		switch name := names[i]; name {
 		case "sku":
@@ -77,6 +78,8 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 			o.Key, p = s.text(name)
 		case "lines":
 			p = o.scanLines(s)
+		case "coordinator":
+			coordinator, p = s.text(name)
 		default:
 			p = o.scanOption(s, name)
 		}
@@ -94,6 +97,9 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		}
 		if o.lines != nil && seen.has(i) && slices.Contains(optionFields, name) {
 			return invalid("lines", "cannot be combined with "+name+"; place a single order with sku")
+		}
+		if seen.has(i) && name == "coordinator" {
+			o.rejection = cmp.Or(o.rejection, o.chooseCoordinator(coordinator))
 		}
 		if name == "key" && o.rejection == nil {
 			o.rejection = checkKey(name, o.Key)

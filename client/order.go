@@ -23,6 +23,8 @@ type NewOrder struct {
 	// Lines makes the order a cart, which is held whole or not at all. A cart is never grouped.
 	Lines     []NewLine `json:"lines,omitzero"`
 	ClientRef string    `json:"client_ref,omitempty"`
+	// ChosenCoordinator is the SKU of a required line, which replaces the default Coordinator.
+	ChosenCoordinator string `json:"coordinator,omitempty"`
 	// HoldTTLMS replaces the SKU's hold_ttl_ms for this order, unless it is 0.
 	HoldTTLMS int64 `json:"hold_ttl_ms,omitempty"`
 	// Ticket is the user's queue ticket, for a SKU with a queue.
@@ -50,8 +52,11 @@ type NewLine struct {
 }
 
 // Coordinator returns the SKU that scopes the order's idempotency key, which Outcome and Fence
-// need. For a cart, it is the first required SKU in byte order.
+// need. For a cart, it is by default the first required SKU in byte order.
 func (o *NewOrder) Coordinator() string {
+	if o.ChosenCoordinator != "" {
+		return o.ChosenCoordinator
+	}
 	sku := o.SKU
 	for _, line := range o.Lines {
 		if !line.Optional && (sku == "" || line.SKU < sku) {
@@ -105,7 +110,8 @@ const maxTicketBytes = 512
 
 // fitsGroup keeps carts and oversized orders from failing the batch of other callers.
 func fitsGroup(key string, o *NewOrder) bool {
-	return o.Lines == nil && ValidKey(key) && len(o.SKU) <= MaxNameBytes && len(o.User) <= MaxUserBytes &&
+	return o.Lines == nil && o.ChosenCoordinator == "" &&
+		ValidKey(key) && len(o.SKU) <= MaxNameBytes && len(o.User) <= MaxUserBytes &&
 		len(o.ClientRef) <= MaxClientRefBytes && len(o.Ticket) <= maxTicketBytes && len(o.Wave) <= MaxWaveNameBytes
 }
 

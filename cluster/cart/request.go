@@ -40,6 +40,8 @@ type Placement struct {
 	HoldTTLMS int64
 	Lines     []Line
 	Verify    Verifier
+	// ChosenCoordinator is the SKU of a required line, or "" for the default coordinator.
+	ChosenCoordinator string
 	// Single is set if the client sent sku instead of lines. Unless the SKU has pools, the outcome
 	// is then that of a plain stock.Place.
 	Single bool
@@ -60,10 +62,13 @@ type Change struct {
 	Verify    Verifier
 }
 
-// Coordinator returns the SKU that stores the order and scopes its key: the first required SKU in
-// byte order. It returns "" if no line is required.
+// Coordinator returns the SKU that stores the order and scopes its key: the chosen SKU, or else the
+// first required SKU in byte order. It returns "" if there is no such required line.
 func (p *Placement) Coordinator() (sku string) {
 	for _, line := range p.Lines {
+		if p.ChosenCoordinator != "" && line.SKU != p.ChosenCoordinator {
+			continue
+		}
 		if !line.Optional && (sku == "" || line.SKU < sku) {
 			sku = line.SKU
 		}

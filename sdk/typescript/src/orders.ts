@@ -43,7 +43,7 @@ export type BatchOutcome =
   | { outcome: 'not_executed'; key: string; error: NotExecutedError };
 
 /** The part of an order that determines the SKU which scopes its key. */
-type Scope = PlaceOrder | { sku: string } | { lines: readonly NewLine[] };
+type Scope = PlaceOrder | { sku: string } | { lines: readonly NewLine[]; coordinator?: string };
 
 /** The body of an outcome or a fence. */
 type WireOutcome = { order?: Order; current_state?: OrderState };
@@ -97,7 +97,7 @@ export class Orders {
 
   /**
    * Gives up the order with this key, also after a restart of your process. `params` are those of
-   * `place`; only `sku` or `lines` matters.
+   * `place`; only `sku`, `lines` and `coordinator` matter.
    *
    * It fences the key, so that no delayed attempt can place the order, and cancels an unpaid order
    * that came first. The result is `refused`, or `accepted` if the order is already sold.
@@ -153,7 +153,7 @@ export class Orders {
   }
 
   /**
-   * Looks up a key without blocking it. For a cart, `sku` is its first required SKU in byte order.
+   * Looks up a key without blocking it. For a cart, `sku` is its coordinator.
    * After the error `outcome_not_seen`, a delayed attempt can still place the order.
    */
   async outcome(sku: string, key: string, options: CallOptions = {}): Promise<Outcome> {
@@ -249,10 +249,11 @@ function outcomePath(sku: string, key: string): string {
 }
 
 /**
- * Returns the SKU that scopes an order's key: the first required SKU in the byte order of UTF-8.
+ * Returns the SKU that scopes an order's key: by default, the first required SKU in byte order.
  */
 function coordinatorOf(order: Scope): string {
-  const { sku, lines } = (order ?? {}) as { sku?: string; lines?: NewLine[] };
+  const { sku, lines, coordinator } = (order ?? {}) as { sku?: string; lines?: NewLine[]; coordinator?: string };
+  if (typeof coordinator === 'string') return coordinator;
   if (!Array.isArray(lines)) return sku ?? '';
   const required = lines.filter((line) => typeof line?.sku === 'string' && !line.optional);
   return required.map((line) => line.sku).sort((a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b)))[0] ?? '';

@@ -162,7 +162,7 @@ class AsyncOrders:
         return _in_current_state(reply.body, reply.current_state)
 
     async def outcome(self, sku: str, key: str, *, timeout: float | None = None) -> Outcome:
-        """Looks up a key without blocking it. For a cart, `sku` is its first required SKU.
+        """Looks up a key without blocking it. For a cart, `sku` is its coordinator.
 
         After the RefusedError `outcome_not_seen`, a delayed attempt can still place the order.
         """
@@ -287,7 +287,10 @@ def _item_request(index: int, item: Mapping[str, Any]) -> Request:
 
 
 def _coordinator_of(order: Mapping[str, Any]) -> str:
-    """Returns the SKU that scopes an order's key: the first required SKU in byte order."""
+    """Returns the SKU that scopes a key: by default, the first required SKU in byte order."""
+    chosen = order.get("coordinator")
+    if isinstance(chosen, str):
+        return chosen
     lines = order.get("lines")
     lines = lines if isinstance(lines, Sequence) else [order]
     skus = [ln.get("sku") for ln in lines if isinstance(ln, Mapping) and not ln.get("optional")]
