@@ -23,6 +23,8 @@ const placements = {
   resolve: (_, c, o) => unknowns.get(c.call).resolve(o),
   abandon: (_, c, o) => unknowns.get(c.call).abandon(o),
   abandon_key: (h, c, o) => h.orders.abandon(c.body, { ...o, key: c.key }),
+  order_quote: (h, c, o) => h.quotes.order(c.body, { ...o, key: c.key ?? undefined, retry: c.retry }),
+  abandon_quote: (h, c, o) => h.quotes.abandon(c.body, { ...o, key: c.key }),
 };
 
 /** These calls return a value. */
@@ -39,6 +41,7 @@ const calls = {
       problem: error?.problem,
       ...result,
     })),
+  quote: (h, c, o) => h.quotes.create(c.body, o),
   get_order: (h, c, o) => h.orders.get(c.order_id, o),
   list_orders: (h, c, o) => collect(h.orders.list({ sku: c.sku, user: c.user }, o)),
   change_order: (h, c, o) => h.orders.update(c.order_id, c.body, o),

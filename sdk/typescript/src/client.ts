@@ -5,6 +5,7 @@ import { checkOptions, secretText, VISIBLE_ASCII } from './input.js';
 import { Orders } from './orders.js';
 import { Payments } from './payments.js';
 import { Queues } from './queues.js';
+import { Quotes } from './quotes.js';
 import { Retrier, type Call } from './retry.js';
 import { Routes } from './routes.js';
 import { Skus } from './skus.js';
@@ -42,6 +43,7 @@ const OPTIONS = ['nodes', 'adminNodes', 'apiKey', 'adminApiKey', 'ca', 'timeoutM
 /** A client of one cluster. Create it once, and share it in the whole process. */
 export class Holdfast {
   readonly orders: Orders;
+  readonly quotes: Quotes;
   readonly payments: Payments;
   readonly skus: Skus;
   readonly draws: Draws;
@@ -70,6 +72,7 @@ export class Holdfast {
     const transport = new Transport(listeners, admin, attemptTimeoutMs, parseCa(options.ca));
     this.#retrier = new Retrier(transport, timeoutMs, attemptTimeoutMs);
     this.orders = new Orders(this.#retrier, grouping);
+    this.quotes = new Quotes(this.#retrier, this.orders);
     this.payments = new Payments(this.#retrier);
     this.skus = new Skus(this.#retrier);
     this.draws = new Draws(this.#retrier);

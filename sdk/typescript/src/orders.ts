@@ -48,7 +48,7 @@ type Scope = PlaceOrder | { sku: string } | { lines: readonly NewLine[]; coordin
 /** The body of an outcome or a fence. */
 type WireOutcome = { order?: Order; current_state?: OrderState };
 
-const PLACE_OPTIONS = [...KEY_OPTIONS, 'priority'];
+export const PLACE_OPTIONS = [...KEY_OPTIONS, 'priority'];
 
 /** Places, reads and changes orders. */
 export class Orders {
@@ -251,7 +251,7 @@ function outcomePath(sku: string, key: string): string {
 /**
  * Returns the SKU that scopes an order's key: by default, the first required SKU in byte order.
  */
-function coordinatorOf(order: Scope): string {
+export function coordinatorOf(order: Scope): string {
   const { sku, lines, coordinator } = (order ?? {}) as { sku?: string; lines?: NewLine[]; coordinator?: string };
   if (typeof coordinator === 'string') return coordinator;
   if (!Array.isArray(lines)) return sku ?? '';
@@ -270,7 +270,7 @@ function toOutcome({ order, current_state }: WireOutcome): Outcome {
 }
 
 /** Only a live order counts as accepted, so a shop never charges for an order that has ended. */
-function resultOf(order: Order, key: string, replayed: boolean): PlaceResult {
+export function resultOf(order: Order, key: string, replayed: boolean): PlaceResult {
   const { state } = order;
   if (state === 'entered' || state === 'held' || state === 'open' || state === 'confirmed')
     return { outcome: 'accepted', order, key, replayed };
@@ -283,7 +283,7 @@ function resultOf(order: Order, key: string, replayed: boolean): PlaceResult {
 }
 
 /** Returns a refusal that the client derives from a successful response. */
-function refusal(key: string, code: Problem['code'], title: string, detail: string) {
+export function refusal(key: string, code: Problem['code'], title: string, detail: string) {
   const type = `urn:holdfast:problem:${code}`;
   const problem: Problem = { type, title, status: 409, detail, code, retryable: false, request_id: '' };
   return { outcome: 'refused' as const, code, problem, key };

@@ -1424,6 +1424,8 @@ export interface components {
         PlaceCart: {
             /** @description Lines of the same SKU are added up, and either all or none of them have an amount. At least one line must not be optional. */
             lines: components["schemas"]["NewLine"][];
+            /** @description The SKU of the required line that scopes the idempotency key. The default is the first required SKU in byte order. */
+            coordinator?: components["schemas"]["SkuName"];
             /** @description The buyer. */
             user: components["schemas"]["Name"];
             client_ref?: components["schemas"]["ClientRef"];

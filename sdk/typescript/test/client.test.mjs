@@ -31,6 +31,7 @@ const METHODS = {
   reportPayment: (h) => h.payments.report('ID', {}),
   markRefunded: (h) => h.payments.markRefunded('ID', {}),
   listRefunds: (h) => h.payments.listRefunds().next(),
+  createQuote: (h) => h.quotes.create({}),
   joinQueue: (h) => h.queues.join('SKU', {}),
   getPosition: (h) => h.queues.position('SKU', 'ticket'),
   getAvailability: (h) => h.skus.availability('SKU'),
