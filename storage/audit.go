@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"iter"
@@ -19,6 +20,7 @@ type OrderRow struct {
 	ID, SKU, User, State, Key string
 	Qty, ReturnedQty          int64
 	Version                   int64
+	Amount                    sql.NullInt64
 	// These are the fields of stock.Link.
 	CartID   string
 	CartRows int
@@ -97,10 +99,10 @@ func (a *Audit) Close() error { return a.db.Close() }
 func (a *Audit) Orders(ctx context.Context) iter.Seq2[OrderRow, error] {
 	return scanRows(ctx, a.db, func(r *OrderRow) []any {
 		return []any{
-			&r.ID, &r.SKU, &r.User, &r.State, &r.Key, &r.Qty, &r.ReturnedQty, &r.Version,
+			&r.ID, &r.SKU, &r.User, &r.State, &r.Key, &r.Qty, &r.ReturnedQty, &r.Version, &r.Amount,
 			&r.CartID, &r.CartRows, &r.Pool, &r.Revision,
 		}
-	}, `select id, sku, user_id, state, idempotency_key, qty, returned_qty, version,
+	}, `select id, sku, user_id, state, idempotency_key, qty, returned_qty, version, amount,
 		coalesce(cart_id, ''), cart_rows, pool, revision from {schema}.orders order by id`)
 }
 

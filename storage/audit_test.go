@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"database/sql"
 	"errors"
 	"fmt"
 	"os"
@@ -80,6 +81,7 @@ func requireAudit(t *testing.T, sink string, m *model) {
 		link := o.Link()
 		want := OrderRow{
 			r.ID, o.SKU, o.User, o.State.String(), o.Key, o.Qty, o.ReturnedQty, int64(o.Version),
+			sql.NullInt64{Int64: o.Amount.Value(), Valid: o.Amount.Present()},
 			link.CartID(), link.Rows, link.Pool, link.Revision,
 		}
 		if r != want {
@@ -167,7 +169,7 @@ func TestSchema(t *testing.T) {
 	mustClose(t, mustOpen(t, config(path, m)))
 	for table, want := range map[string]string{
 		"orders": "id sku user_id qty returned_qty state mode idempotency_key client_ref payment_id created_at confirmed_at cancelled_at expired_at " +
-			"returned_at expires_at owner cart_id cart_rows pool revision score wave incentive won_at lost_at version",
+			"returned_at expires_at owner cart_id cart_rows pool revision score wave incentive won_at lost_at amount version",
 		"skus":   "sku stock available held sold sold_total shortfall mode hold_ttl_ms limit_per_user max_qty opens_at closes_at hot allocation draw_at frozen created_at deleted_at version",
 		"cursor": "shard log_index term cluster_id",
 		"seed":   "shard missing_from missing_to next_page erased_to",
@@ -184,7 +186,7 @@ func TestSchema(t *testing.T) {
 			t.Errorf("%s has primary key %v, want %s", table, key, names[0])
 		}
 	}
-	for pragma, want := range map[string]string{"journal_mode": "[wal]", "user_version": "[6]"} {
+	for pragma, want := range map[string]string{"journal_mode": "[wal]", "user_version": "[7]"} {
 		if have := dump(t, path, "", "pragma "+pragma); !slices.Equal(have, []string{want}) {
 			t.Errorf("%s is %v, want %s", pragma, have, want)
 		}

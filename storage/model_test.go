@@ -233,6 +233,7 @@ func (m *model) place(s *stock.SKU) {
 	if number%3 > 0 {
 		o.Caller = fmt.Sprintf("shop-%d", number%3)
 	}
+	o.Amount = []stock.Amount{stock.NoAmount, stock.AmountOf(0), stock.AmountOf(stock.MaxAmount)}[number%3]
 	switch number % 10 {
 	case 5: // a coordinator whose line was removed
 		o.Qty, o.Cart = 0, &stock.Cart{Link: stock.Link{Cart: o.ID, Rows: 3, Revision: 2}}
@@ -299,7 +300,10 @@ func rows(models ...*model) []string {
 		m.mu.Lock()
 		for _, o := range slices.Concat(m.orders, m.gone) {
 			link, entry := o.Link(), cmp.Or(o.Entry, &stock.Entry{})
-			var score, incentive any
+			var score, incentive, amount any
+			if o.Amount.Present() {
+				amount = o.Amount.Value()
+			}
 			if entry.Scored {
 				score = entry.Score
 			}
@@ -310,7 +314,7 @@ func rows(models ...*model) []string {
 				o.Key, str(o.ClientRef), str(o.PaymentID), null(o.CreatedAt), null(o.ConfirmedAt), null(o.CancelledAt), null(o.ExpiredAt),
 				null(o.ReturnedAt), null(o.ExpiresAt), str(o.Caller),
 				str(link.CartID()), link.Rows, boolToInt(link.Pool), link.Revision,
-				score, str(entry.Wave), incentive, null(entry.WonAt), null(entry.LostAt), int64(m.epoch)<<48 + int64(o.Version)}))
+				score, str(entry.Wave), incentive, null(entry.WonAt), null(entry.LostAt), amount, int64(m.epoch)<<48 + int64(o.Version)}))
 		}
 		for _, s := range m.skus {
 			all = append(all, fmt.Sprint("sku ", []any{s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.SoldTotal, s.Shortfall,
@@ -326,7 +330,7 @@ func rows(models ...*model) []string {
 const (
 	selectOrders = `select id, sku, user_id, qty, returned_qty, state, mode, idempotency_key, client_ref, payment_id,
 		created_at, confirmed_at, cancelled_at, expired_at, returned_at, expires_at, owner,
-		cart_id, cart_rows, pool, revision, score, wave, incentive, won_at, lost_at, version from orders`
+		cart_id, cart_rows, pool, revision, score, wave, incentive, won_at, lost_at, amount, version from orders`
 	selectSKUs = `select sku, stock, available, held, sold, sold_total, shortfall, mode, hold_ttl_ms, limit_per_user, max_qty,
 		opens_at, closes_at, frozen, hot, allocation, draw_at, version from skus`
 )

@@ -78,7 +78,7 @@ func (t *table) partition(r row) (stock.Partition, bool) {
 //	[version, shard, epoch, index, missing from, missing to, next, [order, ...], [SKU, ...],
 //	 [refund, ...]]
 const (
-	pageVersion = 2
+	pageVersion = 3
 	pageFields  = 10
 )
 

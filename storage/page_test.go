@@ -22,8 +22,9 @@ func samplePage() Page {
 		ID: stock.OrderID{Issuer: 1, Partition: 1023, SKU: 7, Counter: 300}, SKU: "tea", User: strings.Repeat("u", stock.MaxUserBytes),
 		Key: strings.Repeat("k", stock.MaxKeyBytes), ClientRef: "ref", Caller: "shop", PaymentID: "pay", Qty: stock.MaxStock, ReturnedQty: 200, State: stock.StateReturned,
 		Mode: stock.ModeHold, CreatedAt: 1_700_000_000_000, ConfirmedAt: 70_000, CancelledAt: 5, ExpiredAt: 1 << 31, ReturnedAt: 129, ExpiresAt: 127, Version: 1 << 40,
-		Cart:  &stock.Cart{Link: stock.Link{Cart: stock.OrderID{SKU: 8, Counter: 2}, Rows: 129, Pool: true, Revision: 3}},
-		Entry: &stock.Entry{Score: -1 << 31, Scored: true, Wave: "far", Incentive: stock.MaxIncentive, WonAt: 6, LostAt: 7},
+		Cart:   &stock.Cart{Link: stock.Link{Cart: stock.OrderID{SKU: 8, Counter: 2}, Rows: 129, Pool: true, Revision: 3}},
+		Entry:  &stock.Entry{Score: -1 << 31, Scored: true, Wave: "far", Incentive: stock.MaxIncentive, WonAt: 6, LostAt: 7},
+		Amount: stock.AmountOf(stock.MaxAmount),
 	}
 	bare := stock.Order{ID: stock.OrderID{Counter: 1}, SKU: "tea", User: "ada", Key: "k", Qty: 1, State: stock.StateConfirmed, Mode: stock.ModeOnOrder, Version: 3}
 	sku := stock.SKU{Spec: stock.Spec{SKU: "tea", Stock: 9, Mode: stock.ModeOnOrder}, Available: 8, Sold: 1, Frozen: true, Version: 3}
@@ -42,7 +43,7 @@ func TestPageEncodingMatchesGolden(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, p) {
 		t.Fatalf("%v\nsent     %+v\nreceived %+v", err, p, got)
 	}
-	path := filepath.Join("testdata", "page-v2.hex")
+	path := filepath.Join("testdata", "page-v3.hex")
 	have := hex.EncodeToString(sent) + "\n"
 	if *refreshGolden {
 		if err := os.WriteFile(path, []byte(have), 0o644); err != nil {
@@ -92,7 +93,7 @@ func TestInvalidPagesAreRejected(t *testing.T) {
 		"something follows":    append(bytes.Clone(good), 0),
 		"another form":         append([]byte{good[0], 1}, good[2:]...),
 		"another length":       append([]byte{0x9b}, good[1:]...),
-		"not the shortest":     append([]byte{good[0], 2, 0xcc, 4}, good[3:]...),
+		"not the shortest":     append([]byte{good[0], pageVersion, 0xcc, 4}, good[3:]...),
 		"a column too few":     changed(func(p *Page) { p.orders[0] = p.orders[0][1:] }),
 		"no id":                changed(func(p *Page) { p.orders[0][0] = "?" }),
 		"NULL where none is":   changed(func(p *Page) { p.orders[0][1] = nil }),

@@ -35,7 +35,7 @@ var (
 		{"expired_at", nullInteger}, {"returned_at", nullInteger}, {"expires_at", nullInteger},
 		{"owner", nullText}, {"cart_id", nullText}, {"cart_rows", integer}, {"pool", integer}, {"revision", integer},
 		{"score", nullInteger}, {"wave", nullText}, {"incentive", nullInteger}, {"won_at", nullInteger},
-		{"lost_at", nullInteger}, {"version", integer},
+		{"lost_at", nullInteger}, {"amount", nullInteger}, {"version", integer},
 	}}
 	refundTable = &table{"refunds", []column{ // in the order of refundRow
 		{"order_id", text}, {"payment_id", text}, {"owner", text},
@@ -55,7 +55,7 @@ var serverTables = []*table{orderTable, skuTable, refundTable, cursorTable}
 
 // currentSchema is the version of the tables, in all dialects. Development builds wrote lower
 // versions.
-const currentSchema = 6
+const currentSchema = 7
 
 // checkSchema returns an error unless this build can use tables of the given version.
 func checkSchema(version int) error {
@@ -81,7 +81,8 @@ func orderRow(r row, epoch uint16, o *stock.Order) row {
 		time(o.CreatedAt).time(o.ConfirmedAt).time(o.CancelledAt).
 		time(o.ExpiredAt).time(o.ReturnedAt).time(o.ExpiresAt).
 		nullText(o.Caller).nullText(link.CartID()).integer(int64(link.Rows)).integer(boolToInt(link.Pool)).
-		integer(link.Revision).entry(o.Entry).integer(int64(versionOf(epoch, o.Version)))
+		integer(link.Revision).entry(o.Entry).integerIf(o.Amount.Present(), o.Amount.Value()).
+		integer(int64(versionOf(epoch, o.Version)))
 }
 
 // entry appends the columns from score to lost_at. Each is NULL where the API omits the member.

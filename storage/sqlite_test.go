@@ -199,7 +199,7 @@ func TestForeignFilesAreLeftAlone(t *testing.T) {
 		}, ErrNewerSchema},
 		{"a development build", func(t *testing.T, path string) {
 			mustClose(t, mustOpen(t, config(path, newModel(1, 1))))
-			run(t, path, "pragma user_version = 5")
+			run(t, path, "pragma user_version = 6")
 		}, ErrOldSchema},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -249,8 +249,8 @@ func TestDoctorBesideANodeOnSQLite(t *testing.T) {
 		return err
 	})
 	_, found := runDoctor(t, "--data-dir", dir)
-	expect(t, found["sink"], doctor.Pass, "sqlite, schema version 6", "")
+	expect(t, found["sink"], doctor.Pass, "sqlite, schema version 7", "")
 	stop(t, n)
 	_, found = runDoctor(t, "--data-dir", dir)
-	expect(t, found["sink"], doctor.Pass, "sqlite, schema version 6", "")
+	expect(t, found["sink"], doctor.Pass, "sqlite, schema version 7", "")
 }
