@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast/client"
+	"holdfast/stock"
 )
 
 func (a *app) orderCommand() *cobra.Command {
@@ -44,12 +48,14 @@ func (a *app) orderCommand() *cobra.Command {
 
 func (a *app) placeCommand(r *remote) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "place SKU[=QTY]...", Short: "Place an order", Args: cobra.ArbitraryArgs,
+		Use: "place SKU[=QTY[:AMOUNT]]...", Short: "Place an order", Args: cobra.ArbitraryArgs,
 		Example: `  holdfast order place sneaker --user ada
   holdfast order place sneaker --user ada --qty 2 --key cart-17 --retry
   holdfast order place sneaker cap=2 --optional socks --user ada
+  holdfast order place sneaker=1:6000 cap=2:3000 --user ada
   holdfast order place ticket --user ada --wave members --waitlist`,
 		Long: `Place an order. Several SKUs are held together or not at all.
+AMOUNT is what the buyer pays for all units of a line, in the currency's minor unit, such as cents.
 Repeating the command with the same --key never creates a second order.
 It fails if the key's order has expired or lost, or was cancelled or returned.
 Without --key, a new key is generated and printed before the request is sent.`,
@@ -58,7 +64,8 @@ Without --key, a new key is generated and printed before the request is sent.`,
 	f := cmd.Flags()
 	f.StringVar(&order.User, "user", "", "user ID of the buyer (required)")
 	f.Int64Var(&order.Qty, "qty", 1, "number of units, for an order of one SKU")
-	optional := f.StringArray("optional", nil, "`SKU[=QTY]` to leave out if it is refused; can be repeated")
+	f.Func("amount", "`AMOUNT` that the buyer pays for all units, for an order of one SKU", amountSetter(&order.Amount))
+	optional := f.StringArray("optional", nil, "`SKU[=QTY[:AMOUNT]]` to leave out if it is refused; can be repeated")
 	f.StringVar(&order.ClientRef, "client-ref", "", "your own reference, stored with the order")
 	f.StringVar(&order.Ticket, "ticket", "", "queue ticket of the user, for a SKU or pool with a queue")
 	score := f.Int64("score", 0, "rank of the entry, for a SKU with the allocation score; the highest wins")
@@ -103,7 +110,7 @@ Without --key, a new key is generated and printed before the request is sent.`,
 	return cmd
 }
 
-// setLines completes an order that has the values of --qty and --ticket.
+// setLines completes an order that has the values of --qty, --amount and --ticket.
 func setLines(order *client.NewOrder, required, optional []string, hasQtyFlag bool) error {
 	lines, err := parseLines(required, optional, order.Ticket)
 	switch {
@@ -111,7 +118,10 @@ func setLines(order *client.NewOrder, required, optional []string, hasQtyFlag bo
 		return err
 	case hasQtyFlag && (len(lines) > 1 || lines[0].Qty != 0):
 		return usagef("--qty needs one SKU without a quantity; write SKU=QTY instead")
+	case order.Amount != nil && (len(lines) > 1 || lines[0].Amount != nil):
+		return usagef("--amount needs one SKU without an amount; write SKU=QTY:AMOUNT instead")
 	case len(lines) == 1:
+		order.Amount = cmp.Or(order.Amount, lines[0].Amount)
 		order.SKU, order.Qty = lines[0].SKU, max(order.Qty, lines[0].Qty)
 	default:
 		order.Lines, order.Qty, order.Ticket = lines, 0, ""
@@ -119,23 +129,57 @@ func setLines(order *client.NewOrder, required, optional []string, hasQtyFlag bo
 	return nil
 }
 
-// parseLines reads arguments of the form SKU[=QTY]. A name may contain "=", so an argument is split
-// at its last "=", and only if digits follow. Every line gets the ticket, because the server
-// ignores it for the SKUs that it was not issued for.
+// parseLines reads arguments of the form SKU[=QTY[:AMOUNT]]. Every line gets the ticket, because
+// the server ignores it for the SKUs that it was not issued for.
 func parseLines(required, optional []string, ticket string) (lines []client.NewLine, err error) {
 	for i, arg := range slices.Concat(required, optional) {
-		line := client.NewLine{SKU: arg, Ticket: ticket, Optional: i >= len(required)}
-		at := strings.LastIndexByte(arg, '=')
-		if digits := arg[at+1:]; at >= 0 && digits != "" && strings.Trim(digits, "0123456789") == "" {
-			line.SKU = arg[:at]
-			line.Qty, err = strconv.ParseInt(digits, 10, 64)
-			if err != nil || line.Qty < 1 {
-				return nil, usagef("the quantity in %q must be at least 1, and fit into 63 bits", arg)
-			}
+		line, err := parseLine(arg)
+		if err != nil {
+			return nil, err
 		}
+		line.Ticket, line.Optional = ticket, i >= len(required)
 		lines = append(lines, line)
 	}
 	return lines, nil
+}
+
+// lineWithQty splits an argument at its last "=", and only if digits follow, because a name may
+// contain "=" too.
+var lineWithQty = regexp.MustCompile(`^(.*)=([0-9]+)(:[^=]*)?$`)
+
+func parseLine(arg string) (line client.NewLine, err error) {
+	match := lineWithQty.FindStringSubmatch(arg)
+	if match == nil {
+		return client.NewLine{SKU: arg}, nil
+	}
+	line.SKU = match[1]
+	line.Qty, err = strconv.ParseInt(match[2], 10, 64)
+	if err != nil || line.Qty < 1 {
+		return line, usagef("the quantity in %q must be at least 1, and fit into 63 bits", arg)
+	}
+	if amount, ok := strings.CutPrefix(match[3], ":"); ok {
+		line.Amount, err = parseAmount(amount)
+	}
+	if err != nil {
+		return line, usagef("the amount in %q %v", arg, err)
+	}
+	return line, nil
+}
+
+func parseAmount(text string) (*int64, error) {
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || n < 0 || n > stock.MaxAmount {
+		return nil, fmt.Errorf("must be an integer from 0 to %d; write 19.99 as 1999", int64(stock.MaxAmount))
+	}
+	return &n, nil
+}
+
+// amountSetter returns the function of a flag that has no default, because 0 is an amount.
+func amountSetter(amount **int64) func(string) error {
+	return func(text string) (err error) {
+		*amount, err = parseAmount(text)
+		return err
+	}
 }
 
 func (a *app) noteDropped(o client.Order) {
@@ -161,14 +205,16 @@ func (a *app) orderUpdateCommand(r *remote) *cobra.Command {
 		Example: `  holdfast order update hmmk7m2q111 --qty 2
   holdfast order update hmmk7m2q111 --revision 2 --line sneaker=2 --line cap`,
 		Long: `Change the lines or extend the deadline of an unpaid order. --line and --optional name all lines
-that the order has afterwards. If the change is refused, the order keeps its units.`,
+that the order has afterwards. If the change is refused, the order keeps its units.
+A line that has an amount needs a new one if its quantity changes.`,
 	}
 	var patch client.OrderPatch
 	f := cmd.Flags()
 	f.Int64Var(&patch.Qty, "qty", 0, "new number of units, for an order with one line")
+	f.Func("amount", "new `AMOUNT` for all units, for an order with one line", amountSetter(&patch.Amount))
 	f.Int64Var(&patch.Revision, "revision", 1, "current revision of the order, which the change replaces")
-	required := f.StringArray("line", nil, "`SKU[=QTY]` that the order has afterwards; can be repeated")
-	optional := f.StringArray("optional", nil, "`SKU[=QTY]` like --line, but its refusal does not fail the change")
+	required := f.StringArray("line", nil, "`SKU[=QTY[:AMOUNT]]` that the order has afterwards; can be repeated")
+	optional := f.StringArray("optional", nil, "`SKU[=QTY[:AMOUNT]]` like --line, but its refusal does not fail the change")
 	ticket := f.String("ticket", "", "queue ticket of the user, for a new line with a queue")
 	expires := f.String("expires-at", "", "later deadline, RFC 3339")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
@@ -186,10 +232,12 @@ that the order has afterwards. If the change is refused, the order keeps its uni
 			return usagef("--revision must be at least 1")
 		case patch.Qty > 0 && patch.Lines != nil:
 			return usagef("--qty cannot be combined with --line or --optional; write SKU=QTY instead")
+		case patch.Amount != nil && patch.Lines != nil:
+			return usagef("--amount cannot be combined with --line or --optional; write SKU=QTY:AMOUNT instead")
 		case at != nil:
 			patch.ExpiresAt = *at
-		case patch.Qty == 0 && patch.Lines == nil:
-			return usagef("nothing to change: pass --line, --qty or --expires-at")
+		case patch.Qty == 0 && patch.Amount == nil && patch.Lines == nil:
+			return usagef("nothing to change: pass --line, --qty, --amount or --expires-at")
 		}
 		o, err := c.UpdateOrder(ctx, args[0], patch)
 		a.adviseRetry(err, "")
@@ -274,7 +322,23 @@ func orderTable(orders ...client.Order) table {
 	return t
 }
 
-// orderTables adds a second table for the orders with a score, a wave, a win or a loss.
+// amountTables has a row for each line with an amount, and one for the refund of a return.
+func amountTables(orders []client.Order) (amounts, refunds table) {
+	amounts, refunds = newTable("ID", "SKU", "AMOUNT"), newTable("ID", "REFUND")
+	for _, o := range orders {
+		for _, line := range o.Lines {
+			if line.Amount != nil {
+				amounts.add(o.ID, line.SKU, *line.Amount)
+			}
+		}
+		if o.RefundAmount != nil {
+			refunds.add(o.ID, *o.RefundAmount)
+		}
+	}
+	return amounts, refunds
+}
+
+// orderTables adds tables for the orders with a score, a wave, a win, a loss or amounts.
 func orderTables(orders ...client.Order) []table {
 	t := newTable("ID", "SCORE", "WAVE", "INCENTIVE", "WON", "LOST")
 	for _, o := range orders {
@@ -282,7 +346,8 @@ func orderTables(orders ...client.Order) []table {
 			t.add(o.ID, o.Score, o.Wave, o.Incentive, o.WonAt, o.LostAt)
 		}
 	}
-	return withRows(orderTable(orders...), t)
+	amounts, refunds := amountTables(orders)
+	return withRows(orderTable(orders...), t, amounts, refunds)
 }
 
 func (a *app) printOrder(o client.Order, err error) error {
