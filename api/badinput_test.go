@@ -198,6 +198,15 @@ func quantityCases() []badCase {
 		quantity("qty-exponent", "1e2"), quantity("qty-capital-exponent", "1E2"), quantity("qty-text", `"1"`), quantity("qty-null", "null"),
 		quantity("qty-true", "true"), quantity("qty-array", "[]"), quantity("qty-beyond-int64", "9223372036854775808"),
 		quantity("qty-below-int64", "-9223372036854775809"), quantity("qty-400-digits", strings.Repeat("9", 400)),
+		order("amount-negative", `{"sku":"shoe","user":"ann","amount":-1}`),
+		order("amount-too-large", `{"sku":"shoe","user":"ann","amount":1000000000000001}`),
+		order("amount-beyond-int64", `{"sku":"shoe","user":"ann","amount":9223372036854775808}`),
+		order("amount-fraction", `{"sku":"shoe","user":"ann","amount":19.99}`),
+		order("amount-text", `{"sku":"shoe","user":"ann","amount":"1999"}`),
+		order("amount-null", `{"sku":"shoe","user":"ann","amount":null}`),
+		order("amount-beside-lines", `{"lines":[{"sku":"shoe"}],"user":"ann","amount":0}`),
+		order("amount-of-a-line-negative", `{"lines":[{"sku":"shoe","amount":-1}],"user":"ann"}`),
+		order("amount-of-a-line-too-large", `{"lines":[{"sku":"shoe","amount":1000000000000001}],"user":"ann"}`),
 	}
 }
 
@@ -291,6 +300,8 @@ func callCases() []badCase {
 		publicCase("confirm-with-null", confirm, `{"payment_id":null}`),
 		publicCase("payment-without-an-id", "POST /v1/orders/"+someID+"/payments", "{}"),
 		publicCase("patch-order-to-nothing", "PATCH /v1/orders/"+someID, `{"qty":0}`),
+		publicCase("patch-amount-negative", "PATCH /v1/orders/"+someID, `{"amount":-1}`),
+		publicCase("patch-amount-beside-lines", "PATCH /v1/orders/"+someID, `{"lines":[{"sku":"shoe"}],"amount":0}`),
 		publicCase("hold-of-zero", postOrder, `{"sku":"shoe","user":"ann","hold_ttl_ms":0}`),
 		publicCase("cancel-with-a-long-reason", "POST /v1/orders/"+someID+"/cancel", `{"reason":"`+long(257)+`"}`),
 		publicCase("cancel-with-unknown-field", "POST /v1/orders/"+someID+"/cancel", `{"why":"x"}`),

@@ -21,7 +21,7 @@ import (
 // maxBatchPlacements bounds the calls of Core.Place that one batch runs at once.
 const maxBatchPlacements = 64
 
-var lineFields = []string{"sku", "qty", "ticket", "optional"}
+var lineFields = []string{"sku", "qty", "amount", "ticket", "optional"}
 
 // scanLines reads the lines of a placement, and sets SKU to their coordinator.
 func (o *orderBody) scanLines(s *scanner) (p *problem) {
@@ -72,6 +72,8 @@ func scanLine(s *scanner) (line cart.Line, p *problem) {
 		case "qty":
 			qty := field{name: name, min: 1, max: math.MaxInt64}
 			line.Qty, p = qty.scanInt(s)
+		case "amount":
+			line.Amount, p = scanLineAmount(s)
 		case "ticket":
 			line.Ticket, p = s.text(name)
 		case "optional":
@@ -109,7 +111,7 @@ func (s *Server) place(ctx context.Context, o *orderBody) stock.Outcome {
 		ChosenCoordinator: o.SKU,
 	}
 	if o.lines == nil {
-		p.Lines, p.Single = []cart.Line{{SKU: o.SKU, Qty: o.Qty, Ticket: o.ticket}}, true
+		p.Lines, p.Single = []cart.Line{{SKU: o.SKU, Qty: o.Qty, Amount: o.Amount, Ticket: o.ticket}}, true
 	}
 	return s.cfg.Core.Place(ctx, p)
 }
@@ -151,12 +153,13 @@ func (s *Server) placeAll(ctx context.Context, items []orderBody, admitted int) 
 func (req *request) updateOrder() *problem {
 	extend := &stock.Amend{Meta: req.commandMeta()}
 	var lines []cart.Line
-	var qty, revision *int64
+	var qty, amount, revision *int64
 	if p := req.decode(requiredBody,
 		field{name: "expires_at", dst: &extend.ExpiresAt},
 		revisionField(&revision),
 		field{name: "lines", dst: &lines},
 		field{name: "qty", dst: &qty, min: 1, max: math.MaxInt64},
+		field{name: "amount", dst: &amount, max: stock.MaxAmount},
 	); p != nil {
 		return p
 	}
@@ -164,10 +167,12 @@ func (req *request) updateOrder() *problem {
 	switch {
 	case p != nil:
 		return p
-	case lines == nil && qty == nil:
+	case lines == nil && qty == nil && amount == nil:
 		return req.changeOrder(extend, &extend.Meta, &extend.Order)
 	case lines != nil && qty != nil:
 		return invalid("lines", "cannot be combined with qty; move it into a line")
+	case lines != nil && amount != nil:
+		return invalid("lines", "cannot be combined with amount; move it into a line")
 	case hasTicket(lines) && req.server.signer.Load() == nil:
 		return &problem{code: stock.NoLeader}
 	}
@@ -179,6 +184,9 @@ func (req *request) updateOrder() *problem {
 		Revision: *cmp.Or(revision, new(int64(1))), Qty: *cmp.Or(qty, new(int64)),
 	}
 	c.Retry = retry
+	if amount != nil {
+		c.Amount = stock.AmountOf(*amount)
+	}
 	if l := req.server.limiter.Load(); l.restrictsOrders() {
 		if p := req.limitChange(l, c); p != nil {
 			return p

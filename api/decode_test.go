@@ -241,9 +241,11 @@ func FuzzOrderBody(f *testing.F) {
 	for _, options := range []string{
 		`"score":-2147483648,"wave":"a-1_","waitlist":true`, `"score":0,"waitlist":false`, `"score":2147483648`,
 		`"wave":""`, `"wave":"A","qty":0`, `"waitlist":1`,
+		`"amount":0`, `"amount":-0`, `"amount":-1`, `"amount":1000000000000000`, `"amount":1000000000000001`,
 	} {
 		f.Add([]byte(`{"sku":"s","user":"u",` + options + `}`))
 		f.Add([]byte(`{"lines":[{"sku":"s"}],"user":"u",` + options + `}`))
+		f.Add([]byte(`{"user":"u","lines":[{"sku":"s",` + options + `}]}`))
 	}
 	f.Add([]byte(` { "qty" : 1 , "user":"u" , "sku":"s" } `))
 	f.Fuzz(func(t *testing.T, body []byte) {

@@ -93,6 +93,10 @@ func appendEventField(b []byte, f stock.EventField, e *stock.Event) []byte {
 		return optionalStringField(b, name, e.ClientRef)
 	case stock.FieldQty:
 		return intField(b, name, e.Qty)
+	case stock.FieldAmount:
+		return amountField(b, name, e.Amount)
+	case stock.FieldRefundAmount:
+		return amountField(b, name, e.RefundAmount)
 	case stock.FieldExpiresAt:
 		return timeField(b, name, e.ExpiresAt)
 	case stock.FieldPaymentID:

@@ -2193,14 +2193,17 @@ components:
           pattern: *noControlCharacters
           description: Case and surrounding spaces are ignored.
     UpdateOrder:
-      description: Has at most one of lines and qty. amount needs qty. null leaves a field unchanged.
+      description: lines cannot be combined with qty or amount. null leaves a field unchanged.
       type: object
       additionalProperties: false
-      not: {required: [lines, qty], properties: {lines: {type: array}, qty: {type: integer}}}
+      not:
+        anyOf:
+          - {required: [lines, qty], properties: {lines: {type: array}, qty: {type: integer}}}
+          - {required: [lines, amount], properties: {lines: {type: array}, amount: {type: integer}}}
       properties:
         expires_at: {$ref: '#/components/schemas/TimeInput', description: The later deadline wins.}
         revision:
-          description: The revision that lines or qty replaces. The default is 1.
+          description: The revision that lines, qty or amount replaces. The default is 1.
           type: [integer, 'null']
           format: int64
           minimum: 1
@@ -2219,7 +2222,7 @@ components:
           minimum: 1
         amount:
           description: >-
-            What the buyer pays for the new qty. Required if the order has an amount and its
+            The new amount of an order with one line. Required if the order has an amount and its
             quantity changes.
           type: [integer, 'null']
           format: int64

@@ -32,8 +32,8 @@ var (
 	// optionFields are the members of stock.PlaceOptions. They come last, because they are rare.
 	optionFields = []string{"score", "wave", "waitlist"}
 	// A single order has its key in a header, and only a single order can be a cart.
-	singleOrderFields = slices.Concat(orderFields, []string{"lines", "coordinator"}, optionFields)
-	batchItemFields   = slices.Concat(orderFields, []string{"key"}, optionFields)
+	singleOrderFields = slices.Concat(orderFields, []string{"lines", "amount", "coordinator"}, optionFields)
+	batchItemFields   = slices.Concat(orderFields, []string{"key", "amount"}, optionFields)
 )
 
 func decodeOrder(body []byte, o *orderBody) *problem {
@@ -76,6 +76,8 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 			o.ticket, p = s.text(name)
 		case "key":
 			o.Key, p = s.text(name)
+		case "amount":
+			p = o.scanAmount(s)
 		case "lines":
 			p = o.scanLines(s)
 		case "coordinator":
@@ -92,7 +94,7 @@ func (o *orderBody) scan(s *scanner, names []string) *problem {
 		if !seen.has(i) && (name == "sku" && o.lines == nil || name == "user" || name == "key") {
 			return fieldProblem(missingField, name, "")
 		}
-		if o.lines != nil && seen.has(i) && (name == "sku" || name == "qty" || name == "ticket") {
+		if o.lines != nil && seen.has(i) && slices.Contains(lineFields, name) {
 			return invalid("lines", "cannot be combined with "+name+"; move it into a line")
 		}
 		if o.lines != nil && seen.has(i) && slices.Contains(optionFields, name) {
@@ -185,10 +187,13 @@ func (s *scanner) batch(field string, limit int, item func(i int) *problem) *pro
 }
 
 // appendOrder is deterministic, so a replayed response is byte-identical to the first response.
-func appendOrder(b []byte, o *stock.Order) []byte {
+func appendOrder(b []byte, o *stock.Order) []byte { return append(beginOrder(b, o), '}') }
+
+// beginOrder leaves the object open for refund_amount.
+func beginOrder(b []byte, o *stock.Order) []byte {
 	b = append(b, `{"id":"`...)
 	b = append(o.ID.Append(b), '"')
-	one := [1]stock.Part{{Address: stock.Address{SKU: o.SKU}, Qty: o.Qty, Returned: o.ReturnedQty}}
+	one := [1]stock.Part{{Address: stock.Address{SKU: o.SKU}, Qty: o.Qty, Returned: o.ReturnedQty, Amount: o.Amount}}
 	lines := one[:]
 	if o.Cart != nil && !o.IsParticipant() {
 		lines = slices.DeleteFunc(slices.Clone(o.Cart.Parts), func(p stock.Part) bool { return p.Pool })
@@ -199,6 +204,7 @@ func appendOrder(b []byte, o *stock.Order) []byte {
 	b = stringField(b, "user", o.User)
 	if len(lines) == 1 {
 		b = intField(b, "qty", lines[0].Qty)
+		b = amountField(b, "amount", lines[0].Amount)
 	}
 	b = constField(b, "state", o.State.String())
 	b = constField(b, "mode", o.Mode.String())
@@ -223,7 +229,7 @@ func appendOrder(b []byte, o *stock.Order) []byte {
 	if o.Entry != nil {
 		b = appendEntryFields(b, o.Entry)
 	}
-	return append(b, '}')
+	return b
 }
 
 // appendLines does not use appendArray, which would move the line of a single order to the heap.
@@ -235,6 +241,7 @@ func appendLines(b []byte, lines []stock.Part) []byte {
 		}
 		b = appendString(append(b, `{"sku":`...), lines[i].SKU)
 		b = intField(b, "qty", lines[i].Qty)
+		b = amountField(b, "amount", lines[i].Amount)
 		if lines[i].Returned != 0 {
 			b = intField(b, "returned_qty", lines[i].Returned)
 		}

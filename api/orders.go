@@ -178,7 +178,8 @@ func (req *request) changeOrder(c stock.Request, m *stock.Meta, id *stock.OrderI
 	if hasClientKey {
 		req.markReplay(&out)
 	}
-	return req.writeJSON(http.StatusOK, appendOrder(req.out, out.Order))
+	b := amountField(beginOrder(req.out, out.Order), "refund_amount", out.RefundAmount)
+	return req.writeJSON(http.StatusOK, append(b, '}'))
 }
 
 // doOnOrder executes a command after addressOrder.

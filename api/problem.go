@@ -283,9 +283,9 @@ func overloaded(bound string) *problem {
 // outcomeProblem returns nil for a success. A success without its result is a bug in the Core.
 func outcomeProblem(out *stock.Outcome, hasResult bool) *problem {
 	switch {
-	case out.Code == stock.InvalidValue && out.Detail != nil && out.Detail.Reason == stock.ReasonMissing:
+	case out.Code == stock.InvalidValue && out.Detail != nil && out.Detail.FieldMissing():
 		p := fieldProblem(missingField, out.Detail.Field, "")
-		p.explanation = "The field " + stock.ReasonMissing + "."
+		p.explanation = "The field " + out.Detail.Reason + "."
 		return p
 	case !out.Code.Executed():
 		return &problem{code: out.Code, detail: out.Detail, unconfirmed: out.Unconfirmed}

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"holdfast/cluster/cart"
+	"holdfast/stock"
 )
 
 // lines parses the lines of a placement.
@@ -39,12 +40,16 @@ func (r *refParser) lines(o *orderBody) *refError {
 
 func (r *refParser) line() (cart.Line, *refError) {
 	line := cart.Line{Qty: 1}
-	seen, v := r.object([]string{"sku", "qty", "ticket", "optional"}, func(name string) (v *refError) {
+	seen, v := r.object([]string{"sku", "qty", "amount", "ticket", "optional"}, func(name string) (v *refError) {
 		switch name {
 		case "sku":
 			line.SKU, v = r.text(name)
 		case "qty":
 			line.Qty, v = r.intInRange(name, 1, math.MaxInt64)
+		case "amount":
+			var n int64
+			n, v = r.intInRange(name, 0, 1e15)
+			line.Amount = stock.AmountOf(n)
 		case "ticket":
 			line.Ticket, v = r.text(name)
 		default:
@@ -60,7 +65,7 @@ func refOrderMembers(seen map[string]bool) *refError {
 	switch {
 	case !seen["lines"]:
 		return refMissing(seen, "sku", "user")
-	case seen["sku"], seen["user"] && (seen["qty"] || seen["ticket"] || seen["score"] || seen["wave"] || seen["waitlist"]):
+	case seen["sku"], seen["user"] && (seen["qty"] || seen["amount"] || seen["ticket"] || seen["score"] || seen["wave"] || seen["waitlist"]):
 		return refInvalid("lines")
 	}
 	return refMissing(seen, "user")

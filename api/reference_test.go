@@ -230,7 +230,7 @@ var refKeyForm = regexp.MustCompile(`^[\x21-\x7e]{1,255}$`)
 
 func refKey(s string) bool { return refKeyForm.MatchString(s) && s != "." && s != ".." }
 
-var refOrderNames = []string{"sku", "user", "qty", "client_ref", "hold_ttl_ms", "ticket", "score", "wave", "waitlist"}
+var refOrderNames = []string{"sku", "user", "qty", "amount", "client_ref", "hold_ttl_ms", "ticket", "score", "wave", "waitlist"}
 
 // order parses one field of an order. It stores a range error of qty in bad.
 func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refError) {
@@ -249,6 +249,16 @@ func (r *refParser) order(o *orderBody, name string, bad **refError) (v *refErro
 		return r.lines(o)
 	case "score", "wave", "waitlist":
 		return r.option(o, name, bad)
+	case "amount":
+		n, v := r.integer(name)
+		switch {
+		case v != nil:
+			return v
+		case n.Sign() < 0 || n.Cmp(big.NewInt(1e15)) > 0:
+			*bad = refInvalid(name)
+		default:
+			o.Amount = stock.AmountOf(n.Int64())
+		}
 	case "qty", "hold_ttl_ms":
 		n, v := r.integer(name)
 		switch {

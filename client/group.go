@@ -102,6 +102,7 @@ func (c *Client) placeOnce(ctx context.Context, k *call, o *NewOrder, p *Placed)
 		order = &pendingOrder{answered: make(chan bool, 2)}
 	}
 	order.item.Key, order.item.NewOrder, order.deadline = k.key, *o, k.deadline
+	order.item.Amount = cloneAmount(o.Amount) // The group may be encoded after this call has ended.
 	if l := c.join(key, order); l != nil {
 		c.grouper.recycle(order)
 		defer func() {

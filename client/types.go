@@ -7,12 +7,13 @@ import (
 
 // OrderPatch changes the lines or extends the deadline of an unpaid order. Zero fields are ignored.
 type OrderPatch struct {
-	// Revision is the revision that Lines or Qty replaces. The default is 1.
+	// Revision is the revision that Lines, Qty or Amount replaces. The default is 1.
 	Revision int64 `json:"revision,omitempty"`
 	// Lines are the complete new lines. Qty is the alternative for an order with one line.
 	Lines []NewLine `json:"lines,omitzero"`
 	Qty   int64     `json:"qty,omitempty"`
-	// Amount goes with Qty. A line that has an amount needs a new one if its quantity changes.
+	// Amount is the new amount of an order with one line. A line that has an amount needs a new one
+	// if its quantity changes.
 	Amount    *int64    `json:"amount,omitempty"`
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }

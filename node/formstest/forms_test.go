@@ -198,7 +198,9 @@ func testResponse(t *testing.T) {
 			want.without("ConfirmedAt", "CancelledAt", "ExpiredAt", "ReturnedAt")
 			mustKeep(t, "client.Order from "+e.path, want, fieldsOf(&e.result))
 			if o == paid {
-				mustSet(t, "the response of "+e.path, fieldsOf(&e.result).without("CartID", "Dropped"))
+				got := fieldsOf(&e.result).without("CartID", "Dropped").
+					without("RefundAmount") // only a return has one
+				mustSet(t, "the response of "+e.path, got)
 			}
 		}
 	}

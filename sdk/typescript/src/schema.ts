@@ -1482,13 +1482,13 @@ export interface components {
             /** @description Case and surrounding spaces are ignored. */
             answer?: string;
         };
-        /** @description Has at most one of lines and qty. amount needs qty. null leaves a field unchanged. */
+        /** @description lines cannot be combined with qty or amount. null leaves a field unchanged. */
         UpdateOrder: {
             /** @description The later deadline wins. */
             expires_at?: components["schemas"]["TimeInput"];
             /**
              * Format: int64
-             * @description The revision that lines or qty replaces. The default is 1.
+             * @description The revision that lines, qty or amount replaces. The default is 1.
              */
             revision?: number | null;
             /** @description The complete new lines. A line that has an amount needs a new one if its quantity changes. An optional line that cannot rise keeps its quantity and its amount. */
@@ -1500,7 +1500,7 @@ export interface components {
             qty?: number | null;
             /**
              * Format: int64
-             * @description What the buyer pays for the new qty. Required if the order has an amount and its quantity changes.
+             * @description The new amount of an order with one line. Required if the order has an amount and its quantity changes.
              */
             amount?: number | null;
         };

@@ -120,7 +120,8 @@ class AsyncOrders:
     ) -> Order:
         """Changes the lines or extends the deadline of an unpaid order.
 
-        With `lines` or `qty`, pass the order's `revision`. The default is 1, not the current one.
+        With `lines`, `qty` or `amount`, pass the order's `revision`. The default is 1, not the
+        current one.
         """
         call = Call(Request("PATCH", order_path(order_id), ORDER_FIELDS, encode(params)), retry)
         revision = params.get("revision") or 1

@@ -333,20 +333,20 @@ class BatchResults(TypedDict):
 
 
 class UpdateOrder(TypedDict):
-    """Has at most one of lines and qty. amount needs qty. null leaves a field unchanged."""
+    """lines cannot be combined with qty or amount. null leaves a field unchanged."""
 
     expires_at: NotRequired[datetime | str | None]
     """The later deadline wins."""
     revision: NotRequired[int | None]
-    """The revision that lines or qty replaces. The default is 1."""
+    """The revision that lines, qty or amount replaces. The default is 1."""
     lines: NotRequired[list[NewLine] | None]
     """The complete new lines. A line that has an amount needs a new one if its quantity changes. An
     optional line that cannot rise keeps its quantity and its amount."""
     qty: NotRequired[int | None]
     """The new quantity of an order with one line."""
     amount: NotRequired[int | None]
-    """What the buyer pays for the new qty. Required if the order has an amount and its quantity
-    changes."""
+    """The new amount of an order with one line. Required if the order has an amount and its
+    quantity changes."""
 
 
 class ConfirmOrder(TypedDict):
