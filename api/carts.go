@@ -194,11 +194,23 @@ func (req *request) updateOrder() *problem {
 	}
 	out := req.call(func(ctx context.Context) stock.Outcome { return req.server.cfg.Core.Change(ctx, c) })
 	p = req.writeOrder(http.StatusOK, &out)
+	if out.Code == stock.InvalidValue && p.code == missingField {
+		return withinLine(p, lines, out.Detail.SKU)
+	}
 	// The ledger refuses to change an unpaid order only if it has no user.
 	if out.Code == stock.InvalidState && (out.Detail.State == stock.StateHeld || out.Detail.State == stock.StateOpen) {
 		p.explanation = "The order's user was erased, so its lines cannot change. It can still be paid or cancelled."
 	}
 	return p
+}
+
+// withinLine puts the path of the SKU's first line before the field of p, if there is such a line.
+func withinLine(p *problem, lines []cart.Line, sku string) *problem {
+	i := slices.IndexFunc(lines, func(line cart.Line) bool { return line.SKU == sku })
+	if i < 0 {
+		return p
+	}
+	return p.within(fmt.Sprintf("lines[%d]", i))
 }
 
 // limitChange counts each rising line as an order. A change that only gives units back, or that

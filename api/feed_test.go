@@ -27,6 +27,7 @@ func everyEventType() (events []stock.Event) {
 			Spec: &stock.Spec{Mode: stock.ModeHold, HoldTTLMS: 1000, MaxQty: 2}, Changed: []string{"max_qty"},
 			Link: stock.Link{Cart: stock.OrderID{SKU: 3, Counter: 9}, Rows: 4, Revision: 2}, Reason: reasons[t],
 			Score: -7, Wave: "far", Incentive: 100, Seed: stock.Hash{1}, Digest: stock.Hash{2}, PublicValue: "7d1f",
+			Amount: stock.AmountOf(1000), RefundAmount: stock.AmountOf(666),
 		}
 		e.SKUDeleted = t == stock.EventRefunded
 		events = append(events, e)

@@ -2197,9 +2197,9 @@ components:
       type: object
       additionalProperties: false
       not:
-        anyOf:
-          - {required: [lines, qty], properties: {lines: {type: array}, qty: {type: integer}}}
-          - {required: [lines, amount], properties: {lines: {type: array}, amount: {type: integer}}}
+        required: [lines]
+        properties: {lines: {type: array}}
+        not: {properties: {qty: {type: 'null'}, amount: {type: 'null'}}}
       properties:
         expires_at: {$ref: '#/components/schemas/TimeInput', description: The later deadline wins.}
         revision:
@@ -3923,7 +3923,7 @@ components:
             type: {type: string, const: order.confirmed}
             data: {$ref: '#/components/schemas/ConfirmedOrderData'}
     OrderChangedEvent:
-      description: An unpaid order got another deadline, quantity or revision.
+      description: An unpaid order got another deadline, quantity, amount or revision.
       allOf:
         - $ref: '#/components/schemas/EventBase'
         - type: object

@@ -92,7 +92,7 @@ type EventTypeInfo struct {
 
 // orderData returns the members of an event that the row of a cart can have, with its own.
 func orderData(own ...EventField) []EventField {
-	return slices.Concat([]EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty}, own,
+	return slices.Concat([]EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount}, own,
 		[]EventField{FieldCartID, FieldCartRows, FieldPool, FieldRevision})
 }
 
@@ -104,12 +104,12 @@ var eventTypes = [...]EventTypeInfo{
 	},
 	EventEntered: {
 		Name: "order.entered", payload: orderPayload, State: StateEntered,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldScore, FieldWave, FieldIncentive},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount, FieldScore, FieldWave, FieldIncentive},
 		Help: "an order became an entry of a draw or a waitlist, and holds no units",
 	},
 	EventLost: {
 		Name: "order.lost", payload: orderPayload, State: StateLost,
-		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty},
+		Data: []EventField{FieldOrder, FieldUser, FieldClientRef, FieldQty, FieldAmount},
 		Help: "an entry had not won when the sale closed",
 	},
 	EventOpened: {
@@ -125,7 +125,7 @@ var eventTypes = [...]EventTypeInfo{
 	EventChanged: {
 		Name: "order.changed", payload: orderPayload,
 		Data: orderData(FieldExpiresAt),
-		Help: "an unpaid order got another deadline, quantity or revision",
+		Help: "an unpaid order got another deadline, quantity, amount or revision",
 	},
 	EventCancelled: {
 		Name: "order.cancelled", payload: orderPayload, State: StateCancelled,
@@ -139,7 +139,7 @@ var eventTypes = [...]EventTypeInfo{
 	},
 	EventReturned: {
 		Name: "order.returned", payload: orderPayload,
-		Data: orderData(FieldRestocked),
+		Data: orderData(FieldRestocked, FieldRefundAmount),
 		Help: "some or all units of a confirmed order were returned",
 	},
 	EventPaymentRecorded: {

@@ -46,7 +46,7 @@ func TestClientHasTheServersRules(t *testing.T) {
 // The tests of the client's fast decoder read these samples, so they must be what the server sends.
 func TestClientHasTheServersBatchResponses(t *testing.T) {
 	const file = "../../client/testdata/batch_responses.jsonl"
-	const replayed = `{"key":"a","sku":"s","user":"ü","client_ref":"r"}`
+	const replayed = `{"key":"a","sku":"s","user":"ü","client_ref":"r","amount":0}`
 	responses := [][]byte{batchResponse(t, replayed+","+replayed)}
 	for _, user := range []string{`ann`, `\"}}\\`, `}},`, `<ü>`} {
 		var orders []string

@@ -2816,7 +2816,7 @@ export interface components {
              */
             type: "order.confirmed";
         };
-        /** @description An unpaid order got another deadline, quantity or revision. */
+        /** @description An unpaid order got another deadline, quantity, amount or revision. */
         OrderChangedEvent: components["schemas"]["EventBase"] & {
             /** @constant */
             type: "order.changed";

@@ -52,6 +52,9 @@ class PlaceCart(TypedDict):
     lines: list[NewLine]
     """Lines of the same SKU are added up, and either all or none of them have an amount. At least
     one line must not be optional."""
+    coordinator: NotRequired[str]
+    """The SKU of the required line that scopes the idempotency key. The default is the first
+    required SKU in byte order."""
     user: str
     """The buyer."""
     client_ref: NotRequired[str]
@@ -973,7 +976,7 @@ class OrderConfirmedEvent(EventBase):
 
 
 class OrderChangedEvent(EventBase):
-    """An unpaid order got another deadline, quantity or revision."""
+    """An unpaid order got another deadline, quantity, amount or revision."""
 
     type: Literal["order.changed"]
     data: UnpaidOrderData
