@@ -33,6 +33,8 @@ type Cluster interface {
 	Limits(ctx context.Context) (meta.Limits, error)
 	ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (meta.Limits, error)
 	RotateTicketKey(ctx context.Context, revoke bool) (meta.Rotation, error)
+	Promotions(ctx context.Context) (meta.Promotions, error)
+	ReplacePromotions(ctx context.Context, document string, ifVersion *uint64) (meta.Promotions, error)
 }
 
 const (
@@ -220,6 +222,11 @@ func (req *request) doCluster(op func(context.Context, Cluster) (any, error)) *p
 	if p := req.auditIntent(""); p != nil {
 		return p
 	}
+	return req.callCluster(op)
+}
+
+// callCluster is doCluster for a handler that has written its own audit record.
+func (req *request) callCluster(op func(context.Context, Cluster) (any, error)) *problem {
 	ctx, cancel := req.context()
 	defer cancel()
 	req.coreStart = req.server.cfg.Now()
@@ -239,6 +246,7 @@ var clusterCodes = map[meta.Code]stock.Code{
 	meta.UnknownNode: nodeNotFound, meta.UnknownShard: shardNotFound, meta.UnknownChange: changeNotFound,
 	meta.InvalidValue: stock.InvalidValue, meta.Overloaded: stock.Overloaded, meta.NoLeader: stock.NoLeader,
 	meta.Draining: stock.Draining, meta.DeadlineExceeded: stock.DeadlineExceeded, meta.OutcomeUnknown: stock.OutcomeUnknown,
+	meta.PreconditionFailed: preconditionFailed,
 }
 
 func clusterProblem(err error) *problem {
@@ -247,7 +255,7 @@ func clusterProblem(err error) *problem {
 	switch {
 	case slices.Contains(meta.Conflicts(), r.Code):
 		return &problem{code: stock.InvalidState, cluster: r}
-	case problemTypeOf(code).status == http.StatusNotFound:
+	case problemTypeOf(code).status == http.StatusNotFound, code == preconditionFailed:
 		return &problem{code: code, cluster: r}
 	}
 	return &problem{code: code, detail: &stock.Detail{Field: r.Field, Reason: r.Reason, Bound: r.Bound}}

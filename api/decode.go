@@ -24,6 +24,9 @@ type field struct {
 // rejected is the reason for rejecting a field that callers often send. It names the call to use.
 type rejected string
 
+// scanFunc is the dst of a field that has its own decoder.
+type scanFunc func(*scanner) *problem
+
 // decode reads the request body, which must be one object with only the given fields.
 func (req *request) decode(rule bodyRule, fields ...field) *problem {
 	if p := req.readBody(req.server.cfg.MaxBodyBytes, rule); p != nil {
@@ -42,6 +45,11 @@ func decodeFields(body []byte, fields ...field) *problem {
 	if p != nil {
 		return p
 	}
+	return checkFields(fields, seen)
+}
+
+// checkFields returns the first missing field of an object, or else the first invalid string.
+func checkFields(fields []field, seen fieldSet) (p *problem) {
 	for i, f := range fields {
 		if f.required && !seen.has(i) {
 			return fieldProblem(missingField, f.name, "")
@@ -116,6 +124,8 @@ func (f *field) scan(s *scanner) (p *problem) {
 		if !s.literal("null") {
 			*dst, p = scanLines(s)
 		}
+	case scanFunc:
+		p = dst(s)
 	case rejected:
 		p = invalid(f.name, string(dst))
 	default:

@@ -276,3 +276,7 @@ func (req *request) reserve(n int64) bool {
 	req.reserved += n
 	return true
 }
+
+// reserveLarge reserves the memory of a response of n bytes. Like a small body, a small response
+// reserves nothing, so that batches cannot displace it.
+func (req *request) reserveLarge(n int) bool { return n <= firstReadBytes || req.reserve(int64(n)) }

@@ -1010,9 +1010,9 @@ paths:
       operationId: replacePromotions
       summary: Replace all promotions
       description: |
-        The body has at most 512 KiB. An invalid set is refused whole, and the old set stays in force.
-        A set that equals the current one succeeds and keeps its version, whatever If-Match is, so
-        the call is safe to repeat.
+        The set has at most 512 KiB as compact JSON, and the body at most 2 MiB. An invalid set is
+        refused whole, and the old set stays in force. A set that equals the current one keeps its
+        version. After an unknown outcome, precondition_failed can mean that the first attempt succeeded.
       tags: [promotions]
       parameters:
         - $ref: '#/components/parameters/If-Match'
@@ -1711,7 +1711,7 @@ components:
       name: If-Match
       in: header
       description: The ETag of the set that the call may replace, or * for any.
-      schema: {type: string, pattern: '^(\*|"[0-9]{1,18}")$'}
+      schema: {type: string, pattern: '^(\*|(W/)?"[0-9]{1,18}")$'}
     If-None-Match:
       name: If-None-Match
       in: header
@@ -3605,6 +3605,7 @@ components:
         omitted: {$ref: '#/components/schemas/Count'}
 
     # Promotions
+    Saving: {type: integer, format: int64, minimum: 1, maximum: 1000000000000000}
     PromotionId: {type: string, minLength: 1, maxLength: 64, pattern: '^[A-Za-z0-9._-]*$'}
     PromotionLabel:
       type: string
@@ -3623,7 +3624,9 @@ components:
       type: string
       enum: [discount, threshold, gift]
     Promotion:
-      description: Promotions of the same scope and type exclude each other on a line. Others stack.
+      description: >-
+        Promotions of the same scope and type exclude each other on a line. Others stack. A field
+        that belongs to another scope or type is rejected.
       type: object
       additionalProperties: false
       required: [id, scope, type]
@@ -3635,6 +3638,8 @@ components:
           description: Required for the scopes item and bundle. Narrows the lines of the others.
           type: array
           items: {$ref: '#/components/schemas/SkuName'}
+          minItems: 1
+          uniqueItems: true
         shop: {$ref: '#/components/schemas/PromotionLabel', description: Required for the scope shop.}
         percent_off:
           type: integer
@@ -3642,11 +3647,12 @@ components:
           minimum: 1
           maximum: 100
           description: Required for a discount. The saving is rounded down.
-        max_off: {$ref: '#/components/schemas/Amount', description: Limits the saving of a discount.}
+        max_off: {$ref: '#/components/schemas/Saving', description: Limits the saving of a discount.}
         tiers:
           description: Required for a threshold. The highest tier that is reached applies.
           type: array
           items: {$ref: '#/components/schemas/PromotionTier'}
+          minItems: 1
           maxItems: 20
         min_amount: {$ref: '#/components/schemas/Amount', description: A gift applies from this amount.}
         gift: {$ref: '#/components/schemas/SkuName', description: Required for a gift.}
@@ -3670,7 +3676,7 @@ components:
       required: [min_amount, 'off']
       properties:
         min_amount: {$ref: '#/components/schemas/Amount'}
-        'off': {$ref: '#/components/schemas/Amount'}
+        'off': {$ref: '#/components/schemas/Saving'}
     ReplacePromotions:
       type: object
       additionalProperties: false
@@ -3711,7 +3717,7 @@ components:
         exclude:
           description: The ids of promotions that must not apply.
           type: array
-          items: {$ref: '#/components/schemas/PromotionLabel'}
+          items: {$ref: '#/components/schemas/PromotionId'}
           maxItems: 100
     QuoteRequestLine:
       type: object
@@ -3719,7 +3725,7 @@ components:
       required: [sku, unit_price]
       properties:
         sku: {$ref: '#/components/schemas/SkuName'}
-        qty: {$ref: '#/components/schemas/PositiveCount', description: The default is 1.}
+        qty: {type: integer, format: int64, minimum: 1, maximum: 9007199254740991, description: The default is 1.}
         unit_price: {$ref: '#/components/schemas/Amount'}
         shop: {$ref: '#/components/schemas/PromotionLabel'}
     Quote:

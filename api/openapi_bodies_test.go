@@ -50,6 +50,9 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p
 		return nil, p
 	}
 	s.cluster.Refuse = meta.Refusal{Code: meta.NoLeader}
+	if name == postQuote { // It executes nothing, and checks some values only when it has the promotions.
+		s.cluster.Refuse = meta.Refusal{}
+	}
 	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {
 		decoded = r
 		return stock.Outcome{Code: stock.NoLeader}
@@ -62,7 +65,7 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p
 	req := rt.newRequest(httptest.NewRecorder(), r)
 	defer req.finish()
 	p = rt.dispatch(req)
-	if p.code == stock.NoLeader || p.code == nodeNotFound || p.code == stock.RateLimited {
+	if p == nil || p.code == stock.NoLeader || p.code == nodeNotFound || p.code == stock.RateLimited {
 		return decoded, nil
 	}
 	return nil, p
@@ -84,7 +87,8 @@ func (s *fixture) compareDecoder(c *contract, name, body string) error {
 // beyondSchema matches the rules that the document states only in words: the notation of integers,
 // and rules that relate the values of two fields.
 var beyondSchema = regexp.MustCompile("decimal point|after opens_at|or hold_ttl_ms to|requires limit_per_user|in mode on_payment|requires mode hold|with late_payment_ms|the SKU itself|" +
-	"requires the allocation|requires closes_at|requires draw_at|with draw_at|with ranks or waves|either opens_at or after_ms")
+	"requires the allocation|requires closes_at|requires draw_at|with draw_at|with ranks or waves|either opens_at or after_ms|" +
+	"a promotion with scope|is required for")
 
 func operationsWithBody(t *testing.T) []operation {
 	return slices.DeleteFunc(servedOperations(t), func(op operation) bool { return op.body() == nil })
@@ -260,7 +264,7 @@ func edgeValues(ref *openapi3.SchemaRef) []string {
 			values = append(values, "["+item+"]")
 		}
 	}
-	if schema.Items != nil && schema.Items.Value.Type.Is("string") {
+	if schema.Items != nil && schema.Items.Value.Type.Is("string") && schema.MaxItems != nil {
 		names := make([]string, *schema.MaxItems+1)
 		for i := range names {
 			names[i] = fmt.Sprint("s", i)

@@ -50,7 +50,10 @@ var validBodies = map[string]string{
 	"EraseUser":  `{"user":"bob"}`,
 	"SubmitDraw": `{"public_value":"v"}`, "NewWave": `{"name":"w","after_ms":0}`,
 	"UpsertSkus": `{"skus":[{"sku":"cup","stock":7}]}`, "SkuItem": `{"sku":"cup","stock":7}`,
-	"SkuNames":   `{"skus":["shoe"]}`,
+	"SkuNames":     `{"skus":["shoe"]}`,
+	"QuoteRequest": `{"user":"bob","lines":[{"sku":"shoe","unit_price":0}]}`, "QuoteRequestLine": `{"sku":"shoe","unit_price":0}`,
+	"ReplacePromotions": `{"promotions":[]}`, "PromotionTier": `{"min_amount":9,"off":1}`,
+	"Promotion":  `{"id":"p","scope":"shop","shop":"s","type":"threshold","tiers":[{"min_amount":9,"off":1}]}`,
 	"JoinAsUser": `{"user":"bob"}`, "JoinWithIdentity": `{"identity_token":"t"}`, "UpdateLimits": `{"burst":9}`,
 }
 
@@ -286,6 +289,8 @@ var provokers = map[stock.Code]func(t *testing.T, a *attempt){
 			a.inject(stock.RateLimited)
 		}
 	},
+
+	preconditionFailed: func(_ *testing.T, a *attempt) { a.header.Set("If-Match", `"7"`) },
 
 	cursorExpired: func(_ *testing.T, a *attempt) { a.s.feed.Err = &reader.ExpiredError{Oldest: "7"} },
 	clusterRestored: func(_ *testing.T, a *attempt) {

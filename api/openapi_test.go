@@ -279,6 +279,10 @@ PATCH /v1/skus/sneaker
 POST /v1/skus/sneaker/adjustments, Idempotency-Key: found-1
 POST /v1/skus/sneaker/freeze
 POST /v1/skus/sneaker/unfreeze
+GET /v1/promotions
+GET /v1/promotions, If-None-Match: "0"
+PUT /v1/promotions
+POST /v1/quotes
 GET /v1/cluster
 GET /v1/cluster/shards
 PATCH /v1/cluster/settings
@@ -378,6 +382,11 @@ func runScenario(t *testing.T) (all []exchange) {
 	do("GET /v1/explain?sku=sneaker&key=cart", "")
 	s.runDispatch(do)
 	do("GET /v1/explain?sku=sneaker&key=entry", "")
+	s.sku("coupon", `{"stock":1}`)
+	s.sku("gift", `{"stock":1}`)
+	do(putPromotions, couponAndGift)
+	do(postQuote, withField(cartWithCode, "codes", `["hello","bye"]`))
+	do(postQuote, withField(cartWithCode, "exclude", `["welcome"]`))
 	s.core.Before = fixedOutcome(everyRefusedLine())
 	do(postOrder, `{"sku":"cap","user":"joe"}`, "Idempotency-Key: refused")
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SKUNotFound})

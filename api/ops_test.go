@@ -279,6 +279,9 @@ func fullProblem(code stock.Code) (p *problem, fields []string) {
 			Order: stock.OrderID{Counter: 1},
 		},
 	}
+	if code == stock.InvalidValue {
+		p.promotion = "p"
+	}
 	for _, match := range memberName.FindAllSubmatch(appendProblemFields(nil, p), -1) {
 		fields = append(fields, string(match[1]))
 	}

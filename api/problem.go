@@ -37,6 +37,7 @@ const (
 	degraded
 	identityInvalid
 	challengeRequired
+	preconditionFailed
 	numCodes
 )
 
@@ -199,6 +200,10 @@ var problemTypes = [numCodes]problemType{
 		"Entries of the draw have left memory. They are kept until retention_ms after closes_at.",
 		"Use an earlier export of the draw, or the table `orders`."},
 
+	preconditionFailed: {412, "precondition_failed", "Precondition failed",
+		"The promotions have another version than If-Match names. Read them, and decide again.",
+		"Read the promotions again, and send your change with the new `ETag`."},
+
 	stock.IdempotencyKeyReused: {422, "idempotency_key_reused", "Idempotency key reused",
 		"The key was already used with a different request body. Use a new key for a new operation.",
 		"Send the original body, or use a new key for a new operation."},
@@ -249,6 +254,7 @@ type problem struct {
 	limits    *meta.Limits  // set by the limiter; supplies redirect_url and degradation
 	challenge *waitingroom.Challenge
 	feed      *feedDetail
+	promotion string // the ID of an invalid promotion
 	allow     string // Allow header of a 405
 	// explanation replaces the general detail of the code; see explained.
 	explanation string
@@ -383,10 +389,7 @@ func appendProblemFields(b []byte, p *problem) []byte {
 	case duplicateField, unknownField, missingField:
 		return stringField(b, "field", truncate(d.Field, maxFieldBytes))
 	case stock.InvalidValue, keyInvalid:
-		if d.Field != "" {
-			b = stringField(b, "field", truncate(d.Field, maxFieldBytes))
-		}
-		return stringField(b, "reason", truncate(d.Reason, maxReasonBytes))
+		return appendInvalidValue(b, p)
 	case stock.SKUInUse:
 		return stringField(b, "reason", truncate(d.Reason, maxReasonBytes))
 	case stock.NotStarted:
@@ -441,6 +444,17 @@ func appendProblemFields(b []byte, p *problem) []byte {
 		return appendConflictingState(b, p)
 	}
 	return b
+}
+
+func appendInvalidValue(b []byte, p *problem) []byte {
+	if p.promotion != "" {
+		b = stringField(b, "promotion", truncate(p.promotion, maxFieldBytes))
+	}
+	d := p.details()
+	if d.Field != "" {
+		b = stringField(b, "field", truncate(d.Field, maxFieldBytes))
+	}
+	return stringField(b, "reason", truncate(d.Reason, maxReasonBytes))
 }
 
 func appendConflictingState(b []byte, p *problem) []byte {

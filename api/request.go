@@ -261,7 +261,7 @@ func (req *request) notModified(etag string) bool {
 	req.w.Header()["Etag"] = []string{etag}
 	for tag := range strings.SplitSeq(strings.Join(req.r.Header["If-None-Match"], ","), ",") {
 		tag = strings.TrimSpace(tag)
-		if tag == "*" || tag == etag || "W/"+tag == etag {
+		if tag == "*" || strings.TrimPrefix(tag, "W/") == strings.TrimPrefix(etag, "W/") {
 			req.writeHeader(http.StatusNotModified)
 			return true
 		}

@@ -58,6 +58,7 @@ type Server struct {
 	// bodyMemory is the sum of request.reserved over all requests in flight.
 	bodyMemory share.Pool
 	explains   share.Pool // the running calls of Monitor.Explain
+	promotions promotionCache
 	readTurns  readTurns
 	backingUp  atomic.Bool
 	draining   atomic.Bool
@@ -87,8 +88,9 @@ func New(cfg Config) (*Server, error) {
 	s.requestLog = newRequestLogger(&cfg, s.metrics.suppressed)
 	s.anonymousSpans = rate.NewLimiter(anonymousSpansPerSecond, anonymousSpansPerSecond)
 	scrape := promhttp.HandlerFor(cfg.Registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
-	s.public = s.newRouter(publicName, slices.Concat(orderRoutes(), listingRoutes(), queueRoutes((*request).joinAsUser), commonRoutes()))
-	admin := slices.Concat(skuRoutes(), drawRoutes(), userRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape))
+	public := slices.Concat(orderRoutes(), listingRoutes(), quoteRoutes(), queueRoutes((*request).joinAsUser), commonRoutes())
+	s.public = s.newRouter(publicName, public)
+	admin := slices.Concat(skuRoutes(), drawRoutes(), userRoutes(), promotionRoutes(), clusterRoutes(), commonRoutes(), diagnosticRoutes(scrape))
 	if cfg.Monitor != nil {
 		admin = append(admin, monitorRoutes()...)
 	}

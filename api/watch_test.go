@@ -16,7 +16,7 @@ import (
 // read-only role can use it, until it is listed here.
 func TestRoles(t *testing.T) {
 	view := []string{"GET /v1/watch", "GET /v1/skus", "GET /v1/skus/{sku}", "GET /v1/cluster", "GET /v1/cluster/shards", "GET /v1/cluster/limits", "GET /metrics", "GET /openapi.json"}
-	granted := map[string][]string{"view": view, "read": append([]string{"GET /v1/feed", "GET /v1/audit", "GET /v1/explain", "GET /v1/skus/{sku}/shortfall", getDraw}, view...)}
+	granted := map[string][]string{"view": view, "read": append([]string{"GET /v1/feed", "GET /v1/audit", "GET /v1/explain", "GET /v1/skus/{sku}/shortfall", getDraw, getPromotions}, view...)}
 	s := newFixture(t, withKeys(t, entryOf("shop", "order", "order"), entryOf("wall", "view", "view"),
 		entryOf("support", "read", "read"), entryOf("ops", "admin", "admin")))
 	s.key = "admin"

@@ -334,7 +334,14 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
 // serves the routes that have no method here, such as those of cluster management. The path
 // includes the query; body may be nil. Timeouts, retries and errors are those of the other methods.
 func (c *Client) CallAdmin(ctx context.Context, method, path string, body, result any) error {
-	return c.fetch(ctx, c.admin.call(method, path, body), func(response []byte) error { return decode(response, result) })
+	return c.CallAdminIfMatch(ctx, method, path, "", body, result)
+}
+
+// CallAdminIfMatch is CallAdmin with the header If-Match, unless etag is empty.
+func (c *Client) CallAdminIfMatch(ctx context.Context, method, path, etag string, body, result any) error {
+	k := c.admin.call(method, path, body)
+	k.ifMatch = etag
+	return c.fetch(ctx, k, func(response []byte) error { return decode(response, result) })
 }
 
 // WithReason returns a client that shares c's connections. Its Freeze, Unfreeze and UpdateSKU

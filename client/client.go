@@ -188,6 +188,7 @@ type call struct {
 	items             int       // of a batch of orders
 	priority          bool
 	ticket            string // for the header Queue-Ticket
+	ifMatch           string
 
 	attempts int
 	inDoubt  bool      // an earlier attempt may have been executed
@@ -321,6 +322,9 @@ func (c *Client) newRequest(ctx context.Context, k *call, timeout time.Duration)
 	}
 	if k.ticket != "" {
 		req.Header.Set("Queue-Ticket", k.ticket)
+	}
+	if k.ifMatch != "" {
+		req.Header.Set("If-Match", k.ifMatch)
 	}
 	if k.priority {
 		req.Header.Set("Order-Priority", "high")

@@ -31,6 +31,7 @@ type Problem struct {
 	Retryable bool   `json:"retryable"`
 	RequestID string `json:"request_id,omitempty"`
 
+	Promotion      string     `json:"promotion,omitempty"`
 	Field          string     `json:"field,omitempty"`
 	Reason         string     `json:"reason,omitempty"`
 	Differs        []string   `json:"differs,omitempty"`
@@ -93,6 +94,7 @@ func (p *Problem) extraFields() string {
 		}
 	}
 	add(p.SKU != "", "sku", p.SKU)
+	add(p.Promotion != "", "promotion", p.Promotion)
 	switch {
 	case p.Field != "" && p.Reason != "":
 		all = append(all, p.Field+" "+p.Reason)

@@ -83,7 +83,7 @@ func restoredIdentity(node string, c *backup.Contents) (id Identity, err error) 
 	id.Origin = origin{
 		Ancestors: c.Lineage(), Indexes: make(map[uint32]uint64),
 		RetentionMS: c.Settings.RetentionMS, MaxOpenOrders: c.Settings.MaxOpenOrders, MaxNodes: c.Settings.MaxNodes,
-		SoldRetentionMS: c.Settings.SoldRetentionMS,
+		SoldRetentionMS: c.Settings.SoldRetentionMS, Promotions: c.Promotions,
 	}
 	for _, shard := range c.Shards {
 		id.Origin.Indexes[shard.ID] = shard.Index

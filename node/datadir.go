@@ -23,7 +23,7 @@ import (
 
 const (
 	// dirFormat is the version of the data directory. Development builds wrote lower versions.
-	dirFormat = 5
+	dirFormat = 6
 
 	identityFile = "node.json"
 	manifestFile = "replicas.json"
@@ -72,6 +72,7 @@ type origin struct {
 	MaxOpenOrders   int64             `json:"max_open_orders_per_sku"`
 	MaxNodes        int64             `json:"max_nodes"`
 	SoldRetentionMS int64             `json:"sold_retention_ms"`
+	Promotions      meta.Promotions   `json:"promotions,omitzero"`
 }
 
 func newIdentity(node string) Identity {

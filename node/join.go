@@ -122,7 +122,7 @@ func (n *Node) createCommand() *meta.Create {
 	return &meta.Create{
 		ClusterID: n.id.clusterID(), Epoch: n.id.Epoch, Level: n.cfg.World.Level, Settings: settings,
 		Node: n.cfg.NodeID, Incarnation: n.id.incarnation(), Addresses: n.advertised(), Binary: n.binary(),
-		Shards: uint32(n.id.Shards), Partitions: meta.Partitions(n.id.Shards),
+		Shards: uint32(n.id.Shards), Partitions: meta.Partitions(n.id.Shards), Promotions: n.id.Origin.Promotions,
 	}
 }
 

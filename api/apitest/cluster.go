@@ -27,13 +27,14 @@ type Cluster struct {
 	// Broken makes a backup fail halfway. Stalled stops the progress of changes.
 	Broken, Stalled bool
 
-	mu       sync.Mutex // guards the fields below
-	overview meta.Overview
-	limits   meta.Limits
-	shards   []meta.ShardStatus
-	number   uint64 // of the next replica
-	calls    []string
-	now      func() meta.Timestamp
+	mu         sync.Mutex // guards the fields below
+	overview   meta.Overview
+	limits     meta.Limits
+	promotions meta.Promotions
+	shards     []meta.ShardStatus
+	number     uint64 // of the next replica
+	calls      []string
+	now        func() meta.Timestamp
 }
 
 // NewCluster returns a healthy cluster of three nodes and four shards.
@@ -230,6 +231,17 @@ func (c *Cluster) ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (met
 		c.limits = patch.Apply(c.limits)
 		return c.limits
 	})
+}
+
+// Promotions returns the promotions.
+func (c *Cluster) Promotions(ctx context.Context) (meta.Promotions, error) {
+	return run(ctx, c, operation{reads: true}, func() meta.Promotions { return c.promotions })
+}
+
+// ReplacePromotions stores the document as the meta group would.
+func (c *Cluster) ReplacePromotions(ctx context.Context, document string, ifVersion *uint64) (meta.Promotions, error) {
+	out, err := run(ctx, c, operation{name: "promotions"}, func() meta.Outcome { return c.promotions.Replace(document, ifVersion) })
+	return meta.Promotions{Version: out.Detail.Version, Document: document}, cmp.Or(err, out.Err())
 }
 
 // RotateTicketKey records the call.

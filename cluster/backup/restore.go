@@ -27,9 +27,10 @@ var (
 // Contents summarizes a verified archive.
 type Contents struct {
 	Manifest
-	Files    []File // in archive order, without the checksums
-	Bytes    int64  // total size of Files
-	Settings meta.Settings
+	Files      []File // in archive order, without the checksums
+	Bytes      int64  // total size of Files
+	Settings   meta.Settings
+	Promotions meta.Promotions `json:"-"`
 	// Partitions maps each partition to its shard.
 	Partitions []uint32
 	Shards     []ShardSummary
@@ -105,7 +106,7 @@ func (c *Contents) verifyMeta(from io.Reader) (*meta.Table, error) {
 		return nil, fmt.Errorf("%w: cluster %x in epoch %d with %d groups and %d partitions does not match the manifest",
 			ErrUnsound, table.ID, table.Epoch, len(table.Shards), len(table.Partitions))
 	}
-	c.Settings, c.Partitions = table.Settings, table.Partitions
+	c.Settings, c.Promotions, c.Partitions = table.Settings, table.Promotions, table.Partitions
 	return table, nil
 }
 

@@ -230,6 +230,37 @@ func (m *Manager) ChangeLimits(ctx context.Context, patch meta.LimitsPatch) (met
 	return patch.Apply(m.Table().Limits()), nil
 }
 
+// Promotions returns this node's copy of the promotions. It needs no leader, and does not block.
+func (m *Manager) Promotions(context.Context) (meta.Promotions, error) {
+	if !m.Table().Created() {
+		return meta.Promotions{}, errNoLeader
+	}
+	return m.Table().Promotions, nil
+}
+
+// ReplacePromotions commits a document; see meta.Promotions.Replace. It returns when this node has
+// the resulting version, also after a failed condition, so that the caller's next read is current.
+// Like ChangeLimits, it does not wait for other nodes.
+func (m *Manager) ReplacePromotions(ctx context.Context, document string, ifVersion *uint64) (meta.Promotions, error) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	if !m.Table().Created() {
+		return meta.Promotions{}, errNoLeader
+	}
+	out, err := m.Do(ctx, &meta.SetPromotions{IfVersion: ifVersion, Document: document})
+	if err != nil {
+		return meta.Promotions{}, err
+	}
+	err = m.await(ctx, func() bool { return m.Table().Promotions.Version >= out.Detail.Version })
+	switch {
+	case out.Code != meta.OK:
+		return meta.Promotions{}, out.Err()
+	case err != nil:
+		return meta.Promotions{}, unknownOutcome(err)
+	}
+	return meta.Promotions{Version: out.Detail.Version, Document: document}, nil
+}
+
 // RotateTicketKey commits a new key for queue tickets. Like ChangeLimits, it does not wait for
 // other nodes.
 func (m *Manager) RotateTicketKey(ctx context.Context, revoke bool) (meta.Rotation, error) {

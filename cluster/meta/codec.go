@@ -26,7 +26,8 @@ const (
 	frameVersion   = 1
 	frameHeadBytes = 9
 	maxDepth       = 8 // nesting of a payload; the deepest value has 6 levels
-	maxEntryBytes  = stock.MaxProposalBytes
+	// MaxEntryBytes fits the largest command: Create with the promotions of a backup.
+	MaxEntryBytes = MaxPromotionsBytes + 8<<10
 	// MaxSnapshotBytes limits snapshots and messages. The largest table needs a fraction of it.
 	MaxSnapshotBytes = 16 << 20
 )
@@ -70,13 +71,13 @@ func EncodeEntry(clock stock.Time, c Command) ([]byte, error) {
 	}
 	e := logEntry{Command: marshal(c)}
 	e.Head.Kind, e.Head.Clock = kindOf(c), clock
-	return encode(&e, maxEntryBytes)
+	return encode(&e, MaxEntryBytes)
 }
 
 // DecodeEntry accepts exactly the entries that EncodeEntry produces.
 func DecodeEntry(data []byte) (stock.Time, Command, error) {
 	var e logEntry
-	if err := decode(data, &e, maxEntryBytes); err != nil {
+	if err := decode(data, &e, MaxEntryBytes); err != nil {
 		return 0, nil, err
 	}
 	c := newCommand(e.Head.Kind)
@@ -158,7 +159,10 @@ func oversized(c Command) bool {
 	}
 	switch c := c.(type) {
 	case *Create:
-		return oversizedNode(c.Node, c.Addresses, c.Binary) || len(c.Partitions) > stock.Partitions
+		return oversizedNode(c.Node, c.Addresses, c.Binary) || len(c.Partitions) > stock.Partitions ||
+			len(c.Promotions.Document) > MaxPromotionsBytes
+	case *SetPromotions:
+		return len(c.Document) > MaxPromotionsBytes
 	case *AddNode:
 		return oversizedNode(c.Node, c.Addresses, c.Binary)
 	case *UpdateAddresses:

@@ -43,7 +43,7 @@ func everyCommand() []Command {
 	return []Command{
 		&Create{
 			Header: keyed("k-create"), ClusterID: id, Epoch: 1, Level: 1, Node: "n1", Incarnation: 1<<64 - 1, Addresses: at, Binary: binary,
-			Shards: 4, Partitions: Partitions(4), Settings: DefaultSettings(),
+			Shards: 4, Partitions: Partitions(4), Settings: DefaultSettings(), Promotions: Promotions{7, "restored"},
 		},
 		&AddNode{Header: keyed("k-add"), ClusterID: id, Node: "n2", Incarnation: 300, Addresses: Addresses{Peer: "b:1"}, Binary: binary},
 		&UpdateAddresses{Header: keyed("k-update"), Node: "n2", Incarnation: 300, Addresses: at},
@@ -62,6 +62,7 @@ func everyCommand() []Command {
 		&SetLimits{Header: keyed("k-limits"), Patch: everyLimit()},
 		&CreateTicketKey{Header: keyed("k-ticket"), TicketKey: TicketKey{1, 31: 0xff}},
 		&RotateTicketKey{Header: keyed("k-rotate"), TicketKey: TicketKey{2, 31: 0xfe}, Revoke: true},
+		&SetPromotions{Header: keyed("k-promotions"), IfVersion: new(uint64(7)), Document: `{"promotions":[]}`},
 	}
 }
 
@@ -194,6 +195,8 @@ func drawCommand(t *rapid.T) Command {
 		c.Patch = LimitsPatch{Burst: rapid.Ptr(rapid.Int64(), true).Draw(t, "burst"), DivertURL: &at.HTTP}
 	case *CreateTicketKey:
 		c.TicketKey = TicketKey{byte(born)}
+	case *SetPromotions:
+		c.IfVersion, c.Document = rapid.Ptr(rapid.Uint64(), true).Draw(t, "version"), node
 	case *RotateTicketKey:
 		c.TicketKey, c.Revoke = TicketKey{byte(born)}, rapid.Bool().Draw(t, "revoke")
 	}
@@ -244,7 +247,7 @@ func TestDecodeRejectsMalformedEntries(t *testing.T) {
 		{"a huge array", frame([]byte("\x92\x92\x05\x00\xdd\x7f\xff\xff\xff")), ErrMalformed},
 		{"an array longer than the input", frame([]byte("\x92\x92\x05\x00\xdc\xff\xff")), ErrMalformed},
 		{"deep nesting", frame(bytes.Repeat([]byte{0x91}, 5000)), ErrMalformed},
-		{"larger than an entry", make([]byte, maxEntryBytes+1), ErrMalformed},
+		{"larger than an entry", make([]byte, MaxEntryBytes+1), ErrMalformed},
 	} {
 		if _, _, err := DecodeEntry(tc.data); !errors.Is(err, tc.want) {
 			t.Errorf("%s: %v, want %v", tc.name, err, tc.want)

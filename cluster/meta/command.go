@@ -19,7 +19,7 @@ var commandKinds = []Command{
 	1: &Create{}, 2: &AddNode{}, 3: &UpdateAddresses{}, 4: &UpdateBinary{},
 	5: &Begin{}, 6: &Finish{}, 7: &Abort{},
 	8: &SetSettings{}, 9: &RaiseLevel{}, 10: &RaiseEpoch{},
-	11: &SetLimits{}, 12: &CreateTicketKey{}, 13: &RotateTicketKey{},
+	11: &SetLimits{}, 12: &CreateTicketKey{}, 13: &RotateTicketKey{}, 14: &SetPromotions{},
 }
 
 // Header makes a command idempotent: the outcome for its key is remembered until its deadline (R5).
@@ -53,6 +53,8 @@ type Create struct {
 	Shards     uint32
 	Partitions []uint32
 	Settings   Settings
+	// Promotions are those of the restored backup, so that no quote is ever made without them.
+	Promotions Promotions
 }
 
 func (c *Create) apply(t *Table, _ stock.Time) Outcome {
@@ -75,7 +77,7 @@ func (c *Create) apply(t *Table, _ stock.Time) Outcome {
 	}
 	*t = Table{
 		ID: c.ClusterID, Epoch: c.Epoch, Level: c.Level, Partitions: c.Partitions, Nodes: []Node{node},
-		NextReplica: 2, NextChange: 1, Settings: c.Settings,
+		NextReplica: 2, NextChange: 1, Settings: c.Settings, Promotions: c.Promotions,
 	}
 	for id := range c.Shards + 1 {
 		t.Shards = append(t.Shards, Placement{ID: id, Replicas: []Replica{{c.Node, 1, Voter}}})

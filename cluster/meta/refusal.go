@@ -43,6 +43,7 @@ const (
 	NoLeader
 	Draining
 	OutcomeUnknown
+	PreconditionFailed
 	Internal
 )
 
@@ -94,6 +95,8 @@ var codes = [...]struct{ name, text, hint string }{
 	Draining:         {"draining", "the node is shutting down", "use another node"},
 	OutcomeUnknown:   {"outcome_unknown", "the operation may or may not have taken effect", seeStatus},
 	Internal:         {"internal", "internal error", "check the node's log"},
+	PreconditionFailed: {"precondition_failed", "the promotions have version {version}, and the change is based on another",
+		"read them, and decide again"},
 }
 
 // Conflicts returns the codes that name a conflicting state of the cluster (HTTP status 409).
@@ -132,6 +135,7 @@ type Detail struct {
 	Change        ChangeID
 	Limit         int64
 	Field, Reason string
+	Version       uint64 // of the promotions
 }
 
 var accepted = Outcome{Code: OK}
@@ -173,7 +177,7 @@ func NewRefusal(c Code, d Detail) *Refusal {
 		shard = "the meta group"
 	}
 	fill := strings.NewReplacer("{node}", d.Node, "{shard}", shard, "{change}", d.Change.String(),
-		"{limit}", fmt.Sprint(d.Limit), "{field}", d.Field, "{reason}", d.Reason).Replace
+		"{limit}", fmt.Sprint(d.Limit), "{field}", d.Field, "{reason}", d.Reason, "{version}", fmt.Sprint(d.Version)).Replace
 	c = c.known()
 	r := &Refusal{Code: c, Detail: d, Text: fill(codes[c].text), Hint: fill(codes[c].hint)}
 	switch c {

@@ -2,7 +2,7 @@
 // clock, I/O, goroutine or Raft, so the reconciler, the API, the client and the CLI all share it.
 //
 // The meta group is Raft group 0 and has a replica on every node. Its state machine, State, keeps
-// the Table: the nodes, settings and limits, and the desired placement of every replica.
+// the Table: the nodes, settings, limits and promotions, and the desired placement of each replica.
 //
 // A membership change takes two log entries. NewPlan computes a new placement, and Begin writes it
 // into the table. Remaining compares the table with the observed Raft configurations and returns
@@ -65,6 +65,8 @@ type Table struct {
 	StoredLimits Limits
 	// TicketKeys is zero until it is created. It must not appear in any response, log or backup.
 	TicketKeys TicketKeys `json:"-"`
+	// Promotions can be large. Nodes exchange only Version, and fetch the table if their log lags.
+	Promotions Promotions `json:"-"`
 }
 
 // find returns the first element that matches, or nil.

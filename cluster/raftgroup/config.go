@@ -25,9 +25,6 @@ const (
 	// maxEntryBytes is half of the size that the Raft library suggests as a maximum. Larger entries
 	// delay heartbeats.
 	maxEntryBytes = 256 << 10
-	// maxOutstanding limits a group's proposals in flight. Raft's queue holds as many, so Propose
-	// never blocks.
-	maxOutstanding = maxAppendEntries
 
 	// stopGrace lets proposals in flight get a definite outcome when a replica stops.
 	stopGrace = 250 * time.Millisecond
@@ -129,14 +126,24 @@ func (c Config) withDefaults() (Config, error) {
 			return c, fmt.Errorf("%w: there is no replica %d of shard %d", ErrConfig, number, id)
 		}
 	}
-	if err := raft.ValidateConfig(raftConfig(&c, "check", nil, nil)); err != nil {
+	if err := raft.ValidateConfig(raftConfig(&c, 0, "check", nil, nil)); err != nil {
 		return c, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	return c, nil
 }
 
+// entryLimits returns the size of a group's largest entry, and the number of entries in a message.
+// That number also limits the proposals in flight: Raft's queue holds as many, so Propose never
+// blocks. An entry of the meta group can hold all promotions, so its messages have fewer entries.
+func entryLimits(shard uint32) (bytes, entries int) {
+	if shard == 0 {
+		return meta.MaxEntryBytes, maxAppendEntries / 2
+	}
+	return maxEntryBytes, maxAppendEntries
+}
+
 // raftConfig returns the library options. docs/libraries.md explains the pitfalls behind them.
-func raftConfig(c *Config, id raft.ServerID, logger hclog.Logger, notify chan<- bool) *raft.Config {
+func raftConfig(c *Config, shard uint32, id raft.ServerID, logger hclog.Logger, notify chan<- bool) *raft.Config {
 	rc := raft.DefaultConfig()
 	rc.LocalID, rc.Logger, rc.NotifyCh = id, logger, notify
 	rc.HeartbeatTimeout, rc.ElectionTimeout = c.HeartbeatTimeout, c.HeartbeatTimeout
@@ -144,7 +151,7 @@ func raftConfig(c *Config, id raft.ServerID, logger hclog.Logger, notify chan<- 
 	// reads wait for a majority to confirm the leader (R9).
 	rc.LeaderLeaseTimeout = c.HeartbeatTimeout * 4 / 5
 	rc.CommitTimeout = c.commitTimeout
-	rc.MaxAppendEntries = maxAppendEntries
+	_, rc.MaxAppendEntries = entryLimits(shard)
 	rc.BatchApplyCh = true
 	rc.ShutdownOnRemove = false
 	rc.PreVoteDisabled = false

@@ -243,15 +243,15 @@ func TestProposeEnforcesLimits(t *testing.T) {
 		t.Errorf("too large: %v", err)
 	}
 	release := log.hold()
-	outcomes := make(chan error, maxOutstanding)
-	for range maxOutstanding {
+	outcomes := make(chan error, maxAppendEntries)
+	for range maxAppendEntries {
 		s.Propose([]byte("x"), func(err error) { outcomes <- err })
 	}
 	if err := g.propose(s, "y"); !isNotExecuted(err) || !errors.Is(err, ErrOutstanding) {
 		t.Errorf("one too many: %v", err)
 	}
 	release()
-	for range maxOutstanding {
+	for range maxAppendEntries {
 		if err := <-outcomes; err != nil {
 			t.Error(err)
 		}

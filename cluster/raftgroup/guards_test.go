@@ -139,7 +139,7 @@ func newFollower(t *testing.T) (f *follower, start func() (stop func())) {
 	_ = f.log.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(f.members)})
 	f.fsm = &fsm{machine: f.machine, persisted: func() {}, fail: func(_ uint64, err error) { t.Error(err) }}
 	return f, func() func() {
-		group, err := raft.NewRaft(raftConfig(port.cfg, "b#1", newRaftLogger(discard), nil), f.fsm, f.log, f.log, f.store, server)
+		group, err := raft.NewRaft(raftConfig(port.cfg, 1, "b#1", newRaftLogger(discard), nil), f.fsm, f.log, f.log, f.store, server)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -40,7 +40,7 @@ func (g *Group) Propose(data []byte, done func(err error)) {
 		go g.callBack(p, notExecuted(err))
 		return
 	}
-	future := r.raft.Apply(data, 0) // does not block: Raft's queue holds maxOutstanding entries
+	future := r.raft.Apply(data, 0) // does not block; see entryLimits
 	// Close does not wait for this goroutine, because Raft may never resolve the future (raft#498).
 	go func() {
 		var response any
@@ -53,12 +53,13 @@ func (g *Group) Propose(data []byte, done func(err error)) {
 }
 
 func (r *replica) admit(p *proposal, bytes int) error {
+	maxBytes, maxOutstanding := entryLimits(r.group.id)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case bytes > maxEntryBytes:
+	case bytes > maxBytes:
 		r.metrics.entryBound.Inc()
-		return fmt.Errorf("%w: %d bytes, at most %d", ErrEntryTooLarge, bytes, maxEntryBytes)
+		return fmt.Errorf("%w: %d bytes, at most %d", ErrEntryTooLarge, bytes, maxBytes)
 	case r.stopping || r.halted.Load():
 		return ErrDown
 	case len(r.pending) >= maxOutstanding:

@@ -147,7 +147,7 @@ func (r *replica) start(machine Machine, stream *peer.Stream) (err error) {
 	}
 
 	log := &raftLog{Log: r.log, fail: g.Fail, markNonEmpty: g.markNonEmpty, members: r.members}
-	r.raft, err = log.startRaft(raftConfig(r.cfg, r.self, logger, r.notify), r.fsm, r.store, r.transport)
+	r.raft, err = log.startRaft(raftConfig(r.cfg, g.id, r.self, logger, r.notify), r.fsm, r.store, r.transport)
 	r.members.started.Store(true)
 	if err != nil {
 		return cmp.Or(r.fsm.restoreErr, err)

@@ -29,7 +29,9 @@ func TestRaftConfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := raftConfig(&cfg, "n1#1", newRaftLogger(discard), nil)
+	c := raftConfig(&cfg, 1, "n1#1", newRaftLogger(discard), nil)
+	metaAppend := raftConfig(&cfg, 0, "n1#1", nil, nil).MaxAppendEntries
+	metaBytes, metaOutstanding := entryLimits(0)
 	for what, ok := range map[string]bool{
 		"RestoreCommittedLogs is off":          !c.RestoreCommittedLogs,
 		"PreVote is on":                        !c.PreVoteDisabled,
@@ -40,8 +42,10 @@ func TestRaftConfig(t *testing.T) {
 		"MaxAppendEntries is 64":               c.MaxAppendEntries == 64,
 		"CommitTimeout is 100 ms":              c.CommitTimeout == 100*time.Millisecond,
 		"raft takes no snapshots by itself":    c.SnapshotThreshold > 1<<60 && c.SnapshotInterval > 1000*time.Hour,
-		"the queue holds all that may wait":    maxOutstanding <= c.MaxAppendEntries,
+		"the queue holds all that may wait":    maxAppendEntries <= c.MaxAppendEntries,
 		"the largest append fits into a frame": peer.MaxRaftMessageBytes > int64(c.MaxAppendEntries*maxEntryBytes),
+		"also that of the meta group":          peer.MaxRaftMessageBytes > int64(metaAppend*metaBytes),
+		"the meta group's queue holds all":     metaOutstanding <= metaAppend,
 	} {
 		if !ok {
 			t.Errorf("violated: %s", what)
@@ -200,7 +204,7 @@ func lateHeartbeat(t *testing.T, guarded bool) {
 	_ = log.SetUint64(keyCurrentTerm, 1)
 	_ = log.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(members)})
 	f := &fsm{machine: &recorder{}, persisted: func() {}, fail: func(_ uint64, err error) { t.Error(err) }}
-	group, err := raft.NewRaft(raftConfig(port.cfg, "b#1", newRaftLogger(discard), nil), f, log, log, testStore(t, newMemFS()), tr)
+	group, err := raft.NewRaft(raftConfig(port.cfg, 1, "b#1", newRaftLogger(discard), nil), f, log, log, testStore(t, newMemFS()), tr)
 	if err != nil {
 		t.Fatal(err)
 	}

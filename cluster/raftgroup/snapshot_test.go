@@ -326,7 +326,7 @@ func TestAnIdleGroupCanBeSnapshottedAfterAMembershipChange(t *testing.T) {
 				if err := bootstrap(log, store, raft.Server{ID: "n1#1", Address: "n1"}); err != nil {
 					t.Fatal(err)
 				}
-				group, err := raft.NewRaft(raftConfig(cfg, "n1#1", newRaftLogger(discard), nil), use, log, log, store, tr)
+				group, err := raft.NewRaft(raftConfig(cfg, 1, "n1#1", newRaftLogger(discard), nil), use, log, log, store, tr)
 				if err != nil {
 					t.Fatal(err)
 				}

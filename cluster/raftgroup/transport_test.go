@@ -317,7 +317,7 @@ func startMember(t *testing.T, n *peertest.Network, name string, log *memLog, fs
 		applied: func() uint64 { return max(f.delivered.Load(), m.store.index()) }, log: m.log, dropped: func(uint64) {},
 	}
 	var err error
-	conf := raftConfig(m.port.cfg, raftID(name, firstReplica), newRaftLogger(discard), nil)
+	conf := raftConfig(m.port.cfg, 1, raftID(name, firstReplica), newRaftLogger(discard), nil)
 	m.raft, err = raft.NewRaft(conf, f, m.log, m.log, m.store, m.trans)
 	if err != nil {
 		t.Fatal(err)

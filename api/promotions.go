@@ -1,0 +1,149 @@
+// This file reads and replaces the promotions, which the meta group stores as an opaque document.
+
+package api
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"holdfast/api/access"
+	"holdfast/cluster/meta"
+	"holdfast/pricing"
+	"holdfast/stock"
+)
+
+const (
+	// maxPromotionsBodyBytes leaves room for indentation, because the set's limit is for compact JSON.
+	maxPromotionsBodyBytes = 4 * pricing.MaxSetBytes
+	// maxAuditedSetBytes keeps a few large sets from rotating all other records out of the audit log.
+	maxAuditedSetBytes = DefaultMaxBodyBytes
+)
+
+// The set contains the codes, so the role view cannot read it.
+func promotionRoutes() []*route {
+	return []*route{
+		newRoute(query, "GET /v1/promotions", (*request).getPromotions).allow(access.RoleRead),
+		newRoute(command, "PUT /v1/promotions", (*request).replacePromotions),
+	}
+}
+
+func (req *request) getPromotions() *problem {
+	stored, err := req.server.cfg.Cluster.Promotions(req.r.Context())
+	if err != nil {
+		return clusterProblem(err)
+	}
+	if !req.reserveLarge(len(stored.Document)) {
+		return overloaded(boundMemory)
+	}
+	if req.notModified(versionETag(stored.Version)) {
+		return nil
+	}
+	return req.writeJSON(http.StatusOK, promotionsJSON(stored))
+}
+
+func (req *request) replacePromotions() *problem {
+	if p := req.readBody(maxPromotionsBodyBytes, requiredBody); p != nil {
+		return p
+	}
+	ifVersion, p := ifMatch(req.r.Header)
+	if p != nil {
+		return p
+	}
+	set, p := decodePromotions(req.in)
+	if p != nil {
+		return p
+	}
+	document := set.JSON()
+	audited := document
+	if len(document) > maxAuditedSetBytes {
+		audited = fmt.Appendf(nil, `{"count":%d,"sha256":"%x"}`, len(set.Promotions()), sha256.Sum256(document))
+	}
+	if p := req.auditSummary("", audited); p != nil {
+		return p
+	}
+	return req.callCluster(func(ctx context.Context, c Cluster) (any, error) {
+		stored, err := c.ReplacePromotions(ctx, string(document), ifVersion)
+		if err != nil {
+			return nil, err
+		}
+		req.w.Header().Set("ETag", versionETag(stored.Version))
+		return promotionsJSON(stored), nil
+	})
+}
+
+// promotionsJSON inserts the version as the first member of the document.
+func promotionsJSON(stored meta.Promotions) json.RawMessage {
+	document := cmp.Or(stored.Document, `{"promotions":[]}`)
+	return fmt.Appendf(nil, `{"version":%d,%s`, stored.Version, strings.TrimPrefix(document, "{"))
+}
+
+func versionETag(version uint64) string { return fmt.Sprintf(`"%d"`, version) }
+
+// versionTag also matches a weak tag, because a proxy that compresses a response weakens its ETag.
+var versionTag = regexp.MustCompile(`^(?:W/)?"([0-9]{1,18})"$`)
+
+// ifMatch returns the version that the request may replace, or nil for any version.
+func ifMatch(h http.Header) (*uint64, *problem) {
+	values := withoutRepeats(h["If-Match"])
+	tag := strings.Join(values, ", ")
+	if len(values) == 0 || tag == "*" {
+		return nil, nil
+	}
+	match := versionTag.FindStringSubmatch(tag)
+	if match == nil {
+		return nil, invalid("If-Match", `must be one ETag of GET /v1/promotions with its double quotes, such as "7"`)
+	}
+	version, _ := strconv.ParseUint(match[1], 10, 64) // 18 digits always fit
+	return &version, nil
+}
+
+// decodePromotions checks the outer object like that of every route, and leaves the list to pricing.
+func decodePromotions(body []byte) (*pricing.Set, *problem) {
+	if p := decodeFields(body,
+		field{name: "promotions", dst: scanFunc(skipValue), required: true},
+		field{name: "version", dst: new(int64), max: math.MaxInt64},
+	); p != nil {
+		return nil, p
+	}
+	set, err := pricing.Parse(body)
+	if err != nil {
+		return nil, pricingProblem(err)
+	}
+	return set, nil
+}
+
+// skipValue reads past a value of any type.
+func skipValue(s *scanner) *problem {
+	decoder := json.NewDecoder(bytes.NewReader(s.b[s.i:]))
+	err := decoder.Decode(new(json.RawMessage))
+	if err == nil {
+		s.i += int(decoder.InputOffset())
+		return nil
+	}
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		s.i += int(syntax.Offset) - 1
+	} else {
+		s.i = len(s.b)
+	}
+	return s.syntaxError("in a value")
+}
+
+func pricingProblem(err error) *problem {
+	cause, ok := errors.AsType[*pricing.InvalidError](err)
+	if !ok {
+		return &problem{code: stock.Internal}
+	}
+	p := invalid(cause.Field, cause.Reason)
+	p.promotion = cause.Promotion
+	return p
+}

@@ -1,0 +1,159 @@
+package api
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"holdfast/cluster/meta"
+	"holdfast/pricing"
+	"holdfast/stock"
+)
+
+const (
+	getPromotions = "GET /v1/promotions"
+	putPromotions = "PUT /v1/promotions"
+	postQuote     = "POST /v1/quotes"
+
+	couponAndGift = `{"promotions":[` +
+		`{"id":"welcome","scope":"platform","type":"discount","percent_off":5,"code":"HELLO","coupon":"coupon"},` +
+		`{"id":"socks","scope":"platform","type":"gift","gift":"gift"}]}`
+	cartWithCode = `{"user": "ann", "codes": [ "hello", "Hello" ], "lines": [ {"sku": "boot", "unit_price": 1000} ]}`
+)
+
+func newPromotionFixture(t *testing.T) *fixture {
+	s := newFixture(t)
+	s.want(s.admin(putPromotions, couponAndGift), 200, "")
+	return s
+}
+
+func (s *fixture) wantQuote(t *testing.T, want string, headers ...string) {
+	t.Helper()
+	quote := s.want(s.public(postQuote, cartWithCode, headers...), 200, "")
+	if got := fmt.Sprintf("v%v %v %v", quote["version"], quote["total"], quote["applied"]); got != want {
+		t.Errorf("the quote is %s, want %s", got, want)
+	}
+}
+
+func TestPromotionsHonourIfMatch(t *testing.T) {
+	s := newPromotionFixture(t)
+	const empty = `{"promotions":[]}`
+	for _, c := range []struct {
+		ifMatch, body string
+		status        int
+		code, etag    string
+	}{
+		{`"0"`, empty, 412, "precondition_failed", `"1"`},
+		{`"0"`, couponAndGift, 412, "precondition_failed", `"1"`},
+		{`1`, empty, 400, "invalid_value", `"1"`},
+		{`""`, empty, 400, "invalid_value", `"1"`},
+		{`"1"`, s.admin(getPromotions, "").body, 200, "", `"1"`},
+		{`"1"`, empty, 200, "", `"2"`},
+		{`W/"2"`, couponAndGift, 200, "", `"3"`},
+		{`*`, empty, 200, "", `"4"`},
+	} {
+		put := s.admin(putPromotions, c.body, "If-Match: "+c.ifMatch)
+		s.want(put, c.status, c.code)
+		get := s.admin(getPromotions, "")
+		if get.header.Get("ETag") != c.etag || c.status == 200 && (put.header.Get("ETag") != c.etag || put.body != get.body) {
+			t.Errorf("%+v: PUT returned %v, and GET %v", c, put, get)
+		}
+	}
+}
+
+func TestInvalidPromotionsKeepTheOldSet(t *testing.T) {
+	s := newPromotionFixture(t)
+	before := s.admin(getPromotions, "").body
+	p := s.want(s.admin(putPromotions, strings.Replace(couponAndGift, `"gift":"gift"`, `"gift":""`, 1)), 400, "invalid_value")
+	if p["promotion"] != "socks" || p["field"] != "gift" {
+		t.Errorf("the problem is %v", p)
+	}
+	broken := strings.Replace(couponAndGift, "5", "?", 1)
+	p = s.want(s.admin(putPromotions, broken), 400, "malformed_json")
+	if want := fmt.Sprintf("offset %d ", strings.Index(broken, "?")); !strings.Contains(p["detail"].(string), want) {
+		t.Errorf("the problem is %v, want %s", p, want)
+	}
+	if after := s.admin(getPromotions, "").body; after != before {
+		t.Errorf("the set has become %s", after)
+	}
+}
+
+func TestPromotionsAreAudited(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "audit.log")
+	s := newFixture(t, withAudit(t, path))
+	list := make([]string, pricing.MaxPromotions)
+	for i := range list {
+		list[i] = fmt.Sprintf(`{"id":"p%d","scope":"platform","type":"discount","percent_off":5,"code":"HELLO"}`, i)
+	}
+	large := `{"promotions":[` + strings.Join(list, ",") + `]}`
+	summary := fmt.Sprintf(`{"count":1000,"sha256":"%x"}`, sha256.Sum256([]byte(large)))
+	for body, want := range map[string]string{couponAndGift: couponAndGift, large: summary} {
+		s.want(s.admin(putPromotions, body), 200, "")
+		records := auditLines(t, path)
+		if got := string(records[len(records)-1].Change); got != want {
+			t.Errorf("the log has %.200s, want %s", got, want)
+		}
+	}
+}
+
+func TestQuoteFollowsCouponsAndVersions(t *testing.T) {
+	s := newPromotionFixture(t)
+	s.wantQuote(t, "v1 1000 []")
+	parsed := s.server.promotions.set
+	s.sku("coupon", `{"stock":1}`)
+	s.sku("gift", `{"stock":1}`)
+	s.wantQuote(t, "v1 950 [socks welcome]")
+	if s.server.promotions.set != parsed {
+		t.Error("the same version was parsed again")
+	}
+	s.want(s.admin(putPromotions, strings.Replace(couponAndGift, "5", "20", 1)), 200, "")
+	s.wantQuote(t, "v2 800 [socks welcome]")
+	s.place("last", `{"sku":"gift","user":"bob"}`)
+	s.wantQuote(t, "v2 800 [welcome]")
+	s.want(s.admin("POST /v1/skus/coupon/freeze", ""), 200, "")
+	s.server.SetLimits(meta.Limits{Degradation: meta.DegradationPriorityOnly})
+	s.wantQuote(t, "v2 1000 []")
+}
+
+// A node must not quote list prices because it cannot read the set.
+func TestQuoteWithUnreadablePromotions(t *testing.T) {
+	s := newFixture(t)
+	s.wantQuote(t, "v0 1000 []")
+	if _, err := s.cluster.ReplacePromotions(t.Context(), `{"promotions":[],"later":1}`, nil); err != nil {
+		t.Fatal(err)
+	}
+	s.want(s.public(postQuote, cartWithCode), 500, "internal")
+	s.want(s.admin(putPromotions, couponAndGift), 200, "")
+	s.wantQuote(t, "v2 1000 []")
+}
+
+// silentPeers is a Core whose queries of other nodes get no response.
+type silentPeers struct{ Core }
+
+func (silentPeers) RemoteAvailability(ctx context.Context, _ string) (stock.Availability, stock.Code) {
+	<-ctx.Done()
+	return stock.Availability{}, stock.NoLeader
+}
+
+func TestQuoteSkipsACouponOfADeadShard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newPromotionFixture(t)
+		s.sku("gift", `{"stock":1}`)
+		s.server.cfg.Core = silentPeers{s.core}
+		for timeout, want := range map[string]time.Duration{"30000": maxQuoteWait, "200": 100 * time.Millisecond} {
+			start := time.Now()
+			s.wantQuote(t, "v1 1000 [socks]", "Request-Timeout-Ms: "+timeout)
+			if took := time.Since(start); took != want {
+				t.Errorf("with a timeout of %s ms, the quote took %v, want %v", timeout, took, want)
+			}
+		}
+		if got := s.counter("holdfast_api_quote_lookup_failures_total"); got != 2 {
+			t.Errorf("%v failures are counted, want 2", got)
+		}
+	})
+}
