@@ -159,7 +159,7 @@ const (
 	DegradationNone         Degradation = iota
 	DegradationReduced                  // no SKU listings, backups or profiles
 	DegradationPriorityOnly             // no orders without priority
-	DegradationPaymentsOnly             // no new orders or queue tickets
+	DegradationPaymentsOnly             // no new orders, quotes or queue tickets
 )
 
 var degradations = enum[Degradation]{

@@ -41,7 +41,8 @@ type mutant struct {
 }
 
 func all() []mutant {
-	return slices.Concat(domain, actors, cluster, log, storageAndAPI, changeFeed, entryNode, counts, carts, restore, followers, allocation, quotes)
+	return slices.Concat(domain, actors, cluster, log, storageAndAPI, changeFeed, entryNode, counts, carts, restore,
+		promotionSet, followers, allocation, quotes)
 }
 
 var (
