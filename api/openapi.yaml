@@ -3656,8 +3656,8 @@ components:
           maxItems: 20
         min_amount: {$ref: '#/components/schemas/Amount', description: A gift applies from this amount.}
         gift: {$ref: '#/components/schemas/SkuName', description: Required for a gift.}
-        starts_at: {type: string, format: date-time}
-        ends_at: {type: string, format: date-time}
+        starts_at: {type: string, format: date-time, pattern: *timeWithZone}
+        ends_at: {type: string, format: date-time, pattern: *timeWithZone}
         code:
           $ref: '#/components/schemas/PromotionLabel'
           description: The promotion applies only if the request lists this code. Case is ignored.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"time"
 	"unicode/utf8"
@@ -90,9 +91,9 @@ func parsePromotion(raw []byte, position int) (Promotion, error) {
 func (p *Promotion) readScope(o *object) {
 	switch p.Scope {
 	case Item, Bundle:
-		o.require("skus")
+		o.requireFor("skus", "scope "+string(p.Scope))
 	case Shop:
-		o.require("shop")
+		o.requireFor("shop", "scope shop")
 		p.Shop = o.text("shop", checkLabel)
 	}
 	p.SKUs = member(o, "skus", "a list of strings", checkSKUs)
@@ -121,14 +122,14 @@ func checkSKUs(skus []string) string {
 func (p *Promotion) readType(o *object) {
 	switch p.Type {
 	case Discount:
-		o.require("percent_off")
+		o.requireFor("percent_off", "type discount")
 		p.PercentOff = o.integer("percent_off", 1, 100)
 		p.MaxOff = o.integer("max_off", 1, MaxAmount)
 	case Threshold:
-		o.require("tiers")
+		o.requireFor("tiers", "type threshold")
 		member(o, "tiers", "a list", p.readTiers)
 	case Gift:
-		o.require("gift")
+		o.requireFor("gift", "type gift")
 		p.Gift = o.text("gift", checkSKU)
 		p.MinAmount = o.integer("min_amount", 0, MaxAmount)
 		if p.Gift == p.Coupon {
@@ -203,6 +204,12 @@ func (o *object) require(names ...string) {
 	}
 }
 
+func (o *object) requireFor(name, cause string) {
+	if !o.has(name) {
+		o.fail(name, "is required for the "+cause)
+	}
+}
+
 // finish returns the first error, or nil. A member that was not read is an error.
 func (o *object) finish(what string) *InvalidError {
 	for _, name := range slices.Sorted(maps.Keys(o.unread)) {
@@ -233,12 +240,20 @@ func (o *object) text(name string, check func(string) string) string {
 }
 
 func (o *object) integer(name string, low, high int64) int64 {
-	shape := fmt.Sprintf("an integer from %d to %d", low, high)
+	shape := fmt.Sprintf("an integer from %d to %d, without quotes or a decimal point", low, high)
 	return member(o, name, shape, func(n int64) string { return checkRange(n, low, high) })
 }
 
+// timeSyntax is that of all times in the API. Package time also accepts offsets such as +24:60.
+var timeSyntax = regexp.MustCompile(`^".{10}T\d\d:\d\d:\d\d(\.\d{1,3})?(Z|[+-]([01]\d|2[0-3]):[0-5]\d)"$`)
+
 func (o *object) time(name string) time.Time {
-	return member(o, name, "a time with a zone, such as 2030-01-31T12:00:00Z", func(t time.Time) string {
+	const shape = "a time with a zone, such as 2030-01-31T12:00:00Z"
+	wellFormed := timeSyntax.Match(o.unread[name])
+	return member(o, name, shape, func(t time.Time) string {
+		if !wellFormed {
+			return "must be " + shape + ", with at most 3 decimals"
+		}
 		if year := t.UTC().Year(); year < 1970 || year > 9999 {
 			return "must be in the years 1970 to 9999"
 		}

@@ -692,9 +692,9 @@ export interface paths {
         get: operations["getPromotions"];
         /**
          * Replace all promotions
-         * @description The body has at most 512 KiB. An invalid set is refused whole, and the old set stays in force.
-         *     A set that equals the current one succeeds and keeps its version, whatever If-Match is, so
-         *     the call is safe to repeat.
+         * @description The set has at most 512 KiB as compact JSON, and the body at most 2 MiB. An invalid set is
+         *     refused whole, and the old set stays in force. A set that equals the current one keeps its
+         *     version. After an unknown outcome, precondition_failed can mean that the first attempt succeeded.
          */
         put: operations["replacePromotions"];
         post?: never;
@@ -2605,6 +2605,8 @@ export interface components {
             code?: string;
             omitted?: components["schemas"]["Count"];
         };
+        /** Format: int64 */
+        Saving: number;
         PromotionId: string;
         PromotionLabel: string;
         /**
@@ -2617,7 +2619,7 @@ export interface components {
          * @enum {string}
          */
         PromotionType: "discount" | "threshold" | "gift";
-        /** @description Promotions of the same scope and type exclude each other on a line. Others stack. */
+        /** @description Promotions of the same scope and type exclude each other on a line. Others stack. A field that belongs to another scope or type is rejected. */
         Promotion: {
             id: components["schemas"]["PromotionId"];
             scope: components["schemas"]["PromotionScope"];
@@ -2632,7 +2634,7 @@ export interface components {
              */
             percent_off?: number;
             /** @description Limits the saving of a discount. */
-            max_off?: components["schemas"]["Amount"];
+            max_off?: components["schemas"]["Saving"];
             /** @description Required for a threshold. The highest tier that is reached applies. */
             tiers?: components["schemas"]["PromotionTier"][];
             /** @description A gift applies from this amount. */
@@ -2655,7 +2657,7 @@ export interface components {
         };
         PromotionTier: {
             min_amount: components["schemas"]["Amount"];
-            off: components["schemas"]["Amount"];
+            off: components["schemas"]["Saving"];
         };
         ReplacePromotions: {
             promotions: components["schemas"]["Promotion"][];
@@ -2675,12 +2677,15 @@ export interface components {
             /** @description The codes that the buyer has entered. */
             codes?: components["schemas"]["PromotionLabel"][];
             /** @description The ids of promotions that must not apply. */
-            exclude?: components["schemas"]["PromotionLabel"][];
+            exclude?: components["schemas"]["PromotionId"][];
         };
         QuoteRequestLine: {
             sku: components["schemas"]["SkuName"];
-            /** @description The default is 1. */
-            qty?: components["schemas"]["PositiveCount"];
+            /**
+             * Format: int64
+             * @description The default is 1.
+             */
+            qty?: number;
             unit_price: components["schemas"]["Amount"];
             shop?: components["schemas"]["PromotionLabel"];
         };
