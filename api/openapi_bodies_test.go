@@ -50,7 +50,7 @@ func (s *fixture) decodeBody(name string, body []byte) (decoded stock.Request, p
 		return nil, p
 	}
 	s.cluster.Refuse = meta.Refusal{Code: meta.NoLeader}
-	if name == postQuote { // It executes nothing, and checks some values only when it has the promotions.
+	if name == postQuote { // It checks some values only when it has the promotions.
 		s.cluster.Refuse = meta.Refusal{}
 	}
 	s.core.Before = func(_ context.Context, r stock.Request) stock.Outcome {

@@ -381,17 +381,21 @@ func runScenario(t *testing.T) (all []exchange) {
 	do(postOrder, cart, "Idempotency-Key: cart")
 	do("GET /v1/explain?sku=sneaker&key=cart", "")
 	s.runDispatch(do)
-	do("GET /v1/explain?sku=sneaker&key=entry", "")
-	s.sku("coupon", `{"stock":1}`)
-	s.sku("gift", `{"stock":1}`)
-	do(putPromotions, couponAndGift)
-	do(postQuote, withField(cartWithCode, "codes", `["hello","bye"]`))
-	do(postQuote, withField(cartWithCode, "exclude", `["welcome"]`))
+	s.runQuotes(do)
 	s.core.Before = fixedOutcome(everyRefusedLine())
 	do(postOrder, `{"sku":"cap","user":"joe"}`, "Idempotency-Key: refused")
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.SKUNotFound})
 	do("GET /v1/explain?sku=sneaker&user=ada", "")
 	return all
+}
+
+// runQuotes is the part of the scenario with a coupon and a gift.
+func (s *fixture) runQuotes(do func(call, body string, headers ...string)) {
+	s.sku("coupon", `{"stock":1}`)
+	s.sku("gift", `{"stock":1}`)
+	do(putPromotions, couponAndGift)
+	do(postQuote, withField(cartWithCode, "codes", `["hello","bye"]`))
+	do(postQuote, withField(cartWithCode, "exclude", `["welcome"]`))
 }
 
 // runDispatch is the part of the scenario in which one entry wins and another loses.
@@ -406,6 +410,7 @@ func (s *fixture) runDispatch(do func(call, body string, headers ...string)) {
 	s.closeSale("job")
 	do("GET /v1/orders/"+winner, "")
 	do("GET /v1/orders/"+loser, "")
+	do("GET /v1/explain?sku=sneaker&key=entry", "")
 }
 
 // Every documented success occurs in the scenario, and its first occurrence equals its example.

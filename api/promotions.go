@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// maxPromotionsBodyBytes leaves room for indentation, because the set's limit is for compact JSON.
+	// maxPromotionsBodyBytes leaves room for indentation. The set's limit is for compact JSON.
 	maxPromotionsBodyBytes = 4 * pricing.MaxSetBytes
-	// maxAuditedSetBytes keeps a few large sets from rotating all other records out of the audit log.
+	// maxAuditedSetBytes keeps a few large sets from rotating other records out of the audit log.
 	maxAuditedSetBytes = DefaultMaxBodyBytes
 )
 
@@ -107,7 +107,7 @@ func ifMatch(h http.Header) (*uint64, *problem) {
 	return &version, nil
 }
 
-// decodePromotions checks the outer object like that of every route, and leaves the list to pricing.
+// decodePromotions checks the outer object as every route does, and leaves the list to pricing.
 func decodePromotions(body []byte) (*pricing.Set, *problem) {
 	if p := decodeFields(body,
 		field{name: "promotions", dst: scanFunc(skipValue), required: true},

@@ -26,7 +26,7 @@ func ReplacePromotions(ctx context.Context, c *client.Client, list []pricing.Pro
 	if ifVersion != nil {
 		etag = fmt.Sprintf(`"%d"`, *ifVersion)
 	}
-	body := PromotionSet{Promotions: append([]pricing.Promotion{}, list...)} // The API rejects null.
+	body := PromotionSet{Promotions: append([]pricing.Promotion{}, list...)} // never null
 	var result PromotionSet
 	err := c.CallAdminIfMatch(ctx, "PUT", "/v1/promotions", etag, body, &result)
 	return result, err

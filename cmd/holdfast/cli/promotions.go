@@ -77,9 +77,9 @@ func readPromotions(in io.Reader) (*pricing.Set, error) {
 	return pricing.Parse(doc)
 }
 
-// keepAsWritten turns values that YAML would convert into strings, which pricing.Parse rejects where
-// they do not fit. Otherwise 9.00 would mean 9 cents, 0100 would mean 64, and a time without a zone
-// would be in UTC.
+// keepAsWritten turns values that YAML would convert into strings, which pricing.Parse rejects
+// where they do not fit. Otherwise 9.00 would mean 9 cents, 0100 would mean 64, and a time without
+// a zone would be in UTC.
 func keepAsWritten(n *yaml.Node) {
 	isConvertedInt := n.Tag == "!!int" && !json.Valid([]byte(n.Value))
 	if isConvertedInt || n.Tag == "!!float" || n.Tag == "!!timestamp" {
@@ -181,7 +181,7 @@ type promotionStock struct {
 	Available int64  `json:"available"`
 	Held      int64  `json:"held"`
 	Sold      int64  `json:"sold"`
-	// Note is "frozen", "not_found" or "needs_mode_hold" if no cart can take a unit for that reason.
+	// Note is "frozen", "not_found" or "needs_mode_hold" if that keeps carts from taking a unit.
 	Note string `json:"note,omitempty"`
 }
 
