@@ -28,6 +28,8 @@ type directoryEntry struct {
 	short bool
 	// sealed is published.Draw == stock.DrawSealed, in the same way.
 	sealed bool
+	// autoFrozen is published.AutoFrozen.
+	autoFrozen bool
 }
 
 // release returns n admission tokens of the SKU. e may be nil.
@@ -45,6 +47,8 @@ type directory struct {
 	sealed sync.Map    // *directoryEntry -> string, for SKUs whose draw is sealed
 	sorted sortedNames // the keys of byName
 	pools  poolIndex
+
+	autoFrozen sync.Map // *directoryEntry -> string, for SKUs that have frozen themselves
 
 	mu       sync.RWMutex               // guards byNumber
 	byNumber map[uint32]*directoryEntry // includes deleted SKUs, whose orders can still change
@@ -117,6 +121,7 @@ func (d *directory) remove(number uint32) {
 	defer d.mu.Unlock()
 	d.short.Delete(d.byNumber[number])
 	d.sealed.Delete(d.byNumber[number])
+	d.autoFrozen.Delete(d.byNumber[number])
 	delete(d.byNumber, number)
 }
 
@@ -144,7 +149,7 @@ func (d *directory) find(name string) *directoryEntry {
 	return nil
 }
 
-// mark adds a SKU to short or sealed, or removes it.
+// mark adds a SKU to a set such as short, or removes it.
 func mark(set *sync.Map, e *directoryEntry, name string, member bool) {
 	if member {
 		set.Store(e, name)
@@ -168,8 +173,8 @@ func (d *directory) longestSealed(now stock.Time) (longest time.Duration) {
 	return longest
 }
 
-// namesIn returns the names in short or sealed. It drops the entries that a restore or a deletion
-// has replaced, because the old actor of a hot SKU may still publish after either.
+// namesIn returns the names in a set such as short. It drops the entries that a restore or a
+// deletion has replaced, because the old actor of a hot SKU may still publish after either.
 func (d *directory) namesIn(set *sync.Map) (names []string) {
 	for entry, name := range set.Range {
 		if d.find(name.(string)) == entry {

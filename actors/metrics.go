@@ -196,6 +196,7 @@ var (
 	descClock     = shardDesc("clock_ahead_seconds", "Log time minus wall clock, on the leader (max-clock-skew).")
 	descHash      = shardDesc("hash_index", "Log index of the newest recorded state hash; 0 for none.")
 	descShortfall = shardDesc("shortfall_skus", "SKUs whose last count did not cover their held and sold units.")
+	descFrozen    = shardDesc("auto_frozen_skus", "SKUs that auto_freeze has frozen, until an operator freezes or unfreezes them.")
 	descSealed    = shardDesc("sealed_draw_seconds", "Longest time since draw_at of a draw that waits for its public value.")
 	descIdleStock = prometheus.NewDesc("holdfast_queue_idle_stock_seconds",
 		"Longest time without a lasting order of a SKU with available units and waiting users.", []string{"shard"}, nil)
@@ -205,7 +206,7 @@ var (
 func (replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descPending, descQueued, descMailbox, descBacklog, descApplied, descTerm, descClock, descHash, descIdleStock,
-		descShortfall, descSealed,
+		descShortfall, descSealed, descFrozen,
 	} {
 		ch <- d
 	}
@@ -237,6 +238,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descClock, float64(aheadMS)/1000)
 		gauge(descHash, float64(hashIndex))
 		gauge(descShortfall, float64(len(r.directory.shortfalls())))
+		gauge(descFrozen, float64(len(r.directory.namesIn(&r.directory.autoFrozen))))
 		gauge(descSealed, r.directory.longestSealed(r.clock.now()).Seconds())
 		gauge(descIdleStock, r.idleStockSeconds())
 	}

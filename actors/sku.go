@@ -232,6 +232,10 @@ func (h *skuHandler) publish() {
 		h.dirEntry.sealed = sealed
 		mark(&h.r.directory.sealed, h.dirEntry, a.SKU, sealed)
 	}
+	if a.AutoFrozen != h.dirEntry.autoFrozen {
+		h.dirEntry.autoFrozen = a.AutoFrozen
+		mark(&h.r.directory.autoFrozen, h.dirEntry, a.SKU, a.AutoFrozen)
+	}
 	if k := h.ledger.RefundSKU(); k != h.listed {
 		h.listed = k
 		h.refunds.set(k)

@@ -134,7 +134,7 @@ func (f *field) scan(s *scanner) (p *problem) {
 	return p
 }
 
-// scanSetting reads the types that only the immutable settings of a SKU have. They are never null.
+// scanSetting reads the types that only the settings of a SKU have. They are never null.
 func (f *field) scanSetting(s *scanner) (p *problem) {
 	switch dst := f.dst.(type) {
 	case *stock.Mode:
@@ -145,6 +145,10 @@ func (f *field) scanSetting(s *scanner) (p *problem) {
 		*dst, p = f.scanPools(s)
 	case *stock.Waves:
 		*dst, p = f.scanWaves(s)
+	case *stock.AutoFreeze:
+		*dst, p = f.scanAutoFreeze(s)
+	case **stock.AutoFreeze:
+		p = scanNew(*f, s, dst)
 	case **stock.Mode:
 		p = scanNew(*f, s, dst)
 	case **stock.Allocation:
@@ -177,10 +181,21 @@ func (f *field) scanValue(s *scanner) (rejection, p *problem) {
 	scalar := first == '"' || first == '-' || first >= '0' && first <= '9'
 	fraction := s.peek() == '.' || s.peek() == 'e' || s.peek() == 'E'
 	wholeArray := first == '[' && s.b[s.i-1] == ']'
-	if !scalar && !wholeArray || s.i == start || fraction {
+	wholeObject := first == '{' && s.b[s.i-1] == '}'
+	if !scalar && !wholeArray && !wholeObject || s.i == start || fraction {
 		return nil, p
 	}
 	return p, nil
+}
+
+// scanValues reads an object with scanValue, and returns the first rejection.
+func scanValues(s *scanner, fields []field) (seen fieldSet, rejection, p *problem) {
+	seen, p = s.object(fieldNames(fields), func(i int) *problem {
+		bad, p := fields[i].scanValue(s)
+		rejection = cmp.Or(rejection, bad)
+		return p
+	})
+	return seen, rejection, p
 }
 
 func (f *field) scanInt(s *scanner) (int64, *problem) {

@@ -330,6 +330,8 @@ func FuzzOtherBodies(f *testing.F) {
 			raffle, dispatch, withField(dispatch, "mode", `"on_order"`), withField(raffle, "draw_at", `"2029-01-01T00:00:00Z"`),
 			`{"stock":1,"waves":[{"name":"a","opens_at":"soon"},{"cap":1}]}`, `{"stock":1,"waves":[{"name":"a","after_ms":0},{"name":"a"}]}`,
 			`{"stock":1,"public_source":"dice"}`, `{"stock":1,"delete_after_ms":1000}`,
+			`{"stock":1,"auto_freeze":{"min_orders":2,"max_abandoned_percent":99,"max_units_per_minute":1}}`, `{"stock":1,"auto_freeze":null}`,
+			`{"stock":1,"auto_freeze":{"min_orders":0,"max":1}}`, `{"stock":1,"auto_freeze":{"min_orders":2}}`, `{"stock":1,"auto_freeze":[]}`,
 		} {
 			f.Add(byte(i), []byte(invalid))
 		}

@@ -669,7 +669,8 @@ paths:
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
                  max_unpaid: 0, public: false, pools: [], allocation: first_come, draw_at: null,
-                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, entries: 0,
+                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {},
+                 entries: 0,
                  shard: 1, leader: n1, as_of_index: 2}]}
         default: {$ref: '#/components/responses/Problem'}
       x-problem-codes: [no_leader, deadline_exceeded, degraded]
@@ -737,7 +738,8 @@ paths:
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 2, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
                  max_unpaid: 0, public: false, pools: [], allocation: first_come, draw_at: null,
-                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, entries: 0,
+                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {},
+                 entries: 0,
                  shard: 1, leader: n1, as_of_index: 2}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
@@ -829,7 +831,8 @@ paths:
                  hold_ttl_ms: 120000, limit_per_user: 2, max_qty: 1, opens_at: null,
                  closes_at: null, frozen: false, hot: false, queue: false, think_ms: 0,
                  max_unpaid: 0, public: false, pools: [], allocation: first_come, draw_at: null,
-                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, entries: 0,
+                 window_ms: 0, public_source: '', waves: [], delete_after_ms: 0, auto_freeze: {},
+                 entries: 0,
                  shard: 1, leader: n1, as_of_index: 13}
         default: {$ref: '#/components/responses/Problem'}
       x-needs-leader: true
@@ -2347,6 +2350,7 @@ components:
             The default is 0.
         public_source: {$ref: '#/components/schemas/PublicSource'}
         waves: {$ref: '#/components/schemas/NewWaves'}
+        auto_freeze: {$ref: '#/components/schemas/AutoFreeze'}
         delete_after_ms:
           type: integer
           format: int64
@@ -2356,6 +2360,30 @@ components:
           description: >-
             Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never.
             The default is 0.
+    AutoFreeze:
+      description: Limits beyond which the SKU freezes itself. An empty object has no limits.
+      type: object
+      additionalProperties: false
+      properties:
+        min_orders:
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 1000000000
+          description: The number of settled orders from which max_abandoned_percent applies.
+        max_abandoned_percent:
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 99
+          description: >-
+            Maximum share of the settled orders that expired or were cancelled. Needs min_orders.
+        max_units_per_minute:
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 1000000000
+          description: Maximum units that orders take in any 60 seconds.
     NewWaves:
       description: Groups of buyers with unique names. Not with on_payment, a queue or pools.
       type: array
@@ -2423,6 +2451,9 @@ components:
         think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000, not: *belowOneSecond}
         max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
         public: {type: [boolean, 'null']}
+        auto_freeze:
+          $ref: '#/components/schemas/AutoFreeze'
+          description: Replaces all limits. An empty object removes them. It cannot be null.
         delete_after_ms:
           type: [integer, 'null']
           format: int64
@@ -2507,6 +2538,9 @@ components:
         think_ms: {type: [integer, 'null'], minimum: 0, maximum: 3600000, not: *belowOneSecond}
         max_unpaid: {type: [integer, 'null'], minimum: 0, maximum: 1000000}
         public: {type: [boolean, 'null']}
+        auto_freeze:
+          $ref: '#/components/schemas/AutoFreeze'
+          description: Replaces all limits. An empty object removes them. It cannot be null.
         delete_after_ms:
           type: [integer, 'null']
           format: int64
@@ -2768,7 +2802,7 @@ components:
       required:
         [mode, hold_ttl_ms, max_hold_ms, late_payment_ms, limit_per_user, max_qty, opens_at,
          closes_at, hot, queue, think_ms, max_unpaid, public, pools, allocation, draw_at,
-         window_ms, public_source, waves, delete_after_ms]
+         window_ms, public_source, waves, delete_after_ms, auto_freeze]
       properties:
         mode: {$ref: '#/components/schemas/Mode'}
         hold_ttl_ms: {$ref: '#/components/schemas/PositiveCount'}
@@ -2792,6 +2826,7 @@ components:
         public_source: {$ref: '#/components/schemas/PublicSource'}
         waves: {type: array, maxItems: 8, items: {$ref: '#/components/schemas/Wave'}}
         delete_after_ms: {$ref: '#/components/schemas/Count'}
+        auto_freeze: {$ref: '#/components/schemas/AutoFreeze'}
     Wave:
       description: NewWave describes the fields.
       type: object
@@ -4259,4 +4294,9 @@ components:
     SkuFrozenData:
       type: object
       properties:
-        reason: {type: string, const: broken, description: A violated invariant paused the sale.}
+        reason:
+          type: string
+          enum: [auto_freeze, broken]
+          description: >-
+            The setting auto_freeze or a violated invariant paused the sale. Absent if an operator
+            did.

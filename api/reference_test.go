@@ -420,11 +420,13 @@ func refCreate(b []byte) (spec stock.Spec, v *refError) {
 	numbers := map[string]*int64{"stock": &spec.Stock, "hold_ttl_ms": &spec.HoldTTLMS, "limit_per_user": &spec.LimitPerUser, "max_qty": &spec.MaxQty}
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &spec.MaxHoldMS, &spec.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "stock", "mode", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot"}
-	numbers["delete_after_ms"], names = &spec.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms")
+	numbers["delete_after_ms"], names = &spec.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms", "auto_freeze")
 	v = refBody(b, append(names, "queue", "think_ms", "max_unpaid", "public", "pools"), func(r *refParser, name string) (v *refError) {
 		switch name {
 		case "allocation", "draw_at", "window_ms", "public_source", "waves":
 			v = r.allocation(&spec, name)
+		case "auto_freeze":
+			spec.AutoFreeze, v = r.autoFreeze()
 		case "pools":
 			spec.Pools, v = r.pools()
 		case "mode":
@@ -517,7 +519,7 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 	numbers := map[string]**int64{"hold_ttl_ms": &patch.HoldTTLMS, "limit_per_user": &patch.LimitPerUser, "max_qty": &patch.MaxQty}
 	numbers["max_hold_ms"], numbers["late_payment_ms"] = &patch.MaxHoldMS, &patch.LatePaymentMS
 	names := []string{"max_hold_ms", "late_payment_ms", "hold_ttl_ms", "limit_per_user", "max_qty", "opens_at", "closes_at", "hot", "stock", "mode", "pools", "sku"}
-	numbers["delete_after_ms"], names = &patch.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms")
+	numbers["delete_after_ms"], names = &patch.DeleteAfterMS, append(append(names, refAllocationNames...), "delete_after_ms", "auto_freeze")
 	flags := map[string]**bool{"hot": &patch.Hot, "queue": &patch.Queue, "public": &patch.Public}
 	small := map[string]**int32{"think_ms": &patch.ThinkMS, "max_unpaid": &patch.MaxUnpaid}
 	var reason string
@@ -536,6 +538,10 @@ func refPatch(b []byte) (patch stock.Patch, v *refError) {
 			return v
 		}
 		switch to := numbers[name]; {
+		case name == "auto_freeze":
+			limits, v := r.autoFreeze()
+			patch.AutoFreeze = &limits
+			return v
 		case to == nil && flags[name] == nil && small[name] == nil:
 			return refInvalid(name)
 		case r.null():

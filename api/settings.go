@@ -60,6 +60,8 @@ func appendSettings(b []byte, spec *stock.Spec) []byte {
 			b = stringField(b, s.Name, *v)
 		case *stock.Waves:
 			b = appendArray(fieldName(b, s.Name), v.List(), appendWave)
+		case *stock.AutoFreeze:
+			b = appendAutoFreeze(fieldName(b, s.Name), v)
 		case *stock.Pools:
 			b = append(append(append(b, `,"`...), s.Name...), `":`...)
 			b = appendArray(b, v.Names(), func(b []byte, name *string) []byte { return appendString(b, *name) })

@@ -43,11 +43,7 @@ func scanWave(s *scanner) (wave stock.Wave, rejection, p *problem) {
 		{name: "cap", dst: &wave.Cap, min: math.MinInt64, max: math.MaxInt64},
 		{name: "incentive", dst: &wave.Incentive, min: math.MinInt64, max: math.MaxInt64},
 	}
-	seen, p := s.object(fieldNames(fields), func(i int) *problem {
-		bad, p := fields[i].scanValue(s)
-		rejection = cmp.Or(rejection, bad)
-		return p
-	})
+	seen, rejection, p := scanValues(s, fields)
 	if p == nil && !seen.has(name) {
 		p = fieldProblem(missingField, "name", "")
 	}

@@ -149,7 +149,19 @@ type SKUSpec struct {
 	PublicSource string `json:"public_source,omitempty"`
 	Waves        []Wave `json:"waves,omitempty"`
 	// DeleteAfterMS deletes the SKU this long after ClosesAt.
-	DeleteAfterMS int64 `json:"delete_after_ms,omitempty"`
+	DeleteAfterMS int64      `json:"delete_after_ms,omitempty"`
+	AutoFreeze    AutoFreeze `json:"auto_freeze,omitzero"`
+}
+
+// AutoFreeze has the limits beyond which a SKU freezes itself. A field of 0 is absent.
+type AutoFreeze struct {
+	// MinOrders is the number of settled orders from which MaxAbandonedPercent applies.
+	MinOrders int64 `json:"min_orders,omitempty"`
+	// MaxAbandonedPercent limits the share of the settled orders that expired or were cancelled. It
+	// is at most 99, and needs MinOrders.
+	MaxAbandonedPercent int64 `json:"max_abandoned_percent,omitempty"`
+	// MaxUnitsPerMinute limits the units that orders take in any 60 seconds.
+	MaxUnitsPerMinute int64 `json:"max_units_per_minute,omitempty"`
 }
 
 // Wave is a group of users for whom a SKU opens at the same time.
@@ -182,6 +194,8 @@ type SKUPatch struct {
 	MaxUnpaid     *int64     `json:"max_unpaid,omitempty"`
 	Public        *bool      `json:"public,omitempty"`
 	DeleteAfterMS *int64     `json:"delete_after_ms,omitempty"`
+	// AutoFreeze replaces all limits, so a zero value removes them.
+	AutoFreeze *AutoFreeze `json:"auto_freeze,omitempty"`
 }
 
 // patchBody is the request of UpdateSKU. Its times hide those of the patch, because they can also
@@ -242,6 +256,7 @@ type SKU struct {
 	PublicSource  string     `json:"public_source"`
 	Waves         []Wave     `json:"waves"`
 	DeleteAfterMS int64      `json:"delete_after_ms"`
+	AutoFreeze    AutoFreeze `json:"auto_freeze"`
 	Shard         uint32     `json:"shard"`
 	// Leader is a node ID, or "" if the shard has no leader.
 	Leader    string `json:"leader"`

@@ -136,6 +136,7 @@ func (l *Ledger) setSpec(next Spec) {
 	if next != before {
 		l.recordSKU(EventUpdated, skuChange{changed: differsSpec(&before, &next)})
 	}
+	l.switchAutoFreeze()
 }
 
 // Demotes reports whether a command may clear Spec.Hot. The SKU's actor must return the ledger to
@@ -176,6 +177,9 @@ func (c *Freeze) apply(l *Ledger) Outcome {
 		l.recordSKU(EventFrozen, skuChange{})
 	case !c.Frozen && l.frozen:
 		l.recordSKU(EventUnfrozen, skuChange{})
+	}
+	if c.Frozen || l.frozen {
+		l.resetActivity()
 	}
 	l.frozen = c.Frozen
 	l.touch()

@@ -19,6 +19,7 @@ func (l *Ledger) Apply(at Position, c Command) Outcome {
 	out := l.applyOnce(c)
 	l.addDecisionTo(&out)
 	l.checkInvariants()
+	l.applyAutoFreeze()
 	l.compactDeadlines()
 	return out
 }

@@ -41,6 +41,12 @@ func (c *Cancel) apply(l *Ledger) Outcome {
 }
 
 func (l *Ledger) cancelOrder(counter uint64, r *row, at Time) {
+	l.countSettled(r, StateCancelled)
+	l.cancelRow(counter, r, at)
+}
+
+// cancelRow alone ends a line that was removed from its order.
+func (l *Ledger) cancelRow(counter uint64, r *row, at Time) {
 	if r.state == StateEntered {
 		l.unrank(counter, r)
 	}

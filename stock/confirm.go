@@ -97,6 +97,7 @@ func (l *Ledger) sell(counter uint64, r *row, paymentID string) Outcome {
 }
 
 func (l *Ledger) markSold(counter uint64, r *row, paymentID string, at Time) {
+	l.countSettled(r, StateConfirmed)
 	l.editOrder(counter, r)
 	switch r.state {
 	case StateHeld:
@@ -104,9 +105,11 @@ func (l *Ledger) markSold(counter uint64, r *row, paymentID string, at Time) {
 		l.waiting--
 	case StateOpen:
 		l.available -= r.qty
+		l.countTaken(r.qty)
 		l.waiting--
 	case StateExpired:
 		l.available -= r.qty
+		l.countTaken(r.qty)
 		l.addUsed(r.user, r.qty)
 		l.addToWave(r, r.qty)
 		r.ended = 0

@@ -69,7 +69,10 @@ func (l *Ledger) cartInProgress(id OrderID) (row, *cart) {
 func (l *Ledger) commit(counter uint64, r *row, k *cart) Outcome {
 	id, t := l.idOf(counter, r), k.open
 	own, placing := t.part(l.address()), r.state == statePlacing
-	l.takeRecord(id)
+	prepared := l.takeRecord(id)
+	if l.spec.Mode == ModeHold {
+		l.countTaken(prepared.Units)
+	}
 	l.edit(counter, r)
 	if placing {
 		l.startHold(r, k, own.Qty)

@@ -442,6 +442,7 @@ func (l *Ledger) grant() {
 	r.state, r.entry.won, r.expires = StateHeld, l.now, l.now.Add(l.spec.HoldTTLMS)
 	l.available -= r.qty
 	l.held += r.qty
+	l.countTaken(r.qty)
 	l.addToWave(&r, r.qty)
 	l.version = l.index
 	l.journal.transitions.Won++

@@ -47,7 +47,8 @@ type Event struct {
 	Link Link
 	// Late marks the confirmation of an expired order.
 	Late bool
-	// Reason is that of a refund or an adjustment. It is "broken" if an invariant froze the SKU.
+	// Reason is that of a refund or an adjustment. For a freeze that no operator requested, it is
+	// "broken" or "auto_freeze".
 	Reason string
 
 	// Score, Wave and Incentive are those of the order, or of the wave that has opened.

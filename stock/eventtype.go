@@ -193,7 +193,7 @@ var eventTypes = [...]EventTypeInfo{
 	EventFrozen: {
 		Name: "sku.frozen", payload: skuPayload,
 		Data: []EventField{FieldReason},
-		Help: "the sale was paused; the reason is broken if a violated invariant paused it",
+		Help: "the sale was paused; the reason is auto_freeze if that setting paused it, and broken if a violated invariant did",
 	},
 	EventUnfrozen: {
 		Name: "sku.unfrozen", payload: skuPayload,

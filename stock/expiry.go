@@ -35,6 +35,7 @@ func (*Expire) apply(l *Ledger) Outcome {
 		return Outcome{Code: OK}
 	}
 	for range l.settings.ExpiryBatch {
+		l.applyAutoFreeze() // Otherwise a whole batch of entries could win beyond a limit.
 		step := l.dueStep(l.now)
 		if step == nil {
 			break
@@ -102,6 +103,7 @@ func (l *Ledger) releaseOne() bool {
 
 func (l *Ledger) expireOrder(counter uint64) {
 	r := l.find(counter)
+	l.countSettled(&r, StateExpired)
 	l.editOrder(counter, &r)
 	l.release(&r, StateExpired, r.expires)
 	l.journal.transitions.expire(r.expires)

@@ -75,6 +75,9 @@ func (h *ledgerHead) hash(specs digest, callers []string, of listHashes) uint64 
 	if h.Allocation != nil {
 		d.allocation(h.Allocation)
 	}
+	if h.Activity != nil {
+		d.activity(h.Activity)
+	}
 	return uint64(d)
 }
 

@@ -37,9 +37,6 @@ type Ledger struct {
 	*tables
 	outcomes outcomeCache
 
-	// hash is the incremental sum of the hashes of all rows, users, returns and refunds. Replicas
-	// compare it to detect divergence (R24).
-	hash    uint64
 	journal *Journal
 }
 
@@ -87,6 +84,11 @@ type tables struct {
 	callers []string
 	records records
 
+	// hash is the incremental sum of the hashes of all rows, users, returns and refunds. Replicas
+	// compare it to detect divergence (R24).
+	hash uint64
+	// activity is nil until Spec.AutoFreeze has counted an order.
+	activity *activity
 	// Invariant: waiting is the number of open, held and entered orders.
 	waiting     int64
 	adjustsHash chain
@@ -197,6 +199,7 @@ func (l *Ledger) Availability() Availability {
 	v := Availability{
 		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: l.available, Held: l.held, Sold: l.sold,
 		Shortfall: l.counts.Shortfall, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
+		AutoFrozen: l.autoFrozen(),
 	}
 	if a := l.allocation; a != nil {
 		v.Entries, v.Draw, v.DrawAt, v.OpensAt = a.entries, a.Draw, a.DrawAt, l.firstOpening()

@@ -126,7 +126,7 @@ const (
 	IdempotencyKeyReused
 	// Fenced: the key was fenced before the order arrived.
 	Fenced
-	// Frozen: the SKU is stopped, by an operator or by a broken invariant.
+	// Frozen: the SKU is stopped, by an operator, by Spec.AutoFreeze or by a broken invariant.
 	Frozen
 	// NotStarted: before Detail.OpensAt.
 	NotStarted

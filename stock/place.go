@@ -364,9 +364,11 @@ func (l *Ledger) accept(c *Place, d *demand) Outcome {
 		l.waiting++
 	case StateHeld:
 		l.available -= c.Qty
+		l.countTaken(c.Qty)
 		l.held += c.Qty
 	case StateConfirmed:
 		l.available -= c.Qty
+		l.countTaken(c.Qty)
 		l.addSold(c.Qty)
 		r.confirmed = l.now
 	}

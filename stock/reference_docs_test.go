@@ -15,7 +15,7 @@ func TestDocsOfSKUSettings(t *testing.T) {
 	var rows [][]string
 	for _, s := range stock.SKUSettings() {
 		initial := fmt.Sprint("`", reflect.ValueOf(s.In(&defaults)).Elem(), "`")
-		if _, isTime := s.In(&defaults).(*stock.Time); isTime || initial == "``" {
+		if _, isTime := s.In(&defaults).(*stock.Time); isTime || initial == "``" || s.Name == "auto_freeze" {
 			initial = "none"
 		}
 		limits := ""

@@ -51,6 +51,7 @@ func (c *Resolve) follow(l *Ledger, s *standing) {
 	l.takeRecord(c.Order)
 	prepared := s.record
 	prepared.Units -= max(0, c.Part.Qty-s.rowUnits())
+	l.countTaken(s.record.Units - prepared.Units)
 	switch {
 	case c.Part.Qty > 0 && s.rowUnits() == 0:
 		s.counter, s.row = c.addRow(l, &s.record)
@@ -126,7 +127,7 @@ func (c *Resolve) followLines(l *Ledger, counter uint64, r *row) {
 	l.save(counter, r)
 	switch {
 	case r.pending() && c.Part.Qty == 0:
-		l.cancelOrder(counter, r, l.now)
+		l.cancelRow(counter, r, l.now)
 	case changed:
 		l.recordFreed(EventChanged, counter, r, r.qty)
 	}

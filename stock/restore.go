@@ -133,7 +133,7 @@ func (l *Ledger) restore(h *ledgerHead) error {
 	l.allocTables()
 	l.maybeSold, l.queue, l.unpaidAfter = h.MaybeSold, h.Queue, h.UnpaidAfter
 	l.frozen, l.broken, l.now, l.index, l.version, l.waiting = h.Frozen, h.Broken, h.Now, h.Index, h.Version, h.Waiting
-	l.createdAt, l.deletion = h.CreatedAt, h.Deletion
+	l.createdAt, l.deletion, l.activity = h.CreatedAt, h.Deletion, h.Activity
 	if l.Deleted() && (h.Spec.Hot || h.Spec.Queue || h.Waiting != 0) {
 		return fmt.Errorf("%w: a deleted SKU is in use", ErrMalformed)
 	}
@@ -145,7 +145,7 @@ func (l *Ledger) restore(h *ledgerHead) error {
 		return fmt.Errorf("%w: %s %s", ErrMalformed, field, reason)
 	}
 	if h.Creation.SKU != h.Spec.SKU || h.Creation.Mode != h.Spec.Mode || h.Version > h.Index || h.MaybeSold > h.Rows ||
-		h.UnpaidAfter > h.Rows || !h.validQueue() || !h.validAllocation() {
+		h.UnpaidAfter > h.Rows || !h.validQueue() || !h.validAllocation() || !h.validActivity() {
 		return fmt.Errorf("%w: inconsistent ledger head", ErrMalformed)
 	}
 	if h.Allocation != nil {

@@ -12,8 +12,8 @@ import (
 // SKUSetting is a row of the table of a SKU's settings.
 //
 // The Go type of its field selects its form in the log, in JSON, in SQL and on the command line:
-// int64, int32, bool, string, Time, Mode, Allocation, Pools or Waves. Each of those places has one
-// switch over these types.
+// int64, int32, bool, string, Time, Mode, Allocation, Pools, Waves or AutoFreeze. Each of those
+// places has one switch over these types.
 type SKUSetting struct {
 	// Name is the member in JSON and the column in SQL. The name of a duration ends in _ms.
 	Name string
@@ -161,6 +161,8 @@ func (c *Codec) setting(field any) {
 		c.Text(v, MaxPublicValueBytes)
 	case *Waves:
 		c.Text((*string)(v), maxWavesBytes)
+	case *AutoFreeze:
+		c.autoFreeze(v)
 	default:
 		panic(fmt.Sprintf("stock: a setting has the unsupported type %T", field))
 	}
@@ -343,6 +345,8 @@ func (d *digest) spec(s *Spec) {
 			d.texts(string(*v))
 		case *Waves:
 			d.texts(string(*v))
+		case *AutoFreeze:
+			d.ints(int64(v.MinOrders), int64(v.MaxAbandonedPercent), int64(v.MaxUnitsPerMinute))
 		default:
 			d.ints(settingNumber(v))
 		}

@@ -74,6 +74,9 @@ func (s Spec) withTimes(created, drawsAt Time) Spec {
 type Availability struct {
 	SKU            string
 	Frozen, Public bool
+	// AutoFrozen is set from a freeze by Spec.AutoFreeze until an operator freezes or unfreezes the
+	// SKU, or removes the setting.
+	AutoFrozen bool
 	// Allocating is set if the available units are kept for entries.
 	Allocating bool
 	// Draw is 0 unless the SKU is ranked.

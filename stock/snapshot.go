@@ -89,6 +89,7 @@ type ledgerHead struct {
 	Records   []record
 
 	Allocation *allocationState
+	Activity   *activity
 }
 
 // Cut captures the shard's state. The caller adds the detached ledgers with Cut.Add.
@@ -132,6 +133,7 @@ func (l *Ledger) head() ledgerHead {
 	h := l.scalars()
 	h.Callers, h.Adjusts, h.Memory = slices.Clone(l.callers), slices.Clone(l.adjusts), slices.Clone(l.outcomes.list)
 	h.Records = l.records.sorted()
+	h.Activity = l.activity.clone()
 	if l.queue != nil {
 		h.Queue = new(*l.queue)
 	}
@@ -152,7 +154,7 @@ func (l *Ledger) scalars() ledgerHead {
 		Now: l.now, Index: l.index, Version: l.version,
 		Waiting: l.waiting, Rows: l.rows.len(), Users: l.users.len(), Returns: l.returns.len(), Tables: l.hash,
 		Refunds: l.refunds.len(), MaybeSold: l.maybeSold, Queue: l.queue, UnpaidAfter: l.unpaidAfter, Counts: l.counts,
-		CreatedAt: l.createdAt, Deletion: l.deletion, Allocation: l.storedAllocation(),
+		CreatedAt: l.createdAt, Deletion: l.deletion, Allocation: l.storedAllocation(), Activity: l.activity,
 	}
 }
 

@@ -48,6 +48,7 @@ type Spec struct {
 	// DeleteAfterMS is the time from ClosesAt to the SKU's deletion; 0 means never.
 	DeleteAfterMS int64
 	WindowMS      int32
+	AutoFreeze    AutoFreeze
 }
 
 // Patch changes the settings whose fields are not nil. A zero time clears its setting. A setting
@@ -73,6 +74,7 @@ type Patch struct {
 	PublicSource  *string
 	Waves         *Waves
 	DeleteAfterMS *int64
+	AutoFreeze    *AutoFreeze
 }
 
 // DefaultHoldTTLMS is the default payment period: ten minutes.
@@ -192,6 +194,12 @@ var skuSettings = []*SKUSetting{
 		Help:  "time from the end of the sale until the SKU is deleted and purged, at least 1s (0: never)",
 		field: mutable(func(s *Spec) *int64 { return &s.DeleteAfterMS }, func(p *Patch) **int64 { return &p.DeleteAfterMS }),
 		check: checkDeleteAfter,
+	},
+	{
+		Name:  "auto_freeze",
+		Help:  "limits on abandoned orders and on units per minute, beyond which the SKU freezes itself",
+		field: mutable(func(s *Spec) *AutoFreeze { return &s.AutoFreeze }, func(p *Patch) **AutoFreeze { return &p.AutoFreeze }),
+		check: checkAutoFreeze,
 	},
 }
 

@@ -199,6 +199,14 @@ groups:
           summary: "Holdfast {{ $labels.instance }}: a SKU is frozen: its counters do not add up"
           description: "An invariant of a SKU did not hold, and all changes of it are refused. Nothing more of it is sold."
           runbook: docs/monitoring.md#holdfastskubroken
+      - alert: HoldfastSKUAutoFrozen
+        expr: 'max by (job) (holdfast_actors_auto_frozen_skus) > 0'
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast: a SKU has frozen itself"
+          description: "A SKU exceeded a limit of its setting auto_freeze, and refuses new orders. Holds can still be paid."
+          runbook: docs/monitoring.md#holdfastskuautofrozen
       - alert: HoldfastShortfall
         expr: 'max by (job) (holdfast_actors_shortfall_skus) > 0'
         labels:

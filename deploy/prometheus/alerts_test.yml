@@ -700,6 +700,31 @@ tests:
       - alertname: HoldfastDrawWaiting
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastSKUAutoFrozen fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_actors_auto_frozen_skus{job="holdfast", instance="n1", shard="1"}'
+        values: '0x10 1x30'
+    alert_rule_test:
+      - alertname: HoldfastSKUAutoFrozen
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+            exp_annotations:
+              summary: "Holdfast: a SKU has frozen itself"
+              description: "A SKU exceeded a limit of its setting auto_freeze, and refuses new orders. Holds can still be paid."
+              runbook: docs/monitoring.md#holdfastskuautofrozen
+  - name: HoldfastSKUAutoFrozen does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_actors_auto_frozen_skus{job="holdfast", instance="n1", shard="1"}'
+        values: '1x10 0x30'
+    alert_rule_test:
+      - alertname: HoldfastSKUAutoFrozen
+        eval_time: 10m
+        exp_alerts: []
   - name: HoldfastShortfall fires
     interval: 30s
     input_series:

@@ -42,7 +42,7 @@ type mutant struct {
 
 func all() []mutant {
 	return slices.Concat(domain, actors, cluster, log, storageAndAPI, changeFeed, entryNode, counts, carts, restore,
-		promotionSet, followers, allocation, quotes)
+		promotionSet, followers, allocation, quotes, autoFreeze)
 }
 
 var (

@@ -91,6 +91,9 @@ var rules = []rule{
 		when(condition{expiry, "holdfast_cluster_peer_certificate_not_after_timestamp_seconds", twoWeeks, 0, ""}), nil},
 
 	{nodeUnreachable, ticket, "Node problem", "Run 'holdfast cluster nodes'.", nil, []string{checkNodesAnswer}},
+	{"HoldfastSKUAutoFrozen", ticket, "a SKU exceeded a limit of auto_freeze",
+		"Find it with 'holdfast sku list'. Unfreeze it to resume, or freeze it to keep it stopped.",
+		when(condition{value, "holdfast_actors_auto_frozen_skus", 0, 0, ""}), nil},
 	{"HoldfastShortfall", ticket, "a count found fewer units than are held or sold",
 		"Run 'holdfast sku list --shortfall'. Then count again, restock, or cancel orders.",
 		when(condition{value, "holdfast_actors_shortfall_skus", 0, 0, ""}), nil},

@@ -310,6 +310,9 @@ func (s *sku) setQty(r *row, at stock.Position, qty int64) {
 	if qty < r.order.Qty {
 		s.freeUnits(r, at, r.order.Qty-qty)
 	}
+	if qty > r.order.Qty && r.order.State == stock.StateHeld {
+		s.noteTaken(at, qty-r.order.Qty)
+	}
 	r.order.Qty = qty
 }
 

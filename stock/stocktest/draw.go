@@ -291,6 +291,9 @@ func (g *generator) create() stock.Command {
 
 func (g *generator) spec(name string) stock.Spec {
 	spec := g.plainSpec(name)
+	if g.autoFreezes {
+		spec.AutoFreeze = g.autoFreeze()
+	}
 	if g.entries {
 		g.suitEntries(&spec)
 	}

@@ -197,6 +197,7 @@ func (s *sku) win(r *row, at stock.Position) {
 	s.row.Entries--
 	s.row.Available -= r.order.Qty
 	s.row.Held += r.order.Qty
+	s.noteTaken(at, r.order.Qty)
 	s.touch(at)
 	r.order.State, r.order.ExpiresAt = stock.StateHeld, at.Now.Add(s.row.HoldTTLMS)
 	r.changeEntry(func(e *stock.Entry) { e.WonAt = at.Now })

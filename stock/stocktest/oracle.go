@@ -84,6 +84,9 @@ func NewOracle() *Oracle { return &Oracle{done: map[scope]remembered{}} }
 // Apply applies a command. It returns false for an internal command, which has no outcome.
 func (o *Oracle) Apply(at stock.Position, c stock.Command) (stock.Outcome, bool) {
 	out, meaningful := o.apply(at, c)
+	for _, s := range o.skus {
+		s.enforce(at, s.row.AutoFreeze)
+	}
 	if out.Order != nil && out.Order.Cart != nil {
 		_, r, _ := o.findOrder(out.Order.ID)
 		out.Decision = r.decision()
@@ -257,6 +260,7 @@ func (o *Oracle) expire(at stock.Position, c *stock.Expire) {
 		}
 	}
 	for range o.settings.ExpiryBatch {
+		s.enforce(at, s.row.AutoFreeze)
 		step := s.nextStep(at)
 		if step == nil {
 			break

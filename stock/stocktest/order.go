@@ -158,11 +158,13 @@ func (s *sku) accept(issuer stock.Issuer, at stock.Position, c *stock.Place) sto
 	case stock.ModeHold:
 		order.State, order.ExpiresAt = stock.StateHeld, expires
 		s.row.Available -= c.Qty
+		s.noteTaken(at, c.Qty)
 		s.row.Held += c.Qty
 		s.touch(at)
 	case stock.ModeOnOrder:
 		order.State, order.ConfirmedAt = stock.StateConfirmed, at.Now
 		s.row.Available -= c.Qty
+		s.noteTaken(at, c.Qty)
 		s.addSold(c.Qty)
 		s.touch(at)
 	case stock.ModeOnPayment:
@@ -249,6 +251,10 @@ func (s *sku) payOpen(r *row, p payment, at stock.Position) stock.Outcome {
 }
 
 func (s *sku) sell(r *row, at stock.Position, payment string) stock.Outcome {
+	s.noteEnd(r, &s.history.paid)
+	if r.order.State != stock.StateHeld {
+		s.noteTaken(at, r.order.Qty)
+	}
 	s.addDecision(r, at)
 	s.addSold(r.order.Qty)
 	s.touch(at)
@@ -275,6 +281,7 @@ func (s *sku) cancel(r *row, at stock.Position, c *stock.Cancel) stock.Outcome {
 		s.release(r, at)
 		return invalidState(r, 0)
 	}
+	s.noteEnd(r, &s.history.abandoned)
 	s.markCancelled(r, at, at.Now)
 	return r.outcome()
 }

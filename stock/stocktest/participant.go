@@ -243,6 +243,7 @@ func (s *sku) followOrder(r *row, at stock.Position, c *stock.Resolve) {
 	switch {
 	case !r.pending():
 	case c.State == stock.StateCancelled:
+		s.noteEnd(r, &s.history.abandoned)
 		s.markCancelled(r, at, c.EndedAt)
 	case c.State == stock.StateExpired:
 		s.release(r, at)

@@ -32,6 +32,7 @@ func (s *sku) switchFeatures(at stock.Position, next *stock.Spec) {
 	if s.row.MaxUnpaid == 0 {
 		s.unpaidAfter = s.last
 	}
+	s.enforce(at, next.AutoFreeze)
 }
 
 func (o *Oracle) advanceQueue(at stock.Position, c *stock.AdvanceQueue) {

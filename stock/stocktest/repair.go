@@ -46,6 +46,7 @@ func (s *sku) repairOrder(r *row, at stock.Position, c *stock.Repair) {
 	case r.seq == 0:
 		return
 	case cancels && r.pending():
+		s.noteEnd(r, &s.history.abandoned)
 		s.markCancelled(r, at, at.Now)
 	case cancels && r.order.State == stock.StateConfirmed:
 		p := s.payment(r, "", c.Order, r.order.PaymentID)

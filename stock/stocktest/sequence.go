@@ -99,7 +99,7 @@ type generator struct {
 
 // mix selects optional groups of commands. A short sequence reaches the corners of a rule more
 // often if it has fewer kinds of commands.
-type mix struct{ payments, queues, counts, erasures, deletions, carts, entries bool }
+type mix struct{ payments, queues, counts, erasures, deletions, carts, entries, autoFreezes bool }
 
 // generate returns n steps: Init, Open, two Creates, then random commands.
 func generate(roll func(int) int, n int, m mix) []Step {
@@ -143,6 +143,9 @@ func (g *generator) emit(c stock.Command) {
 func (g *generator) any() stock.Command {
 	if c := g.resume(); c != nil && g.roll(6) == 5 {
 		return c
+	}
+	if g.autoFreezes && g.roll(12) == 11 {
+		return g.autoFreezeCommand()
 	}
 	if g.entries && g.roll(5) < 3 && (!g.carts || g.roll(2) == 0) {
 		return g.entryCommand()

@@ -32,6 +32,7 @@ type sku struct {
 	// deletion is the command that deleted the SKU, or zero.
 	deletion stock.Delete
 	draw     draw
+	history  history
 	// announced has the waves that have had their event.
 	announced []string
 	// evictedWaveUnits counts the units of evicted confirmed orders per wave.
@@ -148,6 +149,7 @@ func (s *sku) releaseNext(at stock.Position) bool {
 }
 
 func (s *sku) release(r *row, at stock.Position) {
+	s.noteEnd(r, &s.history.abandoned)
 	s.addDecision(r, at)
 	s.freeUnits(r, at, r.order.Qty)
 	r.order.State = stock.StateExpired
@@ -266,6 +268,7 @@ func (s *sku) createAgain(spec *stock.Spec) stock.Outcome {
 		{"public_source", spec.PublicSource == was.PublicSource},
 		{"waves", spec.Waves == was.Waves},
 		{"delete_after_ms", spec.DeleteAfterMS == was.DeleteAfterMS},
+		{"auto_freeze", spec.AutoFreeze == was.AutoFreeze},
 	}...)
 	if differs != nil {
 		return refuseWith(stock.SKUExists, stock.Detail{Differs: differs})
@@ -318,6 +321,7 @@ func patched(spec stock.Spec, p *stock.Patch, retention int64) (stock.Spec, stoc
 	set(&spec.MaxUnpaid, p.MaxUnpaid)
 	set(&spec.Public, p.Public)
 	set(&spec.DeleteAfterMS, p.DeleteAfterMS)
+	set(&spec.AutoFreeze, p.AutoFreeze)
 	switch {
 	case spec.OpensAt != 0 && spec.ClosesAt != 0 && spec.OpensAt >= spec.ClosesAt:
 		return spec, invalidValue("closes_at", "must be after opens_at")

@@ -56,6 +56,7 @@ func TestGeneratorDrawsEverySetting(t *testing.T) {
 	for seed := range uint64(100) {
 		for _, step := range slices.Concat(
 			stocktest.RandomPayments(seed, 60), stocktest.RandomQueues(seed, 60), stocktest.RandomCarts(seed, 10), stocktest.RandomAllocations(seed, 60),
+			stocktest.RandomAutoFreezes(seed, 20),
 		) {
 			for _, s := range stock.SKUSettings() {
 				if c, ok := step.Command.(*stock.Create); ok && !valueOf(s, c.Spec).Equal(valueOf(s, defaults)) {

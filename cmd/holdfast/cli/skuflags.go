@@ -48,6 +48,8 @@ func addSettingFlag(f *pflag.FlagSet, s *stock.SKUSetting, defaults *stock.Spec)
 		return addTextFlag(f, s, *initial)
 	case *stock.Waves:
 		return addWavesFlag(f, s)
+	case *stock.AutoFreeze:
+		return addAutoFreezeFlag(f, s)
 	case *stock.Pools:
 		names := f.StringSlice(s.Flag(), []string{}, s.Help)
 		return settingFlag{s, func() (any, error) { return *names, nil }}
@@ -74,6 +76,18 @@ func addWavesFlag(f *pflag.FlagSet, s *stock.SKUSetting) settingFlag {
 			return nil, usagef("--%s: %w", s.Flag(), err)
 		}
 		return waves, nil
+	}}
+}
+
+func addAutoFreezeFlag(f *pflag.FlagSet, s *stock.SKUSetting) settingFlag {
+	text := f.String(s.Flag(), "",
+		"freeze the SKU beyond `LIMITS` such as min-orders=200,max-abandoned-percent=80,max-units-per-minute=5000 (off: never)")
+	return settingFlag{s, func() (any, error) {
+		limits, err := skucsv.ParseAutoFreeze(*text)
+		if err != nil {
+			return nil, usagef("--%s: %w", s.Flag(), err)
+		}
+		return limits, nil
 	}}
 }
 
@@ -156,6 +170,7 @@ func otherSettings(s client.SKU) (table, error) {
 	if err != nil {
 		return table{}, err
 	}
+	members["auto_freeze"] = skucsv.JoinAutoFreeze(s.AutoFreeze)
 	var t table
 	var cells []any
 	for _, setting := range stock.SKUSettings() {

@@ -27,6 +27,9 @@ func exampleOf(s *stock.SKUSetting, spec stock.Spec) (argument, member, cell str
 		const argument = "name=near,opens-at=2099-01-01T01:00:00+01:00 name=far,after=10s,cap=5,incentive=100"
 		const member = `[{"name":"near","opens_at":"2099-01-01T00:00:00Z"},{"name":"far","after_ms":10000,"cap":5,"incentive":100}]`
 		return argument, member, "near 2099-01-01T00:00:00.000Z - 0 far - 5 100"
+	case *stock.AutoFreeze:
+		text = "min-orders=200,max-abandoned-percent=80,max-units-per-minute=5000"
+		return text, `{"min_orders":200,"max_abandoned_percent":80,"max_units_per_minute":5000}`, text
 	case *stock.Pools:
 		text = strings.Join(v.Names(), ",")
 		return text, `["` + strings.Join(v.Names(), `","`) + `"]`, text

@@ -55,7 +55,7 @@ func (e *Export) Add(sku json.RawMessage) error {
 			s.Waves[i].OpensAt = nil
 		}
 	}
-	members["waves"] = s.Waves
+	members["waves"], members["auto_freeze"] = s.Waves, s.AutoFreeze
 	var row []any
 	for _, column := range exportColumns() {
 		row = append(row, members[column])
@@ -76,6 +76,8 @@ func (e *Export) WriteCSV(out io.Writer) error {
 				record[i] = JoinNames(v)
 			case []client.Wave:
 				record[i] = joinWaves(v)
+			case client.AutoFreeze:
+				record[i] = JoinAutoFreeze(v)
 			default:
 				record[i] = fmt.Sprint(v)
 			}

@@ -292,6 +292,12 @@ func parseSetting(s *stock.SKUSetting, cell string) (any, error) {
 			return nil, fmt.Errorf("%s: %w", s.Name, err)
 		}
 		return waves, nil
+	case *stock.AutoFreeze:
+		limits, err := ParseAutoFreeze(text)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", s.Name, err)
+		}
+		return limits, nil
 	case *stock.Pools:
 		names, ok := splitNames(text)
 		if !ok {

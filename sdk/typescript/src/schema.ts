@@ -1578,11 +1578,30 @@ export interface components {
             window_ms?: number;
             public_source?: components["schemas"]["PublicSource"];
             waves?: components["schemas"]["NewWaves"];
+            auto_freeze?: components["schemas"]["AutoFreeze"];
             /**
              * Format: int64
              * @description Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never. The default is 0.
              */
             delete_after_ms?: number;
+        };
+        /** @description Limits beyond which the SKU freezes itself. An empty object has no limits. */
+        AutoFreeze: {
+            /**
+             * Format: int64
+             * @description The number of settled orders from which max_abandoned_percent applies.
+             */
+            min_orders?: number;
+            /**
+             * Format: int64
+             * @description Maximum share of the settled orders that expired or were cancelled. Needs min_orders.
+             */
+            max_abandoned_percent?: number;
+            /**
+             * Format: int64
+             * @description Maximum units that orders take in any 60 seconds.
+             */
+            max_units_per_minute?: number;
         };
         /** @description Groups of buyers with unique names. Not with on_payment, a queue or pools. */
         NewWaves: components["schemas"]["NewWave"][];
@@ -1629,6 +1648,8 @@ export interface components {
             think_ms?: number | null;
             max_unpaid?: number | null;
             public?: boolean | null;
+            /** @description Replaces all limits. An empty object removes them. It cannot be null. */
+            auto_freeze?: components["schemas"]["AutoFreeze"];
             /**
              * Format: int64
              * @description 0, or at least 1000.
@@ -1697,6 +1718,8 @@ export interface components {
             think_ms?: number | null;
             max_unpaid?: number | null;
             public?: boolean | null;
+            /** @description Replaces all limits. An empty object removes them. It cannot be null. */
+            auto_freeze?: components["schemas"]["AutoFreeze"];
             /**
              * Format: int64
              * @description 0, or at least 1000.
@@ -1914,6 +1937,7 @@ export interface components {
             public_source: components["schemas"]["PublicSource"];
             waves: components["schemas"]["Wave"][];
             delete_after_ms: components["schemas"]["Count"];
+            auto_freeze: components["schemas"]["AutoFreeze"];
         };
         /** @description NewWave describes the fields. */
         Wave: {
@@ -3183,10 +3207,10 @@ export interface components {
         };
         SkuFrozenData: {
             /**
-             * @description A violated invariant paused the sale.
-             * @constant
+             * @description The setting auto_freeze or a violated invariant paused the sale. Absent if an operator did.
+             * @enum {string}
              */
-            reason?: "broken";
+            reason?: "auto_freeze" | "broken";
         };
     };
     responses: {
@@ -4490,6 +4514,7 @@ export interface operations {
                      *           "public_source": "",
                      *           "waves": [],
                      *           "delete_after_ms": 0,
+                     *           "auto_freeze": {},
                      *           "entries": 0,
                      *           "shard": 1,
                      *           "leader": "n1",
@@ -4651,6 +4676,7 @@ export interface operations {
                      *       "public_source": "",
                      *       "waves": [],
                      *       "delete_after_ms": 0,
+                     *       "auto_freeze": {},
                      *       "entries": 0,
                      *       "shard": 1,
                      *       "leader": "n1",
@@ -4808,6 +4834,7 @@ export interface operations {
                      *       "public_source": "",
                      *       "waves": [],
                      *       "delete_after_ms": 0,
+                     *       "auto_freeze": {},
                      *       "entries": 0,
                      *       "shard": 1,
                      *       "leader": "n1",

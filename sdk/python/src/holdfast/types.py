@@ -607,6 +607,17 @@ class Wave(TypedDict):
     incentive: int
 
 
+class AutoFreeze(TypedDict):
+    """Limits beyond which the SKU freezes itself. An empty object has no limits."""
+
+    min_orders: NotRequired[int]
+    """The number of settled orders from which max_abandoned_percent applies."""
+    max_abandoned_percent: NotRequired[int]
+    """Maximum share of the settled orders that expired or were cancelled. Needs min_orders."""
+    max_units_per_minute: NotRequired[int]
+    """Maximum units that orders take in any 60 seconds."""
+
+
 class SkuSettings(TypedDict):
     """CreateSku describes the settings. max_hold_ms is the value in effect, never 0."""
 
@@ -631,6 +642,7 @@ class SkuSettings(TypedDict):
     public_source: str
     waves: list[Wave]
     delete_after_ms: int
+    auto_freeze: AutoFreeze
 
 
 class Sku(SkuSettings):
@@ -721,6 +733,8 @@ class SkuItem(TypedDict):
     think_ms: NotRequired[int | None]
     max_unpaid: NotRequired[int | None]
     public: NotRequired[bool | None]
+    auto_freeze: NotRequired[AutoFreeze]
+    """Replaces all limits. An empty object removes them. It cannot be null."""
     delete_after_ms: NotRequired[int | None]
     """0, or at least 1000."""
 
@@ -789,6 +803,7 @@ class CreateSku(TypedDict):
     0."""
     public_source: NotRequired[str]
     waves: NotRequired[list[NewWave]]
+    auto_freeze: NotRequired[AutoFreeze]
     delete_after_ms: NotRequired[int]
     """Deletes the SKU and its draw this long after closes_at, as with purge. 0 is never. The
     default is 0."""
@@ -809,6 +824,8 @@ class UpdateSku(TypedDict):
     think_ms: NotRequired[int | None]
     max_unpaid: NotRequired[int | None]
     public: NotRequired[bool | None]
+    auto_freeze: NotRequired[AutoFreeze]
+    """Replaces all limits. An empty object removes them. It cannot be null."""
     delete_after_ms: NotRequired[int | None]
     """0, or at least 1000."""
     reason: NotRequired[str]
@@ -1154,8 +1171,9 @@ class SkuCountedEvent(EventBase):
 
 
 class SkuFrozenData(TypedDict):
-    reason: NotRequired[Literal["broken"]]
-    """A violated invariant paused the sale."""
+    reason: NotRequired[Literal["auto_freeze", "broken"]]
+    """The setting auto_freeze or a violated invariant paused the sale. Absent if an operator
+    did."""
 
 
 class SkuFrozenEvent(EventBase):
