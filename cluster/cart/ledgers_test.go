@@ -281,7 +281,8 @@ func (w *ledgers) idle() {
 	w.audit()
 }
 
-// parseLines reads lines like "a b=2 c?", in which c is optional. "a@t" has the ticket t.
+// parseLines reads lines like "a b=2 c?", in which c is optional. "a@t" has the ticket t, and
+// "a$5" the amount 5.
 func parseLines(text string) (lines []Line) {
 	for field := range strings.FieldsSeq(text) {
 		line := Line{Qty: 1}

@@ -17,7 +17,7 @@ import (
 // must have the rareCartSituations.
 var (
 	cartSituations     = []string{"carts", "cart_changes", "pool_rows"}
-	rareCartSituations = []string{"cart_aborts", "dropped_lines", "item_carts", "cart_returns", "cart_expiries"}
+	rareCartSituations = []string{"cart_aborts", "dropped_lines", "item_carts", "cart_returns", "cart_expiries", "cart_amounts"}
 )
 
 // openShelf creates a pool, two SKUs that draw from it and one SKU without a pool. Carts then order
@@ -60,6 +60,20 @@ func (c *client) linesOf(skus []string) (lines []cart.Line) {
 	return lines
 }
 
+// priceOf differs for each quantity, and two units do not divide it.
+func priceOf(qty int64) stock.Amount { return stock.AmountOf(1000*qty - 1) }
+
+// withAmounts gives every line that draw returns its price.
+func withAmounts(draw func() []cart.Line) func() []cart.Line {
+	return func() []cart.Line {
+		lines := draw()
+		for i := range lines {
+			lines[i].Amount = priceOf(lines[i].Qty)
+		}
+		return lines
+	}
+}
+
 // buyCarts orders from the shelves until ctx ends, with the given mean pause between requests.
 func (c *client) buyCarts(ctx context.Context, pause time.Duration) {
 	for c.think(ctx, pause) {
@@ -81,6 +95,9 @@ func (c *client) think(ctx context.Context, mean time.Duration) bool {
 
 // buyCart places an order and may change it. It then pays, cancels, extends or abandons it.
 func (c *client) buyCart(ctx context.Context, user string, draw func() []cart.Line, pause time.Duration) {
+	if c.rng.IntN(2) == 0 {
+		draw = withAmounts(draw)
+	}
 	o := c.placeCart(ctx, cart.Placement{Meta: stock.Meta{Key: c.newKey()}, User: user, Lines: draw()})
 	if o == nil {
 		return
@@ -210,10 +227,25 @@ func (r *replay) countCart(before, o *stock.Order) {
 		"pool_rows":     first && o.Cart.Pool,
 		"cart_changes":  isOrder && o.Cart.Revision > before.Link().Revision,
 		"cart_returns":  !isOrder && o.ReturnedQty > before.ReturnedQty,
+		"cart_amounts":  first && !isOrder && o.Amount.Present(),
 		"cart_expiries": !isOrder && o.State == stock.StateExpired,
 	} {
 		if happened {
 			r.stats.counts[situation]++
+		}
+	}
+}
+
+// checkAmount requires that a held or sold row has the amount of its line in the order, and that
+// this is the price of its quantity.
+func (r *replay) checkAmount(row *stock.Order) {
+	if row.Amount.Present() && row.Amount != priceOf(row.Qty) {
+		r.fail("%v has the amount %v for %d units", row.ID, row.Amount, row.Qty)
+	}
+	order := r.orders[row.Link().Cart]
+	for _, line := range order.Parts() {
+		if line.SKU == row.SKU && line.Amount != row.Amount {
+			r.fail("%v has the amount %v, but its line in %v has %v", row.ID, row.Amount, order.ID, line.Amount)
 		}
 	}
 }
@@ -237,6 +269,7 @@ func (r *replay) checkSettled() {
 		default:
 			continue
 		}
+		r.checkAmount(&o)
 		if o.Link().Pool {
 			drawn[poolUser{o.SKU, o.User}] += o.Qty - o.ReturnedQty
 		}

@@ -379,6 +379,9 @@ func Compare(want, got stock.Outcome) string {
 	if want.Result != got.Result {
 		return fmt.Sprintf("Result: want %v, got %v", want.Result, got.Result)
 	}
+	if want.RefundAmount != got.RefundAmount {
+		return fmt.Sprintf("RefundAmount: want %v, got %v", want.RefundAmount, got.RefundAmount)
+	}
 	var none stock.Detail
 	return cmp.Or(
 		comparePointers("Order", want.Order, got.Order),
