@@ -28,7 +28,7 @@ import (
 // A refusal is only the verdict byte, in every version of the protocol.
 const (
 	peerMagic   = "HFPP"
-	peerVersion = 5 // development builds used lower versions
+	peerVersion = 6 // development builds used lower versions
 	helloBytes  = 32
 	replyBytes  = 6
 )

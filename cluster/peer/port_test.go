@@ -126,7 +126,7 @@ func TestInvalidHandshakesAreDroppedAndCounted(t *testing.T) {
 		{"nothing", nil, verdictIncomplete, nil},
 		{"half a head", good.append(nil)[:20], verdictIncomplete, nil},
 		{"another version", with(func(b []byte) []byte { b[4]++; return b }), verdictVersion, []byte{byte(verdictVersion)}},
-		{"a development build", with(func(b []byte) []byte { b[4] = 4; return b }), verdictVersion, []byte{byte(verdictVersion)}},
+		{"a development build", with(func(b []byte) []byte { b[4] = 5; return b }), verdictVersion, []byte{byte(verdictVersion)}},
 		{"a flipped bit in the shard", with(func(b []byte) []byte { b[24] ^= 1; return b }), verdictMalformed, nil},
 		{"a flipped bit in the name", with(func(b []byte) []byte { b[len(b)-1] ^= 1; return b }), verdictMalformed, nil},
 		{"no name", nameless.append(nil), verdictMalformed, nil},

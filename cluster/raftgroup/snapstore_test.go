@@ -283,7 +283,7 @@ func TestGoldenSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := hex.Dump(fsys.entries[filepath.Join(s.dir, snapName(258, 3))].content)
-	const golden = "testdata/snapshot-v4.hex"
+	const golden = "testdata/snapshot-v5.hex"
 	if *rewrite {
 		if err := os.WriteFile(golden, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
