@@ -99,7 +99,9 @@ func (c *Return) addTo(parts []Part) (refund Amount) {
 	for i := range parts {
 		if line := &parts[i]; c.selects(line) {
 			units := cmp.Or(c.Qty, line.Qty-line.Returned)
-			refund = refund.Add(line.Amount.refund(line.Returned, line.Returned+units, line.Qty))
+			if units > 0 {
+				refund = refund.Add(line.Amount.refund(line.Returned, line.Returned+units, line.Qty))
+			}
 			add(line, units)
 			for _, pool := range line.Pools {
 				add(&parts[pool], units)
