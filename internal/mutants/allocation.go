@@ -49,7 +49,7 @@ var allocation = []mutant{
 	{"restore-forgets-ranking", "a restored replica has no entry that could win",
 		"stock", "if r.state == StateEntered { l.rankIfDue(counter, r) }", "", "stock", "TestAllocationContinues"},
 	{"unbounded-steps", "one apply ranks a million entries",
-		"stock", "for range l.settings.ExpiryBatch { step :=", "for { step :=", "stock", "TestAllocationSteps$"},
+		"stock", "for range l.settings.ExpiryBatch { l.applyAutoFreeze()", "for { l.applyAutoFreeze()", "stock", "TestAllocationSteps$"},
 	{"entry-reserves-units", "entries in flight delay the orders that could take stock",
 		"stock", "l.spec.Mode != ModeOnPayment && !d.entry", "l.spec.Mode != ModeOnPayment", "stock", "TestAllocationAtAdmission"},
 	{"entries-escape-share", "one caller fills the bound of open orders with entries",
