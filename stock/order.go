@@ -106,8 +106,8 @@ type Order struct {
 	PaymentID   string
 	Qty         int64
 	ReturnedQty int64
-	// Amount is what the buyer pays for the Qty units of SKU. Returns do not lower it. Parts has the
-	// amounts of all lines.
+	// Amount is what the buyer pays for the Qty units of SKU. Returns do not lower it. Parts has
+	// the amounts of all lines.
 	Amount Amount
 	State  State
 	Mode   Mode

@@ -40,8 +40,8 @@ type Outcome struct {
 	Transaction *Transaction `msgpack:"-"`
 	// Decision is set by a command whose order has participants that must still follow it.
 	Decision *Decision `msgpack:"-"`
-	// RefundAmount is set by a Return, also by a replayed one. It is the sum over the returned lines
-	// that have an amount, and absent if none has.
+	// RefundAmount is set by a Return, also by a replayed one. It is the sum over the returned
+	// lines that have an amount, and absent if none has.
 	RefundAmount Amount `msgpack:"-"`
 }
 

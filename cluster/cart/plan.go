@@ -144,7 +144,7 @@ func newPlanner(g *goal) *planner {
 	return p
 }
 
-// keepAmounts gives each line without an amount the one that it has in the order. It returns a zero
+// keepAmounts gives each line without a new amount its amount in the order. It returns a zero
 // outcome unless the quantity of such a line changes, because only the shop has the new price.
 func (p *planner) keepAmounts() stock.Outcome {
 	for _, line := range p.lines {
