@@ -50,7 +50,10 @@ func (c *Client) PlaceOrderUntilKnown(ctx context.Context, key string, o NewOrde
 //   - nil: the order is confirmed, so it stays. Return takes its units back.
 //   - an *OutcomeUnknownError: the order may still hold units. Call Abandon again.
 func (c *Client) Abandon(ctx context.Context, key string, o NewOrder) (Placed, error) {
-	p, err := c.fenceAndCancel(ctx, key, o)
+	return markAbandoned(c.fenceAndCancel(ctx, key, o))
+}
+
+func markAbandoned(p Placed, err error) (Placed, error) {
 	if unknown, ok := errors.AsType[*OutcomeUnknownError](err); ok {
 		unknown.abandoned = true
 	}
@@ -126,15 +129,20 @@ type OutcomeUnknownError struct {
 
 	client    *Client // of the cluster that may have the order
 	order     NewOrder
+	purchase  *purchase // of OrderQuote; it replaces client and order
 	diverted  bool
 	abandoned bool // by Client.Abandon, whose order may have only SKUs and must not be placed
 }
 
 func (c *Client) unknownOrder(key string, o NewOrder, diverted bool, err error) error {
-	if !IsUnknown(err) {
-		err = &NoResponseError{Sent: true, Err: err}
+	return &OutcomeUnknownError{Key: key, Err: asUnknown(err), client: c, order: o.clone(), diverted: diverted}
+}
+
+func asUnknown(err error) error {
+	if IsUnknown(err) {
+		return err
 	}
-	return &OutcomeUnknownError{Key: key, Err: err, client: c, order: o.clone(), diverted: diverted}
+	return &NoResponseError{Sent: true, Err: err}
 }
 
 // Error implements error.
@@ -152,11 +160,17 @@ func (e *OutcomeUnknownError) Resolve(ctx context.Context) (Placed, error) {
 	if e.abandoned {
 		return e.Abandon(ctx)
 	}
+	if e.purchase != nil {
+		return e.purchase.resolve(ctx)
+	}
 	return e.inherit(e.client.AsRetry().PlaceOrderUntilKnown(ctx, e.Key, e.order))
 }
 
 // Abandon gives the order up; see Client.Abandon.
 func (e *OutcomeUnknownError) Abandon(ctx context.Context) (Placed, error) {
+	if e.purchase != nil {
+		return e.inherit(e.purchase.abandon(ctx))
+	}
 	return e.inherit(e.client.fenceAndCancel(ctx, e.Key, e.order))
 }
 

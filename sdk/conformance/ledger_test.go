@@ -35,13 +35,13 @@ func newLedger() *ledger {
 // record logs the result of one call.
 func (l *ledger) record(call, result object) {
 	switch op := text(call, "op"); op {
-	case "place", "abandon_key", "resolve", "abandon":
+	case "place", "abandon_key", "order_quote", "abandon_quote", "resolve", "abandon":
 		body, _ := call["body"].(object)
 		if body == nil {
 			body = l.byCall[number(call, "call")]
 		}
 		l.byCall[number(call, "id")] = body
-		l.placed(body, cmp.Or(text(result, "key"), text(call, "key")), result)
+		l.placed(withQuotedLines(body, result), cmp.Or(text(result, "key"), text(call, "key")), result)
 	case "place_batch":
 		for i, item := range list(result, "value") {
 			body, _ := at(call, fmt.Sprint("body.orders.", i)).(object)
@@ -143,7 +143,9 @@ func (l *ledger) checkDatabase(ctx context.Context, n *fleettest.Node, wantRefun
 	var records []sale.Record
 	for _, row := range rows {
 		if l.skus[row.SKU] != "" {
-			records = append(records, target.RecordOfRow(row))
+			record := target.RecordOfRow(row)
+			record.Key = keySuffix.ReplaceAllString(record.Key, "")
+			records = append(records, record)
 		}
 	}
 	refunds := make(map[string]string)

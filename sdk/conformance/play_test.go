@@ -114,6 +114,7 @@ func playOnce(t *testing.T, c *sdktest.Cluster, d *driver, s *scenario, variant 
 		"soon": time.Now().Add(55 * time.Second).UTC().Format("2006-01-02T15:04:05.000Z"),
 	}
 	p.createSKUs(s.SKUs)
+	p.addPromotions(s.Promotions)
 	maps.Copy(p.variables, p.expand(variant).(object))
 	for i := range s.Steps {
 		p.logf("step %d", i+1)

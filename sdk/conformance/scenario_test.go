@@ -21,14 +21,15 @@ type object = map[string]any
 
 // scenario is one file of the directory scenarios. docs/conformance.md explains the fields.
 type scenario struct {
-	About    string
-	Needs    string
-	Alone    bool
-	Variants map[string]object
-	SKUs     map[string]object
-	Steps    []step
-	Ledger   any
-	Refunds  map[string]string
+	About      string
+	Needs      string
+	Alone      bool
+	Variants   map[string]object
+	SKUs       map[string]object
+	Promotions []any
+	Steps      []step
+	Ledger     any
+	Refunds    map[string]string
 
 	name string
 }

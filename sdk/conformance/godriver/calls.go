@@ -69,6 +69,12 @@ func (k *call) runPublic(ctx context.Context, c *client.Client) (any, error) {
 		return withBody(k, func(o client.NewOrder) (any, error) { return c.PlaceOrderUntilKnown(ctx, k.Key, o) })
 	case "abandon_key":
 		return withBody(k, func(o client.NewOrder) (any, error) { return c.Abandon(ctx, k.Key, o) })
+	case "quote":
+		return withBody(k, func(r client.QuoteRequest) (any, error) { return c.Quote(ctx, r) })
+	case "order_quote":
+		return withBody(k, func(o client.OrderWithQuote) (any, error) { return c.OrderQuote(ctx, k.Key, o) })
+	case "abandon_quote":
+		return withBody(k, func(o client.OrderWithQuote) (any, error) { return c.AbandonQuote(ctx, k.Key, o) })
 	case "place_batch":
 		return withBody(k, func(b struct{ Orders []client.BatchItem }) (any, error) { return c.PlaceBatch(ctx, b.Orders) })
 	case "get_order":

@@ -88,6 +88,10 @@ func (k *call) open() (any, error) {
 // result translates what the client has returned.
 func (k *call) result(value any, err error) object {
 	r := object{"id": k.ID, "code": client.CodeOf(err), "message": fmt.Sprintf("%+v", err)}
+	if q, ok := value.(client.Quoted); ok {
+		r["total"], r["quote"], r["excluded"] = q.Total(), q.Quote, q.Excluded
+		value = q.Placed
+	}
 	placed, isOrder := value.(client.Placed)
 	if isOrder {
 		r["key"], r["replayed"] = placed.Key, placed.Replayed

@@ -28,8 +28,15 @@ PLACEMENTS = {
     "resolve": lambda h, c: (unknowns[c["call"]].resolve, [], {}),
     "abandon": lambda h, c: (unknowns[c["call"]].abandon, [], {}),
     "abandon_key": lambda h, c: (h.orders.abandon, [c["body"]], {"key": c["key"]}),
+    "order_quote": lambda h, c: (
+        h.quotes.order,
+        [c["body"]],
+        {"key": c.get("key"), "retry": bool(c.get("retry"))},
+    ),
+    "abandon_quote": lambda h, c: (h.quotes.abandon, [c["body"]], {"key": c["key"]}),
 }
 REQUESTS = {
+    "quote": lambda h, c: (h.quotes.create, [c["body"]], {}),
     "get_order": lambda h, c: (h.orders.get, [c["order_id"]], {}),
     "change_order": lambda h, c: (h.orders.update, [c["order_id"], c["body"]], {}),
     "confirm": lambda h, c: (h.payments.confirm, [c["order_id"], c["body"]], {}),

@@ -124,6 +124,9 @@ CALLS = {
     "placeOrder": lambda h: h.orders.place(LAMP),
     "listOrders": lambda h: next(h.orders.list(sku="lamp", user="ada", limit=1)),
     "placeBatch": lambda h: h.orders.place_batch([{"key": "k", **LAMP}]),
+    "createQuote": lambda h: h.quotes.create(
+        {"user": "ada", "lines": [{"sku": "lamp", "unit_price": 1}]}
+    ),
     "getOrder": lambda h: h.orders.get(ID),
     "updateOrder": lambda h: h.orders.update(ID, {"qty": 1}),
     "confirmOrder": lambda h: h.payments.confirm(ID, {"payment_id": "p"}),

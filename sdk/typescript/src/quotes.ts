@@ -75,16 +75,16 @@ export class Quotes {
         const result = await this.#orders.place(placement(cart, quote, coordinator), placeOptions);
         if (result.outcome === 'accepted') return withTotal({ ...result, key, quote, excluded });
 
+        const promotions = keys.length > 0 ? refusedPromotions(quote, result, inDoubt) : undefined;
         inDoubt = true; // Another call with this key may have an order.
-        const promotions = keys.length > 0 ? refusedPromotions(quote, result) : [];
-        if (promotions.length > 0 || result.code === 'idempotency_key_reused') {
+        if (promotions || result.code === 'idempotency_key_reused') {
           const { order } = await this.#orders.fence(coordinator, orderKey, remaining());
           if (order) return withTotal({ ...adopt(cart, order, key), quote: undefined, excluded });
         } else if (result.code !== 'fenced') {
           return { ...result, key, quote, excluded };
         }
         if (keys.length === 0) return { ...result, key, quote, excluded };
-        excluded.push(...promotions);
+        excluded.push(...(promotions ?? []));
       }
     } catch (error) {
       if (!(error instanceof HoldfastError) || (error instanceof NotExecutedError && !inDoubt)) throw error;
@@ -147,17 +147,23 @@ function quoteRequest(cart: OrderWithQuote, excluded: string[]): QuoteRequest {
 
 function placement(cart: OrderWithQuote, quote: Quote, coordinator: string): PlaceOrder {
   const { codes, exclude, ...order } = cart;
-  const lines = quote.order_lines.map((line) => {
+  const lines = quote.order_lines.map(({ sku, qty, amount, optional = false }) => {
+    const line = { sku, qty, amount, optional };
     const ticket = cart.lines.find((given) => given.sku === line.sku && given.ticket)?.ticket;
     return ticket ? { ...line, ticket } : line;
   });
   return { ...order, lines, coordinator };
 }
 
-/** Returns the promotions whose coupons were refused, or none if another line was refused too. */
-function refusedPromotions({ coupons = [] }: Quote, { problem }: Refused): string[] {
+/**
+ * Returns the promotions whose coupons were refused, or undefined if the refusal is final. A call in
+ * doubt can get the remembered refusal of another call, for a coupon that its own quote lacks.
+ */
+function refusedPromotions({ coupons = [], lines }: Quote, { problem }: Refused, inDoubt: boolean) {
   const skus = (problem.refused ?? []).map((line) => line.sku);
-  if (!skus.every((sku) => coupons.some((coupon) => coupon.sku === sku))) return [];
+  const mayBeCoupon = (sku: string) =>
+    coupons.some((coupon) => coupon.sku === sku) || (inDoubt && !lines.some((line) => line.sku === sku));
+  if (skus.length === 0 || !skus.every(mayBeCoupon)) return undefined;
   return coupons.filter((coupon) => skus.includes(coupon.sku)).map((coupon) => coupon.promotion);
 }
 

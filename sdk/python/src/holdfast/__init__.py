@@ -30,6 +30,7 @@ from ._errors import (
     WebhookVerificationError,
 )
 from ._payments import ReviewCase, Settlement
+from ._quotes import LineWithPrice, OrderWithQuote, QuotedAccepted, QuotedRefused, QuotedResult
 from ._results import Accepted, BatchOutcome, NotExecuted, PlaceResult, Refused, Unknown
 from ._signatures import Webhook, sign_identity_token, verify_webhook
 
@@ -43,10 +44,15 @@ __all__ = [
     "Holdfast",
     "HoldfastError",
     "InvalidArgumentError",
+    "LineWithPrice",
     "NotExecuted",
     "NotExecutedError",
+    "OrderWithQuote",
     "OutcomeUnknownError",
     "PlaceResult",
+    "QuotedAccepted",
+    "QuotedRefused",
+    "QuotedResult",
     "Refused",
     "RefusedError",
     "ReviewCase",

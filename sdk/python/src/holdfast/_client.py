@@ -23,6 +23,7 @@ from ._network import AsyncNetwork, BlockingNetwork, Network
 from ._orders import AsyncOrders, Orders
 from ._payments import AsyncPayments, Payments
 from ._queues import AsyncQueues, Queues
+from ._quotes import AsyncQuotes, Quotes
 from ._retry import Call, Retrier
 from ._routes import Routes
 from ._sender import Listeners, Request, Sender
@@ -68,7 +69,9 @@ class Holdfast:
         self._network = BlockingNetwork(_tls(ca, listeners), _check_connections(max_connections))
         retrier = _retrier(self._network, listeners, timeout, attempt_timeout)
         self._addresses = _describe(listeners)
-        self.orders = Orders(AsyncOrders(retrier, None))
+        orders = AsyncOrders(retrier, None)
+        self.orders = Orders(orders)
+        self.quotes = Quotes(AsyncQuotes(retrier, orders))
         self.payments = Payments(AsyncPayments(retrier))
         self.skus = Skus(AsyncSkus(retrier))
         self.draws = Draws(AsyncDraws(retrier))
@@ -122,6 +125,7 @@ class AsyncHoldfast:
         retrier = _retrier(self._network, listeners, timeout, attempt_timeout)
         self._addresses = _describe(listeners)
         self.orders = AsyncOrders(retrier, Grouper(retrier.sender) if grouping else None)
+        self.quotes = AsyncQuotes(retrier, self.orders)
         self.payments = AsyncPayments(retrier)
         self.skus = AsyncSkus(retrier)
         self.draws = AsyncDraws(retrier)

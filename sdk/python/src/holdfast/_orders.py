@@ -200,7 +200,7 @@ class AsyncOrders:
         key = call.request.key or ""
         if isinstance(reply, Success):
             order = _in_current_state(reply.body, reply.current_state)
-            return _result_of(order, key, reply.replayed)
+            return result_of(order, key, reply.replayed)
         if call.in_doubt:
             return Unknown(self._retrier.unknown(call, reply.text), key)
         refusal = reply.refusal()
@@ -234,7 +234,7 @@ class AsyncOrders:
             return Refused(error.code, error.problem, key)
         if outcome["outcome"] == "fenced":
             detail = "The key has placed no order, and is now fenced."
-            return Refused("fenced", _derived_problem("fenced", "Key fenced", detail), key)
+            return Refused("fenced", derived_problem("fenced", "Key fenced", detail), key)
         order = outcome["order"]
         if order["state"] in ("entered", "held", "open"):
             try:
@@ -245,7 +245,7 @@ class AsyncOrders:
                     raise
                 # A payment, the deadline or a loss came between the fence and the cancellation.
                 order["state"] = cast(OrderState, error.problem["state"])
-        return _result_of(order, key, replayed=True)
+        return result_of(order, key, replayed=True)
 
 
 class Orders(Blocking):
@@ -316,21 +316,21 @@ def _current_outcome(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def _result_of(order: Order, key: str, replayed: bool) -> PlaceResult:
+def result_of(order: Order, key: str, replayed: bool) -> PlaceResult:
     """Only a live order counts as accepted, so a shop never charges for an order that has ended."""
     state = order["state"]
     if state in ("entered", "held", "open", "confirmed"):
         return Accepted(order, key, replayed)
     detail = f"The order of this key is {state}. Use a new key for a new order."
     if state == "expired":
-        problem = _derived_problem("order_expired", "Order expired", detail)
+        problem = derived_problem("order_expired", "Order expired", detail)
     else:
-        problem = _derived_problem("invalid_state", "Invalid state", detail)
+        problem = derived_problem("invalid_state", "Invalid state", detail)
     problem["state"] = state
     return Refused(problem["code"], problem, key, order)
 
 
-def _derived_problem(code: ProblemCode, title: str, detail: str) -> Problem:
+def derived_problem(code: ProblemCode, title: str, detail: str) -> Problem:
     """Returns a refusal that the client derives from a successful response."""
     return {
         "type": f"urn:holdfast:problem:{code}",
