@@ -61,6 +61,25 @@ func (s *fixture) wantHeld(sku string, units int64) {
 	}
 }
 
+func TestChosenCoordinatorScopesTheKey(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	const lines = `[{"sku":"shoe"},{"sku":"cap"},{"sku":"socks","optional":true}]`
+	for _, members := range []string{
+		`"coordinator":"socks","lines":` + lines,
+		`"coordinator":"belt","lines":` + lines,
+		`"coordinator":"","lines":` + lines,
+		`"coordinator":"cap","sku":"cap"`,
+	} {
+		refusal := s.public(postOrder, `{"user":"ann",`+members+`}`, "Idempotency-Key: k")
+		s.wantMembers(s.want(refusal, 400, "invalid_value"), `{"field":"coordinator"}`)
+	}
+	s.want(s.public(postOrder, `{"user":"ann","coordinator":"shoe","lines":`+lines+`}`, "Idempotency-Key: k"), 201, "")
+	s.want(s.postCart("k", `[{"sku":"shoe"}]`), 422, "idempotency_key_reused")
+	s.want(s.public("GET /v1/skus/cap/outcomes/k", ""), 404, "outcome_not_seen")
+	s.wantHeld("cap", 1)
+}
+
 func TestCartIsPlacedAndReplayed(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, func(c *Config) { c.PublicAddr = func(string) string { return "n1:1" } })

@@ -2,7 +2,7 @@
 //
 // Start with PlaceOrderUntilKnown. It retries an order until it is accepted or refused, and
 // otherwise returns an OutcomeUnknownError, which can resolve or abandon the order. For the other
-// parts of a shop, see HandlePayment, FeedPages, VerifyWebhook and SignIdentity.
+// parts of a shop, see OrderQuote, HandlePayment, FeedPages, VerifyWebhook and SignIdentity.
 //
 // Every error of a request has a defined meaning: IsNotExecuted or IsUnknown is true, and IsRefused
 // identifies a rejection by the server. The plain calls, such as PlaceOrder and Cancel, send each
