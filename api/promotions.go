@@ -90,7 +90,7 @@ func promotionsJSON(stored meta.Promotions) json.RawMessage {
 func versionETag(version uint64) string { return fmt.Sprintf(`"%d"`, version) }
 
 // versionTag also matches a weak tag, because a proxy that compresses a response weakens its ETag.
-var versionTag = regexp.MustCompile(`^(?:W/)?"([0-9]{1,18})"$`)
+var versionTag = regexp.MustCompile(`^(?:W/)?"([^"]+)"$`)
 
 // ifMatch returns the version that the request may replace, or nil for any version.
 func ifMatch(h http.Header) (*uint64, *problem) {
@@ -103,7 +103,10 @@ func ifMatch(h http.Header) (*uint64, *problem) {
 	if match == nil {
 		return nil, invalid("If-Match", `must be one ETag of GET /v1/promotions with its double quotes, such as "7"`)
 	}
-	version, _ := strconv.ParseUint(match[1], 10, 64) // 18 digits always fit
+	version, err := strconv.ParseUint(match[1], 10, 64)
+	if err != nil {
+		return nil, &problem{code: preconditionFailed} // The tag is well formed, but no set has it.
+	}
 	return &version, nil
 }
 

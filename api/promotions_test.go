@@ -50,6 +50,7 @@ func TestPromotionsHonourIfMatch(t *testing.T) {
 	}{
 		{`"0"`, empty, 412, "precondition_failed", `"1"`},
 		{`"0"`, couponAndGift, 412, "precondition_failed", `"1"`},
+		{`"other"`, empty, 412, "precondition_failed", `"1"`},
 		{`1`, empty, 400, "invalid_value", `"1"`},
 		{`""`, empty, 400, "invalid_value", `"1"`},
 		{`"1"`, s.admin(getPromotions, "").body, 200, "", `"1"`},

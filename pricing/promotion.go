@@ -104,6 +104,7 @@ type InvalidError struct {
 	Reason    string // continues a sentence that starts with Field
 }
 
+// Error implements error.
 func (e *InvalidError) Error() string {
 	if e.Promotion == "" {
 		return e.Field + " " + e.Reason

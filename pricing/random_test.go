@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/longtest"
-
 	"pgregory.net/rapid"
+
+	"holdfast/internal/longtest"
 )
 
 var goods = []string{"a", "b", "c", "d", "e"}
