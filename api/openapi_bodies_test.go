@@ -195,7 +195,7 @@ func TestWrongSchemaIsDetected(t *testing.T) {
 		{"PUT /v1/skus/{sku}", "on_payment", "on_credit"},
 		{"POST /v1/skus/{sku}/adjustments", "[delta, reason]", "[delta]"},
 		{postOrder, "required: [sku, user]", "required: [user]"},
-		{"PATCH /v1/orders/{id}", "required: [lines, qty]", "required: [lines, qty, revision]"},
+		{"PATCH /v1/orders/{id}", "required: [lines]", "required: [lines, revision]"},
 		{"POST /v1/backup", "additionalProperties: false", "additionalProperties: true"},
 	} {
 		wrong := loadContract(bytes.ReplaceAll(openAPISource, []byte(c.from), []byte(c.to)))

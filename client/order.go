@@ -98,7 +98,7 @@ type BatchItem struct {
 // validUTF8 reports whether the order arrives unchanged; see checkUTF8.
 func (o *NewOrder) validUTF8() bool {
 	return utf8.ValidString(o.SKU) && utf8.ValidString(o.User) && utf8.ValidString(o.ClientRef) &&
-		utf8.ValidString(o.Wave) && validLines(o.Lines)
+		utf8.ValidString(o.Wave) && utf8.ValidString(o.ChosenCoordinator) && validLines(o.Lines)
 }
 
 func validLines(lines []NewLine) bool {

@@ -46,8 +46,10 @@ func testRequest(t *testing.T) {
 	sent := filled[client.NewOrder]()
 	sent.Ticket = ""      // only a signed ticket passes; TestGroupedOrdersKeepAllFields covers it
 	sent.Priority = false // a header, which prevents grouping
+	// Only a cart has a coordinator.
+	sent.ChosenCoordinator = ""
 	for _, e := range placeAloneAndGrouped(t, sent, filled[stock.Order]()) {
-		want := fieldsOf(sent).without("Ticket", "Priority", "Lines")
+		want := fieldsOf(sent).without("Ticket", "Priority", "Lines", "ChosenCoordinator")
 		mustKeep(t, "stock.Place from "+e.path, want, fieldsOf(&e.command))
 		got := fieldsOf(&e.command).without("Ticket", "Line").without(fieldsOf(&stock.Meta{}).names()...)
 		mustSet(t, "a request to "+e.path, got)
