@@ -122,6 +122,13 @@ func TestQuoteFollowsCouponsAndVersions(t *testing.T) {
 }
 
 // A node must not quote list prices because it cannot read the set.
+func TestQuoteSkipsWhatNoCartCanTake(t *testing.T) {
+	s := newPromotionFixture(t)
+	s.sku("coupon", `{"stock":1,"mode":"on_order"}`)
+	s.sku("gift", `{"stock":1,"mode":"on_payment"}`)
+	s.wantQuote(t, "v1 1000 []")
+}
+
 func TestQuoteWithUnreadablePromotions(t *testing.T) {
 	s := newFixture(t)
 	s.wantQuote(t, "v0 1000 []")

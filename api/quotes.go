@@ -69,7 +69,7 @@ func (req *request) createQuote() *problem {
 	return req.writeJSON(http.StatusOK, body)
 }
 
-// openSKUs reports which of the SKUs can be ordered. A SKU whose shard does not respond in time
+// openSKUs reports which of the SKUs a cart can take. A SKU whose shard does not respond in time
 // counts as closed, so that the goods keep selling without its promotion.
 func (req *request) openSKUs(names []string, now stock.Time) map[string]bool {
 	if len(names) == 0 {
@@ -80,7 +80,7 @@ func (req *request) openSKUs(names []string, now stock.Time) map[string]bool {
 	open := make(map[string]bool, len(names))
 	for i, result := range lookUpAll(ctx, req.server.cfg.Core, names) {
 		if result.problem == nil {
-			open[names[i]] = result.State(now) == "open"
+			open[names[i]] = result.State(now) == "open" && !result.NotInCarts
 		} else if result.problem.code != stock.SKUNotFound {
 			req.server.metrics.failedQuoteLookups.Inc()
 		}

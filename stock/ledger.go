@@ -199,7 +199,7 @@ func (l *Ledger) Availability() Availability {
 	v := Availability{
 		SKU: l.spec.SKU, Frozen: l.frozen || l.broken, Available: l.available, Held: l.held, Sold: l.sold,
 		Shortfall: l.counts.Shortfall, OpensAt: l.spec.OpensAt, ClosesAt: l.spec.ClosesAt, Public: l.spec.Public, Index: l.version,
-		AutoFrozen: l.autoFrozen(),
+		AutoFrozen: l.autoFrozen(), NotInCarts: l.spec.Mode != ModeHold || l.spec.allocates(),
 	}
 	if a := l.allocation; a != nil {
 		v.Entries, v.Draw, v.DrawAt, v.OpensAt = a.entries, a.Draw, a.DrawAt, l.firstOpening()

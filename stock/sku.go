@@ -77,6 +77,8 @@ type Availability struct {
 	// AutoFrozen is set from a freeze by Spec.AutoFreeze until an operator freezes or unfreezes the
 	// SKU, or removes the setting.
 	AutoFrozen bool
+	// NotInCarts is set if the SKU's mode, ranks or waves keep it out of orders with other SKUs.
+	NotInCarts bool
 	// Allocating is set if the available units are kept for entries.
 	Allocating bool
 	// Draw is 0 unless the SKU is ranked.

@@ -112,12 +112,26 @@ func (a *app) applyPromotions(ctx context.Context, c *client.Client, list []pric
 		a.adviseRetry(err, "")
 		return err
 	}
+	a.warnOfUnusableSKUs(ctx, c, list)
 	summary, rows := newTable("VERSION", "PROMOTIONS", "CHANGES", "DRY RUN"), newTable("PROMOTION", "CHANGE", "DETAIL")
 	summary.add(set.Version, len(list), len(changes), dryRun)
 	for _, change := range changes {
 		rows.add(change.ID, change.Change, change.Detail)
 	}
 	return a.print(map[string]any{"version": set.Version, "dry_run": dryRun, "changes": changes}, withRows(summary, rows)...)
+}
+
+// warnOfUnusableSKUs only warns, because a coupon may be created after its promotion.
+func (a *app) warnOfUnusableSKUs(ctx context.Context, c *client.Client, list []pricing.Promotion) {
+	skus, err := readPromotionStock(ctx, c, list)
+	for _, s := range skus {
+		if s.Note != "" {
+			fmt.Fprintf(a.Err, "warning: quotes skip the promotions with the coupon or gift %s: %s\n", s.SKU, s.Note)
+		}
+	}
+	if err != nil {
+		fmt.Fprintf(a.Err, "warning: %v; check it with 'holdfast promotions show'\n", err)
+	}
 }
 
 func diffPromotions(old, next []pricing.Promotion) []promotionChange {
@@ -203,13 +217,10 @@ func (a *app) showPromotions(ctx context.Context, c *client.Client) error {
 	}
 	summary, rules := newTable("VERSION", "PROMOTIONS"), newTable("PROMOTION", "RULE")
 	summary.add(set.Version, len(set.Promotions))
-	names := map[string]bool{}
 	for _, p := range set.Promotions {
 		rules.add(p.ID, describePromotion(p))
-		names[p.Coupon], names[p.Gift] = true, true
 	}
-	delete(names, "")
-	skus, err := readPromotionStock(ctx, c, slices.Sorted(maps.Keys(names)))
+	skus, err := readPromotionStock(ctx, c, set.Promotions)
 	counters := newTable("SKU", "STOCK", "AVAILABLE", "HELD", "SOLD", "NOTE")
 	for _, s := range skus {
 		counters.add(s.SKU, s.Stock, s.Available, s.Held, s.Sold, s.Note)
@@ -218,9 +229,14 @@ func (a *app) showPromotions(ctx context.Context, c *client.Client) error {
 	return errors.Join(err, a.print(result, withRows(summary, rules, counters)...))
 }
 
-func readPromotionStock(ctx context.Context, c *client.Client, names []string) ([]promotionStock, error) {
+func readPromotionStock(ctx context.Context, c *client.Client, list []pricing.Promotion) ([]promotionStock, error) {
+	names := map[string]bool{}
+	for _, p := range list {
+		names[p.Coupon], names[p.Gift] = true, true
+	}
+	delete(names, "")
 	all := []promotionStock{}
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(names)) {
 		sku, err := c.SKU(ctx, name)
 		s := promotionStock{SKU: name, Stock: sku.Stock, Available: sku.Available, Held: sku.Held, Sold: sku.Sold}
 		switch {
