@@ -64,7 +64,7 @@ Without --key, a new key is generated and printed before the request is sent.`,
 	f := cmd.Flags()
 	f.StringVar(&order.User, "user", "", "user ID of the buyer (required)")
 	f.Int64Var(&order.Qty, "qty", 1, "number of units, for an order of one SKU")
-	f.Func("amount", "`AMOUNT` that the buyer pays for all units, for an order of one SKU", amountSetter(&order.Amount))
+	f.String("amount", "", "`AMOUNT` that the buyer pays for all units, for an order of one SKU")
 	optional := f.StringArray("optional", nil, "`SKU[=QTY[:AMOUNT]]` to leave out if it is refused; can be repeated")
 	f.StringVar(&order.ClientRef, "client-ref", "", "your own reference, stored with the order")
 	f.StringVar(&order.Ticket, "ticket", "", "queue ticket of the user, for a SKU or pool with a queue")
@@ -76,6 +76,10 @@ Without --key, a new key is generated and printed before the request is sent.`,
 	retry := f.Bool("retry", false, "retry with the same key until the outcome is known or --timeout expires")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
 		var err error
+		order.Amount, err = amountFlag(cmd)
+		if err != nil {
+			return err
+		}
 		order.HoldTTLMS, err = optionalMilliseconds("hold-ttl", *ttl)
 		switch {
 		case err != nil:
@@ -174,12 +178,15 @@ func parseAmount(text string) (*int64, error) {
 	return &n, nil
 }
 
-// amountSetter returns the function of a flag that has no default, because 0 is an amount.
-func amountSetter(amount **int64) func(string) error {
-	return func(text string) (err error) {
-		*amount, err = parseAmount(text)
-		return err
+// amountFlag returns the value of --amount, or nil without that flag.
+func amountFlag(cmd *cobra.Command) (amount *int64, err error) {
+	if flag := cmd.Flag("amount"); flag.Changed {
+		amount, err = parseAmount(flag.Value.String())
 	}
+	if err != nil {
+		return nil, usagef("--amount %v", err)
+	}
+	return amount, nil
 }
 
 func (a *app) noteDropped(o client.Order) {
@@ -211,7 +218,7 @@ A line that has an amount needs a new one if its quantity changes.`,
 	var patch client.OrderPatch
 	f := cmd.Flags()
 	f.Int64Var(&patch.Qty, "qty", 0, "new number of units, for an order with one line")
-	f.Func("amount", "new `AMOUNT` for all units, for an order with one line", amountSetter(&patch.Amount))
+	f.String("amount", "", "new `AMOUNT` for all units, for an order with one line")
 	f.Int64Var(&patch.Revision, "revision", 1, "current revision of the order, which the change replaces")
 	required := f.StringArray("line", nil, "`SKU[=QTY[:AMOUNT]]` that the order has afterwards; can be repeated")
 	optional := f.StringArray("optional", nil, "`SKU[=QTY[:AMOUNT]]` like --line, but its refusal does not fail the change")
@@ -219,6 +226,10 @@ A line that has an amount needs a new one if its quantity changes.`,
 	expires := f.String("expires-at", "", "later deadline, RFC 3339")
 	cmd.RunE = r.run(func(ctx context.Context, c *client.Client, args []string) error {
 		var err error
+		patch.Amount, err = amountFlag(cmd)
+		if err != nil {
+			return err
+		}
 		patch.Lines, err = parseLines(*required, *optional, *ticket)
 		if err != nil {
 			return err
