@@ -214,6 +214,7 @@ const (
 	boundExplain    = "explain"
 	boundAdminReads = "admin-reads"
 	boundSKUBatches = "sku-batches"
+	boundQuotes     = "quotes"
 
 	boundWaitingRoomConns = "max-waiting-room-conns"
 	boundWaitingRoom      = "waiting-room-requests"

@@ -64,7 +64,7 @@ var overloadBounds = []string{
 	"max-leaderless", "max_open_orders_per_sku", "wal-soft-bytes", "memory-limit", "max_pending_erasures",
 	stock.BoundDeletedPerName,
 	boundMemory, boundBatchWait, boundAudit, boundBackup, boundExplain, boundLimited, boundReject, boundPayments,
-	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, boundSKUBatches,
+	boundWaitingRoom, boundQueuePolls, boundFeedWaits, boundAdminReads, boundSKUBatches, boundQuotes,
 	waitingroom.BoundQueues, "other",
 }
 

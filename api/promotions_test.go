@@ -129,6 +129,19 @@ func TestQuoteSkipsWhatNoCartCanTake(t *testing.T) {
 	s.wantQuote(t, "v1 1000 []")
 }
 
+func TestQuotesTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newPromotionFixture(t)
+		s.wantQuote(t, "v1 1000 []")
+		for _, turns := range s.server.readTurns.byReader.Range {
+			for range halfOfProcessors() {
+				turns.(chan struct{}) <- struct{}{}
+			}
+		}
+		s.wantMembers(s.want(s.public(postQuote, cartWithCode), 503, "overloaded"), `{"bound":"quotes"}`)
+	})
+}
+
 func TestQuoteWithUnreadablePromotions(t *testing.T) {
 	s := newFixture(t)
 	s.wantQuote(t, "v0 1000 []")

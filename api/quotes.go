@@ -53,20 +53,38 @@ func (req *request) createQuote() *problem {
 		const text = "This node cannot read the promotions, which another build has stored. Upgrade the node, or replace them."
 		return &problem{code: stock.Internal, explanation: text}
 	}
-	now := req.server.cfg.Now()
-	match, err := set.Match(cart, now)
-	if err != nil {
-		return pricingProblem(err)
-	}
-	quote, err := match.Quote(req.openSKUs(match.SKUs(), stock.TimeOf(now)))
-	if err != nil {
-		return pricingProblem(err)
+	quote, p := req.price(set, cart)
+	if p != nil {
+		return p
 	}
 	body := appendValue(req.out, quoteResponse{version, quote})
 	if !req.reserveLarge(len(body)) {
 		return overloaded(boundMemory)
 	}
 	return req.writeJSON(http.StatusOK, body)
+}
+
+// price computes in turns, because a large cart that matches hundreds of promotions takes
+// milliseconds. It holds no turn while it waits for other nodes.
+func (req *request) price(set *pricing.Set, cart pricing.Request) (quote pricing.Quote, p *problem) {
+	ctx, cancel := req.context()
+	defer cancel()
+	turns := req.server.readTurns.of(turnKey{req.caller.Name, req.route.name})
+	now := req.server.cfg.Now()
+	var match *pricing.Match
+	var err error
+	if p := runInTurn(ctx, turns, boundQuotes, func() { match, err = set.Match(cart, now) }); p != nil {
+		return quote, p
+	}
+	if err != nil {
+		return quote, pricingProblem(err)
+	}
+	open := req.openSKUs(match.SKUs(), stock.TimeOf(now))
+	p = runInTurn(ctx, turns, boundQuotes, func() { quote, err = match.Quote(open) })
+	if err != nil {
+		return quote, pricingProblem(err)
+	}
+	return quote, p
 }
 
 // openSKUs reports which of the SKUs a cart can take. A SKU whose shard does not respond in time

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// readTurns limits the processors that one key name can occupy with the expensive reads of the
-// admin listener. One such read takes milliseconds, so a few hundred at once would make every step
-// of an order wait for a second.
+// readTurns limits the processors that one key name can occupy with quotes, and with the expensive
+// reads of the admin listener. One such read takes milliseconds, so a few hundred at once would
+// make every step of an order wait for a second.
 //
 // Each key name has its own turns for each route, so a read that waits for a slow peer delays
 // neither other keys nor other routes. The zero value is ready to use.

@@ -39,7 +39,7 @@ type Share struct {
 type Skipped struct {
 	Promotion string `json:"promotion"`
 	Reason    Reason `json:"reason"`
-	Missing   int64  `json:"missing,omitempty"` // for BelowMinimum, and then at least 1
+	Missing   int64  `json:"missing,omitempty"` // for BelowMinimum, unless only the code matches
 }
 
 // Reason is why a promotion was skipped.
@@ -242,9 +242,11 @@ func (r result) explain() Skipped {
 	if r.skip != "" {
 		return Skipped{Promotion: r.ID, Reason: r.skip}
 	}
-	missing := r.minimum() - r.reached
-	if missing > 0 || len(r.lines) == 0 {
-		return Skipped{Promotion: r.ID, Reason: BelowMinimum, Missing: max(missing, 1)}
+	if len(r.lines) == 0 {
+		return Skipped{Promotion: r.ID, Reason: BelowMinimum}
+	}
+	if missing := r.minimum() - r.reached; missing > 0 {
+		return Skipped{Promotion: r.ID, Reason: BelowMinimum, Missing: missing}
 	}
 	return Skipped{Promotion: r.ID, Reason: Outranked}
 }

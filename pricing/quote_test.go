@@ -96,7 +96,7 @@ func TestSkipped(t *testing.T) {
 		"after a discount":      {`"scope":"platform","type":"threshold","tiers":[{"min_amount":100,"off":1}]`, "[{p below_minimum 50}]"},
 		"the closest item":      {`"scope":"item","skus":["a","b"],"type":"gift","gift":"gift","min_amount":65`, "[{p below_minimum 5}]"},
 		"would save nothing":    {`"scope":"item","skus":["a"],"type":"discount","percent_off":1`, "[{p below_minimum 40}]"},
-		"code for other lines":  {`"scope":"shop","shop":"x","type":"gift","gift":"gift","code":"HELLO"`, "[{p below_minimum 1}]"},
+		"code for other lines":  {`"scope":"shop","shop":"x","type":"gift","gift":"gift","code":"HELLO"`, "[{p below_minimum 0}]"},
 		"code that is not sent": {half + `,"code":"secret"`, "[]"},
 		"incomplete bundle":     {`"scope":"bundle","skus":["a","c"],"type":"discount","percent_off":5`, "[]"},
 	} {
