@@ -88,7 +88,7 @@ func (s *fixture) compareDecoder(c *contract, name, body string) error {
 // and rules that relate the values of two fields.
 var beyondSchema = regexp.MustCompile("decimal point|after opens_at|or hold_ttl_ms to|requires limit_per_user|in mode on_payment|requires mode hold|with late_payment_ms|the SKU itself|" +
 	"requires the allocation|requires closes_at|requires draw_at|with draw_at|with ranks or waves|either opens_at or after_ms|" +
-	"a promotion with scope|is required for|beside max_abandoned_percent|beside min_orders")
+	"a promotion with scope|is required for|beside max_abandoned_percent|beside min_orders|must be the SKU of a line")
 
 func operationsWithBody(t *testing.T) []operation {
 	return slices.DeleteFunc(servedOperations(t), func(op operation) bool { return op.body() == nil })

@@ -161,8 +161,10 @@ func TestEveryDocumentedFieldOccurs(t *testing.T) {
 	seen.addText(t, "PublicAvailability", (&room{fixture: s}).visit("GET", "cap").body)
 	s.monitor.Change = func(v *watch.View) { v.SKU.Draw = nil }
 	seen.addText(t, "Watch", s.admin("GET /v1/watch", "").body)
-	pay := "POST /v1/orders/" + s.place("k", `{"sku":"cap","user":"ann"}`) + "/payments"
+	order := "POST /v1/orders/" + s.place("k", `{"sku":"cap","user":"ann","amount":900}`)
+	pay := order + "/payments"
 	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"in time"}`).body)
+	seen.addText(t, "Order", s.public(order+"/return", `{}`, "Idempotency-Key: r").body)
 	s.core.Before = fixedOutcome(stock.Outcome{Code: stock.OK, Refund: &stock.Refund{Reason: stock.RefundTooLate}})
 	seen.addText(t, "Payment", s.public(pay, `{"payment_id":"after the eviction"}`).body)
 
