@@ -23,7 +23,7 @@ var keySuffixes = []string{"", "~2", "~3", "~4"}
 type QuoteRequest struct {
 	User  string          `json:"user"`
 	Lines []LineWithPrice `json:"lines"`
-	// Codes are those that the buyer has entered.
+	// Codes are entered by the buyer.
 	Codes []string `json:"codes,omitempty"`
 	// Exclude has the IDs of promotions that must not apply.
 	Exclude []string `json:"exclude,omitempty"`

@@ -111,7 +111,7 @@ func clickTwiceAndPay(ctx context.Context, c *client.Client, user string) (clien
 	for i := range results {
 		clicks.Go(func() {
 			results[i], errs[i] = c.OrderQuote(ctx, user, shoeCart(user))
-			if client.IsRefused(errs[i]) { // The other click's retry can leave a remembered refusal.
+			if client.IsRefused(errs[i]) { // It may be remembered from the other click.
 				results[i], errs[i] = c.AsRetry().OrderQuote(ctx, user, shoeCart(user))
 			}
 		})
