@@ -8,6 +8,7 @@ import { clusterView, loadCluster } from './cluster.js';
 import { brand, h, render } from './dom.js';
 import { explainView, loadExplain, openExplain } from './explain.js';
 import { clock, moment, number, saleLink, saleState, skusLink } from './format.js';
+import { loadPromotions, openPromotions, promotionsView } from './promotions.js';
 import { saleView } from './sale.js';
 import { loadSKUs, openSKUs, skusActions, skusView } from './skus.js';
 
@@ -20,6 +21,7 @@ const verifiedPolls = 5; // Replicas reach a hash mark at different times, so on
 const views = {
   sale: { title: 'Sale', describe: saleView, actions: (s) => s.watch.sku && saleActions(s) },
   skus: { title: 'SKUs', describe: skusView, load: loadSKUs, actions: skusActions },
+  promotions: { title: 'Promotions', describe: promotionsView, load: loadPromotions },
   cluster: { title: 'Cluster', describe: clusterView, load: loadCluster },
   audit: { title: 'Audit log', describe: auditView, load: loadAudit },
   explain: { title: 'Explain', describe: explainView, load: loadExplain },
@@ -31,6 +33,7 @@ const initialData = () => ({
   seconds: [], // { t, orders, requests, p50, p99, stock }; t is the end of the second
   verified: [], // sku.verified of the latest polls
   outage: null, // the text of the banner while polls fail
+  promotions: openPromotions(),
   cluster: null,
   audit: null,
   viewError: null, // from the view's load function
@@ -159,8 +162,9 @@ function route() {
     state.candidate = { key: wall.get('key'), wall: true };
     history.replaceState(null, '', saleLink(wall.get('sku')));
   }
-  const [, view, rest = ''] = location.hash.match(/^#(cluster|audit|explain|sale|skus)(?:\/(.*))?$/) ?? [];
+  const [, view, rest = ''] = location.hash.match(/^#(cluster|audit|explain|sale|skus|promotions)(?:\/(.*))?$/) ?? [];
   Object.assign(state, { view: view ?? 'sale', viewError: null, audit: null, explain: openExplain(view === 'explain' ? rest : '') });
+  state.promotions = openPromotions();
   if (state.view === 'sale') state.sku = decode(rest);
   if (state.view === 'skus') state.skus = openSKUs(decode(rest));
   document.getElementById('dialog').close();
@@ -210,6 +214,7 @@ function signInForm() {
 
 function header() {
   const { watch, view, now } = state;
+  const mayRead = watch?.role !== 'view';
   const links = { sale: saleLink(state.sku), skus: skusLink(state.skus.prefix) };
   const tab = (name) => h('a', { href: links[name] ?? `#${name}`, 'aria-current': name === view && 'page' },
     views[name].title);
@@ -217,7 +222,7 @@ function header() {
     brand(),
     h('div.subject', view === 'sale' && watch ? saleHeading() : h('h1', views[view].title)),
     h('div.actions', watch?.role === 'admin' && views[view].actions?.(state)),
-    h('nav', tab('sale'), tab('skus'), tab('cluster'), watch?.role !== 'view' && [tab('audit'), tab('explain')]),
+    h('nav', tab('sale'), tab('skus'), mayRead && tab('promotions'), tab('cluster'), mayRead && [tab('audit'), tab('explain')]),
     h('div.clock', watch && [h('span.pulse'), state.outage && 'offline ', clock(now)]));
 }
 

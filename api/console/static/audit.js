@@ -70,6 +70,7 @@ const actions = [
   [/^PATCH \/v1\/skus\//, 'Update'],
   [/^POST \/v1\/cluster\/shards\/(\d+)\/transfer$/, 'Transfer shard'],
   [/^POST \/v1\/cluster\/balance$/, 'Rebalance'],
+  [/^PUT \/v1\/promotions$/, 'Replace promotions'],
   [/^JOIN/, 'Join'],
 ];
 
@@ -77,7 +78,7 @@ function row(e, now) {
   const { reason, ...change } = e.change?.constructor === Object ? e.change : {};
   const [pattern, verb] = (e.event !== 'denied' && actions.find(([p]) => p.test(e.call))) || [];
   const action = verb ? [verb, e.call.match(pattern)[1], e.sku].filter(Boolean).join(' ') : e.call;
-  const fields = Object.entries(change).map(([name, v]) => `${name} ${typeof v === 'number' ? number(v) : v}`);
+  const fields = Object.entries(change).map(([name, v]) => `${name} ${valueText(v)}`);
   if (e.omitted) fields.push(`${number(e.omitted)} earlier denials omitted`);
   const [colour, text] = result(e);
   return h('tr',
@@ -88,6 +89,13 @@ function row(e, now) {
     h('td.origin', e.key_name || 'no key'),
     h('td.origin', e.remote),
     h('td.origin', e.node));
+}
+
+// A list of objects, such as a set of promotions, is too long for a row.
+function valueText(value) {
+  if (typeof value === 'number') return number(value);
+  if (Array.isArray(value) && value.some((item) => item?.constructor === Object)) return `(${number(value.length)})`;
+  return value?.constructor === Object ? JSON.stringify(value) : value;
 }
 
 function result({ status, code }) {

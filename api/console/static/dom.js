@@ -77,4 +77,19 @@ export function table(label, headings, rows) {
     h('table', h('thead', h('tr', headings.map(heading))), h('tbody', rows)));
 }
 
+// pagerBar describes the bar below a list. previous and next turn the page, and are falsy at the
+// ends. The buttons use aria-disabled, because a disabled button would lose the keyboard's focus.
+export function pagerBar(range, previous, next) {
+  const button = (id, label, turn) => {
+    const onclick = () => {
+      if (!turn) return;
+      turn();
+      scrollTo(0, 0);
+    };
+    return h('button', { id, onclick, 'aria-disabled': !turn && 'true' }, label);
+  };
+  return h('div.pager', h('span.note', { id: 'range', role: 'status' }, range),
+    button('previous', 'Previous', previous), button('next', 'Next', next));
+}
+
 export const brand = () => h('div.brand', h('img', { src: 'console/logo.svg', alt: '' }), 'Holdfast');

@@ -3,7 +3,7 @@
 
 import { ask, askAfter, inform } from './actions.js';
 import { call, skuPath } from './api.js';
-import { h, table } from './dom.js';
+import { h, pagerBar, table } from './dom.js';
 import { explainLink } from './explain.js';
 import { clock, moment, number, plural, saleLink, saleState, skusLink } from './format.js';
 
@@ -81,27 +81,18 @@ function emptyText(page) {
   return page.prefix ? `No name starts with “${page.prefix}”.` : ['There are no SKUs yet. To load a CSV file, run ', h('code', 'holdfast sku import'), '.'];
 }
 
-// The buttons use aria-disabled, because a disabled button would lose the keyboard's focus.
 function pager(state) {
   const { page, cursors, wanted, shown } = state.skus;
-  const button = (id, label, possible, to) => {
-    const onclick = () => {
-      if (!possible || wanted !== shown) return;
-      show(state, { cursors: to });
-      scrollTo(0, 0);
-    };
-    return h('button', { id, onclick, 'aria-disabled': !possible && 'true' }, label);
+  const turnTo = (to) => () => {
+    if (wanted === shown) show(state, { cursors: to });
   };
   const last = page && page.first + page.skus.length - 1;
-  return h('div.pager',
-    h('span.note', { id: 'range', role: 'status' }, page?.skus.length > 0
-      && `${number(page.first)} to ${number(last)}${page.next_cursor ? ', and more' : ` of ${number(last)}`}`),
-    button('previous', 'Previous', cursors.length > 0, cursors.slice(0, -1)),
-    button('next', 'Next', Boolean(page?.next_cursor), [...cursors, page?.next_cursor]));
+  const range = page?.skus.length > 0 && `${number(page.first)} to ${number(last)}${page.next_cursor ? ', and more' : ` of ${number(last)}`}`;
+  return pagerBar(range, cursors.length > 0 && turnTo(cursors.slice(0, -1)), page?.next_cursor && turnTo([...cursors, page.next_cursor]));
 }
 
 // stateOf follows stock.Availability.State, because a listing has no state.
-function stateOf(s, now) {
+export function stateOf(s, now) {
   if (s.frozen) return 'frozen';
   if (Date.parse(s.closes_at) <= now) return 'ended';
   const later = (time) => Date.parse(time) > now;
@@ -115,6 +106,14 @@ function stateOf(s, now) {
 const poolsNote = (pools) => pools.length > 0
   && h('div.note.pools', 'draws from ', pools.map((pool, i) => [i > 0 && ', ', h('a', { href: saleLink(pool) }, pool)]));
 
+export function autoFreezeNote(s) {
+  const { min_orders: orders, max_abandoned_percent: abandoned, max_units_per_minute: units } = s.auto_freeze ?? {};
+  const limits = [];
+  if (abandoned != null) limits.push(`${abandoned} % abandoned of at least ${plural(orders, 'order')}`);
+  if (units != null) limits.push(`${plural(units, 'unit')} per minute`);
+  return limits.length > 0 && h('div.note.auto-freeze', `freezes above ${limits.join(', or ')}`);
+}
+
 function row(state, s) {
   const { now, watch: { role } } = state, [colour, symbol, label] = saleState(stateOf(s, now));
   const units = (name, n, content = number(n)) => h(`td.right.units${n ? '' : '.none'}`, { 'data-label': name }, content);
@@ -122,7 +121,7 @@ function row(state, s) {
   const short = number(s.shortfall);
   return h('tr',
     h('th', { scope: 'row' }, h('a', { href: saleLink(s.sku) }, s.sku), s.public && h('span.tag', 'public'),
-      s.entries > 0 && h('span.tag', `${number(s.entries)} entered`), poolsNote(s.pools)),
+      s.entries > 0 && h('span.tag', `${number(s.entries)} entered`), poolsNote(s.pools), autoFreezeNote(s)),
     h('td.state', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol, ' '), label),
     units('Available', s.available), units('Held', s.held), units('Sold', s.sold),
     units('Shortfall', s.shortfall, !s.shortfall ? '–' : role === 'view' ? h('b', { 'data-colour': 'bad' }, short)
