@@ -1,19 +1,35 @@
 // Turns a cart into an order. The invariant: Holdfast has no order whose key the shop has not stored.
 
+import { randomUUID } from 'node:crypto';
+import { isDeepStrictEqual } from 'node:util';
 import { NotExecutedError } from 'holdfast-sdk';
 import { holdfast } from './config.js';
-import { advance, carts, purchases } from './store.js';
+import { advance, carts, priceOf, purchases } from './store.js';
 
 /** @import { PlaceResult } from 'holdfast-sdk' */
-/** @import { Cart, Purchase } from './store.js' */
+/** @import { Cart, Offer, Purchase } from './store.js' */
 
-/** @param {Cart} cart */
-export function buy(cart) {
+/** Prices the cart, and stores the result for the Buy button. @param {Cart} cart */
+export async function makeOffer(cart) {
+  const quote = await holdfast.quotes.create({
+    user: cart.user,
+    codes: cart.code ? [cart.code] : [],
+    lines: cart.lines.map(({ sku, qty }) => ({ sku, qty, unit_price: priceOf(sku) })),
+  });
+  // The quote adds the amounts, the coupon and the gift. The cart's line adds its queue ticket.
+  const lines = quote.order_lines.map((line) => ({ ...cart.lines.find(({ sku }) => sku === line.sku), ...line }));
+  const key = cart.offer && isDeepStrictEqual(cart.offer.lines, lines) ? cart.offer.key : randomUUID();
+  cart.offer = { quote, lines, key };
+  return cart.offer;
+}
+
+/** @param {string} user @param {Offer} offer */
+export function buy(user, offer) {
   /** @type {Purchase} */
-  const purchase = { ...cart, state: 'unknown', refusals: [], confirmedRows: new Set(), refunds: new Map() };
+  const purchase = { user, ...offer, state: 'unknown', refusals: [], confirmedSkus: new Set(), refunds: new Map() };
   // One transaction, before the first attempt: the key is stored, and a second click finds no cart.
   purchases.set(purchase.key, purchase);
-  carts.delete(cart.user);
+  carts.delete(user);
   purchase.firstAttempt = place(purchase, { retry: false });
 }
 

@@ -15,6 +15,7 @@ var quotes = []struct {
 	declarations []string
 }{
 	{"docs/sdks.md", "client", "config.js", []string{"new Holdfast("}},
+	{"docs/sdks.md", "offer", "checkout.js", []string{"function makeOffer("}},
 	{"docs/sdks.md", "buy", "checkout.js", []string{"function buy("}},
 	{"docs/sdks.md", "place", "checkout.js", []string{"function place(", "function record("}},
 	{"docs/sdks.md", "recovery", "checkout.js", []string{"function resolve(", "function abandon("}},

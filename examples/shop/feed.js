@@ -2,7 +2,7 @@
 // starts here too, because the feed repeats an event that a crash has interrupted.
 
 import { holdfast } from './config.js';
-import { advance, feedPosition, purchases } from './store.js';
+import { advance, COUPON_SKU, feedPosition, purchases } from './store.js';
 
 /** @import { FeedEvent } from 'holdfast-sdk' */
 /** @import { Purchase } from './store.js' */
@@ -23,8 +23,8 @@ function apply(event) {
   switch (event.type) {
     case 'order.confirmed':
       // Each SKU of a cart has a row, and each row has an event. Ship after the last of them.
-      purchase.confirmedRows.add(event.data.order);
-      if (purchase.confirmedRows.size === event.data.cart_rows) ship(purchase);
+      purchase.confirmedSkus.add(event.sku);
+      if (purchase.confirmedSkus.size === event.data.cart_rows) ship(purchase);
       break;
     case 'order.expired':
       advance(purchase, 'expired');
@@ -49,7 +49,7 @@ function apply(event) {
  */
 function ship(purchase) {
   advance(purchase, 'shipped');
-  console.log(
-    `Shipping purchase ${purchase.key}: ${purchase.lines.map(({ sku, qty }) => `${qty} ${sku}`).join(', ')}`,
-  );
+  // A gift that had run out was dropped from the order, so it has no event.
+  const parcel = purchase.lines.filter(({ sku }) => sku !== COUPON_SKU && purchase.confirmedSkus.has(sku));
+  console.log(`Shipping purchase ${purchase.key}: ${parcel.map(({ sku, qty }) => `${qty} ${sku}`).join(', ')}`);
 }

@@ -3,6 +3,7 @@ package shop
 import (
 	"bufio"
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -30,6 +31,9 @@ import (
 )
 
 func TestMain(m *testing.M) { sdktest.Main(m) }
+
+// The SKUs in promotions.yaml.
+const coupon, gift = "coupon-welcome", "stickers"
 
 // shop is a run of start.js. The shop reaches the node's public listener through a proxy.
 type shop struct {
@@ -82,7 +86,7 @@ func startShop(t *testing.T, project *sdktest.Project) *shop {
 	must(t, err)
 	t.Cleanup(admin.Close)
 	s.admin = admin.Retrying(client.RetryPolicy{})
-	for _, sku := range []string{"sneaker", "cap", "socks"} {
+	for _, sku := range []string{"sneaker", "cap", "socks", coupon, gift} {
 		s.setHold(t, sku, time.Hour) // so that the machine's speed does not matter
 	}
 	return s
@@ -201,6 +205,13 @@ func (s *shop) newVisitor(t *testing.T) *visitor {
 	return v
 }
 
+// user returns the name that server.js derives from the visitor's cookie.
+func (v *visitor) user() string {
+	base, err := url.Parse(v.base)
+	must(v.t, err)
+	return fmt.Sprintf("guest-%.16x", sha256.Sum256([]byte(v.http.Jar.Cookies(base)[0].Value)))
+}
+
 func (v *visitor) read(response *http.Response, err error) page {
 	v.t.Helper()
 	must(v.t, err)
@@ -236,7 +247,12 @@ var buyButton = regexp.MustCompile(`name="key" value="([^"]+)">Buy<`)
 // add puts a line into the cart, and returns the form that the cart's Buy button submits.
 func (v *visitor) add(sku string, qty int) (form string) {
 	v.t.Helper()
-	cart := v.submit("/cart", "sku="+sku+"&qty="+strconv.Itoa(qty))
+	return v.buyForm(v.submit("/cart", "sku="+sku+"&qty="+strconv.Itoa(qty)))
+}
+
+// buyForm returns the form that the Buy button of a cart's page submits.
+func (v *visitor) buyForm(cart page) string {
+	v.t.Helper()
 	button := buyButton.FindStringSubmatch(cart.body)
 	if button == nil {
 		v.t.Fatalf("no Buy button:\n%s", cart.body)

@@ -1,9 +1,9 @@
 // The shop's HTML. Every page is built with the tag html, which escapes all values.
 
-import { HOT_SKU, products, totalOf } from './store.js';
+import { COUPON_SKU, GIFT_SKU, HOT_SKU, priceOf, products } from './store.js';
 
-/** @import { Availability } from 'holdfast-sdk' */
-/** @import { Cart, Line, Purchase, State } from './store.js' */
+/** @import { Availability, Quote } from 'holdfast-sdk' */
+/** @import { Cart, Line, Offer, Purchase, State } from './store.js' */
 
 /** An error whose message is for the user. */
 export class PageError extends Error {
@@ -34,8 +34,17 @@ export function html(strings, ...values) {
 /** @param {number} cents */
 export const money = (cents) => (cents / 100).toLocaleString('en', { style: 'currency', currency: 'EUR' });
 
-/** @param {string} sku */
-const nameOf = (sku) => products.get(sku)?.name ?? sku;
+/** The names of the promotions in promotions.yaml, and of their SKUs. */
+const NAMES = new Map([
+  ['cap-sale', '20 % off caps'],
+  ['welcome', '5 % welcome discount'],
+  ['spend', '€5 off from €50'],
+  [COUPON_SKU, 'Welcome coupon'],
+  [GIFT_SKU, 'Stickers'],
+]);
+
+/** @param {string} id A SKU or a promotion. */
+const nameOf = (id) => products.get(id)?.name ?? NAMES.get(id) ?? id;
 
 /** @param {string} title @param {Markup} content */
 export function page(title, content) {
@@ -94,22 +103,39 @@ export function productsPage(stock) {
   return page('Products', html`<h1>Products</h1><ul class="products">${cards}</ul>`);
 }
 
-/** @param {Line[]} lines @param {(line: Line) => Markup | string} control */
-function lineList(lines, control = () => '') {
-  const rows = lines.map(
+/**
+ * Lists the goods at their list prices, the gift, and what each promotion saves.
+ *
+ * @param {Quote} quote @param {{ sku: string }[]} ordered @param {(line: Line) => Markup | string} control
+ */
+function receipt(quote, ordered, control = () => '') {
+  const rows = quote.lines.map(
     (line) =>
-      html`<li><span>${line.qty} × ${nameOf(line.sku)}</span>${control(line)}<span>${money(totalOf([line]))}</span></li>`,
+      html`<li><span>${line.qty} × ${nameOf(line.sku)}</span>${control(line)}<span>${money(line.qty * priceOf(line.sku))}</span></li>`,
   );
-  return html`<ul class="rows">${rows}<li class="total"><span>Total</span><span>${money(totalOf(lines))}</span></li></ul>`;
+  if (ordered.some(({ sku }) => sku === GIFT_SKU))
+    rows.push(html`<li class="saving"><span>1 × ${nameOf(GIFT_SKU)}</span><span>Free</span></li>`);
+  const parts = quote.lines.flatMap(({ discounts }) => discounts);
+  for (const id of quote.applied) {
+    const saving = parts.filter(({ promotion }) => promotion === id).reduce((sum, { amount }) => sum + amount, 0);
+    if (saving > 0) rows.push(html`<li class="saving"><span>${nameOf(id)}</span><span>−${money(saving)}</span></li>`);
+  }
+  return html`<ul class="rows">${rows}<li class="total"><span>Total</span><span>${money(quote.total)}</span></li></ul>`;
 }
 
-/** @param {Cart | undefined} cart */
-export function cartPage(cart) {
-  if (!cart)
-    return page(
-      'Cart',
-      html`<div class="card"><h1>Your cart is empty</h1><a href="/">See the products</a></div>`,
-    );
+/** @param {Quote} quote */
+function codeNote({ applied, skipped, unknown_codes }) {
+  if (unknown_codes?.length) return 'This code does not exist.';
+  if (skipped.some(({ promotion }) => promotion === 'welcome')) return 'This code is not available right now.';
+  return applied.includes('welcome') ? 'The code works once per buyer.' : 'Try the code HELLO.';
+}
+
+export function emptyCartPage() {
+  return page('Cart', html`<div class="card"><h1>Your cart is empty</h1><a href="/">See the products</a></div>`);
+}
+
+/** @param {Cart} cart @param {Offer} offer */
+export function cartPage(cart, { quote, lines, key }) {
   /** @param {Line} line */
   const remove = ({ sku }) => html`
     <form method="post" action="/cart">
@@ -121,9 +147,15 @@ export function cartPage(cart) {
     html`
     <div class="card">
       <h1>${cart.lines.some(({ ticket }) => ticket) ? 'It is your turn to buy' : 'Your cart'}</h1>
-      ${lineList(cart.lines, remove)}
+      ${receipt(quote, lines, remove)}
+      <form method="post" action="/cart/code">
+        <label for="code">Code</label>
+        <input id="code" name="code" value="${cart.code}" maxlength="32" autocomplete="off" aria-describedby="code-note">
+        <button>Apply</button>
+      </form>
+      <p class="note" id="code-note">${codeNote(quote)}</p>
       <p class="note">Nothing is reserved until you click Buy. <a href="/">Continue shopping</a></p>
-      <form method="post" action="/orders"><button class="primary" name="key" value="${cart.key}">Buy</button></form>
+      <form method="post" action="/orders"><button class="primary" name="key" value="${key}">Buy</button></form>
     </div>`,
   );
 }
@@ -187,7 +219,7 @@ const REFUSALS = {
 const REFUNDS = { duplicate: 'You paid twice.', too_late: 'Your payment came too late.' };
 
 /** @param {Purchase} purchase */
-export function orderPage({ key, state, lines, order, refusals, refunds }) {
+export function orderPage({ key, state, quote, lines, order, refusals, refunds }) {
   const { heading, text, actions } = VIEWS[state];
   const notes = [text];
   if (state === 'held' && order?.expires_at) {
@@ -198,9 +230,10 @@ export function orderPage({ key, state, lines, order, refusals, refunds }) {
   for (const { sku, code } of state === 'refused' ? refusals : []) {
     notes.push(`${sku ? `${nameOf(sku)}: ` : ''}${REFUSALS[code] ?? 'We cannot take this order right now.'}`);
   }
+  if (order && lines.length > order.lines.length) notes.push('The gift is no longer available.');
   for (const { reason, paid } of refunds.values()) {
     notes.push(
-      `${REFUNDS[reason] ?? 'A payment bought nothing.'} We ${paid ? 'have refunded' : 'will refund'} ${money(totalOf(lines))}.`,
+      `${REFUNDS[reason] ?? 'A payment bought nothing.'} We ${paid ? 'have refunded' : 'will refund'} ${money(quote.total)}.`,
     );
   }
   const buttons = actions.map(
@@ -213,7 +246,7 @@ export function orderPage({ key, state, lines, order, refusals, refunds }) {
     <div class="card" data-live aria-live="polite">
       <h1 class="${state}">${heading}</h1>
       ${notes.map((note) => html`<p>${note}</p>`)}
-      ${lineList(lines)}
+      ${receipt(quote, order?.lines ?? lines)}
       ${buttons.length > 0 ? html`<div class="actions">${buttons}</div>` : ''}
     </div>`,
   );
@@ -222,8 +255,8 @@ export function orderPage({ key, state, lines, order, refusals, refunds }) {
 /** @param {Purchase[]} purchases */
 export function ordersPage(purchases) {
   const rows = purchases.map(
-    ({ key, lines, state }) => html`
-    <li><a href="/orders/${key}">${lines.map(({ sku }) => nameOf(sku)).join(', ')}</a><span>${VIEWS[state].heading}</span></li>`,
+    ({ key, quote, state }) => html`
+    <li><a href="/orders/${key}">${quote.lines.map(({ sku }) => nameOf(sku)).join(', ')}</a><span>${VIEWS[state].heading}</span></li>`,
   );
   return page(
     'Orders',

@@ -3,7 +3,7 @@
 import express from 'express';
 import { holdfast } from './config.js';
 import * as provider from './provider.js';
-import { advance, reviews, totalOf } from './store.js';
+import { advance, reviews } from './store.js';
 
 /** @import { Purchase } from './store.js' */
 
@@ -20,7 +20,8 @@ export async function startPayment(purchase) {
   if (order.state !== 'held') return undefined;
   return provider.createCheckout({
     orderId: order.id,
-    amount: totalOf(purchase.lines),
+    // Holdfast computes the refund of a return from these amounts, so charge exactly their sum.
+    amount: order.lines.reduce((sum, { amount = 0 }) => sum + amount, 0),
     returnUrl: `/orders/${purchase.key}`,
   });
 }

@@ -4,14 +4,14 @@ import { createHash, randomBytes } from 'node:crypto';
 import { fileURLToPath } from 'node:url';
 import express from 'express';
 import { HoldfastError } from 'holdfast-sdk';
-import { abandon, buy, resolve } from './checkout.js';
+import { abandon, buy, makeOffer, resolve } from './checkout.js';
 import { holdfast, port } from './config.js';
 import { followFeed } from './feed.js';
-import { cartPage, errorPage, orderPage, ordersPage, PageError, productsPage } from './pages.js';
+import { cartPage, emptyCartPage, errorPage, orderPage, ordersPage, PageError, productsPage } from './pages.js';
 import { startPayment, webhook } from './payments.js';
 import { paymentPages, setWebhookUrl } from './provider.js';
 import { sendToQueue, takeTurn, waitingRoomProxy } from './queue.js';
-import { carts, HOT_SKU, products, purchases, purchasesOf, setLine } from './store.js';
+import { carts, HOT_SKU, products, purchases, purchasesOf, setCode, setLine } from './store.js';
 
 /** @import { NextFunction, Request, Response } from 'express' */
 
@@ -57,8 +57,9 @@ app.get('/', async (_req, res) => {
 app.post('/join', sendToQueue);
 app.post('/turn', takeTurn); // the node's --checkout-url
 
-app.get('/cart', (_req, res) => {
-  res.send(cartPage(carts.get(res.locals.user)));
+app.get('/cart', async (_req, res) => {
+  const cart = carts.get(res.locals.user);
+  res.send(cart ? cartPage(cart, await makeOffer(cart)) : emptyCartPage());
 });
 
 app.post('/cart', (req, res) => {
@@ -73,13 +74,20 @@ app.post('/cart', (req, res) => {
   res.redirect(303, '/cart');
 });
 
-// The form has the key of the cart that the user saw. A double click sends the same key twice.
+app.post('/cart/code', (req, res) => {
+  const code = String(req.body?.code ?? '').trim();
+  if (!/^[a-z0-9]{0,32}$/i.test(code)) throw new PageError(400, 'A code has up to 32 letters and digits.');
+  setCode(res.locals.user, code);
+  res.redirect(303, '/cart');
+});
+
+// The form has the key of the offer that the user saw. A double click sends the same key twice.
 app.post('/orders', (req, res) => {
   const key = String(req.body?.key);
-  const cart = carts.get(res.locals.user);
-  if (cart?.key === key) buy(cart);
+  const offer = carts.get(res.locals.user)?.offer;
+  if (offer?.key === key) buy(res.locals.user, offer);
   if (!purchases.has(key))
-    throw new PageError(409, 'Your cart has changed, so nothing was ordered. Check the cart.');
+    throw new PageError(409, 'Your cart or its price has changed, so nothing was ordered. Check the cart.');
   res.redirect(303, `/orders/${key}`);
 });
 
@@ -114,11 +122,12 @@ app.post('/orders/:key/pay', async (req, res) => {
   res.redirect(303, paymentUrl ?? `/orders/${req.params.key}`);
 });
 
-// Another try is a new purchase with a new key, so it starts at the cart.
+// Another try is a new purchase with a new key, so it starts at the cart. The code is not copied,
+// because its coupon may have caused the refusal.
 app.post('/orders/:key/again', async (req, res) => {
   const { user, lines } = await findPurchase(req.params.key, res);
-  for (const line of lines) {
-    if (line.sku !== HOT_SKU) setLine(user, line);
+  for (const { sku, qty } of lines) {
+    if (products.has(sku) && sku !== HOT_SKU) setLine(user, { sku, qty });
   }
   if (lines.some(({ sku }) => sku === HOT_SKU)) await sendToQueue(req, res);
   else res.redirect(303, '/cart');

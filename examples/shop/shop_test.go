@@ -34,6 +34,10 @@ func TestShop(t *testing.T) {
 		{"purchase in Chromium", buyInChromium},
 		{"double click", clickTwice},
 		{"refused cart", refuseCart},
+		{"stacked promotions", stackPromotions},
+		{"used coupon", refuseUsedCoupon},
+		{"changed price", rejectChangedPrice},
+		{"dropped gift", dropGift},
 		{"lost response", resolveLostResponse},
 		{"delayed request", abandonDelayedRequest},
 		{"not executed", reportNotExecuted},
@@ -59,23 +63,26 @@ func buyInChromium(t *testing.T, s *shop) {
 	b.Open(s.url)
 	b.CheckAccessible(axe, "products")
 	step("#socks button", "Your cart")
+	b.TypeInto("#code", "HELLO")
+	b.Eval("document.querySelector('h1').remove()") // The next page has the same heading.
+	step("[action$=code] button", "Your cart")
 	step("header > a", "Products")
 	step("#sneaker button", "It is your turn to buy") // through the node's waiting page
 	b.CheckAccessible(axe, "cart")
 	sneakers(units{})
 
 	step("[name=key]", "Reserved for you")
-	b.Await(".total", "€149.00")
+	b.Await(".total", "€136.55")
 	b.CheckAccessible(axe, "order")
 	sneakers(units{held: 1})
 	socks(units{held: 1})
 
-	step("[action$=pay] button", "Simulated payment of €149.00")
+	step("[action$=pay] button", "Simulated payment of €136.55")
 	b.CheckAccessible(axe, "payment")
 	step("[name=times][value='1']", "Shipped")
 	sneakers(units{sold: 1})
 	socks(units{sold: 1})
-	s.awaitOutput(t, "Shipping purchase .*: 1 socks, 1 sneaker")
+	s.awaitOutput(t, "Shipping purchase .*: 1 sneaker, 1 socks, 1 stickers")
 
 	// The page shows an expiry without a reload.
 	step("header > a", "Products")
@@ -83,7 +90,7 @@ func buyInChromium(t *testing.T, s *shop) {
 	s.setHold(t, "cap", time.Second)
 	defer s.setHold(t, "cap", time.Hour)
 	step("[name=key]", "Reservation expired")
-	if n := strings.Count(s.printed(), "1 socks, 1 sneaker"); n != 1 {
+	if n := strings.Count(s.printed(), "1 sneaker, 1 socks, 1 stickers"); n != 1 {
 		t.Errorf("the cart was shipped %d times", n)
 	}
 	if failed := strings.Join(b.Failed(), "\n"); strings.Contains(failed, "status of 404") {
@@ -182,7 +189,7 @@ func resolveLostResponse(t *testing.T, s *shop) {
 
 func abandonDelayedRequest(t *testing.T, s *shop) {
 	v, socks, deliver := s.newVisitor(t), s.watch(t, "socks"), delayFirstAttempt(t, s)
-	order := v.buy("socks", 1)
+	order := v.submit("/orders", v.buyForm(v.cartWithCode())) // The coupon's SKU scopes the key.
 	v.expect(order, "may or may not exist")
 	v.expect(v.submit(order.path+"/cancel", ""), "Not ordered", "You have cancelled this order.")
 	if response := deliver(); !strings.Contains(response, `"code":"fenced"`) {
@@ -232,7 +239,7 @@ func payLate(t *testing.T, s *shop) {
 	v.expect(v.submit(order.path+"/pay", ""), "Reservation expired")
 
 	v.submit(payment.path, "times=1")
-	v.expect(v.await(order.path, "Your payment came too late. We have refunded €25.00."), "Reservation expired")
+	v.expect(v.await(order.path, "Your payment came too late. We have refunded €20.00."), "Reservation expired")
 	v.expect(v.get(payment.path), "Refunded")
 	caps(units{})
 	s.expectNoRefundDue(t)
@@ -279,6 +286,7 @@ func rejectBadRequests(t *testing.T, s *shop) {
 		"an outdated cart":         {eve.post("/orders", outdated), http.StatusConflict},
 		"no key":                   {ada.post("/orders", ""), http.StatusConflict},
 		"a negative quantity":      {eve.post("/cart", "sku=socks&qty=-1"), http.StatusBadRequest},
+		"a long code":              {eve.post("/cart/code", "code="+strings.Repeat("x", 33)), http.StatusBadRequest},
 		"bypassing the queue":      {eve.post("/cart", "sku=sneaker&qty=1"), http.StatusBadRequest},
 		"a form from another site": {stranger.post("/cart", "sku=socks&qty=1"), http.StatusForbidden},
 		"an unsigned webhook":      {stranger.post("/webhooks/payments", `{"id":"ch_1","orderId":"h1"}`), http.StatusBadRequest},

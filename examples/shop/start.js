@@ -11,7 +11,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import { HOT_SKU, products } from './store.js';
+import { COUPON_SKU, GIFT_SKU, HOT_SKU, products } from './store.js';
 
 /** Is short, so that you can watch a reservation expire. */
 const HOLD_MS = 60_000;
@@ -34,7 +34,7 @@ try {
     admin: newKey('admin'),
   };
   const node = await startNode();
-  await createSkus(node.admin, keys.admin);
+  await setUpSale(node.admin, keys.admin);
   console.log(`Node:    ${node.http} (process ${node.pid})`);
   console.log(`Console: ${node.admin}/ (key in ${join(dir, 'admin.key')})`);
   const env = {
@@ -116,14 +116,20 @@ async function startNode() {
 }
 
 /** @param {string} adminNodes @param {string} apiKey */
-async function createSkus(adminNodes, apiKey) {
+async function setUpSale(adminNodes, apiKey) {
   const { Holdfast } = await import('holdfast-sdk'); // exists only after the build
   const admin = new Holdfast({ adminNodes, apiKey, timeoutMs: 120_000 });
   for (const [sku, { stock, maxQty }] of products) {
     const queue = sku === HOT_SKU ? { queue: true, limit_per_user: 1 } : {};
     await admin.skus.create(sku, { stock, max_qty: maxQty, hold_ttl_ms: HOLD_MS, ...queue });
   }
+  await admin.skus.create(COUPON_SKU, { stock: 10, limit_per_user: 1, hold_ttl_ms: HOLD_MS });
+  await admin.skus.create(GIFT_SKU, { stock: 10, hold_ttl_ms: HOLD_MS });
   admin.close();
+  const file = join(shopDir, 'promotions.yaml');
+  execFileSync(program, ['promotions', 'apply', file, '--admin-addr', adminNodes, '--timeout', '2m'], {
+    env: { ...process.env, HOLDFAST_API_KEY: apiKey },
+  });
 }
 
 /**

@@ -1,8 +1,6 @@
 // The shop's data. It is in memory, so a restart loses it. In a real shop each table is in the
 // database, and the comments that mention a transaction show what must be written together.
 
-import { randomUUID } from 'node:crypto';
-
 /** The product that has a waiting room. */
 export const HOT_SKU = 'sneaker';
 
@@ -13,13 +11,25 @@ export const products = new Map([
   ['socks', { name: 'Socks', price: 9_00, stock: 100, maxQty: 5 }],
 ]);
 
+/** Coupons and gifts are SKUs too, so an order holds and releases them together with the goods. */
+export const COUPON_SKU = 'coupon-welcome';
+export const GIFT_SKU = 'stickers';
+
 /** @typedef {{ sku: string, qty: number, ticket?: string }} Line */
 
 /**
  * @typedef {object} Cart
  * @property {string} user
  * @property {Line[]} lines
- * @property {string} key The idempotency key. Every change of the lines gets a new key.
+ * @property {string} code The promotion code that the user has entered, or "".
+ * @property {Offer} [offer] What the cart's page showed last. Every change of the cart removes it.
+ */
+
+/**
+ * @typedef {object} Offer
+ * @property {import('holdfast-sdk').Quote} quote
+ * @property {(Line & { amount?: number })[]} lines The quote's order lines, with the cart's ticket.
+ * @property {string} key The idempotency key. Other lines or amounts get a new key.
  */
 
 /**
@@ -28,11 +38,11 @@ export const products = new Map([
  * @property {Promise<void>} [firstAttempt] Takes the place of a lock on the purchase's row.
  * @property {import('holdfast-sdk').Order} [order]
  * @property {{ code: string, sku?: string }[]} refusals
- * @property {Set<string>} confirmedRows
+ * @property {Set<string>} confirmedSkus
  * @property {Map<string, { reason: string, paid: boolean }>} refunds By payment ID, at most 16.
  */
 
-/** @typedef {Cart & Progress} Purchase A cart whose Buy button was clicked. */
+/** @typedef {{ user: string } & Offer & Progress} Purchase An offer whose Buy button was clicked. */
 /** @typedef {import('holdfast-sdk').OrderState | 'unknown' | 'refused' | 'shipped'} State */
 
 const MAX_ROWS = 10_000;
@@ -71,7 +81,13 @@ export function setLine(user, line) {
   const lines = (carts.get(user)?.lines ?? []).filter(({ sku }) => sku !== line.sku);
   if (line.qty > 0) lines.push(line);
   if (lines.length === 0) carts.delete(user);
-  else carts.set(user, { user, lines, key: randomUUID() });
+  else carts.set(user, { user, lines, code: carts.get(user)?.code ?? '' });
+}
+
+/** @param {string} user @param {string} code */
+export function setCode(user, code) {
+  const cart = carts.get(user);
+  if (cart) carts.set(user, { user, lines: cart.lines, code });
 }
 
 /** Returns the user's purchases, newest first. @param {string} user */
@@ -79,10 +95,8 @@ export function purchasesOf(user) {
   return [...purchases.values()].filter((purchase) => purchase.user === user).reverse();
 }
 
-/** @param {Line[]} lines */
-export function totalOf(lines) {
-  return lines.reduce((sum, { sku, qty }) => sum + qty * (products.get(sku)?.price ?? NaN), 0);
-}
+/** Returns the list price of one unit. @param {string} sku */
+export const priceOf = (sku) => products.get(sku)?.price ?? NaN;
 
 /** @type {State[]} A late payment can confirm an expired order. */
 const STATES = [
