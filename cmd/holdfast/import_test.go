@@ -198,6 +198,9 @@ func importEverySetting(t *testing.T, node importer, c *client.Client) {
 		if at, ok := s.In(&spec).(*stock.Time); ok {
 			value = at.Std().Format(time.RFC3339Nano)
 		}
+		if a, ok := s.In(&spec).(*stock.AutoFreeze); ok {
+			value = fmt.Sprintf("min-orders=%d,max-abandoned-percent=%d,max-units-per-minute=%d", a.MinOrders, a.MaxAbandonedPercent, a.MaxUnitsPerMinute)
+		}
 		if s.IsDuration() {
 			value += "ms"
 		}
