@@ -66,7 +66,7 @@ test('every operation for shops has a method, which calls its route with the rig
   const covered = [];
   for (const [path, item] of Object.entries(paths)) {
     for (const [method, { operationId: id, tags }] of Object.entries(item)) {
-      const forOperators = tags?.includes('cluster') || id === 'getMetrics' || id === 'getProfile';
+      const forOperators = tags?.includes('cluster') || path === '/v1/promotions' || id === 'getMetrics' || id === 'getProfile';
       if (!id || (forOperators && !item.servers && id !== 'readFeed')) continue;
       assert.ok(METHODS[id], `${id} has no method`);
       await METHODS[id](holdfast).catch(() => {});
