@@ -46,7 +46,7 @@ func TestPostgresSchema(t *testing.T) {
 			t.Errorf("%s has primary key %v, want %s", table, key, first)
 		}
 	}
-	if have := dump(t, sink, "", "select version from holdfast_schema"); !slices.Equal(have, []string{"[6]"}) {
+	if have := dump(t, sink, "", "select version from holdfast_schema"); !slices.Equal(have, []string{"[7]"}) {
 		t.Errorf("schema version is %v", have)
 	}
 	if have := dump(t, sink, "", "select shard, log_index, cluster_id from cursor"); !slices.Equal(have, []string{"[1 3 cluster-a]"}) {
@@ -64,9 +64,9 @@ func TestForeignSchemasAreLeftAlone(t *testing.T) {
 		{"another program's view", []string{"create view skus as select 1 as sku"}, ErrForeignFile},
 		{"another mark", []string{"create table holdfast_schema (motto text)"}, ErrForeignFile},
 		{"our mark without a version", []string{"create table holdfast_schema (version bigint)"}, ErrForeignFile},
-		{"our mark without tables", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (6)"}, ErrForeignFile},
+		{"our mark without tables", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (7)"}, ErrForeignFile},
 		{"a development build", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (1)", "create table orders (id text)"}, ErrOldSchema},
-		{"newer schema", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (6), (7)"}, ErrNewerSchema},
+		{"newer schema", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (7), (7)"}, ErrNewerSchema},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			name, sink := pgtest.Shared(t).Schema(t)

@@ -164,7 +164,7 @@ func TestDoctorOnPostgres(t *testing.T) {
 	}
 	stop(t, launch(t, dir, "--sink", server.URL("postgres"), "--drain-timeout", "2m"))
 	_, found = runDoctor(t, "--data-dir", dir, "--sink", server.URL("postgres"))
-	expect(t, found["sink"], doctor.Pass, ", version 6", "")
+	expect(t, found["sink"], doctor.Pass, ", version 7", "")
 	_, found = runDoctor(t, "--data-dir", dir+"2", "--sink", server.URL("postgres"))
 	expect(t, found["sink"], doctor.Fail, "was written by cluster", "--adopt-sink")
 	code, found := runDoctor(t, "--data-dir", dir, "--sink", "postgres://seller:s3cret@127.0.0.1:1/shop")
