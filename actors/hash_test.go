@@ -265,6 +265,7 @@ func diverge(t *testing.T, victim, field string, down bool, stops []string, hot 
 	g := startTrio(t)
 	defer g.closeAll()
 	g.must(spec("shoe", 1000, hot))
+	g.work("shoe") // Idle ledgers share their tables, so a flip would reach all replicas.
 	g.followers[1].down = down
 	g.pass(15 * time.Second)
 	replicas := map[string]*Replica{"a#1": g.replica, "b#1": g.followers[0].replica, "c#1": g.followers[1].replica}
