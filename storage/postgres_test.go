@@ -66,7 +66,7 @@ func TestForeignSchemasAreLeftAlone(t *testing.T) {
 		{"our mark without a version", []string{"create table holdfast_schema (version bigint)"}, ErrForeignFile},
 		{"our mark without tables", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (7)"}, ErrForeignFile},
 		{"a development build", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (1)", "create table orders (id text)"}, ErrOldSchema},
-		{"newer schema", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (7), (7)"}, ErrNewerSchema},
+		{"newer schema", []string{"create table holdfast_schema (version bigint)", "insert into holdfast_schema values (7), (8)"}, ErrNewerSchema},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			name, sink := pgtest.Shared(t).Schema(t)
