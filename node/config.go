@@ -47,6 +47,11 @@ type Config struct {
 	// BootstrapWait is how long an empty node waits for an existing cluster before it creates one.
 	BootstrapWait time.Duration
 
+	// Site and Zone locate the node. A node outside the cluster's primary site is a standby.
+	Site, Zone string
+	// MaxStandbyLag is the lag above which the check "standby keeps up" fails.
+	MaxStandbyLag time.Duration
+
 	// DrainGrace is how long Drain keeps idle connections open after the last one was used.
 	DrainGrace time.Duration
 
@@ -159,6 +164,8 @@ func DefaultConfig() Config {
 		JoinTimeout: time.Minute,
 		// Members redial a node that lost its disk several times within this wait (ADR 30).
 		BootstrapWait: 5 * time.Second,
+		// A healthy standby's report is about two seconds old.
+		Site: meta.DefaultSite, MaxStandbyLag: 10 * time.Second,
 		// A pool that sends nothing for a second is unlikely to send at the instant of the close.
 		DrainGrace: time.Second,
 		// Several shards spread the leaders over the nodes, but each has its own idle traffic.
@@ -260,11 +267,19 @@ func (c *Config) check() error {
 		return configError("--feed-bytes %d: must be 0 or at least %d", c.FeedBytes, feed.MinBytes)
 	case c.RefusalEntries < 0 || c.RefusalEntries > monitor.MaxRefusalEntries:
 		return configError("--refusal-entries %d: must be 1 to %d", c.RefusalEntries, monitor.MaxRefusalEntries)
+	case c.MaxStandbyLag < 0:
+		return configError("--max-standby-lag %v: must be positive", c.MaxStandbyLag)
 	case c.Shards > meta.MaxShards:
 		return configError("--shards %d: at most %d", c.Shards, meta.MaxShards)
 	}
 	if err := peer.CheckNodeID(c.NodeID); err != nil {
 		return configError("--node-id: %w", err)
+	}
+	if reason := meta.CheckNodeID(c.Site); reason != "" {
+		return configError("--site %q: %s", c.Site, reason)
+	}
+	if reason := meta.CheckNodeID(c.Zone); c.Zone != "" && reason != "" {
+		return configError("--zone %q: %s", c.Zone, reason)
 	}
 	if _, err := api.ParseProxies(c.TrustedProxies); err != nil {
 		return configError("--trusted-proxies: %w", err)

@@ -55,6 +55,8 @@ type Identity struct {
 	Shards   int    `json:"shards"`
 	// Incarnation is random, in hex. It distinguishes directories with the same node id.
 	Incarnation string `json:"incarnation"`
+	// Site is set when the node first runs as a member, so a restored directory can start anywhere.
+	Site string `json:"site,omitempty"`
 	// Founder is set on the node that created the cluster and bootstrapped its Raft groups.
 	Founder bool `json:"founder,omitempty"`
 	// Epoch increases with each restore. Origin is set on the founder of a restored cluster.
@@ -130,6 +132,9 @@ func (id *Identity) check(cfg *Config) error {
 		return dirError(dir, "node.json is damaged: restore it from a backup")
 	case id.Outdated != "":
 		return id.outdatedError(dir)
+	case id.Site != "" && id.Site != cfg.Site:
+		return dirError(dir, "its node belongs to site %q: start with --site %[1]s; to move the node, remove it, "+
+			"then join with an empty --data-dir and a new --node-id", id.Site)
 	case id.joining() && len(cfg.Join) == 0 && id.ContactedBy != "":
 		return id.lostDisk(dir)
 	case id.joining() && len(cfg.Join) == 0:
@@ -195,6 +200,10 @@ func (n *Node) openDataDir() (err error) {
 	if n.id.Shards != 0 && n.id.Shards != n.cfg.Shards {
 		n.cfg.Logger.Info("the number of shards was fixed when the cluster was created",
 			"shards", n.id.Shards, "ignored", n.cfg.Shards)
+	}
+	if n.id.ClusterID != "" && n.id.Site == "" { // restored
+		n.id.Site = n.cfg.Site
+		return n.id.write(dir)
 	}
 	if n.id.Format != 0 {
 		return nil

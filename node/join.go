@@ -47,6 +47,7 @@ func (n *Node) join(ctx context.Context) error {
 		return dirError(n.cfg.DataDir, "%w", membership.Plain(err))
 	}
 	n.joined = table
+	n.id.Site = n.cfg.Site
 	n.id.ClusterID, n.id.Shards, n.id.Epoch = fmt.Sprintf("%x", table.ID), len(table.Shards)-1, table.Epoch
 	n.id.Seeds, n.id.ContactedBy = nil, ""
 	for _, member := range table.Nodes {
@@ -66,6 +67,7 @@ func (n *Node) discover(ctx context.Context, wait time.Duration) (table *meta.Ta
 	began := time.Now()
 	request := meta.AddNode{
 		Node: n.cfg.NodeID, Incarnation: n.id.incarnation(), Addresses: n.advertised(), Binary: n.binary(),
+		Site: n.cfg.Site, Zone: n.cfg.Zone,
 	}
 	self := func() membership.EmptyNode {
 		return membership.EmptyNode{
@@ -101,6 +103,7 @@ func (n *Node) createCluster() error {
 		}
 	}
 	n.id.found(n.cfg.Shards)
+	n.id.Site = n.cfg.Site
 	n.created = true
 	n.cfg.Logger.Info("created a cluster", "cluster", n.id.ClusterID, "shards", n.id.Shards)
 	return n.id.write(n.cfg.DataDir)
@@ -123,6 +126,7 @@ func (n *Node) createCommand() *meta.Create {
 		ClusterID: n.id.clusterID(), Epoch: n.id.Epoch, Level: n.cfg.World.Level, Settings: settings,
 		Node: n.cfg.NodeID, Incarnation: n.id.incarnation(), Addresses: n.advertised(), Binary: n.binary(),
 		Shards: uint32(n.id.Shards), Partitions: meta.Partitions(n.id.Shards), Promotions: n.id.Origin.Promotions,
+		Site: n.cfg.Site, Zone: n.cfg.Zone,
 	}
 }
 

@@ -226,7 +226,7 @@ func (n *Node) openShards() (err error) {
 	})
 	n.members = membership.New(membership.Config{
 		NodeID: c.NodeID, Incarnation: n.id.incarnation(), ClusterID: n.id.clusterID(), Process: n.duplicates.self.Process,
-		Addresses: n.advertised(), Binary: n.binary(), Seeds: slices.Concat(c.Join, n.id.Seeds),
+		Addresses: n.advertised(), Binary: n.binary(), Zone: c.Zone, Seeds: slices.Concat(c.Join, n.id.Seeds),
 		Create: n.createCommand(), Table: cmp.Or(n.joined, n.readTable()),
 		Replicas: n, Report: n.report, Memory: n.memory, Duplicate: n.duplicates.recentRejection,
 		MaxClockSkew: c.MaxClockSkew, Now: c.World.Now, Logger: c.Logger, Registerer: n.registry,

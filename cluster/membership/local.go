@@ -87,14 +87,14 @@ func (v *view) excludes(id replicaID, local raftGroup) bool {
 	return v.committed(id.shard) && g.Leader != id.node && g.RoleOf(id.node, id.number) == 0 && g.Index >= own.Index
 }
 
-// runRegistration writes this node's addresses and build into the table once they differ. An
+// runRegistration writes this node's addresses, build and zone into the table once they differ. An
 // outdated copy of the table may hide the difference at first.
 func (m *Manager) runRegistration() {
 	cfg := &m.cfg
 	if m.await(m.ctx, func() bool {
 		n := m.Table().Node(cfg.NodeID)
 		leader, _, _ := m.Leader(0)
-		return n != nil && leader != "" && (n.Addresses != cfg.Addresses || n.Binary != cfg.Binary)
+		return n != nil && leader != "" && (n.Addresses != cfg.Addresses || n.Binary != cfg.Binary || n.Zone != cfg.Zone)
 	}) != nil {
 		return
 	}
@@ -108,6 +108,7 @@ func (m *Manager) runRegistration() {
 		_ = m.sleep(m.ctx, pause, nil)
 	}
 	m.register(&meta.UpdateBinary{Node: cfg.NodeID, Incarnation: cfg.Incarnation, Binary: cfg.Binary})
+	m.register(&meta.UpdateZone{Node: cfg.NodeID, Incarnation: cfg.Incarnation, Zone: cfg.Zone})
 }
 
 // register repeats an idempotent command until it has an outcome or the Manager closes.

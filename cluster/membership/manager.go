@@ -61,9 +61,10 @@ type Config struct {
 	ClusterID   [16]byte
 	// Process is passed to the other nodes as NodeReport.Process.
 	Process uint64
-	// Addresses and Binary are written to the table if it has other values for this node.
+	// Addresses, Binary and Zone are written to the table if it has other values for this node.
 	Addresses meta.Addresses
 	Binary    meta.Binary
+	Zone      string
 
 	// Create is proposed if this node leads a meta group with an empty log. Optional.
 	Create *meta.Create

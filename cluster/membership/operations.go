@@ -22,7 +22,7 @@ func (m *Manager) AddNode(ctx context.Context, n meta.NewNode, dryRun bool) (met
 		return m.change(ctx, goal, dryRun)
 	}
 	table, out := table.With(&meta.AddNode{
-		Node: n.ID, Incarnation: 1, Addresses: meta.Addresses{Peer: n.Peer}, Binary: m.cfg.Binary,
+		Node: n.ID, Incarnation: 1, Addresses: meta.Addresses{Peer: n.Peer}, Binary: m.cfg.Binary, Site: table.PrimarySite,
 	})
 	if out.Code != meta.OK {
 		return meta.PlanResult{}, out.Err()

@@ -14,7 +14,7 @@ func (m *Manager) Overview(ctx context.Context) (meta.Overview, error) {
 	table, nodes := m.Table(), m.Nodes()
 	o := meta.Overview{
 		ClusterID: fmt.Sprintf("%x", m.cfg.ClusterID), Node: m.cfg.NodeID,
-		Epoch: table.Epoch, Level: table.Level, Settings: table.Settings,
+		Epoch: table.Epoch, Level: table.Level, Settings: table.Settings, PrimarySite: table.PrimarySite,
 	}
 	led := make(map[string]int)
 	for _, p := range table.Shards {
@@ -27,7 +27,7 @@ func (m *Manager) Overview(ctx context.Context) (meta.Overview, error) {
 	for _, n := range table.Nodes {
 		r := reportOf(nodes, n.ID)
 		s := meta.NodeStatus{
-			ID: n.ID, Peer: r.Peer, HTTP: r.HTTP, Admin: r.Admin, Version: r.Version,
+			ID: n.ID, Peer: r.Peer, HTTP: r.HTTP, Admin: r.Admin, Version: r.Version, Site: n.Site, Zone: n.Zone,
 			State: meta.StatusUnreachable, ShardsLed: led[n.ID], Duplicate: m.cfg.Duplicate(n.ID),
 		}
 		if r.Reachable {

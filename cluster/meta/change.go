@@ -24,6 +24,7 @@ const (
 	RemovingNode                       // moves the replicas off a node and deletes the node
 	Balancing                          // spreads replicas and leaders evenly
 	Rebuilding                         // replaces one replica by a new replica on the same node
+	Switching                          // moves the votes to another site
 )
 
 // ChangeState is the state of a change.
@@ -64,6 +65,8 @@ type Goal struct {
 	Node string
 	// Shard is the shard of the replica to rebuild.
 	Shard uint32
+	// Site is the primary site after a switch.
+	Site string
 }
 
 // PlannedStep is a step of the plan with which a change began.
@@ -118,6 +121,7 @@ func (c *Begin) apply(t *Table, now stock.Time) Outcome {
 	if c.Kind == RemovingNode {
 		t.Node(c.Node).State = Leaving
 	}
+	t.PrimarySite = t.primaryAfter(c.Goal)
 	t.Shards, t.NextReplica = c.Shards, next
 	t.Changes = append(t.Changes, change)
 	t.NextChange++
@@ -126,11 +130,13 @@ func (c *Begin) apply(t *Table, now stock.Time) Outcome {
 
 func (t *Table) checkGoal(g Goal) Outcome {
 	switch {
-	case g.Kind < AddingNode || g.Kind > Rebuilding:
-		return invalid("kind", "must be add, remove, balance or rebuild")
+	case g.Kind < AddingNode || g.Kind > Switching:
+		return invalid("kind", "must be add, remove, balance, rebuild or switch")
+	case g.Kind == Switching && !t.hasSite(g.Site):
+		return invalid("site", "must be the site of a node; 'holdfast cluster nodes' lists them")
 	case g.Kind == Rebuilding && (t.Shard(g.Shard) == nil || t.Shard(g.Shard).On(g.Node) == nil):
 		return refuse(UnknownShard, Detail{Shard: g.Shard, Node: g.Node})
-	case g.Kind != Balancing && t.Node(g.Node) == nil:
+	case g.Kind != Balancing && g.Kind != Switching && t.Node(g.Node) == nil:
 		return refuse(UnknownNode, Detail{Node: g.Node})
 	}
 	return accepted

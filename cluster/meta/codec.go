@@ -160,17 +160,19 @@ func oversized(c Command) bool {
 	switch c := c.(type) {
 	case *Create:
 		return oversizedNode(c.Node, c.Addresses, c.Binary) || len(c.Partitions) > stock.Partitions ||
-			len(c.Promotions.Document) > MaxPromotionsBytes
+			len(c.Promotions.Document) > MaxPromotionsBytes || max(len(c.Site), len(c.Zone)) > MaxNodeIDBytes
 	case *SetPromotions:
 		return len(c.Document) > MaxPromotionsBytes
 	case *AddNode:
-		return oversizedNode(c.Node, c.Addresses, c.Binary)
+		return oversizedNode(c.Node, c.Addresses, c.Binary) || max(len(c.Site), len(c.Zone)) > MaxNodeIDBytes
+	case *UpdateZone:
+		return max(len(c.Node), len(c.Zone)) > MaxNodeIDBytes
 	case *UpdateAddresses:
 		return oversizedNode(c.Node, c.Addresses, Binary{})
 	case *UpdateBinary:
 		return oversizedNode(c.Node, Addresses{}, c.Binary)
 	case *Begin:
-		return len(c.Node) > MaxNodeIDBytes || oversizedShards(c.Shards) || oversizedSteps(c.Steps)
+		return max(len(c.Node), len(c.Site)) > MaxNodeIDBytes || oversizedShards(c.Shards) || oversizedSteps(c.Steps)
 	case *Abort:
 		return len(c.Reason) > stock.MaxReasonBytes || oversizedShards(c.Shards)
 	case *SetLimits:

@@ -44,15 +44,16 @@ func everyCommand() []Command {
 		&Create{
 			Header: keyed("k-create"), ClusterID: id, Epoch: 1, Level: 1, Node: "n1", Incarnation: 1<<64 - 1, Addresses: at, Binary: binary,
 			Shards: 4, Partitions: Partitions(4), Settings: DefaultSettings(), Promotions: Promotions{7, "restored"},
+			Site: "east", Zone: "a", Replaced: [16]byte{9},
 		},
-		&AddNode{Header: keyed("k-add"), ClusterID: id, Node: "n2", Incarnation: 300, Addresses: Addresses{Peer: "b:1"}, Binary: binary},
+		&AddNode{Header: keyed("k-add"), ClusterID: id, Node: "n2", Incarnation: 300, Addresses: Addresses{Peer: "b:1"}, Binary: binary, Site: "west", Zone: "b"},
 		&UpdateAddresses{Header: keyed("k-update"), Node: "n2", Incarnation: 300, Addresses: at},
 		&UpdateBinary{Header: keyed("k-adopt"), Node: "n2", Incarnation: 300, Binary: Binary{Level: 65535}},
 		&Begin{
 			Header: keyed("k-begin"), Goal: Goal{Kind: RemovingNode, Node: "n3"}, Base: 70_000, Shards: shards,
 			Steps: []Step{{Transfer, 1, "n2", 1 << 40}, {Remove, 1, "n3", 129}, {Kind: Forget, Node: "n3"}},
 		},
-		&Begin{Header: keyed("k-rebuild"), Goal: Goal{Rebuilding, "n3", 512}, Base: 1},
+		&Begin{Header: keyed("k-rebuild"), Goal: Goal{Rebuilding, "n3", 512, ""}, Base: 1},
 		&Finish{Header: keyed("k-finish"), Change: 7},
 		&Abort{Header: keyed("k-abort"), Change: 8, Reason: "the node burnt down", Shards: shards},
 		&SetSettings{Header: keyed("k-set"), Patch: SettingsPatch{RetentionMS: &ttl, MaxOpenOrders: &open, MaxNodes: &nodes, SoldRetentionMS: &ttl}},
@@ -63,6 +64,8 @@ func everyCommand() []Command {
 		&CreateTicketKey{Header: keyed("k-ticket"), TicketKey: TicketKey{1, 31: 0xff}},
 		&RotateTicketKey{Header: keyed("k-rotate"), TicketKey: TicketKey{2, 31: 0xfe}, Revoke: true},
 		&SetPromotions{Header: keyed("k-promotions"), IfVersion: new(uint64(7)), Document: `{"promotions":[]}`},
+		&UpdateZone{Header: keyed("k-zone"), Node: "n2", Incarnation: 300, Zone: "c"},
+		&Begin{Header: keyed("k-switch"), Goal: Goal{Kind: Switching, Site: "west"}, Base: 1},
 	}
 }
 

@@ -20,6 +20,7 @@ var commandKinds = []Command{
 	5: &Begin{}, 6: &Finish{}, 7: &Abort{},
 	8: &SetSettings{}, 9: &RaiseLevel{}, 10: &RaiseEpoch{},
 	11: &SetLimits{}, 12: &CreateTicketKey{}, 13: &RotateTicketKey{}, 14: &SetPromotions{},
+	15: &UpdateZone{},
 }
 
 // Header makes a command idempotent: the outcome for its key is remembered until its deadline (R5).
@@ -55,10 +56,14 @@ type Create struct {
 	Settings   Settings
 	// Promotions are those of the restored backup, so that no quote is ever made without them.
 	Promotions Promotions
+	// Site becomes the primary site.
+	Site, Zone string
+	// Replaced becomes Table.Replaced.
+	Replaced [16]byte
 }
 
 func (c *Create) apply(t *Table, _ stock.Time) Outcome {
-	node := Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Active}
+	node := Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Active, c.Site, c.Zone}
 	switch {
 	case t.Created():
 		return Outcome{Code: AlreadyCreated}
@@ -78,6 +83,7 @@ func (c *Create) apply(t *Table, _ stock.Time) Outcome {
 	*t = Table{
 		ID: c.ClusterID, Epoch: c.Epoch, Level: c.Level, Partitions: c.Partitions, Nodes: []Node{node},
 		NextReplica: 2, NextChange: 1, Settings: c.Settings, Promotions: c.Promotions,
+		PrimarySite: c.Site, Replaced: c.Replaced,
 	}
 	for id := range c.Shards + 1 {
 		t.Shards = append(t.Shards, Placement{ID: id, Replicas: []Replica{{c.Node, 1, Voter}}})
@@ -94,19 +100,24 @@ type AddNode struct {
 	Incarnation uint64
 	Addresses
 	Binary
+	Site, Zone string
 }
 
 func (c *AddNode) apply(t *Table, _ stock.Time) Outcome {
-	node := Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Joining}
+	node := Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Joining, c.Site, c.Zone}
 	switch known := t.identify(c.Node, c.Incarnation); {
 	case node.check() != accepted:
 		return node.check()
 	case c.ClusterID != [16]byte{} && c.ClusterID != t.ID:
 		return Outcome{Code: OtherCluster}
+	case known == accepted && t.Node(c.Node).Site != c.Site:
+		return invalid("site", "must be "+t.Node(c.Node).Site+", with which the node has joined")
 	case known == accepted:
 		return Outcome{Code: OK, Replayed: true}
 	case known.Code != UnknownNode:
 		return known
+	case t.checkSite(c.Site) != accepted:
+		return t.checkSite(c.Site)
 	case node.Level >= t.Level && int64(len(t.Nodes)) >= t.Settings.MaxNodes:
 		return refuse(TooManyNodes, Detail{Limit: t.Settings.MaxNodes})
 	}

@@ -44,6 +44,9 @@ const (
 	Draining
 	OutcomeUnknown
 	PreconditionFailed
+	SiteUnreachable
+	StandbyBehind
+	FewerVoters
 	Internal
 )
 
@@ -97,6 +100,11 @@ var codes = [...]struct{ name, text, hint string }{
 	Internal:         {"internal", "internal error", "check the node's log"},
 	PreconditionFailed: {"precondition_failed", "the promotions have version {version}, and the change is based on another",
 		"read them, and decide again"},
+	SiteUnreachable: {"unreachable", "node {node} of the new primary site is unreachable", "start the node, or remove it first"},
+	StandbyBehind: {"standby_behind", "the replica of {shard} on node {node} {reason}",
+		"try again when 'holdfast cluster shards' shows that it has caught up"},
+	FewerVoters: {"fewer_voters", "the voters of {shard} would drop to {limit}, so it would survive fewer failures",
+		"add nodes to the site, or accept that with --allow-fewer-voters"},
 }
 
 // Conflicts returns the codes that name a conflicting state of the cluster (HTTP status 409).
@@ -104,6 +112,7 @@ func Conflicts() []Code {
 	return []Code{
 		NotCreated, AlreadyCreated, OtherCluster, NodeExists, NodeRemoved, NodeLeaving, DuplicateAddress, TooManyNodes,
 		LastVoter, QuorumLoss, Unreachable, ShardUnreachable, ChangeInProgress, ChangeEnded, StalePlan, LevelTooLow, NotVoter,
+		SiteUnreachable, StandbyBehind, FewerVoters,
 	}
 }
 
@@ -181,7 +190,7 @@ func NewRefusal(c Code, d Detail) *Refusal {
 	c = c.known()
 	r := &Refusal{Code: c, Detail: d, Text: fill(codes[c].text), Hint: fill(codes[c].hint)}
 	switch c {
-	case QuorumLoss, Unreachable, ShardUnreachable, ChangeInProgress, StalePlan,
+	case QuorumLoss, Unreachable, ShardUnreachable, ChangeInProgress, StalePlan, SiteUnreachable, StandbyBehind,
 		Overloaded, DeadlineExceeded, NoLeader, OutcomeUnknown:
 		r.Retryable = true
 	}

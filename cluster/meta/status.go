@@ -14,11 +14,12 @@ import (
 type Overview struct {
 	ClusterID string `json:"cluster_id"`
 	// Node is the responding node.
-	Node  string           `json:"node"`
-	Epoch uint16           `json:"epoch"`
-	Level uint16           `json:"level"`
-	Meta  GroupStatus      `json:"meta"`
-	Nodes List[NodeStatus] `json:"nodes"`
+	Node        string           `json:"node"`
+	Epoch       uint16           `json:"epoch"`
+	Level       uint16           `json:"level"`
+	PrimarySite string           `json:"primary_site"`
+	Meta        GroupStatus      `json:"meta"`
+	Nodes       List[NodeStatus] `json:"nodes"`
 	// Changes holds the running change. Ended holds the recent changes, oldest first.
 	Changes  List[ChangeStatus] `json:"changes"`
 	Ended    List[ChangeStatus] `json:"ended"`
@@ -55,6 +56,8 @@ type NodeStatus struct {
 	Peer      string `json:"peer"`
 	HTTP      string `json:"http"`
 	Admin     string `json:"admin"`
+	Site      string `json:"site"`
+	Zone      string `json:"zone"`
 	State     string `json:"state"`
 	ShardsLed int    `json:"shards_led"`
 	Version   string `json:"version"`
@@ -88,6 +91,8 @@ type ReplicaStatus struct {
 	AppliedIndex uint64 `json:"applied_index"`
 	// Trailing is the number of committed entries that the actors have not applied.
 	Trailing uint64 `json:"trailing"`
+	// LagMS is the leader's log time minus that of the replica's last report, or 0 if Trailing is 0.
+	LagMS int64 `json:"lag_ms"`
 	// Replicas with the same HashIndex must have the same StateHash, or one has diverged (R24).
 	HashIndex uint64 `json:"hash_index"`
 	StateHash string `json:"state_hash"`
@@ -163,6 +168,12 @@ type NewNode struct {
 	Peer string `json:"peer"`
 }
 
+// SwitchRequest is the request to make a site the primary site.
+type SwitchRequest struct {
+	Site             string `json:"site"`
+	AllowFewerVoters bool   `json:"allow_fewer_voters,omitempty"`
+}
+
 // PlanResult is the response to a requested change.
 type PlanResult struct {
 	Plan List[string] `json:"plan"`
@@ -202,8 +213,10 @@ func (t Timestamp) MarshalJSON() ([]byte, error) {
 type enum[T ~uint8] map[T]string
 
 var (
-	roles        = enum[Role]{Voter: "voter", Learner: "learner"}
-	changeKinds  = enum[ChangeKind]{AddingNode: "add", RemovingNode: "remove", Balancing: "balance", Rebuilding: "rebuild"}
+	roles       = enum[Role]{Voter: "voter", Learner: "learner"}
+	changeKinds = enum[ChangeKind]{
+		AddingNode: "add", RemovingNode: "remove", Balancing: "balance", Rebuilding: "rebuild", Switching: "switch",
+	}
 	changeStates = enum[ChangeState]{Running: "running", Completed: "completed", Aborted: "aborted"}
 	stepStates   = enum[StepState]{StepPending: "pending", StepDone: "done", StepFailed: "failed"}
 )

@@ -67,6 +67,10 @@ type Table struct {
 	TicketKeys TicketKeys `json:"-"`
 	// Promotions can be large. Nodes exchange only Version, and fetch the table if their log lags.
 	Promotions Promotions `json:"-"`
+	// PrimarySite is the site that has the voters. Invariant: a node belongs to it.
+	PrimarySite string
+	// Replaced is the ID of the cluster from whose standby site this cluster was promoted, or zero.
+	Replaced [16]byte
 }
 
 // find returns the first element that matches, or nil.
@@ -165,6 +169,8 @@ type Node struct {
 	Addresses
 	Binary
 	State NodeState
+	// Site never changes. Zone is a failure domain within the site, or "".
+	Site, Zone string
 }
 
 // Addresses are the advertised addresses of a node. Only Peer is required and must be unique.
@@ -223,6 +229,10 @@ func (n *Node) check() Outcome {
 		return invalid("admin", checkAddress(n.Admin))
 	case stock.CheckText(n.Version, 0, maxVersionBytes) != "":
 		return invalid("version", stock.CheckText(n.Version, 0, maxVersionBytes))
+	case n.Site != "" && CheckNodeID(n.Site) != "":
+		return invalid("site", CheckNodeID(n.Site))
+	case n.Zone != "" && CheckNodeID(n.Zone) != "":
+		return invalid("zone", CheckNodeID(n.Zone))
 	case n.Level == 0:
 		return invalid("level", "must be at least 1")
 	}
