@@ -230,6 +230,9 @@ func (r *Replica) Term() uint64 { return r.term.Load() }
 // Applied returns the index up to which all actors have applied the log.
 func (r *Replica) Applied() uint64 { return r.progress.applied.Load() }
 
+// LogTime returns the log time of the last applied entry, or 0 before the first.
+func (r *Replica) LogTime() stock.Time { return stock.Time(r.progress.logTime.Load()) }
+
 // Backlog returns the number of committed entries that are not applied yet.
 func (r *Replica) Backlog() int { return len(r.progress.slots) }
 

@@ -185,7 +185,7 @@ func (n *Node) report() (all []membership.ReplicaProgress) {
 			continue
 		}
 		p := membership.ReplicaProgress{
-			Shard: id, Applied: r.Applied(), Sink: sink,
+			Shard: id, Applied: r.Applied(), LogTime: r.LogTime(), Sink: sink,
 			RetentionMS: settings.RetentionMS, SoldRetentionMS: settings.SoldRetentionMS, MaxOpenOrders: settings.MaxOpenOrders,
 		}
 		p.HashIndex, p.Hash = r.MarkedHash()

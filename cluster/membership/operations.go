@@ -66,6 +66,16 @@ func (m *Manager) checkDataShard(shard uint32) error {
 // and this node may crash. A stale plan is recomputed. If another change is making progress, change
 // waits for its end.
 func (m *Manager) change(ctx context.Context, goal meta.Goal, dryRun bool) (meta.PlanResult, error) {
+	return m.changeWith(ctx, goal, dryRun, func(table *meta.Table, v meta.View) (*meta.Begin, meta.Outcome) {
+		return meta.NewPlan(table, v, goal)
+	})
+}
+
+type planFunc func(*meta.Table, meta.View) (*meta.Begin, meta.Outcome)
+
+func (m *Manager) changeWith(ctx context.Context, goal meta.Goal, dryRun bool, plan planFunc) (meta.PlanResult, error) {
+	// The reconciler begins an addition when the node joins, and a script may repeat a switch.
+	repeatable := goal.Kind == meta.AddingNode || goal.Kind == meta.Switching
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	for {
@@ -73,10 +83,10 @@ func (m *Manager) change(ctx context.Context, goal meta.Goal, dryRun bool) (meta
 		if err != nil {
 			return meta.PlanResult{}, err
 		}
-		if c := table.ActiveChange(); c != nil && c.Goal == goal && goal.Kind == meta.AddingNode && !dryRun {
-			return runningPlan(c), nil // The reconciler starts this change when the node joins.
+		if c := table.ActiveChange(); c != nil && c.Goal == goal && repeatable && !dryRun {
+			return runningPlan(c), nil
 		}
-		begin, out := meta.NewPlan(table, v, goal)
+		begin, out := plan(table, v)
 		if dryRun || begin != nil && len(begin.Steps) == 0 && reflect.DeepEqual(begin.Shards, table.Shards) {
 			return planResult(begin, out)
 		}

@@ -142,15 +142,13 @@ func (m *Manager) Shards(context.Context) ([]meta.ShardStatus, error) {
 }
 
 func (m *Manager) shardStatus(shard uint32, nodes []NodeReport) meta.ShardStatus {
-	s := meta.ShardStatus{ID: shard}
+	head := headOf(nodes, shard)
+	s := meta.ShardStatus{ID: shard, CommitIndex: head.Commit}
 	s.Leader, _, s.Term = m.Leader(shard)
 	newest := &ReplicaReport{}
 	for _, n := range nodes {
-		if r := n.Replica(shard); r != nil {
-			s.CommitIndex = max(s.CommitIndex, r.Commit)
-			if r.Config > newest.Config {
-				newest = r
-			}
+		if r := n.Replica(shard); r != nil && r.Config > newest.Config {
+			newest = r
 		}
 	}
 	for _, member := range cmp.Or(reportOf(nodes, s.Leader).Replica(shard), newest).Members {
@@ -161,6 +159,10 @@ func (m *Manager) shardStatus(shard uint32, nodes []NodeReport) meta.ShardStatus
 			replica.Down, replica.Diverged = cmp.Or(r.Down, r.Fault), r.Diverged
 			if !n.Reachable {
 				replica.Down = cmp.Or(replica.Down, "its node is unreachable")
+			}
+			replica.LagMS = r.lag(head).Milliseconds()
+			if m.Table().IsStandby(n.Node) && r.awaitsFirstEntry(head) {
+				replica.Down = cmp.Or(replica.Down, "it is still being copied")
 			}
 			if r.HashIndex > 0 {
 				replica.HashIndex, replica.StateHash = r.HashIndex, fmt.Sprintf("%016x", r.Hash)

@@ -6,12 +6,16 @@ import (
 	"time"
 
 	"holdfast/cluster/meta"
+	"holdfast/stock"
 )
 
 const (
 	// catchUpEntries is how far a replica may trail its leader and still count as caught up. Under
 	// load, a replica is never exactly level.
 	catchUpEntries = 64
+	// catchUpMS is the same in log time, for a replica at another site: under load, more entries than
+	// that are in transit.
+	catchUpMS = 2000
 	// seedTimeout limits the wait for a new replica's sink, whose database may be down.
 	seedTimeout = 2 * time.Minute
 )
@@ -60,6 +64,8 @@ type ReplicaProgress struct {
 	// Applied is the last index that the actors have applied. Raft's own index only means "queued"
 	// (R13).
 	Applied uint64
+	// LogTime is the log time at Applied. It is 0 before the first entry, and for the meta group.
+	LogTime stock.Time
 	// Hash is the state hash at HashIndex, which replicas compare to detect divergence (R24).
 	HashIndex, Hash uint64
 	// Sink is the kind of storage, or "". It is complete up to the index Flushed.
@@ -263,7 +269,8 @@ func (m *Manager) caughtUp(member meta.Member, r, leader *ReplicaReport) bool {
 	}
 	follows := leader.Leader != "" && r.Leader == leader.Leader && r.Term == leader.Term
 	near := r.Applied > 0 && r.Applied+catchUpEntries >= leader.Applied
-	return follows && near && (member.Role == meta.Voter || m.seeded(member.Node, r))
+	recent := r.LogTime != 0 && leader.LogTime != 0 && r.LogTime.Add(catchUpMS) >= leader.LogTime
+	return follows && (near || recent) && (member.Role == meta.Voter || m.seeded(member.Node, r))
 }
 
 type replicaID struct {

@@ -234,6 +234,9 @@ func (c *Abort) apply(t *Table, now stock.Time) Outcome {
 		return checked
 	}
 	t.Shards, change.Reason = c.Shards, c.Reason
+	if !t.votesAt(t.PrimarySite) { // A switch ends before its first promotion.
+		t.PrimarySite = t.anyStandby().Site
+	}
 	t.end(change, Aborted, now)
 	return out
 }

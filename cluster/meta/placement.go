@@ -55,19 +55,24 @@ func ranked(shard uint32, nodes []string) []string {
 	return slices.Compact(slices.SortedFunc(slices.Values(nodes), byWeight(shard)))
 }
 
-// pickNodes returns up to count of the nodes, sorted. It takes the nodes in the first preference
-// list first, then the nodes in the second list, and so on.
+// pickNodes returns the first count nodes of byPreference, sorted.
 func pickNodes(shard uint32, nodes []string, count int, preferences ...[]string) []string {
+	nodes = byPreference(shard, nodes, preferences...)
+	return slices.Sorted(slices.Values(nodes[:min(max(count, 0), len(nodes))]))
+}
+
+// byPreference orders the distinct nodes: first those in the first preference list, then those in
+// the second list, and so on.
+func byPreference(shard uint32, nodes []string, preferences ...[]string) []string {
 	var picked []string
 	nodes = ranked(shard, nodes)
 	for _, preferred := range append(preferences, nodes) {
 		for _, node := range nodes {
-			if len(picked) < count && slices.Contains(preferred, node) && !slices.Contains(picked, node) {
+			if slices.Contains(preferred, node) && !slices.Contains(picked, node) {
 				picked = append(picked, node)
 			}
 		}
 	}
-	slices.Sort(picked)
 	return picked
 }
 
@@ -77,8 +82,8 @@ type layout map[uint32][]string
 func (l layout) shards() []uint32 { return slices.Sorted(maps.Keys(l)) }
 
 // refill keeps the replicas on the staying nodes and puts missing replicas on the least loaded
-// candidates. A shard gets fewer replicas if there are too few candidates.
-func refill(current layout, staying, candidates []string, replicas int) layout {
+// candidates of the least used zones. A shard gets fewer replicas if there are too few candidates.
+func refill(current layout, staying, candidates []string, replicas int, z zones) layout {
 	out, load := make(layout), make(map[string]int)
 	for shard, nodes := range current {
 		for _, node := range nodes {
@@ -91,11 +96,10 @@ func refill(current layout, staying, candidates []string, replicas int) layout {
 	for _, shard := range current.shards() {
 		nodes := ranked(shard, candidates)
 		slices.SortStableFunc(nodes, func(a, b string) int { return load[a] - load[b] })
-		for _, node := range nodes {
-			if len(out[shard]) < replicas && !slices.Contains(out[shard], node) {
-				out[shard] = append(out[shard], node)
-				load[node]++
-			}
+		kept := len(out[shard])
+		for _, node := range z.extend(slices.Clone(out[shard]), nodes, replicas)[kept:] {
+			out[shard] = append(out[shard], node)
+			load[node]++
 		}
 		slices.Sort(out[shard])
 	}
@@ -103,13 +107,13 @@ func refill(current layout, staying, candidates []string, replicas int) layout {
 }
 
 // spreadReplicas gives every shard min(replicas, len(nodes)) replicas. The loads of any two nodes
-// differ by at most one, and no such layout needs fewer moves.
-func spreadReplicas(current layout, nodes []string, replicas int) layout {
+// of a zone differ by at most one, and no such layout needs fewer moves.
+func spreadReplicas(current layout, nodes []string, replicas int, z zones) layout {
 	candidates := make(layout)
 	for shard := range current {
 		candidates[shard] = nodes
 	}
-	return spread(candidates, current, replicas)
+	return spread(candidates, current, replicas, z)
 }
 
 // spreadLeaders picks one leader per shard among its candidates, with the fewest transfers.
@@ -118,7 +122,7 @@ func spreadLeaders(candidates layout, current map[uint32]string) map[uint32]stri
 	for shard, node := range current {
 		before[shard] = []string{node}
 	}
-	for shard, nodes := range spread(candidates, before, 1) {
+	for shard, nodes := range spread(candidates, before, 1, nil) {
 		leaders[shard] = nodes[0]
 	}
 	return leaders
@@ -128,8 +132,9 @@ func spreadLeaders(candidates layout, current map[uint32]string) map[uint32]stri
 // the nodes, then the differences from current, then the rendezvous ranks.
 //
 // A greedy choice does not always find the fewest moves, so this is solved as a minimum-cost flow:
-// source -> shard -> node -> sink. Each unit through a node costs more than the previous unit.
-func spread(candidates, current layout, count int) layout {
+// source -> shard -> zone of that shard -> node -> sink. Each unit through a node costs more than
+// the previous unit. A zone takes at most its share of a shard's units, rounded up.
+func spread(candidates, current layout, count int, z zones) layout {
 	shards := candidates.shards()
 	nodes := slices.Concat(slices.Collect(maps.Values(candidates))...)
 	slices.Sort(nodes)
@@ -143,8 +148,11 @@ func spread(candidates, current layout, count int) layout {
 	const source, sink, firstShard = 0, 1, 2
 	firstNode := firstShard + len(shards)
 	net := make(network, firstNode+len(nodes))
+	names := z.names()
+	choices := make(map[uint32][]*edge)
 	for i, shard := range shards {
 		net.connect(source, firstShard+i, count, 0)
+		zoneVertex := net.split(firstShard+i, names, count)
 		order := ranked(shard, nodes)
 		for j, node := range nodes {
 			cost := int64(slices.Index(order, node))
@@ -152,7 +160,8 @@ func spread(candidates, current layout, count int) layout {
 				cost += moveCost
 			}
 			if slices.Contains(candidates[shard], node) {
-				net.connect(firstShard+i, firstNode+j, 1, cost)
+				from := cmp.Or(zoneVertex[z[node]], firstShard+i)
+				choices[shard] = append(choices[shard], net.connect(from, firstNode+j, 1, cost))
 			}
 		}
 	}
@@ -165,9 +174,9 @@ func spread(candidates, current layout, count int) layout {
 	}
 
 	out := make(layout)
-	for i, shard := range shards {
-		for _, e := range net[firstShard+i] {
-			if e.to != source && e.capacity == 0 {
+	for _, shard := range shards {
+		for _, e := range choices[shard] {
+			if e.capacity == 0 {
 				out[shard] = append(out[shard], nodes[e.to-firstNode])
 			}
 		}
@@ -184,10 +193,26 @@ type edge struct {
 	reverse      *edge
 }
 
-func (n network) connect(from, to, capacity int, cost int64) {
+func (n network) connect(from, to, capacity int, cost int64) *edge {
 	e := &edge{to: to, capacity: capacity, cost: cost}
 	e.reverse = &edge{to: from, cost: -cost, reverse: e}
 	n[from], n[to] = append(n[from], e), append(n[to], e.reverse)
+	return e
+}
+
+// split adds a vertex for each name, which gets an equal share of the units that leave from. A
+// single name needs no vertex.
+func (n *network) split(from int, names []string, units int) map[string]int {
+	if len(names) < 2 {
+		return nil
+	}
+	vertices := make(map[string]int)
+	for _, name := range names {
+		vertices[name] = len(*n)
+		*n = append(*n, nil)
+		n.connect(from, vertices[name], (units+len(names)-1)/len(names), 0)
+	}
+	return vertices
 }
 
 // augment sends one unit along the cheapest path and reports whether there was a path. Repeated

@@ -81,7 +81,7 @@ func emptyTable(shards int) layout {
 
 // plan returns the new layout and the node of each new replica.
 func plan(present layout, nodes []string, replicas int) (after layout, moves []string) {
-	after = spreadReplicas(present, nodes, replicas)
+	after = spreadReplicas(present, nodes, replicas, nil)
 	for shard, at := range after {
 		for _, node := range at {
 			if !slices.Contains(present[shard], node) {
@@ -355,7 +355,7 @@ func TestRefillKeepsExistingReplicas(t *testing.T) {
 		gone := rapid.SampledFrom(nodes).Draw(t, "gone")
 		stay := slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == gone })
 		fresh := stay[:rapid.IntRange(0, len(stay)).Draw(t, "answer")]
-		after := refill(before, stay, fresh, 3)
+		after := refill(before, stay, fresh, 3, nil)
 		load := make(map[string]int)
 		for s, was := range before {
 			at := after[s]
@@ -380,7 +380,7 @@ func TestRefillKeepsExistingReplicas(t *testing.T) {
 				t.Fatalf("shard %d has %v", s, at)
 			}
 		}
-		again := refill(after, stay, rapid.Permutation(fresh).Draw(t, "order"), 3)
+		again := refill(after, stay, rapid.Permutation(fresh).Draw(t, "order"), 3, nil)
 		for s := range after {
 			if !slices.Equal(again[s], after[s]) {
 				t.Fatalf("shard %d moves from %v to %v for nothing", s, after[s], again[s])
@@ -424,9 +424,9 @@ func BenchmarkPlan(b *testing.B) {
 	for _, n := range []struct{ nodes, shards int }{{3, 4}, {7, 64}, {7, 512}} {
 		b.Run(fmt.Sprintf("nodes=%d/shards=%d", n.nodes, n.shards), func(b *testing.B) {
 			names := nodeNames(n.nodes)
-			table := spreadReplicas(emptyTable(n.shards), names[1:], 3)
+			table := spreadReplicas(emptyTable(n.shards), names[1:], 3, nil)
 			for b.Loop() {
-				spreadReplicas(table, names, 3)
+				spreadReplicas(table, names, 3, nil)
 			}
 		})
 	}
@@ -435,7 +435,7 @@ func BenchmarkPlan(b *testing.B) {
 func BenchmarkLeaders(b *testing.B) {
 	for _, n := range []struct{ nodes, shards int }{{3, 4}, {7, 64}, {7, 512}} {
 		b.Run(fmt.Sprintf("nodes=%d/shards=%d", n.nodes, n.shards), func(b *testing.B) {
-			table := spreadReplicas(emptyTable(n.shards), nodeNames(n.nodes), 3)
+			table := spreadReplicas(emptyTable(n.shards), nodeNames(n.nodes), 3, nil)
 			for b.Loop() {
 				spreadLeaders(table, nil)
 			}

@@ -17,17 +17,8 @@ const (
 // NewPlan computes the placement for a goal and returns the command that begins the change. It
 // simulates the steps and refuses a change that the reachable nodes cannot complete.
 func NewPlan(t *Table, v View, goal Goal) (*Begin, Outcome) {
-	switch running := t.ActiveChange(); {
-	case !t.Created():
-		return nil, Outcome{Code: NotCreated}
-	case running != nil:
-		return nil, refuse(ChangeInProgress, Detail{Change: running.ID})
-	case goal.Kind == Rebuilding && t.Node(goal.Node) == nil:
-		return nil, refuse(UnknownNode, Detail{Node: goal.Node})
-	case t.checkGoal(goal) != accepted:
-		return nil, t.checkGoal(goal)
-	case (goal.Kind == AddingNode || goal.Kind == Rebuilding) && !v.Reaches(goal.Node):
-		return nil, refuse(Unreachable, Detail{Node: goal.Node})
+	if out := t.mayPlan(&v, goal); out != accepted {
+		return nil, out
 	}
 	shards, out := t.place(&v, goal)
 	if out != accepted {
@@ -35,7 +26,7 @@ func NewPlan(t *Table, v View, goal Goal) (*Begin, Outcome) {
 	}
 
 	after := *t
-	after.Shards = shards
+	after.Shards, after.PrimarySite = shards, t.primaryAfter(goal)
 	after.Changes = []Change{{Goal: goal, State: Running, Before: t.Shards}}
 	work := Remaining(&after, v)
 	if len(work.Unseen) > 0 {
@@ -51,23 +42,40 @@ func NewPlan(t *Table, v View, goal Goal) (*Begin, Outcome) {
 	return begin, accepted
 }
 
-// place returns the placement after a change.
+func (t *Table) mayPlan(v *View, goal Goal) Outcome {
+	switch running := t.ActiveChange(); {
+	case !t.Created():
+		return Outcome{Code: NotCreated}
+	case running != nil:
+		return refuse(ChangeInProgress, Detail{Change: running.ID})
+	case goal.Kind == Rebuilding && t.Node(goal.Node) == nil:
+		return refuse(UnknownNode, Detail{Node: goal.Node})
+	case t.checkGoal(goal) != accepted:
+		return t.checkGoal(goal)
+	case (goal.Kind == AddingNode || goal.Kind == Rebuilding) && !v.Reaches(goal.Node):
+		return refuse(Unreachable, Detail{Node: goal.Node})
+	}
+	return accepted
+}
+
+// place returns the placement after a change. Each site has its own layout.
 func (t *Table) place(v *View, goal Goal) ([]Placement, Outcome) {
-	nodes := t.nodesAfter(v, goal)
+	nodes, standbys := t.bySite(t.nodesAfter(v, goal), t.primaryAfter(goal))
 	if len(nodes) == 0 {
 		return nil, refuse(LastVoter, Detail{})
 	}
 	shards := clonePlacements(t.Shards)
-	shards[0] = t.Shards[0].movedTo(v, nodes, MaxMetaVoters)
+	z := t.zonesOf(nodes)
+	shards[0] = t.Shards[0].movedTo(v, z, nodes, standbys, MaxMetaVoters)
 	if goal.Kind == Rebuilding {
 		shards[goal.Shard].On(goal.Node).Number = 0
 	} else {
-		target := t.layoutOn(v, nodes)
+		target, standby := t.layoutOn(v, nodes, goal), t.layoutOn(v, standbys, goal)
 		for _, p := range t.Shards[1:] {
 			if len(target[p.ID]) == 0 { // Every node is unreachable.
 				return nil, refuse(Unreachable, Detail{Node: nodes[0]})
 			}
-			shards[p.ID] = p.movedTo(v, target[p.ID], ReplicationFactor)
+			shards[p.ID] = p.movedTo(v, z, target[p.ID], standby[p.ID], ReplicationFactor)
 		}
 	}
 
@@ -92,12 +100,12 @@ func clonePlacements(shards []Placement) []Placement {
 }
 
 // nodesAfter returns the nodes that have replicas after a change. Every change except a rebuild
-// includes all reachable joining nodes.
+// or a switch includes all reachable joining nodes.
 func (t *Table) nodesAfter(v *View, goal Goal) []string {
 	var nodes []string
 	for _, n := range t.Nodes {
 		leaves := goal.Kind == RemovingNode && n.ID == goal.Node
-		waits := n.State == Joining && (goal.Kind == Rebuilding || !v.Reaches(n.ID))
+		waits := n.State == Joining && (goal.Kind == Rebuilding || goal.Kind == Switching || !v.Reaches(n.ID))
 		if !leaves && !waits {
 			nodes = append(nodes, n.ID)
 		}
@@ -113,34 +121,50 @@ func (t *Table) layout() layout {
 	return current
 }
 
-// layoutOn spreads the data shards evenly over the nodes. If that would put a new replica on an
-// unreachable node, it only replaces the missing replicas.
-func (t *Table) layoutOn(v *View, nodes []string) layout {
-	current := t.layout()
-	even := spreadReplicas(current, nodes, ReplicationFactor)
+// layoutOn spreads the data shards evenly over the nodes of one site. It only replaces the missing
+// replicas in a switch, or if it would otherwise put a new replica on an unreachable node.
+func (t *Table) layoutOn(v *View, nodes []string, goal Goal) layout {
+	current, z := t.layout(), t.zonesOf(nodes)
+	refilled := refill(current, nodes, v.reachableOf(nodes), ReplicationFactor, z)
+	if goal.Kind == Switching {
+		return refilled
+	}
+	even := spreadReplicas(current, nodes, ReplicationFactor, z)
 	for shard, targets := range even {
 		for _, node := range targets {
 			if !v.Reaches(node) && !slices.Contains(current[shard], node) {
-				return refill(current, nodes, v.reachableOf(nodes), ReplicationFactor)
+				return refilled
 			}
 		}
 	}
 	return even
 }
 
-// movedTo returns the placement with one replica on each of the sorted nodes. New replicas have
-// number 0. Reachable voters keep their votes where possible.
-func (p *Placement) movedTo(v *View, nodes []string, maxVoters int) Placement {
+// pickVoters takes voters from each zone in turn. Reachable voters keep their votes where possible.
+func (p *Placement) pickVoters(v *View, z zones, nodes []string, maxVoters int) []string {
 	current := p.Nodes(Voter)
 	count := VoterCount(len(nodes), maxVoters)
 	if len(nodes) == 2 && len(current) >= 2 {
 		count = 2 // A demotion would leave acknowledged orders on a single disk.
 	}
-	voters := pickNodes(p.ID, nodes, count,
-		v.reachableOf(current), v.reachableOf(p.Nodes(Learner)), v.Reachable, current)
+	nodes = byPreference(p.ID, nodes, v.reachableOf(current), v.reachableOf(p.Nodes(Learner)), v.Reachable, current)
+	// The promotion of an unreachable node would block the change, so its zone does not justify it.
+	usable := slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return !v.Reaches(n) && !slices.Contains(current, n) })
+	voters := z.extend(z.extend(nil, usable, count), nodes, count)
 
+	crowded := slices.ContainsFunc(voters, func(n string) bool { return z.sharing(n, voters) > MaxMetaVoters/2 })
+	if crowded && len(z.names()) > 1 {
+		return voters[:ReplicationFactor] // Five would not survive the loss of that zone.
+	}
+	return voters
+}
+
+// movedTo returns the placement with one replica on each of the primary and standby nodes. Only
+// primary nodes vote. New replicas have number 0.
+func (p *Placement) movedTo(v *View, z zones, primary, standby []string, maxVoters int) Placement {
+	voters := p.pickVoters(v, z, primary, maxVoters)
 	out, group := Placement{ID: p.ID}, v.Group(p.ID)
-	for _, node := range nodes {
+	for _, node := range slices.Sorted(slices.Values(slices.Concat(primary, standby))) {
 		r := Replica{Node: node, Role: Learner}
 		if slices.Contains(voters, node) {
 			r.Role = Voter

@@ -78,7 +78,7 @@ var codes = [...]struct{ name, text, hint string }{
 	UnknownShard: {"unknown_shard", "node {node} has no replica of {shard}",
 		"list the shards with 'holdfast cluster shards'"},
 	LastVoter: {"last_voter", "the change would remove the last voter of {shard}",
-		"add a node and wait for its change to end, then try again"},
+		"add a node and wait for its change to end, or switch to a standby site, then try again"},
 	QuorumLoss: {"quorum_loss", "{shard} would not have a reachable majority of voters",
 		"bring a node back or add one, then try again"},
 	Unreachable: {"node_unreachable", "node {node} is unreachable", "start the node, or remove it first"},

@@ -157,9 +157,10 @@ func (p *planner) nextStep(g *Configuration, want *Placement) Step {
 		}
 	}
 	// All learners catch up before the first promotion, so a group does not stay at two voters.
+	// A change never waits for a standby, because it would block repairs meanwhile.
 	for _, r := range want.Replicas {
 		behind := slices.Contains(g.Members, Member{Node: r.Node, Number: r.Number, Role: Learner, CaughtUp: false})
-		if behind && (r.Role == Voter || p.isNew(g.Shard, r)) {
+		if behind && (r.Role == Voter || p.isNew(g.Shard, r) && !p.table.IsStandby(r.Node)) {
 			return Step{CatchUp, g.Shard, r.Node, r.Number}
 		}
 	}
@@ -216,6 +217,7 @@ func (p *planner) shrink(g *Configuration, want *Placement, m Member) Step {
 
 func (p *planner) wait(g *Configuration, s Step) Wait {
 	reachable, after := p.view.Reaches(s.Node), g.after(s)
+	addsStandby := s.Kind == AddLearner && p.table.IsStandby(s.Node)
 	switch {
 	case s.Kind == CatchUp && reachable:
 		return AwaitCaughtUp
@@ -225,11 +227,11 @@ func (p *planner) wait(g *Configuration, s Step) Wait {
 		return AwaitVoter
 	case !g.hasQuorum(p.view) || !after.hasQuorum(p.view):
 		return AwaitQuorum
-	case !reachable && s.Kind != Demote && s.Kind != Remove:
+	case !reachable && s.Kind != Demote && s.Kind != Remove && !addsStandby:
 		return AwaitNode
 	case g.Leader == "":
 		return AwaitLeader
-	case s.Kind == AddLearner && s.Shard != 0 && !p.followsMeta(s.Node):
+	case s.Kind == AddLearner && s.Shard != 0 && !p.followsMeta(s.Node) && !addsStandby:
 		return AwaitMeta
 	}
 	return Ready

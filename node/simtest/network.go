@@ -39,6 +39,8 @@ type network struct {
 	faults      map[string]linkFaults
 	lastTrickle map[string]time.Time
 	lastArrival map[string]time.Time // of the messages that a node's faults have delayed
+	remote      map[string]bool      // the nodes at secondSite
+	siteDelay   time.Duration
 }
 
 // link is one direction between two nodes.
@@ -56,7 +58,7 @@ func newNetwork(seed uint64) *network {
 		rng:       rand.New(rand.NewPCG(seed, 1)),
 		listeners: map[string]*listener{}, streams: map[*stream]bool{}, blocked: map[link]bool{},
 		down: map[string]bool{}, faults: map[string]linkFaults{}, lastTrickle: map[string]time.Time{},
-		lastArrival: map[string]time.Time{},
+		lastArrival: map[string]time.Time{}, remote: map[string]bool{},
 	}
 }
 
@@ -164,8 +166,11 @@ func (n *network) dial(ctx context.Context, from, address string, timeout time.D
 		n.mu.Lock()
 		l, down := n.listeners[address], n.down[from]
 		blocked := l != nil && (n.blocked[link{from, l.node}] || n.blocked[link{l.node, from}])
-		n.mu.Unlock()
 		delay := 2 * minDelay
+		if l != nil {
+			delay = 2 * n.delay(link{from, l.node})
+		}
+		n.mu.Unlock()
 		if blocked {
 			delay = backoff
 		}
@@ -235,7 +240,7 @@ func (s *stream) reset() {
 }
 
 func (s *stream) send(data []byte) {
-	n, m := s.net, message{data: slices.Clone(data), arrival: time.Now().Add(minDelay)}
+	n, m := s.net, message{data: slices.Clone(data), arrival: time.Now().Add(s.net.delay(s.link))}
 	for _, node := range []string{s.from, s.to} {
 		f := n.faults[node]
 		if f.jitter > 0 {
