@@ -395,6 +395,7 @@ func clusterCases() []badCase {
 		adminCase("transfer-unknown-field", "POST /v1/cluster/shards/1/transfer", `{"force":true}`),
 		adminCase("snapshot-with-a-body", "POST /v1/cluster/shards/1/snapshot", `{"x":1}`),
 		adminCase("rebuild-without-node", "POST /v1/cluster/shards/1/rebuild", `{}`),
+		adminCase("switch-without-site", "POST /v1/cluster/switch", `{}`),
 		adminCase("balance-with-a-body", "POST /v1/cluster/balance", `{"x":1}`),
 		adminCase("abort-malformed-id", "DELETE /v1/cluster/changes/a%00b", ""),
 		adminCase("backup-with-a-body", "POST /v1/backup", `{"shard":1}`),

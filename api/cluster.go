@@ -25,6 +25,7 @@ type Cluster interface {
 	AddNode(ctx context.Context, n meta.NewNode, dryRun bool) (meta.PlanResult, error)
 	RemoveNode(ctx context.Context, node string, dryRun bool) (meta.PlanResult, error)
 	Balance(ctx context.Context, dryRun bool) (meta.PlanResult, error)
+	Switch(ctx context.Context, to meta.SwitchRequest, dryRun bool) (meta.PlanResult, error)
 	Rebuild(ctx context.Context, shard uint32, node string, dryRun bool) (meta.PlanResult, error)
 	Abort(ctx context.Context, caller, change string) (meta.ChangeStatus, error)
 	Transfer(ctx context.Context, shard uint32, to string) (meta.Leadership, error)
@@ -58,6 +59,7 @@ func clusterRoutes() []*route {
 		newRoute(command, "POST /v1/cluster/nodes", (*request).addNode).withQuery("dry_run"),
 		newRoute(command, "DELETE /v1/cluster/nodes/{node}", (*request).removeNode).withQuery("dry_run"),
 		newRoute(command, "POST /v1/cluster/balance", (*request).balance).withQuery("dry_run"),
+		newRoute(command, "POST /v1/cluster/switch", (*request).switchSite).withQuery("dry_run"),
 		newRoute(command, "DELETE /v1/cluster/changes/{change}", (*request).abortChange),
 		newRoute(command, "POST /v1/cluster/shards/{shard}/transfer", (*request).transferShard),
 		newRoute(command, "POST /v1/cluster/shards/{shard}/snapshot", (*request).snapshotShard),
@@ -158,6 +160,18 @@ func (req *request) balance() *problem {
 		return p
 	}
 	return req.doPlan(func(ctx context.Context, c Cluster, dry bool) (any, error) { return c.Balance(ctx, dry) })
+}
+
+func (req *request) switchSite() *problem {
+	var to meta.SwitchRequest
+	if p := req.decode(requiredBody,
+		field{name: "site", dst: &to.Site, min: 1, max: meta.MaxNodeIDBytes, required: true},
+		field{name: "allow_fewer_voters", dst: &to.AllowFewerVoters},
+		reasonField(),
+	); p != nil {
+		return p
+	}
+	return req.doPlan(func(ctx context.Context, c Cluster, dry bool) (any, error) { return c.Switch(ctx, to, dry) })
 }
 
 func (req *request) abortChange() *problem {

@@ -98,6 +98,7 @@ func TestClusterCommandsAreAudited(t *testing.T) {
 		{"POST /v1/cluster/ticket-key/rotate", `{"revoke":true,"reason":"leak"}`, 200},
 		{"POST /v1/cluster/nodes", `{"id":"n4","peer":"a:1"}`, 202},
 		{"POST /v1/cluster/balance", ``, 409},
+		{"POST /v1/cluster/switch", `{"site":"west"}`, 409},
 		{"DELETE /v1/cluster/changes/c1", ``, 200},
 		{"DELETE /v1/cluster/nodes/n3", ``, 202},
 		{"POST /v1/cluster/shards/2/transfer", `{"to":"n2"}`, 200},

@@ -1241,6 +1241,30 @@ paths:
       x-needs-leader: true
       x-problem-codes: [invalid_state]
 
+  /v1/cluster/switch:
+    parameters: *common
+    post:
+      operationId: switchSite
+      summary: Make a site the primary site
+      description: |
+        Moves all votes and leaderships to the site while the sale continues. No order is lost.
+        A repetition returns the running change, or an empty plan if the switch is complete.
+      tags: [cluster]
+      parameters:
+        - $ref: '#/components/parameters/dry_run'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/SwitchSite'}
+            example: {site: west}
+      responses:
+        '200': {$ref: '#/components/responses/PlanOnly'}
+        '202': {$ref: '#/components/responses/ChangeStarted'}
+        default: {$ref: '#/components/responses/Problem'}
+      x-needs-leader: true
+      x-problem-codes: [invalid_state]
+
   /v1/cluster/changes/{change}:
     parameters: *common
     delete:
@@ -2580,6 +2604,16 @@ components:
       properties:
         id: {$ref: '#/components/schemas/NodeId'}
         peer: {$ref: '#/components/schemas/Address', description: Peer host and port.}
+    SwitchSite:
+      type: object
+      additionalProperties: false
+      required: [site]
+      properties:
+        site: {$ref: '#/components/schemas/NodeId', description: The new primary site. Sites are named like nodes.}
+        allow_fewer_voters:
+          type: boolean
+          description: Switches even if the site has fewer voters than the primary site. The default is false.
+        reason: {$ref: '#/components/schemas/Reason'}
     TransferShard:
       description: Without a target, the cluster picks the new leader.
       type: object
@@ -3108,7 +3142,7 @@ components:
          not_created, already_created, other_cluster, node_exists, node_removed, node_leaving,
          duplicate_address, too_many_nodes, last_voter, quorum_loss, node_unreachable,
          shard_unreachable, change_in_progress, change_ended, stale_plan, level_too_low, not_voter,
-         feed_disabled]
+         unreachable, standby_behind, fewer_voters, feed_disabled]
     Problem:
       description: Branch on code. Each optional field names the codes that can have it.
       type: object
@@ -3249,12 +3283,13 @@ components:
         go: {type: string}
     Cluster:
       type: object
-      required: [cluster_id, node, epoch, level, meta, nodes, changes, ended, settings]
+      required: [cluster_id, node, epoch, level, primary_site, meta, nodes, changes, ended, settings]
       properties:
         cluster_id: {type: string}
         node: {type: string, description: The responding node.}
         epoch: {$ref: '#/components/schemas/Count', description: Incremented by each restore.}
         level: {$ref: '#/components/schemas/Count', description: Feature level in use.}
+        primary_site: {type: string, description: The site that votes. Nodes of another site are standby nodes.}
         meta: {$ref: '#/components/schemas/MetaGroup'}
         nodes: {type: array, items: {$ref: '#/components/schemas/Node'}}
         changes:
@@ -3276,9 +3311,11 @@ components:
         voters: {type: array, items: {type: string}}
     Node:
       type: object
-      required: [id, peer, http, admin, state, shards_led, version]
+      required: [id, site, zone, peer, http, admin, state, shards_led, version]
       properties:
         id: {type: string}
+        site: {type: string}
+        zone: {type: string, description: Empty if the node has no zone.}
         peer: {type: string}
         http: {type: string}
         admin: {type: string}
@@ -3302,7 +3339,7 @@ components:
       required: [id, kind, state, started_at, steps_done, steps_total]
       properties:
         id: {type: string}
-        kind: {type: string, enum: [add, remove, balance, rebuild]}
+        kind: {type: string, enum: [add, remove, balance, rebuild, switch]}
         node: {type: string}
         shard: {$ref: '#/components/schemas/Count', description: Only for rebuild.}
         state: {type: string, enum: [running, completed, aborted]}
@@ -3371,12 +3408,13 @@ components:
     Replica:
       description: Replicas with the same hash_index have the same state_hash.
       type: object
-      required: [node, role, applied_index, trailing, hash_index, state_hash]
+      required: [node, role, applied_index, trailing, lag_ms, hash_index, state_hash]
       properties:
         node: {type: string}
         role: {type: string, enum: [voter, learner]}
         applied_index: {$ref: '#/components/schemas/Count'}
         trailing: {$ref: '#/components/schemas/Count', description: Entries not yet applied.}
+        lag_ms: {$ref: '#/components/schemas/Count', description: Log time behind the leader. 0 if trailing is 0.}
         hash_index: {$ref: '#/components/schemas/Count'}
         state_hash: {type: string}
         down: {type: string, description: Why the replica is not serving.}
@@ -3516,9 +3554,12 @@ components:
     WatchNode:
       description: cpu and db_lag_ms are null if the node does not respond.
       type: object
-      required: [id, state, admin, cpu, db_lag_ms]
+      required: [id, site, zone, state, admin, cpu, db_lag_ms]
       properties:
         id: {type: string}
+        site: {type: string}
+        zone: {type: string}
+        standby_lag_ms: {$ref: '#/components/schemas/Count', description: Present only for a standby node.}
         state: {type: string, enum: [alive, unreachable, leaving]}
         admin: {type: string}
         cpu: {type: [number, 'null'], minimum: 0, maximum: 1, description: Share of all cores.}

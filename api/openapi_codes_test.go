@@ -45,6 +45,7 @@ var validBodies = map[string]string{
 	"UpdateOrder": `{"qty":2}`, "CancelOrder": `{"reason":"r"}`, "ReturnOrder": `{"qty":1}`,
 	"BatchItem": `{"key":"b","sku":"shoe","user":"bob"}`, "CreateSku": `{"stock":7}`, "UpdateSku": `{"max_qty":2}`,
 	"AdjustSku": `{"delta":1,"reason":"r"}`, "AddNode": `{"id":"n4","peer":"a:1"}`, "TransferShard": `{"to":"n2"}`, "RebuildReplica": `{"node":"n2"}`,
+	"SwitchSite":     `{"site":"west"}`,
 	"CountSku":       `{"on_hand":8,"sold_seen":0,"counted_at":"2026-11-11T12:00:01Z"}`,
 	"UpdateSettings": `{"max_nodes":9}`, "WithReason": `{"reason":"r"}`, "RotateTicketKey": `{"revoke":true}`,
 	"NewLine": `{"sku":"shoe"}`, "MarkRefunded": `{"payment_id":"p"}`,

@@ -298,6 +298,9 @@ DELETE /v1/cluster/changes/c2
 POST /v1/cluster/balance?dry_run=true
 POST /v1/cluster/balance
 DELETE /v1/cluster/changes/c3
+POST /v1/cluster/switch?dry_run=true
+POST /v1/cluster/switch
+DELETE /v1/cluster/changes/c4
 POST /v1/cluster/shards/1/rebuild?dry_run=true
 POST /v1/cluster/shards/1/rebuild
 POST /v1/cluster/shards/1/transfer

@@ -143,6 +143,7 @@ func New(cfg Config) *Monitor {
 		_, evicted := m.refusals.completeness()
 		return float64(evicted)
 	}))
+	cfg.Registry.MustRegister(siteMetrics{m})
 	cfg.Port.Handle(reportMethod.Kind, reportMethod.Handler(m.serveReport))
 	cfg.Port.Handle(detailMethod.Kind, detailMethod.Handler(m.localDetail))
 	cfg.Port.Handle(auditMethod.Kind, auditMethod.Handler(m.readAudit))

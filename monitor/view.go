@@ -25,11 +25,7 @@ const (
 // busiest SKU. Watch returns watch.ErrUnknownSKU if the shard's leader does not have the SKU.
 func (m *Monitor) Watch(ctx context.Context, sku string, since int64) (*watch.View, error) {
 	m.awaitPulls(ctx)
-	overview, err := m.cfg.Members.Overview(ctx)
-	if err != nil {
-		return nil, err
-	}
-	shards, err := m.cfg.Members.Shards(ctx)
+	overview, shards, err := m.status(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -65,6 +61,15 @@ func (m *Monitor) Watch(ctx context.Context, sku string, since int64) (*watch.Vi
 	slices.Reverse(v.Events)
 	slices.SortStableFunc(v.Events, func(a, b watch.Event) int { return b.At.Compare(a.At.Time) })
 	return v, nil
+}
+
+func (m *Monitor) status(ctx context.Context) (meta.Overview, []meta.ShardStatus, error) {
+	overview, err := m.cfg.Members.Overview(ctx)
+	if err != nil {
+		return overview, nil, err
+	}
+	shards, err := m.cfg.Members.Shards(ctx)
+	return overview, shards, err
 }
 
 func (m *Monitor) awaitPulls(ctx context.Context) {
@@ -195,8 +200,12 @@ func (r report) stage(name string) watch.Stage {
 }
 
 func describeNodes(o meta.Overview, shards []meta.ShardStatus, reports map[string]report) (nodes []watch.Node) {
-	for _, n := range o.Nodes {
-		node := watch.Node{ID: n.ID, State: n.State, Admin: n.Admin}
+	lags := watch.StandbyLagsMS(o, shards)
+	for _, n := range watch.BySite(o) {
+		node := watch.Node{ID: n.ID, State: n.State, Admin: n.Admin, Site: n.Site, Zone: n.Zone}
+		if lag, standby := lags[n.ID]; standby {
+			node.StandbyLagMS = &lag
+		}
 		if r, ok := reports[n.ID]; ok {
 			node.CPU, node.DBLagMS = &r.CPU, new(int64(r.stage("db_lag_ms").Value))
 			node.FlushPostponed = postponesFlush(shards, n.ID)

@@ -124,6 +124,7 @@ var plans = map[meta.ChangeKind][]string{
 		"SHARD remove n1#1"},
 	meta.RemovingNode: {"SHARD demote NODE#9 to learner", "SHARD remove NODE#9", "forget node NODE"},
 	meta.Balancing:    {"SHARD hand leadership to n2#5"},
+	meta.Switching:    {"SHARD promote w1#13 to voter", "SHARD hand leadership to w1#13", "SHARD demote n1#1 to learner"},
 	meta.Rebuilding: {"SHARD remove NODE#5", "SHARD add learner NEW", "SHARD wait until NEW has caught up",
 		"SHARD promote NEW to voter"},
 }
@@ -132,6 +133,9 @@ func (c *Cluster) begin(ctx context.Context, op operation, goal meta.Goal, dryRu
 	op.begins = true
 	return run(ctx, c, op, func() (result meta.PlanResult) {
 		if goal.Kind == meta.Balancing && c.shards[0].Leader == "n2" {
+			return result
+		}
+		if goal.Kind == meta.Switching && goal.Site == c.overview.PrimarySite {
 			return result
 		}
 		fill := strings.NewReplacer("SHARD", fmt.Sprintf("shard %d:", max(1, goal.Shard)),
@@ -171,6 +175,12 @@ func (c *Cluster) RemoveNode(ctx context.Context, node string, dryRun bool) (met
 // Balance plans a transfer of shard 1 unless n2 leads it.
 func (c *Cluster) Balance(ctx context.Context, dryRun bool) (meta.PlanResult, error) {
 	return c.begin(ctx, operation{name: "balance"}, meta.Goal{Kind: meta.Balancing}, dryRun)
+}
+
+// Switch plans a switch of shard 1 unless the site is the primary site.
+func (c *Cluster) Switch(ctx context.Context, to meta.SwitchRequest, dryRun bool) (meta.PlanResult, error) {
+	op := operation{name: fmt.Sprintf("switch %s %t", to.Site, to.AllowFewerVoters)}
+	return c.begin(ctx, op, meta.Goal{Kind: meta.Switching, Site: to.Site}, dryRun)
 }
 
 // Rebuild replaces a replica.

@@ -56,6 +56,15 @@ func Balance(ctx context.Context, c *client.Client, dryRun bool) (meta.PlanResul
 	return plan(ctx, c, "POST", "/v1/cluster/balance", audited{Reason: c.Reason()}, dryRun)
 }
 
+// Switch starts making a site the primary site.
+func Switch(ctx context.Context, c *client.Client, to meta.SwitchRequest, dryRun bool) (meta.PlanResult, error) {
+	body := struct {
+		meta.SwitchRequest
+		audited
+	}{to, audited{Reason: c.Reason()}}
+	return plan(ctx, c, "POST", "/v1/cluster/switch", body, dryRun)
+}
+
 // Rebuild starts replacing a shard's replica on node with a fresh copy.
 func Rebuild(ctx context.Context, c *client.Client, shard uint32, node string, dryRun bool) (meta.PlanResult, error) {
 	return plan(ctx, c, "POST", shardPath(shard)+"/rebuild", map[string]string{"node": node}, dryRun)

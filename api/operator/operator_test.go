@@ -63,6 +63,9 @@ func TestClusterCalls(t *testing.T) {
 		func(dry bool) (meta.PlanResult, error) { return operator.RemoveNode(ctx, c, "n3", dry) },
 		func(dry bool) (meta.PlanResult, error) { return operator.Balance(ctx, c, dry) },
 		func(dry bool) (meta.PlanResult, error) { return operator.Rebuild(ctx, c, 3, "n2", dry) },
+		func(dry bool) (meta.PlanResult, error) {
+			return operator.Switch(ctx, c, meta.SwitchRequest{Site: "west", AllowFewerVoters: true}, dry)
+		},
 	} {
 		dry, err := begin(true)
 		if err != nil || dry.Change != "" || len(dry.Plan) == 0 {
@@ -80,7 +83,7 @@ func TestClusterCalls(t *testing.T) {
 			t.Errorf("%+v %v", stopped, err)
 		}
 	}
-	want := []string{"settings", "transfer 2 n3", "transfer 1 n3", "snapshot 2", "add n4 a:1", "remove n3", "balance", "rebuild 3 n2"}
+	want := []string{"settings", "transfer 2 n3", "transfer 1 n3", "snapshot 2", "add n4 a:1", "remove n3", "balance", "rebuild 3 n2", "switch west true"}
 	if calls := cluster.Calls(); !slices.Equal(calls, want) {
 		t.Errorf("%q", calls)
 	}

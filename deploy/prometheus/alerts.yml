@@ -257,6 +257,24 @@ groups:
           summary: "Holdfast: a replica of shard {{ $labels.shard }} is stalled"
           description: "The replica responds to heartbeats but has replicated nothing for a minute."
           runbook: docs/monitoring.md#holdfastreplicastalled
+      - alert: HoldfastStandbyBehind
+        expr: 'max by (job) (holdfast_cluster_standby_behind) > 0'
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast: the standby site does not keep up"
+          description: "A standby replica is missing, down or over 10 seconds behind, or a switch is unfinished."
+          runbook: docs/monitoring.md#holdfaststandbybehind
+      - alert: HoldfastZoneAtRisk
+        expr: 'max by (job) (holdfast_cluster_zone_at_risk) > 0'
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Holdfast: the cluster depends on one zone"
+          description: "One zone has half or more of the voters of a shard or of the meta group."
+          runbook: docs/monitoring.md#holdfastzoneatrisk
       - alert: HoldfastChangeStuck
         expr: 'max by (job) (holdfast_membership_change_steps_remaining) > 0 unless max by (job) (changes(holdfast_membership_change_steps_remaining[10m])) > 0'
         for: 5m

@@ -877,6 +877,56 @@ tests:
       - alertname: HoldfastReplicaStalled
         eval_time: 10m
         exp_alerts: []
+  - name: HoldfastStandbyBehind fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_cluster_standby_behind{job="holdfast", instance="n1"}'
+        values: '0 1x40'
+    alert_rule_test:
+      - alertname: HoldfastStandbyBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+            exp_annotations:
+              summary: "Holdfast: the standby site does not keep up"
+              description: "A standby replica is missing, down or over 10 seconds behind, or a switch is unfinished."
+              runbook: docs/monitoring.md#holdfaststandbybehind
+  - name: HoldfastStandbyBehind does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_cluster_standby_behind{job="holdfast", instance="n1"}'
+        values: '0x38 1 1'
+    alert_rule_test:
+      - alertname: HoldfastStandbyBehind
+        eval_time: 20m
+        exp_alerts: []
+  - name: HoldfastZoneAtRisk fires
+    interval: 30s
+    input_series:
+      - series: 'holdfast_cluster_zone_at_risk{job="holdfast", instance="n1"}'
+        values: '0 1x40'
+    alert_rule_test:
+      - alertname: HoldfastZoneAtRisk
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "holdfast"
+            exp_annotations:
+              summary: "Holdfast: the cluster depends on one zone"
+              description: "One zone has half or more of the voters of a shard or of the meta group."
+              runbook: docs/monitoring.md#holdfastzoneatrisk
+  - name: HoldfastZoneAtRisk does not fire
+    interval: 30s
+    input_series:
+      - series: 'holdfast_cluster_zone_at_risk{job="holdfast", instance="n1"}'
+        values: '0x38 1 1'
+    alert_rule_test:
+      - alertname: HoldfastZoneAtRisk
+        eval_time: 20m
+        exp_alerts: []
   - name: HoldfastChangeStuck fires
     interval: 30s
     input_series:

@@ -100,6 +100,7 @@ func (c Catalogue) Find(series string) (m Metric, part string, ok bool) {
 var AllowedLabels = []string{
 	"bound", "code", "commit", "event", "goversion", "lane", "listener", "outcome", "reader", "reason", "result", "route", "shard", "sink", "state", "status",
 	"stage", "target", "version",
+	"node", // bounded by max_nodes
 }
 
 // scraped are the labels that Prometheus adds.

@@ -27,6 +27,8 @@ const (
 	SlowFsync = 50 * time.Millisecond
 	// FlushLag is the age at which storage reports a backlog.
 	FlushLag = time.Minute
+	// StandbyLag is how much of the sale a forced promotion may lose without a prior alert.
+	StandbyLag = 10 * time.Second
 )
 
 // Restarting fires if a node starts more than MaxRestarts times within RestartWindow. A process
@@ -91,6 +93,8 @@ var rules = []rule{
 		when(condition{expiry, "holdfast_cluster_peer_certificate_not_after_timestamp_seconds", twoWeeks, 0, ""}), nil},
 
 	{nodeUnreachable, ticket, "Node problem", "Run 'holdfast cluster nodes'.", nil, []string{checkNodesAnswer}},
+	{"HoldfastStandbyBehind", ticket, "Standby site", "Check the standby nodes and the link between the sites.",
+		nil, []string{checkStandby}},
 	{"HoldfastSKUAutoFrozen", ticket, "a SKU exceeded a limit of auto_freeze",
 		"Find it with 'holdfast sku list'. Unfreeze it to resume, or freeze it to keep it stopped.",
 		when(condition{value, "holdfast_actors_auto_frozen_skus", 0, 0, ""}), nil},
@@ -127,6 +131,8 @@ var rules = []rule{
 	{"HoldfastFeedReaderBehind", ticket, "a reader of the change feed is behind", "Restart the reader.", nil, nil},
 	{"HoldfastChangeStuck", ticket, "Membership change is stuck", "Run 'holdfast cluster status'.",
 		nil, []string{checkChanges}},
+	{"HoldfastZoneAtRisk", ticket, "The cluster depends on one zone", "Run nodes in three zones, then rebalance.",
+		nil, []string{checkZones}},
 	{"HoldfastCertificateExpiring", ticket, "the TLS certificate expires within two weeks",
 		"Replace the certificate and send SIGHUP.",
 		when(condition{expiry, "holdfast_api_certificate_not_after_timestamp_seconds", twoWeeks, 0, ""}), nil},
@@ -168,7 +174,7 @@ func Firing(h History) (names []string) {
 func List(o meta.Overview, shards []meta.ShardStatus, firing map[string][]string, now time.Time) []watch.Alert {
 	var alerts []watch.Alert
 	failed := make(map[string]string)
-	for _, f := range Check(o, shards, Tolerance{Now: now}) {
+	for _, f := range Check(o, shards, Tolerance{StandbyLag: StandbyLag, Now: now}) {
 		if !f.Pass {
 			failed[f.Check] = f.Detail
 		}

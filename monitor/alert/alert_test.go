@@ -76,6 +76,8 @@ func TestRulesMatchPrometheusAndRunbooks(t *testing.T) {
 		"HoldfastChangeStuck": "holdfast_membership_change_steps_remaining > 0 unless changes holdfast_membership_change_steps_remaining[10m] > 0",
 		Restarting:            fmt.Sprintf(`changes process_start_time_seconds{job="holdfast"}[%s] > %d`, promDuration(RestartWindow), MaxRestarts),
 
+		"HoldfastStandbyBehind":    "holdfast_cluster_standby_behind > 0",
+		"HoldfastZoneAtRisk":       "holdfast_cluster_zone_at_risk > 0",
 		"HoldfastFeedReaderBehind": `min by job, reader holdfast_feed_reader_lag_seconds > 0.5 * min by job holdfast_feed_retention_seconds`,
 	}
 	runbooks, consoleOnly := readFile(t, "docs/monitoring.md"), slices.Clone(rules)

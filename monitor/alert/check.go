@@ -26,6 +26,8 @@ const (
 	checkLeaders      = "shards have a leader"
 	checkVoters       = "shards have their voters"
 	checkHashes       = "replicas are identical"
+	checkZones        = "survives a zone loss"
+	checkStandby      = "standby keeps up"
 	checkEvenReplicas = "replicas are even"
 	checkEvenLeaders  = "leaderships are even"
 	checkChanges      = "no change is stuck"
@@ -33,8 +35,8 @@ const (
 
 // Tolerance holds the limits of the checks, and the current time.
 type Tolerance struct {
-	FlushLag, ClockSkew time.Duration
-	Now                 time.Time
+	FlushLag, ClockSkew, StandbyLag time.Duration
+	Now                             time.Time
 }
 
 // Finding is the result of one check.
@@ -67,8 +69,9 @@ func (v violations) finding(check, format string, args ...any) Finding {
 
 // Check returns the findings in the order in which an operator should repair them.
 func Check(o meta.Overview, shards []meta.ShardStatus, limits Tolerance) []Finding {
+	sites := []Finding{CheckZones(o, shards), CheckStandby(o, shards, limits.StandbyLag)}
 	return slices.Concat(checkNodes(o, limits.ClockSkew), checkGroups(o, shards), checkReplicas(shards),
-		checkBalance(o, shards), checkProgress(o, shards, limits))
+		sites, checkBalance(o, shards), checkProgress(o, shards, limits))
 }
 
 func checkNodes(o meta.Overview, maxSkew time.Duration) []Finding {
@@ -90,7 +93,11 @@ func checkNodes(o meta.Overview, maxSkew time.Duration) []Finding {
 		}
 		if n.MemoryLimitBytes > 0 {
 			used := n.MemoryUsedBytes * 100 / n.MemoryLimitBytes
-			memory.addIf(used >= fullMemoryPercent, "%s uses %d %% of its limit: its shards admit no new orders", n.ID, used)
+			effect := "its shards admit no new orders"
+			if n.Site != o.PrimarySite {
+				effect = "it would admit no new orders after a switch"
+			}
+			memory.addIf(used >= fullMemoryPercent, "%s uses %d %% of its limit: %s", n.ID, used, effect)
 		}
 	}
 	var skewMS int64
@@ -108,7 +115,7 @@ func checkNodes(o meta.Overview, maxSkew time.Duration) []Finding {
 
 func checkGroups(o meta.Overview, shards []meta.ShardStatus) []Finding {
 	var group, leaders, voters violations
-	staying := len(o.NodesIn(meta.StatusAlive, meta.StatusUnreachable))
+	staying := len(primaryOnly(o).NodesIn(meta.StatusAlive, meta.StatusUnreachable))
 	wantMeta, want := meta.VoterCount(staying, meta.MaxMetaVoters), meta.VoterCount(staying, meta.ReplicationFactor)
 	group.addIf(o.Meta.Leader == "", "it has no leader")
 	group.addIf(len(o.Meta.Voters) < wantMeta, "it has %d voters, not %d", len(o.Meta.Voters), wantMeta)
@@ -128,15 +135,10 @@ func checkGroups(o meta.Overview, shards []meta.ShardStatus) []Finding {
 }
 
 func checkReplicas(shards []meta.ShardStatus) []Finding {
-	var causes, serving, hashes violations
-	down := make(map[string][]string) // shards by node and cause
+	var hashes violations
 	compared := 0
 	for _, s := range shards {
 		for i, r := range s.Replicas {
-			if cause := r.Node + ": " + r.Down; r.Down != "" {
-				causes.addIf(down[cause] == nil, "%s", cause)
-				down[cause] = append(down[cause], fmt.Sprint(s.ID))
-			}
 			first := slices.IndexFunc(s.Replicas, func(o meta.ReplicaStatus) bool { return o.HashIndex == r.HashIndex })
 			if other := s.Replicas[first]; first != i && r.HashIndex != 0 {
 				compared++
@@ -145,14 +147,29 @@ func checkReplicas(shards []meta.ShardStatus) []Finding {
 			}
 		}
 	}
-	for _, cause := range causes {
-		serving.addIf(len(down[cause]) == 1, "shard %s on %s", down[cause][0], cause)
-		serving.addIf(len(down[cause]) > 1, "shards %s on %s", strings.Join(down[cause], " "), cause)
-	}
 	return []Finding{
-		serving.finding("replicas serve", "all"),
+		downReplicas(shards).finding("replicas serve", "all"),
 		hashes.finding(checkHashes, "%d hashes compared", compared),
 	}
+}
+
+// downReplicas returns one violation for each node and cause.
+func downReplicas(shards []meta.ShardStatus) (v violations) {
+	var causes violations
+	down := make(map[string][]string) // shards by node and cause
+	for _, s := range shards {
+		for _, r := range s.Replicas {
+			if cause := r.Node + ": " + r.Down; r.Down != "" {
+				causes.addIf(down[cause] == nil, "%s", cause)
+				down[cause] = append(down[cause], fmt.Sprint(s.ID))
+			}
+		}
+	}
+	for _, cause := range causes {
+		v.addIf(len(down[cause]) == 1, "shard %s on %s", down[cause][0], cause)
+		v.addIf(len(down[cause]) > 1, "shards %s on %s", strings.Join(down[cause], " "), cause)
+	}
+	return v
 }
 
 func checkBalance(o meta.Overview, shards []meta.ShardStatus) []Finding {
@@ -164,20 +181,30 @@ func checkBalance(o meta.Overview, shards []meta.ShardStatus) []Finding {
 		}
 	}
 	return []Finding{
-		checkEven(checkEvenReplicas, o.NodesIn(meta.StatusAlive, meta.StatusUnreachable), replicas),
-		checkEven(checkEvenLeaders, o.NodesIn(meta.StatusAlive), leaders),
+		checkEven(checkEvenReplicas, replicas, zonesOf(o)...),
+		checkEven(checkEvenLeaders, leaders, primaryOnly(o).NodesIn(meta.StatusAlive)),
 	}
 }
 
-func checkEven(check string, nodes []string, load map[string]int) Finding {
-	var least, most string
-	if byLoad := func(a, b string) int { return load[a] - load[b] }; len(nodes) > 0 {
-		least, most = slices.MinFunc(nodes, byLoad), slices.MaxFunc(nodes, byLoad)
+// checkEven compares the load of the nodes within each set.
+func checkEven(check string, load map[string]int, sets ...[]string) Finding {
+	extremes := func(nodes []string) (least, most string) {
+		if byLoad := func(a, b string) int { return load[a] - load[b] }; len(nodes) > 0 {
+			least, most = slices.MinFunc(nodes, byLoad), slices.MaxFunc(nodes, byLoad)
+		}
+		return least, most
 	}
 	var v violations
-	v.addIf(load[most]-load[least] > 1, "%s has %d and %s has %d"+runBalance,
-		least, load[least], most, load[most])
-	return v.finding(check, "%d to %d per node", load[least], load[most])
+	for _, nodes := range sets {
+		least, most := extremes(nodes)
+		v.addIf(load[most]-load[least] > 1, "%s has %d and %s has %d", least, load[least], most, load[most])
+	}
+	least, most := extremes(slices.Concat(sets...))
+	f := v.finding(check, "%d to %d per node", load[least], load[most])
+	if !f.Pass {
+		f.Detail += runBalance
+	}
+	return f
 }
 
 func checkProgress(o meta.Overview, shards []meta.ShardStatus, limits Tolerance) []Finding {

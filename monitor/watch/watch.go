@@ -120,6 +120,10 @@ type Node struct {
 	ID    string `json:"id"`
 	State string `json:"state"`
 	Admin string `json:"admin"`
+	Site  string `json:"site"`
+	Zone  string `json:"zone"`
+	// StandbyLagMS is nil for a node of the primary site.
+	StandbyLagMS *int64 `json:"standby_lag_ms,omitempty"`
 	// CPU is the used share of the node's cores, from 0 to 1.
 	CPU     *float64 `json:"cpu"`
 	DBLagMS *int64   `json:"db_lag_ms"`

@@ -10,7 +10,7 @@ import (
 // HealthyCluster returns the status of three nodes and four shards. The caller may change it.
 func HealthyCluster() (meta.Overview, []meta.ShardStatus) {
 	overview := meta.Overview{
-		ClusterID: "8c2f6f0e5d1b4a7e9f3c2b1a0d4e5f60", Node: "n1", Epoch: 1, Level: 1,
+		ClusterID: "8c2f6f0e5d1b4a7e9f3c2b1a0d4e5f60", Node: "n1", Epoch: 1, Level: 1, PrimarySite: meta.DefaultSite,
 		Meta:     meta.GroupStatus{Leader: "n1", Term: 3, Voters: []string{"n1", "n2", "n3"}},
 		Settings: meta.DefaultSettings(),
 	}
@@ -18,7 +18,7 @@ func HealthyCluster() (meta.Overview, []meta.ShardStatus) {
 		host := fmt.Sprint("10.0.0.", i+1)
 		overview.Nodes = append(overview.Nodes, meta.NodeStatus{
 			ID: fmt.Sprint("n", i+1), Peer: host + ":8082", HTTP: host + ":8080", Admin: host + ":8081",
-			State: meta.StatusAlive, Version: "1.2.3", ClockOffsetMS: &offset,
+			Site: meta.DefaultSite, State: meta.StatusAlive, Version: "1.2.3", ClockOffsetMS: &offset,
 			MemoryUsedBytes: 300 << 20, MemoryLimitBytes: 1638 << 20,
 		})
 	}
@@ -35,4 +35,17 @@ func HealthyCluster() (meta.Overview, []meta.ShardStatus) {
 		shards = append(shards, s)
 	}
 	return overview, shards
+}
+
+// AddStandby adds the node d1 at the site west, with a learner of every shard.
+func AddStandby(o *meta.Overview, shards []meta.ShardStatus) {
+	n := o.Nodes[0]
+	n.ID, n.Site, n.ShardsLed = "d1", "west", 0
+	n.Peer, n.HTTP, n.Admin = "10.1.0.1:8082", "10.1.0.1:8080", "10.1.0.1:8081"
+	o.Nodes = append([]meta.NodeStatus{n}, o.Nodes...) // sorted by ID
+	for i, s := range shards {
+		r := s.Replicas[0]
+		r.Node, r.Role = n.ID, meta.Learner
+		shards[i].Replicas = append([]meta.ReplicaStatus{r}, s.Replicas...)
+	}
 }

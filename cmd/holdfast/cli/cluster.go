@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"holdfast/client"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
+	"holdfast/monitor/watch"
 	"holdfast/node"
 )
 
@@ -26,7 +28,7 @@ func (a *app) clusterCommand() *cobra.Command {
 		a.clusterStatusCommand(r), a.clusterNodesCommand(r), a.clusterShardsCommand(r), a.clusterCheckCommand(r),
 		a.clusterAddCommand(r), a.clusterRemoveCommand(r), a.clusterBalanceCommand(r), a.clusterRebuildCommand(r),
 		a.clusterAbortCommand(r), a.clusterTransferCommand(r), a.clusterSnapshotCommand(r), a.clusterSetCommand(r),
-		a.clusterLimitsCommand(r), a.clusterRotateCommand(r), a.clusterBackupCommand(r))
+		a.clusterLimitsCommand(r), a.clusterRotateCommand(r), a.clusterBackupCommand(r), a.clusterSwitchCommand(r))
 	for _, sub := range cmd.Commands() {
 		r.admin(sub)
 		sub.PersistentFlags().Lookup("timeout").DefValue = clusterTimeout.String()
@@ -61,6 +63,7 @@ func statusTable(o meta.Overview) table {
 	t.add("cluster", o.ClusterID)
 	t.add("reported by", o.Node)
 	t.add("nodes", nodes)
+	t.add("primary site", o.PrimarySite)
 	t.add("meta", fmt.Sprintf("leader %s, term %d, voters %s",
 		orDash(o.Meta.Leader), o.Meta.Term, strings.Join(o.Meta.Voters, " ")))
 	t.add("epoch", o.Epoch)
@@ -86,44 +89,64 @@ func fromMS(ms int64) time.Duration { return time.Duration(ms) * time.Millisecon
 func (a *app) clusterNodesCommand(r *remote) *cobra.Command {
 	return &cobra.Command{
 		Use: "nodes", Short: "List the nodes", Args: exactly(), Example: "  holdfast cluster nodes",
+		Long: "List the nodes by site and zone. LAG is how far a standby node is behind the primary site.",
 		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			o, err := operator.Cluster(ctx, c)
+			o, shards, err := fetchStatus(ctx, c)
 			if err != nil {
 				return err
 			}
-			t := newTable("NODE", "STATE", "LEADS", "PEER", "HTTP", "ADMIN", "VERSION", "CLOCK")
-			for _, n := range o.Nodes {
-				clock := ""
-				if n.ClockOffsetMS != nil {
-					clock = fmt.Sprintf("%+dms", *n.ClockOffsetMS)
-				}
-				t.add(n.ID, n.State, n.ShardsLed, n.Peer, n.HTTP, n.Admin, n.Version, clock)
-			}
-			return a.print(jsonObject{"nodes": o.Nodes}, t)
+			return a.print(jsonObject{"primary_site": o.PrimarySite, "nodes": o.Nodes}, nodeTable(o, shards))
 		}),
 	}
+}
+
+func nodeTable(o meta.Overview, shards []meta.ShardStatus) table {
+	t := newTable("NODE", "STATE", "LEADS", "SITE", "ZONE", "ROLE", "LAG", "PEER", "HTTP", "ADMIN", "VERSION", "CLOCK")
+	lags := watch.StandbyLagsMS(o, shards)
+	for _, n := range watch.BySite(o) {
+		role, lag, clock := "primary", "", ""
+		if ms, standby := lags[n.ID]; standby {
+			role, lag = "standby", fromMS(ms).String()
+		}
+		if n.ClockOffsetMS != nil {
+			clock = fmt.Sprintf("%+dms", *n.ClockOffsetMS)
+		}
+		t.add(n.ID, n.State, n.ShardsLed, n.Site, n.Zone, role, lag, n.Peer, n.HTTP, n.Admin, n.Version, clock)
+	}
+	return t
 }
 
 func (a *app) clusterShardsCommand(r *remote) *cobra.Command {
 	return &cobra.Command{
 		Use: "shards", Short: "List the shards and their replicas", Args: exactly(), Example: "  holdfast cluster shards",
-		Long: "List one replica per line. HASH is index@hash; replicas at the same index must have the same hash.",
+		Long: `List one replica per line. TRAILING and LAG are how far it is behind the leader, in entries and in
+time. HASH is index@hash; replicas at the same index must have the same hash.`,
 		RunE: r.run(func(ctx context.Context, c *client.Client, _ []string) error {
-			shards, err := operator.Shards(ctx, c)
+			o, shards, err := fetchStatus(ctx, c)
 			if err != nil {
 				return err
 			}
-			t := newTable("SHARD", "NODE", "ROLE", "LEADS", "APPLIED", "TRAILING", "HASH", "STORED", "LAG", "DOWN")
-			for _, s := range shards {
-				for _, r := range s.Replicas {
-					stored, lag := flushCells(s, r.Node)
-					hash := fmt.Sprintf("%d@%s", r.HashIndex, orDash(r.StateHash))
-					t.add(s.ID, r.Node, r.Role, r.Node == s.Leader, r.AppliedIndex, r.Trailing, hash, stored, lag, r.Down)
-				}
-			}
-			return a.print(meta.ShardList{Shards: shards}, t)
+			return a.print(meta.ShardList{Shards: shards}, replicaTable(o, shards))
 		}),
 	}
+}
+
+func replicaTable(o meta.Overview, shards []meta.ShardStatus) table {
+	nodes, position := make(map[string]meta.NodeStatus), make(map[string]int)
+	for i, n := range watch.BySite(o) {
+		nodes[n.ID], position[n.ID] = n, i
+	}
+	bySite := func(a, b meta.ReplicaStatus) int { return position[a.Node] - position[b.Node] }
+	t := newTable("SHARD", "NODE", "ROLE", "LEADS", "SITE", "ZONE", "APPLIED", "TRAILING", "LAG", "HASH", "STORED", "FLUSH LAG", "DOWN")
+	for _, s := range shards {
+		for _, r := range slices.SortedStableFunc(slices.Values(s.Replicas), bySite) {
+			stored, flushLag := flushCells(s, r.Node)
+			hash := fmt.Sprintf("%d@%s", r.HashIndex, orDash(r.StateHash))
+			t.add(s.ID, r.Node, r.Role, r.Node == s.Leader, nodes[r.Node].Site, nodes[r.Node].Zone,
+				r.AppliedIndex, r.Trailing, fromMS(r.LagMS), hash, stored, flushLag, r.Down)
+		}
+	}
+	return t
 }
 
 func flushCells(s meta.ShardStatus, node string) (stored, lag any) {

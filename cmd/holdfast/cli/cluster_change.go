@@ -96,6 +96,11 @@ type beginChange func(ctx context.Context, c *client.Client, dryRun bool) (meta.
 // changeCommand completes a command that begins a membership change and then only watches it. The
 // cluster runs the change (cluster/membership/reconciler.go), even if the command is interrupted.
 func (a *app) changeCommand(r *remote, cmd *cobra.Command, begin beginChange) *cobra.Command {
+	return a.verifiedChangeCommand(r, cmd, begin, func(context.Context) error { return nil })
+}
+
+// verifiedChangeCommand also calls verify when the change is complete or was not necessary.
+func (a *app) verifiedChangeCommand(r *remote, cmd *cobra.Command, begin beginChange, verify func(context.Context) error) *cobra.Command {
 	cmd.Long += "\nProgress is written to standard error. Ctrl-C stops the waiting, not the change."
 	dryRun := cmd.Flags().Bool("dry-run", false, "print the plan and change nothing")
 	noWait := cmd.Flags().Bool("no-wait", false, "return as soon as the change has started")
@@ -109,14 +114,20 @@ func (a *app) changeCommand(r *remote, cmd *cobra.Command, begin beginChange) *c
 			return err
 		case len(plan.Plan) == 0:
 			a.note("There is nothing to do.")
-			return a.print(plan)
+			if err := a.print(plan); err != nil || *dryRun || *noWait {
+				return err
+			}
+			return verify(cmd.Context())
 		case *dryRun:
 			a.note("Dry run: nothing was changed.")
 		case *noWait:
 			a.note("Change %s started; 'holdfast cluster status' shows its progress.", plan.Change)
 		default:
 			a.note("Change %s started with %d steps.", plan.Change, len(plan.Plan))
-			return a.watchChange(cmd.Context(), r, plan.Change)
+			if err := a.watchChange(cmd.Context(), r, plan.Change); err != nil {
+				return err
+			}
+			return verify(cmd.Context())
 		}
 		t := newTable("STEP")
 		for _, step := range plan.Plan {
