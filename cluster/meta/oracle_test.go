@@ -140,7 +140,7 @@ func (o *oracle) create(c *Create) Outcome {
 		return Outcome{Code: InvalidValue}
 	}
 	o.id, o.epoch, o.level, o.settings, o.nextReplica, o.shardCount = c.ClusterID, c.Epoch, c.Level, c.Settings, 2, c.Shards
-	o.nodes[c.Node] = Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Active}
+	o.nodes[c.Node] = Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Active, c.Site, c.Zone}
 	o.shards = map[uint32]map[string]Replica{}
 	for s := uint32(0); s <= c.Shards; s++ {
 		o.shards[s] = map[string]Replica{c.Node: {c.Node, 1, Voter}}
@@ -186,7 +186,7 @@ func (o *oracle) add(c *AddNode) Outcome {
 	case o.taken(c.Node, c.Peer):
 		return Outcome{Code: DuplicateAddress}
 	}
-	o.nodes[c.Node] = Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Joining}
+	o.nodes[c.Node] = Node{c.Node, c.Incarnation, c.Addresses, c.Binary, Joining, c.Site, c.Zone}
 	return Outcome{Code: OK}
 }
 

@@ -201,7 +201,7 @@ func (w *world) check(g *fakeGroup, s Step, after *Configuration, fresh bool) {
 // checkMeta verifies that every node with a data replica follows the meta group.
 func (w *world) checkMeta(g *fakeGroup, s Step) {
 	follows := w.groups[0].On(s.Node)
-	if s.Kind == AddLearner && g.Shard != 0 && (follows == nil || !follows.CaughtUp) {
+	if s.Kind == AddLearner && g.Shard != 0 && !w.state.table.IsStandby(s.Node) && (follows == nil || !follows.CaughtUp) {
 		w.t.Fatalf("%v, which does not follow the meta group: %+v", s, w.groups[0].Members)
 	}
 	wanted := w.state.table.Shards[0].On(s.Node) != nil
