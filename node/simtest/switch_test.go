@@ -135,7 +135,8 @@ func (w *switcher) switchWithFault(site string, point int, interrupt func(*switc
 	if w.table().NextReplica != replicas {
 		w.fail("the switch to %s created a replica", site)
 	}
-	w.faults.add(faultSpan{membershipChange, began, w.elapsed()})
+	// While both sites vote, a commit takes longer than the limit for an expiry.
+	w.faults.add(faultSpan{"switch", began, w.elapsed()})
 }
 
 // complete repeats a switch, and waits until exactly the nodes of the site vote.
