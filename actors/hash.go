@@ -16,7 +16,8 @@ import (
 // Hash marks detect diverged replicas (rule R24). Each replica records its state hash at a mark.
 // The leader collects the hashes through ReportHash and writes them into the next mark. All
 // replicas therefore reach the same verdict, and a diverged replica stops, even if it is the
-// leader.
+// leader. Marks carry only the voters' hashes, so that learners can neither outvote them nor delay
+// a verdict. A learner compares its own hash with theirs.
 
 // hashReports holds the newest state hash of this replica and of its peers.
 type hashReports struct {
@@ -68,22 +69,22 @@ func (h *hashReports) forget() {
 	h.index, h.hash = 0, 0
 }
 
-// nextMark builds a mark from the members' reports on the previous mark and counts missing reports.
-func (h *hashReports) nextMark(self string, members []string) (m *stock.HashMark, missing int) {
+// nextMark builds a mark from the voters' reports on the previous mark and counts missing reports.
+func (h *hashReports) nextMark(self string, voters, learners []string) (m *stock.HashMark, missing int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	m = &stock.HashMark{}
 	for name := range h.others {
-		if !slices.Contains(members, name) {
+		if !slices.Contains(voters, name) && !slices.Contains(learners, name) {
 			delete(h.others, name)
 		}
 	}
 	if h.index == 0 {
-		return m, len(members)
+		return m, len(voters)
 	}
 	m.Index = h.index
-	slices.Sort(members)
-	for _, name := range slices.Compact(members) {
+	slices.Sort(voters)
+	for _, name := range slices.Compact(voters) {
 		report := h.others[name]
 		if name == self {
 			report = hashReport{h.index, h.hash}
@@ -95,6 +96,16 @@ func (h *hashReports) nextMark(self string, members []string) (m *stock.HashMark
 		m.Reports = append(m.Reports, stock.HashReport{Replica: name, Hash: report.hash})
 	}
 	return m, missing
+}
+
+// contradicted reports whether the mark would stop one of the learners.
+func (h *hashReports) contradicted(m *stock.HashMark, voters int, learners []string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.ContainsFunc(learners, func(name string) bool {
+		report := h.others[name]
+		return report.index == m.Index && m.Contradicts(report.hash, voters)
+	})
 }
 
 // hashTracker decides when a hash mark is due. Followers track this too, for a later election.
@@ -156,24 +167,40 @@ func (s *shardActor) proposeHashMark(now stock.Time) {
 	if cfg.HashEvery < 0 || cfg.Members == nil {
 		return
 	}
-	members := cfg.Members()
-	if len(members) < 2 {
+	voters, learners := cfg.Members()
+	if len(voters)+len(learners) < 2 {
 		return
 	}
-	verdict, missing := s.r.hashes.nextMark(cfg.ID, members)
-	if !s.hashes.due(now, len(verdict.Diverged()) > 0, missing, verdict.Index, s.r.expiredAt.Load()) {
+	verdict, missing := s.r.hashes.nextMark(cfg.ID, voters, learners)
+	// An idle shard writes no further mark by itself, but a diverged learner needs one to stop.
+	forLearner := now >= s.hashes.dueAt && s.r.hashes.contradicted(verdict, len(voters), learners)
+	if !forLearner && !s.hashes.due(now, len(verdict.Diverged()) > 0, missing, verdict.Index, s.r.expiredAt.Load()) {
 		return
 	}
 	s.output.propose(verdict, nil, s.term)
 	s.hashes.arm(now, cfg.HashEvery)
 }
 
-// applyHashMark stops this replica if the mark names it. It then reports no further hashes, because
+// isDivergedLearner reports whether this replica is a learner whose hash the mark contradicts. If
+// its hot SKU actors have not reached the earlier mark yet, a later mark decides.
+func (r *Replica) isDivergedLearner(m *stock.HashMark) bool {
+	index, hash := r.MarkedHash()
+	if r.cfg.Members == nil || index != m.Index {
+		return false
+	}
+	voters, learners := r.cfg.Members()
+	return slices.Contains(learners, r.cfg.ID) && m.Contradicts(hash, len(voters))
+}
+
+// applyHashMark stops this replica if it has diverged. It then reports no further hashes, because
 // they would count against healthy replicas.
 func (s *shardActor) applyHashMark(ctx actor.Context, e *entry, m *stock.HashMark) {
 	s.r.metrics.hashMarks.Inc()
 	s.hashes.marked = e.index
 	diverged := m.Diverged()
+	if s.r.isDivergedLearner(m) {
+		diverged = append(diverged, s.r.cfg.ID)
+	}
 	if len(diverged) == 0 {
 		return
 	}

@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"reflect"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -40,7 +42,16 @@ const hashEvery = 10 * time.Second
 func identified(c *ReplicaConfig, id string, members ...string) {
 	c.ID, c.HashEvery = id, hashEvery
 	c.Level = func() uint16 { return stock.Level }
-	c.Members = func() []string { return append([]string(nil), members...) }
+	c.Members = func() (voters, learners []string) {
+		for _, member := range members {
+			if strings.HasPrefix(member, "learner") {
+				learners = append(learners, member)
+			} else {
+				voters = append(voters, member)
+			}
+		}
+		return voters, learners
+	}
 }
 
 func startTrio(t *testing.T) *trio {
@@ -543,7 +554,7 @@ func TestReportHash(t *testing.T) {
 	}{{"b#1", 9, 5}, {"b#1", 9, 6}, {"b#1", 8, 7}, {"b#1", 0, 0}, {"a#1", 9, 8}, {"x#1", 9, 9}} {
 		r.ReportHash(said.who, said.index, said.hash)
 	}
-	m, missing := r.hashes.nextMark("a#1", []string{"b#1", "a#1", "d#1"})
+	m, missing := r.hashes.nextMark("a#1", []string{"b#1", "a#1", "d#1"}, nil)
 	want := []stock.HashReport{{Replica: "a#1", Hash: 1}, {Replica: "b#1", Hash: 5}}
 	if m.Index != 9 || missing != 1 || !reflect.DeepEqual(m.Reports, want) {
 		t.Errorf("%+v, %d missing", m, missing)
@@ -553,5 +564,33 @@ func TestReportHash(t *testing.T) {
 	}
 	if len(r.hashes.others) > maxReporters {
 		t.Errorf("%d reports are kept", len(r.hashes.others))
+	}
+}
+
+// Three learners with the same wrong state stop themselves and no voter, even in an idle shard.
+func TestLearnersDoNotOutvoteVoters(t *testing.T) {
+	wrong := []string{"learner#1", "learner#2", "learner#3"}
+	for _, voters := range [][]string{{"a#1"}, {"a#1", "b#1", "c#1"}} {
+		synctest.Test(t, func(t *testing.T) {
+			g := &trio{members: slices.Concat(voters, wrong, []string{"learner#4"})}
+			g.node = start(t, func(c *ReplicaConfig) { identified(c, "a#1", g.members...) })
+			defer g.closeAll()
+			g.must(spec("hot", 1000, true))
+			for _, id := range g.members[1:] {
+				f := g.newFollower(id)
+				g.followers = append(g.followers, f)
+				g.feed(f)
+				if slices.Contains(wrong, id) {
+					flip(t, f.replica, "hot", "hash")
+				}
+			}
+			g.pass(3 * hashEvery)
+			for _, f := range g.followers {
+				if stopped := len(f.faults) > 0; stopped != slices.Contains(wrong, f.id) {
+					t.Errorf("%d voters: %s has stopped: %v", len(voters), f.id, stopped)
+				}
+			}
+			g.work("hot")
+		})
 	}
 }

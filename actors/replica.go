@@ -110,8 +110,10 @@ type ReplicaConfig struct {
 
 	// HasRemoteLeader reports whether another node leads the shard. Slot.History requires it.
 	HasRemoteLeader func() bool
-	// Members returns a new slice with the ids of all voters and learners. Nil disables hash marks.
-	Members func() []string
+	// Members returns new slices with the ids of the group's replicas. Nil disables hash marks.
+	Members func() (voters, learners []string)
+	// HasStandby, if set, reports whether the cluster has a standby site.
+	HasStandby func() bool
 	// Settings, if set, returns the desired settings and their version, which is 0 while unknown.
 	Settings func(current stock.Settings) (want stock.Settings, version uint64)
 	// Level, if set, returns the highest feature level that all members support. A higher level

@@ -234,13 +234,35 @@ func (s *Slot) FlushMark(ctx context.Context) (uint64, error) {
 	return index.Load(), err
 }
 
+// Evicted returns the highest version that has left memory; see stock.Book.Evicted.
+func (s *Slot) Evicted(ctx context.Context) (uint64, error) {
+	r := s.replica.Load()
+	if r == nil {
+		return 0, ErrClosed
+	}
+	var mu sync.Mutex
+	var highest uint64
+	err := r.visit(ctx, &visitor{
+		book: func(b *stock.Book) { highest = b.Evicted() },
+		ledger: func(l *stock.Ledger, _ uint64) {
+			mu.Lock()
+			defer mu.Unlock()
+			highest = max(highest, l.Evicted())
+		},
+	})
+	if err != nil {
+		return 0, err
+	}
+	return highest, nil
+}
+
 // logHistory is the newest flush mark and the last index of a log.
 type logHistory struct{ flushMark, index uint64 }
 
-// History returns the flush mark and log index against which the flusher checks its sink. They are
-// unknown until the shard has a leader. On a leader, the first call returns the values from before
-// its first term, because later flush marks result from its own flushes.
-func (s *Slot) History(ctx context.Context) (flushMark, index uint64, known bool, err error) {
+// History returns Evicted and the log index, against which the flusher checks its sink. They are
+// unknown until the shard has a leader. On a leader, the first call returns the flush mark and the
+// index from before its first term, because later flush marks result from its own flushes.
+func (s *Slot) History(ctx context.Context) (evicted, index uint64, known bool, err error) {
 	r := s.replica.Load()
 	if r == nil {
 		return 0, 0, false, ErrClosed
@@ -251,6 +273,6 @@ func (s *Slot) History(ctx context.Context) (flushMark, index uint64, known bool
 	case h != nil && s.historyRead.CompareAndSwap(false, true):
 		return h.flushMark, h.index, true, nil
 	}
-	flushMark, err = s.FlushMark(ctx)
-	return flushMark, r.Applied(), err == nil, err
+	evicted, err = s.Evicted(ctx)
+	return evicted, r.Applied(), err == nil, err
 }

@@ -62,9 +62,15 @@ func (s *shardActor) sweep(ctx actor.Context) {
 const idleWritesPerDowntime = 4
 
 // advanceIdleTime proposes a no-op in an idle shard. Without it, the next leader would mistake an
-// idle period longer than MaxDowntime for a wrong clock (rule R2).
+// idle period longer than MaxDowntime for a wrong clock (rule R2). With a standby, every sweep of
+// an idle shard writes one, because the standby's lag is measured in log time.
 func (s *shardActor) advanceIdleTime(now stock.Time) {
-	if now > s.book.Now().Add(s.r.cfg.MaxDowntime.Milliseconds()/idleWritesPerDowntime) {
+	cfg := &s.r.cfg
+	idleMS := cfg.MaxDowntime.Milliseconds() / idleWritesPerDowntime
+	if cfg.HasStandby != nil && cfg.HasStandby() {
+		idleMS = min(idleMS, sweepEveryMS/2)
+	}
+	if now > s.book.Now().Add(idleMS) {
 		s.output.propose(&stock.RaiseLevel{Level: s.book.Level()}, nil, s.term)
 	}
 }

@@ -53,11 +53,15 @@ func (m *Monitor) localDetail(ctx context.Context, _ string, req detailRequest) 
 	return d, nil
 }
 
-// remoteDetails queries the responsive nodes with a replica of the shard.
+// remoteDetails queries the responsive nodes with a replica of the shard, except standbys.
 func (m *Monitor) remoteDetails(ctx context.Context, shard meta.ShardStatus, req detailRequest) []skuDetail {
 	var nodes []string
+	table := m.cfg.Members.Table()
 	m.mu.Lock()
 	for _, r := range shard.Replicas {
+		if table.IsStandby(r.Node) && r.Node != shard.Leader {
+			continue
+		}
 		if p := m.peers[r.Node]; p != nil && p.responsive(time.Now()) {
 			nodes = append(nodes, r.Node)
 		}

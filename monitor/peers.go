@@ -151,6 +151,9 @@ func (m *Monitor) pullAll(polled bool) (pending []<-chan struct{}) {
 			req := reportRequest{Since: p.seconds.end(), Polled: polled, Wanted: m.wanted}
 			m.wg.Go(func() { m.pull(n.ID, p, req) })
 		}
+		if table.IsStandby(n.ID) && p.current(now) {
+			continue // Its previous report serves this poll, which saves a round trip between sites.
+		}
 		if p.pulling != nil && p.responsive(now) {
 			pending = append(pending, p.pulling)
 		}

@@ -64,7 +64,7 @@ func clusterTag(id string) (tag reader.ClusterTag) {
 func (n *Node) feedNodes() (nodes []reader.Node) {
 	table := n.members.Table()
 	for _, report := range n.members.Nodes() {
-		node := reader.Node{ID: report.Node, Reachable: report.Reachable, Applied: make(map[uint32]uint64)}
+		node := reader.Node{ID: report.Node, Reachable: report.Reachable, Standby: report.Standby, Applied: make(map[uint32]uint64)}
 		for _, p := range table.Shards {
 			if r := report.Replica(p.ID); r != nil {
 				node.Applied[p.ID] = r.Applied
@@ -83,7 +83,7 @@ func isAssigned(p *meta.Placement, node string) bool {
 
 // storedIndexes returns the log index that all databases have reached in each data shard. As for
 // the eviction of orders (R27), a database does not count if it has been behind or unreachable for
-// sinkTimeout. An old report only makes the result lower.
+// sinkTimeout, or if it belongs to a standby. An old report only makes the result lower.
 func storedIndexes(sink string, table *meta.Table, nodes []membership.NodeReport, started time.Time) ([]uint64, error) {
 	if sink == "none" {
 		return nil, reader.ErrNoDatabase
@@ -96,6 +96,7 @@ func storedIndexes(sink string, table *meta.Table, nodes []membership.NodeReport
 		var flushed []uint64
 		for _, node := range nodes {
 			switch r := node.Replica(p.ID); {
+			case node.Standby && !node.Votes(p.ID):
 			case !node.Reachable && min(time.Since(node.Heard), time.Since(started)) >= sinkTimeout:
 			case r == nil && node.Heard.IsZero() && isAssigned(&p, node.Node) && !storage.SharedSink(sink):
 				flushed = append(flushed, 0)

@@ -212,6 +212,7 @@ func TestStoredPositionSkipsOnlyLateDatabases(t *testing.T) {
 		"long unreachable":    {report("b", long, 5, 0), long, []uint64{9}},
 		"not connected yet":   {report("b", now, 0, 0), long, nil},
 		"no report yet":       {membership.NodeReport{Node: "b"}, now, nil},
+		"standby":             {membership.NodeReport{Node: "b", Standby: true}, now, []uint64{9}},
 		"never reported":      {membership.NodeReport{Node: "b"}, long, []uint64{9}},
 	} {
 		got, err := storedIndexes("sqlite", table, []membership.NodeReport{report("a", now, 9, 0), c.b}, c.started)

@@ -27,6 +27,10 @@ const (
 	// sinkTimeout is how long eviction waits for a lagging sink, which must then be seeded by a
 	// peer. It trades memory for a copy of the database: a restart fits, a long outage does not.
 	sinkTimeout = 10 * time.Minute
+	// standbyHeadStart is how long flush marks trail the primary's sinks, whatever the standbys do.
+	// Erasures and purged SKUs have no retention, so an immediate mark could drop them before a
+	// healthy standby's next flush, and its whole database would be seeded again.
+	standbyHeadStart = 2 * time.Second
 	// pageTimeout lets seeding move on from a peer that hangs.
 	pageTimeout = 10 * time.Second
 	// A failed task waits this long before it may start again, so that a lasting failure does not
@@ -45,8 +49,22 @@ type maintainer struct {
 
 type sinkState struct {
 	laggards *storage.Laggards // nil unless this node leads the shard
+	flushed  trailingIndex
 	seeding  atomic.Bool
 	source   int // selects the peer to seed from; owned by the seeding task
+}
+
+// trailingIndex delays the rise of an index by one to two times standbyHeadStart.
+type trailingIndex struct {
+	released, next uint64
+	nextAt         time.Time
+}
+
+func (t *trailingIndex) follow(now time.Time, index uint64) uint64 {
+	if !now.Before(t.nextAt) {
+		t.released, t.next, t.nextAt = t.next, index, now.Add(standbyHeadStart)
+	}
+	return min(t.released, index)
 }
 
 func (mt *maintainer) run() {
@@ -79,7 +97,7 @@ func (n *Node) nodeReports() map[string]membership.NodeReport {
 
 func anyLimitsPostponing(nodes map[string]membership.NodeReport) bool {
 	for _, node := range nodes {
-		if node.Reachable && limitsPostponing(node.Memory) {
+		if node.Reachable && !node.Standby && limitsPostponing(node.Memory) {
 			return true
 		}
 	}
@@ -94,7 +112,7 @@ func (mt *maintainer) maintainShard(
 ) {
 	pressure := stock.NoPressure
 	sinks := make(map[string]storage.SinkIndex)
-	var sources []string
+	var near, far []string // the nodes to seed from, at this site and at the other
 	for _, m := range members {
 		id, node := meta.RaftID(m.Node, m.Number), nodes[m.Node]
 		// The fullest voter counts. An unreachable voter does not, or a lost node would stop sales.
@@ -109,13 +127,20 @@ func (mt *maintainer) maintainShard(
 		default:
 			sinks[id] = storage.SinkIndex{Index: remote.Flushed, Known: remote.Flushed > 0}
 			r.ReportHash(id, remote.HashIndex, remote.Hash)
-			if !remote.Seeding {
-				sources = append(sources, m.Node)
+			switch {
+			case remote.Seeding:
+			case node.Standby == nodes[mt.cfg.NodeID].Standby:
+				near = append(near, m.Node)
+			default:
+				far = append(far, m.Node)
 			}
+		}
+		if node.Standby && m.Role == meta.Learner {
+			delete(sinks, id) // Eviction neither waits for a standby's sink nor relies on it.
 		}
 	}
 	r.SetMemoryPressure(pressure)
-	if local.Missing.Any() && len(sources) > 0 {
+	if sources := slices.Concat(near, far); local.Missing.Any() && len(sources) > 0 {
 		mt.startOnce(&mt.shards[local.Shard].seeding, func() { mt.seed(local.Shard, sources) })
 	}
 	mt.allowEviction(r, local, sinks)
@@ -123,18 +148,25 @@ func (mt *maintainer) maintainShard(
 
 // allowEviction gives a leader the index up to which all required sinks have the rows.
 func (mt *maintainer) allowEviction(r *actors.Replica, local storage.Status, sinks map[string]storage.SinkIndex) {
-	switch term, state := r.Term(), &mt.shards[local.Shard]; {
+	term, state, shared := r.Term(), &mt.shards[local.Shard], storage.SharedSink(mt.cfg.Sink)
+	allow := func(index uint64) {
+		if !shared && mt.members.Table().HasStandby() {
+			index = state.flushed.follow(time.Now(), index)
+		}
+		r.FlushedEverywhere(term, index)
+	}
+	switch {
 	case term == 0:
 		state.laggards = nil
-	case storage.SharedSink(mt.cfg.Sink) || len(sinks) < 2:
-		r.FlushedEverywhere(term, local.Index)
+	case shared || len(sinks) < 2:
+		allow(local.Index)
 	default:
 		state.laggards = cmp.Or(state.laggards, &storage.Laggards{Timeout: sinkTimeout})
 		state.laggards.Mark(time.Now(), sinks)
 		ctx, cancel := context.WithTimeout(mt.ctx, maintenanceInterval)
 		defer cancel()
 		if mark, err := mt.gateway.Slot(local.Shard).FlushMark(ctx); err == nil {
-			r.FlushedEverywhere(term, storage.LeastFlushed(mark, slices.Collect(maps.Values(sinks))...))
+			allow(storage.LeastFlushed(mark, slices.Collect(maps.Values(sinks))...))
 		}
 	}
 }
@@ -151,7 +183,7 @@ func (mt *maintainer) startOnce(running *atomic.Bool, task func()) {
 
 // seed copies rows that the local sink lacks from the sinks of other nodes.
 func (mt *maintainer) seed(shard uint32, sources []string) {
-	// Each run starts at another peer, because the previous peer may lack the same rows.
+	// A retry starts at the next peer, because the previous peer may lack the same rows.
 	next := mt.shards[shard].source
 	mt.shards[shard].source++
 	err := mt.flusher.Seed(mt.ctx, shard, func(ctx context.Context, after string, limit int) (p storage.Page, err error) {
@@ -164,7 +196,9 @@ func (mt *maintainer) seed(shard uint32, sources []string) {
 		}
 		return p, err
 	})
-	if err != nil && mt.ctx.Err() == nil && !errors.Is(err, storage.ErrNoShard) {
+	if err == nil {
+		mt.shards[shard].source = 0
+	} else if mt.ctx.Err() == nil && !errors.Is(err, storage.ErrNoShard) {
 		mt.cfg.Logger.Warn("seeding storage from peers failed; retrying", "shard", shard, "error", err)
 		sleep(mt.ctx, seedBackoff)
 	}

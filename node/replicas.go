@@ -78,13 +78,8 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 			leader := group.Leader()
 			return leader != "" && leader != c.NodeID
 		},
-		Members: func() (ids []string) {
-			config, _ := group.Configuration()
-			for _, m := range config.Members {
-				ids = append(ids, meta.RaftID(m.Node, m.Number))
-			}
-			return ids
-		},
+		Members:    func() (voters, learners []string) { return replicaIDs(group) },
+		HasStandby: func() bool { return n.members.Table().HasStandby() },
 		OnFault: func(index uint64, err error) {
 			// Only a sole voter reports it; a rebuild cannot help.
 			if errors.Is(err, actors.ErrClock) {
@@ -94,6 +89,18 @@ func (n *Node) newMachine(group *raftgroup.Group) (raftgroup.Machine, error) {
 			}
 		},
 	}), nil
+}
+
+func replicaIDs(group *raftgroup.Group) (voters, learners []string) {
+	config, _ := group.Configuration()
+	for _, m := range config.Members {
+		if id := meta.RaftID(m.Node, m.Number); m.Role == meta.Voter {
+			voters = append(voters, id)
+		} else {
+			learners = append(learners, id)
+		}
+	}
+	return voters, learners
 }
 
 // readIndex is the call with which a follower gets its leader's position (R38).

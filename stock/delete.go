@@ -320,6 +320,7 @@ func (b *Book) succeed(name string) {
 func (b *Book) removeDeleted(mark *FlushSpan, now Time) {
 	for _, s := range b.slotsIn(Reach{mark.First, mark.Last}) {
 		if s.ledger != nil && s.ledger.removable(now, mark.Index) {
+			b.journal.noteEvicted(s.ledger.version)
 			b.unlink(s.ledger.spec.SKU, func(other *slot) bool { return other == s })
 			b.sum -= s.cachedHash
 			b.removed = append(b.removed, s.number)

@@ -116,6 +116,7 @@ func (b *Book) erasuresUpTo(index uint64) (n int) {
 // does not keep these names in memory.
 func (b *Book) dropErasures(flushed uint64) {
 	if n := b.erasuresUpTo(flushed); n > 0 {
+		b.journal.noteEvicted(b.erasures[n-1].Index)
 		b.erasures = append([]Erasure(nil), b.erasures[n:]...)
 	}
 }

@@ -55,6 +55,9 @@ func (c *FlushSpan) apply(l *Ledger) Outcome {
 		}
 		e, _ := q.first()
 		q.pop()
+		if r := l.rows.numbers(e.counter - 1); r.state != stateFence {
+			l.journal.noteEvicted(r.version)
+		}
 		l.drop(e.counter)
 		if q == &l.sales {
 			l.requeueGroup(e)
@@ -73,6 +76,17 @@ func (c *FlushSpan) apply(l *Ledger) Outcome {
 	}
 	return Outcome{Code: OK}
 }
+
+// Evicted returns the highest version among the orders, refunds, SKUs and erasures that have left
+// memory, except in detached ledgers. A database that has reached this index can get all later
+// changes from memory, even if it is behind the flush mark. The value is not replicated, so it
+// starts at the flush mark after a snapshot is loaded.
+func (b *Book) Evicted() uint64 { return b.journal.evicted }
+
+// Evicted is like [Book.Evicted], for what a ledger has evicted since it was detached.
+func (l *Ledger) Evicted() uint64 { return l.journal.evicted }
+
+func (j *Journal) noteEvicted(version uint64) { j.evicted = max(j.evicted, version) }
 
 // retention returns how long keys stay after their last change.
 func (l *Ledger) retention() int64 {
@@ -274,6 +288,7 @@ func (l *Ledger) evictRefunds(flushed uint64) {
 		if !ok {
 			return
 		}
+		l.journal.noteEvicted(l.refunds.at(i).version)
 		l.orphans.pop()
 		l.dropRefund(i)
 	}

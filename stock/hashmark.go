@@ -1,8 +1,8 @@
 package stock
 
 const (
-	// MaxHashReports bounds the reports of one hash mark. It leaves room for learners beside the
-	// three voters.
+	// MaxHashReports bounds the reports of one hash mark. It leaves room for the additional voters
+	// of a membership change.
 	MaxHashReports = 9
 	// MaxReplicaBytes bounds the name of a replica in a report.
 	MaxReplicaBytes = 160
@@ -54,6 +54,19 @@ func (c *HashMark) Diverged() (replicas []string) {
 		}
 	}
 	return replicas
+}
+
+// Contradicts reports whether a majority of the shard's voters have reported one hash that differs
+// from the given hash.
+func (c *HashMark) Contradicts(hash uint64, voters int) bool {
+	votes := make(map[uint64]int)
+	for _, r := range c.Reports {
+		votes[r.Hash]++
+		if r.Hash != hash && 2*votes[r.Hash] > max(voters, len(c.Reports)) {
+			return true
+		}
+	}
+	return false
 }
 
 func (c *HashMark) valid() bool {

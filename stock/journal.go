@@ -23,6 +23,8 @@ type Journal struct {
 	transitions Transitions
 	resets      int
 	events      *eventBuffer // nil without a change feed
+	// evicted is the highest version that a flush mark has removed from memory.
+	evicted uint64
 	// noReply is set during ApplyNoReply.
 	noReply bool
 	// In a detached ledger's journal: the log index and the parent's resets at the fork.
@@ -187,6 +189,7 @@ func (j *Journal) fork(number uint32, rows, index uint64) *Journal {
 // merge adds the entries of a fork. Entries from before the fork are still present unless j was
 // reset, so the cost is normally proportional to the entries added since.
 func (j *Journal) merge(o *Journal) {
+	j.noteEvicted(o.evicted)
 	from := 0
 	if o.forkResets == j.resets {
 		from = o.changes.search(func(n changeRef) bool { return n.index >= o.forkIndex })

@@ -36,6 +36,7 @@ func ReadSnapshot(r io.Reader) (*Book, error) {
 		return nil, err
 	}
 	b.journal.from = head.Index
+	b.journal.noteEvicted(head.Flushed)
 	if err := b.readLedgers(f, head.Ledgers); err != nil {
 		return nil, err
 	}

@@ -80,7 +80,7 @@ func (l *Laggards) Mark(now time.Time, sinks map[string]SinkIndex) {
 // Gap describes a sink that has fewer rows than the log implies. The zero value means no gap.
 type Gap struct {
 	From  uint64 // the sink's cursor
-	Mark  uint64 // the flush mark
+	Mark  uint64 // see Source.Evicted
 	Empty bool   // the sink was empty, but all rows were still in memory
 }
 
@@ -137,14 +137,14 @@ func (f *shardFlusher) compareWithLog(ctx context.Context) error {
 	return nil
 }
 
-// checkFlushMark detects a mark that passed the cursor during a session, because this sink was late
-// or the replica installed a snapshot. It must run after a batch is read and before it is written:
-// only then does the mark cover every row that was evicted before the read.
+// checkFlushMark detects a mark that evicted rows above the cursor during a session, because this
+// sink was late or the replica installed a snapshot. It must run after a batch is read and before
+// it is written: only then does it cover every row that was evicted before the read.
 func (f *shardFlusher) checkFlushMark(ctx context.Context) error {
 	if f.sql == nil || f.sql.file == nil {
 		return nil
 	}
-	mark, err := f.Source.FlushMark(ctx)
+	mark, err := f.Source.Evicted(ctx)
 	if err != nil {
 		return err
 	}

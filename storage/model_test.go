@@ -134,7 +134,7 @@ func (m *model) History(context.Context) (mark, index uint64, known bool, err er
 	return m.history.Mark, m.history.Index, !m.reading, m.broken
 }
 
-func (m *model) FlushMark(context.Context) (uint64, error) {
+func (m *model) Evicted(context.Context) (uint64, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.history.Mark, m.broken

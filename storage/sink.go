@@ -54,10 +54,10 @@ type Source interface {
 	Progress() stock.Progress
 	// Flushed reports that all changes up to index are durable in the sink.
 	Flushed(index uint64)
-	// FlushMark returns the newest applied flush mark (R27). Every order that has been evicted from
-	// memory last changed at or below it.
-	FlushMark(ctx context.Context) (uint64, error)
-	// History returns the flush mark and the log index as of the end of log replay. During replay
+	// Evicted returns an index at or below which every row and erasure that has left memory last
+	// changed (R27). It is at most the flush mark.
+	Evicted(ctx context.Context) (uint64, error)
+	// History returns such an index and the log index as of the end of log replay. During replay
 	// known is false, and flushing waits.
 	History(ctx context.Context) (mark, index uint64, known bool, err error)
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/cluster/membership"
 	"holdfast/cluster/meta"
 	"holdfast/cluster/peer"
 	"holdfast/stock"
@@ -197,7 +198,7 @@ func (f *Forwarder) localAvailability(sku string) (r availabilityReply) {
 func (f *Forwarder) queryReplicas(ctx context.Context, sku string, limit int64, decides func(*availabilityReply) bool) availabilityReply {
 	shard, leader := f.Locate(sku)
 	nodes := []string{leader}
-	for _, s := range f.cfg.Routes.Nodes() {
+	for _, s := range membership.NearestFirst(f.cfg.Routes.Nodes(), f.cfg.NodeID) {
 		if r := s.Replica(shard); s.Node != leader && s.Reachable && r != nil && r.Fault == "" {
 			nodes = append(nodes, s.Node)
 		}

@@ -29,6 +29,8 @@ type NodeReport struct {
 	meta.Addresses
 	meta.Binary
 	Reachable bool
+	// Standby is set if the local table has the node outside the primary site.
+	Standby bool
 	// Heard is the local time of the last report, or zero.
 	Heard        time.Time
 	TableVersion uint64
@@ -100,6 +102,26 @@ func (n *NodeReport) Replica(shard uint32) *ReplicaReport {
 	return nil
 }
 
+// Votes reports whether the node's replica of a shard is a voter in its own configuration.
+func (n *NodeReport) Votes(shard uint32) bool {
+	r := n.Replica(shard)
+	return r != nil && slices.Contains(r.Members, meta.Member{Node: n.Node, Number: r.Number, Role: meta.Voter})
+}
+
+// NearestFirst returns the reports of the nodes at the site of self, and then the others.
+func NearestFirst(nodes []NodeReport, self string) []NodeReport {
+	var near, far []NodeReport
+	standby := reportOf(nodes, self).Standby
+	for _, n := range nodes {
+		if n.Standby == standby {
+			near = append(near, n)
+		} else {
+			far = append(far, n)
+		}
+	}
+	return append(near, far...)
+}
+
 // reportOf returns the report of a node, or an empty report.
 func reportOf(nodes []NodeReport, node string) *NodeReport {
 	if i := slices.IndexFunc(nodes, func(n NodeReport) bool { return n.Node == node }); i >= 0 {
@@ -119,6 +141,7 @@ func (m *Manager) Nodes() []NodeReport {
 		} else if r.Heard.IsZero() {
 			r.Incarnation, r.Addresses, r.Binary = n.Incarnation, n.Addresses, n.Binary
 		}
+		r.Standby = m.Table().IsStandby(n.ID)
 		reports = append(reports, r)
 	}
 	return reports

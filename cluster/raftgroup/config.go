@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// maxAppendEntries limits the entries per message; 1,024 was measured to be 30 % slower.
+	// maxAppendEntries limits Raft's batches of entries; 1,024 was measured to be 30 % slower.
 	// Invariant: maxAppendEntries*maxEntryBytes < peer.MaxRaftMessageBytes, so that a lagging
 	// follower can always catch up (R21).
 	maxAppendEntries = 64

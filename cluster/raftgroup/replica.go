@@ -134,6 +134,7 @@ func (r *replica) start(machine Machine, stream *peer.Stream) (err error) {
 	r.transport = newTransport(stream, r.cfg, logger)
 	r.transport.acks, r.transport.positions, r.transport.members = g.acks, &g.positions, r.members
 	r.transport.prefix = &prefixTrimmer{snapshot: r.store.position, log: r.log}
+	r.transport.extender = newAppendExtender(r.log, r.cfg.HeartbeatTimeout)
 	r.transport.terms = &termLimiter{
 		stored: func() (uint64, error) { return termOf(r.log) }, refused: g.metrics.termBound.Inc, logger: logger,
 	}

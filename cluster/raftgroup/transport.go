@@ -25,6 +25,7 @@ type transport struct {
 	late      *lateSnapshots
 	prefix    *prefixTrimmer
 	terms     *termLimiter
+	extender  *appendExtender
 	sender    appendSender
 	// heartbeatInterval is the time without an accepted message after which a member needs a
 	// heartbeat.
@@ -76,9 +77,16 @@ func (t *transport) AppendEntries(id raft.ServerID, at raft.ServerAddress,
 	if heartbeat {
 		t.deferHeartbeat(id, req.Term)
 	}
+	extends := t.extender != nil && len(req.Entries) > 0
+	if extends {
+		t.extender.extend(id, req)
+	}
 	sequence, sentAt := t.acks.sent.Add(1), time.Now()
 	err := t.NetworkTransport.AppendEntries(id, t.target(id, at), req, resp)
 	err = t.checkTerm(checkResponder(err, id, resp), req.Term, &resp.Term)
+	if extends {
+		t.extender.observe(id, req, err == nil && resp.Success, time.Since(sentAt))
+	}
 	if err != nil && !heartbeat {
 		t.awaitHeartbeat(id, req.Term)
 	}

@@ -182,9 +182,19 @@ func (r *Reader) accept(ctx context.Context, text string) (cursor, error) {
 }
 
 // edge returns the oldest or the newest position of each shard. It queries all reachable nodes,
-// because the local replica may be new or behind.
+// because the local replica may be new or behind. The primary site suffices for the newest
+// position. The oldest may be at a standby that was the primary before a switch.
 func (r *Reader) edge(ctx context.Context, oldest bool) ([]feed.Position, error) {
 	nodes := r.cfg.Nodes()
+	if primary := withoutStandbys(nodes); !oldest && len(primary) < len(nodes) {
+		if positions, err := r.edgeAmong(ctx, primary, oldest); err == nil {
+			return positions, nil
+		}
+	}
+	return r.edgeAmong(ctx, nodes, oldest)
+}
+
+func (r *Reader) edgeAmong(ctx context.Context, nodes []Node, oldest bool) ([]feed.Position, error) {
 	responses := r.describeAll(ctx, nodes)
 	positions := make([]feed.Position, r.cfg.Shards)
 	for i := range positions {

@@ -68,6 +68,8 @@ type Store interface {
 type Node struct {
 	ID        string
 	Reachable bool
+	// Standby is set outside the primary site.
+	Standby bool
 	// Applied has the applied index of each replica that the node has or should have.
 	Applied map[uint32]uint64
 }
@@ -199,12 +201,12 @@ func consume(q feed.Query, part *feed.Page, visit Visitor) (next feed.Position, 
 }
 
 // readShard tries the replicas of a shard until one of them advances. It returns a *feed.GapError
-// only if every replica lacks the position.
+// only if every replica lacks the position, apart from standbys that lag or do not respond.
 func (r *Reader) readShard(ctx context.Context, nodes []Node, q feed.Query) (_ feed.Page, source string, err error) {
 	var gap *feed.GapError
 	var unavailable error
 	var atEnd *Node // the first replica that has not passed the position yet
-	replicas, disabled := replicasOf(nodes, q.Shard, r.cfg.NodeID), 0
+	replicas, disabled, skipped := replicasOf(nodes, q.Shard, r.cfg.NodeID), 0, 0
 	for i, node := range replicas {
 		if applied := node.Applied[q.Shard]; atEnd != nil && (applied <= atEnd.Applied[q.Shard] || applied < q.From.Index) {
 			continue
@@ -214,6 +216,7 @@ func (r *Reader) readShard(ctx context.Context, nodes []Node, q feed.Query) (_ f
 		switch {
 		case err == nil && page.Next != q.From:
 			return page, node.ID, nil
+		case err == nil && node.Standby && gap != nil: // A stuck standby must not hide the gap.
 		case err == nil:
 			atEnd = cmp.Or(atEnd, &replicas[i])
 		case isGap:
@@ -222,6 +225,8 @@ func (r *Reader) readShard(ctx context.Context, nodes []Node, q feed.Query) (_ f
 			}
 		case errors.Is(err, feed.ErrDisabled):
 			disabled++
+		case node.Standby && node.ID != r.cfg.NodeID:
+			skipped++
 		default: // includes feed.ErrNoShard, because a starting node may have the events
 			unavailable = fmt.Errorf("%w: shard %d on %s: %w", ErrUnavailable, q.Shard, node.ID, err)
 		}
@@ -237,7 +242,7 @@ func (r *Reader) readShard(ctx context.Context, nodes []Node, q feed.Query) (_ f
 		err = unavailable
 	case gap != nil:
 		err = gap
-	case disabled > 0 && disabled == len(replicas):
+	case disabled > 0 && disabled+skipped == len(replicas):
 		err = feed.ErrDisabled
 	default:
 		err = fmt.Errorf("%w: shard %d has no replica", ErrUnavailable, q.Shard)
@@ -245,8 +250,9 @@ func (r *Reader) readShard(ctx context.Context, nodes []Node, q feed.Query) (_ f
 	return feed.Page{}, "", err
 }
 
-// reachesMinority reports whether more than half of the replicas are unreachable.
+// reachesMinority reports whether more than half of the primary site's replicas are unreachable.
 func (r *Reader) reachesMinority(replicas []Node) bool {
+	replicas = withoutStandbys(replicas)
 	unreachable := 0
 	for _, node := range replicas {
 		if node.ID != r.cfg.NodeID && !node.Reachable {
@@ -256,7 +262,12 @@ func (r *Reader) reachesMinority(replicas []Node) bool {
 	return 2*unreachable > len(replicas)
 }
 
-// replicasOf returns the nodes with a replica of a shard: this node, and then the furthest first.
+func withoutStandbys(nodes []Node) []Node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Standby })
+}
+
+// replicasOf returns the nodes with a replica of a shard: this node, its site, and the other site.
+// Within a site, the replica that has applied the most comes first.
 func replicasOf(nodes []Node, shard uint32, self string) (replicas []Node) {
 	for _, node := range nodes {
 		if _, ok := node.Applied[shard]; ok {
@@ -269,7 +280,16 @@ func replicasOf(nodes []Node, shard uint32, self string) (replicas []Node) {
 		}
 		return n.Applied[shard]
 	}
-	slices.SortStableFunc(replicas, func(a, b Node) int { return cmp.Compare(rank(b), rank(a)) })
+	atStandby := slices.ContainsFunc(nodes, func(n Node) bool { return n.ID == self && n.Standby })
+	distance := func(n Node) int {
+		if n.Standby == atStandby {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(replicas, func(a, b Node) int {
+		return cmp.Or(cmp.Compare(distance(a), distance(b)), cmp.Compare(rank(b), rank(a)))
+	})
 	return replicas
 }
 

@@ -24,6 +24,7 @@ type replica struct {
 	err         error // of every read
 	down        bool  // calls fail, but the node counts as reachable
 	unreachable bool
+	standby     bool
 	fault       error
 }
 
@@ -64,7 +65,7 @@ func (r *replica) Wait(ctx context.Context, _ map[uint32]feed.Position) error {
 func cluster(shards int, replicas ...*replica) (readers []*Reader) {
 	nodes := func() (all []Node) {
 		for i, r := range replicas {
-			all = append(all, Node{ID: fmt.Sprint(i), Reachable: !r.unreachable, Applied: make(map[uint32]uint64)})
+			all = append(all, Node{ID: fmt.Sprint(i), Reachable: !r.unreachable, Standby: r.standby, Applied: make(map[uint32]uint64)})
 			for shard := range uint32(shards) {
 				all[i].Applied[shard+1] = r.last
 			}
@@ -118,6 +119,7 @@ func describePage(t *testing.T, r *Reader, q Query) (string, Page) {
 
 func TestChoiceOfReplica(t *testing.T) {
 	errBroken, at3 := errors.New("broken"), cursorAt(ClusterTag{}, 3)
+	away := &replica{last: 9, standby: true, unreachable: true}
 	for name, c := range map[string]struct {
 		cursor   string
 		replicas []*replica // the reader's first
@@ -137,6 +139,13 @@ func TestChoiceOfReplica(t *testing.T) {
 		"deleted, a peer fails":   {at3, []*replica{{first: 6, last: 9}, {last: 9, err: errBroken}}, "unavailable"},
 		"deleted, a peer starts":  {at3, []*replica{{first: 6, last: 9}, {last: 9, err: feed.ErrNoShard}}, "unavailable"},
 		"deleted, a peer is late": {at3, []*replica{{first: 6, last: 9}, {last: 2}}, "[]"},
+		"standby last":            {at3, []*replica{{first: 5, last: 9}, {last: 4, standby: true}, {last: 3}}, "[1:3]"},
+		"primary last":            {at3, []*replica{{first: 5, last: 9, standby: true}, {last: 4}, {last: 3, standby: true}}, "[1:3]"},
+		"only at the standby":     {at3, []*replica{{first: 5, last: 9}, {last: 3, standby: true}}, "[1:3]"},
+		"standbys are away":       {at3, []*replica{{last: 2}, away, away}, "[]"},
+		"standby is cut off":      {at3, []*replica{{last: 2, standby: true}, {last: 2, unreachable: true}}, "unavailable"},
+		"deleted, standby away":   {at3, []*replica{{first: 5, last: 9}, away}, "expired until 5"},
+		"deleted, standby stuck":  {at3, []*replica{{first: 5, last: 9}, {last: 1, standby: true}}, "expired until 5"},
 		"disabled":                {at3, []*replica{{err: feed.ErrDisabled}, {err: feed.ErrDisabled}}, feed.ErrDisabled.Error()},
 		"start":                   {Start, []*replica{{first: 6, last: 9}, {first: 2, last: 3}}, "[1:2 1:3]"},
 		"now on a new replica":    {Now, []*replica{{}, {first: 6, last: 9}}, "[]"},

@@ -425,7 +425,7 @@ func (oneOrder) Flushed(uint64) {}
 
 func (oneOrder) Progress() stock.Progress { return stock.Progress{} }
 
-func (oneOrder) FlushMark(context.Context) (uint64, error) { return 0, nil }
+func (oneOrder) Evicted(context.Context) (uint64, error) { return 0, nil }
 
 func (s oneOrder) History(context.Context) (mark, index uint64, known bool, err error) {
 	return 0, s.order.Version, true, nil
