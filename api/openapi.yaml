@@ -4337,7 +4337,7 @@ components:
       properties:
         reason:
           type: string
-          enum: [auto_freeze, broken]
+          enum: [auto_freeze, broken, site_promoted]
           description: >-
-            The setting auto_freeze or a violated invariant paused the sale. Absent if an operator
-            did.
+            The setting auto_freeze, a violated invariant or the promotion of a standby site paused
+            the sale. Absent if an operator did.

@@ -49,6 +49,7 @@ const (
 	KindDone         Kind = 37
 	KindRepair       Kind = 38
 	KindSubmitDraw   Kind = 39
+	KindWithhold     Kind = 40
 )
 
 // The queries. They travel between nodes but never enter the log.
@@ -98,6 +99,7 @@ var kinds = [math.MaxUint8 + 1]Traits{
 	KindExpire:       forLedger[Expire](Traits{Class: Leader, Housekeeping: true}),
 	KindAdvanceQueue: forLedger[AdvanceQueue](Traits{Class: Leader}),
 	KindRepair:       forLedger[Repair](Traits{Class: Leader}),
+	KindWithhold:     forLedger[Withhold](Traits{Class: Leader, rowless: true}),
 	KindInit:         forShard[Init](Traits{Class: Leader, Housekeeping: true, OpensTerm: true}),
 	KindOpenTerm:     forShard[OpenTerm](Traits{Class: Leader, Housekeeping: true, OpensTerm: true}),
 	KindHashMark:     forShard[HashMark](Traits{Class: Leader, Housekeeping: true}),

@@ -372,6 +372,7 @@ func restoredCommands() Proposal {
 				Status: Status{Order: OrderID{Issuer: 1, Partition: 9, SKU: 3, Counter: 7}, Seq: 4, State: StateCancelled, Revision: 2, Rows: 3},
 				Part:   Part{Address: Address{"cap", 70_000}, Qty: 2},
 			},
+			&Withhold{SKU: "cap", Freeze: true}, &Withhold{SKU: "cap", Margin: 50},
 		},
 	}
 }

@@ -109,6 +109,8 @@ func (o *Oracle) apply(at stock.Position, c stock.Command) (stock.Outcome, bool)
 		o.expire(at, c)
 	case *stock.AdvanceQueue:
 		o.advanceQueue(at, c)
+	case *stock.Withhold:
+		o.withhold(at, c)
 	case *stock.RaiseEpoch:
 		if c.Epoch > o.epoch {
 			o.issuer = c.Issuer

@@ -207,6 +207,9 @@ func (g *generator) any() stock.Command {
 
 // internal draws an internal command.
 func (g *generator) internal() stock.Command {
+	if g.counts && g.roll(3) == 2 {
+		return g.withhold()
+	}
 	switch g.roll(4) {
 	case 3:
 		epoch := g.oracle.epoch + uint16(g.roll(2))

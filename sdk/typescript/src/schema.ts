@@ -901,6 +901,34 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/switch": {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Make a site the primary site
+         * @description Moves all votes and leaderships to the site while the sale continues. No order is lost.
+         *     A repetition returns the running change, or an empty plan if the switch is complete.
+         */
+        post: operations["switchSite"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/changes/{change}": {
         parameters: {
             query?: never;
@@ -1748,6 +1776,13 @@ export interface components {
             /** @description Peer host and port. */
             peer: components["schemas"]["Address"];
         };
+        SwitchSite: {
+            /** @description The new primary site. Sites are named like nodes. */
+            site: components["schemas"]["NodeId"];
+            /** @description Switches even if the site has fewer voters than the primary site. The default is false. */
+            allow_fewer_voters?: boolean;
+            reason?: components["schemas"]["Reason"];
+        };
         /** @description Without a target, the cluster picks the new leader. */
         TransferShard: {
             to?: components["schemas"]["NodeId"];
@@ -2142,7 +2177,7 @@ export interface components {
          * @description The state of the order, the cluster or the feed that forbids a call.
          * @enum {string}
          */
-        ConflictingState: "open" | "held" | "confirmed" | "cancelled" | "expired" | "returned" | "entered" | "lost" | "cart_line" | "not_created" | "already_created" | "other_cluster" | "node_exists" | "node_removed" | "node_leaving" | "duplicate_address" | "too_many_nodes" | "last_voter" | "quorum_loss" | "node_unreachable" | "shard_unreachable" | "change_in_progress" | "change_ended" | "stale_plan" | "level_too_low" | "not_voter" | "feed_disabled";
+        ConflictingState: "open" | "held" | "confirmed" | "cancelled" | "expired" | "returned" | "entered" | "lost" | "cart_line" | "not_created" | "already_created" | "other_cluster" | "node_exists" | "node_removed" | "node_leaving" | "duplicate_address" | "too_many_nodes" | "last_voter" | "quorum_loss" | "node_unreachable" | "shard_unreachable" | "change_in_progress" | "change_ended" | "stale_plan" | "level_too_low" | "not_voter" | "unreachable" | "standby_behind" | "fewer_voters" | "feed_disabled";
         /** @description Branch on code. Each optional field names the codes that can have it. */
         Problem: {
             type: string;
@@ -2281,6 +2316,8 @@ export interface components {
             epoch: components["schemas"]["Count"];
             /** @description Feature level in use. */
             level: components["schemas"]["Count"];
+            /** @description The site that votes. Nodes of another site are standby nodes. */
+            primary_site: string;
             meta: components["schemas"]["MetaGroup"];
             nodes: components["schemas"]["Node"][];
             /** @description Changes in progress. */
@@ -2298,6 +2335,9 @@ export interface components {
         };
         Node: {
             id: string;
+            site: string;
+            /** @description Empty if the node has no zone. */
+            zone: string;
             peer: string;
             http: string;
             admin: string;
@@ -2320,7 +2360,7 @@ export interface components {
         Change: {
             id: string;
             /** @enum {string} */
-            kind: "add" | "remove" | "balance" | "rebuild";
+            kind: "add" | "remove" | "balance" | "rebuild" | "switch";
             node?: string;
             /** @description Only for rebuild. */
             shard?: components["schemas"]["Count"];
@@ -2387,6 +2427,8 @@ export interface components {
             applied_index: components["schemas"]["Count"];
             /** @description Entries not yet applied. */
             trailing: components["schemas"]["Count"];
+            /** @description Log time behind the leader. 0 if trailing is 0. */
+            lag_ms: components["schemas"]["Count"];
             hash_index: components["schemas"]["Count"];
             state_hash: string;
             /** @description Why the replica is not serving. */
@@ -2513,6 +2555,10 @@ export interface components {
         /** @description cpu and db_lag_ms are null if the node does not respond. */
         WatchNode: {
             id: string;
+            site: string;
+            zone: string;
+            /** @description Present only for a standby node. */
+            standby_lag_ms?: components["schemas"]["Count"];
             /** @enum {string} */
             state: "alive" | "unreachable" | "leaving";
             admin: string;
@@ -3207,10 +3253,10 @@ export interface components {
         };
         SkuFrozenData: {
             /**
-             * @description The setting auto_freeze or a violated invariant paused the sale. Absent if an operator did.
+             * @description The setting auto_freeze, a violated invariant or the promotion of a standby site paused the sale. Absent if an operator did.
              * @enum {string}
              */
-            reason?: "auto_freeze" | "broken";
+            reason?: "auto_freeze" | "broken" | "site_promoted";
         };
     };
     responses: {
@@ -5582,6 +5628,39 @@ export interface operations {
             cookie?: never;
         };
         requestBody?: components["requestBodies"]["WithReason"];
+        responses: {
+            200: components["responses"]["PlanOnly"];
+            202: components["responses"]["ChangeStarted"];
+            default: components["responses"]["Problem"];
+        };
+    };
+    switchSite: {
+        parameters: {
+            query?: {
+                /** @description Return the plan without executing it. */
+                dry_run?: components["parameters"]["dry_run"];
+            };
+            header?: {
+                /** @description Time to wait for the outcome. */
+                "Request-Timeout-Ms"?: components["parameters"]["Request-Timeout-Ms"];
+                /** @description 1 to 128 visible ASCII characters. Any other value is replaced. */
+                "X-Request-Id"?: components["parameters"]["X-Request-Id"];
+                /** @description W3C Trace Context. */
+                traceparent?: components["parameters"]["traceparent"];
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                /**
+                 * @example {
+                 *       "site": "west"
+                 *     }
+                 */
+                "application/json": components["schemas"]["SwitchSite"];
+            };
+        };
         responses: {
             200: components["responses"]["PlanOnly"];
             202: components["responses"]["ChangeStarted"];

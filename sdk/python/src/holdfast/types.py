@@ -1171,9 +1171,9 @@ class SkuCountedEvent(EventBase):
 
 
 class SkuFrozenData(TypedDict):
-    reason: NotRequired[Literal["auto_freeze", "broken"]]
-    """The setting auto_freeze or a violated invariant paused the sale. Absent if an operator
-    did."""
+    reason: NotRequired[Literal["auto_freeze", "broken", "site_promoted"]]
+    """The setting auto_freeze, a violated invariant or the promotion of a standby site paused the
+    sale. Absent if an operator did."""
 
 
 class SkuFrozenEvent(EventBase):
