@@ -77,6 +77,11 @@ type Config struct {
 	// OnMember is called when a member of a cluster other than ClusterID connects. It must not
 	// block.
 	OnMember func(node string, cluster [16]byte)
+	// Replaces reports whether a site promotion has put this cluster in the place of another one.
+	Replaces func(cluster [16]byte) bool
+	// OnReplaced is called before a dial fails because the other node's cluster replaces this one.
+	// That node is the one that was dialed, and with an Identity its certificate proves it.
+	OnReplaced func(by string)
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer

@@ -25,7 +25,8 @@ import (
 //	       | CRC 4 | id |
 //	reply  | verdict 1 | id length 1 | CRC 4 | id |
 //
-// A refusal is only the verdict byte, in every version of the protocol.
+// A refusal is only the verdict byte, in every version of the protocol. The exception is
+// verdictReplaced: it ends the client for good, so one stray byte must not be enough.
 const (
 	peerMagic   = "HFPP"
 	peerVersion = 6 // development builds used lower versions
@@ -60,6 +61,7 @@ const (
 	verdictNotMember
 	verdictRemoved
 	verdictUnauthenticated
+	verdictReplaced // a site promotion has replaced the client's cluster
 	// The remaining values are never sent. A client with the wrong protocol gets no reply.
 	verdictMagic
 	verdictMalformed
@@ -71,11 +73,11 @@ const (
 	verdictSilent
 )
 
-const lastSent = verdictUnauthenticated
+const lastSent = verdictReplaced
 
 var verdictNames = [...]string{
 	"accepted", "version", "cluster", "stream", "identity", "peer_limit", "not_member", "removed", "unauthenticated",
-	"magic", "malformed", "incomplete", "limit", "frame", "tls", "handshakes", "timeout",
+	"replaced", "magic", "malformed", "incomplete", "limit", "frame", "tls", "handshakes", "timeout",
 }
 
 // verdictReasons explain a refusal to the operator of the dialing node.
@@ -87,6 +89,7 @@ var verdictReasons = map[verdict]string{
 	verdictNodeLimit: "it has too many connections from this node",
 	verdictNotMember: "this node is not a member of the cluster",
 	verdictRemoved:   "this node was removed from the cluster",
+	verdictReplaced:  "its site was promoted, and has replaced this cluster",
 	verdictUnauthenticated: "it has API keys, so nodes must authenticate: " +
 		"give every node --peer-cert, --peer-key and --peer-ca, or --join-token-file",
 }
@@ -98,6 +101,9 @@ func (v verdict) String() string {
 	}
 	return fmt.Sprintf("verdict(%d)", uint8(v))
 }
+
+// namesServer reports whether the reply has the id of its sender.
+func (v verdict) namesServer() bool { return v == verdictAccepted || v == verdictReplaced }
 
 type hello struct {
 	key     streamKey
@@ -156,7 +162,7 @@ func readHello(r io.Reader, cluster [16]byte) (hello, verdict) {
 
 func appendReply(b []byte, v verdict, node string) []byte {
 	b = append(b, byte(v))
-	if v != verdictAccepted {
+	if !v.namesServer() {
 		return b
 	}
 	b = append(b, byte(len(node)))
@@ -175,13 +181,15 @@ func (e *dialRefused) Error() string {
 	return fmt.Sprintf("%v: %v: %s", ErrRefused, e.verdict, verdictReasons[e.verdict])
 }
 
-// readReply returns the id of the accepting node, or ErrRefused.
+// readReply returns the id of the accepting node, or ErrRefused. For verdictReplaced, it returns
+// both.
 func readReply(r io.Reader) (node string, err error) {
 	var b [replyBytes + maxNodeIDBytes]byte
 	if _, err := io.ReadFull(r, b[:1]); err != nil {
 		return "", err
 	}
-	if v := verdict(b[0]); v != verdictAccepted {
+	v := verdict(b[0])
+	if !v.namesServer() {
 		return "", &dialRefused{verdict: v}
 	}
 	if _, err := io.ReadFull(r, b[1:replyBytes]); err != nil {
@@ -198,6 +206,9 @@ func readReply(r io.Reader) (node string, err error) {
 	if replySum(b[:2], name) != binary.LittleEndian.Uint32(b[2:]) {
 		return "", fmt.Errorf("%w: malformed reply", ErrRefused)
 	}
+	if v == verdictReplaced {
+		return string(name), &dialRefused{verdict: v}
+	}
 	return string(name), nil
 }
 
@@ -207,6 +218,9 @@ func (p *Port) handshake(raw net.Conn) {
 	_ = raw.SetDeadline(time.Now().Add(handshakeTimeout))
 	conn, h, v, err := p.authenticate(raw)
 	c := p.newConn(conn, h.node, true)
+	if v == verdictCluster && p.cfg.Replaces != nil && p.cfg.Replaces(h.cluster) {
+		v = verdictReplaced
+	}
 	if v == verdictCluster && p.cfg.OnMember != nil {
 		p.cfg.OnMember(h.node, h.cluster)
 	}
@@ -317,14 +331,20 @@ func (c *Config) sendHello(raw net.Conn, want string, key streamKey) (conn net.C
 	if err != nil {
 		_ = raw.Close()
 	}
+	replaced := err != nil && node != ""
 	err = cmp.Or(err, <-written)
 	switch {
-	case err != nil:
+	case err != nil && !replaced:
 		return nil, "", err
 	case want != "" && node != want:
 		return nil, "", fmt.Errorf("%w: expected %s, got %s", ErrWrongNode, want, node)
 	case leaf != nil && !certNames(leaf, node):
 		return nil, "", fmt.Errorf("%w: %s has a certificate %s", ErrWrongNode, node, describeCert(leaf))
+	case replaced:
+		if c.OnReplaced != nil {
+			c.OnReplaced(node)
+		}
+		return nil, "", err
 	}
 	return conn, node, nil
 }
