@@ -1,12 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -29,22 +31,50 @@ type Restored struct {
 
 // Restore creates the data directory of a new cluster's first node from a backup. It verifies the
 // whole archive before it writes, and removes its files after an error.
-func Restore(ctx context.Context, archive io.ReadSeeker, cfg Config) (r Restored, err error) {
-	cfg = cfg.withDefaults()
-	dir, reader := cfg.DataDir, contextReader{ctx, archive}
-	if err := cfg.check(); err != nil {
-		return r, err
+func Restore(ctx context.Context, archive io.ReadSeeker, cfg Config) (Restored, error) {
+	return restoreArchive(ctx, archive, cfg.withDefaults(), nil)
+}
+
+// restoringFile marks a directory whose restore has not finished. The restore holds a lock on it.
+const restoringFile = "restoring"
+
+// CheckRestoreDir returns an error unless dir is missing, is empty, or has an unfinished restore.
+func CheckRestoreDir(dir string) error {
+	_, markErr := os.Stat(filepath.Join(dir, restoringFile))
+	_, idErr := os.Stat(filepath.Join(dir, identityFile))
+	if markErr == nil && errors.Is(idErr, fs.ErrNotExist) {
+		return nil
 	}
-	if name, err := strayFile(dir); err != nil {
+	name, err := strayFile(dir)
+	if name != "" {
+		return dirError(dir, "it is not empty (%s): a restore creates a new cluster; choose an empty --data-dir", name)
+	}
+	return err
+}
+
+// restoreArchive takes a nil promotion for a plain restore.
+func restoreArchive(ctx context.Context, archive io.ReadSeeker, cfg Config, p *sitePromotion) (r Restored, err error) {
+	dir, reader := cfg.DataDir, contextReader{ctx, archive}
+	if err := cmp.Or(cfg.check(), CheckRestoreDir(dir)); err != nil {
 		return r, err
-	} else if name != "" {
-		return r, dirError(dir, "it is not empty (%s): a restore creates a new cluster; choose an empty --data-dir", name)
 	}
 	r.Contents, err = backup.Verify(reader)
 	if err != nil {
 		return r, err
 	}
 	if err := ensureWritable(dir); err != nil {
+		return r, err
+	}
+	mark := filepath.Join(dir, restoringFile)
+	lock, err := vfs.OS{}.Lock(mark)
+	if err != nil {
+		return r, dirError(dir, "cannot lock it: wait for any other restore into it to end: %w", err)
+	}
+	defer func() { err = errors.Join(err, lock.Close(), os.Remove(mark), vfs.OS{}.SyncDir(dir)) }()
+	if err := CheckRestoreDir(dir); err != nil { // Another restore may have finished meanwhile.
+		return r, err
+	}
+	if err := removeRestored(dir); err != nil {
 		return r, err
 	}
 	if err := cfg.checkFreeSpace(r.Contents.Bytes); err != nil {
@@ -58,11 +88,19 @@ func Restore(ctx context.Context, archive io.ReadSeeker, cfg Config) (r Restored
 		return r, err
 	}
 	r.ClusterID, r.Epoch = id.ClusterID, id.Epoch
-	r.Cancelled, err = cfg.restore(reader, r.Contents, &id)
+	r.Cancelled, err = cfg.restore(reader, r.Contents, &id, p)
 	if err != nil {
-		return r, errors.Join(err, os.RemoveAll(walDir(dir)), os.RemoveAll(snapshotDir(dir)))
+		return r, errors.Join(err, removeRestored(dir))
 	}
 	return r, nil
+}
+
+// removeRestored removes the files of a restore that has failed or was killed.
+func removeRestored(dir string) (err error) {
+	for _, path := range []string{filepath.Join(dir, identityFile), filepath.Join(dir, WithheldFile), walDir(dir), snapshotDir(dir)} {
+		err = errors.Join(err, os.RemoveAll(path))
+	}
+	return err
 }
 
 // checkFreeSpace requires room for the snapshots and two log segments.
@@ -83,7 +121,7 @@ func restoredIdentity(node string, c *backup.Contents) (id Identity, err error) 
 	id.Origin = origin{
 		Ancestors: c.Lineage(), Indexes: make(map[uint32]uint64),
 		RetentionMS: c.Settings.RetentionMS, MaxOpenOrders: c.Settings.MaxOpenOrders, MaxNodes: c.Settings.MaxNodes,
-		SoldRetentionMS: c.Settings.SoldRetentionMS, Promotions: c.Promotions,
+		SoldRetentionMS: c.Settings.SoldRetentionMS, Promotions: c.Promotions, Replaced: c.Replaced,
 	}
 	for _, shard := range c.Shards {
 		id.Origin.Indexes[shard.ID] = shard.Index
@@ -99,21 +137,30 @@ func (id *Identity) sharesIssuer(clusterID string) bool {
 }
 
 // restore writes node.json last, so that no node starts from an unfinished directory.
-func (c *Config) restore(archive io.Reader, contents *backup.Contents, id *Identity) ([]stock.PartialOrder, error) {
+func (c *Config) restore(archive io.Reader, contents *backup.Contents, id *Identity, p *sitePromotion) ([]stock.PartialOrder, error) {
 	cfg := c.logConfig()
 	cfg.ClusterID = id.clusterID()
 	log, err := wal.Open(cfg)
 	if err != nil {
 		return nil, dirError(c.DataDir, "%w", err)
 	}
-	cancelled, err := backup.Restore(archive, contents, &backup.Destination{
+	to := &backup.Destination{
 		NodeID: c.NodeID, ClusterID: id.clusterID(), Dir: snapshotDir(c.DataDir),
 		Log: func(shard uint32) raftgroup.Log { return log.Group(shard) },
-	})
+	}
+	if p != nil {
+		to.Guard = &p.guard
+	}
+	cancelled, err := backup.Restore(archive, contents, to)
 	if closeErr := log.Close(); err != nil {
 		return nil, err
 	} else if closeErr != nil {
 		return nil, dirError(c.DataDir, "%w", closeErr)
+	}
+	if p != nil {
+		if err := p.record(c.DataDir, id); err != nil {
+			return nil, err
+		}
 	}
 	return cancelled, id.write(c.DataDir)
 }
@@ -137,30 +184,41 @@ func BackupOffline(
 	ctx context.Context, to io.Writer, dirs []string, partial bool, version string,
 ) (from []backup.Source, err error) {
 	o := backup.Offline{Partial: partial, Version: version, Now: time.Now()}
-	defer func() {
-		for _, d := range o.Disks {
-			err = errors.Join(err, d.Close())
-		}
-	}()
+	defer func() { err = errors.Join(err, closeDisks(&o)) }()
+	if err := openDisks(&o, dirs); err != nil {
+		return nil, err
+	}
+	return o.Write(ctx, to)
+}
+
+// openDisks adds the data directories to o. Call closeDisks after an error too.
+func openDisks(o *backup.Offline, dirs []string) error {
 	for _, dir := range dirs {
 		switch id, err := readIdentity(dir); {
 		case errors.Is(err, fs.ErrPermission), errors.Is(err, errDirFormat):
-			return nil, err
+			return err
 		case err == nil && len(id.Origin.Ancestors) > 0:
 			o.Ancestors = id.Origin.Ancestors
 		}
 		disk, err := raftgroup.OpenDisk(walDir(dir), snapshotDir(dir))
 		if errors.Is(err, vfs.ErrLocked) {
-			return nil, dirError(dir, "another process serves from it: stop that process first: %w", err)
+			return dirError(dir, "another process serves from it: stop that process first: %w", err)
 		} else if err != nil {
-			return nil, dirError(dir, "%w", err)
+			return dirError(dir, "%w", err)
 		}
 		o.Disks = append(o.Disks, backup.SourceDisk{Dir: dir, Disk: disk})
 		if disk.ClusterID == [16]byte{} {
-			return nil, dirError(dir, "it has no log and no snapshots of a node")
+			return dirError(dir, "it has no log and no snapshots of a node")
 		}
 	}
-	return o.Write(ctx, to)
+	return nil
+}
+
+func closeDisks(o *backup.Offline) (err error) {
+	for _, d := range o.Disks {
+		err = errors.Join(err, d.Close())
+	}
+	return err
 }
 
 // streamBackup streams a consistent backup of all shards.

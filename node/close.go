@@ -70,7 +70,7 @@ func ExitCode(err error) int {
 		return 0
 	case vfs.IsOutOfFiles(err): // The data is intact, even if the log has stopped.
 		return exitUnusable
-	case is(ErrDataDir, ErrDuplicate, ErrListen, wal.ErrNewerFormat, wal.ErrOldFormat, wal.ErrOtherCluster, vfs.ErrLocked,
+	case is(ErrDataDir, ErrDuplicate, ErrReplaced, ErrListen, wal.ErrNewerFormat, wal.ErrOldFormat, wal.ErrOtherCluster, vfs.ErrLocked,
 		raftgroup.ErrSnapshotVersion, raftgroup.ErrSnapshotForeign, actors.ErrClock):
 		return exitUnusable
 	case is(wal.ErrFailed, wal.ErrCorrupt, wal.ErrStalled, wal.ErrHardBound, actors.ErrPanic,

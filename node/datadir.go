@@ -52,7 +52,9 @@ type Identity struct {
 	// Outdated is the reason for which a member refused this directory as an old copy. The node
 	// never starts from it again, because that member may be down the next time.
 	Outdated string `json:"outdated,omitempty"`
-	Shards   int    `json:"shards"`
+	// ReplacedBy is the member that has reported a site promotion. The node never starts again.
+	ReplacedBy string `json:"replaced_by,omitempty"`
+	Shards     int    `json:"shards"`
 	// Incarnation is random, in hex. It distinguishes directories with the same node id.
 	Incarnation string `json:"incarnation"`
 	// Site is set when the node first runs as a member, so a restored directory can start anywhere.
@@ -75,6 +77,7 @@ type origin struct {
 	MaxNodes        int64             `json:"max_nodes"`
 	SoldRetentionMS int64             `json:"sold_retention_ms"`
 	Promotions      meta.Promotions   `json:"promotions,omitzero"`
+	Replaced        []string          `json:"replaced,omitempty"` // see meta.Table
 }
 
 func newIdentity(node string) Identity {
@@ -130,6 +133,8 @@ func (id *Identity) check(cfg *Config) error {
 		return dirError(dir, "it belongs to node %q: start with --node-id %[1]s, or choose an empty --data-dir", id.NodeID)
 	case !id.valid():
 		return dirError(dir, "node.json is damaged: restore it from a backup")
+	case id.ReplacedBy != "":
+		return id.replacedError(dir)
 	case id.Outdated != "":
 		return id.outdatedError(dir)
 	case id.Site != "" && id.Site != cfg.Site:
@@ -232,6 +237,9 @@ func strayFile(dir string) (string, error) {
 }
 
 func checkUnclaimed(dir string) error {
+	if _, err := os.Stat(filepath.Join(dir, restoringFile)); err == nil {
+		return dirError(dir, "'holdfast cluster restore' or 'promote' has not finished: run that command again")
+	}
 	name, err := strayFile(dir)
 	if name != "" {
 		return dirError(dir, "it has no node.json and is not empty (%s): choose an empty directory with --data-dir; "+

@@ -129,7 +129,10 @@ func (d *duplicateDetector) checkAtStart() error {
 	d.callMembers() // The meta group's snapshot may be newer than the cached table.
 	d.startup.Wait()
 	n := d.n
-	var err error
+	err := n.checkReplaced()
+	if err != nil {
+		return err
+	}
 	for node, reply := range d.replies {
 		if reply.Outdated {
 			n.id.Outdated = fmt.Sprintf("node %s refused it: %s", node, reply.Refused)

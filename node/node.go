@@ -90,6 +90,11 @@ type Node struct {
 
 	peerMemoryShort atomic.Bool // see flushIsUrgent
 
+	replaced struct { // see stopReplaced
+		sync.Mutex
+		err error
+	}
+
 	draining  atomic.Bool
 	fatal     chan error
 	closeOnce sync.Once
@@ -149,7 +154,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 func (n *Node) explainFullDisk(err error) error {
 	select {
 	case cause := <-n.fatal: // A step may only have seen the result of the log's failure.
-		err = errors.Join(err, cause)
+		if !errors.Is(err, cause) {
+			err = errors.Join(err, cause)
+		}
 	default:
 	}
 	if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, ErrDataDir) {
@@ -234,7 +241,7 @@ func (n *Node) openShards() (err error) {
 	n.port, err = peer.Open(peer.Config{
 		NodeID: c.NodeID, ClusterID: n.id.clusterID(), Shards: n.id.Shards, Identity: n.peerCert, Admits: n.admits,
 		Listener: n.listeners.peer, Advertise: n.advertised().Peer, Dial: c.World.Dial, RaftGate: n.duplicates,
-		Logger: c.Logger, Registerer: n.registry,
+		Replaces: n.replaces, OnReplaced: n.stopReplaced, Logger: c.Logger, Registerer: n.registry,
 	})
 	n.listeners.peer = nil // peer.Open owns it, even after an error.
 	if err != nil {

@@ -56,25 +56,11 @@ type Source struct {
 
 // Write writes an archive in the format of Backups.Stream and returns the source of each shard.
 func (o *Offline) Write(ctx context.Context, to io.Writer) ([]Source, error) {
-	root, err := o.replay(ctx, 0)
+	root, state, err := o.replayMeta(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if root.state == nil {
-		err := fmt.Errorf("%w: no directory has the meta group, which a node writes at its first start", ErrNoCluster)
-		return nil, errors.Join(err, errors.Join(root.problems...))
-	}
-	state := root.state.(*metaReplay).State
 	table := state.Table()
-	if !table.Created() {
-		return nil, ErrNoCluster
-	}
-	for _, disk := range o.Disks {
-		if disk.ClusterID != table.ID {
-			return nil, fmt.Errorf("%w: %s belongs to cluster %x, %s to %x",
-				ErrUnsound, disk.Dir, disk.ClusterID, root.disk.Dir, table.ID)
-		}
-	}
 	if err := o.check(table); err != nil {
 		return nil, err
 	}
@@ -91,6 +77,39 @@ func (o *Offline) Write(ctx context.Context, to io.Writer) ([]Source, error) {
 		sources = append(sources, source)
 	}
 	return sources, w.close()
+}
+
+// Table returns the newest table on the disks, without replaying a shard.
+func (o *Offline) Table(ctx context.Context) (*meta.Table, error) {
+	_, state, err := o.replayMeta(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return state.Table(), nil
+}
+
+// replayMeta also checks that all disks belong to the cluster.
+func (o *Offline) replayMeta(ctx context.Context) (replayed, *meta.State, error) {
+	root, err := o.replay(ctx, 0)
+	if err != nil {
+		return root, nil, err
+	}
+	if root.state == nil {
+		err := fmt.Errorf("%w: no directory has the meta group, which a node writes at its first start", ErrNoCluster)
+		return root, nil, errors.Join(err, errors.Join(root.problems...))
+	}
+	state := root.state.(*metaReplay).State
+	table := state.Table()
+	if !table.Created() {
+		return root, nil, ErrNoCluster
+	}
+	for _, disk := range o.Disks {
+		if disk.ClusterID != table.ID {
+			return root, nil, fmt.Errorf("%w: %s belongs to cluster %x, %s to %x",
+				ErrUnsound, disk.Dir, disk.ClusterID, root.disk.Dir, table.ID)
+		}
+	}
+	return root, state, nil
 }
 
 // nodeOf returns the node of a meta group replica, or "" if the replica was removed.

@@ -31,6 +31,7 @@ type Contents struct {
 	Bytes      int64  // total size of Files
 	Settings   meta.Settings
 	Promotions meta.Promotions `json:"-"`
+	Replaced   []string        `json:"-"` // see meta.Table
 	// Partitions maps each partition to its shard.
 	Partitions []uint32
 	Shards     []ShardSummary
@@ -107,6 +108,7 @@ func (c *Contents) verifyMeta(from io.Reader) (*meta.Table, error) {
 			ErrUnsound, table.ID, table.Epoch, len(table.Shards), len(table.Partitions))
 	}
 	c.Settings, c.Promotions, c.Partitions = table.Settings, table.Promotions, table.Partitions
+	c.Replaced = table.Replaced
 	return table, nil
 }
 
@@ -178,17 +180,20 @@ type Destination struct {
 	// Dir and Log are as in raftgroup.Config.
 	Dir string
 	Log func(shard uint32) raftgroup.Log
+	// Guard is nil unless the restore is part of a site promotion.
+	Guard *Guard
 }
 
 // Restore rereads an archive that Verify summarized as c, and durably seeds each shard from it.
 // Each log starts with an entry that raises the epoch and sets the new cluster's issuer, so that
 // order ids never repeat (R6). The next entries repair the carts, and Restore returns the orders
-// that they cancel (R37). The meta group stays empty. After an error, discard the destination.
+// that they cancel (R37). The entries of a Guard come last. The meta group stays empty. After an
+// error, discard the destination.
 func Restore(from io.Reader, c *Contents, to *Destination) ([]stock.PartialOrder, error) {
 	if err := seed(from, c, to); err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(c.Shards, func(s ShardSummary) bool { return s.hasCarts }) {
+	if to.Guard == nil && !slices.ContainsFunc(c.Shards, func(s ShardSummary) bool { return s.hasCarts }) {
 		return nil, nil
 	}
 	// These states fit in memory, because the first node of the new cluster loads them all too.
@@ -200,9 +205,23 @@ func Restore(from io.Reader, c *Contents, to *Destination) ([]stock.PartialOrder
 		}
 		books = append(books, book)
 	}
-	return writeRepairs(books, c, stock.MaxProposalBytes, func(s *ShardSummary, proposal []byte) error {
+	extend := func(s *ShardSummary, proposal []byte) error {
 		return raftgroup.ExtendSeed(to.Log(s.ID), s.Term, proposal)
+	}
+	repairs := make(map[uint32][][]byte)
+	cancelled, err := writeRepairs(books, c, stock.MaxProposalBytes, func(s *ShardSummary, proposal []byte) error {
+		repairs[s.ID] = append(repairs[s.ID], proposal)
+		return extend(s, proposal)
 	})
+	if err != nil || to.Guard == nil {
+		return cancelled, err
+	}
+	for i, s := range c.Shards {
+		if err := applyRepairs(books[i], &s, repairs[s.ID]); err != nil {
+			return nil, err
+		}
+	}
+	return cancelled, to.Guard.write(books, newEntryWriter(c, withholdEntryBytes, extend))
 }
 
 func seed(from io.Reader, c *Contents, to *Destination) error {
@@ -251,32 +270,53 @@ func readSeed(dir string, shard uint32) (*stock.Book, error) {
 func writeRepairs(
 	books []*stock.Book, c *Contents, maxBytes int, write func(*ShardSummary, []byte) error,
 ) (cancelled []stock.PartialOrder, err error) {
-	writers := make([]*stock.ProposalWriter, len(c.Shards))
-	for i, s := range c.Shards {
-		writers[i] = stock.NewProposalWriter(maxBytes)
-		writers[i].Reset(stock.Header{Term: s.Term})
-	}
-	flush := func(i int) {
-		s := &c.Shards[i]
-		if err == nil && writers[i].Count() > 0 {
-			err = write(s, writers[i].Seal(s.Clock))
-			writers[i].Reset(stock.Header{Term: s.Term})
-		}
-	}
-	cancelled = stock.PlanRepairs(books, func(r *stock.Repair) {
-		i := int(c.Partitions[r.Target().Partition()]) - 1
-		addErr := writers[i].Add(r)
-		if errors.Is(addErr, stock.ErrTooLarge) {
-			flush(i)
-			addErr = writers[i].Add(r)
-		}
-		err = cmp.Or(err, addErr)
-	})
-	for i := range writers {
-		flush(i)
-	}
-	if err != nil {
+	entries := newEntryWriter(c, maxBytes, write)
+	cancelled = stock.PlanRepairs(books, func(r *stock.Repair) { entries.add(r) })
+	if err := entries.close(); err != nil {
 		return nil, fmt.Errorf("backup: write the repairs of carts: %w", err)
 	}
 	return cancelled, nil
+}
+
+// entryWriter batches commands into proposals for the shards of their SKUs.
+type entryWriter struct {
+	contents *Contents
+	batches  []*stock.ProposalWriter // in the order of contents.Shards
+	write    func(*ShardSummary, []byte) error
+	err      error // the first one; nothing is written after it
+}
+
+func newEntryWriter(c *Contents, maxBytes int, write func(*ShardSummary, []byte) error) *entryWriter {
+	w := &entryWriter{contents: c, write: write}
+	for _, s := range c.Shards {
+		batch := stock.NewProposalWriter(maxBytes)
+		batch.Reset(stock.Header{Term: s.Term})
+		w.batches = append(w.batches, batch)
+	}
+	return w
+}
+
+func (w *entryWriter) add(c stock.Command) {
+	i := int(w.contents.Partitions[c.Target().Partition()]) - 1
+	err := w.batches[i].Add(c)
+	if errors.Is(err, stock.ErrTooLarge) {
+		w.flush(i)
+		err = w.batches[i].Add(c)
+	}
+	w.err = cmp.Or(w.err, err)
+}
+
+func (w *entryWriter) flush(i int) {
+	s, batch := &w.contents.Shards[i], w.batches[i]
+	if w.err == nil && batch.Count() > 0 {
+		w.err = w.write(s, batch.Seal(s.Clock))
+		batch.Reset(stock.Header{Term: s.Term})
+	}
+}
+
+func (w *entryWriter) close() error {
+	for i := range w.batches {
+		w.flush(i)
+	}
+	return w.err
 }

@@ -44,7 +44,7 @@ func everyCommand() []Command {
 		&Create{
 			Header: keyed("k-create"), ClusterID: id, Epoch: 1, Level: 1, Node: "n1", Incarnation: 1<<64 - 1, Addresses: at, Binary: binary,
 			Shards: 4, Partitions: Partitions(4), Settings: DefaultSettings(), Promotions: Promotions{7, "restored"},
-			Site: "east", Zone: "a", Replaced: [16]byte{9},
+			Site: "east", Zone: "a", Replaced: []string{"09"},
 		},
 		&AddNode{Header: keyed("k-add"), ClusterID: id, Node: "n2", Incarnation: 300, Addresses: Addresses{Peer: "b:1"}, Binary: binary, Site: "west", Zone: "b"},
 		&UpdateAddresses{Header: keyed("k-update"), Node: "n2", Incarnation: 300, Addresses: at},

@@ -59,7 +59,7 @@ type Create struct {
 	// Site becomes the primary site.
 	Site, Zone string
 	// Replaced becomes Table.Replaced.
-	Replaced [16]byte
+	Replaced []string
 }
 
 func (c *Create) apply(t *Table, _ stock.Time) Outcome {

@@ -69,8 +69,9 @@ type Table struct {
 	Promotions Promotions `json:"-"`
 	// PrimarySite is the site that has the voters. Invariant: a node belongs to it.
 	PrimarySite string
-	// Replaced is the ID of the cluster from whose standby site this cluster was promoted, or zero.
-	Replaced [16]byte
+	// Replaced has the IDs, in hex and newest first, of the clusters that site promotions have
+	// replaced on the way to this one. It never changes.
+	Replaced []string
 }
 
 // find returns the first element that matches, or nil.

@@ -2,6 +2,14 @@ package mutants
 
 // restore lists the bugs of a restore, most of them in the repair of carts (R37).
 var restore = []mutant{
+	{"margin-ignores-holds", "a hold that the lost site has sold is released and sold again",
+		"stock", "min(c.Margin, l.available+l.held,", "min(c.Margin, l.available,", "stock", "TestWithhold"},
+	{"margin-ignores-repairs", "promotion.csv omits the units that the repair of a cart has freed",
+		"cluster/backup", "&s, repairs[s.ID])", "&s, nil)", "node", "TestSitePromotionWithholdsAMargin"},
+	{"site-promotion-lists-frozen-sku", "reopening the promoted site resumes a sale that an operator has stopped",
+		"cluster/backup", "if !sku.Frozen {", "if true {", "node", "TestSitePromotionWithholdsAMargin"},
+	{"replaced-node-starts-again", "the old site sells again while the promoted site is unreachable",
+		"node", "id.ReplacedBy = by", "_ = by", "node", "TestSitePromotionStopsARunningOldSite"},
 	{"restore-keeps-partial-order", "a restored order is sold without the units of a line",
 		"stock", "cancels := len(partial.Lacking) > 0", "cancels := false", "cluster/backup", "TestRestoreCarts"},
 	{"restore-skips-older-line", "a line of a restored sale stays held for ever",

@@ -247,13 +247,17 @@ func (a *app) restore(ctx context.Context, path string, cfg node.Config) error {
 		"data_dir": cfg.DataDir, "node_id": cfg.NodeID, "cluster_id": r.ClusterID, "epoch": r.Epoch, "from": from,
 		"cancelled_orders": cancelled,
 	}, append([]table{t}, more...)...)
+	a.noteCancelled(r.Cancelled)
+	a.note("Restored into %s: cluster %s, epoch %d. Start it: holdfast serve --data-dir %s --node-id %s",
+		cfg.DataDir, r.ClusterID, r.Epoch, cfg.DataDir, cfg.NodeID)
+	return err
+}
+
+func (a *app) noteCancelled(cancelled []stock.PartialOrder) {
 	if len(cancelled) > 0 {
 		a.note("The listed orders are cancelled, because the backup holds only a part of each. Their payments are " +
 			"due for a refund; check what you have shipped or paid back before you pay it.")
 	}
-	a.note("Restored into %s: cluster %s, epoch %d. Start it: holdfast serve --data-dir %s --node-id %s",
-		cfg.DataDir, r.ClusterID, r.Epoch, cfg.DataDir, cfg.NodeID)
-	return err
 }
 
 // describeCancelled returns no table if the restore has cancelled no order.

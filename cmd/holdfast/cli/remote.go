@@ -30,6 +30,7 @@ const (
 type remote struct {
 	addr, adminAddr string
 	timeout         time.Duration
+	conns           int // 0 means 1
 	credentials
 }
 
@@ -78,7 +79,7 @@ func (r *remote) newClient(adminAddr string) (*client.Client, error) {
 	if r.timeout <= 0 {
 		return nil, usagef("--timeout must be positive")
 	}
-	cfg := client.Config{Addr: r.addr, AdminAddr: adminAddr, MaxConns: 1, Timeout: r.timeout}
+	cfg := client.Config{Addr: r.addr, AdminAddr: adminAddr, MaxConns: max(1, r.conns), Timeout: r.timeout}
 	if err := r.apply(&cfg); err != nil {
 		return nil, err
 	}

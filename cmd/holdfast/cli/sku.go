@@ -29,8 +29,7 @@ func (a *app) skuCommand() *cobra.Command {
 	add("get", "Show a SKU", (*client.Client).SKU)
 	add("freeze", "Stop accepting orders; existing holds can still be confirmed or cancelled", (*client.Client).Freeze).
 		StringVar(&reason, "reason", "", "reason, recorded in the audit log")
-	add("unfreeze", "Resume accepting orders", (*client.Client).Unfreeze).
-		StringVar(&reason, "reason", "", "reason, recorded in the audit log")
+	cmd.AddCommand(a.unfreezeCommand(r))
 	r.admin(cmd)
 	return cmd
 }

@@ -96,7 +96,7 @@ var ErrNoSoldSeen = errors.New("a count needs sold_seen")
 
 // Parse reads a whole file in one of the formats.
 func Parse(in io.Reader, opts Options) (*File, error) {
-	t, err := openTable(in, defaultLimits)
+	t, err := openTable(in, defaultLimits, formats)
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +112,7 @@ func Parse(in io.Reader, opts Options) (*File, error) {
 
 // ParseSoldSeen returns the column sold_seen of an export, by SKU.
 func ParseSoldSeen(in io.Reader) (map[string]int64, error) {
-	t, err := openTable(in, defaultLimits)
+	t, err := openTable(in, defaultLimits, formats)
 	if err != nil {
 		return nil, err
 	}

@@ -207,7 +207,7 @@ func TestLimits(t *testing.T) {
 		{19, 3}: "the file has more than 19 bytes; split it",
 		{20, 2}: "the file has more than 2 rows; split it",
 	} {
-		table, err := openTable(strings.NewReader(text), l)
+		table, err := openTable(strings.NewReader(text), l, formats)
 		if err == nil {
 			err = table.eachRow(func() error { return nil })
 		}

@@ -72,7 +72,7 @@ type table struct {
 }
 
 // openTable reads the header.
-func openTable(in io.Reader, l limits) (*table, error) {
+func openTable(in io.Reader, l limits, accepted []format) (*table, error) {
 	t := &table{limits: l, input: &io.LimitedReader{R: in, N: l.bytes + 1}, row: 1}
 	// Invalid UTF-8 must pass unchanged. Replacing it would create a SKU under another name.
 	text := bufio.NewReaderSize(transform.NewReader(t.input, unicode.BOMOverride(transform.Nop)), maxHeaderBytes)
@@ -83,7 +83,7 @@ func openTable(in io.Reader, l limits) (*table, error) {
 	if err := checkText(start); err != nil {
 		return nil, err
 	}
-	format, separator, err := recognize(start)
+	format, separator, err := recognize(start, accepted)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func checkText(start []byte) error {
 }
 
 // recognize returns the format and the separator of the header at the start of a file.
-func recognize(start []byte) (format, rune, error) {
+func recognize(start []byte, accepted []format) (format, rune, error) {
 	for _, separator := range separators {
 		reader := csv.NewReader(bytes.NewReader(start))
 		reader.Comma = separator
@@ -122,14 +122,14 @@ func recognize(start []byte) (format, rune, error) {
 			continue // quotes are misplaced if the separator is wrong
 		}
 		header = trimAll(header)
-		for _, f := range formats {
+		for _, f := range accepted {
 			if slices.Contains(header, f.sku) && slices.Contains(header, f.quantity) {
 				return f, separator, nil
 			}
 		}
 	}
 	var known strings.Builder
-	for _, f := range formats {
+	for _, f := range accepted {
 		fmt.Fprintf(&known, "\n  %q and %q (%s)", f.sku, f.quantity, f.name)
 	}
 	line, _, _ := bytes.Cut(bytes.TrimSpace(start), []byte("\n"))

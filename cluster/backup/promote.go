@@ -1,0 +1,59 @@
+// This file has what a site promotion adds to a restore: it freezes each SKU, or withholds a margin.
+
+package backup
+
+import (
+	"fmt"
+
+	"holdfast/stock"
+)
+
+// withholdEntryBytes keeps the events of one entry few, however many SKUs a shard has.
+const withholdEntryBytes = 16 << 10
+
+// Guard keeps a promoted site from selling the units that the lost site sold last.
+type Guard struct {
+	// Freeze and Margin apply to each SKU; see stock.Withhold.
+	Freeze bool
+	Margin int64
+	// Changed is called for each SKU that the guard changes. It omits those that were frozen
+	// before, so that reopening the listed SKUs does not resume a sale that an operator has stopped.
+	Changed func(sku string, withheld int64)
+}
+
+// write adds a Withhold for each SKU that it changes. The books must have applied their repairs.
+func (g *Guard) write(books []*stock.Book, entries *entryWriter) error {
+	for _, book := range books {
+		book.Each(func(l *stock.Ledger) {
+			sku := l.View()
+			c := &stock.Withhold{SKU: sku.Spec.SKU, Freeze: g.Freeze, Margin: g.Margin}
+			freezes, units := c.Effect(l)
+			if !freezes && units == 0 {
+				return
+			}
+			entries.add(c)
+			if !sku.Frozen {
+				g.Changed(c.SKU, units)
+			}
+		})
+	}
+	if err := entries.close(); err != nil {
+		return fmt.Errorf("backup: write the freeze or the margin: %w", err)
+	}
+	return nil
+}
+
+// applyRepairs gives a book the balances that its replica will have after the repairs.
+func applyRepairs(book *stock.Book, s *ShardSummary, proposals [][]byte) error {
+	for i, proposal := range proposals {
+		p, err := stock.DecodeProposal(proposal)
+		if err != nil {
+			return fmt.Errorf("backup: replay the repairs of shard %d: %w", s.ID, err)
+		}
+		at := book.Begin(p.Header, s.Index+1+uint64(i))
+		for _, c := range p.Commands {
+			book.ApplyNoReply(at, c)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,192 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"holdfast/cluster/backup"
+	"holdfast/node"
+	"holdfast/stock"
+)
+
+// promoteOptions are the arguments of cluster promote.
+type promoteOptions struct {
+	file, dataDir           string
+	from                    []string
+	margin                  *int64 // nil freezes the SKUs
+	dryRun, ignoreReachable bool
+}
+
+func (a *app) clusterPromoteCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "promote FILE", Short: "Turn the standby site into a new cluster, offline", Args: exactly("FILE"),
+		Example: `  holdfast cluster promote point.tar --from standby-data --data-dir promoted --dry-run
+  holdfast cluster promote point.tar --from standby-data --data-dir promoted
+  holdfast cluster promote point.tar --from standby-data --data-dir promoted --margin 50`,
+		Long: `Replace a lost primary site. Orders that had not reached the standby are lost, so use 'holdfast
+cluster switch' while the primary site works. First cut that site off from its clients, and stop
+the standby nodes.
+
+The command backs up their directories into FILE, and restores FILE into --data-dir. Start the node
+of the first --from with that directory, at its old peer address. Old nodes stop when they reach it.
+
+Units of lost orders look available again, so every SKU starts frozen unless --margin is set. The
+exit code is 1 if a node of the other site is reachable, and 4 if a shard is missing or damaged.`,
+	}
+	var o promoteOptions
+	f := cmd.Flags()
+	f.StringSliceVar(&o.from, "from", nil, "data directory of a stopped standby node; repeatable (required)")
+	f.StringVar(&o.dataDir, "data-dir", "", "empty or missing data directory for the first node (required)")
+	margin := f.Int64("margin", 0, "withhold up to this many units of each SKU instead of freezing it")
+	f.BoolVar(&o.dryRun, "dry-run", false, "show what may be lost, and write nothing")
+	f.BoolVar(&o.ignoreReachable, "ignore-reachable", false, "promote even if a peer address of the other site accepts connections")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		o.file = args[0]
+		if f.Changed("margin") {
+			o.margin = margin
+		}
+		if err := o.check(); err != nil {
+			return err
+		}
+		return explainPromoteError(a.promote(cmd.Context(), &o))
+	}
+	return cmd
+}
+
+// check runs before FILE is written, so that a repeated command cannot replace the archive of a
+// promotion that has succeeded.
+func (o *promoteOptions) check() error {
+	switch {
+	case o.file == "":
+		return usagef("FILE is empty")
+	case len(o.from) == 0 || slices.Contains(o.from, ""):
+		return usagef("--from is missing or empty")
+	case o.margin != nil && (*o.margin < 0 || *o.margin > stock.MaxStock):
+		return usagef("--margin must be 0 to %d", int64(stock.MaxStock))
+	case o.dataDir == "" && o.dryRun:
+		return nil
+	case o.dataDir == "":
+		return usagef("--data-dir is missing")
+	case isInside(o.file, o.dataDir):
+		return usagef("FILE is in --data-dir, which must be empty: choose another place for FILE")
+	}
+	for _, dir := range o.from {
+		if isInside(o.file, dir) || isInside(o.dataDir, dir) {
+			return usagef("--from %s is only read: choose a FILE and a --data-dir outside it", dir)
+		}
+	}
+	return node.CheckRestoreDir(o.dataDir)
+}
+
+// isInside reports whether path is dir or below it. It does not follow links.
+func isInside(path, dir string) bool {
+	path, pathErr := filepath.Abs(path)
+	dir, dirErr := filepath.Abs(dir)
+	relative, err := filepath.Rel(dir, path)
+	return errors.Join(pathErr, dirErr, err) == nil && filepath.IsLocal(relative)
+}
+
+func explainPromoteError(err error) error {
+	switch {
+	case errors.Is(err, node.ErrReachable):
+		return fmt.Errorf("%w. Nothing was written. If that site works, start the standby nodes and use 'holdfast cluster "+
+			"switch'. Otherwise stop those nodes; if only a proxy accepts the connections, add --ignore-reachable", err)
+	case errors.Is(err, backup.ErrIncomplete):
+		return exitWith(ExitCorrupt, fmt.Errorf("%w. Add the directories of the other standby nodes with --from, or accept "+
+			"the loss with 'holdfast cluster backup --from --partial' and 'holdfast cluster restore'", err))
+	}
+	return err
+}
+
+func (a *app) promote(ctx context.Context, o *promoteOptions) error {
+	cfg := node.DefaultConfig()
+	cfg.DataDir, cfg.Build.Version = filepath.Clean(o.dataDir), build().Version
+	site, err := node.OpenStandbySite(ctx, o.from, cfg)
+	if err != nil {
+		return err
+	}
+	defer site.Close()
+	if !o.ignoreReachable {
+		if err := site.CheckUnreachable(ctx); err != nil {
+			return err
+		}
+	}
+	if o.dryRun {
+		return a.previewPromote(ctx, site)
+	}
+	var sources []backup.Source
+	_, err = writeBackup(o.file, func(w io.Writer) (err error) {
+		sources, err = site.Backup(ctx, w)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	archive, err := os.Open(o.file)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	r, err := site.Promote(ctx, archive, o.margin)
+	if err != nil {
+		return archiveError(fmt.Errorf("%w. The standby's directories are unchanged, so the command can be repeated", err))
+	}
+	cancelled, more := describeCancelled(r.Cancelled)
+	err = a.printLoss(jsonObject{
+		"cluster_id": r.ClusterID, "epoch": r.Epoch, "replaced_cluster_id": r.Contents.ClusterID, "file": o.file,
+		"data_dir": cfg.DataDir, "node_id": site.First.ID, "site": site.First.Site, "peer": site.First.Peer,
+		"cancelled_orders": cancelled,
+	}, sources, more...)
+	a.notePromoted(o, site, r)
+	return err
+}
+
+// previewPromote prints the id and the epoch of the old cluster, because there is no new one.
+func (a *app) previewPromote(ctx context.Context, site *node.StandbySite) error {
+	sources, err := site.Backup(ctx, io.Discard)
+	if err != nil {
+		return err
+	}
+	err = a.printLoss(jsonObject{"cluster_id": fmt.Sprintf("%x", site.Table.ID), "epoch": site.Table.Epoch}, sources)
+	a.note("Dry run: nothing was written.")
+	return err
+}
+
+// printLoss adds the end of each shard to the result, and prints it.
+func (a *app) printLoss(result jsonObject, sources []backup.Source, more ...table) error {
+	var shards []jsonObject
+	t, oldest := newTable("SHARD", "FROM", "INDEX", "LAST ENTRY"), sources[0].LastEntry
+	for _, s := range sources {
+		oldest = min(oldest, s.LastEntry)
+		t.add(s.Shard, s.Dir, s.Index, new(s.LastEntry.Std()))
+		shards = append(shards, jsonObject{"id": s.Shard, "index": s.Index, "last_entry": apiTime(s.LastEntry.Std())})
+		for _, problem := range s.Problems {
+			a.note("Skipped a replica of shard %d: %v", s.Shard, problem)
+		}
+	}
+	result["shards"], result["lost_after"] = shards, apiTime(oldest.Std())
+	err := a.print(result, append([]table{t}, more...)...)
+	a.note("Everything after %s may be lost.", showTime(new(oldest.Std())))
+	return err
+}
+
+func (a *app) notePromoted(o *promoteOptions, site *node.StandbySite, r node.Restored) {
+	a.noteCancelled(r.Cancelled)
+	first, list := site.First, shellWord(filepath.Join(o.dataDir, node.WithheldFile))
+	a.note("Promoted site %s: cluster %s, epoch %d.", first.Site, r.ClusterID, r.Epoch)
+	a.note("Start it with its usual flags, so that it has the peer address %s: holdfast serve --data-dir %s --node-id %s --site %s",
+		first.Peer, shellWord(o.dataDir), shellWord(first.ID), shellWord(first.Site))
+	if o.margin == nil {
+		a.note("Every SKU is frozen. Correct the stock, then reopen them: holdfast sku unfreeze --file %s", list)
+	} else {
+		a.note("Each SKU withholds up to %d units until its next stock count; see %s.", *o.margin, list)
+	}
+	a.note("Keep %s. With the old site's disks, it lists the lost orders: holdfast cluster lost %[1]s --from DIR", shellWord(o.file))
+}

@@ -1,0 +1,100 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/internal/waittest"
+	"holdfast/node"
+)
+
+// siteNode opens a node whose directory is in the working directory.
+func siteNode(t *testing.T, dir, id, site string, join ...string) *node.Node {
+	t.Helper()
+	cfg := node.DefaultConfig()
+	cfg.DataDir, cfg.NodeID, cfg.Site, cfg.Join, cfg.Shards = dir, id, site, join, 1
+	cfg.HTTP, cfg.Admin, cfg.Peer = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+	cfg.WALSegmentBytes, cfg.DiskStallExit, cfg.JoinTimeout = 4<<20, time.Minute, waittest.Patience
+	n, err := node.Open(waittest.Context(t), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = n.Close() })
+	return n
+}
+
+// wantExit runs a command line, requires its exit code and a part of its output, and returns stdout.
+func wantExit(t *testing.T, code int, line, text string) []byte {
+	t.Helper()
+	var out, notes bytes.Buffer
+	got := Run(Process{Args: strings.Fields(line), Out: &out, Err: &notes})
+	if got != code || !strings.Contains(out.String()+notes.String(), text) {
+		t.Fatalf("%s: exit code %d, want %d and %q:\n%s%s", line, got, code, text, &out, &notes)
+	}
+	t.Logf("%s\n%s%s", line, &out, &notes)
+	return out.Bytes()
+}
+
+func TestClusterPromote(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const promote = "cluster promote point.tar --from standby --data-dir promoted"
+	primary := siteNode(t, "primary", "n1", "east")
+	wantExit(t, 0, "sku create cap --stock 70 --admin-addr "+primary.Addrs().Admin, "")
+	standby := siteNode(t, "standby", "s1", "west", primary.Addrs().Peer)
+	waittest.Until(t, "the standby has both groups", func() bool {
+		for id := range uint32(2) {
+			group := standby.Inside().Cluster.Group(id)
+			if group == nil || group.CommitIndex() < primary.Inside().Cluster.Group(id).CommitIndex() {
+				return false
+			}
+		}
+		return true
+	})
+	wantExit(t, 1, promote, "stop that process first")
+	_ = standby.Close()
+	wantExit(t, 1, promote, "node n1 of site east accepts connections")
+	wantExit(t, 0, promote+" --ignore-reachable --dry-run", "may be lost")
+	_ = primary.Close()
+	wantExit(t, 1, "cluster promote point.tar --from primary --data-dir promoted", "n1 is not a standby")
+	wantExit(t, 1, promote+" --from missing", "no node.json")
+	wantExit(t, 2, promote+" --margin -1", "--margin must be")
+	wantExit(t, 2, "cluster promote promoted/point.tar --from standby --data-dir promoted", "FILE is in --data-dir")
+	wantExit(t, 2, "cluster promote point.tar --from standby --data-dir standby", "only read")
+	if files, err := os.ReadDir("."); err != nil || len(files) != 2 {
+		t.Fatalf("the refusals and the dry run have left %v: %v", files, err)
+	}
+
+	// A killed command has left these files.
+	_ = os.MkdirAll("promoted/wal", 0o750)
+	for _, name := range []string{"point.tar", "promoted/restoring", "promoted/wal/0000000000000001.wal"} {
+		if err := os.WriteFile(name, []byte("half"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var result struct {
+		Epoch     int
+		LostAfter time.Time `json:"lost_after"`
+		Shards    []struct {
+			LastEntry time.Time `json:"last_entry"`
+		}
+	}
+	err := json.Unmarshal(wantExit(t, 0, promote+" -o json", "--data-dir promoted --node-id s1 --site west"), &result)
+	if err != nil || result.Epoch != 1 || result.LostAfter.Unix() <= 0 || !result.LostAfter.Equal(result.Shards[0].LastEntry) {
+		t.Errorf("%+v: %v", result, err)
+	}
+	wantExit(t, 1, promote, "not empty")
+
+	addrs := siteNode(t, "promoted", "s1", "west").Addrs()
+	order, unfreeze := "order place cap --user ada --addr "+addrs.HTTP, "sku unfreeze -o json --admin-addr "+addrs.Admin
+	wantExit(t, 1, order, "frozen")
+	wantExit(t, 0, unfreeze+" --file promoted/promotion.csv", `"unfrozen": 1`)
+	wantExit(t, 0, order, "held")
+	_ = os.WriteFile("more.csv", []byte("sku,withheld\ngone,0\ncap,0\n"), 0o600)
+	wantExit(t, 1, unfreeze+" --file more.csv", "1 of 2 SKUs do not exist")
+	wantExit(t, 2, unfreeze+" --file promoted/node.json", "unknown header")
+	wantExit(t, 2, unfreeze+" cap --file more.csv", "choose one")
+}
