@@ -42,7 +42,7 @@ type mutant struct {
 
 func all() []mutant {
 	return slices.Concat(domain, actors, cluster, log, storageAndAPI, changeFeed, entryNode, counts, carts, amounts, restore,
-		promotionSet, placement, followers, allocation, quotes, autoFreeze)
+		promotionSet, placement, followers, learners, allocation, quotes, autoFreeze)
 }
 
 var (
