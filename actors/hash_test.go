@@ -576,6 +576,7 @@ func TestLearnersDoNotOutvoteVoters(t *testing.T) {
 			g.node = start(t, func(c *ReplicaConfig) { identified(c, "a#1", g.members...) })
 			defer g.closeAll()
 			g.must(spec("hot", 1000, true))
+			g.work("hot")
 			for _, id := range g.members[1:] {
 				f := g.newFollower(id)
 				g.followers = append(g.followers, f)
