@@ -152,7 +152,7 @@ func (m *Monitor) pullAll(polled bool) (pending []<-chan struct{}) {
 			m.wg.Go(func() { m.pull(n.ID, p, req) })
 		}
 		if table.IsStandby(n.ID) && p.current(now) {
-			continue // Its previous report serves this poll, which saves a round trip between sites.
+			continue // Its previous report serves this poll, which saves a slow round trip.
 		}
 		if p.pulling != nil && p.responsive(now) {
 			pending = append(pending, p.pulling)

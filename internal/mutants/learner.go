@@ -13,7 +13,7 @@ var learners = []mutant{
 	{"eviction-waits-for-standby", "a dead standby fills the primary's memory",
 		"node", "if node.Standby && m.Role == meta.Learner {",
 		"if false {",
-		"node/simtest", "StandbyDelaysNothing/dead"},
+		"node/simtest", "StandbyDelaysNothing"},
 	{"dropped-erasure-is-no-gap", "a late database keeps the name of an erased user",
 		"stock", "b.journal.noteEvicted(b.erasures[n-1].Index)",
 		"_ = n",

@@ -181,6 +181,7 @@ func TestStandbyDelaysNothing(t *testing.T) {
 				s.diverge(voter)
 				s.rebuild(voter)
 				s.restartLeader()
+				<-time.After(2 * time.Second) // The node was ready before any standby had reported.
 				for _, m := range s.standbys {
 					fault.end(s, m)
 				}
