@@ -34,7 +34,8 @@ func (a *app) clusterCommand() *cobra.Command {
 		sub.PersistentFlags().Lookup("timeout").DefValue = clusterTimeout.String()
 	}
 	r.timeout = clusterTimeout
-	cmd.AddCommand(a.clusterRestoreCommand(), a.clusterPromoteCommand(), a.clusterAddressesCommand(), a.certsCommand())
+	cmd.AddCommand(a.clusterRestoreCommand(), a.clusterPromoteCommand(), a.clusterLostCommand())
+	cmd.AddCommand(a.clusterAddressesCommand(), a.certsCommand())
 	return cmd
 }
 

@@ -1,0 +1,229 @@
+// This file lists what a promotion has lost, by comparing the old site's disks with the archive. It
+// compares content and not log indexes, because the standby may have had entries that the old site
+// later overwrote.
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+
+	"holdfast/stock"
+)
+
+// ErrOtherCluster reports a disk that does not belong to the cluster in the archive.
+var ErrOtherCluster = errors.New("backup: the directory belongs to another cluster than the archive")
+
+// Loss is what an old cluster has, and the cluster that was restored from its archive lacked at the
+// start.
+type Loss struct {
+	Orders  []LostOrder
+	Refunds []LostRefund
+	SKUs    []LostSKU
+	// Gaps has the reasons why acknowledged orders may be missing from Orders.
+	Gaps []string
+}
+
+// LostOrder is an order as the old cluster has it. A cart appears once, with all its parts.
+type LostOrder struct {
+	stock.Order
+	// Promoted is the new cluster's state of the order with this ID, or 0 if it has none.
+	Promoted stock.State
+	// Reused means that the new cluster has a different order under this ID, from an entry that the
+	// old cluster never committed.
+	Reused bool
+}
+
+// LostRefund is a refund as the old cluster has it.
+type LostRefund struct {
+	stock.Refund
+	// StillDue means that the new cluster has the refund as unpaid, although it was paid.
+	StillDue bool
+}
+
+// LostSKU is a SKU whose counters differ. Counters are nil where the SKU does not exist.
+type LostSKU struct {
+	Name          string
+	Old, Promoted *Counters
+}
+
+// Counters are the units of a SKU.
+type Counters struct{ Stock, Held, Sold int64 }
+
+// Lost compares the disks with a cluster that is restored from the archive. Missing and damaged
+// replicas are gaps and not errors, because a partial list is better than none.
+//
+// It holds one old shard in memory at a time, and all shards of the archive, because the repair of
+// carts compares them.
+func (o *Offline) Lost(ctx context.Context, archive io.Reader) (*Loss, error) {
+	r, err := newReader(archive)
+	if err != nil {
+		return nil, err
+	}
+	books, err := readBooks(r)
+	if err != nil {
+		return nil, err
+	}
+	for _, disk := range o.Disks {
+		if id := fmt.Sprintf("%x", disk.ClusterID); id != r.manifest.ClusterID {
+			return nil, fmt.Errorf("%w: %s has cluster %s, and the archive %s",
+				ErrOtherCluster, disk.Dir, id, r.manifest.ClusterID)
+		}
+	}
+	repairInMemory(books)
+	loss := new(Loss)
+	for i, promoted := range books {
+		shard := uint32(i + 1)
+		old, err := o.replay(ctx, shard)
+		if err != nil {
+			return nil, err
+		}
+		if !old.complete {
+			loss.addGap(shard, "the directories lack an intact majority of its voters; add those of other nodes")
+			for _, problem := range old.problems {
+				loss.addGap(shard, "%v", problem)
+			}
+		}
+		if old.state != nil {
+			loss.compare(shard, old.state.(*shardReplay).book, promoted)
+		}
+	}
+	return loss, nil
+}
+
+// readBooks returns the shards of an archive, which together own every partition.
+func readBooks(r *reader) (books []*stock.Book, err error) {
+	owned := make(map[stock.Partition]bool)
+	_, err = r.readStates(func(group uint32, state io.Reader) error {
+		if group == 0 {
+			return nil
+		}
+		book, err := stock.ReadSnapshot(state)
+		if err != nil {
+			return undecodable(err)
+		}
+		for _, p := range book.Partitions() {
+			owned[p] = true
+		}
+		books = append(books, book)
+		return nil
+	})
+	if err == nil && len(owned) != stock.Partitions {
+		return nil, fmt.Errorf("%w: the shards have only %d partitions", ErrUnsound, len(owned))
+	}
+	return books, err
+}
+
+// repairInMemory repairs the carts as a restore does (R37). A cart that this cancels is lost too,
+// although the archive has its order.
+func repairInMemory(books []*stock.Book) {
+	var repairs []*stock.Repair
+	stock.PlanRepairs(books, func(r *stock.Repair) { repairs = append(repairs, r) })
+	for _, b := range books {
+		at := b.Begin(stock.Header{Clock: b.Now()}, b.Index()+1)
+		for _, r := range repairs {
+			if b.Owns(r.Target().Partition()) {
+				b.Apply(at, r)
+			}
+		}
+	}
+}
+
+func (l *Loss) addGap(shard uint32, format string, args ...any) {
+	l.Gaps = append(l.Gaps, fmt.Sprintf("shard %d: %s", shard, fmt.Sprintf(format, args...)))
+}
+
+// compare adds the differences of one shard.
+func (l *Loss) compare(shard uint32, old, promoted *stock.Book) {
+	retention := min(old.Settings().RetentionMS, promoted.Settings().RetentionMS)
+	if old.Now() >= promoted.Now().Add(retention) {
+		l.addGap(shard, "the old site ran on for %d ms and retention_ms is %d; look for evicted orders in its database",
+			old.Now()-promoted.Now(), retention)
+	}
+	promoted.Each(func(kept *stock.Ledger) {
+		if !kept.Deleted() && old.Ledger(kept.Number()) == nil {
+			l.addGap(shard, "the old site no longer has SKU %q; look for its orders in the old database", kept.Name())
+		}
+	})
+	old.Each(func(ledger *stock.Ledger) {
+		l.compareOrders(ledger, promoted)
+		l.compareRefunds(ledger, promoted)
+	})
+	l.compareSKUs(countersOf(old), countersOf(promoted))
+}
+
+// evicted reports whether a row that a book lacks has only left its memory. A flush mark covers
+// committed entries, so both sites agree up to that index.
+func evicted(b *stock.Book, version uint64) bool { return version <= b.Flushed() }
+
+func (l *Loss) compareOrders(old *stock.Ledger, promoted *stock.Book) {
+	var kept []stock.Order // sorted by counter
+	if ledger := promoted.Ledger(old.Number()); ledger != nil {
+		kept = ledger.Orders()
+	}
+	for _, o := range old.Orders() {
+		i, found := slices.BinarySearchFunc(kept, o.ID, func(k stock.Order, id stock.OrderID) int { return k.ID.Compare(id) })
+		switch {
+		case o.IsParticipant(), !found && evicted(promoted, o.Version):
+		case !found, kept[i].IsParticipant():
+			l.Orders = append(l.Orders, LostOrder{Order: o})
+		case o.Key != kept[i].Key || o.Caller != kept[i].Caller || o.SKU != kept[i].SKU:
+			l.Orders = append(l.Orders, LostOrder{Order: o, Promoted: kept[i].State, Reused: true})
+		case !sameContent(&o, &kept[i]):
+			l.Orders = append(l.Orders, LostOrder{Order: o, Promoted: kept[i].State})
+		}
+	}
+}
+
+// sameContent ignores times and versions, which differ if a request was proposed twice.
+func sameContent(a, b *stock.Order) bool {
+	samePart := func(p, q stock.Part) bool {
+		return p.SKU == q.SKU && p.Qty == q.Qty && p.Returned == q.Returned && p.Amount == q.Amount
+	}
+	return a.User == b.User && a.State == b.State && a.PaymentID == b.PaymentID &&
+		slices.EqualFunc(a.Parts(), b.Parts(), samePart)
+}
+
+func (l *Loss) compareRefunds(old *stock.Ledger, promoted *stock.Book) {
+	type key struct {
+		order          stock.OrderID
+		owner, payment string
+	}
+	unpaid := make(map[key]bool)
+	if ledger := promoted.Ledger(old.Number()); ledger != nil {
+		for _, f := range ledger.Refunds() {
+			unpaid[key{f.Order, f.Owner, f.PaymentID}] = f.RefundedAt == 0
+		}
+	}
+	for _, f := range old.Refunds() {
+		due, found := unpaid[key{f.Order, f.Owner, f.PaymentID}]
+		missing := !found && !evicted(promoted, f.Version)
+		if missing || due && f.RefundedAt != 0 {
+			l.Refunds = append(l.Refunds, LostRefund{f, due})
+		}
+	}
+}
+
+func countersOf(b *stock.Book) map[string]*Counters {
+	all := make(map[string]*Counters)
+	b.Each(func(l *stock.Ledger) {
+		if v := l.View(); !l.Deleted() {
+			all[l.Name()] = &Counters{v.Spec.Stock, v.Held, v.Sold}
+		}
+	})
+	return all
+}
+
+func (l *Loss) compareSKUs(old, promoted map[string]*Counters) {
+	both := maps.Clone(old)
+	maps.Copy(both, promoted)
+	for _, name := range slices.Sorted(maps.Keys(both)) {
+		if a, b := old[name], promoted[name]; a == nil || b == nil || *a != *b {
+			l.SKUs = append(l.SKUs, LostSKU{name, a, b})
+		}
+	}
+}

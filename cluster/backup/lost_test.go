@@ -1,0 +1,211 @@
+package backup
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"strings"
+	"testing"
+
+	"holdfast/stock"
+)
+
+// standby returns a copy of the shop that gets no further entries.
+func (s *shop) standby() *shop { return s.at(cut{len(s.log), len(s.log), len(s.log)}) }
+
+func (s *shop) lostBy(standby *shop) (loss Loss) {
+	repairInMemory(standby.reload().books[:])
+	for i, old := range s.books {
+		loss.compare(uint32(i+1), old, standby.books[i])
+	}
+	return loss
+}
+
+// summary names a SKU by its first letter.
+func (l Loss) summary() string {
+	var all []string
+	for _, o := range l.Orders {
+		text := fmt.Sprint(o.User, " ", o.State)
+		if o.Promoted != 0 {
+			text += " was " + o.Promoted.String()
+		}
+		if o.Reused {
+			text += " reused"
+		}
+		all = append(all, text)
+	}
+	for _, f := range l.Refunds {
+		all = append(all, fmt.Sprintf("refund %s still due %t", f.PaymentID, f.StillDue))
+	}
+	for _, s := range l.SKUs {
+		all = append(all, strings.ReplaceAll(fmt.Sprintf("%.1s %v was %v", s.Name, s.Old, s.Promoted), "&", ""))
+	}
+	if len(l.Gaps) > 0 {
+		all = append(all, "incomplete")
+	}
+	return strings.Join(all, "; ")
+}
+
+func (s *shop) buy(user string) stock.OrderID {
+	id := s.place(user, lines{skuA: 2})
+	s.pay(id)
+	return id
+}
+
+// Each case runs the old site, and returns the standby.
+var losses = map[string]struct {
+	run  func(*shop) *shop
+	want string
+}{
+	"nothing": {func(s *shop) *shop {
+		s.sell()
+		return s.standby()
+	}, ""},
+	"a cart is listed once": {func(s *shop) *shop {
+		m := s.sell()
+		return s.at(cut{m.before, m.paid, m.paid})
+	}, "ann confirmed; a {40 0 2} was {40 0 0}; b {40 0 2} was {40 0 0}"},
+	"the repair cancels a cart": {func(s *shop) *shop {
+		m := s.sell()
+		return s.at(cut{m.returned, m.before, m.before})
+	}, "ann confirmed was cancelled; a {40 0 2} was {40 0 0}; b {40 0 2} was {40 0 0}"},
+	"the repair completes a cart": {func(s *shop) *shop {
+		m := s.sell()
+		return s.at(cut{m.returned, m.held, m.held})
+	}, ""},
+	"a return of one line": {func(s *shop) *shop {
+		m := s.sell()
+		return s.at(cut{m.paid, m.paid, m.paid})
+	}, "ann confirmed was confirmed; b {40 0 2} was {40 0 3}"},
+	"a raffle entry and a win": {func(s *shop) *shop {
+		sku := s.openRaffle()
+		s.place("ann", lines{sku: 1})
+		standby := s.standby()
+		s.place("bob", lines{sku: 1})
+		s.now += 1000
+		s.allocate(sku)
+		return standby
+	}, "ann held was entered; bob held; r {40 2 0} was {40 0 0}"},
+	"an uncommitted order has the ID": {func(s *shop) *shop {
+		standby := s.standby()
+		standby.keys += 100
+		standby.buy("ann")
+		s.buy("ann")
+		return standby
+	}, "ann confirmed was confirmed reused"},
+	"an uncommitted order was proposed again": {func(s *shop) *shop {
+		standby := s.standby()
+		standby.buy("ann")
+		s.now++
+		s.must(&stock.Expire{SKU: skuA})
+		s.buy("ann")
+		return standby
+	}, ""},
+	"another amount": {func(s *shop) *shop {
+		standby := s.standby()
+		for i, site := range []*shop{s, standby} {
+			site.must(&stock.Place{Meta: site.meta(), SKU: skuA, User: "ann", Qty: 1, Amount: stock.AmountOf(int64(i))})
+		}
+		return standby
+	}, "ann held was held"},
+	"another payment": {func(s *shop) *shop {
+		id := s.place("ann", lines{skuA: 1})
+		standby := s.standby()
+		standby.must(&stock.Pay{Order: id, PaymentID: "other"})
+		s.pay(id)
+		return standby
+	}, "ann confirmed was confirmed"},
+	"an erased user": {func(s *shop) *shop {
+		s.buy("ann")
+		standby := s.standby()
+		s.must(&stock.EraseUser{Meta: s.meta(), Partition: stock.PartitionOf(skuA), User: "ann"})
+		return standby
+	}, " confirmed was confirmed"},
+	"refunds": {func(s *shop) *shop {
+		id := s.buy("ann")
+		s.do(&stock.Pay{Order: id, PaymentID: "unchanged"})
+		s.do(&stock.Pay{Order: id, PaymentID: "paid"})
+		standby := s.standby()
+		s.must(&stock.MarkRefunded{Order: id, PaymentID: "paid"})
+		s.do(&stock.Pay{Order: id, PaymentID: "new"})
+		return standby
+	}, "refund paid still due true; refund new still due false"},
+	"a deleted SKU and a new one": {func(s *shop) *shop {
+		standby := s.standby()
+		s.buy("ann")
+		s.delete(skuA)
+		s.create(shopSKU("new", 0))
+		return standby
+	}, "ann confirmed; a <nil> was {40 0 0}; n {40 0 0} was <nil>"},
+	"a SKU is created again": {func(s *shop) *shop {
+		s.buy("ann")
+		standby := s.standby()
+		s.delete(skuA)
+		s.create(skuA)
+		s.buy("bob")
+		return standby
+	}, "bob confirmed"},
+	"a purged SKU": {func(s *shop) *shop {
+		standby := s.standby()
+		s.buy("ann")
+		s.delete(skuA)
+		for range 2 {
+			s.apply(logged{0, s.now, &stock.FlushSpan{Index: s.books[0].Index(), First: 1, Last: 99}})
+		}
+		return standby
+	}, "a <nil> was {40 0 0}; incomplete"},
+	"the old site has evicted a lost order": {func(s *shop) *shop {
+		standby := s.standby()
+		s.buy("ann")
+		s.evict(0)
+		return standby
+	}, "a {40 0 2} was {40 0 0}; incomplete"},
+	"only the standby has evicted an order and a refund": {func(s *shop) *shop {
+		s.must(&stock.MarkRefunded{Order: s.buy("ann"), PaymentID: "second"})
+		standby := s.standby()
+		standby.evict(0, 0)
+		return standby
+	}, ""},
+}
+
+func TestLost(t *testing.T) {
+	t.Parallel()
+	for name, c := range losses {
+		t.Run(name, func(t *testing.T) {
+			s := newShop(t)
+			standby := c.run(s)
+			if got := s.lostBy(standby).summary(); got != c.want {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+// The list has exactly the orders that differ after a restore, wherever each shard was cut.
+func TestLostMatchesRestore(t *testing.T) {
+	t.Parallel()
+	cancelled := 0
+	for seed := range uint64(40) {
+		r, s := rand.New(rand.NewPCG(seed, 33)), newShop(t)
+		start := len(s.log)
+		s.load(r, 40)
+		var c cut
+		for i := range c {
+			c[i] = start + r.IntN(len(s.log)-start)
+		}
+		next, loss := s.restore(c), s.lostBy(s.at(c))
+		cancelled += len(next.cancelled)
+		var want []LostOrder
+		for _, o := range s.orders() {
+			if kept := next.order(o.ID); kept.State != o.State || kept.User != o.User || !reflect.DeepEqual(kept.Parts(), o.Parts()) {
+				want = append(want, LostOrder{Order: o, Promoted: kept.State})
+			}
+		}
+		if !reflect.DeepEqual(loss.Orders, want) || len(loss.Gaps) > 0 {
+			t.Fatalf("seed %d: got %s, want %s", seed, loss.summary(), Loss{Orders: want}.summary())
+		}
+	}
+	if cancelled == 0 {
+		t.Error("no repair has cancelled a cart")
+	}
+}

@@ -1,0 +1,150 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"holdfast/cluster/backup"
+	"holdfast/node"
+	"holdfast/stock"
+)
+
+func (a *app) clusterLostCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "lost FILE", Short: "List the orders that a promotion has lost, offline", Args: exactly("FILE"),
+		Example: "  holdfast cluster lost point.tar --from old-n1 --from old-n2 -o json",
+		Long: `Compare the data directories of the old site's stopped nodes with FILE, the archive of a promotion
+or restore. Print the orders, refunds and SKUs that differ, as the old site has them. PROMOTED is
+what the new cluster started with, before any margin. The command changes nothing.
+
+A complete list has every acknowledged order that was lost, and may have orders that were in flight.
+It needs a majority of each shard's voters. The exit code is 4 if the list is incomplete or FILE is
+damaged, and 1 if a directory belongs to another cluster.`,
+	}
+	from := cmd.Flags().StringSlice("from", nil, "data directory of a stopped node of the old site; repeatable (required)")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case args[0] == "":
+			return usagef("FILE is empty")
+		case len(*from) == 0 || slices.Contains(*from, ""):
+			return usagef("--from is missing or empty")
+		}
+		f, err := os.Open(args[0])
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		loss, err := node.Lost(cmd.Context(), f, *from)
+		if errors.Is(err, backup.ErrOtherCluster) {
+			return fmt.Errorf("%w. Give the directories of the old site, and the archive of its promotion", err)
+		} else if err != nil {
+			return archiveError(err)
+		}
+		return a.printLoss(loss)
+	}
+	return cmd
+}
+
+func (a *app) printLoss(loss *backup.Loss) error {
+	orders, orderTable := describeLostOrders(loss.Orders)
+	refunds, refundTable := describeLostRefunds(loss.Refunds)
+	skus, skuTable := describeLostSKUs(loss.SKUs)
+	err := a.print(jsonObject{
+		"complete": len(loss.Gaps) == 0, "problems": append([]string{}, loss.Gaps...),
+		"orders": orders, "refunds": refunds, "skus": skus,
+	}, withRows(orderTable, refundTable, skuTable)...)
+	if err != nil {
+		return err
+	}
+	if len(loss.Gaps) > 0 {
+		return exitWith(ExitCorrupt, fmt.Errorf("the list may lack acknowledged orders:\n%s", strings.Join(loss.Gaps, "\n")))
+	}
+	a.note("The list is complete. Orders: %d, refunds: %d, SKUs: %d.", len(orders), len(refunds), len(skus))
+	return nil
+}
+
+func describeLostOrders(orders []backup.LostOrder) ([]jsonObject, table) {
+	list := []jsonObject{}
+	t := newTable("ORDER", "LINES", "RETURNED", "USER", "STATE", "PROMOTED", "KEY", "CLIENT REF", "PAYMENT")
+	for _, o := range orders {
+		var lines []jsonObject
+		var cells []string
+		var returned int64
+		for _, p := range o.Parts() {
+			if !p.Pool {
+				lines = append(lines, describeLostLine(p))
+				cells = append(cells, fmt.Sprintf("%s=%d", p.SKU, p.Qty))
+				returned += p.Returned
+			}
+		}
+		promoted := ""
+		if o.Promoted != 0 {
+			promoted = o.Promoted.String()
+		}
+		list = append(list, jsonObject{
+			"id": o.ID.String(), "sku": o.SKU, "user": o.User, "qty": o.Qty, "state": o.State.String(), "key": o.Key,
+			"client_ref": o.ClientRef, "payment_id": o.PaymentID, "promoted_state": promoted,
+			"id_reused": o.Reused, "lines": lines,
+		})
+		if o.Reused {
+			promoted = "id_reused"
+		}
+		t.add(o.ID, strings.Join(cells, ","), returned, o.User, o.State, promoted, o.Key, o.ClientRef, o.PaymentID)
+	}
+	return list, t
+}
+
+func describeLostLine(p stock.Part) jsonObject {
+	line := jsonObject{"sku": p.SKU, "qty": p.Qty, "returned_qty": p.Returned}
+	if p.Amount.Present() {
+		line["amount"] = p.Amount.Value()
+	}
+	return line
+}
+
+func describeLostRefunds(refunds []backup.LostRefund) ([]jsonObject, table) {
+	list := []jsonObject{}
+	t := newTable("REFUND OF ORDER", "PAYMENT", "REASON", "STATE", "PROMOTED")
+	for _, f := range refunds {
+		state, promoted := "due", ""
+		if f.RefundedAt != 0 {
+			state = "refunded"
+		}
+		if f.StillDue {
+			promoted = "due"
+		}
+		t.add(f.Order, f.PaymentID, f.Reason, state, promoted)
+		list = append(list, jsonObject{
+			"order": f.Order.String(), "payment_id": f.PaymentID, "owner": f.Owner, "reason": f.Reason.String(),
+			"state": state, "promoted_state": promoted,
+		})
+	}
+	return list, t
+}
+
+func describeLostSKUs(skus []backup.LostSKU) ([]jsonObject, table) {
+	list := []jsonObject{}
+	t := newTable("SKU", "STOCK", "HELD", "SOLD", "PROMOTED STOCK", "PROMOTED HELD", "PROMOTED SOLD")
+	describe := func(c *backup.Counters) (jsonObject, []any) {
+		if c == nil {
+			return nil, []any{"", "", ""}
+		}
+		return jsonObject{"stock": c.Stock, "held": c.Held, "sold": c.Sold}, []any{c.Stock, c.Held, c.Sold}
+	}
+	for _, s := range skus {
+		item, oldCells := describe(s.Old)
+		promoted, promotedCells := describe(s.Promoted)
+		if s.Old == nil {
+			item, _ = describe(new(backup.Counters))
+		}
+		item["sku"], item["deleted"], item["promoted"] = s.Name, s.Old == nil, promoted
+		list = append(list, item)
+		t.add(slices.Concat([]any{s.Name}, oldCells, promotedCells)...)
+	}
+	return list, t
+}
