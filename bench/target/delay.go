@@ -75,16 +75,16 @@ func (p *delayProxy) forward(ctx context.Context, front net.Conn, backend string
 	defer end()
 	for _, pair := range [][2]net.Conn{{front, back}, {back, front}} {
 		p.running.Go(func() {
-			copyDelayed(pair[0], pair[1], delay)
+			CopyDelayed(pair[0], pair[1], delay)
 			end()
 		})
 	}
 	<-ctx.Done()
 }
 
-// copyDelayed keeps reading while earlier bytes wait, so the delay does not limit the bandwidth. It
+// CopyDelayed keeps reading while earlier bytes wait, so the delay does not limit the bandwidth. It
 // returns after a read has failed.
-func copyDelayed(to io.Writer, from io.Reader, delay time.Duration) {
+func CopyDelayed(to io.Writer, from io.Reader, delay time.Duration) {
 	const maxChunks, chunkBytes = 256, 64 << 10 // A full queue slows the sender down.
 	type chunk struct {
 		data []byte

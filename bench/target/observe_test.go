@@ -39,7 +39,7 @@ func TestDelayDoesNotLimitTheBandwidth(t *testing.T) {
 		from, sender := io.Pipe()
 		receiver, to := io.Pipe()
 		go func() {
-			copyDelayed(to, from, time.Millisecond)
+			CopyDelayed(to, from, time.Millisecond)
 			_ = to.Close()
 		}()
 		start := time.Now()

@@ -45,12 +45,12 @@ damaged, and 1 if a directory belongs to another cluster.`,
 		} else if err != nil {
 			return archiveError(err)
 		}
-		return a.printLoss(loss)
+		return a.printLost(loss)
 	}
 	return cmd
 }
 
-func (a *app) printLoss(loss *backup.Loss) error {
+func (a *app) printLost(loss *backup.Loss) error {
 	orders, orderTable := describeLostOrders(loss.Orders)
 	refunds, refundTable := describeLostRefunds(loss.Refunds)
 	skus, skuTable := describeLostSKUs(loss.SKUs)

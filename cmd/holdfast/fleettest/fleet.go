@@ -37,7 +37,7 @@ type Options struct {
 	Shards int      // default 4
 	Args   []string // additional flags for every node
 	APIKey string   // for the clients of the nodes, if Args has --api-keys
-	// Configure may change the DataDir, Addrs and Prefix of a new node.
+	// Configure may change the DataDir, Addrs, Prefix, Advertise and Flags of a new node.
 	Configure func(n *Node)
 	// ReadOrders replaces storage.ReadOrders. A test that serves a node's file system must read in
 	// another process, because a page fault in SQLite's mapping would deadlock the test.
@@ -75,7 +75,7 @@ func Start(t testing.TB, opts Options) *Fleet {
 		f.Add()
 	}
 	for _, n := range f.Nodes {
-		n.join = f.Nodes[len(f.Nodes)-1].join // the initial nodes share one --join list
+		n.Join = f.Nodes[len(f.Nodes)-1].Join // the initial nodes share one --join list
 	}
 	f.StartAll(f.Nodes...)
 	f.AwaitSettled()
@@ -108,7 +108,7 @@ func (f *Fleet) Add() *Node {
 	f.t.Cleanup(n.close)
 	f.Nodes = append(f.Nodes, n)
 	for _, peer := range f.Nodes {
-		n.join = append(n.join, peer.Addrs[2])
+		n.Join = append(n.Join, peer.advertised())
 	}
 	return n
 }
@@ -268,27 +268,32 @@ type Node struct {
 	DataDir string
 	Addrs   [3]string // public, admin and peer address
 	Prefix  []string  // command that execs the program, such as "ip netns exec NAME"
+	// Advertise is the address of a proxy for the peer address, or "".
+	Advertise string
+	Join      []string // by default, this node and all earlier ones
+	Flags     []string // in addition to Options.Args
 	// Client sends a call once. Retrying repeats it until the outcome is known.
 	Client, Retrying *client.Client
 
 	fleet   *Fleet
-	join    []string
 	logFile *os.File
 	process atomic.Pointer[child.Node]
 	// uptime identifies the current period without a kill or pause. It is nil between periods.
 	uptime atomic.Pointer[time.Time]
 }
 
+func (n *Node) advertised() string { return cmp.Or(n.Advertise, n.Addrs[2]) }
+
 // Args returns the arguments of the program.
 func (n *Node) Args() []string {
-	return append([]string{
+	return slices.Concat([]string{
 		"serve", "--node-id", n.ID, "--data-dir", n.DataDir, "--shards", fmt.Sprint(n.fleet.opts.Shards),
-		"--http", n.Addrs[0], "--admin", n.Addrs[1], "--peer", n.Addrs[2],
-		"--join", strings.Join(n.join, ","), "--bootstrap-wait", "0s",
+		"--http", n.Addrs[0], "--admin", n.Addrs[1], "--peer", n.Addrs[2], "--advertise-peer", n.advertised(),
+		"--join", strings.Join(n.Join, ","), "--bootstrap-wait", "0s",
 		"--hash-every", "500ms", // shortens the audit
 		"--wal-segment-bytes", "4194304", // a node fills its segments with zeros
 		"--disk-stall-exit", "1m", // tolerates a busy test machine
-	}, n.fleet.opts.Args...)
+	}, n.fleet.opts.Args, n.Flags)
 }
 
 // Start starts the process and waits until it is ready. If ctx ends first, the process is killed.
