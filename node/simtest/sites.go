@@ -65,6 +65,12 @@ func (s *sim) cutSites(cut bool) {
 
 func (n *network) setSiteDelay(d time.Duration) { n.update(func() { n.siteDelay = d }) }
 
+func (n *network) siteRoundTrip() time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return 2 * n.siteDelay
+}
+
 // delay returns how long a message takes without faults. It requires n.mu.
 func (n *network) delay(l link) time.Duration {
 	if n.remote[l.from] != n.remote[l.to] {

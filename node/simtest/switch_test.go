@@ -19,7 +19,7 @@ import (
 )
 
 // switchFaults interrupt a switch. A switch between sites of three nodes has 15 points before and
-// after its steps, so 60 consecutive seeds try each fault at each point.
+// after its steps, so the first 60 seeds try each fault at each point.
 var switchFaults = []func(*switcher){
 	(*switcher).abort, (*switcher).cutLink, (*switcher).crashReconciler, (*switcher).crashReplica,
 }
@@ -67,6 +67,7 @@ func (l stepLog) Write(line []byte) (int, error) {
 
 func (w *switcher) configure(m *member) {
 	m.cfg.Logger = slog.New(slog.NewTextHandler(stepLog{m, &w.steps}, nil))
+	m.cfg.BootstrapWait = 0
 	if m.sim.seed%7 == 3 {
 		useSQLite(m)
 	}
@@ -75,7 +76,7 @@ func (w *switcher) configure(m *member) {
 func (w *switcher) run(s *sim, seed uint64) {
 	w.sim = s
 	standbys := 3
-	if seed/60%2 == 1 {
+	if (seed-1)/60%3 != 0 {
 		standbys = 1 + w.random.IntN(2)
 	}
 	if s.addStandbys(standbys, millis(w.random, 1, 74)) == nil {
@@ -239,6 +240,11 @@ func TestSiteOperations(t *testing.T) {
 		}
 		refuses("third", meta.InvalidValue)
 		refuses(secondSite, meta.FewerVoters)
+		w := &switcher{sim: s, random: s.newRand()}
+		if first, again := w.request(secondSite), w.request(secondSite); first.Change == "" || again.Change != first.Change {
+			s.fail("a switch began change %q, and its repetition returned %q", first.Change, again.Change)
+		}
+		w.complete(firstSite)
 
 		moved := standbys[0]
 		moved.kill(false)

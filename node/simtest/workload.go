@@ -132,7 +132,8 @@ func (c *client) do(ctx context.Context, sku string, r any) stock.Outcome {
 }
 
 func (c *client) doAt(m *member, n *node.Node, sku string, r any) stock.Outcome {
-	ctx, cancel := within(cmp.Or(c.timeout, 100*time.Millisecond+millis(c.rng, 0, 400)<<c.rng.IntN(4)))
+	shortest := 100*time.Millisecond + 2*c.sim.net.siteRoundTrip() // for a read index, and to forward
+	ctx, cancel := within(cmp.Or(c.timeout, shortest+millis(c.rng, 0, 400)<<c.rng.IntN(4)))
 	defer cancel()
 	op := opOf(r)
 	op.SKU, op.Caller, op.Call = sku, c.id, int64(c.sim.elapsed())
