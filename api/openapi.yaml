@@ -1058,13 +1058,14 @@ paths:
               schema: {$ref: '#/components/schemas/Cluster'}
               example:
                 {cluster_id: '8c2f6f0e5d1b4a7e9f3c2b1a0d4e5f60', node: n1, epoch: 1, level: 1,
-                 meta: {leader: n1, term: 3, voters: [n1, n2, n3]}, nodes: [{id: n1,
+                 primary_site: main,
+                 meta: {leader: n1, term: 3, voters: [n1, n2, n3]}, nodes: [{id: n1, site: main, zone: '',
                  peer: '10.0.0.1:8082', http: '10.0.0.1:8080', admin: '10.0.0.1:8081', state: alive,
                  shards_led: 2, version: '1.2.3', clock_offset_ms: 0, memory_used_bytes: 314572800,
-                 memory_limit_bytes: 1717567488}, {id: n2, peer: '10.0.0.2:8082',
+                 memory_limit_bytes: 1717567488}, {id: n2, site: main, zone: '', peer: '10.0.0.2:8082',
                  http: '10.0.0.2:8080', admin: '10.0.0.2:8081', state: alive, shards_led: 1,
                  version: '1.2.3', clock_offset_ms: 2, memory_used_bytes: 314572800,
-                 memory_limit_bytes: 1717567488}, {id: n3, peer: '10.0.0.3:8082',
+                 memory_limit_bytes: 1717567488}, {id: n3, site: main, zone: '', peer: '10.0.0.3:8082',
                  http: '10.0.0.3:8080', admin: '10.0.0.3:8081', state: alive, shards_led: 1,
                  version: '1.2.3', clock_offset_ms: -1, memory_used_bytes: 314572800,
                  memory_limit_bytes: 1717567488}], changes: [], ended: [],

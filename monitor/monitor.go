@@ -50,6 +50,8 @@ type Config struct {
 	CPUTime func() time.Duration
 	// SlowRequest is shown as the limit of the commit latency.
 	SlowRequest time.Duration
+	// MaxStandbyLag is the lag of a standby replica above which an alert fires.
+	MaxStandbyLag time.Duration
 }
 
 // Monitor is safe for concurrent use.

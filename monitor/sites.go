@@ -37,7 +37,7 @@ func (c siteMetrics) Collect(metrics chan<- prometheus.Metric) {
 	for node, ms := range watch.StandbyLagsMS(overview, shards) {
 		metrics <- prometheus.MustNewConstMetric(standbyLag, prometheus.GaugeValue, float64(ms)/1000, node)
 	}
-	metrics <- failureGauge(standbyBehind, alert.CheckStandby(overview, shards, alert.StandbyLag))
+	metrics <- failureGauge(standbyBehind, alert.CheckStandby(overview, shards, c.monitor.cfg.MaxStandbyLag))
 	metrics <- failureGauge(zoneAtRisk, alert.CheckZones(overview, shards))
 }
 

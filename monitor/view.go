@@ -44,7 +44,8 @@ func (m *Monitor) Watch(ctx context.Context, sku string, since int64) (*watch.Vi
 	v.SKUs, m.wanted = m.busiestSKUs(reports, stock.TimeOf(now))
 	m.mu.Unlock()
 
-	v.Pipeline, v.Alerts = worstStages(local, reports), alert.List(overview, shards, firing, now)
+	limits := alert.Tolerance{StandbyLag: m.cfg.MaxStandbyLag, Now: now}
+	v.Pipeline, v.Alerts = worstStages(local, reports), alert.List(overview, shards, firing, limits)
 	v.Nodes, v.Shards = describeNodes(overview, shards, reports), describeShards(shards)
 	followsBusiest := sku == ""
 	if followsBusiest && len(v.SKUs) > 0 {

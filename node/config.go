@@ -268,7 +268,7 @@ func (c *Config) check() error {
 	case c.RefusalEntries < 0 || c.RefusalEntries > monitor.MaxRefusalEntries:
 		return configError("--refusal-entries %d: must be 1 to %d", c.RefusalEntries, monitor.MaxRefusalEntries)
 	case c.MaxStandbyLag < 0:
-		return configError("--max-standby-lag %v: must be positive", c.MaxStandbyLag)
+		return configError("--max-standby-lag %v: must not be negative", c.MaxStandbyLag)
 	case c.Shards > meta.MaxShards:
 		return configError("--shards %d: at most %d", c.Shards, meta.MaxShards)
 	}

@@ -327,7 +327,7 @@ func (n *Node) startCluster() error {
 	n.monitor = monitor.New(monitor.Config{
 		NodeID: c.NodeID, Gateway: n.gateway, Members: n.members, Port: n.port, Audit: n.audit, Registry: n.registry,
 		CPUTime: cpuTime, SlowRequest: cmp.Or(c.RequestLog.Slow, api.DefaultSlowRequest),
-		Feed: n.feed, Fault: n.replicaFault, RefusalEntries: c.RefusalEntries,
+		Feed: n.feed, Fault: n.replicaFault, RefusalEntries: c.RefusalEntries, MaxStandbyLag: c.MaxStandbyLag,
 	})
 	n.openFeedReader()
 	n.port.ServeJoin(n.serveJoin)

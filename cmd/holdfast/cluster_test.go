@@ -16,6 +16,7 @@ import (
 	"holdfast/api/apitest"
 	"holdfast/client"
 	"holdfast/cluster/meta"
+	"holdfast/cluster/meta/metatest"
 	"holdfast/internal/waittest"
 	"holdfast/node"
 	"holdfast/stock"
@@ -26,6 +27,10 @@ var trouble = map[string]func(c *apitest.Cluster, o *meta.Overview, shards []met
 	"dead": func(_ *apitest.Cluster, o *meta.Overview, shards []meta.ShardStatus) {
 		o.Nodes[2].State, o.Nodes[2].ClockOffsetMS = meta.StatusUnreachable, nil
 		shards[0].Replicas[2].Down = "its node does not answer"
+	},
+	"standby": func(_ *apitest.Cluster, o *meta.Overview, shards []meta.ShardStatus) {
+		metatest.AddStandby(o, shards)
+		shards[1].Replicas[0].Trailing, shards[1].Replicas[0].LagMS = 7, 1500
 	},
 	"stalled": func(c *apitest.Cluster, _ *meta.Overview, _ []meta.ShardStatus) { c.Stalled = true },
 	"broken":  func(c *apitest.Cluster, _ *meta.Overview, _ []meta.ShardStatus) { c.Broken = true },

@@ -43,6 +43,7 @@ var testedPages = []struct {
 	{page: "docs/waiting-room.md", needs: [][2]string{{"curl", "curl"}, {"sed", "sed"}}, guide: true},
 	{page: "docs/allocation.md", needs: [][2]string{{"curl", "curl"}, {"awk", "mawk"}, {"sed", "sed"}}, guide: true},
 	{page: "docs/operating-cluster.md", needs: [][2]string{{"sed", "sed"}}, loose: true},
+	{page: "docs/operating-sites.md", needs: [][2]string{{"sed", "sed"}}, loose: true},
 	{page: "docs/start.md", needs: [][2]string{{"curl", "curl"}, {"sqlite3", "sqlite3"}, {"openssl", "openssl"}, {"psql", "postgresql-client"},
 		{"prometheus", "prometheus"}, {"promtool", "prometheus"}}, databases: true},
 }
@@ -285,7 +286,7 @@ func shape(out string) string {
 }
 
 // repeatable matches the commands that are safe to repeat after a transient error.
-var repeatable = regexp.MustCompile(`(?m)^bin/holdfast (cluster (transfer|set|backup|add|remove|rebuild)|order place|sku create)`)
+var repeatable = regexp.MustCompile(`(?m)^bin/holdfast (cluster (transfer|set|backup|add|remove|rebuild|switch)|order place|sku (create|adjust .* --key|unfreeze))`)
 
 // retryFunction runs a command until it succeeds, and prints only the output of the last attempt.
 const retryFunction = `retry() {

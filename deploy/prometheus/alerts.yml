@@ -264,7 +264,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Holdfast: the standby site does not keep up"
-          description: "A standby replica is missing, down or over 10 seconds behind, or a switch is unfinished."
+          description: "A standby replica is missing, down or too far behind, or a switch is unfinished."
           runbook: docs/monitoring.md#holdfaststandbybehind
       - alert: HoldfastZoneAtRisk
         expr: 'max by (job) (holdfast_cluster_zone_at_risk) > 0'

@@ -891,7 +891,7 @@ tests:
               job: "holdfast"
             exp_annotations:
               summary: "Holdfast: the standby site does not keep up"
-              description: "A standby replica is missing, down or over 10 seconds behind, or a switch is unfinished."
+              description: "A standby replica is missing, down or too far behind, or a switch is unfinished."
               runbook: docs/monitoring.md#holdfaststandbybehind
   - name: HoldfastStandbyBehind does not fire
     interval: 30s

@@ -14,8 +14,8 @@ import (
 
 var (
 	ourSeries = regexp.MustCompile(`\bholdfast_\w+`)
-	// goSeries matches a Go string that starts with a series. With "Name: ", it defines a metric.
-	goSeries = regexp.MustCompile("(Name: +)?[\"`](holdfast_\\w+)")
+	// goSeries matches a Go string that starts with a series. With a prefix, it defines a metric.
+	goSeries = regexp.MustCompile("(Name: +|NewDesc\\()?[\"`](holdfast_\\w+)")
 )
 
 // A metric is stable if and only if the alerts, the dashboard or the console read it.

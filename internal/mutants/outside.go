@@ -2,6 +2,10 @@ package mutants
 
 // storageAndAPI lists the bugs in the database sink and the HTTP layer.
 var storageAndAPI = []mutant{
+	{"half-the-voters-in-a-zone", "the check passes although the loss of a zone leaves no majority",
+		"monitor/alert", "2*votes[largest] >= len", "2*votes[largest] > len", "monitor/alert", "ZoneChecks"},
+	{"standby-lag-of-last-shard", "a standby looks current although one of its shards is behind",
+		"monitor/watch", "max(lag, r.LagMS)", "max(lag*0, r.LagMS)", "monitor/alert", "StandbyChecks"},
 	{"older-row-wins", "an order in the database goes back to an earlier state",
 		"storage", "where excluded.version > kept.version", "where true", "storage", "StaleVersionNeverOverwrites"},
 	{"restore-erases-payment", "a restore erases the only record of a payment from after the backup",

@@ -27,7 +27,7 @@ const (
 	SlowFsync = 50 * time.Millisecond
 	// FlushLag is the age at which storage reports a backlog.
 	FlushLag = time.Minute
-	// StandbyLag is how much of the sale a forced promotion may lose without a prior alert.
+	// StandbyLag is the default of --max-standby-lag.
 	StandbyLag = 10 * time.Second
 )
 
@@ -171,10 +171,10 @@ func Firing(h History) (names []string) {
 }
 
 // List returns the five most urgent alerts. firing has the names of the firing alerts by node.
-func List(o meta.Overview, shards []meta.ShardStatus, firing map[string][]string, now time.Time) []watch.Alert {
+func List(o meta.Overview, shards []meta.ShardStatus, firing map[string][]string, limits Tolerance) []watch.Alert {
 	var alerts []watch.Alert
 	failed := make(map[string]string)
-	for _, f := range Check(o, shards, Tolerance{StandbyLag: StandbyLag, Now: now}) {
+	for _, f := range Check(o, shards, limits) {
 		if !f.Pass {
 			failed[f.Check] = f.Detail
 		}

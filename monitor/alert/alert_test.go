@@ -161,7 +161,7 @@ func TestConditionsFireAboveTheirThreshold(t *testing.T) {
 func TestListShowsTheMostUrgentAlerts(t *testing.T) {
 	list := func(firing map[string][]string, change func(*meta.Overview, []meta.ShardStatus)) (text string) {
 		o, shards := clusterWith(change)
-		for _, a := range List(o, shards, firing, midnight) {
+		for _, a := range List(o, shards, firing, usual) {
 			text += a.Severity + ": " + a.Text + "\n"
 		}
 		return text

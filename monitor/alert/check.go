@@ -116,7 +116,7 @@ func checkNodes(o meta.Overview, maxSkew time.Duration) []Finding {
 func checkGroups(o meta.Overview, shards []meta.ShardStatus) []Finding {
 	var group, leaders, voters violations
 	staying := len(primaryOnly(o).NodesIn(meta.StatusAlive, meta.StatusUnreachable))
-	wantMeta, want := meta.VoterCount(staying, meta.MaxMetaVoters), meta.VoterCount(staying, meta.ReplicationFactor)
+	wantMeta, want := meta.VoterCount(staying, maxMetaVoters(o)), meta.VoterCount(staying, meta.ReplicationFactor)
 	group.addIf(o.Meta.Leader == "", "it has no leader")
 	group.addIf(len(o.Meta.Voters) < wantMeta, "it has %d voters, not %d", len(o.Meta.Voters), wantMeta)
 	leaders.addIf(len(shards) == 0, "there are no shards")

@@ -38,6 +38,18 @@ func zonesOf(o meta.Overview) (zones [][]string) {
 	return zones
 }
 
+// maxMetaVoters returns three if five voters would give one of several zones the majority.
+func maxMetaVoters(o meta.Overview) int {
+	zones, room := zonesOf(primaryOnly(o)), 0
+	for _, nodes := range zones {
+		room += min(len(nodes), meta.MaxMetaVoters/2)
+	}
+	if len(zones) > 1 && room < meta.MaxMetaVoters {
+		return meta.ReplicationFactor
+	}
+	return meta.MaxMetaVoters
+}
+
 // group is a shard or the meta group.
 type group struct {
 	name   string
@@ -101,6 +113,7 @@ func CheckStandby(o meta.Overview, shards []meta.ShardStatus, maxLag time.Durati
 	if len(lags) == 0 {
 		return v.finding(checkStandby, "there is no standby site")
 	}
+	v.addIf(!watch.ReachesPrimary(o), "%s cannot reach the primary site, so the lag is unknown", o.Node)
 	nodes := slices.Sorted(maps.Keys(lags))
 	isStandby := func(node string) bool { return slices.Contains(nodes, node) }
 	votes := slices.ContainsFunc(groupsOf(o, shards), func(g group) bool { return slices.ContainsFunc(g.voters, isStandby) })

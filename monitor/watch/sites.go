@@ -38,3 +38,10 @@ func StandbyLagsMS(o meta.Overview, shards []meta.ShardStatus) map[string]int64 
 	}
 	return lags
 }
+
+// ReachesPrimary is false on a standby node that is cut off. Such a node cannot measure its lag.
+func ReachesPrimary(o meta.Overview) bool {
+	return slices.ContainsFunc(o.Nodes, func(n meta.NodeStatus) bool {
+		return n.Site == o.PrimarySite && n.State != meta.StatusUnreachable
+	})
+}

@@ -159,9 +159,9 @@ function adjust({ sku, stock }) {
 }
 
 export function transfer(state, { id, leader, replicas }) {
-  const alive = (node) => state.watch.nodes.some((n) => n.id === node && n.state === 'alive');
-  const targets = replicas.map((r) => r.node).filter((node) => node !== leader && alive(node));
-  if (targets.length === 0) return inform(`Transfer shard ${id}`, h('p', 'No other replica of this shard is reachable.'));
+  const mayLead = (node) => state.watch.nodes.some((n) => n.id === node && n.state === 'alive' && n.standby_lag_ms == null);
+  const targets = replicas.map((r) => r.node).filter((node) => node !== leader && mayLead(node));
+  if (targets.length === 0) return inform(`Transfer shard ${id}`, h('p', 'No other voter of this shard is reachable.'));
   ask(state, {
     title: `Transfer the leadership of shard ${id}?`,
     effect: `${leader || 'No node'} leads this shard. Its orders wait during the transfer, and no order is lost.`,

@@ -19,7 +19,7 @@ export async function loadCluster() {
 export function clusterView(state) {
   const { watch, viewError } = state;
   return h('main.cluster',
-    h('div.node-cards', watch.nodes.map((n) => nodeCard(n, state))),
+    h('div.sites', [...new Set(watch.nodes.map((n) => n.site))].map((site) => sitePanel(site, state))),
     shardPanel(state),
     card('alerts', ['Needs attention', watch.alerts.length > 0 && h('span.badge', watch.alerts.length)], null,
       watch.alerts.length === 0 && !viewError && h('p.placeholder', 'Nothing right now.'),
@@ -27,6 +27,25 @@ export function clusterView(state) {
       watch.alerts.map((a) => alertItem(a, true))),
     changePanel(state),
     card('log', 'Recent events', null, eventList(watch.events, shownEvents)));
+}
+
+const isStandby = (node) => node.standby_lag_ms != null;
+
+// A lag needs reports from both sites. Without them, zero would look like a healthy standby.
+function standbyLag(nodes, watch) {
+  const down = (n) => n.state === 'unreachable';
+  const cutOff = watch.nodes.every((n) => isStandby(n) || down(n));
+  if (cutOff || nodes.some((n) => down(n) && n.standby_lag_ms === 0)) return 'unknown';
+  return millis(Math.max(...nodes.map((n) => n.standby_lag_ms)));
+}
+
+// The server sorts the nodes by site and zone. A cluster with one site needs no heading.
+function sitePanel(site, state) {
+  const nodes = state.watch.nodes.filter((n) => n.site === site);
+  const role = isStandby(nodes[0]) ? `standby, lag ${standbyLag(nodes, state.watch)}` : 'primary';
+  return h('div.site',
+    nodes.length < state.watch.nodes.length && h('h2', `Site ${site} `, h('span.note', role)),
+    h('div.node-cards', nodes.map((n) => nodeCard(n, state))));
 }
 
 function nodeCard(node, { watch, cluster }) {
@@ -42,10 +61,11 @@ function nodeCard(node, { watch, cluster }) {
     h('div.node-head',
       h('h2', node.id),
       h('span.pill', { 'data-colour': colour }, h('span', { 'aria-hidden': 'true' }, symbol), node.state),
+      node.zone ? h('span.zone', `zone ${node.zone}`) : null,
       h('span.note', node.id === watch.node ? 'serves this page' : node.admin && h('a', { href: consoleURL(node) }, `Open ${node.id}`))),
     h('div.stages', gauge('CPU', node.cpu, percent(node.cpu)), gauge('Memory', limit && used / limit, used ? bytes(used) : '–')),
     h('dl.facts',
-      fact('Shards led', watch.shards.filter((s) => s.leader === node.id).length),
+      isStandby(node) ? fact('Standby lag', standbyLag([node], watch)) : fact('Shards led', watch.shards.filter((s) => s.leader === node.id).length),
       fact('Database lag', down ? null : millis(node.db_lag_ms) + (node.flush_postponed ? ', postponed for CPU' : '')),
       fact('Clock offset', down || offset == null ? null : `${offset} ms`),
       fact('Public address', details.http),
@@ -59,8 +79,10 @@ function shardPanel(state) {
     const details = cluster?.shards.find((s) => s.id === shard.id);
     const replicaCell = (node) => {
       const replica = details?.replicas.find((r) => r.node === node.id) ?? shard.replicas.find((r) => r.node === node.id);
-      const lag = node.id === shard.leader ? 'leader' : replica?.trailing > 0 ? `${compact(replica.trailing)} behind` : 'in sync';
-      const text = node.state === 'unreachable' ? 'down' : replica?.down || (replica?.role === 'learner' ? `learner, ${lag}` : lag);
+      const behind = () => (isStandby(node) && replica.lag_ms ? millis(replica.lag_ms) : compact(replica.trailing));
+      const role = isStandby(node) ? 'standby' : 'learner';
+      const lag = node.id === shard.leader ? 'leader' : replica?.trailing > 0 ? `${behind()} behind` : 'in sync';
+      const text = node.state === 'unreachable' ? 'down' : replica?.down || (replica?.role === 'learner' ? `${role}, ${lag}` : lag);
       return h('td.replica', replica && [replicaMark(node, shard), h('span.note', text)]);
     };
     return h('tr',

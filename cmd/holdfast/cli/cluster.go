@@ -108,6 +108,9 @@ func nodeTable(o meta.Overview, shards []meta.ShardStatus) table {
 		role, lag, clock := "primary", "", ""
 		if ms, standby := lags[n.ID]; standby {
 			role, lag = "standby", fromMS(ms).String()
+			if !watch.ReachesPrimary(o) || ms == 0 && n.State == meta.StatusUnreachable {
+				lag = "unknown"
+			}
 		}
 		if n.ClockOffsetMS != nil {
 			clock = fmt.Sprintf("%+dms", *n.ClockOffsetMS)

@@ -187,7 +187,7 @@ func (o *nodeOptions) clusterTuningFlags(f *pflag.FlagSet) {
 		"time limit for joining or creating a cluster, on top of --bootstrap-wait")
 	f.StringVar(&o.Site, "site", o.Site, "data centre of this node; a node outside the primary site is a standby")
 	f.StringVar(&o.Zone, "zone", o.Zone, "failure domain of this node within its site, such as a rack")
-	f.DurationVar(&o.MaxStandbyLag, "max-standby-lag", o.MaxStandbyLag, "lag of a standby replica above which the cluster check fails")
+	f.DurationVar(&o.MaxStandbyLag, "max-standby-lag", o.MaxStandbyLag, "lag of a standby replica above which an alert fires")
 	f.DurationVar(&o.BootstrapWait, "bootstrap-wait", o.BootstrapWait,
 		"time an empty node waits for an existing cluster before creating a new one")
 	f.IntVar(&c.MaxForwarded, "max-forwarded", c.MaxForwarded, "maximum forwarded requests in flight per peer")

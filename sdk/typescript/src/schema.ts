@@ -5275,6 +5275,7 @@ export interface operations {
                      *       "node": "n1",
                      *       "epoch": 1,
                      *       "level": 1,
+                     *       "primary_site": "main",
                      *       "meta": {
                      *         "leader": "n1",
                      *         "term": 3,
@@ -5287,6 +5288,8 @@ export interface operations {
                      *       "nodes": [
                      *         {
                      *           "id": "n1",
+                     *           "site": "main",
+                     *           "zone": "",
                      *           "peer": "10.0.0.1:8082",
                      *           "http": "10.0.0.1:8080",
                      *           "admin": "10.0.0.1:8081",
@@ -5299,6 +5302,8 @@ export interface operations {
                      *         },
                      *         {
                      *           "id": "n2",
+                     *           "site": "main",
+                     *           "zone": "",
                      *           "peer": "10.0.0.2:8082",
                      *           "http": "10.0.0.2:8080",
                      *           "admin": "10.0.0.2:8081",
@@ -5311,6 +5316,8 @@ export interface operations {
                      *         },
                      *         {
                      *           "id": "n3",
+                     *           "site": "main",
+                     *           "zone": "",
                      *           "peer": "10.0.0.3:8082",
                      *           "http": "10.0.0.3:8080",
                      *           "admin": "10.0.0.3:8081",
