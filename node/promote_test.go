@@ -112,7 +112,7 @@ func TestSitePromotionFreezesEverySKU(t *testing.T) {
 	o.want("POST admin/v1/skus/raffle/draw", `{"public_value":"six"}`, 200, "state=drawn")
 	for _, sku := range frozen {
 		o.order(sku, "", 423, "code=frozen")
-		o.await("GET /v1/skus/"+sku, `"frozen"`)
+		o.await("GET /v1/skus/"+sku+"/availability", `"frozen"`)
 	}
 	o.want("GET "+entry, "", 200, "state=entered")
 	for _, sku := range frozen {
@@ -159,7 +159,7 @@ func TestSitePromotionWithholdsAMargin(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.n = f.start("n2")
-	o.await("GET /v1/skus/hot", `"available":20`)
+	o.await("GET /v1/skus/hot/availability", `"available":20`)
 	o.want("GET admin/v1/skus/last", "", 200, "shortfall=1")
 	o.want("POST "+holder+"/cancel", "", 200)
 	o.want("GET admin/v1/skus/last", "", 200, "stock=0", "shortfall=0")
