@@ -55,8 +55,8 @@ type standbySale struct {
 	hungry   *atomic.Bool // fills the standbys' memory
 }
 
-// simulateStandbys runs a scenario with three primary nodes. Each node has its own database.
-func simulateStandbys(t *testing.T, standbys int, scenario func(*standbySale)) {
+// simulateStandbys runs a scenario with as many standbys as primary nodes. Each has its database.
+func simulateStandbys(t *testing.T, perSite int, scenario func(*standbySale)) {
 	hungry := new(atomic.Bool)
 	configure := func(m *member) {
 		useSQLite(m)
@@ -69,8 +69,8 @@ func simulateStandbys(t *testing.T, standbys int, scenario func(*standbySale)) {
 			return 0
 		}
 	}
-	simulate(t, *from, 3, configure, func(s *sim) {
-		added := s.addStandbys(standbys, farthestSite)
+	simulate(t, *from, perSite, configure, func(s *sim) {
+		added := s.addStandbys(perSite, farthestSite)
 		if added != nil {
 			scenario(&standbySale{s, s.clientAt(10, s.leader()), s.lastUnit("last"), added, hungry})
 		}
@@ -190,6 +190,7 @@ func TestStandbyDelaysNothing(t *testing.T) {
 	}
 }
 
+// A single primary node needs no reports for a flush mark, so its marks come earliest.
 func TestStandbyNeverSeedsWhileHealthy(t *testing.T) {
 	t.Parallel()
 	simulateStandbys(t, 1, func(s *standbySale) {
