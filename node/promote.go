@@ -1,5 +1,5 @@
-// This file turns the stopped nodes of a standby site into a new cluster, and stops the nodes of the
-// cluster that was replaced.
+// This file turns the stopped nodes of a standby site into a new cluster, and stops the nodes of
+// the cluster that was replaced.
 
 package node
 
@@ -188,8 +188,8 @@ func (n *Node) replaces(cluster [16]byte) bool {
 	return slices.Contains(n.id.Origin.Replaced, id) || slices.Contains(n.members.Table().Replaced, id)
 }
 
-// stopReplaced implements peer.Config.OnReplaced. Only a member can stop the node, and not a removed
-// node that still has its certificate. The verdict is stored, because that member may be
+// stopReplaced implements peer.Config.OnReplaced. Only a member can stop the node, and not a
+// removed node that still has its certificate. The verdict is stored, because that member may be
 // unreachable at the next start.
 func (n *Node) stopReplaced(by string) {
 	if n.members.Table().Node(by) == nil {

@@ -152,7 +152,7 @@ func TestSitePromotionWithholdsAMargin(t *testing.T) {
 		t.Errorf("cancelled %+v, want %v", r.Cancelled, partial)
 	}
 	dir := f.config("n2").DataDir
-	wantWithheld(t, dir, "cap,10", "hot,50", "last,1", "shoe,10") // with the caps of the cancelled cart
+	wantWithheld(t, dir, "cap,10", "hot,50", "last,1", "shoe,10") // 2 caps are from the cart
 	// Like a shared database, that of n1 is ahead of the standby.
 	database := filepath.Join(dir, "orders.db")
 	if err := os.Rename(filepath.Join(f.config("n1").DataDir, "orders.db"), database); err != nil {

@@ -1,4 +1,4 @@
-// This file has what a site promotion adds to a restore: it freezes each SKU, or withholds a margin.
+// This file has what a site promotion adds to a restore: a freeze or a margin for each SKU.
 
 package backup
 
@@ -16,8 +16,8 @@ type Guard struct {
 	// Freeze and Margin apply to each SKU; see stock.Withhold.
 	Freeze bool
 	Margin int64
-	// Changed is called for each SKU that the guard changes. It omits those that were frozen
-	// before, so that reopening the listed SKUs does not resume a sale that an operator has stopped.
+	// Changed is called for each SKU that the guard changes. It omits SKUs that were frozen
+	// before, so reopening the listed SKUs does not resume a sale that an operator has stopped.
 	Changed func(sku string, withheld int64)
 }
 

@@ -80,7 +80,7 @@ type Config struct {
 	// Replaces reports whether a site promotion has put this cluster in the place of another one.
 	Replaces func(cluster [16]byte) bool
 	// OnReplaced is called before a dial fails because the other node's cluster replaces this one.
-	// That node is the one that was dialed, and with an Identity its certificate proves it.
+	// The reply must come from the dialed node. With an Identity, its certificate proves that.
 	OnReplaced func(by string)
 
 	Logger     *slog.Logger

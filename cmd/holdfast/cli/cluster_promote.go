@@ -139,7 +139,7 @@ func (a *app) promote(ctx context.Context, o *promoteOptions) error {
 		return archiveError(fmt.Errorf("%w. The standby's directories are unchanged, so the command can be repeated", err))
 	}
 	cancelled, more := describeCancelled(r.Cancelled)
-	err = a.printLoss(jsonObject{
+	err = a.printShardEnds(jsonObject{
 		"cluster_id": r.ClusterID, "epoch": r.Epoch, "replaced_cluster_id": r.Contents.ClusterID, "file": o.file,
 		"data_dir": cfg.DataDir, "node_id": site.First.ID, "site": site.First.Site, "peer": site.First.Peer,
 		"cancelled_orders": cancelled,
@@ -154,13 +154,13 @@ func (a *app) previewPromote(ctx context.Context, site *node.StandbySite) error 
 	if err != nil {
 		return err
 	}
-	err = a.printLoss(jsonObject{"cluster_id": fmt.Sprintf("%x", site.Table.ID), "epoch": site.Table.Epoch}, sources)
+	err = a.printShardEnds(jsonObject{"cluster_id": fmt.Sprintf("%x", site.Table.ID), "epoch": site.Table.Epoch}, sources)
 	a.note("Dry run: nothing was written.")
 	return err
 }
 
-// printLoss adds the end of each shard to the result, and prints it.
-func (a *app) printLoss(result jsonObject, sources []backup.Source, more ...table) error {
+// printShardEnds adds the end of each shard to the result, and prints it.
+func (a *app) printShardEnds(result jsonObject, sources []backup.Source, more ...table) error {
 	var shards []jsonObject
 	t, oldest := newTable("SHARD", "FROM", "INDEX", "LAST ENTRY"), sources[0].LastEntry
 	for _, s := range sources {

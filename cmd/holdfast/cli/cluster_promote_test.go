@@ -27,7 +27,7 @@ func siteNode(t *testing.T, dir, id, site string, join ...string) *node.Node {
 	return n
 }
 
-// wantExit runs a command line, requires its exit code and a part of its output, and returns stdout.
+// wantExit runs a command, requires its exit code and a part of its output, and returns stdout.
 func wantExit(t *testing.T, code int, line, text string) []byte {
 	t.Helper()
 	var out, notes bytes.Buffer
