@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -193,10 +194,15 @@ func (s *twoSites) promote() {
 		args = append(args, "--ignore-reachable")
 	}
 	s.run(s.west[0], cli.ExitOK, args...)
-	s.west[0].DataDir = dir
+	database, err := filepath.Glob(filepath.Join(s.west[0].DataDir, "orders.db*"))
+	s.must(err)
+	for _, file := range database {
+		s.must(os.Rename(file, filepath.Join(dir, filepath.Base(file))))
+	}
+	s.west[0].DataDir, s.west[0].Flags = dir, append(s.west[0].Flags, "--adopt-sink")
 }
 
-// startPromoted changes only --data-dir, so --join still lists the old site.
+// startPromoted leaves the old site in --join, as an operator in a hurry may.
 func (s *twoSites) startPromoted() { s.west[0].Restart() }
 
 // checkPromoted reads every acknowledged order from the promoted node.
@@ -255,6 +261,11 @@ func (s *twoSites) heal() {
 	}
 }
 
+type lostOrder struct {
+	siteOrder
+	Lines []client.Line
+}
+
 func (s *twoSites) checkLost() {
 	want := make(map[string]siteOrder)
 	for id, o := range s.old.orders {
@@ -265,7 +276,7 @@ func (s *twoSites) checkLost() {
 	}
 	var got struct {
 		Complete bool
-		Orders   []siteOrder
+		Orders   []lostOrder
 	}
 	list := func(code int, disks ...*fleettest.Node) {
 		stdout, _ := s.run(s.main[0], code, append([]string{"cluster", "lost", s.archive, "-o", "json"}, fromFlags(disks...)...)...)
@@ -274,12 +285,15 @@ func (s *twoSites) checkLost() {
 	list(cli.ExitOK, s.main[1:]...)
 	s.t.Logf("%d of %d acknowledged orders are lost", len(want), len(s.old.orders))
 	for _, o := range got.Orders {
-		if o != want[o.ID] {
-			s.t.Errorf("the list has %+v, want %+v", o, want[o.ID])
+		if len(o.Lines) > 1 { // The list names a cart's coordinator, and the API does not.
+			o.SKU, o.Qty = "", 0
+		}
+		if o.siteOrder != want[o.ID] || !reflect.DeepEqual(o.Lines, s.old.lines[o.ID]) {
+			s.t.Errorf("the list has %+v, want %+v with %+v", o, want[o.ID], s.old.lines[o.ID])
 		}
 		delete(want, o.ID)
 	}
-	paidLate := slices.ContainsFunc(got.Orders, func(o siteOrder) bool { return o.PaymentID == "late" && o.PromotedState == "held" })
+	paidLate := slices.ContainsFunc(got.Orders, func(o lostOrder) bool { return o.PaymentID == "late" && o.PromotedState == "held" })
 	if !got.Complete || !paidLate || len(want) > 0 {
 		s.t.Errorf("complete: %t, has the lost payment: %t, lacks %+v", got.Complete, paidLate, want)
 	}
