@@ -23,7 +23,7 @@ func primaryOnly(o meta.Overview) meta.Overview {
 // zone includes the site, because both sites may use the same labels.
 type zone struct{ site, label string }
 
-// zonesOf returns the IDs of the nodes of each zone, except those that are leaving.
+// zonesOf returns the IDs of the nodes of each zone, without leaving nodes.
 func zonesOf(o meta.Overview) (zones [][]string) {
 	var last zone
 	for _, n := range watch.BySite(o) {
