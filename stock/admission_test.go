@@ -223,6 +223,19 @@ func TestAdmissionJoinsDuplicates(t *testing.T) {
 	}
 }
 
+func TestAdmissionComparesAmountsOfDuplicates(t *testing.T) {
+	priced := func(amount int64) *Place {
+		order := buy("a", "k", 1)
+		order.Amount = AmountOf(amount)
+		return order
+	}
+	d := newLeader(t, tea(ModeHold, 5), DefaultSettings())
+	d.want(priced(999), Propose, 0)
+	d.want(priced(999), Join, 0)
+	d.want(priced(998), Reply, IdempotencyKeyReused)
+	d.want(buy("a", "k", 1), Reply, IdempotencyKeyReused)
+}
+
 // A retry is refused only through the log, even if a shorter refusal is remembered (R4).
 func TestAdmissionProposesRetries(t *testing.T) {
 	d := newLeader(t, tea(ModeHold, 1), DefaultSettings())

@@ -175,7 +175,7 @@ func (c *Place) optionsDiffer(first *Entry) []string {
 
 // copyTo sets the fields of o that the client chooses.
 func (c *Place) copyTo(o *Order) {
-	o.User, o.Key, o.Qty, o.ClientRef = c.User, c.Key, c.Qty, c.ClientRef
+	o.User, o.Key, o.Qty, o.Amount, o.ClientRef = c.User, c.Key, c.Qty, c.Amount, c.ClientRef
 }
 
 // checkSale checks the rules that depend on neither stock nor the user's other orders.
