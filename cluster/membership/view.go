@@ -13,8 +13,8 @@ const (
 	// catchUpEntries is how far a replica may trail its leader and still count as caught up. Under
 	// load, a replica is never exactly level.
 	catchUpEntries = 64
-	// catchUpMS is the same in log time, for a replica at another site: under load, more entries than
-	// that are in transit.
+	// catchUpMS is the same in log time, for a replica at another site: under load, more entries
+	// than that are in transit.
 	catchUpMS = 2000
 	// seedTimeout limits the wait for a new replica's sink, whose database may be down.
 	seedTimeout = 2 * time.Minute

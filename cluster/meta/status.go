@@ -91,7 +91,7 @@ type ReplicaStatus struct {
 	AppliedIndex uint64 `json:"applied_index"`
 	// Trailing is the number of committed entries that the actors have not applied.
 	Trailing uint64 `json:"trailing"`
-	// LagMS is the leader's log time minus that of the replica's last report, or 0 if Trailing is 0.
+	// LagMS is the leader's log time minus the replica's reported log time, or 0 if Trailing is 0.
 	LagMS int64 `json:"lag_ms"`
 	// Replicas with the same HashIndex must have the same StateHash, or one has diverged (R24).
 	HashIndex uint64 `json:"hash_index"`

@@ -132,7 +132,7 @@ func (c *client) do(ctx context.Context, sku string, r any) stock.Outcome {
 }
 
 func (c *client) doAt(m *member, n *node.Node, sku string, r any) stock.Outcome {
-	shortest := 100*time.Millisecond + 2*c.sim.net.siteRoundTrip() // for a read index, and to forward
+	shortest := 100*time.Millisecond + 2*c.sim.net.siteRoundTrip() // read index and forwarding
 	ctx, cancel := within(cmp.Or(c.timeout, shortest+millis(c.rng, 0, 400)<<c.rng.IntN(4)))
 	defer cancel()
 	op := opOf(r)
