@@ -183,6 +183,15 @@
 # time limit for joining or creating a cluster, on top of --bootstrap-wait
 #join-timeout: 1m0s
 
+# data centre of this node; a node outside the primary site is a standby
+#site: main
+
+# failure domain of this node within its site, such as a rack
+#zone: ''
+
+# lag of a standby replica above which an alert fires
+#max-standby-lag: 10s
+
 # time an empty node waits for an existing cluster before creating a new one
 #bootstrap-wait: 5s
 

@@ -151,7 +151,7 @@ ConflictingState: TypeAlias = (
     "cart_line", "not_created", "already_created", "other_cluster", "node_exists", "node_removed",
     "node_leaving", "duplicate_address", "too_many_nodes", "last_voter", "quorum_loss",
     "node_unreachable", "shard_unreachable", "change_in_progress", "change_ended", "stale_plan",
-    "level_too_low", "not_voter", "feed_disabled"]
+    "level_too_low", "not_voter", "unreachable", "standby_behind", "fewer_voters", "feed_disabled"]
 )
 """The state of the order, the cluster or the feed that forbids a call."""
 
