@@ -41,7 +41,7 @@ func TestScripts(t *testing.T) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits": exits, "makelog": makeLog, "goldenlog": goldenLog, "flip": flip, "tear": tear,
 			"deafserver": deafServer, "shutport": shutPort, "node": runNode, "orderid": orderID, "isjson": isJSON,
-			"fakecluster": fakeCluster, "wasasked": wasAsked, "nothingin": nothingIn, "ticket": awaitTicket,
+			"fakecluster": fakeCluster, "wasasked": wasAsked, "nothingin": nothingIn, "ticket": awaitTicket, "standbydir": standbyDir,
 		},
 		Setup: func(e *testscript.Env) error {
 			e.Values[runningKey{}] = &running{}
