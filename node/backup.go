@@ -45,6 +45,10 @@ func CheckRestoreDir(dir string) error {
 	if markErr == nil && errors.Is(idErr, fs.ErrNotExist) {
 		return nil
 	}
+	if _, err := os.Stat(filepath.Join(dir, WithheldFile)); err == nil {
+		return dirError(dir, "it is not empty, but holds a promoted site: start its node; "+
+			"another --data-dir would create a second cluster with the same stock")
+	}
 	name, err := strayFile(dir)
 	if name != "" {
 		return dirError(dir, "it is not empty (%s): a restore creates a new cluster; choose an empty --data-dir", name)

@@ -219,7 +219,7 @@ func (n *Node) checkReplaced() error {
 }
 
 func (id *Identity) replacedError(dir string) error {
-	return fmt.Errorf("%w: a standby site was promoted, and node %s belongs to the new cluster: keep %s and list its "+
-		"lost orders with 'holdfast cluster lost FILE --from %[3]s'; then start this node with an empty --data-dir and --join",
+	return fmt.Errorf("%w: a standby site was promoted, and node %s belongs to the new cluster: keep %s, and pass the "+
+		"directories of all old nodes to 'holdfast cluster lost'; then start this node with an empty --data-dir and --join",
 		ErrReplaced, id.ReplacedBy, dir)
 }

@@ -83,7 +83,7 @@ func (o *Offline) Lost(ctx context.Context, archive io.Reader) (*Loss, error) {
 			return nil, err
 		}
 		if !old.complete {
-			loss.addGap(shard, "the directories lack an intact majority of its voters; add those of other nodes")
+			loss.addGap(shard, "the directories lack an intact majority of its voters; add those of the old primary site")
 			for _, problem := range old.problems {
 				loss.addGap(shard, "%v", problem)
 			}

@@ -83,6 +83,10 @@ func NewSwitch(t *Table, v View, r SwitchRequest, problem func(shard uint32, r R
 }
 
 func (t *Table) checkSync(v *View, site string, problem func(uint32, Replica) string) Outcome {
+	// Without the primary site, the standby looks behind too, but waiting for it would not help.
+	if voters := t.Shards[0].Nodes(Voter); 2*len(v.reachableOf(voters)) <= len(voters) {
+		return Outcome{Code: NoLeader}
+	}
 	if n := find(t.Nodes, func(n *Node) bool { return n.Site == site && !v.Reaches(n.ID) }); n != nil {
 		return refuse(SiteUnreachable, Detail{Node: n.ID})
 	}

@@ -167,6 +167,11 @@ func TestSitesRefuseUnsafeChanges(t *testing.T) {
 		w.up[standby] = false
 		expect(SiteUnreachable, SwitchRequest{away, true}, inSync)
 		w.heal()
+		for _, id := range w.nodesAt(home) {
+			w.up[id] = false
+		}
+		expect(NoLeader, SwitchRequest{away, true}, func(uint32, Replica) string { return "lags" })
+		w.heal()
 
 		w.begin(Goal{Kind: Switching, Site: away})
 		w.abort()
