@@ -212,7 +212,7 @@ func openDisks(o *backup.Offline, dirs []string) error {
 		}
 		o.Disks = append(o.Disks, backup.SourceDisk{Dir: dir, Disk: disk})
 		if disk.ClusterID == [16]byte{} {
-			return dirError(dir, "it has no log and no snapshots of a node")
+			return dirError(dir, "it has no log and no snapshots of a node that can be read: %v", disk.Damage)
 		}
 	}
 	return nil
