@@ -8,7 +8,7 @@ import (
 	"holdfast/cluster/backup"
 )
 
-// Lost compares the data directories of an old site's stopped nodes with the archive of a promotion;
+// Lost compares the directories of an old site's stopped nodes with the archive of a promotion;
 // see backup.Offline.Lost. It only reads them, and accepts those of a cluster that was replaced.
 func Lost(ctx context.Context, archive io.Reader, dirs []string) (loss *backup.Loss, err error) {
 	o := new(backup.Offline)

@@ -37,8 +37,8 @@ type twoSites struct {
 }
 
 // A sale moves to the standby site and back without loss. Then the link is cut, the standby is
-// promoted, and both sites sell. When the link returns, the old site stops, and "cluster lost" lists
-// exactly what its clients have lost.
+// promoted, and both sites sell. When the link returns, the old site stops, and "cluster lost"
+// lists exactly what its clients have lost.
 func TestTwoSites(t *testing.T) {
 	longtest.Skip(t, wholeProcesses)
 	t.Parallel()
@@ -128,7 +128,7 @@ func (s *twoSites) checkVoters(site []*fleettest.Node) error {
 func (s *twoSites) switchTo(name string, site []*fleettest.Node) {
 	stop := s.old.sell(s.fleet.Nodes)
 	s.step("switch to "+name, func() {
-		// On a slow machine, the standby may lag or a leader may change. The command can be repeated.
+		// On a slow machine, the standby may lag or a leader may change.
 		s.fleet.Await("the switch succeeds", func() error {
 			_, _, err := s.try(site[0], cli.ExitOK, "cluster", "switch", name)
 			if err != nil {
