@@ -154,9 +154,7 @@ func (r *reconciler) startStep(s meta.PendingStep, leader string) {
 	m.spawn(func() {
 		ctx, cancel := context.WithTimeout(m.ctx, stepTimeout)
 		defer cancel()
-		_, err := m.admin(ctx, leader, adminRequest{
-			Op: stepOps[s.Kind], Shard: s.Shard, Node: s.Node, Number: s.Number, Address: m.AddressOf(s.Node), Prev: s.Index,
-		})
+		err := m.runStep(ctx, s, leader)
 		if err != nil {
 			m.log.Warn("membership step failed", "step", s.String(), "leader", leader, "error", err)
 		} else {
@@ -171,6 +169,21 @@ func (r *reconciler) startStep(s meta.PendingStep, leader string) {
 		}
 		r.finishStep(s.Step, err)
 	})
+}
+
+// runStep promotes a replica only if its node responds now.
+func (m *Manager) runStep(ctx context.Context, s meta.PendingStep, leader string) error {
+	if s.Kind == meta.Promote {
+		began := time.Now()
+		m.pullStatus(ctx, s.Node)
+		if !m.reportedSince(s.Node, began) {
+			return meta.NewRefusal(meta.Unreachable, meta.Detail{Node: s.Node})
+		}
+	}
+	_, err := m.admin(ctx, leader, adminRequest{
+		Op: stepOps[s.Kind], Shard: s.Shard, Node: s.Node, Number: s.Number, Address: m.AddressOf(s.Node), Prev: s.Index,
+	})
+	return err
 }
 
 // finishStep records an attempt. The backoff doubles with each failure, up to 8 seconds.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"holdfast/cluster/meta"
@@ -17,7 +18,12 @@ const maxSwitchLag = 5 * time.Second
 // repetition returns the running change, or an empty plan.
 func (m *Manager) Switch(ctx context.Context, r meta.SwitchRequest, dryRun bool) (meta.PlanResult, error) {
 	goal := meta.Goal{Kind: meta.Switching, Site: r.Site}
+	requested := time.Now()
 	return m.changeWith(ctx, goal, dryRun, func(table *meta.Table, v meta.View) (*meta.Begin, meta.Outcome) {
+		v.Reachable = slices.DeleteFunc(slices.Clone(v.Reachable), func(node string) bool {
+			n := table.Node(node)
+			return n != nil && n.Site == r.Site && !m.reportedSince(node, requested)
+		})
 		nodes := m.Nodes()
 		return meta.NewSwitch(table, v, r, func(shard uint32, replica meta.Replica) string {
 			return syncProblem(nodes, shard, replica)

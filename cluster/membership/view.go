@@ -122,6 +122,12 @@ func NearestFirst(nodes []NodeReport, self string) []NodeReport {
 	return append(near, far...)
 }
 
+// reportedSince is stricter than NodeReport.Reachable, which stays set for seconds after a node has
+// hung. A group whose majority depends on such a node could not even undo its promotion.
+func (m *Manager) reportedSince(node string, since time.Time) bool {
+	return node == m.cfg.NodeID || !reportOf(m.Nodes(), node).Heard.Before(since)
+}
+
 // reportOf returns the report of a node, or an empty report.
 func reportOf(nodes []NodeReport, node string) *NodeReport {
 	if i := slices.IndexFunc(nodes, func(n NodeReport) bool { return n.Node == node }); i >= 0 {

@@ -248,7 +248,11 @@ func TestSiteOperations(t *testing.T) {
 
 		moved := standbys[0]
 		moved.kill(false)
-		refuses(secondSite, meta.SiteUnreachable)
+		time.Sleep(200 * time.Millisecond) // Its last messages arrive, and it still counts as reachable.
+		_, err := control.Switch(context.Background(), meta.SwitchRequest{Site: secondSite, AllowFewerVoters: true}, false)
+		if meta.RefusalOf(err).Code != meta.SiteUnreachable {
+			s.fail("a switch to a node that has just died returned %v", err)
+		}
 		cfg := moved.cfg
 		cfg.Site = "no site"
 		s.expectExit(cfg, 2, "--site")
