@@ -15,6 +15,10 @@ import (
 	"holdfast/stock"
 )
 
+// maxUncommittedMS is how far a standby can be ahead of a majority of the voters: a leader without
+// a majority steps down before that.
+const maxUncommittedMS = 3000
+
 // ErrOtherCluster reports a disk that does not belong to the cluster in the archive.
 var ErrOtherCluster = errors.New("backup: the directory belongs to another cluster than the archive")
 
@@ -139,6 +143,10 @@ func (l *Loss) addGap(shard uint32, format string, args ...any) {
 
 // compare adds the differences of one shard.
 func (l *Loss) compare(shard uint32, old, promoted *stock.Book) {
+	if old.Index() < promoted.Flushed() || old.Now().Add(maxUncommittedMS) < promoted.Now() {
+		l.addGap(shard, "the directories end %d ms before the archive; pass the current ones, and not older copies",
+			promoted.Now()-old.Now())
+	}
 	retention := min(old.Settings().RetentionMS, promoted.Settings().RetentionMS)
 	if old.Now() >= promoted.Now().Add(retention) {
 		l.addGap(shard, "the old site ran on for %d ms and retention_ms is %d; look for evicted orders in its database",

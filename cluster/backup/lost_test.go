@@ -61,6 +61,12 @@ var losses = map[string]struct {
 		s.sell()
 		return s.standby()
 	}, ""},
+	"an old copy of the disks": {func(s *shop) *shop {
+		standby := s.standby()
+		standby.now += 2 * maxUncommittedMS
+		standby.must(&stock.Expire{SKU: skuA})
+		return standby
+	}, "incomplete"},
 	"a cart is listed once": {func(s *shop) *shop {
 		m := s.sell()
 		return s.at(cut{m.before, m.paid, m.paid})
@@ -164,6 +170,8 @@ var losses = map[string]struct {
 		s.must(&stock.MarkRefunded{Order: s.buy("ann"), PaymentID: "second"})
 		standby := s.standby()
 		standby.evict(0, 0)
+		s.now = standby.now
+		s.must(&stock.Expire{SKU: skuA})
 		return standby
 	}, ""},
 }
