@@ -111,14 +111,14 @@ func (s *StandbySite) inSwitch() bool {
 // Close releases the directories.
 func (s *StandbySite) Close() error { return closeDisks(s.disks) }
 
-// CheckUnreachable returns ErrReachable if a node that could sell accepts a connection. It sends
-// nothing, so a hung process counts: it may continue at any time.
+// CheckUnreachable returns ErrReachable if another node accepts a connection. It sends nothing, so
+// a hung process counts: it may continue at any time. So does a standby node, because it may have
+// been promoted already.
 func (s *StandbySite) CheckUnreachable(ctx context.Context) error {
 	reachable := make([]string, len(s.Table.Nodes))
 	var probes sync.WaitGroup
 	for i, member := range s.Table.Nodes {
-		cannotVote := member.Site == s.First.Site && !s.inSwitch()
-		if cannotVote || slices.Contains(s.stopped, member.ID) {
+		if slices.Contains(s.stopped, member.ID) {
 			continue
 		}
 		probes.Go(func() {

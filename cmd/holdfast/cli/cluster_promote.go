@@ -38,7 +38,7 @@ The command backs up their directories into FILE, and restores FILE into --data-
 of the first --from with that directory, at its old peer address. Old nodes stop when they reach it.
 
 Units of lost orders look available again, so every SKU starts frozen unless --margin is set. The
-exit code is 1 if a node of the other site is reachable, and 4 if a shard is missing or damaged.`,
+exit code is 1 if another node is reachable, and 4 if a shard is missing or damaged.`,
 	}
 	var o promoteOptions
 	f := cmd.Flags()
@@ -82,7 +82,13 @@ func (o *promoteOptions) check() error {
 			return usagef("--from %s is only read: choose a FILE and a --data-dir outside it", dir)
 		}
 	}
-	return node.CheckRestoreDir(o.dataDir)
+	if err := node.CheckRestoreDir(o.dataDir); err != nil {
+		return err
+	}
+	if _, err := os.Lstat(o.file); err == nil && !o.dryRun {
+		return fmt.Errorf("%s exists, and may be the only record of an earlier promotion: choose another FILE", o.file)
+	}
+	return nil
 }
 
 // isInside reports whether path is dir or below it. It does not follow links.
@@ -96,8 +102,9 @@ func isInside(path, dir string) bool {
 func explainPromoteError(err error) error {
 	switch {
 	case errors.Is(err, node.ErrReachable):
-		return fmt.Errorf("%w. Nothing was written. If that site works, start the standby nodes and use 'holdfast cluster "+
-			"switch'. Otherwise stop those nodes; if only a proxy accepts the connections, add --ignore-reachable", err)
+		return fmt.Errorf("%w. Nothing was written. If the primary site works, start the standby nodes and use 'holdfast cluster "+
+			"switch'. If a standby node was promoted already, join it with an empty directory. "+
+			"Otherwise stop those nodes; if only a proxy accepts the connections, add --ignore-reachable", err)
 	case errors.Is(err, backup.ErrIncomplete):
 		return exitWith(ExitCorrupt, fmt.Errorf("%w. Add the directories of the other standby nodes with --from, or accept "+
 			"the loss with 'holdfast cluster backup --from --partial' and 'holdfast cluster restore'", err))
@@ -136,6 +143,7 @@ func (a *app) promote(ctx context.Context, o *promoteOptions) error {
 	defer archive.Close()
 	r, err := site.Promote(ctx, archive, o.margin)
 	if err != nil {
+		err = errors.Join(err, os.Remove(o.file))
 		return archiveError(fmt.Errorf("%w. The standby's directories are unchanged, so the command can be repeated", err))
 	}
 	cancelled, more := describeCancelled(r.Cancelled)

@@ -70,7 +70,7 @@ func TestClusterPromote(t *testing.T) {
 
 	// A killed command has left these files.
 	_ = os.MkdirAll("promoted/wal", 0o750)
-	for _, name := range []string{"point.tar", "promoted/restoring", "promoted/wal/0000000000000001.wal"} {
+	for _, name := range []string{"promoted/restoring", "promoted/wal/0000000000000001.wal"} {
 		if err := os.WriteFile(name, []byte("half"), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -86,7 +86,8 @@ func TestClusterPromote(t *testing.T) {
 	if err != nil || result.Epoch != 1 || result.LostAfter.Unix() <= 0 || !result.LostAfter.Equal(result.Shards[0].LastEntry) {
 		t.Errorf("%+v: %v", result, err)
 	}
-	wantExit(t, 1, promote, "not empty")
+	wantExit(t, 1, promote, "holds a promoted site")
+	wantExit(t, 1, promote+"-again", "point.tar exists")
 
 	addrs := siteNode(t, "promoted", "s1", "west").Addrs()
 	order, unfreeze := "order place cap --user ada --addr "+addrs.HTTP, "sku unfreeze -o json --admin-addr "+addrs.Admin
