@@ -248,7 +248,8 @@ func TestSiteOperations(t *testing.T) {
 
 		moved := standbys[0]
 		moved.kill(false)
-		time.Sleep(200 * time.Millisecond) // Its last messages arrive, and it still counts as reachable.
+		// In this virtual time its last messages arrive, but it still counts as reachable.
+		<-time.After(200 * time.Millisecond)
 		_, err := control.Switch(context.Background(), meta.SwitchRequest{Site: secondSite, AllowFewerVoters: true}, false)
 		if meta.RefusalOf(err).Code != meta.SiteUnreachable {
 			s.fail("a switch to a node that has just died returned %v", err)
