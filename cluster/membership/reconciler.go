@@ -174,7 +174,7 @@ func (r *reconciler) startStep(s meta.PendingStep, leader string) {
 // runStep promotes a replica only if its node responds now.
 func (m *Manager) runStep(ctx context.Context, s meta.PendingStep, leader string) error {
 	if s.Kind == meta.Promote {
-		began := time.Now()
+		began := m.cfg.Now()
 		m.pullStatus(ctx, s.Node)
 		if !m.reportedSince(s.Node, began) {
 			return meta.NewRefusal(meta.Unreachable, meta.Detail{Node: s.Node})

@@ -18,7 +18,7 @@ const maxSwitchLag = 5 * time.Second
 // repetition returns the running change, or an empty plan.
 func (m *Manager) Switch(ctx context.Context, r meta.SwitchRequest, dryRun bool) (meta.PlanResult, error) {
 	goal := meta.Goal{Kind: meta.Switching, Site: r.Site}
-	requested := time.Now()
+	requested := m.cfg.Now()
 	return m.changeWith(ctx, goal, dryRun, func(table *meta.Table, v meta.View) (*meta.Begin, meta.Outcome) {
 		v.Reachable = slices.DeleteFunc(slices.Clone(v.Reachable), func(node string) bool {
 			n := table.Node(node)
